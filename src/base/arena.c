@@ -30,16 +30,16 @@ void *arena_alloc(struct arena *a, size_t n)
 
 void arena_reset(struct arena *a)
 {
-    struct arena_block *keep = a->block;
-    if (keep == NULL)
+    struct arena_block *newest = a->block;
+    if (newest == NULL)
         return;
-    for (struct arena_block *b = keep->older, *next; b != NULL; b = next) {
+    for (struct arena_block *b = newest->older, *next; b != NULL; b = next) {
         next = b->older;
         mem_free(b);
     }
-    keep->older = NULL;
-    if (keep->cap > ARENA_BLOCK)
-        a->block = mem_free(keep);
+    newest->older = NULL;
+    if (newest->cap > ARENA_BLOCK)
+        a->block = mem_free(newest);
     a->used = 0;
 }
 

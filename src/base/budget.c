@@ -24,16 +24,17 @@ void budget_return(struct budget *b, uint64_t n)
     }
 }
 
+/* Charges b and each of its parents. If one of them is full, undoes all these charges. */
 int budget_charge(struct budget *b, uint64_t n)
 {
-    for (struct budget *at = b; at != NULL; at = at->parent) {
-        uint64_t was = atomic_fetch_add_explicit(&at->used, n, memory_order_relaxed);
-        uint64_t limit = atomic_load_explicit(&at->limit, memory_order_relaxed);
-        if (likely(was <= limit && n <= limit - was))
+    for (struct budget *level = b; level != NULL; level = level->parent) {
+        uint64_t used_before = atomic_fetch_add_explicit(&level->used, n, memory_order_relaxed);
+        uint64_t limit = atomic_load_explicit(&level->limit, memory_order_relaxed);
+        if (likely(used_before <= limit && n <= limit - used_before))
             continue;
-        for (struct budget *back = b;; back = back->parent) {
-            atomic_fetch_sub_explicit(&back->used, n, memory_order_relaxed);
-            if (back == at)
+        for (struct budget *undo = b;; undo = undo->parent) {
+            atomic_fetch_sub_explicit(&undo->used, n, memory_order_relaxed);
+            if (undo == level)
                 return BUDGET_E_FULL;
         }
     }

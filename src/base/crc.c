@@ -3,9 +3,9 @@
 
 #include <string.h>
 
-#define POLY 0x82F63B78u
+#define POLY 0x82F63B78u /* the Castagnoli polynomial, with reversed bits */
 
-static uint32_t crc_soft(uint32_t crc, const uint8_t *p, size_t n)
+static uint32_t crc_bitwise(uint32_t crc, const uint8_t *p, size_t n)
 {
     while (n-- > 0) {
         crc ^= *p++;
@@ -16,7 +16,8 @@ static uint32_t crc_soft(uint32_t crc, const uint8_t *p, size_t n)
 }
 
 #if defined(__x86_64__)
-__attribute__((target("sse4.2"))) static uint32_t crc_hard(uint32_t crc, const uint8_t *p, size_t n)
+__attribute__((target("sse4.2"))) static uint32_t crc_sse42(uint32_t crc, const uint8_t *p,
+                                                            size_t n)
 {
     uint64_t c = crc;
     for (; n >= 8; n -= 8, p += 8) {
@@ -36,7 +37,7 @@ uint32_t crc_update(uint32_t crc, const void *p, size_t n)
     crc = ~crc;
 #if defined(__x86_64__)
     if (__builtin_cpu_supports("sse4.2"))
-        return ~crc_hard(crc, p, n);
+        return ~crc_sse42(crc, p, n);
 #endif
-    return ~crc_soft(crc, p, n);
+    return ~crc_bitwise(crc, p, n);
 }

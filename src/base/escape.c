@@ -4,7 +4,7 @@
 #define NOT_UTF8 0xFFFDu
 
 /* The first and last code point of each unsafe block. */
-static const uint32_t unsafe[][2] = {
+static const uint32_t unsafe_ranges[][2] = {
     {0, 0x1F},
     {0x7F, 0x9F},     /* among them CSI, which begins a command of a terminal */
     {0x61C, 0x61C},   /* Arabic letter mark */
@@ -32,19 +32,20 @@ size_t escape_next(struct str s, uint32_t *out_code)
 
 bool escape_is_safe(uint32_t code)
 {
-    for (size_t i = 0; i < countof(unsafe); i++)
-        if (code >= unsafe[i][0] && code <= unsafe[i][1])
+    for (size_t i = 0; i < countof(unsafe_ranges); i++)
+        if (code >= unsafe_ranges[i][0] && code <= unsafe_ranges[i][1])
             return false;
     return true;
 }
 
-/* Characters that both functions below copy. */
+/* True for ASCII characters that never need escaping. */
 static bool is_plain(char c)
 {
     return c >= ' ' && c < 0x7F && c != '"' && c != '\\';
 }
 
-/* Appends the plain characters at the start of s, at most len_max, or one other character.  Returns their length. */
+/* Appends the plain characters at the start of s, at most len_max, or else one character, escaped
+ * if it is unsafe. Returns the number of bytes consumed. */
 static size_t put_next(struct buf *b, struct str s, size_t len_max)
 {
     uint32_t code;
@@ -70,7 +71,7 @@ void escape_put(struct buf *b, struct str s)
         i += put_next(b, str_view(s.p + i, s.n - i), s.n);
 }
 
-static bool is_ambiguous(struct str s)
+static bool needs_quotes(struct str s)
 {
     for (size_t i = 0; i < s.n; i++)
         if (s.p[i] == ' ' || s.p[i] == '"' || s.p[i] == '=')
@@ -80,7 +81,7 @@ static bool is_ambiguous(struct str s)
 
 void escape_put_value(struct buf *b, struct str s, size_t len_max)
 {
-    bool is_quoted = is_ambiguous(s);
+    bool is_quoted = needs_quotes(s);
     if (is_quoted)
         buf_put_u8(b, '"');
     for (size_t i = 0; i < s.n && i < len_max;) {

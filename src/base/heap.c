@@ -1,6 +1,6 @@
 /* Intrusive binary heap of deadlines.  SPDX-License-Identifier: Apache-2.0
  *
- * Invariants: slot[i].x->place == i + 1;  slot[i].at == slot[i].x->at;
+ * Invariants: the node in slot i has the position i + 1 and the same time as the slot;
  * slot[parent(i)].at <= slot[i].at. */
 #include "base/heap.h"
 
@@ -12,7 +12,7 @@ void heap_deinit(struct heap *h)
     h->count = h->cap = 0;
 }
 
-static void set(struct heap *h, size_t i, struct heap_slot s)
+static void slot_set(struct heap *h, size_t i, struct heap_slot s)
 {
     h->slot[i] = s;
     s.x->place = i + 1;
@@ -21,56 +21,56 @@ static void set(struct heap *h, size_t i, struct heap_slot s)
 static void sift_up(struct heap *h, size_t i, struct heap_slot s)
 {
     while (i > 0 && h->slot[(i - 1) / 2].at > s.at) {
-        set(h, i, h->slot[(i - 1) / 2]);
+        slot_set(h, i, h->slot[(i - 1) / 2]);
         i = (i - 1) / 2;
     }
-    set(h, i, s);
+    slot_set(h, i, s);
 }
 
 static void sift_down(struct heap *h, size_t i, struct heap_slot s)
 {
     for (;;) {
-        size_t kid = 2 * i + 1;
-        if (kid >= h->count)
+        size_t child = 2 * i + 1;
+        if (child >= h->count)
             break;
-        if (kid + 1 < h->count && h->slot[kid + 1].at < h->slot[kid].at)
-            kid++;
-        if (h->slot[kid].at >= s.at)
+        if (child + 1 < h->count && h->slot[child + 1].at < h->slot[child].at)
+            child++;
+        if (h->slot[child].at >= s.at)
             break;
-        set(h, i, h->slot[kid]);
-        i = kid;
+        slot_set(h, i, h->slot[child]);
+        i = child;
     }
-    set(h, i, s);
+    slot_set(h, i, s);
 }
 
-void heap_put(struct heap *h, struct heap_node *x, usec_t at)
+void heap_put(struct heap *h, struct heap_node *node, usec_t at)
 {
-    if (x->place == 0) {
+    if (node->place == 0) {
         h->slot = mem_grow(h->slot, &h->cap, h->count + 1, sizeof *h->slot);
-        x->at = at;
+        node->at = at;
         h->count++;
-        sift_up(h, h->count - 1, (struct heap_slot){at, x});
+        sift_up(h, h->count - 1, (struct heap_slot){at, node});
         return;
     }
-    size_t i = x->place - 1;
-    must(i < h->count && h->slot[i].x == x);
-    usec_t old = x->at;
-    x->at = at;
+    size_t i = node->place - 1;
+    must(i < h->count && h->slot[i].x == node);
+    usec_t old = node->at;
+    node->at = at;
     if (at < old)
-        sift_up(h, i, (struct heap_slot){at, x});
+        sift_up(h, i, (struct heap_slot){at, node});
     else
-        sift_down(h, i, (struct heap_slot){at, x});
+        sift_down(h, i, (struct heap_slot){at, node});
 }
 
-void heap_del(struct heap *h, struct heap_node *x)
+void heap_del(struct heap *h, struct heap_node *node)
 {
-    if (x->place == 0)
+    if (node->place == 0)
         return;
-    size_t i = x->place - 1;
-    must(i < h->count && h->slot[i].x == x);
-    x->place = 0;
+    size_t i = node->place - 1;
+    must(i < h->count && h->slot[i].x == node);
+    node->place = 0;
     struct heap_slot last = h->slot[--h->count];
-    if (last.x == x)
+    if (last.x == node)
         return;
     if (i > 0 && h->slot[(i - 1) / 2].at > last.at)
         sift_up(h, i, last);
@@ -78,7 +78,7 @@ void heap_del(struct heap *h, struct heap_node *x)
         sift_down(h, i, last);
 }
 
-static void order(struct heap *h)
+static void heapify(struct heap *h)
 {
     for (size_t i = 0; i < h->count; i++)
         h->slot[i].x->place = i + 1;
@@ -87,7 +87,7 @@ static void order(struct heap *h)
 }
 
 void heap_cut(struct heap *h, struct heap *out,
-              bool (*is_cut)(void *arg, const struct heap_node *x), void *arg)
+              bool (*is_cut)(void *arg, const struct heap_node *node), void *arg)
 {
     size_t kept = 0;
     must(out->count == 0);
@@ -101,6 +101,6 @@ void heap_cut(struct heap *h, struct heap *out,
         out->slot[out->count++] = s;
     }
     h->count = kept;
-    order(h);
-    order(out);
+    heapify(h);
+    heapify(out);
 }

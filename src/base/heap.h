@@ -7,10 +7,10 @@
 
 struct heap_node {
     usec_t at;
-    size_t place; /* 1-based; 0: not in a heap */
+    size_t place; /* index of the slot + 1; 0: not in a heap */
 };
 
-/* The time is here too, so that a comparison does not read the node. */
+/* A slot has a copy of the time, so that a comparison does not read the node. */
 struct heap_slot {
     usec_t at;
     struct heap_node *x;

@@ -5,8 +5,8 @@
 
 uint64_t hlc_now(struct hlc *c, usec_t time)
 {
-    uint64_t phys = hlc_of_ms(time / USEC_MSEC);
-    c->last = phys > c->last ? phys : c->last + 1;
+    uint64_t physical = hlc_of_ms(time / USEC_MSEC);
+    c->last = physical > c->last ? physical : c->last + 1;
     return c->last;
 }
 

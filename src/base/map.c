@@ -6,8 +6,8 @@
 #include "base/mem.h"
 
 #define MAP_MIN 8
-#define AHEAD 16 /* how many slots ahead items are prefetched */
-#define CUT ((uintptr_t)1)
+#define PREFETCH_AHEAD 16        /* how many slots ahead items are prefetched */
+#define MOVE_MARK ((uintptr_t)1) /* the lowest bit of an item pointer */
 
 void map_deinit(struct map *m)
 {
@@ -35,7 +35,7 @@ void *map_find(const struct map *m, uint64_t hash, map_eq *eq, const void *key)
     }
 }
 
-static void place(struct map *m, uint64_t hash, void *item)
+static void insert_slot(struct map *m, uint64_t hash, void *item)
 {
     size_t i = hash & (m->cap - 1);
     while (m->slot[i].item != NULL)
@@ -51,7 +51,7 @@ static void resize(struct map *m, size_t cap)
     m->cap = cap;
     for (size_t i = 0; i < old_cap; i++)
         if (old[i].item != NULL)
-            place(m, old[i].hash, old[i].item);
+            insert_slot(m, old[i].hash, old[i].item);
     mem_free(old);
 }
 
@@ -60,7 +60,7 @@ void map_put(struct map *m, uint64_t hash, void *item)
     must(item != NULL);
     if ((m->count + 1) * 4 > m->cap * 3)
         resize(m, m->cap ? m->cap * 2 : MAP_MIN);
-    place(m, hash, item);
+    insert_slot(m, hash, item);
     m->count++;
 }
 
@@ -74,6 +74,7 @@ bool map_del(struct map *m, uint64_t hash, const void *item)
             return false;
         i = (i + 1) & mask;
     }
+    /* close the gap at i: move later items back, but never before their home slot */
     for (size_t j = (i + 1) & mask; m->slot[j].item != NULL; j = (j + 1) & mask) {
         size_t home = m->slot[j].hash & mask;
         if (((j - home) & mask) >= ((j - i) & mask)) {
@@ -89,25 +90,26 @@ bool map_del(struct map *m, uint64_t hash, const void *item)
 }
 
 /* Marks the items to be moved in their slots.  Returns their number. */
-static size_t cut_mark(struct map *m, bool (*is_cut)(void *arg, void *item), void *arg)
+static size_t mark_for_move(struct map *m, bool (*is_cut)(void *arg, void *item), void *arg)
 {
     size_t count = 0;
     for (size_t i = 0; i < m->cap; i++) {
-        if (i + AHEAD < m->cap && m->slot[i + AHEAD].item != NULL)
-            __builtin_prefetch(m->slot[i + AHEAD].item);
+        if (i + PREFETCH_AHEAD < m->cap && m->slot[i + PREFETCH_AHEAD].item != NULL)
+            __builtin_prefetch(m->slot[i + PREFETCH_AHEAD].item);
         void *item = m->slot[i].item;
         if (item == NULL || !is_cut(arg, item))
             continue;
-        must(((uintptr_t)item & CUT) == 0);
-        m->slot[i].item = (void *)((uintptr_t)item | CUT);
+        must(((uintptr_t)item & MOVE_MARK) == 0);
+        m->slot[i].item = (void *)((uintptr_t)item | MOVE_MARK);
         count++;
     }
     return count;
 }
 
+/* Marks the items to move, then empties each slot and inserts its item into m or out. */
 void map_cut(struct map *m, struct map *out, bool (*is_cut)(void *arg, void *item), void *arg)
 {
-    size_t count = cut_mark(m, is_cut, arg), cap = MAP_MIN, from = 0;
+    size_t count = mark_for_move(m, is_cut, arg), cap = MAP_MIN, start = 0;
     must(out->count == 0);
     if (count == 0)
         return;
@@ -116,15 +118,15 @@ void map_cut(struct map *m, struct map *out, bool (*is_cut)(void *arg, void *ite
     map_deinit(out);
     *out = (struct map){mem_new(cap * sizeof *out->slot), count, cap};
     /* start at a free slot: items that are inserted again then stay reachable */
-    while (m->slot[from].item != NULL)
-        from++;
+    while (m->slot[start].item != NULL)
+        start++;
     for (size_t k = 0; k < m->cap; k++) {
-        struct map_slot *s = &m->slot[(from + k) & (m->cap - 1)], was = *s;
+        struct map_slot *s = &m->slot[(start + k) & (m->cap - 1)], old = *s;
         *s = (struct map_slot){0, NULL};
-        if ((uintptr_t)was.item & CUT)
-            place(out, was.hash, (void *)((uintptr_t)was.item & ~CUT));
-        else if (was.item != NULL)
-            place(m, was.hash, was.item);
+        if ((uintptr_t)old.item & MOVE_MARK)
+            insert_slot(out, old.hash, (void *)((uintptr_t)old.item & ~MOVE_MARK));
+        else if (old.item != NULL)
+            insert_slot(m, old.hash, old.item);
     }
     m->count -= count;
 }

@@ -1,4 +1,4 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* Results of requests to the cluster.  SPDX-License-Identifier: Apache-2.0 */
 #include "base/outcome.h"
 
 #include "base/must.h"

@@ -1,4 +1,4 @@
-/* How a request to the cluster ended: to the replicated stores or the session directory.
+/* The results of requests to the replicated stores and to the session directory.
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
@@ -12,25 +12,24 @@
 enum outcome {
     OUTCOME_OK = 0,
     OUTCOME_E_UNKNOWN = 1,
-    OUTCOME_E_NO_RANGE = 2, /* no range has the key */
-    OUTCOME_E_NO_LEADER =
-        3, /* the range has no leader, or another one than the node that was asked */
-    OUTCOME_E_VERSION = 4, /* the range has other bounds than expected */
-    OUTCOME_E_FULL = 5,    /* too many requests in progress */
-    OUTCOME_E_LOST = 6,    /* another leader has replaced the command */
-    OUTCOME_E_INVALID = 7, /* too large, or not understood */
+    OUTCOME_E_NO_RANGE = 2,  /* no range has the key */
+    OUTCOME_E_NO_LEADER = 3, /* the node that was asked does not lead the range */
+    OUTCOME_E_VERSION = 4,   /* the range has other bounds than expected */
+    OUTCOME_E_FULL = 5,      /* too many requests in progress */
+    OUTCOME_E_LOST = 6,      /* another leader has replaced the command */
+    OUTCOME_E_INVALID = 7,   /* too large, or not understood */
     /* not possible in the present state; the session has another owner, or its client has sent a
      * later message */
     OUTCOME_E_CONFLICT = 8,
     OUTCOME_E_STOPPED = 9, /* the node is stopping */
 
-    OUTCOME_E_UNAVAILABLE, /* no answer until the deadline */
+    OUTCOME_E_UNAVAILABLE, /* no answer before the deadline */
     OUTCOME_E_APART,       /* only with kv_proposal.last: the keys are now in different ranges */
-    OUTCOME_E_LATE,        /* only with kv_proposal.must_be_prompt: the process had stopped */
+    OUTCOME_E_LATE,        /* only with kv_proposal.must_be_prompt: the process was paused */
     OUTCOME_E_NO_SESSION,  /* the session does not exist, or has another incarnation */
     OUTCOME_E_LIMIT,       /* a limit of the tenant */
-    OUTCOME_E_EXISTS,      /* it existed already */
-    OUTCOME_E_NO_SUB,      /* it did not exist */
+    OUTCOME_E_EXISTS,      /* the item existed already */
+    OUTCOME_E_NO_SUB,      /* the subscription did not exist */
     OUTCOME_COUNT
 };
 

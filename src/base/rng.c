@@ -28,6 +28,7 @@ uint64_t rng_u64(struct rng *r)
     return out;
 }
 
+/* Rejects the highest values, which would make small results more likely (modulo bias). */
 uint64_t rng_below(struct rng *r, uint64_t n)
 {
     must(n > 0);

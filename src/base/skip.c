@@ -10,6 +10,7 @@ void skip_init(struct skip *s, uint64_t seed)
     rng_init(&s->rng, seed);
 }
 
+/* Each further level has a probability of 1/4. */
 unsigned skip_height(struct skip *s)
 {
     unsigned height = 1;
@@ -20,8 +21,8 @@ unsigned skip_height(struct skip *s)
 
 /* Finds the first node whose key is not less than `key`, and on each level the pointer that leads
  * to it. */
-static struct skip_node *descend(struct skip_node *const *level, struct str key,
-                                 struct skip_node *const *out_before[])
+static struct skip_node *search(struct skip_node *const *level, struct str key,
+                                struct skip_node *const *out_before[])
 {
     for (unsigned h = SKIP_HEIGHT_MAX; h-- > 0;) {
         while (level[h] != NULL && str_cmp(level[h]->key, key) < 0)
@@ -34,7 +35,7 @@ static struct skip_node *descend(struct skip_node *const *level, struct str key,
 
 struct skip_node *skip_seek(const struct skip *s, struct str key)
 {
-    return descend(s->head, key, NULL);
+    return search(s->head, key, NULL);
 }
 
 struct skip_node *skip_find(const struct skip *s, struct str key)
@@ -46,7 +47,7 @@ struct skip_node *skip_find(const struct skip *s, struct str key)
 void skip_put(struct skip *s, struct skip_node *x)
 {
     struct skip_node *const *before[SKIP_HEIGHT_MAX];
-    struct skip_node *at = descend(s->head, x->key, before);
+    struct skip_node *at = search(s->head, x->key, before);
     must(x->height >= 1 && x->height <= SKIP_HEIGHT_MAX);
     must(at == NULL || !str_eq(at->key, x->key));
     for (unsigned h = 0; h < x->height; h++) {
@@ -59,7 +60,7 @@ void skip_put(struct skip *s, struct skip_node *x)
 void skip_del(struct skip *s, struct skip_node *x)
 {
     struct skip_node *const *before[SKIP_HEIGHT_MAX];
-    must(descend(s->head, x->key, before) == x);
+    must(search(s->head, x->key, before) == x);
     for (unsigned h = 0; h < x->height; h++) {
         struct skip_node **from = (struct skip_node **)(uintptr_t)before[h];
         must(from[h] == x);
@@ -71,7 +72,7 @@ void skip_cut(struct skip *s, struct str key, struct skip *out)
 {
     struct skip_node *const *before[SKIP_HEIGHT_MAX];
     must(out->head[0] == NULL);
-    (void)descend(s->head, key, before);
+    (void)search(s->head, key, before);
     for (unsigned h = 0; h < SKIP_HEIGHT_MAX; h++) {
         struct skip_node **from = (struct skip_node **)(uintptr_t)before[h];
         out->head[h] = from[h];

@@ -97,27 +97,28 @@ static size_t skip_ascii(const char *p, size_t i, size_t n)
     return i;
 }
 
-static bool is_utf8(struct str s, bool has_nul)
+static bool is_utf8(struct str s, bool allow_nul)
 {
     size_t i = skip_ascii(s.p, 0, s.n);
     while (i < s.n) {
         unsigned char c = (unsigned char)s.p[i++];
         if (likely(c < 0x80)) {
-            if (c == 0 && !has_nul)
+            if (c == 0 && !allow_nul)
                 return false;
             continue;
         }
-        uint32_t min = 0, cp = 0;
-        int tail = utf8_tail(c, &min, &cp);
+        uint32_t min = 0, code_point = 0;
+        int tail = utf8_tail(c, &min, &code_point);
         if (tail < 0 || s.n - i < (size_t)tail)
             return false;
         for (int k = 0; k < tail; k++, i++) {
             unsigned char t = (unsigned char)s.p[i];
             if ((t & 0xC0) != 0x80)
                 return false;
-            cp = cp << 6 | (t & 0x3Fu);
+            code_point = code_point << 6 | (t & 0x3Fu);
         }
-        if (cp < min || cp > 0x10FFFF || (cp >= 0xD800 && cp <= 0xDFFF))
+        if (code_point < min || code_point > 0x10FFFF ||
+            (code_point >= 0xD800 && code_point <= 0xDFFF))
             return false;
         i = skip_ascii(s.p, i, s.n);
     }

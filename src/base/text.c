@@ -8,13 +8,13 @@
 
 #include "base/mem.h"
 
-#define MARK "\xEF\xBB\xBF" /* U+FEFF in UTF-8 */
+#define UTF8_BOM "\xEF\xBB\xBF" /* U+FEFF in UTF-8 */
 
 /* ---- encodings ---- */
 
 /* Returns the name of the encoding for iconv, or NULL for UTF-8.  Without a byte-order mark, a NUL
  * next to an ASCII character shows the byte order, because text never contains NUL. */
-static const char *encoding_of(struct str s)
+static const char *detect_encoding(struct str s)
 {
     static const struct {
         const char *mark;
@@ -32,7 +32,8 @@ static const char *encoding_of(struct str s)
     return s.p[0] && !s.p[1] ? "UTF-16LE" : !s.p[0] && s.p[1] ? "UTF-16BE" : NULL;
 }
 
-static int convert(const char *from, struct str s, struct buf *out, char error[TEXT_ERROR_MAX])
+static int convert_to_utf8(const char *from, struct str s, struct buf *out,
+                           char error[TEXT_ERROR_MAX])
 {
     iconv_t c = iconv_open("UTF-8", from);
     if (c == (iconv_t)-1) {
@@ -79,10 +80,10 @@ static void put_lines(struct str s, struct buf *out)
 int text_decode(struct str bytes, struct buf *out, char out_error[TEXT_ERROR_MAX])
 {
     struct buf utf8 = {0};
-    const char *from = encoding_of(bytes);
-    int r = from ? convert(from, bytes, &utf8, out_error) : 0;
+    const char *from = detect_encoding(bytes);
+    int r = from ? convert_to_utf8(from, bytes, &utf8, out_error) : 0;
     struct str s = from ? buf_str(&utf8) : bytes;
-    if (str_has_prefix(s, STR(MARK)))
+    if (str_has_prefix(s, STR(UTF8_BOM)))
         s = str_view(s.p + 3, s.n - 3);
     const char *nul = r == 0 && s.n ? memchr(s.p, 0, s.n) : NULL;
     if (nul) {
@@ -117,7 +118,7 @@ static const struct {
 
 /* Returns the length and the code point of the first character; length 1 and code point 0 for an
  * invalid byte. */
-static size_t character(struct str s, uint32_t *out)
+static size_t decode_character(struct str s, uint32_t *out)
 {
     uint8_t c = s.n ? (uint8_t)s.p[0] : 0;
     size_t n = c < 0x80 ? 1 : c >= 0xF0 ? 4 : c >= 0xE0 ? 3 : 2;
@@ -142,7 +143,7 @@ bool text_lookalike_find(struct str s, struct text_lookalike *out)
 {
     for (size_t i = 0, n; i < s.n; i += n) {
         uint32_t code;
-        n = character(str_view(s.p + i, s.n - i), &code);
+        n = decode_character(str_view(s.p + i, s.n - i), &code);
         const char *name = lookalike_name(code);
         if (!name)
             continue;
@@ -152,23 +153,24 @@ bool text_lookalike_find(struct str s, struct text_lookalike *out)
     return false;
 }
 
+/* Finds a lookalike that is the first or the last character of s. */
 bool text_lookalike_around(struct str s, struct text_lookalike *out)
 {
-    size_t last = s.n;
-    while (last > 0 && ((uint8_t)s.p[--last] & 0xC0) == 0x80)
+    size_t last_char_at = s.n;
+    while (last_char_at > 0 && ((uint8_t)s.p[--last_char_at] & 0xC0) == 0x80)
         ;
     if (text_lookalike_find(s, out) && out->at == 0)
         return true;
-    if (!text_lookalike_find(str_view(s.p + last, s.n - last), out))
+    if (!text_lookalike_find(str_view(s.p + last_char_at, s.n - last_char_at), out))
         return false;
-    out->at += last;
+    out->at += last_char_at;
     return true;
 }
 
 void text_character_name(struct str s, char out[TEXT_ERROR_MAX])
 {
     uint32_t code;
-    (void)character(s, &code);
+    (void)decode_character(s, &code);
     const char *name = lookalike_name(code);
     if (code == 0)
         snprintf(out, TEXT_ERROR_MAX, "a byte that is not UTF-8");
@@ -190,13 +192,13 @@ void text_character_say(struct str line, size_t at, char out[TEXT_ERROR_MAX])
 
 bool text_value_check(struct str line, struct str value, char out_error[TEXT_ERROR_MAX])
 {
-    struct text_lookalike odd;
+    struct text_lookalike lookalike;
     size_t at = SIZE_MAX;
-    if (text_lookalike_around(value, &odd))
-        at = odd.at;
+    if (text_lookalike_around(value, &lookalike))
+        at = lookalike.at;
     for (size_t i = 0; i < value.n && at == SIZE_MAX;) {
         uint32_t code;
-        size_t n = character(str_view(value.p + i, value.n - i), &code);
+        size_t n = decode_character(str_view(value.p + i, value.n - i), &code);
         if (code == 0)
             at = i;
         i += n;
