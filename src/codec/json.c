@@ -8,12 +8,12 @@
 
 #include "base/escape.h"
 
-static json_t *in(const struct codec_json *j)
+static json_t *to_jansson(const struct codec_json *j)
 {
     return (json_t *)(uintptr_t)j;
 }
 
-static const struct codec_json *out(const json_t *j)
+static const struct codec_json *from_jansson(const json_t *j)
 {
     return (const struct codec_json *)j;
 }
@@ -31,7 +31,7 @@ struct codec_json *codec_json_parse(struct str text, char out_error[CODEC_JSON_E
 
 struct codec_json *codec_json_free(struct codec_json *j)
 {
-    json_decref(in(j));
+    json_decref(to_jansson(j));
     return NULL;
 }
 
@@ -39,7 +39,7 @@ enum codec_json_kind codec_json_kind(const struct codec_json *j)
 {
     if (j == NULL)
         return CODEC_JSON_NULL;
-    switch (json_typeof(in(j))) {
+    switch (json_typeof(to_jansson(j))) {
     case JSON_OBJECT:
         return CODEC_JSON_OBJECT;
     case JSON_ARRAY:
@@ -60,51 +60,53 @@ enum codec_json_kind codec_json_kind(const struct codec_json *j)
 
 const struct codec_json *codec_json_get(const struct codec_json *j, const char *key)
 {
-    return out(json_object_get(in(j), key));
+    return from_jansson(json_object_get(to_jansson(j), key));
 }
 
 size_t codec_json_count(const struct codec_json *j)
 {
-    return json_is_object(in(j)) ? json_object_size(in(j)) : json_array_size(in(j));
+    return json_is_object(to_jansson(j)) ? json_object_size(to_jansson(j))
+                                         : json_array_size(to_jansson(j));
 }
 
 const struct codec_json *codec_json_at(const struct codec_json *j, size_t i)
 {
-    return out(json_array_get(in(j), i));
+    return from_jansson(json_array_get(to_jansson(j), i));
 }
 
 struct str codec_json_text(const struct codec_json *j)
 {
-    const char *p = json_string_value(in(j));
-    return str_view(p, p ? json_string_length(in(j)) : 0);
+    const char *p = json_string_value(to_jansson(j));
+    return str_view(p, p ? json_string_length(to_jansson(j)) : 0);
 }
 
 double codec_json_number(const struct codec_json *j)
 {
-    return json_number_value(in(j));
+    return json_number_value(to_jansson(j));
 }
 
 uint64_t codec_json_u64(const struct codec_json *j)
 {
-    if (json_is_integer(in(j)))
-        return json_integer_value(in(j)) > 0 ? (uint64_t)json_integer_value(in(j)) : 0;
-    double d = json_real_value(in(j));
+    if (json_is_integer(to_jansson(j)))
+        return json_integer_value(to_jansson(j)) > 0 ? (uint64_t)json_integer_value(to_jansson(j))
+                                                     : 0;
+    double d = json_real_value(to_jansson(j));
     return d > 0 && d < 1.8e19 ? (uint64_t)d : 0;
 }
 
 bool codec_json_bool(const struct codec_json *j)
 {
-    return json_is_true(in(j));
+    return json_is_true(to_jansson(j));
 }
 
 bool codec_json_next(const struct codec_json *j, void **at, struct str *out_key,
                      const struct codec_json **out_value)
 {
-    *at = *at ? json_object_iter_next(in(j), *at) : json_object_iter(in(j));
+    *at = *at ? json_object_iter_next(to_jansson(j), *at) : json_object_iter(to_jansson(j));
     if (*at == NULL)
         return false;
     *out_key = str_of(json_object_iter_key(*at));
-    *out_value = out(json_object_iter_value(*at));
+    *out_value = from_jansson(json_object_iter_value(*at));
     return true;
 }
 
@@ -142,7 +144,7 @@ void codec_json_put_payload(struct buf *b, struct str payload, size_t bytes_max)
 {
     size_t n = payload.n < bytes_max ? payload.n : bytes_max;
     while (n < payload.n && n > 0 && (payload.p[n] & 0xC0) == 0x80)
-        n--; /* a character is not cut */
+        n--; /* do not cut within a UTF-8 character */
     payload.n = n;
     if (str_is_utf8_text(payload)) {
         buf_put_str(b, STR("\"payload\":"));
@@ -153,7 +155,7 @@ void codec_json_put_payload(struct buf *b, struct str payload, size_t bytes_max)
     }
 }
 
-static int print_some(const char *p, size_t n, void *arg)
+static int on_dump(const char *p, size_t n, void *arg)
 {
     buf_put(arg, p, n);
     return 0;
@@ -162,6 +164,6 @@ static int print_some(const char *p, size_t n, void *arg)
 void codec_json_print(const struct codec_json *j, struct buf *b)
 {
     if (j != NULL)
-        (void)json_dump_callback(in(j), print_some, b,
+        (void)json_dump_callback(to_jansson(j), on_dump, b,
                                  JSON_COMPACT | JSON_SORT_KEYS | JSON_ENCODE_ANY);
 }

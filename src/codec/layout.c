@@ -1,26 +1,26 @@
 /* Encodes and decodes structs as records.  SPDX-License-Identifier: Apache-2.0 */
 #include "codec/layout.h"
 
-static void put_u64(struct buf *out, uint32_t tag, uint64_t v)
+static void put_nonzero(struct buf *out, uint32_t tag, uint64_t v)
 {
     if (v > 0)
         codec_record_u64(out, tag, v);
 }
 
-static void put(struct buf *out, uint32_t tag, enum codec_layout_type type, const void *from)
+static void put_member(struct buf *out, uint32_t tag, enum codec_layout_type type, const void *from)
 {
     switch (type) {
     case CODEC_LAYOUT_U64:
-        put_u64(out, tag, *(const uint64_t *)from);
+        put_nonzero(out, tag, *(const uint64_t *)from);
         break;
     case CODEC_LAYOUT_U32:
-        put_u64(out, tag, *(const uint32_t *)from);
+        put_nonzero(out, tag, *(const uint32_t *)from);
         break;
     case CODEC_LAYOUT_U8:
-        put_u64(out, tag, *(const uint8_t *)from);
+        put_nonzero(out, tag, *(const uint8_t *)from);
         break;
     case CODEC_LAYOUT_BOOL:
-        put_u64(out, tag, *(const bool *)from);
+        put_nonzero(out, tag, *(const bool *)from);
         break;
     case CODEC_LAYOUT_STR:
         if (((const struct str *)from)->n > 0)
@@ -39,10 +39,11 @@ void codec_layout_put(struct buf *out, const struct codec_layout *layout, size_t
                       const void *from)
 {
     for (size_t i = 0; i < count; i++)
-        put(out, layout[i].tag, layout[i].type, (const uint8_t *)from + layout[i].at);
+        put_member(out, layout[i].tag, layout[i].type, (const uint8_t *)from + layout[i].at);
 }
 
-static bool get(const struct codec_field *f, enum codec_layout_type type, void *to)
+/* Stores a field in the member at `to`. Returns false if its type or size does not fit. */
+static bool read_member(const struct codec_field *f, enum codec_layout_type type, void *to)
 {
     bool is_bytes = type == CODEC_LAYOUT_STR || type == CODEC_LAYOUT_UUID;
     if (f->is_bytes != is_bytes)
@@ -84,7 +85,7 @@ bool codec_layout_get(struct codec_cursor c, const struct codec_layout *layout, 
             next = next < count ? next : 0;
             if (layout[next].tag != f.tag)
                 continue;
-            if (!get(&f, layout[next].type, (uint8_t *)to + layout[next].at))
+            if (!read_member(&f, layout[next].type, (uint8_t *)to + layout[next].at))
                 return false;
             next++;
             break;

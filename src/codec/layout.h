@@ -22,7 +22,7 @@ enum codec_layout_type {
 struct codec_layout {
     uint32_t tag;
     enum codec_layout_type type;
-    size_t at;
+    size_t at; /* offset of the member in the struct */
 };
 
 /* One row of the table.  The type of the member determines the encoding. */
@@ -44,7 +44,7 @@ struct codec_layout {
 void codec_layout_put(struct buf *out, const struct codec_layout *layout, size_t count,
                       const void *from);
 
-/* Reads the fields from c, which must be behind the header of the record.  A missing field leaves
+/* Reads the fields from c, which must be after the header of the record.  A missing field leaves
  * its member unchanged.  Returns false when the data are damaged or a value is too large; *to may
  * then be partially filled. */
 must_use bool codec_layout_get(struct codec_cursor c, const struct codec_layout *layout,

@@ -39,7 +39,7 @@ bool codec_mqtt_reason_fits(unsigned reason, unsigned type)
 }
 
 /* The required flags of a packet type: 0xFF for PUBLISH (variable), 0xFE for an invalid type. */
-static uint8_t flags_of(unsigned type)
+static uint8_t required_flags(unsigned type)
 {
     static const uint8_t flags[16] = {
         [0] = 0xFE,
@@ -50,6 +50,7 @@ static uint8_t flags_of(unsigned type)
     return flags[type];
 }
 
+/* Parses the fixed header of the first packet in `in`. Returns 0 when the whole packet is there. */
 int codec_mqtt_frame(struct str in, size_t len_max, struct codec_mqtt_packet *out)
 {
     const uint8_t *p = (const uint8_t *)in.p;
@@ -59,12 +60,12 @@ int codec_mqtt_frame(struct str in, size_t len_max, struct codec_mqtt_packet *ou
         return CODEC_MQTT_E_MORE;
     out->type = p[0] >> 4;
     out->flags = p[0] & 0x0F;
-    uint8_t want = flags_of(out->type);
-    if (want != 0xFF && want != out->flags) {
+    uint8_t required = required_flags(out->type);
+    if (required != 0xFF && required != out->flags) {
         out->why = out->type == 0 ? "packet type 0" : "MQTT-2.1.3-1: reserved flags";
         return CODEC_MQTT_E_MALFORMED;
     }
-    size_t body = 0, at = 1;
+    size_t remaining_len = 0, at = 1;
     for (unsigned shift = 0;; shift += 7) {
         if (at == 5) {
             out->why = "MQTT5 1.5.5: length longer than 4 bytes";
@@ -73,20 +74,20 @@ int codec_mqtt_frame(struct str in, size_t len_max, struct codec_mqtt_packet *ou
         if (at == in.n)
             return CODEC_MQTT_E_MORE;
         uint8_t b = p[at++];
-        body |= (size_t)(b & 0x7F) << shift;
+        remaining_len |= (size_t)(b & 0x7F) << shift;
         if (b < 0x80) {
             out->is_padded = b == 0 && at > 2;
             break;
         }
     }
-    out->len = at + body;
+    out->len = at + remaining_len;
     if (out->len > len_max) {
         out->why = "longer than the Maximum Packet Size";
         return CODEC_MQTT_E_TOO_LARGE;
     }
     if (out->len > in.n)
         return CODEC_MQTT_E_MORE;
-    out->body = str_view(p + at, body);
+    out->body = str_view(p + at, remaining_len);
     return 0;
 }
 
@@ -97,6 +98,7 @@ size_t codec_mqtt_packet_len(const uint8_t *p, size_t n)
     return packet.len;
 }
 
+/* Finds control characters and non-characters in UTF-8 (MQTT5 1.5.4). */
 bool codec_mqtt_has_control(struct str s)
 {
     for (size_t i = 0; i < s.n; i++) {
@@ -121,8 +123,9 @@ static int refuse(struct codec_mqtt_packet *p, int reason, const char *why)
     return reason;
 }
 
-/* Decodes the properties of a PUBLISH.  c is behind the packet identifier. */
-static int publish_props(struct codec_mqtt_packet *p, struct codec_cursor *c, struct codec_mqtt_publish *out)
+/* Decodes the properties of a PUBLISH.  c is after the packet identifier. */
+static int publish_props_decode(struct codec_mqtt_packet *p, struct codec_cursor *c,
+                                struct codec_mqtt_publish *out)
 {
     uint32_t n = codec_mqtt_varint_get(c);
     out->block = codec_cursor_bytes(c, n);
@@ -131,7 +134,7 @@ static int publish_props(struct codec_mqtt_packet *p, struct codec_cursor *c, st
     if (n == 0)
         return 0;
     struct codec_mqtt_props props;
-    int r = codec_mqtt_props_decode(out->block, IN(PUBLISH), &props, &out->travel_len, &p->why);
+    int r = codec_mqtt_props_decode(out->block, IN(PUBLISH), &props, &out->forwarded_len, &p->why);
     if (r != 0)
         return r;
     out->has_props = true;
@@ -162,16 +165,16 @@ int codec_mqtt_publish_decode(struct codec_mqtt_packet *p, unsigned version, str
         return refuse(p, CODEC_MQTT_RC_PROTOCOL_ERROR, "MQTT-3.3.1-2: DUP with QoS 0");
     if (unlikely(end - at < 2))
         return refuse(p, CODEC_MQTT_RC_MALFORMED_PACKET, "topic length");
-    size_t n = (size_t)at[0] << 8 | at[1], head = n + (out->qos > 0 ? 4 : 2);
-    if (unlikely((size_t)(end - at) < head))
+    size_t topic_len = (size_t)at[0] << 8 | at[1], head_len = topic_len + (out->qos > 0 ? 4 : 2);
+    if (unlikely((size_t)(end - at) < head_len))
         return refuse(p, CODEC_MQTT_RC_MALFORMED_PACKET, "shorter than its topic");
-    out->topic = str_view(at + 2, n);
+    out->topic = str_view(at + 2, topic_len);
     if (out->qos > 0) {
-        out->packet_id = (uint16_t)(at[head - 2] << 8 | at[head - 1]);
+        out->packet_id = (uint16_t)(at[head_len - 2] << 8 | at[head_len - 1]);
         if (unlikely(out->packet_id == 0))
             return refuse(p, CODEC_MQTT_RC_PROTOCOL_ERROR, "MQTT-2.2.1-3: packet identifier 0");
     }
-    at += head;
+    at += head_len;
     if (version == CODEC_MQTT_V5) {
         if (unlikely(p->is_padded || at == end))
             return refuse(p, CODEC_MQTT_RC_MALFORMED_PACKET, "property length");
@@ -179,7 +182,7 @@ int codec_mqtt_publish_decode(struct codec_mqtt_packet *p, unsigned version, str
             at++;
         } else {
             struct codec_cursor c = {at, end, false};
-            int r = publish_props(p, &c, out);
+            int r = publish_props_decode(p, &c, out);
             if (r != 0)
                 return r;
             at = c.p;
@@ -191,5 +194,5 @@ int codec_mqtt_publish_decode(struct codec_mqtt_packet *p, unsigned version, str
 
 struct str codec_mqtt_publish_props(const struct codec_mqtt_publish *p, struct buf *scratch)
 {
-    return codec_mqtt_props_forwarded(p->block, p->travel_len, scratch);
+    return codec_mqtt_props_forwarded(p->block, p->forwarded_len, scratch);
 }

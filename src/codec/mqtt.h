@@ -143,7 +143,7 @@ struct codec_mqtt_publish {
     uint16_t topic_alias;    /* if has_alias; the decoder rejects 0 (0x94) */
     uint32_t expiry_sec;     /* if has_expiry */
     struct str block;        /* the property block */
-    size_t travel_len;       /* length of the properties that are forwarded with the message */
+    size_t forwarded_len;    /* length of the properties that are forwarded with the message */
     struct str response_topic; /* p NULL: none; checked only for UTF-8 */
     /* the first Subscription Identifier, which only servers send; 0: none */
     uint32_t sub_id;

@@ -16,29 +16,30 @@ static int malformed(struct codec_mqtt_packet *p)
     return refuse(p, CODEC_MQTT_RC_MALFORMED_PACKET, why);
 }
 
-static unsigned where_of(const struct codec_mqtt_packet *p)
+static unsigned packet_bit_of(const struct codec_mqtt_packet *p)
 {
     return 1u << p->type;
 }
 
 /* Reads a property length and the properties. */
-static int props_decode(struct codec_mqtt_packet *p, struct codec_cursor *c, unsigned where,
-                        struct codec_mqtt_props *out, size_t *out_travel_len)
+static int props_decode(struct codec_mqtt_packet *p, struct codec_cursor *c, unsigned packet_bit,
+                        struct codec_mqtt_props *out, size_t *out_forwarded_len)
 {
     uint32_t n = codec_mqtt_varint_get(c);
     struct str block = codec_cursor_bytes(c, n);
     if (c->bad || p->is_padded)
         return malformed(p);
-    return codec_mqtt_props_decode(block, where, out, out_travel_len, &p->why);
+    return codec_mqtt_props_decode(block, packet_bit, out, out_forwarded_len, &p->why);
 }
 
-static void no_props(struct codec_mqtt_props *out)
+static void props_clear(struct codec_mqtt_props *out)
 {
     out->has = 0;
     out->user = str_view("", 0);
     out->user_count = 0;
 }
 
+/* Reads the will of a CONNECT into out->will. flags are the Connect Flags. */
 static int will_decode(struct codec_mqtt_packet *p, struct codec_cursor *c, struct buf *scratch, unsigned flags,
                        struct codec_mqtt_connect *out)
 {
@@ -49,11 +50,11 @@ static int will_decode(struct codec_mqtt_packet *p, struct codec_cursor *c, stru
     w->props = str_view("", 0);
     if (out->version == CODEC_MQTT_V5) {
         struct codec_mqtt_props props;
-        size_t travel_len;
-        int r = props_decode(p, c, WILL, &props, &travel_len);
+        size_t forwarded_len;
+        int r = props_decode(p, c, WILL, &props, &forwarded_len);
         if (r != 0)
             return r;
-        w->props = codec_mqtt_props_forwarded(props.user, travel_len, scratch);
+        w->props = codec_mqtt_props_forwarded(props.user, forwarded_len, scratch);
         if (CODEC_MQTT_HAS(&props, WILL_DELAY_INTERVAL))
             w->delay_sec = props.will_delay_sec;
         w->has_expiry = CODEC_MQTT_HAS(&props, MESSAGE_EXPIRY_INTERVAL);
@@ -76,19 +77,22 @@ static int version_decode(struct codec_mqtt_packet *p, struct codec_cursor *c, s
     uint8_t level = codec_cursor_u8(c);
     if (c->bad)
         return malformed(p);
-    bool is_old = str_eq(name, STR("MQIsdp")), is_new = str_eq(name, STR("MQTT"));
-    if (!is_old && !is_new)
+    bool is_v31_name = str_eq(name, STR("MQIsdp")), is_mqtt_name = str_eq(name, STR("MQTT"));
+    if (!is_v31_name && !is_mqtt_name)
         return refuse(p, CODEC_MQTT_RC_UNSUPPORTED_PROTOCOL_VERSION, "MQTT-3.1.2-1: protocol name");
     out->version = level;
-    out->is_bridge = level == (is_old ? CODEC_MQTT_V31 | BRIDGE_BIT : CODEC_MQTT_V311 | BRIDGE_BIT);
+    out->is_bridge =
+        level == (is_v31_name ? CODEC_MQTT_V31 | BRIDGE_BIT : CODEC_MQTT_V311 | BRIDGE_BIT);
     if (out->is_bridge)
         out->version = level = (uint8_t)(level & ~BRIDGE_BIT);
-    if (is_old ? level != CODEC_MQTT_V31 : level != CODEC_MQTT_V311 && level != CODEC_MQTT_V5)
+    if (is_v31_name ? level != CODEC_MQTT_V31 : level != CODEC_MQTT_V311 && level != CODEC_MQTT_V5)
         return refuse(p, CODEC_MQTT_RC_UNSUPPORTED_PROTOCOL_VERSION, "MQTT-3.1.2-2: protocol level");
     return 0;
 }
 
-static int flags_check(struct codec_mqtt_packet *p, unsigned version, unsigned flags)
+/* Checks the Connect Flags: 0x01 reserved, 0x04 will, 0x18 will QoS, 0x20 will retain, 0x40
+ * password, 0x80 user name. */
+static int connect_flags_check(struct codec_mqtt_packet *p, unsigned version, unsigned flags)
 {
     /* MQTT 3.1 does not define these bits, and old devices set them. */
     if (version == CODEC_MQTT_V31)
@@ -107,7 +111,7 @@ static int flags_check(struct codec_mqtt_packet *p, unsigned version, unsigned f
 int codec_mqtt_connect_decode(struct codec_mqtt_packet *p, struct buf *scratch, struct codec_mqtt_connect *out)
 {
     struct codec_cursor c = codec_cursor_of(p->body);
-    size_t travel_len;
+    size_t forwarded_len;
     memset(out, 0, sizeof *out);
     int r = version_decode(p, &c, out);
     if (r != 0)
@@ -116,14 +120,14 @@ int codec_mqtt_connect_decode(struct codec_mqtt_packet *p, struct buf *scratch, 
     out->keep_alive_sec = codec_cursor_u16(&c);
     if (c.bad)
         return malformed(p);
-    r = flags_check(p, out->version, flags);
+    r = connect_flags_check(p, out->version, flags);
     if (r != 0)
         return r;
     out->is_clean = (flags & 0x02) != 0;
     out->has_will = (flags & 0x04) != 0;
-    no_props(&out->props);
+    props_clear(&out->props);
     if (out->version == CODEC_MQTT_V5) {
-        r = props_decode(p, &c, IN(CONNECT), &out->props, &travel_len);
+        r = props_decode(p, &c, IN(CONNECT), &out->props, &forwarded_len);
         if (r != 0)
             return r;
     }
@@ -134,11 +138,11 @@ int codec_mqtt_connect_decode(struct codec_mqtt_packet *p, struct buf *scratch, 
             return r;
     }
     /* MQTT 3.1: the remaining length takes precedence over the flags for user name and password. */
-    bool is_lax = out->version == CODEC_MQTT_V31;
-    out->has_username = (flags & 0x80) != 0 && !(is_lax && c.p == c.end && !c.bad);
+    bool is_v31 = out->version == CODEC_MQTT_V31;
+    out->has_username = (flags & 0x80) != 0 && !(is_v31 && c.p == c.end && !c.bad);
     if (out->has_username)
         out->username = codec_cursor_str16(&c);
-    out->has_password = (flags & 0x40) != 0 && !(is_lax && c.p == c.end && !c.bad);
+    out->has_password = (flags & 0x40) != 0 && !(is_v31 && c.p == c.end && !c.bad);
     if (out->has_password)
         out->password = codec_cursor_str16(&c);
     return c.bad || c.p != c.end ? malformed(p) : 0;
@@ -147,16 +151,16 @@ int codec_mqtt_connect_decode(struct codec_mqtt_packet *p, struct buf *scratch, 
 int codec_mqtt_connack_decode(struct codec_mqtt_packet *p, unsigned version, struct codec_mqtt_connack *out)
 {
     struct codec_cursor c = codec_cursor_of(p->body);
-    size_t travel_len;
+    size_t forwarded_len;
     int r = 0;
     unsigned flags = codec_cursor_u8(&c);
     out->reason = codec_cursor_u8(&c);
     out->is_session_present = (flags & 1) != 0;
-    no_props(&out->props);
+    props_clear(&out->props);
     if (c.bad || (flags & ~1u) != 0)
         return malformed(p);
     if (version == CODEC_MQTT_V5)
-        r = props_decode(p, &c, where_of(p), &out->props, &travel_len);
+        r = props_decode(p, &c, packet_bit_of(p), &out->props, &forwarded_len);
     if (r != 0)
         return r;
     bool is_known = version == CODEC_MQTT_V5 ? codec_mqtt_reason_fits(out->reason, p->type) : out->reason <= 5;
@@ -165,12 +169,13 @@ int codec_mqtt_connack_decode(struct codec_mqtt_packet *p, unsigned version, str
     return c.p != c.end ? malformed(p) : 0;
 }
 
+/* Decodes PUBACK, PUBREC, PUBREL or PUBCOMP. The reason code and the properties are optional. */
 int codec_mqtt_ack_decode(struct codec_mqtt_packet *p, unsigned version, struct codec_mqtt_ack *out)
 {
     struct codec_cursor c = codec_cursor_of(p->body);
-    size_t travel_len;
+    size_t forwarded_len;
     out->reason = 0;
-    no_props(&out->props);
+    props_clear(&out->props);
     out->packet_id = codec_cursor_u16(&c);
     if (c.bad || (version == CODEC_MQTT_V5 ? p->is_padded : c.p != c.end))
         return malformed(p);
@@ -183,7 +188,7 @@ int codec_mqtt_ack_decode(struct codec_mqtt_packet *p, unsigned version, struct 
         return refuse(p, CODEC_MQTT_RC_PROTOCOL_ERROR, "MQTT-3.4.2-1: reason code");
     if (c.p == c.end)
         return 0;
-    int r = props_decode(p, &c, where_of(p), &out->props, &travel_len);
+    int r = props_decode(p, &c, packet_bit_of(p), &out->props, &forwarded_len);
     return r != 0 ? r : c.p != c.end ? malformed(p) : 0;
 }
 
@@ -202,17 +207,17 @@ static int options_check(struct codec_mqtt_packet *p, unsigned version, unsigned
 int codec_mqtt_subscribe_decode(struct codec_mqtt_packet *p, unsigned version, struct codec_mqtt_subscribe *out)
 {
     struct codec_cursor c = codec_cursor_of(p->body);
-    size_t travel_len;
+    size_t forwarded_len;
     int r = 0;
     out->count = 0;
-    no_props(&out->props);
+    props_clear(&out->props);
     out->packet_id = codec_cursor_u16(&c);
     if (c.bad)
         return malformed(p);
     if (out->packet_id == 0)
         return refuse(p, CODEC_MQTT_RC_PROTOCOL_ERROR, "MQTT-2.2.1-3: packet identifier 0");
     if (version == CODEC_MQTT_V5)
-        r = props_decode(p, &c, where_of(p), &out->props, &travel_len);
+        r = props_decode(p, &c, packet_bit_of(p), &out->props, &forwarded_len);
     if (r != 0)
         return r;
     out->list = str_view(c.p, codec_cursor_left(&c));
@@ -252,12 +257,12 @@ bool codec_mqtt_sub_next(struct str *rest, unsigned type, struct codec_mqtt_sub 
 int codec_mqtt_suback_decode(struct codec_mqtt_packet *p, unsigned version, struct codec_mqtt_suback *out)
 {
     struct codec_cursor c = codec_cursor_of(p->body);
-    size_t travel_len;
+    size_t forwarded_len;
     int r = 0;
-    no_props(&out->props);
+    props_clear(&out->props);
     out->packet_id = codec_cursor_u16(&c);
     if (version == CODEC_MQTT_V5)
-        r = props_decode(p, &c, where_of(p), &out->props, &travel_len);
+        r = props_decode(p, &c, packet_bit_of(p), &out->props, &forwarded_len);
     if (r != 0)
         return r;
     out->codes = str_view(c.p, codec_cursor_left(&c));
@@ -274,12 +279,13 @@ int codec_mqtt_suback_decode(struct codec_mqtt_packet *p, unsigned version, stru
     return 0;
 }
 
+/* Decodes DISCONNECT or AUTH. The reason code and the properties are optional. */
 int codec_mqtt_reasoned_decode(struct codec_mqtt_packet *p, unsigned version, struct codec_mqtt_reasoned *out)
 {
     struct codec_cursor c = codec_cursor_of(p->body);
-    size_t travel_len;
+    size_t forwarded_len;
     out->reason = 0;
-    no_props(&out->props);
+    props_clear(&out->props);
     if (version != CODEC_MQTT_V5) {
         if (p->type == CODEC_MQTT_AUTH)
             return refuse(p, CODEC_MQTT_RC_MALFORMED_PACKET, "AUTH before MQTT 5.0");
@@ -294,7 +300,7 @@ int codec_mqtt_reasoned_decode(struct codec_mqtt_packet *p, unsigned version, st
         return refuse(p, CODEC_MQTT_RC_PROTOCOL_ERROR, "MQTT-3.14.2-1: reason code");
     if (c.p == c.end)
         return 0;
-    int r = props_decode(p, &c, where_of(p), &out->props, &travel_len);
+    int r = props_decode(p, &c, packet_bit_of(p), &out->props, &forwarded_len);
     return r != 0 ? r : c.p != c.end ? malformed(p) : 0;
 }
 

@@ -8,72 +8,75 @@
 
 #define HEAD_MAX 5 /* fixed header: type and up to four bytes for the length */
 
-static void head_put(struct buf *b, unsigned type, unsigned flags, size_t body)
+static void fixed_header_put(struct buf *b, unsigned type, unsigned flags, size_t body_len)
 {
-    (void)buf_reserve(b, HEAD_MAX + body);
+    (void)buf_reserve(b, HEAD_MAX + body_len);
     uint8_t *at = b->p + b->n;
     *at++ = (uint8_t)(type << 4 | flags);
-    at = codec_mqtt_varint_put(at, (uint32_t)body);
+    at = codec_mqtt_varint_put(at, (uint32_t)body_len);
     b->n = (size_t)(at - b->p);
 }
 
-static size_t packet_len(size_t body)
+static size_t packet_len(size_t body_len)
 {
-    return 1 + codec_mqtt_varint_len((uint32_t)body) + body;
+    return 1 + codec_mqtt_varint_len((uint32_t)body_len) + body_len;
 }
 
-static bool is_over(const struct codec_mqtt_peer *peer, size_t body)
+static bool is_too_large(const struct codec_mqtt_peer *peer, size_t body_len)
 {
-    return body > CODEC_MQTT_PACKET_MAX - HEAD_MAX ||
-           (peer->packet_len_max != 0 && packet_len(body) > peer->packet_len_max);
+    return body_len > CODEC_MQTT_PACKET_MAX - HEAD_MAX ||
+           (peer->packet_len_max != 0 && packet_len(body_len) > peer->packet_len_max);
 }
 
 /* The properties to write, after the packet size was checked. */
-struct plan {
-    uint64_t mask;
-    bool has_user;
-    size_t props; /* length of the properties, without their length field */
-    size_t body;  /* length of the packet body */
+struct props_plan {
+    uint64_t mask;    /* CODEC_MQTT_BIT of the properties that may be written */
+    bool has_user;    /* write the User Properties */
+    size_t props_len; /* without their length field */
+    size_t body_len;  /* the Remaining Length */
 };
 
-static void plan_set(struct plan *plan, const struct codec_mqtt_props *p, size_t fixed, uint64_t mask, bool has_user)
+static void plan_set(struct props_plan *plan, const struct codec_mqtt_props *p, size_t base_len,
+                     uint64_t mask, bool has_user)
 {
     plan->mask = mask;
     plan->has_user = has_user;
-    plan->props = codec_mqtt_props_len(p, mask, has_user);
-    plan->body = fixed + codec_mqtt_varint_len((uint32_t)plan->props) + plan->props;
+    plan->props_len = codec_mqtt_props_len(p, mask, has_user);
+    plan->body_len = base_len + codec_mqtt_varint_len((uint32_t)plan->props_len) + plan->props_len;
 }
 
-/* fixed: length of the body without the properties and their length field. */
-static int plan_make(const struct codec_mqtt_peer *peer, const struct codec_mqtt_props *p, size_t fixed,
-                     struct plan *out)
+/* Chooses the properties that fit the peer's Maximum Packet Size: omits the Reason String first,
+ * then the User Properties. base_len is the body without the properties and their length. */
+static int plan_fit(const struct codec_mqtt_peer *peer, const struct codec_mqtt_props *p,
+                    size_t base_len, struct props_plan *out)
 {
     if (peer->version != CODEC_MQTT_V5) {
-        *out = (struct plan){.body = fixed};
-        return is_over(peer, fixed) ? CODEC_MQTT_ENCODE_E_TOO_LARGE : 0;
+        *out = (struct props_plan){.body_len = base_len};
+        return is_too_large(peer, base_len) ? CODEC_MQTT_ENCODE_E_TOO_LARGE : 0;
     }
-    plan_set(out, p, fixed, UINT64_MAX, true);
-    if (is_over(peer, out->body))
-        plan_set(out, p, fixed, ~CODEC_MQTT_BIT(REASON_STRING), true);
-    if (is_over(peer, out->body))
-        plan_set(out, p, fixed, ~CODEC_MQTT_BIT(REASON_STRING), false);
-    return is_over(peer, out->body) ? CODEC_MQTT_ENCODE_E_TOO_LARGE : 0;
+    plan_set(out, p, base_len, UINT64_MAX, true);
+    if (is_too_large(peer, out->body_len))
+        plan_set(out, p, base_len, ~CODEC_MQTT_BIT(REASON_STRING), true);
+    if (is_too_large(peer, out->body_len))
+        plan_set(out, p, base_len, ~CODEC_MQTT_BIT(REASON_STRING), false);
+    return is_too_large(peer, out->body_len) ? CODEC_MQTT_ENCODE_E_TOO_LARGE : 0;
 }
 
-static void props_put(struct buf *b, const struct codec_mqtt_props *p, const struct plan *plan)
+static void props_put(struct buf *b, const struct codec_mqtt_props *p,
+                      const struct props_plan *plan)
 {
     uint8_t len[4];
-    buf_put(b, len, (size_t)(codec_mqtt_varint_put(len, (uint32_t)plan->props) - len));
+    buf_put(b, len, (size_t)(codec_mqtt_varint_put(len, (uint32_t)plan->props_len) - len));
     codec_mqtt_props_put(b, p, plan->mask, plan->has_user);
 }
 
 int codec_mqtt_connack_encode(struct buf *b, const struct codec_mqtt_peer *peer, const struct codec_mqtt_connack *c)
 {
-    struct plan plan;
-    int r = plan_make(peer, &c->props, 2, &plan);
+    struct props_plan plan;
+    int r = plan_fit(peer, &c->props, 2, &plan);
     if (r != 0)
         return r;
-    head_put(b, CODEC_MQTT_CONNACK, 0, plan.body);
+    fixed_header_put(b, CODEC_MQTT_CONNACK, 0, plan.body_len);
     buf_put_u8(b, c->is_session_present);
     buf_put_u8(b, c->reason);
     if (peer->version == CODEC_MQTT_V5)
@@ -81,7 +84,7 @@ int codec_mqtt_connack_encode(struct buf *b, const struct codec_mqtt_peer *peer,
     return 0;
 }
 
-static unsigned flags_of(unsigned type)
+static unsigned required_flags(unsigned type)
 {
     return type == CODEC_MQTT_PUBREL || type == CODEC_MQTT_SUBSCRIBE || type == CODEC_MQTT_UNSUBSCRIBE ? 2 : 0;
 }
@@ -94,24 +97,24 @@ static bool has_props(const struct codec_mqtt_props *p)
 int codec_mqtt_ack_encode(struct buf *b, const struct codec_mqtt_peer *peer, unsigned type,
                           const struct codec_mqtt_ack *a)
 {
-    struct plan plan;
+    struct props_plan plan;
     if (peer->version != CODEC_MQTT_V5 || (a->reason == 0 && !has_props(&a->props))) {
-        if (is_over(peer, 2))
+        if (is_too_large(peer, 2))
             return CODEC_MQTT_ENCODE_E_TOO_LARGE;
         codec_mqtt_ack_put(b, type, a->packet_id);
         return 0;
     }
-    int r = plan_make(peer, &a->props, 3, &plan);
-    if (plan.props == 0) { /* the property length may be omitted */
-        plan.body = 3;
-        r = is_over(peer, 3) ? CODEC_MQTT_ENCODE_E_TOO_LARGE : 0;
+    int r = plan_fit(peer, &a->props, 3, &plan);
+    if (plan.props_len == 0) { /* the property length may be omitted */
+        plan.body_len = 3;
+        r = is_too_large(peer, 3) ? CODEC_MQTT_ENCODE_E_TOO_LARGE : 0;
     }
     if (r != 0)
         return r;
-    head_put(b, type, flags_of(type), plan.body);
+    fixed_header_put(b, type, required_flags(type), plan.body_len);
     buf_put_u16(b, a->packet_id);
     buf_put_u8(b, a->reason);
-    if (plan.props > 0)
+    if (plan.props_len > 0)
         props_put(b, &a->props, &plan);
     return 0;
 }
@@ -119,13 +122,13 @@ int codec_mqtt_ack_encode(struct buf *b, const struct codec_mqtt_peer *peer, uns
 int codec_mqtt_suback_encode(struct buf *b, const struct codec_mqtt_peer *peer, unsigned type,
                              const struct codec_mqtt_suback *s)
 {
-    struct plan plan;
+    struct props_plan plan;
     bool is_v5 = peer->version == CODEC_MQTT_V5;
     bool has_codes = is_v5 || type == CODEC_MQTT_SUBACK;
-    int r = plan_make(peer, &s->props, 2 + (has_codes ? s->codes.n : 0), &plan);
+    int r = plan_fit(peer, &s->props, 2 + (has_codes ? s->codes.n : 0), &plan);
     if (r != 0)
         return r;
-    head_put(b, type, 0, plan.body);
+    fixed_header_put(b, type, 0, plan.body_len);
     buf_put_u16(b, s->packet_id);
     if (is_v5)
         props_put(b, &s->props, &plan);
@@ -136,26 +139,27 @@ int codec_mqtt_suback_encode(struct buf *b, const struct codec_mqtt_peer *peer, 
     return 0;
 }
 
+/* Appends DISCONNECT or AUTH in its shortest form. */
 int codec_mqtt_reasoned_encode(struct buf *b, const struct codec_mqtt_peer *peer, unsigned type,
                                const struct codec_mqtt_reasoned *r)
 {
-    struct plan plan;
+    struct props_plan plan;
     if (peer->version != CODEC_MQTT_V5 || (r->reason == 0 && !has_props(&r->props))) {
-        if (is_over(peer, 0))
+        if (is_too_large(peer, 0))
             return CODEC_MQTT_ENCODE_E_TOO_LARGE;
-        head_put(b, type, 0, 0);
+        fixed_header_put(b, type, 0, 0);
         return 0;
     }
-    int e = plan_make(peer, &r->props, 1, &plan);
-    if (plan.props == 0 && type == CODEC_MQTT_DISCONNECT) { /* MQTT5 3.14.2.2.1 */
-        plan.body = 1;
-        e = is_over(peer, 1) ? CODEC_MQTT_ENCODE_E_TOO_LARGE : 0;
+    int e = plan_fit(peer, &r->props, 1, &plan);
+    if (plan.props_len == 0 && type == CODEC_MQTT_DISCONNECT) { /* MQTT5 3.14.2.2.1 */
+        plan.body_len = 1;
+        e = is_too_large(peer, 1) ? CODEC_MQTT_ENCODE_E_TOO_LARGE : 0;
     }
     if (e != 0)
         return e;
-    head_put(b, type, 0, plan.body);
+    fixed_header_put(b, type, 0, plan.body_len);
     buf_put_u8(b, r->reason);
-    if (plan.body > 1)
+    if (plan.body_len > 1)
         props_put(b, &r->props, &plan);
     return 0;
 }
@@ -184,7 +188,7 @@ static void will_props_put(struct buf *b, const struct codec_mqtt_will *w)
     buf_put_str(b, w->props);
 }
 
-static void connect_body(struct buf *b, const struct codec_mqtt_connect *c)
+static void connect_body_put(struct buf *b, const struct codec_mqtt_connect *c)
 {
     bool is_v5 = c->version == CODEC_MQTT_V5;
     unsigned flags = (c->is_clean ? 0x02u : 0) | (c->has_username ? 0x80u : 0) | (c->has_password ? 0x40u : 0);
@@ -195,7 +199,7 @@ static void connect_body(struct buf *b, const struct codec_mqtt_connect *c)
     buf_put_u8(b, (uint8_t)flags);
     buf_put_u16(b, c->keep_alive_sec);
     if (is_v5) {
-        struct plan plan;
+        struct props_plan plan;
         plan_set(&plan, &c->props, 0, UINT64_MAX, true);
         props_put(b, &c->props, &plan);
     }
@@ -215,11 +219,11 @@ static void connect_body(struct buf *b, const struct codec_mqtt_connect *c)
 int codec_mqtt_connect_encode(struct buf *b, const struct codec_mqtt_connect *c)
 {
     struct buf body = {0};
-    struct codec_mqtt_peer any = {.version = c->version};
-    connect_body(&body, c);
-    int r = is_over(&any, body.n) ? CODEC_MQTT_ENCODE_E_TOO_LARGE : 0;
+    struct codec_mqtt_peer unlimited_peer = {.version = c->version};
+    connect_body_put(&body, c);
+    int r = is_too_large(&unlimited_peer, body.n) ? CODEC_MQTT_ENCODE_E_TOO_LARGE : 0;
     if (r == 0) {
-        head_put(b, CODEC_MQTT_CONNECT, 0, body.n);
+        fixed_header_put(b, CODEC_MQTT_CONNECT, 0, body.n);
         buf_put_str(b, buf_str(&body));
     }
     buf_deinit(&body);
@@ -229,15 +233,15 @@ int codec_mqtt_connect_encode(struct buf *b, const struct codec_mqtt_connect *c)
 int codec_mqtt_subscribe_encode(struct buf *b, const struct codec_mqtt_peer *peer, unsigned type,
                                 const struct codec_mqtt_subscribe *s, const struct codec_mqtt_sub *sub)
 {
-    struct plan plan;
+    struct props_plan plan;
     bool has_options = type == CODEC_MQTT_SUBSCRIBE, is_v5 = peer->version == CODEC_MQTT_V5;
-    size_t fixed = 2;
+    size_t base_len = 2;
     for (uint32_t i = 0; i < s->count; i++)
-        fixed += 2 + sub[i].filter.n + has_options;
-    int r = plan_make(peer, &s->props, fixed, &plan);
+        base_len += 2 + sub[i].filter.n + has_options;
+    int r = plan_fit(peer, &s->props, base_len, &plan);
     if (r != 0)
         return r;
-    head_put(b, type, 2, plan.body);
+    fixed_header_put(b, type, 2, plan.body_len);
     buf_put_u16(b, s->packet_id);
     if (is_v5)
         props_put(b, &s->props, &plan);
@@ -274,7 +278,7 @@ static uint8_t *put_str(uint8_t *at, struct str s)
 }
 
 /* The length of the properties that differ between receivers. */
-static size_t hop_len(const struct codec_mqtt_delivery *d)
+static size_t delivery_props_len(const struct codec_mqtt_delivery *d)
 {
     size_t n = (d->has_expiry ? 5u : 0u) + (d->topic_alias != 0 ? 3u : 0u);
     for (size_t i = 0; i < d->sub_id_count; i++)
@@ -283,7 +287,7 @@ static size_t hop_len(const struct codec_mqtt_delivery *d)
 }
 
 /* Writes the properties that differ between receivers. */
-static uint8_t *hop_put(uint8_t *at, const struct codec_mqtt_delivery *d)
+static uint8_t *delivery_props_put(uint8_t *at, const struct codec_mqtt_delivery *d)
 {
     if (d->has_expiry) {
         *at++ = CODEC_MQTT_P_MESSAGE_EXPIRY_INTERVAL;
@@ -305,22 +309,22 @@ int codec_mqtt_publish_encode(struct buf *b, const struct codec_mqtt_peer *peer,
 {
     bool is_v5 = peer->version == CODEC_MQTT_V5;
     struct str topic = d->is_topic_omitted ? str_view("", 0) : m->topic;
-    size_t props = is_v5 ? hop_len(d) + m->props.n : 0;
-    size_t body = 2 + topic.n + (d->qos > 0 ? 2 : 0) + m->payload.n;
+    size_t props_len = is_v5 ? delivery_props_len(d) + m->props.n : 0;
+    size_t body_len = 2 + topic.n + (d->qos > 0 ? 2 : 0) + m->payload.n;
     must(topic.n <= UINT16_MAX);
     if (is_v5)
-        body += codec_mqtt_varint_len((uint32_t)props) + props;
-    if (is_over(peer, body))
+        body_len += codec_mqtt_varint_len((uint32_t)props_len) + props_len;
+    if (is_too_large(peer, body_len))
         return CODEC_MQTT_ENCODE_E_TOO_LARGE;
-    uint8_t *at = buf_reserve(b, HEAD_MAX + body);
+    uint8_t *at = buf_reserve(b, HEAD_MAX + body_len);
     *at++ = (uint8_t)(CODEC_MQTT_PUBLISH << 4 | (d->is_dup ? 8 : 0) | d->qos << 1 | d->is_retain);
-    at = codec_mqtt_varint_put(at, (uint32_t)body);
+    at = codec_mqtt_varint_put(at, (uint32_t)body_len);
     at = put_str(put_u16(at, (unsigned)topic.n), topic);
     if (d->qos > 0)
         at = put_u16(at, d->packet_id);
     if (is_v5) {
-        at = codec_mqtt_varint_put(at, (uint32_t)props);
-        at = put_str(hop_put(at, d), m->props);
+        at = codec_mqtt_varint_put(at, (uint32_t)props_len);
+        at = put_str(delivery_props_put(at, d), m->props);
     }
     at = put_str(at, m->payload);
     b->n = (size_t)(at - b->p);
@@ -341,27 +345,30 @@ void codec_mqtt_images_deinit(struct codec_mqtt_images *s)
     codec_mqtt_images_begin(s, NULL, 0);
 }
 
+/* Encodes the PUBLISH once for all receivers with this version, QoS and RETAIN, and records where
+ * each receiver's packet identifier goes. */
 void codec_mqtt_images_make(struct codec_mqtt_images *s, unsigned version, unsigned qos, bool is_retain)
 {
     bool is_v5 = version == CODEC_MQTT_V5;
-    struct codec_mqtt_peer any = {.version = (uint8_t)version};
+    struct codec_mqtt_peer unlimited_peer = {.version = (uint8_t)version};
     struct codec_mqtt_delivery d = {.qos = (uint8_t)qos, .is_retain = is_retain};
-    struct codec_mqtt_image *i = &s->image[is_v5][qos][is_retain];
+    struct codec_mqtt_image *image = &s->image[is_v5][qos][is_retain];
     if (s->msg->has_expiry && is_v5) {
         d.has_expiry = true;
         d.expiry_sec = codec_msg_left_sec(s->msg, s->wall_ms);
     }
     size_t at = s->bytes.n;
-    if (codec_mqtt_publish_encode(&s->bytes, &any, s->msg, &d) != 0 || s->bytes.n > UINT32_MAX)
+    if (codec_mqtt_publish_encode(&s->bytes, &unlimited_peer, s->msg, &d) != 0 ||
+        s->bytes.n > UINT32_MAX)
         return; /* no packet can be that long, so there is no such image */
-    i->at = (uint32_t)at;
-    i->n = (uint32_t)(s->bytes.n - at);
+    image->at = (uint32_t)at;
+    image->n = (uint32_t)(s->bytes.n - at);
     if (qos > 0) {
-        size_t behind = s->msg->payload.n;
+        size_t len_after_id = s->msg->payload.n;
         if (is_v5) {
-            size_t props = hop_len(&d) + s->msg->props.n;
-            behind += codec_mqtt_varint_len((uint32_t)props) + props;
+            size_t props_len = delivery_props_len(&d) + s->msg->props.n;
+            len_after_id += codec_mqtt_varint_len((uint32_t)props_len) + props_len;
         }
-        i->id_at = (uint32_t)(i->n - behind - 2);
+        image->id_at = (uint32_t)(image->n - len_after_id - 2);
     }
 }

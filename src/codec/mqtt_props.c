@@ -87,7 +87,7 @@ static void read_value(struct codec_cursor *c, enum prop_kind kind, void *to)
 }
 
 /* Returns why a value is forbidden, with the reason code for the response, or NULL. */
-static const char *forbidden(const struct codec_mqtt_props *p, int *out_reason)
+static const char *find_forbidden_value(const struct codec_mqtt_props *p, int *out_reason)
 {
     *out_reason = CODEC_MQTT_RC_PROTOCOL_ERROR;
 #define FLAG_ONLY(NAME, field) \
@@ -116,74 +116,79 @@ static const char *forbidden(const struct codec_mqtt_props *p, int *out_reason)
     return NULL;
 }
 
-int codec_mqtt_props_decode(struct str block, unsigned where, struct codec_mqtt_props *out,
-                            size_t *out_travel_len, const char **why)
+int codec_mqtt_props_decode(struct str block, unsigned packet_bit, struct codec_mqtt_props *out,
+                            size_t *out_forwarded_len, const char **why)
 {
     struct codec_cursor c = codec_cursor_of(block);
     int reason;
     out->has = 0;
     out->user = block;
     out->user_count = 0;
-    *out_travel_len = 0;
+    *out_forwarded_len = 0;
     while (c.p != c.end) {
         const uint8_t *at = c.p;
         uint32_t id = codec_mqtt_varint_get(&c);
         const struct prop_row *row = row_of(id);
         uint64_t bit = (uint64_t)1 << (id & 63);
-        if (c.bad || (row->packets & where) == 0) {
+        if (c.bad || (row->packets & packet_bit) == 0) {
             *why = "MQTT5 2.2.2.2: a property that may not be here";
             return CODEC_MQTT_RC_MALFORMED_PACKET;
         }
-        bool is_again = (out->has & bit) != 0 && row->kind != PROP_PAIR;
-        if (is_again && !(id == CODEC_MQTT_P_SUBSCRIPTION_IDENTIFIER && where == IN(PUBLISH))) {
+        bool is_repeated = (out->has & bit) != 0 && row->kind != PROP_PAIR;
+        if (is_repeated &&
+            !(id == CODEC_MQTT_P_SUBSCRIPTION_IDENTIFIER && packet_bit == IN(PUBLISH))) {
             *why = "a property more than once";
             return CODEC_MQTT_RC_PROTOCOL_ERROR;
         }
         out->has |= bit;
-        read_value(&c, row->kind, row->kind == PROP_PAIR || is_again ? NULL : (char *)out + row->offset);
+        read_value(&c, row->kind,
+                   row->kind == PROP_PAIR || is_repeated ? NULL : (char *)out + row->offset);
         if (c.bad) {
             *why = "a property that cannot be read";
             return CODEC_MQTT_RC_MALFORMED_PACKET;
         }
         out->user_count += row->kind == PROP_PAIR;
-        if ((bit & PROPS_HOP) == 0)
-            *out_travel_len += (size_t)(c.p - at);
+        if ((bit & PROPS_NOT_FORWARDED) == 0)
+            *out_forwarded_len += (size_t)(c.p - at);
     }
-    const char *bad = forbidden(out, &reason);
-    if (bad == NULL)
+    const char *violation = find_forbidden_value(out, &reason);
+    if (violation == NULL)
         return 0;
-    *why = bad;
+    *why = violation;
     return reason;
 }
 
-struct str codec_mqtt_props_forwarded(struct str block, size_t travel_len, struct buf *scratch)
+/* Returns the properties of a valid block that go to subscribers; copies them to scratch only if
+ * the block also has others. */
+struct str codec_mqtt_props_forwarded(struct str block, size_t forwarded_len, struct buf *scratch)
 {
-    if (travel_len == 0)
+    if (forwarded_len == 0)
         return str_view("", 0);
-    if (travel_len == block.n)
+    if (forwarded_len == block.n)
         return block;
     struct codec_cursor c = codec_cursor_of(block);
-    (void)buf_reserve(scratch, travel_len);
+    (void)buf_reserve(scratch, forwarded_len);
     size_t begin = scratch->n;
     while (c.p != c.end) {
         const uint8_t *at = c.p;
         uint32_t id = codec_mqtt_varint_get(&c);
         read_value(&c, row_of(id)->kind, NULL);
         must(!c.bad);
-        if (((uint64_t)1 << id & PROPS_HOP) == 0)
+        if (((uint64_t)1 << id & PROPS_NOT_FORWARDED) == 0)
             buf_put(scratch, at, (size_t)(c.p - at));
     }
-    must(scratch->n - begin == travel_len);
-    return str_view(scratch->p + begin, travel_len);
+    must(scratch->n - begin == forwarded_len);
+    return str_view(scratch->p + begin, forwarded_len);
 }
 
 bool codec_mqtt_props_forwarded_check(struct str block)
 {
     struct codec_mqtt_props props;
     const char *why;
-    size_t travel_len;
-    return block.n == 0 || (codec_mqtt_props_decode(block, WILL, &props, &travel_len, &why) == 0 &&
-                            travel_len == block.n);
+    size_t forwarded_len;
+    return block.n == 0 ||
+           (codec_mqtt_props_decode(block, WILL, &props, &forwarded_len, &why) == 0 &&
+            forwarded_len == block.n);
 }
 
 bool codec_mqtt_user_next(struct str *rest, struct str *out_name, struct str *out_value)

@@ -30,7 +30,8 @@ enum flag {
     FLAG_UTF8 = 0x08,
 };
 
-static struct str put(char **at, struct str s)
+/* Copies s to *at, advances *at and returns the copy. */
+static struct str copy_str(char **at, struct str s)
 {
     struct str to = str_view(*at, s.n);
     if (s.n > 0)
@@ -46,18 +47,19 @@ size_t codec_msg_cost(const struct codec_msg *m)
 
 struct codec_msg *codec_msg_dup(const struct codec_msg *m)
 {
-    struct codec_msg *k = mem_alloc(codec_msg_cost(m));
-    char *at = (char *)(k + 1);
+    struct codec_msg *copy = mem_alloc(codec_msg_cost(m));
+    char *at = (char *)(copy + 1);
     /* without refs, which other threads may be changing */
-    memcpy(k, m, offsetof(struct codec_msg, refs));
-    k->topic = put(&at, m->topic);
-    k->props = put(&at, m->props);
-    k->payload = put(&at, m->payload);
-    k->publisher = put(&at, m->publisher);
-    atomic_init(&k->refs, 1);
-    return k;
+    memcpy(copy, m, offsetof(struct codec_msg, refs));
+    copy->topic = copy_str(&at, m->topic);
+    copy->props = copy_str(&at, m->props);
+    copy->payload = copy_str(&at, m->payload);
+    copy->publisher = copy_str(&at, m->publisher);
+    atomic_init(&copy->refs, 1);
+    return copy;
 }
 
+/* Copies a borrowed message (refs 0); adds a reference to any other. */
 struct codec_msg *codec_msg_keep(const struct codec_msg *m)
 {
     if (atomic_load_explicit(&m->refs, memory_order_relaxed) == 0)
@@ -120,7 +122,7 @@ void codec_msg_encode_origin(struct buf *b, struct str user, struct str address)
 }
 
 /* Reads one field.  Returns false when its value is invalid. */
-static bool take(const struct codec_field *f, struct codec_msg *m)
+static bool read_field(const struct codec_field *f, struct codec_msg *m)
 {
     switch ((enum tag)f->tag) {
     case TAG_TOPIC:
@@ -166,14 +168,14 @@ int codec_msg_decode(struct str record, struct codec_msg *out)
     struct codec_field f;
     struct str none = str_view("", 0);
     uint8_t kind, version;
-    bool is_good = true;
+    bool is_valid = true;
     *out = (struct codec_msg){.topic = none, .payload = none, .props = none, .publisher = none};
     codec_record_head(&c, &kind, &version);
     if (c.bad || kind != CODEC_MSG_RECORD_KIND || version != RECORD_VERSION)
         return CODEC_MSG_E_MALFORMED;
     while (codec_record_next(&c, &f))
-        is_good = take(&f, out) && is_good;
-    if (c.bad || !is_good || out->topic.n == 0 || !codec_mqtt_props_forwarded_check(out->props))
+        is_valid = read_field(&f, out) && is_valid;
+    if (c.bad || !is_valid || out->topic.n == 0 || !codec_mqtt_props_forwarded_check(out->props))
         return CODEC_MSG_E_MALFORMED;
     return 0;
 }

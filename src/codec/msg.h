@@ -3,7 +3,7 @@
  * A message never changes after its creation.  There are two kinds:
  *   refs 0: borrowed; its strings belong to the caller and are valid until the turn ends.
  *   refs > 0: kept; one heap block with all data, shared by threads, with an atomic reference count.
- * codec_msg_keep returns an own reference for both kinds. */
+ * codec_msg_keep returns a new reference for both kinds. */
 #pragma once
 
 #include <stdatomic.h>
@@ -38,7 +38,7 @@ struct codec_msg {
 /* Copies m to a kept message with refs 1. */
 struct codec_msg *codec_msg_dup(const struct codec_msg *m) must_use;
 
-/* Returns an own reference: counts up for a kept message, copies a borrowed one.  Release it with
+/* Returns a new reference to a kept message, or a copy of a borrowed one.  Release it with
  * codec_msg_unref. */
 struct codec_msg *codec_msg_keep(const struct codec_msg *m) must_use;
 
@@ -66,7 +66,7 @@ static inline bool codec_msg_is_expired(const struct codec_msg *m, uint64_t wall
 /* Encodes a message as a record (codec/record.h) for disk and network. */
 void codec_msg_encode(struct buf *b, const struct codec_msg *m);
 
-/* Appends the connection that sent the message, for log lines. codec_msg_decode skips it. */
+/* Appends the publisher's user name and address, for log lines. codec_msg_decode skips them. */
 void codec_msg_encode_origin(struct buf *b, struct str user, struct str address);
 
 enum codec_msg_outcome {

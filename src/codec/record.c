@@ -1,7 +1,8 @@
 /* Records of tagged fields.  SPDX-License-Identifier: Apache-2.0 */
 #include "codec/record.h"
 
-#define OPEN_LEN 4 /* reserved for the length of a nested field: 28 bits as a padded varint */
+/* reserved for the length of a nested field: 28 bits as a padded varint */
+#define NESTED_LEN_BYTES 4
 
 void codec_record_begin(struct buf *b, uint8_t kind, uint8_t version)
 {
@@ -27,21 +28,23 @@ void codec_record_bytes(struct buf *b, uint32_t tag, struct str v)
     buf_put_str(b, v);
 }
 
+/* Begins a field of unknown length. Returns the offset of its content, for codec_record_close. */
 size_t codec_record_open(struct buf *b, uint32_t tag)
 {
     buf_put_varint(b, (uint64_t)tag << 1 | 1);
-    (void)buf_reserve(b, OPEN_LEN);
-    b->n += OPEN_LEN;
+    (void)buf_reserve(b, NESTED_LEN_BYTES);
+    b->n += NESTED_LEN_BYTES;
     return b->n;
 }
 
+/* Writes the length into the bytes that codec_record_open has reserved. */
 void codec_record_close(struct buf *b, size_t opened)
 {
     size_t len = b->n - opened;
-    must(opened <= b->n && len < (size_t)1 << (7 * OPEN_LEN));
-    uint8_t *at = b->p + opened - OPEN_LEN;
-    for (unsigned i = 0; i < OPEN_LEN; i++, len >>= 7)
-        at[i] = (uint8_t)((len & 0x7F) | (i + 1 < OPEN_LEN ? 0x80 : 0));
+    must(opened <= b->n && len < (size_t)1 << (7 * NESTED_LEN_BYTES));
+    uint8_t *at = b->p + opened - NESTED_LEN_BYTES;
+    for (unsigned i = 0; i < NESTED_LEN_BYTES; i++, len >>= 7)
+        at[i] = (uint8_t)((len & 0x7F) | (i + 1 < NESTED_LEN_BYTES ? 0x80 : 0));
 }
 
 void codec_record_head(struct codec_cursor *c, uint8_t *out_kind, uint8_t *out_version)
@@ -52,10 +55,10 @@ void codec_record_head(struct codec_cursor *c, uint8_t *out_kind, uint8_t *out_v
 
 bool codec_record_is(struct str s, uint8_t kind, struct codec_cursor *out)
 {
-    uint8_t got, version;
+    uint8_t actual_kind, version;
     *out = codec_cursor_of(s);
-    codec_record_head(out, &got, &version);
-    return !out->bad && got == kind && version == 1;
+    codec_record_head(out, &actual_kind, &version);
+    return !out->bad && actual_kind == kind && version == 1;
 }
 
 /* A field is varint(tag << 1 | is_bytes), then a varint. The varint is the value, or the length of the

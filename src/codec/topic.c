@@ -8,19 +8,19 @@
 #define SHARE STR("$share/")
 #define OSHARE STR("$oshare/")
 
-enum class {
+enum byte_class {
     PLAIN,
     SLASH,
-    WILD,
-    MULTI, /* first byte of a longer character, or invalid */
+    WILDCARD,
+    MULTIBYTE, /* first byte of a longer character, or invalid */
     NUL,
 };
 
-static enum class class_of(unsigned char c)
+static enum byte_class classify(unsigned char c)
 {
     static const uint8_t table[256] = {
-        [0] = NUL, ['/'] = SLASH, ['+'] = WILD, ['#'] = WILD, [0x80 ... 0xFF] = MULTI};
-    return (enum class)table[c];
+        [0] = NUL, ['/'] = SLASH, ['+'] = WILDCARD, ['#'] = WILDCARD, [0x80 ... 0xFF] = MULTIBYTE};
+    return (enum byte_class)table[c];
 }
 
 /* Returns the length of the character at p in bytes, or 0 when it is invalid. */
@@ -32,27 +32,30 @@ static size_t character_len(const char *p, size_t left)
 }
 
 /* Counts levels and characters. */
-struct tally {
+struct topic_counts {
     uint32_t levels;
     size_t level_at;  /* first byte of the level */
-    size_t tail;      /* continuation bytes in the level */
-    size_t tail_all;
-    bool is_over;
+    size_t level_extra_bytes; /* UTF-8 continuation bytes in the level */
+    size_t extra_bytes;       /* the same in the whole topic */
+    bool exceeds_limit;
 };
 
-static void end_level(struct tally *t, const struct codec_topic_limits *l, size_t at)
+/* Counts the level that ends at byte `at`, and checks it against the limits. */
+static void end_level(struct topic_counts *counts, const struct codec_topic_limits *limits,
+                      size_t at)
 {
-    t->levels++;
-    if (l->level_len_max != 0 && at - t->level_at - t->tail > l->level_len_max)
-        t->is_over = true;
-    if (l->level_max != 0 && t->levels > l->level_max)
-        t->is_over = true;
-    t->level_at = at + 1;
-    t->tail = 0;
+    counts->levels++;
+    if (limits->level_len_max != 0 &&
+        at - counts->level_at - counts->level_extra_bytes > limits->level_len_max)
+        counts->exceeds_limit = true;
+    if (limits->level_max != 0 && counts->levels > limits->level_max)
+        counts->exceeds_limit = true;
+    counts->level_at = at + 1;
+    counts->level_extra_bytes = 0;
 }
 
 /* "+" must be alone in its level, "#" alone in the last one. */
-static bool is_wildcard_placed(struct str s, size_t i)
+static bool is_wildcard_valid(struct str s, size_t i)
 {
     bool begins = i == 0 || s.p[i - 1] == '/';
     bool ends = i + 1 == s.n || (s.p[i] == '+' && s.p[i + 1] == '/');
@@ -60,42 +63,43 @@ static bool is_wildcard_placed(struct str s, size_t i)
 }
 
 /* Checks a topic or filter in one pass over its bytes. */
-static int check(struct str s, const struct codec_topic_limits *limits, bool is_filter, bool *out_wildcard)
+static int topic_check(struct str s, const struct codec_topic_limits *limits, bool is_filter,
+                       bool *out_wildcard)
 {
     static const struct codec_topic_limits none;
     const struct codec_topic_limits *l = limits != NULL ? limits : &none;
-    struct tally t = {0};
+    struct topic_counts counts = {0};
     bool is_invalid = s.n == 0; /* [MQTT-4.7.3-1] */
     *out_wildcard = false;
     if (s.n > UINT16_MAX)
         return CODEC_TOPIC_E_LIMIT;
     for (size_t i = 0, n; i < s.n; i++) {
-        switch (class_of((unsigned char)s.p[i])) {
+        switch (classify((unsigned char)s.p[i])) {
         case PLAIN:
             break;
         case SLASH:
-            end_level(&t, l, i);
+            end_level(&counts, l, i);
             break;
-        case WILD:
+        case WILDCARD:
             *out_wildcard = true;
-            is_invalid = is_invalid || !is_filter || !is_wildcard_placed(s, i);
+            is_invalid = is_invalid || !is_filter || !is_wildcard_valid(s, i);
             break;
-        case MULTI:
+        case MULTIBYTE:
             n = character_len(s.p + i, s.n - i);
             if (n == 0)
                 return CODEC_TOPIC_E_MALFORMED;
-            t.tail += n - 1;
-            t.tail_all += n - 1;
+            counts.level_extra_bytes += n - 1;
+            counts.extra_bytes += n - 1;
             i += n - 1;
             break;
         case NUL:
             return CODEC_TOPIC_E_MALFORMED; /* [MQTT-4.7.3-2] */
         }
     }
-    end_level(&t, l, s.n);
+    end_level(&counts, l, s.n);
     if (is_invalid)
         return CODEC_TOPIC_E_INVALID;
-    if (t.is_over || (l->len_max != 0 && s.n - t.tail_all > l->len_max))
+    if (counts.exceeds_limit || (l->len_max != 0 && s.n - counts.extra_bytes > l->len_max))
         return CODEC_TOPIC_E_LIMIT;
     return 0;
 }
@@ -103,7 +107,7 @@ static int check(struct str s, const struct codec_topic_limits *limits, bool is_
 int codec_topic_name_check(struct str name, const struct codec_topic_limits *limits)
 {
     bool has_wildcard;
-    int r = check(name, limits, false, &has_wildcard);
+    int r = topic_check(name, limits, false, &has_wildcard);
     if (r == 0 && name.p[0] == '$' && (str_has_prefix(name, SHARE) || str_has_prefix(name, OSHARE)))
         return CODEC_TOPIC_E_INVALID;
     return r;
@@ -132,19 +136,21 @@ int codec_topic_filter_parse(struct str text, const struct codec_topic_limits *l
             return CODEC_TOPIC_E_INVALID;
         out->filter = rest;
     }
-    return check(out->filter, limits, true, &out->has_wildcard);
+    return topic_check(out->filter, limits, true, &out->has_wildcard);
 }
 
 bool codec_topic_match(struct str filter, struct str name)
 {
-    struct str f, t, filters = filter, levels = name;
+    struct str filter_level, name_level, filter_rest = filter, name_rest = name;
     if (name.n > 0 && name.p[0] == '$' && filter.n > 0 && (filter.p[0] == '+' || filter.p[0] == '#'))
         return false;
-    while (codec_topic_next(&filters, &f)) {
-        if (f.n == 1 && f.p[0] == '#')
+    while (codec_topic_next(&filter_rest, &filter_level)) {
+        if (filter_level.n == 1 && filter_level.p[0] == '#')
             return true; /* also matches the parent level (MQTT5 4.7.1.2) */
-        if (!codec_topic_next(&levels, &t) || !((f.n == 1 && f.p[0] == '+') || str_eq(f, t)))
+        if (!codec_topic_next(&name_rest, &name_level) ||
+            !((filter_level.n == 1 && filter_level.p[0] == '+') ||
+              str_eq(filter_level, name_level)))
             return false;
     }
-    return levels.p == NULL;
+    return name_rest.p == NULL;
 }
