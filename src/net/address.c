@@ -102,7 +102,7 @@ void net_address_set_port(struct net_address *a, uint16_t port)
 
 /* Returns the address as 16 bytes, with IPv4 mapped into IPv6.  A client thus has the same address
  * on an IPv4 socket and on a dual-stack socket. */
-static void as_v6(const struct net_address *a, uint8_t out[16])
+static void to_v6_bytes(const struct net_address *a, uint8_t out[16])
 {
     memset(out, 0, 16);
     if (a->sa.sa_family == AF_INET) {
@@ -120,7 +120,7 @@ bool net_address_is_loopback(const struct net_address *a)
         return true;
     if (a->sa.sa_family == AF_INET6 && IN6_IS_ADDR_LOOPBACK(&a->v6.sin6_addr))
         return true;
-    as_v6(a, b);
+    to_v6_bytes(a, b);
     return b[10] == 0xff && b[11] == 0xff && b[12] == 127;
 }
 
@@ -129,8 +129,8 @@ bool net_address_eq(const struct net_address *a, const struct net_address *b)
     uint8_t x[16], y[16];
     if ((a->sa.sa_family == AF_UNIX) != (b->sa.sa_family == AF_UNIX))
         return false;
-    as_v6(a, x);
-    as_v6(b, y);
+    to_v6_bytes(a, x);
+    to_v6_bytes(b, y);
     return memcmp(x, y, 16) == 0 && net_address_port(a) == net_address_port(b);
 }
 
@@ -149,19 +149,19 @@ int net_range_parse(struct str text, struct net_range *out)
     uint64_t bits = max;
     if (slash && (!str_to_u64(str_view(slash + 1, text.n - host.n - 1), &bits) || bits > max))
         return -EINVAL;
-    out->bits = (unsigned)bits + (max == 32 ? 96 : 0);
+    out->bits = (unsigned)bits + (max == 32 ? 96 : 0); /* IPv4 is mapped into IPv6 */
     return 0;
 }
 
 bool net_range_has(const struct net_range *r, const struct net_address *a)
 {
-    uint8_t x[16], y[16];
+    uint8_t base[16], address[16];
     if (r->base.sa.sa_family == AF_UNIX || a->sa.sa_family == AF_UNIX)
         return r->base.sa.sa_family == a->sa.sa_family;
-    as_v6(&r->base, x);
-    as_v6(a, y);
-    unsigned whole = r->bits / 8, rest = r->bits % 8;
-    if (memcmp(x, y, whole) != 0)
+    to_v6_bytes(&r->base, base);
+    to_v6_bytes(a, address);
+    unsigned whole_bytes = r->bits / 8, rest_bits = r->bits % 8;
+    if (memcmp(base, address, whole_bytes) != 0)
         return false;
-    return rest == 0 || ((x[whole] ^ y[whole]) >> (8 - rest)) == 0;
+    return rest_bits == 0 || ((base[whole_bytes] ^ address[whole_bytes]) >> (8 - rest_bits)) == 0;
 }

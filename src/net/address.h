@@ -41,7 +41,7 @@ void net_address_join(const char *host, uint16_t port, char *out, size_t n);
 /* An address range: "10.0.0.0/8", "fd00::/8", "192.0.2.1", "unix". */
 struct net_range {
     struct net_address base;
-    unsigned bits;
+    unsigned bits; /* prefix length within 128 bits: 96 + 8 for "10.0.0.0/8" */
 };
 
 must_use int net_range_parse(struct str text, struct net_range *out);

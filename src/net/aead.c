@@ -75,6 +75,7 @@ int net_aead_decrypt(struct net_aead *a, uint64_t nonce, struct str aad, struct 
     return EVP_DecryptFinal_ex(a->decrypt, out + n, &last) == 1 ? 0 : NET_AEAD_E_FORGED;
 }
 
+/* HKDF: extracts the pseudorandom key (prk), then expands it to a single block. */
 void net_aead_derive(const uint8_t key[NET_AEAD_KEY_LEN], struct str info,
                      uint8_t out[NET_AEAD_KEY_LEN])
 {

@@ -5,7 +5,7 @@
 
 #include "base/must.h"
 
-static usec_t usec_of(clockid_t id)
+static usec_t clock_read(clockid_t id)
 {
     struct timespec t;
     must(clock_gettime(id, &t) == 0);
@@ -14,15 +14,15 @@ static usec_t usec_of(clockid_t id)
 
 usec_t net_clock_now(void)
 {
-    return usec_of(CLOCK_BOOTTIME);
+    return clock_read(CLOCK_BOOTTIME);
 }
 
 usec_t net_clock_wall(void)
 {
-    return usec_of(CLOCK_REALTIME);
+    return clock_read(CLOCK_REALTIME);
 }
 
 usec_t net_clock_cpu(void)
 {
-    return usec_of(CLOCK_PROCESS_CPUTIME_ID);
+    return clock_read(CLOCK_PROCESS_CPUTIME_ID);
 }

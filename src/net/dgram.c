@@ -30,7 +30,7 @@ static void on_readable(void *arg, unsigned events)
         struct net_address from = {0};
         socklen_t len = sizeof from.v6;
         ssize_t n = recvfrom(d->fd, d->loop->read_buffer, NET_DGRAM_MAX, 0, &from.sa, &len);
-        d->loop->input_now = 0;
+        d->loop->input_now = 0; /* net_loop_input_now must read the clock again */
         if (n < 0 && errno == EAGAIN)
             return;
         if (n < 0)

@@ -7,11 +7,11 @@
 #include <unistd.h>
 
 #define FILE_LEN_MAX ((size_t)256 << 20) /* any larger file is a mistake of the user */
-#define PIECE 65536
+#define READ_BYTES 65536
 
-static int bytes_read(int fd, struct buf *out)
+static int read_to_end(int fd, struct buf *out)
 {
-    for (ssize_t n; (n = read(fd, buf_reserve(out, PIECE), PIECE)) != 0;) {
+    for (ssize_t n; (n = read(fd, buf_reserve(out, READ_BYTES), READ_BYTES)) != 0;) {
         if (n < 0 && errno != EINTR)
             return -errno;
         out->n += n > 0 ? (size_t)n : 0;
@@ -25,7 +25,7 @@ int net_file_read_text(const char *path, struct buf *out, char out_error[TEXT_ER
 {
     struct buf bytes = {0};
     int fd = open(path, O_RDONLY | O_CLOEXEC);
-    int r = fd < 0 ? -errno : bytes_read(fd, &bytes);
+    int r = fd < 0 ? -errno : read_to_end(fd, &bytes);
     if (fd >= 0)
         close(fd);
     if (r)

@@ -1,11 +1,11 @@
 /* The HTTP server, based on the one of libevent.  SPDX-License-Identifier: Apache-2.0
  *
  * Invariants:
- * 1. A request is in http->live from its arrival until its response.  When the server is freed, it
- *    answers the remaining requests with 503.
- * 2. A connection is in exactly one of the lists fresh, waiting, busy and leaving.
+ * 1. A request is in http->requests from its arrival until its response.  When the server is freed,
+ *    it answers the remaining requests with 503.
+ * 2. A connection is in exactly one of the lists accepted, waiting, busy and sending.
  *    connection_count counts all of them, from the accept by libevent to the close.
- * 3. waiting and leaving are ordered by the time at which the connections entered them.  One timer
+ * 3. waiting and sending are ordered by the time at which the connections entered them.  One timer
  *    ends the first connection of each list when its time is up.
  * 4. When libevent answers a request itself, the page is replaced by one sentence, and `refused` is
  *    called.
@@ -36,23 +36,23 @@
 #define BODY_BYTES_MAX ((size_t)1024 * 1024)
 #define HEAD_BYTES_MAX 16384
 #define IDLE_USEC_MAX (30 * USEC_SEC)
-#define LEAVE_USEC_MAX (60 * USEC_SEC)
+#define SEND_USEC_MAX (60 * USEC_SEC)
 #define CONNECTION_COUNT_MAX 256
 #define BACKLOG 128
-#define PARTS_BYTES_MAX ((size_t)4 << 20) /* parts of a response that a client may leave unread */
+#define UNSENT_BYTES_MAX ((size_t)4 << 20) /* parts of a response that a client may leave unread */
 
 struct net_http {
     struct net_loop *loop;
     struct net_http_conf conf;
     struct evhttp *server;
     struct evhttp_bound_socket *bound;
-    struct list live;
-    struct list fresh;   /* libevent has not created its evhttp_connection yet */
+    struct list requests; /* that have no complete response yet */
+    struct list accepted; /* libevent has not created its evhttp_connection yet */
     struct list waiting; /* for a complete request */
     struct list busy;    /* the request is being answered */
-    struct list leaving; /* the response is being sent */
-    struct net_defer adopt;
-    struct net_defer error_page;
+    struct list sending; /* the response is being sent */
+    struct net_defer adopt;      /* runs on_adopt */
+    struct net_defer error_page; /* runs on_error_page */
     struct net_timer timer;
     size_t connection_count;
     uint64_t closed_full, closed_slow;
@@ -63,12 +63,12 @@ struct conn {
     struct list link;
     struct net_http *http;
     struct bufferevent *bev;
-    struct evhttp_connection *ev; /* only in busy */
-    struct net_http_request *q;   /* while busy */
-    const struct list *in;        /* the list that contains this connection */
+    struct evhttp_connection *ev;     /* NULL while in `accepted` */
+    struct net_http_request *request; /* while busy */
+    const struct list *list;          /* the list that contains this connection */
     usec_t since;                 /* when the connection entered that list */
-    bool has_begun;               /* in waiting: a part of a request has arrived */
-    bool is_answered;             /* in waiting: libevent has written a response itself */
+    bool has_partial_request;     /* in waiting: a part of a request has arrived */
+    bool has_error_page;          /* in waiting: libevent has written a response itself */
     bool is_head;                 /* in waiting: that response is for a HEAD request */
     /* in waiting: the reason, if this file rejected the request; static */
     const char *fault;
@@ -78,11 +78,11 @@ struct net_http_request {
     struct list link;
     struct net_http *http;
     struct conn *conn;
-    struct evhttp_request *ev;
+    struct evhttp_request *ev; /* NULL, like conn, after the connection has closed */
     struct evkeyvalq query;
     char *path;
     bool has_query;
-    bool is_parted; /* net_http_reply_begin was called */
+    bool is_streamed; /* net_http_reply_begin was called */
 };
 
 static void request_free(struct net_http_request *q)
@@ -96,30 +96,32 @@ static void request_free(struct net_http_request *q)
 
 /* ---- connections ---- */
 
-static struct conn *first(const struct list *of)
+static struct conn *first_conn(const struct list *list)
 {
-    return list_empty(of) ? NULL : container_of(of->next, struct conn, link);
+    return list_empty(list) ? NULL : container_of(list->next, struct conn, link);
 }
 
-static void arm(struct net_http *h)
+/* Sets the timer to the earliest timeout of a connection. Both lists have the oldest first. */
+static void arm_timer(struct net_http *h)
 {
-    const struct conn *w = first(&h->waiting), *o = first(&h->leaving);
-    usec_t at = w ? w->since + h->conf.idle_usec_max : USEC_NEVER;
-    if (o && o->since + h->conf.leave_usec_max < at)
-        at = o->since + h->conf.leave_usec_max;
+    const struct conn *waiting = first_conn(&h->waiting), *sending = first_conn(&h->sending);
+    usec_t at = waiting ? waiting->since + h->conf.idle_usec_max : USEC_NEVER;
+    if (sending && sending->since + h->conf.send_usec_max < at)
+        at = sending->since + h->conf.send_usec_max;
     net_timer_set(h->loop, &h->timer, at);
 }
 
-static void move(struct conn *c, struct list *to)
+/* Moves the connection to the list of its new state and restarts its timeout. */
+static void conn_move(struct conn *c, struct list *to)
 {
     list_del(&c->link);
     list_push_back(to, &c->link);
-    c->in = to;
-    c->has_begun = evbuffer_get_length(bufferevent_get_input(c->bev)) > 0;
-    c->is_answered = c->is_head = false;
+    c->list = to;
+    c->has_partial_request = evbuffer_get_length(bufferevent_get_input(c->bev)) > 0;
+    c->has_error_page = c->is_head = false;
     c->fault = NULL;
     c->since = net_loop_now(c->http->loop);
-    arm(c->http);
+    arm_timer(c->http);
 }
 
 /* A waiting connection has no response to send, so any output is an error page of libevent.
@@ -128,10 +130,10 @@ static void on_output(struct evbuffer *b, const struct evbuffer_cb_info *info, v
 {
     struct conn *c = arg;
     (void)b;
-    if (info->n_added == 0 || c->in != &c->http->waiting || c->is_answered)
+    if (info->n_added == 0 || c->list != &c->http->waiting || c->has_error_page)
         return;
-    net_loop_open(c->http->loop);
-    c->is_answered = true;
+    net_loop_begin_turn(c->http->loop);
+    c->has_error_page = true;
     net_loop_defer(c->http->loop, &c->http->error_page);
 }
 
@@ -139,7 +141,7 @@ static void on_input(struct evbuffer *b, const struct evbuffer_cb_info *info, vo
 {
     struct conn *c = arg;
     (void)b;
-    c->has_begun |= info->n_added > 0;
+    c->has_partial_request |= info->n_added > 0;
 }
 
 /* libevent closes the connection.  A response that is still to come is dropped. */
@@ -148,24 +150,24 @@ static void on_closed(struct evhttp_connection *ev, void *arg)
     struct conn *c = arg;
     struct net_http *h = c->http;
     (void)ev;
-    if (c->q) {
-        /* libevent leaves a response that has begun to its sender when writing fails */
-        if (c->q->is_parted && !evhttp_request_get_connection(c->q->ev))
-            evhttp_request_free(c->q->ev);
-        c->q->ev = NULL;
-        c->q->conn = NULL;
+    if (c->request) {
+        /* when writing fails, libevent does not free a request whose response has begun */
+        if (c->request->is_streamed && !evhttp_request_get_connection(c->request->ev))
+            evhttp_request_free(c->request->ev);
+        c->request->ev = NULL;
+        c->request->conn = NULL;
     }
     (void)evbuffer_remove_cb(bufferevent_get_input(c->bev), on_input, c);
     (void)evbuffer_remove_cb(bufferevent_get_output(c->bev), on_output, c);
     list_del(&c->link);
     h->connection_count--;
-    arm(h);
+    arm_timer(h);
     mem_free(c);
 }
 
 /* ---- rejected requests ---- */
 
-static void address_of(evutil_socket_t fd, struct net_address *out)
+static void peer_address(evutil_socket_t fd, struct net_address *out)
 {
     struct sockaddr_storage ss = {0};
     socklen_t len = sizeof ss;
@@ -178,7 +180,7 @@ static void address_of(evutil_socket_t fd, struct net_address *out)
         memcpy(&out->v6, &ss, sizeof out->v6);
 }
 
-static bool cred_of(evutil_socket_t fd, struct ucred *out)
+static bool peer_credentials(evutil_socket_t fd, struct ucred *out)
 {
     socklen_t len = sizeof *out;
     return fd >= 0 && getsockopt(fd, SOL_SOCKET, SO_PEERCRED, out, &len) == 0;
@@ -186,31 +188,31 @@ static bool cred_of(evutil_socket_t fd, struct ucred *out)
 
 /* Reports a rejected request to the owner of the server, with the address or user ID of the
  * client. */
-static void report_refusal(const struct conn *c, int status, struct str what)
+static void report_refusal(const struct conn *c, int status, struct str body)
 {
     const struct net_http_conf *conf = &c->http->conf;
     evutil_socket_t fd = bufferevent_getfd(c->bev);
-    struct net_address a;
-    struct ucred u;
-    char who[NET_ADDRESS_TEXT] = "?";
+    struct net_address address;
+    struct ucred cred;
+    char peer[NET_ADDRESS_TEXT] = "?";
     if (!conf->refused)
         return;
-    address_of(fd, &a);
-    if (a.sa.sa_family == AF_UNIX && cred_of(fd, &u))
-        snprintf(who, sizeof who, "uid %u", u.uid);
-    else if (a.sa.sa_family != AF_UNSPEC)
-        (void)net_address_format_host(&a, who);
-    conf->refused(conf->arg, &(struct net_http_refusal){status, what, who});
+    peer_address(fd, &address);
+    if (address.sa.sa_family == AF_UNIX && peer_credentials(fd, &cred))
+        snprintf(peer, sizeof peer, "uid %u", cred.uid);
+    else if (address.sa.sa_family != AF_UNSPEC)
+        (void)net_address_format_host(&address, peer);
+    conf->refused(conf->arg, &(struct net_http_refusal){status, body, peer});
 }
 
 /* Writes a response that ends the connection. */
-static void put_final_response(struct buf *b, int status, const char *phrase, struct str what)
+static void put_final_response(struct buf *b, int status, const char *phrase, struct str body)
 {
     buf_printf(b,
                "HTTP/1.1 %d %s\r\nContent-Type: text/plain\r\nConnection: close\r\n"
                "Content-Length: %zu\r\n\r\n",
-               status, phrase, what.n);
-    buf_put_str(b, what);
+               status, phrase, body.n);
+    buf_put_str(b, body);
 }
 
 /* Answers a request that took too long.  libevent would only close the connection. */
@@ -218,53 +220,53 @@ static void refuse_slow(const struct conn *c)
 {
     SSL *ssl = c->http->conf.tls ? bufferevent_openssl_get_ssl(c->bev) : NULL;
     evutil_socket_t fd = bufferevent_getfd(c->bev);
-    struct buf b = {0}, what = {0};
-    buf_printf(&what, "the request did not arrive whole within %llu s",
+    struct buf b = {0}, body = {0};
+    buf_printf(&body, "the request did not arrive whole within %llu s",
                (unsigned long long)(c->http->conf.idle_usec_max / USEC_SEC));
-    put_final_response(&b, 408, "Request Timeout", buf_str(&what));
+    put_final_response(&b, 408, "Request Timeout", buf_str(&body));
     /* the result does not matter: the connection is closed in any case */
     if (ssl && SSL_is_init_finished(ssl))
         (void)SSL_write(ssl, b.p, (int)b.n);
     else if (!ssl && fd >= 0)
         (void)send(fd, b.p, b.n, MSG_NOSIGNAL | MSG_DONTWAIT);
-    report_refusal(c, 408, buf_str(&what));
+    report_refusal(c, 408, buf_str(&body));
     buf_deinit(&b);
-    buf_deinit(&what);
+    buf_deinit(&body);
 }
 
 /* Replaces the error page that libevent has put into the output by one sentence. */
-static void error_page(struct conn *c)
+static void replace_error_page(struct conn *c)
 {
     struct evbuffer *out = bufferevent_get_output(c->bev);
-    struct buf b = {0}, what = {0};
+    struct buf b = {0}, body = {0};
     char head[16] = "";
     unsigned status = 0;
     (void)evbuffer_copyout(out, head, sizeof head - 1);
-    c->is_answered = false;
+    c->has_error_page = false;
     if (sscanf(head, "HTTP/1.%*1u %3u", &status) != 1 || status < 400)
         return; /* status 100: the client may continue */
     const char *phrase = "Bad Request";
     if (status == 413) {
         phrase = "Request Entity Too Large";
-        buf_printf(&what, "the body is larger than %zu bytes", c->http->conf.body_bytes_max);
+        buf_printf(&body, "the body is larger than %zu bytes", c->http->conf.body_bytes_max);
     } else if (status == 501) {
         status = 400;
-        buf_printf(&what, "no such path and method");
+        buf_printf(&body, "no such path and method");
     } else {
         status = 400;
-        buf_put_str(&what, str_of(c->fault ? c->fault : "this is not a request of HTTP/1.1"));
+        buf_put_str(&body, str_of(c->fault ? c->fault : "this is not a request of HTTP/1.1"));
     }
-    put_final_response(&b, (int)status, phrase, buf_str(&what));
+    put_final_response(&b, (int)status, phrase, buf_str(&body));
     if (c->is_head)
-        b.n -= what.n;
+        b.n -= body.n;
     (void)evbuffer_unfreeze(out, 1); /* libevent freezes the output of a socket against changes */
     must(evbuffer_drain(out, evbuffer_get_length(out)) == 0);
     must(evbuffer_add(out, b.p, b.n) == 0);
     if (!c->http->conf.tls)
         (void)evbuffer_freeze(out, 1);
-    report_refusal(c, (int)status, buf_str(&what));
+    report_refusal(c, (int)status, buf_str(&body));
     buf_deinit(&b);
-    buf_deinit(&what);
+    buf_deinit(&body);
 }
 
 static void on_error_page(void *arg)
@@ -272,25 +274,28 @@ static void on_error_page(void *arg)
     struct net_http *h = arg;
     for (struct list *x = h->waiting.next; x != &h->waiting; x = x->next) {
         struct conn *c = container_of(x, struct conn, link);
-        if (c->is_answered)
-            error_page(c);
+        if (c->has_error_page)
+            replace_error_page(c);
     }
 }
 
+/* Closes the connections that take too long to send a request or to receive a response. */
 static void on_timer(void *arg, usec_t now)
 {
     struct net_http *h = arg;
-    for (struct conn *c; (c = first(&h->waiting)) && c->since + h->conf.idle_usec_max <= now;) {
+    for (struct conn *c;
+         (c = first_conn(&h->waiting)) && c->since + h->conf.idle_usec_max <= now;) {
         h->closed_slow++;
-        if (c->has_begun)
+        if (c->has_partial_request)
             refuse_slow(c);
         evhttp_connection_free(c->ev);
     }
-    for (struct conn *c; (c = first(&h->leaving)) && c->since + h->conf.leave_usec_max <= now;) {
+    for (struct conn *c;
+         (c = first_conn(&h->sending)) && c->since + h->conf.send_usec_max <= now;) {
         h->closed_slow++;
         evhttp_connection_free(c->ev);
     }
-    arm(h);
+    arm_timer(h);
 }
 
 /* ---- new connections ---- */
@@ -301,7 +306,7 @@ static void on_timer(void *arg, usec_t now)
 static void on_adopt(void *arg)
 {
     struct net_http *h = arg;
-    for (struct conn *c; (c = first(&h->fresh)) != NULL;) {
+    for (struct conn *c; (c = first_conn(&h->accepted)) != NULL;) {
         void *ev = NULL;
         bufferevent_getcb(c->bev, NULL, NULL, NULL, &ev);
         must(ev != NULL);
@@ -309,15 +314,15 @@ static void on_adopt(void *arg)
         evhttp_connection_set_closecb(c->ev, on_closed, c);
         must(evbuffer_add_cb(bufferevent_get_input(c->bev), on_input, c) != NULL);
         must(evbuffer_add_cb(bufferevent_get_output(c->bev), on_output, c) != NULL);
-        move(c, &h->waiting);
+        conn_move(c, &h->waiting);
         if (h->connection_count > h->conf.connection_count_max) {
             h->closed_full++;
-            evhttp_connection_free(first(&h->waiting)->ev);
+            evhttp_connection_free(first_conn(&h->waiting)->ev);
         }
     }
 }
 
-static struct bufferevent *tls_bev(struct event_base *base, const struct net_http *h)
+static struct bufferevent *tls_bufferevent_new(struct event_base *base, const struct net_http *h)
 {
     SSL *ssl = net_tls_ssl_new(h->conf.tls);
     /* libevent waits until the socket is readable.  It would never process bytes that OpenSSL has
@@ -336,19 +341,19 @@ static struct bufferevent *tls_bev(struct event_base *base, const struct net_htt
 static struct bufferevent *on_accept(struct event_base *base, void *arg)
 {
     struct net_http *h = arg;
-    net_loop_open(h->loop);
-    struct bufferevent *b =
-        h->conf.tls ? tls_bev(base, h) : bufferevent_socket_new(base, -1, BEV_OPT_CLOSE_ON_FREE);
+    net_loop_begin_turn(h->loop);
+    struct bufferevent *b = h->conf.tls ? tls_bufferevent_new(base, h)
+                                        : bufferevent_socket_new(base, -1, BEV_OPT_CLOSE_ON_FREE);
     must(b != NULL);
     struct conn *c = mem_new(sizeof *c);
     *c = (struct conn){.http = h, .bev = b};
-    list_push_back(&h->fresh, &c->link);
+    list_push_back(&h->accepted, &c->link);
     h->connection_count++;
     net_loop_defer(h->loop, &h->adopt);
     return b;
 }
 
-static struct conn *conn_of(struct net_http *h, const struct evhttp_connection *ev)
+static struct conn *find_waiting_conn(struct net_http *h, const struct evhttp_connection *ev)
 {
     for (struct list *x = h->waiting.next; x != &h->waiting; x = x->next) {
         struct conn *c = container_of(x, struct conn, link);
@@ -363,7 +368,7 @@ static struct conn *conn_of(struct net_http *h, const struct evhttp_connection *
 /* Returns the reason to reject the request by RFC 9112 (3.2, 6.1, 6.3), or NULL.  libevent accepts
  * such requests.  A proxy in front of this server may read another host or another end of the body
  * in them (request smuggling). */
-static const char *fault_of(const struct evhttp_request *ev)
+static const char *request_fault(const struct evhttp_request *ev)
 {
     unsigned hosts = 0, lengths = 0, codings = 0;
     for (const struct evkeyval *kv = ev->input_headers->tqh_first; kv; kv = kv->next.tqe_next) {
@@ -384,17 +389,17 @@ static const char *fault_of(const struct evhttp_request *ev)
 static void on_request(struct evhttp_request *ev, void *arg)
 {
     struct net_http *h = arg;
-    net_loop_open(h->loop);
+    net_loop_begin_turn(h->loop);
     const struct evhttp_uri *uri = evhttp_request_get_evhttp_uri(ev);
     const char *path = uri ? evhttp_uri_get_path(uri) : NULL,
                *query = uri ? evhttp_uri_get_query(uri) : NULL;
-    struct conn *c = conn_of(h, evhttp_request_get_connection(ev));
+    struct conn *c = find_waiting_conn(h, evhttp_request_get_connection(ev));
     must(c != NULL);
-    c->fault = fault_of(ev);
+    c->fault = request_fault(ev);
     char *decoded = c->fault ? NULL : evhttp_uridecode(path && path[0] ? path : "/", 0, NULL);
     if (!decoded) {
         c->is_head = evhttp_request_get_command(ev) == EVHTTP_REQ_HEAD;
-        evhttp_send_error(ev, 400, "Bad Request"); /* error_page() replaces the page */
+        evhttp_send_error(ev, 400, "Bad Request"); /* see replace_error_page */
         return;
     }
     struct net_http_request *q = mem_new(sizeof *q);
@@ -403,20 +408,20 @@ static void on_request(struct evhttp_request *ev, void *arg)
     q->path = mem_dup(decoded, strlen(decoded));
     free(decoded);
     q->has_query = query && evhttp_parse_query_str(query, &q->query) == 0;
-    list_push_back(&h->live, &q->link);
+    list_push_back(&h->requests, &q->link);
     q->conn = c;
-    c->q = q;
-    move(c, &h->busy);
+    c->request = q;
+    conn_move(c, &h->busy);
     h->conf.request(h->conf.arg, q);
 }
 
 /* The kernel has the whole response: wait for the next request. */
-static void on_taken(struct evhttp_request *ev, void *arg)
+static void on_response_sent(struct evhttp_request *ev, void *arg)
 {
     struct conn *c = arg;
     (void)ev;
-    net_loop_open(c->http->loop);
-    move(c, &c->http->waiting);
+    net_loop_begin_turn(c->http->loop);
+    conn_move(c, &c->http->waiting);
 }
 
 static int listen_error(char *out_error, int r, const char *where)
@@ -426,6 +431,7 @@ static int listen_error(char *out_error, int r, const char *where)
     return r;
 }
 
+/* Returns a socket that is bound to the configured address, or -errno with out_error. */
 static int socket_new(struct net_http *h, char out_error[256])
 {
     if (h->conf.unix_path) {
@@ -452,9 +458,9 @@ static int socket_new(struct net_http *h, char out_error[256])
     return fd;
 }
 
-static void settings(struct net_http *h)
+static void configure_server(struct net_http *h)
 {
-    /* on_timer must come first, because it also sends the reason */
+    /* on_timer must fire before the timeout of libevent, which sends no response */
     usec_t idle = 2 * h->conf.idle_usec_max;
     struct timeval tv = {.tv_sec = (time_t)(idle / USEC_SEC),
                          .tv_usec = (suseconds_t)(idle % USEC_SEC)};
@@ -469,7 +475,7 @@ static void settings(struct net_http *h)
     evhttp_set_bevcb(h->server, on_accept, h);
 }
 
-static void defaults(struct net_http_conf *c)
+static void apply_defaults(struct net_http_conf *c)
 {
     if (c->head_bytes_max == 0)
         c->head_bytes_max = HEAD_BYTES_MAX;
@@ -477,8 +483,8 @@ static void defaults(struct net_http_conf *c)
         c->body_bytes_max = BODY_BYTES_MAX;
     if (c->idle_usec_max == 0)
         c->idle_usec_max = IDLE_USEC_MAX;
-    if (c->leave_usec_max == 0)
-        c->leave_usec_max = LEAVE_USEC_MAX;
+    if (c->send_usec_max == 0)
+        c->send_usec_max = SEND_USEC_MAX;
     if (c->connection_count_max == 0)
         c->connection_count_max = CONNECTION_COUNT_MAX;
 }
@@ -489,12 +495,12 @@ int net_http_new(struct net_loop *l, const struct net_http_conf *conf, char out_
     struct net_http *h = mem_new(sizeof *h);
     h->loop = l;
     h->conf = *conf;
-    defaults(&h->conf);
-    list_init(&h->live);
-    list_init(&h->fresh);
+    apply_defaults(&h->conf);
+    list_init(&h->requests);
+    list_init(&h->accepted);
     list_init(&h->waiting);
     list_init(&h->busy);
-    list_init(&h->leaving);
+    list_init(&h->sending);
     net_defer_init(&h->adopt, on_adopt, h);
     net_defer_init(&h->error_page, on_error_page, h);
     net_timer_init(&h->timer, on_timer, h);
@@ -505,7 +511,7 @@ int net_http_new(struct net_loop *l, const struct net_http_conf *conf, char out_
     }
     h->server = evhttp_new(l->base);
     must(h->server != NULL);
-    settings(h);
+    configure_server(h);
     h->bound = listen(fd, BACKLOG) == 0 ? evhttp_accept_socket_with_handle(h->server, fd) : NULL;
     if (!h->bound) {
         int r = errno ? -errno : -ENOMEM;
@@ -525,9 +531,9 @@ struct net_http *net_http_free(struct net_http *h)
 {
     if (!h)
         return NULL;
-    for (struct list *x; (x = list_pop_front(&h->live)) != NULL;) {
+    for (struct list *x; (x = list_pop_front(&h->requests)) != NULL;) {
         struct net_http_request *q = container_of(x, struct net_http_request, link);
-        if (q->is_parted)
+        if (q->is_streamed)
             net_http_reply_end(q);
         else
             net_http_reply(q, 503, "text/plain", STR("stopping\n"));
@@ -600,6 +606,7 @@ bool net_http_header_at(const struct net_http_request *q, size_t i, struct str *
     return true;
 }
 
+/* Decodes %XX in place; the result is never longer than the value. */
 bool net_http_header_unescape(struct net_http_request *q, size_t i)
 {
     struct evkeyval *kv = q->ev ? evhttp_request_get_input_headers(q->ev)->tqh_first : NULL;
@@ -641,14 +648,14 @@ static evutil_socket_t fd_of(const struct net_http_request *q)
 
 bool net_http_peer(const struct net_http_request *q, struct net_address *out)
 {
-    address_of(fd_of(q), out);
+    peer_address(fd_of(q), out);
     return out->sa.sa_family != AF_UNSPEC;
 }
 
 bool net_http_peer_cred(const struct net_http_request *q, uint32_t *out_uid, uint32_t *out_gid)
 {
     struct ucred c;
-    if (!q->http->unix_path || !cred_of(fd_of(q), &c))
+    if (!q->http->unix_path || !peer_credentials(fd_of(q), &c))
         return false;
     *out_uid = c.uid;
     *out_gid = c.gid;
@@ -672,9 +679,9 @@ void net_http_reply(struct net_http_request *q, int status, const char *content_
     if (ev) {
         struct evbuffer *b = evbuffer_new();
         must(b != NULL);
-        q->conn->q = NULL;
-        move(q->conn, &q->http->leaving);
-        evhttp_request_set_on_complete_cb(ev, on_taken, q->conn);
+        q->conn->request = NULL;
+        conn_move(q->conn, &q->http->sending);
+        evhttp_request_set_on_complete_cb(ev, on_response_sent, q->conn);
         if (content_type)
             (void)evhttp_add_header(evhttp_request_get_output_headers(ev), "Content-Type",
                                     content_type);
@@ -694,7 +701,7 @@ void net_http_reply(struct net_http_request *q, int status, const char *content_
 
 void net_http_reply_begin(struct net_http_request *q, int status, const char *content_type)
 {
-    q->is_parted = true;
+    q->is_streamed = true;
     if (!q->ev)
         return;
     (void)evhttp_add_header(evhttp_request_get_output_headers(q->ev), "Content-Type", content_type);
@@ -707,7 +714,7 @@ bool net_http_reply_part(struct net_http_request *q, struct str bytes)
     struct evbuffer *b = q->ev && bytes.n ? evbuffer_new() : NULL;
     if (!b)
         return q->ev != NULL;
-    bool has_room = evbuffer_get_length(bufferevent_get_output(q->conn->bev)) < PARTS_BYTES_MAX;
+    bool has_room = evbuffer_get_length(bufferevent_get_output(q->conn->bev)) < UNSENT_BYTES_MAX;
     if (has_room) {
         must(evbuffer_add(b, bytes.p, bytes.n) == 0);
         evhttp_send_reply_chunk(q->ev, b);
@@ -719,9 +726,9 @@ bool net_http_reply_part(struct net_http_request *q, struct str bytes)
 void net_http_reply_end(struct net_http_request *q)
 {
     if (q->ev) {
-        q->conn->q = NULL;
-        move(q->conn, &q->http->leaving);
-        evhttp_request_set_on_complete_cb(q->ev, on_taken, q->conn);
+        q->conn->request = NULL;
+        conn_move(q->conn, &q->http->sending);
+        evhttp_request_set_on_complete_cb(q->ev, on_response_sent, q->conn);
         evhttp_send_reply_end(q->ev);
     }
     request_free(q);

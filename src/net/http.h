@@ -29,7 +29,7 @@ struct net_http_conf {
     size_t head_bytes_max;  /* request line and headers; 0: 16 KiB */
     size_t body_bytes_max;  /* 0: 1 MiB */
     usec_t idle_usec_max;   /* limit for the arrival of a whole request; 0: 30 s */
-    usec_t leave_usec_max;  /* limit for the client to receive the response; 0: 60 s */
+    usec_t send_usec_max;   /* limit for the client to receive the response; 0: 60 s */
     /* 0: 256.  Above the limit, the server closes the connection that has waited longest for its
      * next request. */
     size_t connection_count_max;
@@ -46,7 +46,7 @@ struct net_http *net_http_free(struct net_http *h);
 struct net_http_stat {
     size_t connection_count; /* current number */
     uint64_t closed_full;    /* closed because of connection_count_max */
-    uint64_t closed_slow;    /* closed because of idle_usec_max or leave_usec_max */
+    uint64_t closed_slow;    /* closed because of idle_usec_max or send_usec_max */
 };
 /* Thread: that of the loop. */
 struct net_http_stat net_http_stat(const struct net_http *h);
@@ -102,5 +102,5 @@ struct net_http_fetch_conf {
 /* Returns 0 with the status and the body in out_body, which the caller frees; or -errno:
  * -ECONNREFUSED, -ENOENT, -EACCES, -ETIMEDOUT, -EPROTO, or -EKEYREJECTED when the certificate of
  * the server is not trusted. */
-must_use int net_http_fetch(const struct net_http_fetch_conf *ask, int *out_status,
+must_use int net_http_fetch(const struct net_http_fetch_conf *request, int *out_status,
                             struct buf *out_body);

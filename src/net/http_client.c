@@ -14,22 +14,22 @@
 #include "base/mem.h"
 #include "net/clock.h"
 
-#define CONNECTIONS 32
-#define WAITING 10000
-#define ANSWER_BYTES ((size_t)64 << 10)
+#define CONNECTION_COUNT_MAX 32
+#define WAITING_COUNT_MAX 10000
+#define ANSWER_BYTES_MAX ((size_t)64 << 10)
 #define IDLE_MSEC 60000
 #define EXPIRY_MSEC 50 /* interval of checks whether waiting requests have timed out */
 
 static_assert(NET_HTTP_CLIENT_WHY_MAX >= CURL_ERROR_SIZE, "errors of libcurl fit");
 
 struct net_http_client {
-    pthread_mutex_t lock; /* protects waiting, waiting_count and is_ending */
+    pthread_mutex_t lock; /* protects waiting, waiting_count and is_stopped */
     pthread_t thread;
     struct list waiting, active;
     size_t waiting_count, waiting_count_max;
     unsigned active_count, active_count_max;
     CURLM *multi; /* NULL: the thread has not started */
-    bool is_ending;
+    bool is_stopped;
 };
 
 /* ---- jobs ---- */
@@ -60,6 +60,7 @@ void net_http_client_job_deinit(struct net_http_client_job *job)
     buf_deinit(&job->answer);
 }
 
+/* Runs on the loop that pushed the job. */
 static void job_done(struct net_loop *here, struct net_message *message)
 {
     (void)here;
@@ -67,6 +68,7 @@ static void job_done(struct net_loop *here, struct net_message *message)
     job->done(job);
 }
 
+/* Sends the result to the loop of the job. why NULL: job->why stays as it is. */
 static void job_end(struct net_http_client_job *job, enum net_http_client_outcome outcome,
                     const char *why)
 {
@@ -79,7 +81,7 @@ static void job_end(struct net_http_client_job *job, enum net_http_client_outcom
 
 /* ---- libcurl ---- */
 
-static size_t on_answer(char *p, size_t size, size_t n, void *arg)
+static size_t on_response_data(char *p, size_t size, size_t n, void *arg)
 {
     struct net_http_client_job *job = arg;
     (void)size; /* always 1 */
@@ -110,35 +112,37 @@ static void headers_free(struct curl_slist *list)
     curl_slist_free_all(list);
 }
 
-static void easy_set(CURL *e, struct net_http_client_job *job, usec_t remaining)
+static void set_curl_options(CURL *easy, struct net_http_client_job *job, usec_t remaining)
 {
-    job->easy = e;
+    job->easy = easy;
     job->header = headers_of(job);
-    (void)curl_easy_setopt(e, CURLOPT_URL, job->url);
-    (void)curl_easy_setopt(e, CURLOPT_PRIVATE, job);
-    (void)curl_easy_setopt(e, CURLOPT_NOSIGNAL, 1L);
-    (void)curl_easy_setopt(e, CURLOPT_PROXY, "");
-    (void)curl_easy_setopt(e, CURLOPT_USERAGENT, "bilrost");
-    (void)curl_easy_setopt(e, CURLOPT_HTTP_VERSION, (long)CURL_HTTP_VERSION_1_1);
-    (void)curl_easy_setopt(e, CURLOPT_TIMEOUT_MS, (long)(remaining / USEC_MSEC) + 1);
-    (void)curl_easy_setopt(e, CURLOPT_WRITEFUNCTION, on_answer);
-    (void)curl_easy_setopt(e, CURLOPT_WRITEDATA, job);
-    (void)curl_easy_setopt(e, CURLOPT_ERRORBUFFER, job->why);
+    (void)curl_easy_setopt(easy, CURLOPT_URL, job->url);
+    (void)curl_easy_setopt(easy, CURLOPT_PRIVATE, job);
+    (void)curl_easy_setopt(easy, CURLOPT_NOSIGNAL, 1L);
+    (void)curl_easy_setopt(easy, CURLOPT_PROXY, "");
+    (void)curl_easy_setopt(easy, CURLOPT_USERAGENT, "bilrost");
+    (void)curl_easy_setopt(easy, CURLOPT_HTTP_VERSION, (long)CURL_HTTP_VERSION_1_1);
+    (void)curl_easy_setopt(easy, CURLOPT_TIMEOUT_MS, (long)(remaining / USEC_MSEC) + 1);
+    (void)curl_easy_setopt(easy, CURLOPT_WRITEFUNCTION, on_response_data);
+    (void)curl_easy_setopt(easy, CURLOPT_WRITEDATA, job);
+    (void)curl_easy_setopt(easy, CURLOPT_ERRORBUFFER, job->why);
 #if LIBCURL_VERSION_NUM >= 0x075700
-    (void)curl_easy_setopt(e, CURLOPT_QUICK_EXIT, 1L); /* do not wait for DNS when the node stops */
+    /* do not wait for DNS when the node stops */
+    (void)curl_easy_setopt(easy, CURLOPT_QUICK_EXIT, 1L);
 #endif
     if (job->ca_file) {
-        (void)curl_easy_setopt(e, CURLOPT_CAINFO, job->ca_file);
-        (void)curl_easy_setopt(e, CURLOPT_CAPATH, NULL); /* trust only the CAs of the file */
+        (void)curl_easy_setopt(easy, CURLOPT_CAINFO, job->ca_file);
+        (void)curl_easy_setopt(easy, CURLOPT_CAPATH, NULL); /* trust only the CAs of the file */
     }
     if (job->cert_file) {
-        (void)curl_easy_setopt(e, CURLOPT_SSLCERT, job->cert_file);
-        (void)curl_easy_setopt(e, CURLOPT_SSLKEY, job->key_file ? job->key_file : job->cert_file);
+        (void)curl_easy_setopt(easy, CURLOPT_SSLCERT, job->cert_file);
+        (void)curl_easy_setopt(easy, CURLOPT_SSLKEY,
+                               job->key_file ? job->key_file : job->cert_file);
     }
-    (void)curl_easy_setopt(e, CURLOPT_HTTPHEADER, job->header);
+    (void)curl_easy_setopt(easy, CURLOPT_HTTPHEADER, job->header);
     if (job->content_type) {
-        (void)curl_easy_setopt(e, CURLOPT_POSTFIELDSIZE, (long)job->body.n);
-        (void)curl_easy_setopt(e, CURLOPT_POSTFIELDS, job->body.n ? (char *)job->body.p : "");
+        (void)curl_easy_setopt(easy, CURLOPT_POSTFIELDSIZE, (long)job->body.n);
+        (void)curl_easy_setopt(easy, CURLOPT_POSTFIELDS, job->body.n ? (char *)job->body.p : "");
     }
 }
 
@@ -176,7 +180,7 @@ static void job_remove(struct net_http_client *c, struct net_http_client_job *jo
     c->active_count--;
 }
 
-static void finished_take(struct net_http_client *c)
+static void end_finished_jobs(struct net_http_client *c)
 {
     int left;
     for (CURLMsg *m; (m = curl_multi_info_read(c->multi, &left)) != NULL;) {
@@ -209,44 +213,44 @@ static void waiting_remove(struct net_http_client *c, struct net_http_client_job
     c->waiting_count--;
 }
 
-static void job_begin(struct net_http_client *c, struct net_http_client_job *job, usec_t now)
+static void job_start(struct net_http_client *c, struct net_http_client_job *job, usec_t now)
 {
-    CURL *e = curl_easy_init();
-    must(e);
-    easy_set(e, job, usec_until(now, job->deadline));
+    CURL *easy = curl_easy_init();
+    must(easy);
+    set_curl_options(easy, job, usec_until(now, job->deadline));
     list_push_back(&c->active, &job->link);
     c->active_count++;
-    must(curl_multi_add_handle(c->multi, e) == CURLM_OK);
+    must(curl_multi_add_handle(c->multi, easy) == CURLM_OK);
 }
 
 /* Starts waiting requests in their order, and ends those that have timed out.  Returns true if
  * requests still wait. */
-static bool waiting_start(struct net_http_client *c)
+static bool start_waiting_jobs(struct net_http_client *c)
 {
     usec_t now = net_clock_now();
     pthread_mutex_lock(&c->lock);
     for (struct net_http_client_job *job; (job = waiting_first(c)) != NULL;) {
-        bool is_late = job->deadline <= now;
-        if (!is_late && c->active_count == c->active_count_max)
+        bool is_expired = job->deadline <= now;
+        if (!is_expired && c->active_count == c->active_count_max)
             break;
         waiting_remove(c, job);
-        if (is_late)
+        if (is_expired)
             job_end(job, NET_HTTP_CLIENT_E_TIMEOUT,
                     "the request waited too long behind other requests");
         else
-            job_begin(c, job, now);
+            job_start(c, job, now);
     }
-    bool is_any = c->waiting_count > 0;
+    bool is_any_waiting = c->waiting_count > 0;
     pthread_mutex_unlock(&c->lock);
-    return is_any;
+    return is_any_waiting;
 }
 
 static bool is_stopping(struct net_http_client *c)
 {
     pthread_mutex_lock(&c->lock);
-    bool is_ending = c->is_ending;
+    bool is_stopped = c->is_stopped;
     pthread_mutex_unlock(&c->lock);
-    return is_ending;
+    return is_stopped;
 }
 
 static void *thread_main(void *arg)
@@ -255,10 +259,10 @@ static void *thread_main(void *arg)
     int running;
     pthread_setname_np(pthread_self(), "http client");
     while (!is_stopping(c)) {
-        bool is_any_waiting = waiting_start(c);
+        bool is_any_waiting = start_waiting_jobs(c);
         (void)curl_multi_perform(c->multi, &running);
         unsigned before = c->active_count;
-        finished_take(c);
+        end_finished_jobs(c);
         if (c->active_count == before)
             (void)curl_multi_poll(c->multi, NULL, 0, is_any_waiting ? EXPIRY_MSEC : IDLE_MSEC,
                                   NULL);
@@ -272,18 +276,19 @@ struct net_http_client *net_http_client_new(const struct net_http_client_conf *c
     must(pthread_mutex_init(&c->lock, NULL) == 0);
     list_init(&c->waiting);
     list_init(&c->active);
-    c->active_count_max = conf->connection_count_max ? conf->connection_count_max : CONNECTIONS;
-    c->waiting_count_max = conf->waiting_count_max ? conf->waiting_count_max : WAITING;
+    c->active_count_max =
+        conf->connection_count_max ? conf->connection_count_max : CONNECTION_COUNT_MAX;
+    c->waiting_count_max = conf->waiting_count_max ? conf->waiting_count_max : WAITING_COUNT_MAX;
     return c;
 }
 
 void net_http_client_stop(struct net_http_client *c)
 {
     pthread_mutex_lock(&c->lock);
-    bool is_first = !c->is_ending && c->multi;
-    c->is_ending = true;
+    bool must_join = !c->is_stopped && c->multi;
+    c->is_stopped = true;
     pthread_mutex_unlock(&c->lock);
-    if (!is_first)
+    if (!must_join)
         return;
     (void)curl_multi_wakeup(c->multi);
     must(pthread_join(c->thread, NULL) == 0);
@@ -312,8 +317,8 @@ struct net_http_client *net_http_client_free(struct net_http_client *c)
     return mem_free(c);
 }
 
-/* Starts the thread.  Call it with the lock. */
-static void start(struct net_http_client *c)
+/* The caller holds c->lock. */
+static void thread_start(struct net_http_client *c)
 {
     must(curl_global_init(CURL_GLOBAL_DEFAULT) == CURLE_OK);
     c->multi = curl_multi_init();
@@ -322,7 +327,7 @@ static void start(struct net_http_client *c)
     must(pthread_create(&c->thread, NULL, thread_main, c) == 0);
 }
 
-static char *file_copy(struct str name)
+static char *path_dup(struct str name)
 {
     return name.n ? mem_dup(name.p, name.n) : NULL;
 }
@@ -333,11 +338,11 @@ static void request_copy(struct net_http_client_job *job, const struct net_http_
     job->answer.n = 0;
     job->why[0] = 0;
     job->url = mem_dup(r->url.p, r->url.n);
-    job->ca_file = file_copy(r->ca_file);
-    job->cert_file = file_copy(r->cert_file);
-    job->key_file = file_copy(r->key_file);
+    job->ca_file = path_dup(r->ca_file);
+    job->cert_file = path_dup(r->cert_file);
+    job->key_file = path_dup(r->key_file);
     job->content_type = r->content_type;
-    job->answer_bytes_max = r->answer_bytes_max ? r->answer_bytes_max : ANSWER_BYTES;
+    job->answer_bytes_max = r->answer_bytes_max ? r->answer_bytes_max : ANSWER_BYTES_MAX;
     job->deadline = usec_add(net_clock_now(), r->timeout_usec);
     buf_put_str(&job->body, r->body);
     buf_put_str(&job->headers, r->headers);
@@ -353,13 +358,13 @@ enum net_http_client_outcome net_http_client_push(struct net_http_client *c, str
     job->done = done;
     request_copy(job, request);
     pthread_mutex_lock(&c->lock);
-    if (c->is_ending)
+    if (c->is_stopped)
         outcome = NET_HTTP_CLIENT_E_CANCELLED;
     else if (c->waiting_count >= c->waiting_count_max)
         outcome = NET_HTTP_CLIENT_E_BUSY;
     if (outcome == NET_HTTP_CLIENT_OK) {
         if (!c->multi)
-            start(c);
+            thread_start(c);
         list_push_back(&c->waiting, &job->link);
         c->waiting_count++;
         (void)curl_multi_wakeup(c->multi);

@@ -25,14 +25,14 @@ struct net_http_client;
 
 struct net_http_client_conf {
     unsigned connection_count_max; /* requests at the same time; 0: 32 */
-    size_t waiting_count_max;      /* further requests; 0: 10000 */
+    size_t waiting_count_max;      /* queued requests; 0: 10000 */
 };
 
 struct net_http_client_request {
     struct str url;           /* http or https, encoded */
     const char *content_type; /* static; NULL: GET without a body */
     struct str body;
-    struct str headers;      /* further ones, "NAME: VALUE", each with a NUL at its end */
+    struct str headers;      /* additional headers "NAME: VALUE", each ending with a NUL */
     struct str ca_file;      /* PEM; empty: the CA certificates of the system */
     struct str cert_file;    /* of this client, PEM; empty: none */
     struct str key_file;     /* empty: cert_file has the key too */
@@ -40,7 +40,8 @@ struct net_http_client_request {
     size_t answer_bytes_max; /* 0: 64 KiB */
 };
 
-/* Embedded, zeroed before the first use.  It must live until done(). */
+/* One request and its result.  Embed it and zero it before the first use.  It must live until
+ * done(). */
 struct net_http_client_job {
     enum net_http_client_outcome outcome;
     int status;
@@ -55,7 +56,7 @@ struct net_http_client_job {
     struct buf body, headers;
     size_t answer_bytes_max;
     usec_t deadline;
-    void *easy, *header;
+    void *easy, *header; /* CURL and struct curl_slist, while the request runs */
 };
 void net_http_client_job_deinit(struct net_http_client_job *job);
 

@@ -66,7 +66,7 @@ static int connect_unix(struct fetch *f, const char *path)
     return connect_to(f, (struct sockaddr *)&un, sizeof un);
 }
 
-static int connect_name(struct fetch *f, const char *host, const char *port)
+static int connect_host(struct fetch *f, const char *host, const char *port)
 {
     struct addrinfo hints = {.ai_socktype = SOCK_STREAM}, *list = NULL;
     if (getaddrinfo(host, port, &hints, &list))
@@ -81,8 +81,9 @@ static int connect_name(struct fetch *f, const char *host, const char *port)
     return r;
 }
 
-/* Reads or writes, and waits as long as OpenSSL or the kernel would block. */
-static ssize_t move(struct fetch *f, void *in, const void *out, size_t n)
+/* Reads into `in`, or writes `out` if `in` is NULL. Waits while OpenSSL or the kernel would block.
+ * Returns the number of bytes or -errno. */
+static ssize_t transfer(struct fetch *f, void *in, const void *out, size_t n)
 {
     for (;;) {
         ssize_t r;
@@ -100,7 +101,7 @@ static ssize_t move(struct fetch *f, void *in, const void *out, size_t n)
     }
 }
 
-static int tls_begin(struct fetch *f, struct net_tls *tls, const char *host)
+static int tls_handshake(struct fetch *f, struct net_tls *tls, const char *host)
 {
     unsigned events = 0;
     int r;
@@ -113,23 +114,26 @@ static int tls_begin(struct fetch *f, struct net_tls *tls, const char *host)
     return r && net_tls_link_is_distrusted(f->tls) ? -EKEYREJECTED : r;
 }
 
-static int open_target(struct fetch *f, const struct net_http_fetch_conf *request, char host[256])
+/* Connects to request->target, with TLS for https. Sets `host` for the Host header. */
+static int connect_target(struct fetch *f, const struct net_http_fetch_conf *request,
+                          char host[256])
 {
-    struct str t = str_of(request->target), name;
-    bool is_tls = str_has_prefix(t, STR("https://"));
+    struct str target = str_of(request->target), name;
+    bool is_tls = str_has_prefix(target, STR("https://"));
     str_copy(host, 256, STR("localhost"));
-    if (str_has_prefix(t, STR("unix:")))
+    if (str_has_prefix(target, STR("unix:")))
         return connect_unix(f, request->target + 5);
-    size_t skip = is_tls ? 8 : str_has_prefix(t, STR("http://")) ? 7 : 0;
+    size_t scheme_len = is_tls ? 8 : str_has_prefix(target, STR("http://")) ? 7 : 0;
     uint16_t port;
     char service[8];
-    if (!skip || net_address_split(str_view(t.p + skip, t.n - skip), &name, &port))
+    if (!scheme_len ||
+        net_address_split(str_view(target.p + scheme_len, target.n - scheme_len), &name, &port))
         return -EINVAL;
     str_copy(host, 256, name);
     snprintf(service, sizeof service, "%u", port);
-    int r = connect_name(f, host, service);
+    int r = connect_host(f, host, service);
     if (r == 0 && is_tls)
-        r = request->tls ? tls_begin(f, request->tls, host) : -EINVAL;
+        r = request->tls ? tls_handshake(f, request->tls, host) : -EINVAL;
     return r;
 }
 
@@ -145,7 +149,7 @@ static int send_request(struct fetch *f, const struct net_http_fetch_conf *reque
     buf_put_str(&b, request->body);
     ssize_t r = 1;
     for (size_t at = 0; at < b.n && r > 0;) {
-        r = move(f, NULL, b.p + at, b.n - at);
+        r = transfer(f, NULL, b.p + at, b.n - at);
         at += r > 0 ? (size_t)r : 0;
     }
     buf_deinit(&b);
@@ -156,70 +160,73 @@ static int send_request(struct fetch *f, const struct net_http_fetch_conf *reque
 #define REFUSAL_BYTES_MAX ((size_t)64 * 1024)
 
 /* Reads until the connection ends. */
-static int read_answer(struct fetch *f, size_t max, struct buf *all)
+static int read_response(struct fetch *f, size_t max, struct buf *response)
 {
     for (;;) {
-        uint8_t *at = buf_reserve(all, 16384);
-        ssize_t r = move(f, at, NULL, 16384);
+        uint8_t *at = buf_reserve(response, 16384);
+        ssize_t r = transfer(f, at, NULL, 16384);
         if (r == 0)
             return 0;
         if (r < 0)
-            return all->n ? 0 : (int)r;
-        all->n += (size_t)r;
-        if (all->n > max)
+            return response->n ? 0 : (int)r;
+        response->n += (size_t)r;
+        if (response->n > max)
             return -EMSGSIZE;
     }
 }
 
-/* Reads until the head of a successful response, then passes on its body.  Another response is left
- * in *all. */
-static int read_parts(struct fetch *f, const struct net_http_fetch_conf *request, struct buf *all)
+/* Passes the body of a response with status 200 to request->part as it arrives, and leaves only the
+ * head in *response. Any other response is left there whole. */
+static int read_parts(struct fetch *f, const struct net_http_fetch_conf *request,
+                      struct buf *response)
 {
-    bool is_begun = false;
+    bool is_in_body = false;
     for (;;) {
-        uint8_t *at = buf_reserve(all, 16384);
-        ssize_t r = move(f, at, NULL, 16384);
+        uint8_t *at = buf_reserve(response, 16384);
+        ssize_t r = transfer(f, at, NULL, 16384);
         if (r <= 0)
             return (int)r;
-        all->n += (size_t)r;
+        response->n += (size_t)r;
         f->deadline = usec_add(net_clock_now(), request->timeout_usec);
-        const char *end = is_begun ? NULL : memmem(all->p, all->n, "\r\n\r\n", 4);
-        if (end && all->n > 12 && memcmp(all->p + 9, "200", 3) == 0) {
-            is_begun = true;
-            request->part(request->arg,
-                          str_view(end + 4, all->n - (size_t)(end + 4 - (char *)all->p)));
-            all->n = (size_t)(end + 4 - (char *)all->p);
-        } else if (is_begun) {
+        const char *head_end = is_in_body ? NULL : memmem(response->p, response->n, "\r\n\r\n", 4);
+        if (head_end && response->n > 12 && memcmp(response->p + 9, "200", 3) == 0) {
+            is_in_body = true;
+            request->part(
+                request->arg,
+                str_view(head_end + 4, response->n - (size_t)(head_end + 4 - (char *)response->p)));
+            response->n = (size_t)(head_end + 4 - (char *)response->p);
+        } else if (is_in_body) {
             request->part(request->arg, str_view(at, (size_t)r));
-            all->n -= (size_t)r;
+            response->n -= (size_t)r;
         }
-        if (all->n > REFUSAL_BYTES_MAX)
+        if (response->n > REFUSAL_BYTES_MAX)
             return -EMSGSIZE;
     }
 }
 
-static int parse(struct buf *all, int *out_status)
+/* Reads the status and removes the head from *response, so that only the body remains. */
+static int parse_response(struct buf *response, int *out_status)
 {
-    const char *end = memmem(all->p, all->n, "\r\n\r\n", 4);
+    const char *head_end = memmem(response->p, response->n, "\r\n\r\n", 4);
     int status = 0;
-    char first[64];
-    str_copy(first, sizeof first, buf_str(all));
-    if (!end || sscanf(first, "HTTP/1.%*1d %3d", &status) != 1)
+    char status_line[64];
+    str_copy(status_line, sizeof status_line, buf_str(response));
+    if (!head_end || sscanf(status_line, "HTTP/1.%*1d %3d", &status) != 1)
         return -EPROTO;
-    struct str head = str_view(all->p, (size_t)(end - (char *)all->p)), line;
-    uint64_t len = UINT64_MAX;
+    struct str head = str_view(response->p, (size_t)(head_end - (char *)response->p)), line;
+    uint64_t content_len = UINT64_MAX;
     while (str_next(&head, '\n', &line))
         if (line.n > 16 && strncasecmp(line.p, "content-length:", 15) == 0) {
-            struct str v = str_view(line.p + 15, line.n - 15);
-            while (v.n && (*v.p == ' ' || v.p[v.n - 1] == '\r')) {
-                if (*v.p == ' ')
-                    v.p++;
-                v.n--;
+            struct str value = str_view(line.p + 15, line.n - 15);
+            while (value.n && (*value.p == ' ' || value.p[value.n - 1] == '\r')) {
+                if (*value.p == ' ')
+                    value.p++;
+                value.n--;
             }
-            (void)str_to_u64(v, &len);
+            (void)str_to_u64(value, &content_len);
         }
-    buf_drop(all, (size_t)(end - (char *)all->p) + 4);
-    if (len != UINT64_MAX && all->n < len)
+    buf_drop(response, (size_t)(head_end - (char *)response->p) + 4);
+    if (content_len != UINT64_MAX && response->n < content_len)
         return -EPROTO; /* the connection ended too early */
     *out_status = status;
     return 0;
@@ -231,18 +238,18 @@ int net_http_fetch(const struct net_http_fetch_conf *request, int *out_status, s
     char host[256];
     f.deadline =
         usec_add(net_clock_now(), request->timeout_usec ? request->timeout_usec : TIMEOUT_USEC);
-    int r = open_target(&f, request, host);
+    int r = connect_target(&f, request, host);
     if (r == 0)
         r = send_request(&f, request, host);
     if (r == -EPIPE || r == -ECONNRESET)
-        r = read_answer(&f, REFUSAL_BYTES_MAX, out_body) == 0 && out_body->n ? 0 : r;
+        r = read_response(&f, REFUSAL_BYTES_MAX, out_body) == 0 && out_body->n ? 0 : r;
     else if (r == 0 && request->part)
         r = read_parts(&f, request, out_body);
     else if (r == 0)
-        r = read_answer(
+        r = read_response(
             &f, request->answer_bytes_max ? request->answer_bytes_max : ANSWER_BYTES_MAX, out_body);
     if (r == 0)
-        r = parse(out_body, out_status);
+        r = parse_response(out_body, out_status);
     net_tls_link_free(f.tls);
     if (f.fd >= 0)
         close(f.fd);

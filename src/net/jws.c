@@ -44,7 +44,7 @@ static const struct algorithm {
 static const struct curve {
     const char *name, *group;
     enum net_jws_algorithm bit;
-    size_t number_n; /* bytes of a coordinate, and of each half of a signature */
+    size_t coordinate_len; /* bytes of a coordinate, and of each half of a signature */
 } curves[] = {
     {"P-256", "prime256v1", NET_JWS_ES256, 32},
     {"P-384", "secp384r1", NET_JWS_ES384, 48},
@@ -98,6 +98,7 @@ static unsigned rsa_algorithms(const EVP_PKEY *p)
                : pss | NET_JWS_RS256 | NET_JWS_RS384 | NET_JWS_RS512;
 }
 
+/* Returns the set of net_jws_algorithm bits that the key can verify; 0: the key is unusable. */
 static unsigned algorithms_of(const EVP_PKEY *p)
 {
     char group[32];
@@ -120,18 +121,18 @@ static unsigned algorithms_of(const EVP_PKEY *p)
     }
 }
 
-/* Takes over the key.  Accepts NULL. */
+/* Takes ownership of p. Returns NULL if p is NULL or unusable. */
 static struct net_jws_key *key_new(EVP_PKEY *p)
 {
-    unsigned can = p ? algorithms_of(p) : 0;
+    unsigned supported = p ? algorithms_of(p) : 0;
     ERR_clear_error();
-    if (can == 0) {
+    if (supported == 0) {
         EVP_PKEY_free(p);
         return NULL;
     }
     struct net_jws_key *k = mem_new(sizeof *k);
     k->public = p;
-    k->algorithms = can;
+    k->algorithms = supported;
     return k;
 }
 
@@ -187,7 +188,7 @@ struct net_jws_key *net_jws_key_ec(struct str curve, struct str x, struct str y)
     for (size_t i = 0; i < countof(curves); i++)
         if (str_eq(curve, str_of(curves[i].name)))
             c = &curves[i];
-    if (!c || x.n != c->number_n || y.n != c->number_n)
+    if (!c || x.n != c->coordinate_len || y.n != c->coordinate_len)
         return NULL;
     memcpy(point + 1, x.p, x.n);
     memcpy(point + 1 + x.n, y.p, y.n);
@@ -195,7 +196,7 @@ struct net_jws_key *net_jws_key_ec(struct str curve, struct str x, struct str y)
     must(build != NULL);
     must(OSSL_PARAM_BLD_push_utf8_string(build, OSSL_PKEY_PARAM_GROUP_NAME, c->group, 0) == 1);
     must(OSSL_PARAM_BLD_push_octet_string(build, OSSL_PKEY_PARAM_PUB_KEY, point,
-                                          1 + 2 * c->number_n) == 1);
+                                          1 + 2 * c->coordinate_len) == 1);
     struct net_jws_key *k = key_build("EC", build);
     OSSL_PARAM_BLD_free(build);
     return k;
@@ -263,17 +264,17 @@ unsigned net_jws_key_algorithms(const struct net_jws_key *k)
 
 /* ---- signatures ---- */
 
-static bool secret_verify(struct str secret, const EVP_MD *digest, struct str text,
-                          struct str signature)
+static bool hmac_verify(struct str secret, const EVP_MD *digest, struct str text,
+                        struct str signature)
 {
-    uint8_t want[EVP_MAX_MD_SIZE];
+    uint8_t expected[EVP_MAX_MD_SIZE];
     unsigned n = 0;
-    must(HMAC(digest, secret.p, (int)secret.n, bytes(text), text.n, want, &n) != NULL);
-    return signature.n == n && CRYPTO_memcmp(want, signature.p, n) == 0;
+    must(HMAC(digest, secret.p, (int)secret.n, bytes(text), text.n, expected, &n) != NULL);
+    return signature.n == n && CRYPTO_memcmp(expected, signature.p, n) == 0;
 }
 
 /* A token has the two numbers of a signature side by side; OpenSSL wants them in DER. */
-static int ecdsa_der(const EVP_PKEY *p, struct str signature, uint8_t **out)
+static int ecdsa_to_der(const EVP_PKEY *p, struct str signature, uint8_t **out)
 {
     size_t half = ((size_t)EVP_PKEY_get_bits(p) + 7) / 8;
     if (signature.n != 2 * half)
@@ -287,22 +288,22 @@ static int ecdsa_der(const EVP_PKEY *p, struct str signature, uint8_t **out)
     return n;
 }
 
-static bool public_verify(EVP_PKEY *p, const struct algorithm *a, struct str text,
-                          struct str signature)
+static bool public_key_verify(EVP_PKEY *p, const struct algorithm *a, struct str text,
+                              struct str signature)
 {
     EVP_PKEY_CTX *options = NULL; /* belongs to ctx */
     EVP_MD_CTX *ctx = EVP_MD_CTX_new();
     must(ctx != NULL);
-    bool is_good =
+    bool is_valid =
         EVP_DigestVerifyInit(ctx, &options, a->digest ? a->digest() : NULL, NULL, p) == 1;
-    if (is_good && a->family == RSA_PSS) /* the salt is as long as the hash */
-        is_good = EVP_PKEY_CTX_set_rsa_padding(options, RSA_PKCS1_PSS_PADDING) == 1 &&
-                  EVP_PKEY_CTX_set_rsa_pss_saltlen(options, RSA_PSS_SALTLEN_DIGEST) == 1;
-    is_good =
-        is_good && EVP_DigestVerify(ctx, bytes(signature), signature.n, bytes(text), text.n) == 1;
+    if (is_valid && a->family == RSA_PSS) /* the salt is as long as the hash */
+        is_valid = EVP_PKEY_CTX_set_rsa_padding(options, RSA_PKCS1_PSS_PADDING) == 1 &&
+                   EVP_PKEY_CTX_set_rsa_pss_saltlen(options, RSA_PSS_SALTLEN_DIGEST) == 1;
+    is_valid =
+        is_valid && EVP_DigestVerify(ctx, bytes(signature), signature.n, bytes(text), text.n) == 1;
     EVP_MD_CTX_free(ctx);
     ERR_clear_error();
-    return is_good;
+    return is_valid;
 }
 
 bool net_jws_verify(const struct net_jws_key *k, enum net_jws_algorithm algorithm, struct str text,
@@ -315,12 +316,12 @@ bool net_jws_verify(const struct net_jws_key *k, enum net_jws_algorithm algorith
     if (!a || !(k->algorithms & algorithm) || signature.n == 0)
         return false;
     if (a->family == HMAC_SECRET)
-        return secret_verify(k->secret, a->digest(), text, signature);
+        return hmac_verify(k->secret, a->digest(), text, signature);
     if (a->family != ECDSA)
-        return public_verify(k->public, a, text, signature);
+        return public_key_verify(k->public, a, text, signature);
     uint8_t *der = NULL;
-    int n = ecdsa_der(k->public, signature, &der);
-    bool is_good = n > 0 && public_verify(k->public, a, text, str_view(der, (size_t)n));
+    int n = ecdsa_to_der(k->public, signature, &der);
+    bool is_valid = n > 0 && public_key_verify(k->public, a, text, str_view(der, (size_t)n));
     OPENSSL_free(der);
-    return is_good;
+    return is_valid;
 }

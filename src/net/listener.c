@@ -1,8 +1,9 @@
 /* Accepts clients.  SPDX-License-Identifier: Apache-2.0
  *
  * Invariants:
- * 1. Only the accept loop accepts and uses `watch`, `token` and `pause`.  Counters are atomic.
- * 2. live[i] counts a connection from accept until net_listener_gone, exactly once.
+ * 1. Only the accept loop accepts and uses `watch`, `tokens` and `pause_timer`.
+ *    Counters are atomic.
+ * 2. loop_connections[i] counts a connection from accept until net_listener_uncount, exactly once.
  * 3. refs counts the owner, each stream, and each connection on its way to its loop.  The last
  *    reference frees the memory.
  *
@@ -33,29 +34,29 @@ struct net_listener {
     struct net_listener_conf conf;
     struct net_loop *accept_loop;
     struct net_loop **loop;
-    _Atomic uint64_t *live; /* connections by index in loop[] */
+    _Atomic uint64_t *loop_connections; /* connections by index in loop[] */
     struct net_range *proxy_from;
     char *address, *ws_path, *ws_protocol;
     struct net_address bound;
     struct net_watch *watch;
-    struct net_timer pause;
-    uint64_t token; /* connections that may still be accepted in this second, in millionths */
-    usec_t token_at;
+    struct net_timer pause_timer; /* resumes accepting */
+    uint64_t tokens; /* connections that may still be accepted in this second, in millionths */
+    usec_t refilled_at;
     int fd;
-    bool is_waiting, is_stopped, is_unix_ours;
-    _Atomic bool is_over; /* the owner has called net_listener_free */
-    _Atomic unsigned rate;
-    _Atomic uint64_t count_max;
+    bool is_waiting, is_stopped, owns_socket_file;
+    _Atomic bool is_freed;      /* the owner has called net_listener_free */
+    _Atomic unsigned rate;      /* conf.connect_per_sec_max */
+    _Atomic uint64_t count_max; /* conf.connection_count_max */
     _Atomic uint64_t refs, connections;
     _Atomic uint64_t accepted, refused_full, refused_proxy, failed_handshake, accept_error;
 };
 
-struct arrival { /* a connection on its way to its loop */
+struct handoff { /* a connection on its way to its loop */
     struct net_message message;
     struct net_listener *listener;
     struct net_address peer;
     int fd;
-    uint32_t at; /* index in loop[] */
+    uint32_t loop_index; /* index in loop[] */
     bool is_proxied;
 };
 
@@ -66,7 +67,7 @@ static void unref(struct net_listener *n)
         return;
     net_tls_unref(n->conf.tls);
     mem_free(n->loop);
-    mem_free((void *)n->live);
+    mem_free((void *)n->loop_connections);
     mem_free(n->proxy_from);
     mem_free(n->address);
     mem_free(n->ws_path);
@@ -79,99 +80,103 @@ void net_listener_unref(struct net_listener *n)
     unref(n);
 }
 
+/* Passes a stream whose handshakes are complete to the owner of the listener. */
 void net_listener_opened(struct net_stream *s)
 {
-    if (!atomic_load(&s->listener->is_over))
+    if (!atomic_load(&s->listener->is_freed))
         s->listener->conf.accepted(s->listener->conf.arg, s->loop, s);
 }
 
-static void refuse(struct net_listener *n, struct net_loop *here, const struct net_address *peer,
-                   enum net_listener_refusal kind, const char *why)
+static void report_refusal(struct net_listener *n, struct net_loop *here,
+                           const struct net_address *peer, enum net_listener_refusal kind,
+                           const char *why)
 {
-    if (n->conf.refused && !atomic_load(&n->is_over))
+    if (n->conf.refused && !atomic_load(&n->is_freed))
         n->conf.refused(n->conf.arg, here, peer, kind, why);
 }
 
 /* True when the client closed the connection and sent nothing after the PROXY header. */
 static bool is_silent(const struct net_stream *s)
 {
-    bool is_by_peer = s->why == NET_STREAM_END_PEER || s->err == -ECONNRESET;
+    bool is_by_peer = s->end_reason == NET_STREAM_END_PEER || s->err == -ECONNRESET;
     return is_by_peer && (!s->extra || s->extra->head.n == 0) &&
            (s->stage != NET_STREAM_TLS || !net_tls_link_has_received(s->tls));
 }
 
-/* Reports a connection that ended before it was open. */
-static void refuse_broken(const struct net_stream *s)
+static void report_failed_handshake(const struct net_stream *s)
 {
     static const char *const stage[] = {[NET_STREAM_PROXY] = "PROXY header",
                                         [NET_STREAM_TLS] = "TLS handshake",
                                         [NET_STREAM_WS] = "WebSocket handshake"};
     char text[256];
-    const char *why = s->why == NET_STREAM_END_PEER      ? "the client left"
-                      : s->why == NET_STREAM_END_TIMEOUT ? "not done in time"
-                      : s->extra && s->extra->refusal    ? s->extra->refusal
-                                                         : net_stream_error_text(s);
+    const char *why = s->end_reason == NET_STREAM_END_PEER      ? "the client left"
+                      : s->end_reason == NET_STREAM_END_TIMEOUT ? "not done in time"
+                      : s->extra && s->extra->refusal           ? s->extra->refusal
+                                                                : net_stream_error_text(s);
     snprintf(text, sizeof text, "%s: %s", stage[s->stage], why);
-    refuse(s->listener, s->loop, &s->peer, is_silent(s) ? NET_LISTENER_SILENT : NET_LISTENER_BROKEN,
-           text);
+    report_refusal(s->listener, s->loop, &s->peer,
+                   is_silent(s) ? NET_LISTENER_SILENT : NET_LISTENER_BROKEN, text);
 }
 
-void net_listener_gone(struct net_stream *s)
+/* Removes a closing stream from the connection counts, once, and reports a failed handshake. */
+void net_listener_uncount(struct net_stream *s)
 {
     struct net_listener *n = s->listener;
-    if (s->is_gone)
+    if (s->is_uncounted)
         return;
-    s->is_gone = true;
+    s->is_uncounted = true;
     if (s->stage == NET_STREAM_PROXY)
         atomic_fetch_add(&n->refused_proxy, 1);
     else if (s->stage < NET_STREAM_OPEN)
         atomic_fetch_add(&n->failed_handshake, 1);
     if (s->stage < NET_STREAM_OPEN)
-        refuse_broken(s);
-    atomic_fetch_sub(&n->live[s->listener_at], 1);
+        report_failed_handshake(s);
+    atomic_fetch_sub(&n->loop_connections[s->listener_loop_index], 1);
     atomic_fetch_sub(&n->connections, 1);
 }
 
-/* Runs on the loop of the connection. */
-static void arrive(struct net_loop *here, const struct arrival *a)
+/* Creates the stream of an accepted connection and starts its handshakes. Runs on the loop of the
+ * connection. */
+static void start_stream(struct net_loop *here, const struct handoff *handoff)
 {
-    struct net_listener *n = a->listener;
-    struct net_stream *s = net_stream_new(here, a->fd);
+    struct net_listener *n = handoff->listener;
+    struct net_stream *s = net_stream_new(here, handoff->fd);
     s->is_accepted = true;
-    s->peer = a->peer;
-    s->listener = n; /* takes over the reference of the arrival */
-    s->listener_at = a->at;
+    s->peer = handoff->peer;
+    s->listener = n; /* takes over the reference of the handoff */
+    s->listener_loop_index = handoff->loop_index;
     s->limits = &n->conf.limits;
     s->budget = n->conf.limits.budget;
     list_push_back(&here->unowned, &s->flush);
-    if (a->is_proxied || n->conf.tls || n->ws_path) {
-        struct net_stream_extra *x = net_stream_extra(s);
-        x->tls = n->conf.tls ? net_tls_ref(n->conf.tls) : NULL;
-        x->ws_path = n->ws_path ? mem_dup(n->ws_path, strlen(n->ws_path)) : NULL;
-        x->ws_protocol = n->ws_protocol ? mem_dup(n->ws_protocol, strlen(n->ws_protocol)) : NULL;
+    if (handoff->is_proxied || n->conf.tls || n->ws_path) {
+        struct net_stream_extra *extra = net_stream_extra(s);
+        extra->tls = n->conf.tls ? net_tls_ref(n->conf.tls) : NULL;
+        extra->ws_path = n->ws_path ? mem_dup(n->ws_path, strlen(n->ws_path)) : NULL;
+        extra->ws_protocol =
+            n->ws_protocol ? mem_dup(n->ws_protocol, strlen(n->ws_protocol)) : NULL;
         usec_t max = n->conf.limits.handshake_usec_max;
-        net_stream_arm(s, usec_add(here->now, max ? max : HANDSHAKE_USEC_MAX));
+        net_stream_set_timer(s, usec_add(here->now, max ? max : HANDSHAKE_USEC_MAX));
     }
     s->stage = NET_STREAM_PROXY;
-    if (a->is_proxied)
-        net_stream_interest(s);
+    if (handoff->is_proxied)
+        net_stream_update_events(s);
     else
         net_stream_advance(s);
 }
 
-static void arrival_receive(struct net_loop *here, struct net_message *message)
+static void on_handoff(struct net_loop *here, struct net_message *message)
 {
-    struct arrival *a = container_of(message, struct arrival, message);
-    arrive(here, a);
-    mem_free(a);
+    struct handoff *handoff = container_of(message, struct handoff, message);
+    start_stream(here, handoff);
+    mem_free(handoff);
 }
 
-static size_t least_loaded(const struct net_listener *n)
+static size_t least_loaded_loop(const struct net_listener *n)
 {
     size_t best = 0;
     for (size_t i = 1; i < n->conf.loop_count; i++)
-        if (atomic_load_explicit(&n->live[i], memory_order_relaxed) <
-            atomic_load_explicit(&n->live[best], memory_order_relaxed))
+        if (atomic_load_explicit(&n->loop_connections[i], memory_order_relaxed) <
+            atomic_load_explicit(&n->loop_connections[best], memory_order_relaxed))
             best = i;
     return best;
 }
@@ -204,37 +209,38 @@ static void accept_one(struct net_listener *n, int fd, const struct sockaddr_sto
 {
     uint64_t max = atomic_load(&n->count_max);
     struct net_address peer = peer_of(fd, ss);
-    bool is_short = n->conf.fd_max && fd >= n->conf.fd_max;
-    if (is_short || (max && atomic_load(&n->connections) >= max)) {
+    bool is_out_of_fds = n->conf.fd_max && fd >= n->conf.fd_max;
+    if (is_out_of_fds || (max && atomic_load(&n->connections) >= max)) {
         atomic_fetch_add(&n->refused_full, 1);
-        refuse(n, n->accept_loop, &peer, NET_LISTENER_FULL,
-               is_short ? "no more open files for clients" : "too many connections here");
+        report_refusal(n, n->accept_loop, &peer, NET_LISTENER_FULL,
+                       is_out_of_fds ? "no more open files for clients"
+                                     : "too many connections here");
         close(fd);
         return;
     }
-    struct arrival *a = mem_new(sizeof *a);
-    a->listener = n;
-    a->fd = fd;
-    a->peer = peer;
-    a->is_proxied = is_proxied(n, &a->peer);
-    a->at = (uint32_t)least_loaded(n);
+    struct handoff *handoff = mem_new(sizeof *handoff);
+    handoff->listener = n;
+    handoff->fd = fd;
+    handoff->peer = peer;
+    handoff->is_proxied = is_proxied(n, &handoff->peer);
+    handoff->loop_index = (uint32_t)least_loaded_loop(n);
     atomic_fetch_add(&n->refs, 1);
     atomic_fetch_add(&n->connections, 1);
-    atomic_fetch_add(&n->live[a->at], 1);
+    atomic_fetch_add(&n->loop_connections[handoff->loop_index], 1);
     atomic_fetch_add(&n->accepted, 1);
-    struct net_loop *to = n->loop[a->at];
+    struct net_loop *to = n->loop[handoff->loop_index];
     if (to == n->accept_loop) {
-        arrive(to, a);
-        mem_free(a);
+        start_stream(to, handoff);
+        mem_free(handoff);
     } else {
-        net_loop_post(n->accept_loop, to, &a->message, arrival_receive);
+        net_loop_post(n->accept_loop, to, &handoff->message, on_handoff);
     }
 }
 
 static void pause_until(struct net_listener *n, usec_t at)
 {
     n->watch = net_watch_free(n->watch);
-    net_timer_set(n->accept_loop, &n->pause, at);
+    net_timer_set(n->accept_loop, &n->pause_timer, at);
 }
 
 /* Token bucket for the rate of new connections. A connection costs USEC_SEC tokens, and `rate` tokens
@@ -247,15 +253,15 @@ static bool token_take(struct net_listener *n)
         return true;
     usec_t now = n->accept_loop->now;
     uint64_t full = (uint64_t)rate * USEC_SEC;
-    n->token += usec_until(n->token_at, now) * rate;
-    if (n->token > full)
-        n->token = full;
-    n->token_at = now;
-    if (n->token < USEC_SEC) {
-        pause_until(n, now + (USEC_SEC - n->token) / rate + 1);
+    n->tokens += usec_until(n->refilled_at, now) * rate;
+    if (n->tokens > full)
+        n->tokens = full;
+    n->refilled_at = now;
+    if (n->tokens < USEC_SEC) {
+        pause_until(n, now + (USEC_SEC - n->tokens) / rate + 1);
         return false;
     }
-    n->token -= USEC_SEC;
+    n->tokens -= USEC_SEC;
     return true;
 }
 
@@ -274,7 +280,8 @@ static void on_acceptable(void *arg, unsigned events)
             accept_one(n, fd, &ss);
             continue;
         }
-        n->token += atomic_load(&n->rate) ? USEC_SEC : 0;
+        /* no connection was accepted: return its tokens */
+        n->tokens += atomic_load(&n->rate) ? USEC_SEC : 0;
         if (errno == EAGAIN)
             return;
         if (errno == EMFILE || errno == ENFILE || errno == ENOBUFS || errno == ENOMEM) {
@@ -306,7 +313,7 @@ static int listen_error(char out_error[NET_LISTENER_ERROR_MAX], int r, const cha
 }
 
 /* Suggests how to fix a failed bind; "" without a suggestion. */
-static const char *hint_of(int r, bool is_unix)
+static const char *bind_hint(int r, bool is_unix)
 {
     if (r == -EADDRINUSE)
         return "another process already listens there";
@@ -319,7 +326,8 @@ static const char *hint_of(int r, bool is_unix)
     return "";
 }
 
-static int tcp_address(struct str text, struct net_address *out, char *out_error)
+/* Parses "ADDRESS:PORT". An empty address or "*" means all addresses of IPv4 and IPv6. */
+static int tcp_address_parse(struct str text, struct net_address *out, char *out_error)
 {
     struct str host;
     uint16_t port;
@@ -338,6 +346,7 @@ static int tcp_address(struct str text, struct net_address *out, char *out_error
     return -EINVAL;
 }
 
+/* Returns a bound socket, or -errno. */
 static int tcp_bind(struct net_address *a)
 {
     int one = 1, off = 0;
@@ -391,9 +400,9 @@ int net_listener_unix_bind(const char *path, unsigned mode, const char *group)
     int r = bind(fd, (struct sockaddr *)&un, sizeof un) < 0 ? -errno : 0;
     if (r == 0 && group) {
         struct group *g = getgrnam(group);
-        bool is_given =
+        bool has_group =
             g && stat(path, &st) == 0 && st.st_gid == g->gr_gid; /* chown may be forbidden */
-        if (!is_given && (!g || chown(path, (uid_t)-1, g->gr_gid) < 0))
+        if (!has_group && (!g || chown(path, (uid_t)-1, g->gr_gid) < 0))
             r = g ? -errno : -ESRCH;
     }
     if (r == 0 && chmod(path, mode ? mode : 0660) < 0)
@@ -408,13 +417,14 @@ int net_listener_unix_bind(const char *path, unsigned mode, const char *group)
 int net_listener_try(const char *address, char out_error[NET_LISTENER_ERROR_MAX])
 {
     struct net_address a;
-    int r = tcp_address(str_of(address), &a, out_error);
+    int r = tcp_address_parse(str_of(address), &a, out_error);
     if (r)
         return r;
     int fd = tcp_bind(&a);
-    return fd < 0 ? listen_error(out_error, fd, address, hint_of(fd, false)) : fd;
+    return fd < 0 ? listen_error(out_error, fd, address, bind_hint(fd, false)) : fd;
 }
 
+/* Binds or adopts the socket of conf and listens on it. Sets n->fd and n->bound. */
 static int socket_open(struct net_listener *n, const struct net_listener_conf *conf,
                        char *out_error)
 {
@@ -422,14 +432,14 @@ static int socket_open(struct net_listener *n, const struct net_listener_conf *c
     struct net_address a = {0};
     switch (conf->kind) {
     case NET_LISTENER_TCP:
-        r = tcp_address(str_of(conf->address), &a, out_error);
+        r = tcp_address_parse(str_of(conf->address), &a, out_error);
         if (r)
             return r;
         fd = tcp_bind(&a);
         break;
     case NET_LISTENER_UNIX:
         fd = net_listener_unix_bind(conf->address, conf->unix_mode, conf->unix_group);
-        n->is_unix_ours = fd >= 0;
+        n->owns_socket_file = fd >= 0;
         break;
     case NET_LISTENER_FD:
         if (evutil_make_socket_nonblocking(fd) < 0)
@@ -444,7 +454,7 @@ static int socket_open(struct net_listener *n, const struct net_listener_conf *c
         if (fd >= 0)
             close(fd);
         return listen_error(out_error, r, conf->address ? conf->address : "the socket handed over",
-                            hint_of(r, conf->kind == NET_LISTENER_UNIX));
+                            bind_hint(r, conf->kind == NET_LISTENER_UNIX));
     }
     int one = 1; /* accepted sockets inherit both options */
     (void)setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof one);
@@ -484,14 +494,14 @@ int net_listener_new(struct net_loop *accept_loop, const struct net_listener_con
     n->ws_protocol = text_dup(conf->ws_protocol);
     n->conf.tls = conf->tls ? net_tls_ref(conf->tls) : NULL;
     n->loop = mem_dup(conf->loop, conf->loop_count * sizeof *n->loop);
-    n->live = mem_new(conf->loop_count * sizeof *n->live);
+    n->loop_connections = mem_new(conf->loop_count * sizeof *n->loop_connections);
     n->proxy_from = mem_dup(conf->proxy_from, conf->proxy_from_count * sizeof *n->proxy_from);
     atomic_store(&n->rate, conf->connect_per_sec_max);
     atomic_store(&n->count_max, conf->connection_count_max);
     atomic_store(&n->refs, 1);
-    n->token = (uint64_t)conf->connect_per_sec_max * USEC_SEC;
-    n->token_at = accept_loop->now;
-    net_timer_init(&n->pause, on_pause_over, n);
+    n->tokens = (uint64_t)conf->connect_per_sec_max * USEC_SEC;
+    n->refilled_at = accept_loop->now;
+    net_timer_init(&n->pause_timer, on_pause_over, n);
     n->is_waiting = conf->is_waiting;
     if (!n->is_waiting)
         n->watch = net_watch_new(accept_loop, n->fd, NET_WATCH_READ, on_acceptable, n);
@@ -513,8 +523,8 @@ void net_listener_stop(struct net_listener *n)
         return;
     n->is_stopped = true;
     n->watch = net_watch_free(n->watch);
-    net_timer_del(n->accept_loop, &n->pause);
-    if (n->is_unix_ours)
+    net_timer_del(n->accept_loop, &n->pause_timer);
+    if (n->owns_socket_file)
         (void)unlink(n->address);
     close(n->fd);
 }
@@ -523,7 +533,7 @@ struct net_listener *net_listener_free(struct net_listener *n)
 {
     if (n) {
         net_listener_stop(n);
-        atomic_store(&n->is_over, true);
+        atomic_store(&n->is_freed, true);
         unref(n);
     }
     return NULL;

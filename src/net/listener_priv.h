@@ -5,9 +5,10 @@
 
 struct net_stream;
 
-/* The states of an accepted connection: open, no longer counted, freed. */
+/* An accepted stream calls these when its handshakes are complete, when it begins to close or
+ * ends, and when it is freed. */
 void net_listener_opened(struct net_stream *s);
-void net_listener_gone(struct net_stream *s);
+void net_listener_uncount(struct net_stream *s);
 void net_listener_unref(struct net_listener *n);
 
 /* Binds a unix socket and replaces the file of a dead process.  Returns the descriptor or

@@ -1,7 +1,8 @@
 /* The event loop.  SPDX-License-Identifier: Apache-2.0
  *
  * Invariants:
- * 1. is_open is true from net_loop_open to the end of the turn.  Only net_loop_open reads the clock.
+ * 1. is_in_turn is true from net_loop_begin_turn to the end of the turn.  Within a turn, `now`
+ *    does not change.
  * 2. While the loop sleeps, alarm_at is not later than the earliest timer.
  * 3. A sender wakes the loop only if it saw is_asleep, and only one sender does.  The loop checks
  *    inbound after it has set is_asleep.
@@ -20,7 +21,7 @@
 #include "net/resolve_priv.h"
 
 #define READ_BUFFER_BYTES (128u << 10)
-#define SWALLOW_BYTES_MAX (1u << 20)
+#define DISCARDED_BYTES_MAX (1u << 20)
 #define GRACE_RETRY_USEC (5 * USEC_MSEC) /* delays only the release of unlinked memory */
 #define DATE_DIFF_USEC_MAX (10 * USEC_MSEC) /* the clocks are read one after the other */
 
@@ -58,7 +59,7 @@ static void on_wake(evutil_socket_t fd, short what, void *arg)
     uint64_t n;
     ssize_t r = read(fd, &n, sizeof n);
     (void)r; /* the messages are in inbound; the eventfd only ends the sleep */
-    net_loop_open(arg);
+    net_loop_begin_turn(arg);
 }
 
 static void on_alarm(evutil_socket_t fd, short what, void *arg)
@@ -67,7 +68,7 @@ static void on_alarm(evutil_socket_t fd, short what, void *arg)
     (void)what;
     struct net_loop *l = arg;
     l->alarm_at = USEC_NEVER;
-    net_loop_open(l);
+    net_loop_begin_turn(l);
 }
 
 static struct event_base *base_new(void)
@@ -92,7 +93,7 @@ int net_loop_new(const struct net_loop_conf *conf, struct net_loop **out_loop)
     memset((void *)l, 0, sizeof *l);
     l->log = conf->log;
     l->index = conf->index;
-    atomic_store_explicit(&l->runner, pthread_self(), memory_order_relaxed);
+    atomic_store_explicit(&l->current_thread, pthread_self(), memory_order_relaxed);
     l->wake_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
     l->base = base_new();
     if (l->wake_fd < 0 || !l->base) {
@@ -138,7 +139,7 @@ struct net_loop *net_loop_free(struct net_loop *l)
     event_del(&l->alarm);
     event_base_free(l->base);
     close(l->wake_fd);
-    net_loop_out_free(l);
+    net_loop_block_pool_free(l);
     heap_deinit(&l->timers);
     arena_deinit(&l->arena);
     buf_deinit(&l->discarded);
@@ -150,11 +151,13 @@ struct net_loop *net_loop_free(struct net_loop *l)
     return mem_free(l);
 }
 
-void net_loop_open(struct net_loop *l)
+/* Begins a turn unless one has begun: reads the clock, and makes the turn counter odd, so that
+ * other loops do not free memory that this loop may read. */
+void net_loop_begin_turn(struct net_loop *l)
 {
-    if (likely(l->is_open))
+    if (likely(l->is_in_turn))
         return;
-    l->is_open = true;
+    l->is_in_turn = true;
     atomic_store_explicit(&l->is_asleep, 0, memory_order_relaxed);
     (void)atomic_fetch_add(&l->grace->loop[l->index].turn, 1);
     full_fence();
@@ -169,10 +172,10 @@ void net_loop_open(struct net_loop *l)
 static void inbound_send(struct net_loop *to, struct net_message *newest,
                          struct net_message *oldest)
 {
-    struct net_message *was = atomic_load_explicit(&to->inbound, memory_order_relaxed);
+    struct net_message *head = atomic_load_explicit(&to->inbound, memory_order_relaxed);
     do
-        oldest->next = was;
-    while (!atomic_compare_exchange_weak(&to->inbound, &was, newest));
+        oldest->next = head;
+    while (!atomic_compare_exchange_weak(&to->inbound, &head, newest));
     full_fence();
     if (atomic_load(&to->is_asleep) && atomic_exchange(&to->is_asleep, 0)) {
         uint64_t one = 1;
@@ -180,6 +183,8 @@ static void inbound_send(struct net_loop *to, struct net_message *newest,
     }
 }
 
+/* A loop collects its messages in one outbox per target until its turn ends. Threads without
+ * a loop send at once. */
 void net_loop_post(struct net_loop *from, struct net_loop *to, struct net_message *message,
                    void (*fn)(struct net_loop *here, struct net_message *message))
 {
@@ -189,9 +194,9 @@ void net_loop_post(struct net_loop *from, struct net_loop *to, struct net_messag
         return;
     }
     while (from->outbox_count <= to->index) {
-        size_t was = from->outbox_count, cap = was;
+        size_t old_count = from->outbox_count, cap = old_count;
         from->outbox = mem_grow(from->outbox, &cap, to->index + 1, sizeof *from->outbox);
-        memset(from->outbox + was, 0, (cap - was) * sizeof *from->outbox);
+        memset(from->outbox + old_count, 0, (cap - old_count) * sizeof *from->outbox);
         from->outbox_count = cap;
     }
     from->has_message = true;
@@ -206,7 +211,7 @@ void net_loop_post(struct net_loop *from, struct net_loop *to, struct net_messag
 
 /* Messages to other loops are collected during a turn and sent together at its end, which saves
  * wake-ups. */
-static void outboxes_hand_over(struct net_loop *l)
+static void outboxes_send(struct net_loop *l)
 {
     if (!l->has_message)
         return;
@@ -225,7 +230,7 @@ static void outboxes_hand_over(struct net_loop *l)
 static void inbound_receive(struct net_loop *l)
 {
     struct net_message *m = atomic_exchange(&l->inbound, NULL), *first = NULL;
-    l->input_now = m ? 0 : l->input_now;
+    l->input_now = m ? 0 : l->input_now; /* messages are input: see net_loop_input_now */
     while (m) {
         struct net_message *next = m->next;
         m->next = first;
@@ -288,10 +293,11 @@ void net_defer_del(struct net_defer *d)
     list_del(&d->link);
 }
 
+/* Runs pending stream callbacks and deferred work until neither is left. */
 static void deferred_run(struct net_loop *l)
 {
     for (;;) {
-        net_loop_later(l);
+        net_loop_run_stream_callbacks(l);
         struct list *x = list_pop_front(&l->deferred);
         if (!x)
             return;
@@ -312,32 +318,35 @@ void net_loop_reclaim(struct net_loop *l, struct net_reclaim *item,
     l->reclaim = item;
 }
 
-/* Remembers, at the end of the turn, which turn each other loop is in. */
-static void reclaim_close(struct net_loop *l)
+/* Puts the items that were unlinked in this turn into a batch, together with the turn counter of
+ * each other loop. */
+static void reclaim_seal_batch(struct net_loop *l)
 {
     if (!l->reclaim)
         return;
     full_fence();
     size_t count = l->is_own_grace ? 0 : NET_GRACE_LOOPS_MAX;
-    struct net_reclaim_batch *b = mem_new(sizeof *b + count * sizeof b->seen[0]);
+    struct net_reclaim_batch *b = mem_new(sizeof *b + count * sizeof b->turn[0]);
     for (size_t i = 0; i < count; i++) {
-        b->seen[i] = i == l->index ? 0 : atomic_load(&l->grace->loop[i].turn);
-        if (b->seen[i])
+        b->turn[i] = i == l->index ? 0 : atomic_load(&l->grace->loop[i].turn);
+        if (b->turn[i])
             b->count = (unsigned)i + 1;
     }
     b->first = l->reclaim;
     l->reclaim = NULL;
-    if (l->grace_last)
-        l->grace_last->next = b;
+    if (l->batch_last)
+        l->batch_last->next = b;
     else
-        l->grace_first = b;
-    l->grace_last = b;
+        l->batch_first = b;
+    l->batch_last = b;
 }
 
-static bool batch_is_over(const struct net_loop *l, const struct net_reclaim_batch *b)
+/* True when every loop that was within a turn (odd counter) when the batch was sealed has ended
+ * that turn. */
+static bool is_grace_period_over(const struct net_loop *l, const struct net_reclaim_batch *b)
 {
     for (unsigned i = 0; i < b->count; i++)
-        if ((b->seen[i] & 1) && atomic_load(&l->grace->loop[i].turn) == b->seen[i])
+        if ((b->turn[i] & 1) && atomic_load(&l->grace->loop[i].turn) == b->turn[i])
             return false;
     return true;
 }
@@ -351,13 +360,14 @@ static void batch_free(struct net_reclaim_batch *b)
     mem_free(b);
 }
 
+/* Frees the batches that no other loop can read any more, the oldest first. */
 static void reclaim_run(struct net_loop *l)
 {
-    while (l->grace_first && batch_is_over(l, l->grace_first)) {
-        struct net_reclaim_batch *b = l->grace_first;
-        l->grace_first = b->next;
+    while (l->batch_first && is_grace_period_over(l, l->batch_first)) {
+        struct net_reclaim_batch *b = l->batch_first;
+        l->batch_first = b->next;
         if (!b->next)
-            l->grace_last = NULL;
+            l->batch_last = NULL;
         batch_free(b);
     }
 }
@@ -366,15 +376,15 @@ static void reclaim_run(struct net_loop *l)
 static void reclaim_all(struct net_loop *l)
 {
     do {
-        reclaim_close(l);
-        struct net_reclaim_batch *b = l->grace_first;
+        reclaim_seal_batch(l);
+        struct net_reclaim_batch *b = l->batch_first;
         if (!b)
             break;
-        l->grace_first = b->next;
+        l->batch_first = b->next;
         if (!b->next)
-            l->grace_last = NULL;
+            l->batch_last = NULL;
         batch_free(b);
-    } while (l->reclaim || l->grace_first);
+    } while (l->reclaim || l->batch_first);
 }
 
 /* The turn. */
@@ -386,9 +396,10 @@ static bool sleep_prepare(struct net_loop *l, usec_t sleep_usec_max)
         !list_empty(&l->later) || !list_empty(&l->flush))
         return false;
     usec_t at = heap_deadline(&l->timers);
-    if (sleep_usec_max != USEC_NEVER || l->grace_first) {
-        usec_t nap = l->grace_first ? usec_min(sleep_usec_max, GRACE_RETRY_USEC) : sleep_usec_max;
-        at = usec_min(at, usec_add(net_clock_now(), nap));
+    if (sleep_usec_max != USEC_NEVER || l->batch_first) {
+        usec_t sleep_usec =
+            l->batch_first ? usec_min(sleep_usec_max, GRACE_RETRY_USEC) : sleep_usec_max;
+        at = usec_min(at, usec_add(net_clock_now(), sleep_usec));
     }
     if (at < l->alarm_at) {
         usec_t wait = usec_until(net_clock_now(), at);
@@ -426,25 +437,25 @@ static void turn_measure(struct net_loop *l)
  * the streams. */
 static void turn_end(struct net_loop *l)
 {
-    reclaim_close(l);
-    outboxes_hand_over(l);
+    reclaim_seal_batch(l);
+    outboxes_send(l);
     net_loop_flush(l);
     arena_reset(&l->arena);
     l->discarded.n = 0;
-    if (unlikely(l->discarded.cap > SWALLOW_BYTES_MAX))
+    if (unlikely(l->discarded.cap > DISCARDED_BYTES_MAX))
         buf_deinit(&l->discarded);
     turn_measure(l);
-    l->is_open = false;
+    l->is_in_turn = false;
     (void)atomic_fetch_add(&l->grace->loop[l->index].turn, 1);
 }
 
 void net_loop_turn(struct net_loop *l, usec_t sleep_usec_max)
 {
-    atomic_store_explicit(&l->runner, pthread_self(), memory_order_relaxed);
+    atomic_store_explicit(&l->current_thread, pthread_self(), memory_order_relaxed);
     bool may_sleep = sleep_prepare(l, sleep_usec_max);
     int r = event_base_loop(l->base, may_sleep ? EVLOOP_ONCE : EVLOOP_ONCE | EVLOOP_NONBLOCK);
     must(r >= 0);
-    net_loop_open(l);
+    net_loop_begin_turn(l);
     inbound_receive(l);
     timers_fire(l);
     reclaim_run(l);
@@ -460,7 +471,7 @@ int net_loop_run(struct net_loop *l)
     return 0;
 }
 
-static void stop_here(struct net_loop *here, struct net_message *message)
+static void on_stop(struct net_loop *here, struct net_message *message)
 {
     atomic_store_explicit(&here->is_stopping, 1, memory_order_release);
     mem_free(message);
@@ -469,7 +480,7 @@ static void stop_here(struct net_loop *here, struct net_message *message)
 void net_loop_stop(struct net_loop *l)
 {
     struct net_message *m = mem_new(sizeof *m);
-    net_loop_post(NULL, l, m, stop_here);
+    net_loop_post(NULL, l, m, on_stop);
 }
 
 /* The first loop runs on the main thread of the process and keeps its name. */
@@ -507,6 +518,7 @@ usec_t net_loop_now(const struct net_loop *l)
     return l->now;
 }
 
+/* Each input sets l->input_now to 0, so the result is never earlier than the last input. */
 usec_t net_loop_input_now(struct net_loop *l)
 {
     if (l->input_now == 0)
@@ -519,6 +531,8 @@ usec_t net_loop_time(const struct net_loop *l)
     return l->now + (usec_t)atomic_load_explicit(&l->time_offset, memory_order_relaxed);
 }
 
+/* Converts cluster time to wall clock time. Small changes of the offset are ignored, so that the
+ * same time always gives the same date. */
 usec_t net_loop_date(struct net_loop *l, usec_t time)
 {
     int64_t offset = (int64_t)(net_clock_wall() - net_clock_now()) -
@@ -545,18 +559,20 @@ struct rng *net_loop_rng(struct net_loop *l)
 
 bool net_loop_is_here(const struct net_loop *l)
 {
-    return pthread_equal(atomic_load_explicit(&l->runner, memory_order_relaxed), pthread_self());
+    return pthread_equal(atomic_load_explicit(&l->current_thread, memory_order_relaxed),
+                         pthread_self());
 }
 
+/* Returns the longest turn of the current and the previous span of NET_LOOP_SPAN_USEC. */
 static usec_t turn_longest(const struct net_loop *l)
 {
     uint64_t span = net_clock_now() / NET_LOOP_SPAN_USEC;
     uint64_t last = atomic_load_explicit(&l->turn_span, memory_order_relaxed);
-    usec_t here = atomic_load_explicit(&l->turn_longest[last & 1], memory_order_relaxed);
-    usec_t before = atomic_load_explicit(&l->turn_longest[~last & 1], memory_order_relaxed);
+    usec_t latest = atomic_load_explicit(&l->turn_longest[last & 1], memory_order_relaxed);
+    usec_t previous = atomic_load_explicit(&l->turn_longest[~last & 1], memory_order_relaxed);
     if (span > last + 1)
         return 0;
-    return span == last && before > here ? before : here;
+    return span == last && previous > latest ? previous : latest;
 }
 
 struct net_loop_heartbeat net_loop_heartbeat(struct net_loop *l)
@@ -582,7 +598,7 @@ static void on_watch(evutil_socket_t fd, short what, void *arg)
 {
     (void)fd;
     struct net_watch *w = arg;
-    net_loop_open(w->loop);
+    net_loop_begin_turn(w->loop);
     w->fn(w->arg,
           (what & EV_READ ? NET_WATCH_READ : 0u) | (what & EV_WRITE ? NET_WATCH_WRITE : 0u));
 }

@@ -79,7 +79,7 @@ usec_t net_loop_date(struct net_loop *l, usec_t time);
 /* Sets the offset between net_loop_now and net_loop_time.  Any thread. */
 void net_loop_time_set(struct net_loop *l, int64_t offset);
 
-/* While it is on, the streams of this loop show their output to net_stream_ops.sends. */
+/* While it is on, the streams of this loop pass their output to net_stream_ops.on_output. */
 void net_loop_tap(struct net_loop *l, bool is_on);
 
 /* Statistics for the watchdog and others.  Reading them does not reset them.  Any thread. */
@@ -146,8 +146,8 @@ struct net_message {
 };
 
 /* Sends a message.  Any thread.  Messages from one sender to one loop keep their order.  A message
- * to the own loop arrives in the next turn.  A message from a loop (from != NULL) is sent at the
- * end of the turn, together with all others; a message from any other thread (from == NULL) at
+ * to the sender's loop arrives in the next turn.  A message from a loop (from != NULL) is sent at
+ * the end of the turn, together with all others; a message from any other thread (from == NULL) at
  * once.
  *
  * The queue has no limit: use it for control messages and completions, whose number is limited by

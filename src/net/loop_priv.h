@@ -10,7 +10,7 @@
 #include "net/loop.h"
 
 struct evdns_base;
-struct net_stream_out_block;
+struct net_stream_block;
 
 /* Messages of this turn for one other loop, newest first, as in its inbound stack. */
 struct net_loop_outbox {
@@ -23,7 +23,7 @@ struct net_reclaim_batch {
     struct net_reclaim *first;
     struct net_reclaim_batch *next;
     unsigned count;
-    uint64_t seen[]; /* by loop index */
+    uint64_t turn[]; /* by loop index */
 };
 
 struct net_loop {
@@ -31,7 +31,7 @@ struct net_loop {
     const struct log *log;
     struct net_grace *grace;
     unsigned index;
-    bool is_open; /* within a turn: `now` is valid */
+    bool is_in_turn; /* within a turn: `now` is valid */
     bool is_own_grace;
     bool has_message; /* some outbox is not empty */
     bool is_tapped;   /* net_loop_tap */
@@ -47,8 +47,8 @@ struct net_loop {
     struct list later;    /* streams with pending callbacks (net_stream.later) */
     struct list unowned;  /* streams without an owner (net_stream.flush) */
     struct list closing;  /* streams that write their last bytes (net_stream_extra.closing) */
-    struct net_stream_out_block *out_free;
-    size_t out_free_count;
+    struct net_stream_block *block_pool; /* unused blocks */
+    size_t block_pool_count;
     struct buf discarded; /* takes the output of streams that have ended */
     struct buf frames;    /* scratch buffer of stream_out.c */
     uint8_t *read_buffer;
@@ -58,18 +58,18 @@ struct net_loop {
     struct net_loop_outbox *outbox; /* by loop index */
     size_t outbox_count;
     struct net_reclaim *reclaim; /* of this turn, newest first */
-    struct net_reclaim_batch *grace_first, *grace_last;
+    struct net_reclaim_batch *batch_first, *batch_last; /* wait for their grace period */
 
     struct arena arena;
     struct rng rng;
     struct evdns_base *dns; /* created at the first use, and again when its files have changed */
-    uint64_t dns_files;     /* a hash of the state of these files */
-    unsigned dns_lookups;   /* that have not ended */
-    pthread_t thread;
+    uint64_t dns_files_hash; /* a hash of the state of these files */
+    unsigned dns_lookups;    /* lookups in progress */
+    pthread_t thread;        /* of net_loop_start */
     struct event wake;
-    int wake_fd;
+    int wake_fd; /* an eventfd: other threads write to it to end the sleep */
 
-    _Atomic(pthread_t) runner;
+    _Atomic(pthread_t) current_thread; /* the thread that runs the turns */
     _Atomic uint64_t turn_count;
     _Atomic usec_t turn_longest[2]; /* in the latest even and odd span of NET_LOOP_SPAN_USEC */
     _Atomic uint64_t turn_span;     /* number of the span in which the last turn ended */
@@ -84,10 +84,10 @@ struct net_loop {
 };
 
 /* Must be called first in each callback of libevent: begins the turn if none has begun. */
-void net_loop_open(struct net_loop *l);
+void net_loop_begin_turn(struct net_loop *l);
 
 /* The parts of a turn that belong to the streams (stream.c, stream_out.c). */
-void net_loop_later(struct net_loop *l);
+void net_loop_run_stream_callbacks(struct net_loop *l);
 void net_loop_flush(struct net_loop *l);
 void net_loop_unowned_free(struct net_loop *l);
-void net_loop_out_free(struct net_loop *l);
+void net_loop_block_pool_free(struct net_loop *l);

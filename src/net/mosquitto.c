@@ -1,4 +1,4 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* Password hashes of mosquitto_passwd.  SPDX-License-Identifier: Apache-2.0 */
 #include "net/mosquitto.h"
 
 #include <openssl/crypto.h>
@@ -10,14 +10,14 @@
 #define HASH_LEN 64
 #define ITERATIONS_MAX 10000000u /* some seconds of work */
 
-struct parsed {
+struct stored_hash {
     unsigned iterations; /* 0: one SHA-512 */
     uint8_t salt[SALT_MAX], hash[HASH_LEN];
     int salt_n;
 };
 
 /* Decodes at most max bytes.  Returns their number, or -1. */
-static int decode(struct str text, uint8_t *out, size_t max)
+static int base64_decode(struct str text, uint8_t *out, size_t max)
 {
     uint8_t bytes[(SALT_MAX + HASH_LEN) * 2];
     if (text.n == 0 || text.n % 4 != 0 || text.n > sizeof bytes)
@@ -31,7 +31,7 @@ static int decode(struct str text, uint8_t *out, size_t max)
     return n;
 }
 
-static bool read_number(struct str text, unsigned *out)
+static bool iterations_parse(struct str text, unsigned *out)
 {
     uint64_t n = 0;
     for (size_t i = 0; i < text.n; i++) {
@@ -45,31 +45,32 @@ static bool read_number(struct str text, unsigned *out)
     return n > 0;
 }
 
-static bool parse(struct str text, struct parsed *out)
+/* Parses "$6$SALT$HASH" or "$7$ITERATIONS$SALT$HASH". */
+static bool hash_parse(struct str text, struct stored_hash *out)
 {
     struct str rest = text, kind, iterations, salt;
-    *out = (struct parsed){0};
+    *out = (struct stored_hash){0};
     if (text.n == 0 || text.p[0] != '$')
         return false;
     rest = str_view(rest.p + 1, rest.n - 1);
     (void)str_next(&rest, '$', &kind);
     if (str_eq(kind, STR("7")) && (!rest.p || !str_next(&rest, '$', &iterations) ||
-                                   !read_number(iterations, &out->iterations)))
+                                   !iterations_parse(iterations, &out->iterations)))
         return false;
     if ((!str_eq(kind, STR("7")) && !str_eq(kind, STR("6"))) || !rest.p ||
         !str_next(&rest, '$', &salt) || !rest.p)
         return false;
-    out->salt_n = decode(salt, out->salt, sizeof out->salt);
-    return out->salt_n > 0 && decode(rest, out->hash, sizeof out->hash) == HASH_LEN;
+    out->salt_n = base64_decode(salt, out->salt, sizeof out->salt);
+    return out->salt_n > 0 && base64_decode(rest, out->hash, sizeof out->hash) == HASH_LEN;
 }
 
 bool net_mosquitto_is_hash(struct str text)
 {
-    struct parsed p;
-    return parse(text, &p);
+    struct stored_hash p;
+    return hash_parse(text, &p);
 }
 
-static void sha512(struct str password, const struct parsed *p, uint8_t out[HASH_LEN])
+static void sha512(struct str password, const struct stored_hash *p, uint8_t out[HASH_LEN])
 {
     unsigned n = HASH_LEN;
     EVP_MD_CTX *c = EVP_MD_CTX_new();
@@ -82,9 +83,9 @@ static void sha512(struct str password, const struct parsed *p, uint8_t out[HASH
 
 bool net_mosquitto_check(struct str password, struct str text)
 {
-    struct parsed p;
+    struct stored_hash p;
     uint8_t hash[HASH_LEN];
-    if (!parse(text, &p))
+    if (!hash_parse(text, &p))
         return false;
     if (p.iterations == 0)
         sha512(password, &p, hash);

@@ -61,6 +61,7 @@ static void tag_add(crypto_generichash_state *state, struct str s)
     crypto_generichash_update(state, (const uint8_t *)(s.p ? s.p : ""), s.n);
 }
 
+/* A keyed hash (BLAKE2b) by which a cache recognizes a login. text is the stored password hash. */
 void net_password_tag(const uint64_t key[4], struct str user, struct str password, struct str text,
                       uint8_t out[NET_PASSWORD_TAG_LEN])
 {

@@ -19,7 +19,7 @@ static const uint8_t signature[12] = {0x0d, 0x0a, 0x0d, 0x0a, 0x00, 0x0d,
 #define V1_MAX 107
 #define PEEK_BYTES 4096 /* per call */
 
-static bool host_of(struct str text, int family, struct net_address *out)
+static bool host_parse(struct str text, int family, struct net_address *out)
 {
     char z[INET6_ADDRSTRLEN];
     if (text.n == 0 || text.n >= sizeof z)
@@ -31,7 +31,7 @@ static bool host_of(struct str text, int family, struct net_address *out)
 }
 
 /* "PROXY TCP4 src dst sport dport" without the line end. */
-static int v1_line(struct str line, struct net_address *out)
+static int v1_parse_line(struct str line, struct net_address *out)
 {
     struct str part[6];
     size_t count = 0;
@@ -49,7 +49,7 @@ static int v1_line(struct str line, struct net_address *out)
                                                 : 0;
     struct net_address src = {0}, dst = {0};
     uint64_t sport, dport;
-    if (!family || !host_of(part[2], family, &src) || !host_of(part[3], family, &dst) ||
+    if (!family || !host_parse(part[2], family, &src) || !host_parse(part[3], family, &dst) ||
         !str_to_u64(part[4], &sport) || !str_to_u64(part[5], &dport) || sport > UINT16_MAX ||
         dport > UINT16_MAX)
         return NET_PROXY_E_BAD;
@@ -67,9 +67,11 @@ static int v1_decode(const uint8_t *p, size_t n, struct net_address *out, size_t
     if (nl == p || nl[-1] != '\r')
         return NET_PROXY_E_BAD;
     *out_used = (size_t)(nl - p) + 1;
-    return v1_line(str_view(p, *out_used - 2), out);
+    return v1_parse_line(str_view(p, *out_used - 2), out);
 }
 
+/* The binary header: 12 bytes of signature, version and command, family and transport, a 16-bit
+ * length, then source and destination address, source and destination port. */
 static int v2_decode(const uint8_t *p, size_t n, struct net_address *out, size_t *out_used)
 {
     if (n < 16)
@@ -86,11 +88,11 @@ static int v2_decode(const uint8_t *p, size_t n, struct net_address *out, size_t
     if (command != 1)
         return NET_PROXY_E_BAD;
     struct net_address a = {0};
-    if (family == 0x11 && len >= 12) {
+    if (family == 0x11 && len >= 12) { /* TCP over IPv4 */
         a.v4.sin_family = AF_INET;
         memcpy(&a.v4.sin_addr, p + 16, 4);
         memcpy(&a.v4.sin_port, p + 24, 2);
-    } else if (family == 0x21 && len >= 36) {
+    } else if (family == 0x21 && len >= 36) { /* TCP over IPv6 */
         a.v6.sin6_family = AF_INET6;
         memcpy(&a.v6.sin6_addr, p + 16, 16);
         memcpy(&a.v6.sin6_port, p + 48, 2);
@@ -106,15 +108,17 @@ static int v2_decode(const uint8_t *p, size_t n, struct net_address *out, size_t
 /* The first bytes decide the version. While they match but are too few, more are needed. */
 int net_proxy_decode(const uint8_t *p, size_t n, struct net_address *out, size_t *out_used)
 {
-    size_t cmp = n < sizeof signature ? n : sizeof signature;
-    if (memcmp(p, signature, cmp) == 0)
-        return cmp < sizeof signature ? NET_PROXY_E_MORE : v2_decode(p, n, out, out_used);
-    cmp = n < 6 ? n : 6;
-    if (memcmp(p, "PROXY ", cmp) == 0)
-        return cmp < 6 ? NET_PROXY_E_MORE : v1_decode(p, n, out, out_used);
+    size_t prefix_len = n < sizeof signature ? n : sizeof signature;
+    if (memcmp(p, signature, prefix_len) == 0)
+        return prefix_len < sizeof signature ? NET_PROXY_E_MORE : v2_decode(p, n, out, out_used);
+    prefix_len = n < 6 ? n : 6;
+    if (memcmp(p, "PROXY ", prefix_len) == 0)
+        return prefix_len < 6 ? NET_PROXY_E_MORE : v1_decode(p, n, out, out_used);
     return NET_PROXY_E_BAD;
 }
 
+/* Reads the PROXY header of an accepted stream. Peeks first and consumes only the header, so that
+ * the following bytes stay in the socket for TLS. */
 void net_proxy_step(struct net_stream *s)
 {
     struct buf *head = &net_stream_extra(s)->head;
@@ -133,9 +137,9 @@ void net_proxy_step(struct net_stream *s)
         net_stream_end(s, NET_STREAM_END_ERROR, -EPROTO);
         return;
     }
-    size_t take = r == NET_PROXY_E_MORE ? (size_t)n : used - head->n;
-    must(recv(s->fd, at, take, 0) == (ssize_t)take);
-    head->n += take;
+    size_t consume_len = r == NET_PROXY_E_MORE ? (size_t)n : used - head->n;
+    must(recv(s->fd, at, consume_len, 0) == (ssize_t)consume_len);
+    head->n += consume_len;
     if (r == NET_PROXY_E_MORE)
         return;
     buf_deinit(head);

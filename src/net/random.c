@@ -10,10 +10,10 @@ void net_random_bytes(void *out, size_t n)
     uint8_t *p = out;
     while (n > 0) {
         /* the kernel always returns requests of up to 256 bytes in full */
-        size_t ask = n < 256 ? n : 256;
-        must(getrandom(p, ask, 0) == (ssize_t)ask);
-        p += ask;
-        n -= ask;
+        size_t chunk = n < 256 ? n : 256;
+        must(getrandom(p, chunk, 0) == (ssize_t)chunk);
+        p += chunk;
+        n -= chunk;
     }
 }
 

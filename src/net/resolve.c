@@ -33,12 +33,12 @@ struct net_resolve {
     net_resolve_fn *fn;
     void *arg;
     struct net_timer timer;
-    struct net_defer answer;
+    struct net_defer answer; /* runs on_answer */
     struct net_address found[NET_RESOLVE_COUNT_MAX];
     size_t count;
-    unsigned pending;
-    int status;
-    bool is_over;
+    unsigned pending; /* lookups that still refer to this query */
+    int status;       /* reported only if no address was found */
+    bool is_done;     /* fn was called, or the query was cancelled */
 };
 
 static void query_free(struct net_resolve *r)
@@ -48,11 +48,12 @@ static void query_free(struct net_resolve *r)
     mem_free(r);
 }
 
+/* Reports the result once, and frees the query when no lookup refers to it. */
 static void on_answer(void *arg)
 {
     struct net_resolve *r = arg;
-    if (!r->is_over) {
-        r->is_over = true;
+    if (!r->is_done) {
+        r->is_done = true;
         net_timer_del(r->loop, &r->timer);
         r->fn(r->arg, r->count ? 0 : r->status, r->found, r->count);
     }
@@ -60,9 +61,10 @@ static void on_answer(void *arg)
         query_free(r);
 }
 
-static void finish(struct net_resolve *r)
+/* Defers on_answer if there is a result to report or the query can be freed. */
+static void schedule_answer(struct net_resolve *r)
 {
-    if (r->pending == 0 || !r->is_over)
+    if (r->pending == 0 || !r->is_done)
         net_loop_defer(r->loop, &r->answer);
 }
 
@@ -71,20 +73,20 @@ static void on_timeout(void *arg, usec_t now)
     (void)now;
     struct net_resolve *r = arg;
     r->status = -ETIMEDOUT;
-    finish(r);
+    schedule_answer(r);
 }
 
-static int status_of(int e)
+static int status_of(int error)
 {
-    if (e == EVUTIL_EAI_NONAME || e == EVUTIL_EAI_NODATA)
+    if (error == EVUTIL_EAI_NONAME || error == EVUTIL_EAI_NODATA)
         return -ENOENT;
     return -EAGAIN;
 }
 
-static void on_host(int e, struct evutil_addrinfo *list, void *arg)
+static void lookup_host_done(int error, struct evutil_addrinfo *list, void *arg)
 {
     struct net_resolve *r = arg;
-    net_loop_open(r->loop);
+    net_loop_begin_turn(r->loop);
     r->loop->dns_lookups--;
     for (struct evutil_addrinfo *i = list; i && r->count < NET_RESOLVE_COUNT_MAX; i = i->ai_next) {
         struct net_address *a = &r->found[r->count];
@@ -96,36 +98,38 @@ static void on_host(int e, struct evutil_addrinfo *list, void *arg)
     }
     if (list)
         evutil_freeaddrinfo(list);
-    if (e)
-        r->status = status_of(e);
+    if (error)
+        r->status = status_of(error);
     if (--r->pending == 0)
-        finish(r);
+        schedule_answer(r);
 }
 
-/* Returns another value when one of the files that libevent reads at its start has changed. */
-static uint64_t files_state(void)
+/* The result changes when a file changes that libevent reads only when it creates a resolver. */
+static uint64_t config_files_hash(void)
 {
     static const char *const path[] = {"/etc/hosts", "/etc/resolv.conf"};
-    uint64_t state = 0;
+    uint64_t hash = 0;
     for (size_t i = 0; i < countof(path); i++) {
         struct stat st = {0};
         (void)stat(path[i], &st);
-        state = hash_u64(state + st.st_ino);
-        state = hash_u64(state + (uint64_t)st.st_mtim.tv_sec * 1000000000 +
-                         (uint64_t)st.st_mtim.tv_nsec);
+        hash = hash_u64(hash + st.st_ino);
+        hash = hash_u64(hash + (uint64_t)st.st_mtim.tv_sec * 1000000000 +
+                        (uint64_t)st.st_mtim.tv_nsec);
     }
-    return state;
+    return hash;
 }
 
+/* Returns the resolver of the loop, or NULL. Replaces an idle resolver whose configuration files
+ * have changed. */
 static struct evdns_base *dns_ensure(struct net_loop *l)
 {
-    uint64_t state = files_state();
-    if (l->dns && state != l->dns_files && l->dns_lookups == 0) {
+    uint64_t hash = config_files_hash();
+    if (l->dns && hash != l->dns_files_hash && l->dns_lookups == 0) {
         evdns_base_free(l->dns, 0);
         l->dns = NULL;
     }
     if (!l->dns) {
-        l->dns_files = state;
+        l->dns_files_hash = hash;
         l->dns = evdns_base_new(l->base, EVDNS_BASE_INITIALIZE_NAMESERVERS |
                                              EVDNS_BASE_DISABLE_WHEN_INACTIVE);
     }
@@ -153,8 +157,8 @@ static struct net_resolve *query_new(struct net_loop *l, usec_t timeout_usec, ne
     return r;
 }
 
-/* Starts the query for the addresses of a host.  on_host is also called on errors. */
-static void ask_host(struct net_resolve *r, const char *host, uint16_t port)
+/* Starts the query for the addresses of a host.  lookup_host_done is also called on errors. */
+static void lookup_host(struct net_resolve *r, const char *host, uint16_t port)
 {
     char service[8];
     snprintf(service, sizeof service, "%u", port);
@@ -166,9 +170,9 @@ static void ask_host(struct net_resolve *r, const char *host, uint16_t port)
     r->pending++;
     r->loop->dns_lookups++;
     if (dns)
-        (void)evdns_getaddrinfo(dns, host, service, &hints, on_host, r);
+        (void)evdns_getaddrinfo(dns, host, service, &hints, lookup_host_done, r);
     else
-        on_host(EVUTIL_EAI_AGAIN, NULL, r);
+        lookup_host_done(EVUTIL_EAI_AGAIN, NULL, r);
 }
 
 struct net_resolve *net_resolve_host(struct net_loop *l, struct str host, uint16_t port,
@@ -177,17 +181,17 @@ struct net_resolve *net_resolve_host(struct net_loop *l, struct str host, uint16
     struct net_resolve *r = query_new(l, timeout_usec, fn, arg);
     char z[256];
     if (host.n == 0 || host.n >= sizeof z) {
-        finish(r);
+        schedule_answer(r);
         return r;
     }
     str_copy(z, sizeof z, host);
-    ask_host(r, z, port);
+    lookup_host(r, z, port);
     return r;
 }
 
 /* SRV. */
 
-struct srv {
+struct srv_job {
     struct net_worker_job job;
     struct net_resolve *query;
     char name[NS_MAXDNAME];
@@ -201,8 +205,8 @@ struct srv {
     } target[TARGETS_MAX];
 };
 
-/* Skips other and truncated records. */
-static void srv_read(struct srv *s, const unsigned char *answer, int len)
+/* Collects the targets of a DNS answer. Skips records that are truncated or not SRV. */
+static void srv_parse_answer(struct srv_job *s, const unsigned char *answer, int len)
 {
     ns_msg m;
     ns_rr rr;
@@ -225,7 +229,7 @@ static void srv_read(struct srv *s, const unsigned char *answer, int len)
 /* Queries SRV records.  Runs on a worker thread, because the resolver of the C library blocks. */
 static void srv_work(struct net_worker_job *job)
 {
-    struct srv *s = container_of(job, struct srv, job);
+    struct srv_job *s = container_of(job, struct srv_job, job);
     struct __res_state state;
     unsigned char answer[SRV_ANSWER_MAX];
     memset(&state, 0, sizeof state);
@@ -239,21 +243,22 @@ static void srv_work(struct net_worker_job *job)
     }
     int n = res_nquery(&state, s->name, ns_c_in, ns_t_srv, answer, sizeof answer);
     if (n > 0 && n <= (int)sizeof answer)
-        srv_read(s, answer, n);
+        srv_parse_answer(s, answer, n);
     if (s->count > 0 || state.res_h_errno == HOST_NOT_FOUND || state.res_h_errno == NO_DATA)
         s->status = -ENOENT;
     res_nclose(&state);
 }
 
+/* Back on the loop: looks up the addresses of the SRV targets. */
 static void srv_done(struct net_worker_job *job)
 {
-    struct srv *s = container_of(job, struct srv, job);
+    struct srv_job *s = container_of(job, struct srv_job, job);
     struct net_resolve *r = s->query;
     r->status = s->status;
-    for (size_t i = 0; i < s->count && !r->is_over; i++)
-        ask_host(r, s->target[i].host, s->target[i].port);
+    for (size_t i = 0; i < s->count && !r->is_done; i++)
+        lookup_host(r, s->target[i].host, s->target[i].port);
     if (--r->pending == 0)
-        finish(r);
+        schedule_answer(r);
     mem_free(s);
 }
 
@@ -261,7 +266,7 @@ struct net_resolve *net_resolve_srv(struct net_loop *l, struct net_worker *worke
                                     const struct net_address *server, net_resolve_fn *fn, void *arg)
 {
     struct net_resolve *r = query_new(l, SRV_TIMEOUT_USEC, fn, arg);
-    struct srv *s = mem_new(sizeof *s);
+    struct srv_job *s = mem_new(sizeof *s);
     s->query = r;
     s->status = -EAGAIN;
     s->has_server = server != NULL;
@@ -273,7 +278,7 @@ struct net_resolve *net_resolve_srv(struct net_loop *l, struct net_worker *worke
     if (!fits || net_worker_push(worker, l, &s->job, srv_work, srv_done) != 0) {
         r->status = fits ? -EAGAIN : -ENOENT;
         mem_free(s);
-        finish(r);
+        schedule_answer(r);
         return r;
     }
     r->pending++;
@@ -282,7 +287,7 @@ struct net_resolve *net_resolve_srv(struct net_loop *l, struct net_worker *worke
 
 void net_resolve_cancel(struct net_resolve *r)
 {
-    r->is_over = true;
+    r->is_done = true;
     net_timer_del(r->loop, &r->timer);
     if (r->pending == 0)
         net_loop_defer(r->loop, &r->answer);

@@ -28,11 +28,11 @@ struct stored {
 
 struct net_scram {
     struct buf user;
-    struct buf gs2;  /* the GS2 header of the client, which its final message repeats */
-    struct buf auth; /* AuthMessage: client-first-bare, server-first */
+    struct buf gs2_header;   /* the GS2 header of the client, which its final message repeats */
+    struct buf auth_message; /* AuthMessage: client-first-bare, server-first */
     struct buf nonce;
-    struct stored known;
-    bool is_known, is_challenged;
+    struct stored keys;
+    bool is_user_known, is_challenged;
 };
 
 static void hmac(const uint8_t key[KEY_LEN], struct str text, uint8_t out[KEY_LEN])
@@ -51,7 +51,7 @@ static void put_base64(struct buf *out, const uint8_t *p, size_t n)
     buf_put_str(out, str_of(text));
 }
 
-static bool get_base64(struct str text, uint8_t *out, size_t cap, size_t *out_n)
+static bool base64_decode(struct str text, uint8_t *out, size_t cap, size_t *out_n)
 {
     const char *end;
     return text.n > 0 &&
@@ -60,14 +60,14 @@ static bool get_base64(struct str text, uint8_t *out, size_t cap, size_t *out_n)
            end == text.p + text.n;
 }
 
-static bool get_key(struct str text, uint8_t out[KEY_LEN])
+static bool key_decode(struct str text, uint8_t out[KEY_LEN])
 {
     size_t n;
-    return get_base64(text, out, KEY_LEN, &n) && n == KEY_LEN;
+    return base64_decode(text, out, KEY_LEN, &n) && n == KEY_LEN;
 }
 
 /* Parses the stored keys of a user: prefix, iterations ":" salt "$" stored key ":" server key. */
-static bool stored_get(struct str text, struct stored *out)
+static bool stored_parse(struct str text, struct stored *out)
 {
     if (!str_has_prefix(text, PREFIX))
         return false;
@@ -78,18 +78,18 @@ static bool stored_get(struct str text, struct stored *out)
         n > ITERATIONS_MAX)
         return false;
     out->iterations = (uint32_t)n;
-    return get_base64(salt, out->salt, SALT_LEN_MAX, &out->salt_len) &&
-           get_key(key, out->stored_key) && get_key(rest, out->server_key);
+    return base64_decode(salt, out->salt, SALT_LEN_MAX, &out->salt_len) &&
+           key_decode(key, out->stored_key) && key_decode(rest, out->server_key);
 }
 
 bool net_scram_is_stored(struct str text)
 {
     struct stored k;
-    return stored_get(text, &k);
+    return stored_parse(text, &k);
 }
 
 /* SaltedPassword, ClientKey, StoredKey, ServerKey of RFC 5802 section 3. */
-static void keys_of(struct str password, struct stored *k)
+static void derive_keys(struct str password, struct stored *k)
 {
     uint8_t salted[KEY_LEN], client_key[KEY_LEN];
     must(PKCS5_PBKDF2_HMAC(password.n ? password.p : "", (int)password.n, k->salt, (int)k->salt_len,
@@ -106,7 +106,7 @@ void net_scram_store(struct str password, uint32_t iterations, struct buf *out)
     struct stored k = {.iterations = iterations ? iterations : NET_SCRAM_ITERATIONS,
                        .salt_len = SALT_LEN};
     net_random_bytes(k.salt, SALT_LEN);
-    keys_of(password, &k);
+    derive_keys(password, &k);
     buf_put_str(out, PREFIX);
     buf_printf(out, "%u:", k.iterations);
     put_base64(out, k.salt, k.salt_len);
@@ -118,18 +118,18 @@ void net_scram_store(struct str password, uint32_t iterations, struct buf *out)
 
 bool net_scram_check(struct str password, struct str stored)
 {
-    struct stored k, own;
-    if (password.n > INT32_MAX || !stored_get(stored, &k))
+    struct stored expected, derived;
+    if (password.n > INT32_MAX || !stored_parse(stored, &expected))
         return false;
-    own = k;
-    keys_of(password, &own);
-    return sodium_memcmp(own.stored_key, k.stored_key, KEY_LEN) == 0;
+    derived = expected;
+    derive_keys(password, &derived);
+    return sodium_memcmp(derived.stored_key, expected.stored_key, KEY_LEN) == 0;
 }
 
 /* ---- the first message of the client ---- */
 
 /* Takes "x=value" from the beginning of rest, up to a comma. */
-static bool attribute(struct str *rest, char name, struct str *out)
+static bool take_attribute(struct str *rest, char name, struct str *out)
 {
     if (!rest->p || !str_next(rest, ',', out) || out->n < 2 || out->p[0] != name ||
         out->p[1] != '=')
@@ -139,7 +139,7 @@ static bool attribute(struct str *rest, char name, struct str *out)
 }
 
 /* Decodes a saslname: "=2C" is a comma, "=3D" an equals sign. */
-static bool name_put(struct buf *out, struct str name)
+static bool saslname_decode(struct buf *out, struct str name)
 {
     for (size_t i = 0; i < name.n; i++) {
         if (name.p[i] != '=') {
@@ -165,7 +165,7 @@ static bool is_nonce(struct str nonce)
 
 /* Parses the first message of the client (RFC 5802): binding, optional authzid, user name and
  * nonce. */
-static bool first_get(struct net_scram *s, struct str text)
+static bool client_first_parse(struct net_scram *s, struct str text)
 {
     struct str rest = text, binding, authzid, name, nonce;
     if (text.n > TEXT_MAX || !str_next(&rest, ',', &binding) || !rest.p ||
@@ -174,26 +174,26 @@ static bool first_get(struct net_scram *s, struct str text)
     /* "p=" requires channel binding, which is not supported */
     if (!str_eq(binding, STR("n")) && !str_eq(binding, STR("y")))
         return false;
-    buf_put_str(&s->gs2, str_view(text.p, (size_t)(rest.p - text.p)));
-    buf_put_str(&s->auth, rest);
-    if (!attribute(&rest, 'n', &name) || !name_put(&s->user, name) ||
-        !attribute(&rest, 'r', &nonce) || !is_nonce(nonce))
+    buf_put_str(&s->gs2_header, str_view(text.p, (size_t)(rest.p - text.p)));
+    buf_put_str(&s->auth_message, rest);
+    if (!take_attribute(&rest, 'n', &name) || !saslname_decode(&s->user, name) ||
+        !take_attribute(&rest, 'r', &nonce) || !is_nonce(nonce))
         return false;
     buf_put_str(&s->nonce, nonce);
     if (authzid.n == 0)
         return true; /* extensions after the nonce are ignored */
-    struct buf who = {0};
+    struct buf authz_user = {0};
     bool is_same = str_has_prefix(authzid, STR("a=")) &&
-                   name_put(&who, str_view(authzid.p + 2, authzid.n - 2)) &&
-                   str_eq(buf_str(&who), buf_str(&s->user));
-    buf_deinit(&who);
+                   saslname_decode(&authz_user, str_view(authzid.p + 2, authzid.n - 2)) &&
+                   str_eq(buf_str(&authz_user), buf_str(&s->user));
+    buf_deinit(&authz_user);
     return is_same;
 }
 
 int net_scram_begin(struct str client_first, struct net_scram **out)
 {
     struct net_scram *s = mem_new(sizeof *s);
-    if (!first_get(s, client_first)) {
+    if (!client_first_parse(s, client_first)) {
         net_scram_free(s);
         return NET_SCRAM_E_FORMAT;
     }
@@ -208,28 +208,30 @@ struct str net_scram_user(const struct net_scram *s)
 
 /* ---- challenge and proof ---- */
 
+/* Appends the server-first-message. An unknown user gets a made-up but constant salt, so that
+ * clients cannot find out which users exist. */
 void net_scram_challenge(struct net_scram *s, struct str stored,
                          const uint8_t secret[NET_SCRAM_SECRET_LEN], struct str nonce,
                          struct buf *out)
 {
     must(!s->is_challenged && is_nonce(nonce) && memchr(nonce.p, ',', nonce.n) == NULL);
     s->is_challenged = true;
-    s->is_known = stored_get(stored, &s->known);
-    if (!s->is_known) {
+    s->is_user_known = stored_parse(stored, &s->keys);
+    if (!s->is_user_known) {
         uint8_t salt[KEY_LEN];
         hmac(secret, buf_str(&s->user), salt);
-        s->known = (struct stored){.iterations = NET_SCRAM_ITERATIONS, .salt_len = SALT_LEN};
-        memcpy(s->known.salt, salt, SALT_LEN);
+        s->keys = (struct stored){.iterations = NET_SCRAM_ITERATIONS, .salt_len = SALT_LEN};
+        memcpy(s->keys.salt, salt, SALT_LEN);
     }
     buf_put_str(&s->nonce, nonce);
     size_t at = out->n;
     buf_put_str(out, STR("r="));
     buf_put_str(out, buf_str(&s->nonce));
     buf_put_str(out, STR(",s="));
-    put_base64(out, s->known.salt, s->known.salt_len);
-    buf_printf(out, ",i=%u", s->known.iterations);
-    buf_put_u8(&s->auth, ',');
-    buf_put(&s->auth, out->p + at, out->n - at);
+    put_base64(out, s->keys.salt, s->keys.salt_len);
+    buf_printf(out, ",i=%u", s->keys.iterations);
+    buf_put_u8(&s->auth_message, ',');
+    buf_put(&s->auth_message, out->p + at, out->n - at);
 }
 
 /* The header that is covered by the proof must be the one of the first message. */
@@ -237,34 +239,36 @@ static bool is_same_header(const struct net_scram *s, struct str base64)
 {
     uint8_t header[TEXT_MAX];
     size_t n;
-    return get_base64(base64, header, sizeof header, &n) &&
-           str_eq(str_view((char *)header, n), buf_str(&s->gs2));
+    return base64_decode(base64, header, sizeof header, &n) &&
+           str_eq(str_view((char *)header, n), buf_str(&s->gs2_header));
 }
 
+/* Checks the proof in the client-final-message (RFC 5802 section 3) and appends the server
+ * signature. */
 int net_scram_finish(struct net_scram *s, struct str client_final, struct buf *out)
 {
-    struct str rest = client_final, header, nonce, proof = {0}, one;
+    struct str rest = client_final, header, nonce, proof = {0}, attribute;
     uint8_t client_proof[KEY_LEN], signature[KEY_LEN], key[KEY_LEN];
     must(s->is_challenged);
-    if (client_final.n > (size_t)2 * TEXT_MAX || !attribute(&rest, 'c', &header) ||
-        !attribute(&rest, 'r', &nonce))
+    if (client_final.n > (size_t)2 * TEXT_MAX || !take_attribute(&rest, 'c', &header) ||
+        !take_attribute(&rest, 'r', &nonce))
         return NET_SCRAM_E_FORMAT;
     /* the proof is the last attribute; those before it are extensions */
-    while (rest.p && str_next(&rest, ',', &one))
-        proof = one;
+    while (rest.p && str_next(&rest, ',', &attribute))
+        proof = attribute;
     if (!str_has_prefix(proof, STR("p=")) || !is_same_header(s, header) ||
         !str_eq(nonce, buf_str(&s->nonce)) ||
-        !get_key(str_view(proof.p + 2, proof.n - 2), client_proof))
+        !key_decode(str_view(proof.p + 2, proof.n - 2), client_proof))
         return NET_SCRAM_E_FORMAT;
-    buf_put_u8(&s->auth, ',');
-    buf_put(&s->auth, client_final.p, (size_t)(proof.p - 1 - client_final.p));
-    hmac(s->known.stored_key, buf_str(&s->auth), signature);
+    buf_put_u8(&s->auth_message, ',');
+    buf_put(&s->auth_message, client_final.p, (size_t)(proof.p - 1 - client_final.p));
+    hmac(s->keys.stored_key, buf_str(&s->auth_message), signature);
     for (size_t i = 0; i < KEY_LEN; i++)
         client_proof[i] ^= signature[i]; /* now the ClientKey */
     SHA256(client_proof, KEY_LEN, key);
-    if (sodium_memcmp(key, s->known.stored_key, KEY_LEN) != 0 || !s->is_known)
+    if (sodium_memcmp(key, s->keys.stored_key, KEY_LEN) != 0 || !s->is_user_known)
         return NET_SCRAM_E_WRONG;
-    hmac(s->known.server_key, buf_str(&s->auth), signature);
+    hmac(s->keys.server_key, buf_str(&s->auth_message), signature);
     buf_put_str(out, STR("v="));
     put_base64(out, signature, KEY_LEN);
     return 0;
@@ -275,9 +279,9 @@ struct net_scram *net_scram_free(struct net_scram *s)
     if (!s)
         return NULL;
     buf_deinit(&s->user);
-    buf_deinit(&s->gs2);
-    buf_deinit(&s->auth);
+    buf_deinit(&s->gs2_header);
+    buf_deinit(&s->auth_message);
     buf_deinit(&s->nonce);
-    sodium_memzero(&s->known, sizeof s->known);
+    sodium_memzero(&s->keys, sizeof s->keys);
     return mem_free(s);
 }

@@ -1,13 +1,14 @@
 /* A connected byte stream.  SPDX-License-Identifier: Apache-2.0
  *
  * Invariants:
- * 1. stage only grows.  s->armed holds the events that libevent watches.  net_stream_interest derives
- *    them from the stage, is_unread, the rate limits and is_blocked.  A short pause thus costs no system
- *    call: a paused stream is watched until input arrives.
+ * 1. stage only grows.  s->watched_events holds the events that libevent watches.
+ *    net_stream_update_events derives them from the stage, has_unread_input, the rate limits and
+ *    is_blocked.  A short pause thus costs no system call: a paused stream is watched until input
+ *    arrives.
  * 2. read() is called only in stage OPEN, while pause_count is 0, and never from within another
  *    callback of the same stream.
- * 3. Only net_loop_later calls closed().  After it the stream has no owner.  The stream is then freed,
- *    unless it is in stage LINGER.
+ * 3. Only net_loop_run_stream_callbacks calls closed().  After it the stream has no owner.  The
+ *    stream is then freed, unless it is in stage LINGER.
  * 4. s->in holds bytes exactly while read() has left some unused.
  * 5. An accepted stream without an owner is in loop->unowned, so that the loop can free it.  From
  *    stage CLOSING on, a stream is in loop->closing, because its owner may end before the last bytes
@@ -34,12 +35,13 @@
 /* how long a peer may take to read our last bytes */
 #define LINGER_USEC_MAX (2 * USEC_SEC)
 #define HANDSHAKE_USEC_MAX (10 * USEC_SEC)
-#define KEEP_BYTES_MAX ((size_t)64 * 1024)
+#define UNUSED_BYTES_MAX ((size_t)64 * 1024)
 #define RATE_BURST_USEC (250 * USEC_MSEC)
 #define DIRECT_BYTES ((size_t)64 * 1024) /* size of one read into the buffer of the stream itself */
 
 static void on_event(evutil_socket_t fd, short what, void *arg);
 
+/* Returns s->extra, which is allocated on first use. */
 struct net_stream_extra *net_stream_extra(struct net_stream *s)
 {
     if (!s->extra) {
@@ -66,23 +68,23 @@ struct net_stream *net_stream_new(struct net_loop *l, int fd)
 /* Frees the data that only opening and closing streams need, to save memory for open ones. */
 static void extra_free(struct net_stream *s)
 {
-    struct net_stream_extra *x = s->extra;
-    if (!x)
+    struct net_stream_extra *extra = s->extra;
+    if (!extra)
         return;
-    net_timer_del(s->loop, &x->timer);
-    list_del(&x->closing);
-    net_tls_unref(x->tls);
-    mem_free(x->tls_name);
-    mem_free(x->ws_path);
-    mem_free(x->ws_protocol);
-    buf_deinit(&x->head);
-    s->extra = mem_free(x);
+    net_timer_del(s->loop, &extra->timer);
+    list_del(&extra->closing);
+    net_tls_unref(extra->tls);
+    mem_free(extra->tls_name);
+    mem_free(extra->ws_path);
+    mem_free(extra->ws_protocol);
+    buf_deinit(&extra->head);
+    s->extra = mem_free(extra);
 }
 
 static void stream_free(struct net_stream *s)
 {
     struct net_loop *l = s->loop;
-    if (s->armed)
+    if (s->watched_events)
         event_del(&s->ev);
     list_del(&s->flush);
     list_del(&s->later);
@@ -94,13 +96,15 @@ static void stream_free(struct net_stream *s)
     if (s->fd >= 0)
         close(s->fd);
     if (s->listener) {
-        net_listener_gone(s);
+        net_listener_uncount(s);
         net_listener_unref(s->listener);
     }
     l->stream_count--;
     mem_free(s);
 }
 
+/* When the loop is freed: frees the streams that are still in a handshake or closing, and have no
+ * owner. */
 void net_loop_unowned_free(struct net_loop *l)
 {
     for (struct list *x; (x = list_pop_front(&l->unowned)) != NULL;)
@@ -117,7 +121,9 @@ void net_loop_unowned_free(struct net_loop *l)
     }
 }
 
-void net_stream_later(struct net_stream *s, unsigned todo)
+/* Schedules callbacks (bits of net_stream_todo) for net_loop_run_stream_callbacks, so that they
+ * never run within another callback. */
+void net_stream_schedule(struct net_stream *s, unsigned todo)
 {
     s->todo |= (uint8_t)todo;
     if (list_empty(&s->later))
@@ -125,9 +131,9 @@ void net_stream_later(struct net_stream *s, unsigned todo)
 }
 
 /* Returns the events that libevent must watch in the current state. */
-static short wanted(const struct net_stream *s)
+static short wanted_events(const struct net_stream *s)
 {
-    short w = 0;
+    short events = 0;
     switch ((enum net_stream_stage)s->stage) {
     case NET_STREAM_CONNECT:
         return EV_WRITE | EV_PERSIST;
@@ -135,59 +141,60 @@ static short wanted(const struct net_stream *s)
     case NET_STREAM_WS:
         return EV_READ | EV_PERSIST;
     case NET_STREAM_TLS:
-        return (short)((s->is_wanting_write ? EV_WRITE : EV_READ) | EV_PERSIST);
+        return (short)((s->tls_wants_write ? EV_WRITE : EV_READ) | EV_PERSIST);
     case NET_STREAM_OPEN:
-        if (!s->is_unread && !(s->extra && s->extra->is_rate_paused))
-            w |= EV_READ;
+        if (!s->has_unread_input && !(s->extra && s->extra->is_read_throttled))
+            events |= EV_READ;
         break;
     case NET_STREAM_CLOSING:
     case NET_STREAM_LINGER:
         if (!s->is_eof)
-            w |= EV_READ;
+            events |= EV_READ;
         break;
     case NET_STREAM_ENDED:
         return 0;
     }
-    if (s->is_blocked && !(s->extra && s->extra->is_write_paused && s->stage == NET_STREAM_OPEN))
-        w |= EV_WRITE;
-    return w ? (short)(w | EV_PERSIST) : 0;
+    if (s->is_blocked && !(s->extra && s->extra->is_write_throttled && s->stage == NET_STREAM_OPEN))
+        events |= EV_WRITE;
+    return events ? (short)(events | EV_PERSIST) : 0;
 }
 
-void net_stream_interest(struct net_stream *s)
+void net_stream_update_events(struct net_stream *s)
 {
-    short w = wanted(s);
-    if (likely(w == s->armed))
+    short events = wanted_events(s);
+    if (likely(events == s->watched_events))
         return;
-    if (s->armed)
+    if (s->watched_events)
         event_del(&s->ev);
-    s->armed = w;
-    if (w) {
-        must(event_assign(&s->ev, s->loop->base, s->fd, w, on_event, s) == 0);
+    s->watched_events = events;
+    if (events) {
+        must(event_assign(&s->ev, s->loop->base, s->fd, events, on_event, s) == 0);
         must(event_add(&s->ev, NULL) == 0);
     }
 }
 
-static void end_as(struct net_stream *s, enum net_stream_stage stage, enum net_stream_end why,
-                   int err)
+/* Stops all I/O for the owner and schedules closed(). stage is LINGER or ENDED. */
+static void end_in_stage(struct net_stream *s, enum net_stream_stage stage, enum net_stream_end why,
+                         int err)
 {
-    s->why = (uint8_t)why;
+    s->end_reason = (uint8_t)why;
     s->err = err;
     if (s->listener)
-        net_listener_gone(s);
+        net_listener_uncount(s);
     s->stage = (uint8_t)stage;
     s->is_blocked = false;
-    net_stream_charge(s);
-    net_stream_interest(s);
+    net_stream_update_charge(s);
+    net_stream_update_events(s);
     if (s->extra)
         net_timer_del(s->loop, &s->extra->timer);
     list_del(&s->flush);
-    net_stream_later(s, NET_STREAM_TODO_CLOSED);
+    net_stream_schedule(s, NET_STREAM_TODO_CLOSED);
 }
 
 void net_stream_end(struct net_stream *s, enum net_stream_end why, int err)
 {
     if (s->stage < NET_STREAM_LINGER)
-        end_as(s, NET_STREAM_ENDED, why, err);
+        end_in_stage(s, NET_STREAM_ENDED, why, err);
 }
 
 /* The peer has closed its side, or LINGER_USEC_MAX is over. */
@@ -195,53 +202,56 @@ static void linger_end(struct net_stream *s)
 {
     s->is_eof = true;
     if (s->todo & NET_STREAM_TODO_CLOSED)
-        net_stream_interest(s); /* the owner must get closed() first */
+        net_stream_update_events(s); /* the owner must get closed() first */
     else
         stream_free(s);
 }
 
 /* Timers. */
 
-static void rate_arm(struct net_stream *s)
+/* Sets the timer to the earliest end of a pause that a rate limit has caused. */
+static void throttle_set_timer(struct net_stream *s)
 {
-    const struct net_stream_extra *x = s->extra;
-    usec_t at = x->is_rate_paused ? s->rate_clock : USEC_NEVER;
-    if (x->is_write_paused && x->write_clock < at)
-        at = x->write_clock;
+    const struct net_stream_extra *extra = s->extra;
+    usec_t at = extra->is_read_throttled ? s->read_clock : USEC_NEVER;
+    if (extra->is_write_throttled && extra->write_clock < at)
+        at = extra->write_clock;
     if (at != USEC_NEVER)
-        net_stream_arm(s, at);
+        net_stream_set_timer(s, at);
 }
 
-/* The time has come to read or write again under a rate limit. */
-static void rate_over(struct net_stream *s, usec_t now)
+/* Resumes reading and writing if their rate limits allow it again. */
+static void throttle_expire(struct net_stream *s, usec_t now)
 {
-    struct net_stream_extra *x = s->extra;
-    if (x->is_rate_paused && s->rate_clock <= now) {
-        x->is_rate_paused = false;
+    struct net_stream_extra *extra = s->extra;
+    if (extra->is_read_throttled && s->read_clock <= now) {
+        extra->is_read_throttled = false;
         if (s->in || (s->tls && net_tls_link_has_pending(s->tls)))
-            net_stream_later(s, NET_STREAM_TODO_OFFER);
+            net_stream_schedule(s, NET_STREAM_TODO_READ);
     }
-    if (x->is_write_paused && x->write_clock <= now) {
-        x->is_write_paused = false;
+    if (extra->is_write_throttled && extra->write_clock <= now) {
+        extra->is_write_throttled = false;
         net_stream_write(s);
     }
     if (s->stage != NET_STREAM_OPEN)
         return;
-    rate_arm(s);
-    net_stream_interest(s);
+    throttle_set_timer(s);
+    net_stream_update_events(s);
 }
 
+/* A stream has one timer. Depending on the stage, it ends a rate limit pause or the delay of a
+ * close, or is a timeout. */
 static void on_timer(void *arg, usec_t now)
 {
     struct net_stream *s = ((struct net_stream_extra *)arg)->stream;
     switch ((enum net_stream_stage)s->stage) {
     case NET_STREAM_OPEN:
-        rate_over(s, now);
+        throttle_expire(s, now);
         break;
     case NET_STREAM_CLOSING:
-        if (s->extra->is_close_later) {
-            s->extra->is_close_later = false;
-            net_stream_arm(s, usec_add(s->loop->now, CLOSE_USEC_MAX));
+        if (s->extra->is_close_delayed) {
+            s->extra->is_close_delayed = false;
+            net_stream_set_timer(s, usec_add(s->loop->now, CLOSE_USEC_MAX));
             if (net_stream_out_len(s) == 0)
                 net_stream_all_written(s);
             break;
@@ -261,19 +271,19 @@ static void on_timer(void *arg, usec_t now)
     }
 }
 
-void net_stream_arm(struct net_stream *s, usec_t at)
+void net_stream_set_timer(struct net_stream *s, usec_t at)
 {
-    struct net_stream_extra *x = net_stream_extra(s);
-    if (!x->timer.fn)
-        net_timer_init(&x->timer, on_timer, x);
-    net_timer_set(s->loop, &x->timer, at);
+    struct net_stream_extra *extra = net_stream_extra(s);
+    if (!extra->timer.fn)
+        net_timer_init(&extra->timer, on_timer, extra);
+    net_timer_set(s->loop, &extra->timer, at);
 }
 
 /* Input. */
 
-/* Charges n bytes to a rate limit.  Returns whether the limit is exceeded, so that a pause is
- * needed. */
-static bool rate_take(usec_t *clock, usec_t now, size_t n, uint64_t rate)
+/* Charges n bytes to a rate limit: advances *clock by the time that they take at this rate. Returns
+ * true if the stream must pause until *clock. */
+static bool rate_charge(usec_t *clock, usec_t now, size_t n, uint64_t rate)
 {
     usec_t from = now > RATE_BURST_USEC ? now - RATE_BURST_USEC : 0;
     if (*clock < from)
@@ -282,33 +292,34 @@ static bool rate_take(usec_t *clock, usec_t now, size_t n, uint64_t rate)
     return *clock > now;
 }
 
+/* Counts n written bytes, and pauses writing if they exceed the write rate. */
 void net_stream_written_add(struct net_stream *s, size_t n)
 {
-    struct net_stream_extra *x = s->extra;
+    struct net_stream_extra *extra = s->extra;
     s->written_total += n;
-    if (likely(!x || !x->write_rate) || s->stage != NET_STREAM_OPEN ||
-        !rate_take(&x->write_clock, s->loop->now, n, x->write_rate))
+    if (likely(!extra || !extra->write_rate) || s->stage != NET_STREAM_OPEN ||
+        !rate_charge(&extra->write_clock, s->loop->now, n, extra->write_rate))
         return;
-    x->is_write_paused = true;
-    rate_arm(s);
+    extra->is_write_throttled = true;
+    throttle_set_timer(s);
 }
 
-static size_t keep_max(const struct net_stream *s)
+static size_t unused_bytes_max(const struct net_stream *s)
 {
-    return s->limits && s->limits->keep_bytes_max ? s->limits->keep_bytes_max : KEEP_BYTES_MAX;
+    return s->limits && s->limits->keep_bytes_max ? s->limits->keep_bytes_max : UNUSED_BYTES_MAX;
 }
 
-/* Passes `total` bytes at base to read() and keeps the unused ones.  is_kept: base is the buffer of
- * s->in. */
-static void offer(struct net_stream *s, uint8_t *base, size_t total, bool is_kept)
+/* Passes `total` bytes at base to read() and keeps the unused ones in s->in. is_in_own_buffer: base
+ * is already the buffer of s->in. */
+static void deliver_input(struct net_stream *s, uint8_t *base, size_t total, bool is_in_own_buffer)
 {
     size_t used = 0;
-    bool may = s->pause_count == 0 && total >= s->want;
-    if (may && s->ops) {
-        s->want = 0;
-        s->is_reading = true;
+    bool can_deliver = s->pause_count == 0 && total >= s->want_bytes;
+    if (can_deliver && s->ops) {
+        s->want_bytes = 0;
+        s->is_in_read_callback = true;
         used = s->ops->read(s->arg, s, base, total);
-        s->is_reading = false;
+        s->is_in_read_callback = false;
         must(used <= total);
     }
     if (s->stage != NET_STREAM_OPEN)
@@ -317,14 +328,14 @@ static void offer(struct net_stream *s, uint8_t *base, size_t total, bool is_kep
     if (left == 0) {
         net_stream_block_free(s->loop, s->in);
         s->in = NULL;
-        net_stream_charge(s);
+        net_stream_update_charge(s);
         return;
     }
-    if (left > keep_max(s)) {
+    if (left > unused_bytes_max(s)) {
         net_stream_end(s, NET_STREAM_END_ERROR, -EMSGSIZE);
         return;
     }
-    if (is_kept) {
+    if (is_in_own_buffer) {
         s->in->buf.n = total;
         if (used)
             buf_drop(&s->in->buf, used);
@@ -334,7 +345,7 @@ static void offer(struct net_stream *s, uint8_t *base, size_t total, bool is_kep
         s->in->buf.n = 0;
         buf_put(&s->in->buf, base + used, left);
     }
-    net_stream_charge(s);
+    net_stream_update_charge(s);
 }
 
 /* Ends the connection and gives the peer time to read the last bytes.  If the socket were closed at
@@ -348,16 +359,16 @@ static void linger_begin(struct net_stream *s, enum net_stream_end why, int err)
         net_stream_end(s, why, err);
         return;
     }
-    end_as(s, NET_STREAM_LINGER, why, err);
-    net_stream_arm(s, usec_add(s->loop->now, LINGER_USEC_MAX));
+    end_in_stage(s, NET_STREAM_LINGER, why, err);
+    net_stream_set_timer(s, usec_add(s->loop->now, LINGER_USEC_MAX));
 }
 
 static void ws_send_close(struct net_stream *s)
 {
-    struct buf bye = {0};
-    net_ws_close(s->ws, &bye);
-    net_stream_out_raw(s, bye.p, bye.n);
-    buf_deinit(&bye);
+    struct buf frame = {0};
+    net_ws_close(s->ws, &frame);
+    net_stream_out_raw(s, frame.p, frame.n);
+    buf_deinit(&frame);
 }
 
 /* Sends our Close frame if the kernel accepts it at once, and ends the connection.  err is the
@@ -371,8 +382,10 @@ static void ws_end(struct net_stream *s, int err)
         linger_begin(s, err ? NET_STREAM_END_ERROR : NET_STREAM_END_PEER, err);
 }
 
-/* Handles n new bytes at base + kept, which follow `kept` unused bytes of earlier reads. */
-static void arrived(struct net_stream *s, uint8_t *base, size_t kept, size_t n, bool is_kept)
+/* Handles n new bytes at base + kept, which follow `kept` unused bytes of earlier reads: decodes
+ * WebSocket frames, calls read() and applies the rate limit. */
+static void handle_input(struct net_stream *s, uint8_t *base, size_t kept, size_t n,
+                         bool is_in_own_buffer)
 {
     int r = 0;
     if (s->ws) {
@@ -384,20 +397,20 @@ static void arrived(struct net_stream *s, uint8_t *base, size_t kept, size_t n, 
     }
     s->read_total += n;
     if (n > 0)
-        offer(s, base, kept + n, is_kept);
+        deliver_input(s, base, kept + n, is_in_own_buffer);
     if (r && s->stage == NET_STREAM_OPEN)
         ws_end(s, r < 0 ? r : 0);
-    if (s->rate && s->stage == NET_STREAM_OPEN &&
-        rate_take(&s->rate_clock, s->loop->now, n, s->rate)) {
-        net_stream_extra(s)->is_rate_paused = true;
-        rate_arm(s);
-        net_stream_interest(s);
+    if (s->read_rate && s->stage == NET_STREAM_OPEN &&
+        rate_charge(&s->read_clock, s->loop->now, n, s->read_rate)) {
+        net_stream_extra(s)->is_read_throttled = true;
+        throttle_set_timer(s);
+        net_stream_update_events(s);
     }
 }
 
-void net_stream_arrived(struct net_stream *s, uint8_t *p, size_t n)
+void net_stream_handle_input(struct net_stream *s, uint8_t *p, size_t n)
 {
-    arrived(s, p, 0, n, false);
+    handle_input(s, p, 0, n, false);
 }
 
 static ssize_t raw_read(struct net_stream *s, void *p, size_t cap)
@@ -413,15 +426,15 @@ static ssize_t raw_read(struct net_stream *s, void *p, size_t cap)
 
 /* Reads from the socket into the buffer that all streams of the loop share.  Bytes of an incomplete
  * packet are kept in s->in and come first. */
-static void input(struct net_stream *s)
+static void read_input(struct net_stream *s)
 {
     struct net_loop *l = s->loop;
     size_t kept = s->in ? s->in->buf.n : 0, cap = l->read_buffer_bytes;
     uint8_t *base = l->read_buffer;
-    bool is_direct = kept > cap / 4;
+    bool is_large = kept > cap / 4;
     /* collect a large packet in its own buffer instead of copying it at each read */
-    if (is_direct) {
-        size_t more = s->want > kept + DIRECT_BYTES ? s->want - kept : DIRECT_BYTES;
+    if (is_large) {
+        size_t more = s->want_bytes > kept + DIRECT_BYTES ? s->want_bytes - kept : DIRECT_BYTES;
         if (more > 16 * DIRECT_BYTES)
             more = 16 * DIRECT_BYTES;
         (void)buf_reserve(&s->in->buf, more);
@@ -438,14 +451,14 @@ static void input(struct net_stream *s)
         net_stream_end(s, n == 0 ? NET_STREAM_END_PEER : NET_STREAM_END_ERROR, (int)n);
         return;
     }
-    arrived(s, base, kept, (size_t)n, is_direct);
+    handle_input(s, base, kept, (size_t)n, is_large);
     if (s->stage == NET_STREAM_OPEN && s->tls && net_tls_link_has_pending(s->tls) &&
-        wanted(s) & EV_READ)
-        net_stream_later(s, NET_STREAM_TODO_OFFER);
+        wanted_events(s) & EV_READ)
+        net_stream_schedule(s, NET_STREAM_TODO_READ);
 }
 
 /* Reads and drops input while the stream is closing. */
-static void discard(struct net_stream *s)
+static void discard_input(struct net_stream *s)
 {
     ssize_t n = recv(s->fd, s->loop->read_buffer, s->loop->read_buffer_bytes, 0);
     if (n > 0 || (n < 0 && (errno == EAGAIN || errno == EINTR)))
@@ -456,12 +469,12 @@ static void discard(struct net_stream *s)
     else if (n < 0)
         net_stream_end(s, NET_STREAM_END_ERROR, -errno);
     else
-        net_stream_interest(s);
+        net_stream_update_events(s);
 }
 
 /* Stages. */
 
-static void connect_end(struct net_stream *s)
+static void connect_done(struct net_stream *s)
 {
     int err = 0;
     socklen_t len = sizeof err;
@@ -485,22 +498,22 @@ static void tls_step(struct net_stream *s)
         net_stream_end(s, NET_STREAM_END_ERROR, r);
         return;
     }
-    s->is_wanting_write = events == NET_WATCH_WRITE;
-    net_stream_interest(s);
+    s->tls_wants_write = events == NET_WATCH_WRITE;
+    net_stream_update_events(s);
 }
 
 static void on_event(evutil_socket_t fd, short what, void *arg)
 {
     (void)fd;
     struct net_stream *s = arg;
-    net_loop_open(s->loop);
+    net_loop_begin_turn(s->loop);
     switch ((enum net_stream_stage)s->stage) {
     case NET_STREAM_OPEN:
         if ((what & EV_READ) && s->pause_count > 0) {
-            s->is_unread = true;
-            net_stream_interest(s);
+            s->has_unread_input = true;
+            net_stream_update_events(s);
         } else if (what & EV_READ) {
-            input(s);
+            read_input(s);
         }
         if ((what & EV_WRITE) && s->stage == NET_STREAM_OPEN)
             net_stream_write(s);
@@ -509,7 +522,7 @@ static void on_event(evutil_socket_t fd, short what, void *arg)
         net_proxy_step(s);
         return;
     case NET_STREAM_CONNECT:
-        connect_end(s);
+        connect_done(s);
         return;
     case NET_STREAM_TLS:
         tls_step(s);
@@ -521,22 +534,22 @@ static void on_event(evutil_socket_t fd, short what, void *arg)
         if (what & EV_WRITE)
             net_stream_write(s);
         if ((what & EV_READ) && s->stage == NET_STREAM_CLOSING)
-            discard(s);
+            discard_input(s);
         return;
     case NET_STREAM_LINGER:
-        discard(s);
+        discard_input(s);
         return;
     case NET_STREAM_ENDED:
         return;
     }
 }
 
-/* The stream is open: TLS and WebSocket handshakes are complete. */
-static void open_now(struct net_stream *s)
+/* All handshakes are complete: passes an accepted stream to the listener, or calls opened(). */
+static void enter_open_stage(struct net_stream *s)
 {
     s->stage = NET_STREAM_OPEN;
-    if (s->limits && !s->rate)
-        s->rate = s->limits->read_bytes_per_sec;
+    if (s->limits && !s->read_rate)
+        s->read_rate = s->limits->read_bytes_per_sec;
     if (s->extra)
         net_timer_del(s->loop, &s->extra->timer);
     if (s->is_accepted) {
@@ -550,27 +563,28 @@ static void open_now(struct net_stream *s)
         if (s->ops && s->ops->opened)
             s->ops->opened(s->arg, s);
     }
-    if (s->extra && s->stage == NET_STREAM_OPEN && !s->extra->is_rate_paused)
+    if (s->extra && s->stage == NET_STREAM_OPEN && !s->extra->is_read_throttled)
         extra_free(s);
     /* these bytes came together with the end of the handshake */
     if (s->tls && net_tls_link_has_pending(s->tls))
-        net_stream_later(s, NET_STREAM_TODO_OFFER);
-    net_stream_interest(s);
+        net_stream_schedule(s, NET_STREAM_TODO_READ);
+    net_stream_update_events(s);
 }
 
+/* Starts the next configured handshake (TLS, then WebSocket), or opens the stream. */
 void net_stream_advance(struct net_stream *s)
 {
-    struct net_stream_extra *x = s->extra;
-    if (s->stage < NET_STREAM_TLS && x && x->tls) {
+    struct net_stream_extra *extra = s->extra;
+    if (s->stage < NET_STREAM_TLS && extra && extra->tls) {
         s->stage = NET_STREAM_TLS;
-        s->tls = net_tls_link_new(x->tls, s->fd, x->tls_name);
+        s->tls = net_tls_link_new(extra->tls, s->fd, extra->tls_name);
         tls_step(s);
-    } else if (s->stage < NET_STREAM_WS && x && x->ws_path) {
+    } else if (s->stage < NET_STREAM_WS && extra && extra->ws_path) {
         s->stage = NET_STREAM_WS;
-        net_stream_interest(s);
+        net_stream_update_events(s);
         net_stream_ws_begin(s);
     } else {
-        open_now(s);
+        enter_open_stage(s);
     }
 }
 
@@ -578,12 +592,12 @@ void net_stream_advance(struct net_stream *s)
 
 /* Reports the end to the owner.  The socket may stay open for a while to let the peer read the last
  * bytes. */
-static void later_closed(struct net_stream *s)
+static void report_closed(struct net_stream *s)
 {
     const struct net_stream_ops *ops = s->ops;
     s->ops = NULL;
     if (ops)
-        ops->closed(s->arg, s, s->why);
+        ops->closed(s->arg, s, s->end_reason);
     if (s->stage == NET_STREAM_LINGER && !s->is_eof) {
         list_del(&s->flush);
         list_push_back(&s->loop->unowned, &s->flush);
@@ -592,29 +606,31 @@ static void later_closed(struct net_stream *s)
     stream_free(s);
 }
 
-static void later_offer(struct net_stream *s)
+/* Delivers input for which no socket event will come: bytes in s->in, and bytes in OpenSSL. */
+static void deliver_buffered_input(struct net_stream *s)
 {
-    if (s->stage != NET_STREAM_OPEN || s->pause_count > 0 || (s->extra && s->extra->is_rate_paused))
+    if (s->stage != NET_STREAM_OPEN || s->pause_count > 0 ||
+        (s->extra && s->extra->is_read_throttled))
         return;
     if (s->in)
-        offer(s, s->in->buf.p, s->in->buf.n, true);
+        deliver_input(s, s->in->buf.p, s->in->buf.n, true);
     if (s->stage == NET_STREAM_OPEN && s->pause_count == 0 && s->tls &&
         net_tls_link_has_pending(s->tls))
-        input(s);
+        read_input(s);
 }
 
-void net_loop_later(struct net_loop *l)
+void net_loop_run_stream_callbacks(struct net_loop *l)
 {
     for (struct list *x; (x = list_pop_front(&l->later)) != NULL;) {
         struct net_stream *s = container_of(x, struct net_stream, later);
         unsigned todo = s->todo;
         s->todo = 0;
         if (todo & NET_STREAM_TODO_CLOSED) {
-            later_closed(s);
+            report_closed(s);
             continue;
         }
-        if (todo & NET_STREAM_TODO_OFFER)
-            later_offer(s);
+        if (todo & NET_STREAM_TODO_READ)
+            deliver_buffered_input(s);
         if ((todo & NET_STREAM_TODO_DRAINED) && s->stage == NET_STREAM_OPEN && s->ops &&
             s->ops->drained)
             s->ops->drained(s->arg, s);
@@ -623,15 +639,16 @@ void net_loop_later(struct net_loop *l)
 
 /* Closing. */
 
+/* Ends a closing stream whose output is written, unless the close is still delayed. */
 void net_stream_all_written(struct net_stream *s)
 {
-    if (s->extra && s->extra->is_close_later)
+    if (s->extra && s->extra->is_close_delayed)
         return;
     linger_begin(s, NET_STREAM_END_CLOSED, 0);
 }
 
 /* Closes the stream after its output was written, and not before delay_usec. */
-static void closing(struct net_stream *s, usec_t delay_usec)
+static void begin_close(struct net_stream *s, usec_t delay_usec)
 {
     if (s->stage > NET_STREAM_OPEN)
         return;
@@ -642,29 +659,30 @@ static void closing(struct net_stream *s, usec_t delay_usec)
     if (s->ws)
         ws_send_close(s);
     if (s->listener)
-        net_listener_gone(s);
+        net_listener_uncount(s);
     s->stage = NET_STREAM_CLOSING;
-    net_stream_extra(s)->is_close_later = delay_usec > 0;
+    net_stream_extra(s)->is_close_delayed = delay_usec > 0;
     list_push_back(&s->loop->closing, &s->extra->closing);
-    net_stream_arm(s, usec_add(s->loop->now, delay_usec ? delay_usec : CLOSE_USEC_MAX));
+    net_stream_set_timer(s, usec_add(s->loop->now, delay_usec ? delay_usec : CLOSE_USEC_MAX));
     if (s->out && list_empty(&s->flush))
         list_push_back(&s->loop->flush, &s->flush);
     if (net_stream_out_len(s) == 0 && delay_usec == 0)
         net_stream_all_written(s);
     else
-        net_stream_interest(s);
+        net_stream_update_events(s);
 }
 
 void net_stream_close(struct net_stream *s)
 {
-    closing(s, 0);
+    begin_close(s, 0);
 }
 
 void net_stream_close_later(struct net_stream *s, usec_t delay_usec)
 {
-    closing(s, delay_usec);
+    begin_close(s, delay_usec);
 }
 
+/* SO_LINGER with a time of 0 makes close() send a reset. */
 void net_stream_abort(struct net_stream *s)
 {
     if (s->stage >= NET_STREAM_LINGER)
@@ -685,6 +703,7 @@ void net_stream_forget(struct net_stream *s)
 
 /* Settings. */
 
+/* Moves the current charge of the stream to the budget b, which may be NULL. */
 void net_stream_budget_set(struct net_stream *s, struct budget *b)
 {
     if (b)
@@ -713,39 +732,41 @@ void net_stream_resume(struct net_stream *s)
     s->pause_count--;
     if (s->pause_count > 0 || s->stage != NET_STREAM_OPEN)
         return;
-    s->is_unread = false;
-    net_stream_interest(s);
-    if (s->in || s->is_reading || (s->tls && net_tls_link_has_pending(s->tls)))
-        net_stream_later(s, NET_STREAM_TODO_OFFER);
+    s->has_unread_input = false;
+    net_stream_update_events(s);
+    if (s->in || s->is_in_read_callback || (s->tls && net_tls_link_has_pending(s->tls)))
+        net_stream_schedule(s, NET_STREAM_TODO_READ);
 }
 
 void net_stream_want(struct net_stream *s, size_t n)
 {
-    size_t max = keep_max(s);
-    s->want = (uint32_t)(n < max ? n : max);
+    size_t max = unused_bytes_max(s);
+    s->want_bytes = (uint32_t)(n < max ? n : max);
 }
 
+/* A new rate ends a pause that the old rate has caused. */
 void net_stream_set_rate(struct net_stream *s, uint64_t read_bytes_per_sec)
 {
-    uint64_t was = s->rate;
-    s->rate = read_bytes_per_sec ? read_bytes_per_sec
-              : s->limits        ? s->limits->read_bytes_per_sec
-                                 : 0;
-    if (s->rate == was || !s->extra || !s->extra->is_rate_paused || s->stage != NET_STREAM_OPEN)
+    uint64_t old_rate = s->read_rate;
+    s->read_rate = read_bytes_per_sec ? read_bytes_per_sec
+                   : s->limits        ? s->limits->read_bytes_per_sec
+                                      : 0;
+    if (s->read_rate == old_rate || !s->extra || !s->extra->is_read_throttled ||
+        s->stage != NET_STREAM_OPEN)
         return;
-    s->rate_clock = s->loop->now;
-    rate_arm(s);
+    s->read_clock = s->loop->now;
+    throttle_set_timer(s);
 }
 
 void net_stream_set_write_rate(struct net_stream *s, uint64_t write_bytes_per_sec)
 {
-    struct net_stream_extra *x = s->extra;
-    if ((x ? x->write_rate : 0) == write_bytes_per_sec)
+    struct net_stream_extra *extra = s->extra;
+    if ((extra ? extra->write_rate : 0) == write_bytes_per_sec)
         return;
-    x = net_stream_extra(s);
-    x->write_rate = write_bytes_per_sec;
-    if (!x->is_write_paused || s->stage != NET_STREAM_OPEN)
+    extra = net_stream_extra(s);
+    extra->write_rate = write_bytes_per_sec;
+    if (!extra->is_write_throttled || s->stage != NET_STREAM_OPEN)
         return;
-    x->write_clock = s->loop->now;
-    rate_arm(s);
+    extra->write_clock = s->loop->now;
+    throttle_set_timer(s);
 }

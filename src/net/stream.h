@@ -6,8 +6,7 @@
  * together with the bytes that follow.  An idle stream holds no buffer.
  *
  * Output: net_stream_out returns a buffer to append to.  The loop writes it at the end of the turn
- * with one system call, however much was appended.  Large immutable payloads are attached by
- * reference instead of copied.
+ * with one system call, however much was appended.
  *
  * WebSocket: read() gets the payload of binary messages without their frames.  Each message of the
  * output (message_len) becomes one binary message.
@@ -45,9 +44,9 @@ struct net_stream_ops {
     /* A stream of net_stream_connect is connected and its handshakes are complete.  Not called for
      * accepted streams, which are open when their owner gets them.  May be NULL. */
     void (*opened)(void *arg, struct net_stream *s);
-    /* WebSocket: returns the length of the output message that begins at p.  n bytes of the message
-     * are available, or all except the parts that are attached by reference.  NULL, or a result of
-     * 0: the whole output of the turn is one message.  Some clients rely on one packet per frame. */
+    /* WebSocket: returns the length of the output message that begins at p.  n bytes of output
+     * follow p.  NULL, or a result of 0: the whole output of the turn is one message.  Some clients
+     * rely on one packet per frame. */
     size_t (*message_len)(const uint8_t *p, size_t n);
     /* Gets the output of a turn before it is written, while net_loop_tap is on.  May be NULL.  Must
      * not call functions of streams that change them. */
@@ -74,8 +73,6 @@ struct net_stream_limits {
  * ends. */
 void net_stream_set(struct net_stream *s, const struct net_stream_ops *ops, void *arg);
 
-/* Connects.  Output may be appended at once; it is sent when the stream is connected.  A failure is
- * reported by closed(). */
 struct net_stream_conf {
     const struct net_stream_ops *ops;
     void *arg;
@@ -88,7 +85,8 @@ struct net_stream_conf {
     const struct net_address *bind;         /* source address; may be NULL */
 };
 
-/* Return 0 or -errno; then closed() is not called. */
+/* Connects.  Output may be appended at once; it is sent when the stream is connected.  Returns 0,
+ * or -errno without a call of closed().  closed() reports later failures. */
 must_use int net_stream_connect(struct net_loop *l, const struct net_address *to,
                                 const struct net_stream_conf *conf, struct net_stream **out_stream);
 
@@ -178,5 +176,5 @@ struct net_stream_identity {
     uint8_t sha256[32]; /* of the certificate */
 };
 bool net_stream_identity(struct net_stream *s, struct net_stream_identity *out);
-/* True when the certificate has been revoked since. */
+/* True when the certificate has been revoked since the handshake. */
 bool net_stream_is_revoked(const struct net_stream *s);

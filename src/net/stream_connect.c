@@ -18,8 +18,9 @@ static char *text_dup(const char *z)
 }
 
 /* Creates a stream in `stage`.  Later events take it through the stages that conf requires. */
-static struct net_stream *begin(struct net_loop *l, int fd, const struct net_stream_conf *conf,
-                                enum net_stream_stage stage)
+static struct net_stream *outgoing_stream_new(struct net_loop *l, int fd,
+                                              const struct net_stream_conf *conf,
+                                              enum net_stream_stage stage)
 {
     struct net_stream *s = net_stream_new(l, fd);
     s->ops = conf->ops;
@@ -27,14 +28,14 @@ static struct net_stream *begin(struct net_loop *l, int fd, const struct net_str
     s->limits = conf->limits;
     s->budget = conf->limits ? conf->limits->budget : NULL;
     s->stage = (uint8_t)stage;
-    struct net_stream_extra *x = net_stream_extra(s);
-    x->tls = conf->tls ? net_tls_ref(conf->tls) : NULL;
-    x->tls_name = text_dup(conf->tls_name);
-    x->ws_path = text_dup(conf->ws_path);
-    x->ws_protocol = text_dup(conf->ws_protocol);
+    struct net_stream_extra *extra = net_stream_extra(s);
+    extra->tls = conf->tls ? net_tls_ref(conf->tls) : NULL;
+    extra->tls_name = text_dup(conf->tls_name);
+    extra->ws_path = text_dup(conf->ws_path);
+    extra->ws_protocol = text_dup(conf->ws_protocol);
     usec_t max = conf->connect_usec_max ? conf->connect_usec_max : CONNECT_USEC_MAX;
-    net_stream_arm(s, usec_add(l->now, max));
-    net_stream_interest(s);
+    net_stream_set_timer(s, usec_add(l->now, max));
+    net_stream_update_events(s);
     return s;
 }
 
@@ -69,7 +70,7 @@ static int connect_to(struct net_loop *l, int fd, const struct sockaddr *to, soc
         close(fd);
         return err_trace(r);
     }
-    *out_stream = begin(l, fd, conf, NET_STREAM_CONNECT);
+    *out_stream = outgoing_stream_new(l, fd, conf, NET_STREAM_CONNECT);
     return 0;
 }
 
@@ -98,7 +99,7 @@ int net_stream_adopt(struct net_loop *l, int fd, const struct net_stream_conf *c
         return err_trace(r);
     }
     /* A connected socket is writable, so stage CONNECT ends in the next turn. */
-    struct net_stream *s = begin(l, fd, conf, NET_STREAM_CONNECT);
+    struct net_stream *s = outgoing_stream_new(l, fd, conf, NET_STREAM_CONNECT);
     if (ss.ss_family == AF_UNIX)
         s->peer.sa.sa_family = AF_UNIX;
     else

@@ -33,28 +33,28 @@ uint64_t net_stream_written_total(const struct net_stream *s)
     return s->written_total;
 }
 
-/* Returns the bytes in the socket that the peer has not acknowledged.  *out_confirmed is the number
+/* Returns the bytes in the socket that the peer has not acknowledged.  *out_acked is the number
  * of bytes acknowledged since the connection began; it is 0 for unix sockets. */
-static uint64_t unconfirmed(const struct net_stream *s, uint64_t *out_confirmed)
+static uint64_t unacked_bytes(const struct net_stream *s, uint64_t *out_acked)
 {
     struct tcp_info info = {0};
     socklen_t len = sizeof info;
     int left = 0;
     (void)getsockopt(s->fd, IPPROTO_TCP, TCP_INFO, &info, &len);
-    *out_confirmed = info.tcpi_bytes_acked;
+    *out_acked = info.tcpi_bytes_acked;
     return ioctl(s->fd, SIOCOUTQ, &left) == 0 ? (uint64_t)left : 0;
 }
 
 uint64_t net_stream_sent_position(const struct net_stream *s)
 {
-    uint64_t confirmed, left = unconfirmed(s, &confirmed);
-    return confirmed + left;
+    uint64_t acked, unacked = unacked_bytes(s, &acked);
+    return acked + unacked;
 }
 
 bool net_stream_is_confirmed(const struct net_stream *s, uint64_t position)
 {
-    uint64_t confirmed, left = unconfirmed(s, &confirmed);
-    return left == 0 || (confirmed > 0 && confirmed >= position);
+    uint64_t acked, unacked = unacked_bytes(s, &acked);
+    return unacked == 0 || (acked > 0 && acked >= position);
 }
 
 int net_stream_error(const struct net_stream *s)

@@ -3,7 +3,7 @@
  *
  * Invariants:
  * 1. A stream in loop->flush has an owner, and output that has not been tried in this turn.
- * 2. block->done <= block->buf.n.
+ * 2. block->written <= block->buf.n.
  * 3. A block in the pool is empty and small.
  *
  * While the kernel accepts everything, a stream writes only once per turn. */
@@ -19,46 +19,50 @@
 #define POOL_COUNT_MAX 512                 /* blocks that a loop keeps for reuse */
 #define POOL_BYTES_MAX ((size_t)16 * 1024) /* larger buffers are freed */
 
-struct net_stream_out_block *net_stream_block_new(struct net_loop *l)
+/* Takes a block from the loop's pool, or allocates one. */
+struct net_stream_block *net_stream_block_new(struct net_loop *l)
 {
-    struct net_stream_out_block *b = l->out_free;
+    struct net_stream_block *b = l->block_pool;
     if (!b)
         return mem_new(sizeof *b);
-    l->out_free = b->next;
-    l->out_free_count--;
+    l->block_pool = b->next;
+    l->block_pool_count--;
     b->next = NULL;
     return b;
 }
 
-static void block_drop(struct net_stream_out_block *b)
+static void block_destroy(struct net_stream_block *b)
 {
     buf_deinit(&b->buf);
     mem_free(b);
 }
 
-void net_stream_block_free(struct net_loop *l, struct net_stream_out_block *b)
+/* Returns the block to the loop's pool, unless the block is large or the pool is full. */
+void net_stream_block_free(struct net_loop *l, struct net_stream_block *b)
 {
     if (!b)
         return;
-    if (b->buf.cap > POOL_BYTES_MAX || l->out_free_count >= POOL_COUNT_MAX) {
-        block_drop(b);
+    if (b->buf.cap > POOL_BYTES_MAX || l->block_pool_count >= POOL_COUNT_MAX) {
+        block_destroy(b);
         return;
     }
-    b->buf.n = b->done = b->framed = 0;
-    b->next = l->out_free;
-    l->out_free = b;
-    l->out_free_count++;
+    b->buf.n = b->written = b->framed = 0;
+    b->next = l->block_pool;
+    l->block_pool = b;
+    l->block_pool_count++;
 }
 
-void net_loop_out_free(struct net_loop *l)
+void net_loop_block_pool_free(struct net_loop *l)
 {
-    while (l->out_free) {
-        struct net_stream_out_block *b = l->out_free;
-        l->out_free = b->next;
-        block_drop(b);
+    while (l->block_pool) {
+        struct net_stream_block *b = l->block_pool;
+        l->block_pool = b->next;
+        block_destroy(b);
     }
 }
 
+/* Returns the output buffer and schedules a write for the end of the turn. A closing stream gets a
+ * buffer whose content is discarded. */
 struct buf *net_stream_out(struct net_stream *s)
 {
     if (unlikely(s->stage > NET_STREAM_OPEN))
@@ -72,17 +76,17 @@ struct buf *net_stream_out(struct net_stream *s)
 
 size_t net_stream_out_len(const struct net_stream *s)
 {
-    return s->out ? s->out->buf.n - s->out->done : 0;
+    return s->out ? s->out->buf.n - s->out->written : 0;
 }
 
 void net_stream_request_drained(struct net_stream *s, size_t n)
 {
     if (unlikely(s->out && s->out->buf.n >= n))
-        s->is_high = true;
+        s->wants_drained = true;
 }
 
 /* Charges the memory of the buffers to the budget. */
-void net_stream_charge(struct net_stream *s)
+void net_stream_update_charge(struct net_stream *s)
 {
     struct budget *b = s->budget;
     uint64_t held = (s->out ? s->out->buf.cap : 0) + (s->in ? s->in->buf.cap : 0);
@@ -101,7 +105,7 @@ bool net_stream_await_drained(struct net_stream *s)
 {
     if (net_stream_out_len(s) <= net_stream_high_bytes(s))
         return false;
-    s->is_high = true; /* the caller now relies on drained() */
+    s->wants_drained = true; /* the caller now relies on drained() */
     return true;
 }
 
@@ -110,10 +114,10 @@ void net_loop_tap(struct net_loop *l, bool is_on)
     l->is_tapped = is_on;
 }
 
-/* Shows the bytes that were appended since the last call. */
-static void show(const struct net_stream *s)
+/* Passes the bytes that were appended since the last write to ops->on_output, for tracing. */
+static void tap_output(const struct net_stream *s)
 {
-    const struct net_stream_out_block *b = s->out;
+    const struct net_stream_block *b = s->out;
     if (s->ops && s->ops->sends && b->buf.n > b->framed)
         s->ops->sends(s->arg, b->buf.p + b->framed, b->buf.n - b->framed);
 }
@@ -128,64 +132,65 @@ static size_t message_len(const struct net_stream *s, const uint8_t *p, size_t n
 /* Puts each message that was appended since the last call into a WebSocket frame.  Frame headers
  * and messages are copied into one buffer; separate pieces would need many system calls for small
  * messages. */
-static void frame(struct net_stream *s)
+static void ws_frame_output(struct net_stream *s)
 {
-    struct net_stream_out_block *b = s->out;
-    struct buf *to = &s->loop->frames;
+    struct net_stream_block *b = s->out;
+    struct buf *frames = &s->loop->frames;
     size_t at = b->framed;
     if (at == b->buf.n)
         return;
     if (unlikely(s->loop->is_tapped))
-        show(s);
-    to->n = 0;
+        tap_output(s);
+    frames->n = 0;
     while (at < b->buf.n) {
         uint8_t *p = b->buf.p + at;
         size_t n = message_len(s, p, b->buf.n - at);
-        to->n += net_ws_frame_head(s->ws, n, p, buf_reserve(to, NET_WS_FRAME_HEAD_MAX));
-        buf_put(to, p, n);
+        frames->n += net_ws_frame_head(s->ws, n, p, buf_reserve(frames, NET_WS_FRAME_HEAD_MAX));
+        buf_put(frames, p, n);
         at += n;
     }
     if (b->framed == 0) {
-        struct buf was = b->buf;
-        b->buf = *to;
-        *to = was;
+        struct buf unframed = b->buf;
+        b->buf = *frames;
+        *frames = unframed;
     } else {
         b->buf.n = b->framed;
-        buf_put_str(&b->buf, buf_str(to));
+        buf_put_str(&b->buf, buf_str(frames));
     }
-    if (to->cap > POOL_BYTES_MAX)
-        buf_deinit(to);
+    if (frames->cap > POOL_BYTES_MAX)
+        buf_deinit(frames);
     b->framed = b->buf.n;
 }
 
+/* Appends bytes that must not be wrapped in a WebSocket frame, after framing the earlier output. */
 void net_stream_out_raw(struct net_stream *s, const void *p, size_t n)
 {
     struct buf *out = net_stream_out(s);
     if (out == &s->loop->discarded)
         return;
     if (s->ws)
-        frame(s);
+        ws_frame_output(s);
     buf_put(out, p, n);
     s->out->framed = out->n;
 }
 
 /* Moves the remaining output of a blocked stream to the front of its buffer once that is
  * worthwhile, and shrinks a buffer that is mostly unused. */
-static void compact(struct net_stream_out_block *b)
+static void compact(struct net_stream_block *b)
 {
-    size_t off = b->done, left = b->buf.n - off;
-    bool is_wide = b->buf.cap > POOL_BYTES_MAX && left < b->buf.cap / 4;
-    if (!is_wide && (off < (size_t)64 * 1024 || off < b->buf.n / 2))
+    size_t off = b->written, left = b->buf.n - off;
+    bool is_oversized = b->buf.cap > POOL_BYTES_MAX && left < b->buf.cap / 4;
+    if (!is_oversized && (off < (size_t)64 * 1024 || off < b->buf.n / 2))
         return;
-    if (is_wide) {
-        struct buf narrow = {0};
-        buf_put(&narrow, b->buf.p + off, left);
+    if (is_oversized) {
+        struct buf smaller = {0};
+        buf_put(&smaller, b->buf.p + off, left);
         buf_deinit(&b->buf);
-        b->buf = narrow;
+        b->buf = smaller;
     } else {
         buf_drop(&b->buf, off);
     }
-    b->done = 0;
+    b->written = 0;
     b->framed -= off < b->framed ? off : b->framed;
 }
 
@@ -202,9 +207,9 @@ static size_t write_len(const struct net_stream *s)
 }
 
 /* Writes once.  Returns the number of bytes written, or -errno. */
-static ssize_t write_some(struct net_stream *s, size_t n)
+static ssize_t write_once(struct net_stream *s, size_t n)
 {
-    const uint8_t *p = s->out->buf.p + s->out->done;
+    const uint8_t *p = s->out->buf.p + s->out->written;
     if (s->tls)
         return net_tls_link_write(s->tls, p, n);
     ssize_t r;
@@ -214,49 +219,51 @@ static ssize_t write_some(struct net_stream *s, size_t n)
     return r < 0 ? -errno : r;
 }
 
-/* Remembers that much output is unsent, and tells the owner when most of it has been sent. */
-static void watermarks_update(struct net_stream *s)
+/* Schedules drained() when the output falls to the low water mark after it was above the high
+ * one. */
+static void watermarks_check(struct net_stream *s)
 {
     size_t len = net_stream_out_len(s);
     if (len > net_stream_high_bytes(s)) {
-        s->is_high = true;
-    } else if (s->is_high && len <= net_stream_low_bytes(s)) {
-        s->is_high = false;
-        net_stream_later(s, NET_STREAM_TODO_DRAINED);
+        s->wants_drained = true;
+    } else if (s->wants_drained && len <= net_stream_low_bytes(s)) {
+        s->wants_drained = false;
+        net_stream_schedule(s, NET_STREAM_TODO_DRAINED);
     }
 }
 
-static bool is_write_paused(const struct net_stream *s)
+static bool is_write_throttled(const struct net_stream *s)
 {
-    return unlikely(s->extra && s->extra->is_write_paused) && s->stage == NET_STREAM_OPEN;
+    return unlikely(s->extra && s->extra->is_write_throttled) && s->stage == NET_STREAM_OPEN;
 }
 
+/* Writes output until none is left, the socket buffer is full or the rate limit is reached. */
 void net_stream_write(struct net_stream *s)
 {
     if (s->stage < NET_STREAM_OPEN || s->stage > NET_STREAM_CLOSING || !s->out)
         return;
     if (s->ws) {
-        frame(s);
+        ws_frame_output(s);
     } else {
         if (unlikely(s->loop->is_tapped))
-            show(s);
+            tap_output(s);
         s->out->framed = s->out->buf.n;
     }
     s->is_blocked = false;
-    while (net_stream_out_len(s) > 0 && !is_write_paused(s)) {
+    while (net_stream_out_len(s) > 0 && !is_write_throttled(s)) {
         size_t n = write_len(s);
-        ssize_t r = write_some(s, n);
+        ssize_t r = write_once(s, n);
         if (r == -EAGAIN || r == -EWOULDBLOCK) {
             s->is_blocked = true;
             break;
         }
         if (r < 0) {
             net_stream_end(s, NET_STREAM_END_ERROR, (int)r);
-            net_stream_charge(s);
+            net_stream_update_charge(s);
             return;
         }
         net_stream_written_add(s, (size_t)r);
-        s->out->done += (size_t)r;
+        s->out->written += (size_t)r;
         if ((size_t)r < n && !s->tls) {
             /* the socket buffer is full; another call would only return EAGAIN */
             s->is_blocked = true;
@@ -271,18 +278,20 @@ void net_stream_write(struct net_stream *s)
     } else {
         compact(s->out);
     }
-    watermarks_update(s);
-    net_stream_charge(s);
-    net_stream_interest(s);
+    watermarks_check(s);
+    net_stream_update_charge(s);
+    net_stream_update_events(s);
 }
 
+/* At the end of a turn: writes the streams that have new output. A blocked stream is written when
+ * its socket becomes writable. */
 void net_loop_flush(struct net_loop *l)
 {
     for (struct list *x; (x = list_pop_front(&l->flush)) != NULL;) {
         struct net_stream *s = container_of(x, struct net_stream, flush);
         if (s->is_blocked) {
-            watermarks_update(s);
-            net_stream_charge(s);
+            watermarks_check(s);
+            net_stream_update_charge(s);
         } else {
             net_stream_write(s);
         }

@@ -24,20 +24,20 @@ enum net_stream_stage {                     /* in the order they are passed */
                         NET_STREAM_ENDED, /* waits for the call of closed() */
 };
 
-/* bits: callbacks that the loop owes the stream */
+/* Bits: the callbacks that are scheduled for a stream. */
 enum net_stream_todo {
-    NET_STREAM_TODO_OFFER = 1,
+    NET_STREAM_TODO_READ = 1,
     NET_STREAM_TODO_DRAINED = 2,
     NET_STREAM_TODO_CLOSED = 4,
 };
 
 /* The output, or the unused input, of one stream while there is any.  Taken from the pool of the
  * loop. */
-struct net_stream_out_block {
+struct net_stream_block {
     struct buf buf;
-    size_t done;   /* bytes of buf that are written */
-    size_t framed; /* bytes of buf that are ready: in WebSocket frames, and shown to `sends` */
-    struct net_stream_out_block *next;
+    size_t written; /* bytes of buf that are written */
+    size_t framed;  /* bytes of buf that are in WebSocket frames and passed to ops->on_output */
+    struct net_stream_block *next;
 };
 
 /* State that only some streams need, or only for a short time. */
@@ -47,10 +47,10 @@ struct net_stream_extra {
     struct net_stream *stream;
     struct net_tls *tls; /* for the coming handshake */
     char *tls_name, *ws_path, *ws_protocol;
-    bool is_rate_paused, is_write_paused;
+    bool is_read_throttled, is_write_throttled; /* paused by a rate limit */
     uint64_t write_rate; /* bytes per second; 0: no limit */
     usec_t write_clock;  /* the rate limit allows writing again at this time */
-    bool is_close_later;
+    bool is_close_delayed; /* the delay of net_stream_close_later is running */
     struct buf head;     /* received part of the PROXY header or the WebSocket handshake */
     const char *refusal; /* why the handshake failed, when errno is not precise enough */
 };
@@ -61,29 +61,34 @@ struct net_stream {
     void *arg;
     struct net_loop *loop;
     const struct net_stream_limits *limits;
-    struct net_stream_out_block *out; /* NULL: nothing to write */
-    struct net_stream_out_block *in;  /* NULL: no unused input */
+    struct net_stream_block *out; /* NULL: nothing to write */
+    struct net_stream_block *in;  /* NULL: no unused input */
     struct net_tls_link *tls;
     struct net_ws *ws;
     struct net_stream_extra *extra;
-    struct net_listener *listener; /* NULL: an outgoing stream, or the listener has been freed */
+    struct net_listener *listener; /* NULL: an outgoing stream */
     struct list flush;             /* link in loop->flush, or in loop->unowned without an owner */
-    struct list later;
+    struct list later;             /* link in loop->later while todo is not 0 */
     uint64_t read_total, written_total;
-    uint64_t rate;     /* bytes per second; 0: no limit */
-    usec_t rate_clock; /* the rate limit allows reading again at this time */
+    uint64_t read_rate; /* bytes per second; 0: no limit */
+    usec_t read_clock;  /* the rate limit allows reading again at this time */
     struct net_address peer;
     int fd, err;
-    uint32_t want, listener_at;
+    uint32_t want_bytes;          /* read() is not called with fewer bytes */
+    uint32_t listener_loop_index; /* index in the loops of the listener */
     struct budget *budget; /* NULL: none */
     uint64_t charged;      /* to the budget */
     uint16_t pause_count;
-    short armed; /* the events that libevent watches */
-    uint8_t stage, todo, why;
-    bool is_accepted : 1, is_blocked : 1, is_high : 1, is_reading : 1, is_eof : 1,
-        is_wanting_write : 1;
-    bool is_unread : 1; /* input has arrived during a pause */
-    bool is_gone : 1; /* the listener no longer counts this stream */
+    short watched_events;            /* the events that libevent watches */
+    uint8_t stage, todo, end_reason; /* enum net_stream_stage, net_stream_todo, net_stream_end */
+    bool is_accepted : 1;            /* from a listener, not outgoing */
+    bool is_blocked : 1;             /* the socket buffer is full */
+    bool wants_drained : 1;          /* call drained() at the low water mark */
+    bool is_in_read_callback : 1;
+    bool is_eof : 1;           /* no more input is expected while closing */
+    bool tls_wants_write : 1;  /* the handshake waits until the socket is writable */
+    bool has_unread_input : 1; /* input has arrived during a pause */
+    bool is_uncounted : 1;     /* the listener no longer counts this stream */
 };
 
 /* stream.c */
@@ -91,21 +96,21 @@ struct net_stream *net_stream_new(struct net_loop *l, int fd);
 struct net_stream_extra *net_stream_extra(struct net_stream *s);
 void net_stream_advance(struct net_stream *s); /* enters the next stage, up to OPEN */
 void net_stream_end(struct net_stream *s, enum net_stream_end why, int err);
-void net_stream_interest(struct net_stream *s);
-void net_stream_later(struct net_stream *s, unsigned todo);
+void net_stream_update_events(struct net_stream *s);
+void net_stream_schedule(struct net_stream *s, unsigned todo);
 void net_stream_all_written(struct net_stream *s); /* all output is written */
 /* Handles bytes of the peer that were read together with the end of a handshake. */
-void net_stream_arrived(struct net_stream *s, uint8_t *p, size_t n);
-void net_stream_arm(struct net_stream *s, usec_t at);
+void net_stream_handle_input(struct net_stream *s, uint8_t *p, size_t n);
+void net_stream_set_timer(struct net_stream *s, usec_t at);
 
 /* counts n written bytes and charges them to the write rate */
 void net_stream_written_add(struct net_stream *s, size_t n);
 
 /* stream_out.c */
 /* Adapts the charge to the memory that the buffers use now. */
-void net_stream_charge(struct net_stream *s);
-struct net_stream_out_block *net_stream_block_new(struct net_loop *l) must_use;
-void net_stream_block_free(struct net_loop *l, struct net_stream_out_block *b);
+void net_stream_update_charge(struct net_stream *s);
+struct net_stream_block *net_stream_block_new(struct net_loop *l) must_use;
+void net_stream_block_free(struct net_loop *l, struct net_stream_block *b);
 void net_stream_write(struct net_stream *s);
 
 /* Appends bytes that are not payload (WebSocket control frames) after all output so far. */

@@ -21,20 +21,22 @@ static bool send_now(struct net_stream *s, const struct buf *b)
     return r == (ssize_t)b->n;
 }
 
+/* A client sends the upgrade request. A server waits for it, unless OpenSSL has already read it. */
 void net_stream_ws_begin(struct net_stream *s)
 {
-    struct net_stream_extra *x = s->extra;
+    struct net_stream_extra *extra = s->extra;
     if (s->is_accepted) {
         if (s->tls && net_tls_link_has_pending(s->tls))
             net_stream_ws_step(s);
         return;
     }
     struct buf request = {0};
-    char host[NET_ADDRESS_TEXT], key[32];
+    char host[NET_ADDRESS_TEXT], expected_accept[32];
     (void)net_address_format(&s->peer, host);
-    net_ws_request(&request, x->tls_name ? x->tls_name : host, x->ws_path, x->ws_protocol, key);
-    mem_free(x->ws_protocol); /* now the key that the response must match */
-    x->ws_protocol = mem_dup(key, strlen(key));
+    net_ws_request(&request, extra->tls_name ? extra->tls_name : host, extra->ws_path,
+                   extra->ws_protocol, expected_accept);
+    mem_free(extra->ws_protocol); /* from now on: the expected Sec-WebSocket-Accept */
+    extra->ws_protocol = mem_dup(expected_accept, strlen(expected_accept));
     if (!send_now(s, &request))
         net_stream_end(s, NET_STREAM_END_ERROR, -EPIPE);
     buf_deinit(&request);
@@ -42,24 +44,26 @@ void net_stream_ws_begin(struct net_stream *s)
 
 /* Processes the HTTP header of the WebSocket handshake: checks the request of a client, or the
  * response of a server. */
-static int head_step(struct net_stream *s, size_t *out_used)
+static int check_http_head(struct net_stream *s, size_t *out_used)
 {
-    struct net_stream_extra *x = s->extra;
-    struct str head = buf_str(&x->head);
+    struct net_stream_extra *extra = s->extra;
+    struct str head = buf_str(&extra->head);
     if (!s->is_accepted)
-        return net_ws_confirm(head, x->ws_protocol, out_used);
+        return net_ws_confirm(head, extra->ws_protocol, out_used);
     struct buf answer = {0};
-    int r = net_ws_accept(head, x->ws_path, x->ws_protocol, &answer, out_used, &x->refusal);
+    int r =
+        net_ws_accept(head, extra->ws_path, extra->ws_protocol, &answer, out_used, &extra->refusal);
     if (answer.n && !send_now(s, &answer))
         r = -EPIPE;
     buf_deinit(&answer);
     return r;
 }
 
+/* Reads more of the HTTP header of the handshake, and opens the stream when it is complete. */
 void net_stream_ws_step(struct net_stream *s)
 {
-    struct net_stream_extra *x = s->extra;
-    uint8_t *at = buf_reserve(&x->head, NET_WS_HEAD_MAX);
+    struct net_stream_extra *extra = s->extra;
+    uint8_t *at = buf_reserve(&extra->head, NET_WS_HEAD_MAX);
     ssize_t n = s->tls ? net_tls_link_read(s->tls, at, NET_WS_HEAD_MAX)
                        : recv(s->fd, at, NET_WS_HEAD_MAX, 0);
     if (n < 0 && !s->tls)
@@ -71,20 +75,20 @@ void net_stream_ws_step(struct net_stream *s)
         net_stream_end(s, n == 0 ? NET_STREAM_END_PEER : NET_STREAM_END_ERROR, (int)n);
         return;
     }
-    x->head.n += (size_t)n;
+    extra->head.n += (size_t)n;
     size_t used = 0;
-    int r = head_step(s, &used);
-    if (r == NET_WS_E_MORE && x->head.n < NET_WS_HEAD_MAX)
+    int r = check_http_head(s, &used);
+    if (r == NET_WS_E_MORE && extra->head.n < NET_WS_HEAD_MAX)
         return;
     if (r) {
         net_stream_end(s, NET_STREAM_END_ERROR, r < 0 ? r : -EPROTO);
         return;
     }
     s->ws = net_ws_new(s->is_accepted);
-    struct buf rest = x->head;
-    x->head = (struct buf){0};
+    struct buf rest = extra->head;
+    extra->head = (struct buf){0};
     net_stream_advance(s);
     if (rest.n > used && s->stage == NET_STREAM_OPEN)
-        net_stream_arrived(s, rest.p + used, rest.n - used);
+        net_stream_handle_input(s, rest.p + used, rest.n - used);
     buf_deinit(&rest);
 }

@@ -22,7 +22,7 @@
 #include "base/mem.h"
 #include "net/tls_priv.h"
 
-struct tls_set {
+struct context_set {
     SSL_CTX *ctx;       /* the context of new connections */
     SSL_CTX **name_ctx; /* one for each conf.name */
 };
@@ -33,11 +33,11 @@ struct net_tls {
     uint8_t alpn[256]; /* as on the wire: length and name */
     unsigned alpn_n;
     pthread_mutex_t lock; /* protects set */
-    struct tls_set *set;
+    struct context_set *set;
     _Atomic unsigned refs;
 };
 
-static void set_free(struct tls_set *set, size_t name_count)
+static void context_set_free(struct context_set *set, size_t name_count)
 {
     if (!set)
         return;
@@ -49,14 +49,14 @@ static void set_free(struct tls_set *set, size_t name_count)
 }
 
 /* Writes one sentence with the last error of OpenSSL, and clears the error queue. */
-static int load_error(char *out, int r, const char *what, const char *file)
+static int load_error(char *out_error, int r, const char *what, const char *file)
 {
     unsigned long e = ERR_peek_last_error();
     const char *reason = e ? ERR_reason_error_string(e) : NULL;
     int why = ERR_GET_REASON(e);
     if (why == ERR_R_PEM_LIB || why == PEM_R_NO_START_LINE)
         reason = "the file has no PEM block of this kind (-----BEGIN ...)";
-    snprintf(out, NET_TLS_ERROR_MAX, "%s \"%s\": %s", what, file,
+    snprintf(out_error, NET_TLS_ERROR_MAX, "%s \"%s\": %s", what, file,
              reason ? reason : "unknown format");
     ERR_clear_error();
     return r;
@@ -75,6 +75,7 @@ static int on_alpn(SSL *ssl, const unsigned char **out, unsigned char *out_len,
     return SSL_TLSEXT_ERR_OK;
 }
 
+/* A pattern "*.example" matches any first label. */
 static bool name_matches(const char *pattern, const char *name)
 {
     if (pattern[0] != '*' || pattern[1] != '.')
@@ -83,7 +84,8 @@ static bool name_matches(const char *pattern, const char *name)
     return dot && strcasecmp(pattern + 1, dot) == 0;
 }
 
-static int on_name(SSL *ssl, int *alert, void *arg)
+/* Switches to the certificate for the name that the client requests (SNI), if there is one. */
+static int on_server_name(SSL *ssl, int *alert, void *arg)
 {
     (void)alert;
     struct net_tls *t = arg;
@@ -101,18 +103,18 @@ static int on_name(SSL *ssl, int *alert, void *arg)
 }
 
 /* Loads the CA certificates and the revocation list that verify peers. */
-static int load_trust(SSL_CTX *ctx, const struct net_tls_conf *c, char *out)
+static int load_trust(SSL_CTX *ctx, const struct net_tls_conf *c, char *out_error)
 {
     if (c->ca_file) {
-        int r = net_tls_ca_load(ctx, c->ca_file, c->is_server, out);
+        int r = net_tls_ca_load(ctx, c->ca_file, c->is_server, out_error);
         if (r)
             return r;
     } else if (!c->is_server && c->verify != NET_TLS_VERIFY_NONE) {
         if (SSL_CTX_set_default_verify_paths(ctx) != 1)
-            return load_error(out, -EINVAL, "the system's CA certificates", "default");
+            return load_error(out_error, -EINVAL, "the system's CA certificates", "default");
     }
     if (c->crl_file) {
-        int r = net_tls_crl_load(ctx, c->crl_file, out);
+        int r = net_tls_crl_load(ctx, c->crl_file, out_error);
         if (r)
             return r;
         X509_STORE_set_flags(SSL_CTX_get_cert_store(ctx), X509_V_FLAG_CRL_CHECK);
@@ -120,7 +122,7 @@ static int load_trust(SSL_CTX *ctx, const struct net_tls_conf *c, char *out)
     return 0;
 }
 
-static int settings(struct net_tls *t, SSL_CTX *ctx, char *out)
+static int ctx_configure(struct net_tls *t, SSL_CTX *ctx, char *out_error)
 {
     const struct net_tls_conf *c = &t->conf;
     int min =
@@ -133,7 +135,7 @@ static int settings(struct net_tls *t, SSL_CTX *ctx, char *out)
     SSL_CTX_set_read_ahead(ctx, 1);
     SSL_CTX_set_session_cache_mode(ctx, SSL_SESS_CACHE_OFF);
     if (c->ciphers && SSL_CTX_set_cipher_list(ctx, c->ciphers) != 1)
-        return load_error(out, -EINVAL, "cipher list", c->ciphers);
+        return load_error(out_error, -EINVAL, "cipher list", c->ciphers);
     int verify = SSL_VERIFY_NONE;
     if (c->verify != NET_TLS_VERIFY_NONE)
         verify = SSL_VERIFY_PEER;
@@ -146,16 +148,17 @@ static int settings(struct net_tls *t, SSL_CTX *ctx, char *out)
         SSL_CTX_set_alpn_select_cb(ctx, on_alpn, t);
     else if (t->alpn_n)
         SSL_CTX_set_alpn_protos(ctx, t->alpn, t->alpn_n);
-    return load_trust(ctx, c, out);
+    return load_trust(ctx, c, out_error);
 }
 
-static SSL_CTX *ctx_new(struct net_tls *t, const char *cert, const char *key, char *out, int *out_r)
+static SSL_CTX *ctx_new(struct net_tls *t, const char *cert, const char *key, char *out_error,
+                        int *out_r)
 {
     SSL_CTX *ctx = SSL_CTX_new(t->conf.is_server ? TLS_server_method() : TLS_client_method());
     must(ctx != NULL);
-    int r = settings(t, ctx, out);
+    int r = ctx_configure(t, ctx, out_error);
     if (r == 0 && cert)
-        r = net_tls_pair_load(ctx, cert, key ? key : cert, out);
+        r = net_tls_pair_load(ctx, cert, key ? key : cert, out_error);
     *out_r = r;
     if (r == 0)
         return ctx;
@@ -164,21 +167,21 @@ static SSL_CTX *ctx_new(struct net_tls *t, const char *cert, const char *key, ch
 }
 
 /* Loads all certificates: the default one and those for server names (SNI). */
-static int set_new(struct net_tls *t, char *out, struct tls_set **out_set)
+static int context_set_new(struct net_tls *t, char *out_error, struct context_set **out_set)
 {
     const struct net_tls_conf *c = &t->conf;
-    struct tls_set *set = mem_new(sizeof *set);
+    struct context_set *set = mem_new(sizeof *set);
     int r = 0;
     set->name_ctx = mem_new((c->name_count + 1) * sizeof(SSL_CTX *));
-    set->ctx = ctx_new(t, c->cert_file, c->key_file, out, &r);
+    set->ctx = ctx_new(t, c->cert_file, c->key_file, out_error, &r);
     if (set->ctx && c->is_server && c->name_count) {
-        SSL_CTX_set_tlsext_servername_callback(set->ctx, on_name);
+        SSL_CTX_set_tlsext_servername_callback(set->ctx, on_server_name);
         SSL_CTX_set_tlsext_servername_arg(set->ctx, t);
     }
     for (size_t i = 0; r == 0 && i < c->name_count; i++)
-        set->name_ctx[i] = ctx_new(t, c->name[i].cert_file, c->name[i].key_file, out, &r);
+        set->name_ctx[i] = ctx_new(t, c->name[i].cert_file, c->name[i].key_file, out_error, &r);
     if (r) {
-        set_free(set, c->name_count);
+        context_set_free(set, c->name_count);
         return r;
     }
     *out_set = set;
@@ -192,7 +195,7 @@ static char *text_dup(const char *z)
 
 static void tls_free(struct net_tls *t)
 {
-    set_free(t->set, t->conf.name_count);
+    context_set_free(t->set, t->conf.name_count);
     for (size_t i = 0; i < t->conf.name_count; i++) {
         mem_free((void *)(uintptr_t)t->name[i].name);
         mem_free((void *)(uintptr_t)t->name[i].cert_file);
@@ -249,7 +252,7 @@ int net_tls_new(const struct net_tls_conf *conf, char out_error[NET_TLS_ERROR_MA
         r = -EINVAL;
     }
     if (r == 0)
-        r = set_new(t, out_error, &t->set);
+        r = context_set_new(t, out_error, &t->set);
     if (r) {
         tls_free(t);
         return err_trace(r);
@@ -273,21 +276,21 @@ struct net_tls *net_tls_unref(struct net_tls *t)
 
 int net_tls_reload(struct net_tls *t, char out_error[NET_TLS_ERROR_MAX])
 {
-    struct tls_set *set;
-    int r = set_new(t, out_error, &set);
+    struct context_set *set;
+    int r = context_set_new(t, out_error, &set);
     if (r)
         return err_trace(r);
     pthread_mutex_lock(&t->lock);
-    struct tls_set *old = t->set;
+    struct context_set *old = t->set;
     t->set = set;
     pthread_mutex_unlock(&t->lock);
-    set_free(old, t->conf.name_count);
+    context_set_free(old, t->conf.name_count);
     return 0;
 }
 
 bool net_tls_is_revoked(struct net_tls *t, void *certificate)
 {
-    X509 *x = certificate;
+    X509 *cert = certificate;
     X509_REVOKED *entry;
     X509_STORE_CTX *ctx;
     bool is_revoked = false;
@@ -295,12 +298,12 @@ bool net_tls_is_revoked(struct net_tls *t, void *certificate)
         return false;
     must((ctx = X509_STORE_CTX_new()) != NULL);
     pthread_mutex_lock(&t->lock);
-    must(X509_STORE_CTX_init(ctx, SSL_CTX_get_cert_store(t->set->ctx), x, NULL) == 1);
-    STACK_OF(X509_CRL) *all = X509_STORE_CTX_get1_crls(ctx, X509_get_issuer_name(x));
-    for (int i = 0; i < sk_X509_CRL_num(all); i++)
-        is_revoked |= X509_CRL_get0_by_cert(sk_X509_CRL_value(all, i), &entry, x) == 1;
+    must(X509_STORE_CTX_init(ctx, SSL_CTX_get_cert_store(t->set->ctx), cert, NULL) == 1);
+    STACK_OF(X509_CRL) *crls = X509_STORE_CTX_get1_crls(ctx, X509_get_issuer_name(cert));
+    for (int i = 0; i < sk_X509_CRL_num(crls); i++)
+        is_revoked |= X509_CRL_get0_by_cert(sk_X509_CRL_value(crls, i), &entry, cert) == 1;
     pthread_mutex_unlock(&t->lock);
-    sk_X509_CRL_pop_free(all, X509_CRL_free);
+    sk_X509_CRL_pop_free(crls, X509_CRL_free);
     X509_STORE_CTX_free(ctx);
     ERR_clear_error();
     return is_revoked;

@@ -50,8 +50,8 @@ struct net_tls *net_tls_unref(struct net_tls *t);
 /* Reads the files again.  After an error the old certificates stay in use.  Any thread. */
 must_use int net_tls_reload(struct net_tls *t, char out_error[NET_TLS_ERROR_MAX]);
 
-/* When the first certificate of a file expires, in seconds since 1970; 0 when the file cannot be
- * read. */
+/* The earliest expiry of the certificates of a file, in seconds since 1970; 0 when the file cannot
+ * be read. */
 uint64_t net_tls_file_expires(const char *cert_file);
 
 /* Appends one line for each problem that clients may have with a certificate file that can be

@@ -21,9 +21,9 @@
 
 /* The text of a PEM file; pem_close clears it. */
 struct pem {
-    const char *what, *path;
+    const char *what, *path; /* for error texts; what: "certificate", "CA file", ... */
     struct buf text;
-    char *error;
+    char *error; /* NET_TLS_ERROR_MAX bytes of the caller */
 };
 
 static int file_error(const struct pem *p, int r, const char *why)
@@ -39,7 +39,7 @@ static int file_error_at(const struct pem *p, size_t line, const char *why)
     return file_error(p, -EINVAL, text);
 }
 
-static bool has(struct str s, struct str part)
+static bool contains(struct str s, struct str part)
 {
     return s.n >= part.n && memmem(s.p, s.n, part.p, part.n) != NULL;
 }
@@ -49,25 +49,25 @@ static bool has(struct str s, struct str part)
 static int pem_check(const struct pem *p)
 {
     struct str rest = buf_str(&p->text), line;
-    size_t begun = 0, number = 1, count = 0;
-    for (; rest.n && str_next(&rest, '\n', &line); number++) {
-        bool is_begin = str_has_prefix(line, BEGIN), is_end = has(line, END);
-        if (has(line, BEGIN) && !is_begin)
-            return file_error_at(p, number,
+    size_t begin_line = 0, line_number = 1, block_count = 0;
+    for (; rest.n && str_next(&rest, '\n', &line); line_number++) {
+        bool is_begin = str_has_prefix(line, BEGIN), is_end = contains(line, END);
+        if (contains(line, BEGIN) && !is_begin)
+            return file_error_at(p, line_number,
                                  text_trim(line).p[0] == '-' && !is_end
                                      ? "there are blanks before -----BEGIN"
                                      : "a line break is missing before -----BEGIN");
         if (is_end && !str_has_prefix(text_trim(line), END))
-            return file_error_at(p, number, "a line break is missing before -----END");
-        if (is_begin && begun)
+            return file_error_at(p, line_number, "a line break is missing before -----END");
+        if (is_begin && begin_line)
             break;
-        count += is_begin;
-        begun = is_begin ? number : is_end ? 0 : begun;
+        block_count += is_begin;
+        begin_line = is_begin ? line_number : is_end ? 0 : begin_line;
     }
-    if (begun)
-        return file_error_at(p, begun,
+    if (begin_line)
+        return file_error_at(p, begin_line,
                              "what begins there has no -----END line: the file is cut off");
-    return count
+    return block_count
                ? 0
                : file_error(p, -EINVAL, "the file has no PEM block of this kind (-----BEGIN ...)");
 }
@@ -106,32 +106,32 @@ static int no_passphrase(char *out, int cap, int is_writing, void *arg)
 
 /* Returns all certificates of the file, beginning with that of the server.  The caller frees
  * them. */
-static int certificates_get(const struct pem *p, STACK_OF(X509) * *out)
+static int read_certificates(const struct pem *p, STACK_OF(X509) * *out)
 {
     BIO *b = pem_bio(p);
-    STACK_OF(X509) *all = sk_X509_new_null();
-    must(all != NULL);
+    STACK_OF(X509) *chain = sk_X509_new_null();
+    must(chain != NULL);
     ERR_clear_error();
     for (X509 *x; (x = PEM_read_bio_X509_AUX(b, NULL, no_passphrase, NULL)) != NULL;)
-        must(sk_X509_push(all, x) > 0);
+        must(sk_X509_push(chain, x) > 0);
     unsigned long e = ERR_peek_last_error();
     bool is_end = ERR_GET_LIB(e) == ERR_LIB_PEM && ERR_GET_REASON(e) == PEM_R_NO_START_LINE;
     const char *reason = ERR_reason_error_string(e);
     int r = 0;
     if (!is_end)
         r = file_error(p, -EINVAL, reason ? reason : "unknown format");
-    else if (sk_X509_num(all) == 0)
+    else if (sk_X509_num(chain) == 0)
         r = file_error(p, -EINVAL, "the file has no PEM block of this kind (-----BEGIN ...)");
     ERR_clear_error();
     BIO_free(b);
-    *out = all;
+    *out = chain;
     return r;
 }
 
-static int key_get(const struct pem *p, EVP_PKEY **out)
+static int read_private_key(const struct pem *p, EVP_PKEY **out)
 {
-    if (has(buf_str(&p->text), STR("-----BEGIN ENCRYPTED PRIVATE KEY-----")) ||
-        has(buf_str(&p->text), STR("Proc-Type: 4,ENCRYPTED")))
+    if (contains(buf_str(&p->text), STR("-----BEGIN ENCRYPTED PRIVATE KEY-----")) ||
+        contains(buf_str(&p->text), STR("Proc-Type: 4,ENCRYPTED")))
         return file_error(p, -EINVAL,
                           "needs a passphrase, which a service cannot ask for: take it off with "
                           "\"openssl pkey -in FILE -out NEW-FILE\"");
@@ -149,11 +149,11 @@ static int key_get(const struct pem *p, EVP_PKEY **out)
 }
 
 /* Checks that the key belongs to the first certificate of the file. */
-static int pair_check(const struct pem *p, STACK_OF(X509) * all, EVP_PKEY *key)
+static int check_key_matches(const struct pem *p, STACK_OF(X509) * chain, EVP_PKEY *key)
 {
     char text[200];
-    int at = 0, count = sk_X509_num(all);
-    while (at < count && X509_check_private_key(sk_X509_value(all, at), key) != 1)
+    int at = 0, count = sk_X509_num(chain);
+    while (at < count && X509_check_private_key(sk_X509_value(chain, at), key) != 1)
         at++;
     ERR_clear_error();
     if (at == 0)
@@ -169,48 +169,49 @@ static int pair_check(const struct pem *p, STACK_OF(X509) * all, EVP_PKEY *key)
 }
 
 /* Uses the first certificate with the key, and the remaining ones as its chain. */
-static int pair_use(SSL_CTX *ctx, const struct pem *key_file, STACK_OF(X509) * all, EVP_PKEY *key)
+static int use_chain_and_key(SSL_CTX *ctx, const struct pem *key_file, STACK_OF(X509) * chain,
+                             EVP_PKEY *key)
 {
-    int r = pair_check(key_file, all, key);
+    int r = check_key_matches(key_file, chain, key);
     if (r)
         return r;
-    X509 *own = sk_X509_shift(all);
-    bool is_taken = SSL_CTX_use_cert_and_key(ctx, own, key, all, 1) == 1;
+    X509 *leaf = sk_X509_shift(chain);
+    bool is_accepted = SSL_CTX_use_cert_and_key(ctx, leaf, key, chain, 1) == 1;
     const char *reason = ERR_reason_error_string(ERR_peek_last_error());
-    if (!is_taken)
+    if (!is_accepted)
         r = file_error(key_file, -EINVAL, reason ? reason : "unknown format");
     ERR_clear_error();
-    X509_free(own);
+    X509_free(leaf);
     return r;
 }
 
 int net_tls_pair_load(void *ctx, const char *cert, const char *key,
                       char out_error[NET_TLS_ERROR_MAX])
 {
-    struct pem c = {.what = "certificate", .path = cert, .error = out_error};
-    struct pem k = {.what = "private key", .path = key, .error = out_error};
-    STACK_OF(X509) *all = NULL;
+    struct pem cert_pem = {.what = "certificate", .path = cert, .error = out_error};
+    struct pem key_pem = {.what = "private key", .path = key, .error = out_error};
+    STACK_OF(X509) *chain = NULL;
     EVP_PKEY *pkey = NULL;
-    int r = pem_open(&c);
+    int r = pem_open(&cert_pem);
     if (r == 0)
-        r = pem_open(&k);
+        r = pem_open(&key_pem);
     if (r == 0)
-        r = certificates_get(&c, &all);
+        r = read_certificates(&cert_pem, &chain);
     if (r == 0)
-        r = key_get(&k, &pkey);
+        r = read_private_key(&key_pem, &pkey);
     if (r == 0)
-        r = pair_use(ctx, &k, all, pkey);
+        r = use_chain_and_key(ctx, &key_pem, chain, pkey);
     EVP_PKEY_free(pkey);
-    sk_X509_pop_free(all, X509_free);
-    pem_close(&c);
-    pem_close(&k);
+    sk_X509_pop_free(chain, X509_free);
+    pem_close(&cert_pem);
+    pem_close(&key_pem);
     return r;
 }
 
 /* ---- CA certificates and revocation lists ---- */
 
 /* Adds an issuer, once, to the list that the server sends to its clients. */
-static void issuer_name(SSL_CTX *ctx, X509 *x)
+static void add_client_ca(SSL_CTX *ctx, X509 *x)
 {
     const STACK_OF(X509_NAME) *known = SSL_CTX_get_client_CA_list(ctx);
     for (int i = 0; i < sk_X509_NAME_num(known); i++)
@@ -220,7 +221,7 @@ static void issuer_name(SSL_CTX *ctx, X509 *x)
 }
 
 /* Reads all objects of a PEM file.  The caller frees them. */
-static int infos_get(struct pem *p, STACK_OF(X509_INFO) * *out)
+static int read_objects(struct pem *p, STACK_OF(X509_INFO) * *out)
 {
     int r = pem_open(p);
     if (r)
@@ -233,13 +234,14 @@ static int infos_get(struct pem *p, STACK_OF(X509_INFO) * *out)
     return *out ? 0 : file_error(p, -EINVAL, reason ? reason : "unknown format");
 }
 
-/* Returns r, or an error if the file had none of the wanted objects. */
-static int infos_free(struct pem *p, STACK_OF(X509_INFO) * all, int r, int count)
+/* Frees the objects and closes the file. Returns r, or an error if count is 0: the file had none of
+ * the wanted objects. */
+static int finish_objects(struct pem *p, STACK_OF(X509_INFO) * objects, int r, int count)
 {
     if (r == 0 && count == 0)
         r = file_error(p, -EINVAL, "the file has no PEM block of this kind (-----BEGIN ...)");
     ERR_clear_error();
-    sk_X509_INFO_pop_free(all, X509_INFO_free);
+    sk_X509_INFO_pop_free(objects, X509_INFO_free);
     pem_close(p);
     return r;
 }
@@ -247,34 +249,34 @@ static int infos_free(struct pem *p, STACK_OF(X509_INFO) * all, int r, int count
 int net_tls_ca_load(void *ctx, const char *path, bool is_server, char out_error[NET_TLS_ERROR_MAX])
 {
     struct pem p = {.what = "CA file", .path = path, .error = out_error};
-    STACK_OF(X509_INFO) *all = NULL;
+    STACK_OF(X509_INFO) *objects = NULL;
     X509_STORE *store = SSL_CTX_get_cert_store(ctx);
-    int r = infos_get(&p, &all), count = 0;
-    for (int i = 0; i < sk_X509_INFO_num(all); i++) {
-        const X509_INFO *one = sk_X509_INFO_value(all, i);
-        if (one->crl)
-            (void)X509_STORE_add_crl(store, one->crl);
-        if (!one->x509 || X509_STORE_add_cert(store, one->x509) != 1)
+    int r = read_objects(&p, &objects), count = 0;
+    for (int i = 0; i < sk_X509_INFO_num(objects); i++) {
+        const X509_INFO *object = sk_X509_INFO_value(objects, i);
+        if (object->crl)
+            (void)X509_STORE_add_crl(store, object->crl);
+        if (!object->x509 || X509_STORE_add_cert(store, object->x509) != 1)
             continue;
         count++;
         if (is_server)
-            issuer_name(ctx, one->x509);
+            add_client_ca(ctx, object->x509);
     }
-    return infos_free(&p, all, r, count);
+    return finish_objects(&p, objects, r, count);
 }
 
 /* Certificates in the file are ignored: they are not trusted. */
 int net_tls_crl_load(void *ctx, const char *path, char out_error[NET_TLS_ERROR_MAX])
 {
     struct pem p = {.what = "CRL file", .path = path, .error = out_error};
-    STACK_OF(X509_INFO) *all = NULL;
+    STACK_OF(X509_INFO) *objects = NULL;
     X509_STORE *store = SSL_CTX_get_cert_store(ctx);
-    int r = infos_get(&p, &all), count = 0;
-    for (int i = 0; i < sk_X509_INFO_num(all); i++) {
-        X509_CRL *crl = sk_X509_INFO_value(all, i)->crl;
+    int r = read_objects(&p, &objects), count = 0;
+    for (int i = 0; i < sk_X509_INFO_num(objects); i++) {
+        X509_CRL *crl = sk_X509_INFO_value(objects, i)->crl;
         count += crl && X509_STORE_add_crl(store, crl) == 1;
     }
-    return infos_free(&p, all, r, count);
+    return finish_objects(&p, objects, r, count);
 }
 
 /* ---- problems of certificates that can be loaded ---- */
@@ -289,31 +291,32 @@ static void put_date(struct buf *out, const ASN1_TIME *t)
 }
 
 /* Seconds between two times; NULL means now.  The result is limited for distant times. */
-static int64_t between(const ASN1_TIME *from, const ASN1_TIME *to)
+static int64_t seconds_between(const ASN1_TIME *from, const ASN1_TIME *to)
 {
     int days = 0, secs = 0;
     (void)ASN1_TIME_diff(&days, &secs, from, to);
     return (int64_t)days * 86400 + secs;
 }
 
-static bool is_soon(const ASN1_TIME *from, const ASN1_TIME *to)
+/* True when at most a third of the lifetime, and at most SOON_SEC, is left. */
+static bool expires_soon(const ASN1_TIME *from, const ASN1_TIME *to)
 {
-    int64_t third = between(from, to) / 3;
-    return between(NULL, to) <= (third < SOON_SEC ? third : SOON_SEC);
+    int64_t third = seconds_between(from, to) / 3;
+    return seconds_between(NULL, to) <= (third < SOON_SEC ? third : SOON_SEC);
 }
 
 static void warn_dates(const X509 *x, int number, struct buf *out)
 {
     const ASN1_TIME *from = X509_get0_notBefore(x), *to = X509_get0_notAfter(x);
-    int64_t left = between(NULL, to);
-    bool is_early = between(NULL, from) > 0;
-    if (!is_early && !is_soon(from, to))
+    int64_t left = seconds_between(NULL, to);
+    bool is_not_yet_valid = seconds_between(NULL, from) > 0;
+    if (!is_not_yet_valid && !expires_soon(from, to))
         return;
     buf_printf(out, "certificate %d of the file %s ", number,
-               is_early    ? "is not valid before"
-               : left <= 0 ? "expired on"
-                           : "expires on");
-    put_date(out, is_early ? from : to);
+               is_not_yet_valid ? "is not valid before"
+               : left <= 0      ? "expired on"
+                                : "expires on");
+    put_date(out, is_not_yet_valid ? from : to);
     buf_put_u8(out, '\n');
 }
 
@@ -327,32 +330,32 @@ static bool is_issuer_missing(X509 *last)
     X509 *issuer = NULL;
     must(store && ctx);
     bool has_issuer_address = X509_get_ext_by_NID(last, NID_info_access, -1) >= 0;
-    bool is_self = X509_check_issued(last, last) == X509_V_OK, is_known = false;
-    if (has_issuer_address && !is_self && X509_STORE_set_default_paths(store) == 1 &&
+    bool is_self_signed = X509_check_issued(last, last) == X509_V_OK, is_known = false;
+    if (has_issuer_address && !is_self_signed && X509_STORE_set_default_paths(store) == 1 &&
         X509_STORE_CTX_init(ctx, store, last, NULL) == 1)
         is_known = X509_STORE_CTX_get1_issuer(&issuer, ctx, last) == 1;
     X509_free(issuer);
     X509_STORE_CTX_free(ctx);
     X509_STORE_free(store);
     ERR_clear_error();
-    return has_issuer_address && !is_self && !is_known;
+    return has_issuer_address && !is_self_signed && !is_known;
 }
 
 /* Warns when the certificates of a file are expired, in the wrong order or incomplete. */
-static void warn_chain(STACK_OF(X509) * all, struct buf *out)
+static void warn_chain(STACK_OF(X509) * chain, struct buf *out)
 {
-    int count = sk_X509_num(all);
+    int count = sk_X509_num(chain);
     for (int i = 0; i < count; i++)
-        warn_dates(sk_X509_value(all, i), i + 1, out);
+        warn_dates(sk_X509_value(chain, i), i + 1, out);
     for (int i = 1; i < count; i++)
-        if (X509_check_issued(sk_X509_value(all, i), sk_X509_value(all, i - 1)) != X509_V_OK) {
+        if (X509_check_issued(sk_X509_value(chain, i), sk_X509_value(chain, i - 1)) != X509_V_OK) {
             buf_printf(out,
                        "certificate %d of the file is not the issuer of certificate %d: put each "
                        "issuer behind what it has issued\n",
                        i + 1, i);
             return;
         }
-    if (count && is_issuer_missing(sk_X509_value(all, count - 1)))
+    if (count && is_issuer_missing(sk_X509_value(chain, count - 1)))
         buf_printf(
             out,
             "the certificate that issued certificate %d of the file is missing: clients may refuse "
@@ -364,30 +367,30 @@ uint64_t net_tls_file_expires(const char *cert)
 {
     char error[NET_TLS_ERROR_MAX];
     struct pem p = {.what = "certificate", .path = cert, .error = error};
-    STACK_OF(X509) *all = NULL;
+    STACK_OF(X509) *chain = NULL;
     ASN1_TIME *epoch = ASN1_TIME_set(NULL, 0);
-    uint64_t first = 0;
+    uint64_t earliest = 0;
     must(epoch != NULL);
-    if (pem_open(&p) == 0 && certificates_get(&p, &all) == 0)
-        for (int i = 0; i < sk_X509_num(all); i++) {
-            int64_t at = between(epoch, X509_get0_notAfter(sk_X509_value(all, i)));
-            if (at > 0 && (first == 0 || (uint64_t)at < first))
-                first = (uint64_t)at;
+    if (pem_open(&p) == 0 && read_certificates(&p, &chain) == 0)
+        for (int i = 0; i < sk_X509_num(chain); i++) {
+            int64_t at = seconds_between(epoch, X509_get0_notAfter(sk_X509_value(chain, i)));
+            if (at > 0 && (earliest == 0 || (uint64_t)at < earliest))
+                earliest = (uint64_t)at;
         }
-    sk_X509_pop_free(all, X509_free);
+    sk_X509_pop_free(chain, X509_free);
     pem_close(&p);
     ASN1_TIME_free(epoch);
-    return first;
+    return earliest;
 }
 
 void net_tls_file_warnings(const char *cert, struct buf *out)
 {
     char error[NET_TLS_ERROR_MAX];
     struct pem p = {.what = "certificate", .path = cert, .error = error};
-    STACK_OF(X509) *all = NULL;
-    if (pem_open(&p) == 0 && certificates_get(&p, &all) == 0)
-        warn_chain(all, out);
-    sk_X509_pop_free(all, X509_free);
+    STACK_OF(X509) *chain = NULL;
+    if (pem_open(&p) == 0 && read_certificates(&p, &chain) == 0)
+        warn_chain(chain, out);
+    sk_X509_pop_free(chain, X509_free);
     pem_close(&p);
 }
 
@@ -395,18 +398,18 @@ void net_tls_crl_warnings(const char *path, struct buf *out)
 {
     char error[NET_TLS_ERROR_MAX];
     struct pem p = {.what = "CRL file", .path = path, .error = error};
-    STACK_OF(X509_INFO) *all = NULL;
-    if (infos_get(&p, &all) == 0)
-        for (int i = 0; i < sk_X509_INFO_num(all); i++) {
-            const X509_CRL *crl = sk_X509_INFO_value(all, i)->crl;
+    STACK_OF(X509_INFO) *objects = NULL;
+    if (read_objects(&p, &objects) == 0)
+        for (int i = 0; i < sk_X509_INFO_num(objects); i++) {
+            const X509_CRL *crl = sk_X509_INFO_value(objects, i)->crl;
             const ASN1_TIME *next = crl ? X509_CRL_get0_nextUpdate(crl) : NULL;
-            if (!next || !is_soon(X509_CRL_get0_lastUpdate(crl), next))
+            if (!next || !expires_soon(X509_CRL_get0_lastUpdate(crl), next))
                 continue;
             buf_printf(out, "the revocation list %s ",
-                       between(NULL, next) <= 0 ? "expired on" : "expires on");
+                       seconds_between(NULL, next) <= 0 ? "expired on" : "expires on");
             put_date(out, next);
             buf_printf(out, ": without a new one, the certificates of its issuer are refused\n");
         }
-    sk_X509_INFO_pop_free(all, X509_INFO_free);
+    sk_X509_INFO_pop_free(objects, X509_INFO_free);
     pem_close(&p);
 }

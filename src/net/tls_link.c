@@ -30,13 +30,15 @@ struct net_tls_link {
     SSL *ssl;
     struct net_tls *tls;
     const char *error;
-    struct identity *identity; /* of the peer, after the first question; NULL: not asked yet */
-    size_t owed;  /* length of the record that a blocked write has begun */
-    bool is_over; /* the connection has ended after the last bytes: the next read returns `end` */
-    int end;
+    struct identity *identity; /* NULL until net_tls_link_identity needs it */
+    size_t retry_len;          /* length of the record that a blocked write has begun */
+    bool has_ended; /* the last read found the end of the connection: return end_result next */
+    int end_result;
 };
 
-static void begin(void)
+/* Must precede each I/O call of OpenSSL: the error queue belongs to the thread, and an old error of
+ * another connection would end this one. */
+static void clear_errors(void)
 {
     if (unlikely(ERR_peek_error() != 0))
         ERR_clear_error();
@@ -113,7 +115,7 @@ static int result_of(struct net_tls_link *k, int r, unsigned *out_events)
 
 int net_tls_link_handshake(struct net_tls_link *k, unsigned *out_events)
 {
-    begin();
+    clear_errors();
     int r = SSL_do_handshake(k->ssl);
     if (r == 1)
         return 0;
@@ -134,11 +136,11 @@ bool net_tls_link_is_distrusted(const struct net_tls_link *k)
 ssize_t net_tls_link_read(struct net_tls_link *k, void *p, size_t cap)
 {
     size_t n = 0;
-    if (unlikely(k->is_over))
-        return k->end;
+    if (unlikely(k->has_ended))
+        return k->end_result;
     while (n < cap) {
         size_t got;
-        begin();
+        clear_errors();
         int r = SSL_read_ex(k->ssl, (uint8_t *)p + n, cap - n, &got);
         if (r == 1) {
             n += got;
@@ -147,12 +149,12 @@ ssize_t net_tls_link_read(struct net_tls_link *k, void *p, size_t cap)
                 break;
             continue;
         }
-        int end = result_of(k, r, NULL);
+        int end_result = result_of(k, r, NULL);
         if (n == 0)
-            return end;
-        if (end != -EAGAIN) { /* neither OpenSSL nor the kernel would report the end again */
-            k->is_over = true;
-            k->end = end;
+            return end_result;
+        if (end_result != -EAGAIN) { /* neither OpenSSL nor the kernel would report the end again */
+            k->has_ended = true;
+            k->end_result = end_result;
         }
         break;
     }
@@ -161,27 +163,27 @@ ssize_t net_tls_link_read(struct net_tls_link *k, void *p, size_t cap)
 
 ssize_t net_tls_link_write(struct net_tls_link *k, const void *p, size_t n)
 {
-    size_t put;
-    begin();
-    int r = SSL_write_ex(k->ssl, p, n, &put);
+    size_t written;
+    clear_errors();
+    int r = SSL_write_ex(k->ssl, p, n, &written);
     if (r == 1) {
-        k->owed = 0;
-        return (ssize_t)put;
+        k->retry_len = 0;
+        return (ssize_t)written;
     }
     r = result_of(k, r, NULL);
     if (r == -EAGAIN)
-        k->owed = n < NET_TLS_RECORD_MAX ? n : NET_TLS_RECORD_MAX;
+        k->retry_len = n < NET_TLS_RECORD_MAX ? n : NET_TLS_RECORD_MAX;
     return r ? r : -EPIPE;
 }
 
 size_t net_tls_link_retry_len(const struct net_tls_link *k)
 {
-    return k->owed;
+    return k->retry_len;
 }
 
 void net_tls_link_shutdown(struct net_tls_link *k)
 {
-    begin();
+    clear_errors();
     if (SSL_is_init_finished(k->ssl))
         (void)SSL_shutdown(k->ssl);
     ERR_clear_error();
@@ -189,7 +191,7 @@ void net_tls_link_shutdown(struct net_tls_link *k)
 
 bool net_tls_link_has_pending(const struct net_tls_link *k)
 {
-    return k->is_over || SSL_has_pending(k->ssl) == 1;
+    return k->has_ended || SSL_has_pending(k->ssl) == 1;
 }
 
 const char *net_tls_link_error(const struct net_tls_link *k)
@@ -234,14 +236,15 @@ static struct str put_san(char **at, const GENERAL_NAMES *names, int type)
     return (struct str){0};
 }
 
-static struct identity *identity_new(X509 *x)
+/* Copies the names of the certificate into one allocation. */
+static struct identity *identity_new(X509 *cert)
 {
     char text[6 * TEXT_MAX], *at = text;
     struct net_stream_identity v = {0}, *out = &v;
-    out->cn = put_name(&at, x, NID_commonName);
-    out->organization = put_name(&at, x, NID_organizationName);
-    out->unit = put_name(&at, x, NID_organizationalUnitName);
-    GENERAL_NAMES *names = X509_get_ext_d2i(x, NID_subject_alt_name, NULL, NULL);
+    out->cn = put_name(&at, cert, NID_commonName);
+    out->organization = put_name(&at, cert, NID_organizationName);
+    out->unit = put_name(&at, cert, NID_organizationalUnitName);
+    GENERAL_NAMES *names = X509_get_ext_d2i(cert, NID_subject_alt_name, NULL, NULL);
     if (names) {
         static const int order[] = {GEN_DNS, GEN_EMAIL};
         out->san_uri = put_san(&at, names, GEN_URI);
@@ -252,24 +255,24 @@ static struct identity *identity_new(X509 *x)
         GENERAL_NAMES_free(names);
     }
     BIO *b = BIO_new(BIO_s_mem());
-    if (b && X509_NAME_print_ex(b, X509_get_subject_name(x), 0, XN_FLAG_RFC2253) >= 0) {
+    if (b && X509_NAME_print_ex(b, X509_get_subject_name(cert), 0, XN_FLAG_RFC2253) >= 0) {
         char *p = NULL;
         long len = BIO_get_mem_data(b, &p);
         out->subject = put_text(&at, p, (int)len);
     }
     BIO_free(b);
     unsigned n = 0;
-    must(X509_digest(x, EVP_sha256(), out->sha256, &n) == 1);
+    must(X509_digest(cert, EVP_sha256(), out->sha256, &n) == 1);
 
     size_t len = (size_t)(at - text);
-    struct identity *k = mem_new(sizeof *k + len);
-    struct str *const all[] = {&v.cn, &v.san, &v.san_uri, &v.subject, &v.organization, &v.unit};
-    memcpy(k->text, text, len);
-    for (size_t i = 0; i < countof(all); i++)
-        if (all[i]->p)
-            all[i]->p = k->text + (all[i]->p - text);
-    k->value = v;
-    return k;
+    struct identity *identity = mem_new(sizeof *identity + len);
+    struct str *const strings[] = {&v.cn, &v.san, &v.san_uri, &v.subject, &v.organization, &v.unit};
+    memcpy(identity->text, text, len);
+    for (size_t i = 0; i < countof(strings); i++)
+        if (strings[i]->p)
+            strings[i]->p = identity->text + (strings[i]->p - text);
+    identity->value = v;
+    return identity;
 }
 
 bool net_tls_link_identity(struct net_tls_link *k, struct net_stream_identity *out)

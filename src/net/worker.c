@@ -21,11 +21,12 @@ struct net_worker {
     struct net_worker_job *first, *last;
     size_t len, len_max;
     unsigned thread_count;
-    bool is_ending;
+    bool is_stopped;
     char name[16];
     pthread_t thread[THREADS_MAX];
 };
 
+/* Runs on the loop that pushed the job. */
 static void job_done(struct net_loop *here, struct net_message *message)
 {
     (void)here;
@@ -50,7 +51,7 @@ static void *thread_main(void *arg)
     struct net_worker *w = arg;
     pthread_setname_np(pthread_self(), w->name);
     pthread_mutex_lock(&w->lock);
-    while (!w->is_ending) {
+    while (!w->is_stopped) {
         struct net_worker_job *job = queue_pop(w);
         if (!job) {
             pthread_cond_wait(&w->has_job, &w->lock);
@@ -89,7 +90,7 @@ int net_worker_new(unsigned thread_count, size_t queue_len_max, const char *name
 void net_worker_stop(struct net_worker *w)
 {
     pthread_mutex_lock(&w->lock);
-    w->is_ending = true;
+    w->is_stopped = true;
     pthread_cond_broadcast(&w->has_job);
     pthread_mutex_unlock(&w->lock);
     for (unsigned i = 0; i < w->thread_count; i++)
@@ -121,7 +122,7 @@ int net_worker_push(struct net_worker *w, struct net_loop *here, struct net_work
     job->done = done;
     job->is_cancelled = false;
     pthread_mutex_lock(&w->lock);
-    bool is_full = w->is_ending || w->len >= w->len_max;
+    bool is_full = w->is_stopped || w->len >= w->len_max;
     if (!is_full) {
         if (w->last)
             w->last->next = job;

@@ -19,14 +19,14 @@ struct net_ws {
     wslay_frame_context_ptr ctx;
     const uint8_t *in; /* the input of the frame reader during a call */
     size_t in_n;
-    bool is_server, is_in_message, is_closing;
-    /* code of our Close frame; 0: the peer has not sent one, or has not closed */
+    bool is_server, is_in_message, has_sent_close; /* is_in_message: more fragments must follow */
+    /* code for our Close frame: the peer's code, or that of its protocol error; 0: send 1000 */
     uint16_t close_code;
-    bool is_codeless; /* the peer has sent a Close frame without a code */
+    bool has_no_close_code; /* the peer has sent a Close frame without a code */
     uint8_t opcode;   /* of the current frame */
     bool is_in_frame;
     uint64_t frame_left;
-    uint8_t control[CONTROL_MAX];
+    uint8_t control[CONTROL_MAX]; /* payload of the current control frame */
     size_t control_n;
 };
 
@@ -60,7 +60,7 @@ static struct str header_next(struct str *head, const char *name)
     return (struct str){0};
 }
 
-static struct str header(struct str head, const char *name)
+static struct str header_find(struct str head, const char *name)
 {
     return header_next(&head, name);
 }
@@ -78,29 +78,30 @@ static bool member_next(struct str *head, const char *name, struct str *list, st
     return true;
 }
 
-static bool list_has(struct str head, const char *name, const char *word)
+static bool header_has_token(struct str head, const char *name, const char *token)
 {
-    struct str list = {0}, one;
-    while (member_next(&head, name, &list, &one))
-        if (eq_nocase(one, word))
+    struct str list = {0}, member;
+    while (member_next(&head, name, &list, &member))
+        if (eq_nocase(member, token))
             return true;
     return false;
 }
 
 /* Returns the first subprotocol of the client that the server supports. */
-static struct str pick_protocol(struct str head, const char *ours)
+static struct str pick_protocol(struct str head, const char *supported)
 {
     struct str list = {0}, offered;
     while (member_next(&head, "Sec-WebSocket-Protocol", &list, &offered)) {
-        struct str mine = str_of(ours), one;
-        while (str_next(&mine, ',', &one))
-            if (str_eq(trim(one), offered))
+        struct str rest = str_of(supported), candidate;
+        while (str_next(&rest, ',', &candidate))
+            if (str_eq(trim(candidate), offered))
                 return offered;
     }
     return (struct str){0};
 }
 
-static void accept_text(struct str key, char out[32])
+/* Computes Sec-WebSocket-Accept for a Sec-WebSocket-Key (RFC 6455 4.2.2). */
+static void accept_value(struct str key, char out[32])
 {
     uint8_t digest[EVP_MAX_MD_SIZE];
     unsigned n = 0;
@@ -112,6 +113,7 @@ static void accept_text(struct str key, char out[32])
     EVP_EncodeBlock((unsigned char *)out, digest, (int)n);
 }
 
+/* Appends an HTTP error response and returns -EPROTO. Status 426 also names our version. */
 static int refuse(struct buf *answer, const char **out_why, const char *status, const char *why)
 {
     *out_why = why;
@@ -124,7 +126,7 @@ static int refuse(struct buf *answer, const char **out_why, const char *status, 
 }
 
 /* Returns the length of the HTTP header including its empty line; 0: incomplete. */
-static size_t head_end(struct str head)
+static size_t head_len(struct str head)
 {
     const char *at = memmem(head.p, head.n, "\r\n\r\n", 4);
     return at ? (size_t)(at - head.p) + 4 : 0;
@@ -133,7 +135,7 @@ static size_t head_end(struct str head)
 int net_ws_accept(struct str head, const char *path, const char *protocols, struct buf *answer,
                   size_t *out_used, const char **out_why)
 {
-    size_t used = head_end(head);
+    size_t used = head_len(head);
     if (!used)
         return head.n >= NET_WS_HEAD_MAX
                    ? refuse(answer, out_why, "431 Request Header Fields Too Large", "too long")
@@ -152,11 +154,11 @@ int net_ws_accept(struct str head, const char *path, const char *protocols, stru
         target.n = (size_t)(query - target.p);
     if (path[0] && !str_eq(target, str_of(path)))
         return refuse(answer, out_why, "404 Not Found", "no WebSocket at this path");
-    struct str key = header(rest, "Sec-WebSocket-Key");
-    if (!list_has(rest, "Upgrade", "websocket") || !list_has(rest, "Connection", "upgrade") ||
-        key.n != 24)
+    struct str key = header_find(rest, "Sec-WebSocket-Key");
+    if (!header_has_token(rest, "Upgrade", "websocket") ||
+        !header_has_token(rest, "Connection", "upgrade") || key.n != 24)
         return refuse(answer, out_why, "400 Bad Request", "not a WebSocket upgrade");
-    if (!str_eq(header(rest, "Sec-WebSocket-Version"), STR("13")))
+    if (!str_eq(header_find(rest, "Sec-WebSocket-Version"), STR("13")))
         return refuse(answer, out_why, "426 Upgrade Required", "version 13 only");
     struct str protocol = {0};
     if (protocols) {
@@ -165,7 +167,7 @@ int net_ws_accept(struct str head, const char *path, const char *protocols, stru
             return refuse(answer, out_why, "400 Bad Request", "no subprotocol that is spoken here");
     }
     char text[32];
-    accept_text(key, text);
+    accept_value(key, text);
     buf_printf(answer,
                "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
                "Sec-WebSocket-Accept: %s\r\n",
@@ -183,7 +185,7 @@ void net_ws_request(struct buf *out, const char *host, const char *path, const c
     char key[32];
     net_random_bytes(raw, sizeof raw);
     int n = EVP_EncodeBlock((unsigned char *)key, raw, sizeof raw);
-    accept_text(str_view(key, (size_t)n), key_text);
+    accept_value(str_view(key, (size_t)n), key_text);
     buf_printf(out,
                "GET %s HTTP/1.1\r\nHost: %s\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
                "Sec-WebSocket-Key: %s\r\nSec-WebSocket-Version: 13\r\n",
@@ -193,15 +195,16 @@ void net_ws_request(struct buf *out, const char *host, const char *path, const c
     buf_put_str(out, STR("\r\n"));
 }
 
+/* Client: checks the server's response. key_text is the expected Sec-WebSocket-Accept. */
 int net_ws_confirm(struct str head, const char *key_text, size_t *out_used)
 {
-    size_t used = head_end(head);
+    size_t used = head_len(head);
     if (!used)
         return head.n >= NET_WS_HEAD_MAX ? -EPROTO : NET_WS_E_MORE;
     *out_used = used;
     struct str h = str_view(head.p, used);
     if (!str_has_prefix(h, STR("HTTP/1.1 101")) ||
-        !str_eq(header(h, "Sec-WebSocket-Accept"), str_of(key_text)))
+        !str_eq(header_find(h, "Sec-WebSocket-Accept"), str_of(key_text)))
         return -EPROTO;
     return 0;
 }
@@ -281,15 +284,16 @@ static void put_control(struct net_ws *w, unsigned opcode, const uint8_t *p, siz
  * was found. */
 void net_ws_close(struct net_ws *w, struct buf *out)
 {
-    if (w->is_closing)
+    if (w->has_sent_close)
         return;
-    w->is_closing = true;
+    w->has_sent_close = true;
     unsigned code = w->close_code ? w->close_code : 1000;
     uint8_t b[2] = {(uint8_t)(code >> 8), (uint8_t)code};
-    put_control(w, WSLAY_CONNECTION_CLOSE, b, w->is_codeless ? 0 : 2, out);
+    put_control(w, WSLAY_CONNECTION_CLOSE, b, w->has_no_close_code ? 0 : 2, out);
 }
 
-static int fail(struct net_ws *w, uint16_t code)
+/* Sets the code of our Close frame: 1002 protocol error, 1003 unsupported data, 1007 not UTF-8. */
+static int protocol_error(struct net_ws *w, uint16_t code)
 {
     w->close_code = code;
     return -EPROTO;
@@ -307,16 +311,16 @@ static int frame_begin(struct net_ws *w, const struct wslay_frame_iocb *f)
 {
     bool is_control = (f->opcode & 8) != 0;
     if (f->rsv || (f->mask != 0) != w->is_server)
-        return fail(w, 1002);
+        return protocol_error(w, 1002);
     if (is_control && (!f->fin || f->payload_length > CONTROL_MAX))
-        return fail(w, 1002);
+        return protocol_error(w, 1002);
     if (f->opcode == WSLAY_TEXT_FRAME)
-        return fail(w, 1003);
+        return protocol_error(w, 1003);
     if (f->opcode == WSLAY_CONTINUATION_FRAME ? !w->is_in_message
                                               : f->opcode == WSLAY_BINARY_FRAME && w->is_in_message)
-        return fail(w, 1002);
+        return protocol_error(w, 1002);
     if (f->opcode > WSLAY_PONG || (f->opcode > WSLAY_BINARY_FRAME && !is_control))
-        return fail(w, 1002);
+        return protocol_error(w, 1002);
     w->opcode = f->opcode;
     w->control_n = 0;
     return 0;
@@ -330,13 +334,13 @@ static int frame_end(struct net_ws *w, bool is_last, struct buf *answer)
         put_control(w, WSLAY_PONG, w->control, w->control_n, answer);
     if (w->opcode == WSLAY_CONNECTION_CLOSE) {
         if (w->control_n == 1)
-            return fail(w, 1002);
-        w->is_codeless = w->control_n == 0;
+            return protocol_error(w, 1002);
+        w->has_no_close_code = w->control_n == 0;
         w->close_code = (uint16_t)(w->control[0] << 8 | w->control[1]);
-        if (!w->is_codeless && !is_close_code(w->close_code))
-            return fail(w, 1002);
+        if (!w->has_no_close_code && !is_close_code(w->close_code))
+            return protocol_error(w, 1002);
         if (w->control_n > 2 && !str_is_utf8(str_view(w->control + 2, w->control_n - 2)))
-            return fail(w, 1007);
+            return protocol_error(w, 1007);
         return NET_WS_E_CLOSE;
     }
     if (!(w->opcode & 8))
@@ -344,6 +348,7 @@ static int frame_end(struct net_ws *w, bool is_last, struct buf *answer)
     return 0;
 }
 
+/* Decodes frames in place: moves the payload of data frames to p, and appends pongs to answer. */
 int net_ws_decode(struct net_ws *w, uint8_t *p, size_t n, size_t *out_n, struct buf *answer)
 {
     w->in = p;
@@ -355,7 +360,7 @@ int net_ws_decode(struct net_ws *w, uint8_t *p, size_t n, size_t *out_n, struct 
         if (got == WSLAY_ERR_WANT_READ)
             return 0;
         if (got < 0)
-            return fail(w, 1002);
+            return protocol_error(w, 1002);
         if (!w->is_in_frame) {
             int r = frame_begin(w, &f);
             if (r)

@@ -32,7 +32,7 @@ struct net_ws *net_ws_free(struct net_ws *w);
 
 /* Decodes n raw bytes at p in place.  The payload of data frames is moved to p and has *out_n
  * bytes. Responses to pings are appended to answer.  Returns 0, NET_WS_E_CLOSE or -EPROTO.  In the
- * last two cases the caller must send the response to the payload and then call net_ws_close. */
+ * last two cases the caller must first handle the payload and then call net_ws_close. */
 must_use int net_ws_decode(struct net_ws *w, uint8_t *p, size_t n, size_t *out_n,
                            struct buf *answer);
 

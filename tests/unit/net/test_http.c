@@ -306,7 +306,7 @@ END_TEST
 
 START_TEST(unread_response_times_out)
 {
-    limits_open((struct net_http_conf){.leave_usec_max = 100 * USEC_MSEC});
+    limits_open((struct net_http_conf){.send_usec_max = 100 * USEC_MSEC});
     int fd = client();
     send_text(fd, "GET / HTTP/1.1\r\nHost: x\r\n\r\n");
     turn_until(loop, is_answered(fd));
