@@ -19,11 +19,12 @@ const struct raft_config *raft_config_get(const struct raft *r)
     return r->config[r->config_count - 1].config;
 }
 
-static uint64_t in_force_since(const struct raft *r)
+static uint64_t current_config_index(const struct raft *r)
 {
     return r->config[r->config_count - 1].index;
 }
 
+/* Makes c the current configuration and takes ownership of it. out is NULL during raft_init. */
 void raft_config_push(struct raft *r, struct raft_out *out, uint64_t index, struct raft_config *c)
 {
     must(r->config_count == 0 || r->config[r->config_count - 1].index < index);
@@ -46,7 +47,7 @@ void raft_config_rollback(struct raft *r, struct raft_out *out, uint64_t index)
     out->changed |= RAFT_CH_CONFIG;
 }
 
-void raft_config_rollback_all(struct raft *r)
+void raft_config_clear(struct raft *r)
 {
     while (r->config_count > 0)
         mem_free(r->config[--r->config_count].config);
@@ -57,27 +58,28 @@ static void append_config(struct raft *r, struct raft_out *out, struct raft_conf
     struct buf b = {0};
     raft_config_encode(c, &b);
     raft_config_push(r, out, r->log.last + 1, c);
-    raft_append_own(r, out, RAFT_ENTRY_CONFIG, buf_str(&b));
+    raft_append_internal_entry(r, out, RAFT_ENTRY_CONFIG, buf_str(&b));
     buf_deinit(&b);
 }
 
 /* Tells the removed members once that they were removed. Otherwise they would start elections
  * forever. */
-static void tell_removed_members(struct raft *r, struct raft_out *out,
-                                 const struct raft_config *old)
+static void notify_removed_members(struct raft *r, struct raft_out *out,
+                                   const struct raft_config *old)
 {
     for (size_t i = 0; i < old->count; i++) {
         uint64_t id = old->member[i].id;
         if (id == r->id || raft_config_find(raft_config_get(r), id) != NULL)
             continue;
-        struct raft_message m = {.to = id, .type = RAFT_MSG_REMOVED, .index = in_force_since(r)};
+        struct raft_message m = {
+            .to = id, .type = RAFT_MSG_REMOVED, .index = current_config_index(r)};
         raft_send(r, out, m, RAFT_NEEDS_NOTHING);
     }
 }
 
 /* A leader that was removed asks the voter with the longest log to start an election at once, so
  * that the group need not wait for the timeout. */
-static void start_successor(struct raft *r, struct raft_out *out)
+static void transfer_to_best_voter(struct raft *r, struct raft_out *out)
 {
     const struct raft_peer *best = NULL;
     for (size_t i = 0; i < r->peer_count; i++)
@@ -90,29 +92,31 @@ static void start_successor(struct raft *r, struct raft_out *out)
     raft_send(r, out, m, RAFT_NEEDS_NOTHING);
 }
 
-void raft_config_committed(struct raft *r, struct raft_out *out)
+/* Called when the commit index has grown. Frees obsolete configurations. Once the current one is
+ * committed, a leader leaves joint consensus, or steps down if it is no longer a voter. */
+void raft_config_on_commit(struct raft *r, struct raft_out *out)
 {
-    size_t drop = 0;
-    while (drop + 1 < r->config_count && r->config[drop + 1].index <= r->log.commit)
-        drop++;
-    if (drop > 0 && drop + 1 == r->config_count && r->role == RAFT_LEADER)
-        tell_removed_members(r, out, r->config[drop - 1].config);
-    for (size_t i = 0; i < drop; i++)
+    size_t obsolete = 0;
+    while (obsolete + 1 < r->config_count && r->config[obsolete + 1].index <= r->log.commit)
+        obsolete++;
+    if (obsolete > 0 && obsolete + 1 == r->config_count && r->role == RAFT_LEADER)
+        notify_removed_members(r, out, r->config[obsolete - 1].config);
+    for (size_t i = 0; i < obsolete; i++)
         mem_free(r->config[i].config);
-    r->config_count -= drop;
-    memmove(r->config, r->config + drop, r->config_count * sizeof *r->config);
+    r->config_count -= obsolete;
+    memmove(r->config, r->config + obsolete, r->config_count * sizeof *r->config);
 
     const struct raft_config *c = raft_config_get(r);
-    if (in_force_since(r) > r->log.commit)
+    if (current_config_index(r) > r->log.commit)
         return;
     if (c->is_joint) {
         if (r->role == RAFT_LEADER)
-            append_config(r, out, raft_config_leave(c));
+            append_config(r, out, raft_config_leave_joint(c));
         return;
     }
     if (r->role == RAFT_LEADER && !raft_config_is_voter(c, r->id)) {
         raft_commit_broadcast(r, out);
-        start_successor(r, out);
+        transfer_to_best_voter(r, out);
         raft_become_follower(r, out, r->hard.term, 0);
     }
     if (raft_config_find(c, r->id) == NULL && r->id <= c->id_max && !r->is_removed) {
@@ -121,14 +125,13 @@ void raft_config_committed(struct raft *r, struct raft_out *out)
     }
 }
 
-/* Checks that the new voters keep up. A voter that does not keep up would delay or prevent every
- * commit. */
-static bool is_caught_up(const struct raft *r, const struct raft_config *next)
+/* A new voter that lags would delay or prevent every commit. */
+static bool are_new_voters_caught_up(const struct raft *r, const struct raft_config *next)
 {
-    const struct raft_config *now = raft_config_get(r);
+    const struct raft_config *current = raft_config_get(r);
     for (size_t i = 0; i < next->count; i++) {
         uint64_t id = next->member[i].id;
-        if (id == r->id || !raft_config_is_voter(next, id) || raft_config_is_voter(now, id))
+        if (id == r->id || !raft_config_is_voter(next, id) || raft_config_is_voter(current, id))
             continue;
         const struct raft_peer *p = raft_peer_find(r, id);
         if (p == NULL || p->match < r->log.base ||
@@ -139,6 +142,7 @@ static bool is_caught_up(const struct raft *r, const struct raft_config *next)
     return true;
 }
 
+/* Proposes a membership change. out->outcome gets the reason if the change cannot start now. */
 void raft_conf_change(struct raft *r, struct raft_out *out, const struct raft_conf_change *c)
 {
     if (r->role != RAFT_LEADER) {
@@ -149,19 +153,19 @@ void raft_conf_change(struct raft *r, struct raft_out *out, const struct raft_co
         out->outcome = RAFT_E_TRANSFER;
         return;
     }
-    if (raft_config_get(r)->is_joint || in_force_since(r) > r->log.commit ||
+    if (raft_config_get(r)->is_joint || current_config_index(r) > r->log.commit ||
         r->log.commit < r->term_start) {
         out->outcome = RAFT_E_PENDING;
         return;
     }
-    struct raft_config *next = raft_config_enter(raft_config_get(r), c->member, c->count);
+    struct raft_config *next = raft_config_enter_joint(raft_config_get(r), c->member, c->count);
     if (next == NULL) {
         out->outcome = RAFT_E_INVALID;
         return;
     }
     /* the followers of a quiet group have all entries, but have not been contacted since */
     raft_wake(r, out);
-    if (!is_caught_up(r, next)) {
+    if (!are_new_voters_caught_up(r, next)) {
         mem_free(next);
         out->outcome = RAFT_E_BEHIND;
         return;
@@ -171,6 +175,8 @@ void raft_conf_change(struct raft *r, struct raft_out *out, const struct raft_co
     append_config(r, out, next);
 }
 
+/* Forces a new configuration after the permanent loss of a majority: appends it without being the
+ * leader, and makes an election due at once. */
 void raft_recover(struct raft *r, struct raft_out *out, const struct raft_conf_change *c)
 {
     struct raft_config *next = raft_config_new(c->member, c->count, raft_config_get(r)->id_max);
@@ -194,7 +200,9 @@ void raft_recover(struct raft *r, struct raft_out *out, const struct raft_conf_c
     r->election_at = r->now;
 }
 
-bool raft_tell_removed(struct raft *r, struct raft_out *out, const struct raft_message *m)
+/* Returns true when a committed configuration has removed the sender of m. Its vote and read
+ * requests are answered with RAFT_MSG_REMOVED. */
+bool raft_reject_removed_sender(struct raft *r, struct raft_out *out, const struct raft_message *m)
 {
     const struct raft_config *c = r->config[0].config;
     if (r->config[0].index > r->log.commit || m->from > c->id_max ||

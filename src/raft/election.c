@@ -20,14 +20,15 @@
  * requests, because its configuration may be out of date. */
 #include "raft/raft_priv.h"
 
-#define ASK_MAX 4 /* the next election follows soon after */
+#define VOTE_REQUEST_MAX 4 /* attempts in one election; the next election follows soon after */
 
-void raft_election_arm(struct raft *r)
+void raft_reset_election_timer(struct raft *r)
 {
-    usec_t e = r->conf->election_usec;
-    r->election_at = r->now + e + rng_below(&r->rng, e);
+    usec_t timeout = r->conf->election_usec;
+    r->election_at = r->now + timeout + rng_below(&r->rng, timeout);
 }
 
+/* Tells whether this replica may start an election. */
 bool raft_is_promotable(const struct raft *r)
 {
     if (r->is_removed || r->installing != 0)
@@ -40,7 +41,9 @@ bool raft_is_promotable(const struct raft *r)
     return false;
 }
 
-bool raft_in_lease(const struct raft *r)
+/* While a leader may still hold a lease, this replica must not vote for another one. A quiet
+ * replica gets no heartbeats, so it assumes that its leader is alive. */
+bool raft_in_leader_lease(const struct raft *r)
 {
     if (r->role == RAFT_LEADER || r->is_quiet)
         return true;
@@ -61,10 +64,12 @@ static void set_term(struct raft *r, struct raft_out *out, uint64_t term, uint64
     r->hard.term = term;
     r->hard.vote = vote;
     raft_hard_changed(r, out);
-    raft_held_drop(r, out);
+    raft_drop_held_messages(r, out);
     out->changed |= RAFT_CH_ROLE;
 }
 
+/* leader is 0 when it is not known. A former leader fails its waiting reads and resets the progress
+ * of its peers. */
 void raft_become_follower(struct raft *r, struct raft_out *out, uint64_t term, uint64_t leader)
 {
     bool was_leader = r->role == RAFT_LEADER;
@@ -81,10 +86,10 @@ void raft_become_follower(struct raft *r, struct raft_out *out, uint64_t term, u
     r->contact = 0;
     r->uncommitted_bytes = 0;
     for (size_t i = 0; i < r->peer_count; i++) {
-        raft_peer_probe(&r->peer[i], r->peer[i].match + 1);
+        raft_peer_become_probe(&r->peer[i], r->peer[i].match + 1);
         raft_peer_flight_free(&r->peer[i]);
     }
-    raft_election_arm(r);
+    raft_reset_election_timer(r);
 }
 
 static void become_leader(struct raft *r, struct raft_out *out)
@@ -97,17 +102,17 @@ static void become_leader(struct raft *r, struct raft_out *out)
     r->epoch_since = 0;
     r->uncommitted_bytes = 0;
     r->transfer = 0;
-    r->busy_at = r->now;
+    r->active_at = r->now;
     for (size_t i = 0; i < r->peer_count; i++) {
         struct raft_peer *p = &r->peer[i];
         p->match = p->commit_sent = p->round_acked = p->stamp_acked = 0;
         p->contact = r->now;
         p->is_fetching = false;
-        raft_peer_probe(p, r->log.last + 1);
+        raft_peer_become_probe(p, r->log.last + 1);
     }
     r->term_start = r->log.last + 1;
     raft_read_take_over(r);
-    raft_append_own(r, out, RAFT_ENTRY_NOOP, str_view("", 0));
+    raft_append_internal_entry(r, out, RAFT_ENTRY_NOOP, str_view("", 0));
     raft_heartbeat_round(r, out, false);
 }
 
@@ -117,7 +122,7 @@ static void request_votes(struct raft *r, struct raft_out *out)
 {
     const struct raft_config *c = raft_config_get(r);
     bool is_pre = r->role == RAFT_PRECANDIDATE;
-    r->ask_at = r->now + (r->conf->heartbeat_usec << r->asked_count++);
+    r->vote_retry_at = r->now + (r->conf->heartbeat_usec << r->vote_request_count++);
     for (size_t i = 0; i < r->peer_count; i++) {
         if (r->peer[i].vote != 0 || !raft_config_is_voter(c, r->peer[i].id))
             continue;
@@ -127,31 +132,33 @@ static void request_votes(struct raft *r, struct raft_out *out)
             .term = r->hard.term + is_pre,
             .index = r->log.last,
             .log_term = raft_log_term(&r->log, r->log.last),
-            .epoch = is_pre ? 0 : r->asked_epoch,
+            .epoch = is_pre ? 0 : r->transfer_epoch,
         };
         raft_send(r, out, m, RAFT_NEEDS_HARD);
     }
 }
 
-bool raft_is_asking(const struct raft *r)
+bool raft_has_vote_retries_left(const struct raft *r)
 {
-    return (r->role == RAFT_PRECANDIDATE || r->role == RAFT_CANDIDATE) && r->asked_count < ASK_MAX;
+    return (r->role == RAFT_PRECANDIDATE || r->role == RAFT_CANDIDATE) &&
+           r->vote_request_count < VOTE_REQUEST_MAX;
 }
 
-void raft_ask_again(struct raft *r, struct raft_out *out)
+void raft_retry_vote_requests(struct raft *r, struct raft_out *out)
 {
-    if (r->now < r->ask_at || !raft_is_asking(r))
+    if (r->now < r->vote_retry_at || !raft_has_vote_retries_left(r))
         return;
     if (r->seq_durable >= r->hard_seq)
         request_votes(r, out);
     else
-        r->ask_at = r->now + r->conf->heartbeat_usec; /* the first requests wait for the disk */
+        /* the first requests wait for the disk */
+        r->vote_retry_at = r->now + r->conf->heartbeat_usec;
 }
 
-static void forget_votes(struct raft *r)
+static void reset_votes(struct raft *r)
 {
     r->own_vote = 0;
-    r->asked_count = 0;
+    r->vote_request_count = 0;
     for (size_t i = 0; i < r->peer_count; i++)
         r->peer[i].vote = 0;
 }
@@ -160,15 +167,15 @@ static void become_candidate(struct raft *r, struct raft_out *out, uint64_t epoc
 {
     set_term(r, out, r->hard.term + 1, r->id);
     set_role(r, out, RAFT_CANDIDATE, 0);
-    forget_votes(r); /* the own vote counts when it is durable: raft_own_vote_durable */
-    raft_election_arm(r);
-    r->asked_epoch = epoch;
+    reset_votes(r); /* the own vote counts when it is durable: raft_count_own_vote */
+    raft_reset_election_timer(r);
+    r->transfer_epoch = epoch;
     request_votes(r, out);
 }
 
 static void count_votes(struct raft *r, struct raft_out *out)
 {
-    enum raft_tally t = raft_votes(r);
+    enum raft_tally t = raft_tally_votes(r);
     if (t == RAFT_TALLY_LOST)
         set_role(r, out, RAFT_FOLLOWER, 0); /* until the next election timeout */
     else if (t == RAFT_TALLY_WON && r->role == RAFT_PRECANDIDATE)
@@ -177,9 +184,11 @@ static void count_votes(struct raft *r, struct raft_out *out)
         become_leader(r, out);
 }
 
+/* Starts an election with a pre-vote. epoch != 0: the leader asked for the election (leadership
+ * transfer), so the pre-vote is skipped. */
 void raft_campaign(struct raft *r, struct raft_out *out, uint64_t epoch)
 {
-    raft_election_arm(r);
+    raft_reset_election_timer(r);
     if (r->role == RAFT_LEADER || !raft_is_promotable(r))
         return;
     raft_wake(r, out);
@@ -188,13 +197,15 @@ void raft_campaign(struct raft *r, struct raft_out *out, uint64_t epoch)
         return;
     }
     set_role(r, out, RAFT_PRECANDIDATE, 0);
-    forget_votes(r);
+    reset_votes(r);
     r->own_vote = 1;
     request_votes(r, out);
     count_votes(r, out);
 }
 
-void raft_own_vote_durable(struct raft *r, struct raft_out *out)
+/* A candidate counts its own vote only once the vote is durable. Called after each completed
+ * write. */
+void raft_count_own_vote(struct raft *r, struct raft_out *out)
 {
     if (r->role != RAFT_CANDIDATE || r->own_vote != 0 || r->seq_durable < r->hard_seq)
         return;
@@ -211,7 +222,7 @@ static bool is_up_to_date(const struct raft *r, const struct raft_message *m)
 
 void raft_recv_prevote(struct raft *r, struct raft_out *out, const struct raft_message *m)
 {
-    bool in_lease = raft_in_lease(r);
+    bool in_lease = raft_in_leader_lease(r);
     if (r->is_quiet) {
         in_lease = m->from != r->leader; /* a leader that requests votes was restarted */
         raft_wake(r, out);
@@ -237,10 +248,13 @@ static bool is_requested_by_leader(const struct raft *r, const struct raft_messa
     return m->term != r->epoch_term + 1 || m->epoch >= r->epoch;
 }
 
+/* Answers RequestVote. While the lease of a leader may be valid, the request is ignored and does
+ * not raise the term, unless the leader asked for this election. */
 void raft_recv_vote(struct raft *r, struct raft_out *out, const struct raft_message *m)
 {
-    bool is_again = m->term == r->hard.term && m->from == r->hard.vote;
-    if (m->term >= r->hard.term && !is_again && raft_in_lease(r) && !is_requested_by_leader(r, m))
+    bool is_repeated = m->term == r->hard.term && m->from == r->hard.vote;
+    if (m->term >= r->hard.term && !is_repeated && raft_in_leader_lease(r) &&
+        !is_requested_by_leader(r, m))
         return;
     if (m->term > r->hard.term) {
         raft_become_follower(r, out, m->term, 0);
@@ -253,18 +267,20 @@ void raft_recv_vote(struct raft *r, struct raft_out *out, const struct raft_mess
         raft_hard_changed(r, out);
     }
     if (granted)
-        raft_election_arm(r);
+        raft_reset_election_timer(r);
     struct raft_message reply = {
         .to = m->from, .type = RAFT_MSG_VOTE_REPLY, .is_refused = !granted};
     raft_send(r, out, reply, RAFT_NEEDS_HARD);
 }
 
+/* Counts the answer to a vote or pre-vote request of the current election. */
 void raft_recv_vote_reply(struct raft *r, struct raft_out *out, const struct raft_message *m)
 {
     bool is_pre = m->type == RAFT_MSG_PREVOTE_REPLY;
     struct raft_peer *p = raft_peer_find(r, m->from);
     if (p == NULL || r->role != (is_pre ? RAFT_PRECANDIDATE : RAFT_CANDIDATE))
         return;
+    /* Ignore answers of other elections. A granted pre-vote carries the planned term. */
     if (is_pre ? !m->is_refused && m->term != r->hard.term + 1 : m->term != r->hard.term)
         return;
     if (p->vote == 0)
@@ -281,6 +297,8 @@ void raft_recv_timeout_now(struct raft *r, struct raft_out *out, const struct ra
         raft_campaign(r, out, m->epoch);
 }
 
+/* Starts a leadership transfer to `peer` (Raft thesis 3.10), or sets out->outcome to the reason why
+ * not. */
 void raft_transfer(struct raft *r, struct raft_out *out, uint64_t peer)
 {
     if (r->role != RAFT_LEADER) {
@@ -297,11 +315,11 @@ void raft_transfer(struct raft *r, struct raft_out *out, uint64_t peer)
         r->transfer = peer; /* the lease ends here: see raft_has_lease */
         r->transfer_sent = false;
         r->transfer_until = r->now + r->conf->election_usec;
-        raft_transfer_push(r, out);
+        raft_maybe_send_timeout_now(r, out);
     }
 }
 
-void raft_transfer_push(struct raft *r, struct raft_out *out)
+void raft_maybe_send_timeout_now(struct raft *r, struct raft_out *out)
 {
     struct raft_peer *p = r->transfer != 0 ? raft_peer_find(r, r->transfer) : NULL;
     if (p == NULL || r->transfer_sent || p->match != r->log.last)
@@ -311,6 +329,7 @@ void raft_transfer_push(struct raft *r, struct raft_out *out)
     r->transfer_sent = true;
 }
 
+/* Ends a leadership transfer, because it timed out or this replica stepped down. */
 void raft_transfer_end(struct raft *r, struct raft_out *out)
 {
     if (r->transfer == 0)

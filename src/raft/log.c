@@ -2,10 +2,12 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * 1. Runs cover base + 1 .. last exactly; their first indexes and their terms ascend strictly.
- * 2. The ring holds the entries kept .. last; kept_bytes is the sum of their payloads.
- * 3. base <= applied <= handed <= commit <= last, and handed <= stable <= last. */
+ * 2. The ring holds the entries payload_first .. last; payload_bytes is the sum of their payloads.
+ * 3. base <= applied <= applying <= commit <= last, and applying <= stable <= last. */
 #include "raft/raft_priv.h"
 
+/* The payloads of entries that were appended together; each entry with a payload holds one
+ * reference. */
 struct raft_block {
     uint32_t refs;
     char data[];
@@ -32,11 +34,11 @@ void raft_log_init(struct raft_log *l, const struct raft_boot *b)
         l->run[i] = b->run[i];
     l->run_count = b->run_count;
     l->stable = b->last;
-    l->handed = l->applied = b->applied;
+    l->applying = l->applied = b->applied;
     l->commit = b->hard.commit < b->last ? b->hard.commit : b->last;
     if (l->commit < b->applied)
         l->commit = b->applied;
-    l->kept = b->last + 1;
+    l->payload_first = b->last + 1;
     raft_log_check(l);
 }
 
@@ -48,7 +50,8 @@ void raft_log_deinit(struct raft_log *l)
     *l = (struct raft_log){0};
 }
 
-/* Finds the run that contains index, which must lie in base + 1 .. last. */
+/* Finds the run (consecutive entries of one term) that contains index, which must lie in base + 1
+ * .. last. */
 static size_t run_of(const struct raft_log *l, uint64_t index)
 {
     size_t lo = 0, hi = l->run_count;
@@ -73,6 +76,8 @@ uint64_t raft_log_term(const struct raft_log *l, uint64_t index)
     return l->run[run_of(l, index)].term;
 }
 
+/* After a refused append, finds the last entry at which two logs can still agree. Skips a whole
+ * term at a time. */
 uint64_t raft_log_find(const struct raft_log *l, uint64_t index, uint64_t term)
 {
     if (index > l->last)
@@ -96,7 +101,7 @@ static void ring_grow(struct raft_log *l, size_t need)
     if (cap == l->slot_cap)
         return;
     struct raft_slot *slot = mem_alloc(cap * sizeof *slot);
-    for (uint64_t i = l->kept; i <= l->last; i++)
+    for (uint64_t i = l->payload_first; i <= l->last; i++)
         slot[i & (cap - 1)] = *slot_at(l, i);
     mem_free(l->slot);
     l->slot = slot;
@@ -111,14 +116,14 @@ void raft_log_append(struct raft_log *l, const struct raft_entry *e, size_t coun
         bytes += e[i].payload.n;
         refs += e[i].payload.n > 0;
     }
-    struct raft_block *b = NULL;
+    struct raft_block *block = NULL;
     char *at = NULL;
     if (refs > 0) {
-        b = mem_alloc(sizeof *b + bytes);
-        b->refs = refs;
-        at = b->data;
+        block = mem_alloc(sizeof *block + bytes);
+        block->refs = refs;
+        at = block->data;
     }
-    ring_grow(l, (size_t)(l->last + 1 - l->kept) + count);
+    ring_grow(l, (size_t)(l->last + 1 - l->payload_first) + count);
     for (size_t i = 0; i < count; i++) {
         uint64_t term = e[i].term, index = ++l->last;
         if (l->run_count == 0 || l->run[l->run_count - 1].term != term) {
@@ -127,23 +132,25 @@ void raft_log_append(struct raft_log *l, const struct raft_entry *e, size_t coun
             l->run[l->run_count++] = (struct raft_run){index, term};
         }
         size_t n = e[i].payload.n;
-        *slot_at(l, index) = (struct raft_slot){n > 0 ? b : NULL, at, (uint32_t)n, e[i].type};
+        *slot_at(l, index) = (struct raft_slot){n > 0 ? block : NULL, at, (uint32_t)n, e[i].type};
         if (n > 0) {
             memcpy(at, e[i].payload.p, n);
             at += n;
         }
     }
-    l->kept_bytes += bytes;
+    l->payload_bytes += bytes;
 }
 
+/* Frees the payloads of the entries up to index; their terms stay known. A large ring is freed when
+ * it is empty. */
 void raft_log_free_payloads(struct raft_log *l, uint64_t index)
 {
-    for (; l->kept <= index && l->kept <= l->last; l->kept++) {
-        struct raft_slot *s = slot_at(l, l->kept);
-        l->kept_bytes -= s->n;
+    for (; l->payload_first <= index && l->payload_first <= l->last; l->payload_first++) {
+        struct raft_slot *s = slot_at(l, l->payload_first);
+        l->payload_bytes -= s->n;
         block_unref(s->block);
     }
-    if (l->kept > l->last && l->slot_cap > 64) {
+    if (l->payload_first > l->last && l->slot_cap > 64) {
         l->slot = mem_free(l->slot);
         l->slot_cap = 0;
     }
@@ -152,14 +159,14 @@ void raft_log_free_payloads(struct raft_log *l, uint64_t index)
 void raft_log_truncate(struct raft_log *l, uint64_t index)
 {
     must(index > l->commit && index > l->base && index <= l->last);
-    for (uint64_t i = l->last; i >= index && i >= l->kept; i--) {
+    for (uint64_t i = l->last; i >= index && i >= l->payload_first; i--) {
         struct raft_slot *s = slot_at(l, i);
-        l->kept_bytes -= s->n;
+        l->payload_bytes -= s->n;
         block_unref(s->block);
     }
     l->last = index - 1;
-    if (l->kept > index)
-        l->kept = index;
+    if (l->payload_first > index)
+        l->payload_first = index;
     if (l->stable > l->last)
         l->stable = l->last;
     while (l->run_count > 0 && l->run[l->run_count - 1].first > l->last)
@@ -171,25 +178,26 @@ void raft_log_reset(struct raft_log *l, uint64_t index, uint64_t term)
     must(index > l->commit);
     raft_log_free_payloads(l, l->last);
     l->run_count = 0;
-    l->base = l->last = l->stable = l->commit = l->handed = l->applied = index;
+    l->base = l->last = l->stable = l->commit = l->applying = l->applied = index;
     l->base_term = term;
-    l->kept = index + 1;
-    l->kept_bytes = l->handed_bytes = 0;
+    l->payload_first = index + 1;
+    l->payload_bytes = l->applying_bytes = 0;
     l->is_fetching = false;
 }
 
+/* Forgets the entries up to and including index, which becomes the new base. */
 void raft_log_compact(struct raft_log *l, uint64_t index)
 {
     must(index > l->base && index <= l->applied);
     uint64_t term = raft_log_term(l, index);
     raft_log_free_payloads(l, index);
-    size_t drop = 0;
-    while (drop + 1 < l->run_count && l->run[drop + 1].first <= index + 1)
-        drop++;
+    size_t obsolete_runs = 0;
+    while (obsolete_runs + 1 < l->run_count && l->run[obsolete_runs + 1].first <= index + 1)
+        obsolete_runs++;
     if (index == l->last)
-        drop = l->run_count;
-    l->run_count -= drop;
-    memmove(l->run, l->run + drop, l->run_count * sizeof *l->run);
+        obsolete_runs = l->run_count;
+    l->run_count -= obsolete_runs;
+    memmove(l->run, l->run + obsolete_runs, l->run_count * sizeof *l->run);
     if (l->run_count > 0 && l->run[0].first <= index)
         l->run[0].first = index + 1;
     l->base = index;
@@ -198,16 +206,17 @@ void raft_log_compact(struct raft_log *l, uint64_t index)
 
 struct raft_entry raft_log_entry(const struct raft_log *l, uint64_t index)
 {
-    must(index >= l->kept && index <= l->last);
+    must(index >= l->payload_first && index <= l->last);
     const struct raft_slot *s = slot_at(l, index);
     return (struct raft_entry){index, raft_log_term(l, index), str_view(s->p, s->n), s->type};
 }
 
-size_t raft_log_len(const struct raft_log *l, uint64_t index)
+size_t raft_log_payload_len(const struct raft_log *l, uint64_t index)
 {
     return slot_at(l, index)->n;
 }
 
+/* Tells whether an entry of the leader conflicts with one that is committed here. */
 bool raft_log_contradicts(const struct raft_log *l, uint64_t index, uint64_t term)
 {
     if (index < l->base || term == 0)
@@ -218,10 +227,10 @@ bool raft_log_contradicts(const struct raft_log *l, uint64_t index, uint64_t ter
 void raft_log_check(const struct raft_log *l)
 {
     must(l->base <= l->applied);
-    must(l->applied <= l->handed);
-    must(l->handed <= l->commit);
+    must(l->applied <= l->applying);
+    must(l->applying <= l->commit);
     must(l->commit <= l->last);
-    must(l->handed <= l->stable);
+    must(l->applying <= l->stable);
     must(l->stable <= l->last);
     must((l->run_count == 0) == (l->last == l->base));
     must(l->run_count == 0 || l->run[0].first == l->base + 1);
@@ -229,10 +238,10 @@ void raft_log_check(const struct raft_log *l)
         must(l->run[i].first > l->run[i - 1].first && l->run[i].term > l->run[i - 1].term);
     must(l->run_count == 0 || l->run[l->run_count - 1].first <= l->last);
     must(l->run_count == 0 || l->run[0].term >= l->base_term);
-    must(l->kept >= 1 && l->kept <= l->last + 1);
-    must(l->kept - 1 <= l->stable);
+    must(l->payload_first >= 1 && l->payload_first <= l->last + 1);
+    must(l->payload_first - 1 <= l->stable);
     uint64_t bytes = 0;
-    for (uint64_t i = l->kept; i <= l->last; i++)
+    for (uint64_t i = l->payload_first; i <= l->last; i++)
         bytes += slot_at(l, i)->n;
-    must(bytes == l->kept_bytes);
+    must(bytes == l->payload_bytes);
 }

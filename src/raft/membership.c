@@ -20,17 +20,17 @@ enum tag {
 };
 #define MEMBER_LEN 25
 
-static int by_id(const void *a, const void *b)
+static int member_id_cmp(const void *a, const void *b)
 {
     uint64_t x = ((const struct raft_member *)a)->id, y = ((const struct raft_member *)b)->id;
     return x < y ? -1 : x > y;
 }
 
-static bool is_role(uint8_t role)
+static bool is_valid_role(uint8_t role)
 {
-    uint8_t now = role & (RAFT_VOTER | RAFT_LEARNER);
+    uint8_t current = role & (RAFT_VOTER | RAFT_LEARNER);
     uint8_t next = role & (RAFT_NEXT_VOTER | RAFT_NEXT_LEARNER);
-    return role != 0 && role == (now | next) && now != (RAFT_VOTER | RAFT_LEARNER) &&
+    return role != 0 && role == (current | next) && current != (RAFT_VOTER | RAFT_LEARNER) &&
            next != (RAFT_NEXT_VOTER | RAFT_NEXT_LEARNER);
 }
 
@@ -44,14 +44,14 @@ struct raft_config *raft_config_new(const struct raft_member *member, size_t cou
     bool ok = true;
     for (size_t i = 0; i < count; i++) {
         c->member[i] = member[i];
-        ok = ok && member[i].id != 0 && is_role(member[i].role);
+        ok = ok && member[i].id != 0 && is_valid_role(member[i].role);
         if (member[i].role & (RAFT_NEXT_VOTER | RAFT_NEXT_LEARNER))
             c->is_joint = true;
         if (member[i].id > c->id_max)
             c->id_max = member[i].id;
     }
     if (count > 0)
-        qsort(c->member, count, sizeof *c->member, by_id);
+        qsort(c->member, count, sizeof *c->member, member_id_cmp);
     for (size_t i = 1; i < count; i++)
         ok = ok && c->member[i - 1].id != c->member[i].id;
     return ok ? c : mem_free(c);
@@ -126,8 +126,8 @@ struct raft_config *raft_config_decode(struct str record)
 }
 
 /* Returns `target` as a configuration that may follow c, or NULL when it is invalid. */
-static struct raft_config *plain(const struct raft_config *c, const struct raft_member *target,
-                                 size_t count)
+static struct raft_config *target_config_new(const struct raft_config *c,
+                                             const struct raft_member *target, size_t count)
 {
     struct raft_config *t = raft_config_new(target, count, c->id_max);
     if (t == NULL)
@@ -142,7 +142,7 @@ static struct raft_config *plain(const struct raft_config *c, const struct raft_
     return ok && has_voter ? t : mem_free(t);
 }
 
-static bool same_voters(const struct raft_config *a, const struct raft_config *b)
+static bool has_same_voters(const struct raft_config *a, const struct raft_config *b)
 {
     for (size_t i = 0; i < a->count; i++)
         if (raft_config_is_voter(a, a->member[i].id) != raft_config_is_voter(b, a->member[i].id))
@@ -153,12 +153,14 @@ static bool same_voters(const struct raft_config *a, const struct raft_config *b
     return true;
 }
 
-struct raft_config *raft_config_enter(const struct raft_config *c, const struct raft_member *target,
-                                      size_t count)
+/* Returns the joint configuration of c and `target`: members of c keep their role, and members of
+ * `target` get a next role. If the voters stay the same, returns `target` itself. */
+struct raft_config *raft_config_enter_joint(const struct raft_config *c,
+                                            const struct raft_member *target, size_t count)
 {
     must(!c->is_joint);
-    struct raft_config *t = plain(c, target, count);
-    if (t == NULL || same_voters(c, t))
+    struct raft_config *t = target_config_new(c, target, count);
+    if (t == NULL || has_same_voters(c, t))
         return t;
     struct raft_member all[2 * RAFT_MEMBER_MAX];
     size_t n = 0;
@@ -181,7 +183,7 @@ struct raft_config *raft_config_enter(const struct raft_config *c, const struct 
     return joint;
 }
 
-struct raft_config *raft_config_leave(const struct raft_config *c)
+struct raft_config *raft_config_leave_joint(const struct raft_config *c)
 {
     must(c->is_joint);
     struct raft_member next[RAFT_MEMBER_MAX];
@@ -196,36 +198,38 @@ struct raft_config *raft_config_leave(const struct raft_config *c)
     return raft_config_new(next, n, c->id_max);
 }
 
-static uint64_t majority_value(const struct raft_config *c, const uint64_t *value, uint8_t voter)
+/* The largest value that a majority of the members with the role voter_bit has reached. */
+static uint64_t majority_value(const struct raft_config *c, const uint64_t *value,
+                               uint8_t voter_bit)
 {
-    uint64_t v[RAFT_MEMBER_MAX];
+    uint64_t sorted[RAFT_MEMBER_MAX];
     size_t n = 0;
     for (size_t i = 0; i < c->count; i++) {
-        if ((c->member[i].role & voter) == 0)
+        if ((c->member[i].role & voter_bit) == 0)
             continue;
         size_t at = n++; /* insertion sort in descending order; there are few members */
-        for (; at > 0 && v[at - 1] < value[i]; at--)
-            v[at] = v[at - 1];
-        v[at] = value[i];
+        for (; at > 0 && sorted[at - 1] < value[i]; at--)
+            sorted[at] = sorted[at - 1];
+        sorted[at] = value[i];
     }
-    return n > 0 ? v[n / 2] : 0;
+    return n > 0 ? sorted[n / 2] : 0;
 }
 
 uint64_t raft_quorum_value(const struct raft_config *c, const uint64_t value[RAFT_MEMBER_MAX])
 {
-    uint64_t now = majority_value(c, value, RAFT_VOTER);
+    uint64_t current = majority_value(c, value, RAFT_VOTER);
     if (!c->is_joint)
-        return now;
+        return current;
     uint64_t next = majority_value(c, value, RAFT_NEXT_VOTER);
-    return now < next ? now : next;
+    return current < next ? current : next;
 }
 
 static enum raft_tally majority_tally(const struct raft_config *c, const int8_t *vote,
-                                      uint8_t voter)
+                                      uint8_t voter_bit)
 {
     size_t n = 0, yes = 0, no = 0;
     for (size_t i = 0; i < c->count; i++) {
-        if ((c->member[i].role & voter) == 0)
+        if ((c->member[i].role & voter_bit) == 0)
             continue;
         n++;
         yes += vote[i] > 0;
@@ -238,11 +242,11 @@ static enum raft_tally majority_tally(const struct raft_config *c, const int8_t 
 
 enum raft_tally raft_quorum_tally(const struct raft_config *c, const int8_t vote[RAFT_MEMBER_MAX])
 {
-    enum raft_tally now = majority_tally(c, vote, RAFT_VOTER);
+    enum raft_tally current = majority_tally(c, vote, RAFT_VOTER);
     if (!c->is_joint)
-        return now;
+        return current;
     enum raft_tally next = majority_tally(c, vote, RAFT_NEXT_VOTER);
-    if (now == RAFT_TALLY_LOST || next == RAFT_TALLY_LOST)
+    if (current == RAFT_TALLY_LOST || next == RAFT_TALLY_LOST)
         return RAFT_TALLY_LOST;
-    return now == RAFT_TALLY_WON && next == RAFT_TALLY_WON ? RAFT_TALLY_WON : RAFT_TALLY_OPEN;
+    return current == RAFT_TALLY_WON && next == RAFT_TALLY_WON ? RAFT_TALLY_WON : RAFT_TALLY_OPEN;
 }

@@ -67,11 +67,12 @@ struct raft_config *raft_config_decode(struct str record) must_use;
 /* Returns the configuration that starts the change from c (which must not be joint) to `target`: a
  * joint one, or `target` itself when the voters stay the same. NULL when `target` has no voter or
  * contains a removed id. */
-struct raft_config *raft_config_enter(const struct raft_config *c, const struct raft_member *target,
-                                      size_t count) must_use;
+struct raft_config *raft_config_enter_joint(const struct raft_config *c,
+                                            const struct raft_member *target,
+                                            size_t count) must_use;
 
 /* Returns the configuration that follows the joint one. */
-struct raft_config *raft_config_leave(const struct raft_config *c) must_use;
+struct raft_config *raft_config_leave_joint(const struct raft_config *c) must_use;
 
 /* The largest value that a majority of the current voters has reached, and in a joint configuration
  * also a majority of the next voters. value[i] belongs to member[i]. 0 when there are no voters. */

@@ -34,7 +34,7 @@ enum flag {
     FLAG_QUIET = 2,
 };
 
-static void put(struct buf *b, uint32_t tag, uint64_t v)
+static void put_nonzero(struct buf *b, uint32_t tag, uint64_t v)
 {
     if (v != 0)
         codec_record_u64(b, tag, v);
@@ -43,19 +43,20 @@ static void put(struct buf *b, uint32_t tag, uint64_t v)
 void raft_message_encode(const struct raft_message *m, struct buf *b)
 {
     codec_record_begin(b, RECORD_KIND, RECORD_VERSION);
-    put(b, TAG_TYPE, m->type);
-    put(b, TAG_TO, m->to);
-    put(b, TAG_FROM, m->from);
-    put(b, TAG_TERM, m->term);
-    put(b, TAG_INDEX, m->index);
-    put(b, TAG_LOG_TERM, m->log_term);
-    put(b, TAG_COMMIT, m->commit);
-    put(b, TAG_ROUND, m->round);
-    put(b, TAG_STAMP, m->stamp);
-    put(b, TAG_EPOCH, m->epoch);
-    put(b, TAG_HINT, m->hint);
-    put(b, TAG_HINT_TERM, m->hint_term);
-    put(b, TAG_FLAGS, (m->is_refused ? FLAG_REFUSED : 0u) | (m->is_quiet ? FLAG_QUIET : 0u));
+    put_nonzero(b, TAG_TYPE, m->type);
+    put_nonzero(b, TAG_TO, m->to);
+    put_nonzero(b, TAG_FROM, m->from);
+    put_nonzero(b, TAG_TERM, m->term);
+    put_nonzero(b, TAG_INDEX, m->index);
+    put_nonzero(b, TAG_LOG_TERM, m->log_term);
+    put_nonzero(b, TAG_COMMIT, m->commit);
+    put_nonzero(b, TAG_ROUND, m->round);
+    put_nonzero(b, TAG_STAMP, m->stamp);
+    put_nonzero(b, TAG_EPOCH, m->epoch);
+    put_nonzero(b, TAG_HINT, m->hint);
+    put_nonzero(b, TAG_HINT_TERM, m->hint_term);
+    put_nonzero(b, TAG_FLAGS,
+                (m->is_refused ? FLAG_REFUSED : 0u) | (m->is_quiet ? FLAG_QUIET : 0u));
     if (m->config.n > 0)
         codec_record_bytes(b, TAG_CONFIG, m->config);
     for (uint32_t i = 0; i < m->entry_count; i++) {
@@ -68,7 +69,7 @@ void raft_message_encode(const struct raft_message *m, struct buf *b)
     }
 }
 
-static void take_number(struct raft_message *m, uint32_t tag, uint64_t v)
+static void decode_number(struct raft_message *m, uint32_t tag, uint64_t v)
 {
     switch (tag) {
     case TAG_TYPE:
@@ -116,7 +117,7 @@ static void take_number(struct raft_message *m, uint32_t tag, uint64_t v)
     }
 }
 
-static bool take_entry(struct raft_message_store *s, uint32_t i, struct str bytes)
+static bool decode_entry(struct raft_message_store *s, uint32_t i, struct str bytes)
 {
     struct codec_cursor c = codec_cursor_of(bytes);
     uint64_t head = codec_cursor_varint(&c);
@@ -144,10 +145,10 @@ int raft_message_decode(struct str record, struct raft_message_store *store,
         } else if (f.tag == TAG_ENTRY && f.is_bytes) {
             if (m.entry_count == RAFT_MESSAGE_ENTRY_MAX)
                 return RAFT_MESSAGE_E_TOO_LONG;
-            if (!take_entry(store, m.entry_count++, f.bytes))
+            if (!decode_entry(store, m.entry_count++, f.bytes))
                 return RAFT_MESSAGE_E_MALFORMED;
         } else if (!f.is_bytes) {
-            take_number(&m, f.tag, f.u64);
+            decode_number(&m, f.tag, f.u64);
         }
     }
     if (c.bad || m.type == 0 || m.to == 0 || m.from == 0 || m.term == 0)

@@ -51,8 +51,7 @@ enum raft_message_type {
     /* Asks the leader for an up-to-date commit index. round: number of the request. index: the last
      * entry that the sender has applied; valid only with is_quiet, because older versions do not
      * send it. */
-    RAFT_MSG_READ =
-        12, /* round; index: applied by the sender, if is_quiet: older versions do not say it */
+    RAFT_MSG_READ = 12,
     /* round of the request; index; is_refused: not possible now, ask again */
     RAFT_MSG_READ_REPLY = 13,
     /* the receiver is not a member of a committed configuration any more; index: of this

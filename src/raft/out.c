@@ -2,7 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * 1. A message that depends on a write is held until this write and all earlier ones are durable.
- * 2. Only entries that are durable here are handed out to apply.
+ * 2. Only entries that are durable here are given to the host to apply.
  * 3. When several acknowledgements to the same peer are sent in one step, only the last one is
  * sent. */
 #include "raft/raft_priv.h"
@@ -59,6 +59,8 @@ void raft_send(struct raft *r, struct raft_out *out, struct raft_message m, enum
         (struct raft_held){needs == RAFT_NEEDS_ALL ? HELD_ALL : HELD_HARD, m};
 }
 
+/* Copies the entries first .. last to out->entry. Returns their offset, not a pointer, because the
+ * array may still move during this step. */
 size_t raft_out_entries(struct raft_out *out, const struct raft_log *l, uint64_t first,
                         uint64_t last)
 {
@@ -98,24 +100,27 @@ void raft_hard_changed(struct raft *r, struct raft_out *out)
     out->persist.has_hard = true;
 }
 
-void raft_held_drop(struct raft *r, struct raft_out *out)
+/* Called when the term changes: messages of the old term that still wait for a write are
+ * obsolete. */
+void raft_drop_held_messages(struct raft *r, struct raft_out *out)
 {
     r->held_count = out->held_from = 0;
 }
 
-/* Hands out committed and durable entries, limited by what the host has applied. */
-static void hand_out(struct raft *r, struct raft_out *out)
+/* Puts committed and durable entries into out->apply, up to apply_bytes_max. Asks the host to fetch
+ * entries whose payloads are not in memory. */
+static void collect_entries_to_apply(struct raft *r, struct raft_out *out)
 {
     struct raft_log *l = &r->log;
     uint64_t to = l->commit < l->stable ? l->commit : l->stable;
-    if (l->handed == l->applied)
-        l->handed_bytes = 0;
-    while (l->handed < to && !l->is_fetching) {
-        uint64_t index = l->handed + 1;
-        if (l->handed_bytes >= r->conf->apply_bytes_max)
+    if (l->applying == l->applied)
+        l->applying_bytes = 0;
+    while (l->applying < to && !l->is_fetching) {
+        uint64_t index = l->applying + 1;
+        if (l->applying_bytes >= r->conf->apply_bytes_max)
             return;
-        if (index < l->kept) {
-            uint64_t last = to < l->kept - 1 ? to : l->kept - 1;
+        if (index < l->payload_first) {
+            uint64_t last = to < l->payload_first - 1 ? to : l->payload_first - 1;
             l->is_fetching = true;
             raft_out_fetch(out, (struct raft_fetch){0, index, last, r->conf->append_bytes_max});
             return;
@@ -123,12 +128,14 @@ static void hand_out(struct raft *r, struct raft_out *out)
         out->apply =
             mem_grow(out->apply, &out->apply_cap, out->apply_count + 1, sizeof *out->apply);
         out->apply[out->apply_count++] = raft_log_entry(l, index);
-        l->handed_bytes += raft_log_len(l, index);
-        l->handed = index;
+        l->applying_bytes += raft_log_payload_len(l, index);
+        l->applying = index;
     }
 }
 
-static void number_write(struct raft *r, struct raft_out *out)
+/* If this step has something to write, completes out->persist, gives it the next sequence number,
+ * and records it as a write in progress. */
+static void finish_persist(struct raft *r, struct raft_out *out)
 {
     struct raft_persist *p = &out->persist;
     if (out->append_from == 0 && !p->has_hard && p->reset == 0 && p->compact == 0 &&
@@ -152,7 +159,7 @@ static void number_write(struct raft *r, struct raft_out *out)
 }
 
 /* Tells whether a later acknowledgement to the same peer includes this one. */
-static bool is_covered(const struct raft *r, size_t i, size_t end)
+static bool is_superseded_ack(const struct raft *r, size_t i, size_t end)
 {
     const struct raft_message *m = &r->held[i].message;
     if (m->type != RAFT_MSG_APPEND_REPLY || m->is_refused)
@@ -166,7 +173,9 @@ static bool is_covered(const struct raft *r, size_t i, size_t end)
     return false;
 }
 
-static void release_held(struct raft *r, struct raft_out *out)
+/* Sends the held messages whose write is durable. Messages held in this step first get the number
+ * of the write that they wait for. */
+static void release_held_messages(struct raft *r, struct raft_out *out)
 {
     for (size_t i = out->held_from; i < r->held_count; i++)
         r->held[i].seq = r->held[i].seq == HELD_ALL ? r->seq : r->hard_seq;
@@ -175,17 +184,18 @@ static void release_held(struct raft *r, struct raft_out *out)
         struct raft_held *h = &r->held[i];
         if (h->seq > r->seq_durable)
             r->held[kept++] = *h;
-        else if (!is_covered(r, i, r->held_count))
+        else if (!is_superseded_ack(r, i, r->held_count))
             put_message(out, &h->message);
     }
     r->held_count = kept;
 }
 
+/* Ends a step. out->entry does not move any more, so offsets into it become pointers here. */
 void raft_out_finish(struct raft *r, struct raft_out *out)
 {
-    number_write(r, out);
-    hand_out(r, out);
-    release_held(r, out);
+    finish_persist(r, out);
+    collect_entries_to_apply(r, out);
+    release_held_messages(r, out);
     if (out->append_from != 0)
         out->persist.entry = out->entry + (out->append_from - 1);
     for (size_t i = 0; i < out->message_count; i++) {

@@ -1,11 +1,10 @@
 /* Replication progress and flow control of one follower, kept by the leader.
  * SPDX-License-Identifier: Apache-2.0
  *
- *   PROBE      one append, then wait for an answer   raft_peer_probe: start, refused or lost
- *                                                    append, unreachable peer
- *   REPLICATE  appends up to the window limits       raft_peer_replicate: the first success
- *   SNAPSHOT   no appends until the stream ends      raft_peer_snapshot: the needed entries are
- *                                                    compacted
+ *   PROBE      one append, then wait for an answer   at the start; after a refused or lost
+ *                                                    append; when the peer is unreachable
+ *   REPLICATE  appends up to the window limits       after the first success
+ *   SNAPSHOT   no appends until the stream ends      when the needed entries are compacted
  *
  * 1. match < next.
  * 2. flight_bytes is the sum of the ring; the ring is empty except in REPLICATE. */
@@ -25,7 +24,7 @@ static void flight_clear(struct raft_peer *p)
     p->flight_bytes = 0;
 }
 
-void raft_peer_probe(struct raft_peer *p, uint64_t next)
+void raft_peer_become_probe(struct raft_peer *p, uint64_t next)
 {
     must(next > p->match);
     p->state = RAFT_PEER_PROBE;
@@ -35,7 +34,7 @@ void raft_peer_probe(struct raft_peer *p, uint64_t next)
     flight_clear(p);
 }
 
-void raft_peer_replicate(struct raft_peer *p)
+void raft_peer_become_replicate(struct raft_peer *p)
 {
     p->state = RAFT_PEER_REPLICATE;
     p->next = p->match + 1;
@@ -44,7 +43,7 @@ void raft_peer_replicate(struct raft_peer *p)
     flight_clear(p);
 }
 
-void raft_peer_snapshot(struct raft_peer *p)
+void raft_peer_become_snapshot(struct raft_peer *p)
 {
     p->state = RAFT_PEER_SNAPSHOT;
     p->snapshot = 0;
@@ -52,6 +51,8 @@ void raft_peer_snapshot(struct raft_peer *p)
     flight_clear(p);
 }
 
+/* Records an append in flight: its last index and its payload size. The ring doubles when it is
+ * full. */
 void raft_peer_flight_push(struct raft_peer *p, uint64_t last, uint32_t bytes)
 {
     if (p->flight_count == p->flight_cap) {
@@ -69,6 +70,7 @@ void raft_peer_flight_push(struct raft_peer *p, uint64_t last, uint32_t bytes)
     p->flight_bytes += bytes;
 }
 
+/* Removes the appends in flight that the index `acked` acknowledges. */
 void raft_peer_flight_pop(struct raft_peer *p, uint64_t acked)
 {
     while (p->flight_count > 0 && p->flight[p->flight_at].last <= acked) {
@@ -110,6 +112,8 @@ void raft_peers_rebuild(struct raft *r)
     r->peer_count = n;
 }
 
+/* The largest value of one field of the peers that a quorum has reached; for match, this is the
+ * highest index stored on a quorum. `self` is the value of this replica. */
 uint64_t raft_quorum_of(const struct raft *r, enum raft_value what, uint64_t self)
 {
     const struct raft_config *c = raft_config_get(r);
@@ -128,7 +132,7 @@ uint64_t raft_quorum_of(const struct raft *r, enum raft_value what, uint64_t sel
     return raft_quorum_value(c, value);
 }
 
-enum raft_tally raft_votes(const struct raft *r)
+enum raft_tally raft_tally_votes(const struct raft *r)
 {
     const struct raft_config *c = raft_config_get(r);
     int8_t vote[RAFT_MEMBER_MAX];

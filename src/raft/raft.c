@@ -26,6 +26,8 @@ void raft_conf_default(struct raft_conf *c)
     };
 }
 
+/* The heartbeat interval for learners: 2/5 of the election timeout, rounded down to whole
+ * heartbeats, but at least one. */
 usec_t raft_conf_learner_usec(const struct raft_conf *c)
 {
     return usec_max(c->election_usec * 2 / 5 / c->heartbeat_usec, 1) * c->heartbeat_usec;
@@ -51,17 +53,17 @@ void raft_init(struct raft *r, const struct raft_conf *conf, const struct raft_b
         c = raft_config_decode(b->later[i].payload);
         must(c != NULL);
         if (b->later[i].index <= r->log.commit)
-            raft_config_rollback_all(r); /* earlier configurations are not needed any more */
+            raft_config_clear(r); /* earlier configurations are not needed any more */
         raft_config_push(r, NULL, b->later[i].index, c);
     }
-    raft_election_arm(r);
+    raft_reset_election_timer(r);
     if (b->is_new && raft_config_get(r)->count == 1)
         r->election_at = r->now; /* a single new member need not wait for other votes */
 }
 
 void raft_deinit(struct raft *r)
 {
-    raft_config_rollback_all(r);
+    raft_config_clear(r);
     mem_free(r->config);
     for (size_t i = 0; i < r->peer_count; i++)
         mem_free(r->peer[i].flight);
@@ -95,8 +97,9 @@ static void answer_old_term(struct raft *r, struct raft_out *out, const struct r
     raft_send(r, out, reply, RAFT_NEEDS_HARD);
 }
 
-/* Updates our term from the message. False when the message must be ignored. */
-static bool take_term(struct raft *r, struct raft_out *out, const struct raft_message *m)
+/* Compares the term of a message with ours, and steps down if it is higher. Vote requests do not
+ * change the term here. False when the message must be ignored. */
+static bool accept_term(struct raft *r, struct raft_out *out, const struct raft_message *m)
 {
     if (m->type == RAFT_MSG_PREVOTE || m->type == RAFT_MSG_VOTE)
         return m->type == RAFT_MSG_PREVOTE || m->term >= r->hard.term ||
@@ -120,21 +123,22 @@ static bool accept_leader(struct raft *r, struct raft_out *out, const struct raf
     if (r->role != RAFT_FOLLOWER || r->leader != m->from)
         raft_become_follower(r, out, m->term, m->from);
     r->contact = r->now;
-    raft_election_arm(r);
+    raft_reset_election_timer(r);
     if (m->type != RAFT_MSG_HEARTBEAT || !m->is_quiet)
         raft_wake(r, out);
     return true;
 }
 
-static void recv(struct raft *r, struct raft_out *out, const struct raft_message *m)
+static void on_message(struct raft *r, struct raft_out *out, const struct raft_message *m)
 {
-    if (m->to != r->id || m->from == r->id || raft_tell_removed(r, out, m))
+    if (m->to != r->id || m->from == r->id || raft_reject_removed_sender(r, out, m))
         return;
-    if (!take_term(r, out, m) || (is_from_leader(m) && !accept_leader(r, out, m)))
+    if (!accept_term(r, out, m) || (is_from_leader(m) && !accept_leader(r, out, m)))
         return;
     struct raft_peer *p = raft_peer_find(r, m->from);
     if (r->role == RAFT_LEADER && p != NULL) {
         p->contact = r->now;
+        /* Only a late reply to an earlier heartbeat round leaves a quiet leader quiet. */
         if (m->type != RAFT_MSG_HEARTBEAT_REPLY || !r->is_quiet || m->round == r->round)
             raft_wake(r, out);
     }
@@ -186,7 +190,7 @@ static void recv(struct raft *r, struct raft_out *out, const struct raft_message
 
 /* ---- the other events ---- */
 
-static void tick(struct raft *r, struct raft_out *out, bool is_unwatched)
+static void on_tick(struct raft *r, struct raft_out *out, bool is_unwatched)
 {
     r->is_unwatched = is_unwatched;
     if (r->is_quiet)
@@ -201,10 +205,12 @@ static void tick(struct raft *r, struct raft_out *out, bool is_unwatched)
     if (r->now >= r->election_at)
         raft_campaign(r, out, 0);
     else
-        raft_ask_again(r, out);
+        raft_retry_vote_requests(r, out);
 }
 
-static void persisted(struct raft *r, struct raft_out *out, uint64_t seq)
+/* All writes up to seq are durable: advances log.stable, and counts a vote or commits entries that
+ * waited for them. */
+static void on_persisted(struct raft *r, struct raft_out *out, uint64_t seq)
 {
     must(seq <= r->seq);
     if (seq <= r->seq_durable)
@@ -216,39 +222,39 @@ static void persisted(struct raft *r, struct raft_out *out, uint64_t seq)
             r->log.stable = r->write[n].last;
     r->write_count -= n;
     memmove(r->write, r->write + n, r->write_count * sizeof *r->write);
-    raft_own_vote_durable(r, out);
+    raft_count_own_vote(r, out);
     raft_commit_advance(r, out);
 }
 
-static void applied(struct raft *r, uint64_t index)
+static void on_applied(struct raft *r, uint64_t index)
 {
-    must(index <= r->log.handed);
+    must(index <= r->log.applying);
     if (index > r->log.applied)
         r->log.applied = index;
 }
 
-/* Entries that were fetched, either to be applied or for a peer. */
-static void fetched(struct raft *r, struct raft_out *out, const struct raft_fetched *f)
+/* The host has read entries from the disk, either for a peer or to be applied here. */
+static void on_fetched(struct raft *r, struct raft_out *out, const struct raft_fetched *f)
 {
     struct raft_log *l = &r->log;
     if (f->peer != 0) {
         raft_fetched(r, out, f);
         return;
     }
-    if (!l->is_fetching || f->first != l->handed + 1) {
+    if (!l->is_fetching || f->first != l->applying + 1) {
         out->outcome = RAFT_E_STALE;
         return;
     }
     l->is_fetching = false;
     for (size_t i = 0; i < f->count; i++) {
         const struct raft_entry *e = &f->entry[i];
-        must(e->index == l->handed + 1 && e->index <= l->commit);
+        must(e->index == l->applying + 1 && e->index <= l->commit);
         must(e->term == raft_log_term(l, e->index));
         out->apply =
             mem_grow(out->apply, &out->apply_cap, out->apply_count + 1, sizeof *out->apply);
         out->apply[out->apply_count++] = *e;
-        l->handed_bytes += e->payload.n;
-        l->handed = e->index;
+        l->applying_bytes += e->payload.n;
+        l->applying = e->index;
     }
 }
 
@@ -257,16 +263,16 @@ static void fetched(struct raft *r, struct raft_out *out, const struct raft_fetc
 static void free_payloads(struct raft *r, const struct raft_event *ev)
 {
     struct raft_log *l = &r->log;
-    if (l->kept > l->last && r->held_cap == 0)
+    if (l->payload_first > l->last && r->held_cap == 0)
         return;
-    uint64_t done = l->stable < l->applied ? l->stable : l->applied, keep = done;
-    if (r->role == RAFT_LEADER && l->kept_bytes <= r->conf->tail_bytes_max)
+    uint64_t done = l->stable < l->applied ? l->stable : l->applied, free_up_to = done;
+    if (r->role == RAFT_LEADER && l->payload_bytes <= r->conf->tail_bytes_max)
         for (size_t i = 0; i < r->peer_count; i++)
-            if (r->peer[i].state != RAFT_PEER_SNAPSHOT && r->peer[i].match < keep)
-                keep = r->peer[i].match;
-    raft_log_free_payloads(l, keep);
+            if (r->peer[i].state != RAFT_PEER_SNAPSHOT && r->peer[i].match < free_up_to)
+                free_up_to = r->peer[i].match;
+    raft_log_free_payloads(l, free_up_to);
     /* An idle group frees the memory that it needed while it was busy. */
-    if (ev->kind != RAFT_EV_TICK || l->kept <= l->last)
+    if (ev->kind != RAFT_EV_TICK || l->payload_first <= l->last)
         return;
     l->slot = mem_free(l->slot);
     l->slot_cap = 0;
@@ -284,22 +290,22 @@ static void free_payloads(struct raft *r, const struct raft_event *ev)
     }
 }
 
-static void snapshot_failed(struct raft *r)
+static void on_snapshot_failed(struct raft *r)
 {
     r->installing = 0;
-    raft_election_arm(r);
+    raft_reset_election_timer(r);
 }
 
-static void unreachable(struct raft *r, uint64_t id)
+static void on_unreachable(struct raft *r, uint64_t id)
 {
     struct raft_peer *p = raft_peer_find(r, id);
     if (r->role == RAFT_LEADER && p != NULL && p->state == RAFT_PEER_REPLICATE)
-        raft_peer_probe(p, p->match + 1);
+        raft_peer_become_probe(p, p->match + 1);
 }
 
 /* Commits an entry that another source has confirmed, if the log has an entry with the same index
  * and term. Then all entries before it are the same too. */
-static void committed(struct raft *r, struct raft_out *out, const struct raft_snapshot *s)
+static void on_committed(struct raft *r, struct raft_out *out, const struct raft_snapshot *s)
 {
     if (s->index <= r->log.last && raft_log_term(&r->log, s->index) == s->term)
         raft_commit_set(r, out, s->index);
@@ -313,22 +319,22 @@ void raft_step(struct raft *r, const struct raft_event *ev, struct raft_out *out
     out->held_from = r->held_count;
     switch (ev->kind) {
     case RAFT_EV_TICK:
-        tick(r, out, ev->is_unwatched);
+        on_tick(r, out, ev->is_unwatched);
         break;
     case RAFT_EV_RECV:
-        recv(r, out, ev->message);
+        on_message(r, out, ev->message);
         break;
     case RAFT_EV_PROPOSE:
         raft_propose(r, out, &ev->propose);
         break;
     case RAFT_EV_PERSISTED:
-        persisted(r, out, ev->seq);
+        on_persisted(r, out, ev->seq);
         break;
     case RAFT_EV_APPLIED:
-        applied(r, ev->index);
+        on_applied(r, ev->index);
         break;
     case RAFT_EV_READ:
-        raft_read_ask(r, out, &ev->read);
+        raft_read_start(r, out, &ev->read);
         break;
     case RAFT_EV_CONF:
         raft_conf_change(r, out, &ev->conf);
@@ -337,7 +343,7 @@ void raft_step(struct raft *r, const struct raft_event *ev, struct raft_out *out
         raft_transfer(r, out, ev->peer);
         break;
     case RAFT_EV_FETCHED:
-        fetched(r, out, &ev->fetched);
+        on_fetched(r, out, &ev->fetched);
         break;
     case RAFT_EV_SNAPSHOT_BEGIN:
         raft_snapshot_begin(r, out, &ev->snapshot);
@@ -349,13 +355,13 @@ void raft_step(struct raft *r, const struct raft_event *ev, struct raft_out *out
         raft_snapshot_installed(r, out, &ev->snapshot);
         break;
     case RAFT_EV_SNAPSHOT_FAILED:
-        snapshot_failed(r);
+        on_snapshot_failed(r);
         break;
     case RAFT_EV_COMPACT:
         raft_compact(r, out, ev->index);
         break;
     case RAFT_EV_UNREACHABLE:
-        unreachable(r, ev->peer);
+        on_unreachable(r, ev->peer);
         break;
     case RAFT_EV_WAKE:
         raft_wake(r, out);
@@ -368,7 +374,7 @@ void raft_step(struct raft *r, const struct raft_event *ev, struct raft_out *out
         raft_recover(r, out, &ev->conf);
         break;
     case RAFT_EV_COMMITTED:
-        committed(r, out, &ev->snapshot);
+        on_committed(r, out, &ev->snapshot);
         break;
     }
     if (r->role == RAFT_LEADER)
@@ -383,8 +389,8 @@ usec_t raft_deadline(const struct raft *r)
     if (r->role == RAFT_LEADER)
         return r->heartbeat_at;
     usec_t at = raft_is_promotable(r) ? r->election_at : USEC_NEVER;
-    if (raft_is_asking(r))
-        at = usec_min(at, r->ask_at);
+    if (raft_has_vote_retries_left(r))
+        at = usec_min(at, r->vote_retry_at);
     return r->read_count > 0 ? usec_min(at, r->heartbeat_at) : at;
 }
 
@@ -444,7 +450,7 @@ static void check_peers(const struct raft *r)
     }
 }
 
-/* Checks the invariants of a leader, and of a leader whose group sleeps. */
+/* Checks the invariants of a leader, and of a leader whose group is quiet. */
 static void check_leader(const struct raft *r)
 {
     must(r->hard.vote == r->id);
@@ -453,7 +459,7 @@ static void check_leader(const struct raft *r)
     must(raft_log_term(&r->log, r->log.last) == r->hard.term);
     uint64_t bytes = 0, i = r->log.commit + 1 > r->term_start ? r->log.commit + 1 : r->term_start;
     for (; i <= r->log.last; i++)
-        bytes += raft_log_len(&r->log, i);
+        bytes += raft_log_payload_len(&r->log, i);
     must(bytes == r->uncommitted_bytes);
     if (!r->is_quiet)
         return;

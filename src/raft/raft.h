@@ -73,7 +73,7 @@ struct raft_conf {
     /* Size of payloads that are kept although no peer needs them. A follower accepts no more
      * entries while it has twice this size and unapplied entries. */
     uint32_t tail_bytes_max;
-    /* payload of entries that were handed out to apply and are not applied yet */
+    /* payload of entries that the host got to apply and has not applied yet */
     uint32_t apply_bytes_max;
     uint32_t read_max; /* number of waiting reads */
 };
@@ -129,6 +129,8 @@ enum raft_role {
 };
 
 enum raft_event_kind {
+    /* The comment of each event begins with the fields of raft_event that it uses. */
+
     /* is_unwatched: the deadline has passed (an early or late tick does no harm) */
     RAFT_EV_TICK = 1,
     RAFT_EV_RECV, /* message: a decoded message from the network */
@@ -136,7 +138,7 @@ enum raft_event_kind {
     RAFT_EV_PROPOSE,
     RAFT_EV_PERSISTED,      /* seq: this out->persist and all earlier ones are durable */
     RAFT_EV_APPLIED,        /* index: the host has applied all entries up to this one */
-    RAFT_EV_READ,           /* read */
+    RAFT_EV_READ,           /* read: request the index for a linearizable read */
     RAFT_EV_CONF,           /* conf: the new members, with the roles RAFT_VOTER or RAFT_LEARNER */
     RAFT_EV_TRANSFER,       /* peer: the voter that should become leader */
     RAFT_EV_FETCHED,        /* fetched: the answer to one out->fetch */
@@ -240,6 +242,7 @@ struct raft_persist {
     struct raft_hard hard;
 };
 
+/* A request to the host: read these entries from the disk and step RAFT_EV_FETCHED. */
 struct raft_fetch {
     uint64_t peer; /* the peer that needs the entries; 0: they are to be applied here */
     uint64_t first, last;
@@ -252,6 +255,7 @@ struct raft_read_done {
     int outcome;    /* RAFT_OK, RAFT_E_TIMEOUT, RAFT_E_NOT_LEADER */
 };
 
+/* A snapshot that this replica wants the host to receive and install. */
 struct raft_install {
     uint64_t from; /* 0: no snapshot is wanted */
     uint64_t index, term;
@@ -309,6 +313,7 @@ void raft_out_deinit(struct raft_out *out);
 
 struct raft_block; /* the payloads of one batch, shared by its entries */
 
+/* The payload and type of one entry in memory. */
 struct raft_slot {
     struct raft_block *block; /* NULL: no payload */
     const char *p;
@@ -321,15 +326,15 @@ struct raft_log {
     uint64_t last;
     uint64_t stable; /* last durable entry */
     uint64_t commit;
-    uint64_t handed;      /* last entry handed out to apply */
+    uint64_t applying;    /* last entry given to the host to apply */
     uint64_t applied;     /* last entry that the host has applied */
     struct raft_run *run; /* terms of base + 1 .. last */
     size_t run_count, run_cap;
-    struct raft_slot *slot; /* ring with the payloads of the entries kept .. last */
+    struct raft_slot *slot; /* ring with the payloads of payload_first .. last */
     size_t slot_cap;        /* 0 or a power of two */
-    uint64_t kept;          /* first entry in the ring; last + 1 when the ring is empty */
-    uint64_t kept_bytes;
-    uint64_t handed_bytes; /* payload handed out since all earlier entries were applied */
+    uint64_t payload_first; /* first entry in the ring; last + 1 when it is empty */
+    uint64_t payload_bytes;
+    uint64_t applying_bytes; /* payload given to apply since the host last caught up */
     bool is_fetching;      /* a fetch for apply is in progress */
 };
 
@@ -339,16 +344,18 @@ enum raft_peer_state {
     RAFT_PEER_SNAPSHOT,  /* no appends until the snapshot stream has ended */
 };
 
+/* An append that was sent and is not acknowledged yet. */
 struct raft_flight {
     uint64_t last;
     uint32_t bytes;
 };
 
+/* Another member of the group: its replication progress and its vote. */
 struct raft_peer {
     uint64_t id;
-    uint64_t match, next;
-    uint64_t commit_sent;
-    uint64_t round_acked;
+    uint64_t match, next; /* matchIndex and nextIndex of the Raft thesis */
+    uint64_t commit_sent; /* highest commit index sent to the peer */
+    uint64_t round_acked; /* newest heartbeat round that the peer has answered */
     uint64_t snapshot; /* index of the snapshot stream in progress; 0: it has not begun */
     usec_t match_at;   /* time at which match last grew */
     usec_t contact;    /* time of the last message from the peer */
@@ -359,17 +366,19 @@ struct raft_peer {
     struct raft_flight *flight; /* ring of unacknowledged appends */
     uint32_t flight_at, flight_count, flight_cap;
     uint64_t flight_bytes;
-    uint8_t state;
-    int8_t vote;
+    uint8_t state;    /* raft_peer_state */
+    int8_t vote;      /* in the current election: 1 granted, -1 refused, 0 no answer */
     bool is_paused;   /* a probe was sent and is not answered yet */
     bool is_fetching; /* a fetch for this peer is in progress */
 };
 
+/* A write to the log that is not durable yet. */
 struct raft_write {
     uint64_t seq;
     uint64_t last; /* last entry that becomes durable with this write; lowered by a truncation */
 };
 
+/* A message that waits for a write. */
 struct raft_held {
     uint64_t seq; /* the message is sent when this write is durable */
     struct raft_message message;
@@ -384,6 +393,7 @@ struct raft_waiting_read {
     usec_t since;
 };
 
+/* A configuration and the log index from which it applies. */
 struct raft_config_at {
     uint64_t index;
     struct raft_config *config;
@@ -400,7 +410,7 @@ struct raft {
     struct raft_log log;
 
     uint64_t seq; /* number of the last persist */
-    uint64_t seq_durable;
+    uint64_t seq_durable;     /* number of the last durable persist */
     uint64_t hard_seq;        /* the last persist with a new hard state */
     struct raft_write *write; /* writes that are not durable yet, ascending */
     size_t write_count, write_cap;
@@ -422,30 +432,30 @@ struct raft {
     uint64_t epoch;
     uint64_t epoch_term; /* the term of that leader */
     usec_t started_at;   /* time of the start; 0: this replica never ran before */
-    usec_t ask_at; /* for candidates: time to repeat the request to voters that have not answered */
-    uint64_t asked_epoch; /* epoch of the leadership transfer that caused this election; 0: none */
-    uint8_t asked_count;
-    int8_t own_vote;
+    usec_t vote_retry_at;       /* for candidates: time to repeat unanswered vote requests */
+    uint64_t transfer_epoch;    /* of the leadership transfer that caused this election; 0: none */
+    uint8_t vote_request_count; /* times that the requests of this election were sent */
+    int8_t own_vote;            /* 1 when the vote for this replica itself counts, else 0 */
 
     /* the fields from here on are used only by a leader */
     uint64_t term_start; /* index of the NOOP entry of this term */
-    uint64_t round;
+    uint64_t round;      /* number of the last broadcast of heartbeats */
     usec_t epoch_since; /* answers to heartbeats sent before this time do not count for the lease */
-    /* time of the next heartbeat; for others than the leader: time to repeat a read request */
+    /* time of the next heartbeat; for a follower or candidate: time to repeat a read request */
     usec_t heartbeat_at;
-    usec_t busy_at; /* time of the last activity */
+    usec_t active_at; /* time of the last activity */
     uint64_t uncommitted_bytes;
     uint64_t transfer; /* target of the leadership transfer; 0: none */
-    bool transfer_sent;
-    usec_t transfer_until;
+    bool transfer_sent;    /* TIMEOUT_NOW was sent to the target */
+    usec_t transfer_until; /* time at which the transfer is given up */
 
     struct raft_waiting_read *read;
     size_t read_count, read_cap;
     uint64_t read_round; /* number of the last read request to the leader */
     uint64_t installing; /* index of the snapshot that is being received; 0: none */
-    bool is_quiet;
+    bool is_quiet;       /* hibernating: no heartbeats and no deadline */
     bool is_unwatched; /* value of the last TICK */
-    bool is_removed;
+    bool is_removed;   /* removed from the group, or diverged: starts no more elections */
 };
 
 void raft_init(struct raft *r, const struct raft_conf *conf, const struct raft_boot *boot);

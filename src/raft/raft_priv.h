@@ -23,9 +23,9 @@ void raft_log_reset(struct raft_log *l, uint64_t index, uint64_t term);
 void raft_log_compact(struct raft_log *l, uint64_t index);
 /* Frees the payloads of the entries up to index. */
 void raft_log_free_payloads(struct raft_log *l, uint64_t index);
-/* Returns an entry whose payload is in memory (index >= kept). */
+/* Returns an entry whose payload is in memory (index >= payload_first). */
 struct raft_entry raft_log_entry(const struct raft_log *l, uint64_t index);
-size_t raft_log_len(const struct raft_log *l, uint64_t index);
+size_t raft_log_payload_len(const struct raft_log *l, uint64_t index);
 /* Tells whether the entry committed here at index has another term than `term`. The terms of
  * compacted entries are unknown, but none is above base_term. term 0: the sender has compacted the
  * entry. */
@@ -49,14 +49,15 @@ size_t raft_out_entries(struct raft_out *out, const struct raft_log *l, uint64_t
 void raft_out_read(struct raft_out *out, uint64_t ctx, uint64_t index, int outcome);
 void raft_out_fetch(struct raft_out *out, struct raft_fetch f);
 void raft_out_snapshot(struct raft_out *out, uint64_t peer);
+/* Adds term and vote to the write of this step. */
 void raft_hard_changed(struct raft *r, struct raft_out *out);
-void raft_held_drop(struct raft *r, struct raft_out *out);
+void raft_drop_held_messages(struct raft *r, struct raft_out *out);
 /* Ends a step: selects the entries to apply, numbers the write, and releases held messages. */
 void raft_out_finish(struct raft *r, struct raft_out *out);
 
 /* ---- election.c ---- */
 void raft_become_follower(struct raft *r, struct raft_out *out, uint64_t term, uint64_t leader);
-void raft_election_arm(struct raft *r);
+void raft_reset_election_timer(struct raft *r);
 bool raft_is_promotable(const struct raft *r);
 void raft_campaign(struct raft *r, struct raft_out *out, uint64_t epoch);
 void raft_recv_prevote(struct raft *r, struct raft_out *out, const struct raft_message *m);
@@ -64,21 +65,21 @@ void raft_recv_vote(struct raft *r, struct raft_out *out, const struct raft_mess
 void raft_recv_vote_reply(struct raft *r, struct raft_out *out, const struct raft_message *m);
 void raft_recv_timeout_now(struct raft *r, struct raft_out *out, const struct raft_message *m);
 /* Repeats the vote requests of a candidate, because a request or an answer may be lost. */
-void raft_ask_again(struct raft *r, struct raft_out *out);
-bool raft_is_asking(const struct raft *r);
-void raft_own_vote_durable(struct raft *r, struct raft_out *out);
+void raft_retry_vote_requests(struct raft *r, struct raft_out *out);
+bool raft_has_vote_retries_left(const struct raft *r);
+void raft_count_own_vote(struct raft *r, struct raft_out *out);
 /* True when a message from a leader is so recent that this replica must not vote. */
-bool raft_in_lease(const struct raft *r);
+bool raft_in_leader_lease(const struct raft *r);
 void raft_transfer(struct raft *r, struct raft_out *out, uint64_t peer);
 void raft_transfer_end(struct raft *r, struct raft_out *out);
 /* Sends TIMEOUT_NOW when the target of the transfer has all entries. */
-void raft_transfer_push(struct raft *r, struct raft_out *out);
+void raft_maybe_send_timeout_now(struct raft *r, struct raft_out *out);
 
 /* ---- progress.c ---- */
 struct raft_peer *raft_peer_find(const struct raft *r, uint64_t id);
-void raft_peer_probe(struct raft_peer *p, uint64_t next);
-void raft_peer_replicate(struct raft_peer *p);
-void raft_peer_snapshot(struct raft_peer *p);
+void raft_peer_become_probe(struct raft_peer *p, uint64_t next);
+void raft_peer_become_replicate(struct raft_peer *p);
+void raft_peer_become_snapshot(struct raft_peer *p);
 void raft_peer_flight_push(struct raft_peer *p, uint64_t last, uint32_t bytes);
 void raft_peer_flight_pop(struct raft_peer *p, uint64_t acked);
 void raft_peer_flight_free(struct raft_peer *p);
@@ -91,13 +92,13 @@ enum raft_value {
     RAFT_VALUE_ROUND,
 };
 uint64_t raft_quorum_of(const struct raft *r, enum raft_value what, uint64_t self);
-enum raft_tally raft_votes(const struct raft *r);
+enum raft_tally raft_tally_votes(const struct raft *r);
 
 /* ---- replicate.c ---- */
 void raft_propose(struct raft *r, struct raft_out *out, const struct raft_propose *p);
 /* Appends one entry of this replica and sends it to the peers. */
-void raft_append_own(struct raft *r, struct raft_out *out, enum raft_entry_type type,
-                     struct str payload);
+void raft_append_internal_entry(struct raft *r, struct raft_out *out, enum raft_entry_type type,
+                                struct str payload);
 void raft_send_appends(struct raft *r, struct raft_out *out, struct raft_peer *p);
 void raft_send_appends_all(struct raft *r, struct raft_out *out);
 void raft_commit_broadcast(struct raft *r, struct raft_out *out);
@@ -105,10 +106,10 @@ void raft_commit_broadcast(struct raft *r, struct raft_out *out);
 void raft_commit_advance(struct raft *r, struct raft_out *out);
 void raft_commit_set(struct raft *r, struct raft_out *out, uint64_t commit);
 /* A majority has lost entries that are committed here: this replica stops taking part. */
-void raft_diverge(struct raft *r, struct raft_out *out);
+void raft_mark_diverged(struct raft *r, struct raft_out *out);
 /* Fills an acknowledgement for everything that is committed here. `compared` is the last entry that
  * was compared with the log of the leader. */
-void raft_ack_commit(const struct raft *r, struct raft_message *reply, uint64_t compared);
+void raft_fill_commit_ack(const struct raft *r, struct raft_message *reply, uint64_t compared);
 void raft_recv_append(struct raft *r, struct raft_out *out, const struct raft_message *m);
 void raft_recv_append_reply(struct raft *r, struct raft_out *out, const struct raft_message *m);
 void raft_recv_heartbeat(struct raft *r, struct raft_out *out, const struct raft_message *m);
@@ -120,13 +121,13 @@ void raft_heartbeat_round(struct raft *r, struct raft_out *out, bool is_quiet);
 void raft_wake(struct raft *r, struct raft_out *out);
 
 /* ---- readindex.c ---- */
-void raft_read_ask(struct raft *r, struct raft_out *out, const struct raft_read *read);
+void raft_read_start(struct raft *r, struct raft_out *out, const struct raft_read *read);
 void raft_recv_read(struct raft *r, struct raft_out *out, const struct raft_message *m);
 void raft_recv_read_reply(struct raft *r, struct raft_out *out, const struct raft_message *m);
 /* Leader: answers reads after a round was answered or the first entry of the term was committed. */
 void raft_read_advance(struct raft *r, struct raft_out *out);
 /* A new round confirms all reads that have no round yet. */
-void raft_read_round(struct raft *r);
+void raft_read_assign_round(struct raft *r);
 /* A new leader takes over the reads that it had asked the former leader about. */
 void raft_read_take_over(struct raft *r);
 void raft_read_tick(struct raft *r, struct raft_out *out);
@@ -138,13 +139,13 @@ void raft_config_push(struct raft *r, struct raft_out *out, uint64_t index, stru
 void raft_config_rollback(struct raft *r, struct raft_out *out, uint64_t index);
 /* Removes all configurations, because the log starts again with a snapshot. The caller pushes the
  * configuration of the snapshot next. */
-void raft_config_rollback_all(struct raft *r);
-void raft_config_committed(struct raft *r, struct raft_out *out);
+void raft_config_clear(struct raft *r);
+void raft_config_on_commit(struct raft *r, struct raft_out *out);
 void raft_conf_change(struct raft *r, struct raft_out *out, const struct raft_conf_change *c);
 void raft_recover(struct raft *r, struct raft_out *out, const struct raft_conf_change *c);
 /* Handles a message of a removed replica and tells it that it was removed. True when the message
  * must be ignored. */
-bool raft_tell_removed(struct raft *r, struct raft_out *out, const struct raft_message *m);
+bool raft_reject_removed_sender(struct raft *r, struct raft_out *out, const struct raft_message *m);
 
 /* ---- snapshot.c ---- */
 void raft_snapshot_begin(struct raft *r, struct raft_out *out, const struct raft_snapshot *s);

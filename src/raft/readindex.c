@@ -21,6 +21,8 @@
 
 #define MILLION 1000000u
 
+/* The lease starts when the newest heartbeat that a quorum has answered was sent. It lasts for the
+ * election timeout, less the clock drift and a margin. */
 bool raft_has_lease(const struct raft *r, usec_t now)
 {
     const struct raft_conf *c = r->conf;
@@ -43,7 +45,8 @@ static bool push_read(struct raft *r, struct raft_waiting_read w)
     return true;
 }
 
-static bool is_round_out(const struct raft *r)
+/* Tells whether a heartbeat round or a request to the leader was already sent for waiting reads. */
+static bool is_round_in_flight(const struct raft *r)
 {
     for (size_t i = 0; i < r->read_count; i++)
         if (r->read[i].round != 0)
@@ -53,15 +56,15 @@ static bool is_round_out(const struct raft *r)
     return false;
 }
 
-static usec_t next_heartbeat(const struct raft *r)
+static usec_t next_heartbeat_at(const struct raft *r)
 {
     return (r->now / r->conf->heartbeat_usec + 1) * r->conf->heartbeat_usec;
 }
 
 /* A follower asks the leader; one request covers all waiting reads. */
-static void ask_leader(struct raft *r, struct raft_out *out)
+static void request_read_index(struct raft *r, struct raft_out *out)
 {
-    r->heartbeat_at = next_heartbeat(r);
+    r->heartbeat_at = next_heartbeat_at(r);
     if (r->leader == 0 || r->leader == r->id)
         return;
     r->read_round++;
@@ -77,12 +80,16 @@ static void ask_leader(struct raft *r, struct raft_out *out)
     raft_send(r, out, m, RAFT_NEEDS_HARD);
 }
 
+/* The index that a new read must wait for: the commit index, but at least the first entry of this
+ * term. */
 static uint64_t read_index(const struct raft *r)
 {
     return r->log.commit > r->term_start ? r->log.commit : r->term_start;
 }
 
-void raft_read_ask(struct raft *r, struct raft_out *out, const struct raft_read *read)
+/* Answers a linearizable read at once under a lease. Otherwise the read waits for a heartbeat round
+ * (on the leader) or for the answer of the leader. */
+void raft_read_start(struct raft *r, struct raft_out *out, const struct raft_read *read)
 {
     raft_wake(r, out);
     if (!read->is_strict && raft_has_lease(r, r->now)) {
@@ -90,21 +97,23 @@ void raft_read_ask(struct raft *r, struct raft_out *out, const struct raft_read 
         return;
     }
     bool is_leader = r->role == RAFT_LEADER;
-    bool was_out = is_round_out(r);
+    bool was_in_flight = is_round_in_flight(r);
     struct raft_waiting_read w = {
         .ctx = read->ctx, .index = is_leader ? read_index(r) : 0, .since = r->now};
     if (!push_read(r, w)) {
         out->outcome = RAFT_E_FULL;
         return;
     }
-    if (was_out)
+    if (was_in_flight)
         return;
     if (is_leader)
         raft_heartbeat_round(r, out, false);
     else
-        ask_leader(r, out);
+        request_read_index(r, out);
 }
 
+/* The leader handles the ReadIndex request of a follower: at once under a lease, otherwise after a
+ * heartbeat round. */
 void raft_recv_read(struct raft *r, struct raft_out *out, const struct raft_message *m)
 {
     struct raft_message reply = {.to = m->from, .type = RAFT_MSG_READ_REPLY, .round = m->round};
@@ -115,19 +124,19 @@ void raft_recv_read(struct raft *r, struct raft_out *out, const struct raft_mess
         raft_send(r, out, reply, RAFT_NEEDS_NOTHING);
         return;
     }
-    bool was_out = is_round_out(r);
+    bool was_in_flight = is_round_in_flight(r);
     struct raft_waiting_read w = {
         .ctx = m->round, .from = m->from, .index = read_index(r), .since = r->now};
     if (!push_read(r, w)) {
         reply.is_refused = true;
         raft_send(r, out, reply, RAFT_NEEDS_NOTHING);
-    } else if (!was_out) {
+    } else if (!was_in_flight) {
         raft_heartbeat_round(r, out, false);
     }
 }
 
 /* Removes the reads with a round up to round_max; they were answered. */
-static void sweep(struct raft *r, uint64_t round_max)
+static void remove_answered_reads(struct raft *r, uint64_t round_max)
 {
     size_t kept = 0;
     for (size_t i = 0; i < r->read_count; i++)
@@ -136,6 +145,7 @@ static void sweep(struct raft *r, uint64_t round_max)
     r->read_count = kept;
 }
 
+/* Completes the reads that the answer of the leader covers, and asks again for later ones. */
 void raft_recv_read_reply(struct raft *r, struct raft_out *out, const struct raft_message *m)
 {
     if (r->role == RAFT_LEADER || m->is_refused || m->from != r->leader || m->round > r->read_round)
@@ -143,18 +153,20 @@ void raft_recv_read_reply(struct raft *r, struct raft_out *out, const struct raf
     for (size_t i = 0; i < r->read_count; i++)
         if (r->read[i].round != 0 && r->read[i].round <= m->round)
             raft_out_read(out, r->read[i].ctx, m->index, RAFT_OK);
-    sweep(r, m->round);
-    if (r->read_count > 0 && !is_round_out(r))
-        ask_leader(r, out);
+    remove_answered_reads(r, m->round);
+    if (r->read_count > 0 && !is_round_in_flight(r))
+        request_read_index(r, out);
 }
 
-void raft_read_round(struct raft *r)
+void raft_read_assign_round(struct raft *r)
 {
     for (size_t i = 0; i < r->read_count; i++)
         if (r->read[i].round == 0)
             r->read[i].round = r->round;
 }
 
+/* The leader answers the reads whose heartbeat round a quorum has acknowledged, and starts a round
+ * for the remaining ones. */
 void raft_read_advance(struct raft *r, struct raft_out *out)
 {
     if (r->role != RAFT_LEADER || r->read_count == 0 || r->log.commit < r->term_start)
@@ -176,11 +188,12 @@ void raft_read_advance(struct raft *r, struct raft_out *out)
     }
     if (!any)
         return;
-    sweep(r, round);
-    if (r->read_count > 0 && !is_round_out(r))
+    remove_answered_reads(r, round);
+    if (r->read_count > 0 && !is_round_in_flight(r))
         raft_heartbeat_round(r, out, false);
 }
 
+/* A new leader confirms its waiting reads itself, with its first heartbeat round. */
 void raft_read_take_over(struct raft *r)
 {
     for (size_t i = 0; i < r->read_count; i++) {
@@ -189,6 +202,8 @@ void raft_read_take_over(struct raft *r)
     }
 }
 
+/* Fails the waiting reads of the host with `outcome`. Reads of peers are dropped; the peers ask
+ * again. */
 void raft_read_fail(struct raft *r, struct raft_out *out, int outcome)
 {
     for (size_t i = 0; i < r->read_count; i++)
@@ -197,6 +212,7 @@ void raft_read_fail(struct raft *r, struct raft_out *out, int outcome)
     r->read_count = 0;
 }
 
+/* Ends reads that have timed out. A follower repeats its request for the others. */
 void raft_read_tick(struct raft *r, struct raft_out *out)
 {
     size_t kept = 0;
@@ -209,5 +225,5 @@ void raft_read_tick(struct raft *r, struct raft_out *out)
     }
     r->read_count = kept;
     if (r->role != RAFT_LEADER && kept > 0)
-        ask_leader(r, out);
+        request_read_index(r, out);
 }

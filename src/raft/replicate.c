@@ -10,8 +10,9 @@
  * 5. Every acknowledgement triggers further appends, as far as the window limits allow. */
 #include "raft/raft_priv.h"
 
-void raft_append_own(struct raft *r, struct raft_out *out, enum raft_entry_type type,
-                     struct str payload)
+/* Appends a NOOP or CONFIG entry in the current term. A leader also sends it to its peers. */
+void raft_append_internal_entry(struct raft *r, struct raft_out *out, enum raft_entry_type type,
+                                struct str payload)
 {
     struct raft_entry e = {0, r->hard.term, payload, (uint8_t)type};
     raft_log_append(&r->log, &e, 1);
@@ -19,12 +20,13 @@ void raft_append_own(struct raft *r, struct raft_out *out, enum raft_entry_type 
         out->append_from = r->log.last;
     if (r->role != RAFT_LEADER)
         return;
-    r->busy_at = r->now;
+    r->active_at = r->now;
     r->uncommitted_bytes += payload.n;
     raft_send_appends_all(r, out);
 }
 
-static int propose_outcome(const struct raft *r, const struct raft_propose *p, size_t *out_bytes)
+/* Returns RAFT_OK and the size of the payloads, or the reason to refuse them. */
+static int check_proposal(const struct raft *r, const struct raft_propose *p, size_t *out_bytes)
 {
     *out_bytes = 0;
     if (r->role != RAFT_LEADER)
@@ -45,7 +47,7 @@ static int propose_outcome(const struct raft *r, const struct raft_propose *p, s
 void raft_propose(struct raft *r, struct raft_out *out, const struct raft_propose *p)
 {
     size_t bytes;
-    out->outcome = propose_outcome(r, p, &bytes);
+    out->outcome = check_proposal(r, p, &bytes);
     if (out->outcome != RAFT_OK || p->count == 0)
         return;
     raft_wake(r, out);
@@ -53,22 +55,22 @@ void raft_propose(struct raft *r, struct raft_out *out, const struct raft_propos
     out->term = r->hard.term;
     if (out->append_from == 0)
         out->append_from = out->index;
-    struct raft_entry small[64], *e = small;
-    if (p->count > countof(small))
+    struct raft_entry on_stack[64], *e = on_stack;
+    if (p->count > countof(on_stack))
         e = mem_alloc(p->count * sizeof *e);
     for (size_t i = 0; i < p->count; i++)
         e[i] = (struct raft_entry){0, r->hard.term, p->payload[i], RAFT_ENTRY_DATA};
     raft_log_append(&r->log, e, p->count);
-    if (e != small)
+    if (e != on_stack)
         mem_free(e);
     r->uncommitted_bytes += bytes;
-    r->busy_at = r->now;
+    r->active_at = r->now;
     raft_send_appends_all(r, out);
 }
 
 /* ---- leader: sending ---- */
 
-static bool has_window(const struct raft *r, const struct raft_peer *p)
+static bool may_send_append(const struct raft *r, const struct raft_peer *p)
 {
     if (p->state == RAFT_PEER_SNAPSHOT || p->is_paused || p->is_fetching)
         return false;
@@ -91,7 +93,7 @@ static void send_append(struct raft *r, struct raft_out *out, struct raft_peer *
         .index = p->next - 1,
         .log_term = raft_log_term(&r->log, p->next - 1),
         .commit = r->log.commit,
-        .hint = at,
+        .hint = at, /* raft_out_finish turns this offset into m.entry */
         .entry_count = (uint32_t)count,
     };
     raft_send(r, out, m, RAFT_NEEDS_NOTHING);
@@ -110,12 +112,12 @@ static void send_append(struct raft *r, struct raft_out *out, struct raft_peer *
 }
 
 /* The last entry of an append that starts with `first`. The append has at least one entry. */
-static uint64_t append_last(const struct raft *r, uint64_t first)
+static uint64_t append_last_index(const struct raft *r, uint64_t first)
 {
     uint64_t last = first;
-    size_t bytes = raft_log_len(&r->log, first);
+    size_t bytes = raft_log_payload_len(&r->log, first);
     while (last < r->log.last && last - first + 1 < r->conf->append_entry_max) {
-        bytes += raft_log_len(&r->log, last + 1);
+        bytes += raft_log_payload_len(&r->log, last + 1);
         if (bytes > r->conf->append_bytes_max)
             break;
         last++;
@@ -123,7 +125,7 @@ static uint64_t append_last(const struct raft *r, uint64_t first)
     return last;
 }
 
-static bool is_alive(const struct raft *r, const struct raft_peer *p)
+static bool is_recently_active(const struct raft *r, const struct raft_peer *p)
 {
     return r->now < p->contact + r->conf->election_usec;
 }
@@ -133,12 +135,12 @@ static bool is_alive(const struct raft *r, const struct raft_peer *p)
 static bool send_next_append(struct raft *r, struct raft_out *out, struct raft_peer *p)
 {
     const struct raft_log *l = &r->log;
-    if (!has_window(r, p))
+    if (!may_send_append(r, p))
         return false;
     if (p->next <= l->base) {
-        if (!is_alive(r, p))
+        if (!is_recently_active(r, p))
             return false; /* an unreachable peer gets no snapshot */
-        raft_peer_snapshot(p);
+        raft_peer_become_snapshot(p);
         raft_out_snapshot(out, p->id);
         return false;
     }
@@ -147,15 +149,15 @@ static bool send_next_append(struct raft *r, struct raft_out *out, struct raft_p
             send_append(r, out, p, 0, 0);
         return false;
     }
-    if (p->next < l->kept) {
-        struct raft_fetch f = {p->id, p->next, l->kept - 1, r->conf->append_bytes_max};
+    if (p->next < l->payload_first) {
+        struct raft_fetch f = {p->id, p->next, l->payload_first - 1, r->conf->append_bytes_max};
         if (f.last - f.first >= r->conf->append_entry_max)
             f.last = f.first + r->conf->append_entry_max - 1;
         p->is_fetching = true;
         raft_out_fetch(out, f);
         return false;
     }
-    uint64_t last = append_last(r, p->next);
+    uint64_t last = append_last_index(r, p->next);
     size_t at = raft_out_entries(out, l, p->next, last);
     send_append(r, out, p, at, (size_t)(last + 1 - p->next));
     return p->state == RAFT_PEER_REPLICATE && p->next <= l->last;
@@ -174,6 +176,8 @@ void raft_send_appends_all(struct raft *r, struct raft_out *out)
             raft_send_appends(r, out, &r->peer[i]);
 }
 
+/* The host has read the entries that a lagging peer needs: sends them, unless the progress of the
+ * peer has changed meanwhile. */
 void raft_fetched(struct raft *r, struct raft_out *out, const struct raft_fetched *f)
 {
     struct raft_peer *p = raft_peer_find(r, f->peer);
@@ -182,7 +186,7 @@ void raft_fetched(struct raft *r, struct raft_out *out, const struct raft_fetche
         return;
     }
     p->is_fetching = false;
-    if (f->count == 0 || p->next != f->first || !has_window(r, p) || f->first <= r->log.base) {
+    if (f->count == 0 || p->next != f->first || !may_send_append(r, p) || f->first <= r->log.base) {
         out->outcome = RAFT_E_STALE; /* the next answer of the peer starts a new append */
         if (p->next != f->first || f->first <= r->log.base)
             raft_send_appends(r, out, p);
@@ -201,6 +205,8 @@ void raft_fetched(struct raft *r, struct raft_out *out, const struct raft_fetche
 
 /* ---- leader: commit ---- */
 
+/* Sends each peer the commit index, limited to its match index, unless the peer already got this
+ * value. */
 void raft_commit_broadcast(struct raft *r, struct raft_out *out)
 {
     for (size_t i = 0; i < r->peer_count; i++) {
@@ -222,20 +228,20 @@ void raft_commit_set(struct raft *r, struct raft_out *out, uint64_t commit)
     if (r->role == RAFT_LEADER) {
         uint64_t i = r->log.commit + 1 > r->term_start ? r->log.commit + 1 : r->term_start;
         for (; i <= commit; i++)
-            r->uncommitted_bytes -= raft_log_len(&r->log, i);
+            r->uncommitted_bytes -= raft_log_payload_len(&r->log, i);
     }
     r->log.commit = commit;
-    raft_config_committed(r, out);
+    raft_config_on_commit(r, out);
 }
 
 void raft_commit_advance(struct raft *r, struct raft_out *out)
 {
     if (r->role != RAFT_LEADER)
         return;
-    uint64_t q = raft_quorum_of(r, RAFT_VALUE_MATCH, r->log.stable);
-    if (q <= r->log.commit || raft_log_term(&r->log, q) != r->hard.term)
+    uint64_t quorum_index = raft_quorum_of(r, RAFT_VALUE_MATCH, r->log.stable);
+    if (quorum_index <= r->log.commit || raft_log_term(&r->log, quorum_index) != r->hard.term)
         return;
-    raft_commit_set(r, out, q);
+    raft_commit_set(r, out, quorum_index);
     if (r->role == RAFT_LEADER)
         raft_read_advance(r, out);
 }
@@ -243,17 +249,17 @@ void raft_commit_advance(struct raft *r, struct raft_out *out)
 /* Handles a refused append: the follower lacks the entries after m->index. m->index can be equal to
  * `match` when the entry at m->index arrived later and was acknowledged first, as after a
  * reconnect. The following entries are missing then, too. */
-static void take_refusal(struct raft *r, struct raft_peer *p, const struct raft_message *m)
+static void on_append_refused(struct raft *r, struct raft_peer *p, const struct raft_message *m)
 {
     if (p->state == RAFT_PEER_REPLICATE && m->index >= p->match) {
-        raft_peer_probe(p, p->match + 1);
+        raft_peer_become_probe(p, p->match + 1);
     } else if (p->state == RAFT_PEER_PROBE && m->index == p->next - 1 && m->index > p->match) {
         uint64_t hint = m->hint < m->index ? m->hint : m->index - 1;
         uint64_t next = raft_log_find(&r->log, hint, m->hint_term) + 1;
         /* if the hint is below our log, the follower's own last entry tells where to continue */
         if (hint < r->log.base)
             next = hint + 1;
-        raft_peer_probe(p, next > p->match ? next : p->match + 1);
+        raft_peer_become_probe(p, next > p->match ? next : p->match + 1);
     }
 }
 
@@ -262,12 +268,13 @@ static void take_refusal(struct raft *r, struct raft_peer *p, const struct raft_
  * them. */
 static uint64_t acked_index(const struct raft_log *l, const struct raft_message *m)
 {
-    bool is_other =
+    bool has_other_term =
         m->log_term != 0 &&
         (m->index > l->last || (m->index >= l->base && raft_log_term(l, m->index) != m->log_term));
-    return is_other ? m->hint : m->index;
+    return has_other_term ? m->hint : m->index;
 }
 
+/* Updates the progress of the peer, commits what a quorum now has, and sends further entries. */
 void raft_recv_append_reply(struct raft *r, struct raft_out *out, const struct raft_message *m)
 {
     struct raft_peer *p = raft_peer_find(r, m->from);
@@ -275,31 +282,34 @@ void raft_recv_append_reply(struct raft *r, struct raft_out *out, const struct r
     if (r->role != RAFT_LEADER || p == NULL || index > r->log.last)
         return;
     if (m->is_refused) {
-        take_refusal(r, p, m);
+        on_append_refused(r, p, m);
         raft_send_appends(r, out, p);
         return;
     }
     if (index > p->match) {
         p->match = index;
-        r->busy_at = p->match_at = r->now;
+        r->active_at = p->match_at = r->now;
     }
     raft_peer_flight_pop(p, p->match);
     if (p->next <= p->match)
         p->next = p->match + 1;
     if (p->state == RAFT_PEER_PROBE && index == p->match)
-        raft_peer_replicate(p);
+        raft_peer_become_replicate(p);
     else if (p->state == RAFT_PEER_SNAPSHOT && p->match >= r->log.base)
-        raft_peer_replicate(p);
+        raft_peer_become_replicate(p);
     raft_commit_advance(r, out);
+    /* A committed configuration may have removed this leader or rebuilt the peers. */
     if (r->role != RAFT_LEADER || (p = raft_peer_find(r, m->from)) == NULL)
         return;
     if (!raft_canary(RAFT_CANARY_NOT_ACK_CLOCKED))
         raft_send_appends(r, out, p);
-    raft_transfer_push(r, out);
+    raft_maybe_send_timeout_now(r, out);
 }
 
 /* ---- follower ---- */
 
+/* Appends the entries of m that the log lacks. A conflicting suffix is truncated first, with its
+ * configurations. */
 static void append_entries(struct raft *r, struct raft_out *out, const struct raft_message *m)
 {
     struct raft_log *l = &r->log;
@@ -349,12 +359,14 @@ static bool is_valid_append(const struct raft *r, const struct raft_message *m)
 
 /* Tells whether too many entries wait to be applied. Then the follower takes no more, and the
  * leader repeats the append after a heartbeat. */
-static bool is_full(const struct raft *r)
+static bool is_apply_backlog_full(const struct raft *r)
 {
-    return r->log.kept_bytes > 2 * (uint64_t)r->conf->tail_bytes_max &&
+    return r->log.payload_bytes > 2 * (uint64_t)r->conf->tail_bytes_max &&
            r->log.applied < r->log.commit;
 }
 
+/* Tells whether the append contradicts an entry that is committed here. This happens only when a
+ * majority has lost acknowledged writes. */
 static bool is_diverged(const struct raft_log *l, const struct raft_message *m)
 {
     bool contradicts = raft_log_contradicts(l, m->index, m->log_term);
@@ -363,32 +375,37 @@ static bool is_diverged(const struct raft_log *l, const struct raft_message *m)
     return contradicts;
 }
 
-void raft_ack_commit(const struct raft *r, struct raft_message *reply, uint64_t compared)
+/* Makes `reply` acknowledge everything that is committed here. `compared` is the last entry that
+ * was compared with the log of the leader. */
+void raft_fill_commit_ack(const struct raft *r, struct raft_message *reply, uint64_t compared)
 {
     reply->index = r->log.commit;
     reply->log_term = raft_log_term(&r->log, r->log.commit);
     reply->hint = compared < r->log.commit ? compared : r->log.commit;
 }
 
-void raft_diverge(struct raft *r, struct raft_out *out)
+void raft_mark_diverged(struct raft *r, struct raft_out *out)
 {
     raft_become_follower(r, out, r->hard.term, r->leader);
     r->is_removed = true;
     out->changed |= RAFT_CH_DIVERGED;
 }
 
+/* The follower side of AppendEntries. An ignored append gets no answer; the leader repeats it after
+ * a heartbeat. */
 void raft_recv_append(struct raft *r, struct raft_out *out, const struct raft_message *m)
 {
     struct raft_log *l = &r->log;
-    if (r->installing != 0 || !is_valid_append(r, m) || (m->entry_count > 0 && is_full(r)))
+    if (r->installing != 0 || !is_valid_append(r, m) ||
+        (m->entry_count > 0 && is_apply_backlog_full(r)))
         return;
     if (is_diverged(l, m)) {
-        raft_diverge(r, out);
+        raft_mark_diverged(r, out);
         return;
     }
     struct raft_message reply = {.to = m->from, .type = RAFT_MSG_APPEND_REPLY};
     if (m->index < l->commit) {
-        raft_ack_commit(r, &reply, m->index + m->entry_count);
+        raft_fill_commit_ack(r, &reply, m->index + m->entry_count);
         raft_send(r, out, reply, RAFT_NEEDS_ALL);
         return;
     }
@@ -417,34 +434,36 @@ static bool is_idle(const struct raft *r)
 {
     const struct raft_log *l = &r->log;
     if (r->conf->hibernate_usec == 0 || r->is_unwatched ||
-        r->now < r->busy_at + r->conf->hibernate_usec || r->transfer != 0 || r->read_count > 0 ||
+        r->now < r->active_at + r->conf->hibernate_usec || r->transfer != 0 || r->read_count > 0 ||
         l->applied != l->last || l->commit != l->last || l->stable != l->last ||
         raft_config_get(r)->is_joint || r->seq != r->seq_durable)
         return false;
     for (size_t i = 0; i < r->peer_count; i++)
-        if (r->peer[i].match != l->last || !is_alive(r, &r->peer[i]))
+        if (r->peer[i].match != l->last || !is_recently_active(r, &r->peer[i]))
             return false;
     return true;
 }
 
 /* Learners have no part in rounds and leases. A learner with a complete log needs only the first
  * heartbeat of each longer interval. */
-static bool may_skip(const struct raft *r, const struct raft_peer *p)
+static bool may_skip_heartbeat(const struct raft *r, const struct raft_peer *p)
 {
-    usec_t while_usec = raft_conf_learner_usec(r->conf);
-    return p->heartbeat_at / while_usec == r->now / while_usec && p->state == RAFT_PEER_REPLICATE &&
+    usec_t interval = raft_conf_learner_usec(r->conf);
+    return p->heartbeat_at / interval == r->now / interval && p->state == RAFT_PEER_REPLICATE &&
            p->match == r->log.last && p->commit_sent == r->log.commit &&
            !raft_config_is_voter(raft_config_get(r), p->id);
 }
 
+/* Sends heartbeats with a new round number, which confirms the waiting reads. is_quiet tells the
+ * followers to hibernate. */
 void raft_heartbeat_round(struct raft *r, struct raft_out *out, bool is_quiet)
 {
     r->round++;
     r->heartbeat_at = (r->now / r->conf->heartbeat_usec + 1) * r->conf->heartbeat_usec;
-    raft_read_round(r);
+    raft_read_assign_round(r);
     for (size_t i = 0; i < r->peer_count; i++) {
         struct raft_peer *p = &r->peer[i];
-        if (!is_quiet && may_skip(r, p))
+        if (!is_quiet && may_skip_heartbeat(r, p))
             continue;
         p->heartbeat_at = r->now;
         struct raft_message m = {
@@ -465,6 +484,8 @@ void raft_heartbeat_round(struct raft *r, struct raft_out *out, bool is_quiet)
         raft_read_advance(r, out);
 }
 
+/* Runs at each heartbeat interval: checks the quorum, ends overdue transfers and reads, sends
+ * heartbeats, and lets an idle group hibernate. */
 void raft_leader_tick(struct raft *r, struct raft_out *out)
 {
     usec_t contact = raft_quorum_of(r, RAFT_VALUE_CONTACT, r->now);
@@ -486,14 +507,15 @@ void raft_leader_tick(struct raft *r, struct raft_out *out)
         raft_peer_flight_free(&r->peer[i]);
 }
 
+/* Ends the hibernation of this replica and restarts its timers. */
 void raft_wake(struct raft *r, struct raft_out *out)
 {
     if (!r->is_quiet)
         return;
     r->is_quiet = false;
     out->changed |= RAFT_CH_QUIET;
-    r->busy_at = r->now;
-    raft_election_arm(r);
+    r->active_at = r->now;
+    raft_reset_election_timer(r);
     if (r->role != RAFT_LEADER) {
         /* A long silence has already passed, so only the random part of the timeout is left. */
         if (r->now >= r->contact + r->conf->election_usec)
@@ -505,7 +527,8 @@ void raft_wake(struct raft *r, struct raft_out *out)
         r->peer[i].contact = r->now; /* the peers were not contacted while the group was quiet */
 }
 
-static bool goes_quiet(const struct raft *r, const struct raft_message *m)
+/* Tells whether the heartbeat asks for hibernation and this follower has nothing left to do. */
+static bool may_become_quiet(const struct raft *r, const struct raft_message *m)
 {
     const struct raft_log *l = &r->log;
     return m->is_quiet && m->index == l->last && l->commit == l->last && l->stable == l->last &&
@@ -513,6 +536,8 @@ static bool goes_quiet(const struct raft *r, const struct raft_message *m)
            r->seq == r->seq_durable;
 }
 
+/* Handles HEARTBEAT and COMMIT messages. A follower that becomes quiet does not reply, because a
+ * reply would wake the leader. */
 void raft_recv_heartbeat(struct raft *r, struct raft_out *out, const struct raft_message *m)
 {
     if (m->commit <= r->log.last && r->installing == 0)
@@ -522,7 +547,7 @@ void raft_recv_heartbeat(struct raft *r, struct raft_out *out, const struct raft
     if (m->term > r->epoch_term || m->epoch > r->epoch)
         r->epoch = m->epoch;
     r->epoch_term = m->term;
-    if (goes_quiet(r, m)) {
+    if (may_become_quiet(r, m)) {
         if (!r->is_quiet)
             out->changed |= RAFT_CH_QUIET;
         r->is_quiet = true;
@@ -546,7 +571,7 @@ static void detect_loss(struct raft *r, struct raft_out *out, struct raft_peer *
     if (p->flight_count == 0 || p->sent_at >= m->stamp)
         return;
     if (m->hint + 1 < p->next)
-        raft_peer_probe(p, m->hint > p->match ? m->hint + 1 : p->match + 1);
+        raft_peer_become_probe(p, m->hint > p->match ? m->hint + 1 : p->match + 1);
     else
         /* the append has arrived, but its acknowledgement is missing */
         send_append(r, out, p, 0, 0);
@@ -561,9 +586,11 @@ static void detect_rollback(struct raft_peer *p, const struct raft_message *m)
         return;
     p->match = p->commit_sent = 0;
     if (p->state != RAFT_PEER_SNAPSHOT)
-        raft_peer_probe(p, m->hint + 1);
+        raft_peer_become_probe(p, m->hint + 1);
 }
 
+/* Counts the reply for the lease and for waiting reads, and resumes replication if appends were
+ * lost. */
 void raft_recv_heartbeat_reply(struct raft *r, struct raft_out *out, const struct raft_message *m)
 {
     struct raft_peer *p = raft_peer_find(r, m->from);

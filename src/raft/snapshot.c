@@ -10,6 +10,8 @@
  * The host transfers the data. These functions handle only index, term and configuration. */
 #include "raft/raft_priv.h"
 
+/* The host starts a snapshot stream to a peer: produces the message that goes at the head of the
+ * stream. */
 void raft_snapshot_begin(struct raft *r, struct raft_out *out, const struct raft_snapshot *s)
 {
     struct raft_peer *p = raft_peer_find(r, s->peer);
@@ -30,6 +32,8 @@ void raft_snapshot_begin(struct raft *r, struct raft_out *out, const struct raft
     raft_send(r, out, m, RAFT_NEEDS_NOTHING);
 }
 
+/* The stream to a peer has ended: probing resumes after the snapshot, or after match if the stream
+ * failed. */
 void raft_snapshot_sent(struct raft *r, struct raft_out *out, uint64_t peer, bool ok)
 {
     struct raft_peer *p = raft_peer_find(r, peer);
@@ -38,11 +42,13 @@ void raft_snapshot_sent(struct raft *r, struct raft_out *out, uint64_t peer, boo
         return;
     }
     uint64_t next = ok && p->snapshot > p->match ? p->snapshot + 1 : p->match + 1;
-    raft_peer_probe(p, next);
+    raft_peer_become_probe(p, next);
     p->is_paused = true; /* until the peer answers a heartbeat or acknowledges the snapshot */
     p->sent_at = r->now;
 }
 
+/* Decides about an offered snapshot. If the log already covers it, the replica only acknowledges;
+ * otherwise out->install asks the host to receive it. */
 void raft_recv_snapshot(struct raft *r, struct raft_out *out, const struct raft_message *m)
 {
     struct raft_log *l = &r->log;
@@ -51,16 +57,16 @@ void raft_recv_snapshot(struct raft *r, struct raft_out *out, const struct raft_
         return;
     mem_free(c);
     if (raft_log_contradicts(l, m->index, m->log_term)) {
-        raft_diverge(r, out);
+        raft_mark_diverged(r, out);
         return;
     }
-    bool has_it =
+    bool has_last_entry =
         m->index <= l->last && m->index >= l->base && raft_log_term(l, m->index) == m->log_term;
-    if (has_it)
+    if (has_last_entry)
         raft_commit_set(r, out, m->index);
-    if (has_it || m->index <= l->commit) {
+    if (has_last_entry || m->index <= l->commit) {
         struct raft_message reply = {.to = m->from, .type = RAFT_MSG_APPEND_REPLY};
-        raft_ack_commit(r, &reply, m->index);
+        raft_fill_commit_ack(r, &reply, m->index);
         raft_send(r, out, reply, RAFT_NEEDS_ALL);
         return;
     }
@@ -68,10 +74,12 @@ void raft_recv_snapshot(struct raft *r, struct raft_out *out, const struct raft_
     out->install = (struct raft_install){m->from, m->index, m->log_term, m->config};
 }
 
+/* The host has switched to a received snapshot: replaces the log and the configuration, and
+ * acknowledges to the leader. */
 void raft_snapshot_installed(struct raft *r, struct raft_out *out, const struct raft_snapshot *s)
 {
     r->installing = 0;
-    raft_election_arm(r);
+    raft_reset_election_timer(r);
     if (s->index <= r->log.commit) {
         out->outcome = RAFT_E_STALE;
         return;
@@ -81,17 +89,18 @@ void raft_snapshot_installed(struct raft *r, struct raft_out *out, const struct 
         r->write[i].last = 0;
     out->persist.reset = s->index;
     out->persist.reset_term = s->term;
-    raft_config_rollback_all(r);
+    raft_config_clear(r);
     raft_config_push(r, out, s->index, raft_config_dup(s->config));
-    raft_config_committed(r, out);
+    raft_config_on_commit(r, out);
     if (r->leader == 0 || r->role == RAFT_LEADER)
         return;
     struct raft_message reply = {.to = r->leader, .type = RAFT_MSG_APPEND_REPLY, .index = s->index};
     raft_send(r, out, reply, RAFT_NEEDS_ALL);
 }
 
-/* The smallest index of a snapshot stream in progress, at most `index`. */
-static uint64_t streams_min(const struct raft *r, uint64_t index)
+/* Lowers `index` to that of the oldest snapshot stream in progress, whose receiver will need the
+ * entries after it. */
+static uint64_t limit_to_snapshot_streams(const struct raft *r, uint64_t index)
 {
     if (r->role != RAFT_LEADER)
         return index;
@@ -102,9 +111,10 @@ static uint64_t streams_min(const struct raft *r, uint64_t index)
     return index;
 }
 
+/* The applied index, lowered to what snapshot streams and recently active followers still need. */
 uint64_t raft_compact_max(const struct raft *r)
 {
-    uint64_t index = streams_min(r, r->log.applied);
+    uint64_t index = limit_to_snapshot_streams(r, r->log.applied);
     for (size_t i = 0; r->role == RAFT_LEADER && i < r->peer_count; i++) {
         const struct raft_peer *p = &r->peer[i];
         if (p->state != RAFT_PEER_SNAPSHOT && p->match < index &&
@@ -116,7 +126,7 @@ uint64_t raft_compact_max(const struct raft *r)
 
 void raft_compact(struct raft *r, struct raft_out *out, uint64_t index)
 {
-    index = streams_min(r, index < r->log.applied ? index : r->log.applied);
+    index = limit_to_snapshot_streams(r, index < r->log.applied ? index : r->log.applied);
     if (index <= r->log.base) {
         out->outcome = RAFT_E_STALE;
         return;

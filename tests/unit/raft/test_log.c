@@ -36,7 +36,7 @@ static void compare(const struct raft_log *l, const struct model *m, struct rng 
         uint64_t index = rng_below(r, m->last + 3), term = rng_below(r, 30);
         ck_assert_uint_eq(raft_log_find(l, index, term), model_find(m, index, term));
     }
-    for (uint64_t i = l->kept; i <= l->last; i++) {
+    for (uint64_t i = l->payload_first; i <= l->last; i++) {
         struct raft_entry e = raft_log_entry(l, i);
         ck_assert_uint_eq(e.term, m->term[i]);
         ck_assert_uint_eq(e.payload.n, m->len[i]);
@@ -85,8 +85,8 @@ START_TEST(test_log_matches_an_array)
             } else if (what == 6) {
                 l.stable = rng_between(&r, l.stable, l.last);
                 l.commit = rng_between(&r, l.commit, l.last);
-                l.handed = l.commit < l.stable ? l.commit : l.stable;
-                l.applied = l.handed;
+                l.applying = l.commit < l.stable ? l.commit : l.stable;
+                l.applied = l.applying;
             } else if (what == 7) {
                 raft_log_free_payloads(&l, rng_between(&r, 0, l.applied));
             } else if (what == 8 && l.applied > l.base) {
@@ -126,7 +126,7 @@ START_TEST(test_terms_after_a_restart)
     ck_assert_uint_eq(raft_log_term(&l, 13), 0);
     /* a hint beyond the end of the log has the same result as its end */
     ck_assert_uint_eq(l.commit, 12);
-    ck_assert_uint_eq(l.kept, 13);   /* no payload is in memory */
+    ck_assert_uint_eq(l.payload_first, 13); /* no payload is in memory */
     ck_assert_uint_eq(raft_log_find(&l, 12, 6), 8);
     ck_assert_uint_eq(raft_log_find(&l, 12, 1), 5);
     raft_log_deinit(&l);

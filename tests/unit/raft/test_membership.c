@@ -53,7 +53,7 @@ END_TEST
 static void check_change(const char *from, const char *target, const char *via, const char *to)
 {
     struct raft_config *a = config_of(from, 5), *t = config_of(target, 0);
-    struct raft_config *got = raft_config_enter(a, t->member, t->count);
+    struct raft_config *got = raft_config_enter_joint(a, t->member, t->count);
     struct raft_config *want = via != NULL ? config_of(via, 5) : NULL;
     ck_assert_msg((got == NULL) == (want == NULL), "%s to %s", from, target);
     if (got != NULL) {
@@ -61,7 +61,7 @@ static void check_change(const char *from, const char *target, const char *via, 
         ck_assert_int_eq(got->is_joint, to != NULL);
     }
     if (to != NULL) {
-        struct raft_config *end = raft_config_leave(got), *want_end = config_of(to, 5);
+        struct raft_config *end = raft_config_leave_joint(got), *want_end = config_of(to, 5);
         ck_assert_msg(raft_config_eq(end, want_end), "%s to %s does not end in %s", from, target,
                       to);
         mem_free(end);

@@ -29,7 +29,7 @@ START_TEST(test_inflight_ring)
         ck_assert_uint_eq(p.flight_count, tail - head);
         ck_assert_uint_eq(p.flight_bytes, sum);
     }
-    raft_peer_probe(&p, 5);
+    raft_peer_become_probe(&p, 5);
     ck_assert_uint_eq(p.flight_count, 0);
     ck_assert_uint_eq(p.flight_bytes, 0);
     raft_peer_flight_free(&p);
@@ -39,13 +39,13 @@ END_TEST
 START_TEST(test_progress_states)
 {
     struct raft_peer p = {.id = 2, .match = 4, .next = 9};
-    raft_peer_replicate(&p);
+    raft_peer_become_replicate(&p);
     ck_assert_uint_eq(p.next, 5); /* unacknowledged entries are sent again */
     raft_peer_flight_push(&p, 5, 10);
-    raft_peer_snapshot(&p);
+    raft_peer_become_snapshot(&p);
     ck_assert_uint_eq(p.flight_count, 0);
     p.snapshot = 20;
-    raft_peer_probe(&p, 21);
+    raft_peer_become_probe(&p, 21);
     ck_assert_uint_eq(p.next, 21);
     ck_assert_uint_eq(p.snapshot, 0);
     raft_peer_flight_free(&p);

@@ -278,7 +278,7 @@ START_TEST(test_slow_apply_stops_appends)
     taken = l.raft.log.last;
     ck_assert_uint_ge(taken, 10);
     ck_assert_uint_le(taken, 13);
-    step(&l, (struct raft_event){.kind = RAFT_EV_APPLIED, .index = l.raft.log.handed});
+    step(&l, (struct raft_event){.kind = RAFT_EV_APPLIED, .index = l.raft.log.applying});
     e.index = taken + 1;
     recv(&l, (struct raft_message){.from = 2,
                                    .type = RAFT_MSG_APPEND,
