@@ -49,6 +49,7 @@ struct balance_rule balance_rule_default(void)
                                  .unreachable_usec = UNREACHABLE_USEC};
 }
 
+/* The largest odd number that is at most `wanted` and at most n; at least 1. */
 unsigned balance_voters(unsigned wanted, unsigned n)
 {
     unsigned k = wanted < n ? wanted : n;
@@ -57,65 +58,72 @@ unsigned balance_voters(unsigned wanted, unsigned n)
 
 /* ---- analysis of the view -------------------------------------------------------------------- */
 
-size_t balance_index_of(const struct balance_analysis *s, const struct uuid *u)
+size_t balance_node_index(const struct balance_analysis *s, const struct uuid *node_id)
 {
     size_t i = 0;
-    while (i < s->node_count && !uuid_eq(&s->v->node[i].node, u))
+    while (i < s->node_count && !uuid_eq(&s->view->node[i].node, node_id))
         i++;
     return i;
 }
 
-const struct balance_node *balance_node_of(const struct balance_analysis *s, const struct uuid *u)
+const struct balance_node *balance_node_of(const struct balance_analysis *s,
+                                           const struct uuid *node_id)
 {
-    size_t i = balance_index_of(s, u);
-    return i < s->node_count ? &s->v->node[i] : NULL;
+    size_t i = balance_node_index(s, node_id);
+    return i < s->node_count ? &s->view->node[i] : NULL;
 }
 
-struct balance_tally balance_tally_of(const struct balance_analysis *s, const struct uuid *u)
+struct balance_tally balance_tally_of(const struct balance_analysis *s, const struct uuid *node_id)
 {
-    size_t i = balance_index_of(s, u);
+    size_t i = balance_node_index(s, node_id);
     return i < s->node_count ? s->tally[i] : (struct balance_tally){0};
 }
 
-bool balance_is_live(const struct balance_analysis *s, const struct uuid *u)
+bool balance_is_live(const struct balance_analysis *s, const struct uuid *node_id)
 {
-    const struct balance_node *n = balance_node_of(s, u);
+    const struct balance_node *n = balance_node_of(s, node_id);
     return n && n->is_live;
 }
 
-bool balance_is_usable(const struct balance_analysis *s, const struct uuid *u)
+bool balance_is_usable(const struct balance_analysis *s, const struct uuid *node_id)
 {
-    const struct balance_node *n = balance_node_of(s, u);
+    const struct balance_node *n = balance_node_of(s, node_id);
     return n && n->is_live && !n->is_draining && !n->is_removed;
 }
 
-bool balance_is_lost(const struct balance_analysis *s, const struct uuid *u)
+/* Tells whether the node has been dead for the whole grace period. */
+bool balance_is_lost(const struct balance_analysis *s, const struct uuid *node_id)
 {
-    const struct balance_node *n = balance_node_of(s, u);
+    const struct balance_node *n = balance_node_of(s, node_id);
     if (!n) /* a node that was never seen gets the grace period from our own start */
-        return s->v->known_usec >= s->v->rule.dead_usec;
-    return !n->is_live && n->dead_usec >= s->v->rule.dead_usec;
+        return s->view->known_usec >= s->view->rule.dead_usec;
+    return !n->is_live && n->dead_usec >= s->view->rule.dead_usec;
 }
 
-bool balance_is_removed(const struct balance_analysis *s, const struct uuid *u)
+bool balance_is_removed(const struct balance_analysis *s, const struct uuid *node_id)
 {
-    const struct balance_node *n = balance_node_of(s, u);
+    const struct balance_node *n = balance_node_of(s, node_id);
     return n && n->is_removed;
 }
 
-const struct range_member *balance_member_of(const struct range_descriptor *d, const struct uuid *u)
+const struct range_member *balance_member_of(const struct range_descriptor *d,
+                                             const struct uuid *node_id)
 {
     for (unsigned i = 0; i < d->member_count; i++)
-        if (uuid_eq(&d->member[i].node, u))
+        if (uuid_eq(&d->member[i].node, node_id))
             return &d->member[i];
     return NULL;
 }
 
+/* Tells whether the member could become voter or leader at once. m may be NULL. */
 bool balance_is_ready(const struct balance_analysis *s, const struct range_member *m)
 {
     return m && m->is_current && m->lag <= BALANCE_LAG_MAX && balance_is_usable(s, &m->node);
 }
 
+/* The benefit of moving one vote or leadership from a node with `here` of them to one with `there`.
+ * 2 or more: this store gets more even. 1: only the sum with the earlier stores (`_before`) does.
+ * 0: none. */
 unsigned balance_gain(unsigned here, unsigned here_before, unsigned there, unsigned there_before)
 {
     unsigned all_here = here + here_before, all_there = there + there_before;
@@ -124,9 +132,11 @@ unsigned balance_gain(unsigned here, unsigned here_before, unsigned there, unsig
     return here == there + 1 && all_here >= all_there + 2;
 }
 
+/* Counts the replicas, votes and leaderships of each node, and finds the moves that spread them
+ * more evenly. */
 static void analysis_init(struct balance_analysis *s, const struct balance_view *v)
 {
-    *s = (struct balance_analysis){.v = v};
+    *s = (struct balance_analysis){.view = v};
     s->node_count = v->node_count < BALANCE_NODE_MAX ? v->node_count : BALANCE_NODE_MAX;
     for (size_t i = 0; i < s->node_count; i++) {
         s->tally[i].votes_before = v->node[i].votes_before;
@@ -136,27 +146,28 @@ static void analysis_init(struct balance_analysis *s, const struct balance_view 
         const struct range_descriptor *d = &v->range[i];
         for (unsigned k = 0; k < d->member_count; k++) {
             const struct range_member *m = &d->member[k];
-            size_t at = balance_index_of(s, &m->node);
+            size_t at = balance_node_index(s, &m->node);
             if (at == s->node_count)
                 continue;
             s->tally[at].replicas++;
             s->tally[at].votes += m->is_voter;
-            s->moving += !m->is_current && v->node[at].is_live && !uuid_eq(&m->node, &d->leader);
+            s->catching_up +=
+                !m->is_current && v->node[at].is_live && !uuid_eq(&m->node, &d->leader);
         }
-        size_t at = balance_index_of(s, &d->leader);
+        size_t at = balance_node_index(s, &d->leader);
         if (at < s->node_count)
             s->tally[at].leads++;
     }
-    balance_lead_find(s);
-    balance_swaps_collect(s);
+    balance_find_leader_moves(s);
+    balance_find_vote_moves(s);
 }
 
 /* ---- plans ----------------------------------------------------------------------------------- */
 
-static bool is_in(const struct uuid *set, unsigned n, const struct uuid *u)
+static bool set_contains(const struct uuid *set, unsigned n, const struct uuid *node_id)
 {
     for (unsigned i = 0; i < n; i++)
-        if (uuid_eq(&set[i], u))
+        if (uuid_eq(&set[i], node_id))
             return true;
     return false;
 }
@@ -164,7 +175,7 @@ static bool is_in(const struct uuid *set, unsigned n, const struct uuid *u)
 void balance_plan_init(struct balance_plan *p, const struct balance_analysis *s,
                        const struct range_descriptor *d)
 {
-    *p = (struct balance_plan){.s = s, .d = d};
+    *p = (struct balance_plan){.analysis = s, .range = d};
     for (unsigned i = 0; i < d->member_count; i++)
         if (d->member[i].is_voter)
             p->voter[p->voters++] = d->member[i].node;
@@ -172,50 +183,53 @@ void balance_plan_init(struct balance_plan *p, const struct balance_analysis *s,
             p->learner[p->learners++] = d->member[i].node;
 }
 
-bool balance_plan_votes(const struct balance_plan *p, const struct uuid *u)
+bool balance_plan_has_voter(const struct balance_plan *p, const struct uuid *node_id)
 {
-    return is_in(p->voter, p->voters, u);
+    return set_contains(p->voter, p->voters, node_id);
 }
 
-bool balance_plan_has(const struct balance_plan *p, const struct uuid *u)
+bool balance_plan_has_member(const struct balance_plan *p, const struct uuid *node_id)
 {
-    return is_in(p->voter, p->voters, u) || is_in(p->learner, p->learners, u);
+    return set_contains(p->voter, p->voters, node_id) ||
+           set_contains(p->learner, p->learners, node_id);
 }
 
-static void drop(struct uuid *set, unsigned *n, const struct uuid *u)
+static void set_remove(struct uuid *set, unsigned *n, const struct uuid *node_id)
 {
     for (unsigned i = 0; i < *n; i++)
-        if (uuid_eq(&set[i], u)) {
+        if (uuid_eq(&set[i], node_id)) {
             set[i] = set[--*n];
             return;
         }
 }
 
-void balance_plan_drop(struct balance_plan *p, const struct uuid *u)
+void balance_plan_drop(struct balance_plan *p, const struct uuid *node_id)
 {
-    struct uuid copy = *u; /* u may point into one of the sets */
-    drop(p->voter, &p->voters, &copy);
-    drop(p->learner, &p->learners, &copy);
+    struct uuid copy = *node_id; /* node_id may point into one of the sets */
+    set_remove(p->voter, &p->voters, &copy);
+    set_remove(p->learner, &p->learners, &copy);
 }
 
 static bool has_live_majority(const struct balance_plan *p)
 {
     unsigned live = 0;
     for (unsigned i = 0; i < p->voters; i++)
-        live += balance_is_live(p->s, &p->voter[i]);
+        live += balance_is_live(p->analysis, &p->voter[i]);
     return live > p->voters / 2;
 }
 
+/* Turns the planned members into a configuration command. False when nothing changes, or when the
+ * plan is unsafe: the leader must stay a voter, and a majority of the voters must be live. */
 bool balance_plan_step(const struct balance_plan *p, enum balance_kind kind, const char *why,
                        struct balance_step *out)
 {
-    const struct range_descriptor *d = p->d;
+    const struct range_descriptor *d = p->range;
     bool is_same = p->voters + p->learners == d->member_count;
     for (unsigned i = 0; i < d->member_count && is_same; i++)
-        is_same = d->member[i].is_voter ? is_in(p->voter, p->voters, &d->member[i].node)
-                                        : is_in(p->learner, p->learners, &d->member[i].node);
+        is_same = d->member[i].is_voter ? set_contains(p->voter, p->voters, &d->member[i].node)
+                                        : set_contains(p->learner, p->learners, &d->member[i].node);
     if (is_same || p->voters == 0 || p->voters + p->learners > RANGE_MEMBER_MAX ||
-        !is_in(p->voter, p->voters, &d->leader) || !has_live_majority(p))
+        !set_contains(p->voter, p->voters, &d->leader) || !has_live_majority(p))
         return false;
     *out = (struct balance_step){.action = BALANCE_DO_CONFIG,
                                  .kind = kind,
@@ -231,10 +245,11 @@ bool balance_plan_step(const struct balance_plan *p, enum balance_kind kind, con
 
 /* ---- UnreachableReplicaRemovalBalancer ------------------------------------------------------- */
 
+/* Removes a member that has not answered for unreachable_usec although its node is live. */
 bool balance_unreachable(const struct balance_analysis *s, const struct range_descriptor *d,
                          struct balance_step *out)
 {
-    usec_t limit = s->v->rule.unreachable_usec;
+    usec_t limit = s->view->rule.unreachable_usec;
     for (unsigned i = 0; i < d->member_count; i++) {
         const struct range_member *m = &d->member[i];
         const struct balance_node *n = balance_node_of(s, &m->node);
@@ -259,7 +274,7 @@ bool balance_unreachable(const struct balance_analysis *s, const struct range_de
 /* Asks the balancers in a fixed order. The first one that has a command ends the search. */
 unsigned balance_next(const struct balance_view *v, struct balance_step out[BALANCE_STEP_MAX])
 {
-    static balance_ask *const ask[] = {
+    static balance_fn *const balancer[] = {
         [BALANCE_UNREACHABLE] = balance_unreachable,
         [BALANCE_REPLICAS] = balance_replicas,
         [BALANCE_LEADER] = balance_leader,
@@ -268,12 +283,12 @@ unsigned balance_next(const struct balance_view *v, struct balance_step out[BALA
     };
     struct balance_analysis s;
     analysis_init(&s, v);
-    for (size_t k = 0; k < countof(ask); k++) {
-        bool is_plan = k == BALANCE_LEADER && balance_is_usable(&s, &v->self);
-        unsigned n = 0, max = is_plan ? BALANCE_STEP_MAX : 1;
+    for (size_t k = 0; k < countof(balancer); k++) {
+        bool allows_many = k == BALANCE_LEADER && balance_is_usable(&s, &v->self);
+        unsigned n = 0, max = allows_many ? BALANCE_STEP_MAX : 1;
         for (size_t i = 0; i < v->mine_count && n < max && !v->rule.is_off[k]; i++) {
             const struct range_descriptor *d = &v->range[i];
-            n += !d->is_joint && uuid_eq(&d->leader, &v->self) && ask[k](&s, d, &out[n]);
+            n += !d->is_joint && uuid_eq(&d->leader, &v->self) && balancer[k](&s, d, &out[n]);
         }
         if (n > 0)
             return n;

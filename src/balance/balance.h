@@ -29,7 +29,7 @@ struct balance_node {
     bool is_removed;
     usec_t dead_usec; /* time since the node died or left */
     usec_t live_usec; /* time since the node was last suspected; 0: it never was */
-    /* in the stores whose names come before the name of this store */
+    /* votes and leaderships of the node in the stores whose names sort before this one */
     unsigned votes_before, leads_before;
 };
 
@@ -87,9 +87,8 @@ struct balance_step {
     struct range_id id;
     struct range_version version;
     struct range_id neighbour; /* DO_MERGE */
-    bool
-        /* DO_SPLIT: split next to the filter with the most receivers, not in the middle */
-        is_beside_hotspot;
+    /* DO_SPLIT: split next to the filter with the most receivers, not in the middle */
+    bool is_beside_hotspot;
     struct uuid node[RANGE_MEMBER_MAX];
     unsigned node_count, voter_count;
     const char *why; /* reason for the log */

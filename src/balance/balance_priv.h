@@ -8,7 +8,7 @@
 
 struct balance_tally { /* the totals of one node in this store */
     unsigned votes, leads, replicas;
-    unsigned votes_before, leads_before; /* and in the stores before this one */
+    unsigned votes_before, leads_before; /* in the stores whose names sort before this one */
 };
 
 /* The benefit of moving one vote or leadership from `here` to `there`; 0: none. The spread within
@@ -16,63 +16,65 @@ struct balance_tally { /* the totals of one node in this store */
  * before it counts. */
 unsigned balance_gain(unsigned here, unsigned here_before, unsigned there, unsigned there_before);
 
-struct balance_lead {                 /* the best move of a leadership */
-    const struct range_descriptor *d; /* NULL: none */
+struct balance_leader_move {              /* the best move of a leadership */
+    const struct range_descriptor *range; /* NULL: none */
     const struct range_member *to;
     const char *why;
 };
 
-struct balance_swap {                 /* a vote that should move to another node */
-    const struct range_descriptor *d; /* NULL: none */
+struct balance_vote_move {                /* a vote that should move to another node */
+    const struct range_descriptor *range; /* NULL: none */
     struct uuid from, to;
-    unsigned gain;
+    unsigned gain; /* see balance_gain */
 };
 
-/* Moves that are made at the same time. A node that gives something gets nothing, and the other way
- * round. So each move helps even if others fail or are late. */
-struct balance_sides {
+/* The nodes that give or get a vote or leadership in moves that run at the same time. No node does
+ * both, so each move helps even if others fail or are late. */
+struct balance_move_sides {
     bool gives[BALANCE_NODE_MAX], gets[BALANCE_NODE_MAX];
 };
 
-/* A view with the numbers that are counted only once. */
+/* A view, with the counts and best moves that are computed once for all its ranges. */
 struct balance_analysis {
-    const struct balance_view *v;
+    const struct balance_view *view;
     size_t node_count;
     struct balance_tally tally[BALANCE_NODE_MAX]; /* indexed like the nodes of the view */
-    unsigned moving;                              /* members on live nodes that are catching up */
-    struct balance_lead lead[BALANCE_STEP_MAX];
-    unsigned lead_count;
-    struct balance_swap swap[BALANCE_STEP_MAX];
-    unsigned swap_count;
+    unsigned catching_up;                         /* lagging members on live nodes */
+    struct balance_leader_move leader_move[BALANCE_STEP_MAX];
+    unsigned leader_move_count;
+    struct balance_vote_move vote_move[BALANCE_STEP_MAX];
+    unsigned vote_move_count;
 };
 
 /* All nodes with the same view find the same moves. */
-void balance_lead_find(struct balance_analysis *s);
-void balance_swaps_collect(struct balance_analysis *s);
+void balance_find_leader_moves(struct balance_analysis *s);
+void balance_find_vote_moves(struct balance_analysis *s);
 
-typedef bool balance_ask(const struct balance_analysis *s, const struct range_descriptor *d,
-                         struct balance_step *out);
-balance_ask balance_unreachable, balance_replicas, balance_leader, balance_split, balance_merge;
+/* One balancer. Returns true and fills *out when it has a command for the range d. */
+typedef bool balance_fn(const struct balance_analysis *s, const struct range_descriptor *d,
+                        struct balance_step *out);
+balance_fn balance_unreachable, balance_replicas, balance_leader, balance_split, balance_merge;
 
 /* The index of a node in the view; node_count when it is missing. */
-size_t balance_index_of(const struct balance_analysis *s, const struct uuid *u);
-const struct balance_node *balance_node_of(const struct balance_analysis *s, const struct uuid *u);
+size_t balance_node_index(const struct balance_analysis *s, const struct uuid *node_id);
+const struct balance_node *balance_node_of(const struct balance_analysis *s,
+                                           const struct uuid *node_id);
 /* Zeros for a node that is not in the view. */
-struct balance_tally balance_tally_of(const struct balance_analysis *s, const struct uuid *u);
-bool balance_is_live(const struct balance_analysis *s, const struct uuid *u);
+struct balance_tally balance_tally_of(const struct balance_analysis *s, const struct uuid *node_id);
+bool balance_is_live(const struct balance_analysis *s, const struct uuid *node_id);
 /* The node is live and may get new replicas. */
-bool balance_is_usable(const struct balance_analysis *s, const struct uuid *u);
+bool balance_is_usable(const struct balance_analysis *s, const struct uuid *node_id);
 /* The node has been dead for longer than the grace period. */
-bool balance_is_lost(const struct balance_analysis *s, const struct uuid *u);
-bool balance_is_removed(const struct balance_analysis *s, const struct uuid *u);
+bool balance_is_lost(const struct balance_analysis *s, const struct uuid *node_id);
+bool balance_is_removed(const struct balance_analysis *s, const struct uuid *node_id);
 const struct range_member *balance_member_of(const struct range_descriptor *d,
-                                             const struct uuid *u);
+                                             const struct uuid *node_id);
 /* The member could become voter or leader at once: it keeps up, and its node is usable. */
 bool balance_is_ready(const struct balance_analysis *s, const struct range_member *m);
 
 struct balance_plan { /* the planned members of one range */
-    const struct balance_analysis *s;
-    const struct range_descriptor *d;
+    const struct balance_analysis *analysis;
+    const struct range_descriptor *range;
     struct uuid voter[RANGE_MEMBER_MAX], learner[RANGE_MEMBER_MAX];
     unsigned voters, learners;
 };
@@ -80,9 +82,9 @@ struct balance_plan { /* the planned members of one range */
 /* Starts with the current members. */
 void balance_plan_init(struct balance_plan *p, const struct balance_analysis *s,
                        const struct range_descriptor *d);
-bool balance_plan_has(const struct balance_plan *p, const struct uuid *u);
-bool balance_plan_votes(const struct balance_plan *p, const struct uuid *u);
-void balance_plan_drop(struct balance_plan *p, const struct uuid *u);
+bool balance_plan_has_member(const struct balance_plan *p, const struct uuid *node_id);
+bool balance_plan_has_voter(const struct balance_plan *p, const struct uuid *node_id);
+void balance_plan_drop(struct balance_plan *p, const struct uuid *node_id);
 /* Returns the command that carries out the plan. False: nothing has to change, or the change is not
  * allowed. */
 bool balance_plan_step(const struct balance_plan *p, enum balance_kind kind, const char *why,

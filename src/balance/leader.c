@@ -7,14 +7,14 @@
  * time. A draining node does not wait for this. */
 #include "balance/balance_priv.h"
 
-static bool leads_less(const struct balance_tally *a, const struct balance_tally *b)
+static bool has_fewer_leaderships(const struct balance_tally *a, const struct balance_tally *b)
 {
     return a->leads != b->leads ? a->leads < b->leads : a->leads_before < b->leads_before;
 }
 
 /* Returns the voter with the fewest leaderships that could lead at once. */
-static const struct range_member *successor(const struct balance_analysis *s,
-                                            const struct range_descriptor *d)
+static const struct range_member *best_successor(const struct balance_analysis *s,
+                                                 const struct range_descriptor *d)
 {
     const struct range_member *best = NULL;
     struct balance_tally least = {0};
@@ -23,8 +23,8 @@ static const struct range_member *successor(const struct balance_analysis *s,
         struct balance_tally t = balance_tally_of(s, &m->node);
         if (!m->is_voter || uuid_eq(&m->node, &d->leader) || !balance_is_ready(s, m))
             continue;
-        if (!best || leads_less(&t, &least) ||
-            (!leads_less(&least, &t) && uuid_cmp(&m->node, &best->node) < 0)) {
+        if (!best || has_fewer_leaderships(&t, &least) ||
+            (!has_fewer_leaderships(&least, &t) && uuid_cmp(&m->node, &best->node) < 0)) {
             best = m;
             least = t;
         }
@@ -32,56 +32,59 @@ static const struct range_member *successor(const struct balance_analysis *s,
     return best;
 }
 
-static unsigned gain(const struct balance_analysis *s, const struct range_descriptor *d,
-                     const struct range_member *to)
+static unsigned move_gain(const struct balance_analysis *s, const struct range_descriptor *d,
+                          const struct range_member *to)
 {
-    struct balance_tally mine = balance_tally_of(s, &d->leader);
-    struct balance_tally theirs = balance_tally_of(s, &to->node);
-    return balance_gain(mine.leads, mine.leads_before, theirs.leads, theirs.leads_before);
+    struct balance_tally source = balance_tally_of(s, &d->leader);
+    struct balance_tally target = balance_tally_of(s, &to->node);
+    return balance_gain(source.leads, source.leads_before, target.leads, target.leads_before);
 }
 
-/* An order that all nodes agree on. b may have no move; then a comes first. */
-static bool is_before(const struct balance_lead *a, const struct balance_lead *b)
+/* Breaks ties in an order that all nodes agree on. b may have no move; then a comes first. */
+static bool is_move_before(const struct balance_leader_move *a, const struct balance_leader_move *b)
 {
-    int order = b->d ? range_id_cmp(a->d->id, b->d->id) : -1;
+    int order = b->range ? range_id_cmp(a->range->id, b->range->id) : -1;
     return order < 0 || (order == 0 && uuid_cmp(&a->to->node, &b->to->node) < 0);
 }
 
-static const struct balance_lead *lead_of(const struct balance_analysis *s,
-                                          const struct range_descriptor *d)
+static const struct balance_leader_move *find_planned_move(const struct balance_analysis *s,
+                                                           const struct range_descriptor *d)
 {
-    for (unsigned i = 0; i < s->lead_count; i++)
-        if (s->lead[i].d == d)
-            return &s->lead[i];
+    for (unsigned i = 0; i < s->leader_move_count; i++)
+        if (s->leader_move[i].range == d)
+            return &s->leader_move[i];
     return NULL;
 }
 
-/* Finds the best single move and returns its gain. */
-static unsigned single_find(const struct balance_analysis *s, const struct balance_sides *sides,
-                            struct balance_lead *out)
+/* Finds the leadership transfer with the highest gain that does not conflict with the moves planned
+ * so far. Returns its gain; 0: there is none. */
+static unsigned find_best_direct_move(const struct balance_analysis *s,
+                                      const struct balance_move_sides *sides,
+                                      struct balance_leader_move *out)
 {
     unsigned best = 0;
-    *out = (struct balance_lead){.d = NULL};
-    for (size_t i = 0; i < s->v->range_count; i++) {
-        const struct range_descriptor *d = &s->v->range[i];
-        struct balance_lead move = {d, d->is_joint ? NULL : successor(s, d),
-                                    "the new leader leads fewer ranges"};
-        unsigned g = move.to ? gain(s, d, move.to) : 0;
-        if (g < best || g == 0 || (g == best && !is_before(&move, out)) || lead_of(s, d) ||
-            sides->gets[balance_index_of(s, &d->leader)] ||
-            sides->gives[balance_index_of(s, &move.to->node)])
+    *out = (struct balance_leader_move){.range = NULL};
+    for (size_t i = 0; i < s->view->range_count; i++) {
+        const struct range_descriptor *d = &s->view->range[i];
+        struct balance_leader_move move = {d, d->is_joint ? NULL : best_successor(s, d),
+                                           "the new leader leads fewer ranges"};
+        unsigned gain = move.to ? move_gain(s, d, move.to) : 0;
+        if (gain < best || gain == 0 || (gain == best && !is_move_before(&move, out)) ||
+            find_planned_move(s, d) || sides->gets[balance_node_index(s, &d->leader)] ||
+            sides->gives[balance_node_index(s, &move.to->node)])
             continue;
-        best = g;
+        best = gain;
         *out = move;
     }
     return best;
 }
 
 /* Counts a move as made, or undoes this. */
-static void tally_move(struct balance_analysis *s, const struct balance_lead *move, bool is_made)
+static void tally_move(struct balance_analysis *s, const struct balance_leader_move *move,
+                       bool is_made)
 {
-    struct balance_tally *from = &s->tally[balance_index_of(s, &move->d->leader)],
-                         *to = &s->tally[balance_index_of(s, &move->to->node)];
+    struct balance_tally *from = &s->tally[balance_node_index(s, &move->range->leader)],
+                         *to = &s->tally[balance_node_index(s, &move->to->node)];
     from->leads += is_made ? -1u : 1u;
     to->leads += is_made ? 1u : -1u;
 }
@@ -89,52 +92,56 @@ static void tally_move(struct balance_analysis *s, const struct balance_lead *mo
 /* Finds all moves that improve the spread of this store, one after the other, up to the limit. If
  * there is none, finds one that improves the spread together with the stores before it. Returns the
  * gain of the first move. */
-static unsigned singles_collect(struct balance_analysis *s)
+static unsigned collect_direct_moves(struct balance_analysis *s)
 {
-    struct balance_sides sides = {.gives = {false}};
-    struct balance_lead move;
-    unsigned g = single_find(s, &sides, &move), first = g;
-    for (; g >= 2 && s->lead_count < BALANCE_STEP_MAX; g = single_find(s, &sides, &move)) {
-        sides.gives[balance_index_of(s, &move.d->leader)] = true;
-        sides.gets[balance_index_of(s, &move.to->node)] = true;
+    struct balance_move_sides sides = {.gives = {false}};
+    struct balance_leader_move move;
+    unsigned gain = find_best_direct_move(s, &sides, &move), first = gain;
+    for (; gain >= 2 && s->leader_move_count < BALANCE_STEP_MAX;
+         gain = find_best_direct_move(s, &sides, &move)) {
+        sides.gives[balance_node_index(s, &move.range->leader)] = true;
+        sides.gets[balance_node_index(s, &move.to->node)] = true;
         tally_move(s, &move, true);
-        s->lead[s->lead_count++] = move;
+        s->leader_move[s->leader_move_count++] = move;
     }
-    for (unsigned i = 0; i < s->lead_count; i++)
-        tally_move(s, &s->lead[i], false);
+    for (unsigned i = 0; i < s->leader_move_count; i++)
+        tally_move(s, &s->leader_move[i], false);
     if (first == 1)
-        s->lead[s->lead_count++] = move;
+        s->leader_move[s->leader_move_count++] = move;
     return first;
 }
 
 /* ---- detours over other nodes ---------------------------------------------------------------- */
 
-struct way {
-    unsigned hops[BALANCE_NODE_MAX]; /* number of moves to the target + 1; 0: no way is known */
-    unsigned relieved; /* a node with at least this many leaderships should give one away */
-    /* the first move of the best detour from such a node; its d is NULL when there is none yet */
-    struct balance_lead first;
+/* A breadth-first search, backwards from the nodes with few leaderships (the targets). */
+struct detour_search {
+    unsigned hops[BALANCE_NODE_MAX]; /* number of moves to the target + 1; 0: no path is known */
+    unsigned source_leads_min; /* a node with at least this many leaderships should give one away */
+    /* the first move of the best detour from such a node; range NULL: none yet */
+    struct balance_leader_move first;
 };
 
 /* Checks whether the leader of d can pass its leadership to a node that needs `hops` - 1 moves to
- * the target. Returns true when this leader had no way before. */
-static bool way_try(const struct balance_analysis *s, struct way *w, unsigned hops,
-                    const struct range_descriptor *d)
+ * the target. Returns true when this leader had no path before. */
+static bool extend_detour(const struct balance_analysis *s, struct detour_search *search,
+                          unsigned hops, const struct range_descriptor *d)
 {
-    size_t at = balance_index_of(s, &d->leader);
+    size_t at = balance_node_index(s, &d->leader);
     bool is_new = false;
-    if (d->is_joint || !balance_is_usable(s, &d->leader) || (w->hops[at] && w->hops[at] <= hops))
+    if (d->is_joint || !balance_is_usable(s, &d->leader) ||
+        (search->hops[at] && search->hops[at] <= hops))
         return false;
     for (unsigned i = 0; i < d->member_count; i++) {
         const struct range_member *m = &d->member[i];
         if (!m->is_voter || !balance_is_ready(s, m) ||
-            w->hops[balance_index_of(s, &m->node)] != hops)
+            search->hops[balance_node_index(s, &m->node)] != hops)
             continue;
-        is_new = is_new || w->hops[at] == 0;
-        w->hops[at] = hops + 1;
-        struct balance_lead move = {d, m, "leaderships move on to a node that leads fewer ranges"};
-        if (s->tally[at].leads >= w->relieved && is_before(&move, &w->first))
-            w->first = move;
+        is_new = is_new || search->hops[at] == 0;
+        search->hops[at] = hops + 1;
+        struct balance_leader_move move = {d, m,
+                                           "leaderships move on to a node that leads fewer ranges"};
+        if (s->tally[at].leads >= search->source_leads_min && is_move_before(&move, &search->first))
+            search->first = move;
     }
     return is_new;
 }
@@ -142,21 +149,21 @@ static bool way_try(const struct balance_analysis *s, struct way *w, unsigned ho
 /* Finds the shortest detour with fewer than `limit` moves, from a node with at least least + 2
  * leaderships to a node with `least` of them. Returns its number of moves, or `limit` when there is
  * none. */
-static unsigned way_find(const struct balance_analysis *s, unsigned least, unsigned limit,
-                         struct balance_lead *out)
+static unsigned find_shortest_detour(const struct balance_analysis *s, unsigned least,
+                                     unsigned limit, struct balance_leader_move *out)
 {
-    struct way w = {.relieved = least + 2};
-    bool is_wider = false; /* there may be no node with exactly `least` leaderships */
+    struct detour_search search = {.source_leads_min = least + 2};
+    bool has_new_nodes = false; /* there may be no node with exactly `least` leaderships */
     for (size_t i = 0; i < s->node_count; i++) {
-        w.hops[i] = s->tally[i].leads == least && balance_is_usable(s, &s->v->node[i].node);
-        is_wider = is_wider || w.hops[i] > 0;
+        search.hops[i] = s->tally[i].leads == least && balance_is_usable(s, &s->view->node[i].node);
+        has_new_nodes = has_new_nodes || search.hops[i] > 0;
     }
-    for (unsigned hops = 1; hops < limit && is_wider; hops++) {
-        is_wider = false;
-        for (size_t i = 0; i < s->v->range_count; i++)
-            is_wider = way_try(s, &w, hops, &s->v->range[i]) || is_wider;
-        if (w.first.d) {
-            *out = w.first;
+    for (unsigned hops = 1; hops < limit && has_new_nodes; hops++) {
+        has_new_nodes = false;
+        for (size_t i = 0; i < s->view->range_count; i++)
+            has_new_nodes = extend_detour(s, &search, hops, &s->view->range[i]) || has_new_nodes;
+        if (search.first.range) {
+            *out = search.first;
             return hops;
         }
     }
@@ -167,37 +174,41 @@ static unsigned way_find(const struct balance_analysis *s, unsigned least, unsig
  * third node could take a leadership from the first one and give one to the other. The first move
  * of such a detour does not improve the counts, but makes the remaining detour shorter. So the
  * moves come to an end. */
-static void detour_collect(struct balance_analysis *s)
+static void collect_detour(struct balance_analysis *s)
 {
     unsigned most = 0, shortest = (unsigned)s->node_count;
     for (size_t i = 0; i < s->node_count; i++)
-        if (balance_is_usable(s, &s->v->node[i].node) && s->tally[i].leads > most)
+        if (balance_is_usable(s, &s->view->node[i].node) && s->tally[i].leads > most)
             most = s->tally[i].leads;
     for (unsigned least = 0; least + 2 <= most; least++)
-        shortest = way_find(s, least, shortest, &s->lead[0]);
-    s->lead_count = s->lead[0].d != NULL;
+        shortest = find_shortest_detour(s, least, shortest, &s->leader_move[0]);
+    s->leader_move_count = s->leader_move[0].range != NULL;
 }
 
-void balance_lead_find(struct balance_analysis *s)
+/* Prefers direct moves that make this store more even (gain 2 or more); without one, searches for a
+ * detour. */
+void balance_find_leader_moves(struct balance_analysis *s)
 {
-    if (singles_collect(s) < 2)
-        detour_collect(s);
+    if (collect_direct_moves(s) < 2)
+        collect_detour(s);
 }
 
+/* Transfers the leadership of d: to the best successor if this node is draining or removed,
+ * otherwise as the analysis has planned. */
 bool balance_leader(const struct balance_analysis *s, const struct range_descriptor *d,
                     struct balance_step *out)
 {
-    bool is_leaving = !balance_is_usable(s, &s->v->self);
-    const struct balance_lead *lead = lead_of(s, d);
-    const struct range_member *m = is_leaving ? successor(s, d) : lead ? lead->to : NULL;
-    if (!m)
+    bool is_leaving = !balance_is_usable(s, &s->view->self);
+    const struct balance_leader_move *move = find_planned_move(s, d);
+    const struct range_member *target = is_leaving ? best_successor(s, d) : move ? move->to : NULL;
+    if (!target)
         return false;
     *out = (struct balance_step){.action = BALANCE_DO_TRANSFER,
                                  .kind = BALANCE_LEADER,
                                  .id = d->id,
                                  .version = d->version,
-                                 .node = {m->node},
+                                 .node = {target->node},
                                  .node_count = 1,
-                                 .why = is_leaving ? "this node is draining" : lead->why};
+                                 .why = is_leaving ? "this node is draining" : move->why};
     return true;
 }

@@ -13,90 +13,97 @@
 
 /* Returns the usable node without a replica that has the fewest votes; then the fewest replicas;
  * then the smallest id. */
-static const struct balance_node *newcomer(const struct balance_plan *p)
+static const struct balance_node *pick_new_node(const struct balance_plan *p)
 {
-    const struct balance_analysis *s = p->s;
+    const struct balance_analysis *s = p->analysis;
     size_t best = s->node_count;
     for (size_t i = 0; i < s->node_count; i++) {
-        const struct uuid *u = &s->v->node[i].node;
-        if (!balance_is_usable(s, u) || balance_plan_has(p, u))
+        const struct uuid *node_id = &s->view->node[i].node;
+        if (!balance_is_usable(s, node_id) || balance_plan_has_member(p, node_id))
             continue;
         const struct balance_tally *t = &s->tally[i], *b = &s->tally[best];
         if (best == s->node_count || t->votes < b->votes ||
             (t->votes == b->votes &&
              (t->replicas < b->replicas ||
-              (t->replicas == b->replicas && uuid_cmp(u, &s->v->node[best].node) < 0))))
+              (t->replicas == b->replicas && uuid_cmp(node_id, &s->view->node[best].node) < 0))))
             best = i;
     }
-    return best < s->node_count ? &s->v->node[best] : NULL;
+    return best < s->node_count ? &s->view->node[best] : NULL;
 }
 
 /* Drops members on lost or removed nodes. The leader must stay until another replica leads. Returns
  * the number of dead voters that were dropped. */
-static unsigned drop_lost(struct balance_plan *p)
+static unsigned drop_lost_members(struct balance_plan *p)
 {
     unsigned dead = 0;
     for (unsigned i = p->voters; i-- > 0;) {
-        struct uuid u = p->voter[i];
-        bool is_removed = balance_is_removed(p->s, &u), is_lost = balance_is_lost(p->s, &u);
-        if (uuid_eq(&u, &p->d->leader) || (!is_removed && !is_lost))
+        struct uuid node_id = p->voter[i];
+        bool is_removed = balance_is_removed(p->analysis, &node_id),
+             is_lost = balance_is_lost(p->analysis, &node_id);
+        if (uuid_eq(&node_id, &p->range->leader) || (!is_removed && !is_lost))
             continue;
-        balance_plan_drop(p, &u);
+        balance_plan_drop(p, &node_id);
         dead += !is_removed;
     }
     for (unsigned i = p->learners; i-- > 0;) {
-        struct uuid u = p->learner[i];
-        if (balance_is_removed(p->s, &u) || balance_is_lost(p->s, &u))
-            balance_plan_drop(p, &u);
+        struct uuid node_id = p->learner[i];
+        if (balance_is_removed(p->analysis, &node_id) || balance_is_lost(p->analysis, &node_id))
+            balance_plan_drop(p, &node_id);
     }
     return dead;
 }
 
-/* The number of voters that the rule and the available nodes allow. */
-static unsigned wanted(const struct balance_plan *p, unsigned dead)
+/* The number of voters that the rule and the available nodes allow. The `dead` voters that the plan
+ * has dropped still count up to VOTERS_SAFE, so dead nodes alone do not shrink a group below
+ * that. */
+static unsigned target_voter_count(const struct balance_plan *p, unsigned dead)
 {
-    const struct balance_analysis *s = p->s;
-    unsigned pool = 0, rule = s->v->rule.voter_count;
+    const struct balance_analysis *s = p->analysis;
+    unsigned candidates = 0, configured = s->view->rule.voter_count;
     for (unsigned i = 0; i < p->voters; i++)
-        pool += !balance_is_removed(s, &p->voter[i]);
+        candidates += !balance_is_removed(s, &p->voter[i]);
     for (size_t i = 0; i < s->node_count; i++)
-        pool += balance_is_usable(s, &s->v->node[i].node) &&
-                !balance_plan_votes(p, &s->v->node[i].node);
-    unsigned want = balance_voters(rule, pool);
-    unsigned least = balance_voters(rule < VOTERS_SAFE ? rule : VOTERS_SAFE, pool + dead);
+        candidates += balance_is_usable(s, &s->view->node[i].node) &&
+                      !balance_plan_has_voter(p, &s->view->node[i].node);
+    unsigned want = balance_voters(configured, candidates);
+    unsigned least =
+        balance_voters(configured < VOTERS_SAFE ? configured : VOTERS_SAFE, candidates + dead);
     return want > least ? want : least;
 }
 
 /* Returns the learner that should become a voter next: it keeps up, and its node has the fewest
  * votes. */
-static const struct uuid *promotable(const struct balance_plan *p)
+static const struct uuid *pick_learner_to_promote(const struct balance_plan *p)
 {
     const struct uuid *best = NULL;
     for (unsigned i = 0; i < p->learners; i++) {
-        const struct uuid *u = &p->learner[i];
-        if (!balance_is_ready(p->s, balance_member_of(p->d, u)))
+        const struct uuid *node_id = &p->learner[i];
+        if (!balance_is_ready(p->analysis, balance_member_of(p->range, node_id)))
             continue;
-        unsigned votes = balance_tally_of(p->s, u).votes;
-        unsigned least = best ? balance_tally_of(p->s, best).votes : 0;
-        if (!best || votes < least || (votes == least && uuid_cmp(u, best) < 0))
-            best = u;
+        unsigned votes = balance_tally_of(p->analysis, node_id).votes;
+        unsigned least = best ? balance_tally_of(p->analysis, best).votes : 0;
+        if (!best || votes < least || (votes == least && uuid_cmp(node_id, best) < 0))
+            best = node_id;
     }
     return best;
 }
 
-static void promote(struct balance_plan *p, unsigned want)
+/* Promotes learners that keep up, until there are `want` voters or no such learner is left. */
+static void promote_learners(struct balance_plan *p, unsigned want)
 {
     while (p->voters < want) {
-        const struct uuid *found = promotable(p);
+        const struct uuid *found = pick_learner_to_promote(p);
         if (!found)
             return;
-        struct uuid u = *found;
-        balance_plan_drop(p, &u);
-        p->voter[p->voters++] = u;
+        struct uuid node_id = *found;
+        balance_plan_drop(p, &node_id);
+        p->voter[p->voters++] = node_id;
     }
 }
 
-static bool is_worse(const struct balance_analysis *s, const struct uuid *a, const struct uuid *b)
+/* Tells whether a should be dropped before b: a dead node first, then the node with more votes. */
+static bool is_worse_voter(const struct balance_analysis *s, const struct uuid *a,
+                           const struct uuid *b)
 {
     bool live_a = balance_is_live(s, a), live_b = balance_is_live(s, b);
     unsigned votes_a = balance_tally_of(s, a).votes, votes_b = balance_tally_of(s, b).votes;
@@ -105,13 +112,13 @@ static bool is_worse(const struct balance_analysis *s, const struct uuid *a, con
     return votes_a != votes_b ? votes_a > votes_b : uuid_cmp(a, b) > 0;
 }
 
-static void demote(struct balance_plan *p, unsigned want)
+static void drop_surplus_voters(struct balance_plan *p, unsigned want)
 {
     while (p->voters > want) {
         const struct uuid *worst = NULL;
         for (unsigned i = 0; i < p->voters; i++)
-            if (!uuid_eq(&p->voter[i], &p->d->leader) &&
-                (!worst || is_worse(p->s, &p->voter[i], worst)))
+            if (!uuid_eq(&p->voter[i], &p->range->leader) &&
+                (!worst || is_worse_voter(p->analysis, &p->voter[i], worst)))
                 worst = &p->voter[i];
         if (!worst)
             return;
@@ -121,42 +128,47 @@ static void demote(struct balance_plan *p, unsigned want)
 
 /* ---- even spread of voters ------------------------------------------------------------------- */
 
-static const struct balance_swap *swap_of(const struct balance_analysis *s,
-                                          const struct range_descriptor *d)
+static const struct balance_vote_move *find_planned_move(const struct balance_analysis *s,
+                                                         const struct range_descriptor *d)
 {
-    for (unsigned i = 0; i < s->swap_count; i++)
-        if (s->swap[i].d == d)
-            return &s->swap[i];
+    for (unsigned i = 0; i < s->vote_move_count; i++)
+        if (s->vote_move[i].range == d)
+            return &s->vote_move[i];
     return NULL;
 }
 
 /* Finds the vote of this range whose move to another node makes the distribution most even. Ties
  * are decided by ids, so that all nodes find the same move. */
-static void swap_consider(const struct balance_analysis *s, const struct balance_sides *sides,
-                          const struct range_descriptor *d, struct balance_swap *best)
+static void find_best_move_in_range(const struct balance_analysis *s,
+                                    const struct balance_move_sides *sides,
+                                    const struct range_descriptor *d,
+                                    struct balance_vote_move *best)
 {
     for (unsigned i = 0; i < d->member_count; i++) {
         const struct range_member *m = &d->member[i];
         if (!m->is_voter || uuid_eq(&m->node, &d->leader) || !balance_is_usable(s, &m->node) ||
-            sides->gets[balance_index_of(s, &m->node)])
+            sides->gets[balance_node_index(s, &m->node)])
             continue;
         struct balance_tally t = balance_tally_of(s, &m->node);
         for (size_t k = 0; k < s->node_count; k++) {
-            const struct uuid *to = &s->v->node[k].node;
-            const struct range_member *o = balance_member_of(d, to);
+            const struct uuid *to = &s->view->node[k].node;
+            const struct range_member *existing = balance_member_of(d, to);
             unsigned gain =
                 balance_gain(t.votes, t.votes_before, s->tally[k].votes, s->tally[k].votes_before);
-            if (!balance_is_usable(s, to) || (o && o->is_voter) || gain == 0 || sides->gives[k])
+            if (!balance_is_usable(s, to) || (existing && existing->is_voter) || gain == 0 ||
+                sides->gives[k])
                 continue;
-            int order = best->d ? range_id_cmp(d->id, best->d->id) : -1;
-            int side = uuid_cmp(to, &best->to);
+            int order = best->range ? range_id_cmp(d->id, best->range->id) : -1;
+            int node_order = uuid_cmp(to, &best->to);
             if (gain > best->gain ||
-                (gain == best->gain && (order < 0 || (order == 0 && side < 0))))
-                *best = (struct balance_swap){d, m->node, *to, gain};
+                (gain == best->gain && (order < 0 || (order == 0 && node_order < 0))))
+                *best = (struct balance_vote_move){d, m->node, *to, gain};
         }
     }
 }
 
+/* Tells whether the range needs no repair: an odd number of voters that are all live and keep up,
+ * and no change in progress. */
 static bool is_steady(const struct balance_analysis *s, const struct range_descriptor *d)
 {
     unsigned voters = 0;
@@ -169,81 +181,83 @@ static bool is_steady(const struct balance_analysis *s, const struct range_descr
     return !d->is_joint && voters % 2 == 1;
 }
 
-static struct balance_swap best_swap(const struct balance_analysis *s,
-                                     const struct balance_sides *sides)
+static struct balance_vote_move find_best_move(const struct balance_analysis *s,
+                                               const struct balance_move_sides *sides)
 {
-    struct balance_swap best = {.d = NULL};
-    for (size_t i = 0; i < s->v->range_count; i++)
-        if (!swap_of(s, &s->v->range[i]))
-            swap_consider(s, sides, &s->v->range[i], &best);
+    struct balance_vote_move best = {.range = NULL};
+    for (size_t i = 0; i < s->view->range_count; i++)
+        if (!find_planned_move(s, &s->view->range[i]))
+            find_best_move_in_range(s, sides, &s->view->range[i], &best);
     return best;
 }
 
 /* Counts a vote as moved, or undoes this. */
-static void tally_move(struct balance_analysis *s, const struct balance_swap *w, bool is_made)
+static void tally_move(struct balance_analysis *s, const struct balance_vote_move *move,
+                       bool is_made)
 {
-    s->tally[balance_index_of(s, &w->from)].votes += is_made ? -1u : 1u;
-    s->tally[balance_index_of(s, &w->to)].votes += is_made ? 1u : -1u;
+    s->tally[balance_node_index(s, &move->from)].votes += is_made ? -1u : 1u;
+    s->tally[balance_node_index(s, &move->to)].votes += is_made ? 1u : -1u;
 }
 
-/* Finds the votes to move, like leader.c for leaderships, but at most as many as may catch up at a
- * time. */
-void balance_swaps_collect(struct balance_analysis *s)
+/* Plans the vote moves that make this store more even, at most move_max. Without such a move, plans
+ * one that evens out the sum with the earlier stores. */
+void balance_find_vote_moves(struct balance_analysis *s)
 {
-    struct balance_sides sides = {.gives = {false}};
-    struct balance_swap w;
-    unsigned made = 0, max = s->v->rule.move_max;
-    for (size_t i = 0; i < s->v->range_count; i++)
-        if (!is_steady(s, &s->v->range[i]))
+    struct balance_move_sides sides = {.gives = {false}};
+    struct balance_vote_move move;
+    unsigned count = 0, max = s->view->rule.move_max;
+    for (size_t i = 0; i < s->view->range_count; i++)
+        if (!is_steady(s, &s->view->range[i]))
             return; /* broken ranges are repaired first */
-    for (w = best_swap(s, &sides); w.gain >= 2 && made < max && made < BALANCE_STEP_MAX;
-         w = best_swap(s, &sides)) {
-        sides.gives[balance_index_of(s, &w.from)] = true;
-        sides.gets[balance_index_of(s, &w.to)] = true;
-        tally_move(s, &w, true);
-        s->swap[made++] = w;
-        s->swap_count = made;
+    for (move = find_best_move(s, &sides);
+         move.gain >= 2 && count < max && count < BALANCE_STEP_MAX;
+         move = find_best_move(s, &sides)) {
+        sides.gives[balance_node_index(s, &move.from)] = true;
+        sides.gets[balance_node_index(s, &move.to)] = true;
+        tally_move(s, &move, true);
+        s->vote_move[count++] = move;
+        s->vote_move_count = count;
     }
-    for (unsigned i = 0; i < made; i++)
-        tally_move(s, &s->swap[i], false);
-    if (made == 0 && w.gain == 1)
-        s->swap[s->swap_count++] = w;
+    for (unsigned i = 0; i < count; i++)
+        tally_move(s, &s->vote_move[i], false);
+    if (count == 0 && move.gain == 1)
+        s->vote_move[s->vote_move_count++] = move;
 }
 
 /* Moves a vote in two steps: the new node first becomes a learner, and replaces the old voter when
  * it has all data. */
-static bool swap_do(const struct balance_analysis *s, const struct balance_swap *w,
-                    struct balance_step *out)
+static bool vote_move_step(const struct balance_analysis *s, const struct balance_vote_move *move,
+                           struct balance_step *out)
 {
     struct balance_plan p;
-    struct uuid to = w->to;
-    balance_plan_init(&p, s, w->d);
-    if (!balance_plan_has(&p, &to)) {
-        if (s->moving >= s->v->rule.move_max)
+    struct uuid to = move->to;
+    balance_plan_init(&p, s, move->range);
+    if (!balance_plan_has_member(&p, &to)) {
+        if (s->catching_up >= s->view->rule.move_max)
             return false;
         p.learner[p.learners++] = to;
         return balance_plan_step(&p, BALANCE_REPLICAS,
                                  "a node with fewer votes gets a learner first", out);
     }
-    if (!balance_is_ready(s, balance_member_of(w->d, &to)))
+    if (!balance_is_ready(s, balance_member_of(move->range, &to)))
         return false;
     balance_plan_drop(&p, &to);
-    balance_plan_drop(&p, &w->from);
+    balance_plan_drop(&p, &move->from);
     p.voter[p.voters++] = to;
-    if (s->v->rule.learner_count != 0)
-        p.learner[p.learners++] = w->from;
+    if (s->view->rule.learner_count != 0)
+        p.learner[p.learners++] = move->from;
     return balance_plan_step(&p, BALANCE_REPLICAS, "votes are spread evenly", out);
 }
 
 /* ---- one range ------------------------------------------------------------------------------- */
 
 /* Adds learners up to `want`, but only while few members of the store are catching up. */
-static void learners_add(struct balance_plan *p, unsigned want)
+static void add_learners(struct balance_plan *p, unsigned want)
 {
-    unsigned move_max = p->s->v->rule.move_max, moving = p->s->moving;
+    unsigned move_max = p->analysis->view->rule.move_max, catching_up = p->analysis->catching_up;
     while (p->learners < want && p->voters + p->learners < RANGE_MEMBER_MAX &&
-           moving++ < move_max) {
-        const struct balance_node *n = newcomer(p);
+           catching_up++ < move_max) {
+        const struct balance_node *n = pick_new_node(p);
         if (!n)
             return;
         p->learner[p->learners++] = n->node;
@@ -255,14 +269,15 @@ static void learners_add(struct balance_plan *p, unsigned want)
 static void make_room_for_successor(struct balance_plan *p)
 {
     const struct uuid *worst = NULL;
-    if (!balance_is_removed(p->s, &p->d->leader))
+    if (!balance_is_removed(p->analysis, &p->range->leader))
         return;
     for (unsigned i = 0; i < p->voters; i++) {
-        const struct uuid *u = &p->voter[i];
-        if (balance_is_usable(p->s, u))
+        const struct uuid *node_id = &p->voter[i];
+        if (balance_is_usable(p->analysis, node_id))
             return;
-        if (!uuid_eq(u, &p->d->leader) && (!worst || is_worse(p->s, u, worst)))
-            worst = u;
+        if (!uuid_eq(node_id, &p->range->leader) &&
+            (!worst || is_worse_voter(p->analysis, node_id, worst)))
+            worst = node_id;
     }
     if (worst)
         balance_plan_drop(p, worst);
@@ -270,16 +285,16 @@ static void make_room_for_successor(struct balance_plan *p)
 
 /* The number of learners that cannot become voters, because their node is draining or currently
  * away. */
-static unsigned idle_learners(const struct balance_plan *p)
+static unsigned unusable_learner_count(const struct balance_plan *p)
 {
     unsigned n = 0;
     for (unsigned i = 0; i < p->learners; i++)
-        n += !balance_is_usable(p->s, &p->learner[i]);
+        n += !balance_is_usable(p->analysis, &p->learner[i]);
     return n;
 }
 
 /* Drops learners above `want`, but not `keep`. */
-static void learners_trim(struct balance_plan *p, unsigned want, const struct uuid *keep)
+static void drop_surplus_learners(struct balance_plan *p, unsigned want, const struct uuid *keep)
 {
     for (unsigned i = p->learners; i-- > 0 && p->learners > want;)
         if (!keep || !uuid_eq(&p->learner[i], keep))
@@ -287,55 +302,58 @@ static void learners_trim(struct balance_plan *p, unsigned want, const struct uu
 }
 
 /* With a learner on every node, a voter that is dropped stays as a learner. */
-static void learners_keep(struct balance_plan *p)
+static void keep_dropped_as_learners(struct balance_plan *p)
 {
-    for (unsigned i = 0; i < p->d->member_count; i++) {
-        const struct uuid *u = &p->d->member[i].node;
-        if (!balance_plan_has(p, u) && balance_is_usable(p->s, u) &&
+    for (unsigned i = 0; i < p->range->member_count; i++) {
+        const struct uuid *node_id = &p->range->member[i].node;
+        if (!balance_plan_has_member(p, node_id) && balance_is_usable(p->analysis, node_id) &&
             p->voters + p->learners < RANGE_MEMBER_MAX)
-            p->learner[p->learners++] = *u;
+            p->learner[p->learners++] = *node_id;
     }
 }
 
+/* Plans the next membership change of a range: replaces lost members, adjusts the numbers of voters
+ * and learners to the rule, and otherwise moves a vote for an even spread. */
 bool balance_replicas(const struct balance_analysis *s, const struct range_descriptor *d,
                       struct balance_step *out)
 {
-    struct balance_plan p, now;
-    int rule = s->v->rule.learner_count;
-    unsigned learners = rule < 0 ? RANGE_MEMBER_MAX : (unsigned)rule;
-    balance_plan_init(&now, s, d);
-    p = now;
-    unsigned dead = drop_lost(&p), want = wanted(&p, dead);
-    if (want == 1 && balance_is_removed(s, &d->leader))
-        want = 2; /* the leader itself and its successor */
+    struct balance_plan p, current;
+    int learner_rule = s->view->rule.learner_count;
+    unsigned want_learners = learner_rule < 0 ? RANGE_MEMBER_MAX : (unsigned)learner_rule;
+    balance_plan_init(&current, s, d);
+    p = current;
+    unsigned dead = drop_lost_members(&p), want_voters = target_voter_count(&p, dead);
+    if (want_voters == 1 && balance_is_removed(s, &d->leader))
+        want_voters = 2; /* the leader itself and its successor */
     make_room_for_successor(&p);
-    unsigned had = p.voters;
-    promote(&p, want);
-    if (p.voters < want) {
-        unsigned need = want - had; /* learners that could already become voters count too */
+    unsigned voters_kept = p.voters;
+    promote_learners(&p, want_voters);
+    if (p.voters < want_voters) {
+        /* learners that could already become voters count too */
+        unsigned need = want_voters - voters_kept;
         /* Not possible yet: first add learners. Lost voters stay until they are replaced. */
-        p = now;
+        p = current;
         for (unsigned i = p.learners; i-- > 0;)
             if (balance_is_lost(s, &p.learner[i]) || balance_is_removed(s, &p.learner[i]))
                 balance_plan_drop(&p, &p.learner[i]);
-        need += idle_learners(&p);
-        learners_add(&p, need > learners ? need : learners);
+        need += unusable_learner_count(&p);
+        add_learners(&p, need > want_learners ? need : want_learners);
         return balance_plan_step(&p, BALANCE_REPLICAS,
                                  "more voters are needed; new members start as learners", out);
     }
-    if (p.voters == want + 1 && balance_is_removed(s, &d->leader))
+    if (p.voters == want_voters + 1 && balance_is_removed(s, &d->leader))
         /* the leader will hand over and leave; all others are needed, even those on nodes that may
          * return */
         return false;
-    demote(&p, want);
-    if (rule < 0)
-        learners_keep(&p);
-    learners_add(&p, learners);
-    const struct balance_swap *w = swap_of(s, d);
-    learners_trim(&p, learners, w ? &w->to : NULL);
+    drop_surplus_voters(&p, want_voters);
+    if (learner_rule < 0)
+        keep_dropped_as_learners(&p);
+    add_learners(&p, want_learners);
+    const struct balance_vote_move *move = find_planned_move(s, d);
+    drop_surplus_learners(&p, want_learners, move ? &move->to : NULL);
     if (balance_plan_step(&p, BALANCE_REPLICAS,
                           dead ? "lost members are replaced" : "members adjusted to the rules",
                           out))
         return true;
-    return w && swap_do(s, w, out);
+    return move && vote_move_step(s, move, out);
 }

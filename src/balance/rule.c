@@ -12,8 +12,8 @@
 #define VOTERS_MAX 15
 
 struct reader {
-    struct str rest;
-    char *why;
+    struct str rest; /* the text that is not parsed yet */
+    char *why;       /* gets the error message */
 };
 
 enum field {
@@ -120,22 +120,23 @@ static int refuse(struct reader *c, const char *why)
     return BALANCE_RULE_E_BAD;
 }
 
-static void skip(struct reader *c)
+static void skip_space(struct reader *c)
 {
     while (c->rest.n && strchr(" \t\r\n", c->rest.p[0]))
         c->rest = str_view(c->rest.p + 1, c->rest.n - 1);
 }
 
-static bool take(struct reader *c, char what)
+/* Skips white space, then consumes the next character if it is the expected one. */
+static bool consume_char(struct reader *c, char expected)
 {
-    skip(c);
-    if (c->rest.n == 0 || c->rest.p[0] != what)
+    skip_space(c);
+    if (c->rest.n == 0 || c->rest.p[0] != expected)
         return false;
     c->rest = str_view(c->rest.p + 1, c->rest.n - 1);
     return true;
 }
 
-static bool take_word(struct reader *c, const char *word)
+static bool consume_word(struct reader *c, const char *word)
 {
     if (!str_has_prefix(c->rest, str_of(word)))
         return false;
@@ -143,23 +144,23 @@ static bool take_word(struct reader *c, const char *word)
     return true;
 }
 
-static bool take_name(struct reader *c, struct str *out)
+static bool parse_name(struct reader *c, struct str *out)
 {
     size_t n = 0;
-    if (!take(c, '"'))
+    if (!consume_char(c, '"'))
         return false;
     while (n < c->rest.n && c->rest.p[n] != '"' && c->rest.p[n] != '\\')
         n++;
     *out = str_view(c->rest.p, n);
     c->rest = str_view(c->rest.p + n, c->rest.n - n);
-    return take(c, '"');
+    return consume_char(c, '"');
 }
 
-static bool take_number(struct reader *c, int64_t *out)
+static bool parse_number(struct reader *c, int64_t *out)
 {
     uint64_t v = 0;
     size_t n = 0;
-    bool is_negative = take(c, '-');
+    bool is_negative = consume_char(c, '-');
     while (n < c->rest.n && c->rest.p[n] >= '0' && c->rest.p[n] <= '9')
         n++;
     if (!str_to_u64(str_view(c->rest.p, n), &v) || v > INT64_MAX)
@@ -180,15 +181,18 @@ static int refuse_bounds(struct reader *c, size_t i)
     return BALANCE_RULE_E_BAD;
 }
 
-static int take_rule(struct reader *c, enum balance_kind k, struct str name, struct balance_rule *r)
+/* Parses the value of the rule `name` of balancer k, checks its limits and stores it in *r. */
+static int parse_rule(struct reader *c, enum balance_kind k, struct str name,
+                      struct balance_rule *r)
 {
     int64_t v;
     size_t i = 0;
-    skip(c);
+    skip_space(c);
     if (str_eq(name, STR("disable"))) {
-        r->is_off[k] = take_word(c, "true");
-        return r->is_off[k] || take_word(c, "false") ? 0
-                                                     : refuse(c, "disable must be true or false");
+        r->is_off[k] = consume_word(c, "true");
+        return r->is_off[k] || consume_word(c, "false")
+                   ? 0
+                   : refuse(c, "disable must be true or false");
     }
     while (i < countof(rules) && (rules[i].kind != k || !str_eq(name, str_of(rules[i].name))))
         i++;
@@ -197,7 +201,7 @@ static int take_rule(struct reader *c, enum balance_kind k, struct str name, str
                  (int)(name.n < 64 ? name.n : 64), name.p);
         return BALANCE_RULE_E_BAD;
     }
-    if (!take_number(c, &v) || v < rules[i].min || v > rules[i].max)
+    if (!parse_number(c, &v) || v < rules[i].min || v > rules[i].max)
         return refuse_bounds(c, i);
     if (rules[i].field == VOTERS && v % 2 == 0)
         return refuse(c, "votersPerRange must be odd: with an even number, no more nodes may fail "
@@ -206,31 +210,32 @@ static int take_rule(struct reader *c, enum balance_kind k, struct str name, str
     return 0;
 }
 
+/* Parses a flat JSON object of rules into a copy of *r, so that an error changes nothing. */
 int balance_rule_put(struct balance_rule *r, enum balance_kind k, struct str text,
                      char out_why[BALANCE_RULE_WHY_MAX])
 {
     struct reader c = {text, out_why};
-    struct balance_rule fresh = *r;
+    struct balance_rule updated = *r;
     struct str name;
     out_why[0] = 0;
     if (text.n > BALANCE_RULE_TEXT_MAX)
         return refuse(&c, "the rules are too long");
-    if (!take(&c, '{'))
+    if (!consume_char(&c, '{'))
         return refuse(&c, "the rules must be a JSON object");
-    for (bool is_end = take(&c, '}'); !is_end;) {
-        if (!take_name(&c, &name) || !take(&c, ':'))
+    for (bool is_end = consume_char(&c, '}'); !is_end;) {
+        if (!parse_name(&c, &name) || !consume_char(&c, ':'))
             return refuse(&c, "the rules must be a JSON object of names and whole numbers");
-        int e = take_rule(&c, k, name, &fresh);
+        int e = parse_rule(&c, k, name, &updated);
         if (e)
             return e;
-        is_end = take(&c, '}');
-        if (!is_end && !take(&c, ','))
+        is_end = consume_char(&c, '}');
+        if (!is_end && !consume_char(&c, ','))
             return refuse(&c, "the rules must be a JSON object of names and whole numbers");
     }
-    skip(&c);
+    skip_space(&c);
     if (c.rest.n > 0)
         return refuse(&c, "there is unexpected text after the rules");
-    *r = fresh;
+    *r = updated;
     return 0;
 }
 

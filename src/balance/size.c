@@ -7,7 +7,7 @@
  * no further split is requested. */
 #include "balance/balance_priv.h"
 
-static bool is_calm(const struct balance_analysis *s, const struct range_descriptor *d)
+static bool are_members_healthy(const struct balance_analysis *s, const struct range_descriptor *d)
 {
     for (unsigned i = 0; i < d->member_count; i++)
         if (!d->member[i].is_current || !balance_is_live(s, &d->member[i].node))
@@ -15,14 +15,16 @@ static bool is_calm(const struct balance_analysis *s, const struct range_descrip
     return !d->is_joint;
 }
 
+/* Splits a range that exceeds the limit for its size, its command rate, or the receivers of one
+ * filter. */
 bool balance_split(const struct balance_analysis *s, const struct range_descriptor *d,
                    struct balance_step *out)
 {
-    const struct balance_rule *r = &s->v->rule;
+    const struct balance_rule *r = &s->view->rule;
     bool is_large = r->split_bytes > 0 && d->bytes > r->split_bytes;
     bool is_busy = r->split_rate > 0 && d->rate > r->split_rate;
-    bool is_crowded = r->split_fanout > 0 && d->fanout > r->split_fanout && d->has_hotspot;
-    if ((!is_large && !is_busy && !is_crowded) || !is_calm(s, d))
+    bool has_high_fanout = r->split_fanout > 0 && d->fanout > r->split_fanout && d->has_hotspot;
+    if ((!is_large && !is_busy && !has_high_fanout) || !are_members_healthy(s, d))
         return false;
     *out = (struct balance_step){.action = BALANCE_DO_SPLIT,
                                  .kind = BALANCE_SPLIT,
@@ -35,7 +37,7 @@ bool balance_split(const struct balance_analysis *s, const struct range_descript
     return true;
 }
 
-static bool is_same_members(const struct range_descriptor *a, const struct range_descriptor *b)
+static bool has_same_members(const struct range_descriptor *a, const struct range_descriptor *b)
 {
     for (unsigned i = 0; i < a->member_count; i++) {
         const struct range_member *m = balance_member_of(b, &a->member[i].node);
@@ -45,8 +47,10 @@ static bool is_same_members(const struct range_descriptor *a, const struct range
     return a->member_count == b->member_count;
 }
 
-static bool is_cold(const struct balance_rule *r, const struct range_descriptor *a,
-                    const struct range_descriptor *b)
+/* Tells whether both ranges together are within the merge limits, and at most half of the split
+ * limits, so that the result is not split again soon. */
+static bool fits_merge_limits(const struct balance_rule *r, const struct range_descriptor *a,
+                              const struct range_descriptor *b)
 {
     uint64_t bytes = a->bytes + b->bytes, rate = (uint64_t)a->rate + b->rate;
     if (r->split_bytes > 0 && bytes > r->split_bytes / 2)
@@ -63,21 +67,22 @@ static bool is_cold(const struct balance_rule *r, const struct range_descriptor 
 bool balance_merge(const struct balance_analysis *s, const struct range_descriptor *d,
                    struct balance_step *out)
 {
-    const struct balance_rule *r = &s->v->rule;
-    if (r->merge_bytes == 0 || d->bounds.is_open || !is_calm(s, d))
+    const struct balance_rule *r = &s->view->rule;
+    if (r->merge_bytes == 0 || d->bounds.is_open || !are_members_healthy(s, d))
         return false;
-    for (size_t i = 0; i < s->v->range_count; i++) {
-        const struct range_descriptor *o = &s->v->range[i];
-        if (o->id.epoch != d->id.epoch || o->bounds.start.n == 0 ||
-            !str_eq(o->bounds.start, d->bounds.end) || !uuid_eq(&o->leader, &d->leader) ||
-            !is_calm(s, o) || !is_same_members(d, o) || !is_cold(r, d, o))
+    for (size_t i = 0; i < s->view->range_count; i++) {
+        const struct range_descriptor *right = &s->view->range[i];
+        if (right->id.epoch != d->id.epoch || right->bounds.start.n == 0 ||
+            !str_eq(right->bounds.start, d->bounds.end) || !uuid_eq(&right->leader, &d->leader) ||
+            !are_members_healthy(s, right) || !has_same_members(d, right) ||
+            !fits_merge_limits(r, d, right))
             continue;
         *out = (struct balance_step){
             .action = BALANCE_DO_MERGE,
             .kind = BALANCE_MERGE,
             .id = d->id,
             .version = d->version,
-            .neighbour = o->id,
+            .neighbour = right->id,
             .why = "the range and its neighbour are small and have few commands"};
         return true;
     }
