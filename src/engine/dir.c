@@ -40,7 +40,7 @@ struct engine_dir {
     "; restore a copy of the directory. If other nodes have all data of this node, start it with " \
     "an empty directory instead"
 
-static void say(struct buf *why, const char *path, const char *what)
+static void explain(struct buf *why, const char *path, const char *what)
 {
     if (why != NULL)
         buf_printf(why, "%s: %s", path, what);
@@ -51,10 +51,11 @@ static int read_file(struct engine_dir *d, const char *name, struct buf *out)
     char path[PATH_BYTES];
     if (snprintf(path, sizeof path, "%s/%s", d->path, name) >= (int)sizeof path)
         return -ENAMETOOLONG;
-    return err_trace(engine_fs_slurp(d->fs, path, FILE_MAX, out));
+    return err_trace(engine_fs_read_file(d->fs, path, FILE_MAX, out));
 }
 
-/* 0, -ENOENT, -errno, or an outcome. */
+/* Checks the version in the file FORMAT. Returns 0, -errno (-ENOENT: no such file), or an
+ * outcome. */
 static int read_format(struct engine_dir *d, struct buf *why)
 {
     struct buf b = {0};
@@ -65,11 +66,11 @@ static int read_format(struct engine_dir *d, struct buf *why)
         bool is_ours = str_has_prefix(s, STR(FORMAT_TEXT)) && s.p[s.n - 1] == '\n';
         s = is_ours ? str_view(s.p + sizeof FORMAT_TEXT - 1, s.n - sizeof FORMAT_TEXT) : STR("");
         if (!is_ours || !str_to_u64(s, &v) || v == 0) {
-            say(why, d->path, "the file FORMAT is damaged" DAMAGED_HINT);
+            explain(why, d->path, "the file FORMAT is damaged" DAMAGED_HINT);
             r = ENGINE_DIR_E_DAMAGED;
         } else if (v > ENGINE_DIR_FORMAT) {
-            say(why, d->path,
-                "a newer version wrote the data; install that version or a later one");
+            explain(why, d->path,
+                    "a newer version wrote the data; install that version or a later one");
             r = ENGINE_DIR_E_NEWER;
         }
     }
@@ -89,12 +90,12 @@ static int read_node(struct engine_dir *d, struct buf *why)
     struct codec_cursor c = codec_cursor_of(buf_str(&b));
     uint32_t crc = codec_cursor_u32(&c);
     uint8_t kind, version;
-    bool is_sound = !c.bad && crc == crc_update(0, c.p, codec_cursor_left(&c));
+    bool is_valid = !c.bad && crc == crc_update(0, c.p, codec_cursor_left(&c));
     codec_record_head(&c, &kind, &version);
-    is_sound = is_sound && !c.bad && kind == KIND_NODE;
+    is_valid = is_valid && !c.bad && kind == KIND_NODE;
     mem_free((void *)(uintptr_t)d->cluster.p);
     d->cluster = (struct str){0};
-    for (struct codec_field f; is_sound && codec_record_next(&c, &f);) {
+    for (struct codec_field f; is_valid && codec_record_next(&c, &f);) {
         if (f.tag == TAG_NODE && f.is_bytes)
             (void)uuid_of_bytes(f.bytes, &d->node);
         else if (f.tag == TAG_CLUSTER && f.bytes.n > 0 && d->cluster.p == NULL)
@@ -102,8 +103,8 @@ static int read_node(struct engine_dir *d, struct buf *why)
         else if (f.tag == TAG_EPOCH && !f.is_bytes)
             d->epoch = f.u64;
     }
-    if (!is_sound || c.bad || uuid_is_zero(&d->node)) {
-        say(why, d->path, "the file NODE is damaged" DAMAGED_HINT);
+    if (!is_valid || c.bad || uuid_is_zero(&d->node)) {
+        explain(why, d->path, "the file NODE is damaged" DAMAGED_HINT);
         r = ENGINE_DIR_E_DAMAGED;
     }
     buf_deinit(&b);
@@ -127,10 +128,10 @@ static int write_node(struct engine_dir *d)
 }
 
 /* Old data that bilrost-setup put aside.  They stay in the directory if it is a disk of its own. */
-#define ASIDE "before-"
+#define OLD_DATA_PREFIX "before-"
 
-/* Checks that a directory without FORMAT may be used: it may contain only old data that were put aside,
- * and files that an interrupted creation leaves behind. */
+/* Checks that a directory without FORMAT may be used. It may contain only old data that were put
+ * aside, and files left by an interrupted creation. */
 static int check_empty(struct engine_dir *d, struct buf *why)
 {
     static const char *const allowed[] = {"LOCK", "NODE", "NODE.new", "FORMAT.new", "lost+found"};
@@ -139,11 +140,12 @@ static int check_empty(struct engine_dir *d, struct buf *why)
     for (size_t at = 0; r == 0 && at < names.n;) {
         const char *name = (const char *)names.p + at;
         at += strlen(name) + 1;
-        bool is_allowed = strncmp(name, ASIDE, sizeof ASIDE - 1) == 0;
+        bool is_allowed = strncmp(name, OLD_DATA_PREFIX, sizeof OLD_DATA_PREFIX - 1) == 0;
         for (size_t i = 0; i < countof(allowed); i++)
             is_allowed = is_allowed || strcmp(name, allowed[i]) == 0;
         if (!is_allowed) {
-            say(why, d->path,
+            explain(
+                why, d->path,
                 "the directory is not empty and is no data directory of Bilrost; choose or create "
                 "an empty one");
             r = ENGINE_DIR_E_STRANGE;
@@ -153,7 +155,7 @@ static int check_empty(struct engine_dir *d, struct buf *why)
     return r;
 }
 
-static int take_lock(struct engine_dir *d, struct buf *why)
+static int lock_dir(struct engine_dir *d, struct buf *why)
 {
     char path[PATH_BYTES];
     if (snprintf(path, sizeof path, "%s/LOCK", d->path) >= (int)sizeof path)
@@ -165,13 +167,14 @@ static int take_lock(struct engine_dir *d, struct buf *why)
     }
     r = d->fs.ops->lock(d->lock);
     if (r == -EWOULDBLOCK) {
-        say(why, d->path, "another process is using it");
+        explain(why, d->path, "another process is using it");
         r = ENGINE_DIR_E_LOCKED;
     }
     return r;
 }
 
-static int make(struct engine_dir *d, const struct engine_dir_conf *conf)
+/* Writes NODE and then FORMAT, which marks the directory as complete. */
+static int init_new_dir(struct engine_dir *d, const struct engine_dir_conf *conf)
 {
     d->node = uuid_is_zero(&conf->node) ? uuid_from_random(conf->random) : conf->node;
     d->cluster = conf->cluster.n > 0 ? str_dup(conf->cluster) : (struct str){0};
@@ -185,17 +188,17 @@ static int make(struct engine_dir *d, const struct engine_dir_conf *conf)
 }
 
 /* Reads NODE and checks that node id and cluster name are the expected ones. */
-static int read_owner(struct engine_dir *d, const struct engine_dir_conf *conf, struct buf *why)
+static int check_owner(struct engine_dir *d, const struct engine_dir_conf *conf, struct buf *why)
 {
     int r = read_node(d, why);
     if (r == -ENOENT) {
-        say(why, d->path, "the file NODE is missing" DAMAGED_HINT);
+        explain(why, d->path, "the file NODE is missing" DAMAGED_HINT);
         return ENGINE_DIR_E_DAMAGED;
     }
     if (r != 0)
         return r;
     if (!uuid_is_zero(&conf->node) && !uuid_eq(&conf->node, &d->node)) {
-        say(why, d->path, "the data belong to another node; each node needs its own directory");
+        explain(why, d->path, "the data belong to another node; each node needs its own directory");
         return ENGINE_DIR_E_FOREIGN;
     }
     if (conf->cluster.n > 0 && d->cluster.n > 0 && !str_eq(conf->cluster, d->cluster)) {
@@ -209,9 +212,11 @@ static int read_owner(struct engine_dir *d, const struct engine_dir_conf *conf, 
     return 0;
 }
 
-static int enter(struct engine_dir *d, const struct engine_dir_conf *conf, struct buf *why)
+/* For an existing directory: checks its owner and stores a higher epoch. */
+static int start_next_epoch(struct engine_dir *d, const struct engine_dir_conf *conf,
+                            struct buf *why)
 {
-    int r = read_owner(d, conf, why);
+    int r = check_owner(d, conf, why);
     if (r != 0)
         return r;
     if (conf->cluster.n > 0 && d->cluster.n == 0)
@@ -224,7 +229,7 @@ static int enter(struct engine_dir *d, const struct engine_dir_conf *conf, struc
 
 /* Gives the space of RESERVE back if the disk is full.  Otherwise a node that was killed could not
  * start: it must write its new epoch, and LevelDB new files. */
-static void reserve_use(struct engine_dir *d, const struct engine_dir_conf *conf)
+static void release_reserve_if_full(struct engine_dir *d, const struct engine_dir_conf *conf)
 {
     char path[PATH_BYTES];
     int64_t space = d->fs.ops->space(d->fs.arg, d->path);
@@ -239,8 +244,9 @@ static void reserve_use(struct engine_dir *d, const struct engine_dir_conf *conf
              d->path);
 }
 
-/* Creates RESERVE if there is enough space.  Nothing depends on it. */
-static void reserve_make(struct engine_dir *d, uint64_t size)
+/* Creates the file RESERVE, which holds disk space for a start on a full disk. Does nothing when
+ * space is short, and ignores failures. */
+static void create_reserve(struct engine_dir *d, uint64_t size)
 {
     char path[PATH_BYTES];
     struct engine_file *f;
@@ -263,14 +269,14 @@ static int open_dir(struct engine_dir *d, const struct engine_dir_conf *conf, st
     if (is_new)
         r = check_empty(d, why);
     if (r == 0)
-        r = take_lock(d, why);
+        r = lock_dir(d, why);
     if (r != 0)
         return r;
     if (!is_new)
-        reserve_use(d, conf);
-    r = is_new ? make(d, conf) : enter(d, conf, why);
+        release_reserve_if_full(d, conf);
+    r = is_new ? init_new_dir(d, conf) : start_next_epoch(d, conf, why);
     if (r == 0)
-        reserve_make(d, conf->reserve_bytes);
+        create_reserve(d, conf->reserve_bytes);
     return r;
 }
 
@@ -292,6 +298,7 @@ int engine_dir_open(const struct engine_dir_conf *conf, struct engine_dir **out,
     return 0;
 }
 
+/* Opens and locks an existing directory without starting a new epoch. */
 int engine_dir_peek(struct engine_fs fs, const char *path, struct engine_dir **out,
                     struct buf *out_why)
 {
@@ -300,7 +307,7 @@ int engine_dir_peek(struct engine_fs fs, const char *path, struct engine_dir **o
     d->path = mem_dup(path, strlen(path));
     int r = read_format(d, out_why);
     if (r == 0)
-        r = take_lock(d, out_why);
+        r = lock_dir(d, out_why);
     if (r == 0)
         r = read_node(d, out_why);
     if (r != 0) {
@@ -334,7 +341,7 @@ int engine_dir_try(const struct engine_dir_conf *conf, struct buf *out_why)
     if (r == -ENOENT)
         r = check_empty(d, out_why);
     else if (r == 0)
-        r = read_owner(d, conf, out_why);
+        r = check_owner(d, conf, out_why);
     engine_dir_close(d);
     return r;
 }

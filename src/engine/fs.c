@@ -10,7 +10,7 @@
 
 #define PATH_BYTES 4096 /* longer paths are refused */
 
-int engine_fs_slurp(struct engine_fs fs, const char *path, size_t max, struct buf *out)
+int engine_fs_read_file(struct engine_fs fs, const char *path, size_t max, struct buf *out)
 {
     struct engine_file *f;
     int r = fs.ops->open(fs.arg, path, ENGINE_FS_READ, &f);
@@ -50,6 +50,7 @@ int engine_fs_replace(struct engine_fs fs, const char *dir, const char *name, st
     return err_trace(r);
 }
 
+/* Creates the directory, then syncs its parent to make the new name durable. */
 int engine_fs_mkdir(struct engine_fs fs, const char *path)
 {
     char parent[PATH_BYTES];

@@ -62,7 +62,8 @@ struct engine_fs {
 struct engine_fs engine_fs_posix(void);
 
 /* Appends a whole file to out. Returns 0 or -errno; -EFBIG when the file is larger than max. */
-must_use int engine_fs_slurp(struct engine_fs fs, const char *path, size_t max, struct buf *out);
+must_use int engine_fs_read_file(struct engine_fs fs, const char *path, size_t max,
+                                 struct buf *out);
 
 /* Replaces a file atomically: after a crash it has the whole old or the whole new content. Writes a
  * temporary file, then calls fdatasync, rename and dirsync. */

@@ -114,7 +114,8 @@ static int64_t posix_size(struct engine_file *f)
     return fstat(f->fd, &st) < 0 ? err_trace(-errno) : st.st_size;
 }
 
-/* Allocated space without data is a hole, or an unwritten extent, which lseek reports as a hole. */
+/* Returns the end of the last data in the file. lseek reports space that was allocated but never
+ * written as a hole. */
 static int64_t posix_written(struct engine_file *f)
 {
     off_t size = lseek(f->fd, 0, SEEK_END), end = 0;

@@ -71,7 +71,7 @@ bool log_part(const std::string &log, size_t at, size_t *out_len, unsigned *out_
     return ((real >> 15) | (real << 17)) + LOG_MASK == crc;
 }
 
-/* The size of the complete records at the begin of a log file. */
+/* The size of the complete records at the start of a log file. */
 size_t log_prefix(const std::string &log)
 {
     size_t at = 0, whole = 0, n = 0;
@@ -108,7 +108,7 @@ bool is_sound_behind(const std::string &log, size_t whole)
 Status read_file(struct engine_fs fs, const std::string &path, std::string *out)
 {
     struct buf b = {};
-    int r = engine_fs_slurp(fs, path.c_str(), SLURP_MAX, &b);
+    int r = engine_fs_read_file(fs, path.c_str(), SLURP_MAX, &b);
     out->assign(reinterpret_cast<const char *>(b.p), b.n);
     buf_deinit(&b);
     return engine_level_status(path, r);

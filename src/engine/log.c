@@ -115,6 +115,8 @@ int engine_log_verify(const struct engine_log_conf *conf,
     return r;
 }
 
+/* Returns 0 when the log accepts new proposals, or the reason why not: full disk, long queue, or
+ * disk error. */
 int engine_log_admit(const struct engine_log *log)
 {
     int state = atomic_load_explicit(&log->state, memory_order_relaxed);
@@ -178,7 +180,7 @@ uint64_t *engine_log_groups(struct engine_log *log, size_t *out_count)
 
 /* Checks that the group has an entry at `index`. Returns 0 or the outcome that describes why
  * not. */
-static int locate(const struct engine_group *g, uint64_t index)
+static int check_index(const struct engine_group *g, uint64_t index)
 {
     if (g == NULL)
         return ENGINE_LOG_E_NONE;
@@ -193,7 +195,7 @@ int engine_log_term(struct engine_log *log, uint64_t group, uint64_t index, uint
 {
     pthread_mutex_lock(&log->index_mutex);
     const struct engine_group *g = engine_index_find(log, group);
-    int r = locate(g, index);
+    int r = check_index(g, index);
     if (r == 0) {
         *out = engine_group_slot(g, index)->term;
     } else if (r == ENGINE_LOG_E_GONE && index == g->floor_index) {
@@ -205,7 +207,7 @@ int engine_log_term(struct engine_log *log, uint64_t group, uint64_t index, uint
 }
 
 /* One entry that a reader will copy, either from a cached chunk or from a pinned segment. */
-struct pick {
+struct pinned_entry {
     struct engine_slot slot;
     struct engine_chunk *chunk;
     struct engine_file *f;
@@ -213,11 +215,11 @@ struct pick {
 
 /* Finds the entries of a read and keeps their memory or segment files in use until the read
  * ends. */
-static int pick_all(struct engine_log *log, const struct engine_log_want *want, struct pick *pick,
-                    size_t *out_count)
+static int pin_entries(struct engine_log *log, const struct engine_log_want *want,
+                       struct pinned_entry *pinned, size_t *out_count)
 {
     const struct engine_group *g = engine_index_find(log, want->group);
-    int r = locate(g, want->from);
+    int r = check_index(g, want->from);
     size_t n = 0, bytes = 0;
     for (uint64_t i = want->from;
          r == 0 && i <= g->last && n < want->count_max && n < READ_COUNT_MAX; i++) {
@@ -230,8 +232,8 @@ static int pick_all(struct engine_log *log, const struct engine_log_want *want, 
             r = n == 0 ? ENGINE_LOG_E_DISK : 0;
             break;
         }
-        pick[n++] =
-            (struct pick){*s, c, c == NULL ? engine_index_segment(log, s->segment)->f : NULL};
+        pinned[n++] = (struct pinned_entry){
+            *s, c, c == NULL ? engine_index_segment(log, s->segment)->f : NULL};
         if (c != NULL)
             atomic_fetch_add_explicit(&c->refs, 1, memory_order_relaxed);
         else
@@ -241,7 +243,9 @@ static int pick_all(struct engine_log *log, const struct engine_log_want *want, 
     return r;
 }
 
-static int copy(struct engine_log *log, const struct pick *p, uint8_t *to)
+/* Copies the data of an entry from the cache, or reads it from its segment and verifies its
+ * checksum. */
+static int copy_entry(struct engine_log *log, const struct pinned_entry *p, uint8_t *to)
 {
     uint32_t len = engine_slot_len(&p->slot);
     if (p->chunk != NULL) {
@@ -254,40 +258,42 @@ static int copy(struct engine_log *log, const struct pick *p, uint8_t *to)
     return crc_update(0, to, len) == p->slot.crc ? 0 : ENGINE_LOG_E_DAMAGED;
 }
 
-static void release_picks(struct engine_log *log, const struct pick *pick, size_t n)
+static void unpin_entries(struct engine_log *log, const struct pinned_entry *pinned, size_t n)
 {
     pthread_mutex_lock(&log->index_mutex);
     for (size_t i = 0; i < n; i++)
-        if (pick[i].chunk == NULL)
-            engine_index_segment(log, pick[i].slot.segment)->pins--;
+        if (pinned[i].chunk == NULL)
+            engine_index_segment(log, pinned[i].slot.segment)->pins--;
     pthread_mutex_unlock(&log->index_mutex);
     for (size_t i = 0; i < n; i++)
-        engine_chunk_unref(pick[i].chunk);
+        engine_chunk_unref(pinned[i].chunk);
 }
 
+/* Pins the entries under index_mutex and copies them without it, so that a disk read does not block
+ * the writer. */
 int engine_log_read(struct engine_log *log, const struct engine_log_want *want, struct buf *bytes,
                     struct engine_log_entry *entry, size_t *out_count)
 {
     size_t n = want->count_max < READ_COUNT_MAX ? want->count_max : READ_COUNT_MAX;
-    struct pick *pick = mem_alloc((n + 1) * sizeof *pick);
+    struct pinned_entry *pinned = mem_alloc((n + 1) * sizeof *pinned);
     pthread_mutex_lock(&log->index_mutex);
-    int r = pick_all(log, want, pick, &n);
+    int r = pin_entries(log, want, pinned, &n);
     pthread_mutex_unlock(&log->index_mutex);
     size_t total = 0, begin = bytes->n;
     for (size_t i = 0; i < n; i++)
-        total += engine_slot_len(&pick[i].slot);
+        total += engine_slot_len(&pinned[i].slot);
     /* reserved at once, so that the pointers in entry[] stay valid */
     (void)buf_reserve(bytes, total + 1);
     for (size_t i = 0; r == 0 && i < n; i++) {
         uint8_t *to = bytes->p + bytes->n;
-        r = copy(log, &pick[i], to);
+        r = copy_entry(log, &pinned[i], to);
         entry[i] =
-            (struct engine_log_entry){pick[i].slot.term, (uint8_t)(pick[i].slot.kind_len >> 28),
-                                      str_view(to, engine_slot_len(&pick[i].slot))};
-        bytes->n += engine_slot_len(&pick[i].slot);
+            (struct engine_log_entry){pinned[i].slot.term, (uint8_t)(pinned[i].slot.kind_len >> 28),
+                                      str_view(to, engine_slot_len(&pinned[i].slot))};
+        bytes->n += engine_slot_len(&pinned[i].slot);
     }
-    release_picks(log, pick, n);
-    mem_free(pick);
+    unpin_entries(log, pinned, n);
+    mem_free(pinned);
     *out_count = r == 0 ? n : 0;
     bytes->n = r == 0 ? bytes->n : begin;
     return r;

@@ -40,7 +40,7 @@ enum engine_log_outcome {
      * peers. */
     ENGINE_LOG_E_DAMAGED,
     ENGINE_LOG_E_NEWER,   /* a newer version of the format wrote it */
-    ENGINE_LOG_E_FOREIGN, /* The completion of a batch. */
+    ENGINE_LOG_E_FOREIGN, /* a segment belongs to another node */
 };
 
 /* The completion of a batch. */
@@ -90,6 +90,7 @@ struct engine_log_entry {
     struct str data;
 };
 
+/* The hard state of Raft. */
 struct engine_log_hard {
     uint64_t term;
     uint64_t commit;
@@ -175,15 +176,16 @@ uint64_t *engine_log_groups(struct engine_log *log, size_t *out_count) must_use;
  * Never reads the disk. */
 must_use int engine_log_term(struct engine_log *log, uint64_t group, uint64_t index, uint64_t *out);
 
-/* Reads entries from index `from`: at least one, and more while count_max and bytes_max (of data)
- * allow. Appends the data to bytes and fills entry[]. entry[i].data points into bytes and is valid
- * until bytes changes. Returns 0 and *out_count, or _NONE, _GONE, _BEYOND, _DAMAGED, -errno; with
- * may_wait false also _DISK. */
 struct engine_log_want {
     uint64_t group, from;
     size_t count_max, bytes_max;
     bool may_wait; /* the calling thread may block on the disk */
 };
+
+/* Reads entries from index `from`: at least one, and more while count_max and bytes_max (of data)
+ * allow. Appends the data to bytes and fills entry[]. entry[i].data points into bytes and is valid
+ * until bytes changes. Returns 0 and *out_count, or _NONE, _GONE, _BEYOND, _DAMAGED, -errno; with
+ * may_wait false also _DISK. */
 must_use int engine_log_read(struct engine_log *log, const struct engine_log_want *want,
                              struct buf *bytes, struct engine_log_entry *entry, size_t *out_count);
 

@@ -1,7 +1,7 @@
 /* Keeps the most recent batches in memory for readers.
  * SPDX-License-Identifier: Apache-2.0
  *
- * A chunk is the body of one written batch, with its place in the log. Chunks are ordered by place;
+ * A chunk is the body of one written batch, with its location, by which the chunks are ordered;
  * above the size limit, the oldest are removed. A reader that copies from a chunk holds a reference
  * to it. Everything else happens under index_mutex. */
 #include "base/mem.h"
@@ -15,7 +15,7 @@ void engine_chunk_unref(struct engine_chunk *c)
     mem_free(c);
 }
 
-static void pop(struct engine_log *log)
+static void evict_oldest(struct engine_log *log)
 {
     struct engine_chunk *c = log->chunk[log->chunk_head++];
     log->chunk_count--;
@@ -23,6 +23,7 @@ static void pop(struct engine_log *log)
     engine_chunk_unref(c);
 }
 
+/* Caches a batch that was written at offset `at` of the segment. Takes the memory of `body`. */
 void engine_cache_push(struct engine_log *log, uint32_t segment, uint32_t at, struct buf *body)
 {
     struct engine_chunk *c = mem_new(sizeof *c);
@@ -38,9 +39,10 @@ void engine_cache_push(struct engine_log *log, uint32_t segment, uint32_t at, st
     log->chunk[log->chunk_head + log->chunk_count++] = c;
     log->cache_bytes += c->body.cap;
     while (log->cache_bytes > log->conf.cache_bytes)
-        pop(log);
+        evict_oldest(log);
 }
 
+/* Returns the cached batch that contains offset `at` of the segment, or NULL. */
 struct engine_chunk *engine_cache_find(const struct engine_log *log, uint32_t segment, uint32_t at)
 {
     size_t lo = log->chunk_head, hi = log->chunk_head + log->chunk_count;
@@ -61,7 +63,7 @@ struct engine_chunk *engine_cache_find(const struct engine_log *log, uint32_t se
 void engine_cache_deinit(struct engine_log *log)
 {
     while (log->chunk_count > 0)
-        pop(log);
+        evict_oldest(log);
     log->chunk = mem_free(log->chunk);
     log->chunk_head = log->chunk_cap = 0;
 }

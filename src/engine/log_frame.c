@@ -48,6 +48,7 @@ void engine_segment_head_encode(const struct engine_segment_head *h, uint8_t out
     memcpy(out + SEGMENT_HEAD_COPY, out, SEGMENT_HEAD_COPY);
 }
 
+/* The head is stored twice; the first copy with a valid checksum counts. */
 int engine_segment_head_decode(const uint8_t in[SEGMENT_HEAD], struct engine_segment_head *out)
 {
     for (const uint8_t *p = in; p < in + SEGMENT_HEAD; p += SEGMENT_HEAD_COPY) {
@@ -64,6 +65,8 @@ int engine_segment_head_decode(const uint8_t in[SEGMENT_HEAD], struct engine_seg
     return -EBADMSG;
 }
 
+/* The start value for the checksums of a segment. It depends on node, number and salt, so old
+ * frames in a reused file are invalid. */
 uint32_t engine_segment_seed(const struct engine_segment_head *h)
 {
     uint8_t b[32];
@@ -80,27 +83,30 @@ static uint32_t record_seed(uint32_t seed, uint64_t number)
     return crc_update(seed, b, sizeof b);
 }
 
+/* Writes the head of a frame and its table (group, length and checksum of each record). The records
+ * themselves follow on disk. */
 void engine_frame_encode(uint32_t seed, uint64_t number, uint64_t synced,
                          const struct engine_frame_record *rec, size_t count, uint8_t *out)
 {
-    uint32_t start = record_seed(seed, number);
-    uint64_t body = 0;
+    uint32_t crc_seed = record_seed(seed, number);
+    uint64_t body_len = 0;
     for (size_t i = 0; i < count; i++) {
-        uint8_t *t = out + FRAME_HEAD + i * FRAME_RECORD;
-        store64(t, rec[i].group);
-        store32(t + 8, rec[i].len);
-        store32(t + 12, crc_update(start, rec[i].p, rec[i].len));
-        body += rec[i].len;
+        uint8_t *table_row = out + FRAME_HEAD + i * FRAME_RECORD;
+        store64(table_row, rec[i].group);
+        store32(table_row + 8, rec[i].len);
+        store32(table_row + 12, crc_update(crc_seed, rec[i].p, rec[i].len));
+        body_len += rec[i].len;
     }
-    must(body <= UINT32_MAX && count <= UINT32_MAX);
+    must(body_len <= UINT32_MAX && count <= UINT32_MAX);
     store32(out, FRAME_MAGIC);
     store64(out + 8, number);
     store64(out + 16, synced);
-    store32(out + 24, (uint32_t)body);
+    store32(out + 24, (uint32_t)body_len);
     store32(out + 28, (uint32_t)count);
     store32(out + 4, crc_update(seed, out + 8, FRAME_HEAD - 8 + count * FRAME_RECORD));
 }
 
+/* Checks the head and the table of a frame. engine_frame_record checks the records. */
 int engine_frame_decode(const uint8_t *p, size_t n, uint32_t seed, struct engine_frame *out)
 {
     if (n < FRAME_HEAD || load32(p) != FRAME_MAGIC)
@@ -123,6 +129,8 @@ int engine_frame_decode(const uint8_t *p, size_t n, uint32_t seed, struct engine
     return sum == out->body_len ? 0 : -EBADMSG;
 }
 
+/* Returns group and payload of record i, and whether its checksum matches. *at carries the offset
+ * of the record from one call to the next. */
 bool engine_frame_record(const struct engine_frame *f, const uint8_t *frame, uint32_t i, size_t *at,
                          uint64_t *out_group, struct str *out_payload)
 {
@@ -142,7 +150,7 @@ uint64_t engine_frame_len(const uint8_t p[FRAME_HEAD])
     return FRAME_HEAD + (uint64_t)load32(p + 28) * FRAME_RECORD + load32(p + 24);
 }
 
-size_t engine_frame_find(const uint8_t *p, size_t n)
+size_t engine_frame_find_magic(const uint8_t *p, size_t n)
 {
     uint8_t magic[4];
     store32(magic, FRAME_MAGIC);
@@ -242,12 +250,12 @@ int engine_record_decode(struct str payload, struct engine_record *out)
     return bad ? -EBADMSG : 0;
 }
 
-struct engine_record_walk engine_record_walk(const struct engine_record *r)
+struct engine_record_iter engine_record_iter(const struct engine_record *r)
 {
-    return (struct engine_record_walk){.c = r->entries};
+    return (struct engine_record_iter){.c = r->entries};
 }
 
-bool engine_record_entry(struct engine_record_walk *w, struct engine_log_entry *out)
+bool engine_record_next_entry(struct engine_record_iter *w, struct engine_log_entry *out)
 {
     for (struct codec_field f; codec_record_next(&w->c, &f);) {
         if (f.tag == TAG_ENTRY_TERM && !f.is_bytes) {
@@ -262,25 +270,27 @@ bool engine_record_entry(struct engine_record_walk *w, struct engine_log_entry *
     return false;
 }
 
-void engine_record_entries(struct buf *b, enum record_kind kind, uint64_t first,
-                           const struct engine_log_entry *entry, size_t count)
+/* Encodes consecutive entries. Term and kind are written only where they change. */
+void engine_record_encode_entries(struct buf *b, enum record_kind kind, uint64_t first,
+                                  const struct engine_log_entry *entry, size_t count)
 {
     codec_record_begin(b, (uint8_t)kind, 1);
     codec_record_u64(b, TAG_INDEX, first);
     uint64_t term = 0;
-    uint8_t what = 0;
+    uint8_t entry_kind = 0;
     for (size_t i = 0; i < count; i++) {
         must(entry[i].kind <= ENGINE_LOG_KIND_MAX);
         must(entry[i].data.n <= ENGINE_LOG_ENTRY_MAX);
         if (entry[i].term != term)
             codec_record_u64(b, TAG_ENTRY_TERM, term = entry[i].term);
-        if (entry[i].kind != what)
-            codec_record_u64(b, TAG_ENTRY_KIND, what = entry[i].kind);
+        if (entry[i].kind != entry_kind)
+            codec_record_u64(b, TAG_ENTRY_KIND, entry_kind = entry[i].kind);
         codec_record_bytes(b, TAG_ENTRY, entry[i].data);
     }
 }
 
-bool engine_record_group_list_next(struct engine_record_walk *w, struct engine_listed_group *out)
+/* Reads the next group of a group list. False at the end, or when its indexes are invalid. */
+bool engine_record_group_list_next(struct engine_record_iter *w, struct engine_listed_group *out)
 {
     *out = (struct engine_listed_group){0};
     for (struct codec_field f; codec_record_next(&w->c, &f);) {
@@ -289,7 +299,7 @@ bool engine_record_group_list_next(struct engine_record_walk *w, struct engine_l
         if (f.tag == TAG_LISTED_GROUP)
             out->group = f.u64;
         else if (f.tag == TAG_LISTED_HAS)
-            out->has = f.u64;
+            out->flags = f.u64;
         else if (f.tag == TAG_LISTED_FLOOR)
             out->floor = f.u64;
         else if (f.tag == TAG_LISTED_LAST)
@@ -305,13 +315,14 @@ bool engine_record_group_list_next(struct engine_record_walk *w, struct engine_l
 void engine_record_group_list_put(struct buf *b, const struct engine_listed_group *r)
 {
     codec_record_u64(b, TAG_LISTED_GROUP, r->group);
-    codec_record_u64(b, TAG_LISTED_HAS, r->has);
+    codec_record_u64(b, TAG_LISTED_HAS, r->flags);
     codec_record_u64(b, TAG_LISTED_FLOOR, r->floor);
     codec_record_u64(b, TAG_LISTED_LAST, r->last);
     codec_record_u64(b, TAG_LISTED_FRAME, r->frame);
 }
 
-void engine_record_group(struct buf *b, const struct engine_record *r)
+/* Encodes a record without entries. Fields that are zero or empty are omitted. */
+void engine_record_encode(struct buf *b, const struct engine_record *r)
 {
     codec_record_begin(b, (uint8_t)r->kind, 1);
     if (r->meta.n > 0)

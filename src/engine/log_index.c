@@ -1,4 +1,4 @@
-/* The index of the log: for each group its state, and 24 bytes for the place of each entry.
+/* The index of the log: for each group its state, and 24 bytes for the location of each entry.
  * SPDX-License-Identifier: Apache-2.0
  *
  * engine_index_apply handles a record both after it was written and when recovery reads it. During
@@ -20,7 +20,7 @@
 
 #define ENTRY_COST 8u                /* approximate size of an entry on disk without its data */
 #define HOLE_MAX (UINT64_C(1) << 23) /* limits the memory that a manipulated file can allocate */
-#define SLOT_SHRINK 1024u            /*  */
+#define SLOT_SHRINK 1024u            /* a smaller array of slots is never shrunk */
 
 static bool group_eq(const void *item, const void *key)
 {
@@ -82,6 +82,7 @@ static void slot_clear(struct engine_log *log, struct engine_group *g, struct en
     s->segment = 0;
 }
 
+/* Points a slot to a new location of its entry, and updates the live bytes of both segments. */
 static void slot_set(struct engine_log *log, struct engine_group *g, struct engine_slot *s,
                      const struct engine_slot *to)
 {
@@ -93,7 +94,7 @@ static void slot_set(struct engine_log *log, struct engine_group *g, struct engi
 }
 
 /* Removes the entries at and after `from`. */
-static void slots_cut(struct engine_log *log, struct engine_group *g, uint64_t from)
+static void slots_truncate(struct engine_log *log, struct engine_group *g, uint64_t from)
 {
     while (g->count > 0 && g->base + g->count > from) {
         slot_clear(log, g, &g->slot[g->head + g->count - 1]);
@@ -104,7 +105,7 @@ static void slots_cut(struct engine_log *log, struct engine_group *g, uint64_t f
 }
 
 /* Removes the entries up to and including `to`. */
-static void slots_drop(struct engine_log *log, struct engine_group *g, uint64_t to)
+static void slots_compact(struct engine_log *log, struct engine_group *g, uint64_t to)
 {
     while (g->count > 0 && g->base <= to) {
         slot_clear(log, g, &g->slot[g->head]);
@@ -124,7 +125,7 @@ static void slots_drop(struct engine_log *log, struct engine_group *g, uint64_t 
 
 /* Returns the slot of an index. Creates it when it is missing, with empty slots up to the existing
  * ones. NULL: too many empty slots. */
-static struct engine_slot *slot_make(struct engine_group *g, uint64_t index)
+static struct engine_slot *slot_ensure(struct engine_group *g, uint64_t index)
 {
     if (g->count == 0)
         g->base = index;
@@ -148,6 +149,8 @@ static struct engine_slot *slot_make(struct engine_group *g, uint64_t index)
 
 /* -- Pieces */
 
+/* Records that a piece of the group (meta, hard state or floor) is now stored in this segment. Its
+ * older copy no longer counts as live. */
 static void piece_set(struct engine_log *log, struct engine_group *g, int which, uint32_t segment,
                       size_t bytes)
 {
@@ -164,7 +167,7 @@ static void pieces_clear(struct engine_log *log, struct engine_group *g)
     }
 }
 
-static void str_set(struct str *s, struct str to)
+static void str_replace(struct str *s, struct str to)
 {
     mem_free((void *)(uintptr_t)s->p);
     *s = to.n > 0 ? str_dup(to) : (struct str){0};
@@ -183,7 +186,7 @@ static struct engine_group *group_new(struct engine_log *log, uint64_t id)
 
 static void group_free(struct engine_log *log, struct engine_group *g)
 {
-    slots_cut(log, g, 0);
+    slots_truncate(log, g, 0);
     pieces_clear(log, g);
     map_del(&log->group, hash_u64(g->id), g);
     mem_free((void *)(uintptr_t)g->meta.p);
@@ -192,13 +195,14 @@ static void group_free(struct engine_log *log, struct engine_group *g)
     mem_free(g);
 }
 
-void engine_index_damage(struct engine_log *log, uint64_t group)
+/* Marks a group as damaged and forgets its entries. Creates the group if it is unknown. */
+void engine_index_mark_damaged(struct engine_log *log, uint64_t group)
 {
     struct engine_group *g = engine_index_find(log, group);
     if (g == NULL)
         g = group_new(log, group);
     g->is_damaged = true;
-    slots_cut(log, g, 0);
+    slots_truncate(log, g, 0);
     g->base = g->floor_index + 1;
     g->last = g->floor_index;
 }
@@ -215,14 +219,16 @@ void engine_index_deinit(struct engine_log *log)
     map_deinit(&log->group);
 }
 
+/* Compacts the group: the index and term of the record become its floor, the last compacted
+ * entry. */
 static void floor_set(struct engine_log *log, struct engine_group *g, const struct engine_record *r)
 {
-    slots_drop(log, g, r->index);
+    slots_compact(log, g, r->index);
     g->floor_index = r->index;
     g->floor_term = r->term;
-    str_set(&g->config, r->config);
+    str_replace(&g->config, r->config);
     if (g->last <= r->index) {
-        slots_cut(log, g, 0);
+        slots_truncate(log, g, 0);
         g->last = r->index;
     }
     if (g->count == 0)
@@ -232,27 +238,27 @@ static void floor_set(struct engine_log *log, struct engine_group *g, const stru
 /* Adds the entries of a record to the index. Moved entries keep their index; all others replace the
  * entries from their first index on. */
 static int apply_entries(struct engine_log *log, struct engine_group *g,
-                         const struct engine_place *where, const struct engine_record *r,
-                         const char *begin)
+                         const struct engine_record_location *where, const struct engine_record *r,
+                         const char *record_start)
 {
     bool is_moved = r->kind == RECORD_MOVED;
     uint64_t first = r->index;
     if (!is_moved) {
         if (first <= g->floor_index || (!where->is_recovery && first > g->last + 1))
             return -EBADMSG;
-        slots_cut(log, g, first);
+        slots_truncate(log, g, first);
     }
-    struct engine_record_walk w = engine_record_walk(r);
+    struct engine_record_iter w = engine_record_iter(r);
     uint64_t index = first;
-    for (struct engine_log_entry e; engine_record_entry(&w, &e); index++) {
+    for (struct engine_log_entry e; engine_record_next_entry(&w, &e); index++) {
         if (is_moved && index <= g->floor_index)
             continue;
         if (is_moved && !where->is_recovery && slot_at(g, index) == NULL)
             return -EBADMSG;
-        struct engine_slot to = {where->segment, where->at + (uint32_t)(e.data.p - begin),
+        struct engine_slot to = {where->segment, where->at + (uint32_t)(e.data.p - record_start),
                                  (uint32_t)e.kind << 28 | (uint32_t)e.data.n,
                                  crc_update(0, e.data.p, e.data.n), e.term};
-        struct engine_slot *s = slot_make(g, index);
+        struct engine_slot *s = slot_ensure(g, index);
         if (s == NULL)
             return -EBADMSG;
         slot_set(log, g, s, &to);
@@ -262,43 +268,45 @@ static int apply_entries(struct engine_log *log, struct engine_group *g,
     return 0;
 }
 
-static int apply_group(struct engine_log *log, struct engine_group *g,
-                       const struct engine_place *where, const struct engine_record *r)
+/* Applies a GROUP record, which has the whole state of a group except its entries. */
+static int apply_group_state(struct engine_log *log, struct engine_group *g,
+                             const struct engine_record_location *where,
+                             const struct engine_record *r)
 {
     if (r->last < r->index || g->last > r->last || r->index < g->floor_index)
         return -EBADMSG;
     floor_set(log, g, r);
     g->last = r->last;
     g->hard = r->hard;
-    str_set(&g->meta, r->meta);
+    str_replace(&g->meta, r->meta);
     piece_set(log, g, PIECE_META, where->segment, r->meta.n);
     piece_set(log, g, PIECE_HARD, where->segment, sizeof r->hard);
     piece_set(log, g, PIECE_FLOOR, where->segment, r->config.n);
     g->has_meta = true;
     if (r->is_damaged)
-        engine_index_damage(log, g->id);
+        engine_index_mark_damaged(log, g->id);
     return 0;
 }
 
 static int apply_meta(struct engine_log *log, struct engine_group *g,
-                      const struct engine_place *where, const struct engine_record *r)
+                      const struct engine_record_location *where, const struct engine_record *r)
 {
-    str_set(&g->meta, r->meta);
+    str_replace(&g->meta, r->meta);
     piece_set(log, g, PIECE_META, where->segment, r->meta.n);
     g->has_meta = true;
     return 0;
 }
 
-static int apply_known(struct engine_log *log, struct engine_group *g,
-                       const struct engine_place *where, const struct engine_record *r,
-                       const char *begin)
+static int apply_to_group(struct engine_log *log, struct engine_group *g,
+                          const struct engine_record_location *where, const struct engine_record *r,
+                          const char *record_start)
 {
     switch (r->kind) {
     case RECORD_META:
         return apply_meta(log, g, where, r);
     case RECORD_ENTRIES:
     case RECORD_MOVED:
-        return apply_entries(log, g, where, r, begin);
+        return apply_entries(log, g, where, r, record_start);
     case RECORD_HARD:
         g->hard = r->hard;
         piece_set(log, g, PIECE_HARD, where->segment, sizeof r->hard);
@@ -306,7 +314,7 @@ static int apply_known(struct engine_log *log, struct engine_group *g,
     case RECORD_TRUNCATE:
         if (r->index <= g->floor_index)
             return -EBADMSG;
-        slots_cut(log, g, r->index);
+        slots_truncate(log, g, r->index);
         g->last = g->last < r->index ? g->last : r->index - 1;
         return 0;
     case RECORD_COMPACT:
@@ -316,7 +324,7 @@ static int apply_known(struct engine_log *log, struct engine_group *g,
         piece_set(log, g, PIECE_FLOOR, where->segment, r->config.n);
         return 0;
     case RECORD_GROUP:
-        return apply_group(log, g, where, r);
+        return apply_group_state(log, g, where, r);
     case RECORD_CREATE:
     case RECORD_DESTROY:
     case RECORD_CLOSE:
@@ -327,13 +335,15 @@ static int apply_known(struct engine_log *log, struct engine_group *g,
     return -EBADMSG;
 }
 
-int engine_index_apply(struct engine_log *log, const struct engine_place *where, uint64_t group,
-                       struct str payload)
+/* Applies a record that was just written, or read by recovery. Recovery may meet a group whose
+ * CREATE record was in a freed segment; later records supply the rest. */
+int engine_index_apply(struct engine_log *log, const struct engine_record_location *where,
+                       uint64_t group, struct str payload)
 {
     struct engine_record r;
-    int bad = engine_record_decode(payload, &r);
-    if (bad < 0)
-        return bad;
+    int error = engine_record_decode(payload, &r);
+    if (error < 0)
+        return error;
     if (group == GROUP_LOG)
         return r.kind == RECORD_CLOSE || r.kind == RECORD_GROUP_LIST ? 0 : -EBADMSG;
     struct engine_group *g = engine_index_find(log, group);
@@ -358,10 +368,10 @@ int engine_index_apply(struct engine_log *log, const struct engine_place *where,
     g->frame = where->frame;
     if (g->is_damaged && r.kind != RECORD_META && r.kind != RECORD_GROUP)
         return 0;
-    return apply_known(log, g, where, &r, payload.p);
+    return apply_to_group(log, g, where, &r, payload.p);
 }
 
-static bool is_whole(const struct engine_group *g)
+static bool has_all_entries(const struct engine_group *g)
 {
     if (g->last < g->floor_index || g->count != g->last - g->floor_index)
         return false;
@@ -374,14 +384,16 @@ static bool is_whole(const struct engine_group *g)
 }
 
 /* Checks that every piece exists that was written according to a group list. */
-static bool has_pieces(const struct engine_group *g)
+static bool has_listed_pieces(const struct engine_group *g)
 {
     for (unsigned i = 0; i < PIECES; i++)
-        if ((g->has & (1u << i)) != 0 && g->piece[i].segment == 0)
+        if ((g->listed_pieces & (1u << i)) != 0 && g->piece[i].segment == 0)
             return false;
     return true;
 }
 
+/* Recovery found that frames are missing. Any group may have lost records, until the next group
+ * list shows which did. */
 void engine_index_mark_uncertain(struct engine_log *log)
 {
     log->has_gap = true;
@@ -390,40 +402,43 @@ void engine_index_mark_uncertain(struct engine_log *log)
         g->is_uncertain = true;
 }
 
-/* Applies one entry of a group list. Returns 1 when its group is damaged. */
+/* Applies one entry of a group list. An unknown or uncertain group is damaged if its last frame is
+ * at or after gap_from. Returns 1 when the group is damaged. */
 static size_t apply_listed_group(struct engine_log *log, const struct engine_listed_group *r,
-                                 uint64_t from)
+                                 uint64_t gap_from)
 {
     struct engine_group *g = engine_index_find(log, r->group);
     /* A group that was damaged once stays damaged. */
-    bool is_damaged = (r->has & LISTED_DAMAGED) != 0;
-    is_damaged = is_damaged || ((g == NULL || g->is_uncertain) && r->frame >= from);
+    bool is_damaged = (r->flags & LISTED_DAMAGED) != 0;
+    is_damaged = is_damaged || ((g == NULL || g->is_uncertain) && r->frame >= gap_from);
     if (g == NULL) { /* later records must supply everything of this group */
         g = group_new(log, r->group);
         g->floor_index = r->floor;
         g->last = r->last;
     }
-    g->has |= (uint8_t)(r->has & ((1u << PIECES) - 1));
+    g->listed_pieces |= (uint8_t)(r->flags & ((1u << PIECES) - 1));
     g->frame = r->frame;
     g->is_uncertain = false;
     if (is_damaged)
-        engine_index_damage(log, r->group);
+        engine_index_mark_damaged(log, r->group);
     return g->is_damaged;
 }
 
-size_t engine_index_group_list(struct engine_log *log, const struct engine_record *group_list,
-                               uint64_t from)
+/* Applies a group list and returns the number of damaged groups. Uncertain groups that it does not
+ * list were destroyed in the gap, and are removed. */
+size_t engine_index_apply_group_list(struct engine_log *log, const struct engine_record *group_list,
+                                     uint64_t gap_from)
 {
-    struct engine_record_walk w = engine_record_walk(group_list);
-    size_t damaged = 0, gone = 0, at = 0;
+    struct engine_record_iter w = engine_record_iter(group_list);
+    size_t damaged = 0, destroyed = 0, at = 0;
     for (struct engine_listed_group r; engine_record_group_list_next(&w, &r);)
-        damaged += apply_listed_group(log, &r, from);
+        damaged += apply_listed_group(log, &r, gap_from);
     struct engine_group **g = mem_alloc((log->group.count + 1) * sizeof(*g)), *next;
     while ((next = map_next(&log->group, &at)) != NULL)
         if (next->is_uncertain)
-            g[gone++] = next;
-    while (gone > 0)
-        group_free(log, g[--gone]);
+            g[destroyed++] = next;
+    while (destroyed > 0)
+        group_free(log, g[--destroyed]);
     mem_free(g);
     log->has_gap = false;
     return damaged;
@@ -434,7 +449,7 @@ size_t engine_index_damage_uncertain(struct engine_log *log)
     size_t at = 0, damaged = 0;
     for (struct engine_group *g; (g = map_next(&log->group, &at)) != NULL;)
         if (g->is_uncertain) {
-            engine_index_damage(log, g->id);
+            engine_index_mark_damaged(log, g->id);
             g->is_uncertain = false;
             damaged++;
         }
@@ -445,8 +460,8 @@ void engine_index_finish_recovery(struct engine_log *log)
 {
     size_t at = 0;
     for (struct engine_group *g; (g = map_next(&log->group, &at)) != NULL;) {
-        if (!g->has_meta || !has_pieces(g) || !is_whole(g))
-            engine_index_damage(log, g->id);
+        if (!g->has_meta || !has_listed_pieces(g) || !has_all_entries(g))
+            engine_index_mark_damaged(log, g->id);
         if (g->count == 0)
             g->base = g->floor_index + 1;
     }
@@ -457,7 +472,7 @@ void engine_log_check(struct engine_log *log)
     uint64_t *live = mem_new((log->segment_count + 1) * sizeof *live);
     size_t at = 0;
     for (struct engine_group *g; (g = map_next(&log->group, &at)) != NULL;) {
-        must(g->is_damaged || is_whole(g)); /* L1 */
+        must(g->is_damaged || has_all_entries(g)); /* L1 */
         for (size_t i = 0; i < g->count; i++) {
             const struct engine_slot *s = &g->slot[g->head + i];
             live[s->segment - log->segment[0].number] += engine_slot_len(s) + ENTRY_COST;

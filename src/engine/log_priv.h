@@ -22,9 +22,9 @@
 #define SEGMENT_FORMAT 2u /* format 1 had no RECORD_GROUP_LIST */
 #define SEGMENT_BYTES_MIN 16384u
 #define FRAME_HEAD 32u
-#define FRAME_RECORD 16u /* of the table, per record */
+#define FRAME_RECORD 16u /* bytes for each record in the table of a frame */
 #define FRAME_ALIGN 8u
-#define FRAME_BODY_MAX (8u << 20) /* more batches than this go into the next frame */
+#define FRAME_BODY_MAX (8u << 20) /* batches beyond this size go into the next frame */
 
 enum record_kind { /* disk format */
                    RECORD_CREATE = 1,
@@ -58,6 +58,7 @@ struct engine_segment_head {
 };
 
 struct engine_frame {
+    /* synced: the last frame that was known to be on disk when this one was written */
     uint64_t number, synced;
     uint32_t body_len, record_count;
     const uint8_t *table, *body;
@@ -65,6 +66,7 @@ struct engine_frame {
     uint32_t seed; /* start value for the checksums of the records */
 };
 
+/* A decoded record. Its kind decides which fields are used. */
 struct engine_record {
     enum record_kind kind;
     struct engine_log_hard hard;
@@ -75,7 +77,8 @@ struct engine_record {
     struct codec_cursor entries; /* at the fields of the first entry */
 };
 
-struct engine_record_walk {
+/* Iterates over the entries of a record, or over the groups of a group list. */
+struct engine_record_iter {
     struct codec_cursor c;
     uint64_t term;
     uint8_t kind;
@@ -87,12 +90,13 @@ must_use int engine_segment_head_decode(const uint8_t in[SEGMENT_HEAD],
                                         struct engine_segment_head *out);
 uint32_t engine_segment_seed(const struct engine_segment_head *h);
 
-/* Writes head and table (FRAME_HEAD + count * FRAME_RECORD bytes) for these records to out. */
 struct engine_frame_record {
     uint64_t group;
     uint32_t len;
     const void *p;
 };
+
+/* Writes head and table (FRAME_HEAD + count * FRAME_RECORD bytes) for these records to out. */
 void engine_frame_encode(uint32_t seed, uint64_t number, uint64_t synced,
                          const struct engine_frame_record *rec, size_t count, uint8_t *out);
 /* Decodes the frame at p. Returns 0, or -EBADMSG when head or table are damaged or the frame is
@@ -101,38 +105,38 @@ must_use int engine_frame_decode(const uint8_t *p, size_t n, uint32_t seed,
                                  struct engine_frame *out);
 /* Returns the first offset in p at which a frame may begin, or n when there is none. p must be at a
  * multiple of FRAME_ALIGN of the segment. */
-size_t engine_frame_find(const uint8_t *p, size_t n);
+size_t engine_frame_find_magic(const uint8_t *p, size_t n);
 uint64_t engine_frame_len(const uint8_t p[FRAME_HEAD]);
 /* Returns group and payload of record i, and whether its checksum matches. *at is the offset of the
- * record from the begin of the frame. Call with i = 0 first, then in order. */
+ * record from the start of the frame. Call with i = 0 first, then in order. */
 bool engine_frame_record(const struct engine_frame *f, const uint8_t *frame, uint32_t i, size_t *at,
                          uint64_t *out_group, struct str *out_payload);
 
 /* Returns 0 or -EBADMSG. */
 must_use int engine_record_decode(struct str payload, struct engine_record *out);
-struct engine_record_walk engine_record_walk(const struct engine_record *r);
-bool engine_record_entry(struct engine_record_walk *w, struct engine_log_entry *out);
+struct engine_record_iter engine_record_iter(const struct engine_record *r);
+bool engine_record_next_entry(struct engine_record_iter *w, struct engine_log_entry *out);
 
-#define LISTED_DAMAGED (1u << 7) /* disk format: bit of engine_listed_group.has */
+#define LISTED_DAMAGED (1u << 7) /* disk format: bit of engine_listed_group.flags */
 
 /* One group in the group list. */
 struct engine_listed_group {
-    uint64_t group, frame;
-    uint64_t has; /* bit n: piece n was written; LISTED_DAMAGED */
+    uint64_t group, frame; /* frame: the last one with a record of this group */
+    uint64_t flags;        /* bit n: piece n was written; LISTED_DAMAGED */
     uint64_t floor, last;
 };
 /* Appends an entry to a group list that codec_record_begin has started; and reads the next
  * entry. */
 void engine_record_group_list_put(struct buf *b, const struct engine_listed_group *r);
-bool engine_record_group_list_next(struct engine_record_walk *w, struct engine_listed_group *out);
+bool engine_record_group_list_next(struct engine_record_iter *w, struct engine_listed_group *out);
 
-void engine_record_group(struct buf *b, const struct engine_record *r);
-void engine_record_entries(struct buf *b, enum record_kind kind, uint64_t first,
-                           const struct engine_log_entry *entry, size_t count);
+void engine_record_encode(struct buf *b, const struct engine_record *r);
+void engine_record_encode_entries(struct buf *b, enum record_kind kind, uint64_t first,
+                                  const struct engine_log_entry *entry, size_t count);
 
 /* -- The index (log_index.c) */
 
-struct engine_slot {   /* the place of one Raft entry */
+struct engine_slot {   /* the location of one Raft entry */
     uint32_t segment;  /* 0: no entry here (only during recovery) */
     uint32_t at;       /* offset of the data in the segment */
     uint32_t kind_len; /* kind in the upper 4 bits, length of the data in the lower 28 */
@@ -145,9 +149,10 @@ static inline uint32_t engine_slot_len(const struct engine_slot *s)
     return s->kind_len & 0x0fffffffu;
 }
 
+/* The pieces of a group are its state apart from the entries. Each is written separately. */
 enum { PIECE_META, PIECE_HARD, PIECE_FLOOR, PIECES };
 
-/* where a part of the state of a group was last written, and its size there */
+/* The segment in which a piece was last written (0: never), and its size there. */
 struct engine_piece {
     uint32_t segment, bytes;
 };
@@ -161,18 +166,19 @@ struct engine_group {
     size_t head, count, cap;
     struct engine_piece piece[PIECES];
     struct str meta, config; /* heap */
-    uint64_t bytes;
+    uint64_t bytes;          /* size of the data of all entries */
     bool is_damaged;
     bool has_meta;     /* the meta of the group is known; always true after recovery */
     bool is_uncertain; /* during recovery: the group may have lost records in a gap */
-    uint8_t has; /* during recovery: bits of the pieces that exist according to a group list */
+    uint8_t listed_pieces; /* during recovery: a bit for each piece that a group list names */
     uint64_t frame;    /* the last frame with a record of this group */
 };
 
 struct engine_segment {
     uint32_t number;
+    /* used: offset of the next frame; live: bytes that the index still refers to */
     uint64_t first_frame, size, used, live;
-    uint32_t seed;
+    uint32_t seed; /* start value for the checksums of its frames */
     unsigned pins; /* number of readers that use the file now */
     struct engine_file *f;
 };
@@ -192,8 +198,9 @@ struct engine_log {
     pthread_mutex_t queue_mutex;
     pthread_cond_t queue_cond, sync_cond;
     /* number of calls of engine_log_sync, and number of answered ones */
-    uint64_t sync_asked, sync_done;
-    atomic_bool is_behind; /* a completion was posted for data that are not on disk yet */
+    uint64_t sync_requested, sync_done;
+    /* a completion was posted for data that are not on disk yet */
+    atomic_bool has_unsynced_batches;
     struct engine_log_batch *queue_first, **queue_last;
     bool is_stopping;
     _Atomic uint64_t queue_bytes;
@@ -217,6 +224,7 @@ struct engine_log {
      * file back now, the log is complete again. So nothing is moved and no CLOSE is written. */
     bool is_repairable;
     struct engine_log_batch *waiting; /* taken from the queue, not written yet */
+    /* Buffers that the writer reuses for each frame. */
     struct engine_log_done *done;
     size_t done_cap;
     struct iovec *iov;
@@ -240,33 +248,36 @@ struct engine_log_batch {
 };
 
 /* Records that only the log itself writes (log_batch.c). */
-void engine_batch_record(struct engine_log_batch *b, uint64_t group, const struct engine_record *r);
-void engine_batch_group_list(struct engine_log_batch *b, const struct engine_log *log);
-void engine_batch_moved(struct engine_log_batch *b, uint64_t group, uint64_t first,
-                        const struct engine_log_entry *entry, size_t count);
+void engine_log_put_record(struct engine_log_batch *b, uint64_t group,
+                           const struct engine_record *r);
+void engine_log_put_group_list(struct engine_log_batch *b, const struct engine_log *log);
+void engine_log_put_moved(struct engine_log_batch *b, uint64_t group, uint64_t first,
+                          const struct engine_log_entry *entry, size_t count);
 
 struct engine_group *engine_index_find(const struct engine_log *log, uint64_t group);
 struct engine_segment *engine_index_segment(const struct engine_log *log, uint32_t number);
-/* Applies one record to the index. During recovery (is_recovery), records may refer to data that a
- * later GROUP or MOVED record supplies. Returns 0, or -EBADMSG when the record contradicts the
- * index. */
-struct engine_place {
+
+struct engine_record_location {
     uint32_t segment;
-    uint32_t at;
+    uint32_t at; /* offset of the record in the segment */
     bool is_recovery;
     uint64_t frame;
 };
-must_use int engine_index_apply(struct engine_log *log, const struct engine_place *where,
+
+/* Applies one record to the index. During recovery (is_recovery), records may refer to data that a
+ * later GROUP or MOVED record supplies. Returns 0, or -EBADMSG when the record contradicts the
+ * index. */
+must_use int engine_index_apply(struct engine_log *log, const struct engine_record_location *where,
                                 uint64_t group, struct str payload);
-void engine_index_damage(struct engine_log *log, uint64_t group);
+void engine_index_mark_damaged(struct engine_log *log, uint64_t group);
 /* Frames are missing at this point of the recovery: every known group may have lost records. */
 void engine_index_mark_uncertain(struct engine_log *log);
 /* Reads a group list: which groups exist, and which of their pieces were written. After a gap,
  * gap_from is the first missing frame (else UINT64_MAX). Then the group list also decides which
  * groups lost nothing, which were destroyed in the gap, and which are damaged. Returns the number
  * of damaged groups. */
-size_t engine_index_group_list(struct engine_log *log, const struct engine_record *group_list,
-                               uint64_t from);
+size_t engine_index_apply_group_list(struct engine_log *log, const struct engine_record *group_list,
+                                     uint64_t gap_from);
 /* The log ended before a group list followed the gap: marks all uncertain groups as damaged and
  * returns their number. */
 size_t engine_index_damage_uncertain(struct engine_log *log);
@@ -290,13 +301,13 @@ void engine_segment_path(const struct engine_log *log, uint64_t number, char out
 void engine_segment_spare_path(const struct engine_log *log, unsigned n, char out[PATH_BYTES]);
 /* Starts the next segment with space for at least `need` bytes of frames; reuses a spare file if
  * possible. Returns 0 or -errno; -ENOSPC changes nothing. */
-must_use int engine_segment_next(struct engine_log *log, uint64_t need);
+must_use int engine_segment_start_next(struct engine_log *log, uint64_t need);
 /* Removes the oldest segments while they have no live records. Returns their number or -errno. */
 must_use int engine_segment_free_dead(struct engine_log *log);
 /* Calls fdatasync for the current segment unless all its frames are known to be on disk. */
 must_use int engine_segment_sync(struct engine_log *log);
 /* Keeps one spare file ready, so that votes and compactions can be written on a full disk. */
-must_use int engine_segment_prepare(struct engine_log *log);
+must_use int engine_segment_ensure_spare(struct engine_log *log);
 /* Reads exactly n bytes; -EIO when the file has fewer. */
 must_use int engine_segment_read(const struct engine_log *log, struct engine_file *f, void *p,
                                  size_t n, uint64_t at);
@@ -339,7 +350,7 @@ must_use int engine_log_recover(struct engine_log *log,
 
 /* Does a limited amount of work to free the oldest segment. Returns 1 when it did something, 0 when
  * there is nothing to do, or -errno. */
-must_use int engine_log_collect(struct engine_log *log);
+must_use int engine_log_gc_step(struct engine_log *log);
 
 /* -- The writer (log_writer.c) */
 

@@ -29,28 +29,30 @@
 #define GAP_MAX 4096u
 #define REWRITE_BYTES (1u << 20) /* bytes written at once */
 
-struct unproven { /* a frame that no later frame proves to be synced */
+struct unproven_frame { /* a frame that no later frame proves to be synced */
     uint64_t number, at, len;
 };
 
-struct recover {
+struct recovery {
     struct engine_log *log;
     void (*found)(void *arg, const struct engine_log_damage *d);
     void *arg;
     size_t found_count;
-    uint64_t expected; /* number of the next frame */
+    uint64_t next_frame; /* number of the next frame */
     struct engine_window window;
-    struct engine_segment *segment;
+    struct engine_segment *segment;   /* the segment that is being read */
     struct engine_segment_head *head; /* of each segment; format 0: unreadable or missing */
-    size_t index, head_count;
-    struct unproven *unproven; /* of the last segment, from unproven_at on */
+    size_t index, head_count;         /* index: position of `segment` in the log and in `head` */
+    struct unproven_frame *unproven;  /* of the last segment, from unproven_at on */
     size_t unproven_at, unproven_count, unproven_cap;
     bool is_closed; /* the last frame contains a CLOSE record */
     bool is_in_gap; /* frames from gap_from on are missing, and no group list followed yet */
     uint64_t gap_from;
 };
 
-static void report(struct recover *r, uint64_t offset, uint64_t group, const char *what)
+/* Reports damage in the current segment: to the caller of engine_log_verify, or else as a log line.
+ * group UINT64_MAX: not known. */
+static void report_damage(struct recovery *r, uint64_t offset, uint64_t group, const char *what)
 {
     char name[64];
     snprintf(name, sizeof name, "%016llx.rlog", (unsigned long long)r->segment->number);
@@ -67,16 +69,16 @@ static void report(struct recover *r, uint64_t offset, uint64_t group, const cha
 }
 
 /* Notes that frames are missing from here on. */
-static void begin_gap(struct recover *r)
+static void begin_gap(struct recovery *r)
 {
     if (!r->is_in_gap)
-        r->gap_from = r->expected;
+        r->gap_from = r->next_frame;
     r->is_in_gap = true;
     engine_index_mark_uncertain(r->log);
 }
 
-/* Reports the result of a gap. */
-static void report_gap(struct recover *r, size_t damaged)
+/* Ends a gap, and logs how many groups it has damaged. */
+static void report_gap(struct recovery *r, size_t damaged)
 {
     r->is_in_gap = false;
     if (r->found == NULL)
@@ -87,33 +89,34 @@ static void report_gap(struct recover *r, size_t damaged)
                  r->log->conf.dir, damaged, r->log->group.count);
 }
 
-static bool is_last(const struct recover *r)
+static bool is_last_segment(const struct recovery *r)
 {
     return r->index + 1 == r->head_count;
 }
 
 /* The first frame number after this segment; UINT64_MAX: not known. */
-static uint64_t limit(const struct recover *r)
+static uint64_t frame_number_limit(const struct recovery *r)
 {
-    return is_last(r) ? UINT64_MAX : r->head[r->index + 1].first_frame;
+    return is_last_segment(r) ? UINT64_MAX : r->head[r->index + 1].first_frame;
 }
 
 /* Finds the next valid frame at or after *at with a frame number of at least `number`. */
-static bool scan(struct recover *r, uint64_t *at, uint64_t number, struct engine_frame *out)
+static bool find_next_frame(struct recovery *r, uint64_t *at, uint64_t number,
+                            struct engine_frame *out)
 {
     for (; engine_window_scan(&r->window, at, r->segment->seed, out); *at += FRAME_ALIGN)
-        if (out->number >= number && out->number < limit(r))
+        if (out->number >= number && out->number < frame_number_limit(r))
             return true;
     return false;
 }
 
 /* Tells whether a frame after `at` proves that the frame `number` was synced. An unreadable part
  * counts as a proof. */
-static bool is_proven(struct recover *r, uint64_t at, uint64_t number)
+static bool is_known_synced(struct recovery *r, uint64_t at, uint64_t number)
 {
-    if (!is_last(r))
+    if (!is_last_segment(r))
         return true;
-    for (struct engine_frame f; scan(r, &at, number, &f); at += FRAME_ALIGN)
+    for (struct engine_frame f; find_next_frame(r, &at, number, &f); at += FRAME_ALIGN)
         if (f.synced >= number)
             return true;
     return r->window.error < 0;
@@ -132,82 +135,86 @@ static bool records_are_valid(const struct engine_frame *f, const uint8_t *p)
 
 /* Reports a record that cannot be used, and marks its group as damaged. A lost group list damages
  * no group, but a gap then stays open. */
-static void report_lost_record(struct recover *r, uint64_t offset, uint64_t group, const char *what)
+static void report_lost_record(struct recovery *r, uint64_t offset, uint64_t group,
+                               const char *what)
 {
-    report(r, offset, group == GROUP_LOG ? UINT64_MAX : group, what);
+    report_damage(r, offset, group == GROUP_LOG ? UINT64_MAX : group, what);
     if (group != GROUP_LOG)
-        engine_index_damage(r->log, group);
+        engine_index_mark_damaged(r->log, group);
 }
 
-static void take_group_list(struct recover *r, const struct engine_record *group_list)
+static void replay_group_list(struct recovery *r, const struct engine_record *group_list)
 {
     size_t damaged =
-        engine_index_group_list(r->log, group_list, r->is_in_gap ? r->gap_from : UINT64_MAX);
+        engine_index_apply_group_list(r->log, group_list, r->is_in_gap ? r->gap_from : UINT64_MAX);
     if (r->is_in_gap)
         report_gap(r, damaged);
 }
 
 /* Applies the records of one frame to the index. Damaged records are reported and skipped. */
-static void take_frame(struct recover *r, const struct engine_frame *f, const uint8_t *p,
-                       uint64_t begin)
+static void replay_frame(struct recovery *r, const struct engine_frame *f, const uint8_t *p,
+                         uint64_t begin)
 {
     size_t at = 0;
     uint64_t group;
     struct str payload;
     r->is_closed = false;
     for (uint32_t i = 0; i < f->record_count; i++) {
-        bool is_sound = engine_frame_record(f, p, i, &at, &group, &payload);
-        struct engine_place where = {r->segment->number, (uint32_t)(begin + at), true, f->number};
+        bool is_crc_valid = engine_frame_record(f, p, i, &at, &group, &payload);
+        struct engine_record_location where = {r->segment->number, (uint32_t)(begin + at), true,
+                                               f->number};
         struct engine_record rec;
-        if (!is_sound) {
+        if (!is_crc_valid) {
             report_lost_record(r, begin + at, group, "a record's checksum does not match");
         } else if (engine_index_apply(r->log, &where, group, payload) < 0) {
             report_lost_record(r, begin + at, group, "a record contradicts what came before it");
         } else if (engine_record_decode(payload, &rec) == 0) {
             r->is_closed = rec.kind == RECORD_CLOSE;
             if (rec.kind == RECORD_GROUP_LIST)
-                take_group_list(r, &rec);
+                replay_group_list(r, &rec);
         }
     }
 }
 
 /* Reads the expected frame at `at`. False when it is missing, or when it has damaged records and
  * nothing proves that it was synced. */
-static bool is_next(struct recover *r, uint64_t at, struct engine_frame *f, const uint8_t **out_p)
+static bool read_expected_frame(struct recovery *r, uint64_t at, struct engine_frame *f,
+                                const uint8_t **out_p)
 {
     uint32_t seed = r->segment->seed;
-    if (!engine_window_frame(&r->window, at, seed, f, out_p) || f->number != r->expected)
+    if (!engine_window_frame(&r->window, at, seed, f, out_p) || f->number != r->next_frame)
         return false;
     if (records_are_valid(f, *out_p))
         return true;
-    return is_proven(r, at + FRAME_ALIGN, f->number) &&
+    return is_known_synced(r, at + FRAME_ALIGN, f->number) &&
            engine_window_frame(&r->window, at, seed, f, out_p);
 }
 
 /* Reports missing frames at *at and continues with the next readable one. False: there is none in
  * this segment. */
-static bool skip(struct recover *r, uint64_t *at)
+static bool skip_gap(struct recovery *r, uint64_t *at)
 {
     struct engine_frame f;
     uint64_t next = *at;
-    bool is_there = scan(r, &next, r->expected, &f);
-    if (is_there)
-        report(r, *at, UINT64_MAX, "frames are missing");
+    bool is_found = find_next_frame(r, &next, r->next_frame, &f);
+    if (is_found)
+        report_damage(r, *at, UINT64_MAX, "frames are missing");
     else if (r->window.error < 0)
-        report(r, *at, UINT64_MAX, "the file cannot be read from here on");
-    else if (is_last(r) || r->head[r->index + 1].format != 0)
-        report(r, *at, UINT64_MAX, "the rest of the segment cannot be read");
+        report_damage(r, *at, UINT64_MAX, "the file cannot be read from here on");
+    else if (is_last_segment(r) || r->head[r->index + 1].format != 0)
+        report_damage(r, *at, UINT64_MAX, "the rest of the segment cannot be read");
     begin_gap(r); /* when the next segment is missing too, its own report covers this gap */
-    if (is_there) {
-        r->expected = f.number;
+    if (is_found) {
+        r->next_frame = f.number;
         *at = next;
-    } else if (limit(r) != UINT64_MAX) {
-        r->expected = limit(r);
+    } else if (frame_number_limit(r) != UINT64_MAX) {
+        r->next_frame = frame_number_limit(r);
     }
-    return is_there;
+    return is_found;
 }
 
-static void note_unproven(struct recover *r, const struct engine_frame *f, uint64_t at)
+/* Adds f to the frames that may not be on disk yet, and removes those that f names as synced. */
+static void note_unproven(struct recovery *r, const struct engine_frame *f, uint64_t at)
 {
     while (r->unproven_at < r->unproven_count && r->unproven[r->unproven_at].number <= f->synced)
         r->unproven_at++;
@@ -215,11 +222,12 @@ static void note_unproven(struct recover *r, const struct engine_frame *f, uint6
         r->unproven_at = r->unproven_count = 0;
     r->unproven =
         mem_grow(r->unproven, &r->unproven_cap, r->unproven_count + 1, sizeof *r->unproven);
-    r->unproven[r->unproven_count++] = (struct unproven){f->number, at, f->len};
+    r->unproven[r->unproven_count++] = (struct unproven_frame){f->number, at, f->len};
 }
 
-/* Makes everything that was read durable. */
-static int rewrite(struct recover *r)
+/* Writes the frames again that no later frame proves to be synced, and syncs them. After a failed
+ * fdatasync they may exist only in the page cache, marked as clean. */
+static int rewrite_unproven(struct recovery *r)
 {
     struct engine_log *log = r->log;
     const struct engine_segment *s = &log->segment[log->segment_count - 1];
@@ -241,26 +249,28 @@ static int rewrite(struct recover *r)
     return e < 0 ? err_trace(e) : err_trace(engine_segment_sync(log));
 }
 
-static void take_segment(struct recover *r)
+/* Applies the frames of the current segment to the index. An unreadable frame is a gap if it is
+ * known to have been synced; otherwise it is the end of the log. */
+static void replay_segment(struct recovery *r)
 {
     uint64_t at = SEGMENT_HEAD;
-    while (r->expected < limit(r)) {
+    while (r->next_frame < frame_number_limit(r)) {
         struct engine_frame f;
         const uint8_t *p;
-        if (is_next(r, at, &f, &p)) {
-            take_frame(r, &f, p, at);
+        if (read_expected_frame(r, at, &f, &p)) {
+            replay_frame(r, &f, p, at);
             note_unproven(r, &f, at);
             at += f.len;
-            r->expected++;
+            r->next_frame++;
             continue;
         }
-        if (!is_proven(r, at, r->expected)) { /* a torn frame, or the end of the log */
+        if (!is_known_synced(r, at, r->next_frame)) { /* a torn frame, or the end of the log */
             /* If frames after the CLOSE were written and lost, the log was not closed cleanly. */
-            uint64_t behind = at;
-            r->is_closed = r->is_closed && !scan(r, &behind, 0, &f);
+            uint64_t scan_at = at;
+            r->is_closed = r->is_closed && !find_next_frame(r, &scan_at, 0, &f);
             break;
         }
-        if (!skip(r, &at))
+        if (!skip_gap(r, &at))
             break;
     }
     r->segment->used = at < r->segment->size ? at : r->segment->size;
@@ -268,19 +278,19 @@ static void take_segment(struct recover *r)
 
 /* Skips a segment without a readable head. Its frames cannot be checked without the salt in the
  * head. */
-static void lose_segment(struct recover *r)
+static void skip_lost_segment(struct recovery *r)
 {
-    report(r, 0, UINT64_MAX,
-           r->segment->f == NULL ? "the segment is missing"
-                                 : "the head of the segment cannot be read");
+    report_damage(r, 0, UINT64_MAX,
+                  r->segment->f == NULL ? "the segment is missing"
+                                        : "the head of the segment cannot be read");
     begin_gap(r);
-    if (limit(r) != UINT64_MAX && limit(r) > r->expected)
-        r->expected = limit(r);
+    if (frame_number_limit(r) != UINT64_MAX && frame_number_limit(r) > r->next_frame)
+        r->next_frame = frame_number_limit(r);
     r->segment->used = r->segment->size;
 }
 
 /* Reports the damaged groups to the caller of engine_log_verify. */
-static void report_damaged_groups(struct recover *r)
+static void report_damaged_groups(struct recovery *r)
 {
     size_t at = 0;
     for (const struct engine_group *g; (g = map_next(&r->log->group, &at)) != NULL;)
@@ -290,27 +300,27 @@ static void report_damaged_groups(struct recover *r)
 
 /* Reads all segments in order. Missing frames begin a gap. If no group list follows it, all
  * uncertain groups count as damaged. */
-static int take_all(struct recover *r)
+static int replay_segments(struct recovery *r)
 {
     for (r->index = 0; r->index < r->head_count; r->index++) {
         const struct engine_segment_head *h = &r->head[r->index];
         r->segment = &r->log->segment[r->index];
         r->unproven_at = r->unproven_count = 0;
         if (r->index == 0 && h->first_frame != UINT64_MAX)
-            r->expected = h->first_frame;
+            r->next_frame = h->first_frame;
         if (h->format == 0) {
-            lose_segment(r);
+            skip_lost_segment(r);
             continue;
         }
-        if (h->first_frame != r->expected) {
-            report(r, 0, UINT64_MAX, "frames before this segment are missing");
+        if (h->first_frame != r->next_frame) {
+            report_damage(r, 0, UINT64_MAX, "frames before this segment are missing");
             begin_gap(r);
-            r->expected = h->first_frame > r->expected ? h->first_frame : r->expected;
+            r->next_frame = h->first_frame > r->next_frame ? h->first_frame : r->next_frame;
         }
         int e = engine_window_open(&r->window, r->log, r->segment);
         if (e < 0)
             return err_trace(e);
-        take_segment(r);
+        replay_segment(r);
     }
     if (r->is_in_gap)
         report_gap(r, engine_index_damage_uncertain(r->log));
@@ -351,8 +361,8 @@ static int list_segments(struct engine_log *log, uint64_t **out, size_t *out_cou
     return err_trace(r);
 }
 
-/* Removes spare files that do not have the usual size. */
-static int check_spares(struct engine_log *log)
+/* Removes spare files whose size is not segment_bytes, because they cannot be reused. */
+static int remove_odd_sized_spares(struct engine_log *log)
 {
     for (unsigned n = 0; n < log->conf.segment_spare_max; n++) {
         char path[PATH_BYTES];
@@ -376,13 +386,15 @@ static int check_spares(struct engine_log *log)
 }
 
 /* Adds a segment without a file, for a missing number. */
-static void open_nothing(struct recover *r, uint64_t number)
+static void add_missing_segment(struct recovery *r, uint64_t number)
 {
     engine_segment_push(r->log, &(struct engine_segment){.number = (uint32_t)number});
     r->head[r->head_count++] = (struct engine_segment_head){0};
 }
 
-static int open_segment(struct recover *r, uint64_t number, enum engine_fs_open how)
+/* Opens a segment, adds it to the log and reads its head. A damaged head is no error here: it is
+ * left zeroed, and replay_segments reports it. */
+static int open_segment(struct recovery *r, uint64_t number, enum engine_fs_open how)
 {
     struct engine_log *log = r->log;
     struct engine_segment s = {.number = (uint32_t)number};
@@ -415,7 +427,7 @@ static int open_segment(struct recover *r, uint64_t number, enum engine_fs_open 
 }
 
 /* Sets the first frame of segments without a readable head from their neighbours. */
-static void fill_heads(struct recover *r)
+static void infer_first_frames(struct recovery *r)
 {
     for (size_t i = r->head_count; i-- > 0;)
         if (r->head[i].format == 0)
@@ -428,7 +440,7 @@ static void fill_heads(struct recover *r)
 
 /* Returns the number of segments from the first to the last, including missing ones. 0: one of the
  * files does not belong to the log. */
-static size_t span(const struct recover *r, const uint64_t *number, size_t count)
+static size_t count_with_missing(const struct recovery *r, const uint64_t *number, size_t count)
 {
     uint64_t n = count > 0 ? number[count - 1] - number[0] + 1 : 0;
     if (n - count <= GAP_MAX)
@@ -441,23 +453,25 @@ static size_t span(const struct recover *r, const uint64_t *number, size_t count
     return 0;
 }
 
-static int recover(struct recover *r, const uint64_t *number, size_t count, bool is_verify)
+/* Opens the segments with these numbers and rebuilds the index from them. */
+static int recover_segments(struct recovery *r, const uint64_t *number, size_t count,
+                            bool is_verify)
 {
     int e = 0;
-    size_t all = span(r, number, count);
+    size_t all = count_with_missing(r, number, count);
     if (all < count)
         return -EBADMSG;
     r->head = mem_new((all + 1) * sizeof *r->head);
     for (size_t i = 0; i < count && e == 0; i++) {
         while (i > 0 && r->head_count < number[i] - number[0])
-            open_nothing(r, number[0] + r->head_count);
+            add_missing_segment(r, number[0] + r->head_count);
         e = open_segment(r, number[i],
                          i + 1 == count && !is_verify ? ENGINE_FS_WRITE : ENGINE_FS_READ);
     }
     if (e != 0)
         return e;
-    fill_heads(r);
-    e = take_all(r);
+    infer_first_frames(r);
+    e = replay_segments(r);
     if (e == 0) {
         engine_index_finish_recovery(r->log);
         report_damaged_groups(r);
@@ -465,26 +479,28 @@ static int recover(struct recover *r, const uint64_t *number, size_t count, bool
     return err_trace(e);
 }
 
+/* Rebuilds the index from the files. With `found` it only verifies: it reports damage there and
+ * writes nothing. *out_count is the number of damaged places. */
 int engine_log_recover(struct engine_log *log,
                        void (*found)(void *arg, const struct engine_log_damage *d), void *arg,
                        size_t *out_count)
 {
-    struct recover r = {.log = log, .found = found, .arg = arg, .expected = 1};
+    struct recovery r = {.log = log, .found = found, .arg = arg, .next_frame = 1};
     bool is_verify = found != NULL;
     uint64_t *number = NULL;
     size_t count = 0;
     int e = list_segments(log, &number, &count);
     if (e == 0 && !is_verify)
-        e = check_spares(log);
+        e = remove_odd_sized_spares(log);
     if (e == 0)
-        e = recover(&r, number, count, is_verify);
+        e = recover_segments(&r, number, count, is_verify);
     if (e == 0 && count > 0) {
         struct engine_segment *last = &log->segment[log->segment_count - 1];
-        log->frame_number = r.expected > 0 ? r.expected - 1 : 0;
+        log->frame_number = r.next_frame > 0 ? r.next_frame - 1 : 0;
         if (!is_verify)
-            e = rewrite(&r);
+            e = rewrite_unproven(&r);
         if (!r.is_closed || r.found_count > 0)
-            last->used = last->size;
+            last->used = last->size; /* the next write starts a new segment */
     }
     log->is_repairable = r.found_count > 0;
     if (log->segment_count > 0 && r.found_count > 0)

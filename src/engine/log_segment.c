@@ -34,21 +34,21 @@ int engine_segment_read(const struct engine_log *log, struct engine_file *f, voi
     return (size_t)r == n ? 0 : -EIO;
 }
 
-static struct engine_segment *current(const struct engine_log *log)
+static struct engine_segment *current_segment(const struct engine_log *log)
 {
     return log->segment_count > 0 ? &log->segment[log->segment_count - 1] : NULL;
 }
 
 int engine_segment_sync(struct engine_log *log)
 {
-    struct engine_segment *s = current(log);
+    struct engine_segment *s = current_segment(log);
     if (s == NULL || log->synced == log->frame_number)
         return 0;
     int r = log->conf.fs.ops->fdatasync(s->f);
     if (r < 0)
         return err_trace(r);
     log->synced = log->frame_number;
-    atomic_store(&log->is_behind, false);
+    atomic_store(&log->has_unsynced_batches, false);
     pthread_mutex_lock(&log->index_mutex);
     log->stats.syncs++;
     pthread_mutex_unlock(&log->index_mutex);
@@ -65,8 +65,8 @@ void engine_segment_push(struct engine_log *log, const struct engine_segment *s)
 }
 
 /* Creates a file with `size` bytes of reserved disk space. Removes the file again on failure. */
-static int make_file(struct engine_log *log, const char *path, uint64_t size,
-                     struct engine_file **out)
+static int create_allocated_file(struct engine_log *log, const char *path, uint64_t size,
+                                 struct engine_file **out)
 {
     const struct engine_fs_ops *ops = log->conf.fs.ops;
     int r = ops->open(log->conf.fs.arg, path, ENGINE_FS_EMPTY, out);
@@ -76,14 +76,15 @@ static int make_file(struct engine_log *log, const char *path, uint64_t size,
     if (r == 0)
         return 0;
     ops->close(*out);
-    int gone = ops->unlink(log->conf.fs.arg, path);
+    int unlinked = ops->unlink(log->conf.fs.arg, path);
     if (r == -EDQUOT || r == -ENOSPC)
-        return gone < 0 ? err_trace(gone) : -ENOSPC;
+        return unlinked < 0 ? err_trace(unlinked) : -ENOSPC;
     return err_trace(r);
 }
 
-static int take_file(struct engine_log *log, uint64_t size, char path[PATH_BYTES],
-                     struct engine_file **out)
+/* Opens the file for a new segment, and returns its temporary name in `path`. */
+static int open_spare_or_new_file(struct engine_log *log, uint64_t size, char path[PATH_BYTES],
+                                  struct engine_file **out)
 {
     if (size == log->conf.segment_bytes && log->spares != 0) {
         unsigned n = (unsigned)__builtin_ctz(log->spares);
@@ -95,7 +96,7 @@ static int take_file(struct engine_log *log, uint64_t size, char path[PATH_BYTES
     }
     /* a temporary name; this number is never used for a spare file */
     engine_segment_spare_path(log, SPARE_MAX, path);
-    return make_file(log, path, size, out);
+    return create_allocated_file(log, path, size, out);
 }
 
 static int write_head(struct engine_log *log, struct engine_file *f, struct engine_segment *s)
@@ -110,10 +111,12 @@ static int write_head(struct engine_log *log, struct engine_file *f, struct engi
     return r < 0 ? err_trace(r) : err_trace(log->conf.fs.ops->fdatasync(f));
 }
 
-int engine_segment_next(struct engine_log *log, uint64_t need)
+/* Syncs the current segment and starts the next one, with space for `need` bytes of frames. The
+ * file gets its final name only after its head is durable. */
+int engine_segment_start_next(struct engine_log *log, uint64_t need)
 {
     const struct engine_fs_ops *ops = log->conf.fs.ops;
-    const struct engine_segment *last = current(log);
+    const struct engine_segment *last = current_segment(log);
     uint64_t size = need + SEGMENT_HEAD;
     size = size > log->conf.segment_bytes ? size : log->conf.segment_bytes;
     must(size <= UINT32_MAX);
@@ -125,7 +128,7 @@ int engine_segment_next(struct engine_log *log, uint64_t need)
                                .first_frame = log->frame_number + 1,
                                .size = size,
                                .used = SEGMENT_HEAD};
-    r = take_file(log, size, path, &s.f);
+    r = open_spare_or_new_file(log, size, path, &s.f);
     if (r < 0)
         return err_trace(r);
     r = write_head(log, s.f, &s);
@@ -143,14 +146,16 @@ int engine_segment_next(struct engine_log *log, uint64_t need)
     return 0;
 }
 
-int engine_segment_prepare(struct engine_log *log)
+/* Keeps one preallocated file ready, so that votes and compactions can still be written on a full
+ * disk. */
+int engine_segment_ensure_spare(struct engine_log *log)
 {
     if (log->spares != 0)
         return 0;
     char path[PATH_BYTES];
     struct engine_file *f;
     engine_segment_spare_path(log, 0, path);
-    int r = make_file(log, path, log->conf.segment_bytes, &f);
+    int r = create_allocated_file(log, path, log->conf.segment_bytes, &f);
     if (r < 0)
         return err_trace(r);
     r = log->conf.fs.ops->fdatasync(f);
@@ -161,27 +166,28 @@ int engine_segment_prepare(struct engine_log *log)
 }
 
 /* Tells whether the operator may still recover data of a damaged group from this segment. */
-static bool is_wanted(struct engine_log *log, const struct engine_segment *s)
+static bool may_hold_damaged_group(struct engine_log *log, const struct engine_segment *s)
 {
-    bool is_any = false;
+    bool has_damaged = false;
     size_t at = 0;
     pthread_mutex_lock(&log->index_mutex);
     for (struct engine_group *g;
-         s->number <= log->damaged_to && !is_any && (g = map_next(&log->group, &at)) != NULL;)
-        is_any = g->is_damaged;
+         s->number <= log->damaged_to && !has_damaged && (g = map_next(&log->group, &at)) != NULL;)
+        has_damaged = g->is_damaged;
     pthread_mutex_unlock(&log->index_mutex);
-    return is_any;
+    return has_damaged;
 }
 
-/* Renames the file of a freed segment to a spare file when one is needed, or removes it. */
-static int recycle(struct engine_log *log, const struct engine_segment *s)
+/* Disposes of the file of a freed segment: keeps it for the operator if it may hold data of a
+ * damaged group, else makes it a spare file or removes it. */
+static int retire_file(struct engine_log *log, const struct engine_segment *s)
 {
     const struct engine_fs_ops *ops = log->conf.fs.ops;
     char path[PATH_BYTES], spare[PATH_BYTES];
     engine_segment_path(log, s->number, path);
-    uint32_t wanted = (1u << log->conf.segment_spare_max) - 1;
+    uint32_t spare_mask = (1u << log->conf.segment_spare_max) - 1;
     int r;
-    if (is_wanted(log, s)) {
+    if (may_hold_damaged_group(log, s)) {
         snprintf(spare, PATH_BYTES, "%s/kept-%016llx.rlog", log->conf.dir,
                  (unsigned long long)s->number);
         r = ops->rename(log->conf.fs.arg, path, spare);
@@ -189,8 +195,8 @@ static int recycle(struct engine_log *log, const struct engine_segment *s)
                  "%s is not needed by this node any more; it is kept because it may contain data "
                  "of a damaged group. Remove it when you do not need these data",
                  spare);
-    } else if (s->size == log->conf.segment_bytes && (~log->spares & wanted) != 0) {
-        unsigned n = (unsigned)__builtin_ctz(~log->spares & wanted);
+    } else if (s->size == log->conf.segment_bytes && (~log->spares & spare_mask) != 0) {
+        unsigned n = (unsigned)__builtin_ctz(~log->spares & spare_mask);
         engine_segment_spare_path(log, n, spare);
         r = ops->rename(log->conf.fs.arg, path, spare);
         if (r == 0)
@@ -201,6 +207,8 @@ static int recycle(struct engine_log *log, const struct engine_segment *s)
     return r < 0 ? err_trace(r) : err_trace(ops->dirsync(log->conf.fs.arg, log->conf.dir));
 }
 
+/* Frees the oldest segments while they have no live records and no readers. Syncs first, so that
+ * the records that replace theirs are durable. Returns their number or -errno. */
 int engine_segment_free_dead(struct engine_log *log)
 {
     int freed = 0;
@@ -220,7 +228,7 @@ int engine_segment_free_dead(struct engine_log *log)
         if (s.f == NULL)
             continue; /* recovery found no file for this segment */
         log->conf.fs.ops->close(s.f);
-        r = recycle(log, &s);
+        r = retire_file(log, &s);
         if (r < 0)
             return err_trace(r);
     }

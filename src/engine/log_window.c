@@ -29,6 +29,8 @@ void engine_window_deinit(struct engine_window *w)
     buf_deinit(&w->bytes);
 }
 
+/* Returns at least n bytes at offset `at`, and refills the buffer if it lacks them. *out_n is the
+ * number of bytes available there. NULL: read error. */
 const uint8_t *engine_window_at(struct engine_window *w, uint64_t at, size_t n, size_t *out_n)
 {
     must(at + n <= w->size);
@@ -36,15 +38,15 @@ const uint8_t *engine_window_at(struct engine_window *w, uint64_t at, size_t n, 
         size_t want = n > WINDOW_BYTES ? n : WINDOW_BYTES;
         want = want < w->size - at ? want : (size_t)(w->size - at);
         uint64_t left = at < w->end ? w->end - at : 0;
-        size_t real = left < want ? (size_t)left : want;
+        size_t from_disk = left < want ? (size_t)left : want;
         w->bytes.n = 0;
         uint8_t *p = buf_reserve(&w->bytes, want + 1);
-        int r = real > 0 ? engine_segment_read(w->log, w->f, p, real, at) : 0;
+        int r = from_disk > 0 ? engine_segment_read(w->log, w->f, p, from_disk, at) : 0;
         if (r < 0) {
             w->error = r;
             return NULL;
         }
-        memset(p + real, 0, want - real);
+        memset(p + from_disk, 0, want - from_disk);
         w->base = at;
         w->bytes.n = want;
     }
@@ -52,6 +54,7 @@ const uint8_t *engine_window_at(struct engine_window *w, uint64_t at, size_t n, 
     return w->bytes.p + (at - w->base);
 }
 
+/* Reads the frame at offset `at`. False when there is none with a valid head and table. */
 bool engine_window_frame(struct engine_window *w, uint64_t at, uint32_t seed,
                          struct engine_frame *out, const uint8_t **out_p)
 {
@@ -66,6 +69,7 @@ bool engine_window_frame(struct engine_window *w, uint64_t at, uint32_t seed,
     return p != NULL && engine_frame_decode(p, n, seed, out) == 0;
 }
 
+/* Searches from *at for the next valid frame, by its magic number. */
 bool engine_window_scan(struct engine_window *w, uint64_t *at, uint32_t seed,
                         struct engine_frame *out)
 {
@@ -75,7 +79,7 @@ bool engine_window_scan(struct engine_window *w, uint64_t *at, uint32_t seed,
         const uint8_t *p = engine_window_at(w, i, FRAME_HEAD, &n);
         if (p == NULL)
             return false;
-        size_t k = engine_frame_find(p, n);
+        size_t k = engine_frame_find_magic(p, n);
         i += k;
         if (k < n) {
             *at = i;

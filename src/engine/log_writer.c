@@ -19,6 +19,7 @@
 
 #define FULL_RETRY_NSEC 100000000 /* interval between two attempts on a full disk */
 
+/* The size of a frame with these batches, including padding, and its number of records. */
 static uint64_t frame_bytes(const struct engine_log_batch *first, size_t count, size_t *out_records)
 {
     uint64_t n = FRAME_HEAD;
@@ -32,8 +33,8 @@ static uint64_t frame_bytes(const struct engine_log_batch *first, size_t count, 
 }
 
 /* Puts head, table, bodies and padding into log->iov. Returns the number of elements. */
-static int gather(struct engine_log *log, const struct engine_segment *s,
-                  const struct engine_log_batch *first, size_t count, size_t records)
+static int build_frame_iov(struct engine_log *log, const struct engine_segment *s,
+                           const struct engine_log_batch *first, size_t count, size_t records)
 {
     static const uint8_t pad[FRAME_ALIGN];
     log->rec = mem_grow(log->rec, &log->rec_cap, records + 1, sizeof *log->rec);
@@ -59,7 +60,8 @@ static int gather(struct engine_log *log, const struct engine_segment *s,
     return (int)iovs;
 }
 
-/* Makes written batches visible to readers. */
+/* Makes written batches visible to readers: applies their records to the index and caches their
+ * bodies. */
 static void publish_batches(struct engine_log *log, struct engine_log_batch *first, size_t count,
                             size_t records, uint64_t len)
 {
@@ -70,8 +72,8 @@ static void publish_batches(struct engine_log *log, struct engine_log_batch *fir
     for (struct engine_log_batch *b = first; count > 0; b = b->next, count--) {
         size_t begin = 0;
         for (size_t i = 0; i < b->rec_count; i++) {
-            struct engine_place where = {s->number, (uint32_t)(at + begin), false,
-                                         log->frame_number};
+            struct engine_record_location where = {s->number, (uint32_t)(at + begin), false,
+                                                   log->frame_number};
             int bad = engine_index_apply(log, &where, b->rec[i].group,
                                          str_view(b->body.p + begin, b->rec[i].len));
             /* fails when the owner of the group contradicts its own earlier records */
@@ -91,11 +93,11 @@ static void publish_batches(struct engine_log *log, struct engine_log_batch *fir
 
 /* Writes one frame at the end of the current segment, which must have space for it. The frame is
  * not visible to readers yet. */
-static int put_frame(struct engine_log *log, const struct engine_log_batch *first, size_t count,
-                     size_t records)
+static int write_frame(struct engine_log *log, const struct engine_log_batch *first, size_t count,
+                       size_t records)
 {
     struct engine_segment *s = &log->segment[log->segment_count - 1];
-    int iovs = gather(log, s, first, count, records);
+    int iovs = build_frame_iov(log, s, first, count, records);
     int r = log->conf.fs.ops->pwritev(s->f, log->iov, iovs, s->used);
     if (r < 0)
         return r == -EDQUOT ? -ENOSPC : err_trace(r);
@@ -108,12 +110,12 @@ static int next_segment(struct engine_log *log, uint64_t len)
 {
     struct engine_log_batch *group_list = engine_log_batch_new();
     group_list->is_internal = true;
-    engine_batch_group_list(group_list, log);
+    engine_log_put_group_list(group_list, log);
     size_t records;
     uint64_t list_len = frame_bytes(group_list, 1, &records);
-    int r = engine_segment_next(log, len + list_len);
+    int r = engine_segment_start_next(log, len + list_len);
     if (r == 0) {
-        r = put_frame(log, group_list, 1, records);
+        r = write_frame(log, group_list, 1, records);
         if (r == 0)
             publish_batches(log, group_list, 1, records, list_len);
         else if (r == -ENOSPC)
@@ -123,6 +125,8 @@ static int next_segment(struct engine_log *log, uint64_t len)
     return err_trace(r);
 }
 
+/* Writes the batches as one frame, in a new segment if necessary, and makes them visible to
+ * readers. */
 int engine_writer_write(struct engine_log *log, struct engine_log_batch *first, size_t batch_count,
                         bool is_synced)
 {
@@ -134,7 +138,7 @@ int engine_writer_write(struct engine_log *log, struct engine_log_batch *first, 
     if (s == NULL || s->used + len > s->size)
         r = next_segment(log, len);
     if (r == 0)
-        r = put_frame(log, first, batch_count, records);
+        r = write_frame(log, first, batch_count, records);
     if (r < 0)
         return r == -ENOSPC ? r : err_trace(r);
     if (is_synced)
@@ -146,7 +150,7 @@ int engine_writer_write(struct engine_log *log, struct engine_log_batch *first, 
 }
 
 /* Removes the first n waiting batches and posts their completions. */
-static void complete(struct engine_log *log, size_t n, int result)
+static void complete_batches(struct engine_log *log, size_t n, int result)
 {
     log->done = mem_grow(log->done, &log->done_cap, n + 1, sizeof *log->done);
     uint64_t bytes = 0;
@@ -170,7 +174,8 @@ static size_t waiting_count(const struct engine_log *log)
     return n;
 }
 
-static void state_set(struct engine_log *log, int state)
+/* Sets log->state (0, ENGINE_LOG_E_FULL or -errno) and logs the change. An error is final. */
+static void set_log_state(struct engine_log *log, int state)
 {
     int old = atomic_load(&log->state);
     if (old == state || old < 0)
@@ -189,7 +194,7 @@ static void state_set(struct engine_log *log, int state)
 }
 
 /* Moves the batches of the queue to the end of the waiting list. */
-static void drain(struct engine_log *log)
+static void drain_queue(struct engine_log *log)
 {
     struct engine_log_batch **end = &log->waiting;
     while (*end != NULL)
@@ -202,12 +207,12 @@ static void drain(struct engine_log *log)
 }
 
 /* Writes one frame with as many waiting batches as fit. True when a batch was completed. */
-static bool write_some(struct engine_log *log)
+static bool write_waiting_batches(struct engine_log *log)
 {
     if (log->waiting == NULL)
         return false;
     if (atomic_load(&log->state) < 0) {
-        complete(log, waiting_count(log), atomic_load(&log->state));
+        complete_batches(log, waiting_count(log), atomic_load(&log->state));
         return true;
     }
     size_t n = 0;
@@ -223,14 +228,14 @@ static bool write_some(struct engine_log *log)
     log->is_repairable = false;
     int r = engine_writer_write(log, log->waiting, n, is_synced);
     if (r == -ENOSPC) {
-        state_set(log, ENGINE_LOG_E_FULL);
+        set_log_state(log, ENGINE_LOG_E_FULL);
         return false;
     }
     if (r < 0)
-        state_set(log, r);
+        set_log_state(log, r);
     else if (!is_synced)
-        atomic_store(&log->is_behind, true);
-    complete(log, r < 0 ? waiting_count(log) : n, r);
+        atomic_store(&log->has_unsynced_batches, true);
+    complete_batches(log, r < 0 ? waiting_count(log) : n, r);
     return true;
 }
 
@@ -238,28 +243,29 @@ static bool write_some(struct engine_log *log)
 static void answer_syncs(struct engine_log *log)
 {
     pthread_mutex_lock(&log->queue_mutex);
-    uint64_t asked = log->sync_asked;
-    bool is_any = asked != log->sync_done;
+    uint64_t requested = log->sync_requested;
+    bool has_requests = requested != log->sync_done;
     pthread_mutex_unlock(&log->queue_mutex);
-    if (!is_any)
+    if (!has_requests)
         return;
     int r = atomic_load(&log->state) < 0 ? 0 : engine_segment_sync(log);
     if (r < 0)
-        state_set(log, r);
+        set_log_state(log, r);
     pthread_mutex_lock(&log->queue_mutex);
-    log->sync_done = asked;
+    log->sync_done = requested;
     pthread_cond_broadcast(&log->sync_cond);
     pthread_mutex_unlock(&log->queue_mutex);
 }
 
+/* Asks the writer to sync, and waits for it. A log without a thread syncs here. */
 int engine_log_sync(struct engine_log *log)
 {
-    if (!atomic_load(&log->is_behind))
+    if (!atomic_load(&log->has_unsynced_batches))
         return 0;
     pthread_mutex_lock(&log->queue_mutex);
-    uint64_t mine = ++log->sync_asked;
+    uint64_t ticket = ++log->sync_requested;
     pthread_cond_signal(&log->queue_cond);
-    while (log->has_thread && log->sync_done < mine)
+    while (log->has_thread && log->sync_done < ticket)
         pthread_cond_wait(&log->sync_cond, &log->queue_mutex);
     pthread_mutex_unlock(&log->queue_mutex);
     if (!log->has_thread)
@@ -268,28 +274,30 @@ int engine_log_sync(struct engine_log *log)
     return state < 0 ? state : 0;
 }
 
+/* One turn of the writer: writes a frame, answers sync requests, collects garbage if no batch
+ * waits, and keeps a spare file ready. True when it did something. */
 bool engine_log_step(struct engine_log *log)
 {
-    drain(log);
-    bool did = write_some(log);
+    drain_queue(log);
+    bool did_work = write_waiting_batches(log);
     answer_syncs(log);
-    if (atomic_load(&log->state) < 0 || (!did && log->waiting != NULL))
-        return did;
-    int r = log->waiting == NULL && !log->is_repairable ? engine_log_collect(log) : 0;
+    if (atomic_load(&log->state) < 0 || (!did_work && log->waiting != NULL))
+        return did_work;
+    int r = log->waiting == NULL && !log->is_repairable ? engine_log_gc_step(log) : 0;
     if (r < 0 && r != -ENOSPC) {
-        state_set(log, r);
-        return did;
+        set_log_state(log, r);
+        return did_work;
     }
-    int space = log->spares == 0 ? engine_segment_prepare(log) : 0;
-    if (space < 0 && space != -ENOSPC)
-        state_set(log, space);
+    int spare_result = log->spares == 0 ? engine_segment_ensure_spare(log) : 0;
+    if (spare_result < 0 && spare_result != -ENOSPC)
+        set_log_state(log, spare_result);
     else
-        state_set(log, space < 0 || r < 0 ? ENGINE_LOG_E_FULL : 0);
-    return did || r > 0;
+        set_log_state(log, spare_result < 0 || r < 0 ? ENGINE_LOG_E_FULL : 0);
+    return did_work || r > 0;
 }
 
 /* Waits for work. False when the thread must end. */
-static bool wait(struct engine_log *log)
+static bool wait_for_work(struct engine_log *log)
 {
     pthread_mutex_lock(&log->queue_mutex);
     bool is_full = atomic_load(&log->state) == ENGINE_LOG_E_FULL;
@@ -302,17 +310,17 @@ static bool wait(struct engine_log *log)
         (void)pthread_cond_timedwait(&log->queue_cond, &log->queue_mutex, &t);
     }
     while (!is_full && log->queue_first == NULL && !log->is_stopping &&
-           log->sync_asked == log->sync_done)
+           log->sync_requested == log->sync_done)
         pthread_cond_wait(&log->queue_cond, &log->queue_mutex);
-    bool go_on = !log->is_stopping || log->queue_first != NULL;
+    bool keep_running = !log->is_stopping || log->queue_first != NULL;
     pthread_mutex_unlock(&log->queue_mutex);
-    return go_on;
+    return keep_running;
 }
 
 /* Uses the normal scheduling policy even when the other threads are batch threads. The writer needs
  * little processor time, but all other threads wait for it, so it must run as soon as the disk has
  * answered. */
-static void policy_at_once(void)
+static void leave_batch_scheduling(void)
 {
     struct sched_param param = {0};
     if (sched_getscheduler(0) == SCHED_BATCH)
@@ -323,11 +331,11 @@ static void *writer_main(void *arg)
 {
     struct engine_log *log = arg;
     pthread_setname_np(pthread_self(), "raft-log");
-    policy_at_once();
+    leave_batch_scheduling();
     do
         while (engine_log_step(log))
             ;
-    while (wait(log));
+    while (wait_for_work(log));
     return NULL;
 }
 
@@ -340,6 +348,8 @@ int engine_writer_start(struct engine_log *log)
     return err_trace(-r);
 }
 
+/* Stops the thread and writes the remaining batches. Then marks the log as cleanly closed, unless
+ * it has failed or the operator can still repair it. */
 void engine_writer_stop(struct engine_log *log)
 {
     if (log->has_thread) {
@@ -349,23 +359,23 @@ void engine_writer_stop(struct engine_log *log)
         pthread_mutex_unlock(&log->queue_mutex);
         pthread_join(log->thread, NULL);
     }
-    drain(log);
-    while (log->waiting != NULL && write_some(log))
+    drain_queue(log);
+    while (log->waiting != NULL && write_waiting_batches(log))
         ;
     if (log->waiting != NULL)
-        complete(log, waiting_count(log), -ENOSPC);
+        complete_batches(log, waiting_count(log), -ENOSPC);
     if (atomic_load(&log->state) < 0 || log->is_repairable)
         return;
     struct engine_log_batch *end = engine_log_batch_new();
     end->is_internal = true;
-    engine_batch_group_list(end, log);
-    engine_batch_record(end, GROUP_LOG, &(struct engine_record){.kind = RECORD_CLOSE});
+    engine_log_put_group_list(end, log);
+    engine_log_put_record(end, GROUP_LOG, &(struct engine_record){.kind = RECORD_CLOSE});
     /* Sync first, so that the last frame names all earlier frames as synced. */
     int r = engine_segment_sync(log);
     if (r == 0)
         r = engine_writer_write(log, end, 1, true);
     if (r < 0 && r != -ENOSPC)
-        state_set(log, r);
+        set_log_state(log, r);
     engine_log_batch_free(end);
 }
 

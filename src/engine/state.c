@@ -36,6 +36,7 @@
 #define BULK_KEY "\x73spacebulk"
 #define SPACE_FIRST ((uint64_t)1 << 32) /* smaller numbers are for engine_state_space_bulk */
 
+/* JOB_CUT makes later writes go to new files of the table. */
 enum job_kind { JOB_WRITE, JOB_SYNC, JOB_VIEW, JOB_COPY, JOB_CUT };
 
 struct job {
@@ -44,7 +45,7 @@ struct job {
     struct engine_batch *batch;
     void *owner;
     uint64_t tag;
-    bool is_internal;
+    bool is_internal; /* no completion is posted */
     struct engine_view *view;
 };
 
@@ -68,15 +69,15 @@ struct engine_state {
      * existing ones. 0: none left. */
     uint64_t bulk_next, bulk_end;
     _Atomic uint64_t queue_bytes;
-    _Atomic uint32_t awaited; /* number of jobs with a waiting caller */
-    atomic_int pressure, error;
+    _Atomic uint32_t awaited_count; /* number of jobs with a waiting caller */
+    atomic_int pressure, error;     /* last engine_table_ops.pressure; -errno when poisoned */
     atomic_bool is_full;
 
     struct job *waiting; /* the fields from here on belong to the thread */
     usec_t held_until;   /* latest time at which the waiting batches are written */
-    bool has_drops;
+    bool has_drops;      /* there may be dropped spans whose rows must be removed */
     bool is_drop_stuck; /* The rows to be removed cannot be read. They stay until the next start. */
-    usec_t drop_at;
+    usec_t drop_at;     /* earliest time for the next removal of dropped rows */
     struct engine_merge merge; /* the changes of the current write */
     struct engine_state_done *done;
     size_t done_cap;
@@ -89,24 +90,26 @@ static bool is_awaited(const struct job *j)
     return j->kind != JOB_WRITE || j->owner != NULL;
 }
 
+/* Tells whether the queued batches may wait to be merged with later ones: no caller waits, and they
+ * are below the size limit. */
 static bool may_hold(const struct engine_state *s)
 {
-    return s->conf.hold_usec > 0 && atomic_load(&s->awaited) == 0 &&
+    return s->conf.hold_usec > 0 && atomic_load(&s->awaited_count) == 0 &&
            atomic_load_explicit(&s->queue_bytes, memory_order_relaxed) < s->conf.hold_bytes_max;
 }
 
-/* Wakes the thread for the first job (it then waits until held_until), and when the batches must
- * not wait any longer. */
-static void push_locked(struct engine_state *s, struct job *j)
+/* Queues a job. Wakes the thread for the first job (it then waits until held_until), and when the
+ * batches must not wait any longer. */
+static void enqueue_locked(struct engine_state *s, struct job *j)
 {
-    bool was_empty = s->first == NULL, might_hold = may_hold(s);
+    bool was_empty = s->first == NULL, could_hold = may_hold(s);
     uint64_t bytes = j->batch != NULL ? j->batch->ops.n : 0;
     atomic_fetch_add_explicit(&s->queue_bytes, bytes, memory_order_relaxed);
     if (is_awaited(j))
-        atomic_fetch_add(&s->awaited, 1);
+        atomic_fetch_add(&s->awaited_count, 1);
     *s->last = j;
     s->last = &j->next;
-    if ((was_empty || (might_hold && !may_hold(s))) && s->has_thread)
+    if ((was_empty || (could_hold && !may_hold(s))) && s->has_thread)
         pthread_cond_signal(&s->cond);
 }
 
@@ -117,43 +120,45 @@ static struct job *job_new(enum job_kind kind, struct engine_batch *b, void *own
     return j;
 }
 
-static void push(struct engine_state *s, struct job *j)
+static void enqueue(struct engine_state *s, struct job *j)
 {
     pthread_mutex_lock(&s->mutex);
-    push_locked(s, j);
+    enqueue_locked(s, j);
     pthread_mutex_unlock(&s->mutex);
 }
 
 void engine_state_write(struct engine_state *s, struct engine_batch *b, void *owner, uint64_t tag)
 {
-    push(s, job_new(JOB_WRITE, b, owner, tag));
+    enqueue(s, job_new(JOB_WRITE, b, owner, tag));
 }
 
 void engine_state_copy(struct engine_state *s, struct engine_batch *b)
 {
     struct job *j = job_new(JOB_COPY, b, NULL, 0);
     j->is_internal = true;
-    push(s, j);
+    enqueue(s, j);
 }
 
 void engine_state_sync(struct engine_state *s, void *owner, uint64_t tag)
 {
-    push(s, job_new(JOB_SYNC, NULL, owner, tag));
+    enqueue(s, job_new(JOB_SYNC, NULL, owner, tag));
 }
 
 void engine_state_view(struct engine_state *s, void *owner, uint64_t tag)
 {
-    push(s, job_new(JOB_VIEW, NULL, owner, tag));
+    enqueue(s, job_new(JOB_VIEW, NULL, owner, tag));
 }
 
-static void reserve_locked(struct engine_state *s, struct str key, uint64_t end)
+/* Queues a write of the new limit of the reserved space numbers, so that no number is used again
+ * after a restart. */
+static void reserve_spaces_locked(struct engine_state *s, struct str key, uint64_t end)
 {
     struct buf v = {0};
     buf_put_u64(&v, end);
     struct job *j = job_new(JOB_WRITE, engine_batch_new(), NULL, 0);
     j->is_internal = true;
     engine_batch_put_raw(j->batch, key, buf_str(&v));
-    push_locked(s, j);
+    enqueue_locked(s, j);
     buf_deinit(&v);
 }
 
@@ -162,26 +167,27 @@ uint64_t engine_state_space(struct engine_state *s)
     pthread_mutex_lock(&s->mutex);
     if (s->space_next == s->space_end) {
         s->space_end += SPACE_STEP;
-        reserve_locked(s, STR(SPACE_KEY), s->space_end);
+        reserve_spaces_locked(s, STR(SPACE_KEY), s->space_end);
     }
     uint64_t space = s->space_next++;
     pthread_mutex_unlock(&s->mutex);
     return space;
 }
 
-/* No existing file covers a space that is below all others (README.md, The state). */
+/* Returns a space number below all others, so that no file of LevelDB overlaps its rows and they
+ * need no merge. Returns a normal number when none is left. */
 uint64_t engine_state_space_bulk(struct engine_state *s)
 {
     pthread_mutex_lock(&s->mutex);
     if (s->bulk_next == s->bulk_end && s->bulk_end > 0) {
         s->bulk_end -= SPACE_STEP;
-        reserve_locked(s, STR(BULK_KEY), s->bulk_end);
+        reserve_spaces_locked(s, STR(BULK_KEY), s->bulk_end);
     }
     uint64_t space = s->bulk_next > s->bulk_end ? --s->bulk_next : 0;
     if (space > 0) {
         struct job *j = job_new(JOB_CUT, NULL, NULL, 0);
         j->is_internal = true;
-        push_locked(s, j);
+        enqueue_locked(s, j);
     }
     pthread_mutex_unlock(&s->mutex);
     return space > 0 ? space : engine_state_space(s);
@@ -192,6 +198,8 @@ bool engine_state_is_full(const struct engine_state *s)
     return atomic_load_explicit(&s->is_full, memory_order_relaxed);
 }
 
+/* The backpressure from 0 to 100: the fill level of the queue or the backlog of LevelDB's level 0
+ * (4 to 12 files), whichever is higher. */
 int engine_state_stall(const struct engine_state *s)
 {
     int error = atomic_load_explicit(&s->error, memory_order_relaxed);
@@ -217,6 +225,7 @@ static usec_t now(void)
     return (usec_t)t.tv_sec * USEC_SEC + (usec_t)t.tv_nsec / 1000;
 }
 
+/* Records a disk error. Nothing is written after it, and all later jobs complete with an error. */
 static void poison(struct engine_state *s, int error)
 {
     if (atomic_exchange(&s->error, error) < 0)
@@ -228,7 +237,7 @@ static void poison(struct engine_state *s, int error)
 }
 
 /* Removes the first n waiting jobs and posts their completions. */
-static void complete(struct engine_state *s, size_t n, int result)
+static void complete_jobs(struct engine_state *s, size_t n, int result)
 {
     s->done = mem_grow(s->done, &s->done_cap, n + 1, sizeof *s->done);
     size_t posted = 0;
@@ -240,7 +249,7 @@ static void complete(struct engine_state *s, size_t n, int result)
             s->done[posted++] = (struct engine_state_done){j->owner, j->tag, result, j->view};
         bytes += j->batch != NULL ? j->batch->ops.n : 0;
         if (is_awaited(j))
-            atomic_fetch_sub(&s->awaited, 1);
+            atomic_fetch_sub(&s->awaited_count, 1);
         engine_batch_free(j->batch);
         mem_free(j);
     }
@@ -260,7 +269,7 @@ static int write_merged(struct engine_state *s)
 
 /* Writes the first job and the batches that follow it at once. Without a thread, each batch is a
  * write of its own, so that a simulated crash can happen between any two. */
-static int write_first(struct engine_state *s, size_t *out_count)
+static int write_waiting_batches(struct engine_state *s, size_t *out_count)
 {
     uint64_t bytes = 0;
     size_t n = 0;
@@ -274,10 +283,11 @@ static int write_first(struct engine_state *s, size_t *out_count)
     *out_count = n;
     int r = write_merged(s);
     atomic_store_explicit(&s->pressure, s->table->ops->pressure(s->table), memory_order_relaxed);
-    s->has_drops = true; /* may be false; drop_some finds out */
+    s->has_drops = true; /* the batches may have dropped a span; drop_step checks */
     return r;
 }
 
+/* Writes b to the table, bypassing the queue, and empties b. */
 static int write_batch(struct engine_state *s, struct engine_batch *b)
 {
     engine_merge_add(&s->merge, b);
@@ -311,7 +321,7 @@ static int copy_rows(struct engine_state *s, const struct engine_batch *list)
 
 /* Checks that the disk has space for the files that LevelDB may write, because LevelDB does not
  * survive a full disk. */
-static bool check_space(struct engine_state *s)
+static bool check_disk_space(struct engine_state *s)
 {
     if (s->conf.dir == NULL || s->is_stopping)
         return true;
@@ -328,19 +338,19 @@ static bool check_space(struct engine_state *s)
 
 /* Does the first waiting job, together with the batches that follow a batch. True when there was a
  * job to do. */
-static bool work_some(struct engine_state *s)
+static bool run_next_job(struct engine_state *s)
 {
     struct job *j = s->waiting;
     if (j == NULL || (may_hold(s) && !s->is_stopping && now() < s->held_until))
         return false;
-    if (j->kind != JOB_VIEW && atomic_load(&s->error) == 0 && !check_space(s))
+    if (j->kind != JOB_VIEW && atomic_load(&s->error) == 0 && !check_disk_space(s))
         return false;
     size_t n = 1;
     int r = atomic_load(&s->error);
     if (r == 0 && j->kind != JOB_VIEW && s->conf.before_write != NULL)
         r = s->conf.before_write(s->conf.arg);
     if (r == 0 && j->kind == JOB_WRITE)
-        r = write_first(s, &n);
+        r = write_waiting_batches(s, &n);
     else if (r == 0 && j->kind == JOB_SYNC)
         r = s->table->ops->write(s->table, NULL, 0, true);
     else if (r == 0 && j->kind == JOB_COPY)
@@ -353,7 +363,7 @@ static bool work_some(struct engine_state *s)
     }
     if (r < 0)
         poison(s, r);
-    complete(s, n, r);
+    complete_jobs(s, n, r);
     return true;
 }
 
@@ -399,6 +409,8 @@ static void span_end(struct buf *b, uint64_t space, struct str to)
         buf_put_u8(b, TAG_DATA + 1);
 }
 
+/* Removes some rows of the dropped span that the key `record` describes, and the record itself when
+ * no row is left. */
 static int drop_span(struct engine_state *s, struct str record)
 {
     struct codec_cursor c = codec_cursor_of(record);
@@ -423,7 +435,7 @@ static int drop_span(struct engine_state *s, struct str record)
 }
 
 /* Removes some rows of the first dropped span. True when it did something. */
-static bool drop_some(struct engine_state *s)
+static bool drop_step(struct engine_state *s)
 {
     if (!s->has_drops || s->is_drop_stuck || atomic_load(&s->error) < 0)
         return false;
@@ -445,6 +457,8 @@ static bool drop_some(struct engine_state *s)
     return s->has_drops && !s->is_drop_stuck;
 }
 
+/* Takes over the queued jobs, then runs one or removes some dropped rows. True when it did
+ * something. */
 bool engine_state_step(struct engine_state *s)
 {
     struct job **end = &s->waiting;
@@ -457,11 +471,11 @@ bool engine_state_step(struct engine_state *s)
     s->first = NULL;
     s->last = &s->first;
     pthread_mutex_unlock(&s->mutex);
-    return work_some(s) || drop_some(s);
+    return run_next_job(s) || drop_step(s);
 }
 
 /* The next time at which the thread has work; 0: now. */
-static usec_t wake_at(const struct engine_state *s, usec_t retry_at)
+static usec_t next_work_at(const struct engine_state *s, usec_t retry_at)
 {
     usec_t drop_at = s->has_drops && !s->is_drop_stuck ? s->drop_at : USEC_NEVER;
     if (s->waiting == NULL)
@@ -471,20 +485,21 @@ static usec_t wake_at(const struct engine_state *s, usec_t retry_at)
     return may_hold(s) ? usec_min(s->held_until, drop_at) : 0;
 }
 
-static bool wait(struct engine_state *s)
+/* False when the thread must end. */
+static bool wait_for_work(struct engine_state *s)
 {
     usec_t retry_at = now() + FULL_RETRY;
     pthread_mutex_lock(&s->mutex);
-    for (usec_t until; !s->is_stopping && (until = wake_at(s, retry_at)) > 0;) {
+    for (usec_t until; !s->is_stopping && (until = next_work_at(s, retry_at)) > 0;) {
         struct timespec t = {(time_t)(until / USEC_SEC), (long)(until % USEC_SEC * 1000)};
         if (until == USEC_NEVER)
             pthread_cond_wait(&s->cond, &s->mutex);
         else if (pthread_cond_timedwait(&s->cond, &s->mutex, &t) == ETIMEDOUT)
             break;
     }
-    bool go_on = !s->is_stopping || s->first != NULL;
+    bool keep_running = !s->is_stopping || s->first != NULL;
     pthread_mutex_unlock(&s->mutex);
-    return go_on;
+    return keep_running;
 }
 
 static void *state_main(void *arg)
@@ -494,7 +509,7 @@ static void *state_main(void *arg)
     do
         while (engine_state_step(s))
             ;
-    while (wait(s));
+    while (wait_for_work(s));
     return NULL;
 }
 
@@ -514,9 +529,9 @@ static int read_number(struct engine_state *s, struct str key, uint64_t *out)
     return r < 0 ? err_trace(r) : r;
 }
 
-/* Older versions used space numbers from 1 on. Their directories have no free numbers below, so
- * they get no bulk spaces. */
-static int read_space(struct engine_state *s)
+/* Reads the limits of the reserved space numbers. Older versions used numbers from 1 on; their
+ * directories have no free numbers below, so they get no bulk spaces. */
+static int read_space_numbers(struct engine_state *s)
 {
     s->space_end = SPACE_FIRST;
     int r = read_number(s, STR(SPACE_KEY), &s->space_end);
@@ -582,7 +597,7 @@ int engine_state_open(const struct engine_state_conf *conf, struct engine_state 
     pthread_condattr_destroy(&a);
     int r = table_open(&s->conf, &s->table);
     if (r == 0)
-        r = read_space(s);
+        r = read_space_numbers(s);
     if (r == 0 && !conf->is_inline) {
         s->has_thread = true;
         r = -pthread_create(&s->thread, NULL, state_main, s);
@@ -634,9 +649,10 @@ int engine_state_verify(const struct engine_state_conf *conf, struct buf *out_wh
 
 struct span {
     struct buf lo, hi;
-    size_t prefix; /* number of bytes at the begin of a key that callers do not see */
+    size_t prefix; /* number of bytes at the start of a key that callers do not see */
 };
 
+/* Converts the bounds of a scan to complete keys of the table: [lo, hi). */
 static struct span span_of(const struct engine_scan *scan)
 {
     struct span s = {.prefix = scan->is_meta ? 1 : 9};
@@ -672,10 +688,10 @@ int engine_state_scan(struct engine_state *s, const struct engine_view *view,
     int r = ops->seek(c, buf_str(scan->is_reverse ? &span.hi : &span.lo), scan->is_reverse, &row);
     while (r == 0 && in_span(&span, row.key)) {
         bytes += row.key.n + row.value.n;
-        bool is_over = (scan->row_max > 0 && rows >= scan->row_max) ||
-                       (scan->byte_max > 0 && rows > 0 && bytes > scan->byte_max);
+        bool is_limit_reached = (scan->row_max > 0 && rows >= scan->row_max) ||
+                                (scan->byte_max > 0 && rows > 0 && bytes > scan->byte_max);
         struct str key = {row.key.p + span.prefix, row.key.n - span.prefix};
-        if (is_over || !scan->row(scan->arg, key, row.value)) {
+        if (is_limit_reached || !scan->row(scan->arg, key, row.value)) {
             r = ENGINE_STATE_E_MORE;
             break;
         }
@@ -699,7 +715,7 @@ struct engine_iter {
     struct engine_state *s;
     struct engine_cursor *c;
     struct span span;
-    bool is_begun;
+    bool is_started;
 };
 
 struct engine_iter *engine_iter_new(struct engine_state *s, const struct engine_view *view,
@@ -716,9 +732,9 @@ int engine_iter_next(struct engine_iter *it, struct str *out_key, struct str *ou
 {
     const struct engine_table_ops *ops = it->s->table->ops;
     struct engine_row row;
-    int r = it->is_begun ? ops->step(it->c, false, &row)
-                         : ops->seek(it->c, buf_str(&it->span.lo), false, &row);
-    it->is_begun = true;
+    int r = it->is_started ? ops->step(it->c, false, &row)
+                           : ops->seek(it->c, buf_str(&it->span.lo), false, &row);
+    it->is_started = true;
     if (r != 0)
         return r;
     if (!in_span(&it->span, row.key))

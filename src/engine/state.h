@@ -43,10 +43,9 @@ struct engine_state_done {
 
 struct engine_state_conf {
     const char *dir; /* directory of the database; NULL: keep the rows in memory */
-    struct engine_mem
-        /* Only with dir NULL: existing rows to continue with. NULL: start empty and free the rows
-         * at close. */
-        *mem;
+    /* Only with dir NULL: existing rows to continue with. NULL: start empty and free the rows at
+     * close. */
+    struct engine_mem *mem;
     struct engine_fs fs;         /* only with a dir */
     uint64_t write_buffer_bytes; /* 0: 32 MiB */
     uint64_t cache_bytes;        /* 0: 16 MiB */
@@ -151,7 +150,7 @@ bool engine_state_step(struct engine_state *s);
 struct engine_scan {
     uint64_t space;
     bool is_meta;             /* the meta rows; space is ignored */
-    bool is_reverse;          /* from the end of the span to its begin */
+    bool is_reverse;          /* from the end of the span to its start */
     struct str from, to;      /* [from, to); an empty `to` means the end of the space */
     size_t row_max, byte_max; /* 0: no limit. At least one row is returned. */
     /* Called for each row; key and value are valid during the call. Returning false ends the

@@ -29,6 +29,8 @@ size_t engine_batch_bytes(const struct engine_batch *b)
     return b->ops.n;
 }
 
+/* Appends the key as the table stores it: tag, space (only for data rows and dropped spans),
+ * key. */
 void engine_key_put(struct buf *b, char tag, uint64_t space, struct str key)
 {
     buf_put_u8(b, (uint8_t)tag);
@@ -86,6 +88,7 @@ void engine_batch_del(struct engine_batch *b, uint64_t space, struct str key)
     batch_del(b, TAG_DATA, space, key);
 }
 
+/* A copy is encoded as a put whose value is the key of the source row. */
 void engine_batch_copy(struct engine_batch *b, uint64_t from_space, struct str from,
                        uint64_t to_space, struct str to)
 {
@@ -105,6 +108,7 @@ void engine_batch_del_meta(struct engine_batch *b, struct str key)
     batch_del(b, TAG_META, 0, key);
 }
 
+/* Only stores a row that describes the span. The thread of the state removes the rows later. */
 void engine_batch_drop(struct engine_batch *b, uint64_t space, struct str from, struct str to)
 {
     struct buf span = {0};

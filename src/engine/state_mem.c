@@ -52,13 +52,13 @@ struct engine_mem {
     uint64_t seq;    /* number of writes */
     uint64_t synced; /* number of writes that a simulated crash cannot lose */
     struct rng rng;
-    int spoil; /* error that reads of rows return; 0: none */
+    int read_error; /* error that reads of rows return; 0: none */
 };
 
 struct table {
     struct engine_table head;
     struct engine_mem *mem;
-    bool is_own;
+    bool is_own; /* closing the table frees mem */
 };
 
 struct engine_cursor {
@@ -113,7 +113,8 @@ struct engine_mem *engine_mem_free(struct engine_mem *m)
 }
 
 /* Finds the last row before key on every level. An empty key means the end of the list. */
-static void search(const struct engine_mem *m, struct str key, struct row *before[HEIGHT_MAX])
+static void find_predecessors(const struct engine_mem *m, struct str key,
+                              struct row *before[HEIGHT_MAX])
 {
     struct row *r = m->head;
     const struct row *end = NULL; /* a row that is not before key */
@@ -128,15 +129,15 @@ static void search(const struct engine_mem *m, struct str key, struct row *befor
 static struct row *row_find(const struct engine_mem *m, struct str key)
 {
     struct row *before[HEIGHT_MAX];
-    search(m, key, before);
+    find_predecessors(m, key, before);
     struct row *r = before[0]->next[0];
     return r != NULL && str_eq(r->key, key) ? r : NULL;
 }
 
-static struct row *row_make(struct engine_mem *m, struct str key)
+static struct row *row_ensure(struct engine_mem *m, struct str key)
 {
     struct row *before[HEIGHT_MAX];
-    search(m, key, before);
+    find_predecessors(m, key, before);
     struct row *r = before[0]->next[0];
     if (r != NULL && str_eq(r->key, key))
         return r;
@@ -155,7 +156,7 @@ static struct row *row_make(struct engine_mem *m, struct str key)
 static void row_unlink(struct engine_mem *m, struct row *r)
 {
     struct row *before[HEIGHT_MAX];
-    search(m, r->key, before);
+    find_predecessors(m, r->key, before);
     for (int h = 0; h < r->height; h++)
         before[h]->next[h] = r->next[h];
     list_del(&r->stale);
@@ -163,7 +164,8 @@ static void row_unlink(struct engine_mem *m, struct row *r)
     row_free(r);
 }
 
-static const struct version *visible(const struct row *r, uint64_t seq)
+/* The version that a reader sees after write number seq; NULL when the row does not exist then. */
+static const struct version *visible_version(const struct row *r, uint64_t seq)
 {
     const struct version *v = r->newest;
     while (v != NULL && v->seq > seq)
@@ -172,7 +174,7 @@ static const struct version *visible(const struct row *r, uint64_t seq)
 }
 
 /* The last write that every view has and no crash can lose. */
-static uint64_t settled(const struct engine_mem *m)
+static uint64_t settled_seq(const struct engine_mem *m)
 {
     uint64_t seq = m->synced;
     list_each(&m->snaps, l)
@@ -206,7 +208,7 @@ static void prune(struct engine_mem *m, struct row *r, uint64_t floor)
 /* Prunes the rows whose newest version is settled: deleted rows do not change again. */
 static void prune_stale(struct engine_mem *m)
 {
-    uint64_t floor = settled(m);
+    uint64_t floor = settled_seq(m);
     while (!list_empty(&m->stale)) {
         struct row *r = container_of(m->stale.next, struct row, stale);
         if (r->newest->seq > floor)
@@ -216,11 +218,12 @@ static void prune_stale(struct engine_mem *m)
     }
 }
 
-static void change(struct engine_mem *m, const struct engine_change *c, uint64_t floor)
+/* Adds a version to the row. floor is the result of settled_seq. */
+static void apply_change(struct engine_mem *m, const struct engine_change *c, uint64_t floor)
 {
-    struct row *r = row_make(m, c->key);
+    struct row *r = row_ensure(m, c->key);
     /* fails when the caller of engine_batch_put_new was wrong */
-    must(!c->is_new || visible(r, m->seq) == NULL);
+    must(!c->is_new || visible_version(r, m->seq) == NULL);
     struct version *v = mem_alloc(sizeof *v + c->value.n);
     *v = (struct version){r->newest, m->seq, c->is_del, c->value.n};
     if (c->value.n > 0)
@@ -236,14 +239,14 @@ static void change(struct engine_mem *m, const struct engine_change *c, uint64_t
 static int table_write(struct engine_table *t, const struct engine_change *list, size_t count,
                        bool is_synced)
 {
-    const struct table *x = (struct table *)t;
-    struct engine_mem *m = x->mem;
+    const struct table *table = (struct table *)t;
+    struct engine_mem *m = table->mem;
     pthread_mutex_lock(&m->mutex);
-    uint64_t floor = settled(m);
+    uint64_t floor = settled_seq(m);
     m->seq += count > 0;
     for (size_t i = 0; i < count; i++)
-        change(m, &list[i], floor);
-    if (is_synced || x->is_own) /* nothing outlives a state that owns its rows */
+        apply_change(m, &list[i], floor);
+    if (is_synced || table->is_own) /* owned rows never see a simulated crash */
         m->synced = m->seq;
     prune_stale(m);
     pthread_mutex_unlock(&m->mutex);
@@ -260,7 +263,7 @@ static int table_get(struct engine_table *t, const void *snap, struct str key, s
     struct engine_mem *m = ((struct table *)t)->mem;
     pthread_mutex_lock(&m->mutex);
     const struct row *r = row_find(m, key);
-    const struct version *v = r != NULL ? visible(r, snap_seq(m, snap)) : NULL;
+    const struct version *v = r != NULL ? visible_version(r, snap_seq(m, snap)) : NULL;
     if (v != NULL)
         buf_put(out, v->data, v->n);
     pthread_mutex_unlock(&m->mutex);
@@ -306,22 +309,23 @@ static void cursor_free(struct engine_cursor *c)
     mem_free(c);
 }
 
-/* Returns the nearest visible row from r on. */
+/* Moves the cursor to the nearest row from r on that exists in its view, and returns a copy of
+ * it. */
 static int skip_hidden(struct engine_cursor *c, const struct row *r, bool is_back,
                        struct engine_row *out)
 {
     const struct engine_mem *m = c->t->mem;
     const struct version *v = NULL;
-    while (r != NULL && r != m->head && (v = visible(r, c->seq)) == NULL) {
+    while (r != NULL && r != m->head && (v = visible_version(r, c->seq)) == NULL) {
         struct row *before[HEIGHT_MAX];
         if (is_back)
-            search(m, r->key, before);
+            find_predecessors(m, r->key, before);
         r = is_back ? before[0] : r->next[0];
     }
     if (v == NULL)
         return ENGINE_STATE_E_NONE;
-    if (m->spoil < 0 && r->key.p[0] == TAG_DATA)
-        return m->spoil;
+    if (m->read_error < 0 && r->key.p[0] == TAG_DATA)
+        return m->read_error;
     c->key.n = c->value.n = 0;
     buf_put_str(&c->key, r->key);
     buf_put(&c->value, v->data, v->n);
@@ -334,7 +338,7 @@ static int cursor_seek(struct engine_cursor *c, struct str key, bool is_before,
 {
     struct row *before[HEIGHT_MAX];
     pthread_mutex_lock(&c->t->mem->mutex);
-    search(c->t->mem, key, before);
+    find_predecessors(c->t->mem, key, before);
     int r = skip_hidden(c, is_before ? before[0] : before[0]->next[0], is_before, out);
     pthread_mutex_unlock(&c->t->mem->mutex);
     return r;
@@ -348,7 +352,7 @@ static int cursor_step(struct engine_cursor *c, bool is_back, struct engine_row 
     if (!is_back)
         buf_put_u8(&c->key, 0); /* the next possible key */
     pthread_mutex_lock(&c->t->mem->mutex);
-    search(c->t->mem, buf_str(&c->key), before);
+    find_predecessors(c->t->mem, buf_str(&c->key), before);
     int r = skip_hidden(c, is_back ? before[0] : before[0]->next[0], is_back, out);
     pthread_mutex_unlock(&c->t->mem->mutex);
     return r;
@@ -362,11 +366,11 @@ static int table_pressure(struct engine_table *t)
 
 static void table_close(struct engine_table *t)
 {
-    struct table *x = (struct table *)t;
-    must(list_empty(&x->mem->snaps));
-    if (x->is_own)
-        engine_mem_free(x->mem);
-    mem_free(x);
+    struct table *table = (struct table *)t;
+    must(list_empty(&table->mem->snaps));
+    if (table->is_own)
+        engine_mem_free(table->mem);
+    mem_free(table);
 }
 
 static const struct engine_table_ops mem_ops = {
@@ -403,10 +407,11 @@ uint64_t engine_mem_unsynced(const struct engine_mem *m)
 void engine_mem_spoil(struct engine_mem *m, int error)
 {
     pthread_mutex_lock(&m->mutex);
-    m->spoil = error;
+    m->read_error = error;
     pthread_mutex_unlock(&m->mutex);
 }
 
+/* Simulates a power loss: only the first `keep` writes after the last sync survive. */
 void engine_mem_crash(struct engine_mem *m, uint64_t keep)
 {
     must(list_empty(&m->snaps));

@@ -26,7 +26,7 @@ static bool has_key(const void *item, const void *key)
 }
 
 /* Tells whether a change deletes a row that the table does not have. */
-static bool is_nothing(const struct engine_change *c)
+static bool is_noop(const struct engine_change *c)
 {
     return c->is_del && c->is_new;
 }
@@ -38,7 +38,7 @@ void engine_merge_add(struct engine_merge *m, const struct engine_batch *b)
         uint64_t hash = hash_str(c.key, 0);
         uintptr_t found = (uintptr_t)map_find(&m->map, hash, has_key, &(struct key){m, c.key});
         if (found > 0) {
-            /* still true or false as for the first change: nothing was written since */
+            /* The first change decides whether the table has the row. */
             c.is_new = m->change[found - 1].is_new;
             m->change[found - 1] = c;
             continue;
@@ -53,7 +53,7 @@ void engine_merge_end(struct engine_merge *m)
 {
     size_t n = 0;
     for (size_t i = 0; i < m->count; i++)
-        if (!is_nothing(&m->change[i]))
+        if (!is_noop(&m->change[i]))
             m->change[n++] = m->change[i];
     m->count = n;
 }

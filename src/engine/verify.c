@@ -15,10 +15,11 @@
 
 struct verify {
     const struct engine_verify_conf *conf;
-    size_t count;
+    size_t count; /* findings so far */
 };
 
-static void tell(struct verify *v, struct buf *sentence)
+/* Passes the message to the caller of engine_verify and frees it. */
+static void report_finding(struct verify *v, struct buf *sentence)
 {
     v->count++;
     v->conf->found(v->conf->arg, buf_str(sentence));
@@ -37,7 +38,7 @@ static void on_damage(void *arg, const struct engine_log_damage *d)
         buf_printf(&b, "log/%s at byte %llu: %s", d->file, (unsigned long long)d->offset, d->what);
     if (d->file != NULL && d->group != UINT64_MAX)
         buf_printf(&b, " (group %llu)", (unsigned long long)d->group);
-    tell(arg, &b);
+    report_finding(arg, &b);
 }
 
 static int verify_log(struct verify *v, struct engine_dir *d)
@@ -57,13 +58,15 @@ static int verify_log(struct verify *v, struct engine_dir *d)
                    r == ENGINE_LOG_E_NEWER     ? "written by a newer version"
                    : r == ENGINE_LOG_E_FOREIGN ? "segments of another node"
                                                : "segments are missing");
-        tell(v, &b);
+        report_finding(v, &b);
         r = 0;
     }
     mem_free(path);
     return err_trace(r);
 }
 
+/* Reads the state of one store. Every failure is reported as a finding, so the result is always
+ * 0. */
 static int verify_store(struct verify *v, struct engine_dir *d, const char *name)
 {
     struct buf sub = {0}, what = {0};
@@ -81,7 +84,7 @@ static int verify_store(struct verify *v, struct engine_dir *d, const char *name
         buf_printf(&b,
                    "%s: %.*s; remove this directory, and the node copies the store from its peers",
                    (const char *)sub.p, STR_ARG(buf_str(&what)));
-        tell(v, &b);
+        report_finding(v, &b);
     }
     buf_deinit(&sub);
     buf_deinit(&what);
@@ -110,7 +113,7 @@ int engine_verify(const struct engine_verify_conf *conf)
     struct buf why = {0};
     int r = engine_dir_peek(conf->fs, conf->path, &d, &why);
     if (r > 0) {
-        tell(&v, &why);
+        report_finding(&v, &why);
         return r == ENGINE_DIR_E_DAMAGED ? ENGINE_VERIFY_E_DAMAGED : ENGINE_VERIFY_E_REFUSED;
     }
     buf_deinit(&why);

@@ -54,8 +54,8 @@ static void same(struct engine_fs fs, const char *dir)
     ck_assert_int_eq(engine_fs_replace(fs, dir, "c", STR("two")), 0);
     snprintf(a, sizeof a, "%s/c", dir);
     struct buf b2 = {0};
-    ck_assert_int_eq(engine_fs_slurp(fs, a, 2, &b2), -EFBIG);
-    ck_assert_int_eq(engine_fs_slurp(fs, a, 3, &b2), 0);
+    ck_assert_int_eq(engine_fs_read_file(fs, a, 2, &b2), -EFBIG);
+    ck_assert_int_eq(engine_fs_read_file(fs, a, 3, &b2), 0);
     ck_str(buf_str(&b2), STR("two"));
     buf_deinit(&b2);
     ck_assert_int_eq(fs.ops->unlink(fs.arg, a), 0);
