@@ -8,14 +8,17 @@
 #include "gossip/gossip_priv.h"
 
 #define COMPARE_EVERY USEC_SEC
-#define NEAR ((int64_t)(100 * USEC_MSEC)) /* packets are usually delayed by less than this */
+/* packets are usually delayed by less than this */
+#define DIFF_IGNORED_MAX ((int64_t)(100 * USEC_MSEC))
 /* a larger difference is set at once; a smaller one is made up gradually */
-#define FAR ((int64_t)(2 * USEC_SEC))
-#define FAR_KEPT (5 * USEC_SEC) /* longer than packets wait for a process that had stopped */
-#define SLOWLY 16               /* the part of the difference that is corrected in a second */
+#define DIFF_STEP_MIN ((int64_t)(2 * USEC_SEC))
+/* a settled clock is set only after a large difference has lasted this long, because packets that
+ * waited for a paused process carry old times */
+#define STEP_DELAY (5 * USEC_SEC)
+#define SLEW_DIVISOR 16 /* 1/16 of a small difference is corrected each second */
 /* The first packets may have waited for a process that was still starting. Their time is then too
  * early, never too late, so for this long a clock that is behind is corrected at once. */
-#define NEW_USEC (10 * USEC_SEC)
+#define CATCH_UP_USEC (10 * USEC_SEC)
 
 static int by_offset(const void *a, const void *b)
 {
@@ -24,88 +27,95 @@ static int by_offset(const void *a, const void *b)
     return (x > y) - (x < y);
 }
 
-/* Returns the median clock of the highest rank, and leaves this rank in word[0]. Between two
+/* Returns the median clock of the highest rank, and leaves this rank in sample[0]. Between two
  * serving clocks, the later one is right: a monotonic clock can lose time while a virtual machine
  * is paused, but never gains time. Between two starting clocks, the earlier one is used, because
  * late expiry does less harm than early expiry. */
-static int64_t median(const struct gossip_clock *c, struct gossip_clock_word *word, size_t n)
+static int64_t median_offset(const struct gossip_clock *c, struct gossip_clock_word *sample,
+                             size_t n)
 {
     enum gossip_clock_rank rank = GOSSIP_CLOCK_STARTING;
-    size_t kept = 0;
-    word[n++] = (struct gossip_clock_word){
+    size_t count = 0;
+    sample[n++] = (struct gossip_clock_word){
         c->is_settled ? GOSSIP_CLOCK_SETTLED : GOSSIP_CLOCK_STARTING, c->offset};
     for (size_t i = 0; i < n; i++)
-        rank = word[i].rank > rank ? word[i].rank : rank;
+        rank = sample[i].rank > rank ? sample[i].rank : rank;
     for (size_t i = 0; i < n; i++)
-        if (word[i].rank == rank)
-            word[kept++] = word[i];
-    qsort(word, kept, sizeof *word, by_offset);
-    return word[rank == GOSSIP_CLOCK_SETTLED ? kept / 2 : (kept - 1) / 2].offset;
+        if (sample[i].rank == rank)
+            sample[count++] = sample[i];
+    qsort(sample, count, sizeof *sample, by_offset);
+    return sample[rank == GOSSIP_CLOCK_SETTLED ? count / 2 : (count - 1) / 2].offset;
 }
 
-int64_t gossip_clock_adjust(struct gossip_clock *c, usec_t now, struct gossip_clock_word *word,
+/* Follows the median. A settled clock slews small differences, and steps only when a large one
+ * persists. A clock that is not settled steps at once. */
+int64_t gossip_clock_adjust(struct gossip_clock *c, usec_t now, struct gossip_clock_word *sample,
                             size_t n)
 {
     bool was_settled = c->is_settled;
-    int64_t by = median(c, word, n) - c->offset;
-    c->is_settled = word[0].rank == GOSSIP_CLOCK_SETTLED;
-    if (llabs(by) < FAR)
-        c->apart_since = 0;
-    if (llabs(by) < NEAR)
+    int64_t diff = median_offset(c, sample, n) - c->offset;
+    c->is_settled = sample[0].rank == GOSSIP_CLOCK_SETTLED;
+    if (llabs(diff) < DIFF_STEP_MIN)
+        c->diverged_since = 0;
+    if (llabs(diff) < DIFF_IGNORED_MAX)
         return 0;
-    if (was_settled && llabs(by) < FAR) {
-        c->offset += by > 0 && now < c->new_until ? by : by / SLOWLY;
+    if (was_settled && llabs(diff) < DIFF_STEP_MIN) {
+        c->offset += diff > 0 && now < c->catch_up_until ? diff : diff / SLEW_DIVISOR;
         return 0;
     }
-    if (was_settled && c->apart_since == 0)
-        c->apart_since = now;
-    if (was_settled && now - c->apart_since < FAR_KEPT)
+    if (was_settled && c->diverged_since == 0)
+        c->diverged_since = now;
+    if (was_settled && now - c->diverged_since < STEP_DELAY)
         return 0;
-    c->apart_since = 0;
-    c->new_until = !was_settled && c->is_settled ? now + NEW_USEC : 0;
-    c->offset += by;
-    return by;
+    c->diverged_since = 0;
+    c->catch_up_until = !was_settled && c->is_settled ? now + CATCH_UP_USEC : 0;
+    c->offset += diff;
+    return diff;
 }
 
 /* ---- the clock of this member ---------------------------------------------------------------- */
 
+/* Sets the monotonic time of this step and the time of the cluster that follows from it. */
 void gossip_time_set(struct gossip *g, usec_t now)
 {
     g->now = now;
     g->time = now + (usec_t)g->clock.offset;
 }
 
+/* Adjusts our clock to those of the live members, and reports a large change to the host. */
 static void compare_clocks(struct gossip *g, struct gossip_out *out)
 {
-    struct gossip_clock_word *word = mem_alloc((g->ring_count + 1) * sizeof *word);
+    struct gossip_clock_word *sample = mem_alloc((g->ring_count + 1) * sizeof *sample);
     for (size_t i = 0; i < g->ring_count; i++)
-        word[i] = g->ring[i]->clock;
-    int64_t by = gossip_clock_adjust(&g->clock, g->now, word, g->ring_count);
-    mem_free(word);
+        sample[i] = g->ring[i]->clock;
+    int64_t diff = gossip_clock_adjust(&g->clock, g->now, sample, g->ring_count);
+    mem_free(sample);
     gossip_time_set(g, g->now);
     g->compare_at = g->now + COMPARE_EVERY;
-    if (llabs(by) < FAR)
+    if (llabs(diff) < DIFF_STEP_MIN)
         return;
     struct gossip_effect *e = gossip_out_add(out, GOSSIP_OUT_TIME);
     e->uuid = g->self->pub.uuid;
-    e->epoch = (uint64_t)llabs(by);
-    e->flags = by < 0 ? GOSSIP_TIME_BACK : 0;
+    e->epoch = (uint64_t)llabs(diff);
+    e->flags = diff < 0 ? GOSSIP_TIME_BACK : 0;
 }
 
-void gossip_time_hear(struct gossip *g, const struct gossip_head *h, bool is_answer,
-                      struct gossip_out *out)
+/* Records the clock of a packet's sender. Once our clock is settled, only answers to our pings
+ * replace a sample, because other packets may be old. */
+void gossip_time_sample(struct gossip *g, const struct gossip_head *h, bool is_answer,
+                        struct gossip_out *out)
 {
     struct gossip_peer *p = gossip_peer_find(g, &h->uuid);
     if (p == NULL || p == g->self || h->epoch != p->pub.epoch || !gossip_is_live(p))
         return;
     if (!is_answer && g->clock.is_settled && p->clock.rank != GOSSIP_CLOCK_UNKNOWN)
         return;
-    usec_t theirs = (h->time != 0 ? h->time : hlc_ms(h->hlc) * USEC_MSEC) + p->pub.rtt / 2;
-    enum gossip_clock_rank was = p->clock.rank;
+    usec_t sender_time = (h->time != 0 ? h->time : hlc_ms(h->hlc) * USEC_MSEC) + p->pub.rtt / 2;
+    enum gossip_clock_rank old_rank = p->clock.rank;
     p->clock.rank = h->time == 0    ? GOSSIP_CLOCK_WALL
                     : h->is_settled ? GOSSIP_CLOCK_SETTLED
                                     : GOSSIP_CLOCK_STARTING;
-    p->clock.offset = (int64_t)(theirs - g->now);
-    if (g->now >= g->compare_at || (!g->clock.is_settled && was != p->clock.rank))
+    p->clock.offset = (int64_t)(sender_time - g->now);
+    if (g->now >= g->compare_at || (!g->clock.is_settled && old_rank != p->clock.rank))
         compare_clocks(g, out);
 }

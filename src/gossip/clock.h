@@ -21,20 +21,21 @@ enum gossip_clock_rank {
     GOSSIP_CLOCK_SETTLED,  /* the time of a cluster that serves clients */
 };
 
-struct gossip_clock_word { /* the last statement of a member about its time */
+struct gossip_clock_word { /* the time that a member sent in its last packet */
     enum gossip_clock_rank rank;
     int64_t offset; /* its time minus our monotonic clock */
 };
 
 struct gossip_clock {
     int64_t offset; /* the common time minus the monotonic clock */
-    bool is_settled;
-    usec_t new_until;   /* while the time of others that serve is still new here */
-    usec_t apart_since; /* begin of a large difference to the others while settled; 0: none */
+    bool is_settled;       /* this is the time of a cluster that serves clients */
+    usec_t catch_up_until; /* until then, a clock that is slightly behind catches up at once */
+    /* since when this settled clock differs much from the others; 0: it does not */
+    usec_t diverged_since;
 };
 
-/* Adjusts the clock. Called once a second, and when the first packet of a member arrives. word: the
- * clocks of n other members, with space for one more element; it is reordered. Returns by how much
- * the time was set forward (negative: back). 0: no change, or only a small correction. */
-int64_t gossip_clock_adjust(struct gossip_clock *c, usec_t now, struct gossip_clock_word *word,
+/* Adjusts the clock. Called once a second, and when the first packet of a member arrives. sample:
+ * the clocks of n other members, with space for one more element; it is reordered. Returns by how
+ * much the time was set forward (negative: back). 0: no change, or only a small correction. */
+int64_t gossip_clock_adjust(struct gossip_clock *c, usec_t now, struct gossip_clock_word *sample,
                             size_t n);

@@ -9,14 +9,14 @@
 
 #define STALL_MIN (1 * USEC_SEC) /* a timer that is later than this shows a stall of this node */
 #define EXPIRE_EVERY (60 * USEC_SEC)
-#define RELAYED_MIN 3 /* consecutive answers through others; fewer may be packet loss */
-/* interval for notices to a member that we believe to be silent */
-#define TELL_VIEW_EVERY (1 * USEC_SEC)
-#define GREET_EVERY (200 * USEC_MSEC) /* interval for exchanges with unknown senders */
-#define LEAVE_MAX (2 * USEC_SEC)      /* maximum time for leaving */
+#define INDIRECT_ACKS_MIN 3 /* consecutive answers through others; fewer may be packet loss */
+/* minimum interval between two corrections for one member */
+#define CORRECT_SENDER_EVERY (1 * USEC_SEC)
+#define UNKNOWN_SENDER_EVERY (200 * USEC_MSEC) /* interval for exchanges with unknown senders */
+#define LEAVE_TIMEOUT (2 * USEC_SEC)           /* maximum time for leaving */
 #define LEAVE_DIRECT_MAX 64           /* members that are told directly that this node leaves */
 
-static void conf_defaults(struct gossip_conf *c)
+static void conf_set_defaults(struct gossip_conf *c)
 {
     c->packet_max = c->packet_max ? c->packet_max : 1360;
     c->probe_interval = c->probe_interval ? c->probe_interval : GOSSIP_PROBE_USEC;
@@ -33,7 +33,7 @@ struct gossip *gossip_new(const struct gossip_conf *c, usec_t now, usec_t time, 
     struct gossip *g = mem_new(sizeof *g);
     must(c->epoch > 0);
     g->conf = *c;
-    conf_defaults(&g->conf);
+    conf_set_defaults(&g->conf);
     g->clock.offset = (int64_t)(time - now);
     gossip_time_set(g, now);
     rng_init(&g->rng, seed);
@@ -50,9 +50,9 @@ struct gossip *gossip_new(const struct gossip_conf *c, usec_t now, usec_t time, 
     };
     g->self = gossip_peer_new(g, &m);
     g->self->pub.state = GOSSIP_ST_ALIVE;
-    g->member_hash = gossip_member_mix(&g->self->pub);
+    g->member_hash = gossip_member_hash(&g->self->pub);
     g->conf.meta = g->self->pub.meta;
-    g->seq = rng_u64(&g->rng) >> 16;
+    g->last_seq = rng_u64(&g->rng) >> 16;
     /* random offsets, so that nodes that start together do not send at the same times */
     g->probe_at = now + rng_below(&g->rng, g->conf.probe_interval);
     g->gossip_at = now + rng_below(&g->rng, g->conf.gossip_interval);
@@ -89,7 +89,7 @@ static usec_t next_deadline(const struct gossip *g)
     at = usec_min(at, usec_min(gossip_suspicions_deadline(g), g->expire_at));
     if (gossip_queue_len(&g->rumours) > 0 && g->ring_count > 0)
         at = usec_min(at, g->gossip_at);
-    if (g->is_leaving && !g->is_gone)
+    if (g->is_leaving && !g->is_leave_done)
         at = usec_min(at, g->leave_until);
     return at;
 }
@@ -99,9 +99,9 @@ usec_t gossip_deadline(const struct gossip *g)
     return next_deadline(g);
 }
 
-/* A timer was late. Members that seemed silent may have sent packets that this node has not read
- * yet. */
-static void watch_stall(struct gossip *g, usec_t late, struct gossip_out *out)
+/* This node did not run for `late`. Members that seem silent may have sent packets that it has not
+ * read yet, so it drops its probes and postpones all deaths. */
+static void on_stall(struct gossip *g, usec_t late, struct gossip_out *out)
 {
     gossip_awareness_add(&g->awareness, (int)(late / USEC_SEC > 7 ? 7 : late / USEC_SEC));
     gossip_out_add(out, GOSSIP_OUT_STALLED)->epoch = late;
@@ -121,17 +121,20 @@ static void watch_stall(struct gossip *g, usec_t late, struct gossip_out *out)
                                                       g->conf.probe_interval);
 }
 
+/* Leaving is done when the LEFT rumour was sent often enough, no member is left, or time is up. */
 static void leave_tick(struct gossip *g, struct gossip_out *out)
 {
-    if (!g->is_leaving || g->is_gone)
+    if (!g->is_leaving || g->is_leave_done)
         return;
-    bool is_out = !gossip_queue_has(&g->rumours, gossip_member_subject(&g->self->pub.uuid));
-    if (is_out || g->ring_count == 0 || g->leave_until <= g->now) {
-        g->is_gone = true;
+    bool is_rumour_sent = !gossip_queue_has(&g->rumours, gossip_member_subject(&g->self->pub.uuid));
+    if (is_rumour_sent || g->ring_count == 0 || g->leave_until <= g->now) {
+        g->is_leave_done = true;
         gossip_out_add(out, GOSSIP_OUT_GONE);
     }
 }
 
+/* Runs everything that is due. A node that leaves only spreads rumours: it drops its probes and
+ * exchanges. */
 static void tick(struct gossip *g, struct gossip_out *out)
 {
     gossip_suspicions_tick(g, out);
@@ -142,7 +145,7 @@ static void tick(struct gossip *g, struct gossip_out *out)
         g->probe_at = g->now + g->conf.probe_interval;
         g->sync_at = g->seed_at = g->heal_at = g->now + g->conf.sync_interval;
         g->probe.is_active = false;
-        g->hinted = (struct uuid){0};
+        g->next_sync_peer = (struct uuid){0};
         for (unsigned i = 0; i < GOSSIP_SYNCS_MAX; i++)
             g->sync[i].stream = 0;
         for (unsigned i = 0; i < GOSSIP_RELAYS_MAX; i++)
@@ -152,8 +155,8 @@ static void tick(struct gossip *g, struct gossip_out *out)
     leave_tick(g, out);
     if (g->expire_at <= g->now) {
         g->expire_at = g->now + EXPIRE_EVERY;
-        g->stats.ahead = g->ahead;
-        g->ahead = 0;
+        g->stats.ahead = g->clock_ahead;
+        g->clock_ahead = 0;
         gossip_table_expire(&g->table, g->now, g->time);
         gossip_members_expire(g, out);
     }
@@ -161,9 +164,9 @@ static void tick(struct gossip *g, struct gossip_out *out)
 
 /* --- packets --- */
 
-/* Checks what we believe about the sender of a packet. If we believe that the sender is silent, we
- * tell it, so that it can refute this. If it has an older epoch than the known one, we tell it, so
- * that it can stop. If it is unknown, we start an exchange. */
+/* Compares the sender of a packet with our view of it. A sender that we do not consider alive is
+ * told so, and can refute it. A sender with an old epoch is told the newer one, and stops. An
+ * unknown sender causes an exchange. */
 static void correct_sender(struct gossip *g, const struct gossip_head *h,
                            const struct gossip_addr *from, struct gossip_out *out)
 {
@@ -172,23 +175,24 @@ static void correct_sender(struct gossip *g, const struct gossip_head *h,
         return;
     if (p == NULL || h->epoch > p->pub.epoch) {
         if (g->now >= g->unknown_sender_at && from->port != 0) {
-            g->unknown_sender_at = g->now + GREET_EVERY;
+            g->unknown_sender_at = g->now + UNKNOWN_SENDER_EVERY;
             gossip_sync_open(g, from, NULL, 0, out);
         }
         return;
     }
     bool is_in_doubt = p->pub.state == GOSSIP_ST_SUSPECT || p->pub.state == GOSSIP_ST_DEAD;
     if (is_in_doubt && h->epoch == p->pub.epoch && h->inc > p->pub.inc &&
-        g->now >= p->view_sent_at + TELL_VIEW_EVERY) {
+        g->now >= p->view_sent_at + CORRECT_SENDER_EVERY) {
         /* the member has refuted, but we missed it; the exchange brings the new state */
         p->view_sent_at = g->now;
         gossip_sync_open(g, from, &p->pub.uuid, 0, out);
         return;
     }
-    bool is_old_life = h->epoch < p->pub.epoch; /* there are two processes with the same identity */
-    bool is_silent =
+    /* an old epoch means that two processes have the same identity */
+    bool is_old_epoch = h->epoch < p->pub.epoch;
+    bool must_refute =
         p->pub.state != GOSSIP_ST_ALIVE && h->epoch == p->pub.epoch && h->inc <= p->pub.inc;
-    if ((!is_old_life && !is_silent) || g->now < p->view_sent_at + TELL_VIEW_EVERY)
+    if ((!is_old_epoch && !must_refute) || g->now < p->view_sent_at + CORRECT_SENDER_EVERY)
         return;
     p->view_sent_at = g->now;
     static const uint8_t kind[] = {GOSSIP_MSG_ALIVE, GOSSIP_MSG_SUSPECT, GOSSIP_MSG_DEAD,
@@ -198,7 +202,7 @@ static void correct_sender(struct gossip *g, const struct gossip_head *h,
     m.from = g->self->pub.uuid;
     gossip_packet_begin(g);
     gossip_packet_add(g, &m);
-    gossip_packet_send(g, is_old_life ? from : &p->pub.addr, &p->pub.uuid, out);
+    gossip_packet_send(g, is_old_epoch ? from : &p->pub.addr, &p->pub.uuid, out);
 }
 
 /* A sender that is unknown or not ALIVE may itself be the isolated node. So the deaths that it
@@ -219,34 +223,36 @@ static void handle_message(struct gossip *g, const struct gossip_head *h,
     switch (m->kind) {
     case GOSSIP_MSG_PING:
         if (stream == 0 || stream & GOSSIP_STREAM_THEIRS)
-            gossip_probe_ping(g, h, m, &ev->addr, stream, out);
+            gossip_probe_on_ping(g, h, m, &ev->addr, stream, out);
         break;
     case GOSSIP_MSG_PING_REQ:
-        gossip_probe_ask(g, h, m, out);
+        gossip_probe_on_ping_req(g, h, m, out);
         break;
     case GOSSIP_MSG_ACK:
         if (uuid_eq(&h->uuid, &m->uuid))
-            gossip_sync_hash(g, h);
-        gossip_probe_ack(g, h, m, ev, out);
+            gossip_sync_compare_hashes(g, h);
+        gossip_probe_on_ack(g, h, m, ev, out);
         break;
     case GOSSIP_MSG_NACK:
-        gossip_probe_nack(g, m);
+        gossip_probe_on_nack(g, m);
         break;
     case GOSSIP_MSG_ALIVE:
     case GOSSIP_MSG_SUSPECT:
     case GOSSIP_MSG_DEAD:
     case GOSSIP_MSG_LEFT:
-        gossip_fact(g, m, g->is_sender_doubted, out);
+        gossip_statement_apply(g, m, g->is_sender_unreliable, out);
         break;
     case GOSSIP_MSG_ROW:
     case GOSSIP_MSG_HINT:
-        gossip_row_received(g, h, m, out);
+        gossip_row_on_rumour(g, h, m, out);
         break;
     default:
         break; /* a message of a later version */
     }
 }
 
+/* Handles a datagram or a frame of a stream. After a SYNC message, the rest belongs to an
+ * exchange. */
 static void handle_packet(struct gossip *g, const struct gossip_event *ev, struct gossip_out *out)
 {
     struct codec_cursor c = codec_cursor_of(ev->bytes);
@@ -263,19 +269,19 @@ static void handle_packet(struct gossip *g, const struct gossip_event *ev, struc
             gossip_out_add(out, GOSSIP_OUT_DUPLICATE)->addr = ev->addr;
         return; /* our own packet came back */
     }
-    g->ahead = usec_max(g->ahead, usec_until(g->time, hlc_ms(h.hlc) * USEC_MSEC));
+    g->clock_ahead = usec_max(g->clock_ahead, usec_until(g->time, hlc_ms(h.hlc) * USEC_MSEC));
     hlc_update(&g->hlc, g->time, h.hlc);
-    g->is_sender_doubted = is_sender_unreliable(g, &h);
+    g->is_sender_unreliable = is_sender_unreliable(g, &h);
     for (struct gossip_msg m; gossip_msg_next(&c, &m);) {
         if (m.kind == GOSSIP_MSG_SYNC) {
             if (ev->kind == GOSSIP_EV_STREAM && !g->is_leaving)
-                gossip_sync_frame(g, &h, &c, ev->stream, &m, out);
+                gossip_sync_on_frame(g, &h, &c, ev->stream, &m, out);
             break;
         }
         handle_message(g, &h, &m, ev, out);
     }
     g->stats.malformed += c.bad;
-    gossip_time_hear(g, &h, false, out); /* the packet may have introduced its sender */
+    gossip_time_sample(g, &h, false, out); /* the packet may have introduced its sender */
     if (ev->kind == GOSSIP_EV_PACKET && !is_self)
         correct_sender(g, &h, &ev->addr, out);
 }
@@ -291,28 +297,31 @@ static void set_seeds(struct gossip *g, const struct gossip_event *ev)
         g->seed_at = g->now;
 }
 
-static void set_self(struct gossip *g, const struct gossip_event *ev, struct gossip_out *out)
+/* Sets the flags, or the meta and address, of this node and announces them with a new
+ * incarnation. */
+static void update_self(struct gossip *g, const struct gossip_event *ev, struct gossip_out *out)
 {
-    struct gossip_peer *s = g->self;
+    struct gossip_peer *self = g->self;
     if (ev->kind == GOSSIP_EV_FLAGS) {
-        if (s->pub.flags == ev->flags)
+        if (self->pub.flags == ev->flags)
             return;
-        s->pub.flags = ev->flags;
+        self->pub.flags = ev->flags;
     } else {
-        s->meta.n = 0;
-        buf_put(&s->meta, ev->bytes.p,
+        self->meta.n = 0;
+        buf_put(&self->meta, ev->bytes.p,
                 ev->bytes.n < GOSSIP_META_MAX ? ev->bytes.n : GOSSIP_META_MAX);
-        s->pub.meta = buf_str(&s->meta);
+        self->pub.meta = buf_str(&self->meta);
         if (ev->addr.port != 0)
-            s->pub.addr = ev->addr;
+            self->pub.addr = ev->addr;
     }
     gossip_announce(g, true, GOSSIP_RANK_REFUTE, out);
     struct gossip_effect *e = gossip_out_add(out, GOSSIP_OUT_UPDATED);
-    e->uuid = s->pub.uuid;
-    e->epoch = s->pub.epoch;
-    e->flags = s->pub.flags;
+    e->uuid = self->pub.uuid;
+    e->epoch = self->pub.epoch;
+    e->flags = self->pub.flags;
 }
 
+/* Writes or deletes a row for the host, and spreads it as a rumour if it has changed. */
 static void write_row(struct gossip *g, const struct gossip_event *ev, struct gossip_out *out)
 {
     const struct gossip_row *written;
@@ -327,6 +336,7 @@ static void write_row(struct gossip *g, const struct gossip_event *ev, struct go
         gossip_row_queue(g, written);
 }
 
+/* Restores a shared row from disk. It is not spread as a rumour. */
 static void load_row(struct gossip *g, const struct gossip_event *ev, struct gossip_out *out)
 {
     struct gossip_row r = {
@@ -342,17 +352,17 @@ static void load_row(struct gossip *g, const struct gossip_event *ev, struct gos
 }
 
 /* Announces that this node leaves, directly to some members and through gossip to the others. */
-static void leave(struct gossip *g, struct gossip_out *out)
+static void begin_leave(struct gossip *g, struct gossip_out *out)
 {
     struct gossip_msg m;
     if (g->is_leaving)
         return;
     g->is_leaving = true;
-    g->leave_until = g->now + LEAVE_MAX;
+    g->leave_until = g->now + LEAVE_TIMEOUT;
     g->self->pub.inc += g->self->pub.inc < UINT32_MAX;
     g->self->pub.state = GOSSIP_ST_LEFT;
     gossip_msg_of_peer(g->self, GOSSIP_MSG_LEFT, &m);
-    gossip_fact_queue(g, &m);
+    gossip_statement_queue(g, &m);
     for (size_t i = 0; i < g->ring_count && i < LEAVE_DIRECT_MAX; i++) {
         gossip_packet_begin(g);
         gossip_packet_add(g, &m);
@@ -364,24 +374,25 @@ static void leave(struct gossip *g, struct gossip_out *out)
 
 /* An operator confirms that a dead member never returns. This has the same effect as an
  * announcement of leaving. */
-static void forget(struct gossip *g, const struct uuid *uuid, struct gossip_out *out)
+static void mark_dead_as_left(struct gossip *g, const struct uuid *uuid, struct gossip_out *out)
 {
     struct gossip_peer *p = gossip_peer_find(g, uuid);
     if (p == NULL || p->pub.state != GOSSIP_ST_DEAD)
         return;
     struct gossip_msg m;
     gossip_msg_of_peer(p, GOSSIP_MSG_LEFT, &m);
-    gossip_fact(g, &m, false, out);
+    gossip_statement_apply(g, &m, false, out);
 }
 
+/* Detects a stall of this node, handles the event, and then runs the timers that are due. */
 void gossip_step(struct gossip *g, const struct gossip_event *ev, struct gossip_out *out)
 {
     usec_t due = next_deadline(g);
-    gossip_table_sweep(&g->table);
+    gossip_table_free_removed(&g->table);
     must(ev->now >= g->now);
     gossip_time_set(g, ev->now);
     if (due < g->now && g->now - due > STALL_MIN && !g->is_leaving)
-        watch_stall(g, g->now - due, out);
+        on_stall(g, g->now - due, out);
     switch (ev->kind) {
     case GOSSIP_EV_TICK:
         break;
@@ -390,10 +401,10 @@ void gossip_step(struct gossip *g, const struct gossip_event *ev, struct gossip_
         handle_packet(g, ev, out);
         break;
     case GOSSIP_EV_SEND_FAILED:
-        gossip_probe_send_failed(g, &ev->addr);
+        gossip_probe_on_send_failed(g, &ev->addr);
         break;
     case GOSSIP_EV_STREAM_FAILED:
-        gossip_sync_failed(g, ev->stream);
+        gossip_sync_on_stream_failed(g, ev->stream);
         if (g->probe.stream == ev->stream)
             g->probe.stream = 0;
         break;
@@ -402,7 +413,7 @@ void gossip_step(struct gossip *g, const struct gossip_event *ev, struct gossip_
         break;
     case GOSSIP_EV_FLAGS:
     case GOSSIP_EV_META:
-        set_self(g, ev, out);
+        update_self(g, ev, out);
         break;
     case GOSSIP_EV_ROW_PUT:
     case GOSSIP_EV_ROW_DEL:
@@ -412,19 +423,19 @@ void gossip_step(struct gossip *g, const struct gossip_event *ev, struct gossip_
         load_row(g, ev, out);
         break;
     case GOSSIP_EV_UNREACHABLE:
-        g->urgent = ev->uuid;
+        g->urgent_target = ev->uuid;
         break;
     case GOSSIP_EV_FORGET:
-        forget(g, &ev->uuid, out);
+        mark_dead_as_left(g, &ev->uuid, out);
         break;
     case GOSSIP_EV_SERVES:
         g->clock.is_settled = true;
         break;
     case GOSSIP_EV_LEAVE:
-        leave(g, out);
+        begin_leave(g, out);
         break;
     }
-    if (!uuid_is_zero(&g->urgent) && !g->is_leaving && !g->probe.is_active)
+    if (!uuid_is_zero(&g->urgent_target) && !g->is_leaving && !g->probe.is_active)
         g->probe_at = g->now;
     if (next_deadline(g) <= g->now)
         tick(g, out);
@@ -477,18 +488,19 @@ void gossip_stats_get(const struct gossip *g, struct gossip_stats *out)
     out->score = g->awareness.score;
     out->queue_len = gossip_queue_len(&g->rumours);
     out->is_isolated = g->is_isolated;
-    out->ahead = usec_max(g->stats.ahead, g->ahead);
+    out->ahead = usec_max(g->stats.ahead, g->clock_ahead);
     out->apart = 0;
     for (size_t i = 0; i < g->ring_count; i++)
-        out->apart += g->ring[i]->relayed >= RELAYED_MIN;
+        out->apart += g->ring[i]->indirect_acks >= INDIRECT_ACKS_MIN;
 }
 
+/* The numbers in the comments are those of the invariants in README.md. */
 void gossip_check(const struct gossip *g)
 {
     size_t at = 0, live = 0, suspects = 0;
-    uint64_t mix = 0;
+    uint64_t hash = 0;
     for (const struct gossip_peer *p; (p = map_next(&g->peers, &at)) != NULL;) {
-        mix += p == g->self || gossip_is_live(p) ? gossip_member_mix(&p->pub) : 0;
+        hash += p == g->self || gossip_is_live(p) ? gossip_member_hash(&p->pub) : 0;
         if (p == g->self) {
             must(p->pub.state == (g->is_leaving ? GOSSIP_ST_LEFT : GOSSIP_ST_ALIVE)); /* 2 */
             continue;
@@ -500,12 +512,12 @@ void gossip_check(const struct gossip *g)
             suspects++;
             gossip_suspicion_check(&p->suspicion); /* 3 */
         }
-        const struct table_owner *o = gossip_table_owner(&g->table, &p->pub.uuid);
+        const struct table_owner *o = gossip_table_owner_find(&g->table, &p->pub.uuid);
         must(o == NULL || !o->is_visible ||
              (gossip_is_live(p) && o->epoch == p->pub.epoch)); /* 6 */
     }
     must(live == g->ring_count);                  /* 5 */
-    must(mix == g->member_hash);                  /* 8 */
+    must(hash == g->member_hash);                 /* 8 */
     must(suspects == g->suspect_count);           /* 3 */
     gossip_queue_check(&g->rumours);              /* 4 */
     gossip_table_check(&g->table);                /* 6, 8 */

@@ -44,7 +44,7 @@ enum gossip_flag {
     GOSSIP_FLAG_DRAINING = 2,       /* will leave soon; gets nothing new */
     GOSSIP_FLAG_DEGRADED = 4,       /* an event loop stalls, or members answer it late */
     GOSSIP_FLAG_STORAGE_FAILED = 8, /* a disk error has occurred */
-    GOSSIP_FLAG_APART = 16,         /* some live members answer it only through others */
+    GOSSIP_FLAG_INDIRECT = 16,      /* some live members answer it only through others */
 };
 
 struct gossip_member {
@@ -65,9 +65,8 @@ struct gossip_member {
 
 struct gossip_conf {
     struct uuid uuid; /* never changes */
-    uint64_t
-        /* Higher than in any earlier start. The host must store it before the first packet. */
-        epoch;
+    /* Higher than in any earlier start. The host must store it before the first packet. */
+    uint64_t epoch;
     struct gossip_addr addr; /* where others reach this node */
     struct str meta;         /* copied */
     uint16_t version_min, version_max;
@@ -76,7 +75,7 @@ struct gossip_conf {
     usec_t probe_interval;   /* 0: GOSSIP_PROBE_USEC */
     usec_t probe_timeout;    /* upper limit of the adaptive timeout; 0: 500 ms */
     unsigned suspicion_mult; /* 0: GOSSIP_SUSPICION_MULT */
-    unsigned fanout;         /* 0: 4 */
+    unsigned fanout;         /* members that get rumours in each interval; 0: 4 */
     usec_t gossip_interval;  /* 0: 200 ms */
     usec_t sync_interval;    /* 0: 10 s; longer with more than 32 members */
     usec_t dead_keep;        /* time for which dead members are remembered; 0: 24 h */

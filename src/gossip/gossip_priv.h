@@ -19,18 +19,18 @@
 
 struct gossip_peer {          /* a member with the data that only this node has */
     struct gossip_member pub; /* must be first */
-    struct buf meta;
+    struct buf meta;          /* holds the bytes of pub.meta */
     struct gossip_suspicion suspicion; /* valid while SUSPECT */
-    size_t ring_at;                    /* index in the ring of live members */
-    usec_t rtt_var;
+    size_t ring_at;                    /* index in the ring; SIZE_MAX: not in the ring */
+    usec_t rtt_var;                    /* mean deviation of pub.rtt (RFC 6298) */
     usec_t heal_at;                 /* DEAD: time of the next attempt to reach it */
     usec_t forget_at;               /* DEAD, LEFT: time at which it is forgotten */
-    unsigned by_stream;             /* consecutive answers that came only over streams */
-    unsigned relayed;               /* consecutive answers that came only through other members */
+    unsigned stream_only_acks;      /* consecutive answers that came only over streams */
+    unsigned indirect_acks;         /* consecutive answers that came only through other members */
     struct gossip_clock_word clock; /* from its last packet */
     unsigned failed_exchanges;      /* consecutive exchanges that it did not complete */
     usec_t view_sent_at;            /* last time at which we told it our view of it */
-    usec_t sync_wait, sync_at;      /* grow while exchanges bring no new data */
+    usec_t sync_backoff, sync_at;   /* backoff for exchanges after a hash mismatch, and its end */
 };
 
 struct gossip_probe {
@@ -39,15 +39,15 @@ struct gossip_probe {
     uint64_t epoch;
     uint64_t seq;
     uint64_t stream;  /* stream used in parallel; 0: none */
-    bool is_indirect; /* the second stage has begun */
+    bool is_indirect; /* the direct ping has timed out; others were asked */
     usec_t sent_at, indirect_at, deadline;
     unsigned nacks_expected, nacks;
 };
 
 struct gossip_relay { /* an indirect probe that we make for another member */
     uint64_t seq;     /* sequence number of our own ping */
-    uint64_t theirs;
-    struct uuid asker, target;
+    uint64_t requester_seq; /* sequence number of the PING_REQ */
+    struct uuid requester, target;
     usec_t nack_at; /* 0: this entry is free */
 };
 
@@ -56,15 +56,16 @@ struct gossip_sync {  /* an exchange that this node has opened */
     struct uuid peer; /* zero: the address of a seed */
     struct gossip_addr addr;
     usec_t deadline;
-    uint64_t rows_in; /* value of stats.rows_in at the begin */
+    uint64_t rows_in; /* value of stats.rows_in at the start */
 };
 
 struct gossip {
     struct gossip_conf conf;
     struct gossip_peer *self;
     struct map peers; /* all members, including this node */
-    struct gossip_peer **ring;
-    size_t ring_count, ring_cap, ring_at;
+    struct gossip_peer **ring; /* the other live members, in the order of probing */
+    size_t ring_count, ring_cap;
+    size_t ring_at; /* index of the next member to probe */
     size_t suspect_count;
     struct gossip_table table;
     struct gossip_queue rumours;
@@ -76,32 +77,34 @@ struct gossip {
     size_t seed_count;
     struct rng rng;
     struct hlc hlc;
-    uint64_t seq, stream;
+    uint64_t last_seq, last_stream; /* of a ping; of a stream that this node opened */
     usec_t now, time; /* time: now by the clock of the cluster */
     struct gossip_clock clock;
     usec_t compare_at; /* time of the next comparison with other clocks */
+    /* when each periodic task is due; heal: try to reach dead members */
     usec_t probe_at, gossip_at, sync_at, seed_at, heal_at, expire_at;
     usec_t unknown_sender_at; /* time of the next exchange with an unknown sender */
     /* no member is declared dead before this time, because this node had stalled */
     usec_t no_death_until;
-    struct uuid urgent;  /* member to probe next; zero: none */
-    struct uuid hinted;  /* member for the next exchange; zero: none */
-    bool hinted_members; /* the exchange includes the members */
-    /* the current packet comes from a member that was not ALIVE when it arrived */
-    bool is_sender_doubted;
+    struct uuid urgent_target;  /* member to probe next; zero: none */
+    struct uuid next_sync_peer; /* member for the next exchange; zero: none */
+    bool next_sync_has_members; /* the exchange includes the members */
+    /* the sender of the current packet may be isolated; see is_sender_unreliable */
+    bool is_sender_unreliable;
     uint64_t member_hash;       /* sum over this node and the ring */
     unsigned sync_round;        /* number of regular exchanges */
     unsigned member_mismatches; /* consecutive answers with another member hash */
     unsigned table_mismatches;  /* consecutive answers with another table hash */
-    usec_t suspicious_since;    /* begin of the recent suspicions, to detect isolation */
-    unsigned failed_in_row;     /* consecutive probes without an answer */
-    bool is_isolated, is_joined, is_leaving, is_gone, is_busy;
-    usec_t leave_until;
-    usec_t skew_at; /* time of the next report about incompatible versions */
-    usec_t only_at; /* time of the next report about a member without packets or streams */
+    usec_t suspicious_since;    /* start of the recent suspicions, to detect isolation */
+    unsigned failed_probes;     /* consecutive probes without an answer */
+    bool is_isolated, is_joined, is_leaving, is_leave_done, is_busy;
+    usec_t leave_until;       /* deadline for spreading the LEFT rumour */
+    usec_t version_report_at; /* time of the next report about incompatible versions */
+    usec_t
+        transport_report_at; /* time of the next report about a member without packets or streams */
     struct gossip_stats stats;
-    usec_t ahead;        /* see stats.ahead; of the current minute */
-    struct buf pkt, msg; /* temporary buffers */
+    usec_t clock_ahead;  /* largest lead of another clock over ours in the current minute */
+    struct buf pkt, msg; /* scratch: the packet being built; one encoded message */
 };
 
 struct gossip_effect *gossip_out_add(struct gossip_out *out, enum gossip_effect_kind kind);
@@ -114,15 +117,15 @@ static inline bool gossip_is_live(const struct gossip_peer *p)
 {
     return p->pub.state <= GOSSIP_ST_SUSPECT;
 }
-/* Handles a statement about a member. is_sync: it came by an exchange, so a reported death only
- * causes a suspicion. */
-void gossip_fact(struct gossip *g, const struct gossip_msg *m, bool is_sync,
-                 struct gossip_out *out);
+/* Handles a statement about a member. is_unconfirmed: it came by an exchange or from an unreliable
+ * sender, so a reported death only causes a suspicion. */
+void gossip_statement_apply(struct gossip *g, const struct gossip_msg *m, bool is_unconfirmed,
+                            struct gossip_out *out);
 /* Suspects a member because our own probe failed. */
 void gossip_accuse(struct gossip *g, struct gossip_peer *p, struct gossip_out *out);
 void gossip_declare_dead(struct gossip *g, struct gossip_peer *p, struct gossip_out *out);
 /* Called after each probe to find out whether this node is isolated. */
-void gossip_isolation_watch(struct gossip *g, bool answered, struct gossip_out *out);
+void gossip_isolation_on_probe_done(struct gossip *g, bool answered, struct gossip_out *out);
 void gossip_suspicions_tick(struct gossip *g, struct gossip_out *out);
 usec_t gossip_suspicions_deadline(const struct gossip *g);
 /* How long a member has been dead. Exchanges send this duration, because the clocks of the members
@@ -131,19 +134,20 @@ usec_t gossip_dead_age(const struct gossip *g, const struct gossip_peer *p);
 /* Announces the state of this node, with a higher incarnation when `bump` is set. */
 void gossip_announce(struct gossip *g, bool bump, enum gossip_rank rank, struct gossip_out *out);
 void gossip_msg_of_peer(const struct gossip_peer *p, uint8_t kind, struct gossip_msg *out);
-void gossip_fact_queue(struct gossip *g, const struct gossip_msg *m);
+void gossip_statement_queue(struct gossip *g, const struct gossip_msg *m);
 void gossip_members_expire(struct gossip *g, struct gossip_out *out);
 unsigned gossip_transmit_limit(const struct gossip *g);
-/* the part of a member in the member hash */
-uint64_t gossip_member_mix(const struct gossip_member *m);
+/* The term that this member adds to gossip.member_hash. */
+uint64_t gossip_member_hash(const struct gossip_member *m);
+/* The key of the rumours about this member in the queue. */
 uint64_t gossip_member_subject(const struct uuid *u);
 
 /* clock.c: the time of the cluster */
 void gossip_time_set(struct gossip *g, usec_t now);
 /* Handles the time of the sender of a packet. is_answer: the packet answers a ping of ours, so it
  * is not old. */
-void gossip_time_hear(struct gossip *g, const struct gossip_head *h, bool is_answer,
-                      struct gossip_out *out);
+void gossip_time_sample(struct gossip *g, const struct gossip_head *h, bool is_answer,
+                        struct gossip_out *out);
 
 /* send.c: packets and frames */
 void gossip_packet_begin(struct gossip *g);
@@ -160,26 +164,27 @@ void gossip_rumours_send(struct gossip *g, struct gossip_out *out);
 /* probe.c */
 void gossip_probe_tick(struct gossip *g, struct gossip_out *out);
 usec_t gossip_probe_deadline(const struct gossip *g);
-void gossip_probe_ping(struct gossip *g, const struct gossip_head *h, const struct gossip_msg *m,
-                       const struct gossip_addr *from, uint64_t stream, struct gossip_out *out);
-void gossip_probe_ask(struct gossip *g, const struct gossip_head *h, const struct gossip_msg *m,
-                      struct gossip_out *out);
-void gossip_probe_ack(struct gossip *g, const struct gossip_head *h, const struct gossip_msg *m,
-                      const struct gossip_event *ev, struct gossip_out *out);
-void gossip_probe_nack(struct gossip *g, const struct gossip_msg *m);
-void gossip_probe_send_failed(struct gossip *g, const struct gossip_addr *addr);
-void gossip_probe_forget(struct gossip *g, const struct gossip_peer *p);
+void gossip_probe_on_ping(struct gossip *g, const struct gossip_head *h, const struct gossip_msg *m,
+                          const struct gossip_addr *from, uint64_t stream, struct gossip_out *out);
+void gossip_probe_on_ping_req(struct gossip *g, const struct gossip_head *h,
+                              const struct gossip_msg *m, struct gossip_out *out);
+void gossip_probe_on_ack(struct gossip *g, const struct gossip_head *h, const struct gossip_msg *m,
+                         const struct gossip_event *ev, struct gossip_out *out);
+void gossip_probe_on_nack(struct gossip *g, const struct gossip_msg *m);
+void gossip_probe_on_send_failed(struct gossip *g, const struct gossip_addr *addr);
+void gossip_probe_cancel(struct gossip *g, const struct gossip_peer *p);
 
 /* sync.c: exchanges */
 void gossip_sync_open(struct gossip *g, const struct gossip_addr *addr, const struct uuid *peer,
                       uint32_t flags, struct gossip_out *out);
 void gossip_sync_tick(struct gossip *g, struct gossip_out *out);
 usec_t gossip_sync_deadline(const struct gossip *g);
-void gossip_sync_frame(struct gossip *g, const struct gossip_head *h, struct codec_cursor *c,
-                       uint64_t stream, const struct gossip_msg *first, struct gossip_out *out);
-void gossip_sync_failed(struct gossip *g, uint64_t stream);
-void gossip_row_received(struct gossip *g, const struct gossip_head *h, const struct gossip_msg *m,
-                         struct gossip_out *out);
+void gossip_sync_on_frame(struct gossip *g, const struct gossip_head *h, struct codec_cursor *c,
+                          uint64_t stream, const struct gossip_msg *sync_msg,
+                          struct gossip_out *out);
+void gossip_sync_on_stream_failed(struct gossip *g, uint64_t stream);
+void gossip_row_on_rumour(struct gossip *g, const struct gossip_head *h, const struct gossip_msg *m,
+                          struct gossip_out *out);
 void gossip_row_queue(struct gossip *g, const struct gossip_row *r);
-void gossip_sync_hash(struct gossip *g, const struct gossip_head *h);
+void gossip_sync_compare_hashes(struct gossip *g, const struct gossip_head *h);
 void gossip_row_of_msg(const struct gossip_msg *m, struct gossip_row *out);

@@ -12,10 +12,11 @@
 #include "gossip/gossip_priv.h"
 
 #define HEAL_FIRST (10 * USEC_SEC) /* time until the first attempt to reach a dead member again */
-/* after so many consecutive probes of different members without an answer, this node may be
+/* after this many consecutive probes of different members without an answer, this node may be
  * isolated */
 #define ISOLATED_PROBES 3
-#define SKEW_TELL (60 * USEC_SEC) /* interval between two reports of incompatible versions */
+/* interval between two reports of incompatible versions */
+#define VERSION_REPORT_EVERY (60 * USEC_SEC)
 
 static bool peer_eq(const void *item, const void *key)
 {
@@ -32,7 +33,7 @@ uint64_t gossip_member_subject(const struct uuid *u)
     return hash_bytes(u->b, sizeof u->b, 1);
 }
 
-uint64_t gossip_member_mix(const struct gossip_member *m)
+uint64_t gossip_member_hash(const struct gossip_member *m)
 {
     return hash_bytes(m->uuid.b, sizeof m->uuid.b, m->epoch);
 }
@@ -42,6 +43,7 @@ struct gossip_peer *gossip_peer_find(const struct gossip *g, const struct uuid *
     return map_find(&g->peers, uuid_hash(uuid), peer_eq, uuid);
 }
 
+/* How often a rumour is sent: 4 * ceil(log10(live members + 1)), as in SWIM 4.1. */
 unsigned gossip_transmit_limit(const struct gossip *g)
 {
     unsigned log = gossip_log10_milli(g->ring_count + 2);
@@ -54,13 +56,13 @@ static void ring_put(struct gossip *g, struct gossip_peer *p)
 {
     g->ring = mem_grow(g->ring, &g->ring_cap, g->ring_count + 1, sizeof *g->ring);
     size_t at = rng_below(&g->rng, g->ring_count + 1);
-    g->member_hash += gossip_member_mix(&p->pub);
+    g->member_hash += gossip_member_hash(&p->pub);
     g->ring[g->ring_count] = p;
     p->ring_at = g->ring_count++;
-    if (at != p->ring_at) { /* at a random place (SWIM 4.3) */
-        struct gossip_peer *o = g->ring[at];
-        g->ring[p->ring_at] = o;
-        o->ring_at = p->ring_at;
+    if (at != p->ring_at) { /* swap it to a random position (SWIM 4.3) */
+        struct gossip_peer *displaced = g->ring[at];
+        g->ring[p->ring_at] = displaced;
+        displaced->ring_at = p->ring_at;
         g->ring[at] = p;
         p->ring_at = at;
     }
@@ -69,7 +71,7 @@ static void ring_put(struct gossip *g, struct gossip_peer *p)
 static void ring_del(struct gossip *g, struct gossip_peer *p)
 {
     must(g->ring[p->ring_at] == p);
-    g->member_hash -= gossip_member_mix(&p->pub);
+    g->member_hash -= gossip_member_hash(&p->pub);
     struct gossip_peer *last = g->ring[--g->ring_count];
     g->ring[p->ring_at] = last;
     last->ring_at = p->ring_at;
@@ -85,8 +87,9 @@ static void set_meta(struct gossip_peer *p, struct str meta)
     p->pub.meta = buf_str(&p->meta);
 }
 
-/* Returns true when data that others use have changed. */
-static bool take_statement(struct gossip_peer *p, const struct gossip_msg *m)
+/* Copies flags, address, versions and meta from a message. Returns true when the flags, the address
+ * or the meta have changed. */
+static bool copy_member_data(struct gossip_peer *p, const struct gossip_msg *m)
 {
     bool changed = p->pub.flags != m->flags || !gossip_addr_eq(&p->pub.addr, &m->addr) ||
                    !str_eq(p->pub.meta, m->bytes);
@@ -98,6 +101,7 @@ static bool take_statement(struct gossip_peer *p, const struct gossip_msg *m)
     return changed;
 }
 
+/* The new member is DEAD and not in the ring; the caller sets its real state. */
 struct gossip_peer *gossip_peer_new(struct gossip *g, const struct gossip_msg *m)
 {
     struct gossip_peer *p = mem_new(sizeof *p);
@@ -108,7 +112,7 @@ struct gossip_peer *gossip_peer_new(struct gossip *g, const struct gossip_msg *m
     p->pub.since = g->now;
     p->forget_at = g->now + g->conf.dead_keep;
     p->ring_at = SIZE_MAX;
-    (void)take_statement(p, m);
+    (void)copy_member_data(p, m);
     map_put(&g->peers, uuid_hash(&m->uuid), p);
     return p;
 }
@@ -122,6 +126,7 @@ void gossip_peer_free(struct gossip *g, struct gossip_peer *p)
     mem_free(p);
 }
 
+/* Builds a message about a member. Only ALIVE and MEMBER carry its address, flags and meta. */
 void gossip_msg_of_peer(const struct gossip_peer *p, uint8_t kind, struct gossip_msg *out)
 {
     *out = (struct gossip_msg){
@@ -145,7 +150,8 @@ void gossip_msg_of_peer(const struct gossip_peer *p, uint8_t kind, struct gossip
 
 /* --- effects and the queue --- */
 
-static void tell(struct gossip_out *out, enum gossip_effect_kind kind, const struct gossip_peer *p)
+static void emit_member_effect(struct gossip_out *out, enum gossip_effect_kind kind,
+                               const struct gossip_peer *p)
 {
     struct gossip_effect *e = gossip_out_add(out, kind);
     e->uuid = p->pub.uuid;
@@ -167,28 +173,31 @@ static enum gossip_rank rank_of(const struct gossip_msg *m)
     }
 }
 
-void gossip_fact_queue(struct gossip *g, const struct gossip_msg *m)
+/* Queues a statement as a rumour, which replaces the previous one about this member. */
+void gossip_statement_queue(struct gossip *g, const struct gossip_msg *m)
 {
     if (g->ring_count == 0 && (m->kind == GOSSIP_MSG_DEAD || m->kind == GOSSIP_MSG_SUSPECT))
         /* the last other member has just died, so no member needs this rumour (see
-         * report_joined) */
+         * update_joined) */
         return;
     g->msg.n = 0;
-    gossip_msg_bare(&g->msg, m);
+    gossip_msg_encode_bare(&g->msg, m);
     gossip_queue_put(&g->rumours, gossip_member_subject(&m->uuid), rank_of(m), buf_str(&g->msg));
 }
 
-static void queue_state(struct gossip *g, const struct gossip_peer *p, const struct uuid *from)
+static void queue_state_rumour(struct gossip *g, const struct gossip_peer *p,
+                               const struct uuid *accuser)
 {
     static const uint8_t kind[] = {GOSSIP_MSG_ALIVE, GOSSIP_MSG_SUSPECT, GOSSIP_MSG_DEAD,
                                    GOSSIP_MSG_LEFT};
     struct gossip_msg m;
     gossip_msg_of_peer(p, kind[p->pub.state], &m);
     if (p->pub.state == GOSSIP_ST_SUSPECT || p->pub.state == GOSSIP_ST_DEAD)
-        m.from = *from;
-    gossip_fact_queue(g, &m);
+        m.from = *accuser;
+    gossip_statement_queue(g, &m);
 }
 
+/* Queues an ALIVE rumour about this node; with `bump`, in a new incarnation. */
 void gossip_announce(struct gossip *g, bool bump, enum gossip_rank rank, struct gossip_out *out)
 {
     struct gossip_msg m;
@@ -197,54 +206,58 @@ void gossip_announce(struct gossip *g, bool bump, enum gossip_rank rank, struct 
         g->self->pub.inc++;
     gossip_msg_of_peer(g->self, GOSSIP_MSG_ALIVE, &m);
     g->msg.n = 0;
-    gossip_msg_bare(&g->msg, &m);
+    gossip_msg_encode_bare(&g->msg, &m);
     gossip_queue_put(&g->rumours, gossip_member_subject(&m.uuid), rank, buf_str(&g->msg));
 }
 
 /* --- detection of isolation --- */
 
-/* Calls with_suspicion for each suspect and copies the new deadline. */
-static void each_suspicion(struct gossip *g, void (*with_suspicion)(struct gossip_suspicion *s))
+/* Applies `update` to each suspicion and copies the new deadline to its member. */
+static void update_suspicions(struct gossip *g, void (*update)(struct gossip_suspicion *s))
 {
     for (size_t i = 0; i < g->ring_count; i++)
         if (g->ring[i]->pub.state == GOSSIP_ST_SUSPECT) {
-            with_suspicion(&g->ring[i]->suspicion);
+            update(&g->ring[i]->suspicion);
             g->ring[i]->pub.suspect_until = g->ring[i]->suspicion.deadline;
         }
 }
 
+/* While this node is isolated, its suspicions last as long as possible: the fault is probably
+ * here. */
 static void set_isolated(struct gossip *g, bool isolated, struct gossip_out *out)
 {
     if (g->is_isolated == isolated)
         return;
     g->is_isolated = isolated;
     gossip_out_add(out, isolated ? GOSSIP_OUT_ISOLATED : GOSSIP_OUT_RECOVERED);
-    each_suspicion(g, isolated ? gossip_suspicion_stretch : gossip_suspicion_relax);
+    update_suspicions(g, isolated ? gossip_suspicion_maximize : gossip_suspicion_recompute);
 }
 
-/* If most members became silent within the minimum time of a suspicion, it is more likely that this
- * node is isolated. */
-static void watch_isolation(struct gossip *g, struct gossip_out *out)
+/* This node counts as isolated when most members became suspects within the minimum time of a
+ * suspicion. It recovers when at most a quarter are suspects and its probes succeed. */
+static void update_isolation(struct gossip *g, struct gossip_out *out)
 {
     usec_t min =
         gossip_suspicion_min(g->ring_count + 1, g->conf.suspicion_mult, g->conf.probe_interval);
     if (g->suspect_count >= 3 && g->suspect_count * 2 > g->ring_count + 1 &&
         g->now - g->suspicious_since <= min)
         set_isolated(g, true, out);
-    else if (g->suspect_count * 4 <= g->ring_count && g->failed_in_row < ISOLATED_PROBES)
+    else if (g->suspect_count * 4 <= g->ring_count && g->failed_probes < ISOLATED_PROBES)
         set_isolated(g, false, out);
 }
 
-void gossip_isolation_watch(struct gossip *g, bool answered, struct gossip_out *out)
+/* Several unanswered probes in a row also show that this node is isolated. */
+void gossip_isolation_on_probe_done(struct gossip *g, bool answered, struct gossip_out *out)
 {
-    g->failed_in_row = answered ? 0 : g->failed_in_row + 1;
-    if (g->failed_in_row >= ISOLATED_PROBES && g->ring_count >= ISOLATED_PROBES)
+    g->failed_probes = answered ? 0 : g->failed_probes + 1;
+    if (g->failed_probes >= ISOLATED_PROBES && g->ring_count >= ISOLATED_PROBES)
         set_isolated(g, true, out);
     else if (answered)
-        watch_isolation(g, out);
+        update_isolation(g, out);
 }
 
-static void report_joined(struct gossip *g, struct gossip_out *out)
+/* Tells the host when the first other live member appears, or the last one disappears. */
+static void update_joined(struct gossip *g, struct gossip_out *out)
 {
     if (!g->is_joined && g->ring_count > 0) {
         g->is_joined = true;
@@ -261,8 +274,9 @@ static void report_joined(struct gossip *g, struct gossip_out *out)
 
 /* --- changes of state; no other function changes a state --- */
 
-static void to_state(struct gossip *g, struct gossip_peer *p, enum gossip_state state,
-                     struct gossip_out *out)
+/* Sets the state, and updates the ring and the visibility of the member's rows. */
+static void set_state(struct gossip *g, struct gossip_peer *p, enum gossip_state state,
+                      struct gossip_out *out)
 {
     enum gossip_state old = p->pub.state;
     bool was_live = gossip_is_live(p);
@@ -277,22 +291,22 @@ static void to_state(struct gossip *g, struct gossip_peer *p, enum gossip_state 
         ring_put(g, p);
     if (!live && was_live) {
         ring_del(g, p);
-        gossip_probe_forget(g, p);
+        gossip_probe_cancel(g, p);
         p->heal_at = g->now + HEAL_FIRST;
         p->forget_at = g->now + g->conf.dead_keep;
     }
     if (live != was_live)
-        gossip_table_show(&g->table, &p->pub.uuid, p->pub.epoch, live, out);
-    report_joined(g, out);
+        gossip_table_set_visible(&g->table, &p->pub.uuid, p->pub.epoch, live, out);
+    update_joined(g, out);
 }
 
-static void begin_suspicion(struct gossip *g, struct gossip_peer *p, const struct uuid *from)
+static void begin_suspicion(struct gossip *g, struct gossip_peer *p, const struct uuid *accuser)
 {
     size_t live = g->ring_count + 1;
     usec_t min = gossip_suspicion_min(live, g->conf.suspicion_mult, g->conf.probe_interval);
-    gossip_suspicion_begin(&p->suspicion, g->now, min, live, from);
+    gossip_suspicion_begin(&p->suspicion, g->now, min, live, accuser);
     if (g->is_isolated)
-        gossip_suspicion_stretch(&p->suspicion);
+        gossip_suspicion_maximize(&p->suspicion);
     p->pub.suspect_until = p->suspicion.deadline;
     p->pub.accusers = 1;
     g->stats.suspicions++;
@@ -300,99 +314,104 @@ static void begin_suspicion(struct gossip *g, struct gossip_peer *p, const struc
         g->suspicious_since = g->now;
 }
 
-static void suspect(struct gossip *g, struct gossip_peer *p, const struct uuid *from,
-                    struct gossip_out *out)
+static void mark_suspect(struct gossip *g, struct gossip_peer *p, const struct uuid *accuser,
+                         struct gossip_out *out)
 {
-    to_state(g, p, GOSSIP_ST_SUSPECT, out);
-    begin_suspicion(g, p, from);
-    tell(out, GOSSIP_OUT_SUSPECT, p);
-    queue_state(g, p, from);
-    watch_isolation(g, out);
+    set_state(g, p, GOSSIP_ST_SUSPECT, out);
+    begin_suspicion(g, p, accuser);
+    emit_member_effect(out, GOSSIP_OUT_SUSPECT, p);
+    queue_state_rumour(g, p, accuser);
+    update_isolation(g, out);
 }
 
 /* Handles one more accuser of a member that is already suspected. */
-static void accuse_again(struct gossip *g, struct gossip_peer *p, const struct uuid *from,
-                         struct gossip_out *out)
+static void add_accuser(struct gossip *g, struct gossip_peer *p, const struct uuid *accuser,
+                        struct gossip_out *out)
 {
-    if (gossip_suspicion_accuse(&p->suspicion, from) != 0)
+    if (gossip_suspicion_accuse(&p->suspicion, accuser) != 0)
         return;
     if (g->is_isolated)
-        gossip_suspicion_stretch(&p->suspicion);
+        gossip_suspicion_maximize(&p->suspicion);
     p->pub.suspect_until = p->suspicion.deadline;
     p->pub.accusers = p->suspicion.count;
-    tell(out, GOSSIP_OUT_UPDATED, p);
-    queue_state(g, p, from); /* the first few independent accusers are passed on (Lifeguard) */
+    emit_member_effect(out, GOSSIP_OUT_UPDATED, p);
+    /* the first few independent accusers are passed on (Lifeguard) */
+    queue_state_rumour(g, p, accuser);
 }
 
-static void die(struct gossip *g, struct gossip_peer *p, enum gossip_state state,
-                const struct uuid *from, struct gossip_out *out)
+/* state: DEAD or LEFT. Tells the host and spreads the statement. */
+static void mark_dead_or_left(struct gossip *g, struct gossip_peer *p, enum gossip_state state,
+                              const struct uuid *accuser, struct gossip_out *out)
 {
     bool was_live = gossip_is_live(p);
-    to_state(g, p, state, out);
+    set_state(g, p, state, out);
     if (was_live)
-        tell(out, state == GOSSIP_ST_LEFT ? GOSSIP_OUT_LEFT : GOSSIP_OUT_DEAD, p);
+        emit_member_effect(out, state == GOSSIP_ST_LEFT ? GOSSIP_OUT_LEFT : GOSSIP_OUT_DEAD, p);
     else
         /* the member was dead, and now we know that it has left */
-        tell(out, GOSSIP_OUT_UPDATED, p);
-    queue_state(g, p, from);
-    watch_isolation(g, out);
+        emit_member_effect(out, GOSSIP_OUT_UPDATED, p);
+    queue_state_rumour(g, p, accuser);
+    update_isolation(g, out);
 }
 
-static void revive(struct gossip *g, struct gossip_peer *p, const struct gossip_msg *m,
-                   bool is_new_epoch, struct gossip_out *out)
+/* Applies a newer statement that a known member lives: it has refuted a suspicion or its death, has
+ * changed its data, or has restarted with a new epoch. */
+static void mark_alive(struct gossip *g, struct gossip_peer *p, const struct gossip_msg *m,
+                       bool is_new_epoch, struct gossip_out *out)
 {
     enum gossip_state old = p->pub.state;
     bool was_live = gossip_is_live(p);
     if (is_new_epoch && was_live) { /* the old epoch ends before the new one begins */
-        gossip_table_show(&g->table, &p->pub.uuid, p->pub.epoch, false, out);
-        tell(out, GOSSIP_OUT_DEAD, p);
+        gossip_table_set_visible(&g->table, &p->pub.uuid, p->pub.epoch, false, out);
+        emit_member_effect(out, GOSSIP_OUT_DEAD, p);
     }
     if (!is_new_epoch && old == GOSSIP_ST_DEAD)
         g->stats.false_deaths++;
     p->pub.flaps = is_new_epoch ? 0 : p->pub.flaps + (old != GOSSIP_ST_ALIVE);
     if (was_live)
-        g->member_hash -= gossip_member_mix(&p->pub);
+        g->member_hash -= gossip_member_hash(&p->pub);
     p->pub.epoch = m->epoch;
     p->clock = is_new_epoch ? (struct gossip_clock_word){0} : p->clock;
     if (was_live)
-        g->member_hash += gossip_member_mix(&p->pub);
+        g->member_hash += gossip_member_hash(&p->pub);
     p->pub.inc = m->inc;
     p->failed_exchanges = old == GOSSIP_ST_ALIVE && !is_new_epoch ? p->failed_exchanges : 0;
-    bool changed = take_statement(p, m);
+    bool changed = copy_member_data(p, m);
     if (old != GOSSIP_ST_ALIVE)
-        to_state(g, p, GOSSIP_ST_ALIVE, out);
+        set_state(g, p, GOSSIP_ST_ALIVE, out);
     if (is_new_epoch) {
-        p->sync_wait = 0;
-        gossip_table_show(&g->table, &p->pub.uuid, p->pub.epoch, true, out);
+        p->sync_backoff = 0;
+        gossip_table_set_visible(&g->table, &p->pub.uuid, p->pub.epoch, true, out);
     }
     if (is_new_epoch || !was_live || old == GOSSIP_ST_SUSPECT)
-        tell(out, GOSSIP_OUT_ALIVE, p);
+        emit_member_effect(out, GOSSIP_OUT_ALIVE, p);
     else if (changed)
-        tell(out, GOSSIP_OUT_UPDATED, p);
-    queue_state(g, p, &p->pub.uuid);
-    watch_isolation(g, out);
+        emit_member_effect(out, GOSSIP_OUT_UPDATED, p);
+    queue_state_rumour(g, p, &p->pub.uuid);
+    update_isolation(g, out);
 }
 
 /* --- statements --- */
 
-static void tell_skew(struct gossip *g, const struct gossip_msg *m, struct gossip_out *out)
+static void report_version_mismatch(struct gossip *g, const struct gossip_msg *m,
+                                    struct gossip_out *out)
 {
-    if (g->now < g->skew_at)
+    if (g->now < g->version_report_at)
         return;
-    g->skew_at = g->now + SKEW_TELL;
+    g->version_report_at = g->now + VERSION_REPORT_EVERY;
     struct gossip_effect *e = gossip_out_add(out, GOSSIP_OUT_SKEW);
     e->uuid = m->uuid;
     e->addr = m->addr;
     e->epoch = (uint64_t)m->version_min << 16 | m->version_max;
 }
 
-static bool versions_fit(const struct gossip *g, const struct gossip_msg *m)
+static bool versions_overlap(const struct gossip *g, const struct gossip_msg *m)
 {
     return m->version_min <= g->conf.version_max && g->conf.version_min <= m->version_max;
 }
 
 /* When two nodes have the same identity and epoch, the one with the higher address continues. */
-static bool is_above(const struct gossip_addr *a, const struct gossip_addr *b)
+static bool is_higher_address(const struct gossip_addr *a, const struct gossip_addr *b)
 {
     int r = memcmp(a->ip, b->ip, sizeof a->ip);
     return r > 0 || (r == 0 && a->port > b->port);
@@ -412,21 +431,24 @@ static void delay_deaths(struct gossip *g)
         g->no_death_until = g->now + 2 * min;
 }
 
-static void handle_self(struct gossip *g, const struct gossip_msg *m, enum gossip_state state,
-                        struct gossip_out *out)
+/* Handles a statement about this node: reports a second process with our identity, or refutes a
+ * statement that is wrong. */
+static void apply_to_self(struct gossip *g, const struct gossip_msg *m, enum gossip_state state,
+                          struct gossip_out *out)
 {
     struct gossip_member *self = &g->self->pub;
-    bool elsewhere =
+    bool has_other_address =
         m->addr.port != 0 && !gossip_addr_eq(&m->addr, &self->addr) && state == GOSSIP_ST_ALIVE;
     if (m->epoch > self->epoch ||
-        (m->epoch == self->epoch && elsewhere &&
-         (m->inc > self->inc || (m->inc == self->inc && is_above(&m->addr, &self->addr))))) {
+        (m->epoch == self->epoch && has_other_address &&
+         (m->inc > self->inc ||
+          (m->inc == self->inc && is_higher_address(&m->addr, &self->addr))))) {
         gossip_out_add(out, GOSSIP_OUT_DUPLICATE)->addr = m->addr;
         return;
     }
     if (m->epoch < self->epoch || m->inc < self->inc || g->is_leaving)
         return;
-    if (state == GOSSIP_ST_ALIVE && m->inc == self->inc && !elsewhere)
+    if (state == GOSSIP_ST_ALIVE && m->inc == self->inc && !has_other_address)
         return;
     /* SWIM 4.2: only this node can refute, with a higher incarnation. Being suspected is a sign of
      * bad local health. */
@@ -459,19 +481,20 @@ static struct gossip_peer *next_forgotten(const struct gossip *g)
     return next;
 }
 
-static void forget(struct gossip *g, struct gossip_peer *p, struct gossip_out *out)
+static void forget_member(struct gossip *g, struct gossip_peer *p, struct gossip_out *out)
 {
     gossip_table_forget(&g->table, &p->pub.uuid, out);
-    tell(out, GOSSIP_OUT_FORGOTTEN, p);
+    emit_member_effect(out, GOSSIP_OUT_FORGOTTEN, p);
     gossip_peer_free(g, p);
 }
 
-/* Makes space for a new member. The memory of a dead member is less important than a live one. */
+/* When the list is full, forgets a dead member in favour of a new one. Returns false when there is
+ * no space. */
 static bool make_room(struct gossip *g, struct gossip_out *out)
 {
     struct gossip_peer *old = g->peers.count < GOSSIP_MEMBER_MAX ? NULL : next_forgotten(g);
     if (old != NULL)
-        forget(g, old, out);
+        forget_member(g, old, out);
     return g->peers.count < GOSSIP_MEMBER_MAX;
 }
 
@@ -480,28 +503,28 @@ static bool make_room(struct gossip *g, struct gossip_out *out)
 static void drop_stray_rows(struct gossip *g, struct gossip_out *out)
 {
     size_t at = 0;
-    struct table_owner *gone = NULL;
+    struct table_owner *stray = NULL;
     for (struct table_owner *o; (o = gossip_table_owner_next(&g->table, &at)) != NULL;) {
         bool is_stray = gossip_peer_find(g, &o->uuid) == NULL;
         if (is_stray && o->is_stray)
-            gone = o; /* one a minute is enough, because these rows are not passed on */
+            stray = o; /* one a minute is enough, because these rows are not passed on */
         o->is_stray = is_stray;
     }
-    if (gone != NULL)
-        gossip_table_forget(&g->table, &gone->uuid, out);
+    if (stray != NULL)
+        gossip_table_forget(&g->table, &stray->uuid, out);
 }
 
 void gossip_members_expire(struct gossip *g, struct gossip_out *out)
 {
     struct gossip_peer *p;
     while ((p = next_forgotten(g)) != NULL && p->forget_at <= g->now)
-        forget(g, p, out);
+        forget_member(g, p, out);
     drop_stray_rows(g, out);
 }
 
 /* Remembers an unknown member that is dead, so that an older rumour cannot revive it. An exchange
- * also tells how long it has been dead. Otherwise the members would keep teaching each other, and
- * the memory would never end. */
+ * also tells how long it has been dead, in m->seq. Without that age, members would keep passing it
+ * to each other and never forget it. */
 static void remember_dead(struct gossip *g, const struct gossip_msg *m, enum gossip_state state)
 {
     bool is_from_exchange = m->kind == GOSSIP_MSG_MEMBER;
@@ -513,17 +536,18 @@ static void remember_dead(struct gossip *g, const struct gossip_msg *m, enum gos
     p->forget_at -= age * USEC_SEC;
     p->heal_at = g->now + HEAL_FIRST;
     if (!is_from_exchange)
-        queue_state(g, p, &m->from);
+        queue_state_rumour(g, p, &m->from);
 }
 
-static void handle_unknown(struct gossip *g, const struct gossip_msg *m, enum gossip_state state,
-                           struct gossip_out *out)
+/* Handles a statement about a member that is not in the list yet. */
+static void apply_to_unknown(struct gossip *g, const struct gossip_msg *m, enum gossip_state state,
+                             struct gossip_out *out)
 {
-    bool is_full = m->kind == GOSSIP_MSG_ALIVE || m->kind == GOSSIP_MSG_MEMBER;
-    if (!is_full && state < GOSSIP_ST_DEAD)
+    bool has_member_data = m->kind == GOSSIP_MSG_ALIVE || m->kind == GOSSIP_MSG_MEMBER;
+    if (!has_member_data && state < GOSSIP_ST_DEAD)
         return; /* a suspicion is useless without an address */
-    if (is_full && !versions_fit(g, m)) {
-        tell_skew(g, m, out);
+    if (has_member_data && !versions_overlap(g, m)) {
+        report_version_mismatch(g, m, out);
         return;
     }
     if (state >= GOSSIP_ST_DEAD) {
@@ -533,60 +557,64 @@ static void handle_unknown(struct gossip *g, const struct gossip_msg *m, enum go
     if (!make_room(g, out))
         return;
     struct gossip_peer *p = gossip_peer_new(g, m);
-    to_state(g, p, GOSSIP_ST_ALIVE, out);
-    tell(out, GOSSIP_OUT_ALIVE, p);
-    queue_state(g, p, &p->pub.uuid);
+    set_state(g, p, GOSSIP_ST_ALIVE, out);
+    emit_member_effect(out, GOSSIP_OUT_ALIVE, p);
+    queue_state_rumour(g, p, &p->pub.uuid);
     if (state == GOSSIP_ST_SUSPECT)
-        suspect(g, p, &m->from, out);
+        mark_suspect(g, p, &m->from, out);
 }
 
 /* When a member claims an address that belongs to another member, the other one is probed next. */
-static void probe_other_owner(struct gossip *g, const struct gossip_msg *m)
+static void probe_on_address_conflict(struct gossip *g, const struct gossip_msg *m)
 {
     for (size_t i = 0; i < g->ring_count; i++)
         if (gossip_addr_eq(&g->ring[i]->pub.addr, &m->addr) &&
             !uuid_eq(&g->ring[i]->pub.uuid, &m->uuid))
-            g->urgent = g->ring[i]->pub.uuid;
+            g->urgent_target = g->ring[i]->pub.uuid;
 }
 
-static void handle_known(struct gossip *g, struct gossip_peer *p, const struct gossip_msg *m,
-                         enum gossip_state state, struct gossip_out *out)
+/* Applies a statement if its (epoch, incarnation, state) is greater than the known one (SWIM 4.2).
+ * An equal suspicion only adds its accuser. */
+static void apply_to_known(struct gossip *g, struct gossip_peer *p, const struct gossip_msg *m,
+                           enum gossip_state state, struct gossip_out *out)
 {
-    bool is_full = m->kind == GOSSIP_MSG_ALIVE || m->kind == GOSSIP_MSG_MEMBER;
+    bool has_member_data = m->kind == GOSSIP_MSG_ALIVE || m->kind == GOSSIP_MSG_MEMBER;
     bool new_epoch = m->epoch > p->pub.epoch;
     if (m->epoch < p->pub.epoch || (!new_epoch && m->inc < p->pub.inc))
         return;
     bool newer = new_epoch || m->inc > p->pub.inc;
     if (!newer && state <= p->pub.state) {
         if (state == GOSSIP_ST_SUSPECT && p->pub.state == GOSSIP_ST_SUSPECT)
-            accuse_again(g, p, &m->from, out);
+            add_accuser(g, p, &m->from, out);
         return;
     }
-    if (new_epoch && !is_full && state < GOSSIP_ST_DEAD)
+    if (new_epoch && !has_member_data && state < GOSSIP_ST_DEAD)
         return;
-    if (state == GOSSIP_ST_ALIVE || (is_full && newer && state == GOSSIP_ST_SUSPECT)) {
-        if (!versions_fit(g, m))
+    if (state == GOSSIP_ST_ALIVE || (has_member_data && newer && state == GOSSIP_ST_SUSPECT)) {
+        if (!versions_overlap(g, m))
             return;
-        revive(g, p, m, new_epoch, out);
-        probe_other_owner(g, m);
+        mark_alive(g, p, m, new_epoch, out);
+        probe_on_address_conflict(g, m);
         if (state == GOSSIP_ST_SUSPECT)
-            suspect(g, p, &m->from, out);
+            mark_suspect(g, p, &m->from, out);
         return;
     }
     if (state == GOSSIP_ST_SUSPECT && !gossip_is_live(p))
         return; /* the member stays dead until it refutes the death itself */
     if (new_epoch && gossip_is_live(p))
-        die(g, p, GOSSIP_ST_DEAD, &m->from, out);
+        mark_dead_or_left(g, p, GOSSIP_ST_DEAD, &m->from, out);
     p->clock = new_epoch ? (struct gossip_clock_word){0} : p->clock;
     p->pub.epoch = m->epoch;
     p->pub.inc = m->inc;
     if (state == GOSSIP_ST_SUSPECT)
-        suspect(g, p, &m->from, out);
+        mark_suspect(g, p, &m->from, out);
     else
-        die(g, p, state, &m->from, out);
+        mark_dead_or_left(g, p, state, &m->from, out);
 }
 
-void gossip_fact(struct gossip *g, const struct gossip_msg *m, bool is_sync, struct gossip_out *out)
+/* The entry point for all statements that a member is alive, suspected, dead or has left. */
+void gossip_statement_apply(struct gossip *g, const struct gossip_msg *m, bool is_unconfirmed,
+                            struct gossip_out *out)
 {
     enum gossip_state state = m->kind == GOSSIP_MSG_ALIVE     ? GOSSIP_ST_ALIVE
                               : m->kind == GOSSIP_MSG_SUSPECT ? GOSSIP_ST_SUSPECT
@@ -595,38 +623,40 @@ void gossip_fact(struct gossip *g, const struct gossip_msg *m, bool is_sync, str
                                                               : m->state;
     struct gossip_peer *p = gossip_peer_find(g, &m->uuid);
     if (p == g->self) {
-        handle_self(g, m, state, out);
+        apply_to_self(g, m, state, out);
         return;
     }
     if (p == NULL) {
-        handle_unknown(g, m, state, out);
+        apply_to_unknown(g, m, state, out);
         if (m->kind == GOSSIP_MSG_ALIVE || m->kind == GOSSIP_MSG_MEMBER)
-            probe_other_owner(g, m);
+            probe_on_address_conflict(g, m);
         return;
     }
-    /* A death that is reported by an exchange may be outdated, so the member gets the chance to
-     * refute it. */
-    if (is_sync && state == GOSSIP_ST_DEAD && gossip_is_live(p) && m->epoch == p->pub.epoch)
+    /* An unconfirmed death may be outdated, so the member gets the chance to refute it. */
+    if (is_unconfirmed && state == GOSSIP_ST_DEAD && gossip_is_live(p) && m->epoch == p->pub.epoch)
         state = GOSSIP_ST_SUSPECT;
-    handle_known(g, p, m, state, out);
+    apply_to_known(g, p, m, state, out);
 }
 
 /* --- decisions of this node --- */
 
+/* Our own probe of this member has failed. */
 void gossip_accuse(struct gossip *g, struct gossip_peer *p, struct gossip_out *out)
 {
     if (p->pub.state == GOSSIP_ST_SUSPECT)
-        accuse_again(g, p, &g->self->pub.uuid, out);
+        add_accuser(g, p, &g->self->pub.uuid, out);
     else if (p->pub.state == GOSSIP_ST_ALIVE)
-        suspect(g, p, &g->self->pub.uuid, out);
+        mark_suspect(g, p, &g->self->pub.uuid, out);
 }
 
 void gossip_declare_dead(struct gossip *g, struct gossip_peer *p, struct gossip_out *out)
 {
     if (gossip_is_live(p))
-        die(g, p, GOSSIP_ST_DEAD, &g->self->pub.uuid, out);
+        mark_dead_or_left(g, p, GOSSIP_ST_DEAD, &g->self->pub.uuid, out);
 }
 
+/* Declares the suspects dead whose deadline has passed. Iterates backwards, as deaths shrink the
+ * ring. */
 void gossip_suspicions_tick(struct gossip *g, struct gossip_out *out)
 {
     if (g->suspect_count == 0 || g->now < g->no_death_until)

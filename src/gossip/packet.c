@@ -46,26 +46,28 @@ void gossip_head_encode(struct buf *b, const struct gossip_head *h)
     codec_record_u64(b, HEAD_TIME, h->time << 1 | h->is_settled);
 }
 
-static void put_u64(struct buf *b, uint32_t tag, uint64_t v)
+static void put_nonzero_u64(struct buf *b, uint32_t tag, uint64_t v)
 {
     if (v != 0)
         codec_record_u64(b, tag, v);
 }
 
-static void put_uuid(struct buf *b, uint32_t tag, const struct uuid *u)
+static void put_nonzero_uuid(struct buf *b, uint32_t tag, const struct uuid *u)
 {
     if (!uuid_is_zero(u))
         codec_record_bytes(b, tag, str_view(u->b, sizeof u->b));
 }
 
-void gossip_msg_bare(struct buf *b, const struct gossip_msg *m)
+/* Encodes the message as a record without the field around it. Fields that are zero are left
+ * out. */
+void gossip_msg_encode_bare(struct buf *b, const struct gossip_msg *m)
 {
     codec_record_begin(b, m->kind, 1);
-    put_uuid(b, TAG_UUID, &m->uuid);
-    put_u64(b, TAG_EPOCH, m->epoch);
-    put_u64(b, TAG_INC, m->inc);
-    put_uuid(b, TAG_FROM, &m->from);
-    put_u64(b, TAG_SEQ, m->seq);
+    put_nonzero_uuid(b, TAG_UUID, &m->uuid);
+    put_nonzero_u64(b, TAG_EPOCH, m->epoch);
+    put_nonzero_u64(b, TAG_INC, m->inc);
+    put_nonzero_uuid(b, TAG_FROM, &m->from);
+    put_nonzero_u64(b, TAG_SEQ, m->seq);
     if (m->addr.port != 0) {
         uint8_t a[ADDR_LEN];
         memcpy(a, m->addr.ip, 16);
@@ -73,23 +75,23 @@ void gossip_msg_bare(struct buf *b, const struct gossip_msg *m)
         a[17] = (uint8_t)m->addr.port;
         codec_record_bytes(b, TAG_ADDR, str_view(a, sizeof a));
     }
-    put_u64(b, TAG_FLAGS, m->flags);
-    put_u64(b, TAG_VERSION_MIN, m->version_min);
-    put_u64(b, TAG_VERSION_MAX, m->version_max);
+    put_nonzero_u64(b, TAG_FLAGS, m->flags);
+    put_nonzero_u64(b, TAG_VERSION_MIN, m->version_min);
+    put_nonzero_u64(b, TAG_VERSION_MAX, m->version_max);
     if (m->bytes.n > 0)
         codec_record_bytes(b, TAG_BYTES, m->bytes);
-    put_u64(b, TAG_SPACE, m->space);
+    put_nonzero_u64(b, TAG_SPACE, m->space);
     if (m->key.n > 0)
         codec_record_bytes(b, TAG_KEY, m->key);
-    put_u64(b, TAG_VERSION, m->version);
-    put_u64(b, TAG_REPLACES, m->replaces);
-    put_u64(b, TAG_STATE, m->state);
+    put_nonzero_u64(b, TAG_VERSION, m->version);
+    put_nonzero_u64(b, TAG_REPLACES, m->replaces);
+    put_nonzero_u64(b, TAG_STATE, m->state);
 }
 
 void gossip_msg_encode(struct buf *b, const struct gossip_msg *m)
 {
     size_t at = codec_record_open(b, HEAD_MSG);
-    gossip_msg_bare(b, m);
+    gossip_msg_encode_bare(b, m);
     codec_record_close(b, at);
 }
 
@@ -115,7 +117,8 @@ static void get_addr(struct codec_cursor *c, struct str s, struct gossip_addr *o
     out->port = (uint16_t)(a[16] << 8 | a[17]);
 }
 
-static uint64_t bounded(struct codec_cursor *c, uint64_t v, uint64_t max)
+/* Returns v. If v exceeds max, marks the cursor as bad and returns 0. */
+static uint64_t check_max(struct codec_cursor *c, uint64_t v, uint64_t max)
 {
     if (v > max) {
         codec_cursor_fail(c);
@@ -131,7 +134,7 @@ bool gossip_head_decode(struct codec_cursor *c, struct gossip_head *out)
     codec_record_head(c, &kind, &version);
     if (c->bad || kind != GOSSIP_PACKET_KIND || version != GOSSIP_PACKET_VERSION)
         return false;
-    struct codec_cursor at = *c;
+    struct codec_cursor after_head = *c;
     struct codec_field f;
     while (codec_record_next(c, &f) && f.tag < HEAD_MSG) {
         switch (f.tag) {
@@ -142,7 +145,7 @@ bool gossip_head_decode(struct codec_cursor *c, struct gossip_head *out)
             out->epoch = f.u64;
             break;
         case HEAD_INC:
-            out->inc = (uint32_t)bounded(c, f.u64, UINT32_MAX);
+            out->inc = (uint32_t)check_max(c, f.u64, UINT32_MAX);
             break;
         case HEAD_HLC:
             out->hlc = f.u64;
@@ -160,11 +163,11 @@ bool gossip_head_decode(struct codec_cursor *c, struct gossip_head *out)
         default:
             break;
         }
-        at = *c;
+        after_head = *c;
     }
     if (c->bad)
         return false;
-    *c = at;
+    *c = after_head;
     return !uuid_is_zero(&out->uuid) && out->epoch != 0;
 }
 
@@ -178,7 +181,7 @@ static void get_field(struct codec_cursor *c, const struct codec_field *f, struc
         m->epoch = f->u64;
         break;
     case TAG_INC:
-        m->inc = (uint32_t)bounded(c, f->u64, UINT32_MAX);
+        m->inc = (uint32_t)check_max(c, f->u64, UINT32_MAX);
         break;
     case TAG_FROM:
         get_uuid(c, f->bytes, &m->from);
@@ -190,19 +193,19 @@ static void get_field(struct codec_cursor *c, const struct codec_field *f, struc
         get_addr(c, f->bytes, &m->addr);
         break;
     case TAG_FLAGS:
-        m->flags = (uint32_t)bounded(c, f->u64, UINT32_MAX);
+        m->flags = (uint32_t)check_max(c, f->u64, UINT32_MAX);
         break;
     case TAG_VERSION_MIN:
-        m->version_min = (uint16_t)bounded(c, f->u64, UINT16_MAX);
+        m->version_min = (uint16_t)check_max(c, f->u64, UINT16_MAX);
         break;
     case TAG_VERSION_MAX:
-        m->version_max = (uint16_t)bounded(c, f->u64, UINT16_MAX);
+        m->version_max = (uint16_t)check_max(c, f->u64, UINT16_MAX);
         break;
     case TAG_BYTES:
         m->bytes = f->bytes;
         break;
     case TAG_SPACE:
-        m->space = (uint8_t)bounded(c, f->u64, UINT8_MAX);
+        m->space = (uint8_t)check_max(c, f->u64, UINT8_MAX);
         break;
     case TAG_KEY:
         m->key = f->bytes;
@@ -214,13 +217,14 @@ static void get_field(struct codec_cursor *c, const struct codec_field *f, struc
         m->replaces = f->u64;
         break;
     case TAG_STATE:
-        m->state = (enum gossip_state)bounded(c, f->u64, GOSSIP_ST_LEFT);
+        m->state = (enum gossip_state)check_max(c, f->u64, GOSSIP_ST_LEFT);
         break;
     default:
         break;
     }
 }
 
+/* True for the kinds of messages that must have a uuid. */
 static bool is_about_a_member(uint8_t kind)
 {
     return kind >= GOSSIP_MSG_ACK && kind != GOSSIP_MSG_NACK && kind != GOSSIP_MSG_HINT &&
@@ -255,8 +259,8 @@ bool gossip_msg_next(struct codec_cursor *c, struct gossip_msg *out)
         uint8_t version;
         *out = (struct gossip_msg){.key = STR(""), .bytes = STR("")};
         codec_record_head(&in, &out->kind, &version);
-        for (struct codec_field g; codec_record_next(&in, &g);)
-            get_field(&in, &g, out);
+        for (struct codec_field field; codec_record_next(&in, &field);)
+            get_field(&in, &field, out);
         check_ranges(&in, out);
         if (in.bad) {
             codec_cursor_fail(c);

@@ -39,9 +39,9 @@ enum gossip_msg_kind {
 };
 
 enum gossip_sync_phase {
-    GOSSIP_SYNC_ASK = 1, /* members and digests of the opener */
-    GOSSIP_SYNC_REPLY,   /* the same of the other side, and the rows that the opener lacks */
-    GOSSIP_SYNC_FINISH,  /* the rows that the other side lacks */
+    GOSSIP_SYNC_REQUEST = 1, /* members and digests of the opener */
+    GOSSIP_SYNC_REPLY,       /* the same of the other side, and the rows that the opener lacks */
+    GOSSIP_SYNC_FINISH,      /* the rows that the other side lacks */
 };
 
 #define GOSSIP_SYNC_MORE 1       /* some rows did not fit: ask again */
@@ -53,7 +53,7 @@ struct gossip_msg {
     uint8_t kind;
     uint8_t space;
     enum gossip_state state;
-    struct uuid uuid, from;
+    struct uuid uuid, from; /* the subject; its accuser */
     uint64_t epoch, seq, replaces, version;
     uint32_t inc, flags;
     uint16_t version_min, version_max;
@@ -61,6 +61,7 @@ struct gossip_msg {
     struct str key, bytes; /* point into the packet; bytes is also the meta */
 };
 
+/* The start of every packet and frame: the sender and its state. */
 struct gossip_head {
     struct uuid uuid;
     uint64_t epoch;
@@ -73,12 +74,12 @@ struct gossip_head {
 };
 
 void gossip_head_encode(struct buf *b, const struct gossip_head *h);
-void gossip_msg_encode(struct buf *b,
-                       const struct gossip_msg *m); /* appends a message to a packet */
-/* appends a message that gossip_msg_bare has encoded */
+/* appends a message to a packet */
+void gossip_msg_encode(struct buf *b, const struct gossip_msg *m);
+/* appends a message that gossip_msg_encode_bare has encoded */
 void gossip_msg_put(struct buf *b, struct str encoded);
 /* encodes a message alone, for the queue */
-void gossip_msg_bare(struct buf *b, const struct gossip_msg *m);
+void gossip_msg_encode_bare(struct buf *b, const struct gossip_msg *m);
 
 /* Reads the head and leaves the cursor at the first message. False: not a valid packet. */
 bool gossip_head_decode(struct codec_cursor *c, struct gossip_head *out) must_use;

@@ -10,13 +10,13 @@
 #include "gossip/gossip_priv.h"
 
 #define HELPERS 3 /* the parameter k of SWIM */
-/* starting the second stage earlier would only cost packets */
-#define INDIRECT_MIN (200 * USEC_MSEC)
-#define RTT_SHARE 8       /* as in the estimator of TCP (RFC 6298) */
+/* starting the indirect probe earlier would only cost packets */
+#define DIRECT_TIMEOUT_MIN (200 * USEC_MSEC)
+#define RTT_SMOOTHING 8   /* as in the estimator of TCP (RFC 6298) */
 #define STREAM_ONLY_MIN 3 /* consecutive answers; fewer may be packet loss */
 /* consecutive exchanges; a single failed one may be caused by a restart */
 #define FAILED_EXCHANGES_MIN 2
-#define ONLY_EVERY (60 * USEC_SEC)
+#define TRANSPORT_REPORT_EVERY (60 * USEC_SEC)
 
 static void add_ping(struct gossip *g, const struct uuid *uuid, uint64_t epoch, uint64_t seq)
 {
@@ -36,20 +36,22 @@ static void add_suspicion(struct gossip *g, const struct gossip_peer *p)
     gossip_packet_add(g, &m);
 }
 
+/* How long to wait for the ACK of the direct ping. It adapts to the round trip time of the
+ * member. */
 static usec_t direct_timeout(const struct gossip *g, const struct gossip_peer *p)
 {
     usec_t t = p->pub.rtt == 0 ? g->conf.probe_timeout : 4 * (p->pub.rtt + 4 * p->rtt_var);
-    t = t < INDIRECT_MIN ? INDIRECT_MIN : t;
+    t = t < DIRECT_TIMEOUT_MIN ? DIRECT_TIMEOUT_MIN : t;
     return usec_min(t, g->conf.probe_timeout);
 }
 
-static void begin(struct gossip *g, struct gossip_peer *p, struct gossip_out *out)
+static void begin_probe(struct gossip *g, struct gossip_peer *p, struct gossip_out *out)
 {
     g->probe = (struct gossip_probe){
         .is_active = true,
         .target = p->pub.uuid,
         .epoch = p->pub.epoch,
-        .seq = ++g->seq,
+        .seq = ++g->last_seq,
         .sent_at = g->now,
         .indirect_at = g->now + direct_timeout(g, p),
         .deadline = g->now + gossip_awareness_scale(&g->awareness, g->conf.probe_interval),
@@ -61,7 +63,7 @@ static void begin(struct gossip *g, struct gossip_peer *p, struct gossip_out *ou
     gossip_packet_send(g, &p->pub.addr, &p->pub.uuid, out);
 }
 
-static void shuffle(struct gossip *g)
+static void shuffle_ring(struct gossip *g)
 {
     for (size_t i = g->ring_count; i > 1; i--) {
         size_t j = rng_below(&g->rng, i);
@@ -73,23 +75,27 @@ static void shuffle(struct gossip *g)
     }
 }
 
+/* Returns the member to probe: an urgent one first, else round robin with a new random order for
+ * each round (SWIM 4.3). NULL: there is no other live member. */
 static struct gossip_peer *next_target(struct gossip *g)
 {
-    struct gossip_peer *p = uuid_is_zero(&g->urgent) ? NULL : gossip_peer_find(g, &g->urgent);
-    g->urgent = (struct uuid){0};
+    struct gossip_peer *p =
+        uuid_is_zero(&g->urgent_target) ? NULL : gossip_peer_find(g, &g->urgent_target);
+    g->urgent_target = (struct uuid){0};
     if (p != NULL && p != g->self && gossip_is_live(p))
         return p;
     if (g->ring_count == 0)
         return NULL;
     if (g->ring_at >= g->ring_count) {
-        shuffle(g);
+        shuffle_ring(g);
         g->ring_at = 0;
     }
     return g->ring[g->ring_at++];
 }
 
 /* Asks other members to probe a member that did not answer (SWIM: indirect probe). */
-static void ask_helpers(struct gossip *g, const struct gossip_peer *target, struct gossip_out *out)
+static void send_ping_reqs(struct gossip *g, const struct gossip_peer *target,
+                           struct gossip_out *out)
 {
     struct gossip_msg m = {
         .kind = GOSSIP_MSG_PING_REQ,
@@ -98,31 +104,32 @@ static void ask_helpers(struct gossip *g, const struct gossip_peer *target, stru
         .addr = target->pub.addr,
         .seq = g->probe.seq,
     };
-    size_t from = rng_below(&g->rng, g->ring_count);
+    size_t start = rng_below(&g->rng, g->ring_count);
     for (size_t i = 0; i < g->ring_count && g->probe.nacks_expected < HELPERS; i++) {
-        const struct gossip_peer *h = g->ring[(from + i) % g->ring_count];
-        if (h == target || h->pub.state != GOSSIP_ST_ALIVE)
+        const struct gossip_peer *helper = g->ring[(start + i) % g->ring_count];
+        if (helper == target || helper->pub.state != GOSSIP_ST_ALIVE)
             continue;
         gossip_packet_begin(g);
         gossip_packet_add(g, &m);
-        gossip_packet_send(g, &h->pub.addr, &h->pub.uuid, out);
+        gossip_packet_send(g, &helper->pub.addr, &helper->pub.uuid, out);
         g->probe.nacks_expected++;
     }
 }
 
-static void go_indirect(struct gossip *g, struct gossip_out *out)
+/* The direct ping was not answered in time. */
+static void begin_indirect_probe(struct gossip *g, struct gossip_out *out)
 {
     struct gossip_peer *p = gossip_peer_find(g, &g->probe.target);
     g->probe.is_indirect = true;
     if (p == NULL || !gossip_is_live(p))
         return;
     g->stats.probes_indirect++;
-    ask_helpers(g, p, out);
+    send_ping_reqs(g, p, out);
     /* Also use a stream in parallel, because only datagrams may be blocked. */
     gossip_packet_begin(g);
     add_suspicion(g, p);
     add_ping(g, &p->pub.uuid, p->pub.epoch, g->probe.seq);
-    g->probe.stream = ++g->stream;
+    g->probe.stream = ++g->last_stream;
     gossip_frame_send(g, GOSSIP_OUT_STREAM_OPEN, g->probe.stream, &p->pub.addr, out);
 }
 
@@ -133,21 +140,24 @@ static void end_probe(struct gossip *g, struct gossip_out *out)
     g->probe = (struct gossip_probe){0};
 }
 
-static void fail(struct gossip *g, struct gossip_out *out)
+/* No ACK has arrived in any way: lowers the local health and suspects the member. */
+static void on_probe_timeout(struct gossip *g, struct gossip_out *out)
 {
     struct gossip_peer *p = gossip_peer_find(g, &g->probe.target);
-    unsigned expected = g->probe.nacks_expected, got = g->probe.nacks;
+    unsigned expected = g->probe.nacks_expected, received = g->probe.nacks;
     /* Helpers that do not even send a NACK suggest that this node has a problem (Lifeguard,
      * LHM). */
     if (g->ring_count > 1)
-        gossip_awareness_add(&g->awareness, expected > 0 ? (int)(expected - got) : 1);
+        gossip_awareness_add(&g->awareness, expected > 0 ? (int)(expected - received) : 1);
     g->stats.probes_failed++;
     end_probe(g, out);
     if (p != NULL && gossip_is_live(p))
         gossip_accuse(g, p, out);
-    gossip_isolation_watch(g, false, out);
+    gossip_isolation_on_probe_done(g, false, out);
 }
 
+/* Sends a NACK for each probe on behalf of another member that was not answered in time
+ * (Lifeguard). */
 static void relays_tick(struct gossip *g, struct gossip_out *out)
 {
     for (unsigned i = 0; i < GOSSIP_RELAYS_MAX; i++) {
@@ -155,26 +165,27 @@ static void relays_tick(struct gossip *g, struct gossip_out *out)
         if (r->nack_at == 0 || r->nack_at > g->now)
             continue;
         r->nack_at = 0;
-        const struct gossip_peer *asker = gossip_peer_find(g, &r->asker);
-        if (asker == NULL)
+        const struct gossip_peer *requester = gossip_peer_find(g, &r->requester);
+        if (requester == NULL)
             continue;
-        struct gossip_msg m = {.kind = GOSSIP_MSG_NACK, .seq = r->theirs};
+        struct gossip_msg m = {.kind = GOSSIP_MSG_NACK, .seq = r->requester_seq};
         gossip_packet_begin(g);
         gossip_packet_add(g, &m);
-        gossip_packet_send(g, &asker->pub.addr, &asker->pub.uuid, out);
+        gossip_packet_send(g, &requester->pub.addr, &requester->pub.uuid, out);
     }
 }
 
+/* Advances the running probe, and starts the next one when it is due. */
 void gossip_probe_tick(struct gossip *g, struct gossip_out *out)
 {
     relays_tick(g, out);
     if (g->probe.is_active && !g->probe.is_indirect && g->probe.indirect_at <= g->now)
-        go_indirect(g, out);
+        begin_indirect_probe(g, out);
     if (g->probe.is_active && g->probe.deadline <= g->now)
-        fail(g, out);
+        on_probe_timeout(g, out);
     if (g->probe_at > g->now)
         return;
-    bool is_urgent = !uuid_is_zero(&g->urgent);
+    bool is_urgent = !uuid_is_zero(&g->urgent_target);
     g->probe_at = g->now + g->conf.probe_interval;
     if (g->probe.is_active && !is_urgent)
         return; /* the local health score extends the probe beyond the interval */
@@ -182,7 +193,7 @@ void gossip_probe_tick(struct gossip *g, struct gossip_out *out)
         end_probe(g, out);
     struct gossip_peer *p = next_target(g);
     if (p != NULL)
-        begin(g, p, out);
+        begin_probe(g, p, out);
 }
 
 usec_t gossip_probe_deadline(const struct gossip *g)
@@ -196,19 +207,21 @@ usec_t gossip_probe_deadline(const struct gossip *g)
     return at;
 }
 
-void gossip_probe_ping(struct gossip *g, const struct gossip_head *h, const struct gossip_msg *m,
-                       const struct gossip_addr *from, uint64_t stream, struct gossip_out *out)
+/* Answers a PING with an ACK: over the stream on which it came, or as a datagram if stream is 0. */
+void gossip_probe_on_ping(struct gossip *g, const struct gossip_head *h, const struct gossip_msg *m,
+                          const struct gossip_addr *from, uint64_t stream, struct gossip_out *out)
 {
-    const struct gossip_peer *asker = gossip_peer_find(g, &h->uuid);
-    bool is_us = uuid_eq(&m->uuid, &g->self->pub.uuid) && m->epoch == g->self->pub.epoch;
-    if (stream == 0 && asker == NULL)
+    const struct gossip_peer *requester = gossip_peer_find(g, &h->uuid);
+    bool is_for_us = uuid_eq(&m->uuid, &g->self->pub.uuid) && m->epoch == g->self->pub.epoch;
+    if (stream == 0 && requester == NULL)
         return; /* answers are sent only to addresses that members have announced */
     struct gossip_msg ack, alive;
     gossip_msg_of_peer(g->self, GOSSIP_MSG_ACK, &ack);
     ack.seq = m->seq;
     ack.flags = g->self->pub.flags;
     gossip_packet_begin(g);
-    if (!is_us || g->self->pub.inc != 0) { /* the sender may have an outdated view of this node */
+    /* the sender may have an outdated view of this node */
+    if (!is_for_us || g->self->pub.inc != 0) {
         gossip_msg_of_peer(g->self, GOSSIP_MSG_ALIVE, &alive);
         if (g->is_leaving)
             alive.kind = GOSSIP_MSG_LEFT;
@@ -220,13 +233,13 @@ void gossip_probe_ping(struct gossip *g, const struct gossip_head *h, const stru
     else
         /* If the member has another epoch, its announced address may be outdated, so the answer
          * goes to the source address. This is safe, because the sender is authenticated. */
-        gossip_packet_send(g, h->epoch == asker->pub.epoch ? &asker->pub.addr : from, &h->uuid,
-                           out);
+        gossip_packet_send(g, h->epoch == requester->pub.epoch ? &requester->pub.addr : from,
+                           &h->uuid, out);
 }
 
 /* Probes a member for another one. Without an answer in time, the asking member gets a NACK. */
-void gossip_probe_ask(struct gossip *g, const struct gossip_head *h, const struct gossip_msg *m,
-                      struct gossip_out *out)
+void gossip_probe_on_ping_req(struct gossip *g, const struct gossip_head *h,
+                              const struct gossip_msg *m, struct gossip_out *out)
 {
     if (gossip_peer_find(g, &h->uuid) == NULL || m->addr.port == 0)
         return;
@@ -235,9 +248,9 @@ void gossip_probe_ask(struct gossip *g, const struct gossip_head *h, const struc
         if (r->nack_at != 0)
             continue;
         *r = (struct gossip_relay){
-            .seq = ++g->seq,
-            .theirs = m->seq,
-            .asker = h->uuid,
+            .seq = ++g->last_seq,
+            .requester_seq = m->seq,
+            .requester = h->uuid,
             .target = m->uuid,
             .nack_at = g->now + g->conf.probe_timeout * 4 / 5,
         };
@@ -257,7 +270,7 @@ usec_t gossip_rtt_limit(unsigned i)
     return i < countof(msec) ? msec[i] * USEC_MSEC : USEC_NEVER;
 }
 
-static void rtt_add(struct gossip_stats *s, usec_t rtt)
+static void rtt_histogram_add(struct gossip_stats *s, usec_t rtt)
 {
     unsigned i = 0;
     while (rtt > gossip_rtt_limit(i))
@@ -266,11 +279,12 @@ static void rtt_add(struct gossip_stats *s, usec_t rtt)
     s->rtt_sum += rtt;
 }
 
-static void learn_rtt(struct gossip *g, struct gossip_peer *p)
+/* Adds the round trip of the current probe to the smoothed estimate of the member (RFC 6298). */
+static void update_rtt(struct gossip *g, struct gossip_peer *p)
 {
     usec_t rtt = g->now - g->probe.sent_at;
     rtt = rtt > 0 ? rtt : 1;
-    rtt_add(&g->stats, rtt);
+    rtt_histogram_add(&g->stats, rtt);
     if (p->pub.rtt == 0) {
         p->pub.rtt = rtt;
         p->rtt_var = rtt / 2;
@@ -278,7 +292,7 @@ static void learn_rtt(struct gossip *g, struct gossip_peer *p)
     }
     usec_t diff = rtt > p->pub.rtt ? rtt - p->pub.rtt : p->pub.rtt - rtt;
     p->rtt_var = (p->rtt_var * 3 + diff) / 4;
-    p->pub.rtt = (p->pub.rtt * (RTT_SHARE - 1) + rtt) / RTT_SHARE;
+    p->pub.rtt = (p->pub.rtt * (RTT_SMOOTHING - 1) + rtt) / RTT_SMOOTHING;
 }
 
 /* Reports a member that answers only over streams or only to packets. A firewall may block the
@@ -287,11 +301,12 @@ static void report_blocked_transport(struct gossip *g, struct gossip_peer *p, bo
                                      struct gossip_out *out)
 {
     g->stats.probes_stream += by_stream;
-    p->by_stream = by_stream ? p->by_stream + 1 : 0;
+    p->stream_only_acks = by_stream ? p->stream_only_acks + 1 : 0;
     bool is_packet_only = !by_stream && p->failed_exchanges >= FAILED_EXCHANGES_MIN;
-    if ((p->by_stream < STREAM_ONLY_MIN && !is_packet_only) || g->now < g->only_at)
+    if ((p->stream_only_acks < STREAM_ONLY_MIN && !is_packet_only) ||
+        g->now < g->transport_report_at)
         return;
-    g->only_at = g->now + ONLY_EVERY;
+    g->transport_report_at = g->now + TRANSPORT_REPORT_EVERY;
     struct gossip_effect *e =
         gossip_out_add(out, is_packet_only ? GOSSIP_OUT_PACKET_ONLY : GOSSIP_OUT_STREAM_ONLY);
     e->uuid = p->pub.uuid;
@@ -299,8 +314,9 @@ static void report_blocked_transport(struct gossip *g, struct gossip_peer *p, bo
 }
 
 /* Handles the answer to our own probe. */
-static void own_ack(struct gossip *g, const struct gossip_head *h, const struct gossip_msg *m,
-                    const struct gossip_event *ev, struct gossip_out *out)
+static void on_own_probe_ack(struct gossip *g, const struct gossip_head *h,
+                             const struct gossip_msg *m, const struct gossip_event *ev,
+                             struct gossip_out *out)
 {
     const struct gossip_addr *from = &ev->addr;
     struct gossip_peer *p = gossip_peer_find(g, &g->probe.target);
@@ -311,14 +327,14 @@ static void own_ack(struct gossip *g, const struct gossip_head *h, const struct 
     bool is_direct = uuid_eq(&h->uuid, &m->uuid);
     if (uuid_eq(&m->uuid, &g->probe.target) && m->epoch >= g->probe.epoch) {
         if (!g->probe.is_indirect && is_direct) {
-            learn_rtt(g, p);
-            gossip_time_hear(g, h, true, out);
+            update_rtt(g, p);
+            gossip_time_sample(g, h, true, out);
         }
-        p->relayed = g->probe.is_indirect && !is_direct ? p->relayed + 1 : 0;
+        p->indirect_acks = g->probe.is_indirect && !is_direct ? p->indirect_acks + 1 : 0;
         gossip_awareness_add(&g->awareness, -1);
         report_blocked_transport(g, p, ev->kind == GOSSIP_EV_STREAM, out);
         end_probe(g, out);
-        gossip_isolation_watch(g, true, out);
+        gossip_isolation_on_probe_done(g, true, out);
         return;
     }
     /* another node lives at the address of the probed member now */
@@ -329,27 +345,28 @@ static void own_ack(struct gossip *g, const struct gossip_head *h, const struct 
 }
 
 /* Forwards the answer of an indirect probe to the member that asked for it. */
-static void relayed_ack(struct gossip *g, const struct gossip_msg *m, struct gossip_out *out)
+static void forward_ack(struct gossip *g, const struct gossip_msg *m, struct gossip_out *out)
 {
     for (unsigned i = 0; i < GOSSIP_RELAYS_MAX; i++) {
         struct gossip_relay *r = &g->relay[i];
         if (r->nack_at == 0 || r->seq != m->seq || !uuid_eq(&r->target, &m->uuid))
             continue;
         r->nack_at = 0;
-        const struct gossip_peer *asker = gossip_peer_find(g, &r->asker);
-        if (asker == NULL)
+        const struct gossip_peer *requester = gossip_peer_find(g, &r->requester);
+        if (requester == NULL)
             return;
         struct gossip_msg ack = *m;
-        ack.seq = r->theirs;
+        ack.seq = r->requester_seq;
         gossip_packet_begin(g);
         gossip_packet_add(g, &ack);
-        gossip_packet_send(g, &asker->pub.addr, &asker->pub.uuid, out);
+        gossip_packet_send(g, &requester->pub.addr, &requester->pub.uuid, out);
         return;
     }
 }
 
-void gossip_probe_ack(struct gossip *g, const struct gossip_head *h, const struct gossip_msg *m,
-                      const struct gossip_event *ev, struct gossip_out *out)
+/* An ACK answers either our own probe or one that we make for another member. */
+void gossip_probe_on_ack(struct gossip *g, const struct gossip_head *h, const struct gossip_msg *m,
+                         const struct gossip_event *ev, struct gossip_out *out)
 {
     struct gossip_peer *p = gossip_peer_find(g, &m->uuid);
     if (p != NULL && p != g->self && p->pub.epoch == m->epoch && m->inc > p->pub.inc &&
@@ -359,21 +376,23 @@ void gossip_probe_ack(struct gossip *g, const struct gossip_head *h, const struc
         gossip_msg_of_peer(p, GOSSIP_MSG_ALIVE, &alive);
         alive.inc = m->inc;
         alive.flags = m->flags;
-        gossip_fact(g, &alive, false, out);
+        gossip_statement_apply(g, &alive, false, out);
     }
     if (g->probe.is_active && m->seq == g->probe.seq)
-        own_ack(g, h, m, ev, out);
+        on_own_probe_ack(g, h, m, ev, out);
     else
-        relayed_ack(g, m, out);
+        forward_ack(g, m, out);
 }
 
-void gossip_probe_nack(struct gossip *g, const struct gossip_msg *m)
+/* A helper has not reached the target either. Its NACK shows that this node still receives
+ * packets. */
+void gossip_probe_on_nack(struct gossip *g, const struct gossip_msg *m)
 {
     if (g->probe.is_active && m->seq == g->probe.seq && g->probe.nacks < g->probe.nacks_expected)
         g->probe.nacks++;
 }
 
-void gossip_probe_send_failed(struct gossip *g, const struct gossip_addr *addr)
+void gossip_probe_on_send_failed(struct gossip *g, const struct gossip_addr *addr)
 {
     const struct gossip_peer *p = gossip_peer_find(g, &g->probe.target);
     if (g->probe.is_active && p != NULL && gossip_addr_eq(&p->pub.addr, addr) &&
@@ -381,7 +400,8 @@ void gossip_probe_send_failed(struct gossip *g, const struct gossip_addr *addr)
         g->probe.indirect_at = g->now; /* the direct ping has already failed */
 }
 
-void gossip_probe_forget(struct gossip *g, const struct gossip_peer *p)
+/* Ends the running probe if its target is this member, which is no longer live. */
+void gossip_probe_cancel(struct gossip *g, const struct gossip_peer *p)
 {
     if (g->probe.is_active && uuid_eq(&g->probe.target, &p->pub.uuid)) {
         g->probe.is_active = false; /* the host closes its stream after a timeout */

@@ -9,7 +9,7 @@
 #include "base/mem.h"
 
 #define ROOM_MIN 32 /* no rumour is shorter, so the search can stop */
-#define MISS_MAX 64 /* after so many rumours that did not fit, the packet counts as full */
+#define MISS_MAX 64 /* after this many rumours that did not fit, the packet counts as full */
 #define OVERHEAD 6  /* bytes of the field key and the length around a message */
 
 struct rumour {
@@ -21,15 +21,15 @@ struct rumour {
     char bytes[];
 };
 
-static bool same_subject(const void *item, const void *key)
+static bool rumour_eq(const void *item, const void *key)
 {
     const struct rumour *r = item;
     return r->subject == *(const uint64_t *)key;
 }
 
-static struct rumour *find(const struct gossip_queue *q, uint64_t subject)
+static struct rumour *rumour_find(const struct gossip_queue *q, uint64_t subject)
 {
-    return map_find(&q->by_subject, hash_u64(subject), same_subject, &subject);
+    return map_find(&q->by_subject, hash_u64(subject), rumour_eq, &subject);
 }
 
 void gossip_queue_init(struct gossip_queue *q)
@@ -40,7 +40,7 @@ void gossip_queue_init(struct gossip_queue *q)
             list_init(&q->queue[r][t]);
 }
 
-static void drop(struct gossip_queue *q, struct rumour *r)
+static void rumour_free(struct gossip_queue *q, struct rumour *r)
 {
     must(map_del(&q->by_subject, hash_u64(r->subject), r));
     list_del(&r->link);
@@ -52,15 +52,15 @@ void gossip_queue_deinit(struct gossip_queue *q)
 {
     for (unsigned r = 0; r < GOSSIP_RANK_COUNT; r++)
         for (unsigned t = 0; t < GOSSIP_TRANSMITS_MAX; t++)
-            list_each(&q->queue[r][t], it) drop(q, container_of(it, struct rumour, link));
+            list_each(&q->queue[r][t], it) rumour_free(q, container_of(it, struct rumour, link));
     map_deinit(&q->by_subject);
 }
 
-static void make_room(struct gossip_queue *q)
+static void drop_most_sent_row(struct gossip_queue *q)
 {
     for (unsigned t = GOSSIP_TRANSMITS_MAX; t-- > 0;)
         if (!list_empty(&q->queue[GOSSIP_RANK_ROW][t])) {
-            drop(q, container_of(q->queue[GOSSIP_RANK_ROW][t].prev, struct rumour, link));
+            rumour_free(q, container_of(q->queue[GOSSIP_RANK_ROW][t].prev, struct rumour, link));
             return;
         }
 }
@@ -70,7 +70,7 @@ void gossip_queue_put(struct gossip_queue *q, uint64_t subject, enum gossip_rank
 {
     gossip_queue_del(q, subject);
     if (rank == GOSSIP_RANK_ROW && q->rank_count[rank] >= GOSSIP_QUEUE_ROWS_MAX)
-        make_room(q);
+        drop_most_sent_row(q);
     struct rumour *r = mem_alloc(sizeof *r + msg.n);
     r->subject = subject;
     r->rank = rank;
@@ -86,38 +86,42 @@ void gossip_queue_clear(struct gossip_queue *q, enum gossip_rank rank)
 {
     for (unsigned i = 0; i < GOSSIP_TRANSMITS_MAX; i++)
         while (!list_empty(&q->queue[rank][i]))
-            drop(q, container_of(q->queue[rank][i].next, struct rumour, link));
+            rumour_free(q, container_of(q->queue[rank][i].next, struct rumour, link));
 }
 
 void gossip_queue_del(struct gossip_queue *q, uint64_t subject)
 {
-    struct rumour *r = find(q, subject);
+    struct rumour *r = rumour_find(q, subject);
     if (r != NULL)
-        drop(q, r);
+        rumour_free(q, r);
 }
 
 bool gossip_queue_has(const struct gossip_queue *q, uint64_t subject)
 {
-    return find(q, subject) != NULL;
+    return rumour_find(q, subject) != NULL;
 }
 
-static void note_transmit(struct gossip_queue *q, struct rumour *r, unsigned limit)
+/* Moves a sent rumour to the list for its new count, or frees it at the limit. */
+static void count_transmit(struct gossip_queue *q, struct rumour *r, unsigned limit)
 {
     if (++r->transmits >= limit || r->transmits >= GOSSIP_TRANSMITS_MAX) {
-        drop(q, r);
+        rumour_free(q, r);
         return;
     }
     list_del(&r->link);
     list_push_back(&q->queue[r->rank][r->transmits], &r->link);
 }
 
+/* Passes rumours to `put` until `room` bytes are used: by rank, and in a rank the least sent
+ * first. */
 void gossip_queue_take(struct gossip_queue *q, unsigned limit, size_t room,
                        void (*put)(void *arg, struct str msg), void *arg)
 {
     for (unsigned rank = 0; rank < GOSSIP_RANK_COUNT; rank++) {
         if (q->rank_count[rank] == 0 || room < ROOM_MIN)
             continue;
-        unsigned missed = 0, upto = q->rank_count[rank] <= GOSSIP_RANK_FEW ? 2 * limit : limit;
+        unsigned missed = 0,
+                 rank_limit = q->rank_count[rank] <= GOSSIP_RANK_FEW ? 2 * limit : limit;
         struct list sent; /* kept separately, so that no rumour is sent twice */
         list_init(&sent);
         for (unsigned t = 0; t < GOSSIP_TRANSMITS_MAX; t++)
@@ -136,7 +140,7 @@ void gossip_queue_take(struct gossip_queue *q, unsigned limit, size_t room,
                 list_del(it);
                 list_push_back(&sent, it);
             }
-        list_each(&sent, it) note_transmit(q, container_of(it, struct rumour, link), upto);
+        list_each(&sent, it) count_transmit(q, container_of(it, struct rumour, link), rank_limit);
     }
 }
 
@@ -149,7 +153,7 @@ void gossip_queue_check(const struct gossip_queue *q)
             {
                 const struct rumour *m = container_of(it, struct rumour, link);
                 must(m->rank == r && m->transmits == t); /* Q2 */
-                must(find(q, m->subject) == m);          /* Q1 */
+                must(rumour_find(q, m->subject) == m);   /* Q1 */
                 count++;
             }
     must(count == q->by_subject.count);

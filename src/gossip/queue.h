@@ -9,25 +9,26 @@
 #include "base/list.h"
 #include "base/map.h"
 
-enum gossip_rank { /* ranks with lower numbers are sent first */
-                   GOSSIP_RANK_REFUTE,
-                   GOSSIP_RANK_GONE, /* dead, left */
-                   GOSSIP_RANK_ALIVE,
-                   GOSSIP_RANK_SUSPECT,
-                   GOSSIP_RANK_ROW,
-                   GOSSIP_RANK_COUNT,
+/* The priority of a rumour: lower ranks are sent first. */
+enum gossip_rank {
+    GOSSIP_RANK_REFUTE,
+    GOSSIP_RANK_GONE, /* dead, left */
+    GOSSIP_RANK_ALIVE,
+    GOSSIP_RANK_SUSPECT,
+    GOSSIP_RANK_ROW,
+    GOSSIP_RANK_COUNT,
 };
 
 /* At least twice the limit of the largest cluster, 4 * ceil(log10(4097)) = 16. */
 #define GOSSIP_TRANSMITS_MAX 32
-#define GOSSIP_RANK_FEW 8 /* so many rumours of a rank fit into a packet together with others */
+#define GOSSIP_RANK_FEW 8 /* up to this many rumours of a rank are sent twice as often */
 /* Limit for rumours about rows. Above it, the one that was sent most is dropped, and exchanges repair
  * the loss. */
 #define GOSSIP_QUEUE_ROWS_MAX 2048
 
 struct gossip_queue {
     struct map by_subject;
-    struct list queue[GOSSIP_RANK_COUNT][GOSSIP_TRANSMITS_MAX];
+    struct list queue[GOSSIP_RANK_COUNT][GOSSIP_TRANSMITS_MAX]; /* by rank and transmissions */
     size_t rank_count[GOSSIP_RANK_COUNT];
 };
 

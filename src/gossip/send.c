@@ -6,7 +6,8 @@
 
 #define MSG_OVERHEAD 6 /* bytes of the field key and the length around a message */
 
-static void begin(struct gossip *g)
+/* Empties g->pkt and writes the head. */
+static void start_packet(struct gossip *g)
 {
     struct gossip_head h = {
         .uuid = g->self->pub.uuid,
@@ -24,7 +25,7 @@ static void begin(struct gossip *g)
 
 void gossip_packet_begin(struct gossip *g)
 {
-    begin(g);
+    start_packet(g);
 }
 
 void gossip_packet_add(struct gossip *g, const struct gossip_msg *m)
@@ -37,7 +38,8 @@ static void put_rumour(void *arg, struct str msg)
     gossip_msg_put(arg, msg);
 }
 
-static void emit(struct gossip *g, struct gossip_effect *e, struct gossip_out *out)
+/* Copies g->pkt to the output as the bytes of this effect. */
+static void attach_packet(struct gossip *g, struct gossip_effect *e, struct gossip_out *out)
 {
     e->at = out->bytes.n;
     e->n = g->pkt.n;
@@ -45,6 +47,7 @@ static void emit(struct gossip *g, struct gossip_effect *e, struct gossip_out *o
     g->stats.bytes_out += g->pkt.n;
 }
 
+/* Fills the free space of g->pkt with rumours and sends it as a datagram. */
 void gossip_packet_send(struct gossip *g, const struct gossip_addr *to, const struct uuid *uuid,
                         struct gossip_out *out)
 {
@@ -56,18 +59,20 @@ void gossip_packet_send(struct gossip *g, const struct gossip_addr *to, const st
     e->addr = *to;
     if (uuid != NULL)
         e->uuid = *uuid;
-    emit(g, e, out);
+    attach_packet(g, e, out);
     g->stats.packets_out++;
 }
 
-void gossip_frame_send(struct gossip *g, enum gossip_effect_kind how, uint64_t stream,
+/* Sends g->pkt on a stream, without rumours. kind: GOSSIP_OUT_STREAM_OPEN, which needs `to`, or
+ * GOSSIP_OUT_STREAM_SEND. */
+void gossip_frame_send(struct gossip *g, enum gossip_effect_kind kind, uint64_t stream,
                        const struct gossip_addr *to, struct gossip_out *out)
 {
-    struct gossip_effect *e = gossip_out_add(out, how);
+    struct gossip_effect *e = gossip_out_add(out, kind);
     e->stream = stream;
     if (to != NULL)
         e->addr = *to;
-    emit(g, e, out);
+    attach_packet(g, e, out);
 }
 
 void gossip_stream_close(uint64_t stream, struct gossip_out *out)
@@ -75,6 +80,7 @@ void gossip_stream_close(uint64_t stream, struct gossip_out *out)
     gossip_out_add(out, GOSSIP_OUT_STREAM_CLOSE)->stream = stream;
 }
 
+/* Once per gossip interval, sends packets with only rumours to `fanout` random members. */
 void gossip_rumours_send(struct gossip *g, struct gossip_out *out)
 {
     if (g->now < g->gossip_at)
@@ -82,11 +88,11 @@ void gossip_rumours_send(struct gossip *g, struct gossip_out *out)
     g->gossip_at = g->now + g->conf.gossip_interval;
     /* The ring is in random order, so a few places from a random start give random members. */
     size_t n = g->ring_count < g->conf.fanout ? g->ring_count : g->conf.fanout;
-    size_t from = n > 0 ? rng_below(&g->rng, g->ring_count) : 0;
+    size_t start = n > 0 ? rng_below(&g->rng, g->ring_count) : 0;
     size_t step = g->ring_count > n ? 1 + rng_below(&g->rng, g->ring_count / n) : 1;
     for (size_t i = 0; i < n && gossip_queue_len(&g->rumours) > 0; i++) {
-        const struct gossip_peer *p = g->ring[(from + i * step) % g->ring_count];
-        begin(g);
+        const struct gossip_peer *p = g->ring[(start + i * step) % g->ring_count];
+        start_packet(g);
         gossip_packet_send(g, &p->pub.addr, &p->pub.uuid, out);
     }
 }

@@ -5,11 +5,11 @@
  * single slow observer cannot quickly cause a death.
  *
  * S1 start + min <= deadline <= start + max. After a stall, extend() also moves start.
- * S2 Accusers are distinct, and there are at most need + 1. */
+ * S2 Accusers are distinct, and there is at most one more than the needed confirmations. */
 #include "gossip/suspicion.h"
 
 #define MAX_OVER_MIN 6 /* SuspicionMaxTimeoutMult of memberlist */
-#define CONFIRM_NEED 2 /* the parameter K of Lifeguard */
+#define CONFIRMATIONS 2 /* the parameter K of Lifeguard */
 
 unsigned gossip_log10_milli(uint64_t n)
 {
@@ -38,18 +38,20 @@ void gossip_suspicion_begin(struct gossip_suspicion *s, usec_t now, usec_t min, 
                             const struct uuid *accuser)
 {
     *s = (struct gossip_suspicion){.start = now, .min = min, .max = MAX_OVER_MIN * min, .count = 1};
-    s->need = live < CONFIRM_NEED + 2 ? 0 : CONFIRM_NEED;
+    s->need = live < CONFIRMATIONS + 2 ? 0 : CONFIRMATIONS;
     s->accuser[0] = *accuser;
     s->deadline = now + (s->need == 0 ? s->min : s->max);
 }
 
-static usec_t span(const struct gossip_suspicion *s)
+/* The duration falls logarithmically from max to min with the number of accusers (Lifeguard). */
+static usec_t duration(const struct gossip_suspicion *s)
 {
     /* log(c + 1) / log(need + 1) for c confirmations, in thousandths */
-    static const unsigned weight[CONFIRM_NEED + 1] = {0, 631, 1000};
+    static const unsigned weight[CONFIRMATIONS + 1] = {0, 631, 1000};
     return s->max - (s->max - s->min) * weight[s->count - 1] / 1000;
 }
 
+/* A new accuser shortens the suspicion, until the needed confirmations have arrived. */
 int gossip_suspicion_accuse(struct gossip_suspicion *s, const struct uuid *accuser)
 {
     if (s->count > s->need)
@@ -58,7 +60,7 @@ int gossip_suspicion_accuse(struct gossip_suspicion *s, const struct uuid *accus
         if (uuid_eq(&s->accuser[i], accuser))
             return GOSSIP_SUSPICION_E_KNOWN;
     s->accuser[s->count++] = *accuser;
-    s->deadline = usec_min(s->deadline, s->start + span(s));
+    s->deadline = usec_min(s->deadline, s->start + duration(s));
     return 0;
 }
 
@@ -68,15 +70,14 @@ void gossip_suspicion_extend(struct gossip_suspicion *s, usec_t by)
     s->deadline += by;
 }
 
-/* Extends the suspicion to its maximum duration. */
-void gossip_suspicion_stretch(struct gossip_suspicion *s)
+void gossip_suspicion_maximize(struct gossip_suspicion *s)
 {
     s->deadline = s->start + s->max;
 }
 
-void gossip_suspicion_relax(struct gossip_suspicion *s)
+void gossip_suspicion_recompute(struct gossip_suspicion *s)
 {
-    s->deadline = s->need == 0 ? s->start + s->min : s->start + span(s);
+    s->deadline = s->need == 0 ? s->start + s->min : s->start + duration(s);
 }
 
 void gossip_suspicion_check(const struct gossip_suspicion *s)

@@ -14,16 +14,16 @@ enum gossip_suspicion_outcome {
 };
 
 struct gossip_suspicion {
-    usec_t start, min, max, deadline;
+    usec_t start, min, max, deadline; /* min, max: limits of the duration */
     unsigned need;  /* confirmations that shorten the suspicion to min: 0 or 2 */
-    unsigned count; /* number of accusers including the first; at most need + 1 */
+    unsigned count; /* number of accusers: the first one and the confirmations */
     struct uuid accuser[GOSSIP_ACCUSERS_MAX];
 };
 
 /* Returns 1000 * log10(n) for n >= 1. */
 unsigned gossip_log10_milli(uint64_t n);
 
-/* The shortest suspicion with so many live members: mult * interval * max(1, log10 live). */
+/* The shortest suspicion for this number of live members: mult * interval * max(1, log10 live). */
 usec_t gossip_suspicion_min(size_t live, unsigned mult, usec_t interval);
 
 /* Begins a suspicion with its first accuser. Its duration is max = 6 * min. With fewer than 4
@@ -38,9 +38,9 @@ must_use int gossip_suspicion_accuse(struct gossip_suspicion *s, const struct uu
 void gossip_suspicion_extend(struct gossip_suspicion *s, usec_t by);
 
 /* Extends a suspicion to its maximum, because this node may be isolated. */
-void gossip_suspicion_stretch(struct gossip_suspicion *s);
+void gossip_suspicion_maximize(struct gossip_suspicion *s);
 
-/* Ends this extension: the deadline follows from the number of accusers again. */
-void gossip_suspicion_relax(struct gossip_suspicion *s);
+/* Undoes gossip_suspicion_maximize: the deadline follows from the number of accusers again. */
+void gossip_suspicion_recompute(struct gossip_suspicion *s);
 
 void gossip_suspicion_check(const struct gossip_suspicion *s);

@@ -7,7 +7,7 @@
  * T1 The array is strictly ascending.
  * T2 The rows of an owner have strictly ascending seqs and the epoch of the owner.
  * T3 The hash is the sum over visible owners and shared rows.
- * T4 A known seq is at most upto + 64, or covered by `ahead`. */
+ * T4 A known seq is at most upto + 64, or covered by `out_of_order`. */
 #include "gossip/table_priv.h"
 
 #include "base/hash.h"
@@ -31,8 +31,8 @@ static int row_cmp(const struct gossip_row *a, uint8_t space, struct str key,
 }
 
 /* The first index that is not before (space, key, owner). */
-static size_t lower(const struct gossip_table *t, uint8_t space, struct str key,
-                    const struct uuid *owner)
+static size_t lower_bound(const struct gossip_table *t, uint8_t space, struct str key,
+                          const struct uuid *owner)
 {
     static const struct uuid zero;
     size_t lo = 0, hi = t->count;
@@ -46,13 +46,14 @@ static size_t lower(const struct gossip_table *t, uint8_t space, struct str key,
     return lo;
 }
 
-static struct table_row *exact(const struct gossip_table *t, uint8_t space, struct str key,
-                               const struct uuid *owner, size_t *out_at)
+/* Returns the row or NULL. *out_at is its index, or the index at which to insert it. */
+static struct table_row *row_find(const struct gossip_table *t, uint8_t space, struct str key,
+                                  const struct uuid *owner, size_t *out_at)
 {
-    size_t at = lower(t, space, key, owner);
+    size_t at = lower_bound(t, space, key, owner);
     *out_at = at;
-    bool hit = at < t->count && row_cmp(&t->row[at]->pub, space, key, owner) == 0;
-    return hit ? t->row[at] : NULL;
+    bool is_found = at < t->count && row_cmp(&t->row[at]->pub, space, key, owner) == 0;
+    return is_found ? t->row[at] : NULL;
 }
 
 static bool is_visible(const struct table_row *r)
@@ -63,7 +64,7 @@ static bool is_visible(const struct table_row *r)
 const struct gossip_row *gossip_table_next(const struct gossip_table *t, uint8_t space,
                                            struct str prefix, size_t *at)
 {
-    for (size_t i = *at > 0 ? *at : lower(t, space, prefix, NULL); i < t->count; i++) {
+    for (size_t i = *at > 0 ? *at : lower_bound(t, space, prefix, NULL); i < t->count; i++) {
         const struct table_row *r = t->row[i];
         if (r->pub.space != space || !str_has_prefix(r->pub.key, prefix))
             break;
@@ -98,6 +99,8 @@ size_t gossip_table_count(const struct gossip_table *t)
 
 /* --- hashes --- */
 
+/* The term that an owner adds to the hash of the table. Subtract it before a change of the owner,
+ * and add it again afterwards. */
 static uint64_t owner_hash(const struct table_owner *o)
 {
     uint64_t h = hash_bytes(o->uuid.b, sizeof o->uuid.b, OWNER_HASH_SEED);
@@ -127,7 +130,7 @@ static uint64_t uuid_hash(const struct uuid *u)
     return hash_bytes(u->b, sizeof u->b, 0);
 }
 
-struct table_owner *gossip_table_owner(const struct gossip_table *t, const struct uuid *uuid)
+struct table_owner *gossip_table_owner_find(const struct gossip_table *t, const struct uuid *uuid)
 {
     return map_find(&t->owners, uuid_hash(uuid), owner_eq, uuid);
 }
@@ -148,45 +151,47 @@ static struct table_owner *owner_new(struct gossip_table *t, const struct uuid *
     return o;
 }
 
-/* Marks seq as known, and moves upto over all consecutive known rows. */
-static void owner_cover(struct gossip_table *t, struct table_owner *o, uint64_t seq)
+/* Marks seq as known, and moves upto over all consecutive known rows. A seq that is more than 64
+ * ahead is not recorded. */
+static void owner_mark_known(struct gossip_table *t, struct table_owner *o, uint64_t seq)
 {
     if (seq <= o->upto || seq - o->upto > 64)
         return;
-    o->ahead |= (uint64_t)1 << (seq - o->upto - 1);
+    o->out_of_order |= (uint64_t)1 << (seq - o->upto - 1);
     t->hash -= owner_hash(o);
-    while (o->ahead & 1) {
+    while (o->out_of_order & 1) {
         o->upto++;
-        o->ahead >>= 1;
+        o->out_of_order >>= 1;
     }
     t->hash += owner_hash(o);
 }
 
-static void owner_raise(struct gossip_table *t, struct table_owner *o, uint64_t upto)
+/* Marks all rows up to `upto` as known, after a delta. */
+static void owner_mark_known_upto(struct gossip_table *t, struct table_owner *o, uint64_t upto)
 {
     if (upto <= o->upto)
         return;
     t->hash -= owner_hash(o);
-    uint64_t by = upto - o->upto;
-    o->ahead = by >= 64 ? 0 : o->ahead >> by;
+    uint64_t advance = upto - o->upto;
+    o->out_of_order = advance >= 64 ? 0 : o->out_of_order >> advance;
     o->upto = upto;
-    while (o->ahead & 1) {
+    while (o->out_of_order & 1) {
         o->upto++;
-        o->ahead >>= 1;
+        o->out_of_order >>= 1;
     }
     t->hash += owner_hash(o);
 }
 
 /* --- rows --- */
 
-static void tell(struct gossip_out *out, enum gossip_effect_kind kind, const struct gossip_row *r,
-                 bool gone)
+static void emit_row_effect(struct gossip_out *out, enum gossip_effect_kind kind,
+                            const struct gossip_row *r, bool is_removed)
 {
     struct gossip_effect *e = gossip_out_add(out, kind);
     e->row = *r;
     e->uuid = r->owner;
     e->epoch = r->epoch;
-    e->row.is_tombstone = gone;
+    e->row.is_tombstone = is_removed;
 }
 
 /* Removes a row from all indexes. It is freed later, because effects may refer to it. */
@@ -206,7 +211,8 @@ static void row_drop(struct gossip_table *t, size_t at)
     list_push_back(&t->trash, &r->by_seq);
 }
 
-static void owner_link(struct table_owner *o, struct table_row *r)
+/* Keeps the list ordered by seq. Searches from the end, because new rows usually belong there. */
+static void owner_insert_row(struct table_owner *o, struct table_row *r)
 {
     struct list *at = &o->by_seq;
     while (at->prev != &o->by_seq &&
@@ -219,18 +225,18 @@ static void owner_link(struct table_owner *o, struct table_row *r)
 static struct table_row *row_new(const struct gossip_row *r, struct table_owner *o, usec_t now)
 {
     size_t value_n = r->is_tombstone ? 0 : r->value.n;
-    struct table_row *n = mem_alloc(sizeof *n + r->key.n + value_n);
-    n->pub = *r;
-    n->owner = o;
-    n->since = now;
-    n->delta = 0;
-    memcpy(n->bytes, r->key.p, r->key.n);
-    n->pub.key = str_view(n->bytes, r->key.n);
+    struct table_row *stored = mem_alloc(sizeof *stored + r->key.n + value_n);
+    stored->pub = *r;
+    stored->owner = o;
+    stored->since = now;
+    stored->delta = 0;
+    memcpy(stored->bytes, r->key.p, r->key.n);
+    stored->pub.key = str_view(stored->bytes, r->key.n);
     if (value_n > 0)
-        memcpy(n->bytes + r->key.n, r->value.p, value_n);
-    n->pub.value = str_view(n->bytes + r->key.n, value_n);
-    list_init(&n->by_seq);
-    return n;
+        memcpy(stored->bytes + r->key.n, r->value.p, value_n);
+    stored->pub.value = str_view(stored->bytes + r->key.n, value_n);
+    list_init(&stored->by_seq);
+    return stored;
 }
 
 /* Stores a row, replacing an existing one, and adds effects for visible changes. */
@@ -238,41 +244,42 @@ static struct table_row *row_put(struct gossip_table *t, const struct gossip_row
                                  struct table_owner *o, usec_t now, struct gossip_out *out)
 {
     size_t at;
-    struct table_row *old = exact(t, r->space, r->key, &r->owner, &at);
-    struct table_row *n = row_new(r, o, now);
+    struct table_row *old = row_find(t, r->space, r->key, &r->owner, &at);
+    struct table_row *stored = row_new(r, o, now);
     bool was_visible = old != NULL && is_visible(old);
     if (old != NULL)
         row_drop(t, at);
     t->row = mem_grow(t->row, &t->cap, t->count + 1, sizeof *t->row);
     memmove(t->row + at + 1, t->row + at, (t->count - at) * sizeof *t->row);
-    t->row[at] = n;
+    t->row[at] = stored;
     t->count++;
-    t->bytes += n->pub.key.n + n->pub.value.n;
+    t->bytes += stored->pub.key.n + stored->pub.value.n;
     if (o != NULL) {
-        owner_link(o, n);
+        owner_insert_row(o, stored);
     } else {
         t->shared_count++;
-        t->hash += shared_hash(&n->pub);
-        tell(out, GOSSIP_OUT_SHARED, &n->pub, n->pub.is_tombstone);
+        t->hash += shared_hash(&stored->pub);
+        emit_row_effect(out, GOSSIP_OUT_SHARED, &stored->pub, stored->pub.is_tombstone);
     }
-    if (is_visible(n))
-        tell(out, GOSSIP_OUT_ROW, &n->pub, false);
+    if (is_visible(stored))
+        emit_row_effect(out, GOSSIP_OUT_ROW, &stored->pub, false);
     else if (was_visible)
-        tell(out, GOSSIP_OUT_ROW, &old->pub, true);
-    return n;
+        emit_row_effect(out, GOSSIP_OUT_ROW, &old->pub, true);
+    return stored;
 }
 
+/* Removes all rows of the owner, and reports the visible ones as removed. */
 static void owner_clear(struct gossip_table *t, struct table_owner *o, struct gossip_out *out)
 {
     for (size_t i = t->count; i-- > 0;) {
         if (t->row[i]->owner != o)
             continue;
         if (is_visible(t->row[i]))
-            tell(out, GOSSIP_OUT_ROW, &t->row[i]->pub, true);
+            emit_row_effect(out, GOSSIP_OUT_ROW, &t->row[i]->pub, true);
         row_drop(t, i);
     }
     t->hash -= owner_hash(o);
-    o->upto = o->ahead = o->floor = 0;
+    o->upto = o->out_of_order = o->tombstone_floor = 0;
     t->hash += owner_hash(o);
 }
 
@@ -281,7 +288,7 @@ static void owner_clear(struct gossip_table *t, struct table_owner *o, struct go
 static struct table_owner *owner_ensure(struct gossip_table *t, const struct uuid *uuid,
                                         uint64_t epoch, struct gossip_out *out)
 {
-    struct table_owner *o = gossip_table_owner(t, uuid);
+    struct table_owner *o = gossip_table_owner_find(t, uuid);
     if (o == NULL)
         return t->owners.count < GOSSIP_MEMBER_MAX ? owner_new(t, uuid, epoch) : NULL;
     if (epoch < o->epoch)
@@ -303,7 +310,7 @@ void gossip_table_init(struct gossip_table *t, const struct uuid *self, uint64_t
     owner_new(t, self, epoch)->is_visible = true;
 }
 
-void gossip_table_sweep(struct gossip_table *t)
+void gossip_table_free_removed(struct gossip_table *t)
 {
     for (struct list *it; (it = list_pop_front(&t->trash)) != NULL;)
         mem_free(container_of(it, struct table_row, by_seq));
@@ -311,7 +318,7 @@ void gossip_table_sweep(struct gossip_table *t)
 
 void gossip_table_deinit(struct gossip_table *t)
 {
-    gossip_table_sweep(t);
+    gossip_table_free_removed(t);
     for (size_t i = 0; i < t->count; i++)
         mem_free(t->row[i]);
     mem_free(t->row);
@@ -335,11 +342,12 @@ static int shared_cmp(const struct gossip_row *a, const struct gossip_row *b)
     return uuid_cmp(&a->owner, &b->owner);
 }
 
+/* Stores a shared row if it is newer than the known one: the last writer wins. */
 static int shared_apply(struct gossip_table *t, const struct gossip_row *r, usec_t now,
                         struct gossip_out *out)
 {
     size_t at;
-    const struct table_row *old = exact(t, r->space, r->key, NULL, &at);
+    const struct table_row *old = row_find(t, r->space, r->key, NULL, &at);
     if (old != NULL && shared_cmp(&old->pub, r) >= 0)
         return GOSSIP_TABLE_E_STALE;
     if (old == NULL && t->shared_count >= GOSSIP_SHARED_ROWS_MAX)
@@ -348,6 +356,8 @@ static int shared_apply(struct gossip_table *t, const struct gossip_row *r, usec
     return 0;
 }
 
+/* Stores a write of this node. A shared row gets a version above the one that it replaces, an owner
+ * row the next seq. A write that changes nothing is skipped. */
 int gossip_table_write(struct gossip_table *t, const struct gossip_row *r, usec_t now,
                        struct gossip_out *out, const struct gossip_row **out_row)
 {
@@ -356,30 +366,30 @@ int gossip_table_write(struct gossip_table *t, const struct gossip_row *r, usec_
     *out_row = NULL;
     if (e != 0)
         return e;
-    struct table_row *old = exact(t, r->space, r->key, &t->self, &at);
+    struct table_row *old = row_find(t, r->space, r->key, &t->self, &at);
     bool is_shared = r->space >= GOSSIP_SPACE_SHARED;
     if (old == NULL ? r->is_tombstone
                     : old->pub.is_tombstone == r->is_tombstone && str_eq(old->pub.value, r->value))
         return 0;
-    struct gossip_row n = *r;
-    n.owner = t->self;
+    struct gossip_row row = *r;
+    row.owner = t->self;
     if (is_shared) {
         if (old == NULL && t->shared_count >= GOSSIP_SHARED_ROWS_MAX)
             return GOSSIP_TABLE_E_FULL;
-        if (old != NULL && n.version <= old->pub.version)
-            n.version = old->pub.version + 1;
-        n.epoch = n.seq = n.replaces = 0;
-        *out_row = &row_put(t, &n, NULL, now, out)->pub;
+        if (old != NULL && row.version <= old->pub.version)
+            row.version = old->pub.version + 1;
+        row.epoch = row.seq = row.replaces = 0;
+        *out_row = &row_put(t, &row, NULL, now, out)->pub;
         return 0;
     }
-    struct table_owner *self = gossip_table_owner(t, &t->self);
+    struct table_owner *self = gossip_table_owner_find(t, &t->self);
     if (old == NULL && self->count >= GOSSIP_OWNER_ROWS_MAX)
         return GOSSIP_TABLE_E_FULL;
-    n.epoch = self->epoch;
-    n.seq = self->upto + 1;
-    n.replaces = old != NULL ? old->pub.seq : 0;
-    *out_row = &row_put(t, &n, self, now, out)->pub;
-    owner_cover(t, self, n.seq);
+    row.epoch = self->epoch;
+    row.seq = self->upto + 1;
+    row.replaces = old != NULL ? old->pub.seq : 0;
+    *out_row = &row_put(t, &row, self, now, out)->pub;
+    owner_mark_known(t, self, row.seq);
     return 0;
 }
 
@@ -393,6 +403,8 @@ static bool has_seq(const struct table_owner *o, uint64_t seq)
     return at != &o->by_seq && container_of(at, struct table_row, by_seq)->pub.seq == seq;
 }
 
+/* Merges a row of another node. Owner rows are marked with the number of the current delta, so that
+ * gossip_table_delta_end can tell which rows the delta contained. */
 int gossip_table_apply(struct gossip_table *t, const struct gossip_row *r, usec_t now,
                        struct gossip_out *out)
 {
@@ -407,10 +419,10 @@ int gossip_table_apply(struct gossip_table *t, const struct gossip_row *r, usec_
     struct table_owner *o = owner_ensure(t, &r->owner, r->epoch, out);
     if (o == NULL)
         return GOSSIP_TABLE_E_STALE;
-    struct table_row *old = exact(t, r->space, r->key, &r->owner, &at);
+    struct table_row *old = row_find(t, r->space, r->key, &r->owner, &at);
     if (old != NULL && old->pub.seq >= r->seq) {
         old->delta = t->delta;
-        owner_cover(t, o, r->seq);
+        owner_mark_known(t, o, r->seq);
         return GOSSIP_TABLE_E_STALE;
     }
     if (old == NULL && r->seq <= o->upto)
@@ -421,16 +433,18 @@ int gossip_table_apply(struct gossip_table *t, const struct gossip_row *r, usec_
     if (old == NULL && o->count >= GOSSIP_OWNER_ROWS_MAX)
         return GOSSIP_TABLE_E_FULL;
     row_put(t, r, o, now, out)->delta = t->delta;
-    owner_cover(t, o, r->replaces);
-    owner_cover(t, o, r->seq);
+    owner_mark_known(t, o, r->replaces);
+    owner_mark_known(t, o, r->seq);
     return 0;
 }
 
-void gossip_table_show(struct gossip_table *t, const struct uuid *uuid, uint64_t epoch,
-                       bool visible, struct gossip_out *out)
+/* Shows the rows of an owner when its epoch becomes live and hides them when it ends, with an
+ * effect for each row. */
+void gossip_table_set_visible(struct gossip_table *t, const struct uuid *uuid, uint64_t epoch,
+                              bool visible, struct gossip_out *out)
 {
     struct table_owner *o =
-        visible ? owner_ensure(t, uuid, epoch, out) : gossip_table_owner(t, uuid);
+        visible ? owner_ensure(t, uuid, epoch, out) : gossip_table_owner_find(t, uuid);
     if (o == NULL || o->epoch != epoch || o->is_visible == visible)
         return;
     t->hash -= owner_hash(o);
@@ -440,13 +454,13 @@ void gossip_table_show(struct gossip_table *t, const struct uuid *uuid, uint64_t
     {
         struct table_row *r = container_of(it, struct table_row, by_seq);
         if (!r->pub.is_tombstone)
-            tell(out, GOSSIP_OUT_ROW, &r->pub, !visible);
+            emit_row_effect(out, GOSSIP_OUT_ROW, &r->pub, !visible);
     }
 }
 
 void gossip_table_forget(struct gossip_table *t, const struct uuid *uuid, struct gossip_out *out)
 {
-    struct table_owner *o = gossip_table_owner(t, uuid);
+    struct table_owner *o = gossip_table_owner_find(t, uuid);
     if (o == NULL)
         return;
     owner_clear(t, o, out);
@@ -465,25 +479,28 @@ bool gossip_table_delta_begin(struct gossip_table *t, const struct uuid *uuid, u
     return o != NULL && after <= o->upto;
 }
 
+/* Marks the interval as known. With d->reset, first removes the rows that the delta did not
+ * contain: they were deleted, and the sender no longer has their tombstones. */
 void gossip_table_delta_end(struct gossip_table *t, const struct table_delta *d,
                             struct gossip_out *out)
 {
-    struct table_owner *o = gossip_table_owner(t, d->uuid);
+    struct table_owner *o = gossip_table_owner_find(t, d->uuid);
     must(o != NULL);
     for (size_t i = t->count; d->reset && i-- > 0;) {
         struct table_row *r = t->row[i];
         if (r->owner != o || r->pub.seq <= d->after || r->pub.seq > d->upto || r->delta == t->delta)
             continue;
         if (is_visible(r))
-            tell(out, GOSSIP_OUT_ROW, &r->pub, true);
+            emit_row_effect(out, GOSSIP_OUT_ROW, &r->pub, true);
         row_drop(t, i);
     }
     /* our own tombstones are incomplete now, so others cannot get these deletions from us either */
-    if (d->reset && d->floor > o->floor)
-        o->floor = d->floor;
-    owner_raise(t, o, d->upto);
+    if (d->reset && d->floor > o->tombstone_floor)
+        o->tombstone_floor = d->floor;
+    owner_mark_known_upto(t, o, d->upto);
 }
 
+/* Removes old tombstones. `now` is the monotonic clock, `time` the time of the cluster. */
 void gossip_table_expire(struct gossip_table *t, usec_t now, usec_t time)
 {
     for (size_t i = t->count; i-- > 0;) {
@@ -494,8 +511,8 @@ void gossip_table_expire(struct gossip_table *t, usec_t now, usec_t time)
             if (usec_add(hlc_ms(r->pub.version) * USEC_MSEC, SHARED_TOMBSTONE_KEEP) < time)
                 row_drop(t, i);
         } else if (r->since + TOMBSTONE_KEEP < now && r->pub.seq <= r->owner->upto) {
-            if (r->pub.seq > r->owner->floor)
-                r->owner->floor = r->pub.seq;
+            if (r->pub.seq > r->owner->tombstone_floor)
+                r->owner->tombstone_floor = r->pub.seq;
             row_drop(t, i);
         }
     }
@@ -524,7 +541,7 @@ void gossip_table_check(const struct gossip_table *t)
             seq = r->pub.seq;
             counted++;
         }
-        must(!(o->ahead & 1)); /* T4 */
+        must(!(o->out_of_order & 1)); /* T4 */
     }
     must(shared == t->shared_count);
     must(counted + shared == t->count);

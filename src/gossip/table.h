@@ -55,6 +55,5 @@ const struct gossip_row *gossip_table_next_shared(const struct gossip_table *t, 
  * rows. */
 uint64_t gossip_table_hash(const struct gossip_table *t);
 
-/* The number of stored rows, including hidden ones and tombstones; and the size of their keys and
- * values. */
+/* The number of stored rows, including hidden ones and tombstones. */
 size_t gossip_table_count(const struct gossip_table *t);

@@ -7,12 +7,13 @@
 #include "gossip/gossip.h"
 #include "gossip/table.h"
 
+/* A node that writes rows about itself, and which of these rows are known here. */
 struct table_owner {
     struct uuid uuid;
     uint64_t epoch;
     uint64_t upto;      /* all rows up to this seq are known, or the rows that replaced them */
-    uint64_t ahead;     /* bit i: row upto + 1 + i has already arrived */
-    uint64_t floor;     /* tombstones up to this seq may be forgotten */
+    uint64_t out_of_order;    /* bit i: row upto + 1 + i has already arrived */
+    uint64_t tombstone_floor; /* tombstones up to this seq may be forgotten */
     struct list by_seq; /* rows, the oldest first */
     size_t count;
     bool is_visible;
@@ -34,9 +35,9 @@ struct gossip_table {
     struct table_row **row; /* ordered by space, key and owner */
     size_t count, cap;
     size_t shared_count;
-    size_t bytes;
+    size_t bytes; /* of all keys and values */
     uint64_t hash;
-    uint32_t delta;    /* number of deltas */
+    uint32_t delta;    /* counts the received deltas; the number of the current one */
     struct list trash; /* removed rows that effects of this step still refer to */
 };
 
@@ -44,7 +45,7 @@ void gossip_table_init(struct gossip_table *t, const struct uuid *self, uint64_t
 void gossip_table_deinit(struct gossip_table *t);
 
 /* Frees the rows that effects of the last step referred to. */
-void gossip_table_sweep(struct gossip_table *t);
+void gossip_table_free_removed(struct gossip_table *t);
 
 /* Writes an own row or a shared row, and returns it in *out_row. Returns 0 (with *out_row NULL:
  * nothing changed), FULL or TOO_LONG. */
@@ -56,14 +57,14 @@ must_use int gossip_table_apply(struct gossip_table *t, const struct gossip_row 
                                 struct gossip_out *out);
 
 /* Shows or hides the rows of (uuid, epoch). */
-void gossip_table_show(struct gossip_table *t, const struct uuid *uuid, uint64_t epoch,
-                       bool visible, struct gossip_out *out);
+void gossip_table_set_visible(struct gossip_table *t, const struct uuid *uuid, uint64_t epoch,
+                              bool visible, struct gossip_out *out);
 
 /* Removes everything about this owner. */
 void gossip_table_forget(struct gossip_table *t, const struct uuid *uuid, struct gossip_out *out);
 
 /* Returns the owner with this identity, or NULL; and iterates over all owners. */
-struct table_owner *gossip_table_owner(const struct gossip_table *t, const struct uuid *uuid);
+struct table_owner *gossip_table_owner_find(const struct gossip_table *t, const struct uuid *uuid);
 struct table_owner *gossip_table_owner_next(const struct gossip_table *t, size_t *at);
 
 /* Begins a delta with the rows after `after`. False: it cannot be used (a gap, an old epoch, or our
@@ -78,7 +79,7 @@ struct table_delta {
     bool reset;     /* rows of the interval that the delta does not contain were deleted */
 };
 
-/* Ends a delta. */
+/* Ends a delta: all rows of the owner up to d->upto now count as known. */
 void gossip_table_delta_end(struct gossip_table *t, const struct table_delta *d,
                             struct gossip_out *out);
 

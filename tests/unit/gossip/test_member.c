@@ -42,7 +42,7 @@ static void receive(uint8_t kind, const struct uuid *who, uint64_t epoch, uint32
     };
     if (from != NULL)
         m.from = *from;
-    gossip_fact(g, &m, false, &out);
+    gossip_statement_apply(g, &m, false, &out);
     gossip_check(g);
 }
 
@@ -147,7 +147,7 @@ START_TEST(test_dead_member_in_push_pull_is_suspected)
     struct gossip_msg m = dead_for(&x, 0);
     m.inc = 3;
     receive(GOSSIP_MSG_ALIVE, &x, 5, 3, NULL);
-    gossip_fact(g, &m, true, &out);
+    gossip_statement_apply(g, &m, true, &out);
     expect_state(GOSSIP_ST_SUSPECT, 5, 3);
 }
 END_TEST
@@ -167,7 +167,7 @@ START_TEST(test_messages_about_unknown_members)
                            .version_max = 4,
                            .key = STR(""),
                            .bytes = STR("")};
-    gossip_fact(g, &m, false, &out); /* has no common protocol version */
+    gossip_statement_apply(g, &m, false, &out); /* has no common protocol version */
     ck_assert_ptr_null(gossip_member_find(g, &y));
 }
 END_TEST
@@ -178,9 +178,9 @@ START_TEST(test_forgotten_dead_member_is_not_learned_again)
 {
     struct gossip_msg long_dead = dead_for(&x, 86400), dead = dead_for(&x, 86300);
     struct gossip_event tick = {.kind = GOSSIP_EV_TICK};
-    gossip_fact(g, &long_dead, true, &out);
+    gossip_statement_apply(g, &long_dead, true, &out);
     ck_assert_ptr_null(gossip_member_find(g, &x));
-    gossip_fact(g, &dead, true, &out);
+    gossip_statement_apply(g, &dead, true, &out);
     expect_state(GOSSIP_ST_DEAD, 5, 0);
     ck_assert_uint_eq(gossip_queue_len(&g->rumours), 0); /* an old message is not forwarded */
     for (; tick.now < 200 * USEC_SEC; tick.now += USEC_SEC)
@@ -200,9 +200,9 @@ static void add_dead_members(unsigned count)
         m.kind = GOSSIP_MSG_ALIVE;
         m.state = GOSSIP_ST_ALIVE;
         m.bytes = str_view(meta, sizeof meta);
-        gossip_fact(g, &m, false, &out);
+        gossip_statement_apply(g, &m, false, &out);
         m.kind = GOSSIP_MSG_DEAD;
-        gossip_fact(g, &m, false, &out);
+        gossip_statement_apply(g, &m, false, &out);
     }
     gossip_out_reset(&out);
 }

@@ -51,9 +51,9 @@ START_TEST(test_independent_suspicions_shorten_the_timeout)
     gossip_suspicion_check(&s);
     gossip_suspicion_extend(&s, 5 * USEC_SEC);
     ck_assert_uint_eq(s.deadline, 100 + min + 5 * USEC_SEC);
-    gossip_suspicion_stretch(&s);
+    gossip_suspicion_maximize(&s);
     ck_assert_uint_eq(s.deadline, s.start + 6 * min);
-    gossip_suspicion_relax(&s);
+    gossip_suspicion_recompute(&s);
     ck_assert_uint_eq(s.deadline, s.start + min);
     gossip_suspicion_check(&s);
 }
@@ -66,7 +66,7 @@ START_TEST(test_suspicion_in_a_cluster_of_three)
     gossip_suspicion_begin(&s, 0, 4 * USEC_SEC, 3, &a);
     ck_assert_uint_eq(s.deadline, 4 * USEC_SEC);
     ck_assert_int_eq(gossip_suspicion_accuse(&s, &b), GOSSIP_SUSPICION_E_KNOWN);
-    gossip_suspicion_relax(&s);
+    gossip_suspicion_recompute(&s);
     gossip_suspicion_check(&s);
 }
 END_TEST

@@ -57,20 +57,20 @@ START_TEST(test_rows_end_with_their_owner)
     ck_assert_int_eq(apply(row(&them, 5, 1, "a", "x")), 0);
     ck_assert_str_eq(seen("a"), "-"); /* not a member yet */
     ck_assert_uint_eq(out.count, 0);
-    gossip_table_show(&t, &them, 5, true, &out);
+    gossip_table_set_visible(&t, &them, 5, true, &out);
     ck_assert_str_eq(seen("a"), "x");
     ck_assert_uint_eq(out.count, 1);
     uint64_t hash = gossip_table_hash(&t);
-    gossip_table_show(&t, &them, 5, false, &out);
+    gossip_table_set_visible(&t, &them, 5, false, &out);
     ck_assert_str_eq(seen("a"), "-");
-    gossip_table_show(&t, &them, 5, true, &out);
+    gossip_table_set_visible(&t, &them, 5, true, &out);
     ck_assert_uint_eq(gossip_table_hash(&t), hash);
     /* a newer epoch starts without rows */
     ck_assert_int_eq(apply(row(&them, 6, 1, "b", "y")), 0);
     ck_assert_str_eq(seen("a"), "-");
     ck_assert_str_eq(seen("b"), "-");
     ck_assert_int_eq(apply(row(&them, 5, 2, "a", "z")), GOSSIP_TABLE_E_STALE);
-    gossip_table_show(&t, &them, 6, true, &out);
+    gossip_table_set_visible(&t, &them, 6, true, &out);
     ck_assert_str_eq(seen("b"), "y");
     gossip_table_forget(&t, &them, &out);
     ck_assert_str_eq(seen("b"), "-");
@@ -84,7 +84,7 @@ START_TEST(test_sequence_number_belongs_to_one_row)
     ck_assert_int_eq(apply(row(&them, 5, 4, "b", "y")), GOSSIP_TABLE_E_STALE);
     ck_assert_int_eq(apply(row(&them, 5, 2, "b", "y")), 0);
     ck_assert_int_eq(apply(row(&them, 5, 4, "b", "z")), GOSSIP_TABLE_E_STALE);
-    gossip_table_show(&t, &them, 5, true, &out);
+    gossip_table_set_visible(&t, &them, 5, true, &out);
     ck_assert_str_eq(seen("a"), "x");
     ck_assert_str_eq(seen("b"), "y");
     gossip_table_check(&t);
@@ -93,11 +93,11 @@ END_TEST
 
 START_TEST(test_order_does_not_matter)
 {
-    gossip_table_show(&t, &them, 5, true, &out);
+    gossip_table_set_visible(&t, &them, 5, true, &out);
     ck_assert_int_eq(apply(row(&them, 5, 3, "a", "3")), 0);
     ck_assert_int_eq(apply(row(&them, 5, 1, "a", "1")), GOSSIP_TABLE_E_STALE);
     ck_assert_str_eq(seen("a"), "3");
-    const struct table_owner *o = gossip_table_owner(&t, &them);
+    const struct table_owner *o = gossip_table_owner_find(&t, &them);
     ck_assert_uint_eq(o->upto, 1); /* 2 is missing */
     ck_assert_int_eq(apply(row(&them, 5, 2, "b", "2")), 0);
     ck_assert_uint_eq(o->upto, 3);
@@ -111,7 +111,7 @@ END_TEST
 
 START_TEST(test_reset_removes_deleted_rows)
 {
-    gossip_table_show(&t, &them, 5, true, &out);
+    gossip_table_set_visible(&t, &them, 5, true, &out);
     ck_assert_int_eq(apply(row(&them, 5, 1, "a", "1")), 0);
     ck_assert_int_eq(apply(row(&them, 5, 2, "b", "2")), 0);
     /* the owner deleted a long ago: its tombstone has expired, the floor is 3 */
@@ -123,7 +123,7 @@ START_TEST(test_reset_removes_deleted_rows)
     ck_assert_str_eq(seen("a"), "-");
     ck_assert_str_eq(seen("b"), "2");
     ck_assert_str_eq(seen("c"), "4");
-    ck_assert_uint_eq(gossip_table_owner(&t, &them)->upto, 4);
+    ck_assert_uint_eq(gossip_table_owner_find(&t, &them)->upto, 4);
     ck_assert_int_eq(apply(row(&them, 5, 1, "a", "1")),
                      GOSSIP_TABLE_E_STALE);                      /* it does not return */
     ck_assert(!gossip_table_delta_begin(&t, &them, 5, 9, &out)); /* a gap */
@@ -194,7 +194,7 @@ START_TEST(test_tombstones_expire)
     ck_assert_uint_eq(gossip_table_count(&t), 1);
     gossip_table_expire(&t, 700 * USEC_SEC, 0);
     ck_assert_uint_eq(gossip_table_count(&t), 0);
-    ck_assert_uint_eq(gossip_table_owner(&t, &us)->floor, 2);
+    ck_assert_uint_eq(gossip_table_owner_find(&t, &us)->tombstone_floor, 2);
 }
 END_TEST
 
