@@ -1,8 +1,8 @@
 /* Accepts links from other nodes.  SPDX-License-Identifier: Apache-2.0
  *
- * An unauthenticated peer can occupy one of PENDING_MAX slots for at most PREFACE_MAX.  The preface
- * grants nothing: it only selects the loop that gets the connection.  That loop checks the identity
- * of the peer, behind TLS.  This file reads nothing after the preface. */
+ * An unauthenticated peer can occupy one of PENDING_MAX slots for at most PREFACE_TIMEOUT.  The
+ * preface grants nothing: it only selects the loop that gets the connection.  That loop checks the
+ * identity of the peer, behind TLS.  This file reads nothing after the preface. */
 #include "cluster/acceptor_priv.h"
 
 #include <errno.h>
@@ -14,8 +14,8 @@
 #include "base/mem.h"
 
 #define PENDING_MAX 256
-#define PREFACE_MAX (2 * USEC_SEC)
-#define ACCEPTS_A_TURN 64
+#define PREFACE_TIMEOUT (2 * USEC_SEC)
+#define ACCEPTS_PER_TURN_MAX 64
 
 struct cluster_acceptor {
     struct acceptor_conf conf;
@@ -26,6 +26,7 @@ struct cluster_acceptor {
     int fd;
 };
 
+/* An accepted socket whose preface is not complete yet. */
 struct pending {
     struct cluster_acceptor *a;
     struct list link;
@@ -36,6 +37,7 @@ struct pending {
     size_t preface_n;
 };
 
+/* A socket on its way to the link of another loop. */
 struct handover {
     struct net_message message;
     struct cluster_link *to;
@@ -55,7 +57,8 @@ static void pending_free(struct pending *p, bool close_fd)
     mem_free(p);
 }
 
-static void take_over(struct net_loop *here, struct net_message *message)
+/* Runs on the loop that gets the connection. */
+static void on_handover(struct net_loop *here, struct net_message *message)
 {
     struct handover *h = container_of(message, struct handover, message);
     (void)here;
@@ -75,7 +78,7 @@ static void hand_over(struct pending *p)
     h->tls = a->conf.tls != NULL ? net_tls_ref(a->conf.tls) : NULL;
     h->priority = (enum cluster_priority)preface[5];
     h->fd = p->fd;
-    net_loop_post(a->conf.loop, h->to->conf.loop, &h->message, take_over);
+    net_loop_post(a->conf.loop, h->to->conf.loop, &h->message, on_handover);
     pending_free(p, false);
 }
 
@@ -88,18 +91,18 @@ static void on_preface(void *arg, unsigned events)
     if (n < 0 && (errno == EAGAIN || errno == EINTR))
         return;
     p->preface_n += n > 0 ? (size_t)n : 0;
-    size_t magic = p->preface_n < 4 ? p->preface_n : 4;
-    if (n <= 0 || memcmp(p->preface, "BLNK", magic) != 0)
+    size_t magic_len = p->preface_n < 4 ? p->preface_n : 4;
+    if (n <= 0 || memcmp(p->preface, "BLNK", magic_len) != 0)
         pending_free(p, true);
     else if (p->preface_n < sizeof p->preface)
-        return; /* the timer is running for the rest */
+        return; /* wait for the rest, or for the timeout */
     else if (p->preface[4] == LINK_VERSION && p->preface[5] < CLUSTER_PRIORITY_COUNT)
         hand_over(p);
     else
         pending_free(p, true);
 }
 
-static void on_late(void *arg, usec_t now)
+static void on_preface_timeout(void *arg, usec_t now)
 {
     (void)now;
     pending_free(arg, true);
@@ -110,7 +113,7 @@ static void on_accept(void *arg, unsigned events)
     struct cluster_acceptor *a = arg;
     int one = 1;
     (void)events;
-    for (unsigned i = 0; i < ACCEPTS_A_TURN; i++) {
+    for (unsigned i = 0; i < ACCEPTS_PER_TURN_MAX; i++) {
         int fd = accept4(a->fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
         if (fd < 0)
             return;
@@ -124,12 +127,13 @@ static void on_accept(void *arg, unsigned events)
         p->fd = fd;
         list_push_back(&a->pending, &p->link);
         a->pending_count++;
-        net_timer_init(&p->timer, on_late, p);
-        net_timer_set(a->conf.loop, &p->timer, net_loop_now(a->conf.loop) + PREFACE_MAX);
+        net_timer_init(&p->timer, on_preface_timeout, p);
+        net_timer_set(a->conf.loop, &p->timer, net_loop_now(a->conf.loop) + PREFACE_TIMEOUT);
         p->watch = net_watch_new(a->conf.loop, fd, NET_WATCH_READ, on_preface, p);
     }
 }
 
+/* Returns the listening socket, or -errno. */
 static int listen_at(const struct net_address *at, struct net_address *out_bound)
 {
     int one = 1;

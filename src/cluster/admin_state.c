@@ -27,11 +27,11 @@ const char *cluster_admin_state_name(enum cluster_admin_state state)
     return state_name[state];
 }
 
-static struct str key_of(const char *what, const struct uuid *node, char out[KEY_MAX])
+static struct str row_key(const char *prefix, const struct uuid *node, char out[KEY_MAX])
 {
     char id[UUID_TEXT];
     uuid_format(node, id);
-    snprintf(out, KEY_MAX, "%s%s", what, id);
+    snprintf(out, KEY_MAX, "%s%s", prefix, id);
     return str_of(out);
 }
 
@@ -40,7 +40,7 @@ enum cluster_admin_state cluster_admin_state_get(const struct cluster_view *s,
 {
     char key[KEY_MAX];
     const struct cluster_row *row =
-        cluster_row_find(s, CLUSTER_SPACE_SETTING, key_of(DRAIN, node, key), NULL);
+        cluster_row_find(s, CLUSTER_SPACE_SETTING, row_key(DRAIN, node, key), NULL);
     if (!row)
         return CLUSTER_ADMIN_NONE;
     return str_eq(row->value, str_of(state_name[CLUSTER_ADMIN_REMOVE])) ? CLUSTER_ADMIN_REMOVE
@@ -51,15 +51,16 @@ void cluster_admin_state_put(struct cluster_view *s, const struct uuid *node,
                              enum cluster_admin_state state)
 {
     char key[KEY_MAX];
-    struct str k = key_of(DRAIN, node, key);
+    struct str k = row_key(DRAIN, node, key);
     if (state == CLUSTER_ADMIN_NONE)
         cluster_row_del(s, CLUSTER_SPACE_SETTING, k);
     else
         must(cluster_row_put(s, CLUSTER_SPACE_SETTING, k, str_of(state_name[state])));
 }
 
-/* The epoch of the member is the value: a later start of the node is not lost. */
-static struct str epoch_of(const struct cluster_member *m, char out[EPOCH_TEXT])
+/* The value of a "lost" row.  It names the epoch, so the row no longer applies after the node
+ * starts again. */
+static struct str epoch_text(const struct cluster_member *m, char out[EPOCH_TEXT])
 {
     snprintf(out, EPOCH_TEXT, "%llu", (unsigned long long)m->epoch);
     return str_of(out);
@@ -71,34 +72,34 @@ bool cluster_is_lost(const struct cluster_view *s, const struct cluster_member *
     const struct cluster_row *row =
         m->state <= CLUSTER_ST_SUSPECT
             ? NULL
-            : cluster_row_find(s, CLUSTER_SPACE_SETTING, key_of(LOST, &m->uuid, key), NULL);
-    return row && str_eq(row->value, epoch_of(m, epoch));
+            : cluster_row_find(s, CLUSTER_SPACE_SETTING, row_key(LOST, &m->uuid, key), NULL);
+    return row && str_eq(row->value, epoch_text(m, epoch));
 }
 
 void cluster_lost_put(struct cluster_view *s, const struct cluster_member *m)
 {
     char key[KEY_MAX], epoch[EPOCH_TEXT];
-    must(
-        cluster_row_put(s, CLUSTER_SPACE_SETTING, key_of(LOST, &m->uuid, key), epoch_of(m, epoch)));
+    must(cluster_row_put(s, CLUSTER_SPACE_SETTING, row_key(LOST, &m->uuid, key),
+                         epoch_text(m, epoch)));
 }
 
 bool cluster_is_revoked(const struct cluster_view *s, const struct uuid *node)
 {
     char key[KEY_MAX];
-    return cluster_row_find(s, CLUSTER_SPACE_SETTING, key_of(REVOKED, node, key), NULL) != NULL;
+    return cluster_row_find(s, CLUSTER_SPACE_SETTING, row_key(REVOKED, node, key), NULL) != NULL;
 }
 
 void cluster_revoked_put(struct cluster_view *s, const struct uuid *node, bool is_revoked)
 {
     char key[KEY_MAX];
-    struct str k = key_of(REVOKED, node, key);
+    struct str k = row_key(REVOKED, node, key);
     if (is_revoked)
         must(cluster_row_put(s, CLUSTER_SPACE_SETTING, k, STR("1")));
     else
         cluster_row_del(s, CLUSTER_SPACE_SETTING, k);
 }
 
-bool cluster_revoked_key(struct str key, struct uuid *out_node)
+bool cluster_revoked_key_parse(struct str key, struct uuid *out_node)
 {
     const struct str prefix = STR(REVOKED);
     return key.n > prefix.n && memcmp(key.p, prefix.p, prefix.n) == 0 &&

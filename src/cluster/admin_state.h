@@ -36,4 +36,4 @@ bool cluster_is_revoked(const struct cluster_view *s, const struct uuid *node);
 void cluster_revoked_put(struct cluster_view *s, const struct uuid *node, bool is_revoked);
 
 /* Returns whether this is the key of a "revoked" row, and its node. */
-bool cluster_revoked_key(struct str key, struct uuid *out_node);
+bool cluster_revoked_key_parse(struct str key, struct uuid *out_node);

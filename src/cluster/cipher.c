@@ -7,7 +7,7 @@
  *   K1  The counter for a (uuid, epoch, key) only grows.
  *   K2  A packet (sender, epoch, counter) is accepted at most once, and the epoch of a sender never
  *       decreases.  After a restart this holds for the senders stored by
- *       cluster_cipher_senders_put.
+ *       cluster_cipher_senders_save.
  *
  * The caller sends the replies to rejected packets. */
 #include "cluster/cipher_priv.h"
@@ -23,32 +23,38 @@
 #define KEY_NONE 0
 #define KEY_REJECT 255
 #define SENDERS_MAX 4096
-#define WINDOW 1024 /* how far a packet may arrive out of order */
+#define REPLAY_WINDOW 1024 /* how far a packet may arrive out of order */
 #define TAG_LEN NET_AEAD_TAG_LEN
 #define CRC_LEN 4
-#define SENDER_LEN 32 /* size of a sender in cluster_cipher_senders_put */
+#define SENDER_LEN 32 /* size of a sender in cluster_cipher_senders_save */
 
+/* Another node from which an authenticated packet has arrived. */
 struct sender {
     struct uuid uuid;
-    uint64_t epoch, highest, used;
-    uint64_t seen[WINDOW / 64];
+    uint64_t epoch;
+    uint64_t highest;   /* the highest packet counter received in this epoch */
+    uint64_t last_used; /* use_count of the cipher at its last packet */
+    /* ring of bits: the counters up to `highest` that have arrived */
+    uint64_t seen[REPLAY_WINDOW / 64];
     uint8_t key_id;
     struct net_aead *aead; /* for key_id; NULL: not created yet */
 };
 
 struct cluster_cipher {
     struct uuid self;
-    uint64_t epoch, counter, used;
+    uint64_t epoch;
+    uint64_t counter;   /* of the last packet sent; serves as the nonce */
+    uint64_t use_count; /* logical clock, to find the least recently used sender */
     uint32_t label;
     char env[64];
     struct cluster_key key[CLUSTER_KEYS_MAX];
     size_t key_count;
-    struct net_aead *own;
+    struct net_aead *own; /* encrypts the packets of this node; NULL without keys */
     struct map senders;
 };
 
 struct head {
-    uint8_t key;
+    uint8_t key_id;
     uint32_t label;
     struct uuid uuid;
     uint64_t epoch, counter;
@@ -69,19 +75,23 @@ uint32_t cluster_cipher_label(struct str env)
     return crc_update(0, env.p, env.n);
 }
 
-static struct net_aead *derive(const struct cluster_key *k, const struct uuid *uuid, uint64_t epoch)
+/* Derives the key of one sender and epoch from a cluster key. */
+static struct net_aead *sender_aead_new(const struct cluster_key *k, const struct uuid *uuid,
+                                        uint64_t epoch)
 {
     struct buf info = {0};
-    uint8_t sub[NET_AEAD_KEY_LEN];
+    uint8_t sender_key[NET_AEAD_KEY_LEN];
     buf_put(&info, "gossip", 6);
     buf_put(&info, uuid->b, sizeof uuid->b);
     buf_put_u64(&info, epoch);
-    net_aead_derive(k->bytes, buf_str(&info), sub);
+    net_aead_derive(k->bytes, buf_str(&info), sender_key);
     buf_deinit(&info);
-    return net_aead_new(sub);
+    return net_aead_new(sender_key);
 }
 
-void cluster_cipher_keys(struct cluster_cipher *s, const struct cluster_key *key, size_t key_count)
+/* Also drops the derived keys of all senders; their next packets derive them again. */
+void cluster_cipher_keys_set(struct cluster_cipher *s, const struct cluster_key *key,
+                             size_t key_count)
 {
     size_t at = 0;
     must(key_count <= CLUSTER_KEYS_MAX);
@@ -90,9 +100,9 @@ void cluster_cipher_keys(struct cluster_cipher *s, const struct cluster_key *key
         memcpy(s->key, key, key_count * sizeof *key);
     s->own = net_aead_free(s->own);
     if (key_count > 0)
-        s->own = derive(&s->key[0], &s->self, s->epoch);
-    for (struct sender *x; (x = map_next(&s->senders, &at)) != NULL;)
-        x->aead = net_aead_free(x->aead);
+        s->own = sender_aead_new(&s->key[0], &s->self, s->epoch);
+    for (struct sender *sender; (sender = map_next(&s->senders, &at)) != NULL;)
+        sender->aead = net_aead_free(sender->aead);
 }
 
 struct cluster_cipher *cluster_cipher_new(const struct uuid *self, uint64_t epoch, struct str env,
@@ -103,7 +113,7 @@ struct cluster_cipher *cluster_cipher_new(const struct uuid *self, uint64_t epoc
     s->epoch = epoch;
     s->label = cluster_cipher_label(env);
     str_copy(s->env, sizeof s->env, env);
-    cluster_cipher_keys(s, key, key_count);
+    cluster_cipher_keys_set(s, key, key_count);
     return s;
 }
 
@@ -112,20 +122,20 @@ struct cluster_cipher *cluster_cipher_free(struct cluster_cipher *s)
     size_t at = 0;
     if (s == NULL)
         return NULL;
-    for (struct sender *x; (x = map_next(&s->senders, &at)) != NULL;) {
-        net_aead_free(x->aead);
-        mem_free(x);
+    for (struct sender *sender; (sender = map_next(&s->senders, &at)) != NULL;) {
+        net_aead_free(sender->aead);
+        mem_free(sender);
     }
     map_deinit(&s->senders);
     net_aead_free(s->own);
     return mem_free(s);
 }
 
-static void put_head(struct buf *b, const struct head *h)
+static void head_encode(struct buf *b, const struct head *h)
 {
     buf_put_u16(b, MAGIC);
     buf_put_u8(b, CLUSTER_CIPHER_VERSION);
-    buf_put_u8(b, h->key);
+    buf_put_u8(b, h->key_id);
     buf_put_u32(b, h->label);
     buf_put(b, h->uuid.b, sizeof h->uuid.b);
     buf_put_u64(b, h->epoch);
@@ -135,15 +145,15 @@ static void put_head(struct buf *b, const struct head *h)
 void cluster_cipher_encrypt(struct cluster_cipher *s, struct str packet, struct buf *out)
 {
     struct head h = {
-        .key = s->key_count > 0 ? s->key[0].id : KEY_NONE,
+        .key_id = s->key_count > 0 ? s->key[0].id : KEY_NONE,
         .label = s->label,
         .uuid = s->self,
         .epoch = s->epoch,
         .counter = ++s->counter, /* K1 */
     };
     size_t at = out->n;
-    put_head(out, &h);
-    if (h.key == KEY_NONE) {
+    head_encode(out, &h);
+    if (h.key_id == KEY_NONE) {
         buf_put_str(out, packet);
         buf_put_u32(out, crc_update(0, out->p + at, out->n - at));
         return;
@@ -156,15 +166,16 @@ void cluster_cipher_encrypt(struct cluster_cipher *s, struct str packet, struct 
 
 /* --- decrypting --- */
 
-static int get_head(struct str p, struct head *h)
+/* Returns 0 or a cluster_cipher_outcome.  Does not authenticate the packet. */
+static int head_decode(struct str p, struct head *h)
 {
     struct codec_cursor c = codec_cursor_of(p);
     uint16_t magic = codec_cursor_u16(&c);
     uint8_t version = codec_cursor_u8(&c);
-    h->key = codec_cursor_u8(&c);
+    h->key_id = codec_cursor_u8(&c);
     if (c.bad || magic != MAGIC)
         return CLUSTER_CIPHER_E_JUNK;
-    if (h->key == KEY_REJECT)
+    if (h->key_id == KEY_REJECT)
         return CLUSTER_CIPHER_E_REJECT;
     if (version != CLUSTER_CIPHER_VERSION)
         return CLUSTER_CIPHER_E_VERSION;
@@ -172,105 +183,107 @@ static int get_head(struct str p, struct head *h)
     struct str uuid = codec_cursor_bytes(&c, 16);
     h->epoch = codec_cursor_u64(&c);
     h->counter = codec_cursor_u64(&c);
-    if (c.bad || codec_cursor_left(&c) < (h->key == KEY_NONE ? CRC_LEN : TAG_LEN))
+    if (c.bad || codec_cursor_left(&c) < (h->key_id == KEY_NONE ? CRC_LEN : TAG_LEN))
         return CLUSTER_CIPHER_E_JUNK;
     memcpy(h->uuid.b, uuid.p, 16);
     return 0;
 }
 
-static bool is_seen(const struct sender *x, uint64_t counter)
+/* A packet that is older than the replay window also counts as a replay. */
+static bool is_replay(const struct sender *sender, uint64_t counter)
 {
-    if (counter > x->highest)
+    if (counter > sender->highest)
         return false;
-    if (x->highest - counter >= WINDOW)
+    if (sender->highest - counter >= REPLAY_WINDOW)
         return true;
-    return x->seen[counter / 64 % (WINDOW / 64)] >> (counter % 64) & 1;
+    return sender->seen[counter / 64 % (REPLAY_WINDOW / 64)] >> (counter % 64) & 1;
 }
 
-/* Marks a packet as received in the replay window, which covers the last WINDOW counters. */
-static void mark_seen(struct sender *x, uint64_t counter)
+/* Marks a packet as received in the replay window, which covers the latest counters. */
+static void mark_seen(struct sender *sender, uint64_t counter)
 {
-    if (counter > x->highest) {
-        if (counter - x->highest >= WINDOW)
-            memset(x->seen, 0, sizeof x->seen);
+    if (counter > sender->highest) {
+        if (counter - sender->highest >= REPLAY_WINDOW)
+            memset(sender->seen, 0, sizeof sender->seen);
         else
-            for (uint64_t i = x->highest + 1; i <= counter; i++)
-                x->seen[i / 64 % (WINDOW / 64)] &= ~((uint64_t)1 << (i % 64));
-        x->highest = counter;
+            for (uint64_t i = sender->highest + 1; i <= counter; i++)
+                sender->seen[i / 64 % (REPLAY_WINDOW / 64)] &= ~((uint64_t)1 << (i % 64));
+        sender->highest = counter;
     }
-    x->seen[counter / 64 % (WINDOW / 64)] |= (uint64_t)1 << (counter % 64);
+    sender->seen[counter / 64 % (REPLAY_WINDOW / 64)] |= (uint64_t)1 << (counter % 64);
 }
 
 /* Removes the sender that was silent longest when the table is full. */
-static void make_room(struct cluster_cipher *s)
+static void evict_sender_if_full(struct cluster_cipher *s)
 {
     size_t at = 0;
     struct sender *oldest = NULL;
     if (s->senders.count < SENDERS_MAX)
         return;
-    for (struct sender *x; (x = map_next(&s->senders, &at)) != NULL;)
-        if (oldest == NULL || x->used < oldest->used)
-            oldest = x;
+    for (struct sender *sender; (sender = map_next(&s->senders, &at)) != NULL;)
+        if (oldest == NULL || sender->last_used < oldest->last_used)
+            oldest = sender;
     (void)map_del(&s->senders, uuid_hash(&oldest->uuid), oldest);
     net_aead_free(oldest->aead);
     mem_free(oldest);
 }
 
-/* Returns the stored sender of an authenticated packet. */
-static struct sender *remember(struct cluster_cipher *s, const struct head *h)
+/* Finds or adds the sender of an authenticated packet.  A new epoch resets its replay window. */
+static struct sender *sender_ensure(struct cluster_cipher *s, const struct head *h)
 {
-    struct sender *x = map_find(&s->senders, uuid_hash(&h->uuid), sender_eq, &h->uuid);
-    if (x == NULL) {
-        make_room(s);
-        x = mem_new(sizeof *x);
-        x->uuid = h->uuid;
-        map_put(&s->senders, uuid_hash(&h->uuid), x);
+    struct sender *sender = map_find(&s->senders, uuid_hash(&h->uuid), sender_eq, &h->uuid);
+    if (sender == NULL) {
+        evict_sender_if_full(s);
+        sender = mem_new(sizeof *sender);
+        sender->uuid = h->uuid;
+        map_put(&s->senders, uuid_hash(&h->uuid), sender);
     }
-    if (x->epoch != h->epoch) {
-        x->epoch = h->epoch;
-        x->highest = 0;
-        memset(x->seen, 0, sizeof x->seen);
-        x->aead = net_aead_free(x->aead);
+    if (sender->epoch != h->epoch) {
+        sender->epoch = h->epoch;
+        sender->highest = 0;
+        memset(sender->seen, 0, sizeof sender->seen);
+        sender->aead = net_aead_free(sender->aead);
     }
-    x->used = ++s->used;
-    return x;
+    sender->last_used = ++s->use_count;
+    return sender;
 }
 
 /* Writes the uuid, epoch and highest counter of each sender, then the CRC-32C of everything
  * before. */
-void cluster_cipher_senders_put(const struct cluster_cipher *s, struct buf *out)
+void cluster_cipher_senders_save(const struct cluster_cipher *s, struct buf *out)
 {
     size_t from = out->n, at = 0;
     if (s->senders.count == 0)
         return;
-    for (const struct sender *x; (x = map_next(&s->senders, &at)) != NULL;) {
-        buf_put(out, x->uuid.b, sizeof x->uuid.b);
-        buf_put_u64(out, x->epoch);
-        buf_put_u64(out, x->highest);
+    for (const struct sender *sender; (sender = map_next(&s->senders, &at)) != NULL;) {
+        buf_put(out, sender->uuid.b, sizeof sender->uuid.b);
+        buf_put_u64(out, sender->epoch);
+        buf_put_u64(out, sender->highest);
     }
     buf_put_u32(out, crc_update(0, out->p + from, out->n - from));
 }
 
-bool cluster_cipher_senders_get(struct cluster_cipher *s, struct str kept)
+bool cluster_cipher_senders_restore(struct cluster_cipher *s, struct str saved)
 {
-    size_t n = kept.n < CRC_LEN ? 0 : kept.n - CRC_LEN;
-    struct codec_cursor c = codec_cursor_of(kept);
-    struct codec_cursor crc = codec_cursor_of(str_view(kept.p + n, kept.n - n));
-    if (n % SENDER_LEN != 0 || codec_cursor_u32(&crc) != crc_update(0, kept.p, n) || crc.bad)
+    size_t n = saved.n < CRC_LEN ? 0 : saved.n - CRC_LEN;
+    struct codec_cursor c = codec_cursor_of(saved);
+    struct codec_cursor crc = codec_cursor_of(str_view(saved.p + n, saved.n - n));
+    if (n % SENDER_LEN != 0 || codec_cursor_u32(&crc) != crc_update(0, saved.p, n) || crc.bad)
         return false;
     while (codec_cursor_left(&c) > CRC_LEN) {
         struct head h = {0};
         memcpy(h.uuid.b, codec_cursor_bytes(&c, sizeof h.uuid.b).p, sizeof h.uuid.b);
         h.epoch = codec_cursor_u64(&c);
-        struct sender *x = remember(s, &h);
-        x->highest = codec_cursor_u64(&c);
+        struct sender *sender = sender_ensure(s, &h);
+        sender->highest = codec_cursor_u64(&c);
         /* it is not stored which of the last packets arrived, so all of them count as received */
-        memset(x->seen, 0xFF, sizeof x->seen);
+        memset(sender->seen, 0xFF, sizeof sender->seen);
     }
     return true;
 }
 
-static int read_plain(struct str encrypted, struct buf *out)
+/* Checks the CRC of a packet without a key, and copies its body to out. */
+static int read_unencrypted(struct str encrypted, struct buf *out)
 {
     size_t n = encrypted.n - CRC_LEN;
     struct codec_cursor c = codec_cursor_of(str_view(encrypted.p + n, CRC_LEN));
@@ -281,18 +294,19 @@ static int read_plain(struct str encrypted, struct buf *out)
     return 0;
 }
 
-/* *aead is the cipher of the sender, or NULL; then a new one is created for the caller. */
+/* *aead is the cached key of the sender.  If it is NULL, a new one is derived, which the caller
+ * then owns, also after a failure. */
 static int decrypt(struct cluster_cipher *s, const struct head *h, struct str encrypted,
                    struct net_aead **aead, struct buf *out)
 {
     const struct cluster_key *k = NULL;
     for (size_t i = 0; i < s->key_count; i++)
-        if (s->key[i].id == h->key)
+        if (s->key[i].id == h->key_id)
             k = &s->key[i];
     if (k == NULL)
         return CLUSTER_CIPHER_E_KEY;
     if (*aead == NULL)
-        *aead = derive(k, &h->uuid, h->epoch);
+        *aead = sender_aead_new(k, &h->uuid, h->epoch);
     struct str body =
         str_view(encrypted.p + CLUSTER_CIPHER_HEAD_LEN, encrypted.n - CLUSTER_CIPHER_HEAD_LEN);
     out->n = 0;
@@ -304,37 +318,39 @@ static int decrypt(struct cluster_cipher *s, const struct head *h, struct str en
     return 0;
 }
 
+/* Changes the stored sender only after the packet is authenticated. */
 int cluster_cipher_decrypt(struct cluster_cipher *s, struct str encrypted, struct buf *out)
 {
     struct head h;
     struct net_aead *aead = NULL;
-    int r = get_head(encrypted, &h);
+    int r = head_decode(encrypted, &h);
     if (r != 0)
         return r;
     if (h.label != s->label)
         return CLUSTER_CIPHER_E_LABEL;
-    struct sender *x = map_find(&s->senders, uuid_hash(&h.uuid), sender_eq, &h.uuid);
-    if (x != NULL && (h.epoch < x->epoch || (h.epoch == x->epoch && is_seen(x, h.counter))))
+    struct sender *sender = map_find(&s->senders, uuid_hash(&h.uuid), sender_eq, &h.uuid);
+    if (sender != NULL &&
+        (h.epoch < sender->epoch || (h.epoch == sender->epoch && is_replay(sender, h.counter))))
         return CLUSTER_CIPHER_E_REPLAYED;
-    bool known = x != NULL && x->epoch == h.epoch && x->key_id == h.key;
-    if (h.key == KEY_NONE) {
-        r = s->key_count > 0 ? CLUSTER_CIPHER_E_KEY : read_plain(encrypted, out);
+    bool is_same_key = sender != NULL && sender->epoch == h.epoch && sender->key_id == h.key_id;
+    if (h.key_id == KEY_NONE) {
+        r = s->key_count > 0 ? CLUSTER_CIPHER_E_KEY : read_unencrypted(encrypted, out);
     } else {
-        aead = known ? x->aead : NULL;
+        aead = is_same_key ? sender->aead : NULL;
         r = decrypt(s, &h, encrypted, &aead, out);
     }
     if (r != 0) {
-        if (x == NULL || aead != x->aead)
+        if (sender == NULL || aead != sender->aead)
             net_aead_free(aead);
         return r;
     }
-    x = remember(s, &h);
-    if (x->aead != aead) {
-        net_aead_free(x->aead);
-        x->aead = aead;
+    sender = sender_ensure(s, &h);
+    if (sender->aead != aead) {
+        net_aead_free(sender->aead);
+        sender->aead = aead;
     }
-    x->key_id = h.key;
-    mark_seen(x, h.counter); /* K2 */
+    sender->key_id = h.key_id;
+    mark_seen(sender, h.counter); /* K2 */
     return 0;
 }
 
@@ -356,7 +372,7 @@ bool cluster_cipher_reject_read(struct str packet, struct cluster_cipher_reject 
 {
     struct head h;
     struct codec_cursor c = codec_cursor_of(packet);
-    if (get_head(packet, &h) != CLUSTER_CIPHER_E_REJECT)
+    if (head_decode(packet, &h) != CLUSTER_CIPHER_E_REJECT)
         return false;
     (void)codec_cursor_u16(&c);
     out->version = codec_cursor_u8(&c);

@@ -29,8 +29,7 @@ enum cluster_cipher_outcome {
     CLUSTER_CIPHER_E_LABEL,    /* from another cluster (env) */
     /* encrypted with an unknown key, or not encrypted */
     CLUSTER_CIPHER_E_KEY,
-    /* authentication failed: another key with the same number, or a
-                             * modified packet */
+    /* authentication failed: another key with the same number, or a modified packet */
     CLUSTER_CIPHER_E_FORGED,
     CLUSTER_CIPHER_E_REPLAYED, /* received before, or too old */
     /* the peer rejected one of our packets; see cluster_cipher_reject_read */
@@ -47,7 +46,8 @@ struct cluster_cipher *cluster_cipher_new(const struct uuid *self, uint64_t epoc
 struct cluster_cipher *cluster_cipher_free(struct cluster_cipher *s);
 
 /* Replaces the keys. */
-void cluster_cipher_keys(struct cluster_cipher *s, const struct cluster_key *key, size_t key_count);
+void cluster_cipher_keys_set(struct cluster_cipher *s, const struct cluster_key *key,
+                             size_t key_count);
 
 /* Hash of env, as sent in packets. */
 uint32_t cluster_cipher_label(struct str env);
@@ -59,11 +59,11 @@ void cluster_cipher_encrypt(struct cluster_cipher *s, struct str packet, struct 
 must_use int cluster_cipher_decrypt(struct cluster_cipher *s, struct str encrypted,
                                     struct buf *out);
 
-/* Store and restore which packets were received, so that recorded packets cannot be replayed after
- * a restart.  get must be called on a new cipher; it returns false and changes nothing when the
- * data is damaged. */
-void cluster_cipher_senders_put(const struct cluster_cipher *s, struct buf *out);
-bool cluster_cipher_senders_get(struct cluster_cipher *s, struct str kept) must_use;
+/* Save and restore which packets were received, so that recorded packets cannot be replayed after a
+ * restart.  Restoring needs a new cipher; it returns false and changes nothing when the data is
+ * damaged. */
+void cluster_cipher_senders_save(const struct cluster_cipher *s, struct buf *out);
+bool cluster_cipher_senders_restore(struct cluster_cipher *s, struct str saved) must_use;
 
 /* Appends a reject of a packet; why is a cluster_cipher_outcome. */
 void cluster_cipher_reject(struct cluster_cipher *s, int why, struct buf *out);

@@ -12,9 +12,9 @@
 #include "cluster/cluster_priv.h"
 #include "net/random.h"
 
-/* no seeds and no known peers: this node starts a new cluster */
-#define GRACE_FIRST (1 * USEC_SEC)
-#define GRACE_LATER (15 * USEC_SEC) /* no seeds, but the node had peers before its restart */
+/* Without seeds, a node waits this long for other members before it counts as joined. */
+#define ALONE_WAIT_FIRST_START (1 * USEC_SEC)
+#define ALONE_WAIT_RESTART (15 * USEC_SEC) /* the node had peers before */
 
 /* --- effects --- */
 
@@ -23,10 +23,11 @@ static void set_joined(struct cluster *c)
     if (c->state.is_joined)
         return;
     c->state.is_joined = true;
-    cluster_note(c, CLUSTER_EV_JOINED, NULL, NULL);
+    cluster_view_update_queue(c, CLUSTER_EV_JOINED, NULL, NULL);
 }
 
-static void on_skew(struct cluster *c, const struct gossip_effect *e)
+/* For this effect, e->epoch holds the versions of the member: min << 16 | max. */
+static void log_version_mismatch(struct cluster *c, const struct gossip_effect *e)
 {
     char what[160];
     const struct gossip_member *self = gossip_self(c->gossip);
@@ -38,7 +39,8 @@ static void on_skew(struct cluster *c, const struct gossip_effect *e)
     cluster_log_member(c, e, LOG_LEVEL_WARN, "cluster.member.skew", what);
 }
 
-static void on_time(struct cluster *c, const struct gossip_effect *e)
+/* For this effect, e->epoch holds the size of the change in microseconds. */
+static void log_clock_change(struct cluster *c, const struct gossip_effect *e)
 {
     log_line(
         c->log, LOG_LEVEL_NOTICE, "cluster.clock",
@@ -48,7 +50,7 @@ static void on_time(struct cluster *c, const struct gossip_effect *e)
 }
 
 /* Two processes with the same identity would corrupt the cluster, so this one stops. */
-static void on_duplicate(struct cluster *c, const struct gossip_effect *e)
+static void on_duplicate_identity(struct cluster *c, const struct gossip_effect *e)
 {
     if (c->state.has_duplicate)
         return; /* already reported; the process is ending */
@@ -65,12 +67,12 @@ static void on_duplicate(struct cluster *c, const struct gossip_effect *e)
         c->fatal.fn(c->fatal.arg, why);
 }
 
-static void on_gone(struct cluster *c)
+static void on_leave_done(struct cluster *c)
 {
-    void (*left)(void *arg) = c->leave.done;
+    void (*done)(void *arg) = c->leave.done;
     c->leave.done = NULL;
-    if (left != NULL)
-        left(c->leave.arg);
+    if (done != NULL)
+        done(c->leave.arg);
 }
 
 /* Logs effects that concern this node or the whole cluster, and updates the state. */
@@ -92,7 +94,7 @@ static void on_cluster_effect(struct cluster *c, const struct gossip_effect *e)
                  c->state.is_isolated
                      ? "most other members stopped answering at once: this node is probably cut off"
                      : "the other members answer again");
-        cluster_note(c, CLUSTER_EV_ISOLATED, NULL, NULL);
+        cluster_view_update_queue(c, CLUSTER_EV_ISOLATED, NULL, NULL);
         break;
     case GOSSIP_OUT_REFUTED:
         log_line(c->log, LOG_LEVEL_INFO, "cluster.refuted",
@@ -103,10 +105,10 @@ static void on_cluster_effect(struct cluster *c, const struct gossip_effect *e)
                  (unsigned long long)(e->epoch / USEC_MSEC));
         break;
     case GOSSIP_OUT_SKEW:
-        on_skew(c, e);
+        log_version_mismatch(c, e);
         break;
     case GOSSIP_OUT_TIME:
-        on_time(c, e);
+        log_clock_change(c, e);
         break;
     case GOSSIP_OUT_STREAM_ONLY:
         cluster_log_member(
@@ -119,26 +121,26 @@ static void on_cluster_effect(struct cluster *c, const struct gossip_effect *e)
             "answers over UDP but not over TCP: check that the port is open for both");
         break;
     case GOSSIP_OUT_DUPLICATE:
-        on_duplicate(c, e);
+        on_duplicate_identity(c, e);
         break;
     case GOSSIP_OUT_GONE:
-        on_gone(c);
+        on_leave_done(c);
         break;
     default:
         break;
     }
 }
 
-/* Executes one effect of the gossip protocol.  *shared is set when the shared rows must be
- * saved. */
-static void run_effect(struct cluster *c, const struct gossip_effect *e, bool *shared)
+/* Executes one effect of the gossip protocol.  Sets *must_save_rows when a shared row has
+ * changed. */
+static void run_effect(struct cluster *c, const struct gossip_effect *e, bool *must_save_rows)
 {
     switch (e->kind) {
     case GOSSIP_OUT_PACKET:
     case GOSSIP_OUT_STREAM_OPEN:
     case GOSSIP_OUT_STREAM_SEND:
     case GOSSIP_OUT_STREAM_CLOSE:
-        cluster_wire_effect(c, e, gossip_effect_bytes(&c->step.out, e));
+        cluster_wire_run_effect(c, e, gossip_effect_bytes(&c->step.out, e));
         break;
     case GOSSIP_OUT_ALIVE:
     case GOSSIP_OUT_SUSPECT:
@@ -150,13 +152,13 @@ static void run_effect(struct cluster *c, const struct gossip_effect *e, bool *s
     case GOSSIP_OUT_FORGOTTEN:
         (void)cluster_view_update_member(c, &e->uuid);
         c->view_update.members_changed = true;
-        net_loop_defer(c->home, &c->view_update.publish);
+        net_loop_defer(c->loop0, &c->view_update.publish);
         break;
     case GOSSIP_OUT_ROW:
         cluster_view_update_row(c, e);
         break;
     case GOSSIP_OUT_SHARED:
-        *shared = true;
+        *must_save_rows = true;
         break;
     case GOSSIP_OUT_JOINED:
     case GOSSIP_OUT_ALONE:
@@ -175,22 +177,25 @@ static void run_effect(struct cluster *c, const struct gossip_effect *e, bool *s
     }
 }
 
-/* Passes an event to the gossip protocol and executes the resulting effects. */
+/* Passes an event to the gossip protocol and executes the resulting effects.  If the step has
+ * adjusted the time of the cluster, all loops get the new offset. */
 static void step_once(struct cluster *c, struct gossip_event *ev)
 {
-    bool shared = false;
-    ev->now = net_loop_now(c->home);
+    bool must_save_rows = false;
+    ev->now = net_loop_now(c->loop0);
     int64_t offset = gossip_time_offset(c->gossip);
     gossip_step(c->gossip, ev, &c->step.out);
     for (unsigned i = 0; offset != gossip_time_offset(c->gossip) && i < c->loop_count; i++)
         net_loop_time_set(c->loop[i], gossip_time_offset(c->gossip));
     for (size_t i = 0; i < c->step.out.count; i++)
-        run_effect(c, &c->step.out.effect[i], &shared);
+        run_effect(c, &c->step.out.effect[i], &must_save_rows);
     gossip_out_reset(&c->step.out);
-    if (shared && ev->kind != GOSSIP_EV_ROW_LOAD)
+    if (must_save_rows && ev->kind != GOSSIP_EV_ROW_LOAD)
         cluster_persist_shared(c);
 }
 
+/* Datagrams that could not be sent are reported in further steps, as gossip_step must not
+ * recurse. */
 void cluster_step(struct cluster *c, struct gossip_event *ev)
 {
     must(!c->step.is_running); /* invariant C2 */
@@ -202,17 +207,18 @@ void cluster_step(struct cluster *c, struct gossip_event *ev)
         step_once(c, &failed);
     }
     c->step.is_running = false;
-    net_timer_set(c->home, &c->step.timer, gossip_deadline(c->gossip));
+    net_timer_set(c->loop0, &c->step.timer, gossip_deadline(c->gossip));
 }
 
-static void on_timer(void *arg, usec_t now)
+static void on_gossip_timer(void *arg, usec_t now)
 {
     struct gossip_event ev = {.kind = GOSSIP_EV_TICK};
     (void)now;
     cluster_step(arg, &ev);
 }
 
-static void on_grace(void *arg, usec_t now)
+/* A node without seeds stops waiting for other members and forms a cluster on its own. */
+static void on_alone_timeout(void *arg, usec_t now)
 {
     (void)now;
     set_joined(arg);
@@ -230,7 +236,7 @@ static int parse_host(const char *host, uint16_t port, struct net_address *out, 
     return r;
 }
 
-static bool is_any(const struct net_address *a)
+static bool is_wildcard_address(const struct net_address *a)
 {
     static const uint8_t zero[16];
     return a->sa.sa_family == AF_INET ? a->v4.sin_addr.s_addr == 0
@@ -264,15 +270,16 @@ int cluster_host_check(const struct cluster_host_conf *conf, char error[CLUSTER_
                        "clusterConfig.env must be a name of 1 to 63 bytes");
         return -EINVAL;
     }
-    if (is_any(&advertised)) {
+    if (is_wildcard_address(&advertised)) {
         (void)snprintf(
             error, CLUSTER_HOST_ERROR_MAX,
             "clusterConfig.host, or else advertiseHost, must be the address at which the "
             "other nodes reach this one");
         return -EINVAL;
     }
-    bool is_near = net_address_is_loopback(&at) && net_address_is_loopback(&rpc);
-    if (!is_near && !conf->is_insecure && (conf->key_count == 0 || conf->tls_server == NULL)) {
+    bool is_loopback_only = net_address_is_loopback(&at) && net_address_is_loopback(&rpc);
+    if (!is_loopback_only && !conf->is_insecure &&
+        (conf->key_count == 0 || conf->tls_server == NULL)) {
         (void)snprintf(
             error, CLUSTER_HOST_ERROR_MAX,
             "%s: an address other than loopback needs cluster keys and TLS between the nodes "
@@ -305,16 +312,16 @@ static int open_links(struct cluster *c, const struct cluster_host_conf *conf, c
             .label = cluster_cipher_label(str_of(c->env)),
             .tls = c->links.tls_client,
             .log = c->log,
-            .find = cluster_view_find,
-            .refuses = cluster_view_refuses,
-            .lost = cluster_view_lost,
+            .find = cluster_view_peer_find,
+            .refuses = cluster_view_is_peer_revoked,
+            .lost = cluster_view_on_link_lost,
             .arg = &c->cluster_view[i],
         };
         c->links.by_loop[i] = cluster_link_new(&lc);
-        cluster_link_siblings(c->links.by_loop[i], c->links.by_loop);
+        cluster_link_siblings_set(c->links.by_loop[i], c->links.by_loop);
         cluster_view_init(&c->cluster_view[i], c, i);
     }
-    struct acceptor_conf ac = {.loop = c->home,
+    struct acceptor_conf ac = {.loop = c->loop0,
                                .tls = c->links.tls_server,
                                .link = c->links.by_loop,
                                .link_count = c->loop_count,
@@ -331,15 +338,15 @@ static int open_links(struct cluster *c, const struct cluster_host_conf *conf, c
     return r;
 }
 
-/* Determines the addresses that other nodes use for this node, which may differ from the local
- * ones. */
-static int announced(struct cluster *c, const struct cluster_host_conf *conf, struct meta *meta,
-                     char *error)
+/* Sets c->addr and *meta to the addresses at which other nodes reach this node.  They may differ
+ * from the bound ones. */
+static int advertised_addresses_init(struct cluster *c, const struct cluster_host_conf *conf,
+                                     struct meta *meta, char *error)
 {
     struct net_address rpc = *cluster_acceptor_address(c->links.acceptor);
     uint16_t port = conf->advertise_port != 0 ? conf->advertise_port : net_address_port(&c->addr);
     int r = parse_host(advertised_host(conf), port, &c->addr, error);
-    if (r == 0 && (conf->advertise_host != NULL || is_any(&rpc)))
+    if (r == 0 && (conf->advertise_host != NULL || is_wildcard_address(&rpc)))
         r = parse_host(advertised_host(conf), net_address_port(&rpc), &rpc, error);
     if (r != 0)
         return r;
@@ -353,6 +360,8 @@ static int announced(struct cluster *c, const struct cluster_host_conf *conf, st
     return 0;
 }
 
+/* Creates the gossip state machine, loads the stored rows, peers and keys, and starts the
+ * timers. */
 static void start_gossip(struct cluster *c, const struct cluster_host_conf *conf,
                          const struct meta *meta)
 {
@@ -367,26 +376,28 @@ static void start_gossip(struct cluster *c, const struct cluster_host_conf *conf
         .packet_max = 1400 - CLUSTER_CIPHER_OVERHEAD,
     };
     cluster_addr_of(&c->addr, &gc.addr);
-    c->gossip = gossip_new(&gc, net_loop_now(c->home), net_loop_time(c->home), net_random_u64());
+    c->gossip = gossip_new(&gc, net_loop_now(c->loop0), net_loop_time(c->loop0), net_random_u64());
     buf_deinit(&b);
-    net_timer_init(&c->step.timer, on_timer, c);
+    net_timer_init(&c->step.timer, on_gossip_timer, c);
     net_defer_init(&c->view_update.publish, cluster_view_update_publish, c);
     net_timer_init(&c->view_update.refresh, cluster_view_update_refresh, c);
-    net_timer_set(c->home, &c->view_update.refresh, net_loop_now(c->home));
+    net_timer_set(c->loop0, &c->view_update.refresh, net_loop_now(c->loop0));
     (void)cluster_view_update_member(c, &c->id.uuid);
     c->view_update.rows_changed = true;
     cluster_persist_load(c);
     cluster_keyring_init(c, conf->key, conf->key_count);
     cluster_seeds_init(c, conf);
-    net_timer_init(&c->state.alone_timer, on_grace, c);
+    net_timer_init(&c->state.alone_timer, on_alone_timeout, c);
     if (c->seeds.count == 0)
-        net_timer_set(c->home, &c->state.alone_timer,
-                      net_loop_now(c->home) +
-                          (c->seeds.cached_count > 0 ? GRACE_LATER : GRACE_FIRST));
-    net_timer_set(c->home, &c->step.timer, gossip_deadline(c->gossip));
+        net_timer_set(c->loop0, &c->state.alone_timer,
+                      net_loop_now(c->loop0) + (c->seeds.cached_count > 0
+                                                    ? ALONE_WAIT_RESTART
+                                                    : ALONE_WAIT_FIRST_START));
+    net_timer_set(c->loop0, &c->step.timer, gossip_deadline(c->gossip));
 }
 
-static void drop_changes(struct cluster *c)
+/* Discards the events that wait to be published to the watchers. */
+static void drop_queued_changes(struct cluster *c)
 {
     for (size_t i = 0; i < c->view_update.change_count; i++) {
         cluster_shared_member_unref(c->view_update.change[i].member);
@@ -396,7 +407,7 @@ static void drop_changes(struct cluster *c)
 }
 
 /* Creates the first lists of all cluster views, before the loops run. */
-static void first_view(struct cluster *c)
+static void views_fill(struct cluster *c)
 {
     for (unsigned i = 0; i < c->loop_count; i++) {
         c->cluster_view[i].members =
@@ -405,7 +416,7 @@ static void first_view(struct cluster *c)
             cluster_shared_list_new(c->view_update.row, c->view_update.row_count, true);
         c->cluster_view[i].live_count = c->view_update.member_count;
     }
-    drop_changes(c); /* a new watcher gets all current members and rows anyway */
+    drop_queued_changes(c); /* a new watcher gets all current members and rows anyway */
     c->view_update.members_changed = c->view_update.rows_changed = false;
     net_defer_del(&c->view_update.publish);
 }
@@ -415,7 +426,7 @@ static struct cluster *cluster_alloc(const struct cluster_host_conf *conf)
     struct cluster *c = mem_new(sizeof *c);
     c->loop = mem_dup(conf->loop, conf->loop_count * sizeof *conf->loop);
     c->loop_count = conf->loop_count;
-    c->home = conf->loop[0];
+    c->loop0 = conf->loop[0];
     c->log = conf->log;
     c->fatal.fn = conf->fatal;
     c->fatal.arg = conf->arg;
@@ -445,7 +456,7 @@ int cluster_new(const struct cluster_host_conf *conf, char error[CLUSTER_HOST_ER
         c->id = *conf->identity;
         c->id.lock = -1; /* the caller keeps the lock */
     } else {
-        r = cluster_identity_open(conf->data_path, net_loop_time(c->home) / USEC_MSEC, &c->id,
+        r = cluster_identity_open(conf->data_path, net_loop_time(c->loop0) / USEC_MSEC, &c->id,
                                   error);
     }
     if (r == 0)
@@ -453,14 +464,14 @@ int cluster_new(const struct cluster_host_conf *conf, char error[CLUSTER_HOST_ER
     if (r == 0)
         r = open_links(c, conf, error);
     if (r == 0)
-        r = announced(c, conf, &meta, error);
+        r = advertised_addresses_init(c, conf, &meta, error);
     if (r != 0) {
         cluster_free(c);
         return r;
     }
     c->cipher = cluster_cipher_new(&c->id.uuid, c->id.epoch, str_of(c->env), NULL, 0);
     start_gossip(c, conf, &meta);
-    first_view(c);
+    views_fill(c);
     *out = c;
     return 0;
 }
@@ -469,11 +480,11 @@ void cluster_stop(struct cluster *c)
 {
     c->links.acceptor = cluster_acceptor_free(c->links.acceptor);
     cluster_wire_close(c);
-    net_timer_del(c->home, &c->step.timer);
-    net_timer_del(c->home, &c->state.alone_timer);
-    net_timer_del(c->home, &c->view_update.refresh);
-    net_timer_del(c->home, &c->seeds.timer);
-    net_timer_del(c->home, &c->seeds.report);
+    net_timer_del(c->loop0, &c->step.timer);
+    net_timer_del(c->loop0, &c->state.alone_timer);
+    net_timer_del(c->loop0, &c->view_update.refresh);
+    net_timer_del(c->loop0, &c->seeds.timer);
+    net_timer_del(c->loop0, &c->seeds.report);
     for (unsigned i = 0; i < c->loop_count; i++)
         cluster_link_stop(c->links.by_loop[i]);
 }
@@ -484,9 +495,9 @@ struct cluster *cluster_free(struct cluster *c)
         return NULL;
     c->links.acceptor = cluster_acceptor_free(c->links.acceptor);
     if (c->gossip != NULL) {
-        net_timer_del(c->home, &c->step.timer);
-        net_timer_del(c->home, &c->state.alone_timer);
-        net_timer_del(c->home, &c->view_update.refresh);
+        net_timer_del(c->loop0, &c->step.timer);
+        net_timer_del(c->loop0, &c->state.alone_timer);
+        net_timer_del(c->loop0, &c->view_update.refresh);
         net_defer_del(&c->view_update.publish);
         cluster_seeds_deinit(c);
         cluster_persist_deinit(c);
@@ -498,7 +509,7 @@ struct cluster *cluster_free(struct cluster *c)
             cluster_view_deinit(&c->cluster_view[i]);
     }
     cluster_keyring_deinit(c);
-    drop_changes(c);
+    drop_queued_changes(c);
     for (size_t i = 0; i < c->view_update.member_count; i++)
         cluster_shared_member_unref(c->view_update.member[i]);
     for (size_t i = 0; i < c->view_update.row_count; i++)
@@ -523,7 +534,7 @@ struct cluster *cluster_free(struct cluster *c)
     return mem_free(c);
 }
 
-/* --- orders --- */
+/* --- commands and queries --- */
 
 void cluster_leave(struct cluster *c, void (*done)(void *arg), void *arg)
 {

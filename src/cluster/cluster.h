@@ -24,6 +24,7 @@ enum cluster_state {
     CLUSTER_ST_LEFT,
 };
 
+/* the values of enum gossip_flag, which explains them */
 enum cluster_flag {
     CLUSTER_FLAG_READY = 1,
     CLUSTER_FLAG_DRAINING = 2,
@@ -34,20 +35,20 @@ enum cluster_flag {
 
 #define CLUSTER_ACCUSERS_MAX 4
 
-/* The protocol version of this program. 2: it knows the store of accounts. */
+/* The protocol version of this program.  Version 2 supports the store of accounts. */
 #define CLUSTER_PROTOCOL 2
 
 struct cluster_member {
     struct uuid uuid;
     uint64_t epoch; /* grows with every start of the node */
-    uint32_t inc;
+    uint32_t inc;   /* SWIM incarnation within the epoch */
     enum cluster_state state;
     uint32_t flags; /* cluster_flag */
     uint16_t version_min, version_max;
     uint32_t loops; /* number of event loops, which are the shards of its link */
-    usec_t since, rtt;
+    usec_t since, rtt; /* time of the last change of state; smoothed round-trip time */
     uint32_t flaps; /* how often the member returned from SUSPECT or DEAD in this epoch */
-    uint32_t accusers;
+    uint32_t accusers; /* SUSPECT: number of nodes that suspect the member */
     /* SUSPECT: the first nodes that suspect the member, possibly this one */
     struct uuid accuser[CLUSTER_ACCUSERS_MAX];
     usec_t suspect_until; /* SUSPECT: when this node will declare the member dead; otherwise 0 */
@@ -112,13 +113,14 @@ bool cluster_member_forget(struct cluster_view *s, const struct uuid *uuid) must
  * grace period. */
 bool cluster_is_joined(const struct cluster_view *s);
 
-/* No member is taken for dead before it was suspected for this time. */
+/* The shortest time for which a member is suspected before it is declared dead. */
 usec_t cluster_suspicion_usec_min(void);
 
+/* True when most other members stopped answering at once, so this node is probably cut off. */
 bool cluster_is_isolated(const struct cluster_view *s);
 
-/* True when at least two nodes are dead, and at most half of all nodes are live: more likely this node
- * is cut off.  Nodes that left or were removed do not count. */
+/* True when at least two nodes are dead and at most half of all nodes are live, which suggests that
+ * this node is cut off.  Nodes that left or were removed do not count. */
 bool cluster_is_minority(const struct cluster_view *s);
 
 /* Appends the last result of each configured seed.  Only for the cluster view of loop 0. */
@@ -128,10 +130,10 @@ void cluster_seeds_why(const struct cluster_view *s, struct buf *out);
  * there was none.  Only for the cluster view of loop 0. */
 void cluster_rejected_sender(const struct cluster_view *s, struct buf *out);
 
-/* True on the one node that may bootstrap the cluster.  The addresses of the first seed count (of
- * the domain name, if there are no seeds).  This node must have the lowest of them, and more than
- * half of them, including this node, must belong to live members.  Two nodes that get the same
- * addresses never both return true.  False without addresses. */
+/* True on the one node that may bootstrap the cluster.  The decision uses the addresses of the
+ * first seed, or of the domain name if there are no seeds.  This node must have the lowest of them,
+ * and more than half of them, including this node, must belong to live members.  Two nodes that get
+ * the same addresses never both return true.  False without addresses. */
 bool cluster_may_bootstrap(const struct cluster_view *s);
 
 /* Visible rows of a space with a key prefix, ordered by key and owner.  *at is 0 at the start.

@@ -21,20 +21,20 @@
 
 struct shared_member {
     _Atomic uint32_t refs;
-    struct cluster_member pub;
+    struct cluster_member pub; /* the part that cluster.h exposes */
     struct net_address rpc;
     char text[]; /* holds the strings of pub */
 };
 
 struct shared_row {
     _Atomic uint32_t refs;
-    struct cluster_row pub;
-    char bytes[];
+    struct cluster_row pub; /* the part that cluster.h exposes */
+    char bytes[];           /* holds the key and value of pub */
 };
 
 struct shared_list { /* sorted: members by UUID, rows by space, key and owner */
     _Atomic uint32_t refs;
-    bool is_rows;
+    bool is_rows; /* the items are shared_row; otherwise shared_member */
     size_t count;
     void *item[];
 };
@@ -63,14 +63,14 @@ struct shared_row *cluster_shared_row_unref(struct shared_row *r);
 /* takes references to the items */
 struct shared_list *cluster_shared_list_new(void *const *item, size_t count, bool is_rows) must_use;
 struct shared_list *cluster_shared_list_unref(struct shared_list *l);
-struct shared_update *cluster_shared_update_unref(struct shared_update *n);
+struct shared_update *cluster_shared_update_unref(struct shared_update *update);
 int cluster_shared_row_cmp(const struct cluster_row *a, uint8_t space, struct str key,
                            const struct uuid *owner);
 /* Index of the first row that is not before (space, key, owner). */
-size_t cluster_shared_lower(void *const *row, size_t count, uint8_t space, struct str key,
-                            const struct uuid *owner);
-const struct shared_member *cluster_shared_find(const struct shared_list *l,
-                                                const struct uuid *uuid);
+size_t cluster_shared_row_lower_bound(void *const *row, size_t count, uint8_t space, struct str key,
+                                      const struct uuid *owner);
+const struct shared_member *cluster_shared_member_find(const struct shared_list *l,
+                                                       const struct uuid *uuid);
 
 /* --- meta.c: data that a member publishes about itself --- */
 
@@ -89,8 +89,8 @@ void cluster_addr_to(const struct gossip_addr *a, struct net_address *out);
 /* --- view_update.c --- */
 
 /* Queues one event for the watchers.  Takes over the references. */
-void cluster_note(struct cluster *c, enum cluster_event_kind kind, struct shared_member *m,
-                  struct shared_row *r);
+void cluster_view_update_queue(struct cluster *c, enum cluster_event_kind kind,
+                               struct shared_member *m, struct shared_row *r);
 /* Updates the shared object of a member.  Returns NULL when gossip no longer knows the member. */
 struct shared_member *cluster_view_update_member(struct cluster *c, const struct uuid *uuid);
 /* for effects about a member */
@@ -106,41 +106,42 @@ void cluster_log_member(struct cluster *c, const struct gossip_effect *e, enum l
 struct cluster_view {
     struct cluster *c;
     struct net_loop *loop;
-    unsigned index;
+    unsigned index; /* of the loop */
     struct cluster_link *link;
     struct shared_list *members, *rows;
     size_t live_count;
     bool is_joined, is_isolated, may_bootstrap;
     struct list watchers;
     bool has_new_watcher;
-    struct net_defer new_watches_start;
+    struct net_defer new_watches_start; /* also frees the watchers that were removed */
     /* releases replaced lists, which may still be used in the current turn */
     struct net_timer old_lists_free;
     struct shared_list **old;
     size_t old_count, old_cap;
-    usec_t lost_at; /* earliest time to report another lost link to loop 0 */
+    usec_t lost_report_at; /* earliest time to report another lost link to loop 0 */
 };
 
 void cluster_view_init(struct cluster_view *s, struct cluster *c, unsigned index);
 void cluster_view_deinit(struct cluster_view *s);
-/* Sends the changes to all cluster views.  Takes over n. */
-void cluster_view_send(struct cluster *c, struct shared_update *n);
-bool cluster_view_find(void *cluster_view, const struct uuid *peer, struct link_peer *out);
-bool cluster_view_refuses(void *cluster_view, const struct uuid *peer);
-void cluster_view_lost(void *cluster_view, const struct uuid *peer);
+/* Sends the changes to all cluster views.  Takes over the reference. */
+void cluster_view_broadcast(struct cluster *c, struct shared_update *update);
+/* The callbacks of struct link_conf. */
+bool cluster_view_peer_find(void *cluster_view, const struct uuid *peer, struct link_peer *out);
+bool cluster_view_is_peer_revoked(void *cluster_view, const struct uuid *peer);
+void cluster_view_on_link_lost(void *cluster_view, const struct uuid *peer);
 
 /* --- seeds.c --- */
 
 struct seed {
     struct cluster *c;
-    char *text;
+    char *text; /* as configured */
     struct str host;
     uint16_t port;
     bool is_srv; /* host is the name of SRV records */
-    struct net_resolve *query;
+    struct net_resolve *query; /* the running DNS query, or NULL */
     struct gossip_addr addr[NET_RESOLVE_COUNT_MAX];
     unsigned addr_count;
-    char state[200]; /* last result, for a log line */
+    char result[200]; /* last result, for a log line */
 };
 
 struct seeds {
@@ -148,8 +149,8 @@ struct seeds {
     size_t count;
     struct gossip_addr *cached; /* from the peer file */
     size_t cached_count;
-    struct net_timer timer, report;
-    char *own_name; /* of this node; NULL: its address does not change */
+    struct net_timer timer, report; /* resolves the names; logs the results while alone */
+    char *own_name;                 /* host name of this node; NULL: its address does not change */
     struct net_resolve *own_query;
 };
 
@@ -157,13 +158,13 @@ void cluster_seeds_init(struct cluster *c, const struct cluster_host_conf *conf)
 void cluster_seeds_deinit(struct cluster *c);
 /* Computes cluster_may_bootstrap. */
 bool cluster_seeds_may_bootstrap(const struct cluster *c);
-/* named: the addresses of a name.  True when self is the lowest of them, and more than half of them
- * are self or in `met`, the addresses of the other live members. */
-bool cluster_seeds_is_lowest(const struct gossip_addr *named, size_t n,
-                             const struct gossip_addr *self, const struct gossip_addr *met,
-                             size_t met_n);
+/* resolved: the addresses of a host name.  True when self is the lowest of them, and more than half
+ * of them are self or in `peer`, the addresses of the other live members. */
+bool cluster_seeds_is_lowest(const struct gossip_addr *resolved, size_t n,
+                             const struct gossip_addr *self, const struct gossip_addr *peer,
+                             size_t peer_count);
 /* Remembers why an exchange with this address failed. */
-void cluster_seeds_note(struct cluster *c, const struct gossip_addr *addr, const char *what);
+void cluster_seeds_result_set(struct cluster *c, const struct gossip_addr *addr, const char *what);
 
 /* --- persist.c: files --- */
 
@@ -180,7 +181,7 @@ struct wire; /* one gossip connection over TCP */
 must_use int cluster_wire_open(struct cluster *c, const struct cluster_host_conf *conf,
                                char *error);
 void cluster_wire_close(struct cluster *c);
-void cluster_wire_effect(struct cluster *c, const struct gossip_effect *e, struct str bytes);
+void cluster_wire_run_effect(struct cluster *c, const struct gossip_effect *e, struct str bytes);
 
 /* --- cluster.c --- */
 
@@ -189,23 +190,23 @@ void cluster_wire_effect(struct cluster *c, const struct gossip_effect *e, struc
 /* One of the files of persist.c. */
 struct saved_file {
     const char *name;
-    bool is_dirty, is_busy;
+    bool is_dirty, is_busy; /* the file is out of date; the worker is writing it */
     struct buf content;
     struct net_worker_job job;
     struct cluster *c;
-    int result;
+    int result; /* of the last write: 0 or -errno */
 };
 
 struct cluster {
     const struct log *log;
-    struct net_loop *home; /* loop 0 */
+    struct net_loop *loop0; /* loop[0], which owns this struct */
     struct net_loop **loop;
     unsigned loop_count;
     struct net_worker *worker; /* writes the files; NULL: loop 0 writes them */
     char *data_path, *env;
     struct cluster_identity id;
     struct net_address addr; /* the announced address */
-    uint32_t flags;          /* that this node announces */
+    uint32_t flags;          /* the enum cluster_flag bits that this node announces */
     struct gossip *gossip;
     struct cluster_cipher *cipher;
     struct keyring keyring;
@@ -229,7 +230,7 @@ struct cluster {
         bool is_joined, is_isolated;
         bool may_bootstrap;           /* as last published */
         bool has_duplicate;           /* another process uses the identity of this node */
-        struct net_timer alone_timer; /* a node without seeds then starts a cluster */
+        struct net_timer alone_timer; /* when it fires, a node without seeds counts as joined */
     } state;
     struct { /* the node leaves the cluster */
         bool is_begun;
@@ -276,8 +277,8 @@ struct cluster {
     struct {                       /* files (persist.c) */
         struct saved_file file[4]; /* shared rows, peers, keyring, received packets */
         struct net_timer timer;
-        usec_t next; /* earliest time to write the peers */
-        usec_t received_next;
+        usec_t peers_write_at;    /* earliest time to write the file of the peers */
+        usec_t received_write_at; /* when to save the replay counters next */
     } files;
 };
 

@@ -33,7 +33,7 @@ static int sync_dir(const char *dir)
     return r;
 }
 
-static int write_all(int fd, struct str s)
+static int write_and_sync(int fd, struct str s)
 {
     while (s.n > 0) {
         ssize_t n = write(fd, s.p, s.n);
@@ -49,24 +49,24 @@ static int write_all(int fd, struct str s)
 
 int cluster_file_write(const char *path, const char *name, struct str content)
 {
-    char tmp[PATH_LEN], real[PATH_LEN];
+    char tmp[PATH_LEN], file_path[PATH_LEN];
     join_path(tmp, path, name, ".new");
-    join_path(real, path, name, "");
+    join_path(file_path, path, name, "");
     int fd = open(tmp, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
     if (fd < 0)
         return -errno;
-    int r = write_all(fd, content);
+    int r = write_and_sync(fd, content);
     close(fd);
-    if (r == 0 && rename(tmp, real) < 0)
+    if (r == 0 && rename(tmp, file_path) < 0)
         r = -errno;
     return r == 0 ? sync_dir(path) : r;
 }
 
 int cluster_file_read(const char *path, const char *name, size_t max, struct buf *out)
 {
-    char real[PATH_LEN];
-    join_path(real, path, name, "");
-    int fd = open(real, O_RDONLY | O_CLOEXEC);
+    char file_path[PATH_LEN];
+    join_path(file_path, path, name, "");
+    int fd = open(file_path, O_RDONLY | O_CLOEXEC);
     if (fd < 0)
         return -errno;
     int r = 0;
@@ -86,6 +86,7 @@ int cluster_file_read(const char *path, const char *name, size_t max, struct buf
     return r == 0 && out->n > max ? -EFBIG : r;
 }
 
+/* The lock lasts until *out_fd is closed.  Returns -EBUSY when another process holds it. */
 static int lock_dir(const char *path, int *out_fd, char error[CLUSTER_ERROR_MAX])
 {
     char name[PATH_LEN];
@@ -108,7 +109,7 @@ static int lock_dir(const char *path, int *out_fd, char error[CLUSTER_ERROR_MAX]
 }
 
 /* Parses lines of the form "name value". */
-static bool parse(struct str text, struct uuid *uuid, uint64_t *epoch)
+static bool identity_parse(struct str text, struct uuid *uuid, uint64_t *epoch)
 {
     struct str line;
     bool has_uuid = false, has_epoch = false;
@@ -121,7 +122,9 @@ static bool parse(struct str text, struct uuid *uuid, uint64_t *epoch)
     return has_uuid && has_epoch;
 }
 
-static int load(const char *path, struct cluster_identity *id, char error[CLUSTER_ERROR_MAX])
+/* Reads node.id.  Without the file, the node gets a new UUID and epoch 0. */
+static int identity_load(const char *path, struct cluster_identity *id,
+                         char error[CLUSTER_ERROR_MAX])
 {
     struct buf b = {0};
     int r = cluster_file_read(path, ID_FILE, 4096, &b);
@@ -129,7 +132,7 @@ static int load(const char *path, struct cluster_identity *id, char error[CLUSTE
         id->uuid = net_random_uuid();
         id->epoch = 0;
         r = 0;
-    } else if (r == 0 && !parse(buf_str(&b), &id->uuid, &id->epoch)) {
+    } else if (r == 0 && !identity_parse(buf_str(&b), &id->uuid, &id->epoch)) {
         r = -EINVAL;
     }
     buf_deinit(&b);
@@ -139,7 +142,8 @@ static int load(const char *path, struct cluster_identity *id, char error[CLUSTE
     return r;
 }
 
-static int save(const char *path, const struct cluster_identity *id, char error[CLUSTER_ERROR_MAX])
+static int identity_save(const char *path, const struct cluster_identity *id,
+                         char error[CLUSTER_ERROR_MAX])
 {
     char text[128], uuid[UUID_TEXT];
     uuid_format(&id->uuid, uuid);
@@ -152,6 +156,7 @@ static int save(const char *path, const struct cluster_identity *id, char error[
     return r;
 }
 
+/* The new epoch is the wall clock in ms, but at least the stored epoch plus one. */
 int cluster_identity_open(const char *path, uint64_t wall_ms, struct cluster_identity *out,
                           char error[CLUSTER_ERROR_MAX])
 {
@@ -164,10 +169,10 @@ int cluster_identity_open(const char *path, uint64_t wall_ms, struct cluster_ide
     int r = lock_dir(path, &out->lock, error);
     if (r != 0)
         return r;
-    r = load(path, out, error);
+    r = identity_load(path, out, error);
     if (r == 0) {
         out->epoch = out->epoch + 1 > wall_ms ? out->epoch + 1 : wall_ms;
-        r = save(path, out, error);
+        r = identity_save(path, out, error);
     }
     if (r != 0)
         cluster_identity_close(out);

@@ -24,10 +24,10 @@
 #include "net/aead.h"
 
 #define ROW_KEY "keyring"
-#define PRINT_LEN 8
+#define FINGERPRINT_LEN 8
 #define FILE_NAME "keyring"
 #define FILE_MAX 4096
-#define ORDER_TIMEOUT (5 * USEC_SEC)
+#define CHANGE_TIMEOUT (5 * USEC_SEC)
 
 struct pending_change { /* a change that waits for the results of other members */
     struct list link;
@@ -35,17 +35,17 @@ struct pending_change { /* a change that waits for the results of other members 
     cluster_keyring_cb *cb;
     void *arg;
     struct cluster_keyring_result result;
-    unsigned open;
-    bool is_complete; /* the change was sent to all members */
-    struct net_defer end;
+    unsigned waiting_count; /* unanswered calls, plus one until the change is applied here */
+    bool is_sent;           /* the change was sent to all members */
+    struct net_defer end;   /* calls cb */
 };
 
-struct pending_call {
-    struct pending_change *of;
+struct pending_call { /* the call that carries a change to one member */
+    struct pending_change *change;
     struct uuid peer;
 };
 
-static int nibble(char c)
+static int hex_digit_value(char c)
 {
     if (c >= '0' && c <= '9')
         return c - '0';
@@ -58,7 +58,7 @@ bool cluster_key_parse(struct str text, uint8_t out[CLUSTER_KEY_LEN])
     if (text.n != (size_t)2 * CLUSTER_KEY_LEN)
         return false;
     for (size_t i = 0; i < CLUSTER_KEY_LEN; i++) {
-        int hi = nibble(text.p[2 * i]), lo = nibble(text.p[2 * i + 1]);
+        int hi = hex_digit_value(text.p[2 * i]), lo = hex_digit_value(text.p[2 * i + 1]);
         if (hi < 0 || lo < 0)
             return false;
         out[i] = (uint8_t)(hi << 4 | lo);
@@ -71,38 +71,38 @@ uint8_t cluster_key_id(const uint8_t key[CLUSTER_KEY_LEN])
     return (uint8_t)(1 + crc_update(0, key, CLUSTER_KEY_LEN) % 254);
 }
 
-static void print_of(const uint8_t *key, uint8_t out[PRINT_LEN])
+static void fingerprint_compute(const uint8_t *key, uint8_t out[FINGERPRINT_LEN])
 {
     uint8_t derived[NET_AEAD_KEY_LEN];
     net_aead_derive(key, STR("print"), derived);
-    memcpy(out, derived, PRINT_LEN);
+    memcpy(out, derived, FINGERPRINT_LEN);
 }
 
-static void print_text(const uint8_t *print, char out[CLUSTER_KEY_FINGERPRINT])
+static void fingerprint_format(const uint8_t *fingerprint, char out[CLUSTER_KEY_FINGERPRINT])
 {
     static const char digit[] = "0123456789abcdef";
-    for (size_t i = 0; i < PRINT_LEN; i++) {
-        out[2 * i] = digit[print[i] >> 4];
-        out[2 * i + 1] = digit[print[i] & 15];
+    for (size_t i = 0; i < FINGERPRINT_LEN; i++) {
+        out[2 * i] = digit[fingerprint[i] >> 4];
+        out[2 * i + 1] = digit[fingerprint[i] & 15];
     }
-    out[(size_t)2 * PRINT_LEN] = 0;
+    out[(size_t)2 * FINGERPRINT_LEN] = 0;
 }
 
 void cluster_key_fingerprint(const uint8_t key[CLUSTER_KEY_LEN], char out[CLUSTER_KEY_FINGERPRINT])
 {
-    uint8_t print[PRINT_LEN];
-    print_of(key, print);
-    print_text(print, out);
+    uint8_t fingerprint[FINGERPRINT_LEN];
+    fingerprint_compute(key, fingerprint);
+    fingerprint_format(fingerprint, out);
 }
 
 /* --- the keyring of this node --- */
 
-static struct cluster_key *ring_find(struct keyring *k, struct str print)
+static struct cluster_key *ring_find(struct keyring *k, struct str fingerprint)
 {
     for (size_t i = 0; i < k->count; i++) {
         char text[CLUSTER_KEY_FINGERPRINT];
         cluster_key_fingerprint(k->key[i].bytes, text);
-        if (str_eq(print, str_of(text)))
+        if (str_eq(fingerprint, str_of(text)))
             return &k->key[i];
     }
     return NULL;
@@ -110,26 +110,26 @@ static struct cluster_key *ring_find(struct keyring *k, struct str print)
 
 /* Announces the fingerprints of the keys of this node, so that operators see which nodes have
  * them. */
-static void publish(struct cluster *c)
+static void publish_fingerprints(struct cluster *c)
 {
-    uint8_t value[CLUSTER_KEYRING_MAX * PRINT_LEN];
+    uint8_t value[CLUSTER_KEYRING_MAX * FINGERPRINT_LEN];
     struct keyring *k = &c->keyring;
     for (size_t i = 0; i < k->count; i++)
-        print_of(k->key[i].bytes, value + i * PRINT_LEN);
+        fingerprint_compute(k->key[i].bytes, value + i * FINGERPRINT_LEN);
     struct gossip_event ev = {
         .kind = GOSSIP_EV_ROW_PUT,
         .space = CLUSTER_SPACE_NODE,
         .key = STR(ROW_KEY),
-        .bytes = str_view(value, k->count * PRINT_LEN),
+        .bytes = str_view(value, k->count * FINGERPRINT_LEN),
     };
     cluster_step(c, &ev);
 }
 
-/* Call it after each change of the keyring. */
-static void ring_changed(struct cluster *c)
+/* Makes a changed keyring effective, announces it and stores it. */
+static void on_ring_changed(struct cluster *c)
 {
-    cluster_cipher_keys(c->cipher, c->keyring.key, c->keyring.count);
-    publish(c);
+    cluster_cipher_keys_set(c->cipher, c->keyring.key, c->keyring.count);
+    publish_fingerprints(c);
     cluster_persist_keyring(c);
 }
 
@@ -148,69 +148,74 @@ static int ring_add(struct keyring *k, const uint8_t *bytes)
     return 0;
 }
 
-static void ring_use(struct keyring *k, struct cluster_key *which)
+/* Moves the key to the front, because the first key encrypts. */
+static void ring_use(struct keyring *k, struct cluster_key *key)
 {
-    struct cluster_key first = *which;
-    memmove(k->key + 1, k->key, (size_t)(which - k->key) * sizeof *which);
+    struct cluster_key first = *key;
+    memmove(k->key + 1, k->key, (size_t)(key - k->key) * sizeof *key);
     k->key[0] = first;
 }
 
-static int ring_remove(struct keyring *k, struct str print)
+/* An unknown key counts as removed.  The key that encrypts cannot be removed. */
+static int ring_remove(struct keyring *k, struct str fingerprint)
 {
-    struct cluster_key *which = ring_find(k, print);
-    if (which == NULL)
+    struct cluster_key *key = ring_find(k, fingerprint);
+    if (key == NULL)
         return 0;
-    if (which == k->key)
+    if (key == k->key)
         return CLUSTER_KEYRING_E_USED;
-    memmove(which, which + 1, (size_t)(k->key + --k->count - which) * sizeof *which);
+    memmove(key, key + 1, (size_t)(k->key + --k->count - key) * sizeof *key);
     return 0;
 }
 
 /* Applies a change of an operator to the keyring of this node. */
-static int change_apply(struct cluster *c, const struct cluster_keyring_change *o)
+static int change_apply(struct cluster *c, const struct cluster_keyring_change *change)
 {
     struct keyring *k = &c->keyring;
     int r = 0;
     if (k->count == 0)
         return CLUSTER_KEYRING_E_OPEN;
-    if (o->order == CLUSTER_KEYRING_ADD)
-        r = ring_add(k, o->key);
-    else if (o->order == CLUSTER_KEYRING_REMOVE)
-        r = ring_remove(k, o->print);
-    else if (ring_find(k, o->print) == NULL)
+    if (change->order == CLUSTER_KEYRING_ADD)
+        r = ring_add(k, change->key);
+    else if (change->order == CLUSTER_KEYRING_REMOVE)
+        r = ring_remove(k, change->print);
+    else if (ring_find(k, change->print) == NULL)
         r = CLUSTER_KEYRING_E_UNKNOWN;
     else
-        ring_use(k, ring_find(k, o->print));
+        ring_use(k, ring_find(k, change->print));
     if (r != 0)
         return r;
     static const char *const what[] = {"", "added a key to the keyring",
                                        "encrypts with another key of the keyring",
                                        "removed a key from the keyring"};
-    log_line(c->log, LOG_LEVEL_NOTICE, "cluster.keyring", "this node %s", what[o->order]);
-    ring_changed(c);
+    log_line(c->log, LOG_LEVEL_NOTICE, "cluster.keyring", "this node %s", what[change->order]);
+    on_ring_changed(c);
     return 0;
 }
 
 /* --- the keys of all members --- */
 
-/* Finds or inserts the entry of a fingerprint in the sorted list. */
-static struct cluster_keyring_key *list_at(struct cluster_keyring_key *list, size_t *count,
-                                           const char *print)
+/* Finds or inserts the entry of a fingerprint in the sorted list.  Returns NULL when the list is
+ * full. */
+static struct cluster_keyring_key *key_list_ensure(struct cluster_keyring_key *list, size_t *count,
+                                                   const char *fingerprint)
 {
     size_t i = 0;
-    while (i < *count && strcmp(list[i].print, print) < 0)
+    while (i < *count && strcmp(list[i].print, fingerprint) < 0)
         i++;
-    if (i < *count && strcmp(list[i].print, print) == 0)
+    if (i < *count && strcmp(list[i].print, fingerprint) == 0)
         return &list[i];
     if (*count == CLUSTER_KEYRING_LIST_MAX)
         return NULL;
     memmove(list + i + 1, list + i, (*count - i) * sizeof *list);
     ++*count;
     list[i] = (struct cluster_keyring_key){0};
-    memcpy(list[i].print, print, CLUSTER_KEY_FINGERPRINT);
+    memcpy(list[i].print, fingerprint, CLUSTER_KEY_FINGERPRINT);
     return &list[i];
 }
 
+/* Reads the "keyring" row of each member: its fingerprints, beginning with the key that
+ * encrypts. */
 size_t cluster_keyring_list(const struct cluster_view *s,
                             struct cluster_keyring_key out[CLUSTER_KEYRING_LIST_MAX])
 {
@@ -219,10 +224,11 @@ size_t cluster_keyring_list(const struct cluster_view *s,
     while ((r = cluster_row_next(s, CLUSTER_SPACE_NODE, STR(ROW_KEY), &at)) != NULL) {
         if (cluster_is_revoked(s, &r->owner))
             continue;
-        for (size_t i = 0; str_eq(r->key, STR(ROW_KEY)) && (i + 1) * PRINT_LEN <= r->value.n; i++) {
-            char print[CLUSTER_KEY_FINGERPRINT];
-            print_text((const uint8_t *)r->value.p + i * PRINT_LEN, print);
-            struct cluster_keyring_key *k = list_at(out, &count, print);
+        for (size_t i = 0; str_eq(r->key, STR(ROW_KEY)) && (i + 1) * FINGERPRINT_LEN <= r->value.n;
+             i++) {
+            char fingerprint[CLUSTER_KEY_FINGERPRINT];
+            fingerprint_format((const uint8_t *)r->value.p + i * FINGERPRINT_LEN, fingerprint);
+            struct cluster_keyring_key *k = key_list_ensure(out, &count, fingerprint);
             if (k == NULL)
                 continue;
             k->holders++;
@@ -233,16 +239,16 @@ size_t cluster_keyring_list(const struct cluster_view *s,
     return count;
 }
 
-static const struct cluster_keyring_key *list_find(const struct cluster_keyring_key *list,
-                                                   size_t count, struct str print)
+static const struct cluster_keyring_key *key_list_find(const struct cluster_keyring_key *list,
+                                                       size_t count, struct str fingerprint)
 {
     for (size_t i = 0; i < count; i++)
-        if (str_eq(print, str_of(list[i].print)))
+        if (str_eq(fingerprint, str_of(list[i].print)))
             return &list[i];
     return NULL;
 }
 
-/* Revoked members get no changes. */
+/* True for the members that get changes of the keyring: live and not revoked. */
 static bool is_receiver(const struct cluster_view *s, const struct cluster_member *m)
 {
     return m->state <= CLUSTER_ST_SUSPECT && !cluster_is_revoked(s, &m->uuid);
@@ -258,168 +264,176 @@ static size_t receiver_count(const struct cluster_view *s)
 }
 
 /* Checks that the change does not cut off a live member. */
-static int change_check(const struct cluster_view *s, const struct cluster_keyring_change *o)
+static int change_check(const struct cluster_view *s, const struct cluster_keyring_change *change)
 {
     struct cluster_keyring_key list[CLUSTER_KEYRING_LIST_MAX];
     size_t count = cluster_keyring_list(s, list);
-    const struct cluster_keyring_key *k = list_find(list, count, o->print);
+    const struct cluster_keyring_key *k = key_list_find(list, count, change->print);
     if (s->c->keyring.count == 0)
         return CLUSTER_KEYRING_E_OPEN;
-    if (o->order == CLUSTER_KEYRING_ADD)
+    if (change->order == CLUSTER_KEYRING_ADD)
         return 0;
     if (k == NULL)
         return CLUSTER_KEYRING_E_UNKNOWN;
-    if (o->order == CLUSTER_KEYRING_REMOVE)
+    if (change->order == CLUSTER_KEYRING_REMOVE)
         return k->users > 0 ? CLUSTER_KEYRING_E_USED : 0;
     return k->holders < receiver_count(s) ? CLUSTER_KEYRING_E_MISSING : 0;
 }
 
 /* --- sending a change to the other members --- */
 
-static void encode(struct cluster *c, const struct cluster_keyring_change *o,
-                   const struct cluster_member *to, struct buf *out)
+/* Encodes the change for one member and its current epoch, and encrypts it like a gossip packet. */
+static void request_encrypt(struct cluster *c, const struct cluster_keyring_change *change,
+                            const struct cluster_member *to, struct buf *out)
 {
     struct buf plain = {0};
-    struct cluster_order order = {.what = o->order,
-                                  .key = STR(""),
-                                  .print = o->print,
-                                  .target = to->uuid,
-                                  .epoch = to->epoch};
-    if (o->order == CLUSTER_KEYRING_ADD) {
-        order.key = str_view(o->key, CLUSTER_KEY_LEN);
-        order.print = STR("");
+    struct cluster_order request = {.what = change->order,
+                                    .key = STR(""),
+                                    .print = change->print,
+                                    .target = to->uuid,
+                                    .epoch = to->epoch};
+    if (change->order == CLUSTER_KEYRING_ADD) {
+        request.key = str_view(change->key, CLUSTER_KEY_LEN);
+        request.print = STR("");
     }
-    cluster_record_order_put(&plain, &order);
+    cluster_record_order_put(&plain, &request);
     cluster_cipher_encrypt(c->cipher, buf_str(&plain), out);
     buf_deinit(&plain);
 }
 
 /* Returns false unless this is a valid change for the current epoch of this node. */
-static bool decode(const struct cluster *c, struct str plain, struct cluster_keyring_change *o)
+static bool request_decode(const struct cluster *c, struct str plain,
+                           struct cluster_keyring_change *change)
 {
-    struct cluster_order order;
-    if (!cluster_record_order_get(plain, &order) || !uuid_eq(&order.target, &c->id.uuid) ||
-        order.epoch != c->id.epoch)
+    struct cluster_order request;
+    if (!cluster_record_order_get(plain, &request) || !uuid_eq(&request.target, &c->id.uuid) ||
+        request.epoch != c->id.epoch)
         return false;
-    *o = (struct cluster_keyring_change){(enum cluster_keyring_order)order.what,
-                                         (const uint8_t *)order.key.p, order.print};
+    *change = (struct cluster_keyring_change){(enum cluster_keyring_op)request.what,
+                                              (const uint8_t *)request.key.p, request.print};
     return true;
 }
 
 /* Executes a keyring change of another node.  The change is encrypted like a gossip packet, which
  * proves that the sender has a key of the cluster. */
-static void serve(void *arg, struct cluster_request *rq, const struct cluster_from *from,
-                  struct str payload)
+static void on_change_request(void *arg, struct cluster_request *rq,
+                              const struct cluster_from *from, struct str payload)
 {
     struct cluster *c = arg;
-    struct cluster_keyring_change o;
+    struct cluster_keyring_change change;
     struct buf plain = {0};
     (void)from;
     if (rq == NULL)
         return;
     if (cluster_cipher_decrypt(c->cipher, payload, &plain) != 0 ||
-        !decode(c, buf_str(&plain), &o)) {
+        !request_decode(c, buf_str(&plain), &change)) {
         c->stats.forged++;
         cluster_request_refuse(rq);
     } else {
-        char outcome = (char)change_apply(c, &o);
+        char outcome = (char)change_apply(c, &change);
         cluster_request_reply(rq, str_view(&outcome, 1));
     }
     buf_deinit(&plain);
 }
 
+/* Reports the result to the caller of cluster_keyring_apply. */
 static void change_end(void *arg)
 {
-    struct pending_change *a = arg;
-    list_del(&a->link);
-    a->cb(a->arg, &a->result);
-    mem_free(a);
+    struct pending_change *pending = arg;
+    list_del(&pending->link);
+    pending->cb(pending->arg, &pending->result);
+    mem_free(pending);
 }
 
-static void part_done(struct pending_change *a)
+/* One member, possibly this node, has finished.  After the last one the result is reported. */
+static void change_step_done(struct pending_change *pending)
 {
-    a->open--;
-    if (a->open == 0 && a->is_complete)
-        net_loop_defer(a->c->home, &a->end);
+    pending->waiting_count--;
+    if (pending->waiting_count == 0 && pending->is_sent)
+        net_loop_defer(pending->c->loop0, &pending->end);
 }
 
-static void note_failure(struct pending_change *a, const struct uuid *peer, int outcome,
-                         bool is_silent)
+/* The result names only one failed member: the last. */
+static void change_set_failure(struct pending_change *pending, const struct uuid *peer, int outcome,
+                               bool is_silent)
 {
-    a->result.failed = *peer;
-    a->result.outcome = outcome;
-    a->result.is_silent = is_silent;
+    pending->result.failed = *peer;
+    pending->result.outcome = outcome;
+    pending->result.is_silent = is_silent;
 }
 
+/* The reply of a member is one byte: 0 or a cluster_keyring_outcome. */
 static void on_reply(void *arg, int outcome, struct str reply)
 {
-    struct pending_call *k = arg;
-    struct pending_change *a = k->of;
+    struct pending_call *call = arg;
+    struct pending_change *pending = call->change;
     if (outcome == 0 && reply.n == 1 && reply.p[0] == 0)
-        a->result.done++;
+        pending->result.done++;
     else
-        note_failure(a, &k->peer, outcome != 0 || reply.n != 1 ? outcome : (uint8_t)reply.p[0],
-                     outcome != 0);
-    mem_free(k);
-    part_done(a);
+        change_set_failure(pending, &call->peer,
+                           outcome != 0 || reply.n != 1 ? outcome : (uint8_t)reply.p[0],
+                           outcome != 0);
+    mem_free(call);
+    change_step_done(pending);
 }
 
-static void pending_call(struct pending_change *a, const struct cluster_keyring_change *o,
-                         const struct cluster_member *m)
+static void change_send(struct pending_change *pending, const struct cluster_keyring_change *change,
+                        const struct cluster_member *m)
 {
     struct buf encrypted = {0};
     struct pending_call *k = mem_new(sizeof *k);
-    k->of = a;
+    k->change = pending;
     k->peer = m->uuid;
-    a->result.asked++;
-    encode(a->c, o, m, &encrypted);
+    pending->result.asked++;
+    request_encrypt(pending->c, change, m, &encrypted);
     struct cluster_call call = {
         .peer = m->uuid,
         .service = CLUSTER_SERVICE_KEYRING,
         .priority = CLUSTER_PRIORITY_CONTROL,
-        .timeout = ORDER_TIMEOUT,
+        .timeout = CHANGE_TIMEOUT,
         .payload = buf_str(&encrypted),
     };
-    int r = cluster_link_call(a->c->links.by_loop[0], &call, on_reply, k, NULL);
+    int r = cluster_link_call(pending->c->links.by_loop[0], &call, on_reply, k, NULL);
     if (r == 0) {
-        a->open++;
+        pending->waiting_count++;
     } else {
-        note_failure(a, &m->uuid, r, true);
+        change_set_failure(pending, &m->uuid, r, true);
         mem_free(k);
     }
     buf_deinit(&encrypted);
 }
 
-int cluster_keyring_apply(struct cluster_view *s, const struct cluster_keyring_change *o,
+int cluster_keyring_apply(struct cluster_view *s, const struct cluster_keyring_change *change,
                           cluster_keyring_cb *cb, void *arg)
 {
     struct cluster *c = s->c;
-    must(s->loop == c->home);
-    int r = change_check(s, o);
+    must(s->loop == c->loop0);
+    int r = change_check(s, change);
     if (r != 0)
         return r;
-    struct pending_change *a = mem_new(sizeof *a);
-    *a = (struct pending_change){
-        .c = c, .cb = cb, .arg = arg, .result = {.asked = 1, .done = 1}, .open = 1};
-    net_defer_init(&a->end, change_end, a);
-    list_push_back(&c->keyring.pending_change, &a->link);
+    struct pending_change *pending = mem_new(sizeof *pending);
+    *pending = (struct pending_change){
+        .c = c, .cb = cb, .arg = arg, .result = {.asked = 1, .done = 1}, .waiting_count = 1};
+    net_defer_init(&pending->end, change_end, pending);
+    list_push_back(&c->keyring.pending_change, &pending->link);
     const struct cluster_member *m;
     for (size_t i = 0; (m = cluster_member_at(s, i)) != NULL; i++)
         if (is_receiver(s, m) && !uuid_eq(&m->uuid, cluster_self(s)))
-            pending_call(a, o, m);
-    r = change_apply(c, o); /* must come last: the change is sent with the old key */
+            change_send(pending, change, m);
+    r = change_apply(c, change); /* must come last: the change is sent with the old key */
     if (r != 0) {
-        a->result.done--;
-        note_failure(a, cluster_self(s), r, false);
+        pending->result.done--;
+        change_set_failure(pending, cluster_self(s), r, false);
     }
-    a->is_complete = true;
-    part_done(a);
+    pending->is_sent = true;
+    change_step_done(pending);
     return 0;
 }
 
 /* --- the file, and the start --- */
 
-static void origin_of(const struct cluster_host_key *key, size_t count, char *out)
+/* Writes the fingerprints of the configured keys, separated by commas. */
+static void origin_format(const struct cluster_host_key *key, size_t count, char *out)
 {
     for (size_t i = 0; i < count; i++) {
         cluster_key_fingerprint(key[i].bytes, out);
@@ -458,7 +472,7 @@ int cluster_keyring_parse(struct str text, struct keyring *k)
 }
 
 /* Reads the stored keyring into *k.  Returns 0 only if the file belongs to the configured keys. */
-static int load(const struct cluster *c, struct keyring *k)
+static int ring_load(const struct cluster *c, struct keyring *k)
 {
     struct buf b = {0};
     if (c->data_path == NULL)
@@ -470,17 +484,19 @@ static int load(const struct cluster *c, struct keyring *k)
     return r;
 }
 
+/* Called at the start and after each reload of the configuration.  Only the first call finds the
+ * list of pending changes uninitialized. */
 void cluster_keyring_init(struct cluster *c, const struct cluster_host_key *key, size_t key_count)
 {
     struct keyring ring = {0};
-    origin_of(key, key_count, ring.origin);
+    origin_format(key, key_count, ring.origin);
     if (c->keyring.pending_change.next == NULL) {
         list_init(&c->keyring.pending_change);
-        cluster_link_serve(c->links.by_loop[0], CLUSTER_SERVICE_KEYRING, serve, c);
+        cluster_link_serve(c->links.by_loop[0], CLUSTER_SERVICE_KEYRING, on_change_request, c);
     } else if (strcmp(ring.origin, c->keyring.origin) == 0) {
         return; /* the configured keys are unchanged: keep the changes made at run time */
     }
-    int r = key_count > 0 ? load(c, &ring) : 0;
+    int r = key_count > 0 ? ring_load(c, &ring) : 0;
     if (r == -EINVAL)
         log_line(c->log, LOG_LEVEL_ERROR, "cluster.file.damaged",
                  "%s/" FILE_NAME " is damaged: the configured keys are used", c->data_path);
@@ -492,9 +508,9 @@ void cluster_keyring_init(struct cluster *c, const struct cluster_host_key *key,
     memcpy(c->keyring.key, ring.key, sizeof ring.key);
     c->keyring.count = ring.count;
     memcpy(c->keyring.origin, ring.origin, sizeof ring.origin);
-    cluster_cipher_keys(c->cipher, c->keyring.key, c->keyring.count);
+    cluster_cipher_keys_set(c->cipher, c->keyring.key, c->keyring.count);
     if (c->keyring.count > 0)
-        publish(c);
+        publish_fingerprints(c);
 }
 
 void cluster_keyring_deinit(struct cluster *c)
@@ -502,8 +518,8 @@ void cluster_keyring_deinit(struct cluster *c)
     if (c->keyring.pending_change.next == NULL)
         return;
     for (struct list *it; (it = list_pop_front(&c->keyring.pending_change)) != NULL;) {
-        struct pending_change *a = container_of(it, struct pending_change, link);
-        net_defer_del(&a->end);
-        mem_free(a);
+        struct pending_change *pending = container_of(it, struct pending_change, link);
+        net_defer_del(&pending->end);
+        mem_free(pending);
     }
 }

@@ -26,7 +26,7 @@ uint8_t cluster_key_id(const uint8_t key[CLUSTER_KEY_LEN]);
 void cluster_key_fingerprint(const uint8_t key[CLUSTER_KEY_LEN], char out[CLUSTER_KEY_FINGERPRINT]);
 
 struct cluster_keyring_key {
-    char print[CLUSTER_KEY_FINGERPRINT];
+    char print[CLUSTER_KEY_FINGERPRINT]; /* hexadecimal, with a NUL */
     unsigned holders; /* live members that can decrypt with the key */
     unsigned users;   /* live members that encrypt with the key */
     bool is_ours;     /* this node has the key */
@@ -38,7 +38,7 @@ struct cluster_keyring_key {
 size_t cluster_keyring_list(const struct cluster_view *s,
                             struct cluster_keyring_key out[CLUSTER_KEYRING_LIST_MAX]);
 
-enum cluster_keyring_order {
+enum cluster_keyring_op {
     CLUSTER_KEYRING_ADD = 1, /* append the key; succeeds when the node already has it */
     CLUSTER_KEYRING_USE,     /* encrypt with this key; all live members must have it */
     /* succeeds when the node does not have the key; no live member may encrypt with it */
@@ -57,7 +57,7 @@ enum cluster_keyring_outcome {
 };
 
 struct cluster_keyring_change {
-    enum cluster_keyring_order order;
+    enum cluster_keyring_op order;
     const uint8_t *key; /* ADD: CLUSTER_KEY_LEN bytes */
     struct str print;   /* USE, REMOVE */
 };

@@ -23,7 +23,9 @@ static bool call_eq(const void *item, const void *key)
     return ((const struct link_call *)item)->id == *(const uint64_t *)key;
 }
 
-static void arm_deadlines(struct cluster_link *l)
+/* Moves the timer only to an earlier time.  If it then fires too early, on_deadline sets it
+ * again. */
+static void arm_deadline_timer(struct cluster_link *l)
 {
     usec_t at = heap_deadline(&l->deadlines);
     if (at == USEC_NEVER)
@@ -32,21 +34,23 @@ static void arm_deadlines(struct cluster_link *l)
         net_timer_set(l->conf.loop, &l->deadline_timer, at);
 }
 
-static void call_unlink(struct cluster_link *l, struct link_call *k)
+static void call_unlink(struct cluster_link *l, struct link_call *pending)
 {
-    must(map_del(&l->calls, hash_u64(k->id), k));
-    heap_del(&l->deadlines, &k->deadline);
-    if (k->conn != NULL)
-        k->conn->call_count--;
-    list_del(&k->link);
+    must(map_del(&l->calls, hash_u64(pending->id), pending));
+    heap_del(&l->deadlines, &pending->deadline);
+    if (pending->conn != NULL)
+        pending->conn->call_count--;
+    list_del(&pending->link);
 }
 
-void cluster_call_end(struct cluster_link *l, struct link_call *k, int outcome, struct str reply)
+/* Frees the call, then runs its callback. */
+void cluster_call_end(struct cluster_link *l, struct link_call *pending, int outcome,
+                      struct str reply)
 {
-    cluster_link_reply_cb *cb = k->cb;
-    void *arg = k->arg;
-    call_unlink(l, k);
-    mem_free(k);
+    cluster_link_reply_cb *cb = pending->cb;
+    void *arg = pending->arg;
+    call_unlink(l, pending);
+    mem_free(pending);
     cb(arg, outcome, reply);
 }
 
@@ -56,11 +60,11 @@ static void on_deadline(void *arg, usec_t now)
     while (heap_deadline(&l->deadlines) <= now)
         cluster_call_end(l, container_of(heap_top(&l->deadlines), struct link_call, deadline),
                          CLUSTER_LINK_E_TIMEOUT, STR(""));
-    arm_deadlines(l);
+    arm_deadline_timer(l);
 }
 
-static void echo(void *arg, struct cluster_request *rq, const struct cluster_from *from,
-                 struct str payload)
+static void on_echo_request(void *arg, struct cluster_request *rq, const struct cluster_from *from,
+                            struct str payload)
 {
     (void)arg;
     (void)from;
@@ -81,13 +85,13 @@ struct cluster_link *cluster_link_new(const struct link_conf *c)
     list_init(&l->accepted);
     list_init(&l->failed);
     net_timer_init(&l->deadline_timer, on_deadline, l);
-    l->ids = c->epoch << 20;
+    l->last_id = c->epoch << 20;
     cluster_local_init(l);
-    cluster_link_serve(l, CLUSTER_SERVICE_ECHO, echo, l);
+    cluster_link_serve(l, CLUSTER_SERVICE_ECHO, on_echo_request, l);
     return l;
 }
 
-void cluster_link_siblings(struct cluster_link *l, struct cluster_link **all)
+void cluster_link_siblings_set(struct cluster_link *l, struct cluster_link **all)
 {
     l->sibling = all;
 }
@@ -123,19 +127,21 @@ struct cluster_link *cluster_link_free(struct cluster_link *l)
 
 /* --- sending --- */
 
-static uint32_t loop_of(uint32_t shard, uint32_t loops, uint32_t own)
+/* For CLUSTER_SHARD_ANY the index of our own loop is the shard, which spreads the connections. */
+static uint32_t peer_loop_of_shard(uint32_t shard, uint32_t loops, uint32_t own_loop)
 {
-    return loops == 0 ? 0 : (shard == CLUSTER_SHARD_ANY ? own : shard) % loops;
+    return loops == 0 ? 0 : (shard == CLUSTER_SHARD_ANY ? own_loop : shard) % loops;
 }
 
-/* Finds the connection for a call.  Returns 0 or an outcome.  *out is NULL when the connection has
- * just failed. */
-static int pick(struct cluster_link *l, const struct cluster_call *c, struct link_conn **out)
+/* Finds or opens the connection for a call.  Returns 0 or an outcome.  *out is NULL when connecting
+ * has just failed or must wait for the backoff. */
+static int conn_for_call(struct cluster_link *l, const struct cluster_call *c,
+                         struct link_conn **out)
 {
     struct link_peer p;
     if (!l->conf.find(l->conf.arg, &c->peer, &p))
         return CLUSTER_LINK_E_UNKNOWN;
-    uint32_t loop = loop_of(c->shard, p.loops, l->conf.index);
+    uint32_t loop = peer_loop_of_shard(c->shard, p.loops, l->conf.index);
     *out = cluster_conn_find(l, &c->peer, c->priority, loop);
     if (*out == NULL || (*out)->state == LINK_ST_DOWN)
         *out = cluster_conn_dial(l, &c->peer, &p, c->priority, loop);
@@ -148,16 +154,16 @@ static int pick(struct cluster_link *l, const struct cluster_call *c, struct lin
 static struct link_call *call_new(struct cluster_link *l, const struct cluster_call *c,
                                   cluster_link_reply_cb *cb, void *arg)
 {
-    struct link_call *k = mem_new(sizeof *k);
+    struct link_call *pending = mem_new(sizeof *pending);
     usec_t timeout = usec_min(c->timeout, LINK_TIMEOUT_MAX);
-    k->id = ++l->ids;
-    k->cb = cb;
-    k->arg = arg;
-    list_init(&k->link);
-    map_put(&l->calls, hash_u64(k->id), k);
-    heap_put(&l->deadlines, &k->deadline, net_loop_now(l->conf.loop) + timeout);
-    arm_deadlines(l);
-    return k;
+    pending->id = ++l->last_id;
+    pending->cb = cb;
+    pending->arg = arg;
+    list_init(&pending->link);
+    map_put(&l->calls, hash_u64(pending->id), pending);
+    heap_put(&l->deadlines, &pending->deadline, net_loop_now(l->conf.loop) + timeout);
+    arm_deadline_timer(l);
+    return pending;
 }
 
 static void check_call(const struct cluster_call *c)
@@ -167,7 +173,7 @@ static void check_call(const struct cluster_call *c)
     must(c->priority < CLUSTER_PRIORITY_COUNT);
 }
 
-static struct link_head head_of(const struct cluster_call *c, uint8_t type, uint64_t id)
+static struct link_head frame_head_of_call(const struct cluster_call *c, uint8_t type, uint64_t id)
 {
     return (struct link_head){
         .type = type,
@@ -190,35 +196,36 @@ int cluster_link_call(struct cluster_link *l, const struct cluster_call *c,
         return CLUSTER_LINK_E_OVERLOADED;
     }
     bool is_local = uuid_eq(&c->peer, &l->conf.self);
-    int r = is_local ? 0 : pick(l, c, &conn);
+    int r = is_local ? 0 : conn_for_call(l, c, &conn);
     if (r != 0)
         return r;
     if (conn != NULL && conn->call_count >= LINK_CALLS_MAX) {
         return CLUSTER_LINK_E_OVERLOADED;
     }
-    struct link_call *k = call_new(l, c, cb, arg);
+    struct link_call *pending = call_new(l, c, cb, arg);
     if (out_id != NULL)
-        *out_id = k->id;
+        *out_id = pending->id;
     if (is_local) {
-        r = cluster_local_send(l, c, k);
+        r = cluster_local_send(l, c, pending);
         if (r != 0) {
-            call_unlink(l, k);
-            mem_free(k);
+            call_unlink(l, pending);
+            mem_free(pending);
         }
         return r;
     }
     if (conn == NULL) {
-        cluster_call_fail_later(l, k);
+        cluster_call_fail_later(l, pending);
         return 0;
     }
-    k->conn = conn;
+    pending->conn = conn;
     conn->call_count++;
-    list_push_back(&conn->calls, &k->link);
-    struct link_head h = head_of(c, LINK_FRAME_CALL, k->id);
+    list_push_back(&conn->calls, &pending->link);
+    struct link_head h = frame_head_of_call(c, LINK_FRAME_CALL, pending->id);
     cluster_conn_put_call(conn, &h, c);
     return 0;
 }
 
+/* A cast to a peer that cannot be connected now is dropped, and still returns 0. */
 int cluster_link_cast(struct cluster_link *l, const struct cluster_call *c)
 {
     struct link_conn *conn = NULL;
@@ -227,10 +234,10 @@ int cluster_link_cast(struct cluster_link *l, const struct cluster_call *c)
         return CLUSTER_LINK_E_UNKNOWN;
     if (uuid_eq(&c->peer, &l->conf.self))
         return cluster_local_send(l, c, NULL);
-    int r = pick(l, c, &conn);
+    int r = conn_for_call(l, c, &conn);
     if (r != 0 || conn == NULL)
         return r;
-    struct link_head h = head_of(c, LINK_FRAME_CAST, 0);
+    struct link_head h = frame_head_of_call(c, LINK_FRAME_CAST, 0);
     cluster_conn_put_call(conn, &h, c);
     return 0;
 }
@@ -253,7 +260,7 @@ void cluster_link_serve_stream(struct cluster_link *l, uint16_t service,
     l->service[service].accept_arg = arg;
 }
 
-static struct cluster_from from_of(const struct link_conn *c, const struct link_head *h)
+static struct cluster_from request_origin(const struct link_conn *c, const struct link_head *h)
 {
     usec_t now = net_loop_now(c->l->conf.loop);
     return (struct cluster_from){
@@ -265,7 +272,7 @@ static struct cluster_from from_of(const struct link_conn *c, const struct link_
     };
 }
 
-static void refuse(struct link_conn *c, uint64_t id)
+static void send_refuse(struct link_conn *c, uint64_t id)
 {
     struct link_head h = {.type = LINK_FRAME_REFUSE, .id = id};
     cluster_conn_put(c, &h, STR(""));
@@ -274,14 +281,14 @@ static void refuse(struct link_conn *c, uint64_t id)
 /* Runs the handler for a call or a one-way message.  A one-way message has no request to answer. */
 static void on_call(struct link_conn *c, const struct link_head *h, struct str payload)
 {
-    const struct link_service *sv =
+    const struct link_service *service =
         h->service < CLUSTER_SERVICE_MAX ? &c->l->service[h->service] : NULL;
-    if (sv == NULL || sv->handler == NULL || c->request_count >= LINK_REQUESTS_MAX) {
+    if (service == NULL || service->handler == NULL || c->request_count >= LINK_REQUESTS_MAX) {
         if (h->type == LINK_FRAME_CALL)
-            refuse(c, h->id);
+            send_refuse(c, h->id);
         return;
     }
-    struct cluster_from from = from_of(c, h);
+    struct cluster_from from = request_origin(c, h);
     struct cluster_request *rq = NULL;
     if (h->type == LINK_FRAME_CALL) {
         rq = mem_new(sizeof *rq);
@@ -291,7 +298,7 @@ static void on_call(struct link_conn *c, const struct link_head *h, struct str p
         list_push_back(&c->requests, &rq->link);
         c->request_count++;
     }
-    sv->handler(sv->arg, rq, &from, payload);
+    service->handler(service->arg, rq, &from, payload);
 }
 
 /* Sends the reply to a call, to this process or to a peer.  The peer may have disconnected. */
@@ -322,7 +329,8 @@ void cluster_request_refuse(struct cluster_request *rq)
     request_end(rq, LINK_FRAME_REFUSE, STR(""));
 }
 
-void cluster_requests_forget(struct link_conn *c)
+/* The connection has ended.  Its requests stay valid until their handlers answer them. */
+void cluster_requests_detach(struct link_conn *c)
 {
     list_each(&c->requests, it)
     {
@@ -335,13 +343,14 @@ void cluster_requests_forget(struct link_conn *c)
 
 static void on_reply(struct link_conn *c, const struct link_head *h, struct str payload)
 {
-    struct link_call *k = map_find(&c->l->calls, hash_u64(h->id), call_eq, &h->id);
-    if (k == NULL || k->conn != c)
-        return; /* the call has timed out or was cancelled */
+    struct link_call *pending = map_find(&c->l->calls, hash_u64(h->id), call_eq, &h->id);
+    if (pending == NULL || pending->conn != c)
+        return; /* the call has already ended, or belongs to another connection */
     bool ok = h->type == LINK_FRAME_REPLY;
-    cluster_call_end(c->l, k, ok ? 0 : CLUSTER_LINK_E_NO_SERVICE, ok ? payload : STR(""));
+    cluster_call_end(c->l, pending, ok ? 0 : CLUSTER_LINK_E_NO_SERVICE, ok ? payload : STR(""));
 }
 
+/* Dispatches a frame that arrives after the handshake. */
 void cluster_link_on_frame(struct link_conn *c, const struct link_head *h, struct str payload)
 {
     switch ((enum link_frame)h->type) {

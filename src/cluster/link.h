@@ -68,8 +68,8 @@ struct cluster_call {
     uint32_t shard;
     usec_t timeout; /* relative to now; required for calls; at most 60 s */
     struct str payload;
-    struct str
-        more; /* sent behind payload as a part of it, so that the caller need not join them */
+    /* appended to payload, so that the caller need not join two buffers */
+    struct str more;
 };
 
 /* outcome 0: reply is valid during the callback.  Otherwise outcome is a cluster_link_outcome, and
@@ -123,13 +123,13 @@ struct cluster_stream_ops {
     void (*data)(void *arg, struct cluster_stream *s, struct str piece);
     /* The last call.
      *
-     * Writer: outcome 0 means that the reader has finished, and `word` is its final message.  s is
+     * Writer: outcome 0 means that the reader has finished and sent final_message.  s is
      * freed after the call, also for other outcomes.
      *
      * Reader: outcome 0 means that the writer has ended.  s then belongs to the reader until it
      * calls cluster_stream_finish or cluster_stream_abort, at once or later.  For other outcomes s
      * is freed. */
-    void (*closed)(void *arg, struct cluster_stream *s, int outcome, struct str word);
+    void (*closed)(void *arg, struct cluster_stream *s, int outcome, struct str final_message);
 };
 
 /* Bytes that a writer may send before the reader has consumed them.  The window is large enough to
@@ -154,7 +154,7 @@ void cluster_stream_end(struct cluster_stream *s);
 void cluster_stream_consume(struct cluster_stream *s, size_t n);
 
 /* Reader: sends the final message after the writer has ended, and frees s. */
-void cluster_stream_finish(struct cluster_stream *s, struct str word);
+void cluster_stream_finish(struct cluster_stream *s, struct str final_message);
 
 /* Frees s at once, on either side, without a call of closed().  The peer gets CANCELLED. */
 void cluster_stream_abort(struct cluster_stream *s);
@@ -167,7 +167,7 @@ typedef bool cluster_link_accept(void *arg, struct cluster_stream *s,
 void cluster_link_serve_stream(struct cluster_link *l, uint16_t service,
                                cluster_link_accept *accept, void *arg);
 
-/* Attempts to connect of one link, to all peers. */
+/* Counts the connection attempts of one link, to all peers. */
 struct cluster_link_stats {
     uint64_t connects, connects_failed;
 };

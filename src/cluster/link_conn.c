@@ -22,7 +22,7 @@
 
 #define PING_EVERY (2 * USEC_SEC)
 #define SILENCE_MAX (6 * USEC_SEC)
-#define DIAL_MAX (3 * USEC_SEC)
+#define CONNECT_TIMEOUT (3 * USEC_SEC)
 #define BACKOFF_MIN (100 * USEC_MSEC)
 #define BACKOFF_MAX (5 * USEC_SEC)
 #define WARN_EVERY (1 * USEC_SEC)
@@ -51,24 +51,28 @@ struct link_conn *cluster_conn_find(struct cluster_link *l, const struct uuid *p
     return map_find(&l->conns, conn_hash(peer, priority, loop), conn_eq, &k);
 }
 
-bool cluster_conn_is_full(const struct link_conn *c, size_t more)
+/* An empty queue is never full, so that a frame of any size can be sent. */
+bool cluster_conn_is_full(const struct link_conn *c, size_t extra_bytes)
 {
     size_t waiting = c->pending.n + (c->s != NULL ? net_stream_out_len(c->s) : 0);
-    return waiting > 0 && waiting + more > LINK_QUEUE_BYTES_MAX;
+    return waiting > 0 && waiting + extra_bytes > LINK_QUEUE_BYTES_MAX;
 }
 
 /* --- frames --- */
 
-static void put(struct link_conn *c, const struct link_head *h, struct str payload, struct str more)
+/* Appends a frame to the output.  Until the connection is UP, all frames except those of the
+ * handshake wait in c->pending.  A connection that is DOWN drops the frame. */
+static void put_frame(struct link_conn *c, const struct link_head *h, struct str payload,
+                      struct str payload_tail)
 {
-    size_t n = payload.n + more.n;
-    bool is_hello = h->type <= LINK_FRAME_BYE;
+    size_t n = payload.n + payload_tail.n;
+    bool is_handshake = h->type <= LINK_FRAME_BYE;
     if (c->state == LINK_ST_DOWN)
         return;
-    struct buf *b = c->state == LINK_ST_UP || is_hello ? net_stream_out(c->s) : &c->pending;
+    struct buf *b = c->state == LINK_ST_UP || is_handshake ? net_stream_out(c->s) : &c->pending;
     cluster_record_head_put(b, h, n);
     buf_put_str(b, payload);
-    buf_put_str(b, more);
+    buf_put_str(b, payload_tail);
     if (!c->is_dialer && !c->is_paused && net_stream_await_drained(c->s)) {
         c->is_paused = true; /* the peer does not read our replies: stop reading its requests */
         net_stream_pause(c->s);
@@ -77,15 +81,16 @@ static void put(struct link_conn *c, const struct link_head *h, struct str paylo
 
 void cluster_conn_put(struct link_conn *c, const struct link_head *h, struct str payload)
 {
-    put(c, h, payload, STR(""));
+    put_frame(c, h, payload, STR(""));
 }
 
 void cluster_conn_put_call(struct link_conn *c, const struct link_head *h,
                            const struct cluster_call *call)
 {
-    put(c, h, call->payload, call->more);
+    put_frame(c, h, call->payload, call->more);
 }
 
+/* type: LINK_FRAME_HELLO or LINK_FRAME_WELCOME, which have the same payload. */
 static void put_hello(struct link_conn *c, uint8_t type)
 {
     struct buf b = {0};
@@ -102,17 +107,17 @@ static void put_hello(struct link_conn *c, uint8_t type)
 }
 
 /* With TLS, the certificate of the peer must name its UUID. */
-static bool certified(const struct link_conn *c, const struct uuid *uuid)
+static bool is_certificate_for(const struct link_conn *c, const struct uuid *uuid)
 {
     struct net_stream_identity id;
-    char want[16 + UUID_TEXT] = "node:";
+    char expected_uri[16 + UUID_TEXT] = "node:";
     if (c->l->tls == NULL)
         return true;
-    uuid_format(uuid, want + 5);
-    return net_stream_identity(c->s, &id) && str_eq(id.san_uri, str_of(want));
+    uuid_format(uuid, expected_uri + 5);
+    return net_stream_identity(c->s, &id) && str_eq(id.san_uri, str_of(expected_uri));
 }
 
-/* Returns NULL when the peer is accepted, otherwise the reason as a text for both operators. */
+/* Returns NULL when the peer is accepted.  Otherwise returns the reason, which both nodes log. */
 static const char *hello_reject_reason(const struct link_conn *c, const struct cluster_hello *h)
 {
     if (h->version_min > LINK_VERSION || h->version_max < LINK_VERSION)
@@ -123,7 +128,7 @@ static const char *hello_reject_reason(const struct link_conn *c, const struct c
         return "another node uses this address";
     if (c->is_dialer && !uuid_eq(&h->uuid, &c->peer))
         return "another node answered";
-    if (!certified(c, &h->uuid))
+    if (!is_certificate_for(c, &h->uuid))
         return "the certificate belongs to another node";
     if (c->l->conf.refuses != NULL && c->l->conf.refuses(c->l->conf.arg, &h->uuid))
         return "the certificate of this node was revoked: run bilrost-setup leave, then join again";
@@ -137,7 +142,8 @@ static void close_with_reason(struct link_conn *c, const char *why)
     cluster_conn_end(c, why);
 }
 
-static void set_up(struct link_conn *c, const struct cluster_hello *h)
+/* Completes the handshake, and sends the frames that have waited for it. */
+static void set_state_up(struct link_conn *c, const struct cluster_hello *h)
 {
     c->peer = h->uuid;
     c->epoch = h->epoch;
@@ -153,7 +159,7 @@ static void set_up(struct link_conn *c, const struct cluster_hello *h)
 static void on_hello(struct link_conn *c, const struct link_head *head, struct str payload)
 {
     struct cluster_hello h;
-    uint8_t want = c->is_dialer ? LINK_FRAME_WELCOME : LINK_FRAME_HELLO;
+    uint8_t expected_type = c->is_dialer ? LINK_FRAME_WELCOME : LINK_FRAME_HELLO;
     if (head->type == LINK_FRAME_BYE) {
         char why[128];
         str_copy(why, sizeof why, payload);
@@ -162,7 +168,7 @@ static void on_hello(struct link_conn *c, const struct link_head *head, struct s
         cluster_conn_end(c, NULL);
         return;
     }
-    if (head->type != want || !cluster_record_hello_get(payload, &h)) {
+    if (head->type != expected_type || !cluster_record_hello_get(payload, &h)) {
         cluster_conn_end(c, "the peer does not use the link protocol");
         return;
     }
@@ -175,35 +181,38 @@ static void on_hello(struct link_conn *c, const struct link_head *head, struct s
         c->peer = h.uuid;
         put_hello(c, LINK_FRAME_WELCOME);
     }
-    set_up(c, &h);
+    set_state_up(c, &h);
 }
 
+/* Handles all complete frames and returns the number of bytes consumed.  Discards the rest of the
+ * input when a frame ends the connection. */
 static size_t on_read(void *arg, struct net_stream *s, const uint8_t *p, size_t n)
 {
     struct link_conn *c = arg;
-    size_t done = 0;
+    size_t consumed = 0;
     c->received_at = net_loop_now(c->l->conf.loop);
-    while (c->s == s && !c->is_ending && n - done >= LINK_HEAD_LEN) {
+    while (c->s == s && !c->is_ending && n - consumed >= LINK_HEAD_LEN) {
         struct link_head h;
-        cluster_record_head_get(p + done, &h);
+        cluster_record_head_get(p + consumed, &h);
         if (h.len > CLUSTER_PAYLOAD_MAX) {
             cluster_conn_end(c, "a frame exceeds the size limit");
             return n;
         }
-        if (n - done < LINK_HEAD_LEN + (size_t)h.len) {
+        if (n - consumed < LINK_HEAD_LEN + (size_t)h.len) {
             net_stream_want(s, LINK_HEAD_LEN + (size_t)h.len);
             break;
         }
-        struct str payload = str_view(p + done + LINK_HEAD_LEN, h.len);
-        done += LINK_HEAD_LEN + (size_t)h.len;
+        struct str payload = str_view(p + consumed + LINK_HEAD_LEN, h.len);
+        consumed += LINK_HEAD_LEN + (size_t)h.len;
         if (c->state == LINK_ST_UP)
             cluster_link_on_frame(c, &h, payload);
         else
             on_hello(c, &h, payload);
     }
-    return c->s == s && !c->is_ending ? done : n;
+    return c->s == s && !c->is_ending ? consumed : n;
 }
 
+/* The peer has read enough of our replies, so its requests are read again. */
 static void on_drained(void *arg, struct net_stream *s)
 {
     struct link_conn *c = arg;
@@ -215,6 +224,7 @@ static void on_drained(void *arg, struct net_stream *s)
 
 /* --- closing --- */
 
+/* Stops waiting for connect(), and closes the socket unless a stream has taken it over. */
 static void dial_stop(struct link_conn *c)
 {
     if (c->dial == NULL)
@@ -225,8 +235,8 @@ static void dial_stop(struct link_conn *c)
     c->fd = -1;
 }
 
-/* Ends all calls, requests and streams of a lost connection. */
-static void drop_everything(struct link_conn *c)
+/* Sets the state DOWN and ends all calls, requests and streams of the connection. */
+static void conn_reset(struct link_conn *c)
 {
     struct cluster_link *l = c->l;
     net_timer_del(l->conf.loop, &c->timer);
@@ -234,8 +244,8 @@ static void drop_everything(struct link_conn *c)
     c->state = LINK_ST_DOWN;
     c->is_paused = c->is_ending = false;
     buf_deinit(&c->pending);
-    cluster_requests_forget(c);
-    cluster_streams_break(c, CLUSTER_LINK_E_UNREACHABLE);
+    cluster_requests_detach(c);
+    cluster_streams_fail(c, CLUSTER_LINK_E_UNREACHABLE);
     /* only the current calls: a callback may start new ones */
     struct list lost;
     list_init(&lost);
@@ -246,6 +256,7 @@ static void drop_everything(struct link_conn *c)
                          STR(""));
 }
 
+/* Sets the earliest time of the next attempt to connect: exponential backoff with jitter. */
 static void back_off(struct link_conn *c)
 {
     struct rng *r = net_loop_rng(c->l->conf.loop);
@@ -253,16 +264,16 @@ static void back_off(struct link_conn *c)
     c->retry_at = net_loop_now(c->l->conf.loop) + rng_between(r, c->backoff / 2, c->backoff);
 }
 
-/* A connection that this node opened is kept, to connect again later.  Accepted connections are
- * freed. */
-static void ended(struct link_conn *c)
+/* An outgoing connection is kept for the next attempt, and its loss is reported to the owner of the
+ * link.  An accepted connection is freed. */
+static void on_conn_lost(struct link_conn *c)
 {
     struct cluster_link *l = c->l;
     bool was_dialer = c->is_dialer;
     struct uuid peer = c->peer;
     if (was_dialer) {
         back_off(c);
-        drop_everything(c);
+        conn_reset(c);
         if (!l->is_closing)
             l->conf.lost(l->conf.arg, &peer);
     } else {
@@ -274,12 +285,12 @@ static void dial_failed(struct link_conn *c)
 {
     dial_stop(c);
     c->l->stats.connects_failed++;
-    ended(c);
+    on_conn_lost(c);
 }
 
 /* Logs why a connection ended before it was up, for example because of a certificate. */
-static void tell_refused(const struct link_conn *c, const struct net_stream *s,
-                         enum net_stream_end why)
+static void log_handshake_failure(const struct link_conn *c, const struct net_stream *s,
+                                  enum net_stream_end why)
 {
     struct cluster_link *l = c->l;
     usec_t now = net_loop_now(l->conf.loop);
@@ -299,12 +310,12 @@ static void on_closed(void *arg, struct net_stream *s, enum net_stream_end why)
 {
     struct link_conn *c = arg;
     if (c->state == LINK_ST_CONNECTING && !c->is_ending && !c->l->is_closing)
-        tell_refused(c, s, why);
+        log_handshake_failure(c, s, why);
     c->s = NULL;
-    ended(c);
+    on_conn_lost(c);
 }
 
-/* Closes a connection.  The remaining output is still written. */
+/* Closes a connection.  The remaining output is still written.  why is logged unless it is NULL. */
 void cluster_conn_end(struct link_conn *c, const char *why)
 {
     char peer[UUID_TEXT];
@@ -330,7 +341,7 @@ void cluster_conn_free(struct link_conn *c)
     if (c->s != NULL)
         net_stream_forget(c->s);
     dial_stop(c);
-    drop_everything(c);
+    conn_reset(c);
     must(c->s == NULL && c->dial == NULL);
     map_deinit(&c->streams);
     mem_free(c);
@@ -345,21 +356,21 @@ bool cluster_link_is_refused(const struct cluster_link *l, const struct uuid *pe
     return false;
 }
 
-void cluster_link_down(struct cluster_link *l, const struct uuid *peer)
+void cluster_link_disconnect(struct cluster_link *l, const struct uuid *peer)
 {
-    struct list gone; /* only the current connections: callbacks may open new ones */
-    list_init(&gone);
+    struct list outgoing; /* only the current connections: callbacks may open new ones */
+    list_init(&outgoing);
     size_t at = 0;
     for (struct link_conn *c; (c = map_next(&l->conns, &at)) != NULL;)
         if (uuid_eq(&c->peer, peer))
-            list_push_back(&gone, &c->link);
-    list_each(&gone, it)
+            list_push_back(&outgoing, &c->link);
+    list_each(&outgoing, it)
     {
         struct link_conn *c = container_of(it, struct link_conn, link);
         (void)map_del(&l->conns, conn_hash(&c->peer, c->priority, c->loop), c);
     }
-    while (!list_empty(&gone))
-        cluster_conn_free(container_of(gone.next, struct link_conn, link));
+    while (!list_empty(&outgoing))
+        cluster_conn_free(container_of(outgoing.next, struct link_conn, link));
     list_each(&l->accepted, it)
     {
         struct link_conn *c = container_of(it, struct link_conn, link);
@@ -370,7 +381,9 @@ void cluster_link_down(struct cluster_link *l, const struct uuid *peer)
 
 /* --- keepalive --- */
 
-static void on_timer(void *arg, usec_t now)
+/* Ends a connection that does not connect or is silent for too long.  The side that connected also
+ * sends a PING. */
+static void on_keepalive_timer(void *arg, usec_t now)
 {
     struct link_conn *c = arg;
     if (c->dial != NULL) { /* the connect takes too long */
@@ -403,16 +416,16 @@ static struct link_conn *conn_new(struct cluster_link *l, enum cluster_priority 
     list_init(&c->calls);
     list_init(&c->requests);
     list_init(&c->link);
-    net_timer_init(&c->timer, on_timer, c);
+    net_timer_init(&c->timer, on_keepalive_timer, c);
     return c;
 }
 
-static void begin(struct link_conn *c, usec_t first)
+static void set_state_connecting(struct link_conn *c, usec_t timer_delay)
 {
     usec_t now = net_loop_now(c->l->conf.loop);
     c->state = LINK_ST_CONNECTING;
     c->received_at = now;
-    net_timer_set(c->l->conf.loop, &c->timer, now + first);
+    net_timer_set(c->l->conf.loop, &c->timer, now + timer_delay);
 }
 
 static struct net_stream_conf stream_conf(struct link_conn *c, struct net_tls *tls,
@@ -424,31 +437,31 @@ static struct net_stream_conf stream_conf(struct link_conn *c, struct net_tls *t
         .limits = &c->l->limits,
         .tls = tls,
         .tls_name = tls_name,
-        .connect_usec_max = DIAL_MAX,
+        .connect_usec_max = CONNECT_TIMEOUT,
     };
 }
 
 /* The socket is connected or has failed.  Sends the preface without encryption, then creates the
  * stream. */
-static void on_dialled(void *arg, unsigned events)
+static void on_connect_done(void *arg, unsigned events)
 {
     struct link_conn *c = arg;
     char name[UUID_TEXT];
     int fd = c->fd, err = 0;
     socklen_t len = sizeof err;
     (void)events;
-    uint8_t p[LINK_PREFACE_LEN] = {'B',
-                                   'L',
-                                   'N',
-                                   'K',
-                                   LINK_VERSION,
-                                   (uint8_t)c->priority,
-                                   (uint8_t)(c->loop >> 8),
-                                   (uint8_t)c->loop};
+    uint8_t preface[LINK_PREFACE_LEN] = {'B',
+                                         'L',
+                                         'N',
+                                         'K',
+                                         LINK_VERSION,
+                                         (uint8_t)c->priority,
+                                         (uint8_t)(c->loop >> 8),
+                                         (uint8_t)c->loop};
     int r = getsockopt(fd, SOL_SOCKET, SO_ERROR, &err, &len);
     c->is_refused = r == 0 && err == ECONNREFUSED;
     if (r < 0 || err != 0 ||
-        send(fd, p, sizeof p, MSG_NOSIGNAL) != (ssize_t)sizeof p) {
+        send(fd, preface, sizeof preface, MSG_NOSIGNAL) != (ssize_t)sizeof preface) {
         dial_failed(c);
         return;
     }
@@ -458,13 +471,14 @@ static void on_dialled(void *arg, unsigned events)
     struct net_stream_conf conf = stream_conf(c, c->l->tls, name);
     if (net_stream_adopt(c->l->conf.loop, fd, &conf, &c->s) != 0) {
         c->s = NULL;
-        ended(c);
+        on_conn_lost(c);
         return;
     }
-    begin(c, PING_EVERY);
+    set_state_connecting(c, PING_EVERY);
     put_hello(c, LINK_FRAME_HELLO);
 }
 
+/* Starts a non-blocking connect.  Returns the socket or -errno. */
 static int dial_socket(const struct net_address *to)
 {
     int one = 1;
@@ -503,8 +517,8 @@ struct link_conn *cluster_conn_dial(struct cluster_link *l, const struct uuid *p
         back_off(c);
         return NULL;
     }
-    c->dial = net_watch_new(l->conf.loop, c->fd, NET_WATCH_WRITE, on_dialled, c);
-    begin(c, DIAL_MAX);
+    c->dial = net_watch_new(l->conf.loop, c->fd, NET_WATCH_WRITE, on_connect_done, c);
+    set_state_connecting(c, CONNECT_TIMEOUT);
     return c;
 }
 
@@ -519,5 +533,5 @@ void cluster_link_adopt(struct cluster_link *l, int fd, enum cluster_priority pr
         return;
     }
     list_push_back(&l->accepted, &c->link);
-    begin(c, PING_EVERY);
+    set_state_connecting(c, PING_EVERY);
 }

@@ -7,17 +7,18 @@
 #include "base/mem.h"
 #include "cluster/link_priv.h"
 
-#define HOPS_MAX 65536 /* messages on their way to one loop */
+#define LOCAL_MESSAGES_MAX 65536 /* messages on their way to one loop */
 
-static void run_hop(struct link_hop *p);
+static void message_deliver(struct link_local_message *m);
 
-static void take_hop(void *arg, struct net_mailbox_item *item)
+static void on_mailbox_item(void *arg, struct net_mailbox_item *item)
 {
     (void)arg;
-    run_hop(container_of(item, struct link_hop, item));
+    message_deliver(container_of(item, struct link_local_message, item));
 }
 
-static void run_failed(struct cluster_link *l)
+/* Ends the calls of cluster_call_fail_later.  Their callbacks may add new ones, which must wait. */
+static void end_failed_calls(struct cluster_link *l)
 {
     struct list failed;
     list_init(&failed);
@@ -28,86 +29,90 @@ static void run_failed(struct cluster_link *l)
                          STR(""));
 }
 
-/* Runs the calls and replies within this loop.  Those that are added meanwhile wait for the next
- * turn. */
-static void run_hops(void *arg)
+/* Delivers the messages that this loop has sent to itself.  Messages that are added meanwhile wait
+ * for the next turn. */
+static void deliver_queued(void *arg)
 {
     struct cluster_link *l = arg;
     struct list todo;
     list_init(&todo);
-    for (struct list *it; (it = list_pop_front(&l->hops)) != NULL;)
+    for (struct list *it; (it = list_pop_front(&l->local_messages)) != NULL;)
         list_push_back(&todo, it);
     for (struct list *it; (it = list_pop_front(&todo)) != NULL;) {
-        l->hop_count--;
-        run_hop(container_of(it, struct link_hop, link));
+        l->local_count--;
+        message_deliver(container_of(it, struct link_local_message, link));
     }
-    run_failed(l);
+    end_failed_calls(l);
 }
 
 void cluster_local_init(struct cluster_link *l)
 {
-    list_init(&l->hops);
-    net_defer_init(&l->hop_defer, run_hops, l);
-    l->box = net_mailbox_new(l->conf.loop, HOPS_MAX, take_hop, l);
+    list_init(&l->local_messages);
+    net_defer_init(&l->local_defer, deliver_queued, l);
+    l->mailbox = net_mailbox_new(l->conf.loop, LOCAL_MESSAGES_MAX, on_mailbox_item, l);
 }
 
 void cluster_local_deinit(struct cluster_link *l)
 {
-    net_defer_del(&l->hop_defer);
-    for (struct list *it; (it = list_pop_front(&l->hops)) != NULL;)
-        mem_free(container_of(it, struct link_hop, link));
-    l->box = net_mailbox_free(l->box);
+    net_defer_del(&l->local_defer);
+    for (struct list *it; (it = list_pop_front(&l->local_messages)) != NULL;)
+        mem_free(container_of(it, struct link_local_message, link));
+    l->mailbox = net_mailbox_free(l->mailbox);
 }
 
-void cluster_call_fail_later(struct cluster_link *l, struct link_call *k)
+void cluster_call_fail_later(struct cluster_link *l, struct link_call *pending)
 {
-    list_push_back(&l->failed, &k->link);
-    net_loop_defer(l->conf.loop, &l->hop_defer);
+    list_push_back(&l->failed, &pending->link);
+    net_loop_defer(l->conf.loop, &l->local_defer);
 }
 
-static struct link_hop *hop_new(struct cluster_link *from, struct cluster_link *to,
-                                struct str payload, struct str more)
+static struct link_local_message *message_new(struct cluster_link *from, struct cluster_link *to,
+                                              struct str payload, struct str payload_tail)
 {
-    size_t n = payload.n + more.n;
-    struct link_hop *p = mem_alloc(sizeof *p + n);
-    *p = (struct link_hop){.from = from, .to = to, .n = n};
+    size_t n = payload.n + payload_tail.n;
+    struct link_local_message *m = mem_alloc(sizeof *m + n);
+    *m = (struct link_local_message){.from = from, .to = to, .n = n};
     if (payload.n > 0)
-        memcpy(p->bytes, payload.p, payload.n);
-    if (more.n > 0)
-        memcpy(p->bytes + payload.n, more.p, more.n);
-    return p;
+        memcpy(m->bytes, payload.p, payload.n);
+    if (payload_tail.n > 0)
+        memcpy(m->bytes + payload.n, payload_tail.p, payload_tail.n);
+    return m;
 }
 
-/* Sends a call or reply to a loop of this process. */
-static int hop_send(struct link_hop *p)
+/* Queues a request or reply for a loop of this process.  After OVERLOADED the caller still owns
+ * it. */
+static int message_send(struct link_local_message *m)
 {
-    struct cluster_link *to = p->to, *from = p->from;
+    struct cluster_link *to = m->to, *from = m->from;
     if (to == from) {
-        if (to->hop_count >= HOPS_MAX && !p->is_reply)
+        if (to->local_count >= LOCAL_MESSAGES_MAX && !m->is_reply)
             return CLUSTER_LINK_E_OVERLOADED;
-        to->hop_count++;
-        list_push_back(&to->hops, &p->link);
-        net_loop_defer(to->conf.loop, &to->hop_defer);
+        to->local_count++;
+        list_push_back(&to->local_messages, &m->link);
+        net_loop_defer(to->conf.loop, &to->local_defer);
         return 0;
     }
-    return net_mailbox_push(to->box, from->conf.loop, &p->item) == 0 ? 0
-                                                                     : CLUSTER_LINK_E_OVERLOADED;
+    return net_mailbox_push(to->mailbox, from->conf.loop, &m->item) == 0
+               ? 0
+               : CLUSTER_LINK_E_OVERLOADED;
 }
 
-int cluster_local_send(struct cluster_link *l, const struct cluster_call *c, struct link_call *k)
+/* Sends a call to the loop of this node that its shard selects.  pending is NULL for a cast. */
+int cluster_local_send(struct cluster_link *l, const struct cluster_call *c,
+                       struct link_call *pending)
 {
     uint32_t loop = c->shard == CLUSTER_SHARD_ANY ? l->conf.index : c->shard % l->conf.count;
     struct cluster_link *to = l->sibling != NULL ? l->sibling[loop] : l;
-    struct link_hop *p = hop_new(l, to, c->payload, c->more);
-    p->is_cast = k == NULL;
-    p->id = k != NULL ? k->id : 0;
-    p->service = c->service;
-    p->priority = c->priority;
-    p->shard = c->shard;
-    p->deadline = k != NULL ? k->deadline.at : USEC_NEVER;
-    int r = hop_send(p);
+    struct link_local_message *m = message_new(l, to, c->payload, c->more);
+    m->is_cast = pending == NULL;
+    m->id = pending != NULL ? pending->id : 0;
+    m->service = c->service;
+    m->priority = c->priority;
+    m->shard = c->shard;
+    m->deadline = pending != NULL ? pending->deadline.at : USEC_NEVER;
+    int r = message_send(m);
     if (r != 0) {
-        mem_free(p);
+        mem_free(m);
     }
     return r;
 }
@@ -117,57 +122,61 @@ static bool call_eq(const void *item, const void *key)
     return ((const struct link_call *)item)->id == *(const uint64_t *)key;
 }
 
-static void run_request(struct link_hop *p)
+/* Passes a request to the handler of its service.  Without a handler, a call is refused. */
+static void call_handler(struct link_local_message *m)
 {
-    struct cluster_link *l = p->to;
-    const struct link_service *sv = &l->service[p->service];
+    struct cluster_link *l = m->to;
+    const struct link_service *service = &l->service[m->service];
     struct cluster_from from = {
         .peer = l->conf.self,
         .epoch = l->conf.epoch,
-        .priority = p->priority,
-        .shard = p->shard,
-        .deadline = p->deadline,
+        .priority = m->priority,
+        .shard = m->shard,
+        .deadline = m->deadline,
     };
     struct cluster_request *rq = NULL;
-    if (!p->is_cast) {
+    if (!m->is_cast) {
         rq = mem_new(sizeof *rq);
         list_init(&rq->link);
         rq->l = l;
-        rq->from = p->from;
-        rq->id = p->id;
+        rq->from = m->from;
+        rq->id = m->id;
     }
-    if (sv->handler != NULL)
-        sv->handler(sv->arg, rq, &from, str_view(p->bytes, p->n));
+    if (service->handler != NULL)
+        service->handler(service->arg, rq, &from, str_view(m->bytes, m->n));
     else if (rq != NULL)
         cluster_request_refuse(rq);
 }
 
-static void run_hop(struct link_hop *p)
+/* Runs on the receiving loop and frees the message.  A reply whose call has timed out is
+ * dropped. */
+static void message_deliver(struct link_local_message *m)
 {
-    if (p->is_reply) {
-        struct link_call *k = map_find(&p->to->calls, hash_u64(p->id), call_eq, &p->id);
-        if (k != NULL)
-            cluster_call_end(p->to, k, p->outcome, str_view(p->bytes, p->n));
+    if (m->is_reply) {
+        struct link_call *pending = map_find(&m->to->calls, hash_u64(m->id), call_eq, &m->id);
+        if (pending != NULL)
+            cluster_call_end(m->to, pending, m->outcome, str_view(m->bytes, m->n));
     } else {
-        run_request(p);
+        call_handler(m);
     }
-    mem_free(p);
+    mem_free(m);
 }
 
-static void late_reply(struct net_loop *here, struct net_message *message)
+/* Receives a reply that did not fit into the mailbox. */
+static void on_overflow_reply(struct net_loop *here, struct net_message *message)
 {
     (void)here;
-    run_hop(container_of(message, struct link_hop, item.message));
+    message_deliver(container_of(message, struct link_local_message, item.message));
 }
 
 void cluster_local_reply(struct cluster_request *rq, int outcome, struct str payload)
 {
-    struct link_hop *p = hop_new(rq->l, rq->from, payload, STR(""));
-    p->is_reply = true;
-    p->id = rq->id;
-    p->outcome = outcome;
+    struct link_local_message *m = message_new(rq->l, rq->from, payload, STR(""));
+    m->is_reply = true;
+    m->id = rq->id;
+    m->outcome = outcome;
     /* the number of open calls limits the replies, so no reply may be dropped */
-    if (hop_send(p) != 0)
-        net_loop_post(rq->l->conf.loop, rq->from->conf.loop, &p->item.message, late_reply);
+    if (message_send(m) != 0)
+        net_loop_post(rq->l->conf.loop, rq->from->conf.loop, &m->item.message, on_overflow_reply);
     mem_free(rq);
 }

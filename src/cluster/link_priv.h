@@ -46,6 +46,7 @@ struct link_head {
     uint8_t type;
     uint16_t service;
     uint64_t id;
+    /* frames of an open stream reuse it: the credit in ACCEPT and CREDIT, the outcome in ABORT */
     uint32_t shard;
     uint32_t timeout_ms;
 };
@@ -81,8 +82,8 @@ struct link_conn {
     struct net_watch *dial; /* waits until the socket is connected */
     int fd;                 /* valid while `dial` is set */
     enum link_state state;
-    bool is_dialer;
-    bool is_paused;
+    bool is_dialer;  /* this node opened the connection */
+    bool is_paused;  /* not read until the peer has read our replies */
     bool is_ending;  /* no more input; on_closed will follow */
     bool is_refused; /* the last attempt to connect was refused */
     enum cluster_priority priority;
@@ -94,12 +95,14 @@ struct link_conn {
     size_t call_count;
     struct list requests; /* accepted: requests of the peer */
     size_t request_count;
-    struct map streams;
-    usec_t received_at, retry_at, backoff;
+    struct map streams;       /* struct cluster_stream by id */
+    usec_t received_at;       /* when the last bytes arrived */
+    usec_t retry_at, backoff; /* outgoing: earliest next attempt to connect, and its delay */
     struct net_timer timer; /* keepalive */
     struct list link;       /* accepted: link in l->accepted */
 };
 
+/* A call of this link that waits for its reply. */
 struct link_call {
     uint64_t id;
     struct heap_node deadline;
@@ -109,6 +112,7 @@ struct link_call {
     void *arg;
 };
 
+/* A received call that its handler has not answered yet. */
 struct cluster_request {
     struct list link;
     /* NULL: the connection has ended, or the request is from this node */
@@ -122,7 +126,10 @@ struct cluster_stream {
     struct link_conn *conn;
     struct cluster_link *l;
     uint64_t id;
-    bool is_writer, is_accepted, is_ended, in_callback, is_dead;
+    bool is_writer, is_accepted;
+    bool is_ended;    /* the writer has sent END */
+    bool in_callback; /* a callback is running, so the stream must not be freed */
+    bool is_released; /* its user has called finish or abort */
     const struct cluster_stream_ops *ops;
     void *arg;
     size_t credit;   /* writer: bytes it may send; reader: bytes that the writer may still send */
@@ -132,18 +139,18 @@ struct cluster_stream {
 };
 
 /* A request or reply within this node. */
-struct link_hop {
+struct link_local_message {
     struct net_mailbox_item item; /* used between two loops */
     struct list link;             /* used within one loop */
     struct cluster_link *to, *from;
     bool is_reply, is_cast;
-    int outcome;
+    int outcome; /* of a reply */
     uint64_t id;
     uint16_t service;
     enum cluster_priority priority;
     uint32_t shard;
     usec_t deadline;
-    size_t n;
+    size_t n; /* length of the payload in bytes[] */
     char bytes[];
 };
 
@@ -157,20 +164,20 @@ struct cluster_link {
     struct link_conf conf;
     struct net_tls *tls;
     struct net_stream_limits limits;
-    /* the links of all loops of this node; set by cluster_link_siblings */
+    /* the links of all loops of this node; set by cluster_link_siblings_set */
     struct cluster_link **sibling;
-    struct net_mailbox *box; /* messages from other loops of this node */
+    struct net_mailbox *mailbox; /* messages from other loops of this node */
     struct link_service service[CLUSTER_SERVICE_MAX];
     struct map conns; /* outgoing connections, by (peer, priority, loop) */
     struct list accepted;
     struct map calls; /* by id */
     struct heap deadlines;
     struct net_timer deadline_timer;
-    struct list hops; /* messages of this loop to itself, in order */
-    size_t hop_count;
+    struct list local_messages; /* messages of this loop to itself, in order */
+    size_t local_count;
     struct list failed; /* calls that failed before they were sent; reported in the next turn */
-    struct net_defer hop_defer;
-    uint64_t ids;
+    struct net_defer local_defer; /* delivers the local messages and reports the failed calls */
+    uint64_t last_id;             /* of a call or stream */
     bool is_closing;
     usec_t warn_at; /* earliest time for another log line about a failed connection */
     struct cluster_link_stats stats;
@@ -184,7 +191,7 @@ void cluster_link_stop(struct cluster_link *l);
 
 /* Sets the links of all loops of this node.  Call it before any link is used.  The array must live
  * longer than the links. */
-void cluster_link_siblings(struct cluster_link *l, struct cluster_link **all);
+void cluster_link_siblings_set(struct cluster_link *l, struct cluster_link **all);
 
 /* Takes over the socket of an accepted connection. */
 void cluster_link_adopt(struct cluster_link *l, int fd, enum cluster_priority priority,
@@ -192,7 +199,7 @@ void cluster_link_adopt(struct cluster_link *l, int fd, enum cluster_priority pr
 
 /* The peer is dead, revoked or has restarted: ends its connections and fails their calls at
  * once. */
-void cluster_link_down(struct cluster_link *l, const struct uuid *peer);
+void cluster_link_disconnect(struct cluster_link *l, const struct uuid *peer);
 
 /* link_conn.c */
 struct link_conn *cluster_conn_find(struct cluster_link *l, const struct uuid *peer,
@@ -201,7 +208,7 @@ struct link_conn *cluster_conn_find(struct cluster_link *l, const struct uuid *p
 struct link_conn *cluster_conn_dial(struct cluster_link *l, const struct uuid *peer,
                                     const struct link_peer *p, enum cluster_priority priority,
                                     uint32_t loop);
-bool cluster_conn_is_full(const struct link_conn *c, size_t more);
+bool cluster_conn_is_full(const struct link_conn *c, size_t extra_bytes);
 void cluster_conn_put(struct link_conn *c, const struct link_head *h, struct str payload);
 void cluster_conn_put_call(struct link_conn *c, const struct link_head *h,
                            const struct cluster_call *call);
@@ -211,7 +218,7 @@ void cluster_conn_end(struct link_conn *c, const char *why);
 /* link.c */
 void cluster_link_on_frame(struct link_conn *c, const struct link_head *h, struct str payload);
 void cluster_call_end(struct cluster_link *l, struct link_call *k, int outcome, struct str reply);
-void cluster_requests_forget(struct link_conn *c);
+void cluster_requests_detach(struct link_conn *c);
 /* Ends the call with UNREACHABLE after the callbacks of this turn. */
 void cluster_call_fail_later(struct cluster_link *l, struct link_call *k);
 
@@ -223,4 +230,4 @@ void cluster_local_deinit(struct cluster_link *l);
 
 /* link_stream.c */
 void cluster_stream_on_frame(struct link_conn *c, const struct link_head *h, struct str payload);
-void cluster_streams_break(struct link_conn *c, int outcome);
+void cluster_streams_fail(struct link_conn *c, int outcome);

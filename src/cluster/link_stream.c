@@ -13,7 +13,7 @@
 #include "base/mem.h"
 #include "cluster/link_priv.h"
 
-/* the most that writers of older versions accept in ACCEPT */
+/* the largest credit that writers of older versions accept in ACCEPT; a CREDIT adds the rest */
 #define CREDIT_FIRST ((size_t)256 << 10)
 #define CREDIT_STEP (CREDIT_FIRST / 4) /* grant credit in steps of this size */
 
@@ -22,21 +22,22 @@ static bool stream_eq(const void *item, const void *key)
     return ((const struct cluster_stream *)item)->id == *(const uint64_t *)key;
 }
 
-static struct cluster_stream *find(const struct link_conn *c, uint64_t id)
+static struct cluster_stream *stream_find(const struct link_conn *c, uint64_t id)
 {
     return map_find(&c->streams, hash_u64(id), stream_eq, &id);
 }
 
-static void send_frame(struct cluster_stream *s, uint8_t type, uint32_t n, struct str payload)
+/* Sends a frame of this stream.  The credit of ACCEPT and CREDIT travels in the field `shard`. */
+static void send_frame(struct cluster_stream *s, uint8_t type, uint32_t credit, struct str payload)
 {
     if (s->conn == NULL)
         return; /* the connection of a stream that has ended is gone */
-    struct link_head h = {.type = type, .id = s->id, .shard = n};
+    struct link_head h = {.type = type, .id = s->id, .shard = credit};
     cluster_conn_put(s->conn, &h, payload);
 }
 
 /* Removes the stream from its connection. */
-static void detach(struct cluster_stream *s)
+static void stream_detach(struct cluster_stream *s)
 {
     if (s->conn == NULL)
         return;
@@ -45,30 +46,32 @@ static void detach(struct cluster_stream *s)
     s->conn = NULL;
 }
 
-static void drop(struct cluster_stream *s)
+static void stream_free(struct cluster_stream *s)
 {
-    detach(s);
+    stream_detach(s);
     mem_free(s);
 }
 
-static void end(struct cluster_stream *s, int outcome, struct str word)
+/* The peer, a timeout or a lost connection has ended the stream: calls closed() and frees it. */
+static void stream_close(struct cluster_stream *s, int outcome, struct str final_message)
 {
     const struct cluster_stream_ops *ops = s->ops;
     void *arg = s->arg;
-    detach(s);
-    if (!s->is_writer && s->is_ended && !s->is_dead)
+    stream_detach(s);
+    if (!s->is_writer && s->is_ended && !s->is_released)
         return; /* the reader keeps the stream until it calls finish or abort */
     if (ops != NULL)
-        ops->closed(arg, s, outcome, word);
+        ops->closed(arg, s, outcome, final_message);
     mem_free(s);
 }
 
-static void on_silence(void *arg, usec_t now)
+/* Aborts the stream when the peer was silent for too long; otherwise sets the timer again. */
+static void on_idle_timer(void *arg, usec_t now)
 {
     struct cluster_stream *s = arg;
     if (now - s->received_at >= s->silence_max) {
         send_frame(s, LINK_FRAME_ABORT, 0, STR(""));
-        end(s, CLUSTER_LINK_E_TIMEOUT, STR(""));
+        stream_close(s, CLUSTER_LINK_E_TIMEOUT, STR(""));
         return;
     }
     net_timer_set(s->l->conf.loop, &s->timer, s->received_at + s->silence_max);
@@ -86,7 +89,7 @@ static struct cluster_stream *stream_new(struct link_conn *c, uint64_t id, bool 
     s->silence_max = silence_max > 0 ? usec_min(silence_max, LINK_TIMEOUT_MAX) : LINK_TIMEOUT_MAX;
     s->received_at = now;
     map_put(&c->streams, hash_u64(id), s);
-    net_timer_init(&s->timer, on_silence, s);
+    net_timer_init(&s->timer, on_idle_timer, s);
     net_timer_set(c->l->conf.loop, &s->timer, now + s->silence_max);
     return s;
 }
@@ -112,7 +115,7 @@ struct cluster_stream *cluster_stream_open(struct cluster_link *l, const struct 
     if (conn->streams.count >= LINK_STREAMS_MAX ||
         cluster_conn_is_full(conn, c->payload.n + c->more.n))
         return NULL;
-    struct cluster_stream *s = stream_new(conn, ++l->ids, true, c->timeout);
+    struct cluster_stream *s = stream_new(conn, ++l->last_id, true, c->timeout);
     s->ops = ops;
     s->arg = arg;
     struct link_head h = {
@@ -149,6 +152,7 @@ void cluster_stream_end(struct cluster_stream *s)
     send_frame(s, LINK_FRAME_END, 0, STR(""));
 }
 
+/* Collects small amounts, so that not every piece causes a CREDIT frame. */
 void cluster_stream_consume(struct cluster_stream *s, size_t n)
 {
     must(!s->is_writer);
@@ -160,43 +164,44 @@ void cluster_stream_consume(struct cluster_stream *s, size_t n)
     s->consumed = 0;
 }
 
-/* Makes the stream invalid.  Frees it at once, or after the callback that is running. */
-static void leave(struct cluster_stream *s, uint8_t type, struct str word)
+/* Sends the last frame, FINISH or ABORT.  Frees the stream at once, or after the callback that is
+ * running. */
+static void stream_release(struct cluster_stream *s, uint8_t type, struct str final_message)
 {
-    send_frame(s, type, 0, word);
+    send_frame(s, type, 0, final_message);
     s->ops = NULL;
-    s->is_dead = true;
+    s->is_released = true;
     if (!s->in_callback)
-        drop(s);
+        stream_free(s);
 }
 
-void cluster_stream_finish(struct cluster_stream *s, struct str word)
+void cluster_stream_finish(struct cluster_stream *s, struct str final_message)
 {
     must(!s->is_writer);
-    leave(s, LINK_FRAME_FINISH, word);
+    stream_release(s, LINK_FRAME_FINISH, final_message);
 }
 
 void cluster_stream_abort(struct cluster_stream *s)
 {
-    leave(s, LINK_FRAME_ABORT, STR(""));
+    stream_release(s, LINK_FRAME_ABORT, STR(""));
 }
 
 /* --- frames --- */
 
-static void refuse(struct link_conn *c, uint64_t id)
+static void send_refusal(struct link_conn *c, uint64_t id)
 {
     struct link_head h = {.type = LINK_FRAME_ABORT, .id = id, .shard = CLUSTER_LINK_E_NO_SERVICE};
     cluster_conn_put(c, &h, STR(""));
 }
 
 /* A peer opens a stream.  The service decides whether to accept it. */
-static void on_open(struct link_conn *c, const struct link_head *h, struct str first)
+static void on_open(struct link_conn *c, const struct link_head *h, struct str first_message)
 {
-    const struct link_service *sv =
+    const struct link_service *service =
         h->service < CLUSTER_SERVICE_MAX ? &c->l->service[h->service] : NULL;
-    if (c->is_dialer || sv == NULL || sv->accept == NULL || c->streams.count >= LINK_STREAMS_MAX ||
-        find(c, h->id) != NULL) {
-        refuse(c, h->id);
+    if (c->is_dialer || service == NULL || service->accept == NULL ||
+        c->streams.count >= LINK_STREAMS_MAX || stream_find(c, h->id) != NULL) {
+        send_refusal(c, h->id);
         return;
     }
     struct cluster_from from = {
@@ -208,12 +213,12 @@ static void on_open(struct link_conn *c, const struct link_head *h, struct str f
     };
     struct cluster_stream *s = stream_new(c, h->id, false, h->timeout_ms * USEC_MSEC);
     s->in_callback = true;
-    bool ok = sv->accept(sv->accept_arg, s, &from, first, &s->ops, &s->arg);
+    bool ok = service->accept(service->accept_arg, s, &from, first_message, &s->ops, &s->arg);
     s->in_callback = false;
-    if (s->is_dead || !ok) {
-        if (!s->is_dead)
-            refuse(c, s->id);
-        drop(s);
+    if (s->is_released || !ok) {
+        if (!s->is_released)
+            send_refusal(c, s->id);
+        stream_free(s);
         return;
     }
     s->credit = CLUSTER_STREAM_WINDOW;
@@ -236,15 +241,15 @@ static void on_data(struct cluster_stream *s, struct str piece)
 {
     if (s->is_writer || piece.n > s->credit) {
         send_frame(s, LINK_FRAME_ABORT, 0, STR(""));
-        end(s, CLUSTER_LINK_E_CANCELLED, STR(""));
+        stream_close(s, CLUSTER_LINK_E_CANCELLED, STR(""));
         return;
     }
     s->credit -= piece.n;
     s->in_callback = true;
     s->ops->data(s->arg, s, piece);
     s->in_callback = false;
-    if (s->is_dead)
-        drop(s);
+    if (s->is_released)
+        stream_free(s);
 }
 
 /* The peer has sent all data. */
@@ -258,46 +263,49 @@ static void on_end(struct cluster_stream *s)
     s->in_callback = false;
     s->ops = NULL; /* the reader may finish or abort at any later time */
     net_timer_del(s->l->conf.loop, &s->timer);
-    if (s->is_dead)
-        drop(s);
+    if (s->is_released)
+        stream_free(s);
 }
 
+/* Dispatches a frame to its stream.  In ABORT the field `shard` holds the outcome, in ACCEPT and
+ * CREDIT the credit. */
 void cluster_stream_on_frame(struct link_conn *c, const struct link_head *h, struct str payload)
 {
     if (h->type == LINK_FRAME_OPEN) {
         on_open(c, h, payload);
         return;
     }
-    struct cluster_stream *s = find(c, h->id);
+    struct cluster_stream *s = stream_find(c, h->id);
     if (s == NULL)
         return;
     s->received_at = net_loop_now(c->l->conf.loop);
-    bool is_over = s->ops == NULL;
+    bool is_closed = s->ops == NULL;
     if (h->type == LINK_FRAME_ABORT)
-        end(s,
-            h->shard == CLUSTER_LINK_E_NO_SERVICE ? CLUSTER_LINK_E_NO_SERVICE
-                                                  : CLUSTER_LINK_E_CANCELLED,
-            STR(""));
-    else if (is_over)
+        stream_close(s,
+                     h->shard == CLUSTER_LINK_E_NO_SERVICE ? CLUSTER_LINK_E_NO_SERVICE
+                                                           : CLUSTER_LINK_E_CANCELLED,
+                     STR(""));
+    else if (is_closed)
         return;
     else if (h->type == LINK_FRAME_ACCEPT || h->type == LINK_FRAME_CREDIT) {
         s->in_callback = true;
         on_credit(s, h->shard);
         s->in_callback = false;
-        if (s->is_dead)
-            drop(s);
+        if (s->is_released)
+            stream_free(s);
     } else if (h->type == LINK_FRAME_DATA)
         on_data(s, payload);
     else if (h->type == LINK_FRAME_END)
         on_end(s);
     else if (h->type == LINK_FRAME_FINISH && s->is_writer)
-        end(s, s->is_ended ? 0 : CLUSTER_LINK_E_CANCELLED, payload);
+        stream_close(s, s->is_ended ? 0 : CLUSTER_LINK_E_CANCELLED, payload);
 }
 
-void cluster_streams_break(struct link_conn *c, int outcome)
+/* Closes all streams of a connection that has ended. */
+void cluster_streams_fail(struct link_conn *c, int outcome)
 {
     while (c->streams.count > 0) {
         size_t at = 0;
-        end(map_next(&c->streams, &at), outcome, STR(""));
+        stream_close(map_next(&c->streams, &at), outcome, STR(""));
     }
 }

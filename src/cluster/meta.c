@@ -9,6 +9,7 @@
 
 enum { META_LOOPS = 1, META_RPC, META_API, META_RELEASE, META_PID };
 
+/* Gossip stores an IPv4 address in its IPv6 form, ::ffff:a.b.c.d. */
 void cluster_addr_of(const struct net_address *a, struct gossip_addr *out)
 {
     *out = (struct gossip_addr){.port = net_address_port(a)};

@@ -19,20 +19,21 @@
 #include "cluster/cluster_priv.h"
 #include "cluster/record_priv.h"
 
-#define SHARED 0
-#define PEERS 1
-#define KEYRING 2
-#define RECEIVED 3
+/* indexes of cluster.files.file */
+#define FILE_SHARED 0
+#define FILE_PEERS 1
+#define FILE_KEYRING 2
+#define FILE_RECEIVED 3
 #define PEERS_EVERY (10 * USEC_SEC)
 /* short, so that a node without seeds finds the cluster again even after a very short run */
-#define PEERS_SOON USEC_SEC
+#define PEERS_DELAY USEC_SEC
 #define RECEIVED_EVERY (60 * USEC_SEC)
-#define FILE_MAX ((size_t)64 << 20)
+#define SHARED_FILE_BYTES_MAX ((size_t)64 << 20)
 #define PEERS_MAX 256
 
 /* --- encoding --- */
 
-static void fill_shared(struct cluster *c, struct buf *b)
+static void encode_shared_rows(struct cluster *c, struct buf *b)
 {
     const struct gossip_table *t = gossip_table_of(c->gossip);
     cluster_record_rows_begin(b);
@@ -42,7 +43,7 @@ static void fill_shared(struct cluster *c, struct buf *b)
     cluster_record_rows_end(b);
 }
 
-static void fill_peers(struct cluster *c, struct buf *b)
+static void encode_peers(struct cluster *c, struct buf *b)
 {
     size_t at = 0;
     unsigned count = 0;
@@ -59,127 +60,138 @@ static void fill_peers(struct cluster *c, struct buf *b)
 
 /* --- writing --- */
 
-static void work(struct net_worker_job *job)
+static void write_on_worker(struct net_worker_job *job)
 {
-    struct saved_file *k = container_of(job, struct saved_file, job);
-    k->result = cluster_file_write(k->c->data_path, k->name, buf_str(&k->content));
+    struct saved_file *saved = container_of(job, struct saved_file, job);
+    saved->result = cluster_file_write(saved->c->data_path, saved->name, buf_str(&saved->content));
 }
 
-static void begin(struct saved_file *k);
+static void write_start(struct saved_file *saved);
 
-static void done(struct net_worker_job *job)
+/* Runs on loop 0 after a write.  Starts the next write if the content has changed meanwhile. */
+static void write_done(struct net_worker_job *job)
 {
-    struct saved_file *k = container_of(job, struct saved_file, job);
-    k->is_busy = false;
-    if (!job->is_cancelled && k->result != 0)
-        log_line(k->c->log, LOG_LEVEL_ERROR, "cluster.file.failed", "%s/%s cannot be written: %s",
-                 k->c->data_path, k->name, strerrordesc_np(-k->result));
-    if (k->is_dirty && !job->is_cancelled)
-        begin(k);
+    struct saved_file *saved = container_of(job, struct saved_file, job);
+    saved->is_busy = false;
+    if (!job->is_cancelled && saved->result != 0)
+        log_line(saved->c->log, LOG_LEVEL_ERROR, "cluster.file.failed",
+                 "%s/%s cannot be written: %s", saved->c->data_path, saved->name,
+                 strerrordesc_np(-saved->result));
+    if (saved->is_dirty && !job->is_cancelled)
+        write_start(saved);
 }
 
-/* Starts to write a file, on a worker thread if there is one. */
-static void begin(struct saved_file *k)
+/* Encodes the current content of a file and writes it, on a worker thread if there is one.  Does
+ * nothing while the previous write is running. */
+static void write_start(struct saved_file *saved)
 {
-    struct cluster *c = k->c;
-    if (c->data_path == NULL || k->is_busy)
+    struct cluster *c = saved->c;
+    if (c->data_path == NULL || saved->is_busy)
         return;
-    k->is_dirty = false;
-    k->content.n = 0;
-    if (k == &c->files.file[SHARED])
-        fill_shared(c, &k->content);
-    else if (k == &c->files.file[PEERS])
-        fill_peers(c, &k->content);
-    else if (k == &c->files.file[KEYRING])
-        cluster_keyring_fill(&c->keyring, &k->content);
+    saved->is_dirty = false;
+    saved->content.n = 0;
+    if (saved == &c->files.file[FILE_SHARED])
+        encode_shared_rows(c, &saved->content);
+    else if (saved == &c->files.file[FILE_PEERS])
+        encode_peers(c, &saved->content);
+    else if (saved == &c->files.file[FILE_KEYRING])
+        cluster_keyring_fill(&c->keyring, &saved->content);
     else
-        cluster_cipher_senders_put(c->cipher, &k->content);
-    if ((k == &c->files.file[PEERS] || k == &c->files.file[RECEIVED]) && k->content.n == 0)
+        cluster_cipher_senders_save(c->cipher, &saved->content);
+    if ((saved == &c->files.file[FILE_PEERS] || saved == &c->files.file[FILE_RECEIVED]) &&
+        saved->content.n == 0)
         return; /* keep the peers that left last: they are contacted after a restart */
     if (c->worker != NULL) {
-        k->is_busy = net_worker_push(c->worker, c->home, &k->job, work, done) == 0;
-        k->is_dirty = !k->is_busy; /* the pool is full: the next timer tries again */
+        saved->is_busy =
+            net_worker_push(c->worker, c->loop0, &saved->job, write_on_worker, write_done) == 0;
+        saved->is_dirty = !saved->is_busy; /* the pool is full: the next timer tries again */
         return;
     }
-    work(&k->job);
-    done(&k->job);
+    write_on_worker(&saved->job);
+    write_done(&saved->job);
 }
 
+/* Writes the files that are out of date.  The replay counters count as changed once a minute. */
 static void on_timer(void *arg, usec_t now)
 {
     struct cluster *c = arg;
-    if (now >= c->files.received_next) {
-        c->files.file[RECEIVED].is_dirty = true;
-        c->files.received_next = now + RECEIVED_EVERY;
+    if (now >= c->files.received_write_at) {
+        c->files.file[FILE_RECEIVED].is_dirty = true;
+        c->files.received_write_at = now + RECEIVED_EVERY;
     }
     for (unsigned i = 0; i < countof(c->files.file); i++)
         if (c->files.file[i].is_dirty)
-            begin(&c->files.file[i]);
-    c->files.next = now + PEERS_EVERY;
-    net_timer_set(c->home, &c->files.timer, c->files.next);
+            write_start(&c->files.file[i]);
+    c->files.peers_write_at = now + PEERS_EVERY;
+    net_timer_set(c->loop0, &c->files.timer, c->files.peers_write_at);
 }
 
 void cluster_persist_shared(struct cluster *c)
 {
-    c->files.file[SHARED].is_dirty = true;
-    begin(&c->files.file[SHARED]);
+    c->files.file[FILE_SHARED].is_dirty = true;
+    write_start(&c->files.file[FILE_SHARED]);
 }
 
+/* Schedules a write of the peer file, so that many changes of members cause only one write. */
 void cluster_persist_peers(struct cluster *c)
 {
-    usec_t at = net_loop_now(c->home) + PEERS_SOON;
-    if (!c->files.file[PEERS].is_dirty && c->data_path != NULL)
-        net_timer_set(c->home, &c->files.timer, at > c->files.next ? at : c->files.next);
-    c->files.file[PEERS].is_dirty = true; /* the timer writes the file */
+    usec_t at = net_loop_now(c->loop0) + PEERS_DELAY;
+    if (!c->files.file[FILE_PEERS].is_dirty && c->data_path != NULL)
+        net_timer_set(c->loop0, &c->files.timer,
+                      at > c->files.peers_write_at ? at : c->files.peers_write_at);
+    c->files.file[FILE_PEERS].is_dirty = true; /* the timer writes the file */
 }
 
 void cluster_persist_keyring(struct cluster *c)
 {
-    c->files.file[KEYRING].is_dirty = true;
-    begin(&c->files.file[KEYRING]);
+    c->files.file[FILE_KEYRING].is_dirty = true;
+    write_start(&c->files.file[FILE_KEYRING]);
 }
 
 /* --- reading --- */
 
-static void tell_damaged(const struct cluster *c, const struct saved_file *k, int r)
+static void log_ignored_file(const struct cluster *c, const struct saved_file *saved, int r)
 {
     log_line(c->log, LOG_LEVEL_ERROR, "cluster.file.damaged", "%s/%s is ignored: %s", c->data_path,
-             k->name, r == -EINVAL ? "it is damaged" : strerrordesc_np(-r));
+             saved->name, r == -EINVAL ? "it is damaged" : strerrordesc_np(-r));
 }
 
-static void load_received(struct cluster *c)
+static void load_replay_counters(struct cluster *c)
 {
     struct buf b = {0};
-    int r = cluster_file_read(c->data_path, c->files.file[RECEIVED].name, 1 << 20, &b);
-    if (r == 0 && !cluster_cipher_senders_get(c->cipher, buf_str(&b)))
+    int r = cluster_file_read(c->data_path, c->files.file[FILE_RECEIVED].name, 1 << 20, &b);
+    if (r == 0 && !cluster_cipher_senders_restore(c->cipher, buf_str(&b)))
         r = -EINVAL;
     if (r != 0 && r != -ENOENT)
-        tell_damaged(c, &c->files.file[RECEIVED], r);
+        log_ignored_file(c, &c->files.file[FILE_RECEIVED], r);
     buf_deinit(&b);
 }
 
-static void load_shared(struct cluster *c)
+/* Passes the stored shared rows to gossip. */
+static void load_shared_rows(struct cluster *c)
 {
     struct buf b = {0};
     struct codec_cursor in = codec_cursor_of(STR(""));
     struct gossip_event ev;
-    int r = cluster_file_read(c->data_path, c->files.file[SHARED].name, FILE_MAX, &b);
+    int r =
+        cluster_file_read(c->data_path, c->files.file[FILE_SHARED].name, SHARED_FILE_BYTES_MAX, &b);
     if (r == 0 && !cluster_record_rows_open(buf_str(&b), &in)) {
         in = codec_cursor_of(STR(""));
         r = -EINVAL;
     }
     if (r != 0 && r != -ENOENT)
-        tell_damaged(c, &c->files.file[SHARED], r);
+        log_ignored_file(c, &c->files.file[FILE_SHARED], r);
     while (cluster_record_row_next(&in, &ev))
         cluster_step(c, &ev);
     buf_deinit(&b);
 }
 
+/* Reads the addresses of the members from before the restart.  They serve as additional seeds. */
 static void load_peers(struct cluster *c)
 {
     struct buf b = {0};
     struct str line;
-    if (cluster_file_read(c->data_path, c->files.file[PEERS].name, 1 << 20, &b) == 0) {
+    if (cluster_file_read(c->data_path, c->files.file[FILE_PEERS].name, 1 << 20, &b) == 0) {
         struct str text = buf_str(&b);
         c->seeds.cached = mem_new(PEERS_MAX * sizeof *c->seeds.cached);
         while (str_next(&text, '\n', &line) && c->seeds.cached_count < PEERS_MAX) {
@@ -193,29 +205,29 @@ static void load_peers(struct cluster *c)
 
 void cluster_persist_load(struct cluster *c)
 {
-    c->files.file[SHARED].name = "shared.rows";
-    c->files.file[PEERS].name = "peers";
-    c->files.file[KEYRING].name = "keyring";
-    c->files.file[RECEIVED].name = "heard";
+    c->files.file[FILE_SHARED].name = "shared.rows";
+    c->files.file[FILE_PEERS].name = "peers";
+    c->files.file[FILE_KEYRING].name = "keyring";
+    c->files.file[FILE_RECEIVED].name = "heard";
     for (unsigned i = 0; i < countof(c->files.file); i++)
         c->files.file[i].c = c;
     net_timer_init(&c->files.timer, on_timer, c);
     if (c->data_path == NULL)
         return;
-    net_timer_set(c->home, &c->files.timer, net_loop_now(c->home) + PEERS_EVERY);
-    load_received(c);
+    net_timer_set(c->loop0, &c->files.timer, net_loop_now(c->loop0) + PEERS_EVERY);
+    load_replay_counters(c);
     load_peers(c);
-    load_shared(c);
-    c->files.file[SHARED].is_dirty = false;
+    load_shared_rows(c);
+    c->files.file[FILE_SHARED].is_dirty = false;
 }
 
 void cluster_persist_deinit(struct cluster *c)
 {
-    net_timer_del(c->home, &c->files.timer);
+    net_timer_del(c->loop0, &c->files.timer);
     c->worker = NULL; /* the worker has stopped: write on this thread */
-    if (c->files.file[PEERS].is_dirty)
-        begin(&c->files.file[PEERS]);
-    begin(&c->files.file[RECEIVED]);
+    if (c->files.file[FILE_PEERS].is_dirty)
+        write_start(&c->files.file[FILE_PEERS]);
+    write_start(&c->files.file[FILE_RECEIVED]);
     for (unsigned i = 0; i < countof(c->files.file); i++)
         buf_deinit(&c->files.file[i].content);
 }

@@ -12,7 +12,7 @@
 #define MAGIC_LEN 8u
 #define CRC_LEN 4u
 
-enum { KIND_ROW = 1, KIND_ORDER = 1, KIND_RULE = 1, KIND_GROUPS = 2 };
+enum { KIND_ROW = 1, KIND_KEYRING_REQUEST = 1, KIND_RULE = 1, KIND_GROUPS = 2 };
 enum { TAG_GROUP = 1, TAG_WEIGHT };
 
 static void put_be32(uint8_t *p, uint32_t v)
@@ -88,6 +88,7 @@ void cluster_record_rows_begin(struct buf *b)
     buf_put(b, MAGIC, MAGIC_LEN);
 }
 
+/* Writes a u32 length and the record.  The length is filled in when it is known. */
 void cluster_record_row_put(struct buf *b, const struct gossip_row *r)
 {
     struct gossip_event ev = {.uuid = r->owner,
@@ -118,7 +119,7 @@ bool cluster_record_rows_open(struct str file, struct codec_cursor *out)
     return codec_cursor_u32(&c) == crc_update(0, file.p, n);
 }
 
-static bool get_row(struct str s, struct gossip_event *ev)
+static bool row_decode(struct str s, struct gossip_event *ev)
 {
     struct codec_cursor c = codec_cursor_of(s);
     struct codec_field f;
@@ -137,7 +138,7 @@ bool cluster_record_row_next(struct codec_cursor *c, struct gossip_event *out)
 {
     while (codec_cursor_left(c) > 0) {
         struct str row = codec_cursor_bytes(c, codec_cursor_u32(c));
-        if (!c->bad && get_row(row, out))
+        if (!c->bad && row_decode(row, out))
             return true;
     }
     return false;
@@ -145,7 +146,7 @@ bool cluster_record_row_next(struct codec_cursor *c, struct gossip_event *out)
 
 /* ---- changes of the keyring ---- */
 
-static const struct codec_layout order_layout[] = {
+static const struct codec_layout keyring_request_layout[] = {
     CODEC_LAYOUT(struct cluster_order, 1, what),  CODEC_LAYOUT(struct cluster_order, 2, key),
     CODEC_LAYOUT(struct cluster_order, 3, print), CODEC_LAYOUT(struct cluster_order, 4, target),
     CODEC_LAYOUT(struct cluster_order, 5, epoch),
@@ -153,8 +154,8 @@ static const struct codec_layout order_layout[] = {
 
 void cluster_record_order_put(struct buf *b, const struct cluster_order *o)
 {
-    codec_record_begin(b, KIND_ORDER, 1);
-    codec_layout_put(b, order_layout, countof(order_layout), o);
+    codec_record_begin(b, KIND_KEYRING_REQUEST, 1);
+    codec_layout_put(b, keyring_request_layout, countof(keyring_request_layout), o);
 }
 
 bool cluster_record_order_get(struct str s, struct cluster_order *out)
@@ -163,7 +164,7 @@ bool cluster_record_order_get(struct str s, struct cluster_order *out)
     uint8_t kind, version;
     *out = (struct cluster_order){.key = STR(""), .print = STR("")};
     codec_record_head(&c, &kind, &version);
-    if (c.bad || !codec_layout_get(c, order_layout, countof(order_layout), out))
+    if (c.bad || !codec_layout_get(c, keyring_request_layout, countof(keyring_request_layout), out))
         return false;
     if (out->what == CLUSTER_KEYRING_ADD)
         return out->key.n == CLUSTER_KEY_LEN;

@@ -35,8 +35,9 @@ must_use bool cluster_record_row_next(struct codec_cursor *c, struct gossip_even
 
 /* ---- changes of the keyring ---- */
 
+/* A change of the keyring as it is sent to one member. */
 struct cluster_order {
-    uint32_t what;    /* enum cluster_keyring_order */
+    uint32_t what;    /* enum cluster_keyring_op */
     struct str key;   /* ADD: 32 bytes */
     struct str print; /* USE, REMOVE */
     struct uuid target;

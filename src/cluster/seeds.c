@@ -10,8 +10,8 @@
 #include "base/mem.h"
 #include "cluster/cluster_priv.h"
 
-#define ASK_EVERY (30 * USEC_SEC)
-#define ASK_EVERY_ALONE (5 * USEC_SEC)
+#define RESOLVE_EVERY (30 * USEC_SEC)
+#define RESOLVE_EVERY_ALONE (5 * USEC_SEC)
 #define REPORT_FIRST (3 * USEC_SEC)
 #define REPORT_EVERY (30 * USEC_SEC)
 #define SEEDS_MAX 256
@@ -21,8 +21,8 @@ static bool is_alone(const struct cluster *c)
     return gossip_live_count(c->gossip) <= 1;
 }
 
-/* Passes all known addresses to gossip. */
-static void give(struct cluster *c)
+/* Passes the addresses of all seeds and of the peer file to gossip. */
+static void pass_seeds_to_gossip(struct cluster *c)
 {
     struct gossip_addr all[SEEDS_MAX];
     size_t n = 0;
@@ -42,7 +42,7 @@ static int addr_cmp(const struct gossip_addr *a, const struct gossip_addr *b)
     return r != 0 ? r : (a->port > b->port) - (a->port < b->port);
 }
 
-static bool has(const struct gossip_addr *all, size_t n, const struct gossip_addr *x)
+static bool contains_addr(const struct gossip_addr *all, size_t n, const struct gossip_addr *x)
 {
     for (size_t i = 0; i < n; i++)
         if (gossip_addr_eq(&all[i], x))
@@ -50,27 +50,28 @@ static bool has(const struct gossip_addr *all, size_t n, const struct gossip_add
     return false;
 }
 
-bool cluster_seeds_is_lowest(const struct gossip_addr *named, size_t n,
-                             const struct gossip_addr *self, const struct gossip_addr *met,
-                             size_t met_n)
+/* Only the lowest address may bootstrap, and only with a majority, so two nodes never both do. */
+bool cluster_seeds_is_lowest(const struct gossip_addr *resolved, size_t n,
+                             const struct gossip_addr *self, const struct gossip_addr *peer,
+                             size_t peer_count)
 {
     size_t count = 0, live = 0;
-    if (!has(named, n, self))
+    if (!contains_addr(resolved, n, self))
         return false;
     for (size_t i = 0; i < n; i++) {
-        if (addr_cmp(&named[i], self) < 0)
+        if (addr_cmp(&resolved[i], self) < 0)
             return false;
-        if (has(named, i, &named[i]))
+        if (contains_addr(resolved, i, &resolved[i]))
             continue; /* a name may contain an address twice */
         count++;
-        live += gossip_addr_eq(&named[i], self) || has(met, met_n, &named[i]);
+        live += gossip_addr_eq(&resolved[i], self) || contains_addr(peer, peer_count, &resolved[i]);
     }
     return live > count / 2;
 }
 
 bool cluster_seeds_may_bootstrap(const struct cluster *c)
 {
-    struct gossip_addr self, met[SEEDS_MAX];
+    struct gossip_addr self, peer[SEEDS_MAX];
     const struct gossip_member *m;
     size_t n = 0, at = 0;
     if (c->seeds.count == 0)
@@ -78,51 +79,53 @@ bool cluster_seeds_may_bootstrap(const struct cluster *c)
     cluster_addr_of(&c->addr, &self);
     while (n < SEEDS_MAX && (m = gossip_member_next(c->gossip, &at)) != NULL)
         if (m->state == GOSSIP_ST_ALIVE)
-            met[n++] = m->addr;
-    return cluster_seeds_is_lowest(c->seeds.seed->addr, c->seeds.seed->addr_count, &self, met, n);
+            peer[n++] = m->addr;
+    return cluster_seeds_is_lowest(c->seeds.seed->addr, c->seeds.seed->addr_count, &self, peer, n);
 }
 
 /* Stores the addresses of a seed and passes them to the gossip protocol. */
-static void on_answer(void *arg, int status, const struct net_address *address, size_t count)
+static void on_seed_resolved(void *arg, int status, const struct net_address *address, size_t count)
 {
     struct seed *s = arg;
     struct cluster *c = s->c;
     s->query = NULL;
     if (status != 0) { /* keep the known addresses */
-        (void)snprintf(s->state, sizeof s->state, "no address (%s)", strerrordesc_np(-status));
+        (void)snprintf(s->result, sizeof s->result, "no address (%s)", strerrordesc_np(-status));
         return;
     }
     s->addr_count = 0;
     for (size_t i = 0; i < count && s->addr_count < countof(s->addr); i++)
         cluster_addr_of(&address[i], &s->addr[s->addr_count++]);
     if (s == c->seeds.seed && cluster_seeds_may_bootstrap(c) != c->state.may_bootstrap)
-        net_loop_defer(c->home, &c->view_update.publish);
-    if (is_alone(c) && s->state[0] == 0)
-        (void)snprintf(s->state, sizeof s->state, "no answer yet");
-    give(c);
+        net_loop_defer(c->loop0, &c->view_update.publish);
+    if (is_alone(c) && s->result[0] == 0)
+        (void)snprintf(s->result, sizeof s->result, "no answer yet");
+    pass_seeds_to_gossip(c);
 }
 
-static void ask(struct cluster *c, struct seed *s)
+static void seed_resolve(struct cluster *c, struct seed *s)
 {
     if (s->query != NULL)
         return;
     if (s->is_srv && c->worker != NULL)
-        s->query = net_resolve_srv(c->home, c->worker, s->host, NULL, on_answer, s);
+        s->query = net_resolve_srv(c->loop0, c->worker, s->host, NULL, on_seed_resolved, s);
     else
-        s->query = net_resolve_host(c->home, s->host, s->port, 0, on_answer, s);
+        s->query = net_resolve_host(c->loop0, s->host, s->port, 0, on_seed_resolved, s);
 }
 
-/* Returns the first address of the family of `now` that other hosts reach, or NULL. */
-static const struct net_address *usable(const struct net_address *now,
-                                        const struct net_address *address, size_t count)
+/* Chooses among the addresses of our host name.  Keeps the current address if it is still listed.
+ * Otherwise returns the first one of its family, or NULL; a loopback address only replaces
+ * another. */
+static const struct net_address *choose_own_address(const struct net_address *current,
+                                                    const struct net_address *address, size_t count)
 {
     const struct net_address *found = NULL;
     for (size_t i = 0; i < count; i++) {
-        if (address[i].sa.sa_family != now->sa.sa_family)
+        if (address[i].sa.sa_family != current->sa.sa_family)
             continue;
-        if (net_address_eq(&address[i], now))
-            return now;
-        if (!found && (!net_address_is_loopback(&address[i]) || net_address_is_loopback(now)))
+        if (net_address_eq(&address[i], current))
+            return current;
+        if (!found && (!net_address_is_loopback(&address[i]) || net_address_is_loopback(current)))
             found = &address[i];
     }
     return found;
@@ -130,7 +133,7 @@ static const struct net_address *usable(const struct net_address *now,
 
 /* Announces the new address of this node.  Links use it too, unless they have an address of their
  * own. */
-static void move(struct cluster *c, const struct net_address *to)
+static void change_own_address(struct cluster *c, const struct net_address *to)
 {
     char text[NET_ADDRESS_TEXT];
     struct gossip_event ev = {.kind = GOSSIP_EV_META};
@@ -152,30 +155,34 @@ static void move(struct cluster *c, const struct net_address *to)
              "the address of this node (%s) has changed to %s", c->seeds.own_name, text);
 }
 
-static void on_own_answer(void *arg, int status, const struct net_address *address, size_t count)
+static void on_own_name_resolved(void *arg, int status, const struct net_address *address,
+                                 size_t count)
 {
     struct cluster *c = arg;
-    const struct net_address *to = status == 0 ? usable(&c->addr, address, count) : NULL;
+    const struct net_address *to =
+        status == 0 ? choose_own_address(&c->addr, address, count) : NULL;
     c->seeds.own_query = NULL;
     if (to && !net_address_eq(to, &c->addr) && !c->leave.is_begun)
-        move(c, to);
+        change_own_address(c, to);
 }
 
-static void on_timer(void *arg, usec_t now)
+static void on_resolve_timer(void *arg, usec_t now)
 {
     struct cluster *c = arg;
     if (c->seeds.own_name != NULL && c->seeds.own_query == NULL)
-        c->seeds.own_query = net_resolve_host(c->home, str_of(c->seeds.own_name),
-                                              net_address_port(&c->addr), 0, on_own_answer, c);
+        c->seeds.own_query =
+            net_resolve_host(c->loop0, str_of(c->seeds.own_name), net_address_port(&c->addr), 0,
+                             on_own_name_resolved, c);
     for (size_t i = 0; i < c->seeds.count; i++)
-        ask(c, &c->seeds.seed[i]);
+        seed_resolve(c, &c->seeds.seed[i]);
     if (c->seeds.cached_count > 0 && is_alone(c))
-        give(c);
-    net_timer_set(c->home, &c->seeds.timer, now + (is_alone(c) ? ASK_EVERY_ALONE : ASK_EVERY));
+        pass_seeds_to_gossip(c);
+    net_timer_set(c->loop0, &c->seeds.timer,
+                  now + (is_alone(c) ? RESOLVE_EVERY_ALONE : RESOLVE_EVERY));
 }
 
 /* Appends the last result of each seed, except this node. */
-static void results_put(const struct cluster *c, struct buf *out)
+static void results_format(const struct cluster *c, struct buf *out)
 {
     struct gossip_addr own;
     size_t begin = out->n;
@@ -185,39 +192,41 @@ static void results_put(const struct cluster *c, struct buf *out)
         if (s->addr_count == 1 && gossip_addr_eq(&s->addr[0], &own))
             continue;
         buf_printf(out, "%s%s %s", out->n > begin ? "; " : "", s->text,
-                   s->state[0] != 0 ? s->state : "no answer yet");
+                   s->result[0] != 0 ? s->result : "no answer yet");
     }
 }
 
 void cluster_seeds_why(const struct cluster_view *s, struct buf *out)
 {
-    results_put(s->c, out);
+    results_format(s->c, out);
 }
 
 /* Logs regularly why this node cannot join, while it knows no other member. */
-static void on_report(void *arg, usec_t now)
+static void on_report_timer(void *arg, usec_t now)
 {
     struct cluster *c = arg;
     struct buf b = {0};
-    net_timer_set(c->home, &c->seeds.report, now + REPORT_EVERY);
+    net_timer_set(c->loop0, &c->seeds.report, now + REPORT_EVERY);
     if (!is_alone(c) || c->seeds.count == 0 || c->leave.is_begun)
         return;
-    results_put(c, &b);
+    results_format(c, &b);
     log_line(c->log, LOG_LEVEL_WARN, "cluster.alone", "joined 0 of %zu seeds: %.*s", c->seeds.count,
              (int)b.n, (const char *)b.p);
     buf_deinit(&b);
 }
 
-void cluster_seeds_note(struct cluster *c, const struct gossip_addr *addr, const char *what)
+/* Stores the text as the last result of every seed with this address, for the operator. */
+void cluster_seeds_result_set(struct cluster *c, const struct gossip_addr *addr, const char *what)
 {
     for (size_t i = 0; i < c->seeds.count; i++)
         for (unsigned k = 0; k < c->seeds.seed[i].addr_count; k++)
             if (gossip_addr_eq(&c->seeds.seed[i].addr[k], addr))
-                (void)snprintf(c->seeds.seed[i].state, sizeof c->seeds.seed[i].state, "%.190s",
+                (void)snprintf(c->seeds.seed[i].result, sizeof c->seeds.seed[i].result, "%.190s",
                                what);
 }
 
-static void add(struct cluster *c, const char *text, uint16_t default_port, bool is_domain)
+/* text is "host" or "host:port"; with is_domain, it is a domain name without a port. */
+static void seed_add(struct cluster *c, const char *text, uint16_t default_port, bool is_domain)
 {
     struct seed *s = &c->seeds.seed[c->seeds.count];
     s->c = c;
@@ -237,21 +246,21 @@ void cluster_seeds_init(struct cluster *c, const struct cluster_host_conf *conf)
     size_t max = conf->seed_count + 1;
     c->seeds.seed = mem_new(max * sizeof *c->seeds.seed);
     for (size_t i = 0; i < conf->seed_count; i++)
-        add(c, conf->seed[i], net_address_port(&c->addr), false);
+        seed_add(c, conf->seed[i], net_address_port(&c->addr), false);
     if (conf->domain_name != NULL && conf->domain_name[0] != 0)
-        add(c, conf->domain_name, net_address_port(&c->addr), true);
+        seed_add(c, conf->domain_name, net_address_port(&c->addr), true);
     if (conf->advertise_name != NULL)
         c->seeds.own_name = mem_dup(conf->advertise_name, strlen(conf->advertise_name));
-    net_timer_init(&c->seeds.timer, on_timer, c);
-    net_timer_init(&c->seeds.report, on_report, c);
-    net_timer_set(c->home, &c->seeds.timer, net_loop_now(c->home));
-    net_timer_set(c->home, &c->seeds.report, net_loop_now(c->home) + REPORT_FIRST);
+    net_timer_init(&c->seeds.timer, on_resolve_timer, c);
+    net_timer_init(&c->seeds.report, on_report_timer, c);
+    net_timer_set(c->loop0, &c->seeds.timer, net_loop_now(c->loop0));
+    net_timer_set(c->loop0, &c->seeds.report, net_loop_now(c->loop0) + REPORT_FIRST);
 }
 
 void cluster_seeds_deinit(struct cluster *c)
 {
-    net_timer_del(c->home, &c->seeds.timer);
-    net_timer_del(c->home, &c->seeds.report);
+    net_timer_del(c->loop0, &c->seeds.timer);
+    net_timer_del(c->loop0, &c->seeds.report);
     for (size_t i = 0; i < c->seeds.count; i++) {
         if (c->seeds.seed[i].query != NULL)
             net_resolve_cancel(c->seeds.seed[i].query);

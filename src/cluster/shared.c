@@ -6,6 +6,7 @@
 
 #define TEXT_MAX 640
 
+/* Returns true when this was the last reference. */
 static bool drop_ref(_Atomic uint32_t *refs)
 {
     return atomic_fetch_sub_explicit(refs, 1, memory_order_acq_rel) == 1;
@@ -16,8 +17,8 @@ static void add_ref(_Atomic uint32_t *refs)
     atomic_fetch_add_explicit(refs, 1, memory_order_relaxed);
 }
 
-/* Copies s into the text of m, with a NUL. */
-static const char *keep_text(struct shared_member *m, size_t *at, struct str s)
+/* Copies s with a NUL to m->text at offset *at, advances *at, and returns the copy. */
+static const char *copy_text(struct shared_member *m, size_t *at, struct str s)
 {
     size_t room = TEXT_MAX - *at;
     char *to = m->text + *at;
@@ -25,6 +26,7 @@ static const char *keep_text(struct shared_member *m, size_t *at, struct str s)
     return to;
 }
 
+/* Copies a member of gossip, with its decoded meta data and its addresses as text. */
 struct shared_member *cluster_shared_member_new(const struct gossip_member *g,
                                                 const struct gossip_suspicion *s)
 {
@@ -58,12 +60,12 @@ struct shared_member *cluster_shared_member_new(const struct gossip_member *g,
     }
     cluster_addr_to(&g->addr, &addr);
     (void)net_address_format_host(&addr, host);
-    m->pub.host = keep_text(m, &at, str_of(host));
+    m->pub.host = copy_text(m, &at, str_of(host));
     cluster_addr_to(&meta.rpc, &m->rpc);
     (void)net_address_format_host(&m->rpc, host);
-    m->pub.rpc_host = keep_text(m, &at, str_of(host));
-    m->pub.api = keep_text(m, &at, meta.api);
-    m->pub.release = keep_text(m, &at, meta.release);
+    m->pub.rpc_host = copy_text(m, &at, str_of(host));
+    m->pub.api = copy_text(m, &at, meta.api);
+    m->pub.release = copy_text(m, &at, meta.release);
     return m;
 }
 
@@ -128,19 +130,20 @@ struct shared_list *cluster_shared_list_unref(struct shared_list *l)
     return mem_free(l);
 }
 
-struct shared_update *cluster_shared_update_unref(struct shared_update *n)
+struct shared_update *cluster_shared_update_unref(struct shared_update *update)
 {
-    if (!drop_ref(&n->refs))
+    if (!drop_ref(&update->refs))
         return NULL;
-    cluster_shared_list_unref(n->members);
-    cluster_shared_list_unref(n->rows);
-    for (size_t i = 0; i < n->count; i++) {
-        cluster_shared_member_unref(n->change[i].member);
-        cluster_shared_row_unref(n->change[i].row);
+    cluster_shared_list_unref(update->members);
+    cluster_shared_list_unref(update->rows);
+    for (size_t i = 0; i < update->count; i++) {
+        cluster_shared_member_unref(update->change[i].member);
+        cluster_shared_row_unref(update->change[i].row);
     }
-    return mem_free(n);
+    return mem_free(update);
 }
 
+/* Orders by space, key and owner.  The owner is ignored for shared rows, and when it is NULL. */
 int cluster_shared_row_cmp(const struct cluster_row *a, uint8_t space, struct str key,
                            const struct uuid *owner)
 {
@@ -150,8 +153,8 @@ int cluster_shared_row_cmp(const struct cluster_row *a, uint8_t space, struct st
     return r != 0 || space >= GOSSIP_SPACE_SHARED || owner == NULL ? r : uuid_cmp(&a->owner, owner);
 }
 
-size_t cluster_shared_lower(void *const *row, size_t count, uint8_t space, struct str key,
-                            const struct uuid *owner)
+size_t cluster_shared_row_lower_bound(void *const *row, size_t count, uint8_t space, struct str key,
+                                      const struct uuid *owner)
 {
     static const struct uuid zero;
     size_t lo = 0, hi = count;
@@ -166,8 +169,8 @@ size_t cluster_shared_lower(void *const *row, size_t count, uint8_t space, struc
     return lo;
 }
 
-const struct shared_member *cluster_shared_find(const struct shared_list *l,
-                                                const struct uuid *uuid)
+const struct shared_member *cluster_shared_member_find(const struct shared_list *l,
+                                                       const struct uuid *uuid)
 {
     size_t lo = 0, hi = l != NULL ? l->count : 0;
     while (lo < hi) {

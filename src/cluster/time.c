@@ -14,8 +14,8 @@
 
 #define FILE_NAME "time"
 /* without a battery-backed clock, a restart can lose this much time */
-#define KEPT_EVERY (60 * USEC_SEC)
-#define SET_MIN USEC_SEC /* a smaller change of the wall clock may be written later */
+#define SAVE_EVERY (60 * USEC_SEC)
+#define WALL_JUMP_MIN USEC_SEC /* a smaller change of the wall clock may be written later */
 
 struct cluster_time {
     struct net_loop **loop;
@@ -23,26 +23,27 @@ struct cluster_time {
     const struct log *log;
     char *path;
     usec_t time, wall; /* as last written */
-    char text[64];
+    char text[64];     /* content of the file */
     struct net_worker_job job;
-    bool is_busy;
-    int result;
+    bool is_busy; /* the worker is writing the file */
+    int result;   /* of the last write: 0 or -errno */
 };
 
+/* The result is the stored time plus the time by which the wall clock has advanced since then. */
 bool cluster_time_resume(struct str file, usec_t wall, usec_t *out)
 {
     struct str line;
-    uint64_t time = 0, then = 0;
+    uint64_t time = 0, saved_wall = 0;
     while (str_next(&file, '\n', &line)) {
         if (str_has_prefix(line, STR("time ")) &&
             !str_to_u64(str_view(line.p + 5, line.n - 5), &time))
             return false;
         if (str_has_prefix(line, STR("wall ")) &&
-            !str_to_u64(str_view(line.p + 5, line.n - 5), &then))
+            !str_to_u64(str_view(line.p + 5, line.n - 5), &saved_wall))
             return false;
     }
-    *out = usec_add(time, usec_until(then, wall));
-    return time != 0 && then != 0;
+    *out = usec_add(time, usec_until(saved_wall, wall));
+    return time != 0 && saved_wall != 0;
 }
 
 struct cluster_time *cluster_time_new(const struct cluster_time_conf *conf)
@@ -68,13 +69,13 @@ struct cluster_time *cluster_time_new(const struct cluster_time_conf *conf)
     return t;
 }
 
-static void work(struct net_worker_job *job)
+static void write_file(struct net_worker_job *job)
 {
     struct cluster_time *t = container_of(job, struct cluster_time, job);
     t->result = cluster_file_write(t->path, FILE_NAME, str_of(t->text));
 }
 
-static void done(struct net_worker_job *job)
+static void write_done(struct net_worker_job *job)
 {
     struct cluster_time *t = container_of(job, struct cluster_time, job);
     t->is_busy = false;
@@ -83,7 +84,7 @@ static void done(struct net_worker_job *job)
                  t->path, FILE_NAME, strerrordesc_np(-t->result));
 }
 
-static void fill(struct cluster_time *t)
+static void format_current_times(struct cluster_time *t)
 {
     t->time = net_loop_time(t->loop[0]);
     t->wall = net_clock_wall();
@@ -95,13 +96,13 @@ void cluster_time_save(struct cluster_time *t)
 {
     if (t == NULL || t->is_busy)
         return;
-    usec_t passed = usec_until(t->time, net_loop_time(t->loop[0]));
-    usec_t shown = t->wall + passed, wall = net_clock_wall();
-    if (passed < KEPT_EVERY && usec_until(shown, wall) < SET_MIN &&
-        usec_until(wall, shown) < SET_MIN)
+    usec_t elapsed = usec_until(t->time, net_loop_time(t->loop[0]));
+    usec_t expected_wall = t->wall + elapsed, wall = net_clock_wall();
+    if (elapsed < SAVE_EVERY && usec_until(expected_wall, wall) < WALL_JUMP_MIN &&
+        usec_until(wall, expected_wall) < WALL_JUMP_MIN)
         return;
-    fill(t);
-    t->is_busy = net_worker_push(t->worker, t->loop[0], &t->job, work, done) == 0;
+    format_current_times(t);
+    t->is_busy = net_worker_push(t->worker, t->loop[0], &t->job, write_file, write_done) == 0;
     if (!t->is_busy)
         t->time = 0; /* the pool is full: try again in a second */
 }
@@ -110,8 +111,8 @@ struct cluster_time *cluster_time_free(struct cluster_time *t)
 {
     if (t == NULL)
         return NULL;
-    fill(t);
-    work(&t->job);
+    format_current_times(t);
+    write_file(&t->job);
     mem_free(t->loop);
     mem_free(t->path);
     return mem_free(t);

@@ -20,7 +20,7 @@ bool cluster_traffic_is_used(struct str service)
     return str_eq(service, STR("session.dict"));
 }
 
-static bool is_name(struct str s)
+static bool is_valid_name(struct str s)
 {
     return s.n > 0 && s.n <= CLUSTER_TRAFFIC_NAME_MAX && memchr(s.p, '/', s.n) == NULL;
 }
@@ -28,7 +28,7 @@ static bool is_name(struct str s)
 /* Builds "service/rest".  Returns false when a part is invalid or too long. */
 static bool make_key(struct str service, struct str rest, char out[KEY_MAX], struct str *out_key)
 {
-    if (!is_name(service) || rest.n > CLUSTER_TRAFFIC_PREFIX_MAX)
+    if (!is_valid_name(service) || rest.n > CLUSTER_TRAFFIC_PREFIX_MAX)
         return false;
     memcpy(out, service.p, service.n);
     out[service.n] = '/';
@@ -44,12 +44,12 @@ bool cluster_traffic_next(const struct cluster_view *s, struct str service, size
                           struct cluster_traffic_rule *out)
 {
     char key[KEY_MAX];
-    struct str begin;
+    struct str key_prefix;
     const struct cluster_row *r;
-    if (!make_key(service, STR(""), key, &begin))
+    if (!make_key(service, STR(""), key, &key_prefix))
         return false;
-    while ((r = cluster_row_next(s, CLUSTER_SPACE_TRAFFIC, begin, at)) != NULL) {
-        out->prefix = str_view(r->key.p + begin.n, r->key.n - begin.n);
+    while ((r = cluster_row_next(s, CLUSTER_SPACE_TRAFFIC, key_prefix, at)) != NULL) {
+        out->prefix = str_view(r->key.p + key_prefix.n, r->key.n - key_prefix.n);
         if (cluster_record_rule_get(r->value, out))
             return true;
     }
@@ -60,13 +60,13 @@ bool cluster_traffic_find(const struct cluster_view *s, struct str service, stru
                           struct cluster_traffic_rule *out)
 {
     struct cluster_traffic_rule r;
-    bool hit = false;
+    bool is_found = false;
     for (size_t at = 0; cluster_traffic_next(s, service, &at, &r);)
         if (str_has_prefix(tenant, r.prefix)) { /* ordered by prefix: a longer match comes later */
             *out = r;
-            hit = true;
+            is_found = true;
         }
-    return hit;
+    return is_found;
 }
 
 bool cluster_traffic_put(struct cluster_view *s, struct str service,
@@ -80,8 +80,9 @@ bool cluster_traffic_put(struct cluster_view *s, struct str service,
         return false;
     bool ok = true;
     for (size_t i = 0; i < rule->share_count; i++) {
-        const struct cluster_traffic_share *x = &rule->share[i];
-        ok &= (x->group.n == 0 || is_name(x->group)) && x->weight <= CLUSTER_TRAFFIC_WEIGHT_MAX;
+        const struct cluster_traffic_share *share = &rule->share[i];
+        ok &= (share->group.n == 0 || is_valid_name(share->group)) &&
+              share->weight <= CLUSTER_TRAFFIC_WEIGHT_MAX;
     }
     cluster_record_rule_put(&b, rule);
     ok = ok && cluster_row_put(s, CLUSTER_SPACE_TRAFFIC, key, buf_str(&b));
@@ -128,7 +129,7 @@ bool cluster_group_put(struct cluster_view *s, struct str service, const struct 
     if (count > CLUSTER_TRAFFIC_GROUPS_MAX || !group_key(service, server, bytes, &key))
         return false;
     for (size_t i = 0; i < count; i++)
-        if (!is_name(group[i]))
+        if (!is_valid_name(group[i]))
             return false;
     if (count == 0) {
         cluster_row_del(s, CLUSTER_SPACE_GROUP, key);
@@ -142,7 +143,8 @@ bool cluster_group_put(struct cluster_view *s, struct str service, const struct 
 
 /* --- choosing a server --- */
 
-struct pick {
+/* The members among which cluster_traffic_pick chooses. */
+struct candidates {
     const struct cluster_view *s;
     struct str service;
     bool (*usable)(void *arg, const struct cluster_member *m);
@@ -150,72 +152,79 @@ struct pick {
     bool has_groups; /* some server of this service has groups */
 };
 
-static bool can_serve(const struct pick *p, const struct cluster_member *m)
+static bool can_serve(const struct candidates *p, const struct cluster_member *m)
 {
     return m->state <= CLUSTER_ST_SUSPECT && (p->usable == NULL || p->usable(p->arg, m));
 }
 
-/* group.p NULL: any group. */
-static bool is_in(const struct pick *p, const struct cluster_member *m, struct str group)
+/* group.p NULL matches every member.  The empty name is the default group: members without
+ * groups. */
+static bool is_in_group(const struct candidates *p, const struct cluster_member *m,
+                        struct str group)
 {
-    struct str of[CLUSTER_TRAFFIC_GROUPS_MAX];
+    struct str member_group[CLUSTER_TRAFFIC_GROUPS_MAX];
     if (group.p == NULL || (!p->has_groups && group.n == 0))
         return true;
-    size_t count = p->has_groups ? cluster_group_get(p->s, p->service, &m->uuid, of) : 0;
+    size_t count = p->has_groups ? cluster_group_get(p->s, p->service, &m->uuid, member_group) : 0;
     for (size_t i = 0; i < count; i++)
-        if (str_eq(of[i], group))
+        if (str_eq(member_group[i], group))
             return true;
     return count == 0 && group.n == 0;
 }
 
-/* Rendezvous hashing: the member with the highest hash of its UUID and the key. */
-static const struct cluster_member *best_of(const struct pick *p, struct str group, uint64_t hash)
+/* Rendezvous hashing: the usable member of the group with the highest hash of its UUID and the key.
+ * NULL when the group has none. */
+static const struct cluster_member *best_server(const struct candidates *p, struct str group,
+                                                uint64_t hash)
 {
     const struct cluster_member *m, *best = NULL;
-    uint64_t best_mix = 0;
+    uint64_t best_score = 0;
     for (size_t i = 0; (m = cluster_member_at(p->s, i)) != NULL; i++) {
-        if (!can_serve(p, m) || !is_in(p, m, group))
+        if (!can_serve(p, m) || !is_in_group(p, m, group))
             continue;
-        uint64_t mix = hash_bytes(m->uuid.b, sizeof m->uuid.b, hash);
-        if (best == NULL || mix > best_mix) {
+        uint64_t score = hash_bytes(m->uuid.b, sizeof m->uuid.b, hash);
+        if (best == NULL || score > best_score) {
             best = m;
-            best_mix = mix;
+            best_score = score;
         }
     }
     return best;
 }
 
 const struct cluster_member *
+/* Finds the best server of each group of the rule, then chooses among these by their weights.  If
+ * no group has a server, all members are candidates. */
 cluster_traffic_pick(const struct cluster_view *s, struct str service, struct str tenant,
                      uint64_t hash, bool (*usable)(void *arg, const struct cluster_member *m),
                      void *arg)
 {
-    struct pick p = {.s = s, .service = service, .usable = usable, .arg = arg};
-    const struct cluster_member *of[CLUSTER_TRAFFIC_GROUPS_MAX];
+    struct candidates p = {.s = s, .service = service, .usable = usable, .arg = arg};
+    const struct cluster_member *server_of_share[CLUSTER_TRAFFIC_GROUPS_MAX];
     struct cluster_traffic_rule rule;
     char bytes[KEY_MAX];
-    struct str begin;
+    struct str key_prefix;
     size_t at = 0;
     uint64_t total = 0;
-    p.has_groups = make_key(service, STR(""), bytes, &begin) &&
-                   cluster_row_next(s, CLUSTER_SPACE_GROUP, begin, &at) != NULL;
+    p.has_groups = make_key(service, STR(""), bytes, &key_prefix) &&
+                   cluster_row_next(s, CLUSTER_SPACE_GROUP, key_prefix, &at) != NULL;
     if (!cluster_traffic_find(s, service, tenant, &rule)) {
-        const struct cluster_member *m = best_of(&p, STR(""), hash);
-        return m != NULL ? m : best_of(&p, (struct str){0}, hash);
+        const struct cluster_member *m = best_server(&p, STR(""), hash);
+        return m != NULL ? m : best_server(&p, (struct str){0}, hash);
     }
     for (size_t i = 0; i < rule.share_count; i++) {
-        of[i] = rule.share[i].weight > 0 ? best_of(&p, rule.share[i].group, hash) : NULL;
-        total += of[i] != NULL ? rule.share[i].weight : 0;
+        server_of_share[i] =
+            rule.share[i].weight > 0 ? best_server(&p, rule.share[i].group, hash) : NULL;
+        total += server_of_share[i] != NULL ? rule.share[i].weight : 0;
     }
     if (total == 0)
-        return best_of(&p, (struct str){0}, hash);
-    uint64_t place = hash_u64(hash) % total;
+        return best_server(&p, (struct str){0}, hash);
+    uint64_t point = hash_u64(hash) % total;
     for (size_t i = 0; i < rule.share_count; i++) {
-        if (of[i] == NULL)
+        if (server_of_share[i] == NULL)
             continue;
-        if (place < rule.share[i].weight)
-            return of[i];
-        place -= rule.share[i].weight;
+        if (point < rule.share[i].weight)
+            return server_of_share[i];
+        point -= rule.share[i].weight;
     }
     return NULL; /* unreachable: the weights add up to total */
 }

@@ -9,15 +9,16 @@
 #include "cluster/cluster_priv.h"
 #include "cluster/admin_state.h"
 
-#define LOST_EVERY (1 * USEC_SEC)
+#define LOST_REPORT_EVERY (1 * USEC_SEC)
 
 struct cluster_watch {
     struct list link;
     struct cluster_view *s;
-    uint64_t spaces;
+    uint64_t spaces; /* mask of cluster_space_bit */
     cluster_watch_cb *cb;
     void *arg;
-    bool is_new, is_dead;
+    bool is_new;  /* has not yet received the current members and rows */
+    bool is_dead; /* cluster_watch_free was called; dead_watches_free frees it */
 };
 
 struct delivery { /* an update on its way to a cluster view */
@@ -32,21 +33,22 @@ struct request { /* a change that a cluster view requests from loop 0 */
     enum gossip_event_kind kind;
     uint8_t space;
     struct uuid uuid;
-    uint32_t set, clear;
+    uint32_t set, clear; /* GOSSIP_EV_FLAGS: the flags to change */
     size_t key_n, value_n;
-    char bytes[];
+    char bytes[]; /* the key, then the value */
 };
 
 /* --- watchers --- */
 
-static bool wants(const struct cluster_watch *w, const struct cluster_event *ev)
+/* Every watcher gets the events about members, but only the rows of its spaces. */
+static bool is_watching(const struct cluster_watch *w, const struct cluster_event *ev)
 {
     return ev->row == NULL || w->spaces & cluster_space_bit(ev->row->space);
 }
 
 static void watch_call(struct cluster_watch *w, const struct cluster_event *ev)
 {
-    if (!w->is_dead && wants(w, ev))
+    if (!w->is_dead && is_watching(w, ev))
         w->cb(w->arg, w->s, ev);
 }
 
@@ -129,57 +131,59 @@ static void old_lists_free(void *arg, usec_t now)
     s->old_count = 0;
 }
 
-/* Replaces a list.  The old one is freed later, because callers may still use it in this turn. */
-static void swap(struct cluster_view *s, struct shared_list **place, struct shared_list *l)
+/* Replaces *current unless l is NULL.  The old list is freed later, because callers may still use
+ * it in this turn. */
+static void list_replace(struct cluster_view *s, struct shared_list **current,
+                         struct shared_list *l)
 {
     if (l == NULL)
         return;
-    if (*place != NULL) {
+    if (*current != NULL) {
         s->old = mem_grow(s->old, &s->old_cap, s->old_count + 1, sizeof *s->old);
-        s->old[s->old_count++] = *place;
+        s->old[s->old_count++] = *current;
         net_timer_set(s->loop, &s->old_lists_free, net_loop_now(s->loop));
     }
     atomic_fetch_add(&l->refs, 1);
-    *place = l;
+    *current = l;
 }
 
-/* Ends the links to a node that an operator has revoked. */
-static void take_revoked(struct cluster_view *s, const struct cluster_row *row)
+/* If this row revokes a node, ends the links to it.  If it revokes this node, logs that once. */
+static void handle_revoked_row(struct cluster_view *s, const struct cluster_row *row)
 {
     struct uuid node;
-    if (row->space != CLUSTER_SPACE_SETTING || !cluster_revoked_key(row->key, &node))
+    if (row->space != CLUSTER_SPACE_SETTING || !cluster_revoked_key_parse(row->key, &node))
         return;
     if (!uuid_eq(&node, &s->c->id.uuid))
-        cluster_link_down(s->link, &node);
+        cluster_link_disconnect(s->link, &node);
     else if (s->index == 0)
         log_line(s->c->log, LOG_LEVEL_ERROR, "cluster.node.revoked",
                  "the certificate of this node was revoked, and other nodes reject its links: run "
                  "bilrost-setup leave, then join again");
 }
 
-/* Applies an update from the home loop and calls the watchers. */
-static void update_apply(struct cluster_view *s, const struct shared_update *n)
+/* Applies an update from loop 0 and calls the watchers. */
+static void update_apply(struct cluster_view *s, const struct shared_update *update)
 {
-    swap(s, &s->members, n->members);
-    swap(s, &s->rows, n->rows);
-    s->is_joined = n->is_joined;
-    s->is_isolated = n->is_isolated;
-    s->may_bootstrap = n->may_bootstrap;
+    list_replace(s, &s->members, update->members);
+    list_replace(s, &s->rows, update->rows);
+    s->is_joined = update->is_joined;
+    s->is_isolated = update->is_isolated;
+    s->may_bootstrap = update->may_bootstrap;
     s->live_count = 0;
     for (size_t i = 0; i < s->members->count; i++)
         s->live_count +=
             ((const struct shared_member *)s->members->item[i])->pub.state <= CLUSTER_ST_SUSPECT;
-    for (size_t i = 0; i < n->count; i++) {
-        const struct shared_change *x = &n->change[i];
+    for (size_t i = 0; i < update->count; i++) {
+        const struct shared_change *change = &update->change[i];
         struct cluster_event ev = {
-            .kind = x->kind,
-            .member = x->member != NULL ? &x->member->pub : NULL,
-            .row = x->row != NULL ? &x->row->pub : NULL,
+            .kind = change->kind,
+            .member = change->member != NULL ? &change->member->pub : NULL,
+            .row = change->row != NULL ? &change->row->pub : NULL,
         };
-        if (x->kind == CLUSTER_EV_DOWN)
-            cluster_link_down(s->link, &x->member->pub.uuid);
-        if (x->kind == CLUSTER_EV_ROW)
-            take_revoked(s, &x->row->pub);
+        if (change->kind == CLUSTER_EV_DOWN)
+            cluster_link_disconnect(s->link, &change->member->pub.uuid);
+        if (change->kind == CLUSTER_EV_ROW)
+            handle_revoked_row(s, &change->row->pub);
         list_each(&s->watchers, it)
         {
             struct cluster_watch *w = container_of(it, struct cluster_watch, link);
@@ -190,7 +194,7 @@ static void update_apply(struct cluster_view *s, const struct shared_update *n)
     dead_watches_free(s);
 }
 
-static void deliver(struct net_loop *here, struct net_message *message)
+static void on_update(struct net_loop *here, struct net_message *message)
 {
     struct delivery *d = container_of(message, struct delivery, message);
     (void)here;
@@ -199,17 +203,19 @@ static void deliver(struct net_loop *here, struct net_message *message)
     mem_free(d);
 }
 
-void cluster_view_send(struct cluster *c, struct shared_update *n)
+/* Posts the update to the other loops, with one reference for each, and applies it to loop 0 at
+ * once. */
+void cluster_view_broadcast(struct cluster *c, struct shared_update *update)
 {
-    atomic_fetch_add(&n->refs, c->loop_count - 1);
+    atomic_fetch_add(&update->refs, c->loop_count - 1);
     for (unsigned i = 1; i < c->loop_count; i++) {
         struct delivery *d = mem_new(sizeof *d);
         d->to = &c->cluster_view[i];
-        d->update = n;
-        net_loop_post(c->home, d->to->loop, &d->message, deliver);
+        d->update = update;
+        net_loop_post(c->loop0, d->to->loop, &d->message, on_update);
     }
-    update_apply(&c->cluster_view[0], n);
-    cluster_shared_update_unref(n);
+    update_apply(&c->cluster_view[0], update);
+    cluster_shared_update_unref(update);
 }
 
 /* --- creation --- */
@@ -250,13 +256,13 @@ uint64_t cluster_epoch(const struct cluster_view *s)
 const struct cluster_member *cluster_member_find(const struct cluster_view *s,
                                                  const struct uuid *uuid)
 {
-    const struct shared_member *m = cluster_shared_find(s->members, uuid);
+    const struct shared_member *m = cluster_shared_member_find(s->members, uuid);
     return m != NULL ? &m->pub : NULL;
 }
 
 bool cluster_is_live(const struct cluster_view *s, const struct uuid *uuid, uint64_t epoch)
 {
-    const struct shared_member *m = cluster_shared_find(s->members, uuid);
+    const struct shared_member *m = cluster_shared_member_find(s->members, uuid);
     return m != NULL && m->pub.state <= CLUSTER_ST_SUSPECT && (epoch == 0 || m->pub.epoch == epoch);
 }
 
@@ -303,11 +309,13 @@ bool cluster_is_minority(const struct cluster_view *s)
     return dead >= 2 && live <= dead;
 }
 
+/* *at is the index of the next row; 0 starts with a binary search for the prefix. */
 const struct cluster_row *cluster_row_next(const struct cluster_view *s, uint8_t space,
                                            struct str prefix, size_t *at)
 {
     const struct shared_list *l = s->rows;
-    size_t i = *at > 0 ? *at : cluster_shared_lower(l->item, l->count, space, prefix, NULL);
+    size_t i =
+        *at > 0 ? *at : cluster_shared_row_lower_bound(l->item, l->count, space, prefix, NULL);
     if (i < l->count) {
         const struct shared_row *r = l->item[i];
         if (r->pub.space == space && str_has_prefix(r->pub.key, prefix)) {
@@ -323,7 +331,7 @@ const struct cluster_row *cluster_row_find(const struct cluster_view *s, uint8_t
                                            struct str key, const struct uuid *owner)
 {
     const struct shared_list *l = s->rows;
-    size_t i = cluster_shared_lower(l->item, l->count, space, key, owner);
+    size_t i = cluster_shared_row_lower_bound(l->item, l->count, space, key, owner);
     if (i >= l->count)
         return NULL;
     const struct shared_row *r = l->item[i];
@@ -389,68 +397,68 @@ void cluster_member_why(const struct cluster_view *s, const struct cluster_membe
 
 /* --- requests to loop 0 --- */
 
-/* Runs on the home loop, which alone may change the gossip state. */
+/* Runs on loop 0, which alone may change the gossip state. */
 static void request_run(struct net_loop *here, struct net_message *message)
 {
-    struct request *o = container_of(message, struct request, message);
-    struct cluster *c = o->c;
+    struct request *request = container_of(message, struct request, message);
+    struct cluster *c = request->c;
     struct gossip_event ev = {
-        .kind = o->kind,
-        .space = o->space,
-        .uuid = o->uuid,
-        .key = str_view(o->bytes, o->key_n),
-        .bytes = str_view(o->bytes + o->key_n, o->value_n),
+        .kind = request->kind,
+        .space = request->space,
+        .uuid = request->uuid,
+        .key = str_view(request->bytes, request->key_n),
+        .bytes = str_view(request->bytes + request->key_n, request->value_n),
     };
     (void)here;
-    if (o->kind == GOSSIP_EV_FLAGS)
-        ev.flags = c->flags = (c->flags | o->set) & ~o->clear;
+    if (request->kind == GOSSIP_EV_FLAGS)
+        ev.flags = c->flags = (c->flags | request->set) & ~request->clear;
     cluster_step(c, &ev);
-    mem_free(o);
+    mem_free(request);
 }
 
 static struct request *request_new(struct cluster_view *s, enum gossip_event_kind kind,
                                    struct str key, struct str value)
 {
-    struct request *o = mem_new(sizeof *o + key.n + value.n);
-    o->c = s->c;
-    o->kind = kind;
-    o->key_n = key.n;
-    o->value_n = value.n;
+    struct request *request = mem_new(sizeof *request + key.n + value.n);
+    request->c = s->c;
+    request->kind = kind;
+    request->key_n = key.n;
+    request->value_n = value.n;
     if (key.n > 0)
-        memcpy(o->bytes, key.p, key.n);
+        memcpy(request->bytes, key.p, key.n);
     if (value.n > 0)
-        memcpy(o->bytes + key.n, value.p, value.n);
-    return o;
+        memcpy(request->bytes + key.n, value.p, value.n);
+    return request;
 }
 
-static void request_send(struct cluster_view *s, struct request *o)
+static void request_send(struct cluster_view *s, struct request *request)
 {
-    net_loop_post(s->loop, s->c->home, &o->message, request_run);
+    net_loop_post(s->loop, s->c->loop0, &request->message, request_run);
 }
 
 bool cluster_row_put(struct cluster_view *s, uint8_t space, struct str key, struct str value)
 {
     if (key.n == 0 || key.n > GOSSIP_KEY_MAX || value.n > GOSSIP_VALUE_MAX)
         return false;
-    struct request *o = request_new(s, GOSSIP_EV_ROW_PUT, key, value);
-    o->space = space;
-    request_send(s, o);
+    struct request *request = request_new(s, GOSSIP_EV_ROW_PUT, key, value);
+    request->space = space;
+    request_send(s, request);
     return true;
 }
 
 void cluster_row_del(struct cluster_view *s, uint8_t space, struct str key)
 {
-    struct request *o = request_new(s, GOSSIP_EV_ROW_DEL, key, STR(""));
-    o->space = space;
-    request_send(s, o);
+    struct request *request = request_new(s, GOSSIP_EV_ROW_DEL, key, STR(""));
+    request->space = space;
+    request_send(s, request);
 }
 
 void cluster_flags_set(struct cluster_view *s, uint32_t set, uint32_t clear)
 {
-    struct request *o = request_new(s, GOSSIP_EV_FLAGS, STR(""), STR(""));
-    o->set = set;
-    o->clear = clear;
-    request_send(s, o);
+    struct request *request = request_new(s, GOSSIP_EV_FLAGS, STR(""), STR(""));
+    request->set = set;
+    request->clear = clear;
+    request_send(s, request);
 }
 
 void cluster_serves(struct cluster_view *s)
@@ -460,22 +468,23 @@ void cluster_serves(struct cluster_view *s)
 
 bool cluster_member_forget(struct cluster_view *s, const struct uuid *uuid)
 {
-    const struct shared_member *m = cluster_shared_find(s->members, uuid);
+    const struct shared_member *m = cluster_shared_member_find(s->members, uuid);
     if (m == NULL || m->pub.state <= CLUSTER_ST_SUSPECT)
         return false;
     cluster_lost_put(s, &m->pub);
-    struct request *o = request_new(s, GOSSIP_EV_FORGET, STR(""), STR(""));
-    o->uuid = *uuid;
-    request_send(s, o);
+    struct request *request = request_new(s, GOSSIP_EV_FORGET, STR(""), STR(""));
+    request->uuid = *uuid;
+    request_send(s, request);
     return true;
 }
 
 /* --- callbacks of the link --- */
 
-bool cluster_view_find(void *cluster_view, const struct uuid *peer, struct link_peer *out)
+/* Tells the link where to reach a peer.  Returns false unless the peer is live and not revoked. */
+bool cluster_view_peer_find(void *cluster_view, const struct uuid *peer, struct link_peer *out)
 {
     struct cluster_view *s = cluster_view;
-    const struct shared_member *m = cluster_shared_find(s->members, peer);
+    const struct shared_member *m = cluster_shared_member_find(s->members, peer);
     if (m == NULL || m->pub.state > CLUSTER_ST_SUSPECT || m->pub.rpc_port == 0 ||
         cluster_is_revoked(s, peer))
         return false;
@@ -483,19 +492,21 @@ bool cluster_view_find(void *cluster_view, const struct uuid *peer, struct link_
     return true;
 }
 
-bool cluster_view_refuses(void *cluster_view, const struct uuid *peer)
+bool cluster_view_is_peer_revoked(void *cluster_view, const struct uuid *peer)
 {
     return cluster_is_revoked(cluster_view, peer);
 }
 
-void cluster_view_lost(void *cluster_view, const struct uuid *peer)
+/* A link to the peer has failed: asks gossip to probe it next, at most once a second for each
+ * loop. */
+void cluster_view_on_link_lost(void *cluster_view, const struct uuid *peer)
 {
     struct cluster_view *s = cluster_view;
     usec_t now = net_loop_now(s->loop);
-    if (now < s->lost_at)
+    if (now < s->lost_report_at)
         return;
-    s->lost_at = now + LOST_EVERY;
-    struct request *o = request_new(s, GOSSIP_EV_UNREACHABLE, STR(""), STR(""));
-    o->uuid = *peer;
-    request_send(s, o);
+    s->lost_report_at = now + LOST_REPORT_EVERY;
+    struct request *request = request_new(s, GOSSIP_EV_UNREACHABLE, STR(""), STR(""));
+    request->uuid = *peer;
+    request_send(s, request);
 }

@@ -12,15 +12,16 @@
 
 #define REFRESH_EVERY (5 * USEC_SEC)
 
-void cluster_note(struct cluster *c, enum cluster_event_kind kind, struct shared_member *m,
-                  struct shared_row *r)
+/* Queues an event for the watchers of all loops, and schedules the next publish. */
+void cluster_view_update_queue(struct cluster *c, enum cluster_event_kind kind,
+                               struct shared_member *m, struct shared_row *r)
 {
     c->view_update.change =
         mem_grow(c->view_update.change, &c->view_update.change_cap, c->view_update.change_count + 1,
                  sizeof *c->view_update.change);
     /* takes over the references */
     c->view_update.change[c->view_update.change_count++] = (struct shared_change){kind, m, r};
-    net_loop_defer(c->home, &c->view_update.publish);
+    net_loop_defer(c->loop0, &c->view_update.publish);
 }
 
 static struct shared_member *ref_member(struct shared_member *m)
@@ -36,15 +37,15 @@ static struct shared_row *ref_row(struct shared_row *r)
 }
 
 /* Binary search in the sorted members.  Returns the position of the UUID, or where to insert it. */
-static size_t member_place(const struct cluster *c, const struct uuid *uuid, bool *out_hit)
+static size_t member_index(const struct cluster *c, const struct uuid *uuid, bool *out_found)
 {
     size_t lo = 0, hi = c->view_update.member_count;
-    *out_hit = false;
+    *out_found = false;
     while (lo < hi) {
         size_t mid = lo + (hi - lo) / 2;
         const struct shared_member *m = c->view_update.member[mid];
         int r = uuid_cmp(&m->pub.uuid, uuid);
-        *out_hit |= r == 0;
+        *out_found |= r == 0;
         if (r < 0)
             lo = mid + 1;
         else
@@ -53,14 +54,15 @@ static size_t member_place(const struct cluster *c, const struct uuid *uuid, boo
     return lo;
 }
 
-/* Replaces the shared object of a member. */
+/* Copies the current state of a member from gossip into the sorted list: inserts, replaces or
+ * removes its object. */
 struct shared_member *cluster_view_update_member(struct cluster *c, const struct uuid *uuid)
 {
     const struct gossip_member *g = gossip_member_find(c->gossip, uuid);
-    bool hit;
-    size_t at = member_place(c, uuid, &hit);
+    bool is_found;
+    size_t at = member_index(c, uuid, &is_found);
     if (g == NULL) {
-        if (hit) {
+        if (is_found) {
             cluster_shared_member_unref(c->view_update.member[at]);
             c->view_update.member_count--;
             memmove(c->view_update.member + at, c->view_update.member + at + 1,
@@ -70,7 +72,7 @@ struct shared_member *cluster_view_update_member(struct cluster *c, const struct
     }
     struct shared_member *m =
         cluster_shared_member_new(g, gossip_member_suspicion(c->gossip, uuid));
-    if (hit) {
+    if (is_found) {
         cluster_shared_member_unref(c->view_update.member[at]);
     } else {
         c->view_update.member =
@@ -96,17 +98,19 @@ void cluster_log_member(struct cluster *c, const struct gossip_effect *e, enum l
     log_line(c->log, level, event, "node %s at %s %s", uuid, at, what);
 }
 
-/* Reports the end of the old epoch.  Gossip may already know the member with its next epoch. */
+/* Queues DOWN for the epoch of the effect.  If gossip already knows the member with its next epoch,
+ * the event carries a copy of the old object, marked as dead. */
 static void member_down(struct cluster *c, const struct gossip_effect *e)
 {
-    bool hit;
-    size_t at = member_place(c, &e->uuid, &hit);
-    struct shared_member *old = hit ? ref_member(c->view_update.member[at]) : NULL;
-    struct shared_member *now = cluster_view_update_member(c, &e->uuid);
-    if (now == NULL || now->pub.epoch == e->epoch || old == NULL || old->pub.epoch != e->epoch) {
+    bool is_found;
+    size_t at = member_index(c, &e->uuid, &is_found);
+    struct shared_member *old = is_found ? ref_member(c->view_update.member[at]) : NULL;
+    struct shared_member *current = cluster_view_update_member(c, &e->uuid);
+    if (current == NULL || current->pub.epoch == e->epoch || old == NULL ||
+        old->pub.epoch != e->epoch) {
         cluster_shared_member_unref(old);
-        if (now != NULL)
-            cluster_note(c, CLUSTER_EV_DOWN, ref_member(now), NULL);
+        if (current != NULL)
+            cluster_view_update_queue(c, CLUSTER_EV_DOWN, ref_member(current), NULL);
         return;
     }
     struct shared_member *dead = mem_dup(old, sizeof *old);
@@ -114,9 +118,10 @@ static void member_down(struct cluster *c, const struct gossip_effect *e)
     dead->pub.state = CLUSTER_ST_DEAD;
     dead->pub.host = dead->pub.rpc_host = dead->pub.api = dead->pub.release = "";
     cluster_shared_member_unref(old);
-    cluster_note(c, CLUSTER_EV_DOWN, dead, NULL);
+    cluster_view_update_queue(c, CLUSTER_EV_DOWN, dead, NULL);
 }
 
+/* Logs a change of a member, updates its object and queues the event for the watchers. */
 void cluster_view_update_member_event(struct cluster *c, const struct gossip_effect *e)
 {
     struct shared_member *m;
@@ -133,28 +138,29 @@ void cluster_view_update_member_event(struct cluster *c, const struct gossip_eff
         cluster_log_member(c, e, LOG_LEVEL_NOTICE, "cluster.member.alive", "is alive");
         m = cluster_view_update_member(c, &e->uuid);
         if (m != NULL)
-            cluster_note(c, CLUSTER_EV_UP, ref_member(m), NULL);
+            cluster_view_update_queue(c, CLUSTER_EV_UP, ref_member(m), NULL);
         break;
     case GOSSIP_OUT_SUSPECT:
         cluster_log_member(c, e, LOG_LEVEL_INFO, "cluster.member.suspect", "does not answer");
         m = cluster_view_update_member(c, &e->uuid);
         if (m != NULL)
-            cluster_note(c, CLUSTER_EV_SUSPECT, ref_member(m), NULL);
+            cluster_view_update_queue(c, CLUSTER_EV_SUSPECT, ref_member(m), NULL);
         break;
     default:
         m = cluster_view_update_member(c, &e->uuid);
         if (m != NULL)
-            cluster_note(c, CLUSTER_EV_CHANGED, ref_member(m), NULL);
+            cluster_view_update_queue(c, CLUSTER_EV_CHANGED, ref_member(m), NULL);
         break;
     }
     cluster_persist_peers(c);
 }
 
+/* Inserts, replaces or removes a row in the sorted list, and queues the event for the watchers. */
 void cluster_view_update_row(struct cluster *c, const struct gossip_effect *e)
 {
     const struct gossip_row *g = &e->row;
-    size_t at = cluster_shared_lower(c->view_update.row, c->view_update.row_count, g->space, g->key,
-                                     &g->owner);
+    size_t at = cluster_shared_row_lower_bound(c->view_update.row, c->view_update.row_count,
+                                               g->space, g->key, &g->owner);
     struct shared_row *old = at < c->view_update.row_count ? c->view_update.row[at] : NULL;
     if (old != NULL && cluster_shared_row_cmp(&old->pub, g->space, g->key, &g->owner) != 0)
         old = NULL;
@@ -165,7 +171,7 @@ void cluster_view_update_row(struct cluster *c, const struct gossip_effect *e)
         c->view_update.row_count--;
         memmove(c->view_update.row + at, c->view_update.row + at + 1,
                 (c->view_update.row_count - at) * sizeof *c->view_update.row);
-        cluster_note(c, CLUSTER_EV_ROW_GONE, NULL, old);
+        cluster_view_update_queue(c, CLUSTER_EV_ROW_GONE, NULL, old);
         return;
     }
     struct shared_row *r = cluster_shared_row_new(g);
@@ -179,34 +185,35 @@ void cluster_view_update_row(struct cluster *c, const struct gossip_effect *e)
         c->view_update.row_count++;
     }
     c->view_update.row[at] = r;
-    cluster_note(c, CLUSTER_EV_ROW, NULL, ref_row(r));
+    cluster_view_update_queue(c, CLUSTER_EV_ROW, NULL, ref_row(r));
 }
 
+/* Deferred on loop 0: sends the queued events and the changed lists to all cluster views. */
 void cluster_view_update_publish(void *arg)
 {
     struct cluster *c = arg;
     if (c->cluster_view == NULL)
         return;
-    struct shared_update *n =
-        mem_new(sizeof *n + c->view_update.change_count * sizeof n->change[0]);
-    n->refs = 1;
-    n->members =
+    struct shared_update *update =
+        mem_new(sizeof *update + c->view_update.change_count * sizeof update->change[0]);
+    update->refs = 1;
+    update->members =
         c->view_update.members_changed
             ? cluster_shared_list_new(c->view_update.member, c->view_update.member_count, false)
             : NULL;
-    n->rows = c->view_update.rows_changed
-                  ? cluster_shared_list_new(c->view_update.row, c->view_update.row_count, true)
-                  : NULL;
-    n->is_joined = c->state.is_joined;
-    n->is_isolated = c->state.is_isolated;
-    n->may_bootstrap = c->state.may_bootstrap = cluster_seeds_may_bootstrap(c);
-    n->count = c->view_update.change_count;
+    update->rows = c->view_update.rows_changed
+                       ? cluster_shared_list_new(c->view_update.row, c->view_update.row_count, true)
+                       : NULL;
+    update->is_joined = c->state.is_joined;
+    update->is_isolated = c->state.is_isolated;
+    update->may_bootstrap = c->state.may_bootstrap = cluster_seeds_may_bootstrap(c);
+    update->count = c->view_update.change_count;
     if (c->view_update.change_count > 0)
-        memcpy(n->change, c->view_update.change,
+        memcpy(update->change, c->view_update.change,
                c->view_update.change_count * sizeof *c->view_update.change);
     c->view_update.change_count = 0;
     c->view_update.members_changed = c->view_update.rows_changed = false;
-    cluster_view_send(c, n);
+    cluster_view_broadcast(c, update);
 }
 
 /* Round-trip times change with every probe, so they are published periodically. */
@@ -220,6 +227,6 @@ void cluster_view_update_refresh(void *arg, usec_t now)
             (void)cluster_view_update_member(c, &g->uuid);
     }
     if (c->view_update.members_changed)
-        net_loop_defer(c->home, &c->view_update.publish);
-    net_timer_set(c->home, &c->view_update.refresh, now + REFRESH_EVERY);
+        net_loop_defer(c->loop0, &c->view_update.publish);
+    net_timer_set(c->loop0, &c->view_update.refresh, now + REFRESH_EVERY);
 }

@@ -17,9 +17,10 @@
 #define FRAME_LEN_MAX ((uint32_t)(GOSSIP_FRAME_MAX + CLUSTER_CIPHER_OVERHEAD))
 #define PACKETS_PER_SEC_MAX 2000 /* from one source address */
 #define WARN_EVERY (1 * USEC_SEC)
-#define REJECTED_KEPT (60 * USEC_SEC)
+#define REJECTED_SHOWN_USEC (60 * USEC_SEC)
 #define BIND_TRIES 16
 
+/* One TCP connection of gossip. */
 struct wire {
     struct cluster *c;
     struct list link;
@@ -30,16 +31,18 @@ struct wire {
     bool is_closing;
 };
 
-static void text_of(const struct gossip_addr *a, char out[NET_ADDRESS_TEXT])
+static void addr_format(const struct gossip_addr *a, char out[NET_ADDRESS_TEXT])
 {
     struct net_address n;
     cluster_addr_to(a, &n);
     (void)net_address_format(&n, out);
 }
 
-static bool begin_warning(struct cluster *c)
+/* Limits the warnings about packets to one per WARN_EVERY.  Returns true when one may be logged
+ * now. */
+static bool take_warning_slot(struct cluster *c)
 {
-    usec_t now = net_loop_now(c->home);
+    usec_t now = net_loop_now(c->loop0);
     if (now < c->wire.warn_at)
         return false;
     c->wire.warn_at = now + WARN_EVERY;
@@ -48,8 +51,9 @@ static bool begin_warning(struct cluster *c)
 
 /* --- rejected packets --- */
 
-/* Describes the difference between the peer and this node. */
-static void explain(const struct cluster *c, const struct cluster_cipher_reject *r, struct buf *out)
+/* Appends why a peer rejected this node, as a text with a NUL. */
+static void reject_format(const struct cluster *c, const struct cluster_cipher_reject *r,
+                          struct buf *out)
 {
     if (r->why == CLUSTER_CIPHER_E_LABEL) {
         buf_printf(out, "rejected this node: its clusterConfig.env is \"%.*s\", here it is \"%s\"",
@@ -78,16 +82,16 @@ static void on_reject(struct cluster *c, const struct gossip_addr *from, struct 
     struct buf what = {0};
     if (!cluster_cipher_reject_read(packet, &r))
         return;
-    text_of(from, at);
-    explain(c, &r, &what);
-    cluster_seeds_note(c, from, (const char *)what.p);
-    if (begin_warning(c))
+    addr_format(from, at);
+    reject_format(c, &r, &what);
+    cluster_seeds_result_set(c, from, (const char *)what.p);
+    if (take_warning_slot(c))
         log_line(c->log, LOG_LEVEL_WARN, "cluster.refused", "%s %s", at, (const char *)what.p);
     buf_deinit(&what);
 }
 
 /* Counts an invalid packet, and logs why if the sender seems to be a misconfigured node. */
-static void note_rejected(struct cluster *c, int why, const struct gossip_addr *from)
+static void report_invalid_packet(struct cluster *c, int why, const struct gossip_addr *from)
 {
     char at[NET_ADDRESS_TEXT];
     const char *text = NULL;
@@ -119,10 +123,10 @@ static void note_rejected(struct cluster *c, int why, const struct gossip_addr *
         return;
     c->wire.rejected.addr = *from;
     c->wire.rejected.text = text;
-    c->wire.rejected.at = net_loop_now(c->home);
-    if (!begin_warning(c))
+    c->wire.rejected.at = net_loop_now(c->loop0);
+    if (!take_warning_slot(c))
         return;
-    text_of(from, at);
+    addr_format(from, at);
     log_line(c->log, LOG_LEVEL_WARN, "cluster.foreign", "%s %s", at, text);
 }
 
@@ -131,19 +135,20 @@ void cluster_rejected_sender(const struct cluster_view *s, struct buf *out)
     const struct cluster *c = s->c;
     char at[NET_ADDRESS_TEXT];
     if (c->wire.rejected.text == NULL ||
-        net_loop_now(c->home) >= usec_add(c->wire.rejected.at, REJECTED_KEPT))
+        net_loop_now(c->loop0) >= usec_add(c->wire.rejected.at, REJECTED_SHOWN_USEC))
         return;
-    text_of(&c->wire.rejected.addr, at);
+    addr_format(&c->wire.rejected.addr, at);
     buf_printf(out, "%s %s", at, c->wire.rejected.text);
 }
 
 /* --- datagrams --- */
 
-/* Returns false when the source sends too many packets. */
-static bool admit(struct cluster *c, const struct gossip_addr *from)
+/* Counts a packet of this source address.  Returns false when the source has exceeded its limit for
+ * this second. */
+static bool count_against_rate_limit(struct cluster *c, const struct gossip_addr *from)
 {
     uint64_t h = hash_bytes(from->ip, sizeof from->ip, c->id.epoch);
-    usec_t now = net_loop_now(c->home);
+    usec_t now = net_loop_now(c->loop0);
     size_t i = h % FLOOD_SLOTS;
     if (c->wire.flood[i].source != h || now - c->wire.flood[i].since >= USEC_SEC) {
         c->wire.flood[i].source = h;
@@ -158,7 +163,7 @@ static void on_datagram(void *arg, const struct net_address *from, const uint8_t
     struct cluster *c = arg;
     struct gossip_addr addr;
     cluster_addr_of(from, &addr);
-    if (!admit(c, &addr)) {
+    if (!count_against_rate_limit(c, &addr)) {
         c->stats.flooded++;
         return;
     }
@@ -168,7 +173,7 @@ static void on_datagram(void *arg, const struct net_address *from, const uint8_t
         return;
     }
     if (r != 0) {
-        note_rejected(c, r, &addr);
+        report_invalid_packet(c, r, &addr);
         return;
     }
     struct gossip_event ev = {
@@ -181,7 +186,7 @@ static void on_datagram(void *arg, const struct net_address *from, const uint8_t
 static void wire_free(struct wire *w)
 {
     struct cluster *c = w->c;
-    net_timer_del(c->home, &w->idle);
+    net_timer_del(c->loop0, &w->idle);
     list_del(&w->link);
     c->wire.in_count -= (w->id & GOSSIP_STREAM_THEIRS) != 0;
     if (w->s != NULL)
@@ -189,13 +194,14 @@ static void wire_free(struct wire *w)
     mem_free(w);
 }
 
-/* Tells gossip that the stream has failed, and frees it. */
+/* Tells gossip that the stream has failed, and frees it.  `what`, unless NULL, becomes the last
+ * result of the seed that this node tried to reach. */
 static void wire_fail(struct wire *w, const char *what)
 {
     struct cluster *c = w->c;
     struct gossip_event ev = {.kind = GOSSIP_EV_STREAM_FAILED, .stream = w->id};
     if (!(w->id & GOSSIP_STREAM_THEIRS) && what != NULL)
-        cluster_seeds_note(c, &w->addr, what);
+        cluster_seeds_result_set(c, &w->addr, what);
     wire_free(w);
     cluster_step(c, &ev);
 }
@@ -206,11 +212,12 @@ static void on_idle(void *arg, usec_t now)
     wire_fail(arg, "does not answer");
 }
 
-static void touch(struct wire *w)
+static void restart_idle_timer(struct wire *w)
 {
-    net_timer_set(w->c->home, &w->idle, net_loop_now(w->c->home) + WIRE_IDLE_MAX);
+    net_timer_set(w->c->loop0, &w->idle, net_loop_now(w->c->loop0) + WIRE_IDLE_MAX);
 }
 
+/* Appends a u32 length and the encrypted packet to the output. */
 static void put_frame(struct wire *w, struct str packet)
 {
     struct buf *b = net_stream_out(w->s);
@@ -222,7 +229,8 @@ static void put_frame(struct wire *w, struct str packet)
         b->p[at + i] = (uint8_t)(n >> (8 * (3 - i)));
 }
 
-/* Handles one frame.  Returns false when the wire was freed. */
+/* Decrypts one frame and passes it to gossip.  A frame that cannot be decrypted ends the wire.
+ * Returns false when the wire was freed. */
 static bool on_frame(struct wire *w, struct str encrypted)
 {
     struct cluster *c = w->c;
@@ -233,7 +241,7 @@ static bool on_frame(struct wire *w, struct str encrypted)
         return false;
     }
     if (r != 0) {
-        note_rejected(c, r, &w->addr);
+        report_invalid_packet(c, r, &w->addr);
         if (r != CLUSTER_CIPHER_E_JUNK && r != CLUSTER_CIPHER_E_REPLAYED) {
             struct buf *b = net_stream_out(w->s);
             c->wire.encrypted.n = 0;
@@ -257,25 +265,26 @@ static bool on_frame(struct wire *w, struct str encrypted)
 static size_t on_read(void *arg, struct net_stream *s, const uint8_t *p, size_t n)
 {
     struct wire *w = arg;
-    size_t done = 0;
-    touch(w);
-    while (n - done >= 4) {
-        const uint8_t *f = p + done;
-        uint32_t len = (uint32_t)f[0] << 24 | (uint32_t)f[1] << 16 | (uint32_t)f[2] << 8 | f[3];
+    size_t consumed = 0;
+    restart_idle_timer(w);
+    while (n - consumed >= 4) {
+        const uint8_t *frame = p + consumed;
+        uint32_t len = (uint32_t)frame[0] << 24 | (uint32_t)frame[1] << 16 |
+                       (uint32_t)frame[2] << 8 | frame[3];
         if (len > FRAME_LEN_MAX) {
             w->c->stats.junk++;
             wire_fail(w, "does not use the gossip protocol");
             return n;
         }
-        if (n - done - 4 < len) {
+        if (n - consumed - 4 < len) {
             net_stream_want(s, 4 + (size_t)len);
             break;
         }
-        done += 4 + (size_t)len;
-        if (!on_frame(w, str_view(f + 4, len)))
+        consumed += 4 + (size_t)len;
+        if (!on_frame(w, str_view(frame + 4, len)))
             return n;
     }
-    return done;
+    return consumed;
 }
 
 static void on_closed(void *arg, struct net_stream *s, enum net_stream_end why)
@@ -300,7 +309,7 @@ static struct wire *wire_new(struct cluster *c, uint64_t id, const struct gossip
     w->addr = *addr;
     net_timer_init(&w->idle, on_idle, w);
     list_push_back(&c->wire.open, &w->link);
-    touch(w);
+    restart_idle_timer(w);
     return w;
 }
 
@@ -318,7 +327,7 @@ static void on_accepted(void *arg, struct net_loop *here, struct net_stream *s)
     net_stream_set(s, &wire_ops, w);
 }
 
-static struct wire *find(struct cluster *c, uint64_t id)
+static struct wire *wire_find(struct cluster *c, uint64_t id)
 {
     list_each(&c->wire.open, it)
     {
@@ -341,14 +350,16 @@ static void open_stream(struct cluster *c, const struct gossip_effect *e, struct
         .connect_usec_max = 3 * USEC_SEC,
     };
     cluster_addr_to(&e->addr, &to);
-    if (net_stream_connect(c->home, &to, &conf, &w->s) != 0) {
+    if (net_stream_connect(c->loop0, &to, &conf, &w->s) != 0) {
         w->s = NULL;
-        net_timer_set(c->home, &w->idle, net_loop_now(c->home));
+        net_timer_set(c->loop0, &w->idle, net_loop_now(c->loop0));
         return;
     }
     put_frame(w, bytes);
 }
 
+/* A full socket buffer counts as packet loss.  Other errors are reported to gossip after the
+ * step. */
 static void send_datagram(struct cluster *c, const struct gossip_effect *e, struct str bytes)
 {
     struct net_address to;
@@ -363,7 +374,7 @@ static void send_datagram(struct cluster *c, const struct gossip_effect *e, stru
     c->step.unsent[c->step.unsent_count++] = e->addr;
 }
 
-void cluster_wire_effect(struct cluster *c, const struct gossip_effect *e, struct str bytes)
+void cluster_wire_run_effect(struct cluster *c, const struct gossip_effect *e, struct str bytes)
 {
     struct wire *w;
     switch ((unsigned)e->kind) {
@@ -374,12 +385,12 @@ void cluster_wire_effect(struct cluster *c, const struct gossip_effect *e, struc
         open_stream(c, e, bytes);
         break;
     case GOSSIP_OUT_STREAM_SEND:
-        w = find(c, e->stream);
+        w = wire_find(c, e->stream);
         if (w != NULL && w->s != NULL)
             put_frame(w, bytes);
         break;
     case GOSSIP_OUT_STREAM_CLOSE:
-        w = find(c, e->stream);
+        w = wire_find(c, e->stream);
         if (w != NULL)
             wire_free(w);
         break;
@@ -393,19 +404,19 @@ void cluster_wire_effect(struct cluster *c, const struct gossip_effect *e, struc
 static int open_tcp(struct cluster *c, const struct net_address *at, char *error)
 {
     char text[NET_ADDRESS_TEXT], why[NET_LISTENER_ERROR_MAX];
-    struct net_loop *const home[] = {c->home};
+    struct net_loop *const loops[] = {c->loop0};
     (void)net_address_format(at, text);
     struct net_listener_conf lc = {
         .kind = NET_LISTENER_TCP,
         .address = text,
         .limits = c->wire.limits,
-        .loop = home,
+        .loop = loops,
         .loop_count = 1,
         .accepted = on_accepted,
         .arg = c,
         .log = c->log,
     };
-    int r = net_listener_new(c->home, &lc, why, &c->wire.listener);
+    int r = net_listener_new(c->loop0, &lc, why, &c->wire.listener);
     if (r != 0)
         (void)snprintf(error, CLUSTER_HOST_ERROR_MAX, "gossip cannot listen at %s: %.200s", text,
                        why);
@@ -417,7 +428,7 @@ static int open_udp(struct cluster *c, const struct net_address *at, char *error
     char text[NET_ADDRESS_TEXT];
     struct net_dgram_conf dc = {
         .bind = *at, .received = on_datagram, .arg = c, .socket_buffer_bytes = 1 << 20};
-    int r = net_dgram_new(c->home, &dc, &c->wire.dgram);
+    int r = net_dgram_new(c->loop0, &dc, &c->wire.dgram);
     if (r != 0) {
         (void)net_address_format(at, text);
         (void)snprintf(error, CLUSTER_HOST_ERROR_MAX, "gossip cannot bind UDP %s: %s", text,
@@ -426,6 +437,7 @@ static int open_udp(struct cluster *c, const struct net_address *at, char *error
     return r;
 }
 
+/* Binds TCP and UDP to c->addr, and stores the chosen port there. */
 int cluster_wire_open(struct cluster *c, const struct cluster_host_conf *conf, char *error)
 {
     struct net_address at = c->addr;

@@ -90,15 +90,15 @@ START_TEST(test_replay_protection_survives_a_restart)
     for (unsigned i = 0; i < 2000; i++)
         ck_assert_int_eq(carry(), 0);
     buf_put_str(&last, buf_str(&encrypted));
-    cluster_cipher_senders_put(b, &kept);
+    cluster_cipher_senders_save(b, &kept);
     for (unsigned i = 0; i < 2; i++) {
         b = cluster_cipher_free(b);
         b = cluster_cipher_new(&b_name, 8 + i, STR("env"), &one, 1);
-        ck_assert(!cluster_cipher_senders_get(b, str_view(kept.p, kept.n - 1)));
+        ck_assert(!cluster_cipher_senders_restore(b, str_view(kept.p, kept.n - 1)));
         kept.p[3] ^= 1;
-        ck_assert(!cluster_cipher_senders_get(b, buf_str(&kept)));
+        ck_assert(!cluster_cipher_senders_restore(b, buf_str(&kept)));
         kept.p[3] ^= 1;
-        ck_assert(cluster_cipher_senders_get(b, buf_str(&kept)));
+        ck_assert(cluster_cipher_senders_restore(b, buf_str(&kept)));
         ck_assert_int_eq(cluster_cipher_decrypt(b, buf_str(&first), &got),
                          CLUSTER_CIPHER_E_REPLAYED);
         ck_assert_int_eq(cluster_cipher_decrypt(b, buf_str(&last), &got),
@@ -162,14 +162,14 @@ START_TEST(test_key_rotation_rejects_no_packet)
     const struct cluster_key both[] = {one, two}, turned[] = {two, one};
     pair(&one, &one, STR("env"));
     ck_assert_int_eq(carry(), 0);
-    cluster_cipher_keys(b, both, 2); /* installed */
+    cluster_cipher_keys_set(b, both, 2); /* installed */
     ck_assert_int_eq(carry(), 0);
-    cluster_cipher_keys(a, turned, 2); /* used */
+    cluster_cipher_keys_set(a, turned, 2); /* used */
     ck_assert_int_eq(carry(), 0);
-    cluster_cipher_keys(b, turned, 2);
-    cluster_cipher_keys(b, &two, 1); /* the old one removed */
+    cluster_cipher_keys_set(b, turned, 2);
+    cluster_cipher_keys_set(b, &two, 1); /* the old one removed */
     ck_assert_int_eq(carry(), 0);
-    cluster_cipher_keys(a, &one, 1);
+    cluster_cipher_keys_set(a, &one, 1);
     ck_assert_int_eq(carry(), CLUSTER_CIPHER_E_KEY);
 }
 END_TEST

@@ -29,7 +29,7 @@ static struct str print_of(const struct cluster_host_key *k)
 }
 
 /* Runs the command on node 0 until it ends. */
-static int give(enum cluster_keyring_order order, const struct cluster_host_key *k)
+static int give(enum cluster_keyring_op order, const struct cluster_host_key *k)
 {
     struct cluster_keyring_change c = {.order = order, .key = k->bytes, .print = print_of(k)};
     results = 0;

@@ -60,7 +60,7 @@ static void side_init(struct side *s, uint8_t name, uint64_t label)
         s->link[i] = cluster_link_new(&c);
     }
     for (unsigned i = 0; i < 2; i++)
-        cluster_link_siblings(s->link[i], s->link);
+        cluster_link_siblings_set(s->link[i], s->link);
     struct acceptor_conf ac = {.loop = s->loop[0], .link = s->link, .link_count = 2};
     ck_assert_int_eq(net_address_parse(STR("127.0.0.1:0"), &ac.bind), 0);
     ck_assert_int_eq(cluster_acceptor_new(&ac, &s->acceptor), 0);
@@ -501,7 +501,7 @@ START_TEST(test_stream_breaks_with_its_connection)
     struct cluster_call c = call_to(&b, CLUSTER_SERVICE_SNAPSHOT, 0, STR("snapshot"));
     ck_assert_ptr_nonnull(cluster_stream_open(a.link[0], &c, &writer_ops, &out, &outcome));
     until(&in.accepted, 1);
-    cluster_link_down(a.link[0], &b.uuid);
+    cluster_link_disconnect(a.link[0], &b.uuid);
     ck_assert_uint_eq(out.closed, 1);
     ck_assert_int_eq(out.outcome, CLUSTER_LINK_E_UNREACHABLE);
     until(&in.finished, 1);
@@ -528,7 +528,7 @@ START_TEST(test_call_from_a_failure_callback)
     struct cluster_call c = call_to(&b, CLUSTER_SERVICE_KV, 0, STR("wait"));
     ck_assert_int_eq(cluster_link_call(a.link[0], &c, call_again, &first, NULL), 0);
     until(&on.count, 1);
-    cluster_link_down(a.link[0], &b.uuid);
+    cluster_link_disconnect(a.link[0], &b.uuid);
     ck_assert_uint_eq(first.count, 1);
     ck_assert_int_eq(first.outcome, CLUSTER_LINK_E_UNREACHABLE);
     until(&second.count, 1);
