@@ -16,7 +16,7 @@
 enum claim_state {
     CLAIM_ST_PENDING, /* requested; done has not been called */
     CLAIM_ST_GRANTED,
-    CLAIM_ST_ASKING, /* a question (find, kill) instead of a claim */
+    CLAIM_ST_QUERY, /* not a claim, but a FIND or KILL that waits for its answer */
 };
 
 struct claim {
@@ -24,15 +24,15 @@ struct claim {
     uint64_t number;  /* the time of the claim, then as given by its registrar */
     uint32_t attempt; /* counts the registrars to which the CLAIM was sent */
     enum claim_state state;
-    bool is_left; /* with PENDING: succeed only if the client has no owner */
+    bool is_closed; /* the client has closed the connection: do not disconnect an owner for it */
     struct str tenant, client;
     struct directory_owner registrar; /* node, epoch and loop where it is registered */
     /* with REGISTER: the previous registrar until the new one has confirmed; epoch 0: none */
-    struct directory_owner former;
-    struct heap_node due;
+    struct directory_owner former_registrar;
+    struct heap_node due; /* in directory_loop.deadlines until the claim is granted */
     usec_t deadline;
     directory_done *done;
-    directory_found *found;
+    directory_found *found; /* set instead of `done` by directory_find */
     void *arg;
 };
 
@@ -46,82 +46,88 @@ static struct claim *claim_find(const struct directory_loop *d, uint64_t conn_id
     return map_find(&d->claim, hash_u64(conn_id), claim_eq, &conn_id);
 }
 
-static void claim_arm(struct directory_loop *d)
+static void arm_deadline_timer(struct directory_loop *d)
 {
-    net_timer_set(d->net, &d->claim_due, heap_deadline(&d->due));
+    net_timer_set(d->net, &d->deadline_timer, heap_deadline(&d->deadlines));
 }
 
+/* Creates a pending claim, chooses its registrar and starts its timeout. Sends nothing. */
 static struct claim *claim_new(struct directory_loop *d, struct str tenant, struct str client,
                                uint64_t conn_id)
 {
-    struct claim *x = mem_new(sizeof *x);
+    struct claim *claim = mem_new(sizeof *claim);
     must(conn_id != 0 && claim_find(d, conn_id) == NULL);
-    x->conn_id = conn_id;
-    x->attempt = 1;
-    x->number = directory_number_next(d);
-    x->tenant = str_dup(tenant);
-    x->client = str_dup(client);
+    claim->conn_id = conn_id;
+    claim->attempt = 1;
+    claim->number = directory_number_next(d);
+    claim->tenant = str_dup(tenant);
+    claim->client = str_dup(client);
     directory_tick(d);
-    x->registrar = directory_registrar(d, tenant, client);
-    map_put(&d->claim, hash_u64(conn_id), x);
-    x->deadline = usec_add(net_loop_now(d->net), d->directory->conf.connect_usec);
-    heap_put(&d->due, &x->due, x->deadline);
-    claim_arm(d);
-    return x;
+    claim->registrar = directory_registrar_choose(d, tenant, client);
+    map_put(&d->claim, hash_u64(conn_id), claim);
+    claim->deadline = usec_add(net_loop_now(d->net), d->directory->conf.connect_usec);
+    heap_put(&d->deadlines, &claim->due, claim->deadline);
+    arm_deadline_timer(d);
+    return claim;
 }
 
-static void claim_free(struct directory_loop *d, struct claim *x)
+static void claim_free(struct directory_loop *d, struct claim *claim)
 {
-    map_del(&d->claim, hash_u64(x->conn_id), x);
-    heap_del(&d->due, &x->due);
-    mem_free((void *)(uintptr_t)x->tenant.p);
-    mem_free((void *)(uintptr_t)x->client.p);
-    mem_free(x);
+    map_del(&d->claim, hash_u64(claim->conn_id), claim);
+    heap_del(&d->deadlines, &claim->due);
+    mem_free((void *)(uintptr_t)claim->tenant.p);
+    mem_free((void *)(uintptr_t)claim->client.p);
+    mem_free(claim);
 }
 
-static struct directory_message claim_message(const struct directory_loop *d, const struct claim *x,
-                                              enum directory_kind kind)
+/* Builds a message that names this claim as the owner. */
+static struct directory_message claim_message(const struct directory_loop *d,
+                                              const struct claim *claim, enum directory_kind kind)
 {
     const struct directory_conf *conf = &d->directory->conf;
     return (struct directory_message){.kind = kind,
-                                      .tenant = x->tenant,
-                                      .client = x->client,
+                                      .tenant = claim->tenant,
+                                      .client = claim->client,
                                       .owner = {.node = conf->node,
                                                 .epoch = conf->epoch,
                                                 .loop = d->index,
-                                                .conn_id = x->conn_id,
-                                                .number = x->number},
-                                      .value = x->is_left ? DIRECTORY_IS_LEFT : 0u};
+                                                .conn_id = claim->conn_id,
+                                                .number = claim->number},
+                                      .value = claim->is_closed ? DIRECTORY_IS_CLOSED : 0u};
 }
 
-/* asked_at: `value` of the REPEAT_CLAIM that this CLAIM answers, or 0. */
-static void claim_request(struct directory_loop *d, struct claim *x, uint64_t asked_at)
+/* Sends the CLAIM to the registrar. requested_at: `value` of the REPEAT_CLAIM that it answers, or
+ * 0. */
+static void send_claim_request(struct directory_loop *d, struct claim *claim, uint64_t requested_at)
 {
-    struct directory_message m = claim_message(d, x, DIRECTORY_CLAIM);
+    struct directory_message m = claim_message(d, claim, DIRECTORY_CLAIM);
     m.value |= DIRECTORY_CAN_REPEAT;
-    m.token = asked_at;
-    m.owner.attempt = x->attempt;
-    directory_send(d, &x->registrar, &m);
+    m.token = requested_at;
+    m.owner.attempt = claim->attempt;
+    directory_send(d, &claim->registrar, &m);
 }
 
-static void claim_send_as(struct directory_loop *d, const struct claim *x,
-                          const struct directory_owner *registrar, enum directory_kind kind,
-                          bool is_moved)
+/* is_moved, for a RELEASE: the connection still exists, and its claim is now at another
+ * registrar. */
+static void claim_send_flagged(struct directory_loop *d, const struct claim *claim,
+                               const struct directory_owner *registrar, enum directory_kind kind,
+                               bool is_moved)
 {
-    struct directory_message m = claim_message(d, x, kind);
+    struct directory_message m = claim_message(d, claim, kind);
     m.value |= is_moved ? DIRECTORY_IS_MOVED : 0u;
     directory_send(d, registrar, &m);
 }
 
-static void claim_send_to(struct directory_loop *d, const struct claim *x,
+static void claim_send_to(struct directory_loop *d, const struct claim *claim,
                           const struct directory_owner *registrar, enum directory_kind kind)
 {
-    claim_send_as(d, x, registrar, kind, false);
+    claim_send_flagged(d, claim, registrar, kind, false);
 }
 
-static void claim_send(struct directory_loop *d, const struct claim *x, enum directory_kind kind)
+static void claim_send(struct directory_loop *d, const struct claim *claim,
+                       enum directory_kind kind)
 {
-    claim_send_to(d, x, &x->registrar, kind);
+    claim_send_to(d, claim, &claim->registrar, kind);
 }
 
 static bool is_same_process(const struct directory_owner *a, const struct directory_owner *b)
@@ -129,177 +135,186 @@ static bool is_same_process(const struct directory_owner *a, const struct direct
     return uuid_eq(&a->node, &b->node) && a->epoch == b->epoch;
 }
 
-static bool is_attempt(const struct claim *x, const struct directory_owner *owner)
+/* Attempt 0 means that the message names no attempt, and matches any. */
+static bool is_current_attempt(const struct claim *claim, const struct directory_owner *owner)
 {
-    return owner->attempt == 0 || owner->attempt == x->attempt;
+    return owner->attempt == 0 || owner->attempt == claim->attempt;
 }
 
-bool directory_claim_is_at(struct directory_loop *d, const struct directory_owner *owner,
-                           const struct directory_owner *registrar)
+bool directory_claim_is_registered_at(struct directory_loop *d, const struct directory_owner *owner,
+                                      const struct directory_owner *registrar)
 {
-    const struct claim *x = claim_find(d, owner->conn_id);
-    return x != NULL && is_same_process(&x->registrar, registrar) && is_attempt(x, owner);
+    const struct claim *claim = claim_find(d, owner->conn_id);
+    return claim != NULL && is_same_process(&claim->registrar, registrar) &&
+           is_current_attempt(claim, owner);
 }
 
-static void claim_leave_former(struct directory_loop *d, struct claim *x, bool is_moved)
+/* Sends a RELEASE to the registrar from which the claim has moved, if it still holds the claim. */
+static void release_former_registrar(struct directory_loop *d, struct claim *claim, bool is_moved)
 {
-    if (x->former.epoch != 0)
-        claim_send_as(d, x, &x->former, DIRECTORY_RELEASE, is_moved);
-    x->former.epoch = 0;
+    if (claim->former_registrar.epoch != 0)
+        claim_send_flagged(d, claim, &claim->former_registrar, DIRECTORY_RELEASE, is_moved);
+    claim->former_registrar.epoch = 0;
 }
 
 void directory_claim_registered(struct directory_loop *d, uint64_t conn_id,
                                 const struct directory_owner *registrar)
 {
-    struct claim *x = claim_find(d, conn_id);
-    if (x != NULL && is_same_process(&x->registrar, registrar))
-        claim_leave_former(d, x, true);
+    struct claim *claim = claim_find(d, conn_id);
+    if (claim != NULL && is_same_process(&claim->registrar, registrar))
+        release_former_registrar(d, claim, true);
 }
 
-/* The old registrar keeps the claim until the new one has confirmed it. Another claim for the
- * client therefore finds the owner at one of them. */
-static void claim_move_to(struct directory_loop *d, struct claim *x,
+/* Moves a claim to another registrar. A pending claim starts again there. A granted one stays at
+ * the old registrar until the new one has confirmed it, so that other claims always find the
+ * owner. */
+static void claim_move_to(struct directory_loop *d, struct claim *claim,
                           const struct directory_owner *registrar)
 {
-    struct directory_owner last = x->registrar;
-    x->registrar = *registrar;
-    if (x->state == CLAIM_ST_PENDING) {
-        x->is_left = x->is_left || directory_is_left(d, x->conn_id);
-        claim_send_to(d, x, &last, DIRECTORY_RELEASE); /* the CLAIM may still arrive there */
-        x->attempt++;
-        claim_request(d, x, 0);
+    struct directory_owner previous = claim->registrar;
+    claim->registrar = *registrar;
+    if (claim->state == CLAIM_ST_PENDING) {
+        claim->is_closed = claim->is_closed || directory_is_left(d, claim->conn_id);
+        /* the CLAIM may still arrive there */
+        claim_send_to(d, claim, &previous, DIRECTORY_RELEASE);
+        claim->attempt++;
+        send_claim_request(d, claim, 0);
         return;
     }
-    if (x->former.epoch == 0)
-        x->former = last;
+    if (claim->former_registrar.epoch == 0)
+        claim->former_registrar = previous;
     else
-        claim_send_as(d, x, &last, DIRECTORY_RELEASE, true);
-    if (is_same_process(&x->former, registrar))
-        x->former.epoch = 0;
-    claim_send(d, x, DIRECTORY_REGISTER);
+        claim_send_flagged(d, claim, &previous, DIRECTORY_RELEASE, true);
+    if (is_same_process(&claim->former_registrar, registrar))
+        claim->former_registrar.epoch = 0;
+    claim_send(d, claim, DIRECTORY_REGISTER);
     if (uuid_eq(&registrar->node, &d->directory->conf.node))
-        claim_leave_former(d, x, true);
+        release_former_registrar(d, claim, true);
 }
 
+/* Chooses the registrar again after a failure. Returns false if the choice is still the same. */
 bool directory_claim_move(struct directory_loop *d, uint64_t conn_id)
 {
-    struct claim *x = claim_find(d, conn_id);
-    if (x == NULL)
+    struct claim *claim = claim_find(d, conn_id);
+    if (claim == NULL)
         return true;
-    struct directory_owner registrar = directory_registrar(d, x->tenant, x->client);
-    if (is_same_process(&registrar, &x->registrar))
+    struct directory_owner registrar = directory_registrar_choose(d, claim->tenant, claim->client);
+    if (is_same_process(&registrar, &claim->registrar))
         return false;
-    claim_move_to(d, x, &registrar);
+    claim_move_to(d, claim, &registrar);
     return true;
 }
 
-/* Ends a question or a pending claim. Afterwards the claim exists only if it was granted. */
-static void claim_answer(struct directory_loop *d, struct claim *x, enum outcome outcome,
-                         const struct directory_owner *owner)
+/* Ends a query or a pending claim and runs its callback. Only a granted claim exists afterwards. */
+static void claim_complete(struct directory_loop *d, struct claim *claim, enum outcome outcome,
+                           const struct directory_owner *owner)
 {
-    struct claim was = *x;
-    if (outcome == OUTCOME_OK && x->state == CLAIM_ST_PENDING) {
-        x->state = CLAIM_ST_GRANTED;
-        heap_del(&d->due, &x->due);
+    struct claim copy = *claim;
+    if (outcome == OUTCOME_OK && claim->state == CLAIM_ST_PENDING) {
+        claim->state = CLAIM_ST_GRANTED;
+        heap_del(&d->deadlines, &claim->due);
     } else {
-        claim_free(d, x);
+        claim_free(d, claim);
     }
-    claim_arm(d);
-    if (was.found != NULL)
-        was.found(was.arg, outcome, outcome == OUTCOME_OK ? owner : NULL);
+    arm_deadline_timer(d);
+    if (copy.found != NULL)
+        copy.found(copy.arg, outcome, outcome == OUTCOME_OK ? owner : NULL);
     else
-        was.done(was.arg, outcome);
+        copy.done(copy.arg, outcome);
 }
 
-static void timer_fn(void *arg, usec_t now)
+/* Fails the claims and queries whose deadline has passed. A claim is also released, as its
+ * registrar may still grant it. */
+static void on_deadline(void *arg, usec_t now)
 {
     struct directory_loop *d = arg;
-    for (struct heap_node *n; (n = heap_top(&d->due)) != NULL && n->at <= now;) {
-        struct claim *x = container_of(n, struct claim, due);
-        if (x->state == CLAIM_ST_PENDING)
-            claim_send(d, x, DIRECTORY_RELEASE);
-        claim_answer(d, x, OUTCOME_E_UNAVAILABLE, NULL);
+    for (struct heap_node *n; (n = heap_top(&d->deadlines)) != NULL && n->at <= now;) {
+        struct claim *claim = container_of(n, struct claim, due);
+        if (claim->state == CLAIM_ST_PENDING)
+            claim_send(d, claim, DIRECTORY_RELEASE);
+        claim_complete(d, claim, OUTCOME_E_UNAVAILABLE, NULL);
     }
-    claim_arm(d);
+    arm_deadline_timer(d);
 }
 
-/* A registrar has named a connection that this process does not have (any more). That registrar must get
- * the release, as the next claim of the client waits for it there. */
+/* A registrar has named a connection that this process does not have. That registrar needs a
+ * RELEASE, because the next claim of the client waits for it. */
 static void release_unknown(struct directory_loop *d, const struct uuid *from,
                             const struct directory_message *m)
 {
-    struct claim gone = {.conn_id = m->token, .tenant = m->tenant, .client = m->client};
-    gone.registrar = directory_registrar_at(d, from, m->tenant, m->client);
-    claim_send(d, &gone, DIRECTORY_RELEASE);
+    struct claim unknown = {.conn_id = m->token, .tenant = m->tenant, .client = m->client};
+    unknown.registrar = directory_registrar_at(d, from, m->tenant, m->client);
+    claim_send(d, &unknown, DIRECTORY_RELEASE);
 }
 
-/* A grant for a claim that has timed out is released again. A grant for an earlier attempt is late: the claim
- * waits for an owner that only its present registrar knows. Older versions do not say which attempt they grant. */
-static void claim_granted(struct directory_loop *d, const struct uuid *from,
-                          const struct directory_message *m)
+/* Ignores a grant for an earlier attempt: the current registrar may know an owner for which the
+ * claim must wait. Releases a grant for a claim that has timed out. */
+static void on_grant(struct directory_loop *d, const struct uuid *from,
+                     const struct directory_message *m)
 {
-    struct claim *x = claim_find(d, m->token);
-    if (x != NULL && x->state == CLAIM_ST_PENDING && uuid_eq(&x->registrar.node, from) &&
-        is_attempt(x, &m->owner)) {
-        if (m->owner.number > x->number)
-            x->number = m->owner.number;
-        claim_answer(d, x, OUTCOME_OK, NULL);
-    } else if (x == NULL) { /* the claim has timed out */
+    struct claim *claim = claim_find(d, m->token);
+    if (claim != NULL && claim->state == CLAIM_ST_PENDING &&
+        uuid_eq(&claim->registrar.node, from) && is_current_attempt(claim, &m->owner)) {
+        if (m->owner.number > claim->number)
+            claim->number = m->owner.number;
+        claim_complete(d, claim, OUTCOME_OK, NULL);
+    } else if (claim == NULL) { /* the claim has timed out */
         release_unknown(d, from, m);
     }
 }
 
-/* The registrar knows another connection of the client, and the CLAIM may have arrived late. If the claim
- * has moved to another registrar since, that connection may be newer and must stay. If the claim is granted, its
- * number decides. */
-static void claim_repeat(struct directory_loop *d, const struct directory_message *m)
+/* The registrar knows another connection of the client and asks whether this claim is still valid.
+ * A claim that has moved elsewhere does not answer, as that connection may be newer. A granted
+ * claim registers again, so that the claim numbers decide. */
+static void on_repeat_claim(struct directory_loop *d, const struct directory_message *m)
 {
-    struct claim *x = claim_find(d, m->token);
-    if (x == NULL || !is_same_process(&x->registrar, &m->owner))
+    struct claim *claim = claim_find(d, m->token);
+    if (claim == NULL || !is_same_process(&claim->registrar, &m->owner))
         return;
-    if (x->state == CLAIM_ST_GRANTED)
-        claim_send(d, x, DIRECTORY_REGISTER);
-    if (x->state != CLAIM_ST_PENDING)
+    if (claim->state == CLAIM_ST_GRANTED)
+        claim_send(d, claim, DIRECTORY_REGISTER);
+    if (claim->state != CLAIM_ST_PENDING)
         return;
-    x->is_left = x->is_left || directory_is_left(d, x->conn_id);
-    claim_request(d, x, m->value);
+    claim->is_closed = claim->is_closed || directory_is_left(d, claim->conn_id);
+    send_claim_request(d, claim, m->value);
 }
 
 /* Another connection of the client, or an operator, requests the end of this one. */
-static void claim_disconnect(struct directory_loop *d, const struct uuid *from,
-                             const struct directory_message *m)
+static void on_disconnect(struct directory_loop *d, const struct uuid *from,
+                          const struct directory_message *m)
 {
-    const struct claim *x = claim_find(d, m->token);
+    const struct claim *claim = claim_find(d, m->token);
     const struct directory_host *h = &d->directory->conf.host;
-    if (x != NULL && x->state == CLAIM_ST_GRANTED) {
+    if (claim != NULL && claim->state == CLAIM_ST_GRANTED) {
         h->disconnect(h->arg, d->index, m->token, (enum directory_disconnect)m->value);
-    } else if (x == NULL) {
+    } else if (claim == NULL) {
         /* the claim was released and the messages crossed, or this process never had it */
         release_unknown(d, from, m);
     }
 }
 
-/* This registrar was cut off or took this process for dead, and has forgotten the owners of its
- * clients. */
+/* Sends a REGISTER for each granted claim of this registrar. It has asked for them because it was
+ * cut off, or considered this process dead and forgot its owners. */
 static void register_again(struct directory_loop *d, const struct directory_owner *registrar)
 {
     size_t at = 0;
-    for (const struct claim *x; (x = map_next(&d->claim, &at)) != NULL;)
-        if (x->state == CLAIM_ST_GRANTED && is_same_process(&x->registrar, registrar) &&
-            x->registrar.loop == registrar->loop)
-            claim_send(d, x, DIRECTORY_REGISTER);
+    for (const struct claim *claim; (claim = map_next(&d->claim, &at)) != NULL;)
+        if (claim->state == CLAIM_ST_GRANTED && is_same_process(&claim->registrar, registrar) &&
+            claim->registrar.loop == registrar->loop)
+            claim_send(d, claim, DIRECTORY_REGISTER);
 }
 
-static void claim_answered(struct directory_loop *d, const struct directory_message *m)
+/* REFUSE ends a pending claim, FOUND a query. */
+static void on_refuse_or_found(struct directory_loop *d, const struct directory_message *m)
 {
-    struct claim *x = claim_find(d, m->token);
+    struct claim *claim = claim_find(d, m->token);
     bool is_refused = m->kind == DIRECTORY_REFUSE;
-    if (x != NULL && x->state == (is_refused ? CLAIM_ST_PENDING : CLAIM_ST_ASKING))
-        claim_answer(d, x,
-                     is_refused                       ? OUTCOME_E_CONFLICT
-                     : m->value == DIRECTORY_NO_OWNER ? OUTCOME_E_NO_SESSION
-                                                      : OUTCOME_OK,
-                     &m->owner);
+    if (claim != NULL && claim->state == (is_refused ? CLAIM_ST_PENDING : CLAIM_ST_QUERY))
+        claim_complete(d, claim,
+                       is_refused                       ? OUTCOME_E_CONFLICT
+                       : m->value == DIRECTORY_NO_OWNER ? OUTCOME_E_NO_SESSION
+                                                        : OUTCOME_OK,
+                       &m->owner);
 }
 
 void directory_receive(struct directory_loop *d, const struct uuid *from, struct str message)
@@ -309,6 +324,7 @@ void directory_receive(struct directory_loop *d, const struct uuid *from, struct
         directory_message_handle(d, from, &m);
 }
 
+/* Passes a message to the registrar or to the claims of this loop, according to its kind. */
 void directory_message_handle(struct directory_loop *d, const struct uuid *from,
                               const struct directory_message *m)
 {
@@ -323,21 +339,21 @@ void directory_message_handle(struct directory_loop *d, const struct uuid *from,
         directory_registrar_receive(d, m);
         break;
     case DIRECTORY_GRANT:
-        claim_granted(d, from, m);
+        on_grant(d, from, m);
         break;
     case DIRECTORY_DISCONNECT:
-        claim_disconnect(d, from, m);
+        on_disconnect(d, from, m);
         break;
     case DIRECTORY_REFUSE:
     case DIRECTORY_FOUND:
-        claim_answered(d, m);
+        on_refuse_or_found(d, m);
         break;
     case DIRECTORY_LIST_CLAIMS:
         directory_registrar_announced(d, &m->owner);
         register_again(d, &m->owner);
         break;
     case DIRECTORY_REPEAT_CLAIM:
-        claim_repeat(d, m);
+        on_repeat_claim(d, m);
         break;
     }
 }
@@ -345,12 +361,13 @@ void directory_message_handle(struct directory_loop *d, const struct uuid *from,
 void directory_claims_move(struct directory_loop *d)
 {
     size_t at = 0;
-    for (struct claim *x; (x = map_next(&d->claim, &at)) != NULL;) {
-        struct directory_owner registrar = directory_registrar(d, x->tenant, x->client);
-        if (x->state == CLAIM_ST_ASKING ||
-            (is_same_process(&registrar, &x->registrar) && registrar.loop == x->registrar.loop))
+    for (struct claim *claim; (claim = map_next(&d->claim, &at)) != NULL;) {
+        struct directory_owner registrar =
+            directory_registrar_choose(d, claim->tenant, claim->client);
+        if (claim->state == CLAIM_ST_QUERY || (is_same_process(&registrar, &claim->registrar) &&
+                                               registrar.loop == claim->registrar.loop))
             continue;
-        claim_move_to(d, x, &registrar);
+        claim_move_to(d, claim, &registrar);
     }
 }
 
@@ -358,86 +375,88 @@ void directory_claims_move(struct directory_loop *d)
 
 /* NOLINTNEXTLINE(readability-function-size): the callback and its argument are two of the parameters */
 void directory_claim(struct directory_loop *d, struct str tenant, struct str client,
-                     uint64_t conn_id, bool is_left, directory_done *done, void *arg)
+                     uint64_t conn_id, bool is_closed, directory_done *done, void *arg)
 {
-    struct claim *x = claim_new(d, tenant, client, conn_id);
-    x->is_left = is_left;
-    x->done = done;
-    x->arg = arg;
-    claim_request(d, x, 0);
+    struct claim *claim = claim_new(d, tenant, client, conn_id);
+    claim->is_closed = is_closed;
+    claim->done = done;
+    claim->arg = arg;
+    send_claim_request(d, claim, 0);
 }
 
 usec_t directory_deadline(const struct directory_loop *d, uint64_t conn_id)
 {
-    const struct claim *x = claim_find(d, conn_id);
-    return x != NULL ? x->deadline
-                     : usec_add(net_loop_now(d->net), d->directory->conf.connect_usec);
+    const struct claim *claim = claim_find(d, conn_id);
+    return claim != NULL ? claim->deadline
+                         : usec_add(net_loop_now(d->net), d->directory->conf.connect_usec);
 }
 
 uint64_t directory_number(struct directory_loop *d, uint64_t conn_id, uint64_t above)
 {
-    const struct claim *x = claim_find(d, conn_id);
-    uint64_t number = x != NULL ? x->number : directory_number_next(d);
+    const struct claim *claim = claim_find(d, conn_id);
+    uint64_t number = claim != NULL ? claim->number : directory_number_next(d);
     return number > above ? number : above + 1;
 }
 
+/* Releases the claim at its registrar, and at the former one if the claim is just moving. */
 void directory_release(struct directory_loop *d, struct str tenant, struct str client,
                        uint64_t conn_id)
 {
-    struct claim *x = claim_find(d, conn_id);
-    must(x != NULL && str_eq(x->tenant, tenant) && str_eq(x->client, client));
-    claim_send(d, x, DIRECTORY_RELEASE);
-    claim_leave_former(d, x, false);
-    claim_free(d, x);
-    claim_arm(d);
+    struct claim *claim = claim_find(d, conn_id);
+    must(claim != NULL && str_eq(claim->tenant, tenant) && str_eq(claim->client, client));
+    claim_send(d, claim, DIRECTORY_RELEASE);
+    release_former_registrar(d, claim, false);
+    claim_free(d, claim);
+    arm_deadline_timer(d);
 }
 
-/* Creates a question. It is stored among the claims, with a random conn_id whose top bit is set. */
-static struct claim *question(struct directory_loop *d, struct str tenant, struct str client,
-                              enum directory_kind kind)
+/* Sends a FIND or KILL. The query is stored among the claims, with a random conn_id whose top bit
+ * is set. */
+static struct claim *query_start(struct directory_loop *d, struct str tenant, struct str client,
+                                 enum directory_kind kind)
 {
     uint64_t token;
     do
         token = rng_u64(net_loop_rng(d->net)) | (uint64_t)1 << 63;
     while (claim_find(d, token) != NULL);
-    struct claim *x = claim_new(d, tenant, client, token);
-    x->state = CLAIM_ST_ASKING;
-    claim_send(d, x, kind);
-    return x;
+    struct claim *claim = claim_new(d, tenant, client, token);
+    claim->state = CLAIM_ST_QUERY;
+    claim_send(d, claim, kind);
+    return claim;
 }
 
 void directory_kill(struct directory_loop *d, struct str tenant, struct str client,
                     directory_done *done, void *arg)
 {
-    struct claim *x = question(d, tenant, client, DIRECTORY_KILL);
-    x->done = done;
-    x->arg = arg;
+    struct claim *claim = query_start(d, tenant, client, DIRECTORY_KILL);
+    claim->done = done;
+    claim->arg = arg;
 }
 
 void directory_find(struct directory_loop *d, struct str tenant, struct str client,
                     directory_found *cb, void *arg)
 {
-    struct claim *x = question(d, tenant, client, DIRECTORY_FIND);
-    x->found = cb;
-    x->arg = arg;
+    struct claim *claim = query_start(d, tenant, client, DIRECTORY_FIND);
+    claim->found = cb;
+    claim->arg = arg;
 }
 
 void directory_claims_init(struct directory_loop *d)
 {
-    net_timer_init(&d->claim_due, timer_fn, d);
+    net_timer_init(&d->deadline_timer, on_deadline, d);
 }
 
 void directory_claims_drop(struct directory_loop *d)
 {
     size_t at = 0;
-    for (struct claim *x; (x = map_next(&d->claim, &at)) != NULL; at = 0)
-        claim_free(d, x);
+    for (struct claim *claim; (claim = map_next(&d->claim, &at)) != NULL; at = 0)
+        claim_free(d, claim);
 }
 
 void directory_claims_deinit(struct directory_loop *d)
 {
-    net_timer_del(d->net, &d->claim_due);
+    net_timer_del(d->net, &d->deadline_timer);
     directory_claims_drop(d);
     map_deinit(&d->claim);
-    heap_deinit(&d->due);
+    heap_deinit(&d->deadlines);
 }

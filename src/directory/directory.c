@@ -12,6 +12,7 @@ bool directory_is_left(const struct directory_loop *d, uint64_t conn_id)
     return h->is_left != NULL && h->is_left(h->arg, d->index, conn_id);
 }
 
+/* Claim numbers come from a hybrid logical clock over the time of the cluster. */
 uint64_t directory_number_next(struct directory_loop *d)
 {
     usec_t time = net_loop_time(d->net);
@@ -27,9 +28,9 @@ void directory_number_seen(struct directory_loop *d, uint64_t number)
 
 /* ---- the cluster ----------------------------------------------------------------------------- */
 
-/* Tells whether to refuse a message that is for a registrar, as this loop does not act as one now.
- * The sender then uses the next registrar. */
-static bool refuses(struct directory_loop *d, struct str message)
+/* Returns true for a CLAIM or REGISTER while this loop does not act as a registrar. The sender then
+ * uses the next registrar. First checks whether this loop has stalled. */
+static bool check_refusal(struct directory_loop *d, struct str message)
 {
     struct directory_message m;
     directory_tick(d);
@@ -40,7 +41,7 @@ static bool refuses(struct directory_loop *d, struct str message)
 static void on_message(void *arg, struct cluster_request *rq, const struct cluster_from *from,
                        struct str payload)
 {
-    if (rq != NULL && refuses(arg, payload)) {
+    if (rq != NULL && check_refusal(arg, payload)) {
         cluster_request_refuse(rq);
         return;
     }
@@ -50,8 +51,9 @@ static void on_message(void *arg, struct cluster_request *rq, const struct clust
     directory_receive(arg, &from->peer, payload);
 }
 
-/* Members and traffic rules choose the registrars. */
-static void on_event(void *arg, struct cluster_view *cluster_view, const struct cluster_event *ev)
+/* A change of the members or the traffic rules may change the registrars of clients. */
+static void on_cluster_event(void *arg, struct cluster_view *cluster_view,
+                             const struct cluster_event *ev)
 {
     struct directory_loop *d = arg;
     (void)cluster_view;
@@ -59,21 +61,21 @@ static void on_event(void *arg, struct cluster_view *cluster_view, const struct 
         return;
     directory_members_changed(d);
     if (ev->row == NULL && ev->kind == CLUSTER_EV_UP && ev->member->flaps > 0)
-        /* it was taken for dead, so this loop has removed the entries of its clients */
+        /* the member may have been considered dead, which removed the entries of its clients */
         directory_claims_request(d, ev->member);
 }
 
-static void join(struct directory_loop *d)
+static void attach_to_cluster(struct directory_loop *d)
 {
     struct cluster_view *cluster_view = directory_cluster_view(d);
     cluster_link_serve(cluster_view_link(cluster_view), CLUSTER_SERVICE_SESSION, on_message, d);
     d->watch = cluster_watch_new(cluster_view,
                                  cluster_space_bit(CLUSTER_SPACE_TRAFFIC) |
                                      cluster_space_bit(CLUSTER_SPACE_GROUP),
-                                 on_event, d);
+                                 on_cluster_event, d);
 }
 
-static void leave(struct directory_loop *d)
+static void detach_from_cluster(struct directory_loop *d)
 {
     cluster_link_serve(cluster_view_link(directory_cluster_view(d)), CLUSTER_SERVICE_SESSION, NULL,
                        NULL);
@@ -96,7 +98,7 @@ struct directory *directory_new(const struct directory_conf *conf)
         directory_send_init(d);
         directory_claims_init(d);
         if (conf->cluster_view != NULL)
-            join(d);
+            attach_to_cluster(d);
     }
     return dir;
 }
@@ -114,7 +116,7 @@ struct directory *directory_free(struct directory *dir)
     for (unsigned i = 0; i < dir->conf.loop_count; i++) {
         struct directory_loop *d = &dir->loop[i];
         if (dir->conf.cluster_view != NULL)
-            leave(d);
+            detach_from_cluster(d);
         directory_claims_deinit(d);
         directory_members_deinit(d);
         directory_send_deinit(d);

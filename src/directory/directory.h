@@ -27,9 +27,10 @@ struct directory_owner {
     uint64_t epoch;
     uint32_t loop;
     uint64_t conn_id; /* unique in (node, epoch); 0: no owner */
-    /* of its claim, a time of the cluster (base/hlc.h): the owner with the higher number connected later; 0: unknown */
+    /* The claim number, a time of the cluster (base/hlc.h). The owner with the higher number
+     * connected later. 0: unknown. */
     uint64_t number;
-    /* of its CLAIM: grows when the claim moves to another registrar; 0: unknown */
+    /* counts the registrars to which the CLAIM was sent; 0: unknown */
     uint32_t attempt;
 };
 
@@ -55,11 +56,11 @@ struct directory_conf {
     unsigned loop_count;
     struct cluster_view **cluster_view; /* one per loop; NULL: no cluster */
     struct directory_host host;
-    usec_t connect_usec; /* timeout of a claim and of what a client waits for after it */
+    usec_t connect_usec; /* time from the start of a claim to the deadline of the CONNACK */
 };
 
 struct directory *directory_new(const struct directory_conf *conf) must_use;
-/* Ends all claims and questions without a callback, as the host is freed next. Call it after the
+/* Ends all claims and queries without a callback, as the host is freed next. Call it after the
  * loops have stopped. */
 void directory_stop(struct directory *dir);
 struct directory *directory_free(struct directory *dir);
@@ -73,12 +74,12 @@ typedef void directory_done(void *arg, enum outcome outcome);
  * E_CONFLICT: a newer claim won. E_UNAVAILABLE: the previous owner did not confirm in time. Do not
  * release a claim that failed.
  *
- * is_left: the client has already closed this connection. An owner is then not told to disconnect,
- * as it may be a newer connection of the client; done(OK) is called when there is no owner. */
+ * is_closed: the client has already closed this connection. An owner is then not told to
+ * disconnect, as it may be a newer connection; done(OK) is called when there is no owner. */
 void directory_claim(struct directory_loop *d, struct str tenant, struct str client,
-                     uint64_t conn_id, bool is_left, directory_done *done, void *arg);
+                     uint64_t conn_id, bool is_closed, directory_done *done, void *arg);
 
-/* The session of this conn_id has ended and sends nothing any more. */
+/* Gives up the claim. Call it when the session of this conn_id has ended and sends nothing more. */
 void directory_release(struct directory_loop *d, struct str tenant, struct str client,
                        uint64_t conn_id);
 
@@ -94,8 +95,9 @@ void directory_find(struct directory_loop *d, struct str tenant, struct str clie
 /* The deadline for the CONNACK of the client with this claim. */
 usec_t directory_deadline(const struct directory_loop *d, uint64_t conn_id);
 
-/* The number of a claim, which is the fencing token for the attach: the later claim of a client has the higher one.
- * above: a number that is no time of a claim, but that the inbox has seen; the result is higher. */
+/* The number of a claim, which is the fencing token for attaching to the inbox: a later claim of a
+ * client has a higher number. The result exceeds `above`, a token that the inbox has already
+ * seen. */
 uint64_t directory_number(struct directory_loop *d, uint64_t conn_id, uint64_t above);
 
 /* Tells whether the client has closed this connection, which must then not take over the session. */
@@ -104,6 +106,6 @@ bool directory_is_left(const struct directory_loop *d, uint64_t conn_id);
 /* Tells whether this node sees a majority of the members. */
 bool directory_has_majority(const struct directory_loop *d);
 
-/* Call it at least once per second. A loop that did not run for longer is not used as a registrar
- * for a while, as its clients may have new owners elsewhere. */
+/* Call it at least once per second. After a longer pause, the loop does not act as a registrar for
+ * a while, as its clients may have new owners elsewhere. */
 void directory_tick(struct directory_loop *d);

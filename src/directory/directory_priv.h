@@ -17,16 +17,16 @@ struct cluster_member;
 struct cluster_watch;
 
 #define DIRECTORY_AVOID_MAX 64
-#define DIRECTORY_UNSENT_MAX 16384
-#define DIRECTORY_ANSWER_USEC USEC_SEC /* how long clients wait for a node that has just died */
+#define DIRECTORY_RETRIES_MAX 16384
+#define DIRECTORY_ACK_TIMEOUT USEC_SEC /* how long clients wait for a node that has just died */
 
 struct directory_loop {
     struct directory *directory;
     unsigned index;
     struct net_loop *net;
     struct cluster_watch *watch; /* NULL: no cluster */
-    struct buf scratch;          /* of one call */
-    struct hlc number;           /* of the last claim: see directory_number_next */
+    struct buf scratch;          /* for encoding one message */
+    struct hlc number;           /* the clock for claim numbers; see directory_number_next */
 
     /* ---- members.c ---- */
 
@@ -36,20 +36,20 @@ struct directory_loop {
         struct uuid node;
         uint64_t epoch;
         usec_t until;
-        bool is_owner_fine; /* it answers, but is not used as a registrar */
+        bool is_responsive; /* it answers, but is not used as a registrar */
         bool has_refused;   /* it has said that it does not act as a registrar */
     } avoid[DIRECTORY_AVOID_MAX];
-    unsigned avoid_next;
-    usec_t awake_at;              /* when this loop last ran */
-    bool is_minority;             /* this node sees fewer than half of the members */
+    unsigned avoid_next;          /* the entry to replace next, round robin */
+    usec_t last_run_at;           /* when this loop last ran */
+    bool is_minority;             /* this node had no majority at the last check */
     bool is_no_registrar;         /* this node did not act as a registrar at the last check */
-    struct net_timer avoid_ended; /* fires when an entry of `avoid` ends */
+    struct net_timer avoid_timer; /* fires when an entry of `avoid` ends */
 
     /* ---- send.c ---- */
 
-    struct net_timer again; /* runs while `unsent` has messages */
-    struct list unsent;     /* struct receipt: messages without a confirmation */
-    size_t unsent_count;
+    struct net_timer retry_timer; /* runs while `retries` has messages */
+    struct list retries;          /* struct unacked: messages that wait to be sent again */
+    size_t retry_count;
 
     /* ---- registrar.c ---- */
 
@@ -58,8 +58,8 @@ struct directory_loop {
     /* ---- claim.c ---- */
 
     struct map claim; /* struct claim by conn_id: connections of this loop, pending and granted */
-    struct heap due;  /* pending claims by deadline */
-    struct net_timer claim_due;
+    struct heap deadlines; /* pending claims and queries, by deadline */
+    struct net_timer deadline_timer;
 };
 
 struct directory {
@@ -69,8 +69,9 @@ struct directory {
 
 /* ---- directory.c ---- */
 
-/* Returns a number for a claim: the time of the cluster, and more than all numbers that this loop knows. So the later
- * of two claims has the higher number, even if registrars that cannot reach each other have numbered them. */
+/* Returns a number for a claim: the time of the cluster, but above all numbers that this loop
+ * knows. So the later of two claims has the higher number, even if registrars that cannot reach
+ * each other have numbered them. */
 uint64_t directory_number_next(struct directory_loop *d);
 /* Notes the number of another claim. */
 void directory_number_seen(struct directory_loop *d, uint64_t number);
@@ -78,12 +79,13 @@ void directory_number_seen(struct directory_loop *d, uint64_t number);
 /* ---- members.c: which members answer, and which act as registrars ---- */
 
 struct cluster_view *directory_cluster_view(const struct directory_loop *d);
-uint64_t directory_hash(struct str tenant, struct str client);
+uint64_t directory_client_hash(struct str tenant, struct str client);
 
 /* The registrar of this client. */
-struct directory_owner directory_registrar(struct directory_loop *d, struct str tenant,
-                                           struct str client);
-/* This node as the registrar of the client, even if others would choose another one now. */
+struct directory_owner directory_registrar_choose(struct directory_loop *d, struct str tenant,
+                                                  struct str client);
+/* The loop of `node` that would be the registrar of the client, even if another node is chosen
+ * now. */
 struct directory_owner directory_registrar_at(struct directory_loop *d, const struct uuid *node,
                                               struct str tenant, struct str client);
 
@@ -91,7 +93,7 @@ struct directory_owner directory_registrar_at(struct directory_loop *d, const st
 bool directory_is_live(const struct directory_loop *d, const struct directory_owner *o);
 /* Tells whether the process is alive and answered when it was last asked. A claim waits only for
  * such an owner. */
-bool directory_answers(const struct directory_loop *d, const struct directory_owner *o);
+bool directory_is_responsive(const struct directory_loop *d, const struct directory_owner *o);
 
 /* Tells whether this loop acts as a registrar now. */
 bool directory_acts_as_registrar(const struct directory_loop *d);
@@ -127,10 +129,10 @@ void directory_send_deinit(struct directory_loop *d);
 /* Processes CLAIM, REGISTER, RELEASE, FIND and KILL. */
 void directory_registrar_receive(struct directory_loop *d, const struct directory_message *m);
 /* This owner did not answer. The waiting claim replaces it. */
-void directory_registrar_replace(struct directory_loop *d, struct str tenant, struct str client,
-                                 const struct directory_owner *owner);
+void directory_registrar_replace_owner(struct directory_loop *d, struct str tenant,
+                                       struct str client, const struct directory_owner *owner);
 /* Removes the owners whose process has ended. */
-void directory_registrar_clean(struct directory_loop *d);
+void directory_registrar_drop_dead_owners(struct directory_loop *d);
 void directory_registrar_deinit(struct directory_loop *d);
 
 /* ---- claim.c: the claims of the connections of this loop ---- */
@@ -149,10 +151,11 @@ bool directory_claim_move(struct directory_loop *d, uint64_t conn_id);
 /* This registrar has confirmed a granted claim, so that the previous registrar can forget it. */
 void directory_claim_registered(struct directory_loop *d, uint64_t conn_id,
                                 const struct directory_owner *registrar);
-/* Tells whether the claim of this owner is registered with this process, by this attempt if it is known. */
-bool directory_claim_is_at(struct directory_loop *d, const struct directory_owner *owner,
-                           const struct directory_owner *registrar);
+/* Tells whether the claim of this owner is registered with this registrar. If owner->attempt is not
+ * 0, it must be the current attempt. */
+bool directory_claim_is_registered_at(struct directory_loop *d, const struct directory_owner *owner,
+                                      const struct directory_owner *registrar);
 void directory_claims_init(struct directory_loop *d);
-/* Ends all claims and questions without a callback. */
+/* Ends all claims and queries without a callback. */
 void directory_claims_drop(struct directory_loop *d);
 void directory_claims_deinit(struct directory_loop *d);

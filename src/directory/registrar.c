@@ -19,16 +19,18 @@
 #include "base/mem.h"
 #include "directory/directory_priv.h"
 
+/* A KILL that is answered when the entry is freed. */
 struct kill_request {
     struct kill_request *next;
-    struct directory_owner asker;
+    struct directory_owner requester;
 };
 
+/* A client that has an owner, and at most one claim that waits to replace the owner. */
 struct entry {
     uint64_t hash;
     struct str tenant, client;
     struct directory_owner owner, waiting; /* conn_id 0: none */
-    bool is_waiting_left;                  /* its client has closed the connection */
+    bool is_waiting_closed;                /* the client has closed the waiting connection */
     struct kill_request *kill_request;
 };
 
@@ -46,7 +48,7 @@ static bool entry_eq(const void *item, const void *key)
 static struct entry *entry_find(struct directory_loop *d, struct str tenant, struct str client)
 {
     struct entry_key key = {tenant, client};
-    return map_find(&d->entry, directory_hash(tenant, client), entry_eq, &key);
+    return map_find(&d->entry, directory_client_hash(tenant, client), entry_eq, &key);
 }
 
 static struct entry *entry_new(struct directory_loop *d, const struct directory_message *m)
@@ -55,13 +57,14 @@ static struct entry *entry_new(struct directory_loop *d, const struct directory_
     e->tenant = str_dup(m->tenant);
     e->client = str_dup(m->client);
     e->owner = m->owner;
-    e->hash = directory_hash(m->tenant, m->client);
+    e->hash = directory_client_hash(m->tenant, m->client);
     map_put(&d->entry, e->hash, e);
     return e;
 }
 
-static void tell(struct directory_loop *d, const struct directory_owner *to,
-                 enum directory_kind kind, const struct entry *e, uint64_t value)
+/* Sends a message with the client and the current owner of the entry to the claim or query `to`. */
+static void send_about_entry(struct directory_loop *d, const struct directory_owner *to,
+                             enum directory_kind kind, const struct entry *e, uint64_t value)
 {
     struct directory_message m = {.kind = kind,
                                   .tenant = e->tenant,
@@ -72,12 +75,13 @@ static void tell(struct directory_loop *d, const struct directory_owner *to,
     directory_send(d, to, &m);
 }
 
+/* Also answers the KILLs that wait for this entry, as the client has no connection now. */
 static void entry_free(struct directory_loop *d, struct entry *e)
 {
     map_del(&d->entry, e->hash, e);
     for (struct kill_request *k = e->kill_request, *next; k != NULL; k = next) {
         next = k->next;
-        tell(d, &k->asker, DIRECTORY_FOUND, e, DIRECTORY_HAS_OWNER);
+        send_about_entry(d, &k->requester, DIRECTORY_FOUND, e, DIRECTORY_HAS_OWNER);
         mem_free(k);
     }
     mem_free((void *)(uintptr_t)e->tenant.p);
@@ -86,23 +90,23 @@ static void entry_free(struct directory_loop *d, struct entry *e)
 }
 
 /* The owner is gone. The waiting claim becomes the owner, or the entry is freed. */
-static void entry_next_owner(struct directory_loop *d, struct entry *e)
+static void entry_promote_waiting(struct directory_loop *d, struct entry *e)
 {
     e->owner = e->waiting;
     e->waiting.conn_id = 0;
     if (e->owner.conn_id == 0)
         entry_free(d, e);
     else
-        tell(d, &e->owner, DIRECTORY_GRANT, e, 0);
+        send_about_entry(d, &e->owner, DIRECTORY_GRANT, e, 0);
 }
 
 /* Replaces an owner that did not release the client. If its process is alive, it is told to
- * quit. */
+ * disconnect. */
 static void entry_replace_owner(struct directory_loop *d, struct entry *e)
 {
     if (directory_is_live(d, &e->owner))
-        tell(d, &e->owner, DIRECTORY_DISCONNECT, e, DIRECTORY_DISCONNECT_TAKEOVER);
-    entry_next_owner(d, e);
+        send_about_entry(d, &e->owner, DIRECTORY_DISCONNECT, e, DIRECTORY_DISCONNECT_TAKEOVER);
+    entry_promote_waiting(d, e);
 }
 
 static bool owner_eq(const struct directory_owner *a, const struct directory_owner *b)
@@ -110,16 +114,17 @@ static bool owner_eq(const struct directory_owner *a, const struct directory_own
     return a->conn_id == b->conn_id && a->epoch == b->epoch && uuid_eq(&a->node, &b->node);
 }
 
-void directory_registrar_replace(struct directory_loop *d, struct str tenant, struct str client,
-                                 const struct directory_owner *owner)
+/* This owner did not confirm a DISCONNECT, so the waiting claim no longer waits for it. */
+void directory_registrar_replace_owner(struct directory_loop *d, struct str tenant,
+                                       struct str client, const struct directory_owner *owner)
 {
     struct entry *e = entry_find(d, tenant, client);
     if (e != NULL && owner_eq(&e->owner, owner))
-        entry_next_owner(d, e);
+        entry_promote_waiting(d, e);
 }
 
-/* Equal numbers come from registrars that could not reach each other. All registrars must then
- * choose the same owner, so the order is fixed. */
+/* Tells whether a connected after b. Equal numbers come from registrars that could not reach each
+ * other. Node and conn_id break the tie, so that all registrars choose the same owner. */
 static bool is_later(const struct directory_owner *a, const struct directory_owner *b)
 {
     if (a->number != b->number)
@@ -128,36 +133,38 @@ static bool is_later(const struct directory_owner *a, const struct directory_own
     return order != 0 ? order > 0 : a->conn_id > b->conn_id;
 }
 
-/* The sender moves its claim if the CLAIM is not confirmed within DIRECTORY_ANSWER_USEC. A repetition that
- * arrives so soon after the question is therefore valid. The token is the time of the question. */
+/* Tells whether the sender may have moved this CLAIM to another registrar, which it does after
+ * DIRECTORY_ACK_TIMEOUT without a confirmation. Only a repetition that arrives within this time
+ * after our REPEAT_CLAIM is certainly current. Its token is the time of that request. */
 static bool may_be_late(const struct directory_loop *d, const struct directory_message *m)
 {
     return (m->value & DIRECTORY_CAN_REPEAT) &&
            !uuid_eq(&m->owner.node, &d->directory->conf.node) &&
-           usec_until(m->token, net_loop_input_now(d->net)) >= DIRECTORY_ANSWER_USEC;
+           usec_until(m->token, net_loop_input_now(d->net)) >= DIRECTORY_ACK_TIMEOUT;
 }
 
+/* Asks the sender of a CLAIM to send it again, with our current time as its token. */
 static void request_repetition(struct directory_loop *d, const struct directory_message *m)
 {
     const struct directory_conf *conf = &d->directory->conf;
-    struct directory_message ask = {
+    struct directory_message request = {
         .kind = DIRECTORY_REPEAT_CLAIM,
         .tenant = m->tenant,
         .client = m->client,
         .owner = {.node = conf->node, .epoch = conf->epoch, .loop = d->index},
         .token = m->owner.conn_id,
         .value = net_loop_now(d->net)};
-    directory_send(d, &m->owner, &ask);
+    directory_send(d, &m->owner, &request);
 }
 
-/* Grants a claim at once if the client has no owner. Otherwise the claim waits until the owner
- * has released the client. */
-static void registrar_claim(struct directory_loop *d, const struct directory_message *m)
+/* Grants a claim at once if the client has no owner. Otherwise the claim waits until the owner has
+ * released the client. A claim whose connection is already closed displaces no other claim. */
+static void on_claim(struct directory_loop *d, const struct directory_message *m)
 {
     struct entry *e = entry_find(d, m->tenant, m->client);
     if (e != NULL && owner_eq(&e->owner, &m->owner)) {
         e->owner.attempt = m->owner.attempt;
-        tell(d, &e->owner, DIRECTORY_GRANT, e, 0);
+        send_about_entry(d, &e->owner, DIRECTORY_GRANT, e, 0);
         return;
     }
     if (e != NULL && may_be_late(d, m)) {
@@ -165,30 +172,30 @@ static void registrar_claim(struct directory_loop *d, const struct directory_mes
         return;
     }
     if (e != NULL && e->waiting.conn_id != 0 && !owner_eq(&e->waiting, &m->owner) &&
-        (m->value & DIRECTORY_IS_LEFT)) {
-        tell(d, &m->owner, DIRECTORY_REFUSE, e, DIRECTORY_REFUSED);
+        (m->value & DIRECTORY_IS_CLOSED)) {
+        send_about_entry(d, &m->owner, DIRECTORY_REFUSE, e, DIRECTORY_REFUSED);
         return;
     }
     struct directory_message numbered = *m;
     numbered.owner.number = directory_number_next(d);
     if (e == NULL) {
         e = entry_new(d, &numbered);
-        tell(d, &e->owner, DIRECTORY_GRANT, e, 0);
+        send_about_entry(d, &e->owner, DIRECTORY_GRANT, e, 0);
         return;
     }
     if (e->waiting.conn_id != 0 && !owner_eq(&e->waiting, &m->owner))
-        tell(d, &e->waiting, DIRECTORY_REFUSE, e, DIRECTORY_REFUSED);
+        send_about_entry(d, &e->waiting, DIRECTORY_REFUSE, e, DIRECTORY_REFUSED);
     e->waiting = numbered.owner;
-    e->is_waiting_left = (m->value & DIRECTORY_IS_LEFT) != 0;
-    if (!directory_answers(d, &e->owner))
+    e->is_waiting_closed = (m->value & DIRECTORY_IS_CLOSED) != 0;
+    if (!directory_is_responsive(d, &e->owner))
         entry_replace_owner(d, e);
-    else if (!(m->value & DIRECTORY_IS_LEFT))
-        tell(d, &e->owner, DIRECTORY_DISCONNECT, e, DIRECTORY_DISCONNECT_TAKEOVER);
+    else if (!(m->value & DIRECTORY_IS_CLOSED))
+        send_about_entry(d, &e->owner, DIRECTORY_DISCONNECT, e, DIRECTORY_DISCONNECT_TAKEOVER);
 }
 
-/* Another registrar has granted this claim. Older versions send number 0; then the registered owner
- * stays. */
-static void registrar_register(struct directory_loop *d, const struct directory_message *m)
+/* Records an owner that another registrar has granted. If the client has two owners, the earlier
+ * one is disconnected. Older versions send number 0; then the registered owner stays. */
+static void on_register(struct directory_loop *d, const struct directory_message *m)
 {
     struct entry *e = entry_find(d, m->tenant, m->client);
     if (e == NULL) {
@@ -202,24 +209,26 @@ static void registrar_register(struct directory_loop *d, const struct directory_
     if (owner_eq(&e->waiting, &m->owner))
         e->waiting.conn_id = 0;
     if (m->owner.number == 0 || !is_later(&m->owner, &e->owner)) {
-        tell(d, &m->owner, DIRECTORY_DISCONNECT, e, DIRECTORY_DISCONNECT_TAKEOVER);
+        send_about_entry(d, &m->owner, DIRECTORY_DISCONNECT, e, DIRECTORY_DISCONNECT_TAKEOVER);
         return;
     }
     if (directory_is_live(d, &e->owner))
-        tell(d, &e->owner, DIRECTORY_DISCONNECT, e, DIRECTORY_DISCONNECT_TAKEOVER);
+        send_about_entry(d, &e->owner, DIRECTORY_DISCONNECT, e, DIRECTORY_DISCONNECT_TAKEOVER);
     e->owner = m->owner;
     if (e->waiting.conn_id == 0)
         return;
     if (is_later(&e->owner, &e->waiting)) {
-        tell(d, &e->waiting, DIRECTORY_REFUSE, e, DIRECTORY_REFUSED);
+        send_about_entry(d, &e->waiting, DIRECTORY_REFUSE, e, DIRECTORY_REFUSED);
         e->waiting.conn_id = 0;
-    } else if (!e->is_waiting_left) {
-        tell(d, &e->owner, DIRECTORY_DISCONNECT, e, DIRECTORY_DISCONNECT_TAKEOVER);
+    } else if (!e->is_waiting_closed) {
+        send_about_entry(d, &e->owner, DIRECTORY_DISCONNECT, e, DIRECTORY_DISCONNECT_TAKEOVER);
     }
 }
 
-/* A release by the owner lets the waiting claim follow. */
-static void registrar_release(struct directory_loop *d, const struct directory_message *m)
+/* Removes the waiting claim, or the owner, which the waiting claim then replaces. An owner that has
+ * only moved to another registrar is still connected, so a closed connection must not replace
+ * it. */
+static void on_release(struct directory_loop *d, const struct directory_message *m)
 {
     struct entry *e = entry_find(d, m->tenant, m->client);
     if (e == NULL)
@@ -230,59 +239,63 @@ static void registrar_release(struct directory_loop *d, const struct directory_m
     }
     if (!owner_eq(&e->owner, &m->owner))
         return;
-    if ((m->value & DIRECTORY_IS_MOVED) && e->waiting.conn_id != 0 && e->is_waiting_left) {
-        tell(d, &e->waiting, DIRECTORY_REFUSE, e, DIRECTORY_REFUSED);
+    if ((m->value & DIRECTORY_IS_MOVED) && e->waiting.conn_id != 0 && e->is_waiting_closed) {
+        send_about_entry(d, &e->waiting, DIRECTORY_REFUSE, e, DIRECTORY_REFUSED);
         e->waiting.conn_id = 0;
     }
-    entry_next_owner(d, e);
+    entry_promote_waiting(d, e);
 }
 
-static void registrar_find(struct directory_loop *d, const struct directory_message *m)
+static void on_find(struct directory_loop *d, const struct directory_message *m)
 {
     struct entry *e = entry_find(d, m->tenant, m->client);
     struct entry ownerless = {.tenant = m->tenant, .client = m->client};
-    tell(d, &m->owner, DIRECTORY_FOUND, e != NULL ? e : &ownerless,
-         e != NULL ? DIRECTORY_HAS_OWNER : DIRECTORY_NO_OWNER);
+    send_about_entry(d, &m->owner, DIRECTORY_FOUND, e != NULL ? e : &ownerless,
+                     e != NULL ? DIRECTORY_HAS_OWNER : DIRECTORY_NO_OWNER);
 }
 
-static void registrar_kill(struct directory_loop *d, const struct directory_message *m)
+/* Tells the owner to disconnect. entry_free sends the answer. */
+static void on_kill(struct directory_loop *d, const struct directory_message *m)
 {
     struct entry *e = entry_find(d, m->tenant, m->client);
     if (e == NULL) {
-        registrar_find(d, m);
+        on_find(d, m);
         return;
     }
     struct kill_request *k = mem_new(sizeof *k);
-    k->asker = m->owner;
+    k->requester = m->owner;
     k->next = e->kill_request;
     e->kill_request = k;
-    tell(d, &e->owner, DIRECTORY_DISCONNECT, e, DIRECTORY_DISCONNECT_KILL);
+    send_about_entry(d, &e->owner, DIRECTORY_DISCONNECT, e, DIRECTORY_DISCONNECT_KILL);
 }
 
 void directory_registrar_receive(struct directory_loop *d, const struct directory_message *m)
 {
     if (m->kind == DIRECTORY_CLAIM)
-        registrar_claim(d, m);
+        on_claim(d, m);
     else if (m->kind == DIRECTORY_REGISTER)
-        registrar_register(d, m);
+        on_register(d, m);
     else if (m->kind == DIRECTORY_RELEASE)
-        registrar_release(d, m);
+        on_release(d, m);
     else if (m->kind == DIRECTORY_FIND)
-        registrar_find(d, m);
+        on_find(d, m);
     else
-        registrar_kill(d, m);
+        on_kill(d, m);
 }
 
-void directory_registrar_clean(struct directory_loop *d)
+/* Removes the owners whose process has ended, and those that do not answer while a claim waits. The
+ * entries are collected first, because removing them changes the map. */
+void directory_registrar_drop_dead_owners(struct directory_loop *d)
 {
-    struct entry **gone = arena_alloc(net_loop_arena(d->net), (d->entry.count + 1) * sizeof *gone);
+    struct entry **stale =
+        arena_alloc(net_loop_arena(d->net), (d->entry.count + 1) * sizeof *stale);
     size_t at = 0, count = 0;
     for (struct entry *e; (e = map_next(&d->entry, &at)) != NULL;)
-        if (e->waiting.conn_id != 0 ? !directory_answers(d, &e->owner)
+        if (e->waiting.conn_id != 0 ? !directory_is_responsive(d, &e->owner)
                                     : !directory_is_live(d, &e->owner))
-            gone[count++] = e;
+            stale[count++] = e;
     for (size_t i = 0; i < count; i++)
-        entry_replace_owner(d, gone[i]);
+        entry_replace_owner(d, stale[i]);
 }
 
 void directory_registrar_deinit(struct directory_loop *d)

@@ -1,8 +1,8 @@
 /* Sends messages of the session directory.
  *
- * Every message goes to one loop of this or another node. Another node must confirm a CLAIM or DISCONNECT
- * within DIRECTORY_ANSWER_USEC, or it is avoided for a while. Other messages that must arrive, which is all
- * but questions and their answers, are repeated until they are confirmed or no longer needed.
+ * Every message goes to one loop of this or another node. Another node must confirm a CLAIM or
+ * DISCONNECT within DIRECTORY_ACK_TIMEOUT, or it is avoided for a while. All messages except
+ * queries and their answers are repeated until they are confirmed or no longer needed.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "base/mem.h"
@@ -10,10 +10,12 @@
 #include "cluster/link.h"
 #include "directory/directory_priv.h"
 
-#define AGAIN_USEC (1 * USEC_SEC) /* interval of repeated messages */
-/* repeated for at most this time; an entry that stays costs its registrar some memory */
-#define AGAIN_AGE (300 * USEC_SEC)
+#define RETRY_EVERY (1 * USEC_SEC) /* interval of repeated messages */
+/* messages are repeated for at most this time; a lost RELEASE then leaves an entry at its
+ * registrar */
+#define RETRY_AGE_MAX (300 * USEC_SEC)
 
+/* A message to a loop of this node. */
 struct loop_message {
     struct net_message message;
     struct directory_loop *to;
@@ -21,7 +23,7 @@ struct loop_message {
     char text[]; /* the strings of m */
 };
 
-static void arrive(struct net_loop *net, struct net_message *message)
+static void on_loop_message(struct net_loop *net, struct net_message *message)
 {
     struct loop_message *l = container_of(message, struct loop_message, message);
     (void)net;
@@ -30,83 +32,89 @@ static void arrive(struct net_loop *net, struct net_message *message)
 }
 
 /* A message to another node that must be confirmed. */
-struct receipt {
+struct unacked {
     struct net_message message;
-    struct list link; /* in directory_loop.unsent while it waits to be repeated */
+    struct list link; /* in directory_loop.retries while it waits to be repeated */
     usec_t since;     /* when it was first sent */
-    bool is_again;
+    bool is_retry;
     struct directory_loop *from;
     enum directory_kind kind;
     struct directory_owner to, owner;
     uint64_t value;
-    struct str tenant, name;
+    struct str tenant, client;
 };
 
-static void receipt_free(struct receipt *r)
+static void unacked_free(struct unacked *r)
 {
     mem_free((void *)(uintptr_t)r->tenant.p);
-    mem_free((void *)(uintptr_t)r->name.p);
+    mem_free((void *)(uintptr_t)r->client.p);
     mem_free(r);
 }
 
-/* Stores an unconfirmed message for a repetition. Too many such messages are dropped. */
-static void keep(struct directory_loop *d, struct receipt *r)
+/* Keeps an unconfirmed message for the next retry, or drops it when too many are waiting. */
+static void queue_retry(struct directory_loop *d, struct unacked *r)
 {
-    if (d->unsent_count >= DIRECTORY_UNSENT_MAX) {
-        receipt_free(r);
+    if (d->retry_count >= DIRECTORY_RETRIES_MAX) {
+        unacked_free(r);
         return;
     }
-    d->unsent_count++;
-    list_push_back(&d->unsent, &r->link);
-    if (d->unsent_count == 1)
-        net_timer_set(d->net, &d->again, usec_add(net_loop_now(d->net), AGAIN_USEC));
+    d->retry_count++;
+    list_push_back(&d->retries, &r->link);
+    if (d->retry_count == 1)
+        net_timer_set(d->net, &d->retry_timer, usec_add(net_loop_now(d->net), RETRY_EVERY));
 }
 
-static void note_result(struct directory_loop *d, const struct receipt *r, int outcome)
+/* Records whether the receiver has answered, refused or timed out. Only the timeouts that delay a
+ * client count: of a CLAIM, or of the first DISCONNECT. */
+static void update_member_status(struct directory_loop *d, const struct unacked *r, int outcome)
 {
     if (outcome == 0)
         directory_member_answered(d, &r->to);
     else if (outcome == CLUSTER_LINK_E_NO_SERVICE)
         directory_member_refused(d, &r->to);
-    else if (r->kind == DIRECTORY_CLAIM || (r->kind == DIRECTORY_DISCONNECT && !r->is_again))
+    else if (r->kind == DIRECTORY_CLAIM || (r->kind == DIRECTORY_DISCONNECT && !r->is_retry))
         directory_member_timed_out(d, &r->to);
 }
 
-/* Callback of the connection with the confirmation of a message, or with an error. */
-static void received(void *arg, int outcome, struct str reply)
+/* The link reports the confirmation of a message, or an error. After an error, a CLAIM or REGISTER
+ * moves to another registrar if there is one; all other messages are repeated. An owner that misses
+ * its first DISCONNECT is replaced. */
+static void on_ack(void *arg, int outcome, struct str reply)
 {
-    struct receipt *r = arg;
+    struct unacked *r = arg;
     struct directory_loop *d = r->from;
     bool is_claim = r->kind == DIRECTORY_CLAIM || r->kind == DIRECTORY_REGISTER,
-         is_over = outcome == 0;
+         is_done = outcome == 0;
     (void)reply;
     directory_tick(d); /* after a hang of this node, a timeout says nothing about the other */
-    note_result(d, r, outcome);
-    if (is_over && r->kind == DIRECTORY_REGISTER)
+    update_member_status(d, r, outcome);
+    if (is_done && r->kind == DIRECTORY_REGISTER)
         directory_claim_registered(d, r->owner.conn_id, &r->to);
-    else if (!is_over && is_claim)
-        is_over = directory_claim_move(d, r->owner.conn_id);
-    else if (!is_over && r->kind == DIRECTORY_DISCONNECT && !r->is_again)
-        directory_registrar_replace(d, r->tenant, r->name, &r->to);
-    if (is_over)
-        receipt_free(r);
+    else if (!is_done && is_claim)
+        is_done = directory_claim_move(d, r->owner.conn_id);
+    else if (!is_done && r->kind == DIRECTORY_DISCONNECT && !r->is_retry)
+        directory_registrar_replace_owner(d, r->tenant, r->client, &r->to);
+    if (is_done)
+        unacked_free(r);
     else
-        keep(d, r);
+        queue_retry(d, r);
 }
 
-static void not_sent(struct net_loop *net, struct net_message *message)
+/* The link did not accept the call. Posted to this loop, so that the sender is not re-entered. */
+static void on_send_failed(struct net_loop *net, struct net_message *message)
 {
     (void)net;
-    received(container_of(message, struct receipt, message), CLUSTER_LINK_E_UNREACHABLE, STR(""));
+    on_ack(container_of(message, struct unacked, message), CLUSTER_LINK_E_UNREACHABLE, STR(""));
 }
 
-/* Questions are repeated by their sender. */
-static bool is_confirmed(enum directory_kind kind)
+/* Queries and their answers are sent only once. If one is lost, the query times out. */
+static bool needs_ack(enum directory_kind kind)
 {
     return kind != DIRECTORY_FIND && kind != DIRECTORY_KILL && kind != DIRECTORY_FOUND;
 }
 
-static void send_here(struct directory_loop *d, unsigned loop, const struct directory_message *m)
+static void send_to_own_node(struct directory_loop *d, unsigned loop,
+                             const struct directory_message *m)
 {
     if (loop >= d->directory->conf.loop_count)
         return;
@@ -115,15 +123,15 @@ static void send_here(struct directory_loop *d, unsigned loop, const struct dire
     l->m = *m;
     l->m.tenant.p = memcpy(l->text, m->tenant.p, m->tenant.n);
     l->m.client.p = memcpy(l->text + m->tenant.n, m->client.p, m->client.n);
-    net_loop_post(d->net, l->to->net, &l->message, arrive);
+    net_loop_post(d->net, l->to->net, &l->message, on_loop_message);
 }
 
-/* since: when the message was first sent. */
-static void send_since(struct directory_loop *d, const struct directory_owner *to,
-                       const struct directory_message *m, usec_t since)
+/* Sends a message for the first time or again. since: when it was first sent. */
+static void send_message(struct directory_loop *d, const struct directory_owner *to,
+                         const struct directory_message *m, usec_t since)
 {
     if (uuid_eq(&to->node, &d->directory->conf.node)) {
-        send_here(d, to->loop, m);
+        send_to_own_node(d, to->loop, m);
         return;
     }
     struct cluster_view *cluster_view = directory_cluster_view(d);
@@ -136,15 +144,15 @@ static void send_since(struct directory_loop *d, const struct directory_owner *t
                                 .priority = CLUSTER_PRIORITY_CONTROL,
                                 .shard = to->loop,
                                 .payload = buf_str(&d->scratch)};
-    if (!is_confirmed(m->kind)) {
-        /* A message that cannot be sent counts as lost. The claim then times out. */
+    if (!needs_ack(m->kind)) {
+        /* A message that cannot be sent counts as lost. The query then times out. */
         (void)!cluster_link_cast(cluster_view_link(cluster_view), &call);
         return;
     }
-    struct receipt *r = mem_new(sizeof *r);
-    *r = (struct receipt){.from = d,
+    struct unacked *r = mem_new(sizeof *r);
+    *r = (struct unacked){.from = d,
                           .since = since,
-                          .is_again = since != net_loop_now(d->net),
+                          .is_retry = since != net_loop_now(d->net),
                           .value = m->value,
                           .kind = m->kind,
                           .to = *to,
@@ -153,66 +161,67 @@ static void send_since(struct directory_loop *d, const struct directory_owner *t
         r->to.conn_id = m->token;
     list_init(&r->link);
     r->tenant = str_dup(m->tenant);
-    r->name = str_dup(m->client);
-    call.timeout = DIRECTORY_ANSWER_USEC;
-    int refused = cluster_link_call(cluster_view_link(cluster_view), &call, received, r, NULL);
-    if (refused != 0)
-        net_loop_post(d->net, d->net, &r->message, not_sent);
+    r->client = str_dup(m->client);
+    call.timeout = DIRECTORY_ACK_TIMEOUT;
+    int outcome = cluster_link_call(cluster_view_link(cluster_view), &call, on_ack, r, NULL);
+    if (outcome != 0)
+        net_loop_post(d->net, d->net, &r->message, on_send_failed);
 }
 
 void directory_send(struct directory_loop *d, const struct directory_owner *to,
                     const struct directory_message *m)
 {
-    send_since(d, to, m, net_loop_now(d->net));
+    send_message(d, to, m, net_loop_now(d->net));
 }
 
 /* Tells whether a message is still needed. A process that has ended needs none, and a registrar
  * needs only the current state of a claim. */
-static bool is_worth_repeating(struct directory_loop *d, const struct receipt *r, usec_t now)
+static bool is_worth_repeating(struct directory_loop *d, const struct unacked *r, usec_t now)
 {
     const struct cluster_member *m = cluster_member_find(directory_cluster_view(d), &r->to.node);
-    if (m == NULL || m->epoch != r->to.epoch || now >= usec_add(r->since, AGAIN_AGE))
+    if (m == NULL || m->epoch != r->to.epoch || now >= usec_add(r->since, RETRY_AGE_MAX))
         return false;
     if (r->kind == DIRECTORY_REGISTER || r->kind == DIRECTORY_CLAIM)
-        return directory_claim_is_at(d, &r->owner, &r->to);
+        return directory_claim_is_registered_at(d, &r->owner, &r->to);
     if (r->kind == DIRECTORY_RELEASE)
-        return !directory_claim_is_at(d, &r->owner, &r->to);
+        return !directory_claim_is_registered_at(d, &r->owner, &r->to);
     return cluster_is_live(directory_cluster_view(d), &r->to.node, r->to.epoch);
 }
 
-static void send_again(void *arg, usec_t now)
+/* Repeats the unconfirmed messages that are still needed. */
+static void on_retry_timer(void *arg, usec_t now)
 {
     struct directory_loop *d = arg;
-    struct list all;
-    list_init(&all);
-    for (struct list *x; (x = list_pop_front(&d->unsent)) != NULL;)
-        list_push_back(&all, x);
-    d->unsent_count = 0;
-    for (struct list *x; (x = list_pop_front(&all)) != NULL;) {
-        struct receipt *r = container_of(x, struct receipt, link);
+    struct list due;
+    list_init(&due);
+    for (struct list *it; (it = list_pop_front(&d->retries)) != NULL;)
+        list_push_back(&due, it);
+    d->retry_count = 0;
+    for (struct list *it; (it = list_pop_front(&due)) != NULL;) {
+        struct unacked *r = container_of(it, struct unacked, link);
         struct directory_message m = {.kind = r->kind,
                                       .tenant = r->tenant,
-                                      .client = r->name,
+                                      .client = r->client,
                                       .owner = r->owner,
                                       .token = r->to.conn_id,
                                       .value = r->value};
         if (r->kind == DIRECTORY_CLAIM && directory_is_left(d, r->owner.conn_id))
-            m.value |= DIRECTORY_IS_LEFT;
+            m.value |= DIRECTORY_IS_CLOSED;
         if (is_worth_repeating(d, r, now))
-            send_since(d, &r->to, &m, r->since);
-        receipt_free(r);
+            send_message(d, &r->to, &m, r->since);
+        unacked_free(r);
     }
 }
 
 void directory_send_init(struct directory_loop *d)
 {
-    net_timer_init(&d->again, send_again, d);
-    list_init(&d->unsent);
+    net_timer_init(&d->retry_timer, on_retry_timer, d);
+    list_init(&d->retries);
 }
 
 void directory_send_deinit(struct directory_loop *d)
 {
-    net_timer_del(d->net, &d->again);
-    for (struct list *x; (x = list_pop_front(&d->unsent)) != NULL;)
-        receipt_free(container_of(x, struct receipt, link));
+    net_timer_del(d->net, &d->retry_timer);
+    for (struct list *it; (it = list_pop_front(&d->retries)) != NULL;)
+        unacked_free(container_of(it, struct unacked, link));
 }

@@ -2,7 +2,7 @@
  *
  * 1. Decoding returns what was encoded. Unknown tags are skipped.
  * 2. A decoded message has a known kind and a valid value, and a conn_id if it is a claim or a
- *    question.
+ *    query.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "directory/wire_priv.h"
@@ -28,7 +28,9 @@ void directory_encode(struct buf *b, const struct directory_message *m)
     codec_layout_put(b, layout, countof(layout), m);
 }
 
-static bool check(struct directory_message *m)
+/* Returns false for an unknown kind or a missing conn_id. Turns an unknown reason of a DISCONNECT
+ * into KILL. */
+static bool validate(struct directory_message *m)
 {
     switch (m->kind) {
     case DIRECTORY_CLAIM:
@@ -64,5 +66,5 @@ bool directory_decode(struct str bytes, struct directory_message *m)
     while (codec_record_next(&c, &f))
         if (f.tag == TAG_KIND && f.u64 <= DIRECTORY_REPEAT_CLAIM)
             m->kind = (enum directory_kind)f.u64;
-    return check(m);
+    return validate(m);
 }

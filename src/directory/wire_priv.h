@@ -25,7 +25,7 @@ enum directory_kind {
 /* bits of `value` in CLAIM and RELEASE */
 enum {
     /* the client has closed the connection: do not tell an owner to disconnect */
-    DIRECTORY_IS_LEFT = 2,
+    DIRECTORY_IS_CLOSED = 2,
     DIRECTORY_IS_MOVED = 4,   /* RELEASE: the claim continues with another registrar */
     DIRECTORY_CAN_REPEAT = 8, /* CLAIM: the sender answers REPEAT_CLAIM */
 };
@@ -41,10 +41,10 @@ enum {
 struct directory_message {
     enum directory_kind kind;
     struct str tenant, client;
-    /* the sender's claim or question; in FOUND: the owner; in LIST_CLAIMS and REPEAT_CLAIM: the
+    /* the sender's claim or query; in FOUND: the owner; in LIST_CLAIMS and REPEAT_CLAIM: the
      * registrar */
     struct directory_owner owner;
-    uint64_t token; /* conn_id or question of the receiver; in CLAIM: see REPEAT_CLAIM */
+    uint64_t token; /* conn_id of the receiver's claim or query; in CLAIM: see REPEAT_CLAIM */
     /* DISCONNECT: enum directory_disconnect; others: see above */
     uint64_t value;
 };

@@ -186,7 +186,7 @@ static void ask(uint8_t node, enum directory_kind kind, int outcome)
 static bool answers(uint8_t node)
 {
     struct directory_owner o = owner_at(node);
-    return directory_answers(d, &o);
+    return directory_is_responsive(d, &o);
 }
 
 /* Messages are sent at the end of a turn and arrive in the next one. */
@@ -237,7 +237,7 @@ END_TEST
 START_TEST(node_becomes_registrar_when_no_live_node_is_one)
 {
     for (unsigned i = 0; i < LOOPS; i++) {
-        directory_loop_get(dir, i)->awake_at = net_loop_input_now(loop[i]) - 2 * USEC_SEC;
+        directory_loop_get(dir, i)->last_run_at = net_loop_input_now(loop[i]) - 2 * USEC_SEC;
         ck_assert(!is_registrar(i));
     }
     ask(1, DIRECTORY_CLAIM, CLUSTER_LINK_E_NO_SERVICE);
@@ -254,7 +254,7 @@ END_TEST
 START_TEST(node_without_a_majority_does_not_become_registrar)
 {
     ask(1, DIRECTORY_CLAIM, CLUSTER_LINK_E_TIMEOUT);
-    d->awake_at = net_loop_input_now(loop[0]) - 2 * USEC_SEC;
+    d->last_run_at = net_loop_input_now(loop[0]) - 2 * USEC_SEC;
     ask(2, DIRECTORY_CLAIM, CLUSTER_LINK_E_NO_SERVICE);
     turn();
     ck_assert(!is_registrar(0));
@@ -265,7 +265,7 @@ END_TEST
 START_TEST(timeouts_during_a_stall_do_not_count_against_other_nodes)
 {
     tell(1, DIRECTORY_CLAIM);
-    d->awake_at = net_loop_input_now(loop[0]) - 2 * USEC_SEC;
+    d->last_run_at = net_loop_input_now(loop[0]) - 2 * USEC_SEC;
     call_count--;
     call[call_count].fn(call[call_count].arg, CLUSTER_LINK_E_TIMEOUT, STR(""));
     ck_assert(answers(1));
@@ -368,8 +368,8 @@ END_TEST
 START_TEST(repeated_claim_of_a_closed_connection_keeps_waiting)
 {
     receive_claim(1, 0, 0);
-    receive_claim(2, DIRECTORY_IS_LEFT, 0);
-    receive_claim(2, DIRECTORY_IS_LEFT, 0);
+    receive_claim(2, DIRECTORY_IS_CLOSED, 0);
+    receive_claim(2, DIRECTORY_IS_CLOSED, 0);
     ck_assert_ptr_null(sent(2, DIRECTORY_REFUSE));
 }
 END_TEST
@@ -406,7 +406,7 @@ START_TEST(registrar_gets_the_release_of_the_connection_that_it_names)
                                            .owner = owner_at(1)});
     ck_assert_ptr_nonnull(sent(2, DIRECTORY_GRANT));
     /* the other side: this node has no such connection, and would ask another registrar now */
-    struct directory_owner regular = directory_registrar(d, STR("t"), STR("c"));
+    struct directory_owner regular = directory_registrar_choose(d, STR("t"), STR("c"));
     uint8_t former = regular.node.b[0] == 1 ? 2 : 1;
     enum directory_kind kind[] = {DIRECTORY_GRANT, DIRECTORY_DISCONNECT};
     for (unsigned i = 0; i < countof(kind); i++) {
