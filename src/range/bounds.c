@@ -35,6 +35,7 @@ bool range_bounds_is_valid(const struct range_bounds *b)
     return b->is_open || str_cmp(b->start, b->end) < 0;
 }
 
+/* True if a split at key leaves keys on both sides. */
 bool range_bounds_can_split(const struct range_bounds *b, struct str key)
 {
     return str_cmp(b->start, key) < 0 && range_bounds_has(b, key);

@@ -38,7 +38,7 @@ static inline struct range_version range_version_unpack(uint64_t v)
     return (struct range_version){(uint32_t)(v >> 32), (uint32_t)v};
 }
 
-/* Bounds point to memory of others, unless range_bounds_dup has copied them. */
+/* Bounds borrow their keys, unless range_bounds_dup has copied them. */
 struct range_bounds range_bounds_all(void);
 bool range_bounds_has(const struct range_bounds *b, struct str key);
 bool range_bounds_overlap(const struct range_bounds *a, const struct range_bounds *b);

@@ -1,7 +1,7 @@
 /* Encodes and decodes log entries.
  * SPDX-License-Identifier: Apache-2.0
  *
- * range_command_decode returns exactly what begin, add, split and merge have written. Every replica
+ * range_command_decode returns exactly what the encoders here have written. Every replica
  * refuses any other entry as a whole. The commands for the state machine are opaque here. */
 #include "range/command.h"
 
@@ -37,6 +37,7 @@ void range_command_add(struct buf *out, struct str command)
     codec_record_bytes(out, TAG_COMMAND, command);
 }
 
+/* Encodes a write batch that has no commands, only the marker of a backup. */
 void range_command_marker(struct buf *out, const struct range_command *c)
 {
     range_command_begin(out, c->version.boundary, c->hlc);
@@ -79,28 +80,28 @@ void range_command_merge(struct buf *out, const struct range_command *c)
 }
 
 /* Reads a field that only merge commands have; false for other fields. */
-static bool take_merge(struct range_command *r, const struct codec_field *f)
+static bool decode_merge_field(struct range_command *cmd, const struct codec_field *f)
 {
     if (f->is_bytes && f->tag == TAG_START)
-        r->bounds.start = f->bytes;
+        cmd->bounds.start = f->bytes;
     else if (f->is_bytes && f->tag == TAG_END)
-        r->bounds.end = f->bytes, r->bounds.is_open = false;
+        cmd->bounds.end = f->bytes, cmd->bounds.is_open = false;
     else if (f->is_bytes)
         return false;
     else if (f->tag == TAG_SERIAL)
-        r->serial = f->u64;
+        cmd->serial = f->u64;
     else if (f->tag == TAG_OTHER_EPOCH)
-        r->other.epoch = f->u64;
+        cmd->other.epoch = f->u64;
     else if (f->tag == TAG_OTHER_ID)
-        r->other.id = f->u64;
+        cmd->other.id = f->u64;
     else if (f->tag == TAG_OTHER_VERSION)
-        r->other_version = range_version_unpack(f->u64);
+        cmd->other_version = range_version_unpack(f->u64);
     else if (f->tag == TAG_OTHER_INDEX)
-        r->other_index = f->u64;
+        cmd->other_index = f->u64;
     else if (f->tag == TAG_OTHER_TERM)
-        r->other_term = f->u64;
+        cmd->other_term = f->u64;
     else if (f->tag == TAG_OTHER_HLC)
-        r->other_hlc = f->u64;
+        cmd->other_hlc = f->u64;
     else
         return false;
     return true;
@@ -108,39 +109,40 @@ static bool take_merge(struct range_command *r, const struct codec_field *f)
 
 /* Decodes a backup marker field of a write command: the kind of the marker, or the id of its cut.
  * Returns false for other fields. */
-static bool take_marker(struct range_command *r, const struct codec_field *f)
+static bool decode_marker_field(struct range_command *cmd, const struct codec_field *f)
 {
-    if (f->is_bytes || r->kind != RANGE_CMD_WRITE)
+    if (f->is_bytes || cmd->kind != RANGE_CMD_WRITE)
         return false;
     if (f->tag == TAG_MARKER && f->u64 <= RANGE_MARKER_DROP)
-        r->marker = (enum range_marker)f->u64;
+        cmd->marker = (enum range_marker)f->u64;
     else if (f->tag == TAG_CUT)
-        r->cut = f->u64;
+        cmd->cut = f->u64;
     else
         return false;
     return true;
 }
 
-static bool is_good(const struct range_command *r, bool has_key)
+/* True if the decoded command has valid values in the fields that its kind needs. */
+static bool has_required_fields(const struct range_command *cmd, bool has_key)
 {
-    switch (r->kind) {
+    switch (cmd->kind) {
     case RANGE_CMD_WRITE:
         return true;
     case RANGE_CMD_RESTORE_BEGIN:
     case RANGE_CMD_RESTORE_ROWS:
     case RANGE_CMD_RESTORE_END:
-        return range_serial_is_restore(r->serial);
+        return range_serial_is_restore(cmd->serial);
     case RANGE_CMD_SPLIT:
-        return has_key && r->key.n > 0 && r->key.n <= RANGE_KEY_MAX;
+        return has_key && cmd->key.n > 0 && cmd->key.n <= RANGE_KEY_MAX;
     case RANGE_CMD_MERGE_COMMIT:
-        return r->serial != 0 && r->other_index != 0 && r->bounds.start.n > 0 &&
-               r->bounds.end.n <= RANGE_KEY_MAX && range_bounds_is_valid(&r->bounds);
+        return cmd->serial != 0 && cmd->other_index != 0 && cmd->bounds.start.n > 0 &&
+               cmd->bounds.end.n <= RANGE_KEY_MAX && range_bounds_is_valid(&cmd->bounds);
     case RANGE_CMD_MERGE_BEGIN:
     case RANGE_CMD_MERGE_FREEZE:
     case RANGE_CMD_MERGE_CANCEL:
     case RANGE_CMD_MERGE_THAW:
     case RANGE_CMD_MERGE_END:
-        return r->serial != 0;
+        return cmd->serial != 0;
     }
     return false;
 }
@@ -148,7 +150,7 @@ static bool is_good(const struct range_command *r, bool has_key)
 int range_command_decode(struct str entry, struct range_command *out)
 {
     struct codec_cursor c = codec_cursor_of(entry);
-    struct range_command r = {.bounds = range_bounds_all()};
+    struct range_command cmd = {.bounds = range_bounds_all()};
     struct codec_field f;
     uint8_t kind, version;
     bool has_key = false;
@@ -157,25 +159,25 @@ int range_command_decode(struct str entry, struct range_command *out)
     if (c.bad || version != RANGE_CMD_VERSION || kind < RANGE_CMD_WRITE ||
         kind > RANGE_CMD_RESTORE_END)
         return RANGE_COMMAND_E_BAD;
-    r.kind = (enum range_command_kind)kind;
-    r.writes = c;
+    cmd.kind = (enum range_command_kind)kind;
+    cmd.writes = c;
     while (codec_record_next(&c, &f)) {
         if (f.tag == TAG_VERSION && !f.is_bytes)
-            r.version = range_version_unpack(f.u64);
+            cmd.version = range_version_unpack(f.u64);
         else if (f.tag == TAG_HLC && !f.is_bytes)
-            r.hlc = f.u64;
+            cmd.hlc = f.u64;
         else if (f.tag == TAG_NEW_EPOCH && !f.is_bytes)
-            r.new_id.epoch = f.u64;
+            cmd.new_id.epoch = f.u64;
         else if (f.tag == TAG_NEW_ID && !f.is_bytes)
-            r.new_id.id = f.u64;
+            cmd.new_id.id = f.u64;
         else if (f.tag == TAG_KEY && f.is_bytes)
-            r.key = f.bytes, has_key = true;
-        else if (!take_marker(&r, &f) && r.kind > RANGE_CMD_SPLIT)
-            (void)take_merge(&r, &f);
+            cmd.key = f.bytes, has_key = true;
+        else if (!decode_marker_field(&cmd, &f) && cmd.kind > RANGE_CMD_SPLIT)
+            (void)decode_merge_field(&cmd, &f);
     }
-    if (c.bad || !is_good(&r, has_key))
+    if (c.bad || !has_required_fields(&cmd, has_key))
         return RANGE_COMMAND_E_BAD;
-    *out = r;
+    *out = cmd;
     return 0;
 }
 

@@ -45,8 +45,7 @@ static inline bool range_serial_is_restore(uint64_t serial)
 
 struct range_command {
     enum range_command_kind kind;
-    struct range_version
-        version;    /* at which the proposer saw the range; a write checks the boundary alone */
+    struct range_version version; /* that the proposer expects; a write checks only the boundary */
     uint64_t hlc;   /* clock of the leader */
     struct str key; /* SPLIT */
     struct range_id new_id;     /* SPLIT */
@@ -65,14 +64,14 @@ struct range_command {
     uint64_t other_hlc; /* COMMIT: time of the mergee */
 };
 
-/* Appends the begin of a write batch to out. Then add each command with range_command_add. */
+/* Appends the header of a write batch to out. Then add each command with range_command_add. */
 void range_command_begin(struct buf *out, uint32_t boundary, uint64_t hlc);
 void range_command_add(struct buf *out, struct str command);
 
 /* Appends a write batch without commands, with a marker. Older versions ignore the marker. */
 void range_command_marker(struct buf *out, const struct range_command *c);
 
-/* Appends the begin of a RESTORE_ command. Add the rows with range_command_add. */
+/* Appends the header of a RESTORE_ command. Add the rows with range_command_add. */
 void range_command_restore(struct buf *out, const struct range_command *c);
 
 /* Appends a SPLIT command. */

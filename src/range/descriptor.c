@@ -68,13 +68,13 @@ static bool decode_member(struct str s, struct range_member *out)
 {
     struct codec_cursor c = codec_cursor_of(s);
     struct codec_field f;
-    bool is_good = true;
+    bool is_valid = true;
 
     *out = (struct range_member){0};
     while (codec_record_next(&c, &f))
         switch (f.tag) {
         case MEMBER_NODE:
-            is_good = is_good && uuid_of_bytes(f.bytes, &out->node);
+            is_valid = is_valid && uuid_of_bytes(f.bytes, &out->node);
             break;
         case MEMBER_REPLICA:
             out->replica = f.u64;
@@ -95,11 +95,11 @@ static bool decode_member(struct str s, struct range_member *out)
         default:
             break;
         }
-    return is_good && !c.bad;
+    return is_valid && !c.bad;
 }
 
-/* False when the value is invalid. */
-static bool take_field(struct range_descriptor *d, const struct codec_field *f)
+/* Stores one field of the record in d. Returns false if its value is invalid. */
+static bool decode_field(struct range_descriptor *d, const struct codec_field *f)
 {
     switch (f->tag) {
     case TAG_EPOCH:
@@ -167,18 +167,20 @@ int range_descriptor_decode(struct str record, struct range_descriptor *out)
     if (c.bad || kind != RANGE_DESCRIPTOR || version != 1)
         return RANGE_DESCRIPTOR_E_BAD;
     while (codec_record_next(&c, &f))
-        if (!take_field(out, &f))
+        if (!decode_field(out, &f))
             return RANGE_DESCRIPTOR_E_BAD;
     return c.bad || !range_bounds_is_valid(&out->bounds) ? RANGE_DESCRIPTOR_E_BAD : 0;
 }
 
+/* Writes exactly 16 hexadecimal digits, without a NUL. */
 static void put_hex(char *at, uint64_t v)
 {
     for (int i = 15; i >= 0; i--, v >>= 4)
         at[i] = "0123456789abcdef"[v & 15];
 }
 
-static bool get_hex(const char *p, uint64_t *out)
+/* Reads exactly 16 lowercase hexadecimal digits. */
+static bool parse_hex(const char *p, uint64_t *out)
 {
     uint64_t v = 0;
     for (int i = 0; i < 16; i++) {
@@ -204,8 +206,8 @@ void range_id_format(struct range_id id, char out[RANGE_ID_TEXT])
 bool range_id_parse(struct str s, struct range_id *out)
 {
     struct range_id id;
-    if (s.n != RANGE_ID_TEXT - 1 || s.p[16] != '-' || !get_hex(s.p, &id.epoch) ||
-        !get_hex(s.p + 17, &id.id))
+    if (s.n != RANGE_ID_TEXT - 1 || s.p[16] != '-' || !parse_hex(s.p, &id.epoch) ||
+        !parse_hex(s.p + 17, &id.id))
         return false;
     *out = id;
     return true;

@@ -32,7 +32,7 @@ struct range_member {
 struct range_descriptor {
     struct range_id id;
     struct range_version version;
-    struct range_bounds bounds; /* these point to other memory */
+    struct range_bounds bounds; /* the keys are borrowed */
     uint64_t replica;
     enum range_replica_role role;
     struct uuid leader; /* zero: unknown */

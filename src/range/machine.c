@@ -4,7 +4,9 @@
 
 #include "base/mem.h"
 
-static uint32_t keep(struct range_out *out, struct str s)
+/* Copies s into the shared buffer and returns its offset, which stays valid when the buffer
+ * grows. */
+static uint32_t append_bytes(struct range_out *out, struct str s)
 {
     must(out->bytes.n + s.n <= UINT32_MAX);
     uint32_t at = (uint32_t)out->bytes.n;
@@ -15,9 +17,9 @@ static uint32_t keep(struct range_out *out, struct str s)
 void range_out_put(struct range_out *out, struct str key, struct str value)
 {
     out->row = mem_grow(out->row, &out->row_cap, out->row_count + 1, sizeof *out->row);
-    out->row[out->row_count++] = (struct range_row){.key_at = keep(out, key),
+    out->row[out->row_count++] = (struct range_row){.key_at = append_bytes(out, key),
                                                     .key_n = (uint32_t)key.n,
-                                                    .value_at = keep(out, value),
+                                                    .value_at = append_bytes(out, value),
                                                     .value_n = (uint32_t)value.n};
 }
 
@@ -33,6 +35,7 @@ void range_out_del(struct range_out *out, struct str key)
     out->row[out->row_count - 1].is_del = true;
 }
 
+/* Adds a row `to` that gets the value of the row `from`. The source key is stored as the value. */
 void range_out_copy(struct range_out *out, struct str from, struct str to)
 {
     range_out_put(out, to, from);
@@ -43,11 +46,12 @@ void range_out_effect(struct range_out *out, struct str effect)
 {
     out->effect =
         mem_grow(out->effect, &out->effect_cap, out->effect_count + 1, sizeof *out->effect);
-    out->effect[out->effect_count++] = (struct range_effect){keep(out, effect), (uint32_t)effect.n};
+    out->effect[out->effect_count++] =
+        (struct range_effect){append_bytes(out, effect), (uint32_t)effect.n};
 }
 
-/* The buffer may be NULL while it is empty. */
-static struct str kept(const struct range_out *out, uint32_t at, uint32_t n)
+/* A view of bytes in the shared buffer, which may be NULL while it is empty. */
+static struct str bytes_at(const struct range_out *out, uint32_t at, uint32_t n)
 {
     return n ? str_view(out->bytes.p + at, n) : STR("");
 }
@@ -56,14 +60,15 @@ struct range_write range_out_row(const struct range_out *out, size_t i)
 {
     must(i < out->row_count);
     const struct range_row *r = &out->row[i];
-    return (struct range_write){kept(out, r->key_at, r->key_n), kept(out, r->value_at, r->value_n),
-                                r->is_del, r->is_new, r->is_copy};
+    return (struct range_write){bytes_at(out, r->key_at, r->key_n),
+                                bytes_at(out, r->value_at, r->value_n), r->is_del, r->is_new,
+                                r->is_copy};
 }
 
 struct str range_out_effect_get(const struct range_out *out, size_t i)
 {
     must(i < out->effect_count);
-    return kept(out, out->effect[i].at, out->effect[i].n);
+    return bytes_at(out, out->effect[i].at, out->effect[i].n);
 }
 
 void range_out_reset(struct range_out *out)

@@ -42,10 +42,10 @@ struct range_out {
     } * row;
     size_t row_count, row_cap;
     struct buf reply; /* for the proposer, encoded by the machine; may be empty */
+    /* Requests to the leader's host (deliver or announce something); they never change the
+     * state. */
     struct range_effect {
         uint32_t at, n;
-        /* requests to the host of the leader (deliver or announce something); they never change the
-     * state */
     } * effect;
     size_t effect_count, effect_cap;
 };

@@ -40,6 +40,7 @@ void range_deinit(struct range *r)
     range_bounds_free(&r->bounds);
 }
 
+/* Shrinks r to the keys before c->key. *out_right gets the other keys. */
 static int apply_split(struct range *r, const struct range_command *c, struct range *out_right)
 {
     if (c->version.boundary != r->version.boundary || c->version.config != r->version.config)
@@ -60,14 +61,16 @@ static int apply_split(struct range *r, const struct range_command *c, struct ra
     return RANGE_OK;
 }
 
-static bool is_at(const struct range *r, struct range_version v)
+static bool has_version(const struct range *r, struct range_version v)
 {
     return r->version.boundary == v.boundary && r->version.config == v.config;
 }
 
-static int apply_begin(struct range *r, const struct range_command *c)
+/* At the left range (merger): records the merge. The last range has no right neighbour to merge
+ * with. */
+static int apply_merge_begin(struct range *r, const struct range_command *c)
 {
-    if (!is_at(r, c->version))
+    if (!has_version(r, c->version))
         return RANGE_E_VERSION;
     if (r->frozen != 0 || r->merge.state != RANGE_MERGE_NONE || r->bounds.is_open)
         return RANGE_E_BUSY;
@@ -76,11 +79,12 @@ static int apply_begin(struct range *r, const struct range_command *c)
     return RANGE_OK;
 }
 
-static int apply_freeze(struct range *r, const struct range_command *c)
+/* At the right range (mergee): refuses all changes from now on. A repeated FREEZE does no harm. */
+static int apply_merge_freeze(struct range *r, const struct range_command *c)
 {
     if (r->frozen == c->serial)
         return RANGE_OK;
-    if (!is_at(r, c->version))
+    if (!has_version(r, c->version))
         return RANGE_E_VERSION;
     if (r->frozen != 0 || r->merge.state != RANGE_MERGE_NONE)
         return RANGE_E_BUSY;
@@ -88,13 +92,18 @@ static int apply_freeze(struct range *r, const struct range_command *c)
     return RANGE_OK;
 }
 
+/* True if this MERGE_COMMIT belongs to the running merge, and the other range starts where r
+ * ends. */
 bool range_can_commit(const struct range *r, const struct range_command *c)
 {
     return r->merge.state == RANGE_MERGE_BEGUN && r->merge.serial == c->serial &&
-           is_at(r, c->version) && !r->bounds.is_open && str_eq(r->bounds.end, c->bounds.start);
+           has_version(r, c->version) && !r->bounds.is_open &&
+           str_eq(r->bounds.end, c->bounds.start);
 }
 
-static int apply_commit(struct range *r, const struct range_command *c)
+/* Extends r by the keys of its right neighbour. The new boundary version is higher than both old
+ * ones. */
+static int apply_merge_commit(struct range *r, const struct range_command *c)
 {
     struct range_bounds both = r->bounds, old = r->bounds;
     if (!range_can_commit(r, c))
@@ -112,7 +121,7 @@ static int apply_commit(struct range *r, const struct range_command *c)
     return RANGE_OK;
 }
 
-static int apply_cancel(struct range *r, const struct range_command *c)
+static int apply_merge_cancel(struct range *r, const struct range_command *c)
 {
     if (r->merge.state != RANGE_MERGE_BEGUN || r->merge.serial != c->serial)
         return RANGE_E_BUSY;
@@ -121,9 +130,11 @@ static int apply_cancel(struct range *r, const struct range_command *c)
     return RANGE_OK;
 }
 
-static int apply_thaw(struct range *r, const struct range_command *c)
+/* Unfreezes the right range of a cancelled merge. The new config version makes a delayed FREEZE
+ * fail. */
+static int apply_merge_thaw(struct range *r, const struct range_command *c)
 {
-    if (r->frozen != c->serial && !is_at(r, c->other_version))
+    if (r->frozen != c->serial && !has_version(r, c->other_version))
         return RANGE_OK; /* this merge has never frozen the range, and cannot do so any more */
     if (r->frozen == c->serial)
         r->frozen = 0;
@@ -131,7 +142,8 @@ static int apply_thaw(struct range *r, const struct range_command *c)
     return RANGE_OK;
 }
 
-static int apply_end(struct range *r, const struct range_command *c)
+/* Forgets a cancelled merge after its right range was unfrozen. */
+static int apply_merge_end(struct range *r, const struct range_command *c)
 {
     if (r->merge.state != RANGE_MERGE_CANCELLED || r->merge.serial != c->serial)
         return RANGE_E_BUSY;
@@ -139,6 +151,8 @@ static int apply_end(struct range *r, const struct range_command *c)
     return RANGE_OK;
 }
 
+/* BEGIN freezes the range for this restore, even during an earlier restore. ROWS and END are
+ * accepted only from the same restore, and END unfreezes the range. */
 static int apply_restore(struct range *r, const struct range_command *c)
 {
     if (c->kind == RANGE_CMD_RESTORE_BEGIN) {
@@ -167,17 +181,17 @@ int range_apply(struct range *r, struct range_command *c, struct range *out_righ
     case RANGE_CMD_SPLIT:
         return apply_split(r, c, out_right);
     case RANGE_CMD_MERGE_BEGIN:
-        return apply_begin(r, c);
+        return apply_merge_begin(r, c);
     case RANGE_CMD_MERGE_FREEZE:
-        return apply_freeze(r, c);
+        return apply_merge_freeze(r, c);
     case RANGE_CMD_MERGE_COMMIT:
-        return apply_commit(r, c);
+        return apply_merge_commit(r, c);
     case RANGE_CMD_MERGE_CANCEL:
-        return apply_cancel(r, c);
+        return apply_merge_cancel(r, c);
     case RANGE_CMD_MERGE_THAW:
-        return apply_thaw(r, c);
+        return apply_merge_thaw(r, c);
     case RANGE_CMD_MERGE_END:
-        return apply_end(r, c);
+        return apply_merge_end(r, c);
     case RANGE_CMD_RESTORE_BEGIN:
     case RANGE_CMD_RESTORE_ROWS:
     case RANGE_CMD_RESTORE_END:
@@ -229,8 +243,8 @@ void range_encode(const struct range *r, struct buf *out)
     codec_record_u64(out, TAG_MERGEE_VERSION, range_version_pack(r->merge.version));
 }
 
-/* False when the value is invalid. */
-static bool take_merge(struct range *r, const struct codec_field *f)
+/* Stores a field of the merge or freeze state in r. Returns false if its value is invalid. */
+static bool decode_merge_field(struct range *r, const struct codec_field *f)
 {
     if (f->tag == TAG_FROZEN)
         r->frozen = f->u64;
@@ -247,7 +261,8 @@ static bool take_merge(struct range *r, const struct codec_field *f)
     return f->tag != TAG_MERGE_STATE || f->u64 <= RANGE_MERGE_CANCELLED;
 }
 
-static bool is_merge_possible(const struct range *r)
+/* A range that is absorbing its right neighbour cannot be frozen, and cannot be the last range. */
+static bool is_merge_state_valid(const struct range *r)
 {
     return r->merge.state == RANGE_MERGE_NONE || (r->frozen == 0 && !r->bounds.is_open);
 }
@@ -283,11 +298,11 @@ int range_decode(struct str record, struct range *out)
             r.hlc = f.u64;
             break;
         default:
-            if (!take_merge(&r, &f))
+            if (!decode_merge_field(&r, &f))
                 return RANGE_DECODE_E_BAD;
             break;
         }
-    if (c.bad || !is_merge_possible(&r) || r.version.boundary == 0 ||
+    if (c.bad || !is_merge_state_valid(&r) || r.version.boundary == 0 ||
         !range_bounds_is_valid(&r.bounds) || r.bounds.start.n > RANGE_KEY_MAX ||
         r.bounds.end.n > RANGE_KEY_MAX)
         return RANGE_DECODE_E_BAD;
