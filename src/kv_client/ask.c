@@ -7,8 +7,8 @@
 #include "kv_client/client_priv.h"
 
 struct call {
-    struct kv_ask sent;         /* sent to the replica; its link is also for client.asks.waiting */
-    struct list in_flight_link; /* of client.asks.in_flight, until the call ends */
+    struct kv_request sent; /* sent to the replica; its link is also for client.requests.waiting */
+    struct list in_flight_link; /* of client.requests.in_flight, until the call ends */
     struct net_message message;
     struct kv_client *client;
     struct range_id range; /* for commands */
@@ -20,80 +20,83 @@ struct call {
     bool is_bulk;
 };
 
-static void on_answer(struct kv_ask *sent, struct net_loop *here);
+static void on_answer(struct kv_request *sent, struct net_loop *here);
 
 static struct call *call_new(struct kv_client *c, usec_t deadline, kv_reply_cb *cb, void *arg)
 {
-    struct call *a = mem_new(sizeof *a);
-    list_init(&a->sent.link);
-    list_init(&a->in_flight_link);
-    a->sent.done = on_answer;
-    a->client = c;
-    a->deadline = deadline;
-    a->cb = cb;
-    a->arg = arg;
+    struct call *call = mem_new(sizeof *call);
+    list_init(&call->sent.link);
+    list_init(&call->in_flight_link);
+    call->sent.done = on_answer;
+    call->client = c;
+    call->deadline = deadline;
+    call->cb = cb;
+    call->arg = arg;
     c->pending.count++;
-    list_push_back(&c->asks.in_flight, &a->in_flight_link);
-    kv_client_arm(c, KV_CLIENT_TICK_USEC);
-    return a;
+    list_push_back(&c->requests.in_flight, &call->in_flight_link);
+    kv_client_schedule_tick(c, KV_CLIENT_TICK_USEC);
+    return call;
 }
 
-static void call_free(struct call *a)
+static void call_free(struct call *call)
 {
-    list_del(&a->sent.link);
-    list_del(&a->in_flight_link);
-    buf_deinit(&a->sent.key);
-    buf_deinit(&a->sent.request);
-    buf_deinit(&a->sent.reply);
-    buf_deinit(&a->sent.end);
-    mem_free(a);
+    list_del(&call->sent.link);
+    list_del(&call->in_flight_link);
+    buf_deinit(&call->sent.key);
+    buf_deinit(&call->sent.query);
+    buf_deinit(&call->sent.reply);
+    buf_deinit(&call->sent.range_end);
+    mem_free(call);
 }
 
-static void wait(struct call *a)
+static void queue_for_retry(struct call *call)
 {
-    a->peer = (struct uuid){{0}};
-    list_del(&a->sent.link);
-    list_push_back(&a->client->asks.waiting, &a->sent.link);
-    kv_client_arm(a->client, KV_CLIENT_RETRY_USEC);
+    call->peer = (struct uuid){{0}};
+    list_del(&call->sent.link);
+    list_push_back(&call->client->requests.waiting, &call->sent.link);
+    kv_client_schedule_tick(call->client, KV_CLIENT_RETRY_USEC);
 }
 
 /* --- sending */
 
-static void on_message(struct net_loop *here, struct net_message *message)
+/* Runs on the loop of the local replica, if that is not the caller's loop. */
+static void on_request_message(struct net_loop *here, struct net_message *message)
 {
-    struct call *a = container_of(message, struct call, message);
-    const struct kv_client_host *h = a->client->store->host;
+    struct call *call = container_of(message, struct call, message);
+    const struct kv_client_host *h = call->client->store->host;
     (void)here;
-    h->conf.ask(h->conf.arg, a->shard % h->loop_count, &a->sent);
+    h->conf.serve_request(h->conf.arg, call->shard % h->loop_count, &call->sent);
 }
 
-static void on_remote(void *arg, int outcome, struct str reply)
+/* Completes a call with the reply of another node. After a link error or an invalid reply, the
+ * outcome is UNKNOWN. */
+static void on_remote_reply(void *arg, int outcome, struct str reply)
 {
-    struct call *a = arg;
-    struct kv_ask *sent = &a->sent;
+    struct call *call = arg;
+    struct kv_request *sent = &call->sent;
     struct kv_wire_reply r;
     enum outcome status = OUTCOME_E_UNKNOWN;
     if (outcome == CLUSTER_LINK_E_UNREACHABLE || outcome == CLUSTER_LINK_E_TIMEOUT)
-        kv_client_route_avoid(a->client, sent->tag, &a->peer);
+        kv_client_route_back_off(call->client, sent->tag, &call->peer);
     if (outcome == CLUSTER_LINK_E_NO_SERVICE)
         status = OUTCOME_E_NO_RANGE;
     else if (outcome == 0 && kv_client_wire_reply_decode(reply, &r) == 0 &&
              (sent->is_command || r.answer.status != OUTCOME_OK ||
-              kv_client_wire_reply_is_of(&r, buf_str(&sent->key)))) {
+              kv_client_wire_reply_covers_key(&r, buf_str(&sent->key)))) {
         status = r.answer.status;
         sent->answer = r.answer;
         buf_put_str(&sent->reply, r.bytes);
-        buf_put_str(&sent->end, r.end);
+        buf_put_str(&sent->range_end, r.end);
         sent->is_last = r.is_last;
     }
-    kv_ask_done(a->client->loop->conf.net, sent, status);
+    kv_request_done(call->client->loop->conf.net, sent, status);
 }
 
-static void send_remote(struct kv_client *c, struct call *a)
+static void send_remote(struct kv_client *c, struct call *call)
 {
     struct buf *out = &c->loop->scratch;
-    struct kv_ask *sent = &a->sent;
-    usec_t t = usec_until(kv_client_now(c), a->deadline);
+    struct kv_request *sent = &call->sent;
+    usec_t timeout = usec_until(kv_client_now(c), call->deadline);
     out->n = 0;
     if (sent->is_command) {
         sent->command.store = c->store->hash;
@@ -101,200 +104,208 @@ static void send_remote(struct kv_client *c, struct call *a)
         kv_client_wire_command_encode(&sent->command, out);
     } else {
         struct kv_wire_query q = {c->store->hash, sent->tag, sent->read == KV_READ_STALE,
-                                  buf_str(&sent->key), buf_str(&sent->request)};
+                                  buf_str(&sent->key), buf_str(&sent->query)};
         kv_client_wire_query_encode(&q, out);
     }
-    struct cluster_call call = {
-        .peer = a->peer,
+    struct cluster_call link_call = {
+        .peer = call->peer,
         .service = CLUSTER_SERVICE_KV,
-        .priority = a->is_bulk ? CLUSTER_PRIORITY_BULK : CLUSTER_PRIORITY_CONTROL,
-        .shard = a->shard,
-        .timeout = t < USEC_MSEC       ? USEC_MSEC
-                   : t > 60 * USEC_SEC ? 60 * USEC_SEC
-                                       : t,
+        .priority = call->is_bulk ? CLUSTER_PRIORITY_BULK : CLUSTER_PRIORITY_CONTROL,
+        .shard = call->shard,
+        .timeout = timeout < USEC_MSEC       ? USEC_MSEC
+                   : timeout > 60 * USEC_SEC ? 60 * USEC_SEC
+                                             : timeout,
         .payload = buf_str(out),
     };
-    if (cluster_link_call(c->loop->conf.link, &call, on_remote, a, NULL) != 0)
-        kv_ask_done(c->loop->conf.net, sent, OUTCOME_E_NO_RANGE);
+    if (cluster_link_call(c->loop->conf.link, &link_call, on_remote_reply, call, NULL) != 0)
+        kv_request_done(c->loop->conf.net, sent, OUTCOME_E_NO_RANGE);
 }
 
 /* Sends a query or command to the range's leader. A local replica serves stale reads and RECOVER.
  * Without a route or leader, the call waits. */
-static void send(struct call *a)
+static void send_call(struct call *call)
 {
-    struct kv_client *c = a->client;
+    struct kv_client *c = call->client;
     const struct kv_client_host *h = c->store->host;
-    struct kv_ask *sent = &a->sent;
+    struct kv_request *sent = &call->sent;
     const struct kv_client_route *r = sent->is_command
-                                          ? kv_client_route_of_id(c, a->range)
+                                          ? kv_client_route_of_id(c, call->range)
                                           : kv_client_route_find(c, buf_str(&sent->key));
     bool is_local = r && r->known.is_local &&
                     (sent->is_command ? sent->command.kind == KV_CMD_RECOVER
                                       : sent->read == KV_READ_STALE && r->known.is_ready);
     struct uuid leader = r ? kv_client_route_leader(c, r) : (struct uuid){{0}};
     if (!r || (!is_local && uuid_is_zero(&leader)) || kv_client_is_stopping(c)) {
-        wait(a);
+        queue_for_retry(call);
         return;
     }
     sent->tag = r->known.tag;
-    sent->reply.n = sent->end.n = 0;
-    a->shard = r->shard;
-    a->peer = is_local ? h->conf.node : r->known.leader;
-    if (!uuid_eq(&a->peer, &h->conf.node)) {
-        send_remote(c, a);
+    sent->reply.n = sent->range_end.n = 0;
+    call->shard = r->shard;
+    call->peer = is_local ? h->conf.node : r->known.leader;
+    if (!uuid_eq(&call->peer, &h->conf.node)) {
+        send_remote(c, call);
         return;
     }
     unsigned loop = r->shard % h->loop_count;
     if (loop == c->loop->index)
-        h->conf.ask(h->conf.arg, loop, sent);
+        h->conf.serve_request(h->conf.arg, loop, sent);
     else
-        net_loop_post(c->loop->conf.net, h->loop[loop].conf.net, &a->message, on_message);
+        net_loop_post(c->loop->conf.net, h->loop[loop].conf.net, &call->message,
+                      on_request_message);
 }
 
 static struct call *query_new(struct kv_client *c, const struct kv_query *q, kv_reply_cb *cb,
                               void *arg)
 {
-    struct call *a = call_new(c, q->deadline, cb, arg);
-    a->sent.read = q->read;
-    buf_put_str(&a->sent.key, q->key);
-    buf_put_str(&a->sent.request, q->request);
-    return a;
+    struct call *call = call_new(c, q->deadline, cb, arg);
+    call->sent.read = q->read;
+    buf_put_str(&call->sent.key, q->key);
+    buf_put_str(&call->sent.query, q->request);
+    return call;
 }
 
 void kv_client_query(struct kv_client *c, const struct kv_query *q, kv_reply_cb *cb, void *arg)
 {
     kv_client_counter_add(&c->loop->count.query_count, 1);
-    send(query_new(c, q, cb, arg));
+    send_call(query_new(c, q, cb, arg));
 }
 
-/* The callback moves to a new call, and the answer to the old one is ignored. Queries to this node stay, as
- * its replica always answers. */
-void kv_client_asks_resend_to_leader(struct kv_client *c, const struct kv_client_route *r)
+/* Repeats the queries that went to a former leader. The callback moves to a new call, and the old
+ * call's answer is ignored. Queries to this node stay, because a local replica always answers. */
+void kv_client_requests_resend_to_leader(struct kv_client *c, const struct kv_client_route *r)
 {
-    list_each(&c->asks.in_flight, x)
+    list_each(&c->requests.in_flight, x)
     {
-        struct call *a = container_of(x, struct call, in_flight_link);
-        if (!a->cb || a->sent.is_command || a->sent.tag != r->known.tag || uuid_is_zero(&a->peer) ||
-            uuid_eq(&a->peer, &r->known.leader) || uuid_eq(&a->peer, &c->store->host->conf.node))
+        struct call *call = container_of(x, struct call, in_flight_link);
+        if (!call->cb || call->sent.is_command || call->sent.tag != r->known.tag ||
+            uuid_is_zero(&call->peer) || uuid_eq(&call->peer, &r->known.leader) ||
+            uuid_eq(&call->peer, &c->store->host->conf.node))
             continue;
-        struct kv_query q = {buf_str(&a->sent.key), buf_str(&a->sent.request), a->sent.read,
-                             a->deadline};
-        wait(query_new(c, &q, a->cb, a->arg));
-        kv_client_arm(c, 0);
+        struct kv_query q = {buf_str(&call->sent.key), buf_str(&call->sent.query), call->sent.read,
+                             call->deadline};
+        queue_for_retry(query_new(c, &q, call->cb, call->arg));
+        kv_client_schedule_tick(c, 0);
         kv_client_counter_add(&c->loop->count.retry_count, 1);
-        a->cb = NULL;
+        call->cb = NULL;
         c->pending.count--;
     }
 }
 
 void kv_client_run(struct kv_client *c, const struct kv_command *cmd, kv_reply_cb *cb, void *arg)
 {
-    struct call *a = call_new(c, cmd->deadline, cb, arg);
+    struct call *call = call_new(c, cmd->deadline, cb, arg);
     unsigned n = cmd->node_count < RANGE_MEMBER_MAX ? cmd->node_count : RANGE_MEMBER_MAX;
-    a->range = (struct range_id){cmd->id.epoch, cmd->id.id};
-    buf_put_str(&a->sent.key, cmd->key);
-    a->is_bulk = cmd->is_bulk;
-    a->sent.is_command = true;
-    a->sent.command =
+    call->range = (struct range_id){cmd->id.epoch, cmd->id.id};
+    buf_put_str(&call->sent.key, cmd->key);
+    call->is_bulk = cmd->is_bulk;
+    call->sent.is_command = true;
+    call->sent.command =
         (struct kv_wire_command){.kind = (uint8_t)cmd->kind,
                                  .version = cmd->version,
                                  .node_count = n,
                                  .voter_count = cmd->voter_count < n ? cmd->voter_count : n,
-                                 .key = buf_str(&a->sent.key)};
-    memcpy(a->sent.command.node, cmd->node, n * sizeof *cmd->node);
-    send(a);
+                                 .key = buf_str(&call->sent.key)};
+    memcpy(call->sent.command.node, cmd->node, n * sizeof *cmd->node);
+    send_call(call);
 }
 
 /* --- answers */
 
-static void answered(struct call *a)
+/* The callback runs at the end of the turn, so never inside the function that made the call. */
+static void queue_answer(struct call *call)
 {
-    list_push_back(&a->client->loop->done_asks, &a->sent.link);
-    kv_client_wake(a->client);
+    list_push_back(&call->client->loop->done_requests, &call->sent.link);
+    kv_client_wake(call->client);
 }
 
 static void on_answer_message(struct net_loop *here, struct net_message *message)
 {
     (void)here;
-    answered(container_of(message, struct call, message));
+    queue_answer(container_of(message, struct call, message));
 }
 
-static void on_answer(struct kv_ask *sent, struct net_loop *here)
+/* Brings an answer from the loop `here` to the caller's loop. */
+static void on_answer(struct kv_request *sent, struct net_loop *here)
 {
-    struct call *a = container_of(sent, struct call, sent);
-    struct net_loop *home = a->client->loop->conf.net;
+    struct call *call = container_of(sent, struct call, sent);
+    struct net_loop *home = call->client->loop->conf.net;
     if (here == home)
-        answered(a);
+        queue_answer(call);
     else
-        net_loop_post(here, home, &a->message, on_answer_message);
+        net_loop_post(here, home, &call->message, on_answer_message);
 }
 
-static void call_back(struct call *a, enum outcome outcome)
+/* Runs the callback, unless the call was already answered. */
+static void run_callback(struct call *call, enum outcome outcome)
 {
-    kv_reply_cb *cb = a->cb;
-    a->cb = NULL;
+    kv_reply_cb *cb = call->cb;
+    call->cb = NULL;
     if (!cb)
         return;
-    a->client->pending.count--;
-    cb(a->arg, &(struct kv_reply){
-                   .outcome = outcome,
-                   .bytes = outcome == OUTCOME_OK ? buf_str(&a->sent.reply) : STR(""),
-                   .range_end = outcome == OUTCOME_OK ? buf_str(&a->sent.end) : STR(""),
-                   .is_last = a->sent.is_last,
-               });
+    call->client->pending.count--;
+    cb(call->arg, &(struct kv_reply){
+                      .outcome = outcome,
+                      .bytes = outcome == OUTCOME_OK ? buf_str(&call->sent.reply) : STR(""),
+                      .range_end = outcome == OUTCOME_OK ? buf_str(&call->sent.range_end) : STR(""),
+                      .is_last = call->sent.is_last,
+                  });
 }
 
 /* Handles an answer on the loop of the caller: either retries or calls the callback. */
-void kv_client_ask_deliver(struct kv_ask *sent)
+void kv_client_request_deliver(struct kv_request *sent)
 {
-    struct call *a = container_of(sent, struct call, sent);
-    struct kv_client *c = a->client;
-    enum outcome s = sent->answer.status;
-    bool is_moved = s == OUTCOME_E_NO_RANGE || s == OUTCOME_E_NO_LEADER || s == OUTCOME_E_LOST ||
-                    (!sent->is_command &&
-                     (s == OUTCOME_E_UNKNOWN || s == OUTCOME_E_VERSION || s == OUTCOME_E_FULL));
-    if (s == OUTCOME_E_NO_LEADER)
-        kv_client_route_hint(c, sent->tag, &a->peer, &sent->answer);
-    if (is_moved && a->cb && kv_client_now(c) < a->deadline && !kv_client_is_stopping(c)) {
+    struct call *call = container_of(sent, struct call, sent);
+    struct kv_client *c = call->client;
+    enum outcome status = sent->answer.status;
+    bool can_retry =
+        status == OUTCOME_E_NO_RANGE || status == OUTCOME_E_NO_LEADER || status == OUTCOME_E_LOST ||
+        (!sent->is_command &&
+         (status == OUTCOME_E_UNKNOWN || status == OUTCOME_E_VERSION || status == OUTCOME_E_FULL));
+    if (status == OUTCOME_E_NO_LEADER)
+        kv_client_route_redirect(c, sent->tag, &call->peer, &sent->answer);
+    if (can_retry && call->cb && kv_client_now(c) < call->deadline && !kv_client_is_stopping(c)) {
         kv_client_counter_add(&c->loop->count.retry_count, 1);
-        wait(a);
+        queue_for_retry(call);
         return;
     }
-    /* The link can time out before asks_tick ends the call, which must make no difference. */
-    call_back(a, s == OUTCOME_E_UNKNOWN && !sent->is_command ? OUTCOME_E_UNAVAILABLE : s);
-    call_free(a);
+    /* The link can time out before the tick ends the call, which must make no difference. */
+    run_callback(call,
+                 status == OUTCOME_E_UNKNOWN && !sent->is_command ? OUTCOME_E_UNAVAILABLE : status);
+    call_free(call);
 }
 
-void kv_client_asks_tick(struct kv_client *c)
+/* Sends the waiting calls again, and ends the calls whose deadline has passed. */
+void kv_client_requests_tick(struct kv_client *c)
 {
     usec_t now = kv_client_now(c);
     struct list todo;
     list_init(&todo);
-    for (struct list *x; (x = list_pop_front(&c->asks.waiting));)
+    for (struct list *x; (x = list_pop_front(&c->requests.waiting));)
         list_push_back(&todo, x);
     for (struct list *x; (x = list_pop_front(&todo));) {
-        struct call *a = container_of(x, struct call, sent.link);
-        if (now < a->deadline) {
-            send(a);
+        struct call *call = container_of(x, struct call, sent.link);
+        if (now < call->deadline) {
+            send_call(call);
             continue;
         }
-        bool is_known = a->sent.is_command || kv_client_route_find(c, buf_str(&a->sent.key));
-        call_back(a, is_known ? OUTCOME_E_NO_LEADER : OUTCOME_E_NO_RANGE);
-        call_free(a);
+        bool is_known = call->sent.is_command || kv_client_route_find(c, buf_str(&call->sent.key));
+        run_callback(call, is_known ? OUTCOME_E_NO_LEADER : OUTCOME_E_NO_RANGE);
+        call_free(call);
     }
-    list_each(&c->asks.in_flight, x)
+    list_each(&c->requests.in_flight, x)
     {
-        struct call *a = container_of(x, struct call, in_flight_link);
-        if (now >= a->deadline && a->cb)
-            call_back(a, a->sent.is_command ? OUTCOME_E_UNKNOWN : OUTCOME_E_UNAVAILABLE);
+        struct call *call = container_of(x, struct call, in_flight_link);
+        if (now >= call->deadline && call->cb)
+            run_callback(call, call->sent.is_command ? OUTCOME_E_UNKNOWN : OUTCOME_E_UNAVAILABLE);
     }
 }
 
-void kv_client_asks_drop(struct kv_client *c)
+void kv_client_requests_abort(struct kv_client *c)
 {
-    while (!list_empty(&c->asks.in_flight)) {
-        struct call *a = container_of(c->asks.in_flight.next, struct call, in_flight_link);
-        call_back(a, OUTCOME_E_STOPPED);
-        call_free(a);
+    while (!list_empty(&c->requests.in_flight)) {
+        struct call *call = container_of(c->requests.in_flight.next, struct call, in_flight_link);
+        run_callback(call, OUTCOME_E_STOPPED);
+        call_free(call);
     }
 }

@@ -1,12 +1,12 @@
 /* Batches: calls that are sent, answered and repeated together.
  * SPDX-License-Identifier: Apache-2.0
  *
- * Batches are reused (client.spare). client.place selects a batch that takes all new calls; client.c
- * uses this to replace a command at its place in the order. */
+ * Batches are reused (client.spare). */
 #include "kv_client/client_priv.h"
 
 #define SPARE_MAX 32 /* unused batches that are kept; the value is not critical */
 
+/* Returns an empty batch, a spare one if possible, at the end of the client's order. */
 struct kv_client_batch *kv_client_batch_new(struct kv_client *c)
 {
     struct list *x = list_pop_front(&c->spare);
@@ -21,7 +21,7 @@ struct kv_client_batch *kv_client_batch_new(struct kv_client *c)
     b->client = c;
     b->sent.done = kv_client_batch_answered;
     b->deadline = USEC_NEVER;
-    b->is_recalled = b->was_shed = false;
+    b->is_superseded = b->was_overloaded = false;
     b->sent.tag = 0;
     b->order = ++c->order_last;
     return b;
@@ -36,6 +36,7 @@ static void batch_delete(struct kv_client_batch *b)
     mem_free(b);
 }
 
+/* Keeps the batch for reuse, unless there are enough spare ones or its buffers are large. */
 void kv_client_batch_free(struct kv_client_batch *b)
 {
     struct kv_client *c = b->client;
@@ -60,16 +61,18 @@ void kv_client_batch_drop_spare(struct kv_client *c)
     c->spare_count = 0;
 }
 
-struct kv_client_batch *kv_client_batch_after(const struct kv_client_batch *b)
+/* Returns an empty batch for the same range and at the same position in the order as b. */
+struct kv_client_batch *kv_client_batch_new_sibling(const struct kv_client_batch *b)
 {
-    struct kv_client_batch *x = kv_client_batch_new(b->client);
-    x->order = b->order;
-    x->sent.tag = b->sent.tag;
-    x->was_shed = b->was_shed;
-    return x;
+    struct kv_client_batch *sibling = kv_client_batch_new(b->client);
+    sibling->order = b->order;
+    sibling->sent.tag = b->sent.tag;
+    sibling->was_overloaded = b->was_overloaded;
+    return sibling;
 }
 
-void kv_client_batch_add(struct kv_client_batch *b, const struct kv_client_offer *p)
+/* Appends a proposal. Its command and keys are copied. */
+void kv_client_batch_add(struct kv_client_batch *b, const struct kv_client_proposal *p)
 {
     b->call = mem_grow(b->call, &b->call_cap, b->sent.count + 1, sizeof *b->call);
     struct kv_client_call *call = &b->call[b->sent.count++];
@@ -83,7 +86,7 @@ void kv_client_batch_add(struct kv_client_batch *b, const struct kv_client_offer
         .command_n = (uint32_t)p->command.n,
         .deadline = p->deadline,
         .is_repeatable = p->is_repeatable,
-        .is_unsure = p->is_unsure,
+        .may_have_run = p->may_have_run,
         .must_be_prompt = p->must_be_prompt,
         .cancel_group = p->cancel_group,
         .cb = p->cb,
@@ -94,19 +97,20 @@ void kv_client_batch_add(struct kv_client_batch *b, const struct kv_client_offer
     b->deadline = usec_min(b->deadline, p->deadline);
 }
 
-struct kv_client_offer kv_client_batch_call(const struct kv_client_batch *b, uint32_t i)
+/* Returns call i as it was proposed. The strings point into the batch. */
+struct kv_client_proposal kv_client_batch_proposal_at(const struct kv_client_batch *b, uint32_t i)
 {
     const struct kv_client_call *call = &b->call[i];
     const uint8_t *key = b->keys.p + call->key_at;
-    return (struct kv_client_offer){.key = str_view(key, call->key_n),
-                                    .last = str_view(key + call->key_n, call->last_n),
-                                    .command =
-                                        str_view(b->data.p + call->command_at, call->command_n),
-                                    .deadline = call->deadline,
-                                    .is_repeatable = call->is_repeatable,
-                                    .is_unsure = call->is_unsure,
-                                    .must_be_prompt = call->must_be_prompt,
-                                    .cancel_group = call->cancel_group,
-                                    .cb = call->cb,
-                                    .arg = call->arg};
+    return (struct kv_client_proposal){.key = str_view(key, call->key_n),
+                                       .last = str_view(key + call->key_n, call->last_n),
+                                       .command =
+                                           str_view(b->data.p + call->command_at, call->command_n),
+                                       .deadline = call->deadline,
+                                       .is_repeatable = call->is_repeatable,
+                                       .may_have_run = call->may_have_run,
+                                       .must_be_prompt = call->must_be_prompt,
+                                       .cancel_group = call->cancel_group,
+                                       .cb = call->cb,
+                                       .arg = call->arg};
 }

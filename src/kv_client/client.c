@@ -15,14 +15,15 @@
 #include "kv_client/client_priv.h"
 
 /* Other nodes wait longer than this before they take over from a node that does not answer. */
-#define STOP_USEC (500 * USEC_MSEC)
+#define STALL_USEC (500 * USEC_MSEC)
 
 static void on_tick(void *arg, usec_t now);
 
 void kv_client_init(struct kv_client *c, struct kv_client_store *s, struct kv_client_loop *l)
 {
-    struct list *heads[] = {&c->open_routes, &c->open_link,    &c->waiting,       &c->in_flight,
-                            &c->spare,       &c->asks.waiting, &c->asks.in_flight};
+    struct list *heads[] = {&c->open_routes,       &c->open_link, &c->waiting,
+                            &c->in_flight,         &c->spare,     &c->requests.waiting,
+                            &c->requests.in_flight};
     for (size_t i = 0; i < countof(heads); i++)
         list_init(heads[i]);
     c->store = s;
@@ -31,14 +32,14 @@ void kv_client_init(struct kv_client *c, struct kv_client_store *s, struct kv_cl
     net_timer_init(&c->tick, on_tick, c);
 }
 
-void kv_client_arm(struct kv_client *c, usec_t wait)
+void kv_client_schedule_tick(struct kv_client *c, usec_t wait)
 {
     usec_t at = kv_client_now(c) + wait;
     if (!net_timer_is_set(&c->tick) || c->tick.node.at > at)
         net_timer_set(c->loop->conf.net, &c->tick, at);
 }
 
-static void open_turn(struct kv_client *c)
+static void schedule_flush(struct kv_client *c)
 {
     if (list_empty(&c->open_link))
         list_push_back(&c->loop->open, &c->open_link);
@@ -47,13 +48,13 @@ static void open_turn(struct kv_client *c)
 
 /* --- proposing */
 
-static void send(struct kv_client *c, struct kv_client_route *r, struct kv_client_batch *b);
+static void send_batch(struct kv_client *c, struct kv_client_route *r, struct kv_client_batch *b);
 
-static void wait_in_order(struct kv_client *c, struct kv_client_batch *b);
+static void queue_in_order(struct kv_client *c, struct kv_client_batch *b);
 
 /* True if the command's last key is outside the range. The range was split, and the new route is
  * not known yet. */
-static bool crosses_range_end(const struct kv_client_route *r, const struct kv_client_offer *p)
+static bool crosses_range_end(const struct kv_client_route *r, const struct kv_client_proposal *p)
 {
     return p->last.n > 0 && !range_bounds_has(&r->known.bounds, p->last);
 }
@@ -61,8 +62,8 @@ static bool crosses_range_end(const struct kv_client_route *r, const struct kv_c
 /* Closes the open batch of a range and returns it. */
 static struct kv_client_batch *close_open_batch(struct kv_client_route *r)
 {
-    struct kv_client_batch *b = r->open;
-    r->open = NULL;
+    struct kv_client_batch *b = r->open_batch;
+    r->open_batch = NULL;
     list_del(&r->link);
     b->sent.tag = r->known.tag;
     return b;
@@ -71,15 +72,15 @@ static struct kv_client_batch *close_open_batch(struct kv_client_route *r)
 /* Sends the open batch of a range, or puts it in the waiting list. */
 static void send_open_batch(struct kv_client *c, struct kv_client_route *r)
 {
-    send(c, r, close_open_batch(r));
+    send_batch(c, r, close_open_batch(r));
 }
 
 /* Adds a call to the open batch of its range, or to the batch without a route. order: position of a
  * repeated call, otherwise 0. */
-static void add_to_batch(struct kv_client *c, const struct kv_client_offer *p, uint64_t order)
+static void add_to_batch(struct kv_client *c, const struct kv_client_proposal *p, uint64_t order)
 {
-    if (c->place.at) {
-        kv_client_batch_add(c->place.at, p);
+    if (c->replacement.batch) {
+        kv_client_batch_add(c->replacement.batch, p);
         return;
     }
     struct kv_client_route *r = kv_client_route_find(c, p->key);
@@ -87,30 +88,32 @@ static void add_to_batch(struct kv_client *c, const struct kv_client_offer *p, u
         struct kv_client_batch *b = kv_client_batch_new(c);
         kv_client_batch_add(b, p);
         b->sent.tag = r->known.tag;
-        wait_in_order(c, b);
+        queue_in_order(c, b);
         return;
     }
-    struct kv_client_batch **at = r ? &r->open : &c->unrouted;
-    if (r && r->open &&
-        (r->open->sent.boundary !=
+    struct kv_client_batch **batch = r ? &r->open_batch : &c->unrouted;
+    if (r && r->open_batch &&
+        (r->open_batch->sent.boundary !=
              r->known.version.boundary || /* the range's bounds have changed */
-         r->open->sent.data.n + p->command.n > c->loop->host->conf.limits.batch_bytes_max))
+         r->open_batch->sent.data.n + p->command.n > c->loop->host->conf.limits.batch_bytes_max))
         send_open_batch(c, r);
-    if (!*at) {
-        *at = kv_client_batch_new(c);
+    if (!*batch) {
+        *batch = kv_client_batch_new(c);
         if (order > 0)
-            (*at)->order = order;
+            (*batch)->order = order;
         if (r) {
-            (*at)->sent.boundary = r->known.version.boundary;
+            (*batch)->sent.boundary = r->known.version.boundary;
             list_del(&r->link);
             list_push_back(&c->open_routes, &r->link);
         }
-        open_turn(c);
+        schedule_flush(c);
     }
-    kv_client_batch_add(*at, p);
+    kv_client_batch_add(*batch, p);
 }
 
-static void refuse(struct kv_client *c, const struct kv_client_offer *p, enum outcome status)
+/* Fails a call without sending it. A batch of its own defers the callback to the end of the
+ * turn. */
+static void refuse(struct kv_client *c, const struct kv_client_proposal *p, enum outcome status)
 {
     struct kv_client_batch *b = kv_client_batch_new(c);
     kv_client_batch_add(b, p);
@@ -118,7 +121,8 @@ static void refuse(struct kv_client *c, const struct kv_client_offer *p, enum ou
     kv_batch_done(c->loop->conf.net, &b->sent, status);
 }
 
-static void propose(struct kv_client *c, const struct kv_client_offer *p)
+/* Counts the call as pending, and adds it to a batch unless it exceeds a limit. */
+static void propose(struct kv_client *c, const struct kv_client_proposal *p)
 {
     const struct kv_client_limits *limits = &c->loop->host->conf.limits;
     size_t n = p->command.n;
@@ -140,7 +144,7 @@ static void propose(struct kv_client *c, const struct kv_client_offer *p)
 void kv_client_propose(struct kv_client *c, struct str key, struct str command, usec_t deadline,
                        kv_reply_cb *cb, void *arg)
 {
-    struct kv_client_offer p = {
+    struct kv_client_proposal p = {
         .key = key, .command = command, .deadline = deadline, .cb = cb, .arg = arg};
     propose(c, &p);
 }
@@ -155,36 +159,40 @@ void kv_client_propose_repeatable(struct kv_client *c, const struct kv_proposal 
                                   void *arg)
 {
     must(!is_in_several_ranges(c, p->key, p->last));
-    struct kv_client_offer own = {.key = p->key,
-                                  .last = p->last,
-                                  .command = p->command,
-                                  .deadline = p->deadline,
-                                  .is_repeatable = true,
-                                  .is_unsure = c->place.at && c->place.is_unsure,
-                                  .must_be_prompt = p->must_be_prompt,
-                                  .cancel_group = p->cancel_group,
-                                  .cb = cb,
-                                  .arg = arg};
-    propose(c, &own);
+    struct kv_client_proposal proposal = {.key = p->key,
+                                          .last = p->last,
+                                          .command = p->command,
+                                          .deadline = p->deadline,
+                                          .is_repeatable = true,
+                                          .may_have_run =
+                                              c->replacement.batch && c->replacement.may_have_run,
+                                          .must_be_prompt = p->must_be_prompt,
+                                          .cancel_group = p->cancel_group,
+                                          .cb = cb,
+                                          .arg = arg};
+    propose(c, &proposal);
 }
 
 /* --- sending */
 
-static void take_message(struct net_loop *here, struct net_message *message)
+/* Runs on the loop of the local replica, if that is not the caller's loop. */
+static void on_batch_message(struct net_loop *here, struct net_message *message)
 {
     struct kv_client_batch *b = container_of(message, struct kv_client_batch, message);
     const struct kv_client_host *h = b->client->store->host;
     (void)here;
-    h->conf.take(h->conf.arg, b->shard % h->loop_count, &b->sent);
+    h->conf.serve_batch(h->conf.arg, b->shard % h->loop_count, &b->sent);
 }
 
-static void on_remote(void *arg, int outcome, struct str reply)
+/* Completes a batch with the reply of another node. After a link error or an invalid reply, the
+ * outcome is UNKNOWN. */
+static void on_remote_reply(void *arg, int outcome, struct str reply)
 {
     struct kv_client_batch *b = arg;
     struct kv_wire_reply r;
     enum outcome status = OUTCOME_E_UNKNOWN;
     if (outcome == CLUSTER_LINK_E_UNREACHABLE || outcome == CLUSTER_LINK_E_TIMEOUT)
-        kv_client_route_avoid(b->client, b->sent.tag, &b->peer);
+        kv_client_route_back_off(b->client, b->sent.tag, &b->peer);
     if (outcome == CLUSTER_LINK_E_NO_SERVICE)
         status = OUTCOME_E_NO_RANGE;
     else if (outcome == 0 && kv_client_wire_reply_decode(reply, &r) == 0) {
@@ -225,16 +233,16 @@ static void send_remote(struct kv_client *c, struct kv_client_batch *b,
         .more = p.data,
     };
     kv_client_counter_add(&c->loop->count.forward_count, b->sent.count);
-    if (cluster_link_call(c->loop->conf.link, &call, on_remote, b, NULL) != 0)
+    if (cluster_link_call(c->loop->conf.link, &call, on_remote_reply, b, NULL) != 0)
         kv_batch_done(c->loop->conf.net, &b->sent, OUTCOME_E_NO_RANGE);
 }
 
 /* Inserts a batch into the waiting list by its order. The open batch of the same range has to leave
  * first: otherwise new calls would join it and overtake this batch. */
-static void wait_in_order(struct kv_client *c, struct kv_client_batch *b)
+static void queue_in_order(struct kv_client *c, struct kv_client_batch *b)
 {
     struct kv_client_route *r = kv_client_route_of_tag(c, b->sent.tag);
-    if (r && r->open)
+    if (r && r->open_batch)
         send_open_batch(c, r);
     struct list *after = c->waiting.prev;
     while (after != &c->waiting &&
@@ -244,77 +252,81 @@ static void wait_in_order(struct kv_client *c, struct kv_client_batch *b)
     list_push_front(after, &b->sent.link);
     if (r)
         r->waiting_count++;
-    kv_client_arm(c, KV_CLIENT_RETRY_USEC);
+    kv_client_schedule_tick(c, KV_CLIENT_RETRY_USEC);
 }
 
-/* This loop was due to run at `due`. If that was long ago, the process had stopped. */
-static void check_stop(struct kv_client *c, usec_t due, usec_t now)
+/* This loop should have run at `due`. If that was long ago, the process was paused, and all
+ * existing batches count as late. */
+static void detect_stall(struct kv_client *c, usec_t due, usec_t now)
 {
-    if (now > usec_add(due, STOP_USEC))
-        c->stop_order = c->order_last;
+    if (now > usec_add(due, STALL_USEC))
+        c->stall_order = c->order_last;
 }
 
-/* True if the batch has commands from before a stop that must not be sent any more. */
-static bool is_late(const struct kv_client *c, const struct kv_client_batch *b)
+/* True if the batch has must_be_prompt calls from before a pause of the process. They must not be
+ * sent any more. */
+static bool has_late_calls(const struct kv_client *c, const struct kv_client_batch *b)
 {
-    bool is_any = false;
-    for (uint32_t i = 0; i < b->sent.count && !is_any && b->order <= c->stop_order; i++)
-        is_any = b->call[i].cb && b->call[i].must_be_prompt;
-    return is_any;
+    bool found = false;
+    for (uint32_t i = 0; i < b->sent.count && !found && b->order <= c->stall_order; i++)
+        found = b->call[i].cb && b->call[i].must_be_prompt;
+    return found;
 }
 
-/* Also true after a cancel group has ended in this turn, because its calls have to be removed
- * first. */
+/* True if no batch may be sent to this range now: it has no usable leader, older calls must go
+ * first, or the calls of an ended cancel group must be removed first. */
 static bool must_wait(const struct kv_client *c, struct kv_client_route *r)
 {
     struct uuid leader = kv_client_route_leader(c, r);
-    return kv_client_is_stopping(c) || c->cancel_groups.count > 0 || r->is_broken ||
-           r->waiting_count > 0 || uuid_is_zero(&leader) || kv_client_route_overtakes(c, r);
+    return kv_client_is_stopping(c) || c->cancel_groups.count > 0 || r->has_failed_batch ||
+           r->waiting_count > 0 || uuid_is_zero(&leader) || kv_client_route_would_overtake(c, r);
 }
 
 /* Sends a batch to the range's leader, which may be on this loop, another loop or another node. */
-static void send(struct kv_client *c, struct kv_client_route *r, struct kv_client_batch *b)
+static void send_batch(struct kv_client *c, struct kv_client_route *r, struct kv_client_batch *b)
 {
     const struct kv_client_host *h = c->store->host;
     b->sent.tag = r->known.tag;
-    if (must_wait(c, r) || is_late(c, b)) {
-        wait_in_order(c, b);
+    if (must_wait(c, r) || has_late_calls(c, b)) {
+        queue_in_order(c, b);
         return;
     }
     b->peer = r->known.leader;
     b->shard = r->shard;
     b->sent.sequence = r->sequence;
-    r->sequence.place++;
+    r->sequence.number++;
     list_push_back(&c->in_flight, &b->in_flight_link);
-    kv_client_arm(c, KV_CLIENT_TICK_USEC);
+    kv_client_schedule_tick(c, KV_CLIENT_TICK_USEC);
     if (!uuid_eq(&r->known.leader, &h->conf.node)) {
         send_remote(c, b, r);
         return;
     }
     unsigned loop = r->shard % h->loop_count;
     if (loop == c->loop->index)
-        h->conf.take(h->conf.arg, loop, &b->sent);
+        h->conf.serve_batch(h->conf.arg, loop, &b->sent);
     else
-        net_loop_post(c->loop->conf.net, h->loop[loop].conf.net, &b->message, take_message);
+        net_loop_post(c->loop->conf.net, h->loop[loop].conf.net, &b->message, on_batch_message);
 }
 
 static void cancel_groups_flush(struct kv_client *c);
 
+/* At the end of the turn: sends the open batches. Calls without a route wait. */
 void kv_client_flush(struct kv_client *c)
 {
-    check_stop(c, kv_client_now(c), net_loop_input_now(c->loop->conf.net));
+    detect_stall(c, kv_client_now(c), net_loop_input_now(c->loop->conf.net));
     cancel_groups_flush(c);
     while (!list_empty(&c->open_routes))
         send_open_batch(c, container_of(c->open_routes.next, struct kv_client_route, link));
     if (c->unrouted) {
-        wait_in_order(c, c->unrouted);
+        queue_in_order(c, c->unrouted);
         c->unrouted = NULL;
     }
 }
 
 /* --- answers */
 
-static void answered(struct kv_client_batch *b)
+/* The callbacks run at the end of the turn, so never inside the function that made a call. */
+static void queue_answer(struct kv_client_batch *b)
 {
     list_push_back(&b->client->loop->done_batches, &b->sent.link);
     kv_client_wake(b->client);
@@ -323,27 +335,31 @@ static void answered(struct kv_client_batch *b)
 static void on_answer_message(struct net_loop *here, struct net_message *message)
 {
     (void)here;
-    answered(container_of(message, struct kv_client_batch, message));
+    queue_answer(container_of(message, struct kv_client_batch, message));
 }
 
+/* Brings an answer from the loop `here` to the loop of the callers. */
 void kv_client_batch_answered(struct kv_batch *sent, struct net_loop *here)
 {
     struct kv_client_batch *b = container_of(sent, struct kv_client_batch, sent);
     struct net_loop *home = b->client->loop->conf.net;
     if (here == home)
-        answered(b);
+        queue_answer(b);
     else
         net_loop_post(here, home, &b->message, on_answer_message);
 }
 
-static bool is_repeatable(enum outcome s)
+/* True for temporary failures after which the batch was certainly not executed. */
+static bool is_safe_to_retry(enum outcome s)
 {
     return s == OUTCOME_E_NO_RANGE || s == OUTCOME_E_NO_LEADER || s == OUTCOME_E_VERSION ||
            s == OUTCOME_E_FULL || s == OUTCOME_E_LOST;
 }
 
-static void answer(struct kv_client *c, struct kv_client_call *call, enum outcome outcome,
-                   struct str bytes)
+/* Ends a call and runs its callback, unless the call was already answered or has moved to another
+ * batch. */
+static void run_callback(struct kv_client *c, struct kv_client_call *call, enum outcome outcome,
+                         struct str bytes)
 {
     kv_reply_cb *cb = call->cb;
     if (!cb)
@@ -362,38 +378,39 @@ static void deliver_ok(struct kv_client *c, struct kv_client_batch *b)
     for (uint32_t i = 0; i < b->sent.count; i++) {
         struct str bytes = codec_cursor_sized(&cur);
         /* The commands were executed, but the other node sent too few answers. */
-        answer(c, &b->call[i], cur.bad ? OUTCOME_E_UNKNOWN : OUTCOME_OK, bytes);
+        run_callback(c, &b->call[i], cur.bad ? OUTCOME_E_UNKNOWN : OUTCOME_OK, bytes);
     }
 }
 
-/* Puts the repeatable calls of a batch into the waiting list, at the same position in the order. */
-static void requeue_calls(struct kv_client *c, struct kv_client_batch *b, bool is_unsure)
+/* Moves the calls of a batch to the waiting list, at the same position in the order. If the batch
+ * may have been executed, only its repeatable calls move. */
+static void requeue_calls(struct kv_client *c, struct kv_client_batch *b, bool may_have_run)
 {
-    struct kv_client_batch *later = NULL;
+    struct kv_client_batch *retry = NULL;
     for (uint32_t i = 0; i < b->sent.count; i++) {
         struct kv_client_call *call = &b->call[i];
-        struct kv_client_offer p = kv_client_batch_call(b, i);
-        if (!call->cb || (is_unsure && !call->is_repeatable))
+        struct kv_client_proposal p = kv_client_batch_proposal_at(b, i);
+        if (!call->cb || (may_have_run && !call->is_repeatable))
             continue;
         kv_client_counter_add(&c->loop->count.retry_count, 1);
-        p.is_unsure = p.is_unsure || is_unsure;
+        p.may_have_run = p.may_have_run || may_have_run;
         call->cb = NULL;
-        if (!later) {
-            later = kv_client_batch_after(b);
-            later->was_shed = b->sent.answer.status == OUTCOME_E_FULL && !is_unsure;
+        if (!retry) {
+            retry = kv_client_batch_new_sibling(b);
+            retry->was_overloaded = b->sent.answer.status == OUTCOME_E_FULL && !may_have_run;
         }
-        kv_client_batch_add(later, &p);
+        kv_client_batch_add(retry, &p);
     }
-    if (later)
-        wait_in_order(c, later);
+    if (retry)
+        queue_in_order(c, retry);
 }
 
-static bool is_flying(const struct kv_client *c, uint64_t tag)
+static bool has_batch_in_flight(const struct kv_client *c, uint64_t tag)
 {
     list_each(&c->in_flight, x)
     {
         const struct kv_client_batch *b = container_of(x, struct kv_client_batch, in_flight_link);
-        if (b->sent.tag == tag && !b->is_recalled)
+        if (b->sent.tag == tag && !b->is_superseded)
             return true;
     }
     return false;
@@ -404,30 +421,32 @@ static bool is_flying(const struct kv_client *c, uint64_t tag)
 static void resume_after_failure(struct kv_client *c, uint64_t tag, usec_t wait)
 {
     struct kv_client_route *r = kv_client_route_of_tag(c, tag);
-    if (!r || !r->is_broken || is_flying(c, tag))
+    if (!r || !r->has_failed_batch || has_batch_in_flight(c, tag))
         return;
-    r->is_broken = false;
-    kv_client_sequence(c, r);
-    kv_client_arm(c, wait);
+    r->has_failed_batch = false;
+    kv_client_start_sequence(c, r);
+    kv_client_schedule_tick(c, wait);
 }
 
-void kv_client_sequence(struct kv_client *c, struct kv_client_route *r)
+void kv_client_start_sequence(struct kv_client *c, struct kv_client_route *r)
 {
     r->sequence = (struct kv_sequence){.sender = c->sender, .id = ++c->sequence_last};
 }
 
+/* After a change of leader: repeats the repeatable calls that went to another node, without waiting
+ * for its answer. */
 void kv_client_resend_to_leader(struct kv_client *c, struct kv_client_route *r)
 {
-    if (is_flying(c, r->known.tag))
-        r->is_broken = true; /* the new leader (or term) starts with the oldest batch */
+    if (has_batch_in_flight(c, r->known.tag))
+        r->has_failed_batch = true; /* the new leader (or term) starts with the oldest batch */
     else
-        kv_client_sequence(c, r);
+        kv_client_start_sequence(c, r);
     list_each(&c->in_flight, x)
     {
         struct kv_client_batch *b = container_of(x, struct kv_client_batch, in_flight_link);
-        if (b->sent.tag != r->known.tag || b->is_recalled || uuid_eq(&b->peer, &r->known.leader))
+        if (b->sent.tag != r->known.tag || b->is_superseded || uuid_eq(&b->peer, &r->known.leader))
             continue;
-        b->is_recalled = true;
+        b->is_superseded = true;
         requeue_calls(c, b, true);
     }
     resume_after_failure(c, r->known.tag, 0);
@@ -435,9 +454,10 @@ void kv_client_resend_to_leader(struct kv_client *c, struct kv_client_route *r)
 
 static void cancel_group_end(struct kv_client *c, uint64_t cancel_group);
 
-static enum outcome failure_of(const struct kv_client_call *call, enum outcome o)
+/* A failure is reported as UNKNOWN if an earlier attempt may have been executed. */
+static enum outcome failure_outcome(const struct kv_client_call *call, enum outcome o)
 {
-    return call->is_unsure ? OUTCOME_E_UNKNOWN : o;
+    return call->may_have_run ? OUTCOME_E_UNKNOWN : o;
 }
 
 /* Handles the answer to a batch on the loop of the callers. Calls that may be repeated go back to
@@ -451,19 +471,20 @@ void kv_client_batch_deliver(struct kv_client_batch *b)
     if (status == OUTCOME_OK) {
         deliver_ok(c, b);
     } else {
-        bool is_sure = is_repeatable(status);
+        bool is_not_executed = is_safe_to_retry(status);
         bool may_repeat = !b->is_final && !kv_client_is_stopping(c);
-        if (r && may_repeat && !b->is_recalled && (is_sure || status == OUTCOME_E_UNKNOWN))
-            r->is_broken = true;
-        if (may_repeat && (is_sure || status == OUTCOME_E_UNKNOWN))
-            requeue_calls(c, b, !is_sure);
+        if (r && may_repeat && !b->is_superseded &&
+            (is_not_executed || status == OUTCOME_E_UNKNOWN))
+            r->has_failed_batch = true;
+        if (may_repeat && (is_not_executed || status == OUTCOME_E_UNKNOWN))
+            requeue_calls(c, b, !is_not_executed);
         if (status == OUTCOME_E_NO_LEADER)
-            kv_client_route_hint(c, b->sent.tag, &b->peer, &b->sent.answer);
+            kv_client_route_redirect(c, b->sent.tag, &b->peer, &b->sent.answer);
         for (uint32_t i = 0; i < b->sent.count; i++)
-            answer(c, &b->call[i], failure_of(&b->call[i], status), STR(""));
+            run_callback(c, &b->call[i], failure_outcome(&b->call[i], status), STR(""));
     }
-    bool is_better = status == OUTCOME_E_NO_LEADER && !uuid_is_zero(&b->sent.answer.leader);
-    resume_after_failure(c, b->sent.tag, is_better ? 0 : KV_CLIENT_RETRY_USEC);
+    bool has_leader_hint = status == OUTCOME_E_NO_LEADER && !uuid_is_zero(&b->sent.answer.leader);
+    resume_after_failure(c, b->sent.tag, has_leader_hint ? 0 : KV_CLIENT_RETRY_USEC);
     b->is_final = false;
     kv_client_batch_free(b);
 }
@@ -471,10 +492,10 @@ void kv_client_batch_deliver(struct kv_client_batch *b)
 /* --- waiting */
 
 /* Answers calls whose deadline has passed. Returns false if no calls are left. */
-static bool expire(struct kv_client *c, struct kv_client_batch *b, enum outcome outcome)
+static bool expire_calls(struct kv_client *c, struct kv_client_batch *b, enum outcome outcome)
 {
     usec_t now = kv_client_now(c), next = USEC_NEVER;
-    bool is_any = false;
+    bool has_calls_left = false;
     if (now < b->deadline)
         return true;
     for (uint32_t i = 0; i < b->sent.count; i++) {
@@ -482,15 +503,15 @@ static bool expire(struct kv_client *c, struct kv_client_batch *b, enum outcome 
         if (call->cb && call->deadline <= now) {
             if (call->cancel_group != 0)
                 cancel_group_end(c, call->cancel_group);
-            answer(c, call, failure_of(call, outcome), STR(""));
+            run_callback(c, call, failure_outcome(call, outcome), STR(""));
         }
         if (!call->cb)
             continue;
-        is_any = true;
+        has_calls_left = true;
         next = usec_min(next, call->deadline);
     }
     b->deadline = next;
-    return is_any;
+    return has_calls_left;
 }
 
 /* --- cancel groups */
@@ -511,65 +532,67 @@ static void cancel_group_end(struct kv_client *c, uint64_t cancel_group)
     c->cancel_groups.ended = mem_grow(c->cancel_groups.ended, &c->cancel_groups.cap,
                                       c->cancel_groups.count + 1, sizeof *c->cancel_groups.ended);
     c->cancel_groups.ended[c->cancel_groups.count++] = cancel_group;
-    open_turn(c);
+    schedule_flush(c);
 }
 
 /* Ends the calls of a batch whose cancel group has ended. Returns true if there were any. */
-static bool cancel_groups_cut(struct kv_client *c, struct kv_client_batch *b)
+static bool cancel_calls(struct kv_client *c, struct kv_client_batch *b)
 {
-    struct kv_client_batch *out = NULL;
+    struct kv_client_batch *cancelled = NULL;
     for (uint32_t i = 0; i < b->sent.count; i++) {
         struct kv_client_call *call = &b->call[i];
         if (!call->cb || !cancel_group_has_ended(c, call->cancel_group))
             continue;
-        struct kv_client_offer p = kv_client_batch_call(b, i);
+        struct kv_client_proposal p = kv_client_batch_proposal_at(b, i);
         call->cb = NULL;
-        if (!out)
-            out = kv_client_batch_new(c);
-        kv_client_batch_add(out, &p);
+        if (!cancelled)
+            cancelled = kv_client_batch_new(c);
+        kv_client_batch_add(cancelled, &p);
     }
-    if (!out)
+    if (!cancelled)
         return false;
-    out->is_final = true;
-    kv_batch_done(c->loop->conf.net, &out->sent, OUTCOME_E_UNKNOWN);
+    cancelled->is_final = true;
+    kv_batch_done(c->loop->conf.net, &cancelled->sent, OUTCOME_E_UNKNOWN);
     return true;
 }
 
 /* Removes ended calls from an open batch and requeues the rest. */
-static void cancel_groups_cut_open(struct kv_client *c, struct kv_client_route *r)
+static void cancel_open_calls(struct kv_client *c, struct kv_client_route *r)
 {
-    struct kv_client_batch *b = r->open;
-    if (!b || !cancel_groups_cut(c, b))
+    struct kv_client_batch *b = r->open_batch;
+    if (!b || !cancel_calls(c, b))
         return;
     requeue_calls(c, close_open_batch(r), false);
     kv_client_batch_free(b);
 }
 
+/* Ends the calls of the cancel groups that ended in this turn, in open, waiting and sent
+ * batches. */
 static void cancel_groups_flush(struct kv_client *c)
 {
     if (c->cancel_groups.count == 0)
         return;
     if (c->unrouted) { /* it has no route and waits anyway */
-        wait_in_order(c, c->unrouted);
+        queue_in_order(c, c->unrouted);
         c->unrouted = NULL;
     }
     for (size_t i = 0; i < c->routes.count; i++)
-        cancel_groups_cut_open(c, c->routes.all[i]);
+        cancel_open_calls(c, c->routes.all[i]);
     list_each(&c->waiting, x)(void)
-        cancel_groups_cut(c, container_of(x, struct kv_client_batch, sent.link));
+        cancel_calls(c, container_of(x, struct kv_client_batch, sent.link));
     list_each(&c->in_flight, x)(void)
-        cancel_groups_cut(c, container_of(x, struct kv_client_batch, in_flight_link));
+        cancel_calls(c, container_of(x, struct kv_client_batch, in_flight_link));
     c->cancel_groups.count = 0;
 }
 
 /* Moves all waiting batches to todo, in order. Open batches are queued behind them, because the
  * keys of waiting calls may now belong to any range. */
-static void waiting_take(struct kv_client *c, struct list *todo)
+static void take_waiting(struct kv_client *c, struct list *todo)
 {
     for (size_t i = 0; i < c->routes.count && !list_empty(&c->waiting); i++) {
         struct kv_client_route *r = c->routes.all[i];
-        if (r->open)
-            wait_in_order(c, close_open_batch(r));
+        if (r->open_batch)
+            queue_in_order(c, close_open_batch(r));
     }
     for (size_t i = 0; i < c->routes.count; i++)
         c->routes.all[i]->waiting_count = 0;
@@ -577,33 +600,33 @@ static void waiting_take(struct kv_client *c, struct list *todo)
         list_push_back(todo, x);
 }
 
-/* Ends commands whose keys are now in several ranges with OUTCOME_E_APART, and those from before a stop
- * with OUTCOME_E_LATE. Commands that their callbacks propose take their place, and all other calls of
- * the batch move along. */
+/* Ends commands whose keys are now in several ranges with OUTCOME_E_APART, and late ones with
+ * OUTCOME_E_LATE. Commands that their callbacks propose take their place, and all other calls of
+ * the batch move to the batch that is returned. */
 static struct kv_client_batch *end_changed_commands(struct kv_client *c, struct kv_client_batch *b)
 {
-    bool has_late = is_late(c, b), is_any = has_late;
-    for (uint32_t i = 0; i < b->sent.count && !is_any; i++) {
-        struct kv_client_offer p = kv_client_batch_call(b, i);
-        is_any = p.cb && is_in_several_ranges(c, p.key, p.last);
+    bool has_late = has_late_calls(c, b), must_end = has_late;
+    for (uint32_t i = 0; i < b->sent.count && !must_end; i++) {
+        struct kv_client_proposal p = kv_client_batch_proposal_at(b, i);
+        must_end = p.cb && is_in_several_ranges(c, p.key, p.last);
     }
-    if (!is_any)
+    if (!must_end)
         return b;
-    struct kv_client_batch *to = c->place.at = kv_client_batch_after(b);
+    struct kv_client_batch *new_batch = c->replacement.batch = kv_client_batch_new_sibling(b);
     for (uint32_t i = 0; i < b->sent.count; i++) {
-        struct kv_client_offer p = kv_client_batch_call(b, i);
-        c->place.is_unsure = p.is_unsure;
+        struct kv_client_proposal p = kv_client_batch_proposal_at(b, i);
+        c->replacement.may_have_run = p.may_have_run;
         if (p.cb && is_in_several_ranges(c, p.key, p.last))
-            answer(c, &b->call[i], OUTCOME_E_APART, STR(""));
+            run_callback(c, &b->call[i], OUTCOME_E_APART, STR(""));
         else if (p.cb && has_late && p.must_be_prompt)
-            answer(c, &b->call[i], OUTCOME_E_LATE, STR(""));
+            run_callback(c, &b->call[i], OUTCOME_E_LATE, STR(""));
         else if (p.cb)
-            kv_client_batch_add(to, &p);
+            kv_client_batch_add(new_batch, &p);
         b->call[i].cb = NULL;
     }
-    c->place.at = NULL;
+    c->replacement.batch = NULL;
     kv_client_batch_free(b);
-    return to;
+    return new_batch;
 }
 
 /* Returns the route of the first remaining call. Calls for other ranges go to a new batch right
@@ -615,18 +638,18 @@ static struct kv_client_route *separate_by_range(struct kv_client *c, struct kv_
     struct kv_client_batch *rest = NULL;
     bool is_first = true;
     for (uint32_t i = 0; i < b->sent.count; i++) {
-        struct kv_client_offer p = kv_client_batch_call(b, i);
+        struct kv_client_proposal p = kv_client_batch_proposal_at(b, i);
         if (!p.cb)
             continue;
-        struct kv_client_route *own = kv_client_route_find(c, p.key);
+        struct kv_client_route *call_route = kv_client_route_find(c, p.key);
         if (is_first)
-            r = own;
+            r = call_route;
         is_first = false;
-        if (own == r)
+        if (call_route == r)
             continue;
         b->call[i].cb = NULL;
         if (!rest)
-            rest = kv_client_batch_after(b);
+            rest = kv_client_batch_new_sibling(b);
         kv_client_batch_add(rest, &p);
     }
     if (rest)
@@ -636,12 +659,12 @@ static struct kv_client_route *separate_by_range(struct kv_client *c, struct kv_
 
 static bool has_crossing_call(const struct kv_client_batch *b, const struct kv_client_route *r)
 {
-    bool is_any = false;
-    for (uint32_t i = 0; i < b->sent.count && !is_any; i++) {
-        struct kv_client_offer p = kv_client_batch_call(b, i);
-        is_any = p.cb && crosses_range_end(r, &p);
+    bool found = false;
+    for (uint32_t i = 0; i < b->sent.count && !found; i++) {
+        struct kv_client_proposal p = kv_client_batch_proposal_at(b, i);
+        found = p.cb && crosses_range_end(r, &p);
     }
-    return is_any;
+    return found;
 }
 
 /* Goes through all waiting batches in order: routes them again, ends expired calls, and sends what
@@ -650,29 +673,30 @@ static void retry_waiting(struct kv_client *c)
 {
     struct list todo;
     list_init(&todo);
-    waiting_take(c, &todo);
+    take_waiting(c, &todo);
     for (struct list *x; (x = list_pop_front(&todo));) {
         struct kv_client_batch *b =
             end_changed_commands(c, container_of(x, struct kv_client_batch, sent.link));
         struct kv_client_route *r = separate_by_range(c, b, &todo);
-        if (!expire(c, b,
-                    !r            ? OUTCOME_E_NO_RANGE
-                    : b->was_shed ? OUTCOME_E_FULL
-                                  : OUTCOME_E_NO_LEADER)) {
+        if (!expire_calls(c, b,
+                          !r                  ? OUTCOME_E_NO_RANGE
+                          : b->was_overloaded ? OUTCOME_E_FULL
+                                              : OUTCOME_E_NO_LEADER)) {
             kv_client_batch_free(b);
             continue;
         }
         if (!r || must_wait(c, r) || has_crossing_call(b, r)) {
             b->sent.tag = r ? r->known.tag : 0;
-            wait_in_order(c, b);
+            queue_in_order(c, b);
             continue;
         }
-        /* Joined calls get the place of the first one. If they fail, they would overtake a batch
-         * between them that is on its way. */
-        if (r->open && r->open->order != b->order && is_flying(c, r->known.tag))
+        /* Calls that join an open batch get its position. If they failed, they would then
+         * overtake a batch in flight that lies between the two positions. */
+        if (r->open_batch && r->open_batch->order != b->order &&
+            has_batch_in_flight(c, r->known.tag))
             send_open_batch(c, r);
         for (uint32_t i = 0; i < b->sent.count; i++) {
-            struct kv_client_offer p = kv_client_batch_call(b, i);
+            struct kv_client_proposal p = kv_client_batch_proposal_at(b, i);
             if (p.cb)
                 add_to_batch(c, &p, b->order);
         }
@@ -682,55 +706,59 @@ static void retry_waiting(struct kv_client *c)
 
 void kv_client_routes_changed(struct kv_client *c)
 {
-    if (!list_empty(&c->waiting) || !list_empty(&c->asks.waiting))
-        kv_client_arm(c, 0);
+    if (!list_empty(&c->waiting) || !list_empty(&c->requests.waiting))
+        kv_client_schedule_tick(c, 0);
 }
 
+/* Retries waiting calls, and ends the calls whose deadline has passed. */
 static void on_tick(void *arg, usec_t now)
 {
     struct kv_client *c = arg;
-    check_stop(c, c->tick.node.at, now);
+    detect_stall(c, c->tick.node.at, now);
     retry_waiting(c);
     list_each(&c->in_flight, x)(void)
-        expire(c, container_of(x, struct kv_client_batch, in_flight_link), OUTCOME_E_UNKNOWN);
-    kv_client_asks_tick(c);
-    if (!list_empty(&c->waiting) || !list_empty(&c->asks.waiting))
-        kv_client_arm(c, KV_CLIENT_RETRY_USEC);
-    if (!list_empty(&c->in_flight) || !list_empty(&c->asks.in_flight))
-        kv_client_arm(c, KV_CLIENT_TICK_USEC);
+        expire_calls(c, container_of(x, struct kv_client_batch, in_flight_link), OUTCOME_E_UNKNOWN);
+    kv_client_requests_tick(c);
+    if (!list_empty(&c->waiting) || !list_empty(&c->requests.waiting))
+        kv_client_schedule_tick(c, KV_CLIENT_RETRY_USEC);
+    if (!list_empty(&c->in_flight) || !list_empty(&c->requests.in_flight))
+        kv_client_schedule_tick(c, KV_CLIENT_TICK_USEC);
 }
 
-static void drop(struct kv_client_batch *b, enum outcome outcome)
+static void abort_batch(struct kv_client_batch *b, enum outcome outcome)
 {
     for (uint32_t i = 0; i < b->sent.count; i++)
-        answer(b->client, &b->call[i], failure_of(&b->call[i], outcome), STR(""));
+        run_callback(b->client, &b->call[i], failure_outcome(&b->call[i], outcome), STR(""));
     kv_client_batch_free(b);
 }
 
-/* Ends calls that were proposed in this turn. Callbacks may propose more. */
-static bool drop_gathered(struct kv_client *c)
+/* Ends the calls of one batch that was opened in this turn. Returns false if there is none. */
+static bool abort_open_batch(struct kv_client *c)
 {
     struct kv_client_batch *b = c->unrouted;
     c->unrouted = NULL;
     for (size_t i = 0; !b && i < c->routes.count; i++)
-        if (c->routes.all[i]->open)
+        if (c->routes.all[i]->open_batch)
             b = close_open_batch(c->routes.all[i]);
     if (b)
-        drop(b, OUTCOME_E_STOPPED);
+        abort_batch(b, OUTCOME_E_STOPPED);
     return b != NULL;
 }
 
+/* At shutdown: ends pending calls. Returns true if there were any; their callbacks may have made
+ * new ones. */
 bool kv_client_end_calls(struct kv_client *c)
 {
-    bool had_some = !list_empty(&c->waiting) || !list_empty(&c->in_flight) ||
-                    !list_empty(&c->asks.waiting) || !list_empty(&c->asks.in_flight);
+    bool had_calls = !list_empty(&c->waiting) || !list_empty(&c->in_flight) ||
+                     !list_empty(&c->requests.waiting) || !list_empty(&c->requests.in_flight);
     while (!list_empty(&c->waiting))
-        drop(container_of(c->waiting.next, struct kv_client_batch, sent.link), OUTCOME_E_STOPPED);
+        abort_batch(container_of(c->waiting.next, struct kv_client_batch, sent.link),
+                    OUTCOME_E_STOPPED);
     while (!list_empty(&c->in_flight))
-        drop(container_of(c->in_flight.next, struct kv_client_batch, in_flight_link),
-             OUTCOME_E_UNKNOWN);
-    kv_client_asks_drop(c);
-    return drop_gathered(c) || had_some;
+        abort_batch(container_of(c->in_flight.next, struct kv_client_batch, in_flight_link),
+                    OUTCOME_E_UNKNOWN);
+    kv_client_requests_abort(c);
+    return abort_open_batch(c) || had_calls;
 }
 
 void kv_client_deinit(struct kv_client *c)

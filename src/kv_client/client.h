@@ -26,8 +26,8 @@ struct kv_client; /* one store, used from one loop */
 struct kv_reply {
     enum outcome outcome;
     struct str bytes; /* the reply of the state machine; empty unless OUTCOME_OK */
-    /* For queries and proposals that end with OUTCOME_OK: the end of the range that answered. To read
-     * the whole store, ask again with this key until is_last is true. */
+    /* For queries and proposals that end with OUTCOME_OK: the end of the range that answered. To
+     * read the whole store, ask again with this key until is_last is true. */
     struct str range_end;
     bool is_last;
 };
@@ -35,11 +35,11 @@ typedef void kv_reply_cb(void *arg, const struct kv_reply *reply);
 
 /* --- proposals */
 
-/* Has the range that owns key apply the command once. Proposals of the same loop turn are sent
- * together. Until the deadline, the client repeats the proposal only if it was certainly not
- * executed (another leader, or the range's bounds have changed). If it may have been executed, the
- * outcome is OUTCOME_E_UNKNOWN. Commands that must survive this need their own key for deduplication.
- * Commands from one client for one range stay in order as long as none fails. */
+/* Proposes a command to the range that owns key; it is applied at most once. Proposals of the same
+ * loop turn are sent together. Until the deadline, the client repeats the proposal only if it was
+ * certainly not executed (another leader, or the range's bounds have changed). If it may have been
+ * executed, the outcome is OUTCOME_E_UNKNOWN. Commands that must survive this need their own key
+ * for deduplication. Commands from one client for one range stay in order as long as none fails. */
 void kv_client_propose(struct kv_client *c, struct str key, struct str command, usec_t deadline,
                        kv_reply_cb *cb, void *arg);
 
@@ -57,12 +57,12 @@ struct kv_proposal {
     uint64_t cancel_group;
     /* Last key of a command for several keys; `key` is the first one. Empty: the command has one
      * key. All keys must be in one range (kv_client_border). If that range is split in the
-     * meantime, the command ends with OUTCOME_E_APART. Commands that its callback proposes instead take
-     * its place in the order. */
+     * meantime, the command ends with OUTCOME_E_APART. Commands that its callback proposes instead
+     * take its place in the order. */
     struct str last;
     /* The command must not be sent, or sent again, after this process did not run for a while, as
-     * others may have taken over in the meantime. It then ends with OUTCOME_E_LATE. Commands that its
-     * callback proposes instead take its place in the order. */
+     * other nodes may have taken over in the meantime. It then ends with OUTCOME_E_LATE. Commands
+     * that its callback proposes instead take its place in the order. */
     bool must_be_prompt;
 };
 void kv_client_propose_repeatable(struct kv_client *c, const struct kv_proposal *p, kv_reply_cb *cb,
@@ -89,8 +89,8 @@ struct kv_query {
 };
 
 /* Queries the state machine. If the machine asks for rows, they are read on a worker thread and
- * appended to the reply. The query is repeated until the deadline, and goes to the next leader when the
- * present one fails. Its outcome is never OUTCOME_E_UNKNOWN. */
+ * appended to the reply. The query is repeated until the deadline, and goes to the next leader when
+ * the present one fails. Its outcome is never OUTCOME_E_UNKNOWN. */
 void kv_client_query(struct kv_client *c, const struct kv_query *q, kv_reply_cb *cb, void *arg);
 
 /* --- commands of operators and balancers */
@@ -111,13 +111,13 @@ enum kv_command_kind {
     /* after a majority is lost: continue with the remaining members. Acknowledged data may be
      * lost. */
     KV_CMD_RECOVER,
-    KV_CMD_SETTLE, /* wait until a quorum without node[0] has everything that is committed now */
+    KV_CMD_AWAIT_QUORUM, /* wait until a quorum without node[0] has all committed entries */
     /* Merge with the right neighbour; both need the same members, all of them up to date. */
     KV_CMD_MERGE,
     /* FREEZE and THAW are internal: the leaders of two merging ranges exchange them */
     KV_CMD_FREEZE,
     KV_CMD_THAW,
-    KV_CMD_CUT, /* these two: copy.h */
+    KV_CMD_CUT, /* CUT and RESTORE: backups and restores, see copy.h */
     KV_CMD_RESTORE,
 };
 

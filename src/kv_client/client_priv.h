@@ -37,7 +37,7 @@ struct kv_client_loop { /* the clients of one loop */
     struct buf scratch;
     struct list open;         /* clients with batches to send at the end of the turn */
     struct list done_batches; /* answered; their callbacks have to run */
-    struct list done_asks;
+    struct list done_requests;
     struct kv_client_counters count;
 };
 
@@ -65,7 +65,7 @@ struct kv_client_call {
     uint32_t command_at, command_n; /* in the batch's data */
     usec_t deadline;
     bool is_repeatable; /* may be repeated even if it was perhaps executed */
-    bool is_unsure;     /* an earlier attempt may have been executed */
+    bool may_have_run;  /* an earlier attempt may have been executed */
     bool must_be_prompt;
     uint64_t cancel_group;
     kv_reply_cb *cb; /* NULL: answered */
@@ -73,10 +73,10 @@ struct kv_client_call {
 };
 
 /* A call as it was proposed. The strings are views. */
-struct kv_client_offer {
+struct kv_client_proposal {
     struct str key, last, command;
     usec_t deadline;
-    bool is_repeatable, is_unsure, must_be_prompt;
+    bool is_repeatable, may_have_run, must_be_prompt;
     uint64_t cancel_group;
     kv_reply_cb *cb;
     void *arg;
@@ -91,9 +91,9 @@ struct kv_client_batch {
     uint32_t shard;
     /* Number of its first call in the client's order; waiting batches are sent in this order. */
     uint64_t order;
-    bool was_shed;    /* waits because the leader had too many pending calls */
+    bool was_overloaded; /* waits because the leader had too many pending calls */
     bool is_final;    /* the answer is final: no retry */
-    bool is_recalled; /* its repeatable calls were sent again elsewhere; its answer is ignored */
+    bool is_superseded; /* its repeatable calls were sent again elsewhere; its answer is ignored */
     struct buf data, keys; /* of its calls; sent.data is a view of data */
     struct kv_client_call *call;
     size_t call_cap;
@@ -104,20 +104,20 @@ struct kv_client_batch *kv_client_batch_new(struct kv_client *c);
 void kv_client_batch_free(struct kv_client_batch *b);
 void kv_client_batch_drop_spare(struct kv_client *c);
 /* A new batch for calls of b, at the same position in the order. */
-struct kv_client_batch *kv_client_batch_after(const struct kv_client_batch *b);
-void kv_client_batch_add(struct kv_client_batch *b, const struct kv_client_offer *p);
-struct kv_client_offer kv_client_batch_call(const struct kv_client_batch *b, uint32_t i);
+struct kv_client_batch *kv_client_batch_new_sibling(const struct kv_client_batch *b);
+void kv_client_batch_add(struct kv_client_batch *b, const struct kv_client_proposal *p);
+struct kv_client_proposal kv_client_batch_proposal_at(const struct kv_client_batch *b, uint32_t i);
 
 /* --- routes (router.c) */
 
 struct kv_client_route {
     struct kv_route known;
-    usec_t avoid_until; /* the leader was unreachable: do not use it until then */
+    usec_t back_off_until; /* the leader was unreachable: do not use it until then */
     uint32_t shard;
-    struct kv_client_batch *open; /* batch of this turn */
+    struct kv_client_batch *open_batch; /* batch of this turn */
     struct list link;             /* of client.open_routes */
     size_t waiting_count;         /* batches for this range in client.waiting */
-    bool is_broken; /* a batch failed: no new one is sent until the others are answered */
+    bool has_failed_batch; /* a batch failed: no new one is sent until the others are answered */
     struct kv_sequence sequence; /* for the next batch */
     /* Batches with this order or an earlier one may hold keys that another range owned; 0: none. */
     uint64_t moved_order;
@@ -127,14 +127,14 @@ struct kv_client_route *kv_client_route_find(const struct kv_client *c, struct s
 struct kv_client_route *kv_client_route_of_tag(const struct kv_client *c, uint64_t tag);
 struct kv_client_route *kv_client_route_of_id(const struct kv_client *c, struct range_id id);
 /* `from` answered that it is not the leader. leader: the node that it believes to lead, or zero. */
-void kv_client_route_hint(struct kv_client *c, uint64_t tag, const struct uuid *from,
-                          const struct kv_wire_answer *answer);
-void kv_client_route_avoid(struct kv_client *c, uint64_t tag, const struct uuid *leader);
+void kv_client_route_redirect(struct kv_client *c, uint64_t tag, const struct uuid *from,
+                              const struct kv_wire_answer *answer);
+void kv_client_route_back_off(struct kv_client *c, uint64_t tag, const struct uuid *leader);
 /* The node to ask now; zero: none yet. */
 struct uuid kv_client_route_leader(const struct kv_client *c, const struct kv_client_route *r);
 /* True if a new call on this route could run before an older call for a key that another range
  * owned at that time. The new call then has to wait. */
-bool kv_client_route_overtakes(const struct kv_client *c, struct kv_client_route *r);
+bool kv_client_route_would_overtake(const struct kv_client *c, struct kv_client_route *r);
 void kv_client_routes_free(struct kv_client *c);
 
 /* --- one client */
@@ -144,7 +144,7 @@ struct kv_client {
     struct kv_client_loop *loop;
     struct net_timer tick;
     struct {
-        struct kv_client_route **all; /* in the order of their strength */
+        struct kv_client_route **all; /* by precedence: the first of overlapping routes counts */
         size_t count, cap;
         struct kv_client_route **chain; /* the valid ones by start key, without overlaps */
         size_t chain_count, chain_cap;
@@ -157,28 +157,28 @@ struct kv_client {
     struct list in_flight;            /* batches that were sent */
     struct list spare;                /* unused batches */
     size_t spare_count;
-    uint64_t order_last;
-    uint64_t stop_order; /* order_last when this process was last found to have stopped */
+    uint64_t order_last;  /* `order` of the newest batch */
+    uint64_t stall_order; /* order_last when this process was last found to have been paused */
     /* Identifies this client to leaders; last number that its routes used. */
     uint64_t sender, sequence_last;
-    struct {
-        struct kv_client_batch *at; /* takes all new calls: see batch.c */
-        bool is_unsure;
-    } place;
+    struct { /* set while the callback of an ended command may propose replacements */
+        struct kv_client_batch *batch; /* takes all new calls, at the position of that command */
+        bool may_have_run;
+    } replacement;
     struct {
         uint64_t *ended; /* groups that end in this turn */
         size_t count, cap;
     } cancel_groups;
     struct {
         struct list waiting, in_flight;
-    } asks;
+    } requests;
     struct {
         uint64_t bytes, count;
     } pending;
 };
 
 /* client.c */
-void kv_client_arm(struct kv_client *c, usec_t wait); /* something is to be done after this time */
+void kv_client_schedule_tick(struct kv_client *c, usec_t wait); /* at the latest after `wait` */
 void kv_client_init(struct kv_client *c, struct kv_client_store *s, struct kv_client_loop *l);
 /* Callbacks may start calls in any store. Repeat this for all clients until it returns false. */
 bool kv_client_end_calls(struct kv_client *c);
@@ -189,13 +189,13 @@ void kv_client_batch_deliver(struct kv_client_batch *b);
 void kv_client_routes_changed(struct kv_client *c);
 /* The range has a new leader: repeats what was sent to the former one, where that is harmless. */
 void kv_client_resend_to_leader(struct kv_client *c, struct kv_client_route *r);
-void kv_client_sequence(struct kv_client *c, struct kv_client_route *r); /* begins a new sequence */
+void kv_client_start_sequence(struct kv_client *c, struct kv_client_route *r);
 
-/* The same for queries. */
-void kv_client_asks_resend_to_leader(struct kv_client *c, const struct kv_client_route *r);
-void kv_client_asks_tick(struct kv_client *c);
-void kv_client_asks_drop(struct kv_client *c);
-void kv_client_ask_deliver(struct kv_ask *a);
+/* Requests: queries and commands. */
+void kv_client_requests_resend_to_leader(struct kv_client *c, const struct kv_client_route *r);
+void kv_client_requests_tick(struct kv_client *c);
+void kv_client_requests_abort(struct kv_client *c);
+void kv_client_request_deliver(struct kv_request *req);
 
 static inline usec_t kv_client_now(const struct kv_client *c)
 {

@@ -1,7 +1,7 @@
-/* Leads backups and restores: sends orders to all ranges of some stores.
+/* Leads backups and restores: sends commands to all ranges of some stores.
  * SPDX-License-Identifier: Apache-2.0
  *
- * Each range gets its order at its leader, like the commands of operators (ask.c). An order that
+ * Each range gets its command at its leader, like the commands of operators. A command that
  * was perhaps carried out can be repeated, except the two markers of a cut: if one of them fails,
  * the whole cut is repeated with another id. */
 #include "kv_client/copy.h"
@@ -9,14 +9,14 @@
 #include "kv_client/client_priv.h"
 #include "kv_client/order.h"
 
-#define AGAIN_USEC (50 * USEC_MSEC)    /* interval of repeated orders */
+#define RETRY_USEC (50 * USEC_MSEC)    /* interval of repeated commands */
 #define ATTEMPT_USEC (100 * USEC_MSEC) /* pause between two attempts of a cut */
-#define MARKER_USEC (300 * USEC_MSEC)  /* matters: clients wait this long for a dead leader */
-#define ORDER_USEC (10 * USEC_SEC)     /* for orders without a deadline of the caller */
+#define MARKER_USEC (300 * USEC_MSEC)  /* writes pause this long if a leader is dead */
+#define COMMAND_USEC (10 * USEC_SEC)   /* for commands without a deadline of the caller */
 #define ATTEMPT_MAX 255u
 
-enum { TAG_OP = 1, TAG_ID, TAG_TEXT };
-enum { KIND_ORDER = 0x71, ORDER_VERSION = 1 };
+enum { TAG_OP = 1, TAG_ID, TAG_DATA };
+enum { KIND_COPY_COMMAND = 0x71, COPY_COMMAND_VERSION = 1 };
 
 /* --- formats */
 
@@ -38,196 +38,207 @@ bool kv_client_row_next(struct str *rest, struct str *out_key, struct str *out_v
     return !c.bad;
 }
 
-void kv_client_order_encode(const struct kv_copy_order *o, struct buf *out)
+void kv_client_copy_command_encode(const struct kv_copy_command *cmd, struct buf *out)
 {
-    codec_record_begin(out, KIND_ORDER, ORDER_VERSION);
-    codec_record_u64(out, TAG_OP, o->op);
-    codec_record_u64(out, TAG_ID, o->id);
-    codec_record_bytes(out, TAG_TEXT, o->text);
+    codec_record_begin(out, KIND_COPY_COMMAND, COPY_COMMAND_VERSION);
+    codec_record_u64(out, TAG_OP, cmd->op);
+    codec_record_u64(out, TAG_ID, cmd->id);
+    codec_record_bytes(out, TAG_DATA, cmd->data);
 }
 
-int kv_client_order_decode(struct str s, struct kv_copy_order *out)
+int kv_client_copy_command_decode(struct str s, struct kv_copy_command *out)
 {
     struct codec_cursor c = codec_cursor_of(s);
     struct codec_field f;
     uint64_t op = 0;
     uint8_t kind, version;
-    *out = (struct kv_copy_order){.text = STR("")};
+    *out = (struct kv_copy_command){.data = STR("")};
     codec_record_head(&c, &kind, &version);
     while (!c.bad && codec_record_next(&c, &f))
         if (f.tag == TAG_OP && !f.is_bytes)
             op = f.u64;
         else if (f.tag == TAG_ID && !f.is_bytes)
             out->id = f.u64;
-        else if (f.tag == TAG_TEXT && f.is_bytes)
-            out->text = f.bytes;
-    if (c.bad || kind != KIND_ORDER || version != ORDER_VERSION || op < KV_COPY_CUT ||
+        else if (f.tag == TAG_DATA && f.is_bytes)
+            out->data = f.bytes;
+    if (c.bad || kind != KIND_COPY_COMMAND || version != COPY_COMMAND_VERSION || op < KV_COPY_CUT ||
         op > KV_COPY_END)
         return KV_WIRE_E_BAD;
     out->op = (enum kv_copy_op)op;
     return 0;
 }
 
-/* --- one order for one range */
+/* --- one command for one range */
 
-struct order {
+struct range_call {
     struct kv_client *client;
     struct range_id range;
-    struct buf text;
+    struct buf encoded;
     usec_t deadline;
-    bool is_once, is_read, is_bulk;
+    bool is_once; /* never repeated: a marker of a cut */
+    bool is_read, is_bulk;
     enum kv_command_kind kind;
-    struct net_timer again;
+    struct net_timer retry_timer;
     kv_reply_cb *cb;
     void *arg;
 };
 
-static void order_send(void *arg, usec_t now);
+static void range_call_send(void *arg, usec_t now);
 
-static bool may_repeat(const struct order *x, enum outcome o)
+static bool may_repeat(const struct range_call *call, enum outcome outcome)
 {
-    bool is_open = o == OUTCOME_E_UNKNOWN || o == OUTCOME_E_FULL || o == OUTCOME_E_NO_LEADER ||
-                   (o == OUTCOME_E_CONFLICT && !x->is_read); /* another command runs */
-    return is_open && !x->is_once && !kv_client_is_stopping(x->client) &&
-           usec_add(kv_client_now(x->client), AGAIN_USEC) < x->deadline;
+    bool is_temporary =
+        outcome == OUTCOME_E_UNKNOWN || outcome == OUTCOME_E_FULL ||
+        outcome == OUTCOME_E_NO_LEADER ||
+        (outcome == OUTCOME_E_CONFLICT && !call->is_read); /* another command runs */
+    return is_temporary && !call->is_once && !kv_client_is_stopping(call->client) &&
+           usec_add(kv_client_now(call->client), RETRY_USEC) < call->deadline;
 }
 
-static void order_answered(void *arg, const struct kv_reply *reply)
+static void range_call_done(void *arg, const struct kv_reply *reply)
 {
-    struct order *x = arg;
-    if (may_repeat(x, reply->outcome)) {
-        net_timer_set(x->client->loop->conf.net, &x->again,
-                      usec_add(kv_client_now(x->client), AGAIN_USEC));
+    struct range_call *call = arg;
+    if (may_repeat(call, reply->outcome)) {
+        net_timer_set(call->client->loop->conf.net, &call->retry_timer,
+                      usec_add(kv_client_now(call->client), RETRY_USEC));
         return;
     }
-    x->cb(x->arg, reply);
-    buf_deinit(&x->text);
-    mem_free(x);
+    call->cb(call->arg, reply);
+    buf_deinit(&call->encoded);
+    mem_free(call);
 }
 
-static void order_send(void *arg, usec_t now)
+static void range_call_send(void *arg, usec_t now)
 {
-    struct order *x = arg;
-    struct kv_command cmd = {.kind = x->kind,
-                             .id = {x->range.epoch, x->range.id},
-                             .key = buf_str(&x->text),
-                             .is_bulk = x->is_bulk,
-                             .deadline = x->deadline};
+    struct range_call *call = arg;
+    struct kv_command cmd = {.kind = call->kind,
+                             .id = {call->range.epoch, call->range.id},
+                             .key = buf_str(&call->encoded),
+                             .is_bulk = call->is_bulk,
+                             .deadline = call->deadline};
     (void)now;
-    kv_client_run(x->client, &cmd, order_answered, x);
+    kv_client_run(call->client, &cmd, range_call_done, call);
 }
 
-static void order_run(struct kv_client *c, struct range_id id, const struct kv_copy_order *o,
-                      usec_t deadline, kv_reply_cb *cb, void *arg)
+/* Sends a command to the leader of one range. Temporary failures are retried until the deadline,
+ * except for the markers of a cut. */
+static void range_call_start(struct kv_client *c, struct range_id id,
+                             const struct kv_copy_command *cmd, usec_t deadline, kv_reply_cb *cb,
+                             void *arg)
 {
-    struct order *x = mem_new(sizeof *x);
-    *x = (struct order){.client = c,
-                        .range = id,
-                        .deadline = deadline,
-                        .is_once = o->op == KV_COPY_CUT || o->op == KV_COPY_RESUME,
-                        .is_read = o->op == KV_COPY_READ,
-                        .is_bulk = o->op == KV_COPY_READ || o->op == KV_COPY_ROWS,
-                        .kind = o->op < KV_COPY_BEGIN ? KV_CMD_CUT : KV_CMD_RESTORE,
-                        .cb = cb,
-                        .arg = arg};
-    kv_client_order_encode(o, &x->text);
-    net_timer_init(&x->again, order_send, x);
-    order_send(x, 0);
+    struct range_call *call = mem_new(sizeof *call);
+    *call = (struct range_call){.client = c,
+                                .range = id,
+                                .deadline = deadline,
+                                .is_once = cmd->op == KV_COPY_CUT || cmd->op == KV_COPY_RESUME,
+                                .is_read = cmd->op == KV_COPY_READ,
+                                .is_bulk = cmd->op == KV_COPY_READ || cmd->op == KV_COPY_ROWS,
+                                .kind = cmd->op < KV_COPY_BEGIN ? KV_CMD_CUT : KV_CMD_RESTORE,
+                                .cb = cb,
+                                .arg = arg};
+    kv_client_copy_command_encode(cmd, &call->encoded);
+    net_timer_init(&call->retry_timer, range_call_send, call);
+    range_call_send(call, 0);
 }
 
 void kv_client_cut_read(struct kv_client *c, const struct kv_cut_read *q, kv_reply_cb *cb,
                         void *arg)
 {
-    struct kv_copy_order o = {KV_COPY_READ, q->id, q->after};
-    order_run(c, (struct range_id){q->range.epoch, q->range.id}, &o, q->deadline, cb, arg);
+    struct kv_copy_command cmd = {KV_COPY_READ, q->id, q->after};
+    range_call_start(c, (struct range_id){q->range.epoch, q->range.id}, &cmd, q->deadline, cb, arg);
 }
 
-/* --- one order for all ranges */
+/* --- one command for all ranges */
 
-struct round {
+struct fanout {
     struct kv_copy_stores stores;
-    size_t left;
-    struct kv_copy_order order;
+    size_t pending_count;
+    struct kv_copy_command command;
     usec_t deadline;
     enum outcome outcome;
-    uint64_t ranges; /* hash of their ids, which tells whether ranges were split meanwhile */
-    struct net_timer start;
+    uint64_t ranges_hash; /* hash of their ids, which tells whether ranges were split meanwhile */
+    struct net_timer start_timer;
     kv_copy_done *done;
     void *arg;
 };
 
-static bool is_any(const void *arg, const struct kv_route *r)
+static bool is_any_route(const void *arg, const struct kv_route *r)
 {
     return arg == NULL && r != NULL;
 }
 
-/* Calls fn for each range. Returns 0 if this loop does not know all ranges. */
-static uint64_t each_range(struct round *x,
-                           void (*fn)(struct round *x, size_t i, struct range_id id))
+/* Calls fn (may be NULL) for each range of the stores. Returns a hash of the range ids, or 0 if
+ * this loop does not know all ranges. */
+static uint64_t for_each_range(struct fanout *fanout,
+                               void (*fn)(struct fanout *fanout, size_t i, struct range_id id))
 {
-    uint64_t sum = 1;
-    for (size_t i = 0; i < x->stores.count; i++) {
-        const struct kv_client *c = x->stores.client[i];
-        if (!kv_client_is_whole(c, is_any, NULL))
+    uint64_t hash = 1;
+    for (size_t i = 0; i < fanout->stores.count; i++) {
+        const struct kv_client *c = fanout->stores.client[i];
+        if (!kv_client_covers_all_keys(c, is_any_route, NULL))
             return 0;
         for (size_t k = 0; k < c->routes.chain_count; k++) {
             struct range_id id = c->routes.chain[k]->known.id;
-            sum = hash_u64(sum ^ hash_u64(id.epoch) ^ id.id) | 1;
+            hash = hash_u64(hash ^ hash_u64(id.epoch) ^ id.id) | 1;
             if (fn)
-                fn(x, i, id);
+                fn(fanout, i, id);
         }
     }
-    return sum;
+    return hash;
 }
 
-static void round_part(struct round *x, enum outcome outcome)
+/* Records one result, and calls `done` after the last one. The first error counts, but INVALID
+ * replaces it, because a retry would not help. */
+static void fanout_count_result(struct fanout *fanout, enum outcome outcome)
 {
-    if (outcome != OUTCOME_OK && (x->outcome == OUTCOME_OK || outcome == OUTCOME_E_INVALID))
-        x->outcome = outcome;
-    if (--x->left > 0)
+    if (outcome != OUTCOME_OK && (fanout->outcome == OUTCOME_OK || outcome == OUTCOME_E_INVALID))
+        fanout->outcome = outcome;
+    if (--fanout->pending_count > 0)
         return;
-    if (x->outcome == OUTCOME_OK && each_range(x, NULL) != x->ranges)
-        x->outcome = OUTCOME_E_VERSION;
-    x->done(x->arg, x->outcome);
-    mem_free(x);
+    if (fanout->outcome == OUTCOME_OK && for_each_range(fanout, NULL) != fanout->ranges_hash)
+        fanout->outcome = OUTCOME_E_VERSION;
+    fanout->done(fanout->arg, fanout->outcome);
+    mem_free(fanout);
 }
 
-static void round_answered(void *arg, const struct kv_reply *reply)
+static void on_fanout_reply(void *arg, const struct kv_reply *reply)
 {
-    round_part(arg, reply->outcome);
+    fanout_count_result(arg, reply->outcome);
 }
 
-static void round_order(struct round *x, size_t i, struct range_id id)
+static void fanout_send(struct fanout *fanout, size_t i, struct range_id id)
 {
-    x->left++;
-    order_run(x->stores.client[i], id, &x->order, x->deadline, round_answered, x);
+    fanout->pending_count++;
+    range_call_start(fanout->stores.client[i], id, &fanout->command, fanout->deadline,
+                     on_fanout_reply, fanout);
 }
 
-/* Starts when this loop knows all ranges. */
-static void round_start(void *arg, usec_t now)
+/* Sends the command as soon as this loop knows all ranges. */
+static void fanout_send_all(void *arg, usec_t now)
 {
-    struct round *x = arg;
-    x->ranges = each_range(x, NULL);
-    if (x->ranges == 0 && now < x->deadline) {
-        net_timer_set(x->stores.client[0]->loop->conf.net, &x->start, usec_add(now, AGAIN_USEC));
+    struct fanout *fanout = arg;
+    fanout->ranges_hash = for_each_range(fanout, NULL);
+    if (fanout->ranges_hash == 0 && now < fanout->deadline) {
+        net_timer_set(fanout->stores.client[0]->loop->conf.net, &fanout->start_timer,
+                      usec_add(now, RETRY_USEC));
         return;
     }
-    x->left = 1;
-    if (x->ranges != 0)
-        (void)each_range(x, round_order);
-    round_part(x, x->ranges != 0 ? OUTCOME_OK : OUTCOME_E_NO_RANGE);
+    fanout->pending_count = 1;
+    if (fanout->ranges_hash != 0)
+        (void)for_each_range(fanout, fanout_send);
+    fanout_count_result(fanout, fanout->ranges_hash != 0 ? OUTCOME_OK : OUTCOME_E_NO_RANGE);
 }
 
-/* Sends the order to all ranges. OUTCOME_E_VERSION: ranges were split or merged meanwhile. */
-static void round_run(const struct kv_copy_stores *s, enum kv_copy_op op, uint64_t id,
-                      usec_t deadline, kv_copy_done *done, void *arg)
+/* Sends a command to all ranges. OUTCOME_E_VERSION: ranges were split or merged meanwhile. */
+static void fanout_start(const struct kv_copy_stores *s, enum kv_copy_op op, uint64_t id,
+                         usec_t deadline, kv_copy_done *done, void *arg)
 {
-    struct round *x = mem_new(sizeof *x);
+    struct fanout *fanout = mem_new(sizeof *fanout);
     must(s->count > 0 && s->count <= KV_COPY_STORE_MAX);
-    *x = (struct round){
-        .stores = *s, .order = {op, id, STR("")}, .deadline = deadline, .done = done, .arg = arg};
-    net_timer_init(&x->start, round_start, x);
-    net_timer_set(s->client[0]->loop->conf.net, &x->start, kv_client_now(s->client[0]));
+    *fanout = (struct fanout){
+        .stores = *s, .command = {op, id, STR("")}, .deadline = deadline, .done = done, .arg = arg};
+    net_timer_init(&fanout->start_timer, fanout_send_all, fanout);
+    net_timer_set(s->client[0]->loop->conf.net, &fanout->start_timer, kv_client_now(s->client[0]));
 }
 
 /* --- cuts */
@@ -237,7 +248,7 @@ struct cut {
     uint64_t id;
     usec_t deadline;
     enum outcome outcome;
-    struct net_timer again;
+    struct net_timer retry_timer;
     kv_cut_done *done;
     void *arg;
 };
@@ -247,54 +258,58 @@ static usec_t now_of(const struct kv_copy_stores *s)
     return kv_client_now(s->client[0]);
 }
 
-static void cut_resumed(void *arg, enum outcome outcome)
+/* Ends an attempt: schedules the next one after a failure, or reports the result. */
+static void on_second_markers_written(void *arg, enum outcome outcome)
 {
-    struct cut *x = arg;
-    usec_t next = usec_add(now_of(&x->stores), ATTEMPT_USEC);
-    x->outcome = x->outcome == OUTCOME_OK ? outcome : x->outcome;
-    if (x->outcome != OUTCOME_OK && x->outcome != OUTCOME_E_INVALID && next < x->deadline) {
-        net_timer_set(x->stores.client[0]->loop->conf.net, &x->again, next);
+    struct cut *cut = arg;
+    usec_t next = usec_add(now_of(&cut->stores), ATTEMPT_USEC);
+    cut->outcome = cut->outcome == OUTCOME_OK ? outcome : cut->outcome;
+    if (cut->outcome != OUTCOME_OK && cut->outcome != OUTCOME_E_INVALID && next < cut->deadline) {
+        net_timer_set(cut->stores.client[0]->loop->conf.net, &cut->retry_timer, next);
         return;
     }
-    x->done(x->arg, x->outcome, x->id);
-    mem_free(x);
+    cut->done(cut->arg, cut->outcome, cut->id);
+    mem_free(cut);
 }
 
-/* All ranges go on, also after a failure. */
-static void cut_written(void *arg, enum outcome outcome)
+/* Sends the second markers. They end the pause of each range, so they follow even after a
+ * failure. */
+static void on_first_markers_written(void *arg, enum outcome outcome)
 {
-    struct cut *x = arg;
-    x->outcome = outcome;
-    round_run(&x->stores, KV_COPY_RESUME, x->id, usec_add(now_of(&x->stores), MARKER_USEC),
-              cut_resumed, x);
+    struct cut *cut = arg;
+    cut->outcome = outcome;
+    fanout_start(&cut->stores, KV_COPY_RESUME, cut->id, usec_add(now_of(&cut->stores), MARKER_USEC),
+                 on_second_markers_written, cut);
 }
 
-static void cut_try(void *arg, usec_t now)
+/* Sends the first markers. The lowest bits of the id count the attempts, and wrap around. */
+static void cut_start_attempt(void *arg, usec_t now)
 {
-    struct cut *x = arg;
-    x->id = x->id % (ATTEMPT_MAX + 1) == ATTEMPT_MAX ? x->id - ATTEMPT_MAX : x->id + 1;
-    round_run(&x->stores, KV_COPY_CUT, x->id, usec_add(now, MARKER_USEC), cut_written, x);
+    struct cut *cut = arg;
+    cut->id = cut->id % (ATTEMPT_MAX + 1) == ATTEMPT_MAX ? cut->id - ATTEMPT_MAX : cut->id + 1;
+    fanout_start(&cut->stores, KV_COPY_CUT, cut->id, usec_add(now, MARKER_USEC),
+                 on_first_markers_written, cut);
 }
 
 void kv_client_cut_take(const struct kv_copy_stores *s, usec_t deadline, kv_cut_done *done,
                         void *arg)
 {
-    struct cut *x = mem_new(sizeof *x);
+    struct cut *cut = mem_new(sizeof *cut);
     const struct kv_client_loop *l = s->client[0]->loop;
-    *x = (struct cut){.stores = *s, .deadline = deadline, .done = done, .arg = arg};
-    x->id = rng_u64(l->conf.rng) & ~(uint64_t)ATTEMPT_MAX;
-    net_timer_init(&x->again, cut_try, x);
-    net_timer_set(l->conf.net, &x->again, now_of(s));
+    *cut = (struct cut){.stores = *s, .deadline = deadline, .done = done, .arg = arg};
+    cut->id = rng_u64(l->conf.rng) & ~(uint64_t)ATTEMPT_MAX;
+    net_timer_init(&cut->retry_timer, cut_start_attempt, cut);
+    net_timer_set(l->conf.net, &cut->retry_timer, now_of(s));
 }
 
 void kv_client_cut_keep(const struct kv_copy_stores *s, uint64_t id, kv_copy_done *done, void *arg)
 {
-    round_run(s, KV_COPY_KEEP, id, usec_add(now_of(s), ORDER_USEC), done, arg);
+    fanout_start(s, KV_COPY_KEEP, id, usec_add(now_of(s), COMMAND_USEC), done, arg);
 }
 
 void kv_client_cut_drop(const struct kv_copy_stores *s, uint64_t id, kv_copy_done *done, void *arg)
 {
-    round_run(s, KV_COPY_DROP, id, usec_add(now_of(s), ORDER_USEC), done, arg);
+    fanout_start(s, KV_COPY_DROP, id, usec_add(now_of(s), COMMAND_USEC), done, arg);
 }
 
 /* --- restores */
@@ -302,45 +317,48 @@ void kv_client_cut_drop(const struct kv_copy_stores *s, uint64_t id, kv_copy_don
 void kv_client_restore_begin(const struct kv_copy_stores *s, uint64_t id, usec_t deadline,
                              kv_copy_done *done, void *arg)
 {
-    round_run(s, KV_COPY_BEGIN, id, deadline, done, arg);
+    fanout_start(s, KV_COPY_BEGIN, id, deadline, done, arg);
 }
 
 void kv_client_restore_end(const struct kv_copy_stores *s, uint64_t id, usec_t deadline,
                            kv_copy_done *done, void *arg)
 {
-    round_run(s, KV_COPY_END, id, deadline, done, arg);
+    fanout_start(s, KV_COPY_END, id, deadline, done, arg);
 }
 
+/* Returns a random even number that is not 0; odd serials belong to merges. */
 uint64_t kv_client_restore_id(struct kv_client *c)
 {
     return (rng_u64(c->loop->conf.rng) | 2) & ~(uint64_t)1; /* range_serial_is_restore */
 }
 
-struct put {
-    size_t left;
+struct put { /* rows of a restore on their way to one or more ranges */
+    size_t pending_count;
     enum outcome outcome;
     kv_copy_done *done;
     void *arg;
 };
 
-static void put_part(struct put *x, enum outcome outcome)
+/* Records the result of one range, and calls `done` after the last one. */
+static void put_count_result(struct put *put, enum outcome outcome)
 {
     if (outcome != OUTCOME_OK)
-        x->outcome = outcome;
-    if (--x->left > 0)
+        put->outcome = outcome;
+    if (--put->pending_count > 0)
         return;
-    x->done(x->arg, x->outcome);
-    mem_free(x);
+    put->done(put->arg, put->outcome);
+    mem_free(put);
 }
 
-static void put_answered(void *arg, const struct kv_reply *reply)
+static void on_put_reply(void *arg, const struct kv_reply *reply)
 {
-    put_part(arg, reply->outcome);
+    put_count_result(arg, reply->outcome);
 }
 
-/* Sends the rows of one range, which *rest begins with. False: no range owns the first key. */
+/* Sends the leading rows of *rest that belong to one range, and removes them. Returns false if no
+ * range owns the first key. */
 static bool put_range(struct kv_client *c, uint64_t id, struct str *rest, usec_t deadline,
-                      struct put *x)
+                      struct put *put)
 {
     struct str key, value, after = *rest;
     const char *from = rest->p;
@@ -353,25 +371,25 @@ static bool put_range(struct kv_client *c, uint64_t id, struct str *rest, usec_t
     }
     if (rest->p == from)
         return false;
-    struct kv_copy_order o = {KV_COPY_ROWS, id, str_view(from, (size_t)(rest->p - from))};
-    x->left++;
-    order_run(c, r->id, &o, deadline, put_answered, x);
+    struct kv_copy_command cmd = {KV_COPY_ROWS, id, str_view(from, (size_t)(rest->p - from))};
+    put->pending_count++;
+    range_call_start(c, r->id, &cmd, deadline, on_put_reply, put);
     return true;
 }
 
 bool kv_client_restore_put(struct kv_client *c, uint64_t id, struct str rows, usec_t deadline,
                            kv_copy_done *done, void *arg)
 {
-    struct put *x = mem_new(sizeof *x);
-    *x = (struct put){.left = 1, .done = done, .arg = arg};
-    while (rows.n > 0 && put_range(c, id, &rows, deadline, x))
+    struct put *put = mem_new(sizeof *put);
+    *put = (struct put){.pending_count = 1, .done = done, .arg = arg};
+    while (rows.n > 0 && put_range(c, id, &rows, deadline, put))
         continue;
-    if (x->left == 1) {
-        mem_free(x);
+    if (put->pending_count == 1) {
+        mem_free(put);
         return false;
     }
     if (rows.n > 0)
-        x->outcome = OUTCOME_E_NO_RANGE;
-    x->left--; /* the answers come later */
+        put->outcome = OUTCOME_E_NO_RANGE;
+    put->pending_count--; /* the answers come later */
     return true;
 }

@@ -21,8 +21,8 @@ struct kv_copy_stores {
     size_t count;
 };
 
-/* OUTCOME_E_CONFLICT: another backup, a restore or another command is running. OUTCOME_E_INVALID: the leader
- * of a range runs a version that does not know these calls. */
+/* OUTCOME_E_CONFLICT: another backup, a restore or another command is running. OUTCOME_E_INVALID:
+ * the leader of a range runs a version that does not know these calls. */
 typedef void kv_copy_done(void *arg, enum outcome outcome);
 typedef void kv_cut_done(void *arg, enum outcome outcome, uint64_t id);
 
@@ -35,8 +35,8 @@ void kv_client_cut_keep(const struct kv_copy_stores *s, uint64_t id, kv_copy_don
 void kv_client_cut_drop(const struct kv_copy_stores *s, uint64_t id, kv_copy_done *done, void *arg);
 
 /* Reads rows of one range of the cut after the key `after` (empty: from its start). The reply has
- * rows for kv_client_row_next, and none at the end of the range. Also works when the leadership has moved.
- * OUTCOME_E_CONFLICT: the view does not exist any more. */
+ * rows for kv_client_row_next, and none at the end of the range. Also works when the leadership has
+ * moved. OUTCOME_E_CONFLICT: the view does not exist any more. */
 struct kv_cut_read {
     uint64_t id;
     struct kv_range_id range;
@@ -56,8 +56,8 @@ uint64_t kv_client_restore_id(struct kv_client *c);
 /* Deletes all rows of these stores. From now on they accept only rows of this restore. */
 void kv_client_restore_begin(const struct kv_copy_stores *s, uint64_t id, usec_t deadline,
                              kv_copy_done *done, void *arg);
-/* Adds complete rows in the format of kv_client_row_put; the ranges get their parts. The rows are copied.
- * Returns false, without a callback, if no range is known for the first row. */
+/* Adds complete rows in the format of kv_client_row_put; the ranges get their parts. The rows are
+ * copied. Returns false, without a callback, if no range is known for the first row. */
 must_use bool kv_client_restore_put(struct kv_client *c, uint64_t id, struct str rows,
                                     usec_t deadline, kv_copy_done *done, void *arg);
 /* Loads the state machines from the new rows. Then the stores accept changes again. */

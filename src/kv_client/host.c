@@ -17,7 +17,7 @@ struct kv_client_host *kv_client_host_new(const struct kv_client_host_conf *conf
         l->conf = loop[i];
         list_init(&l->open);
         list_init(&l->done_batches);
-        list_init(&l->done_asks);
+        list_init(&l->done_requests);
     }
     return h;
 }
@@ -37,7 +37,7 @@ struct kv_client *kv_client_new(struct kv_client_host *h, uint64_t store, bool i
     return s->client;
 }
 
-struct kv_client *kv_client_on(struct kv_client *any, unsigned loop)
+struct kv_client *kv_client_for_loop(struct kv_client *any, unsigned loop)
 {
     must(loop < any->store->host->loop_count);
     return &any->store->client[loop];
@@ -61,13 +61,13 @@ void kv_client_host_send(struct kv_client_host *h, unsigned loop)
         kv_client_flush(container_of(x, struct kv_client, open_link));
 }
 
-void kv_client_host_answer(struct kv_client_host *h, unsigned loop)
+void kv_client_host_deliver(struct kv_client_host *h, unsigned loop)
 {
     struct kv_client_loop *l = &h->loop[loop];
     for (struct list *x; (x = list_pop_front(&l->done_batches));)
         kv_client_batch_deliver(container_of(x, struct kv_client_batch, sent.link));
-    for (struct list *x; (x = list_pop_front(&l->done_asks));)
-        kv_client_ask_deliver(container_of(x, struct kv_ask, link));
+    for (struct list *x; (x = list_pop_front(&l->done_requests));)
+        kv_client_request_deliver(container_of(x, struct kv_request, link));
 }
 
 bool kv_client_host_has_answers(const struct kv_client_host *h, unsigned loop)
@@ -82,18 +82,20 @@ void kv_client_host_stop(struct kv_client_host *h)
     atomic_store(&h->is_stopping, true);
 }
 
+/* At shutdown: ends all pending calls. This repeats, because a callback may make new calls in any
+ * store. */
 void kv_client_host_end_calls(struct kv_client_host *h)
 {
-    bool had_some;
+    bool had_calls;
     do {
-        had_some = false;
+        had_calls = false;
         list_each(&h->stores, x)
         {
             struct kv_client_store *s = container_of(x, struct kv_client_store, link);
             for (unsigned i = 0; i < h->loop_count; i++)
-                had_some = kv_client_end_calls(&s->client[i]) || had_some;
+                had_calls = kv_client_end_calls(&s->client[i]) || had_calls;
         }
-    } while (had_some);
+    } while (had_calls);
 }
 
 void kv_client_host_free(struct kv_client_host *h)

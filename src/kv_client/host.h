@@ -19,9 +19,9 @@ struct kv_client_limits {
 struct kv_client_host_conf {
     struct uuid node;
     struct kv_client_limits limits;
-    /* Give a request to the local replicas, on their loop. */
-    void (*take)(void *arg, unsigned loop, struct kv_batch *b);
-    void (*ask)(void *arg, unsigned loop, struct kv_ask *a);
+    /* These pass a batch or a request to the local replica, on its loop. */
+    void (*serve_batch)(void *arg, unsigned loop, struct kv_batch *b);
+    void (*serve_request)(void *arg, unsigned loop, struct kv_request *a);
     void *arg;
 };
 
@@ -29,7 +29,7 @@ struct kv_client_host_conf {
 struct kv_client_loop_conf {
     struct net_loop *net;
     struct cluster_link *link;  /* NULL: no other nodes */
-    struct net_defer *turn_end; /* calls kv_client_host_send, then kv_client_host_answer */
+    struct net_defer *turn_end; /* calls kv_client_host_send, then kv_client_host_deliver */
     struct rng *rng;
 };
 
@@ -41,16 +41,16 @@ struct kv_client_host *kv_client_host_new(const struct kv_client_host_conf *conf
  * its ranges are on one loop. owner: found again with kv_client_owner. */
 struct kv_client *kv_client_new(struct kv_client_host *h, uint64_t store, bool is_one_loop,
                                 void *owner);
-struct kv_client *kv_client_on(struct kv_client *any, unsigned loop);
+struct kv_client *kv_client_for_loop(struct kv_client *any, unsigned loop);
 unsigned kv_client_loop(const struct kv_client *c);
 void *kv_client_owner(const struct kv_client *c);
 
-/* At the end of a loop turn: sends the new calls, and calls back what has been answered. */
+/* At the end of a loop turn: sends the new calls, and runs the callbacks of answered calls. */
 void kv_client_host_send(struct kv_client_host *h, unsigned loop);
-void kv_client_host_answer(struct kv_client_host *h, unsigned loop);
+void kv_client_host_deliver(struct kv_client_host *h, unsigned loop);
 bool kv_client_host_has_answers(const struct kv_client_host *h, unsigned loop);
 
-/* From now on, new calls wait until kv_client_host_free, which ends them. */
+/* From now on, new calls wait until kv_client_host_end_calls, which ends them. */
 void kv_client_host_stop(struct kv_client_host *h);
 void kv_client_host_end_calls(struct kv_client_host *h);
 void kv_client_host_free(struct kv_client_host *h);

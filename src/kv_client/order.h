@@ -1,4 +1,4 @@
-/* Orders of backups and restores to the leader of a range.
+/* Commands that backups and restores send to the leader of a range.
  * SPDX-License-Identifier: Apache-2.0
  *
  * They are the `key` of KV_CMD_CUT and KV_CMD_RESTORE. kv/cut.c and kv/restore.c carry them out. */
@@ -9,18 +9,18 @@
 enum kv_copy_op {
     KV_COPY_CUT = 1, /* write the first marker, then pause */
     KV_COPY_RESUME,  /* write the second marker: nothing may be between the two */
-    KV_COPY_KEEP,
-    KV_COPY_DROP,
-    KV_COPY_READ,  /* text: the last key that the caller has */
-    KV_COPY_BEGIN, /* restore */
-    KV_COPY_ROWS,  /* text: the rows */
+    KV_COPY_KEEP,    /* the view is still in use */
+    KV_COPY_DROP,    /* free the view */
+    KV_COPY_READ,    /* data: the last key that the caller has */
+    KV_COPY_BEGIN,   /* this and the following ones: a restore */
+    KV_COPY_ROWS,    /* data: the rows */
     KV_COPY_END,
 };
 
-struct kv_copy_order {
+struct kv_copy_command {
     enum kv_copy_op op;
     uint64_t id; /* of the cut, or serial of the restore */
-    struct str text;
+    struct str data;
 };
-void kv_client_order_encode(const struct kv_copy_order *o, struct buf *out);
-must_use int kv_client_order_decode(struct str s, struct kv_copy_order *out);
+void kv_client_copy_command_encode(const struct kv_copy_command *cmd, struct buf *out);
+must_use int kv_client_copy_command_decode(struct str s, struct kv_copy_command *out);

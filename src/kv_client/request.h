@@ -1,9 +1,9 @@
-/* Requests as the replica of a range gets them: batches of commands, and questions.
+/* What the replica of a range receives: batches of proposals, and requests (queries and commands).
  * SPDX-License-Identifier: Apache-2.0
  *
- * A request comes from a client of this node or from another node. The replica keeps it, fills in
- * the answer and calls kv_batch_done or kv_ask_done once, on any loop. The request then belongs to
- * its sender again. */
+ * Both come from a client of this node or from another node. The replica keeps one until it has
+ * filled in the answer, and then calls kv_batch_done or kv_request_done once, on any loop. This
+ * returns it to its sender. */
 #pragma once
 
 #include "base/list.h"
@@ -29,18 +29,18 @@ struct kv_batch {
 };
 
 /* A query, or a command of an operator or balancer. */
-struct kv_ask {
+struct kv_request {
     struct list link; /* free for the replica */
     uint64_t tag;     /* of the range */
     bool is_command;
     struct kv_wire_command command; /* if is_command */
     enum kv_read read;              /* this field and the following two: queries */
-    struct buf key, request;
+    struct buf key, query;
     struct kv_wire_answer answer;
     struct buf reply;
-    struct buf end; /* end of the range that answered */
+    struct buf range_end; /* end of the range that answered */
     bool is_last;   /* it is the last range */
-    void (*done)(struct kv_ask *a, struct net_loop *here);
+    void (*done)(struct kv_request *a, struct net_loop *here);
 };
 
 static inline void kv_batch_done(struct net_loop *here, struct kv_batch *b, enum outcome status)
@@ -50,9 +50,10 @@ static inline void kv_batch_done(struct net_loop *here, struct kv_batch *b, enum
     b->done(b, here);
 }
 
-static inline void kv_ask_done(struct net_loop *here, struct kv_ask *a, enum outcome status)
+static inline void kv_request_done(struct net_loop *here, struct kv_request *req,
+                                   enum outcome status)
 {
-    a->answer.status = status;
-    list_del(&a->link);
-    a->done(a, here);
+    req->answer.status = status;
+    list_del(&req->link);
+    req->done(req, here);
 }

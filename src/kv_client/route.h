@@ -1,7 +1,7 @@
 /* One loop's view of the ranges of a store: bounds, leaders and local replicas.
  * SPDX-License-Identifier: Apache-2.0
  *
- * Clients send their calls by these routes. Replicas and gossip report the facts. */
+ * Clients send their calls by these routes. Local replicas and gossip update them. */
 #pragma once
 
 #include "base/hash.h"
@@ -42,12 +42,12 @@ const struct kv_route *kv_client_route_of(const struct kv_client *c, struct str 
 /* All known ranges, in no order; NULL after the last one. */
 const struct kv_route *kv_client_route_at(const struct kv_client *c, size_t i);
 
-/* True if the ranges cover the whole key space and is_good is true for each of them. */
-bool kv_client_is_whole(const struct kv_client *c,
-                        bool (*is_good)(const void *arg, const struct kv_route *r),
-                        const void *arg);
+/* True if the ranges cover the whole key space and predicate is true for each of them. */
+bool kv_client_covers_all_keys(const struct kv_client *c,
+                               bool (*predicate)(const void *arg, const struct kv_route *r),
+                               const void *arg);
 
-/* --- facts */
+/* --- updates */
 
 struct kv_route_update {
     struct range_id id;
@@ -59,15 +59,16 @@ struct kv_route_update {
     bool is_gone; /* the local replica ended */
     void *machine;
 };
-void kv_client_learn(struct kv_client *c, const struct kv_route_update *n);
+void kv_client_update_route(struct kv_client *c, const struct kv_route_update *update);
 
-/* Tells the clients of all loops, this one first. If fn is not NULL, it is called on this loop after
- * all loops have processed the update, so that no loop uses n->machine any more. */
-void kv_client_learn_all(struct kv_client *c, const struct kv_route_update *n,
-                         void (*fn)(void *machine, void *arg), void *arg);
+/* Tells the clients of all loops, this one first. If fn is not NULL, it is called on this loop
+ * after all loops have processed the update, so that no loop uses update->machine any more. */
+void kv_client_update_route_on_all_loops(struct kv_client *c, const struct kv_route_update *update,
+                                         void (*fn)(void *machine, void *arg), void *arg);
 
-/* The machine of the local replica is no longer complete. kv_client_learn_all follows. */
-void kv_client_unready(struct kv_client *c, uint64_t tag);
+/* The machine of the local replica is no longer complete. kv_client_update_route_on_all_loops
+ * follows. */
+void kv_client_route_set_unready(struct kv_client *c, uint64_t tag);
 void kv_client_node_down(struct kv_client *c, const struct uuid *node);
 /* No node describes the range any more. */
-void kv_client_forget(struct kv_client *c, struct range_id id);
+void kv_client_remove_route(struct kv_client *c, struct range_id id);

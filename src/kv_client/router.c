@@ -4,8 +4,8 @@
  * 1. There is one route per range. It has the bounds of the highest known boundary version and the
  * leader of the highest term with a known leader. A later term without a leader is ignored, because
  * its only source may be a node that is gone. Only the local replica can remove a leader this way.
- * 2. The chain contains routes without overlap. If routes overlap, the oldest epoch wins, then the
- * highest boundary version.
+ * 2. routes.chain contains routes without overlap. If routes overlap, the oldest epoch wins, then
+ * the highest boundary version.
  * 3. A wrong route does no harm: the range checks the version in each call, and Raft confirms its
  * leader. */
 #include "kv_client/client_priv.h"
@@ -28,8 +28,8 @@ struct kv_client_route *kv_client_route_of_tag(const struct kv_client *c, uint64
     return NULL;
 }
 
-/* The number of routes in the chain that start at or before key. */
-static size_t chain_upper(const struct kv_client *c, struct str key)
+/* The number of routes in routes.chain that start at or before key. */
+static size_t upper_bound(const struct kv_client *c, struct str key)
 {
     size_t lo = 0, hi = c->routes.chain_count;
     while (lo < hi) {
@@ -44,7 +44,7 @@ static size_t chain_upper(const struct kv_client *c, struct str key)
 
 struct kv_client_route *kv_client_route_find(const struct kv_client *c, struct str key)
 {
-    size_t at = chain_upper(c, key);
+    size_t at = upper_bound(c, key);
     if (at == 0 || !range_bounds_has(&c->routes.chain[at - 1]->known.bounds, key))
         return NULL;
     return c->routes.chain[at - 1];
@@ -61,20 +61,22 @@ const struct kv_route *kv_client_route_at(const struct kv_client *c, size_t i)
     return i < c->routes.count ? &c->routes.all[i]->known : NULL;
 }
 
+/* Returns the middle one of the range starts in (from, to], or an empty string if there is none. */
 struct str kv_client_border(const struct kv_client *c, struct str from, struct str to)
 {
-    size_t lo = chain_upper(c, from), hi = chain_upper(c, to);
+    size_t lo = upper_bound(c, from), hi = upper_bound(c, to);
     return lo < hi ? c->routes.chain[(lo + hi) / 2]->known.bounds.start : STR("");
 }
 
-bool kv_client_is_whole(const struct kv_client *c,
-                        bool (*is_good)(const void *arg, const struct kv_route *r), const void *arg)
+bool kv_client_covers_all_keys(const struct kv_client *c,
+                               bool (*predicate)(const void *arg, const struct kv_route *r),
+                               const void *arg)
 {
     struct str next = STR("");
     bool is_open = false;
     for (size_t i = 0; i < c->routes.chain_count; i++) {
         const struct kv_route *r = &c->routes.chain[i]->known;
-        if (!str_eq(r->bounds.start, next) || !is_good(arg, r))
+        if (!str_eq(r->bounds.start, next) || !predicate(arg, r))
             return false;
         next = r->bounds.end;
         is_open = r->bounds.is_open;
@@ -82,7 +84,8 @@ bool kv_client_is_whole(const struct kv_client *c,
     return is_open;
 }
 
-static int by_strength(const void *a, const void *b)
+/* The oldest epoch comes first, then the highest boundary version. */
+static int compare_precedence(const void *a, const void *b)
 {
     const struct kv_client_route *x = *(struct kv_client_route *const *)a,
                                  *y = *(struct kv_client_route *const *)b;
@@ -93,16 +96,16 @@ static int by_strength(const void *a, const void *b)
     return range_id_cmp(x->known.id, y->known.id);
 }
 
-/* Builds the chain again. Stronger routes come first, and routes that overlap them are left out. */
-static void rebuild(struct kv_client *c)
+/* Rebuilds routes.chain. A route is left out if it overlaps one with higher precedence. */
+static void rebuild_chain(struct kv_client *c)
 {
-    qsort(c->routes.all, c->routes.count, sizeof *c->routes.all, by_strength);
+    qsort(c->routes.all, c->routes.count, sizeof *c->routes.all, compare_precedence);
     c->routes.chain = mem_grow(c->routes.chain, &c->routes.chain_cap, c->routes.count + 1,
                                sizeof *c->routes.chain);
     c->routes.chain_count = 0;
     for (size_t i = 0; i < c->routes.count; i++) {
         struct kv_client_route *r = c->routes.all[i];
-        size_t at = chain_upper(c, r->known.bounds.start);
+        size_t at = upper_bound(c, r->known.bounds.start);
         if (at > 0 &&
             range_bounds_overlap(&c->routes.chain[at - 1]->known.bounds, &r->known.bounds))
             continue;
@@ -119,12 +122,12 @@ static void rebuild(struct kv_client *c)
 
 /* True if this batch was meant for another range and has an older call for a key that r owns
  * now. */
-static bool has_older(const struct kv_client_batch *b, const struct kv_client_route *r)
+static bool has_older_call(const struct kv_client_batch *b, const struct kv_client_route *r)
 {
     if (b->sent.tag == r->known.tag || b->order > r->moved_order)
         return false;
     for (uint32_t i = 0; i < b->sent.count; i++) {
-        struct kv_client_offer p = kv_client_batch_call(b, i);
+        struct kv_client_proposal p = kv_client_batch_proposal_at(b, i);
         struct str last = p.last.n > 0 ? p.last : p.key;
         if (p.cb && str_cmp(r->known.bounds.start, last) <= 0 &&
             (r->known.bounds.is_open || str_cmp(p.key, r->known.bounds.end) < 0))
@@ -133,18 +136,20 @@ static bool has_older(const struct kv_client_batch *b, const struct kv_client_ro
     return false;
 }
 
-bool kv_client_route_overtakes(const struct kv_client *c, struct kv_client_route *r)
+/* True while an older call for a key of r is pending at the key's former range. When none is left,
+ * clears r->moved_order, so that later checks are fast. */
+bool kv_client_route_would_overtake(const struct kv_client *c, struct kv_client_route *r)
 {
     if (likely(r->moved_order == 0))
         return false;
     list_each(&c->in_flight, x)
     {
-        if (has_older(container_of(x, struct kv_client_batch, in_flight_link), r))
+        if (has_older_call(container_of(x, struct kv_client_batch, in_flight_link), r))
             return true;
     }
     list_each(&c->waiting, x)
     {
-        if (has_older(container_of(x, struct kv_client_batch, sent.link), r))
+        if (has_older_call(container_of(x, struct kv_client_batch, sent.link), r))
             return true;
     }
     r->moved_order = 0;
@@ -157,7 +162,7 @@ static void set_leader(struct kv_client *c, struct kv_client_route *r, const str
     r->known.leader = *leader;
     r->known.term = term;
     kv_client_resend_to_leader(c, r);
-    kv_client_asks_resend_to_leader(c, r);
+    kv_client_requests_resend_to_leader(c, r);
 }
 
 static bool is_led_here(const struct kv_client *c, const struct kv_client_route *r)
@@ -169,84 +174,91 @@ static bool is_led_here(const struct kv_client *c, const struct kv_client_route 
  * created the new range. The real leader may become known only with the next heartbeat. */
 static struct uuid guess_leader(const struct kv_client *c, const struct kv_client_route *r)
 {
-    size_t at = chain_upper(c, r->known.bounds.start);
-    bool is_chained = at > 1 && c->routes.chain[at - 1] == r;
-    return is_chained ? c->routes.chain[at - 2]->known.leader : (struct uuid){{0}};
+    size_t at = upper_bound(c, r->known.bounds.start);
+    bool has_left_neighbour = at > 1 && c->routes.chain[at - 1] == r;
+    return has_left_neighbour ? c->routes.chain[at - 2]->known.leader : (struct uuid){{0}};
 }
 
-static struct kv_client_route *route_new(struct kv_client *c, const struct kv_route_update *n)
+static struct kv_client_route *route_new(struct kv_client *c, const struct kv_route_update *update)
 {
     struct kv_client_route *r = mem_new(sizeof *r);
-    uint64_t tag = kv_route_tag(c->store->hash, n->id);
+    uint64_t tag = kv_route_tag(c->store->hash, update->id);
     list_init(&r->link);
-    r->known.id = n->id;
+    r->known.id = update->id;
     r->known.tag = tag;
     r->shard = kv_route_shard(c->store->hash, c->store->is_one_loop, tag);
-    kv_client_sequence(c, r);
-    r->known.bounds = range_bounds_dup(&n->bounds);
-    r->known.local_bounds = range_bounds_dup(&n->bounds);
+    kv_client_start_sequence(c, r);
+    r->known.bounds = range_bounds_dup(&update->bounds);
+    r->known.local_bounds = range_bounds_dup(&update->bounds);
     c->routes.all =
         mem_grow(c->routes.all, &c->routes.cap, c->routes.count + 1, sizeof *c->routes.all);
     c->routes.all[c->routes.count++] = r;
     return r;
 }
 
-/* Takes over newer bounds. Returns true if there are any. */
-static bool learn_bounds(struct kv_route *r, const struct kv_route_update *n)
+/* Copies the state of the local replica, and a newer version. Returns true if the bounds are
+ * newer. */
+static bool update_bounds(struct kv_route *r, const struct kv_route_update *update)
 {
-    if (n->is_local) {
-        r->is_local = !n->is_gone;
-        r->is_ready = n->is_ready && !n->is_gone;
-        r->machine = r->is_ready ? n->machine : NULL;
-        r->local_boundary = n->version.boundary;
+    if (update->is_local) {
+        r->is_local = !update->is_gone;
+        r->is_ready = update->is_ready && !update->is_gone;
+        r->machine = r->is_ready ? update->machine : NULL;
+        r->local_boundary = update->version.boundary;
         range_bounds_free(&r->local_bounds);
-        r->local_bounds = range_bounds_dup(&n->bounds);
+        r->local_bounds = range_bounds_dup(&update->bounds);
     }
-    if (n->version.boundary > r->version.boundary) {
+    if (update->version.boundary > r->version.boundary) {
         range_bounds_free(&r->bounds);
-        r->bounds = range_bounds_dup(&n->bounds);
-        r->version = n->version;
+        r->bounds = range_bounds_dup(&update->bounds);
+        r->version = update->version;
         return true;
     }
-    if (n->version.boundary == r->version.boundary && n->version.config > r->version.config)
-        r->version = n->version;
+    if (update->version.boundary == r->version.boundary &&
+        update->version.config > r->version.config)
+        r->version = update->version;
     return false;
 }
 
-static void learn_leader(struct kv_client *c, struct kv_client_route *r,
-                         const struct kv_route_update *n)
+/* Accepts the leader of a later term, or of the same term if none is known. Only the local replica
+ * can report that there is no leader. */
+static void update_leader(struct kv_client *c, struct kv_client_route *r,
+                          const struct kv_route_update *update)
 {
-    struct kv_route *k = &r->known;
-    bool is_later = n->term > k->term;
-    if (uuid_is_zero(&n->leader)) {
-        if (n->is_local && (is_later || (n->term == k->term && is_led_here(c, r))))
-            k->leader = n->leader; /* the local replica stepped down or is in an election */
+    struct kv_route *info = &r->known;
+    bool is_later = update->term > info->term;
+    if (uuid_is_zero(&update->leader)) {
+        if (update->is_local && (is_later || (update->term == info->term && is_led_here(c, r))))
+            info->leader = update->leader; /* the local replica stepped down or is in an election */
         return;
     }
-    if (n->is_gone || !(is_later || (n->term == k->term && uuid_is_zero(&k->leader))))
+    if (update->is_gone ||
+        !(is_later || (update->term == info->term && uuid_is_zero(&info->leader))))
         return;
-    r->avoid_until = 0;
-    set_leader(c, r, &n->leader, n->term);
+    r->back_off_until = 0;
+    set_leader(c, r, &update->leader, update->term);
 }
 
-void kv_client_learn(struct kv_client *c, const struct kv_route_update *n)
+void kv_client_update_route(struct kv_client *c, const struct kv_route_update *update)
 {
-    struct kv_client_route *r = kv_client_route_of_id(c, n->id);
+    struct kv_client_route *r = kv_client_route_of_id(c, update->id);
     bool is_new = !r;
-    if (is_new && n->is_gone)
+    if (is_new && update->is_gone)
         return;
     if (is_new)
-        r = route_new(c, n);
-    if (learn_bounds(&r->known, n) || is_new)
-        rebuild(c);
-    learn_leader(c, r, n);
+        r = route_new(c, update);
+    if (update_bounds(&r->known, update) || is_new)
+        rebuild_chain(c);
+    update_leader(c, r, update);
     if (is_new && uuid_is_zero(&r->known.leader))
         r->known.leader = guess_leader(c, r);
     kv_client_routes_changed(c);
 }
 
-void kv_client_route_hint(struct kv_client *c, uint64_t tag, const struct uuid *from,
-                          const struct kv_wire_answer *answer)
+/* The node `from` answered that it does not lead the range. Uses the leader that it names, unless
+ * its term is old. */
+void kv_client_route_redirect(struct kv_client *c, uint64_t tag, const struct uuid *from,
+                              const struct kv_wire_answer *answer)
 {
     struct kv_client_route *r = kv_client_route_of_tag(c, tag);
     const struct uuid *leader = &answer->leader;
@@ -259,23 +271,24 @@ void kv_client_route_hint(struct kv_client *c, uint64_t tag, const struct uuid *
         return;
     }
     if (!uuid_eq(&r->known.leader, leader))
-        r->avoid_until = 0;
+        r->back_off_until = 0;
     set_leader(c, r, leader, term);
 }
 
-void kv_client_route_avoid(struct kv_client *c, uint64_t tag, const struct uuid *leader)
+/* The leader is unreachable: sends no calls to it for a while. */
+void kv_client_route_back_off(struct kv_client *c, uint64_t tag, const struct uuid *leader)
 {
     struct kv_client_route *r = kv_client_route_of_tag(c, tag);
     if (r && uuid_eq(&r->known.leader, leader))
-        r->avoid_until = kv_client_now(c) + AVOID_USEC;
+        r->back_off_until = kv_client_now(c) + AVOID_USEC;
 }
 
 struct uuid kv_client_route_leader(const struct kv_client *c, const struct kv_client_route *r)
 {
-    return kv_client_now(c) < r->avoid_until ? (struct uuid){{0}} : r->known.leader;
+    return kv_client_now(c) < r->back_off_until ? (struct uuid){{0}} : r->known.leader;
 }
 
-void kv_client_unready(struct kv_client *c, uint64_t tag)
+void kv_client_route_set_unready(struct kv_client *c, uint64_t tag)
 {
     struct kv_client_route *r = kv_client_route_of_tag(c, tag);
     if (r)
@@ -291,22 +304,23 @@ void kv_client_node_down(struct kv_client *c, const struct uuid *node)
 
 static void route_free(struct kv_client_route *r)
 {
-    must(!r->open);
+    must(!r->open_batch);
     range_bounds_free(&r->known.bounds);
     range_bounds_free(&r->known.local_bounds);
     mem_free(r);
 }
 
-void kv_client_forget(struct kv_client *c, struct range_id id)
+/* Removes the route, unless the range has a local replica or an open batch. */
+void kv_client_remove_route(struct kv_client *c, struct range_id id)
 {
     for (size_t i = 0; i < c->routes.count; i++) {
         struct kv_client_route *r = c->routes.all[i];
         if (!range_id_eq(r->known.id, id))
             continue;
-        if (r->known.is_local || r->open)
+        if (r->known.is_local || r->open_batch)
             return;
         c->routes.all[i] = c->routes.all[--c->routes.count];
-        rebuild(c);
+        rebuild_chain(c);
         route_free(r);
         return;
     }
@@ -324,60 +338,60 @@ void kv_client_routes_free(struct kv_client *c)
 /* --- updates for all loops */
 
 /* One message visits all loops in turn. This needs one allocation, and updates stay in order. */
-struct tell {
+struct route_broadcast {
     struct net_message message;
     struct kv_client_store *store;
     struct kv_route_update update;
-    unsigned home, next; /* loop indexes */
+    unsigned origin, next; /* loop indexes */
     void (*fn)(void *machine, void *arg);
     void *arg;
 };
 
-static void tell_on(struct net_loop *here, struct net_message *message);
+static void on_broadcast(struct net_loop *here, struct net_message *message);
 
-/* Sends the update to the next loop. After the last one, returns to the home loop if there is a
+/* Sends the update to the next loop. After the last one, returns to the first loop if there is a
  * function to call. */
-static void tell_forward(struct tell *t, struct net_loop *here)
+static void broadcast_forward(struct route_broadcast *broadcast, struct net_loop *here)
 {
-    struct kv_client_host *h = t->store->host;
-    if (t->next == t->home)
-        t->next++;
-    if (t->next < h->loop_count) {
-        net_loop_post(here, h->loop[t->next].conf.net, &t->message, tell_on);
+    struct kv_client_host *h = broadcast->store->host;
+    if (broadcast->next == broadcast->origin)
+        broadcast->next++;
+    if (broadcast->next < h->loop_count) {
+        net_loop_post(here, h->loop[broadcast->next].conf.net, &broadcast->message, on_broadcast);
         return;
     }
-    if (t->fn && t->next == h->loop_count) {
-        net_loop_post(here, h->loop[t->home].conf.net, &t->message, tell_on);
+    if (broadcast->fn && broadcast->next == h->loop_count) {
+        net_loop_post(here, h->loop[broadcast->origin].conf.net, &broadcast->message, on_broadcast);
         return;
     }
-    if (t->fn)
-        t->fn(t->update.machine, t->arg);
-    range_bounds_free(&t->update.bounds);
-    mem_free(t);
+    if (broadcast->fn)
+        broadcast->fn(broadcast->update.machine, broadcast->arg);
+    range_bounds_free(&broadcast->update.bounds);
+    mem_free(broadcast);
 }
 
-static void tell_on(struct net_loop *here, struct net_message *message)
+static void on_broadcast(struct net_loop *here, struct net_message *message)
 {
-    struct tell *t = container_of(message, struct tell, message);
-    if (t->next < t->store->host->loop_count)
-        kv_client_learn(&t->store->client[t->next], &t->update);
-    t->next++;
-    tell_forward(t, here);
+    struct route_broadcast *broadcast = container_of(message, struct route_broadcast, message);
+    if (broadcast->next < broadcast->store->host->loop_count)
+        kv_client_update_route(&broadcast->store->client[broadcast->next], &broadcast->update);
+    broadcast->next++;
+    broadcast_forward(broadcast, here);
 }
 
-void kv_client_learn_all(struct kv_client *c, const struct kv_route_update *n,
-                         void (*fn)(void *machine, void *arg), void *arg)
+void kv_client_update_route_on_all_loops(struct kv_client *c, const struct kv_route_update *update,
+                                         void (*fn)(void *machine, void *arg), void *arg)
 {
-    if (n->version.boundary != 0)
-        kv_client_learn(c, n);
+    if (update->version.boundary != 0)
+        kv_client_update_route(c, update);
     if (c->store->host->loop_count == 1 && !fn)
         return;
-    struct tell *t = mem_new(sizeof *t);
-    t->store = c->store;
-    t->update = *n;
-    t->update.bounds = range_bounds_dup(&n->bounds);
-    t->home = c->loop->index;
-    t->fn = fn;
-    t->arg = arg;
-    tell_forward(t, c->loop->conf.net);
+    struct route_broadcast *broadcast = mem_new(sizeof *broadcast);
+    broadcast->store = c->store;
+    broadcast->update = *update;
+    broadcast->update.bounds = range_bounds_dup(&update->bounds);
+    broadcast->origin = c->loop->index;
+    broadcast->fn = fn;
+    broadcast->arg = arg;
+    broadcast_forward(broadcast, c->loop->conf.net);
 }

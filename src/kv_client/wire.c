@@ -24,7 +24,7 @@ static const struct codec_layout propose_layout[] = {
     CODEC_LAYOUT(struct kv_wire_propose, 3, boundary),
     CODEC_LAYOUT(struct kv_wire_propose, 5, sequence.sender),
     CODEC_LAYOUT(struct kv_wire_propose, 6, sequence.id),
-    CODEC_LAYOUT(struct kv_wire_propose, 7, sequence.place),
+    CODEC_LAYOUT(struct kv_wire_propose, 7, sequence.number),
     /* The last field, so that a truncated record is refused, and so that the sender need not copy
      * it. */
     CODEC_LAYOUT(struct kv_wire_propose, PROPOSE_DATA, data),
@@ -93,22 +93,22 @@ void kv_client_wire_command_encode(const struct kv_wire_command *c, struct buf *
         codec_record_bytes(out, TAG_NODE, str_view(c->node[i].b, sizeof c->node[i].b));
 }
 
-static int decode_command(struct str s, struct kv_wire_command *o)
+static int decode_command(struct str s, struct kv_wire_command *cmd)
 {
     struct codec_cursor c;
     struct codec_field f;
-    *o = (struct kv_wire_command){.key = STR("")};
+    *cmd = (struct kv_wire_command){.key = STR("")};
     if (!codec_record_is(s, KIND_COMMAND, &c) ||
-        !codec_layout_get(c, command_layout, countof(command_layout), o))
+        !codec_layout_get(c, command_layout, countof(command_layout), cmd))
         return KV_WIRE_E_BAD;
     while (codec_record_next(&c, &f)) {
         if (f.tag != TAG_NODE)
             continue;
-        if (o->node_count == RANGE_MEMBER_MAX || f.bytes.n != sizeof o->node[0].b)
+        if (cmd->node_count == RANGE_MEMBER_MAX || f.bytes.n != sizeof cmd->node[0].b)
             return KV_WIRE_E_BAD;
-        memcpy(o->node[o->node_count++].b, f.bytes.p, f.bytes.n);
+        memcpy(cmd->node[cmd->node_count++].b, f.bytes.p, f.bytes.n);
     }
-    return o->voter_count > o->node_count ? KV_WIRE_E_BAD : 0;
+    return cmd->voter_count > cmd->node_count ? KV_WIRE_E_BAD : 0;
 }
 
 int kv_client_wire_request_decode(struct str s, struct kv_wire_request *out)
@@ -142,7 +142,7 @@ void kv_client_wire_reply_encode(const struct kv_wire_reply *r, struct buf *out)
     codec_layout_encode(out, KIND_REPLY, reply_layout, countof(reply_layout), r);
 }
 
-bool kv_client_wire_reply_is_of(const struct kv_wire_reply *r, struct str key)
+bool kv_client_wire_reply_covers_key(const struct kv_wire_reply *r, struct str key)
 {
     return r->is_last || str_cmp(r->end, key) > 0;
 }

@@ -31,7 +31,8 @@ enum kv_wire_request_kind {
 /* Position of a batch in its sender's order: see sequence.c. */
 struct kv_sequence {
     uint64_t sender; /* 0: the batch has no order */
-    uint64_t id, place;
+    uint64_t id;     /* of the sequence; the sender starts a new one after a failure */
+    uint64_t number; /* of the batch in this sequence, from 0 */
 };
 
 struct kv_wire_propose {
@@ -86,4 +87,4 @@ must_use int kv_client_wire_reply_decode(struct str s, struct kv_wire_reply *out
 /* True if the range that answered a QUERY can contain this key. A caller that reads range after
  * range continues at the end key. Without this check, a wrong end key could cause an endless
  * loop. */
-bool kv_client_wire_reply_is_of(const struct kv_wire_reply *r, struct str key);
+bool kv_client_wire_reply_covers_key(const struct kv_wire_reply *r, struct str key);

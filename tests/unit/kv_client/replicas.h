@@ -25,7 +25,7 @@ static inline void replicas_turn_end(void *arg)
 {
     struct replicas *r = arg;
     kv_client_host_send(r->host, 0);
-    kv_client_host_answer(r->host, 0);
+    kv_client_host_deliver(r->host, 0);
 }
 
 static inline void replicas_take(void *arg, unsigned loop, struct kv_batch *b)
@@ -42,8 +42,10 @@ static inline void replicas_init(struct replicas *r)
     ck_assert_int_eq(net_loop_new(&(struct net_loop_conf){.seed = 1}, &r->net), 0);
     net_defer_init(&r->turn_end, replicas_turn_end, r);
     rng_init(&r->rng, 1);
-    struct kv_client_host_conf conf = {
-        .node = ann, .limits = {1 << 20, 1 << 20, 1 << 24, 1000}, .take = replicas_take, .arg = r};
+    struct kv_client_host_conf conf = {.node = ann,
+                                       .limits = {1 << 20, 1 << 20, 1 << 24, 1000},
+                                       .serve_batch = replicas_take,
+                                       .arg = r};
     struct kv_client_loop_conf loop = {.net = r->net, .turn_end = &r->turn_end, .rng = &r->rng};
     r->host = kv_client_host_new(&conf, &loop, 1);
     r->client = kv_client_new(r->host, STORE, false, NULL);
@@ -68,18 +70,18 @@ static inline const struct kv_route *replicas_tell(struct replicas *r, const str
                                 .leader = *leader,
                                 .term = term,
                                 .is_local = is_local};
-    kv_client_learn(r->client, &n);
+    kv_client_update_route(r->client, &n);
     return &kv_client_route_of_id(r->client, n.id)->known;
 }
 
 /* Whether the leader may execute the batch: it is the next one of its sequence. */
 static inline bool replicas_is_next(struct replicas *r, const struct kv_sequence *s)
 {
-    if (s->place == 0 && s->id > r->next.id)
+    if (s->number == 0 && s->id > r->next.id)
         r->next = *s;
-    if (s->id != r->next.id || s->place != r->next.place)
+    if (s->id != r->next.id || s->number != r->next.number)
         return false;
-    r->next.place++;
+    r->next.number++;
     return true;
 }
 

@@ -3,7 +3,7 @@
 
 static void hint(struct replicas *s, const struct kv_route *r, const struct uuid *from)
 {
-    kv_client_route_hint(s->client, r->tag, from, &(struct kv_wire_answer){.term = 5});
+    kv_client_route_redirect(s->client, r->tag, from, &(struct kv_wire_answer){.term = 5});
 }
 
 /* A node reported a later term that it started alone, and then failed for good. The known leader
