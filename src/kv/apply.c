@@ -16,12 +16,12 @@
 
 /* --- entries */
 
-/* Returns the entry that this replica proposed for this place in the log, or NULL. Fails earlier
+/* Returns the entry that this replica proposed with this index and term, or NULL. Fails earlier
  * entries of this replica, because another leader has replaced them. */
-static struct kv_entry *find_own(struct kv_replica *r, uint64_t index, uint64_t term)
+static struct kv_entry *match_proposal(struct kv_replica *r, uint64_t index, uint64_t term)
 {
-    while (!list_empty(&r->proposals.logged)) {
-        struct kv_entry *e = container_of(r->proposals.logged.next, struct kv_entry, link);
+    while (!list_empty(&r->proposals.appended)) {
+        struct kv_entry *e = container_of(r->proposals.appended.next, struct kv_entry, link);
         if (e->index > index)
             return NULL;
         if (e->index == index && e->term == term)
@@ -31,10 +31,12 @@ static struct kv_entry *find_own(struct kv_replica *r, uint64_t index, uint64_t 
     return NULL;
 }
 
-void kv_apply_lost(struct kv_replica *r, uint64_t up_to, enum outcome status)
+/* Fails the entries that this replica proposed, up to an index, when it will never apply them
+ * itself. */
+void kv_apply_fail_proposals(struct kv_replica *r, uint64_t up_to, enum outcome status)
 {
-    while (!list_empty(&r->proposals.logged)) {
-        struct kv_entry *e = container_of(r->proposals.logged.next, struct kv_entry, link);
+    while (!list_empty(&r->proposals.appended)) {
+        struct kv_entry *e = container_of(r->proposals.appended.next, struct kv_entry, link);
         if (e->index > up_to)
             return;
         kv_entry_fail(r, e, status);
@@ -50,12 +52,13 @@ static void refuse_rows(struct kv_replica *r, const struct range_apply *in, stru
              "ignored the command. Please report this bug",
              in->sub, (unsigned long long)in->index, r->home->store->name);
     range_out_reset(out);
-    r->loading.is_tainted = true;
+    r->loading.needs_reload = true;
 }
 
+/* Adds the rows that a command changed to the engine batch of this turn. */
 static void put_rows(struct kv_replica *r, const struct range_out *out)
 {
-    struct engine_batch *rows = out->row_count ? kv_home_rows(r->home) : NULL;
+    struct engine_batch *rows = out->row_count ? kv_home_batch(r->home) : NULL;
     for (size_t i = 0; i < out->row_count; i++) {
         struct range_write w = range_out_row(out, i);
         r->size.written_bytes += w.key.n + (w.is_del ? 0 : w.value.n);
@@ -69,7 +72,8 @@ static void put_rows(struct kv_replica *r, const struct range_out *out)
     }
 }
 
-static void give_effects(struct kv_replica *r, const struct range_out *out)
+/* Passes the effects of a command (requests such as a delivery) to the code that owns the store. */
+static void emit_effects(struct kv_replica *r, const struct range_out *out)
 {
     const struct kv_host *h = &r->home->store->conf.host;
     if (!h->effect || out->effect_count == 0)
@@ -98,13 +102,13 @@ static struct kv_batch *batch_at(struct kv_entry *e, struct list **at, uint32_t 
 /* Applies the commands of an entry to the machine. If this replica proposed it, also collects the
  * replies. */
 static void apply_commands(struct kv_replica *r, const struct raft_entry *entry,
-                           struct range_command *c, struct kv_entry *own)
+                           struct range_command *c, struct kv_entry *proposal)
 {
     const struct range_machine_ops *ops = r->home->store->conf.ops;
     struct range_out *out = &r->loop->step.machine_out;
     struct range_apply in = {
         .index = entry->index, .hlc = c->hlc, .has_host = r->is_leader_announced};
-    struct list *at = own ? own->batches.next : NULL;
+    struct list *at = proposal ? proposal->batches.next : NULL;
 
     while (range_command_next(c, &in.command)) {
         range_out_reset(out);
@@ -112,67 +116,72 @@ static void apply_commands(struct kv_replica *r, const struct raft_entry *entry,
         if (!range_has_rows(&r->range, out))
             refuse_rows(r, &in, out);
         put_rows(r, out);
-        struct kv_batch *b = batch_at(own, &at, in.sub);
+        struct kv_batch *b = batch_at(proposal, &at, in.sub);
         if (b)
             buf_put_sized(&b->reply, buf_str(&out->reply));
         if (in.has_host)
-            give_effects(r, out);
+            emit_effects(r, out);
         in.sub++;
     }
     r->rate.count += in.sub;
     kv_counter_add(&r->loop->count.apply_count, in.sub);
 }
 
-/* Answers the callers of an entry, or leaves this to the read leases (lease.c). */
-static void answer_own(struct kv_replica *r, struct kv_entry *own, enum outcome status)
+/* Answers the callers of an entry that this replica proposed (NULL: it did not). With read leases,
+ * a success waits until all readers have applied the entry. */
+static void answer_proposal(struct kv_replica *r, struct kv_entry *proposal, enum outcome status)
 {
-    if (!own)
+    if (!proposal)
         return;
     if (status != OUTCOME_OK) {
-        kv_entry_fail(r, own, status);
+        kv_entry_fail(r, proposal, status);
         return;
     }
-    r->proposals.flight_count--;
-    if (kv_lease_takes(r, own))
+    r->proposals.in_flight_count--;
+    if (kv_lease_defer_answer(r, proposal))
         return;
-    for (struct list *x; (x = list_pop_front(&own->batches));)
+    for (struct list *x; (x = list_pop_front(&proposal->batches));)
         kv_batch_done(r->loop->net, container_of(x, struct kv_batch, link), OUTCOME_OK);
-    kv_entry_free(r, own);
+    kv_entry_free(r, proposal);
 }
 
-static void apply_data(struct kv_replica *r, const struct raft_entry *entry, struct kv_entry *own)
+/* Applies a write, or a step of a split, merge or restore: first to the range's description, then
+ * to the machine and the rows. */
+static void apply_data(struct kv_replica *r, const struct raft_entry *entry,
+                       struct kv_entry *proposal)
 {
     struct range_command c;
     struct range right;
     if (range_command_decode(entry->payload, &c) != 0) {
-        answer_own(r, own, OUTCOME_E_INVALID);
+        answer_proposal(r, proposal, OUTCOME_E_INVALID);
         return;
     }
     if (c.kind == RANGE_CMD_SPLIT)
-        kv_home_rows_flush(r->home); /* the split copies some of these rows */
+        kv_home_flush(r->home); /* the split copies some of these rows */
     int verdict = range_apply(&r->range, &c, &right);
     (void)kv_replica_now(r); /* records when the command was applied */
     if (verdict != RANGE_OK) {
-        answer_own(r, own, verdict == RANGE_E_VERSION ? OUTCOME_E_VERSION : OUTCOME_E_CONFLICT);
+        answer_proposal(r, proposal,
+                        verdict == RANGE_E_VERSION ? OUTCOME_E_VERSION : OUTCOME_E_CONFLICT);
         return;
     }
     if (c.kind == RANGE_CMD_MERGE_COMMIT)
         kv_merge_apply(r);
     if (c.kind == RANGE_CMD_SPLIT) {
-        r->applied.is_meta_dirty = r->is_routed_dirty = true;
-        kv_split_begin(r, &right);
+        r->applied.is_meta_dirty = r->is_route_dirty = true;
+        kv_split_apply(r, &right);
         range_deinit(&right);
     } else if (c.kind == RANGE_CMD_WRITE) {
-        apply_commands(r, entry, &c, own);
+        apply_commands(r, entry, &c, proposal);
         kv_cut_apply(r, entry->index, &c);
     } else if (c.kind >= RANGE_CMD_RESTORE_BEGIN)
         kv_restore_apply(r, &c);
     else {
-        r->applied.is_meta_dirty = r->is_routed_dirty = true;
+        r->applied.is_meta_dirty = r->is_route_dirty = true;
         if (r->range.frozen != 0)
-            kv_safe_time_end(r);
+            kv_safe_time_reset(r);
     }
-    answer_own(r, own, OUTCOME_OK);
+    answer_proposal(r, proposal, OUTCOME_OK);
 }
 
 /* Logs a change of members on every node, so that operators can follow it. Replayed entries are old
@@ -199,50 +208,56 @@ static void apply_config(struct kv_replica *r, const struct raft_entry *entry)
     r->applied.config = c;
     log_members(r);
     range_config_changed(&r->range);
-    r->applied.is_meta_dirty = r->is_routed_dirty = true;
+    r->applied.is_meta_dirty = r->is_route_dirty = true;
 }
 
+/* Applies the next committed entry. The new applied index is written in the same batch as its
+ * rows. */
 static void apply_entry(struct kv_replica *r, const struct raft_entry *entry)
 {
-    struct kv_entry *own = find_own(r, entry->index, entry->term);
+    struct kv_entry *proposal = match_proposal(r, entry->index, entry->term);
     must(entry->index == r->applied.index + 1);
     if (entry->type == RAFT_ENTRY_DATA)
-        apply_data(r, entry, own);
+        apply_data(r, entry, proposal);
     else if (entry->type == RAFT_ENTRY_CONFIG)
         apply_config(r, entry);
     r->applied.index = entry->index;
     r->applied.term = entry->term;
     list_del(&r->applied.link);
     list_push_back(&r->home->rows.dirty, &r->applied.link);
-    if (engine_batch_bytes(kv_home_rows(r->home)) > ROWS_BYTES)
-        kv_home_rows_flush(r->home);
-    r->applied.is_pending = true;
-    if (r->loading.is_tainted && !r->loading.is_paused)
+    if (engine_batch_bytes(kv_home_batch(r->home)) > ROWS_BYTES)
+        kv_home_flush(r->home);
+    r->applied.is_unreported = true;
+    if (r->loading.needs_reload && !r->loading.is_paused)
         kv_load_begin(r, NULL);
-    r->loading.is_tainted = false;
+    r->loading.needs_reload = false;
 }
 
-/* Stores an entry until the machine is loaded. */
-static void keep_entry(struct kv_replica *r, const struct raft_entry *entry)
+/* Copies an entry, to apply it when the load or merge that pauses the replica has ended. */
+static void defer_entry(struct kv_replica *r, const struct raft_entry *entry)
 {
     if (entry->index <= r->applied.index)
         return; /* the snapshot that is being loaded contains it */
-    r->loading.kept = mem_grow(r->loading.kept, &r->loading.kept_cap, r->loading.kept_count + 1,
-                               sizeof *r->loading.kept);
-    r->loading.kept[r->loading.kept_count] = *entry;
-    r->loading.kept[r->loading.kept_count++].payload = str_dup(entry->payload);
+    r->loading.deferred = mem_grow(r->loading.deferred, &r->loading.deferred_cap,
+                                   r->loading.deferred_count + 1, sizeof *r->loading.deferred);
+    r->loading.deferred[r->loading.deferred_count] = *entry;
+    r->loading.deferred[r->loading.deferred_count++].payload = str_dup(entry->payload);
 }
 
+/* Applies the entries that a raft step has committed, or defers them while the replica is
+ * paused. */
 void kv_apply(struct kv_replica *r, const struct raft_out *out)
 {
     for (size_t i = 0; i < out->apply_count; i++)
-        if (r->loading.is_paused || kv_merge_awaits(r, &out->apply[i]))
-            keep_entry(r, &out->apply[i]);
+        if (r->loading.is_paused || kv_merge_pause_for_handoff(r, &out->apply[i]))
+            defer_entry(r, &out->apply[i]);
         else
             apply_entry(r, &out->apply[i]);
     kv_apply_end(r);
 }
 
+/* After a series of entries: tells the host that the effects are complete, reports a replica that
+ * has caught up as ready, and lets the machine propose its own commands. */
 void kv_apply_end(struct kv_replica *r)
 {
     const struct kv_host *h = &r->home->store->conf.host;
@@ -253,33 +268,34 @@ void kv_apply_end(struct kv_replica *r)
     }
     r->applied.has_effects = false;
     if (r->loading.is_loaded && !r->is_ready)
-        kv_replica_ready(r, true);
-    if (r->applied.is_pending)
+        kv_replica_set_ready(r, true);
+    if (r->applied.is_unreported)
         kv_propose_tick_soon(r);
 }
 
+/* Applies the deferred entries, until one of them pauses the replica again. */
 void kv_apply_resume(struct kv_replica *r)
 {
     size_t done = 0;
-    while (done < r->loading.kept_count && !r->loading.is_paused &&
-           !kv_merge_awaits(r, &r->loading.kept[done])) {
-        if (r->loading.kept[done].index >
+    while (done < r->loading.deferred_count && !r->loading.is_paused &&
+           !kv_merge_pause_for_handoff(r, &r->loading.deferred[done])) {
+        if (r->loading.deferred[done].index >
             r->applied.index) /* a snapshot may have replaced it in the meantime */
-            apply_entry(r, &r->loading.kept[done]);
-        mem_free((void *)(uintptr_t)r->loading.kept[done].payload.p);
+            apply_entry(r, &r->loading.deferred[done]);
+        mem_free((void *)(uintptr_t)r->loading.deferred[done].payload.p);
         done++;
     }
-    r->loading.kept_count -= done;
+    r->loading.deferred_count -= done;
     if (done > 0)
-        memmove(r->loading.kept, r->loading.kept + done,
-                r->loading.kept_count * sizeof *r->loading.kept);
+        memmove(r->loading.deferred, r->loading.deferred + done,
+                r->loading.deferred_count * sizeof *r->loading.deferred);
     kv_apply_end(r);
 }
 
-void kv_apply_drop(struct kv_replica *r)
+void kv_apply_drop_deferred(struct kv_replica *r)
 {
-    for (size_t i = 0; i < r->loading.kept_count; i++)
-        mem_free((void *)(uintptr_t)r->loading.kept[i].payload.p);
-    r->loading.kept = mem_free(r->loading.kept);
-    r->loading.kept_count = r->loading.kept_cap = 0;
+    for (size_t i = 0; i < r->loading.deferred_count; i++)
+        mem_free((void *)(uintptr_t)r->loading.deferred[i].payload.p);
+    r->loading.deferred = mem_free(r->loading.deferred);
+    r->loading.deferred_count = r->loading.deferred_cap = 0;
 }

@@ -16,11 +16,13 @@
 #define BALANCE_IDLE_USEC (10 * USEC_SEC) /* between checks of sleeping ranges */
 #define BALANCE_RETRY_USEC (5 * USEC_SEC)
 
+/* The nodes and the ranges of one store, as input for the balancers. */
 struct view {
     struct balance_node *node;
     size_t node_count, node_cap;
     struct range_descriptor *range;
-    size_t range_count, range_cap, mine_count;
+    size_t range_count, range_cap;
+    size_t led_count; /* the first ranges: this loop leads them, and they can take a command */
     struct map index; /* range id -> position in `range` plus one */
 };
 
@@ -59,7 +61,7 @@ struct range_key {
     struct range_id id;
 };
 
-static bool is_range(const void *item, const void *key)
+static bool has_range_id(const void *item, const void *key)
 {
     const struct range_key *k = key;
     return range_id_eq(k->v->range[(uintptr_t)item - 1].id, k->id);
@@ -69,10 +71,10 @@ static bool is_range(const void *item, const void *key)
 static void add_range(struct view *v, const struct range_descriptor *d)
 {
     uint64_t hash = hash_u64(d->id.epoch + hash_u64(d->id.id));
-    const void *had = map_find(&v->index, hash, is_range, &(struct range_key){v, d->id});
-    if (had) {
-        if (d->term > v->range[(uintptr_t)had - 1].term)
-            v->range[(uintptr_t)had - 1] = *d;
+    const void *existing = map_find(&v->index, hash, has_range_id, &(struct range_key){v, d->id});
+    if (existing) {
+        if (d->term > v->range[(uintptr_t)existing - 1].term)
+            v->range[(uintptr_t)existing - 1] = *d;
         return;
     }
     v->range = mem_grow(v->range, &v->range_cap, v->range_count + 1, sizeof *v->range);
@@ -80,16 +82,16 @@ static void add_range(struct view *v, const struct range_descriptor *d)
     map_put(&v->index, hash, (void *)(uintptr_t)v->range_count);
 }
 
-/* Adds replicas of this loop: with is_free those that lead and can take a command, otherwise the
- * rest. */
-static void add_local(struct kv_loop *l, struct kv_store *s, struct view *v, bool is_free)
+/* Adds replicas of this loop: either the leaders without a running command, or all others. */
+static void add_local(struct kv_loop *l, struct kv_store *s, struct view *v, bool can_take_command)
 {
     list_each(&l->replicas, x)
     {
         struct kv_replica *r = container_of(x, struct kv_replica, link);
         struct range_descriptor d;
         bool is_leader = r->is_leader_announced && kv_replica_is_leader(r);
-        if (r->home->store != s || r->life.is_closed || is_free != (is_leader && !r->command.ask))
+        if (r->home->store != s || r->life.is_closed ||
+            can_take_command != (is_leader && !r->command.ask))
             continue;
         kv_range_directory_describe(r, &d);
         if (!is_leader)
@@ -99,9 +101,9 @@ static void add_local(struct kv_loop *l, struct kv_store *s, struct view *v, boo
     }
 }
 
-/* Adds ranges from the descriptors of their leaders. but_own: skips ranges with a replica on this
- * loop. */
-static void add_gossiped(struct kv_loop *l, struct kv_store *s, struct view *v, bool but_own)
+/* Adds ranges from the descriptors of their leaders. skip_local: skips ranges with a replica on
+ * this loop. */
+static void add_gossiped(struct kv_loop *l, struct kv_store *s, struct view *v, bool skip_local)
 {
     char prefix[KV_STORE_NAME_MAX + 2];
     const struct cluster_row *row;
@@ -112,24 +114,25 @@ static void add_gossiped(struct kv_loop *l, struct kv_store *s, struct view *v, 
         struct range_descriptor d;
         if (range_descriptor_decode(row->value, &d) != 0 || d.role != RANGE_ROLE_LEADER)
             continue;
-        if (but_own && uuid_eq(&row->owner, &l->kv->conf.node) &&
+        if (skip_local && uuid_eq(&row->owner, &l->kv->conf.node) &&
             kv_replica_find(l, kv_tag(s, d.id)))
             continue;
         add_range(v, &d);
     }
 }
 
-static void take_ranges(struct kv_loop *l, struct kv_store *s, struct view *v)
+/* Adds all known ranges of a store, starting with those for which this loop can run a command. */
+static void add_ranges(struct kv_loop *l, struct kv_store *s, struct view *v)
 {
     add_local(l, s, v, true);
-    v->mine_count = v->range_count;
+    v->led_count = v->range_count;
     if (v->range_count == 0)
         return; /* no range here that could take a command */
     add_gossiped(l, s, v, true);
     add_local(l, s, v, false);
 }
 
-static struct balance_node *node_of(struct view *v, const struct uuid *u)
+static struct balance_node *find_node(struct view *v, const struct uuid *u)
 {
     for (size_t i = 0; i < v->node_count; i++)
         if (uuid_eq(&v->node[i].node, u))
@@ -142,34 +145,36 @@ static struct balance_node *node_of(struct view *v, const struct uuid *u)
 static void add_earlier_stores(struct kv_loop *l, const struct kv_store *s, struct view *out)
 {
     for (unsigned i = 0; i < l->kv->store_count; i++) {
-        struct kv_store *o = l->kv->store[i];
+        struct kv_store *other = l->kv->store[i];
         struct view v = {0};
-        if (strcmp(o->name, s->name) >= 0)
+        if (strcmp(other->name, s->name) >= 0)
             continue;
-        add_gossiped(l, o, &v, false);
+        add_gossiped(l, other, &v, false);
         for (size_t k = 0; k < v.range_count; k++) {
             const struct range_descriptor *d = &v.range[k];
-            struct balance_node *n = node_of(out, &d->leader);
+            struct balance_node *n = find_node(out, &d->leader);
             if (n)
                 n->leads_before++;
             for (unsigned m = 0; m < d->member_count; m++)
-                if (d->member[m].is_voter && (n = node_of(out, &d->member[m].node)))
+                if (d->member[m].is_voter && (n = find_node(out, &d->member[m].node)))
                     n->votes_before++;
         }
         view_free(&v);
     }
 }
 
-static void on_done(void *arg, const struct kv_reply *reply)
+/* Logs the outcome. After the last command, schedules the next check: soon if one succeeded,
+ * otherwise after a random delay. */
+static void command_done(void *arg, const struct kv_reply *reply)
 {
-    struct kv_balancer_command *a = arg;
-    struct kv_loop *l = a->loop;
+    struct kv_balancer_command *command = arg;
+    struct kv_loop *l = command->loop;
     l->balance.running--;
     if (l->kv->is_stopping)
         return; /* the timer was deleted */
-    a->entry.at_ms = net_loop_time(l->net) / USEC_MSEC;
-    a->entry.outcome = reply->outcome;
-    kv_balancer_log_put(&l->balance.log, &a->entry);
+    command->entry.at_ms = net_loop_time(l->net) / USEC_MSEC;
+    command->entry.outcome = reply->outcome;
+    kv_balancer_log_put(&l->balance.log, &command->entry);
     l->balance.succeeded += reply->outcome == OUTCOME_OK;
     if (l->balance.running > 0)
         return;
@@ -179,8 +184,9 @@ static void on_done(void *arg, const struct kv_reply *reply)
     net_timer_set(l->net, &l->balance.timer, kv_loop_now(l) + pause);
 }
 
-static void run(struct kv_loop *l, struct kv_store *s, const struct balance_step *step,
-                struct kv_balancer_command *a)
+/* Turns a decision of a balancer into a command, and sends it to the range. */
+static void start_command(struct kv_loop *l, struct kv_store *s, const struct balance_step *step,
+                          struct kv_balancer_command *command)
 {
     static const enum kv_command_kind kind[] = {
         [BALANCE_DO_CONFIG] = KV_CMD_CONFIG,
@@ -200,13 +206,13 @@ static void run(struct kv_loop *l, struct kv_store *s, const struct balance_step
     };
     const struct kv_replica *r = kv_replica_find(l, kv_tag(s, step->id));
     if (step->is_beside_hotspot && r)
-        cmd.key = buf_str(&r->size.hotspot); /* kv_run makes a copy */
+        cmd.key = buf_str(&r->size.hotspot); /* kv_client_run makes a copy */
     memcpy(cmd.node, step->node, sizeof cmd.node);
     range_id_format(step->id, id);
     log_line(l->kv->conf.log, LOG_LEVEL_INFO, "kv.balance", "%s %s: %s (%u members, %u voters): %s",
              s->name, id, balance_name(step->kind), step->node_count, step->voter_count, step->why);
-    a->loop = l;
-    a->entry = (struct kv_balancer_entry){
+    command->loop = l;
+    command->entry = (struct kv_balancer_entry){
         .store = s->name,
         .balancer = balance_name(step->kind),
         .why = step->why,
@@ -216,8 +222,8 @@ static void run(struct kv_loop *l, struct kv_store *s, const struct balance_step
         .voter_count = step->voter_count,
     };
     if (cmd.kind == KV_CMD_TRANSFER)
-        a->entry.node = step->node[0];
-    kv_client_run(s->home[l->index].client, &cmd, on_done, a);
+        command->entry.node = step->node[0];
+    kv_client_run(s->home[l->index].client, &cmd, command_done, command);
 }
 
 /* Shows the balancers the current state of one store, and runs the commands that they return. */
@@ -226,7 +232,7 @@ static void balance_store(struct kv_loop *l, struct kv_store *s)
     struct view v = {0};
     struct balance_step step[BALANCE_STEP_MAX];
     unsigned count = 0;
-    take_ranges(l, s, &v);
+    add_ranges(l, s, &v);
     if (v.range_count > 0) {
         add_nodes(l, &v);
         add_earlier_stores(l, s, &v);
@@ -236,20 +242,21 @@ static void balance_store(struct kv_loop *l, struct kv_store *s)
             .node_count = v.node_count,
             .range = v.range,
             .range_count = v.range_count,
-            .mine_count = v.mine_count,
-            .known_usec = kv_loop_now(l) - l->balance.known_at,
+            .mine_count = v.led_count,
+            .known_usec = kv_loop_now(l) - l->balance.joined_at,
         };
         kv_rule_of(l, s, &view.rule);
         count = balance_next(&view, step);
     }
-    s->home[l->index].balance.is_content = count == 0;
+    s->home[l->index].balance.was_balanced = count == 0;
     l->balance.running = count;
     l->balance.succeeded = 0;
     for (unsigned i = 0; i < count; i++)
-        run(l, s, &step[i], &l->balance.command[i]);
+        start_command(l, s, &step[i], &l->balance.command[i]);
     view_free(&v);
 }
 
+/* True if all replicas of this store on this loop hibernate. */
 static bool is_asleep(const struct kv_home *h)
 {
     list_each(&h->loop->replicas, x)
@@ -261,10 +268,11 @@ static bool is_asleep(const struct kv_home *h)
     return true;
 }
 
+/* Checks a store. A balanced store that sleeps is checked less often, until the cluster changes. */
 static void balance_if_due(struct kv_loop *l, struct kv_store *s, usec_t now)
 {
     struct kv_home *h = &s->home[l->index];
-    if (h->balance.is_content && h->balance.change_count == l->balance.change_count &&
+    if (h->balance.was_balanced && h->balance.change_count == l->balance.change_count &&
         now < usec_add(h->balance.at, BALANCE_IDLE_USEC) && is_asleep(h))
         return;
     h->balance.change_count = l->balance.change_count;
@@ -272,21 +280,21 @@ static void balance_if_due(struct kv_loop *l, struct kv_store *s, usec_t now)
     balance_store(l, s);
 }
 
-static void on_balance(void *arg, usec_t now)
+static void on_balance_timer(void *arg, usec_t now)
 {
     struct kv_loop *l = arg;
     net_timer_set(l->net, &l->balance.timer, now + BALANCE_USEC);
     if (l->balance.running > 0 || !cluster_is_joined(l->cluster_view))
         return;
-    if (l->balance.known_at == 0)
-        l->balance.known_at = now;
+    if (l->balance.joined_at == 0)
+        l->balance.joined_at = now;
     for (unsigned i = 0; i < l->kv->store_count && l->balance.running == 0; i++)
         balance_if_due(l, l->kv->store[i], now);
 }
 
 void kv_balance_init(struct kv_loop *l)
 {
-    net_timer_init(&l->balance.timer, on_balance, l);
+    net_timer_init(&l->balance.timer, on_balance_timer, l);
     if (l->cluster_view)
         net_timer_set(l->net, &l->balance.timer, kv_loop_now(l) + BALANCE_USEC);
 }

@@ -1,8 +1,8 @@
 /* Creates the stores that the cluster does not have yet.
  * SPDX-License-Identifier: Apache-2.0
  *
- * 1. A node creates a store only if no other node has a trace of it, and this node never had it. The
- * store's group is written to the log before anything else.
+ * 1. A node creates a store only if no other node is known to have it, and this node never had it.
+ * The store's group is written to the log before anything else.
  * 2. The bootstrap node creates all stores of a new cluster after it has joined.
  * 3. A store that came with a later version of the program is created when every live node knows
  * it, by the node that has led the first store for a while. All members that could have created it
@@ -13,7 +13,9 @@
 #define GRACE_USEC (2 * USEC_SEC)
 #define LEADING_USEC (10 * USEC_SEC) /* much longer than a descriptor takes to reach all nodes */
 
-static bool has_trace(struct kv_loop *l, struct kv_store *s)
+/* True if a route, tombstone, local replica or gossiped descriptor shows that the store was
+ * created. */
+static bool is_store_known(struct kv_loop *l, struct kv_store *s)
 {
     char prefix[KV_STORE_NAME_MAX + 2];
     size_t at = 0;
@@ -28,8 +30,9 @@ static bool has_trace(struct kv_loop *l, struct kv_store *s)
            NULL;
 }
 
-/* True for the node that bootstraps a cluster, some time after it has joined. */
-static bool await_bootstrap(struct kv_loop *l, usec_t now)
+/* True if this node bootstraps the cluster, and joined it at least GRACE_USEC ago. Records when it
+ * joined. */
+static bool poll_may_bootstrap(struct kv_loop *l, usec_t now)
 {
     const struct kv_conf *c = &l->kv->conf;
     if (!l->cluster_view)
@@ -45,7 +48,7 @@ static bool await_bootstrap(struct kv_loop *l, usec_t now)
 }
 
 /* True if every live member knows the stores of this protocol version. */
-static bool is_known(const struct kv_loop *l, uint16_t protocol)
+static bool all_nodes_support(const struct kv_loop *l, uint16_t protocol)
 {
     const struct cluster_member *m;
     for (size_t i = 0; l->cluster_view && (m = cluster_member_at(l->cluster_view, i)); i++)
@@ -64,8 +67,9 @@ static bool may_hide_store(const struct kv *kv, const struct cluster_member *m)
     return false;
 }
 
-/* True if this node has led the first store for a while, and no other node did. */
-static bool await_adding(struct kv_loop *l, usec_t now)
+/* True if this node has led the first range of the first store for LEADING_USEC, while no node that
+ * may have created a store was unreachable. Records when this began. */
+static bool poll_may_add_stores(struct kv_loop *l, usec_t now)
 {
     const struct kv_route *first =
         kv_client_route_of(l->kv->store[0]->home[l->index].client, STR(""));
@@ -77,20 +81,25 @@ static bool await_adding(struct kv_loop *l, usec_t now)
     return is_leader && now >= l->bootstrap.leads_at + LEADING_USEC;
 }
 
+/* Called periodically: creates missing stores. The bootstrap node creates those of a new cluster. A
+ * store that a later version added is created by the leader of the first store. */
 void kv_bootstrap_stores(struct kv_loop *l)
 {
     struct kv *kv = l->kv;
     usec_t now = kv_loop_now(l);
-    bool may_bootstrap = await_bootstrap(l, now);
-    bool is_new = !has_trace(l, kv->store[0]);
-    bool is_leader = !is_new && l->cluster_view && await_adding(l, now);
+    bool may_bootstrap = poll_may_bootstrap(l, now);
+    bool is_new_cluster = !is_store_known(l, kv->store[0]);
+    bool as_leader = !is_new_cluster && l->cluster_view && poll_may_add_stores(l, now);
     for (unsigned i = 0; i < kv->store_count; i++) {
         struct kv_store *s = kv->store[i];
-        unsigned home = s->conf.is_one_loop ? kv_shard_of(s, 0) : i;
-        bool may = may_bootstrap && (is_new || s->conf.protocol == 0 || !l->cluster_view);
-        if (home % kv->loop_count != l->index || s->is_created || (!may && !is_leader))
+        unsigned shard = s->conf.is_one_loop ? kv_shard_of(s, 0) : i;
+        bool as_bootstrap_node =
+            may_bootstrap && (is_new_cluster || s->conf.protocol == 0 || !l->cluster_view);
+        if (shard % kv->loop_count != l->index || s->is_created ||
+            (!as_bootstrap_node && !as_leader))
             continue;
-        if (has_trace(l, s) || (s->conf.protocol == 0 && !may) || !is_known(l, s->conf.protocol))
+        if (is_store_known(l, s) || (s->conf.protocol == 0 && !as_bootstrap_node) ||
+            !all_nodes_support(l, s->conf.protocol))
             continue;
         /* Choose an epoch that places the first range on this loop. */
         uint64_t epoch = kv_loop_hlc(l);

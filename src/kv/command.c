@@ -8,7 +8,7 @@
  * id. */
 #include "kv/replica_priv.h"
 
-static enum outcome status_of(int outcome)
+static enum outcome outcome_of_raft(int outcome)
 {
     switch (outcome) {
     case RAFT_OK:
@@ -22,7 +22,7 @@ static enum outcome status_of(int outcome)
     }
 }
 
-static const struct raft_member *member_at(const struct raft_config *c, const struct uuid *node)
+static const struct raft_member *find_member(const struct raft_config *c, const struct uuid *node)
 {
     for (size_t i = 0; i < c->count; i++)
         if (uuid_eq(&c->member[i].store, node))
@@ -31,13 +31,13 @@ static const struct raft_member *member_at(const struct raft_config *c, const st
 }
 
 /* The requested members. Existing members keep their ids, new ones get the next ids. */
-static size_t members_of(const struct kv_replica *r, const struct kv_wire_command *cmd,
-                         struct raft_member *out)
+static size_t build_members(const struct kv_replica *r, const struct kv_wire_command *cmd,
+                            struct raft_member *out)
 {
     const struct raft_config *c = raft_config_get(&r->raft);
     uint64_t next = c->id_max + 1;
     for (unsigned i = 0; i < cmd->node_count; i++) {
-        const struct raft_member *m = member_at(c, &cmd->node[i]);
+        const struct raft_member *m = find_member(c, &cmd->node[i]);
         out[i] = (struct raft_member){.id = m ? m->id : next++,
                                       .store = cmd->node[i],
                                       .role = i < cmd->voter_count ? RAFT_VOTER : RAFT_LEARNER};
@@ -45,10 +45,11 @@ static size_t members_of(const struct kv_replica *r, const struct kv_wire_comman
     return cmd->node_count;
 }
 
-static void await(struct kv_replica *r, struct kv_ask *a)
+/* Keeps the request as the running command. kv_command_finish_if_done answers it later. */
+static void set_running(struct kv_replica *r, struct kv_request *req)
 {
-    r->command.ask = a;
-    list_del(&a->link);
+    r->command.ask = req;
+    list_del(&req->link);
 }
 
 /* True if a majority of the voters is alive. Then a recovery is refused, because it would create a
@@ -65,62 +66,63 @@ static bool is_majority_live(const struct kv_replica *r)
     return live * 2 > voters;
 }
 
-static void run_config(struct kv_replica *r, struct kv_ask *a, bool is_recover)
+/* Starts a membership change. is_recover: forces it, after a majority of the voters was lost. */
+static void run_config(struct kv_replica *r, struct kv_request *req, bool is_recover)
 {
-    const struct kv_wire_command *cmd = &a->command;
+    const struct kv_wire_command *cmd = &req->command;
     struct raft_member m[RANGE_MEMBER_MAX];
     struct raft_event ev = {.kind = is_recover ? RAFT_EV_RECOVER : RAFT_EV_CONF};
     ev.conf.member = m;
-    ev.conf.count = members_of(r, cmd, m);
+    ev.conf.count = build_members(r, cmd, m);
     if (cmd->voter_count == 0 || r->range.version.boundary == 0) {
-        kv_replica_refuse(r, a, OUTCOME_E_INVALID);
+        kv_replica_answer(r, req, OUTCOME_E_INVALID);
         return;
     }
     /* A newly elected leader does not know yet which of its log entries are committed. */
     if (r->range.frozen != 0 || r->range.merge.state == RANGE_MERGE_BEGUN ||
         (is_recover ? is_majority_live(r) : !r->is_leader_announced)) {
-        kv_replica_refuse(r, a, OUTCOME_E_CONFLICT);
+        kv_replica_answer(r, req, OUTCOME_E_CONFLICT);
         return;
     }
     kv_replica_step(r, &ev);
     if (r->last.command != RAFT_OK) {
-        kv_replica_refuse(r, a, status_of(r->last.command));
+        kv_replica_answer(r, req, outcome_of_raft(r->last.command));
         return;
     }
     r->command.index = r->last.command_index;
-    await(r, a);
-    kv_command_settle(r);
+    set_running(r, req);
+    kv_command_finish_if_done(r);
 }
 
-static void run_transfer(struct kv_replica *r, struct kv_ask *a)
+static void run_transfer(struct kv_replica *r, struct kv_request *req)
 {
-    const struct kv_wire_command *cmd = &a->command;
+    const struct kv_wire_command *cmd = &req->command;
     const struct raft_member *m =
-        cmd->node_count > 0 ? member_at(raft_config_get(&r->raft), &cmd->node[0]) : NULL;
+        cmd->node_count > 0 ? find_member(raft_config_get(&r->raft), &cmd->node[0]) : NULL;
     if (!m) {
-        kv_replica_refuse(r, a, OUTCOME_E_INVALID);
+        kv_replica_answer(r, req, OUTCOME_E_INVALID);
         return;
     }
     if (m->id == r->id) {
-        kv_ask_done(r->loop->net, a, OUTCOME_OK);
+        kv_request_done(r->loop->net, req, OUTCOME_OK);
         return;
     }
     kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_TRANSFER, .peer = m->id});
     if (r->last.command != RAFT_OK) {
-        kv_replica_refuse(r, a, status_of(r->last.command));
+        kv_replica_answer(r, req, outcome_of_raft(r->last.command));
         return;
     }
-    await(r, a);
-    kv_command_settle(r);
+    set_running(r, req);
+    kv_command_finish_if_done(r);
 }
 
-/* True if a majority of voters, not counting `without`, has everything up to index. *out_can: this
- * is still possible. */
-static bool is_settled(const struct kv_replica *r, const struct uuid *without, uint64_t index,
-                       bool *out_can)
+/* True if a majority of voters, not counting `without`, has everything up to index.
+ * *out_is_possible: this is still possible. */
+static bool has_quorum_without(const struct kv_replica *r, const struct uuid *without,
+                               uint64_t index, bool *out_is_possible)
 {
     const struct raft_config *c = raft_config_get(&r->raft);
-    unsigned voters = 0, have = 0, live = 0;
+    unsigned voters = 0, up_to_date = 0, live = 0;
     for (size_t i = 0; i < c->count; i++) {
         const struct raft_member *m = &c->member[i];
         struct raft_peer p;
@@ -129,118 +131,126 @@ static bool is_settled(const struct kv_replica *r, const struct uuid *without, u
         voters++;
         if (uuid_eq(&m->store, without))
             continue;
-        have += m->id == r->id || (raft_peer_get(&r->raft, m->id, &p) && p.match >= index);
+        up_to_date += m->id == r->id || (raft_peer_get(&r->raft, m->id, &p) && p.match >= index);
         live += m->id == r->id || !r->loop->cluster_view ||
                 cluster_is_live(r->loop->cluster_view, &m->store, 0);
     }
-    *out_can = live > voters / 2;
-    return have > voters / 2;
+    *out_is_possible = live > voters / 2;
+    return up_to_date > voters / 2;
 }
 
-static void run_settle(struct kv_replica *r, struct kv_ask *a)
+/* Waits until a quorum without node[0] has everything that is committed now, so that this node can
+ * stop. */
+static void run_await_quorum(struct kv_replica *r, struct kv_request *req)
 {
-    const struct kv_wire_command *cmd = &a->command;
+    const struct kv_wire_command *cmd = &req->command;
     if (cmd->node_count == 0) {
-        kv_replica_refuse(r, a, OUTCOME_E_INVALID);
+        kv_replica_answer(r, req, OUTCOME_E_INVALID);
         return;
     }
     r->command.index = raft_status_get(&r->raft).commit;
-    await(r, a);
-    kv_command_settle(r);
+    set_running(r, req);
+    kv_command_finish_if_done(r);
 }
 
 /* Starts a split, merge or freeze. */
-static void run_bounds(struct kv_replica *r, struct kv_ask *a)
+static void run_bounds_change(struct kv_replica *r, struct kv_request *req)
 {
-    const struct kv_wire_command *cmd = &a->command;
-    bool is_begun = cmd->kind == KV_CMD_SPLIT   ? kv_split_run(r, a)
+    const struct kv_wire_command *cmd = &req->command;
+    bool is_begun = cmd->kind == KV_CMD_SPLIT   ? kv_split_run(r, req)
                     : cmd->kind == KV_CMD_MERGE ? kv_merge_run(r)
-                                                : kv_merge_freeze(r, a);
+                                                : kv_merge_freeze(r, req);
     if (!is_begun) {
-        kv_replica_refuse(r, a, OUTCOME_E_CONFLICT);
+        kv_replica_answer(r, req, OUTCOME_E_CONFLICT);
         return;
     }
-    await(r, a);
-    kv_command_settle(r);
+    set_running(r, req);
+    kv_command_finish_if_done(r);
 }
 
-void kv_command_run(struct kv_replica *r, struct kv_ask *a)
+/* Starts a command of an operator or balancer. A replica runs one at a time, and only RECOVER runs
+ * without being the leader. */
+void kv_command_run(struct kv_replica *r, struct kv_request *req)
 {
-    const struct kv_wire_command *cmd = &a->command;
+    const struct kv_wire_command *cmd = &req->command;
     if (r->life.is_closed || !r->is_ready)
-        kv_replica_refuse(r, a, OUTCOME_E_NO_RANGE);
+        kv_replica_answer(r, req, OUTCOME_E_NO_RANGE);
     else if (cmd->kind != KV_CMD_RECOVER && !kv_replica_is_leader(r))
-        kv_replica_refuse(r, a, OUTCOME_E_NO_LEADER);
+        kv_replica_answer(r, req, OUTCOME_E_NO_LEADER);
     else if (cmd->version != 0 && cmd->version != range_version_pack(r->range.version))
-        kv_replica_refuse(r, a, OUTCOME_E_VERSION);
+        kv_replica_answer(r, req, OUTCOME_E_VERSION);
     else if (cmd->kind == KV_CMD_THAW)
-        kv_merge_thaw(r, a);
+        kv_merge_thaw(r, req);
     else if (cmd->kind == KV_CMD_CUT)
-        kv_cut_run(r, a);
+        kv_cut_run(r, req);
     else if (cmd->kind == KV_CMD_RESTORE)
-        kv_restore_run(r, a);
+        kv_restore_run(r, req);
     else if (r->command.ask || r->command.entry)
-        kv_replica_refuse(r, a, OUTCOME_E_CONFLICT);
+        kv_replica_answer(r, req, OUTCOME_E_CONFLICT);
     else if (cmd->kind == KV_CMD_CONFIG || cmd->kind == KV_CMD_RECOVER)
-        run_config(r, a, cmd->kind == KV_CMD_RECOVER);
+        run_config(r, req, cmd->kind == KV_CMD_RECOVER);
     else if (cmd->kind == KV_CMD_TRANSFER)
-        run_transfer(r, a);
-    else if (cmd->kind == KV_CMD_SETTLE)
-        run_settle(r, a);
+        run_transfer(r, req);
+    else if (cmd->kind == KV_CMD_AWAIT_QUORUM)
+        run_await_quorum(r, req);
     else if (cmd->kind == KV_CMD_SPLIT || cmd->kind == KV_CMD_MERGE || cmd->kind == KV_CMD_FREEZE)
-        run_bounds(r, a);
+        run_bounds_change(r, req);
     else
-        kv_replica_refuse(r, a, OUTCOME_E_INVALID);
+        kv_replica_answer(r, req, OUTCOME_E_INVALID);
 }
 
-static bool poll_end(struct kv_replica *r, enum outcome *out)
+/* True if the running command has ended; *out is then its outcome. */
+static bool poll_command(struct kv_replica *r, enum outcome *out)
 {
     struct raft_status st = raft_status_get(&r->raft);
-    struct kv_ask *a = r->command.ask;
-    if (a->command.kind == KV_CMD_CUT || a->command.kind == KV_CMD_RESTORE)
+    struct kv_request *req = r->command.ask;
+    if (req->command.kind == KV_CMD_CUT || req->command.kind == KV_CMD_RESTORE)
         return kv_copy_poll(r, out);
-    if (a->command.kind == KV_CMD_FREEZE)
-        return kv_merge_poll_freeze(r, a, out);
-    if (a->command.kind == KV_CMD_MERGE && kv_merge_is_over(r, out))
+    if (req->command.kind == KV_CMD_FREEZE)
+        return kv_merge_poll_freeze(r, req, out);
+    if (req->command.kind == KV_CMD_MERGE && kv_merge_has_ended(r, out))
         return true;
     *out = OUTCOME_OK;
-    if (a->command.kind == KV_CMD_TRANSFER) {
+    if (req->command.kind == KV_CMD_TRANSFER) {
         *out = st.role == RAFT_LEADER ? OUTCOME_E_CONFLICT : OUTCOME_OK;
         return st.transfer == 0;
     }
-    if (a->command.kind == KV_CMD_SETTLE) {
-        bool can = true, is = is_settled(r, &a->command.node[0], r->command.index, &can);
+    if (req->command.kind == KV_CMD_AWAIT_QUORUM) {
+        bool is_possible = true, has_quorum = has_quorum_without(r, &req->command.node[0],
+                                                                 r->command.index, &is_possible);
         *out = st.role != RAFT_LEADER ? OUTCOME_E_NO_LEADER /* the caller asks the next leader */
-               : is                   ? OUTCOME_OK
+               : has_quorum           ? OUTCOME_OK
                                       : OUTCOME_E_CONFLICT;
-        return st.role != RAFT_LEADER || is || !can;
+        return st.role != RAFT_LEADER || has_quorum || !is_possible;
     }
-    if (a->command.kind == KV_CMD_SPLIT && r->range.version.boundary != r->command.index)
+    if (req->command.kind == KV_CMD_SPLIT && r->range.version.boundary != r->command.index)
         return true;
-    if (a->command.kind == KV_CMD_SPLIT && !r->command.entry && !r->command.settling &&
+    if (req->command.kind == KV_CMD_SPLIT && !r->command.entry && !r->command.pending_split &&
         st.role == RAFT_LEADER) {
         *out = OUTCOME_E_CONFLICT; /* another command changed the range first */
         return true;
     }
-    if (a->command.kind != KV_CMD_SPLIT && a->command.kind != KV_CMD_MERGE &&
+    if (req->command.kind != KV_CMD_SPLIT && req->command.kind != KV_CMD_MERGE &&
         r->applied.index >= r->command.index && !raft_config_get(&r->raft)->is_joint)
         return true;
     *out = OUTCOME_E_UNKNOWN; /* another leader may or may not finish it */
-    return st.role != RAFT_LEADER && a->command.kind != KV_CMD_RECOVER;
+    return st.role != RAFT_LEADER && req->command.kind != KV_CMD_RECOVER;
 }
 
-void kv_command_settle(struct kv_replica *r)
+/* Answers the running command if it has ended, or if the replica was closed. */
+void kv_command_finish_if_done(struct kv_replica *r)
 {
     enum outcome status = OUTCOME_E_UNKNOWN;
-    struct kv_ask *a = r->command.ask;
-    if (!a || (!r->life.is_closed && !poll_end(r, &status)))
+    struct kv_request *req = r->command.ask;
+    if (!req || (!r->life.is_closed && !poll_command(r, &status)))
         return;
     r->command.ask = NULL;
-    r->command.settling = NULL;
-    kv_replica_refuse(r, a, status);
+    r->command.pending_split = NULL;
+    kv_replica_answer(r, req, status);
 }
 
-uint64_t kv_command_serial(struct kv_replica *r)
+/* Returns an id for a merge or a new range. It is odd, because even serials belong to restores. */
+uint64_t kv_command_new_serial(struct kv_replica *r)
 {
     return hash_u64(kv_loop_hlc(r->loop) + hash_u64(r->tag + r->id)) | 1;
 }

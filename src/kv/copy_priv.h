@@ -1,6 +1,6 @@
 /* The replica side of backups and restores. SPDX-License-Identifier: Apache-2.0
  *
- * kv_client/copy.c sends the orders, and cut.c and restore.c carry them out. */
+ * kv_client/copy.c sends the commands, and cut.c and restore.c carry them out. */
 #pragma once
 
 #include "kv_client/order.h"
@@ -13,15 +13,15 @@ struct kv_replica;
 struct kv_copying {             /* of a replica */
     struct kv_cut *cut;         /* the view for a backup; NULL: none */
     struct kv_cut_pause *pause; /* leader: between the two markers of a cut */
-    uint64_t restored;          /* number of applied commands of restores */
-    /* r->command: its order, and the value of `restored` when it began */
+    uint64_t restore_count;     /* number of applied commands of restores */
+    /* Of the running r->command: its operation, and restore_count when it began. */
     enum kv_copy_op op;
-    uint64_t restored_before;
+    uint64_t restore_count_before;
 };
 
-/* Carries out an order, and answers a or keeps it as r->command. */
-void kv_cut_run(struct kv_replica *r, struct kv_ask *a);
-void kv_restore_run(struct kv_replica *r, struct kv_ask *a);
+/* Start the command in req. They answer it at once, or keep it as r->command. */
+void kv_cut_run(struct kv_replica *r, struct kv_request *req);
+void kv_restore_run(struct kv_replica *r, struct kv_request *req);
 /* True if r->command has ended, with *out as its result. */
 bool kv_copy_poll(struct kv_replica *r, enum outcome *out);
 
@@ -32,5 +32,5 @@ void kv_restore_apply(struct kv_replica *r, struct range_command *c);
 /* True if this entry must wait for the end of a pause. */
 bool kv_cut_is_paused(const struct kv_replica *r, const struct kv_entry *e);
 /* Raft has accepted the entry. */
-void kv_cut_proposed(struct kv_replica *r, const struct kv_entry *e);
+void kv_cut_on_appended(struct kv_replica *r, const struct kv_entry *e);
 void kv_cut_close(struct kv_replica *r); /* the replica ends */

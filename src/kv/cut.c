@@ -7,8 +7,8 @@
  *
  * 1. The views of all ranges belong to one moment: that at which the last range committed its first
  * marker. Everything that had been answered before is in the views. If a view contains a change, it
- * also contains, or another view does, all that had led to this change.
- * 2. Between the markers, the leader keeps new commands back, for at most PAUSE_USEC. If something
+ * also contains, or another view does, everything that led to this change.
+ * 2. Between the markers, the leader holds new commands back, for at most PAUSE_USEC. If something
  * else gets between them, such as an entry of a new leader, the cut has failed and is repeated.
  * 3. The views of all replicas of a range are equal, because they belong to the same entry. So
  * another replica can continue when a node fails. */
@@ -16,29 +16,32 @@
 
 #include "kv_client/copy.h"
 
-/* Matters: clients wait this long if a range does not answer. */
+/* Longest pause between the markers. Writes wait this long if another range does not answer. */
 #define PAUSE_USEC (500 * USEC_MSEC)
-/* Matters: for this time after the end of a broken backup, the disk keeps deleted rows. */
+/* Lifetime of an unused view. After a failed backup, the disk keeps deleted rows for this long. */
 #define KEEP_USEC (60 * USEC_SEC)
 #define BUSY_USEC (10 * USEC_SEC) /* a cut that was used so recently belongs to a running backup */
 #define PART_BYTES (512u << 10)
 #define ATTEMPT_BITS 8 /* the attempts of one backup differ in the lowest bits of their ids */
 
+/* A replica's view of its rows at the first marker. */
 struct kv_cut {
     uint64_t id;
     struct kv_home *home;
     struct kv_state_job view;
     struct kv_spans spans;
-    struct net_timer forget;
+    struct net_timer expiry_timer;
     usec_t used_at;
     unsigned reader_count;
-    bool is_ready, is_dead;
+    bool is_ready, is_dropped;
 };
 
-enum pause_state { PAUSE_WANTED, PAUSE_ON, PAUSE_ENDING };
+enum pause_state { PAUSE_REQUESTED, PAUSE_ON, PAUSE_ENDING };
 
+/* The leader's pause between the two markers. */
 struct kv_cut_pause {
-    uint64_t id, term, first, second; /* indexes of the markers; 0: not in the log yet */
+    uint64_t id, term;
+    uint64_t first, second; /* indexes of the markers; 0: not in the log yet */
     enum pause_state state;
     bool has_view;
     struct net_timer timer;
@@ -46,10 +49,11 @@ struct kv_cut_pause {
 
 /* --- views */
 
+/* Frees the cut. While its view is pending or being read, only marks it; that callback frees it. */
 static void cut_free(struct kv_cut *c)
 {
-    net_timer_del(c->home->loop->net, &c->forget);
-    c->is_dead = true;
+    net_timer_del(c->home->loop->net, &c->expiry_timer);
+    c->is_dropped = true;
     if (!c->is_ready || c->reader_count > 0)
         return;
     if (c->view.view)
@@ -58,7 +62,7 @@ static void cut_free(struct kv_cut *c)
     mem_free(c);
 }
 
-static void drop(struct kv_replica *r)
+static void drop_cut(struct kv_replica *r)
 {
     struct kv_cut *c = r->copying.cut;
     r->copying.cut = NULL;
@@ -70,60 +74,63 @@ static void on_view(struct kv_state_job *view)
 {
     struct kv_cut *c = container_of(view, struct kv_cut, view);
     c->is_ready = true;
-    if (c->is_dead)
+    if (c->is_dropped)
         cut_free(c);
 }
 
-static void use(struct kv_cut *c)
+static void extend_lifetime(struct kv_cut *c)
 {
     c->used_at = kv_loop_now(c->home->loop);
-    net_timer_set(c->home->loop->net, &c->forget, usec_add(c->used_at, KEEP_USEC));
+    net_timer_set(c->home->loop->net, &c->expiry_timer, usec_add(c->used_at, KEEP_USEC));
 }
 
-static void on_forget(void *arg, usec_t now)
+static void on_cut_expired(void *arg, usec_t now)
 {
     (void)now;
-    drop(arg);
+    drop_cut(arg);
 }
 
-static void take(struct kv_replica *r, uint64_t id)
+/* Requests a view of the rows as they are now, for a backup. It replaces an earlier one. */
+static void create_cut(struct kv_replica *r, uint64_t id)
 {
     struct kv_cut *c = mem_new(sizeof *c);
-    drop(r);
-    kv_home_rows_flush(r->home); /* the view must not contain later entries of this turn */
+    drop_cut(r);
+    kv_home_flush(r->home); /* the view must not contain later entries of this turn */
     c->id = id;
     c->home = r->home;
     c->spans = kv_spans_all(&r->parts, &r->range.bounds);
     c->view.loop = r->loop;
-    c->view.fn = c->view.drop = on_view;
-    net_timer_init(&c->forget, on_forget, r);
+    c->view.done = c->view.drop = on_view;
+    net_timer_init(&c->expiry_timer, on_cut_expired, r);
     r->copying.cut = c;
-    use(c);
+    extend_lifetime(c);
     kv_state_view(r->home->store, &c->view);
 }
 
+/* Applies the backup marker of an entry, if it has one: creates, keeps or drops the view of the
+ * rows. */
 void kv_cut_apply(struct kv_replica *r, uint64_t index, const struct range_command *c)
 {
     struct kv_cut_pause *p = r->copying.pause;
     struct kv_cut *cut = r->copying.cut;
     if (c->marker == RANGE_MARKER_NONE || index <= r->applied.boot_commit)
-        return; /* the backup of a replayed marker is over */
+        return; /* a marker that is replayed at start belongs to a backup that has ended */
     if (c->marker == RANGE_MARKER_CUT) {
-        take(r, c->cut);
+        create_cut(r, c->cut);
         if (p && p->id == c->cut && p->first == index)
             p->has_view = true;
     } else if (cut && cut->id == c->cut && c->marker == RANGE_MARKER_KEEP)
-        use(cut);
+        extend_lifetime(cut);
     else if (cut && cut->id == c->cut && c->marker == RANGE_MARKER_DROP)
-        drop(r);
+        drop_cut(r);
 }
 
 /* --- reading */
 
-struct reading {
+struct read_job {
     struct net_worker_job job;
     struct kv_cut *cut;
-    struct kv_ask *ask;
+    struct kv_request *request;
     struct kv_loop *loop;
     struct buf from;
     int result;
@@ -131,69 +138,74 @@ struct reading {
 
 static bool read_row(void *arg, struct str key, struct str value)
 {
-    struct reading *x = arg;
-    kv_client_row_put(&x->ask->reply, key, value);
-    return x->ask->reply.n < PART_BYTES;
+    struct read_job *read = arg;
+    kv_client_row_put(&read->request->reply, key, value);
+    return read->request->reply.n < PART_BYTES;
 }
 
+/* On a worker thread: appends rows of the view to the reply, from `from` on, up to about
+ * PART_BYTES. */
 static void read_work(struct net_worker_job *job)
 {
-    struct reading *x = container_of(job, struct reading, job);
-    const struct kv_spans *s = &x->cut->spans;
-    for (size_t i = 0; i < s->count && x->result == 0; i++) {
+    struct read_job *read = container_of(job, struct read_job, job);
+    const struct kv_spans *s = &read->cut->spans;
+    for (size_t i = 0; i < s->count && read->result == 0; i++) {
         struct str from = buf_str(&s->at[i].from), to = buf_str(&s->at[i].to),
-                   at = buf_str(&x->from);
+                   at = buf_str(&read->from);
         if (to.n > 0 && str_cmp(to, at) <= 0)
             continue;
         struct engine_scan scan = {.space = s->at[i].space,
                                    .from = str_cmp(from, at) < 0 ? at : from,
                                    .to = to,
                                    .row = read_row,
-                                   .arg = x};
-        x->result = engine_state_scan(x->cut->home->store->state, x->cut->view.view, &scan);
+                                   .arg = read};
+        read->result =
+            engine_state_scan(read->cut->home->store->state, read->cut->view.view, &scan);
     }
 }
 
 static void read_done(struct net_worker_job *job)
 {
-    struct reading *x = container_of(job, struct reading, job);
-    bool is_good = !job->is_cancelled && (x->result == 0 || x->result == ENGINE_STATE_E_MORE);
-    kv_ask_done(x->loop->net, x->ask, is_good ? OUTCOME_OK : OUTCOME_E_CONFLICT);
-    x->cut->reader_count--;
-    if (x->cut->is_dead)
-        cut_free(x->cut);
-    buf_deinit(&x->from);
-    mem_free(x);
+    struct read_job *read = container_of(job, struct read_job, job);
+    bool is_ok = !job->is_cancelled && (read->result == 0 || read->result == ENGINE_STATE_E_MORE);
+    kv_request_done(read->loop->net, read->request, is_ok ? OUTCOME_OK : OUTCOME_E_CONFLICT);
+    read->cut->reader_count--;
+    if (read->cut->is_dropped)
+        cut_free(read->cut);
+    buf_deinit(&read->from);
+    mem_free(read);
 }
 
-static void read_begin(struct kv_replica *r, const struct kv_copy_order *o, struct kv_ask *a)
+/* Starts reading the next part of a backup's view: the rows after the key in cmd->data. */
+static void read_begin(struct kv_replica *r, const struct kv_copy_command *cmd,
+                       struct kv_request *req)
 {
     struct kv_cut *c = r->copying.cut;
-    if (!c || c->id != o->id || (c->is_ready && !c->view.view)) {
-        kv_ask_done(r->loop->net, a, OUTCOME_E_CONFLICT);
+    if (!c || c->id != cmd->id || (c->is_ready && !c->view.view)) {
+        kv_request_done(r->loop->net, req, OUTCOME_E_CONFLICT);
         return;
     }
     if (!c->is_ready) {
-        kv_ask_done(r->loop->net, a, OUTCOME_E_FULL); /* the caller tries again */
+        kv_request_done(r->loop->net, req, OUTCOME_E_FULL); /* the caller tries again */
         return;
     }
-    struct reading *x = mem_new(sizeof *x);
-    *x = (struct reading){.cut = c, .ask = a, .loop = r->loop};
-    buf_put_str(&x->from, o->text);
-    if (o->text.n > 0)
-        buf_put_u8(&x->from, 0); /* the next possible key */
-    use(c);
+    struct read_job *read = mem_new(sizeof *read);
+    *read = (struct read_job){.cut = c, .request = req, .loop = r->loop};
+    buf_put_str(&read->from, cmd->data);
+    if (cmd->data.n > 0)
+        buf_put_u8(&read->from, 0); /* the next possible key */
+    extend_lifetime(c);
     c->reader_count++;
-    list_del(&a->link);
-    if (net_worker_push(r->loop->kv->conf.worker, r->loop->net, &x->job, read_work, read_done)) {
-        x->job.is_cancelled = true;
-        read_done(&x->job);
+    list_del(&req->link);
+    if (net_worker_push(r->loop->kv->conf.worker, r->loop->net, &read->job, read_work, read_done)) {
+        read->job.is_cancelled = true;
+        read_done(&read->job);
     }
 }
 
 /* --- markers */
 
-static void propose(struct kv_replica *r, enum range_marker marker, uint64_t id)
+static void propose_marker(struct kv_replica *r, enum range_marker marker, uint64_t id)
 {
     struct buf payload = {0};
     struct range_command c = {
@@ -203,6 +215,7 @@ static void propose(struct kv_replica *r, enum range_marker marker, uint64_t id)
     buf_deinit(&payload);
 }
 
+/* Lets the leader propose the commands that it has held back since the first marker. */
 static void pause_end(struct kv_replica *r)
 {
     struct kv_cut_pause *p = r->copying.pause;
@@ -211,29 +224,31 @@ static void pause_end(struct kv_replica *r)
     r->copying.pause = NULL;
     net_timer_del(r->loop->net, &p->timer);
     mem_free(p);
-    kv_propose_more(r);
+    kv_propose_soon_if_queued(r);
 }
 
-static void on_late(void *arg, usec_t now)
+static void on_pause_timeout(void *arg, usec_t now)
 {
     struct kv_replica *r = arg;
     (void)now;
     pause_end(r);
-    kv_command_settle(r);
+    kv_command_finish_if_done(r);
 }
 
+/* Between the two markers of a backup, the leader proposes no entry except the second marker. */
 bool kv_cut_is_paused(const struct kv_replica *r, const struct kv_entry *e)
 {
     const struct kv_cut_pause *p = r->copying.pause;
-    return p && p->state != PAUSE_WANTED && e != r->command.entry;
+    return p && p->state != PAUSE_REQUESTED && e != r->command.entry;
 }
 
-void kv_cut_proposed(struct kv_replica *r, const struct kv_entry *e)
+/* Records the log index of a backup's marker. The first marker starts the pause. */
+void kv_cut_on_appended(struct kv_replica *r, const struct kv_entry *e)
 {
     struct kv_cut_pause *p = r->copying.pause;
     if (!p || e != r->command.entry)
         return;
-    if (p->state == PAUSE_WANTED) {
+    if (p->state == PAUSE_REQUESTED) {
         p->state = PAUSE_ON;
         p->first = e->index;
         p->term = e->term;
@@ -241,69 +256,75 @@ void kv_cut_proposed(struct kv_replica *r, const struct kv_entry *e)
         p->second = e->index;
 }
 
-static bool is_other_busy(const struct kv_replica *r, uint64_t id)
+static bool is_other_backup_running(const struct kv_replica *r, uint64_t id)
 {
     const struct kv_cut *c = r->copying.cut;
     return c && c->id >> ATTEMPT_BITS != id >> ATTEMPT_BITS &&
            kv_loop_now(r->loop) < usec_add(c->used_at, BUSY_USEC);
 }
 
+/* Proposes the first marker. Returns false during a merge, a restore or another backup. */
 static bool cut_begin(struct kv_replica *r, uint64_t id)
 {
     if (r->copying.pause || r->range.frozen != 0 || r->range.merge.state != RANGE_MERGE_NONE ||
-        is_other_busy(r, id))
+        is_other_backup_running(r, id))
         return false;
     struct kv_cut_pause *p = mem_new(sizeof *p);
     p->id = id;
-    net_timer_init(&p->timer, on_late, r);
+    net_timer_init(&p->timer, on_pause_timeout, r);
     net_timer_set(r->loop->net, &p->timer, usec_add(kv_loop_now(r->loop), PAUSE_USEC));
     r->copying.pause = p;
-    propose(r, RANGE_MARKER_CUT, id);
+    propose_marker(r, RANGE_MARKER_CUT, id);
     return true;
 }
 
+/* Proposes the second marker. Returns false if the pause of this cut is not running. */
 static bool cut_resume(struct kv_replica *r, uint64_t id)
 {
     struct kv_cut_pause *p = r->copying.pause;
     if (!p || p->id != id || p->state != PAUSE_ON)
         return false;
     p->state = PAUSE_ENDING;
-    propose(r, RANGE_MARKER_KEEP, id);
+    propose_marker(r, RANGE_MARKER_KEEP, id);
     list_del(&r->command.entry->link); /* before the commands that wait */
-    list_push_front(&r->proposals.gathered, &r->command.entry->link);
+    list_push_front(&r->proposals.queued, &r->command.entry->link);
     return true;
 }
 
-static bool run(struct kv_replica *r, const struct kv_copy_order *o)
+/* Proposes the marker for a command of a backup. Returns false if the replica cannot do so now. */
+static bool start_marker_command(struct kv_replica *r, const struct kv_copy_command *cmd)
 {
     if (!r->is_leader_announced || r->command.ask || r->command.entry)
         return false;
-    if (o->op == KV_COPY_CUT)
-        return cut_begin(r, o->id);
-    if (o->op == KV_COPY_RESUME)
-        return cut_resume(r, o->id);
-    propose(r, o->op == KV_COPY_KEEP ? RANGE_MARKER_KEEP : RANGE_MARKER_DROP, o->id);
+    if (cmd->op == KV_COPY_CUT)
+        return cut_begin(r, cmd->id);
+    if (cmd->op == KV_COPY_RESUME)
+        return cut_resume(r, cmd->id);
+    propose_marker(r, cmd->op == KV_COPY_KEEP ? RANGE_MARKER_KEEP : RANGE_MARKER_DROP, cmd->id);
     return true;
 }
 
-void kv_cut_run(struct kv_replica *r, struct kv_ask *a)
+/* Runs a command of a backup: reads rows, or proposes a marker and answers when it is applied. */
+void kv_cut_run(struct kv_replica *r, struct kv_request *req)
 {
-    struct kv_copy_order o;
-    if (kv_client_order_decode(a->command.key, &o) != 0 || o.op > KV_COPY_READ) {
-        kv_ask_done(r->loop->net, a, OUTCOME_E_INVALID);
+    struct kv_copy_command cmd;
+    if (kv_client_copy_command_decode(req->command.key, &cmd) != 0 || cmd.op > KV_COPY_READ) {
+        kv_request_done(r->loop->net, req, OUTCOME_E_INVALID);
         return;
     }
-    if (o.op == KV_COPY_READ)
-        read_begin(r, &o, a);
-    else if (!run(r, &o))
-        kv_ask_done(r->loop->net, a, OUTCOME_E_CONFLICT);
+    if (cmd.op == KV_COPY_READ)
+        read_begin(r, &cmd, req);
+    else if (!start_marker_command(r, &cmd))
+        kv_request_done(r->loop->net, req, OUTCOME_E_CONFLICT);
     else {
-        r->copying.op = o.op;
-        r->command.ask = a;
-        list_del(&a->link);
+        r->copying.op = cmd.op;
+        r->command.ask = req;
+        list_del(&req->link);
     }
 }
 
+/* True if the command of a backup has ended, with *out as its outcome. The cut has failed if the
+ * leader changed, or if an entry got between its two markers. */
 static bool cut_poll(struct kv_replica *r, enum kv_copy_op op, enum outcome *out)
 {
     const struct kv_cut_pause *p = r->copying.pause;
@@ -312,23 +333,24 @@ static bool cut_poll(struct kv_replica *r, enum kv_copy_op op, enum outcome *out
         return !r->command.entry;
     if (p && r->command.entry && kv_replica_is_leader(r))
         return false;
-    bool is_good = p && raft_status_get(&r->raft).term == p->term && kv_replica_is_leader(r) &&
-                   (op == KV_COPY_CUT ? p->has_view
-                                      : p->second == p->first + 1 && r->applied.index >= p->second);
-    if (!is_good)
+    bool is_ok = p && raft_status_get(&r->raft).term == p->term && kv_replica_is_leader(r) &&
+                 (op == KV_COPY_CUT ? p->has_view
+                                    : p->second == p->first + 1 && r->applied.index >= p->second);
+    if (!is_ok)
         *out = OUTCOME_E_CONFLICT;
-    if (!is_good || op == KV_COPY_RESUME)
+    if (!is_ok || op == KV_COPY_RESUME)
         pause_end(r);
     return true;
 }
 
+/* True if the running command of a backup or restore has ended; *out is then its outcome. */
 bool kv_copy_poll(struct kv_replica *r, enum outcome *out)
 {
-    const struct kv_ask *a = r->command.ask;
-    if (a->command.kind == KV_CMD_CUT)
+    const struct kv_request *req = r->command.ask;
+    if (req->command.kind == KV_CMD_CUT)
         return cut_poll(r, r->copying.op, out);
     *out = OUTCOME_OK;
-    if (r->copying.restored != r->copying.restored_before)
+    if (r->copying.restore_count != r->copying.restore_count_before)
         return true;
     *out = OUTCOME_E_CONFLICT;
     return !r->command.entry || !kv_replica_is_leader(r);
@@ -337,5 +359,5 @@ bool kv_copy_poll(struct kv_replica *r, enum outcome *out)
 void kv_cut_close(struct kv_replica *r)
 {
     pause_end(r);
-    drop(r);
+    drop_cut(r);
 }

@@ -12,9 +12,9 @@
 #include "kv/replica_priv.h"
 
 struct damaged {
-    struct list link; /* of client.damaged_replicas */
+    struct list link; /* of home.damaged_replicas */
     uint64_t tag;
-    struct kv_replica_init birth;
+    struct kv_replica_init init;
     struct range range;
     struct raft_config *config;
 };
@@ -23,37 +23,38 @@ static struct damaged *damaged_find(const struct kv_home *h, uint64_t tag)
 {
     list_each(&h->damaged_replicas, x)
     {
-        struct damaged *a = container_of(x, struct damaged, link);
-        if (a->tag == tag)
-            return a;
+        struct damaged *damaged = container_of(x, struct damaged, link);
+        if (damaged->tag == tag)
+            return damaged;
     }
     return NULL;
 }
 
-void kv_damaged_put(struct kv_home *h, const struct kv_replica_init *b)
+/* Remembers an unusable replica, with a copy of everything that is needed to delete it later. */
+void kv_damaged_put(struct kv_home *h, const struct kv_replica_init *init)
 {
-    struct damaged *a = mem_new(sizeof *a);
-    a->tag = kv_tag(h->store, b->range_id);
-    a->birth = *b;
-    a->birth.parts = kv_parts_dup(&b->parts);
-    a->birth.config = a->config = b->config ? raft_config_dup(b->config) : NULL;
-    if (b->range) {
-        a->range = *b->range;
-        a->range.bounds = range_bounds_dup(&b->range->bounds);
-        a->birth.range = &a->range;
+    struct damaged *damaged = mem_new(sizeof *damaged);
+    damaged->tag = kv_tag(h->store, init->range_id);
+    damaged->init = *init;
+    damaged->init.parts = kv_space_map_dup(&init->parts);
+    damaged->init.config = damaged->config = init->config ? raft_config_dup(init->config) : NULL;
+    if (init->range) {
+        damaged->range = *init->range;
+        damaged->range.bounds = range_bounds_dup(&init->range->bounds);
+        damaged->init.range = &damaged->range;
     }
-    list_push_back(&h->damaged_replicas, &a->link);
+    list_push_back(&h->damaged_replicas, &damaged->link);
     h->store->is_created = true; /* the store exists already: do not create it again */
 }
 
-static void damaged_free(struct damaged *a)
+static void damaged_free(struct damaged *damaged)
 {
-    list_del(&a->link);
-    kv_parts_free(&a->birth.parts);
-    mem_free(a->config);
-    if (a->birth.range)
-        range_deinit(&a->range);
-    mem_free(a);
+    list_del(&damaged->link);
+    kv_parts_free(&damaged->init.parts);
+    mem_free(damaged->config);
+    if (damaged->init.range)
+        range_deinit(&damaged->range);
+    mem_free(damaged);
 }
 
 bool kv_damaged_has(const struct kv_home *h, uint64_t tag)
@@ -61,15 +62,17 @@ bool kv_damaged_has(const struct kv_home *h, uint64_t tag)
     return damaged_find(h, tag) != NULL;
 }
 
-bool kv_damaged_replace(struct kv_home *h, uint64_t tag)
+/* Deletes the damaged replica of a range, so that its leader can send a new copy. Returns false if
+ * the range has no damaged replica here. */
+bool kv_damaged_destroy(struct kv_home *h, uint64_t tag)
 {
-    struct damaged *a = damaged_find(h, tag);
-    if (!a)
+    struct damaged *damaged = damaged_find(h, tag);
+    if (!damaged)
         return false;
     if (kv_replica_find(h->loop, tag))
         return true; /* the replica is closing and may still write; the leader will ask again */
-    kv_meta_destroy(h, &a->birth, true, "it is damaged, and another node leads the range");
-    damaged_free(a);
+    kv_meta_destroy(h, &damaged->init, true, "it is damaged, and another node leads the range");
+    damaged_free(damaged);
     return true;
 }
 

@@ -3,8 +3,8 @@
  *
  * * Phase HAND_OVER: every replica that leads transfers its leadership to the most up-to-date
  * voter. This repeats until no replica leads.
- * * Phase SETTLE: for every range with a replica here, the leader confirms that a quorum without
- * this node has every entry that was committed before (KV_CMD_SETTLE).
+ * * Phase AWAIT_QUORUM: for every range with a replica here, the leader confirms that a quorum
+ * without this node has every entry that was committed before (KV_CMD_AWAIT_QUORUM).
  *
  * 1. The drain ends once, at the deadline at the latest. The log names what was not achieved.
  * 2. One message visits the loops one after the other, and loop 0 checks the progress between two
@@ -14,11 +14,11 @@
 
 #define CHECK_USEC (50 * USEC_MSEC)
 
-enum phase { HAND_OVER, SETTLE };
+enum phase { HAND_OVER, AWAIT_QUORUM };
 
 struct kv_drain;
 
-struct settle { /* Question about one range. */
+struct quorum_check { /* One KV_CMD_AWAIT_QUORUM for one range. */
     struct kv_drain *drain;
     struct kv_home *home;
     struct range_id id;
@@ -29,20 +29,20 @@ struct kv_drain {
     struct net_message message;
     struct net_timer timer;
     struct kv *kv; /* NULL: kv was freed, and the returning message frees this struct */
-    bool is_out;   /* the message is visiting the loops */
+    bool is_posted; /* the message is visiting the loops */
     usec_t deadline;
     void (*done)(void *arg);
     void *arg;
     enum phase phase;
-    bool wants_settle;
-    bool is_walked;           /* at least one round is complete, so reachable_count is valid */
-    unsigned reachable_count; /* ranges led here that another live node could lead */
-    unsigned next;
-    struct settle *settle;
-    size_t settle_count, settle_cap;
+    bool wants_quorum;
+    bool has_visited; /* at least one round is complete, so transferable_count is valid */
+    unsigned transferable_count; /* ranges led here that another live node could lead */
+    unsigned next_loop;
+    struct quorum_check *check;
+    size_t check_count, check_cap;
     size_t range_count; /* ranges with other voters */
     size_t led_count;   /* of these, ranges that this node still leads */
-    _Atomic size_t open_count, failed_count;
+    _Atomic size_t pending_count, failed_count; /* of the quorum checks */
 };
 
 static bool is_live(const struct kv_loop *l, const struct uuid *node)
@@ -58,7 +58,7 @@ static bool is_draining(const struct kv_loop *l, const struct uuid *node)
 
 /* Returns the live voter with the most entries. A draining node is chosen only if there is no
  * other. */
-static uint64_t successor(const struct kv_replica *r)
+static uint64_t choose_successor(const struct kv_replica *r)
 {
     const struct raft_config *c = raft_config_get(&r->raft);
     uint64_t best = 0, best_match = 0;
@@ -85,19 +85,22 @@ static uint64_t successor(const struct kv_replica *r)
 static bool hand_over(struct kv_replica *r)
 {
     const struct raft_config *c = raft_config_get(&r->raft);
-    bool is_hoped = false;
+    bool has_live_voter = false;
     if (!kv_replica_is_leader(r))
         return false;
     for (size_t i = 0; i < c->count; i++)
-        is_hoped = is_hoped || (c->member[i].id != r->id && (c->member[i].role & RAFT_VOTER) &&
-                                is_live(r->loop, &c->member[i].store));
-    uint64_t to = successor(r);
+        has_live_voter =
+            has_live_voter || (c->member[i].id != r->id && (c->member[i].role & RAFT_VOTER) &&
+                               is_live(r->loop, &c->member[i].store));
+    uint64_t to = choose_successor(r);
     if (to && raft_status_get(&r->raft).transfer == 0)
         kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_TRANSFER, .peer = to});
-    return is_hoped;
+    return has_live_voter;
 }
 
-static void add_settle(struct kv_drain *d, struct kv_replica *r)
+/* Notes that the other voters of this range must confirm that they have its data. Counts a failure
+ * at once if they are too few for a quorum. */
+static void add_quorum_check(struct kv_drain *d, struct kv_replica *r)
 {
     const struct raft_config *c = raft_config_get(&r->raft);
     unsigned voters = 0, others = 0;
@@ -114,71 +117,72 @@ static void add_settle(struct kv_drain *d, struct kv_replica *r)
         atomic_fetch_add(&d->failed_count, 1); /* without this node, there is no quorum */
         return;
     }
-    d->settle = mem_grow(d->settle, &d->settle_cap, d->settle_count + 1, sizeof *d->settle);
-    d->settle[d->settle_count++] = (struct settle){.drain = d, .home = r->home, .id = r->range_id};
+    d->check = mem_grow(d->check, &d->check_cap, d->check_count + 1, sizeof *d->check);
+    d->check[d->check_count++] =
+        (struct quorum_check){.drain = d, .home = r->home, .id = r->range_id};
 }
 
-static void settled(void *arg, const struct kv_reply *reply)
+static void quorum_check_done(void *arg, const struct kv_reply *reply)
 {
-    struct settle *s = arg;
+    struct quorum_check *check = arg;
     if (reply->outcome != OUTCOME_OK &&
         reply->outcome != OUTCOME_E_INVALID) /* leaders of older versions do not know the command */
-        atomic_fetch_add(&s->drain->failed_count, 1);
-    atomic_fetch_sub(&s->drain->open_count, 1);
+        atomic_fetch_add(&check->drain->failed_count, 1);
+    atomic_fetch_sub(&check->drain->pending_count, 1);
 }
 
 static void drain_free(struct kv_drain *d)
 {
-    mem_free(d->settle);
+    mem_free(d->check);
     mem_free(d);
 }
 
-/* Asks about the ranges of one loop. The answers arrive on the same loop. */
-static void settle_ask(struct kv_drain *d, struct kv_loop *l)
+/* Sends the checks for the ranges of one loop. The answers arrive on the same loop. */
+static void start_quorum_checks(struct kv_drain *d, struct kv_loop *l)
 {
-    for (size_t i = 0; i < d->settle_count; i++) {
-        struct settle *s = &d->settle[i];
-        if (s->home->loop != l)
+    for (size_t i = 0; i < d->check_count; i++) {
+        struct quorum_check *check = &d->check[i];
+        if (check->home->loop != l)
             continue;
-        struct kv_command cmd = {.kind = KV_CMD_SETTLE,
-                                 .id = {s->id.epoch, s->id.id},
+        struct kv_command cmd = {.kind = KV_CMD_AWAIT_QUORUM,
+                                 .id = {check->id.epoch, check->id.id},
                                  .node = {d->kv->conf.node},
                                  .node_count = 1,
                                  .deadline = d->deadline,
                                  .key = STR("")};
-        kv_client_run(s->home->client, &cmd, settled, s);
+        kv_client_run(check->home->client, &cmd, quorum_check_done, check);
     }
 }
 
 /* Does the current phase on one loop, then goes to the next loop. After the last one, returns to
  * loop 0. */
-static void walk(struct net_loop *here, struct net_message *message)
+static void visit_loop(struct net_loop *here, struct net_message *message)
 {
     struct kv_drain *d = container_of(message, struct kv_drain, message);
     if (!d->kv) {
         drain_free(d);
         return;
     }
-    if (d->next < d->kv->loop_count) {
-        struct kv_loop *l = &d->kv->loop[d->next++];
-        if (d->phase == SETTLE)
-            settle_ask(d, l);
+    if (d->next_loop < d->kv->loop_count) {
+        struct kv_loop *l = &d->kv->loop[d->next_loop++];
+        if (d->phase == AWAIT_QUORUM)
+            start_quorum_checks(d, l);
         else
             list_each(&l->replicas, x)
             {
                 struct kv_replica *r = container_of(x, struct kv_replica, link);
                 if (!r->life.is_closed)
-                    d->reachable_count += hand_over(r);
+                    d->transferable_count += hand_over(r);
             }
-        net_loop_post(here, d->kv->loop[d->next < d->kv->loop_count ? d->next : 0].net, &d->message,
-                      walk);
+        net_loop_post(here, d->kv->loop[d->next_loop < d->kv->loop_count ? d->next_loop : 0].net,
+                      &d->message, visit_loop);
         return;
     }
-    d->is_out = false;
+    d->is_posted = false;
     net_timer_set(here, &d->timer, net_loop_now(here) + CHECK_USEC);
 }
 
-static void end(struct kv_drain *d)
+static void drain_finish(struct kv_drain *d)
 {
     void (*done)(void *) = d->done;
     void *arg = d->arg;
@@ -188,32 +192,34 @@ static void end(struct kv_drain *d)
         done(arg);
 }
 
-/* Collects the replicas of all loops, one loop after the other. */
-static void collect(struct net_loop *here, struct net_message *message)
+/* Lists the ranges that need a quorum check, one loop after the other. Then starts the checks. */
+static void collect_quorum_checks(struct net_loop *here, struct net_message *message)
 {
     struct kv_drain *d = container_of(message, struct kv_drain, message);
     if (!d->kv) {
         drain_free(d);
         return;
     }
-    struct kv_loop *l = &d->kv->loop[d->next++];
+    struct kv_loop *l = &d->kv->loop[d->next_loop++];
     list_each(&l->replicas, x)
     {
         struct kv_replica *r = container_of(x, struct kv_replica, link);
         if (!r->life.is_closed && r->is_ready)
-            add_settle(d, r);
+            add_quorum_check(d, r);
     }
-    if (d->next < d->kv->loop_count) {
-        net_loop_post(here, d->kv->loop[d->next].net, &d->message, collect);
+    if (d->next_loop < d->kv->loop_count) {
+        net_loop_post(here, d->kv->loop[d->next_loop].net, &d->message, collect_quorum_checks);
         return;
     }
-    atomic_store(&d->open_count, d->settle_count);
-    d->next = 0;
-    d->phase = SETTLE;
-    net_loop_post(here, d->kv->loop[0].net, &d->message, walk);
+    atomic_store(&d->pending_count, d->check_count);
+    d->next_loop = 0;
+    d->phase = AWAIT_QUORUM;
+    net_loop_post(here, d->kv->loop[0].net, &d->message, visit_loop);
 }
 
-static void on_check(void *arg, usec_t now)
+/* On loop 0, between two rounds: repeats the leadership transfers, starts the quorum checks, or
+ * ends the drain. */
+static void on_progress_timer(void *arg, usec_t now)
 {
     struct kv_drain *d = arg;
     struct net_loop *loop = d->kv->loop[0].net;
@@ -221,19 +227,20 @@ static void on_check(void *arg, usec_t now)
     kv_stats_get(d->kv, &st);
     bool is_late = now >= d->deadline;
     if (d->phase == HAND_OVER) {
-        bool is_beyond_reach = d->is_walked && d->reachable_count == 0;
-        bool is_over = st.leader_count == 0 || is_late || is_beyond_reach;
-        d->next = 0;
-        d->reachable_count = 0;
-        d->is_walked = true;
-        d->is_out = !is_over || d->wants_settle;
-        if (!d->is_out)
-            end(d);
+        bool is_stuck = d->has_visited && d->transferable_count == 0;
+        bool is_phase_done = st.leader_count == 0 || is_late || is_stuck;
+        d->next_loop = 0;
+        d->transferable_count = 0;
+        d->has_visited = true;
+        d->is_posted = !is_phase_done || d->wants_quorum;
+        if (!d->is_posted)
+            drain_finish(d);
         else
-            net_loop_post(loop, loop, &d->message, is_over ? collect : walk);
+            net_loop_post(loop, loop, &d->message,
+                          is_phase_done ? collect_quorum_checks : visit_loop);
         return;
     }
-    if (atomic_load(&d->open_count) > 0) { /* every question ends at the deadline at the latest */
+    if (atomic_load(&d->pending_count) > 0) { /* every check ends at the deadline at the latest */
         net_timer_set(loop, &d->timer, now + CHECK_USEC);
         return;
     }
@@ -246,33 +253,34 @@ static void on_check(void *arg, usec_t now)
         log_line(d->kv->conf.log, LOG_LEVEL_WARN, "kv.drain.behind",
                  "for %zu of %zu ranges, the other nodes do not have all data on a quorum", failed,
                  d->range_count);
-    end(d);
+    drain_finish(d);
 }
 
-static void begin(struct kv *kv, const struct kv_drain *as)
+/* Starts a drain. If one is running, replaces its deadline and callback. */
+static void drain_start(struct kv *kv, const struct kv_drain *params)
 {
     struct kv_drain *d = kv->drain;
     if (!d) {
         d = kv->drain = mem_new(sizeof *d);
         d->kv = kv;
-        net_timer_init(&d->timer, on_check, d);
+        net_timer_init(&d->timer, on_progress_timer, d);
         net_timer_set(kv->loop[0].net, &d->timer, net_loop_now(kv->loop[0].net));
     }
-    d->deadline = as->deadline;
-    d->done = as->done;
-    d->arg = as->arg;
-    d->wants_settle = d->wants_settle || as->wants_settle;
+    d->deadline = params->deadline;
+    d->done = params->done;
+    d->arg = params->arg;
+    d->wants_quorum = d->wants_quorum || params->wants_quorum;
 }
 
 void kv_hand_over(struct kv *kv, usec_t deadline, void (*done)(void *arg), void *arg)
 {
-    begin(kv, &(struct kv_drain){.deadline = deadline, .done = done, .arg = arg});
+    drain_start(kv, &(struct kv_drain){.deadline = deadline, .done = done, .arg = arg});
 }
 
 void kv_drain(struct kv *kv, usec_t deadline, void (*done)(void *arg), void *arg)
 {
-    begin(kv,
-          &(struct kv_drain){.deadline = deadline, .done = done, .arg = arg, .wants_settle = true});
+    drain_start(kv, &(struct kv_drain){
+                        .deadline = deadline, .done = done, .arg = arg, .wants_quorum = true});
 }
 
 void kv_drain_deinit(struct kv *kv)
@@ -281,7 +289,7 @@ void kv_drain_deinit(struct kv *kv)
         return;
     net_timer_del(kv->loop[0].net, &kv->drain->timer);
     kv->drain->kv = NULL;
-    if (!kv->drain->is_out)
+    if (!kv->drain->is_posted)
         drain_free(kv->drain);
     kv->drain = NULL;
 }

@@ -15,7 +15,7 @@
 /* How long rows stay in memory before they are written. Most messages are delivered and
  * acknowledged within 100 ms, so their rows are deleted before they reach the disk. The cost is
  * that a restart replays this much more of the log. */
-#define STATE_HOLD USEC_SEC
+#define STATE_HOLD_USEC USEC_SEC
 
 static uint64_t name_hash(struct str name)
 {
@@ -46,7 +46,7 @@ struct kv_store *kv_store_of_name(const struct kv *kv, struct str name)
     return kv_store_of_hash(kv, name_hash(name));
 }
 
-static void defaults(struct kv_conf *c)
+static void apply_defaults(struct kv_conf *c)
 {
     struct kv_limits *l = &c->limits;
     l->command_bytes_max = l->command_bytes_max ? l->command_bytes_max : 13u << 20;
@@ -65,7 +65,7 @@ static void defaults(struct kv_conf *c)
     c->hibernate_usec = c->hibernate_usec ? c->hibernate_usec : 5 * USEC_SEC;
 }
 
-static void raft_settings(struct kv *kv)
+static void init_raft_conf(struct kv *kv)
 {
     struct raft_conf *r = &kv->raft_conf;
     raft_conf_default(r);
@@ -85,8 +85,8 @@ static void create_clients(struct kv *kv)
         .node = kv->conf.node,
         .limits = {l->command_bytes_max, l->batch_bytes_max, l->pending_bytes_max,
                    l->pending_count_max},
-        .take = kv_serve_take,
-        .ask = kv_serve_ask,
+        .serve_batch = kv_serve_batch,
+        .serve_request = kv_serve_request,
         .arg = kv,
     };
     struct kv_client_loop_conf loop[KV_LOOP_MAX];
@@ -104,8 +104,8 @@ int kv_new(const struct kv_conf *conf, struct kv **out)
     struct kv *kv = mem_new(sizeof *kv);
     kv->conf = *conf;
     kv->loop_count = conf->loop_count;
-    defaults(&kv->conf);
-    raft_settings(kv);
+    apply_defaults(&kv->conf);
+    init_raft_conf(kv);
     kv_rule_init(kv);
     kv->loop = mem_new(kv->loop_count * sizeof *kv->loop);
     for (unsigned i = 0; i < kv->loop_count; i++)
@@ -123,7 +123,7 @@ static void home_init(struct kv_home *h, struct kv_store *s, struct kv_loop *l)
         list_init(heads[i]);
     h->store = s;
     h->loop = l;
-    h->client = kv_client_on(s->client, l->index);
+    h->client = kv_client_for_loop(s->client, l->index);
     kv_safe_time_init(h);
 }
 
@@ -154,11 +154,12 @@ int kv_store_add(struct kv *kv, const struct kv_store_conf *conf, struct kv_stor
 
 struct kv_client *kv_client_get(struct kv_store *s, unsigned loop)
 {
-    return kv_client_on(s->client, loop);
+    return kv_client_for_loop(s->client, loop);
 }
 
 /* --- start */
 
+/* Opens the Raft log that all ranges share; in memory if no path is configured. */
 static int open_log(struct kv *kv)
 {
     if (!kv->conf.log_path)
@@ -190,12 +191,13 @@ static int open_log(struct kv *kv)
 
 /* Syncs the log before rows are written. Otherwise rows could be ahead of the log after a crash,
  * and the replica would be unusable. */
-static int before_rows(void *arg)
+static int sync_log_before_rows(void *arg)
 {
     const struct kv_store *s = arg;
     return engine_log_sync(s->kv->log);
 }
 
+/* Opens the storage engine for the rows of one store. */
 static int open_state(struct kv_store *s)
 {
     struct kv *kv = s->kv;
@@ -203,9 +205,9 @@ static int open_state(struct kv_store *s)
     struct engine_state_conf conf = {
         .fs = kv->conf.fs ? *kv->conf.fs : engine_fs_posix(),
         .is_inline = kv->conf.is_inline,
-        .hold_usec = kv->conf.is_inline ? 0 : STATE_HOLD,
+        .hold_usec = kv->conf.is_inline ? 0 : STATE_HOLD_USEC,
         .log = kv->conf.log,
-        .before_write = before_rows,
+        .before_write = sync_log_before_rows,
         .done = kv_state_done,
         .arg = s,
     };
@@ -253,7 +255,7 @@ int kv_start(struct kv *kv)
         {
             struct kv_replica *r = container_of(x, struct kv_replica, link);
             if (!r->life.is_closed)
-                kv_range_directory_tell(r, false, NULL, NULL);
+                kv_range_directory_update_routes(r, false, NULL, NULL);
         }
     }
     return 0;
@@ -261,10 +263,10 @@ int kv_start(struct kv *kv)
 
 bool kv_disk_step(struct kv *kv)
 {
-    bool did = engine_log_step(kv->log);
+    bool did_work = engine_log_step(kv->log);
     for (unsigned i = 0; i < kv->store_count; i++)
-        did = engine_state_step(kv->store[i]->state) || did;
-    return did;
+        did_work = engine_state_step(kv->store[i]->state) || did_work;
+    return did_work;
 }
 
 /* --- stop */
@@ -286,15 +288,15 @@ static void stop_serving(struct kv_loop *l)
 
 /* Closes all replicas. After a start that failed, some replicas may be open already; their files
  * must stay unchanged. */
-static void end_replicas(struct kv_loop *l)
+static void close_replicas(struct kv_loop *l)
 {
     list_each(&l->replicas, x)
     {
         struct kv_replica *r = container_of(x, struct kv_replica, link);
         kv_replica_close(r, false);
-        r->life.is_wiped = r->life.is_wiped && l->kv->is_started;
+        r->life.should_wipe = r->life.should_wipe && l->kv->is_started;
     }
-    kv_loop_end_turn(l);
+    kv_loop_final_flush(l);
 }
 
 static void home_deinit(struct kv_home *h)
@@ -307,8 +309,8 @@ static void home_deinit(struct kv_home *h)
     kv_damaged_deinit(h);
 }
 
-/* The loops have stopped, but calls, answers and finished jobs may still be in their mailboxes.  New calls wait until
- * kv_client_host_end_calls, so two turns of each loop are enough. */
+/* The loops have stopped, but calls, answers and finished jobs may still be in their mailboxes. New
+ * calls wait until kv_client_host_end_calls, so two turns of each loop are enough. */
 static void receive_messages(struct kv *kv)
 {
     for (unsigned round = 0; round < 2; round++)
@@ -316,6 +318,7 @@ static void receive_messages(struct kv *kv)
             net_loop_turn(kv->loop[i].net, 0);
 }
 
+/* Shuts down in this order: services, replicas, disk jobs, engines, pending calls, memory. */
 struct kv *kv_free(struct kv *kv)
 {
     if (!kv)
@@ -326,12 +329,12 @@ struct kv *kv_free(struct kv *kv)
         if (kv->is_started)
             stop_serving(&kv->loop[i]);
         if (kv->is_started || !list_empty(&kv->loop[i].replicas))
-            end_replicas(&kv->loop[i]);
+            close_replicas(&kv->loop[i]);
     }
     if (kv->is_started)
         receive_messages(kv);
     for (unsigned i = 0; i < kv->loop_count; i++)
-        kv_loop_end_jobs(&kv->loop[i]);
+        kv_loop_drop_jobs(&kv->loop[i]);
     for (unsigned i = 0; i < kv->store_count; i++)
         if (kv->store[i]->state)
             engine_state_close(kv->store[i]->state);
@@ -339,7 +342,7 @@ struct kv *kv_free(struct kv *kv)
         engine_log_close(kv->log);
     kv->mem_fs = engine_fs_mem_free(kv->mem_fs);
     for (unsigned i = 0; i < kv->loop_count; i++)
-        kv_loop_end_pins(&kv->loop[i]);
+        kv_loop_drop_log_waits(&kv->loop[i]);
     kv_client_host_end_calls(kv->clients);
     for (unsigned i = 0; i < kv->store_count; i++) {
         struct kv_store *s = kv->store[i];

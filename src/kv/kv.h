@@ -36,8 +36,8 @@ enum kv_durability {
 };
 
 struct kv_limits {
-    /* one command of a state machine; default 13 MiB, so that a request with its headers stays
-         * below CLUSTER_PAYLOAD_MAX */
+    /* One command of a state machine; default 13 MiB, so that a request with its headers stays
+     * below CLUSTER_PAYLOAD_MAX. */
     size_t command_bytes_max;
     /* Commands in one log entry; default 1 MiB (a single command may be larger). */
     size_t batch_bytes_max;
@@ -56,16 +56,15 @@ struct kv_conf {
     struct uuid node;       /* this node's id; it never changes for a data directory */
     struct net_loop **loop; /* replicas and clients are spread over these loops; not owned */
     unsigned loop_count;
-    struct cluster_view *
-        /* One for each loop: members, shared table and link; NULL: a node without a cluster. */
-        *cluster_view;
+    /* One for each loop: members, shared table and link; NULL: a node without a cluster. */
+    struct cluster_view **cluster_view;
     struct net_worker *worker; /* for work that blocks on the disk; not owned */
     const char *log_path; /* directory of the Raft log; NULL: the log and the rows are in memory */
     const char *state_path;     /* contains one directory for each store's rows; NULL: in memory */
     const struct engine_fs *fs; /* NULL: real files */
     /* This node creates the stores that do not exist yet. Exactly one node of a cluster may
-         * have this set: the first one, or any node without seeds. The node does it once, after it
-         * has joined the cluster and found that the stores are missing. */
+     * have this set: the first one, or any node without seeds. The node does it once, after it
+     * has joined the cluster and found that the stores are missing. */
     bool may_bootstrap;
     bool may_bootstrap_by_seeds; /* cluster_may_bootstrap decides instead of may_bootstrap */
     struct kv_limits limits;
@@ -73,8 +72,7 @@ struct kv_conf {
     usec_t election_usec;
     usec_t heartbeat_usec; /* default 100 ms */
     usec_t dead_usec;      /* a voter that is dead for this long is replaced; default 5 min */
-    /* a range that is idle for this long stops its heartbeats; default 5 s, USEC_NEVER:
-         * never */
+    /* A range that is idle for this long stops its heartbeats; default 5 s, USEC_NEVER: never. */
     usec_t hibernate_usec;
     /* names of the enabled balancers, separated by commas (see kv_balancer_is_known); NULL or
      * empty: all. Rules that are set at run time take precedence. */
@@ -107,8 +105,8 @@ void kv_hand_over(struct kv *kv, usec_t deadline, void (*done)(void *arg), void 
 /* Like kv_hand_over, and also waits until a quorum without this node has every committed entry. */
 void kv_drain(struct kv *kv, usec_t deadline, void (*done)(void *arg), void *arg);
 
-/* Frees kv. Call it after the loops and the worker have stopped. Pending calls end with OUTCOME_E_STOPPED or
- * OUTCOME_E_UNKNOWN. */
+/* Frees kv. Call it after the loops and the worker have stopped. Pending calls end with
+ * OUTCOME_E_STOPPED or OUTCOME_E_UNKNOWN. */
 struct kv *kv_free(struct kv *kv);
 
 /* --- stores */
@@ -155,14 +153,14 @@ struct kv_store_conf {
     int learner_count;    /* wanted number of learners; -1: one on every other live node */
     uint64_t split_bytes; /* a range that is larger than this is split; 0: never split by size */
     /* Enables kv_safe_time_get. A proposal is then answered only when every node that may read its
-     * local machines has applied it. This costs one question to each leader 20 times a second, or 3
-     * times when idle. */
+     * local machines has applied it. This costs one ReadIndex to each leader 20 times a second, or
+     * 3 times when idle. */
     bool has_safe_time;
     /* Protocol version of the nodes that know this store (cluster_member.version_max). An existing
      * cluster gets the store when all live nodes have this version. 0: every node knows it. */
     uint16_t protocol;
-    /* all ranges of the store are on one loop of a node, so that data shared by their machines
-         * has one writer */
+    /* All ranges of the store are on one loop of a node, so that data shared by their machines has
+     * one writer. */
     bool is_one_loop;
 };
 

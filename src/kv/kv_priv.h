@@ -54,12 +54,13 @@ struct kv {
     bool is_started;
     _Atomic bool is_stopping;
     _Atomic uint64_t group_last; /* largest group number so far */
-    _Atomic usec_t
-        snapshot_at;        /* the snapshot bytes sent so far use up the rate limit until then */
+    /* The snapshot bytes that were sent so far use up the rate limit until this time. */
+    _Atomic usec_t snapshot_busy_until;
     struct kv_drain *drain; /* the running drain; owned by loop 0 */
     bool is_balancer_off[BALANCE_KIND_COUNT]; /* disabled by the configuration */
 };
 
+/* The tag identifies a range in messages and maps: a hash of the store's name and the range id. */
 static inline uint64_t kv_tag(const struct kv_store *s, struct range_id id)
 {
     return kv_route_tag(s->hash, id);
@@ -76,7 +77,7 @@ static inline uint32_t kv_shard(const struct kv_store *s, struct range_id id)
     return kv_shard_of(s, kv_tag(s, id));
 }
 
-/* The loop of this node. */
+/* The loop of this node that owns the range with this tag. */
 struct kv_loop *kv_loop_of(const struct kv_store *s, uint64_t tag);
 struct kv_store *kv_store_of_hash(const struct kv *kv, uint64_t hash);
 

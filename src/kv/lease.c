@@ -2,7 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * Every node may read its local state machine without asking the leader (safe_time.c). A node may
- * do so for KV_STALENESS_USEC after a question to the leader. The leader's answer is the lease.
+ * do so for KV_STALENESS_USEC after a request to the leader. The leader's answer is the lease.
  * Until the lease ends, the leader does not answer writes that this node has not applied. So every
  * local reader sees all answered writes. A node that is paused or cut off delays writes only until
  * its lease ends. The method follows Moraru, Andersen, Kaminsky, "Paxos Quorum Leases", with one
@@ -12,7 +12,7 @@
  *   leader -> follower: the answer, which is the lease
  *   follower -> leader: APPLIED after each write
  *
- * 1. The leader counts the lease from its answer. The follower counts from its question, which is
+ * 1. The leader counts the lease from its answer. The follower counts from its request, which is
  * earlier.
  * 2. A new leader does not know the leases of the former one. Therefore it waits for all members
  * during the first lease period.
@@ -27,14 +27,14 @@
 /* The extra time covers clocks that run at different speeds. */
 #define LEASE_USEC (KV_STALENESS_USEC + 100 * USEC_MSEC)
 
-struct kv_reader {
+struct kv_lease_holder {
     uint64_t id; /* replica id */
     uint64_t applied;
     usec_t until;      /* end of its lease, or of one from the former leader; 0: it has none */
     bool has_reported; /* it reports what it has applied */
 };
 
-static struct kv_reader *reader_find(const struct kv_replica *r, uint64_t id)
+static struct kv_lease_holder *holder_find(const struct kv_replica *r, uint64_t id)
 {
     for (size_t i = 0; i < r->lease.count; i++)
         if (r->lease.reader[i].id == id)
@@ -42,13 +42,13 @@ static struct kv_reader *reader_find(const struct kv_replica *r, uint64_t id)
     return NULL;
 }
 
-static struct kv_reader *reader_add(struct kv_replica *r, uint64_t id)
+static struct kv_lease_holder *holder_add(struct kv_replica *r, uint64_t id)
 {
-    r->lease.reader =
-        mem_grow(r->lease.reader, &r->lease.cap, r->lease.count + 1, sizeof(struct kv_reader));
-    struct kv_reader *x = &r->lease.reader[r->lease.count++];
-    *x = (struct kv_reader){.id = id};
-    return x;
+    r->lease.reader = mem_grow(r->lease.reader, &r->lease.cap, r->lease.count + 1,
+                               sizeof(struct kv_lease_holder));
+    struct kv_lease_holder *holder = &r->lease.reader[r->lease.count++];
+    *holder = (struct kv_lease_holder){.id = id};
+    return holder;
 }
 
 /* Returns when the last lease ends that delays the answer to this entry; 0: the answer can be
@@ -57,84 +57,96 @@ static usec_t blocked_until(const struct kv_replica *r, uint64_t index)
 {
     usec_t now = kv_loop_now(r->loop), until = 0;
     for (size_t i = 0; i < r->lease.count; i++) {
-        const struct kv_reader *x = &r->lease.reader[i];
-        if (x->id != r->id && x->until > now && x->applied < index && x->until > until)
-            until = x->until;
+        const struct kv_lease_holder *holder = &r->lease.reader[i];
+        if (holder->id != r->id && holder->until > now && holder->applied < index &&
+            holder->until > until)
+            until = holder->until;
     }
     return until;
 }
 
-static void answer(struct kv_replica *r, struct kv_entry *e, enum outcome status)
+static void answer_entry(struct kv_replica *r, struct kv_entry *e, enum outcome status)
 {
     for (struct list *x; (x = list_pop_front(&e->batches));)
         kv_batch_done(r->loop->net, container_of(x, struct kv_batch, link), status);
     kv_entry_free(r, e);
 }
 
-static void answer_seen(struct kv_replica *r)
+/* Answers applied entries in order, until one must wait for a reader that has a lease and has not
+ * applied it. */
+static void answer_unblocked(struct kv_replica *r)
 {
-    while (!list_empty(&r->lease.unseen)) {
-        struct kv_entry *e = container_of(r->lease.unseen.next, struct kv_entry, link);
+    while (!list_empty(&r->lease.unanswered)) {
+        struct kv_entry *e = container_of(r->lease.unanswered.next, struct kv_entry, link);
         usec_t until = blocked_until(r, e->index);
         if (until) {
             net_timer_set(r->loop->net, &r->lease.timer, until);
             return;
         }
-        answer(r, e, OUTCOME_OK);
+        answer_entry(r, e, OUTCOME_OK);
     }
     net_timer_del(r->loop->net, &r->lease.timer);
 }
 
-static void on_timer(void *arg, usec_t now)
+static void on_lease_expired(void *arg, usec_t now)
 {
     (void)now;
-    answer_seen(arg);
+    answer_unblocked(arg);
 }
 
 void kv_lease_init(struct kv_replica *r)
 {
-    list_init(&r->lease.unseen);
-    net_timer_init(&r->lease.timer, on_timer, r);
+    list_init(&r->lease.unanswered);
+    net_timer_init(&r->lease.timer, on_lease_expired, r);
 }
 
 void kv_lease_deinit(struct kv_replica *r)
 {
-    while (!list_empty(&r->lease.unseen))
-        answer(r, container_of(r->lease.unseen.next, struct kv_entry, link), OUTCOME_E_UNKNOWN);
+    while (!list_empty(&r->lease.unanswered))
+        answer_entry(r, container_of(r->lease.unanswered.next, struct kv_entry, link),
+                     OUTCOME_E_UNKNOWN);
     net_timer_del(r->loop->net, &r->lease.timer);
     r->lease.reader = mem_free(r->lease.reader);
     r->lease.count = r->lease.cap = 0;
 }
 
-void kv_lease_lead(struct kv_replica *r)
+/* A new leader does not know the leases of the former one, so it assumes that every member has
+ * one. */
+void kv_lease_on_elected(struct kv_replica *r)
 {
     const struct raft_config *c = raft_config_get(&r->raft);
     r->lease.count = 0;
     for (size_t i = 0; i < c->count; i++)
-        reader_add(r, c->member[i].id)->until = usec_add(kv_loop_input_now(r->loop), LEASE_USEC);
+        holder_add(r, c->member[i].id)->until = usec_add(kv_loop_input_now(r->loop), LEASE_USEC);
 }
 
-bool kv_lease_takes(struct kv_replica *r, struct kv_entry *e)
+/* Holds back the answer to an applied entry while a reader with a lease lacks it, or an earlier
+ * entry waits. Returns false if the caller must answer now. */
+bool kv_lease_defer_answer(struct kv_replica *r, struct kv_entry *e)
 {
-    bool is_first = list_empty(&r->lease.unseen);
+    bool is_first = list_empty(&r->lease.unanswered);
     if (!r->home->store->conf.has_safe_time || list_empty(&e->batches) ||
         (is_first && blocked_until(r, e->index) == 0))
         return false;
     list_del(&e->link);
-    list_push_back(&r->lease.unseen, &e->link);
+    list_push_back(&r->lease.unanswered, &e->link);
     if (is_first)
-        answer_seen(r);
+        answer_unblocked(r);
     return true;
 }
 
+/* Starts or renews the read lease of a follower whose ReadIndex request was answered. Older
+ * versions do not report their applied index, and get none. */
 void kv_lease_grant(struct kv_replica *r, uint64_t reader)
 {
-    struct kv_reader *x = reader_find(r, reader);
-    if (x && x->has_reported)
-        x->until = usec_add(kv_loop_input_now(r->loop), LEASE_USEC);
+    struct kv_lease_holder *holder = holder_find(r, reader);
+    if (holder && holder->has_reported)
+        holder->until = usec_add(kv_loop_input_now(r->loop), LEASE_USEC);
 }
 
-void kv_lease_tell(struct kv_replica *r)
+/* Sends a follower's new applied index to the leader, which delays its answers to writes until
+ * then. */
+void kv_lease_report_applied(struct kv_replica *r)
 {
     struct raft_status st = raft_status_get(&r->raft);
     if (!r->home->store->conf.has_safe_time || st.leader == r->id ||
@@ -153,15 +165,16 @@ void kv_lease_tell(struct kv_replica *r)
     buf_deinit(&body);
 }
 
+/* At the leader: records a follower's applied index, and answers the writes that waited for it. */
 void kv_lease_reader_applied(struct kv_replica *r, uint64_t reader, uint64_t applied)
 {
     if (!r->home->store->conf.has_safe_time || !kv_replica_is_leader(r))
         return;
-    struct kv_reader *x = reader_find(r, reader);
-    if (!x)
-        x = reader_add(r, reader);
-    x->has_reported = true;
-    if (x->applied < applied)
-        x->applied = applied;
-    answer_seen(r);
+    struct kv_lease_holder *holder = holder_find(r, reader);
+    if (!holder)
+        holder = holder_add(r, reader);
+    holder->has_reported = true;
+    if (holder->applied < applied)
+        holder->applied = applied;
+    answer_unblocked(r);
 }

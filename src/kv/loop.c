@@ -13,8 +13,8 @@
 #include "kv/peer_priv.h"
 #include "kv/replica_priv.h"
 
-static void flush(void *arg);
-static void wal_done(struct net_loop *here, struct net_message *message);
+static void on_turn_end(void *arg);
+static void on_log_written(struct net_loop *here, struct net_message *message);
 
 int kv_loop_init(struct kv_loop *l, struct kv *kv, unsigned index)
 {
@@ -24,12 +24,12 @@ int kv_loop_init(struct kv_loop *l, struct kv *kv, unsigned index)
     l->cluster_view = kv->conf.cluster_view ? kv->conf.cluster_view[index] : NULL;
     l->link = l->cluster_view ? cluster_view_link(l->cluster_view) : NULL;
     rng_init(&l->rng, hash_u64(kv->conf.seed + index));
-    l->life = rng_u64(&l->rng) | 1;
+    l->incarnation = rng_u64(&l->rng) | 1;
     struct list *heads[] = {&l->replicas,   &l->turn.proposing, &l->turn.written, &l->turn.closed,
                             &l->state_jobs, &l->turn.scans,     &l->peers};
     for (size_t i = 0; i < countof(heads); i++)
         list_init(heads[i]);
-    net_defer_init(&l->turn.end, flush, l);
+    net_defer_init(&l->turn.end, on_turn_end, l);
     l->log.done = mem_new(sizeof *l->log.done);
     l->log.done->loop = l;
     return 0;
@@ -48,10 +48,11 @@ void kv_loop_deinit(struct kv_loop *l)
     buf_deinit(&l->scratch);
     l->log.batch = engine_log_batch_free(l->log.batch);
     l->log.wait = mem_free(l->log.wait);
-    l->log.sent = mem_free(l->log.sent);
+    l->log.submitted = mem_free(l->log.submitted);
     map_deinit(&l->replica);
 }
 
+/* Makes sure that on_turn_end runs at the end of this turn. */
 void kv_loop_wake(struct kv_loop *l)
 {
     net_loop_defer(l->net, &l->turn.end);
@@ -74,55 +75,62 @@ uint64_t kv_loop_hlc(struct kv_loop *l)
 
 /* --- the log */
 
-struct engine_log_batch *kv_loop_log(struct kv_loop *l, bool is_synced)
+/* Returns the log batch of this turn, which all replicas of the loop share. One caller with
+ * needs_sync makes the whole batch sync. */
+struct engine_log_batch *kv_loop_log_batch(struct kv_loop *l, bool needs_sync)
 {
     if (!l->log.batch)
         l->log.batch = engine_log_batch_new();
-    l->log.is_synced = l->log.is_synced || is_synced;
+    l->log.needs_sync = l->log.needs_sync || needs_sync;
     kv_loop_wake(l);
     return l->log.batch;
 }
 
+/* Arranges that the replica gets RAFT_EV_PERSISTED with seq when this turn's log batch is
+ * written. */
 void kv_loop_log_wait(struct kv_loop *l, struct kv_replica *r, uint64_t seq)
 {
     l->log.wait =
         mem_grow(l->log.wait, &l->log.wait_cap, l->log.wait_count + 1, sizeof *l->log.wait);
     l->log.wait[l->log.wait_count++] = (struct kv_log_wait){r, seq, 0};
-    r->life.pins++;
+    r->life.ref_count++;
 }
 
-static void wal_wait_push(struct kv_loop *l, struct kv_log_wait w)
+/* Appends to the ring of submitted writes. Its capacity is a power of two, and doubles when it is
+ * full. */
+static void push_submitted_wait(struct kv_loop *l, struct kv_log_wait w)
 {
-    if (l->log.sent_count == l->log.sent_cap) {
-        size_t old = l->log.sent_cap, cap = old ? old * 2 : 64;
+    if (l->log.submitted_count == l->log.submitted_cap) {
+        size_t old = l->log.submitted_cap, cap = old ? old * 2 : 64;
         struct kv_log_wait *grown = mem_alloc(cap * sizeof *grown);
         for (size_t i = 0; i < old; i++)
-            grown[i] = l->log.sent[(l->log.sent_at + i) & (old - 1)];
-        mem_free(l->log.sent);
-        l->log.sent = grown;
-        l->log.sent_cap = cap;
-        l->log.sent_at = 0;
+            grown[i] = l->log.submitted[(l->log.submitted_head + i) & (old - 1)];
+        mem_free(l->log.submitted);
+        l->log.submitted = grown;
+        l->log.submitted_cap = cap;
+        l->log.submitted_head = 0;
     }
-    l->log.sent[(l->log.sent_at + l->log.sent_count++) & (l->log.sent_cap - 1)] = w;
+    l->log.submitted[(l->log.submitted_head + l->log.submitted_count++) &
+                     (l->log.submitted_cap - 1)] = w;
 }
 
 /* Submits the log writes of this turn as one batch. */
-static void wal_flush(struct kv_loop *l)
+static void flush_log(struct kv_loop *l)
 {
     if (!l->log.batch)
         return;
     struct engine_log_batch *b = l->log.batch;
-    bool is_synced = l->log.is_synced;
+    bool needs_sync = l->log.needs_sync;
     uint64_t tag = ++l->log.tag;
     l->log.batch = NULL;
-    l->log.is_synced = false;
+    l->log.needs_sync = false;
     for (size_t i = 0; i < l->log.wait_count; i++) {
         struct kv_log_wait w = l->log.wait[i];
         w.tag = tag;
-        wal_wait_push(l, w);
+        push_submitted_wait(l, w);
     }
     l->log.wait_count = 0;
-    engine_log_submit(l->kv->log, b, is_synced, l, tag);
+    engine_log_submit(l->kv->log, b, needs_sync, l, tag);
 }
 
 /* Called by the log's thread. The loop gets at most one message at a time, with the largest
@@ -143,11 +151,13 @@ void kv_log_done(void *arg, const struct engine_log_done *done, size_t count)
             continue;
         atomic_store_explicit(&l->log.done->tag, done[i].tag, memory_order_release);
         if (!atomic_exchange_explicit(&l->log.done->is_posted, true, memory_order_acq_rel))
-            net_loop_post(NULL, l->net, &l->log.done->message, wal_done);
+            net_loop_post(NULL, l->net, &l->log.done->message, on_log_written);
     }
 }
 
-static void wal_done(struct net_loop *here, struct net_message *message)
+/* Tells raft about finished log writes: one event for each replica, with its highest sequence
+ * number. */
+static void on_log_written(struct net_loop *here, struct net_message *message)
 {
     struct kv_log_message *m = container_of(message, struct kv_log_message, message);
     struct kv_loop *l = m->loop;
@@ -160,14 +170,14 @@ static void wal_done(struct net_loop *here, struct net_message *message)
     list_init(&ready);
     atomic_store_explicit(&m->is_posted, false, memory_order_release);
     uint64_t tag = atomic_load_explicit(&m->tag, memory_order_acquire);
-    while (l->log.sent_count > 0 && l->log.sent[l->log.sent_at].tag <= tag) {
-        struct kv_log_wait w = l->log.sent[l->log.sent_at];
-        l->log.sent_at = (l->log.sent_at + 1) & (l->log.sent_cap - 1);
-        l->log.sent_count--;
+    while (l->log.submitted_count > 0 && l->log.submitted[l->log.submitted_head].tag <= tag) {
+        struct kv_log_wait w = l->log.submitted[l->log.submitted_head];
+        l->log.submitted_head = (l->log.submitted_head + 1) & (l->log.submitted_cap - 1);
+        l->log.submitted_count--;
         w.replica->log.persisted = w.seq;
         list_del(&w.replica->log.persisted_link);
         list_push_back(&ready, &w.replica->log.persisted_link);
-        w.replica->life.pins--;
+        w.replica->life.ref_count--;
     }
     for (struct list *x; (x = list_pop_front(&ready));) {
         struct kv_replica *r = container_of(x, struct kv_replica, log.persisted_link);
@@ -181,6 +191,7 @@ static void wal_done(struct net_loop *here, struct net_message *message)
 
 /* --- the rows */
 
+/* Registers a job with its loop, so that a shutdown can wait for it. */
 static void job_begin(struct kv_store *s, struct kv_state_job *job)
 {
     job->store = s;
@@ -209,7 +220,7 @@ void kv_state_write(struct kv_store *s, struct engine_batch *b, struct kv_state_
 }
 
 /* The loops have stopped. Waits for the remaining jobs and drops their results. */
-void kv_loop_end_jobs(struct kv_loop *l)
+void kv_loop_drop_jobs(struct kv_loop *l)
 {
     for (struct list *x; (x = list_pop_front(&l->state_jobs));) {
         struct kv_state_job *job = container_of(x, struct kv_state_job, link);
@@ -226,7 +237,9 @@ void kv_loop_end_jobs(struct kv_loop *l)
     }
 }
 
-struct engine_batch *kv_home_rows(struct kv_home *h)
+/* Returns the engine batch for this store's rows of this turn. It is submitted at the end of the
+ * turn. */
+struct engine_batch *kv_home_batch(struct kv_home *h)
 {
     if (!h->rows.batch) {
         h->rows.batch = engine_batch_new();
@@ -239,13 +252,13 @@ struct engine_batch *kv_home_rows(struct kv_home *h)
 
 /* Submits the row writes of this turn together with the applied indexes. Then requests the views
  * and syncs that must include them. */
-void kv_home_rows_flush(struct kv_home *h)
+void kv_home_flush(struct kv_home *h)
 {
     for (struct list *x; (x = list_pop_front(&h->rows.dirty));) {
         struct kv_replica *r = container_of(x, struct kv_replica, applied.link);
         if (r->applied.is_meta_dirty)
-            kv_meta_put(r, kv_home_rows(h));
-        kv_meta_put_applied(r, kv_home_rows(h));
+            kv_meta_put(r, kv_home_batch(h));
+        kv_meta_put_applied(r, kv_home_batch(h));
     }
     if (!h->rows.batch)
         return;
@@ -253,11 +266,11 @@ void kv_home_rows_flush(struct kv_home *h)
     engine_state_write(h->store->state, h->rows.batch, NULL, 0);
     h->rows.batch = NULL;
     list_del(&h->rows.link);
-    while (h->rows.views) {
-        struct kv_state_job *job = h->rows.views;
-        h->rows.views = job->next;
-        if (job->asked)
-            job->asked(job);
+    while (h->rows.jobs) {
+        struct kv_state_job *job = h->rows.jobs;
+        h->rows.jobs = job->next;
+        if (job->before_submit)
+            job->before_submit(job);
         if (job->is_sync)
             kv_state_sync(h->store, job);
         else
@@ -270,7 +283,7 @@ static void state_job_done(struct net_loop *here, struct net_message *message)
     struct kv_state_job *job = container_of(message, struct kv_state_job, message);
     (void)here;
     list_del(&job->link);
-    job->fn(job);
+    job->done(job);
 }
 
 /* Called by the thread of the engine. Sends each finished job back to its loop. */
@@ -300,6 +313,7 @@ void kv_state_done(void *arg, const struct engine_state_done *done, size_t count
 
 /* --- end of a turn */
 
+/* Sends the clients' batches, then proposes what the local replicas have queued. */
 static void flush_calls(struct kv_loop *l)
 {
     kv_client_host_send(l->kv->clients, l->index);
@@ -307,44 +321,47 @@ static void flush_calls(struct kv_loop *l)
         kv_propose_gathered(container_of(x, struct kv_replica, proposals.link));
 }
 
+/* Submits the row writes first, so that the scans of queries see them. */
 static void flush_rows(struct kv_loop *l)
 {
     for (struct list *x; (x = list_pop_front(&l->turn.written));)
-        kv_home_rows_flush(container_of(x, struct kv_home, rows.link));
+        kv_home_flush(container_of(x, struct kv_home, rows.link));
     for (struct list *x; (x = list_pop_front(&l->turn.scans));)
-        kv_read_rows(container_of(x, struct kv_home, scans.link));
+        kv_read_start_scans(container_of(x, struct kv_home, scans.link));
 }
 
-static void flush(void *arg)
+static void on_turn_end(void *arg)
 {
     struct kv_loop *l = arg;
     must(!l->step.is_running);
     flush_calls(l);
-    wal_flush(l); /* before the rest, so that the disk can work at the same time */
+    flush_log(l); /* before the rest, so that the disk can work at the same time */
     flush_rows(l);
     kv_peer_flush(l);
-    kv_client_host_answer(l->kv->clients, l->index);
+    kv_client_host_deliver(l->kv->clients, l->index);
     for (struct list *x; (x = list_pop_front(&l->turn.closed));)
         kv_replica_reap(container_of(x, struct kv_replica, life.link));
     /* If callbacks made new calls, this function runs again in the same turn. */
 }
 
-void kv_loop_end_turn(struct kv_loop *l)
+/* At shutdown: repeats the end of the turn until no closed replica and no answer is left. */
+void kv_loop_final_flush(struct kv_loop *l)
 {
     for (int i = 0; i < 100 && (i == 0 || !list_empty(&l->turn.closed) ||
                                 kv_client_host_has_answers(l->kv->clients, l->index));
          i++)
-        flush(l);
+        on_turn_end(l);
     net_defer_del(&l->turn.end);
 }
 
-void kv_loop_end_pins(struct kv_loop *l)
+/* At shutdown, after the log is closed: releases the replicas that still wait for a log write. */
+void kv_loop_drop_log_waits(struct kv_loop *l)
 {
-    while (l->log.sent_count > 0) {
-        struct kv_replica *r = l->log.sent[l->log.sent_at].replica;
-        l->log.sent_at = (l->log.sent_at + 1) & (l->log.sent_cap - 1);
-        l->log.sent_count--;
-        if (--r->life.pins == 0 && r->life.is_closed)
+    while (l->log.submitted_count > 0) {
+        struct kv_replica *r = l->log.submitted[l->log.submitted_head].replica;
+        l->log.submitted_head = (l->log.submitted_head + 1) & (l->log.submitted_cap - 1);
+        l->log.submitted_count--;
+        if (--r->life.ref_count == 0 && r->life.is_closed)
             kv_replica_reap(r);
     }
 }

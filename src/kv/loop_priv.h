@@ -33,7 +33,7 @@ static inline void kv_counter_add(_Atomic uint64_t *c, uint64_t n)
 struct kv_log_wait {
     struct kv_replica *replica;
     uint64_t seq; /* sequence number of raft */
-    uint64_t tag; /* tag of the log */
+    uint64_t tag; /* number of the log batch that contains the write */
 };
 
 /* Tells a loop about finished log writes. The writer threads raise `tag` and post the message. */
@@ -47,19 +47,19 @@ struct kv_log_message {
 /* Log writes of one loop. */
 struct kv_log_writes {
     struct engine_log_batch *batch; /* of this turn */
-    bool is_synced;                 /* it must be synced before it counts as done */
+    bool needs_sync;                /* it must be synced before it counts as done */
     uint64_t tag;                   /* of the last batch that was submitted */
     struct kv_log_wait *wait;       /* for the batch of this turn */
     size_t wait_count, wait_cap;
-    struct kv_log_wait *sent; /* for earlier ones: a ring, ordered by tag */
-    size_t sent_at, sent_count, sent_cap;
+    struct kv_log_wait *submitted; /* for earlier batches: a ring, ordered by tag */
+    size_t submitted_head, submitted_count, submitted_cap;
     struct kv_log_message *done;
 };
 
 struct kv_loop {
     struct kv *kv;
     unsigned index;
-    uint64_t life; /* random id of this start of the loop; not 0 */
+    uint64_t incarnation; /* random id of this start of the loop; not 0 */
     struct net_loop *net;
     struct cluster_view *cluster_view; /* NULL: no cluster */
     struct cluster_link *link;
@@ -72,7 +72,7 @@ struct kv_loop {
     struct map replica; /* by tag */
     struct list replicas;
     struct list peers;
-    struct list state_jobs; /* kv_state_job: requested, fn not yet called */
+    struct list state_jobs; /* kv_state_job: submitted, `done` not yet called */
     struct kv_log_writes log;
     struct kv_balancing balance;
 
@@ -110,7 +110,7 @@ struct kv_home {
         struct engine_batch *batch;
         size_t bytes;               /* size in the last turn that had any */
         struct list dirty;          /* replicas whose applied index is written with the rows */
-        struct kv_state_job *views; /* requested after the rows are written */
+        struct kv_state_job *jobs;  /* views and syncs, submitted after the batch */
         struct list link;           /* of loop.turn.written */
     } rows;
     struct {
@@ -141,44 +141,44 @@ static inline struct kv_home *kv_home_of(const struct kv_client *c)
 int kv_loop_init(struct kv_loop *l, struct kv *kv, unsigned index);
 void kv_loop_deinit(struct kv_loop *l);
 /* When kv ends: answers calls and frees replicas without another turn. */
-void kv_loop_end_turn(struct kv_loop *l);
+void kv_loop_final_flush(struct kv_loop *l);
 /* Drops jobs and views of the rows that are no longer needed. */
-void kv_loop_end_jobs(struct kv_loop *l);
-/* When the disk is closed: no replica waits for it any more. */
-void kv_loop_end_pins(struct kv_loop *l);
+void kv_loop_drop_jobs(struct kv_loop *l);
+/* After the log is closed: releases the replicas that still wait for a log write. */
+void kv_loop_drop_log_waits(struct kv_loop *l);
 void kv_loop_wake(struct kv_loop *l); /* there is work for the end of the turn */
 usec_t kv_loop_now(const struct kv_loop *l);
 usec_t kv_loop_input_now(const struct kv_loop *l); /* net_loop_input_now: for raft and leases */
 uint64_t kv_loop_hlc(struct kv_loop *l);
 
-struct engine_log_batch *kv_loop_log(struct kv_loop *l, bool is_synced); /* of this turn */
+struct engine_log_batch *kv_loop_log_batch(struct kv_loop *l, bool needs_sync); /* of this turn */
 void kv_loop_log_wait(struct kv_loop *l, struct kv_replica *r, uint64_t seq);
 void kv_log_done(void *arg, const struct engine_log_done *done, size_t count);
 
-struct engine_batch *kv_home_rows(struct kv_home *h); /* of this turn */
-void kv_home_rows_flush(struct kv_home *h);
+struct engine_batch *kv_home_batch(struct kv_home *h); /* of this turn */
+void kv_home_flush(struct kv_home *h);
 void kv_state_done(void *arg, const struct engine_state_done *done, size_t count);
 
 /* A request to the engine for a view or a sync. It owns the message about the completion. */
 struct kv_state_job {
     struct net_message message;
-    struct list link; /* of loop.state_jobs, until fn is called */
+    struct list link; /* of loop.state_jobs, until `done` is called */
     struct kv_store *store;
     _Atomic bool is_done;
     bool is_posted;
-    /* Called instead of fn if kv ends first; the view is already freed. */
+    /* Called instead of `done` if kv ends first; the view is already freed. */
     void (*drop)(struct kv_state_job *job);
     struct kv_loop *loop;
     int result;
     struct engine_view *view;
-    void (*fn)(struct kv_state_job *job);
-    /* kv_load_view_soon: called right before the view is requested */
-    void (*asked)(struct kv_state_job *job);
+    void (*done)(struct kv_state_job *job);
+    /* Optional, for kv_state_submit_after_flush: called right before the job is submitted. */
+    void (*before_submit)(struct kv_state_job *job);
     bool is_sync; /* wait until the rows are synced to the disk; no view */
     struct kv_state_job *next;
 };
 
-/* Submit a job. job->loop and job->fn must be set. */
+/* Submit a job. job->loop and job->done must be set. */
 void kv_state_view(struct kv_store *s, struct kv_state_job *job);
 void kv_state_sync(struct kv_store *s, struct kv_state_job *job);
 void kv_state_write(struct kv_store *s, struct engine_batch *b, struct kv_state_job *job);
@@ -191,6 +191,6 @@ void kv_upkeep_init(struct kv_loop *l);
 void kv_upkeep_deinit(struct kv_loop *l);
 
 /* serve.c */
-void kv_serve_take(void *kv, unsigned loop, struct kv_batch *b); /* from a client of this node */
-void kv_serve_ask(void *kv, unsigned loop, struct kv_ask *a);
+void kv_serve_batch(void *kv, unsigned loop, struct kv_batch *b); /* from a client of this node */
+void kv_serve_request(void *kv, unsigned loop, struct kv_request *req);
 void kv_serve_init(struct kv_loop *l);

@@ -21,7 +21,7 @@
 #define REPEAT_USEC (600 * USEC_SEC) /* after this time, any write causes a measurement */
 
 struct sample {
-    uint64_t at; /* bytes of the rows before the key */
+    uint64_t offset; /* bytes of the rows before the key */
     struct buf key;
 };
 
@@ -30,103 +30,107 @@ struct measure {
     struct kv_replica *replica;
     uint32_t boundary;
     struct kv_spans spans;
-    size_t at; /* index of the current span */
+    size_t span_index;
     bool is_end;
     int result;
-    uint64_t bytes, stride, next;
+    uint64_t bytes;                  /* of the rows read so far */
+    uint64_t stride, next_sample_at; /* in bytes */
     struct sample sample[SAMPLE_MAX];
     unsigned sample_count;
     /* Group of rows that is being counted; group with the most rows so far. */
-    struct buf name, hotspot;
-    uint64_t count, fanout;
-    bool is_hotspot; /* `name` and `hotspot` are the same */
+    struct buf group, hotspot;
+    uint64_t group_rows, fanout; /* rows in `group` and in `hotspot` */
+    bool is_group_hotspot;       /* `group` and `hotspot` are the same */
 };
 
 /* Drops every second sample and doubles the distance between samples. */
-static void drop_half(struct measure *w)
+static void halve_samples(struct measure *m)
 {
     for (unsigned i = 0; i < SAMPLE_MAX / 2; i++) {
-        struct sample gone = w->sample[i];
-        w->sample[i] = w->sample[2 * i + 1];
-        w->sample[2 * i + 1] = gone;
+        struct sample gone = m->sample[i];
+        m->sample[i] = m->sample[2 * i + 1];
+        m->sample[2 * i + 1] = gone;
     }
-    w->sample_count = SAMPLE_MAX / 2;
-    w->stride *= 2;
+    m->sample_count = SAMPLE_MAX / 2;
+    m->stride *= 2;
 }
 
 /* Counts consecutive rows of the same group, for example the receivers of one filter, and remembers
  * the largest group. */
-static void add_receiver(struct measure *w, struct str key)
+static void count_receiver(struct measure *m, struct str key)
 {
-    size_t (*receiver)(struct str) = w->replica->home->store->conf.ops->receiver;
+    size_t (*receiver)(struct str) = m->replica->home->store->conf.ops->receiver;
     size_t n = receiver ? receiver(key) : 0;
     if (n == 0)
         return;
-    if (!str_eq(str_view(key.p, n), buf_str(&w->name))) {
-        w->name.n = 0;
-        buf_put(&w->name, key.p, n);
-        w->count = 0;
-        w->is_hotspot = false;
+    if (!str_eq(str_view(key.p, n), buf_str(&m->group))) {
+        m->group.n = 0;
+        buf_put(&m->group, key.p, n);
+        m->group_rows = 0;
+        m->is_group_hotspot = false;
     }
-    if (++w->count <= w->fanout)
+    if (++m->group_rows <= m->fanout)
         return;
-    w->fanout = w->count;
-    if (!w->is_hotspot) {
-        w->hotspot.n = 0;
-        buf_put(&w->hotspot, key.p, n);
-        w->is_hotspot = true;
+    m->fanout = m->group_rows;
+    if (!m->is_group_hotspot) {
+        m->hotspot.n = 0;
+        buf_put(&m->hotspot, key.p, n);
+        m->is_group_hotspot = true;
     }
 }
 
+/* Adds a row to the size, samples its key every `stride` bytes, and moves the scan's start behind
+ * it. */
 static bool measure_row(void *arg, struct str key, struct str value)
 {
-    struct measure *w = arg;
-    add_receiver(w, key);
-    if (w->bytes >= w->next) {
-        if (w->sample_count == SAMPLE_MAX)
-            drop_half(w);
-        struct sample *s = &w->sample[w->sample_count++];
-        s->at = w->bytes;
+    struct measure *m = arg;
+    count_receiver(m, key);
+    if (m->bytes >= m->next_sample_at) {
+        if (m->sample_count == SAMPLE_MAX)
+            halve_samples(m);
+        struct sample *s = &m->sample[m->sample_count++];
+        s->offset = m->bytes;
         s->key.n = 0;
         buf_put_str(&s->key, key);
-        w->next = w->bytes + w->stride;
+        m->next_sample_at = m->bytes + m->stride;
     }
-    w->bytes += key.n + value.n;
-    struct buf *from = &w->spans.at[w->at].from;
+    m->bytes += key.n + value.n;
+    struct buf *from = &m->spans.at[m->span_index].from;
     from->n = 0;
     buf_put_str(from, key);
     buf_put_u8(from, 0); /* the next part starts right after this key */
     return true;
 }
 
+/* On a worker thread: measures the next part of the rows. */
 static void measure_work(struct net_worker_job *job)
 {
-    struct measure *w = container_of(job, struct measure, job);
+    struct measure *m = container_of(job, struct measure, job);
     struct engine_scan scan = {
-        .row_max = PART_ROWS, .byte_max = PART_BYTES, .row = measure_row, .arg = w};
-    w->result = kv_span_scan(w->replica->home->store, NULL, &w->spans.at[w->at], &scan);
-    w->is_end = w->result == 0 && ++w->at == w->spans.count;
+        .row_max = PART_ROWS, .byte_max = PART_BYTES, .row = measure_row, .arg = m};
+    m->result = kv_span_scan(m->replica->home->store, NULL, &m->spans.at[m->span_index], &scan);
+    m->is_end = m->result == 0 && ++m->span_index == m->spans.count;
 }
 
-static void measure_free(struct measure *w)
+static void measure_free(struct measure *m)
 {
-    struct kv_replica *r = w->replica;
+    struct kv_replica *r = m->replica;
     r->loop->upkeep.is_measuring = false;
     for (unsigned i = 0; i < SAMPLE_MAX; i++)
-        buf_deinit(&w->sample[i].key);
-    buf_deinit(&w->name);
-    buf_deinit(&w->hotspot);
-    kv_spans_free(&w->spans);
-    mem_free(w);
-    r->life.pins--;
+        buf_deinit(&m->sample[i].key);
+    buf_deinit(&m->group);
+    buf_deinit(&m->hotspot);
+    kv_spans_free(&m->spans);
+    mem_free(m);
+    r->life.ref_count--;
     if (r->life.is_closed)
         kv_replica_reap(r);
 }
 
-static uint64_t distance_from_half(const struct measure *w, const struct sample *s)
+static uint64_t distance_from_half(const struct measure *m, const struct sample *s)
 {
-    uint64_t half = w->bytes / 2;
-    return s->at > half ? s->at - half : half - s->at;
+    uint64_t half = m->bytes / 2;
+    return s->offset > half ? s->offset - half : half - s->offset;
 }
 
 /* Finds the split key closest to `hint` that is inside the range. Empty: there is none. */
@@ -140,42 +144,48 @@ static void find_split_key(struct kv_replica *r, const struct buf *hint, struct 
         out->n = 0;
 }
 
-static void measured(struct measure *w)
+/* Stores the size and the possible split keys in the replica. The middle is the sample closest to
+ * half of the bytes. */
+static void store_result(struct measure *m)
 {
-    struct kv_replica *r = w->replica;
+    struct kv_replica *r = m->replica;
     const struct sample *best = NULL;
     struct buf key = {0};
-    for (unsigned i = 0; i < w->sample_count; i++)
-        if (!best || distance_from_half(w, &w->sample[i]) < distance_from_half(w, best))
-            best = &w->sample[i];
+    for (unsigned i = 0; i < m->sample_count; i++)
+        if (!best || distance_from_half(m, &m->sample[i]) < distance_from_half(m, best))
+            best = &m->sample[i];
     r->size.middle.n = 0;
     if (best)
         buf_put_str(&r->size.middle, buf_str(&best->key));
     find_split_key(r, &r->size.middle, &key);
     r->size.has_middle = key.n > 0;
-    find_split_key(r, &w->hotspot, &r->size.hotspot);
-    r->size.fanout = w->fanout;
-    r->size.bytes = w->bytes;
+    find_split_key(r, &m->hotspot, &r->size.hotspot);
+    r->size.fanout = m->fanout;
+    r->size.bytes = m->bytes;
     r->size.is_known = true;
     buf_deinit(&key);
 }
 
+/* After each part: continues or stores the result. Gives up if the range has changed meanwhile. */
 static void measure_done(struct net_worker_job *job)
 {
-    struct measure *w = container_of(job, struct measure, job);
-    struct kv_replica *r = w->replica;
-    bool is_same = !r->life.is_closed && r->is_ready && r->parts.space == w->spans.at[0].space &&
-                   r->range.version.boundary == w->boundary;
-    if (!is_same || job->is_cancelled || w->result < 0)
-        measure_free(w);
-    else if (w->is_end) {
-        measured(w);
-        measure_free(w);
-    } else if (net_worker_push(r->loop->kv->conf.worker, r->loop->net, &w->job, measure_work,
+    struct measure *m = container_of(job, struct measure, job);
+    struct kv_replica *r = m->replica;
+    bool is_range_unchanged = !r->life.is_closed && r->is_ready &&
+                              r->parts.space == m->spans.at[0].space &&
+                              r->range.version.boundary == m->boundary;
+    if (!is_range_unchanged || job->is_cancelled || m->result < 0)
+        measure_free(m);
+    else if (m->is_end) {
+        store_result(m);
+        measure_free(m);
+    } else if (net_worker_push(r->loop->kv->conf.worker, r->loop->net, &m->job, measure_work,
                                measure_done) != 0)
-        measure_free(w); /* the worker queue is full: try again later */
+        measure_free(m); /* the worker queue is full: try again later */
 }
 
+/* True if the size is unknown, or if the writes since the last measurement may have changed it
+ * noticeably or made the range large enough for a split. */
 static bool is_due(const struct kv_replica *r, usec_t now)
 {
     uint64_t split = r->home->store->conf.split_bytes;
@@ -189,26 +199,28 @@ static bool is_due(const struct kv_replica *r, usec_t now)
            r->size.written_bytes > split / 8;
 }
 
-void kv_measure_soon(struct kv_replica *r, usec_t now)
+/* Starts measuring a leader's rows in the background. A loop measures one range at a time. */
+void kv_measure_if_due(struct kv_replica *r, usec_t now)
 {
     struct kv_loop *l = r->loop;
     const struct range_bounds *b = &r->range.bounds;
     if (l->upkeep.is_measuring || r->life.is_closed || !r->is_ready || r->loading.is_paused ||
         !kv_replica_is_leader(r) || !is_due(r, now))
         return;
-    struct measure *w = mem_new(sizeof *w);
-    w->replica = r;
-    w->boundary = r->range.version.boundary;
-    w->stride = w->next = STRIDE_BYTES;
-    w->spans = kv_spans_all(&r->parts, b);
-    r->life.pins++;
+    struct measure *m = mem_new(sizeof *m);
+    m->replica = r;
+    m->boundary = r->range.version.boundary;
+    m->stride = m->next_sample_at = STRIDE_BYTES;
+    m->spans = kv_spans_all(&r->parts, b);
+    r->life.ref_count++;
     r->size.at = now;
     r->size.written_bytes = 0;
     l->upkeep.is_measuring = true;
-    if (net_worker_push(l->kv->conf.worker, l->net, &w->job, measure_work, measure_done) != 0)
-        measure_free(w);
+    if (net_worker_push(l->kv->conf.worker, l->net, &m->job, measure_work, measure_done) != 0)
+        measure_free(m);
 }
 
+/* Caps the size of a range without a split key, so that the balancer does not try to split it. */
 uint64_t kv_measure_bytes(const struct kv_replica *r)
 {
     uint64_t split = r->home->store->conf.split_bytes;

@@ -9,7 +9,7 @@
  *   3. It writes COMMIT, which contains the last valid index of the mergee's log.
  *
  * If a step fails, or if a new leader finds a merge that it did not begin, the leader writes CANCEL
- * instead, has the mergee thawed, and writes END.
+ * instead, asks the mergee to THAW, and writes END.
  *
  * 1. COMMIT requires that both ranges have the same members, and the members of both cannot change
  * during a merge. So each member of the merger has a local replica of the mergee whose log reaches
@@ -24,29 +24,30 @@
 #include "kv/replica_priv.h"
 #include "kv/wire_priv.h"
 
-#define FREEZE_USEC (2 * USEC_SEC) /* matters: writes wait so long when a member fails meanwhile */
-#define CONTACT_USEC USEC_SEC /* matters little: a member that was silent for longer may be down */
+#define FREEZE_USEC (2 * USEC_SEC) /* writes wait this long if a member fails during a merge */
+#define CONTACT_USEC USEC_SEC      /* a member that was silent for longer may be down */
 #define THAW_USEC (3 * USEC_SEC)
-/* largest clock difference between the ranges; matters because sessions may expire this much too
- * early */
+/* Largest clock difference between the ranges. Sessions may expire this much too early. */
 #define CLOCK_DIFF_MS_MAX 10000u
 /* Long enough for all gossip about the neighbours to arrive. */
 #define ORPHAN_USEC (10 * USEC_SEC)
 
 /* --- messages between the leaders */
 
-static bool get_order(struct str s, struct range_command *out)
+/* Decodes a FREEZE or THAW request into the fields of a log command. Returns false if it is
+ * invalid. */
+static bool decode_merge_request(struct str s, struct range_command *out)
 {
-    struct kv_wire_order o;
-    if (kv_wire_order_decode(s, &o) != 0)
+    struct kv_wire_order wire;
+    if (kv_wire_order_decode(s, &wire) != 0)
         return false;
-    out->serial = o.serial;
-    out->other = o.id;
-    out->other_version = range_version_unpack(o.version);
+    out->serial = wire.serial;
+    out->other = wire.id;
+    out->other_version = range_version_unpack(wire.version);
     return true;
 }
 
-static void propose(struct kv_replica *r, struct range_command *c)
+static void propose_merge_command(struct kv_replica *r, struct range_command *c)
 {
     struct buf payload = {0};
     c->hlc = kv_replica_hlc(r);
@@ -59,30 +60,35 @@ static void propose(struct kv_replica *r, struct range_command *c)
 
 static const struct kv_route *right_neighbour(const struct kv_replica *r)
 {
-    const struct kv_route *n = kv_client_route_of(r->home->client, r->range.bounds.end);
-    bool is_one = n && n->id.epoch == r->range_id.epoch && !range_id_eq(n->id, r->range_id) &&
-                  str_eq(n->bounds.start, r->range.bounds.end);
-    return is_one ? n : NULL;
+    const struct kv_route *right = kv_client_route_of(r->home->client, r->range.bounds.end);
+    bool is_neighbour = right && right->id.epoch == r->range_id.epoch &&
+                        !range_id_eq(right->id, r->range_id) &&
+                        str_eq(right->bounds.start, r->range.bounds.end);
+    return is_neighbour ? right : NULL;
 }
 
+/* Starts a merge with the right neighbour by proposing BEGIN. Returns false if that is impossible
+ * now. */
 bool kv_merge_run(struct kv_replica *r)
 {
-    const struct kv_route *n = r->range.bounds.is_open ? NULL : right_neighbour(r);
-    if (!n || !r->is_leader_announced || raft_config_get(&r->raft)->is_joint ||
+    const struct kv_route *right = r->range.bounds.is_open ? NULL : right_neighbour(r);
+    if (!right || !r->is_leader_announced || raft_config_get(&r->raft)->is_joint ||
         r->range.frozen != 0 || r->range.merge.state != RANGE_MERGE_NONE)
         return false;
     struct range_command c = {.kind = RANGE_CMD_MERGE_BEGIN,
                               .version = r->range.version,
-                              .serial = kv_command_serial(r),
-                              .other = n->id,
-                              .other_version = n->version};
-    propose(r, &c);
+                              .serial = kv_command_new_serial(r),
+                              .other = right->id,
+                              .other_version = right->version};
+    propose_merge_command(r, &c);
     r->merge.serial = c.serial;
     r->command.index = r->range.version.boundary;
     return true;
 }
 
-bool kv_merge_is_over(const struct kv_replica *r, enum outcome *out)
+/* True if the merge of r->command has ended: with OK if the bounds have changed, otherwise with
+ * CONFLICT. */
+bool kv_merge_has_ended(const struct kv_replica *r, enum outcome *out)
 {
     *out = OUTCOME_OK;
     if (r->range.version.boundary != r->command.index)
@@ -91,12 +97,14 @@ bool kv_merge_is_over(const struct kv_replica *r, enum outcome *out)
     return r->range.merge.state != RANGE_MERGE_BEGUN && !r->command.entry;
 }
 
-struct order { /* A pending FREEZE or THAW request to the mergee's leader. */
+struct merge_request { /* A pending FREEZE or THAW request to the mergee's leader. */
     struct kv_home *home;
     uint64_t tag, serial;
     bool is_freeze;
 };
 
+/* Proposes COMMIT, CANCEL or END for the running merge. f: the mergee's last state, only for
+ * COMMIT. */
 static void propose_result(struct kv_replica *r, enum range_command_kind kind,
                            const struct kv_wire_frozen *f)
 {
@@ -110,99 +118,105 @@ static void propose_result(struct kv_replica *r, enum range_command_kind kind,
         c.other_hlc = f->hlc;
         c.bounds = f->bounds;
     }
-    propose(r, &c);
+    propose_merge_command(r, &c);
 }
 
 /* True if both ranges have nearly the same time. A range can be ahead if a node with a wrong clock
  * led it. After a merge, the sessions of the other range would expire at once. */
-static bool is_same_time(struct kv_replica *r, const struct kv_wire_frozen *f)
+static bool are_clocks_close(struct kv_replica *r, const struct kv_wire_frozen *f)
 {
     uint64_t ours = hlc_ms(kv_replica_now(r)), theirs = hlc_ms(f->hlc);
     return ours < theirs + CLOCK_DIFF_MS_MAX && theirs < ours + CLOCK_DIFF_MS_MAX;
 }
 
-static bool is_frozen_for(struct kv_replica *r, const struct order *e, struct str reply,
-                          struct kv_wire_frozen *out)
+/* True if the reply is valid, belongs to this merge, and the clocks of both ranges agree. */
+static bool decode_freeze_reply(struct kv_replica *r, const struct merge_request *request,
+                                struct str reply, struct kv_wire_frozen *out)
 {
-    return kv_wire_frozen_decode(reply, out) == 0 && out->serial == e->serial &&
-           is_same_time(r, out);
+    return kv_wire_frozen_decode(reply, out) == 0 && out->serial == request->serial &&
+           are_clocks_close(r, out);
 }
 
 /* Handles the mergee's answer to FREEZE or THAW, if the same merge is still running. */
-static void on_order(void *arg, const struct kv_reply *reply)
+static void merge_request_done(void *arg, const struct kv_reply *reply)
 {
-    struct order *e = arg;
-    struct kv_replica *r = kv_replica_find(e->home->loop, e->tag);
+    struct merge_request *request = arg;
+    struct kv_replica *r = kv_replica_find(request->home->loop, request->tag);
     struct kv_wire_frozen f;
-    bool is_ours = r && !r->life.is_closed && r->range.merge.serial == e->serial;
+    bool is_same_merge = r && !r->life.is_closed && r->range.merge.serial == request->serial;
     if (r)
-        r->merge.is_asking = false;
-    if (is_ours && r->is_leader_announced && !r->command.entry) {
+        r->merge.is_request_pending = false;
+    if (is_same_merge && r->is_leader_announced && !r->command.entry) {
         enum range_merge_state state = r->range.merge.state;
-        bool is_good = reply->outcome == OUTCOME_OK;
-        is_good = is_good && (!e->is_freeze || is_frozen_for(r, e, reply->bytes, &f));
-        if (e->is_freeze && state == RANGE_MERGE_BEGUN)
-            propose_result(r, is_good ? RANGE_CMD_MERGE_COMMIT : RANGE_CMD_MERGE_CANCEL,
-                           is_good ? &f : NULL);
-        else if (!e->is_freeze && state == RANGE_MERGE_CANCELLED && is_good)
+        bool is_ok = reply->outcome == OUTCOME_OK;
+        is_ok = is_ok && (!request->is_freeze || decode_freeze_reply(r, request, reply->bytes, &f));
+        if (request->is_freeze && state == RANGE_MERGE_BEGUN)
+            propose_result(r, is_ok ? RANGE_CMD_MERGE_COMMIT : RANGE_CMD_MERGE_CANCEL,
+                           is_ok ? &f : NULL);
+        else if (!request->is_freeze && state == RANGE_MERGE_CANCELLED && is_ok)
             propose_result(r, RANGE_CMD_MERGE_END, NULL);
     }
-    mem_free(e);
+    mem_free(request);
 }
 
-static void ask(struct kv_replica *r, bool is_freeze)
+/* Asks the leader of the right range (mergee) to freeze it, or to thaw it after a cancelled
+ * merge. */
+static void send_merge_request(struct kv_replica *r, bool is_freeze)
 {
     const struct range_merge *m = &r->range.merge;
     const struct raft_config *members = raft_config_get(&r->raft);
-    struct buf order = {0};
-    struct order *e = mem_new(sizeof *e);
-    *e = (struct order){r->home, r->tag, m->serial, is_freeze};
-    struct kv_wire_order o = {m->serial, r->range_id, range_version_pack(m->version)};
-    kv_wire_order_encode(&o, &order);
+    struct buf encoded = {0};
+    struct merge_request *request = mem_new(sizeof *request);
+    *request = (struct merge_request){r->home, r->tag, m->serial, is_freeze};
+    struct kv_wire_order wire = {m->serial, r->range_id, range_version_pack(m->version)};
+    kv_wire_order_encode(&wire, &encoded);
     struct kv_command cmd = {
         .kind = is_freeze ? KV_CMD_FREEZE : KV_CMD_THAW,
         .id = {m->mergee.epoch, m->mergee.id},
-        .key = buf_str(&order),
+        .key = buf_str(&encoded),
         .deadline = kv_loop_now(r->loop) + (is_freeze ? FREEZE_USEC : THAW_USEC),
     };
     for (size_t i = 0; i < members->count && i < KV_MEMBER_MAX; i++)
         cmd.node[cmd.node_count++] = members->member[i].store;
-    r->merge.is_asking = true;
-    kv_client_run(r->home->client, &cmd, on_order, e);
-    buf_deinit(&order);
+    r->merge.is_request_pending = true;
+    kv_client_run(r->home->client, &cmd, merge_request_done, request);
+    buf_deinit(&encoded);
 }
 
+/* At the left range's leader: requests FREEZE after BEGIN, and THAW after CANCEL. Cancels a merge
+ * that this replica did not begin, or whose FREEZE brought no decision. */
 void kv_merge_continue(struct kv_replica *r)
 {
     enum range_merge_state state = r->range.merge.state;
     if (state == RANGE_MERGE_NONE || !r->is_leader_announced || r->life.is_closed ||
-        r->loading.is_paused || r->command.entry || r->merge.is_asking)
+        r->loading.is_paused || r->command.entry || r->merge.is_request_pending)
         return;
     if (state == RANGE_MERGE_CANCELLED)
-        ask(r, false);
+        send_merge_request(r, false);
     else if (r->merge.serial == r->range.merge.serial) {
         r->merge.serial = 0; /* FREEZE is requested only once */
-        ask(r, true);
+        send_merge_request(r, true);
     } else
         propose_result(r, RANGE_CMD_MERGE_CANCEL, NULL);
 }
 
 /* --- the mergee's leader */
 
-static bool is_same_members(const struct kv_replica *r, const struct kv_wire_command *cmd)
+static bool has_same_members(const struct kv_replica *r, const struct kv_wire_command *cmd)
 {
     const struct raft_config *c = raft_config_get(&r->raft);
     for (unsigned i = 0; i < cmd->node_count; i++) {
-        bool has = false;
+        bool is_member = false;
         for (size_t k = 0; k < c->count; k++)
-            has = has || uuid_eq(&c->member[k].store, &cmd->node[i]);
-        if (!has)
+            is_member = is_member || uuid_eq(&c->member[k].store, &cmd->node[i]);
+        if (!is_member)
             return false;
     }
     return c->count == cmd->node_count && !c->is_joint;
 }
 
-/* Until every member has answered nothing is written to a frozen range. */
+/* True if every member was heard recently, or the range sleeps. A freeze blocks writes until all
+ * members have it, so it must not start while one may be down. */
 static bool has_contact_to_all(const struct kv_replica *r)
 {
     const struct raft_config *c = raft_config_get(&r->raft);
@@ -215,15 +229,17 @@ static bool has_contact_to_all(const struct kv_replica *r)
     return true;
 }
 
-bool kv_merge_freeze(struct kv_replica *r, const struct kv_ask *a)
+/* At the right range's leader: proposes FREEZE, if both ranges have the same members and all are
+ * reachable. Returns false otherwise. */
+bool kv_merge_freeze(struct kv_replica *r, const struct kv_request *req)
 {
     struct range_command c = {.kind = RANGE_CMD_MERGE_FREEZE};
-    if (!get_order(a->command.key, &c) || !r->is_leader_announced ||
-        !is_same_members(r, &a->command) || !has_contact_to_all(r))
+    if (!decode_merge_request(req->command.key, &c) || !r->is_leader_announced ||
+        !has_same_members(r, &req->command) || !has_contact_to_all(r))
         return false;
     c.version = c.other_version;
     if (r->range.frozen != c.serial)
-        propose(r, &c);
+        propose_merge_command(r, &c);
     r->command.serial = c.serial;
     r->command.index = 0;
     return true;
@@ -231,7 +247,7 @@ bool kv_merge_freeze(struct kv_replica *r, const struct kv_ask *a)
 
 /* Checks whether a FREEZE is complete: every member must have the log up to the freeze. Then
  * encodes the mergee's last state as the answer. */
-bool kv_merge_poll_freeze(struct kv_replica *r, struct kv_ask *a, enum outcome *out)
+bool kv_merge_poll_freeze(struct kv_replica *r, struct kv_request *req, enum outcome *out)
 {
     const struct raft_config *c = raft_config_get(&r->raft);
     const struct range_bounds *b = &r->range.bounds;
@@ -249,43 +265,46 @@ bool kv_merge_poll_freeze(struct kv_replica *r, struct kv_ask *a, enum outcome *
     struct kv_wire_frozen f = {r->command.serial, range_version_pack(r->range.version),
                                r->command.index,  raft_term_at(&r->raft, r->command.index),
                                kv_replica_now(r), *b};
-    kv_wire_frozen_encode(&f, &a->reply);
+    kv_wire_frozen_encode(&f, &req->reply);
     *out = OUTCOME_OK;
     return true;
 }
 
+/* True if this merge does not freeze the range, and a delayed FREEZE would fail on the version. */
 static bool is_thawed(const struct kv_replica *r, uint64_t serial, struct range_version expected)
 {
     return r->range.frozen != serial &&
            range_version_pack(r->range.version) > range_version_pack(expected);
 }
 
-void kv_merge_thaw(struct kv_replica *r, struct kv_ask *a)
+/* At the right range's leader: proposes THAW. The answer is CONFLICT until it has been applied. */
+void kv_merge_thaw(struct kv_replica *r, struct kv_request *req)
 {
     struct range_command c = {.kind = RANGE_CMD_MERGE_THAW};
     enum outcome status = OUTCOME_E_CONFLICT;
-    if (!get_order(a->command.key, &c))
+    if (!decode_merge_request(req->command.key, &c))
         status = OUTCOME_E_INVALID;
     else if (is_thawed(r, c.serial, c.other_version))
         status = OUTCOME_OK;
     else if (r->is_leader_announced && !r->command.entry) {
         c.version = r->range.version;
-        propose(r, &c); /* the merger repeats its request until the range is thawed */
+        propose_merge_command(r, &c); /* the merger repeats its request until the range is thawed */
     }
-    kv_replica_refuse(r, a, status);
+    kv_replica_answer(r, req, status);
 }
 
 /* --- handover, on every member */
 
+/* Goes from the merger's loop to the mergee's loop and back, and transfers the mergee's rows. */
 struct kv_handoff {
     struct net_message message;
     struct kv_store *store;
-    struct kv_loop *home;      /* loop of the merger */
-    uint64_t merger, index;    /* tag of the merger, index of COMMIT in its log */
-    uint64_t tag, up_to, term; /* the mergee, and the last valid entry of its log */
-    bool is_found;
+    struct kv_loop *merger_loop;
+    uint64_t merger_tag, commit_index;          /* index of COMMIT in the merger's log */
+    uint64_t mergee_tag, last_index, last_term; /* last valid entry of the mergee's log */
+    bool is_found; /* the mergee is on this node, and has filled in the following fields */
     uint64_t group, id;
-    struct kv_parts parts;
+    struct kv_parts spaces;
     struct range_bounds bounds; /* owned if is_found */
     struct raft_config *config;
 };
@@ -294,65 +313,69 @@ void kv_handoff_free(struct kv_handoff *h)
 {
     if (!h)
         return;
-    kv_parts_free(&h->parts);
+    kv_parts_free(&h->spaces);
     if (h->is_found)
         range_bounds_free(&h->bounds);
     mem_free(h->config);
     mem_free(h);
 }
 
-struct wipe { /* Deletes the mergee's log after the batch that reassigns its rows is on the disk. */
+/* Deletes the mergee's log after the batch that reassigns its rows is on the disk. */
+struct wipe_job {
     struct kv_state_job job;
     uint64_t group;
 };
 
-static void metadata_deleted(struct kv_state_job *job)
+/* The mergee's metadata is gone from the disk, so its log can be deleted too. */
+static void on_metadata_deleted(struct kv_state_job *job)
 {
-    struct wipe *w = container_of(job, struct wipe, job);
-    engine_log_put_destroy(kv_loop_log(job->loop, true), w->group);
+    struct wipe_job *w = container_of(job, struct wipe_job, job);
+    engine_log_put_destroy(kv_loop_log_batch(job->loop, true), w->group);
     kv_loop_wake(job->loop);
     mem_free(w);
 }
 
-static void wipe_drop(struct kv_state_job *job)
+static void on_wipe_dropped(struct kv_state_job *job)
 {
     /* The next start finds a group with a tombstone and deletes it. */
-    mem_free(container_of(job, struct wipe, job));
+    mem_free(container_of(job, struct wipe_job, job));
 }
 
 /* Deletes everything of the mergee except its rows. */
 static void delete_mergee_metadata(struct kv_replica *r, const struct kv_handoff *h)
 {
-    struct wipe *w = mem_new(sizeof *w);
+    struct wipe_job *w = mem_new(sizeof *w);
     w->group = h->group;
     w->job.loop = r->loop;
-    w->job.fn = metadata_deleted;
-    w->job.drop = wipe_drop;
+    w->job.done = on_metadata_deleted;
+    w->job.drop = on_wipe_dropped;
     w->job.is_sync = true;
-    kv_meta_tombstone_put(r->home, h->tag, h->group, kv_home_rows(r->home));
-    kv_load_view_soon(r, &w->job);
+    kv_meta_tombstone_put(r->home, h->mergee_tag, h->group, kv_home_batch(r->home));
+    kv_state_submit_after_flush(r, &w->job);
 }
 
+/* On the merger's loop: continues with the COMMIT that waited for the mergee's rows. If this node
+ * has no mergee, deletes the merger's replica, so that it is copied again. */
 static void on_handoff_answer(struct net_loop *here, struct net_message *message)
 {
     struct kv_handoff *h = container_of(message, struct kv_handoff, message);
-    struct kv_replica *r = kv_replica_find(h->home, h->merger);
-    bool is_awaited = r && !r->life.is_closed && r->loading.kept_count > 0 &&
-                      r->loading.kept[0].index == h->index;
+    struct kv_replica *r = kv_replica_find(h->merger_loop, h->merger_tag);
+    bool is_awaited = r && !r->life.is_closed && r->loading.deferred_count > 0 &&
+                      r->loading.deferred[0].index == h->commit_index;
     (void)here;
     if (is_awaited && h->is_found) {
         r->merge.absorbed = h;
         r->loading.is_paused = false;
-        r->life.pins++;
+        r->life.ref_count++;
         kv_apply_resume(r);
         kv_replica_step(r,
                         &(struct raft_event){.kind = RAFT_EV_APPLIED, .index = r->applied.index});
-        r->life.pins--;
+        r->life.ref_count--;
         return;
     }
     if (is_awaited &&
         r->applied.config->count > 1) { /* with a single copy, an operator must decide */
-        log_line(h->home->kv->conf.log, LOG_LEVEL_ERROR, "kv.merge.missing",
+        log_line(h->merger_loop->kv->conf.log, LOG_LEVEL_ERROR, "kv.merge.missing",
                  "a range of %s cannot merge with its neighbour, because this node has no copy of "
                  "the neighbour. This node deletes its copy of the range and gets a new one from "
                  "the other nodes",
@@ -362,61 +385,68 @@ static void on_handoff_answer(struct net_loop *here, struct net_message *message
     kv_handoff_free(h); /* if found but not needed, the next start deletes what is on the disk */
 }
 
-static void answer(struct kv_handoff *h, struct kv_loop *from)
+static void return_handoff(struct kv_handoff *h, struct kv_loop *from)
 {
-    net_loop_post(from->net, h->home->net, &h->message, on_handoff_answer);
+    net_loop_post(from->net, h->merger_loop->net, &h->message, on_handoff_answer);
 }
 
 /* Called when no loop reads the mergee's machine any more. */
-void kv_merge_released(void *machine, void *arg)
+void kv_merge_on_machine_released(void *machine, void *arg)
 {
     struct kv_handoff *h = arg;
-    struct kv_loop *from = kv_loop_of(h->store, h->tag);
+    struct kv_loop *from = kv_loop_of(h->store, h->mergee_tag);
     if (machine)
         h->store->conf.ops->free(machine);
-    answer(h, from);
+    return_handoff(h, from);
 }
 
-void kv_merge_hand_over(struct kv_replica *r)
+/* At the right range (mergee): when its whole log is applied, records where its rows are and closes
+ * the replica. The end of the replica then returns the handoff to the merger. */
+void kv_merge_hand_off(struct kv_replica *r)
 {
     struct kv_handoff *h = r->merge.handoff;
     if (!h || r->life.is_closed || r->loading.is_paused || !r->is_ready ||
-        r->applied.index < h->up_to)
+        r->applied.index < h->last_index)
         return;
     h->is_found = true;
     h->group = r->group;
     h->id = r->id;
     h->bounds = range_bounds_dup(&r->range.bounds);
-    h->parts = kv_parts_dup(&r->parts);
+    h->spaces = kv_space_map_dup(&r->parts);
     r->merge.is_absorbed = true;
     kv_meta_tombstone_all(r->home, r->tag);
     kv_replica_close(r, false);
 }
 
-void kv_merge_ended(struct kv_replica *r)
+/* The replica ends without handing off its rows: tells a waiting merger that it was not found. */
+void kv_merge_fail_handoff(struct kv_replica *r)
 {
     struct kv_handoff *h = r->merge.handoff;
     r->merge.handoff = NULL;
     if (h)
-        answer(h, r->loop);
+        return_handoff(h, r->loop);
 }
 
+/* On the mergee's loop: tells its raft that the log is committed up to the last valid entry. The
+ * handoff follows when that entry is applied. */
 static void on_handoff_request(struct net_loop *here, struct net_message *message)
 {
     struct kv_handoff *h = container_of(message, struct kv_handoff, message);
-    struct kv_loop *l = kv_loop_of(h->store, h->tag);
-    struct kv_replica *r = kv_replica_find(l, h->tag);
+    struct kv_loop *l = kv_loop_of(h->store, h->mergee_tag);
+    struct kv_replica *r = kv_replica_find(l, h->mergee_tag);
     (void)here;
     if (!r || r->life.is_closed || r->merge.handoff) {
-        answer(h, l);
+        return_handoff(h, l);
         return;
     }
     r->merge.handoff = h;
     kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_COMMITTED,
-                                            .snapshot = {0, h->up_to, h->term, NULL}});
+                                            .snapshot = {0, h->last_index, h->last_term, NULL}});
 }
 
-bool kv_merge_awaits(struct kv_replica *r, const struct raft_entry *entry)
+/* If the entry is the COMMIT of a merge, pauses the replica and asks the local replica of the right
+ * range for its rows. Returns true if the entry must wait for them. */
+bool kv_merge_pause_for_handoff(struct kv_replica *r, const struct raft_entry *entry)
 {
     struct range_command c;
     if (r->range.merge.state != RANGE_MERGE_BEGUN || entry->type != RAFT_ENTRY_DATA ||
@@ -425,24 +455,27 @@ bool kv_merge_awaits(struct kv_replica *r, const struct raft_entry *entry)
         return false;
     struct kv_handoff *h = mem_new(sizeof *h);
     h->store = r->home->store;
-    h->home = r->loop;
-    h->merger = r->tag;
-    h->index = entry->index;
-    h->tag = kv_tag(h->store, c.other);
-    h->up_to = c.other_index;
-    h->term = c.other_term;
+    h->merger_loop = r->loop;
+    h->merger_tag = r->tag;
+    h->commit_index = entry->index;
+    h->mergee_tag = kv_tag(h->store, c.other);
+    h->last_index = c.other_index;
+    h->last_term = c.other_term;
     r->loading.is_paused = true;
-    net_loop_post(r->loop->net, kv_loop_of(h->store, h->tag)->net, &h->message, on_handoff_request);
+    net_loop_post(r->loop->net, kv_loop_of(h->store, h->mergee_tag)->net, &h->message,
+                  on_handoff_request);
     return true;
 }
 
+/* Applies COMMIT: adds the rows of the right range to this replica without moving them, and reloads
+ * the machine. */
 void kv_merge_apply(struct kv_replica *r)
 {
     struct kv_handoff *h = r->merge.absorbed;
     must(h != NULL);
     r->merge.absorbed = NULL;
-    r->applied.is_meta_dirty = r->is_routed_dirty = true;
-    kv_parts_join(&r->parts, h->bounds.start, &h->parts);
+    r->applied.is_meta_dirty = r->is_route_dirty = true;
+    kv_space_map_merge(&r->parts, h->bounds.start, &h->spaces);
     delete_mergee_metadata(r, h);
     kv_handoff_free(h);
     kv_load_begin(r, NULL);
@@ -457,7 +490,7 @@ void kv_merge_apply(struct kv_replica *r)
  * * Its bounds end where this range starts, it has no known leader, and it is older than the range
  * that owns this replica's keys.
  * * It is not newer than this replica, and its bounds include the first key of this replica. */
-static bool is_wanted(const struct kv_replica *r, const struct kv_route *owner)
+static bool is_needed_for_merge(const struct kv_replica *r, const struct kv_route *owner)
 {
     const struct kv_route *o;
     for (size_t i = 0; (o = kv_client_route_at(r->home->client, i)); i++)
@@ -472,9 +505,9 @@ static bool is_wanted(const struct kv_replica *r, const struct kv_route *owner)
     return false;
 }
 
-/* A learner never forgets its leader, even if the range no longer exists. Therefore this checks when
- * the leader was last heard. */
-static bool is_led(const struct kv_replica *r)
+/* A learner never forgets its leader, even if the range no longer exists. Therefore this checks
+ * when the leader was last heard. */
+static bool has_recent_leader(const struct kv_replica *r)
 {
     return r->raft.leader != 0 && (r->raft.is_quiet || r->raft.leader == r->id ||
                                    kv_loop_now(r->loop) < usec_add(r->raft.contact, ORPHAN_USEC));
@@ -484,21 +517,23 @@ static bool is_led(const struct kv_replica *r)
 static bool is_orphan(const struct kv_replica *r)
 {
     if (r->life.is_closed || !r->has_range || r->merge.handoff || r->range.bounds.start.n == 0 ||
-        (r->range.frozen == 0 && is_led(r)))
+        (r->range.frozen == 0 && has_recent_leader(r)))
         return false;
     const struct kv_route *o = kv_client_route_of(r->home->client, r->range.bounds.start);
     return o && !range_id_eq(o->id, r->range_id) && o->id.epoch == r->range_id.epoch &&
-           o->version.boundary > r->range.version.boundary && !is_wanted(r, o);
+           o->version.boundary > r->range.version.boundary && !is_needed_for_merge(r, o);
 }
 
+/* Deletes a replica that missed the merge of its range, when another range has owned its keys for
+ * ORPHAN_USEC. */
 void kv_merge_close_orphan(struct kv_replica *r)
 {
     usec_t now = kv_loop_now(r->loop);
     if (!is_orphan(r))
-        r->merge.orphan_at = 0;
-    else if (r->merge.orphan_at == 0)
-        r->merge.orphan_at = now;
-    else if (now >= r->merge.orphan_at + ORPHAN_USEC) {
+        r->merge.orphan_since = 0;
+    else if (r->merge.orphan_since == 0)
+        r->merge.orphan_since = now;
+    else if (now >= r->merge.orphan_since + ORPHAN_USEC) {
         kv_meta_tombstone_all(r->home, r->tag);
         r->merge.is_merged = true;
         kv_replica_close(r, true);

@@ -17,33 +17,33 @@ struct kv_merging {
     struct kv_handoff *handoff;  /* mergee: handover to the local replica of the merger */
     struct kv_handoff *absorbed; /* merger: received handover; COMMIT is applied next */
     uint64_t serial;             /* merge that this replica began; the mergee was not asked yet */
-    usec_t orphan_at;            /* since when another range has its keys; 0: none */
-    bool is_asking;
+    usec_t orphan_since;         /* since when another range has its keys; 0: none */
+    bool is_request_pending;
     bool is_absorbed; /* mergee, closed: its rows belong to the merger */
     bool is_merged;   /* no replica of this range will be needed again */
 };
 
 /* split.c */
-bool kv_split_run(struct kv_replica *r, const struct kv_ask *a);
-void kv_split_settle(struct kv_replica *r); /* a member prepares for the split of its range */
-void kv_split_begin(struct kv_replica *r, const struct range *right);
+bool kv_split_run(struct kv_replica *r, const struct kv_request *req);
+void kv_split_prepare(struct kv_replica *r); /* a member prepares for the split of its range */
+void kv_split_apply(struct kv_replica *r, const struct range *right);
 
 /* merge.c */
 /* Handle commands at the merger's and the mergee's leader. True: r->command waits for the result.
- * False: impossible now, and the caller keeps a. */
+ * False: impossible now, and the caller keeps req. */
 bool kv_merge_run(struct kv_replica *r);
-bool kv_merge_is_over(const struct kv_replica *r, enum outcome *out);
-bool kv_merge_freeze(struct kv_replica *r, const struct kv_ask *a);
-bool kv_merge_poll_freeze(struct kv_replica *r, struct kv_ask *a, enum outcome *out);
-void kv_merge_thaw(struct kv_replica *r, struct kv_ask *a);
+bool kv_merge_has_ended(const struct kv_replica *r, enum outcome *out);
+bool kv_merge_freeze(struct kv_replica *r, const struct kv_request *req);
+bool kv_merge_poll_freeze(struct kv_replica *r, struct kv_request *req, enum outcome *out);
+void kv_merge_thaw(struct kv_replica *r, struct kv_request *req);
 /* If this replica leads: takes the next step of a running merge. */
 void kv_merge_continue(struct kv_replica *r);
 /* Called before a COMMIT is applied. True: it must wait for the rows of the mergee. */
-bool kv_merge_awaits(struct kv_replica *r, const struct raft_entry *entry);
+bool kv_merge_pause_for_handoff(struct kv_replica *r, const struct raft_entry *entry);
 void kv_merge_apply(struct kv_replica *r);
 /* Hands over, if requested and all needed entries are applied. */
-void kv_merge_hand_over(struct kv_replica *r);
-void kv_merge_ended(struct kv_replica *r); /* the replica ended without a handover */
-void kv_merge_released(void *machine, void *arg);
+void kv_merge_hand_off(struct kv_replica *r);
+void kv_merge_fail_handoff(struct kv_replica *r); /* the replica ended without a handover */
+void kv_merge_on_machine_released(void *machine, void *arg);
 void kv_merge_close_orphan(struct kv_replica *r);
 void kv_handoff_free(struct kv_handoff *h);

@@ -10,8 +10,8 @@
  * 1. The group is created in the log and synced before the replica sends anything. Its rows follow.
  * 2. The first replica of a store needs only its group: the log contains the first configuration,
  * and the state is empty.
- * 3. Rows without a group are the rest of a destroyed replica, or the right half of a split whose
- * group was not created yet.
+ * 3. Rows without a group are left over from a destroyed replica, or are the right half of a split
+ * whose group was not created yet.
  * 4. If the log ends before the last entry that the rows have applied, the replica may have
  * forgotten a vote or an acknowledged entry. It takes no part any more, and it is destroyed when
  * another node leads the range. If the durability is lower than QUORUM_FSYNC, it continues from its
@@ -24,7 +24,7 @@
 
 /* --- writing */
 
-static void describe(const struct kv_replica *r, struct kv_wire_replica *out)
+static void fill_replica_record(const struct kv_replica *r, struct kv_wire_replica *out)
 {
     *out = (struct kv_wire_replica){
         .store = str_of(r->home->store->name),
@@ -39,37 +39,38 @@ static void describe(const struct kv_replica *r, struct kv_wire_replica *out)
     };
 }
 
+/* Adds the replica's metadata row to the batch: members, bounds, and where its rows are. */
 void kv_meta_put(struct kv_replica *r, struct engine_batch *b)
 {
     struct kv_wire_replica w;
-    struct buf config = {0}, range = {0}, row = {0}, parts = {0};
+    struct buf config = {0}, range = {0}, row = {0}, spaces = {0};
     char key[KV_WIRE_KEY];
-    describe(r, &w);
+    fill_replica_record(r, &w);
     if (r->applied.config)
         raft_config_encode(r->applied.config, &config);
     range_encode(&r->range, &range);
     w.config = buf_str(&config);
     w.range = buf_str(&range);
-    kv_parts_encode(&r->parts, &parts);
-    w.parts = buf_str(&parts);
+    kv_parts_encode(&r->parts, &spaces);
+    w.parts = buf_str(&spaces);
     kv_wire_replica_encode(&w, &row);
     kv_wire_key_encode(KV_WIRE_KEY_REPLICA, r->group, key);
     engine_batch_put_meta(b, str_view(key, sizeof key), buf_str(&row));
     buf_deinit(&config);
     buf_deinit(&range);
-    buf_deinit(&parts);
+    buf_deinit(&spaces);
     buf_deinit(&row);
     r->applied.is_meta_dirty = false;
 }
 
 void kv_meta_put_applied(struct kv_replica *r, struct engine_batch *b)
 {
-    uint8_t space[64];
-    struct buf row = {.p = space, .cap = sizeof space};
+    uint8_t storage[64];
+    struct buf row = {.p = storage, .cap = sizeof storage};
     char key[KV_WIRE_KEY];
     kv_wire_applied_encode(
         &(struct kv_wire_applied){r->applied.index, r->applied.term, r->range.hlc}, &row);
-    must(row.p == space);
+    must(row.p == storage);
     kv_wire_key_encode(KV_WIRE_KEY_APPLIED, r->group, key);
     engine_batch_put_meta(b, str_view(key, sizeof key), buf_str(&row));
 }
@@ -79,6 +80,7 @@ static bool has_tag(const void *item, const void *key)
     return ((const struct kv_tombstone *)item)->tag == *(const uint64_t *)key;
 }
 
+/* Records in memory that replica ids up to `id` must not be used for this range again. */
 static void tombstone_put(struct kv_home *h, uint64_t tag, uint64_t id)
 {
     struct kv_tombstone *t = map_find(&h->tombstone, tag, has_tag, &tag);
@@ -91,7 +93,7 @@ static void tombstone_put(struct kv_home *h, uint64_t tag, uint64_t id)
         t->id = id;
 }
 
-bool kv_meta_is_tombstone(const struct kv_home *h, uint64_t tag, uint64_t replica_id)
+bool kv_meta_has_tombstone(const struct kv_home *h, uint64_t tag, uint64_t replica_id)
 {
     const struct kv_tombstone *t = map_find(&h->tombstone, tag, has_tag, &tag);
     return t && replica_id <= t->id;
@@ -115,11 +117,13 @@ void kv_meta_del(struct kv_replica *r, struct engine_batch *b)
         kv_spans_drop(&r->parts, &r->range.bounds, b);
 }
 
+/* Blocks all replica ids of a merged range, in memory only. */
 void kv_meta_tombstone_all(struct kv_home *h, uint64_t tag)
 {
     tombstone_put(h, tag, UINT64_MAX);
 }
 
+/* Blocks all replica ids of a merged range on the disk too, and deletes its metadata rows. */
 void kv_meta_tombstone_put(struct kv_home *h, uint64_t tag, uint64_t group, struct engine_batch *b)
 {
     char key[KV_WIRE_KEY];
@@ -141,7 +145,7 @@ void kv_meta_create_group(struct kv_replica *r, bool is_first_replica)
     struct engine_log_batch *b = engine_log_batch_new();
     struct kv_wire_replica w;
     struct buf meta = {0}, config = {0};
-    describe(r, &w);
+    fill_replica_record(r, &w);
     w.is_first_replica = is_first_replica;
     kv_wire_replica_encode(&w, &meta);
     engine_log_put_create(b, r->group, buf_str(&meta));
@@ -168,55 +172,57 @@ static struct raft_config *config_of_self(const struct kv *kv)
 }
 
 /* Creates a replica whose log starts after index 1 in term 1, with this range and these members. */
-static struct kv_replica *begin_at_one(struct kv_home *h, struct kv_replica_init *b)
+static struct kv_replica *create_at_index_one(struct kv_home *h, struct kv_replica_init *init)
 {
     struct raft_boot boot = {
         .hard = {.term = 1, .commit = 1}, .base = 1, .base_term = 1, .last = 1};
-    b->applied = b->applied_term = 1;
-    b->is_new = true;
-    return kv_replica_new(h, b, &boot);
+    init->applied = init->applied_term = 1;
+    init->is_new = true;
+    return kv_replica_new(h, init, &boot);
 }
 
+/* Creates the first range of a store: it covers all keys, and this node is its only voter. */
 void kv_meta_create_store(struct kv_home *h, uint64_t epoch)
 {
     struct kv *kv = h->store->kv;
     struct range range;
     struct raft_config *config = config_of_self(kv);
-    struct kv_replica_init b = {.group = group_next(kv),
-                                .id = 1,
-                                .range_id = {epoch, 0},
-                                .config = config,
-                                .range = &range};
+    struct kv_replica_init init = {.group = group_next(kv),
+                                   .id = 1,
+                                   .range_id = {epoch, 0},
+                                   .config = config,
+                                   .range = &range};
 
-    range_init(&range, b.range_id);
-    b.parts.space = engine_state_space(h->store->state);
-    struct kv_replica *r = begin_at_one(h, &b);
+    range_init(&range, init.range_id);
+    init.parts.space = engine_state_space(h->store->state);
+    struct kv_replica *r = create_at_index_one(h, &init);
     range_deinit(&range);
     mem_free(config);
     kv_meta_create_group(r, true);
-    kv_meta_put(r, kv_home_rows(h));
-    kv_meta_put_applied(r, kv_home_rows(h));
+    kv_meta_put(r, kv_home_batch(h));
+    kv_meta_put_applied(r, kv_home_batch(h));
     h->store->conf.ops->reset(r->machine, &r->range.bounds);
     h->store->conf.ops->loaded(r->machine);
-    kv_replica_ready(r, true);
+    kv_replica_set_ready(r, true);
     log_line(kv->conf.log, LOG_LEVEL_NOTICE, "kv.store.founded", "this node created store %s",
              h->store->name);
     kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_CAMPAIGN});
 }
 
-struct kv_replica *kv_meta_ensure(struct kv_home *h, struct range_id id, uint64_t replica_id)
+/* Creates a replica without data or members. The leader's snapshot brings both. */
+struct kv_replica *kv_meta_create_empty(struct kv_home *h, struct range_id id, uint64_t replica_id)
 {
-    struct kv_replica_init b = {
+    struct kv_replica_init init = {
         .group = group_next(h->store->kv), .id = replica_id, .range_id = id, .is_new = true};
     struct raft_boot boot = {0};
-    struct kv_replica *r = kv_replica_new(h, &b, &boot);
+    struct kv_replica *r = kv_replica_new(h, &init, &boot);
     kv_meta_create_group(r, false);
     return r;
 }
 
 /* Writes the metadata of a split's right half into the same batch as the left half's changes. */
 void kv_meta_put_right(struct kv_replica *left, const struct range *right,
-                       const struct kv_parts *parts, uint64_t group)
+                       const struct kv_parts *spaces, uint64_t group)
 {
     struct kv_replica r = {.home = left->home,
                            .loop = left->loop,
@@ -224,43 +230,45 @@ void kv_meta_put_right(struct kv_replica *left, const struct range *right,
                            .range = *right,
                            .group = group,
                            .id = left->id,
-                           .parts = *parts,
+                           .parts = *spaces,
                            .applied.config = left->applied.config,
                            .applied.index = 1,
                            .applied.term = 1,
                            .life.is_from_split = true};
-    kv_meta_put(&r, kv_home_rows(left->home));
-    kv_meta_put_applied(&r, kv_home_rows(left->home));
+    kv_meta_put(&r, kv_home_batch(left->home));
+    kv_meta_put_applied(&r, kv_home_batch(left->home));
 }
 
 /* The right half already exists here, because its leader asked for it. Deletes what the split wrote
  * for it. */
-void kv_meta_drop_right(const struct kv_replica *r, uint64_t group, const struct kv_parts *parts,
-                        const struct range_bounds *b)
+void kv_meta_drop_right(const struct kv_replica *r, uint64_t group, const struct kv_parts *spaces,
+                        const struct range_bounds *bounds)
 {
     struct kv_home *h = r->home;
-    struct engine_batch *rows = kv_home_rows(h);
+    struct engine_batch *rows = kv_home_batch(h);
     char key[KV_WIRE_KEY];
     kv_wire_key_encode(KV_WIRE_KEY_REPLICA, group, key);
     engine_batch_del_meta(rows, str_view(key, sizeof key));
     kv_wire_key_encode(KV_WIRE_KEY_APPLIED, group, key);
     engine_batch_del_meta(rows, str_view(key, sizeof key));
-    if (r->parts.space != parts->space)
-        kv_spans_drop(parts, b, rows);
+    if (r->parts.space != spaces->space)
+        kv_spans_drop(spaces, bounds, rows);
 }
 
 /* The same for a right half that must not exist here again. */
-void kv_meta_wipe_right(struct kv_home *h, uint64_t group, const struct kv_parts *parts,
-                        const struct range_bounds *b)
+void kv_meta_wipe_right(struct kv_home *h, uint64_t group, const struct kv_parts *spaces,
+                        const struct range_bounds *bounds)
 {
     struct kv_replica none = {.home = h};
-    must(parts->space != 0);
-    kv_meta_drop_right(&none, group, parts, b);
+    must(spaces->space != 0);
+    kv_meta_drop_right(&none, group, spaces, bounds);
 }
 
-struct kv_replica *kv_meta_create_right(struct kv_home *h, struct kv_replica_init *b)
+/* Creates the replica for the right half of a split. Its rows and metadata are already on the
+ * disk. */
+struct kv_replica *kv_meta_create_right(struct kv_home *h, struct kv_replica_init *init)
 {
-    struct kv_replica *r = begin_at_one(h, b);
+    struct kv_replica *r = create_at_index_one(h, init);
     r->life.is_from_split = true;
     kv_meta_create_group(r, false);
     return r;
@@ -273,53 +281,56 @@ uint64_t kv_meta_group_next(struct kv *kv)
 
 /* --- opening at start */
 
-struct found_row {
+/* The metadata rows of one replica, as read at start. */
+struct stored_replica {
     uint64_t group;
     struct buf replica;
     struct kv_wire_applied applied;
-    bool has_applied, is_taken;
+    bool has_applied, has_group;
 };
 
-struct found {
+struct stored_replicas {
     struct kv_store *store;
-    struct found_row *row;
+    struct stored_replica *row;
     size_t count, cap;
 };
 
-static struct found_row *found_ensure(struct found *f, uint64_t group)
+static struct stored_replica *stored_ensure(struct stored_replicas *f, uint64_t group)
 {
     for (size_t i = 0; i < f->count; i++)
         if (f->row[i].group == group)
             return &f->row[i];
     f->row = mem_grow(f->row, &f->cap, f->count + 1, sizeof *f->row);
-    f->row[f->count] = (struct found_row){.group = group};
+    f->row[f->count] = (struct stored_replica){.group = group};
     return &f->row[f->count++];
 }
 
-static bool found_take(void *arg, struct str key, struct str value)
+/* Scan callback at start: loads tombstones, collects the other metadata rows by group, and tracks
+ * the largest group number. */
+static bool collect_meta_row(void *arg, struct str key, struct str value)
 {
-    struct found *f = arg;
+    struct stored_replicas *f = arg;
     struct kv *kv = f->store->kv;
-    enum kv_wire_key what;
+    enum kv_wire_key kind;
     uint64_t n, id;
-    if (kv_wire_key_decode(key, &what, &n) != 0)
+    if (kv_wire_key_decode(key, &kind, &n) != 0)
         return true;
-    if (what == KV_WIRE_KEY_TOMBSTONE) {
+    if (kind == KV_WIRE_KEY_TOMBSTONE) {
         for (unsigned i = 0; kv_wire_tombstone_decode(value, &id) == 0 && i < kv->loop_count; i++)
             tombstone_put(&f->store->home[i], n, id);
         return true;
     }
-    struct found_row *row = found_ensure(f, n);
+    struct stored_replica *row = stored_ensure(f, n);
     if (n > atomic_load_explicit(&kv->group_last, memory_order_relaxed))
         atomic_store_explicit(&kv->group_last, n, memory_order_relaxed);
-    if (what == KV_WIRE_KEY_REPLICA)
+    if (kind == KV_WIRE_KEY_REPLICA)
         buf_put_str(&row->replica, value);
     else
         row->has_applied = kv_wire_applied_decode(value, &row->applied) == 0;
     return true;
 }
 
-static void found_deinit(struct found *f)
+static void stored_deinit(struct stored_replicas *f)
 {
     for (size_t i = 0; i < f->count; i++)
         buf_deinit(&f->row[i].replica);
@@ -334,7 +345,7 @@ static bool load_row(void *arg, struct str key, struct str value)
 }
 
 /* Loads all rows of the range into its machine. Blocks. */
-static bool load_now(struct kv_replica *r, int *out_error)
+static bool load_blocking(struct kv_replica *r, int *out_error)
 {
     const struct range_machine_ops *ops = r->home->store->conf.ops;
     struct kv_spans s = kv_spans_all(&r->parts, &r->range.bounds);
@@ -354,12 +365,14 @@ static bool load_now(struct kv_replica *r, int *out_error)
         return false;
     }
     ops->loaded(r->machine);
-    kv_replica_ready(r, true);
+    kv_replica_set_ready(r, true);
     return true;
 }
 
-/* Collects the terms of the entries base + 1 .. last. */
-static void boot_runs(struct kv *kv, uint64_t group, struct raft_boot *boot, struct raft_run **out)
+/* Collects the terms of the entries base + 1 .. last, as runs of equal terms. The caller frees
+ * *out. */
+static void read_term_runs(struct kv *kv, uint64_t group, struct raft_boot *boot,
+                           struct raft_run **out)
 {
     size_t cap = 0;
     *out = NULL;
@@ -376,14 +389,14 @@ static void boot_runs(struct kv *kv, uint64_t group, struct raft_boot *boot, str
     boot->run = *out;
 }
 
-struct later {
+struct config_entries {
     struct raft_entry *entry;
     size_t count, cap;
 };
 
-/* Reads the configuration entries after `applied`. Their payloads are copies. */
-static int boot_later(struct kv *kv, uint64_t group, uint64_t from, uint64_t last,
-                      struct later *out)
+/* Reads the configuration entries in from .. last. Their payloads are copies. */
+static int read_config_entries(struct kv *kv, uint64_t group, uint64_t from, uint64_t last,
+                               struct config_entries *out)
 {
     struct engine_log_entry part[256];
     struct buf bytes = {0};
@@ -410,7 +423,7 @@ static int boot_later(struct kv *kv, uint64_t group, uint64_t from, uint64_t las
     return e;
 }
 
-static void later_deinit(struct later *l)
+static void config_entries_deinit(struct config_entries *l)
 {
     for (size_t i = 0; i < l->count; i++)
         mem_free((void *)(uintptr_t)l->entry[i].payload.p);
@@ -418,7 +431,7 @@ static void later_deinit(struct later *l)
 }
 
 /* Opens a replica from its log and rows. */
-static int open_replica(struct kv_home *h, struct kv_replica_init *b,
+static int open_replica(struct kv_home *h, struct kv_replica_init *init,
                         const struct engine_log_group *g)
 {
     struct kv *kv = h->store->kv;
@@ -427,45 +440,45 @@ static int open_replica(struct kv_home *h, struct kv_replica_init *b,
                              .base_term = g->floor_term,
                              .last = g->last_index};
     struct raft_run *run;
-    struct later later = {0};
+    struct config_entries configs = {0};
     if (g->hard.vote_n == 8)
         memcpy(&boot.hard.vote, g->hard.vote, 8);
     if (boot.hard.term < g->last_term)
         boot.hard.term = g->last_term;
-    int e = boot_later(kv, b->group, b->applied + 1, boot.last, &later);
+    int e = read_config_entries(kv, init->group, init->applied + 1, boot.last, &configs);
     if (e != 0) {
-        later_deinit(&later);
+        config_entries_deinit(&configs);
         return e < 0 ? err_trace(e) : -EBADMSG;
     }
-    boot_runs(kv, b->group, &boot, &run);
-    boot.later = later.entry;
-    boot.later_count = later.count;
-    struct kv_replica *r = kv_replica_new(h, b, &boot);
-    r->life.is_from_split = b->is_from_split;
+    read_term_runs(kv, init->group, &boot, &run);
+    boot.later = configs.entry;
+    boot.later_count = configs.count;
+    struct kv_replica *r = kv_replica_new(h, init, &boot);
+    r->life.is_from_split = init->is_from_split;
     r->log.bytes = g->bytes;
-    later_deinit(&later);
+    config_entries_deinit(&configs);
     mem_free(run);
-    if (!r->has_range || load_now(r, &e))
+    if (!r->has_range || load_blocking(r, &e))
         return 0;
-    kv_meta_unreadable(r, e);
+    kv_meta_close_unreadable(r, e);
     return h->loop->cluster_view ? 0 : e;
 }
 
 /* Deletes what is left of an unusable replica and marks its id as destroyed. */
-void kv_meta_destroy(struct kv_home *h, const struct kv_replica_init *b, bool has_log,
+void kv_meta_destroy(struct kv_home *h, const struct kv_replica_init *init, bool has_log,
                      const char *why)
 {
     struct kv *kv = h->store->kv;
     struct engine_log_batch *log = engine_log_batch_new();
     struct engine_batch *rows = engine_batch_new();
     struct kv_replica r = {.home = h,
-                           .tag = kv_tag(h->store, b->range_id),
-                           .group = b->group,
-                           .id = b->id,
-                           .parts = b->parts,
-                           .has_range = b->range != NULL};
-    if (b->range)
-        r.range = *b->range;
+                           .tag = kv_tag(h->store, init->range_id),
+                           .group = init->group,
+                           .id = init->id,
+                           .parts = init->parts,
+                           .has_range = init->range != NULL};
+    if (init->range)
+        r.range = *init->range;
     log_line(kv->conf.log, LOG_LEVEL_ERROR, "kv.replica.lost",
              "a replica of %s cannot be used (%s). This node deletes it and gets a new copy from "
              "the other nodes",
@@ -473,86 +486,93 @@ void kv_meta_destroy(struct kv_home *h, const struct kv_replica_init *b, bool ha
     kv_meta_del(&r, rows);
     engine_state_write(h->store->state, rows, NULL, 0);
     if (has_log)
-        engine_log_put_destroy(log, b->group);
+        engine_log_put_destroy(log, init->group);
     engine_log_submit(kv->log, log, true, NULL, 0);
 }
 
 /* The replica is unusable, but its files stay until another copy is known to work (damaged.c). */
-static int keep_damaged(struct kv_home *h, const struct kv_replica_init *b, const char *why)
+static int mark_damaged(struct kv_home *h, const struct kv_replica_init *init, const char *why)
 {
     bool is_alone = !h->loop->cluster_view;
     log_line(h->store->kv->conf.log, LOG_LEVEL_ERROR, "kv.replica.only",
              "a replica of %s cannot be used (%s, group %llu). Its files were not changed%s. If no "
              "other node has the range, restore the missing files or a backup of the whole data "
              "directory",
-             h->store->name, why, (unsigned long long)b->group,
+             h->store->name, why, (unsigned long long)init->group,
              is_alone ? "" : ", and it is replaced when another node leads the range");
     if (is_alone)
         return -EBADMSG;
-    kv_damaged_put(h, b);
+    kv_damaged_put(h, init);
     return 0;
 }
 
-void kv_meta_unreadable(struct kv_replica *r, int error)
+/* Closes a replica whose rows cannot be read, and marks it as damaged. */
+void kv_meta_close_unreadable(struct kv_replica *r, int error)
 {
-    struct kv_replica_init b = {.group = r->group,
-                                .id = r->id,
-                                .range_id = r->range_id,
-                                .range = &r->range,
-                                .parts = r->parts,
-                                .config = raft_config_get(&r->raft)};
+    struct kv_replica_init init = {.group = r->group,
+                                   .id = r->id,
+                                   .range_id = r->range_id,
+                                   .range = &r->range,
+                                   .parts = r->parts,
+                                   .config = raft_config_get(&r->raft)};
     char why[80];
     snprintf(why, sizeof why, "its rows cannot be read, error %d; --verify-data names the file",
              -error);
-    (void)keep_damaged(r->home, &b, why); /* without a cluster, the range is not served */
+    (void)mark_damaged(r->home, &init, why); /* without a cluster, the range is not served */
     kv_replica_close(r, false);
 }
 
 /* True if the log has the last applied entry in the same term. False means that the log is older
  * than the snapshot in the rows. */
-static bool has_entry(const struct kv *kv, const struct engine_log_group *g,
-                      const struct kv_replica_init *b)
+static bool has_applied_entry(const struct kv *kv, const struct engine_log_group *g,
+                              const struct kv_replica_init *init)
 {
     uint64_t term = g->floor_term;
-    if (b->applied > g->last_index)
+    if (init->applied > g->last_index)
         return false;
-    if (b->applied > g->floor_index && engine_log_term(kv->log, g->group, b->applied, &term) != 0)
+    if (init->applied > g->floor_index &&
+        engine_log_term(kv->log, g->group, init->applied, &term) != 0)
         return false;
-    return term == b->applied_term;
+    return term == init->applied_term;
 }
 
 /* True if the replica can continue from its rows with an empty log. This is possible after a
  * snapshot, if a crash came before the log was emptied. It is also possible if the durability
  * allows a lost end of the log, because applied entries were committed. */
-static bool may_lack_entry(const struct kv_store *s, const struct kv_replica_init *b)
+static bool may_lack_entry(const struct kv_store *s, const struct kv_replica_init *init)
 {
-    return b->applied == b->snapshot_index || s->conf.durability != KV_DURABILITY_QUORUM_FSYNC;
+    return init->applied == init->snapshot_index ||
+           s->conf.durability != KV_DURABILITY_QUORUM_FSYNC;
 }
 
-static void begin_log_after(struct kv *kv, struct engine_log_group *g,
-                            const struct kv_replica_init *b, struct str config)
+/* Empties the log, so that it continues after the entry that the rows have applied. Updates *g
+ * too. */
+static void reset_log(struct kv *kv, struct engine_log_group *g, const struct kv_replica_init *init,
+                      struct str config)
 {
     struct engine_log_batch *fix = engine_log_batch_new();
-    if (b->applied <= g->last_index)
-        engine_log_put_truncate(fix, g->group, b->applied);
-    engine_log_put_compact(fix, g->group, b->applied, b->applied_term, config);
+    if (init->applied <= g->last_index)
+        engine_log_put_truncate(fix, g->group, init->applied);
+    engine_log_put_compact(fix, g->group, init->applied, init->applied_term, config);
     engine_log_submit(kv->log, fix, true, NULL, 0);
-    g->floor_index = g->last_index = b->applied;
-    g->floor_term = g->last_term = b->applied_term;
+    g->floor_index = g->last_index = init->applied;
+    g->floor_term = g->last_term = init->applied_term;
 }
 
-static void forget_group(struct kv *kv, uint64_t group)
+static void destroy_group(struct kv *kv, uint64_t group)
 {
     struct engine_log_batch *b = engine_log_batch_new();
     engine_log_put_destroy(b, group);
     engine_log_submit(kv->log, b, true, NULL, 0);
 }
 
+/* Opens the replica of one group in the log. row: its metadata from the rows, or NULL. If log and
+ * rows do not fit together, repairs the log or marks the replica as damaged. */
 static int open_group(struct kv_store *s, struct engine_log_group *g,
-                      const struct kv_wire_replica *meta, struct found_row *row)
+                      const struct kv_wire_replica *meta, struct stored_replica *row)
 {
     struct kv_home *h = &s->home[kv_shard(s, meta->id) % s->kv->loop_count];
-    struct kv_replica_init b = {.group = g->group, .id = meta->replica, .range_id = meta->id};
+    struct kv_replica_init init = {.group = g->group, .id = meta->replica, .range_id = meta->id};
     struct range range = {0};
     struct kv_wire_replica w = *meta;
     bool has_row = row && row->has_applied &&
@@ -563,49 +583,49 @@ static int open_group(struct kv_store *s, struct engine_log_group *g,
     int e = 0;
 
     if (row)
-        row->is_taken = true;
+        row->has_group = true;
     if (has_row) {
         range.hlc = row->applied.hlc;
-        b.applied = row->applied.index;
-        b.applied_term = row->applied.term;
-        b.parts = kv_parts_decode(w.space, w.parts);
-        b.snapshot_index = w.snapshot_index;
-        b.is_from_split = w.is_from_split;
+        init.applied = row->applied.index;
+        init.applied_term = row->applied.term;
+        init.parts = kv_parts_decode(w.space, w.parts);
+        init.snapshot_index = w.snapshot_index;
+        init.is_from_split = w.is_from_split;
     } else if (meta->is_first_replica && g->floor_index == 1) {
         range_init(&range, meta->id);
-        b.applied = b.applied_term = 1;
-        b.parts.space = engine_state_space(s->state);
+        init.applied = init.applied_term = 1;
+        init.parts.space = engine_state_space(s->state);
         has_row = true;
     } else if (g->floor_index > 0)
         why = "its rows are missing";
-    b.range = has_row ? &range : NULL;
-    b.config = config;
+    init.range = has_row ? &range : NULL;
+    init.config = config;
     if (has_row && !config)
         why = "its configuration cannot be read";
     else if (g->is_damaged)
         why = "its log is damaged";
-    else if (has_row && b.applied < g->floor_index)
+    else if (has_row && init.applied < g->floor_index)
         why = "its rows are older than its log";
-    else if (has_row && !has_entry(s->kv, g, &b) && !may_lack_entry(s, &b))
+    else if (has_row && !has_applied_entry(s->kv, g, &init) && !may_lack_entry(s, &init))
         why = "its log has lost its end";
-    else if (has_row && !has_entry(s->kv, g, &b))
-        begin_log_after(s->kv, g, &b, w.config);
-    if (!has_row && kv_meta_is_tombstone(h, kv_tag(s, meta->id), meta->replica))
+    else if (has_row && !has_applied_entry(s->kv, g, &init))
+        reset_log(s->kv, g, &init, w.config);
+    if (!has_row && kv_meta_has_tombstone(h, kv_tag(s, meta->id), meta->replica))
         /* The replica was being destroyed, and its rows are already deleted. */
-        forget_group(s->kv, g->group);
+        destroy_group(s->kv, g->group);
     else if (why)
-        e = keep_damaged(h, &b, why);
+        e = mark_damaged(h, &init, why);
     else
-        e = open_replica(h, &b, g);
+        e = open_replica(h, &init, g);
     if (has_row)
         range_deinit(&range);
-    kv_parts_free(&b.parts);
+    kv_parts_free(&init.parts);
     mem_free(config);
     return e;
 }
 
 /* Opens rows without a group. The right half of a split gets a group; other rows are deleted. */
-static int open_row(struct kv_store *s, struct found_row *row)
+static int open_without_group(struct kv_store *s, struct stored_replica *row)
 {
     struct kv_wire_replica w;
     struct range range;
@@ -613,43 +633,45 @@ static int open_row(struct kv_store *s, struct found_row *row)
         range_decode(w.range, &range) != 0)
         return 0;
     struct kv_home *h = &s->home[kv_shard(s, w.id) % s->kv->loop_count];
-    struct kv_replica_init b = {.group = row->group,
-                                .id = w.replica,
-                                .range_id = w.id,
-                                .range = &range,
-                                .parts = kv_parts_decode(w.space, w.parts),
-                                .is_from_split = true};
+    struct kv_replica_init init = {.group = row->group,
+                                   .id = w.replica,
+                                   .range_id = w.id,
+                                   .range = &range,
+                                   .parts = kv_parts_decode(w.space, w.parts),
+                                   .is_from_split = true};
     int e = 0;
     struct raft_config *config = raft_config_decode(w.config);
-    b.config = config;
-    struct kv_replica *is_here = kv_replica_find(h->loop, kv_tag(s, w.id));
+    init.config = config;
+    struct kv_replica *existing = kv_replica_find(h->loop, kv_tag(s, w.id));
     struct engine_log_group g; /* a damaged group may exist without knowing its replica */
     bool has_group = engine_log_group(s->kv->log, row->group, &g) == 0;
     if (has_group)
         engine_log_group_deinit(&g);
-    if (is_here)
-        kv_meta_drop_right(is_here, row->group, &b.parts, &range.bounds);
+    if (existing)
+        kv_meta_drop_right(existing, row->group, &init.parts, &range.bounds);
     else if (!has_group && w.is_from_split && row->applied.index == 1 && config &&
-             !kv_meta_is_tombstone(h, kv_tag(s, w.id), w.replica)) {
-        struct kv_replica *r = begin_at_one(h, &b);
+             !kv_meta_has_tombstone(h, kv_tag(s, w.id), w.replica)) {
+        struct kv_replica *r = create_at_index_one(h, &init);
         r->life.is_from_split = true;
         kv_meta_create_group(r, false);
-        if (!load_now(r, &e)) {
-            kv_meta_unreadable(r, e);
+        if (!load_blocking(r, &e)) {
+            kv_meta_close_unreadable(r, e);
             e = h->loop->cluster_view ? 0 : e;
         }
     } else if (has_group) {
-        e = keep_damaged(h, &b, "its log is damaged");
+        e = mark_damaged(h, &init, "its log is damaged");
     } else {
-        kv_meta_destroy(h, &b, false, "its log is missing"); /* the rest of a destroyed replica */
+        kv_meta_destroy(h, &init, false, "its log is missing"); /* left over from a deletion */
     }
     range_deinit(&range);
-    kv_parts_free(&b.parts);
+    kv_parts_free(&init.parts);
     mem_free(config);
     return e;
 }
 
-static int open_groups(struct kv_store *s, struct found *f, const uint64_t *group, size_t count)
+/* Opens those groups of the log that belong to this store. */
+static int open_groups(struct kv_store *s, struct stored_replicas *f, const uint64_t *group,
+                       size_t count)
 {
     int e = 0;
     for (size_t i = 0; i < count && e == 0; i++) {
@@ -658,7 +680,7 @@ static int open_groups(struct kv_store *s, struct found *f, const uint64_t *grou
         if (engine_log_group(s->kv->log, group[i], &g) != 0)
             continue;
         if (kv_wire_replica_decode(g.meta, &meta) == 0 && str_eq(meta.store, str_of(s->name))) {
-            struct found_row *row = NULL;
+            struct stored_replica *row = NULL;
             for (size_t k = 0; k < f->count; k++)
                 if (f->row[k].group == group[i])
                     row = &f->row[k];
@@ -669,6 +691,8 @@ static int open_groups(struct kv_store *s, struct found *f, const uint64_t *grou
     return e;
 }
 
+/* At start: opens the replicas of every store, first those with a group in the log, then those that
+ * have only rows. */
 int kv_meta_open(struct kv *kv)
 {
     size_t count = 0;
@@ -678,15 +702,15 @@ int kv_meta_open(struct kv *kv)
         if (group[i] > atomic_load_explicit(&kv->group_last, memory_order_relaxed))
             atomic_store_explicit(&kv->group_last, group[i], memory_order_relaxed);
     for (unsigned i = 0; i < kv->store_count && e == 0; i++) {
-        struct found f = {.store = kv->store[i]};
-        struct engine_scan scan = {.is_meta = true, .row = found_take, .arg = &f};
+        struct stored_replicas f = {.store = kv->store[i]};
+        struct engine_scan scan = {.is_meta = true, .row = collect_meta_row, .arg = &f};
         e = engine_state_scan(f.store->state, NULL, &scan);
         if (e == 0)
             e = open_groups(f.store, &f, group, count);
         for (size_t k = 0; k < f.count && e == 0; k++)
-            if (!f.row[k].is_taken)
-                e = open_row(f.store, &f.row[k]);
-        found_deinit(&f);
+            if (!f.row[k].has_group)
+                e = open_without_group(f.store, &f.row[k]);
+        stored_deinit(&f);
     }
     mem_free(group);
     return e;

@@ -8,7 +8,8 @@
 struct kv_replica_init;
 
 struct kv_tombstone {
-    uint64_t tag, id;
+    uint64_t tag; /* of the range */
+    uint64_t id;  /* replica ids up to this one must not be used on this node again */
 };
 
 void kv_meta_put(struct kv_replica *r, struct engine_batch *b);
@@ -19,30 +20,30 @@ void kv_meta_del(struct kv_replica *r, struct engine_batch *b);
 void kv_meta_tombstone_all(struct kv_home *h, uint64_t tag);
 void kv_meta_tombstone_put(struct kv_home *h, uint64_t tag, uint64_t group, struct engine_batch *b);
 /* True if this replica was here and has been destroyed. */
-bool kv_meta_is_tombstone(const struct kv_home *h, uint64_t tag, uint64_t replica_id);
+bool kv_meta_has_tombstone(const struct kv_home *h, uint64_t tag, uint64_t replica_id);
 
 int kv_meta_open(struct kv *kv); /* opens every replica that is on the disk */
 uint64_t kv_meta_group_next(struct kv *kv);
 void kv_meta_create_group(struct kv_replica *r, bool is_first_replica);
 void kv_meta_create_store(struct kv_home *h, uint64_t epoch);
-struct kv_replica *kv_meta_ensure(struct kv_home *h, struct range_id id, uint64_t replica_id);
-void kv_meta_destroy(struct kv_home *h, const struct kv_replica_init *b, bool has_log,
+struct kv_replica *kv_meta_create_empty(struct kv_home *h, struct range_id id, uint64_t replica_id);
+void kv_meta_destroy(struct kv_home *h, const struct kv_replica_init *init, bool has_log,
                      const char *why);
 /* The rows cannot be read (-errno). Closes the replica and gets a new copy from its peers, unless
  * no other node has one. */
-void kv_meta_unreadable(struct kv_replica *r, int error);
+void kv_meta_close_unreadable(struct kv_replica *r, int error);
 
 /* The right half of a split. */
 void kv_meta_put_right(struct kv_replica *left, const struct range *right,
-                       const struct kv_parts *parts, uint64_t group);
-void kv_meta_drop_right(const struct kv_replica *r, uint64_t group, const struct kv_parts *parts,
+                       const struct kv_parts *spaces, uint64_t group);
+void kv_meta_drop_right(const struct kv_replica *r, uint64_t group, const struct kv_parts *spaces,
                         const struct range_bounds *b);
-void kv_meta_wipe_right(struct kv_home *h, uint64_t group, const struct kv_parts *parts,
+void kv_meta_wipe_right(struct kv_home *h, uint64_t group, const struct kv_parts *spaces,
                         const struct range_bounds *b);
-struct kv_replica *kv_meta_create_right(struct kv_home *h, struct kv_replica_init *b);
+struct kv_replica *kv_meta_create_right(struct kv_home *h, struct kv_replica_init *init);
 
 /* damaged.c */
-void kv_damaged_put(struct kv_home *h, const struct kv_replica_init *b);
+void kv_damaged_put(struct kv_home *h, const struct kv_replica_init *init);
 bool kv_damaged_has(const struct kv_home *h, uint64_t tag);
-bool kv_damaged_replace(struct kv_home *h, uint64_t tag); /* false: it was not in the list */
+bool kv_damaged_destroy(struct kv_home *h, uint64_t tag); /* false: it was not in the list */
 void kv_damaged_deinit(struct kv_home *h);

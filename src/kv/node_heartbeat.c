@@ -3,7 +3,7 @@
  *
  * raft/raft.h describes this under "Hibernation". If a loop shares ranges with a loop of another
  * node, it sends this loop several heartbeats per election_usec. A heartbeat contains a random id
- * of the sender's start (its "life"), so a restart is noticed.
+ * of the sender's start (its incarnation), so a restart is noticed.
  *
  * 1. A leader lets its range sleep only while the loops of all members send heartbeats. A node that
  * does not support them keeps its ranges awake.
@@ -23,11 +23,13 @@ static usec_t node_heartbeat_usec(const struct kv_loop *l)
 
 static bool is_responding(const struct kv_loop *l, const struct kv_peer *p)
 {
-    return p->heartbeat.life != 0 &&
+    return p->heartbeat.incarnation != 0 &&
            kv_loop_now(l) < usec_add(p->heartbeat.received_at, l->kv->conf.election_usec * 3 / 4);
 }
 
-bool kv_node_heartbeat_is_watched(struct kv_replica *r)
+/* True if the nodes of all other members send heartbeats, so that the leader may let the range
+ * sleep. Creates missing peers. */
+bool kv_node_heartbeat_check_members(struct kv_replica *r)
 {
     const struct raft_config *c = raft_config_get(&r->raft);
     struct kv_loop *l = r->loop;
@@ -43,7 +45,7 @@ bool kv_node_heartbeat_is_watched(struct kv_replica *r)
     return true;
 }
 
-void kv_node_heartbeat_forget(struct kv_replica *r)
+void kv_node_heartbeat_unwatch(struct kv_replica *r)
 {
     for (size_t i = 0; i < r->watched.count; i++)
         r->watched.peer[i]->heartbeat.watcher_count--;
@@ -51,6 +53,7 @@ void kv_node_heartbeat_forget(struct kv_replica *r)
     r->watched.count = 0;
 }
 
+/* Makes a sleeping replica rely on the heartbeats of this node. */
 static void watch_peer(struct kv_replica *r, const struct uuid *node)
 {
     struct kv_loop *l = r->loop;
@@ -60,11 +63,13 @@ static void watch_peer(struct kv_replica *r, const struct uuid *node)
     r->watched.peer[r->watched.count++] = p;
 }
 
-void kv_node_heartbeat_changed(struct kv_replica *r)
+/* Chooses the peers whose silence wakes a sleeping replica: all members for a leader, the leader
+ * for a follower. A replica that is awake has none. */
+void kv_node_heartbeat_update_watches(struct kv_replica *r)
 {
     const struct raft_config *c = raft_config_get(&r->raft);
     uint64_t leader = raft_status_get(&r->raft).leader;
-    kv_node_heartbeat_forget(r);
+    kv_node_heartbeat_unwatch(r);
     r->announced.is_quiet = false;
     if (!r->raft.is_quiet || r->life.is_closed || !r->loop->link)
         return;
@@ -75,7 +80,7 @@ void kv_node_heartbeat_changed(struct kv_replica *r)
 }
 
 /* Wakes all replicas that rely on this peer. */
-static void wake(struct kv_loop *l, const struct kv_peer *p)
+static void wake_watchers(struct kv_loop *l, const struct kv_peer *p)
 {
     list_each(&l->replicas, x)
     {
@@ -88,17 +93,19 @@ static void wake(struct kv_loop *l, const struct kv_peer *p)
     }
 }
 
+/* Records a heartbeat. A new incarnation means that the peer has restarted, which wakes its
+ * ranges. */
 void kv_node_heartbeat_received(struct kv_loop *l, const struct uuid *node, uint32_t loop,
-                                uint64_t life)
+                                uint64_t incarnation)
 {
     struct kv_peer *p = kv_peer_find(l, node, loop);
-    if (!p || life == 0)
+    if (!p || incarnation == 0)
         return;
-    bool is_other = p->heartbeat.life != 0 && p->heartbeat.life != life;
-    p->heartbeat.life = life;
+    bool has_restarted = p->heartbeat.incarnation != 0 && p->heartbeat.incarnation != incarnation;
+    p->heartbeat.incarnation = incarnation;
     p->heartbeat.received_at = kv_loop_now(l);
-    if (is_other && p->heartbeat.watcher_count > 0)
-        wake(l, p);
+    if (has_restarted && p->heartbeat.watcher_count > 0)
+        wake_watchers(l, p);
 }
 
 void kv_node_heartbeat_down(struct kv_loop *l, const struct uuid *node)
@@ -108,39 +115,40 @@ void kv_node_heartbeat_down(struct kv_loop *l, const struct uuid *node)
         struct kv_peer *p = container_of(x, struct kv_peer, link);
         if (!uuid_eq(&p->node, node))
             continue;
-        p->heartbeat.life = 0;
+        p->heartbeat.incarnation = 0;
         if (p->heartbeat.watcher_count > 0)
-            wake(l, p);
+            wake_watchers(l, p);
     }
 }
 
-static void heartbeat(struct kv_loop *l, struct kv_peer *p)
+static void send_heartbeat(struct kv_loop *l, struct kv_peer *p)
 {
     p->heartbeat.sent_at = kv_loop_now(l);
-    kv_peer_node_heartbeat(l, p);
+    kv_peer_put_heartbeat(l, p);
 }
 
-void kv_node_heartbeat_join(struct kv_loop *l, struct kv_peer *p)
+/* Adds a heartbeat to a frame that is about to be sent, if half of the interval has passed. */
+void kv_node_heartbeat_piggyback(struct kv_loop *l, struct kv_peer *p)
 {
     if (l->kv->raft_conf.hibernate_usec != 0 &&
         kv_loop_now(l) >= usec_add(p->heartbeat.sent_at, node_heartbeat_usec(l) / 2))
-        heartbeat(l, p);
+        send_heartbeat(l, p);
 }
 
 /* Wakes replicas whose peers are silent, and sends heartbeats to peers that share ranges with this
  * loop. */
-static void on_heartbeat(void *arg, usec_t now)
+static void on_heartbeat_timer(void *arg, usec_t now)
 {
     struct kv_loop *l = arg;
-    usec_t patience = l->kv->conf.election_usec;
+    usec_t timeout = l->kv->conf.election_usec;
     list_each(&l->peers, x)
     {
         struct kv_peer *p = container_of(x, struct kv_peer, link);
-        if (p->heartbeat.watcher_count > 0 && now >= usec_add(p->heartbeat.received_at, patience))
-            wake(l, p);
-        bool is_needed = p->heartbeat.watcher_count > 0 || now < usec_add(p->used_at, 3 * patience);
+        if (p->heartbeat.watcher_count > 0 && now >= usec_add(p->heartbeat.received_at, timeout))
+            wake_watchers(l, p);
+        bool is_needed = p->heartbeat.watcher_count > 0 || now < usec_add(p->used_at, 3 * timeout);
         if (is_needed && now >= usec_add(p->heartbeat.sent_at, node_heartbeat_usec(l) * 3 / 4))
-            heartbeat(l, p);
+            send_heartbeat(l, p);
     }
     kv_loop_wake(l);
     net_timer_set(l->net, &l->node_heartbeat_timer,
@@ -149,7 +157,7 @@ static void on_heartbeat(void *arg, usec_t now)
 
 void kv_node_heartbeat_init(struct kv_loop *l)
 {
-    net_timer_init(&l->node_heartbeat_timer, on_heartbeat, l);
+    net_timer_init(&l->node_heartbeat_timer, on_heartbeat_timer, l);
     if (l->link && l->kv->raft_conf.hibernate_usec != 0)
         net_timer_set(l->net, &l->node_heartbeat_timer, kv_loop_now(l));
 }

@@ -18,7 +18,7 @@
 #define SPLIT_GRACE_USEC (3 * USEC_SEC)
 
 /* The peer's loop that serves a shard. */
-static uint32_t loop_of(struct kv_loop *l, const struct uuid *node, uint32_t shard)
+static uint32_t peer_loop_of(struct kv_loop *l, const struct uuid *node, uint32_t shard)
 {
     const struct cluster_member *m = cluster_member_find(l->cluster_view, node);
     return m && m->loops > 0 ? shard % m->loops : 0;
@@ -37,7 +37,7 @@ struct kv_peer *kv_peer_find(struct kv_loop *l, const struct uuid *node, uint32_
 
 struct kv_peer *kv_peer_ensure(struct kv_loop *l, const struct uuid *node, uint32_t shard)
 {
-    uint32_t loop = loop_of(l, node, shard);
+    uint32_t loop = peer_loop_of(l, node, shard);
     struct kv_peer *p = kv_peer_find(l, node, loop);
     if (p)
         return p;
@@ -62,6 +62,8 @@ static void send_frame(struct kv_loop *l, struct kv_peer *p)
     p->frame.n = 0;
 }
 
+/* Appends a piece to the frame for a node, which is sent at the end of the turn. Its content is the
+ * raft message m (may be NULL), followed by body. */
 /* NOLINTNEXTLINE(readability-function-size): the fields of a frame */
 void kv_peer_send(struct kv_loop *l, const struct uuid *node, uint32_t shard,
                   enum kv_wire_frame kind, uint64_t tag, const struct raft_message *m,
@@ -86,9 +88,9 @@ void kv_peer_send(struct kv_loop *l, const struct uuid *node, uint32_t shard,
     kv_loop_wake(l);
 }
 
-void kv_peer_node_heartbeat(struct kv_loop *l, struct kv_peer *p)
+void kv_peer_put_heartbeat(struct kv_loop *l, struct kv_peer *p)
 {
-    size_t at = kv_wire_frame_open(&p->frame, KV_WIRE_FRAME_NODE_HEARTBEAT, l->life);
+    size_t at = kv_wire_frame_open(&p->frame, KV_WIRE_FRAME_NODE_HEARTBEAT, l->incarnation);
     buf_put_varint(&p->frame, l->index);
     kv_wire_frame_close(&p->frame, at);
 }
@@ -100,7 +102,7 @@ void kv_peer_flush(struct kv_loop *l)
         struct kv_peer *p = container_of(x, struct kv_peer, link);
         if (p->frame.n == 0)
             continue;
-        kv_node_heartbeat_join(l, p);
+        kv_node_heartbeat_piggyback(l, p);
         send_frame(l, p);
     }
 }
@@ -119,13 +121,14 @@ void kv_peer_deinit(struct kv_loop *l)
 /* True for messages that may create a missing replica: those of a leader, and PREVOTE. PREVOTE
  * matters if the other members lost their data: the last complete member then needs the votes of
  * new replicas. */
-static bool is_for_member(uint8_t type)
+static bool may_create_replica(uint8_t type)
 {
     return type == RAFT_MSG_APPEND || type == RAFT_MSG_HEARTBEAT || type == RAFT_MSG_COMMIT ||
            type == RAFT_MSG_PREVOTE;
 }
 
-/* Loop: index of the sender's loop. */
+/* Passes a raft message to its replica. If the replica does not exist, tells the sender, which may
+ * then ask for its creation. loop: index of the sender's loop. */
 static void recv_raft(struct kv_loop *l, const struct cluster_from *from, uint32_t loop,
                       uint64_t tag, struct str body)
 {
@@ -134,16 +137,16 @@ static void recv_raft(struct kv_loop *l, const struct cluster_from *from, uint32
         return; /* snapshots are sent as streams (snapshot_sender.c) */
     struct kv_replica *r = kv_replica_find(l, tag);
     if (r && !r->life.is_closed && r->id == m.to) {
-        if (m.type == RAFT_MSG_READ && m.is_quiet)
+        if (m.type == RAFT_MSG_READ && m.is_quiet) /* here the flag means that m.index is valid */
             kv_lease_reader_applied(r, m.from, m.index);
         kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_RECV, .message = &m});
         if (m.type == RAFT_MSG_HEARTBEAT && !r->life.is_closed)
-            kv_safe_time_heartbeat(r);
+            kv_safe_time_on_heartbeat(r);
         return;
     }
     if (r && !r->life.is_closed && r->id > m.to)
         return; /* the message is for an older replica of this node */
-    if (!is_for_member(m.type))
+    if (!may_create_replica(m.type))
         return;
     struct buf id = {0};
     buf_put_varint(&id, m.to);
@@ -161,7 +164,7 @@ static void recv_unknown(struct kv_loop *l, const struct cluster_from *from, uin
     if (kv_wire_number_decode(body, &id) != 0 || !r || r->life.is_closed || !r->has_range ||
         (!kv_replica_is_leader(r) && r->raft.role != RAFT_PRECANDIDATE))
         return;
-    if (kv_loop_now(l) < r->life.born_at + SPLIT_GRACE_USEC)
+    if (kv_loop_now(l) < r->life.split_at + SPLIT_GRACE_USEC)
         return;
     const struct raft_member *m = raft_config_find(raft_config_get(&r->raft), id);
     if (!m || !uuid_eq(&m->store, &from->peer))
@@ -170,12 +173,12 @@ static void recv_unknown(struct kv_loop *l, const struct cluster_from *from, uin
     struct buf out = {0};
     kv_wire_ensure_encode(&e, &out);
     kv_peer_send(l, &from->peer, kv_shard(r->home->store, r->range_id),
-                 kv_replica_is_leader(r) ? KV_WIRE_FRAME_ENSURE : KV_WIRE_FRAME_WANTED, tag, NULL,
-                 buf_str(&out));
+                 kv_replica_is_leader(r) ? KV_WIRE_FRAME_ENSURE : KV_WIRE_FRAME_CANDIDATE_ENSURE,
+                 tag, NULL, buf_str(&out));
     buf_deinit(&out);
 }
 
-static bool is_taken(const struct kv_client *c, const struct kv_wire_ensure *e)
+static bool overlaps_local_range(const struct kv_client *c, const struct kv_wire_ensure *e)
 {
     const struct kv_route *r;
     for (size_t i = 0; (r = kv_client_route_at(c, i)); i++)
@@ -185,7 +188,9 @@ static bool is_taken(const struct kv_client *c, const struct kv_wire_ensure *e)
     return false;
 }
 
-static void recv_ensure(struct kv_loop *l, uint64_t tag, struct str body, bool is_led)
+/* Creates the empty replica that a leader or candidate asks for. Only a leader can make this node
+ * delete an older or damaged replica first. */
+static void recv_ensure(struct kv_loop *l, uint64_t tag, struct str body, bool is_from_leader)
 {
     struct kv_wire_ensure e;
     if (kv_wire_ensure_decode(body, &e) != 0)
@@ -195,30 +200,32 @@ static void recv_ensure(struct kv_loop *l, uint64_t tag, struct str body, bool i
         return;
     struct kv_home *h = &s->home[l->index];
     struct kv_replica *r = kv_replica_find(l, tag);
-    if (kv_meta_is_tombstone(h, tag, e.replica) || (!is_led && (r || kv_damaged_has(h, tag))) ||
-        kv_damaged_replace(h, tag))
+    if (kv_meta_has_tombstone(h, tag, e.replica) ||
+        (!is_from_leader && (r || kv_damaged_has(h, tag))) || kv_damaged_destroy(h, tag))
         return;
     /* The leader has given this node a new replica id, so the old replica is obsolete. Close it
      * even if the new one cannot start yet: a replica of a merged range may be waiting for the old
      * one, and blocks the new one until then. */
     if (r && r->id < e.replica)
         kv_replica_close(r, true);
-    if (is_taken(h->client, &e))
+    if (overlaps_local_range(h->client, &e))
         return;
     if (!r && atomic_load_explicit(&l->count.replica_count, memory_order_relaxed) <
                   l->kv->conf.limits.range_count_max)
-        (void)kv_meta_ensure(h, e.id, e.replica);
+        (void)kv_meta_create_empty(h, e.id, e.replica);
 }
 
 /* Prepares for a split. Accepted only from the known leader. */
-static void recv_settle(struct kv_loop *l, const struct cluster_from *from, uint64_t tag)
+static void recv_prepare_split(struct kv_loop *l, const struct cluster_from *from, uint64_t tag)
 {
     struct kv_replica *r = kv_replica_find(l, tag);
     struct uuid leader = r && !r->life.is_closed ? kv_replica_leader(r) : (struct uuid){{0}};
     if (uuid_eq(&leader, &from->peer))
-        kv_split_settle(r);
+        kv_split_prepare(r);
 }
 
+/* A follower reports its applied index, for the read leases. Accepted only from that member's
+ * node. */
 static void recv_applied(struct kv_loop *l, const struct cluster_from *from, uint64_t tag,
                          struct str body)
 {
@@ -231,14 +238,15 @@ static void recv_applied(struct kv_loop *l, const struct cluster_from *from, uin
         kv_lease_reader_applied(r, id, applied);
 }
 
-static void recv_heartbeat(struct kv_loop *l, const struct cluster_from *from, uint64_t life,
+static void recv_heartbeat(struct kv_loop *l, const struct cluster_from *from, uint64_t incarnation,
                            struct str body)
 {
     uint64_t loop;
     if (kv_wire_number_decode(body, &loop) == 0 && loop < KV_LOOP_MAX)
-        kv_node_heartbeat_received(l, &from->peer, (uint32_t)loop, life);
+        kv_node_heartbeat_received(l, &from->peer, (uint32_t)loop, incarnation);
 }
 
+/* Dispatches the pieces of a frame from another node. Frames get no reply. */
 static void on_frame(void *arg, struct cluster_request *rq, const struct cluster_from *from,
                      struct str payload)
 {
@@ -263,11 +271,11 @@ static void on_frame(void *arg, struct cluster_request *rq, const struct cluster
             recv_unknown(l, from, tag, body);
             break;
         case KV_WIRE_FRAME_ENSURE:
-        case KV_WIRE_FRAME_WANTED:
+        case KV_WIRE_FRAME_CANDIDATE_ENSURE:
             recv_ensure(l, tag, body, kind == KV_WIRE_FRAME_ENSURE);
             break;
-        case KV_WIRE_FRAME_SETTLE:
-            recv_settle(l, from, tag);
+        case KV_WIRE_FRAME_PREPARE_SPLIT:
+            recv_prepare_split(l, from, tag);
             break;
         case KV_WIRE_FRAME_NODE_HEARTBEAT:
             recv_heartbeat(l, from, tag, body);

@@ -14,10 +14,9 @@ struct kv_peer { /* one loop of another node */
     struct buf frame;
     usec_t used_at;    /* when it was last sent something about a range */
     struct {           /* node_heartbeat.c */
-        uint64_t life; /* identifies the start of the peer's loop; 0: unknown */
+        uint64_t incarnation; /* identifies the start of the peer's loop; 0: unknown */
         usec_t received_at, sent_at;
-        uint32_t
-            watcher_count; /* sleeping replicas that rely on this peer, counted once for each */
+        uint32_t watcher_count; /* sleeping replicas that rely on this peer */
     } heartbeat;
 };
 
@@ -27,7 +26,7 @@ void kv_peer_send(struct kv_loop *l, const struct uuid *node, uint32_t shard,
 /* The peer loop that serves a shard; created if it is new. */
 struct kv_peer *kv_peer_ensure(struct kv_loop *l, const struct uuid *node, uint32_t shard);
 struct kv_peer *kv_peer_find(struct kv_loop *l, const struct uuid *node, uint32_t loop);
-void kv_peer_node_heartbeat(struct kv_loop *l, struct kv_peer *p);
+void kv_peer_put_heartbeat(struct kv_loop *l, struct kv_peer *p);
 void kv_peer_flush(struct kv_loop *l);
 void kv_peer_deinit(struct kv_loop *l);
 void kv_peer_serve(struct kv_loop *l);
@@ -35,12 +34,12 @@ void kv_peer_serve(struct kv_loop *l);
 /* node_heartbeat.c */
 void kv_node_heartbeat_init(struct kv_loop *l);
 void kv_node_heartbeat_deinit(struct kv_loop *l);
-bool kv_node_heartbeat_is_watched(struct kv_replica *r); /* may a leader let the range sleep? */
-/* Role or members changed, or it fell asleep or woke up. */
-void kv_node_heartbeat_changed(struct kv_replica *r);
-void kv_node_heartbeat_forget(struct kv_replica *r);
+bool kv_node_heartbeat_check_members(struct kv_replica *r); /* may a leader let the range sleep? */
+/* Role or members changed, or the replica fell asleep or woke up. */
+void kv_node_heartbeat_update_watches(struct kv_replica *r);
+void kv_node_heartbeat_unwatch(struct kv_replica *r);
 /* Adds a heartbeat to a frame that is being sent. */
-void kv_node_heartbeat_join(struct kv_loop *l, struct kv_peer *p);
+void kv_node_heartbeat_piggyback(struct kv_loop *l, struct kv_peer *p);
 void kv_node_heartbeat_received(struct kv_loop *l, const struct uuid *node, uint32_t loop,
-                                uint64_t life);
+                                uint64_t incarnation);
 void kv_node_heartbeat_down(struct kv_loop *l, const struct uuid *node);

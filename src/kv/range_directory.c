@@ -13,8 +13,7 @@
 
 #define REFRESH_USEC (10 * USEC_SEC)
 #define REFRESH_OTHERS_USEC (60 * USEC_SEC)
-/* Commands since the last row that make a range busy. Matters because $SYS alone writes some every
- * ten seconds. */
+/* Commands since the last row that make a range busy. $SYS alone writes a few every ten seconds. */
 #define BUSY_COMMANDS 100
 /* A member that is silent this long is not up to date; any election is over by then. */
 #define SILENT_MS 3000
@@ -31,6 +30,7 @@ static enum range_replica_role role_of(const struct kv_replica *r)
     return r->raft.role == RAFT_FOLLOWER ? RANGE_ROLE_FOLLOWER : RANGE_ROLE_CANDIDATE;
 }
 
+/* Adds the members to a descriptor. Only a leader knows their lag and when they were last heard. */
 void kv_range_directory_members(const struct kv_replica *r, struct range_descriptor *out)
 {
     const struct raft_config *c = raft_config_get(&r->raft);
@@ -94,7 +94,7 @@ static void key_of(const struct kv_replica *r, char out[KV_STORE_NAME_MAX + 1 + 
 }
 
 /* Hash of the fields that other nodes act on. */
-static uint64_t identity_hash(const struct range_descriptor *d)
+static uint64_t hash_key_fields(const struct range_descriptor *d)
 {
     uint64_t h = hash_u64(d->role * 2 + d->is_ready) + hash_u64(range_version_pack(d->version) + 3);
     h ^= hash_bytes(d->leader.b, sizeof d->leader.b, 7) + d->term;
@@ -104,7 +104,7 @@ static uint64_t identity_hash(const struct range_descriptor *d)
     return h;
 }
 
-static uint64_t lag_of(const struct range_descriptor *d)
+static uint64_t max_lag(const struct range_descriptor *d)
 {
     uint64_t lag = 0;
     for (unsigned i = 0; i < d->member_count; i++)
@@ -112,6 +112,8 @@ static uint64_t lag_of(const struct range_descriptor *d)
     return lag;
 }
 
+/* Gossips the replica's descriptor: at once if is_forced or if other nodes act on the change, and
+ * only now and then if just its numbers have changed. */
 void kv_range_directory_put(struct kv_replica *r, bool is_forced)
 {
     struct kv_loop *l = r->loop;
@@ -126,14 +128,14 @@ void kv_range_directory_put(struct kv_replica *r, bool is_forced)
      * short. */
     if (d.role == RANGE_ROLE_FOLLOWER || d.role == RANGE_ROLE_CANDIDATE)
         kv_range_directory_members(r, &d);
-    uint64_t hash = identity_hash(&d);
+    uint64_t hash = hash_key_fields(&d);
     bool is_busy =
         d.role == RANGE_ROLE_LEADER && r->applied.index - r->announced.applied >= BUSY_COMMANDS;
-    uint64_t lag = lag_of(&d);
-    bool has_moved = r->announced.lag != lag;
-    usec_t refresh = is_busy || has_moved ? REFRESH_USEC : REFRESH_OTHERS_USEC;
-    bool is_old =
-        now >= r->announced.at + refresh && (r->announced.applied != r->applied.index || has_moved);
+    uint64_t lag = max_lag(&d);
+    bool has_lag_changed = r->announced.lag != lag;
+    usec_t refresh = is_busy || has_lag_changed ? REFRESH_USEC : REFRESH_OTHERS_USEC;
+    bool is_old = now >= r->announced.at + refresh &&
+                  (r->announced.applied != r->applied.index || has_lag_changed);
     if (hash != r->announced.hash || is_forced || is_old) {
         r->announced.hash = hash;
         r->announced.at = now;
@@ -159,10 +161,12 @@ void kv_range_directory_remove(struct kv_replica *r)
     cluster_row_del(r->loop->cluster_view, CLUSTER_SPACE_RANGE_DIRECTORY, str_of(key));
 }
 
-void kv_range_directory_tell(struct kv_replica *r, bool is_gone,
-                             void (*fn)(void *machine, void *arg), void *arg)
+/* Passes the replica's bounds, leader and readiness to the clients on all loops of this node. fn
+ * (may be NULL) is called when all loops have the update. */
+void kv_range_directory_update_routes(struct kv_replica *r, bool is_gone,
+                                      void (*fn)(void *machine, void *arg), void *arg)
 {
-    struct kv_route_update n = {
+    struct kv_route_update update = {
         .id = r->range_id,
         .leader = kv_replica_leader(r),
         .term = raft_status_get(&r->raft).term,
@@ -175,16 +179,17 @@ void kv_range_directory_tell(struct kv_replica *r, bool is_gone,
     if (!r->has_range && !fn)
         return;
     if (r->has_range) {
-        n.version = r->range.version;
-        n.bounds = r->range.bounds;
+        update.version = r->range.version;
+        update.bounds = r->range.bounds;
     }
-    kv_client_learn_all(r->home->client, &n, fn, arg);
+    kv_client_update_route_on_all_loops(r->home->client, &update, fn, arg);
 }
 
 /* --- learning from other nodes */
 
-static struct kv_home *client_of(struct kv_loop *l, const struct cluster_row *row,
-                                 struct range_id *out_id)
+/* Parses the key "<store>/<range id>". Returns that store on this loop, or NULL. */
+static struct kv_home *parse_row_key(struct kv_loop *l, const struct cluster_row *row,
+                                     struct range_id *out_id)
 {
     struct str rest = row->key, name;
     if (!str_next(&rest, '/', &name) || !range_id_parse(rest, out_id))
@@ -193,35 +198,37 @@ static struct kv_home *client_of(struct kv_loop *l, const struct cluster_row *ro
     return s ? &s->home[l->index] : NULL;
 }
 
-static void learn(struct kv_loop *l, const struct cluster_row *row)
+/* Updates the route of this loop's client from a gossiped descriptor. */
+static void update_route(struct kv_loop *l, const struct cluster_row *row)
 {
     struct range_descriptor d;
     struct range_id id;
-    struct kv_home *h = client_of(l, row, &id);
+    struct kv_home *h = parse_row_key(l, row, &id);
     if (!h || range_descriptor_decode(row->value, &d) != 0 || d.version.boundary == 0 ||
         !range_id_eq(d.id, id))
         return;
-    kv_client_learn(h->client, &(struct kv_route_update){.id = d.id,
-                                                         .version = d.version,
-                                                         .bounds = d.bounds,
-                                                         .leader = d.leader,
-                                                         .term = d.term});
+    kv_client_update_route(h->client, &(struct kv_route_update){.id = d.id,
+                                                                .version = d.version,
+                                                                .bounds = d.bounds,
+                                                                .leader = d.leader,
+                                                                .term = d.term});
 }
 
-static void on_event(void *arg, struct cluster_view *s, const struct cluster_event *ev)
+/* Keeps the routes up to date with gossiped descriptors and dead nodes. */
+static void on_cluster_event(void *arg, struct cluster_view *view, const struct cluster_event *ev)
 {
     struct kv_loop *l = arg;
     struct range_id id;
-    bool is_ours = !ev->row || ev->row->space == CLUSTER_SPACE_RANGE_DIRECTORY;
+    bool is_relevant = !ev->row || ev->row->space == CLUSTER_SPACE_RANGE_DIRECTORY;
     l->balance.change_count++;
-    if (!is_ours)
+    if (!is_relevant)
         return; /* a changed rule or administrative state: the balancers check again */
     if (ev->kind == CLUSTER_EV_ROW)
-        learn(l, ev->row);
+        update_route(l, ev->row);
     else if (ev->kind == CLUSTER_EV_ROW_GONE) {
-        struct kv_home *h = client_of(l, ev->row, &id);
-        if (h && !cluster_row_find(s, CLUSTER_SPACE_RANGE_DIRECTORY, ev->row->key, NULL))
-            kv_client_forget(h->client, id);
+        struct kv_home *h = parse_row_key(l, ev->row, &id);
+        if (h && !cluster_row_find(view, CLUSTER_SPACE_RANGE_DIRECTORY, ev->row->key, NULL))
+            kv_client_remove_route(h->client, id);
     } else if (ev->kind == CLUSTER_EV_DOWN) {
         kv_node_heartbeat_down(l, &ev->member->uuid);
         for (unsigned i = 0; i < l->kv->store_count; i++)
@@ -236,7 +243,7 @@ void kv_range_directory_init(struct kv_loop *l)
                                      cluster_space_bit(CLUSTER_SPACE_RANGE_DIRECTORY) |
                                          cluster_space_bit(CLUSTER_SPACE_BALANCER_RULE) |
                                          cluster_space_bit(CLUSTER_SPACE_SETTING),
-                                     on_event, l);
+                                     on_cluster_event, l);
 }
 
 void kv_range_directory_deinit(struct kv_loop *l)

@@ -7,31 +7,33 @@
 #include "kv/replica_priv.h"
 
 /* A query that cannot be answered at once. */
-struct pending {
-    struct list link; /* of replica.reads, reads_new, home.scans or scan_job.reads */
-    struct kv_ask *ask;
-    /* Number of the READ that was sent to the quorum; index that must be applied first, 0: unknown. */
-    uint64_t ctx, index;
+struct pending_read {
+    struct list link; /* of replica.reads, home.scans or scan_job.reads */
+    struct kv_request *request;
+    /* Number of its ReadIndex request. */
+    uint64_t ctx;
+    uint64_t index;        /* the answer, which must be applied first; 0: unknown */
     struct kv_spans spans; /* rows to read, and the rest of the limits */
     uint32_t row_max, byte_max;
     int result;
 };
 
-static struct pending *pending_new(struct kv_ask *a, struct list *where)
+static struct pending_read *pending_new(struct kv_request *req, struct list *where)
 {
-    struct pending *p = mem_new(sizeof *p);
-    p->ask = a;
+    struct pending_read *p = mem_new(sizeof *p);
+    p->request = req;
     list_push_back(where, &p->link);
     return p;
 }
 
-static struct kv_ask *pending_free(struct pending *p)
+/* Frees p and returns its request, which the caller must answer. */
+static struct kv_request *pending_free(struct pending_read *p)
 {
-    struct kv_ask *a = p->ask;
+    struct kv_request *req = p->request;
     list_del(&p->link);
     kv_spans_free(&p->spans);
     mem_free(p);
-    return a;
+    return req;
 }
 
 static struct str str_max(struct str a, struct str b)
@@ -40,14 +42,14 @@ static struct str str_max(struct str a, struct str b)
 }
 
 /* Puts a query into the list of those that need rows. The scan is limited to the range's bounds. */
-static void read_rows(struct kv_replica *r, struct kv_ask *a, const struct range_scan *scan)
+static void queue_scan(struct kv_replica *r, struct kv_request *req, const struct range_scan *scan)
 {
     const struct range_bounds *b = &r->range.bounds;
     struct kv_home *h = r->home;
     struct str to = scan->to;
     if (!b->is_open && (to.n == 0 || str_cmp(b->end, to) < 0))
         to = b->end;
-    struct pending *p = pending_new(a, &h->scans.reads);
+    struct pending_read *p = pending_new(req, &h->scans.reads);
     p->spans = kv_spans_of(&r->parts, str_max(scan->from, b->start), to);
     p->row_max = scan->row_max > 0 ? scan->row_max : UINT32_MAX;
     p->byte_max = scan->byte_max > 0 ? scan->byte_max : UINT32_MAX;
@@ -57,56 +59,59 @@ static void read_rows(struct kv_replica *r, struct kv_ask *a, const struct range
     kv_counter_add(&h->loop->count.scan_count, 1);
 }
 
-static void serve(struct kv_replica *r, struct kv_ask *a)
+/* Runs a query on the state machine, and answers it unless the machine asks for rows. */
+static void run_query(struct kv_replica *r, struct kv_request *req)
 {
     struct range_scan scan = {.from = STR(""), .to = STR("")};
     const struct range_bounds *b = &r->range.bounds;
 
-    if (r->range.frozen != 0 && a->read != KV_READ_STALE) {
+    if (r->range.frozen != 0 && req->read != KV_READ_STALE) {
         /* After the freeze, the merged range may have newer writes. */
-        kv_ask_done(r->loop->net, a, OUTCOME_E_FULL);
+        kv_request_done(r->loop->net, req, OUTCOME_E_FULL);
         return;
     }
-    if (!range_bounds_has(b, buf_str(&a->key))) {
-        kv_ask_done(r->loop->net, a, OUTCOME_E_VERSION);
+    if (!range_bounds_has(b, buf_str(&req->key))) {
+        kv_request_done(r->loop->net, req, OUTCOME_E_VERSION);
         return;
     }
     if (!b->is_open)
-        buf_put_str(&a->end, b->end);
-    a->is_last = b->is_open;
-    int q = r->home->store->conf.ops->query(r->machine, kv_replica_now(r), buf_str(&a->request),
-                                            &a->reply, &scan);
-    if (q == RANGE_QUERY_E_SCAN)
-        read_rows(r, a, &scan);
+        buf_put_str(&req->range_end, b->end);
+    req->is_last = b->is_open;
+    int result = r->home->store->conf.ops->query(r->machine, kv_replica_now(r),
+                                                 buf_str(&req->query), &req->reply, &scan);
+    if (result == RANGE_QUERY_E_SCAN)
+        queue_scan(r, req, &scan);
     else
-        kv_ask_done(r->loop->net, a, q == 0 ? OUTCOME_OK : OUTCOME_E_INVALID);
+        kv_request_done(r->loop->net, req, result == 0 ? OUTCOME_OK : OUTCOME_E_INVALID);
 }
 
-void kv_read_take(struct kv_replica *r, struct kv_ask *a)
+/* Runs a stale read at once, and also a linearizable read if the leader has its lease and has
+ * applied all committed entries. Other reads wait for a ReadIndex. */
+void kv_read_start(struct kv_replica *r, struct kv_request *req)
 {
     if (r->life.is_closed || !r->is_ready)
-        kv_replica_refuse(r, a, OUTCOME_E_NO_RANGE);
-    else if (a->read == KV_READ_STALE)
-        serve(r, a);
+        kv_replica_answer(r, req, OUTCOME_E_NO_RANGE);
+    else if (req->read == KV_READ_STALE)
+        run_query(r, req);
     else if (!kv_replica_is_leader(r))
-        kv_replica_refuse(r, a, OUTCOME_E_NO_LEADER);
+        kv_replica_answer(r, req, OUTCOME_E_NO_LEADER);
     else if (raft_has_lease(&r->raft, kv_loop_input_now(r->loop)) &&
              r->applied.index >= raft_status_get(&r->raft).commit)
-        serve(r, a);
+        run_query(r, req);
     else {
-        (void)pending_new(a, &r->reads.new);
+        (void)pending_new(req, &r->reads.new);
         kv_propose_soon(r);
     }
 }
 
-/* Sends one READ to the quorum for all gathered reads. */
-void kv_read_send(struct kv_replica *r)
+/* Starts one ReadIndex request (Raft thesis 6.4) for all new reads of this turn. */
+void kv_read_request_index(struct kv_replica *r)
 {
     if (list_empty(&r->reads.new))
         return;
     uint64_t ctx = ++r->reads.ctx;
     for (struct list *x; (x = list_pop_front(&r->reads.new));) {
-        container_of(x, struct pending, link)->ctx = ctx;
+        container_of(x, struct pending_read, link)->ctx = ctx;
         list_push_back(&r->reads.waiting, x);
     }
     kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_READ, .read = {.ctx = ctx}});
@@ -114,49 +119,52 @@ void kv_read_send(struct kv_replica *r)
         return;
     list_each(&r->reads.waiting, x)
     {
-        struct pending *p = container_of(x, struct pending, link);
+        struct pending_read *p = container_of(x, struct pending_read, link);
         if (p->ctx == ctx)
-            kv_replica_refuse(r, pending_free(p),
+            kv_replica_answer(r, pending_free(p),
                               r->last.outcome == RAFT_E_NOT_LEADER ? OUTCOME_E_NO_LEADER
                                                                    : OUTCOME_E_FULL);
     }
 }
 
-void kv_read_confirmed(struct kv_replica *r, const struct raft_out *out)
+/* Handles the answers to ReadIndex requests: each read learns the index that it must wait for, or
+ * fails. */
+void kv_read_on_index(struct kv_replica *r, const struct raft_out *out)
 {
     for (size_t i = 0; i < out->read_count; i++) {
-        kv_safe_time_read(r, &out->read[i]);
+        kv_safe_time_on_read_index(r, &out->read[i]);
         list_each(&r->reads.waiting, x)
         {
-            struct pending *p = container_of(x, struct pending, link);
+            struct pending_read *p = container_of(x, struct pending_read, link);
             if (p->ctx != out->read[i].ctx || p->index != 0)
                 continue;
             if (out->read[i].outcome == RAFT_OK)
                 p->index = out->read[i].index;
             else
-                kv_replica_refuse(r, pending_free(p), OUTCOME_E_NO_LEADER);
+                kv_replica_answer(r, pending_free(p), OUTCOME_E_NO_LEADER);
         }
     }
 }
 
-void kv_read_applied(struct kv_replica *r)
+/* Runs the waiting reads whose read index has been applied. */
+void kv_read_on_applied(struct kv_replica *r)
 {
     if (list_empty(&r->reads.waiting) || !r->is_ready)
         return;
     list_each(&r->reads.waiting, x)
     {
-        struct pending *p = container_of(x, struct pending, link);
+        struct pending_read *p = container_of(x, struct pending_read, link);
         if (p->index != 0 && p->index <= r->applied.index)
-            serve(r, pending_free(p));
+            run_query(r, pending_free(p));
     }
 }
 
 void kv_read_fail(struct kv_replica *r, enum outcome status)
 {
-    struct list *of[] = {&r->reads.waiting, &r->reads.new};
-    for (size_t i = 0; i < countof(of); i++)
-        for (struct list *x; (x = list_pop_front(of[i]));)
-            kv_replica_refuse(r, pending_free(container_of(x, struct pending, link)), status);
+    struct list *lists[] = {&r->reads.waiting, &r->reads.new};
+    for (size_t i = 0; i < countof(lists); i++)
+        for (struct list *x; (x = list_pop_front(lists[i]));)
+            kv_replica_answer(r, pending_free(container_of(x, struct pending_read, link)), status);
 }
 
 /* --- rows */
@@ -168,10 +176,11 @@ struct scan_job {
     struct list reads;
 };
 
+/* Appends a row to the reply, and subtracts it from the limits of the query. */
 static bool scan_row(void *arg, struct str key, struct str value)
 {
-    struct pending *p = arg;
-    struct buf *reply = &p->ask->reply;
+    struct pending_read *p = arg;
+    struct buf *reply = &p->request->reply;
     buf_put_sized(reply, key);
     buf_put_sized(reply, value);
     size_t n = key.n + value.n;
@@ -181,7 +190,7 @@ static bool scan_row(void *arg, struct str key, struct str value)
 }
 
 /* Scans one span after the other until a limit is reached. */
-static void scan(struct scan_job *j, struct pending *p)
+static void scan_spans(struct scan_job *j, struct pending_read *p)
 {
     for (size_t i = 0; i < p->spans.count; i++) {
         const struct kv_span *s = &p->spans.at[i];
@@ -208,7 +217,7 @@ static void scan(struct scan_job *j, struct pending *p)
 static void scan_work(struct net_worker_job *job)
 {
     struct scan_job *j = container_of(job, struct scan_job, job);
-    list_each(&j->reads, x) scan(j, container_of(x, struct pending, link));
+    list_each(&j->reads, x) scan_spans(j, container_of(x, struct pending_read, link));
 }
 
 static void scan_done(struct net_worker_job *job)
@@ -217,14 +226,16 @@ static void scan_done(struct net_worker_job *job)
     struct kv_home *h = j->home;
     engine_view_free(h->store->state, j->view.view);
     for (struct list *x; (x = list_pop_front(&j->reads));) {
-        struct pending *p = container_of(x, struct pending, link);
-        bool is_good = !job->is_cancelled && (p->result == 0 || p->result == ENGINE_STATE_E_MORE);
-        kv_ask_done(h->loop->net, pending_free(p), is_good ? OUTCOME_OK : OUTCOME_E_FULL);
+        struct pending_read *p = container_of(x, struct pending_read, link);
+        bool is_ok = !job->is_cancelled && (p->result == 0 || p->result == ENGINE_STATE_E_MORE);
+        kv_request_done(h->loop->net, pending_free(p), is_ok ? OUTCOME_OK : OUTCOME_E_FULL);
     }
     mem_free(j);
 }
 
-static void scan_view(struct kv_state_job *view)
+/* The view of the rows is ready: scans it on a worker thread, or fails the queries if the worker's
+ * queue is full. */
+static void on_scan_view(struct kv_state_job *view)
 {
     struct scan_job *j = container_of(view, struct scan_job, view);
     if (net_worker_push(j->home->store->kv->conf.worker, j->home->loop->net, &j->job, scan_work,
@@ -234,15 +245,16 @@ static void scan_view(struct kv_state_job *view)
     scan_done(&j->job);
 }
 
-static void scan_drop(struct kv_state_job *view)
+static void on_scan_dropped(struct kv_state_job *view)
 {
     struct scan_job *j = container_of(view, struct scan_job, view);
     for (struct list *x; (x = list_pop_front(&j->reads));) /* their clients answer them */
-        (void)pending_free(container_of(x, struct pending, link));
+        (void)pending_free(container_of(x, struct pending_read, link));
     mem_free(j);
 }
 
-void kv_read_rows(struct kv_home *h)
+/* At the end of the turn: requests one view of the rows for all queries that need a scan. */
+void kv_read_start_scans(struct kv_home *h)
 {
     struct scan_job *j = mem_new(sizeof *j);
     list_init(&j->reads);
@@ -250,7 +262,7 @@ void kv_read_rows(struct kv_home *h)
         list_push_back(&j->reads, x);
     j->home = h;
     j->view.loop = h->loop;
-    j->view.fn = scan_view;
-    j->view.drop = scan_drop;
+    j->view.done = on_scan_view;
+    j->view.drop = on_scan_dropped;
     kv_state_view(h->store, &j->view);
 }

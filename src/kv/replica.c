@@ -12,19 +12,20 @@
 
 /* Duration of the urgent election after a split; then normal elections suffice. */
 #define URGENT_USEC USEC_SEC
-/* Retry interval; matters because a new range without a leader accepts no writes. */
+/* Retry interval. It is short, because a new range without a leader accepts no writes. */
 #define URGENT_RETRY_USEC (5 * USEC_MSEC)
 
 /* Terms and votes are always synced: a forgotten vote would allow two leaders in one term. */
-static bool is_synced(const struct kv_replica *r, const struct raft_persist *p)
+static bool needs_sync(const struct kv_replica *r, const struct raft_persist *p)
 {
     return r->home->store->conf.durability == KV_DURABILITY_QUORUM_FSYNC || p->has_hard;
 }
 
 /* --- 1. persist */
 
-static void put_config_at_floor(struct kv_replica *r, struct engine_log_batch *b, uint64_t index,
-                                uint64_t term)
+/* Discards the log up to index, and stores the applied configuration with its new start. */
+static void put_compaction(struct kv_replica *r, struct engine_log_batch *b, uint64_t index,
+                           uint64_t term)
 {
     struct buf *s = &r->loop->scratch;
     s->n = 0;
@@ -33,20 +34,22 @@ static void put_config_at_floor(struct kv_replica *r, struct engine_log_batch *b
     engine_log_put_compact(b, r->group, index, term, buf_str(s));
 }
 
+/* Adds the log changes of a raft step to this turn's batch. Raft is told when the batch is
+ * written. */
 static void replica_persist(struct kv_replica *r, const struct raft_persist *p)
 {
     struct engine_log_entry part[64];
 
     if (p->seq == 0)
         return;
-    struct engine_log_batch *b = kv_loop_log(r->loop, is_synced(r, p));
+    struct engine_log_batch *b = kv_loop_log_batch(r->loop, needs_sync(r, p));
     if (p->reset) { /* the log from there on does not match the snapshot */
         engine_log_put_truncate(b, r->group, p->reset);
-        put_config_at_floor(r, b, p->reset, p->reset_term);
+        put_compaction(r, b, p->reset, p->reset_term);
         r->log.bytes = 0;
     }
     if (p->compact) {
-        put_config_at_floor(r, b, p->compact, p->compact_term);
+        put_compaction(r, b, p->compact, p->compact_term);
         r->log.bytes = 0;
     }
     if (p->truncate)
@@ -81,7 +84,7 @@ static void replica_send(struct kv_replica *r, const struct raft_out *out)
     for (size_t i = 0; i < out->message_count; i++) {
         const struct raft_message *m = &out->message[i];
         if (m->type == RAFT_MSG_SNAPSHOT) {
-            kv_snapshot_sender_head(r, m);
+            kv_snapshot_sender_set_message(r, m);
             continue;
         }
         const struct raft_member *to = raft_config_find(c, m->to);
@@ -98,6 +101,7 @@ static void replica_send(struct kv_replica *r, const struct raft_out *out)
 
 /* --- 4. fetch */
 
+/* Reads entries that raft needs from the log on the disk. */
 struct fetch_job {
     struct net_worker_job job;
     struct kv_replica *replica;
@@ -122,7 +126,7 @@ static void fetch_work(struct net_worker_job *job)
     f->result = engine_log_read(f->replica->loop->kv->log, &want, &f->bytes, f->entry, &f->count);
 }
 
-static void fetch_give(struct fetch_job *f)
+static void pass_entries_to_raft(struct fetch_job *f)
 {
     struct raft_entry entry[countof(f->entry)];
     for (size_t i = 0; i < f->count; i++)
@@ -138,16 +142,16 @@ static void fetch_done(struct net_worker_job *job)
 {
     struct fetch_job *f = container_of(job, struct fetch_job, job);
     struct kv_replica *r = f->replica;
-    r->life.pins--;
+    r->life.ref_count--;
     if (r->life.is_closed)
         kv_replica_reap(r);
     else if (!job->is_cancelled) /* cancelled: the worker threads are stopping */
-        fetch_give(f);
+        pass_entries_to_raft(f);
     buf_deinit(&f->bytes);
     mem_free(f);
 }
 
-static void fetched_here(struct net_loop *here, struct net_message *message)
+static void on_fetched_inline(struct net_loop *here, struct net_message *message)
 {
     (void)here;
     fetch_done(container_of(message, struct net_worker_job, message));
@@ -159,12 +163,12 @@ static void replica_fetch(struct kv_replica *r, const struct raft_out *out)
         struct fetch_job *f = mem_new(sizeof *f);
         f->replica = r;
         f->want = out->fetch[i];
-        r->life.pins++;
+        r->life.ref_count++;
         if (net_worker_push(r->loop->kv->conf.worker, r->loop->net, &f->job, fetch_work,
                             fetch_done) != 0) {
             /* The queue is full: read on the loop thread instead. */
             fetch_work(&f->job);
-            net_loop_post(r->loop->net, r->loop->net, &f->job.message, fetched_here);
+            net_loop_post(r->loop->net, r->loop->net, &f->job.message, on_fetched_inline);
         }
     }
 }
@@ -184,11 +188,13 @@ struct uuid kv_replica_leader(const struct kv_replica *r)
     return m ? m->store : (struct uuid){{0}};
 }
 
-void kv_replica_refuse(const struct kv_replica *r, struct kv_ask *a, enum outcome status)
+/* Ends a request. The answer names the leader and the term, so that the client can correct its
+ * route. */
+void kv_replica_answer(const struct kv_replica *r, struct kv_request *req, enum outcome status)
 {
-    a->answer.leader = kv_replica_leader(r);
-    a->answer.term = raft_status_get(&r->raft).term;
-    kv_ask_done(r->loop->net, a, status);
+    req->answer.leader = kv_replica_leader(r);
+    req->answer.term = raft_status_get(&r->raft).term;
+    kv_request_done(r->loop->net, req, status);
 }
 
 void kv_replica_view(const struct kv_replica *r, struct kv_range_view *out)
@@ -204,19 +210,21 @@ void kv_replica_view(const struct kv_replica *r, struct kv_range_view *out)
     };
 }
 
-void kv_replica_ready(struct kv_replica *r, bool is_ready)
+/* Records whether the machine is loaded, and tells the host when the replica's readiness changes. A
+ * replica is ready only after it has applied what was committed at its start. */
+void kv_replica_set_ready(struct kv_replica *r, bool is_ready)
 {
     r->loading.is_loaded = is_ready;
-    /* Otherwise kv_apply_end reports it later. */
+    /* If the replica has not caught up yet, kv_apply_end calls this again. */
     is_ready = is_ready && r->applied.index >= r->applied.boot_commit;
     if (r->is_ready == is_ready)
         return;
     r->is_ready = is_ready;
-    r->is_routed_dirty = true;
+    r->is_route_dirty = true;
     r->size.is_known = r->size.is_known && !is_ready; /* the rows have been replaced */
     if (!is_ready) {
-        kv_client_unready(r->home->client, r->tag);
-        kv_safe_time_end(r);
+        kv_client_route_set_unready(r->home->client, r->tag);
+        kv_safe_time_reset(r);
     }
     const struct kv_host *h = &r->home->store->conf.host;
     struct kv_range_view v;
@@ -225,9 +233,9 @@ void kv_replica_ready(struct kv_replica *r, bool is_ready)
         h->ready(h->arg, &v, is_ready);
 }
 
-/* Tells the host whether it leads: from the first entry of its own term that is applied until raft
- * says otherwise. */
-static void replica_tell_leader(struct kv_replica *r)
+/* Tells the host when this replica starts or stops leading. It counts as leader only after it has
+ * applied an entry of its own term. */
+static void announce_leadership(struct kv_replica *r)
 {
     struct raft_status st = raft_status_get(&r->raft);
     bool leads = st.role == RAFT_LEADER && r->is_ready && r->applied.term == st.term;
@@ -254,20 +262,20 @@ static void replica_tell_leader(struct kv_replica *r)
 static void replica_changed(struct kv_replica *r, uint32_t changed)
 {
     if (changed & (RAFT_CH_ROLE | RAFT_CH_CONFIG))
-        r->is_routed_dirty = true;
+        r->is_route_dirty = true;
     if (changed & (RAFT_CH_ROLE | RAFT_CH_CONFIG | RAFT_CH_QUIET))
-        kv_node_heartbeat_changed(r);
-    replica_tell_leader(r);
+        kv_node_heartbeat_update_watches(r);
+    announce_leadership(r);
     if ((changed & RAFT_CH_ROLE) && kv_replica_is_leader(r))
-        kv_lease_lead(r);
+        kv_lease_on_elected(r);
     if ((changed & RAFT_CH_ROLE) && !kv_replica_is_leader(r)) {
         kv_snapshot_sender_stop(r);
-        kv_propose_fail(r, OUTCOME_E_NO_LEADER);
+        kv_propose_fail_queued(r, OUTCOME_E_NO_LEADER);
     }
-    kv_command_settle(r);
-    if (r->is_routed_dirty) {
-        r->is_routed_dirty = false;
-        kv_range_directory_tell(r, false, NULL, NULL);
+    kv_command_finish_if_done(r);
+    if (r->is_route_dirty) {
+        r->is_route_dirty = false;
+        kv_range_directory_update_routes(r, false, NULL, NULL);
         kv_range_directory_put(r, changed & RAFT_CH_ROLE);
     }
     if (changed & RAFT_CH_DIVERGED)
@@ -284,11 +292,11 @@ static void replica_changed(struct kv_replica *r, uint32_t changed)
  * other members create their right half slightly later. */
 static bool is_urgent_campaign(const struct kv_replica *r)
 {
-    return r->life.is_eager && r->raft.role == RAFT_PRECANDIDATE &&
-           kv_loop_now(r->loop) < usec_add(r->life.born_at, URGENT_USEC);
+    return r->life.should_campaign && r->raft.role == RAFT_PRECANDIDATE &&
+           kv_loop_now(r->loop) < usec_add(r->life.split_at, URGENT_USEC);
 }
 
-static void replica_arm(struct kv_replica *r)
+static void arm_raft_timer(struct kv_replica *r)
 {
     usec_t at = raft_deadline(&r->raft);
     if (is_urgent_campaign(r))
@@ -298,6 +306,8 @@ static void replica_arm(struct kv_replica *r)
 
 /* --- the step */
 
+/* Gives one event to raft and carries out the effects: persist, send, apply, fetch, reads,
+ * timer. */
 static void step_once(struct kv_replica *r, struct raft_event *ev)
 {
     struct kv_loop *l = r->loop;
@@ -309,7 +319,7 @@ static void step_once(struct kv_replica *r, struct raft_event *ev)
     ev->now = kv_loop_input_now(l);
     raft_step(&r->raft, ev, out);
     if (ev->kind == RAFT_EV_PROPOSE)
-        kv_propose_logged(r, out);
+        kv_propose_on_appended(r, out);
     if (ev->kind != RAFT_EV_APPLIED)
         r->last.outcome = out->outcome;
     if (ev->kind == RAFT_EV_CONF || ev->kind == RAFT_EV_TRANSFER || ev->kind == RAFT_EV_RECOVER) {
@@ -323,34 +333,36 @@ static void step_once(struct kv_replica *r, struct raft_event *ev)
     r->snapshot.is_wanted = r->snapshot.is_wanted || out->install.from != 0;
     for (size_t i = 0; i < out->snapshot_count; i++)
         kv_snapshot_sender_start(r, out->snapshot[i]);
-    kv_read_confirmed(r, out);
+    kv_read_on_index(r, out);
     replica_changed(r, out->changed);
     if (!r->life.is_closed) /* otherwise the timer would fire after the replica is freed */
-        replica_arm(r);
+        arm_raft_timer(r);
     l->step.is_running = false;
 }
 
+/* Gives an event to raft, reports the entries that this applied, and continues the work that waited
+ * for them. */
 void kv_replica_step(struct kv_replica *r, struct raft_event *ev)
 {
     must(!r->life.is_ended);
     step_once(r, ev);
-    while (r->applied.is_pending && !r->life.is_closed) {
-        r->applied.is_pending = false;
+    while (r->applied.is_unreported && !r->life.is_closed) {
+        r->applied.is_unreported = false;
         step_once(r, &(struct raft_event){.kind = RAFT_EV_APPLIED, .index = r->applied.index});
     }
-    kv_propose_more(r);
-    kv_read_applied(r);
-    kv_safe_time_applied(r);
-    kv_lease_tell(r);
+    kv_propose_soon_if_queued(r);
+    kv_read_on_applied(r);
+    kv_safe_time_on_applied(r);
+    kv_lease_report_applied(r);
     kv_merge_continue(r);
-    kv_merge_hand_over(r);
+    kv_merge_hand_off(r);
 }
 
-static void on_timer(void *arg, usec_t now)
+static void on_raft_timer(void *arg, usec_t now)
 {
     struct kv_replica *r = arg;
     (void)now;
-    bool is_unwatched = kv_replica_is_leader(r) && !kv_node_heartbeat_is_watched(r);
+    bool is_unwatched = kv_replica_is_leader(r) && !kv_node_heartbeat_check_members(r);
     kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_TICK, .is_unwatched = is_unwatched});
     if (!r->life.is_closed && is_urgent_campaign(r))
         kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_CAMPAIGN});
@@ -358,6 +370,8 @@ static void on_timer(void *arg, usec_t now)
 
 /* --- time of the range */
 
+/* Returns the time of the range as an HLC value: the cluster's time, but at least the time of the
+ * last command plus the time since it was applied. So a slow clock cannot turn it back. */
 uint64_t kv_replica_now(struct kv_replica *r)
 {
     usec_t now = kv_loop_input_now(r->loop);
@@ -366,15 +380,16 @@ uint64_t kv_replica_now(struct kv_replica *r)
         r->time.hlc = r->range.hlc;
         r->time.at = now;
     }
-    usec_t least = hlc_ms(r->time.hlc) * USEC_MSEC + usec_until(r->time.at, now);
-    return hlc_of_ms(usec_max(time, least) / USEC_MSEC);
+    usec_t time_min = hlc_ms(r->time.hlc) * USEC_MSEC + usec_until(r->time.at, now);
+    return hlc_of_ms(usec_max(time, time_min) / USEC_MSEC);
 }
 
+/* Returns the timestamp for a new command, later than that of every earlier command. */
 uint64_t kv_replica_hlc(struct kv_replica *r)
 {
-    if (r->time.given.last < r->range.hlc)
-        r->time.given.last = r->range.hlc;
-    return hlc_now(&r->time.given, hlc_ms(kv_replica_now(r)) * USEC_MSEC);
+    if (r->time.clock.last < r->range.hlc)
+        r->time.clock.last = r->range.hlc;
+    return hlc_now(&r->time.clock, hlc_ms(kv_replica_now(r)) * USEC_MSEC);
 }
 
 /* --- creation and end */
@@ -389,7 +404,9 @@ struct kv_replica *kv_replica_find(struct kv_loop *l, uint64_t tag)
     return map_find(&l->replica, tag, has_tag, &tag);
 }
 
-struct kv_replica *kv_replica_new(struct kv_home *home, const struct kv_replica_init *b,
+/* Creates a replica in memory and starts its raft. The caller fills in the log's state in *boot,
+ * and loads the machine afterwards. */
+struct kv_replica *kv_replica_new(struct kv_home *home, const struct kv_replica_init *init,
                                   struct raft_boot *boot)
 {
     struct kv_replica *r = mem_new(sizeof *r);
@@ -401,52 +418,52 @@ struct kv_replica *kv_replica_new(struct kv_home *home, const struct kv_replica_
         list_init(heads[i]);
     r->home = home;
     r->loop = l;
-    r->range_id = b->range_id;
-    r->tag = kv_tag(home->store, b->range_id);
-    r->group = b->group;
-    r->id = b->id;
-    r->parts = kv_parts_dup(&b->parts);
-    r->applied.index = r->applied.durable = b->applied;
-    r->applied.term = b->applied_term;
-    r->snapshot.index = b->snapshot_index;
-    r->applied.config = b->config ? raft_config_dup(b->config) : NULL;
-    if (b->range) {
-        r->range = *b->range;
-        r->range.bounds = range_bounds_dup(&b->range->bounds);
+    r->range_id = init->range_id;
+    r->tag = kv_tag(home->store, init->range_id);
+    r->group = init->group;
+    r->id = init->id;
+    r->parts = kv_space_map_dup(&init->parts);
+    r->applied.index = r->applied.durable = init->applied;
+    r->applied.term = init->applied_term;
+    r->snapshot.index = init->snapshot_index;
+    r->applied.config = init->config ? raft_config_dup(init->config) : NULL;
+    if (init->range) {
+        r->range = *init->range;
+        r->range.bounds = range_bounds_dup(&init->range->bounds);
         r->has_range = true;
-        r->machine =
-            b->machine ? b->machine : home->store->conf.ops->new (home->store->conf.machine_conf);
+        r->machine = init->machine ? init->machine
+                                   : home->store->conf.ops->new (home->store->conf.machine_conf);
     }
     kv_lease_init(r);
-    net_timer_init(&r->timer, on_timer, r);
+    net_timer_init(&r->timer, on_raft_timer, r);
     kv_propose_init(r);
     boot->id = r->id;
     boot->now = kv_loop_input_now(l);
     boot->seed = rng_u64(&l->rng);
-    boot->is_new = b->is_new;
+    boot->is_new = init->is_new;
     boot->applied = r->applied.index;
     boot->config = r->applied.config;
     raft_init(&r->raft, &l->kv->raft_conf, boot);
     r->applied.boot_commit = raft_status_get(&r->raft).commit;
     list_push_back(&l->replicas, &r->link);
     map_put(&l->replica, r->tag, r);
-    r->is_routed_dirty = true;
-    replica_arm(r);
+    r->is_route_dirty = true;
+    arm_raft_timer(r);
     atomic_fetch_add_explicit(&l->count.replica_count, 1, memory_order_relaxed);
     atomic_fetch_add_explicit(&home->store->replica_count, 1, memory_order_relaxed);
     return r;
 }
 
-/* Ends the calls of the replica and tells the host. It is freed at the end of the turn, or later if
- * something still refers to it. */
-void kv_replica_close(struct kv_replica *r, bool is_wiped)
+/* Stops the replica and tells the host. It is freed at the end of the turn, or later if a job still
+ * refers to it. should_wipe: its rows and log are deleted too. */
+void kv_replica_close(struct kv_replica *r, bool should_wipe)
 {
     struct kv_loop *l = r->loop;
     const struct kv_host *h = &r->home->store->conf.host;
     if (r->life.is_closed)
         return;
     r->life.is_closed = true;
-    r->life.is_wiped = is_wiped;
+    r->life.should_wipe = should_wipe;
     if (r->is_leader_announced) {
         r->is_leader_announced = false;
         atomic_fetch_sub_explicit(&l->count.leader_count, 1, memory_order_relaxed);
@@ -456,7 +473,7 @@ void kv_replica_close(struct kv_replica *r, bool is_wiped)
             h->leader(h->arg, &v, false);
     }
     if (r->has_range)
-        kv_replica_ready(r, false);
+        kv_replica_set_ready(r, false);
     net_timer_del(l->net, &r->timer);
     net_timer_del(l->net, &r->tick);
     list_push_back(&l->turn.closed, &r->life.link);
@@ -470,42 +487,43 @@ static void free_machine(void *machine, void *arg)
         ops->free(machine);
 }
 
-struct wipe { /* The log is deleted after the deletion of the rows is on the disk. */
+struct wipe_job { /* The log is deleted after the deletion of the rows is on the disk. */
     struct kv_state_job job;
     uint64_t group;
 };
 
-static void rows_deleted(struct kv_state_job *job)
+static void on_rows_deleted(struct kv_state_job *job)
 {
-    struct wipe *w = container_of(job, struct wipe, job);
-    engine_log_put_destroy(kv_loop_log(job->loop, true), w->group);
+    struct wipe_job *w = container_of(job, struct wipe_job, job);
+    engine_log_put_destroy(kv_loop_log_batch(job->loop, true), w->group);
     mem_free(w);
 }
 
 /* The group stays in the log. The next start finds it without rows and deletes it. */
-static void wipe_drop(struct kv_state_job *job)
+static void on_wipe_dropped(struct kv_state_job *job)
 {
-    mem_free(container_of(job, struct wipe, job));
+    mem_free(container_of(job, struct wipe_job, job));
 }
 
+/* Deletes the replica from the disk: first its rows, then, after a sync, its log. */
 static void replica_wipe(struct kv_replica *r)
 {
-    struct wipe *w = mem_new(sizeof *w);
+    struct wipe_job *w = mem_new(sizeof *w);
     w->group = r->group;
     w->job.loop = r->loop;
-    w->job.fn = rows_deleted;
+    w->job.done = on_rows_deleted;
     w->job.is_sync = true;
-    w->job.drop = wipe_drop;
-    kv_home_rows_flush(r->home);
-    kv_meta_del(r, kv_home_rows(r->home));
-    kv_load_view_soon(r, &w->job);
-    kv_home_rows_flush(r->home);
+    w->job.drop = on_wipe_dropped;
+    kv_home_flush(r->home);
+    kv_meta_del(r, kv_home_batch(r->home));
+    kv_state_submit_after_flush(r, &w->job);
+    kv_home_flush(r->home);
     kv_range_directory_remove(r);
 }
 
 /* Tells all loops that the replica has ended. Its machine is freed when no loop can read it any
  * more. */
-static void replica_tell_end(struct kv_replica *r)
+static void announce_end(struct kv_replica *r)
 {
     void *ops = (void *)(uintptr_t)r->home->store->conf.ops;
     if (r->loop->kv->is_stopping) {
@@ -515,59 +533,61 @@ static void replica_tell_end(struct kv_replica *r)
         struct kv_handoff *h = r->merge.handoff;
         r->merge.handoff = NULL;
         kv_range_directory_remove(r);
-        kv_range_directory_tell(r, true, kv_merge_released, h);
+        kv_range_directory_update_routes(r, true, kv_merge_on_machine_released, h);
     } else {
-        kv_merge_ended(r);
-        kv_range_directory_tell(r, true, free_machine, ops);
+        kv_merge_fail_handoff(r);
+        kv_range_directory_update_routes(r, true, free_machine, ops);
     }
     kv_handoff_free(r->merge.absorbed);
     r->merge.absorbed = NULL;
 }
 
+/* Fails everything that waits for a closed replica, and removes it from its loop. */
 static void replica_end(struct kv_replica *r)
 {
     if (r->merge.is_absorbed)
-        kv_home_rows_flush(
-            r->home); /* the mergee's rows must be written before the merger uses them */
-    kv_propose_fail(r, OUTCOME_E_NO_RANGE);
-    kv_apply_lost(r, UINT64_MAX, OUTCOME_E_UNKNOWN);
+        kv_home_flush(r->home); /* the mergee's rows must be written before the merger uses them */
+    kv_propose_fail_queued(r, OUTCOME_E_NO_RANGE);
+    kv_apply_fail_proposals(r, UINT64_MAX, OUTCOME_E_UNKNOWN);
     kv_cut_close(r);
     kv_lease_deinit(r);
     kv_read_fail(r, OUTCOME_E_NO_RANGE);
-    kv_command_settle(r);
+    kv_command_finish_if_done(r);
     kv_snapshot_sender_stop(r);
     kv_snapshot_receiver_stop(r);
     list_del(&r->applied.link);
     list_del(&r->proposals.link);
-    kv_node_heartbeat_forget(r);
+    kv_node_heartbeat_unwatch(r);
     list_del(&r->life.link); /* a completion may have come before the end of the turn */
     list_del(&r->link);
     map_del(&r->loop->replica, r->tag, r);
     atomic_fetch_sub_explicit(&r->loop->count.replica_count, 1, memory_order_relaxed);
     atomic_fetch_sub_explicit(&r->home->store->replica_count, 1, memory_order_relaxed);
-    if (r->life.is_wiped)
+    if (r->life.should_wipe)
         replica_wipe(r);
-    replica_tell_end(r);
+    announce_end(r);
 }
 
+/* Ends a closed replica, and frees it if no job refers to it. Each job calls this again when it
+ * ends. */
 void kv_replica_reap(struct kv_replica *r)
 {
     if (!r->life.is_ended) {
         r->life.is_ended = true;
-        r->life.pins++; /* streams that end now release the replica and must not free it yet */
+        r->life.ref_count++; /* streams that end now release the replica and must not free it yet */
         replica_end(r);
-        r->life.pins--;
+        r->life.ref_count--;
     }
-    if (r->life.pins > 0)
+    if (r->life.ref_count > 0)
         return;
     must(!net_timer_is_set(&r->timer) && !net_timer_is_set(&r->tick));
     must(list_empty(&r->log.persisted_link) && list_empty(&r->life.link));
     raft_deinit(&r->raft);
-    kv_apply_drop(r);
+    kv_apply_drop_deferred(r);
     mem_free(r->applied.config);
     buf_deinit(&r->size.middle);
     buf_deinit(&r->size.hotspot);
-    kv_sequence_forget(r);
+    kv_sequence_reset(r);
     kv_parts_free(&r->parts);
     if (r->has_range)
         range_deinit(&r->range);

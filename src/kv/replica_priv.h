@@ -21,7 +21,7 @@ struct kv_entry {
     struct list link;
     struct buf payload;
     struct list batches;
-    uint32_t count;
+    uint32_t count;       /* of commands */
     uint64_t index, term; /* 0: not proposed yet */
 };
 
@@ -34,27 +34,27 @@ struct kv_applied {
     uint64_t syncing;           /* index that the running sync covers */
     struct list link;           /* of home.rows.dirty: the index is not written yet */
     bool is_meta_dirty;         /* the metadata has to be written too */
-    bool is_pending;            /* raft has to be told */
+    bool is_unreported;         /* raft does not know this index yet */
     bool has_effects;           /* the host was given effects of this step */
 };
 
 /* Loading of the state machine. */
 struct kv_loading {
     bool is_loaded;  /* the machine contains all applied rows */
-    bool is_paused;  /* it is being loaded: committed entries wait in `kept` */
-    bool is_tainted; /* it remembers a refused command: reload it after this entry */
-    struct raft_entry *kept;
-    size_t kept_count, kept_cap;
+    bool is_paused;  /* during a load or merge: committed entries wait in `deferred` */
+    bool needs_reload; /* the machine does not match the rows: reload it after this entry */
+    struct raft_entry *deferred;
+    size_t deferred_count, deferred_cap;
 };
 
 /* Commands on their way into the log. */
 struct kv_proposals {
-    struct list gathered; /* entries that are not proposed yet */
-    size_t gathered_bytes;
+    struct list queued; /* entries that are not proposed yet */
+    size_t queued_bytes;
     struct list link;         /* of loop.turn.proposing */
     struct kv_entry *current; /* raft is deciding about this one */
-    struct list logged;       /* proposed entries */
-    uint32_t flight_count;    /* of these, entries that are not applied */
+    struct list appended;     /* proposed entries */
+    uint32_t in_flight_count; /* of these, entries that are not applied */
     struct kv_entry *tick;    /* the machine's own commands */
 };
 
@@ -66,19 +66,19 @@ struct kv_senders {
 };
 
 /* The running command of an operator or balancer. */
-struct kv_running {
-    struct kv_ask *ask;
-    uint64_t index;               /* CONFIG: index of the entry; SPLIT: old boundary version */
+struct kv_running_command {
+    struct kv_request *ask;
+    uint64_t index;               /* log index to wait for; SPLIT, MERGE: old boundary version */
     uint64_t serial;              /* FREEZE: the merge */
-    struct kv_entry *entry;       /* SPLIT: set until the entry is applied, refused or lost */
-    struct kv_settling *settling; /* SPLIT: set until the entry is proposed */
+    struct kv_entry *entry;       /* its log entry, until that is applied, refused or lost */
+    struct kv_pending_split *pending_split; /* SPLIT: set until the entry is proposed */
 };
 
 /* Size of the rows (measure.c). */
 struct kv_size {
     bool is_known;
     usec_t at;              /* time of the last measurement */
-    uint64_t bytes;         /* then */
+    uint64_t bytes;         /* result of that measurement */
     uint64_t written_bytes; /* since then */
     struct buf middle;      /* key in the middle of the rows' bytes */
     bool has_middle;        /* the machine can be split there */
@@ -96,7 +96,9 @@ struct kv_replica {
     struct kv_home *home;
     struct kv_loop *loop;
     struct list link;
-    uint64_t tag, group, id;
+    uint64_t tag;   /* identifies the range in messages (kv_tag) */
+    uint64_t group; /* identifies the replica in this node's log and metadata */
+    uint64_t id;    /* member id in the Raft group */
     struct range_id range_id;
     struct range range; /* when has_range */
     bool has_range;
@@ -108,17 +110,18 @@ struct kv_replica {
     struct net_timer tick;    /* of the machine */
     bool is_ready;            /* the machine is loaded, up to applied.boot_commit at least */
     bool is_leader_announced; /* the host knows that this replica leads */
-    bool is_routed_dirty;     /* clients and other nodes have to be told about a change */
+    bool is_route_dirty;      /* clients and other nodes have to be told about a change */
     const char *reason;       /* why it is not healthy; NULL: nothing special */
 
     struct { /* creation and end */
-        usec_t born_at;
+        usec_t split_at; /* when a split created it; otherwise 0 */
         bool is_from_split;
-        bool is_eager; /* starts an election at once: right half of a split that this node led */
-        bool is_closed;
-        bool is_wiped; /* if closed: rows and log are deleted too */
-        bool is_ended;
-        uint32_t pins;    /* jobs that refer to it */
+        /* starts an election at once: right half of a split that this node led */
+        bool should_campaign;
+        bool is_closed;     /* it takes no more work */
+        bool should_wipe;   /* if closed: rows and log are deleted too */
+        bool is_ended;      /* its calls are answered, and the loop no longer finds it */
+        uint32_t ref_count; /* jobs that refer to it */
         struct list link; /* of loop.turn.closed */
     } life;
     struct { /* results of the last steps */
@@ -128,8 +131,8 @@ struct kv_replica {
     } last;
     struct {
         uint64_t persisted;         /* sequence number that is durable; raft is told next */
-        struct list persisted_link; /* in wal_done */
-        uint64_t bytes;             /* appended since the log was last cut */
+        struct list persisted_link; /* used by on_log_written */
+        uint64_t bytes;             /* appended since the last compaction */
     } log;
     struct {                 /* read.c: linear reads */
         struct list new;     /* of this turn */
@@ -139,7 +142,7 @@ struct kv_replica {
     struct {
         uint64_t index; /* of the last snapshot that was installed */
         bool is_wanted; /* raft wants the snapshot whose header it was given */
-        struct kv_snapshot_receiver *receiver; /* or the rest that a broken link left */
+        struct kv_snapshot_receiver *receiver; /* running or suspended */
         struct list senders;
     } snapshot;
     struct { /* node_heartbeat.c: peers that it relies on while it sleeps */
@@ -158,7 +161,7 @@ struct kv_replica {
     struct kv_loading loading;
     struct kv_proposals proposals;
     struct kv_senders senders;
-    struct kv_running command;
+    struct kv_running_command command;
     struct kv_safe_time safe_time;
     struct kv_lease lease;
     struct kv_merging merge;
@@ -178,7 +181,7 @@ struct kv_replica_init {
     bool is_new, is_from_split;
     void *machine; /* ownership passes to the replica; NULL: starts empty */
 };
-struct kv_replica *kv_replica_new(struct kv_home *home, const struct kv_replica_init *b,
+struct kv_replica *kv_replica_new(struct kv_home *home, const struct kv_replica_init *init,
                                   struct raft_boot *boot);
 void kv_replica_step(struct kv_replica *r, struct raft_event *ev);
 void kv_replica_close(struct kv_replica *r, bool is_wiped);
@@ -187,8 +190,9 @@ struct kv_replica *kv_replica_find(struct kv_loop *l, uint64_t tag);
 bool kv_replica_is_leader(const struct kv_replica *r);
 struct uuid kv_replica_leader(const struct kv_replica *r); /* zero: unknown */
 void kv_replica_view(const struct kv_replica *r, struct kv_range_view *out);
-void kv_replica_refuse(const struct kv_replica *r, struct kv_ask *a, enum outcome status);
-void kv_replica_ready(struct kv_replica *r, bool is_ready);
+/* Ends a request with any status. The answer also names the leader and the term. */
+void kv_replica_answer(const struct kv_replica *r, struct kv_request *req, enum outcome status);
+void kv_replica_set_ready(struct kv_replica *r, bool is_ready);
 
 /* propose.c */
 void kv_propose_init(struct kv_replica *r);
@@ -197,47 +201,49 @@ void kv_propose_take(struct kv_replica *r, struct kv_batch *b); /* ends with kv_
 void kv_propose_command(struct kv_replica *r, struct str payload);
 void kv_propose_tick_soon(struct kv_replica *r); /* lets the machine propose commands */
 void kv_propose_soon(struct kv_replica *r);      /* at the end of the turn */
-void kv_propose_more(struct kv_replica *r);      /* the same, if there is something to propose */
+void kv_propose_soon_if_queued(struct kv_replica *r);
 void kv_propose_gathered(struct kv_replica *r);
-void kv_propose_logged(struct kv_replica *r, const struct raft_out *out); /* by the last step */
-void kv_propose_fail(struct kv_replica *r, enum outcome status);          /* what is not proposed */
+void kv_propose_on_appended(struct kv_replica *r,
+                            const struct raft_out *out); /* by the last step */
+void kv_propose_fail_queued(struct kv_replica *r, enum outcome status);
 void kv_entry_free(struct kv_replica *r, struct kv_entry *e); /* its batches are answered */
 void kv_entry_fail(struct kv_replica *r, struct kv_entry *e, enum outcome status);
 
 /* sequence.c */
 /* Returns true if this is the next batch of its sender, and then expects the one after it. */
-bool kv_sequence_take(struct kv_replica *r, const struct kv_sequence *c);
-void kv_sequence_forget(struct kv_replica *r);
+bool kv_sequence_accept(struct kv_replica *r, const struct kv_sequence *c);
+void kv_sequence_reset(struct kv_replica *r);
 
 /* apply.c */
 void kv_apply(struct kv_replica *r, const struct raft_out *out);
-void kv_apply_lost(struct kv_replica *r, uint64_t up_to, enum outcome status);
+void kv_apply_fail_proposals(struct kv_replica *r, uint64_t up_to, enum outcome status);
 void kv_apply_end(struct kv_replica *r);
-void kv_apply_resume(struct kv_replica *r); /* after a pause: applies the kept entries */
-void kv_apply_drop(struct kv_replica *r);
+void kv_apply_resume(struct kv_replica *r); /* after a pause: applies the deferred entries */
+void kv_apply_drop_deferred(struct kv_replica *r);
 
 /* read.c */
-void kv_read_take(struct kv_replica *r, struct kv_ask *a); /* ends with kv_ask_done */
-void kv_read_send(struct kv_replica *r);                   /* asks the quorum for all new reads */
-void kv_read_confirmed(struct kv_replica *r, const struct raft_out *out);
-void kv_read_applied(struct kv_replica *r);
+void kv_read_start(struct kv_replica *r, struct kv_request *req); /* ends with kv_request_done */
+void kv_read_request_index(struct kv_replica *r); /* asks the quorum for all new reads */
+void kv_read_on_index(struct kv_replica *r, const struct raft_out *out);
+void kv_read_on_applied(struct kv_replica *r);
 void kv_read_fail(struct kv_replica *r, enum outcome status);
-void kv_read_rows(struct kv_home *h); /* at the end of the turn */
+void kv_read_start_scans(struct kv_home *h); /* at the end of the turn */
 
 /* load.c */
-/* Requests a view at the end of this turn. It contains everything that was applied until then. */
-void kv_load_view_soon(struct kv_replica *r, struct kv_state_job *job);
+/* Submits a view or sync job after this turn's rows, so that it covers everything applied so
+ * far. */
+void kv_state_submit_after_flush(struct kv_replica *r, struct kv_state_job *job);
 void kv_load_begin(struct kv_replica *r, void (*fn)(struct kv_replica *r));
-/* Like kv_load_begin, for a machine that already has all rows. */
-void kv_load_none(struct kv_replica *r, void (*fn)(struct kv_replica *r));
+/* Ends a load. Also called directly for a machine that already has all rows. */
+void kv_load_finish(struct kv_replica *r, void (*fn)(struct kv_replica *r));
 
 /* measure.c */
-void kv_measure_soon(struct kv_replica *r, usec_t now); /* if a measurement is due */
+void kv_measure_if_due(struct kv_replica *r, usec_t now); /* if a measurement is due */
 /* Size for the descriptor. A range that cannot be split never reports more than the split limit. */
 uint64_t kv_measure_bytes(const struct kv_replica *r);
 
 /* command.c */
-void kv_command_run(struct kv_replica *r, struct kv_ask *a); /* ends with kv_ask_done */
-void kv_command_settle(struct kv_replica *r);
+void kv_command_run(struct kv_replica *r, struct kv_request *req); /* ends with kv_request_done */
+void kv_command_finish_if_done(struct kv_replica *r);
 /* A number that is unique among ranges and over time; not 0. */
-uint64_t kv_command_serial(struct kv_replica *r);
+uint64_t kv_command_new_serial(struct kv_replica *r);

@@ -9,11 +9,12 @@
 
 #include "kv_client/copy.h"
 
-static void begin(struct kv_replica *r)
+/* Deletes the rows of the range, and gives it a new, empty space in the engine. */
+static void drop_all_rows(struct kv_replica *r)
 {
     struct kv_home *h = r->home;
-    kv_home_rows_flush(h); /* rows that were written before must not follow their deletion */
-    kv_spans_drop(&r->parts, &r->range.bounds, kv_home_rows(h));
+    kv_home_flush(h); /* rows that were written before must not follow their deletion */
+    kv_spans_drop(&r->parts, &r->range.bounds, kv_home_batch(h));
     kv_parts_free(&r->parts);
     r->parts.space = engine_state_space_bulk(h->store->state);
     r->applied.is_meta_dirty = true;
@@ -25,25 +26,26 @@ static void put_rows(struct kv_replica *r, struct range_command *c)
     while (range_command_next(c, &rows))
         while (kv_client_row_next(&rows, &key, &value))
             if (range_bounds_has(&r->range.bounds, key)) { /* the leader has checked this */
-                engine_batch_put(kv_home_rows(r->home), r->parts.space, key, value);
+                engine_batch_put(kv_home_batch(r->home), r->parts.space, key, value);
                 r->size.written_bytes += key.n + value.n;
             }
 }
 
+/* Applies a step of a restore: BEGIN deletes all rows, ROWS adds some, END reloads the machine. */
 void kv_restore_apply(struct kv_replica *r, struct range_command *c)
 {
-    r->copying.restored++;
+    r->copying.restore_count++;
     if (c->kind == RANGE_CMD_RESTORE_BEGIN)
-        begin(r);
+        drop_all_rows(r);
     else if (c->kind == RANGE_CMD_RESTORE_ROWS)
         put_rows(r, c);
     else {
         r->applied.is_meta_dirty = true;
-        r->loading.is_tainted = true; /* apply.c loads the machine after this entry */
+        r->loading.needs_reload = true; /* apply.c loads the machine after this entry */
     }
 }
 
-static bool are_inside(const struct kv_replica *r, struct str rows)
+static bool are_rows_in_bounds(const struct kv_replica *r, struct str rows)
 {
     struct str key, value;
     while (kv_client_row_next(&rows, &key, &value))
@@ -52,53 +54,59 @@ static bool are_inside(const struct kv_replica *r, struct str rows)
     return rows.n == 0;
 }
 
-static enum outcome check(const struct kv_replica *r, const struct kv_copy_order *o)
+/* Returns OK if the leader can propose this step of a restore now, otherwise the reason to refuse
+ * it. */
+static enum outcome check_command(const struct kv_replica *r, const struct kv_copy_command *cmd)
 {
-    bool is_ours = r->range.frozen == o->id;
-    if (!range_serial_is_restore(o->id))
+    bool is_this_restore = r->range.frozen == cmd->id;
+    if (!range_serial_is_restore(cmd->id))
         return OUTCOME_E_INVALID;
-    if (o->op == KV_COPY_BEGIN && r->range.frozen != 0 && !range_serial_is_restore(r->range.frozen))
+    if (cmd->op == KV_COPY_BEGIN && r->range.frozen != 0 &&
+        !range_serial_is_restore(r->range.frozen))
         return OUTCOME_E_CONFLICT; /* a merge */
     if (!r->is_leader_announced || r->command.ask || r->command.entry ||
-        r->range.merge.state != RANGE_MERGE_NONE || (o->op == KV_COPY_ROWS && !is_ours) ||
-        (o->op == KV_COPY_END && !is_ours && r->range.frozen != 0))
+        r->range.merge.state != RANGE_MERGE_NONE || (cmd->op == KV_COPY_ROWS && !is_this_restore) ||
+        (cmd->op == KV_COPY_END && !is_this_restore && r->range.frozen != 0))
         return OUTCOME_E_CONFLICT;
-    if (o->op == KV_COPY_ROWS && !are_inside(r, o->text))
+    if (cmd->op == KV_COPY_ROWS && !are_rows_in_bounds(r, cmd->data))
         return OUTCOME_E_VERSION;
     if (engine_log_admit(r->loop->kv->log) != 0 || engine_state_stall(r->home->store->state) >= 100)
         return OUTCOME_E_FULL;
     return OUTCOME_OK;
 }
 
-static void propose(struct kv_replica *r, const struct kv_copy_order *o)
+static void propose_restore_command(struct kv_replica *r, const struct kv_copy_command *cmd)
 {
     struct buf payload = {0};
-    struct range_command c = {.kind = o->op == KV_COPY_BEGIN  ? RANGE_CMD_RESTORE_BEGIN
-                                      : o->op == KV_COPY_ROWS ? RANGE_CMD_RESTORE_ROWS
-                                                              : RANGE_CMD_RESTORE_END,
+    struct range_command c = {.kind = cmd->op == KV_COPY_BEGIN  ? RANGE_CMD_RESTORE_BEGIN
+                                      : cmd->op == KV_COPY_ROWS ? RANGE_CMD_RESTORE_ROWS
+                                                                : RANGE_CMD_RESTORE_END,
                               .hlc = kv_replica_hlc(r),
-                              .serial = o->id};
+                              .serial = cmd->id};
     range_command_restore(&payload, &c);
-    if (o->text.n > 0)
-        range_command_add(&payload, o->text);
+    if (cmd->data.n > 0)
+        range_command_add(&payload, cmd->data);
     kv_propose_command(r, buf_str(&payload));
     buf_deinit(&payload);
 }
 
-void kv_restore_run(struct kv_replica *r, struct kv_ask *a)
+/* At the leader: proposes a step of a restore. The request is answered when the entry is
+ * applied. */
+void kv_restore_run(struct kv_replica *r, struct kv_request *req)
 {
-    struct kv_copy_order o;
-    bool is_known = kv_client_order_decode(a->command.key, &o) == 0 && o.op >= KV_COPY_BEGIN;
-    enum outcome status = is_known ? check(r, &o) : OUTCOME_E_INVALID;
-    /* The order is repeated because its answer was lost. */
-    bool is_done = (o.op == KV_COPY_BEGIN && r->range.frozen == o.id) ||
-                   (o.op == KV_COPY_END && r->range.frozen == 0);
+    struct kv_copy_command cmd;
+    bool is_valid =
+        kv_client_copy_command_decode(req->command.key, &cmd) == 0 && cmd.op >= KV_COPY_BEGIN;
+    enum outcome status = is_valid ? check_command(r, &cmd) : OUTCOME_E_INVALID;
+    /* The command may be a repetition, because its answer was lost. */
+    bool is_done = (cmd.op == KV_COPY_BEGIN && r->range.frozen == cmd.id) ||
+                   (cmd.op == KV_COPY_END && r->range.frozen == 0);
     if (status != OUTCOME_OK || is_done) {
-        kv_ask_done(r->loop->net, a, status);
+        kv_request_done(r->loop->net, req, status);
         return;
     }
-    r->copying.restored_before = r->copying.restored;
-    r->command.ask = a;
-    list_del(&a->link);
-    propose(r, &o);
+    r->copying.restore_count_before = r->copying.restore_count;
+    r->command.ask = req;
+    list_del(&req->link);
+    propose_restore_command(r, &cmd);
 }

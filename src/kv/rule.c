@@ -29,14 +29,15 @@ static void warn_deprecated(const struct kv *kv, char out_why[KV_RULE_WHY_MAX])
     log_line(kv->conf.log, LOG_LEVEL_WARN, "kv.rule.deprecated", "%s", out_why);
 }
 
+/* Disables the balancers that the configuration does not list. An empty list enables all. */
 void kv_rule_init(struct kv *kv)
 {
-    struct str all = str_of(kv->conf.balancers ? kv->conf.balancers : ""), one;
+    struct str names = str_of(kv->conf.balancers ? kv->conf.balancers : ""), name;
     char why[KV_RULE_WHY_MAX];
     for (int k = 0; k < BALANCE_KIND_COUNT; k++)
-        kv->is_balancer_off[k] = all.n > 0 && !is_always_on((enum balance_kind)k);
-    while (all.n && str_next(&all, ',', &one)) {
-        enum balance_kind k = balance_kind_of(one);
+        kv->is_balancer_off[k] = names.n > 0 && !is_always_on((enum balance_kind)k);
+    while (names.n && str_next(&names, ',', &name)) {
+        enum balance_kind k = balance_kind_of(name);
         if (k == BALANCE_RECOVERY)
             warn_deprecated(kv, why);
         if (k < BALANCE_KIND_COUNT)
@@ -44,6 +45,7 @@ void kv_rule_init(struct kv *kv)
     }
 }
 
+/* Returns the rules for a store: the configured ones, overridden by those set at run time. */
 void kv_rule_of(const struct kv_loop *l, const struct kv_store *s, struct balance_rule *out)
 {
     char key[KEY_MAX], why[BALANCE_RULE_WHY_MAX];
@@ -92,6 +94,7 @@ int kv_rule_get(struct kv_client *c, struct str balancer, struct buf *out)
     return 0;
 }
 
+/* Checks the new rules, and shares the balancer's complete rules with the cluster. */
 int kv_rule_put(struct kv_client *c, struct str balancer, struct str rules,
                 char out_why[KV_RULE_WHY_MAX])
 {

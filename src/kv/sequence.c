@@ -2,7 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * A sender is one loop of a node. It numbers its batches for a range: each batch has a sequence id
- * and a place in that sequence, starting at 0. If the leader refuses a batch or never gets it, it
+ * and a number in that sequence, starting at 0. If the leader refuses a batch or never gets it, it
  * also refuses the batches behind it, so that none overtakes the missing one. The sender waits for
  * all answers. Then it sends the unexecuted batches again, in order, in a new sequence.
  *
@@ -17,7 +17,9 @@
 #define SENDER_MAX 4096
 
 struct sender {
-    uint64_t id, sequence, next;
+    uint64_t id;
+    uint64_t sequence; /* id of its newest sequence */
+    uint64_t next;     /* number of the batch that is expected next */
 };
 
 static bool has_id(const void *item, const void *key)
@@ -25,7 +27,7 @@ static bool has_id(const void *item, const void *key)
     return ((const struct sender *)item)->id == *(const uint64_t *)key;
 }
 
-void kv_sequence_forget(struct kv_replica *r)
+void kv_sequence_reset(struct kv_replica *r)
 {
     struct sender *s;
     for (size_t at = 0; (s = map_next(&r->senders.by_id, &at)) != NULL;)
@@ -33,34 +35,36 @@ void kv_sequence_forget(struct kv_replica *r)
     map_deinit(&r->senders.by_id);
 }
 
-static struct sender *sender_ensure(struct kv_replica *r, const struct kv_sequence *c)
+static struct sender *sender_ensure(struct kv_replica *r, const struct kv_sequence *seq)
 {
-    struct sender *s = map_find(&r->senders.by_id, hash_u64(c->sender), has_id, &c->sender);
+    struct sender *s = map_find(&r->senders.by_id, hash_u64(seq->sender), has_id, &seq->sender);
     if (s != NULL)
         return s;
     if (r->senders.by_id.count >= SENDER_MAX)
-        kv_sequence_forget(r);
+        kv_sequence_reset(r);
     s = mem_new(sizeof *s);
-    s->id = c->sender;
+    s->id = seq->sender;
     map_put(&r->senders.by_id, hash_u64(s->id), s);
     return s;
 }
 
-bool kv_sequence_take(struct kv_replica *r, const struct kv_sequence *c)
+/* Returns true if this is the next batch of its sender, and then expects the one after it. Batch 0
+ * of a newer sequence replaces the old sequence. */
+bool kv_sequence_accept(struct kv_replica *r, const struct kv_sequence *seq)
 {
     uint64_t term = raft_status_get(&r->raft).term;
-    if (c->sender == 0)
+    if (seq->sender == 0)
         return true; /* sent by a version that does not number its batches */
     if (term != r->senders.term || r->range.version.boundary != r->senders.boundary)
-        kv_sequence_forget(r);
+        kv_sequence_reset(r);
     r->senders.term = term;
     r->senders.boundary = r->range.version.boundary;
-    struct sender *s = sender_ensure(r, c);
-    if (c->place == 0 && c->id > s->sequence) {
-        s->sequence = c->id;
+    struct sender *s = sender_ensure(r, seq);
+    if (seq->number == 0 && seq->id > s->sequence) {
+        s->sequence = seq->id;
         s->next = 0;
     }
-    if (c->id != s->sequence || c->place != s->next)
+    if (seq->id != s->sequence || seq->number != s->next)
         return false;
     s->next++;
     return true;

@@ -2,7 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "kv/replica_priv.h"
 
-static void take(struct kv_loop *l, struct kv_batch *b)
+static void dispatch_batch(struct kv_loop *l, struct kv_batch *b)
 {
     struct kv_replica *r = kv_replica_find(l, b->tag);
     if (r)
@@ -11,25 +11,25 @@ static void take(struct kv_loop *l, struct kv_batch *b)
         kv_batch_done(l->net, b, OUTCOME_E_NO_RANGE);
 }
 
-static void ask(struct kv_loop *l, struct kv_ask *a)
+static void dispatch_request(struct kv_loop *l, struct kv_request *req)
 {
-    struct kv_replica *r = kv_replica_find(l, a->tag);
+    struct kv_replica *r = kv_replica_find(l, req->tag);
     if (!r)
-        kv_ask_done(l->net, a, OUTCOME_E_NO_RANGE);
-    else if (a->is_command)
-        kv_command_run(r, a);
+        kv_request_done(l->net, req, OUTCOME_E_NO_RANGE);
+    else if (req->is_command)
+        kv_command_run(r, req);
     else
-        kv_read_take(r, a);
+        kv_read_start(r, req);
 }
 
-void kv_serve_take(void *kv, unsigned loop, struct kv_batch *b)
+void kv_serve_batch(void *kv, unsigned loop, struct kv_batch *b)
 {
-    take(&((struct kv *)kv)->loop[loop], b);
+    dispatch_batch(&((struct kv *)kv)->loop[loop], b);
 }
 
-void kv_serve_ask(void *kv, unsigned loop, struct kv_ask *a)
+void kv_serve_request(void *kv, unsigned loop, struct kv_request *req)
 {
-    ask(&((struct kv *)kv)->loop[loop], a);
+    dispatch_request(&((struct kv *)kv)->loop[loop], req);
 }
 
 /* --- other nodes */
@@ -39,12 +39,12 @@ struct remote_batch {
     struct cluster_request *rq;
 };
 
-struct remote_ask {
-    struct kv_ask ask;
+struct remote_request {
+    struct kv_request request;
     struct cluster_request *rq;
 };
 
-static void reply(struct cluster_request *rq, const struct kv_wire_reply *r)
+static void send_reply(struct cluster_request *rq, const struct kv_wire_reply *r)
 {
     struct buf out = {0};
     kv_client_wire_reply_encode(r, &out);
@@ -52,70 +52,76 @@ static void reply(struct cluster_request *rq, const struct kv_wire_reply *r)
     buf_deinit(&out);
 }
 
+/* Sends the answer to a batch back to the node that proposed it. */
 static void batch_done(struct kv_batch *b, struct net_loop *here)
 {
-    struct remote_batch *m = container_of(b, struct remote_batch, batch);
+    struct remote_batch *remote = container_of(b, struct remote_batch, batch);
     bool is_ok = b->answer.status == OUTCOME_OK;
     (void)here;
-    reply(m->rq, &(struct kv_wire_reply){.answer = b->answer,
-                                         .bytes = is_ok ? buf_str(&b->reply) : STR(""),
-                                         .end = STR("")});
+    send_reply(remote->rq, &(struct kv_wire_reply){.answer = b->answer,
+                                                   .bytes = is_ok ? buf_str(&b->reply) : STR(""),
+                                                   .end = STR("")});
     buf_deinit(&b->reply);
-    mem_free(m);
+    mem_free(remote);
 }
 
-static void ask_done(struct kv_ask *a, struct net_loop *here)
+/* Sends the answer to a query or command back to the node that asked. */
+static void request_done(struct kv_request *req, struct net_loop *here)
 {
-    struct remote_ask *m = container_of(a, struct remote_ask, ask);
-    bool is_ok = a->answer.status == OUTCOME_OK;
+    struct remote_request *remote = container_of(req, struct remote_request, request);
+    bool is_ok = req->answer.status == OUTCOME_OK;
     (void)here;
-    reply(m->rq, &(struct kv_wire_reply){.answer = a->answer,
-                                         .bytes = is_ok ? buf_str(&a->reply) : STR(""),
-                                         .end = is_ok ? buf_str(&a->end) : STR(""),
-                                         .is_last = a->is_last});
-    buf_deinit(&a->key);
-    buf_deinit(&a->request);
-    buf_deinit(&a->reply);
-    buf_deinit(&a->end);
-    mem_free(m);
+    send_reply(remote->rq,
+               &(struct kv_wire_reply){.answer = req->answer,
+                                       .bytes = is_ok ? buf_str(&req->reply) : STR(""),
+                                       .end = is_ok ? buf_str(&req->range_end) : STR(""),
+                                       .is_last = req->is_last});
+    buf_deinit(&req->key);
+    buf_deinit(&req->query);
+    buf_deinit(&req->reply);
+    buf_deinit(&req->range_end);
+    mem_free(remote);
 }
 
-static struct kv_batch *batch_of(struct cluster_request *rq, const struct kv_wire_propose *p)
+static struct kv_batch *remote_batch_new(struct cluster_request *rq,
+                                         const struct kv_wire_propose *p)
 {
-    struct remote_batch *m = mem_new(sizeof *m);
-    m->rq = rq;
-    m->batch = (struct kv_batch){.tag = p->tag,
-                                 .boundary = p->boundary,
-                                 .sequence = p->sequence,
-                                 .data = p->data,
-                                 .count = p->count,
-                                 .done = batch_done};
-    list_init(&m->batch.link);
-    return &m->batch;
+    struct remote_batch *remote = mem_new(sizeof *remote);
+    remote->rq = rq;
+    remote->batch = (struct kv_batch){.tag = p->tag,
+                                      .boundary = p->boundary,
+                                      .sequence = p->sequence,
+                                      .data = p->data,
+                                      .count = p->count,
+                                      .done = batch_done};
+    list_init(&remote->batch.link);
+    return &remote->batch;
 }
 
-static struct kv_ask *ask_of(struct cluster_request *rq, const struct kv_wire_request *w)
+static struct kv_request *remote_request_new(struct cluster_request *rq,
+                                             const struct kv_wire_request *w)
 {
-    struct remote_ask *m = mem_new(sizeof *m);
-    struct kv_ask *a = &m->ask;
-    m->rq = rq;
-    a->done = ask_done;
-    list_init(&a->link);
+    struct remote_request *remote = mem_new(sizeof *remote);
+    struct kv_request *req = &remote->request;
+    remote->rq = rq;
+    req->done = request_done;
+    list_init(&req->link);
     if (w->kind == KV_WIRE_QUERY) {
-        a->tag = w->query.tag;
-        a->read = w->query.is_stale ? KV_READ_STALE : KV_READ_LINEAR;
-        buf_put_str(&a->key, w->query.key);
-        buf_put_str(&a->request, w->query.request);
+        req->tag = w->query.tag;
+        req->read = w->query.is_stale ? KV_READ_STALE : KV_READ_LINEAR;
+        buf_put_str(&req->key, w->query.key);
+        buf_put_str(&req->query, w->query.request);
     } else {
-        a->tag = w->command.tag;
-        a->is_command = true;
-        a->command = w->command;
-        buf_put_str(&a->key, w->command.key);
-        a->command.key = buf_str(&a->key);
+        req->tag = w->command.tag;
+        req->is_command = true;
+        req->command = w->command;
+        buf_put_str(&req->key, w->command.key);
+        req->command.key = buf_str(&req->key);
     }
-    return a;
+    return req;
 }
 
+/* Decodes a batch, query or command from another node, and passes it to the local replica. */
 static void on_request(void *arg, struct cluster_request *rq, const struct cluster_from *from,
                        struct str payload)
 {
@@ -126,9 +132,9 @@ static void on_request(void *arg, struct cluster_request *rq, const struct clust
     if (kv_client_wire_request_decode(payload, &w) != 0)
         cluster_request_refuse(rq);
     else if (w.kind == KV_WIRE_PROPOSE)
-        take(arg, batch_of(rq, &w.propose));
+        dispatch_batch(arg, remote_batch_new(rq, &w.propose));
     else
-        ask(arg, ask_of(rq, &w));
+        dispatch_request(arg, remote_request_new(rq, &w));
 }
 
 void kv_serve_init(struct kv_loop *l)

@@ -8,7 +8,7 @@ struct raft_message;
 
 /* snapshot_sender.c */
 void kv_snapshot_sender_start(struct kv_replica *r, uint64_t peer);
-void kv_snapshot_sender_head(struct kv_replica *r, const struct raft_message *m);
+void kv_snapshot_sender_set_message(struct kv_replica *r, const struct raft_message *m);
 void kv_snapshot_sender_stop(struct kv_replica *r);
 /* Reserves n bytes of the node's rate limit. Returns when they may be sent, in the order of the
  * calls. */

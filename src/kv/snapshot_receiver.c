@@ -20,8 +20,8 @@
 
 #define ROW_BYTES_MAX (64u << 20)
 #define KEEP_USEC (90 * USEC_SEC) /* longer than the sender keeps its view */
-/* Matters: must be smaller than the window of every version's sender, which may wait for it. */
-#define UNUSED_MAX (64u << 10)
+/* Must be smaller than the window of every version's sender, which may wait for it. */
+#define UNACKED_BYTES_MAX (64u << 10)
 
 struct kv_snapshot_receiver {
     struct kv_replica *replica;
@@ -30,112 +30,117 @@ struct kv_snapshot_receiver {
     uint64_t index, term, space;
     struct range range;
     bool has_range;
-    struct buf part; /* an incomplete row */
+    struct buf input; /* received bytes that are not parsed yet */
     struct kv_wire_rows rows;
     struct buf key;              /* key of the last row */
     struct engine_batch *batch;  /* rows that are not written yet */
     struct kv_wire_rows written; /* state after the last written batch */
     struct buf written_key;
-    struct kv_state_job done, switched;
+    struct kv_state_job write_job, switch_job;
     /* Bytes not yet returned to the stream's window, and how many of them are being written. */
-    size_t unused, writing;
-    struct net_timer forget;
+    size_t unacked_bytes, writing_bytes;
+    struct net_timer expiry_timer;
     bool has_checkpoint; /* a checksum was correct: the batch may be written */
-    bool is_writing, is_switching, is_over, is_ended, is_kept;
+    bool is_writing, is_switching;
+    bool is_closed; /* freed when the running write ends */
+    bool has_stream_ended;
+    bool is_suspended; /* the stream broke; the written rows wait for the rest */
 };
 
-/* Frees the receiver, or marks it if a write is still running. is_dropped: also deletes the
+/* Frees the receiver, or marks it if a write is still running. delete_rows: also deletes the
  * received rows. */
-static void receiver_free(struct kv_snapshot_receiver *s, bool is_dropped)
+static void receiver_free(struct kv_snapshot_receiver *s, bool delete_rows)
 {
     struct kv_replica *r = s->replica;
     if (r->snapshot.receiver == s)
         r->snapshot.receiver = NULL;
-    net_timer_del(r->loop->net, &s->forget);
-    if (is_dropped) {
+    net_timer_del(r->loop->net, &s->expiry_timer);
+    if (delete_rows) {
         s->batch = engine_batch_free(s->batch);
         s->batch = engine_batch_new();
         engine_batch_drop(s->batch, s->space, STR(""), STR(""));
         engine_state_write(r->home->store->state, s->batch, NULL, 0);
         s->batch = NULL;
     }
-    s->is_over = true;
+    s->is_closed = true;
     if (s->is_writing)
         return;
     s->batch = engine_batch_free(s->batch);
-    buf_deinit(&s->part);
+    buf_deinit(&s->input);
     buf_deinit(&s->key);
     buf_deinit(&s->written_key);
     mem_free(s->config);
     if (s->has_range)
         range_deinit(&s->range);
     mem_free(s);
-    r->life.pins--;
+    r->life.ref_count--;
     if (r->life.is_closed)
         kv_replica_reap(r);
 }
 
-static void receiver_reject(struct kv_snapshot_receiver *s)
+/* Aborts the stream and tells raft that the snapshot has failed. */
+static void receiver_abort(struct kv_snapshot_receiver *s)
 {
     if (s->stream)
         cluster_stream_abort(s->stream);
     s->stream = NULL;
-    if (!s->replica->life.is_closed && !s->is_kept)
+    if (!s->replica->life.is_closed && !s->is_suspended)
         kv_replica_step(s->replica, &(struct raft_event){.kind = RAFT_EV_SNAPSHOT_FAILED});
 }
 
 static void receiver_fail(struct kv_snapshot_receiver *s)
 {
-    receiver_reject(s);
+    receiver_abort(s);
     receiver_free(s, true);
 }
 
-static void on_forget(void *arg, usec_t now)
+static void on_expired(void *arg, usec_t now)
 {
     (void)now;
     receiver_free(arg, true);
 }
 
 /* The connection broke. Returns to the last checksum and waits for the rest. */
-static void receiver_keep(struct kv_snapshot_receiver *s)
+static void receiver_suspend(struct kv_snapshot_receiver *s)
 {
     struct kv_replica *r = s->replica;
-    receiver_reject(s);
+    receiver_abort(s);
     if (r->life.is_closed || s->written.count == 0) {
         receiver_free(s, true);
         return;
     }
-    s->is_kept = true;
+    s->is_suspended = true;
     s->batch = engine_batch_free(s->batch);
-    s->part.n = s->unused = s->writing = 0;
-    s->has_checkpoint = s->is_ended = false;
+    s->input.n = s->unacked_bytes = s->writing_bytes = 0;
+    s->has_checkpoint = s->has_stream_ended = false;
     s->rows = s->written;
-    net_timer_set(r->loop->net, &s->forget, usec_add(kv_loop_now(r->loop), KEEP_USEC));
+    net_timer_set(r->loop->net, &s->expiry_timer, usec_add(kv_loop_now(r->loop), KEEP_USEC));
 }
 
 /* --- rows */
 
-static void receiver_read(struct kv_snapshot_receiver *s);
+static void receiver_advance(struct kv_snapshot_receiver *s);
 
+/* A batch of rows is written: lets the sender send that many more bytes, and continues. */
 static void on_written(struct kv_state_job *job)
 {
-    struct kv_snapshot_receiver *s = container_of(job, struct kv_snapshot_receiver, done);
+    struct kv_snapshot_receiver *s = container_of(job, struct kv_snapshot_receiver, write_job);
     s->is_writing = false;
-    if (s->is_over) {
+    if (s->is_closed) {
         receiver_free(s, false);
         return;
     }
-    s->unused -= s->writing;
-    if (s->stream && s->writing > 0)
-        cluster_stream_consume(s->stream, s->writing);
-    s->writing = 0;
-    if (!s->is_kept)
-        receiver_read(s);
+    s->unacked_bytes -= s->writing_bytes;
+    if (s->stream && s->writing_bytes > 0)
+        cluster_stream_consume(s->stream, s->writing_bytes);
+    s->writing_bytes = 0;
+    if (!s->is_suspended)
+        receiver_advance(s);
 }
 
-static void on_dropped(struct kv_state_job *job)
+static void on_write_dropped(struct kv_state_job *job)
 {
-    struct kv_snapshot_receiver *s = container_of(job, struct kv_snapshot_receiver, done);
+    struct kv_snapshot_receiver *s = container_of(job, struct kv_snapshot_receiver, write_job);
     s->is_writing = false;
     receiver_free(s, false);
 }
@@ -145,24 +150,24 @@ static void receiver_write(struct kv_snapshot_receiver *s)
 {
     s->has_checkpoint = false;
     s->is_writing = true;
-    s->writing = s->unused > s->part.n ? s->unused - s->part.n : 0;
+    s->writing_bytes = s->unacked_bytes > s->input.n ? s->unacked_bytes - s->input.n : 0;
     s->written = s->rows;
     s->written_key.n = 0;
     buf_put_str(&s->written_key, buf_str(&s->key));
-    s->done.loop = s->replica->loop;
-    s->done.fn = on_written;
-    s->done.drop = on_dropped;
+    s->write_job.loop = s->replica->loop;
+    s->write_job.done = on_written;
+    s->write_job.drop = on_write_dropped;
     if (!s->batch)
         s->batch = engine_batch_new();
-    kv_state_write(s->replica->home->store, s->batch, &s->done);
+    kv_state_write(s->replica->home->store, s->batch, &s->write_job);
     s->batch = NULL;
 }
 
-/* Moves complete rows from `part` to the batch, up to the next checksum. False: the data is
+/* Moves complete rows from `input` to the batch, up to the next checksum. False: the data is
  * damaged. */
-static bool take(struct kv_snapshot_receiver *s)
+static bool parse_rows(struct kv_snapshot_receiver *s)
 {
-    struct codec_cursor c = codec_cursor_of(buf_str(&s->part));
+    struct codec_cursor c = codec_cursor_of(buf_str(&s->input));
     enum kv_wire_piece piece = KV_WIRE_PIECE_ROW;
     while (codec_cursor_left(&c) > 0 && !s->has_checkpoint && piece != KV_WIRE_PIECE_SHORT) {
         struct str key, value;
@@ -180,16 +185,18 @@ static bool take(struct kv_snapshot_receiver *s)
         s->key.n = 0;
         buf_put_str(&s->key, key);
     }
-    buf_drop(&s->part, (size_t)(c.p - s->part.p));
-    return s->part.n <= ROW_BYTES_MAX;
+    buf_drop(&s->input, (size_t)(c.p - s->input.p));
+    return s->input.n <= ROW_BYTES_MAX;
 }
 
 static void receiver_switch(struct kv_snapshot_receiver *s);
 
-static void receiver_read(struct kv_snapshot_receiver *s)
+/* Parses and writes the received rows, one checked part at a time. After the last one, switches the
+ * replica to the snapshot. */
+static void receiver_advance(struct kv_snapshot_receiver *s)
 {
     for (;;) {
-        if (!take(s)) {
+        if (!parse_rows(s)) {
             receiver_fail(s);
             return;
         }
@@ -199,13 +206,13 @@ static void receiver_read(struct kv_snapshot_receiver *s)
     }
     if (s->is_writing)
         return;
-    if (s->is_ended && s->rows.is_end)
+    if (s->has_stream_ended && s->rows.is_end)
         receiver_switch(s);
-    else if (s->is_ended)
+    else if (s->has_stream_ended)
         receiver_fail(s);
-    else if (s->unused >= UNUSED_MAX) { /* part of a long row */
-        cluster_stream_consume(s->stream, s->unused);
-        s->unused = 0;
+    else if (s->unacked_bytes >= UNACKED_BYTES_MAX) { /* part of a long row */
+        cluster_stream_consume(s->stream, s->unacked_bytes);
+        s->unacked_bytes = 0;
     }
 }
 
@@ -214,9 +221,9 @@ static void on_data(void *arg, struct cluster_stream *stream, struct str piece)
     struct kv_snapshot_receiver *s = arg;
     (void)stream;
     kv_counter_add(&s->replica->loop->count.snapshot_bytes_in, piece.n);
-    buf_put_str(&s->part, piece);
-    s->unused += piece.n;
-    receiver_read(s);
+    buf_put_str(&s->input, piece);
+    s->unacked_bytes += piece.n;
+    receiver_advance(s);
 }
 
 /* --- the switch */
@@ -224,10 +231,10 @@ static void on_data(void *arg, struct cluster_stream *stream, struct str piece)
 /* The switch is on the disk: loads the machine and tells raft and the sender. */
 static void on_switched(struct kv_state_job *job)
 {
-    struct kv_snapshot_receiver *s = container_of(job, struct kv_snapshot_receiver, switched);
+    struct kv_snapshot_receiver *s = container_of(job, struct kv_snapshot_receiver, switch_job);
     struct kv_replica *r = s->replica;
     s->is_writing = false;
-    if (r->life.is_closed || s->is_over) {
+    if (r->life.is_closed || s->is_closed) {
         receiver_free(s, false);
         return;
     }
@@ -245,7 +252,7 @@ static void on_switched(struct kv_state_job *job)
 
 static void on_switch_dropped(struct kv_state_job *job)
 {
-    struct kv_snapshot_receiver *s = container_of(job, struct kv_snapshot_receiver, switched);
+    struct kv_snapshot_receiver *s = container_of(job, struct kv_snapshot_receiver, switch_job);
     s->is_writing = false;
     receiver_free(s, false);
 }
@@ -256,10 +263,10 @@ static void receiver_switch(struct kv_snapshot_receiver *s)
     struct kv_replica *r = s->replica;
     struct engine_batch *b = s->batch ? s->batch : engine_batch_new();
     s->batch = NULL;
-    kv_home_rows_flush(r->home);
-    kv_apply_lost(r, s->index, OUTCOME_E_UNKNOWN);
+    kv_home_flush(r->home);
+    kv_apply_fail_proposals(r, s->index, OUTCOME_E_UNKNOWN);
     if (r->has_range) {
-        kv_replica_ready(r, false);
+        kv_replica_set_ready(r, false);
         kv_spans_drop(&r->parts, &r->range.bounds, b);
         range_deinit(&r->range);
     } else
@@ -270,71 +277,73 @@ static void receiver_switch(struct kv_snapshot_receiver *s)
     r->has_range = true;
     kv_parts_free(&r->parts);
     r->parts.space = s->space;
-    kv_apply_drop(r); /* these entries are older than the snapshot */
+    kv_apply_drop_deferred(r); /* these entries are older than the snapshot */
     mem_free(r->applied.config);
     r->applied.config = raft_config_dup(s->config);
     r->applied.index = r->snapshot.index = s->index;
     r->applied.term = s->term;
-    r->is_routed_dirty = true;
+    r->is_route_dirty = true;
     kv_meta_put(r, b);
     kv_meta_put_applied(r, b);
     engine_state_write(r->home->store->state, b, NULL, 0);
     s->is_switching = s->is_writing = true;
-    s->switched.loop = r->loop;
-    s->switched.fn = on_switched;
-    s->switched.drop = on_switch_dropped;
-    kv_state_sync(r->home->store, &s->switched);
+    s->switch_job.loop = r->loop;
+    s->switch_job.done = on_switched;
+    s->switch_job.drop = on_switch_dropped;
+    kv_state_sync(r->home->store, &s->switch_job);
 }
 
-static void on_closed(void *arg, struct cluster_stream *stream, int outcome, struct str word)
+/* After a normal end of the stream, finishes the snapshot. After an error, keeps the written rows
+ * for a later attempt. */
+static void on_closed(void *arg, struct cluster_stream *stream, int outcome, struct str reply)
 {
     struct kv_snapshot_receiver *s = arg;
     (void)stream;
-    (void)word;
+    (void)reply;
     if (outcome != 0)
         s->stream = NULL; /* already freed */
     if (s->is_switching)
         return;
     if (outcome != 0) {
-        receiver_keep(s);
+        receiver_suspend(s);
         return;
     }
-    s->is_ended = true;
-    receiver_read(s);
+    s->has_stream_ended = true;
+    receiver_advance(s);
 }
 
 static const struct cluster_stream_ops receiver_ops = {.data = on_data, .closed = on_closed};
 
-/* --- questions about the received part */
+/* --- queries for the point at which a broken transfer can resume */
 
-struct question {
+struct resume_query {
     struct kv_loop *loop;
     uint64_t tag;
 };
 
-static void question_data(void *arg, struct cluster_stream *stream, struct str piece)
+static void on_query_data(void *arg, struct cluster_stream *stream, struct str piece)
 {
     (void)arg;
     (void)stream;
-    (void)piece; /* a question has no data; anything sent fills the window and is ignored */
+    (void)piece; /* a query has no data; anything sent fills the window and is ignored */
 }
 
-/* The sender asks only after its stream broke. So a stream that still looks open here is closed
- * too. */
-static void question_closed(void *arg, struct cluster_stream *stream, int outcome, struct str word)
+/* Tells the sender which rows are already written. It asks only after its stream broke, so a
+ * transfer that still looks open here is suspended first. */
+static void on_query_closed(void *arg, struct cluster_stream *stream, int outcome, struct str reply)
 {
-    struct question q = *(struct question *)arg;
+    struct resume_query q = *(struct resume_query *)arg;
     struct buf resume = {0};
-    (void)word;
+    (void)reply;
     mem_free(arg);
     if (outcome != 0)
         return;
     struct kv_replica *r = kv_replica_find(q.loop, q.tag);
     if (r && r->snapshot.receiver && !r->snapshot.receiver->is_switching &&
-        !r->snapshot.receiver->is_kept)
-        receiver_keep(r->snapshot.receiver);
+        !r->snapshot.receiver->is_suspended)
+        receiver_suspend(r->snapshot.receiver);
     r = kv_replica_find(q.loop, q.tag); /* the step above may have changed the replica */
-    if (r && r->snapshot.receiver && r->snapshot.receiver->is_kept)
+    if (r && r->snapshot.receiver && r->snapshot.receiver->is_suspended)
         kv_wire_resume_encode(
             &(struct kv_wire_resume){.index = r->snapshot.receiver->index,
                                      .term = r->snapshot.receiver->term,
@@ -346,15 +355,15 @@ static void question_closed(void *arg, struct cluster_stream *stream, int outcom
     buf_deinit(&resume);
 }
 
-static const struct cluster_stream_ops question_ops = {.data = question_data,
-                                                       .closed = question_closed};
+static const struct cluster_stream_ops query_ops = {.data = on_query_data,
+                                                    .closed = on_query_closed};
 
-static bool question_accept(struct kv_loop *l, uint64_t tag,
-                            const struct cluster_stream_ops **out_ops, void **out_arg)
+static bool query_accept(struct kv_loop *l, uint64_t tag, const struct cluster_stream_ops **out_ops,
+                         void **out_arg)
 {
-    struct question *q = mem_new(sizeof *q);
-    *q = (struct question){l, tag};
-    *out_ops = &question_ops;
+    struct resume_query *q = mem_new(sizeof *q);
+    *q = (struct resume_query){l, tag};
+    *out_ops = &query_ops;
     *out_arg = q;
     return true;
 }
@@ -362,10 +371,10 @@ static bool question_accept(struct kv_loop *l, uint64_t tag,
 /* --- start of a stream */
 
 /* True if the sender continues exactly at the end of the kept rows. */
-static bool is_rest_of(const struct kv_snapshot_receiver *s, const struct kv_wire_resume *resume,
-                       const struct raft_message *m)
+static bool is_continuation(const struct kv_snapshot_receiver *s,
+                            const struct kv_wire_resume *resume, const struct raft_message *m)
 {
-    return s && s->is_kept && s->index == m->index && s->term == m->log_term &&
+    return s && s->is_suspended && s->index == m->index && s->term == m->log_term &&
            resume->index == s->index && resume->term == s->term &&
            resume->count == s->written.count && resume->crc == s->written.crc &&
            str_eq(resume->key, buf_str(&s->written_key));
@@ -378,9 +387,9 @@ static struct kv_snapshot_receiver *receiver_new(struct kv_replica *r, const str
     s->index = m->index;
     s->term = m->log_term;
     s->space = engine_state_space_bulk(r->home->store->state);
-    net_timer_init(&s->forget, on_forget, s);
+    net_timer_init(&s->expiry_timer, on_expired, s);
     r->snapshot.receiver = s;
-    r->life.pins++;
+    r->life.ref_count++;
     return s;
 }
 
@@ -403,17 +412,17 @@ static bool receiver_begin(struct kv_replica *r, struct cluster_stream *stream,
                            const struct range *range, struct raft_config *config)
 {
     struct kv_snapshot_receiver *s = r->snapshot.receiver;
-    bool is_rest = is_rest_of(s, resume, m);
-    if (resume->count > 0 && !is_rest)
+    bool is_resumed = is_continuation(s, resume, m);
+    if (resume->count > 0 && !is_resumed)
         return false;
-    if (s && !is_rest) {
+    if (s && !is_resumed) {
         receiver_free(s, true);
         s = NULL;
     }
     if (!s)
         s = receiver_new(r, m);
-    net_timer_del(r->loop->net, &s->forget);
-    s->is_kept = false;
+    net_timer_del(r->loop->net, &s->expiry_timer);
+    s->is_suspended = false;
     s->stream = stream;
     mem_free(s->config);
     s->config = config;
@@ -424,7 +433,7 @@ static bool receiver_begin(struct kv_replica *r, struct cluster_stream *stream,
     return true;
 }
 
-/* A sender opens a stream, either with a question or with a snapshot. Returns false to refuse
+/* A sender opens a stream, either with a resume query or with a snapshot. Returns false to refuse
  * it. */
 static bool on_stream(void *arg, struct cluster_stream *stream, const struct cluster_from *from,
                       struct str first, const struct cluster_stream_ops **out_ops, void **out_arg)
@@ -439,14 +448,14 @@ static bool on_stream(void *arg, struct cluster_stream *stream, const struct clu
     if (kv_wire_snapshot_decode(first, &head) != 0 ||
         !(store = kv_store_of_hash(l->kv, head.store)))
         return false;
-    if (head.is_question)
-        return question_accept(l, kv_tag(store, head.id), out_ops, out_arg);
+    if (head.is_resume_query)
+        return query_accept(l, kv_tag(store, head.id), out_ops, out_arg);
     if ((head.resume.n > 0 && kv_wire_resume_decode(head.resume, &resume) != 0) ||
         raft_message_decode(head.message, &l->step.messages, &m) != 0 ||
         m.type != RAFT_MSG_SNAPSHOT)
         return false;
     struct kv_replica *r = kv_replica_find(l, kv_tag(store, head.id));
-    if (!r || r->life.is_closed || (r->snapshot.receiver && !r->snapshot.receiver->is_kept) ||
+    if (!r || r->life.is_closed || (r->snapshot.receiver && !r->snapshot.receiver->is_suspended) ||
         r->loading.is_paused || r->id != m.to)
         return false;
     struct raft_config *config = raft_config_decode(m.config);

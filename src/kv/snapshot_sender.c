@@ -16,52 +16,53 @@
 #include "kv/wire_priv.h"
 
 #define PACE_USEC (20 * USEC_MSEC) /* the streams together may send this far ahead of the rate */
-/* Matters: during this time the disk keeps deleted rows, and the log is not cut. */
+/* Lifetime of a broken transfer. Meanwhile the disk keeps deleted rows, and the log is not
+ * compacted. */
 #define KEEP_USEC (60 * USEC_SEC)
 /* After this silence of the receiver, the stream counts as broken. */
 #define SILENCE_USEC (20 * USEC_SEC)
 
 enum sender_phase {
-    SENDER_VIEW,    /* waits for the view */
-    SENDER_SENDING, /* until the receiver has everything or the stream breaks */
-    SENDER_KEPT,    /* the stream broke; raft may request the snapshot again */
-    SENDER_ASKING,  /* asks the receiver which rows it has */
+    SENDER_VIEW,      /* waits for the view */
+    SENDER_SENDING,   /* until the receiver has everything or the stream breaks */
+    SENDER_SUSPENDED, /* the stream broke; raft may request the snapshot again */
+    SENDER_QUERYING,  /* asks the receiver which rows it has */
 };
 
 struct kv_snapshot_sender {
-    struct list link; /* of replica.snapshot_senders */
+    struct list link; /* of replica.snapshot.senders */
     struct kv_replica *replica;
     struct cluster_stream *stream;
     enum sender_phase phase;
     uint64_t peer;
     struct kv_state_job view;
     struct kv_spans spans;
-    size_t at; /* index of the current span */
+    size_t span_index; /* the next span to read */
     struct engine_iter *iter;
     struct net_worker_job job;
-    struct buf head, message, range;
+    struct buf head, message, range; /* encoded: kv_wire_snapshot, and two of its fields */
     struct raft_config *config;
     uint64_t index, term;
     struct buf part; /* encoded rows that are not sent yet */
     size_t sent;     /* bytes of `part` that were sent */
     struct kv_wire_rows rows;
-    struct net_timer pace; /* SENDING: when it may send again; KEPT: when it is freed */
-    size_t granted;        /* bytes that it may send at once */
+    struct net_timer timer; /* SENDING: when it may send again; SUSPENDED: when it is freed */
+    size_t reserved_bytes;  /* bytes that it may send at once */
     usec_t keep_until;     /* set when the stream breaks */
-    struct buf after;      /* first key to send if the receiver has some rows */
-    bool is_wanted;        /* KEPT: raft requested the snapshot again */
-    bool is_reading, is_end, is_dead;
+    struct buf resume_key; /* first key to send if the receiver has some rows */
+    bool is_requested;     /* SUSPENDED: raft requested the snapshot again */
+    bool is_reading, is_end, is_closed;
     int result;
 };
 
 /* Frees the sender, or marks it if a worker thread still reads rows. */
-static void out_free(struct kv_snapshot_sender *s)
+static void sender_free(struct kv_snapshot_sender *s)
 {
     struct kv_replica *r = s->replica;
     list_del(&s->link);
-    net_timer_del(r->loop->net, &s->pace);
+    net_timer_del(r->loop->net, &s->timer);
     if (s->is_reading) {
-        s->is_dead = true;
+        s->is_closed = true;
         return;
     }
     s->iter = engine_iter_free(s->iter);
@@ -72,20 +73,20 @@ static void out_free(struct kv_snapshot_sender *s)
     buf_deinit(&s->message);
     buf_deinit(&s->range);
     buf_deinit(&s->part);
-    buf_deinit(&s->after);
+    buf_deinit(&s->resume_key);
     mem_free(s->config);
     mem_free(s);
-    r->life.pins--;
+    r->life.ref_count--;
     if (r->life.is_closed)
         kv_replica_reap(r);
 }
 
 /* Tells raft the result. Returns false if the replica no longer leads, so that s is not needed. */
-static bool out_tell(struct kv_snapshot_sender *s, bool ok)
+static bool report_to_raft(struct kv_snapshot_sender *s, bool ok)
 {
     struct kv_replica *r = s->replica;
     s->stream = NULL;
-    net_timer_del(r->loop->net, &s->pace);
+    net_timer_del(r->loop->net, &s->timer);
     list_del(&s->link); /* the step below may stop all listed senders, but not this one */
     if (!r->life.is_closed)
         kv_replica_step(
@@ -93,13 +94,13 @@ static bool out_tell(struct kv_snapshot_sender *s, bool ok)
     return !r->life.is_closed && kv_replica_is_leader(r);
 }
 
-static void out_end(struct kv_snapshot_sender *s, bool ok)
+static void sender_finish(struct kv_snapshot_sender *s, bool ok)
 {
-    (void)out_tell(s, ok);
-    out_free(s);
+    (void)report_to_raft(s, ok);
+    sender_free(s);
 }
 
-static struct kv_snapshot_sender *out_find(struct kv_replica *r, uint64_t peer)
+static struct kv_snapshot_sender *sender_find(struct kv_replica *r, uint64_t peer)
 {
     list_each(&r->snapshot.senders, x)
     {
@@ -111,30 +112,30 @@ static struct kv_snapshot_sender *out_find(struct kv_replica *r, uint64_t peer)
 }
 
 /* The stream broke. Tells raft and keeps the view, so that the transfer can continue later. */
-static void out_broke(struct kv_snapshot_sender *s)
+static void sender_suspend(struct kv_snapshot_sender *s)
 {
     struct kv_replica *r = s->replica;
     usec_t now = kv_loop_now(r->loop);
     if (s->keep_until == 0)
         s->keep_until = usec_add(now, KEEP_USEC);
-    if (!out_tell(s, false) || now >= s->keep_until || out_find(r, s->peer)) {
-        out_free(s);
+    if (!report_to_raft(s, false) || now >= s->keep_until || sender_find(r, s->peer)) {
+        sender_free(s);
         return;
     }
-    s->phase = SENDER_KEPT;
-    s->is_wanted = false;
+    s->phase = SENDER_SUSPENDED;
+    s->is_requested = false;
     list_push_back(&r->snapshot.senders, &s->link);
-    net_timer_set(r->loop->net, &s->pace, s->keep_until);
+    net_timer_set(r->loop->net, &s->timer, s->keep_until);
 }
 
-static void read_span(struct kv_snapshot_sender *s)
+static void open_next_span(struct kv_snapshot_sender *s)
 {
-    const struct kv_span *n = &s->spans.at[s->at++];
-    struct str from =
-        buf_str(str_cmp(buf_str(&s->after), buf_str(&n->from)) > 0 ? &s->after : &n->from);
+    const struct kv_span *span = &s->spans.at[s->span_index++];
+    struct str from = buf_str(
+        str_cmp(buf_str(&s->resume_key), buf_str(&span->from)) > 0 ? &s->resume_key : &span->from);
     s->iter = engine_iter_free(s->iter);
-    s->iter = engine_iter_new(s->replica->home->store->state, s->view.view, n->space, from,
-                              buf_str(&n->to));
+    s->iter = engine_iter_new(s->replica->home->store->state, s->view.view, span->space, from,
+                              buf_str(&span->to));
 }
 
 /* Reads and encodes the next part of the rows, on a worker thread. */
@@ -149,8 +150,8 @@ static void read_work(struct net_worker_job *job)
             kv_wire_row_put(&s->rows, key, value, &s->part);
             continue;
         }
-        if (s->result == ENGINE_STATE_E_NONE && s->at < s->spans.count) {
-            read_span(s);
+        if (s->result == ENGINE_STATE_E_NONE && s->span_index < s->spans.count) {
+            open_next_span(s);
             continue;
         }
         s->is_end = true;
@@ -163,30 +164,33 @@ static void read_work(struct net_worker_job *job)
         kv_wire_rows_checkpoint(&s->rows, &s->part);
 }
 
-static void pump(struct kv_snapshot_sender *s);
-static void out_ask(struct kv_snapshot_sender *s);
+static void send_rows(struct kv_snapshot_sender *s);
+static void query_resume_point(struct kv_snapshot_sender *s);
 
+/* A part of the rows was read: sends it, unless the transfer has ended or broken meanwhile. */
 static void read_done(struct net_worker_job *job)
 {
     struct kv_snapshot_sender *s = container_of(job, struct kv_snapshot_sender, job);
     s->is_reading = false;
-    if (s->is_dead) {
-        out_free(s);
+    if (s->is_closed) {
+        sender_free(s);
         return;
     }
-    if (s->phase == SENDER_KEPT) {
-        if (s->is_wanted)
-            out_ask(s);
+    if (s->phase == SENDER_SUSPENDED) {
+        if (s->is_requested)
+            query_resume_point(s);
         return;
     }
     if (job->is_cancelled || s->result < 0) {
         cluster_stream_abort(s->stream);
-        out_end(s, false);
+        sender_finish(s, false);
         return;
     }
-    pump(s);
+    send_rows(s);
 }
 
+/* Rate limit for all loops: advances *free_at by the time that n bytes take. Returns when they may
+ * be sent. */
 usec_t kv_snapshot_sender_pace(_Atomic usec_t *free_at, usec_t now, size_t n, size_t bytes_per_sec)
 {
     usec_t at = atomic_load_explicit(free_at, memory_order_relaxed), from;
@@ -203,21 +207,21 @@ static bool reserve_bandwidth(struct kv_snapshot_sender *s, size_t n)
 {
     struct kv_loop *l = s->replica->loop;
     usec_t now = kv_loop_now(l);
-    if (s->granted >= n)
+    if (s->reserved_bytes >= n)
         return true;
-    usec_t at = kv_snapshot_sender_pace(&l->kv->snapshot_at, now, n - s->granted,
+    usec_t at = kv_snapshot_sender_pace(&l->kv->snapshot_busy_until, now, n - s->reserved_bytes,
                                         l->kv->conf.limits.snapshot_bytes_per_sec);
-    s->granted = n;
+    s->reserved_bytes = n;
     if (at > now)
-        net_timer_set(l->net, &s->pace, at);
+        net_timer_set(l->net, &s->timer, at);
     return at <= now;
 }
 
 /* Sends as much as the stream's window and the rate limit allow. When a part is sent, requests the
  * next one. */
-static void pump(struct kv_snapshot_sender *s)
+static void send_rows(struct kv_snapshot_sender *s)
 {
-    if (net_timer_is_set(&s->pace))
+    if (net_timer_is_set(&s->timer))
         return;
     while (s->sent < s->part.n) {
         size_t n = s->part.n - s->sent, credit = cluster_stream_credit(s->stream);
@@ -228,7 +232,7 @@ static void pump(struct kv_snapshot_sender *s)
             cluster_stream_write(s->stream, str_view(s->part.p + s->sent, n)) != 0)
             return;
         s->sent += n;
-        s->granted -= n;
+        s->reserved_bytes -= n;
         kv_counter_add(&s->replica->loop->count.snapshot_bytes_out, n);
     }
     if (s->is_reading)
@@ -243,44 +247,46 @@ static void pump(struct kv_snapshot_sender *s)
     if (net_worker_push(l->kv->conf.worker, l->net, &s->job, read_work, read_done) != 0) {
         s->is_reading = false;
         cluster_stream_abort(s->stream);
-        out_end(s, false);
+        sender_finish(s, false);
     }
 }
 
-static void on_pace(void *arg, usec_t now)
+/* While sending: the rate limit allows more. While suspended: resumes the transfer if raft has
+ * requested it, otherwise the view has expired. */
+static void on_timer(void *arg, usec_t now)
 {
     struct kv_snapshot_sender *s = arg;
     (void)now;
-    if (s->phase != SENDER_KEPT && !s->is_reading && s->stream)
-        pump(s);
-    else if (s->phase == SENDER_KEPT && !s->is_wanted)
-        out_free(s);
-    else if (s->phase == SENDER_KEPT && !s->is_reading)
-        out_ask(s);
+    if (s->phase != SENDER_SUSPENDED && !s->is_reading && s->stream)
+        send_rows(s);
+    else if (s->phase == SENDER_SUSPENDED && !s->is_requested)
+        sender_free(s);
+    else if (s->phase == SENDER_SUSPENDED && !s->is_reading)
+        query_resume_point(s);
 }
 
-static void out_writable(void *arg, struct cluster_stream *stream)
+static void on_writable(void *arg, struct cluster_stream *stream)
 {
     struct kv_snapshot_sender *s = arg;
     (void)stream;
     if (!s->is_reading)
-        pump(s);
+        send_rows(s);
 }
 
-static void out_closed(void *arg, struct cluster_stream *stream, int outcome, struct str word)
+static void on_closed(void *arg, struct cluster_stream *stream, int outcome, struct str reply)
 {
     (void)stream;
-    (void)word;
+    (void)reply;
     if (outcome == 0)
-        out_end(arg, true);
+        sender_finish(arg, true);
     else
-        out_broke(arg);
+        sender_suspend(arg);
 }
 
-static const struct cluster_stream_ops out_ops = {.writable = out_writable, .closed = out_closed};
+static const struct cluster_stream_ops sender_ops = {.writable = on_writable, .closed = on_closed};
 
 /* Called right before the view is requested. Records the state that the view will show. */
-static void out_asked(struct kv_state_job *view)
+static void record_view_state(struct kv_state_job *view)
 {
     struct kv_snapshot_sender *s = container_of(view, struct kv_snapshot_sender, view);
     struct kv_replica *r = s->replica;
@@ -291,9 +297,9 @@ static void out_asked(struct kv_state_job *view)
     s->spans = kv_spans_all(&r->parts, &r->range.bounds);
 }
 
-static struct cluster_stream *out_open(struct kv_snapshot_sender *s,
-                                       const struct cluster_stream_ops *ops,
-                                       const struct kv_wire_snapshot *head)
+static struct cluster_stream *open_stream(struct kv_snapshot_sender *s,
+                                          const struct cluster_stream_ops *ops,
+                                          const struct kv_wire_snapshot *head)
 {
     struct kv_replica *r = s->replica;
     const struct raft_member *to = raft_config_find(raft_config_get(&r->raft), s->peer);
@@ -313,21 +319,22 @@ static struct cluster_stream *out_open(struct kv_snapshot_sender *s,
     return cluster_stream_open(r->loop->link, &call, ops, s, &outcome);
 }
 
-/* Starts reading at the first span with rows after s->after. */
-static void out_rewind(struct kv_snapshot_sender *s)
+/* Starts reading at the first span with rows from s->resume_key on. */
+static void seek_resume_key(struct kv_snapshot_sender *s)
 {
-    s->part.n = s->sent = s->granted = 0;
+    s->part.n = s->sent = s->reserved_bytes = 0;
     s->is_end = false;
-    s->at = 0;
-    while (s->at + 1 < s->spans.count &&
-           str_cmp(buf_str(&s->spans.at[s->at].to), buf_str(&s->after)) <= 0)
-        s->at++;
-    read_span(s);
+    s->span_index = 0;
+    while (s->span_index + 1 < s->spans.count &&
+           str_cmp(buf_str(&s->spans.at[s->span_index].to), buf_str(&s->resume_key)) <= 0)
+        s->span_index++;
+    open_next_span(s);
 }
 
-/* Held: the rows that the receiver has; NULL: none. */
-static void out_begin(struct kv_snapshot_sender *s, const struct kv_wire_resume *resume,
-                      struct str resume_bytes)
+/* Gets the SNAPSHOT message from raft and opens the stream. resume: the rows that the receiver
+ * already has, or NULL. resume_bytes: the same, encoded. */
+static void start_transfer(struct kv_snapshot_sender *s, const struct kv_wire_resume *resume,
+                           struct str resume_bytes)
 {
     struct kv_replica *r = s->replica;
     struct raft_event ev = {.kind = RAFT_EV_SNAPSHOT_BEGIN,
@@ -335,99 +342,104 @@ static void out_begin(struct kv_snapshot_sender *s, const struct kv_wire_resume 
     s->phase = SENDER_SENDING;
     s->message.n = 0;
     kv_replica_step(r, &ev);
-    if (s->message.n == 0) {
-        out_free(s);
+    if (s->message.n == 0) { /* raft no longer wants to send this snapshot */
+        sender_free(s);
         return;
     }
-    s->after.n = 0;
+    s->resume_key.n = 0;
     s->rows = (struct kv_wire_rows){0};
     if (resume) {
-        buf_put_str(&s->after, resume->key);
-        buf_put_u8(&s->after, 0); /* the next possible key */
+        buf_put_str(&s->resume_key, resume->key);
+        buf_put_u8(&s->resume_key, 0); /* the next possible key */
         s->rows.count = resume->count;
         s->rows.crc = resume->crc;
         kv_counter_add(&r->loop->count.snapshot_resumed, 1);
     }
-    out_rewind(s);
+    seek_resume_key(s);
     kv_counter_add(&r->loop->count.snapshot_out, 1);
-    s->stream = out_open(s, &out_ops,
-                         &(struct kv_wire_snapshot){.store = r->home->store->hash,
-                                                    .id = r->range_id,
-                                                    .range = buf_str(&s->range),
-                                                    .message = buf_str(&s->message),
-                                                    .resume = resume_bytes});
+    s->stream = open_stream(s, &sender_ops,
+                            &(struct kv_wire_snapshot){.store = r->home->store->hash,
+                                                       .id = r->range_id,
+                                                       .range = buf_str(&s->range),
+                                                       .message = buf_str(&s->message),
+                                                       .resume = resume_bytes});
     if (!s->stream)
-        out_broke(s);
+        sender_suspend(s);
 }
 
-static void out_view(struct kv_state_job *view)
+static void on_view(struct kv_state_job *view)
 {
     struct kv_snapshot_sender *s = container_of(view, struct kv_snapshot_sender, view);
     struct kv_replica *r = s->replica;
-    if (r->life.is_closed || s->is_dead || !raft_config_find(raft_config_get(&r->raft), s->peer) ||
-        !r->loop->link)
-        out_free(s);
+    if (r->life.is_closed || s->is_closed ||
+        !raft_config_find(raft_config_get(&r->raft), s->peer) || !r->loop->link)
+        sender_free(s);
     else
-        out_begin(s, NULL, STR(""));
+        start_transfer(s, NULL, STR(""));
 }
 
 /* --- asking for the received part */
 
-static bool is_inside(const struct kv_snapshot_sender *s, struct str key)
+static bool is_key_in_range(const struct kv_snapshot_sender *s, struct str key)
 {
     struct str to = buf_str(&s->spans.at[s->spans.count - 1].to);
     return str_cmp(buf_str(&s->spans.at[0].from), key) <= 0 && (to.n == 0 || str_cmp(key, to) < 0);
 }
 
-static void question_writable(void *arg, struct cluster_stream *stream)
+/* The query has no data after its header. */
+static void on_query_writable(void *arg, struct cluster_stream *stream)
 {
     (void)arg;
     cluster_stream_end(stream);
 }
 
-/* A receiver that refuses the question has no rows or is an older version. */
-static void question_closed(void *arg, struct cluster_stream *stream, int outcome, struct str word)
+/* Continues behind the rows that the receiver reports, or starts from the beginning. A receiver
+ * that refuses the query has no rows or is an older version. */
+static void on_query_closed(void *arg, struct cluster_stream *stream, int outcome, struct str reply)
 {
     struct kv_snapshot_sender *s = arg;
     struct kv_wire_resume resume;
     (void)stream;
     s->stream = NULL;
     if (outcome != 0 && outcome != CLUSTER_LINK_E_CANCELLED) {
-        out_broke(s);
+        sender_suspend(s);
         return;
     }
-    bool is_some = outcome == 0 && word.n > 0 && kv_wire_resume_decode(word, &resume) == 0 &&
-                   resume.index == s->index && resume.term == s->term && resume.count > 0 &&
-                   is_inside(s, resume.key);
-    out_begin(s, is_some ? &resume : NULL, is_some ? word : STR(""));
+    bool can_resume = outcome == 0 && reply.n > 0 && kv_wire_resume_decode(reply, &resume) == 0 &&
+                      resume.index == s->index && resume.term == s->term && resume.count > 0 &&
+                      is_key_in_range(s, resume.key);
+    start_transfer(s, can_resume ? &resume : NULL, can_resume ? reply : STR(""));
 }
 
-static const struct cluster_stream_ops question_ops = {.writable = question_writable,
-                                                       .closed = question_closed};
+static const struct cluster_stream_ops query_ops = {.writable = on_query_writable,
+                                                    .closed = on_query_closed};
 
-static void out_ask(struct kv_snapshot_sender *s)
+/* Asks the receiver which rows of the broken transfer it has. */
+static void query_resume_point(struct kv_snapshot_sender *s)
 {
-    s->phase = SENDER_ASKING;
-    net_timer_del(s->replica->loop->net, &s->pace);
-    s->stream = out_open(s, &question_ops,
-                         &(struct kv_wire_snapshot){.store = s->replica->home->store->hash,
-                                                    .id = s->replica->range_id,
-                                                    .is_question = true});
+    s->phase = SENDER_QUERYING;
+    net_timer_del(s->replica->loop->net, &s->timer);
+    s->stream = open_stream(s, &query_ops,
+                            &(struct kv_wire_snapshot){.store = s->replica->home->store->hash,
+                                                       .id = s->replica->range_id,
+                                                       .is_resume_query = true});
     if (!s->stream)
-        out_broke(s);
+        sender_suspend(s);
 }
 
-static void out_drop(struct kv_state_job *view)
+static void on_view_dropped(struct kv_state_job *view)
 {
-    out_free(container_of(view, struct kv_snapshot_sender, view));
+    sender_free(container_of(view, struct kv_snapshot_sender, view));
 }
 
+/* Raft wants to send a snapshot to a member: resumes a suspended transfer, or requests a view of
+ * the rows for a new one. */
 void kv_snapshot_sender_start(struct kv_replica *r, uint64_t peer)
 {
-    struct kv_snapshot_sender *old = out_find(r, peer);
-    if (old && old->phase == SENDER_KEPT) {
-        old->is_wanted = true; /* not now: raft is in the middle of a step */
-        net_timer_set(r->loop->net, &old->pace, kv_loop_now(r->loop));
+    struct kv_snapshot_sender *old = sender_find(r, peer);
+    if (old && old->phase == SENDER_SUSPENDED) {
+        old->is_requested = true; /* not now: raft is in the middle of a step */
+        net_timer_set(r->loop->net, &old->timer, kv_loop_now(r->loop));
     }
     if (old)
         return;
@@ -435,18 +447,20 @@ void kv_snapshot_sender_start(struct kv_replica *r, uint64_t peer)
     s->replica = r;
     s->peer = peer;
     s->view.loop = r->loop;
-    s->view.asked = out_asked;
-    s->view.fn = out_view;
-    s->view.drop = out_drop;
-    net_timer_init(&s->pace, on_pace, s);
-    r->life.pins++;
+    s->view.before_submit = record_view_state;
+    s->view.done = on_view;
+    s->view.drop = on_view_dropped;
+    net_timer_init(&s->timer, on_timer, s);
+    r->life.ref_count++;
     list_push_back(&r->snapshot.senders, &s->link);
-    kv_load_view_soon(r, &s->view);
+    kv_state_submit_after_flush(r, &s->view);
 }
 
-void kv_snapshot_sender_head(struct kv_replica *r, const struct raft_message *m)
+/* Stores raft's SNAPSHOT message, which is sent in the header of the stream instead of in a
+ * frame. */
+void kv_snapshot_sender_set_message(struct kv_replica *r, const struct raft_message *m)
 {
-    struct kv_snapshot_sender *s = out_find(r, m->to);
+    struct kv_snapshot_sender *s = sender_find(r, m->to);
     if (s && s->message.n == 0)
         raft_message_encode(m, &s->message);
 }
@@ -458,12 +472,12 @@ void kv_snapshot_sender_stop(struct kv_replica *r)
             container_of(r->snapshot.senders.next, struct kv_snapshot_sender, link);
         list_del(&s->link);
         if (s->phase == SENDER_VIEW) {
-            s->is_dead = true; /* freed when its view arrives */
+            s->is_closed = true; /* freed when its view arrives */
             continue;
         }
         if (s->stream)
             cluster_stream_abort(s->stream);
         s->stream = NULL;
-        out_free(s);
+        sender_free(s);
     }
 }

@@ -7,66 +7,69 @@
 #include "kv/kv_priv.h"
 #include "kv/span_priv.h"
 
-void kv_parts_free(struct kv_parts *p)
+void kv_parts_free(struct kv_parts *map)
 {
-    for (size_t i = 0; i < p->count; i++)
-        buf_deinit(&p->more[i].from);
-    p->more = mem_free(p->more);
-    p->count = 0;
+    for (size_t i = 0; i < map->count; i++)
+        buf_deinit(&map->more[i].from);
+    map->more = mem_free(map->more);
+    map->count = 0;
 }
 
-static void parts_add(struct kv_parts *p, uint64_t space, struct str from)
+/* Appends a space that starts at `from`, unless it is the same as the last one. */
+static void add_space(struct kv_parts *map, uint64_t space, struct str from)
 {
-    uint64_t last = p->count > 0 ? p->more[p->count - 1].space : p->space;
+    uint64_t last = map->count > 0 ? map->more[map->count - 1].space : map->space;
     if (last == space)
         return;
-    size_t cap = p->count;
-    p->more = mem_grow(p->more, &cap, p->count + 1, sizeof *p->more);
-    p->more[p->count] = (struct kv_part){.space = space};
-    buf_put_str(&p->more[p->count++].from, from);
+    size_t cap = map->count;
+    map->more = mem_grow(map->more, &cap, map->count + 1, sizeof *map->more);
+    map->more[map->count] = (struct kv_space_start){.space = space};
+    buf_put_str(&map->more[map->count++].from, from);
 }
 
-struct kv_parts kv_parts_dup(const struct kv_parts *p)
+struct kv_parts kv_space_map_dup(const struct kv_parts *map)
 {
-    struct kv_parts out = {.space = p->space};
-    for (size_t i = 0; i < p->count; i++)
-        parts_add(&out, p->more[i].space, buf_str(&p->more[i].from));
+    struct kv_parts out = {.space = map->space};
+    for (size_t i = 0; i < map->count; i++)
+        add_space(&out, map->more[i].space, buf_str(&map->more[i].from));
     return out;
 }
 
-uint64_t kv_parts_at(const struct kv_parts *p, struct str key)
+/* Returns the engine's space that stores the row with this key. */
+uint64_t kv_parts_at(const struct kv_parts *map, struct str key)
 {
-    uint64_t space = p->space;
-    for (size_t i = 0; i < p->count && str_cmp(buf_str(&p->more[i].from), key) <= 0; i++)
-        space = p->more[i].space;
+    uint64_t space = map->space;
+    for (size_t i = 0; i < map->count && str_cmp(buf_str(&map->more[i].from), key) <= 0; i++)
+        space = map->more[i].space;
     return space;
 }
 
-struct kv_parts kv_parts_cut(struct kv_parts *p, struct str key)
+/* Leaves the keys before `key` in map, and returns the map of the other keys. */
+struct kv_parts kv_space_map_split(struct kv_parts *map, struct str key)
 {
-    struct kv_parts right = {.space = kv_parts_at(p, key)};
+    struct kv_parts right = {.space = kv_parts_at(map, key)};
     size_t keep = 0;
-    while (keep < p->count && str_cmp(buf_str(&p->more[keep].from), key) < 0)
+    while (keep < map->count && str_cmp(buf_str(&map->more[keep].from), key) < 0)
         keep++;
-    for (size_t i = keep; i < p->count; i++)
-        parts_add(&right, p->more[i].space, buf_str(&p->more[i].from));
-    while (p->count > keep)
-        buf_deinit(&p->more[--p->count].from);
+    for (size_t i = keep; i < map->count; i++)
+        add_space(&right, map->more[i].space, buf_str(&map->more[i].from));
+    while (map->count > keep)
+        buf_deinit(&map->more[--map->count].from);
     return right;
 }
 
-void kv_parts_join(struct kv_parts *p, struct str key, const struct kv_parts *right)
+void kv_space_map_merge(struct kv_parts *map, struct str key, const struct kv_parts *right)
 {
-    parts_add(p, right->space, key);
+    add_space(map, right->space, key);
     for (size_t i = 0; i < right->count; i++)
-        parts_add(p, right->more[i].space, buf_str(&right->more[i].from));
+        add_space(map, right->more[i].space, buf_str(&right->more[i].from));
 }
 
-void kv_parts_encode(const struct kv_parts *p, struct buf *out)
+void kv_parts_encode(const struct kv_parts *map, struct buf *out)
 {
-    for (size_t i = 0; i < p->count; i++) {
-        buf_put_varint(out, p->more[i].space);
-        buf_put_sized(out, buf_str(&p->more[i].from));
+    for (size_t i = 0; i < map->count; i++) {
+        buf_put_varint(out, map->more[i].space);
+        buf_put_sized(out, buf_str(&map->more[i].from));
     }
 }
 
@@ -79,7 +82,7 @@ struct kv_parts kv_parts_decode(uint64_t space, struct str s)
         struct str from = codec_cursor_sized(&c);
         if (c.bad)
             break;
-        parts_add(&out, next, from);
+        add_space(&out, next, from);
     }
     return out;
 }
@@ -96,32 +99,36 @@ static void span_add(struct kv_spans *s, uint64_t space, struct str from, struct
     buf_put_str(&n->to, to);
 }
 
-struct kv_spans kv_spans_of(const struct kv_parts *p, struct str from, struct str to)
+/* Divides the keys [from, to) into one span for each space that stores some of them. An empty `to`
+ * means no end. */
+struct kv_spans kv_spans_of(const struct kv_parts *map, struct str from, struct str to)
 {
     struct kv_spans s = {0};
-    uint64_t space = p->space;
-    for (size_t i = 0; i < p->count; i++) {
-        struct str next = buf_str(&p->more[i].from);
+    uint64_t space = map->space;
+    for (size_t i = 0; i < map->count; i++) {
+        struct str next = buf_str(&map->more[i].from);
         if (to.n > 0 && str_cmp(to, next) <= 0)
             break;
         if (str_cmp(from, next) < 0) {
             span_add(&s, space, from, next);
             from = next;
         }
-        space = p->more[i].space;
+        space = map->more[i].space;
     }
     span_add(&s, space, from, to);
     return s;
 }
 
-struct kv_spans kv_spans_all(const struct kv_parts *p, const struct range_bounds *b)
+struct kv_spans kv_spans_all(const struct kv_parts *map, const struct range_bounds *b)
 {
-    return kv_spans_of(p, b->start, b->is_open ? STR("") : b->end);
+    return kv_spans_of(map, b->start, b->is_open ? STR("") : b->end);
 }
 
-void kv_spans_drop(const struct kv_parts *p, const struct range_bounds *b, struct engine_batch *out)
+/* Adds the deletion of all rows within the bounds to the batch. */
+void kv_spans_drop(const struct kv_parts *map, const struct range_bounds *b,
+                   struct engine_batch *out)
 {
-    struct kv_spans s = kv_spans_all(p, b);
+    struct kv_spans s = kv_spans_all(map, b);
     for (size_t i = 0; i < s.count; i++)
         engine_batch_drop(out, s.at[i].space, buf_str(&s.at[i].from), buf_str(&s.at[i].to));
     kv_spans_free(&s);
@@ -137,6 +144,7 @@ void kv_spans_free(struct kv_spans *s)
     s->count = 0;
 }
 
+/* Scans one span. Its start key is copied, because the row callback may change it. */
 int kv_span_scan(const struct kv_store *s, struct engine_view *view, const struct kv_span *span,
                  struct engine_scan *scan)
 {

@@ -9,13 +9,14 @@
 
 struct kv_store;
 
-struct kv_part {
+struct kv_space_start {
     uint64_t space;
-    struct buf from;
+    struct buf from; /* first key in this space */
 };
+/* Maps each key of a range to the engine's space (a separate set of keys) that stores its row. */
 struct kv_parts {
     uint64_t space;       /* holds the rows from the start of the range */
-    struct kv_part *more; /* further spaces with their first keys, in order; usually none */
+    struct kv_space_start *more; /* further spaces with their first keys, in order; usually none */
     size_t count;
 };
 struct kv_span { /* keys [from, to) of one space; an empty `to` means no end */
@@ -27,12 +28,12 @@ struct kv_spans {
     size_t count; /* at least one */
 };
 void kv_parts_free(struct kv_parts *p);
-struct kv_parts kv_parts_dup(const struct kv_parts *p);
+struct kv_parts kv_space_map_dup(const struct kv_parts *p);
 uint64_t kv_parts_at(const struct kv_parts *p, struct str key);
-/* Cuts p at key and returns the part from key on. */
-struct kv_parts kv_parts_cut(struct kv_parts *p, struct str key);
+/* Splits p at key and returns the right half. */
+struct kv_parts kv_space_map_split(struct kv_parts *p, struct str key);
 /* Appends `right`, which starts at key. */
-void kv_parts_join(struct kv_parts *p, struct str key, const struct kv_parts *right);
+void kv_space_map_merge(struct kv_parts *p, struct str key, const struct kv_parts *right);
 /* Writes all spaces but the first one. */
 void kv_parts_encode(const struct kv_parts *p, struct buf *out);
 struct kv_parts kv_parts_decode(uint64_t space, struct str s);

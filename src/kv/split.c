@@ -17,7 +17,7 @@
 
 /* --- preparation */
 
-struct kv_settling { /* A split that waits for the sync before it is proposed. */
+struct kv_pending_split { /* A split that waits for the sync before it is proposed. */
     struct kv_state_job synced;
     struct kv_replica *replica;
     struct range_version version;
@@ -33,76 +33,79 @@ static bool can_split(const struct kv_replica *r, struct str key)
 
 /* Proposes the split. The new range's id includes the range's tag, because two ranges may be split
  * at the same time. */
-static void propose(struct kv_replica *r, struct str key)
+static void propose_split(struct kv_replica *r, struct str key)
 {
     struct buf payload = {0};
     struct range_command c = {.version = r->range.version,
                               .hlc = kv_replica_hlc(r),
                               .key = key,
-                              .new_id = {r->range_id.epoch, kv_command_serial(r)}};
+                              .new_id = {r->range_id.epoch, kv_command_new_serial(r)}};
     range_command_split(&payload, &c);
     kv_propose_command(r, buf_str(&payload));
     buf_deinit(&payload);
 }
 
-static void settling_free(struct kv_settling *s)
+static void pending_split_free(struct kv_pending_split *split)
 {
-    struct kv_replica *r = s->replica;
-    buf_deinit(&s->key);
-    mem_free(s);
-    r->life.pins--;
+    struct kv_replica *r = split->replica;
+    buf_deinit(&split->key);
+    mem_free(split);
+    r->life.ref_count--;
     if (r->life.is_closed)
         kv_replica_reap(r);
     else
-        kv_command_settle(r);
+        kv_command_finish_if_done(r);
 }
 
+/* The pending rows are on the disk: proposes the split, if it is still wanted and possible. */
 static void on_synced(struct kv_state_job *job)
 {
-    struct kv_settling *s = container_of(job, struct kv_settling, synced);
-    struct kv_replica *r = s->replica;
-    if (r->command.settling == s) {
-        r->command.settling = NULL;
+    struct kv_pending_split *split = container_of(job, struct kv_pending_split, synced);
+    struct kv_replica *r = split->replica;
+    if (r->command.pending_split == split) {
+        r->command.pending_split = NULL;
         if (!r->life.is_closed && !r->command.entry && kv_replica_is_leader(r) &&
-            range_version_pack(r->range.version) == range_version_pack(s->version) &&
-            can_split(r, buf_str(&s->key)))
-            propose(r, buf_str(&s->key));
+            range_version_pack(r->range.version) == range_version_pack(split->version) &&
+            can_split(r, buf_str(&split->key)))
+            propose_split(r, buf_str(&split->key));
     }
-    settling_free(s);
+    pending_split_free(split);
 }
 
 static void on_sync_dropped(struct kv_state_job *job)
 {
-    settling_free(container_of(job, struct kv_settling, synced));
+    pending_split_free(container_of(job, struct kv_pending_split, synced));
 }
 
-bool kv_split_run(struct kv_replica *r, const struct kv_ask *a)
+/* At the leader: chooses the split key and makes all members sync their rows. The split is proposed
+ * after the local sync. Returns false if the range cannot be split. */
+bool kv_split_run(struct kv_replica *r, const struct kv_request *req)
 {
     const struct range_machine_ops *ops = r->home->store->conf.ops;
     const struct raft_config *c = raft_config_get(&r->raft);
     struct buf key = {0};
     if (ops->split_key)
-        ops->split_key(r->machine, a->command.key.n > 0 ? a->command.key : buf_str(&r->size.middle),
-                       &key);
+        ops->split_key(r->machine,
+                       req->command.key.n > 0 ? req->command.key : buf_str(&r->size.middle), &key);
     if (!can_split(r, buf_str(&key))) {
         buf_deinit(&key);
         return false;
     }
-    struct kv_settling *s = mem_new(sizeof *s);
-    s->replica = r;
-    s->version = r->range.version;
-    s->key = key;
-    s->synced.loop = r->loop;
-    s->synced.fn = on_synced;
-    s->synced.drop = on_sync_dropped;
-    s->synced.is_sync = true;
-    r->life.pins++;
-    r->command.settling = s;
+    struct kv_pending_split *split = mem_new(sizeof *split);
+    split->replica = r;
+    split->version = r->range.version;
+    split->key = key;
+    split->synced.loop = r->loop;
+    split->synced.done = on_synced;
+    split->synced.drop = on_sync_dropped;
+    split->synced.is_sync = true;
+    r->life.ref_count++;
+    r->command.pending_split = split;
     r->command.index = r->range.version.boundary;
     for (size_t i = 0; i < c->count; i++)
         kv_peer_send(r->loop, &c->member[i].store, kv_shard(r->home->store, r->range_id),
-                     KV_WIRE_FRAME_SETTLE, r->tag, NULL, STR(""));
-    kv_load_view_soon(r, &s->synced);
+                     KV_WIRE_FRAME_PREPARE_SPLIT, r->tag, NULL, STR(""));
+    kv_state_submit_after_flush(r, &split->synced);
     return true;
 }
 
@@ -111,13 +114,14 @@ static void job_free(struct kv_state_job *job)
     mem_free(job);
 }
 
-void kv_split_settle(struct kv_replica *r)
+/* At a follower: syncs the pending rows now, so that the sync of the coming split is short. */
+void kv_split_prepare(struct kv_replica *r)
 {
     struct kv_state_job *job = mem_new(sizeof *job);
     job->loop = r->loop;
-    job->fn = job->drop = job_free;
+    job->done = job->drop = job_free;
     job->is_sync = true;
-    kv_load_view_soon(r, job);
+    kv_state_submit_after_flush(r, job);
 }
 
 /* --- applying */
@@ -127,59 +131,61 @@ struct right_half { /* The future right half. It waits for the sync and is then 
     struct kv_state_job durable;
     struct kv_loop *from;
     struct kv_home *home;
-    struct kv_replica_init birth;
+    struct kv_replica_init init;
     struct range range;
     struct raft_config *config;
     bool is_leader;
 };
 
-static void right_loaded(struct kv_replica *r)
+/* On the node that led the old range, the new range starts an election at once. */
+static void on_right_loaded(struct kv_replica *r)
 {
-    if (r->life.is_eager)
+    if (r->life.should_campaign)
         kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_CAMPAIGN});
 }
 
-static void right_half_free(struct right_half *b)
+static void right_half_free(struct right_half *half)
 {
-    if (b->birth.machine)
-        b->home->store->conf.ops->free(b->birth.machine);
-    kv_parts_free(&b->birth.parts);
-    range_deinit(&b->range);
-    mem_free(b->config);
-    mem_free(b);
+    if (half->init.machine)
+        half->home->store->conf.ops->free(half->init.machine);
+    kv_parts_free(&half->init.parts);
+    range_deinit(&half->range);
+    mem_free(half->config);
+    mem_free(half);
 }
 
 /* Creates the right half on its loop, unless it already exists or was destroyed here. */
 static void on_right_half(struct net_loop *here, struct net_message *message)
 {
-    struct right_half *b = container_of(message, struct right_half, message);
+    struct right_half *half = container_of(message, struct right_half, message);
     (void)here;
-    struct kv_replica *is_here =
-        kv_replica_find(b->home->loop, kv_tag(b->home->store, b->range.id));
-    if (!is_here && kv_meta_is_tombstone(b->home, kv_tag(b->home->store, b->range.id), b->birth.id))
-        kv_meta_wipe_right(b->home, b->birth.group, &b->birth.parts, &b->range.bounds);
-    else if (is_here)
-        kv_meta_drop_right(is_here, b->birth.group, &b->birth.parts, &b->range.bounds);
+    struct kv_replica *existing =
+        kv_replica_find(half->home->loop, kv_tag(half->home->store, half->range.id));
+    if (!existing &&
+        kv_meta_has_tombstone(half->home, kv_tag(half->home->store, half->range.id), half->init.id))
+        kv_meta_wipe_right(half->home, half->init.group, &half->init.parts, &half->range.bounds);
+    else if (existing)
+        kv_meta_drop_right(existing, half->init.group, &half->init.parts, &half->range.bounds);
     else {
-        struct kv_replica *r = kv_meta_create_right(b->home, &b->birth);
-        r->life.is_eager = b->is_leader;
-        r->life.born_at = kv_loop_now(r->loop);
-        if (b->birth.machine)
-            kv_load_none(r, right_loaded);
+        struct kv_replica *r = kv_meta_create_right(half->home, &half->init);
+        r->life.should_campaign = half->is_leader;
+        r->life.split_at = kv_loop_now(r->loop);
+        if (half->init.machine)
+            kv_load_finish(r, on_right_loaded);
         else
-            kv_load_begin(r, right_loaded);
-        b->birth.machine = NULL;
+            kv_load_begin(r, on_right_loaded);
+        half->init.machine = NULL;
     }
-    right_half_free(b);
+    right_half_free(half);
 }
 
-static void on_durable(struct kv_state_job *job)
+static void on_split_durable(struct kv_state_job *job)
 {
-    struct right_half *b = container_of(job, struct right_half, durable);
-    net_loop_post(b->from->net, b->home->loop->net, &b->message, on_right_half);
+    struct right_half *half = container_of(job, struct right_half, durable);
+    net_loop_post(half->from->net, half->home->loop->net, &half->message, on_right_half);
 }
 
-static void on_drop(struct kv_state_job *job)
+static void on_split_dropped(struct kv_state_job *job)
 {
     right_half_free(container_of(job, struct right_half, durable));
 }
@@ -195,14 +201,14 @@ static void write_copies(struct kv_replica *r, const struct kv_parts *right,
             engine_batch_copy(copies, kv_parts_at(&r->parts, w.value), w.value,
                               kv_parts_at(right, w.key), w.key);
         else
-            engine_batch_del(kv_home_rows(r->home), kv_parts_at(&r->parts, w.key), w.key);
+            engine_batch_del(kv_home_batch(r->home), kv_parts_at(&r->parts, w.key), w.key);
     }
     engine_state_copy(r->home->store->state, copies);
 }
 
 /* Returns the right half of the machine. NULL: both machines must be loaded. */
 static void *split_machine(struct kv_replica *r, const struct range *right,
-                           const struct kv_parts *parts)
+                           const struct kv_parts *spaces)
 {
     const struct range_machine_ops *ops = r->home->store->conf.ops;
     struct range_out *out = &r->loop->step.machine_out;
@@ -214,36 +220,38 @@ static void *split_machine(struct kv_replica *r, const struct range *right,
         return NULL;
     }
     if (out->row_count > 0)
-        write_copies(r, parts, out);
+        write_copies(r, spaces, out);
     r->size.is_known = false; /* the range has fewer rows now */
-    kv_safe_time_end(r);
+    kv_safe_time_reset(r);
     return machine;
 }
 
-void kv_split_begin(struct kv_replica *r, const struct range *right)
+/* Applies a split; r already has the bounds of the left half. Writes the metadata of the right
+ * half, whose replica is created when that is on the disk. */
+void kv_split_apply(struct kv_replica *r, const struct range *right)
 {
     struct kv *kv = r->loop->kv;
     struct kv_store *s = r->home->store;
-    struct right_half *b = mem_new(sizeof *b);
+    struct right_half *half = mem_new(sizeof *half);
     uint64_t group = kv_meta_group_next(kv);
-    struct kv_parts parts = kv_parts_cut(&r->parts, right->bounds.start);
-    kv_meta_put_right(r, right, &parts, group);
-    b->home = &s->home[kv_shard(s, right->id) % kv->loop_count];
-    b->range = *right;
-    b->range.bounds = range_bounds_dup(&right->bounds);
-    b->config = raft_config_dup(r->applied.config);
-    b->is_leader = r->is_leader_announced;
-    b->birth = (struct kv_replica_init){.group = group,
-                                        .id = r->id,
-                                        .range_id = right->id,
-                                        .range = &b->range,
-                                        .config = b->config,
-                                        .parts = parts,
-                                        .machine = split_machine(r, right, &parts)};
-    b->from = r->loop;
-    b->durable.loop = r->loop;
-    b->durable.fn = on_durable;
-    b->durable.is_sync = true;
-    b->durable.drop = on_drop;
-    kv_load_view_soon(r, &b->durable);
+    struct kv_parts spaces = kv_space_map_split(&r->parts, right->bounds.start);
+    kv_meta_put_right(r, right, &spaces, group);
+    half->home = &s->home[kv_shard(s, right->id) % kv->loop_count];
+    half->range = *right;
+    half->range.bounds = range_bounds_dup(&right->bounds);
+    half->config = raft_config_dup(r->applied.config);
+    half->is_leader = r->is_leader_announced;
+    half->init = (struct kv_replica_init){.group = group,
+                                          .id = r->id,
+                                          .range_id = right->id,
+                                          .range = &half->range,
+                                          .config = half->config,
+                                          .parts = spaces,
+                                          .machine = split_machine(r, right, &spaces)};
+    half->from = r->loop;
+    half->durable.loop = r->loop;
+    half->durable.done = on_split_durable;
+    half->durable.is_sync = true;
+    half->durable.drop = on_split_dropped;
+    kv_state_submit_after_flush(r, &half->durable);
 }

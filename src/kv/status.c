@@ -8,24 +8,26 @@
 #include "cluster/admin_state.h"
 #include "kv/replica_priv.h"
 
+/* The status of one range, and the memory of its strings. */
 struct item {
-    struct kv_range_status s;
+    struct kv_range_status status;
     struct kv_store *store;
     struct buf start, end, reason;
-    unsigned voters_ruled; /* number of voters that the rules ask for */
+    unsigned voters_configured; /* number of voters that the rules ask for */
     bool is_unconfirmed;   /* the data does not come from a leader */
 };
 
-struct walk {
+/* A status request. It visits all loops and collects their ranges. */
+struct report {
     struct net_message message;
     struct kv *kv;
     struct kv_home *home;
     kv_status_cb *cb;
     void *arg;
-    unsigned next;
+    unsigned next_loop;
     struct item **item;
     size_t count, cap;
-    unsigned rule[KV_STORE_MAX]; /* for each store: number of voters that the rules ask for */
+    unsigned voters_configured[KV_STORE_MAX]; /* by store index */
 };
 
 bool kv_node_is_live(const struct kv_loop *l, const struct uuid *node)
@@ -37,43 +39,45 @@ bool kv_node_is_live(const struct kv_loop *l, const struct uuid *node)
 }
 
 /* During a joint change, the old and the new voters decide separately (Raft thesis 4.3). */
-static bool votes(const struct kv_member *m, bool in_next)
+static bool is_voter_in(const struct kv_member *m, bool in_next)
 {
     return in_next ? m->is_next_voter : m->is_voter;
 }
 
 /* Appends the dead voters. */
-static void put_missing(const struct kv_loop *l, const struct kv_member *m, unsigned count,
-                        bool in_next, struct buf *out)
+static void append_dead_voters(const struct kv_loop *l, const struct kv_member *m, unsigned count,
+                               bool in_next, struct buf *out)
 {
-    const char *before = "; missing: ";
+    const char *separator = "; missing: ";
     for (unsigned i = 0; i < count; i++) {
         const struct cluster_member *c =
             l->cluster_view ? cluster_member_find(l->cluster_view, &m[i].node) : NULL;
         char id[UUID_TEXT];
-        if (!votes(&m[i], in_next) || m[i].is_live)
+        if (!is_voter_in(&m[i], in_next) || m[i].is_live)
             continue;
         uuid_format(&m[i].node, id);
-        buf_printf(out, "%snode %s", before, id);
+        buf_printf(out, "%snode %s", separator, id);
         if (c && c->host && c->host[0])
             buf_printf(out, " (%s)", c->host);
-        before = ", ";
+        separator = ", ";
     }
 }
 
+/* True if the current or the next configuration has no live majority. Then appends the reason to
+ * out. */
 bool kv_status_no_quorum(const struct kv_loop *l, const struct kv_member *m, unsigned count,
                          struct buf *out)
 {
     for (int in_next = 0; in_next < 2; in_next++) {
         unsigned voters = 0, live = 0;
         for (unsigned i = 0; i < count; i++) {
-            voters += votes(&m[i], in_next);
-            live += votes(&m[i], in_next) && m[i].is_live;
+            voters += is_voter_in(&m[i], in_next);
+            live += is_voter_in(&m[i], in_next) && m[i].is_live;
         }
         if (voters == 0 || live * 2 > voters)
             continue;
         buf_printf(out, "no quorum: %u of %u voters are alive", live, voters);
-        put_missing(l, m, count, in_next, out);
+        append_dead_voters(l, m, count, in_next, out);
         return true;
     }
     return false;
@@ -81,56 +85,59 @@ bool kv_status_no_quorum(const struct kv_loop *l, const struct kv_member *m, uns
 
 /* The same rule as in ReplicaCntBalancer: counts the voters that may stay and the nodes that could
  * become voters. */
-static unsigned voters_wanted(const struct kv_loop *l, const struct item *it)
+static unsigned voters_wanted(const struct kv_loop *l, const struct item *item)
 {
     const struct cluster_member *c;
-    unsigned pool = 0;
+    unsigned candidates = 0;
     for (size_t i = 0; l->cluster_view && (c = cluster_member_at(l->cluster_view, i)); i++) {
         enum cluster_admin_state admin_state = cluster_admin_state_get(l->cluster_view, &c->uuid);
         bool is_voter = false;
-        for (unsigned k = 0; k < it->s.member_count; k++)
-            is_voter |= it->s.member[k].is_voter && uuid_eq(&it->s.member[k].node, &c->uuid);
-        pool += is_voter ? admin_state != CLUSTER_ADMIN_REMOVE
-                         : admin_state == CLUSTER_ADMIN_NONE &&
-                               cluster_is_live(l->cluster_view, &c->uuid, 0) &&
-                               !(c->flags & (CLUSTER_FLAG_DRAINING | CLUSTER_FLAG_STORAGE_FAILED));
+        for (unsigned k = 0; k < item->status.member_count; k++)
+            is_voter |=
+                item->status.member[k].is_voter && uuid_eq(&item->status.member[k].node, &c->uuid);
+        candidates += is_voter
+                          ? admin_state != CLUSTER_ADMIN_REMOVE
+                          : admin_state == CLUSTER_ADMIN_NONE &&
+                                cluster_is_live(l->cluster_view, &c->uuid, 0) &&
+                                !(c->flags & (CLUSTER_FLAG_DRAINING | CLUSTER_FLAG_STORAGE_FAILED));
     }
-    return balance_voters(it->voters_ruled, pool);
+    return balance_voters(item->voters_configured, candidates);
 }
 
 /* Sets the reason why a range is not healthy. Only the most important reason is reported. */
-static void explain(const struct kv_loop *l, struct item *it)
+static void set_health_reason(const struct kv_loop *l, struct item *item)
 {
     unsigned voters = 0, live = 0, behind = 0;
-    for (unsigned i = 0; i < it->s.member_count; i++) {
-        voters += it->s.member[i].is_voter;
-        live += it->s.member[i].is_voter && it->s.member[i].is_live;
-        behind += it->s.member[i].is_live && it->s.member[i].lag > 10000;
+    for (unsigned i = 0; i < item->status.member_count; i++) {
+        voters += item->status.member[i].is_voter;
+        live += item->status.member[i].is_voter && item->status.member[i].is_live;
+        behind += item->status.member[i].is_live && item->status.member[i].lag > 10000;
     }
-    it->s.voters_wanted = voters_wanted(l, it);
-    if (kv_status_no_quorum(l, it->s.member, it->s.member_count, &it->reason))
+    item->status.voters_wanted = voters_wanted(l, item);
+    if (kv_status_no_quorum(l, item->status.member, item->status.member_count, &item->reason))
         return;
-    if (!it->s.has_leader)
-        buf_printf(&it->reason, "no leader is known");
+    if (!item->status.has_leader)
+        buf_printf(&item->reason, "no leader is known");
     else if (live < voters)
-        buf_printf(&it->reason, "%u of %u voters are alive", live, voters);
-    else if (voters < it->s.voters_wanted)
-        buf_printf(&it->reason,
+        buf_printf(&item->reason, "%u of %u voters are alive", live, voters);
+    else if (voters < item->status.voters_wanted)
+        buf_printf(&item->reason,
                    "the range has %u of %u wanted voters; new voters are still copying the data",
-                   voters, it->s.voters_wanted);
+                   voters, item->status.voters_wanted);
     else if (behind > 0)
-        buf_printf(&it->reason, "%u members are more than 10,000 entries behind", behind);
+        buf_printf(&item->reason, "%u members are more than 10,000 entries behind", behind);
 }
 
 /* Copies a descriptor. Fields about the local replica stay empty. */
-static void item_fill(const struct kv_loop *l, struct item *it, const struct range_descriptor *d)
+static void item_set_descriptor(const struct kv_loop *l, struct item *item,
+                                const struct range_descriptor *d)
 {
-    it->start.n = it->end.n = it->reason.n = 0;
-    buf_put_str(&it->start, d->bounds.start);
+    item->start.n = item->end.n = item->reason.n = 0;
+    buf_put_str(&item->start, d->bounds.start);
     if (!d->bounds.is_open)
-        buf_put_str(&it->end, d->bounds.end);
-    it->s = (struct kv_range_status){
-        .store = it->store->name,
+        buf_put_str(&item->end, d->bounds.end);
+    item->status = (struct kv_range_status){
+        .store = item->store->name,
         .id = {d->id.epoch, d->id.id},
         .is_open = d->bounds.is_open,
         .boundary_version = d->version.boundary,
@@ -144,10 +151,10 @@ static void item_fill(const struct kv_loop *l, struct item *it, const struct ran
         .bytes = d->bytes,
         .log_bytes = d->log_bytes,
         .member_count = d->member_count,
-        .voters_ruled = it->voters_ruled,
+        .voters_ruled = item->voters_configured,
     };
     for (unsigned i = 0; i < d->member_count; i++)
-        it->s.member[i] = (struct kv_member){
+        item->status.member[i] = (struct kv_member){
             .node = d->member[i].node,
             .replica = d->member[i].replica,
             .is_voter = d->member[i].is_voter,
@@ -158,16 +165,16 @@ static void item_fill(const struct kv_loop *l, struct item *it, const struct ran
         };
 }
 
-static struct item *item_add(struct walk *w, struct kv_loop *l, struct kv_store *s,
+static struct item *item_add(struct report *report, struct kv_loop *l, struct kv_store *s,
                              const struct range_descriptor *d)
 {
-    struct item *it = mem_new(sizeof *it);
-    w->item = mem_grow(w->item, &w->cap, w->count + 1, sizeof(struct item *));
-    w->item[w->count++] = it;
-    it->store = s;
-    it->voters_ruled = w->rule[s->index];
-    item_fill(l, it, d);
-    return it;
+    struct item *item = mem_new(sizeof *item);
+    report->item = mem_grow(report->item, &report->cap, report->count + 1, sizeof(struct item *));
+    report->item[report->count++] = item;
+    item->store = s;
+    item->voters_configured = report->voters_configured[s->index];
+    item_set_descriptor(l, item, d);
+    return item;
 }
 
 unsigned kv_status_members(const struct kv_replica *r, struct kv_member out[KV_MEMBER_MAX])
@@ -185,7 +192,8 @@ unsigned kv_status_members(const struct kv_replica *r, struct kv_member out[KV_M
     return n;
 }
 
-static void add_local(struct walk *w, struct kv_loop *l)
+/* Adds the replicas of one loop to the report. */
+static void add_local(struct report *report, struct kv_loop *l)
 {
     list_each(&l->replicas, x)
     {
@@ -194,53 +202,55 @@ static void add_local(struct walk *w, struct kv_loop *l)
         if (r->life.is_closed)
             continue;
         kv_range_directory_describe(r, &d);
-        struct item *it = item_add(w, l, r->home->store, &d);
-        it->s.is_local = true;
-        if (it->s.member_count == 0)
-            it->s.member_count = kv_status_members(r, it->s.member);
+        struct item *item = item_add(report, l, r->home->store, &d);
+        item->status.is_local = true;
+        if (item->status.member_count == 0)
+            item->status.member_count = kv_status_members(r, item->status.member);
         if (r->reason)
-            buf_printf(&it->reason, "%s", r->reason);
+            buf_printf(&item->reason, "%s", r->reason);
         else
-            explain(l, it);
-        if (it->reason.n == 0 && range_serial_is_restore(r->range.frozen))
-            buf_printf(&it->reason, "a restore has not ended");
+            set_health_reason(l, item);
+        if (item->reason.n == 0 && range_serial_is_restore(r->range.frozen))
+            buf_printf(&item->reason, "a restore has not ended");
     }
 }
 
-static struct item *item_find(const struct walk *w, const struct kv_store *s, struct range_id id)
+static struct item *item_find(const struct report *report, const struct kv_store *s,
+                              struct range_id id)
 {
-    for (size_t i = 0; i < w->count; i++)
-        if (w->item[i]->store == s && w->item[i]->s.id.epoch == id.epoch &&
-            w->item[i]->s.id.id == id.id)
-            return w->item[i];
+    for (size_t i = 0; i < report->count; i++)
+        if (report->item[i]->store == s && report->item[i]->status.id.epoch == id.epoch &&
+            report->item[i]->status.id.id == id.id)
+            return report->item[i];
     return NULL;
 }
 
 /* Takes the members' lag from the leader's descriptor, because only the leader knows it. */
-static void update_lag(const struct kv_loop *l, struct item *it, const struct range_descriptor *d)
+static void update_lag(const struct kv_loop *l, struct item *item, const struct range_descriptor *d)
 {
-    if (it->s.role == KV_ROLE_LEADER || d->term < it->s.term)
+    if (item->status.role == KV_ROLE_LEADER || d->term < item->status.term)
         return;
-    for (unsigned i = 0; i < it->s.member_count; i++)
+    for (unsigned i = 0; i < item->status.member_count; i++)
         for (unsigned k = 0; k < d->member_count; k++)
-            if (uuid_eq(&it->s.member[i].node, &d->member[k].node)) {
-                it->s.member[i].lag = d->member[k].lag;
-                it->s.member[i].is_new = !d->member[k].is_current;
+            if (uuid_eq(&item->status.member[i].node, &d->member[k].node)) {
+                item->status.member[i].lag = d->member[k].lag;
+                item->status.member[i].is_new = !d->member[k].is_current;
             }
-    if (it->reason.n == 0)
-        explain(l, it);
+    if (item->reason.n == 0)
+        set_health_reason(l, item);
 }
 
 /* Uses a descriptor of a replica on another node. The leader's descriptor is best. If there is no
  * leader, the descriptor with the latest members is used. */
-static void add_descriptor(struct walk *w, struct kv_store *s, struct range_descriptor *d)
+static void add_descriptor(struct report *report, struct kv_store *s, struct range_descriptor *d)
 {
-    struct kv_loop *l = w->home->loop;
-    struct item *known = item_find(w, s, d->id);
+    struct kv_loop *l = report->home->loop;
+    struct item *known = item_find(report, s, d->id);
     bool is_leader = d->role == RANGE_ROLE_LEADER;
-    bool is_known = known && known->s.member_count > 0, is_local = known && known->s.is_local;
-    bool is_later = is_known && known->is_unconfirmed && d->term > known->s.term &&
-                    d->version.config >= known->s.config_version;
+    bool is_known = known && known->status.member_count > 0,
+         is_local = known && known->status.is_local;
+    bool is_later = is_known && known->is_unconfirmed && d->term > known->status.term &&
+                    d->version.config >= known->status.config_version;
     if (!is_leader && (d->member_count == 0 || (is_known && !is_later)))
         return;
     if (is_known && !known->is_unconfirmed) {
@@ -249,34 +259,35 @@ static void add_descriptor(struct walk *w, struct kv_store *s, struct range_desc
     }
     for (unsigned i = 0; i < d->member_count && !is_leader; i++)
         d->member[i].is_current = true; /* only a leader knows which members are behind */
-    d->role = known ? (enum range_replica_role)known->s.role : RANGE_ROLE_NONE;
+    d->role = known ? (enum range_replica_role)known->status.role : RANGE_ROLE_NONE;
     if (known) /* the local copy is still being made and has no data yet */
-        item_fill(l, known, d);
+        item_set_descriptor(l, known, d);
     else
-        known = item_add(w, l, s, d);
+        known = item_add(report, l, s, d);
     known->is_unconfirmed = !is_leader;
-    known->s.is_local = is_local;
-    explain(l, known);
+    known->status.is_local = is_local;
+    set_health_reason(l, known);
 }
 
-static void add_remote(struct walk *w)
+/* Completes the report with the descriptors that gossip has brought. */
+static void add_remote(struct report *report)
 {
-    struct kv_loop *l = w->home->loop;
-    for (unsigned i = 0; i < w->kv->store_count && l->cluster_view; i++) {
+    struct kv_loop *l = report->home->loop;
+    for (unsigned i = 0; i < report->kv->store_count && l->cluster_view; i++) {
         char prefix[KV_STORE_NAME_MAX + 2];
         const struct cluster_row *row;
         size_t at = 0;
-        snprintf(prefix, sizeof prefix, "%s/", w->kv->store[i]->name);
+        snprintf(prefix, sizeof prefix, "%s/", report->kv->store[i]->name);
         while ((row = cluster_row_next(l->cluster_view, CLUSTER_SPACE_RANGE_DIRECTORY,
                                        str_of(prefix), &at))) {
             struct range_descriptor d;
             if (range_descriptor_decode(row->value, &d) == 0)
-                add_descriptor(w, w->kv->store[i], &d);
+                add_descriptor(report, report->kv->store[i], &d);
         }
     }
 }
 
-static int by_place(const void *a, const void *b)
+static int compare_store_and_start(const void *a, const void *b)
 {
     const struct item *x = *(struct item *const *)a, *y = *(struct item *const *)b;
     if (x->store->index != y->store->index)
@@ -284,52 +295,57 @@ static int by_place(const void *a, const void *b)
     return str_cmp(buf_str(&x->start), buf_str(&y->start));
 }
 
-static void walk_end(struct walk *w)
+/* Sorts the ranges, passes each to the callback, and frees the report. */
+static void report_finish(struct report *report)
 {
-    add_remote(w);
-    if (w->count > 0)
-        qsort(w->item, w->count, sizeof(struct item *), by_place);
-    for (size_t i = 0; i < w->count; i++) {
-        struct item *it = w->item[i];
-        it->s.start = buf_str(&it->start);
-        it->s.end = buf_str(&it->end);
-        it->s.reason = buf_str(&it->reason);
+    add_remote(report);
+    if (report->count > 0)
+        qsort(report->item, report->count, sizeof(struct item *), compare_store_and_start);
+    for (size_t i = 0; i < report->count; i++) {
+        struct item *item = report->item[i];
+        item->status.start = buf_str(&item->start);
+        item->status.end = buf_str(&item->end);
+        item->status.reason = buf_str(&item->reason);
         /* Skip a local copy that is still being made if no other node has described the range. */
-        if (it->s.member_count > 0)
-            w->cb(w->arg, &it->s);
-        buf_deinit(&it->start);
-        buf_deinit(&it->end);
-        buf_deinit(&it->reason);
-        mem_free(it);
+        if (item->status.member_count > 0)
+            report->cb(report->arg, &item->status);
+        buf_deinit(&item->start);
+        buf_deinit(&item->end);
+        buf_deinit(&item->reason);
+        mem_free(item);
     }
-    w->cb(w->arg, NULL);
-    mem_free(w->item);
-    mem_free(w);
+    report->cb(report->arg, NULL);
+    mem_free(report->item);
+    mem_free(report);
 }
 
-static void walk_on(struct net_loop *here, struct net_message *message)
+/* Adds the replicas of one loop and moves to the next. After the last one, returns to the caller's
+ * loop. */
+static void visit_loop(struct net_loop *here, struct net_message *message)
 {
-    struct walk *w = container_of(message, struct walk, message);
-    if (w->next < w->kv->loop_count) {
-        add_local(w, &w->kv->loop[w->next]);
-        w->next++;
-        struct kv_loop *to = w->next < w->kv->loop_count ? &w->kv->loop[w->next] : w->home->loop;
-        net_loop_post(here, to->net, &w->message, walk_on);
+    struct report *report = container_of(message, struct report, message);
+    if (report->next_loop < report->kv->loop_count) {
+        add_local(report, &report->kv->loop[report->next_loop]);
+        report->next_loop++;
+        struct kv_loop *to = report->next_loop < report->kv->loop_count
+                                 ? &report->kv->loop[report->next_loop]
+                                 : report->home->loop;
+        net_loop_post(here, to->net, &report->message, visit_loop);
     } else
-        walk_end(w);
+        report_finish(report);
 }
 
 void kv_status(struct kv_client *c, kv_status_cb *cb, void *arg)
 {
-    struct walk *w = mem_new(sizeof *w);
-    w->kv = kv_home_of(c)->store->kv;
-    w->home = kv_home_of(c);
-    w->cb = cb;
-    w->arg = arg;
-    for (unsigned i = 0; i < w->kv->store_count; i++) {
+    struct report *report = mem_new(sizeof *report);
+    report->kv = kv_home_of(c)->store->kv;
+    report->home = kv_home_of(c);
+    report->cb = cb;
+    report->arg = arg;
+    for (unsigned i = 0; i < report->kv->store_count; i++) {
         struct balance_rule rule;
-        kv_rule_of(w->home->loop, w->kv->store[i], &rule);
-        w->rule[i] = rule.voter_count;
+        kv_rule_of(report->home->loop, report->kv->store[i], &rule);
+        report->voters_configured[i] = rule.voter_count;
     }
-    net_loop_post(w->home->loop->net, w->kv->loop[0].net, &w->message, walk_on);
+    net_loop_post(report->home->loop->net, report->kv->loop[0].net, &report->message, visit_loop);
 }

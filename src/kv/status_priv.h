@@ -9,15 +9,16 @@
 struct kv_announced {
     usec_t at; /* when its descriptor was written */
     uint64_t hash, applied, lag;
-    bool is_quiet; /* it was written since the replica sleeps */
+    bool is_quiet; /* the replica sleeps, and its descriptor is up to date */
 };
 
 /* range_directory.c */
 void kv_range_directory_init(struct kv_loop *l);
 void kv_range_directory_deinit(struct kv_loop *l);
-/* Tells the clients of all loops about the replica; fn as in kv_client_learn_all. */
-void kv_range_directory_tell(struct kv_replica *r, bool is_gone,
-                             void (*fn)(void *machine, void *arg), void *arg);
+/* Tells the clients of all loops about the replica; fn as in
+ * kv_client_update_route_on_all_loops. */
+void kv_range_directory_update_routes(struct kv_replica *r, bool is_gone,
+                                      void (*fn)(void *machine, void *arg), void *arg);
 void kv_range_directory_put(struct kv_replica *r, bool is_forced);
 void kv_range_directory_remove(struct kv_replica *r);
 /* Fills out with views into r. */

@@ -14,7 +14,7 @@ struct kv_time {
     uint64_t hlc; /* time of the last command */
     /* When that command was applied here. */
     usec_t at;
-    struct hlc given; /* the last time that kv_replica_hlc returned */
+    struct hlc clock; /* the last time that kv_replica_hlc returned */
 };
 
 uint64_t kv_replica_now(struct kv_replica *r);

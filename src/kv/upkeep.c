@@ -1,7 +1,7 @@
-/* Periodic work of each loop: syncing rows, cutting logs, and writing descriptors.
+/* Periodic work of each loop: syncing rows, compacting logs, and writing descriptors.
  * SPDX-License-Identifier: Apache-2.0
  *
- * A log is cut only up to the entries whose rows are safely on the disk. */
+ * A log is compacted only up to the entries whose rows are safely on the disk. */
 #include "kv/replica_priv.h"
 
 #define UPKEEP_USEC USEC_SEC
@@ -9,39 +9,41 @@
 #define JOIN_USEC (3 * USEC_SEC) /* a node that has just started may not know the other nodes yet */
 #define LINES_MAX 20u            /* largest number of ranges logged in one round */
 #define SYNC_USEC (5 * USEC_SEC) /* interval between two syncs of a store's rows */
-#define CUT_BYTES (4u << 20)     /* shorter logs are not cut */
+#define COMPACT_BYTES (4u << 20) /* shorter logs are not compacted */
 
-/* --- syncing rows and cutting logs */
+/* --- syncing rows and compacting logs */
 
 struct sync_job {
     struct kv_state_job job;
     struct kv_home *home;
 };
 
-static size_t cut_bytes(const struct kv_replica *r)
+static size_t compact_threshold(const struct kv_replica *r)
 {
     size_t max = r->loop->kv->conf.limits.log_bytes_max;
-    return max < CUT_BYTES ? max : CUT_BYTES;
+    return max < COMPACT_BYTES ? max : COMPACT_BYTES;
 }
 
-static void cut_log(struct kv_replica *r)
+/* Discards log entries whose rows are on the disk. Entries that followers still need stay, until
+ * the log reaches log_bytes_max. Nothing is discarded while a snapshot is being sent. */
+static void compact_log(struct kv_replica *r)
 {
-    uint64_t keep = raft_compact_max(&r->raft), base = raft_status_get(&r->raft).base;
+    uint64_t compact_max = raft_compact_max(&r->raft), base = raft_status_get(&r->raft).base;
     uint64_t to = r->applied.durable;
-    if (r->log.bytes < r->loop->kv->conf.limits.log_bytes_max && keep < to)
-        to = keep;
-    if (!list_empty(&r->snapshot.senders) || to <= base || r->log.bytes < cut_bytes(r))
+    if (r->log.bytes < r->loop->kv->conf.limits.log_bytes_max && compact_max < to)
+        to = compact_max;
+    if (!list_empty(&r->snapshot.senders) || to <= base || r->log.bytes < compact_threshold(r))
         return;
     kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_COMPACT, .index = to});
 }
 
-/* The rows are on the disk, so the logs can be cut. */
-static void rows_synced(struct kv_state_job *job)
+/* The rows are on the disk, so the logs can be compacted. */
+static void on_rows_synced(struct kv_state_job *job)
 {
-    struct sync_job *m = container_of(job, struct sync_job, job);
-    struct kv_home *h = m->home;
+    struct sync_job *sync = container_of(job, struct sync_job, job);
+    struct kv_home *h = sync->home;
     h->sync.is_running = false;
-    mem_free(m);
+    mem_free(sync);
     list_each(&h->loop->replicas, x)
     {
         struct kv_replica *r = container_of(x, struct kv_replica, link);
@@ -49,47 +51,47 @@ static void rows_synced(struct kv_state_job *job)
             continue;
         r->applied.durable = r->applied.syncing;
         r->applied.syncing = 0;
-        cut_log(r);
+        compact_log(r);
     }
 }
 
-static void sync_drop(struct kv_state_job *job)
+static void on_sync_dropped(struct kv_state_job *job)
 {
     mem_free(container_of(job, struct sync_job, job));
 }
 
-/* Syncs the rows of a store if the log of a replica is long enough to be cut. */
+/* Syncs the rows of a store if the log of a replica is long enough to be compacted. */
 static void sync_rows(struct kv_home *h, usec_t now)
 {
-    bool is_any = false;
+    bool needs_sync = false;
     if (h->sync.is_running || now < h->sync.at)
         return;
-    kv_home_rows_flush(h);
+    kv_home_flush(h);
     list_each(&h->loop->replicas, x)
     {
         struct kv_replica *r = container_of(x, struct kv_replica, link);
         if (r->home != h || r->life.is_closed || r->applied.index == r->applied.durable ||
-            r->log.bytes < cut_bytes(r))
+            r->log.bytes < compact_threshold(r))
             continue;
         r->applied.syncing = r->applied.index;
-        is_any = true;
+        needs_sync = true;
     }
-    if (!is_any)
+    if (!needs_sync)
         return;
-    struct sync_job *m = mem_new(sizeof *m);
-    m->home = h;
-    m->job.loop = h->loop;
-    m->job.fn = rows_synced;
+    struct sync_job *sync = mem_new(sizeof *sync);
+    sync->home = h;
+    sync->job.loop = h->loop;
+    sync->job.done = on_rows_synced;
     h->sync.is_running = true;
     h->sync.at = now + SYNC_USEC;
-    m->job.drop = sync_drop;
-    kv_state_sync(h->store, &m->job);
+    sync->job.drop = on_sync_dropped;
+    kv_state_sync(h->store, &sync->job);
 }
 
 /* --- once a second */
 
 /* True if the range has a leader, and its node is alive. */
-static bool is_led(const void *loop, const struct kv_route *r)
+static bool has_live_leader(const void *loop, const struct kv_route *r)
 {
     const struct kv_loop *l = loop;
     return !uuid_is_zero(&r->leader) &&
@@ -97,14 +99,14 @@ static bool is_led(const void *loop, const struct kv_route *r)
 }
 
 /* True if all stores have routes without gaps and every range has a leader. */
-static bool is_all_led(struct kv_loop *l)
+static bool all_ranges_have_leaders(struct kv_loop *l)
 {
     for (unsigned i = 0; i < l->kv->store_count; i++) {
         const struct kv_store *s = l->kv->store[i];
         const struct kv_client *c = s->home[l->index].client;
         if (s->conf.protocol > 0 && !kv_client_route_at(c, 0))
             continue; /* the cluster does not have this store yet (bootstrap.c) */
-        if (!kv_client_is_whole(c, is_led, l))
+        if (!kv_client_covers_all_keys(c, has_live_leader, l))
             return false;
     }
     return true;
@@ -113,10 +115,10 @@ static bool is_all_led(struct kv_loop *l)
 /* Tells how long the range has had no leader. *why gets the reason, if it is known. */
 static enum kv_leaderless leaderless_of(const struct kv_replica *r, usec_t now, struct buf *why)
 {
-    struct kv_member m[KV_MEMBER_MAX];
+    struct kv_member member[KV_MEMBER_MAX];
     if (usec_until(r->leaderless.since, now) < JOIN_USEC)
         return KV_LEADERLESS_NO;
-    if (kv_status_no_quorum(r->loop, m, kv_status_members(r, m), why))
+    if (kv_status_no_quorum(r->loop, member, kv_status_members(r, member), why))
         return KV_LEADERLESS_QUORUM;
     if (usec_until(r->leaderless.since, now) < LEADERLESS_USEC)
         return KV_LEADERLESS_NO;
@@ -126,40 +128,41 @@ static enum kv_leaderless leaderless_of(const struct kv_replica *r, usec_t now, 
 }
 
 /* Logs that the range has no leader, and why. Every node with a replica logs this. */
-static void log_leaderless(struct kv_replica *r, usec_t now, unsigned *left)
+static void log_leaderless(struct kv_replica *r, usec_t now, unsigned *lines_left)
 {
     struct buf why = {0};
     char id[RANGE_ID_TEXT];
     r->leaderless.since = r->leaderless.since ? r->leaderless.since : now;
-    enum kv_leaderless is = leaderless_of(r, now, &why);
-    if (*left > 0 && is > r->leaderless.reported) {
+    enum kv_leaderless state = leaderless_of(r, now, &why);
+    if (*lines_left > 0 && state > r->leaderless.reported) {
         range_id_format(r->range_id, id);
         log_line(
             r->loop->kv->conf.log, LOG_LEVEL_ERROR, "kv.range.unled",
             "range %s %s has no leader (%.*s). Its data cannot be read or written until it has one",
             r->home->store->name, id, STR_ARG(buf_str(&why)));
-        r->leaderless.reported = is;
-        --*left;
+        r->leaderless.reported = state;
+        --*lines_left;
     }
     buf_deinit(&why);
 }
 
-static void log_leader_change(struct kv_replica *r, usec_t now, unsigned *left)
+/* Logs that a range has no leader, or has one again. *lines_left limits the lines of one round. */
+static void log_leader_change(struct kv_replica *r, usec_t now, unsigned *lines_left)
 {
     struct uuid leader = kv_replica_leader(r);
     char id[RANGE_ID_TEXT];
     if (uuid_is_zero(&leader) || !kv_node_is_live(r->loop, &leader)) {
-        log_leaderless(r, now, left);
+        log_leaderless(r, now, lines_left);
         return;
     }
     r->leaderless.since = 0;
-    if (*left == 0 || r->leaderless.reported == KV_LEADERLESS_NO)
+    if (*lines_left == 0 || r->leaderless.reported == KV_LEADERLESS_NO)
         return;
     range_id_format(r->range_id, id);
     log_line(r->loop->kv->conf.log, LOG_LEVEL_NOTICE, "kv.range.led",
              "range %s %s has a leader again", r->home->store->name, id);
     r->leaderless.reported = KV_LEADERLESS_NO;
-    --*left;
+    --*lines_left;
 }
 
 /* True if the machines contain everything that was known to be committed when this node started. */
@@ -174,6 +177,7 @@ static bool is_replayed(const struct kv_loop *l)
     return true;
 }
 
+/* The periodic work of a loop: once a second, and more often until the node is ready. */
 static void on_upkeep(void *arg, usec_t now)
 {
     struct kv_loop *l = arg;
@@ -188,12 +192,12 @@ static void on_upkeep(void *arg, usec_t now)
             log_leader_change(r, now, &lines);
         r->rate.per_sec = (uint32_t)(r->rate.count - r->rate.count_before);
         r->rate.count_before = r->rate.count;
-        kv_measure_soon(r, now);
+        kv_measure_if_due(r, now);
         kv_merge_continue(r);
         kv_merge_close_orphan(r);
         kv_range_directory_put(r, false);
     }
-    bool is_ready = is_replayed(l) && is_all_led(l);
+    bool is_ready = is_replayed(l) && all_ranges_have_leaders(l);
     atomic_store_explicit(&l->upkeep.is_ready, is_ready, memory_order_relaxed);
     net_timer_set(l->net, &l->upkeep.timer, now + (is_ready ? UPKEEP_USEC : UPKEEP_USEC / 5));
 }

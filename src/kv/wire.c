@@ -18,16 +18,16 @@ enum {
 };
 enum { TAG_BOUNDS = 5 }; /* bounds in an ensure record: two fields */
 enum { TAG_FLAGS = 5 };  /* flags of a replica record */
-enum { FLAG_FIRST_REPLICA = 1, FLAG_SPLIT_BORN = 2 };
+enum { FLAG_FIRST_REPLICA = 1, FLAG_FROM_SPLIT = 2 };
 
 /* --- merging ranges */
 
-void kv_wire_order_encode(const struct kv_wire_order *o, struct buf *out)
+void kv_wire_order_encode(const struct kv_wire_order *req, struct buf *out)
 {
-    buf_put_u64(out, o->serial);
-    buf_put_u64(out, o->id.epoch);
-    buf_put_u64(out, o->id.id);
-    buf_put_u64(out, o->version);
+    buf_put_u64(out, req->serial);
+    buf_put_u64(out, req->id.epoch);
+    buf_put_u64(out, req->id.id);
+    buf_put_u64(out, req->version);
 }
 
 int kv_wire_order_decode(struct str s, struct kv_wire_order *out)
@@ -68,6 +68,8 @@ int kv_wire_frozen_decode(struct str s, struct kv_wire_frozen *out)
 
 /* --- frames */
 
+/* Appends the header of a piece, with room for its length. Returns the offset for
+ * kv_wire_frame_close. */
 size_t kv_wire_frame_open(struct buf *out, enum kv_wire_frame kind, uint64_t tag)
 {
     buf_put_u8(out, (uint8_t)kind);
@@ -76,6 +78,7 @@ size_t kv_wire_frame_open(struct buf *out, enum kv_wire_frame kind, uint64_t tag
     return out->n;
 }
 
+/* Fills in the length of the piece whose body starts at `opened`, big-endian. */
 void kv_wire_frame_close(struct buf *out, size_t opened)
 {
     size_t n = out->n - opened;
@@ -149,7 +152,7 @@ void kv_wire_replica_encode(const struct kv_wire_replica *r, struct buf *out)
 {
     codec_layout_encode(out, KIND_REPLICA, replica_layout, countof(replica_layout), r);
     uint64_t flags =
-        (r->is_first_replica ? FLAG_FIRST_REPLICA : 0) | (r->is_from_split ? FLAG_SPLIT_BORN : 0);
+        (r->is_first_replica ? FLAG_FIRST_REPLICA : 0) | (r->is_from_split ? FLAG_FROM_SPLIT : 0);
     if (flags)
         codec_record_u64(out, TAG_FLAGS, flags);
 }
@@ -166,7 +169,7 @@ int kv_wire_replica_decode(struct str s, struct kv_wire_replica *out)
     while (codec_record_next(&c, &f))
         if (f.tag == TAG_FLAGS) {
             out->is_first_replica = f.u64 & FLAG_FIRST_REPLICA;
-            out->is_from_split = f.u64 & FLAG_SPLIT_BORN;
+            out->is_from_split = f.u64 & FLAG_FROM_SPLIT;
         }
     return out->replica == 0 ? KV_WIRE_E_BAD : 0;
 }
@@ -190,21 +193,21 @@ int kv_wire_applied_decode(struct str s, struct kv_wire_applied *out)
                : KV_WIRE_E_BAD;
 }
 
-void kv_wire_key_encode(enum kv_wire_key what, uint64_t n, char out[KV_WIRE_KEY])
+void kv_wire_key_encode(enum kv_wire_key kind, uint64_t n, char out[KV_WIRE_KEY])
 {
-    out[0] = (char)what;
+    out[0] = (char)kind;
     for (unsigned i = KV_WIRE_KEY - 1; i > 0; i--, n >>= 8)
         out[i] = (char)(n & 255);
 }
 
-int kv_wire_key_decode(struct str key, enum kv_wire_key *out_what, uint64_t *out_n)
+int kv_wire_key_decode(struct str key, enum kv_wire_key *out_kind, uint64_t *out_n)
 {
     struct codec_cursor c = codec_cursor_of(key);
-    uint8_t what = codec_cursor_u8(&c);
+    uint8_t kind = codec_cursor_u8(&c);
     *out_n = codec_cursor_u64(&c);
-    *out_what = (enum kv_wire_key)what;
+    *out_kind = (enum kv_wire_key)kind;
     bool is_known =
-        what == KV_WIRE_KEY_REPLICA || what == KV_WIRE_KEY_APPLIED || what == KV_WIRE_KEY_TOMBSTONE;
+        kind == KV_WIRE_KEY_REPLICA || kind == KV_WIRE_KEY_APPLIED || kind == KV_WIRE_KEY_TOMBSTONE;
     return c.bad || codec_cursor_left(&c) > 0 || !is_known ? KV_WIRE_E_BAD : 0;
 }
 
@@ -228,7 +231,7 @@ static const struct codec_layout snapshot_layout[] = {
     CODEC_LAYOUT(struct kv_wire_snapshot, 3, id.id),
     CODEC_LAYOUT(struct kv_wire_snapshot, 4, range),
     CODEC_LAYOUT(struct kv_wire_snapshot, 5, message),
-    CODEC_LAYOUT(struct kv_wire_snapshot, 6, is_question),
+    CODEC_LAYOUT(struct kv_wire_snapshot, 6, is_resume_query),
     CODEC_LAYOUT(struct kv_wire_snapshot, 7, resume),
 };
 
@@ -242,7 +245,7 @@ int kv_wire_snapshot_decode(struct str s, struct kv_wire_snapshot *out)
     *out = (struct kv_wire_snapshot){.range = STR(""), .message = STR(""), .resume = STR("")};
     if (!codec_layout_decode(s, KIND_SNAPSHOT, snapshot_layout, countof(snapshot_layout), out))
         return KV_WIRE_E_BAD;
-    return !out->is_question && (out->range.n == 0 || out->message.n == 0) ? KV_WIRE_E_BAD : 0;
+    return !out->is_resume_query && (out->range.n == 0 || out->message.n == 0) ? KV_WIRE_E_BAD : 0;
 }
 
 static const struct codec_layout resume_layout[] = {
@@ -251,9 +254,9 @@ static const struct codec_layout resume_layout[] = {
     CODEC_LAYOUT(struct kv_wire_resume, 5, key),
 };
 
-void kv_wire_resume_encode(const struct kv_wire_resume *h, struct buf *out)
+void kv_wire_resume_encode(const struct kv_wire_resume *resume, struct buf *out)
 {
-    codec_layout_encode(out, KIND_RESUME, resume_layout, countof(resume_layout), h);
+    codec_layout_encode(out, KIND_RESUME, resume_layout, countof(resume_layout), resume);
 }
 
 int kv_wire_resume_decode(struct str s, struct kv_wire_resume *out)
@@ -266,6 +269,7 @@ int kv_wire_resume_decode(struct str s, struct kv_wire_resume *out)
 
 enum { PIECE_ROW = 1, PIECE_END = 2, PIECE_CHECKPOINT = 3 };
 
+/* Appends a row of a snapshot, and adds it to the running count and checksum in r. */
 void kv_wire_row_put(struct kv_wire_rows *r, struct str key, struct str value, struct buf *out)
 {
     size_t from = out->n;
@@ -277,7 +281,7 @@ void kv_wire_row_put(struct kv_wire_rows *r, struct str key, struct str value, s
     r->count++;
 }
 
-static void sum_put(const struct kv_wire_rows *r, uint8_t piece, struct buf *out)
+static void put_checksum(const struct kv_wire_rows *r, uint8_t piece, struct buf *out)
 {
     must(!r->is_end);
     buf_put_u8(out, piece);
@@ -287,15 +291,16 @@ static void sum_put(const struct kv_wire_rows *r, uint8_t piece, struct buf *out
 
 void kv_wire_rows_checkpoint(const struct kv_wire_rows *r, struct buf *out)
 {
-    sum_put(r, PIECE_CHECKPOINT, out);
+    put_checksum(r, PIECE_CHECKPOINT, out);
 }
 
 void kv_wire_rows_end(struct kv_wire_rows *r, struct buf *out)
 {
-    sum_put(r, PIECE_END, out);
+    put_checksum(r, PIECE_END, out);
     r->is_end = true;
 }
 
+/* Reads a row or a checksum of a snapshot. A checksum is compared with the running one in r. */
 enum kv_wire_piece kv_wire_row_next(struct kv_wire_rows *r, struct codec_cursor *c,
                                     struct str *out_key, struct str *out_value)
 {

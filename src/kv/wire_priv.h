@@ -17,7 +17,7 @@ struct kv_wire_order { /* the merger, and the version that it expects of the mer
     struct range_id id;
     uint64_t version;
 };
-void kv_wire_order_encode(const struct kv_wire_order *o, struct buf *out);
+void kv_wire_order_encode(const struct kv_wire_order *req, struct buf *out);
 must_use int kv_wire_order_decode(struct str s, struct kv_wire_order *out);
 
 struct kv_wire_frozen { /* the mergee's answer: its last state */
@@ -32,16 +32,17 @@ must_use int kv_wire_frozen_decode(struct str s, struct kv_wire_frozen *out);
 enum kv_wire_frame {
     KV_WIRE_FRAME_RAFT = 1,    /* a raft message */
     KV_WIRE_FRAME_UNKNOWN = 2, /* the range is not on this node; body: wanted replica id, varint */
-    KV_WIRE_FRAME_ENSURE =
-        3, /* body: kv_wire_ensure; the leader tells the node to create this replica */
-    KV_WIRE_FRAME_NODE_HEARTBEAT =
-        4, /* the sender is alive; tag: id of its start; body: its loop, varint */
-    KV_WIRE_FRAME_FROM =
-        5, /* first piece of a frame; tag: the sender's loop, which gets the answers */
-    KV_WIRE_FRAME_SETTLE = 6, /* the range is about to be split: write pending rows to the disk */
-    KV_WIRE_FRAME_WANTED = 7, /* like ENSURE, but from a candidate */
-    KV_WIRE_FRAME_APPLIED =
-        8, /* body: the sender's replica id and applied index, varints (lease.c) */
+    /* The leader tells the node to create a replica; body: kv_wire_ensure. */
+    KV_WIRE_FRAME_ENSURE = 3,
+    /* The sender is alive; tag: its incarnation; body: its loop, varint. */
+    KV_WIRE_FRAME_NODE_HEARTBEAT = 4,
+    /* First piece of a frame; tag: the sender's loop, which gets the answers. */
+    KV_WIRE_FRAME_FROM = 5,
+    /* The range is about to be split: write pending rows to the disk. */
+    KV_WIRE_FRAME_PREPARE_SPLIT = 6,
+    KV_WIRE_FRAME_CANDIDATE_ENSURE = 7, /* like ENSURE, but from a candidate */
+    /* Body: the sender's replica id and applied index, varints (lease.c). */
+    KV_WIRE_FRAME_APPLIED = 8,
 };
 
 size_t kv_wire_frame_open(struct buf *out, enum kv_wire_frame kind, uint64_t tag);
@@ -93,9 +94,9 @@ enum kv_wire_key {
     KV_WIRE_KEY_APPLIED = 'a',   /* group -> kv_wire_applied */
     KV_WIRE_KEY_TOMBSTONE = 't', /* tag -> kv_wire_tombstone */
 };
-void kv_wire_key_encode(enum kv_wire_key what, uint64_t n, char out[KV_WIRE_KEY]);
+void kv_wire_key_encode(enum kv_wire_key kind, uint64_t n, char out[KV_WIRE_KEY]);
 /* BAD: the key is unknown, perhaps because a newer version wrote it. */
-must_use int kv_wire_key_decode(struct str key, enum kv_wire_key *out_what, uint64_t *out_n);
+must_use int kv_wire_key_decode(struct str key, enum kv_wire_key *out_kind, uint64_t *out_n);
 
 /* The largest destroyed replica id of a range. Ids up to this one must not be used again. */
 void kv_wire_tombstone_encode(uint64_t id, struct buf *out);
@@ -109,18 +110,17 @@ struct kv_wire_resume {
     uint32_t crc;         /* checksum of these rows, as in kv_wire_rows */
     struct str key;
 };
-void kv_wire_resume_encode(const struct kv_wire_resume *h, struct buf *out);
+void kv_wire_resume_encode(const struct kv_wire_resume *resume, struct buf *out);
 must_use int kv_wire_resume_decode(struct str s, struct kv_wire_resume *out);
 
-/* First message of a snapshot stream. If is_question is set, no rows follow, and the answer is a
- * kv_wire_resume or empty. */
+/* First message of a snapshot stream. If is_resume_query is set, no rows follow, and the answer is
+ * a kv_wire_resume or empty. */
 struct kv_wire_snapshot {
     uint64_t store;
     struct range_id id;
-    bool is_question;
-    struct str range; /* range_encode; empty in a question */
-    /* raft_message_encode of the SNAPSHOT message, which contains index and term; empty in a
-         * question */
+    bool is_resume_query;
+    struct str range; /* range_encode; empty in a query */
+    /* raft_message_encode of the SNAPSHOT message, with index and term; empty in a query */
     struct str message;
     /* The receiver's kv_wire_resume if the stream continues behind these rows; otherwise empty. */
     struct str resume;

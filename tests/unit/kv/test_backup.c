@@ -179,7 +179,7 @@ static bool order(struct node *n, size_t range, enum kv_copy_op op, uint64_t id)
     struct kv_client *c = kv_client_get(n->store, 0);
     struct buf text = {0};
     struct got g = {0};
-    kv_client_order_encode(&(struct kv_copy_order){op, id, STR("")}, &text);
+    kv_client_copy_command_encode(&(struct kv_copy_command){op, id, STR("")}, &text);
     struct kv_command cmd = {
         .kind = KV_CMD_CUT,
         .id = {c->routes.chain[range]->known.id.epoch, c->routes.chain[range]->known.id.id},

@@ -15,8 +15,8 @@ static void want_span(const struct kv_spans *s, size_t i, uint64_t space, const 
 static struct kv_parts three(void)
 {
     struct kv_parts p = {.space = 1}, two = {.space = 2}, three = {.space = 3};
-    kv_parts_join(&two, STR("p"), &three);
-    kv_parts_join(&p, STR("g"), &two);
+    kv_space_map_merge(&two, STR("p"), &three);
+    kv_space_map_merge(&p, STR("g"), &two);
     kv_parts_free(&two);
     return p;
 }
@@ -60,12 +60,12 @@ START_TEST(spans_are_unchanged_after_split_and_merge)
     static const char *const at[] = {"a", "g", "h", "p", "z"};
     for (size_t i = 0; i < countof(at); i++) {
         struct kv_parts p = three(), whole = three();
-        struct kv_parts right = kv_parts_cut(&p, str_of(at[i]));
+        struct kv_parts right = kv_space_map_split(&p, str_of(at[i]));
         struct kv_spans s = kv_spans_of(&p, STR(""), str_of(at[i]));
         ck_assert_uint_eq(s.at[s.count - 1].space, kv_parts_at(&p, STR("zzz")));
         kv_spans_free(&s);
         ck_assert_uint_eq(kv_parts_at(&right, str_of(at[i])), kv_parts_at(&whole, str_of(at[i])));
-        kv_parts_join(&p, str_of(at[i]), &right);
+        kv_space_map_merge(&p, str_of(at[i]), &right);
         for (char key[2] = "a"; key[0] <= 'z'; key[0]++)
             ck_assert_uint_eq(kv_parts_at(&p, str_of(key)), kv_parts_at(&whole, str_of(key)));
         struct buf b = {0};

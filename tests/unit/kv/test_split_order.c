@@ -155,11 +155,11 @@ START_TEST(retried_commands_keep_their_order)
     struct kv_client_route *r = c->routes.chain[0];
     struct range_bounds all = r->known.bounds;
     r->known.bounds = (struct range_bounds){.start = all.start, .end = STR("m")};
-    r->is_broken = true;
+    r->has_failed_batch = true;
     append_mark(c, '1', "", &g[0]);
     append_mark(c, '2', "z", &g[1]);
     append_mark(c, '3', "", &g[2]);
-    r->is_broken = false;
+    r->has_failed_batch = false;
     for (usec_t until = net_clock_now() + 3 * KV_CLIENT_RETRY_USEC; net_clock_now() < until;)
         turn(&n);
     append_mark(c, '4', "", &g[3]);

@@ -20,7 +20,7 @@ START_TEST(request_records)
     ck_assert_uint_eq(w.propose.count, 2);
     ck_assert_uint_eq(w.propose.boundary, 9);
     ck_assert(w.propose.sequence.sender == 3 && w.propose.sequence.id == 4 &&
-              w.propose.sequence.place == 5);
+              w.propose.sequence.number == 5);
     ck_str(w.propose.data, buf_str(&data));
     for (size_t n = 0; n < b.n; n++) /* every truncated record is rejected */
         ck_assert_int_ne(kv_client_wire_request_decode(str_view(b.p, n), &w), 0);
@@ -91,10 +91,10 @@ START_TEST(reply_and_disk_records)
               uuid_eq(&g.answer.leader, &r.answer.leader));
     ck_str(g.bytes, STR("x"));
     ck_str(g.end, STR("e"));
-    ck_assert(kv_client_wire_reply_is_of(&g, STR("dz")) &&
-              !kv_client_wire_reply_is_of(&g, STR("e")));
+    ck_assert(kv_client_wire_reply_covers_key(&g, STR("dz")) &&
+              !kv_client_wire_reply_covers_key(&g, STR("e")));
     g.is_last = true;
-    ck_assert(kv_client_wire_reply_is_of(&g, STR("f")));
+    ck_assert(kv_client_wire_reply_covers_key(&g, STR("f")));
     b.n = 0;
     kv_wire_applied_encode(&(struct kv_wire_applied){UINT64_MAX, UINT64_MAX, UINT64_MAX}, &b);
     ck_assert_uint_le(b.n, 64);
@@ -187,7 +187,7 @@ START_TEST(snapshot_headers)
                                                        .resume = buf_str(&resume)},
                             &b);
     ck_assert_int_eq(kv_wire_snapshot_decode(buf_str(&b), &h), 0);
-    ck_assert(h.store == 1 && h.id.id == 3 && !h.is_question);
+    ck_assert(h.store == 1 && h.id.id == 3 && !h.is_resume_query);
     ck_assert_int_eq(kv_wire_resume_decode(h.resume, &k), 0);
     ck_assert(k.index == 7 && k.term == 2 && k.count == 1000 && k.crc == UINT32_MAX);
     ck_str(k.key, STR("key"));
@@ -197,9 +197,9 @@ START_TEST(snapshot_headers)
     ck_assert_int_ne(kv_wire_snapshot_decode(buf_str(&b), &h), 0); /* unknown to Raft */
     b.n = 0;
     kv_wire_snapshot_encode(
-        &(struct kv_wire_snapshot){.store = 1, .id = {2, 3}, .is_question = true}, &b);
+        &(struct kv_wire_snapshot){.store = 1, .id = {2, 3}, .is_resume_query = true}, &b);
     ck_assert_int_eq(kv_wire_snapshot_decode(buf_str(&b), &h), 0);
-    ck_assert(h.is_question && h.resume.n == 0);
+    ck_assert(h.is_resume_query && h.resume.n == 0);
     ck_assert_int_ne(kv_wire_resume_decode(buf_str(&b), &k), 0);
     buf_deinit(&resume);
     buf_deinit(&b);
