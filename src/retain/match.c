@@ -12,83 +12,90 @@ enum verdict { VERDICT_MATCH, VERDICT_NEXT, VERDICT_SEEK, VERDICT_END };
 
 /* Seeks to the first key after all topics that begin with prefix, which ends with '/'. The next
  * character after '/' is '0'. */
-static enum verdict seek_behind(struct buf *to, struct str prefix)
+static enum verdict seek_past_prefix(struct buf *seek_key, struct str prefix)
 {
-    buf_put(to, prefix.p, prefix.n - 1);
-    buf_put_u8(to, '/' + 1);
+    buf_put(seek_key, prefix.p, prefix.n - 1);
+    buf_put_u8(seek_key, '/' + 1);
     return VERDICT_SEEK;
 }
 
-/* Handles a level of the filter that differs from the topic. prefix is the part of the topic before
- * this level. */
-static enum verdict differ(struct buf *to, struct str topic, struct str prefix, struct str literal)
+/* The level `literal` of the filter differs from the topic, whose earlier levels are `prefix`.
+ * Writes the next key that could match to seek_key: prefix + literal, its subtopics, or the key
+ * after the whole prefix. */
+static enum verdict seek_after_mismatch(struct buf *seek_key, struct str topic, struct str prefix,
+                                        struct str literal)
 {
-    buf_put_str(to, prefix);
-    buf_put_str(to, literal);
-    if (str_cmp(topic, buf_str(to)) < 0)
+    buf_put_str(seek_key, prefix);
+    buf_put_str(seek_key, literal);
+    if (str_cmp(topic, buf_str(seek_key)) < 0)
         return VERDICT_SEEK;
-    buf_put_u8(to, '/');
-    if (str_cmp(topic, buf_str(to)) < 0)
+    buf_put_u8(seek_key, '/');
+    if (str_cmp(topic, buf_str(seek_key)) < 0)
         return VERDICT_SEEK;
-    to->n = 0;
-    return prefix.n == 0 ? VERDICT_END : seek_behind(to, prefix);
+    seek_key->n = 0;
+    return prefix.n == 0 ? VERDICT_END : seek_past_prefix(seek_key, prefix);
 }
 
-static enum verdict match_or_seek(struct str filter, struct str topic, struct buf *to)
+/* Compares a topic with the filter. With VERDICT_SEEK, no topic before seek_key can match. */
+static enum verdict match_or_seek(struct str filter, struct str topic, struct buf *seek_key)
 {
     struct str rest = filter, level;
     size_t pos = 0;
-    bool is_over = false; /* the topic has no more levels */
-    to->n = 0;
+    bool is_topic_end = false; /* all levels of the topic are consumed */
+    seek_key->n = 0;
     while (str_next(&rest, '/', &level)) {
-        bool is_many = level.n == 1 && level.p[0] == '#',
-             is_one = level.n == 1 && level.p[0] == '+';
-        if (pos == 0 && !is_over && (is_many || is_one) && topic.n > 0 && topic.p[0] == '$') {
+        bool is_multi_level = level.n == 1 && level.p[0] == '#',
+             is_single_level = level.n == 1 && level.p[0] == '+';
+        if (pos == 0 && !is_topic_end && (is_multi_level || is_single_level) && topic.n > 0 &&
+            topic.p[0] == '$') {
             /* a leading wildcard does not match topics that begin with '$' [MQTT-4.7.2-1] */
-            buf_put_u8(to, '$' + 1);
+            buf_put_u8(seek_key, '$' + 1);
             return VERDICT_SEEK;
         }
-        if (is_many)
+        if (is_multi_level)
             return VERDICT_MATCH; /* '#' also matches the parent level [MQTT5 4.7.1.2] */
-        if (is_over)
+        if (is_topic_end)
             return VERDICT_NEXT;
         const char *slash = topic.n > pos ? memchr(topic.p + pos, '/', topic.n - pos) : NULL;
         size_t end = slash != NULL ? (size_t)(slash - topic.p) : topic.n;
-        if (!is_one && !str_eq(level, str_view(topic.p + pos, end - pos)))
-            return differ(to, topic, str_view(topic.p, pos), level);
-        is_over = slash == NULL;
-        pos = is_over ? topic.n : end + 1;
+        if (!is_single_level && !str_eq(level, str_view(topic.p + pos, end - pos)))
+            return seek_after_mismatch(seek_key, topic, str_view(topic.p, pos), level);
+        is_topic_end = slash == NULL;
+        pos = is_topic_end ? topic.n : end + 1;
     }
-    return is_over ? VERDICT_MATCH : seek_behind(to, str_view(topic.p, pos));
+    return is_topic_end ? VERDICT_MATCH : seek_past_prefix(seek_key, str_view(topic.p, pos));
 }
 
-static void found(const struct retain_item *i, struct buf *out)
+/* Appends topic and value to a page. The value of a large message is empty. */
+static void put_match(const struct retain_item *item, struct buf *out)
 {
-    struct str topic = retain_item_topic(i);
+    struct str topic = retain_item_topic(item);
     buf_put_sized(out, topic);
-    buf_put_sized(out, i->small);
+    buf_put_sized(out, item->inline_value);
 }
 
+/* Scans the tenant's topics in order, and skips branches that cannot match, until a limit of the
+ * page is reached. */
 void retain_match(const struct retain_machine *m, const struct retain_page *p,
                   struct buf *out_messages, struct buf *out_after)
 {
-    struct buf key = {0}, to = {0};
+    struct buf key = {0}, seek_key = {0};
     uint32_t messages = 0;
     retain_key(&key, p->tenant, p->after.n > 0 ? p->after : p->from);
     if (p->after.n > 0)
         buf_put_u8(&key, 0); /* the first key after it */
     size_t prefix_n = p->tenant.n + 1;
-    struct skip_node *n = skip_seek(&m->item, buf_str(&key));
+    struct skip_node *n = skip_seek(&m->items, buf_str(&key));
     for (uint32_t steps = 1; n != NULL; steps++) {
-        const struct retain_item *i = container_of(n, struct retain_item, node);
+        const struct retain_item *item = container_of(n, struct retain_item, node);
         if (!str_has_prefix(n->key, str_view(key.p, prefix_n)))
             break;
         struct str topic = str_view(n->key.p + prefix_n, n->key.n - prefix_n);
-        enum verdict v = match_or_seek(p->filter, topic, &to);
+        enum verdict v = match_or_seek(p->filter, topic, &seek_key);
         if (v == VERDICT_END)
             break;
-        if (v == VERDICT_MATCH && (i->due.place == 0 || i->due.at > p->now_ms)) {
-            found(i, out_messages);
+        if (v == VERDICT_MATCH && (item->due.place == 0 || item->due.at > p->now_ms)) {
+            put_match(item, out_messages);
             messages++;
         }
         if (steps == RETAIN_PAGE_STEPS || messages == p->message_max ||
@@ -98,12 +105,12 @@ void retain_match(const struct retain_machine *m, const struct retain_page *p,
         }
         if (v == VERDICT_SEEK) {
             key.n = prefix_n;
-            buf_put_str(&key, buf_str(&to));
-            n = skip_seek(&m->item, buf_str(&key));
+            buf_put_str(&key, buf_str(&seek_key));
+            n = skip_seek(&m->items, buf_str(&key));
         } else {
             n = n->next[0];
         }
     }
     buf_deinit(&key);
-    buf_deinit(&to);
+    buf_deinit(&seek_key);
 }

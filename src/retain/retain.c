@@ -25,7 +25,7 @@ static bool tenant_eq(const void *item, const void *key)
 
 static struct retain_tenant *tenant_find(const struct retain_machine *m, struct str name)
 {
-    return map_find(&m->tenant, hash_str(name, STATE_SEED), tenant_eq, &name);
+    return map_find(&m->tenants, hash_str(name, STATE_SEED), tenant_eq, &name);
 }
 
 static struct retain_tenant *tenant_ensure(struct retain_machine *m, struct str name)
@@ -34,16 +34,16 @@ static struct retain_tenant *tenant_ensure(struct retain_machine *m, struct str 
     if (t == NULL) {
         t = mem_new(sizeof *t);
         t->name = str_dup(name);
-        map_put(&m->tenant, hash_str(name, STATE_SEED), t);
+        map_put(&m->tenants, hash_str(name, STATE_SEED), t);
     }
     return t;
 }
 
-static void tenant_drop_if_empty(struct retain_machine *m, struct retain_tenant *t)
+static void tenant_free_if_empty(struct retain_machine *m, struct retain_tenant *t)
 {
     if (t->topics > 0)
         return;
-    map_del(&m->tenant, hash_str(t->name, STATE_SEED), t);
+    map_del(&m->tenants, hash_str(t->name, STATE_SEED), t);
     mem_free((void *)(uintptr_t)t->name.p);
     mem_free(t);
 }
@@ -52,23 +52,23 @@ static void tenant_drop_if_empty(struct retain_machine *m, struct retain_tenant 
 
 static struct retain_item *item_find(const struct retain_machine *m, struct str key)
 {
-    struct skip_node *n = skip_find(&m->item, key);
+    struct skip_node *n = skip_find(&m->items, key);
     return n != NULL ? container_of(n, struct retain_item, node) : NULL;
 }
 
-static void item_drop(struct retain_machine *m, struct retain_item *i)
+static void item_free(struct retain_machine *m, struct retain_item *item)
 {
-    struct retain_tenant *t = i->tenant;
-    skip_del(&m->item, &i->node);
-    heap_del(&m->due, &i->due);
-    m->hash -= i->hash;
+    struct retain_tenant *t = item->tenant;
+    skip_del(&m->items, &item->node);
+    heap_del(&m->due, &item->due);
+    m->hash -= item->hash;
     m->count--;
     t->topics--;
-    t->bytes -= i->bytes;
-    mem_free((void *)(uintptr_t)i->node.key.p);
-    mem_free((void *)(uintptr_t)i->small.p);
-    mem_free(i);
-    tenant_drop_if_empty(m, t);
+    t->bytes -= item->bytes;
+    mem_free((void *)(uintptr_t)item->node.key.p);
+    mem_free((void *)(uintptr_t)item->inline_value.p);
+    mem_free(item);
+    tenant_free_if_empty(m, t);
 }
 
 /* Sets the value of a key; replaces an existing item. */
@@ -79,28 +79,28 @@ static void item_set(struct retain_machine *m, struct str tenant, struct str key
     struct retain_tenant *t = tenant_ensure(m, tenant);
     t->topics++; /* keeps the tenant while the old item is dropped */
     if (old != NULL)
-        item_drop(m, old);
-    unsigned height = skip_height(&m->item);
-    struct retain_item *i = mem_new(sizeof *i + height * sizeof i->node.next[0]);
-    i->tenant = t;
-    i->node.key = str_dup(key);
-    i->node.height = height;
-    i->hash = hash_str(value, hash_str(key, STATE_SEED));
-    i->hlc = msg->hlc;
-    i->bytes = (uint32_t)(key.n + value.n);
-    i->tenant_n = (uint32_t)tenant.n;
+        item_free(m, old);
+    unsigned height = skip_height(&m->items);
+    struct retain_item *item = mem_new(sizeof *item + height * sizeof item->node.next[0]);
+    item->tenant = t;
+    item->node.key = str_dup(key);
+    item->node.height = height;
+    item->hash = hash_str(value, hash_str(key, STATE_SEED));
+    item->hlc = msg->hlc;
+    item->bytes = (uint32_t)(key.n + value.n);
+    item->tenant_len = (uint32_t)tenant.n;
     if (value.n <= RETAIN_INLINE_MAX)
-        i->small = str_dup(value);
-    t->bytes += i->bytes;
-    m->hash += i->hash;
+        item->inline_value = str_dup(value);
+    t->bytes += item->bytes;
+    m->hash += item->hash;
     m->count++;
-    skip_put(&m->item, &i->node);
+    skip_put(&m->items, &item->node);
     uint64_t due_ms = retain_message_due_ms(msg->hlc, msg->expiry_sec);
     if (due_ms != UINT64_MAX)
-        heap_put(&m->due, &i->due, due_ms);
+        heap_put(&m->due, &item->due, due_ms);
 }
 
-static bool is_inside(const struct retain_machine *m, struct str key)
+static bool is_in_range(const struct retain_machine *m, struct str key)
 {
     return str_cmp(key, buf_str(&m->start)) >= 0 &&
            (m->is_open || str_cmp(key, buf_str(&m->end)) < 0);
@@ -108,16 +108,16 @@ static bool is_inside(const struct retain_machine *m, struct str key)
 
 /* ---- applying -------------------------------------------------------------------------------- */
 
-struct set {
+struct set_op {
     struct str tenant, topic, value;
     uint64_t topic_max, byte_max;
 };
 
-static bool set_decode(struct str bytes, struct set *out)
+static bool set_decode(struct str bytes, struct set_op *out)
 {
     struct codec_cursor c = codec_cursor_of(bytes);
     struct codec_field f;
-    *out = (struct set){.tenant = STR(""), .topic = STR(""), .value = STR("")};
+    *out = (struct set_op){.tenant = STR(""), .topic = STR(""), .value = STR("")};
     while (codec_record_next(&c, &f)) {
         if (f.tag == RETAIN_TAG_TENANT && f.is_bytes)
             out->tenant = f.bytes;
@@ -133,67 +133,71 @@ static bool set_decode(struct str bytes, struct set *out)
     return !c.bad;
 }
 
-static bool is_over_limits(const struct retain_machine *m, const struct set *s,
+/* Tells whether the tenant would exceed its limits if a row of this size replaced `old` (NULL: a
+ * new topic). */
+static bool is_over_limits(const struct retain_machine *m, const struct set_op *set,
                            const struct retain_item *old, size_t bytes)
 {
-    const struct retain_tenant *t = tenant_find(m, s->tenant);
+    const struct retain_tenant *t = tenant_find(m, set->tenant);
     uint64_t topics = t != NULL ? t->topics : 0, used = t != NULL ? t->bytes : 0;
-    if (s->topic_max != 0 && old == NULL && topics >= s->topic_max)
+    if (set->topic_max != 0 && old == NULL && topics >= set->topic_max)
         return true;
-    return s->byte_max != 0 && used - (old != NULL ? old->bytes : 0) + bytes > s->byte_max;
+    return set->byte_max != 0 && used - (old != NULL ? old->bytes : 0) + bytes > set->byte_max;
 }
 
 /* Checks that a name is a valid topic. A name with a wildcard would be matched by the wrong
  * filters. */
-static bool is_topic(struct str t)
+static bool is_valid_topic(struct str t)
 {
     return t.n > 0 && t.n <= UINT16_MAX && memchr(t.p, 0, t.n) == NULL &&
            memchr(t.p, '+', t.n) == NULL && memchr(t.p, '#', t.n) == NULL;
 }
 
-static uint8_t apply_set(struct retain_machine *m, const struct set *s, uint64_t hlc,
+/* Stores or clears the retained message of one topic, unless the stored one is newer. Returns 0 or
+ * an enum retain_outcome. */
+static uint8_t apply_set(struct retain_machine *m, const struct set_op *set, uint64_t hlc,
                          struct range_out *out)
 {
     struct retain_message msg;
-    bool has_nul = s->tenant.n > 0 && memchr(s->tenant.p, 0, s->tenant.n) != NULL;
-    if (!is_topic(s->topic) || has_nul || !retain_value_decode(s->value, &msg))
+    bool has_nul = set->tenant.n > 0 && memchr(set->tenant.p, 0, set->tenant.n) != NULL;
+    if (!is_valid_topic(set->topic) || has_nul || !retain_value_decode(set->value, &msg))
         return RETAIN_E_INVALID;
     struct buf key = {0};
     uint8_t result = 0;
-    retain_key(&key, s->tenant, s->topic);
+    retain_key(&key, set->tenant, set->topic);
     struct retain_item *old = item_find(m, buf_str(&key));
     if (msg.hlc == 0)
         msg.hlc = hlc;
     m->scratch.n = 0;
     retain_value_encode(&m->scratch, &msg);
     struct str value = buf_str(&m->scratch);
-    if (!is_inside(m, buf_str(&key))) {
+    if (!is_in_range(m, buf_str(&key))) {
         result = RETAIN_E_MOVED;
     } else if (old != NULL && old->hlc > msg.hlc) {
         result = RETAIN_E_OLD;
     } else if (msg.payload.n == 0) { /* [MQTT-3.3.1-10] */
         if (old != NULL) {
             range_out_del(out, buf_str(&key));
-            item_drop(m, old);
+            item_free(m, old);
         }
-    } else if (is_over_limits(m, s, old, key.n + value.n)) {
+    } else if (is_over_limits(m, set, old, key.n + value.n)) {
         result = RETAIN_E_FULL;
     } else {
         range_out_put(out, buf_str(&key), value);
-        item_set(m, s->tenant, buf_str(&key), value, &msg);
+        item_set(m, set->tenant, buf_str(&key), value, &msg);
     }
     buf_deinit(&key);
     return result;
 }
 
 /* Checks the whole command first, so that an invalid command changes nothing. */
-static bool sets_are_whole(struct codec_cursor c)
+static bool are_sets_valid(struct codec_cursor c)
 {
     struct codec_field f;
-    struct set s;
+    struct set_op set;
     bool ok = true;
     while (codec_record_next(&c, &f))
-        ok = ok && (f.tag != RETAIN_TAG_SET || (f.is_bytes && set_decode(f.bytes, &s)));
+        ok = ok && (f.tag != RETAIN_TAG_SET || (f.is_bytes && set_decode(f.bytes, &set)));
     return ok && !c.bad;
 }
 
@@ -201,35 +205,38 @@ static void apply_sets(struct retain_machine *m, struct codec_cursor c, uint64_t
                        struct range_out *out)
 {
     struct codec_field f;
-    struct set s;
-    if (!sets_are_whole(c))
+    struct set_op set;
+    if (!are_sets_valid(c))
         return;
     while (codec_record_next(&c, &f))
-        if (f.tag == RETAIN_TAG_SET && set_decode(f.bytes, &s))
-            buf_put_u8(&out->reply, apply_set(m, &s, hlc, out));
+        if (f.tag == RETAIN_TAG_SET && set_decode(f.bytes, &set))
+            buf_put_u8(&out->reply, apply_set(m, &set, hlc, out));
 }
 
-static void remove_item(struct retain_machine *m, struct retain_item *i, struct range_out *out)
+static void delete_item_and_row(struct retain_machine *m, struct retain_item *item,
+                                struct range_out *out)
 {
-    range_out_del(out, i->node.key);
-    item_drop(m, i);
+    range_out_del(out, item->node.key);
+    item_free(m, item);
 }
 
+/* Deletes about COLLECT_MAX of the messages whose Message Expiry Interval has passed. */
 static void apply_collect(struct retain_machine *m, uint64_t now_ms, struct range_out *out)
 {
     struct heap_node *n;
     /* Messages with the same expiry time are removed together, because the heaps of different
      * replicas may order them differently. */
-    usec_t last = 0;
+    usec_t last_due_ms = 0;
     for (unsigned k = 0; (n = heap_top(&m->due)) != NULL && n->at <= now_ms; k++) {
-        if (k >= COLLECT_MAX && n->at > last)
+        if (k >= COLLECT_MAX && n->at > last_due_ms)
             break;
-        last = n->at;
-        remove_item(m, container_of(n, struct retain_item, due), out);
+        last_due_ms = n->at;
+        delete_item_and_row(m, container_of(n, struct retain_item, due), out);
     }
 }
 
-/* Deletes up to `max` messages of a tenant that are older than `age`. The reply is their number. */
+/* Deletes up to `max` messages of a tenant that are older than age_sec. The reply is their number.
+ * Only logs of older versions have this command. */
 static void apply_expire(struct retain_machine *m, struct codec_cursor c, uint64_t now_ms,
                          struct range_out *out)
 {
@@ -248,12 +255,12 @@ static void apply_expire(struct retain_machine *m, struct codec_cursor c, uint64
         return;
     struct buf from = {0}, to = {0};
     retain_key_tenant(&from, &to, tenant);
-    struct skip_node *n = skip_seek(&m->item, buf_str(&from));
+    struct skip_node *n = skip_seek(&m->items, buf_str(&from));
     while (n != NULL && removed < max && str_cmp(n->key, buf_str(&to)) < 0) {
-        struct retain_item *i = container_of(n, struct retain_item, node);
+        struct retain_item *item = container_of(n, struct retain_item, node);
         n = n->next[0];
-        if (age_sec <= UINT32_MAX && hlc_ms(i->hlc) + age_sec * 1000 < now_ms) {
-            remove_item(m, i, out);
+        if (age_sec <= UINT32_MAX && hlc_ms(item->hlc) + age_sec * 1000 < now_ms) {
+            delete_item_and_row(m, item, out);
             removed++;
         }
     }
@@ -291,13 +298,15 @@ static void query_match(const struct retain_machine *m, const struct retain_page
     buf_deinit(&after);
 }
 
+/* Answers with one message: a small one from memory, a large one by asking the host to append its
+ * row. */
 static int query_get(const struct retain_machine *m, struct str tenant, struct str topic,
                      struct buf *reply, struct range_scan *scan)
 {
     struct buf key = {0};
     retain_key(&key, tenant, topic);
-    const struct retain_item *i = item_find(m, buf_str(&key));
-    if (i != NULL && i->small.n == 0) {
+    const struct retain_item *item = item_find(m, buf_str(&key));
+    if (item != NULL && item->inline_value.n == 0) {
         /* the reply begins with the key, because the bounds of the scan point to it */
         buf_put_varint(reply, key.n + 1);
         buf_put_str(reply, buf_str(&key));
@@ -308,9 +317,9 @@ static int query_get(const struct retain_machine *m, struct str tenant, struct s
         return RANGE_QUERY_E_SCAN;
     }
     buf_put_varint(reply, 0);
-    if (i != NULL) {
+    if (item != NULL) {
         buf_put_sized(reply, buf_str(&key));
-        buf_put_sized(reply, i->small);
+        buf_put_sized(reply, item->inline_value);
     }
     buf_deinit(&key);
     return 0;
@@ -320,7 +329,7 @@ static void query_stat(const struct retain_machine *m, struct str tenant, struct
 {
     uint64_t topics = 0, bytes = 0;
     size_t at = 0;
-    for (const struct retain_tenant *t; (t = map_next(&m->tenant, &at)) != NULL;) {
+    for (const struct retain_tenant *t; (t = map_next(&m->tenants, &at)) != NULL;) {
         if (tenant.n > 0 && !str_eq(t->name, tenant))
             continue;
         topics += t->topics;
@@ -374,27 +383,27 @@ static int machine_query(void *arg, uint64_t hlc, struct str request, struct buf
     return 0;
 }
 
-/* ---- life ------------------------------------------------------------------------------------ */
+/* ---- creation and release ---- */
 
 static void *machine_new(void *conf)
 {
     struct retain_machine *m = mem_new(sizeof *m);
     (void)conf;
-    skip_init(&m->item, STATE_SEED);
+    skip_init(&m->items, STATE_SEED);
     return m;
 }
 
-static void drop_all(struct retain_machine *m)
+static void free_items(struct retain_machine *m)
 {
-    for (struct skip_node *n; (n = skip_first(&m->item)) != NULL;)
-        item_drop(m, container_of(n, struct retain_item, node));
+    for (struct skip_node *n; (n = skip_first(&m->items)) != NULL;)
+        item_free(m, container_of(n, struct retain_item, node));
 }
 
 static void machine_free(void *arg)
 {
     struct retain_machine *m = arg;
-    drop_all(m);
-    map_deinit(&m->tenant);
+    free_items(m);
+    map_deinit(&m->tenants);
     heap_deinit(&m->due);
     buf_deinit(&m->start);
     buf_deinit(&m->end);
@@ -412,35 +421,35 @@ static void set_bounds(struct retain_machine *m, const struct range_bounds *b)
 
 static void machine_reset(void *arg, const struct range_bounds *b)
 {
-    drop_all(arg);
+    free_items(arg);
     set_bounds(arg, b);
 }
 
 /* ---- split ----------------------------------------------------------------------------------- */
 
-static bool is_due_cut(void *arg, const struct heap_node *x)
+static bool due_goes_right(void *arg, const struct heap_node *x)
 {
     const struct retain_machine *right = arg;
-    return is_inside(right, container_of(x, const struct retain_item, due)->node.key);
+    return is_in_range(right, container_of(x, const struct retain_item, due)->node.key);
 }
 
 /* Corrects the statistics after a split. The items are already in the list of the right machine. */
-static void move_sums(struct retain_machine *left, struct retain_machine *right)
+static void move_stats(struct retain_machine *left, struct retain_machine *right)
 {
     struct retain_tenant *to = NULL;
-    for (struct skip_node *n = skip_first(&right->item); n != NULL; n = n->next[0]) {
-        struct retain_item *i = container_of(n, struct retain_item, node);
-        struct retain_tenant *from = i->tenant;
+    for (struct skip_node *n = skip_first(&right->items); n != NULL; n = n->next[0]) {
+        struct retain_item *item = container_of(n, struct retain_item, node);
+        struct retain_tenant *from = item->tenant;
         if (to == NULL || !str_eq(to->name, from->name))
             to = tenant_ensure(right, from->name);
-        i->tenant = to;
+        item->tenant = to;
         to->topics++;
-        to->bytes += i->bytes;
+        to->bytes += item->bytes;
         from->topics--;
-        from->bytes -= i->bytes;
-        right->hash += i->hash;
+        from->bytes -= item->bytes;
+        right->hash += item->hash;
         right->count++;
-        tenant_drop_if_empty(left, from);
+        tenant_free_if_empty(left, from);
     }
     left->hash -= right->hash;
     left->count -= right->count;
@@ -450,13 +459,13 @@ static void *machine_split(void *arg, const struct range_bounds *left,
                            const struct range_bounds *right, struct range_out *rows)
 {
     (void)rows;
-    struct retain_machine *m = arg, *out = machine_new(NULL);
+    struct retain_machine *m = arg, *right_machine = machine_new(NULL);
     set_bounds(m, left);
-    set_bounds(out, right);
-    skip_cut(&m->item, right->start, &out->item);
-    heap_cut(&m->due, &out->due, is_due_cut, out);
-    move_sums(m, out);
-    return out;
+    set_bounds(right_machine, right);
+    skip_cut(&m->items, right->start, &right_machine->items);
+    heap_cut(&m->due, &right_machine->due, due_goes_right, right_machine);
+    move_stats(m, right_machine);
+    return right_machine;
 }
 
 static void machine_load(void *arg, struct str key, struct str value)
@@ -478,6 +487,8 @@ static void machine_split_key(void *arg, struct str hint, struct buf *out_key)
     buf_put_str(out_key, hint); /* between any two topics */
 }
 
+/* Asks the leader to propose the removal of expired messages. Returns the next expiry time in
+ * ms. */
 static uint64_t machine_tick(void *arg, uint64_t hlc, struct buf *out_command)
 {
     struct retain_machine *m = arg;

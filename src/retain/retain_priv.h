@@ -20,25 +20,26 @@ struct retain_item {
     uint64_t hash; /* hash of key and value, which is part of the state hash */
     uint64_t hlc;
     uint32_t bytes;        /* size of key and value */
-    uint32_t tenant_n;     /* length of the tenant in the key (tenant 00 topic) */
-    struct str small;      /* the row value of a small message; empty: the value is only on disk */
+    uint32_t tenant_len;   /* length of the tenant in the key (tenant 00 topic) */
+    struct str
+        inline_value;      /* the row value of a small message; empty: the value is only on disk */
     struct skip_node node; /* must be last, because its pointers follow */
 };
 
 struct retain_machine {
-    struct skip item;
-    struct map tenant;
-    struct heap due;
+    struct skip items; /* struct retain_item in the order of keys */
+    struct map tenants;
+    struct heap due;       /* items by expiry time */
     uint64_t count;        /* number of items */
     uint64_t hash;         /* sum of the hashes of all items */
     struct buf start, end; /* bounds of the range */
-    bool is_open;
+    bool is_open;          /* the range has no upper bound */
     struct buf scratch;
 };
 
 static inline struct str retain_item_topic(const struct retain_item *i)
 {
-    return str_view(i->node.key.p + i->tenant_n + 1, i->node.key.n - i->tenant_n - 1);
+    return str_view(i->node.key.p + i->tenant_len + 1, i->node.key.n - i->tenant_len - 1);
 }
 
 /* Encode and decode the row value of a message; decoded strings point into the value. */
@@ -73,13 +74,15 @@ enum { /* tags of fields */
        RETAIN_TAG_FROM,
 };
 
-/* Finds one page of matches. Appends them to out_messages, and the last visited topic to out_after,
- * unless this was the last page. */
+/* The request for one page of matches. */
 struct retain_page {
     struct str tenant, filter, after;
     struct str from; /* without `after`: start with this topic */
     uint32_t message_max, byte_max;
     uint64_t now_ms;
 };
+
+/* Finds one page of matches. Appends them to out_messages, and the last visited topic to out_after,
+ * unless this was the last page. */
 void retain_match(const struct retain_machine *m, const struct retain_page *p,
                   struct buf *out_messages, struct buf *out_after);

@@ -1,5 +1,5 @@
-/* Retained messages as bytes: keys, rows, commands, requests, replies.  SPDX-License-Identifier:
- * Apache-2.0 */
+/* Encodes and decodes keys, rows, commands, requests and replies.
+ * SPDX-License-Identifier: Apache-2.0 */
 #include "codec/record.h"
 #include "retain/retain_priv.h"
 
@@ -97,25 +97,25 @@ void retain_command_set(struct buf *out, struct str tenant, const struct retain_
     codec_record_close(out, set);
 }
 
-/* Replicas of released versions must apply the same command, and know only one condition: with
- * topic_max 1, a tenant that has a topic gets no new one. A second topic, older than any message, makes
- * sure that the tenant has one. */
+/* Builds "set only if the topic has a message" from plain sets, as replicas of released versions
+ * must apply it too. With topic_max 1, a tenant that has a topic gets no new one. A temporary
+ * placeholder topic, older than any message, makes sure that the tenant has one. */
 void retain_command_replace(struct buf *out, struct str tenant, const struct retain_message *m,
                             uint64_t byte_max)
 {
     struct buf topic = {0};
     buf_put_str(&topic, m->topic);
     buf_put_u8(&topic, '/');
-    struct retain_message second = {.topic = buf_str(&topic),
-                                    .payload = STR("-"),
-                                    .props = STR(""),
-                                    .publisher = STR(""),
-                                    .hlc = 1,
-                                    .expiry_sec = UINT32_MAX};
-    retain_command_set(out, tenant, &second, 0, 0);
+    struct retain_message placeholder = {.topic = buf_str(&topic),
+                                         .payload = STR("-"),
+                                         .props = STR(""),
+                                         .publisher = STR(""),
+                                         .hlc = 1,
+                                         .expiry_sec = UINT32_MAX};
+    retain_command_set(out, tenant, &placeholder, 0, 0);
     retain_command_set(out, tenant, m, 1, byte_max);
-    second.payload = STR("");
-    retain_command_set(out, tenant, &second, 0, 0);
+    placeholder.payload = STR("");
+    retain_command_set(out, tenant, &placeholder, 0, 0);
     buf_deinit(&topic);
 }
 
@@ -171,6 +171,8 @@ void retain_query_get(struct buf *out, struct str tenant, struct str topic)
     codec_record_bytes(out, RETAIN_TAG_TOPIC, topic);
 }
 
+/* Decodes the reply to retain_query_get. A message that has expired at the time hlc counts as
+ * absent. */
 enum retain_get retain_reply_get(struct str reply, uint64_t hlc, struct retain_message *out)
 {
     struct codec_cursor c = codec_cursor_of(reply);
