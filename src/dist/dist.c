@@ -39,9 +39,9 @@ enum { /* field tags of all record kinds */
 
 struct machine {
     struct dist_index *index;
-    uint16_t owner;
+    uint16_t owner; /* marks the routes of this range in the index */
     struct str start, end;
-    bool is_open;
+    bool is_open; /* the range has no upper bound */
     struct buf scratch;
 };
 
@@ -69,6 +69,8 @@ void dist_key_tenant(struct buf *from, struct buf *to, struct str tenant)
     buf_put_u8(to, 1);
 }
 
+/* Appends the key of a route's row. The letters: 's' for $share and 'o' for $oshare; 'n' for a
+ * node, 'p' for a persistent session and 't' for a clean session in a group. */
 static void row_key(struct buf *out, const struct dist_route *r)
 {
     dist_key(out, r->tenant, r->filter);
@@ -85,7 +87,7 @@ static void row_key(struct buf *out, const struct dist_route *r)
     buf_put_str(out, r->client);
 }
 
-static bool is_inside(struct machine *m, struct str tenant, struct str filter)
+static bool is_in_range(struct machine *m, struct str tenant, struct str filter)
 {
     m->scratch.n = 0;
     dist_key(&m->scratch, tenant, filter);
@@ -110,14 +112,15 @@ void dist_command_del(struct buf *out, const struct dist_route *r)
     dist_wire_put(out, TAG_DEL, r, 0);
 }
 
-static bool head_is(struct codec_cursor *c, uint8_t want)
+/* Reads the head of a record. Returns true if it has this kind and a known version. */
+static bool read_head(struct codec_cursor *c, uint8_t want)
 {
     uint8_t kind, version;
     codec_record_head(c, &kind, &version);
     return !c->bad && kind == want && version == VERSION;
 }
 
-static bool node_get(const struct codec_field *f, struct uuid *out)
+static bool node_decode(const struct codec_field *f, struct uuid *out)
 {
     if (f->tag != TAG_NODE || !f->is_bytes || f->bytes.n != sizeof out->b)
         return false;
@@ -125,34 +128,35 @@ static bool node_get(const struct codec_field *f, struct uuid *out)
     return true;
 }
 
-static bool is_command(struct str command)
+static bool is_valid_command(struct str command)
 {
     struct codec_cursor c = codec_cursor_of(command);
     struct codec_field f;
-    if (!head_is(&c, KIND_COMMAND))
+    if (!read_head(&c, KIND_COMMAND))
         return false;
     while (codec_record_next(&c, &f)) {
         struct dist_route r;
         uint32_t member_max;
         if ((f.tag == TAG_ADD || f.tag == TAG_DEL) &&
-            (!f.is_bytes || !dist_wire_get(f.bytes, &r, &member_max)))
+            (!f.is_bytes || !dist_wire_decode(f.bytes, &r, &member_max)))
             return false;
     }
     return !c.bad;
 }
 
 /* Executes one operation on the index and writes the row if the index has changed. */
-static uint8_t apply_one(struct machine *m, const struct codec_field *f, struct range_out *out)
+static uint8_t apply_operation(struct machine *m, const struct codec_field *f,
+                               struct range_out *out)
 {
     struct dist_route r;
     uint32_t member_max;
-    must(dist_wire_get(f->bytes, &r, &member_max));
-    if (!is_inside(m, r.tenant, r.filter))
+    must(dist_wire_decode(f->bytes, &r, &member_max));
+    if (!is_in_range(m, r.tenant, r.filter))
         return DIST_REPLY_MOVED;
-    int got = f->tag == TAG_ADD ? dist_index_add(m->index, m->owner, &r, member_max)
-                                : dist_index_del(m->index, m->owner, &r);
-    if (got != 0)
-        return (uint8_t)got;
+    int result = f->tag == TAG_ADD ? dist_index_add(m->index, m->owner, &r, member_max)
+                                   : dist_index_del(m->index, m->owner, &r);
+    if (result != 0)
+        return (uint8_t)result;
     struct buf key = {0}, value = {0};
     row_key(&key, &r);
     if (f->tag == TAG_ADD) {
@@ -171,20 +175,20 @@ static uint8_t apply_one(struct machine *m, const struct codec_field *f, struct 
 static void apply(void *arg, const struct range_apply *in, struct range_out *out)
 {
     struct machine *m = arg;
-    if (!is_command(in->command))
+    if (!is_valid_command(in->command))
         return;
     struct codec_cursor c = codec_cursor_of(in->command);
     struct codec_field f;
-    (void)head_is(&c, KIND_COMMAND);
+    (void)read_head(&c, KIND_COMMAND);
     while (codec_record_next(&c, &f)) {
         if (f.tag == TAG_ADD || f.tag == TAG_DEL)
-            buf_put_u8(&out->reply, apply_one(m, &f, out));
+            buf_put_u8(&out->reply, apply_operation(m, &f, out));
     }
 }
 
 /* ---- creation, loading and splits ---- */
 
-static struct machine *machine_of(struct dist_index *x)
+static struct machine *machine_new_for_index(struct dist_index *x)
 {
     struct machine *m = mem_new(sizeof *m);
     m->index = x;
@@ -195,10 +199,10 @@ static struct machine *machine_of(struct dist_index *x)
 
 static void *machine_new(void *conf)
 {
-    return machine_of(((const struct dist_conf *)conf)->index);
+    return machine_new_for_index(((const struct dist_conf *)conf)->index);
 }
 
-static void forget_bounds(struct machine *m)
+static void free_bounds(struct machine *m)
 {
     mem_free((void *)(uintptr_t)m->start.p);
     mem_free((void *)(uintptr_t)m->end.p);
@@ -208,20 +212,22 @@ static void forget_bounds(struct machine *m)
 static void machine_free(void *arg)
 {
     struct machine *m = arg;
-    dist_index_owner_end(m->index, m->owner);
-    forget_bounds(m);
+    dist_index_owner_free(m->index, m->owner);
+    free_bounds(m);
     buf_deinit(&m->scratch);
     mem_free(m);
 }
 
 static void set_bounds(struct machine *m, const struct range_bounds *b)
 {
-    forget_bounds(m);
+    free_bounds(m);
     m->start = str_dup(b->start);
     m->end = str_dup(b->end);
     m->is_open = b->is_open;
 }
 
+/* Starts a reload. The routes stay in the index, so that matches have no gap, until `loaded`
+ * removes the stale ones. */
 static void machine_reset(void *arg, const struct range_bounds *b)
 {
     struct machine *m = arg;
@@ -236,12 +242,12 @@ static void load(void *arg, struct str key, struct str value)
     struct codec_cursor c = codec_cursor_of(value);
     struct codec_field f;
     (void)key;
-    if (!head_is(&c, KIND_ROW))
+    if (!read_head(&c, KIND_ROW))
         return;
     while (codec_record_next(&c, &f)) {
         struct dist_route r;
         uint32_t member_max;
-        if (f.tag == TAG_ADD && f.is_bytes && dist_wire_get(f.bytes, &r, &member_max)) {
+        if (f.tag == TAG_ADD && f.is_bytes && dist_wire_decode(f.bytes, &r, &member_max)) {
             /* Rows always have valid routes. The storage engine detects damaged ones. */
             if (dist_index_add(m->index, m->owner, &r, 0) == DIST_E_INVALID)
                 return;
@@ -249,27 +255,27 @@ static void load(void *arg, struct str key, struct str value)
     }
 }
 
-static bool is_ours(void *arg, struct str tenant, struct str filter)
+static bool is_in_range_cb(void *arg, struct str tenant, struct str filter)
 {
-    return is_inside(arg, tenant, filter);
+    return is_in_range(arg, tenant, filter);
 }
 
 static void loaded(void *arg)
 {
     struct machine *m = arg;
-    dist_index_reload_end(m->index, m->owner, is_ours, m);
+    dist_index_reload_end(m->index, m->owner, is_in_range_cb, m);
 }
 
-/* The routes stay in the index and get another owner. */
+/* Returns the machine of the right half. Its routes stay in the index and get another owner. */
 static void *split(void *arg, const struct range_bounds *left, const struct range_bounds *right,
                    struct range_out *rows)
 {
     (void)rows;
-    struct machine *m = arg, *out = machine_of(m->index);
+    struct machine *m = arg, *right_machine = machine_new_for_index(m->index);
     set_bounds(m, left);
-    set_bounds(out, right);
-    dist_index_cut(m->index, m->owner, out->owner, is_ours, out);
-    return out;
+    set_bounds(right_machine, right);
+    dist_index_transfer(m->index, m->owner, right_machine->owner, is_in_range_cb, right_machine);
+    return right_machine;
 }
 
 /* ---- queries ---- */
@@ -299,27 +305,27 @@ void dist_query_match(struct buf *out, struct str tenant, struct str topic)
 
 struct request {
     struct uuid node;
-    uint64_t epoch, at, max;
+    uint64_t epoch, cursor, route_max;
     struct str tenant, topic;
 };
 
-static bool request_get(struct codec_cursor *c, struct request *out)
+static bool request_decode(struct codec_cursor *c, struct request *out)
 {
     struct codec_field f;
-    *out = (struct request){.max = 1};
+    *out = (struct request){.route_max = 1};
     while (codec_record_next(c, &f)) {
         if (f.is_bytes && f.tag == TAG_TENANT)
             out->tenant = f.bytes;
         else if (f.is_bytes && f.tag == TAG_TOPIC)
             out->topic = f.bytes;
         else if (f.is_bytes)
-            (void)node_get(&f, &out->node);
+            (void)node_decode(&f, &out->node);
         else if (f.tag == TAG_EPOCH)
             out->epoch = f.u64;
         else if (f.tag == TAG_AT)
-            out->at = f.u64;
+            out->cursor = f.u64;
         else if (f.tag == TAG_MAX)
-            out->max = f.u64;
+            out->route_max = f.u64;
     }
     return !c->bad;
 }
@@ -330,7 +336,8 @@ struct collect {
     uint64_t count;
 };
 
-/* Adds a route to the command that will remove it. */
+/* Adds the removal of this route to the command, if it belongs to the requested process. The zero
+ * node selects the routes of persistent sessions. */
 static void collect_route(void *arg, const struct dist_route *r)
 {
     struct collect *c = arg;
@@ -343,15 +350,16 @@ static void collect_route(void *arg, const struct dist_route *r)
     dist_command_del(&c->command, r);
 }
 
+/* Answers with a cursor and a command that removes the next routes of a dead process. */
 static void query_collect(const struct machine *m, const struct request *q, struct buf *reply)
 {
     struct collect c = {.q = q};
-    uint64_t at = q->at;
+    uint64_t at = q->cursor;
     size_t seen = 0;
     do {
         dist_index_walk(m->index, m->owner, &at, COLLECT_STEP, collect_route, &c);
         seen += COLLECT_STEP;
-    } while (at != 0 && c.count < q->max && seen < COLLECT_FILTERS);
+    } while (at != 0 && c.count < q->route_max && seen < COLLECT_FILTERS);
     buf_put_varint(reply, at);
     buf_put_str(reply, buf_str(&c.command));
     buf_deinit(&c.command);
@@ -394,17 +402,19 @@ bool dist_reply_stat(struct str reply, struct dist_tenant_stat *out)
 
 static void put_receiver(struct buf *reply, struct dist_route *r, const struct dist_receiver *c)
 {
-    dist_receiver_route(c, r);
+    dist_receiver_to_route(c, r);
     if (dist_receiver_is_live(c))
         dist_wire_put(reply, TAG_ADD, r, 0);
 }
 
+/* Appends the live routes of a filter, if it belongs to this range. text: scratch space of
+ * DIST_TEXT_MAX bytes. */
 static void put_filter(struct machine *m, struct buf *reply, const struct dist_filter *f,
                        char *text)
 {
     struct str filter = {text, dist_filter_text(f, text)};
     struct dist_route r = {.tenant = dist_filter_tenant(f), .filter = filter};
-    if (!is_inside(m, r.tenant, filter))
+    if (!is_in_range(m, r.tenant, filter))
         return;
     const struct dist_node *n = dist_filter_node(f);
     if (n != NULL) {
@@ -419,11 +429,11 @@ static void put_filter(struct machine *m, struct buf *reply, const struct dist_f
         put_receiver(reply, &r, c);
     const struct dist_group *g = dist_filter_groups(f);
     for (; g != NULL; g = dist_group_next(g)) {
-        const struct dist_members *all = dist_group_members(g);
+        const struct dist_members *members = dist_group_members(g);
         r.share = (enum dist_share)g->share;
         r.group = str_view(g->name, g->name_len);
-        for (uint32_t i = 0; i < all->count; i++)
-            put_receiver(reply, &r, all->member[i]);
+        for (uint32_t i = 0; i < members->count; i++)
+            put_receiver(reply, &r, members->member[i]);
     }
 }
 
@@ -441,13 +451,14 @@ static void query_match(struct machine *m, const struct request *q, struct buf *
 
 bool dist_reply_match(struct dist_reply_cursor *c, struct dist_route *out)
 {
-    struct codec_cursor at = codec_cursor_of(c->rest);
+    struct codec_cursor fields = codec_cursor_of(c->rest);
     struct codec_field f;
     uint32_t member_max;
-    bool is_one = codec_record_next(&at, &f);
-    c->is_bad = at.bad || (is_one && (!f.is_bytes || !dist_wire_get(f.bytes, out, &member_max)));
-    c->rest = str_view(at.p, codec_cursor_left(&at));
-    return is_one && !c->is_bad;
+    bool has_field = codec_record_next(&fields, &f);
+    c->is_bad =
+        fields.bad || (has_field && (!f.is_bytes || !dist_wire_decode(f.bytes, out, &member_max)));
+    c->rest = str_view(fields.p, codec_cursor_left(&fields));
+    return has_field && !c->is_bad;
 }
 
 /* Answers a read. All answers come from the index, so no scan of rows is needed. */
@@ -461,7 +472,7 @@ static int query(void *arg, uint64_t hlc, struct str request, struct buf *reply,
     (void)hlc;
     (void)scan;
     codec_record_head(&c, &kind, &version);
-    if (c.bad || version != VERSION || !request_get(&c, &q))
+    if (c.bad || version != VERSION || !request_decode(&c, &q))
         return RANGE_QUERY_E_INVALID;
     if (kind == KIND_COLLECT)
         query_collect(m, &q, reply);
@@ -496,7 +507,7 @@ static void split_key(void *arg, struct str hint, struct buf *out_key)
 
 /* Returns the length of the key's part that names the filter of a receiver. Returns 0 for members
  * of a shared group, as only one member gets a message. */
-static size_t receiver(struct str key)
+static size_t receiver_prefix_len(struct str key)
 {
     const char *end = key.p + key.n;
     const char *nul = key.n > 0 ? memchr(key.p, 0, key.n) : NULL;
@@ -516,26 +527,27 @@ static uint64_t tick(void *arg, uint64_t hlc, struct buf *out_command)
     return UINT64_MAX; /* nothing to do at intervals: the host finds dead processes */
 }
 
-struct hashing {
+struct hash_state {
     uint64_t sum;
-    struct buf one;
+    struct buf encoded;
 };
 
 static void hash_route(void *arg, const struct dist_route *r)
 {
-    struct hashing *h = arg;
-    h->one.n = 0;
-    dist_wire_put(&h->one, TAG_ADD, r, 0);
-    h->sum += hash_bytes(h->one.p, h->one.n, STATE_SEED); /* the sum does not depend on the order */
+    struct hash_state *h = arg;
+    h->encoded.n = 0;
+    dist_wire_put(&h->encoded, TAG_ADD, r, 0);
+    h->sum += hash_bytes(h->encoded.p, h->encoded.n,
+                         STATE_SEED); /* the sum does not depend on the order */
 }
 
 static uint64_t state_hash(void *arg)
 {
     const struct machine *m = arg;
-    struct hashing h = {.sum = 0};
+    struct hash_state h = {.sum = 0};
     uint64_t at = 0;
     dist_index_walk(m->index, m->owner, &at, SIZE_MAX, hash_route, &h);
-    buf_deinit(&h.one);
+    buf_deinit(&h.encoded);
     return hash_u64(h.sum);
 }
 
@@ -551,7 +563,7 @@ const struct range_machine_ops *dist_machine(void)
                                                  .apply = apply,
                                                  .query = query,
                                                  .split_key = split_key,
-                                                 .receiver = receiver,
+                                                 .receiver = receiver_prefix_len,
                                                  .tick = tick,
                                                  .state_hash = state_hash};
     return &ops;

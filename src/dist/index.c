@@ -18,25 +18,29 @@ static void free_mem(void *p)
     mem_free(p);
 }
 
-static void free_more(void *p)
+static void free_ext(void *p)
 {
-    struct dist_filter_ext *m = p;
-    map_deinit(&m->by_name);
-    mem_free(m);
+    struct dist_filter_ext *ext = p;
+    map_deinit(&ext->by_identity);
+    mem_free(ext);
 }
 
-void dist_index_drop(struct dist_index *x, void *p, void (*fn)(void *ptr))
+/* Schedules an unlinked part to be freed when no reader can use it any more. fn NULL: mem_free. */
+void dist_index_retire(struct dist_index *index, void *p, void (*fn)(void *ptr))
 {
-    x->garbage = mem_grow(x->garbage, &x->garbage_cap, x->garbage_count + 1, sizeof *x->garbage);
-    x->garbage[x->garbage_count++] = (struct dist_garbage){p, fn != NULL ? fn : free_mem};
+    index->garbage = mem_grow(index->garbage, &index->garbage_cap, index->garbage_count + 1,
+                              sizeof *index->garbage);
+    index->garbage[index->garbage_count++] = (struct dist_garbage){p, fn != NULL ? fn : free_mem};
 }
 
-void dist_index_commit(struct dist_index *x)
+/* Ends a change. Raises the version first, so that cached matches are invalid before their parts
+ * can be freed. */
+void dist_index_commit(struct dist_index *index)
 {
-    atomic_fetch_add_explicit(&x->version, 1, memory_order_seq_cst);
-    for (size_t i = 0; i < x->garbage_count; i++)
-        x->conf.reclaim(x->conf.arg, x->garbage[i].ptr, x->garbage[i].fn);
-    x->garbage_count = 0;
+    atomic_fetch_add_explicit(&index->version, 1, memory_order_seq_cst);
+    for (size_t i = 0; i < index->garbage_count; i++)
+        index->conf.reclaim(index->conf.arg, index->garbage[i].ptr, index->garbage[i].fn);
+    index->garbage_count = 0;
 }
 
 /* ---- edges ---- */
@@ -48,19 +52,20 @@ static struct dist_table *table_new(size_t cap)
     return t;
 }
 
-static void table_put(struct dist_table *t, size_t low, uint64_t v, memory_order order,
+/* Stores v in the first free slot or tombstone from the position of the hash on. */
+static void table_put(struct dist_table *t, size_t hash, uint64_t v, memory_order order,
                       size_t *used)
 {
-    size_t i = low & t->mask;
-    uint64_t was;
-    while ((was = atomic_load_explicit(&t->slot[i], memory_order_relaxed)) > DIST_SLOT_USED)
+    size_t i = hash & t->mask;
+    uint64_t old;
+    while ((old = atomic_load_explicit(&t->slot[i], memory_order_relaxed)) > DIST_SLOT_TOMBSTONE)
         i = (i + 1) & t->mask;
-    *used += was == 0;
+    *used += old == 0;
     atomic_store_explicit(&t->slot[i], v, order);
 }
 
 /* Replaces the table by a larger one without removed slots. Readers may still use the old table. */
-static void table_grow(struct dist_index *x, struct dist_edges *e)
+static void table_grow(struct dist_index *index, struct dist_edges *e)
 {
     struct dist_table *old = atomic_load_explicit(&e->table, memory_order_relaxed);
     size_t cap = 8;
@@ -70,37 +75,42 @@ static void table_grow(struct dist_index *x, struct dist_edges *e)
     e->used = 0;
     for (size_t i = 0; old != NULL && i <= old->mask; i++) {
         uint64_t v = atomic_load_explicit(&old->slot[i], memory_order_relaxed);
-        if (v > DIST_SLOT_USED) {
-            const struct dist_trie *c = (const struct dist_trie *)(uintptr_t)(v & DIST_SLOT_MASK);
+        if (v > DIST_SLOT_TOMBSTONE) {
+            const struct dist_trie *c =
+                (const struct dist_trie *)(uintptr_t)(v & DIST_SLOT_ADDRESS_MASK);
             table_put(t, c->hash, v, memory_order_relaxed, &e->used);
         }
     }
     atomic_store_explicit(&e->table, t, memory_order_release);
     if (old != NULL)
-        dist_index_drop(x, old, NULL);
+        dist_index_retire(index, old, NULL);
 }
 
-void dist_edge_put(struct dist_index *x, struct dist_edges *e, uint64_t hash, struct dist_trie *c)
+/* Links the trie node c in the hash table. Its slot has the upper 16 bits of the hash and the
+ * address of c. */
+void dist_edge_put(struct dist_index *index, struct dist_edges *e, uint64_t hash,
+                   struct dist_trie *c)
 {
     const struct dist_table *t = atomic_load_explicit(&e->table, memory_order_relaxed);
     if (t == NULL || (e->used + 1) * 4 > (t->mask + 1) * 3)
-        table_grow(x, e);
-    must(((uint64_t)(uintptr_t)c & ~DIST_SLOT_MASK) == 0);
+        table_grow(index, e);
+    must(((uint64_t)(uintptr_t)c & ~DIST_SLOT_ADDRESS_MASK) == 0);
     c->hash = (uint32_t)hash;
-    uint64_t v = (hash & ~DIST_SLOT_MASK) | (uint64_t)(uintptr_t)c;
+    uint64_t v = (hash & ~DIST_SLOT_ADDRESS_MASK) | (uint64_t)(uintptr_t)c;
     table_put(atomic_load_explicit(&e->table, memory_order_relaxed), c->hash, v,
               memory_order_release, &e->used);
     e->live++;
 }
 
+/* Leaves a tombstone, so that readers keep probing past the slot. */
 void dist_edge_del(struct dist_edges *e, const struct dist_trie *c)
 {
     struct dist_table *t = atomic_load_explicit(&e->table, memory_order_relaxed);
     for (size_t i = c->hash & t->mask;; i = (i + 1) & t->mask) {
         uint64_t v = atomic_load_explicit(&t->slot[i], memory_order_relaxed);
         must(v != 0);
-        if ((v & DIST_SLOT_MASK) == (uint64_t)(uintptr_t)c) {
-            atomic_store_explicit(&t->slot[i], DIST_SLOT_USED, memory_order_release);
+        if ((v & DIST_SLOT_ADDRESS_MASK) == (uint64_t)(uintptr_t)c) {
+            atomic_store_explicit(&t->slot[i], DIST_SLOT_TOMBSTONE, memory_order_release);
             e->live--;
             return;
         }
@@ -117,147 +127,157 @@ static void trie_init(struct dist_trie *n, struct dist_trie *parent, struct str 
         memcpy(n->text, text.p, text.n);
 }
 
-static struct dist_trie *trie_new(struct dist_index *x, struct dist_trie *parent, struct str level)
+static struct dist_trie *trie_new(struct dist_index *index, struct dist_trie *parent,
+                                  struct str level)
 {
     /* Not mem_new(sizeof + n), as the text begins inside the padding. */
     size_t n = offsetof(struct dist_trie, text) + level.n;
     struct dist_trie *t = mem_new(n < sizeof *t ? sizeof *t : n);
     trie_init(t, parent, level);
-    x->stat.trie_nodes++;
+    index->stat.trie_nodes++;
     return t;
 }
 
-static struct dist_inner *inner_ensure(struct dist_trie *n)
+static struct dist_children *children_ensure(struct dist_trie *n)
 {
-    struct dist_inner *inner = atomic_load_explicit(&n->inner, memory_order_relaxed);
-    if (inner == NULL) {
-        inner = mem_new(sizeof *inner);
-        atomic_store_explicit(&n->inner, inner, memory_order_release);
+    struct dist_children *children = atomic_load_explicit(&n->children, memory_order_relaxed);
+    if (children == NULL) {
+        children = mem_new(sizeof *children);
+        atomic_store_explicit(&n->children, children, memory_order_release);
     }
-    return inner;
+    return children;
 }
 
-struct dist_tenant *dist_path_tenant(struct dist_index *x, struct str name)
+struct dist_tenant *dist_tenant_ensure(struct dist_index *index, struct str name)
 {
-    struct dist_tenant *t = dist_tenant_find(x, name);
+    struct dist_tenant *t = dist_tenant_find(index, name);
     if (t == NULL) {
         t = mem_new(sizeof *t + name.n);
         trie_init(&t->root, NULL, name);
-        dist_edge_put(x, &x->tenants, dist_edge_hash(x, NULL, name), &t->root);
-        x->stat.tenants++;
+        dist_edge_put(index, &index->tenants, dist_edge_hash(index, NULL, name), &t->root);
+        index->stat.tenants++;
     }
     return t;
 }
 
-static struct dist_trie *child_ensure(struct dist_index *x, struct dist_tenant *t,
+/* Returns the child of n for one level of a filter, and creates it if necessary. */
+static struct dist_trie *child_ensure(struct dist_index *index, struct dist_tenant *t,
                                       struct dist_trie *n, struct str level)
 {
-    struct dist_inner *inner = inner_ensure(n);
+    struct dist_children *children = children_ensure(n);
     if (str_eq(level, STR("+"))) {
-        struct dist_trie *plus = atomic_load_explicit(&inner->plus, memory_order_relaxed);
+        struct dist_trie *plus = atomic_load_explicit(&children->plus, memory_order_relaxed);
         if (plus == NULL) {
-            plus = trie_new(x, n, level);
+            plus = trie_new(index, n, level);
             plus->is_plus = true;
-            plus->hash = (uint32_t)dist_edge_hash(x, n, level);
-            atomic_store_explicit(&inner->plus, plus, memory_order_release);
+            plus->hash = (uint32_t)dist_edge_hash(index, n, level);
+            atomic_store_explicit(&children->plus, plus, memory_order_release);
         }
         return plus;
     }
-    uint64_t hash = dist_edge_hash(x, n, level);
+    uint64_t hash = dist_edge_hash(index, n, level);
     struct dist_trie *c = dist_edge_find(&t->edges, hash, n, level);
     if (c == NULL) {
-        c = trie_new(x, n, level);
-        dist_edge_put(x, &t->edges, hash, c);
-        atomic_fetch_add_explicit(&inner->children, 1, memory_order_release);
+        c = trie_new(index, n, level);
+        dist_edge_put(index, &t->edges, hash, c);
+        atomic_fetch_add_explicit(&children->named_count, 1, memory_order_release);
     }
     return c;
 }
 
-struct dist_filter *dist_path_ensure(struct dist_index *x, struct dist_tenant *t, struct str filter)
+/* Follows the levels of the filter through the trie and returns its entry. Creates what is
+ * missing. */
+struct dist_filter *dist_filter_ensure(struct dist_index *index, struct dist_tenant *t,
+                                       struct str filter)
 {
     struct dist_trie *n = &t->root;
     struct dist_filter *_Atomic *slot = NULL;
     struct str level;
     while (slot == NULL && str_next(&filter, '/', &level)) {
         if (str_eq(level, STR("#")))
-            slot = &inner_ensure(n)->multi;
+            slot = &children_ensure(n)->multi_level;
         else
-            n = child_ensure(x, t, n, level);
+            n = child_ensure(index, t, n, level);
     }
-    bool is_multi = slot != NULL;
-    slot = is_multi ? slot : &n->filter;
+    bool is_multi_level = slot != NULL;
+    slot = is_multi_level ? slot : &n->filter;
     struct dist_filter *f = atomic_load_explicit(slot, memory_order_relaxed);
     if (f == NULL) {
         f = mem_new(sizeof *f);
         f->node = n;
-        f->is_multi = is_multi;
+        f->is_multi_level = is_multi_level;
         atomic_store_explicit(slot, f, memory_order_release);
-        x->stat.filters++;
+        index->stat.filters++;
         t->stat.filters++;
     }
     return f;
 }
 
 /* Removes n and its ancestors as far as nothing needs them. */
-static void prune(struct dist_index *x, struct dist_tenant *t, struct dist_trie *n)
+static void prune(struct dist_index *index, struct dist_tenant *t, struct dist_trie *n)
 {
-    for (struct dist_trie *up; n != NULL; n = up) {
-        struct dist_inner *inner = atomic_load_explicit(&n->inner, memory_order_relaxed);
-        if (inner != NULL && atomic_load_explicit(&inner->plus, memory_order_relaxed) == NULL &&
-            atomic_load_explicit(&inner->multi, memory_order_relaxed) == NULL &&
-            atomic_load_explicit(&inner->children, memory_order_relaxed) == 0) {
-            atomic_store_explicit(&n->inner, NULL, memory_order_release);
-            dist_index_drop(x, inner, NULL);
-            inner = NULL;
+    for (struct dist_trie *parent; n != NULL; n = parent) {
+        struct dist_children *children = atomic_load_explicit(&n->children, memory_order_relaxed);
+        if (children != NULL &&
+            atomic_load_explicit(&children->plus, memory_order_relaxed) == NULL &&
+            atomic_load_explicit(&children->multi_level, memory_order_relaxed) == NULL &&
+            atomic_load_explicit(&children->named_count, memory_order_relaxed) == 0) {
+            atomic_store_explicit(&n->children, NULL, memory_order_release);
+            dist_index_retire(index, children, NULL);
+            children = NULL;
         }
-        if (inner != NULL || atomic_load_explicit(&n->filter, memory_order_relaxed) != NULL)
+        if (children != NULL || atomic_load_explicit(&n->filter, memory_order_relaxed) != NULL)
             return;
-        up = n->parent;
-        if (up == NULL) {
+        parent = n->parent;
+        if (parent == NULL) {
             struct dist_table *table = atomic_load_explicit(&t->edges.table, memory_order_relaxed);
-            dist_edge_del(&x->tenants, n);
+            dist_edge_del(&index->tenants, n);
             if (table != NULL)
-                dist_index_drop(x, table, NULL);
-            dist_index_drop(x, t, NULL);
-            x->stat.tenants--;
+                dist_index_retire(index, table, NULL);
+            dist_index_retire(index, t, NULL);
+            index->stat.tenants--;
             return;
         }
-        struct dist_inner *above = atomic_load_explicit(&up->inner, memory_order_relaxed);
+        struct dist_children *siblings =
+            atomic_load_explicit(&parent->children, memory_order_relaxed);
         if (n->is_plus) {
-            atomic_store_explicit(&above->plus, NULL, memory_order_release);
+            atomic_store_explicit(&siblings->plus, NULL, memory_order_release);
         } else {
             dist_edge_del(&t->edges, n);
-            atomic_fetch_sub_explicit(&above->children, 1, memory_order_release);
+            atomic_fetch_sub_explicit(&siblings->named_count, 1, memory_order_release);
         }
-        dist_index_drop(x, n, NULL);
-        x->stat.trie_nodes--;
+        dist_index_retire(index, n, NULL);
+        index->stat.trie_nodes--;
     }
 }
 
-bool dist_path_release(struct dist_index *x, struct dist_tenant *t, struct dist_filter *f)
+/* Unlinks the entry if it has no routes and its host slot is empty. Returns true if it did. */
+bool dist_filter_remove_if_unused(struct dist_index *index, struct dist_tenant *t,
+                                  struct dist_filter *f)
 {
-    struct dist_filter_ext *more = atomic_load_explicit(&f->more, memory_order_relaxed);
-    if (more != NULL && more->receiver_count == 0 && more->group_count == 0) {
-        atomic_store_explicit(&f->more, NULL, memory_order_release);
-        dist_index_drop(x, more, free_more);
-        more = NULL;
+    struct dist_filter_ext *ext = atomic_load_explicit(&f->ext, memory_order_relaxed);
+    if (ext != NULL && ext->receiver_count == 0 && ext->group_count == 0) {
+        atomic_store_explicit(&f->ext, NULL, memory_order_release);
+        dist_index_retire(index, ext, free_ext);
+        ext = NULL;
     }
-    if (more != NULL || atomic_load_explicit(&f->first, memory_order_relaxed) != NULL)
+    if (ext != NULL || atomic_load_explicit(&f->first_node, memory_order_relaxed) != NULL)
         return false;
     void *none = NULL; /* The entry's own address in the host slot marks it as being removed. */
     if (!atomic_compare_exchange_strong_explicit(&f->host, &none, (void *)f, memory_order_acq_rel,
                                                  memory_order_acquire))
         return false;
     struct dist_trie *n = f->node;
-    if (f->is_multi)
-        atomic_store_explicit(&atomic_load_explicit(&n->inner, memory_order_relaxed)->multi, NULL,
-                              memory_order_release);
+    if (f->is_multi_level)
+        atomic_store_explicit(
+            &atomic_load_explicit(&n->children, memory_order_relaxed)->multi_level, NULL,
+            memory_order_release);
     else
         atomic_store_explicit(&n->filter, NULL, memory_order_release);
-    x->stat.filters--;
+    index->stat.filters--;
     t->stat.filters--;
-    dist_index_drop(x, f, NULL);
-    prune(x, t, n);
+    dist_index_retire(index, f, NULL);
+    prune(index, t, n);
     return true;
 }
 
@@ -266,36 +286,37 @@ bool dist_path_release(struct dist_index *x, struct dist_tenant *t, struct dist_
 struct dist_index *dist_index_new(const struct dist_index_conf *conf)
 {
     must(conf->reclaim != NULL);
-    struct dist_index *x = mem_new(sizeof *x);
-    x->conf = *conf;
-    x->owner_count = DIST_OWNER_HOST + 1;
-    x->generation = mem_grow(x->generation, &x->owner_cap, x->owner_count, sizeof *x->generation);
-    memset(x->generation, 0, x->owner_count * sizeof *x->generation);
-    return x;
+    struct dist_index *index = mem_new(sizeof *index);
+    index->conf = *conf;
+    index->owner_count = DIST_OWNER_HOST + 1;
+    index->generation = mem_grow(index->generation, &index->owner_cap, index->owner_count,
+                                 sizeof *index->generation);
+    memset(index->generation, 0, index->owner_count * sizeof *index->generation);
+    return index;
 }
 
 static void filter_free(struct dist_filter *f)
 {
     if (f == NULL)
         return;
-    struct dist_filter_ext *m = atomic_load_explicit(&f->more, memory_order_relaxed);
-    if (m != NULL) {
-        for (struct dist_receiver *r = atomic_load_explicit(&m->receiver, memory_order_relaxed),
+    struct dist_filter_ext *ext = atomic_load_explicit(&f->ext, memory_order_relaxed);
+    if (ext != NULL) {
+        for (struct dist_receiver *r = atomic_load_explicit(&ext->receiver, memory_order_relaxed),
                                   *next;
              r != NULL; r = next) {
             next = atomic_load_explicit(&r->next, memory_order_relaxed);
             mem_free(r);
         }
-        for (struct dist_group *g = atomic_load_explicit(&m->group, memory_order_relaxed), *next;
+        for (struct dist_group *g = atomic_load_explicit(&ext->group, memory_order_relaxed), *next;
              g != NULL; g = next) {
             next = atomic_load_explicit(&g->next, memory_order_relaxed);
-            struct dist_members *a = atomic_load_explicit(&g->members, memory_order_relaxed);
-            for (uint32_t i = 0; i < a->count; i++)
-                mem_free(a->member[i]);
-            mem_free(a);
+            struct dist_members *members = atomic_load_explicit(&g->members, memory_order_relaxed);
+            for (uint32_t i = 0; i < members->count; i++)
+                mem_free(members->member[i]);
+            mem_free(members);
             mem_free(g);
         }
-        free_more(m);
+        free_ext(ext);
     }
     mem_free(f);
 }
@@ -304,14 +325,14 @@ static void filter_free(struct dist_filter *f)
 static void trie_free(struct dist_trie *n, bool is_root)
 {
     while (n != NULL) {
-        struct dist_inner *inner = atomic_load_explicit(&n->inner, memory_order_relaxed);
+        struct dist_children *children = atomic_load_explicit(&n->children, memory_order_relaxed);
         struct dist_trie *plus = NULL;
         filter_free(atomic_load_explicit(&n->filter, memory_order_relaxed));
-        if (inner != NULL) {
-            plus = atomic_load_explicit(&inner->plus, memory_order_relaxed);
-            filter_free(atomic_load_explicit(&inner->multi, memory_order_relaxed));
+        if (children != NULL) {
+            plus = atomic_load_explicit(&children->plus, memory_order_relaxed);
+            filter_free(atomic_load_explicit(&children->multi_level, memory_order_relaxed));
         }
-        mem_free(inner);
+        mem_free(children);
         if (!is_root)
             mem_free(n);
         is_root = false;
@@ -323,8 +344,8 @@ static void table_free(struct dist_table *t, void (*fn)(struct dist_trie *c))
 {
     for (size_t i = 0; t != NULL && i <= t->mask; i++) {
         uint64_t v = atomic_load_explicit(&t->slot[i], memory_order_relaxed);
-        if (v > DIST_SLOT_USED)
-            fn((struct dist_trie *)(uintptr_t)(v & DIST_SLOT_MASK));
+        if (v > DIST_SLOT_TOMBSTONE)
+            fn((struct dist_trie *)(uintptr_t)(v & DIST_SLOT_ADDRESS_MASK));
     }
     mem_free(t);
 }
@@ -342,46 +363,47 @@ static void tenant_free(struct dist_trie *root)
     mem_free(t);
 }
 
-void dist_index_free(struct dist_index *x)
+void dist_index_free(struct dist_index *index)
 {
-    if (x == NULL)
+    if (index == NULL)
         return;
-    table_free(atomic_load_explicit(&x->tenants.table, memory_order_relaxed), tenant_free);
+    table_free(atomic_load_explicit(&index->tenants.table, memory_order_relaxed), tenant_free);
     size_t at = 0;
-    for (struct dist_node *n; (n = map_next(&x->nodes, &at)) != NULL;)
+    for (struct dist_node *n; (n = map_next(&index->nodes, &at)) != NULL;)
         mem_free(n);
-    map_deinit(&x->nodes);
-    mem_free(x->generation);
-    mem_free(x->spare_owner);
-    mem_free(x->garbage);
-    mem_free(x);
+    map_deinit(&index->nodes);
+    mem_free(index->generation);
+    mem_free(index->free_owner);
+    mem_free(index->garbage);
+    mem_free(index);
 }
 
-uint16_t dist_index_owner(struct dist_index *x)
+/* Returns an unused number with which a range replica marks its routes in the index. */
+uint16_t dist_index_owner(struct dist_index *index)
 {
-    if (x->spare_count > 0)
-        return x->spare_owner[--x->spare_count];
-    must(x->owner_count < UINT16_MAX);
-    x->generation =
-        mem_grow(x->generation, &x->owner_cap, x->owner_count + 1, sizeof *x->generation);
-    x->generation[x->owner_count] = 0;
-    return (uint16_t)x->owner_count++;
+    if (index->free_count > 0)
+        return index->free_owner[--index->free_count];
+    must(index->owner_count < UINT16_MAX);
+    index->generation = mem_grow(index->generation, &index->owner_cap, index->owner_count + 1,
+                                 sizeof *index->generation);
+    index->generation[index->owner_count] = 0;
+    return (uint16_t)index->owner_count++;
 }
 
-void dist_index_stat(const struct dist_index *x, struct dist_index_stat *out)
+void dist_index_stat(const struct dist_index *index, struct dist_index_stat *out)
 {
-    *out = x->stat;
+    *out = index->stat;
 }
 
-void dist_index_tenant_stat(const struct dist_index *x, struct str tenant,
+void dist_index_tenant_stat(const struct dist_index *index, struct str tenant,
                             struct dist_tenant_stat *out)
 {
-    const struct dist_tenant *t = dist_tenant_find(x, tenant);
+    const struct dist_tenant *t = dist_tenant_find(index, tenant);
     *out = t != NULL ? t->stat : (struct dist_tenant_stat){0};
 }
 
-uint64_t dist_index_tenant_size(const struct dist_index *x, struct str tenant)
+uint64_t dist_index_tenant_size(const struct dist_index *index, struct str tenant)
 {
-    const struct dist_tenant *t = dist_tenant_find(x, tenant);
+    const struct dist_tenant *t = dist_tenant_find(index, tenant);
     return t != NULL ? atomic_load_explicit(&t->size, memory_order_relaxed) : 0;
 }

@@ -47,8 +47,8 @@ enum dist_share {
 };
 
 enum dist_kind {
-    DIST_KIND_NODE =
-        1,           /* all clean sessions of (node, epoch) with this filter; share must be NONE */
+    /* all clean sessions of (node, epoch) with this filter; share must be NONE */
+    DIST_KIND_NODE = 1,
     DIST_KIND_INBOX, /* the persistent session (client, session), alone or as a member of a group */
     DIST_KIND_MEMBER, /* the clean session `client` on (node, epoch), only as a member of a group */
 };
@@ -127,7 +127,7 @@ struct dist_index_conf {
     /* The writer calls it for everything it has removed. It must call fn(ptr) when no reader can
      * use ptr any more. */
     void (*reclaim)(void *arg, void *ptr, void (*fn)(void *ptr));
-    /* The writer calls it when a route of this process (dist_index_node_local) was removed. The
+    /* The writer calls it when a route of this process (dist_index_set_local_node) was removed. The
      * callback knows whether the route is still needed. It is not called when an owner ends or
      * orphans are removed, as these routes still exist on other nodes. May be NULL. Must not change
      * the index. */
@@ -138,7 +138,7 @@ struct dist_index_conf {
 struct dist_index *dist_index_new(const struct dist_index_conf *conf) must_use;
 
 /* Frees everything at once. There must be no readers. */
-void dist_index_free(struct dist_index *x);
+void dist_index_free(struct dist_index *index);
 
 /* ---- functions for the writer ---- */
 
@@ -148,73 +148,74 @@ void dist_index_free(struct dist_index *x);
  * separately. */
 uint16_t dist_index_owner(struct dist_index *x) must_use;
 
-/* Removes all routes of an owner, except that routes of this process (dist_index_node_local) go to
- * the host, as they still exist. The number may be used again. */
-void dist_index_owner_end(struct dist_index *x, uint16_t owner);
+/* Removes all routes of an owner, except that routes of this process (dist_index_set_local_node) go
+ * to the host, as they still exist. The number may be used again. */
+void dist_index_owner_free(struct dist_index *index, uint16_t owner);
 
 /* Adds or replaces a route. member_max: limit for the members of a shared group; 0: none. Returns
  * 0, DIST_E_OLD, _FULL or _INVALID. A route that exists with the same incarnation goes to this
  * owner. */
-must_use int dist_index_add(struct dist_index *x, uint16_t owner, const struct dist_route *r,
+must_use int dist_index_add(struct dist_index *index, uint16_t owner, const struct dist_route *r,
                             uint32_t member_max);
 
 /* Removes a route unless a newer incarnation exists. Returns 0, DIST_E_OLD, _NONE or _INVALID.
  * DIST_OWNER_HOST removes routes of the host only, and any other owner removes the other routes. */
-must_use int dist_index_del(struct dist_index *x, uint16_t owner, const struct dist_route *r);
+must_use int dist_index_del(struct dist_index *index, uint16_t owner, const struct dist_route *r);
 
 /* Removes the remaining routes of the host and reports them to conf.lost. Call it when the index
  * has had every range for a while, as no table has these routes then. */
-void dist_index_host_settle(struct dist_index *x);
+void dist_index_sweep_host_routes(struct dist_index *index);
 
 /* Reload the routes of an owner without a gap: call begin, add every current route, call end. end
- * removes the owner's routes that were not added again. is_ours tells whether a route belongs to
- * the range. A route outside the range becomes an orphan. Call dist_index_sweep_orphans when the
- * new owner of such routes has had time to load. is_ours may be NULL if all routes belong to the
- * range. */
-void dist_index_reload_begin(struct dist_index *x, uint16_t owner);
-void dist_index_reload_end(struct dist_index *x, uint16_t owner,
-                           bool (*is_ours)(void *arg, struct str tenant, struct str filter),
+ * removes the owner's routes that were not added again. is_in_range tells whether a route belongs
+ * to the range. A route outside the range becomes an orphan. Call dist_index_sweep_orphans when the
+ * new owner of such routes has had time to load. is_in_range may be NULL if all routes
+ * belong to the range. */
+void dist_index_reload_begin(struct dist_index *index, uint16_t owner);
+void dist_index_reload_end(struct dist_index *index, uint16_t owner,
+                           bool (*is_in_range)(void *arg, struct str tenant, struct str filter),
                            void *arg);
-/* Moves the routes for which is_cut returns true to another owner and its generation. Readers see
- * no change. */
-void dist_index_cut(struct dist_index *x, uint16_t owner, uint16_t to,
-                    bool (*is_cut)(void *arg, struct str tenant, struct str filter), void *arg);
+/* Moves the routes for which should_move returns true to the owner `to` and its generation. Readers
+ * see no change. */
+void dist_index_transfer(struct dist_index *index, uint16_t owner, uint16_t to,
+                         bool (*should_move)(void *arg, struct str tenant, struct str filter),
+                         void *arg);
 /* Removes orphans. Those of this process go to the host. Fast if there are none. */
-void dist_index_sweep_orphans(struct dist_index *x);
+void dist_index_sweep_orphans(struct dist_index *index);
 
 /* Sets the process to which this index belongs. */
-void dist_index_node_local(struct dist_index *x, const struct uuid *node, uint64_t epoch);
+void dist_index_set_local_node(struct dist_index *index, const struct uuid *node, uint64_t epoch);
 
 /* The cluster has decided that (node, epoch) is dead or alive. Its routes are matched only while it
  * is alive. They stay in the index until a command removes them. */
-void dist_index_node_set_dead(struct dist_index *x, const struct uuid *node, uint64_t epoch,
+void dist_index_node_set_dead(struct dist_index *index, const struct uuid *node, uint64_t epoch,
                               bool is_dead);
 
 /* Iterates over the known processes. Begin with *at = 0. Returns NULL at the end. */
-const struct dist_node *dist_index_node_next(const struct dist_index *x, size_t *at);
+const struct dist_node *dist_index_node_next(const struct dist_index *index, size_t *at);
 
 /* Calls fn for each route of one owner, in no particular order, and visits at most `max` filters.
  * *at begins as 0 and is 0 again at the end. Routes may be added or removed between calls, but not
  * by fn. Such routes may be missed or seen twice. */
-void dist_index_walk(const struct dist_index *x, uint16_t owner, uint64_t *at, size_t max,
+void dist_index_walk(const struct dist_index *index, uint16_t owner, uint64_t *at, size_t max,
                      void (*fn)(void *arg, const struct dist_route *r), void *arg);
 
 struct dist_index_stat {
     uint64_t tenants, filters, trie_nodes, node_routes, inbox_routes, groups, members;
 };
-void dist_index_stat(const struct dist_index *x, struct dist_index_stat *out);
+void dist_index_stat(const struct dist_index *index, struct dist_index_stat *out);
 
 /* Counts of one tenant. Call it on the thread of the writer. */
 struct dist_tenant_stat {
     uint64_t filters, routes, groups, members;
 };
-void dist_index_tenant_stat(const struct dist_index *x, struct str tenant,
+void dist_index_tenant_stat(const struct dist_index *index, struct str tenant,
                             struct dist_tenant_stat *out);
-/* The number of its routes, with the members of groups. Any thread may ask, as for
- * dist_index_find. */
-uint64_t dist_index_tenant_size(const struct dist_index *x, struct str tenant);
+/* The number of routes of a tenant, including members of groups. Any thread may call it inside a
+ * read section. */
+uint64_t dist_index_tenant_size(const struct dist_index *index, struct str tenant);
 
-void dist_index_check(const struct dist_index *x);
+void dist_index_check(const struct dist_index *index);
 
 /* ---- functions for readers ---- */
 
@@ -228,16 +229,16 @@ struct dist_match {
 /* Finds all matching filters of this tenant, each once, in no particular order. A wildcard in the
  * first level does not match topics that begin with $ [MQTT-4.7.2-1]. A filter that is being added
  * or removed may be included. */
-void dist_index_match(const struct dist_index *x, struct str tenant, struct str topic,
+void dist_index_match(const struct dist_index *index, struct str tenant, struct str topic,
                       struct dist_match *out);
 void dist_match_deinit(struct dist_match *m);
 
 /* Counts changes. The result of a match is valid while this version is that of the match. Compare
  * the versions and use the entries inside one read section. */
-uint64_t dist_index_version(const struct dist_index *x);
+uint64_t dist_index_version(const struct dist_index *index);
 
 /* The entry of this filter, or NULL. */
-struct dist_filter *dist_index_find(const struct dist_index *x, struct str tenant,
+struct dist_filter *dist_index_find(const struct dist_index *index, struct str tenant,
                                     struct str filter);
 
 /* The first node route, which is the only route of most filters. NULL if there is none or the node
@@ -276,7 +277,7 @@ static inline bool dist_receiver_is_live(const struct dist_receiver *r)
 
 /* Copies the fields of a receiver to a route. Tenant, filter and group of *r do not change. The
  * client is a view of c. */
-static inline void dist_receiver_route(const struct dist_receiver *c, struct dist_route *r)
+static inline void dist_receiver_to_route(const struct dist_receiver *c, struct dist_route *r)
 {
     r->kind = (enum dist_kind)c->kind;
     r->node = c->node != NULL ? c->node->uuid : (struct uuid){{0}};

@@ -10,7 +10,7 @@
  * tenant. */
 struct dist_trie {
     struct dist_trie *parent;           /* NULL: the root of a tenant */
-    struct dist_inner *_Atomic inner;   /* NULL: no children */
+    struct dist_children *_Atomic children; /* NULL: no children */
     struct dist_filter *_Atomic filter; /* the filter that ends here */
     uint32_t hash;                      /* low bits of the edge's hash */
     uint16_t len;
@@ -18,32 +18,32 @@ struct dist_trie {
     char text[]; /* the text of the level; in a root, the name of the tenant */
 };
 
-struct dist_inner {
-    struct dist_trie *_Atomic plus;
-    struct dist_filter *_Atomic multi; /* the filter that ends with # below this node */
-    _Atomic uint32_t children;         /* number of children with a name */
+struct dist_children {
+    struct dist_trie *_Atomic plus;          /* the child for the wildcard + */
+    struct dist_filter *_Atomic multi_level; /* the filter that ends with # below this node */
+    _Atomic uint32_t named_count;            /* number of children with a name */
 };
 
 /* Data that few filters need: several routes, persistent receivers and groups. */
 struct dist_filter_ext {
     struct dist_receiver *_Atomic receiver;
     struct dist_group *_Atomic group;
-    struct map by_name; /* finds a receiver once there are many; used by the writer only */
+    struct map by_identity; /* finds a receiver once there are many; used by the writer only */
     uint32_t receiver_count, group_count;
 };
 
 struct dist_filter {
-    struct dist_trie *node;
-    void *_Atomic host;
-    struct dist_node *_Atomic first;
-    struct dist_filter_ext *_Atomic more;
-    uint64_t first_incarnation; /* of the route to `first`; used by the writer only */
+    struct dist_trie *node; /* the trie node of its last level other than # */
+    void *_Atomic host;     /* the host slot; the address of the entry itself: being removed */
+    struct dist_node *_Atomic first_node; /* the first node route, which needs no receiver */
+    struct dist_filter_ext *_Atomic ext;  /* all other routes; NULL: none */
+    uint64_t first_incarnation;           /* of the route to first_node; used by the writer only */
     uint16_t first_owner, first_generation;
-    bool is_multi; /* the filter ends with /# after this node */
+    bool is_multi_level; /* the filter ends with /# after this node */
 };
 
 /* A hash table with open addressing and linear probing. A slot has 16 bits of the hash and 48 bits
- * of the address. 0 is free, and 1 was used. */
+ * of the address. 0 is free, and 1 is a tombstone. */
 struct dist_table {
     size_t mask;
     _Atomic uint64_t slot[];
@@ -51,7 +51,7 @@ struct dist_table {
 
 struct dist_edges {
     struct dist_table *_Atomic table;
-    size_t live, used; /* slots in use, and slots that are or were in use */
+    size_t live, used; /* slots with an edge, and slots with an edge or a tombstone */
 };
 
 struct dist_tenant {
@@ -70,11 +70,13 @@ struct dist_index {
     struct dist_index_conf conf;
     struct dist_edges tenants; /* roots of tenants; their parent is NULL */
     _Atomic uint64_t version;
-    struct map nodes;
-    uint16_t *generation; /* by owner; owner 0 has the orphans */
+    struct map nodes; /* struct dist_node by uuid and epoch */
+    /* by owner: counts its reloads, so that a reload finds stale routes. Owner 0 has the
+     * orphans. */
+    uint16_t *generation;
     size_t owner_count, owner_cap;
-    uint16_t *spare_owner;
-    size_t spare_count, spare_cap;
+    uint16_t *free_owner; /* numbers of ended owners, for reuse */
+    size_t free_count, free_cap;
     struct dist_garbage *garbage; /* parts that the current operation has removed */
     size_t garbage_count, garbage_cap;
     struct dist_index_stat stat;
@@ -83,33 +85,35 @@ struct dist_index {
     bool has_orphans;
 };
 
-#define DIST_SLOT_USED 1u
-#define DIST_SLOT_MASK ((UINT64_C(1) << 48) - 1)
+#define DIST_SLOT_TOMBSTONE 1u
+#define DIST_SLOT_ADDRESS_MASK ((UINT64_C(1) << 48) - 1)
 
-uint64_t dist_edge_hash(const struct dist_index *x, const struct dist_trie *parent,
+uint64_t dist_edge_hash(const struct dist_index *index, const struct dist_trie *parent,
                         struct str level);
 struct dist_trie *dist_edge_find(const struct dist_edges *e, uint64_t hash,
                                  const struct dist_trie *parent, struct str level);
-void dist_edge_put(struct dist_index *x, struct dist_edges *e, uint64_t hash, struct dist_trie *t);
+void dist_edge_put(struct dist_index *index, struct dist_edges *e, uint64_t hash,
+                   struct dist_trie *t);
 void dist_edge_del(struct dist_edges *e, const struct dist_trie *t);
 
-struct dist_tenant *dist_tenant_find(const struct dist_index *x, struct str name);
+struct dist_tenant *dist_tenant_find(const struct dist_index *index, struct str name);
 
 /* Does the same as dist_index_del without a call of conf.lost. */
-int dist_index_del_silently(struct dist_index *x, uint16_t owner, const struct dist_route *r);
+int dist_index_del_silently(struct dist_index *index, uint16_t owner, const struct dist_route *r);
 
 /* Tells whether the route belongs to this process. */
-bool dist_route_is_local(const struct dist_index *x, const struct dist_route *r);
+bool dist_route_is_local(const struct dist_index *index, const struct dist_route *r);
 
 /* Passes p to conf.reclaim at the end of the operation. */
-void dist_index_drop(struct dist_index *x, void *p, void (*fn)(void *ptr));
+void dist_index_retire(struct dist_index *index, void *p, void (*fn)(void *ptr));
 /* Ends an operation that has changed something. */
-void dist_index_commit(struct dist_index *x);
+void dist_index_commit(struct dist_index *index);
 
-/* dist_path_ensure returns the entry of a filter and creates missing trie nodes. dist_path_release
- * removes what is no longer needed. */
-struct dist_filter *dist_path_ensure(struct dist_index *x, struct dist_tenant *t,
-                                     struct str filter);
-struct dist_tenant *dist_path_tenant(struct dist_index *x, struct str name);
-/* Returns true if the entry was removed. */
-bool dist_path_release(struct dist_index *x, struct dist_tenant *t, struct dist_filter *f);
+/* Returns the entry of a filter, and creates missing trie nodes. */
+struct dist_filter *dist_filter_ensure(struct dist_index *index, struct dist_tenant *t,
+                                       struct str filter);
+struct dist_tenant *dist_tenant_ensure(struct dist_index *index, struct str name);
+/* Removes an entry without routes and host slot, and the trie nodes that only it needs. Returns
+ * true if the entry was removed. */
+bool dist_filter_remove_if_unused(struct dist_index *index, struct dist_tenant *t,
+                                  struct dist_filter *f);

@@ -10,13 +10,15 @@
 #include "base/mem.h"
 
 /* Does not depend on addresses, so that a simulator can repeat what an index does. */
-uint64_t dist_edge_hash(const struct dist_index *x, const struct dist_trie *parent,
+uint64_t dist_edge_hash(const struct dist_index *index, const struct dist_trie *parent,
                         struct str level)
 {
-    uint64_t above = parent != NULL ? parent->hash : 0;
-    return hash_u64(hash_str(level, x->conf.seed) ^ (above * 0x9e3779b97f4a7c15u));
+    uint64_t parent_hash = parent != NULL ? parent->hash : 0;
+    return hash_u64(hash_str(level, index->conf.seed) ^ (parent_hash * 0x9e3779b97f4a7c15u));
 }
 
+/* Finds the child of `parent` for a level. A slot has the upper 16 bits of the hash and the address
+ * of the child. */
 struct dist_trie *dist_edge_find(const struct dist_edges *e, uint64_t hash,
                                  const struct dist_trie *parent, struct str level)
 {
@@ -27,30 +29,31 @@ struct dist_trie *dist_edge_find(const struct dist_edges *e, uint64_t hash,
         uint64_t v = atomic_load_explicit(&t->slot[i], memory_order_acquire);
         if (v == 0)
             return NULL;
-        if (v >> 48 != hash >> 48 || v == DIST_SLOT_USED)
+        if (v >> 48 != hash >> 48 || v == DIST_SLOT_TOMBSTONE)
             continue;
-        struct dist_trie *c = (struct dist_trie *)(uintptr_t)(v & DIST_SLOT_MASK);
+        struct dist_trie *c = (struct dist_trie *)(uintptr_t)(v & DIST_SLOT_ADDRESS_MASK);
         if (c->parent == parent && c->hash == (uint32_t)hash && c->len == level.n &&
             (level.n == 0 || memcmp(c->text, level.p, level.n) == 0))
             return c;
     }
 }
 
-struct dist_tenant *dist_tenant_find(const struct dist_index *x, struct str name)
+struct dist_tenant *dist_tenant_find(const struct dist_index *index, struct str name)
 {
-    struct dist_trie *root = dist_edge_find(&x->tenants, dist_edge_hash(x, NULL, name), NULL, name);
+    struct dist_trie *root =
+        dist_edge_find(&index->tenants, dist_edge_hash(index, NULL, name), NULL, name);
     return root == NULL ? NULL : container_of(root, struct dist_tenant, root);
 }
 
 struct walk {
-    const struct dist_index *x;
-    const struct dist_tenant *t;
+    const struct dist_index *index;
+    const struct dist_tenant *tenant;
     struct dist_match *out;
-    unsigned count;
+    unsigned level_count;
     struct str level[DIST_LEVEL_MAX];
 };
 
-static void found(struct dist_match *m, struct dist_filter *f)
+static void add_match(struct dist_match *m, struct dist_filter *f)
 {
     if (f == NULL)
         return;
@@ -59,53 +62,58 @@ static void found(struct dist_match *m, struct dist_filter *f)
     m->filter[m->count++] = f;
 }
 
+/* Collects the filters at and below the trie node n, which matches the first i levels of the
+ * topic. */
 /* NOLINTNEXTLINE(misc-no-recursion): at most DIST_LEVEL_MAX levels deep */
-static void visit(struct walk *w, const struct dist_trie *n, unsigned i)
+static void match_level(struct walk *w, const struct dist_trie *n, unsigned i)
 {
-    struct dist_inner *inner = atomic_load_explicit(&n->inner, memory_order_acquire);
-    if (i == w->count)
-        found(w->out, atomic_load_explicit(&n->filter, memory_order_acquire));
-    if (inner == NULL)
+    struct dist_children *children = atomic_load_explicit(&n->children, memory_order_acquire);
+    if (i == w->level_count)
+        add_match(w->out, atomic_load_explicit(&n->filter, memory_order_acquire));
+    if (children == NULL)
         return;
-    bool is_hidden = i == 0 && w->level[0].n > 0 && w->level[0].p[0] == '$'; /* [MQTT-4.7.2-1] */
-    if (!is_hidden) /* a/# also matches a [MQTT-4.7.1-2] */
-        found(w->out, atomic_load_explicit(&inner->multi, memory_order_acquire));
-    if (i == w->count)
+    bool is_dollar_topic =
+        i == 0 && w->level[0].n > 0 && w->level[0].p[0] == '$'; /* [MQTT-4.7.2-1] */
+    if (!is_dollar_topic) /* a/# also matches a [MQTT-4.7.1-2] */
+        add_match(w->out, atomic_load_explicit(&children->multi_level, memory_order_acquire));
+    if (i == w->level_count)
         return;
     struct dist_trie *named = NULL;
-    if (atomic_load_explicit(&inner->children, memory_order_relaxed) > 0)
-        named = dist_edge_find(&w->t->edges, dist_edge_hash(w->x, n, w->level[i]), n, w->level[i]);
-    struct dist_trie *plus = atomic_load_explicit(&inner->plus, memory_order_acquire);
-    if (plus != NULL && !is_hidden)
-        visit(w, plus, i + 1);
+    if (atomic_load_explicit(&children->named_count, memory_order_relaxed) > 0)
+        named = dist_edge_find(&w->tenant->edges, dist_edge_hash(w->index, n, w->level[i]), n,
+                               w->level[i]);
+    struct dist_trie *plus = atomic_load_explicit(&children->plus, memory_order_acquire);
+    if (plus != NULL && !is_dollar_topic)
+        match_level(w, plus, i + 1);
     if (named != NULL)
-        visit(w, named, i + 1);
+        match_level(w, named, i + 1);
 }
 
-void dist_index_match(const struct dist_index *x, struct str tenant, struct str topic,
+/* Splits the topic into levels and searches the trie of the tenant, without a lock. */
+void dist_index_match(const struct dist_index *index, struct str tenant, struct str topic,
                       struct dist_match *out)
 {
     out->count = 0;
-    out->version = dist_index_version(x);
+    out->version = dist_index_version(index);
     /* The levels are not initialised, as clearing 4 KiB for each topic is too slow. */
     struct walk w;
-    w.x = x;
+    w.index = index;
     w.out = out;
-    w.count = 0;
-    w.t = dist_tenant_find(x, tenant);
-    if (w.t == NULL || topic.n == 0)
+    w.level_count = 0;
+    w.tenant = dist_tenant_find(index, tenant);
+    if (w.tenant == NULL || topic.n == 0)
         return;
     for (const char *p = topic.p, *end = p + topic.n;;) {
-        if (w.count == DIST_LEVEL_MAX)
+        if (w.level_count == DIST_LEVEL_MAX)
             return;
         const char *slash = memchr(p, '/', (size_t)(end - p));
         const char *stop = slash != NULL ? slash : end;
-        w.level[w.count++] = str_view(p, (size_t)(stop - p));
+        w.level[w.level_count++] = str_view(p, (size_t)(stop - p));
         if (slash == NULL)
             break;
         p = slash + 1;
     }
-    visit(&w, &w.t->root, 0);
+    match_level(&w, &w.tenant->root, 0);
 }
 
 void dist_match_deinit(struct dist_match *m)
@@ -114,35 +122,37 @@ void dist_match_deinit(struct dist_match *m)
     m->count = m->cap = 0;
 }
 
-uint64_t dist_index_version(const struct dist_index *x)
+uint64_t dist_index_version(const struct dist_index *index)
 {
-    return atomic_load_explicit(&x->version, memory_order_acquire);
+    return atomic_load_explicit(&index->version, memory_order_acquire);
 }
 
-struct dist_filter *dist_index_find(const struct dist_index *x, struct str tenant,
+/* Looks up the entry of exactly this filter: + and # are not expanded. */
+struct dist_filter *dist_index_find(const struct dist_index *index, struct str tenant,
                                     struct str filter)
 {
-    struct dist_tenant *t = dist_tenant_find(x, tenant);
+    struct dist_tenant *t = dist_tenant_find(index, tenant);
     struct dist_trie *n = t != NULL ? &t->root : NULL;
     struct str level;
     while (n != NULL && str_next(&filter, '/', &level)) {
-        struct dist_inner *inner = atomic_load_explicit(&n->inner, memory_order_acquire);
-        if (inner == NULL)
+        struct dist_children *children = atomic_load_explicit(&n->children, memory_order_acquire);
+        if (children == NULL)
             return NULL;
         if (str_eq(level, STR("#")))
-            return filter.p == NULL ? atomic_load_explicit(&inner->multi, memory_order_acquire)
-                                    : NULL;
+            return filter.p == NULL
+                       ? atomic_load_explicit(&children->multi_level, memory_order_acquire)
+                       : NULL;
         if (str_eq(level, STR("+")))
-            n = atomic_load_explicit(&inner->plus, memory_order_acquire);
+            n = atomic_load_explicit(&children->plus, memory_order_acquire);
         else
-            n = dist_edge_find(&t->edges, dist_edge_hash(x, n, level), n, level);
+            n = dist_edge_find(&t->edges, dist_edge_hash(index, n, level), n, level);
     }
     return n != NULL ? atomic_load_explicit(&n->filter, memory_order_acquire) : NULL;
 }
 
 const struct dist_node *dist_filter_first(const struct dist_filter *f)
 {
-    return atomic_load_explicit(&f->first, memory_order_acquire);
+    return atomic_load_explicit(&f->first_node, memory_order_acquire);
 }
 
 const struct dist_node *dist_filter_node(const struct dist_filter *f)
@@ -153,46 +163,46 @@ const struct dist_node *dist_filter_node(const struct dist_filter *f)
 
 const struct dist_receiver *dist_filter_receivers(const struct dist_filter *f)
 {
-    const struct dist_filter_ext *m = atomic_load_explicit(&f->more, memory_order_acquire);
-    return m != NULL ? atomic_load_explicit(&m->receiver, memory_order_acquire) : NULL;
+    const struct dist_filter_ext *ext = atomic_load_explicit(&f->ext, memory_order_acquire);
+    return ext != NULL ? atomic_load_explicit(&ext->receiver, memory_order_acquire) : NULL;
 }
 
 const struct dist_group *dist_filter_groups(const struct dist_filter *f)
 {
-    const struct dist_filter_ext *m = atomic_load_explicit(&f->more, memory_order_acquire);
-    return m != NULL ? atomic_load_explicit(&m->group, memory_order_acquire) : NULL;
+    const struct dist_filter_ext *ext = atomic_load_explicit(&f->ext, memory_order_acquire);
+    return ext != NULL ? atomic_load_explicit(&ext->group, memory_order_acquire) : NULL;
 }
 
 /* Returns the length of the filter's text. If `end` is set, writes the text backwards from there,
  * from the last level up to the root. */
-static size_t text_of(const struct dist_filter *f, char *end)
+static size_t build_text(const struct dist_filter *f, char *end)
 {
     size_t n = 0;
-    bool is_first = true;
-    if (f->is_multi) {
+    bool is_last_level = true;
+    if (f->is_multi_level) {
         n = 1;
         if (end != NULL)
             *--end = '#';
-        is_first = false;
+        is_last_level = false;
     }
     for (const struct dist_trie *t = f->node; t->parent != NULL; t = t->parent) {
-        size_t need = t->len + (is_first ? 0u : 1u);
+        size_t need = t->len + (is_last_level ? 0u : 1u);
         n += need;
         if (end != NULL) {
             end -= need;
             memcpy(end, t->text, t->len);
-            if (!is_first)
+            if (!is_last_level)
                 end[t->len] = '/';
         }
-        is_first = false;
+        is_last_level = false;
     }
     return n;
 }
 
 size_t dist_filter_text(const struct dist_filter *f, char *dst)
 {
-    size_t n = text_of(f, NULL);
-    (void)text_of(f, dst + n);
+    size_t n = build_text(f, NULL);
+    (void)build_text(f, dst + n);
     return n;
 }
 
@@ -204,17 +214,20 @@ struct str dist_filter_tenant(const struct dist_filter *f)
     return str_view(t->text, t->len);
 }
 
+/* Returns the pointer that the broker has attached to the entry. The entry's own address marks it
+ * as being removed. */
 void *dist_filter_host(const struct dist_filter *f)
 {
     void *p = atomic_load_explicit(&f->host, memory_order_acquire);
     return p == (const void *)f ? NULL : p;
 }
 
+/* Replaces the broker's pointer in the entry if it is still `from`. */
 int dist_filter_host_set(struct dist_filter *f, void *from, void *to)
 {
-    void *was = from;
-    if (atomic_compare_exchange_strong_explicit(&f->host, &was, to, memory_order_acq_rel,
+    void *old = from;
+    if (atomic_compare_exchange_strong_explicit(&f->host, &old, to, memory_order_acq_rel,
                                                 memory_order_acquire))
         return 0;
-    return was == (void *)f ? DIST_E_GONE : DIST_E_CHANGED;
+    return old == (void *)f ? DIST_E_GONE : DIST_E_CHANGED;
 }

@@ -27,10 +27,12 @@ struct visitor {
 
 static void visit_receiver(const struct visitor *v, struct dist_receiver *c, struct dist_route *r)
 {
-    dist_receiver_route(c, r);
+    dist_receiver_to_route(c, r);
     v->fn(v->arg, r, &c->owner, &c->generation);
 }
 
+/* Calls the visitor for each route of an entry: the first node route, the receivers, and the
+ * members of groups. */
 static void visit_filter(struct visitor *v, struct dist_filter *f)
 {
     if (f == NULL)
@@ -38,7 +40,7 @@ static void visit_filter(struct visitor *v, struct dist_filter *f)
     v->filters++;
     struct str text = {v->text, dist_filter_text(f, v->text)};
     struct dist_route r = {.tenant = dist_filter_tenant(f), .filter = text};
-    const struct dist_node *n = atomic_load_explicit(&f->first, memory_order_relaxed);
+    const struct dist_node *n = atomic_load_explicit(&f->first_node, memory_order_relaxed);
     if (n != NULL) {
         struct dist_route first = r;
         first.kind = DIST_KIND_NODE;
@@ -47,13 +49,13 @@ static void visit_filter(struct visitor *v, struct dist_filter *f)
         first.incarnation = f->first_incarnation;
         v->fn(v->arg, &first, &f->first_owner, &f->first_generation);
     }
-    const struct dist_filter_ext *more = atomic_load_explicit(&f->more, memory_order_relaxed);
-    if (more == NULL)
+    const struct dist_filter_ext *ext = atomic_load_explicit(&f->ext, memory_order_relaxed);
+    if (ext == NULL)
         return;
-    struct dist_receiver *c = atomic_load_explicit(&more->receiver, memory_order_relaxed);
+    struct dist_receiver *c = atomic_load_explicit(&ext->receiver, memory_order_relaxed);
     for (; c != NULL; c = atomic_load_explicit(&c->next, memory_order_relaxed))
         visit_receiver(v, c, &r);
-    const struct dist_group *g = atomic_load_explicit(&more->group, memory_order_relaxed);
+    const struct dist_group *g = atomic_load_explicit(&ext->group, memory_order_relaxed);
     for (; g != NULL; g = dist_group_next(g)) {
         const struct dist_members *m = dist_group_members(g);
         r.share = (enum dist_share)g->share;
@@ -67,186 +69,204 @@ static void visit_filter(struct visitor *v, struct dist_filter *f)
 static void visit_node(struct visitor *v, const struct dist_trie *n)
 {
     while (n != NULL) {
-        const struct dist_inner *inner = atomic_load_explicit(&n->inner, memory_order_relaxed);
+        const struct dist_children *children =
+            atomic_load_explicit(&n->children, memory_order_relaxed);
         visit_filter(v, atomic_load_explicit(&n->filter, memory_order_relaxed));
         n = NULL;
-        if (inner != NULL) {
-            visit_filter(v, atomic_load_explicit(&inner->multi, memory_order_relaxed));
-            n = atomic_load_explicit(&inner->plus, memory_order_relaxed);
+        if (children != NULL) {
+            visit_filter(v, atomic_load_explicit(&children->multi_level, memory_order_relaxed));
+            n = atomic_load_explicit(&children->plus, memory_order_relaxed);
         }
     }
 }
 
+/* Returns NULL for a free slot or a tombstone. */
 static const struct dist_trie *slot_get(const struct dist_table *t, uint64_t i)
 {
     uint64_t v = atomic_load_explicit(&t->slot[i], memory_order_relaxed);
-    return v > DIST_SLOT_USED ? (const struct dist_trie *)(uintptr_t)(v & DIST_SLOT_MASK) : NULL;
+    return v > DIST_SLOT_TOMBSTONE
+               ? (const struct dist_trie *)(uintptr_t)(v & DIST_SLOT_ADDRESS_MASK)
+               : NULL;
 }
 
 /* Continues from *at until max filters were visited. *at is 0 at the end. In a position, edges
  * count from 1, and 0 is the root. */
-static void walk(const struct dist_index *x, struct visitor *v, uint64_t *at, size_t max)
+static void walk(const struct dist_index *index, struct visitor *v, uint64_t *at, size_t max)
 {
-    const struct dist_table *roots = atomic_load_explicit(&x->tenants.table, memory_order_relaxed);
-    uint64_t i = *at >> EDGE_BITS, k = *at & ((UINT64_C(1) << EDGE_BITS) - 1);
+    const struct dist_table *roots =
+        atomic_load_explicit(&index->tenants.table, memory_order_relaxed);
+    uint64_t tenant_slot = *at >> EDGE_BITS, edge_slot = *at & ((UINT64_C(1) << EDGE_BITS) - 1);
     char *text = mem_alloc(DIST_TEXT_MAX);
     v->text = text;
     *at = 0;
-    for (; roots != NULL && i <= roots->mask; i++, k = 0) {
-        const struct dist_trie *root = slot_get(roots, i);
+    for (; roots != NULL && tenant_slot <= roots->mask; tenant_slot++, edge_slot = 0) {
+        const struct dist_trie *root = slot_get(roots, tenant_slot);
         if (root == NULL)
             continue;
         const struct dist_tenant *t = container_of(root, const struct dist_tenant, root);
         const struct dist_table *edges =
             atomic_load_explicit(&t->edges.table, memory_order_relaxed);
         uint64_t count = edges != NULL ? edges->mask + 1 : 0;
-        for (; k <= count && v->filters < max; k++)
-            visit_node(v, k == 0 ? root : slot_get(edges, k - 1));
+        for (; edge_slot <= count && v->filters < max; edge_slot++)
+            visit_node(v, edge_slot == 0 ? root : slot_get(edges, edge_slot - 1));
         if (v->filters >= max) {
-            *at = i << EDGE_BITS | k;
+            *at = tenant_slot << EDGE_BITS | edge_slot;
             break;
         }
     }
     mem_free(text);
 }
 
-struct public_walk {
+struct owner_walk {
     uint16_t owner;
     void (*fn)(void *arg, const struct dist_route *r);
     void *arg;
 };
 
-static void visit_public(void *arg, const struct dist_route *r, uint16_t *owner,
-                         uint16_t *generation)
+static void visit_if_owned(void *arg, const struct dist_route *r, uint16_t *owner,
+                           uint16_t *generation)
 {
-    const struct public_walk *w = arg;
+    const struct owner_walk *w = arg;
     (void)generation;
     if (*owner == w->owner)
         w->fn(w->arg, r);
 }
 
-void dist_index_walk(const struct dist_index *x, uint16_t owner, uint64_t *at, size_t max,
+void dist_index_walk(const struct dist_index *index, uint16_t owner, uint64_t *at, size_t max,
                      void (*fn)(void *arg, const struct dist_route *r), void *arg)
 {
-    struct public_walk w = {owner, fn, arg};
-    walk(x, &(struct visitor){.fn = visit_public, .arg = &w}, at, max);
+    struct owner_walk w = {owner, fn, arg};
+    walk(index, &(struct visitor){.fn = visit_if_owned, .arg = &w}, at, max);
 }
 
 /* ---- reloads and sweeps ---- */
 
 struct sweep {
-    const struct dist_index *x;
+    const struct dist_index *index;
     uint16_t owner;
-    bool is_all; /* in any generation */
-    bool
-        /* the routes still exist on other nodes: do not report them as lost, and keep those of this
-         * process for the host */
-        is_elsewhere;
+    bool is_any_generation; /* false: only routes from before the last reload */
+    /* the routes still exist on other nodes: do not report them as lost, and keep those of this
+     * process for the host */
+    bool exists_elsewhere;
     bool has_orphaned;
-    bool (*is_ours)(void *arg, struct str tenant, struct str filter);
+    bool (*is_in_range)(void *arg, struct str tenant, struct str filter);
     void *arg;
-    struct buf gone; /* routes to remove after the visit, which must not change under it */
+    struct buf to_remove; /* routes to remove after the visit, which must not change under it */
 };
 
-/* Selects a route for removal, or gives it to the host or to the orphans. */
+/* Selects a route of the swept owner for removal, or gives it to the host, or makes it an orphan
+ * (owner 0) if its range has moved. */
 static void visit_sweep(void *arg, const struct dist_route *r, uint16_t *owner,
                         uint16_t *generation)
 {
     struct sweep *s = arg;
-    if (*owner != s->owner || (!s->is_all && *generation == s->x->generation[s->owner]))
+    if (*owner != s->owner ||
+        (!s->is_any_generation && *generation == s->index->generation[s->owner]))
         return;
-    if (s->is_elsewhere && dist_route_is_local(s->x, r)) {
+    if (s->exists_elsewhere && dist_route_is_local(s->index, r)) {
         *owner = DIST_OWNER_HOST;
-        *generation = s->x->generation[DIST_OWNER_HOST];
+        *generation = s->index->generation[DIST_OWNER_HOST];
         return;
     }
-    if (s->is_ours != NULL && !s->is_ours(s->arg, r->tenant, r->filter)) {
+    if (s->is_in_range != NULL && !s->is_in_range(s->arg, r->tenant, r->filter)) {
         *owner = 0;
         s->has_orphaned = true;
     } else {
-        dist_wire_put(&s->gone, TAG_ROUTE, r, 0);
+        dist_wire_put(&s->to_remove, TAG_ROUTE, r, 0);
     }
 }
 
-/* Removes routes in steps: first collects some, then removes them. */
-static void sweep(struct dist_index *x, struct sweep *s)
+/* Removes the routes that visit_sweep selects. Collects them in batches first, as the index must
+ * not change during a visit. */
+static void sweep(struct dist_index *index, struct sweep *s)
 {
     uint64_t at = 0;
     do {
-        walk(x, &(struct visitor){.fn = visit_sweep, .arg = s}, &at, STEP_FILTERS);
-        struct codec_cursor c = codec_cursor_of(buf_str(&s->gone));
+        walk(index, &(struct visitor){.fn = visit_sweep, .arg = s}, &at, STEP_FILTERS);
+        struct codec_cursor c = codec_cursor_of(buf_str(&s->to_remove));
         struct codec_field f;
         while (codec_record_next(&c, &f)) {
             struct dist_route r;
             uint32_t member_max;
-            must(dist_wire_get(f.bytes, &r, &member_max));
-            must((s->is_elsewhere ? dist_index_del_silently : dist_index_del)(x, s->owner, &r) ==
-                 0);
+            must(dist_wire_decode(f.bytes, &r, &member_max));
+            must((s->exists_elsewhere ? dist_index_del_silently : dist_index_del)(index, s->owner,
+                                                                                  &r) == 0);
         }
-        s->gone.n = 0;
+        s->to_remove.n = 0;
     } while (at != 0);
-    x->has_orphans |= s->has_orphaned;
-    buf_deinit(&s->gone);
+    index->has_orphans |= s->has_orphaned;
+    buf_deinit(&s->to_remove);
 }
 
-void dist_index_reload_begin(struct dist_index *x, uint16_t owner)
+/* Starts a new generation. Routes that are not added again keep the old one, and
+ * dist_index_reload_end removes them. */
+void dist_index_reload_begin(struct dist_index *index, uint16_t owner)
 {
-    must(owner > DIST_OWNER_HOST && owner < x->owner_count);
-    x->generation[owner]++;
+    must(owner > DIST_OWNER_HOST && owner < index->owner_count);
+    index->generation[owner]++;
 }
 
-void dist_index_reload_end(struct dist_index *x, uint16_t owner,
-                           bool (*is_ours)(void *arg, struct str tenant, struct str filter),
+void dist_index_reload_end(struct dist_index *index, uint16_t owner,
+                           bool (*is_in_range)(void *arg, struct str tenant, struct str filter),
                            void *arg)
 {
-    sweep(x, &(struct sweep){.x = x, .owner = owner, .is_ours = is_ours, .arg = arg});
+    sweep(index,
+          &(struct sweep){.index = index, .owner = owner, .is_in_range = is_in_range, .arg = arg});
 }
 
-struct cut {
-    const struct dist_index *x;
+struct transfer {
+    const struct dist_index *index;
     uint16_t owner, to;
-    bool (*is_cut)(void *arg, struct str tenant, struct str filter);
+    bool (*should_move)(void *arg, struct str tenant, struct str filter);
     void *arg;
 };
 
-static void visit_cut(void *arg, const struct dist_route *r, uint16_t *owner, uint16_t *generation)
+static void visit_transfer(void *arg, const struct dist_route *r, uint16_t *owner,
+                           uint16_t *generation)
 {
-    const struct cut *c = arg;
-    if (*owner != c->owner || !c->is_cut(c->arg, r->tenant, r->filter))
+    const struct transfer *c = arg;
+    if (*owner != c->owner || !c->should_move(c->arg, r->tenant, r->filter))
         return;
     *owner = c->to;
-    *generation = c->x->generation[c->to];
+    *generation = c->index->generation[c->to];
 }
 
-void dist_index_cut(struct dist_index *x, uint16_t owner, uint16_t to,
-                    bool (*is_cut)(void *arg, struct str tenant, struct str filter), void *arg)
+void dist_index_transfer(struct dist_index *index, uint16_t owner, uint16_t to,
+                         bool (*should_move)(void *arg, struct str tenant, struct str filter),
+                         void *arg)
 {
     uint64_t at = 0;
-    struct cut c = {x, owner, to, is_cut, arg};
-    must(owner > DIST_OWNER_HOST && owner < x->owner_count && to > DIST_OWNER_HOST &&
-         to < x->owner_count && owner != to);
-    walk(x, &(struct visitor){.fn = visit_cut, .arg = &c}, &at, SIZE_MAX);
+    struct transfer c = {index, owner, to, should_move, arg};
+    must(owner > DIST_OWNER_HOST && owner < index->owner_count && to > DIST_OWNER_HOST &&
+         to < index->owner_count && owner != to);
+    walk(index, &(struct visitor){.fn = visit_transfer, .arg = &c}, &at, SIZE_MAX);
 }
 
-void dist_index_sweep_orphans(struct dist_index *x)
+void dist_index_sweep_orphans(struct dist_index *index)
 {
-    if (x->has_orphans)
-        sweep(x, &(struct sweep){.x = x, .owner = 0, .is_all = true, .is_elsewhere = true});
-    x->has_orphans = false;
+    if (index->has_orphans)
+        sweep(index,
+              &(struct sweep){
+                  .index = index, .owner = 0, .is_any_generation = true, .exists_elsewhere = true});
+    index->has_orphans = false;
 }
 
-void dist_index_owner_end(struct dist_index *x, uint16_t owner)
+/* Removes the routes of a range replica that leaves this node, and frees its number for reuse. */
+void dist_index_owner_free(struct dist_index *index, uint16_t owner)
 {
-    must(owner > DIST_OWNER_HOST && owner < x->owner_count);
-    sweep(x, &(struct sweep){.x = x, .owner = owner, .is_all = true, .is_elsewhere = true});
-    x->spare_owner =
-        mem_grow(x->spare_owner, &x->spare_cap, x->spare_count + 1, sizeof *x->spare_owner);
-    x->spare_owner[x->spare_count++] = owner;
+    must(owner > DIST_OWNER_HOST && owner < index->owner_count);
+    sweep(index,
+          &(struct sweep){
+              .index = index, .owner = owner, .is_any_generation = true, .exists_elsewhere = true});
+    index->free_owner = mem_grow(index->free_owner, &index->free_cap, index->free_count + 1,
+                                 sizeof *index->free_owner);
+    index->free_owner[index->free_count++] = owner;
 }
 
-void dist_index_host_settle(struct dist_index *x)
+void dist_index_sweep_host_routes(struct dist_index *index)
 {
-    sweep(x, &(struct sweep){.x = x, .owner = DIST_OWNER_HOST, .is_all = true});
+    sweep(index,
+          &(struct sweep){.index = index, .owner = DIST_OWNER_HOST, .is_any_generation = true});
 }
 
 /* ---- checks ---- */
@@ -265,29 +285,36 @@ static void visit_count(void *arg, const struct dist_route *r, uint16_t *owner,
         s->inbox_routes++;
 }
 
-static void check_node(const struct dist_trie *n, struct dist_index_stat *seen)
+/* Asserts the invariants of README.md for a trie node and its chain of + children, and counts
+ * them. */
+static void check_node(const struct dist_trie *n, struct dist_index_stat *counted)
 {
-    for (; n != NULL; seen->trie_nodes++) {
-        const struct dist_inner *inner = atomic_load_explicit(&n->inner, memory_order_relaxed);
+    for (; n != NULL; counted->trie_nodes++) {
+        const struct dist_children *children =
+            atomic_load_explicit(&n->children, memory_order_relaxed);
         const struct dist_filter *f = atomic_load_explicit(&n->filter, memory_order_relaxed);
-        must(inner != NULL || f != NULL); /* invariant 1 */
-        must(f == NULL || (f->node == n && !f->is_multi));
+        must(children != NULL || f != NULL); /* invariant 1 */
+        must(f == NULL || (f->node == n && !f->is_multi_level));
         n = NULL;
-        if (inner != NULL) {
-            const struct dist_filter *m = atomic_load_explicit(&inner->multi, memory_order_relaxed);
-            n = atomic_load_explicit(&inner->plus, memory_order_relaxed);
+        if (children != NULL) {
+            const struct dist_filter *m =
+                atomic_load_explicit(&children->multi_level, memory_order_relaxed);
+            n = atomic_load_explicit(&children->plus, memory_order_relaxed);
             must(n != NULL || m != NULL ||
                  /* invariant 1 */
-                 atomic_load_explicit(&inner->children, memory_order_relaxed) > 0);
-            must(m == NULL || m->is_multi);
+                 atomic_load_explicit(&children->named_count, memory_order_relaxed) > 0);
+            must(m == NULL || m->is_multi_level);
         }
     }
 }
 
-void dist_index_check(const struct dist_index *x)
+/* Asserts the invariants of README.md: counts everything again and compares the result with the
+ * statistics. */
+void dist_index_check(const struct dist_index *index)
 {
-    const struct dist_table *roots = atomic_load_explicit(&x->tenants.table, memory_order_relaxed);
-    struct dist_index_stat seen = {0};
+    const struct dist_table *roots =
+        atomic_load_explicit(&index->tenants.table, memory_order_relaxed);
+    struct dist_index_stat counted = {0};
     for (uint64_t i = 0; roots != NULL && i <= roots->mask; i++) {
         const struct dist_trie *root = slot_get(roots, i);
         if (root == NULL)
@@ -296,26 +323,26 @@ void dist_index_check(const struct dist_index *x)
         const struct dist_table *edges =
             atomic_load_explicit(&t->edges.table, memory_order_relaxed);
         size_t live = 0;
-        seen.tenants++;
-        check_node(root, &seen);
-        seen.trie_nodes--; /* the root is part of struct dist_tenant */
+        counted.tenants++;
+        check_node(root, &counted);
+        counted.trie_nodes--; /* the root is part of struct dist_tenant */
         for (uint64_t k = 0; edges != NULL && k <= edges->mask; k++) {
             const struct dist_trie *n = slot_get(edges, k);
             if (n != NULL) {
                 live++;
-                check_node(n, &seen);
+                check_node(n, &counted);
             }
         }
         must(live == t->edges.live);
     }
     uint64_t at = 0;
-    struct visitor v = {.fn = visit_count, .arg = &seen};
-    walk(x, &v, &at, SIZE_MAX);
-    must(v.filters == x->stat.filters); /* invariant 5 */
-    must(seen.tenants == x->stat.tenants);
-    must(seen.trie_nodes == x->stat.trie_nodes);
-    must(seen.node_routes == x->stat.node_routes);
-    must(seen.inbox_routes == x->stat.inbox_routes);
-    must(seen.members == x->stat.members);
-    must(x->garbage_count == 0);
+    struct visitor v = {.fn = visit_count, .arg = &counted};
+    walk(index, &v, &at, SIZE_MAX);
+    must(v.filters == index->stat.filters); /* invariant 5 */
+    must(counted.tenants == index->stat.tenants);
+    must(counted.trie_nodes == index->stat.trie_nodes);
+    must(counted.node_routes == index->stat.node_routes);
+    must(counted.inbox_routes == index->stat.inbox_routes);
+    must(counted.members == index->stat.members);
+    must(index->garbage_count == 0);
 }

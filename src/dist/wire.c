@@ -53,12 +53,12 @@ void dist_wire_put(struct buf *out, uint32_t tag, const struct dist_route *r, ui
     codec_record_close(out, opened);
 }
 
-bool dist_wire_get(struct str fields, struct dist_route *out, uint32_t *out_member_max)
+bool dist_wire_decode(struct str fields, struct dist_route *out, uint32_t *out_member_max)
 {
     struct entry e = {.member_max = 0};
-    bool is_good = codec_layout_get(codec_cursor_of(fields), layout, countof(layout), &e);
+    bool is_valid = codec_layout_get(codec_cursor_of(fields), layout, countof(layout), &e);
     *out = e.route;
     *out_member_max = e.member_max;
-    return is_good && e.route.share <= DIST_SHARE_ORDERED && e.route.kind <= DIST_KIND_MEMBER &&
+    return is_valid && e.route.share <= DIST_SHARE_ORDERED && e.route.kind <= DIST_KIND_MEMBER &&
            e.route.sub_id <= DIST_SUB_ID_MAX;
 }

@@ -11,4 +11,4 @@ void dist_wire_put(struct buf *out, uint32_t tag, const struct dist_route *r, ui
 
 /* Decodes a route; its texts are views. Returns false if the encoding is damaged. The values are
  * not checked. */
-must_use bool dist_wire_get(struct str fields, struct dist_route *out, uint32_t *out_member_max);
+must_use bool dist_wire_decode(struct str fields, struct dist_route *out, uint32_t *out_member_max);

@@ -245,7 +245,7 @@ START_TEST(local_routes_survive_the_removal_of_their_range)
 {
     struct fixture w;
     fixture_open(&w);
-    dist_index_node_local(w.index.x, &(struct uuid){{1}}, 1);
+    dist_index_set_local_node(w.index.x, &(struct uuid){{1}}, 1);
     struct dist_route own = route_node("t", "a", 1, 1), other = route_node("t", "a", 2, 1),
                       session = route_inbox("t", "a", "c", 1), gone = route_node("t", "b", 1, 1);
     ck_assert_uint_eq(add(&w, &own, 0), 0);
@@ -265,7 +265,7 @@ START_TEST(local_routes_survive_the_removal_of_their_range)
                   &(struct range_write){.key = again.row[again.row_count - 1].key, .is_del = true});
     replica_reload(&again);
     ck_assert_uint_eq(routes_of(w.index.x), 4);
-    dist_index_host_settle(w.index.x);
+    dist_index_sweep_host_routes(w.index.x);
     ck_assert_uint_eq(routes_of(w.index.x), 3);
     ck_assert_ptr_null(dist_index_find(w.index.x, STR("t"), STR("b")));
     replica_close(&again);

@@ -223,7 +223,7 @@ START_TEST(index_is_reloaded)
     dist_index_reload_end(b.x, two, NULL, NULL);
     dist_index_sweep_orphans(b.x);
     ck_assert_ptr_nonnull(dist_index_find(b.x, STR("t"), STR("z/#"))); /* the owner is back */
-    dist_index_owner_end(b.x, two);
+    dist_index_owner_free(b.x, two);
     ck_assert_ptr_null(dist_index_find(b.x, STR("t"), STR("z/#")));
     ck_assert_uint_eq(dist_index_owner(b.x), two);
     index_close(&b);
