@@ -12,20 +12,21 @@
 #include "base/hash.h"
 #include "base/mem.h"
 
-void inbox_reply_outcome(struct inbox_step *st, uint8_t outcome)
+void inbox_reply_outcome(struct inbox_apply_ctx *st, uint8_t outcome)
 {
     codec_record_begin(&st->out->reply, INBOX_K_REPLY, INBOX_VERSION);
     inbox_put_u64(&st->out->reply, INBOX_T_OUTCOME, outcome);
 }
 
-static bool is_name(struct str s)
+static bool is_valid_name(struct str s)
 {
     return s.n <= UINT16_MAX && (s.n == 0 || memchr(s.p, 0, s.n) == NULL);
 }
 
-uint8_t inbox_place(struct inbox_machine *m, struct str tenant, struct str client)
+/* Returns 0 if tenant and client are valid names and their session belongs to this range. */
+uint8_t inbox_validate_name(struct inbox_machine *m, struct str tenant, struct str client)
 {
-    if (client.n == 0 || !is_name(client) || !is_name(tenant))
+    if (client.n == 0 || !is_valid_name(client) || !is_valid_name(tenant))
         return INBOX_E_INVALID;
     m->text.n = 0;
     inbox_key(&m->text, tenant, client);
@@ -37,19 +38,24 @@ uint8_t inbox_place(struct inbox_machine *m, struct str tenant, struct str clien
 
 /* Returns the session with this name, in any incarnation. Otherwise writes the reply with the
  * reason and returns NULL. */
-static struct inbox_session *named(struct inbox_step *st, const struct inbox_fields *f)
+static struct inbox_session *session_of_command(struct inbox_apply_ctx *st,
+                                                const struct inbox_fields *f)
 {
-    uint8_t place = inbox_place(st->m, f->s[INBOX_T_TENANT], f->s[INBOX_T_CLIENT]);
+    uint8_t name_error = inbox_validate_name(st->m, f->s[INBOX_T_TENANT], f->s[INBOX_T_CLIENT]);
     struct inbox_session *s =
-        place == 0 ? inbox_session_find(st->m, f->s[INBOX_T_TENANT], f->s[INBOX_T_CLIENT]) : NULL;
+        name_error == 0 ? inbox_session_find(st->m, f->s[INBOX_T_TENANT], f->s[INBOX_T_CLIENT])
+                        : NULL;
     if (s == NULL)
-        inbox_reply_outcome(st, place != 0 ? place : (uint8_t)INBOX_E_NONE);
+        inbox_reply_outcome(st, name_error != 0 ? name_error : (uint8_t)INBOX_E_NONE);
     return s;
 }
 
-struct inbox_session *inbox_owned(struct inbox_step *st, const struct inbox_fields *f)
+/* Returns the session of the command if its sender is the current owner: incarnation and mod (the
+ * number of the attach) must match. Otherwise writes the error reply and returns NULL. */
+struct inbox_session *inbox_session_of_owner(struct inbox_apply_ctx *st,
+                                             const struct inbox_fields *f)
 {
-    struct inbox_session *s = named(st, f);
+    struct inbox_session *s = session_of_command(st, f);
     if (s == NULL)
         return NULL;
     if (s->incarnation != f->u[INBOX_T_INCARNATION]) {
@@ -65,7 +71,7 @@ struct inbox_session *inbox_owned(struct inbox_step *st, const struct inbox_fiel
 
 /* --- attach */
 
-static bool is_attach(const struct inbox_fields *f, struct inbox_owner *out_owner)
+static bool is_valid_attach(const struct inbox_fields *f, struct inbox_owner *out_owner)
 {
     return inbox_fields_owner(f, out_owner) && !uuid_is_zero(&out_owner->node) &&
            f->u[INBOX_T_EXPIRY] <= UINT32_MAX && f->u[INBOX_T_LIMIT] >= 1 &&
@@ -74,9 +80,10 @@ static bool is_attach(const struct inbox_fields *f, struct inbox_owner *out_owne
            f->s[INBOX_T_WILL].n <= UINT32_MAX;
 }
 
-/* The effect has the next mod, so the former owner can see that its own is older. */
-static void effect_taken(struct inbox_step *st, const struct inbox_session *s,
-                         const struct inbox_owner *old)
+/* Tells the former owner that it has lost the session. The effect has the next mod, so the owner
+ * can see that its own is older. */
+static void notify_taken_over(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                              const struct inbox_owner *old)
 {
     struct buf *v = &st->m->value;
     v->n = 0;
@@ -92,7 +99,7 @@ static void effect_taken(struct inbox_step *st, const struct inbox_session *s,
 
 /* Decides about the will of the former connection. A resumed session cancels a will whose delay has
  * not passed. Otherwise the will is published [MQTT5 3.1.3.2.2]. */
-static void end_former_will(struct inbox_step *st, struct inbox_session *s)
+static void end_former_will(struct inbox_apply_ctx *st, struct inbox_session *s)
 {
     if (s->will == NULL)
         return;
@@ -104,7 +111,9 @@ static void end_former_will(struct inbox_step *st, struct inbox_session *s)
         inbox_session_drop_will(st, s);
 }
 
-static void write_will(struct inbox_step *st, struct inbox_session *s, const struct inbox_fields *f)
+/* Stores the will of an attach command, if it has one, in the session and in its row 'w'. */
+static void write_will(struct inbox_apply_ctx *st, struct inbox_session *s,
+                       const struct inbox_fields *f)
 {
     struct str will = f->s[INBOX_T_WILL];
     if (will.n == 0)
@@ -118,44 +127,47 @@ static void write_will(struct inbox_step *st, struct inbox_session *s, const str
     range_out_put(st->out, inbox_row_key(st->m, s, 'w'), buf_str(v));
 }
 
-void inbox_attached_put(const struct inbox_machine *m, struct buf *r, const struct inbox_session *s,
-                        bool is_present, const struct inbox_owner *old)
+/* Writes all that a connection needs to resume the session: the counters of the queues, the phases
+ * of unfinished messages, and the inbound QoS 2 exchanges. */
+void inbox_attach_reply_put(const struct inbox_machine *m, struct buf *reply,
+                            const struct inbox_session *s, bool is_present,
+                            const struct inbox_owner *old)
 {
     bool has_wills = inbox_pending_will_exists(m, inbox_session_tenant(s), inbox_session_client(s));
-    codec_record_begin(r, INBOX_K_REPLY, INBOX_VERSION);
-    inbox_put_u64(r, INBOX_T_FLAGS,
+    codec_record_begin(reply, INBOX_K_REPLY, INBOX_VERSION);
+    inbox_put_u64(reply, INBOX_T_FLAGS,
                   (is_present ? INBOX_FLAG_PRESENT : 0u) | (has_wills ? INBOX_FLAG_WILLS : 0u));
-    inbox_put_u64(r, INBOX_T_INCARNATION, s->incarnation);
-    inbox_put_u64(r, INBOX_T_MOD, s->mod);
-    inbox_put_u64(r, INBOX_T_ACKED, s->acked);
-    inbox_put_u64(r, INBOX_T_NEXT, s->next);
-    inbox_put_u64(r, INBOX_T_QOS0_ACKED, s->qos0_acked);
-    inbox_put_u64(r, INBOX_T_QOS0_NEXT, s->qos0_next);
-    inbox_put_u64(r, INBOX_T_SENT, s->sent);
-    inbox_put_u64(r, INBOX_T_FLOOR, inbox_inbound_floor(s));
-    inbox_put_owner(r, old);
+    inbox_put_u64(reply, INBOX_T_INCARNATION, s->incarnation);
+    inbox_put_u64(reply, INBOX_T_MOD, s->mod);
+    inbox_put_u64(reply, INBOX_T_ACKED, s->acked);
+    inbox_put_u64(reply, INBOX_T_NEXT, s->next);
+    inbox_put_u64(reply, INBOX_T_QOS0_ACKED, s->qos0_acked);
+    inbox_put_u64(reply, INBOX_T_QOS0_NEXT, s->qos0_next);
+    inbox_put_u64(reply, INBOX_T_SENT, s->sent);
+    inbox_put_u64(reply, INBOX_T_FLOOR, inbox_inbound_floor(s));
+    inbox_put_owner(reply, old);
     if (s->live == NULL)
         return;
-    size_t opened = codec_record_open(r, INBOX_T_PHASES);
+    size_t opened = codec_record_open(reply, INBOX_T_PHASES);
     for (size_t i = 0; i < s->live->queue.count; i++) {
-        const struct inbox_item *x = inbox_ring_at(&s->live->queue, i);
-        if (x->phase != INBOX_PHASE_QUEUED) {
-            buf_put_varint(r, s->acked + 1 + i);
-            buf_put_u8(r, x->phase);
+        const struct inbox_item *item = inbox_ring_at(&s->live->queue, i);
+        if (item->phase != INBOX_PHASE_QUEUED) {
+            buf_put_varint(reply, s->acked + 1 + i);
+            buf_put_u8(reply, item->phase);
         }
     }
-    codec_record_close(r, opened);
-    opened = codec_record_open(r, INBOX_T_RECEIVED);
+    codec_record_close(reply, opened);
+    opened = codec_record_open(reply, INBOX_T_RECEIVED);
     for (size_t i = 0; i < s->live->inbound_count; i++) {
-        buf_put_u16(r, s->live->inbound[i].packet_id);
-        buf_put_varint(r, s->live->inbound[i].exchange);
+        buf_put_u16(reply, s->live->inbound[i].packet_id);
+        buf_put_varint(reply, s->live->inbound[i].exchange);
     }
-    codec_record_close(r, opened);
+    codec_record_close(reply, opened);
 }
 
 /* Returns a number that identifies one life of one session among all sessions. It also identifies
  * publishers. */
-static uint64_t incarnation_of(const struct inbox_session *s, uint64_t hlc, uint64_t former)
+static uint64_t new_incarnation(const struct inbox_session *s, uint64_t hlc, uint64_t former)
 {
     uint64_t v = hash_str(inbox_session_client(s), hash_str(inbox_session_tenant(s), hlc));
     while (v == 0 || v == former)
@@ -163,13 +175,15 @@ static uint64_t incarnation_of(const struct inbox_session *s, uint64_t hlc, uint
     return v;
 }
 
-static void apply_attach(struct inbox_step *st, const struct inbox_fields *f)
+/* Makes the sender the owner of the session: resumes the stored one or creates a new one. Refuses a
+ * delayed attach, whose fencing token is lower than that of the last one. */
+static void apply_attach(struct inbox_apply_ctx *st, const struct inbox_fields *f)
 {
     struct inbox_machine *m = st->m;
     struct inbox_owner owner, old = {.epoch = 0};
-    uint8_t place = inbox_place(m, f->s[INBOX_T_TENANT], f->s[INBOX_T_CLIENT]);
-    if (place != 0 || !is_attach(f, &owner)) {
-        inbox_reply_outcome(st, place != 0 ? place : (uint8_t)INBOX_E_INVALID);
+    uint8_t name_error = inbox_validate_name(m, f->s[INBOX_T_TENANT], f->s[INBOX_T_CLIENT]);
+    if (name_error != 0 || !is_valid_attach(f, &owner)) {
+        inbox_reply_outcome(st, name_error != 0 ? name_error : (uint8_t)INBOX_E_INVALID);
         return;
     }
     struct inbox_session *s = inbox_session_find(m, f->s[INBOX_T_TENANT], f->s[INBOX_T_CLIENT]);
@@ -180,25 +194,25 @@ static void apply_attach(struct inbox_step *st, const struct inbox_fields *f)
         return;
     }
     if (s != NULL && s->owner_entry != NULL) {
-        old = s->owner_entry->who;
+        old = s->owner_entry->owner;
         if (st->in->has_host)
-            effect_taken(st, s, &old);
+            notify_taken_over(st, s, &old);
     }
     /* A session without expiry ends with its connection, also when that is taken over now. */
-    bool is_stored_or_released = s != NULL && (inbox_session_end_ms(s) <= hlc_ms(st->in->hlc) ||
-                                               (s->owner_entry != NULL && s->expiry_sec == 0));
-    if (s != NULL && (is_stored_or_released || (f->u[INBOX_T_FLAGS] & INBOX_FLAG_CLEAN))) {
+    bool has_ended = s != NULL && (inbox_session_end_ms(s) <= hlc_ms(st->in->hlc) ||
+                                   (s->owner_entry != NULL && s->expiry_sec == 0));
+    if (s != NULL && (has_ended || (f->u[INBOX_T_FLAGS] & INBOX_FLAG_CLEAN))) {
         inbox_session_end(st, s);
         s = NULL;
     }
     bool is_present = s != NULL;
     if (is_present) {
         end_former_will(st, s);
-        inbox_session_disown(m, s);
+        inbox_session_clear_owner(m, s);
         s = inbox_session_set_user(m, s, f->s[INBOX_T_INFO]);
     } else {
         s = inbox_session_new(m, f->s[INBOX_T_TENANT], f->s[INBOX_T_CLIENT], f->s[INBOX_T_INFO]);
-        s->incarnation = incarnation_of(s, st->in->hlc, former);
+        s->incarnation = new_incarnation(s, st->in->hlc, former);
         s->created_hlc = st->in->hlc;
     }
     s->mod++;
@@ -211,8 +225,8 @@ static void apply_attach(struct inbox_step *st, const struct inbox_fields *f)
     s->qos0_drop_oldest = (f->u[INBOX_T_FLAGS] & INBOX_FLAG_DROP_OLDEST) != 0;
     inbox_session_set_owner(m, s, &owner);
     s->owner_entry->attached_hlc = st->in->hlc;
-    inbox_session_arm(m, s);
-    inbox_attached_put(m, &st->out->reply, s, is_present, &old);
+    inbox_session_schedule(m, s);
+    inbox_attach_reply_put(m, &st->out->reply, s, is_present, &old);
     s->sent = 0; /* unknown until the owner reports it, because the owner may die */
     inbox_session_write(st, s);
     range_out_put(st->out, inbox_row_key(m, s, 'i'), f->s[INBOX_T_INFO]);
@@ -221,9 +235,10 @@ static void apply_attach(struct inbox_step *st, const struct inbox_fields *f)
 
 /* --- the other commands */
 
-static void apply_detach(struct inbox_step *st, const struct inbox_fields *f)
+/* The connection of the owner has ended. The session stays until it expires. */
+static void apply_detach(struct inbox_apply_ctx *st, const struct inbox_fields *f)
 {
-    struct inbox_session *s = inbox_owned(st, f);
+    struct inbox_session *s = inbox_session_of_owner(st, f);
     if (s == NULL)
         return;
     if (f->u[INBOX_T_EXPIRY] > UINT32_MAX) {
@@ -238,9 +253,10 @@ static void apply_detach(struct inbox_step *st, const struct inbox_fields *f)
     inbox_reply_outcome(st, INBOX_OK);
 }
 
-static void apply_delete(struct inbox_step *st, const struct inbox_fields *f)
+/* Ends a session, also an attached one. An incarnation or mod of 0 matches any. */
+static void apply_delete(struct inbox_apply_ctx *st, const struct inbox_fields *f)
 {
-    struct inbox_session *s = named(st, f);
+    struct inbox_session *s = session_of_command(st, f);
     uint64_t incarnation = f->u[INBOX_T_INCARNATION], mod = f->u[INBOX_T_MOD];
     if (s == NULL)
         return;
@@ -249,33 +265,37 @@ static void apply_delete(struct inbox_step *st, const struct inbox_fields *f)
         return;
     }
     if (s->owner_entry != NULL && st->in->has_host)
-        effect_taken(st, s, &s->owner_entry->who);
+        notify_taken_over(st, s, &s->owner_entry->owner);
     inbox_session_end(st, s);
     inbox_reply_outcome(st, INBOX_OK);
 }
 
-static void apply_will_done(struct inbox_step *st, const struct inbox_fields *f)
+/* Deletes a pending will and its row 'W', as the host has published it. */
+static void apply_will_done(struct inbox_apply_ctx *st, const struct inbox_fields *f)
 {
     struct inbox_machine *m = st->m;
     struct str tenant = f->s[INBOX_T_TENANT], client = f->s[INBOX_T_CLIENT];
-    uint8_t place = inbox_place(m, tenant, client);
+    uint8_t name_error = inbox_validate_name(m, tenant, client);
     struct inbox_pending_will *w =
-        place == 0 ? inbox_pending_will_find(m, tenant, client, f->u[INBOX_T_WILL_ID]) : NULL;
+        name_error == 0 ? inbox_pending_will_find(m, tenant, client, f->u[INBOX_T_WILL_ID]) : NULL;
     if (w != NULL) {
         m->key.n = 0;
         inbox_key_row(&m->key, tenant, client, 'W');
         buf_put_u64(&m->key, w->id);
         range_out_del(st->out, buf_str(&m->key));
-        inbox_pending_will_forget(m, w);
+        inbox_pending_will_free(m, w);
     }
-    inbox_reply_outcome(st, w == NULL && place == 0 ? (uint8_t)INBOX_E_NONE : place);
+    inbox_reply_outcome(st, w == NULL && name_error == 0 ? (uint8_t)INBOX_E_NONE : name_error);
 }
 
-static void apply_element(struct inbox_step *st, uint8_t kind, const struct inbox_element *e)
+/* Applies one element of a list command: publishes a pending will again, detaches the session of a
+ * dead owner, ends an expired session, or publishes a will whose delay has passed. Skips a session
+ * that was attached again since the list was made. */
+static void apply_element(struct inbox_apply_ctx *st, uint8_t kind, const struct inbox_element *e)
 {
     struct inbox_machine *m = st->m;
     uint64_t now = hlc_ms(st->in->hlc);
-    if (inbox_place(m, e->tenant, e->client) != 0)
+    if (inbox_validate_name(m, e->tenant, e->client) != 0)
         return;
     if (e->is_will) {
         struct inbox_pending_will *w = inbox_pending_will_find(m, e->tenant, e->client, e->mod);
@@ -288,39 +308,40 @@ static void apply_element(struct inbox_step *st, uint8_t kind, const struct inbo
         return;
     if (kind == INBOX_K_ORPHAN) {
         if (s->owner_entry != NULL)
-            inbox_session_orphan(st, s);
+            inbox_session_detach_orphan(st, s);
     } else if (s->owner_entry == NULL &&
                (kind == INBOX_K_EXPIRE || inbox_session_end_ms(s) <= now)) {
         inbox_session_end(st, s);
     } else if (inbox_session_will_ms(s) <= now) {
         inbox_session_publish_will(st, s);
-        inbox_session_arm(m, s);
+        inbox_session_schedule(m, s);
     }
 }
 
-static void apply_list(struct inbox_step *st, uint8_t kind, const struct inbox_fields *f)
+/* Applies a command with a list of sessions and wills, which the tick or a query has built. */
+static void apply_list(struct inbox_apply_ctx *st, uint8_t kind, const struct inbox_fields *f)
 {
     struct codec_cursor c = codec_cursor_of(f->s[INBOX_T_LIST]);
     struct inbox_element e;
     if (kind == INBOX_K_DUE) {
-        st->m->asked_ms = 0;
+        st->m->proposal_timeout_ms = 0;
         inbox_notify_stalled(st);
     }
-    while (inbox_element_get(&c, &e))
+    while (inbox_element_next(&c, &e))
         apply_element(st, kind, &e);
     inbox_reply_outcome(st, c.bad ? INBOX_E_INVALID : INBOX_OK);
 }
 
 static void apply(void *arg, const struct range_apply *in, struct range_out *out)
 {
-    struct inbox_step st = {arg, in, out};
+    struct inbox_apply_ctx st = {arg, in, out};
     struct inbox_fields f;
     uint8_t kind;
-    if (!in->has_host) { /* the next leader tells the owners of their queues again */
-        st.m->is_hosted = false;
-        st.m->nudge_ms = 0;
+    if (!in->has_host) { /* a follower: as leader it must notify all owners again */
+        st.m->has_notified_owners = false;
+        st.m->next_reminder_ms = 0;
     }
-    if (!inbox_fields_get(in->command, &kind, &f)) {
+    if (!inbox_record_decode(in->command, &kind, &f)) {
         inbox_reply_outcome(&st, INBOX_E_INVALID);
         return;
     }
@@ -380,15 +401,15 @@ void *inbox_machine_new(void *conf)
     return m;
 }
 
-static void forget_all(struct inbox_machine *m)
+static void free_contents(struct inbox_machine *m)
 {
     size_t at;
-    inbox_session_forget_all(m);
+    inbox_session_free_all(m);
     for (struct inbox_pending_will *w; at = 0, (w = map_next(&m->wills, &at)) != NULL;)
-        inbox_pending_will_forget(m, w);
+        inbox_pending_will_free(m, w);
     for (struct inbox_shared_message *shared;
          at = 0, (shared = map_next(&m->shared_messages, &at)) != NULL;)
-        inbox_shared_forget(m, shared);
+        inbox_shared_free(m, shared);
     must(m->tenants.count == 0);
     must(m->owners.count == 0);
     map_deinit(&m->wills);
@@ -402,7 +423,7 @@ static void forget_all(struct inbox_machine *m)
 static void machine_free(void *arg)
 {
     struct inbox_machine *m = arg;
-    forget_all(m);
+    free_contents(m);
     buf_deinit(&m->start);
     buf_deinit(&m->end);
     buf_deinit(&m->key);
@@ -412,7 +433,7 @@ static void machine_free(void *arg)
     mem_free(m);
 }
 
-void inbox_machine_bound(struct inbox_machine *m, const struct range_bounds *b)
+void inbox_machine_set_bounds(struct inbox_machine *m, const struct range_bounds *b)
 {
     m->start.n = m->end.n = 0;
     buf_put_str(&m->start, b->start);
@@ -423,14 +444,14 @@ void inbox_machine_bound(struct inbox_machine *m, const struct range_bounds *b)
 static void machine_reset(void *arg, const struct range_bounds *b)
 {
     struct inbox_machine *m = arg;
-    forget_all(m);
-    inbox_machine_bound(m, b);
-    m->asked_ms = m->nudge_ms = 0;
-    m->is_hosted = false;
+    free_contents(m);
+    inbox_machine_set_bounds(m, b);
+    m->proposal_timeout_ms = m->next_reminder_ms = 0;
+    m->has_notified_owners = false;
 }
 
-/* Returns the begin of the bucket group that contains `hint`. If the range begins there, returns
- * the next one. */
+/* Returns the start of the bucket group that contains `hint`. If the range begins there, returns
+ * the next one. Returns nothing if that key is not inside the range. */
 static void split_key(void *arg, struct str hint, struct buf *out_key)
 {
     const struct inbox_machine *m = arg;

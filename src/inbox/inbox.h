@@ -38,8 +38,8 @@
 /* exchanges of publishers that are remembered after their messages left the queue */
 #define INBOX_DEDUP_MAX 1024u
 #define INBOX_BUCKET_GROUPS 16u /* number of bucket groups of a tenant */
-/* An owner is told again of a queue that did not move for this long. */
-#define INBOX_NUDGE_MS 3000u
+/* An owner is reminded of a queue that did not move for this long. */
+#define INBOX_REMINDER_MS 3000u
 /* A pending will is published again when it was not confirmed after this time. */
 #define INBOX_WILL_RETRY_MS 5000u
 
@@ -65,8 +65,8 @@ enum inbox_outcome { /* first byte of every reply, and one byte for each receive
 };
 
 enum inbox_phase {
-    INBOX_PHASE_QUEUED =
-        0, /* to be sent, or sent and not acknowledged: PUBLISH (DUP) again after a resume */
+    /* to be sent, or sent and not acknowledged: PUBLISH (DUP) again after a resume */
+    INBOX_PHASE_QUEUED = 0,
     INBOX_PHASE_RECEIVED, /* PUBREC was received: only PUBREL is sent from now on */
     INBOX_PHASE_DONE,     /* finished, but an older message is not */
 };
@@ -94,7 +94,7 @@ void inbox_key_tenant(struct buf *from, struct buf *to, struct str tenant);
 
 /* --- commands: each function appends one operation to `out` */
 
-struct inbox_ref {
+struct inbox_ref { /* one attach (mod) of one life (incarnation) of a session */
     struct str tenant, client;
     uint64_t incarnation;
     uint64_t mod;
@@ -173,6 +173,7 @@ struct inbox_receiver {
 void inbox_command_insert(struct buf *out);
 /* Begins a message. The caller then appends its encoded form, which is opaque here, and ends it. */
 struct inbox_opened {
+    /* offsets of the two open record fields: the message, and its encoded form */
     size_t fields, bytes;
 } inbox_command_insert_message(struct buf *out, const struct inbox_message *m);
 void inbox_command_insert_message_end(struct buf *out, struct inbox_opened at);
@@ -333,9 +334,8 @@ struct inbox_state {
     uint64_t acked, next, qos0_acked, qos0_next, bytes;
     uint32_t expiry_sec, limit, sub_count, received_count, will_delay_sec;
     bool has_will, qos0_drop_oldest;
-    bool
-        /* wills of former connections are still being published; also set with INBOX_E_NONE */
-        has_wills;
+    /* wills of former connections are still being published; also set with INBOX_E_NONE */
+    bool has_wills;
     struct str will; /* the will message; not in lists */
     struct inbox_owner owner;
     struct str filters; /* inbox_effect_filter */

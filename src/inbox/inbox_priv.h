@@ -10,12 +10,12 @@
 #include "inbox/inbox.h"
 
 #define INBOX_SUBS_BYTES_MAX (16u << 20) /* size of all filters in one session */
-#define INBOX_SHARED_ID                                                                            \
-    20 /* bytes: hlc, index and sub of the command that stored the shared message */
+/* bytes: hlc, index and sub of the command that stored the shared message */
+#define INBOX_SHARED_ID_LEN 20
 
 struct inbox_tenant {
     struct inbox_stat stat;
-    uint64_t hold; /* number of sessions, shared messages and wills that refer to this tenant */
+    uint64_t refs; /* number of sessions, shared messages and wills that refer to this tenant */
     /* its first bucket group in this range, where shared messages are stored */
     uint8_t shared_group;
     uint16_t shared_groups; /* bit n: bucket group n may have shared messages */
@@ -25,11 +25,11 @@ struct inbox_tenant {
 
 /* One event loop of one process, with the sessions that it owns. */
 struct inbox_owner_entry {
-    struct inbox_owner who;
+    struct inbox_owner owner;
     struct list sessions;
-    uint64_t count;
+    uint64_t session_count;
     uint64_t attached_hlc; /* not replicated: time of the last attach; 0: unknown */
-    struct buf push;       /* receivers of the message that is being inserted */
+    struct buf push_receivers; /* receivers of the message that is being inserted */
     struct list push_link; /* in machine.pushing */
 };
 
@@ -41,7 +41,7 @@ struct inbox_shared_message {
     uint64_t refs;
     uint32_t size;
     uint8_t shared_group; /* bucket group of its row */
-    uint8_t id[INBOX_SHARED_ID];
+    uint8_t id[INBOX_SHARED_ID_LEN];
 };
 
 /* One queued message. */
@@ -69,6 +69,7 @@ struct inbox_assigned {
     uint32_t n;
 };
 
+/* A QoS 2 message from the client whose PUBREL has not arrived. */
 struct inbox_inbound {
     uint64_t exchange;
     uint16_t packet_id;
@@ -79,7 +80,8 @@ struct inbox_inbound {
 struct inbox_live {
     struct list waiting; /* in machine.waiting: the session is attached and has queued messages */
     struct inbox_session *session;
-    uint64_t nudged_acked; /* not replicated: acked at the last nudge; UINT64_MAX: none yet */
+    /* not replicated: session->acked at the last reminder; UINT64_MAX: none yet */
+    uint64_t acked_at_reminder;
     struct inbox_ring queue, qos0;
     uint64_t bytes;
     struct inbox_seen *seen; /* oldest first */
@@ -106,22 +108,24 @@ struct inbox_pending_will {
 
 struct inbox_session {
     struct heap_node due; /* time of the next will or expiry, in ms */
-    struct list owned;    /* in owner_entry->sessions */
+    struct list owner_link; /* in owner_entry->sessions */
     struct inbox_tenant *tenant;
     struct inbox_owner_entry *owner_entry; /* NULL: detached */
     struct inbox_live *live;
     struct inbox_will *will;
-    /* filter by filter: varint length, filter, options, varint sub id; read by inbox_subs_run */
+    /* for each filter: varint length, filter, options, varint sub id (inbox_subs_encoded) */
     char *subs;
-    struct inbox_subs_index *subs_index; /* of no replica's state; NULL: few filters */
+    struct inbox_subs_index *subs_index; /* not replicated; NULL: few filters */
     uint64_t incarnation, mod;
     uint64_t token; /* of the last attach */
     uint64_t created_hlc, detached_hlc;
     /* while detached: all messages below this seq were sent to the client; 0: unknown */
     uint64_t sent;
+    /* per queue: the last finished seq, and the seq of the next new message */
     uint64_t acked, next, qos0_acked, qos0_next;
     uint64_t exchange_next;
     uint64_t byte_max;
+    /* limit: of the messages in each queue; window: Receive Maximum of the client */
     uint32_t expiry_sec, limit, window, subs_len, sub_count;
     uint16_t client_len, user_len;
     uint8_t bucket;
@@ -134,24 +138,26 @@ struct inbox_orphan {
     uint64_t hash; /* of tenant and client */
     uint64_t token;
 };
-#define INBOX_ORPHANS 4096 /* hardly any owner still waits for the answer to its attach */
+#define INBOX_ORPHAN_SLOTS 4096 /* few suffice: an owner rarely still waits for its attach reply */
 
 struct inbox_machine {
     struct map sessions, tenants, owners, shared_messages, wills;
-    struct heap due, retry;
-    struct list pushing;
+    struct heap due, retry; /* sessions by will or expiry time; pending wills by next attempt */
+    struct list pushing;    /* owners with receivers of the message that is being inserted */
     struct list waiting; /* attached sessions with queued messages */
-    struct buf start, end;
-    bool is_open;
-    uint64_t nudge_ms; /* not replicated: time at which owners are told of their queues again */
-    bool is_hosted;    /* not replicated: this leader has told the owners of their queues */
-    uint64_t asked_ms; /* not replicated: time until which tick waits for its last command */
+    struct buf start, end;     /* bounds of the range */
+    bool is_open;              /* the range has no upper bound */
+    uint64_t next_reminder_ms; /* not replicated: time of the next inbox_notify_stalled */
+    /* not replicated: this leader has notified the owners of all queues */
+    bool has_notified_owners;
+    uint64_t
+        proposal_timeout_ms; /* not replicated: time until which tick waits for its last command */
     struct inbox_orphan *orphans; /* not replicated: the last ones, by hash; NULL: none */
     struct buf key, value, text;  /* temporary buffers */
 };
 
 /* A command that is being applied. */
-struct inbox_step {
+struct inbox_apply_ctx {
     struct inbox_machine *m;
     const struct range_apply *in;
     struct range_out *out;
@@ -247,6 +253,7 @@ enum inbox_kind { /* kinds of records; the numbers are stored in logs, so new on
 };
 #define INBOX_VERSION 1
 
+/* The values of a record by tag: numbers in u, bytes in s. A missing field is 0 or empty. */
 struct inbox_fields {
     uint64_t u[INBOX_T_COUNT];
     struct str s[INBOX_T_COUNT];
@@ -254,9 +261,9 @@ struct inbox_fields {
 
 /* Decodes a record. False when it has another version or is incomplete. If a tag is repeated, the
  * last one counts. */
-must_use bool inbox_fields_get(struct str record, uint8_t *out_kind, struct inbox_fields *out);
+must_use bool inbox_record_decode(struct str record, uint8_t *out_kind, struct inbox_fields *out);
 /* The same for fields without a record head. */
-must_use bool inbox_fields_rest(struct codec_cursor *c, struct inbox_fields *out);
+must_use bool inbox_fields_decode(struct codec_cursor *c, struct inbox_fields *out);
 
 void inbox_put_u64(struct buf *b, uint32_t tag, uint64_t v);   /* omitted when 0 */
 void inbox_put_str(struct buf *b, uint32_t tag, struct str v); /* omitted when empty */
@@ -270,28 +277,28 @@ struct inbox_element {
     bool is_will;
 };
 void inbox_element_put(struct buf *b, const struct inbox_element *e);
-must_use bool inbox_element_get(struct codec_cursor *c, struct inbox_element *out);
+must_use bool inbox_element_next(struct codec_cursor *c, struct inbox_element *out);
 
 /* The list of struct inbox_assigned: a shared subscription and its member in each element. */
 void inbox_assigned_put(struct buf *b, uint64_t group, struct str member);
 must_use bool inbox_assigned_next(struct str *rest, uint64_t *out_group, struct str *out_member);
-void inbox_assigned_set(struct inbox_assigned *a, struct str run);
+void inbox_assigned_set(struct inbox_assigned *a, struct str list);
 
 /* Decodes a receiver of an insert. */
-must_use bool inbox_receiver_get(struct str bytes, struct inbox_receiver *out,
-                                 uint32_t sub_id[INBOX_SUB_IDS_MAX]);
+must_use bool inbox_receiver_decode(struct str bytes, struct inbox_receiver *out,
+                                    uint32_t sub_id[INBOX_SUB_IDS_MAX]);
 /* qos, options and subscription identifiers, as in receivers, pushes and rows. */
-void inbox_grant_put(struct buf *b, uint8_t qos, uint8_t options, const uint32_t *sub_id,
-                     uint32_t count);
-must_use bool inbox_grant_get(struct codec_cursor *c, struct inbox_push *out);
+void inbox_delivery_options_put(struct buf *b, uint8_t qos, uint8_t options, const uint32_t *sub_id,
+                                uint32_t count);
+must_use bool inbox_delivery_options_decode(struct codec_cursor *c, struct inbox_push *out);
 
 /* Encodes and decodes the description of a session (session_list.c). */
 void inbox_state_put(struct buf *v, const struct inbox_session *s);
-must_use bool inbox_state_get(const struct inbox_fields *f, struct inbox_state *out);
+must_use bool inbox_state_decode(const struct inbox_fields *f, struct inbox_state *out);
 /* Writes the reply to an attach. inbox_query_attached repeats it when the first one was lost. */
-void inbox_attached_put(const struct inbox_machine *m, struct buf *reply,
-                        const struct inbox_session *s, bool is_present,
-                        const struct inbox_owner *old);
+void inbox_attach_reply_put(const struct inbox_machine *m, struct buf *reply,
+                            const struct inbox_session *s, bool is_present,
+                            const struct inbox_owner *old);
 /* Answers inbox_query_list. */
 void inbox_session_list(const struct inbox_machine *m, const struct inbox_fields *f,
                         struct buf *reply);
@@ -304,7 +311,14 @@ static inline uint8_t inbox_bucket_group(uint8_t bucket)
     return bucket >> 4;
 }
 void inbox_key_shared(struct buf *out, struct str tenant, uint8_t shared_group, struct str id);
-/* The key of a row of a session; the letter is the kind of the row. */
+/* The key of a row of a session. The letter is the kind of the row:
+ *
+ *   W id         a pending will                     q seq     a queued QoS 1 or 2 message
+ *   d            exchanges seen, for deduplication  r packet  an inbound QoS 2 exchange
+ *   i            the user name                      s filter  a subscription
+ *   k            the counters of both queues        w         the will
+ *   m            identity, owner and limits         x         the next exchange number
+ *   p seq        the phase that replaces a row q    z seq     a queued QoS 0 message */
 void inbox_key_row(struct buf *out, struct str tenant, struct str client, char letter);
 
 /* --- sessions: session.c */
@@ -321,54 +335,55 @@ static inline struct str inbox_session_tenant(const struct inbox_session *s)
 {
     return str_view(s->tenant->name, s->tenant->len);
 }
-struct inbox_tenant *inbox_tenant_ensure(struct inbox_machine *m, struct str name);
+/* Finds or creates the tenant, and adds a reference to it. */
+struct inbox_tenant *inbox_tenant_ref(struct inbox_machine *m, struct str name);
 struct inbox_tenant *inbox_tenant_find(const struct inbox_machine *m, struct str name);
-void inbox_tenant_drop(struct inbox_machine *m, struct inbox_tenant *t);
+void inbox_tenant_unref(struct inbox_machine *m, struct inbox_tenant *t);
 struct inbox_session *inbox_session_find(const struct inbox_machine *m, struct str tenant,
                                          struct str client);
 struct inbox_session *inbox_session_new(struct inbox_machine *m, struct str tenant,
                                         struct str client, struct str user);
-/* Changes the user of a session, which moves in memory: use the result, and arm it again. */
+/* Changes the user of a session, which moves in memory: use the result, and schedule it. */
 must_use struct inbox_session *inbox_session_set_user(struct inbox_machine *m,
                                                       struct inbox_session *s, struct str user);
 void inbox_session_set_owner(struct inbox_machine *m, struct inbox_session *s,
                              const struct inbox_owner *o);
-void inbox_session_disown(struct inbox_machine *m, struct inbox_session *s);
+void inbox_session_clear_owner(struct inbox_machine *m, struct inbox_session *s);
 /* These two change only the memory, not the rows. */
-void inbox_session_forget(struct inbox_machine *m, struct inbox_session *s);
-void inbox_session_forget_all(struct inbox_machine *m);
+void inbox_session_free(struct inbox_machine *m, struct inbox_session *s);
+void inbox_session_free_all(struct inbox_machine *m);
 /* Updates the session in machine.due. */
-void inbox_session_arm(struct inbox_machine *m, struct inbox_session *s);
+void inbox_session_schedule(struct inbox_machine *m, struct inbox_session *s);
 /* Time at which the will is published, and at which the session ends; in ms, or USEC_NEVER. */
 uint64_t inbox_session_will_ms(const struct inbox_session *s);
 uint64_t inbox_session_end_ms(const struct inbox_session *s);
 /* Writes the row with identity, owner and limits. */
-void inbox_session_write(struct inbox_step *st, const struct inbox_session *s);
+void inbox_session_write(struct inbox_apply_ctx *st, const struct inbox_session *s);
 /* Ends a session: removes its rows, asks the host to remove its routes, and publishes its will. */
-void inbox_session_end(struct inbox_step *st, struct inbox_session *s);
+void inbox_session_end(struct inbox_apply_ctx *st, struct inbox_session *s);
 /* Detaches a session whose owner has gone. */
-void inbox_session_detach(struct inbox_step *st, struct inbox_session *s);
+void inbox_session_detach(struct inbox_apply_ctx *st, struct inbox_session *s);
 /* The same for an owner that was taken for dead. If the session ends, its token is remembered. */
-void inbox_session_orphan(struct inbox_step *st, struct inbox_session *s);
+void inbox_session_detach_orphan(struct inbox_apply_ctx *st, struct inbox_session *s);
 /* The token of a session that ended in that way, or 0. */
 uint64_t inbox_orphan_token(const struct inbox_machine *m, struct str tenant, struct str client);
-void inbox_session_publish_will(struct inbox_step *st, struct inbox_session *s);
-void inbox_session_drop_will(struct inbox_step *st, struct inbox_session *s);
+void inbox_session_publish_will(struct inbox_apply_ctx *st, struct inbox_session *s);
+void inbox_session_drop_will(struct inbox_apply_ctx *st, struct inbox_session *s);
 
 /* Wills that are being published. */
 struct inbox_pending_will *inbox_pending_will_new(struct inbox_machine *m, struct str tenant,
                                                   const struct inbox_fields *f, struct str client,
                                                   uint64_t id);
 /* Writes the row of the will. */
-void inbox_pending_will_write(struct inbox_step *st, const struct inbox_pending_will *w);
+void inbox_pending_will_write(struct inbox_apply_ctx *st, const struct inbox_pending_will *w);
 bool inbox_pending_will_exists(const struct inbox_machine *m, struct str tenant, struct str client);
 struct inbox_pending_will *inbox_pending_will_find(const struct inbox_machine *m, struct str tenant,
                                                    struct str client, uint64_t id);
 /* Moves a will to another machine; t is its tenant there, with a reference for the will. */
 void inbox_pending_will_move(struct inbox_machine *from, struct inbox_machine *to,
                              struct inbox_pending_will *w, struct inbox_tenant *t);
-void inbox_pending_will_forget(struct inbox_machine *m, struct inbox_pending_will *w);
-void inbox_pending_will_publish(struct inbox_step *st, struct inbox_pending_will *w);
+void inbox_pending_will_free(struct inbox_machine *m, struct inbox_pending_will *w);
+void inbox_pending_will_publish(struct inbox_apply_ctx *st, struct inbox_pending_will *w);
 
 /* These build a key in the buffer of the machine, which is valid until the next call. */
 struct str inbox_row_key(struct inbox_machine *m, const struct inbox_session *s, char letter);
@@ -379,71 +394,74 @@ struct str inbox_row_key_seq(struct inbox_machine *m, const struct inbox_session
 
 struct inbox_live *inbox_live_ensure(struct inbox_session *s);
 /* Adds the session to machine.waiting or removes it, as its state requires. */
-void inbox_live_wait(struct inbox_machine *m, struct inbox_session *s);
-/* Tells the owners of all queues that have not moved since the last call, because a push can be
+void inbox_update_waiting_list(struct inbox_machine *m, struct inbox_session *s);
+/* Reminds the owners of all queues that have not moved since the last call, because a push can be
  * lost with a connection or a leader. */
-void inbox_notify_stalled(struct inbox_step *st);
+void inbox_notify_stalled(struct inbox_apply_ctx *st);
 /* Sends the effect MORE for an attached session. */
-void inbox_tell_more(struct inbox_step *st, const struct inbox_session *s);
+void inbox_notify_backlog(struct inbox_apply_ctx *st, const struct inbox_session *s);
 /* Frees s->live when it is empty. */
-void inbox_live_trim(struct inbox_session *s);
+void inbox_live_free_if_empty(struct inbox_session *s);
 struct inbox_item *inbox_ring_push(struct inbox_ring *r);
 struct inbox_item *inbox_ring_at(const struct inbox_ring *r, size_t i);
-void inbox_ring_shift(struct inbox_ring *r);
+void inbox_ring_pop(struct inbox_ring *r);
 struct inbox_shared_message *inbox_shared_new(struct inbox_machine *m, struct str tenant,
                                               uint8_t shared_group, struct str id, uint32_t size);
-/* Finds the shared message that a session of this bucket group refers to. After a merge, each of the former
- * ranges has its own copy. */
+/* Finds the shared message that a session of this bucket group refers to. After a merge, each of
+ * the former ranges has its own copy. */
 struct inbox_shared_message *inbox_shared_find(const struct inbox_machine *m, struct str tenant,
                                                uint8_t bucket_group, struct str id);
 /* The key of the shared message, in the buffer of the machine. */
 struct str inbox_shared_key(struct inbox_machine *m, const struct inbox_shared_message *b);
-/* Moves a shared message to another machine; t is its tenant there, with a reference for the shared message. The caller
- * drops the reference to the old tenant. */
+/* Moves a shared message to another machine; t is its tenant there, with a reference for the shared
+ * message. The caller drops the reference to the old tenant. */
 void inbox_shared_move(struct inbox_machine *from, struct inbox_machine *to,
                        struct inbox_shared_message *b, struct inbox_tenant *t);
-void inbox_shared_forget(struct inbox_machine *m, struct inbox_shared_message *b);
+void inbox_shared_free(struct inbox_machine *m, struct inbox_shared_message *b);
 /* Drops the oldest QoS 0 message. */
-void inbox_qos0_drop(struct inbox_step *st, struct inbox_session *s);
-void inbox_counters_write(struct inbox_step *st, const struct inbox_session *s);
+void inbox_qos0_drop(struct inbox_apply_ctx *st, struct inbox_session *s);
+void inbox_counters_write(struct inbox_apply_ctx *st, const struct inbox_session *s);
 /* Remembers an exchange whose message was not queued. */
-void inbox_seen_note(struct inbox_step *st, struct inbox_session *s, const struct inbox_fields *f);
+void inbox_seen_remember(struct inbox_apply_ctx *st, struct inbox_session *s,
+                         const struct inbox_fields *f);
 /* Deletes the rows of both queues and releases their shared messages. */
-void inbox_queue_clear(struct inbox_step *st, struct inbox_session *s);
+void inbox_queue_clear(struct inbox_apply_ctx *st, struct inbox_session *s);
 
-void inbox_apply_insert(struct inbox_step *st);
-void inbox_apply_commit(struct inbox_step *st, const struct inbox_fields *f);
-void inbox_apply_receive(struct inbox_step *st, const struct inbox_fields *f);
-void inbox_apply_assign(struct inbox_step *st, const struct inbox_fields *f);
-void inbox_apply_release(struct inbox_step *st, const struct inbox_fields *f);
+void inbox_apply_insert(struct inbox_apply_ctx *st);
+void inbox_apply_commit(struct inbox_apply_ctx *st, const struct inbox_fields *f);
+void inbox_apply_receive(struct inbox_apply_ctx *st, const struct inbox_fields *f);
+void inbox_apply_assign(struct inbox_apply_ctx *st, const struct inbox_fields *f);
+void inbox_apply_release(struct inbox_apply_ctx *st, const struct inbox_fields *f);
 
 /* --- other functions */
 
 /* Returns the session that a command names, if the sender owns it. Otherwise writes the reply with
  * the reason and returns NULL. */
-struct inbox_session *inbox_owned(struct inbox_step *st, const struct inbox_fields *f);
+struct inbox_session *inbox_session_of_owner(struct inbox_apply_ctx *st,
+                                             const struct inbox_fields *f);
 /* Checks that a session name is valid and belongs to this range: 0, INBOX_E_INVALID or
  * INBOX_E_MOVED. */
-uint8_t inbox_place(struct inbox_machine *m, struct str tenant, struct str client);
-void inbox_reply_outcome(struct inbox_step *st, uint8_t outcome);
+uint8_t inbox_validate_name(struct inbox_machine *m, struct str tenant, struct str client);
+void inbox_reply_outcome(struct inbox_apply_ctx *st, uint8_t outcome);
 /* Reads the next subscription of a list (subs.c). */
 must_use bool inbox_sub_next(struct str *rest, struct inbox_sub *out);
 void inbox_sub_put(struct buf *b, const struct inbox_sub *s);
-void inbox_apply_sub(struct inbox_step *st, const struct inbox_fields *f);
-void inbox_apply_unsub(struct inbox_step *st, const struct inbox_fields *f);
+void inbox_apply_sub(struct inbox_apply_ctx *st, const struct inbox_fields *f);
+void inbox_apply_unsub(struct inbox_apply_ctx *st, const struct inbox_fields *f);
 
 int inbox_query(void *arg, uint64_t hlc, struct str request, struct buf *reply,
                 struct range_scan *scan);
 void inbox_subs_add(struct inbox_session *s, const struct inbox_sub *sub);
 void inbox_subs_free(struct inbox_session *s);
-struct str inbox_subs_run(const struct inbox_session *s); /* until the next change */
+/* all subscriptions, for inbox_sub_next; valid until the next change */
+struct str inbox_subs_encoded(const struct inbox_session *s);
 struct inbox_will *inbox_will_new(uint32_t delay_sec, struct str message);
 struct inbox_inbound *inbox_inbound_put(struct inbox_live *l, uint16_t packet_id,
                                         uint64_t exchange);
 uint64_t inbox_inbound_floor(const struct inbox_session *s);
 void inbox_loaded(void *arg);
 void *inbox_machine_new(void *conf);
-void inbox_machine_bound(struct inbox_machine *m, const struct range_bounds *b);
+void inbox_machine_set_bounds(struct inbox_machine *m, const struct range_bounds *b);
 void *inbox_split(void *arg, const struct range_bounds *left, const struct range_bounds *right,
                   struct range_out *out);
 uint64_t inbox_tick(void *arg, uint64_t hlc, struct buf *out_command);

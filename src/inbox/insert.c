@@ -15,24 +15,24 @@
 
 /* One message of the command, and what was stored for it so far. */
 struct insert {
-    struct inbox_step *st;
-    struct inbox_fields f;
-    struct str tenant, bytes;
+    struct inbox_apply_ctx *st;
+    struct inbox_fields fields;
+    struct str tenant, message;
     bool is_shared;
     struct inbox_shared_message *shared; /* with is_shared: NULL until a receiver needs it */
 };
 
 /* --- reading */
 
-static bool message_get(struct str bytes, struct inbox_fields *f)
+static bool message_decode(struct str bytes, struct inbox_fields *f)
 {
     struct codec_cursor c = codec_cursor_of(bytes);
-    return inbox_fields_rest(&c, f) && f->s[INBOX_T_MESSAGE].n > 0 &&
+    return inbox_fields_decode(&c, f) && f->s[INBOX_T_MESSAGE].n > 0 &&
            f->s[INBOX_T_MESSAGE].n <= UINT32_MAX;
 }
 
 /* Checks the whole command first, so that an invalid command changes nothing. */
-static bool is_insert(struct str command)
+static bool is_valid_insert(struct str command)
 {
     struct codec_cursor c = codec_cursor_of(command);
     struct codec_field field;
@@ -44,11 +44,11 @@ static bool is_insert(struct str command)
     codec_record_head(&c, &kind, &version);
     while (codec_record_next(&c, &field)) {
         if (field.tag == INBOX_T_MESSAGE) {
-            has_message = field.is_bytes && message_get(field.bytes, &f);
+            has_message = field.is_bytes && message_decode(field.bytes, &f);
             if (!has_message)
                 return false;
         } else if (field.tag == INBOX_T_LIST) {
-            if (!has_message || !field.is_bytes || !inbox_receiver_get(field.bytes, &r, sub_id))
+            if (!has_message || !field.is_bytes || !inbox_receiver_decode(field.bytes, &r, sub_id))
                 return false;
         }
     }
@@ -57,11 +57,11 @@ static bool is_insert(struct str command)
 
 /* Tells whether the current message is stored as a shared message. c is at the fields after the
  * message. */
-static bool is_shared(const struct insert *x, struct codec_cursor c)
+static bool should_share(const struct insert *insert, struct codec_cursor c)
 {
     struct codec_field field;
     unsigned count = 0;
-    while (x->bytes.n > INBOX_INLINE_MAX && count < INBOX_SHARE_MIN &&
+    while (insert->message.n > INBOX_INLINE_MAX && count < INBOX_SHARE_MIN &&
            codec_record_next(&c, &field) && field.tag != INBOX_T_MESSAGE)
         count += field.tag == INBOX_T_LIST;
     return count == INBOX_SHARE_MIN;
@@ -69,84 +69,97 @@ static bool is_shared(const struct insert *x, struct codec_cursor c)
 
 /* --- storing */
 
-static struct inbox_shared_message *shared_for(struct insert *x, const struct inbox_tenant *t)
+/* Returns the shared copy of the current message, and stores it on first use. NULL: each session
+ * stores its own copy. */
+static struct inbox_shared_message *shared_ensure(struct insert *insert,
+                                                  const struct inbox_tenant *t)
 {
-    struct inbox_machine *m = x->st->m;
-    if (!x->is_shared || x->shared != NULL)
-        return x->shared;
+    struct inbox_machine *m = insert->st->m;
+    if (!insert->is_shared || insert->shared != NULL)
+        return insert->shared;
     struct buf id = {0};
-    buf_put_u64(&id, x->st->in->hlc);
-    buf_put_u64(&id, x->st->in->index);
-    buf_put_u32(&id, x->st->in->sub);
+    buf_put_u64(&id, insert->st->in->hlc);
+    buf_put_u64(&id, insert->st->in->index);
+    buf_put_u32(&id, insert->st->in->sub);
     /* several messages of one command differ in the last bytes */
-    while (inbox_shared_find(m, x->tenant, t->shared_group, buf_str(&id)) != NULL)
-        id.p[INBOX_SHARED_ID - 4]++;
-    x->shared = inbox_shared_new(m, x->tenant, t->shared_group, buf_str(&id), (uint32_t)x->bytes.n);
-    range_out_put_new(x->st->out, inbox_shared_key(m, x->shared), x->bytes);
+    while (inbox_shared_find(m, insert->tenant, t->shared_group, buf_str(&id)) != NULL)
+        id.p[INBOX_SHARED_ID_LEN - 4]++;
+    insert->shared = inbox_shared_new(m, insert->tenant, t->shared_group, buf_str(&id),
+                                      (uint32_t)insert->message.n);
+    range_out_put_new(insert->st->out, inbox_shared_key(m, insert->shared), insert->message);
     buf_deinit(&id);
-    return x->shared;
+    return insert->shared;
 }
 
-static void item_write(struct insert *x, const struct inbox_session *s, const struct inbox_item *i,
-                       char letter, uint64_t seq, const struct inbox_receiver *r)
+/* Writes the row of a queued message: 'q' for QoS 1 and 2, 'z' for QoS 0. It has the message itself
+ * or the id of a shared one. */
+static void item_write(struct insert *insert, const struct inbox_session *s,
+                       const struct inbox_item *item, char letter, uint64_t seq,
+                       const struct inbox_receiver *r)
 {
-    struct buf *v = &x->st->m->value;
+    struct buf *v = &insert->st->m->value;
     v->n = 0;
     codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
     size_t opened = codec_record_open(v, INBOX_T_LIST);
-    inbox_grant_put(v, r->qos, r->options, r->sub_id, r->sub_id_count);
+    inbox_delivery_options_put(v, r->qos, r->options, r->sub_id, r->sub_id_count);
     codec_record_close(v, opened);
-    inbox_put_u64(v, INBOX_T_PUBLISHER, i->publisher);
-    inbox_put_u64(v, INBOX_T_EXCHANGE, i->exchange);
-    inbox_put_u64(v, INBOX_T_FLOOR, i->floor);
-    if (i->shared != NULL)
-        inbox_put_str(v, INBOX_T_SHARED, str_view(i->shared->id, INBOX_SHARED_ID));
+    inbox_put_u64(v, INBOX_T_PUBLISHER, item->publisher);
+    inbox_put_u64(v, INBOX_T_EXCHANGE, item->exchange);
+    inbox_put_u64(v, INBOX_T_FLOOR, item->floor);
+    if (item->shared != NULL)
+        inbox_put_str(v, INBOX_T_SHARED, str_view(item->shared->id, INBOX_SHARED_ID_LEN));
     else
-        inbox_put_str(v, INBOX_T_MESSAGE, x->bytes);
-    range_out_put_new(x->st->out, inbox_row_key_seq(x->st->m, s, letter, seq), buf_str(v));
+        inbox_put_str(v, INBOX_T_MESSAGE, insert->message);
+    range_out_put_new(insert->st->out, inbox_row_key_seq(insert->st->m, s, letter, seq),
+                      buf_str(v));
 }
 
-static void item_store(struct insert *x, struct inbox_session *s, struct inbox_ring *ring,
+/* Appends the current message to a queue of the session, and writes its row. Only the QoS 1 and 2
+ * queue (letter 'q') records the exchange, to detect duplicates. */
+static void item_store(struct insert *insert, struct inbox_session *s, struct inbox_ring *ring,
                        char letter, uint64_t seq, const struct inbox_receiver *r)
 {
-    struct inbox_item *i = inbox_ring_push(ring);
-    i->size = (uint32_t)x->bytes.n;
-    i->shared = shared_for(x, s->tenant);
-    if (i->shared != NULL)
-        i->shared->refs++;
+    struct inbox_item *item = inbox_ring_push(ring);
+    item->size = (uint32_t)insert->message.n;
+    item->shared = shared_ensure(insert, s->tenant);
+    if (item->shared != NULL)
+        item->shared->refs++;
     if (letter == 'q') {
-        i->publisher = x->f.u[INBOX_T_PUBLISHER];
-        i->exchange = x->f.u[INBOX_T_EXCHANGE];
-        i->floor = x->f.u[INBOX_T_FLOOR];
+        item->publisher = insert->fields.u[INBOX_T_PUBLISHER];
+        item->exchange = insert->fields.u[INBOX_T_EXCHANGE];
+        item->floor = insert->fields.u[INBOX_T_FLOOR];
     }
-    s->live->bytes += i->size;
-    s->tenant->stat.bytes += i->size;
+    s->live->bytes += item->size;
+    s->tenant->stat.bytes += item->size;
     s->tenant->stat.messages++;
-    item_write(x, s, i, letter, seq, r);
+    item_write(insert, s, item, letter, seq, r);
 }
 
 /* Tells whether the message was stored before, or whether its publisher has already released the
  * exchange. In the second case the message was delayed for so long that the memory of the first
  * copy may be gone. */
-static bool is_stored_or_released(const struct insert *x, uint64_t publisher, uint64_t exchange,
-                                  uint64_t floor)
+static bool is_stored_or_released(const struct insert *insert, uint64_t publisher,
+                                  uint64_t exchange, uint64_t floor)
 {
-    uint64_t own = x->f.u[INBOX_T_EXCHANGE];
-    return publisher == x->f.u[INBOX_T_PUBLISHER] && (own == exchange || own < floor);
+    uint64_t new_exchange = insert->fields.u[INBOX_T_EXCHANGE];
+    return publisher == insert->fields.u[INBOX_T_PUBLISHER] &&
+           (new_exchange == exchange || new_exchange < floor);
 }
 
-static bool is_duplicate(const struct insert *x, const struct inbox_session *s)
+/* Searches the queue, and the exchanges that have left it, for the current message. */
+static bool is_duplicate(const struct insert *insert, const struct inbox_session *s)
 {
-    const struct inbox_live *l = s->live;
-    if (x->f.u[INBOX_T_PUBLISHER] == 0 || l == NULL)
+    const struct inbox_live *live = s->live;
+    if (insert->fields.u[INBOX_T_PUBLISHER] == 0 || live == NULL)
         return false;
-    for (size_t i = l->queue.count; i-- > 0;) {
-        const struct inbox_item *q = inbox_ring_at(&l->queue, i);
-        if (is_stored_or_released(x, q->publisher, q->exchange, q->floor))
+    for (size_t i = live->queue.count; i-- > 0;) {
+        const struct inbox_item *item = inbox_ring_at(&live->queue, i);
+        if (is_stored_or_released(insert, item->publisher, item->exchange, item->floor))
             return true;
     }
-    for (size_t i = l->seen_count; i-- > 0;) {
-        if (is_stored_or_released(x, l->seen[i].publisher, l->seen[i].exchange, l->seen[i].floor))
+    for (size_t i = live->seen_count; i-- > 0;) {
+        if (is_stored_or_released(insert, live->seen[i].publisher, live->seen[i].exchange,
+                                  live->seen[i].floor))
             return true;
     }
     return false;
@@ -154,37 +167,39 @@ static bool is_duplicate(const struct insert *x, const struct inbox_session *s)
 
 /* --- pushing to the owner */
 
-static void push(struct insert *x, struct inbox_session *s, uint64_t seq,
-                 const struct inbox_receiver *r)
+/* On the leader: adds the session to the receivers that flush_pushes sends to its owner. */
+static void add_to_push(struct insert *insert, struct inbox_session *s, uint64_t seq,
+                        const struct inbox_receiver *r)
 {
-    struct inbox_owner_entry *h = s->owner_entry;
-    if (!x->st->in->has_host)
+    struct inbox_owner_entry *entry = s->owner_entry;
+    if (!insert->st->in->has_host)
         return;
-    if (list_empty(&h->push_link))
-        list_push_back(&x->st->m->pushing, &h->push_link);
-    buf_put_varint(&h->push, s->client_len);
-    buf_put(&h->push, s->client, s->client_len);
-    buf_put_varint(&h->push, s->incarnation);
-    buf_put_varint(&h->push, s->mod);
-    buf_put_varint(&h->push, seq);
-    inbox_grant_put(&h->push, r->qos, r->options, r->sub_id, r->sub_id_count);
+    if (list_empty(&entry->push_link))
+        list_push_back(&insert->st->m->pushing, &entry->push_link);
+    buf_put_varint(&entry->push_receivers, s->client_len);
+    buf_put(&entry->push_receivers, s->client, s->client_len);
+    buf_put_varint(&entry->push_receivers, s->incarnation);
+    buf_put_varint(&entry->push_receivers, s->mod);
+    buf_put_varint(&entry->push_receivers, seq);
+    inbox_delivery_options_put(&entry->push_receivers, r->qos, r->options, r->sub_id,
+                               r->sub_id_count);
 }
 
 /* Sends one effect to each owner, with all its receivers of this message. */
-static void flush_pushes(struct insert *x)
+static void flush_pushes(struct insert *insert)
 {
-    struct inbox_machine *m = x->st->m;
+    struct inbox_machine *m = insert->st->m;
     for (struct list *l; (l = list_pop_front(&m->pushing)) != NULL;) {
-        struct inbox_owner_entry *h = container_of(l, struct inbox_owner_entry, push_link);
+        struct inbox_owner_entry *entry = container_of(l, struct inbox_owner_entry, push_link);
         m->value.n = 0;
         codec_record_begin(&m->value, INBOX_K_EFFECT, INBOX_VERSION);
         inbox_put_u64(&m->value, INBOX_T_OUTCOME, INBOX_EFFECT_PUSH);
-        inbox_put_owner(&m->value, &h->who);
-        inbox_put_str(&m->value, INBOX_T_TENANT, x->tenant);
-        inbox_put_str(&m->value, INBOX_T_MESSAGE, x->bytes);
-        inbox_put_str(&m->value, INBOX_T_LIST, buf_str(&h->push));
-        range_out_effect(x->st->out, buf_str(&m->value));
-        h->push.n = 0;
+        inbox_put_owner(&m->value, &entry->owner);
+        inbox_put_str(&m->value, INBOX_T_TENANT, insert->tenant);
+        inbox_put_str(&m->value, INBOX_T_MESSAGE, insert->message);
+        inbox_put_str(&m->value, INBOX_T_LIST, buf_str(&entry->push_receivers));
+        range_out_effect(insert->st->out, buf_str(&m->value));
+        entry->push_receivers.n = 0;
     }
 }
 
@@ -195,88 +210,95 @@ static bool has_room(const struct inbox_session *s, const struct inbox_ring *rin
     return ring->count < s->limit && (s->byte_max == 0 || s->live->bytes + size <= s->byte_max);
 }
 
-static uint8_t store_qos0(struct insert *x, struct inbox_session *s, const struct inbox_receiver *r)
+/* Pushes a QoS 0 message to a connected client without storing it. Queues it if the client is away
+ * or older ones wait. Returns an enum inbox_outcome. */
+static uint8_t store_qos0(struct insert *insert, struct inbox_session *s,
+                          const struct inbox_receiver *r)
 {
     uint8_t outcome = INBOX_OK;
     bool is_caught_up = s->owner_entry != NULL && (s->live == NULL || s->live->qos0.count == 0);
     if (is_caught_up) { /* with older messages in the queue, a pushed one would overtake them */
-        push(x, s, 0, r);
+        add_to_push(insert, s, 0, r);
         return INBOX_E_PUSHED;
     }
     struct inbox_live *l = inbox_live_ensure(s);
-    while (s->qos0_drop_oldest && l->qos0.count > 0 && !has_room(s, &l->qos0, x->bytes.n)) {
-        inbox_qos0_drop(x->st, s);
+    while (s->qos0_drop_oldest && l->qos0.count > 0 && !has_room(s, &l->qos0, insert->message.n)) {
+        inbox_qos0_drop(insert->st, s);
         outcome = INBOX_E_DISPLACED;
     }
-    if (!has_room(s, &l->qos0, x->bytes.n)) {
+    if (!has_room(s, &l->qos0, insert->message.n)) {
         /* no row contains the counters any more */
         if (outcome == INBOX_E_DISPLACED && l->qos0.count == 0)
-            inbox_counters_write(x->st, s);
-        inbox_live_trim(s);
+            inbox_counters_write(insert->st, s);
+        inbox_live_free_if_empty(s);
         return INBOX_E_DROPPED;
     }
     uint64_t seq = s->qos0_next++;
-    item_store(x, s, &l->qos0, 'z', seq, r);
+    item_store(insert, s, &l->qos0, 'z', seq, r);
     /* with its number in the queue: the owner sees the gap and fetches the older messages */
     if (s->owner_entry != NULL)
-        push(x, s, seq, r);
+        add_to_push(insert, s, seq, r);
     return outcome;
 }
 
-static uint8_t store(struct insert *x, const struct inbox_receiver *r)
+/* Queues the current message in one session, and pushes it to the owner if the Receive Maximum of
+ * the client allows. Returns an enum inbox_outcome. */
+static uint8_t store_for_receiver(struct insert *insert, const struct inbox_receiver *r)
 {
-    struct inbox_machine *m = x->st->m;
-    uint8_t place = inbox_place(m, x->tenant, r->client);
-    if (place != 0)
-        return place == INBOX_E_MOVED ? place : (uint8_t)INBOX_E_NONE;
-    struct inbox_session *s = inbox_session_find(m, x->tenant, r->client);
+    struct inbox_machine *m = insert->st->m;
+    uint8_t name_error = inbox_validate_name(m, insert->tenant, r->client);
+    if (name_error != 0)
+        return name_error == INBOX_E_MOVED ? name_error : (uint8_t)INBOX_E_NONE;
+    struct inbox_session *s = inbox_session_find(m, insert->tenant, r->client);
     if (s == NULL || s->incarnation != r->incarnation)
         return INBOX_E_NONE;
-    if (is_duplicate(x, s))
+    if (is_duplicate(insert, s))
         return INBOX_E_DUPLICATE;
-    if (s->owner_entry == NULL && x->f.u[INBOX_T_FLAGS] & INBOX_FLAG_FOR_CONNECTED)
+    if (s->owner_entry == NULL && insert->fields.u[INBOX_T_FLAGS] & INBOX_FLAG_FOR_CONNECTED)
         return INBOX_E_AWAY;
     if (r->qos == 0) {
-        uint8_t outcome = store_qos0(x, s, r);
-        if (x->f.u[INBOX_T_PUBLISHER] != 0 && outcome != INBOX_E_DROPPED)
-            inbox_seen_note(x->st, s, &x->f);
+        uint8_t outcome = store_qos0(insert, s, r);
+        if (insert->fields.u[INBOX_T_PUBLISHER] != 0 && outcome != INBOX_E_DROPPED)
+            inbox_seen_remember(insert->st, s, &insert->fields);
         return outcome;
     }
     struct inbox_live *l = inbox_live_ensure(s);
-    if (!has_room(s, &l->queue, x->bytes.n)) {
-        inbox_live_trim(s);
+    if (!has_room(s, &l->queue, insert->message.n)) {
+        inbox_live_free_if_empty(s);
         return INBOX_E_DROPPED;
     }
     uint64_t seq = s->next++;
-    item_store(x, s, &l->queue, 'q', seq, r);
-    inbox_live_wait(m, s);
+    item_store(insert, s, &l->queue, 'q', seq, r);
+    inbox_update_waiting_list(m, s);
     if (s->owner_entry == NULL)
         return INBOX_OK;
     if (l->queue.count <= s->window)
-        push(x, s, seq, r);
+        add_to_push(insert, s, seq, r);
     else if (l->queue.count ==
              (size_t)s->window + 1) /* only once: the owner fetches the following messages */
-        inbox_tell_more(x->st, s);
+        inbox_notify_backlog(insert->st, s);
     return INBOX_OK;
 }
 
 /* Names the user of a receiver whose queue is full, for the log of the publisher's node. */
-static void reply_full(struct inbox_step *st, struct str tenant, struct str client)
+static void reply_full_queue_user(struct inbox_apply_ctx *st, struct str tenant, struct str client)
 {
     const struct inbox_session *s = inbox_session_find(st->m, tenant, client);
     inbox_put_str(&st->out->reply, INBOX_T_USER, inbox_session_user(s));
 }
 
-void inbox_apply_insert(struct inbox_step *st)
+/* Applies an insert: messages (INBOX_T_MESSAGE), each followed by its receivers (INBOX_T_LIST). The
+ * reply has one result byte per receiver. */
+void inbox_apply_insert(struct inbox_apply_ctx *st)
 {
     struct codec_cursor c = codec_cursor_of(st->in->command);
     struct codec_field field;
-    struct insert x = {.st = st};
+    struct insert insert = {.st = st};
     struct inbox_receiver r;
-    struct str full = STR(""), full_tenant = STR("");
+    struct str full_client = STR(""), full_tenant = STR("");
     uint32_t sub_id[INBOX_SUB_IDS_MAX];
     uint8_t kind, version;
-    if (!is_insert(st->in->command)) {
+    if (!is_valid_insert(st->in->command)) {
         inbox_reply_outcome(st, INBOX_E_INVALID);
         return;
     }
@@ -285,24 +307,24 @@ void inbox_apply_insert(struct inbox_step *st)
     codec_record_head(&c, &kind, &version);
     while (codec_record_next(&c, &field)) {
         if (field.tag == INBOX_T_MESSAGE) {
-            flush_pushes(&x);
-            must(message_get(field.bytes, &x.f));
-            x.tenant = x.f.s[INBOX_T_TENANT];
-            x.bytes = x.f.s[INBOX_T_MESSAGE];
-            x.is_shared = is_shared(&x, c);
-            x.shared = NULL;
+            flush_pushes(&insert);
+            must(message_decode(field.bytes, &insert.fields));
+            insert.tenant = insert.fields.s[INBOX_T_TENANT];
+            insert.message = insert.fields.s[INBOX_T_MESSAGE];
+            insert.is_shared = should_share(&insert, c);
+            insert.shared = NULL;
         } else if (field.tag == INBOX_T_LIST) {
-            must(inbox_receiver_get(field.bytes, &r, sub_id));
-            uint8_t result = store(&x, &r);
+            must(inbox_receiver_decode(field.bytes, &r, sub_id));
+            uint8_t result = store_for_receiver(&insert, &r);
             buf_put_u8(&st->out->reply, result);
             if (result == INBOX_E_DROPPED || result == INBOX_E_DISPLACED) {
-                full = r.client;
-                full_tenant = x.tenant;
+                full_client = r.client;
+                full_tenant = insert.tenant;
             }
         }
     }
-    flush_pushes(&x);
+    flush_pushes(&insert);
     codec_record_close(&st->out->reply, opened);
-    if (full.n > 0)
-        reply_full(st, full_tenant, full);
+    if (full_client.n > 0)
+        reply_full_queue_user(st, full_tenant, full_client);
 }

@@ -12,13 +12,15 @@
 
 #define STATE_SEED 0x696e626f78u /* fixed, because processes compare their hashes */
 
-struct row {
+struct row_key {
     struct str tenant, client;
     char letter;     /* 0: a shared message */
     struct str rest; /* the rest of the key */
 };
 
-static bool key_get(struct str key, struct row *out)
+/* Splits a key: tenant 00 bucket client 00 letter rest. A shared message has no client and no
+ * letter. */
+static bool key_decode(struct str key, struct row_key *out)
 {
     const char *nul = key.n > 0 ? memchr(key.p, 0, key.n) : NULL;
     if (nul == NULL || key.p + key.n - nul < 3)
@@ -39,12 +41,13 @@ static bool key_get(struct str key, struct row *out)
     return true;
 }
 
-static uint64_t seq_get(struct str rest)
+static uint64_t seq_decode(struct str rest)
 {
     struct codec_cursor c = codec_cursor_of(rest);
     return codec_cursor_u64(&c);
 }
 
+/* Loads the row 'm': identity, owner and limits of a session. */
 static void load_meta(struct inbox_machine *m, struct inbox_session *s,
                       const struct inbox_fields *f)
 {
@@ -64,10 +67,13 @@ static void load_meta(struct inbox_machine *m, struct inbox_session *s,
         inbox_session_set_owner(m, s, &owner);
 }
 
-static void load_item(struct inbox_machine *m, struct inbox_session *s, const struct row *r,
+/* Loads one entry of a queue: a QoS 1 or 2 message ('q'), the phase that has replaced one ('p'), or
+ * a QoS 0 message ('z'). Rows 'p' come before rows 'q', so the queue may get gaps that are filled
+ * later. */
+static void load_item(struct inbox_machine *m, struct inbox_session *s, const struct row_key *r,
                       const struct inbox_fields *f)
 {
-    uint64_t seq = seq_get(r->rest);
+    uint64_t seq = seq_decode(r->rest);
     bool is_qos0 = r->letter == 'z';
     uint64_t *acked = is_qos0 ? &s->qos0_acked : &s->acked,
              *next = is_qos0 ? &s->qos0_next : &s->next;
@@ -86,25 +92,26 @@ static void load_item(struct inbox_machine *m, struct inbox_session *s, const st
     }
     if (*next <= seq)
         *next = seq + 1;
-    struct inbox_item *x = inbox_ring_at(ring, seq - *acked - 1);
+    struct inbox_item *item = inbox_ring_at(ring, seq - *acked - 1);
     if (!is_qos0) {
-        x->publisher = f->u[INBOX_T_PUBLISHER];
-        x->exchange = f->u[INBOX_T_EXCHANGE];
-        x->floor = f->u[INBOX_T_FLOOR];
+        item->publisher = f->u[INBOX_T_PUBLISHER];
+        item->exchange = f->u[INBOX_T_EXCHANGE];
+        item->floor = f->u[INBOX_T_FLOOR];
     }
     if (r->letter == 'p') {
-        x->phase = (uint8_t)f->u[INBOX_T_OUTCOME];
+        item->phase = (uint8_t)f->u[INBOX_T_OUTCOME];
         return;
     }
-    x->shared =
+    item->shared =
         inbox_shared_find(m, r->tenant, inbox_bucket_group(s->bucket), f->s[INBOX_T_SHARED]);
-    x->size = x->shared != NULL ? x->shared->size : (uint32_t)f->s[INBOX_T_MESSAGE].n;
-    if (x->shared != NULL)
-        x->shared->refs++;
-    s->live->bytes += x->size;
-    s->tenant->stat.bytes += x->size;
+    item->size = item->shared != NULL ? item->shared->size : (uint32_t)f->s[INBOX_T_MESSAGE].n;
+    if (item->shared != NULL)
+        item->shared->refs++;
+    s->live->bytes += item->size;
+    s->tenant->stat.bytes += item->size;
 }
 
+/* Loads the row 'd': the exchanges that are remembered to detect duplicates. */
 static void load_seen(struct inbox_session *s, struct str list)
 {
     struct codec_cursor c = codec_cursor_of(list);
@@ -121,25 +128,28 @@ static void load_seen(struct inbox_session *s, struct str list)
     }
 }
 
-static void load_inbound(struct inbox_session *s, const struct row *r, const struct inbox_fields *f)
+/* Loads a row 'r': a QoS 2 message of the client whose PUBREL has not arrived. */
+static void load_inbound(struct inbox_session *s, const struct row_key *r,
+                         const struct inbox_fields *f)
 {
     struct codec_cursor c = codec_cursor_of(r->rest);
     uint64_t exchange = f->u[INBOX_T_EXCHANGE];
-    struct inbox_inbound *x =
+    struct inbox_inbound *inbound =
         inbox_inbound_put(inbox_live_ensure(s), codec_cursor_u16(&c), exchange);
-    inbox_assigned_set(&x->assigned, f->s[INBOX_T_LIST]);
+    inbox_assigned_set(&inbound->assigned, f->s[INBOX_T_LIST]);
     if (exchange >= s->exchange_next)
         s->exchange_next = exchange + 1;
 }
 
-static void load_row(struct inbox_machine *m, struct inbox_session *s, const struct row *r,
+/* Loads one row of a session. The letter in its key is the kind of the row. */
+static void load_row(struct inbox_machine *m, struct inbox_session *s, const struct row_key *r,
                      const struct inbox_fields *f)
 {
     switch (r->letter) {
     case 'm':
         load_meta(m, s, f);
         break;
-    case 'k':
+    case 'k': /* counters of the queues */
         s->acked = f->u[INBOX_T_ACKED];
         s->next = f->u[INBOX_T_NEXT];
         s->qos0_acked = f->u[INBOX_T_QOS0_ACKED];
@@ -156,16 +166,16 @@ static void load_row(struct inbox_machine *m, struct inbox_session *s, const str
     case 'r':
         load_inbound(s, r, f);
         break;
-    case 'x':
+    case 'x': /* next exchange number */
         if (f->u[INBOX_T_EXCHANGE] > s->exchange_next)
             s->exchange_next = f->u[INBOX_T_EXCHANGE];
         break;
-    case 's':
+    case 's': /* subscription */
         if (r->rest.n > 0)
             inbox_subs_add(s, &(struct inbox_sub){r->rest, (uint8_t)f->u[INBOX_T_OPTIONS],
                                                   (uint32_t)f->u[INBOX_T_SUB_ID]});
         break;
-    case 'w':
+    case 'w': /* will */
         mem_free(s->will);
         s->will = inbox_will_new((uint32_t)f->u[INBOX_T_DELAY], f->s[INBOX_T_MESSAGE]);
         break;
@@ -174,16 +184,18 @@ static void load_row(struct inbox_machine *m, struct inbox_session *s, const str
     }
 }
 
+/* Adds one row to the machine: a shared message, a user name ('i'), a pending will ('W'), or
+ * another row of a session. The first row of a session creates it. */
 void inbox_load(void *arg, struct str key, struct str value)
 {
     struct inbox_machine *m = arg;
-    struct row r;
+    struct row_key r;
     struct inbox_fields f;
     uint8_t kind;
-    if (!key_get(key, &r))
+    if (!key_decode(key, &r))
         return;
     if (r.letter == 0) {
-        if (r.rest.n == INBOX_SHARED_ID)
+        if (r.rest.n == INBOX_SHARED_ID_LEN)
             (void)inbox_shared_new(m, r.tenant, inbox_bucket_group((uint8_t)key.p[r.tenant.n + 1]),
                                    r.rest, (uint32_t)value.n);
         return;
@@ -196,12 +208,12 @@ void inbox_load(void *arg, struct str key, struct str value)
             (void)!inbox_session_set_user(m, s, value);
         return;
     }
-    if (!inbox_fields_get(value, &kind, &f) || kind != INBOX_K_ROW)
+    if (!inbox_record_decode(value, &kind, &f) || kind != INBOX_K_ROW)
         return;
     if (r.letter == 'W') {
         if (r.rest.n == 8 &&
-            inbox_pending_will_find(m, r.tenant, r.client, seq_get(r.rest)) == NULL)
-            (void)inbox_pending_will_new(m, r.tenant, &f, r.client, seq_get(r.rest));
+            inbox_pending_will_find(m, r.tenant, r.client, seq_decode(r.rest)) == NULL)
+            (void)inbox_pending_will_new(m, r.tenant, &f, r.client, seq_decode(r.rest));
         return;
     }
     if (s == NULL)
@@ -209,24 +221,25 @@ void inbox_load(void *arg, struct str key, struct str value)
     load_row(m, s, &r, &f);
 }
 
-/* Removes shared messages without references. A crash during a split leaves such copies, and the split is
- * repeated. */
-static void forget_unused(struct inbox_machine *m)
+/* Frees shared messages without references. A crash during a split leaves such copies, and the
+ * split is repeated. */
+static void free_unused_shared(struct inbox_machine *m)
 {
-    struct inbox_shared_message **go = NULL, *shared;
+    struct inbox_shared_message **unused = NULL, *shared;
     size_t n = 0, cap = 0, at = 0;
     while ((shared = map_next(&m->shared_messages, &at)) != NULL)
         if (shared->refs == 0) {
-            go = mem_grow(go, &cap, n + 1, sizeof(struct inbox_shared_message *));
-            go[n++] = shared;
+            unused = mem_grow(unused, &cap, n + 1, sizeof(struct inbox_shared_message *));
+            unused[n++] = shared;
         }
     while (n > 0)
-        inbox_shared_forget(m, go[--n]);
-    mem_free(go);
+        inbox_shared_free(m, unused[--n]);
+    mem_free(unused);
 }
 
-/* Copies the row with identity, owner and limits, with another time of the disconnect. */
-static void put_meta(struct str value, uint64_t hlc, struct buf *out)
+/* Copies the row with identity, owner and limits. A detached session gets hlc as the time of its
+ * disconnect. */
+static void copy_meta_with_detach_time(struct str value, uint64_t hlc, struct buf *out)
 {
     struct codec_cursor c = codec_cursor_of(value);
     struct codec_field f;
@@ -240,17 +253,19 @@ static void put_meta(struct str value, uint64_t hlc, struct buf *out)
             codec_record_u64(out, f.tag, f.tag == INBOX_T_HLC && f.u64 != 0 ? hlc : f.u64);
 }
 
+/* Copies a row of a backup, and restarts the expiry of a detached session (row 'm'). Returns true
+ * for a subscription (row 's'), which is then in *out. */
 bool inbox_row_restore(struct str key, struct str value, uint64_t hlc, struct buf *out_value,
                        struct inbox_restored *out)
 {
-    struct row r;
+    struct row_key r;
     struct inbox_fields f;
     uint8_t kind;
-    bool is_meta = key_get(key, &r) && r.letter == 'm' && inbox_fields_get(value, &kind, &f);
+    bool is_meta = key_decode(key, &r) && r.letter == 'm' && inbox_record_decode(value, &kind, &f);
     if (!is_meta) {
         buf_put_str(out_value, value);
-        if (!key_get(key, &r) || r.letter != 's' || r.rest.n == 0 ||
-            !inbox_fields_get(value, &kind, &f))
+        if (!key_decode(key, &r) || r.letter != 's' || r.rest.n == 0 ||
+            !inbox_record_decode(value, &kind, &f))
             return false;
         out->tenant = r.tenant;
         out->client = r.client;
@@ -258,26 +273,27 @@ bool inbox_row_restore(struct str key, struct str value, uint64_t hlc, struct bu
                                       (uint32_t)f.u[INBOX_T_SUB_ID]};
         return true;
     }
-    put_meta(value, hlc, out_value);
+    copy_meta_with_detach_time(value, hlc, out_value);
     out->incarnation = f.u[INBOX_T_INCARNATION];
     return false;
 }
 
+/* Called after the last row: builds the timers and lists, which no row contains. */
 void inbox_loaded(void *arg)
 {
     struct inbox_machine *m = arg;
     size_t at = 0;
-    forget_unused(m);
+    free_unused_shared(m);
     for (struct inbox_session *s; (s = map_next(&m->sessions, &at)) != NULL;) {
-        inbox_session_arm(m, s);
-        inbox_live_wait(m, s);
-        inbox_live_trim(s);
+        inbox_session_schedule(m, s);
+        inbox_update_waiting_list(m, s);
+        inbox_live_free_if_empty(s);
     }
 }
 
 /* --- state hash and invariants */
 
-static void mix(uint64_t *h, uint64_t v)
+static void hash_mix(uint64_t *h, uint64_t v)
 {
     *h = hash_u64(*h ^ v) + 1;
 }
@@ -286,13 +302,15 @@ static uint64_t hash_ring(const struct inbox_ring *r)
 {
     uint64_t h = r->count;
     for (size_t i = 0; i < r->count; i++) {
-        const struct inbox_item *x = inbox_ring_at(r, i);
-        mix(&h, x->publisher);
-        mix(&h, x->exchange);
-        mix(&h, x->floor);
-        mix(&h, x->size);
-        mix(&h, x->phase);
-        mix(&h, x->shared != NULL ? hash_bytes(x->shared->id, INBOX_SHARED_ID, STATE_SEED) : 0);
+        const struct inbox_item *item = inbox_ring_at(r, i);
+        hash_mix(&h, item->publisher);
+        hash_mix(&h, item->exchange);
+        hash_mix(&h, item->floor);
+        hash_mix(&h, item->size);
+        hash_mix(&h, item->phase);
+        hash_mix(&h, item->shared != NULL
+                         ? hash_bytes(item->shared->id, INBOX_SHARED_ID_LEN, STATE_SEED)
+                         : 0);
     }
     return h;
 }
@@ -302,19 +320,20 @@ static uint64_t hash_live(const struct inbox_live *l)
     uint64_t h = 0, sum = 0;
     if (l == NULL)
         return 0;
-    mix(&h, hash_ring(&l->queue));
-    mix(&h, hash_ring(&l->qos0));
-    mix(&h, l->bytes);
+    hash_mix(&h, hash_ring(&l->queue));
+    hash_mix(&h, hash_ring(&l->qos0));
+    hash_mix(&h, l->bytes);
     for (size_t i = 0; i < l->seen_count; i++) {
-        mix(&h, l->seen[i].publisher);
-        mix(&h, l->seen[i].exchange);
-        mix(&h, l->seen[i].floor);
+        hash_mix(&h, l->seen[i].publisher);
+        hash_mix(&h, l->seen[i].exchange);
+        hash_mix(&h, l->seen[i].floor);
     }
     for (size_t i = 0; i < l->inbound_count; i++) {
-        const struct inbox_inbound *x = &l->inbound[i];
-        sum += hash_bytes(x->assigned.p, x->assigned.n, x->exchange << 16 ^ x->packet_id);
+        const struct inbox_inbound *inbound = &l->inbound[i];
+        sum += hash_bytes(inbound->assigned.p, inbound->assigned.n,
+                          inbound->exchange << 16 ^ inbound->packet_id);
     }
-    mix(&h, sum);
+    hash_mix(&h, sum);
     return h;
 }
 
@@ -329,24 +348,25 @@ static uint64_t hash_session(const struct inbox_session *s)
                           s->window,      s->sub_count,     s->qos0_drop_oldest, s->sent,
                           s->token};
     for (size_t i = 0; i < countof(v); i++)
-        mix(&h, v[i]);
+        hash_mix(&h, v[i]);
     if (s->owner_entry != NULL) {
-        mix(&h, hash_bytes(&s->owner_entry->who.node, sizeof s->owner_entry->who.node, STATE_SEED));
-        mix(&h, s->owner_entry->who.epoch);
-        mix(&h, s->owner_entry->who.shard);
+        hash_mix(&h, hash_bytes(&s->owner_entry->owner.node, sizeof s->owner_entry->owner.node,
+                                STATE_SEED));
+        hash_mix(&h, s->owner_entry->owner.epoch);
+        hash_mix(&h, s->owner_entry->owner.shard);
     }
     if (s->will != NULL) {
-        mix(&h, s->will->delay_sec);
-        mix(&h, hash_bytes(s->will->message, s->will->len, STATE_SEED));
+        hash_mix(&h, s->will->delay_sec);
+        hash_mix(&h, hash_bytes(s->will->message, s->will->len, STATE_SEED));
     }
-    struct str rest = inbox_subs_run(s);
+    struct str rest = inbox_subs_encoded(s);
     struct inbox_sub sub;
     uint64_t sum = 0;
     while (inbox_sub_next(&rest, &sub))
         sum += hash_str(sub.filter, (uint64_t)sub.sub_id << 8 | sub.options);
-    mix(&h, sum);
-    mix(&h, hash_str(inbox_session_user(s), STATE_SEED));
-    mix(&h, hash_live(s->live));
+    hash_mix(&h, sum);
+    hash_mix(&h, hash_str(inbox_session_user(s), STATE_SEED));
+    hash_mix(&h, hash_live(s->live));
     return h;
 }
 
@@ -364,11 +384,13 @@ uint64_t inbox_state_hash(void *arg)
     at = 0;
     for (const struct inbox_shared_message *shared;
          (shared = map_next(&m->shared_messages, &at)) != NULL;)
-        sum += hash_bytes(shared->id, INBOX_SHARED_ID, shared->refs) ^ shared->size;
+        sum += hash_bytes(shared->id, INBOX_SHARED_ID_LEN, shared->refs) ^ shared->size;
     return hash_u64(sum);
 }
 
-static void check_session(const struct inbox_session *s, struct inbox_stat *seen)
+/* Asserts the invariants of one session, and adds it to the statistics. The numbers in comments are
+ * those in README.md. */
+static void check_session(const struct inbox_session *s, struct inbox_stat *counted)
 {
     must(s->acked < s->next && s->qos0_acked < s->qos0_next);
     const struct inbox_live *l = s->live;
@@ -377,9 +399,9 @@ static void check_session(const struct inbox_session *s, struct inbox_stat *seen
     must(queued == s->next - s->acked - 1); /* 1 */
     must(qos0 == s->qos0_next - s->qos0_acked - 1);
     for (size_t i = 0; i < queued; i++) {
-        const struct inbox_item *x = inbox_ring_at(&l->queue, i);
-        must(x->phase == INBOX_PHASE_QUEUED || (x->size == 0 && x->shared == NULL));
-        bytes += x->size;
+        const struct inbox_item *item = inbox_ring_at(&l->queue, i);
+        must(item->phase == INBOX_PHASE_QUEUED || (item->size == 0 && item->shared == NULL));
+        bytes += item->size;
     }
     for (size_t i = 0; i < qos0; i++)
         bytes += inbox_ring_at(&l->qos0, i)->size;
@@ -387,46 +409,46 @@ static void check_session(const struct inbox_session *s, struct inbox_stat *seen
     must(l == NULL || l->seen_count <= INBOX_DEDUP_MAX);
     bool is_due = usec_min(inbox_session_will_ms(s), inbox_session_end_ms(s)) != USEC_NEVER;
     must(is_due == (s->due.place != 0)); /* 3 */
-    seen->sessions++;
-    seen->attached += s->owner_entry != NULL;
-    seen->subs += s->sub_count;
-    seen->messages += queued + qos0;
-    seen->bytes += bytes;
+    counted->sessions++;
+    counted->attached += s->owner_entry != NULL;
+    counted->subs += s->sub_count;
+    counted->messages += queued + qos0;
+    counted->bytes += bytes;
 }
 
 void inbox_machine_check(const void *arg)
 {
     const struct inbox_machine *m = arg;
-    struct inbox_stat seen = {0}, have = {0};
+    struct inbox_stat counted = {0}, recorded = {0};
     size_t at = 0;
-    uint64_t refs = 0, named = 0, waiting = 0, waits = 0;
+    uint64_t refs = 0, item_refs = 0, waiting_listed = 0, waiting_expected = 0;
     for (const struct inbox_session *s; (s = map_next(&m->sessions, &at)) != NULL;) {
-        check_session(s, &seen);
-        waits += s->owner_entry != NULL && s->live != NULL && s->live->queue.count > 0;
+        check_session(s, &counted);
+        waiting_expected += s->owner_entry != NULL && s->live != NULL && s->live->queue.count > 0;
         for (size_t i = 0; s->live != NULL && i < s->live->queue.count; i++)
-            named += inbox_ring_at(&s->live->queue, i)->shared != NULL;
+            item_refs += inbox_ring_at(&s->live->queue, i)->shared != NULL;
         for (size_t i = 0; s->live != NULL && i < s->live->qos0.count; i++)
-            named += inbox_ring_at(&s->live->qos0, i)->shared != NULL;
+            item_refs += inbox_ring_at(&s->live->qos0, i)->shared != NULL;
     }
     at = 0;
     for (const struct inbox_shared_message *shared;
          (shared = map_next(&m->shared_messages, &at)) != NULL; refs += shared->refs) {
         must(shared->refs > 0); /* 2 */
-        seen.shared_messages++;
+        counted.shared_messages++;
     }
-    must(refs == named);
+    must(refs == item_refs);
     at = 0;
     for (const struct inbox_tenant *t; (t = map_next(&m->tenants, &at)) != NULL;) {
-        have.sessions += t->stat.sessions;
-        have.attached += t->stat.attached;
-        have.subs += t->stat.subs;
-        have.messages += t->stat.messages;
-        have.bytes += t->stat.bytes;
-        have.shared_messages += t->stat.shared_messages;
+        recorded.sessions += t->stat.sessions;
+        recorded.attached += t->stat.attached;
+        recorded.subs += t->stat.subs;
+        recorded.messages += t->stat.messages;
+        recorded.bytes += t->stat.bytes;
+        recorded.shared_messages += t->stat.shared_messages;
     }
-    must(memcmp(&seen, &have, sizeof seen) == 0); /* 5 */
+    must(memcmp(&counted, &recorded, sizeof counted) == 0); /* 5 */
     must(list_empty(&m->pushing));
     for (const struct list *l = m->waiting.next; l != &m->waiting; l = l->next)
-        waiting++;
-    must(waiting == waits);
+        waiting_listed++;
+    must(waiting_listed == waiting_expected);
 }

@@ -8,10 +8,10 @@
 #include "base/mem.h"
 
 #define DUE_MAX 256ul      /* sessions in one command; with wills at most twice as many */
-#define ASK_AGAIN_MS 1000u /* a proposal that is not applied after this time was lost */
+#define PROPOSAL_TIMEOUT_MS 1000u /* a proposal that is not applied after this time was lost */
 #define EXPIRE_MAX 4096u
 
-static void begin(struct buf *out, enum inbox_kind kind, struct str tenant, struct str client)
+static void query_begin(struct buf *out, enum inbox_kind kind, struct str tenant, struct str client)
 {
     codec_record_begin(out, (uint8_t)kind, INBOX_VERSION);
     inbox_put_str(out, INBOX_T_TENANT, tenant);
@@ -21,7 +21,7 @@ static void begin(struct buf *out, enum inbox_kind kind, struct str tenant, stru
 void inbox_query_fetch(struct buf *out, const struct inbox_ref *ref, bool is_qos0, uint64_t seq,
                        uint32_t row_max, uint32_t byte_max)
 {
-    begin(out, INBOX_K_Q_FETCH, ref->tenant, ref->client);
+    query_begin(out, INBOX_K_Q_FETCH, ref->tenant, ref->client);
     inbox_put_u64(out, INBOX_T_INCARNATION, ref->incarnation);
     inbox_put_u64(out, INBOX_T_QOS, is_qos0 ? 0 : 1);
     inbox_put_u64(out, INBOX_T_SEQ, seq);
@@ -31,20 +31,20 @@ void inbox_query_fetch(struct buf *out, const struct inbox_ref *ref, bool is_qos
 
 void inbox_query_shared(struct buf *out, struct str tenant, struct str client, struct str shared)
 {
-    begin(out, INBOX_K_Q_SHARED, tenant, client);
+    query_begin(out, INBOX_K_Q_SHARED, tenant, client);
     inbox_put_str(out, INBOX_T_SHARED, shared);
 }
 
 /* Encodes a query for the stored state of one session into out. */
 void inbox_query_state(struct buf *out, struct str tenant, struct str client)
 {
-    begin(out, INBOX_K_Q_STATE, tenant, client);
+    query_begin(out, INBOX_K_Q_STATE, tenant, client);
 }
 
 void inbox_query_attached(struct buf *out, struct str tenant, struct str client,
                           const struct inbox_owner *owner, uint64_t token)
 {
-    begin(out, INBOX_K_Q_ATTACHED, tenant, client);
+    query_begin(out, INBOX_K_Q_ATTACHED, tenant, client);
     inbox_put_owner(out, owner);
     inbox_put_u64(out, INBOX_T_TOKEN, token);
 }
@@ -52,7 +52,7 @@ void inbox_query_attached(struct buf *out, struct str tenant, struct str client,
 void inbox_query_dead(struct buf *out, const struct inbox_owner *owner, uint64_t dead_hlc,
                       uint32_t max)
 {
-    begin(out, INBOX_K_Q_DEAD, STR(""), STR(""));
+    query_begin(out, INBOX_K_Q_DEAD, STR(""), STR(""));
     inbox_put_owner(out, owner);
     inbox_put_u64(out, INBOX_T_HLC, dead_hlc);
     inbox_put_u64(out, INBOX_T_LIMIT, max);
@@ -60,26 +60,26 @@ void inbox_query_dead(struct buf *out, const struct inbox_owner *owner, uint64_t
 
 void inbox_query_owners(struct buf *out)
 {
-    begin(out, INBOX_K_Q_OWNERS, STR(""), STR(""));
+    query_begin(out, INBOX_K_Q_OWNERS, STR(""), STR(""));
 }
 
 void inbox_query_expire(struct buf *out, struct str tenant, uint32_t age_sec, uint32_t max)
 {
-    begin(out, INBOX_K_Q_EXPIRE, tenant, STR(""));
+    query_begin(out, INBOX_K_Q_EXPIRE, tenant, STR(""));
     inbox_put_u64(out, INBOX_T_EXPIRY, age_sec);
     inbox_put_u64(out, INBOX_T_LIMIT, max);
 }
 
 void inbox_query_stat(struct buf *out, struct str tenant)
 {
-    begin(out, INBOX_K_Q_STAT, tenant, STR(""));
+    query_begin(out, INBOX_K_Q_STAT, tenant, STR(""));
 }
 
 /* --- scans */
 
-/* Starts a scan from m->key to m->text. The keys are copied to the reply, where they remain
- * valid. */
-static int scan_of(struct inbox_machine *m, struct buf *reply, struct range_scan *scan)
+/* Asks the host to append the rows from key m->key to key m->text to the reply. The keys are copied
+ * to the reply, where they remain valid. */
+static int request_scan(struct inbox_machine *m, struct buf *reply, struct range_scan *scan)
 {
     size_t from_n = m->key.n, to_n = m->text.n;
     buf_put_varint(reply, from_n + to_n);
@@ -91,23 +91,25 @@ static int scan_of(struct inbox_machine *m, struct buf *reply, struct range_scan
     return RANGE_QUERY_E_SCAN;
 }
 
-static int no_scan(struct buf *reply)
+static int reply_without_scan(struct buf *reply)
 {
     buf_put_varint(reply, 0);
     return 0;
 }
 
+/* Answers with the queued messages of a session from a seq on: a scan of its rows 'q', or 'z' for
+ * QoS 0. */
 static int query_fetch(struct inbox_machine *m, const struct inbox_fields *f, struct buf *reply,
                        struct range_scan *scan)
 {
     struct str tenant = f->s[INBOX_T_TENANT], client = f->s[INBOX_T_CLIENT];
-    uint8_t outcome = inbox_place(m, tenant, client);
+    uint8_t outcome = inbox_validate_name(m, tenant, client);
     const struct inbox_session *s = outcome == 0 ? inbox_session_find(m, tenant, client) : NULL;
     if (outcome == 0 && (s == NULL || s->incarnation != f->u[INBOX_T_INCARNATION]))
         outcome = INBOX_E_NONE;
     buf_put_u8(reply, outcome);
     if (outcome != 0)
-        return no_scan(reply);
+        return reply_without_scan(reply);
     bool is_qos0 = f->u[INBOX_T_QOS] == 0;
     uint64_t from = f->u[INBOX_T_SEQ], acked = is_qos0 ? s->qos0_acked : s->acked;
     char letter = is_qos0 ? 'z' : 'q';
@@ -117,15 +119,16 @@ static int query_fetch(struct inbox_machine *m, const struct inbox_fields *f, st
     scan->row_max = f->u[INBOX_T_LIMIT] < UINT32_MAX ? (uint32_t)f->u[INBOX_T_LIMIT] : UINT32_MAX;
     scan->byte_max =
         f->u[INBOX_T_BYTE_MAX] < UINT32_MAX ? (uint32_t)f->u[INBOX_T_BYTE_MAX] : UINT32_MAX;
-    return scan_of(m, reply, scan);
+    return request_scan(m, reply, scan);
 }
 
+/* Answers with a message that is stored once for many sessions: a scan of its one row. */
 static int query_shared(struct inbox_machine *m, const struct inbox_fields *f, struct buf *reply,
                         struct range_scan *scan)
 {
     struct str tenant = f->s[INBOX_T_TENANT], client = f->s[INBOX_T_CLIENT];
-    uint8_t outcome = inbox_place(m, tenant, client);
-    if (f->s[INBOX_T_SHARED].n != INBOX_SHARED_ID)
+    uint8_t outcome = inbox_validate_name(m, tenant, client);
+    if (f->s[INBOX_T_SHARED].n != INBOX_SHARED_ID_LEN)
         outcome = INBOX_E_INVALID;
     buf_put_u8(reply, outcome);
     const struct inbox_shared_message *shared =
@@ -133,20 +136,21 @@ static int query_shared(struct inbox_machine *m, const struct inbox_fields *f, s
             ? inbox_shared_find(m, tenant, inbox_bucket_group_of(client), f->s[INBOX_T_SHARED])
             : NULL;
     if (shared == NULL)
-        return no_scan(reply);
+        return reply_without_scan(reply);
     m->text.n = 0;
     buf_put_str(&m->text, inbox_shared_key(m, shared));
     buf_put_u8(&m->text, 0);
     scan->row_max = 1;
     scan->byte_max = UINT32_MAX;
-    return scan_of(m, reply, scan);
+    return request_scan(m, reply, scan);
 }
 
+/* Describes one session. The reply says whether wills are pending even if the session has ended. */
 static int query_state(struct inbox_machine *m, const struct inbox_fields *f, struct buf *reply,
                        struct range_scan *scan)
 {
     struct str tenant = f->s[INBOX_T_TENANT], client = f->s[INBOX_T_CLIENT];
-    uint8_t outcome = inbox_place(m, tenant, client);
+    uint8_t outcome = inbox_validate_name(m, tenant, client);
     const struct inbox_session *s = outcome == 0 ? inbox_session_find(m, tenant, client) : NULL;
     if (outcome == 0 && s == NULL)
         outcome = INBOX_E_NONE;
@@ -173,37 +177,39 @@ static int query_state(struct inbox_machine *m, const struct inbox_fields *f, st
     inbox_key_row(&m->text, tenant, client, 'i' + 1);
     scan->row_max = 1;
     scan->byte_max = UINT32_MAX;
-    return scan_of(m, reply, scan);
+    return request_scan(m, reply, scan);
 }
 
+/* Repeats the reply to an attach if its sender still owns the session. Otherwise answers with the
+ * last known fencing token. */
 static void query_attached(struct inbox_machine *m, const struct inbox_fields *f, struct buf *reply)
 {
     struct str tenant = f->s[INBOX_T_TENANT], client = f->s[INBOX_T_CLIENT];
-    uint8_t place = inbox_place(m, tenant, client);
-    const struct inbox_session *s = place == 0 ? inbox_session_find(m, tenant, client) : NULL;
+    uint8_t name_error = inbox_validate_name(m, tenant, client);
+    const struct inbox_session *s = name_error == 0 ? inbox_session_find(m, tenant, client) : NULL;
     struct inbox_owner o;
     if (s != NULL && s->owner_entry != NULL && s->token == f->u[INBOX_T_TOKEN] &&
-        inbox_fields_owner(f, &o) && uuid_eq(&s->owner_entry->who.node, &o.node) &&
-        s->owner_entry->who.epoch == o.epoch && s->owner_entry->who.shard == o.shard) {
-        inbox_attached_put(m, reply, s, s->mod > 1, &(struct inbox_owner){.epoch = 0});
+        inbox_fields_owner(f, &o) && uuid_eq(&s->owner_entry->owner.node, &o.node) &&
+        s->owner_entry->owner.epoch == o.epoch && s->owner_entry->owner.shard == o.shard) {
+        inbox_attach_reply_put(m, reply, s, s->mod > 1, &(struct inbox_owner){.epoch = 0});
         return;
     }
     codec_record_begin(reply, INBOX_K_REPLY, INBOX_VERSION);
-    inbox_put_u64(reply, INBOX_T_OUTCOME, place != 0 ? place : (uint8_t)INBOX_E_CONFLICT);
+    inbox_put_u64(reply, INBOX_T_OUTCOME, name_error != 0 ? name_error : (uint8_t)INBOX_E_CONFLICT);
     inbox_put_u64(reply, INBOX_T_TOKEN,
                   s != NULL ? s->token : inbox_orphan_token(m, tenant, client));
 }
 
 /* --- commands for the host to propose */
 
-static void list_session(struct buf *out, const struct inbox_session *s)
+static void put_session_element(struct buf *out, const struct inbox_session *s)
 {
     inbox_element_put(out, &(struct inbox_element){inbox_session_tenant(s), inbox_session_client(s),
                                                    s->incarnation, s->mod, false});
 }
 
 /* Completes a list command with the elements in m->value. Writes nothing when there are none. */
-static void list_finish(struct inbox_machine *m, enum inbox_kind kind, struct buf *out)
+static void put_list_command(struct inbox_machine *m, enum inbox_kind kind, struct buf *out)
 {
     if (m->value.n == 0)
         return;
@@ -212,46 +218,54 @@ static void list_finish(struct inbox_machine *m, enum inbox_kind kind, struct bu
 }
 
 /* The next entry of this process, which has one for each of its loops. */
-static const struct inbox_owner_entry *next_of(const struct inbox_machine *m, size_t *at,
-                                               const struct inbox_owner *process)
+static const struct inbox_owner_entry *
+next_owner_of_process(const struct inbox_machine *m, size_t *at, const struct inbox_owner *process)
 {
-    const struct inbox_owner_entry *h;
+    const struct inbox_owner_entry *entry;
     do
-        h = map_next(&m->owners, at);
-    while (h != NULL && (h->who.epoch != process->epoch || !uuid_eq(&h->who.node, &process->node)));
-    return h;
+        entry = map_next(&m->owners, at);
+    while (entry != NULL &&
+           (entry->owner.epoch != process->epoch || !uuid_eq(&entry->owner.node, &process->node)));
+    return entry;
 }
 
+/* Answers with a command that detaches the sessions of a dead process. The reply is empty if the
+ * process has attached a session since it was taken for dead. */
 static void query_dead(struct inbox_machine *m, const struct inbox_fields *f, struct buf *reply)
 {
-    struct inbox_owner who;
+    struct inbox_owner process;
     uint64_t left = f->u[INBOX_T_LIMIT];
     size_t at = 0;
     m->value.n = 0;
-    if (!inbox_fields_owner(f, &who))
+    if (!inbox_fields_owner(f, &process))
         return;
-    for (const struct inbox_owner_entry *h; (h = next_of(m, &at, &who)) != NULL;)
-        if (h->attached_hlc > f->u[INBOX_T_HLC])
+    for (const struct inbox_owner_entry *entry;
+         (entry = next_owner_of_process(m, &at, &process)) != NULL;)
+        if (entry->attached_hlc > f->u[INBOX_T_HLC])
             return;
     at = 0;
-    for (const struct inbox_owner_entry *h; (h = next_of(m, &at, &who)) != NULL;) {
-        for (struct list *l = h->sessions.next; l != &h->sessions && left > 0; l = l->next, left--)
-            list_session(&m->value, container_of(l, struct inbox_session, owned));
+    for (const struct inbox_owner_entry *entry;
+         (entry = next_owner_of_process(m, &at, &process)) != NULL;) {
+        for (struct list *l = entry->sessions.next; l != &entry->sessions && left > 0;
+             l = l->next, left--)
+            put_session_element(&m->value, container_of(l, struct inbox_session, owner_link));
     }
-    list_finish(m, INBOX_K_ORPHAN, reply);
+    put_list_command(m, INBOX_K_ORPHAN, reply);
 }
 
 static void query_owners(const struct inbox_machine *m, struct buf *reply)
 {
     size_t at = 0;
-    for (const struct inbox_owner_entry *h; (h = map_next(&m->owners, &at)) != NULL;) {
-        buf_put(reply, h->who.node.b, sizeof h->who.node.b);
-        buf_put_u64(reply, h->who.epoch);
-        buf_put_u32(reply, h->who.shard);
-        buf_put_varint(reply, h->count);
+    for (const struct inbox_owner_entry *entry; (entry = map_next(&m->owners, &at)) != NULL;) {
+        buf_put(reply, entry->owner.node.b, sizeof entry->owner.node.b);
+        buf_put_u64(reply, entry->owner.epoch);
+        buf_put_u32(reply, entry->owner.shard);
+        buf_put_varint(reply, entry->session_count);
     }
 }
 
+/* Answers with a command that ends the sessions of a tenant that have been detached for the given
+ * time. */
 static void query_expire(struct inbox_machine *m, uint64_t hlc, const struct inbox_fields *f,
                          struct buf *reply)
 {
@@ -263,33 +277,36 @@ static void query_expire(struct inbox_machine *m, uint64_t hlc, const struct inb
         if (s->owner_entry != NULL || !str_eq(inbox_session_tenant(s), f->s[INBOX_T_TENANT]) ||
             usec_add(hlc_ms(s->detached_hlc), age_ms) > now)
             continue;
-        list_session(&m->value, s);
+        put_session_element(&m->value, s);
         left--;
     }
-    list_finish(m, INBOX_K_EXPIRE, reply);
+    put_list_command(m, INBOX_K_EXPIRE, reply);
 }
 
 /* The time at which the machine needs a command. */
-static uint64_t deadline(const struct inbox_machine *m)
+static uint64_t next_deadline(const struct inbox_machine *m)
 {
     uint64_t at = usec_min(heap_deadline(&m->due), heap_deadline(&m->retry));
-    return list_empty(&m->waiting) ? at : usec_min(at, m->nudge_ms);
+    return list_empty(&m->waiting) ? at : usec_min(at, m->next_reminder_ms);
 }
 
+/* Builds a command for the sessions, wills and reminders that are due, which the leader proposes.
+ * Returns the time of the next call in ms. */
 uint64_t inbox_tick(void *arg, uint64_t hlc, struct buf *out_command)
 {
     struct inbox_machine *m = arg;
-    uint64_t now = hlc_ms(hlc), next = deadline(m);
+    uint64_t now = hlc_ms(hlc), next = next_deadline(m);
     if (next > now)
         return next;
-    if (m->asked_ms > now) /* the command was already proposed */
-        return m->asked_ms;
+    if (m->proposal_timeout_ms > now) /* the command was already proposed */
+        return m->proposal_timeout_ms;
     m->value.n = 0;
     /* A heap is ordered from the top: a due child has a due parent. */
     unsigned count = 0;
     for (size_t i = 0; i < m->due.count && i < 4 * DUE_MAX && count < DUE_MAX; i++) {
         if (m->due.slot[i].at <= now) {
-            list_session(&m->value, container_of(m->due.slot[i].x, struct inbox_session, due));
+            put_session_element(&m->value,
+                                container_of(m->due.slot[i].x, struct inbox_session, due));
             count++;
         }
     }
@@ -306,8 +323,8 @@ uint64_t inbox_tick(void *arg, uint64_t hlc, struct buf *out_command)
     /* an empty list is enough to trigger inbox_notify_stalled */
     codec_record_begin(out_command, INBOX_K_DUE, INBOX_VERSION);
     inbox_put_str(out_command, INBOX_T_LIST, buf_str(&m->value));
-    m->asked_ms = now + ASK_AGAIN_MS;
-    return m->asked_ms;
+    m->proposal_timeout_ms = now + PROPOSAL_TIMEOUT_MS;
+    return m->proposal_timeout_ms;
 }
 
 static void query_stat(const struct inbox_machine *m, struct str tenant, struct buf *reply)
@@ -336,7 +353,7 @@ int inbox_query(void *arg, uint64_t hlc, struct str request, struct buf *reply,
     struct inbox_machine *m = arg;
     struct inbox_fields f;
     uint8_t kind;
-    if (!inbox_fields_get(request, &kind, &f))
+    if (!inbox_record_decode(request, &kind, &f))
         return RANGE_QUERY_E_INVALID;
     switch (kind) {
     case INBOX_K_Q_FETCH:
@@ -370,7 +387,7 @@ int inbox_query(void *arg, uint64_t hlc, struct str request, struct buf *reply,
 
 /* --- replies */
 
-static struct str get_run(struct codec_cursor *c)
+static struct str read_sized(struct codec_cursor *c)
 {
     uint64_t n = codec_cursor_varint(c);
     if (n > codec_cursor_left(c)) {
@@ -384,19 +401,20 @@ bool inbox_fetch_begin(struct str reply, struct inbox_fetch *out)
 {
     struct codec_cursor c = codec_cursor_of(reply);
     out->outcome = codec_cursor_u8(&c);
-    (void)get_run(&c);
+    (void)read_sized(&c);
     out->rest = str_view(c.p, codec_cursor_left(&c));
     out->is_bad = c.bad;
     return !c.bad;
 }
 
+/* Reads the next of the rows that the host has appended to a reply. */
 static bool row_next(struct inbox_fetch *f, struct str *out_key, struct str *out_value)
 {
     struct codec_cursor c = codec_cursor_of(f->rest);
     if (f->rest.n == 0)
         return false;
-    *out_key = get_run(&c);
-    *out_value = get_run(&c);
+    *out_key = read_sized(&c);
+    *out_value = read_sized(&c);
     f->is_bad = c.bad;
     f->rest = str_view(c.p, codec_cursor_left(&c));
     return !c.bad;
@@ -410,17 +428,17 @@ bool inbox_fetch_next(struct inbox_fetch *f, struct inbox_fetched *out)
     if (!row_next(f, &key, &value))
         return false;
     *out = (struct inbox_fetched){.message = {NULL, 0}};
-    bool is_good = key.n >= 8 && inbox_fields_get(value, &kind, &v) && kind == INBOX_K_ROW;
-    if (is_good) {
+    bool is_valid = key.n >= 8 && inbox_record_decode(value, &kind, &v) && kind == INBOX_K_ROW;
+    if (is_valid) {
         struct codec_cursor c = codec_cursor_of(v.s[INBOX_T_LIST]);
-        is_good = inbox_grant_get(&c, &out->head);
+        is_valid = inbox_delivery_options_decode(&c, &out->head);
         c = codec_cursor_of(str_view(key.p + key.n - 8, 8));
         out->head.seq = codec_cursor_u64(&c);
         out->message = v.s[INBOX_T_MESSAGE];
         out->shared = v.s[INBOX_T_SHARED];
     }
-    f->is_bad = !is_good;
-    return is_good;
+    f->is_bad = !is_valid;
+    return is_valid;
 }
 
 bool inbox_reply_shared(struct str reply, struct str *out_message)
@@ -430,6 +448,8 @@ bool inbox_reply_shared(struct str reply, struct str *out_message)
     return inbox_fetch_begin(reply, &f) && f.outcome == 0 && row_next(&f, &key, out_message);
 }
 
+/* Decodes the reply of query_state: outcome, description, keys of the scan, and the row with the
+ * user name. */
 bool inbox_reply_state(struct str reply, struct inbox_state *out)
 {
     struct codec_cursor c = codec_cursor_of(reply);
@@ -439,9 +459,9 @@ bool inbox_reply_state(struct str reply, struct inbox_state *out)
         out->has_wills = codec_cursor_left(&c) > 1 && c.p[1] != 0;
         return !c.bad;
     }
-    struct codec_cursor in = codec_cursor_of(get_run(&c));
-    (void)get_run(&c);
-    if (c.bad || !inbox_fields_rest(&in, &f) || !inbox_state_get(&f, out))
+    struct codec_cursor in = codec_cursor_of(read_sized(&c));
+    (void)read_sized(&c);
+    if (c.bad || !inbox_fields_decode(&in, &f) || !inbox_state_decode(&f, out))
         return false;
     out->has_wills = f.u[INBOX_T_WILL_ID] != 0;
     struct inbox_fetch rows = {.rest = str_view(c.p, codec_cursor_left(&c))};

@@ -32,12 +32,12 @@ struct inbox_tenant *inbox_tenant_find(const struct inbox_machine *m, struct str
 static uint8_t first_group_of(const struct inbox_machine *m, struct str tenant)
 {
     struct str start = buf_str(&m->start);
-    bool is_among =
+    bool starts_in_tenant =
         start.n >= tenant.n + 2 && start.p[tenant.n] == 0 && str_has_prefix(start, tenant);
-    return is_among ? inbox_bucket_group((uint8_t)start.p[tenant.n + 1]) : 0;
+    return starts_in_tenant ? inbox_bucket_group((uint8_t)start.p[tenant.n + 1]) : 0;
 }
 
-struct inbox_tenant *inbox_tenant_ensure(struct inbox_machine *m, struct str name)
+struct inbox_tenant *inbox_tenant_ref(struct inbox_machine *m, struct str name)
 {
     struct inbox_tenant *t = inbox_tenant_find(m, name);
     if (t == NULL) {
@@ -48,14 +48,14 @@ struct inbox_tenant *inbox_tenant_ensure(struct inbox_machine *m, struct str nam
             memcpy(t->name, name.p, name.n);
         map_put(&m->tenants, hash_str(name, 0), t);
     }
-    t->hold++;
+    t->refs++;
     return t;
 }
 
-void inbox_tenant_drop(struct inbox_machine *m, struct inbox_tenant *t)
+void inbox_tenant_unref(struct inbox_machine *m, struct inbox_tenant *t)
 {
-    must(t->hold > 0);
-    if (--t->hold > 0)
+    must(t->refs > 0);
+    if (--t->refs > 0)
         return;
     must(map_del(&m->tenants, hash_bytes(t->name, t->len, 0), t));
     mem_free(t);
@@ -70,44 +70,47 @@ static uint64_t owner_hash(const struct inbox_owner *o)
 
 static bool owner_eq(const void *item, const void *key)
 {
-    const struct inbox_owner_entry *h = item;
+    const struct inbox_owner_entry *entry = item;
     const struct inbox_owner *o = key;
-    return uuid_eq(&h->who.node, &o->node) && h->who.epoch == o->epoch && h->who.shard == o->shard;
+    return uuid_eq(&entry->owner.node, &o->node) && entry->owner.epoch == o->epoch &&
+           entry->owner.shard == o->shard;
 }
 
 void inbox_session_set_owner(struct inbox_machine *m, struct inbox_session *s,
                              const struct inbox_owner *o)
 {
     must(s->owner_entry == NULL);
-    struct inbox_owner_entry *h = map_find(&m->owners, owner_hash(o), owner_eq, o);
-    if (h == NULL) {
-        h = mem_new(sizeof *h);
-        h->who = *o;
-        list_init(&h->sessions);
-        list_init(&h->push_link);
-        map_put(&m->owners, owner_hash(o), h);
+    struct inbox_owner_entry *entry = map_find(&m->owners, owner_hash(o), owner_eq, o);
+    if (entry == NULL) {
+        entry = mem_new(sizeof *entry);
+        entry->owner = *o;
+        list_init(&entry->sessions);
+        list_init(&entry->push_link);
+        map_put(&m->owners, owner_hash(o), entry);
     }
-    s->owner_entry = h;
-    h->count++;
-    list_push_back(&h->sessions, &s->owned);
-    inbox_live_wait(m, s);
+    s->owner_entry = entry;
+    entry->session_count++;
+    list_push_back(&entry->sessions, &s->owner_link);
+    inbox_update_waiting_list(m, s);
     s->tenant->stat.attached++;
 }
 
-void inbox_session_disown(struct inbox_machine *m, struct inbox_session *s)
+/* Removes the session from its owner, in memory only. Frees the entry of an owner without sessions
+ * or pushes. */
+void inbox_session_clear_owner(struct inbox_machine *m, struct inbox_session *s)
 {
-    struct inbox_owner_entry *h = s->owner_entry;
-    if (h == NULL)
+    struct inbox_owner_entry *entry = s->owner_entry;
+    if (entry == NULL)
         return;
-    list_del(&s->owned);
+    list_del(&s->owner_link);
     s->owner_entry = NULL;
-    inbox_live_wait(m, s);
+    inbox_update_waiting_list(m, s);
     s->tenant->stat.attached--;
-    if (--h->count > 0 || !list_empty(&h->push_link))
+    if (--entry->session_count > 0 || !list_empty(&entry->push_link))
         return;
-    must(map_del(&m->owners, owner_hash(&h->who), h));
-    buf_deinit(&h->push);
-    mem_free(h);
+    must(map_del(&m->owners, owner_hash(&entry->owner), entry));
+    buf_deinit(&entry->push_receivers);
+    mem_free(entry);
 }
 
 /* --- sessions in memory */
@@ -144,7 +147,7 @@ static void put_user(struct inbox_session *s, struct str user)
 }
 
 /* Plugins may return longer names than a CONNECT packet can have. */
-static struct str user_cut(struct str user)
+static struct str user_truncate(struct str user)
 {
     return str_view(user.p, user.n < UINT16_MAX ? user.n : UINT16_MAX);
 }
@@ -152,42 +155,44 @@ static struct str user_cut(struct str user)
 struct inbox_session *inbox_session_new(struct inbox_machine *m, struct str tenant,
                                         struct str client, struct str user)
 {
-    user = user_cut(user);
+    user = user_truncate(user);
     struct inbox_session *s = mem_new(sizeof *s + client.n + user.n);
-    s->tenant = inbox_tenant_ensure(m, tenant);
+    s->tenant = inbox_tenant_ref(m, tenant);
     s->client_len = (uint16_t)client.n;
     memcpy(s->client, client.p, client.n);
     put_user(s, user);
     s->bucket = inbox_bucket(client);
     s->next = s->qos0_next = s->exchange_next = 1;
-    list_init(&s->owned);
+    list_init(&s->owner_link);
     map_put(&m->sessions, session_hash(tenant, client), s);
     s->tenant->stat.sessions++;
     return s;
 }
 
+/* The user name is stored behind the session, so another name needs a new allocation. Returns the
+ * session at its new address, which is not in m->due. */
 struct inbox_session *inbox_session_set_user(struct inbox_machine *m, struct inbox_session *s,
                                              struct str user)
 {
     uint64_t hash = session_hash(inbox_session_tenant(s), inbox_session_client(s));
-    user = user_cut(user);
+    user = user_truncate(user);
     if (str_eq(user, inbox_session_user(s)))
         return s;
     heap_del(&m->due, &s->due);
-    list_del(&s->owned);
+    list_del(&s->owner_link);
     must(map_del(&m->sessions, hash, s));
-    struct inbox_session *to = mem_alloc(sizeof *to + s->client_len + user.n);
-    memcpy(to, s, sizeof *s);
-    memcpy(to->client, s->client, s->client_len);
-    put_user(to, user);
-    list_init(&to->owned);
-    if (to->owner_entry != NULL)
-        list_push_back(&to->owner_entry->sessions, &to->owned);
-    if (to->live != NULL)
-        to->live->session = to;
-    map_put(&m->sessions, hash, to);
+    struct inbox_session *copy = mem_alloc(sizeof *copy + s->client_len + user.n);
+    memcpy(copy, s, sizeof *s);
+    memcpy(copy->client, s->client, s->client_len);
+    put_user(copy, user);
+    list_init(&copy->owner_link);
+    if (copy->owner_entry != NULL)
+        list_push_back(&copy->owner_entry->sessions, &copy->owner_link);
+    if (copy->live != NULL)
+        copy->live->session = copy;
+    map_put(&m->sessions, hash, copy);
     mem_free(s);
-    return to;
+    return copy;
 }
 
 static void live_free(struct inbox_live *l)
@@ -204,9 +209,10 @@ static void live_free(struct inbox_live *l)
     mem_free(l);
 }
 
-static void session_free(struct inbox_machine *m, struct inbox_session *s)
+/* Frees a session and corrects the statistics. The caller removes it from m->sessions. */
+static void session_release(struct inbox_machine *m, struct inbox_session *s)
 {
-    inbox_session_disown(m, s);
+    inbox_session_clear_owner(m, s);
     heap_del(&m->due, &s->due);
     s->tenant->stat.sessions--;
     s->tenant->stat.subs -= s->sub_count;
@@ -217,32 +223,32 @@ static void session_free(struct inbox_machine *m, struct inbox_session *s)
     live_free(s->live);
     mem_free(s->will);
     inbox_subs_free(s);
-    inbox_tenant_drop(m, s->tenant);
+    inbox_tenant_unref(m, s->tenant);
     mem_free(s);
 }
 
-void inbox_session_forget(struct inbox_machine *m, struct inbox_session *s)
+void inbox_session_free(struct inbox_machine *m, struct inbox_session *s)
 {
     must(map_del(&m->sessions, session_hash(inbox_session_tenant(s), inbox_session_client(s)), s));
-    session_free(m, s);
+    session_release(m, s);
 }
 
-void inbox_session_forget_all(struct inbox_machine *m)
+void inbox_session_free_all(struct inbox_machine *m)
 {
     size_t at = 0;
     for (struct inbox_session *s; (s = map_next(&m->sessions, &at)) != NULL;)
-        session_free(m, s);
+        session_release(m, s);
     map_deinit(&m->sessions);
 }
 
-static uint64_t after(uint64_t hlc, uint32_t sec)
+static uint64_t deadline_ms(uint64_t hlc, uint32_t sec)
 {
     return sec == INBOX_NEVER ? USEC_NEVER : usec_add(hlc_ms(hlc), (uint64_t)sec * 1000);
 }
 
 uint64_t inbox_session_end_ms(const struct inbox_session *s)
 {
-    return s->owner_entry == NULL ? after(s->detached_hlc, s->expiry_sec) : USEC_NEVER;
+    return s->owner_entry == NULL ? deadline_ms(s->detached_hlc, s->expiry_sec) : USEC_NEVER;
 }
 
 /* The will is due after its delay or at the end of the session, whichever is first [MQTT5
@@ -251,10 +257,11 @@ uint64_t inbox_session_will_ms(const struct inbox_session *s)
 {
     if (s->will == NULL || s->owner_entry != NULL)
         return USEC_NEVER;
-    return usec_min(after(s->detached_hlc, s->will->delay_sec), inbox_session_end_ms(s));
+    return usec_min(deadline_ms(s->detached_hlc, s->will->delay_sec), inbox_session_end_ms(s));
 }
 
-void inbox_session_arm(struct inbox_machine *m, struct inbox_session *s)
+/* Sets the timer of the session to the time of its will or its expiry, whichever is first. */
+void inbox_session_schedule(struct inbox_machine *m, struct inbox_session *s)
 {
     uint64_t at = usec_min(inbox_session_will_ms(s), inbox_session_end_ms(s));
     if (at == USEC_NEVER)
@@ -280,7 +287,8 @@ struct str inbox_row_key_seq(struct inbox_machine *m, const struct inbox_session
     return buf_str(&m->key);
 }
 
-void inbox_session_write(struct inbox_step *st, const struct inbox_session *s)
+/* Writes the row 'm': identity, owner and limits. */
+void inbox_session_write(struct inbox_apply_ctx *st, const struct inbox_session *s)
 {
     struct buf *v = &st->m->value;
     v->n = 0;
@@ -297,11 +305,11 @@ void inbox_session_write(struct inbox_step *st, const struct inbox_session *s)
     inbox_put_u64(v, INBOX_T_SENT, s->sent);
     inbox_put_u64(v, INBOX_T_TOKEN, s->token);
     if (s->owner_entry != NULL)
-        inbox_put_owner(v, &s->owner_entry->who);
+        inbox_put_owner(v, &s->owner_entry->owner);
     range_out_put(st->out, inbox_row_key(st->m, s, 'm'), buf_str(v));
 }
 
-static void del(struct inbox_step *st, const struct inbox_session *s, char letter)
+static void delete_row(struct inbox_apply_ctx *st, const struct inbox_session *s, char letter)
 {
     range_out_del(st->out, inbox_row_key(st->m, s, letter));
 }
@@ -321,7 +329,7 @@ static bool will_eq(const void *item, const void *key)
            str_eq(str_view(w->tenant->name, w->tenant->len), k->tenant);
 }
 
-static bool will_is_of(const void *item, const void *key)
+static bool will_client_eq(const void *item, const void *key)
 {
     const struct inbox_pending_will *w = item;
     const struct will_key *k = key;
@@ -333,7 +341,7 @@ static bool will_is_of(const void *item, const void *key)
 bool inbox_pending_will_exists(const struct inbox_machine *m, struct str tenant, struct str client)
 {
     struct will_key k = {tenant, client, 0};
-    return map_find(&m->wills, session_hash(tenant, client), will_is_of, &k) != NULL;
+    return map_find(&m->wills, session_hash(tenant, client), will_client_eq, &k) != NULL;
 }
 
 struct inbox_pending_will *inbox_pending_will_find(const struct inbox_machine *m, struct str tenant,
@@ -348,12 +356,13 @@ bool inbox_machine_has_will(const void *m, struct str tenant, struct str client,
     return inbox_pending_will_find(m, tenant, client, id) != NULL;
 }
 
+/* Creates a will that is due for publishing at once. f has the fields of its row. */
 struct inbox_pending_will *inbox_pending_will_new(struct inbox_machine *m, struct str tenant,
                                                   const struct inbox_fields *f, struct str client,
                                                   uint64_t id)
 {
     struct inbox_pending_will *w = mem_new(sizeof *w);
-    w->tenant = inbox_tenant_ensure(m, tenant);
+    w->tenant = inbox_tenant_ref(m, tenant);
     w->id = id;
     w->incarnation = f->u[INBOX_T_INCARNATION];
     w->client = str_dup(client);
@@ -364,19 +373,19 @@ struct inbox_pending_will *inbox_pending_will_new(struct inbox_machine *m, struc
     return w;
 }
 
-void inbox_pending_will_forget(struct inbox_machine *m, struct inbox_pending_will *w)
+void inbox_pending_will_free(struct inbox_machine *m, struct inbox_pending_will *w)
 {
     struct str tenant = str_view(w->tenant->name, w->tenant->len);
     must(map_del(&m->wills, session_hash(tenant, w->client), w));
     heap_del(&m->retry, &w->retry);
-    inbox_tenant_drop(m, w->tenant);
+    inbox_tenant_unref(m, w->tenant);
     mem_free((void *)(uintptr_t)w->client.p);
     mem_free((void *)(uintptr_t)w->message.p);
     mem_free(w->assigned.p);
     mem_free(w);
 }
 
-void inbox_pending_will_write(struct inbox_step *st, const struct inbox_pending_will *w)
+void inbox_pending_will_write(struct inbox_apply_ctx *st, const struct inbox_pending_will *w)
 {
     struct inbox_machine *m = st->m;
     m->key.n = m->value.n = 0;
@@ -401,7 +410,8 @@ void inbox_pending_will_move(struct inbox_machine *from, struct inbox_machine *t
     heap_put(&to->retry, &w->retry, at);
 }
 
-void inbox_pending_will_publish(struct inbox_step *st, struct inbox_pending_will *w)
+/* Asks the host to publish the will, and schedules a repetition in case no confirmation comes. */
+void inbox_pending_will_publish(struct inbox_apply_ctx *st, struct inbox_pending_will *w)
 {
     struct buf *v = &st->m->value;
     uint64_t now_ms = hlc_ms(st->in->hlc);
@@ -431,15 +441,16 @@ struct inbox_will *inbox_will_new(uint32_t delay_sec, struct str message)
     return w;
 }
 
-void inbox_session_drop_will(struct inbox_step *st, struct inbox_session *s)
+void inbox_session_drop_will(struct inbox_apply_ctx *st, struct inbox_session *s)
 {
     if (s->will == NULL)
         return;
-    del(st, s, 'w');
+    delete_row(st, s, 'w');
     s->will = mem_free(s->will);
 }
 
-void inbox_session_publish_will(struct inbox_step *st, struct inbox_session *s)
+/* Turns the will of the session into a pending will, which stays until its publish is confirmed. */
+void inbox_session_publish_will(struct inbox_apply_ctx *st, struct inbox_session *s)
 {
     if (s->will == NULL)
         return;
@@ -460,7 +471,8 @@ void inbox_session_publish_will(struct inbox_step *st, struct inbox_session *s)
 
 /* --- the end */
 
-static void effect_gone(struct inbox_step *st, const struct inbox_session *s)
+/* Asks the host to remove the routes of the session's subscriptions. */
+static void notify_ended(struct inbox_apply_ctx *st, const struct inbox_session *s)
 {
     struct buf *v = &st->m->value;
     v->n = 0;
@@ -471,17 +483,19 @@ static void effect_gone(struct inbox_step *st, const struct inbox_session *s)
     inbox_put_u64(v, INBOX_T_INCARNATION, s->incarnation);
     inbox_put_u64(v, INBOX_T_MOD, s->mod);
     inbox_put_u64(v, INBOX_T_HLC, st->in->hlc);
-    inbox_put_str(v, INBOX_T_LIST, inbox_subs_run(s));
+    inbox_put_str(v, INBOX_T_LIST, inbox_subs_encoded(s));
     range_out_effect(st->out, buf_str(v));
 }
 
-void inbox_session_end(struct inbox_step *st, struct inbox_session *s)
+/* Publishes the will and deletes all rows: subscriptions ('s'), queues, inbound QoS 2 exchanges
+ * ('r'), and those that a session has once. Frees s. */
+void inbox_session_end(struct inbox_apply_ctx *st, struct inbox_session *s)
 {
     struct inbox_machine *m = st->m;
     inbox_session_publish_will(st, s);
     if (st->in->has_host)
-        effect_gone(st, s);
-    struct str rest = inbox_subs_run(s);
+        notify_ended(st, s);
+    struct str rest = inbox_subs_encoded(s);
     struct inbox_sub sub;
     while (inbox_sub_next(&rest, &sub)) {
         (void)inbox_row_key(m, s, 's');
@@ -498,13 +512,15 @@ void inbox_session_end(struct inbox_step *st, struct inbox_session *s)
     }
     static const char letters[] = {'m', 'i', 'k', 'x', 'd'};
     for (size_t i = 0; i < sizeof letters; i++)
-        del(st, s, letters[i]);
-    inbox_session_forget(m, s);
+        delete_row(st, s, letters[i]);
+    inbox_session_free(m, s);
 }
 
-void inbox_session_detach(struct inbox_step *st, struct inbox_session *s)
+/* Starts the Will Delay and Session Expiry Intervals, and acts at once on those that are 0. May
+ * free s. */
+void inbox_session_detach(struct inbox_apply_ctx *st, struct inbox_session *s)
 {
-    inbox_session_disown(st->m, s);
+    inbox_session_clear_owner(st->m, s);
     s->detached_hlc = st->in->hlc;
     uint64_t now = hlc_ms(st->in->hlc);
     if (inbox_session_end_ms(s) <= now) {
@@ -514,18 +530,20 @@ void inbox_session_detach(struct inbox_step *st, struct inbox_session *s)
     if (inbox_session_will_ms(s) <= now)
         inbox_session_publish_will(st, s);
     inbox_session_write(st, s);
-    inbox_session_arm(st->m, s);
+    inbox_session_schedule(st->m, s);
 }
 
-void inbox_session_orphan(struct inbox_step *st, struct inbox_session *s)
+/* Detaches a session whose owner was taken for dead. If that ends the session and publishes a will,
+ * remembers the token: the owner may be alive, and must not repeat its attach. */
+void inbox_session_detach_orphan(struct inbox_apply_ctx *st, struct inbox_session *s)
 {
     struct inbox_machine *m = st->m;
     if (s->expiry_sec == 0 && s->will != NULL) {
         struct inbox_orphan o = {session_hash(inbox_session_tenant(s), inbox_session_client(s)),
                                  s->token};
         if (m->orphans == NULL)
-            m->orphans = mem_new(INBOX_ORPHANS * sizeof *m->orphans);
-        m->orphans[o.hash % INBOX_ORPHANS] = o;
+            m->orphans = mem_new(INBOX_ORPHAN_SLOTS * sizeof *m->orphans);
+        m->orphans[o.hash % INBOX_ORPHAN_SLOTS] = o;
     }
     inbox_session_detach(st, s);
 }
@@ -533,6 +551,7 @@ void inbox_session_orphan(struct inbox_step *st, struct inbox_session *s)
 uint64_t inbox_orphan_token(const struct inbox_machine *m, struct str tenant, struct str client)
 {
     uint64_t hash = session_hash(tenant, client);
-    const struct inbox_orphan *o = m->orphans != NULL ? &m->orphans[hash % INBOX_ORPHANS] : NULL;
+    const struct inbox_orphan *o =
+        m->orphans != NULL ? &m->orphans[hash % INBOX_ORPHAN_SLOTS] : NULL;
     return o != NULL && o->hash == hash ? o->token : 0;
 }

@@ -6,6 +6,9 @@
 #include "base/mem.h"
 #include "inbox/inbox_priv.h"
 
+/* Encodes the description of a session. Some tags have another meaning here: WINDOW is the number
+ * of subscriptions, PACKET_ID that of inbound QoS 2 exchanges, and DELAY says whether there is a
+ * will. */
 void inbox_state_put(struct buf *v, const struct inbox_session *s)
 {
     inbox_put_u64(v, INBOX_T_INCARNATION, s->incarnation);
@@ -24,12 +27,14 @@ void inbox_state_put(struct buf *v, const struct inbox_session *s)
     inbox_put_u64(v, INBOX_T_DELAY, s->will != NULL);
     inbox_put_u64(v, INBOX_T_FLAGS, s->qos0_drop_oldest);
     if (s->owner_entry != NULL)
-        inbox_put_owner(v, &s->owner_entry->who);
+        inbox_put_owner(v, &s->owner_entry->owner);
     inbox_put_str(v, INBOX_T_USER, inbox_session_user(s));
-    inbox_put_str(v, INBOX_T_LIST, inbox_subs_run(s));
+    inbox_put_str(v, INBOX_T_LIST, inbox_subs_encoded(s));
 }
 
-bool inbox_state_get(const struct inbox_fields *f, struct inbox_state *out)
+/* The inverse of inbox_state_put, which gives the tags WINDOW, PACKET_ID and DELAY another
+ * meaning. */
+bool inbox_state_decode(const struct inbox_fields *f, struct inbox_state *out)
 {
     out->incarnation = f->u[INBOX_T_INCARNATION];
     out->mod = f->u[INBOX_T_MOD];
@@ -87,26 +92,30 @@ static void page_put(struct page *p, const struct inbox_session *s)
     p->is_more |= p->count == p->max;
     if (lo == p->max)
         return;
-    size_t behind = (p->count < p->max ? p->count : p->max - 1) - lo;
-    memmove(p->session + lo + 1, p->session + lo, behind * sizeof *p->session);
+    size_t following_count = (p->count < p->max ? p->count : p->max - 1) - lo;
+    memmove(p->session + lo + 1, p->session + lo, following_count * sizeof *p->session);
     p->session[lo] = s;
     p->count += p->count < p->max;
 }
 
-static bool has_part(struct str s, struct str part)
+static bool has_substring(struct str s, struct str part)
 {
     return part.n == 0 || (s.n > 0 && memmem(s.p, s.n, part.p, part.n));
 }
 
+/* Tells whether a session passes the conditions of the list query f. */
 static bool is_listed(const struct inbox_fields *f, const struct inbox_session *s)
 {
     struct str client = inbox_session_client(s), user = inbox_session_user(s);
-    struct str part = f->s[INBOX_T_INFO], of = f->s[INBOX_T_USER], after = f->s[INBOX_T_CLIENT];
+    struct str part = f->s[INBOX_T_INFO], wanted_user = f->s[INBOX_T_USER],
+               after = f->s[INBOX_T_CLIENT];
     return str_has_prefix(client, f->s[INBOX_T_FILTER]) &&
-           (after.n == 0 || str_cmp(client, after) > 0) && (of.n == 0 || str_eq(of, user)) &&
-           (has_part(client, part) || has_part(user, part));
+           (after.n == 0 || str_cmp(client, after) > 0) &&
+           (wanted_user.n == 0 || str_eq(wanted_user, user)) &&
+           (has_substring(client, part) || has_substring(user, part));
 }
 
+/* Answers with one page of a tenant's sessions, in the order of their client identifiers. */
 void inbox_session_list(const struct inbox_machine *m, const struct inbox_fields *f,
                         struct buf *reply)
 {
@@ -119,14 +128,14 @@ void inbox_session_list(const struct inbox_machine *m, const struct inbox_fields
         if (s->tenant == t && is_listed(f, s))
             page_put(&p, s);
     buf_put_u8(reply, p.is_more);
-    struct buf one = {0};
+    struct buf entry = {0};
     for (size_t i = 0; i < p.count; i++) {
-        one.n = 0;
-        inbox_put_str(&one, INBOX_T_CLIENT, inbox_session_client(p.session[i]));
-        inbox_state_put(&one, p.session[i]);
-        buf_put_sized(reply, buf_str(&one));
+        entry.n = 0;
+        inbox_put_str(&entry, INBOX_T_CLIENT, inbox_session_client(p.session[i]));
+        inbox_state_put(&entry, p.session[i]);
+        buf_put_sized(reply, buf_str(&entry));
     }
-    buf_deinit(&one);
+    buf_deinit(&entry);
     mem_free(p.session);
 }
 
@@ -136,10 +145,10 @@ uint64_t inbox_expire_count(struct str command)
     struct inbox_element e;
     uint8_t kind;
     uint64_t n = 0;
-    if (!inbox_fields_get(command, &kind, &f) || kind != INBOX_K_EXPIRE)
+    if (!inbox_record_decode(command, &kind, &f) || kind != INBOX_K_EXPIRE)
         return 0;
     struct codec_cursor c = codec_cursor_of(f.s[INBOX_T_LIST]);
-    while (codec_cursor_left(&c) > 0 && inbox_element_get(&c, &e))
+    while (codec_cursor_left(&c) > 0 && inbox_element_next(&c, &e))
         n++;
     return n;
 }
@@ -161,7 +170,7 @@ bool inbox_list_next(struct inbox_list *l, struct str *out_client, struct inbox_
         return false;
     struct codec_cursor in = codec_cursor_of(codec_cursor_sized(&c));
     *out = (struct inbox_state){.outcome = INBOX_OK};
-    l->is_bad = c.bad || !inbox_fields_rest(&in, &f) || !inbox_state_get(&f, out);
+    l->is_bad = c.bad || !inbox_fields_decode(&in, &f) || !inbox_state_decode(&f, out);
     if (l->is_bad)
         return false;
     *out_client = f.s[INBOX_T_CLIENT];

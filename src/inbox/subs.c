@@ -7,99 +7,103 @@
 #include "base/hash.h"
 #include "base/mem.h"
 
-#define INDEX_MIN 32 /* subscriptions; where there are fewer they are looked through */
+#define INDEX_MIN 32 /* subscriptions; fewer are searched linearly */
 
 /* Index for a client with many filters: one packet may have thousands, and each needs a lookup.
- * Removed filters stay in the run until half of it is removed or the run is read. */
+ * Removed filters stay in s->subs until they fill half of it, or until it is read as a whole. */
 struct inbox_subs_index {
-    struct map at; /* by filter: its place in the run, plus one */
-    uint32_t gone; /* bytes */
+    struct map offsets; /* by filter: its offset in s->subs, plus one */
+    uint32_t removed_bytes;
 };
 
-struct wanted {
+struct filter_key {
     const struct inbox_session *s;
     struct str filter;
 };
 
-static struct str run_from(const struct inbox_session *s, size_t at)
+/* Returns the encoded subscriptions from an offset on, including removed ones. */
+static struct str subs_from(const struct inbox_session *s, size_t at)
 {
-    size_t end = s->subs_len + (s->subs_index != NULL ? s->subs_index->gone : 0);
+    size_t end = s->subs_len + (s->subs_index != NULL ? s->subs_index->removed_bytes : 0);
     return str_view(s->subs + at, end - at);
 }
 
-static bool is_filter_at(const void *item, const void *key)
+static bool filter_eq(const void *item, const void *key)
 {
-    const struct wanted *w = key;
-    struct str rest = run_from(w->s, (uintptr_t)item - 1);
+    const struct filter_key *w = key;
+    struct str rest = subs_from(w->s, (uintptr_t)item - 1);
     struct inbox_sub sub;
     must(inbox_sub_next(&rest, &sub));
     return str_eq(sub.filter, w->filter);
 }
 
-static bool is_item(const void *item, const void *key)
+static bool pointer_eq(const void *item, const void *key)
 {
     return item == key;
 }
 
-static void *item_of(size_t at)
+/* The map stores pointers that are not NULL, so an offset is stored as offset + 1. */
+static void *item_of_offset(size_t at)
 {
     return (void *)(uintptr_t)(at + 1); /* NOLINT(performance-no-int-to-ptr): never followed */
 }
 
-static void index_make(struct inbox_session *s)
+static void index_build(struct inbox_session *s)
 {
     struct str rest = str_view(s->subs, s->subs_len);
     struct inbox_sub sub;
-    struct inbox_subs_index *x = mem_new(sizeof *x);
+    struct inbox_subs_index *index = mem_new(sizeof *index);
     for (const char *from = rest.p; inbox_sub_next(&rest, &sub); from = rest.p)
-        map_put(&x->at, hash_str(sub.filter, 0), item_of((size_t)(from - s->subs)));
-    s->subs_index = x;
+        map_put(&index->offsets, hash_str(sub.filter, 0), item_of_offset((size_t)(from - s->subs)));
+    s->subs_index = index;
 }
 
-/* Closes the gaps. */
+/* Drops the removed subscriptions from s->subs, and builds the index of the new offsets. */
 static void compact(const struct inbox_session *s)
 {
     struct map fresh = {0};
-    struct inbox_subs_index *x = s->subs_index;
-    struct str rest = run_from(s, 0);
+    struct inbox_subs_index *index = s->subs_index;
+    struct str rest = subs_from(s, 0);
     struct inbox_sub sub;
     size_t to = 0;
     for (const char *from = rest.p; inbox_sub_next(&rest, &sub); from = rest.p) {
         uint64_t hash = hash_str(sub.filter, 0);
         size_t n = (size_t)(rest.p - from);
-        if (map_find(&x->at, hash, is_item, item_of((size_t)(from - s->subs))) == NULL)
+        if (map_find(&index->offsets, hash, pointer_eq, item_of_offset((size_t)(from - s->subs))) ==
+            NULL)
             continue;
         memmove(s->subs + to, from, n);
-        map_put(&fresh, hash, item_of(to));
+        map_put(&fresh, hash, item_of_offset(to));
         to += n;
     }
     must(to == s->subs_len);
-    map_deinit(&x->at);
-    *x = (struct inbox_subs_index){fresh, 0};
+    map_deinit(&index->offsets);
+    *index = (struct inbox_subs_index){fresh, 0};
 }
 
-struct str inbox_subs_run(const struct inbox_session *s)
+struct str inbox_subs_encoded(const struct inbox_session *s)
 {
-    if (s->subs_index != NULL && s->subs_index->gone > 0)
+    if (s->subs_index != NULL && s->subs_index->removed_bytes > 0)
         compact(s);
     return str_view(s->subs, s->subs_len);
 }
 
-/* Where filter is in the run; false when it is not. */
-static bool find(struct inbox_session *s, struct str filter, size_t *out_at, size_t *out_len,
-                 struct inbox_sub *out)
+/* Finds a subscription with its offset and length in s->subs. Builds the index when the session has
+ * many. */
+static bool find_sub(struct inbox_session *s, struct str filter, size_t *out_at, size_t *out_len,
+                     struct inbox_sub *out)
 {
     size_t at = 0;
     if (s->subs_index == NULL && s->sub_count >= INDEX_MIN)
-        index_make(s);
+        index_build(s);
     if (s->subs_index != NULL) {
-        const void *item = map_find(&s->subs_index->at, hash_str(filter, 0), is_filter_at,
-                                    &(struct wanted){s, filter});
+        const void *item = map_find(&s->subs_index->offsets, hash_str(filter, 0), filter_eq,
+                                    &(struct filter_key){s, filter});
         if (item == NULL)
             return false;
         at = (uintptr_t)item - 1;
     }
-    for (struct str rest = run_from(s, at); rest.n > 0;) {
+    for (struct str rest = subs_from(s, at); rest.n > 0;) {
         const char *from = rest.p;
         must(inbox_sub_next(&rest, out));
         if (str_eq(out->filter, filter)) {
@@ -111,28 +115,29 @@ static bool find(struct inbox_session *s, struct str filter, size_t *out_at, siz
     return false;
 }
 
-static void cut(struct inbox_session *s, size_t at, size_t len, struct str filter)
+/* Removes a subscription from memory. With an index, its bytes stay until the next compaction. */
+static void remove_sub(struct inbox_session *s, size_t at, size_t len, struct str filter)
 {
-    struct inbox_subs_index *x = s->subs_index;
+    struct inbox_subs_index *index = s->subs_index;
     s->subs_len -= (uint32_t)len;
     s->sub_count--;
     s->tenant->stat.subs--;
-    if (x != NULL) {
-        must(map_del(&x->at, hash_str(filter, 0), item_of(at)));
-        x->gone += (uint32_t)len;
+    if (index != NULL) {
+        must(map_del(&index->offsets, hash_str(filter, 0), item_of_offset(at)));
+        index->removed_bytes += (uint32_t)len;
     } else {
         memmove(s->subs + at, s->subs + at + len, s->subs_len - at);
     }
     if (s->subs_len == 0)
         inbox_subs_free(s);
-    else if (x != NULL && x->gone > s->subs_len)
+    else if (index != NULL && index->removed_bytes > s->subs_len)
         compact(s);
 }
 
 void inbox_subs_free(struct inbox_session *s)
 {
     if (s->subs_index != NULL)
-        map_deinit(&s->subs_index->at);
+        map_deinit(&s->subs_index->offsets);
     s->subs_index = mem_free(s->subs_index);
     s->subs = mem_free(s->subs);
 }
@@ -140,10 +145,10 @@ void inbox_subs_free(struct inbox_session *s)
 void inbox_subs_add(struct inbox_session *s, const struct inbox_sub *sub)
 {
     struct buf b = {0};
-    size_t end = run_from(s, 0).n;
+    size_t end = subs_from(s, 0).n;
     inbox_sub_put(&b, sub);
     if (s->subs_index != NULL)
-        map_put(&s->subs_index->at, hash_str(sub->filter, 0), item_of(end));
+        map_put(&s->subs_index->offsets, hash_str(sub->filter, 0), item_of_offset(end));
     s->subs = mem_resize(s->subs, end + b.n);
     memcpy(s->subs + end, b.p, b.n);
     s->subs_len += (uint32_t)b.n;
@@ -152,14 +157,16 @@ void inbox_subs_add(struct inbox_session *s, const struct inbox_sub *sub)
     buf_deinit(&b);
 }
 
-static struct str sub_key(struct inbox_step *st, const struct inbox_session *s, struct str filter)
+static struct str sub_key(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                          struct str filter)
 {
     (void)inbox_row_key(st->m, s, 's');
     buf_put_str(&st->m->key, filter);
     return buf_str(&st->m->key);
 }
 
-static void reply(struct inbox_step *st, uint8_t outcome, const struct inbox_sub *old)
+static void reply_with_old_options(struct inbox_apply_ctx *st, uint8_t outcome,
+                                   const struct inbox_sub *old)
 {
     inbox_reply_outcome(st, outcome);
     inbox_put_u64(&st->out->reply, INBOX_T_HLC, st->in->hlc);
@@ -171,9 +178,9 @@ static void reply(struct inbox_step *st, uint8_t outcome, const struct inbox_sub
 
 /* Adds a subscription or replaces the one with the same filter. The reply contains the old
  * options. */
-void inbox_apply_sub(struct inbox_step *st, const struct inbox_fields *f)
+void inbox_apply_sub(struct inbox_apply_ctx *st, const struct inbox_fields *f)
 {
-    struct inbox_session *s = inbox_owned(st, f);
+    struct inbox_session *s = inbox_session_of_owner(st, f);
     if (s == NULL)
         return;
     struct inbox_sub old, sub = {.filter = f->s[INBOX_T_FILTER],
@@ -186,14 +193,14 @@ void inbox_apply_sub(struct inbox_step *st, const struct inbox_fields *f)
     }
     uint64_t sub_max = f->u[INBOX_T_LIMIT] > 0 ? f->u[INBOX_T_LIMIT] : INBOX_SUBS_MAX;
     size_t at, len;
-    bool is_there = find(s, sub.filter, &at, &len, &old);
-    if (!is_there && (s->sub_count >= sub_max || s->sub_count >= INBOX_SUBS_MAX)) {
+    bool exists = find_sub(s, sub.filter, &at, &len, &old);
+    if (!exists && (s->sub_count >= sub_max || s->sub_count >= INBOX_SUBS_MAX)) {
         inbox_reply_outcome(st, INBOX_E_FULL);
         return;
     }
-    reply(st, is_there ? INBOX_E_EXISTS : INBOX_OK, is_there ? &old : NULL);
-    if (is_there)
-        cut(s, at, len, f->s[INBOX_T_FILTER]);
+    reply_with_old_options(st, exists ? INBOX_E_EXISTS : INBOX_OK, exists ? &old : NULL);
+    if (exists)
+        remove_sub(s, at, len, f->s[INBOX_T_FILTER]);
     inbox_subs_add(s, &sub);
     struct buf *v = &st->m->value;
     v->n = 0;
@@ -203,18 +210,18 @@ void inbox_apply_sub(struct inbox_step *st, const struct inbox_fields *f)
     range_out_put(st->out, sub_key(st, s, sub.filter), buf_str(v));
 }
 
-void inbox_apply_unsub(struct inbox_step *st, const struct inbox_fields *f)
+void inbox_apply_unsub(struct inbox_apply_ctx *st, const struct inbox_fields *f)
 {
-    struct inbox_session *s = inbox_owned(st, f);
+    struct inbox_session *s = inbox_session_of_owner(st, f);
     struct inbox_sub old;
     size_t at, len;
     if (s == NULL)
         return;
-    if (!find(s, f->s[INBOX_T_FILTER], &at, &len, &old)) {
-        reply(st, INBOX_E_NO_SUB, NULL);
+    if (!find_sub(s, f->s[INBOX_T_FILTER], &at, &len, &old)) {
+        reply_with_old_options(st, INBOX_E_NO_SUB, NULL);
         return;
     }
-    reply(st, INBOX_OK, &old);
+    reply_with_old_options(st, INBOX_OK, &old);
     range_out_del(st->out, sub_key(st, s, f->s[INBOX_T_FILTER]));
-    cut(s, at, len, f->s[INBOX_T_FILTER]);
+    remove_sub(s, at, len, f->s[INBOX_T_FILTER]);
 }

@@ -10,7 +10,7 @@
 
 /* --- fields */
 
-bool inbox_fields_rest(struct codec_cursor *c, struct inbox_fields *out)
+bool inbox_fields_decode(struct codec_cursor *c, struct inbox_fields *out)
 {
     struct codec_field f;
     *out = (struct inbox_fields){{0}, {{0}}};
@@ -25,12 +25,12 @@ bool inbox_fields_rest(struct codec_cursor *c, struct inbox_fields *out)
     return !c->bad;
 }
 
-bool inbox_fields_get(struct str record, uint8_t *out_kind, struct inbox_fields *out)
+bool inbox_record_decode(struct str record, uint8_t *out_kind, struct inbox_fields *out)
 {
     struct codec_cursor c = codec_cursor_of(record);
     uint8_t version;
     codec_record_head(&c, out_kind, &version);
-    return !c.bad && version == INBOX_VERSION && inbox_fields_rest(&c, out);
+    return !c.bad && version == INBOX_VERSION && inbox_fields_decode(&c, out);
 }
 
 void inbox_put_u64(struct buf *b, uint32_t tag, uint64_t v)
@@ -54,6 +54,7 @@ void inbox_put_owner(struct buf *b, const struct inbox_owner *o)
     inbox_put_u64(b, INBOX_T_SHARD, o->shard);
 }
 
+/* Decodes the owner in a record; without one, *out is zero. Returns false if it is invalid. */
 bool inbox_fields_owner(const struct inbox_fields *f, struct inbox_owner *out)
 {
     struct str node = f->s[INBOX_T_NODE];
@@ -67,8 +68,8 @@ bool inbox_fields_owner(const struct inbox_fields *f, struct inbox_owner *out)
     return true;
 }
 
-/* Removes the part that the cursor has read from the begin of rest. */
-static bool cut(struct str *rest, const struct codec_cursor *c)
+/* Removes from rest what the cursor has read. Returns false if the cursor has failed. */
+static bool advance(struct str *rest, const struct codec_cursor *c)
 {
     *rest = str_view(c->p, codec_cursor_left(c));
     return !c->bad;
@@ -83,7 +84,7 @@ void inbox_element_put(struct buf *b, const struct inbox_element *e)
     buf_put_u8(b, e->is_will);
 }
 
-bool inbox_element_get(struct codec_cursor *c, struct inbox_element *out)
+bool inbox_element_next(struct codec_cursor *c, struct inbox_element *out)
 {
     if (codec_cursor_left(c) == 0)
         return false;
@@ -108,17 +109,18 @@ bool inbox_assigned_next(struct str *rest, uint64_t *out_group, struct str *out_
         return false;
     *out_group = codec_cursor_varint(&c);
     *out_member = codec_cursor_sized(&c);
-    return cut(rest, &c);
+    return advance(rest, &c);
 }
 
-void inbox_assigned_set(struct inbox_assigned *a, struct str run)
+void inbox_assigned_set(struct inbox_assigned *a, struct str list)
 {
     mem_free(a->p);
-    *a = (struct inbox_assigned){run.n > 0 ? mem_dup(run.p, run.n) : NULL, (uint32_t)run.n};
+    *a = (struct inbox_assigned){list.n > 0 ? mem_dup(list.p, list.n) : NULL, (uint32_t)list.n};
 }
 
 /* --- keys */
 
+/* A hash byte in the key, which spreads the sessions of a tenant over ranges. */
 uint8_t inbox_bucket(struct str client)
 {
     return (uint8_t)(crc_update(0, client.p, client.n) >> 24);
@@ -169,7 +171,7 @@ void inbox_key_tenant(struct buf *from, struct buf *to, struct str tenant)
 
 /* --- commands */
 
-static void begin(struct buf *out, enum inbox_kind kind)
+static void command_begin(struct buf *out, enum inbox_kind kind)
 {
     codec_record_begin(out, (uint8_t)kind, INBOX_VERSION);
 }
@@ -184,7 +186,7 @@ static void put_ref(struct buf *out, const struct inbox_ref *r)
 
 void inbox_command_attach(struct buf *out, const struct inbox_attach *a)
 {
-    begin(out, INBOX_K_ATTACH);
+    command_begin(out, INBOX_K_ATTACH);
     inbox_put_str(out, INBOX_T_TENANT, a->tenant);
     inbox_put_str(out, INBOX_T_CLIENT, a->client);
     inbox_put_u64(out, INBOX_T_FLAGS,
@@ -207,7 +209,7 @@ void inbox_command_attach_token(struct buf *out, uint64_t token)
 
 void inbox_command_detach(struct buf *out, const struct inbox_detach *d)
 {
-    begin(out, INBOX_K_DETACH);
+    command_begin(out, INBOX_K_DETACH);
     put_ref(out, &d->ref);
     inbox_put_u64(out, INBOX_T_EXPIRY, d->expiry_sec);
     inbox_put_u64(out, INBOX_T_FLAGS, d->keep_will ? INBOX_FLAG_KEEP_WILL : 0u);
@@ -217,7 +219,7 @@ void inbox_command_detach(struct buf *out, const struct inbox_detach *d)
 void inbox_command_sub(struct buf *out, const struct inbox_ref *ref, const struct inbox_sub *s,
                        uint32_t sub_max)
 {
-    begin(out, INBOX_K_SUB);
+    command_begin(out, INBOX_K_SUB);
     put_ref(out, ref);
     inbox_put_str(out, INBOX_T_FILTER, s->filter);
     inbox_put_u64(out, INBOX_T_OPTIONS, s->options);
@@ -227,14 +229,14 @@ void inbox_command_sub(struct buf *out, const struct inbox_ref *ref, const struc
 
 void inbox_command_unsub(struct buf *out, const struct inbox_ref *ref, struct str filter)
 {
-    begin(out, INBOX_K_UNSUB);
+    command_begin(out, INBOX_K_UNSUB);
     put_ref(out, ref);
     inbox_put_str(out, INBOX_T_FILTER, filter);
 }
 
 void inbox_command_insert(struct buf *out)
 {
-    begin(out, INBOX_K_INSERT);
+    command_begin(out, INBOX_K_INSERT);
 }
 
 struct inbox_opened inbox_command_insert_message(struct buf *out, const struct inbox_message *m)
@@ -254,8 +256,8 @@ void inbox_command_insert_message_end(struct buf *out, struct inbox_opened at)
     codec_record_close(out, at.fields);
 }
 
-void inbox_grant_put(struct buf *b, uint8_t qos, uint8_t options, const uint32_t *sub_id,
-                     uint32_t count)
+void inbox_delivery_options_put(struct buf *b, uint8_t qos, uint8_t options, const uint32_t *sub_id,
+                                uint32_t count)
 {
     buf_put_u8(b, qos);
     buf_put_u8(b, options);
@@ -264,7 +266,7 @@ void inbox_grant_put(struct buf *b, uint8_t qos, uint8_t options, const uint32_t
         buf_put_varint(b, sub_id[i]);
 }
 
-bool inbox_grant_get(struct codec_cursor *c, struct inbox_push *out)
+bool inbox_delivery_options_decode(struct codec_cursor *c, struct inbox_push *out)
 {
     out->qos = codec_cursor_u8(c);
     out->options = codec_cursor_u8(c);
@@ -286,18 +288,18 @@ void inbox_command_insert_receiver(struct buf *out, const struct inbox_receiver 
     uint32_t count = r->sub_id_count < INBOX_SUB_IDS_MAX ? r->sub_id_count : INBOX_SUB_IDS_MAX;
     size_t opened = codec_record_open(out, INBOX_T_LIST);
     buf_put_varint(out, r->incarnation);
-    inbox_grant_put(out, r->qos, r->options, r->sub_id, count);
+    inbox_delivery_options_put(out, r->qos, r->options, r->sub_id, count);
     buf_put_str(out, r->client);
     codec_record_close(out, opened);
 }
 
-bool inbox_receiver_get(struct str bytes, struct inbox_receiver *out,
-                        uint32_t sub_id[INBOX_SUB_IDS_MAX])
+bool inbox_receiver_decode(struct str bytes, struct inbox_receiver *out,
+                           uint32_t sub_id[INBOX_SUB_IDS_MAX])
 {
     struct codec_cursor c = codec_cursor_of(bytes);
     struct inbox_push p;
     out->incarnation = codec_cursor_varint(&c);
-    if (!inbox_grant_get(&c, &p))
+    if (!inbox_delivery_options_decode(&c, &p))
         return false;
     memcpy(sub_id, p.sub_id, p.sub_id_count * sizeof *sub_id);
     out->qos = p.qos;
@@ -310,7 +312,7 @@ bool inbox_receiver_get(struct str bytes, struct inbox_receiver *out,
 
 void inbox_command_commit(struct buf *out, const struct inbox_commit *c)
 {
-    begin(out, INBOX_K_COMMIT);
+    command_begin(out, INBOX_K_COMMIT);
     put_ref(out, &c->ref);
     inbox_put_u64(out, INBOX_T_ACKED, c->acked);
     inbox_put_u64(out, INBOX_T_QOS0_ACKED, c->qos0_acked);
@@ -326,14 +328,14 @@ void inbox_command_commit(struct buf *out, const struct inbox_commit *c)
 
 void inbox_command_receive(struct buf *out, const struct inbox_ref *ref, uint16_t packet_id)
 {
-    begin(out, INBOX_K_RECEIVE);
+    command_begin(out, INBOX_K_RECEIVE);
     put_ref(out, ref);
     inbox_put_u64(out, INBOX_T_PACKET_ID, packet_id);
 }
 
 void inbox_command_assign(struct buf *out, const struct inbox_assign *a)
 {
-    begin(out, INBOX_K_ASSIGN);
+    command_begin(out, INBOX_K_ASSIGN);
     put_ref(out, &a->ref);
     inbox_put_u64(out, INBOX_T_EXCHANGE, a->exchange);
     inbox_put_u64(out, INBOX_T_GROUP, a->group);
@@ -343,21 +345,21 @@ void inbox_command_assign(struct buf *out, const struct inbox_assign *a)
 
 void inbox_command_release(struct buf *out, const struct inbox_ref *ref, uint16_t packet_id)
 {
-    begin(out, INBOX_K_RELEASE);
+    command_begin(out, INBOX_K_RELEASE);
     put_ref(out, ref);
     inbox_put_u64(out, INBOX_T_PACKET_ID, packet_id);
 }
 
 void inbox_command_delete(struct buf *out, const struct inbox_ref *ref)
 {
-    begin(out, INBOX_K_DELETE);
+    command_begin(out, INBOX_K_DELETE);
     put_ref(out, ref);
 }
 
 void inbox_command_will_done(struct buf *out, struct str tenant, struct str client,
                              uint64_t will_id)
 {
-    begin(out, INBOX_K_WILL_DONE);
+    command_begin(out, INBOX_K_WILL_DONE);
     inbox_put_str(out, INBOX_T_TENANT, tenant);
     inbox_put_str(out, INBOX_T_CLIENT, client);
     inbox_put_u64(out, INBOX_T_WILL_ID, will_id);
@@ -370,7 +372,7 @@ bool inbox_reply_decode(struct str bytes, struct inbox_reply *out)
     struct inbox_fields f;
     uint8_t kind;
     *out = (struct inbox_reply){.outcome = INBOX_E_INVALID};
-    if (!inbox_fields_get(bytes, &kind, &f) || kind != INBOX_K_REPLY ||
+    if (!inbox_record_decode(bytes, &kind, &f) || kind != INBOX_K_REPLY ||
         f.u[INBOX_T_OUTCOME] > INBOX_E_PUSHED || f.u[INBOX_T_OPTIONS] > UINT8_MAX ||
         f.u[INBOX_T_SUB_ID] > UINT32_MAX || !inbox_fields_owner(&f, &out->old))
         return false;
@@ -405,7 +407,7 @@ bool inbox_reply_phase(struct str *rest, struct inbox_msg_phase *out)
         return false;
     out->seq = codec_cursor_varint(&c);
     out->phase = codec_cursor_u8(&c);
-    return cut(rest, &c) && out->phase <= INBOX_PHASE_DONE;
+    return advance(rest, &c) && out->phase <= INBOX_PHASE_DONE;
 }
 
 bool inbox_reply_received(struct str *rest, uint16_t *out_packet_id, uint64_t *out_exchange)
@@ -415,7 +417,7 @@ bool inbox_reply_received(struct str *rest, uint16_t *out_packet_id, uint64_t *o
         return false;
     *out_packet_id = codec_cursor_u16(&c);
     *out_exchange = codec_cursor_varint(&c);
-    return cut(rest, &c);
+    return advance(rest, &c);
 }
 
 /* --- effects */
@@ -425,7 +427,7 @@ bool inbox_effect_decode(struct str bytes, struct inbox_effect *out)
     struct inbox_fields f;
     uint8_t kind;
     *out = (struct inbox_effect){.mod = 0};
-    if (!inbox_fields_get(bytes, &kind, &f) || kind != INBOX_K_EFFECT ||
+    if (!inbox_record_decode(bytes, &kind, &f) || kind != INBOX_K_EFFECT ||
         f.u[INBOX_T_OUTCOME] < INBOX_EFFECT_PUSH || f.u[INBOX_T_OUTCOME] > INBOX_EFFECT_TAKEN ||
         !inbox_fields_owner(&f, &out->owner))
         return false;
@@ -451,8 +453,8 @@ bool inbox_effect_push(struct str *rest, struct inbox_push *out)
     out->incarnation = codec_cursor_varint(&c);
     out->mod = codec_cursor_varint(&c);
     out->seq = codec_cursor_varint(&c);
-    bool is_good = inbox_grant_get(&c, out);
-    return cut(rest, &c) && is_good;
+    bool is_valid = inbox_delivery_options_decode(&c, out);
+    return advance(rest, &c) && is_valid;
 }
 
 void inbox_sub_put(struct buf *b, const struct inbox_sub *s)
@@ -471,7 +473,7 @@ bool inbox_sub_next(struct str *rest, struct inbox_sub *out)
     out->options = codec_cursor_u8(&c);
     uint64_t id = codec_cursor_varint(&c);
     out->sub_id = (uint32_t)id;
-    return cut(rest, &c) && id <= UINT32_MAX;
+    return advance(rest, &c) && id <= UINT32_MAX;
 }
 
 bool inbox_effect_filter(struct str *rest, struct inbox_sub *out)

@@ -517,7 +517,7 @@ START_TEST(owners_are_notified_of_unsent_messages)
     ck_assert_uint_eq(effects(&w, INBOX_EFFECT_MORE, &e), 0);
     replica_reload(&w.r);
     unsigned told = 0;
-    for (uint64_t ms = 0; ms < 4 * INBOX_NUDGE_MS; ms += 100) {
+    for (uint64_t ms = 0; ms < 4 * INBOX_REMINDER_MS; ms += 100) {
         w.ms += 100;
         w.command.n = 0;
         (void)w.r.ops->tick(w.r.m, w.ms << 16, &w.command);
@@ -526,7 +526,7 @@ START_TEST(owners_are_notified_of_unsent_messages)
         apply(&w);
         told += effects(&w, INBOX_EFFECT_MORE, &e);
     }
-    ck_assert_uint_ge(told, 3); /* at once, and after every INBOX_NUDGE_MS */
+    ck_assert_uint_ge(told, 3); /* at once, and after every INBOX_REMINDER_MS */
     ck_assert_uint_le(told, 5);
     ck_assert_uint_eq(commit(&w, &ref, 6, 0, 0), INBOX_OK);
     w.command.n = 0;
