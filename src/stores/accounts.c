@@ -34,24 +34,28 @@ bool stores_accounts_are_current(const struct stores *s)
 
 /* ---- the barrier ---- */
 
-static void barrier_end(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+static void barrier_done(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
     (void)outcome;
     (void)kv;
     stores_op_free(op);
 }
 
+/* Proposes a command that only marks a position in the log. When the index has applied it, the
+ * index has all earlier changes. */
 static void send_barrier(struct stores_client *c, usec_t now)
 {
     struct stores_accounts_state *a = &c->stores->accounts;
-    struct stores_op *op = stores_op_new(c, STORES_TABLE_ACCOUNTS, sizeof *op, barrier_end);
-    a->asked_at = now;
+    struct stores_op *op = stores_op_new(c, STORES_TABLE_ACCOUNTS, sizeof *op, barrier_done);
+    a->barrier_sent_at = now;
     accounts_command_barrier(&op->bytes, a->barrier);
     op->deadline = usec_add(now, BARRIER_USEC);
     stores_op_send(op);
 }
 
-static void on_check(void *arg, usec_t now)
+/* Runs after a start until the index is current: it has applied the barrier, or the cluster has no
+ * range of accounts yet. */
+static void on_check_timer(void *arg, usec_t now)
 {
     struct stores_client *c = arg;
     struct stores_accounts_state *a = &c->stores->accounts;
@@ -61,7 +65,7 @@ static void on_check(void *arg, usec_t now)
         atomic_store_explicit(&a->is_current, true, memory_order_release);
         return;
     }
-    if (is_ready && (a->asked_at == 0 || now >= usec_add(a->asked_at, BARRIER_USEC)))
+    if (is_ready && (a->barrier_sent_at == 0 || now >= usec_add(a->barrier_sent_at, BARRIER_USEC)))
         send_barrier(c, now);
     net_timer_set(c->net, &a->check_timer, usec_add(now, CHECK_USEC));
 }
@@ -72,7 +76,7 @@ void stores_accounts_start(struct stores *s)
     struct stores_client *c = &s->client[kv_store_loop(s->store[STORES_TABLE_ACCOUNTS])];
     a->barrier = net_random_u64() | 1;
     a->client = c;
-    net_timer_init(&a->check_timer, on_check, c);
+    net_timer_init(&a->check_timer, on_check_timer, c);
     net_timer_set(c->net, &a->check_timer, net_loop_now(c->net));
 }
 
@@ -84,45 +88,47 @@ void stores_accounts_stop(struct stores *s)
 
 /* ---- changes ---- */
 
-static void change_end(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+static void change_done(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
-    struct accounts_op *x = container_of(op, struct accounts_op, op);
+    struct accounts_op *request = container_of(op, struct accounts_op, op);
     if (outcome == OUTCOME_OK && kv->bytes.n == 0)
         outcome = OUTCOME_E_INVALID;
-    x->changed(x->arg, outcome, outcome == OUTCOME_OK ? kv->bytes : STR(""));
+    request->changed(request->arg, outcome, outcome == OUTCOME_OK ? kv->bytes : STR(""));
     stores_op_free(op);
 }
 
 void stores_accounts_change(struct stores_client *c, struct str command,
                             stores_accounts_changed *done, void *arg)
 {
-    struct accounts_op *x = stores_op_new(c, STORES_TABLE_ACCOUNTS, sizeof *x, change_end);
-    x->changed = done;
-    x->arg = arg;
-    x->op.is_once = true;
-    buf_put_str(&x->op.bytes, command);
-    stores_op_send(&x->op);
+    struct accounts_op *request =
+        stores_op_new(c, STORES_TABLE_ACCOUNTS, sizeof *request, change_done);
+    request->changed = done;
+    request->arg = arg;
+    request->op.is_at_most_once = true;
+    buf_put_str(&request->op.bytes, command);
+    stores_op_send(&request->op);
 }
 
 /* ---- pages ---- */
 
-static void list_end(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+static void list_done(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
-    struct accounts_op *x = container_of(op, struct accounts_op, op);
+    struct accounts_op *request = container_of(op, struct accounts_op, op);
     struct accounts_reply reply = {0};
     if (outcome == OUTCOME_OK && !accounts_reply_begin(kv->bytes, &reply))
         outcome = OUTCOME_E_INVALID;
-    x->listed(x->arg, outcome, &reply);
+    request->listed(request->arg, outcome, &reply);
     stores_op_free(op);
 }
 
 void stores_accounts_list(struct stores_client *c, const struct accounts_page *page,
                           stores_accounts_listed *done, void *arg)
 {
-    struct accounts_op *x = stores_op_new(c, STORES_TABLE_ACCOUNTS, sizeof *x, list_end);
-    x->listed = done;
-    x->arg = arg;
-    x->op.is_query = true;
-    accounts_query_list(&x->op.bytes, page);
-    stores_op_send(&x->op);
+    struct accounts_op *request =
+        stores_op_new(c, STORES_TABLE_ACCOUNTS, sizeof *request, list_done);
+    request->listed = done;
+    request->arg = arg;
+    request->op.is_query = true;
+    accounts_query_list(&request->op.bytes, page);
+    stores_op_send(&request->op);
 }

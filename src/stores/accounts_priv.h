@@ -13,8 +13,8 @@ struct stores_accounts_state {
     struct accounts_index *index;
     struct accounts_conf conf;    /* of the state machine, which it must outlive */
     struct stores_client *client; /* on the loop that writes the index */
-    uint64_t barrier;
-    usec_t asked_at; /* when the barrier was sent; 0: not yet */
+    uint64_t barrier;       /* random number that identifies the barrier command of this process */
+    usec_t barrier_sent_at; /* 0: not sent yet */
     struct net_timer check_timer;
     _Atomic bool is_current;
 };

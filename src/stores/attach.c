@@ -1,9 +1,11 @@
 /* Attaches the session of a client to its connection.
  *
- * The command has the number of the connection's claim. The inbox refuses it after it has seen a
- * higher number. An attach cannot simply be repeated, as it would find the session and the will of
- * its first execution. If the answer is lost together with a leader, the next leader is therefore
- * asked for the result.
+ * The fencing token of the command is the number of the connection's claim. The inbox refuses the
+ * command after it has seen a higher token.
+ *
+ * An attach cannot simply be repeated, as it would find the session and the will of its first
+ * execution. If the answer is lost together with a leader, the next leader is therefore asked
+ * for the result.
  *
  * The wills of earlier connections of the client must be published first. Otherwise their
  * subscribers would take the client for offline, and a retained will would replace a newer message
@@ -13,8 +15,8 @@
  *
  *   ATTACH --answered--> done
  *      |--inbox has seen a higher token--> refused, or ATTACH with a higher token
- *      |--wills--> ASK_INBOX --attached, no wills--> done
- *      \--answer lost--> BARRIER --> ASK_INBOX --not attached--> ATTACH
+ *      |--wills--> QUERY --attached, no wills--> done
+ *      \--answer lost--> BARRIER --> QUERY --not attached--> ATTACH
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "base/hlc.h"
@@ -23,343 +25,371 @@
 #include "stores/op_priv.h"
 #include "stores/stores_priv.h"
 
-#define PAUSE_USEC_MIN (4 * USEC_MSEC) /* the time to publish a will, for which the client waits */
-#define PAUSE_USEC_MAX (250 * USEC_MSEC) /* for wills that take long */
+#define POLL_USEC_MIN (4 * USEC_MSEC)   /* the time to publish a will, for which the client waits */
+#define POLL_USEC_MAX (250 * USEC_MSEC) /* for wills that take long */
 
 /* the timeout of one attempt: a leader that hangs does not answer, and others take over in this
  * time */
-#define TRY_USEC (2 * USEC_SEC)
+#define ATTEMPT_USEC (2 * USEC_SEC)
 
-#define ENDED_USEC (4 * USEC_SEC) /* longer than an election */
+/* From this time after the start of an attach, a later owner may have come and gone. Longer than an
+ * election. */
+#define LATER_OWNER_USEC (4 * USEC_SEC)
 
-enum step {
+enum attach_step {
     STEP_ATTACH,
     /* a command without effect: when it is answered, all earlier commands have been executed or
      * never will be */
     STEP_BARRIER,
-    STEP_ASK_INBOX,
+    STEP_QUERY,
 };
 
 struct attach {
     struct stores_op op;
-    enum step step;
+    enum attach_step step;
     stores_attached_cb *done;
     void *arg;
     struct buf command; /* without its token */
-    struct buf name;    /* tenant, followed by client */
+    struct buf names;   /* tenant, followed by client */
     size_t tenant_n;
-    uint64_t conn_id, token;
-    struct buf reply; /* the first answer, while wills are being published */
+    uint64_t conn_id, token; /* token: the fencing token of the last attach command */
+    struct buf first_reply;  /* the first answer, while wills are being published */
     uint32_t expiry_sec;
-    usec_t granted_at, deadline; /* the deadline of the client */
-    usec_t pause;
+    usec_t started_at, deadline; /* the deadline of the client */
+    usec_t poll_delay;           /* before the last query; 0: there was no query */
 };
 
-static struct str tenant_of(const struct attach *x)
+static struct str tenant_of(const struct attach *attach)
 {
-    return str_view(x->name.p, x->tenant_n);
+    return str_view(attach->names.p, attach->tenant_n);
 }
 
-static struct str client_of(const struct attach *x)
+static struct str client_of(const struct attach *attach)
 {
-    return str_view(x->name.p + x->tenant_n, x->name.n - x->tenant_n);
+    return str_view(attach->names.p + attach->tenant_n, attach->names.n - attach->tenant_n);
 }
 
 /* Tells whether the connection still exists, and no later one of this loop has replaced it. */
-static bool is_wanted(const struct attach *x)
+static bool is_connection_current(const struct attach *attach)
 {
-    const struct stores_live_session *h =
-        stores_live_session_find(x->op.client, tenant_of(x), client_of(x));
-    return h != NULL && h->conn_id == x->conn_id && !h->is_left;
+    const struct stores_live_session *live =
+        stores_live_session_find(attach->op.client, tenant_of(attach), client_of(attach));
+    return live != NULL && live->conn_id == attach->conn_id && !live->is_abandoned;
 }
 
 void stores_attach_leave(struct stores_client *c, struct str tenant, struct str client,
                          uint64_t conn_id)
 {
-    struct stores_live_session *h = stores_live_session_find(c, tenant, client);
-    if (h != NULL && h->conn_id == conn_id)
-        h->is_left = true;
+    struct stores_live_session *live = stores_live_session_find(c, tenant, client);
+    if (live != NULL && live->conn_id == conn_id)
+        live->is_abandoned = true;
 }
 
-static usec_t try_until(const struct attach *x)
+static usec_t attempt_deadline(const struct attach *attach)
 {
-    return usec_min(usec_add(net_loop_now(x->op.client->net), TRY_USEC), x->deadline);
+    return usec_min(usec_add(net_loop_now(attach->op.client->net), ATTEMPT_USEC), attach->deadline);
 }
 
-static void command_send(struct attach *x, uint64_t above)
+/* Sends the attach command with the fencing token of the connection's claim. The token is higher
+ * than token_above. */
+static void send_attach(struct attach *attach, uint64_t token_above)
 {
-    x->step = STEP_ATTACH;
-    x->op.is_once = true;
-    x->op.deadline = try_until(x);
-    x->token = directory_number(x->op.client->directory, x->conn_id, above);
-    x->op.is_query = false;
-    x->op.bytes.n = 0;
-    buf_put_str(&x->op.bytes, buf_str(&x->command));
-    inbox_command_attach_token(&x->op.bytes, x->token);
-    stores_op_send(&x->op);
+    attach->step = STEP_ATTACH;
+    attach->op.is_at_most_once = true;
+    attach->op.deadline = attempt_deadline(attach);
+    attach->token = directory_number(attach->op.client->directory, attach->conn_id, token_above);
+    attach->op.is_query = false;
+    attach->op.bytes.n = 0;
+    buf_put_str(&attach->op.bytes, buf_str(&attach->command));
+    inbox_command_attach_token(&attach->op.bytes, attach->token);
+    stores_op_send(&attach->op);
 }
 
 /* ---- result ---- */
 
 /* Completes or removes the entry that pushed messages use to find the connection. */
-static void live_session_set(struct attach *x, struct stores_attached *a)
+static void update_live_session(struct attach *attach, struct stores_attached *result)
 {
-    struct stores_client *c = x->op.client;
-    struct stores_live_session *h = stores_live_session_find(c, tenant_of(x), client_of(x));
-    if (h == NULL || h->conn_id != x->conn_id)
+    struct stores_client *c = attach->op.client;
+    struct stores_live_session *live =
+        stores_live_session_find(c, tenant_of(attach), client_of(attach));
+    if (live == NULL || live->conn_id != attach->conn_id)
         return; /* a later attach on this loop has replaced it */
-    if (a->outcome != OUTCOME_OK) {
-        stores_live_session_free(c, h);
+    if (result->outcome != OUTCOME_OK) {
+        stores_live_session_free(c, live);
         return;
     }
-    h->incarnation = a->incarnation;
-    h->mod = a->mod;
-    if (h->missed_next > a->next_seq)
-        a->next_seq = h->missed_next;
+    live->incarnation = result->incarnation;
+    live->mod = result->mod;
+    if (live->missed_next_seq > result->next_seq)
+        result->next_seq = live->missed_next_seq;
     /* another owner may have attached in the meantime, which this node was not told */
-    if (x->pause != 0)
-        stores_verify_one(c, h);
+    if (attach->poll_delay != 0)
+        stores_verify_one(c, live);
 }
 
-/* Calls the callback with the decoded answer of the inbox. */
-static void tell(struct attach *x, enum outcome outcome, const struct inbox_reply *r)
+/* Converts the reply of the inbox and passes it to the caller of stores_attach. */
+static void report_result(struct attach *attach, enum outcome outcome,
+                          const struct inbox_reply *reply)
 {
-    struct stores_attached a = {.outcome = outcome,
-                                .incarnation = r->incarnation,
-                                .mod = r->mod,
-                                .is_present = r->is_present,
-                                .acked_seq = r->acked,
-                                .next_seq = r->next,
-                                .qos0_acked_seq = r->qos0_acked,
-                                .qos0_next_seq = r->qos0_next,
-                                .sent_seq = r->sent,
-                                .floor = r->floor};
+    struct stores_attached result = {.outcome = outcome,
+                                     .incarnation = reply->incarnation,
+                                     .mod = reply->mod,
+                                     .is_present = reply->is_present,
+                                     .acked_seq = reply->acked,
+                                     .next_seq = reply->next,
+                                     .qos0_acked_seq = reply->qos0_acked,
+                                     .qos0_next_seq = reply->qos0_next,
+                                     .sent_seq = reply->sent,
+                                     .floor = reply->floor};
     struct stores_msg_phase *phases = NULL;
-    struct stores_received *received = NULL;
+    struct stores_inbound_qos2 *received = NULL;
     size_t phase_cap = 0, received_cap = 0;
-    struct inbox_msg_phase m;
-    struct stores_received in;
-    struct str rest = r->phases;
-    while (outcome == OUTCOME_OK && inbox_reply_phase(&rest, &m)) {
-        phases = mem_grow(phases, &phase_cap, a.phase_count + 1, sizeof *phases);
-        phases[a.phase_count++] = (struct stores_msg_phase){m.seq, (enum stores_phase)m.phase};
+    struct inbox_msg_phase phase;
+    struct stores_inbound_qos2 inbound;
+    struct str rest = reply->phases;
+    while (outcome == OUTCOME_OK && inbox_reply_phase(&rest, &phase)) {
+        phases = mem_grow(phases, &phase_cap, result.phase_count + 1, sizeof *phases);
+        phases[result.phase_count++] =
+            (struct stores_msg_phase){phase.seq, (enum stores_phase)phase.phase};
     }
-    rest = r->received;
-    while (outcome == OUTCOME_OK && inbox_reply_received(&rest, &in.packet_id, &in.exchange)) {
-        received = mem_grow(received, &received_cap, a.received_count + 1, sizeof *received);
-        received[a.received_count++] = in;
+    rest = reply->received;
+    while (outcome == OUTCOME_OK &&
+           inbox_reply_received(&rest, &inbound.packet_id, &inbound.exchange)) {
+        received = mem_grow(received, &received_cap, result.received_count + 1, sizeof *received);
+        received[result.received_count++] = inbound;
     }
-    a.phases = phases;
-    a.received = received;
-    live_session_set(x, &a);
-    x->done(x->arg, &a);
-    x->done = NULL;
+    result.phases = phases;
+    result.received = received;
+    update_live_session(attach, &result);
+    attach->done(attach->arg, &result);
+    attach->done = NULL;
     mem_free(phases);
     mem_free(received);
 }
 
-static void attach_free(struct attach *x)
+static void attach_free(struct attach *attach)
 {
-    buf_deinit(&x->command);
-    buf_deinit(&x->name);
-    buf_deinit(&x->reply);
-    stores_op_free(&x->op);
+    buf_deinit(&attach->command);
+    buf_deinit(&attach->names);
+    buf_deinit(&attach->first_reply);
+    stores_op_free(&attach->op);
 }
 
-static void finish(struct attach *x, enum outcome outcome, const struct inbox_reply *r)
+static void attach_finish(struct attach *attach, enum outcome outcome,
+                          const struct inbox_reply *reply)
 {
-    tell(x, outcome, r);
-    attach_free(x);
+    report_result(attach, outcome, reply);
+    attach_free(attach);
 }
 
-static void fail(struct attach *x, enum outcome outcome)
+static void attach_fail(struct attach *attach, enum outcome outcome)
 {
     struct inbox_reply none = {.outcome = INBOX_E_CONFLICT};
-    finish(x, outcome, &none);
+    attach_finish(attach, outcome, &none);
 }
 
-/* ---- ASK_INBOX ------------------------------------------------------------------------------- */
+/* ---- QUERY and BARRIER ---- */
 
-/* Asks after a pause that grows each time, as the will may not be published yet. */
-static void ask_inbox(struct attach *x)
+/* Asks the inbox whether this connection is attached and whether wills are pending. The delay
+ * before the query doubles each time. */
+static void schedule_query(struct attach *attach)
 {
-    struct stores_client *c = x->op.client;
-    usec_t next = x->pause * 2 < PAUSE_USEC_MAX ? x->pause * 2 : PAUSE_USEC_MAX;
-    x->pause = next > PAUSE_USEC_MIN ? next : PAUSE_USEC_MIN;
-    x->step = STEP_ASK_INBOX;
-    x->op.is_query = true;
-    x->op.deadline = try_until(x);
-    x->op.bytes.n = 0;
+    struct stores_client *c = attach->op.client;
+    usec_t next = attach->poll_delay * 2 < POLL_USEC_MAX ? attach->poll_delay * 2 : POLL_USEC_MAX;
+    attach->poll_delay = next > POLL_USEC_MIN ? next : POLL_USEC_MIN;
+    attach->step = STEP_QUERY;
+    attach->op.is_query = true;
+    attach->op.deadline = attempt_deadline(attach);
+    attach->op.bytes.n = 0;
     const struct stores_conf *conf = &c->stores->conf;
     struct inbox_owner owner = {conf->node, conf->epoch, c->loop};
-    inbox_query_attached(&x->op.bytes, tenant_of(x), client_of(x), &owner, x->token);
-    net_timer_set(c->net, &x->op.again, usec_add(net_loop_now(c->net), x->pause));
+    inbox_query_attached(&attach->op.bytes, tenant_of(attach), client_of(attach), &owner,
+                         attach->token);
+    net_timer_set(c->net, &attach->op.resend_timer,
+                  usec_add(net_loop_now(c->net), attach->poll_delay));
 }
 
-/* The barrier may be repeated, so it goes to the next leader at once when one is elected. */
-static void barrier_send(struct attach *x)
+/* Sends a command without effect after the reply to the attach was lost. Once it is answered, the
+ * attach has been applied or never will be. Unlike the attach, it can be repeated at a new
+ * leader. */
+static void send_barrier(struct attach *attach)
 {
-    x->step = STEP_BARRIER;
-    x->op.is_once = false;
-    x->op.is_query = false;
-    x->op.deadline = x->deadline;
-    x->op.bytes.n = 0;
-    inbox_command_will_done(&x->op.bytes, tenant_of(x), client_of(x),
+    attach->step = STEP_BARRIER;
+    attach->op.is_at_most_once = false;
+    attach->op.is_query = false;
+    attach->op.deadline = attach->deadline;
+    attach->op.bytes.n = 0;
+    inbox_command_will_done(&attach->op.bytes, tenant_of(attach), client_of(attach),
                             0); /* no will has number 0, so the command has no effect */
-    stores_op_send_again(&x->op);
+    stores_op_send_again(&attach->op);
 }
 
 /* ---- answers ---- */
 
-/* The inbox has seen a higher token. Tokens are times, so it is the token of a later claim, unless it is in the
- * future: the time of the cluster was once wrong, or the token is from an older version. */
-static void refused(struct attach *x, uint64_t token)
+/* The inbox has seen a higher token. Tokens are times, so it is the token of a later claim, and
+ * the attach fails. A token in the future is no claim: the time of the cluster was once wrong, or
+ * it is from an older version. The attach is then repeated with a higher token. */
+static void on_higher_token(struct attach *attach, uint64_t token)
 {
-    struct stores_client *c = x->op.client;
+    struct stores_client *c = attach->op.client;
     bool is_later_claim = hlc_ms(token) <= net_loop_time(c->net) / USEC_MSEC;
-    if (!is_wanted(x) || directory_is_left(c->directory, x->conn_id) || is_later_claim)
-        fail(x, OUTCOME_E_CONFLICT);
+    if (!is_connection_current(attach) || directory_is_left(c->directory, attach->conn_id) ||
+        is_later_claim)
+        attach_fail(attach, OUTCOME_E_CONFLICT);
     else
-        command_send(x, token);
+        send_attach(attach, token);
 }
 
-/* The answer was lost, and after the barrier the command can no longer take effect. If the inbox has
- * the own token, the command took effect, but this node was then taken for dead: the will of this
- * connection has been published, and another attach would publish it again. A later owner left a
- * higher token. A later owner whose session has ended left none, but it can only claim the client
- * after this connection, and that takes some time. */
-static void not_attached(struct attach *x, uint64_t token)
+/* The reply to the attach was lost, and the inbox, whose last token is `token`, does not have this
+ * connection as owner. Attaches again, except in these cases. The token is ours: the attach took
+ * effect, but this node was then taken for dead, and another attach would publish the will twice.
+ * The token is higher: there is a later owner. There is no token, and enough time has passed for a
+ * later owner whose session has ended. */
+static void on_not_attached(struct attach *attach, uint64_t token)
 {
-    bool is_over = net_loop_now(x->op.client->net) >= usec_add(x->granted_at, ENDED_USEC);
-    if (!is_wanted(x) || token >= x->token || (token == 0 && is_over))
-        fail(x, OUTCOME_E_CONFLICT);
+    bool may_have_had_later_owner =
+        net_loop_now(attach->op.client->net) >= usec_add(attach->started_at, LATER_OWNER_USEC);
+    if (!is_connection_current(attach) || token >= attach->token ||
+        (token == 0 && may_have_had_later_owner))
+        attach_fail(attach, OUTCOME_E_CONFLICT);
     else
-        command_send(x, 0);
+        send_attach(attach, 0);
 }
 
 /* Processes the answer to the attach command. */
-static void command_answered(struct attach *x, enum outcome outcome, const struct inbox_reply *r)
+static void on_attach_reply(struct attach *attach, enum outcome outcome,
+                            const struct inbox_reply *reply)
 {
-    if (outcome == OUTCOME_OK && r->outcome == INBOX_E_CONFLICT && r->token != 0) {
-        refused(x, r->token);
-    } else if (outcome == OUTCOME_OK && r->outcome == INBOX_OK && r->has_wills) {
-        ask_inbox(x);
+    if (outcome == OUTCOME_OK && reply->outcome == INBOX_E_CONFLICT && reply->token != 0) {
+        on_higher_token(attach, reply->token);
+    } else if (outcome == OUTCOME_OK && reply->outcome == INBOX_OK && reply->has_wills) {
+        schedule_query(attach);
     } else if (outcome == OUTCOME_E_UNKNOWN) {
-        barrier_send(x);
-    } else if ((outcome_is_unavailable(outcome) || outcome == OUTCOME_E_FULL) && is_wanted(x) &&
-               net_loop_now(x->op.client->net) < x->deadline) {
-        x->op.deadline = try_until(x);
-        stores_op_send_again(&x->op);
+        send_barrier(attach);
+    } else if ((outcome_is_unavailable(outcome) || outcome == OUTCOME_E_FULL) &&
+               is_connection_current(attach) &&
+               net_loop_now(attach->op.client->net) < attach->deadline) {
+        attach->op.deadline = attempt_deadline(attach);
+        stores_op_send_again(&attach->op);
     } else {
-        finish(x, outcome == OUTCOME_OK ? stores_inbox_outcome(r->outcome) : outcome, r);
+        attach_finish(
+            attach, outcome == OUTCOME_OK ? stores_inbox_outcome(reply->outcome) : outcome, reply);
     }
 }
 
-/* The client was told that the result is unknown. If the session was attached, it is detached here,
- * as no other code would do so. */
-static void undo(struct attach *x, enum outcome outcome, const struct inbox_reply *r)
+/* The caller was told that the result is unknown. Repeats the request until the inbox answers, and
+ * detaches the session if it was attached, as no other code would do so. */
+static void undo_attach(struct attach *attach, enum outcome outcome,
+                        const struct inbox_reply *reply)
 {
-    struct stores_session s = {tenant_of(x), client_of(x), r->incarnation, r->mod};
-    struct stores_detach d = {.expiry_sec = x->expiry_sec, .is_will_discarded = true};
-    if (outcome != OUTCOME_OK && stores_op_retry(&x->op))
+    struct stores_session s = {tenant_of(attach), client_of(attach), reply->incarnation,
+                               reply->mod};
+    struct stores_detach d = {.expiry_sec = attach->expiry_sec, .is_will_discarded = true};
+    if (outcome != OUTCOME_OK && stores_op_retry_forever(&attach->op))
         return;
-    if (outcome == OUTCOME_OK && r->outcome == INBOX_OK)
-        stores_detach(x->op.client, &s, &d, NULL, NULL);
-    attach_free(x);
+    if (outcome == OUTCOME_OK && reply->outcome == INBOX_OK)
+        stores_detach(attach->op.client, &s, &d, NULL, NULL);
+    attach_free(attach);
 }
 
-/* Tells whether to repeat a barrier or question that failed: another leader will answer. */
-static bool must_repeat(const struct attach *x, enum outcome outcome)
+/* Tells whether to repeat a barrier or query that failed: another leader will answer. */
+static bool must_repeat(const struct attach *attach, enum outcome outcome)
 {
     return outcome != OUTCOME_OK && outcome != OUTCOME_E_STOPPED &&
-           net_loop_now(x->op.client->net) < x->deadline;
+           net_loop_now(attach->op.client->net) < attach->deadline;
 }
 
-/* Processes the answer to the question whether this connection is attached. */
-static void query_answered(struct attach *x, enum outcome outcome, const struct inbox_reply *r)
+/* Handles the reply to the query whether this connection is attached, or a barrier that has finally
+ * failed. Polls until the wills of earlier connections are published or the deadline has passed. */
+static void on_query_reply(struct attach *attach, enum outcome outcome,
+                           const struct inbox_reply *reply)
 {
     struct inbox_reply first, none = {.outcome = INBOX_E_CONFLICT};
-    bool is_late = net_loop_now(x->op.client->net) >= x->deadline;
-    if (x->done == NULL) {
-        undo(x, outcome, r);
-    } else if (must_repeat(x, outcome)) {
-        ask_inbox(x);
-    } else if (outcome == OUTCOME_OK && r->outcome == INBOX_OK && r->has_wills && !is_late) {
-        ask_inbox(x);
-    } else if (outcome == OUTCOME_OK && r->outcome != INBOX_OK && x->reply.n > 0) {
-        fail(
-            x,
-            OUTCOME_E_CONFLICT); /* attached, but then taken for dead: its will has been published */
-    } else if (x->reply.n > 0) { /* the first answer has the value of `sent` */
-        must(inbox_reply_decode(buf_str(&x->reply), &first));
-        finish(x, OUTCOME_OK, &first);
-    } else if (outcome == OUTCOME_OK && r->outcome == INBOX_OK) {
-        finish(x, OUTCOME_OK, r);
+    bool is_late = net_loop_now(attach->op.client->net) >= attach->deadline;
+    if (attach->done == NULL) {
+        undo_attach(attach, outcome, reply);
+    } else if (must_repeat(attach, outcome)) {
+        schedule_query(attach);
+    } else if (outcome == OUTCOME_OK && reply->outcome == INBOX_OK && reply->has_wills &&
+               !is_late) {
+        schedule_query(attach);
+    } else if (outcome == OUTCOME_OK && reply->outcome != INBOX_OK && attach->first_reply.n > 0) {
+        /* attached, but then taken for dead: its will has been published */
+        attach_fail(attach, OUTCOME_E_CONFLICT);
+    } else if (attach->first_reply.n > 0) { /* only the first reply has `sent` */
+        must(inbox_reply_decode(buf_str(&attach->first_reply), &first));
+        attach_finish(attach, OUTCOME_OK, &first);
+    } else if (outcome == OUTCOME_OK && reply->outcome == INBOX_OK) {
+        attach_finish(attach, OUTCOME_OK, reply);
     } else if (outcome == OUTCOME_OK) {
-        not_attached(x, r->token);
+        on_not_attached(attach, reply->token);
     } else {
-        tell(x, OUTCOME_E_UNKNOWN, &none);
-        undo(x, outcome, r);
+        report_result(attach, OUTCOME_E_UNKNOWN, &none);
+        undo_attach(attach, outcome, reply);
     }
 }
 
-static void answered(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+/* Callback of every command and query of an attach. Continues according to its step. */
+static void on_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
-    struct attach *x = container_of(op, struct attach, op);
+    struct attach *attach = container_of(op, struct attach, op);
     struct inbox_reply reply = {0};
     if (outcome == OUTCOME_OK && !inbox_reply_decode(kv->bytes, &reply))
         outcome = OUTCOME_E_INVALID;
-    if (outcome == OUTCOME_OK && reply.outcome == INBOX_OK && reply.has_wills && x->reply.n == 0)
-        buf_put_str(&x->reply, kv->bytes);
+    if (outcome == OUTCOME_OK && reply.outcome == INBOX_OK && reply.has_wills &&
+        attach->first_reply.n == 0)
+        buf_put_str(&attach->first_reply, kv->bytes);
     if (outcome == OUTCOME_OK && reply.outcome == INBOX_E_MOVED)
         stores_op_send_again(op);
-    else if (x->step == STEP_ATTACH)
-        command_answered(x, outcome, &reply);
-    else if (x->step == STEP_BARRIER && outcome == OUTCOME_OK)
-        ask_inbox(x);
-    else if (x->step == STEP_BARRIER && must_repeat(x, outcome))
-        barrier_send(x);
+    else if (attach->step == STEP_ATTACH)
+        on_attach_reply(attach, outcome, &reply);
+    else if (attach->step == STEP_BARRIER && outcome == OUTCOME_OK)
+        schedule_query(attach);
+    else if (attach->step == STEP_BARRIER && must_repeat(attach, outcome))
+        send_barrier(attach);
     else
-        query_answered(x, outcome, &reply);
+        on_query_reply(attach, outcome, &reply);
 }
 
+/* Registers the connection for pushes, then proposes the attach to the range of the session. */
 void stores_attach(struct stores_client *c, const struct stores_attach *a, stores_attached_cb *cb,
                    void *arg)
 {
     const struct stores_conf *conf = &c->stores->conf;
-    struct attach *x = stores_op_new(c, STORES_TABLE_INBOX, sizeof *x, answered);
-    x->done = cb;
-    x->arg = arg;
-    x->conn_id = a->conn_id;
-    x->expiry_sec = a->expiry_sec;
-    x->deadline = directory_deadline(c->directory, a->conn_id);
-    x->granted_at = net_loop_now(c->net);
-    inbox_key(&x->op.key, a->tenant, a->client);
-    buf_put_str(&x->name, a->tenant);
-    buf_put_str(&x->name, a->client);
-    x->tenant_n = a->tenant.n;
-    struct stores_live_session *h = stores_live_session_ensure(c, a->tenant, a->client);
-    h->conn_id = a->conn_id;
-    h->incarnation = h->mod = h->missed_next = 0;
-    h->is_left = false;
-    c->command.n = 0;
+    struct attach *attach = stores_op_new(c, STORES_TABLE_INBOX, sizeof *attach, on_reply);
+    attach->done = cb;
+    attach->arg = arg;
+    attach->conn_id = a->conn_id;
+    attach->expiry_sec = a->expiry_sec;
+    attach->deadline = directory_deadline(c->directory, a->conn_id);
+    attach->started_at = net_loop_now(c->net);
+    inbox_key(&attach->op.key, a->tenant, a->client);
+    buf_put_str(&attach->names, a->tenant);
+    buf_put_str(&attach->names, a->client);
+    attach->tenant_n = a->tenant.n;
+    struct stores_live_session *live = stores_live_session_ensure(c, a->tenant, a->client);
+    live->conn_id = a->conn_id;
+    live->incarnation = live->mod = live->missed_next_seq = 0;
+    live->is_abandoned = false;
+    c->scratch.n = 0;
     if (a->will != NULL) {
-        codec_msg_encode(&c->command, a->will);
-        codec_msg_encode_origin(&c->command, a->user, a->address);
+        codec_msg_encode(&c->scratch, a->will);
+        codec_msg_encode_origin(&c->scratch, a->user, a->address);
     }
-    struct inbox_attach attach = {.tenant = a->tenant,
-                                  .client = a->client,
-                                  .clean_start = a->is_clean,
-                                  .expiry_sec = a->expiry_sec,
-                                  .limit = a->queue_len_max < INBOX_LIMIT_MAX ? a->queue_len_max
-                                                                              : INBOX_LIMIT_MAX,
-                                  .byte_max = a->queue_byte_max,
-                                  .window = a->receive_max,
-                                  .qos0_drop_oldest = a->is_drop_oldest,
-                                  .owner = {conf->node, conf->epoch, c->loop},
-                                  .user = a->user,
-                                  .will = buf_str(&c->command),
-                                  .will_delay_sec = a->will_delay_sec};
-    inbox_command_attach(&x->command, &attach);
-    command_send(x, 0);
+    struct inbox_attach command = {.tenant = a->tenant,
+                                   .client = a->client,
+                                   .clean_start = a->is_clean,
+                                   .expiry_sec = a->expiry_sec,
+                                   .limit = a->queue_len_max < INBOX_LIMIT_MAX ? a->queue_len_max
+                                                                               : INBOX_LIMIT_MAX,
+                                   .byte_max = a->queue_byte_max,
+                                   .window = a->receive_max,
+                                   .qos0_drop_oldest = a->is_drop_oldest,
+                                   .owner = {conf->node, conf->epoch, c->loop},
+                                   .user = a->user,
+                                   .will = buf_str(&c->scratch),
+                                   .will_delay_sec = a->will_delay_sec};
+    inbox_command_attach(&attach->command, &command);
+    send_attach(attach, 0);
 }

@@ -10,95 +10,96 @@
 #include "stores/op_priv.h"
 #include "stores/stores_priv.h"
 
-#define PATIENCE_USEC                                                                              \
-    (3 * USEC_SEC) /* longer than an election; after it, the local replica answers */
+/* longer than an election; after it, the local replica answers */
+#define LEADER_WAIT_USEC (3 * USEC_SEC)
 
 struct clear {
     struct stores_op op;
     stores_done *done;
     void *arg;
-    struct buf text; /* tenant, followed by client */
+    struct buf names; /* tenant, followed by client */
     size_t tenant_n;
     usec_t deadline; /* of the client */
 };
 
-static struct str tenant_of(const struct clear *x)
+static struct str tenant_of(const struct clear *clear)
 {
-    return str_view(x->text.p, x->tenant_n);
+    return str_view(clear->names.p, clear->tenant_n);
 }
 
-static struct str client_of(const struct clear *x)
+static struct str client_of(const struct clear *clear)
 {
-    return str_view(x->text.p + x->tenant_n, x->text.n - x->tenant_n);
+    return str_view(clear->names.p + clear->tenant_n, clear->names.n - clear->tenant_n);
 }
 
-static void clear_end(struct clear *x, enum outcome outcome)
+static void clear_end(struct clear *clear, enum outcome outcome)
 {
-    stores_done *done = x->done;
-    void *arg = x->arg;
-    buf_deinit(&x->text);
-    stores_op_free(&x->op);
+    stores_done *done = clear->done;
+    void *arg = clear->arg;
+    buf_deinit(&clear->names);
+    stores_op_free(&clear->op);
     done(arg, outcome);
 }
 
-/* Asks again, as there may be a new session, and the will of this one must be published. */
-static void deleted(void *arg, enum outcome outcome)
+/* Queries again: there may be a new session, and the will of the deleted one must be published. */
+static void on_session_deleted(void *arg, enum outcome outcome)
 {
-    struct clear *x = arg;
+    struct clear *clear = arg;
     (void)outcome;
-    stores_op_send_again(&x->op);
+    stores_op_send_again(&clear->op);
 }
 
-static void ask(struct clear *x, bool is_stale, usec_t until)
+static void query_again(struct clear *clear, bool allows_stale_read, usec_t until)
 {
-    x->op.is_stale = is_stale;
-    x->op.deadline = until < x->deadline ? until : x->deadline;
-    stores_op_send_again(&x->op);
+    clear->op.allows_stale_read = allows_stale_read;
+    clear->op.deadline = until < clear->deadline ? until : clear->deadline;
+    stores_op_send_again(&clear->op);
 }
 
 /* Processes what the inbox knows of the client. Decides whether to finish, to ask again or to
  * delete the session. */
-static void known(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+static void on_state_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
-    struct clear *x = container_of(op, struct clear, op);
+    struct clear *clear = container_of(op, struct clear, op);
     struct inbox_state state = {.outcome = INBOX_E_MOVED};
     usec_t now = net_loop_now(op->client->net);
-    bool is_known = outcome == OUTCOME_OK && inbox_reply_state(kv->bytes, &state) &&
-                    state.outcome != INBOX_E_MOVED;
-    bool is_none = is_known && state.outcome == INBOX_E_NONE;
-    if (is_none && (!state.has_wills || now >= x->deadline))
-        clear_end(x, OUTCOME_OK);
-    else if (now >= x->deadline)
-        clear_end(x, outcome != OUTCOME_OK ? outcome : OUTCOME_E_UNAVAILABLE);
-    else if (outcome == OUTCOME_OK && !is_known)
+    bool has_state = outcome == OUTCOME_OK && inbox_reply_state(kv->bytes, &state) &&
+                     state.outcome != INBOX_E_MOVED;
+    bool has_no_session = has_state && state.outcome == INBOX_E_NONE;
+    if (has_no_session && (!state.has_wills || now >= clear->deadline))
+        clear_end(clear, OUTCOME_OK);
+    else if (now >= clear->deadline)
+        clear_end(clear, outcome != OUTCOME_OK ? outcome : OUTCOME_E_UNAVAILABLE);
+    else if (outcome == OUTCOME_OK && !has_state)
         stores_op_send_again(op);
-    else if (!is_known && !op->is_stale)
-        ask(x, true, usec_add(now, USEC_SEC));
-    else if (op->is_stale ||
+    else if (!has_state && !op->allows_stale_read)
+        query_again(clear, true, usec_add(now, USEC_SEC));
+    else if (op->allows_stale_read ||
              /* only a leader can delete the session, or knows whether the will has been
               * published */
-             is_none)
-        ask(x, false, x->deadline);
+             has_no_session)
+        query_again(clear, false, clear->deadline);
     else
-        stores_delete(
-            op->client,
-            &(struct stores_session){tenant_of(x), client_of(x), state.incarnation, state.mod},
-            deleted, x);
+        stores_delete(op->client,
+                      &(struct stores_session){tenant_of(clear), client_of(clear),
+                                               state.incarnation, state.mod},
+                      on_session_deleted, clear);
 }
 
+/* Starts with a query, as most clients have no old session and need no command. */
 void stores_clear(struct stores_client *c, struct str tenant, struct str client, uint64_t conn_id,
                   stores_done *done, void *arg)
 {
-    struct clear *x = stores_op_new(c, STORES_TABLE_INBOX, sizeof *x, known);
-    x->done = done;
-    x->arg = arg;
-    x->deadline = directory_deadline(c->directory, conn_id);
-    buf_put_str(&x->text, tenant);
-    x->tenant_n = tenant.n;
-    buf_put_str(&x->text, client);
-    x->op.is_query = true;
-    x->op.deadline = usec_add(net_loop_now(c->net), PATIENCE_USEC);
-    inbox_key(&x->op.key, tenant, client);
-    inbox_query_state(&x->op.bytes, tenant, client);
-    stores_op_send(&x->op);
+    struct clear *clear = stores_op_new(c, STORES_TABLE_INBOX, sizeof *clear, on_state_reply);
+    clear->done = done;
+    clear->arg = arg;
+    clear->deadline = directory_deadline(c->directory, conn_id);
+    buf_put_str(&clear->names, tenant);
+    clear->tenant_n = tenant.n;
+    buf_put_str(&clear->names, client);
+    clear->op.is_query = true;
+    clear->op.deadline = usec_add(net_loop_now(c->net), LEADER_WAIT_USEC);
+    inbox_key(&clear->op.key, tenant, client);
+    inbox_query_state(&clear->op.bytes, tenant, client);
+    stores_op_send(&clear->op);
 }

@@ -15,7 +15,7 @@
 #include "stores/op_priv.h"
 #include "stores/stores_priv.h"
 
-#define EXPIRE_STEP 500u                /* rows changed by one command */
+#define EXPIRE_BATCH_MAX 500u           /* sessions deleted by one command */
 #define EXPIRE_USEC_MAX (60 * USEC_SEC) /* timeout of the whole deletion */
 
 bool stores_stored_filter(struct str *rest, struct stores_stored_filter *out)
@@ -29,13 +29,14 @@ bool stores_stored_filter(struct str *rest, struct stores_stored_filter *out)
     return true;
 }
 
+/* Converts a time of the hybrid logical clock to milliseconds since 1970. */
 static uint64_t date_ms(struct net_loop *l, uint64_t hlc)
 {
     return net_loop_date(l, hlc_ms(hlc) * USEC_MSEC) / USEC_MSEC;
 }
 
-static struct stores_stored stored_of(struct net_loop *l, struct str client,
-                                      const struct inbox_state *s)
+static struct stores_stored session_info_of(struct net_loop *l, struct str client,
+                                            const struct inbox_state *s)
 {
     return (struct stores_stored){
         .client = client,
@@ -60,16 +61,17 @@ static struct stores_stored stored_of(struct net_loop *l, struct str client,
 
 /* ---- one session ----------------------------------------------------------------------------- */
 
-struct find {
+struct find_op {
     struct stores_op op;
     struct str client; /* owned */
     stores_stored_cb *cb;
     void *arg;
 };
 
-static void found(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+/* Callback of stores_stored_find: decodes the state of the session and its will. */
+static void find_done(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
-    struct find *x = container_of(op, struct find, op);
+    struct find_op *find = container_of(op, struct find_op, op);
     struct inbox_state s = {.outcome = INBOX_OK};
     if (outcome == OUTCOME_OK && !inbox_reply_state(kv->bytes, &s))
         outcome = OUTCOME_E_INVALID;
@@ -79,27 +81,27 @@ static void found(struct stores_op *op, enum outcome outcome, const struct kv_re
     }
     if (outcome == OUTCOME_OK)
         outcome = stores_inbox_outcome(s.outcome);
-    struct stores_stored stored = stored_of(op->client->net, x->client, &s);
+    struct stores_stored stored = session_info_of(op->client->net, find->client, &s);
     struct codec_msg message;
     stored.will_delay_sec = s.will_delay_sec;
     if (outcome == OUTCOME_OK && s.will.n && codec_msg_decode(s.will, &message) == 0)
         stored.will = &message;
-    x->cb(x->arg, outcome, &stored);
-    mem_free((void *)(uintptr_t)x->client.p);
+    find->cb(find->arg, outcome, &stored);
+    mem_free((void *)(uintptr_t)find->client.p);
     stores_op_free(op);
 }
 
 void stores_stored_find(struct stores_client *c, struct str tenant, struct str client,
                         stores_stored_cb *cb, void *arg)
 {
-    struct find *x = stores_op_new(c, STORES_TABLE_INBOX, sizeof *x, found);
-    x->client = str_dup(client);
-    x->cb = cb;
-    x->arg = arg;
-    x->op.is_query = true;
-    inbox_key(&x->op.key, tenant, client);
-    inbox_query_state(&x->op.bytes, tenant, client);
-    stores_op_send(&x->op);
+    struct find_op *find = stores_op_new(c, STORES_TABLE_INBOX, sizeof *find, find_done);
+    find->client = str_dup(client);
+    find->cb = cb;
+    find->arg = arg;
+    find->op.is_query = true;
+    inbox_key(&find->op.key, tenant, client);
+    inbox_query_state(&find->op.bytes, tenant, client);
+    stores_op_send(&find->op);
 }
 
 void stores_session_key(struct buf *out, struct str tenant, struct str client)
@@ -107,34 +109,37 @@ void stores_session_key(struct buf *out, struct str tenant, struct str client)
     inbox_key(out, tenant, client);
 }
 
-struct oldest {
+struct oldest_request {
     struct net_loop *net;
     stores_oldest_cb *cb;
     void *arg;
 };
 
-static void oldest_read(void *arg, const struct stores_fetched *f)
+static void oldest_fetched(void *arg, const struct stores_fetched *f)
 {
-    struct oldest *x = arg;
-    x->cb(x->arg, f->count > 0 ? date_ms(x->net, f->delivery[0].msg->hlc) : 0);
-    mem_free(x);
+    struct oldest_request *request = arg;
+    request->cb(request->arg, f->count > 0 ? date_ms(request->net, f->delivery[0].msg->hlc) : 0);
+    mem_free(request);
 }
 
+/* Fetches the first message of the QoS 1 and 2 queue, or of the QoS 0 queue if the former is
+ * empty. */
 void stores_queue_oldest(struct stores_client *c, struct str tenant, const struct stores_stored *s,
                          stores_oldest_cb *cb, void *arg)
 {
-    struct oldest *x = mem_new(sizeof *x);
-    struct stores_session of = {tenant, s->client, s->incarnation, s->mod};
-    *x = (struct oldest){c->net, cb, arg};
-    stores_fetch(c, &of, s->queue_count == 0, 0, 1, oldest_read, x);
+    struct oldest_request *request = mem_new(sizeof *request);
+    struct stores_session session = {tenant, s->client, s->incarnation, s->mod};
+    *request = (struct oldest_request){c->net, cb, arg};
+    stores_fetch(c, &session, s->queue_count == 0, 0, 1, oldest_fetched, request);
 }
 
 /* ---- iteration over ranges ---- */
 
 /* Goes to the next range with a new deadline. Returns false if the tenant has no further range. */
-static bool range_next(struct stores_op *op, const struct kv_reply *kv, const struct buf *to)
+static bool go_to_next_range(struct stores_op *op, const struct kv_reply *kv,
+                             const struct buf *end_key)
 {
-    bool is_more = stores_op_next_range(op, kv, to);
+    bool is_more = stores_op_next_range(op, kv, end_key);
     if (is_more)
         op->deadline = 0;
     return is_more;
@@ -142,9 +147,9 @@ static bool range_next(struct stores_op *op, const struct kv_reply *kv, const st
 
 /* ---- pages of sessions ---- */
 
-struct page {
+struct page_op {
     struct stores_op op;
-    struct buf to;
+    struct buf end_key;
     uint32_t count_max;
     struct buf *reply; /* one per range */
     size_t reply_count, reply_cap;
@@ -155,208 +160,216 @@ struct page {
     void *arg;
 };
 
-static int by_client(const void *a, const void *b)
+static int compare_by_client(const void *a, const void *b)
 {
     return str_cmp(((const struct stores_stored *)a)->client,
                    ((const struct stores_stored *)b)->client);
 }
 
 /* Sorts the sessions of all ranges and keeps one page. */
-static void page_end(struct page *x, enum outcome outcome)
+static void page_end(struct page_op *page, enum outcome outcome)
 {
-    if (x->count > 1)
-        qsort(x->session, x->count, sizeof *x->session, by_client);
-    if (x->count > x->count_max) {
-        x->count = x->count_max;
-        x->is_more = true;
+    if (page->count > 1)
+        qsort(page->session, page->count, sizeof *page->session, compare_by_client);
+    if (page->count > page->count_max) {
+        page->count = page->count_max;
+        page->is_more = true;
     }
     struct stores_session_page s = {.outcome = outcome,
-                                    .session = x->session,
-                                    .count = outcome == OUTCOME_OK ? x->count : 0,
-                                    .is_more = x->is_more};
-    x->cb(x->arg, &s);
-    for (size_t i = 0; i < x->reply_count; i++)
-        buf_deinit(&x->reply[i]);
-    mem_free(x->reply);
-    mem_free(x->session);
-    buf_deinit(&x->to);
-    stores_op_free(&x->op);
+                                    .session = page->session,
+                                    .count = outcome == OUTCOME_OK ? page->count : 0,
+                                    .is_more = page->is_more};
+    page->cb(page->arg, &s);
+    for (size_t i = 0; i < page->reply_count; i++)
+        buf_deinit(&page->reply[i]);
+    mem_free(page->reply);
+    mem_free(page->session);
+    buf_deinit(&page->end_key);
+    stores_op_free(&page->op);
 }
 
-static void page_read(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+/* Collects the sessions that one range has listed, and continues with the next range. */
+static void on_page_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
-    struct page *x = container_of(op, struct page, op);
-    struct inbox_list l = {.is_bad = false};
-    struct inbox_state s;
+    struct page_op *page = container_of(op, struct page_op, op);
+    struct inbox_list list = {.is_bad = false};
+    struct inbox_state state;
     struct str client;
     if (outcome != OUTCOME_OK) {
-        page_end(x, outcome);
+        page_end(page, outcome);
         return;
     }
-    x->reply = mem_grow(x->reply, &x->reply_cap, x->reply_count + 1, sizeof *x->reply);
-    struct buf *b = &x->reply[x->reply_count++];
-    *b = (struct buf){0};
-    buf_put_str(b, kv->bytes);
-    bool is_good = inbox_list_begin(buf_str(b), &l);
-    while (is_good && inbox_list_next(&l, &client, &s)) {
-        x->session = mem_grow(x->session, &x->cap, x->count + 1, sizeof *x->session);
-        x->session[x->count++] = stored_of(op->client->net, client, &s);
+    page->reply =
+        mem_grow(page->reply, &page->reply_cap, page->reply_count + 1, sizeof *page->reply);
+    struct buf *copy = &page->reply[page->reply_count++];
+    *copy = (struct buf){0};
+    buf_put_str(copy, kv->bytes);
+    bool is_valid = inbox_list_begin(buf_str(copy), &list);
+    while (is_valid && inbox_list_next(&list, &client, &state)) {
+        page->session = mem_grow(page->session, &page->cap, page->count + 1, sizeof *page->session);
+        page->session[page->count++] = session_info_of(op->client->net, client, &state);
     }
-    x->is_more |= l.is_more;
-    if (!is_good || l.is_bad)
-        page_end(x, OUTCOME_E_INVALID);
-    else if (range_next(op, kv, &x->to))
+    page->is_more |= list.is_more;
+    if (!is_valid || list.is_bad)
+        page_end(page, OUTCOME_E_INVALID);
+    else if (go_to_next_range(op, kv, &page->end_key))
         stores_op_send(op);
     else
-        page_end(x, OUTCOME_OK);
+        page_end(page, OUTCOME_OK);
 }
 
 void stores_list_sessions(struct stores_client *c, const struct stores_session_query *q,
                           stores_session_page_cb *cb, void *arg)
 {
-    struct page *x = stores_op_new(c, STORES_TABLE_INBOX, sizeof *x, page_read);
-    x->count_max = q->count_max;
-    x->cb = cb;
-    x->arg = arg;
-    x->op.is_query = true;
-    inbox_key_tenant(&x->op.key, &x->to, q->tenant);
-    inbox_query_list(&x->op.bytes, &(struct inbox_list_query){.tenant = q->tenant,
-                                                              .prefix = q->prefix,
-                                                              .contains = q->contains,
-                                                              .user = q->user,
-                                                              .after = q->after,
-                                                              .count_max = q->count_max});
-    stores_op_send(&x->op);
+    struct page_op *page = stores_op_new(c, STORES_TABLE_INBOX, sizeof *page, on_page_reply);
+    page->count_max = q->count_max;
+    page->cb = cb;
+    page->arg = arg;
+    page->op.is_query = true;
+    inbox_key_tenant(&page->op.key, &page->end_key, q->tenant);
+    inbox_query_list(&page->op.bytes, &(struct inbox_list_query){.tenant = q->tenant,
+                                                                 .prefix = q->prefix,
+                                                                 .contains = q->contains,
+                                                                 .user = q->user,
+                                                                 .after = q->after,
+                                                                 .count_max = q->count_max});
+    stores_op_send(&page->op);
 }
 
 /* ---- the number of sessions ---- */
 
-struct count {
+struct count_op {
     struct stores_op op;
-    struct buf to;
+    struct buf end_key;
     uint64_t sum;
     stores_count_cb *cb;
     void *arg;
 };
 
-static void count_read(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+/* Adds the number of sessions in one range, and continues with the next range. */
+static void on_count_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
-    struct count *x = container_of(op, struct count, op);
+    struct count_op *count = container_of(op, struct count_op, op);
     struct inbox_stat s;
     if (outcome == OUTCOME_OK && !inbox_reply_stat(kv->bytes, &s))
         outcome = OUTCOME_E_INVALID;
     if (outcome == OUTCOME_OK) {
-        x->sum += s.sessions;
-        if (range_next(op, kv, &x->to)) {
+        count->sum += s.sessions;
+        if (go_to_next_range(op, kv, &count->end_key)) {
             stores_op_send(op);
             return;
         }
     }
-    x->cb(x->arg, outcome, x->sum);
-    buf_deinit(&x->to);
+    count->cb(count->arg, outcome, count->sum);
+    buf_deinit(&count->end_key);
     stores_op_free(op);
 }
 
 void stores_count_sessions(struct stores_client *c, struct str tenant, stores_count_cb *cb,
                            void *arg)
 {
-    struct count *x = stores_op_new(c, STORES_TABLE_INBOX, sizeof *x, count_read);
-    x->cb = cb;
-    x->arg = arg;
-    x->op.is_query = true;
-    inbox_key_tenant(&x->op.key, &x->to, tenant);
-    inbox_query_stat(&x->op.bytes, tenant);
-    stores_op_send(&x->op);
+    struct count_op *count = stores_op_new(c, STORES_TABLE_INBOX, sizeof *count, on_count_reply);
+    count->cb = cb;
+    count->arg = arg;
+    count->op.is_query = true;
+    inbox_key_tenant(&count->op.key, &count->end_key, tenant);
+    inbox_query_stat(&count->op.bytes, tenant);
+    stores_op_send(&count->op);
 }
 
 /* ---- deletion by age ---- */
 
-struct expire {
+struct expire_op {
     struct stores_op op;
-    struct buf to, tenant;
+    struct buf end_key, tenant;
     uint32_t age_sec;
-    usec_t until;
-    uint64_t count, named; /* named: number of sessions in the current command */
+    usec_t deadline;
+    uint64_t deleted_count, batch_count; /* batch_count: sessions in the current command */
     stores_expired_cb *cb;
     void *arg;
 };
 
-static void expire_read(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv);
+static void on_expire_query_reply(struct stores_op *op, enum outcome outcome,
+                                  const struct kv_reply *kv);
 
-static void expire_end(struct expire *x, enum outcome outcome)
+static void expire_end(struct expire_op *expire, enum outcome outcome)
 {
-    x->cb(x->arg, outcome, x->count);
-    buf_deinit(&x->to);
-    buf_deinit(&x->tenant);
-    stores_op_free(&x->op);
+    expire->cb(expire->arg, outcome, expire->deleted_count);
+    buf_deinit(&expire->end_key);
+    buf_deinit(&expire->tenant);
+    stores_op_free(&expire->op);
 }
 
-/* Continues with the same range. */
-static void expire_step(struct expire *x)
+/* Asks the current range for its next batch of expired sessions. */
+static void send_expire_query(struct expire_op *expire)
 {
-    x->op.bytes.n = 0;
-    x->op.deadline = 0;
-    if (net_loop_now(x->op.client->net) >= x->until) {
-        expire_end(x, OUTCOME_E_UNAVAILABLE);
+    expire->op.bytes.n = 0;
+    expire->op.deadline = 0;
+    if (net_loop_now(expire->op.client->net) >= expire->deadline) {
+        expire_end(expire, OUTCOME_E_UNAVAILABLE);
         return;
     }
-    inbox_query_expire(&x->op.bytes, buf_str(&x->tenant), x->age_sec, EXPIRE_STEP);
-    x->op.end = expire_read;
-    x->op.is_query = true;
-    stores_op_send(&x->op);
+    inbox_query_expire(&expire->op.bytes, buf_str(&expire->tenant), expire->age_sec,
+                       EXPIRE_BATCH_MAX);
+    expire->op.end = on_expire_query_reply;
+    expire->op.is_query = true;
+    stores_op_send(&expire->op);
 }
 
-static void expire_next(struct expire *x, const struct kv_reply *kv)
+static void expire_next_range(struct expire_op *expire, const struct kv_reply *kv)
 {
-    if (range_next(&x->op, kv, &x->to))
-        expire_step(x);
+    if (go_to_next_range(&expire->op, kv, &expire->end_key))
+        send_expire_query(expire);
     else
-        expire_end(x, OUTCOME_OK);
+        expire_end(expire, OUTCOME_OK);
 }
 
-/* Sessions: the command has been executed. */
-static void expire_done(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+/* A batch of sessions has been deleted. The same range may have more. */
+static void expire_command_done(struct stores_op *op, enum outcome outcome,
+                                const struct kv_reply *kv)
 {
-    struct expire *x = container_of(op, struct expire, op);
+    struct expire_op *expire = container_of(op, struct expire_op, op);
     (void)kv;
     if (outcome != OUTCOME_OK) {
-        expire_end(x, outcome);
+        expire_end(expire, outcome);
         return;
     }
-    x->count += x->named;
-    expire_step(x);
+    expire->deleted_count += expire->batch_count;
+    send_expire_query(expire);
 }
 
 /* Handles the reply to a query for expired sessions. The reply is the command that removes them, so
  * propose it. If it names no session, this range is done. */
-static void expire_read(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+static void on_expire_query_reply(struct stores_op *op, enum outcome outcome,
+                                  const struct kv_reply *kv)
 {
-    struct expire *x = container_of(op, struct expire, op);
+    struct expire_op *expire = container_of(op, struct expire_op, op);
     if (outcome != OUTCOME_OK) {
-        expire_end(x, outcome);
+        expire_end(expire, outcome);
         return;
     }
-    x->named = inbox_expire_count(kv->bytes);
-    if (x->named == 0) {
-        expire_next(x, kv);
+    expire->batch_count = inbox_expire_count(kv->bytes);
+    if (expire->batch_count == 0) {
+        expire_next_range(expire, kv);
         return;
     }
     op->bytes.n = 0;
     buf_put_str(&op->bytes, kv->bytes);
     op->is_query = false;
-    op->end = expire_done;
+    op->end = expire_command_done;
     stores_op_send(op);
 }
 
 void stores_expire_sessions(struct stores_client *c, struct str tenant, uint32_t age_sec,
                             stores_expired_cb *cb, void *arg)
 {
-    struct expire *x = stores_op_new(c, STORES_TABLE_INBOX, sizeof *x, expire_read);
-    x->age_sec = age_sec;
-    x->until = usec_add(net_loop_now(c->net), EXPIRE_USEC_MAX);
-    x->cb = cb;
-    x->arg = arg;
-    buf_put_str(&x->tenant, tenant);
-    inbox_key_tenant(&x->op.key, &x->to, tenant);
-    expire_step(x);
+    struct expire_op *expire =
+        stores_op_new(c, STORES_TABLE_INBOX, sizeof *expire, on_expire_query_reply);
+    expire->age_sec = age_sec;
+    expire->deadline = usec_add(net_loop_now(c->net), EXPIRE_USEC_MAX);
+    expire->cb = cb;
+    expire->arg = arg;
+    buf_put_str(&expire->tenant, tenant);
+    inbox_key_tenant(&expire->op.key, &expire->end_key, tenant);
+    send_expire_query(expire);
 }

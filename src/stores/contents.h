@@ -11,8 +11,9 @@
 
 #define STORES_SESSION_PAGE_MAX 1000u /* sessions per page */
 
-/* A persistent session, connected or not. */
 struct codec_msg;
+
+/* A persistent session, connected or not. */
 struct stores_stored {
     struct str client;
     uint64_t incarnation, mod;
@@ -20,7 +21,9 @@ struct stores_stored {
     uint64_t created_ms, detached_ms;
     /* messages that are not acknowledged, and those of the QoS 0 queue */
     uint64_t queue_count, qos0_count;
-    uint64_t bytes;
+    uint64_t bytes; /* of both queues */
+    /* limit: of the messages in each queue; received_count: inbound QoS 2 messages without
+     * PUBREL */
     uint32_t expiry_sec, limit, sub_count, received_count;
     bool has_will, is_qos0_oldest_dropped;
     struct uuid node;             /* of the owner; zero: none */

@@ -4,7 +4,7 @@
  * was replaced in the meantime is newer and stays. Topics that begin with $ belong to the broker
  * ($SYS) or to other programs: # does not match them [MQTT-4.7.2-1], so they stay too.
  *
- * 1. `parts` counts the commands in progress, and one more while a page is being walked.
+ * 1. pending_count counts the commands in progress, and one more while a page is being walked.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "base/mem.h"
@@ -19,98 +19,103 @@
 struct expire {
     struct stores_client *client;
     struct str tenant; /* owned */
-    struct buf after;
+    struct buf after;  /* start of the next page; empty: there is none */
     uint64_t before_ms; /* messages that were published earlier are deleted */
-    uint64_t count;
-    unsigned parts;
+    uint64_t deleted_count;
+    unsigned pending_count;
     enum outcome outcome;
     stores_expired_cb *cb;
     void *arg;
 };
 
-struct clear {
+struct delete_op {
     struct stores_op op;
-    struct expire *all;
+    struct expire *expire;
 };
 
-static void page_request(struct expire *x);
+static void request_page(struct expire *expire);
 
-static void part_end(struct expire *x)
+/* Counts a finished deletion or page. After the last one, requests the next page or calls the
+ * callback. */
+static void pending_done(struct expire *expire)
 {
-    if (--x->parts > 0)
+    if (--expire->pending_count > 0)
         return;
-    if (x->outcome == OUTCOME_OK && x->after.n > 0) {
-        page_request(x);
+    if (expire->outcome == OUTCOME_OK && expire->after.n > 0) {
+        request_page(expire);
         return;
     }
-    x->cb(x->arg, x->outcome, x->count);
-    mem_free((void *)(uintptr_t)x->tenant.p);
-    buf_deinit(&x->after);
-    mem_free(x);
+    expire->cb(expire->arg, expire->outcome, expire->deleted_count);
+    mem_free((void *)(uintptr_t)expire->tenant.p);
+    buf_deinit(&expire->after);
+    mem_free(expire);
 }
 
-static void cleared(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+static void delete_done(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
-    struct expire *x = container_of(op, struct clear, op)->all;
+    struct expire *expire = container_of(op, struct delete_op, op)->expire;
     uint8_t result = outcome == OUTCOME_OK && kv->bytes.n == 1 ? (uint8_t)kv->bytes.p[0] : 0;
     if (result == RETAIN_E_MOVED) {
         stores_op_send_again(op);
         return;
     }
     if (outcome != OUTCOME_OK)
-        x->outcome = outcome;
+        expire->outcome = outcome;
     else
-        x->count += result == 0;
+        expire->deleted_count += result == 0;
     stores_op_free(op);
-    part_end(x);
+    pending_done(expire);
 }
 
-static void clear(struct expire *x, const struct codec_msg *m)
+/* Sets an empty message with the time of m, so that a newer message on the topic stays. */
+static void delete_message(struct expire *expire, const struct codec_msg *m)
 {
-    struct clear *k = stores_op_new(x->client, STORES_TABLE_RETAIN, sizeof *k, cleared);
-    struct retain_message none = {.topic = m->topic,
-                                  .payload = STR(""),
-                                  .props = STR(""),
-                                  .publisher = STR(""),
-                                  .hlc = m->hlc,
-                                  .expiry_sec = UINT32_MAX};
-    k->all = x;
-    retain_key(&k->op.key, x->tenant, m->topic);
-    retain_command_begin(&k->op.bytes);
-    retain_command_set(&k->op.bytes, x->tenant, &none, 0, 0);
-    x->parts++;
-    stores_op_send(&k->op);
+    struct delete_op *deletion =
+        stores_op_new(expire->client, STORES_TABLE_RETAIN, sizeof *deletion, delete_done);
+    struct retain_message empty_message = {.topic = m->topic,
+                                           .payload = STR(""),
+                                           .props = STR(""),
+                                           .publisher = STR(""),
+                                           .hlc = m->hlc,
+                                           .expiry_sec = UINT32_MAX};
+    deletion->expire = expire;
+    retain_key(&deletion->op.key, expire->tenant, m->topic);
+    retain_command_begin(&deletion->op.bytes);
+    retain_command_set(&deletion->op.bytes, expire->tenant, &empty_message, 0, 0);
+    expire->pending_count++;
+    stores_op_send(&deletion->op);
 }
 
-static void page_read(void *arg, const struct stores_retained *r)
+/* Deletes the old messages of one page. */
+static void on_page(void *arg, const struct stores_retained *r)
 {
-    struct expire *x = arg;
-    x->outcome = r->outcome;
-    x->after.n = 0;
-    buf_put_str(&x->after, r->after);
+    struct expire *expire = arg;
+    expire->outcome = r->outcome;
+    expire->after.n = 0;
+    buf_put_str(&expire->after, r->after);
     for (size_t i = 0; i < r->msg_count; i++)
-        if (hlc_ms(r->msg[i].hlc) < x->before_ms)
-            clear(x, &r->msg[i]);
-    part_end(x);
+        if (hlc_ms(r->msg[i].hlc) < expire->before_ms)
+            delete_message(expire, &r->msg[i]);
+    pending_done(expire);
 }
 
-static void page_request(struct expire *x)
+static void request_page(struct expire *expire)
 {
-    struct str after = str_dup(buf_str(&x->after));
-    x->parts = 1;
-    stores_retain_match(x->client, x->tenant, STR("#"), after, PAGE_MAX, page_read, x);
+    struct str after = str_dup(buf_str(&expire->after));
+    expire->pending_count = 1;
+    stores_retain_match(expire->client, expire->tenant, STR("#"), after, PAGE_MAX, on_page, expire);
     mem_free((void *)(uintptr_t)after.p);
 }
 
 void stores_expire_retained(struct stores_client *c, struct str tenant, uint32_t age_sec,
                             stores_expired_cb *cb, void *arg)
 {
-    struct expire *x = mem_new(sizeof *x);
-    uint64_t now_ms = hlc_ms(stores_hlc(c)), age_ms = age_sec * UINT64_C(1000);
-    x->client = c;
-    x->tenant = str_dup(tenant);
-    x->before_ms = now_ms > age_ms ? now_ms - age_ms : 0;
-    x->cb = cb;
-    x->arg = arg;
-    page_request(x);
+    struct expire *expire = mem_new(sizeof *expire);
+    uint64_t now_ms = hlc_ms(stores_hlc_next(c)), age_ms = age_sec * UINT64_C(1000);
+    expire->client = c;
+    expire->tenant = str_dup(tenant);
+    expire->before_ms = now_ms > age_ms ? now_ms - age_ms : 0;
+    expire->cb = cb;
+    expire->arg = arg;
+    request_page(expire);
 }

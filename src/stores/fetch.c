@@ -11,13 +11,13 @@
 #include "stores/op_priv.h"
 #include "stores/stores_priv.h"
 
-#define FETCH_BYTES_MAX                                                                            \
-    (1u << 20) /* bytes of rows per fetch, which limits the memory for a slow client */
+/* bytes of rows per fetch, which limits the memory for a slow client */
+#define FETCH_BYTES_MAX (1u << 20)
 
 struct shared_message {
     struct stores_op op;
     struct fetch *fetch;
-    struct str name; /* view into rows */
+    struct str id; /* view into rows */
     struct buf message;
 };
 
@@ -25,177 +25,179 @@ struct fetch {
     struct stores_op op;
     stores_fetched_cb *cb;
     void *arg;
-    struct str tenant, client; /* views into text */
-    struct buf text;
+    struct str tenant, client; /* views into names */
+    struct buf names;
     struct buf rows; /* the reply of the first step */
     struct shared_message **shared;
     size_t shared_count, shared_cap;
-    size_t asked; /* number of missing answers */
+    size_t pending_count; /* queries for shared messages in progress */
     enum outcome outcome;
 };
 
-static void fetch_end(struct fetch *x, const struct stores_fetched *f)
+static void fetch_end(struct fetch *fetch, const struct stores_fetched *f)
 {
-    x->cb(x->arg, f);
-    for (size_t i = 0; i < x->shared_count; i++) {
-        buf_deinit(&x->shared[i]->message);
-        stores_op_free(&x->shared[i]->op);
+    fetch->cb(fetch->arg, f);
+    for (size_t i = 0; i < fetch->shared_count; i++) {
+        buf_deinit(&fetch->shared[i]->message);
+        stores_op_free(&fetch->shared[i]->op);
     }
-    mem_free(x->shared);
-    buf_deinit(&x->text);
-    buf_deinit(&x->rows);
-    stores_op_free(&x->op);
+    mem_free(fetch->shared);
+    buf_deinit(&fetch->names);
+    buf_deinit(&fetch->rows);
+    stores_op_free(&fetch->op);
 }
 
-static void fetch_fail(struct fetch *x, enum outcome outcome)
+static void fetch_fail(struct fetch *fetch, enum outcome outcome)
 {
     struct stores_fetched f = {.outcome = outcome};
-    fetch_end(x, &f);
+    fetch_end(fetch, &f);
 }
 
-static struct shared_message *shared_find(struct fetch *x, struct str name)
+static struct shared_message *shared_find(struct fetch *fetch, struct str id)
 {
-    for (size_t i = 0; i < x->shared_count; i++)
-        if (str_eq(x->shared[i]->name, name))
-            return x->shared[i];
+    for (size_t i = 0; i < fetch->shared_count; i++)
+        if (str_eq(fetch->shared[i]->id, id))
+            return fetch->shared[i];
     return NULL;
 }
 
-/* Everything has been read: creates the deliveries. */
-static void fetch_deliver(struct fetch *x)
+/* Builds the deliveries from the rows and the shared messages, and passes them to the callback. */
+static void fetch_deliver(struct fetch *fetch)
 {
-    struct inbox_fetch cur;
+    struct inbox_fetch cursor;
     struct inbox_fetched row;
-    struct stores_delivery *d = NULL;
+    struct stores_delivery *deliveries = NULL;
     struct codec_msg *msg = NULL;
-    uint32_t *id = NULL;
-    size_t count = 0, cap = 0, msg_cap = 0, ids = 0, id_cap = 0;
-    bool ok = inbox_fetch_begin(buf_str(&x->rows), &cur);
-    while (ok && inbox_fetch_next(&cur, &row)) {
+    uint32_t *sub_ids = NULL;
+    size_t count = 0, cap = 0, msg_cap = 0, sub_id_count = 0, sub_id_cap = 0;
+    bool ok = inbox_fetch_begin(buf_str(&fetch->rows), &cursor);
+    while (ok && inbox_fetch_next(&cursor, &row)) {
         struct str bytes = row.message;
-        struct shared_message *shared = row.shared.n > 0 ? shared_find(x, row.shared) : NULL;
+        struct shared_message *shared = row.shared.n > 0 ? shared_find(fetch, row.shared) : NULL;
         if (shared != NULL)
             bytes = buf_str(&shared->message);
-        d = mem_grow(d, &cap, count + 1, sizeof *d);
+        deliveries = mem_grow(deliveries, &cap, count + 1, sizeof *deliveries);
         msg = mem_grow(msg, &msg_cap, count + 1, sizeof *msg);
         if (codec_msg_decode(bytes, &msg[count]) != 0)
             continue; /* acknowledged between the two steps, so that its shared message was deleted */
-        d[count++] = (struct stores_delivery){.seq = row.head.seq,
-                                              .qos = row.head.qos,
-                                              .options = row.head.options,
-                                              .sub_id_count = row.head.sub_id_count};
-        id = mem_grow(id, &id_cap, ids + row.head.sub_id_count + 1, sizeof *id);
-        memcpy(id + ids, row.head.sub_id, row.head.sub_id_count * sizeof *id);
-        ids += row.head.sub_id_count;
+        deliveries[count++] = (struct stores_delivery){.seq = row.head.seq,
+                                                       .qos = row.head.qos,
+                                                       .options = row.head.options,
+                                                       .sub_id_count = row.head.sub_id_count};
+        sub_ids = mem_grow(sub_ids, &sub_id_cap, sub_id_count + row.head.sub_id_count + 1,
+                           sizeof *sub_ids);
+        memcpy(sub_ids + sub_id_count, row.head.sub_id, row.head.sub_id_count * sizeof *sub_ids);
+        sub_id_count += row.head.sub_id_count;
     }
-    const uint32_t *next_id = id;
+    const uint32_t *next_sub_id = sub_ids;
     for (size_t i = 0; i < count; i++) {
-        d[i].msg = &msg[i];
-        d[i].sub_id = next_id;
-        next_id += d[i].sub_id_count;
+        deliveries[i].msg = &msg[i];
+        deliveries[i].sub_id = next_sub_id;
+        next_sub_id += deliveries[i].sub_id_count;
     }
-    struct stores_fetched f = {.outcome = ok && !cur.is_bad ? OUTCOME_OK : OUTCOME_E_INVALID,
-                               .delivery = d,
+    struct stores_fetched f = {.outcome = ok && !cursor.is_bad ? OUTCOME_OK : OUTCOME_E_INVALID,
+                               .delivery = deliveries,
                                .count = count};
-    fetch_end(x, &f);
-    mem_free(d);
+    fetch_end(fetch, &f);
+    mem_free(deliveries);
     mem_free(msg);
-    mem_free(id);
+    mem_free(sub_ids);
 }
 
-static void shared_answered(struct fetch *x)
+/* Counts a finished query for a shared message. The last one ends the fetch. */
+static void pending_done(struct fetch *fetch)
 {
-    if (--x->asked > 0)
+    if (--fetch->pending_count > 0)
         return;
-    if (x->outcome == OUTCOME_OK)
-        fetch_deliver(x);
+    if (fetch->outcome == OUTCOME_OK)
+        fetch_deliver(fetch);
     else
-        fetch_fail(x, x->outcome);
+        fetch_fail(fetch, fetch->outcome);
 }
 
 /* Callback of a query for a shared message. */
-static void shared_read(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+static void on_shared_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
     struct shared_message *shared = container_of(op, struct shared_message, op);
-    struct fetch *x = shared->fetch;
+    struct fetch *fetch = shared->fetch;
     struct str message;
-    struct inbox_fetch cur;
-    if (outcome == OUTCOME_OK && !inbox_fetch_begin(kv->bytes, &cur))
+    struct inbox_fetch cursor;
+    if (outcome == OUTCOME_OK && !inbox_fetch_begin(kv->bytes, &cursor))
         outcome = OUTCOME_E_INVALID;
-    if (outcome == OUTCOME_OK && cur.outcome == INBOX_E_MOVED) {
+    if (outcome == OUTCOME_OK && cursor.outcome == INBOX_E_MOVED) {
         stores_op_send_again(op);
         return;
     }
     if (outcome != OUTCOME_OK)
-        x->outcome = outcome;
+        fetch->outcome = outcome;
     else if (inbox_reply_shared(kv->bytes, &message))
         buf_put_str(&shared->message, message);
-    shared_answered(x);
+    pending_done(fetch);
 }
 
-/* Prepares the query for a shared message. `name` is its id in the inbox store. */
-static void shared_add(struct fetch *x, struct str name)
+/* Prepares the query for a shared message: one that is stored once for many sessions. */
+static void shared_add(struct fetch *fetch, struct str id)
 {
     struct shared_message *shared =
-        stores_op_new(x->op.client, STORES_TABLE_INBOX, sizeof *shared, shared_read);
-    shared->fetch = x;
-    shared->name = name;
+        stores_op_new(fetch->op.client, STORES_TABLE_INBOX, sizeof *shared, on_shared_reply);
+    shared->fetch = fetch;
+    shared->id = id;
     shared->op.is_query = true;
-    inbox_key(&shared->op.key, x->tenant, x->client);
-    inbox_query_shared(&shared->op.bytes, x->tenant, x->client, name);
-    x->shared =
-        mem_grow(x->shared, &x->shared_cap, x->shared_count + 1, sizeof(struct shared_message *));
-    x->shared[x->shared_count++] = shared;
+    inbox_key(&shared->op.key, fetch->tenant, fetch->client);
+    inbox_query_shared(&shared->op.bytes, fetch->tenant, fetch->client, id);
+    fetch->shared = mem_grow(fetch->shared, &fetch->shared_cap, fetch->shared_count + 1,
+                             sizeof(struct shared_message *));
+    fetch->shared[fetch->shared_count++] = shared;
 }
 
-/* Callback of the first step. Requests the shared messages that the rows refer to. */
-static void rows_read(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+/* Callback with the queued rows of the session. Requests the shared messages that they refer to. */
+static void on_rows_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
-    struct fetch *x = container_of(op, struct fetch, op);
-    struct inbox_fetch cur;
+    struct fetch *fetch = container_of(op, struct fetch, op);
+    struct inbox_fetch cursor;
     struct inbox_fetched row;
-    if (outcome == OUTCOME_OK && !inbox_fetch_begin(kv->bytes, &cur))
+    if (outcome == OUTCOME_OK && !inbox_fetch_begin(kv->bytes, &cursor))
         outcome = OUTCOME_E_INVALID;
     if (outcome != OUTCOME_OK) {
-        fetch_fail(x, outcome);
+        fetch_fail(fetch, outcome);
         return;
     }
-    if (cur.outcome == INBOX_E_MOVED) {
+    if (cursor.outcome == INBOX_E_MOVED) {
         stores_op_send_again(op);
         return;
     }
-    if (cur.outcome != INBOX_OK) {
-        fetch_fail(x, stores_inbox_outcome(cur.outcome));
+    if (cursor.outcome != INBOX_OK) {
+        fetch_fail(fetch, stores_inbox_outcome(cursor.outcome));
         return;
     }
-    buf_put_str(&x->rows, kv->bytes);
-    if (!inbox_fetch_begin(buf_str(&x->rows), &cur)) {
-        fetch_fail(x, OUTCOME_E_INVALID);
+    buf_put_str(&fetch->rows, kv->bytes);
+    if (!inbox_fetch_begin(buf_str(&fetch->rows), &cursor)) {
+        fetch_fail(fetch, OUTCOME_E_INVALID);
         return;
     }
-    while (inbox_fetch_next(&cur, &row))
-        if (row.shared.n > 0 && shared_find(x, row.shared) == NULL)
-            shared_add(x, row.shared);
-    x->asked = x->shared_count + 1; /* one more for this function */
-    for (size_t i = 0; i < x->shared_count; i++)
-        stores_op_send(&x->shared[i]->op);
-    shared_answered(x);
+    while (inbox_fetch_next(&cursor, &row))
+        if (row.shared.n > 0 && shared_find(fetch, row.shared) == NULL)
+            shared_add(fetch, row.shared);
+    fetch->pending_count = fetch->shared_count + 1; /* one more for this function */
+    for (size_t i = 0; i < fetch->shared_count; i++)
+        stores_op_send(&fetch->shared[i]->op);
+    pending_done(fetch);
 }
 
 /* NOLINTNEXTLINE(readability-function-size): the callback and its argument are two of the parameters */
 void stores_fetch(struct stores_client *c, const struct stores_session *s, bool is_qos0,
                   uint64_t seq, uint32_t count_max, stores_fetched_cb *cb, void *arg)
 {
-    struct fetch *x = stores_op_new(c, STORES_TABLE_INBOX, sizeof *x, rows_read);
+    struct fetch *fetch = stores_op_new(c, STORES_TABLE_INBOX, sizeof *fetch, on_rows_reply);
     struct inbox_ref ref = {s->tenant, s->client, s->incarnation, s->mod};
-    x->cb = cb;
-    x->arg = arg;
-    x->op.is_query = true;
-    buf_put_str(&x->text, s->tenant);
-    buf_put_str(&x->text, s->client);
-    x->tenant = str_view(x->text.p, s->tenant.n);
-    x->client = str_view(x->text.p + s->tenant.n, s->client.n);
-    inbox_key(&x->op.key, s->tenant, s->client);
-    inbox_query_fetch(&x->op.bytes, &ref, is_qos0, seq, count_max, FETCH_BYTES_MAX);
-    stores_op_send(&x->op);
+    fetch->cb = cb;
+    fetch->arg = arg;
+    fetch->op.is_query = true;
+    buf_put_str(&fetch->names, s->tenant);
+    buf_put_str(&fetch->names, s->client);
+    fetch->tenant = str_view(fetch->names.p, s->tenant.n);
+    fetch->client = str_view(fetch->names.p + s->tenant.n, s->client.n);
+    inbox_key(&fetch->op.key, s->tenant, s->client);
+    inbox_query_fetch(&fetch->op.bytes, &ref, is_qos0, seq, count_max, FETCH_BYTES_MAX);
+    stores_op_send(&fetch->op);
 }

@@ -18,51 +18,53 @@ struct insert { /* one message */
     void *arg;
     struct stores_inserted result; /* sums over the receivers that have answered */
     struct buf full_user;          /* result.full_user points to it */
-    unsigned parts;                /* parts in progress */
+    unsigned batch_count;          /* batches in progress */
     struct buf tenant;
     size_t message_n; /* length of the part of a command that does not depend on the receivers */
     struct inbox_receiver *receiver;
 };
 
-struct part { /* the receivers in one range */
-    struct stores_op op; /* op.bytes begins with message_n bytes that all parts share */
+struct batch {           /* the receivers in one range */
+    struct stores_op op; /* op.bytes begins with message_n bytes that all batches share */
     struct insert *insert;
     struct inbox_receiver *receiver; /* a part of insert.receiver */
     size_t count;
 };
 
 /* Some sessions may have the message although the range of others was unavailable. */
-static enum outcome outcome_of_all(const struct stores_inserted *r)
+static enum outcome overall_outcome(const struct stores_inserted *r)
 {
     bool is_stored = r->stored + r->pushed + r->displaced + r->duplicate > 0;
     return is_stored && outcome_is_unavailable(r->outcome) ? OUTCOME_E_UNKNOWN : r->outcome;
 }
 
-static void part_end(struct part *p, enum outcome outcome)
+/* Frees a batch and merges its outcome into that of the insert. The last batch calls the
+ * callback. */
+static void batch_end(struct batch *batch, enum outcome outcome)
 {
-    struct insert *x = p->insert;
-    if (x->result.outcome == OUTCOME_OK ||
-        (outcome == OUTCOME_E_UNKNOWN && outcome_is_unavailable(x->result.outcome)))
-        x->result.outcome = outcome;
-    stores_op_free(&p->op);
-    if (--x->parts > 0)
+    struct insert *insert = batch->insert;
+    if (insert->result.outcome == OUTCOME_OK ||
+        (outcome == OUTCOME_E_UNKNOWN && outcome_is_unavailable(insert->result.outcome)))
+        insert->result.outcome = outcome;
+    stores_op_free(&batch->op);
+    if (--insert->batch_count > 0)
         return;
-    x->result.outcome = outcome_of_all(&x->result);
-    if (x->cb)
-        x->cb(x->arg, &x->result);
-    mem_free(x->receiver);
-    buf_deinit(&x->tenant);
-    buf_deinit(&x->full_user);
-    mem_free(x);
+    insert->result.outcome = overall_outcome(&insert->result);
+    if (insert->cb)
+        insert->cb(insert->arg, &insert->result);
+    mem_free(insert->receiver);
+    buf_deinit(&insert->tenant);
+    buf_deinit(&insert->full_user);
+    mem_free(insert);
 }
 
-/* The leader names the user of the last receiver in the command whose queue is full. */
-static void note_full(struct insert *x, struct str client, struct str user)
+/* Keeps client and user of a receiver whose queue is full, for the result of the insert. */
+static void record_full_queue(struct insert *insert, struct str client, struct str user)
 {
-    x->full_user.n = 0;
-    buf_put_str(&x->full_user, user);
-    x->result.full = client;
-    x->result.full_user = buf_str(&x->full_user);
+    insert->full_user.n = 0;
+    buf_put_str(&insert->full_user, user);
+    insert->result.full = client;
+    insert->result.full_user = buf_str(&insert->full_user);
 }
 
 /* Counts the result of one receiver. Returns false if it is not a final one. */
@@ -101,103 +103,106 @@ static bool add_result(struct stores_inserted *r, uint8_t result)
     return false;
 }
 
-static void send(struct part *p);
+static void batch_send(struct batch *batch);
 
 /* Callback of one command. OUTCOME_E_APART: the range was split, so the command must be divided. */
-static void inserted(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+static void on_insert_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
-    struct part *p = container_of(op, struct part, op);
+    struct batch *batch = container_of(op, struct batch, op);
     struct inbox_reply reply;
     if (kv->outcome == OUTCOME_E_APART) {
-        send(p);
+        batch_send(batch);
         return;
     }
     if (outcome == OUTCOME_OK && (!inbox_reply_decode(kv->bytes, &reply) ||
-                                  reply.outcome != INBOX_OK || reply.results.n != p->count))
+                                  reply.outcome != INBOX_OK || reply.results.n != batch->count))
         outcome = OUTCOME_E_INVALID;
-    for (size_t i = 0; outcome == OUTCOME_OK && i < p->count; i++) {
+    for (size_t i = 0; outcome == OUTCOME_OK && i < batch->count; i++) {
         uint8_t result = (uint8_t)reply.results.p[i];
-        if (!add_result(&p->insert->result, result))
+        if (!add_result(&batch->insert->result, result))
             outcome = OUTCOME_E_UNAVAILABLE;
         if (result == INBOX_E_DROPPED || result == INBOX_E_DISPLACED)
-            note_full(p->insert, p->receiver[i].client, reply.user);
+            record_full_queue(batch->insert, batch->receiver[i].client, reply.user);
     }
-    part_end(p, outcome);
+    batch_end(batch, outcome);
 }
 
-static struct part *part_new(struct stores_client *c, struct insert *x, struct inbox_receiver *r,
-                             size_t count)
+static struct batch *batch_new(struct stores_client *c, struct insert *insert,
+                               struct inbox_receiver *r, size_t count)
 {
-    struct part *p = stores_op_new(c, STORES_TABLE_INBOX, sizeof *p, inserted);
-    p->insert = x;
-    p->receiver = r;
-    p->count = count;
-    x->parts++;
-    return p;
+    struct batch *batch = stores_op_new(c, STORES_TABLE_INBOX, sizeof *batch, on_insert_reply);
+    batch->insert = insert;
+    batch->receiver = r;
+    batch->count = count;
+    insert->batch_count++;
+    return batch;
 }
 
-/* Keeps the receivers before `border`, and returns a new part with the others. */
-static struct part *divide(struct part *p, struct str border)
+/* Divides a batch at the key where a range begins. Keeps the receivers before `border`, and returns
+ * a new batch with the others. */
+static struct batch *batch_split(struct batch *batch, struct str border)
 {
     struct buf key = {0};
     uint8_t bucket_group = 0;
     size_t n = 0;
     for (; bucket_group < INBOX_BUCKET_GROUPS; bucket_group++) {
         key.n = 0;
-        inbox_key_bucket_group(&key, buf_str(&p->insert->tenant), bucket_group);
+        inbox_key_bucket_group(&key, buf_str(&batch->insert->tenant), bucket_group);
         if (str_cmp(buf_str(&key), border) >= 0)
             break;
     }
     buf_deinit(&key);
-    for (size_t i = 0; i < p->count; i++)
-        if (inbox_bucket_group_of(p->receiver[i].client) < bucket_group) {
-            struct inbox_receiver r = p->receiver[i];
-            p->receiver[i] = p->receiver[n];
-            p->receiver[n++] = r;
+    for (size_t i = 0; i < batch->count; i++)
+        if (inbox_bucket_group_of(batch->receiver[i].client) < bucket_group) {
+            struct inbox_receiver r = batch->receiver[i];
+            batch->receiver[i] = batch->receiver[n];
+            batch->receiver[n++] = r;
         }
-    must(n > 0 && n < p->count);
-    struct part *rest = part_new(p->op.client, p->insert, p->receiver + n, p->count - n);
-    rest->op.cancel_group = p->op.cancel_group;
-    rest->op.deadline = p->op.deadline;
-    buf_put(&rest->op.bytes, p->op.bytes.p, p->insert->message_n);
-    p->count = n;
+    must(n > 0 && n < batch->count);
+    struct batch *rest =
+        batch_new(batch->op.client, batch->insert, batch->receiver + n, batch->count - n);
+    rest->op.cancel_group = batch->op.cancel_group;
+    rest->op.deadline = batch->op.deadline;
+    buf_put(&rest->op.bytes, batch->op.bytes.p, batch->insert->message_n);
+    batch->count = n;
     return rest;
 }
 
 /* Sets the first and the last key of the receivers, which select the range. */
-static void address(struct part *p)
+static void batch_set_keys(struct batch *batch)
 {
-    struct str tenant = buf_str(&p->insert->tenant);
+    struct str tenant = buf_str(&batch->insert->tenant);
     uint8_t first = INBOX_BUCKET_GROUPS - 1, last = 0;
-    for (size_t i = 0; i < p->count; i++) {
-        uint8_t bucket_group = inbox_bucket_group_of(p->receiver[i].client);
+    for (size_t i = 0; i < batch->count; i++) {
+        uint8_t bucket_group = inbox_bucket_group_of(batch->receiver[i].client);
         first = bucket_group < first ? bucket_group : first;
         last = bucket_group > last ? bucket_group : last;
     }
-    p->op.key.n = p->op.last.n = 0;
-    inbox_key_bucket_group(&p->op.key, tenant, first);
+    batch->op.key.n = batch->op.last_key.n = 0;
+    inbox_key_bucket_group(&batch->op.key, tenant, first);
     if (last > first)
-        inbox_key_bucket_group(&p->op.last, tenant, last);
+        inbox_key_bucket_group(&batch->op.last_key, tenant, last);
 }
 
-/* Sends one command per range. */
-static void send(struct part *p)
+/* Sends the batch as one command. If its receivers are in several ranges, splits it first. */
+static void batch_send(struct batch *batch)
 {
-    const struct kv_client *kv = p->op.client->kv[STORES_TABLE_INBOX];
-    address(p);
-    struct str border = kv && p->op.last.n > 0
-                            ? kv_client_border(kv, buf_str(&p->op.key), buf_str(&p->op.last))
-                            : STR("");
+    const struct kv_client *kv = batch->op.client->kv[STORES_TABLE_INBOX];
+    batch_set_keys(batch);
+    struct str border =
+        kv && batch->op.last_key.n > 0
+            ? kv_client_border(kv, buf_str(&batch->op.key), buf_str(&batch->op.last_key))
+            : STR("");
     if (border.n > 0) {
-        struct part *rest = divide(p, border);
-        send(p);
-        send(rest);
+        struct batch *rest = batch_split(batch, border);
+        batch_send(batch);
+        batch_send(rest);
         return;
     }
-    p->op.bytes.n = p->insert->message_n;
-    for (size_t i = 0; i < p->count; i++)
-        inbox_command_insert_receiver(&p->op.bytes, &p->receiver[i]);
-    stores_op_send(&p->op);
+    batch->op.bytes.n = batch->insert->message_n;
+    for (size_t i = 0; i < batch->count; i++)
+        inbox_command_insert_receiver(&batch->op.bytes, &batch->receiver[i]);
+    stores_op_send(&batch->op);
 }
 
 /* Copies the receivers with their texts and identifiers into one block. */
@@ -208,16 +213,16 @@ static struct inbox_receiver *dup_receivers(const struct stores_receiver *r, siz
         ids += r[i].sub_id_count;
         bytes += r[i].client.n;
     }
-    struct inbox_receiver *to = mem_alloc(count * sizeof *to + ids * sizeof(uint32_t) + bytes);
-    uint32_t *id = (uint32_t *)(void *)(to + count);
+    struct inbox_receiver *copy = mem_alloc(count * sizeof *copy + ids * sizeof(uint32_t) + bytes);
+    uint32_t *id = (uint32_t *)(void *)(copy + count);
     char *text = (char *)(id + ids);
     for (size_t i = 0; i < count; i++) {
-        to[i] = (struct inbox_receiver){.client = str_view(text, r[i].client.n),
-                                        .incarnation = r[i].incarnation,
-                                        .qos = r[i].qos,
-                                        .options = r[i].options,
-                                        .sub_id_count = r[i].sub_id_count,
-                                        .sub_id = id};
+        copy[i] = (struct inbox_receiver){.client = str_view(text, r[i].client.n),
+                                          .incarnation = r[i].incarnation,
+                                          .qos = r[i].qos,
+                                          .options = r[i].options,
+                                          .sub_id_count = r[i].sub_id_count,
+                                          .sub_id = id};
         if (r[i].client.n > 0)
             memcpy(text, r[i].client.p, r[i].client.n);
         if (r[i].sub_id_count > 0)
@@ -225,23 +230,24 @@ static struct inbox_receiver *dup_receivers(const struct stores_receiver *r, siz
         text += r[i].client.n;
         id += r[i].sub_id_count;
     }
-    return to;
+    return copy;
 }
 
+/* Encodes the message once, and sends it to each range that has receivers. */
 /* NOLINTNEXTLINE(readability-function-size): the callback and its argument are two of the parameters */
 void stores_insert(struct stores_client *c, struct str tenant, const struct codec_msg *msg,
                    const struct stores_origin *from, const struct stores_receiver *r, size_t count,
                    stores_inserted_cb *cb, void *arg)
 {
     must(count > 0);
-    struct insert *x = mem_new(sizeof *x);
-    x->cb = cb;
-    x->arg = arg;
-    buf_put_str(&x->tenant, tenant);
-    x->receiver = dup_receivers(r, count);
-    struct part *p = part_new(c, x, x->receiver, count);
-    p->op.cancel_group = from->cancel_group;
-    struct buf *command = &p->op.bytes;
+    struct insert *insert = mem_new(sizeof *insert);
+    insert->cb = cb;
+    insert->arg = arg;
+    buf_put_str(&insert->tenant, tenant);
+    insert->receiver = dup_receivers(r, count);
+    struct batch *batch = batch_new(c, insert, insert->receiver, count);
+    batch->op.cancel_group = from->cancel_group;
+    struct buf *command = &batch->op.bytes;
     struct inbox_message m = {
         .tenant = tenant,
         .publisher = msg->exchange != 0 ? msg->incarnation : 0,
@@ -250,9 +256,9 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
         .is_for_connected = from->is_for_connected,
     };
     inbox_command_insert(command);
-    struct inbox_opened at = inbox_command_insert_message(command, &m);
+    struct inbox_opened offsets = inbox_command_insert_message(command, &m);
     codec_msg_encode(command, msg);
-    inbox_command_insert_message_end(command, at);
-    x->message_n = command->n;
-    send(p);
+    inbox_command_insert_message_end(command, offsets);
+    insert->message_n = command->n;
+    batch_send(batch);
 }

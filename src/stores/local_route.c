@@ -9,72 +9,81 @@
 
 #include "stores/stores_priv.h"
 
-#define DOUBT_USEC USEC_SEC /* several members often come back at the same time */
+#define RECHECK_DELAY_USEC USEC_SEC /* several members often come back at the same time */
 
-static void answer(struct net_loop *here, struct net_message *message)
+/* Runs on the requesting loop after the index was changed. */
+static void on_written(struct net_loop *here, struct net_message *message)
 {
-    struct stores_local_route *o = container_of(message, struct stores_local_route, message);
+    struct stores_local_route *request = container_of(message, struct stores_local_route, message);
     (void)here;
-    o->done(o);
+    request->done(request);
 }
 
-static void write_route(struct stores_local_route *o)
+static void write_route(struct stores_local_route *request)
 {
-    struct dist_index *x = o->client->stores->index;
-    int ignored = o->is_add ? dist_index_add(x, DIST_OWNER_HOST, o->route, 0)
-                            : dist_index_del(x, DIST_OWNER_HOST, o->route);
+    struct dist_index *index = request->client->stores->index;
+    int ignored = request->is_add ? dist_index_add(index, DIST_OWNER_HOST, request->route, 0)
+                                  : dist_index_del(index, DIST_OWNER_HOST, request->route);
     (void)ignored; /* A table may have added or removed the route in the meantime. */
 }
 
-static void receive(struct net_loop *here, struct net_message *message)
+/* Runs on the loop that writes the index. */
+static void on_write_request(struct net_loop *here, struct net_message *message)
 {
-    struct stores_local_route *o = container_of(message, struct stores_local_route, message);
-    write_route(o);
-    net_loop_post(here, o->client->net, message, answer);
+    struct stores_local_route *request = container_of(message, struct stores_local_route, message);
+    write_route(request);
+    net_loop_post(here, request->client->net, message, on_written);
 }
 
-void stores_local_route_send(struct stores_local_route *o)
+/* Adds the route to the index or removes it, on the only loop that may write the index. */
+void stores_local_route_send(struct stores_local_route *request)
 {
-    struct stores *s = o->client->stores;
-    if (o->client->loop != s->dist_loop) {
-        net_loop_post(o->client->net, s->conf.loop[s->dist_loop], &o->message, receive);
+    struct stores *s = request->client->stores;
+    if (request->client->loop != s->dist_loop) {
+        net_loop_post(request->client->net, s->conf.loop[s->dist_loop], &request->message,
+                      on_write_request);
         return;
     }
-    write_route(o);
-    o->done(o);
+    write_route(request);
+    request->done(request);
 }
 
-static void lost(void *arg, const struct dist_route *r)
+static void report_lost(void *arg, const struct dist_route *r)
 {
     stores_route_lost(arg, r);
 }
 
-static void verify_link(void *arg, usec_t now)
+/* Other nodes may have taken this process for dead and removed its routes. An index that lacks
+ * ranges cannot tell, so all routes of the host are reported as lost, and the broker adds them
+ * again. */
+static void on_recheck_timer(void *arg, usec_t now)
 {
     struct stores_client *c = arg;
-    uint64_t at = 0;
+    uint64_t cursor = 0;
     (void)now;
     if (stores_index_state_get(c) == STORES_INDEX_PART)
-        dist_index_walk(c->stores->index, DIST_OWNER_HOST, &at, SIZE_MAX, lost, c->stores);
+        dist_index_walk(c->stores->index, DIST_OWNER_HOST, &cursor, SIZE_MAX, report_lost,
+                        c->stores);
 }
 
 void stores_local_route_recheck(struct stores_client *c)
 {
     if (c->loop == c->stores->dist_loop)
-        net_timer_set(c->net, &c->local_route_timer, usec_add(net_loop_now(c->net), DOUBT_USEC));
+        net_timer_set(c->net, &c->local_route_timer,
+                      usec_add(net_loop_now(c->net), RECHECK_DELAY_USEC));
 }
 
-bool stores_local_route_settle(struct stores_client *c)
+bool stores_local_route_sweep(struct stores_client *c)
 {
     if (stores_index_state_get(c) != STORES_INDEX_CURRENT)
         return false;
-    dist_index_host_settle(c->stores->index);
+    dist_index_sweep_host_routes(c->stores->index);
     return true;
 }
 
 void stores_local_route_init(struct stores_client *c)
 {
-    net_timer_init(&c->local_route_timer, verify_link, c);
+    net_timer_init(&c->local_route_timer, on_recheck_timer, c);
 }
 
 void stores_local_route_deinit(struct stores_client *c)

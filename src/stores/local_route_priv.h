@@ -19,18 +19,19 @@ struct stores_local_route {
     struct stores_client *client;   /* its loop gets the answer */
     const struct dist_route *route; /* must live until done */
     bool is_add;
-    void (*done)(struct stores_local_route *o); /* called on the loop of `client`, maybe at once */
+    void (*done)(
+        struct stores_local_route *request); /* called on the loop of `client`, maybe at once */
 };
-void stores_local_route_send(struct stores_local_route *o);
+void stores_local_route_send(struct stores_local_route *request);
 
-/* Other nodes are back. An index without their ranges cannot know whether they still have the
- * routes of this process. Each route is therefore reported as lost soon
+/* Call it when a member has come back. An index that lacks ranges cannot know whether they still
+ * have the routes of this process, so each route is soon reported as lost
  * (stores_host.route_lost). */
 void stores_local_route_recheck(struct stores_client *c);
 
-/* Reports host routes that no table has as lost. Only a complete index can tell; returns false if
- * this one is not. */
-bool stores_local_route_settle(struct stores_client *c);
+/* Removes the routes of the host and reports them as lost, as no range has them. Does nothing and
+ * returns false unless the index is complete and current. */
+bool stores_local_route_sweep(struct stores_client *c);
 
 void stores_local_route_init(struct stores_client *c);
 void stores_local_route_deinit(struct stores_client *c);

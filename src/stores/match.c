@@ -13,7 +13,7 @@
 
 struct match {
     struct stores_op op;
-    struct buf to; /* end of the keys of the tenant */
+    struct buf end_key; /* end of the keys of the tenant */
     struct dist_index *index;
     stores_match_cb *cb;
     void *arg;
@@ -26,51 +26,55 @@ static void reclaim_now(void *arg, void *ptr, void (*fn)(void *ptr))
     fn(ptr);
 }
 
-static void match_end(struct match *x, enum outcome outcome)
+static void match_end(struct match *match, enum outcome outcome)
 {
     if (outcome != OUTCOME_OK) {
-        dist_index_free(x->index);
-        x->index = NULL;
+        dist_index_free(match->index);
+        match->index = NULL;
     }
-    x->cb(x->arg, outcome, x->index);
-    buf_deinit(&x->to);
-    stores_op_free(&x->op);
+    match->cb(match->arg, outcome, match->index);
+    buf_deinit(&match->end_key);
+    stores_op_free(&match->op);
 }
 
-static bool take(struct match *x, struct str reply)
+/* Adds the routes that one range has returned to the result. Returns false if the reply is
+ * invalid. */
+static bool add_routes_of_reply(struct match *match, struct str reply)
 {
     struct dist_reply_cursor c = {.rest = reply};
     struct dist_route r;
-    bool is_good = true;
+    bool is_valid = true;
     while (dist_reply_match(&c, &r))
-        is_good = dist_index_add(x->index, DIST_OWNER_HOST, &r, 0) != DIST_E_INVALID && is_good;
-    return is_good && !c.is_bad;
+        is_valid =
+            dist_index_add(match->index, DIST_OWNER_HOST, &r, 0) != DIST_E_INVALID && is_valid;
+    return is_valid && !c.is_bad;
 }
 
-static void answered(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+static void on_match_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
-    struct match *x = container_of(op, struct match, op);
-    if (outcome == OUTCOME_OK && !take(x, kv->bytes))
+    struct match *match = container_of(op, struct match, op);
+    if (outcome == OUTCOME_OK && !add_routes_of_reply(match, kv->bytes))
         outcome = OUTCOME_E_INVALID;
-    if (outcome == OUTCOME_OK && stores_op_next_range(op, kv, &x->to))
+    if (outcome == OUTCOME_OK && stores_op_next_range(op, kv, &match->end_key))
         stores_op_send(op);
     else
-        match_end(x, outcome);
+        match_end(match, outcome);
 }
 
+/* Collects the matching routes from all ranges of the tenant in a temporary index. */
 void stores_match(struct stores_client *c, struct str tenant, struct str topic, usec_t deadline,
                   stores_match_cb *cb, void *arg)
 {
     struct stores *s = c->stores;
-    struct match *x = stores_op_new(c, STORES_TABLE_DIST, sizeof *x, answered);
+    struct match *match = stores_op_new(c, STORES_TABLE_DIST, sizeof *match, on_match_reply);
     struct dist_index_conf conf = {.seed = s->conf.seed, .reclaim = reclaim_now};
-    x->cb = cb;
-    x->arg = arg;
-    x->index = dist_index_new(&conf);
-    dist_index_node_local(x->index, &s->conf.node, s->conf.epoch);
-    x->op.is_query = true;
-    x->op.deadline = deadline;
-    dist_key_tenant(&x->op.key, &x->to, tenant);
-    dist_query_match(&x->op.bytes, tenant, topic);
-    stores_op_send(&x->op);
+    match->cb = cb;
+    match->arg = arg;
+    match->index = dist_index_new(&conf);
+    dist_index_set_local_node(match->index, &s->conf.node, s->conf.epoch);
+    match->op.is_query = true;
+    match->op.deadline = deadline;
+    dist_key_tenant(&match->op.key, &match->end_key, tenant);
+    dist_query_match(&match->op.bytes, tenant, topic);
+    stores_op_send(&match->op);
 }

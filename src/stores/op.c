@@ -6,11 +6,11 @@
 #include "base/mem.h"
 #include "stores/stores_priv.h"
 
-#define AGAIN_USEC (20 * USEC_MSEC) /* delay before a request for a moved range is repeated */
+#define RESEND_USEC (20 * USEC_MSEC) /* delay before a request for a moved range is repeated */
 
 #define RETRY_USEC USEC_SEC /* interval of requests that are repeated until they succeed */
 
-static void send_again(void *arg, usec_t now)
+static void on_resend_timer(void *arg, usec_t now)
 {
     (void)now;
     stores_op_send(arg);
@@ -24,22 +24,22 @@ void *stores_op_new(struct stores_client *c, enum stores_table table, size_t siz
     op->client = c;
     op->table = table;
     op->end = end;
-    net_timer_init(&op->again, send_again, op);
+    net_timer_init(&op->resend_timer, on_resend_timer, op);
     list_init(&op->retrying);
     return op;
 }
 
 void stores_op_free(struct stores_op *op)
 {
-    net_timer_del(op->client->net, &op->again);
+    net_timer_del(op->client->net, &op->resend_timer);
     list_del(&op->retrying);
     buf_deinit(&op->key);
-    buf_deinit(&op->last);
+    buf_deinit(&op->last_key);
     buf_deinit(&op->bytes);
     mem_free(op);
 }
 
-static void answered(void *arg, const struct kv_reply *reply)
+static void on_kv_reply(void *arg, const struct kv_reply *reply)
 {
     struct stores_op *op = arg;
     op->end(op, reply->outcome, reply);
@@ -48,35 +48,37 @@ static void answered(void *arg, const struct kv_reply *reply)
 void stores_op_send_again(struct stores_op *op)
 {
     usec_t now = net_loop_now(op->client->net);
-    struct kv_reply nothing = {
+    struct kv_reply empty_reply = {
         .outcome = OUTCOME_E_UNAVAILABLE, .bytes = STR(""), .range_end = STR("")};
     if (now >= op->deadline)
-        op->end(op, OUTCOME_E_UNAVAILABLE, &nothing);
+        op->end(op, OUTCOME_E_UNAVAILABLE, &empty_reply);
     else
-        net_timer_set(op->client->net, &op->again, now + AGAIN_USEC);
+        net_timer_set(op->client->net, &op->resend_timer, now + RESEND_USEC);
 }
 
-bool stores_op_retry(struct stores_op *op)
+bool stores_op_retry_forever(struct stores_op *op)
 {
     struct stores_client *c = op->client;
     if (c->stores->is_stopping)
         return false;
     op->deadline = 0;
     list_push_back(&c->retrying, &op->retrying);
-    net_timer_set(c->net, &op->again, usec_add(net_loop_now(c->net), RETRY_USEC));
+    net_timer_set(c->net, &op->resend_timer, usec_add(net_loop_now(c->net), RETRY_USEC));
     return true;
 }
 
+/* Fails the operations that stores_op_retry_forever has scheduled, as the node is stopping. */
 void stores_ops_stop(struct stores_client *c)
 {
-    struct kv_reply nothing = {
+    struct kv_reply empty_reply = {
         .outcome = OUTCOME_E_STOPPED, .bytes = STR(""), .range_end = STR("")};
-    for (struct list *x; (x = list_pop_front(&c->retrying)) != NULL;) {
-        struct stores_op *op = container_of(x, struct stores_op, retrying);
-        op->end(op, OUTCOME_E_UNAVAILABLE, &nothing);
+    for (struct list *link; (link = list_pop_front(&c->retrying)) != NULL;) {
+        struct stores_op *op = container_of(link, struct stores_op, retrying);
+        op->end(op, OUTCOME_E_UNAVAILABLE, &empty_reply);
     }
 }
 
+/* Advances a query that visits all ranges up to the key `to`. Returns false after the last one. */
 bool stores_op_next_range(struct stores_op *op, const struct kv_reply *kv, const struct buf *to)
 {
     if (kv->is_last || kv->range_end.n == 0 || str_cmp(kv->range_end, buf_str(to)) >= 0)
@@ -86,6 +88,7 @@ bool stores_op_next_range(struct stores_op *op, const struct kv_reply *kv, const
     return true;
 }
 
+/* Passes the operation to the kv client of its table. The reply goes to op->end. */
 void stores_op_send(struct stores_op *op)
 {
     struct stores_client *c = op->client;
@@ -99,17 +102,17 @@ void stores_op_send(struct stores_op *op)
                                 .command = buf_str(&op->bytes),
                                 .deadline = op->deadline,
                                 .cancel_group = op->cancel_group,
-                                .last = buf_str(&op->last),
+                                .last = buf_str(&op->last_key),
                                 .must_be_prompt = op->must_be_prompt};
-        if (op->is_once)
-            kv_client_propose(c->kv[op->table], p.key, p.command, p.deadline, answered, op);
+        if (op->is_at_most_once)
+            kv_client_propose(c->kv[op->table], p.key, p.command, p.deadline, on_kv_reply, op);
         else
-            kv_client_propose_repeatable(c->kv[op->table], &p, answered, op);
+            kv_client_propose_repeatable(c->kv[op->table], &p, on_kv_reply, op);
         return;
     }
     struct kv_query q = {.key = buf_str(&op->key),
                          .request = buf_str(&op->bytes),
-                         .read = op->is_stale ? KV_READ_STALE : KV_READ_LINEAR,
+                         .read = op->allows_stale_read ? KV_READ_STALE : KV_READ_LINEAR,
                          .deadline = op->deadline};
-    kv_client_query(c->kv[op->table], &q, answered, op);
+    kv_client_query(c->kv[op->table], &q, on_kv_reply, op);
 }

@@ -17,15 +17,15 @@ struct stores_op {
     struct stores_client *client;
     enum stores_table table;
     bool is_query;
-    bool is_stale;         /* queries: any replica may answer */
-    bool is_once;          /* commands: do not repeat them if they may have been executed */
+    bool allows_stale_read; /* queries: any replica may answer */
+    bool is_at_most_once;   /* commands: do not repeat them if they may have been executed */
     usec_t deadline;       /* 0: the default timeout from now */
     bool must_be_prompt;   /* commands: kv_proposal.must_be_prompt */
     uint64_t cancel_group; /* commands: kv_proposal.cancel_group */
     struct buf key;        /* selects the range */
-    struct buf last;       /* commands: kv_proposal.last */
+    struct buf last_key;   /* commands: kv_proposal.last */
     struct buf bytes;      /* the command or request */
-    struct net_timer again;
+    struct net_timer resend_timer;
     struct list retrying; /* in stores_client.retrying while it waits to be repeated */
     void (*end)(struct stores_op *op, enum outcome outcome, const struct kv_reply *reply);
 };
@@ -45,12 +45,12 @@ void stores_op_send_again(struct stores_op *op);
 /* Repeats a request every second without a deadline, for commands that must be executed even if
  * there is no leader for long. Call it only from end(). Returns false if the process is stopping;
  * then free the request. */
-must_use bool stores_op_retry(struct stores_op *op);
+must_use bool stores_op_retry_forever(struct stores_op *op);
 /* Ends the requests that wait to be repeated. */
 void stores_ops_stop(struct stores_client *c);
 
-/* Sets the key to the start of the next range. Returns false if the range that answered reaches to
- * `to`. */
+/* Sets the key to the start of the next range. Returns false if the range that answered is the
+ * last one before the key `to`. */
 bool stores_op_next_range(struct stores_op *op, const struct kv_reply *kv, const struct buf *to);
 
 /* Frees the request and what it contains. */

@@ -18,16 +18,17 @@
 #include "stores/stores_priv.h"
 
 #define SEARCH_USEC (30 * USEC_SEC) /* interval of searches without an event */
-#define KNOWN_USEC (60 * USEC_SEC) /* living members are known long before */
-#define ALONE_USEC                                                                                 \
-    (60 *                                                                                          \
-     USEC_SEC) /* after this time, a node without a majority also decides that others are dead */
-#define BACK_USEC (10 * USEC_SEC)         /* gossip reports earlier that a node is back */
+#define MEMBERS_KNOWN_USEC (60 * USEC_SEC) /* living members are known long before */
+/* after this time, a node without a majority also decides that others are dead */
+#define NO_MAJORITY_USEC (60 * USEC_SEC)
+/* the longest delay until gossip reports that a node is back */
+#define COMEBACK_USEC (10 * USEC_SEC)
 #define ROUTES_KEPT_USEC (600 * USEC_SEC) /* longer than most network failures */
 #define SWEEP_USEC (60 * USEC_SEC)        /* replicas are loaded long before */
 #define SESSIONS_MAX 1000u                /* per command; applying them takes some milliseconds */
 #define ROUTES_MAX 1000u
 
+/* A range whose leader is on this loop. */
 struct led_range {
     struct list link;
     struct stores_client *client;
@@ -36,9 +37,9 @@ struct led_range {
     void *machine;
     struct str start;
     bool is_busy;                 /* a command is in progress */
-    bool is_gone;                 /* no longer leader: free it after the answer */
-    struct inbox_owner dist_dead; /* dist: the process whose routes are being collected */
-    uint64_t dist_at;             /* dist: where collecting continues; 0: at the start */
+    bool is_former_leader;        /* free it when the command has ended */
+    struct inbox_owner dead_process; /* dist: the process whose routes are being collected */
+    uint64_t collect_cursor;         /* dist: where collecting continues; 0: at the start */
 };
 
 /* Tells whether this node may decide that a process is dead. A node that was cut off takes the others
@@ -47,9 +48,11 @@ struct led_range {
 static bool may_declare_dead(const struct stores_client *c, const struct cluster_member *m)
 {
     return directory_has_majority(c->directory) ||
-           net_loop_now(c->net) >= usec_add(m->since, ALONE_USEC);
+           net_loop_now(c->net) >= usec_add(m->since, NO_MAJORITY_USEC);
 }
 
+/* A process has ended if its node runs a later one, if gossip has declared it dead, or if its node
+ * is still unknown long after this node has started. */
 bool stores_process_has_ended(const struct stores_client *c, const struct uuid *node,
                               uint64_t epoch)
 {
@@ -60,13 +63,13 @@ bool stores_process_has_ended(const struct stores_client *c, const struct uuid *
         return true;
     const struct cluster_member *m = cluster_member_find(conf->cluster_view[c->loop], node);
     if (m == NULL)
-        return net_loop_now(c->net) >= c->orphans.known_at &&
+        return net_loop_now(c->net) >= c->orphans.members_known_at &&
                cluster_is_joined(conf->cluster_view[c->loop]);
     return m->epoch > epoch ||
            (m->epoch == epoch && m->state >= CLUSTER_ST_DEAD && may_declare_dead(c, m));
 }
 
-/* NULL: unknown. */
+/* Returns NULL for an unknown node, and without a cluster. */
 static const struct cluster_member *member_find(const struct stores_client *c,
                                                 const struct uuid *node)
 {
@@ -86,192 +89,205 @@ static bool may_remove_routes(const struct stores_client *c, const struct uuid *
     return !may_come_back && stores_process_has_ended(c, node, epoch);
 }
 
-static void led_free(struct led_range *l)
+static void led_range_free(struct led_range *range)
 {
-    list_del(&l->link);
-    mem_free((void *)(uintptr_t)l->start.p);
-    mem_free(l);
+    list_del(&range->link);
+    mem_free((void *)(uintptr_t)range->start.p);
+    mem_free(range);
 }
 
-struct cleanup {
+struct cleanup_op {
     struct stores_op op;
     struct led_range *led_range;
 };
 
-static void led_search(struct led_range *l);
+static void search_range(struct led_range *range);
 
-static void cleaned(struct stores_op *op, enum outcome outcome, const struct kv_reply *reply)
+/* After a successful command, searches the range again, as one command removes a limited number of
+ * entries. */
+static void cleanup_done(struct stores_op *op, enum outcome outcome, const struct kv_reply *reply)
 {
-    struct led_range *l = container_of(op, struct cleanup, op)->led_range;
+    struct led_range *range = container_of(op, struct cleanup_op, op)->led_range;
     (void)reply;
     stores_op_free(op);
-    l->is_busy = false;
-    if (l->is_gone)
-        led_free(l);
+    range->is_busy = false;
+    if (range->is_former_leader)
+        led_range_free(range);
     else if (outcome == OUTCOME_OK)
-        led_search(l);
+        search_range(range);
 }
 
-static void led_propose(struct led_range *l, struct str command)
+static void propose_cleanup(struct led_range *range, struct str command)
 {
-    struct cleanup *x = stores_op_new(l->client, l->table, sizeof *x, cleaned);
-    x->led_range = l;
-    l->is_busy = true;
-    buf_put_str(&x->op.key, l->start);
-    buf_put_str(&x->op.bytes, command);
-    stores_op_send(&x->op);
+    struct cleanup_op *cleanup =
+        stores_op_new(range->client, range->table, sizeof *cleanup, cleanup_done);
+    cleanup->led_range = range;
+    range->is_busy = true;
+    buf_put_str(&cleanup->op.key, range->start);
+    buf_put_str(&cleanup->op.bytes, command);
+    stores_op_send(&cleanup->op);
 }
 
-/* Queries the local state machine, which belongs to this loop. */
-static bool ask(struct led_range *l, const struct range_machine_ops *ops, struct buf *request,
-                struct buf *reply)
+/* Queries the state machine directly, as it belongs to this loop. Returns false for an empty
+ * reply. */
+static bool query_local_machine(struct led_range *range, const struct range_machine_ops *ops,
+                                struct buf *request, struct buf *reply)
 {
     struct range_scan scan;
     reply->n = 0;
-    return ops->query(l->machine, stores_hlc(l->client), buf_str(request), reply, &scan) == 0 &&
+    return ops->query(range->machine, stores_hlc_next(range->client), buf_str(request), reply,
+                      &scan) == 0 &&
            reply->n > 0;
 }
 
-/* Returns since when this process counts as dead. If it has attached a session later, it is alive: it only hung or
- * was cut off, and gossip has not reported yet that it is back. */
-static uint64_t dead_hlc(struct stores_client *c, const struct inbox_owner *process)
+/* Returns the time since which this process counts as dead. If it has attached a session later, it
+ * is alive: it only hung or was cut off, and gossip has not reported that yet. */
+static uint64_t dead_since_hlc(struct stores_client *c, const struct inbox_owner *process)
 {
     const struct cluster_member *m = member_find(c, &process->node);
     if (m == NULL || m->epoch != process->epoch || m->state != CLUSTER_ST_DEAD)
         return UINT64_MAX; /* it does not come back */
     usec_t dead_usec = net_loop_now(c->net) - usec_min(m->since, net_loop_now(c->net));
-    return stores_hlc(c) - hlc_of_ms(usec_min(dead_usec, BACK_USEC) / USEC_MSEC);
+    return stores_hlc_next(c) - hlc_of_ms(usec_min(dead_usec, COMEBACK_USEC) / USEC_MSEC);
 }
 
 /* Proposes a command that detaches the sessions of a dead process in this range. */
-static void search_inbox(struct led_range *l, struct buf *request, struct buf *reply)
+static void search_inbox(struct led_range *range, struct buf *request, struct buf *reply)
 {
     struct inbox_owner owner;
     uint64_t sessions;
     inbox_query_owners(request);
-    if (!ask(l, inbox_machine(), request, reply))
+    if (!query_local_machine(range, inbox_machine(), request, reply))
         return;
-    struct buf dead = {0};
+    struct buf detach_command = {0};
     struct str rest = buf_str(reply);
-    while (!l->is_busy && inbox_reply_owner(&rest, &owner, &sessions)) {
-        if (sessions == 0 || !stores_process_has_ended(l->client, &owner.node, owner.epoch))
+    while (!range->is_busy && inbox_reply_owner(&rest, &owner, &sessions)) {
+        if (sessions == 0 || !stores_process_has_ended(range->client, &owner.node, owner.epoch))
             continue;
         request->n = 0;
-        inbox_query_dead(request, &owner, dead_hlc(l->client, &owner), SESSIONS_MAX);
-        if (ask(l, inbox_machine(), request, &dead))
-            led_propose(l, buf_str(&dead));
+        inbox_query_dead(request, &owner, dead_since_hlc(range->client, &owner), SESSIONS_MAX);
+        if (query_local_machine(range, inbox_machine(), request, &detach_command))
+            propose_cleanup(range, buf_str(&detach_command));
     }
-    buf_deinit(&dead);
+    buf_deinit(&detach_command);
 }
 
-/* Finds the next dead process with routes. Returns false if there is none. */
-static bool dist_next_dead(struct led_range *l)
+/* Sets dead_process to a dead process that has routes, unless the collection for one is still in
+ * progress. Returns false if there is none. */
+static bool select_dead_process(struct led_range *range)
 {
     size_t at = 0;
-    if (l->dist_at != 0)
+    if (range->collect_cursor != 0)
         return true;
     for (const struct dist_node *n;
-         (n = dist_index_node_next(l->client->stores->index, &at)) != NULL;) {
-        if (n->route_count == 0 || !may_remove_routes(l->client, &n->uuid, n->epoch))
+         (n = dist_index_node_next(range->client->stores->index, &at)) != NULL;) {
+        if (n->route_count == 0 || !may_remove_routes(range->client, &n->uuid, n->epoch))
             continue;
-        l->dist_dead = (struct inbox_owner){n->uuid, n->epoch, 0};
+        range->dead_process = (struct inbox_owner){n->uuid, n->epoch, 0};
         return true;
     }
     return false;
 }
 
 /* Proposes commands that remove the routes of dead processes in this range. */
-static void search_dist(struct led_range *l, struct buf *request, struct buf *reply)
+static void search_dist(struct led_range *range, struct buf *request, struct buf *reply)
 {
-    while (!l->is_busy && dist_next_dead(l)) {
+    while (!range->is_busy && select_dead_process(range)) {
         struct str command;
         request->n = 0;
-        dist_query_collect(request, &l->dist_dead.node, l->dist_dead.epoch, l->dist_at, ROUTES_MAX);
-        if (!ask(l, dist_machine(), request, reply) ||
-            !dist_reply_collect(buf_str(reply), &l->dist_at, &command)) {
-            l->dist_at = 0;
+        dist_query_collect(request, &range->dead_process.node, range->dead_process.epoch,
+                           range->collect_cursor, ROUTES_MAX);
+        if (!query_local_machine(range, dist_machine(), request, reply) ||
+            !dist_reply_collect(buf_str(reply), &range->collect_cursor, &command)) {
+            range->collect_cursor = 0;
             return;
         }
         if (command.n > 0)
-            led_propose(l, command);
-        else if (l->dist_at == 0)
+            propose_cleanup(range, command);
+        else if (range->collect_cursor == 0)
             return; /* the other routes belong to other ranges */
     }
 }
 
-static void led_search(struct led_range *l)
+static void search_range(struct led_range *range)
 {
     struct buf request = {0}, reply = {0};
-    if (!l->is_busy && !l->is_gone) {
-        if (l->table == STORES_TABLE_INBOX)
-            search_inbox(l, &request, &reply);
+    if (!range->is_busy && !range->is_former_leader) {
+        if (range->table == STORES_TABLE_INBOX)
+            search_inbox(range, &request, &reply);
         else
-            search_dist(l, &request, &reply);
+            search_dist(range, &request, &reply);
     }
     buf_deinit(&request);
     buf_deinit(&reply);
 }
 
-static void search_all(void *arg, usec_t now)
+static void on_search_timer(void *arg, usec_t now)
 {
     struct stores_client *c = arg;
-    list_each(&c->orphans.led_ranges, it) led_search(container_of(it, struct led_range, link));
-    net_timer_set(c->net, &c->orphans.timer, now + SEARCH_USEC);
+    list_each(&c->orphans.led_ranges, it) search_range(container_of(it, struct led_range, link));
+    net_timer_set(c->net, &c->orphans.search_timer, now + SEARCH_USEC);
 }
 
-static void sweep(void *arg, usec_t now)
+/* Removes the routes that no range of this node has taken over from the index. Tries again later
+ * while the index is not current. */
+static void on_sweep_timer(void *arg, usec_t now)
 {
     struct stores_client *c = arg;
     (void)now;
     if (c->loop != c->stores->dist_loop)
         return;
     dist_index_sweep_orphans(c->stores->index);
-    if (!stores_local_route_settle(c))
-        stores_orphans_sweep(c);
+    if (!stores_local_route_sweep(c))
+        stores_orphans_schedule_sweep(c);
 }
 
-void stores_orphans_sweep(struct stores_client *c)
+void stores_orphans_schedule_sweep(struct stores_client *c)
 {
-    net_timer_set(c->net, &c->orphans.sweep, net_loop_now(c->net) + SWEEP_USEC);
+    net_timer_set(c->net, &c->orphans.sweep_timer, net_loop_now(c->net) + SWEEP_USEC);
 }
 
-void stores_orphans_search(struct stores_client *c)
+void stores_orphans_schedule_search(struct stores_client *c)
 {
-    net_timer_set(c->net, &c->orphans.timer, net_loop_now(c->net));
+    net_timer_set(c->net, &c->orphans.search_timer, net_loop_now(c->net));
 }
 
-void stores_orphans_leader(struct stores_client *c, enum stores_table table,
-                           const struct kv_range_view *r, bool is_leader)
+/* Keeps the list of ranges that this loop leads. A new leader searches for sessions and routes of
+ * dead processes at once. */
+void stores_orphans_on_leader_change(struct stores_client *c, enum stores_table table,
+                                     const struct kv_range_view *r, bool is_leader)
 {
     list_each(&c->orphans.led_ranges, it)
     {
-        struct led_range *l = container_of(it, struct led_range, link);
-        if (l->table != table || l->id.epoch != r->id.epoch || l->id.id != r->id.id || l->is_gone)
+        struct led_range *range = container_of(it, struct led_range, link);
+        if (range->table != table || range->id.epoch != r->id.epoch || range->id.id != r->id.id ||
+            range->is_former_leader)
             continue;
-        l->is_gone = true;
-        if (!l->is_busy)
-            led_free(l);
+        range->is_former_leader = true;
+        if (!range->is_busy)
+            led_range_free(range);
     }
     if (!is_leader)
         return;
-    struct led_range *l = mem_new(sizeof *l);
-    l->client = c;
-    l->table = table;
-    l->id = r->id;
-    l->machine = r->machine;
-    l->start = str_dup(r->start);
-    list_push_back(&c->orphans.led_ranges, &l->link);
-    stores_orphans_search(c);
+    struct led_range *range = mem_new(sizeof *range);
+    range->client = c;
+    range->table = table;
+    range->id = r->id;
+    range->machine = r->machine;
+    range->start = str_dup(r->start);
+    list_push_back(&c->orphans.led_ranges, &range->link);
+    stores_orphans_schedule_search(c);
 }
 
+/* A will is due here while an inbox range that this loop leads has it as a pending will. */
 bool stores_will_is_due(const struct stores_client *c, struct str tenant, struct str client,
                         uint64_t will_id)
 {
     list_each(&c->orphans.led_ranges, it)
     {
-        const struct led_range *l = container_of(it, struct led_range, link);
-        if (l->table == STORES_TABLE_INBOX && !l->is_gone &&
-            inbox_machine_has_will(l->machine, tenant, client, will_id))
+        const struct led_range *range = container_of(it, struct led_range, link);
+        if (range->table == STORES_TABLE_INBOX && !range->is_former_leader &&
+            inbox_machine_has_will(range->machine, tenant, client, will_id))
             return true;
     }
     return false;
@@ -280,14 +296,14 @@ bool stores_will_is_due(const struct stores_client *c, struct str tenant, struct
 void stores_orphans_init(struct stores_client *c)
 {
     list_init(&c->orphans.led_ranges);
-    net_timer_init(&c->orphans.timer, search_all, c);
-    net_timer_init(&c->orphans.sweep, sweep, c);
-    c->orphans.known_at = usec_add(net_loop_now(c->net), KNOWN_USEC);
+    net_timer_init(&c->orphans.search_timer, on_search_timer, c);
+    net_timer_init(&c->orphans.sweep_timer, on_sweep_timer, c);
+    c->orphans.members_known_at = usec_add(net_loop_now(c->net), MEMBERS_KNOWN_USEC);
 }
 
 void stores_orphans_deinit(struct stores_client *c)
 {
-    net_timer_del(c->net, &c->orphans.timer);
-    net_timer_del(c->net, &c->orphans.sweep);
-    list_each(&c->orphans.led_ranges, it) led_free(container_of(it, struct led_range, link));
+    net_timer_del(c->net, &c->orphans.search_timer);
+    net_timer_del(c->net, &c->orphans.sweep_timer);
+    list_each(&c->orphans.led_ranges, it) led_range_free(container_of(it, struct led_range, link));
 }

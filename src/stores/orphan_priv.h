@@ -15,26 +15,25 @@
 
 struct stores_orphans {
     struct list led_ranges; /* struct led_range: ranges with their leader on this loop */
-    struct net_timer timer;
-    struct net_timer
-        /* removes routes whose range has moved and that no range on this node has taken over */
-        sweep;
-    usec_t known_at; /* from then on an unknown node counts as dead */
+    struct net_timer search_timer;
+    /* removes routes whose range has moved and that no range on this node has taken over */
+    struct net_timer sweep_timer;
+    usec_t members_known_at; /* from then on an unknown node counts as dead */
 };
 
 void stores_orphans_init(struct stores_client *c);
 void stores_orphans_deinit(struct stores_client *c);
 
 /* A range of `table` on this loop has gained or lost its leader role (struct kv_host.leader). */
-void stores_orphans_leader(struct stores_client *c, enum stores_table table,
-                           const struct kv_range_view *r, bool is_leader);
+void stores_orphans_on_leader_change(struct stores_client *c, enum stores_table table,
+                                     const struct kv_range_view *r, bool is_leader);
 
 /* Searches soon, as a member has joined or left. */
-void stores_orphans_search(struct stores_client *c);
+void stores_orphans_schedule_search(struct stores_client *c);
 
 /* A range of the dist table has been loaded on this loop. Routes left over from moved ranges are
  * removed a little later, when their new ranges have had time to load. */
-void stores_orphans_sweep(struct stores_client *c);
+void stores_orphans_schedule_sweep(struct stores_client *c);
 
 /* Tells whether this process has ended, as far as this node knows. */
 bool stores_process_has_ended(const struct stores_client *c, const struct uuid *node,

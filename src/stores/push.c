@@ -20,7 +20,7 @@ struct effect_message {
     char data[];
 };
 
-static void arrive(struct net_loop *net, struct net_message *message)
+static void on_effect_message(struct net_loop *net, struct net_message *message)
 {
     struct effect_message *p = container_of(message, struct effect_message, message);
     (void)net;
@@ -29,18 +29,18 @@ static void arrive(struct net_loop *net, struct net_message *message)
 }
 
 /* Sends an effect to the loop that owns the session, on this or another node. */
-static void forward(struct stores *s, unsigned from_loop, const struct inbox_owner *to,
-                    struct str effect)
+static void forward_to_owner(struct stores *s, unsigned from_loop, const struct inbox_owner *to,
+                             struct str effect)
 {
     struct stores_client *from = &s->client[from_loop];
     if (uuid_eq(&to->node, &s->conf.node)) {
         if (to->epoch != s->conf.epoch || to->shard >= s->conf.loop_count)
             return; /* an earlier process of this node */
-        struct effect_message *p = mem_alloc(sizeof *p + effect.n);
-        p->to = &s->client[to->shard];
-        p->bytes = str_view(p->data, effect.n);
-        memcpy(p->data, effect.p, effect.n);
-        net_loop_post(from->net, p->to->net, &p->message, arrive);
+        struct effect_message *copy = mem_alloc(sizeof *copy + effect.n);
+        copy->to = &s->client[to->shard];
+        copy->bytes = str_view(copy->data, effect.n);
+        memcpy(copy->data, effect.p, effect.n);
+        net_loop_post(from->net, copy->to->net, &copy->message, on_effect_message);
         return;
     }
     if (s->conf.cluster_view == NULL)
@@ -54,7 +54,8 @@ static void forward(struct stores *s, unsigned from_loop, const struct inbox_own
     (void)r; /* counts as lost on the way; the session will fetch */
 }
 
-static void will_due(struct stores *s, unsigned loop, const struct inbox_effect *e)
+/* Passes a will that has become due to the broker, which publishes it. */
+static void publish_will(struct stores *s, unsigned loop, const struct inbox_effect *e)
 {
     struct codec_msg msg;
     struct stores_will will = {
@@ -70,7 +71,7 @@ static void will_due(struct stores *s, unsigned loop, const struct inbox_effect 
 
 /* Removes the routes of an ended session. The time of its end is later than that of each of its
  * routes. */
-static void session_gone(struct stores *s, unsigned loop, const struct inbox_effect *e)
+static void remove_session_routes(struct stores *s, unsigned loop, const struct inbox_effect *e)
 {
     struct stores_client *c = &s->client[loop];
     struct str rest = e->rest;
@@ -93,6 +94,7 @@ static void session_gone(struct stores *s, unsigned loop, const struct inbox_eff
     }
 }
 
+/* Runs on the leader of an inbox range for each effect of an applied command. */
 void stores_push_effect(void *arg, const struct kv_range_view *r, struct str effect)
 {
     struct stores *s = arg;
@@ -103,13 +105,13 @@ void stores_push_effect(void *arg, const struct kv_range_view *r, struct str eff
     case INBOX_EFFECT_PUSH:
     case INBOX_EFFECT_MORE:
     case INBOX_EFFECT_TAKEN:
-        forward(s, r->loop, &e.owner, effect);
+        forward_to_owner(s, r->loop, &e.owner, effect);
         break;
     case INBOX_EFFECT_WILL:
-        will_due(s, r->loop, &e);
+        publish_will(s, r->loop, &e);
         break;
     case INBOX_EFFECT_GONE:
-        session_gone(s, r->loop, &e);
+        remove_session_routes(s, r->loop, &e);
         break;
     default:
         break;
@@ -120,35 +122,38 @@ void stores_push_effect(void *arg, const struct kv_range_view *r, struct str eff
 
 /* Passes a pushed message to its sessions on this loop. A session that has another owner by now
  * is skipped. */
-static void deliver(struct stores_client *c, const struct inbox_effect *e)
+static void deliver_push(struct stores_client *c, const struct inbox_effect *e)
 {
     struct codec_msg msg;
     struct str rest = e->rest;
-    struct inbox_push p;
+    struct inbox_push push;
     const struct stores_host *host = &c->stores->conf.host;
     if (codec_msg_decode(e->message, &msg) != 0)
         return;
-    while (inbox_effect_push(&rest, &p)) {
-        struct stores_live_session *h = stores_live_session_find(c, e->tenant, p.client);
-        if (h == NULL)
+    while (inbox_effect_push(&rest, &push)) {
+        struct stores_live_session *live = stores_live_session_find(c, e->tenant, push.client);
+        if (live == NULL)
             continue;
-        if (h->incarnation == 0) { /* being attached: it will fetch */
-            if (p.qos > 0 && p.seq >= h->missed_next)
-                h->missed_next = p.seq + 1;
+        if (live->incarnation == 0) { /* being attached: it will fetch */
+            if (push.qos > 0 && push.seq >= live->missed_next_seq)
+                live->missed_next_seq = push.seq + 1;
             continue;
         }
-        if (h->incarnation != p.incarnation || h->mod != p.mod)
+        if (live->incarnation != push.incarnation || live->mod != push.mod)
             continue;
-        struct stores_delivery d = {.seq = p.seq,
+        struct stores_delivery d = {.seq = push.seq,
                                     .msg = &msg,
-                                    .qos = p.qos,
-                                    .options = p.options,
-                                    .sub_id = p.sub_id,
-                                    .sub_id_count = p.sub_id_count};
-        host->deliver(host->arg, c->loop, h->conn_id, &d, 1);
+                                    .qos = push.qos,
+                                    .options = push.options,
+                                    .sub_id = push.sub_id,
+                                    .sub_id_count = push.sub_id_count};
+        host->deliver(host->arg, c->loop, live->conn_id, &d, 1);
     }
 }
 
+/* Runs on the loop of the owner. Delivers a message (PUSH), reports messages to fetch (MORE), or
+ * ends a connection that has lost its session (TAKEN). Incarnation 0 means that the attach is in
+ * progress. */
 void stores_push_receive(struct stores_client *c, struct str effect)
 {
     struct inbox_effect e;
@@ -156,18 +161,19 @@ void stores_push_receive(struct stores_client *c, struct str effect)
     if (!inbox_effect_decode(effect, &e))
         return;
     if (e.kind == INBOX_EFFECT_PUSH) {
-        deliver(c, &e);
+        deliver_push(c, &e);
         return;
     }
-    struct stores_live_session *h = stores_live_session_find(c, e.tenant, e.client);
-    if (h == NULL)
+    struct stores_live_session *live = stores_live_session_find(c, e.tenant, e.client);
+    if (live == NULL)
         return;
     if (e.kind == INBOX_EFFECT_MORE) {
-        if (h->incarnation == 0)
-            h->missed_next = e.next > h->missed_next ? e.next : h->missed_next;
-        else if (h->incarnation == e.incarnation && h->mod == e.mod)
-            host->backlog(host->arg, c->loop, h->conn_id, e.next);
-    } else if (e.kind == INBOX_EFFECT_TAKEN && h->incarnation == e.incarnation && h->mod < e.mod) {
-        host->disconnect(host->arg, c->loop, h->conn_id, DIRECTORY_DISCONNECT_GONE);
+        if (live->incarnation == 0)
+            live->missed_next_seq = e.next > live->missed_next_seq ? e.next : live->missed_next_seq;
+        else if (live->incarnation == e.incarnation && live->mod == e.mod)
+            host->backlog(host->arg, c->loop, live->conn_id, e.next);
+    } else if (e.kind == INBOX_EFFECT_TAKEN && live->incarnation == e.incarnation &&
+               live->mod < e.mod) {
+        host->disconnect(host->arg, c->loop, live->conn_id, DIRECTORY_DISCONNECT_GONE);
     }
 }

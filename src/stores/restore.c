@@ -22,10 +22,10 @@ struct stores_restore {
     struct stores_client *client;
     struct kv_copy_stores stores;
     uint64_t id;
-    struct buf rest; /* the beginning of a row */
+    struct buf partial_row; /* received bytes that are not yet a complete row */
     struct inbox_restored row;
     /* the running call */
-    size_t parts;
+    size_t pending_count;
     enum outcome outcome;
     usec_t deadline;
     stores_done *done;
@@ -35,7 +35,7 @@ struct stores_restore {
 static const struct {
     const char *name;
     enum stores_table table;
-} stored[] = {
+} backup_stores[] = {
     {"inbox.store", STORES_TABLE_INBOX},
     {"retain.store", STORES_TABLE_RETAIN},
     {"accounts.store", STORES_TABLE_ACCOUNTS},
@@ -43,71 +43,74 @@ static const struct {
 
 const char *stores_restore_at(size_t i)
 {
-    return i < countof(stored) ? stored[i].name : NULL;
+    return i < countof(backup_stores) ? backup_stores[i].name : NULL;
 }
 
 struct kv_client *stores_restore_client(const struct stores_client *c, size_t i)
 {
-    struct kv_client *kv = c->kv[stored[i].table];
-    bool may_lack = stored[i].table == STORES_TABLE_ACCOUNTS;
-    return may_lack && kv_client_route_at(kv, 0) == NULL ? NULL : kv;
+    struct kv_client *kv = c->kv[backup_stores[i].table];
+    bool is_optional = backup_stores[i].table == STORES_TABLE_ACCOUNTS;
+    return is_optional && kv_client_route_at(kv, 0) == NULL ? NULL : kv;
 }
 
 /* The client of a store that this restore has, or NULL. */
-static struct kv_client *client_of(const struct stores_restore *x, struct str name)
+static struct kv_client *find_store_client(const struct stores_restore *restore, struct str name)
 {
-    for (size_t i = 0; i < x->stores.count; i++)
-        for (size_t k = 0; k < countof(stored); k++)
-            if (str_eq(name, str_of(stored[k].name)) &&
-                x->stores.client[i] == x->client->kv[stored[k].table])
-                return x->stores.client[i];
+    for (size_t i = 0; i < restore->stores.count; i++)
+        for (size_t k = 0; k < countof(backup_stores); k++)
+            if (str_eq(name, str_of(backup_stores[k].name)) &&
+                restore->stores.client[i] == restore->client->kv[backup_stores[k].table])
+                return restore->stores.client[i];
     return NULL;
 }
 
+/* Returns NULL if `names` is empty, or has an unknown or repeated store. */
 struct stores_restore *stores_restore_new(struct stores_client *c, struct str names)
 {
-    struct stores_restore *x = mem_new(sizeof *x);
+    struct stores_restore *restore = mem_new(sizeof *restore);
     struct str name;
-    x->client = c;
-    x->id = kv_client_restore_id(c->kv[STORES_TABLE_INBOX]);
+    restore->client = c;
+    restore->id = kv_client_restore_id(c->kv[STORES_TABLE_INBOX]);
     while (names.n && str_next(&names, ' ', &name)) {
         size_t k = 0;
-        while (k < countof(stored) && !str_eq(name, str_of(stored[k].name)))
+        while (k < countof(backup_stores) && !str_eq(name, str_of(backup_stores[k].name)))
             k++;
-        if (k == countof(stored) || client_of(x, name))
-            return stores_restore_free(x);
-        x->stores.client[x->stores.count++] = c->kv[stored[k].table];
+        if (k == countof(backup_stores) || find_store_client(restore, name))
+            return stores_restore_free(restore);
+        restore->stores.client[restore->stores.count++] = c->kv[backup_stores[k].table];
     }
-    return x->stores.count > 0 ? x : stores_restore_free(x);
+    return restore->stores.count > 0 ? restore : stores_restore_free(restore);
 }
 
-struct stores_restore *stores_restore_free(struct stores_restore *x)
+struct stores_restore *stores_restore_free(struct stores_restore *restore)
 {
-    if (x == NULL)
+    if (restore == NULL)
         return NULL;
-    buf_deinit(&x->rest);
-    return mem_free(x);
+    buf_deinit(&restore->partial_row);
+    return mem_free(restore);
 }
 
-static void call_begin(struct stores_restore *x, stores_done *done, void *arg)
+/* Starts one of the calls begin, put and end. It has one pending operation at first. */
+static void call_begin(struct stores_restore *restore, stores_done *done, void *arg)
 {
-    must(x->parts == 0);
-    x->parts = 1;
-    x->outcome = OUTCOME_OK;
-    x->deadline = usec_add(net_loop_now(x->client->net), CALL_USEC);
-    x->done = done;
-    x->arg = arg;
+    must(restore->pending_count == 0);
+    restore->pending_count = 1;
+    restore->outcome = OUTCOME_OK;
+    restore->deadline = usec_add(net_loop_now(restore->client->net), CALL_USEC);
+    restore->done = done;
+    restore->arg = arg;
 }
 
-static void part_end(struct stores_restore *x, enum outcome outcome)
+/* Counts a finished operation of the running call. The last one calls the callback. */
+static void pending_done(struct stores_restore *restore, enum outcome outcome)
 {
     if (outcome != OUTCOME_OK)
-        x->outcome = outcome;
-    if (--x->parts == 0)
-        x->done(x->arg, x->outcome);
+        restore->outcome = outcome;
+    if (--restore->pending_count == 0)
+        restore->done(restore->arg, restore->outcome);
 }
 
-static enum outcome outcome_of(enum outcome o)
+static enum outcome restore_outcome_of(enum outcome o)
 {
     return o == OUTCOME_OK           ? OUTCOME_OK
            : o == OUTCOME_E_INVALID  ? OUTCOME_E_INVALID
@@ -115,66 +118,69 @@ static enum outcome outcome_of(enum outcome o)
                                      : OUTCOME_E_UNAVAILABLE;
 }
 
-static void copied(void *arg, enum outcome outcome)
+static void kv_restore_done(void *arg, enum outcome outcome)
 {
-    part_end(arg, outcome_of(outcome));
+    pending_done(arg, restore_outcome_of(outcome));
 }
 
 /* --- routes of former sessions */
 
-struct clearing {
+struct route_removal {
     struct stores_op op;
     struct stores_restore *restore;
-    struct buf next; /* start of the next range */
-    uint64_t at;
-    bool is_last;
+    struct buf next_range_start; /* start of the next range */
+    uint64_t cursor;             /* position in the current range; 0: at its start, or finished */
+    bool is_last_range;
 };
 
-static void clear_ask(struct clearing *x);
+static void removal_query(struct route_removal *removal);
 
-static void clear_end(struct clearing *x, enum outcome outcome)
+static void removal_end(struct route_removal *removal, enum outcome outcome)
 {
-    struct stores_restore *r = x->restore;
-    buf_deinit(&x->next);
-    stores_op_free(&x->op);
-    part_end(r, outcome);
+    struct stores_restore *restore = removal->restore;
+    buf_deinit(&removal->next_range_start);
+    stores_op_free(&removal->op);
+    pending_done(restore, outcome);
 }
 
-/* Goes on in this range, or in the next one. */
-static void clear_next(struct clearing *x)
+/* Continues in this range, or in the next one. */
+static void removal_continue(struct route_removal *removal)
 {
-    if (x->at == 0 && x->is_last) {
-        clear_end(x, OUTCOME_OK);
+    if (removal->cursor == 0 && removal->is_last_range) {
+        removal_end(removal, OUTCOME_OK);
         return;
     }
-    if (x->at == 0) {
-        x->op.key.n = 0;
-        buf_put_str(&x->op.key, buf_str(&x->next));
+    if (removal->cursor == 0) {
+        removal->op.key.n = 0;
+        buf_put_str(&removal->op.key, buf_str(&removal->next_range_start));
     }
-    clear_ask(x);
+    removal_query(removal);
 }
 
-static void clear_answered(struct stores_op *op, enum outcome outcome, const struct kv_reply *reply)
+/* Callback of both steps that remove the routes of former sessions: a query returns the command for
+ * some routes, and that command is then proposed. */
+static void on_removal_reply(struct stores_op *op, enum outcome outcome,
+                             const struct kv_reply *reply)
 {
-    struct clearing *x = container_of(op, struct clearing, op);
+    struct route_removal *removal = container_of(op, struct route_removal, op);
     struct str command;
     if (outcome != OUTCOME_OK) {
-        clear_end(x, outcome);
+        removal_end(removal, outcome);
         return;
     }
     if (!op->is_query) {
-        clear_next(x);
+        removal_continue(removal);
         return;
     }
-    if (!dist_reply_collect(reply->bytes, &x->at, &command)) {
-        clear_end(x, OUTCOME_E_INVALID);
+    if (!dist_reply_collect(reply->bytes, &removal->cursor, &command)) {
+        removal_end(removal, OUTCOME_E_INVALID);
         return;
     }
-    x->is_last = reply->is_last;
-    x->next.n = 0;
-    buf_put_str(&x->next, reply->range_end);
+    removal->is_last_range = reply->is_last;
+    removal->next_range_start.n = 0;
+    buf_put_str(&removal->next_range_start, reply->range_end);
     if (command.n == 0) {
-        clear_next(x);
+        removal_continue(removal);
         return;
     }
     op->is_query = false;
@@ -184,129 +190,142 @@ static void clear_answered(struct stores_op *op, enum outcome outcome, const str
     stores_op_send(op);
 }
 
-static void clear_ask(struct clearing *x)
+/* Asks the range for a command that removes routes. The zero node selects all persistent
+ * sessions. */
+static void removal_query(struct route_removal *removal)
 {
-    x->op.is_query = true;
-    x->op.bytes.n = 0;
-    x->op.deadline = 0;
-    dist_query_collect(&x->op.bytes, &(struct uuid){{0}}, 0, x->at, ROUTES_MAX);
-    stores_op_send(&x->op);
+    removal->op.is_query = true;
+    removal->op.bytes.n = 0;
+    removal->op.deadline = 0;
+    dist_query_collect(&removal->op.bytes, &(struct uuid){{0}}, 0, removal->cursor, ROUTES_MAX);
+    stores_op_send(&removal->op);
 }
 
-static void frozen(void *arg, enum outcome outcome)
+/* The stores now accept only the restore. If it includes the sessions, removes the routes of the
+ * former ones. */
+static void on_stores_frozen(void *arg, enum outcome outcome)
 {
-    struct stores_restore *r = arg;
-    if (outcome != OUTCOME_OK || !client_of(r, STR("inbox.store"))) {
-        part_end(r, outcome_of(outcome));
+    struct stores_restore *restore = arg;
+    if (outcome != OUTCOME_OK || !find_store_client(restore, STR("inbox.store"))) {
+        pending_done(restore, restore_outcome_of(outcome));
         return;
     }
-    struct clearing *x = stores_op_new(r->client, STORES_TABLE_DIST, sizeof *x, clear_answered);
-    x->restore = r;
-    clear_ask(x);
+    struct route_removal *removal =
+        stores_op_new(restore->client, STORES_TABLE_DIST, sizeof *removal, on_removal_reply);
+    removal->restore = restore;
+    removal_query(removal);
 }
 
-void stores_restore_begin(struct stores_restore *x, stores_done *done, void *arg)
+void stores_restore_begin(struct stores_restore *restore, stores_done *done, void *arg)
 {
-    call_begin(x, done, arg);
-    kv_client_restore_begin(&x->stores, x->id, x->deadline, frozen, x);
+    call_begin(restore, done, arg);
+    kv_client_restore_begin(&restore->stores, restore->id, restore->deadline, on_stores_frozen,
+                            restore);
 }
 
 /* --- rows */
 
-struct route {
+struct restored_route {
     struct stores_restore *restore;
     struct buf text;
     struct dist_route route;
 };
 
-static void route_answered(void *arg, enum outcome outcome)
+/* Adds the route again after a temporary failure, until the deadline of the call. */
+static void restore_route_done(void *arg, enum outcome outcome)
 {
-    struct route *x = arg;
-    struct stores_restore *r = x->restore;
-    bool is_open =
+    struct restored_route *request = arg;
+    struct stores_restore *restore = request->restore;
+    bool is_retryable =
         outcome != OUTCOME_OK && outcome != OUTCOME_E_INVALID && outcome != OUTCOME_E_LIMIT;
-    if (is_open && net_loop_now(r->client->net) < r->deadline) {
-        stores_route_put(r->client, &x->route, 0, route_answered, x);
+    if (is_retryable && net_loop_now(restore->client->net) < restore->deadline) {
+        stores_route_put(restore->client, &request->route, 0, restore_route_done, request);
         return;
     }
-    buf_deinit(&x->text);
-    mem_free(x);
-    part_end(r, outcome);
+    buf_deinit(&request->text);
+    mem_free(request);
+    pending_done(restore, outcome);
 }
 
-static struct str keep(struct buf *b, struct str s)
+/* Returns a view of the copy in b. Reserve the space first, so that earlier views stay valid. */
+static struct str append_and_view(struct buf *b, struct str s)
 {
     buf_put_str(b, s);
     return str_view(b->p + b->n - s.n, s.n);
 }
 
-static void route_put(struct stores_restore *r, const struct inbox_restored *row)
+/* Adds the route of a restored subscription, as a backup contains no routes. */
+static void restore_route(struct stores_restore *restore, const struct inbox_restored *row)
 {
     struct codec_topic_filter f;
     if (codec_topic_filter_parse(row->sub.filter, NULL, &f) != 0)
         return;
-    struct route *x = mem_new(sizeof *x);
-    x->restore = r;
-    (void)buf_reserve(&x->text, row->tenant.n + row->client.n + f.filter.n + f.group.n + 1);
-    x->route = (struct dist_route){.tenant = keep(&x->text, row->tenant),
-                                   .filter = keep(&x->text, f.filter),
-                                   .share = stores_route_share(&f),
-                                   .group = keep(&x->text, f.group),
-                                   .kind = DIST_KIND_INBOX,
-                                   .client = keep(&x->text, row->client),
-                                   .session = row->incarnation,
-                                   .incarnation = stores_hlc(r->client),
-                                   .options = row->sub.options,
-                                   .sub_id = row->sub.sub_id};
-    r->parts++;
-    stores_route_put(r->client, &x->route, 0, route_answered, x);
+    struct restored_route *request = mem_new(sizeof *request);
+    request->restore = restore;
+    (void)buf_reserve(&request->text, row->tenant.n + row->client.n + f.filter.n + f.group.n + 1);
+    request->route = (struct dist_route){.tenant = append_and_view(&request->text, row->tenant),
+                                         .filter = append_and_view(&request->text, f.filter),
+                                         .share = stores_route_share(&f),
+                                         .group = append_and_view(&request->text, f.group),
+                                         .kind = DIST_KIND_INBOX,
+                                         .client = append_and_view(&request->text, row->client),
+                                         .session = row->incarnation,
+                                         .incarnation = stores_hlc_next(restore->client),
+                                         .options = row->sub.options,
+                                         .sub_id = row->sub.sub_id};
+    restore->pending_count++;
+    stores_route_put(restore->client, &request->route, 0, restore_route_done, request);
 }
 
-/* Takes the complete rows out of x->rest. Returns them as they are to be written. */
-static struct buf take_rows(struct stores_restore *x, bool is_inbox)
+/* Takes the complete rows out of partial_row, and returns them as they are to be written. Starts to
+ * add the routes of the subscriptions among them. */
+static struct buf take_rows(struct stores_restore *restore, bool is_inbox)
 {
     struct buf out = {0}, value = {0};
-    struct str rest = buf_str(&x->rest), key, old;
-    uint64_t now = stores_hlc(x->client);
+    struct str rest = buf_str(&restore->partial_row), key, old;
+    uint64_t now = stores_hlc_next(restore->client);
     while (kv_client_row_next(&rest, &key, &old)) {
         value.n = 0;
         if (!is_inbox)
             buf_put_str(&value, old);
-        else if (inbox_row_restore(key, old, now, &value, &x->row))
-            route_put(x, &x->row);
+        else if (inbox_row_restore(key, old, now, &value, &restore->row))
+            restore_route(restore, &restore->row);
         kv_client_row_put(&out, key, buf_str(&value));
     }
-    buf_drop(&x->rest, x->rest.n - rest.n);
+    buf_drop(&restore->partial_row, restore->partial_row.n - rest.n);
     buf_deinit(&value);
     return out;
 }
 
-void stores_restore_put(struct stores_restore *x, struct str store, struct str piece,
+/* Writes the rows that this piece of the backup completes. */
+void stores_restore_put(struct stores_restore *restore, struct str store, struct str piece,
                         stores_done *done, void *arg)
 {
     bool is_inbox = str_eq(store, STR("inbox.store"));
-    struct kv_client *c = client_of(x, store);
-    call_begin(x, done, arg);
-    buf_put_str(&x->rest, piece);
-    if (!c || x->rest.n > ROW_BYTES_MAX) {
-        part_end(x, OUTCOME_E_INVALID);
+    struct kv_client *c = find_store_client(restore, store);
+    call_begin(restore, done, arg);
+    buf_put_str(&restore->partial_row, piece);
+    if (!c || restore->partial_row.n > ROW_BYTES_MAX) {
+        pending_done(restore, OUTCOME_E_INVALID);
         return;
     }
-    struct buf rows = take_rows(x, is_inbox);
+    struct buf rows = take_rows(restore, is_inbox);
     if (rows.n > 0) {
-        x->parts++;
-        if (!kv_client_restore_put(c, x->id, buf_str(&rows), x->deadline, copied, x))
-            part_end(x, OUTCOME_E_UNAVAILABLE);
+        restore->pending_count++;
+        if (!kv_client_restore_put(c, restore->id, buf_str(&rows), restore->deadline,
+                                   kv_restore_done, restore))
+            pending_done(restore, OUTCOME_E_UNAVAILABLE);
     }
     buf_deinit(&rows);
-    part_end(x, OUTCOME_OK);
+    pending_done(restore, OUTCOME_OK);
 }
 
-void stores_restore_end(struct stores_restore *x, stores_done *done, void *arg)
+void stores_restore_end(struct stores_restore *restore, stores_done *done, void *arg)
 {
-    call_begin(x, done, arg);
-    if (x->rest.n > 0)
-        part_end(x, OUTCOME_E_INVALID);
+    call_begin(restore, done, arg);
+    if (restore->partial_row.n > 0)
+        pending_done(restore, OUTCOME_E_INVALID);
     else
-        kv_client_restore_end(&x->stores, x->id, x->deadline, copied, x);
+        kv_client_restore_end(&restore->stores, restore->id, restore->deadline, kv_restore_done,
+                              restore);
 }

@@ -12,10 +12,11 @@
 struct kv_client;
 struct stores_restore;
 
-/* The i-th store that a backup can have; NULL after the last. */
+/* The name of the i-th store that a backup can contain; NULL after the last. */
 const char *stores_restore_at(size_t i);
 
-/* Its client.  NULL: the cluster has no accounts yet, because it is being upgraded. */
+/* The kv client of the i-th store. NULL: the cluster has no accounts yet, because it is being
+ * upgraded. */
 struct kv_client *stores_restore_client(const struct stores_client *c, size_t i);
 
 /* names: the stores that the backup has, separated by spaces. NULL: one of them is unknown. */
@@ -23,15 +24,15 @@ struct stores_restore *stores_restore_new(struct stores_client *c, struct str na
 
 /* Deletes everything in these stores, and the routes of the sessions. Until the end of the restore,
  * they accept nothing else. A restore that was interrupted is replaced. */
-void stores_restore_begin(struct stores_restore *x, stores_done *done, void *arg);
+void stores_restore_begin(struct stores_restore *restore, stores_done *done, void *arg);
 
 /* Appends a piece of the rows of a store in the order of the backup. A row may be divided between
  * pieces. E_INVALID: another store, or a row that is too long. */
-void stores_restore_put(struct stores_restore *x, struct str store, struct str piece,
+void stores_restore_put(struct stores_restore *restore, struct str store, struct str piece,
                         stores_done *done, void *arg);
 
 /* E_INVALID: the last row is not complete. */
-void stores_restore_end(struct stores_restore *x, stores_done *done, void *arg);
+void stores_restore_end(struct stores_restore *restore, stores_done *done, void *arg);
 
 /* Call it when no call is running. */
-struct stores_restore *stores_restore_free(struct stores_restore *x);
+struct stores_restore *stores_restore_free(struct stores_restore *restore);

@@ -33,121 +33,127 @@ struct put {
     struct buf tenant;
     uint64_t topic_max, byte_max;
     uint64_t sent_at;
-    uint64_t later; /* only a message with a higher time is a later one of the same client */
+    uint64_t
+        later_hlc_min; /* only a message with a higher time is a later one of the same client */
     uint32_t expiry_sec;
-    bool is_late;   /* its client may have cleared the topic, so it must have a message */
+    /* its client may have cleared the topic since, so only replace an existing message */
+    bool is_late;
     bool is_forced; /* replaces a message with a later time */
 };
 
-static void put_done(struct put *x, enum outcome outcome)
+static void put_end(struct put *put, enum outcome outcome)
 {
-    stores_done *done = x->done;
-    void *arg = x->arg;
-    codec_msg_unref(x->msg);
-    buf_deinit(&x->tenant);
-    stores_op_free(&x->op);
+    stores_done *done = put->done;
+    void *arg = put->arg;
+    codec_msg_unref(put->msg);
+    buf_deinit(&put->tenant);
+    stores_op_free(&put->op);
     if (done != NULL)
         done(arg, outcome);
 }
 
-static void put_end(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv);
+static void on_put_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv);
 
-/* Sends the command that stores the message. With is_forced, it first clears the topic with the latest
- * possible time. */
-static void put_send(struct put *x)
+/* Sends the command that stores the message. With is_forced, it first clears the topic with the
+ * latest possible time. With is_late, it only replaces an existing message. */
+static void put_send(struct put *put)
 {
-    struct buf *out = &x->op.bytes;
-    struct str tenant = buf_str(&x->tenant);
-    struct retain_message m = {.topic = x->msg->topic,
-                               .payload = x->msg->payload,
-                               .props = x->msg->props,
-                               .publisher = x->msg->publisher,
-                               .hlc = x->sent_at,
-                               .expiry_sec = x->expiry_sec,
-                               .qos = x->msg->qos};
-    struct retain_message none = {.topic = x->msg->topic,
-                                  .payload = STR(""),
-                                  .props = STR(""),
-                                  .publisher = STR(""),
-                                  .hlc = UINT64_MAX,
-                                  .expiry_sec = UINT32_MAX};
+    struct buf *out = &put->op.bytes;
+    struct str tenant = buf_str(&put->tenant);
+    struct retain_message m = {.topic = put->msg->topic,
+                               .payload = put->msg->payload,
+                               .props = put->msg->props,
+                               .publisher = put->msg->publisher,
+                               .hlc = put->sent_at,
+                               .expiry_sec = put->expiry_sec,
+                               .qos = put->msg->qos};
+    struct retain_message empty_message = {.topic = put->msg->topic,
+                                           .payload = STR(""),
+                                           .props = STR(""),
+                                           .publisher = STR(""),
+                                           .hlc = UINT64_MAX,
+                                           .expiry_sec = UINT32_MAX};
     out->n = 0;
     retain_command_begin(out);
-    if (x->is_forced)
-        retain_command_set(out, tenant, &none, 0, 0);
-    if (x->is_late && !x->is_forced)
-        retain_command_replace(out, tenant, &m, x->byte_max);
+    if (put->is_forced)
+        retain_command_set(out, tenant, &empty_message, 0, 0);
+    if (put->is_late && !put->is_forced)
+        retain_command_replace(out, tenant, &m, put->byte_max);
     else
-        retain_command_set(out, tenant, &m, x->topic_max, x->byte_max);
-    x->op.is_query = false;
-    x->op.end = put_end;
-    stores_op_send(&x->op);
+        retain_command_set(out, tenant, &m, put->topic_max, put->byte_max);
+    put->op.is_query = false;
+    put->op.end = on_put_reply;
+    stores_op_send(&put->op);
 }
 
-/* Callback with a later message than this one. It stays if the same client has published it, which
- * must then have moved to another node. Otherwise another client published at the same moment, or an
- * older version has written it with the clock of its publisher, which was ahead. */
-static void put_compare(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+/* Callback with the stored message, whose time is later than ours. It stays if the same client has
+ * published it, which must then have moved to another node. Otherwise ours replaces it: another
+ * client published at the same moment, or an older version used a clock that was ahead. */
+static void on_existing_message(struct stores_op *op, enum outcome outcome,
+                                const struct kv_reply *kv)
 {
-    struct put *x = container_of(op, struct put, op);
+    struct put *put = container_of(op, struct put, op);
     struct retain_message m;
-    uint64_t now = stores_hlc(op->client);
-    if (outcome == OUTCOME_OK && x->msg->publisher.n > 0 &&
+    uint64_t now = stores_hlc_next(op->client);
+    if (outcome == OUTCOME_OK && put->msg->publisher.n > 0 &&
         retain_reply_get(kv->bytes, now, &m) == RETAIN_GET_FOUND &&
-        str_eq(m.publisher, x->msg->publisher) && m.hlc > x->later && m.hlc < now + LATER_HLC)
+        str_eq(m.publisher, put->msg->publisher) && m.hlc > put->later_hlc_min &&
+        m.hlc < now + LATER_HLC)
         outcome = OUTCOME_E_CONFLICT;
     if (outcome != OUTCOME_OK) {
-        put_done(x, outcome);
+        put_end(put, outcome);
         return;
     }
-    x->is_forced = true;
-    put_send(x);
+    put->is_forced = true;
+    put_send(put);
 }
 
 /* Reads the existing message, which has a later time. */
-static void put_read(struct put *x)
+static void query_existing_message(struct put *put)
 {
-    x->op.bytes.n = 0;
-    retain_query_get(&x->op.bytes, buf_str(&x->tenant), x->msg->topic);
-    x->op.is_query = true;
-    x->op.end = put_compare;
-    stores_op_send(&x->op);
+    put->op.bytes.n = 0;
+    retain_query_get(&put->op.bytes, buf_str(&put->tenant), put->msg->topic);
+    put->op.is_query = true;
+    put->op.end = on_existing_message;
+    stores_op_send(&put->op);
 }
 
-/* The command was not sent before the process stopped for a while. Other nodes may have let the client
- * in since. */
-static void put_again_late(struct put *x)
+/* This process was suspended before the command was sent. The client may have connected to another
+ * node and cleared the topic since, so the message now only replaces an existing one. */
+static void put_again_late(struct put *put)
 {
-    x->is_late = true;
-    x->is_forced = x->op.must_be_prompt = false;
-    x->op.deadline = 0;
-    put_send(x);
+    put->is_late = true;
+    put->is_forced = put->op.must_be_prompt = false;
+    put->op.deadline = 0;
+    put_send(put);
 }
 
-/* Callback of the command that stores a retained message. */
-static void put_end(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+/* Callback of the command that stores a retained message. The reply has one byte per operation. A
+ * forced or late command has an auxiliary operation first. */
+static void on_put_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
-    struct put *x = container_of(op, struct put, op);
-    size_t at = x->is_forced || x->is_late ? 1 : 0;
-    uint8_t result =
-        outcome == OUTCOME_OK && kv->bytes.n > at ? (uint8_t)kv->bytes.p[at] : RETAIN_E_INVALID;
+    struct put *put = container_of(op, struct put, op);
+    size_t result_index = put->is_forced || put->is_late ? 1 : 0;
+    uint8_t result = outcome == OUTCOME_OK && kv->bytes.n > result_index
+                         ? (uint8_t)kv->bytes.p[result_index]
+                         : RETAIN_E_INVALID;
     if (outcome == OUTCOME_E_LATE) {
-        put_again_late(x);
+        put_again_late(put);
         return;
     }
     if (outcome == OUTCOME_OK && result == RETAIN_E_MOVED) {
         stores_op_send_again(op);
         return;
     }
-    if (outcome == OUTCOME_OK && result == RETAIN_E_OLD && !x->is_forced) {
-        put_read(x);
+    if (outcome == OUTCOME_OK && result == RETAIN_E_OLD && !put->is_forced) {
+        query_existing_message(put);
         return;
     }
     if (outcome == OUTCOME_OK && result == RETAIN_E_FULL)
-        outcome = x->is_late && !x->is_forced ? OUTCOME_E_CONFLICT : OUTCOME_E_LIMIT;
+        outcome = put->is_late && !put->is_forced ? OUTCOME_E_CONFLICT : OUTCOME_E_LIMIT;
     else if (outcome == OUTCOME_OK && result != 0)
         outcome = OUTCOME_E_INVALID;
-    put_done(x, outcome);
+    put_end(put, outcome);
 }
 
 /* The expiry counts from the time of the message, which may be some seconds ago. */
@@ -166,23 +172,24 @@ static uint32_t expiry_from(const struct codec_msg *msg, uint64_t sent_at, uint6
 void stores_retain_put(struct stores_client *c, struct str tenant, const struct codec_msg *msg,
                        const struct stores_retain_rules *rules, stores_done *done, void *arg)
 {
-    struct put *x = stores_op_new(c, STORES_TABLE_RETAIN, sizeof *x, put_end);
+    struct put *put = stores_op_new(c, STORES_TABLE_RETAIN, sizeof *put, on_put_reply);
     bool may_be_cleared = msg->qos > 0 && msg->payload.n > 0 && !rules->is_will;
-    uint64_t now = stores_hlc(c);
-    x->done = done;
-    x->arg = arg;
-    x->msg = codec_msg_keep(msg);
-    buf_put_str(&x->tenant, tenant);
-    x->sent_at = rules->sent_at != 0 ? rules->sent_at : now;
-    x->later = x->sent_at + (rules->is_will ? LATER_THAN_WILL_HLC : LATER_HLC);
-    x->expiry_sec = expiry_from(msg, x->sent_at, now);
-    x->is_late = may_be_cleared && rules->is_late;
-    x->op.must_be_prompt = may_be_cleared && !rules->is_late && msg->publisher.n > 0;
-    retain_key(&x->op.key, tenant, msg->topic);
-    x->topic_max = rules->topic_max;
-    x->byte_max = rules->byte_max;
-    stores_retained_limit(c, tenant, buf_str(&x->op.key), &x->topic_max, &x->byte_max);
-    put_send(x);
+    uint64_t now = stores_hlc_next(c);
+    put->done = done;
+    put->arg = arg;
+    put->msg = codec_msg_keep(msg);
+    buf_put_str(&put->tenant, tenant);
+    put->sent_at = rules->sent_at != 0 ? rules->sent_at : now;
+    put->later_hlc_min = put->sent_at + (rules->is_will ? LATER_THAN_WILL_HLC : LATER_HLC);
+    put->expiry_sec = expiry_from(msg, put->sent_at, now);
+    put->is_late = may_be_cleared && rules->is_late;
+    put->op.must_be_prompt = may_be_cleared && !rules->is_late && msg->publisher.n > 0;
+    retain_key(&put->op.key, tenant, msg->topic);
+    put->topic_max = rules->topic_max;
+    put->byte_max = rules->byte_max;
+    stores_retained_limit_for_range(c, tenant, buf_str(&put->op.key), &put->topic_max,
+                                    &put->byte_max);
+    put_send(put);
 }
 
 /* ---- match ----------------------------------------------------------------------------------- */
@@ -192,22 +199,23 @@ struct match {
     stores_retained_cb *cb;
     void *arg;
     struct buf text; /* tenant, filter and after */
-    struct buf to;   /* end of the keys of the tenant */
+    struct buf end_key; /* end of the keys of the tenant */
     struct str tenant, filter, after;
     uint32_t count_max;
-    struct buf *page; /* one reply per range, kept while large messages are read */
-    size_t page_count, page_cap;
-    struct str next; /* start of the next page */
+    struct buf *replies; /* one reply per range, kept while large messages are read */
+    size_t reply_count, reply_cap;
+    struct str next_after; /* start of the next page */
     struct retain_message *found;
-    size_t count, cap, at; /* at: the large message that is being read */
-    struct buf *large;     /* replies for large messages, by index of `found` */
+    size_t count, cap, large_index; /* large_index: the entry of `found` that is being read */
+    struct buf *large_replies;      /* replies for large messages, by index of `found` */
 };
 
-static void match_end(struct match *x, enum outcome outcome)
+/* Passes the messages of the page to the callback, and frees the request. */
+static void match_end(struct match *match, enum outcome outcome)
 {
-    struct codec_msg *msg = mem_new((x->count + 1) * sizeof *msg);
-    for (size_t i = 0; i < x->count; i++) {
-        const struct retain_message *m = &x->found[i];
+    struct codec_msg *msg = mem_new((match->count + 1) * sizeof *msg);
+    for (size_t i = 0; i < match->count; i++) {
+        const struct retain_message *m = &match->found[i];
         msg[i].topic = m->topic;
         msg[i].payload = m->payload;
         msg[i].props = m->props;
@@ -220,159 +228,169 @@ static void match_end(struct match *x, enum outcome outcome)
     }
     struct stores_retained r = {.outcome = outcome,
                                 .msg = msg,
-                                .msg_count = outcome == OUTCOME_OK ? x->count : 0,
-                                .after = outcome == OUTCOME_OK ? x->next : STR("")};
-    x->cb(x->arg, &r);
-    for (size_t i = 0; i < x->count; i++)
-        buf_deinit(&x->large[i]);
-    for (size_t i = 0; i < x->page_count; i++)
-        buf_deinit(&x->page[i]);
+                                .msg_count = outcome == OUTCOME_OK ? match->count : 0,
+                                .after = outcome == OUTCOME_OK ? match->next_after : STR("")};
+    match->cb(match->arg, &r);
+    for (size_t i = 0; i < match->count; i++)
+        buf_deinit(&match->large_replies[i]);
+    for (size_t i = 0; i < match->reply_count; i++)
+        buf_deinit(&match->replies[i]);
     mem_free(msg);
-    mem_free(x->found);
-    mem_free(x->large);
-    buf_deinit(&x->text);
-    mem_free(x->page);
-    buf_deinit(&x->to);
-    stores_op_free(&x->op);
+    mem_free(match->found);
+    mem_free(match->large_replies);
+    buf_deinit(&match->text);
+    mem_free(match->replies);
+    buf_deinit(&match->end_key);
+    stores_op_free(&match->op);
 }
 
-static void found_push(struct match *x, const struct retain_message *m)
+static void add_found(struct match *match, const struct retain_message *m)
 {
-    size_t cap = x->cap;
-    x->found = mem_grow(x->found, &x->cap, x->count + 1, sizeof *x->found);
-    x->large = mem_grow(x->large, &cap, x->count + 1, sizeof *x->large);
-    x->large[x->count] = (struct buf){0};
-    x->found[x->count++] = *m;
+    size_t cap = match->cap;
+    match->found = mem_grow(match->found, &match->cap, match->count + 1, sizeof *match->found);
+    match->large_replies =
+        mem_grow(match->large_replies, &cap, match->count + 1, sizeof *match->large_replies);
+    match->large_replies[match->count] = (struct buf){0};
+    match->found[match->count++] = *m;
 }
 
-static void read_large(struct match *x);
+static void query_next_large(struct match *match);
 
 /* Callback with one large message, which is read separately. */
-static void large_read(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+static void on_large_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
-    struct match *x = container_of(op, struct match, op);
+    struct match *match = container_of(op, struct match, op);
     if (outcome != OUTCOME_OK) {
-        match_end(x, outcome);
+        match_end(match, outcome);
         return;
     }
-    struct buf *b = &x->large[x->at];
+    struct buf *b = &match->large_replies[match->large_index];
     buf_put_str(b, kv->bytes);
     struct retain_message m;
-    if (retain_reply_get(buf_str(b), stores_hlc(op->client), &m) == RETAIN_GET_FOUND) {
-        x->found[x->at++] = m;
+    if (retain_reply_get(buf_str(b), stores_hlc_next(op->client), &m) == RETAIN_GET_FOUND) {
+        match->found[match->large_index++] = m;
     } else { /* deleted or expired in the meantime */
         buf_deinit(b);
-        x->count--;
-        memmove(&x->found[x->at], &x->found[x->at + 1], (x->count - x->at) * sizeof *x->found);
-        memmove(&x->large[x->at], &x->large[x->at + 1], (x->count - x->at) * sizeof *x->large);
+        match->count--;
+        memmove(&match->found[match->large_index], &match->found[match->large_index + 1],
+                (match->count - match->large_index) * sizeof *match->found);
+        memmove(&match->large_replies[match->large_index],
+                &match->large_replies[match->large_index + 1],
+                (match->count - match->large_index) * sizeof *match->large_replies);
     }
-    read_large(x);
+    query_next_large(match);
 }
 
-static void read_large(struct match *x)
+/* A page has only the topics of large messages. Reads the next such message, or ends the match if
+ * none is left. */
+static void query_next_large(struct match *match)
 {
-    while (x->at < x->count && !x->found[x->at].is_large)
-        x->at++;
-    if (x->at == x->count) {
-        match_end(x, OUTCOME_OK);
+    while (match->large_index < match->count && !match->found[match->large_index].is_large)
+        match->large_index++;
+    if (match->large_index == match->count) {
+        match_end(match, OUTCOME_OK);
         return;
     }
-    x->op.key.n = x->op.bytes.n = 0;
-    retain_key(&x->op.key, x->tenant, x->found[x->at].topic);
-    retain_query_get(&x->op.bytes, x->tenant, x->found[x->at].topic);
-    x->op.end = large_read;
-    stores_op_send(&x->op);
+    match->op.key.n = match->op.bytes.n = 0;
+    retain_key(&match->op.key, match->tenant, match->found[match->large_index].topic);
+    retain_query_get(&match->op.bytes, match->tenant, match->found[match->large_index].topic);
+    match->op.end = on_large_reply;
+    stores_op_send(&match->op);
 }
 
-static struct str page_keep(struct match *x, struct str reply)
+/* Keeps a copy of the reply until the match ends, as the found messages point into it. */
+static struct str copy_reply(struct match *match, struct str reply)
 {
-    x->page = mem_grow(x->page, &x->page_cap, x->page_count + 1, sizeof *x->page);
-    struct buf *b = &x->page[x->page_count++];
+    match->replies =
+        mem_grow(match->replies, &match->reply_cap, match->reply_count + 1, sizeof *match->replies);
+    struct buf *b = &match->replies[match->reply_count++];
     *b = (struct buf){0};
     buf_put_str(b, reply);
     return buf_str(b);
 }
 
 /* Requests the rest of the page from the range of op.key. */
-static void page_ask(struct match *x)
+static void query_page(struct match *match)
 {
     size_t bytes = 0;
-    for (size_t i = 0; i < x->page_count; i++)
-        bytes += x->page[i].n;
-    x->op.bytes.n = 0;
-    retain_query_match(&x->op.bytes, x->tenant, x->filter, x->after,
-                       x->count_max - (uint32_t)x->count,
+    for (size_t i = 0; i < match->reply_count; i++)
+        bytes += match->replies[i].n;
+    match->op.bytes.n = 0;
+    retain_query_match(&match->op.bytes, match->tenant, match->filter, match->after,
+                       match->count_max - (uint32_t)match->count,
                        bytes < PAGE_BYTES_MAX ? (uint32_t)(PAGE_BYTES_MAX - bytes) : 1);
-    if (x->page_count > 0) {
-        struct str key = buf_str(&x->op.key);
-        retain_query_match_from(&x->op.bytes,
-                                str_view(key.p + x->tenant.n + 1, key.n - x->tenant.n - 1));
+    if (match->reply_count > 0) {
+        struct str key = buf_str(&match->op.key);
+        retain_query_match_from(&match->op.bytes,
+                                str_view(key.p + match->tenant.n + 1, key.n - match->tenant.n - 1));
     }
-    stores_op_send(&x->op);
+    stores_op_send(&match->op);
 }
 
 /* Callback with a part of the page from one range. */
-static void page_read(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+static void on_page_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
-    struct match *x = container_of(op, struct match, op);
+    struct match *match = container_of(op, struct match, op);
     struct retain_reply r;
     struct retain_message m;
     if (outcome != OUTCOME_OK) {
-        match_end(x, outcome);
+        match_end(match, outcome);
         return;
     }
-    bool ok = retain_reply_begin(page_keep(x, kv->bytes), &r);
+    bool ok = retain_reply_begin(copy_reply(match, kv->bytes), &r);
     while (ok && retain_reply_next(&r, &m))
-        found_push(x, &m);
-    x->next = ok ? r.after : STR("");
+        add_found(match, &m);
+    match->next_after = ok ? r.after : STR("");
     if (!ok || r.is_bad) {
-        match_end(x, OUTCOME_E_INVALID);
-    } else if (x->next.n == 0 && stores_op_next_range(op, kv, &x->to)) {
-        x->after = STR("");
-        page_ask(x);
+        match_end(match, OUTCOME_E_INVALID);
+    } else if (match->next_after.n == 0 && stores_op_next_range(op, kv, &match->end_key)) {
+        match->after = STR("");
+        query_page(match);
     } else {
-        read_large(x);
+        query_next_large(match);
     }
 }
 
 /* Callback for a filter without wildcards, which names one topic. */
-static void exact_read(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+static void on_exact_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
-    struct match *x = container_of(op, struct match, op);
+    struct match *match = container_of(op, struct match, op);
     struct retain_message m;
     if (outcome == OUTCOME_OK) {
-        if (retain_reply_get(page_keep(x, kv->bytes), stores_hlc(op->client), &m) ==
+        if (retain_reply_get(copy_reply(match, kv->bytes), stores_hlc_next(op->client), &m) ==
             RETAIN_GET_FOUND)
-            found_push(x, &m);
+            add_found(match, &m);
     }
-    match_end(x, outcome);
+    match_end(match, outcome);
 }
 
+/* A filter without wildcards reads one key. Any other filter scans the ranges of the tenant in
+ * order. */
 /* NOLINTNEXTLINE(readability-function-size): the callback and its argument are two of the parameters */
 void stores_retain_match(struct stores_client *c, struct str tenant, struct str filter,
                          struct str after, uint32_t count_max, stores_retained_cb *cb, void *arg)
 {
     struct codec_topic_filter f;
     bool is_exact = codec_topic_filter_parse(filter, NULL, &f) == 0 && !f.has_wildcard;
-    struct match *x =
-        stores_op_new(c, STORES_TABLE_RETAIN, sizeof *x, is_exact ? exact_read : page_read);
-    x->cb = cb;
-    x->arg = arg;
-    x->count_max = count_max;
-    x->op.is_query = true;
-    x->next = STR("");
-    buf_put_str(&x->text, tenant);
-    buf_put_str(&x->text, filter);
-    buf_put_str(&x->text, after);
-    x->tenant = str_view(x->text.p, tenant.n);
-    x->filter = str_view(x->text.p + tenant.n, filter.n);
-    x->after = str_view(x->text.p + tenant.n + filter.n, after.n);
-    retain_key_tenant(&x->op.key, &x->to, x->tenant);
-    buf_put_str(&x->op.key, is_exact ? x->filter : x->after);
+    struct match *match = stores_op_new(c, STORES_TABLE_RETAIN, sizeof *match,
+                                        is_exact ? on_exact_reply : on_page_reply);
+    match->cb = cb;
+    match->arg = arg;
+    match->count_max = count_max;
+    match->op.is_query = true;
+    match->next_after = STR("");
+    buf_put_str(&match->text, tenant);
+    buf_put_str(&match->text, filter);
+    buf_put_str(&match->text, after);
+    match->tenant = str_view(match->text.p, tenant.n);
+    match->filter = str_view(match->text.p + tenant.n, filter.n);
+    match->after = str_view(match->text.p + tenant.n + filter.n, after.n);
+    retain_key_tenant(&match->op.key, &match->end_key, match->tenant);
+    buf_put_str(&match->op.key, is_exact ? match->filter : match->after);
     if (!is_exact) {
-        page_ask(x);
+        query_page(match);
         return;
     }
-    retain_query_get(&x->op.bytes, x->tenant, x->filter);
-    stores_op_send(&x->op);
+    retain_query_get(&match->op.bytes, match->tenant, match->filter);
+    stores_op_send(&match->op);
 }

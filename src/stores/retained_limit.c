@@ -12,40 +12,40 @@
 #include "stores/op_priv.h"
 #include "stores/stores_priv.h"
 
-#define AGE_USEC USEC_SEC
+#define REFRESH_USEC USEC_SEC
 
 /* The retained messages of the tenant in one range. */
-struct part {
+struct range_usage {
     struct buf end; /* of the range */
     bool is_last;
-    struct retain_stat has;
+    struct retain_stat stat;
 };
 
-struct parts {
-    struct part *at;
+struct usage_list {
+    struct range_usage *range;
     size_t count, cap;
 };
 
 struct stores_retained_usage {
     struct str tenant; /* owned */
-    struct parts known;
+    struct usage_list ranges;
     usec_t read_at; /* when the last reading began; 0: never */
     bool is_reading;
 };
 
-struct reading {
+struct usage_query {
     struct stores_op op;
-    struct stores_retained_usage *of;
-    struct parts parts;
-    struct buf to;
+    struct stores_retained_usage *usage;
+    struct usage_list ranges;
+    struct buf end_key;
 };
 
-static void parts_deinit(struct parts *p)
+static void usage_list_deinit(struct usage_list *list)
 {
-    for (size_t i = 0; i < p->count; i++)
-        buf_deinit(&p->at[i].end);
-    mem_free(p->at);
-    *p = (struct parts){0};
+    for (size_t i = 0; i < list->count; i++)
+        buf_deinit(&list->range[i].end);
+    mem_free(list->range);
+    *list = (struct usage_list){0};
 }
 
 static bool usage_eq(const void *item, const void *key)
@@ -56,59 +56,66 @@ static bool usage_eq(const void *item, const void *key)
 static struct stores_retained_usage *usage_ensure(struct stores_client *c, struct str tenant)
 {
     uint64_t h = hash_str(tenant, 0);
-    struct stores_retained_usage *s = map_find(&c->retained_usage, h, usage_eq, &tenant);
-    if (s == NULL) {
-        s = mem_new(sizeof *s);
-        s->tenant = str_dup(tenant);
-        map_put(&c->retained_usage, h, s);
+    struct stores_retained_usage *usage = map_find(&c->retained_usage, h, usage_eq, &tenant);
+    if (usage == NULL) {
+        usage = mem_new(sizeof *usage);
+        usage->tenant = str_dup(tenant);
+        map_put(&c->retained_usage, h, usage);
     }
-    return s;
+    return usage;
 }
 
-static void part_read(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+/* Records the usage of one range and queries the next. After the last range, the new list replaces
+ * the cached one. */
+static void on_usage_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
-    struct reading *r = container_of(op, struct reading, op);
-    struct part p = {.is_last = kv->is_last};
-    bool is_good = outcome == OUTCOME_OK && retain_reply_stat(kv->bytes, &p.has);
-    if (is_good) {
-        buf_put_str(&p.end, kv->range_end);
-        r->parts.at = mem_grow(r->parts.at, &r->parts.cap, r->parts.count + 1, sizeof p);
-        r->parts.at[r->parts.count++] = p;
-        if (stores_op_next_range(op, kv, &r->to)) {
+    struct usage_query *query = container_of(op, struct usage_query, op);
+    struct range_usage range = {.is_last = kv->is_last};
+    bool is_valid = outcome == OUTCOME_OK && retain_reply_stat(kv->bytes, &range.stat);
+    if (is_valid) {
+        buf_put_str(&range.end, kv->range_end);
+        query->ranges.range = mem_grow(query->ranges.range, &query->ranges.cap,
+                                       query->ranges.count + 1, sizeof range);
+        query->ranges.range[query->ranges.count++] = range;
+        if (stores_op_next_range(op, kv, &query->end_key)) {
             stores_op_send(op);
             return;
         }
-        parts_deinit(&r->of->known);
-        r->of->known = r->parts;
-        r->parts = (struct parts){0};
+        usage_list_deinit(&query->usage->ranges);
+        query->usage->ranges = query->ranges;
+        query->ranges = (struct usage_list){0};
     }
-    r->of->is_reading = false;
-    parts_deinit(&r->parts);
-    buf_deinit(&r->to);
+    query->usage->is_reading = false;
+    usage_list_deinit(&query->ranges);
+    buf_deinit(&query->end_key);
     stores_op_free(op);
 }
 
-static void usage_read(struct stores_client *c, struct stores_retained_usage *s)
+static void usage_refresh(struct stores_client *c, struct stores_retained_usage *usage)
 {
-    struct reading *r = stores_op_new(c, STORES_TABLE_RETAIN, sizeof *r, part_read);
-    s->is_reading = true;
-    s->read_at = net_loop_now(c->net);
-    r->of = s;
-    r->op.is_query = true;
-    retain_key_tenant(&r->op.key, &r->to, s->tenant);
-    retain_query_stat(&r->op.bytes, s->tenant);
-    stores_op_send(&r->op);
+    struct usage_query *query =
+        stores_op_new(c, STORES_TABLE_RETAIN, sizeof *query, on_usage_reply);
+    usage->is_reading = true;
+    usage->read_at = net_loop_now(c->net);
+    query->usage = usage;
+    query->op.is_query = true;
+    retain_key_tenant(&query->op.key, &query->end_key, usage->tenant);
+    retain_query_stat(&query->op.bytes, usage->tenant);
+    stores_op_send(&query->op);
 }
 
-/* 0 would be no limit. With 1, existing topics can still be replaced. */
-static void subtract(uint64_t *limit, uint64_t others)
+/* A limit of 0 means none, so the result is at least 1. With 1, existing topics can still be
+ * replaced. */
+static void reduce_limit(uint64_t *limit, uint64_t others)
 {
     if (*limit > 0)
         *limit = *limit > others ? *limit - others : 1;
 }
 
-void stores_retained_limit(struct stores_client *c, struct str tenant, struct str key,
-                           uint64_t *topic_max, uint64_t *byte_max)
+/* A range checks the limits against its own contents only. So this subtracts the cached usage of
+ * the tenant's other ranges, and refreshes the cache in the background. */
+void stores_retained_limit_for_range(struct stores_client *c, struct str tenant, struct str key,
+                                     uint64_t *topic_max, uint64_t *byte_max)
 {
     struct buf from = {0}, to = {0};
     if (*topic_max == 0 && *byte_max == 0)
@@ -120,30 +127,31 @@ void stores_retained_limit(struct stores_client *c, struct str tenant, struct st
     buf_deinit(&to);
     if (!has_several_ranges)
         return;
-    struct stores_retained_usage *s = usage_ensure(c, tenant);
-    if (!s->is_reading &&
-        (s->read_at == 0 || net_loop_now(c->net) >= usec_add(s->read_at, AGE_USEC)))
-        usage_read(c, s);
+    struct stores_retained_usage *usage = usage_ensure(c, tenant);
+    if (!usage->is_reading &&
+        (usage->read_at == 0 || net_loop_now(c->net) >= usec_add(usage->read_at, REFRESH_USEC)))
+        usage_refresh(c, usage);
     struct retain_stat others = {0};
-    bool is_past = false; /* the range of the key has been visited */
-    for (size_t i = 0; i < s->known.count; i++) {
-        const struct part *p = &s->known.at[i];
-        bool is_own = !is_past && (p->is_last || str_cmp(key, buf_str(&p->end)) < 0);
-        is_past |= is_own;
-        others.topics += is_own ? 0 : p->has.topics;
-        others.bytes += is_own ? 0 : p->has.bytes;
+    bool has_seen_key_range = false; /* the range of the key has been visited */
+    for (size_t i = 0; i < usage->ranges.count; i++) {
+        const struct range_usage *range = &usage->ranges.range[i];
+        bool is_key_range =
+            !has_seen_key_range && (range->is_last || str_cmp(key, buf_str(&range->end)) < 0);
+        has_seen_key_range |= is_key_range;
+        others.topics += is_key_range ? 0 : range->stat.topics;
+        others.bytes += is_key_range ? 0 : range->stat.bytes;
     }
-    subtract(topic_max, others.topics);
-    subtract(byte_max, others.bytes);
+    reduce_limit(topic_max, others.topics);
+    reduce_limit(byte_max, others.bytes);
 }
 
 void stores_retained_limit_deinit(struct stores_client *c)
 {
-    struct stores_retained_usage *s;
-    for (size_t at = 0; (s = map_next(&c->retained_usage, &at)) != NULL;) {
-        parts_deinit(&s->known);
-        mem_free((void *)(uintptr_t)s->tenant.p);
-        mem_free(s);
+    struct stores_retained_usage *usage;
+    for (size_t at = 0; (usage = map_next(&c->retained_usage, &at)) != NULL;) {
+        usage_list_deinit(&usage->ranges);
+        mem_free((void *)(uintptr_t)usage->tenant.p);
+        mem_free(usage);
     }
     map_deinit(&c->retained_usage);
 }

@@ -26,107 +26,115 @@ struct route_op {
     bool has_local_route; /* the route was added to the index without its range */
 };
 
-static struct str keep(struct buf *b, struct str s)
+/* Returns a view of the copy in b. Reserve the space first, so that earlier views stay valid. */
+static struct str append_and_view(struct buf *b, struct str s)
 {
     buf_put_str(b, s);
     return str_view(b->p + b->n - s.n, s.n);
 }
 
-static void route_end(struct route_op *x, enum outcome outcome)
+static void route_end(struct route_op *request, enum outcome outcome)
 {
-    stores_done *done = x->done;
-    void *arg = x->arg;
-    net_timer_del(x->op.client->net, &x->check_timer);
-    buf_deinit(&x->text);
-    stores_op_free(&x->op);
+    stores_done *done = request->done;
+    void *arg = request->arg;
+    net_timer_del(request->op.client->net, &request->check_timer);
+    buf_deinit(&request->text);
+    stores_op_free(&request->op);
     if (done != NULL)
         done(arg, outcome);
 }
 
-static bool receiver_is(const struct dist_receiver *r, const struct dist_route *want)
+/* Tells whether the receiver stands for this route, in the same or a later incarnation. */
+static bool receiver_has_route(const struct dist_receiver *r, const struct dist_route *route)
 {
-    return r->kind == (uint8_t)want->kind && r->incarnation >= want->incarnation &&
-           str_eq(str_view(r->client, r->client_len), want->client);
+    return r->kind == (uint8_t)route->kind && r->incarnation >= route->incarnation &&
+           str_eq(str_view(r->client, r->client_len), route->client);
 }
 
-static bool group_has(const struct dist_filter *f, const struct dist_route *want)
+static bool group_has_route(const struct dist_filter *f, const struct dist_route *route)
 {
     for (const struct dist_group *g = dist_filter_groups(f); g != NULL; g = dist_group_next(g)) {
-        if (g->share != (uint8_t)want->share ||
-            !str_eq(str_view(g->name, g->name_len), want->group))
+        if (g->share != (uint8_t)route->share ||
+            !str_eq(str_view(g->name, g->name_len), route->group))
             continue;
         const struct dist_members *m = dist_group_members(g);
         for (uint32_t i = 0; i < m->count; i++)
-            if (receiver_is(m->member[i], want))
+            if (receiver_has_route(m->member[i], route))
                 return true;
     }
     return false;
 }
 
 /* Tells whether the index of this node has the route. */
-static bool index_has(const struct stores *s, const struct dist_route *want)
+static bool index_has_route(const struct stores *s, const struct dist_route *route)
 {
-    const struct dist_filter *f = dist_index_find(s->index, want->tenant, want->filter);
+    const struct dist_filter *f = dist_index_find(s->index, route->tenant, route->filter);
     if (f == NULL)
         return false;
-    if (want->share != DIST_SHARE_NONE)
-        return group_has(f, want);
+    if (route->share != DIST_SHARE_NONE)
+        return group_has_route(f, route);
     const struct dist_node *n = dist_filter_node(f);
-    if (want->kind == DIST_KIND_NODE && n != NULL && n->epoch == want->epoch &&
-        uuid_eq(&n->uuid, &want->node))
+    if (route->kind == DIST_KIND_NODE && n != NULL && n->epoch == route->epoch &&
+        uuid_eq(&n->uuid, &route->node))
         return true;
     for (const struct dist_receiver *r = dist_filter_receivers(f); r != NULL;
          r = dist_receiver_next(r)) {
-        if (want->kind != DIST_KIND_NODE
-                ? receiver_is(r, want)
-                : r->kind == DIST_KIND_NODE && r->node->epoch == want->epoch &&
-                      uuid_eq(&r->node->uuid, &want->node))
+        if (route->kind != DIST_KIND_NODE
+                ? receiver_has_route(r, route)
+                : r->kind == DIST_KIND_NODE && r->node->epoch == route->epoch &&
+                      uuid_eq(&r->node->uuid, &route->node))
             return true;
     }
     return false;
 }
 
-static void check(void *arg, usec_t now);
+static void wait_for_index(void *arg, usec_t now);
 
-static void local_route_done(struct stores_local_route *o)
+static void local_route_done(struct stores_local_route *local)
 {
-    struct route_op *x = container_of(o, struct route_op, local_route);
-    if (x->is_add)
-        check(x, net_loop_now(x->op.client->net));
+    struct route_op *request = container_of(local, struct route_op, local_route);
+    if (request->is_add)
+        wait_for_index(request, net_loop_now(request->op.client->net));
     else
-        route_end(x, OUTCOME_OK);
+        route_end(request, OUTCOME_OK);
 }
 
-static void local_route_send(struct route_op *x)
+/* Changes the index of this node directly, as the node lacks the range of the route. */
+static void local_route_send(struct route_op *request)
 {
-    x->has_local_route = true;
-    x->local_route = (struct stores_local_route){
-        .client = x->op.client, .route = &x->route, .is_add = x->is_add, .done = local_route_done};
-    stores_local_route_send(&x->local_route);
+    request->has_local_route = true;
+    request->local_route = (struct stores_local_route){.client = request->op.client,
+                                                       .route = &request->route,
+                                                       .is_add = request->is_add,
+                                                       .done = local_route_done};
+    stores_local_route_send(&request->local_route);
 }
 
 /* Waits until the index has the route. If this node lacks the range, the route of a live session is
  * added to the index directly. The route of a persistent session is found by stores_match. */
-static void check(void *arg, usec_t now)
+static void wait_for_index(void *arg, usec_t now)
 {
-    struct route_op *x = arg;
-    bool is_part = stores_index_state_get(x->op.client) == STORES_INDEX_PART;
-    if (index_has(x->op.client->stores, &x->route) || (is_part && x->route.kind == DIST_KIND_INBOX))
-        route_end(x, OUTCOME_OK);
-    else if (is_part && !x->has_local_route)
-        local_route_send(x);
-    else if (now >= x->op.deadline)
-        route_end(x, OUTCOME_E_UNKNOWN);
+    struct route_op *request = arg;
+    bool is_partial = stores_index_state_get(request->op.client) == STORES_INDEX_PART;
+    if (index_has_route(request->op.client->stores, &request->route) ||
+        (is_partial && request->route.kind == DIST_KIND_INBOX))
+        route_end(request, OUTCOME_OK);
+    else if (is_partial && !request->has_local_route)
+        local_route_send(request);
+    else if (now >= request->op.deadline)
+        route_end(request, OUTCOME_E_UNKNOWN);
     else
-        net_timer_set(x->op.client->net, &x->check_timer, now + CHECK_USEC);
+        net_timer_set(request->op.client->net, &request->check_timer, now + CHECK_USEC);
 }
 
-/* Callback of the command. An added route must also be in the index of this node. */
-static void committed(struct stores_op *op, enum outcome outcome, const struct kv_reply *reply)
+/* Callback of the command. An added route must also reach the index of this node. DIST_E_OLD and
+ * DIST_E_NONE count as success: the command was a repetition, or a later one has overtaken it. */
+static void on_command_reply(struct stores_op *op, enum outcome outcome,
+                             const struct kv_reply *reply)
 {
-    struct route_op *x = container_of(op, struct route_op, op);
+    struct route_op *request = container_of(op, struct route_op, op);
     if (outcome != OUTCOME_OK) {
-        route_end(x, outcome);
+        route_end(request, outcome);
         return;
     }
     uint8_t result = reply->bytes.n == 1 ? (uint8_t)reply->bytes.p[0] : DIST_E_INVALID;
@@ -134,46 +142,48 @@ static void committed(struct stores_op *op, enum outcome outcome, const struct k
     case 0:
     case DIST_E_OLD:
     case DIST_E_NONE:
-        if (x->is_add && result == 0)
-            check(x, net_loop_now(op->client->net));
-        else if (!x->is_add && stores_index_state_get(op->client) == STORES_INDEX_PART)
-            local_route_send(x);
+        if (request->is_add && result == 0)
+            wait_for_index(request, net_loop_now(op->client->net));
+        else if (!request->is_add && stores_index_state_get(op->client) == STORES_INDEX_PART)
+            local_route_send(request);
         else
-            route_end(x, OUTCOME_OK);
+            route_end(request, OUTCOME_OK);
         break;
     case DIST_REPLY_MOVED:
         stores_op_send_again(op);
         break;
     case DIST_E_FULL:
-        route_end(x, OUTCOME_E_LIMIT);
+        route_end(request, OUTCOME_E_LIMIT);
         break;
     default:
-        route_end(x, OUTCOME_E_INVALID);
+        route_end(request, OUTCOME_E_INVALID);
         break;
     }
 }
 
+/* Proposes the addition or removal of a route to its range. Copies the route. */
 static void route_send(struct stores_client *c, const struct dist_route *r, bool is_add,
                        uint32_t member_max, stores_done *done, void *arg)
 {
-    struct route_op *x = stores_op_new(c, STORES_TABLE_DIST, sizeof *x, committed);
-    x->done = done;
-    x->arg = arg;
-    x->is_add = is_add;
-    net_timer_init(&x->check_timer, check, x);
-    (void)buf_reserve(&x->text, r->tenant.n + r->filter.n + r->group.n + r->client.n + 1);
-    x->route = *r;
-    x->route.tenant = keep(&x->text, r->tenant);
-    x->route.filter = keep(&x->text, r->filter);
-    x->route.group = keep(&x->text, r->group);
-    x->route.client = keep(&x->text, r->client);
-    dist_key(&x->op.key, r->tenant, r->filter);
-    dist_command_begin(&x->op.bytes);
+    struct route_op *request =
+        stores_op_new(c, STORES_TABLE_DIST, sizeof *request, on_command_reply);
+    request->done = done;
+    request->arg = arg;
+    request->is_add = is_add;
+    net_timer_init(&request->check_timer, wait_for_index, request);
+    (void)buf_reserve(&request->text, r->tenant.n + r->filter.n + r->group.n + r->client.n + 1);
+    request->route = *r;
+    request->route.tenant = append_and_view(&request->text, r->tenant);
+    request->route.filter = append_and_view(&request->text, r->filter);
+    request->route.group = append_and_view(&request->text, r->group);
+    request->route.client = append_and_view(&request->text, r->client);
+    dist_key(&request->op.key, r->tenant, r->filter);
+    dist_command_begin(&request->op.bytes);
     if (is_add)
-        dist_command_add(&x->op.bytes, r, member_max);
+        dist_command_add(&request->op.bytes, r, member_max);
     else
-        dist_command_del(&x->op.bytes, r);
-    stores_op_send(&x->op);
+        dist_command_del(&request->op.bytes, r);
+    stores_op_send(&request->op);
 }
 
 void stores_route_put(struct stores_client *c, const struct dist_route *r, uint32_t member_max,
@@ -204,21 +214,23 @@ enum dist_share stores_route_share(const struct codec_topic_filter *f)
 bool stores_sub_is_known(const struct stores_client *c, struct str tenant, struct str client,
                          const struct codec_topic_filter *f)
 {
-    struct dist_route want = {.tenant = tenant,
-                              .filter = f->filter,
-                              .share = stores_route_share(f),
-                              .group = f->group,
-                              .kind = client.n > 0 ? DIST_KIND_INBOX : DIST_KIND_NODE,
-                              .node = c->stores->conf.node,
-                              .epoch = c->stores->conf.epoch,
-                              .client = client};
-    return index_has(c->stores, &want);
+    struct dist_route route = {.tenant = tenant,
+                               .filter = f->filter,
+                               .share = stores_route_share(f),
+                               .group = f->group,
+                               .kind = client.n > 0 ? DIST_KIND_INBOX : DIST_KIND_NODE,
+                               .node = c->stores->conf.node,
+                               .epoch = c->stores->conf.epoch,
+                               .client = client};
+    return index_has_route(c->stores, &route);
 }
 
 /* ---- routes of live sessions ---- */
 
-static struct dist_route live_route(struct stores_client *c, const struct stores_route *r,
-                                    char conn_id[16])
+/* Builds the route of this node, or of one member of a shared subscription. The client of a member
+ * is its conn_id as text, which is written to the buffer conn_id. */
+static struct dist_route route_of_live_sessions(struct stores_client *c,
+                                                const struct stores_route *r, char conn_id[16])
 {
     const struct stores_conf *conf = &c->stores->conf;
     bool is_member = r->group.n > 0;
@@ -235,7 +247,7 @@ static struct dist_route live_route(struct stores_client *c, const struct stores
         .node = conf->node,
         .epoch = conf->epoch,
         .client = is_member ? str_view(conn_id, 16) : STR(""),
-        .incarnation = stores_hlc(c),
+        .incarnation = stores_hlc_next(c),
         .options = is_member ? r->options : 0,
         .sub_id = is_member ? r->sub_id : 0,
     };
@@ -245,7 +257,7 @@ void stores_route_add(struct stores_client *c, const struct stores_route *r, sto
                       void *arg)
 {
     char conn_id[16];
-    struct dist_route route = live_route(c, r, conn_id);
+    struct dist_route route = route_of_live_sessions(c, r, conn_id);
     stores_route_put(c, &route, r->member_max, done, arg);
 }
 
@@ -253,6 +265,6 @@ void stores_route_del(struct stores_client *c, const struct stores_route *r, sto
                       void *arg)
 {
     char conn_id[16];
-    struct dist_route route = live_route(c, r, conn_id);
+    struct dist_route route = route_of_live_sessions(c, r, conn_id);
     stores_route_drop(c, &route, done, arg);
 }

@@ -18,9 +18,9 @@ struct live_session_key {
 
 static bool live_session_eq(const void *item, const void *key)
 {
-    const struct stores_live_session *h = item;
+    const struct stores_live_session *live = item;
     const struct live_session_key *k = key;
-    return str_eq(h->client, k->client) && str_eq(h->tenant, k->tenant);
+    return str_eq(live->client, k->client) && str_eq(live->tenant, k->tenant);
 }
 
 static uint64_t live_session_hash(const struct stores_client *c, struct str tenant,
@@ -39,25 +39,25 @@ struct stores_live_session *stores_live_session_find(struct stores_client *c, st
 struct stores_live_session *stores_live_session_ensure(struct stores_client *c, struct str tenant,
                                                        struct str client)
 {
-    struct stores_live_session *h = stores_live_session_find(c, tenant, client);
-    if (h == NULL) {
-        h = mem_new(sizeof *h);
-        h->hash = live_session_hash(c, tenant, client);
-        h->tenant = str_dup(tenant);
-        h->client = str_dup(client);
-        list_init(&h->verify_link);
-        map_put(&c->live_sessions, h->hash, h);
+    struct stores_live_session *live = stores_live_session_find(c, tenant, client);
+    if (live == NULL) {
+        live = mem_new(sizeof *live);
+        live->hash = live_session_hash(c, tenant, client);
+        live->tenant = str_dup(tenant);
+        live->client = str_dup(client);
+        list_init(&live->verify_link);
+        map_put(&c->live_sessions, live->hash, live);
     }
-    return h;
+    return live;
 }
 
-void stores_live_session_free(struct stores_client *c, struct stores_live_session *h)
+void stores_live_session_free(struct stores_client *c, struct stores_live_session *live)
 {
-    map_del(&c->live_sessions, h->hash, h);
-    list_del(&h->verify_link);
-    mem_free((void *)(uintptr_t)h->tenant.p);
-    mem_free((void *)(uintptr_t)h->client.p);
-    mem_free(h);
+    map_del(&c->live_sessions, live->hash, live);
+    list_del(&live->verify_link);
+    mem_free((void *)(uintptr_t)live->tenant.p);
+    mem_free((void *)(uintptr_t)live->client.p);
+    mem_free(live);
 }
 
 /* ---- operations ------------------------------------------------------------------------------ */
@@ -92,30 +92,32 @@ enum outcome stores_inbox_outcome(uint8_t outcome)
 /* A command for one session. The function that creates it determines which union member is used. */
 struct session_op {
     struct stores_op op;
-    void (*finish)(struct session_op *x, enum outcome outcome, const struct inbox_reply *reply);
+    void (*finish)(struct session_op *request, enum outcome outcome,
+                   const struct inbox_reply *reply);
     union {
         stores_done *done;
-        stores_exchange_cb *exchange;
-        stores_assigned_cb *assigned;
+        stores_exchange_cb *exchange_cb;
+        stores_assigned_cb *assigned_cb;
     };
     void *arg;
-    bool is_add;     /* sub */
+    bool is_add; /* for subscriptions: subscribe, not unsubscribe */
     uint32_t member_max;
-    enum outcome first;        /* for subscriptions: the outcome of the inbox */
+    enum outcome inbox_outcome; /* for subscriptions: the outcome of the inbox */
     struct dist_route route;   /* for subscriptions: its texts are views into text */
     struct buf text;
     struct str tenant, client; /* views into text */
 };
 
-static void session_free(struct session_op *x)
+static void session_op_free(struct session_op *request)
 {
-    buf_deinit(&x->text);
-    stores_op_free(&x->op);
+    buf_deinit(&request->text);
+    stores_op_free(&request->op);
 }
 
-static void answered(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+/* Callback of every session command. Sends it again if the session has moved to another range. */
+static void on_inbox_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
-    struct session_op *x = container_of(op, struct session_op, op);
+    struct session_op *request = container_of(op, struct session_op, op);
     struct inbox_reply reply = {0};
     if (outcome == OUTCOME_OK && !inbox_reply_decode(kv->bytes, &reply))
         outcome = OUTCOME_E_INVALID;
@@ -125,21 +127,22 @@ static void answered(struct stores_op *op, enum outcome outcome, const struct kv
     }
     if (outcome == OUTCOME_OK)
         outcome = stores_inbox_outcome(reply.outcome);
-    x->finish(x, outcome, &reply);
+    request->finish(request, outcome, &reply);
 }
 
 static struct session_op *
 session_op_new(struct stores_client *c, struct str tenant, struct str client,
                void (*finish)(struct session_op *, enum outcome, const struct inbox_reply *))
 {
-    struct session_op *x = stores_op_new(c, STORES_TABLE_INBOX, sizeof *x, answered);
-    x->finish = finish;
-    inbox_key(&x->op.key, tenant, client);
-    buf_put_str(&x->text, tenant);
-    buf_put_str(&x->text, client);
-    x->tenant = str_view(x->text.p, tenant.n);
-    x->client = str_view(x->text.p + tenant.n, client.n);
-    return x;
+    struct session_op *request =
+        stores_op_new(c, STORES_TABLE_INBOX, sizeof *request, on_inbox_reply);
+    request->finish = finish;
+    inbox_key(&request->op.key, tenant, client);
+    buf_put_str(&request->text, tenant);
+    buf_put_str(&request->text, client);
+    request->tenant = str_view(request->text.p, tenant.n);
+    request->client = str_view(request->text.p + tenant.n, client.n);
+    return request;
 }
 
 static struct inbox_ref ref_of(const struct stores_session *s)
@@ -147,12 +150,13 @@ static struct inbox_ref ref_of(const struct stores_session *s)
     return (struct inbox_ref){s->tenant, s->client, s->incarnation, s->mod};
 }
 
-static void finish_done(struct session_op *x, enum outcome outcome, const struct inbox_reply *reply)
+static void finish_with_outcome(struct session_op *request, enum outcome outcome,
+                                const struct inbox_reply *reply)
 {
-    stores_done *done = x->done;
-    void *arg = x->arg;
+    stores_done *done = request->done;
+    void *arg = request->arg;
     (void)reply;
-    session_free(x);
+    session_op_free(request);
     if (done != NULL)
         done(arg, outcome);
 }
@@ -161,46 +165,49 @@ static void finish_done(struct session_op *x, enum outcome outcome, const struct
 
 /* Repeats the command until it succeeds. Otherwise the session would stay attached to a living
  * node: it would not expire, and its will would not be published. */
-static void finish_detach(struct session_op *x, enum outcome outcome,
+static void finish_detach(struct session_op *request, enum outcome outcome,
                           const struct inbox_reply *reply)
 {
-    bool is_open = outcome_is_unavailable(outcome) || outcome == OUTCOME_E_UNKNOWN ||
-                   outcome == OUTCOME_E_FULL;
-    stores_done *done = x->done;
-    void *arg = x->arg;
+    bool is_retryable = outcome_is_unavailable(outcome) || outcome == OUTCOME_E_UNKNOWN ||
+                        outcome == OUTCOME_E_FULL;
+    stores_done *done = request->done;
+    void *arg = request->arg;
     (void)reply;
-    x->done = NULL;
-    if (!is_open || !stores_op_retry(&x->op))
-        session_free(x);
+    request->done = NULL;
+    if (!is_retryable || !stores_op_retry_forever(&request->op))
+        session_op_free(request);
     if (done != NULL)
         done(arg, outcome);
 }
 
+/* Stops the deliveries to the connection at once, then tells the inbox. */
 void stores_detach(struct stores_client *c, const struct stores_session *s,
                    const struct stores_detach *d, stores_done *done, void *arg)
 {
-    struct session_op *x = session_op_new(c, s->tenant, s->client, finish_detach);
-    x->done = done;
-    x->arg = arg;
-    struct stores_live_session *h = stores_live_session_find(c, s->tenant, s->client);
-    if (h != NULL && h->incarnation == s->incarnation && h->mod == s->mod)
-        stores_live_session_free(c, h);
+    struct session_op *request = session_op_new(c, s->tenant, s->client, finish_detach);
+    request->done = done;
+    request->arg = arg;
+    struct stores_live_session *live = stores_live_session_find(c, s->tenant, s->client);
+    if (live != NULL && live->incarnation == s->incarnation && live->mod == s->mod)
+        stores_live_session_free(c, live);
     struct inbox_detach detach = {ref_of(s), d->expiry_sec, !d->is_will_discarded, d->sent_seq};
-    inbox_command_detach(&x->op.bytes, &detach);
-    stores_op_send(&x->op);
+    inbox_command_detach(&request->op.bytes, &detach);
+    stores_op_send(&request->op);
 }
 
 /* ---- subscriptions --------------------------------------------------------------------------- */
 
-static void routed(void *arg, enum outcome outcome)
+/* Ends a subscribe or unsubscribe. The caller gets the outcome of the inbox, unless the route has
+ * failed. */
+static void route_done(void *arg, enum outcome outcome)
 {
-    struct session_op *x = arg;
-    finish_done(x, outcome == OUTCOME_OK ? x->first : outcome, NULL);
+    struct session_op *request = arg;
+    finish_with_outcome(request, outcome == OUTCOME_OK ? request->inbox_outcome : outcome, NULL);
 }
 
-static uint64_t route_hash(const struct session_op *x)
+static uint64_t route_hash(const struct session_op *request)
 {
-    return hash_str(buf_str(&x->text), x->op.client->stores->conf.seed);
+    return hash_str(buf_str(&request->text), request->op.client->stores->conf.seed);
 }
 
 static bool route_eq(const void *item, const void *key)
@@ -211,192 +218,209 @@ static bool route_eq(const void *item, const void *key)
            str_eq(a->tenant, b->tenant);
 }
 
-/* The latest subscription with the route of x that waits for the inbox, or NULL. */
-static struct session_op *latest_sub_find(const struct session_op *x)
+/* The latest subscription with the same route that waits for the inbox, or NULL. */
+static struct session_op *latest_sub_find(const struct session_op *request)
 {
-    return map_find(&x->op.client->latest_subs, route_hash(x), route_eq, &x->route);
+    return map_find(&request->op.client->latest_subs, route_hash(request), route_eq,
+                    &request->route);
 }
 
-static void latest_sub_begin(struct session_op *x)
+/* Registers the request as the latest subscription of its route, in place of an earlier one. */
+static void latest_sub_begin(struct session_op *request)
 {
-    struct session_op *earlier = latest_sub_find(x);
+    struct session_op *earlier = latest_sub_find(request);
     if (earlier != NULL)
-        map_del(&x->op.client->latest_subs, route_hash(x), earlier);
-    map_put(&x->op.client->latest_subs, route_hash(x), x);
+        map_del(&request->op.client->latest_subs, route_hash(request), earlier);
+    map_put(&request->op.client->latest_subs, route_hash(request), request);
 }
 
-/* The commands of one log entry have the same time, and of routes with the same incarnation the
- * first one stays. So an earlier subscription takes the options of the latest one. */
-static void latest_sub_end(struct session_op *x)
+/* Called when the inbox has answered a subscription. The commands of one log entry have the same
+ * time, and of routes with the same incarnation the first one stays. So an earlier subscription
+ * takes the options of the latest one. */
+static void latest_sub_end(struct session_op *request)
 {
-    const struct session_op *latest = latest_sub_find(x);
-    if (latest == x) {
-        map_del(&x->op.client->latest_subs, route_hash(x), x);
+    const struct session_op *latest = latest_sub_find(request);
+    if (latest == request) {
+        map_del(&request->op.client->latest_subs, route_hash(request), request);
     } else if (latest != NULL) {
-        x->route.options = latest->route.options;
-        x->route.sub_id = latest->route.sub_id;
+        request->route.options = latest->route.options;
+        request->route.sub_id = latest->route.sub_id;
     }
 }
 
 /* The inbox has stored or removed the subscription. The route follows. */
-static void finish_sub(struct session_op *x, enum outcome outcome, const struct inbox_reply *r)
+static void finish_sub(struct session_op *request, enum outcome outcome,
+                       const struct inbox_reply *r)
 {
-    if (x->is_add)
-        latest_sub_end(x);
+    if (request->is_add)
+        latest_sub_end(request);
     if (outcome != OUTCOME_OK && outcome != OUTCOME_E_EXISTS) {
         /* A repeated UNSUBSCRIBE may find no subscription although its route was not removed.
          * Remove the route in any case. */
-        if (outcome != OUTCOME_E_NO_SUB || x->is_add || r->hlc == 0) {
-            finish_done(x, outcome, r);
+        if (outcome != OUTCOME_E_NO_SUB || request->is_add || r->hlc == 0) {
+            finish_with_outcome(request, outcome, r);
             return;
         }
     }
-    x->first = outcome;
-    x->route.incarnation = r->hlc;
-    if (x->is_add)
-        stores_route_put(x->op.client, &x->route, x->member_max, routed, x);
+    request->inbox_outcome = outcome;
+    request->route.incarnation = r->hlc;
+    if (request->is_add)
+        stores_route_put(request->op.client, &request->route, request->member_max, route_done,
+                         request);
     else
-        stores_route_drop(x->op.client, &x->route, routed, x);
+        stores_route_drop(request->op.client, &request->route, route_done, request);
 }
 
+/* Creates the operation of a subscribe or unsubscribe, with the route that its second step adds or
+ * removes. */
 static struct session_op *sub_op_new(struct stores_client *c, const struct stores_session *s,
                                      const struct stores_sub *sub, stores_done *done, void *arg)
 {
-    struct session_op *x = session_op_new(c, s->tenant, s->client, finish_sub);
-    x->done = done;
-    x->arg = arg;
-    x->member_max = sub->member_max;
+    struct session_op *request = session_op_new(c, s->tenant, s->client, finish_sub);
+    request->done = done;
+    request->arg = arg;
+    request->member_max = sub->member_max;
     const struct codec_topic_filter *f = &sub->filter;
-    buf_put_str(&x->text, f->filter);
-    buf_put_str(&x->text, f->group);
-    const uint8_t *client = x->text.p + s->tenant.n, *filter = client + s->client.n;
-    x->tenant = str_view(x->text.p, s->tenant.n);
-    x->client = str_view(client, s->client.n);
-    x->route = (struct dist_route){
-        .tenant = x->tenant,
+    buf_put_str(&request->text, f->filter);
+    buf_put_str(&request->text, f->group);
+    const uint8_t *client = request->text.p + s->tenant.n, *filter = client + s->client.n;
+    request->tenant = str_view(request->text.p, s->tenant.n);
+    request->client = str_view(client, s->client.n);
+    request->route = (struct dist_route){
+        .tenant = request->tenant,
         .filter = str_view(filter, f->filter.n),
         .share = stores_route_share(f),
         .group = str_view(filter + f->filter.n, f->group.n),
         .kind = DIST_KIND_INBOX,
-        .client = x->client,
+        .client = request->client,
         .session = s->incarnation,
         .options = sub->options,
         .sub_id = sub->sub_id,
     };
-    return x;
+    return request;
 }
 
+/* Stores the subscription in the inbox. finish_sub then adds its route. */
 void stores_sub(struct stores_client *c, const struct stores_session *s,
                 const struct stores_sub *sub, stores_done *done, void *arg)
 {
-    struct session_op *x = sub_op_new(c, s, sub, done, arg);
+    struct session_op *request = sub_op_new(c, s, sub, done, arg);
     struct inbox_ref ref = ref_of(s);
     struct inbox_sub in = {sub->filter.text, sub->options, sub->sub_id};
-    x->is_add = true;
-    latest_sub_begin(x);
-    inbox_command_sub(&x->op.bytes, &ref, &in, sub->sub_max);
-    stores_op_send(&x->op);
+    request->is_add = true;
+    latest_sub_begin(request);
+    inbox_command_sub(&request->op.bytes, &ref, &in, sub->sub_max);
+    stores_op_send(&request->op);
 }
 
 void stores_unsub(struct stores_client *c, const struct stores_session *s,
                   const struct stores_sub *sub, stores_done *done, void *arg)
 {
-    struct session_op *x = sub_op_new(c, s, sub, done, arg);
+    struct session_op *request = sub_op_new(c, s, sub, done, arg);
     struct inbox_ref ref = ref_of(s);
-    inbox_command_unsub(&x->op.bytes, &ref, sub->filter.text);
-    stores_op_send(&x->op);
+    inbox_command_unsub(&request->op.bytes, &ref, sub->filter.text);
+    stores_op_send(&request->op);
 }
 
 /* ---- acknowledgements, exchanges and wills ---- */
 
+/* Stores which queued messages the client has acknowledged. */
 /* NOLINTNEXTLINE(readability-function-size): the callback and its argument are two of the parameters */
 void stores_commit(struct stores_client *c, const struct stores_session *s, uint64_t acked_seq,
                    uint64_t qos0_acked_seq, const struct stores_msg_phase *phases,
                    size_t phase_count, stores_done *done, void *arg)
 {
-    struct session_op *x = session_op_new(c, s->tenant, s->client, finish_done);
-    x->done = done;
-    x->arg = arg;
+    struct session_op *request = session_op_new(c, s->tenant, s->client, finish_with_outcome);
+    request->done = done;
+    request->arg = arg;
     struct inbox_msg_phase *m = arena_alloc(net_loop_arena(c->net), (phase_count + 1) * sizeof *m);
     for (size_t i = 0; i < phase_count; i++)
         m[i] = (struct inbox_msg_phase){phases[i].seq, (uint8_t)phases[i].phase};
     struct inbox_commit commit = {ref_of(s), acked_seq, qos0_acked_seq, m, phase_count};
-    inbox_command_commit(&x->op.bytes, &commit);
-    stores_op_send(&x->op);
+    inbox_command_commit(&request->op.bytes, &commit);
+    stores_op_send(&request->op);
 }
 
-static void finish_receive(struct session_op *x, enum outcome outcome, const struct inbox_reply *r)
+static void finish_receive(struct session_op *request, enum outcome outcome,
+                           const struct inbox_reply *r)
 {
     struct stores_exchange e = {outcome, r->exchange, r->floor};
-    stores_exchange_cb *cb = x->exchange;
-    void *arg = x->arg;
-    session_free(x);
+    stores_exchange_cb *cb = request->exchange_cb;
+    void *arg = request->arg;
+    session_op_free(request);
     cb(arg, &e);
 }
 
+/* Stores the packet identifier of an inbound QoS 2 PUBLISH until its PUBREL. */
 void stores_receive(struct stores_client *c, const struct stores_session *s, uint16_t packet_id,
                     uint64_t cancel_group, stores_exchange_cb *cb, void *arg)
 {
-    struct session_op *x = session_op_new(c, s->tenant, s->client, finish_receive);
-    x->op.cancel_group = cancel_group;
+    struct session_op *request = session_op_new(c, s->tenant, s->client, finish_receive);
+    request->op.cancel_group = cancel_group;
     struct inbox_ref ref = ref_of(s);
-    x->exchange = cb;
-    x->arg = arg;
-    inbox_command_receive(&x->op.bytes, &ref, packet_id);
-    stores_op_send(&x->op);
+    request->exchange_cb = cb;
+    request->arg = arg;
+    inbox_command_receive(&request->op.bytes, &ref, packet_id);
+    stores_op_send(&request->op);
 }
 
-static void finish_assign(struct session_op *x, enum outcome outcome, const struct inbox_reply *r)
+static void finish_assign(struct session_op *request, enum outcome outcome,
+                          const struct inbox_reply *r)
 {
-    stores_assigned_cb *cb = x->assigned;
-    void *arg = x->arg;
-    session_free(x);
+    stores_assigned_cb *cb = request->assigned_cb;
+    void *arg = request->arg;
+    session_op_free(request);
     cb(arg, outcome, r->member);
 }
 
+/* Stores which member of a shared subscription gets a QoS 2 message, so that a repetition goes to
+ * the same member. */
 void stores_assign(struct stores_client *c, const struct stores_session *s,
                    const struct stores_assign *a, uint64_t cancel_group, stores_assigned_cb *cb,
                    void *arg)
 {
-    struct session_op *x = session_op_new(c, s->tenant, s->client, finish_assign);
+    struct session_op *request = session_op_new(c, s->tenant, s->client, finish_assign);
     struct inbox_assign assign = {ref_of(s), a->exchange, a->group, a->member, a->gone};
-    x->op.cancel_group = cancel_group;
-    x->assigned = cb;
-    x->arg = arg;
-    inbox_command_assign(&x->op.bytes, &assign);
-    stores_op_send(&x->op);
+    request->op.cancel_group = cancel_group;
+    request->assigned_cb = cb;
+    request->arg = arg;
+    inbox_command_assign(&request->op.bytes, &assign);
+    stores_op_send(&request->op);
 }
 
-static void finish_release(struct session_op *x, enum outcome outcome, const struct inbox_reply *r)
+static void finish_release(struct session_op *request, enum outcome outcome,
+                           const struct inbox_reply *r)
 {
-    finish_done(x, outcome == OUTCOME_OK && !r->is_present ? OUTCOME_E_NO_SUB : outcome, r);
+    finish_with_outcome(request,
+                        outcome == OUTCOME_OK && !r->is_present ? OUTCOME_E_NO_SUB : outcome, r);
 }
 
+/* Removes the packet identifier of an inbound QoS 2 message after its PUBREL. */
 void stores_release(struct stores_client *c, const struct stores_session *s, uint16_t packet_id,
                     stores_done *done, void *arg)
 {
-    struct session_op *x = session_op_new(c, s->tenant, s->client, finish_release);
+    struct session_op *request = session_op_new(c, s->tenant, s->client, finish_release);
     struct inbox_ref ref = ref_of(s);
-    x->done = done;
-    x->arg = arg;
-    inbox_command_release(&x->op.bytes, &ref, packet_id);
-    stores_op_send(&x->op);
+    request->done = done;
+    request->arg = arg;
+    inbox_command_release(&request->op.bytes, &ref, packet_id);
+    stores_op_send(&request->op);
 }
 
 void stores_will_done(struct stores_client *c, struct str tenant, struct str client,
                       uint64_t will_id)
 {
-    struct session_op *x = session_op_new(c, tenant, client, finish_done);
-    inbox_command_will_done(&x->op.bytes, tenant, client, will_id);
-    stores_op_send(&x->op);
+    struct session_op *request = session_op_new(c, tenant, client, finish_with_outcome);
+    inbox_command_will_done(&request->op.bytes, tenant, client, will_id);
+    stores_op_send(&request->op);
 }
 
 void stores_delete(struct stores_client *c, const struct stores_session *s, stores_done *done, void *arg)
 {
-    struct session_op *x = session_op_new(c, s->tenant, s->client, finish_done);
+    struct session_op *request = session_op_new(c, s->tenant, s->client, finish_with_outcome);
     struct inbox_ref ref = ref_of(s);
-    x->done = done;
-    x->arg = arg;
-    inbox_command_delete(&x->op.bytes, &ref);
-    stores_op_send(&x->op);
+    request->done = done;
+    request->arg = arg;
+    inbox_command_delete(&request->op.bytes, &ref);
+    stores_op_send(&request->op);
 }

@@ -15,12 +15,13 @@
 #define TIMEOUT_USEC (5 * USEC_SEC) /* of one operation */
 #define CONNECT_USEC (9 * USEC_SEC) /* longer than an election; clients wait for 10 s or longer */
 
-uint64_t stores_hlc(struct stores_client *c)
+/* Advances the hybrid logical clock that all loops of this node share. */
+uint64_t stores_hlc_next(struct stores_client *c)
 {
-    uint64_t phys = hlc_of_ms(net_loop_time(c->net) / USEC_MSEC);
+    uint64_t physical = hlc_of_ms(net_loop_time(c->net) / USEC_MSEC);
     uint64_t last = atomic_load_explicit(&c->stores->hlc, memory_order_relaxed), next;
     do
-        next = phys > last ? phys : last + 1;
+        next = physical > last ? physical : last + 1;
     while (!atomic_compare_exchange_weak_explicit(&c->stores->hlc, &last, next,
                                                   memory_order_relaxed, memory_order_relaxed));
     return next;
@@ -30,7 +31,7 @@ uint64_t stores_hlc(struct stores_client *c)
 
 /* The current loop: the loop that writes the index, or NULL while the node is being created or
  * freed. */
-static struct net_loop *loop_here(const struct stores *s)
+static struct net_loop *current_loop(const struct stores *s)
 {
     for (unsigned i = 0; i < s->conf.loop_count; i++)
         if (net_loop_is_here(s->conf.loop[i]))
@@ -38,24 +39,26 @@ static struct net_loop *loop_here(const struct stores *s)
     return NULL;
 }
 
+/* Frees a removed part of an index as soon as no loop can still be reading it. */
 static void reclaim(void *arg, void *ptr, void (*fn)(void *ptr))
 {
     struct stores *s = arg;
-    struct net_loop *here = loop_here(s);
+    struct net_loop *here = current_loop(s);
     if (here)
         net_loop_free_later(here, ptr, fn);
     else
         fn(ptr); /* no loop runs, so there are no readers */
 }
 
+/* Tells the broker that a route of this process was removed from the index. */
 void stores_route_lost(struct stores *s, const struct dist_route *r)
 {
     uint64_t conn_id = 0;
-    for (size_t i = 0; i < r->client.n; i++) { /* the format of route.c */
-        unsigned x = (unsigned char)r->client.p[i];
-        conn_id = conn_id << 4 | (x >= 'a' ? x - 'a' + 10u : x - '0') % 16u;
+    for (size_t i = 0; i < r->client.n; i++) { /* the client is the conn_id in hexadecimal */
+        unsigned digit = (unsigned char)r->client.p[i];
+        conn_id = conn_id << 4 | (digit >= 'a' ? digit - 'a' + 10u : digit - '0') % 16u;
     }
-    const struct net_loop *here = loop_here(s);
+    const struct net_loop *here = current_loop(s);
     if (s->conf.host.route_lost != NULL && here != NULL)
         s->conf.host.route_lost(s->conf.host.arg, net_loop_index(here),
                                 &(struct stores_route){.tenant = r->tenant,
@@ -65,14 +68,15 @@ void stores_route_lost(struct stores *s, const struct dist_route *r)
                                                        .conn_id = conn_id});
 }
 
-static void route_lost(void *arg, const struct dist_route *r)
+static void on_route_lost(void *arg, const struct dist_route *r)
 {
     stores_route_lost(arg, r);
 }
 
 /* ---- the cluster ----------------------------------------------------------------------------- */
 
-static void delivery_message(void *arg, struct cluster_request *rq, const struct cluster_from *from,
+/* Receives what an inbox leader on another node sends to the sessions of this loop. */
+static void on_remote_effect(void *arg, struct cluster_request *rq, const struct cluster_from *from,
                              struct str payload)
 {
     (void)rq;
@@ -80,8 +84,10 @@ static void delivery_message(void *arg, struct cluster_request *rq, const struct
     stores_push_receive(arg, payload);
 }
 
-static void cluster_event(void *arg, struct cluster_view *cluster_view,
-                          const struct cluster_event *ev)
+/* A member is up or down: enables or disables its routes, and searches for what it left behind. A
+ * member that is back may have taken this node for dead, so our sessions and routes are checked. */
+static void on_cluster_event(void *arg, struct cluster_view *cluster_view,
+                             const struct cluster_event *ev)
 {
     struct stores_client *c = arg;
     (void)cluster_view;
@@ -90,22 +96,22 @@ static void cluster_event(void *arg, struct cluster_view *cluster_view,
     if (c->loop == c->stores->dist_loop)
         dist_index_node_set_dead(c->stores->index, &ev->member->uuid, ev->member->epoch,
                                  ev->kind == CLUSTER_EV_DOWN);
-    stores_orphans_search(c);
+    stores_orphans_schedule_search(c);
     if (ev->kind == CLUSTER_EV_UP) {
         stores_verify_all(c);
         stores_local_route_recheck(c);
     }
 }
 
-static void client_join(struct stores_client *c)
+static void cluster_subscribe(struct stores_client *c)
 {
     struct cluster_view *cluster_view = c->stores->conf.cluster_view[c->loop];
     struct cluster_link *link = cluster_view_link(cluster_view);
-    cluster_link_serve(link, CLUSTER_SERVICE_STORES, delivery_message, c);
-    c->watch = cluster_watch_new(cluster_view, 0, cluster_event, c);
+    cluster_link_serve(link, CLUSTER_SERVICE_STORES, on_remote_effect, c);
+    c->watch = cluster_watch_new(cluster_view, 0, on_cluster_event, c);
 }
 
-static void client_leave(struct stores_client *c)
+static void cluster_unsubscribe(struct stores_client *c)
 {
     struct cluster_link *link = cluster_view_link(c->stores->conf.cluster_view[c->loop]);
     cluster_link_serve(link, CLUSTER_SERVICE_STORES, NULL, NULL);
@@ -116,7 +122,7 @@ static void client_leave(struct stores_client *c)
 
 /* The table of routes is complete on this loop, which writes the index from now on. Marks the nodes
  * of dead processes before their routes are matched. */
-static void dist_ready(void *arg, const struct kv_range_view *r, bool is_ready)
+static void on_dist_ready(void *arg, const struct kv_range_view *r, bool is_ready)
 {
     struct stores *s = arg;
     if (!is_ready)
@@ -126,24 +132,24 @@ static void dist_ready(void *arg, const struct kv_range_view *r, bool is_ready)
     for (const struct dist_node *n; (n = dist_index_node_next(s->index, &at)) != NULL;)
         if (stores_process_has_ended(&s->client[r->loop], &n->uuid, n->epoch))
             dist_index_node_set_dead(s->index, &n->uuid, n->epoch, true);
-    stores_orphans_sweep(&s->client[r->loop]);
+    stores_orphans_schedule_sweep(&s->client[r->loop]);
 }
 
-static void dist_leader(void *arg, const struct kv_range_view *r, bool is_leader)
+static void on_dist_leader_change(void *arg, const struct kv_range_view *r, bool is_leader)
 {
     struct stores *s = arg;
-    stores_orphans_leader(&s->client[r->loop], STORES_TABLE_DIST, r, is_leader);
+    stores_orphans_on_leader_change(&s->client[r->loop], STORES_TABLE_DIST, r, is_leader);
 }
 
-static void inbox_leader(void *arg, const struct kv_range_view *r, bool is_leader)
+static void on_inbox_leader_change(void *arg, const struct kv_range_view *r, bool is_leader)
 {
     struct stores *s = arg;
-    stores_orphans_leader(&s->client[r->loop], STORES_TABLE_INBOX, r, is_leader);
+    stores_orphans_on_leader_change(&s->client[r->loop], STORES_TABLE_INBOX, r, is_leader);
 }
 
 /* ---- the tables ------------------------------------------------------------------------------ */
 
-static void accounts_changed(void *arg)
+static void on_accounts_changed(void *arg)
 {
     const struct stores *s = arg;
     if (s->conf.host.accounts_changed != NULL && !s->is_stopping)
@@ -160,6 +166,7 @@ static int table_open(struct stores *s, enum stores_table table, const struct kv
     return err_trace(r);
 }
 
+/* Registers the four replicated state machines with kv. */
 static int tables_open(struct stores *s)
 {
     static const struct retain_conf retain;
@@ -170,7 +177,9 @@ static int tables_open(struct stores *s)
         [STORES_TABLE_DIST] = {.name = "dist.worker",
                                .ops = dist_machine(),
                                .machine_conf = &s->dist,
-                               .host = {.arg = s, .leader = dist_leader, .ready = dist_ready},
+                               .host = {.arg = s,
+                                        .leader = on_dist_leader_change,
+                                        .ready = on_dist_ready},
                                .voter_count = c->dist_voter_count,
                                .learner_count = -1,
                                .has_safe_time = true,
@@ -179,7 +188,7 @@ static int tables_open(struct stores *s)
                                 .ops = inbox_machine(),
                                 .host = {.arg = s,
                                          .effect = stores_push_effect,
-                                         .leader = inbox_leader},
+                                         .leader = on_inbox_leader_change},
                                 .voter_count = c->inbox_voter_count},
         [STORES_TABLE_RETAIN] = {.name = "retain.store",
                                  .ops = retain_machine(),
@@ -211,12 +220,12 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
     if (s->conf.connect_usec == 0)
         s->conf.connect_usec = CONNECT_USEC;
     struct dist_index_conf index = {
-        .seed = conf->seed, .reclaim = reclaim, .lost = route_lost, .arg = s};
+        .seed = conf->seed, .reclaim = reclaim, .lost = on_route_lost, .arg = s};
     s->index = dist_index_new(&index);
     s->accounts.index =
-        accounts_index_new(&(struct accounts_index_conf){reclaim, accounts_changed, s});
+        accounts_index_new(&(struct accounts_index_conf){reclaim, on_accounts_changed, s});
     s->accounts.conf.index = s->accounts.index;
-    dist_index_node_local(s->index, &conf->node, conf->epoch);
+    dist_index_set_local_node(s->index, &conf->node, conf->epoch);
     s->directory = directory_new(&(struct directory_conf){
         .node = conf->node,
         .epoch = conf->epoch,
@@ -237,7 +246,7 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
         stores_verify_init(c);
         stores_local_route_init(c);
         if (conf->cluster_view != NULL) {
-            client_join(c);
+            cluster_subscribe(c);
             stores_verify_start(c);
         }
     }
@@ -270,18 +279,19 @@ struct stores *stores_free(struct stores *s)
     for (unsigned i = 0; i < s->conf.loop_count; i++) {
         struct stores_client *c = &s->client[i];
         if (s->conf.cluster_view != NULL)
-            client_leave(c);
+            cluster_unsubscribe(c);
         stores_ops_stop(c);
         stores_orphans_deinit(c);
         stores_verify_deinit(c);
         stores_local_route_deinit(c);
         size_t at = 0;
-        for (struct stores_live_session *h; (h = map_next(&c->live_sessions, &at)) != NULL; at = 0)
-            stores_live_session_free(c, h);
+        for (struct stores_live_session *live; (live = map_next(&c->live_sessions, &at)) != NULL;
+             at = 0)
+            stores_live_session_free(c, live);
         map_deinit(&c->live_sessions);
         map_deinit(&c->latest_subs);
         stores_retained_limit_deinit(c);
-        buf_deinit(&c->command);
+        buf_deinit(&c->scratch);
     }
     s->client = mem_free(s->client);
     s->directory = directory_free(s->directory);
@@ -301,13 +311,16 @@ struct directory_loop *stores_directory(struct stores_client *c)
     return c->directory;
 }
 
+/* The index has all changes up to the safe time of the dist store, which is 0 while ranges are
+ * missing. */
 enum stores_index_state stores_index_state_get(const struct stores_client *c)
 {
-    usec_t since = kv_safe_time_get(c->stores->store[STORES_TABLE_DIST]);
-    if (since == 0)
+    usec_t safe_time = kv_safe_time_get(c->stores->store[STORES_TABLE_DIST]);
+    if (safe_time == 0)
         return STORES_INDEX_PART;
-    return usec_until(since, net_loop_input_now(c->net)) <= KV_STALENESS_USEC ? STORES_INDEX_CURRENT
-                                                                              : STORES_INDEX_BEHIND;
+    return usec_until(safe_time, net_loop_input_now(c->net)) <= KV_STALENESS_USEC
+               ? STORES_INDEX_CURRENT
+               : STORES_INDEX_BEHIND;
 }
 
 struct dist_index *stores_index(struct stores *s)

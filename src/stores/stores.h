@@ -197,7 +197,7 @@ struct stores_msg_phase {
     enum stores_phase phase;
 };
 
-struct stores_received { /* a QoS 2 message of the client that is not released */
+struct stores_inbound_qos2 { /* a QoS 2 message of the client that is not released */
     uint16_t packet_id;
     uint64_t exchange;
 };
@@ -214,7 +214,7 @@ struct stores_attached {
     /* messages above acked_seq with a phase other than QUEUED */
     const struct stores_msg_phase *phases;
     size_t phase_count;
-    const struct stores_received *received;
+    const struct stores_inbound_qos2 *received;
     size_t received_count;
 };
 typedef void stores_attached_cb(void *arg, const struct stores_attached *a);
@@ -269,11 +269,10 @@ struct stores_receiver {
 };
 
 struct stores_inserted {
-    enum outcome
-        /* OK: each receiver has stored the message, has dropped it because of its limits, or no
-         * longer exists; E_UNKNOWN: some receivers may have stored it */
-        outcome;
-    /* number of receivers by result */
+    /* OK: each receiver has stored the message, has dropped it because of its limits, or no
+     * longer exists; E_UNKNOWN: some receivers may have stored it */
+    enum outcome outcome;
+    /* number of receivers by result (enum inbox_outcome); gone: the session no longer exists */
     uint32_t stored, pushed, dropped, displaced, duplicate, gone, away;
     /* A receiver whose queue was full, and its user name: views for the callback. Empty: none, or
      * unknown. */

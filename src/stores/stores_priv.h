@@ -26,9 +26,9 @@ struct stores_live_session {
     struct str tenant, client;
     uint64_t conn_id;
     uint64_t incarnation, mod; /* 0: being attached */
-    /* while being attached: seq after a message that was pushed or announced */
-    uint64_t missed_next;
-    bool is_left;            /* being attached, and the connection has ended */
+    /* the seq after the last message that was pushed or announced during the attach */
+    uint64_t missed_next_seq;
+    bool is_abandoned;       /* the connection ended during the attach */
     struct list verify_link; /* in stores_verify.waiting */
 };
 
@@ -47,7 +47,7 @@ struct stores_client {
     struct net_timer local_route_timer; /* local_route.c */
     struct list retrying;               /* struct stores_op that are repeated without a deadline */
     struct cluster_watch *watch;        /* NULL: no cluster */
-    struct buf command;                 /* scratch space of one call */
+    struct buf scratch;                 /* valid during one call */
 };
 
 struct stores {
@@ -64,7 +64,7 @@ struct stores {
 };
 
 /* Returns a time that is later than every earlier result on this node. */
-uint64_t stores_hlc(struct stores_client *c);
+uint64_t stores_hlc_next(struct stores_client *c);
 
 struct stores_live_session *stores_live_session_find(struct stores_client *c, struct str tenant,
                                                      struct str client);
@@ -72,7 +72,7 @@ struct stores_live_session *stores_live_session_find(struct stores_client *c, st
 /* Returns the existing entry, or a new one. */
 struct stores_live_session *stores_live_session_ensure(struct stores_client *c, struct str tenant,
                                                        struct str client);
-void stores_live_session_free(struct stores_client *c, struct stores_live_session *h);
+void stores_live_session_free(struct stores_client *c, struct stores_live_session *live);
 
 /* Reports that a route of this process is gone, on the loop that writes the index. The client of
  * the route may still need it. */

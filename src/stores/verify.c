@@ -8,8 +8,8 @@
  * this process for dead without this node noticing. All sessions are therefore compared in turn, a
  * few per second.
  *
- * 1. At most FLIGHT_MAX questions are in progress. Further ones wait in order.
- * 2. Questions without an answer are repeated.
+ * 1. At most QUERIES_MAX queries are in progress. Further ones wait in order.
+ * 2. Queries without an answer are repeated.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "stores/verify_priv.h"
@@ -18,138 +18,143 @@
 #include "stores/op_priv.h"
 #include "stores/stores_priv.h"
 
-#define FLIGHT_MAX 64  /* limits the load when a million sessions are compared */
-#define ROUND_SEC 30   /* the longest wait of a client, with few sessions */
+#define QUERIES_MAX 64 /* limits the load when a million sessions are compared */
+#define ROUND_SEC 30   /* duration of a round over all sessions, if there are few */
 #define ROUND_MAX 100u /* per second, so that a million sessions do not keep the leaders busy */
-#define AGAIN_USEC (1 * USEC_SEC) /* delay after a question without an answer */
+#define RETRY_USEC (1 * USEC_SEC) /* delay after a query without an answer */
 
-struct question {
+struct verify_query {
     struct stores_op op;
     struct str tenant, client; /* owned */
     uint64_t conn_id, incarnation, mod;
 };
 
-static void check(struct stores_client *c);
+static void start_queries(struct stores_client *c);
 
-/* Ends a session that has another owner, and tells the others which messages exist. */
-static void compare(struct stores_client *c, const struct question *q, const struct inbox_state *s)
+/* Disconnects the client if the inbox no longer has this connection as owner. Otherwise reports the
+ * end of the queue, so that the session fetches messages whose push was lost. */
+static void compare_with_inbox(struct stores_client *c, const struct verify_query *q,
+                               const struct inbox_state *state)
 {
     const struct stores_host *host = &c->stores->conf.host;
-    const struct stores_live_session *h = stores_live_session_find(c, q->tenant, q->client);
-    if (h == NULL || h->conn_id != q->conn_id || h->incarnation != q->incarnation ||
-        h->mod != q->mod)
+    const struct stores_live_session *live = stores_live_session_find(c, q->tenant, q->client);
+    if (live == NULL || live->conn_id != q->conn_id || live->incarnation != q->incarnation ||
+        live->mod != q->mod)
         return; /* the client has a new connection */
-    bool is_ours = s->outcome == INBOX_OK && s->incarnation == h->incarnation && s->mod == h->mod &&
-                   s->detached_hlc == 0;
+    bool is_ours = state->outcome == INBOX_OK && state->incarnation == live->incarnation &&
+                   state->mod == live->mod && state->detached_hlc == 0;
     if (is_ours)
-        host->backlog(host->arg, c->loop, h->conn_id, s->next);
+        host->backlog(host->arg, c->loop, live->conn_id, state->next);
     else
-        host->disconnect(host->arg, c->loop, h->conn_id, DIRECTORY_DISCONNECT_GONE);
+        host->disconnect(host->arg, c->loop, live->conn_id, DIRECTORY_DISCONNECT_GONE);
 }
 
-/* Callback of the question. A session without an answer is asked again. */
-static void answered(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+/* Callback with the state of a session in its inbox. After a failure, the session is queued
+ * again. */
+static void on_state_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
-    struct question *q = container_of(op, struct question, op);
+    struct verify_query *q = container_of(op, struct verify_query, op);
     struct stores_client *c = op->client;
     struct inbox_state state;
-    bool is_known = outcome == OUTCOME_OK && inbox_reply_state(kv->bytes, &state) &&
-                    state.outcome != INBOX_E_MOVED;
-    struct stores_live_session *h = stores_live_session_find(c, q->tenant, q->client);
-    if (is_known)
-        compare(c, q, &state);
-    else if (h != NULL && list_empty(&h->verify_link))
-        list_push_back(&c->verify.waiting, &h->verify_link);
+    bool has_state = outcome == OUTCOME_OK && inbox_reply_state(kv->bytes, &state) &&
+                     state.outcome != INBOX_E_MOVED;
+    struct stores_live_session *live = stores_live_session_find(c, q->tenant, q->client);
+    if (has_state)
+        compare_with_inbox(c, q, &state);
+    else if (live != NULL && list_empty(&live->verify_link))
+        list_push_back(&c->verify.waiting, &live->verify_link);
     mem_free((void *)(uintptr_t)q->tenant.p);
     mem_free((void *)(uintptr_t)q->client.p);
     stores_op_free(op);
-    c->verify.flight_count--;
-    if (is_known)
-        check(c);
+    c->verify.query_count--;
+    if (has_state)
+        start_queries(c);
     else
-        net_timer_set(c->net, &c->verify.timer, usec_add(net_loop_now(c->net), AGAIN_USEC));
+        net_timer_set(c->net, &c->verify.retry_timer, usec_add(net_loop_now(c->net), RETRY_USEC));
 }
 
-static void ask(struct stores_client *c, const struct stores_live_session *h)
+static void query_state(struct stores_client *c, const struct stores_live_session *live)
 {
-    struct question *q = stores_op_new(c, STORES_TABLE_INBOX, sizeof *q, answered);
-    q->tenant = str_dup(h->tenant);
-    q->client = str_dup(h->client);
-    q->conn_id = h->conn_id;
-    q->incarnation = h->incarnation;
-    q->mod = h->mod;
+    struct verify_query *q = stores_op_new(c, STORES_TABLE_INBOX, sizeof *q, on_state_reply);
+    q->tenant = str_dup(live->tenant);
+    q->client = str_dup(live->client);
+    q->conn_id = live->conn_id;
+    q->incarnation = live->incarnation;
+    q->mod = live->mod;
     q->op.is_query = true;
-    inbox_key(&q->op.key, h->tenant, h->client);
-    inbox_query_state(&q->op.bytes, h->tenant, h->client);
-    c->verify.flight_count++;
+    inbox_key(&q->op.key, live->tenant, live->client);
+    inbox_query_state(&q->op.bytes, live->tenant, live->client);
+    c->verify.query_count++;
     stores_op_send(&q->op);
 }
 
-static void check(struct stores_client *c)
+/* Queries the inboxes of the waiting sessions, up to the limit. Skips sessions that are being
+ * attached. */
+static void start_queries(struct stores_client *c)
 {
-    while (c->verify.flight_count < FLIGHT_MAX && !list_empty(&c->verify.waiting)) {
-        struct stores_live_session *h = container_of(list_pop_front(&c->verify.waiting),
-                                                     struct stores_live_session, verify_link);
-        if (h->incarnation != 0)
-            ask(c, h);
+    while (c->verify.query_count < QUERIES_MAX && !list_empty(&c->verify.waiting)) {
+        struct stores_live_session *live = container_of(list_pop_front(&c->verify.waiting),
+                                                        struct stores_live_session, verify_link);
+        if (live->incarnation != 0)
+            query_state(c, live);
     }
 }
 
-static void on_timer(void *arg, usec_t now)
+static void on_retry_timer(void *arg, usec_t now)
 {
     (void)now;
-    check(arg);
+    start_queries(arg);
 }
 
-void stores_verify_one(struct stores_client *c, struct stores_live_session *h)
+void stores_verify_one(struct stores_client *c, struct stores_live_session *live)
 {
-    if (list_empty(&h->verify_link))
-        list_push_back(&c->verify.waiting, &h->verify_link);
-    check(c);
+    if (list_empty(&live->verify_link))
+        list_push_back(&c->verify.waiting, &live->verify_link);
+    start_queries(c);
 }
 
 void stores_verify_all(struct stores_client *c)
 {
     size_t at = 0;
-    for (struct stores_live_session *h; (h = map_next(&c->live_sessions, &at)) != NULL;)
-        if (list_empty(&h->verify_link))
-            list_push_back(&c->verify.waiting, &h->verify_link);
-    check(c);
+    for (struct stores_live_session *live; (live = map_next(&c->live_sessions, &at)) != NULL;)
+        if (list_empty(&live->verify_link))
+            list_push_back(&c->verify.waiting, &live->verify_link);
+    start_queries(c);
 }
 
 /* Runs every second and selects the next sessions to compare. */
-static void on_round(void *arg, usec_t now)
+static void on_round_timer(void *arg, usec_t now)
 {
     struct stores_client *c = arg;
     directory_tick(c->directory);
     size_t n = c->live_sessions.count / ROUND_SEC + 1;
     for (n = n < ROUND_MAX ? n : ROUND_MAX; n > 0; n--) {
-        struct stores_live_session *h = map_next(&c->live_sessions, &c->verify.round_at);
-        if (h == NULL) {
-            c->verify.round_at = 0;
+        struct stores_live_session *live = map_next(&c->live_sessions, &c->verify.round_cursor);
+        if (live == NULL) {
+            c->verify.round_cursor = 0;
             break;
         }
-        if (list_empty(&h->verify_link))
-            list_push_back(&c->verify.waiting, &h->verify_link);
+        if (list_empty(&live->verify_link))
+            list_push_back(&c->verify.waiting, &live->verify_link);
     }
-    check(c);
-    net_timer_set(c->net, &c->verify.round, usec_add(now, USEC_SEC));
+    start_queries(c);
+    net_timer_set(c->net, &c->verify.round_timer, usec_add(now, USEC_SEC));
 }
 
 void stores_verify_init(struct stores_client *c)
 {
-    net_timer_init(&c->verify.round, on_round, c);
+    net_timer_init(&c->verify.round_timer, on_round_timer, c);
     list_init(&c->verify.waiting);
-    net_timer_init(&c->verify.timer, on_timer, c);
+    net_timer_init(&c->verify.retry_timer, on_retry_timer, c);
 }
 
 void stores_verify_deinit(struct stores_client *c)
 {
-    net_timer_del(c->net, &c->verify.timer);
-    net_timer_del(c->net, &c->verify.round);
+    net_timer_del(c->net, &c->verify.retry_timer);
+    net_timer_del(c->net, &c->verify.round_timer);
 }
 
 void stores_verify_start(struct stores_client *c)
 {
-    net_timer_set(c->net, &c->verify.round, usec_add(net_loop_now(c->net), USEC_SEC));
+    net_timer_set(c->net, &c->verify.round_timer, usec_add(net_loop_now(c->net), USEC_SEC));
 }

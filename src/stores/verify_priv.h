@@ -10,10 +10,10 @@ struct stores_client;
 
 struct stores_verify {
     struct list waiting; /* stores_live_session.verify_link: sessions to compare */
-    unsigned flight_count;
-    struct net_timer timer;
-    struct net_timer round; /* compares all sessions in turn */
-    size_t round_at;
+    unsigned query_count; /* queries in progress */
+    struct net_timer retry_timer;
+    struct net_timer round_timer; /* compares all sessions in turn */
+    size_t round_cursor;          /* position of the current round in stores_client.live_sessions */
 };
 
 void stores_verify_init(struct stores_client *c);
@@ -22,7 +22,7 @@ void stores_verify_start(struct stores_client *c); /* Call it in a cluster, befo
 
 /* Compares one session, which may have another owner. */
 struct stores_live_session;
-void stores_verify_one(struct stores_client *c, struct stores_live_session *h);
+void stores_verify_one(struct stores_client *c, struct stores_live_session *live);
 
 /* Compares all sessions, as a member has joined or come back and may have taken this node for
  * dead. */

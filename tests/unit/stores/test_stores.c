@@ -552,7 +552,7 @@ static bool is_attached_after_search(void)
 {
     struct answer a;
     for (unsigned i = 0; i < 2; i++)
-        stores_orphans_search(client[i]);
+        stores_orphans_schedule_search(client[i]);
     for (usec_t end = net_clock_now() + 100 * USEC_MSEC; net_clock_now() < end;)
         turn();
     ASK(a, stores_stored_find(client[0], T, C, stored, &a));
