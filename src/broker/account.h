@@ -22,7 +22,7 @@ struct broker_account {
     struct buf tenant;      /* empty: that of the listener */
     struct broker_acl *acl; /* NULL: the rules of the ACL files */
     uint64_t version;       /* of the record */
-    uint64_t roles;         /* version of all roles when the rules were read */
+    uint64_t roles_version; /* version of all roles when the rules were read */
     bool is_disabled;
 };
 

@@ -23,10 +23,10 @@ static_assert(BROKER_ACL_ERROR_MAX >= TEXT_ERROR_MAX, "an error of base/text fit
 struct rule {
     struct str user;   /* empty: clients without a user name; always empty in patterns */
     struct str filter; /* view into text */
-    size_t head_n;     /* the length of its first levels that have no wildcard and no variable */
-    uint64_t tail,
-        tail_mask; /* the last 8 bytes of these levels, or all of them if there are fewer */
-    size_t number;
+    size_t prefix_len; /* the length of its first levels that have no wildcard and no variable */
+    /* the last 8 bytes of these levels, or all of them if there are fewer */
+    uint64_t prefix_tail, prefix_tail_mask;
+    size_t number;  /* position in the file */
     uint8_t access; /* set of enum broker_acl_action, and ACCESS_DENY */
     bool is_pattern, has_variable, needs_user;
 };
@@ -35,24 +35,24 @@ struct broker_acl {
     struct str text;
     struct rule *rule;
     size_t count, cap;
-    size_t pattern_at; /* index of the first pattern */
-    bool is_own;       /* the rules of one client */
+    size_t first_pattern;   /* index of the first pattern */
+    bool is_for_one_client; /* the rules of one client */
 };
 
 /* Returns the first word of *s and removes it. */
-static struct str word(struct str *s)
+static struct str take_word(struct str *s)
 {
-    struct str w = {s->p, 0};
-    while (w.n < s->n && s->p[w.n] != ' ' && s->p[w.n] != '\t')
-        w.n++;
-    *s = text_trim(str_view(s->p + w.n, s->n - w.n));
-    return w;
+    struct str word = {s->p, 0};
+    while (word.n < s->n && s->p[word.n] != ' ' && s->p[word.n] != '\t')
+        word.n++;
+    *s = text_trim(str_view(s->p + word.n, s->n - word.n));
+    return word;
 }
 
 /* ---- parsing ---- */
 
 /* The state of parsing one line. */
-struct reader {
+struct parser {
     struct broker_acl *acl;
     struct str line, user;
     char *error;
@@ -60,19 +60,19 @@ struct reader {
 
 #define FAIL(r, ...) (snprintf((r)->error, BROKER_ACL_ERROR_MAX, __VA_ARGS__), false)
 
-static bool fail_character(struct reader *r, const char *at)
+static bool fail_character(struct parser *r, const char *at)
 {
     text_character_say(r->line, (size_t)(at - r->line.p), r->error);
     return false;
 }
 
 /* Reports a word that is not allowed at its place. */
-static bool fail_word(struct reader *r, struct str w, const char *known)
+static bool fail_word(struct parser *r, struct str word, const char *expected)
 {
-    struct text_lookalike odd;
-    if (text_lookalike_find(w, &odd))
-        return fail_character(r, w.p + odd.at);
-    return FAIL(r, "\"%.*s\" is not %s", (int)(w.n < 40 ? w.n : 40), w.p, known);
+    struct text_lookalike lookalike;
+    if (text_lookalike_find(word, &lookalike))
+        return fail_character(r, word.p + lookalike.at);
+    return FAIL(r, "\"%.*s\" is not %s", (int)(word.n < 40 ? word.n : 40), word.p, expected);
 }
 
 static const struct {
@@ -85,10 +85,10 @@ static const struct {
 
 /* Parses "[ACCESS] FILTER" and leaves the filter in *rest. A single word is the filter, even if it
  * is "read" or another access word. */
-static bool read_access(struct reader *r, struct str *rest, uint8_t *out)
+static bool read_access(struct parser *r, struct str *rest, uint8_t *out)
 {
-    struct str after = *rest, first = word(&after);
-    struct text_lookalike odd;
+    struct str after = *rest, first = take_word(&after);
+    struct text_lookalike lookalike;
     *out = ACCESS_ALL;
     for (size_t i = 0; i < countof(accesses); i++) {
         struct str name = str_of(accesses[i].name);
@@ -97,8 +97,9 @@ static bool read_access(struct reader *r, struct str *rest, uint8_t *out)
             *rest = after;
             return true;
         }
-        if (str_has_prefix(first, name) && text_lookalike_find(first, &odd) && odd.at == name.n)
-            return fail_character(r, first.p + odd.at);
+        if (str_has_prefix(first, name) && text_lookalike_find(first, &lookalike) &&
+            lookalike.at == name.n)
+            return fail_character(r, first.p + lookalike.at);
     }
     return after.n == 0 || fail_word(r, first, "read, write, readwrite or deny");
 }
@@ -112,7 +113,8 @@ static uint64_t first_bytes(struct str s)
     return x;
 }
 
-static void set_head(struct rule *rule)
+/* Records the leading levels without wildcards and variables, for the quick check in may_match. */
+static void set_literal_prefix(struct rule *rule)
 {
     struct str f = rule->filter;
     size_t i = 0;
@@ -120,10 +122,10 @@ static void set_head(struct rule *rule)
         i++;
     while (i < f.n && i > 0 && f.p[i] != '/')
         i--;
-    rule->head_n = i;
-    size_t n = i < sizeof rule->tail ? i : sizeof rule->tail;
-    rule->tail = first_bytes(str_view(f.p + i - n, n));
-    memset(&rule->tail_mask, 0xff, n);
+    rule->prefix_len = i;
+    size_t n = i < sizeof rule->prefix_tail ? i : sizeof rule->prefix_tail;
+    rule->prefix_tail = first_bytes(str_view(f.p + i - n, n));
+    memset(&rule->prefix_tail_mask, 0xff, n);
 }
 
 static void set_variables(struct rule *rule)
@@ -135,7 +137,7 @@ static void set_variables(struct rule *rule)
         }
 }
 
-static bool read_filter(struct reader *r, struct str rest, struct rule *rule)
+static bool read_filter(struct parser *r, struct str rest, struct rule *rule)
 {
     struct codec_topic_filter filter;
     if (!text_value_check(r->line, rest, r->error))
@@ -147,25 +149,25 @@ static bool read_filter(struct reader *r, struct str rest, struct rule *rule)
                     memmem(rest.p, rest.n, " #", 2) ? "a comment needs a line of its own"
                                                     : "+ must fill a level, # the last one");
     rule->filter = rest;
-    set_head(rule);
+    set_literal_prefix(rule);
     set_variables(rule);
     return true;
 }
 
 /* Parses the text after "topic" or "pattern". */
-static bool read_rule(struct reader *r, struct str rest, struct rule *rule)
+static bool read_rule(struct parser *r, struct str rest, struct rule *rule)
 {
     if (rest.n == 0)
         return FAIL(r, "a topic filter is missing");
     return read_access(r, &rest, &rule->access) && read_filter(r, rest, rule);
 }
 
-static bool read_line(struct reader *r)
+static bool read_line(struct parser *r)
 {
     struct str rest = text_trim(r->line);
     if (rest.n == 0 || rest.p[0] == '#')
         return true;
-    struct str key = word(&rest);
+    struct str key = take_word(&rest);
     if (str_eq(key, STR("user"))) {
         r->user = rest;
         return rest.n ? text_value_check(r->line, rest, r->error) : FAIL(r, "user needs a name");
@@ -201,7 +203,7 @@ int broker_acl_parse(struct str text, struct broker_acl **out_acl, size_t *out_l
 {
     struct broker_acl *acl = mem_new(sizeof *acl);
     acl->text = str_dup(text);
-    struct reader r = {.acl = acl, .user = STR(""), .error = out_error};
+    struct parser r = {.acl = acl, .user = STR(""), .error = out_error};
     struct str left = acl->text;
     for (size_t number = 1; str_next(&left, '\n', &r.line); number++)
         if (!read_line(&r)) {
@@ -211,8 +213,8 @@ int broker_acl_parse(struct str text, struct broker_acl **out_acl, size_t *out_l
         }
     if (acl->count)
         qsort(acl->rule, acl->count, sizeof *acl->rule, rule_cmp);
-    while (acl->pattern_at < acl->count && !acl->rule[acl->pattern_at].is_pattern)
-        acl->pattern_at++;
+    while (acl->first_pattern < acl->count && !acl->rule[acl->first_pattern].is_pattern)
+        acl->first_pattern++;
     *out_acl = acl;
     return 0;
 }
@@ -222,7 +224,7 @@ int broker_acl_parse_own(struct str text, struct broker_acl **out_acl, size_t *o
 {
     int r = broker_acl_parse(text, out_acl, out_line, out_error);
     if (r == 0)
-        (*out_acl)->is_own = true;
+        (*out_acl)->is_for_one_client = true;
     return r;
 }
 
@@ -231,25 +233,25 @@ bool broker_acl_new_ordered(const struct broker_acl_rule *in, size_t count,
 {
     struct broker_acl *acl = mem_new(sizeof *acl);
     struct buf text = {0};
-    struct reader r = {.acl = acl, .error = out_error};
-    bool is_good = true;
-    acl->is_own = true;
+    struct parser r = {.acl = acl, .error = out_error};
+    bool is_valid = true;
+    acl->is_for_one_client = true;
     acl->rule = mem_new((count + 1) * sizeof *acl->rule);
     for (size_t i = 0; i < count; i++)
         buf_put_str(&text, in[i].filter);
     acl->text = str_dup(buf_str(&text));
     buf_deinit(&text);
-    for (const char *at = acl->text.p; is_good && acl->count < count; acl->count++) {
+    for (const char *at = acl->text.p; is_valid && acl->count < count; acl->count++) {
         const struct broker_acl_rule *x = &in[acl->count];
         struct rule *rule = &acl->rule[acl->count];
         *rule = (struct rule){.is_pattern = true};
         r.line = str_view(at, x->filter.n);
-        is_good = read_filter(&r, r.line, rule);
+        is_valid = read_filter(&r, r.line, rule);
         rule->access = (uint8_t)(x->actions | (x->is_deny ? ACCESS_DENY : 0));
         at += x->filter.n;
     }
-    *out_acl = is_good ? acl : broker_acl_free(acl);
-    return is_good;
+    *out_acl = is_valid ? acl : broker_acl_free(acl);
+    return is_valid;
 }
 
 struct broker_acl *broker_acl_free(struct broker_acl *acl)
@@ -264,9 +266,9 @@ struct broker_acl *broker_acl_free(struct broker_acl *acl)
 /* ---- checking ---- */
 
 /* The index of the first rule of a user, or where it would be. */
-static size_t rules_of(const struct broker_acl *acl, struct str user)
+static size_t first_rule_of_user(const struct broker_acl *acl, struct str user)
 {
-    size_t low = 0, high = acl->pattern_at;
+    size_t low = 0, high = acl->first_pattern;
     while (low < high) {
         size_t middle = low + (high - low) / 2;
         if (str_cmp(acl->rule[middle].user, user) < 0)
@@ -278,14 +280,14 @@ static size_t rules_of(const struct broker_acl *acl, struct str user)
 }
 
 /* Tells whether a name can replace %u or %c (invariant 3). */
-static bool is_plain(struct str s)
+static bool is_wildcard_free(struct str s)
 {
     return s.n == 0 || (!memchr(s.p, '+', s.n) && !memchr(s.p, '#', s.n));
 }
 
 /* The filter of a rule for this client; a view into *scratch or the rule. */
-static struct str filter_for(const struct rule *r, struct str user, struct str client_id,
-                             struct buf *scratch)
+static struct str expand_filter(const struct rule *r, struct str user, struct str client_id,
+                                struct buf *scratch)
 {
     if (!r->has_variable)
         return r->filter;
@@ -301,19 +303,19 @@ static struct str filter_for(const struct rule *r, struct str user, struct str c
     return buf_str(scratch);
 }
 
-enum relation { APART, OVERLAPS, COVERS };
+enum relation { DISJOINT, OVERLAPS, COVERS };
 
 /* Compares filter a with filter b. COVERS: a matches every topic that b matches. OVERLAPS: a
- * matches some of them. APART: a matches none. A topic name is a filter without wildcards. A
+ * matches some of them. DISJOINT: a matches none. A topic name is a filter without wildcards. A
  * wildcard at the front does not match topics that begin with $ [MQTT-4.7.2-1]. */
 static enum relation compare_filters(struct str a, struct str b)
 {
     struct str la, lb;
     enum relation r = COVERS;
     if (a.n && b.n && (a.p[0] == '+' || a.p[0] == '#') && b.p[0] == '$')
-        return APART;
+        return DISJOINT;
     if (a.n && b.n && a.p[0] == '$' && (b.p[0] == '+' || b.p[0] == '#'))
-        return APART;
+        return DISJOINT;
     for (;;) {
         bool has_a = str_next(&a, '/', &la), has_b = str_next(&b, '/', &lb);
         if (has_a && str_eq(la, STR("#")))
@@ -322,7 +324,7 @@ static enum relation compare_filters(struct str a, struct str b)
             return OVERLAPS;
         if (has_a != has_b) {
             /* "x/#" also matches "x", so the rest of the longer filter may be a single #. */
-            return APART;
+            return DISJOINT;
         }
         if (!has_a)
             return r;
@@ -331,88 +333,93 @@ static enum relation compare_filters(struct str a, struct str b)
         if (str_eq(lb, STR("+")))
             r = OVERLAPS;
         else if (!str_eq(la, lb))
-            return APART;
+            return DISJOINT;
     }
 }
 
 /* Iterates over the rules for one client: the rules of its user, then the patterns. */
-struct walk {
+struct rule_iter {
     const struct broker_acl *acl;
     struct str user, client_id;
-    size_t at;
+    size_t next;
     struct buf scratch;
-    bool is_plain;
-    bool is_refused; /* a pattern was skipped because of the names of the client */
+    bool has_plain_names;     /* user name and client identifier have no + or # */
+    bool has_skipped_pattern; /* a pattern was skipped because of the names of the client */
 };
 
-static struct walk walk_begin(const struct broker_acl *acl, struct str user, struct str client_id)
+static struct rule_iter rule_iter_begin(const struct broker_acl *acl, struct str user,
+                                        struct str client_id)
 {
-    return (struct walk){.acl = acl,
-                         .user = user,
-                         .client_id = client_id,
-                         .at = rules_of(acl, user),
-                         .is_plain = is_plain(user) && is_plain(client_id)};
+    return (struct rule_iter){.acl = acl,
+                              .user = user,
+                              .client_id = client_id,
+                              .next = first_rule_of_user(acl, user),
+                              .has_plain_names =
+                                  is_wildcard_free(user) && is_wildcard_free(client_id)};
 }
 
 /* Tells whether a rule applies to the client. For a client with a wildcard in its names, only deny
  * patterns without variables apply. */
-static bool walk_rule(struct walk *w, const struct rule *r)
+static bool rule_iter_accept(struct rule_iter *iter, const struct rule *r)
 {
-    if (!r->is_pattern || (w->acl->is_own && !r->has_variable))
+    if (!r->is_pattern || (iter->acl->is_for_one_client && !r->has_variable))
         return true;
-    if (w->is_plain)
-        return !r->needs_user || w->user.n > 0;
-    w->is_refused = true;
+    if (iter->has_plain_names)
+        return !r->needs_user || iter->user.n > 0;
+    iter->has_skipped_pattern = true;
     return (r->access & ACCESS_DENY) && !r->has_variable;
 }
 
 /* The next rule for this client; NULL: no further rule. */
-static const struct rule *walk_next(struct walk *w)
+static const struct rule *rule_iter_next(struct rule_iter *iter)
 {
-    const struct broker_acl *acl = w->acl;
-    if (w->at < acl->pattern_at && !str_eq(acl->rule[w->at].user, w->user))
-        w->at = acl->pattern_at;
-    while (w->at < acl->count && !walk_rule(w, &acl->rule[w->at]))
-        w->at++;
-    return w->at < acl->count ? &acl->rule[w->at++] : NULL;
+    const struct broker_acl *acl = iter->acl;
+    if (iter->next < acl->first_pattern && !str_eq(acl->rule[iter->next].user, iter->user))
+        iter->next = acl->first_pattern;
+    while (iter->next < acl->count && !rule_iter_accept(iter, &acl->rule[iter->next]))
+        iter->next++;
+    return iter->next < acl->count ? &acl->rule[iter->next++] : NULL;
 }
 
-static enum relation walk_compare_rule(struct walk *w, const struct rule *r, struct str topic)
+static enum relation rule_iter_compare(struct rule_iter *iter, const struct rule *r,
+                                       struct str topic)
 {
-    return compare_filters(filter_for(r, w->user, w->client_id, &w->scratch), topic);
+    return compare_filters(expand_filter(r, iter->user, iter->client_id, &iter->scratch), topic);
 }
 
-/* A quick check, as most rules are about other topics. first: the first bytes of the topic. */
-static bool can_decide(const struct rule *r, enum broker_acl_action action, struct str topic,
-                       uint64_t first)
+/* A quick check, as most rules are about other topics: false if the action or the literal prefix
+ * differs. first: the first 8 bytes of the topic. */
+static bool may_match(const struct rule *r, enum broker_acl_action action, struct str topic,
+                      uint64_t first)
 {
     uint64_t x = first;
-    if (!(r->access & (unsigned)action) || r->head_n > topic.n)
+    if (!(r->access & (unsigned)action) || r->prefix_len > topic.n)
         return false;
-    if (r->head_n > sizeof x)
-        memcpy(&x, topic.p + r->head_n - sizeof x, sizeof x);
-    return ((x ^ r->tail) & r->tail_mask) == 0;
+    if (r->prefix_len > sizeof x)
+        memcpy(&x, topic.p + r->prefix_len - sizeof x, sizeof x);
+    return ((x ^ r->prefix_tail) & r->prefix_tail_mask) == 0;
 }
 
+/* The first rule that covers the topic decides. The inner loop only skips patterns faster. */
 enum broker_acl_verdict broker_acl_check(const struct broker_acl *acl, struct str user,
                                          struct str client_id, enum broker_acl_action action,
                                          struct str topic)
 {
-    struct walk w = walk_begin(acl, user, client_id);
+    struct rule_iter iter = rule_iter_begin(acl, user, client_id);
     uint64_t first = first_bytes(topic);
     const struct rule *r;
     for (;;) {
-        while (w.is_plain && w.at >= acl->pattern_at && w.at < acl->count &&
-               !can_decide(&acl->rule[w.at], action, topic, first))
-            w.at++;
-        r = walk_next(&w);
+        while (iter.has_plain_names && iter.next >= acl->first_pattern && iter.next < acl->count &&
+               !may_match(&acl->rule[iter.next], action, topic, first))
+            iter.next++;
+        r = rule_iter_next(&iter);
         if (!r ||
-            (can_decide(r, action, topic, first) && walk_compare_rule(&w, r, topic) == COVERS))
+            (may_match(r, action, topic, first) && rule_iter_compare(&iter, r, topic) == COVERS))
             break;
     }
-    buf_deinit(&w.scratch);
+    buf_deinit(&iter.scratch);
     if (!r)
-        return w.is_refused ? BROKER_ACL_ERROR : BROKER_ACL_NO;
+        return iter.has_skipped_pattern ? BROKER_ACL_ERROR : BROKER_ACL_NO;
     return r->access & ACCESS_DENY ? BROKER_ACL_NO : BROKER_ACL_YES;
 }
 
@@ -425,12 +432,13 @@ bool broker_acl_allows(const struct broker_acl *acl, struct str user, struct str
 enum broker_acl_cover broker_acl_covers(const struct broker_acl *acl, struct str user,
                                         struct str client_id, struct str filter)
 {
-    struct walk w = walk_begin(acl, user, client_id);
+    struct rule_iter iter = rule_iter_begin(acl, user, client_id);
     const struct rule *r;
     enum broker_acl_cover cover = BROKER_ACL_NONE;
     bool has_deny = false;
-    while ((r = walk_next(&w)) != NULL) {
-        enum relation rel = r->access & BROKER_ACL_READ ? walk_compare_rule(&w, r, filter) : APART;
+    while ((r = rule_iter_next(&iter)) != NULL) {
+        enum relation rel =
+            r->access & BROKER_ACL_READ ? rule_iter_compare(&iter, r, filter) : DISJOINT;
         if (rel == COVERS) { /* Later rules cannot decide about these topics. */
             if (!(r->access & ACCESS_DENY))
                 cover = has_deny ? BROKER_ACL_SOME : BROKER_ACL_ALL;
@@ -441,6 +449,6 @@ enum broker_acl_cover broker_acl_covers(const struct broker_acl *acl, struct str
         else if (rel == OVERLAPS)
             cover = BROKER_ACL_SOME;
     }
-    buf_deinit(&w.scratch);
+    buf_deinit(&iter.scratch);
     return cover;
 }

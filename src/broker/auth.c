@@ -74,8 +74,9 @@ static int file_read(const char *path, struct buf *out, char error[BROKER_AUTH_E
     return r;
 }
 
-static void sum_add(struct broker_auth_files *f, enum broker_auth_kind kind, struct str name,
-                    struct str value)
+/* Adds one entry to the digest of the files that broker_auth_files_tag reports. */
+static void digest_add(struct broker_auth_files *f, enum broker_auth_kind kind, struct str name,
+                       struct str value)
 {
     static const uint64_t key[4];
     uint64_t part[2];
@@ -103,7 +104,7 @@ static int acl_read(struct broker_auth_files *f, struct str tenant, const char *
         snprintf(error, BROKER_AUTH_ERROR_MAX, "%s:%zu: %s", path, line, why);
         r = -EINVAL;
     }
-    sum_add(f, BROKER_AUTH_RULES, tenant, buf_str(&text));
+    digest_add(f, BROKER_AUTH_RULES, tenant, buf_str(&text));
     buf_deinit(&text);
     return r;
 }
@@ -130,7 +131,8 @@ static void password_put(struct broker_auth_files *f, const struct password *p)
     f->password[f->password_count++] = *p;
 }
 
-/* The last line of a name counts. */
+/* Adds p to the map by user name. With is_replacing it replaces an entry of the same name, so that
+ * the last line of a name counts. */
 static void password_index(struct broker_auth_files *f, struct password *p, bool is_replacing)
 {
     uint64_t h = hash_str(p->user, 0);
@@ -148,30 +150,30 @@ static int passwords_read(struct broker_auth_files *f, const char *path,
     int r = file_read(path, &f->text, error);
     if (r)
         return r;
-    struct str left = buf_str(&f->text), line;
-    for (size_t number = 1; str_next(&left, '\n', &line); number++) {
+    struct str rest = buf_str(&f->text), line;
+    for (size_t number = 1; str_next(&rest, '\n', &line); number++) {
         char why[TEXT_ERROR_MAX];
         struct password p;
-        struct str seen = text_trim(line);
-        if (seen.n == 0 || seen.p[0] == '#')
+        struct str trimmed = text_trim(line);
+        if (trimmed.n == 0 || trimmed.p[0] == '#')
             continue;
         if (!password_parse(line, &p, why)) {
             snprintf(error, BROKER_AUTH_ERROR_MAX, "%s:%zu: %s", path, number, why);
             return -EINVAL;
         }
         password_put(f, &p);
-        sum_add(f, BROKER_AUTH_USERS, p.user, p.hash);
+        digest_add(f, BROKER_AUTH_USERS, p.user, p.hash);
     }
-    size_t written = f->password_count;
-    for (size_t i = 0; i < written;
-         i++) { /* A name with surrounding blanks is also valid without them. */
+    size_t line_count = f->password_count;
+    /* A name with surrounding blanks is also valid without them. */
+    for (size_t i = 0; i < line_count; i++) {
         struct password p = {text_trim(f->password[i].user), f->password[i].hash};
         if (p.user.n < f->password[i].user.n)
             password_put(f, &p);
     }
     for (size_t i = 0; i < f->password_count; i++)
-        password_index(f, &f->password[i], i < written);
-    f->password_count = written; /* the added names are only in the map */
+        password_index(f, &f->password[i], i < line_count);
+    f->password_count = line_count; /* the added names are only in the map */
     return 0;
 }
 
@@ -234,6 +236,7 @@ struct broker_auth_files *broker_auth_files_unref(struct broker_auth_files *f)
     return mem_free(f);
 }
 
+/* The copy shares everything but the token keys with the original, and keeps it alive as `base`. */
 struct broker_auth_files *broker_auth_files_renew(struct broker_auth_files *f, struct str url,
                                                   struct str text,
                                                   char out_error[BROKER_AUTH_ERROR_MAX])
@@ -250,7 +253,7 @@ struct broker_auth_files *broker_auth_files_renew(struct broker_auth_files *f, s
 
 bool broker_auth_files_miss_key(const struct broker_auth_files *f)
 {
-    return f->jwt && broker_jwt_misses_key(f->jwt);
+    return f->jwt && broker_jwt_take_key_miss(f->jwt);
 }
 
 const struct broker_acl *broker_auth_acl_find(const struct broker_auth_files *f, struct str tenant)
@@ -277,86 +280,89 @@ const uint64_t *broker_auth_secret(const struct broker_auth_files *f)
     return f->secret;
 }
 
-struct broker_account *broker_auth_account_ensure(struct broker_auth_ask *ask)
+struct broker_account *broker_auth_account_ensure(struct broker_auth_request *req)
 {
-    if (!ask->account)
-        ask->account = mem_new(sizeof *ask->account);
-    return ask->account;
+    if (!req->account)
+        req->account = mem_new(sizeof *req->account);
+    return req->account;
 }
 
-struct str broker_auth_hash_of(struct broker_auth_ask *ask, const struct broker_auth_files *files,
-                               struct str user)
+struct str broker_auth_hash_of(struct broker_auth_request *req,
+                               const struct broker_auth_files *files, struct str user)
 {
-    struct broker_account *a = broker_auth_account_ensure(ask);
-    if (!ask->stores || !broker_account_read(stores_accounts(ask->stores), user, a))
+    struct broker_account *a = broker_auth_account_ensure(req);
+    if (!req->stores || !broker_account_read(stores_accounts(req->stores), user, a))
         return broker_auth_hash_find(files, user);
     return buf_str(&a->hash);
 }
 
 /* ---- passwords ---- */
 
-static size_t accounts_count(const struct broker_auth_ask *ask)
+static size_t accounts_count(const struct broker_auth_request *req)
 {
-    return ask->stores ? accounts_index_count(stores_accounts(ask->stores), ACCOUNTS_USER) : 0;
+    return req->stores ? accounts_index_count(stores_accounts(req->stores), ACCOUNTS_USER) : 0;
 }
 
 /* The hash to compare with the password of an unknown user. */
-static struct str unknown_user_hash(const struct broker_auth_ask *ask,
+static struct str unknown_user_hash(const struct broker_auth_request *req,
                                     const struct broker_auth_files *f)
 {
-    uint64_t at = hash_str(ask->user, f->secret[0]) % (f->password_count + accounts_count(ask) + 1);
+    uint64_t at = hash_str(req->user, f->secret[0]) % (f->password_count + accounts_count(req) + 1);
     return at < f->password_count ? f->password[at].hash : STR(UNKNOWN_USER_HASH);
 }
 
 static void password_work(struct net_worker_job *job)
 {
-    struct broker_auth_ask *ask = container_of(job, struct broker_auth_ask, job);
-    ask->result = net_password_check(ask->secret, ask->hash);
+    struct broker_auth_request *req = container_of(job, struct broker_auth_request, job);
+    req->result = net_password_check(req->secret, req->hash);
 }
 
-static void secret_free(struct broker_auth_ask *ask)
+static void secret_free(struct broker_auth_request *req)
 {
-    char *p = (char *)(uintptr_t)ask->secret.p;
-    explicit_bzero(p, ask->secret.n);
+    char *p = (char *)(uintptr_t)req->secret.p;
+    explicit_bzero(p, req->secret.n);
     mem_free(p);
-    ask->secret = str_view(NULL, 0);
+    req->secret = str_view(NULL, 0);
 }
 
 /* Callback on the loop after a worker has compared the password. */
 static void password_done(struct net_worker_job *job)
 {
-    struct broker_auth_ask *ask = container_of(job, struct broker_auth_ask, job);
-    secret_free(ask);
-    ask->files = broker_auth_files_unref(ask->files);
+    struct broker_auth_request *req = container_of(job, struct broker_auth_request, job);
+    secret_free(req);
+    req->files = broker_auth_files_unref(req->files);
     enum broker_auth_outcome outcome = BROKER_AUTH_E_ERROR;
-    if (!job->is_cancelled && ask->result == 0)
-        outcome = ask->is_unknown ? BROKER_AUTH_E_BAD_PASS : BROKER_AUTH_OK;
-    else if (!job->is_cancelled && ask->result == NET_PASSWORD_E_WRONG)
+    if (!job->is_cancelled && req->result == 0)
+        outcome = req->is_unknown_user ? BROKER_AUTH_E_BAD_PASS : BROKER_AUTH_OK;
+    else if (!job->is_cancelled && req->result == NET_PASSWORD_E_WRONG)
         outcome = BROKER_AUTH_E_BAD_PASS;
-    if (outcome == BROKER_AUTH_OK && ask->logins)
-        broker_login_cache_put(ask->logins, ask->login);
-    ask->done(ask, outcome);
+    if (outcome == BROKER_AUTH_OK && req->login_cache)
+        broker_login_cache_put(req->login_cache, req->login_tag);
+    req->done(req, outcome);
 }
 
-static void password_begin(struct broker_auth_ask *ask, struct broker_auth_files *files,
+/* Accepts a login that is in the cache, or lets a worker thread compare the password with its
+ * hash. */
+static void password_begin(struct broker_auth_request *req, struct broker_auth_files *files,
                            struct net_worker *worker, struct net_loop *here)
 {
-    ask->hash = broker_auth_hash_of(ask, files, ask->user);
-    ask->is_unknown = ask->hash.n == 0;
-    if (ask->is_unknown)
-        ask->hash = unknown_user_hash(ask, files);
-    ask->out_user = ask->user;
-    net_password_tag(files->secret, ask->user, ask->password, ask->hash, ask->login);
-    if (!ask->is_unknown && ask->logins && broker_login_cache_has(ask->logins, ask->login)) {
-        ask->done(ask, BROKER_AUTH_OK);
+    req->hash = broker_auth_hash_of(req, files, req->user);
+    req->is_unknown_user = req->hash.n == 0;
+    if (req->is_unknown_user)
+        req->hash = unknown_user_hash(req, files);
+    req->out_user = req->user;
+    net_password_tag(files->secret, req->user, req->password, req->hash, req->login_tag);
+    if (!req->is_unknown_user && req->login_cache &&
+        broker_login_cache_has(req->login_cache, req->login_tag)) {
+        req->done(req, BROKER_AUTH_OK);
         return;
     }
-    ask->secret = str_dup(ask->password);
-    ask->files = broker_auth_files_ref(files);
-    if (net_worker_push(worker, here, &ask->job, password_work, password_done)) {
-        secret_free(ask);
-        ask->files = broker_auth_files_unref(ask->files);
-        ask->done(ask, BROKER_AUTH_E_ERROR);
+    req->secret = str_dup(req->password);
+    req->files = broker_auth_files_ref(files);
+    if (net_worker_push(worker, here, &req->job, password_work, password_done)) {
+        secret_free(req);
+        req->files = broker_auth_files_unref(req->files);
+        req->done(req, BROKER_AUTH_E_ERROR);
     }
 }
 
@@ -364,119 +370,121 @@ static void password_begin(struct broker_auth_ask *ask, struct broker_auth_files
 
 static void token_work(struct net_worker_job *job)
 {
-    struct broker_auth_ask *ask = container_of(job, struct broker_auth_ask, job);
-    ask->out_why = broker_jwt_check(ask->files->jwt, ask->secret, ask->token_client_id,
-                                    net_clock_wall(), &ask->token);
+    struct broker_auth_request *req = container_of(job, struct broker_auth_request, job);
+    req->out_why = broker_jwt_check(req->files->jwt, req->secret, req->token_client_id,
+                                    net_clock_wall(), &req->token);
 }
 
-static void token_end(struct broker_auth_ask *ask)
+static void token_end(struct broker_auth_request *req)
 {
-    secret_free(ask);
-    mem_free((void *)(uintptr_t)ask->token_client_id.p);
-    ask->token_client_id = str_view(NULL, 0);
-    ask->files = broker_auth_files_unref(ask->files);
+    secret_free(req);
+    mem_free((void *)(uintptr_t)req->token_client_id.p);
+    req->token_client_id = str_view(NULL, 0);
+    req->files = broker_auth_files_unref(req->files);
 }
 
 /* Callback on the loop after a worker has checked the token. */
 static void token_done(struct net_worker_job *job)
 {
-    struct broker_auth_ask *ask = container_of(job, struct broker_auth_ask, job);
-    bool is_undecided = job->is_cancelled || broker_jwt_is_waiting(ask->files->jwt);
-    token_end(ask);
-    if (job->is_cancelled || ask->out_why) {
-        ask->done(ask, is_undecided ? BROKER_AUTH_E_ERROR : BROKER_AUTH_E_BAD_PASS);
+    struct broker_auth_request *req = container_of(job, struct broker_auth_request, job);
+    bool is_undecided = job->is_cancelled || broker_jwt_has_unfetched_keys(req->files->jwt);
+    token_end(req);
+    if (job->is_cancelled || req->out_why) {
+        req->done(req, is_undecided ? BROKER_AUTH_E_ERROR : BROKER_AUTH_E_BAD_PASS);
         return;
     }
-    ask->out_user = buf_str(&ask->token.user);
-    buf_put_str(&ask->out_tenant, buf_str(&ask->token.tenant));
-    ask->out_acl = ask->token.acl;
-    ask->token.acl = NULL;
-    if (ask->token.remaining)
-        ask->out_ends_at = usec_add(net_loop_now(job->loop), ask->token.remaining);
-    ask->done(ask, BROKER_AUTH_OK);
+    req->out_user = buf_str(&req->token.user);
+    buf_put_str(&req->out_tenant, buf_str(&req->token.tenant));
+    req->out_acl = req->token.acl;
+    req->token.acl = NULL;
+    if (req->token.remaining)
+        req->out_ends_at = usec_add(net_loop_now(job->loop), req->token.remaining);
+    req->done(req, BROKER_AUTH_OK);
 }
 
-static void token_begin(struct broker_auth_ask *ask, struct broker_auth_files *files,
+static void token_begin(struct broker_auth_request *req, struct broker_auth_files *files,
                         struct net_worker *worker, struct net_loop *here)
 {
-    ask->secret = str_dup(ask->password);
-    ask->token_client_id = str_dup(ask->client_id);
-    ask->files = broker_auth_files_ref(files);
-    if (net_worker_push(worker, here, &ask->job, token_work, token_done)) {
-        token_end(ask);
-        ask->done(ask, BROKER_AUTH_E_ERROR);
+    req->secret = str_dup(req->password);
+    req->token_client_id = str_dup(req->client_id);
+    req->files = broker_auth_files_ref(files);
+    if (net_worker_push(worker, here, &req->job, token_work, token_done)) {
+        token_end(req);
+        req->done(req, BROKER_AUTH_E_ERROR);
     }
 }
 
 /* ---- after a start ---- */
 
-static void chain_rest(struct broker_auth_ask *ask, const struct broker_auth_chain *chain,
-                       struct broker_auth_files *files, struct net_worker *worker,
-                       struct net_loop *here);
-static void enhanced_begin(struct broker_auth_ask *ask, const struct broker_auth_chain *chain,
+static void try_remaining_methods(struct broker_auth_request *req,
+                                  const struct broker_auth_chain *chain,
+                                  struct broker_auth_files *files, struct net_worker *worker,
+                                  struct net_loop *here);
+static void enhanced_begin(struct broker_auth_request *req, const struct broker_auth_chain *chain,
                            struct broker_auth_files *files, struct net_worker *worker,
                            struct net_loop *here);
 
-/* This node has just started. It may not know yet that a user was removed. */
+/* Polls until the users of the cluster are up to date, then continues the login. A node that has
+ * just started may not know yet that a user was removed. */
 static void on_accounts_wait(void *arg, usec_t now)
 {
-    struct broker_auth_ask *ask = arg;
-    struct broker_auth_files *files = ask->files;
-    bool is_current = stores_accounts_are_current(ask->stores);
-    if (!is_current && now < ask->wait_until) {
-        net_timer_set(ask->here, &ask->wait, now + ACCOUNTS_CHECK_USEC);
+    struct broker_auth_request *req = arg;
+    struct broker_auth_files *files = req->files;
+    bool is_current = stores_accounts_are_current(req->stores);
+    if (!is_current && now < req->wait_until) {
+        net_timer_set(req->loop, &req->wait_timer, now + ACCOUNTS_CHECK_USEC);
         return;
     }
-    ask->files = NULL;
-    ask->is_waiting = false;
-    if (is_current && ask->method.p)
-        enhanced_begin(ask, ask->chain, files, ask->worker, ask->here);
+    req->files = NULL;
+    req->is_waiting = false;
+    if (is_current && req->method.p)
+        enhanced_begin(req, req->chain, files, req->worker, req->loop);
     else if (is_current)
-        chain_rest(ask, ask->chain, files, ask->worker, ask->here);
+        try_remaining_methods(req, req->chain, files, req->worker, req->loop);
     else
-        ask->done(ask, BROKER_AUTH_E_ERROR);
+        req->done(req, BROKER_AUTH_E_ERROR);
     broker_auth_files_unref(files);
 }
 
-/* For what continues later. */
-static void arguments_keep(struct broker_auth_ask *ask, const struct broker_auth_chain *chain,
+/* Saves the arguments for a login that continues in a later turn. Takes a reference to files. */
+static void save_arguments(struct broker_auth_request *req, const struct broker_auth_chain *chain,
                            struct broker_auth_files *files, struct net_worker *worker,
                            struct net_loop *here)
 {
-    ask->chain = chain;
-    ask->worker = worker;
-    ask->here = here;
-    ask->files = broker_auth_files_ref(files);
+    req->chain = chain;
+    req->worker = worker;
+    req->loop = here;
+    req->files = broker_auth_files_ref(files);
 }
 
-static void accounts_wait(struct broker_auth_ask *ask, const struct broker_auth_chain *chain,
+static void accounts_wait(struct broker_auth_request *req, const struct broker_auth_chain *chain,
                           struct broker_auth_files *files, struct net_worker *worker,
                           struct net_loop *here)
 {
-    arguments_keep(ask, chain, files, worker, here);
-    ask->is_waiting = true;
-    ask->wait_until = net_loop_now(here) + ACCOUNTS_WAIT_USEC;
-    net_timer_init(&ask->wait, on_accounts_wait, ask);
-    net_timer_set(here, &ask->wait, net_loop_now(here) + ACCOUNTS_CHECK_USEC);
+    save_arguments(req, chain, files, worker, here);
+    req->is_waiting = true;
+    req->wait_until = net_loop_now(here) + ACCOUNTS_WAIT_USEC;
+    net_timer_init(&req->wait_timer, on_accounts_wait, req);
+    net_timer_set(here, &req->wait_timer, net_loop_now(here) + ACCOUNTS_CHECK_USEC);
 }
 
 /* ---- enhanced authentication ---- */
 
 /* The state of an exchange with a plugin between two steps. */
-struct exchange {
+struct plugin_exchange {
     struct buf state;
-    size_t at;
+    size_t plugin_index;
 };
 
-static void plugin_step(struct broker_auth_ask *ask, struct net_worker *worker,
+static void plugin_step(struct broker_auth_request *req, struct net_worker *worker,
                         struct net_loop *here);
 
-static void plugin_end(struct broker_auth_ask *ask)
+static void plugin_end(struct broker_auth_request *req)
 {
-    struct exchange *x = ask->exchange;
-    if (x)
-        buf_deinit(&x->state);
-    ask->exchange = mem_free(x);
+    struct plugin_exchange *exchange = req->exchange;
+    if (exchange)
+        buf_deinit(&exchange->state);
+    req->exchange = mem_free(exchange);
 }
 
 static const struct broker_auth_enhanced *const enhanced[] = {&broker_scram};
@@ -484,208 +492,213 @@ static const struct broker_auth_enhanced plugin_method = {
     .method = BROKER_AUTH_PLUGIN, .step = plugin_step, .end = plugin_end};
 
 /* Selects the authentication method that the client requests in CONNECT. */
-static void enhanced_begin(struct broker_auth_ask *ask, const struct broker_auth_chain *chain,
+static void enhanced_begin(struct broker_auth_request *req, const struct broker_auth_chain *chain,
                            struct broker_auth_files *files, struct net_worker *worker,
                            struct net_loop *here)
 {
     for (size_t i = 0; i < countof(enhanced); i++)
         if ((chain->methods & enhanced[i]->method) &&
-            str_eq(ask->method, str_of(enhanced[i]->name)))
-            ask->enhanced = enhanced[i];
-    if (!ask->enhanced && (chain->methods & BROKER_AUTH_PLUGIN) &&
-        broker_plugins_step(files->plugins))
-        ask->enhanced = &plugin_method;
-    if (!ask->enhanced) {
-        ask->done(ask, BROKER_AUTH_E_BAD_METHOD);
+            str_eq(req->method, str_of(enhanced[i]->name)))
+            req->enhanced = enhanced[i];
+    if (!req->enhanced && (chain->methods & BROKER_AUTH_PLUGIN) &&
+        broker_plugins_have_step_hook(files->plugins))
+        req->enhanced = &plugin_method;
+    if (!req->enhanced) {
+        req->done(req, BROKER_AUTH_E_BAD_METHOD);
         return;
     }
-    if (ask->enhanced == &broker_scram && ask->stores &&
-        !stores_accounts_are_current(ask->stores)) {
-        ask->enhanced = NULL;
-        accounts_wait(ask, chain, files, worker, here);
+    if (req->enhanced == &broker_scram && req->stores &&
+        !stores_accounts_are_current(req->stores)) {
+        req->enhanced = NULL;
+        accounts_wait(req, chain, files, worker, here);
         return;
     }
-    ask->files = broker_auth_files_ref(files);
-    ask->enhanced->step(ask, worker, here);
+    req->files = broker_auth_files_ref(files);
+    req->enhanced->step(req, worker, here);
 }
 
-void broker_auth_continue(struct broker_auth_ask *ask, struct net_worker *worker,
+void broker_auth_continue(struct broker_auth_request *req, struct net_worker *worker,
                           struct net_loop *here)
 {
-    must(ask->enhanced);
-    ask->out_data.n = 0;
-    ask->enhanced->step(ask, worker, here);
+    must(req->enhanced);
+    req->out_data.n = 0;
+    req->enhanced->step(req, worker, here);
 }
 
-void broker_auth_end(struct broker_auth_ask *ask)
+void broker_auth_end(struct broker_auth_request *req)
 {
-    if (ask->plugin.under_way) {
-        broker_plugin_cancel(&ask->plugin);
-        ask->files = broker_auth_files_unref(ask->files);
+    if (req->plugin.in_flight) {
+        broker_plugin_cancel(&req->plugin);
+        req->files = broker_auth_files_unref(req->files);
     }
-    if (ask->is_waiting) {
-        net_timer_del(ask->here, &ask->wait);
-        ask->files = broker_auth_files_unref(ask->files);
+    if (req->is_waiting) {
+        net_timer_del(req->loop, &req->wait_timer);
+        req->files = broker_auth_files_unref(req->files);
     }
-    ask->out_acl = broker_acl_free(ask->out_acl);
-    if (ask->account)
-        broker_account_deinit(ask->account);
-    ask->account = mem_free(ask->account);
-    buf_deinit(&ask->out_tenant);
-    buf_deinit(&ask->plugin_user);
-    broker_jwt_login_deinit(&ask->token);
-    ask->http = broker_http_login_free(ask->http);
-    if (!ask->enhanced)
+    req->out_acl = broker_acl_free(req->out_acl);
+    if (req->account)
+        broker_account_deinit(req->account);
+    req->account = mem_free(req->account);
+    buf_deinit(&req->out_tenant);
+    buf_deinit(&req->plugin_user);
+    broker_jwt_login_deinit(&req->token);
+    req->http = broker_http_login_free(req->http);
+    if (!req->enhanced)
         return;
-    ask->enhanced->end(ask);
-    ask->enhanced = NULL;
-    ask->files = broker_auth_files_unref(ask->files);
-    buf_deinit(&ask->out_data);
+    req->enhanced->end(req);
+    req->enhanced = NULL;
+    req->files = broker_auth_files_unref(req->files);
+    buf_deinit(&req->out_data);
 }
 
 /* ---- the chain ---- */
 
 /* Tries the methods after certificates and plugins. */
-static void chain_rest(struct broker_auth_ask *ask, const struct broker_auth_chain *chain,
-                       struct broker_auth_files *files, struct net_worker *worker,
-                       struct net_loop *here)
+static void try_remaining_methods(struct broker_auth_request *req,
+                                  const struct broker_auth_chain *chain,
+                                  struct broker_auth_files *files, struct net_worker *worker,
+                                  struct net_loop *here)
 {
-    bool is_token = (chain->methods & BROKER_AUTH_JWT) && broker_jwt_is_token(ask->password);
+    bool is_token = (chain->methods & BROKER_AUTH_JWT) && broker_jwt_is_token(req->password);
     /* A client without a user name is anonymous where that is allowed. */
-    bool is_http = (chain->methods & BROKER_AUTH_HTTP) && !is_token && !ask->http &&
-                   (ask->user.n || !(chain->methods & BROKER_AUTH_ANONYMOUS));
-    bool is_user = is_token || is_http || ((chain->methods & BROKER_AUTH_PASSWORD) && ask->user.n);
-    if (is_user && ask->stores && !stores_accounts_are_current(ask->stores)) {
-        accounts_wait(ask, chain, files, worker, here);
+    bool is_http = (chain->methods & BROKER_AUTH_HTTP) && !is_token && !req->http &&
+                   (req->user.n || !(chain->methods & BROKER_AUTH_ANONYMOUS));
+    bool needs_accounts =
+        is_token || is_http || ((chain->methods & BROKER_AUTH_PASSWORD) && req->user.n);
+    if (needs_accounts && req->stores && !stores_accounts_are_current(req->stores)) {
+        accounts_wait(req, chain, files, worker, here);
     } else if (is_token) {
-        token_begin(ask, files, worker, here);
+        token_begin(req, files, worker, here);
     } else if (is_http) {
-        broker_http_login_begin(ask, chain, files, worker, here);
-    } else if (is_user) {
-        password_begin(ask, files, worker, here);
-    } else if ((chain->methods & BROKER_AUTH_ANONYMOUS) && ask->user.n == 0) {
-        ask->done(ask, BROKER_AUTH_OK);
+        broker_http_login_begin(req, chain, files, worker, here);
+    } else if (needs_accounts) {
+        password_begin(req, files, worker, here);
+    } else if ((chain->methods & BROKER_AUTH_ANONYMOUS) && req->user.n == 0) {
+        req->done(req, BROKER_AUTH_OK);
     } else if ((chain->methods & BROKER_AUTH_ANONYMOUS) &&
                !(chain->methods & BROKER_AUTH_PASSWORD)) {
-        ask->done(ask,
-                  /* Any name is accepted, but nothing proves it, so out_user stays empty. */
-                  BROKER_AUTH_OK);
+        /* Any name is accepted, but nothing proves it, so out_user stays empty. */
+        req->done(req, BROKER_AUTH_OK);
     } else {
-        ask->done(ask, BROKER_AUTH_E_NOT_AUTHORIZED);
+        req->done(req, BROKER_AUTH_E_NOT_AUTHORIZED);
     }
 }
 
-void broker_auth_next(struct broker_auth_ask *ask, struct broker_auth_files *files)
+void broker_auth_try_next_method(struct broker_auth_request *req, struct broker_auth_files *files)
 {
-    chain_rest(ask, ask->chain, files, ask->worker, ask->here);
+    try_remaining_methods(req, req->chain, files, req->worker, req->loop);
 }
 
-static void plugin_more(struct broker_auth_ask *ask, const struct broker_plugin_result *result)
+/* Saves the state of the plugin for the next step, and has the caller send an AUTH packet. */
+static void plugin_challenge(struct broker_auth_request *req,
+                             const struct broker_plugin_result *result)
 {
-    struct exchange *x = ask->exchange;
-    if (!x)
-        x = ask->exchange = mem_new(sizeof *x);
-    x->at = result->at;
-    x->state.n = 0;
-    buf_put_str(&x->state, result->state);
-    ask->done(ask, BROKER_AUTH_E_MORE);
+    struct plugin_exchange *exchange = req->exchange;
+    if (!exchange)
+        exchange = req->exchange = mem_new(sizeof *exchange);
+    exchange->plugin_index = result->plugin_index;
+    exchange->state.n = 0;
+    buf_put_str(&exchange->state, result->state);
+    req->done(req, BROKER_AUTH_E_MORE);
 }
 
-static void plugin_yes(struct broker_auth_ask *ask, const struct broker_plugin_result *result)
+static void plugin_accept(struct broker_auth_request *req,
+                          const struct broker_plugin_result *result)
 {
-    buf_put_str(&ask->plugin_user, result->user.p ? result->user : ask->user);
-    ask->out_user = buf_str(&ask->plugin_user);
-    buf_put_str(&ask->out_tenant, result->tenant);
-    ask->out_acl = result->acl;
-    ask->done(ask, BROKER_AUTH_OK);
+    buf_put_str(&req->plugin_user, result->user.p ? result->user : req->user);
+    req->out_user = buf_str(&req->plugin_user);
+    buf_put_str(&req->out_tenant, result->tenant);
+    req->out_acl = result->acl;
+    req->done(req, BROKER_AUTH_OK);
 }
 
 /* Callback of the plugins. UNKNOWN passes the client to the next method of the chain. */
-static void plugin_done(struct broker_plugin_ask *plugin, enum broker_plugin_outcome outcome,
+static void plugin_done(struct broker_plugin_request *plugin, enum broker_plugin_outcome outcome,
                         const struct broker_plugin_result *result)
 {
-    struct broker_auth_ask *ask = container_of(plugin, struct broker_auth_ask, plugin);
+    struct broker_auth_request *req = container_of(plugin, struct broker_auth_request, plugin);
     struct broker_auth_files *files = NULL;
-    if (!ask->enhanced) { /* enhanced authentication keeps the files until broker_auth_end */
-        files = ask->files;
-        ask->files = NULL;
+    if (!req->enhanced) { /* enhanced authentication keeps the files until broker_auth_end */
+        files = req->files;
+        req->files = NULL;
     } else {
-        buf_put_str(&ask->out_data, result->data);
+        buf_put_str(&req->out_data, result->data);
     }
     switch (outcome) {
     case BROKER_PLUGIN_OK:
-        plugin_yes(ask, result);
+        plugin_accept(req, result);
         break;
     case BROKER_PLUGIN_E_MORE:
-        plugin_more(ask, result);
+        plugin_challenge(req, result);
         break;
     case BROKER_PLUGIN_E_BAD_PASS:
-        ask->done(ask, BROKER_AUTH_E_BAD_PASS);
+        req->done(req, BROKER_AUTH_E_BAD_PASS);
         break;
     case BROKER_PLUGIN_E_NOT_AUTHORIZED:
-        ask->done(ask, BROKER_AUTH_E_NOT_AUTHORIZED);
+        req->done(req, BROKER_AUTH_E_NOT_AUTHORIZED);
         break;
     case BROKER_PLUGIN_E_UNKNOWN:
-        if (ask->enhanced)
-            ask->done(ask, BROKER_AUTH_E_BAD_METHOD);
+        if (req->enhanced)
+            req->done(req, BROKER_AUTH_E_BAD_METHOD);
         else
-            chain_rest(ask, ask->chain, files, ask->worker, ask->here);
+            try_remaining_methods(req, req->chain, files, req->worker, req->loop);
         break;
     case BROKER_PLUGIN_E_ERROR:
-        ask->done(ask, BROKER_AUTH_E_ERROR);
+        req->done(req, BROKER_AUTH_E_ERROR);
         break;
     }
     broker_auth_files_unref(files);
 }
 
-static void plugin_ask(struct broker_auth_ask *ask, struct broker_plugins *plugins,
-                       const struct broker_plugin_step *step, struct net_loop *here)
+static void plugin_request_send(struct broker_auth_request *req, struct broker_plugins *plugins,
+                                const struct broker_plugin_step *step, struct net_loop *here)
 {
-    struct broker_plugin_client client = {ask->tenant,   ask->client_id,   ask->user,
-                                          ask->password, ask->certificate, ask->address};
-    ask->plugin.done = plugin_done;
-    broker_plugin_begin(plugins, &ask->plugin, &client, step, here);
+    struct broker_plugin_client client = {req->tenant,   req->client_id,   req->user,
+                                          req->password, req->certificate, req->address};
+    req->plugin.done = plugin_done;
+    broker_plugin_begin(plugins, &req->plugin, &client, step, here);
 }
 
-static void plugin_begin(struct broker_auth_ask *ask, const struct broker_auth_chain *chain,
+static void plugin_begin(struct broker_auth_request *req, const struct broker_auth_chain *chain,
                          struct broker_auth_files *files, struct net_worker *worker,
                          struct net_loop *here)
 {
-    arguments_keep(ask, chain, files, worker, here);
-    plugin_ask(ask, files->plugins, NULL, here);
+    save_arguments(req, chain, files, worker, here);
+    plugin_request_send(req, files->plugins, NULL, here);
 }
 
-static void plugin_step(struct broker_auth_ask *ask, struct net_worker *worker,
+static void plugin_step(struct broker_auth_request *req, struct net_worker *worker,
                         struct net_loop *here)
 {
-    const struct exchange *x = ask->exchange;
+    const struct plugin_exchange *exchange = req->exchange;
     struct broker_plugin_step step = {
-        .method = ask->method, .data = ask->data, .is_again = ask->is_again};
+        .method = req->method, .data = req->data, .is_reauth = req->is_reauth};
     (void)worker;
-    if (x) {
-        step.state = x->state.n ? buf_str(&x->state) : str_view("", 0);
-        step.at = x->at;
+    if (exchange) {
+        step.state = exchange->state.n ? buf_str(&exchange->state) : str_view("", 0);
+        step.plugin_index = exchange->plugin_index;
     }
-    plugin_ask(ask, ask->files->plugins, &step, here);
+    plugin_request_send(req, req->files->plugins, &step, here);
 }
 
-void broker_auth_begin(struct broker_auth_ask *ask, const struct broker_auth_chain *chain,
+void broker_auth_begin(struct broker_auth_request *req, const struct broker_auth_chain *chain,
                        struct broker_auth_files *files, struct net_worker *worker,
                        struct net_loop *here)
 {
-    ask->out_user = str_view("", 0);
-    if (ask->method.p) {
-        enhanced_begin(ask, chain, files, worker, here);
-    } else if ((chain->methods & BROKER_AUTH_CERTIFICATE) && ask->certificate.n) {
-        ask->out_user = ask->certificate;
-        ask->done(ask, BROKER_AUTH_OK);
-    } else if ((chain->methods & BROKER_AUTH_PLUGIN) && broker_plugins_ask(files->plugins)) {
-        plugin_begin(ask, chain, files, worker, here);
-    } else if ((chain->methods & BROKER_AUTH_PLUGIN) && !broker_plugins_step(files->plugins)) {
-        ask->done(ask,
-                  /* the plugin was configured after the start and is not loaded */
-                  BROKER_AUTH_E_ERROR);
+    req->out_user = str_view("", 0);
+    if (req->method.p) {
+        enhanced_begin(req, chain, files, worker, here);
+    } else if ((chain->methods & BROKER_AUTH_CERTIFICATE) && req->certificate.n) {
+        req->out_user = req->certificate;
+        req->done(req, BROKER_AUTH_OK);
+    } else if ((chain->methods & BROKER_AUTH_PLUGIN) &&
+               broker_plugins_have_auth_hook(files->plugins)) {
+        plugin_begin(req, chain, files, worker, here);
+    } else if ((chain->methods & BROKER_AUTH_PLUGIN) &&
+               !broker_plugins_have_step_hook(files->plugins)) {
+        /* the plugin was configured after the start and is not loaded */
+        req->done(req, BROKER_AUTH_E_ERROR);
     } else {
-        chain_rest(ask, chain, files, worker, here);
+        try_remaining_methods(req, chain, files, worker, here);
     }
 }

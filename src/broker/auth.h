@@ -110,30 +110,28 @@ struct broker_auth_enhanced;
 
 /* One authentication, embedded in a structure of the caller and zeroed before the first use. The
  * views must live until done is called. */
-struct broker_auth_ask {
+struct broker_auth_request {
     struct str user; /* p == NULL: the client sent none */
     struct str password;
     struct str certificate;                /* the name in the verified certificate; empty: none */
     struct str client_id;                  /* for plugins and tokens */
     struct str tenant, address;            /* for plugins */
     const struct stores *stores;       /* has the users of the cluster; NULL: only the files do */
-    struct broker_login_cache *logins; /* of this loop; NULL: none */
+    struct broker_login_cache *login_cache; /* of this loop; NULL: none */
     struct broker_http_cache *http_cache; /* of this loop; for BROKER_AUTH_HTTP */
-    void (*done)(struct broker_auth_ask *ask, enum broker_auth_outcome outcome);
+    void (*done)(struct broker_auth_request *req, enum broker_auth_outcome outcome);
     /* of enhanced authentication; p == NULL: none. With a method, user and password are ignored. */
     struct str method;
     struct str data; /* Authentication Data of this step */
-    bool is_again;   /* re-authentication: user is the name of the connected client */
-    struct str
-        /* the authenticated name; a view of user or certificate, or valid until broker_auth_end */
-        out_user;
+    bool is_reauth;  /* re-authentication: user is the name of the connected client */
+    /* the authenticated name; a view of user or certificate, or valid until broker_auth_end */
+    struct str out_user;
     struct buf out_data; /* enhanced: data for the client, with E_MORE and OK */
-    struct broker_acl
-        /* with OK: access rules for this client, owned by the caller; NULL: those of the files */
-        *out_acl;
+    /* with OK: access rules for this client, owned by the caller; NULL: those of the files */
+    struct broker_acl *out_acl;
     /* with OK: the tenant that the login names, appended by the method; empty: none (join_priv.h) */
     struct buf out_tenant;
-    bool out_is_access_asked; /* with OK: the service decides about each topic (access.c) */
+    bool out_uses_http_access; /* with OK: the service decides about each topic (access.c) */
     usec_t out_ends_at;  /* with OK: when the login expires, by the clock of the loop; 0: never */
     const char *out_why; /* after a refusal: a static text for the operator; NULL: none */
     struct net_worker_job job; /* This and the following fields are internal. */
@@ -143,33 +141,33 @@ struct broker_auth_ask {
     struct broker_auth_files *files;
     const struct broker_auth_enhanced *enhanced;
     void *exchange; /* state of the method */
-    struct str hash;
+    struct str hash;                /* the password hash to compare with */
     struct broker_account *account; /* the last user of the cluster that was read; NULL: none */
-    bool is_unknown;                /* hash is of another user */
-    uint8_t login[NET_PASSWORD_TAG_LEN];
-    int result;
-    struct net_timer wait; /* until the users of the cluster are up to date */
+    bool is_unknown_user;           /* hash is of another user */
+    uint8_t login_tag[NET_PASSWORD_TAG_LEN]; /* key in the login cache */
+    int result;                              /* of net_password_check */
+    struct net_timer wait_timer;             /* until the users of the cluster are up to date */
     usec_t wait_until;
     bool is_waiting;
-    struct broker_plugin_ask plugin;
+    struct broker_plugin_request plugin;
     struct buf plugin_user; /* the user name that a plugin returned */
     struct broker_http_login *http; /* NULL: the service has not been asked */
     const struct broker_auth_chain *chain;
     struct net_worker *worker;
-    struct net_loop *here;
+    struct net_loop *loop;
 };
 
 /* Begins an authentication. done is called exactly once, and may be called before this function
  * returns. chain must live until then. */
-void broker_auth_begin(struct broker_auth_ask *ask, const struct broker_auth_chain *chain,
+void broker_auth_begin(struct broker_auth_request *req, const struct broker_auth_chain *chain,
                        struct broker_auth_files *files, struct net_worker *worker,
                        struct net_loop *here);
 
-/* Continues after E_MORE. The caller has set ask->data to the answer of the client. done is called
+/* Continues after E_MORE. The caller has set req->data to the answer of the client. done is called
  * again. */
-void broker_auth_continue(struct broker_auth_ask *ask, struct net_worker *worker,
+void broker_auth_continue(struct broker_auth_request *req, struct net_worker *worker,
                           struct net_loop *here);
 
 /* Frees the state after the last done, or cancels the authentication. The answer of a plugin is
  * then ignored. */
-void broker_auth_end(struct broker_auth_ask *ask);
+void broker_auth_end(struct broker_auth_request *req);

@@ -20,4 +20,4 @@ enum broker_ban {
 enum broker_ban broker_ban_of(struct str kind);
 
 /* Appends the name of the record. */
-void broker_ban_name(struct buf *out, enum broker_ban ban, struct str tenant, struct str what);
+void broker_ban_name(struct buf *out, enum broker_ban ban, struct str tenant, struct str subject);

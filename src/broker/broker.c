@@ -74,7 +74,7 @@ static void host_backlog(void *arg, unsigned loop, uint64_t conn_id, uint64_t ne
 
 /* The client has closed this connection before it opened the next one. Its last packets are read in
  * this turn. A DISCONNECT among them discards the will, which a takeover would publish. */
-static bool is_ending(const struct broker_conn *c)
+static bool is_closing_by_client(const struct broker_conn *c)
 {
     return c->stream && !c->is_slowed && !c->is_waiting && net_stream_is_closed_by_peer(c->stream);
 }
@@ -89,7 +89,7 @@ static void host_disconnect(void *arg, unsigned loop, uint64_t conn_id,
         return;
     switch (why) {
     case DIRECTORY_DISCONNECT_TAKEOVER:
-        if (is_ending(c))
+        if (is_closing_by_client(c))
             return;
         broker_conn_kick(c, SESSION_END_KICKED, CODEC_MQTT_RC_SESSION_TAKEN_OVER);
         break;
@@ -103,14 +103,14 @@ static void host_disconnect(void *arg, unsigned loop, uint64_t conn_id,
     }
 }
 
-static bool host_is_left(void *arg, unsigned loop, uint64_t conn_id)
+static bool host_is_closed_by_client(void *arg, unsigned loop, uint64_t conn_id)
 {
     struct broker *b = arg;
     const struct broker_conn *c = broker_conn_find(&b->loop[loop], conn_id);
     return !c || !c->stream || net_stream_is_closed_by_peer(c->stream);
 }
 
-static void accounts_receive(struct net_loop *here, struct net_message *message)
+static void on_accounts_changed(struct net_loop *here, struct net_message *message)
 {
     struct broker_loop *l = container_of(message, struct broker_loop, accounts_message);
     (void)here;
@@ -118,13 +118,14 @@ static void accounts_receive(struct net_loop *here, struct net_message *message)
     broker_settings_update_begin(l);
 }
 
+/* Callback of the stores: notifies each loop, with at most one message on its way to it. */
 static void host_accounts_changed(void *arg)
 {
     struct broker *b = arg;
     for (unsigned i = 0; i < b->loop_count; i++)
         if (!atomic_exchange_explicit(&b->loop[i].is_accounts_message_sent, true,
                                       memory_order_acq_rel))
-            net_loop_post(NULL, b->loop[i].net, &b->loop[i].accounts_message, accounts_receive);
+            net_loop_post(NULL, b->loop[i].net, &b->loop[i].accounts_message, on_accounts_changed);
 }
 
 /* A will that is being published. */
@@ -132,16 +133,17 @@ struct will {
     struct broker_loop *loop;
     struct broker_event_client from; /* the connection that left it; owned except the tenant */
     uint64_t id;
-    bool is_over; /* another node has published it, or will do so */
+    bool is_obsolete; /* another node has published it, or will do so */
 };
 
-/* Another node publishes the will when it becomes the leader while the will waits here. The client is then
- * let in, and its will would come after its later messages. */
+/* Tells whether this node must still publish a will that had to wait. If another node became the
+ * leader in the meantime, that node publishes the will and lets the client reconnect. Our copy
+ * would then follow newer messages of the client. */
 static bool will_is_needed(void *arg)
 {
     struct will *w = arg;
-    w->is_over = !stores_will_is_due(w->loop->stores, w->from.tenant, w->from.client_id, w->id);
-    return !w->is_over;
+    w->is_obsolete = !stores_will_is_due(w->loop->stores, w->from.tenant, w->from.client_id, w->id);
+    return !w->is_obsolete;
 }
 
 /* Callback when a will has been published. The store publishes it again unless this is reported. A
@@ -150,11 +152,12 @@ static void will_done(void *arg, uint8_t reason)
 {
     struct will *w = arg;
     const struct broker_event_client *from = &w->from;
-    bool is_done = reason < 0x80;
-    if (!w->is_over)
-        broker_loop_report(w->loop, is_done ? BROKER_EV_WILL_DISTED : BROKER_EV_WILL_DIST_ERROR,
-                           from, is_done ? "" : codec_mqtt_reason_text(reason));
-    if (!w->is_over && (is_done || reason == CODEC_MQTT_RC_QUOTA_EXCEEDED))
+    bool is_published = reason < 0x80;
+    if (!w->is_obsolete)
+        broker_loop_report(w->loop,
+                           is_published ? BROKER_EV_WILL_DISTED : BROKER_EV_WILL_DIST_ERROR, from,
+                           is_published ? "" : codec_mqtt_reason_text(reason));
+    if (!w->is_obsolete && (is_published || reason == CODEC_MQTT_RC_QUOTA_EXCEEDED))
         stores_will_done(w->loop->stores, from->tenant, from->client_id, w->id);
     const char *owned[] = {from->user.p, from->client_id.p, from->address.p, from->topic.p};
     for (size_t i = 0; i < countof(owned); i++)
@@ -194,7 +197,7 @@ static void loop_turn_end(void *arg)
     broker_lookup_flush(l);
 }
 
-static void loop_shed(void *arg, usec_t now)
+static void on_shed_timer(void *arg, usec_t now)
 {
     (void)now;
     broker_limit_shed(arg);
@@ -216,7 +219,7 @@ static void loop_init(struct broker *b, unsigned i)
     net_defer_init(&l->turn_end, loop_turn_end, l);
     broker_slow_init(l);
     broker_held_publish_init(l);
-    net_timer_init(&l->shed_timer, loop_shed, l);
+    net_timer_init(&l->shed_timer, on_shed_timer, l);
     net_timer_init(&l->drain.timer, broker_drain_tick, l);
     net_timer_init(&l->settings_update.timer, broker_settings_update_tick, l);
     list_init(&l->restore);
@@ -228,11 +231,11 @@ static void loop_init(struct broker *b, unsigned i)
 
 static void loop_deinit(struct broker_loop *l)
 {
-    broker_login_cache_deinit(&l->logins);
+    broker_login_cache_deinit(&l->login_cache);
     broker_http_cache_deinit(&l->http_cache);
     broker_slow_deinit(l);
     while (!list_empty(&l->conns))
-        broker_conn_drop(container_of(l->conns.next, struct broker_conn, link));
+        broker_conn_force_free(container_of(l->conns.next, struct broker_conn, link));
     broker_held_publish_deinit(l);
     broker_restore_drop(l);
     broker_trace_deinit(l);
@@ -256,7 +259,7 @@ static void loop_deinit(struct broker_loop *l)
         session_out_deinit(&l->out[i]);
     session_out_deinit(&l->deliver_out);
     buf_deinit(&l->scratch);
-    mem_free(l->seen);
+    mem_free(l->delivered_exchanges);
     broker_auth_files_unref(l->auth_files);
 }
 
@@ -277,9 +280,14 @@ struct broker *broker_new(const struct broker_conf *conf)
     b->throttle = broker_throttle_new(conf->seed);
     budget_init(&b->memory, NULL, UINT64_MAX);
     b->host = mem_new(sizeof(*b->host));
-    *b->host =
-        (struct stores_host){b,         host_deliver,        host_backlog, host_disconnect,
-                             host_will, broker_restore_lost, host_is_left, host_accounts_changed};
+    *b->host = (struct stores_host){b,
+                                    host_deliver,
+                                    host_backlog,
+                                    host_disconnect,
+                                    host_will,
+                                    broker_restore_on_route_lost,
+                                    host_is_closed_by_client,
+                                    host_accounts_changed};
     b->loop = mem_new(b->loop_count * sizeof(*b->loop));
     for (unsigned i = 0; i < b->loop_count; i++)
         loop_init(b, i);
@@ -340,34 +348,34 @@ struct broker *broker_free(struct broker *b)
 
 /* ---- settings and access rules for all loops ---- */
 
-static void update_receive(struct net_loop *here, struct net_message *message)
+static void on_update(struct net_loop *here, struct net_message *message)
 {
-    struct update *n = container_of(message, struct update, message);
-    struct broker_loop *l = &n->broker->loop[net_loop_index(here)];
-    if (n->settings) {
-        broker_tenant_settings_set(n->tenant, l->index, n->settings);
+    struct update *update = container_of(message, struct update, message);
+    struct broker_loop *l = &update->broker->loop[net_loop_index(here)];
+    if (update->settings) {
+        broker_tenant_settings_set(update->tenant, l->index, update->settings);
         map_clear(&l->tenants);
         broker_settings_update_begin(l);
     }
-    broker_settings_unref(n->settings);
-    if (n->files) {
+    broker_settings_unref(update->settings);
+    if (update->files) {
         broker_auth_files_unref(l->auth_files);
-        l->auth_files = n->files;
+        l->auth_files = update->files;
         l->member_version++; /* targets depend on the access rules */
-        l->rights_version++;
+        l->acl_version++;
         broker_settings_update_begin(l);
     }
-    mem_free(n);
+    mem_free(update);
 }
 
 static void update_send(struct broker *b, unsigned to, struct broker_tenant *t,
                         struct broker_settings *s, struct broker_auth_files *files)
 {
-    struct update *n = mem_new(sizeof(*n));
-    *n = (struct update){.broker = b, .tenant = t};
-    n->settings = s ? broker_settings_ref(s) : NULL;
-    n->files = files ? broker_auth_files_ref(files) : NULL;
-    net_loop_post(NULL, b->loop[to].net, &n->message, update_receive);
+    struct update *update = mem_new(sizeof(*update));
+    *update = (struct update){.broker = b, .tenant = t};
+    update->settings = s ? broker_settings_ref(s) : NULL;
+    update->files = files ? broker_auth_files_ref(files) : NULL;
+    net_loop_post(NULL, b->loop[to].net, &update->message, on_update);
 }
 
 void broker_auth_set(struct broker *b, struct broker_auth_files *files)
@@ -425,16 +433,16 @@ void broker_tenant_set(struct broker *b, struct str name, struct broker_settings
 int broker_listen(struct broker *b, const struct broker_listen_conf *conf,
                   char out_error[NET_LISTENER_ERROR_MAX])
 {
-    struct broker_listener *n = mem_new(sizeof(*n));
-    n->broker = b;
-    n->tenant = broker_tenant_find(b, conf->tenant ? str_of(conf->tenant) : STR("default"));
-    must(n->tenant);
-    n->auth = conf->auth;
-    n->in_max = conf->in_max;
-    n->name = mem_dup(conf->name, strlen(conf->name) + 1);
-    n->settings = broker_settings_ref(n->tenant->loop[0].settings);
-    n->session_conf = (struct session_conf){
-        .settings = &n->settings->value,
+    struct broker_listener *listener = mem_new(sizeof(*listener));
+    listener->broker = b;
+    listener->tenant = broker_tenant_find(b, conf->tenant ? str_of(conf->tenant) : STR("default"));
+    must(listener->tenant);
+    listener->auth = conf->auth;
+    listener->in_max = conf->in_max;
+    listener->name = mem_dup(conf->name, strlen(conf->name) + 1);
+    listener->settings = broker_settings_ref(listener->tenant->loop[0].settings);
+    listener->session_conf = (struct session_conf){
+        .settings = &listener->settings->value,
         .budget = &b->memory, /* until the client joins its tenant (limit.c) */
         .connect_timeout_usec = conf->connect_usec_max ? conf->connect_usec_max : CONNECT_USEC_MAX,
         .connect_len_max = CONNECT_LEN_MAX,
@@ -447,26 +455,26 @@ int broker_listen(struct broker *b, const struct broker_listen_conf *conf,
     net.loop_count = b->loop_count;
     net.accepted = broker_conn_accept;
     net.refused = broker_conn_refused;
-    net.arg = n;
+    net.arg = listener;
     net.log = b->conf.log;
-    n->out_bytes_max = conf->out_bytes_max ? conf->out_bytes_max : OUT_BYTES_MAX;
-    net.limits.out_high_bytes = n->out_bytes_max;
+    listener->out_bytes_max = conf->out_bytes_max ? conf->out_bytes_max : OUT_BYTES_MAX;
+    net.limits.out_high_bytes = listener->out_bytes_max;
     net.limits.budget = &b->memory;
-    n->connection_max = net.connection_count_max;
-    if (n->connection_max > 0) /* clients above the limit still get a CONNACK */
+    listener->connection_max = net.connection_count_max;
+    if (listener->connection_max > 0) /* clients above the limit still get a CONNACK */
         net.connection_count_max += (size_t)BROKER_LIMIT_REFUSED_MAX * b->loop_count;
     if (net.limits.keep_bytes_max == 0)
         net.limits.keep_bytes_max = KEEP_BYTES_MAX + SESSION_PAYLOAD_MAX;
-    b->listener = mem_grow(b->listener, &b->listener_cap, b->listener_count + 1, sizeof(n));
-    int r = net_listener_new(b->loop[0].net, &net, out_error, &n->net);
+    b->listener = mem_grow(b->listener, &b->listener_cap, b->listener_count + 1, sizeof(listener));
+    int r = net_listener_new(b->loop[0].net, &net, out_error, &listener->net);
     if (r) {
-        broker_settings_unref(n->settings);
-        mem_free(n->name);
-        mem_free(n);
+        broker_settings_unref(listener->settings);
+        mem_free(listener->name);
+        mem_free(listener);
         return err_trace(r);
     }
-    b->listener[b->listener_count++] = n;
-    broker_redirect_tell(b, n);
+    b->listener[b->listener_count++] = listener;
+    broker_redirect_advertise(b, listener);
     return 0;
 }
 
@@ -484,10 +492,10 @@ void broker_listen_begin(struct broker *b)
 void broker_listen_stop(struct broker *b, size_t i)
 {
     must(i < b->listener_count);
-    struct broker_listener *n = b->listener[i];
-    net_listener_stop(n->net);
-    n->is_stopped = true;
-    broker_redirect_forget(b, n);
+    struct broker_listener *listener = b->listener[i];
+    net_listener_stop(listener->net);
+    listener->is_stopped = true;
+    broker_redirect_withdraw(b, listener);
 }
 
 const struct net_address *broker_listen_address(const struct broker *b, size_t i)
@@ -544,7 +552,7 @@ void broker_metrics_sum(const struct broker *b, struct broker_metrics *out)
             broker_metrics_add(out, &b->tenant[i]->loop[j].metrics);
 }
 
-static void holding_put(struct broker_metrics *m, const struct stores_holding *h)
+static void store_gauges_add(struct broker_metrics *m, const struct stores_holding *h)
 {
     broker_metric_add(m, BROKER_M_ROUTE_NUM, h->routes);
     broker_metric_add(m, BROKER_M_PSESSION_NUM, h->sessions);
@@ -568,7 +576,7 @@ void broker_metrics_format(struct broker *b, const struct stores_holding *holdin
             (uint64_t)atomic_load_explicit(&b->tenant[i]->durability, memory_order_relaxed));
         broker_metric_add(&sum[i], BROKER_M_SESSION_MEM, budget_used(&b->tenant[i]->memory));
         if (i < count)
-            holding_put(&sum[i], &holding[i]);
+            store_gauges_add(&sum[i], &holding[i]);
     }
     for (int id = 0; id < BROKER_METRIC_COUNT; id++)
         broker_metric_format((enum broker_metric_id)id, name, sum, n, out);

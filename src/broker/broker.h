@@ -45,9 +45,8 @@ struct broker_conf {
     uint64_t seed;                    /* from a random source */
     const struct log *log;
     struct broker_plugins *plugins; /* receive the events; outlive the broker; NULL: none */
-    const char
-        /* host name of this node for clients that other nodes redirect; outlives the broker */
-        *reference_host;
+    /* host name of this node for clients that other nodes redirect; outlives the broker */
+    const char *reference_host;
     struct broker_auth_files *auth_files; /* a reference is taken */
     const char *sys_interval_tenant;      /* tenant with the $SYS topics; NULL: "default" */
     usec_t sys_interval_usec;             /* 0: no $SYS topics */
@@ -85,7 +84,7 @@ bool broker_limit_admit(struct broker_tenant *t, usec_t now, size_t bytes) must_
 
 /* Hands the files to all loops after they were read again. */
 void broker_auth_set(struct broker *b, struct broker_auth_files *files);
-/* Those that are in effect. Loop 0. */
+/* The files that are in effect. Loop 0. */
 const struct broker_auth_files *broker_auth_get(const struct broker *b);
 
 /* Calls done when all connections have the settings and files that were set so far, or when the
@@ -132,13 +131,11 @@ void broker_drain(struct broker *b, unsigned disconnect_per_sec_max, usec_t dead
  * clients. */
 void broker_drain_set(struct broker *b, bool is_on, unsigned disconnect_per_sec_max);
 
-/* Publishes a message of the API or of $SYS as any other message. Call it on loop `here`; msg is
- * borrowed. */
 struct codec_msg;
 
-/* Does the same and calls done once, now or later on that loop, with the reason code that a PUBACK
- * would have (0x10: no matching subscribers). Returns false without a call of done when the tenant
- * does not exist. */
+/* Publishes a message of the API like any other message. Call it on loop `here`; msg is borrowed.
+ * Calls done once, now or later on that loop, with the reason code that a PUBACK would have (0x10:
+ * no matching subscribers). Returns false without a call of done when the tenant does not exist. */
 bool broker_publish_ask(struct broker *b, unsigned here, struct str tenant,
                         const struct codec_msg *msg, void (*done)(void *arg, uint8_t reason),
                         void *arg) must_use;

@@ -1,7 +1,7 @@
 /* Searches the connections of all loops.
  *
- * 1. Between two turns, a search holds the connection at which it continues (pending), so that this
- *    connection stays in the list.
+ * 1. Between two turns, a search holds the connection at which it continues (broker_conn_ref), so
+ *    that this connection stays in the list.
  * 2. A list has at most count_max + 1 entries.
  *
  * SPDX-License-Identifier: Apache-2.0 */
@@ -14,72 +14,75 @@
 #include "dist/index.h"
 
 #define STEP_MAX 512 /* connections per turn */
-#define KILL_MAX 64  /* ended connections per turn */
+#define DISCONNECT_MAX 64 /* ended connections per turn */
 
 /* An entry that does not depend on its connection. Its views point into `text`. */
 struct entry {
-    struct broker_client_info e;
+    struct broker_client_info info;
     struct buf text;
     char address[NET_ADDRESS_TEXT];
     struct broker_client_filter *sub;
 };
 
-struct walk {
+/* A request to list or disconnect clients, which visits all loops. */
+struct search {
     struct broker_visit visit;
     struct broker_clients_query query; /* views into text */
     struct buf text;
-    struct broker_conn *at; /* the connection at which the search continues; held */
+    struct broker_conn *cursor; /* the connection at which the search continues; held */
     struct entry **entry;   /* in the order of client identifiers */
     size_t count;
-    bool is_more;
-    bool is_kill;
+    bool has_more;
+    bool is_disconnect;
     uint8_t reason;
     struct str reference;
-    uint64_t killed;
+    uint64_t disconnected_count;
     union {
-        broker_clients_cb *listed;
-        broker_clients_disconnected *ended;
+        broker_clients_cb *list_cb;
+        broker_clients_disconnected *disconnect_cb;
     };
     void *arg;
 };
 
-static struct str keep(struct walk *w, struct str s, size_t *at)
+/* Returns a view of the copy of s at offset *at in search->text, and advances *at. A NULL string
+ * stays NULL. */
+static struct str next_text_view(struct search *search, struct str s, size_t *at)
 {
-    struct str kept = str_view(s.p ? (char *)w->text.p + *at : NULL, s.n);
+    struct str kept = str_view(s.p ? (char *)search->text.p + *at : NULL, s.n);
     *at += s.n;
     return kept;
 }
 
-static struct walk *walk_new(const struct broker_clients_query *q, struct str reference)
+static struct search *search_new(const struct broker_clients_query *q, struct str reference)
 {
-    struct walk *w = mem_new(sizeof *w);
+    struct search *search = mem_new(sizeof *search);
     size_t at = 0;
-    w->query = *q;
+    search->query = *q;
     const struct str part[] = {q->tenant, q->user,  q->client,   q->prefix,
                                q->after,  q->topic, q->contains, reference};
-    (void)buf_reserve(&w->text, 1);
+    (void)buf_reserve(&search->text, 1);
     for (size_t i = 0; i < countof(part); i++)
-        buf_put_str(&w->text, part[i]);
-    w->query.tenant = keep(w, q->tenant, &at);
-    w->query.user = keep(w, q->user, &at);
-    w->query.client = keep(w, q->client, &at);
-    w->query.prefix = keep(w, q->prefix, &at);
-    w->query.after = keep(w, q->after, &at);
-    w->query.topic = keep(w, q->topic, &at);
-    w->query.contains = keep(w, q->contains, &at);
-    w->reference = keep(w, reference, &at);
-    return w;
+        buf_put_str(&search->text, part[i]);
+    search->query.tenant = next_text_view(search, q->tenant, &at);
+    search->query.user = next_text_view(search, q->user, &at);
+    search->query.client = next_text_view(search, q->client, &at);
+    search->query.prefix = next_text_view(search, q->prefix, &at);
+    search->query.after = next_text_view(search, q->after, &at);
+    search->query.topic = next_text_view(search, q->topic, &at);
+    search->query.contains = next_text_view(search, q->contains, &at);
+    search->reference = next_text_view(search, reference, &at);
+    return search;
 }
 
-static void entry_free(struct entry *x)
+static void entry_free(struct entry *entry)
 {
-    buf_deinit(&x->text);
-    mem_free(x->sub);
-    mem_free(x);
+    buf_deinit(&entry->text);
+    mem_free(entry->sub);
+    mem_free(entry);
 }
 
 /* True when the client identifier, the user or the address has this text. */
-static bool has_text(const struct broker_conn *c, struct str client, struct str text)
+static bool client_contains(const struct broker_conn *c, struct str client, struct str text)
 {
     char address[NET_ADDRESS_TEXT] = "";
     if (text.n == 0 || (client.n && memmem(client.p, client.n, text.p, text.n)) ||
@@ -90,66 +93,67 @@ static bool has_text(const struct broker_conn *c, struct str client, struct str 
     return memmem(address, strlen(address), text.p, text.n) != NULL;
 }
 
-static bool matches_query(const struct walk *w, const struct broker_conn *c)
+static bool matches_query(const struct search *search, const struct broker_conn *c)
 {
-    const struct broker_clients_query *q = &w->query;
+    const struct broker_clients_query *q = &search->query;
     if (!c->is_open || !str_eq(c->tenant->name, q->tenant))
         return false;
     struct str client = session_client_id(c->session);
     return (!q->user.p || str_eq(q->user, c->user)) &&
            (!q->client.p || str_eq(q->client, client)) && str_has_prefix(client, q->prefix) &&
-           (w->is_kill || q->after.n == 0 || str_cmp(client, q->after) > 0) &&
-           has_text(c, client, q->contains);
+           (search->is_disconnect || q->after.n == 0 || str_cmp(client, q->after) > 0) &&
+           client_contains(c, client, q->contains);
 }
 
 /* ---- listing ---- */
 
-static struct str text_put(struct entry *x, struct str s)
+/* Appends s to the text of the entry. The result has only its length until text_views_set runs. */
+static struct str text_put(struct entry *entry, struct str s)
 {
-    buf_put_str(&x->text, s);
+    buf_put_str(&entry->text, s);
     return str_view(NULL, s.n);
 }
 
 /* Sets the views after the last change of `text`, which moves when it grows. */
-static void text_fix(struct entry *x)
+static void text_views_set(struct entry *entry)
 {
     size_t at = 0;
-    struct str *part[] = {&x->e.client, &x->e.user, &x->e.listener};
+    struct str *part[] = {&entry->info.client, &entry->info.user, &entry->info.listener};
     for (size_t i = 0; i < countof(part); i++) {
-        part[i]->p = (char *)x->text.p + at;
+        part[i]->p = (char *)entry->text.p + at;
         at += part[i]->n;
     }
-    for (uint32_t i = 0; x->sub && i < x->e.sub_count; i++) {
-        x->sub[i].filter.p = (char *)x->text.p + at;
-        at += x->sub[i].filter.n;
+    for (uint32_t i = 0; entry->sub && i < entry->info.sub_count; i++) {
+        entry->sub[i].filter.p = (char *)entry->text.p + at;
+        at += entry->sub[i].filter.n;
     }
-    x->e.sub = x->sub;
-    x->e.address = x->address;
+    entry->info.sub = entry->sub;
+    entry->info.address = entry->address;
 }
 
-static void subs_put(struct entry *x, const struct broker_conn *c)
+static void subs_put(struct entry *entry, const struct broker_conn *c)
 {
     uint32_t n = 0;
-    x->sub = mem_new((c->sub_count + 1) * sizeof *x->sub);
+    entry->sub = mem_new((c->sub_count + 1) * sizeof *entry->sub);
     for (const struct broker_sub *s = c->subs; s && n < c->sub_count; s = s->next)
         if (s->filter)
-            x->sub[n++] = (struct broker_client_filter){
-                text_put(x, broker_filter_text(c->loop->broker, s->filter)), s->qos, s->no_local,
-                s->as_published, s->sub_id};
-    for (const struct broker_shared *s = c->shared; s && n < c->sub_count; s = s->next)
-        x->sub[n++] = (struct broker_client_filter){text_put(x, s->text), s->qos, false,
-                                                    s->is_as_published, s->sub_id};
-    x->e.sub_count = n;
+            entry->sub[n++] = (struct broker_client_filter){
+                text_put(entry, broker_filter_text(c->loop->broker, s->filter)), s->qos,
+                s->no_local, s->as_published, s->sub_id};
+    for (const struct broker_shared_sub *s = c->shared; s && n < c->sub_count; s = s->next)
+        entry->sub[n++] = (struct broker_client_filter){text_put(entry, s->text), s->qos, false,
+                                                        s->is_as_published, s->sub_id};
+    entry->info.sub_count = n;
 }
 
-static struct entry *entry_of(const struct walk *w, struct broker_conn *c)
+static struct entry *entry_new(const struct search *search, struct broker_conn *c)
 {
-    struct entry *x = mem_new(sizeof *x);
-    x->e = (struct broker_client_info){
+    struct entry *entry = mem_new(sizeof *entry);
+    entry->info = (struct broker_client_info){
         .version = session_version(c->session),
         .loop = c->loop->index,
         .conn_id = c->conn_id,
-        .since_ms = c->since_ms,
+        .since_ms = c->connected_ms,
         .expiry_sec = session_expiry_sec(c->session),
         .sub_count = c->sub_count,
         .keep_alive_sec = session_keep_alive_sec(c->session),
@@ -160,38 +164,38 @@ static struct entry *entry_of(const struct walk *w, struct broker_conn *c)
         .memory = session_memory(c->session),
         .published = c->published_total,
         .delivered = c->delivered_total,
-        .may_read = w->query.topic.n && broker_conn_may_read(c, w->query.topic),
+        .may_read = search->query.topic.n && broker_conn_may_read(c, search->query.topic),
     };
     uint64_t oldest = session_queue_hlc(c->session);
     if (oldest)
-        x->e.oldest_ms = net_loop_date(c->loop->net, hlc_ms(oldest) * USEC_MSEC) / USEC_MSEC;
+        entry->info.oldest_ms = net_loop_date(c->loop->net, hlc_ms(oldest) * USEC_MSEC) / USEC_MSEC;
     if (c->drops) {
-        x->e.dropped_overflow = c->drops->overflow;
-        x->e.dropped_expired = c->drops->expired;
-        x->e.dropped_oversize = c->drops->oversize;
-        x->e.dropped_memory = c->drops->memory;
+        entry->info.dropped_overflow = c->drops->overflow;
+        entry->info.dropped_expired = c->drops->expired;
+        entry->info.dropped_oversize = c->drops->oversize;
+        entry->info.dropped_memory = c->drops->memory;
     }
-    x->e.client = text_put(x, session_client_id(c->session));
-    x->e.user = text_put(x, c->user);
-    x->e.listener = text_put(x, str_of(c->listener->name));
+    entry->info.client = text_put(entry, session_client_id(c->session));
+    entry->info.user = text_put(entry, c->user);
+    entry->info.listener = text_put(entry, str_of(c->listener->name));
     if (c->stream) {
-        (void)net_address_format(net_stream_peer(c->stream), x->address);
-        x->e.bytes_in = net_stream_read_total(c->stream);
-        x->e.bytes_out = net_stream_written_total(c->stream);
+        (void)net_address_format(net_stream_peer(c->stream), entry->address);
+        entry->info.bytes_in = net_stream_read_total(c->stream);
+        entry->info.bytes_out = net_stream_written_total(c->stream);
     }
-    if (w->query.wants_subs)
-        subs_put(x, c);
-    text_fix(x);
-    return x;
+    if (search->query.wants_subs)
+        subs_put(entry, c);
+    text_views_set(entry);
+    return entry;
 }
 
 /* The index at which this client identifier belongs. */
-static size_t place_of(const struct walk *w, struct str client)
+static size_t insert_position(const struct search *search, struct str client)
 {
-    size_t lo = 0, hi = w->count;
+    size_t lo = 0, hi = search->count;
     while (lo < hi) {
         size_t mid = (lo + hi) / 2;
-        if (str_cmp(w->entry[mid]->e.client, client) < 0)
+        if (str_cmp(search->entry[mid]->info.client, client) < 0)
             lo = mid + 1;
         else
             hi = mid;
@@ -199,105 +203,109 @@ static size_t place_of(const struct walk *w, struct str client)
     return lo;
 }
 
-static void list_one(struct walk *w, struct broker_conn *c)
+/* Adds c to the result, which keeps the count_max lowest client identifiers. */
+static void insert_sorted(struct search *search, struct broker_conn *c)
 {
-    size_t at = place_of(w, session_client_id(c->session));
-    if (at >= w->query.count_max) {
-        w->is_more = true;
+    size_t at = insert_position(search, session_client_id(c->session));
+    if (at >= search->query.count_max) {
+        search->has_more = true;
         return;
     }
-    memmove(w->entry + at + 1, w->entry + at, (w->count - at) * sizeof w->entry[0]);
-    w->entry[at] = entry_of(w, c);
-    if (++w->count > w->query.count_max) { /* invariant 2 */
-        entry_free(w->entry[--w->count]);
-        w->is_more = true;
+    memmove(search->entry + at + 1, search->entry + at,
+            (search->count - at) * sizeof search->entry[0]);
+    search->entry[at] = entry_new(search, c);
+    if (++search->count > search->query.count_max) { /* invariant 2 */
+        entry_free(search->entry[--search->count]);
+        search->has_more = true;
     }
 }
 
 /* ---- the search ---- */
 
-static void walk_end(struct broker_visit *v)
+static void search_end(struct broker_visit *v)
 {
-    struct walk *w = container_of(v, struct walk, visit);
-    if (w->is_kill) {
-        w->ended(w->arg, w->killed);
+    struct search *search = container_of(v, struct search, visit);
+    if (search->is_disconnect) {
+        search->disconnect_cb(search->arg, search->disconnected_count);
     } else {
-        struct broker_client_info *e = mem_new((w->count + 1) * sizeof *e);
-        for (size_t i = 0; i < w->count; i++)
-            e[i] = w->entry[i]->e;
-        w->listed(w->arg, e, w->count, w->is_more);
+        struct broker_client_info *e = mem_new((search->count + 1) * sizeof *e);
+        for (size_t i = 0; i < search->count; i++)
+            e[i] = search->entry[i]->info;
+        search->list_cb(search->arg, e, search->count, search->has_more);
         mem_free(e);
     }
-    for (size_t i = 0; i < w->count; i++)
-        entry_free(w->entry[i]);
-    mem_free(w->entry);
-    buf_deinit(&w->text);
-    mem_free(w);
+    for (size_t i = 0; i < search->count; i++)
+        entry_free(search->entry[i]);
+    mem_free(search->entry);
+    buf_deinit(&search->text);
+    mem_free(search);
 }
 
 /* Visits up to STEP_MAX connections of a loop. Returns false if the loop has more. */
-static bool walk_on_loop(struct broker_visit *v, struct broker_loop *l)
+static bool search_on_loop(struct broker_visit *v, struct broker_loop *l)
 {
-    struct walk *w = container_of(v, struct walk, visit);
-    struct list *it = w->at ? &w->at->link : l->conns.next;
-    uint64_t doomed[KILL_MAX];
-    size_t doomed_count = 0;
-    for (unsigned seen = 0; it != &l->conns && seen < STEP_MAX && doomed_count < KILL_MAX;
+    struct search *search = container_of(v, struct search, visit);
+    struct list *it = search->cursor ? &search->cursor->link : l->conns.next;
+    uint64_t to_disconnect[DISCONNECT_MAX];
+    size_t to_disconnect_count = 0;
+    for (unsigned seen = 0;
+         it != &l->conns && seen < STEP_MAX && to_disconnect_count < DISCONNECT_MAX;
          it = it->next, seen++) {
         struct broker_conn *c = container_of(it, struct broker_conn, link);
-        if (!matches_query(w, c))
+        if (!matches_query(search, c))
             continue;
-        if (w->is_kill)
-            doomed[doomed_count++] = c->conn_id;
+        if (search->is_disconnect)
+            to_disconnect[to_disconnect_count++] = c->conn_id;
         else
-            list_one(w, c);
+            insert_sorted(search, c);
     }
-    struct broker_conn *was = w->at;
-    w->at = it != &l->conns ? container_of(it, struct broker_conn, link) : NULL;
-    if (w->at)
-        broker_conn_hold(w->at); /* invariant 1 */
-    if (was)
-        broker_conn_done(was);
-    for (size_t i = 0; i < doomed_count; i++) {
-        struct broker_conn *c = broker_conn_find(l, doomed[i]);
+    struct broker_conn *previous = search->cursor;
+    search->cursor = it != &l->conns ? container_of(it, struct broker_conn, link) : NULL;
+    if (search->cursor)
+        broker_conn_ref(search->cursor); /* invariant 1 */
+    if (previous)
+        broker_conn_unref(previous);
+    for (size_t i = 0; i < to_disconnect_count; i++) {
+        struct broker_conn *c = broker_conn_find(l, to_disconnect[i]);
         if (!c)
             continue;
-        bool is_moved = w->reason == CODEC_MQTT_RC_USE_ANOTHER_SERVER ||
-                        w->reason == CODEC_MQTT_RC_SERVER_MOVED;
-        broker_conn_kick_to(c, is_moved ? SESSION_END_SERVER_REDIRECTED : SESSION_END_KICKED,
-                            w->reason, w->reference);
-        w->killed++;
+        bool is_moved = search->reason == CODEC_MQTT_RC_USE_ANOTHER_SERVER ||
+                        search->reason == CODEC_MQTT_RC_SERVER_MOVED;
+        broker_conn_kick_with_reference(
+            c, is_moved ? SESSION_END_SERVER_REDIRECTED : SESSION_END_KICKED, search->reason,
+            search->reference);
+        search->disconnected_count++;
     }
-    return !w->at;
+    return !search->cursor;
 }
 
-static void walk_begin(struct broker *b, struct walk *w)
+static void search_begin(struct broker *b, struct search *search)
 {
-    w->visit.on_loop = walk_on_loop;
-    w->visit.end = walk_end;
-    broker_visit_begin(b, &w->visit);
+    search->visit.on_loop = search_on_loop;
+    search->visit.end = search_end;
+    broker_visit_begin(b, &search->visit);
 }
 
 void broker_clients_list(struct broker *b, const struct broker_clients_query *q,
                          broker_clients_cb *cb, void *arg)
 {
-    struct walk *w = walk_new(q, STR(""));
+    struct search *search = search_new(q, STR(""));
     must(q->count_max > 0);
-    w->entry = mem_new(((size_t)q->count_max + 1) * sizeof *w->entry);
-    w->listed = cb;
-    w->arg = arg;
-    walk_begin(b, w);
+    search->entry = mem_new(((size_t)q->count_max + 1) * sizeof *search->entry);
+    search->list_cb = cb;
+    search->arg = arg;
+    search_begin(b, search);
 }
 
 void broker_clients_disconnect(struct broker *b, const struct broker_clients_disconnect *k,
                                broker_clients_disconnected *cb, void *arg)
 {
-    struct walk *w = walk_new(&k->query, k->reference);
-    w->is_kill = true;
-    w->reason = k->reason;
-    w->ended = cb;
-    w->arg = arg;
-    walk_begin(b, w);
+    struct search *search = search_new(&k->query, k->reference);
+    search->is_disconnect = true;
+    search->reason = k->reason;
+    search->disconnect_cb = cb;
+    search->arg = arg;
+    search_begin(b, search);
 }
 
 bool broker_client_may_read(struct broker *b, struct str tenant, struct str user, struct str client,
@@ -326,100 +334,103 @@ uint64_t broker_group_members(struct broker *b, struct str tenant,
 
 /* ---- subscriptions ---- */
 
-struct sub {
+/* A subscribe or unsubscribe of an operator. It goes from loop 0 to the loop of the client and
+ * back. */
+struct operator_subscribe {
     struct net_message message;
     struct list link;             /* in broker.operator_subscribes */
     struct broker *broker;        /* NULL: the broker was freed */
-    struct broker_client_subscribe ask; /* owns its filter and user */
+    struct broker_client_subscribe request; /* owns its filter and user */
     broker_client_subscribed *cb;
     void *arg;
     uint8_t code;
     bool is_new;
 };
 
-static void sub_end(struct net_loop *here, struct net_message *message)
+static void on_subscribe_result(struct net_loop *here, struct net_message *message)
 {
-    struct sub *s = container_of(message, struct sub, message);
+    struct operator_subscribe *s = container_of(message, struct operator_subscribe, message);
     (void)here;
     s->cb(s->arg, s->code, s->is_new);
     list_del(&s->link);
-    mem_free((void *)(uintptr_t)s->ask.filter.p);
-    mem_free((void *)(uintptr_t)s->ask.user.p);
+    mem_free((void *)(uintptr_t)s->request.filter.p);
+    mem_free((void *)(uintptr_t)s->request.user.p);
     mem_free(s);
 }
 
-static void sub_done(void *arg, uint8_t code, bool is_new)
+static void subscribe_done(void *arg, uint8_t code, bool is_new)
 {
-    struct sub *s = arg;
+    struct operator_subscribe *s = arg;
     s->code = code;
     s->is_new = is_new;
     if (s->broker)
-        net_loop_post(s->broker->loop[s->ask.loop].net, s->broker->loop[0].net, &s->message,
-                      sub_end);
+        net_loop_post(s->broker->loop[s->request.loop].net, s->broker->loop[0].net, &s->message,
+                      on_subscribe_result);
     else
-        sub_end(NULL, &s->message);
+        on_subscribe_result(NULL, &s->message);
 }
 
 /* Applies the checks for a SUBSCRIBE of the client itself. */
-static uint8_t filter_check(const struct session_settings *t, const struct sub *s,
-                            struct session_sub *out)
+static uint8_t filter_check(const struct session_settings *settings,
+                            const struct operator_subscribe *s, struct session_sub *out)
 {
-    struct codec_topic_limits limits = {(uint32_t)t->max_topic_levels,
-                                        (uint32_t)t->max_topic_level_length,
-                                        (uint32_t)t->max_topic_length};
-    *out = (struct session_sub){.qos = s->ask.qos};
-    if (codec_topic_filter_parse(s->ask.filter, &limits, &out->filter))
+    struct codec_topic_limits limits = {(uint32_t)settings->max_topic_levels,
+                                        (uint32_t)settings->max_topic_level_length,
+                                        (uint32_t)settings->max_topic_length};
+    *out = (struct session_sub){.qos = s->request.qos};
+    if (codec_topic_filter_parse(s->request.filter, &limits, &out->filter))
         return CODEC_MQTT_RC_TOPIC_FILTER_INVALID;
-    if (s->ask.is_unsubscribe)
+    if (s->request.is_unsubscribe)
         return SESSION_SUB_PERFORM;
-    if (out->filter.kind != CODEC_TOPIC_NORMAL && !t->shared_subscription_enabled)
+    if (out->filter.kind != CODEC_TOPIC_NORMAL && !settings->shared_subscription_enabled)
         return CODEC_MQTT_RC_SHARED_SUBSCRIPTIONS_NOT_SUPPORTED;
-    if (out->filter.has_wildcard && !t->wildcard_subscription_enabled)
+    if (out->filter.has_wildcard && !settings->wildcard_subscription_enabled)
         return CODEC_MQTT_RC_WILDCARD_SUBSCRIPTIONS_NOT_SUPPORTED;
-    if (out->qos > t->maximum_qos)
-        out->qos = (uint8_t)t->maximum_qos;
+    if (out->qos > settings->maximum_qos)
+        out->qos = (uint8_t)settings->maximum_qos;
     return SESSION_SUB_PERFORM;
 }
 
-static void sub_here(struct net_loop *here, struct net_message *message)
+/* Runs on the loop of the client. */
+static void on_subscribe_request(struct net_loop *here, struct net_message *message)
 {
-    struct sub *s = container_of(message, struct sub, message);
+    struct operator_subscribe *s = container_of(message, struct operator_subscribe, message);
     struct broker_conn *c =
-        s->broker ? broker_conn_find(&s->broker->loop[s->ask.loop], s->ask.conn_id) : NULL;
+        s->broker ? broker_conn_find(&s->broker->loop[s->request.loop], s->request.conn_id) : NULL;
     struct session_sub sub;
     (void)here;
-    if (!c || !c->is_open || (s->ask.user.p && !str_eq(s->ask.user, c->user))) {
-        sub_done(s, BROKER_CLIENT_GONE, false);
+    if (!c || !c->is_open || (s->request.user.p && !str_eq(s->request.user, c->user))) {
+        subscribe_done(s, BROKER_CLIENT_GONE, false);
         return;
     }
     sub.reason = filter_check(&c->settings->value, s, &sub);
     if (sub.reason == SESSION_SUB_PERFORM)
-        broker_subscribe_ask(c, &sub, s->ask.is_unsubscribe, sub_done, s);
+        broker_subscribe_for_operator(c, &sub, s->request.is_unsubscribe, subscribe_done, s);
     else
-        sub_done(s, sub.reason, false);
+        subscribe_done(s, sub.reason, false);
 }
 
-void broker_client_subscribe(struct broker *b, const struct broker_client_subscribe *ask,
+void broker_client_subscribe(struct broker *b, const struct broker_client_subscribe *request,
                              broker_client_subscribed *cb, void *arg)
 {
-    struct sub *s = mem_new(sizeof *s);
+    struct operator_subscribe *s = mem_new(sizeof *s);
     s->broker = b;
-    s->ask = *ask;
-    s->ask.filter = str_dup(ask->filter);
-    s->ask.user = ask->user.p ? str_dup(ask->user) : str_view(NULL, 0);
+    s->request = *request;
+    s->request.filter = str_dup(request->filter);
+    s->request.user = request->user.p ? str_dup(request->user) : str_view(NULL, 0);
     s->cb = cb;
     s->arg = arg;
     list_push_back(&b->operator_subscribes, &s->link);
-    if (ask->loop >= b->loop_count) {
-        s->ask.loop = 0;
-        sub_done(s, BROKER_CLIENT_GONE, false);
+    if (request->loop >= b->loop_count) {
+        s->request.loop = 0;
+        subscribe_done(s, BROKER_CLIENT_GONE, false);
         return;
     }
-    net_loop_post(b->loop[0].net, b->loop[ask->loop].net, &s->message, sub_here);
+    net_loop_post(b->loop[0].net, b->loop[request->loop].net, &s->message, on_subscribe_request);
 }
 
 void broker_clients_stop(struct broker *b)
 {
     for (struct list *it; (it = list_pop_front(&b->operator_subscribes)) != NULL;)
-        container_of(it, struct sub, link)->broker = NULL;
+        container_of(it, struct operator_subscribe, link)->broker = NULL;
 }

@@ -3,7 +3,7 @@
  * 1. Only this file calls the functions of the session that return effects, apart from deliveries.
  *    It carries the effects out before anything else happens to the connection.
  * 2. is_open implies a stream and an entry in loop->by_conn_id.
- * 3. A connection is freed only when it has no stream and pending is 0.
+ * 3. A connection is freed only when it has no stream and refs is 0.
  * 4. Reading is paused exactly while is_waiting (for the session or for earlier packets, see
  *    order.c) or is_slowed is set.
  *
@@ -64,13 +64,13 @@ void broker_conn_report_topic(const struct broker_conn *c, enum broker_event_id 
     if (unlikely(c->loop->trace_count))
         broker_trace_event(c, id, topic, detail);
     char address[NET_ADDRESS_TEXT] = "";
-    const struct net_address *peer = c->stream ? net_stream_peer(c->stream) : c->left;
+    const struct net_address *peer = c->stream ? net_stream_peer(c->stream) : c->closed_address;
     if (peer &&
         (broker_event_has_listener(&c->loop->broker->events, id) || broker_failure_is_kept(id)))
         (void)net_address_format(peer, address);
-    struct broker_event_client who = {c->tenant->name, c->user, session_client_id(c->session),
-                                      str_of(address), topic};
-    broker_loop_report(c->loop, id, &who, detail ? detail : "");
+    struct broker_event_client client = {c->tenant->name, c->user, session_client_id(c->session),
+                                         str_of(address), topic};
+    broker_loop_report(c->loop, id, &client, detail ? detail : "");
 }
 
 void broker_conn_report(const struct broker_conn *c, enum broker_event_id id, const char *detail)
@@ -84,6 +84,8 @@ void broker_conn_debug_report(const struct broker_conn *c, enum broker_event_id 
     broker_conn_report_topic(c, id, topic, "");
 }
 
+/* Rules of the login or the user come before those of the files. No rules apply while an HTTP
+ * service decides. */
 const struct broker_acl *broker_conn_acl(const struct broker_conn *c)
 {
     if (c->acl || c->access)
@@ -94,7 +96,7 @@ const struct broker_acl *broker_conn_acl(const struct broker_conn *c)
 bool broker_conn_may_read(const struct broker_conn *c, struct str topic)
 {
     const struct broker_acl *acl = broker_conn_acl(c);
-    return !acl || broker_conn_may(c, acl, BROKER_ACL_READ, topic);
+    return !acl || broker_conn_acl_allows(c, acl, BROKER_ACL_READ, topic);
 }
 
 bool broker_conn_may_publish(const struct broker_conn *c, struct str topic)
@@ -105,11 +107,11 @@ bool broker_conn_may_publish(const struct broker_conn *c, struct str topic)
         return false;
     if (unlikely(c->access))
         return broker_access_allows(c, BROKER_ACL_WRITE, topic);
-    return !acl || broker_conn_may(c, acl, BROKER_ACL_WRITE, topic);
+    return !acl || broker_conn_acl_allows(c, acl, BROKER_ACL_WRITE, topic);
 }
 
-bool broker_conn_may(const struct broker_conn *c, const struct broker_acl *acl,
-                     enum broker_acl_action action, struct str topic)
+bool broker_conn_acl_allows(const struct broker_conn *c, const struct broker_acl *acl,
+                            enum broker_acl_action action, struct str topic)
 {
     enum broker_acl_verdict v =
         broker_acl_check(acl, c->user, session_client_id(c->session), action, topic);
@@ -125,7 +127,7 @@ bool broker_conn_may(const struct broker_conn *c, const struct broker_acl *acl,
 
 static void conn_free(struct broker_conn *c)
 {
-    must(!c->stream && c->pending == 0 && !c->is_open); /* invariant 3 */
+    must(!c->stream && c->refs == 0 && !c->is_open); /* invariant 3 */
     struct broker_loop *l = c->loop;
     list_del(&c->link);
     list_del(&c->slow);
@@ -137,40 +139,40 @@ static void conn_free(struct broker_conn *c)
     session_free(c->session);
     broker_settings_unref(c->settings);
     mem_free(c->inbox_reader);
-    broker_connect_ask_free(c);
+    broker_connect_state_free(c);
     broker_access_end(c);
     broker_acl_free(c->acl);
     mem_free((void *)(uintptr_t)c->user.p);
-    mem_free(c->left);
+    mem_free(c->closed_address);
     mem_free(c->drops);
     mem_free(c);
 }
 
-void broker_conn_done(struct broker_conn *c)
+void broker_conn_unref(struct broker_conn *c)
 {
-    must(c->pending > 0);
-    if (--c->pending == 0 && !c->stream)
+    must(c->refs > 0);
+    if (--c->refs == 0 && !c->stream)
         conn_free(c);
 }
 
-void broker_conn_drop(struct broker_conn *c)
+void broker_conn_force_free(struct broker_conn *c)
 {
     if (c->stream)
         net_stream_forget(c->stream);
     c->stream = NULL;
     c->is_open = false;
-    c->pending = 0;
+    c->refs = 0;
     broker_subscribe_drop(c);
     conn_free(c);
 }
 
-static void detached(void *arg, enum outcome outcome)
+static void detach_done(void *arg, enum outcome outcome)
 {
     struct broker_conn *c = arg;
     (void)outcome; /* Any outcome means that the session no longer belongs to this connection. */
     directory_release(stores_directory(c->loop->stores), c->tenant->name,
                       session_client_id(c->session), c->conn_id);
-    broker_conn_done(c);
+    broker_conn_unref(c);
 }
 
 /* Gives up the inbox and the client identifier, in this order. */
@@ -184,11 +186,11 @@ static void conn_detach(struct broker_conn *c)
     if (c->is_attached) {
         struct stores_session s = {c->tenant->name, session_client_id(c->session),
                                    c->inbox_reader->incarnation, c->inbox_reader->mod};
-        struct stores_detach d = {c->left_expiry_sec, !c->is_left_will_due,
-                                  broker_inbox_reader_sent(c->inbox_reader)};
+        struct stores_detach d = {c->detach_expiry_sec, !c->is_will_due,
+                                  broker_inbox_reader_sent_seq(c->inbox_reader)};
         broker_inbox_reader_commit(c);
-        broker_conn_hold(c);
-        stores_detach(c->loop->stores, &s, &d, detached, c);
+        broker_conn_ref(c);
+        stores_detach(c->loop->stores, &s, &d, detach_done, c);
     } else if (c->is_claimed) {
         directory_release(stores_directory(c->loop->stores), c->tenant->name,
                           session_client_id(c->session), c->conn_id);
@@ -196,24 +198,25 @@ static void conn_detach(struct broker_conn *c)
     c->is_attached = c->is_claimed = false;
 }
 
-void broker_conn_publish_begin(struct broker_conn *c)
+void broker_conn_packet_begin(struct broker_conn *c)
 {
-    c->publishing++;
-    broker_conn_hold(c);
+    c->packets_in_progress++;
+    broker_conn_ref(c);
 }
 
-void broker_conn_publish_done(struct broker_conn *c)
+/* The last packet of an ended connection performs the detach that conn_end has deferred. */
+void broker_conn_packet_end(struct broker_conn *c)
 {
-    must(c->publishing > 0);
-    if (--c->publishing == 0 && c->is_leaving) {
-        c->is_leaving = false;
+    must(c->packets_in_progress > 0);
+    if (--c->packets_in_progress == 0 && c->is_detach_deferred) {
+        c->is_detach_deferred = false;
         conn_detach(c);
     }
-    broker_conn_done(c);
+    broker_conn_unref(c);
 }
 
 /* The client did not want the end, and the server did not cause it. */
-static bool is_lost(enum session_end_cause cause)
+static bool is_connection_lost(enum session_end_cause cause)
 {
     return cause != SESSION_END_BY_CLIENT && cause != SESSION_END_BY_SERVER &&
            cause != SESSION_END_SERVER_REDIRECTED && cause != SESSION_END_SERVER_BUSY &&
@@ -230,7 +233,7 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
 #undef X
     };
     struct broker_loop *l = c->loop;
-    bool is_early = end->cause == SESSION_END_CLIENT_CHANNEL_ERROR && !end->was_open;
+    bool is_before_connack = end->cause == SESSION_END_CLIENT_CHANNEL_ERROR && !end->was_open;
     if (!c->user.p && end->user.n)
         c->user = str_dup(end->user);
     if (c->refused_why)
@@ -238,30 +241,30 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
     else if (c->is_probe)
         broker_metric_add(broker_loop_metrics(l, c->tenant), BROKER_M_PROBES, 1);
     else
-        broker_conn_report_topic(c, is_early ? BROKER_EV_CHANNEL_ERROR : event[end->cause],
+        broker_conn_report_topic(c, is_before_connack ? BROKER_EV_CHANNEL_ERROR : event[end->cause],
                                  end->topic, end->why);
     if (c->is_open && end->expiry_sec == 0)
         broker_conn_report(c, BROKER_EV_MQTT_SESSION_STOP, "");
     broker_subscribe_drop(c);
-    c->left_expiry_sec = end->expiry_sec;
-    c->is_left_will_due = end->will == SESSION_WILL_DUE;
-    if (c->publishing > 0)
-        c->is_leaving = true;
+    c->detach_expiry_sec = end->expiry_sec;
+    c->is_will_due = end->will == SESSION_WILL_DUE;
+    if (c->packets_in_progress > 0)
+        c->is_detach_deferred = true;
     else
         conn_detach(c);
-    broker_deliver_resumed(c);
+    broker_deliver_update_backpressure(c);
     if (c->is_open) {
         struct broker_metrics *m = broker_loop_metrics(l, c->tenant);
         broker_metric_sub(m, BROKER_M_CONNECTIONS, 1);
         if (session_is_persistent(c->session)) {
             broker_metric_sub(m, BROKER_M_PSESSION_LIVE, 1);
             broker_metric_sub(m, BROKER_M_PSUB_NUM, c->inbox_reader->sub_count);
-            broker_share_connected(l->broker, session_client_id(c->session),
-                                   c->inbox_reader->incarnation, false);
+            broker_share_set_connected(l->broker, session_client_id(c->session),
+                                       c->inbox_reader->incarnation, false);
         }
         broker_metric_add(m, BROKER_M_DISCONNECT, 1);
         broker_throttle_disconnected(l->broker->throttle, c->tenant->name,
-                                     session_client_id(c->session), is_lost(end->cause),
+                                     session_client_id(c->session), is_connection_lost(end->cause),
                                      net_loop_now(l->net));
     }
     if (c->conn_id)
@@ -277,20 +280,20 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
 
 /* ---- effects of the session ---- */
 
-static usec_t deadline(const struct broker_conn *c)
+static usec_t conn_deadline(const struct broker_conn *c)
 {
     usec_t at = session_deadline(c->session);
     return c->login_ends_at ? usec_min(at, c->login_ends_at) : at;
 }
 
-void broker_conn_arm(struct broker_conn *c)
+void broker_conn_arm_timer(struct broker_conn *c)
 {
-    usec_t at = deadline(c);
+    usec_t at = conn_deadline(c);
     if (at != USEC_NEVER && (!net_timer_is_set(&c->timer) || at < c->timer.node.at))
         net_timer_set(c->loop->net, &c->timer, at);
 }
 
-void broker_conn_go_on(struct broker_conn *c)
+void broker_conn_resume_reading(struct broker_conn *c)
 {
     if (!c->is_waiting)
         return;
@@ -299,7 +302,7 @@ void broker_conn_go_on(struct broker_conn *c)
         net_stream_resume(c->stream);
 }
 
-static void conn_note(struct broker_conn *c, const struct session_effect *fx)
+static void conn_report_note(struct broker_conn *c, const struct session_effect *fx)
 {
     static const enum broker_event_id event[] = {
         [SESSION_NOTE_INVALID_TOPIC] = BROKER_EV_INVALID_TOPIC,
@@ -328,16 +331,17 @@ static void conn_release_done(void *arg, enum outcome outcome)
     else /* no PUBCOMP without a commit: the client repeats PUBREL on its next connection */
         broker_conn_kick(c, SESSION_END_INBOX_TRANSIENT_ERROR,
                          CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
-    broker_conn_done(c);
+    broker_conn_unref(c);
 }
 
+/* Handles PUBREL of a persistent session: removes the packet identifier from the inbox. */
 static void conn_release(struct broker_conn *c, uint16_t packet_id)
 {
     struct broker_release *r = mem_new(sizeof(*r));
     *r = (struct broker_release){c, packet_id};
     struct stores_session s = {c->tenant->name, session_client_id(c->session),
                                c->inbox_reader->incarnation, c->inbox_reader->mod};
-    broker_conn_hold(c);
+    broker_conn_ref(c);
     stores_release(c->loop->stores, &s, packet_id, conn_release_done, r);
 }
 
@@ -347,11 +351,13 @@ struct routed {
     uint8_t reason;
 };
 
+/* Routes a PUBLISH. If it finishes at once and needs an acknowledgement, appends its result to
+ * `routed`. */
 static void conn_publish(struct broker_conn *c, const struct session_publish *p,
                          struct routed *routed, size_t *count)
 {
     uint8_t reason = 0;
-    c->published++;
+    c->published_uncharged++;
     c->published_total++;
     broker_conn_debug(c, BROKER_EV_DISTED, p->msg.topic);
     if (broker_publish(c, p, &reason) == 0 && p->token)
@@ -383,13 +389,13 @@ static void conn_run_effect(struct broker_conn *c, const struct session_effect *
         broker_unsubscribe(c, &fx->subscribe);
         break;
     case SESSION_FX_COMMIT:
-        broker_conn_dirty(c);
+        broker_conn_mark_dirty(c);
         break;
     case SESSION_FX_RESUME:
-        broker_conn_go_on(c);
+        broker_conn_resume_reading(c);
         break;
     case SESSION_FX_NOTE:
-        conn_note(c, fx);
+        conn_report_note(c, fx);
         break;
     case SESSION_FX_END:
         conn_end(c, &fx->end);
@@ -407,12 +413,14 @@ static void out_prepare(struct broker_conn *c, struct session_out *out)
     if (unlikely(out->now != now)) {
         out->now = now;
         out->wall_ms = broker_loop_time_ms(l);
-        broker_limit_turn(l);
+        broker_limit_update_pressure(l);
     }
-    out->bytes_max = broker_limit_room(c);
+    out->bytes_max = broker_limit_out_bytes_max(c);
     out->qos0_bytes_max = l->qos0_bytes_max;
 }
 
+/* Takes the session_out for the next level of nested steps; out_end gives it back. Without a
+ * stream, the output goes to the scratch buffer and is discarded. */
 static struct session_out *out_begin(struct broker_conn *c)
 {
     struct broker_loop *l = c->loop;
@@ -425,8 +433,8 @@ static struct session_out *out_begin(struct broker_conn *c)
 
 static void conn_run_effects(struct broker_conn *c, struct session_out *out);
 
-static void conn_routed(struct broker_conn *c, const struct routed *routed, size_t count,
-                        struct session_out *out)
+static void conn_acknowledge_routed(struct broker_conn *c, const struct routed *routed,
+                                    size_t count, struct session_out *out)
 {
     for (size_t i = 0; i < count; i++) {
         out->bytes = c->stream ? net_stream_out(c->stream) : &c->loop->scratch;
@@ -444,7 +452,7 @@ static void conn_run_effects(struct broker_conn *c, struct session_out *out)
     if (count == 1 && likely(out->effect[0].type == SESSION_FX_PUBLISH)) {
         struct routed one;
         conn_publish(c, &out->effect[0].publish, &one, &routed_count);
-        conn_routed(c, &one, routed_count, out);
+        conn_acknowledge_routed(c, &one, routed_count, out);
         return;
     }
     struct routed *routed = arena_alloc(net_loop_arena(c->loop->net), count * sizeof(*routed));
@@ -453,16 +461,17 @@ static void conn_run_effects(struct broker_conn *c, struct session_out *out)
             conn_publish(c, &out->effect[i].publish, routed, &routed_count);
         else
             conn_run_effect(c, &out->effect[i]);
-    conn_routed(c, routed, routed_count, out);
+    conn_acknowledge_routed(c, routed, routed_count, out);
 }
 
+/* Carries out the effects of a step, and ends the nesting level that out_begin began. */
 static void out_end(struct broker_conn *c, struct session_out *out)
 {
     if (unlikely(out->effect_count))
         conn_run_effects(c, out);
     if (out->counts.has_changed)
-        broker_deliver_count(c, out);
-    broker_conn_owe(c, out);
+        broker_deliver_flush_counts(c, out);
+    broker_conn_request_drained(c, out);
     c->loop->scratch.n = 0;
     c->loop->depth--;
 }
@@ -472,10 +481,10 @@ void broker_conn_step(struct broker_conn *c, const struct session_event *ev)
     struct session_out *out = out_begin(c);
     session_step(c->session, ev, out);
     out_end(c, out);
-    broker_deliver_count(c, out);
+    broker_deliver_flush_counts(c, out);
     if (session_state_get(c->session) != SESSION_ST_ENDED)
-        broker_conn_arm(c);
-    broker_deliver_resumed(c);
+        broker_conn_arm_timer(c);
+    broker_deliver_update_backpressure(c);
 }
 
 void broker_conn_published(struct broker_conn *c, uint64_t token, uint8_t reason, uint32_t dropped)
@@ -493,8 +502,8 @@ void broker_conn_published(struct broker_conn *c, uint64_t token, uint8_t reason
     out_end(c, out);
 }
 
-void broker_conn_kick_to(struct broker_conn *c, enum session_end_cause cause, uint8_t reason,
-                         struct str reference)
+void broker_conn_kick_with_reference(struct broker_conn *c, enum session_end_cause cause,
+                                     uint8_t reason, struct str reference)
 {
     struct session_event ev = {.type = SESSION_EV_KICK};
     ev.kick.cause = cause;
@@ -506,10 +515,10 @@ void broker_conn_kick_to(struct broker_conn *c, enum session_end_cause cause, ui
 
 void broker_conn_kick(struct broker_conn *c, enum session_end_cause cause, uint8_t reason)
 {
-    broker_conn_kick_to(c, cause, reason, STR(""));
+    broker_conn_kick_with_reference(c, cause, reason, STR(""));
 }
 
-struct session_out *broker_conn_out(struct broker_conn *c)
+struct session_out *broker_conn_prepare_out(struct broker_conn *c)
 {
     struct session_out *out = &c->loop->deliver_out;
     out_prepare(c, out);
@@ -525,7 +534,7 @@ static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_
 {
     struct broker_conn *c = arg;
     bool must_wait = false;
-    size_t used = 0, charged = 0, piece = broker_limit_piece(c);
+    size_t used = 0, charged = 0, chunk_size = broker_limit_read_chunk_size(c);
     struct session_out *out = out_begin(c);
     while (session_is_ready(c->session)) {
         struct codec_mqtt_packet packet;
@@ -553,33 +562,33 @@ static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_
         }
         if (out->effect_count)
             conn_run_effects(c, out);
-        if (used - charged >= piece) {
-            broker_limit_read(c, used - charged);
+        if (used - charged >= chunk_size) {
+            broker_limit_charge_read(c, used - charged);
             charged = used;
         }
         if (used == n || r || c->is_slowed)
             break;
     }
     c->loop->depth--;
-    c->has_waited = false;
+    c->has_slow_timed_out = false;
     if (session_state_get(c->session) == SESSION_ST_ENDED)
         return n;
-    broker_conn_owe(c, out);
+    broker_conn_request_drained(c, out);
     if ((must_wait || !session_is_ready(c->session)) && !c->is_waiting) {
         c->is_waiting = true;
         net_stream_pause(s);
     }
-    broker_conn_arm(c);
+    broker_conn_arm_timer(c);
     if (used > charged)
-        broker_limit_read(c, used - charged);
-    broker_deliver_count(c, out);
-    broker_deliver_resumed(c);
+        broker_limit_charge_read(c, used - charged);
+    broker_deliver_flush_counts(c, out);
+    broker_deliver_update_backpressure(c);
     if (c->inbox_reader)
         broker_inbox_reader_pump(c);
     return used;
 }
 
-static void conn_drained(void *arg, struct net_stream *s)
+static void on_drained(void *arg, struct net_stream *s)
 {
     struct broker_conn *c = arg;
     (void)s;
@@ -590,15 +599,15 @@ static void conn_drained(void *arg, struct net_stream *s)
 }
 
 /* Callback of the stream when it has ended, for any reason. */
-static void conn_closed(void *arg, struct net_stream *s, enum net_stream_end why)
+static void on_closed(void *arg, struct net_stream *s, enum net_stream_end why)
 {
     struct broker_conn *c = arg;
     struct broker_metrics *m = broker_loop_metrics(c->loop, c->tenant);
-    broker_metric_bytes(m, BROKER_M_INGRESS_BYTES, net_stream_read_total(s), 1);
-    broker_metric_bytes(m, BROKER_M_EGRESS_BYTES, net_stream_written_total(s), 1);
+    broker_metric_observe(m, BROKER_M_INGRESS_BYTES, net_stream_read_total(s), 1);
+    broker_metric_observe(m, BROKER_M_EGRESS_BYTES, net_stream_written_total(s), 1);
     c->is_probe = net_stream_read_total(s) == 0 &&
                   (why == NET_STREAM_END_PEER || net_stream_error(s) == -ECONNRESET);
-    c->left = mem_dup(net_stream_peer(s), sizeof(*c->left));
+    c->closed_address = mem_dup(net_stream_peer(s), sizeof(*c->closed_address));
     c->stream = NULL;
     if (session_state_get(c->session) != SESSION_ST_ENDED) {
         struct session_event ev = {.type = SESSION_EV_LOST};
@@ -606,11 +615,11 @@ static void conn_closed(void *arg, struct net_stream *s, enum net_stream_end why
         broker_conn_step(c, &ev);
     }
     c->is_open = false;
-    if (c->pending == 0)
+    if (c->refs == 0)
         conn_free(c);
 }
 
-static void login_end(struct broker_conn *c)
+static void kick_expired_login(struct broker_conn *c)
 {
     struct session_event ev = {.type = SESSION_EV_KICK};
     ev.kick.cause = SESSION_END_NOT_AUTHORIZED_CLIENT;
@@ -622,17 +631,18 @@ static void login_end(struct broker_conn *c)
 
 /* Wakes the session at its deadline, and ends the connection when the login expires. The timer may
  * fire too early, as packets move the deadline. */
-static void conn_timer(void *arg, usec_t now)
+static void on_timer(void *arg, usec_t now)
 {
     struct broker_conn *c = arg;
     bool is_unread = c->is_slowed || (c->is_waiting && session_is_ready(c->session));
-    if (is_unread && !broker_slow_is_refused(c)) /* packets of the client may be waiting unread */
+    if (is_unread &&
+        !broker_slow_has_unconfirmed_refusal(c)) /* packets of the client may be waiting unread */
         session_excuse(c->session, now);
     if (c->login_ends_at && c->login_ends_at <= now) {
-        login_end(c);
+        kick_expired_login(c);
         return;
     }
-    usec_t at = deadline(c);
+    usec_t at = conn_deadline(c);
     if (at > now) {
         net_timer_set(c->loop->net, &c->timer, at);
         return;
@@ -644,21 +654,21 @@ static void conn_timer(void *arg, usec_t now)
 void broker_conn_accept(void *arg, struct net_loop *here, struct net_stream *s)
 {
     static const struct net_stream_ops ops = {.read = conn_read,
-                                              .drained = conn_drained,
-                                              .closed = conn_closed,
+                                              .drained = on_drained,
+                                              .closed = on_closed,
                                               .message_len = codec_mqtt_packet_len,
                                               .sends = broker_trace_sends};
-    struct broker_listener *n = arg;
-    struct broker *b = n->broker;
+    struct broker_listener *listener = arg;
+    struct broker *b = listener->broker;
     struct broker_loop *l = &b->loop[net_loop_index(here)];
     struct broker_conn *c = mem_new(sizeof(*c));
     c->loop = l;
-    c->listener = n;
-    c->tenant = n->tenant;
-    c->settings = broker_settings_ref(n->tenant->loop[l->index].settings);
+    c->listener = listener;
+    c->tenant = listener->tenant;
+    c->settings = broker_settings_ref(listener->tenant->loop[l->index].settings);
     c->stream = s;
-    c->session = session_new(&n->session_conf, net_loop_now(here));
-    net_timer_init(&c->timer, conn_timer, c);
+    c->session = session_new(&listener->session_conf, net_loop_now(here));
+    net_timer_init(&c->timer, on_timer, c);
     list_init(&c->slow);
     list_init(&c->dirty);
     list_init(&c->behind);
@@ -666,7 +676,7 @@ void broker_conn_accept(void *arg, struct net_loop *here, struct net_stream *s)
     list_push_back(&l->conns, &c->link);
     l->conn_count++;
     net_stream_set(s, &ops, c);
-    broker_conn_arm(c);
+    broker_conn_arm_timer(c);
     if (!broker_limit_connect(c))
         net_stream_abort(s);
 }
@@ -674,24 +684,25 @@ void broker_conn_accept(void *arg, struct net_loop *here, struct net_stream *s)
 void broker_conn_refused(void *arg, struct net_loop *here, const struct net_address *peer,
                          enum net_listener_refusal kind, const char *why)
 {
-    struct broker_listener *n = arg;
-    struct broker_loop *l = &n->broker->loop[net_loop_index(here)];
+    struct broker_listener *listener = arg;
+    struct broker_loop *l = &listener->broker->loop[net_loop_index(here)];
     enum broker_event_id id =
         kind == NET_LISTENER_FULL ? BROKER_EV_RESOURCE_THROTTLED : BROKER_EV_CHANNEL_ERROR;
     char address[NET_ADDRESS_TEXT] = "";
     if (kind != NET_LISTENER_BROKEN)
-        broker_metric_add(broker_loop_metrics(l, n->tenant),
+        broker_metric_add(broker_loop_metrics(l, listener->tenant),
                           kind == NET_LISTENER_FULL ? BROKER_M_REFUSED : BROKER_M_PROBES, 1);
     if (kind == NET_LISTENER_SILENT)
         return;
     (void)net_address_format(peer, address);
-    struct broker_event_client who = {.tenant = n->tenant->name, .address = str_of(address)};
-    broker_loop_report(l, id, &who, why);
+    struct broker_event_client client = {.tenant = listener->tenant->name,
+                                         .address = str_of(address)};
+    broker_loop_report(l, id, &client, why);
 }
 
 /* ---- the end of the turn ---- */
 
-void broker_conn_dirty(struct broker_conn *c)
+void broker_conn_mark_dirty(struct broker_conn *c)
 {
     if (c->is_dirty)
         return;

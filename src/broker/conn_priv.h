@@ -1,7 +1,7 @@
 /* One connection: a network stream and the session state machine of its client.
  *
  * A connection exists from accept until its stream has ended and every request made for it has been
- * answered (`pending` counts these requests).
+ * answered (`refs` counts these requests).
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
@@ -11,21 +11,23 @@
 #include "session/session.h"
 
 struct broker_access;   /* answers of a service about topics (access.c) */
-struct broker_conn_ask; /* state of the connecting phase */
+struct broker_connect_state; /* state of the connecting phase */
 
 /* Reads the stored messages of a persistent session from its inbox. */
 struct broker_inbox_reader {
+    /* identify the session and this attach (struct stores_session) */
     uint64_t incarnation, mod;
     uint64_t next_seq;  /* the next message for the session */
     uint64_t known_seq; /* the inbox has messages below this number */
     uint64_t dup_seq;   /* messages below this number may have been sent on an earlier connection */
     uint64_t qos0_next_seq, qos0_known_seq;
     /* known_seq and qos0_known_seq when the current fetch began */
-    uint64_t asked_seq, qos0_asked_seq;
+    uint64_t fetch_known_seq, qos0_fetch_known_seq;
     uint64_t qos0_acked_seq, qos0_committed_seq;
     uint64_t head_seq;    /* of the last commit, which may be in progress */
     uint64_t deleted_seq; /* the inbox has deleted the messages below this number */
-    uint64_t given_hlc;   /* when the last message for the session was published; 0: none yet */
+    /* when the last message for the session was published; 0: none yet */
+    uint64_t last_delivered_hlc;
     bool is_fetching, is_fetching_qos0, is_committing;
     bool is_committing_session; /* the current commit has acknowledgements of the session */
     uint64_t inserted_seq;      /* known_seq that includes all retained messages inserted so far */
@@ -33,7 +35,7 @@ struct broker_inbox_reader {
     uint32_t sub_count;         /* subscriptions added on this connection, for the gauge */
     /* QoS 2 publishes of the client, struct broker_pending_ack in their order */
     struct list receiving;
-    /* those for shared subscriptions that are being assigned to a member (group.c) */
+    /* QoS 2 publishes for shared subscriptions that are being assigned to a member (group.c) */
     struct list assigning;
 };
 
@@ -52,14 +54,14 @@ struct broker_conn {
     struct list link; /* loop->conns */
     struct broker_loop *loop;
     struct broker_listener *listener;
-    struct broker_tenant *tenant; /* until has_joined: that of the listener */
+    struct broker_tenant *tenant; /* until has_joined_tenant: that of the listener */
     struct broker_settings *settings;
     struct net_stream *stream; /* NULL: the stream has ended */
     struct session *session;
-    struct broker_conn_ask *ask;  /* until CONNACK */
+    struct broker_connect_state *connect_state; /* until CONNACK */
     struct broker_inbox_reader *inbox_reader; /* of a persistent session, else NULL */
     struct broker_sub *subs;                  /* ordinary subscriptions of a clean session */
-    struct broker_shared *shared;             /* shared subscriptions of a clean session */
+    struct broker_shared_sub *shared;         /* shared subscriptions of a clean session */
     /* retained messages that wait until the client has taken earlier ones */
     struct broker_retained *retained;
     struct broker_overtaken *overtaken; /* while retained messages are read (retained.c) */
@@ -72,11 +74,11 @@ struct broker_conn {
     uint64_t waiting_loops;   /* loops with publishers that wait for this receiver, one bit each */
     usec_t shrunk_at;         /* with is_backlogged: when the queue last became shorter */
     size_t queue_len_seen;    /* length of the queue when it was last checked */
-    struct broker_conn *next; /* the next receiver that is behind with the current message */
+    struct broker_conn *next_behind; /* the next receiver that is behind with the current message */
     uint64_t behind_loops; /* of a publisher: loops where its receivers are behind, one bit each */
     usec_t behind_since;   /* when the first of these loops reported it */
     const char *refused_why; /* the limit that refuses this connection; NULL: none */
-    uint8_t refused_reason;
+    uint8_t refused_reason;  /* with refused_why: the reason code for CONNACK */
     /* the client may not have received the refusal of a publish before this byte position; 0: it
      * has (slow.c) */
     uint64_t refused_position;
@@ -84,51 +86,53 @@ struct broker_conn {
     uint64_t conn_id;
     /* the authenticated user name, on the heap; after a refusal the name that the client sent */
     struct str user;
-    struct net_address *left;   /* the address of the client after its stream has ended */
+    struct net_address *closed_address; /* the address of the client after its stream has ended */
     struct broker_drops *drops; /* NULL: none */
     struct list behind;         /* in loop->behind while messages wait for the client */
     /* access rules for this client from a plugin; NULL: the rules of the files */
     struct broker_acl *acl;
     struct broker_access *access; /* NULL: the access rules decide */
-    uint64_t since_ms; /* wall clock at CONNACK, since 1970 */
+    uint64_t connected_ms;        /* wall clock at CONNACK, since 1970 */
     usec_t opened_at;  /* monotonic clock at CONNACK */
     struct broker_conn_account { /* of account.c: the user as last applied */
-        uint64_t version, roles, password, bans;
+        uint64_t version, roles_version, password_digest, bans_version;
         bool has_rules;        /* acl has its rules */
         bool has_fixed_tenant; /* the login named the tenant, so that of the user does not count */
     } account;                 /* version 0: not a user of the cluster */
-    uint64_t rights_version;   /* of the loop, when the subscriptions were last checked */
-    uint64_t acl_hash; /* hash of the last topic that the access rules allowed for publishing */
-    uint32_t pending;  /* requests whose completion refers to this connection */
+    uint64_t acl_version;      /* of the loop, when the subscriptions were last checked */
+    /* hash of the last topic that the access rules allowed for publishing */
+    uint64_t allowed_topic_hash;
+    uint32_t refs; /* requests whose completion refers to this connection */
     /* requests among them that are packets of the client which have not taken effect yet */
-    uint32_t publishing;
+    uint32_t packets_in_progress;
     uint32_t subscribing, unsubscribing; /* packets that have not taken effect yet (order.c) */
-    uint32_t held;                       /* its messages in held_publish.c */
-    uint32_t retaining; /* first pages of retained messages that are being read for the client */
+    uint32_t held_count;                 /* its messages in held_publish.c */
+    /* first pages of retained messages that are being read for the client */
+    uint32_t retained_first_pages;
     struct list ordered;                 /* messages that wait to be matched (order.c) */
     size_t ordered_bytes;
     uint64_t retained_hlc;    /* when the client sent its latest retained message */
-    uint32_t left_expiry_sec; /* with is_leaving: expiry interval of the session */
-    bool is_left_will_due;
+    uint32_t detach_expiry_sec; /* with is_detach_deferred: expiry interval of the session */
+    bool is_will_due;           /* for the detach: the inbox must publish the will */
     uint32_t sub_count;
-    uint32_t published; /* publishes in the bytes that are being read */
+    uint32_t published_uncharged;              /* publishes in the bytes that are being read */
     uint64_t published_total, delivered_total; /* messages from and to the client */
     bool is_open;       /* from CONNACK with reason 0 until the end of the connection */
-    bool is_leaving;    /* ended; gives up its session when `publishing` is 0 */
+    bool is_detach_deferred; /* ended; gives up its session after its packets in progress */
     bool is_claimed;    /* the session dict has granted the client identifier */
-    /* the inbox has been asked; if the connection ends first, the callback releases everything */
+    /* the attach is in progress; if the connection ends first, its callback releases everything */
     bool is_attaching;
     bool is_attached;   /* the inbox is attached to this connection */
     bool is_waiting;    /* reading is paused for the session or for earlier packets */
-    bool is_newcomer;   /* the connection was being established when the drain began */
+    bool was_connecting_at_drain; /* the connection was being established when the drain began */
     bool is_slowed;     /* in loop->slow: reading is paused */
-    bool has_waited;    /* the last wait took its full time; nothing was read since */
+    bool has_slow_timed_out; /* the last wait took its full time; nothing was read since */
     bool is_stalled;    /* counted in broker.stalled */
     bool is_backlogged; /* the queue is so long that publishers should wait */
     bool is_without_backpressure; /* with is_backlogged: publishers do not wait for this receiver */
     bool is_dirty;      /* in loop->dirty */
     bool is_counted;    /* in connection_count of the process and the listener */
-    bool has_joined;    /* authenticated, and in connection_count of its tenant */
+    bool has_joined_tenant; /* authenticated, and in connection_count of its tenant */
     bool is_probe;      /* the client disconnected before it sent a byte */
     struct list dirty;
 };
@@ -152,31 +156,31 @@ void broker_conn_kick(struct broker_conn *c, enum session_end_cause cause, uint8
 
 /* Does the same and names another server (reason codes 0x9C and 0x9D). reference is borrowed for
  * the call. */
-void broker_conn_kick_to(struct broker_conn *c, enum session_end_cause cause, uint8_t reason,
-                         struct str reference);
+void broker_conn_kick_with_reference(struct broker_conn *c, enum session_end_cause cause,
+                                     uint8_t reason, struct str reference);
 
-/* Sets the timer anew, as the deadline of the session may be earlier than before. */
-void broker_conn_arm(struct broker_conn *c);
+/* Sets the timer if it is not set, or if the deadline of the session is now earlier. */
+void broker_conn_arm_timer(struct broker_conn *c);
 
 /* Finds a connection of this loop. Returns NULL when it has ended. */
 struct broker_conn *broker_conn_find(struct broker_loop *l, uint64_t conn_id);
 
-/* Each request for c calls broker_conn_hold, and broker_conn_done when the answer has come.
- * broker_conn_done may free c. */
-static inline void broker_conn_hold(struct broker_conn *c)
+/* Each request for c calls broker_conn_ref, and broker_conn_unref when the answer has come.
+ * broker_conn_unref may free c. */
+static inline void broker_conn_ref(struct broker_conn *c)
 {
-    c->pending++;
+    c->refs++;
 }
-void broker_conn_done(struct broker_conn *c);
+void broker_conn_unref(struct broker_conn *c);
 
 /* Brackets a packet of c that takes effect later, such as a publish or a subscription that is being
  * stored. c keeps its session until all such packets have taken effect, so that the next connection
  * of the client comes after them. */
-void broker_conn_publish_begin(struct broker_conn *c);
-void broker_conn_publish_done(struct broker_conn *c);
+void broker_conn_packet_begin(struct broker_conn *c);
+void broker_conn_packet_end(struct broker_conn *c);
 
 /* Resumes reading if conn.c has paused the stream and nothing else requires the pause. */
-void broker_conn_go_on(struct broker_conn *c);
+void broker_conn_resume_reading(struct broker_conn *c);
 
 /* Tells whether the access rules let c receive messages of this topic. Without rules every topic is
  * allowed. */
@@ -189,8 +193,8 @@ bool broker_conn_may_publish(const struct broker_conn *c, struct str topic);
 
 /* Applies these rules of the tenant. Returns the value of ByPassPermCheckError where the rules
  * cannot decide. */
-bool broker_conn_may(const struct broker_conn *c, const struct broker_acl *acl,
-                     enum broker_acl_action action, struct str topic);
+bool broker_conn_acl_allows(const struct broker_conn *c, const struct broker_acl *acl,
+                            enum broker_acl_action action, struct str topic);
 
 /* The access rules for c; NULL: everything is allowed. */
 const struct broker_acl *broker_conn_acl(const struct broker_conn *c);
@@ -212,10 +216,11 @@ static inline void broker_conn_debug(const struct broker_conn *c, enum broker_ev
 }
 
 /* The session_out of the loop, set to write to the output buffer of c. */
-struct session_out *broker_conn_out(struct broker_conn *c);
+struct session_out *broker_conn_prepare_out(struct broker_conn *c);
 
-/* Requests the drained callback of the stream if `out` had no room for everything. */
-static inline void broker_conn_owe(struct broker_conn *c, const struct session_out *out)
+/* Requests the drained callback of the stream if its output buffer has reached the limit of
+ * `out`. */
+static inline void broker_conn_request_drained(struct broker_conn *c, const struct session_out *out)
 {
     if (c->stream)
         net_stream_request_drained(c->stream, out->bytes_max);
@@ -225,8 +230,9 @@ static inline void broker_conn_owe(struct broker_conn *c, const struct session_o
 uint8_t broker_conn_reason_of(enum outcome outcome);
 
 /* Adds c to the connections with work at the end of the turn. */
-void broker_conn_dirty(struct broker_conn *c);
+void broker_conn_mark_dirty(struct broker_conn *c);
+/* Commits the acknowledgements of all dirty connections of the loop. */
 void broker_conn_turn_end(struct broker_loop *l);
 
 /* Frees a connection that is left when its loop is freed. */
-void broker_conn_drop(struct broker_conn *c);
+void broker_conn_force_free(struct broker_conn *c);

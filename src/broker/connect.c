@@ -1,10 +1,10 @@
 /* Processes a CONNECT.
  *
- *   connect_authenticate  authenticates the client (auth.h)      -> AUTHENTICATED or REFUSED
- *   connect_attach        claims the client identifier; older connections end in the whole cluster
- *   connect_claimed       attaches the inbox (persistent session or will), or clears an old session
- *   connect_attached      passes the state of the inbox to the session  -> ATTACHED or REFUSED
- *   connect_connected     CONNACK has been written: deliveries begin
+ *   broker_connect_authenticate  authenticates the client (auth.h)  -> AUTHENTICATED or REFUSED
+ *   broker_connect_attach        claims the client identifier; ends older connections cluster-wide
+ *   connect_claimed              attaches the inbox (for a session or will), or clears it
+ *   connect_attached             passes the inbox to the session    -> ATTACHED or REFUSED
+ *   broker_connect_connected     CONNACK has been written: deliveries begin
  *
  * 1. A granted claim is released exactly once, and an attached inbox is detached exactly once, even
  *    if the connection breaks in between.
@@ -32,28 +32,29 @@
 
 #define GIVEN_UP_USEC USEC_SEC /* no client gives up sooner */
 
-struct broker_conn_ask {
+/* The state of a connection from CONNECT to CONNACK, or during a re-authentication. */
+struct broker_connect_state {
     struct broker_conn *conn;
-    struct broker_auth_ask auth;
+    struct broker_auth_request auth;
     const struct codec_mqtt_connect *connect; /* The session keeps it until CONNACK. */
     struct session_attach attach;
     struct broker_throttle_login login;
-    struct net_timer wait; /* for throttle.h */
+    struct net_timer wait_timer; /* for throttle.h */
     usec_t claimed_at;     /* when the claim began */
     char assigned_id[40];
     char address[NET_ADDRESS_TEXT];
 };
 
-void broker_connect_ask_free(struct broker_conn *c)
+void broker_connect_state_free(struct broker_conn *c)
 {
-    if (c->ask) {
-        net_timer_del(c->loop->net, &c->ask->wait);
-        broker_auth_end(&c->ask->auth);
+    if (c->connect_state) {
+        net_timer_del(c->loop->net, &c->connect_state->wait_timer);
+        broker_auth_end(&c->connect_state->auth);
     }
-    c->ask = mem_free(c->ask);
+    c->connect_state = mem_free(c->connect_state);
 }
 
-static bool is_gone(const struct broker_conn *c)
+static bool has_ended(const struct broker_conn *c)
 {
     return session_state_get(c->session) == SESSION_ST_ENDED;
 }
@@ -63,9 +64,9 @@ static void refuse(struct broker_conn *c, enum session_end_cause cause, uint8_t 
     struct session_event ev = {.type = SESSION_EV_REFUSED};
     ev.refused.cause = cause;
     ev.refused.reason = reason;
-    if (c->ask) {
-        ev.refused.why = c->ask->auth.out_why;
-        ev.refused.auth_data = buf_str(&c->ask->auth.out_data);
+    if (c->connect_state) {
+        ev.refused.why = c->connect_state->auth.out_why;
+        ev.refused.auth_data = buf_str(&c->connect_state->auth.out_data);
     }
     broker_conn_step(c, &ev);
 }
@@ -76,31 +77,31 @@ static void refuse(struct broker_conn *c, enum session_end_cause cause, uint8_t 
  * in. */
 static void response_info_put(const struct broker_conn *c, struct buf *out)
 {
-    struct str rest = c->settings->response_info, id = c->ask->connect->client_id;
+    struct str rest = c->settings->response_info, id = c->connect_state->connect->client_id;
     for (; rest.n; rest = str_view(rest.p + 1, rest.n - 1)) {
         bool is_id = str_has_prefix(rest, STR("%c")), is_user = str_has_prefix(rest, STR("%u"));
         if (!is_id && !is_user) {
             buf_put_u8(out, (uint8_t)rest.p[0]);
             continue;
         }
-        buf_put_str(out, is_user ? c->user : id.n ? id : str_of(c->ask->assigned_id));
+        buf_put_str(out, is_user ? c->user : id.n ? id : str_of(c->connect_state->assigned_id));
         rest = str_view(rest.p + 1, rest.n - 1);
     }
 }
 
 /* The client is authenticated. Stores its user name and access rules, and passes the settings of
  * its tenant to the session. */
-static void accepted(struct broker_conn *c)
+static void login_accept(struct broker_conn *c)
 {
-    struct broker_conn_ask *ask = c->ask;
+    struct broker_connect_state *state = c->connect_state;
     mem_free((void *)(uintptr_t)c->user.p);
-    c->user = ask->auth.out_user.n ? str_dup(ask->auth.out_user) : str_view(NULL, 0);
-    c->acl = ask->auth.out_acl;
-    ask->auth.out_acl = NULL;
-    c->login_ends_at = ask->auth.out_ends_at;
-    if (ask->auth.out_is_access_asked)
+    c->user = state->auth.out_user.n ? str_dup(state->auth.out_user) : str_view(NULL, 0);
+    c->acl = state->auth.out_acl;
+    state->auth.out_acl = NULL;
+    c->login_ends_at = state->auth.out_ends_at;
+    if (state->auth.out_uses_http_access)
         broker_access_begin(c);
-    uint8_t reason = broker_account_apply(c, &ask->auth);
+    uint8_t reason = broker_account_apply(c, &state->auth);
     if (c->refused_why) {
         broker_limit_refuse(c);
         return;
@@ -116,26 +117,26 @@ static void accepted(struct broker_conn *c)
     c->settings = broker_settings_ref(c->tenant->loop[c->loop->index].settings);
     struct session_event ev = {.type = SESSION_EV_AUTHENTICATED};
     ev.authenticated.settings = &c->settings->value;
-    ev.authenticated.assigned_client_id = str_of(ask->assigned_id);
-    ev.authenticated.auth_data = buf_str(&ask->auth.out_data);
-    struct buf user = {0}, info = {0};
-    broker_durability_user_put(c->loop->broker, &c->settings->value, &user);
-    ev.authenticated.ack_user = buf_str(&user);
+    ev.authenticated.assigned_client_id = str_of(state->assigned_id);
+    ev.authenticated.auth_data = buf_str(&state->auth.out_data);
+    struct buf ack_property = {0}, info = {0};
+    broker_durability_property_put(c->loop->broker, &c->settings->value, &ack_property);
+    ev.authenticated.ack_user = buf_str(&ack_property);
     response_info_put(c, &info);
     ev.authenticated.response_info = buf_str(&info);
     broker_conn_step(c, &ev);
-    buf_deinit(&user);
+    buf_deinit(&ack_property);
     buf_deinit(&info);
 }
 
 /* Re-authentication must give the same user and tenant. */
-static void accepted_again(struct broker_conn *c)
+static void reauth_accept(struct broker_conn *c)
 {
-    struct broker_auth_ask *auth = &c->ask->auth;
+    struct broker_auth_request *auth = &c->connect_state->auth;
     struct str name;
     if (!str_eq(auth->out_user, c->user) ||
         (auth->out_tenant.n > 0 &&
-         broker_join_find(c, buf_str(&auth->out_tenant), STR(""), &name) != c->tenant)) {
+         broker_join_find_tenant(c, buf_str(&auth->out_tenant), STR(""), &name) != c->tenant)) {
         refuse(c, SESSION_END_RE_AUTH_FAILED, CODEC_MQTT_RC_NOT_AUTHORIZED);
         return;
     }
@@ -143,33 +144,33 @@ static void accepted_again(struct broker_conn *c)
         broker_acl_free(c->acl);
         c->acl = auth->out_acl;
         /* The new rules may have the address of the old ones, and the hash depends on it. */
-        c->acl_hash = 0;
+        c->allowed_topic_hash = 0;
         auth->out_acl = NULL;
     }
     struct session_event ev = {.type = SESSION_EV_AUTHENTICATED};
     ev.authenticated.auth_data = buf_str(&auth->out_data);
     broker_conn_step(c, &ev);
-    broker_connect_ask_free(c);
+    broker_connect_state_free(c);
 }
 
-static void challenged(struct broker_conn *c)
+static void challenge_send(struct broker_conn *c)
 {
     struct session_event ev = {.type = SESSION_EV_AUTH_CONTINUE};
-    ev.auth.data = buf_str(&c->ask->auth.out_data);
+    ev.auth.data = buf_str(&c->connect_state->auth.out_data);
     broker_conn_step(c, &ev);
 }
 
-static void answered(struct broker_conn *c, enum broker_auth_outcome outcome)
+static void auth_outcome_apply(struct broker_conn *c, enum broker_auth_outcome outcome)
 {
     switch (outcome) {
     case BROKER_AUTH_OK:
         if (c->is_open)
-            accepted_again(c);
+            reauth_accept(c);
         else
-            accepted(c);
+            login_accept(c);
         break;
     case BROKER_AUTH_E_MORE:
-        challenged(c);
+        challenge_send(c);
         break;
     case BROKER_AUTH_E_BAD_PASS:
         refuse(c, SESSION_END_UNAUTHENTICATED_CLIENT, CODEC_MQTT_RC_BAD_USER_NAME_OR_PASSWORD);
@@ -186,67 +187,68 @@ static void answered(struct broker_conn *c, enum broker_auth_outcome outcome)
     }
 }
 
-static void authenticated(struct broker_auth_ask *auth, enum broker_auth_outcome outcome)
+/* Callback for each step of an authentication. The connection may have ended in the meantime. */
+static void auth_done(struct broker_auth_request *auth, enum broker_auth_outcome outcome)
 {
-    struct broker_conn *c = container_of(auth, struct broker_conn_ask, auth)->conn;
-    bool is_bad = outcome == BROKER_AUTH_E_BAD_PASS || outcome == BROKER_AUTH_E_NOT_AUTHORIZED;
+    struct broker_conn *c = container_of(auth, struct broker_connect_state, auth)->conn;
+    bool is_rejected = outcome == BROKER_AUTH_E_BAD_PASS || outcome == BROKER_AUTH_E_NOT_AUTHORIZED;
     if (outcome != BROKER_AUTH_E_MORE)
-        broker_throttle_login_end(c->loop->broker->throttle, &c->ask->login,
-                                  outcome == BROKER_AUTH_OK ? BROKER_THROTTLE_GOOD
-                                  : is_bad                  ? BROKER_THROTTLE_BAD
-                                                            : BROKER_THROTTLE_OPEN,
+        broker_throttle_login_end(c->loop->broker->throttle, &c->connect_state->login,
+                                  outcome == BROKER_AUTH_OK ? BROKER_THROTTLE_SUCCEEDED
+                                  : is_rejected             ? BROKER_THROTTLE_FAILED
+                                                            : BROKER_THROTTLE_UNDECIDED,
                                   broker_loop_now(c->loop));
-    if (!is_gone(c)) {
+    if (!has_ended(c)) {
         if (outcome != BROKER_AUTH_OK && outcome != BROKER_AUTH_E_MORE)
             broker_metric_add(broker_loop_metrics(c->loop, c->tenant), BROKER_M_AUTH_FAILURE, 1);
-        answered(c, outcome);
+        auth_outcome_apply(c, outcome);
     }
-    broker_conn_done(c);
+    broker_conn_unref(c);
 }
 
-static void ask_begin(struct broker_conn *c)
+static void auth_begin(struct broker_conn *c)
 {
     struct broker_loop *l = c->loop;
-    broker_conn_hold(c);
-    broker_auth_begin(&c->ask->auth, &c->listener->auth, l->auth_files, l->broker->conf.worker,
-                      l->net);
+    broker_conn_ref(c);
+    broker_auth_begin(&c->connect_state->auth, &c->listener->auth, l->auth_files,
+                      l->broker->conf.worker, l->net);
 }
 
 static void on_login_wait(void *arg, usec_t now)
 {
     struct broker_conn *c = arg;
     (void)now;
-    if (!is_gone(c))
-        ask_begin(c);
+    if (!has_ended(c))
+        auth_begin(c);
 }
 
-static struct broker_conn_ask *ask_new(struct broker_conn *c, struct str client_id)
+static struct broker_connect_state *connect_state_new(struct broker_conn *c, struct str client_id)
 {
-    struct broker_conn_ask *ask = c->ask = mem_new(sizeof(*ask));
+    struct broker_connect_state *state = c->connect_state = mem_new(sizeof(*state));
     struct net_stream_identity who;
-    ask->conn = c;
-    net_timer_init(&ask->wait, on_login_wait, c);
-    ask->auth.done = authenticated;
-    ask->auth.stores = c->loop->broker->stores;
-    ask->auth.logins = &c->loop->logins;
-    ask->auth.http_cache = &c->loop->http_cache;
+    state->conn = c;
+    net_timer_init(&state->wait_timer, on_login_wait, c);
+    state->auth.done = auth_done;
+    state->auth.stores = c->loop->broker->stores;
+    state->auth.login_cache = &c->loop->login_cache;
+    state->auth.http_cache = &c->loop->http_cache;
     if ((c->listener->auth.methods &
          (BROKER_AUTH_CERTIFICATE | BROKER_AUTH_PLUGIN | BROKER_AUTH_HTTP)) &&
         net_stream_identity(c->stream, &who))
-        ask->auth.certificate =
+        state->auth.certificate =
             c->listener->auth.identity == BROKER_AUTH_IDENTITY_CN ? who.cn : who.san;
-    ask->auth.client_id = client_id;
+    state->auth.client_id = client_id;
     if (c->listener->auth.methods & (BROKER_AUTH_PLUGIN | BROKER_AUTH_HTTP)) {
-        (void)net_address_format(net_stream_peer(c->stream), ask->address);
-        ask->auth.tenant = c->tenant->name;
-        ask->auth.address = str_of(ask->address);
+        (void)net_address_format(net_stream_peer(c->stream), state->address);
+        state->auth.tenant = c->tenant->name;
+        state->auth.address = str_of(state->address);
     }
-    return ask;
+    return state;
 }
 
-static void report_wait(const struct broker_conn *c, usec_t wait)
+static void report_login_throttled(const struct broker_conn *c, usec_t wait)
 {
-    const struct codec_mqtt_connect *connect = c->ask->connect;
+    const struct codec_mqtt_connect *connect = c->connect_state->connect;
     char address[NET_ADDRESS_TEXT];
     (void)net_address_format(net_stream_peer(c->stream), address);
     struct broker_event_client who = {.tenant = c->tenant->name,
@@ -258,28 +260,29 @@ static void report_wait(const struct broker_conn *c, usec_t wait)
 }
 
 /* Begins the login, after a wait if throttle.h requires one. */
-static void ask_begin_slowly(struct broker_conn *c)
+static void auth_begin_throttled(struct broker_conn *c)
 {
-    struct broker_conn_ask *ask = c->ask;
+    struct broker_connect_state *state = c->connect_state;
     struct broker_throttle *t = c->loop->broker->throttle;
     usec_t now = broker_loop_now(c->loop);
-    struct broker_throttle_client who = {net_stream_peer(c->stream), ask->auth.user,
-                                         ask->auth.client_id,
-                                         ask->auth.method.p ? ask->auth.data : ask->auth.password};
-    usec_t wait = broker_throttle_login_begin(t, &ask->login, &who, now);
+    struct broker_throttle_client who = {
+        net_stream_peer(c->stream), state->auth.user, state->auth.client_id,
+        state->auth.method.p ? state->auth.data : state->auth.password};
+    usec_t wait = broker_throttle_login_begin(t, &state->login, &who, now);
     if (wait == BROKER_THROTTLE_REFUSE) {
         c->refused_why = "too many failed logins";
         c->refused_reason = CODEC_MQTT_RC_CONNECTION_RATE_EXCEEDED;
         c->loop->refused_count++;
         broker_limit_refuse(c);
     } else if (wait > 0) {
-        report_wait(c, wait);
-        net_timer_set(c->loop->net, &ask->wait, now + wait);
+        report_login_throttled(c, wait);
+        net_timer_set(c->loop->net, &state->wait_timer, now + wait);
     } else {
-        ask_begin(c);
+        auth_begin(c);
     }
 }
 
+/* Refuses the CONNECT because of a drain, a limit or a ban, or begins its authentication. */
 void broker_connect_authenticate(struct broker_conn *c, const struct codec_mqtt_connect *connect)
 {
     char reference[BROKER_REFERENCE_MAX];
@@ -297,44 +300,46 @@ void broker_connect_authenticate(struct broker_conn *c, const struct codec_mqtt_
         refuse(c, SESSION_END_UNAUTHENTICATED_CLIENT, CODEC_MQTT_RC_BANNED);
         return;
     }
-    struct broker_conn_ask *ask = ask_new(c, connect->client_id);
-    ask->connect = connect;
+    struct broker_connect_state *state = connect_state_new(c, connect->client_id);
+    state->connect = connect;
     if (CODEC_MQTT_HAS(&connect->props, AUTHENTICATION_METHOD))
-        ask->auth.method = connect->props.auth_method;
+        state->auth.method = connect->props.auth_method;
     if (CODEC_MQTT_HAS(&connect->props, AUTHENTICATION_DATA))
-        ask->auth.data = connect->props.auth_data;
+        state->auth.data = connect->props.auth_data;
     if (connect->client_id.n == 0) {
         struct uuid id = net_random_uuid();
-        memcpy(ask->assigned_id, "b-", 2);
-        uuid_format(&id, ask->assigned_id + 2);
+        memcpy(state->assigned_id, "b-", 2);
+        uuid_format(&id, state->assigned_id + 2);
     }
     if (connect->has_username)
-        ask->auth.user = connect->username;
+        state->auth.user = connect->username;
     if (connect->has_password)
-        ask->auth.password = connect->password;
-    ask_begin_slowly(c);
+        state->auth.password = connect->password;
+    auth_begin_throttled(c);
 }
 
+/* Handles an AUTH packet: continues enhanced authentication, or begins a re-authentication. */
 void broker_connect_auth(struct broker_conn *c, struct str method, struct str data)
 {
     struct broker_loop *l = c->loop;
-    if (!c->ask) { /* re-authentication begins */
-        struct broker_auth_ask *auth = &ask_new(c, session_client_id(c->session))->auth;
+    if (!c->connect_state) { /* re-authentication begins */
+        struct broker_auth_request *auth =
+            &connect_state_new(c, session_client_id(c->session))->auth;
         auth->method = method;
         auth->data = data;
         auth->user = c->user;
-        auth->is_again = true;
-        ask_begin(c);
+        auth->is_reauth = true;
+        auth_begin(c);
         return;
     }
-    c->ask->auth.data = data;
-    broker_conn_hold(c);
-    broker_auth_continue(&c->ask->auth, l->broker->conf.worker, l->net);
+    c->connect_state->auth.data = data;
+    broker_conn_ref(c);
+    broker_auth_continue(&c->connect_state->auth, l->broker->conf.worker, l->net);
 }
 
 /* ---- claim and inbox ---- */
 
-static void refuse_store(struct broker_conn *c, enum outcome outcome)
+static void refuse_for_store_error(struct broker_conn *c, enum outcome outcome)
 {
     if (outcome == OUTCOME_E_CONFLICT) { /* another connection of the client has won */
         refuse(c, SESSION_END_KICKED, CODEC_MQTT_RC_SESSION_TAKEN_OVER);
@@ -346,22 +351,24 @@ static void refuse_store(struct broker_conn *c, enum outcome outcome)
            is_busy ? CODEC_MQTT_RC_SERVER_BUSY : CODEC_MQTT_RC_SERVER_UNAVAILABLE);
 }
 
-static void release(struct broker_conn *c)
+static void claim_release(struct broker_conn *c)
 {
     c->is_claimed = false;
     directory_release(stores_directory(c->loop->stores), c->tenant->name,
                       session_client_id(c->session), c->conn_id);
 }
 
-static void connect_released(void *arg, enum outcome outcome)
+static void detach_done(void *arg, enum outcome outcome)
 {
     struct broker_conn *c = arg;
     (void)outcome;
-    release(c);
-    broker_conn_done(c);
+    claim_release(c);
+    broker_conn_unref(c);
 }
 
-static void attached_event(struct broker_conn *c, const struct stores_attached *a)
+/* Passes the state of the inbox to the session, including unfinished QoS 2 exchanges in both
+ * directions. */
+static void session_notify_attached(struct broker_conn *c, const struct stores_attached *a)
 {
     struct arena *mem = net_loop_arena(c->loop->net);
     struct session_event ev = {.type = SESSION_EV_ATTACHED};
@@ -383,7 +390,7 @@ static void attached_event(struct broker_conn *c, const struct stores_attached *
 
 /* The messages below this number may have been sent before. After a crash of the previous node the
  * number is unknown, so that a whole send window may have been sent. */
-static uint64_t dup_below(const struct stores_attached *a)
+static uint64_t sent_seq_bound(const struct stores_attached *a)
 {
     return a->sent_seq ? a->sent_seq : usec_min(a->next_seq, a->acked_seq + 1 + SESSION_WINDOW_MAX);
 }
@@ -394,20 +401,20 @@ static void connect_attached(void *arg, const struct stores_attached *a)
     struct broker_conn *c = arg;
     c->is_attaching = false;
     if (a->outcome != OUTCOME_OK) {
-        if (!is_gone(c))
-            refuse_store(c, a->outcome);
+        if (!has_ended(c))
+            refuse_for_store_error(c, a->outcome);
         else
-            release(c);
-        broker_conn_done(c);
+            claim_release(c);
+        broker_conn_unref(c);
         return;
     }
     /* The connection broke in the meantime: detach the inbox as after any lost connection. */
-    if (is_gone(c)) {
+    if (has_ended(c)) {
         struct stores_session s = {c->tenant->name, session_client_id(c->session), a->incarnation,
                                    a->mod};
         struct stores_detach d = {session_expiry_sec(c->session), false,
-                                  a->is_present ? dup_below(a) : a->acked_seq + 1};
-        stores_detach(c->loop->stores, &s, &d, connect_released, c);
+                                  a->is_present ? sent_seq_bound(a) : a->acked_seq + 1};
+        stores_detach(c->loop->stores, &s, &d, detach_done, c);
         return;
     }
     c->is_attached = true;
@@ -419,29 +426,29 @@ static void connect_attached(void *arg, const struct stores_attached *a)
     c->inbox_reader->next_seq = a->acked_seq + 1;
     c->inbox_reader->known_seq = a->next_seq;
     if (a->is_present)
-        c->inbox_reader->dup_seq = dup_below(a);
+        c->inbox_reader->dup_seq = sent_seq_bound(a);
     c->inbox_reader->qos0_next_seq = a->qos0_acked_seq + 1;
     c->inbox_reader->qos0_known_seq = a->qos0_next_seq;
     c->inbox_reader->qos0_acked_seq = c->inbox_reader->qos0_committed_seq = a->qos0_acked_seq;
     c->inbox_reader->head_seq = c->inbox_reader->deleted_seq = a->acked_seq + 1;
-    attached_event(c, a);
-    broker_conn_done(c);
+    session_notify_attached(c, a);
+    broker_conn_unref(c);
 }
 
 /* Callback of stores_clear for a clean session, which needs no inbox. */
-static void connect_cleaned(void *arg, enum outcome outcome)
+static void connect_cleared(void *arg, enum outcome outcome)
 {
     struct broker_conn *c = arg;
     c->is_attaching = false;
-    if (is_gone(c)) {
-        release(c);
+    if (has_ended(c)) {
+        claim_release(c);
     } else if (outcome != OUTCOME_OK) {
-        refuse_store(c, outcome);
+        refuse_for_store_error(c, outcome);
     } else {
         struct session_event ev = {.type = SESSION_EV_ATTACHED};
         broker_conn_step(c, &ev);
     }
-    broker_conn_done(c);
+    broker_conn_unref(c);
 }
 
 /* Whether the session or the will must outlive the connection, or an older session may exist. */
@@ -472,7 +479,7 @@ static bool may_publish_will(const struct broker_conn *c, const struct codec_msg
  * wait so long. */
 static bool has_given_up(const struct broker_conn *c)
 {
-    return net_clock_now() > usec_add(c->ask->claimed_at, GIVEN_UP_USEC) &&
+    return net_clock_now() > usec_add(c->connect_state->claimed_at, GIVEN_UP_USEC) &&
            net_stream_is_closed_by_peer(c->stream);
 }
 
@@ -482,24 +489,24 @@ static void connect_claimed(void *arg, enum outcome outcome)
 {
     struct broker_conn *c = arg;
     if (outcome != OUTCOME_OK) {
-        if (!is_gone(c))
-            refuse_store(c, outcome);
-        broker_conn_done(c);
+        if (!has_ended(c))
+            refuse_for_store_error(c, outcome);
+        broker_conn_unref(c);
         return;
     }
-    if (is_gone(c) || has_given_up(c)) {
-        release(c);
-        if (!is_gone(c))
-            refuse_store(c, OUTCOME_E_UNAVAILABLE);
-        broker_conn_done(c);
+    if (has_ended(c) || has_given_up(c)) {
+        claim_release(c);
+        if (!has_ended(c))
+            refuse_for_store_error(c, OUTCOME_E_UNAVAILABLE);
+        broker_conn_unref(c);
         return;
     }
     c->is_claimed = true;
-    const struct session_attach *a = &c->ask->attach;
+    const struct session_attach *a = &c->connect_state->attach;
     const struct session_settings *s = &c->settings->value;
     if (!needs_inbox(a)) {
         c->is_attaching = true;
-        stores_clear(c->loop->stores, c->tenant->name, a->client_id, c->conn_id, connect_cleaned,
+        stores_clear(c->loop->stores, c->tenant->name, a->client_id, c->conn_id, connect_cleared,
                      c);
         return;
     }
@@ -511,7 +518,7 @@ static void connect_claimed(void *arg, enum outcome outcome)
         .conn_id = c->conn_id,
         .is_clean = a->is_clean_start,
         .expiry_sec = a->is_persistent ? a->expiry_sec : 0,
-        .receive_max = receive_max(c->ask->connect),
+        .receive_max = receive_max(c->connect_state->connect),
         .queue_len_max = (uint32_t)s->session_inbox_size,
         .queue_byte_max = c->tenant->limits.queue_bytes_max,
         .is_drop_oldest = s->qos0_drop_oldest != 0,
@@ -524,93 +531,100 @@ static void connect_claimed(void *arg, enum outcome outcome)
     stores_attach(c->loop->stores, &at, connect_attached, c);
 }
 
-static void claim(struct broker_conn *c)
+/* Assigns the conn_id and claims the client identifier in the cluster, which ends an older
+ * connection of the client. */
+static void claim_client_id(struct broker_conn *c)
 {
     struct broker_loop *l = c->loop;
-    c->ask->claimed_at = net_clock_now();
+    c->connect_state->claimed_at = net_clock_now();
     c->conn_id = (uint64_t)l->index << 56 | ++l->conn_id_last;
     map_put(&l->by_conn_id, hash_u64(c->conn_id), c);
-    broker_conn_hold(c);
-    directory_claim(stores_directory(l->stores), c->tenant->name, c->ask->attach.client_id,
-                    c->conn_id, net_stream_is_closed_by_peer(c->stream), connect_claimed, c);
+    broker_conn_ref(c);
+    directory_claim(stores_directory(l->stores), c->tenant->name,
+                    c->connect_state->attach.client_id, c->conn_id,
+                    net_stream_is_closed_by_peer(c->stream), connect_claimed, c);
 }
 
-static void session_admitted(struct broker_conn *c, bool is_admitted)
+static void quota_check_done(struct broker_conn *c, bool is_admitted)
 {
-    if (is_gone(c)) {
+    if (has_ended(c)) {
         /* the client has left in the meantime */
     } else if (is_admitted) {
-        claim(c);
+        claim_client_id(c);
     } else {
-        c->ask->auth.out_why = "the tenant has maxSessions";
+        c->connect_state->auth.out_why = "the tenant has maxSessions";
         refuse(c, SESSION_END_OUT_OF_TENANT_RESOURCE, CODEC_MQTT_RC_QUOTA_EXCEEDED);
     }
-    broker_conn_done(c);
+    broker_conn_unref(c);
 }
 
+/* Checks the will and the session quota of the tenant, then claims the client identifier. */
 static void attach_begin(struct broker_conn *c)
 {
     struct broker_loop *l = c->loop;
     /* Check before the claim, which would end an older connection. */
-    if (!may_publish_will(c, c->ask->attach.will)) {
+    if (!may_publish_will(c, c->connect_state->attach.will)) {
         refuse(c, SESSION_END_NOT_AUTHORIZED_CLIENT, CODEC_MQTT_RC_NOT_AUTHORIZED);
         return;
     }
     /* The client has given up while this process did not run, and may have connected elsewhere since.
      * Its will and its messages would come late. */
-    if (broker_isolation_detect_stop(l, 0) && net_stream_is_closed_by_peer(c->stream)) {
+    if (broker_isolation_detect_pause(l, 0) && net_stream_is_closed_by_peer(c->stream)) {
         refuse(c, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
         return;
     }
-    if (c->tenant->limits.session_max == 0 || !needs_inbox(&c->ask->attach)) {
-        claim(c);
+    if (c->tenant->limits.session_max == 0 || !needs_inbox(&c->connect_state->attach)) {
+        claim_client_id(c);
         return;
     }
-    broker_conn_hold(c);
-    broker_quota_session(c, c->ask->attach.client_id, session_admitted);
+    broker_conn_ref(c);
+    broker_quota_check_session(c, c->connect_state->attach.client_id, quota_check_done);
 }
 
 static void on_attach_wait(void *arg, usec_t now)
 {
     struct broker_conn *c = arg;
     (void)now;
-    if (!is_gone(c))
-        broker_access_ask_will(c, c->ask->attach.will, attach_begin);
+    if (!has_ended(c))
+        broker_access_request_for_will(c, c->connect_state->attach.will, attach_begin);
 }
 
+/* Delays a client that reconnects in a loop, asks an HTTP service about its will if there is one,
+ * and continues with attach_begin. */
 void broker_connect_attach(struct broker_conn *c, const struct session_attach *a)
 {
-    struct broker_conn_ask *ask = c->ask;
+    struct broker_connect_state *state = c->connect_state;
     usec_t now = broker_loop_now(c->loop);
-    ask->attach = *a;
-    ask->attach.client_id = session_client_id(c->session);
-    ask->attach.will = session_will(c->session);
+    state->attach = *a;
+    state->attach.client_id = session_client_id(c->session);
+    state->attach.will = session_will(c->session);
     usec_t wait = broker_throttle_reconnect(c->loop->broker->throttle, c->tenant->name,
-                                            ask->attach.client_id, now);
+                                            state->attach.client_id, now);
     if (wait == 0) {
-        broker_access_ask_will(c, ask->attach.will, attach_begin);
+        broker_access_request_for_will(c, state->attach.will, attach_begin);
         return;
     }
     broker_conn_report(c, BROKER_EV_RECONNECT_THROTTLED, "");
-    net_timer_init(&ask->wait, on_attach_wait, c);
-    net_timer_set(c->loop->net, &ask->wait, now + wait);
+    net_timer_init(&state->wait_timer, on_attach_wait, c);
+    net_timer_set(c->loop->net, &state->wait_timer, now + wait);
 }
 
+/* Runs after a successful CONNACK: counts the client and begins to fetch its stored messages. */
 void broker_connect_connected(struct broker_conn *c, bool is_session_present)
 {
     struct broker_metrics *m = broker_loop_metrics(c->loop, c->tenant);
     c->is_open = true;
-    c->since_ms = net_clock_wall() / USEC_MSEC;
+    c->connected_ms = net_clock_wall() / USEC_MSEC;
     c->opened_at = net_clock_now();
     broker_metric_add(m, BROKER_M_CONNECTIONS, 1);
     broker_metric_add(m, BROKER_M_CONNECT, 1);
     if (session_is_persistent(c->session)) {
         broker_metric_add(m, BROKER_M_PSESSION_LIVE, 1);
-        broker_share_connected(c->loop->broker, session_client_id(c->session),
-                               c->inbox_reader->incarnation, true);
+        broker_share_set_connected(c->loop->broker, session_client_id(c->session),
+                                   c->inbox_reader->incarnation, true);
     }
     broker_settings_update_rates(c);
-    broker_connect_ask_free(c);
+    broker_connect_state_free(c);
     broker_conn_report(c, BROKER_EV_CLIENT_CONNECTED, is_session_present ? "session present" : "");
     if (!is_session_present)
         broker_conn_report(c, BROKER_EV_MQTT_SESSION_START, "");

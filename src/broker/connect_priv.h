@@ -13,4 +13,4 @@ void broker_connect_attach(struct broker_conn *c, const struct session_attach *a
 void broker_connect_connected(struct broker_conn *c, bool is_session_present);
 
 /* Frees the state of connecting or of re-authentication. NULL is allowed. */
-void broker_connect_ask_free(struct broker_conn *c);
+void broker_connect_state_free(struct broker_conn *c);

@@ -6,11 +6,11 @@
 #include "broker/conn_priv.h"
 
 /* Delivers to all live subscribers on this loop. from: the publisher if it is on this loop, else
- * NULL. from_conn_id: its conn_id. reach: the loops that have all receivers, one bit each; 0: the
- * message also has other receivers, so that its publisher never waits. */
+ * NULL. from_conn_id: its conn_id. receiver_loops: the loops that have all receivers, one bit each;
+ * 0: the message also has other receivers, so that its publisher never waits. */
 void broker_deliver_local(struct broker_loop *l, const struct broker_targets *t,
                           const struct codec_msg *msg, struct broker_conn *from,
-                          uint64_t from_conn_id, uint64_t reach);
+                          uint64_t from_conn_id, uint64_t receiver_loops);
 
 /* Delivers to one session of this loop: a member of a shared subscription, or the receiver of a
  * retained message. *send has the subscription. Returns false when the session has ended. */
@@ -23,14 +23,15 @@ void broker_deliver_from_loop(struct broker_loop *l, const struct broker_loop_li
  * then does not wait for its other receivers. BROKER_DELIVER_ELSEWHERE stands for receivers that a
  * publisher never waits for. */
 #define BROKER_DELIVER_ELSEWHERE UINT64_MAX
-void broker_deliver_took(struct broker_loop *l, uint64_t from_conn_id, uint64_t conn_id);
+void broker_deliver_note_fast_receiver(struct broker_loop *l, uint64_t from_conn_id,
+                                       uint64_t conn_id);
 
 /* Adds the counts of a session to the metrics of its tenant. */
-void broker_deliver_count(struct broker_conn *to, struct session_out *out);
+void broker_deliver_flush_counts(struct broker_conn *to, struct session_out *out);
 
 /* Call it when the session may have sent queued messages. Ends the stalled state when the queue is
  * empty. */
-void broker_deliver_resumed(struct broker_conn *to);
+void broker_deliver_update_backpressure(struct broker_conn *to);
 
 /* Tells whether a session of this node has queued messages. Any thread. */
 bool broker_deliver_is_stalled(const struct broker *b, uint64_t conn_id);

@@ -17,108 +17,114 @@
 #define DRAIN_TICK (50 * USEC_MSEC) /* interval in which clients are disconnected */
 /* time for clients that were connecting when the drain began, in which they may finish their
  * work */
-#define NEW_USEC USEC_SEC
+#define CONNECTING_GRACE_USEC USEC_SEC
 
-struct drain_order { /* goes from loop 0 to one loop and back */
+struct drain_request { /* goes from loop 0 to one loop and back */
     struct net_message message;
     struct broker_loop *loop;
-    struct broker_drain_all *all;
+    struct broker_node_drain *node_drain;
     unsigned per_sec;
     usec_t deadline; /* 0: end the drain */
 };
 
-struct broker_drain_all {
+/* A drain of the whole node, which waits for one drain_request per loop. Loop 0 owns it. */
+struct broker_node_drain {
     struct list link;
-    struct broker *broker; /* NULL: the broker was freed, and orders on their way have no effect */
+    /* NULL: the broker was freed, and requests on their way have no effect */
+    struct broker *broker;
     void (*done)(void *arg); /* NULL: no caller waits */
     void *arg;
-    unsigned left;
+    unsigned loops_left;
 };
 
-struct session_refused broker_drain_words(struct broker_conn *c,
-                                          char reference[BROKER_REFERENCE_MAX])
+struct session_refused broker_drain_refusal(struct broker_conn *c,
+                                            char reference[BROKER_REFERENCE_MAX])
 {
     /* CONNACK has other reason codes than DISCONNECT */
-    bool is_in = session_state_get(c->session) == SESSION_ST_OPEN;
-    struct session_refused how = {.cause = SESSION_END_BY_SERVER,
-                                  .reason = is_in ? CODEC_MQTT_RC_SERVER_SHUTTING_DOWN
-                                                  : CODEC_MQTT_RC_SERVER_UNAVAILABLE};
+    bool is_connected = session_state_get(c->session) == SESSION_ST_OPEN;
+    struct session_refused refusal = {.cause = SESSION_END_BY_SERVER,
+                                      .reason = is_connected ? CODEC_MQTT_RC_SERVER_SHUTTING_DOWN
+                                                             : CODEC_MQTT_RC_SERVER_UNAVAILABLE};
     if (session_version(c->session) == CODEC_MQTT_V5 &&
         broker_redirect_next(c->loop, c->listener, reference)) {
-        how.reason = CODEC_MQTT_RC_USE_ANOTHER_SERVER;
-        how.server_reference = str_of(reference);
+        refusal.reason = CODEC_MQTT_RC_USE_ANOTHER_SERVER;
+        refusal.server_reference = str_of(reference);
     }
-    how.reason_string = str_of(codec_mqtt_reason_text(how.reason));
-    return how;
+    refusal.reason_string = str_of(codec_mqtt_reason_text(refusal.reason));
+    return refusal;
 }
 
+/* A stopping node that knows no other server still accepts the CONNECT (invariant 1). */
 bool broker_drain_refuses(struct broker_conn *c, struct session_refused *out,
                           char reference[BROKER_REFERENCE_MAX])
 {
     struct broker_loop *l = c->loop;
     if (!l->is_draining)
         return false;
-    *out = broker_drain_words(c, reference);
-    c->is_newcomer = l->drain.deadline != USEC_NEVER && out->server_reference.n == 0;
-    return !c->is_newcomer;
+    *out = broker_drain_refusal(c, reference);
+    c->was_connecting_at_drain = l->drain.deadline != USEC_NEVER && out->server_reference.n == 0;
+    return !c->was_connecting_at_drain;
 }
 
-static void send_away(struct broker_conn *c)
+static void disconnect_client(struct broker_conn *c)
 {
     char reference[BROKER_REFERENCE_MAX];
-    struct session_event ev = {.type = SESSION_EV_KICK, .kick = broker_drain_words(c, reference)};
+    struct session_event ev = {.type = SESSION_EV_KICK, .kick = broker_drain_refusal(c, reference)};
     broker_conn_step(c, &ev);
 }
 
-static void order_end(struct drain_order *o)
+/* Frees the request of one loop. The last one completes the drain of the node. */
+static void request_end(struct drain_request *req)
 {
-    struct broker_drain_all *all = o->all;
-    mem_free(o);
-    if (--all->left > 0)
+    struct broker_node_drain *node_drain = req->node_drain;
+    mem_free(req);
+    if (--node_drain->loops_left > 0)
         return;
-    if (all->done && all->broker)
-        all->done(all->arg);
-    list_del(&all->link);
-    mem_free(all);
+    if (node_drain->done && node_drain->broker)
+        node_drain->done(node_drain->arg);
+    list_del(&node_drain->link);
+    mem_free(node_drain);
 }
 
-static void loop_done(struct net_loop *here, struct net_message *message)
+static void on_loop_drained(struct net_loop *here, struct net_message *message)
 {
     (void)here;
-    order_end(container_of(message, struct drain_order, message));
+    request_end(container_of(message, struct drain_request, message));
 }
 
 /* Reports to loop 0 that the drain of this loop has ended. */
-static void finish(struct broker_loop *l)
+static void report_drained(struct broker_loop *l)
 {
-    struct drain_order *o = l->drain.order;
-    l->drain.order = NULL;
-    if (o)
-        net_loop_post(l->net, l->broker->loop[0].net, &o->message, loop_done);
+    struct drain_request *req = l->drain.request;
+    l->drain.request = NULL;
+    if (req)
+        net_loop_post(l->net, l->broker->loop[0].net, &req->message, on_loop_drained);
 }
 
+/* Disconnects as many clients as this loop's share of the rate allows, and all of them at the
+ * deadline. */
 void broker_drain_tick(void *arg, usec_t now)
 {
     struct broker_loop *l = arg;
     struct broker_drain *d = &l->drain;
-    uint64_t most = (now - d->began) * d->per_sec / USEC_SEC / l->broker->loop_count + 1;
-    bool is_late = now >= d->deadline;
+    uint64_t allowed_count = (now - d->began) * d->per_sec / USEC_SEC / l->broker->loop_count + 1;
+    bool is_past_deadline = now >= d->deadline;
     list_each(&l->conns, it)
     {
         struct broker_conn *c = container_of(it, struct broker_conn, link);
         enum session_state st = session_state_get(c->session);
-        c->is_newcomer |= st != SESSION_ST_OPEN;
-        bool is_new = (c->is_newcomer && now < d->began + NEW_USEC) ||
-                      (st == SESSION_ST_WAIT_CONNECT && d->deadline == USEC_NEVER);
-        if (st == SESSION_ST_ENDED || (is_new && !is_late))
+        c->was_connecting_at_drain |= st != SESSION_ST_OPEN;
+        bool is_in_grace = (c->was_connecting_at_drain && now < d->began + CONNECTING_GRACE_USEC) ||
+                           (st == SESSION_ST_WAIT_CONNECT && d->deadline == USEC_NEVER);
+        if (st == SESSION_ST_ENDED || (is_in_grace && !is_past_deadline))
             continue; /* a client that has not sent CONNECT yet is refused when it does */
-        if (d->per_sec && d->disconnected >= most && !is_late)
+        if (d->per_sec && d->disconnected >= allowed_count && !is_past_deadline)
             break;
         d->disconnected++;
-        send_away(c);
+        disconnect_client(c);
     }
-    if (l->conn_count == 0 || is_late)
-        finish(l);
+    if (l->conn_count == 0 || is_past_deadline)
+        report_drained(l);
     else
         net_timer_set(l->net, &d->timer,
                       usec_min(now + DRAIN_TICK / 2 + rng_below(net_loop_rng(l->net), DRAIN_TICK),
@@ -126,49 +132,49 @@ void broker_drain_tick(void *arg, usec_t now)
 }
 
 /* Begins, changes or ends the drain of one loop. */
-static void on_order(struct net_loop *here, struct net_message *message)
+static void on_drain_request(struct net_loop *here, struct net_message *message)
 {
-    struct drain_order *o = container_of(message, struct drain_order, message);
-    struct broker_loop *l = o->loop;
-    if (!o->all->broker) {
-        order_end(o);
+    struct drain_request *req = container_of(message, struct drain_request, message);
+    struct broker_loop *l = req->loop;
+    if (!req->node_drain->broker) {
+        request_end(req);
         return;
     }
     struct broker_drain *d = &l->drain;
     usec_t now = net_loop_now(here);
     net_timer_del(l->net, &d->timer);
-    finish(l); /* ends the previous drain of this loop */
-    d->order = o;
-    l->is_draining = o->deadline != 0;
+    report_drained(l); /* ends the previous drain of this loop */
+    d->request = req;
+    l->is_draining = req->deadline != 0;
     if (!l->is_draining) {
-        finish(l);
+        report_drained(l);
         return;
     }
     *d = (struct broker_drain){.timer = d->timer,
-                               .order = o,
-                               .per_sec = o->per_sec,
-                               .deadline = o->deadline,
+                               .request = req,
+                               .per_sec = req->per_sec,
+                               .deadline = req->deadline,
                                .began = now};
     broker_drain_tick(l, now);
 }
 
-/* Sends the order to all loops. `done` is called after the last one has finished. */
-static void order_all(struct broker *b, const struct drain_order *as, void (*done)(void *arg),
-                      void *arg)
+/* Sends the request to all loops. `done` is called after the last one has finished. */
+static void request_all_loops(struct broker *b, const struct drain_request *params,
+                              void (*done)(void *arg), void *arg)
 {
-    struct broker_drain_all *all = mem_new(sizeof *all);
-    all->broker = b;
-    all->done = done;
-    all->arg = arg;
-    all->left = b->loop_count;
-    list_push_back(&b->drains, &all->link);
+    struct broker_node_drain *node_drain = mem_new(sizeof *node_drain);
+    node_drain->broker = b;
+    node_drain->done = done;
+    node_drain->arg = arg;
+    node_drain->loops_left = b->loop_count;
+    list_push_back(&b->drains, &node_drain->link);
     for (unsigned i = 0; i < b->loop_count; i++) {
-        struct drain_order *o = mem_new(sizeof *o);
-        o->loop = &b->loop[i];
-        o->all = all;
-        o->per_sec = as->per_sec;
-        o->deadline = as->deadline;
-        net_loop_post(b->loop[0].net, o->loop->net, &o->message, on_order);
+        struct drain_request *req = mem_new(sizeof *req);
+        req->loop = &b->loop[i];
+        req->node_drain = node_drain;
+        req->per_sec = params->per_sec;
+        req->deadline = params->deadline;
+        net_loop_post(b->loop[0].net, req->loop->net, &req->message, on_drain_request);
     }
 }
 
@@ -177,25 +183,26 @@ void broker_drain(struct broker *b, unsigned disconnect_per_sec_max, usec_t dead
 {
     for (size_t i = 0; i < b->listener_count; i++)
         net_listener_stop(b->listener[i]->net);
-    struct drain_order o = {.per_sec = disconnect_per_sec_max, .deadline = deadline};
-    order_all(b, &o, done, arg);
+    struct drain_request req = {.per_sec = disconnect_per_sec_max, .deadline = deadline};
+    request_all_loops(b, &req, done, arg);
 }
 
 void broker_drain_set(struct broker *b, bool is_on, unsigned disconnect_per_sec_max)
 {
-    struct drain_order o = {.per_sec = disconnect_per_sec_max, .deadline = is_on ? USEC_NEVER : 0};
-    order_all(b, &o, NULL, NULL);
+    struct drain_request req = {.per_sec = disconnect_per_sec_max,
+                                .deadline = is_on ? USEC_NEVER : 0};
+    request_all_loops(b, &req, NULL, NULL);
 }
 
 void broker_drain_free(struct broker *b)
 {
     for (struct list *x; (x = list_pop_front(&b->drains));)
-        container_of(x, struct broker_drain_all, link)->broker = NULL;
+        container_of(x, struct broker_node_drain, link)->broker = NULL;
     for (unsigned i = 0; i < b->loop_count; i++) {
         struct broker_loop *l = &b->loop[i];
         net_timer_del(l->net, &l->drain.timer);
-        if (l->drain.order)
-            order_end(l->drain.order);
-        l->drain.order = NULL;
+        if (l->drain.request)
+            request_end(l->drain.request);
+        l->drain.request = NULL;
     }
 }

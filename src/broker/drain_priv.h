@@ -8,8 +8,8 @@
 
 /* The reason code and texts for a client of a draining node. `reference` has room for the server
  * reference. */
-struct session_refused broker_drain_words(struct broker_conn *c,
-                                          char reference[BROKER_REFERENCE_MAX]);
+struct session_refused broker_drain_refusal(struct broker_conn *c,
+                                            char reference[BROKER_REFERENCE_MAX]);
 
 /* Decides about a CONNECT. Returns true and the answer in *out when it is refused. */
 bool broker_drain_refuses(struct broker_conn *c, struct session_refused *out,

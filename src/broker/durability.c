@@ -34,8 +34,8 @@ enum broker_durability broker_durability_of(const struct broker *b,
     return b->conf.durability; /* all tenants share one log, and so its level */
 }
 
-void broker_durability_user_put(const struct broker *b, const struct session_settings *s,
-                                struct buf *out)
+void broker_durability_property_put(const struct broker *b, const struct session_settings *s,
+                                    struct buf *out)
 {
     if (s->durability_in_pub_ack)
         codec_mqtt_user_put(out, STR("durability"),

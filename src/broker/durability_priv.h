@@ -15,8 +15,8 @@ enum broker_durability broker_durability_of(const struct broker *b,
                                             const struct session_settings *s);
 
 /* Appends the User Property for PUBACK and PUBREC if the settings ask for one. */
-void broker_durability_user_put(const struct broker *b, const struct session_settings *s,
-                                struct buf *out);
+void broker_durability_property_put(const struct broker *b, const struct session_settings *s,
+                                    struct buf *out);
 
 /* Logs the level. */
 void broker_durability_log(const struct broker *b, struct str tenant,

@@ -59,7 +59,7 @@ static bool is_logged(const struct broker_events *e, enum broker_event_id id)
 
 bool broker_event_has_listener(const struct broker_events *e, enum broker_event_id id)
 {
-    return is_logged(e, id) || broker_plugins_listen(e->plugins);
+    return is_logged(e, id) || broker_plugins_have_event_hook(e->plugins);
 }
 
 /* Events below level NOTICE, such as connects and disconnects, are always logged. All loops share a
@@ -110,8 +110,9 @@ void broker_event_report(struct broker_events *e, enum broker_event_id id,
     va_start(args, detail);
     vsnprintf(text, sizeof(text), detail, args);
     va_end(args);
-    if (broker_plugins_listen(e->plugins))
-        broker_plugins_tell(e->plugins, id, level_of(id), who, text[0] ? str_of(text) : who->topic);
+    if (broker_plugins_have_event_hook(e->plugins))
+        broker_plugins_send_event(e->plugins, id, level_of(id), who,
+                                  text[0] ? str_of(text) : who->topic);
     if (!is_logged(e, id) || !take_line_budget(e, id))
         return;
     if (text[0])

@@ -47,21 +47,22 @@ static void text_set(struct broker_failure *f, const struct broker_event_client 
     }
 }
 
-static void note(struct broker_loop *l, enum broker_event_id id,
-                 const struct broker_event_client *who, const char *detail)
+/* Stores a failure in the ring of the loop, or counts it if it repeats a recent one. */
+static void failure_record(struct broker_loop *l, enum broker_event_id id,
+                           const struct broker_event_client *who, const char *detail)
 {
-    struct broker_failures *r = &l->failures;
+    struct broker_failures *failures = &l->failures;
     uint64_t hash = client_hash(who->tenant, who->client_id), now = broker_loop_time_ms(l);
-    if (!r->ring)
-        r->ring = mem_new(BROKER_FAILURES_MAX * sizeof *r->ring);
+    if (!failures->ring)
+        failures->ring = mem_new(BROKER_FAILURES_MAX * sizeof *failures->ring);
     struct broker_failure *f = NULL;
-    for (uint64_t i = r->next; !f && i > 0 && i + REPEAT_MAX > r->next; i--) {
-        struct broker_failure *old = &r->ring[(i - 1) % BROKER_FAILURES_MAX];
+    for (uint64_t i = failures->count; !f && i > 0 && i + REPEAT_MAX > failures->count; i--) {
+        struct broker_failure *old = &failures->ring[(i - 1) % BROKER_FAILURES_MAX];
         if (old->hash == hash && old->id == id)
             f = old;
     }
     if (!f) {
-        f = &r->ring[r->next++ % BROKER_FAILURES_MAX];
+        f = &failures->ring[failures->count++ % BROKER_FAILURES_MAX];
         f->times = 0;
     }
     f->times++;
@@ -79,7 +80,7 @@ void broker_loop_report(struct broker_loop *l, enum broker_event_id id,
 {
     broker_event_report(&l->broker->events, id, who, "%s", detail);
     if (broker_failure_is_kept(id))
-        note(l, id, who, detail);
+        failure_record(l, id, who, detail);
 }
 
 void broker_failures_deinit(struct broker_loop *l)
@@ -91,7 +92,7 @@ void broker_failures_deinit(struct broker_loop *l)
 
 /* ---- requests ---- */
 
-struct take {
+struct failures_request {
     struct broker_visit visit;
     struct str tenant, client; /* owned */
     struct buf lines;
@@ -121,25 +122,25 @@ static void put_line(const struct broker_failure *f, struct buf *b)
     buf_printf(b, ",\"times\":%llu}\n", (unsigned long long)f->times);
 }
 
-static void take_end(struct broker_visit *v)
+static void request_end(struct broker_visit *v)
 {
-    struct take *k = container_of(v, struct take, visit);
-    k->cb(k->arg, buf_str(&k->lines));
-    buf_deinit(&k->lines);
-    mem_free((void *)(uintptr_t)k->tenant.p);
-    mem_free((void *)(uintptr_t)k->client.p);
-    mem_free(k);
+    struct failures_request *req = container_of(v, struct failures_request, visit);
+    req->cb(req->arg, buf_str(&req->lines));
+    buf_deinit(&req->lines);
+    mem_free((void *)(uintptr_t)req->tenant.p);
+    mem_free((void *)(uintptr_t)req->client.p);
+    mem_free(req);
 }
 
-static bool take_on_loop(struct broker_visit *v, struct broker_loop *l)
+static bool collect_on_loop(struct broker_visit *v, struct broker_loop *l)
 {
-    struct take *k = container_of(v, struct take, visit);
-    const struct broker_failures *r = &l->failures;
-    uint64_t hash = client_hash(k->tenant, k->client);
-    for (size_t i = 0; i < BROKER_FAILURES_MAX && i < r->next; i++) {
-        const struct broker_failure *f = &r->ring[i];
-        if (k->client.n ? f->hash == hash : f->tenant && str_eq(f->tenant->name, k->tenant))
-            put_line(f, &k->lines);
+    struct failures_request *req = container_of(v, struct failures_request, visit);
+    const struct broker_failures *failures = &l->failures;
+    uint64_t hash = client_hash(req->tenant, req->client);
+    for (size_t i = 0; i < BROKER_FAILURES_MAX && i < failures->count; i++) {
+        const struct broker_failure *f = &failures->ring[i];
+        if (req->client.n ? f->hash == hash : f->tenant && str_eq(f->tenant->name, req->tenant))
+            put_line(f, &req->lines);
     }
     return true;
 }
@@ -147,12 +148,12 @@ static bool take_on_loop(struct broker_visit *v, struct broker_loop *l)
 void broker_failures_get(struct broker *b, struct str tenant, struct str client,
                          broker_failures_cb *cb, void *arg)
 {
-    struct take *k = mem_new(sizeof *k);
-    k->tenant = str_dup(tenant);
-    k->client = str_dup(client);
-    k->cb = cb;
-    k->arg = arg;
-    k->visit.on_loop = take_on_loop;
-    k->visit.end = take_end;
-    broker_visit_begin(b, &k->visit);
+    struct failures_request *req = mem_new(sizeof *req);
+    req->tenant = str_dup(tenant);
+    req->client = str_dup(client);
+    req->cb = cb;
+    req->arg = arg;
+    req->visit.on_loop = collect_on_loop;
+    req->visit.end = request_end;
+    broker_visit_begin(b, &req->visit);
 }

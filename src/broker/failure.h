@@ -1,6 +1,6 @@
 /* The latest failures of clients: refusals, lost connections, denied or dropped messages.
  *
- * Each event loop keeps the last BROKER_FAILURES_MAX. The same failure of a client again only counts.
+ * Each event loop keeps the last BROKER_FAILURES_MAX. A repeated failure only increases a counter.
  *
  * Thread: loop 0, also for the callback, which is never called before the requesting function has
  * returned.

@@ -30,8 +30,8 @@
 #define BATCH_BYTES_MAX ((size_t)8 << 20) /* a larger message gets a batch of its own */
 #define SENT_BYTES_MAX ((size_t)64 << 20) /* may wait for one node that does not answer */
 #define CALL_USEC_MAX (5 * USEC_SEC)      /* most failures are reported earlier by the connection */
-#define AGAIN_USEC (20 * USEC_MSEC)       /* delay before failed batches are sent again */
-#define BACK_USEC (200 * USEC_MSEC)       /* interval of checks whether a dead process is back */
+#define RETRY_USEC (20 * USEC_MSEC)       /* delay before failed batches are sent again */
+#define DEAD_CHECK_USEC (200 * USEC_MSEC) /* interval of checks whether a dead process is back */
 
 struct delivery {
     broker_forward_done *done;
@@ -43,10 +43,10 @@ struct batch {
     struct list link;          /* in forward.sent */
     struct broker_forward *to; /* NULL: the loop has ended */
     uint64_t number;
-    usec_t since;
-    bool is_flying;
+    usec_t first_sent_at;
+    bool is_in_flight;
     struct buf bytes; /* a header and one record per message */
-    size_t head_n;
+    size_t header_len;
     struct delivery *delivery;
     size_t delivery_count, delivery_cap;
 };
@@ -60,12 +60,12 @@ struct broker_forward {
     struct batch *open; /* the batch of the current turn */
     struct list sent;
     size_t sent_bytes;
-    uint64_t last; /* number of the last batch */
-    bool is_broken;
+    uint64_t last_number; /* number of the last batch */
+    bool is_broken;       /* a batch has failed: send nothing until the retry */
     /* when a message was last acknowledged without the process; 0: the process knows of all such
      * messages */
     usec_t missed_at;
-    struct net_timer again;
+    struct net_timer retry_timer;
 };
 
 static struct cluster_view *cluster_view_of(const struct broker_loop *l)
@@ -91,53 +91,56 @@ static void batch_end(struct batch *b, uint8_t reason)
     batch_free(b);
 }
 
-static void break_off(struct broker_forward *f)
+/* Stops sending after a failed batch, and schedules the retry. */
+static void mark_broken(struct broker_forward *f)
 {
     if (!f->is_broken)
-        net_timer_set(f->loop->net, &f->again, usec_add(broker_loop_now(f->loop), AGAIN_USEC));
+        net_timer_set(f->loop->net, &f->retry_timer,
+                      usec_add(broker_loop_now(f->loop), RETRY_USEC));
     f->is_broken = true;
 }
 
 /* Schedules a check whether the process is back. */
-static void check_soon(struct broker_forward *f)
+static void schedule_dead_check(struct broker_forward *f)
 {
-    if (!net_timer_is_set(&f->again))
-        net_timer_set(f->loop->net, &f->again, usec_add(broker_loop_now(f->loop), BACK_USEC));
+    if (!net_timer_is_set(&f->retry_timer))
+        net_timer_set(f->loop->net, &f->retry_timer,
+                      usec_add(broker_loop_now(f->loop), DEAD_CHECK_USEC));
 }
 
 /* Callback of the connection. A reply without an error means that the other node has delivered
  * the batch. */
-static void replied(void *arg, int outcome, struct str reply)
+static void on_reply(void *arg, int outcome, struct str reply)
 {
     struct batch *b = arg;
     (void)reply;
-    b->is_flying = false;
+    b->is_in_flight = false;
     if (!b->to)
         batch_free(b);
     else if (outcome)
-        break_off(b->to);
+        mark_broken(b->to);
     else
         batch_end(b, 0);
 }
 
 /* Writes the header of a batch, again before each repetition, as `first` changes. */
-static void head_put(struct batch *b)
+static void header_put(struct batch *b)
 {
     struct broker_forward *f = b->to;
     const struct batch *first = list_empty(&f->sent) ? b : container_of(f->sent.next, struct batch, link);
-    struct broker_peer_head head = {.epoch = cluster_epoch(cluster_view_of(f->loop)),
-                                    .to_epoch = f->epoch,
-                                    .loop = f->loop->index,
-                                    .number = b->number,
-                                    .first = first->number};
+    struct broker_peer_header header = {.epoch = cluster_epoch(cluster_view_of(f->loop)),
+                                        .to_epoch = f->epoch,
+                                        .loop = f->loop->index,
+                                        .number = b->number,
+                                        .first = first->number};
     struct buf out = {0};
-    broker_peer_head_put(&out, &head);
+    broker_peer_header_put(&out, &header);
     if (b->bytes.n == 0)
         buf_put_str(&b->bytes, buf_str(&out));
     else
         memcpy(b->bytes.p, out.p, out.n);
-    must(b->head_n == 0 || b->head_n == out.n);
-    b->head_n = out.n;
+    must(b->header_len == 0 || b->header_len == out.n);
+    b->header_len = out.n;
     buf_deinit(&out);
 }
 
@@ -154,17 +157,17 @@ static struct cluster_call call_of(const struct batch *b)
 static void batch_send(struct batch *b)
 {
     struct broker_forward *f = b->to;
-    head_put(b);
+    header_put(b);
     struct cluster_call call = call_of(b);
-    if (cluster_link_call(cluster_view_link(cluster_view_of(f->loop)), &call, replied, b, NULL))
-        break_off(f);
+    if (cluster_link_call(cluster_view_link(cluster_view_of(f->loop)), &call, on_reply, b, NULL))
+        mark_broken(f);
     else
-        b->is_flying = true;
+        b->is_in_flight = true;
 }
 
 /* Tells whether the process has ended, as far as a node with a current view of the cluster can
  * know. A node that was cut off takes the others for dead, but then its index is behind. */
-static bool is_process_over(const struct broker_forward *f)
+static bool is_process_dead(const struct broker_forward *f)
 {
     struct cluster_view *cluster_view = cluster_view_of(f->loop);
     const struct cluster_member *m = cluster_member_find(cluster_view, &f->node);
@@ -179,32 +182,31 @@ static bool is_process_over(const struct broker_forward *f)
 
 /* Tells whether the process can never come back: its node has left, was forgotten or runs another
  * process. */
-static bool is_gone(struct broker_loop *l, const struct uuid *node, uint64_t epoch)
+static bool is_gone_for_good(struct broker_loop *l, const struct uuid *node, uint64_t epoch)
 {
     const struct cluster_member *m = cluster_member_find(cluster_view_of(l), node);
     return m ? m->epoch > epoch || (m->epoch == epoch && m->state == CLUSTER_ST_LEFT)
              : cluster_is_joined(cluster_view_of(l));
 }
 
-static bool is_flying(const struct broker_forward *f)
+static bool has_batch_in_flight(const struct broker_forward *f)
 {
-    list_each(&f->sent, it)
-        if (container_of(it, struct batch, link)->is_flying)
-            return true;
+    list_each(&f->sent, it) if (container_of(it, struct batch, link)->is_in_flight) return true;
     return false;
 }
 
-/* Ends the batches that have waited too long, or all batches if the process has ended. */
-static void end_some(struct broker_forward *f)
+/* Fails the batches that have waited too long. If the process is dead, all batches succeed instead,
+ * and the process learns of them if it comes back. */
+static void end_expired_batches(struct broker_forward *f)
 {
-    bool is_dead = is_process_over(f);
+    bool is_dead = is_process_dead(f);
     usec_t now = broker_loop_now(f->loop);
     struct list ended;
     list_init(&ended);
     list_each(&f->sent, it)
     {
-        if (!is_dead &&
-            now < usec_add(container_of(it, struct batch, link)->since, BROKER_HELD_PUBLISH_USEC))
+        if (!is_dead && now < usec_add(container_of(it, struct batch, link)->first_sent_at,
+                                       BROKER_HELD_PUBLISH_USEC))
             break;
         list_del(it);
         list_push_back(&ended, it);
@@ -218,19 +220,20 @@ static void end_some(struct broker_forward *f)
 
 static void forward_free(struct broker_forward *f)
 {
-    net_timer_del(f->loop->net, &f->again);
+    net_timer_del(f->loop->net, &f->retry_timer);
     list_del(&f->link);
     mem_free(f);
 }
 
-static void put(struct broker_forward *f, const struct broker_peer_record *r,
-                broker_forward_done *done, void *arg)
+/* Appends a record to the batch of this turn. done, if set, is called when the batch ends. */
+static void add_to_batch(struct broker_forward *f, const struct broker_peer_record *r,
+                         broker_forward_done *done, void *arg)
 {
     if (!f->open) {
         f->open = mem_new(sizeof(*f->open));
         f->open->to = f;
         list_init(&f->open->link);
-        head_put(f->open);
+        header_put(f->open);
         net_loop_defer(f->loop->net, &f->loop->turn_end);
     }
     struct batch *b = f->open;
@@ -241,17 +244,17 @@ static void put(struct broker_forward *f, const struct broker_peer_record *r,
     }
 }
 
-static void missed_confirmed(void *arg, uint8_t reason)
+static void missed_report_done(void *arg, uint8_t reason)
 {
     struct broker_forward *f = arg;
     if (reason) { /* no answer: try again later */
         f->missed_at = net_clock_now();
-        check_soon(f);
+        schedule_dead_check(f);
     }
 }
 
 /* Tells the process, which is back, that messages were acknowledged without it. */
-static void tell_missed(struct broker_forward *f)
+static void send_missed_report(struct broker_forward *f)
 {
     struct buf ago = {0};
     buf_put_u64(&ago, usec_until(f->missed_at, net_clock_now()));
@@ -260,14 +263,14 @@ static void tell_missed(struct broker_forward *f)
                             .props = STR(""),
                             .publisher = STR("")};
     f->missed_at = 0;
-    put(f, &(struct broker_peer_record){.tenant = BROKER_PEER_MISSED, .msg = &msg},
-        missed_confirmed, f);
+    add_to_batch(f, &(struct broker_peer_record){.tenant = BROKER_PEER_MISSED, .msg = &msg},
+                 missed_report_done, f);
     buf_deinit(&ago);
 }
 
-static void send_again(struct broker_forward *f)
+static void resend_batches(struct broker_forward *f)
 {
-    end_some(f);
+    end_expired_batches(f);
     f->is_broken = false;
     list_each(&f->sent, it)
     {
@@ -277,23 +280,24 @@ static void send_again(struct broker_forward *f)
     }
 }
 
-/* Runs after a failure, and while the process must be told of missed messages. */
-static void again(void *arg, usec_t now)
+/* Resends failed batches once none is in flight. Also reports missed messages to a process that is
+ * back, and frees the state of one that is gone for good. */
+static void on_retry_timer(void *arg, usec_t now)
 {
     struct broker_forward *f = arg;
-    if (f->is_broken && is_flying(f)) {
-        net_timer_set(f->loop->net, &f->again, usec_add(now, AGAIN_USEC));
+    if (f->is_broken && has_batch_in_flight(f)) {
+        net_timer_set(f->loop->net, &f->retry_timer, usec_add(now, RETRY_USEC));
         return;
     }
     if (f->is_broken)
-        send_again(f);
+        resend_batches(f);
     bool is_idle = list_empty(&f->sent) && !f->open;
-    if (is_idle && is_gone(f->loop, &f->node, f->epoch))
+    if (is_idle && is_gone_for_good(f->loop, &f->node, f->epoch))
         forward_free(f);
-    else if (f->missed_at && !is_process_over(f))
-        tell_missed(f);
+    else if (f->missed_at && !is_process_dead(f))
+        send_missed_report(f);
     else if (f->missed_at)
-        check_soon(f);
+        schedule_dead_check(f);
 }
 
 static struct broker_forward *forward_ensure(struct broker_loop *l, const struct dist_node *to)
@@ -309,26 +313,26 @@ static struct broker_forward *forward_ensure(struct broker_loop *l, const struct
     f->node = to->uuid;
     f->epoch = to->epoch;
     list_init(&f->sent);
-    net_timer_init(&f->again, again, f);
+    net_timer_init(&f->retry_timer, on_retry_timer, f);
     list_push_back(&l->forwards, &f->link);
     return f;
 }
 
 /* Sends the batch of this turn. A batch without deliveries has QoS 0 only and is sent once,
  * without its header. */
-static void open_send(struct broker_forward *f)
+static void send_open_batch(struct broker_forward *f)
 {
     struct batch *b = f->open;
     f->open = NULL;
     if (b->delivery_count == 0) {
         struct cluster_call call = call_of(b);
-        call.payload = str_view(b->bytes.p + b->head_n, b->bytes.n - b->head_n);
+        call.payload = str_view(b->bytes.p + b->header_len, b->bytes.n - b->header_len);
         (void)!cluster_link_cast(cluster_view_link(cluster_view_of(f->loop)), &call);
         batch_free(b);
         return;
     }
-    b->number = ++f->last;
-    b->since = broker_loop_now(f->loop);
+    b->number = ++f->last_number;
+    b->first_sent_at = broker_loop_now(f->loop);
     f->sent_bytes += b->bytes.n;
     list_push_back(&f->sent, &b->link);
     if (!f->is_broken)
@@ -345,20 +349,20 @@ bool broker_forward_send(struct broker_loop *l, const struct dist_node *to,
     if (f->sent_bytes > SENT_BYTES_MAX)
         return false;
     if (f->open && f->open->bytes.n + codec_msg_cost(send->msg) > BATCH_BYTES_MAX)
-        open_send(f);
+        send_open_batch(f);
     struct broker_peer_record r = {send->tenant->name, send->conn_id, send->sub_id,
                                    send->qos,          send->flags,  send->msg};
-    put(f, &r, done, arg);
+    add_to_batch(f, &r, done, arg);
     return true;
 }
 
-void broker_forward_missed(struct broker_loop *l, const struct dist_node *to)
+void broker_forward_note_missed(struct broker_loop *l, const struct dist_node *to)
 {
-    if (!cluster_view_of(l) || is_gone(l, &to->uuid, to->epoch))
+    if (!cluster_view_of(l) || is_gone_for_good(l, &to->uuid, to->epoch))
         return;
     struct broker_forward *f = forward_ensure(l, to);
     f->missed_at = net_clock_now();
-    check_soon(f);
+    schedule_dead_check(f);
 }
 
 void broker_forward_flush(struct broker_loop *l)
@@ -367,7 +371,7 @@ void broker_forward_flush(struct broker_loop *l)
     {
         struct broker_forward *f = container_of(it, struct broker_forward, link);
         if (f->open)
-            open_send(f);
+            send_open_batch(f);
     }
 }
 
@@ -386,7 +390,7 @@ void broker_forward_deinit(struct broker_loop *l)
         for (struct list *it; (it = list_pop_front(&f->sent)) != NULL;) {
             struct batch *b = container_of(it, struct batch, link);
             b->to = NULL;
-            if (!b->is_flying) /* otherwise its reply frees it */
+            if (!b->is_in_flight) /* otherwise its reply frees it */
                 batch_free(b);
         }
         forward_free(f);

@@ -23,7 +23,7 @@ bool broker_forward_send(struct broker_loop *l, const struct dist_node *to,
 
 /* A message of QoS 1 or 2 is acknowledged without the live subscribers of `to`, as that process is
  * taken for dead. If the process comes back, it is told so. */
-void broker_forward_missed(struct broker_loop *l, const struct dist_node *to);
+void broker_forward_note_missed(struct broker_loop *l, const struct dist_node *to);
 
 /* Passes the batches to the connection, at the end of the turn. */
 void broker_forward_flush(struct broker_loop *l);

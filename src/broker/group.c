@@ -9,8 +9,8 @@
  * stored with the exchange in the inbox of the publisher before the message is sent. A repeated
  * message goes to the same member [MQTT5 4.8.2].
  *
- *   choose --member not connected--> choose;   choose --found--> assign --in order--> give
- *   give --clean session of the member has ended--> choose
+ *   choose --member not connected--> choose;   choose --found--> assign --in order--> send
+ * send --clean session of the member has ended--> choose
  *
  * 1. An exchange goes only to the member that it is assigned to.
  * 2. A persistent member keeps its exchange even if it has unsubscribed or its session has ended,
@@ -42,13 +42,13 @@ struct shared_delivery {
     struct broker_pending_ack *pending_ack;
     struct codec_msg *msg;
     struct broker_lookup *lookup; /* NULL: the index of this node matched it */
-    uint64_t from_conn_id, floor;
-    uint64_t group;
+    uint64_t from_conn_id, exchange_floor;
+    uint64_t group_id;
     bool is_for_one_group;
     uint64_t asked[ASKED_MAX]; /* members asked so far; the last one is the current one */
     uint32_t asked_count;
     /* exchanges: the proposed and then the assigned member; the ended member it is taken from */
-    struct buf member, gone;
+    struct buf member, ended_member;
     bool is_assigned; /* the inbox has answered; see outcome */
     enum outcome outcome;
 };
@@ -56,82 +56,85 @@ struct shared_delivery {
 static struct shared_delivery *shared_delivery_new(struct broker_publishing *p,
                                                    const struct broker_target_group *g)
 {
-    struct shared_delivery *x = mem_new(sizeof(*x));
-    list_init(&x->link);
-    x->pending_ack = broker_delivery_begin(p);
-    x->msg = codec_msg_keep(p->msg);
-    x->lookup = p->lookup ? broker_lookup_ref(p->lookup) : NULL;
-    x->from_conn_id = p->from_conn_id;
-    x->floor = p->floor;
-    x->group = broker_share_group_id(g);
-    x->is_for_one_group = p->is_for_one_group;
-    return x;
+    struct shared_delivery *delivery = mem_new(sizeof(*delivery));
+    list_init(&delivery->link);
+    delivery->pending_ack = broker_delivery_begin(p);
+    delivery->msg = codec_msg_keep(p->msg);
+    delivery->lookup = p->lookup ? broker_lookup_ref(p->lookup) : NULL;
+    delivery->from_conn_id = p->from_conn_id;
+    delivery->exchange_floor = p->exchange_floor;
+    delivery->group_id = broker_share_group_id(g);
+    delivery->is_for_one_group = p->is_for_one_group;
+    return delivery;
 }
 
-static void shared_delivery_free(struct shared_delivery *x)
+static void shared_delivery_free(struct shared_delivery *delivery)
 {
-    list_del(&x->link);
-    broker_lookup_unref(x->lookup);
-    codec_msg_unref(x->msg);
-    buf_deinit(&x->member);
-    buf_deinit(&x->gone);
-    mem_free(x);
+    list_del(&delivery->link);
+    broker_lookup_unref(delivery->lookup);
+    codec_msg_unref(delivery->msg);
+    buf_deinit(&delivery->member);
+    buf_deinit(&delivery->ended_member);
+    mem_free(delivery);
 }
 
-static void shared_delivery_end(struct shared_delivery *x, uint8_t reason)
+static void shared_delivery_end(struct shared_delivery *delivery, uint8_t reason)
 {
-    broker_delivery_end(x->pending_ack, reason);
-    shared_delivery_free(x);
+    broker_delivery_end(delivery->pending_ack, reason);
+    shared_delivery_free(delivery);
 }
 
 /* The state for continuing the publish in this turn. */
-static struct broker_publishing publishing_of(const struct shared_delivery *x)
+static struct broker_publishing publishing_of(const struct shared_delivery *delivery)
 {
-    return (struct broker_publishing){.loop = x->pending_ack->loop,
-                                      .tenant = x->pending_ack->tenant,
-                                      .conn = x->pending_ack->conn,
-                                      .token = x->pending_ack->token,
-                                      .from_conn_id = x->from_conn_id,
-                                      .floor = x->floor,
-                                      .msg = x->msg,
-                                      .pending_ack = x->pending_ack,
-                                      .is_for_one_group = x->is_for_one_group,
-                                      .lookup = x->lookup};
+    return (struct broker_publishing){.loop = delivery->pending_ack->loop,
+                                      .tenant = delivery->pending_ack->tenant,
+                                      .conn = delivery->pending_ack->conn,
+                                      .token = delivery->pending_ack->token,
+                                      .from_conn_id = delivery->from_conn_id,
+                                      .exchange_floor = delivery->exchange_floor,
+                                      .msg = delivery->msg,
+                                      .pending_ack = delivery->pending_ack,
+                                      .is_for_one_group = delivery->is_for_one_group,
+                                      .lookup = delivery->lookup};
 }
 
 /* The current members of the group; NULL: it has none any more. */
-static const struct dist_group *group_of(const struct shared_delivery *x)
+static const struct dist_group *group_of(const struct shared_delivery *delivery)
 {
-    struct broker_loop *l = x->pending_ack->loop;
+    struct broker_loop *l = delivery->pending_ack->loop;
     const struct broker_targets *t =
-        x->lookup ? broker_targets_of(l, x->pending_ack->tenant, x->msg->topic, x->lookup->index)
-                  : broker_targets_match(l, x->pending_ack->tenant, x->msg->topic);
+        delivery->lookup
+            ? broker_targets_from_lookup(l, delivery->pending_ack->tenant, delivery->msg->topic,
+                                         delivery->lookup->index)
+            : broker_targets_match(l, delivery->pending_ack->tenant, delivery->msg->topic);
     for (size_t i = 0; i < t->group_count; i++)
-        if (broker_share_group_id(&t->group[i]) == x->group)
+        if (broker_share_group_id(&t->group[i]) == delivery->group_id)
             return t->group[i].group;
     return NULL;
 }
 
-static const struct dist_receiver *pick(const struct shared_delivery *x, const struct dist_group *g)
+static const struct dist_receiver *pick_member(const struct shared_delivery *delivery,
+                                               const struct dist_group *g)
 {
-    struct broker_asked asked = {x->asked, x->asked_count};
-    return g ? broker_share_pick(x->pending_ack->loop, g, x->msg, &asked) : NULL;
+    struct broker_asked_members asked = {delivery->asked, delivery->asked_count};
+    return g ? broker_share_pick(delivery->pending_ack->loop, g, delivery->msg, &asked) : NULL;
 }
 
 /* Tells whether the member should get the message only if it is connected. */
-static bool is_to_ask(const struct shared_delivery *x, const struct dist_group *g,
-                      const struct dist_receiver *r)
+static bool needs_online_check(const struct shared_delivery *delivery, const struct dist_group *g,
+                               const struct dist_receiver *r)
 {
-    struct broker_asked asked = {x->asked, x->asked_count};
-    return x->asked_count < ASKED_MAX &&
-           broker_share_needs_online_check(x->pending_ack->loop, g, r) &&
+    struct broker_asked_members asked = {delivery->asked, delivery->asked_count};
+    return delivery->asked_count < ASKED_MAX &&
+           broker_share_needs_online_check(delivery->pending_ack->loop, g, r) &&
            !broker_share_was_asked(&asked, r);
 }
 
 /* ---- sending to the chosen member ----------------------------------------------------------- */
 
 /* Sends the message to a clean session on any node. */
-static void give_live(struct broker_publishing *p, const struct dist_receiver *r)
+static void send_to_live_member(struct broker_publishing *p, const struct dist_receiver *r)
 {
     struct broker_loop_link_send send = {
         .tenant = p->tenant,
@@ -144,33 +147,33 @@ static void give_live(struct broker_publishing *p, const struct dist_receiver *r
     };
     bool is_sent;
     unsigned to = broker_conn_id_loop(send.conn_id);
-    send.reach = p->is_for_one_group ? (uint64_t)1 << (to & 63) : 0;
+    send.receiver_loops = p->is_for_one_group ? (uint64_t)1 << (to & 63) : 0;
     if (!atomic_load_explicit(&r->node->is_local, memory_order_relaxed))
-        is_sent = broker_publishing_peer(p, r->node, &send);
+        is_sent = broker_publishing_send_to_node(p, r->node, &send);
     else if (to == p->loop->index)
         is_sent = broker_deliver_one(p->loop, &send);
     else {
         is_sent = to < p->loop->broker->loop_count && !broker_loop_link_put(p->loop, to, &send);
         if (is_sent && p->msg->qos > 0 && p->conn)
-            broker_loop_link_wait(p->conn, to, p->msg);
+            broker_loop_link_slow_if_congested(p->conn, to, p->msg);
         /* Without an acknowledgement the client sends the message again. */
         if (!is_sent && p->msg->qos > 0)
             p->reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
     }
     if (is_sent)
-        p->receivers++;
+        p->receiver_count++;
     else {
         broker_metric_add(broker_loop_metrics(p->loop, p->tenant), BROKER_M_DROP_CLOSED, 1);
         broker_publishing_report(p, BROKER_EV_DELIVER_ERROR);
     }
 }
 
-static void give(struct broker_publishing *p, const struct dist_receiver *r)
+static void send_to_member(struct broker_publishing *p, const struct dist_receiver *r)
 {
     if (r->kind == DIST_KIND_INBOX)
         broker_publishing_store(p, &r, 1, 0);
     else
-        give_live(p, r);
+        send_to_live_member(p, r);
 }
 
 /* ---- the chosen member, as it is stored ---- */
@@ -179,6 +182,7 @@ static void give(struct broker_publishing *p, const struct dist_receiver *r)
  * epoch and identifier of its node. MEMBER_CLIENT_AT is the offset of the client identifier. */
 #define MEMBER_CLIENT_AT 9
 
+/* Replaces the contents of b with the stored form of a member. */
 static void member_put(struct buf *b, const struct dist_receiver *r)
 {
     b->n = 0;
@@ -225,177 +229,191 @@ static const struct dist_receiver *member_rebuild(const struct broker_loop *l, c
 
 /* ---- offers to persistent members ---- */
 
-static void offered(void *arg, const struct stores_inserted *r);
+static void offer_done(void *arg, const struct stores_inserted *r);
 
 /* Asks the inbox of a member to store the message only if the member is connected. */
-static void offer(struct shared_delivery *x, struct broker_publishing *p,
+static void offer(struct shared_delivery *delivery, struct broker_publishing *p,
                   const struct dist_receiver *r)
 {
     size_t count;
-    member_put(&x->member, r);
-    const struct stores_receiver *to = broker_publishing_receivers(p, &r, 1, 0, &count);
-    struct stores_origin from = {p->floor, p->token ? p->from_conn_id : 0,
+    member_put(&delivery->member, r);
+    const struct stores_receiver *to = broker_publishing_admit_receivers(p, &r, 1, 0, &count);
+    struct stores_origin from = {p->exchange_floor, p->token ? p->from_conn_id : 0,
                                  .is_for_connected = true};
-    x->asked[x->asked_count++] = broker_share_member_id(r);
+    delivery->asked[delivery->asked_count++] = broker_share_member_id(r);
     if (count)
-        stores_insert(p->loop->stores, p->tenant->name, p->msg, &from, to, count, offered, x);
+        stores_insert(p->loop->stores, p->tenant->name, p->msg, &from, to, count, offer_done,
+                      delivery);
     else
-        shared_delivery_end(x, p->reason);
+        shared_delivery_end(delivery, p->reason);
 }
 
 /* The inbox has answered. If the member is not connected, the next one is tried. */
-static void offered(void *arg, const struct stores_inserted *answer)
+static void offer_done(void *arg, const struct stores_inserted *answer)
 {
-    struct shared_delivery *x = arg;
+    struct shared_delivery *delivery = arg;
     if (answer->outcome != OUTCOME_OK || !answer->away) {
-        broker_publishing_inserted(x->pending_ack, answer);
-        shared_delivery_free(x);
+        broker_publishing_inserted(delivery->pending_ack, answer);
+        shared_delivery_free(delivery);
         return;
     }
-    broker_share_away(x->pending_ack->loop, x->asked[x->asked_count - 1]);
-    struct broker_publishing p = publishing_of(x);
-    const struct dist_group *g = group_of(x);
-    const struct dist_receiver *r = pick(x, g);
-    if (r && is_to_ask(x, g, r)) {
-        offer(x, &p, r);
+    broker_share_mark_offline(delivery->pending_ack->loop,
+                              delivery->asked[delivery->asked_count - 1]);
+    struct broker_publishing p = publishing_of(delivery);
+    const struct dist_group *g = group_of(delivery);
+    const struct dist_receiver *r = pick_member(delivery, g);
+    if (r && needs_online_check(delivery, g, r)) {
+        offer(delivery, &p, r);
         return;
     }
-    if (!r) /* 4 */
-        r = member_rebuild(p.loop, &x->member);
+    if (!r) /* invariant 4 */
+        r = member_rebuild(p.loop, &delivery->member);
     if (r)
-        give(&p, r);
-    shared_delivery_end(x, p.reason);
+        send_to_member(&p, r);
+    shared_delivery_end(delivery, p.reason);
 }
 
 /* ---- exchanges of QoS 2 ---- */
 
-static void exchange_choose(struct shared_delivery *x);
+static void exchange_choose(struct shared_delivery *delivery);
 
-/* Uses another identity than for ordinary subscribers. A session with an ordinary and a shared
- * subscription then gets both copies, and recognises each of them if it is repeated. */
-static void exchange_deliver(const struct shared_delivery *x, struct broker_publishing *p,
+/* Sends the message under another identity than ordinary subscribers see. A session with an
+ * ordinary and a shared subscription then gets both copies, and recognises each of them if it is
+ * repeated. */
+static void exchange_deliver(const struct shared_delivery *delivery, struct broker_publishing *p,
                              const struct dist_receiver *r)
 {
-    struct codec_msg own;
-    memcpy(&own, x->msg, sizeof own);
-    atomic_init(&own.refs, 0);
-    own.incarnation = hash_u64(own.incarnation ^ x->group) | 1;
-    p->msg = &own;
-    give(p, r);
-    p->msg = x->msg;
+    struct codec_msg copy;
+    memcpy(&copy, delivery->msg, sizeof copy);
+    atomic_init(&copy.refs, 0);
+    copy.incarnation = hash_u64(copy.incarnation ^ delivery->group_id) | 1;
+    p->msg = &copy;
+    send_to_member(p, r);
+    p->msg = delivery->msg;
 }
 
 /* Gives the exchange to its member. All earlier exchanges of the publisher have been given. Returns
  * false if it must be assigned again. */
-static bool exchange_give(struct shared_delivery *x)
+static bool exchange_try_deliver(struct shared_delivery *delivery)
 {
-    struct broker_publishing p = publishing_of(x);
-    const struct dist_receiver *r = member_find(group_of(x), &x->member);
-    if (x->outcome == OUTCOME_OK && x->member.n && !r && !(r = member_rebuild(p.loop, &x->member)))
+    struct broker_publishing p = publishing_of(delivery);
+    const struct dist_receiver *r = member_find(group_of(delivery), &delivery->member);
+    if (delivery->outcome == OUTCOME_OK && delivery->member.n && !r &&
+        !(r = member_rebuild(p.loop, &delivery->member)))
         return false;
-    if (x->outcome == OUTCOME_OK && r)
-        exchange_deliver(x, &p, r);
-    shared_delivery_end(x, x->outcome == OUTCOME_OK ? p.reason : broker_conn_reason_of(x->outcome));
+    if (delivery->outcome == OUTCOME_OK && r)
+        exchange_deliver(delivery, &p, r);
+    shared_delivery_end(delivery, delivery->outcome == OUTCOME_OK
+                                      ? p.reason
+                                      : broker_conn_reason_of(delivery->outcome));
     return true;
 }
 
 /* Gives the exchange, or assigns it to another member if its clean session has ended. */
-static void exchange_go_on(struct shared_delivery *x)
+static void exchange_deliver_or_reassign(struct shared_delivery *delivery)
 {
-    if (exchange_give(x))
+    if (exchange_try_deliver(delivery))
         return;
-    struct buf gone = x->member;
-    x->member = x->gone;
-    x->gone = gone;
-    x->member.n = 0;
-    x->is_assigned = false;
-    exchange_choose(x);
+    struct buf ended = delivery->member;
+    delivery->member = delivery->ended_member;
+    delivery->ended_member = ended;
+    delivery->member.n = 0;
+    delivery->is_assigned = false;
+    exchange_choose(delivery);
 }
 
 /* The member of an exchange has been stored. Delivers all exchanges whose turn has come. */
-static void exchange_assigned(struct shared_delivery *x, enum outcome outcome)
+static void exchange_assigned(struct shared_delivery *delivery, enum outcome outcome)
 {
-    struct broker_conn *c = x->pending_ack->conn;
-    x->outcome = outcome;
-    x->is_assigned = true;
+    struct broker_conn *c = delivery->pending_ack->conn;
+    delivery->outcome = outcome;
+    delivery->is_assigned = true;
     if (!c) {
-        exchange_go_on(x);
+        exchange_deliver_or_reassign(delivery);
         return;
     }
     struct list *waiting = &c->inbox_reader->assigning;
-    broker_conn_hold(c);
+    broker_conn_ref(c);
     while (!list_empty(waiting) &&
-           (x = container_of(waiting->next, struct shared_delivery, link))->is_assigned) {
-        if (!c->stream || broker_slow_is_refused(c)) /* the client will send it again */
-            x->outcome = OUTCOME_E_UNKNOWN;
-        exchange_go_on(x);
+           (delivery = container_of(waiting->next, struct shared_delivery, link))->is_assigned) {
+        if (!c->stream ||
+            broker_slow_has_unconfirmed_refusal(c)) /* the client will send it again */
+            delivery->outcome = OUTCOME_E_UNKNOWN;
+        exchange_deliver_or_reassign(delivery);
     }
-    broker_conn_done(c);
+    broker_conn_unref(c);
 }
 
-static void assigned(void *arg, enum outcome outcome, struct str member)
+static void assign_done(void *arg, enum outcome outcome, struct str member)
 {
-    struct shared_delivery *x = arg;
-    x->member.n = 0;
-    buf_put_str(&x->member, member);
-    exchange_assigned(x, outcome);
+    struct shared_delivery *delivery = arg;
+    delivery->member.n = 0;
+    buf_put_str(&delivery->member, member);
+    exchange_assigned(delivery, outcome);
 }
 
-static void assign(struct shared_delivery *x)
+/* Proposes the chosen member to the inbox of the publisher. For a repeated exchange the inbox
+ * answers with the member that it has stored before. */
+static void assign_member(struct shared_delivery *delivery)
 {
-    const struct broker_conn *c = x->pending_ack->conn;
-    struct stores_session s = {x->pending_ack->tenant->name, x->msg->publisher, x->msg->incarnation,
-                               c ? c->inbox_reader->mod : 0};
-    struct stores_assign a = {x->msg->exchange, x->group, buf_str(&x->member), buf_str(&x->gone)};
-    stores_assign(x->pending_ack->loop->stores, &s, &a, c ? c->conn_id : 0, assigned, x);
+    const struct broker_conn *c = delivery->pending_ack->conn;
+    struct stores_session s = {delivery->pending_ack->tenant->name, delivery->msg->publisher,
+                               delivery->msg->incarnation, c ? c->inbox_reader->mod : 0};
+    struct stores_assign a = {delivery->msg->exchange, delivery->group_id,
+                              buf_str(&delivery->member), buf_str(&delivery->ended_member)};
+    stores_assign(delivery->pending_ack->loop->stores, &s, &a, c ? c->conn_id : 0, assign_done,
+                  delivery);
 }
 
 /* The inbox says whether the member is connected. If it cannot tell, the member gets the
  * message. */
-static void found(void *arg, enum outcome outcome, const struct stores_stored *s)
+static void online_check_done(void *arg, enum outcome outcome, const struct stores_stored *s)
 {
-    struct shared_delivery *x = arg;
+    struct shared_delivery *delivery = arg;
     if (outcome == OUTCOME_OK ? s->detached_ms == 0 : outcome != OUTCOME_E_NO_SESSION) {
-        assign(x);
+        assign_member(delivery);
         return;
     }
-    broker_share_away(x->pending_ack->loop, x->asked[x->asked_count - 1]);
-    exchange_choose(x);
+    broker_share_mark_offline(delivery->pending_ack->loop,
+                              delivery->asked[delivery->asked_count - 1]);
+    exchange_choose(delivery);
 }
 
 /* Chooses a member. If it is persistent, its inbox is asked first whether it is connected. */
-static void exchange_choose(struct shared_delivery *x)
+static void exchange_choose(struct shared_delivery *delivery)
 {
-    struct broker_loop *l = x->pending_ack->loop;
-    const struct dist_group *g = group_of(x);
-    const struct dist_receiver *r = pick(x, g);
-    if (!r && x->member.n > 0) { /* 4 */
-        assign(x);
+    struct broker_loop *l = delivery->pending_ack->loop;
+    const struct dist_group *g = group_of(delivery);
+    const struct dist_receiver *r = pick_member(delivery, g);
+    if (!r && delivery->member.n > 0) { /* invariant 4 */
+        assign_member(delivery);
         return;
     }
     if (!r) {
-        exchange_assigned(x, OUTCOME_OK);
+        exchange_assigned(delivery, OUTCOME_OK);
         return;
     }
-    member_put(&x->member, r);
-    if (!is_to_ask(x, g, r)) {
-        assign(x);
+    member_put(&delivery->member, r);
+    if (!needs_online_check(delivery, g, r)) {
+        assign_member(delivery);
         return;
     }
-    x->asked[x->asked_count++] = broker_share_member_id(r);
-    stores_stored_find(l->stores, x->pending_ack->tenant->name, str_view(r->client, r->client_len),
-                       found, x);
+    delivery->asked[delivery->asked_count++] = broker_share_member_id(r);
+    stores_stored_find(l->stores, delivery->pending_ack->tenant->name,
+                       str_view(r->client, r->client_len), online_check_done, delivery);
 }
 
 static void exchange_begin(struct broker_publishing *p, const struct broker_target_group *g)
 {
-    struct shared_delivery *x = shared_delivery_new(p, g);
-    p->receivers++;
+    struct shared_delivery *delivery = shared_delivery_new(p, g);
+    p->receiver_count++;
     if (p->conn)
-        list_push_back(&p->conn->inbox_reader->assigning, &x->link);
-    exchange_choose(x);
+        list_push_back(&p->conn->inbox_reader->assigning, &delivery->link);
+    exchange_choose(delivery);
 }
 
+/* Returns a persistent member that needs no online check, so that the caller stores the message for
+ * it together with the other inboxes. Sends the message itself in all other cases. */
 const struct dist_receiver *broker_publishing_group(struct broker_publishing *p,
                                                     const struct broker_target_group *g)
 {
@@ -411,6 +429,6 @@ const struct dist_receiver *broker_publishing_group(struct broker_publishing *p,
     if (r->kind == DIST_KIND_INBOX)
         offer(shared_delivery_new(p, g), p, r);
     else
-        give_live(p, r);
+        send_to_live_member(p, r);
     return NULL;
 }

@@ -5,7 +5,8 @@
  *
  * 1. Publishes continue in the order in which they came.
  * 2. A message of QoS 1 or 2 is refused unless a complete index has matched it.
- * 3. conn->held is the number of its messages here. A later SUBSCRIBE or UNSUBSCRIBE waits for them.
+ * 3. conn->held_count is the number of its messages here. A later SUBSCRIBE or UNSUBSCRIBE waits
+ *    for them.
  * 4. A message of QoS 0 waits for at most BROKER_HELD_PUBLISH_USEC. Then it goes to the subscribers
  *    that this node knows.
  *
@@ -16,7 +17,7 @@
 #include "broker/lookup_priv.h"
 
 #define CHECK_USEC (5 * USEC_MSEC) /* interval of checks whether the index has caught up */
-#define TELL_USEC (60 * USEC_SEC)  /* interval of log lines about held publishes */
+#define LOG_USEC (60 * USEC_SEC)   /* interval of log lines about held publishes */
 
 struct held {
     struct list link; /* in loop.held.waiting, in the order of arrival */
@@ -25,10 +26,13 @@ struct held {
     /* NULL: the index of this node was complete when the message came */
     struct broker_lookup *lookup;
     struct codec_msg *msg;
-    uint64_t from_conn_id, floor;
+    uint64_t from_conn_id, exchange_floor;
 };
 
-bool broker_held_publish_check(const struct broker_publishing *p)
+/* While the index is not current or earlier messages wait, QoS 1 and 2 always wait. QoS 0 waits
+ * only while that can help: while lookups get answers, behind other QoS 0 messages, or for a
+ * limited time. */
+bool broker_held_publish_check_must_hold(const struct broker_publishing *p)
 {
     struct broker_loop *l = p->loop;
     enum stores_index_state index = stores_index_state_get(l->stores);
@@ -39,7 +43,7 @@ bool broker_held_publish_check(const struct broker_publishing *p)
     if (p->msg->qos > 0)
         return true;
     if (index == STORES_INDEX_PART)
-        return !broker_lookup_check_unneeded(l, p->tenant, p->msg->topic);
+        return !broker_lookup_check_failing(l, p->tenant, p->msg->topic);
     if (index == STORES_INDEX_BEHIND && l->held.behind_since == 0)
         l->held.behind_since = broker_loop_now(l);
     return l->held.qos0_count > 0 ||
@@ -47,12 +51,12 @@ bool broker_held_publish_check(const struct broker_publishing *p)
             broker_loop_now(l) < usec_add(l->held.behind_since, BROKER_HELD_PUBLISH_USEC));
 }
 
-static void hold_log(struct broker_loop *l, bool is_part, usec_t now)
+static void hold_log(struct broker_loop *l, bool is_index_partial, usec_t now)
 {
     if (now < l->held.quiet_until)
         return;
-    l->held.quiet_until = usec_add(now, TELL_USEC);
-    if (is_part)
+    l->held.quiet_until = usec_add(now, LOG_USEC);
+    if (is_index_partial)
         log_line(l->broker->conf.log, LOG_LEVEL_NOTICE, "broker.publish.elsewhere",
                  "subscription index incomplete, asking peers");
     else
@@ -63,29 +67,29 @@ static void hold_log(struct broker_loop *l, bool is_part, usec_t now)
 void broker_held_publish_put(struct broker_publishing *p)
 {
     struct broker_loop *l = p->loop;
-    bool is_part = stores_index_state_get(l->stores) == STORES_INDEX_PART;
+    bool is_index_partial = stores_index_state_get(l->stores) == STORES_INDEX_PART;
     usec_t now = broker_loop_now(l);
     struct held *h = mem_new(sizeof(*h));
     p->is_held = true;
     h->pending_ack = broker_delivery_begin(p);
     struct broker_conn *from = broker_conn_find(l, p->from_conn_id);
     if (from)
-        from->held++;
+        from->held_count++;
     h->msg = codec_msg_dup(p->msg);
     h->from_conn_id = p->from_conn_id;
-    h->floor = p->floor;
+    h->exchange_floor = p->exchange_floor;
     h->until = usec_add(now, BROKER_HELD_PUBLISH_USEC);
-    if (is_part)
+    if (is_index_partial)
         h->lookup = broker_lookup_ensure(l, p->tenant, p->msg->topic);
     if (list_empty(&l->held.waiting)) {
-        hold_log(l, is_part, now);
+        hold_log(l, is_index_partial, now);
         net_timer_set(l->net, &l->held.timer, usec_add(now, CHECK_USEC));
     }
     l->held.qos0_count += h->msg->qos == 0;
     list_push_back(&l->held.waiting, &h->link);
 }
 
-enum hold_verdict { HOLD_WAIT, HOLD_HERE, HOLD_ELSEWHERE, HOLD_REFUSE };
+enum hold_verdict { HOLD_WAIT, HOLD_USE_LOCAL_INDEX, HOLD_USE_LOOKUP, HOLD_REFUSE };
 
 /* Decides what to do with a held message, given the state of the index. */
 static enum hold_verdict hold_decide(const struct held *h, enum stores_index_state index,
@@ -93,25 +97,26 @@ static enum hold_verdict hold_decide(const struct held *h, enum stores_index_sta
 {
     bool is_answered = h->lookup && h->lookup->is_done;
     if (index == STORES_INDEX_CURRENT)
-        return HOLD_HERE;
+        return HOLD_USE_LOCAL_INDEX;
     if (is_answered && h->lookup->index)
-        return HOLD_ELSEWHERE;
+        return HOLD_USE_LOOKUP;
     if (now < h->until && !(is_answered && index == STORES_INDEX_PART))
         return HOLD_WAIT;
-    return h->msg->qos > 0 ? HOLD_REFUSE : HOLD_HERE;
+    return h->msg->qos > 0 ? HOLD_REFUSE : HOLD_USE_LOCAL_INDEX;
 }
 
+/* Frees a message that has left the list, and returns its pending acknowledgement. */
 static struct broker_pending_ack *hold_take(struct broker_loop *l, struct held *h)
 {
-    struct broker_pending_ack *j = h->pending_ack;
+    struct broker_pending_ack *ack = h->pending_ack;
     struct broker_conn *from = broker_conn_find(l, h->from_conn_id);
-    if (from && --from->held == 0)
-        broker_conn_go_on(from); /* its next SUBSCRIBE may take effect */
+    if (from && --from->held_count == 0)
+        broker_conn_resume_reading(from); /* its next SUBSCRIBE may take effect */
     l->held.qos0_count -= h->msg->qos == 0;
     broker_lookup_unref(h->lookup);
     codec_msg_unref(h->msg);
     mem_free(h);
-    return j;
+    return ack;
 }
 
 /* Takes all messages of the connection out of the list before it refuses the first one, as a
@@ -136,30 +141,30 @@ void broker_held_publish_refuse(struct broker_conn *c)
 /* Continues or refuses a publish, as `verdict` says. */
 static void hold_resume(struct broker_loop *l, struct held *h, enum hold_verdict verdict)
 {
-    struct broker_pending_ack *j = h->pending_ack;
+    struct broker_pending_ack *ack = h->pending_ack;
     struct broker_publishing p = {.loop = l,
-                                  .tenant = j->tenant,
-                                  .conn = j->conn,
-                                  .token = j->token,
+                                  .tenant = ack->tenant,
+                                  .conn = ack->conn,
+                                  .token = ack->token,
                                   .from_conn_id = h->from_conn_id,
-                                  .floor = h->floor,
+                                  .exchange_floor = h->exchange_floor,
                                   .msg = h->msg,
-                                  .pending_ack = j};
+                                  .pending_ack = ack};
     if (verdict == HOLD_REFUSE) {
         broker_delivery_end(hold_take(l, h), CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
         return;
     }
-    p.lookup = verdict == HOLD_ELSEWHERE ? h->lookup : NULL;
-    broker_publishing_fan(&p, p.lookup
-                                  ? broker_targets_of(l, p.tenant, p.msg->topic, p.lookup->index)
-                                  : broker_targets_match(l, p.tenant, p.msg->topic));
+    p.lookup = verdict == HOLD_USE_LOOKUP ? h->lookup : NULL;
+    broker_publishing_fan(
+        &p, p.lookup ? broker_targets_from_lookup(l, p.tenant, p.msg->topic, p.lookup->index)
+                     : broker_targets_match(l, p.tenant, p.msg->topic));
     uint8_t ignored;
     (void)!broker_publishing_end(&p, &ignored);
     (void)hold_take(l, h);
 }
 
 /* Starts lookups for messages that came before the index lost a range. */
-static void hold_ask(struct broker_loop *l)
+static void hold_start_lookups(struct broker_loop *l)
 {
     list_each(&l->held.waiting, it)
     {
@@ -176,7 +181,7 @@ void broker_held_publish_retry(struct broker_loop *l)
     while (!list_empty(&l->held.waiting)) {
         struct held *h = container_of(l->held.waiting.next, struct held, link);
         if (index == STORES_INDEX_PART && !h->lookup)
-            hold_ask(l);
+            hold_start_lookups(l);
         enum hold_verdict verdict = hold_decide(h, index, now);
         if (verdict == HOLD_WAIT)
             break;
@@ -187,7 +192,7 @@ void broker_held_publish_retry(struct broker_loop *l)
         net_timer_set(l->net, &l->held.timer, usec_add(now, CHECK_USEC));
 }
 
-static void check(void *arg, usec_t now)
+static void on_retry_timer(void *arg, usec_t now)
 {
     (void)now;
     broker_held_publish_retry(arg);
@@ -196,7 +201,7 @@ static void check(void *arg, usec_t now)
 void broker_held_publish_init(struct broker_loop *l)
 {
     list_init(&l->held.waiting);
-    net_timer_init(&l->held.timer, check, l);
+    net_timer_init(&l->held.timer, on_retry_timer, l);
     broker_lookup_init(l);
 }
 

@@ -10,7 +10,7 @@
 
 /* Tells whether the message must wait. Call it after the match: if the index is current now, it was
  * complete during the match. */
-bool broker_held_publish_check(const struct broker_publishing *p);
+bool broker_held_publish_check_must_hold(const struct broker_publishing *p);
 
 /* Holds the message. Its delivery continues later. */
 void broker_held_publish_put(struct broker_publishing *p);

@@ -1,4 +1,4 @@
-/* Sends questions to the authentication service, and caches its answers.
+/* Sends requests to the authentication service, and caches its answers.
  *
  * 1. A failure gives an answer with BROKER_HTTP_ERROR, which is never cached.
  * 2. A cached answer serves only an identical request, until cache_usec have passed. Refused logins are
@@ -19,7 +19,7 @@
 #define ANSWER_BYTES_MAX 4096    /* of one answer */
 #define LOG_USEC (10 * USEC_SEC) /* least interval of log lines about failures */
 
-enum result { ALLOWED, DENIED, CACHED, UNREACHABLE, TIMEOUT, TLS, ANSWER, BUSY, RESULTS };
+enum result { ALLOWED, DENIED, CACHED, UNREACHABLE, TIMEOUT, TLS, BAD_ANSWER, BUSY, RESULTS };
 
 static const struct {
     const char *name, *why;
@@ -30,7 +30,7 @@ static const struct {
     [UNREACHABLE] = {"unreachable", "the authentication service cannot be reached"},
     [TIMEOUT] = {"timeout", "the authentication service did not answer in time"},
     [TLS] = {"tls", "the authentication service has no trusted certificate"},
-    [ANSWER] = {"answer", "the authentication service gave no valid answer"},
+    [BAD_ANSWER] = {"answer", "the authentication service gave no valid answer"},
     [BUSY] = {"busy", "too many requests wait for the authentication service"},
 };
 
@@ -89,7 +89,8 @@ void broker_http_warnings_put(struct broker_http *h, struct buf *out)
         buf_printf(out, "auth.http_login: %s; its clients are refused\n", results[failure].why);
 }
 
-/* Counts a result, and logs the first failure of a while and the end of the failures. */
+/* Counts a result. Logs failures at most once per LOG_USEC, and logs when the service works
+ * again. */
 static void result_count(struct broker_http *h, enum result r, struct str url, const char *detail)
 {
     usec_t now = net_clock_now(), logged = atomic_load(&h->logged_at);
@@ -133,102 +134,104 @@ void broker_http_cache_deinit(struct broker_http_cache *c)
     c->slot = mem_free(c->slot);
 }
 
-static struct broker_http_cached **slot_of(const struct broker_http_ask *ask)
+static struct broker_http_cached **slot_of(const struct broker_http_request *req)
 {
-    return &ask->cache->slot[((size_t)ask->tag[0] << 8 | ask->tag[1]) % SLOTS];
+    return &req->cache->slot[((size_t)req->tag[0] << 8 | req->tag[1]) % SLOTS];
 }
 
-static const struct broker_http_cached *cache_find(const struct broker_http_ask *ask, usec_t now)
+static const struct broker_http_cached *cache_find(const struct broker_http_request *req,
+                                                   usec_t now)
 {
-    struct broker_http_cached **slot = ask->cache->slot ? slot_of(ask) : NULL;
-    if (!slot || !*slot || memcmp((*slot)->tag, ask->tag, sizeof ask->tag) != 0)
+    struct broker_http_cached **slot = req->cache->slot ? slot_of(req) : NULL;
+    if (!slot || !*slot || memcmp((*slot)->tag, req->tag, sizeof req->tag) != 0)
         return NULL;
     if ((*slot)->until > now)
         return *slot;
-    cache_remove(ask->cache, slot);
+    cache_remove(req->cache, slot);
     return NULL;
 }
 
-static void cache_put(const struct broker_http_ask *ask, usec_t now)
+static void cache_put(const struct broker_http_request *req, usec_t now)
 {
-    struct broker_http_cache *c = ask->cache;
-    struct str text = buf_str(&ask->job.answer);
-    bool is_kept = ask->answer.verdict == BROKER_HTTP_YES ||
-                   (ask->answer.verdict == BROKER_HTTP_NO && ask->question != BROKER_HTTP_LOGIN);
-    if (!is_kept || !ask->format->conf.cache_usec || text.n > ANSWER_BYTES_MAX ||
+    struct broker_http_cache *c = req->cache;
+    struct str text = buf_str(&req->job.answer);
+    bool is_cacheable =
+        req->answer.verdict == BROKER_HTTP_YES ||
+        (req->answer.verdict == BROKER_HTTP_NO && req->endpoint != BROKER_HTTP_LOGIN);
+    if (!is_cacheable || !req->format->conf.cache_usec || text.n > ANSWER_BYTES_MAX ||
         c->bytes + text.n > CACHE_BYTES_MAX)
         return;
     if (!c->slot)
         c->slot = mem_new(SLOTS * sizeof(struct broker_http_cached *));
-    struct broker_http_cached **slot = slot_of(ask), *k = mem_new(sizeof *k + text.n);
+    struct broker_http_cached **slot = slot_of(req), *cached = mem_new(sizeof *cached + text.n);
     cache_remove(c, slot);
-    memcpy(k->tag, ask->tag, sizeof k->tag);
-    k->until = usec_add(now, ask->format->conf.cache_usec);
-    k->status = ask->job.status;
-    k->n = text.n;
+    memcpy(cached->tag, req->tag, sizeof cached->tag);
+    cached->until = usec_add(now, req->format->conf.cache_usec);
+    cached->status = req->job.status;
+    cached->n = text.n;
     if (text.n)
-        memcpy(k->text, text.p, text.n);
-    c->bytes += sizeof *k + text.n;
-    *slot = k;
+        memcpy(cached->text, text.p, text.n);
+    c->bytes += sizeof *cached + text.n;
+    *slot = cached;
 }
 
-/* ---- questions ---- */
+/* ---- requests ---- */
 
-static void ask_fail(struct broker_http_ask *ask, enum result r, const char *detail)
+static void request_fail(struct broker_http_request *req, enum result r, const char *detail)
 {
-    ask->answer = (struct broker_http_answer){.verdict = BROKER_HTTP_ERROR};
-    ask->why = results[r].why;
-    result_count(ask->format->conf.service, r, ask->format->question[ask->question].url, detail);
-    ask->done(ask);
+    req->answer = (struct broker_http_answer){.verdict = BROKER_HTTP_ERROR};
+    req->why = results[r].why;
+    result_count(req->format->conf.service, r, req->format->endpoint[req->endpoint].url, detail);
+    req->done(req);
 }
 
-static void ask_cancel(struct broker_http_ask *ask)
+static void request_cancel(struct broker_http_request *req)
 {
-    ask->answer = (struct broker_http_answer){.verdict = BROKER_HTTP_ERROR};
-    ask->why = "the node stops";
-    ask->done(ask);
+    req->answer = (struct broker_http_answer){.verdict = BROKER_HTTP_ERROR};
+    req->why = "the node stops";
+    req->done(req);
 }
 
 static enum result result_of(enum net_http_client_outcome outcome)
 {
     static const enum result result[] = {
-        [NET_HTTP_CLIENT_OK] = ALLOWED,        [NET_HTTP_CLIENT_E_UNREACHABLE] = UNREACHABLE,
-        [NET_HTTP_CLIENT_E_TIMEOUT] = TIMEOUT, [NET_HTTP_CLIENT_E_TLS] = TLS,
-        [NET_HTTP_CLIENT_E_ANSWER] = ANSWER,   [NET_HTTP_CLIENT_E_BUSY] = BUSY,
+        [NET_HTTP_CLIENT_OK] = ALLOWED,          [NET_HTTP_CLIENT_E_UNREACHABLE] = UNREACHABLE,
+        [NET_HTTP_CLIENT_E_TIMEOUT] = TIMEOUT,   [NET_HTTP_CLIENT_E_TLS] = TLS,
+        [NET_HTTP_CLIENT_E_ANSWER] = BAD_ANSWER, [NET_HTTP_CLIENT_E_BUSY] = BUSY,
     };
     return result[outcome];
 }
 
-static void answered(struct net_http_client_job *job)
+static void on_response(struct net_http_client_job *job)
 {
-    struct broker_http_ask *ask = container_of(job, struct broker_http_ask, job);
+    struct broker_http_request *req = container_of(job, struct broker_http_request, job);
     char error[BROKER_HTTP_ERROR_MAX];
     if (job->outcome == NET_HTTP_CLIENT_E_CANCELLED) {
-        ask_cancel(ask);
+        request_cancel(req);
         return;
     }
     if (job->outcome) {
-        ask_fail(ask, result_of(job->outcome), job->why);
+        request_fail(req, result_of(job->outcome), job->why);
         return;
     }
-    broker_http_answer_read(ask->format, job->status, buf_str(&job->answer), &ask->answer, error);
-    if (ask->answer.verdict == BROKER_HTTP_ERROR) {
-        ask_fail(ask, ANSWER, error);
+    broker_http_answer_read(req->format, job->status, buf_str(&job->answer), &req->answer, error);
+    if (req->answer.verdict == BROKER_HTTP_ERROR) {
+        request_fail(req, BAD_ANSWER, error);
         return;
     }
-    result_count(ask->format->conf.service,
-                 ask->answer.verdict == BROKER_HTTP_YES ? ALLOWED : DENIED, STR(""), "");
-    cache_put(ask, net_loop_now(job->loop));
-    ask->done(ask);
+    result_count(req->format->conf.service,
+                 req->answer.verdict == BROKER_HTTP_YES ? ALLOWED : DENIED, STR(""), "");
+    cache_put(req, net_loop_now(job->loop));
+    req->done(req);
 }
 
-static void ask_send(struct broker_http_ask *ask, const struct buf *url, const struct buf *body,
-                     struct net_loop *here)
+static void request_send(struct broker_http_request *req, const struct buf *url,
+                         const struct buf *body, struct net_loop *here)
 {
-    const struct broker_http_format *f = ask->format;
+    const struct broker_http_format *f = req->format;
     struct net_http_client_request r = {.url = buf_str(url),
-                                        .content_type = f->question[ask->question].is_get ? NULL
-                                                        : f->question[ask->question].is_json
+                                        .content_type = f->endpoint[req->endpoint].is_get ? NULL
+                                                        : f->endpoint[req->endpoint].is_json
                                                             ? "application/json"
                                                             : "application/x-www-form-urlencoded",
                                         .body = buf_str(body),
@@ -238,37 +241,42 @@ static void ask_send(struct broker_http_ask *ask, const struct buf *url, const s
                                         .key_file = str_of(f->conf.key_file),
                                         .timeout_usec = f->conf.timeout_usec};
     enum net_http_client_outcome outcome =
-        net_http_client_push(f->conf.service->client, here, &ask->job, &r, answered);
+        net_http_client_push(f->conf.service->client, here, &req->job, &r, on_response);
     if (outcome == NET_HTTP_CLIENT_E_CANCELLED)
-        ask_cancel(ask);
+        request_cancel(req);
     else if (outcome)
-        ask_fail(ask, result_of(outcome), "the request was not sent");
+        request_fail(req, result_of(outcome), "the request was not sent");
 }
 
-void broker_http_ask_begin(struct broker_http_ask *ask, const struct broker_http_format *f,
-                           enum broker_http_question question, const struct broker_http_values *v,
-                           struct broker_http_cache *cache, struct net_loop *here)
+/* Answers from the cache, or sends the request. Wipes the URL and the body, as they may have a
+ * password. */
+void broker_http_request_begin(struct broker_http_request *req, const struct broker_http_format *f,
+                               enum broker_http_endpoint endpoint,
+                               const struct broker_http_values *v, struct broker_http_cache *cache,
+                               struct net_loop *here)
 {
     struct buf url = {0}, body = {0};
     char error[BROKER_HTTP_ERROR_MAX];
-    broker_http_answer_deinit(&ask->answer);
-    ask->format = f;
-    ask->question = question;
-    ask->cache = cache;
-    ask->why = NULL;
-    bool is_good = broker_http_format_put(f, question, v, &url, &body);
+    broker_http_answer_deinit(&req->answer);
+    req->format = f;
+    req->endpoint = endpoint;
+    req->cache = cache;
+    req->why = NULL;
+    bool is_encoded = broker_http_format_put(f, endpoint, v, &url, &body);
     net_password_tag(f->conf.service->secret, buf_str(&url), buf_str(&body), str_of(f->conf.format),
-                     ask->tag);
-    const struct broker_http_cached *k = is_good ? cache_find(ask, net_loop_now(here)) : NULL;
-    if (k) {
-        broker_http_answer_read(f, k->status, str_view(k->text, k->n), &ask->answer, error);
+                     req->tag);
+    const struct broker_http_cached *cached =
+        is_encoded ? cache_find(req, net_loop_now(here)) : NULL;
+    if (cached) {
+        broker_http_answer_read(f, cached->status, str_view(cached->text, cached->n), &req->answer,
+                                error);
         result_count(f->conf.service, CACHED, STR(""), "");
-        ask->done(ask);
-    } else if (is_good) {
-        ask_send(ask, &url, &body, here);
+        req->done(req);
+    } else if (is_encoded) {
+        request_send(req, &url, &body, here);
     } else {
-        ask->answer.verdict = BROKER_HTTP_NO; /* the service cannot know such a name either */
-        ask->done(ask);
+        req->answer.verdict = BROKER_HTTP_NO; /* the service cannot know such a name either */
+        req->done(req);
     }
     if (body.n)
         explicit_bzero(body.p, body.n);
@@ -278,8 +286,8 @@ void broker_http_ask_begin(struct broker_http_ask *ask, const struct broker_http
     buf_deinit(&body);
 }
 
-void broker_http_ask_deinit(struct broker_http_ask *ask)
+void broker_http_request_deinit(struct broker_http_request *req)
 {
-    broker_http_answer_deinit(&ask->answer);
-    net_http_client_job_deinit(&ask->job);
+    broker_http_answer_deinit(&req->answer);
+    net_http_client_job_deinit(&req->job);
 }

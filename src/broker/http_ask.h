@@ -1,6 +1,6 @@
 /* Asks the HTTP service of the operator about logins and access, and caches its answers.
  *
- * One struct broker_http serves the whole node. An ask belongs to one loop.
+ * One struct broker_http serves the whole node. A request belongs to one loop.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
@@ -31,20 +31,21 @@ struct broker_http_cache {
 void broker_http_cache_deinit(struct broker_http_cache *c);
 
 /* Embedded, and zeroed before the first use. It must live until done. */
-struct broker_http_ask {
-    void (*done)(struct broker_http_ask *ask);
+struct broker_http_request {
+    void (*done)(struct broker_http_request *req);
     struct broker_http_answer answer;
     const char *why;                /* with BROKER_HTTP_ERROR: a static text for the operator */
     struct net_http_client_job job; /* This and the following fields are internal. */
     const struct broker_http_format *format;
-    enum broker_http_question question;
+    enum broker_http_endpoint endpoint;
     struct broker_http_cache *cache;
     uint8_t tag[NET_PASSWORD_TAG_LEN];
 };
 
 /* Calls done exactly once, possibly before it returns. The values are copied; the format must live until
  * then. */
-void broker_http_ask_begin(struct broker_http_ask *ask, const struct broker_http_format *f,
-                           enum broker_http_question question, const struct broker_http_values *v,
-                           struct broker_http_cache *cache, struct net_loop *here);
-void broker_http_ask_deinit(struct broker_http_ask *ask);
+void broker_http_request_begin(struct broker_http_request *req, const struct broker_http_format *f,
+                               enum broker_http_endpoint endpoint,
+                               const struct broker_http_values *v, struct broker_http_cache *cache,
+                               struct net_loop *here);
+void broker_http_request_deinit(struct broker_http_request *req);

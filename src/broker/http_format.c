@@ -27,7 +27,7 @@ enum { EMQX, MOSQUITTO, MOSQUITTO_JSON, MOSQUITTO_TEXT, RABBITMQ };
 
 /* The names of the formats, and what they send by default. */
 static const struct {
-    const char *name, *body[BROKER_HTTP_QUESTIONS];
+    const char *name, *body[BROKER_HTTP_ENDPOINT_COUNT];
 } formats[] = {
     [EMQX] = {"emqx",
               {"{\"username\":\"${username}\",\"password\":\"${password}\","
@@ -40,7 +40,7 @@ static const struct {
     [MOSQUITTO_TEXT] = {"mosquitto-text", {MOSQUITTO_BODIES}},
     [RABBITMQ] = {"rabbitmq",
                   {"username=${username}&password=${password}&vhost=%2F&client_id=${clientid}",
-                   NULL, /* RabbitMQ knows no such question */
+                   NULL, /* RabbitMQ knows no such request */
                    "username=${username}&vhost=%2F&resource=topic&name=amq.topic"
                    "&permission=${permission}&routing_key=${routing_key}"
                    "&variable_map.client_id=${clientid}"}},
@@ -169,7 +169,8 @@ static void percent_put(struct buf *b, struct str s)
     }
 }
 
-/* JSON has no form for bytes that are not UTF-8. */
+/* Appends s as a JSON string without the quotes. Returns false for bytes that are not UTF-8, as
+ * JSON has no form for them. */
 static bool json_put(struct buf *b, struct str s)
 {
     if (s.n == 0)
@@ -184,31 +185,33 @@ static bool json_put(struct buf *b, struct str s)
     return true;
 }
 
-static bool fill(struct str template, const struct broker_http_values *v, bool is_json,
-                 struct buf *out)
+/* Appends the template with its placeholders replaced, escaped for JSON or percent-encoded. Returns
+ * false if a value has no form in JSON. */
+static bool expand_template(struct str template, const struct broker_http_values *v, bool is_json,
+                            struct buf *out)
 {
     struct str before;
     struct buf scratch = {0};
-    bool is_good = true, is_more = true;
-    while (is_more && is_good) {
+    bool is_valid = true, is_more = true;
+    while (is_more && is_valid) {
         enum value which = VALUES;
         is_more = placeholder_next(&template, &before, &which);
         buf_put_str(out, before);
         struct str value = is_more ? value_of(v, which, &scratch) : STR("");
         if (is_json)
-            is_good = json_put(out, value);
+            is_valid = json_put(out, value);
         else
             percent_put(out, value);
     }
     buf_deinit(&scratch);
-    return is_good;
+    return is_valid;
 }
 
-bool broker_http_format_put(const struct broker_http_format *f, enum broker_http_question question,
+bool broker_http_format_put(const struct broker_http_format *f, enum broker_http_endpoint endpoint,
                             const struct broker_http_values *v, struct buf *url, struct buf *body)
 {
-    return fill(f->question[question].url, v, false, url) &&
-           fill(f->question[question].body, v, f->question[question].is_json, body);
+    return expand_template(f->endpoint[endpoint].url, v, false, url) &&
+           expand_template(f->endpoint[endpoint].body, v, f->endpoint[endpoint].is_json, body);
 }
 
 bool broker_http_format_asks_read(const struct broker_http_format *f)
@@ -229,7 +232,7 @@ static bool placeholders_check(const char *key, struct str text, char error[BROK
     return true;
 }
 
-/* A placeholder in the name of the host would let a client choose who is asked. */
+/* A placeholder in the name of the host would let a client choose the server. */
 static bool url_check(const char *key, struct str url, char error[BROKER_HTTP_ERROR_MAX])
 {
     size_t skip = str_has_prefix(url, STR("https://")) ? 8 : 7;
@@ -242,7 +245,8 @@ static bool url_check(const char *key, struct str url, char error[BROKER_HTTP_ER
     return true;
 }
 
-static bool question_read(struct broker_http_format *f, enum broker_http_question i,
+/* Parses the setting "URL" or "URL BODY" of one endpoint. An empty setting leaves it unused. */
+static bool endpoint_read(struct broker_http_format *f, enum broker_http_endpoint i,
                           char error[BROKER_HTTP_ERROR_MAX])
 {
     static const char *const keys[] = {"auth.http_login", "auth.http_superuser",
@@ -259,10 +263,10 @@ static bool question_read(struct broker_http_format *f, enum broker_http_questio
         return FAIL(error, "%s is not for the format %s", keys[i], f->conf.format);
     if (body.n == 0 && !is_get)
         body = str_of(formats[f->kind].body[i]);
-    f->question[i].url = url;
-    f->question[i].body = text_trim(body);
-    f->question[i].is_get = is_get;
-    f->question[i].is_json = str_has_prefix(f->question[i].body, STR("{"));
+    f->endpoint[i].url = url;
+    f->endpoint[i].body = text_trim(body);
+    f->endpoint[i].is_get = is_get;
+    f->endpoint[i].is_json = str_has_prefix(f->endpoint[i].body, STR("{"));
     return true;
 }
 
@@ -285,29 +289,29 @@ static bool headers_read(struct broker_http_format *f, char error[BROKER_HTTP_ER
     char why[TEXT_ERROR_MAX] = "";
     if (!f->conf.header_file[0])
         return true;
-    bool is_good = net_file_read_text(f->conf.header_file, &text, why) == 0 ||
-                   FAIL(error, "auth.http_header_file: %.200s: %s", f->conf.header_file, why);
+    bool is_valid = net_file_read_text(f->conf.header_file, &text, why) == 0 ||
+                    FAIL(error, "auth.http_header_file: %.200s: %s", f->conf.header_file, why);
     rest = buf_str(&text);
-    for (int n = 1; is_good && rest.n && str_next(&rest, '\n', &line); n++) {
+    for (int n = 1; is_valid && rest.n && str_next(&rest, '\n', &line); n++) {
         line = text_trim(line);
         if (line.n == 0)
             continue;
-        is_good = is_header(line) ||
-                  FAIL(error, "%.200s: line %d must be like \"Authorization: Bearer TOKEN\"",
-                       f->conf.header_file, n);
-        if (is_good && line.n > 8 && strncasecmp(line.p, "Content-", 8) == 0)
-            is_good = FAIL(error, "%.200s: line %d has a header that depends on the request",
-                           f->conf.header_file, n);
+        is_valid = is_header(line) ||
+                   FAIL(error, "%.200s: line %d must be like \"Authorization: Bearer TOKEN\"",
+                        f->conf.header_file, n);
+        if (is_valid && line.n > 8 && strncasecmp(line.p, "Content-", 8) == 0)
+            is_valid = FAIL(error, "%.200s: line %d has a header that depends on the request",
+                            f->conf.header_file, n);
         buf_put_str(&f->headers, line);
         buf_put_u8(&f->headers, 0);
     }
     if (text.p)
         explicit_bzero(text.p, text.n);
     buf_deinit(&text);
-    return is_good;
+    return is_valid;
 }
 
-static const char *copy(const char *text)
+static const char *cstr_dup(const char *text)
 {
     return mem_dup(text, strlen(text));
 }
@@ -316,25 +320,25 @@ struct broker_http_format *broker_http_format_new(const struct broker_http_conf 
                                                   char out_error[BROKER_HTTP_ERROR_MAX])
 {
     struct broker_http_format *f = mem_new(sizeof *f);
-    bool is_good = false;
+    bool is_valid = false;
     f->conf = *conf;
-    f->conf.format = copy(conf->format);
-    f->conf.header_file = copy(conf->header_file);
-    f->conf.ca_file = copy(conf->ca_file);
-    f->conf.cert_file = copy(conf->cert_file);
-    f->conf.key_file = copy(conf->key_file);
-    for (int i = 0; i < BROKER_HTTP_QUESTIONS; i++)
-        f->conf.question[i] = copy(conf->question[i]);
+    f->conf.format = cstr_dup(conf->format);
+    f->conf.header_file = cstr_dup(conf->header_file);
+    f->conf.ca_file = cstr_dup(conf->ca_file);
+    f->conf.cert_file = cstr_dup(conf->cert_file);
+    f->conf.key_file = cstr_dup(conf->key_file);
+    for (int i = 0; i < BROKER_HTTP_ENDPOINT_COUNT; i++)
+        f->conf.question[i] = cstr_dup(conf->question[i]);
     for (size_t i = 0; i < countof(formats); i++)
         if (strcmp(conf->format, formats[i].name) == 0) {
             f->kind = (int)i;
-            is_good = true;
+            is_valid = true;
         }
-    if (!is_good)
+    if (!is_valid)
         (void)FAIL(out_error, "auth.http_format is \"%.80s\", which is unknown", conf->format);
-    for (int i = 0; i < BROKER_HTTP_QUESTIONS && is_good; i++)
-        is_good = question_read(f, (enum broker_http_question)i, out_error);
-    return is_good && headers_read(f, out_error) ? f : broker_http_format_free(f);
+    for (int i = 0; i < BROKER_HTTP_ENDPOINT_COUNT && is_valid; i++)
+        is_valid = endpoint_read(f, (enum broker_http_endpoint)i, out_error);
+    return is_valid && headers_read(f, out_error) ? f : broker_http_format_free(f);
 }
 
 struct broker_http_format *broker_http_format_free(struct broker_http_format *f)
@@ -349,7 +353,7 @@ struct broker_http_format *broker_http_format_free(struct broker_http_format *f)
     if (f->headers.p)
         explicit_bzero(f->headers.p, f->headers.n);
     buf_deinit(&f->headers);
-    for (int i = 0; i < BROKER_HTTP_QUESTIONS; i++)
+    for (int i = 0; i < BROKER_HTTP_ENDPOINT_COUNT; i++)
         mem_free((void *)(uintptr_t)f->conf.question[i]);
     return mem_free(f);
 }
@@ -391,24 +395,24 @@ static bool emqx_read(struct str text, struct broker_http_answer *out,
     char why[CODEC_JSON_ERROR_MAX];
     struct codec_json *j = codec_json_parse(text, why);
     struct str word = codec_json_text(codec_json_get(j, "result"));
-    bool is_good = false;
+    bool is_valid = false;
     if (!j)
         return FAIL(error, "the answer is not JSON: %s", why);
     for (size_t i = 0; i < countof(result); i++)
         if (str_eq(word, str_of(result[i]))) {
             out->verdict = (enum broker_http_verdict)i;
-            is_good = true;
+            is_valid = true;
         }
-    if (!is_good)
+    if (!is_valid)
         (void)FAIL(error, "the answer has no result \"allow\", \"deny\" or \"ignore\"");
     else if (out->verdict == BROKER_HTTP_YES)
-        is_good = details_read(j, out, error);
+        is_valid = details_read(j, out, error);
     codec_json_free(j);
-    return is_good;
+    return is_valid;
 }
 
-static bool ok_read(struct str text, struct broker_http_answer *out,
-                    char error[BROKER_HTTP_ERROR_MAX])
+static bool mosquitto_json_read(struct str text, struct broker_http_answer *out,
+                                char error[BROKER_HTTP_ERROR_MAX])
 {
     char why[CODEC_JSON_ERROR_MAX];
     struct codec_json *j = codec_json_parse(text, why);
@@ -416,14 +420,14 @@ static bool ok_read(struct str text, struct broker_http_answer *out,
     if (!ok)
         ok = codec_json_get(j, "Ok");
     out->verdict = codec_json_bool(ok) ? BROKER_HTTP_YES : BROKER_HTTP_NO;
-    bool is_good = ok && codec_json_kind(ok) == CODEC_JSON_BOOL;
+    bool is_valid = ok && codec_json_kind(ok) == CODEC_JSON_BOOL;
     codec_json_free(j);
-    return is_good || FAIL(error, "the answer has no \"ok\" that is true or false");
+    return is_valid || FAIL(error, "the answer has no \"ok\" that is true or false");
 }
 
 /* "allow" may be followed by tags, "deny" by a reason. */
-static bool word_read(struct str text, struct broker_http_answer *out,
-                      char error[BROKER_HTTP_ERROR_MAX])
+static bool rabbitmq_read(struct str text, struct broker_http_answer *out,
+                          char error[BROKER_HTTP_ERROR_MAX])
 {
     struct str word;
     char lower[8] = "";
@@ -437,7 +441,7 @@ static bool word_read(struct str text, struct broker_http_answer *out,
 }
 
 /* Removes blanks and line ends around a text. */
-static struct str plain(struct str text)
+static struct str trim_lines(struct str text)
 {
     text = text_trim(text);
     while (text.n && text.p[text.n - 1] == '\n')
@@ -452,12 +456,12 @@ static bool answer_read(int kind, struct str text, struct broker_http_answer *ou
     case EMQX:
         return emqx_read(text, out, error);
     case MOSQUITTO_JSON:
-        return ok_read(text, out, error);
+        return mosquitto_json_read(text, out, error);
     case MOSQUITTO_TEXT:
-        out->verdict = str_eq(plain(text), STR("ok")) ? BROKER_HTTP_YES : BROKER_HTTP_NO;
+        out->verdict = str_eq(trim_lines(text), STR("ok")) ? BROKER_HTTP_YES : BROKER_HTTP_NO;
         return true;
     case RABBITMQ:
-        return word_read(plain(text), out, error);
+        return rabbitmq_read(trim_lines(text), out, error);
     default:
         out->verdict = BROKER_HTTP_YES;
         return true;
@@ -467,7 +471,7 @@ static bool answer_read(int kind, struct str text, struct broker_http_answer *ou
 void broker_http_answer_read(const struct broker_http_format *f, int status, struct str text,
                              struct broker_http_answer *out, char out_error[BROKER_HTTP_ERROR_MAX])
 {
-    bool is_good;
+    bool is_valid;
     *out = (struct broker_http_answer){.verdict = BROKER_HTTP_NO};
     if (status >= 400 && status < 500)
         return;
@@ -476,10 +480,10 @@ void broker_http_answer_read(const struct broker_http_format *f, int status, str
         return;
     }
     if (status == 200 || (status == 201 && f->kind == RABBITMQ))
-        is_good = answer_read(f->kind, text, out, out_error);
+        is_valid = answer_read(f->kind, text, out, out_error);
     else
-        is_good = FAIL(out_error, "the answer has the status %d", status);
-    if (!is_good) {
+        is_valid = FAIL(out_error, "the answer has the status %d", status);
+    if (!is_valid) {
         broker_http_answer_deinit(out);
         out->verdict = BROKER_HTTP_ERROR;
     }

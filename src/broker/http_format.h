@@ -10,9 +10,9 @@
  *
  * A status from 400 to 499 refuses the client in all formats. Everything else is an error.
  *
- * The configuration of a question is "URL" or "URL BODY". Both may have placeholders like ${username}.
- * Without a body, a URL with placeholders is read with GET, and another one gets the usual fields of the
- * format.
+ * The configuration of an endpoint is "URL" or "URL BODY". Both may have placeholders like
+ * ${username}. Without a body, a URL with placeholders is read with GET, and another one gets the
+ * usual fields of the format.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
@@ -21,16 +21,16 @@
 #include "base/usec.h"
 #include "broker/acl.h"
 
-enum broker_http_question {
+enum broker_http_endpoint {
     BROKER_HTTP_LOGIN,
     BROKER_HTTP_SUPERUSER, /* may the user use all topics? */
     BROKER_HTTP_ACCESS,    /* may the client publish to a topic, or subscribe to a filter? */
-    BROKER_HTTP_QUESTIONS,
+    BROKER_HTTP_ENDPOINT_COUNT,
 };
 
 struct broker_http_conf {
     const char *format;
-    const char *question[BROKER_HTTP_QUESTIONS]; /* empty: not asked */
+    const char *question[BROKER_HTTP_ENDPOINT_COUNT]; /* empty: not asked */
     const char *header_file;                     /* "NAME: VALUE" lines; empty: none */
     const char *ca_file;                         /* empty: the CA certificates of the system */
     const char *cert_file, *key_file;            /* of this client; empty: none */
@@ -46,8 +46,8 @@ struct broker_http_format {
     struct {
         struct str url, body;
         bool is_get, is_json;
-    } question[BROKER_HTTP_QUESTIONS];
-    int kind;
+    } endpoint[BROKER_HTTP_ENDPOINT_COUNT];
+    int kind;           /* index of the format in http_format.c */
     struct buf headers; /* for net_http_client_request */
 };
 
@@ -74,7 +74,7 @@ struct broker_http_values {
 
 /* Appends the URL and the body. Returns false if the values cannot be sent. */
 must_use bool broker_http_format_put(const struct broker_http_format *f,
-                                     enum broker_http_question question,
+                                     enum broker_http_endpoint endpoint,
                                      const struct broker_http_values *v, struct buf *url,
                                      struct buf *body);
 

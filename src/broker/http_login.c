@@ -11,32 +11,32 @@
 #define NEVER_SEC 100000000000u /* longer than 3000 years */
 
 struct broker_http_login {
-    struct broker_http_ask http;
+    struct broker_http_request http;
     struct broker_http_answer answer; /* about the login */
-    struct broker_auth_ask *auth;
+    struct broker_auth_request *auth;
     struct broker_auth_files *files;
 };
 
-struct broker_http_login *broker_http_login_free(struct broker_http_login *l)
+struct broker_http_login *broker_http_login_free(struct broker_http_login *login)
 {
-    if (!l)
+    if (!login)
         return NULL;
-    broker_http_ask_deinit(&l->http);
-    broker_http_answer_deinit(&l->answer);
-    broker_auth_files_unref(l->files);
-    return mem_free(l);
+    broker_http_request_deinit(&login->http);
+    broker_http_answer_deinit(&login->answer);
+    broker_auth_files_unref(login->files);
+    return mem_free(login);
 }
 
-static struct broker_http_values values_of(const struct broker_auth_ask *a)
+static struct broker_http_values values_of(const struct broker_auth_request *auth)
 {
-    struct broker_http_values v = {.username = a->user,
-                                   .password = a->password,
-                                   .clientid = a->client_id,
-                                   .certificate = a->certificate,
-                                   .tenant = a->tenant};
+    struct broker_http_values v = {.username = auth->user,
+                                   .password = auth->password,
+                                   .clientid = auth->client_id,
+                                   .certificate = auth->certificate,
+                                   .tenant = auth->tenant};
     uint16_t port;
-    if (net_address_split(a->address, &v.peerhost, &port))
-        v.peerhost = a->address; /* of a unix socket */
+    if (net_address_split(auth->address, &v.peerhost, &port))
+        v.peerhost = auth->address; /* of a unix socket */
     return v;
 }
 
@@ -50,90 +50,90 @@ static struct broker_acl *superuser_rules(void)
     return acl;
 }
 
-static void login_accept(struct broker_http_login *l)
+static void login_accept(struct broker_http_login *login)
 {
-    struct broker_auth_ask *a = l->auth;
-    const struct broker_http_format *f = broker_auth_http(l->files);
-    uint64_t now_sec = net_clock_wall() / USEC_SEC, end_sec = l->answer.expires_at_sec;
+    struct broker_auth_request *auth = login->auth;
+    const struct broker_http_format *f = broker_auth_http(login->files);
+    uint64_t now_sec = net_clock_wall() / USEC_SEC, end_sec = login->answer.expires_at_sec;
     if (end_sec && end_sec <= now_sec) {
-        a->out_why = "the login has expired, says the authentication service";
-        a->done(a, BROKER_AUTH_E_BAD_PASS);
+        auth->out_why = "the login has expired, says the authentication service";
+        auth->done(auth, BROKER_AUTH_E_BAD_PASS);
         return;
     }
     if (end_sec && end_sec - now_sec < NEVER_SEC)
-        a->out_ends_at = usec_add(net_loop_now(a->here), (end_sec - now_sec) * USEC_SEC);
-    a->out_user = a->user;
-    buf_put_str(&a->out_tenant, buf_str(&l->answer.tenant));
-    a->out_acl = l->answer.is_superuser ? superuser_rules() : l->answer.acl;
-    if (!l->answer.is_superuser)
-        l->answer.acl = NULL;
-    a->out_is_access_asked = !a->out_acl && f->question[BROKER_HTTP_ACCESS].url.n > 0;
-    a->done(a, BROKER_AUTH_OK);
+        auth->out_ends_at = usec_add(net_loop_now(auth->loop), (end_sec - now_sec) * USEC_SEC);
+    auth->out_user = auth->user;
+    buf_put_str(&auth->out_tenant, buf_str(&login->answer.tenant));
+    auth->out_acl = login->answer.is_superuser ? superuser_rules() : login->answer.acl;
+    if (!login->answer.is_superuser)
+        login->answer.acl = NULL;
+    auth->out_uses_http_access = !auth->out_acl && f->endpoint[BROKER_HTTP_ACCESS].url.n > 0;
+    auth->done(auth, BROKER_AUTH_OK);
 }
 
-static void fail(struct broker_auth_ask *a, const char *why)
+static void login_fail(struct broker_auth_request *auth, const char *why)
 {
-    a->out_why = why;
-    a->done(a, BROKER_AUTH_E_ERROR);
+    auth->out_why = why;
+    auth->done(auth, BROKER_AUTH_E_ERROR);
 }
 
-static void superuser_answered(struct broker_http_ask *http)
+static void on_superuser_answer(struct broker_http_request *http)
 {
-    struct broker_http_login *l = container_of(http, struct broker_http_login, http);
+    struct broker_http_login *login = container_of(http, struct broker_http_login, http);
     if (http->answer.verdict == BROKER_HTTP_ERROR) {
-        fail(l->auth, http->why);
+        login_fail(login->auth, http->why);
         return;
     }
-    l->answer.is_superuser = http->answer.verdict == BROKER_HTTP_YES;
-    login_accept(l);
+    login->answer.is_superuser = http->answer.verdict == BROKER_HTTP_YES;
+    login_accept(login);
 }
 
-static void login_answered(struct broker_http_ask *http)
+static void on_login_answer(struct broker_http_request *http)
 {
-    struct broker_http_login *l = container_of(http, struct broker_http_login, http);
-    struct broker_auth_ask *a = l->auth;
-    const struct broker_http_format *f = broker_auth_http(l->files);
+    struct broker_http_login *login = container_of(http, struct broker_http_login, http);
+    struct broker_auth_request *auth = login->auth;
+    const struct broker_http_format *f = broker_auth_http(login->files);
     switch (http->answer.verdict) {
     case BROKER_HTTP_YES:
-        l->answer = http->answer;
+        login->answer = http->answer;
         http->answer = (struct broker_http_answer){0};
-        if (l->answer.is_superuser || !f->question[BROKER_HTTP_SUPERUSER].url.n) {
-            login_accept(l);
+        if (login->answer.is_superuser || !f->endpoint[BROKER_HTTP_SUPERUSER].url.n) {
+            login_accept(login);
             return;
         }
-        http->done = superuser_answered;
-        struct broker_http_values v = values_of(a);
-        broker_http_ask_begin(http, f, BROKER_HTTP_SUPERUSER, &v, a->http_cache, a->here);
+        http->done = on_superuser_answer;
+        struct broker_http_values v = values_of(auth);
+        broker_http_request_begin(http, f, BROKER_HTTP_SUPERUSER, &v, auth->http_cache, auth->loop);
         return;
     case BROKER_HTTP_NO:
-        a->out_why = "the authentication service refuses the client";
-        a->done(a, BROKER_AUTH_E_BAD_PASS);
+        auth->out_why = "the authentication service refuses the client";
+        auth->done(auth, BROKER_AUTH_E_BAD_PASS);
         return;
     case BROKER_HTTP_IGNORE:
-        broker_auth_next(a, l->files);
+        broker_auth_try_next_method(auth, login->files);
         return;
     case BROKER_HTTP_ERROR:
-        fail(a, http->why);
+        login_fail(auth, http->why);
         return;
     }
 }
 
-void broker_http_login_begin(struct broker_auth_ask *ask, const struct broker_auth_chain *chain,
+void broker_http_login_begin(struct broker_auth_request *req, const struct broker_auth_chain *chain,
                              struct broker_auth_files *files, struct net_worker *worker,
                              struct net_loop *here)
 {
-    struct broker_http_login *l = ask->http = mem_new(sizeof *l);
+    struct broker_http_login *login = req->http = mem_new(sizeof *login);
     const struct broker_http_format *f = broker_auth_http(files);
-    ask->chain = chain;
-    ask->worker = worker;
-    ask->here = here;
-    l->auth = ask;
-    l->files = broker_auth_files_ref(files);
-    l->http.done = login_answered;
-    if (!f || !f->question[BROKER_HTTP_LOGIN].url.n) {
-        fail(ask, "auth.http_login names no service");
+    req->chain = chain;
+    req->worker = worker;
+    req->loop = here;
+    login->auth = req;
+    login->files = broker_auth_files_ref(files);
+    login->http.done = on_login_answer;
+    if (!f || !f->endpoint[BROKER_HTTP_LOGIN].url.n) {
+        login_fail(req, "auth.http_login names no service");
         return;
     }
-    struct broker_http_values v = values_of(ask);
-    broker_http_ask_begin(&l->http, f, BROKER_HTTP_LOGIN, &v, ask->http_cache, here);
+    struct broker_http_values v = values_of(req);
+    broker_http_request_begin(&login->http, f, BROKER_HTTP_LOGIN, &v, req->http_cache, here);
 }

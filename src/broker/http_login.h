@@ -4,9 +4,9 @@
 
 #include "broker/auth.h"
 
-/* Asks the service about user and password of `ask`. It ends with ask->done, or with broker_auth_next
- * if the service leaves the client to the next method. */
-void broker_http_login_begin(struct broker_auth_ask *ask, const struct broker_auth_chain *chain,
+/* Asks the service about user and password of `req`. It ends with req->done, or with
+ * broker_auth_try_next_method if the service leaves the client to the next method. */
+void broker_http_login_begin(struct broker_auth_request *req, const struct broker_auth_chain *chain,
                              struct broker_auth_files *files, struct net_worker *worker,
                              struct net_loop *here);
 /* Accepts NULL; returns NULL. */

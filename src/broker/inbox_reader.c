@@ -20,16 +20,17 @@ static struct stores_session session_of(const struct broker_conn *c)
                                    c->inbox_reader->incarnation, c->inbox_reader->mod};
 }
 
-/* Passes one stored message to the session. A message that is not sent leaves the queue, too. */
-static int give(struct broker_conn *c, const struct stores_delivery *in)
+/* Passes one stored message to the session, and returns the result of session_deliver. A withheld
+ * message (not readable, or an outdated retained one) is not sent, but leaves the queue too. */
+static int deliver_stored(struct broker_conn *c, const struct stores_delivery *in)
 {
     bool is_replay = (in->options & BROKER_OPTION_REPLAY) != 0;
-    bool is_withheld = (is_replay && broker_retained_is_late(c, in->msg->topic)) ||
+    bool is_withheld = (is_replay && broker_retained_is_overtaken(c, in->msg->topic)) ||
                        !broker_conn_may_read(c, in->msg->topic);
     if (is_withheld && in->qos == 0)
         return SESSION_DELIVER_E_DROPPED;
     if (unlikely(in->msg->is_retain && c->overtaken) && !is_replay)
-        broker_retained_overtake(c, in->msg->topic);
+        broker_retained_mark_overtaken(c, in->msg->topic);
     struct session_delivery d = {
         .msg = in->msg,
         .qos = in->qos,
@@ -41,68 +42,71 @@ static int give(struct broker_conn *c, const struct stores_delivery *in)
         .sub_id = in->sub_id,
         .sub_id_count = in->sub_id_count,
     };
-    int r = session_deliver(c->session, &d, broker_conn_out(c));
+    int r = session_deliver(c->session, &d, broker_conn_prepare_out(c));
     if (unlikely(is_replay) && r != SESSION_DELIVER_E_FULL)
-        broker_retained_replayed(c);
+        broker_retained_replay_done(c);
     if (r == SESSION_DELIVER_E_DROPPED) {
-        broker_deliver_count(c, &c->loop->deliver_out);
-        broker_conn_dirty(c);
+        broker_deliver_flush_counts(c, &c->loop->deliver_out);
+        broker_conn_mark_dirty(c);
     }
     if (is_withheld)
         return r;
     c->delivered_total += r == 0;
     if (r == 0 && in->qos > 0)
-        broker_conn_arm(c);
+        broker_conn_arm_timer(c);
     if (r == 0)
         broker_conn_debug(c, (enum broker_event_id)(BROKER_EV_QOS0_PUSHED + in->qos),
                           in->msg->topic);
     if (r == 0 && d.is_dup)
-        broker_metric_bytes(broker_loop_metrics(c->loop, c->tenant), BROKER_M_EX_RESEND,
-                            in->msg->topic.n + in->msg->payload.n, 1);
+        broker_metric_observe(broker_loop_metrics(c->loop, c->tenant), BROKER_M_EX_RESEND,
+                              in->msg->topic.n + in->msg->payload.n, 1);
     if (r != SESSION_DELIVER_E_FULL)
-        c->inbox_reader->given_hlc = in->msg->hlc;
+        c->inbox_reader->last_delivered_hlc = in->msg->hlc;
     if (r != SESSION_DELIVER_E_FULL)
-        broker_metric_bytes(broker_loop_metrics(c->loop, c->tenant),
-                            (enum broker_metric_id)(BROKER_M_EGRESS_QOS0 + in->qos),
-                            in->msg->topic.n + in->msg->payload.n, 1);
+        broker_metric_observe(broker_loop_metrics(c->loop, c->tenant),
+                              (enum broker_metric_id)(BROKER_M_EGRESS_QOS0 + in->qos),
+                              in->msg->topic.n + in->msg->payload.n, 1);
     return r;
 }
 
 /* Passes a QoS 0 message to the session. It counts as acknowledged at once. */
-static void give_qos0(struct broker_conn *c, const struct stores_delivery *d)
+static void deliver_stored_qos0(struct broker_conn *c, const struct stores_delivery *d)
 {
-    struct broker_inbox_reader *f = c->inbox_reader;
-    if (d->seq && d->seq < f->qos0_next_seq)
+    struct broker_inbox_reader *reader = c->inbox_reader;
+    if (d->seq && d->seq < reader->qos0_next_seq)
         return;
-    (void)give(c, d);
+    (void)deliver_stored(c, d);
     if (d->seq) {
-        f->qos0_next_seq = d->seq + 1;
-        f->qos0_acked_seq = d->seq;
-        broker_conn_dirty(c);
+        reader->qos0_next_seq = d->seq + 1;
+        reader->qos0_acked_seq = d->seq;
+        broker_conn_mark_dirty(c);
     }
 }
 
+/* Delivers pushed messages that are next in sequence. For the others it only notes that they exist,
+ * and fetches them. */
 void broker_inbox_reader_deliver(struct broker_conn *c, const struct stores_delivery *d,
                                  size_t count)
 {
-    struct broker_inbox_reader *f = c->inbox_reader;
-    if (!f || !c->is_open)
+    struct broker_inbox_reader *reader = c->inbox_reader;
+    if (!reader || !c->is_open)
         return;
     for (size_t i = 0; i < count; i++) {
         /* earlier messages must be fetched first */
-        if (d[i].qos == 0 && d[i].seq > f->qos0_next_seq) {
-            if (d[i].seq >= f->qos0_known_seq)
-                f->qos0_known_seq = d[i].seq + 1;
+        if (d[i].qos == 0 && d[i].seq > reader->qos0_next_seq) {
+            if (d[i].seq >= reader->qos0_known_seq)
+                reader->qos0_known_seq = d[i].seq + 1;
             continue;
         }
         if (d[i].qos == 0) {
-            give_qos0(c, &d[i]);
+            deliver_stored_qos0(c, &d[i]);
             continue;
         }
-        if (d[i].seq >= f->known_seq)
-            f->known_seq = d[i].seq + 1;
-        if (d[i].seq == f->next_seq && !f->is_fetching && give(c, &d[i]) != SESSION_DELIVER_E_FULL)
-            f->next_seq++;
+        if (d[i].seq >= reader->known_seq)
+            reader->known_seq = d[i].seq + 1;
+        if (d[i].seq == reader->next_seq && !reader->is_fetching &&
+            deliver_stored(c, &d[i]) != SESSION_DELIVER_E_FULL)
+            reader->next_seq++;
     }
     broker_inbox_reader_pump(c);
 }
@@ -118,79 +122,82 @@ void broker_inbox_reader_backlog(struct broker_conn *c, uint64_t next_seq)
 
 /* Callback of stores_fetch for QoS 1 and 2. Temporary errors are ignored, as the next event
  * fetches again. */
-static void fetched(void *arg, const struct stores_fetched *r)
+static void fetch_done(void *arg, const struct stores_fetched *r)
 {
     struct broker_conn *c = arg;
-    struct broker_inbox_reader *f = c->inbox_reader;
-    f->is_fetching = false;
+    struct broker_inbox_reader *reader = c->inbox_reader;
+    reader->is_fetching = false;
     if (c->is_open && r->outcome == OUTCOME_OK) {
         bool is_full = false;
         for (size_t i = 0; i < r->count && !is_full; i++) {
-            if (r->delivery[i].seq < f->next_seq)
+            if (r->delivery[i].seq < reader->next_seq)
                 continue;
-            is_full = give(c, &r->delivery[i]) == SESSION_DELIVER_E_FULL;
+            is_full = deliver_stored(c, &r->delivery[i]) == SESSION_DELIVER_E_FULL;
             if (!is_full)
-                f->next_seq = r->delivery[i].seq + 1;
+                reader->next_seq = r->delivery[i].seq + 1;
         }
         /* the inbox no longer has messages below this number */
-        if (r->count == 0 && f->next_seq < f->asked_seq)
-            f->next_seq = f->asked_seq;
+        if (r->count == 0 && reader->next_seq < reader->fetch_known_seq)
+            reader->next_seq = reader->fetch_known_seq;
         broker_inbox_reader_pump(c);
     } else if (c->is_open && !outcome_is_unavailable(r->outcome) && r->outcome != OUTCOME_E_FULL) {
         broker_conn_kick(c, SESSION_END_INBOX_TRANSIENT_ERROR,
                          CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
     }
-    broker_conn_done(c);
+    broker_conn_unref(c);
 }
 
-static void fetched_qos0(void *arg, const struct stores_fetched *r)
+static void fetch_qos0_done(void *arg, const struct stores_fetched *r)
 {
     struct broker_conn *c = arg;
-    struct broker_inbox_reader *f = c->inbox_reader;
-    f->is_fetching_qos0 = false;
+    struct broker_inbox_reader *reader = c->inbox_reader;
+    reader->is_fetching_qos0 = false;
     if (c->is_open && r->outcome == OUTCOME_OK) {
         for (size_t i = 0; i < r->count; i++)
-            give_qos0(c, &r->delivery[i]);
-        if (r->count == 0 && f->qos0_next_seq < f->qos0_asked_seq)
-            f->qos0_next_seq = f->qos0_asked_seq;
+            deliver_stored_qos0(c, &r->delivery[i]);
+        if (r->count == 0 && reader->qos0_next_seq < reader->qos0_fetch_known_seq)
+            reader->qos0_next_seq = reader->qos0_fetch_known_seq;
         broker_inbox_reader_pump(c);
     }
-    broker_conn_done(c);
+    broker_conn_unref(c);
 }
 
+/* Starts a fetch for each of the two queues (QoS 1 and 2; QoS 0) that has unread messages, if the
+ * session has room. */
 void broker_inbox_reader_pump(struct broker_conn *c)
 {
-    struct broker_inbox_reader *f = c->inbox_reader;
+    struct broker_inbox_reader *reader = c->inbox_reader;
     if (!c->is_open)
         return;
-    if (f->next_seq < f->known_seq && !f->is_fetching) {
-        struct session_out *out = broker_conn_out(c);
+    if (reader->next_seq < reader->known_seq && !reader->is_fetching) {
+        struct session_out *out = broker_conn_prepare_out(c);
         uint32_t room = session_capacity(c->session, out);
-        broker_conn_owe(c, out);
+        broker_conn_request_drained(c, out);
         if (room > 0) {
             struct stores_session s = session_of(c);
-            f->is_fetching = true;
-            f->asked_seq = f->known_seq;
-            broker_conn_hold(c);
-            stores_fetch(c->loop->stores, &s, false, f->next_seq,
-                         room < FETCH_COUNT_MAX ? room : FETCH_COUNT_MAX, fetched, c);
+            reader->is_fetching = true;
+            reader->fetch_known_seq = reader->known_seq;
+            broker_conn_ref(c);
+            stores_fetch(c->loop->stores, &s, false, reader->next_seq,
+                         room < FETCH_COUNT_MAX ? room : FETCH_COUNT_MAX, fetch_done, c);
         }
     }
-    if (f->qos0_next_seq < f->qos0_known_seq && !f->is_fetching_qos0 &&
+    if (reader->qos0_next_seq < reader->qos0_known_seq && !reader->is_fetching_qos0 &&
         session_queue_count(c->session) == 0) {
         struct stores_session s = session_of(c);
-        f->is_fetching_qos0 = true;
-        f->qos0_asked_seq = f->qos0_known_seq;
-        broker_conn_hold(c);
-        stores_fetch(c->loop->stores, &s, true, f->qos0_next_seq, FETCH_COUNT_MAX, fetched_qos0, c);
+        reader->is_fetching_qos0 = true;
+        reader->qos0_fetch_known_seq = reader->qos0_known_seq;
+        broker_conn_ref(c);
+        stores_fetch(c->loop->stores, &s, true, reader->qos0_next_seq, FETCH_COUNT_MAX,
+                     fetch_qos0_done, c);
     }
-    broker_top_behind(c);
-    broker_retained_pump(c);
+    broker_top_update_behind(c);
+    broker_retained_continue(c);
 }
 
 /* Callback of stores_commit. A failure ends the connection, as the session may have another
  * owner. */
-static void committed(void *arg, enum outcome outcome)
+static void commit_done(void *arg, enum outcome outcome)
 {
     struct broker_conn *c = arg;
     c->inbox_reader->is_committing = false;
@@ -206,29 +213,31 @@ static void committed(void *arg, enum outcome outcome)
         broker_conn_kick(c, SESSION_END_INBOX_TRANSIENT_ERROR,
                          CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
     }
-    broker_conn_done(c);
+    broker_conn_unref(c);
 }
 
+/* Tells the inbox which messages the client has acknowledged since the last commit, and which have
+ * got their PUBREC. */
 void broker_inbox_reader_commit(struct broker_conn *c)
 {
-    struct broker_inbox_reader *f = c->inbox_reader;
-    struct session_commit k;
-    if (f->is_committing || !session_is_persistent(c->session))
+    struct broker_inbox_reader *reader = c->inbox_reader;
+    struct session_commit commit;
+    if (reader->is_committing || !session_is_persistent(c->session))
         return;
-    f->is_committing_session = session_commit_take(c->session, &k);
-    if (!f->is_committing_session && f->qos0_acked_seq == f->qos0_committed_seq)
+    reader->is_committing_session = session_commit_take(c->session, &commit);
+    if (!reader->is_committing_session && reader->qos0_acked_seq == reader->qos0_committed_seq)
         return;
-    if (!f->is_committing_session)
-        k = (struct session_commit){.head_seq = f->head_seq};
-    f->head_seq = k.head_seq;
-    f->qos0_committed_seq = f->qos0_acked_seq;
+    if (!reader->is_committing_session)
+        commit = (struct session_commit){.head_seq = reader->head_seq};
+    reader->head_seq = commit.head_seq;
+    reader->qos0_committed_seq = reader->qos0_acked_seq;
     struct stores_session s = session_of(c);
     struct stores_msg_phase *phases =
-        arena_alloc(net_loop_arena(c->loop->net), (k.rec_count + 1) * sizeof(*phases));
-    for (size_t i = 0; i < k.rec_count; i++)
-        phases[i] = (struct stores_msg_phase){k.rec_seq[i], STORES_PHASE_RECEIVED};
-    f->is_committing = true;
-    broker_conn_hold(c);
-    stores_commit(c->loop->stores, &s, k.head_seq - 1, f->qos0_acked_seq, phases, k.rec_count,
-                  committed, c);
+        arena_alloc(net_loop_arena(c->loop->net), (commit.rec_count + 1) * sizeof(*phases));
+    for (size_t i = 0; i < commit.rec_count; i++)
+        phases[i] = (struct stores_msg_phase){commit.rec_seq[i], STORES_PHASE_RECEIVED};
+    reader->is_committing = true;
+    broker_conn_ref(c);
+    stores_commit(c->loop->stores, &s, commit.head_seq - 1, reader->qos0_acked_seq, phases,
+                  commit.rec_count, commit_done, c);
 }

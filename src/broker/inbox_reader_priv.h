@@ -20,7 +20,7 @@ void broker_inbox_reader_pump(struct broker_conn *c);
 void broker_inbox_reader_commit(struct broker_conn *c);
 
 /* All messages that were sent to the client, on this connection or earlier, are below this seq. */
-static inline uint64_t broker_inbox_reader_sent(const struct broker_inbox_reader *f)
+static inline uint64_t broker_inbox_reader_sent_seq(const struct broker_inbox_reader *reader)
 {
-    return f->next_seq > f->dup_seq ? f->next_seq : f->dup_seq;
+    return reader->next_seq > reader->dup_seq ? reader->next_seq : reader->dup_seq;
 }

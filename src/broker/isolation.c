@@ -6,7 +6,7 @@
  * is therefore closed, so that the client learns that its session has ended, and subscribes again.
  *
  *   another node reports that it acknowledged messages without it  -> clients connected before then
- *   no contact for AWAY_USEC and dead nodes, or the process hung   -> all clients
+ *   no contact for NO_CONTACT_USEC and dead nodes, or a long hang  -> all clients
  *   contact is back, and processes that could report have ended    -> clients connected before then
  *
  * 1. Only clean sessions with a subscription of QoS 1 or 2 are closed. Persistent sessions miss
@@ -26,71 +26,72 @@
 #include "net/clock.h"
 
 #define CHECK_USEC (500 * USEC_MSEC) /* interval of the checks */
-#define AWAY_USEC (30 * USEC_SEC)    /* longer than an election or a restart of other nodes */
+#define NO_CONTACT_USEC (30 * USEC_SEC) /* longer than an election or a restart of other nodes */
 #define HUNG_USEC (3 * USEC_SEC)     /* no check for so long: the process did not run */
 #define GOSSIP_USEC                                                                                \
     (3 * USEC_SEC) /* after contact is back, gossip corrects its view in this time */
 /* after this time it is known which other processes have ended */
 #define ENDED_USEC (10 * USEC_SEC)
 
-#define WHY "messages may have been missed while this node was cut off from the cluster"
+#define DISCONNECT_REASON                                                                          \
+    "messages may have been missed while this node was cut off from the cluster"
 
-struct order {
+struct disconnect_request {
     struct net_message message;
     struct broker_loop *loop;
     usec_t before;
 };
 
 /* Tells whether a clean session subscribes with QoS 1 or 2, so that a missed message matters. */
-static bool may_miss(const struct broker_conn *c)
+static bool has_qos_subscription(const struct broker_conn *c)
 {
     for (const struct broker_sub *s = c->subs; s; s = s->next)
         if (s->qos > 0 && s->filter)
             return true;
-    for (const struct broker_shared *s = c->shared; s; s = s->next)
-        if (s->qos > 0 && s->is_on)
+    for (const struct broker_shared_sub *s = c->shared; s; s = s->next)
+        if (s->qos > 0 && s->has_route)
             return true;
     return false;
 }
 
-/* Disconnects clients that were connected before this moment. */
-static void close_some(struct broker_loop *l, usec_t before)
+/* Disconnects the clients that connected before this moment and may have missed a message. */
+static void disconnect_clients_before(struct broker_loop *l, usec_t before)
 {
     uint64_t count = 0;
     struct session_event ev = {.type = SESSION_EV_KICK,
                                .kick = {.cause = SESSION_END_BY_SERVER,
                                         .reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR,
-                                        .reason_string = STR(WHY),
-                                        .why = WHY}};
+                                        .reason_string = STR(DISCONNECT_REASON),
+                                        .why = DISCONNECT_REASON}};
     list_each(&l->conns, it)
     {
         struct broker_conn *c = container_of(it, struct broker_conn, link);
-        if (!c->is_open || c->opened_at >= before || !may_miss(c))
+        if (!c->is_open || c->opened_at >= before || !has_qos_subscription(c))
             continue;
         broker_conn_step(c, &ev);
         count++;
     }
     if (count > 0)
         log_line(l->broker->conf.log, LOG_LEVEL_NOTICE, "broker.absent",
-                 "%" PRIu64 " clients disconnected: " WHY, count);
+                 "%" PRIu64 " clients disconnected: " DISCONNECT_REASON, count);
 }
 
-static void receive(struct net_loop *here, struct net_message *message)
+static void on_disconnect_request(struct net_loop *here, struct net_message *message)
 {
-    struct order *o = container_of(message, struct order, message);
+    struct disconnect_request *req = container_of(message, struct disconnect_request, message);
     (void)here;
-    close_some(o->loop, o->before);
-    mem_free(o);
+    disconnect_clients_before(req->loop, req->before);
+    mem_free(req);
 }
 
-void broker_isolation_reported(struct broker_loop *l, usec_t ago)
+void broker_isolation_on_missed_report(struct broker_loop *l, usec_t ago)
 {
     usec_t now = net_clock_now();
     for (unsigned i = 0; i < l->broker->loop_count; i++) {
-        struct order *o = mem_new(sizeof *o);
-        o->loop = &l->broker->loop[i];
-        o->before = now > ago ? now - ago : 0;
-        net_loop_post(l->net, o->loop->net, &o->message, receive);
+        struct disconnect_request *req = mem_new(sizeof *req);
+        req->loop = &l->broker->loop[i];
+        req->before = now > ago ? now - ago : 0;
+        net_loop_post(l->net, req->loop->net, &req->message, on_disconnect_request);
     }
 }
 
@@ -116,12 +117,14 @@ static bool has_contact(const struct broker_loop *l, const struct cluster_view *
             directory_has_majority(stores_directory(l->stores)));
 }
 
+/* True if the last check found contact, and gossip has had time to correct its view since a
+ * rejoin. */
 bool broker_isolation_has_contact(const struct broker_loop *l)
 {
-    const struct broker_isolation *a = &l->isolation;
+    const struct broker_isolation *iso = &l->isolation;
     usec_t now = net_clock_now();
-    return now <= usec_add(a->here_at, 2 * CHECK_USEC) &&
-           (a->back_at == 0 || now > usec_add(a->back_at, GOSSIP_USEC));
+    return now <= usec_add(iso->contact_at, 2 * CHECK_USEC) &&
+           (iso->rejoined_at == 0 || now > usec_add(iso->rejoined_at, GOSSIP_USEC));
 }
 
 bool broker_isolation_has_hung(const struct broker_loop *l)
@@ -132,38 +135,39 @@ bool broker_isolation_has_hung(const struct broker_loop *l)
            (l->broker->conf.cluster_view && usec_until(l->isolation.checked_at, now) > HUNG_USEC);
 }
 
-/* Other nodes wait for one second before they let a client of this node in. So the process may have
- * stopped up to CHECK_USEC after the last check, and no such client has done anything by then. Stops
- * that follow each other count as one, as packets from before the first may still be unread. */
-static void note_stop(struct broker_isolation *a, usec_t now)
+/* Records a pause of the process if the periodic check is overdue. The pause is dated CHECK_USEC
+ * after the last check: other nodes wait one second before they accept a client of this node, so no
+ * such client has acted by then. Consecutive pauses count as one, as packets from before the first
+ * may still be unread. */
+static void note_pause(struct broker_isolation *iso, usec_t now)
 {
-    usec_t stopped_at = usec_add(a->checked_at, CHECK_USEC);
-    if (now <= usec_add(stopped_at, CHECK_USEC) || a->awake_at > a->checked_at)
+    usec_t paused_at = usec_add(iso->checked_at, CHECK_USEC);
+    if (now <= usec_add(paused_at, CHECK_USEC) || iso->resumed_at > iso->checked_at)
         return;
-    if (stopped_at > usec_add(a->awake_at, ENDED_USEC))
-        a->stopped_at = stopped_at;
-    a->awake_at = now;
+    if (paused_at > usec_add(iso->resumed_at, ENDED_USEC))
+        iso->paused_at = paused_at;
+    iso->resumed_at = now;
 }
 
-bool broker_isolation_detect_stop(struct broker_loop *l, usec_t since)
+bool broker_isolation_detect_pause(struct broker_loop *l, usec_t since)
 {
-    struct broker_isolation *a = &l->isolation;
+    struct broker_isolation *iso = &l->isolation;
     usec_t now = net_clock_now();
     if (!l->broker->conf.cluster_view)
         return false;
-    note_stop(a, now);
-    return a->awake_at > since && now <= usec_add(a->awake_at, ENDED_USEC);
+    note_pause(iso, now);
+    return iso->resumed_at > since && now <= usec_add(iso->resumed_at, ENDED_USEC);
 }
 
 /* Contact was lost or is back. Losses that follow each other count as one. */
-static void note_contact(struct broker_isolation *a, bool is_here, usec_t now)
+static void note_contact(struct broker_isolation *iso, bool is_in_contact, usec_t now)
 {
-    if (is_here && a->joined_at == 0) {
-        a->joined_at = now;
-    } else if (!is_here && a->joined_at != 0) {
-        if (now > usec_add(a->joined_at, ENDED_USEC))
-            a->cut_at = a->here_at;
-        a->joined_at = 0;
+    if (is_in_contact && iso->regained_at == 0) {
+        iso->regained_at = now;
+    } else if (!is_in_contact && iso->regained_at != 0) {
+        if (now > usec_add(iso->regained_at, ENDED_USEC))
+            iso->contact_lost_at = iso->contact_at;
+        iso->regained_at = 0;
     }
 }
 
@@ -171,21 +175,24 @@ static void note_contact(struct broker_isolation *a, bool is_here, usec_t now)
  * from this node for a second. */
 static bool was_cut_off(const struct broker_conn *c, usec_t now)
 {
-    const struct broker_isolation *a = &c->loop->isolation;
-    usec_t end = a->joined_at ? a->joined_at : now;
-    return c->loop->broker->conf.cluster_view && end > usec_add(a->cut_at, 2 * CHECK_USEC) &&
+    const struct broker_isolation *iso = &c->loop->isolation;
+    usec_t end = iso->regained_at ? iso->regained_at : now;
+    return c->loop->broker->conf.cluster_view &&
+           end > usec_add(iso->contact_lost_at, 2 * CHECK_USEC) &&
            now <= usec_add(end, ENDED_USEC) && c->opened_at < end;
 }
 
+/* Returns the time (hlc) when the recent pause or loss of contact began, but not before c
+ * connected. Returns 0 if there was none. */
 uint64_t broker_isolation_sent_time(const struct broker_conn *c, bool *out_has_hung)
 {
-    const struct broker_isolation *a = &c->loop->isolation;
+    const struct broker_isolation *iso = &c->loop->isolation;
     usec_t now = net_clock_now(), since;
-    *out_has_hung = broker_isolation_detect_stop(c->loop, c->opened_at);
+    *out_has_hung = broker_isolation_detect_pause(c->loop, c->opened_at);
     if (*out_has_hung)
-        since = a->stopped_at;
+        since = iso->paused_at;
     else if (was_cut_off(c, now))
-        since = a->cut_at;
+        since = iso->contact_lost_at;
     else
         return 0;
     since = usec_max(since, c->opened_at);
@@ -194,44 +201,44 @@ uint64_t broker_isolation_sent_time(const struct broker_conn *c, bool *out_has_h
 
 /* Runs at intervals. Compares the contact with the cluster and the set of living processes with
  * those of the last run. */
-static void check(void *arg, usec_t loop_now)
+static void on_check_timer(void *arg, usec_t loop_now)
 {
     struct broker_loop *l = arg;
-    struct broker_isolation *a = &l->isolation;
+    struct broker_isolation *iso = &l->isolation;
     const struct cluster_view *cluster_view = l->broker->conf.cluster_view[l->index];
-    bool has_dead, is_here = has_contact(l, cluster_view);
+    bool has_dead, is_in_contact = has_contact(l, cluster_view);
     uint64_t processes = processes_hash(cluster_view, &has_dead);
-    usec_t now = net_clock_now(), away = usec_until(a->here_at, now);
-    bool has_slept = usec_until(a->checked_at, now) > AWAY_USEC;
-    note_stop(a, now);
-    note_contact(a, is_here, now);
-    if (usec_until(a->checked_at, now) > HUNG_USEC)
-        a->hung_until = usec_add(now, ENDED_USEC);
-    if (away > AWAY_USEC && (has_dead || has_slept)) {
-        close_some(l, now);
-        a->here_at = now; /* clients cannot subscribe here before contact is back */
-    } else if (is_here && away > cluster_suspicion_usec_min()) {
-        a->back_at = now; /* others may have taken this node for dead */
+    usec_t now = net_clock_now(), no_contact_usec = usec_until(iso->contact_at, now);
+    bool has_paused_long = usec_until(iso->checked_at, now) > NO_CONTACT_USEC;
+    note_pause(iso, now);
+    note_contact(iso, is_in_contact, now);
+    if (usec_until(iso->checked_at, now) > HUNG_USEC)
+        iso->hung_until = usec_add(now, ENDED_USEC);
+    if (no_contact_usec > NO_CONTACT_USEC && (has_dead || has_paused_long)) {
+        disconnect_clients_before(l, now);
+        iso->contact_at = now; /* clients cannot subscribe here before contact is back */
+    } else if (is_in_contact && no_contact_usec > cluster_suspicion_usec_min()) {
+        iso->rejoined_at = now; /* others may have taken this node for dead */
     }
     /* while this node is cut off, it takes living processes for dead */
-    if (is_here && a->back_at != 0 && now > usec_add(a->back_at, ENDED_USEC)) {
-        if (processes != a->processes)
-            close_some(l, a->back_at);
-        a->back_at = 0;
+    if (is_in_contact && iso->rejoined_at != 0 && now > usec_add(iso->rejoined_at, ENDED_USEC)) {
+        if (processes != iso->processes_hash)
+            disconnect_clients_before(l, iso->rejoined_at);
+        iso->rejoined_at = 0;
     }
-    if (is_here)
-        a->here_at = now;
-    if (is_here && a->back_at == 0)
-        a->processes = processes;
-    a->checked_at = now;
-    net_timer_set(l->net, &a->timer, usec_add(loop_now, CHECK_USEC));
+    if (is_in_contact)
+        iso->contact_at = now;
+    if (is_in_contact && iso->rejoined_at == 0)
+        iso->processes_hash = processes;
+    iso->checked_at = now;
+    net_timer_set(l->net, &iso->timer, usec_add(loop_now, CHECK_USEC));
 }
 
 void broker_isolation_start(struct broker_loop *l)
 {
-    net_timer_init(&l->isolation.timer, check, l);
-    l->isolation.here_at = l->isolation.checked_at = net_clock_now();
-    l->isolation.cut_at = l->isolation.joined_at = l->isolation.here_at;
+    net_timer_init(&l->isolation.timer, on_check_timer, l);
+    l->isolation.contact_at = l->isolation.checked_at = net_clock_now();
+    l->isolation.contact_lost_at = l->isolation.regained_at = l->isolation.contact_at;
     if (l->broker->conf.cluster_view)
         net_timer_set(l->net, &l->isolation.timer, usec_add(broker_loop_now(l), CHECK_USEC));
 }

@@ -7,7 +7,7 @@
 
 /* Another node reports that it took this process for dead and acknowledged messages without it,
  * most recently `ago` microseconds ago. */
-void broker_isolation_reported(struct broker_loop *l, usec_t ago);
+void broker_isolation_on_missed_report(struct broker_loop *l, usec_t ago);
 
 /* Has this node had contact with the cluster for a while? Just after it was cut off, it still takes
  * living nodes for dead. */
@@ -22,7 +22,7 @@ bool broker_isolation_has_hung(const struct broker_loop *l);
 uint64_t broker_isolation_sent_time(const struct broker_conn *c, bool *out_has_hung);
 
 /* Has this process not run for a while, since the given time and during the last seconds? */
-bool broker_isolation_detect_stop(struct broker_loop *l, usec_t since);
+bool broker_isolation_detect_pause(struct broker_loop *l, usec_t since);
 
 void broker_isolation_start(struct broker_loop *l);
 void broker_isolation_stop(struct broker_loop *l);

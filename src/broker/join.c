@@ -13,21 +13,21 @@ struct key {
     unsigned loop;
 };
 
-static bool is_named(const void *item, const void *key)
+static bool tenant_has_name(const void *item, const void *key)
 {
     const struct broker_tenant *t = item;
     const struct key *k = key;
     return str_eq(t->name, k->name) || str_eq(t->loop[k->loop].settings->login_name, k->name);
 }
 
-static struct broker_tenant *tenant_ensure(struct broker_loop *l, struct str name)
+static struct broker_tenant *tenant_find_cached(struct broker_loop *l, struct str name)
 {
     struct key key = {name, l->index};
     uint64_t h = hash_str(name, 0);
-    struct broker_tenant *t = map_find(&l->tenants, h, is_named, &key);
+    struct broker_tenant *t = map_find(&l->tenants, h, tenant_has_name, &key);
     if (t)
         return t;
-    for (size_t i = 0; (t = broker_tenant_at(l->broker, i)) != NULL && !is_named(t, &key);)
+    for (size_t i = 0; (t = broker_tenant_at(l->broker, i)) != NULL && !tenant_has_name(t, &key);)
         i++;
     if (t)
         map_put(&l->tenants, h, t);
@@ -43,9 +43,11 @@ static struct str name_of_certificate(const struct broker_conn *c)
     return field == BROKER_AUTH_TENANT_O ? who.organization : who.unit;
 }
 
-struct broker_tenant *broker_join_find(struct broker_conn *c, struct str of_login,
-                                       struct str of_user, struct str *out_name)
+struct broker_tenant *broker_join_find_tenant(struct broker_conn *c, struct str login_tenant,
+                                              struct str user_tenant, struct str *out_name)
 {
-    *out_name = of_login.n > 0 ? of_login : of_user.n > 0 ? of_user : name_of_certificate(c);
-    return out_name->n > 0 ? tenant_ensure(c->loop, *out_name) : c->listener->tenant;
+    *out_name = login_tenant.n > 0  ? login_tenant
+                : user_tenant.n > 0 ? user_tenant
+                                    : name_of_certificate(c);
+    return out_name->n > 0 ? tenant_find_cached(c->loop, *out_name) : c->listener->tenant;
 }

@@ -1,6 +1,6 @@
 /* Finds the tenant of an authenticated client. The first that names one decides:
  *
- *   1. the login: a token, an answer of a service or a plugin (broker_auth_ask.out_tenant)
+ *   1. the login: a token, an answer of a service or a plugin (broker_auth_request.out_tenant)
  *   2. the record of the user
  *   3. the client certificate
  *   4. the listener
@@ -11,5 +11,5 @@
 #include "broker/conn_priv.h"
 
 /* Empty names are skipped. Returns NULL with the name if this node has no such tenant. */
-struct broker_tenant *broker_join_find(struct broker_conn *c, struct str of_login,
-                                       struct str of_user, struct str *out_name);
+struct broker_tenant *broker_join_find_tenant(struct broker_conn *c, struct str login_tenant,
+                                              struct str user_tenant, struct str *out_name);

@@ -33,7 +33,7 @@ struct broker_jwt {
     size_t key_count, key_cap;
     struct source *source;
     size_t source_count, source_cap;
-    _Atomic bool misses_key; /* no key fitted a token */
+    _Atomic bool has_key_miss; /* no key fitted a token */
     unsigned algorithms;
     char *audience, *issuer, *user_claim, *client_claim, *tenant_claim;
 };
@@ -42,14 +42,15 @@ struct broker_jwt {
 
 /* ---- keys ---- */
 
-static void key_put(struct broker_jwt *j, struct net_jws_key *key, struct str id,
+static void key_put(struct broker_jwt *jwt, struct net_jws_key *key, struct str id,
                     unsigned algorithms)
 {
-    j->key = mem_grow(j->key, &j->key_cap, j->key_count + 1, sizeof *j->key);
-    j->key[j->key_count++] =
+    jwt->key = mem_grow(jwt->key, &jwt->key_cap, jwt->key_count + 1, sizeof *jwt->key);
+    jwt->key[jwt->key_count++] =
         (struct key){key, str_dup(id), net_jws_key_algorithms(key) & algorithms};
 }
 
+/* Makes a key of a JSON Web Key (RFC 7517). Returns NULL if it is invalid or of an unknown type. */
 static struct net_jws_key *jwk_read(const struct codec_json *jwk)
 {
     static const char *const member[] = {"k", "n", "e", "x", "y"};
@@ -57,18 +58,18 @@ static struct net_jws_key *jwk_read(const struct codec_json *jwk)
     struct str kind = codec_json_text(codec_json_get(jwk, "kty")), v[countof(member)];
     struct str curve = codec_json_text(codec_json_get(jwk, "crv"));
     struct net_jws_key *key = NULL;
-    bool is_good = true;
+    bool is_valid = true;
     for (size_t i = 0; i < countof(member); i++) {
-        is_good &= net_jws_decode(codec_json_text(codec_json_get(jwk, member[i])), &b[i]);
+        is_valid &= net_jws_decode(codec_json_text(codec_json_get(jwk, member[i])), &b[i]);
         v[i] = buf_str(&b[i]);
     }
-    if (is_good && str_eq(kind, STR("oct")))
+    if (is_valid && str_eq(kind, STR("oct")))
         key = net_jws_key_secret(v[0]);
-    else if (is_good && str_eq(kind, STR("RSA")))
+    else if (is_valid && str_eq(kind, STR("RSA")))
         key = net_jws_key_rsa(v[1], v[2]);
-    else if (is_good && str_eq(kind, STR("EC")))
+    else if (is_valid && str_eq(kind, STR("EC")))
         key = net_jws_key_ec(curve, v[3], v[4]);
-    else if (is_good && str_eq(kind, STR("OKP")) && str_eq(curve, STR("Ed25519")))
+    else if (is_valid && str_eq(kind, STR("OKP")) && str_eq(curve, STR("Ed25519")))
         key = net_jws_key_ed25519(v[3]);
     for (size_t i = 0; i < countof(member); i++)
         buf_deinit(&b[i]);
@@ -76,7 +77,7 @@ static struct net_jws_key *jwk_read(const struct codec_json *jwk)
 }
 
 /* Skips keys for other purposes and of other kinds, as RFC 7517 section 5 demands. */
-static bool jwks_read(struct broker_jwt *j, struct str text, char error[BROKER_JWT_ERROR_MAX])
+static bool jwks_read(struct broker_jwt *jwt, struct str text, char error[BROKER_JWT_ERROR_MAX])
 {
     struct codec_json *set = codec_json_parse(text, error);
     if (!set)
@@ -88,42 +89,44 @@ static bool jwks_read(struct broker_jwt *j, struct str text, char error[BROKER_J
         struct net_jws_key *key =
             use && !str_eq(codec_json_text(use), STR("sig")) ? NULL : jwk_read(jwk);
         if (key)
-            key_put(j, key, codec_json_text(codec_json_get(jwk, "kid")),
+            key_put(jwt, key, codec_json_text(codec_json_get(jwk, "kid")),
                     algorithm ? net_jws_algorithm_find(codec_json_text(algorithm)) : ~0u);
     }
     codec_json_free(set);
     return true;
 }
 
-static bool pem_read(struct broker_jwt *j, struct str text, char error[BROKER_JWT_ERROR_MAX])
+static bool pem_read(struct broker_jwt *jwt, struct str text, char error[BROKER_JWT_ERROR_MAX])
 {
     struct net_jws_key *key;
     while (net_jws_key_next(&text, &key)) {
         if (!key)
             return FAIL(error, "must have public keys or certificates with RSA of at least 2048 "
                                "bits, P-256, P-384, P-521 or Ed25519");
-        key_put(j, key, STR(""), ~0u);
+        key_put(jwt, key, STR(""), ~0u);
     }
     return true;
 }
 
 /* Reads the keys of one source. */
-static bool keys_read(struct broker_jwt *j, const struct source *x,
+static bool keys_read(struct broker_jwt *jwt, const struct source *source,
                       char error[BROKER_JWT_ERROR_MAX])
 {
     char why[BROKER_JWT_ERROR_MAX] = "";
-    size_t before = j->key_count;
-    struct str all = text_trim(x->text);
-    bool is_good = str_has_prefix(all, STR("{")) ? jwks_read(j, all, why) : pem_read(j, all, why);
-    if (is_good && j->key_count == before)
-        is_good = FAIL(why, "has no key that verifies tokens; it must be PEM or a JWK Set");
-    return is_good || FAIL(error, "%.200s: %.300s", x->name.p, why);
+    size_t before = jwt->key_count;
+    struct str all = text_trim(source->text);
+    bool is_valid =
+        str_has_prefix(all, STR("{")) ? jwks_read(jwt, all, why) : pem_read(jwt, all, why);
+    if (is_valid && jwt->key_count == before)
+        is_valid = FAIL(why, "has no key that verifies tokens; it must be PEM or a JWK Set");
+    return is_valid || FAIL(error, "%.200s: %.300s", source->name.p, why);
 }
 
-static void source_put(struct broker_jwt *j, struct str name, struct str text)
+static void source_put(struct broker_jwt *jwt, struct str name, struct str text)
 {
-    j->source = mem_grow(j->source, &j->source_cap, j->source_count + 1, sizeof *j->source);
-    j->source[j->source_count++] = (struct source){str_dup(name), str_dup(text)};
+    jwt->source =
+        mem_grow(jwt->source, &jwt->source_cap, jwt->source_count + 1, sizeof *jwt->source);
+    jwt->source[jwt->source_count++] = (struct source){str_dup(name), str_dup(text)};
 }
 
 bool broker_jwt_is_url(struct str name)
@@ -132,25 +135,25 @@ bool broker_jwt_is_url(struct str name)
 }
 
 /* Reads a file, and the keys in it. The keys at a URL come later. */
-static bool source_read(struct broker_jwt *j, struct str name, char error[BROKER_JWT_ERROR_MAX])
+static bool source_read(struct broker_jwt *jwt, struct str name, char error[BROKER_JWT_ERROR_MAX])
 {
     struct buf text = {0};
     char why[BROKER_JWT_ERROR_MAX] = "";
     static_assert(BROKER_JWT_ERROR_MAX >= TEXT_ERROR_MAX, "the reason fits");
     if (broker_jwt_is_url(name)) {
-        source_put(j, name, STR(""));
+        source_put(jwt, name, STR(""));
         return true;
     }
     char *path = mem_dup(name.p, name.n);
-    bool is_good =
+    bool is_valid =
         net_file_read_text(path, &text, why) == 0 || FAIL(error, "%.200s: %.300s", path, why);
-    source_put(j, name, buf_str(&text));
+    source_put(jwt, name, buf_str(&text));
     buf_deinit(&text);
     mem_free(path);
-    return is_good && keys_read(j, &j->source[j->source_count - 1], error);
+    return is_valid && keys_read(jwt, &jwt->source[jwt->source_count - 1], error);
 }
 
-static bool algorithms_read(struct broker_jwt *j, const char *list,
+static bool algorithms_read(struct broker_jwt *jwt, const char *list,
                             char error[BROKER_JWT_ERROR_MAX])
 {
     struct str all = str_of(list), one;
@@ -161,14 +164,14 @@ static bool algorithms_read(struct broker_jwt *j, const char *list,
                         "auth.jwt_algorithms has \"%.*s\", but must have HS256, RS256, PS256, "
                         "ES256 (also with 384 and 512) or EdDSA",
                         (int)(one.n < 100 ? one.n : 100), one.p);
-        j->algorithms |= a;
+        jwt->algorithms |= a;
     }
-    if (j->algorithms == 0)
-        j->algorithms = ~0u;
+    if (jwt->algorithms == 0)
+        jwt->algorithms = ~0u;
     return true;
 }
 
-static char *copy(const char *text)
+static char *cstr_dup(const char *text)
 {
     return mem_dup(text, strlen(text));
 }
@@ -176,72 +179,72 @@ static char *copy(const char *text)
 struct broker_jwt *broker_jwt_new(const struct broker_jwt_conf *conf,
                                   char out_error[BROKER_JWT_ERROR_MAX])
 {
-    struct broker_jwt *j = mem_new(sizeof *j);
+    struct broker_jwt *jwt = mem_new(sizeof *jwt);
     struct str all = str_of(conf->keys), one;
-    j->audience = copy(conf->audience);
-    j->issuer = copy(conf->issuer);
-    j->user_claim = copy(conf->user_claim);
-    j->client_claim = copy(conf->client_claim);
-    j->tenant_claim = copy(conf->tenant_claim);
-    bool is_good = algorithms_read(j, conf->algorithms, out_error);
-    while (is_good && all.n && str_next(&all, ',', &one))
-        is_good = source_read(j, one, out_error);
-    return is_good ? j : broker_jwt_free(j);
+    jwt->audience = cstr_dup(conf->audience);
+    jwt->issuer = cstr_dup(conf->issuer);
+    jwt->user_claim = cstr_dup(conf->user_claim);
+    jwt->client_claim = cstr_dup(conf->client_claim);
+    jwt->tenant_claim = cstr_dup(conf->tenant_claim);
+    bool is_valid = algorithms_read(jwt, conf->algorithms, out_error);
+    while (is_valid && all.n && str_next(&all, ',', &one))
+        is_valid = source_read(jwt, one, out_error);
+    return is_valid ? jwt : broker_jwt_free(jwt);
 }
 
 struct broker_jwt *broker_jwt_renew(const struct broker_jwt *old, struct str url, struct str text,
                                     char out_error[BROKER_JWT_ERROR_MAX])
 {
-    struct broker_jwt *j = mem_new(sizeof *j);
-    bool is_good = true;
-    j->audience = copy(old->audience);
-    j->issuer = copy(old->issuer);
-    j->user_claim = copy(old->user_claim);
-    j->client_claim = copy(old->client_claim);
-    j->tenant_claim = copy(old->tenant_claim);
-    j->algorithms = old->algorithms;
-    for (size_t i = 0; i < old->source_count && is_good; i++) {
-        const struct source *x = &old->source[i];
-        source_put(j, x->name, str_eq(x->name, url) ? text : x->text);
-        if (str_eq(x->name, url) || x->text.n)
-            is_good = keys_read(j, &j->source[i], out_error);
+    struct broker_jwt *jwt = mem_new(sizeof *jwt);
+    bool is_valid = true;
+    jwt->audience = cstr_dup(old->audience);
+    jwt->issuer = cstr_dup(old->issuer);
+    jwt->user_claim = cstr_dup(old->user_claim);
+    jwt->client_claim = cstr_dup(old->client_claim);
+    jwt->tenant_claim = cstr_dup(old->tenant_claim);
+    jwt->algorithms = old->algorithms;
+    for (size_t i = 0; i < old->source_count && is_valid; i++) {
+        const struct source *source = &old->source[i];
+        source_put(jwt, source->name, str_eq(source->name, url) ? text : source->text);
+        if (str_eq(source->name, url) || source->text.n)
+            is_valid = keys_read(jwt, &jwt->source[i], out_error);
     }
-    return is_good ? j : broker_jwt_free(j);
+    return is_valid ? jwt : broker_jwt_free(jwt);
 }
 
-bool broker_jwt_is_waiting(const struct broker_jwt *j)
+bool broker_jwt_has_unfetched_keys(const struct broker_jwt *jwt)
 {
-    for (size_t i = 0; i < j->source_count; i++)
-        if (j->source[i].text.n == 0)
+    for (size_t i = 0; i < jwt->source_count; i++)
+        if (jwt->source[i].text.n == 0)
             return true;
     return false;
 }
 
-bool broker_jwt_misses_key(struct broker_jwt *j)
+bool broker_jwt_take_key_miss(struct broker_jwt *jwt)
 {
-    return atomic_exchange_explicit(&j->misses_key, false, memory_order_relaxed);
+    return atomic_exchange_explicit(&jwt->has_key_miss, false, memory_order_relaxed);
 }
 
-struct broker_jwt *broker_jwt_free(struct broker_jwt *j)
+struct broker_jwt *broker_jwt_free(struct broker_jwt *jwt)
 {
-    if (!j)
+    if (!jwt)
         return NULL;
-    for (size_t i = 0; i < j->source_count; i++) {
-        mem_free((void *)(uintptr_t)j->source[i].name.p);
-        mem_free((void *)(uintptr_t)j->source[i].text.p);
+    for (size_t i = 0; i < jwt->source_count; i++) {
+        mem_free((void *)(uintptr_t)jwt->source[i].name.p);
+        mem_free((void *)(uintptr_t)jwt->source[i].text.p);
     }
-    mem_free(j->source);
-    for (size_t i = 0; i < j->key_count; i++) {
-        net_jws_key_free(j->key[i].key);
-        mem_free((void *)(uintptr_t)j->key[i].id.p);
+    mem_free(jwt->source);
+    for (size_t i = 0; i < jwt->key_count; i++) {
+        net_jws_key_free(jwt->key[i].key);
+        mem_free((void *)(uintptr_t)jwt->key[i].id.p);
     }
-    mem_free(j->key);
-    mem_free(j->audience);
-    mem_free(j->issuer);
-    mem_free(j->user_claim);
-    mem_free(j->client_claim);
-    mem_free(j->tenant_claim);
-    return mem_free(j);
+    mem_free(jwt->key);
+    mem_free(jwt->audience);
+    mem_free(jwt->issuer);
+    mem_free(jwt->user_claim);
+    mem_free(jwt->client_claim);
+    mem_free(jwt->tenant_claim);
+    return mem_free(jwt);
 }
 
 /* ---- the signature ---- */
@@ -274,20 +277,21 @@ static struct codec_json *object_read(struct str text)
 {
     char error[CODEC_JSON_ERROR_MAX];
     struct buf b = {0};
-    struct codec_json *j =
+    struct codec_json *json =
         net_jws_decode(text, &b) && b.n > 0 ? codec_json_parse(buf_str(&b), error) : NULL;
     buf_deinit(&b);
-    return codec_json_kind(j) == CODEC_JSON_OBJECT ? j : codec_json_free(j);
+    return codec_json_kind(json) == CODEC_JSON_OBJECT ? json : codec_json_free(json);
 }
 
-static const char *signature_check(struct broker_jwt *j, const struct parts *p,
+/* Returns NULL if one of the keys verifies the token, else the reason. */
+static const char *signature_check(struct broker_jwt *jwt, const struct parts *p,
                                    const struct codec_json *header)
 {
     unsigned algorithm = net_jws_algorithm_find(codec_json_text(codec_json_get(header, "alg")));
     struct str id = codec_json_text(codec_json_get(header, "kid"));
     struct buf signature = {0};
-    bool has_key = false, is_good = false;
-    if (!(algorithm & j->algorithms))
+    bool has_key = false, is_valid = false;
+    if (!(algorithm & jwt->algorithms))
         return "the algorithm of the token is not allowed";
     if (codec_json_get(header, "crit"))
         return "the token needs an extension (crit) that is not supported";
@@ -295,18 +299,18 @@ static const char *signature_check(struct broker_jwt *j, const struct parts *p,
         buf_deinit(&signature);
         return "the signature of the token is not base64url";
     }
-    for (size_t i = 0; i < j->key_count && !is_good; i++) {
-        const struct key *k = &j->key[i];
+    for (size_t i = 0; i < jwt->key_count && !is_valid; i++) {
+        const struct key *k = &jwt->key[i];
         if (!(k->algorithms & algorithm) || (id.n && k->id.n && !str_eq(id, k->id)))
             continue;
         has_key = true;
-        is_good =
+        is_valid =
             net_jws_verify(k->key, (enum net_jws_algorithm)algorithm, p->text, buf_str(&signature));
     }
     buf_deinit(&signature);
-    if (!is_good) /* without a key identifier, an unknown key looks like a wrong signature */
-        atomic_store_explicit(&j->misses_key, true, memory_order_relaxed);
-    return is_good   ? NULL
+    if (!is_valid) /* without a key identifier, an unknown key looks like a wrong signature */
+        atomic_store_explicit(&jwt->has_key_miss, true, memory_order_relaxed);
+    return is_valid  ? NULL
            : has_key ? "the signature of the token is wrong"
                      : "there is no key for the token";
 }
@@ -322,6 +326,8 @@ static bool seconds_get(const struct codec_json *claims, const char *name, doubl
     return !v || codec_json_kind(v) == CODEC_JSON_NUMBER;
 }
 
+/* Checks exp and nbf. Returns NULL or the reason. *out_remaining is 0 for a token that never
+ * expires. */
 static const char *time_check(const struct codec_json *claims, usec_t now, usec_t *out_remaining)
 {
     double expires, begins, at = (double)now / (double)USEC_SEC;
@@ -346,16 +352,19 @@ static bool audience_has(const struct codec_json *aud, struct str name)
     return is_found;
 }
 
-static const char *names_check(const struct broker_jwt *j, const struct codec_json *claims,
+/* Checks audience, issuer and client identifier, and appends the user name. Returns NULL or the
+ * reason. */
+static const char *names_check(const struct broker_jwt *jwt, const struct codec_json *claims,
                                struct str client_id, struct buf *out_user)
 {
-    struct str user = codec_json_text(codec_json_get(claims, j->user_claim));
-    if (j->audience[0] && !audience_has(codec_json_get(claims, "aud"), str_of(j->audience)))
+    struct str user = codec_json_text(codec_json_get(claims, jwt->user_claim));
+    if (jwt->audience[0] && !audience_has(codec_json_get(claims, "aud"), str_of(jwt->audience)))
         return "the token is for another audience";
-    if (j->issuer[0] && !str_eq(codec_json_text(codec_json_get(claims, "iss")), str_of(j->issuer)))
+    if (jwt->issuer[0] &&
+        !str_eq(codec_json_text(codec_json_get(claims, "iss")), str_of(jwt->issuer)))
         return "the token is from another issuer";
-    if (j->client_claim[0]) {
-        struct str id = codec_json_text(codec_json_get(claims, j->client_claim));
+    if (jwt->client_claim[0]) {
+        struct str id = codec_json_text(codec_json_get(claims, jwt->client_claim));
         if (id.n == 0 || !str_eq(id, client_id))
             return "the token is for another client identifier";
     }
@@ -365,11 +374,11 @@ static const char *names_check(const struct broker_jwt *j, const struct codec_js
     return NULL;
 }
 
-static const char *tenant_read(const struct broker_jwt *j, const struct codec_json *claims,
+static const char *tenant_read(const struct broker_jwt *jwt, const struct codec_json *claims,
                                struct buf *out)
 {
     const struct codec_json *tenant =
-        j->tenant_claim[0] ? codec_json_get(claims, j->tenant_claim) : NULL;
+        jwt->tenant_claim[0] ? codec_json_get(claims, jwt->tenant_claim) : NULL;
     buf_put_str(out, codec_json_text(tenant));
     return tenant && out->n == 0 ? "the tenant in the token must be a text" : NULL;
 }
@@ -382,22 +391,22 @@ static const char *rules_read(const struct codec_json *claims, struct broker_acl
                : "acl of the token must be a list of rules \"ACCESS FILTER\"";
 }
 
-const char *broker_jwt_check(struct broker_jwt *j, struct str token, struct str client_id,
+const char *broker_jwt_check(struct broker_jwt *jwt, struct str token, struct str client_id,
                              usec_t now, struct broker_jwt_login *out)
 {
     struct parts p;
     if (!parts_get(token, &p))
         return "the password is not a token";
     struct codec_json *header = object_read(p.header), *claims = NULL;
-    const char *why = header ? signature_check(j, &p, header) : "the token has no valid header";
+    const char *why = header ? signature_check(jwt, &p, header) : "the token has no valid header";
     if (!why && !(claims = object_read(p.claims)))
         why = "the token has no valid claims";
     if (!why)
         why = time_check(claims, now, &out->remaining);
     if (!why)
-        why = names_check(j, claims, client_id, &out->user);
+        why = names_check(jwt, claims, client_id, &out->user);
     if (!why)
-        why = tenant_read(j, claims, &out->tenant);
+        why = tenant_read(jwt, claims, &out->tenant);
     if (!why)
         why = rules_read(claims, &out->acl);
     codec_json_free(header);

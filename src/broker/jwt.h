@@ -30,7 +30,8 @@ struct broker_jwt;
  * with one sentence. */
 must_use struct broker_jwt *broker_jwt_new(const struct broker_jwt_conf *conf,
                                            char out_error[BROKER_JWT_ERROR_MAX]);
-/* The same with what a URL has now. On an error, returns NULL with one sentence. */
+/* Returns a copy of `old` in which the keys of this URL are those in `text`. On an error, returns
+ * NULL with one sentence. */
 must_use struct broker_jwt *broker_jwt_renew(const struct broker_jwt *old, struct str url,
                                              struct str text, char out_error[BROKER_JWT_ERROR_MAX]);
 /* Accepts NULL; returns NULL. */
@@ -38,9 +39,9 @@ struct broker_jwt *broker_jwt_free(struct broker_jwt *j);
 
 bool broker_jwt_is_url(struct str name);
 /* Whether the keys of a URL have not come yet. */
-bool broker_jwt_is_waiting(const struct broker_jwt *j);
+bool broker_jwt_has_unfetched_keys(const struct broker_jwt *j);
 /* Whether no key fitted a token since the last call. */
-bool broker_jwt_misses_key(struct broker_jwt *j);
+bool broker_jwt_take_key_miss(struct broker_jwt *j);
 
 /* Whether a password has the form of a token. */
 bool broker_jwt_is_token(struct str password);

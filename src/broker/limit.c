@@ -2,7 +2,7 @@
  *
  * Rates: all loops share one clock per rate, the time at which the rate allows the next use
  * (generic cell rate algorithm). A connection that exceeds the rate is not read until then. It
- * reads in small pieces, so that connections share the rate. Two loops that count at the same
+ * reads in small chunks, so that connections share the rate. Two loops that count at the same
  * moment may exceed a limit briefly.
  *
  * Memory: queued messages and buffers of connections are charged to the tenant and the process. As
@@ -24,24 +24,25 @@
 
 #define RATE_NSEC 1000ull /* units per microsecond, for rates above a million per second */
 #define READ_BURST_USEC (100 * USEC_MSEC) /* a connection may be ahead of the rate by this time */
-#define PIECES_SEC 100             /* pieces per second of a connection with a limited rate */
+#define CHUNKS_PER_SEC 100         /* chunks per second of a connection with a limited rate */
 #define SHED_USEC (50 * USEC_MSEC) /* interval in which the largest queues are searched */
 
 /* The time until the rate allows the next use. */
-static usec_t rate_late(struct broker_rate *r, usec_t now)
+static usec_t rate_delay(struct broker_rate *r, usec_t now)
 {
-    usec_t paid = atomic_load_explicit(&r->paid, memory_order_relaxed) / RATE_NSEC;
-    return paid > now ? paid - now : 0;
+    usec_t allowed_at =
+        atomic_load_explicit(&r->next_allowed_nsec, memory_order_relaxed) / RATE_NSEC;
+    return allowed_at > now ? allowed_at - now : 0;
 }
 
 /* Uses n units of a rate. */
 static void rate_take(struct broker_rate *r, usec_t now, uint64_t n, uint64_t per_sec)
 {
-    uint64_t was = atomic_load_explicit(&r->paid, memory_order_relaxed);
+    uint64_t was = atomic_load_explicit(&r->next_allowed_nsec, memory_order_relaxed);
     uint64_t cost = n * (USEC_SEC * RATE_NSEC) / per_sec, from;
     do {
         from = was > now * RATE_NSEC ? was : now * RATE_NSEC;
-    } while (!atomic_compare_exchange_weak_explicit(&r->paid, &was, from + cost,
+    } while (!atomic_compare_exchange_weak_explicit(&r->next_allowed_nsec, &was, from + cost,
                                                     memory_order_relaxed, memory_order_relaxed));
 }
 
@@ -51,8 +52,8 @@ static usec_t rate_charge(struct broker_rate *r, usec_t now, uint64_t n, uint64_
     if (per_sec == 0 || n == 0)
         return 0;
     rate_take(r, now, n, per_sec);
-    usec_t late = rate_late(r, now);
-    return late > READ_BURST_USEC ? late - READ_BURST_USEC : 0;
+    usec_t delay = rate_delay(r, now);
+    return delay > READ_BURST_USEC ? delay - READ_BURST_USEC : 0;
 }
 
 enum broker_pressure broker_limit_pressure(const struct budget *b)
@@ -73,7 +74,7 @@ static enum broker_pressure pressure_of(const struct broker_conn *c)
     return own > c->loop->pressure ? own : c->loop->pressure;
 }
 
-void broker_limit_turn(struct broker_loop *l)
+void broker_limit_update_pressure(struct broker_loop *l)
 {
     l->pressure = broker_limit_pressure(&l->broker->memory);
     if (l->pressure >= BROKER_PRESSURE_SHED && !net_timer_is_set(&l->shed_timer))
@@ -104,8 +105,8 @@ void broker_limit_shed(struct broker_loop *l)
             session_queue_shed(c->session, &l->deliver_out) == 0)
             continue;
         broker_metric_add(broker_loop_metrics(l, c->tenant), BROKER_M_MEMORY_SHED, 1);
-        broker_deliver_count(c, &l->deliver_out);
-        broker_deliver_resumed(c);
+        broker_deliver_flush_counts(c, &l->deliver_out);
+        broker_deliver_update_backpressure(c);
     }
     net_timer_set(l->net, &l->shed_timer, usec_add(broker_loop_now(l), SHED_USEC));
 }
@@ -125,15 +126,15 @@ static const char *memory_check(struct broker_conn *c, const struct budget *b, u
 static const char *admit_connection(struct broker_conn *c, uint8_t *out_reason)
 {
     struct broker *b = c->loop->broker;
-    uint64_t n = atomic_fetch_add_explicit(&b->connection_count, 1, memory_order_relaxed);
-    uint64_t all = atomic_load_explicit(&b->connection_max, memory_order_relaxed);
-    uint64_t here =
+    uint64_t node_count = atomic_fetch_add_explicit(&b->connection_count, 1, memory_order_relaxed);
+    uint64_t node_max = atomic_load_explicit(&b->connection_max, memory_order_relaxed);
+    uint64_t listener_count =
         atomic_fetch_add_explicit(&c->listener->connection_count, 1, memory_order_relaxed);
     c->is_counted = true;
     *out_reason = CODEC_MQTT_RC_QUOTA_EXCEEDED;
-    if (c->listener->connection_max > 0 && here >= c->listener->connection_max)
+    if (c->listener->connection_max > 0 && listener_count >= c->listener->connection_max)
         return "too many connections here";
-    if (all > 0 && n >= all)
+    if (node_max > 0 && node_count >= node_max)
         return "too many connections";
     return memory_check(c, &b->memory, out_reason);
 }
@@ -144,7 +145,7 @@ static const char *admit_to_tenant(struct broker_conn *c, usec_t now, uint8_t *o
     struct broker_tenant *t = c->tenant;
     const struct broker_tenant_limits *max = &t->limits;
     uint64_t n = atomic_fetch_add_explicit(&t->connection_count, 1, memory_order_relaxed);
-    c->has_joined = true;
+    c->has_joined_tenant = true;
     *out_reason = CODEC_MQTT_RC_QUOTA_EXCEEDED;
     if (max->connection_max > 0 && n >= max->connection_max)
         return "too many connections";
@@ -154,7 +155,7 @@ static const char *admit_to_tenant(struct broker_conn *c, usec_t now, uint8_t *o
     *out_reason = CODEC_MQTT_RC_CONNECTION_RATE_EXCEEDED;
     if (max->connect_per_sec_max == 0)
         return NULL;
-    if (rate_late(&t->connects, now) > USEC_SEC - USEC_SEC / max->connect_per_sec_max)
+    if (rate_delay(&t->connects, now) > USEC_SEC - USEC_SEC / max->connect_per_sec_max)
         return "too many connections a second";
     rate_take(&t->connects, now, 1, max->connect_per_sec_max);
     return NULL;
@@ -162,13 +163,13 @@ static const char *admit_to_tenant(struct broker_conn *c, usec_t now, uint8_t *o
 
 static void uncount(struct broker_conn *c)
 {
-    if (c->has_joined)
+    if (c->has_joined_tenant)
         atomic_fetch_sub_explicit(&c->tenant->connection_count, 1, memory_order_relaxed);
     if (c->is_counted) {
         atomic_fetch_sub_explicit(&c->loop->broker->connection_count, 1, memory_order_relaxed);
         atomic_fetch_sub_explicit(&c->listener->connection_count, 1, memory_order_relaxed);
     }
-    c->has_joined = c->is_counted = false;
+    c->has_joined_tenant = c->is_counted = false;
 }
 
 /* Returns whether the limits admit the connection. */
@@ -189,7 +190,7 @@ bool broker_limit_connect(struct broker_conn *c)
            c->loop->refused_count <= BROKER_LIMIT_REFUSED_MAX;
 }
 
-bool broker_limit_join(struct broker_conn *c, struct broker_tenant *t)
+bool broker_limit_join_tenant(struct broker_conn *c, struct broker_tenant *t)
 {
     uint32_t own = t->limits.queue_bytes_max;
     c->tenant = t;
@@ -214,17 +215,18 @@ void broker_limit_leave(struct broker_conn *c)
     c->loop->refused_count -= c->refused_why != NULL;
 }
 
-static size_t piece_of(const struct broker_inbound_max *max)
+/* The bytes to read between two charges of a rate. 1 charges after every packet. */
+static size_t chunk_size_of(const struct broker_inbound_max *max)
 {
     return max->msgs_per_sec > 0    ? 1
-           : max->bytes_per_sec > 0 ? max->bytes_per_sec / PIECES_SEC + 1
+           : max->bytes_per_sec > 0 ? max->bytes_per_sec / CHUNKS_PER_SEC + 1
                                     : SIZE_MAX;
 }
 
-size_t broker_limit_piece(const struct broker_conn *c)
+size_t broker_limit_read_chunk_size(const struct broker_conn *c)
 {
-    size_t of_tenant = c->has_joined ? piece_of(&c->tenant->limits.in) : SIZE_MAX,
-           of_listener = piece_of(&c->listener->in_max);
+    size_t of_tenant = c->has_joined_tenant ? chunk_size_of(&c->tenant->limits.in) : SIZE_MAX,
+           of_listener = chunk_size_of(&c->listener->in_max);
     return of_tenant < of_listener ? of_tenant : of_listener;
 }
 
@@ -238,32 +240,32 @@ static usec_t inbound_charge(struct broker_inbound *in, const struct broker_inbo
 bool broker_limit_admit(struct broker_tenant *t, usec_t now, size_t bytes)
 {
     const struct broker_inbound_max *max = &t->limits.in;
-    usec_t late = usec_max(max->msgs_per_sec ? rate_late(&t->in.msgs, now) : 0,
-                           max->bytes_per_sec ? rate_late(&t->in.bytes, now) : 0);
-    if (late > READ_BURST_USEC)
+    usec_t delay = usec_max(max->msgs_per_sec ? rate_delay(&t->in.msgs, now) : 0,
+                            max->bytes_per_sec ? rate_delay(&t->in.bytes, now) : 0);
+    if (delay > READ_BURST_USEC)
         return false;
     (void)inbound_charge(&t->in, max, now, bytes, 1);
     return true;
 }
 
-void broker_limit_read(struct broker_conn *c, size_t n)
+void broker_limit_charge_read(struct broker_conn *c, size_t n)
 {
     static const usec_t wait[] = {[BROKER_PRESSURE_SLOWED] = 2 * USEC_MSEC,
                                   [BROKER_PRESSURE_SHED] = 20 * USEC_MSEC,
                                   [BROKER_PRESSURE_FULL] = 100 * USEC_MSEC};
     struct broker_tenant *t = c->tenant;
-    struct broker_listener *at = c->listener;
-    uint32_t published = c->published;
-    c->published = 0;
+    struct broker_listener *listener = c->listener;
+    uint32_t published = c->published_uncharged;
+    c->published_uncharged = 0;
     usec_t now = broker_loop_now(c->loop);
-    usec_t late = inbound_charge(&at->in, &at->in_max, now, n, published);
-    if (c->has_joined)
-        late = usec_max(late, inbound_charge(&t->in, &t->limits.in, now, n, published));
+    usec_t delay = inbound_charge(&listener->in, &listener->in_max, now, n, published);
+    if (c->has_joined_tenant)
+        delay = usec_max(delay, inbound_charge(&t->in, &t->limits.in, now, n, published));
     enum broker_pressure p = published > 0 ? pressure_of(c) : BROKER_PRESSURE_NONE;
     if (unlikely(p > BROKER_PRESSURE_NONE)) {
         broker_metric_add(broker_loop_metrics(c->loop, t), BROKER_M_MEMORY_SLOWED, 1);
-        broker_slow(c, 0, usec_max(late, wait[p]));
-    } else if (unlikely(late > 0)) {
-        broker_slow(c, 0, late);
+        broker_slow_pause(c, 0, usec_max(delay, wait[p]));
+    } else if (unlikely(delay > 0)) {
+        broker_slow_pause(c, 0, delay);
     }
 }

@@ -21,7 +21,7 @@ bool broker_limit_connect(struct broker_conn *c);
 
 /* Makes an authenticated client one of tenant t, which its memory is charged to from now on. Returns
  * false over a limit of the tenant: the connection has refused_why then. */
-must_use bool broker_limit_join(struct broker_conn *c, struct broker_tenant *t);
+must_use bool broker_limit_join_tenant(struct broker_conn *c, struct broker_tenant *t);
 
 /* Refuses the CONNECT of a connection that has refused_why. */
 void broker_limit_refuse(struct broker_conn *c);
@@ -29,22 +29,23 @@ void broker_limit_refuse(struct broker_conn *c);
 /* Removes a connection from the counts when it is freed. */
 void broker_limit_leave(struct broker_conn *c);
 
-/* The number of bytes of c after which broker_limit_read must be called before reading on. */
-size_t broker_limit_piece(const struct broker_conn *c);
+/* The number of bytes of c after which broker_limit_charge_read must be called before reading
+ * on. */
+size_t broker_limit_read_chunk_size(const struct broker_conn *c);
 
-/* Accounts for n bytes and c->published publishes of c, and sets c->published to 0. Slows the
+/* Accounts for n bytes and c->published_uncharged publishes, and resets that counter. Slows the
  * reading of c when its tenant or listener exceeds a rate, or when c publishes and memory is
  * short. */
-void broker_limit_read(struct broker_conn *c, size_t n);
+void broker_limit_charge_read(struct broker_conn *c, size_t n);
 
 /* Updates the memory pressure of the loop. Call it when a turn begins to write. */
-void broker_limit_turn(struct broker_loop *l);
+void broker_limit_update_pressure(struct broker_loop *l);
 
 /* The timer of the loop while memory is short. */
 void broker_limit_shed(struct broker_loop *l);
 
 /* The bytes that may wait in the buffer of this connection before deliveries to it stop. */
-static inline size_t broker_limit_room(const struct broker_conn *c)
+static inline size_t broker_limit_out_bytes_max(const struct broker_conn *c)
 {
     return c->listener->out_bytes_max >> (2 * c->loop->pressure);
 }

@@ -5,11 +5,11 @@
  *   (none) --JOIN--> ADDING --route_done--> ON --last LEAVE--> REMOVING --route_done--> (none)
  *
  * REMOVING returns to ADDING if a JOIN has come in the meantime. A filter that is ON is a
- * broker_filter in the host slot of the index. ADDING and REMOVING are a struct transit.
+ * broker_filter in the host slot of the index. ADDING and REMOVING are a struct route_change.
  *
  * 1. Only the home loop sets bits of the mask. Only loop j clears bit j.
  * 2. The list of loop j is empty when bit j is clear.
- * 3. sub->filter->loop[j].sub[sub->place] == sub.
+ * 3. sub->filter->loop[j].sub[sub->member_index] == sub.
  * 4. A filter is freed when all bits are clear and every loop has ended its turn.
  *
  * SPDX-License-Identifier: Apache-2.0 */
@@ -19,13 +19,13 @@
 #include "base/mem.h"
 #include "dist/index.h"
 
-enum transit_state { ADDING, REMOVING };
+enum route_change_state { ADDING, REMOVING };
 
 /* JOIN goes to the home loop and back. LEAVE goes to the home loop only. */
 struct local_subs_message {
     struct net_message message;
     struct broker_loop *from, *home;
-    struct local_subs_message *next; /* the next JOIN that waits in the same transit */
+    struct local_subs_message *next; /* the next JOIN that waits for the same route_change */
     struct broker_tenant *tenant;
     struct broker_sub *sub;
     broker_local_subs_done *done;
@@ -37,17 +37,19 @@ struct local_subs_message {
     char bytes[];
 };
 
-struct transit {
+/* A filter whose route is being added or removed. */
+struct route_change {
     struct broker_loop *home;
     struct broker_tenant *tenant;
-    enum transit_state state;
+    enum route_change_state state;
     uint64_t hash;
     struct local_subs_message *first, **last; /* JOINs that wait for the route */
     struct str text;
     char bytes[];
 };
 
-struct reclaimed {
+/* A filter without subscribers. It is freed when no loop can read it any more. */
+struct retired_filter {
     struct net_reclaim reclaim;
     struct broker_filter *filter;
     unsigned loop_count; /* a copy, as the broker may be freed first */
@@ -68,9 +70,9 @@ static uint64_t hash_of(const struct broker *b, const struct broker_tenant *t, s
     return hash_str(text, b->seed + t->index);
 }
 
-static bool transit_eq(const void *item, const void *key)
+static bool route_change_eq(const void *item, const void *key)
 {
-    const struct transit *t = item;
+    const struct route_change *t = item;
     const struct filter_key *k = key;
     return t->tenant == k->tenant && str_eq(t->text, k->text);
 }
@@ -96,7 +98,7 @@ static struct broker_filter *filter_new(const struct broker *b, struct broker_te
 
 static void filter_reclaim(struct net_reclaim *item, void *arg)
 {
-    struct reclaimed *r = container_of(item, struct reclaimed, reclaim);
+    struct retired_filter *r = container_of(item, struct retired_filter, reclaim);
     (void)arg;
     for (unsigned i = 0; i < r->loop_count; i++)
         mem_free(r->filter->loop[i].sub);
@@ -112,90 +114,90 @@ static void member_add(struct broker_loop *l, struct broker_filter *f, struct br
         m->sub = mem_resize(m->sub, m->cap * sizeof(struct broker_sub *));
     }
     sub->filter = f;
-    sub->place = m->count & 0x7fffffffu;
+    sub->member_index = m->count & 0x7fffffffu;
     m->sub[m->count++] = sub;
     l->member_version++;
 }
 
 /* ---- on the home loop ---- */
 
-static void answer(struct local_subs_message *m, int outcome);
+static void join_reply(struct local_subs_message *m, int outcome);
 static void route_done(void *arg, enum outcome outcome);
 
-static void route_start(struct transit *t, enum transit_state state)
+static void route_start(struct route_change *change, enum route_change_state state)
 {
-    struct stores_route r = {.tenant = t->tenant->name, .filter = t->text};
-    t->state = state;
+    struct stores_route r = {.tenant = change->tenant->name, .filter = change->text};
+    change->state = state;
     if (state == ADDING)
-        stores_route_add(t->home->stores, &r, route_done, t);
+        stores_route_add(change->home->stores, &r, route_done, change);
     else
-        stores_route_del(t->home->stores, &r, route_done, t);
+        stores_route_del(change->home->stores, &r, route_done, change);
 }
 
-static struct transit *transit_new(struct broker_loop *home, struct broker_tenant *tenant,
-                                   struct str text, uint64_t hash)
+static struct route_change *route_change_new(struct broker_loop *home, struct broker_tenant *tenant,
+                                             struct str text, uint64_t hash)
 {
-    struct transit *t = mem_new(sizeof(*t) + text.n);
-    t->home = home;
-    t->tenant = tenant;
-    t->hash = hash;
-    t->last = &t->first;
-    memcpy(t->bytes, text.p, text.n);
-    t->text = str_view(t->bytes, text.n);
-    map_put(&home->transit, hash, t);
-    return t;
+    struct route_change *change = mem_new(sizeof(*change) + text.n);
+    change->home = home;
+    change->tenant = tenant;
+    change->hash = hash;
+    change->last = &change->first;
+    memcpy(change->bytes, text.p, text.n);
+    change->text = str_view(change->bytes, text.n);
+    map_put(&home->transit, hash, change);
+    return change;
 }
 
-static void transit_free(struct transit *t)
+static void route_change_free(struct route_change *change)
 {
-    must(map_del(&t->home->transit, t->hash, t));
-    mem_free(t);
+    must(map_del(&change->home->transit, change->hash, change));
+    mem_free(change);
 }
 
 /* The index has the route. Fills its host slot and completes the JOINs that wait. */
-static void transit_on(struct transit *t)
+static void route_added(struct route_change *change)
 {
-    struct broker *b = t->home->broker;
+    struct broker *b = change->home->broker;
     struct dist_filter *entry;
-    struct broker_filter *f = filter_find(t->home, t->tenant->name, t->text, &entry);
+    struct broker_filter *f = filter_find(change->home, change->tenant->name, change->text, &entry);
     must(f == NULL);
     if (entry) {
-        f = filter_new(b, t->tenant, t->text);
+        f = filter_new(b, change->tenant, change->text);
         if (dist_filter_host_set(entry, NULL, f)) {
             mem_free(f);
             f = NULL;
         }
     }
     if (!f) { /* The route was removed in the meantime: add it again. */
-        route_start(t, ADDING);
+        route_start(change, ADDING);
         return;
     }
-    while (t->first) {
-        struct local_subs_message *m = t->first;
-        t->first = m->next;
+    while (change->first) {
+        struct local_subs_message *m = change->first;
+        change->first = m->next;
         atomic_fetch_or_explicit(&f->mask, (uint64_t)1 << m->from->index, memory_order_release);
-        answer(m, 0);
+        join_reply(m, 0);
     }
     atomic_fetch_add_explicit(&b->local_subs_version, 1, memory_order_release);
-    transit_free(t);
+    route_change_free(change);
 }
 
 /* Callback of the stores for the route of a filter. New JOINs during a removal add the route
  * again. */
 static void route_done(void *arg, enum outcome outcome)
 {
-    struct transit *t = arg;
-    if (t->state == REMOVING && t->first) {
-        route_start(t, ADDING);
-    } else if (t->state == ADDING && outcome == OUTCOME_OK) {
-        transit_on(t);
+    struct route_change *change = arg;
+    if (change->state == REMOVING && change->first) {
+        route_start(change, ADDING);
+    } else if (change->state == ADDING && outcome == OUTCOME_OK) {
+        route_added(change);
     } else {
-        while (t->first) {
-            struct local_subs_message *m = t->first;
-            t->first = m->next;
-            answer(m, (int)outcome);
+        while (change->first) {
+            struct local_subs_message *m = change->first;
+            change->first = m->next;
+            join_reply(m, (int)outcome);
         }
-        transit_free(t);
+        route_change_free(change);
     }
 }
 
@@ -203,22 +205,22 @@ static void route_done(void *arg, enum outcome outcome)
 static void home_join(struct broker_loop *home, struct local_subs_message *m)
 {
     struct filter_key key = {m->tenant, m->text};
-    struct transit *t = map_find(&home->transit, m->hash, transit_eq, &key);
-    if (!t) {
+    struct route_change *change = map_find(&home->transit, m->hash, route_change_eq, &key);
+    if (!change) {
         struct dist_filter *entry;
         struct broker_filter *f = filter_find(home, m->tenant->name, m->text, &entry);
         if (f) {
             atomic_fetch_or_explicit(&f->mask, (uint64_t)1 << m->from->index, memory_order_release);
             atomic_fetch_add_explicit(&home->broker->local_subs_version, 1, memory_order_release);
-            answer(m, 0);
+            join_reply(m, 0);
             return;
         }
-        t = transit_new(home, m->tenant, m->text, m->hash);
-        route_start(t, ADDING);
+        change = route_change_new(home, m->tenant, m->text, m->hash);
+        route_start(change, ADDING);
     }
     m->next = NULL;
-    *t->last = m;
-    t->last = &m->next;
+    *change->last = m;
+    change->last = &m->next;
 }
 
 /* Processes a LEAVE on the home loop. The last subscriber of the node removes the route. */
@@ -227,23 +229,23 @@ static void home_leave(struct broker_loop *home, struct local_subs_message *m)
     struct filter_key key = {m->tenant, m->text};
     struct dist_filter *entry;
     struct broker_filter *f = filter_find(home, m->tenant->name, m->text, &entry);
-    bool is_moving = map_find(&home->transit, m->hash, transit_eq, &key) != NULL;
+    bool is_changing = map_find(&home->transit, m->hash, route_change_eq, &key) != NULL;
     /* Several loops may have sent a LEAVE, so that the filter can already be gone or have new
      * subscribers. */
-    if (f && !is_moving && atomic_load_explicit(&f->mask, memory_order_acquire) == 0) {
+    if (f && !is_changing && atomic_load_explicit(&f->mask, memory_order_acquire) == 0) {
         must(dist_filter_host_set(entry, f, NULL) == 0);
-        struct reclaimed *r = mem_new(sizeof(*r));
+        struct retired_filter *r = mem_new(sizeof(*r));
         r->filter = f;
         r->loop_count = home->broker->loop_count;
         net_loop_reclaim(home->net, &r->reclaim, filter_reclaim, NULL);
         /* otherwise the other nodes remove all routes of this process */
         if (!home->broker->is_stopping)
-            route_start(transit_new(home, m->tenant, m->text, m->hash), REMOVING);
+            route_start(route_change_new(home, m->tenant, m->text, m->hash), REMOVING);
     }
     mem_free(m);
 }
 
-static void home_receive(struct net_loop *here, struct net_message *message)
+static void on_home_message(struct net_loop *here, struct net_message *message)
 {
     struct local_subs_message *m = container_of(message, struct local_subs_message, message);
     (void)here;
@@ -257,9 +259,10 @@ static void home_receive(struct net_loop *here, struct net_message *message)
 
 static void message_send(struct local_subs_message *m);
 
-/* Looks the filter up again. While the answer was on its way, the last subscriber of this loop may
- * have left and the filter may be gone. Then the JOIN is sent again, behind that LEAVE. */
-static void finish(struct local_subs_message *m)
+/* Completes a JOIN on the loop of the subscriber. While the reply was on its way, the last
+ * subscriber of this loop may have left and the filter may be gone. Then the JOIN is sent again,
+ * behind that LEAVE. */
+static void join_finish(struct local_subs_message *m)
 {
     struct broker_loop *l = m->from;
     if (m->outcome == 0) {
@@ -275,19 +278,19 @@ static void finish(struct local_subs_message *m)
     mem_free(m);
 }
 
-static void answer_receive(struct net_loop *here, struct net_message *message)
+static void on_join_reply(struct net_loop *here, struct net_message *message)
 {
     (void)here;
-    finish(container_of(message, struct local_subs_message, message));
+    join_finish(container_of(message, struct local_subs_message, message));
 }
 
-static void answer(struct local_subs_message *m, int outcome)
+static void join_reply(struct local_subs_message *m, int outcome)
 {
     m->outcome = outcome;
     if (m->from == m->home)
-        finish(m);
+        join_finish(m);
     else
-        net_loop_post(m->home->net, m->from->net, &m->message, answer_receive);
+        net_loop_post(m->home->net, m->from->net, &m->message, on_join_reply);
 }
 
 static struct local_subs_message *message_new(struct broker_loop *l, struct broker_tenant *tenant,
@@ -308,9 +311,9 @@ static struct local_subs_message *message_new(struct broker_loop *l, struct brok
 static void message_send(struct local_subs_message *m)
 {
     if (m->from == m->home)
-        home_receive(m->home->net, &m->message);
+        on_home_message(m->home->net, &m->message);
     else
-        net_loop_post(m->from->net, m->home->net, &m->message, home_receive);
+        net_loop_post(m->from->net, m->home->net, &m->message, on_home_message);
 }
 
 void broker_local_subs_join(struct broker_loop *l, struct broker_tenant *tenant, struct str filter,
@@ -336,24 +339,25 @@ struct broker_loop *broker_local_subs_home(struct broker *b, const struct broker
     return &b->loop[hash_of(b, tenant, filter) % b->loop_count];
 }
 
-bool broker_local_subs_wants(struct broker_loop *home, struct broker_tenant *tenant,
-                             struct str filter)
+bool broker_local_subs_needs_route(struct broker_loop *home, struct broker_tenant *tenant,
+                                   struct str filter)
 {
     struct filter_key key = {tenant, filter};
     struct dist_filter *entry;
-    const struct transit *t =
-        map_find(&home->transit, hash_of(home->broker, tenant, filter), transit_eq, &key);
-    return (t && t->state == ADDING) || filter_find(home, tenant->name, filter, &entry) != NULL;
+    const struct route_change *change =
+        map_find(&home->transit, hash_of(home->broker, tenant, filter), route_change_eq, &key);
+    return (change && change->state == ADDING) ||
+           filter_find(home, tenant->name, filter, &entry) != NULL;
 }
 
 void broker_local_subs_leave(struct broker_loop *l, struct broker_sub *sub)
 {
     struct broker_filter *f = sub->filter;
     struct broker_members *m = &f->loop[l->index];
-    must(sub->place < m->count && m->sub[sub->place] == sub);
+    must(sub->member_index < m->count && m->sub[sub->member_index] == sub);
     struct broker_sub *moved = m->sub[--m->count];
-    m->sub[sub->place] = moved;
-    moved->place = sub->place;
+    m->sub[sub->member_index] = moved;
+    moved->member_index = sub->member_index;
     sub->filter = NULL;
     l->member_version++;
     if (m->count > 0)

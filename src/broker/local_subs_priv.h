@@ -17,8 +17,9 @@ struct broker_sub {
     struct broker_filter *filter; /* NULL: a subscription that is still being added */
     struct broker_conn *conn;     /* NULL: the client left while the subscription was being added */
     struct broker_sub *next;      /* the next subscription of the same connection */
-    uint32_t place : 31;          /* index in the list of the filter for this loop */
-    uint32_t is_checked : 1; /* access rules allow only a part of the topics: check each message */
+    uint32_t member_index : 31;   /* index in the list of the filter for this loop */
+    /* access rules allow only a part of the topics: check each message */
+    uint32_t needs_acl_check : 1;
     uint32_t sub_id : 28;         /* Subscription Identifier, 0: none */
     uint32_t qos : 2;
     uint32_t no_local : 1;
@@ -60,5 +61,5 @@ struct broker_loop *broker_local_subs_home(struct broker *b, const struct broker
 
 /* Tells whether this node has subscribers of the filter, or is adding one. Call it on the home
  * loop. */
-bool broker_local_subs_wants(struct broker_loop *home, struct broker_tenant *tenant,
-                             struct str filter);
+bool broker_local_subs_needs_route(struct broker_loop *home, struct broker_tenant *tenant,
+                                   struct str filter);

@@ -1,7 +1,7 @@
 /* Asks other nodes which subscriptions match a topic, while this node does not have the whole
  * index.
  *
- * One question serves all messages of a topic that arrive before it is sent. Each message therefore
+ * One request serves all messages of a topic that arrive before it is sent. Each message therefore
  * reaches every subscription that existed when the message arrived.
  *
  * SPDX-License-Identifier: Apache-2.0 */
@@ -10,11 +10,11 @@
 #include "broker/loop_priv.h"
 
 struct broker_lookup {
-    struct list link; /* in loop.lookups.open or .asked */
+    struct list link; /* in loop.lookups.unsent or .in_flight */
     uint64_t hash;
     struct broker_loop *loop; /* NULL: the loop has ended */
     struct broker_tenant *tenant;
-    uint32_t refs; /* one belongs to the question */
+    uint32_t refs; /* one belongs to the request */
     bool is_done;
     /* with is_done: the matching subscriptions only; NULL: no node answered */
     struct dist_index *index;
@@ -26,15 +26,15 @@ struct broker_lookup {
  * broker_held_publish_retry is called in a later turn, when the lookup is done. */
 struct broker_lookup *broker_lookup_ensure(struct broker_loop *l, struct broker_tenant *tenant,
                                            struct str topic) must_use;
-struct broker_lookup *broker_lookup_ref(struct broker_lookup *x) must_use;
-void broker_lookup_unref(struct broker_lookup *x);
+struct broker_lookup *broker_lookup_ref(struct broker_lookup *lookup) must_use;
+void broker_lookup_unref(struct broker_lookup *lookup);
 
 /* Tells whether the last lookup got no answer. If so, the function makes sure that another lookup
  * is in progress. */
-bool broker_lookup_check_unneeded(struct broker_loop *l, struct broker_tenant *tenant,
-                                  struct str topic);
+bool broker_lookup_check_failing(struct broker_loop *l, struct broker_tenant *tenant,
+                                 struct str topic);
 
-/* Sends the questions at the end of the turn. */
+/* Sends the requests at the end of the turn. */
 void broker_lookup_flush(struct broker_loop *l);
 
 void broker_lookup_init(struct broker_loop *l);

@@ -24,8 +24,8 @@ struct broker_loop_link {
     struct broker_batch **open; /* [loop_count]: the batch that is being filled, or NULL */
     struct broker_batch *spare; /* empty batches for reuse */
     unsigned spare_count;
-    struct net_mailbox *in;    /* other loops put their batches here */
-    _Atomic uint64_t *pending; /* [loop_count]: bytes on their way from loop i to this one */
+    struct net_mailbox *mailbox;     /* other loops put their batches here */
+    _Atomic uint64_t *pending_bytes; /* [loop_count]: bytes on their way from loop i to this one */
     _Atomic uint64_t waiting;  /* loops with publishers that wait for this loop, one bit each */
     bool is_unlimited;         /* no message is refused: its sender counts it as delivered */
 };
@@ -44,7 +44,7 @@ struct broker_loop_link_send {
     const struct codec_msg *msg;
     uint64_t from_conn_id;
     uint64_t conn_id;
-    uint64_t reach; /* see broker_deliver_local */
+    uint64_t receiver_loops; /* see broker_deliver_local */
     uint32_t sub_id;
     uint8_t qos;
     uint8_t flags; /* enum broker_target_flag */
@@ -58,7 +58,8 @@ bool broker_loop_link_is_full(const struct broker_loop *l);
 
 /* c has published m with QoS 1 or 2 to loop `to`. If too much is on its way to that loop, c waits
  * until the loop has taken most of it. */
-void broker_loop_link_wait(struct broker_conn *c, unsigned to, const struct codec_msg *m);
+void broker_loop_link_slow_if_congested(struct broker_conn *c, unsigned to,
+                                        const struct codec_msg *m);
 
 /* Hands the batches over at the end of the turn. */
 void broker_loop_link_flush(struct broker_loop *l);

@@ -23,11 +23,11 @@
 
 /* Steps nest when a completion comes at once. A deeper nesting is an endless loop in our code. */
 #define BROKER_STEP_DEPTH 8
-/* A repeat that comes after more other exchanges is delivered twice. */
-#define BROKER_SEEN_MAX 8192
+/* A repeated QoS 2 message is delivered twice if other exchanges have overwritten its slot. */
+#define BROKER_DELIVERED_EXCHANGES_MAX 8192
 #define BROKER_LOOP_MAX 64 /* Sets of loops are 64-bit masks. */
 
-/* How short memory is. Each level also takes the measures of the levels before it. */
+/* The level of memory pressure. Each level also takes the measures of the levels before it. */
 enum broker_pressure {
     BROKER_PRESSURE_NONE,
     BROKER_PRESSURE_SLOWED, /* from 12/16 of the budget: slow down publishers */
@@ -39,25 +39,25 @@ struct broker_conn;
 struct broker_throttle;
 struct dist_index;
 
-#define BROKER_AWAY_SLOTS 256 /* When a slot is overwritten, the inbox is asked again. */
+#define BROKER_OFFLINE_MEMBER_SLOTS 256 /* When a slot is overwritten, the inbox is asked again. */
 
 /* A persistent member of a shared subscription whose inbox said that it is not connected. */
-struct broker_away {
+struct broker_offline_member {
     uint64_t member;
     usec_t until;
 };
 
 /* The sample of publishes that top.c counts. */
 struct broker_top_state {
-    uint32_t left;   /* publishes until the next one of the sample */
+    uint32_t until_sample; /* publishes until the next one of the sample */
     uint32_t weight; /* the number of publishes that it stands for */
     uint32_t step;   /* about every step-th publish is in the sample */
-    uint32_t count;  /* publishes counted with this step */
-    uint64_t owed;   /* publishes that no sample has counted */
-    uint64_t period; /* publishes in this period */
+    uint32_t sample_count; /* publishes counted with this step */
+    uint64_t uncounted;    /* publishes that no sample has counted */
+    uint64_t period_count; /* publishes in this period */
     struct net_timer timer;
     struct broker_top_window *window[2]; /* current and previous; NULL: not used yet */
-    struct buf text;
+    struct buf text;                     /* scratch space for a topic prefix */
 };
 
 struct broker_loop {
@@ -67,15 +67,15 @@ struct broker_loop {
     struct stores_client *stores;
     struct dist_index *routes; /* the match index, read without a lock */
     struct broker_auth_files *auth_files;
-    struct broker_login_cache logins;
+    struct broker_login_cache login_cache;
     struct broker_http_cache http_cache;
     struct map tenants;                    /* by the names that logins use (join.c) */
-    uint64_t rights_version;               /* counts changes of auth_files */
+    uint64_t acl_version;                  /* counts changes of auth_files */
     struct net_message accounts_message;   /* users or roles have changed (account.c) */
     _Atomic bool is_accounts_message_sent; /* the message is on its way */
-    uint32_t share_turn;
-    struct broker_away away[BROKER_AWAY_SLOTS];
-    struct hlc hlc;
+    uint32_t share_round_robin;            /* picks the next member of a shared subscription */
+    struct broker_offline_member offline_members[BROKER_OFFLINE_MEMBER_SLOTS];
+    struct hlc hlc; /* hybrid logical clock for the time of messages */
     /* of local_subs.c: filters whose home is this loop and whose node route is being added or
      * removed */
     struct map transit;
@@ -83,7 +83,7 @@ struct broker_loop {
     struct broker_target_cache targets;
     struct broker_loop_link loop_link;
     /* subscriptions of this loop that the index does not have yet (pending.c) */
-    struct dist_index *pending;
+    struct dist_index *pending_subs;
     struct list unmatched; /* messages that wait for pending subscriptions of any loop (order.c) */
     struct net_timer unmatched_timer;
     /* processes of other nodes that this loop sends messages to (forward.c) */
@@ -91,7 +91,7 @@ struct broker_loop {
     struct list senders; /* loops of other nodes that send messages to this loop (peer.c) */
     struct codec_mqtt_images images;           /* encoded forms of the message being delivered */
     struct session_out out[BROKER_STEP_DEPTH]; /* one for each nested step */
-    unsigned depth;
+    unsigned depth;                            /* the number of nested steps */
     struct session_out deliver_out; /* for deliveries */
     /* for one call; its contents do not survive a call of another broker function */
     struct buf scratch;
@@ -103,10 +103,11 @@ struct broker_loop {
     struct list dirty; /* connections with work at the end of the turn */
     struct net_defer turn_end;
     struct net_timer slow_timer;
-    /* [BROKER_SEEN_MAX]: QoS 2 exchanges that were delivered to live sessions of this loop */
-    uint64_t *seen;
-    uint64_t slow_from; /* the publisher of another loop that was last told to wait, and when */
-    usec_t slow_at;
+    /* [BROKER_DELIVERED_EXCHANGES_MAX]: QoS 2 exchanges that live sessions of this loop got */
+    uint64_t *delivered_exchanges;
+    /* the publisher of another loop that was last told to wait, and when */
+    uint64_t last_slowed_conn_id;
+    usec_t last_slowed_at;
     uint64_t early_bytes; /* acknowledged, but not stored yet (BROKER_DURABILITY_MEMORY) */
     uint64_t unfinished_bytes;   /* publishes that wait for stores or other nodes (publish.c) */
     bool has_unfinished_waiting; /* publishers wait until there are fewer */
@@ -119,22 +120,23 @@ struct broker_loop {
     } held;
     struct broker_lookups {  /* topics that other nodes match for this one (lookup.c) */
         struct map by_topic; /* lookups that have not been sent */
-        struct list open, asked;
+        struct list open, in_flight;
         unsigned asked_count;
-        bool is_unneeded; /* the last lookup got no answer */
+        bool is_failing; /* the last lookup got no answer */
     } lookups;
     /* finds out whether this node was cut off from the cluster (isolation.c) */
     struct broker_isolation {
         struct net_timer timer;
         usec_t checked_at;
-        usec_t stopped_at, awake_at; /* the last time when the process did not run */
+        usec_t paused_at, resumed_at; /* the last pause of the process */
         usec_t hung_until; /* timeouts until then are the result of a hang of this process */
-        usec_t here_at; /* when this node last had contact with the cluster */
-        usec_t cut_at, joined_at; /* the last time without contact; joined_at 0: it lasts */
+        usec_t contact_at; /* when this node last had contact with the cluster */
+        /* the last period without contact; regained_at is 0 while it lasts */
+        usec_t contact_lost_at, regained_at;
         /* when contact came back, while the check for ended processes is still to do; 0: nothing to
          * do */
-        usec_t back_at;
-        uint64_t processes; /* hash of the processes that were alive while there was contact */
+        usec_t rejoined_at;
+        uint64_t processes_hash; /* hash of the processes that were alive while there was contact */
     } isolation;
     struct list restore; /* routes of live sessions that are being added again (restore.c) */
     enum broker_pressure pressure; /* of the memory of the process, as of this turn */
@@ -144,7 +146,7 @@ struct broker_loop {
     /* hands new settings to connected clients (settings_update.c) */
     struct broker_settings_update {
         struct net_timer timer;
-        struct broker_conn *at; /* the next connection; NULL: start with the first one */
+        struct broker_conn *cursor; /* the next connection; NULL: start with the first one */
         /* changes that have arrived, that the current update applies, that all connections have */
         uint64_t change_count, applying_count, applied_count;
     } settings_update;
@@ -155,14 +157,15 @@ struct broker_loop {
     struct buf trace_line;                     /* the line that is being written */
     struct broker_failures {                   /* of clients (failure.c) */
         struct broker_failure *ring;           /* NULL: none yet */
-        uint64_t next;                         /* their number */
+        uint64_t count;                        /* failures recorded so far */
     } failures;
     bool is_draining;
     uint32_t refused_count; /* connections over a limit that wait for their CONNACK */
-    size_t redirect_turn;
+    size_t redirect_round_robin; /* picks the next server reference */
     struct broker_drain { /* of drain.c, while is_draining */
         struct net_timer timer;
-        struct drain_order *order; /* the request that waits for the end of the drain; NULL: none */
+        /* the request that waits for the end of the drain; NULL: none */
+        struct drain_request *request;
         unsigned per_sec;          /* 0: all at once */
         usec_t deadline, began;
         uint64_t disconnected; /* clients disconnected since the drain began */
@@ -177,7 +180,7 @@ struct broker_listener {
     struct broker_settings *settings; /* for connections that are not authenticated yet */
     struct session_conf session_conf;
     size_t out_bytes_max; /* bytes that may wait for one client before deliveries to it stop */
-    struct broker_inbound in;
+    struct broker_inbound in; /* input rates of all its clients */
     struct broker_inbound_max in_max;
     uint64_t connection_max; /* 0: no limit */
     _Atomic uint64_t connection_count;
@@ -199,7 +202,7 @@ struct broker_listener {
  * the publisher without queueing it. */
 struct broker_publisher_watch {
     _Atomic uint64_t publisher, receiver; /* their conn_id; receiver 0: none yet */
-    _Atomic usec_t took_at;
+    _Atomic usec_t delivered_at;
 };
 
 struct broker {

@@ -26,16 +26,16 @@ enum broker_metric_kind broker_metric_kind(enum broker_metric_id id)
 void broker_metrics_add(struct broker_metrics *into, const struct broker_metrics *from)
 {
     for (int i = 0; i < BROKER_METRIC_COUNT; i++)
-        broker_metric_bytes(into, (enum broker_metric_id)i,
-                            atomic_load_explicit(&from->sum[i], memory_order_relaxed),
-                            atomic_load_explicit(&from->count[i], memory_order_relaxed));
+        broker_metric_observe(into, (enum broker_metric_id)i,
+                              atomic_load_explicit(&from->sum[i], memory_order_relaxed),
+                              atomic_load_explicit(&from->count[i], memory_order_relaxed));
 }
 
-static void put_name(struct buf *out, const char *name, const char *end)
+static void put_name(struct buf *out, const char *name, const char *suffix)
 {
     for (; *name; name++)
         buf_put_u8(out, *name == '.' ? '_' : (uint8_t)*name);
-    buf_put_str(out, str_of(end));
+    buf_put_str(out, str_of(suffix));
 }
 
 static void put_label(struct buf *out, struct str tenant)
@@ -50,7 +50,7 @@ static void put_label(struct buf *out, struct str tenant)
 }
 
 /* NOLINTNEXTLINE(readability-function-size): writes one line for each tenant */
-static void put_series(enum broker_metric_id id, const char *end, const struct str *tenant,
+static void put_series(enum broker_metric_id id, const char *suffix, const struct str *tenant,
                        const _Atomic uint64_t *value, size_t stride, size_t tenant_count,
                        struct buf *out) /* NOLINT(size): one line of one series each */
 {
@@ -58,7 +58,7 @@ static void put_series(enum broker_metric_id id, const char *end, const struct s
         uint64_t v = atomic_load_explicit(
             (const _Atomic uint64_t *)(const void *)((const char *)value + i * stride),
             memory_order_relaxed);
-        put_name(out, table[id].name, end);
+        put_name(out, table[id].name, suffix);
         put_label(out, tenant[i]);
         if (table[id].kind == BROKER_METRIC_GAUGE)
             buf_printf(out, "%lld\n", (long long)v);
@@ -71,14 +71,14 @@ void broker_metric_format(enum broker_metric_id id, const struct str *tenant,
                           const struct broker_metrics *m, size_t tenant_count, struct buf *out)
 {
     static const char *const type[] = {"counter", "gauge", "summary"};
-    static const char *const end[] = {"_total", "", "_sum"};
+    static const char *const suffix[] = {"_total", "", "_sum"};
     int kind = table[id].kind;
     buf_put_str(out, STR("# HELP "));
     put_name(out, table[id].name, kind == BROKER_METRIC_COUNTER ? "_total " : " ");
     buf_printf(out, "%s\n# TYPE ", table[id].what);
     put_name(out, table[id].name, kind == BROKER_METRIC_COUNTER ? "_total " : " ");
     buf_printf(out, "%s\n", type[kind]);
-    put_series(id, end[kind], tenant, &m[0].sum[id], sizeof(*m), tenant_count, out);
+    put_series(id, suffix[kind], tenant, &m[0].sum[id], sizeof(*m), tenant_count, out);
     if (kind == BROKER_METRIC_SUM)
         put_series(id, "_count", tenant, &m[0].count[id], sizeof(*m), tenant_count, out);
 }

@@ -40,8 +40,8 @@ static inline void broker_metric_sub(struct broker_metrics *m, enum broker_metri
 }
 
 /* Adds n bytes of one or several observations. */
-static inline void broker_metric_bytes(struct broker_metrics *m, enum broker_metric_id id,
-                                       uint64_t n, uint64_t observations)
+static inline void broker_metric_observe(struct broker_metrics *m, enum broker_metric_id id,
+                                         uint64_t n, uint64_t observations)
 {
     broker_metric_add(m, id, n);
     atomic_store_explicit(&m->count[id],

@@ -21,33 +21,36 @@
 #include "net/clock.h"
 
 #define CHECK_USEC USEC_MSEC /* interval of checks whether the index has a pending subscription */
-#define MOVED_USEC USEC_SEC  /* other nodes let clients of a silent node in after this time */
+#define TAKEOVER_USEC USEC_SEC /* other nodes let clients of a silent node in after this time */
 #define BYTES_MAX ((size_t)1 << 20) /* of messages of one client that wait here */
 
-struct ordered {
+/* A publish that waits for the retained store, a pending subscription or an earlier publish of its
+ * client. */
+struct ordered_publish {
     struct list link;         /* in conn->ordered */
     struct broker_conn *conn; /* NULL: no connected client published it */
     struct broker_pending_ack *pending_ack;
     struct codec_msg *msg;
-    uint64_t from_conn_id, floor;
+    uint64_t from_conn_id, exchange_floor;
     uint64_t sent_at;      /* time (hlc) of a retained message in the store */
     uint64_t pending_last; /* number of the last subscription that applies to the message */
     struct list unmatched; /* in loop->unmatched while it waits for a pending subscription */
     uint8_t reason;        /* the result of the store */
     bool is_stored;
-    bool is_late; /* its client has published a later message for the topic at another node */
+    bool is_superseded; /* its client has published a later message for the topic at another node */
 };
 
-bool broker_order_is_behind(const struct broker_conn *c, uint8_t type)
+/* A packet waits for earlier packets of another kind. Packets of the same kind may overlap. */
+bool broker_order_is_blocked(const struct broker_conn *c, uint8_t type)
 {
     switch (type) {
     case CODEC_MQTT_PUBLISH:
-        return c->subscribing + c->unsubscribing + c->retaining > 0 ||
+        return c->subscribing + c->unsubscribing + c->retained_first_pages > 0 ||
                c->ordered_bytes > BYTES_MAX;
     case CODEC_MQTT_SUBSCRIBE:
-        return c->unsubscribing > 0 || c->ordered_bytes > 0 || c->held > 0;
+        return c->unsubscribing > 0 || c->ordered_bytes > 0 || c->held_count > 0;
     case CODEC_MQTT_UNSUBSCRIBE:
-        return c->subscribing > 0 || c->ordered_bytes > 0 || c->held > 0;
+        return c->subscribing > 0 || c->ordered_bytes > 0 || c->held_count > 0;
     default:
         return false;
     }
@@ -60,103 +63,108 @@ bool broker_order_is_needed(const struct broker_publishing *p)
            broker_pending_matches(b, p->tenant, p->msg->topic, broker_pending_last(b));
 }
 
-static size_t size_of(const struct codec_msg *m)
+static size_t entry_size(const struct codec_msg *m)
 {
-    return sizeof(struct ordered) + m->topic.n + m->payload.n;
+    return sizeof(struct ordered_publish) + m->topic.n + m->payload.n;
 }
 
+/* Tells whether the result of the store prevents the delivery. A message over the quota of retained
+ * messages is still delivered. */
 static bool is_refused(uint8_t reason)
 {
     return reason >= 0x80 && reason != CODEC_MQTT_RC_QUOTA_EXCEEDED;
 }
 
 /* Delivers a message that no longer has to wait, or refuses it. */
-static void match(struct ordered *x)
+static void deliver_or_refuse(struct ordered_publish *entry)
 {
-    struct broker_publishing p = {.loop = x->pending_ack->loop,
-                                  .tenant = x->pending_ack->tenant,
-                                  .conn = x->conn,
-                                  .token = x->pending_ack->token,
-                                  .from_conn_id = x->from_conn_id,
-                                  .floor = x->floor,
-                                  .msg = x->msg,
-                                  .pending_ack = x->pending_ack,
-                                  .reason = x->reason};
+    struct broker_publishing p = {.loop = entry->pending_ack->loop,
+                                  .tenant = entry->pending_ack->tenant,
+                                  .conn = entry->conn,
+                                  .token = entry->pending_ack->token,
+                                  .from_conn_id = entry->from_conn_id,
+                                  .exchange_floor = entry->exchange_floor,
+                                  .msg = entry->msg,
+                                  .pending_ack = entry->pending_ack,
+                                  .reason = entry->reason};
     uint8_t ignored;
-    if (x->conn && x->pending_ack->token && broker_slow_is_refused(x->conn))
+    if (entry->conn && entry->pending_ack->token &&
+        broker_slow_has_unconfirmed_refusal(entry->conn))
         /* The client sends both messages again, in their order. */
-        x->reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
-    if (x->is_late) { /* a client that is still there repeats the message; a will is over */
-        x->pending_ack->must_repeat = true;
-        broker_delivery_end(x->pending_ack,
-                            x->conn ? CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR : 0);
-    } else if (is_refused(x->reason)) {
-        broker_delivery_end(x->pending_ack, x->reason);
+        entry->reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
+    if (entry->is_superseded) { /* a connected client repeats the message; a will is dropped */
+        entry->pending_ack->must_repeat = true;
+        broker_delivery_end(entry->pending_ack,
+                            entry->conn ? CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR : 0);
+    } else if (is_refused(entry->reason)) {
+        broker_delivery_end(entry->pending_ack, entry->reason);
     } else {
         broker_publishing_match(&p);
         (void)!broker_publishing_end(&p, &ignored);
     }
-    list_del(&x->unmatched);
-    codec_msg_unref(x->msg);
-    mem_free(x);
+    list_del(&entry->unmatched);
+    codec_msg_unref(entry->msg);
+    mem_free(entry);
 }
 
-static void check_soon(struct ordered *x)
+static void schedule_retry(struct ordered_publish *entry)
 {
-    struct broker_loop *l = x->pending_ack->loop;
-    if (list_empty(&x->unmatched))
-        list_push_back(&l->unmatched, &x->unmatched);
+    struct broker_loop *l = entry->pending_ack->loop;
+    if (list_empty(&entry->unmatched))
+        list_push_back(&l->unmatched, &entry->unmatched);
     if (!net_timer_is_set(&l->unmatched_timer))
         net_timer_set(l->net, &l->unmatched_timer, usec_add(broker_loop_now(l), CHECK_USEC));
 }
 
 /* Tells whether the message can be matched now. A retained message must be stored first, and
  * pending subscriptions that match the message must be in the index. */
-static bool check_ready(struct ordered *x)
+static bool check_ready(struct ordered_publish *entry)
 {
-    const struct broker *b = x->pending_ack->loop->broker;
-    if (!x->is_stored)
+    const struct broker *b = entry->pending_ack->loop->broker;
+    if (!entry->is_stored)
         return false;
-    if (!broker_pending_matches(b, x->pending_ack->tenant, x->msg->topic, x->pending_last))
+    if (!broker_pending_matches(b, entry->pending_ack->tenant, entry->msg->topic,
+                                entry->pending_last))
         return true;
-    check_soon(x);
+    schedule_retry(entry);
     return false;
 }
 
 /* Delivers the messages of a client in order, up to the first one that still has to wait. */
-static void match_ready(struct broker_conn *c)
+static void deliver_ready(struct broker_conn *c)
 {
     while (!list_empty(&c->ordered)) {
-        struct ordered *x = container_of(c->ordered.next, struct ordered, link);
-        if (!check_ready(x))
+        struct ordered_publish *entry = container_of(c->ordered.next, struct ordered_publish, link);
+        if (!check_ready(entry))
             break;
-        list_del(&x->link);
-        c->ordered_bytes -= size_of(x->msg);
-        match(x);
-        broker_conn_publish_done(c);
+        list_del(&entry->link);
+        c->ordered_bytes -= entry_size(entry->msg);
+        deliver_or_refuse(entry);
+        broker_conn_packet_end(c);
     }
-    broker_conn_go_on(c);
+    broker_conn_resume_reading(c);
 }
 
-static void go_on(struct ordered *x)
+/* Delivers the message if it is ready, in order with the other waiting messages of its client. */
+static void try_deliver(struct ordered_publish *entry)
 {
-    struct broker_conn *c = x->conn;
+    struct broker_conn *c = entry->conn;
     if (!c) {
-        if (check_ready(x))
-            match(x);
+        if (check_ready(entry))
+            deliver_or_refuse(entry);
         return;
     }
-    broker_conn_hold(c);
-    match_ready(c);
-    broker_conn_done(c);
+    broker_conn_ref(c);
+    deliver_ready(c);
+    broker_conn_unref(c);
 }
 
 /* Tells whether the connection has sent the retained message with this time. */
-static bool is_sent_here(const struct broker_conn *c, uint64_t sent_at)
+static bool is_sent_by_conn(const struct broker_conn *c, uint64_t sent_at)
 {
     list_each(&c->ordered, it)
     {
-        if (container_of(it, struct ordered, link)->sent_at == sent_at)
+        if (container_of(it, struct ordered_publish, link)->sent_at == sent_at)
             return true;
     }
     return false;
@@ -164,43 +172,45 @@ static bool is_sent_here(const struct broker_conn *c, uint64_t sent_at)
 
 /* Callback with the present message of the topic. Storing took so long that the client may have
  * published a later one over another node. */
-static void compared(void *arg, const struct stores_retained *r)
+static void compare_retained_done(void *arg, const struct stores_retained *r)
 {
-    struct ordered *x = arg;
+    struct ordered_publish *entry = arg;
     const struct codec_msg *m = r->msg_count > 0 ? &r->msg[0] : NULL;
-    x->is_late = m != NULL && str_eq(m->publisher, x->msg->publisher) && m->hlc > x->sent_at &&
-                 !is_sent_here(x->conn, m->hlc);
-    x->is_stored = true;
-    go_on(x);
+    entry->is_superseded = m != NULL && str_eq(m->publisher, entry->msg->publisher) &&
+                           m->hlc > entry->sent_at && !is_sent_by_conn(entry->conn, m->hlc);
+    entry->is_stored = true;
+    try_deliver(entry);
 }
 
 /* Callback of the store for a retained message. */
-static void stored(void *arg, enum outcome outcome)
+static void retain_put_done(void *arg, enum outcome outcome)
 {
-    struct ordered *x = arg;
-    struct broker_loop *l = x->pending_ack->loop;
-    struct broker_tenant *tenant = x->pending_ack->tenant;
-    bool is_clear = x->msg->payload.n == 0;
-    broker_pending_ack_report(x->pending_ack, outcome != OUTCOME_OK ? BROKER_EV_MSG_RETAINED_ERROR
-                                              : is_clear            ? BROKER_EV_RETAIN_MSG_CLEARED
-                                                                    : BROKER_EV_MSG_RETAINED);
+    struct ordered_publish *entry = arg;
+    struct broker_loop *l = entry->pending_ack->loop;
+    struct broker_tenant *tenant = entry->pending_ack->tenant;
+    bool is_clear = entry->msg->payload.n == 0;
+    broker_pending_ack_report(entry->pending_ack, outcome != OUTCOME_OK
+                                                      ? BROKER_EV_MSG_RETAINED_ERROR
+                                                  : is_clear ? BROKER_EV_RETAIN_MSG_CLEARED
+                                                             : BROKER_EV_MSG_RETAINED);
     if (outcome == OUTCOME_E_LIMIT)
-        broker_pending_ack_report(x->pending_ack, BROKER_EV_OUT_OF_TENANT_RESOURCE);
+        broker_pending_ack_report(entry->pending_ack, BROKER_EV_OUT_OF_TENANT_RESOURCE);
     if (outcome == OUTCOME_OK && !is_clear)
-        broker_metric_bytes(broker_loop_metrics(l, tenant), BROKER_M_RETAINED,
-                            x->msg->topic.n + x->msg->payload.n, 1);
-    x->reason = broker_conn_reason_of(outcome);
-    x->is_late = outcome == OUTCOME_E_CONFLICT;
-    if (outcome == OUTCOME_OK && x->conn && !is_clear &&
-        net_clock_now() > usec_add(x->pending_ack->began, MOVED_USEC)) {
-        stores_retain_match(l->stores, tenant->name, x->msg->topic, STR(""), 1, compared, x);
+        broker_metric_observe(broker_loop_metrics(l, tenant), BROKER_M_RETAINED,
+                              entry->msg->topic.n + entry->msg->payload.n, 1);
+    entry->reason = broker_conn_reason_of(outcome);
+    entry->is_superseded = outcome == OUTCOME_E_CONFLICT;
+    if (outcome == OUTCOME_OK && entry->conn && !is_clear &&
+        net_clock_now() > usec_add(entry->pending_ack->began, TAKEOVER_USEC)) {
+        stores_retain_match(l->stores, tenant->name, entry->msg->topic, STR(""), 1,
+                            compare_retained_done, entry);
         return;
     }
-    x->is_stored = true;
-    go_on(x);
+    entry->is_stored = true;
+    try_deliver(entry);
 }
 
-static void check(void *arg, usec_t now)
+static void on_retry_timer(void *arg, usec_t now)
 {
     struct broker_loop *l = arg;
     struct list all;
@@ -209,13 +219,13 @@ static void check(void *arg, usec_t now)
     for (struct list *it; (it = list_pop_front(&l->unmatched)) != NULL;)
         list_push_back(&all, it);
     for (struct list *it; (it = list_pop_front(&all)) != NULL;)
-        go_on(container_of(it, struct ordered, unmatched));
+        try_deliver(container_of(it, struct ordered_publish, unmatched));
 }
 
 void broker_order_init(struct broker_loop *l)
 {
     list_init(&l->unmatched);
-    net_timer_init(&l->unmatched_timer, check, l);
+    net_timer_init(&l->unmatched_timer, on_retry_timer, l);
 }
 
 void broker_order_deinit(struct broker_loop *l)
@@ -229,43 +239,43 @@ static uint64_t sent_time(const struct broker_publishing *p, bool *out_has_hung)
 {
     if (!p->conn)
         return p->msg->hlc;
-    uint64_t late = broker_isolation_sent_time(p->conn, out_has_hung);
-    if (late == 0)
+    uint64_t isolated_at = broker_isolation_sent_time(p->conn, out_has_hung);
+    if (isolated_at == 0)
         p->conn->retained_hlc = p->msg->hlc;
-    else if (p->conn->retained_hlc < late)
-        p->conn->retained_hlc = late;
+    else if (p->conn->retained_hlc < isolated_at)
+        p->conn->retained_hlc = isolated_at;
     return p->conn->retained_hlc;
 }
 
 void broker_order_put(struct broker_publishing *p)
 {
-    struct ordered *x = mem_new(sizeof(*x));
-    *x = (struct ordered){.conn = p->conn,
-                          .pending_ack = broker_delivery_begin(p),
-                          .msg = codec_msg_dup(p->msg),
-                          .from_conn_id = p->from_conn_id,
-                          .floor = p->floor,
-                          .pending_last = broker_pending_last(p->loop->broker),
-                          .is_stored = !p->msg->is_retain};
-    list_init(&x->unmatched);
+    struct ordered_publish *entry = mem_new(sizeof(*entry));
+    *entry = (struct ordered_publish){.conn = p->conn,
+                                      .pending_ack = broker_delivery_begin(p),
+                                      .msg = codec_msg_dup(p->msg),
+                                      .from_conn_id = p->from_conn_id,
+                                      .exchange_floor = p->exchange_floor,
+                                      .pending_last = broker_pending_last(p->loop->broker),
+                                      .is_stored = !p->msg->is_retain};
+    list_init(&entry->unmatched);
     p->is_held = true;
     if (p->conn) {
-        broker_conn_publish_begin(p->conn);
-        p->conn->ordered_bytes += size_of(x->msg);
-        list_push_back(&p->conn->ordered, &x->link);
+        broker_conn_packet_begin(p->conn);
+        p->conn->ordered_bytes += entry_size(entry->msg);
+        list_push_back(&p->conn->ordered, &entry->link);
     }
     if (!p->msg->is_retain) {
-        check_soon(x);
+        schedule_retry(entry);
         return;
     }
-    broker_metric_bytes(broker_loop_metrics(p->loop, p->tenant), BROKER_M_INGRESS_RETAIN,
-                        p->msg->topic.n + p->msg->payload.n, 1);
+    broker_metric_observe(broker_loop_metrics(p->loop, p->tenant), BROKER_M_INGRESS_RETAIN,
+                          p->msg->topic.n + p->msg->payload.n, 1);
     bool has_hung = false;
-    x->sent_at = sent_time(p, &has_hung);
+    entry->sent_at = sent_time(p, &has_hung);
     struct stores_retain_rules rules = {.topic_max = p->tenant->limits.retained_max,
                                         .byte_max = p->tenant->limits.retained_bytes_max,
-                                        .sent_at = x->sent_at,
+                                        .sent_at = entry->sent_at,
                                         .is_late = has_hung,
                                         .is_will = p->conn == NULL};
-    stores_retain_put(p->loop->stores, p->tenant->name, x->msg, &rules, stored, x);
+    stores_retain_put(p->loop->stores, p->tenant->name, entry->msg, &rules, retain_put_done, entry);
 }

@@ -11,12 +11,12 @@
 
 /* Tells whether the next packet must stay unread until earlier ones have taken effect. type:
  * codec_mqtt_type. */
-bool broker_order_is_behind(const struct broker_conn *c, uint8_t type);
+bool broker_order_is_blocked(const struct broker_conn *c, uint8_t type);
 static inline bool broker_order_must_wait(const struct broker_conn *c, uint8_t type)
 {
-    return unlikely(c->subscribing | c->unsubscribing | c->retaining | c->held |
+    return unlikely(c->subscribing | c->unsubscribing | c->retained_first_pages | c->held_count |
                     c->ordered_bytes) &&
-           broker_order_is_behind(c, type);
+           broker_order_is_blocked(c, type);
 }
 
 /* Tells whether broker_order_put must take the message. That is so for a retained message, for a

@@ -21,15 +21,15 @@
 #include "cluster/link.h"
 
 /* The header is a record as well. Older versions find no tenant of this name and ignore it. */
-#define HEAD_TENANT STR("\1head")
-#define HEAD_PAYLOAD 24
+#define HEADER_TENANT STR("\1head")
+#define HEADER_PAYLOAD 24
 #define MISSED_PAYLOAD 8
 
 /* A loop of another node and the number of its last batch. */
 struct sender {
     struct list link; /* loop.senders */
     struct uuid node;
-    uint64_t epoch, last;
+    uint64_t epoch, last_number;
     uint32_t loop;
 };
 
@@ -55,7 +55,7 @@ void broker_peer_record_put(struct buf *b, const struct broker_peer_record *r)
         b->p[at + (size_t)i] = (uint8_t)(n >> (24 - 8 * i));
 }
 
-void broker_peer_head_put(struct buf *b, const struct broker_peer_head *h)
+void broker_peer_header_put(struct buf *b, const struct broker_peer_header *h)
 {
     struct buf payload = {0};
     buf_put_u64(&payload, h->epoch);
@@ -66,18 +66,18 @@ void broker_peer_head_put(struct buf *b, const struct broker_peer_head *h)
                             .props = STR(""),
                             .publisher = STR("")};
     struct broker_peer_record r = {
-        .tenant = HEAD_TENANT, .conn_id = h->to_epoch, .sub_id = h->loop, .msg = &msg};
+        .tenant = HEADER_TENANT, .conn_id = h->to_epoch, .sub_id = h->loop, .msg = &msg};
     broker_peer_record_put(b, &r);
     buf_deinit(&payload);
 }
 
-static bool head_get(struct str batch, struct broker_peer_head *out)
+static bool header_parse(struct str batch, struct broker_peer_header *out)
 {
     struct codec_cursor c = codec_cursor_of(batch);
     struct broker_peer_record r;
     struct codec_msg msg;
-    if (!broker_peer_record_next(&c, &r, &msg) || !str_eq(r.tenant, HEAD_TENANT) ||
-        msg.payload.n != HEAD_PAYLOAD)
+    if (!broker_peer_record_next(&c, &r, &msg) || !str_eq(r.tenant, HEADER_TENANT) ||
+        msg.payload.n != HEADER_PAYLOAD)
         return false;
     struct codec_cursor p = codec_cursor_of(msg.payload);
     out->to_epoch = r.conn_id;
@@ -103,7 +103,9 @@ bool broker_peer_record_next(struct codec_cursor *c, struct broker_peer_record *
     return !c->bad && out->qos <= 2 && codec_msg_decode(record, out_msg) == 0;
 }
 
-static bool take_record(struct broker_loop *l, struct codec_cursor *c)
+/* Reads the next record and passes its message to the loops of its receivers. Returns false if the
+ * batch is damaged. */
+static bool deliver_record(struct broker_loop *l, struct codec_cursor *c)
 {
     struct broker_peer_record r;
     struct codec_msg msg;
@@ -113,7 +115,7 @@ static bool take_record(struct broker_loop *l, struct codec_cursor *c)
         .conn_id = r.conn_id, .sub_id = r.sub_id, .qos = r.qos, .flags = r.flags, .msg = &msg};
     if (unlikely(str_eq(r.tenant, BROKER_PEER_MISSED)) && msg.payload.n == MISSED_PAYLOAD) {
         struct codec_cursor ago = codec_cursor_of(msg.payload);
-        broker_isolation_reported(l, codec_cursor_u64(&ago));
+        broker_isolation_on_missed_report(l, codec_cursor_u64(&ago));
         return true;
     }
     s.tenant = broker_tenant_find(l->broker, r.tenant);
@@ -130,7 +132,7 @@ static bool take_record(struct broker_loop *l, struct codec_cursor *c)
 }
 
 static struct sender *sender_ensure(struct broker_loop *l, const struct uuid *node,
-                                    const struct broker_peer_head *h)
+                                    const struct broker_peer_header *h)
 {
     struct sender *s = NULL;
     list_each(&l->senders, it)
@@ -147,56 +149,57 @@ static struct sender *sender_ensure(struct broker_loop *l, const struct uuid *no
     }
     if (s->epoch != h->epoch) { /* the other node has restarted */
         s->epoch = h->epoch;
-        s->last = 0;
+        s->last_number = 0;
     }
     return s;
 }
 
-enum verdict { DELIVER, SKIP, TOO_EARLY };
+enum verdict { DELIVER, SKIP, RETRY_LATER };
 
 /* Decides what to do with a batch. The sender never repeats batches below h.first. A batch for the
  * former process of this node is skipped: its subscribers are gone, and its number belongs to
  * another sequence. */
 static enum verdict batch_accept(struct broker_loop *l, const struct uuid *node, struct str batch)
 {
-    struct broker_peer_head h;
-    if (!head_get(batch, &h))
+    struct broker_peer_header h;
+    if (!header_parse(batch, &h))
         return DELIVER;
     if (h.to_epoch != 0 && h.to_epoch < l->broker->conf.epoch)
         return SKIP;
     struct sender *s = sender_ensure(l, node, &h);
-    if (h.number <= s->last)
+    if (h.number <= s->last_number)
         return SKIP;
-    if (h.number != s->last + 1 && h.number != h.first)
-        return TOO_EARLY;
-    s->last = h.number;
+    if (h.number != s->last_number + 1 && h.number != h.first)
+        return RETRY_LATER;
+    s->last_number = h.number;
     return DELIVER;
 }
 
-static bool take_records(struct broker_loop *l, struct codec_cursor *c)
+static bool deliver_records(struct broker_loop *l, struct codec_cursor *c)
 {
     while (codec_cursor_left(c) > 0)
-        if (!take_record(l, c))
+        if (!deliver_record(l, c))
             return false;
     return true;
 }
 
-/* Callback of the connection for a batch of another node. A refused batch is sent again. */
+/* Callback of the connection for a batch of another node. rq is NULL for a batch of QoS 0, which
+ * gets no reply. The other node sends a refused batch again. */
 static void received(void *arg, struct cluster_request *rq, const struct cluster_from *from,
                      struct str payload)
 {
     struct broker_loop *l = arg;
     struct codec_cursor c = codec_cursor_of(payload);
     if (!rq) {
-        (void)take_records(l, &c);
+        (void)deliver_records(l, &c);
         return;
     }
     enum verdict v =
-        broker_loop_link_is_full(l) ? TOO_EARLY : batch_accept(l, &from->peer, payload);
+        broker_loop_link_is_full(l) ? RETRY_LATER : batch_accept(l, &from->peer, payload);
     l->loop_link.is_unlimited = true;
-    bool is_taken = v == SKIP || (v == DELIVER && take_records(l, &c));
+    bool is_accepted = v == SKIP || (v == DELIVER && deliver_records(l, &c));
     l->loop_link.is_unlimited = false;
-    if (is_taken)
+    if (is_accepted)
         cluster_request_reply(rq, str_view("", 0));
     else
         cluster_request_refuse(rq);

@@ -16,7 +16,7 @@ void broker_peer_deinit(struct broker_loop *l);
 #define BROKER_PEER_MISSED STR("\1missed")
 
 /* The header of a batch that must arrive. Its length does not depend on its values. */
-struct broker_peer_head {
+struct broker_peer_header {
     uint64_t epoch;    /* of the sending process */
     uint64_t to_epoch; /* of the process that the batch is for; 0: an older version sent it */
     uint32_t loop;
@@ -24,7 +24,7 @@ struct broker_peer_head {
     /* the sender's first batch without an answer; earlier batches will not be repeated */
     uint64_t first;
 };
-void broker_peer_head_put(struct buf *b, const struct broker_peer_head *h);
+void broker_peer_header_put(struct buf *b, const struct broker_peer_header *h);
 
 struct broker_peer_record {
     struct str tenant;

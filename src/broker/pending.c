@@ -23,6 +23,8 @@ static void reclaim(void *arg, void *ptr, void (*fn)(void *ptr))
     net_loop_free_later(l->net, ptr, fn);
 }
 
+/* A pending subscription is indexed as the route of a made-up persistent session, whose incarnation
+ * is the number of the subscription. */
 static struct dist_route route_of(const struct broker_pending *p)
 {
     return (struct dist_route){.tenant = p->tenant,
@@ -46,7 +48,7 @@ struct broker_pending *broker_pending_begin(struct broker_loop *l, const struct 
         p->name[i] = "0123456789abcdef"[p->number >> (60 - 4 * i) & 15];
     struct dist_route r = route_of(p);
     /* Fails for an invalid filter, which matches nothing. */
-    int ignored = dist_index_add(l->pending, DIST_OWNER_HOST, &r, 0);
+    int ignored = dist_index_add(l->pending_subs, DIST_OWNER_HOST, &r, 0);
     (void)ignored;
     atomic_fetch_add_explicit(&b->pending_count, 1, memory_order_release);
     return p;
@@ -55,13 +57,13 @@ struct broker_pending *broker_pending_begin(struct broker_loop *l, const struct 
 void broker_pending_end(struct broker_loop *l, struct broker_pending *p)
 {
     struct dist_route r = route_of(p);
-    int ignored = dist_index_del(l->pending, DIST_OWNER_HOST, &r);
+    int ignored = dist_index_del(l->pending_subs, DIST_OWNER_HOST, &r);
     (void)ignored;
     atomic_fetch_sub_explicit(&l->broker->pending_count, 1, memory_order_release);
     mem_free(p);
 }
 
-static bool is_older(const struct dist_filter *f, uint64_t last)
+static bool has_sub_up_to(const struct dist_filter *f, uint64_t last)
 {
     for (const struct dist_receiver *r = dist_filter_receivers(f); r; r = dist_receiver_next(r))
         if (r->incarnation <= last)
@@ -69,15 +71,15 @@ static bool is_older(const struct dist_filter *f, uint64_t last)
     return false;
 }
 
-bool broker_pending_finds(const struct broker *b, const struct broker_tenant *tenant,
-                          struct str topic, uint64_t last)
+bool broker_pending_search(const struct broker *b, const struct broker_tenant *tenant,
+                           struct str topic, uint64_t last)
 {
     struct dist_match m = {0};
     bool is_found = false;
     for (unsigned i = 0; i < b->loop_count && !is_found; i++) {
-        dist_index_match(b->loop[i].pending, tenant->name, topic, &m);
+        dist_index_match(b->loop[i].pending_subs, tenant->name, topic, &m);
         for (size_t k = 0; k < m.count && !is_found; k++)
-            is_found = is_older(m.filter[k], last);
+            is_found = has_sub_up_to(m.filter[k], last);
     }
     dist_match_deinit(&m);
     return is_found;
@@ -86,10 +88,10 @@ bool broker_pending_finds(const struct broker *b, const struct broker_tenant *te
 void broker_pending_init(struct broker_loop *l)
 {
     struct dist_index_conf conf = {.seed = l->broker->seed, .reclaim = reclaim, .arg = l};
-    l->pending = dist_index_new(&conf);
+    l->pending_subs = dist_index_new(&conf);
 }
 
 void broker_pending_deinit(struct broker_loop *l)
 {
-    dist_index_free(l->pending);
+    dist_index_free(l->pending_subs);
 }

@@ -26,13 +26,13 @@ static inline uint64_t broker_pending_last(const struct broker *b)
 }
 
 /* Tells whether a pending subscription of any loop matches the topic. */
-bool broker_pending_finds(const struct broker *b, const struct broker_tenant *tenant,
-                          struct str topic, uint64_t last);
+bool broker_pending_search(const struct broker *b, const struct broker_tenant *tenant,
+                           struct str topic, uint64_t last);
 static inline bool broker_pending_matches(const struct broker *b, const struct broker_tenant *tenant,
                                           struct str topic, uint64_t last)
 {
     return unlikely(atomic_load_explicit(&b->pending_count, memory_order_acquire) > 0) &&
-           broker_pending_finds(b, tenant, topic, last);
+           broker_pending_search(b, tenant, topic, last);
 }
 
 void broker_pending_init(struct broker_loop *l);

@@ -1,8 +1,8 @@
 /* Plugins: shared objects that authenticate clients and receive events.
  *
  * include/bilrost/plugin.h defines the interface for plugins. Thread: broker_plugins_* functions
- * run on the thread that creates and ends the broker. A question and its answer belong to one loop.
- * broker_plugins_tell may be called on any loop.
+ * run on the thread that creates and ends the broker. A request and its answer belong to one loop.
+ * broker_plugins_send_event may be called on any loop.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
@@ -22,9 +22,8 @@ struct broker_plugins_conf {
     unsigned loop_count;
     const char *version;
     const struct log *log; /* log and version outlive the plugins; NULL: no log */
-    usec_t
-        /* a plugin that does not answer in this time has refused the client; 0: 30 s */
-        answer_usec_max;
+    /* a plugin that does not answer in this time has refused the client; 0: 30 s */
+    usec_t answer_usec_max;
 };
 
 struct broker_plugins *broker_plugins_new(const struct broker_plugins_conf *conf) must_use;
@@ -35,11 +34,11 @@ must_use int broker_plugins_add(struct broker_plugins *p, const char *file, cons
                                 bool is_trial, char out_error[BROKER_PLUGIN_ERROR_MAX]);
 
 /* Does the same with a plugin that is in memory already. `name` identifies it in the sentence. */
-must_use int broker_plugins_take(struct broker_plugins *p, const struct bilrost_plugin *ops,
-                                 const char *name, const char *settings, bool is_trial,
-                                 char out_error[BROKER_PLUGIN_ERROR_MAX]);
+must_use int broker_plugins_add_loaded(struct broker_plugins *p, const struct bilrost_plugin *ops,
+                                       const char *name, const char *settings, bool is_trial,
+                                       char out_error[BROKER_PLUGIN_ERROR_MAX]);
 
-/* Closes all plugins; they get no more questions. Their last answers arrive in the next turn of the
+/* Closes all plugins; they get no more requests. Their last answers arrive in the next turn of the
  * loops. */
 void broker_plugins_close(struct broker_plugins *p);
 
@@ -48,19 +47,20 @@ void broker_plugins_close(struct broker_plugins *p);
 struct broker_plugins *broker_plugins_free(struct broker_plugins *p);
 
 /* Tell whether a plugin takes part in authentication, in enhanced authentication, and in events. */
-bool broker_plugins_ask(const struct broker_plugins *p);
-bool broker_plugins_step(const struct broker_plugins *p);
-bool broker_plugins_listen(const struct broker_plugins *p);
+bool broker_plugins_have_auth_hook(const struct broker_plugins *p);
+bool broker_plugins_have_step_hook(const struct broker_plugins *p);
+bool broker_plugins_have_event_hook(const struct broker_plugins *p);
 
-void broker_plugins_tell(struct broker_plugins *p, enum broker_event_id id, enum log_level level,
-                         const struct broker_event_client *who, struct str text);
+void broker_plugins_send_event(struct broker_plugins *p, enum broker_event_id id,
+                               enum log_level level, const struct broker_event_client *who,
+                               struct str text);
 
 enum broker_plugin_outcome {
     BROKER_PLUGIN_OK = 0,
     BROKER_PLUGIN_E_BAD_PASS,
     BROKER_PLUGIN_E_NOT_AUTHORIZED,
     BROKER_PLUGIN_E_UNKNOWN, /* no plugin knows this client or this method */
-    /* no answer in time, too many open questions, or an answer that cannot be used */
+    /* no answer in time, too many open requests, or an answer that cannot be used */
     BROKER_PLUGIN_E_ERROR,
     BROKER_PLUGIN_E_MORE, /* enhanced authentication: the client must answer */
 };
@@ -72,14 +72,14 @@ struct broker_plugin_result {
     struct str tenant;      /* OK: empty: none */
     struct str data;        /* OK and MORE: for the client */
     struct str state;       /* MORE: for the next step */
-    size_t at;              /* MORE: index of the plugin */
+    size_t plugin_index;    /* MORE: index of the plugin */
 };
 
-/* One question, embedded in a structure of the caller. done is called once, and may be called
+/* One request, embedded in a structure of the caller. done is called once, and may be called
  * before broker_plugin_begin returns. */
-struct broker_plugin_ask {
-    struct bilrost_ask *under_way; /* internal */
-    void (*done)(struct broker_plugin_ask *ask, enum broker_plugin_outcome outcome,
+struct broker_plugin_request {
+    struct bilrost_ask *in_flight; /* internal */
+    void (*done)(struct broker_plugin_request *req, enum broker_plugin_outcome outcome,
                  const struct broker_plugin_result *result);
 };
 
@@ -91,14 +91,14 @@ struct broker_plugin_client {
 struct broker_plugin_step {
     struct str method, data;
     struct str state; /* from the last MORE; p == NULL: the first step */
-    size_t at;        /* from the last MORE */
-    bool is_again;
+    size_t plugin_index; /* from the last MORE */
+    bool is_reauth;
 };
 
 /* Asks the plugins. step: NULL for user name and password, or for no credentials. */
-void broker_plugin_begin(struct broker_plugins *p, struct broker_plugin_ask *ask,
+void broker_plugin_begin(struct broker_plugins *p, struct broker_plugin_request *req,
                          const struct broker_plugin_client *client,
                          const struct broker_plugin_step *step, struct net_loop *here);
 
-/* Cancels a question, so that done is not called. Allowed when no question is open. */
-void broker_plugin_cancel(struct broker_plugin_ask *ask);
+/* Cancels a request, so that done is not called. Allowed when no request is open. */
+void broker_plugin_cancel(struct broker_plugin_request *req);

@@ -15,8 +15,7 @@
  * 1. The publisher is answered exactly once, after every delivery has ended.
  * 2. The messages of a publisher reach each receiver in their order.
  * 3. A message of QoS 1 or 2 is not acknowledged if it was matched by an index that may lack a
- *    subscription, unless the cluster has been unreachable for BROKER_HELD_PUBLISH_USEC
- *    (held_publish.c).
+ *    subscription (held_publish.c).
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/held_publish_priv.h"
@@ -37,33 +36,33 @@
 #include "broker/trace_priv.h"
 
 /* The most that a failure of this loop can lose, for tenants with Durability 2. */
-#define EARLY_BYTES_MAX (8u << 20)
+#define EARLY_ACKED_BYTES_MAX (8u << 20)
 
 /* Publishes of one loop that wait for stores or other nodes. Above this limit their publishers are
  * not read, and below the half they are read again. */
 #define UNFINISHED_BYTES_MAX (8u << 20)
 #define UNFINISHED_OVERHEAD 512 /* bytes of a waiting publish besides its topic and payload */
-/* the longest wait for it, so that a client still gets an answer to PINGREQ */
+/* the longest pause of such a publisher, so that a client still gets an answer to PINGREQ */
 #define UNFINISHED_USEC USEC_SEC
 
-/* left: the client of a will, whose connection has ended */
-static void report(struct broker_loop *l, const struct broker_tenant *tenant,
-                   const struct broker_event_client *left, enum broker_event_id id,
-                   struct str topic)
+/* Raises an event about a publish without a connection. will_client: NULL unless it is a will. */
+static void report_without_conn(struct broker_loop *l, const struct broker_tenant *tenant,
+                                const struct broker_event_client *will_client,
+                                enum broker_event_id id, struct str topic)
 {
     struct broker_event_client who =
-        left ? *left : (struct broker_event_client){.tenant = tenant->name};
+        will_client ? *will_client : (struct broker_event_client){.tenant = tenant->name};
     who.topic = topic;
     broker_loop_report(l, id, &who, "");
 }
 
-void broker_pending_ack_report(const struct broker_pending_ack *j, enum broker_event_id id)
+void broker_pending_ack_report(const struct broker_pending_ack *ack, enum broker_event_id id)
 {
-    struct str topic = str_view(j->topic, j->topic_len);
-    if (j->from)
-        broker_conn_report_topic(j->from, id, topic, "");
+    struct str topic = str_view(ack->topic, ack->topic_len);
+    if (ack->publisher)
+        broker_conn_report_topic(ack->publisher, id, topic, "");
     else
-        report(j->loop, j->tenant, j->done.from, id, topic);
+        report_without_conn(ack->loop, ack->tenant, ack->done.from, id, topic);
 }
 
 void broker_publishing_report(const struct broker_publishing *p, enum broker_event_id id)
@@ -73,7 +72,7 @@ void broker_publishing_report(const struct broker_publishing *p, enum broker_eve
     else if (p->conn)
         broker_conn_report_topic(p->conn, id, p->msg->topic, "");
     else
-        report(p->loop, p->tenant, p->done ? p->done->from : NULL, id, p->msg->topic);
+        report_without_conn(p->loop, p->tenant, p->done ? p->done->from : NULL, id, p->msg->topic);
 }
 
 /* Tells whether a store or another node did not accept the message. Limits of the tenant have their
@@ -84,133 +83,141 @@ static bool is_undelivered(uint8_t reason)
 }
 
 /* Counts a publish that now waits, and lets its publisher wait while there are too many. */
-static void unfinished_add(struct broker_loop *l, const struct broker_pending_ack *j,
+static void unfinished_add(struct broker_loop *l, const struct broker_pending_ack *ack,
                            struct broker_conn *from)
 {
-    l->unfinished_bytes += j->len + UNFINISHED_OVERHEAD;
+    l->unfinished_bytes += ack->len + UNFINISHED_OVERHEAD;
     if (likely(l->unfinished_bytes <= UNFINISHED_BYTES_MAX) || !from)
         return;
     l->has_unfinished_waiting = true;
-    broker_slow(from, BROKER_SLOW_KEY_UNFINISHED, UNFINISHED_USEC);
+    broker_slow_pause(from, BROKER_SLOW_KEY_UNFINISHED, UNFINISHED_USEC);
 }
 
-static void unfinished_remove(struct broker_loop *l, const struct broker_pending_ack *j)
+static void unfinished_remove(struct broker_loop *l, const struct broker_pending_ack *ack)
 {
-    l->unfinished_bytes -= j->len + UNFINISHED_OVERHEAD;
+    l->unfinished_bytes -= ack->len + UNFINISHED_OVERHEAD;
     if (likely(!l->has_unfinished_waiting) || l->unfinished_bytes > UNFINISHED_BYTES_MAX / 2)
         return;
     l->has_unfinished_waiting = false;
-    broker_slow_go(l, BROKER_SLOW_KEY_UNFINISHED, (uint64_t)1 << l->index);
+    broker_slow_resume_key(l, BROKER_SLOW_KEY_UNFINISHED, (uint64_t)1 << l->index);
 }
 
+/* Makes the acknowledgement wait for one more delivery. The first call creates the pending
+ * acknowledgement, so a publish that ends at once allocates nothing. */
 struct broker_pending_ack *broker_delivery_begin(struct broker_publishing *p)
 {
-    struct broker_pending_ack *j = p->pending_ack;
-    if (!j) {
-        p->pending_ack = j = mem_new(sizeof(*j) + p->msg->topic.n);
-        j->topic_len = (uint32_t)p->msg->topic.n;
-        memcpy(j->topic, p->msg->topic.p, p->msg->topic.n);
-        j->conn = p->token ? p->conn : NULL;
-        j->from = p->conn;
-        j->loop = p->loop;
-        j->tenant = p->tenant;
-        j->token = p->token;
-        j->qos = p->msg->qos;
-        j->len = p->msg->topic.n + p->msg->payload.n;
-        j->began = broker_loop_now(p->loop);
+    struct broker_pending_ack *ack = p->pending_ack;
+    if (!ack) {
+        p->pending_ack = ack = mem_new(sizeof(*ack) + p->msg->topic.n);
+        ack->topic_len = (uint32_t)p->msg->topic.n;
+        memcpy(ack->topic, p->msg->topic.p, p->msg->topic.n);
+        ack->conn = p->token ? p->conn : NULL;
+        ack->publisher = p->conn;
+        ack->loop = p->loop;
+        ack->tenant = p->tenant;
+        ack->token = p->token;
+        ack->qos = p->msg->qos;
+        ack->len = p->msg->topic.n + p->msg->payload.n;
+        ack->began = broker_loop_now(p->loop);
         if (p->done)
-            j->done = *p->done;
-        j->deliveries = 1; /* for the publish itself; broker_publishing_end ends it */
-        if (j->conn)
-            broker_conn_publish_begin(j->conn);
-        else if (j->from)
-            broker_conn_hold(j->from);
-        unfinished_add(p->loop, j, p->conn);
+            ack->done = *p->done;
+        ack->deliveries_left = 1; /* for the publish itself; broker_publishing_end ends it */
+        if (ack->conn)
+            broker_conn_packet_begin(ack->conn);
+        else if (ack->publisher)
+            broker_conn_ref(ack->publisher);
+        unfinished_add(p->loop, ack, p->conn);
     }
-    j->deliveries++;
-    return j;
+    ack->deliveries_left++;
+    return ack;
 }
 
-static void acknowledge(const struct broker_pending_ack *j)
+static void acknowledge(const struct broker_pending_ack *ack)
 {
-    broker_conn_published(j->conn, j->token, j->reason, j->dropped);
-    if (j->qos > 0 && j->reason == CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR)
-        broker_slow_refused(j->conn, j->token);
-    broker_conn_publish_done(j->conn);
+    broker_conn_published(ack->conn, ack->token, ack->reason, ack->dropped);
+    if (ack->qos > 0 && ack->reason == CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR)
+        broker_slow_pause_for_refusal(ack->conn, ack->token);
+    broker_conn_packet_end(ack->conn);
 }
 
 /* After PUBREC with an error the packet identifier stands for a new message [MQTT-4.3.3-9].
  * Receivers would take that for a repetition if the inbox still had the exchange. MQTT 3 has no such
  * PUBREC: its clients repeat the message. */
-static bool must_release(const struct broker_pending_ack *j)
+static bool must_release(const struct broker_pending_ack *ack)
 {
-    return unlikely(j->reason >= 0x80) && j->packet_id != 0 && j->exchange.outcome == OUTCOME_OK &&
-           j->conn->is_open && session_version(j->conn->session) == CODEC_MQTT_V5;
+    return unlikely(ack->reason >= 0x80) && ack->packet_id != 0 &&
+           ack->exchange.outcome == OUTCOME_OK && ack->conn->is_open &&
+           session_version(ack->conn->session) == CODEC_MQTT_V5;
 }
 
-static void released(void *arg, enum outcome outcome)
+static void release_done(void *arg, enum outcome outcome)
 {
-    struct broker_pending_ack *j = arg;
+    struct broker_pending_ack *ack = arg;
     /* Without PUBREC the client repeats the message on its next connection. */
-    if (outcome != OUTCOME_OK && outcome != OUTCOME_E_NO_SUB && j->conn->is_open)
-        broker_conn_kick(j->conn, SESSION_END_INBOX_TRANSIENT_ERROR,
+    if (outcome != OUTCOME_OK && outcome != OUTCOME_E_NO_SUB && ack->conn->is_open)
+        broker_conn_kick(ack->conn, SESSION_END_INBOX_TRANSIENT_ERROR,
                          CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
-    acknowledge(j);
-    mem_free(j);
+    acknowledge(ack);
+    mem_free(ack);
 }
 
 /* Removes the packet identifier of a refused publish from the inbox before PUBREC is sent. */
-static void release(struct broker_pending_ack *j)
+static void release_packet_id(struct broker_pending_ack *ack)
 {
-    const struct broker_conn *c = j->conn;
-    struct stores_session s = {j->tenant->name, session_client_id(c->session),
+    const struct broker_conn *c = ack->conn;
+    struct stores_session s = {ack->tenant->name, session_client_id(c->session),
                                c->inbox_reader->incarnation, c->inbox_reader->mod};
-    stores_release(j->loop->stores, &s, j->packet_id, released, j);
+    stores_release(ack->loop->stores, &s, ack->packet_id, release_done, ack);
 }
 
-void broker_delivery_end(struct broker_pending_ack *j, uint8_t reason)
+/* Ends one delivery and keeps the worst reason code. The last delivery answers the publisher and
+ * frees ack. */
+void broker_delivery_end(struct broker_pending_ack *ack, uint8_t reason)
 {
-    if (reason > j->reason)
-        j->reason = reason;
-    if (--j->deliveries > 0)
+    if (reason > ack->reason)
+        ack->reason = reason;
+    if (--ack->deliveries_left > 0)
         return;
-    unfinished_remove(j->loop, j);
-    if (is_undelivered(j->reason)) {
-        broker_pending_ack_report(j, (enum broker_event_id)(BROKER_EV_QOS0_DIST_ERROR + j->qos));
-        broker_pending_ack_report(j, BROKER_EV_DIST_ERROR);
+    unfinished_remove(ack->loop, ack);
+    if (is_undelivered(ack->reason)) {
+        broker_pending_ack_report(ack,
+                                  (enum broker_event_id)(BROKER_EV_QOS0_DIST_ERROR + ack->qos));
+        broker_pending_ack_report(ack, BROKER_EV_DIST_ERROR);
     }
-    broker_metric_bytes(broker_loop_metrics(j->loop, j->tenant),
-                        (enum broker_metric_id)(BROKER_M_IN_QOS0_LATENCY + j->qos),
-                        usec_until(j->began, broker_loop_now(j->loop)), 1);
-    codec_msg_unref(j->msg);
-    bool is_failed = j->reason == CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
+    broker_metric_observe(broker_loop_metrics(ack->loop, ack->tenant),
+                          (enum broker_metric_id)(BROKER_M_IN_QOS0_LATENCY + ack->qos),
+                          usec_until(ack->began, broker_loop_now(ack->loop)), 1);
+    codec_msg_unref(ack->msg);
+    bool is_failed = ack->reason == CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
     /* The client sends its messages again over the next connection, and the cluster takes them.
      * After a refusal it would send a QoS 2 message as a new one, which a receiver may then get
      * twice. */
-    bool must_repeat = (j->qos == 2 && j->is_unsure) ||
-                       (j->qos > 0 && (j->must_repeat || broker_isolation_has_hung(j->loop)));
-    if (unlikely(is_failed) && must_repeat && j->conn && j->conn->is_open)
-        broker_conn_kick(j->conn, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
-    if (j->conn && is_failed)
-        broker_held_publish_refuse(j->conn);
-    if (must_release(j)) {
+    bool must_repeat = (ack->qos == 2 && ack->may_be_delivered) ||
+                       (ack->qos > 0 && (ack->must_repeat || broker_isolation_has_hung(ack->loop)));
+    if (unlikely(is_failed) && must_repeat && ack->conn && ack->conn->is_open)
+        broker_conn_kick(ack->conn, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
+    if (ack->conn && is_failed)
+        broker_held_publish_refuse(ack->conn);
+    if (must_release(ack)) {
         if (is_failed) /* messages behind it are refused from now on */
-            broker_slow_refused(j->conn, j->token);
-        release(j);
+            broker_slow_pause_for_refusal(ack->conn, ack->token);
+        release_packet_id(ack);
         return;
     }
-    if (j->conn)
-        acknowledge(j);
-    else if (j->done.fn)
-        j->done.fn(j->done.arg, j->reason);
-    if (!j->conn && j->from)
-        broker_conn_done(j->from);
-    mem_free(j);
+    if (ack->conn)
+        acknowledge(ack);
+    else if (ack->done.fn)
+        ack->done.fn(ack->done.arg, ack->reason);
+    if (!ack->conn && ack->publisher)
+        broker_conn_unref(ack->publisher);
+    mem_free(ack);
 }
 
+/* Ends the routing of a publish. Returns 0 with the reason code if it began no delivery; otherwise
+ * the last delivery answers the publisher. */
 int broker_publishing_end(struct broker_publishing *p, uint8_t *out_reason)
 {
-    if (p->receivers == 0 && p->reason == 0 && !p->is_held)
+    if (p->receiver_count == 0 && p->reason == 0 && !p->is_held)
         p->reason = CODEC_MQTT_RC_NO_MATCHING_SUBSCRIBERS;
     if (!p->pending_ack) {
         if (is_undelivered(p->reason)) {
@@ -226,7 +233,7 @@ int broker_publishing_end(struct broker_publishing *p, uint8_t *out_reason)
 }
 
 /* A message that was acknowledged before it is stored. */
-struct early {
+struct early_ack {
     struct broker_loop *loop;
     struct broker_tenant *tenant;
     uint64_t bytes, count;
@@ -235,8 +242,8 @@ struct early {
 };
 
 /* Counts and reports the sessions whose queue was full. */
-static void report_full(struct broker_loop *l, struct broker_tenant *tenant,
-                        const struct stores_inserted *r, struct str topic)
+static void report_overflow(struct broker_loop *l, struct broker_tenant *tenant,
+                            const struct stores_inserted *r, struct str topic)
 {
     struct broker_event_client full = {
         .tenant = tenant->name, .user = r->full_user, .client_id = r->full, .topic = topic};
@@ -247,57 +254,61 @@ static void report_full(struct broker_loop *l, struct broker_tenant *tenant,
     broker_loop_report(l, BROKER_EV_OVERFLOWED, &full, "");
 }
 
-static void early_done(void *arg, const struct stores_inserted *r)
+static void early_insert_done(void *arg, const struct stores_inserted *r)
 {
-    struct early *e = arg;
+    struct early_ack *e = arg;
     if (r->outcome != OUTCOME_OK)
         broker_metric_add(broker_loop_metrics(e->loop, e->tenant), BROKER_M_DROP_MEMORY, e->count);
     else
-        report_full(e->loop, e->tenant, r, str_view(e->topic, e->topic_len));
+        report_overflow(e->loop, e->tenant, r, str_view(e->topic, e->topic_len));
     e->loop->early_bytes -= e->bytes;
     mem_free(e);
 }
 
-/* Tells whether the message may be acknowledged before it is stored. Above EARLY_BYTES_MAX the
- * publisher waits as with other tenants. */
-static bool is_early(const struct broker_publishing *p)
+/* Tells whether the message may be acknowledged before it is stored. Above EARLY_ACKED_BYTES_MAX
+ * the publisher waits as with other tenants. */
+static bool may_ack_early(const struct broker_publishing *p)
 {
     const struct session_settings *s =
         p->conn ? &p->conn->settings->value : &p->tenant->loop[p->loop->index].settings->value;
     return broker_durability_of(p->loop->broker, s) == BROKER_DURABILITY_MEMORY &&
-           p->loop->early_bytes < EARLY_BYTES_MAX;
+           p->loop->early_bytes < EARLY_ACKED_BYTES_MAX;
 }
 
+/* Stores the message without a delivery, so that the acknowledgement does not wait for it. */
 static void insert_early(struct broker_publishing *p, const struct stores_receiver *r, size_t count)
 {
     struct str topic = p->msg->topic;
-    struct early *e = mem_alloc(sizeof(*e) + topic.n);
-    *e = (struct early){.loop = p->loop,
-                        .tenant = p->tenant,
-                        .bytes = sizeof(*e) + topic.n + p->msg->payload.n,
-                        .count = count,
-                        .topic_len = (uint32_t)topic.n};
+    struct early_ack *e = mem_alloc(sizeof(*e) + topic.n);
+    *e = (struct early_ack){.loop = p->loop,
+                            .tenant = p->tenant,
+                            .bytes = sizeof(*e) + topic.n + p->msg->payload.n,
+                            .count = count,
+                            .topic_len = (uint32_t)topic.n};
     memcpy(e->topic, topic.p, topic.n);
     p->loop->early_bytes += e->bytes;
     broker_metric_add(broker_loop_metrics(p->loop, p->tenant), BROKER_M_MEMORY_ACKED, 1);
     /* Without the conn_id of the publisher, its disconnect does not cancel the insert. */
     stores_insert(p->loop->stores, p->tenant->name, p->msg,
-                  &(struct stores_origin){.floor = p->floor}, r, count, early_done, e);
+                  &(struct stores_origin){.floor = p->exchange_floor}, r, count, early_insert_done,
+                  e);
 }
 
-void broker_publishing_inserted(struct broker_pending_ack *j, const struct stores_inserted *r)
+/* Ends a delivery to inboxes with the result of stores_insert. */
+void broker_publishing_inserted(struct broker_pending_ack *ack, const struct stores_inserted *r)
 {
     if (r->outcome == OUTCOME_OK) {
-        report_full(j->loop, j->tenant, r, str_view(j->topic, j->topic_len));
-        j->dropped += r->dropped;
+        report_overflow(ack->loop, ack->tenant, r, str_view(ack->topic, ack->topic_len));
+        ack->dropped += r->dropped;
     }
     if (r->duplicate)
-        broker_metric_bytes(broker_loop_metrics(j->loop, j->tenant), BROKER_M_EX_DEDUP,
-                            j->len * r->duplicate, r->duplicate);
-    j->is_unsure = j->is_unsure || r->outcome == OUTCOME_E_UNKNOWN || r->outcome == OUTCOME_OK;
+        broker_metric_observe(broker_loop_metrics(ack->loop, ack->tenant), BROKER_M_EX_DEDUP,
+                              ack->len * r->duplicate, r->duplicate);
+    ack->may_be_delivered =
+        ack->may_be_delivered || r->outcome == OUTCOME_E_UNKNOWN || r->outcome == OUTCOME_OK;
     if (r->outcome != OUTCOME_OK || r->gone)
-        broker_pending_ack_report(j, BROKER_EV_DELIVER_ERROR);
-    broker_delivery_end(j, broker_conn_reason_of(r->outcome));
+        broker_pending_ack_report(ack, BROKER_EV_DELIVER_ERROR);
+    broker_delivery_end(ack, broker_conn_reason_of(r->outcome));
 }
 
 static void insert_done(void *arg, const struct stores_inserted *r)
@@ -306,17 +317,17 @@ static void insert_done(void *arg, const struct stores_inserted *r)
 }
 
 /* Tells whether the client published the message itself and has subscribed with No Local. */
-static bool is_passed_over(const struct codec_msg *msg, const struct dist_receiver *r)
+static bool is_excluded_by_no_local(const struct codec_msg *msg, const struct dist_receiver *r)
 {
     return (r->options & DIST_OPTION_NO_LOCAL) && msg->publisher.n > 0 &&
            str_eq(str_view(r->client, r->client_len), msg->publisher);
 }
 
 /* Merges adjacent subscriptions of one session into one receiver with the highest QoS and all
- * subscription identifiers. Entries from `ordinary` on are shared subscriptions, each with a
+ * subscription identifiers. Entries from `ordinary_count` on are shared subscriptions, each with a
  * receiver of its own. */
 static size_t receivers_make(struct arena *a, const struct dist_receiver *const *in, size_t count,
-                             size_t ordinary, const struct codec_msg *msg,
+                             size_t ordinary_count, const struct codec_msg *msg,
                              struct stores_receiver *out)
 {
     uint32_t *ids = arena_alloc(a, count * sizeof(*ids));
@@ -324,23 +335,24 @@ static size_t receivers_make(struct arena *a, const struct dist_receiver *const 
     for (size_t i = 0; i < count; i++) {
         const struct dist_receiver *r = in[i];
         struct str client = str_view(r->client, r->client_len);
-        if (is_passed_over(msg, r))
+        if (is_excluded_by_no_local(msg, r))
             continue;
-        struct stores_receiver *x = n && i < ordinary ? &out[n - 1] : NULL;
-        if (!x || !str_eq(x->client, client) || x->incarnation != r->session) {
-            x = &out[n++];
-            *x = (struct stores_receiver){
+        struct stores_receiver *receiver = n && i < ordinary_count ? &out[n - 1] : NULL;
+        if (!receiver || !str_eq(receiver->client, client) || receiver->incarnation != r->session) {
+            receiver = &out[n++];
+            *receiver = (struct stores_receiver){
                 .client = client, .incarnation = r->session, .options = r->options, .sub_id = ids};
         }
-        uint8_t granted = r->options & DIST_OPTION_QOS, old = x->options & DIST_OPTION_QOS;
-        x->options = (uint8_t)((x->options & r->options & DIST_OPTION_NO_LOCAL) |
-                               ((x->options | r->options) & DIST_OPTION_AS_PUBLISHED) |
-                               (granted > old ? granted : old));
-        granted = x->options & DIST_OPTION_QOS;
-        x->qos = granted < msg->qos ? granted : msg->qos;
+        uint8_t granted = r->options & DIST_OPTION_QOS, old = receiver->options & DIST_OPTION_QOS;
+        receiver->options =
+            (uint8_t)((receiver->options & r->options & DIST_OPTION_NO_LOCAL) |
+                      ((receiver->options | r->options) & DIST_OPTION_AS_PUBLISHED) |
+                      (granted > old ? granted : old));
+        granted = receiver->options & DIST_OPTION_QOS;
+        receiver->qos = granted < msg->qos ? granted : msg->qos;
         if (r->sub_id) {
             *ids++ = r->sub_id;
-            x->sub_id_count++;
+            receiver->sub_id_count++;
         }
     }
     return n;
@@ -348,87 +360,90 @@ static size_t receivers_make(struct arena *a, const struct dist_receiver *const 
 
 /* Some receivers do not get the message because of a limit. The publisher gets a reason code, and
  * the event names the topic. */
-static void fan_throttled(struct broker_publishing *p, enum broker_event_id id)
+static void fan_out_throttled(struct broker_publishing *p, enum broker_event_id id)
 {
     broker_publishing_report(p, id);
     p->reason = CODEC_MQTT_RC_QUOTA_EXCEEDED;
 }
 
-struct stores_receiver *broker_publishing_receivers(struct broker_publishing *p,
-                                                    const struct dist_receiver *const *in,
-                                                    size_t count, size_t ordinary,
-                                                    size_t *out_count)
+/* Merges the subscriptions into receivers, and cuts the list at MaxPersistentFanout and
+ * MaxPersistentFanoutBytes. */
+struct stores_receiver *broker_publishing_admit_receivers(struct broker_publishing *p,
+                                                          const struct dist_receiver *const *in,
+                                                          size_t count, size_t ordinary_count,
+                                                          size_t *out_count)
 {
     struct arena *a = net_loop_arena(p->loop->net);
     struct stores_receiver *r = arena_alloc(a, count * sizeof(*r));
-    size_t kept = receivers_make(a, in, count, ordinary, p->msg, r);
+    size_t admitted = receivers_make(a, in, count, ordinary_count, p->msg, r);
     const struct session_settings *s = &p->tenant->loop[p->loop->index].settings->value;
     uint64_t len = p->msg->topic.n + p->msg->payload.n;
-    if (p->stored + kept > (uint64_t)s->max_persistent_fanout) {
-        kept = (size_t)s->max_persistent_fanout - p->stored;
-        fan_throttled(p, BROKER_EV_PERSISTENT_FANOUT_THROTTLED);
+    if (p->stored_count + admitted > (uint64_t)s->max_persistent_fanout) {
+        admitted = (size_t)s->max_persistent_fanout - p->stored_count;
+        fan_out_throttled(p, BROKER_EV_PERSISTENT_FANOUT_THROTTLED);
     }
     uint64_t fit = len ? (uint64_t)s->max_persistent_fanout_bytes / len : UINT64_MAX;
-    if (p->stored + kept > fit) {
-        kept = fit > p->stored ? (size_t)(fit - p->stored) : 0;
-        fan_throttled(p, BROKER_EV_PERSISTENT_FANOUT_BYTES_THROTTLED);
+    if (p->stored_count + admitted > fit) {
+        admitted = fit > p->stored_count ? (size_t)(fit - p->stored_count) : 0;
+        fan_out_throttled(p, BROKER_EV_PERSISTENT_FANOUT_BYTES_THROTTLED);
     }
-    *out_count = kept;
-    if (kept > 0)
-        broker_metric_bytes(broker_loop_metrics(p->loop, p->tenant), BROKER_M_PFANOUT, len * kept,
-                            kept);
-    p->receivers += kept;
-    p->stored += kept;
+    *out_count = admitted;
+    if (admitted > 0)
+        broker_metric_observe(broker_loop_metrics(p->loop, p->tenant), BROKER_M_PFANOUT,
+                              len * admitted, admitted);
+    p->receiver_count += admitted;
+    p->stored_count += admitted;
     return r;
 }
 
 void broker_publishing_store(struct broker_publishing *p, const struct dist_receiver *const *in,
-                             size_t count, size_t ordinary)
+                             size_t count, size_t ordinary_count)
 {
-    size_t kept;
-    const struct stores_receiver *r = broker_publishing_receivers(p, in, count, ordinary, &kept);
-    struct stores_origin from = {p->floor, p->token ? p->from_conn_id : 0, false};
-    if (kept == 0)
+    size_t admitted;
+    const struct stores_receiver *r =
+        broker_publishing_admit_receivers(p, in, count, ordinary_count, &admitted);
+    struct stores_origin from = {p->exchange_floor, p->token ? p->from_conn_id : 0, false};
+    if (admitted == 0)
         return;
-    if (is_early(p))
-        insert_early(p, r, kept);
+    if (may_ack_early(p))
+        insert_early(p, r, admitted);
     else
-        stores_insert(p->loop->stores, p->tenant->name, p->msg, &from, r, kept, insert_done,
+        stores_insert(p->loop->stores, p->tenant->name, p->msg, &from, r, admitted, insert_done,
                       broker_delivery_begin(p));
 }
 
-static void peer_done(void *arg, uint8_t reason)
+static void forward_done(void *arg, uint8_t reason)
 {
     broker_delivery_end(arg, reason);
 }
 
 /* Counts as a delivery for QoS 1 and 2, which must not be lost on the way. */
-bool broker_publishing_peer(struct broker_publishing *p, const struct dist_node *to,
-                            const struct broker_loop_link_send *send)
+bool broker_publishing_send_to_node(struct broker_publishing *p, const struct dist_node *to,
+                                    const struct broker_loop_link_send *send)
 {
     if (p->msg->qos == 0)
         return broker_forward_send(p->loop, to, send, NULL, NULL);
-    struct broker_pending_ack *j = broker_delivery_begin(p);
-    if (broker_forward_send(p->loop, to, send, peer_done, j))
+    struct broker_pending_ack *ack = broker_delivery_begin(p);
+    if (broker_forward_send(p->loop, to, send, forward_done, ack))
         return true;
-    j->deliveries--;
+    ack->deliveries_left--;
     p->reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
     return false;
 }
 
 /* Stores the message for persistent sessions and for persistent members of shared subscriptions
  * with one insert. */
-static void fan_stored(struct broker_publishing *p, const struct broker_targets *t)
+static void fan_out_to_inboxes(struct broker_publishing *p, const struct broker_targets *t)
 {
     size_t count = 0, max = t->inbox_count + t->group_count;
     const struct dist_receiver **in =
         arena_alloc(net_loop_arena(p->loop->net), max * sizeof(struct dist_receiver *));
     for (size_t i = 0; i < t->inbox_count; i++)
         in[count++] = t->inbox[i];
-    int64_t left = p->tenant->loop[p->loop->index].settings->value.max_group_fanout;
-    if (unlikely(left < (int64_t)t->group_count))
-        fan_throttled(p, BROKER_EV_GROUP_FANOUT_THROTTLED);
-    for (size_t i = 0; i < t->group_count && left-- > 0; i++) {
+    int64_t groups_left = p->tenant->loop[p->loop->index].settings->value.max_group_fanout;
+    if (unlikely(groups_left < (int64_t)t->group_count))
+        fan_out_throttled(p, BROKER_EV_GROUP_FANOUT_THROTTLED);
+    for (size_t i = 0; i < t->group_count && groups_left-- > 0; i++) {
         const struct dist_receiver *r = broker_publishing_group(p, &t->group[i]);
         if (r)
             in[count++] = r;
@@ -438,10 +453,12 @@ static void fan_stored(struct broker_publishing *p, const struct broker_targets 
 }
 
 /* Sends the message to other loops of this node. It is copied once per loop, not per subscriber. */
-static void fan_loops(struct broker_publishing *p, uint64_t loops)
+static void fan_out_to_loops(struct broker_publishing *p, uint64_t loops)
 {
-    struct broker_loop_link_send send = {
-        .tenant = p->tenant, .msg = p->msg, .from_conn_id = p->from_conn_id, .reach = p->reach};
+    struct broker_loop_link_send send = {.tenant = p->tenant,
+                                         .msg = p->msg,
+                                         .from_conn_id = p->from_conn_id,
+                                         .receiver_loops = p->receiver_loops};
     while (loops) {
         unsigned to = (unsigned)__builtin_ctzll(loops);
         loops &= loops - 1;
@@ -452,62 +469,64 @@ static void fan_loops(struct broker_publishing *p, uint64_t loops)
                 p->reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
         }
         if (p->msg->qos > 0 && p->conn)
-            broker_loop_link_wait(p->conn, to, p->msg);
-        p->receivers++;
+            broker_loop_link_slow_if_congested(p->conn, to, p->msg);
+        p->receiver_count++;
     }
 }
 
 /* Sends the message to other nodes with live subscribers. */
-static void fan_nodes(struct broker_publishing *p, const struct broker_targets *t)
+static void fan_out_to_nodes(struct broker_publishing *p, const struct broker_targets *t)
 {
     struct broker_loop_link_send send = {
         .tenant = p->tenant, .msg = p->msg, .from_conn_id = p->from_conn_id};
-    /* A node that was cut off takes the others for dead a moment longer: those get the message. */
+    /* A node that was cut off may take living nodes for dead, so it sends to them anyway. */
     for (size_t i = 0; p->msg->qos > 0 && i < t->dead_count; i++)
         if (broker_isolation_has_contact(p->loop))
-            broker_forward_missed(p->loop, t->dead[i]);
+            broker_forward_note_missed(p->loop, t->dead[i]);
         else
-            (void)!broker_publishing_peer(p, t->dead[i], &send);
+            (void)!broker_publishing_send_to_node(p, t->dead[i], &send);
     for (size_t i = 0; i < t->node_count; i++) {
-        if (!broker_publishing_peer(p, t->node[i], &send))
+        if (!broker_publishing_send_to_node(p, t->node[i], &send))
             broker_metric_add(broker_loop_metrics(p->loop, p->tenant), BROKER_M_DROP_LINK, 1);
-        p->receivers++;
+        p->receiver_count++;
     }
 }
 
 /* Sets which receivers the publisher may have to wait for (deliver.c). A message with further
  * receivers never makes its publisher wait. */
-static void reach_set(struct broker_publishing *p, const struct broker_targets *t)
+static void receiver_loops_set(struct broker_publishing *p, const struct broker_targets *t)
 {
     uint64_t live = t->loops | (t->local_count ? (uint64_t)1 << p->loop->index : 0);
     size_t others = t->node_count + t->inbox_count + t->group_count;
-    p->reach = others ? 0 : live;
+    p->receiver_loops = others ? 0 : live;
     p->is_for_one_group = !live && others == 1 && t->group_count == 1;
     if (t->node_count + t->inbox_count)
-        broker_deliver_took(p->loop, p->from_conn_id, BROKER_DELIVER_ELSEWHERE);
+        broker_deliver_note_fast_receiver(p->loop, p->from_conn_id, BROKER_DELIVER_ELSEWHERE);
 }
 
+/* Sends the message to all targets: other loops, other nodes, inboxes and groups, and this loop. A
+ * will that has become obsolete while it waited is dropped. */
 void broker_publishing_fan(struct broker_publishing *p, const struct broker_targets *t)
 {
     const struct broker_publish_done *done = p->pending_ack ? &p->pending_ack->done : NULL;
     if (unlikely(done && done->is_needed && !done->is_needed(done->arg)))
         return;
-    broker_metric_bytes(broker_loop_metrics(p->loop, p->tenant),
-                        (enum broker_metric_id)(BROKER_M_DIST_QOS0 + p->msg->qos),
-                        p->msg->topic.n + p->msg->payload.n, 1);
+    broker_metric_observe(broker_loop_metrics(p->loop, p->tenant),
+                          (enum broker_metric_id)(BROKER_M_DIST_QOS0 + p->msg->qos),
+                          p->msg->topic.n + p->msg->payload.n, 1);
     if (unlikely(p->conn && p->conn->settings->value.debug_mode_enabled))
         broker_conn_debug(p->conn, BROKER_EV_DELIVERED, p->msg->topic);
     if (unlikely(p->loop->trace_count | p->loop->message_trace_count))
         broker_trace_routed(p, t);
-    p->receivers += t->local_count;
-    reach_set(p, t);
+    p->receiver_count += t->local_count;
+    receiver_loops_set(p, t);
     if (t->loops)
-        fan_loops(p, t->loops);
+        fan_out_to_loops(p, t->loops);
     if (t->node_count | t->dead_count)
-        fan_nodes(p, t);
+        fan_out_to_nodes(p, t);
     if (t->inbox_count | t->group_count)
-        fan_stored(p, t);
-    broker_deliver_local(p->loop, t, p->msg, p->conn, p->from_conn_id, p->reach);
+        fan_out_to_inboxes(p, t);
+    broker_deliver_local(p->loop, t, p->msg, p->conn, p->from_conn_id, p->receiver_loops);
 }
 
 /* Matches before it checks the state of the index. A current index was then complete during the
@@ -515,7 +534,7 @@ void broker_publishing_fan(struct broker_publishing *p, const struct broker_targ
 void broker_publishing_match(struct broker_publishing *p)
 {
     const struct broker_targets *t = broker_targets_match(p->loop, p->tenant, p->msg->topic);
-    if (broker_held_publish_check(p))
+    if (broker_held_publish_check_must_hold(p))
         broker_held_publish_put(p);
     else
         broker_publishing_fan(p, t);
@@ -530,73 +549,74 @@ static void publish_route(struct broker_publishing *p)
 }
 
 /* Continues a QoS 2 publish after the inbox has stored its packet identifier. */
-static void receive_done(struct broker_pending_ack *j)
+static void route_exchange(struct broker_pending_ack *ack)
 {
-    const struct stores_exchange *x = &j->exchange;
-    uint8_t reason = broker_conn_reason_of(x->outcome);
+    const struct stores_exchange *exchange = &ack->exchange;
+    uint8_t reason = broker_conn_reason_of(exchange->outcome);
     /* After a refusal the client would use the packet identifier for another message. */
-    j->is_unsure = j->is_unsure || x->outcome == OUTCOME_E_UNKNOWN;
+    ack->may_be_delivered = ack->may_be_delivered || exchange->outcome == OUTCOME_E_UNKNOWN;
     /* messages behind a refused one are refused as well, to keep their order */
-    if (broker_slow_is_refused(j->conn))
+    if (broker_slow_has_unconfirmed_refusal(ack->conn))
         reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
     /* The session was given up while this node was away: the client repeats the message elsewhere. */
-    if ((x->outcome == OUTCOME_E_CONFLICT || x->outcome == OUTCOME_E_NO_SESSION) &&
-        j->conn->is_open)
-        broker_conn_kick(j->conn, SESSION_END_INBOX_TRANSIENT_ERROR,
+    if ((exchange->outcome == OUTCOME_E_CONFLICT || exchange->outcome == OUTCOME_E_NO_SESSION) &&
+        ack->conn->is_open)
+        broker_conn_kick(ack->conn, SESSION_END_INBOX_TRANSIENT_ERROR,
                          CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
     if (reason) {
-        broker_delivery_end(j, reason);
+        broker_delivery_end(ack, reason);
         return;
     }
     /* Nothing else refers to this copy yet, so it can be changed. */
-    struct codec_msg *msg = j->msg;
-    msg->exchange = x->exchange;
-    msg->incarnation = j->conn->inbox_reader->incarnation;
-    struct broker_publishing p = {.loop = j->loop,
-                                  .tenant = j->tenant,
-                                  .conn = j->conn,
-                                  .token = j->token,
-                                  .from_conn_id = j->conn->conn_id,
-                                  .floor = x->floor,
+    struct codec_msg *msg = ack->msg;
+    msg->exchange = exchange->exchange;
+    msg->incarnation = ack->conn->inbox_reader->incarnation;
+    struct broker_publishing p = {.loop = ack->loop,
+                                  .tenant = ack->tenant,
+                                  .conn = ack->conn,
+                                  .token = ack->token,
+                                  .from_conn_id = ack->conn->conn_id,
+                                  .exchange_floor = exchange->floor,
                                   .msg = msg,
-                                  .pending_ack = j};
+                                  .pending_ack = ack};
     publish_route(&p);
     uint8_t ignored;
     (void)!broker_publishing_end(&p, &ignored);
 }
 
-/* Answers can arrive out of order when a request was repeated. They are used in the order of the
- * publishes. */
-static void received(void *arg, const struct stores_exchange *x)
+/* Callback of stores_receive. Answers can arrive out of order when a request was repeated. They are
+ * used in the order of the publishes. */
+static void receive_done(void *arg, const struct stores_exchange *exchange)
 {
-    struct broker_pending_ack *j = arg;
-    struct broker_conn *c = j->conn;
+    struct broker_pending_ack *ack = arg;
+    struct broker_conn *c = ack->conn;
     struct list *waiting = &c->inbox_reader->receiving;
-    j->exchange = *x;
-    j->is_answered = true;
-    broker_conn_hold(c);
+    ack->exchange = *exchange;
+    ack->has_exchange = true;
+    broker_conn_ref(c);
     while (!list_empty(waiting) &&
-           (j = container_of(waiting->next, struct broker_pending_ack, link))->is_answered) {
-        list_del(&j->link);
-        receive_done(j);
+           (ack = container_of(waiting->next, struct broker_pending_ack, link))->has_exchange) {
+        list_del(&ack->link);
+        route_exchange(ack);
     }
-    broker_conn_done(c);
+    broker_conn_unref(c);
 }
 
-/* Waits for the inbox. receive_done ends the first delivery, which belongs to the publish
- * itself. */
+/* Stores the packet identifier of a QoS 2 publish in the inbox of its publisher. route_exchange
+ * continues, and ends the first delivery, which belongs to the publish itself. */
 static int publish_receive(struct broker_publishing *p, const struct session_publish *in)
 {
     struct broker_conn *c = p->conn;
-    struct broker_pending_ack *j = broker_delivery_begin(p);
-    j->deliveries--;
-    j->msg = codec_msg_dup(p->msg);
-    j->packet_id = in->packet_id;
-    j->is_unsure = in->is_dup; /* it may have been delivered during an earlier connection */
-    list_push_back(&c->inbox_reader->receiving, &j->link);
+    struct broker_pending_ack *ack = broker_delivery_begin(p);
+    ack->deliveries_left--;
+    ack->msg = codec_msg_dup(p->msg);
+    ack->packet_id = in->packet_id;
+    ack->may_be_delivered =
+        in->is_dup; /* it may have been delivered during an earlier connection */
+    list_push_back(&c->inbox_reader->receiving, &ack->link);
     struct stores_session s = {p->tenant->name, session_client_id(c->session),
                                c->inbox_reader->incarnation, c->inbox_reader->mod};
-    stores_receive(p->loop->stores, &s, in->packet_id, c->conn_id, received, j);
+    stores_receive(p->loop->stores, &s, in->packet_id, c->conn_id, receive_done, ack);
     return BROKER_PUBLISH_E_PENDING;
 }
 
@@ -609,14 +629,14 @@ static bool publish_admit(struct broker_conn *c, const struct codec_msg *msg)
     if (likely(!acl && !c->access && msg->topic.p[0] != '$'))
         return true;
     uint64_t hash = hash_str(msg->topic, l->broker->seed ^ (uintptr_t)acl) | 1;
-    if (hash == c->acl_hash && !c->access)
+    if (hash == c->allowed_topic_hash && !c->access)
         return true;
     if (!broker_conn_may_publish(c, msg->topic)) {
         broker_conn_report_topic(c, BROKER_EV_PUB_ACTION_DISALLOW, msg->topic,
-                                 broker_access_why(c));
+                                 broker_access_error_text(c));
         return false;
     }
-    c->acl_hash = hash;
+    c->allowed_topic_hash = hash;
     return true;
 }
 
@@ -627,8 +647,8 @@ static void publish_begin(struct broker_loop *l, struct broker_tenant *tenant,
     if (msg->hlc == 0)
         msg->hlc = hlc_now(&l->hlc, net_loop_time(l->net));
     struct broker_metrics *m = broker_loop_metrics(l, tenant);
-    broker_metric_bytes(m, (enum broker_metric_id)(BROKER_M_INGRESS_QOS0 + msg->qos),
-                        msg->topic.n + msg->payload.n, 1);
+    broker_metric_observe(m, (enum broker_metric_id)(BROKER_M_INGRESS_QOS0 + msg->qos),
+                          msg->topic.n + msg->payload.n, 1);
 }
 
 int broker_publish(struct broker_conn *c, const struct session_publish *in, uint8_t *out_reason)
@@ -673,6 +693,6 @@ void broker_publish_live(struct broker_loop *l, struct broker_tenant *tenant,
     struct broker_publishing p = {.loop = l, .tenant = tenant, .msg = msg};
     const struct broker_targets *t = broker_targets_match(l, tenant, msg->topic);
     if (t->loops)
-        fan_loops(&p, t->loops);
+        fan_out_to_loops(&p, t->loops);
     broker_deliver_local(l, t, msg, NULL, 0, 0);
 }

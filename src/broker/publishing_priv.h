@@ -10,14 +10,14 @@ struct broker_lookup;
 
 /* The acknowledgement of a PUBLISH, sent when all its deliveries have ended. */
 struct broker_pending_ack {
-    struct broker_conn *conn; /* gets the acknowledgement; NULL: none is due */
-    struct broker_conn *from; /* the publisher, for reports; NULL: no connected client */
+    struct broker_conn *conn;      /* gets the acknowledgement; NULL: none is due */
+    struct broker_conn *publisher; /* for reports; NULL: no connected client */
     struct broker_loop *loop;
     struct broker_tenant *tenant;
-    uint64_t token;
-    struct broker_publish_done done;
+    uint64_t token;                  /* names the publish in the session of the publisher */
+    struct broker_publish_done done; /* for a message without a connection */
     usec_t began;
-    uint32_t deliveries;
+    uint32_t deliveries_left;
     uint32_t dropped; /* persistent sessions whose queue was full */
     uint8_t reason;
     uint8_t qos;
@@ -26,8 +26,8 @@ struct broker_pending_ack {
     struct codec_msg *msg;           /* the message, while the inbox stores its packet identifier */
     struct list link;                /* in inbox_reader.receiving during that time */
     struct stores_exchange exchange; /* the answer of the inbox */
-    bool is_answered;
-    bool is_unsure;   /* a receiver may have the message although the publish failed */
+    bool has_exchange;
+    bool may_be_delivered; /* a receiver may have the message although the publish failed */
     bool must_repeat; /* disconnect the client instead of refusing the message */
     uint32_t topic_len;
     char topic[]; /* for reports */
@@ -37,17 +37,17 @@ struct broker_pending_ack {
 struct broker_publishing {
     struct broker_loop *loop;
     struct broker_tenant *tenant;
-    struct broker_conn *conn;
+    struct broker_conn *conn; /* the publisher; NULL: no connected client */
     uint64_t from_conn_id;
-    uint64_t token;
-    uint64_t floor; /* lowest QoS 2 exchange of the publisher that is not released */
+    uint64_t token;          /* names the publish in the session; 0: no acknowledgement is due */
+    uint64_t exchange_floor; /* lowest QoS 2 exchange of the publisher that is not released */
     const struct codec_msg *msg;
     const struct broker_publish_done *done;
-    struct broker_pending_ack *pending_ack;
-    uint64_t reach;        /* see broker_deliver_local */
+    struct broker_pending_ack *pending_ack; /* NULL until the first delivery begins */
+    uint64_t receiver_loops;                /* see broker_deliver_local */
     bool is_for_one_group; /* one shared subscription is its only receiver */
-    size_t receivers;
-    size_t stored;                /* the number of persistent sessions among the receivers */
+    size_t receiver_count;
+    size_t stored_count;          /* the number of persistent sessions among the receivers */
     struct broker_lookup *lookup; /* another node matched it; NULL: the index of this node did */
     bool is_held;                 /* delivery goes on later (held_publish.c) */
     uint8_t reason;
@@ -58,7 +58,7 @@ struct broker_pending_ack *broker_delivery_begin(struct broker_publishing *p);
 
 /* Ends one delivery. The acknowledgement gets the worst reason of all deliveries and leaves with
  * the last one. */
-void broker_delivery_end(struct broker_pending_ack *j, uint8_t reason);
+void broker_delivery_end(struct broker_pending_ack *ack, uint8_t reason);
 
 /* Finds the receivers and sends the message to them, or holds it until they are known (is_held). */
 void broker_publishing_match(struct broker_publishing *p);
@@ -66,28 +66,28 @@ void broker_publishing_match(struct broker_publishing *p);
 /* Sends the message to all targets. */
 void broker_publishing_fan(struct broker_publishing *p, const struct broker_targets *t);
 
-/* Stores the message in the inboxes of `in` as one delivery. The first `ordinary` entries are
+/* Stores the message in the inboxes of `in` as one delivery. The first `ordinary_count` entries are
  * ordinary subscriptions and the rest are shared ones. A session gets the message once for all its
  * ordinary subscriptions, and once for each shared one. */
 void broker_publishing_store(struct broker_publishing *p, const struct dist_receiver *const *in,
-                             size_t count, size_t ordinary);
+                             size_t count, size_t ordinary_count);
 
 /* The receivers that the limits of the tenant allow, in the arena of the loop. */
-struct stores_receiver *broker_publishing_receivers(struct broker_publishing *p,
-                                                    const struct dist_receiver *const *in,
-                                                    size_t count, size_t ordinary,
-                                                    size_t *out_count) must_use;
+struct stores_receiver *broker_publishing_admit_receivers(struct broker_publishing *p,
+                                                          const struct dist_receiver *const *in,
+                                                          size_t count, size_t ordinary_count,
+                                                          size_t *out_count) must_use;
 
 /* Raise an event about a publish, with its publisher and topic. */
 void broker_publishing_report(const struct broker_publishing *p, enum broker_event_id id);
-void broker_pending_ack_report(const struct broker_pending_ack *j, enum broker_event_id id);
+void broker_pending_ack_report(const struct broker_pending_ack *ack, enum broker_event_id id);
 
 /* Ends a delivery to inboxes. */
-void broker_publishing_inserted(struct broker_pending_ack *j, const struct stores_inserted *r);
+void broker_publishing_inserted(struct broker_pending_ack *ack, const struct stores_inserted *r);
 
 /* Sends the message to another node, as a delivery for QoS 1 and 2. Returns false if it was not sent. */
-bool broker_publishing_peer(struct broker_publishing *p, const struct dist_node *to,
-                            const struct broker_loop_link_send *send);
+bool broker_publishing_send_to_node(struct broker_publishing *p, const struct dist_node *to,
+                                    const struct broker_loop_link_send *send);
 
 /* Sends the message to one member of a shared subscription (group.c). Returns the member if the
  * caller has to store the message for it, else NULL. */

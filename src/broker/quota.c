@@ -13,45 +13,47 @@
 #include "dist/index.h"
 #include "stores/contents.h"
 
-struct ask {
+struct session_check {
     struct broker_conn *conn;
     struct str client_id; /* owned */
     void (*done)(struct broker_conn *c, bool is_admitted);
 };
 
-static void answer(struct ask *a, bool is_admitted)
+static void check_finish(struct session_check *check, bool is_admitted)
 {
-    a->done(a->conn, is_admitted);
-    mem_free((void *)(uintptr_t)a->client_id.p);
-    mem_free(a);
+    check->done(check->conn, is_admitted);
+    mem_free((void *)(uintptr_t)check->client_id.p);
+    mem_free(check);
 }
 
-static void session_found(void *arg, enum outcome outcome, const struct stores_stored *s)
+static void session_find_done(void *arg, enum outcome outcome, const struct stores_stored *s)
 {
     (void)s;
-    answer(arg, outcome != OUTCOME_E_NO_SESSION);
+    check_finish(arg, outcome != OUTCOME_E_NO_SESSION);
 }
 
-static void sessions_counted(void *arg, enum outcome outcome, uint64_t count)
+/* At the limit, only a client that already has a session is admitted. */
+static void session_count_done(void *arg, enum outcome outcome, uint64_t count)
 {
-    struct ask *a = arg;
-    const struct broker_tenant *t = a->conn->tenant;
+    struct session_check *check = arg;
+    const struct broker_tenant *t = check->conn->tenant;
     if (outcome == OUTCOME_OK && t->limits.session_max > 0 && count >= t->limits.session_max)
-        stores_stored_find(a->conn->loop->stores, t->name, a->client_id, session_found, a);
+        stores_stored_find(check->conn->loop->stores, t->name, check->client_id, session_find_done,
+                           check);
     else
-        answer(a, true);
+        check_finish(check, true);
 }
 
-void broker_quota_session(struct broker_conn *c, struct str client_id,
-                          void (*done)(struct broker_conn *c, bool is_admitted))
+void broker_quota_check_session(struct broker_conn *c, struct str client_id,
+                                void (*done)(struct broker_conn *c, bool is_admitted))
 {
-    struct ask *a = mem_new(sizeof *a);
-    *a = (struct ask){c, str_dup(client_id), done};
-    stores_count_sessions(c->loop->stores, c->tenant->name, sessions_counted, a);
+    struct session_check *check = mem_new(sizeof *check);
+    *check = (struct session_check){c, str_dup(client_id), done};
+    stores_count_sessions(c->loop->stores, c->tenant->name, session_count_done, check);
 }
 
-bool broker_quota_subscription(const struct broker_conn *c, const struct codec_topic_filter *f,
-                               uint32_t *added)
+bool broker_quota_admit_subscription(const struct broker_conn *c,
+                                     const struct codec_topic_filter *f, uint32_t *added)
 {
     const struct broker_tenant *t = c->tenant;
     struct str client = session_is_persistent(c->session) ? session_client_id(c->session) : STR("");

@@ -7,10 +7,10 @@
 
 /* Calls done when it is known whether the tenant may store a session for this client. It always may if
  * the client has one already, and if the store does not answer. The caller holds c. */
-void broker_quota_session(struct broker_conn *c, struct str client_id,
-                          void (*done)(struct broker_conn *c, bool is_admitted));
+void broker_quota_check_session(struct broker_conn *c, struct str client_id,
+                                void (*done)(struct broker_conn *c, bool is_admitted));
 
 /* Whether the tenant may have this subscription of c. added: number of new ones that were admitted in
  * the same packet; the function counts this one. */
-bool broker_quota_subscription(const struct broker_conn *c, const struct codec_topic_filter *f,
-                               uint32_t *added);
+bool broker_quota_admit_subscription(const struct broker_conn *c,
+                                     const struct codec_topic_filter *f, uint32_t *added);

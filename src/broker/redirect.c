@@ -15,9 +15,9 @@
 
 #define KEY_MAX 64
 
-static bool key_of(const struct broker_listener *n, char out[KEY_MAX])
+static bool row_key_of(const struct broker_listener *listener, char out[KEY_MAX])
 {
-    int len = snprintf(out, KEY_MAX, "mqtt.%s", n->name);
+    int len = snprintf(out, KEY_MAX, "mqtt.%s", listener->name);
     return len > 0 && len < KEY_MAX;
 }
 
@@ -28,12 +28,12 @@ static bool is_wildcard(const struct net_address *a)
     return a->sa.sa_family == AF_INET6 && IN6_IS_ADDR_UNSPECIFIED(&a->v6.sin6_addr);
 }
 
-void broker_redirect_tell(struct broker *b, const struct broker_listener *n)
+void broker_redirect_advertise(struct broker *b, const struct broker_listener *listener)
 {
     char key[KEY_MAX], text[NET_ADDRESS_TEXT], value[BROKER_REFERENCE_MAX];
-    const struct net_address *a = net_listener_address(n->net);
+    const struct net_address *a = net_listener_address(listener->net);
     const char *host = b->conf.reference_host;
-    if (!b->conf.cluster_view || a->sa.sa_family == AF_UNIX || !key_of(n, key))
+    if (!b->conf.cluster_view || a->sa.sa_family == AF_UNIX || !row_key_of(listener, key))
         return;
     if (host && host[0] && is_wildcard(a))
         net_address_join(host, net_address_port(a), value, sizeof value);
@@ -46,50 +46,55 @@ void broker_redirect_tell(struct broker *b, const struct broker_listener *n)
     must(cluster_row_put(b->conf.cluster_view[0], CLUSTER_SPACE_NODE, str_of(key), str_of(value)));
 }
 
-void broker_redirect_forget(struct broker *b, const struct broker_listener *n)
+void broker_redirect_withdraw(struct broker *b, const struct broker_listener *listener)
 {
     char key[KEY_MAX];
-    if (!b->conf.cluster_view || !key_of(n, key))
+    if (!b->conf.cluster_view || !row_key_of(listener, key))
         return;
     cluster_row_del(b->conf.cluster_view[0], CLUSTER_SPACE_NODE, str_of(key));
     for (size_t i = 0; i < b->listener_count; i++)
-        if (!b->listener[i]->is_stopped && strcmp(b->listener[i]->name, n->name) == 0)
-            broker_redirect_tell(b, b->listener[i]);
+        if (!b->listener[i]->is_stopped && strcmp(b->listener[i]->name, listener->name) == 0)
+            broker_redirect_advertise(b, b->listener[i]);
 }
 
-static bool is_open(const struct cluster_view *s, const struct uuid *node, uint32_t unwanted)
+static bool is_redirect_target(const struct cluster_view *view, const struct uuid *node,
+                               uint32_t excluded_flags)
 {
-    const struct cluster_member *m = cluster_member_find(s, node);
+    const struct cluster_member *m = cluster_member_find(view, node);
     return m && m->state == CLUSTER_ST_ALIVE && (m->flags & CLUSTER_FLAG_READY) &&
-           !(m->flags & unwanted) && !uuid_eq(node, cluster_self(s));
+           !(m->flags & excluded_flags) && !uuid_eq(node, cluster_self(view));
 }
 
-static const struct cluster_row *row_at(const struct cluster_view *s, struct str key,
-                                        uint32_t unwanted, size_t skip)
+/* Returns the address row of a node that may take clients, after skipping `skip` such nodes, or
+ * NULL. */
+static const struct cluster_row *nth_target_row(const struct cluster_view *view, struct str key,
+                                                uint32_t excluded_flags, size_t skip)
 {
     const struct cluster_row *row;
     size_t at = 0;
-    while ((row = cluster_row_next(s, CLUSTER_SPACE_NODE, key, &at)))
-        if (str_eq(row->key, key) && is_open(s, &row->owner, unwanted) && skip-- == 0)
+    while ((row = cluster_row_next(view, CLUSTER_SPACE_NODE, key, &at)))
+        if (str_eq(row->key, key) && is_redirect_target(view, &row->owner, excluded_flags) &&
+            skip-- == 0)
             return row;
     return NULL;
 }
 
-bool broker_redirect_next(struct broker_loop *l, const struct broker_listener *n,
+bool broker_redirect_next(struct broker_loop *l, const struct broker_listener *listener,
                           char out[BROKER_REFERENCE_MAX])
 {
     char key[KEY_MAX];
-    if (!l->broker->conf.cluster_view || !key_of(n, key))
+    if (!l->broker->conf.cluster_view || !row_key_of(listener, key))
         return false;
-    const struct cluster_view *s = l->broker->conf.cluster_view[l->index];
+    const struct cluster_view *view = l->broker->conf.cluster_view[l->index];
     uint32_t never = CLUSTER_FLAG_DRAINING | CLUSTER_FLAG_STORAGE_FAILED;
-    uint32_t unwanted = never | CLUSTER_FLAG_DEGRADED;
-    if (!row_at(s, str_of(key), unwanted, 0))
-        unwanted = never; /* invariant 2 */
-    const struct cluster_row *row = row_at(s, str_of(key), unwanted, l->redirect_turn++);
+    uint32_t excluded_flags = never | CLUSTER_FLAG_DEGRADED;
+    if (!nth_target_row(view, str_of(key), excluded_flags, 0))
+        excluded_flags = never; /* invariant 2 */
+    const struct cluster_row *row =
+        nth_target_row(view, str_of(key), excluded_flags, l->redirect_round_robin++);
     if (!row) { /* every node has had its turn: start again */
-        l->redirect_turn = 1;
-        row = row_at(s, str_of(key), unwanted, 0);
+        l->redirect_round_robin = 1;
+        row = nth_target_row(view, str_of(key), excluded_flags, 0);
     }
     if (!row || row->value.n >= BROKER_REFERENCE_MAX)
         return false;

@@ -16,7 +16,7 @@
 #include "broker/local_subs_priv.h"
 #include "broker/subscribe_priv.h"
 
-#define AGAIN_USEC USEC_SEC /* delay between two attempts */
+#define RETRY_USEC USEC_SEC /* delay between two attempts */
 
 struct restore {
     struct net_message message;
@@ -25,8 +25,8 @@ struct restore {
     struct broker_loop *loop;
     struct broker_tenant *tenant;
     struct stores_route route;
-    bool is_asked;   /* the stores will call on_done, even if the loop has ended */
-    bool is_dropped; /* the loop has ended: on_done frees it */
+    bool is_in_flight; /* the stores will call route_add_done, even if the loop has ended */
+    bool is_dropped;   /* the loop has ended: route_add_done frees it */
     char bytes[];
 };
 
@@ -37,42 +37,43 @@ static void restore_free(struct restore *r)
     mem_free(r);
 }
 
-static void on_done(void *arg, enum outcome outcome)
+static void route_add_done(void *arg, enum outcome outcome)
 {
     struct restore *r = arg;
-    r->is_asked = false;
+    r->is_in_flight = false;
     if (r->is_dropped)
         mem_free(r);
     else if (outcome == OUTCOME_OK)
         restore_free(r);
     else
-        net_timer_set(r->loop->net, &r->timer, usec_add(net_loop_now(r->loop->net), AGAIN_USEC));
+        net_timer_set(r->loop->net, &r->timer, usec_add(net_loop_now(r->loop->net), RETRY_USEC));
 }
 
 /* Adds the route again if a client still needs it. Otherwise the request ends. */
-static void check(void *arg, usec_t now)
+static void try_restore(void *arg, usec_t now)
 {
     struct restore *r = arg;
     (void)now;
     if (r->route.group.n > 0) {
         struct broker_conn *c = broker_conn_find(r->loop, r->route.conn_id);
-        r->is_asked = c && broker_subscribe_restore(c, &r->route, on_done, r);
-    } else if (broker_local_subs_wants(r->loop, r->tenant, r->route.filter)) {
-        r->is_asked = true;
-        stores_route_add(r->loop->stores, &r->route, on_done, r);
+        r->is_in_flight = c && broker_subscribe_restore(c, &r->route, route_add_done, r);
+    } else if (broker_local_subs_needs_route(r->loop, r->tenant, r->route.filter)) {
+        r->is_in_flight = true;
+        stores_route_add(r->loop->stores, &r->route, route_add_done, r);
     }
-    if (!r->is_asked)
+    if (!r->is_in_flight)
         restore_free(r);
 }
 
-static void receive(struct net_loop *here, struct net_message *message)
+static void on_restore_message(struct net_loop *here, struct net_message *message)
 {
     struct restore *r = container_of(message, struct restore, message);
     list_push_back(&r->loop->restore, &r->link);
-    check(r, net_loop_now(here));
+    try_restore(r, net_loop_now(here));
 }
 
-void broker_restore_lost(void *arg, unsigned loop, const struct stores_route *lost)
+/* Passes a copy of the lost route to the loop that knows whether it is still needed. */
+void broker_restore_on_route_lost(void *arg, unsigned loop, const struct stores_route *lost)
 {
     struct broker *b = arg;
     struct broker_tenant *t = broker_tenant_find(b, lost->tenant);
@@ -91,8 +92,8 @@ void broker_restore_lost(void *arg, unsigned loop, const struct stores_route *lo
     r->route.filter = str_view(r->bytes, lost->filter.n);
     r->route.group = str_view(r->bytes + lost->filter.n, lost->group.n);
     list_init(&r->link);
-    net_timer_init(&r->timer, check, r);
-    net_loop_post(b->loop[loop].net, r->loop->net, &r->message, receive);
+    net_timer_init(&r->timer, try_restore, r);
+    net_loop_post(b->loop[loop].net, r->loop->net, &r->message, on_restore_message);
 }
 
 void broker_restore_drop(struct broker_loop *l)
@@ -100,7 +101,7 @@ void broker_restore_drop(struct broker_loop *l)
     list_each(&l->restore, it)
     {
         struct restore *r = container_of(it, struct restore, link);
-        if (r->is_asked) {
+        if (r->is_in_flight) {
             r->is_dropped = true;
             list_del(&r->link);
         } else {

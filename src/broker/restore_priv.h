@@ -7,7 +7,7 @@
 #include "stores/stores.h"
 
 /* Callback of the stores: stores_host.route_lost. arg is the broker. */
-void broker_restore_lost(void *arg, unsigned loop, const struct stores_route *r);
+void broker_restore_on_route_lost(void *arg, unsigned loop, const struct stores_route *r);
 
 /* Forgets the routes that are being restored, when the loop ends. */
 void broker_restore_drop(struct broker_loop *l);

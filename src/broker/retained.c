@@ -29,17 +29,18 @@ struct broker_overtaken {
     struct map topics; /* the items are hashes of topics */
 };
 
+/* The retained messages that one new subscription has still to get. */
 struct broker_retained {
     struct broker_retained *next;
     struct broker_conn *conn;
     struct str filter;
     struct buf after; /* the last topic that was handled; empty: none */
-    bool is_begun;    /* the first page has arrived */
-    int64_t left;
+    bool has_first_page; /* the first page has arrived */
+    int64_t messages_left;
     struct broker_retained_sub sub;
 };
 
-static void overtaken_settle(struct broker_conn *c)
+static void overtaken_free_if_unused(struct broker_conn *c)
 {
     struct broker_overtaken *o = c->overtaken;
     if (!o || o->refs > 0 || (o->replays > 0 && c->is_open))
@@ -58,7 +59,7 @@ void broker_retained_watch(struct broker_conn *c)
 void broker_retained_unwatch(struct broker_conn *c)
 {
     c->overtaken->refs--;
-    overtaken_settle(c);
+    overtaken_free_if_unused(c);
 }
 
 static bool overtaken_eq(const void *item, const void *key)
@@ -66,12 +67,13 @@ static bool overtaken_eq(const void *item, const void *key)
     return item == key;
 }
 
+/* The set stores the hash of a topic in place of a pointer; it is never NULL. */
 static void *overtaken_item(struct str topic)
 {
     return (void *)(uintptr_t)(hash_str(topic, 0) | 1);
 }
 
-void broker_retained_overtake(struct broker_conn *c, struct str topic)
+void broker_retained_mark_overtaken(struct broker_conn *c, struct str topic)
 {
     struct map *m = &c->overtaken->topics;
     void *item = overtaken_item(topic);
@@ -86,14 +88,14 @@ static bool is_overtaken(const struct broker_conn *c, struct str topic)
            map_find(&c->overtaken->topics, (uintptr_t)item, overtaken_eq, item) != NULL;
 }
 
-void broker_retained_replayed(struct broker_conn *c)
+void broker_retained_replay_done(struct broker_conn *c)
 {
     if (c->overtaken && c->overtaken->replays > 0)
         c->overtaken->replays--;
-    overtaken_settle(c);
+    overtaken_free_if_unused(c);
 }
 
-bool broker_retained_is_late(const struct broker_conn *c, struct str topic)
+bool broker_retained_is_overtaken(const struct broker_conn *c, struct str topic)
 {
     return c->overtaken && is_overtaken(c, topic);
 }
@@ -108,20 +110,20 @@ static void retained_free(struct broker_retained *r)
 
 /* Tells whether a message goes through the inbox of the session. QoS 0 goes to the client
  * directly. */
-static bool is_stored(const struct broker_conn *c, uint8_t qos)
+static bool goes_through_inbox(const struct broker_conn *c, uint8_t qos)
 {
     return qos > 0 && session_is_persistent(c->session);
 }
 
 static uint32_t page_max(const struct broker_retained *r)
 {
-    int64_t most = r->conn->settings->value.session_inbox_size / 4 + 1;
-    if (most > PAGE_MAX)
-        most = PAGE_MAX;
-    return (uint32_t)(r->left < most ? r->left : most);
+    int64_t limit = r->conn->settings->value.session_inbox_size / 4 + 1;
+    if (limit > PAGE_MAX)
+        limit = PAGE_MAX;
+    return (uint32_t)(r->messages_left < limit ? r->messages_left : limit);
 }
 
-static uint64_t distance(uint64_t from, uint64_t to)
+static uint64_t seq_distance(uint64_t from, uint64_t to)
 {
     return to > from ? to - from : 0;
 }
@@ -130,14 +132,14 @@ static uint64_t distance(uint64_t from, uint64_t to)
  * session has not got yet, and those whose acknowledgement has not been committed. */
 static uint64_t stored_count(const struct broker_conn *c)
 {
-    const struct broker_inbox_reader *f = c->inbox_reader;
-    return distance(f->deleted_seq, session_offered_seq(c->session)) +
-           distance(f->next_seq, f->known_seq) + distance(f->known_seq, f->inserted_seq) +
-           f->inserting;
+    const struct broker_inbox_reader *reader = c->inbox_reader;
+    return seq_distance(reader->deleted_seq, session_offered_seq(c->session)) +
+           seq_distance(reader->next_seq, reader->known_seq) +
+           seq_distance(reader->known_seq, reader->inserted_seq) + reader->inserting;
 }
 
-/* Tells whether the queue of the inbox has room for a retained message. */
-static bool fits(struct broker_conn *c, const struct codec_msg *msg)
+/* Counts a retained message against the queue of the inbox. Returns false if it does not fit. */
+static bool reserve_inbox_room(struct broker_conn *c, const struct codec_msg *msg)
 {
     struct broker_overtaken *o = c->overtaken;
     uint64_t count = stored_count(c), max = c->tenant->limits.queue_bytes_max;
@@ -151,18 +153,20 @@ static bool fits(struct broker_conn *c, const struct codec_msg *msg)
     return true;
 }
 
-/* Tells whether the client has taken the previous page, so that the next one can be requested. */
-static bool has_room(const struct broker_retained *r)
+/* Tells whether the client has taken the previous page, so that the next one can be requested.
+ * Requests the drained callback if the output buffer is full. */
+static bool check_room_for_page(const struct broker_retained *r)
 {
     struct broker_conn *c = r->conn;
-    const struct broker_inbox_reader *f = c->inbox_reader;
-    struct session_out *out = broker_conn_out(c);
+    const struct broker_inbox_reader *reader = c->inbox_reader;
+    struct session_out *out = broker_conn_prepare_out(c);
     bool is_stalled = session_is_stalled(c->session, out);
-    broker_conn_owe(c, out);
-    if (is_stalled || !is_stored(c, r->sub.qos))
+    broker_conn_request_drained(c, out);
+    if (is_stalled || !goes_through_inbox(c, r->sub.qos))
         return !is_stalled;
     uint64_t count = stored_count(c);
-    return f->inserting == 0 && f->known_seq >= f->inserted_seq && f->next_seq >= f->known_seq &&
+    return reader->inserting == 0 && reader->known_seq >= reader->inserted_seq &&
+           reader->next_seq >= reader->known_seq &&
            count + page_max(r) <= (uint64_t)c->settings->value.session_inbox_size &&
            (count == 0 || c->tenant->limits.queue_bytes_max == 0);
 }
@@ -170,7 +174,7 @@ static bool has_room(const struct broker_retained *r)
 /* ---- one page ---- */
 
 /* Callback of stores_insert for a retained message in the inbox of a persistent session. */
-static void inserted(void *arg, const struct stores_inserted *r)
+static void insert_done(void *arg, const struct stores_inserted *r)
 {
     struct broker_conn *c = arg;
     if (r->outcome != OUTCOME_OK && c->is_open)
@@ -180,24 +184,24 @@ static void inserted(void *arg, const struct stores_inserted *r)
         broker_conn_report(c, BROKER_EV_OVERFLOWED, "a retained message is dropped");
     }
     if (r->outcome != OUTCOME_OK || r->stored + r->pushed == 0)
-        broker_retained_replayed(c);
+        broker_retained_replay_done(c);
     c->inbox_reader->inserting--;
     if (r->outcome == OUTCOME_OK)
         c->inbox_reader->inserted_seq += r->stored + r->pushed;
-    broker_retained_pump(c);
-    broker_conn_publish_done(c);
+    broker_retained_continue(c);
+    broker_conn_packet_end(c);
 }
 
 /* Stores a retained message in the inbox of a persistent session. */
 static void insert(struct broker_retained *r, const struct codec_msg *msg, uint8_t qos)
 {
     struct broker_conn *c = r->conn;
-    struct codec_msg own;
-    memcpy(&own, msg, sizeof(own));
-    atomic_init(&own.refs, 0);
+    struct codec_msg copy;
+    memcpy(&copy, msg, sizeof(copy));
+    atomic_init(&copy.refs, 0);
     /* the receiver must not take it for a repetition of the original publish */
-    own.incarnation = own.exchange = 0;
-    own.is_retain = true;
+    copy.incarnation = copy.exchange = 0;
+    copy.is_retain = true;
     struct stores_receiver to = {
         .client = session_client_id(c->session),
         .incarnation = c->inbox_reader->incarnation,
@@ -208,14 +212,15 @@ static void insert(struct broker_retained *r, const struct codec_msg *msg, uint8
     if (c->inbox_reader->inserting++ == 0 &&
         c->inbox_reader->inserted_seq < c->inbox_reader->known_seq)
         c->inbox_reader->inserted_seq = c->inbox_reader->known_seq;
-    broker_conn_publish_begin(c);
+    broker_conn_packet_begin(c);
     c->overtaken->replays++;
-    stores_insert(c->loop->stores, c->tenant->name, &own, &(struct stores_origin){0}, &to, 1,
-                  inserted, c);
+    stores_insert(c->loop->stores, c->tenant->name, &copy, &(struct stores_origin){0}, &to, 1,
+                  insert_done, c);
 }
 
-/* Returns false if the message must wait until the queue of the inbox has room. */
-static bool give(struct broker_retained *r, const struct codec_msg *msg)
+/* Sends one retained message, stores it in the inbox, or skips it. Returns false if it must wait
+ * until the queue of the inbox has room. */
+static bool deliver_retained(struct broker_retained *r, const struct codec_msg *msg)
 {
     struct broker_conn *c = r->conn;
     uint8_t qos = r->sub.qos < msg->qos ? r->sub.qos : msg->qos;
@@ -225,8 +230,8 @@ static bool give(struct broker_retained *r, const struct codec_msg *msg)
         return true;
     if (is_overtaken(c, msg->topic))
         return true;
-    if (is_stored(c, qos)) {
-        if (c->is_open && !fits(c, msg))
+    if (goes_through_inbox(c, qos)) {
+        if (c->is_open && !reserve_inbox_room(c, msg))
             return false;
         insert(r, msg, qos);
         return true;
@@ -242,49 +247,50 @@ static bool give(struct broker_retained *r, const struct codec_msg *msg)
 }
 
 /* Callback of the store with one page of retained messages. */
-static void arrived(void *arg, const struct stores_retained *page)
+static void on_page(void *arg, const struct stores_retained *page)
 {
     struct broker_retained *r = arg;
     struct broker_conn *c = r->conn;
     struct broker_metrics *m = broker_loop_metrics(c->loop, c->tenant);
-    bool is_first = !r->is_begun;
+    bool is_first = !r->has_first_page;
     if (page->outcome != OUTCOME_OK && c->is_open)
         broker_conn_report(c, BROKER_EV_MATCH_RETAIN_ERROR, "");
     else if (page->msg_count && is_first && c->is_open)
         broker_conn_report(c, BROKER_EV_RETAIN_MSG_MATCHED, "");
     /* a persistent session gets them at its next connection */
-    size_t i = 0, count = c->is_open || c->is_leaving ? page->msg_count : 0;
-    for (; i < count && r->left > 0 && give(r, &page->msg[i]); i++, r->left--)
-        broker_metric_bytes(m, BROKER_M_RETAIN_MATCHED,
-                            page->msg[i].topic.n + page->msg[i].payload.n, 1);
+    size_t i = 0, count = c->is_open || c->is_detach_deferred ? page->msg_count : 0;
+    for (; i < count && r->messages_left > 0 && deliver_retained(r, &page->msg[i]);
+         i++, r->messages_left--)
+        broker_metric_observe(m, BROKER_M_RETAIN_MATCHED,
+                              page->msg[i].topic.n + page->msg[i].payload.n, 1);
     if (i == count || i > 0) {
         r->after.n = 0;
         buf_put_str(&r->after, i == count ? page->after : page->msg[i - 1].topic);
     }
-    r->is_begun = true;
+    r->has_first_page = true;
     if (!is_first)
         c->overtaken->is_reading = false;
     if (page->outcome != OUTCOME_OK || (i == count && page->after.n == 0) || !c->is_open ||
-        r->left <= 0) {
+        r->messages_left <= 0) {
         retained_free(r);
     } else {
         r->next = c->retained;
         c->retained = r;
     }
-    broker_retained_pump(c);
+    broker_retained_continue(c);
     if (is_first) {
-        c->retaining--;
-        broker_conn_go_on(c);
+        c->retained_first_pages--;
+        broker_conn_resume_reading(c);
     }
-    broker_conn_publish_done(c);
+    broker_conn_packet_end(c);
 }
 
-static void ask(struct broker_retained *r)
+static void request_page(struct broker_retained *r)
 {
     struct broker_conn *c = r->conn;
-    broker_conn_publish_begin(c);
+    broker_conn_packet_begin(c);
     stores_retain_match(c->loop->stores, c->tenant->name, r->filter, buf_str(&r->after),
-                        page_max(r), arrived, r);
+                        page_max(r), on_page, r);
 }
 
 /* ---- functions for other files ---- */
@@ -295,26 +301,26 @@ void broker_retained_begin(struct broker_conn *c, struct str filter,
     int64_t max = c->settings->value.retain_message_match_limit;
     struct broker_retained *r = mem_new(sizeof(*r));
     *r = (struct broker_retained){
-        .conn = c, .filter = filter, .left = max ? max : INT64_MAX, .sub = *sub};
+        .conn = c, .filter = filter, .messages_left = max ? max : INT64_MAX, .sub = *sub};
     broker_metric_add(broker_loop_metrics(c->loop, c->tenant), BROKER_M_RETAIN_MATCH, 1);
     broker_retained_watch(c);
-    c->retaining++;
-    ask(r);
+    c->retained_first_pages++;
+    request_page(r);
 }
 
-void broker_retained_pump(struct broker_conn *c)
+void broker_retained_continue(struct broker_conn *c)
 {
     struct broker_retained *r = c->retained;
-    if (likely(!r) || !c->is_open || c->overtaken->is_reading || !has_room(r))
+    if (likely(!r) || !c->is_open || c->overtaken->is_reading || !check_room_for_page(r))
         return;
     c->retained = r->next;
     c->overtaken->is_reading = true;
-    ask(r);
+    request_page(r);
 }
 
 void broker_retained_drop(struct broker_conn *c)
 {
-    overtaken_settle(c);
+    overtaken_free_if_unused(c);
     while (c->retained) {
         struct broker_retained *r = c->retained;
         c->retained = r->next;

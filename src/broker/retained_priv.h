@@ -22,18 +22,18 @@ void broker_retained_watch(struct broker_conn *c);
 void broker_retained_unwatch(struct broker_conn *c);
 
 /* A live message with RETAIN was delivered. Older retained messages of its topic must not follow. */
-void broker_retained_overtake(struct broker_conn *c, struct str topic);
+void broker_retained_mark_overtaken(struct broker_conn *c, struct str topic);
 
 /* Option of a stored delivery, beside DIST_OPTION_*: a retained message for a new subscription. */
 #define BROKER_OPTION_REPLAY 0x80u
 
 /* Was a newer live message of this topic delivered before such a stored delivery? */
-bool broker_retained_is_late(const struct broker_conn *c, struct str topic);
+bool broker_retained_is_overtaken(const struct broker_conn *c, struct str topic);
 /* Such a delivery was sent or dropped. */
-void broker_retained_replayed(struct broker_conn *c);
+void broker_retained_replay_done(struct broker_conn *c);
 
 /* Continues when the client has taken messages. */
-void broker_retained_pump(struct broker_conn *c);
+void broker_retained_continue(struct broker_conn *c);
 
 /* Drops the waiting messages when the connection ends. */
 void broker_retained_drop(struct broker_conn *c);

@@ -22,12 +22,12 @@ static bool texts_read(const struct codec_json *list, struct broker_acl **out,
 {
     struct buf text = {0};
     size_t line;
-    bool is_good = broker_account_rules_put(list, &text);
-    if (!is_good)
+    bool is_valid = broker_account_rules_put(list, &text);
+    if (!is_valid)
         (void)FAIL(error, "a rule must be a text of one line, \"ACCESS FILTER\"");
-    is_good = is_good && broker_acl_parse_own(buf_str(&text), out, &line, error) == 0;
+    is_valid = is_valid && broker_acl_parse_own(buf_str(&text), out, &line, error) == 0;
     buf_deinit(&text);
-    return is_good;
+    return is_valid;
 }
 
 /* Appends a filter with %u and %c in place of ${username} and ${clientid}. */
@@ -123,7 +123,7 @@ bool broker_rules_read(const struct codec_json *acl, struct broker_acl **out,
 {
     enum codec_json_kind kind = codec_json_kind(acl);
     struct rules r = {0};
-    bool is_good = true;
+    bool is_valid = true;
     *out = NULL;
     if (!acl)
         return true;
@@ -132,11 +132,11 @@ bool broker_rules_read(const struct codec_json *acl, struct broker_acl **out,
     if (kind == CODEC_JSON_ARRAY && codec_json_kind(codec_json_at(acl, 0)) != CODEC_JSON_OBJECT)
         return texts_read(acl, out, out_error);
     if (kind == CODEC_JSON_OBJECT)
-        is_good = lists_read(acl, &r, out_error);
-    for (size_t i = 0; kind == CODEC_JSON_ARRAY && is_good && i < codec_json_count(acl); i++)
-        is_good = object_read(codec_json_at(acl, i), &r, out_error);
-    is_good = is_good && rules_finish(&r, out, out_error);
+        is_valid = lists_read(acl, &r, out_error);
+    for (size_t i = 0; kind == CODEC_JSON_ARRAY && is_valid && i < codec_json_count(acl); i++)
+        is_valid = object_read(codec_json_at(acl, i), &r, out_error);
+    is_valid = is_valid && rules_finish(&r, out, out_error);
     buf_deinit(&r.text);
     mem_free(r.rule);
-    return is_good;
+    return is_valid;
 }

@@ -11,45 +11,45 @@
 
 _Static_assert(sizeof(uint64_t[4]) == NET_SCRAM_SECRET_LEN, "a secret");
 
-static enum broker_auth_outcome begin(struct broker_auth_ask *ask)
+static enum broker_auth_outcome on_client_first(struct broker_auth_request *req)
 {
     struct net_scram *s;
-    if (net_scram_begin(ask->data, &s))
+    if (net_scram_begin(req->data, &s))
         return BROKER_AUTH_E_NOT_AUTHORIZED;
-    ask->exchange = s;
+    req->exchange = s;
     char nonce[UUID_TEXT];
     struct uuid id = net_random_uuid();
     uuid_format(&id, nonce);
-    net_scram_challenge(s, broker_auth_hash_of(ask, ask->files, net_scram_user(s)),
-                        (const uint8_t *)broker_auth_secret(ask->files), str_of(nonce),
-                        &ask->out_data);
+    net_scram_challenge(s, broker_auth_hash_of(req, req->files, net_scram_user(s)),
+                        (const uint8_t *)broker_auth_secret(req->files), str_of(nonce),
+                        &req->out_data);
     return BROKER_AUTH_E_MORE;
 }
 
-static enum broker_auth_outcome finish(struct broker_auth_ask *ask)
+static enum broker_auth_outcome on_client_final(struct broker_auth_request *req)
 {
-    int r = net_scram_finish(ask->exchange, ask->data, &ask->out_data);
+    int r = net_scram_finish(req->exchange, req->data, &req->out_data);
     if (r == NET_SCRAM_E_WRONG) { /* RFC 5802, section 7; also for an unknown user */
-        buf_put_str(&ask->out_data, STR("e=invalid-proof"));
+        buf_put_str(&req->out_data, STR("e=invalid-proof"));
         return BROKER_AUTH_E_BAD_PASS;
     }
     if (r)
         return BROKER_AUTH_E_NOT_AUTHORIZED;
-    ask->out_user = net_scram_user(ask->exchange);
+    req->out_user = net_scram_user(req->exchange);
     return BROKER_AUTH_OK;
 }
 
-static void scram_step(struct broker_auth_ask *ask, struct net_worker *worker,
+static void scram_step(struct broker_auth_request *req, struct net_worker *worker,
                        struct net_loop *here)
 {
     (void)worker;
     (void)here;
-    ask->done(ask, ask->exchange ? finish(ask) : begin(ask));
+    req->done(req, req->exchange ? on_client_final(req) : on_client_first(req));
 }
 
-static void scram_end(struct broker_auth_ask *ask)
+static void scram_end(struct broker_auth_request *req)
 {
-    ask->exchange = net_scram_free(ask->exchange);
+    req->exchange = net_scram_free(req->exchange);
 }
 
 const struct broker_auth_enhanced broker_scram = {

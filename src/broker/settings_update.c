@@ -23,9 +23,9 @@
 
 #define STEP_MAX 1000 /* limits a turn to some hundred microseconds */
 
-/* the last conversion: `from` becomes `to` under the new settings `by`; holds references */
-struct renewal {
-    struct broker_settings *from, *by, *to;
+/* The arguments and the result of the last settings_merge. Holds references. */
+struct merge_cache {
+    struct broker_settings *old_settings, *tenant_settings, *merged;
 };
 
 void broker_settings_update_rates(struct broker_conn *c)
@@ -35,63 +35,69 @@ void broker_settings_update_rates(struct broker_conn *c)
     net_stream_set_write_rate(c->stream, (uint64_t)s->out_bound_band_width);
 }
 
-static void renewal_end(struct renewal *r)
+static void merge_cache_clear(struct merge_cache *cache)
 {
-    broker_settings_unref(r->from);
-    broker_settings_unref(r->by);
-    broker_settings_unref(r->to);
-    *r = (struct renewal){0};
+    broker_settings_unref(cache->old_settings);
+    broker_settings_unref(cache->tenant_settings);
+    broker_settings_unref(cache->merged);
+    *cache = (struct merge_cache){0};
 }
 
-/* The new snapshot for `from`, borrowed. The last result is cached. */
-static struct broker_settings *renewed(struct renewal *r, struct broker_settings *from,
-                                       struct broker_settings *by)
+/* Returns the new settings of the tenant with the values that the old ones had agreed on at
+ * CONNECT. The result is borrowed from the cache. */
+static struct broker_settings *settings_merge(struct merge_cache *cache,
+                                              struct broker_settings *old_settings,
+                                              struct broker_settings *tenant_settings)
 {
-    if (r->from == from && r->by == by)
-        return r->to;
-    renewal_end(r);
+    if (cache->old_settings == old_settings && cache->tenant_settings == tenant_settings)
+        return cache->merged;
+    merge_cache_clear(cache);
     struct session_settings s;
-    session_settings_renew(&from->value, &by->value, &s);
-    r->from = broker_settings_ref(from);
-    r->by = broker_settings_ref(by);
-    r->to = memcmp(&s, &by->value, sizeof s) == 0     ? broker_settings_ref(by)
-            : memcmp(&s, &from->value, sizeof s) == 0 ? broker_settings_ref(from)
-                                                      : broker_settings_new(&s);
-    return r->to;
+    session_settings_renew(&old_settings->value, &tenant_settings->value, &s);
+    cache->old_settings = broker_settings_ref(old_settings);
+    cache->tenant_settings = broker_settings_ref(tenant_settings);
+    cache->merged =
+        memcmp(&s, &tenant_settings->value, sizeof s) == 0 ? broker_settings_ref(tenant_settings)
+        : memcmp(&s, &old_settings->value, sizeof s) == 0  ? broker_settings_ref(old_settings)
+                                                           : broker_settings_new(&s);
+    return cache->merged;
 }
 
 /* Gives one connection the new settings of its tenant. */
-static void renew(struct broker_conn *c, struct renewal *r)
+static void conn_update_settings(struct broker_conn *c, struct merge_cache *cache)
 {
-    struct broker_settings *by = c->tenant->loop[c->loop->index].settings, *was = c->settings;
+    struct broker_settings *tenant_settings = c->tenant->loop[c->loop->index].settings,
+                           *previous = c->settings;
     enum session_state st = session_state_get(c->session);
     /* A connection that is not authenticated yet gets the new settings when it is. */
-    if (was == by || !c->stream || (st != SESSION_ST_ATTACH && st != SESSION_ST_OPEN))
+    if (previous == tenant_settings || !c->stream ||
+        (st != SESSION_ST_ATTACH && st != SESSION_ST_OPEN))
         return;
-    struct broker_settings *now = renewed(r, was, by);
-    if (now == was)
+    struct broker_settings *merged = settings_merge(cache, previous, tenant_settings);
+    if (merged == previous)
         return;
-    c->settings = broker_settings_ref(now);
+    c->settings = broker_settings_ref(merged);
     struct session_event ev = {.type = SESSION_EV_SETTINGS};
-    struct buf user = {0};
-    broker_durability_user_put(c->loop->broker, &now->value, &user);
-    ev.renewed.settings = &now->value;
-    ev.renewed.ack_user = buf_str(&user);
+    struct buf ack_property = {0};
+    broker_durability_property_put(c->loop->broker, &merged->value, &ack_property);
+    ev.renewed.settings = &merged->value;
+    ev.renewed.ack_user = buf_str(&ack_property);
     broker_conn_step(c, &ev);
-    buf_deinit(&user);
-    broker_settings_unref(was);
+    buf_deinit(&ack_property);
+    broker_settings_unref(previous);
     if (c->is_open && c->stream)
         broker_settings_update_rates(c);
 }
 
-static void go_to(struct broker_loop *l, struct broker_conn *at)
+/* Sets the connection at which the update continues, and keeps it from being freed until then. */
+static void cursor_move(struct broker_loop *l, struct broker_conn *at)
 {
-    struct broker_conn *was = l->settings_update.at;
-    l->settings_update.at = at;
+    struct broker_conn *previous = l->settings_update.cursor;
+    l->settings_update.cursor = at;
     if (at)
-        broker_conn_hold(at);
-    if (was)
-        broker_conn_done(was);
+        broker_conn_ref(at);
+    if (previous)
+        broker_conn_unref(previous);
 }
 
 void broker_settings_update_begin(struct broker_loop *l)
@@ -100,23 +106,25 @@ void broker_settings_update_begin(struct broker_loop *l)
     net_timer_set(l->net, &l->settings_update.timer, broker_loop_now(l));
 }
 
+/* Updates the next STEP_MAX connections, and runs again in the next turn until all changes are
+ * applied. */
 void broker_settings_update_tick(void *arg, usec_t now)
 {
     struct broker_loop *l = arg;
     struct broker_settings_update *u = &l->settings_update;
-    struct list *it = u->at ? &u->at->link : l->conns.next;
-    struct renewal r = {0};
-    if (!u->at)
+    struct list *it = u->cursor ? &u->cursor->link : l->conns.next;
+    struct merge_cache cache = {0};
+    if (!u->cursor)
         u->applying_count = u->change_count;
     for (unsigned n = 0; it != &l->conns && n < STEP_MAX; n++) {
         struct broker_conn *c = container_of(it, struct broker_conn, link);
         it = it->next;
-        renew(c, &r);
+        conn_update_settings(c, &cache);
         broker_account_update(c);
     }
-    renewal_end(&r);
-    go_to(l, it != &l->conns ? container_of(it, struct broker_conn, link) : NULL);
-    if (!u->at)
+    merge_cache_clear(&cache);
+    cursor_move(l, it != &l->conns ? container_of(it, struct broker_conn, link) : NULL);
+    if (!u->cursor)
         u->applied_count = u->applying_count;
     if (u->applied_count < u->change_count)
         net_timer_set(l->net, &u->timer, now + 1); /* `now` would be due in this turn */
@@ -129,6 +137,7 @@ struct waiter {
     uint64_t change_count; /* of the visited loop when the visit arrived; 0: not read yet */
 };
 
+/* Returns true when this loop has applied all changes that it had when the visit arrived. */
 static bool waiter_poll(struct broker_visit *v, struct broker_loop *l)
 {
     struct waiter *w = container_of(v, struct waiter, visit);

@@ -8,7 +8,7 @@
 #include "broker/isolation_priv.h"
 #include "broker/forward_priv.h"
 
-#define AWAY_USEC (2 * USEC_SEC) /* For this time a member that was not connected is skipped. */
+#define OFFLINE_USEC (2 * USEC_SEC) /* For this time a member that was not connected is skipped. */
 
 static bool is_stalled(const struct broker_loop *l, const struct dist_receiver *r)
 {
@@ -22,8 +22,8 @@ static _Atomic uint16_t *connected_slot(struct broker *b, struct str client, uin
     return &b->connected_sessions[hash_str(client, incarnation) % BROKER_CONNECTED_SLOTS];
 }
 
-void broker_share_connected(struct broker *b, struct str client, uint64_t incarnation,
-                            bool is_connected)
+void broker_share_set_connected(struct broker *b, struct str client, uint64_t incarnation,
+                                bool is_connected)
 {
     atomic_fetch_add_explicit(connected_slot(b, client, incarnation), is_connected ? 1 : UINT16_MAX,
                               memory_order_relaxed);
@@ -41,16 +41,16 @@ uint64_t broker_share_group_id(const struct broker_target_group *g)
     return hash_bytes(g->group->name, g->group->name_len, filter);
 }
 
-void broker_share_away(struct broker_loop *l, uint64_t member)
+void broker_share_mark_offline(struct broker_loop *l, uint64_t member)
 {
-    struct broker_away *a = &l->away[member % BROKER_AWAY_SLOTS];
+    struct broker_offline_member *a = &l->offline_members[member % BROKER_OFFLINE_MEMBER_SLOTS];
     a->member = member;
-    a->until = usec_add(broker_loop_now(l), AWAY_USEC);
+    a->until = usec_add(broker_loop_now(l), OFFLINE_USEC);
 }
 
 /* Tells whether a persistent member is known not to be connected. In a cluster it may be connected
  * to another node, so that only a recent answer of its inbox counts. */
-static bool is_away(const struct broker_loop *l, const struct dist_receiver *r)
+static bool is_offline(const struct broker_loop *l, const struct dist_receiver *r)
 {
     if (r->kind != DIST_KIND_INBOX ||
         atomic_load_explicit(
@@ -58,7 +58,8 @@ static bool is_away(const struct broker_loop *l, const struct dist_receiver *r)
             memory_order_relaxed) != 0)
         return false;
     uint64_t member = broker_share_member_id(r);
-    const struct broker_away *a = &l->away[member % BROKER_AWAY_SLOTS];
+    const struct broker_offline_member *a =
+        &l->offline_members[member % BROKER_OFFLINE_MEMBER_SLOTS];
     return !l->broker->conf.cluster_view || (a->member == member && broker_loop_now(l) < a->until);
 }
 
@@ -66,7 +67,7 @@ bool broker_share_needs_online_check(const struct broker_loop *l, const struct d
                                      const struct dist_receiver *r)
 {
     return l->broker->conf.cluster_view && g->share == DIST_SHARE_UNORDERED &&
-           dist_group_members(g)->count > 1 && r->kind == DIST_KIND_INBOX && !is_away(l, r);
+           dist_group_members(g)->count > 1 && r->kind == DIST_KIND_INBOX && !is_offline(l, r);
 }
 
 /* The message has no receiver, although there are members on nodes that are taken for dead. These
@@ -75,21 +76,21 @@ static void note_missed(struct broker_loop *l, const struct dist_members *m)
 {
     for (uint32_t i = 0; i < m->count; i++)
         if (!dist_receiver_is_live(m->member[i]))
-            broker_forward_missed(l, m->member[i]->node);
+            broker_forward_note_missed(l, m->member[i]->node);
 }
 
 /* The member with the highest hash for this publisher wins, so that other publishers keep theirs
  * when a member leaves. */
 static const struct dist_receiver *pick_ordered(const struct dist_members *m, struct str publisher)
 {
-    uint64_t who = hash_str(publisher, 0), best_score = 0;
+    uint64_t publisher_hash = hash_str(publisher, 0), best_score = 0;
     const struct dist_receiver *best = NULL;
     for (uint32_t i = 0; i < m->count; i++) {
         const struct dist_receiver *r = m->member[i];
         if (!dist_receiver_is_live(r))
             continue;
-        uint64_t score =
-            hash_u64(who ^ hash_bytes(r->client, r->client_len, r->node ? r->node->epoch : 0));
+        uint64_t score = hash_u64(
+            publisher_hash ^ hash_bytes(r->client, r->client_len, r->node ? r->node->epoch : 0));
         if (!best || score > best_score) {
             best = r;
             best_score = score;
@@ -98,7 +99,7 @@ static const struct dist_receiver *pick_ordered(const struct dist_members *m, st
     return best;
 }
 
-bool broker_share_was_asked(const struct broker_asked *a, const struct dist_receiver *r)
+bool broker_share_was_asked(const struct broker_asked_members *a, const struct dist_receiver *r)
 {
     uint64_t member = broker_share_member_id(r);
     uint32_t i = 0;
@@ -107,46 +108,47 @@ bool broker_share_was_asked(const struct broker_asked *a, const struct dist_rece
     return i < a->count;
 }
 
-/* The answer of an inbox counts for the whole time that the message is being sent. */
-static bool is_refused(const struct broker_asked *a, const struct dist_receiver *r)
+/* Tells whether the inbox of the member has already said, for this message, that it is not
+ * connected. */
+static bool is_reported_offline(const struct broker_asked_members *a, const struct dist_receiver *r)
 {
     return a && r->kind == DIST_KIND_INBOX && broker_share_was_asked(a, r);
 }
 
-static bool is_able(const struct broker_loop *l, const struct broker_asked *asked,
-                    const struct dist_receiver *r)
+static bool can_take_message(const struct broker_loop *l, const struct broker_asked_members *asked,
+                             const struct dist_receiver *r)
 {
-    return !is_stalled(l, r) && !is_away(l, r) && !is_refused(asked, r);
+    return !is_stalled(l, r) && !is_offline(l, r) && !is_reported_offline(asked, r);
 }
 
 /* Members take turns. The first living one is used if none is able to take the message now. */
-static const struct dist_receiver *pick_in_turn(struct broker_loop *l, const struct dist_members *m,
-                                                const struct broker_asked *asked)
+static const struct dist_receiver *pick_round_robin(struct broker_loop *l,
+                                                    const struct dist_members *m,
+                                                    const struct broker_asked_members *asked)
 {
-    const struct dist_receiver *second = NULL;
-    uint32_t first = l->share_turn++ % m->count;
+    const struct dist_receiver *fallback = NULL;
+    uint32_t first = l->share_round_robin++ % m->count;
     for (uint32_t i = 0; i < m->count; i++) {
         const struct dist_receiver *r = m->member[(first + i) % m->count];
         if (!dist_receiver_is_live(r))
             continue;
-        if (is_able(l, asked, r))
+        if (can_take_message(l, asked, r))
             return r;
-        second = second ? second : r;
+        fallback = fallback ? fallback : r;
     }
-    return second;
+    return fallback;
 }
 
 const struct dist_receiver *broker_share_pick(struct broker_loop *l, const struct dist_group *g,
                                               const struct codec_msg *msg,
-                                              const struct broker_asked *asked)
+                                              const struct broker_asked_members *asked)
 {
     const struct dist_members *m = dist_group_members(g);
-    const struct dist_receiver *r = g->share == DIST_SHARE_ORDERED
-                                        ? pick_ordered(m, msg->publisher)
-                                        : pick_in_turn(l, m, asked);
+    const struct dist_receiver *r = g->share == DIST_SHARE_ORDERED ? pick_ordered(m, msg->publisher)
+                                                                   : pick_round_robin(l, m, asked);
     if (likely(r) || msg->qos == 0)
         return r;
-    /* A node that was cut off takes the others for dead a moment longer: one of them is tried. */
+    /* A node that was cut off may take living nodes for dead, so it tries a member anyway. */
     if (!broker_isolation_has_contact(l))
         return m->member[0];
     note_missed(l, m);

@@ -8,16 +8,16 @@
 #include "dist/index.h"
 
 /* Notes that a persistent session is connected to this node, or no longer. */
-void broker_share_connected(struct broker *b, struct str client, uint64_t incarnation,
-                            bool is_connected);
+void broker_share_set_connected(struct broker *b, struct str client, uint64_t incarnation,
+                                bool is_connected);
 
 /* Persistent members that are not connected, as their inboxes said for one message, by
  * broker_share_member_id. */
-struct broker_asked {
+struct broker_asked_members {
     const uint64_t *member;
     uint32_t count;
 };
-bool broker_share_was_asked(const struct broker_asked *a, const struct dist_receiver *r);
+bool broker_share_was_asked(const struct broker_asked_members *a, const struct dist_receiver *r);
 
 /* Chooses a member, or returns NULL when none is left. For $share the members take turns; members
  * that are stalled, persistent but not connected, or in `asked` are skipped while another member
@@ -25,7 +25,7 @@ bool broker_share_was_asked(const struct broker_asked *a, const struct dist_rece
  * (rendezvous hashing), so that only the publishers of a leaving member move. asked may be NULL. */
 const struct dist_receiver *broker_share_pick(struct broker_loop *l, const struct dist_group *g,
                                               const struct codec_msg *msg,
-                                              const struct broker_asked *asked);
+                                              const struct broker_asked_members *asked);
 
 /* Tells whether to offer the message to this persistent member only if it is connected. In a
  * cluster only its inbox knows that, and another member might take the message. */
@@ -33,14 +33,14 @@ bool broker_share_needs_online_check(const struct broker_loop *l, const struct d
                                      const struct dist_receiver *r);
 
 /* Skips this member for a while, as its inbox said that it is not connected. */
-void broker_share_away(struct broker_loop *l, uint64_t member);
+void broker_share_mark_offline(struct broker_loop *l, uint64_t member);
 
 /* Identify a member and a group after the turn, when pointers into the index are no longer
  * valid. */
 uint64_t broker_share_member_id(const struct dist_receiver *r);
 uint64_t broker_share_group_id(const struct broker_target_group *g);
 
-/* The conn_id of a live member on its node. */
+/* The conn_id of a live member on its node. The route has it as its client name, in hexadecimal. */
 static inline uint64_t broker_share_conn_id(const struct dist_receiver *r)
 {
     uint64_t v = 0;

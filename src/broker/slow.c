@@ -13,19 +13,19 @@
 #define REFUSED_USEC (5 * USEC_MSEC)
 #define POSITION_UNKNOWN UINT64_MAX /* the refusal has not been written to the socket yet */
 
-static void arm(struct broker_loop *l, usec_t at)
+static void arm_timer(struct broker_loop *l, usec_t at)
 {
     if (!net_timer_is_set(&l->slow_timer) || at < l->slow_timer.node.at)
         net_timer_set(l->net, &l->slow_timer, at);
 }
 
-bool broker_slow_is_refused(const struct broker_conn *c)
+bool broker_slow_has_unconfirmed_refusal(const struct broker_conn *c)
 {
     return c->refused_position > 0;
 }
 
-/* Checks whether the host of the client has received the refusal. */
-static void check_refused(struct broker_conn *c)
+/* Clears refused_position once the host of the client has received the refusal of a publish. */
+static void update_refusal(struct broker_conn *c)
 {
     if (c->refused_position == 0 || !c->stream)
         return;
@@ -38,16 +38,16 @@ static void check_refused(struct broker_conn *c)
 }
 
 /* Ends the wait, unless the client must receive a refusal first. */
-static void go_on(struct broker_conn *c)
+static void try_resume(struct broker_conn *c)
 {
-    check_refused(c);
+    update_refusal(c);
     if (c->refused_position == 0) {
-        broker_slow_drop(c);
+        broker_slow_resume(c);
         return;
     }
     c->slow_key = 0;
     c->slow_until = usec_add(net_loop_now(c->loop->net), REFUSED_USEC);
-    arm(c->loop, c->slow_until);
+    arm_timer(c->loop, c->slow_until);
 }
 
 static void on_timer(void *arg, usec_t now)
@@ -58,8 +58,8 @@ static void on_timer(void *arg, usec_t now)
     {
         struct broker_conn *c = container_of(it, struct broker_conn, slow);
         if (c->slow_until <= now) {
-            c->has_waited = true;
-            go_on(c);
+            c->has_slow_timed_out = true;
+            try_resume(c);
         }
         if (c->is_slowed)
             next = usec_min(next, c->slow_until);
@@ -78,7 +78,7 @@ void broker_slow_deinit(struct broker_loop *l)
     net_timer_del(l->net, &l->slow_timer);
 }
 
-void broker_slow(struct broker_conn *c, uint64_t key, usec_t span)
+void broker_slow_pause(struct broker_conn *c, uint64_t key, usec_t span)
 {
     struct broker_loop *l = c->loop;
     if (c->is_slowed || !c->is_open || !c->stream)
@@ -87,20 +87,20 @@ void broker_slow(struct broker_conn *c, uint64_t key, usec_t span)
     c->is_slowed = true;
     c->slow_key = key;
     c->slow_until = usec_add(net_loop_now(l->net), span);
-    arm(l, c->slow_until);
+    arm_timer(l, c->slow_until);
     net_stream_pause(c->stream);
     broker_metric_add(broker_loop_metrics(l, c->tenant), BROKER_M_READ_PAUSED, 1);
 }
 
-void broker_slow_refused(struct broker_conn *c, uint64_t token)
+void broker_slow_pause_for_refusal(struct broker_conn *c, uint64_t token)
 {
     if (token > c->refused_token)
         c->refused_token = token;
     c->refused_position = POSITION_UNKNOWN;
-    broker_slow(c, 0, REFUSED_USEC);
+    broker_slow_pause(c, 0, REFUSED_USEC);
 }
 
-void broker_slow_drop(struct broker_conn *c)
+void broker_slow_resume(struct broker_conn *c)
 {
     if (!c->is_slowed)
         return;
@@ -110,30 +110,31 @@ void broker_slow_drop(struct broker_conn *c)
         net_stream_resume(c->stream);
 }
 
-struct go {
+struct resume_message {
     struct net_message message;
     struct broker *broker;
     uint64_t key;
 };
 
-static void go_receive(struct net_loop *here, struct net_message *message)
+static void on_resume_message(struct net_loop *here, struct net_message *message)
 {
-    struct go *g = container_of(message, struct go, message);
-    struct broker_loop *l = &g->broker->loop[net_loop_index(here)];
+    struct resume_message *m = container_of(message, struct resume_message, message);
+    struct broker_loop *l = &m->broker->loop[net_loop_index(here)];
     list_each(&l->slow, it)
     {
         struct broker_conn *c = container_of(it, struct broker_conn, slow);
-        if (c->slow_key == g->key)
-            go_on(c);
+        if (c->slow_key == m->key)
+            try_resume(c);
     }
-    mem_free(g);
+    mem_free(m);
 }
 
-void broker_slow_go(struct broker_loop *l, uint64_t key, uint64_t loops)
+void broker_slow_resume_key(struct broker_loop *l, uint64_t key, uint64_t loops)
 {
     for (; loops; loops &= loops - 1) {
-        struct go *g = mem_new(sizeof *g);
-        *g = (struct go){.broker = l->broker, .key = key};
-        net_loop_post(l->net, l->broker->loop[__builtin_ctzll(loops)].net, &g->message, go_receive);
+        struct resume_message *m = mem_new(sizeof *m);
+        *m = (struct resume_message){.broker = l->broker, .key = key};
+        net_loop_post(l->net, l->broker->loop[__builtin_ctzll(loops)].net, &m->message,
+                      on_resume_message);
     }
 }

@@ -19,16 +19,18 @@
 #include "broker/retained_priv.h"
 #include "dist/index.h"
 
-struct item {
-    struct subscription *all;
+/* One topic filter of a SUBSCRIBE or UNSUBSCRIBE. */
+struct filter_item {
+    struct subscribe_request *request;
     uint32_t index;
-    uint64_t shared; /* for a shared subscription of a clean session: number of its broker_shared */
-    struct str text; /* the filter as received, for reports; in the memory of `all` */
-    struct str filter; /* set when retained messages are wanted; on the heap */
+    /* for a shared subscription of a clean session: number of its broker_shared_sub */
+    uint64_t shared_number;
+    struct str text; /* the filter as received, for reports; in the memory of `request` */
+    struct str retained_filter; /* set when retained messages are wanted; on the heap */
     uint8_t qos;
     uint8_t retain_handling;
     bool is_shared;
-    bool is_checked;
+    bool needs_acl_check;
     bool is_new;
     bool as_published;
     bool no_local;
@@ -36,18 +38,18 @@ struct item {
 };
 
 /* A SUBSCRIBE or UNSUBSCRIBE in progress. */
-struct subscription {
+struct subscribe_request {
     struct broker_conn *conn;
     uint16_t packet_id;
     bool is_unsubscribe;
     uint32_t sub_id;
-    uint32_t count, left;
+    uint32_t count, filters_left;
     usec_t began;
     uint8_t *code;
     /* for a request of an operator; NULL: the client sent the packet */
     broker_subscribe_done *done;
     void *arg;
-    struct item item[];
+    struct filter_item item[];
 };
 
 static struct stores_session session_of(const struct broker_conn *c)
@@ -56,38 +58,41 @@ static struct stores_session session_of(const struct broker_conn *c)
                                    c->inbox_reader->incarnation, c->inbox_reader->mod};
 }
 
-static void subscribe_retained(struct subscription *s)
+/* Starts the retained messages for each granted filter, as its Retain Handling option demands. */
+static void subscribe_retained(struct subscribe_request *s)
 {
     struct broker_conn *c = s->conn;
-    for (uint32_t i = 0; i < s->count && (c->is_open || c->is_leaving); i++) {
-        struct item *it = &s->item[i];
-        if (!it->filter.p || s->code[i] > 2 || (it->retain_handling == 1 && !it->is_new))
+    for (uint32_t i = 0; i < s->count && (c->is_open || c->is_detach_deferred); i++) {
+        struct filter_item *item = &s->item[i];
+        if (!item->retained_filter.p || s->code[i] > 2 ||
+            (item->retain_handling == 1 && !item->is_new))
             continue;
-        struct broker_retained_sub sub = {it->qos, it->no_local, s->sub_id};
-        broker_retained_begin(c, it->filter, &sub);
-        it->filter = str_view(NULL, 0);
+        struct broker_retained_sub sub = {item->qos, item->no_local, s->sub_id};
+        broker_retained_begin(c, item->retained_filter, &sub);
+        item->retained_filter = str_view(NULL, 0);
     }
 }
 
 /* ---- results for the filters of one packet ---- */
 
 /* Raises the events for the result of one filter. */
-static void subscribe_report(const struct subscription *s, const struct item *it, uint8_t code)
+static void subscribe_report(const struct subscribe_request *s, const struct filter_item *item,
+                             uint8_t code)
 {
     static const enum broker_event_id event[2][2] = {
         {BROKER_EV_MATCHED, BROKER_EV_MATCH_ERROR}, {BROKER_EV_UNMATCHED, BROKER_EV_UNMATCH_ERROR}};
     bool is_failed = code == CODEC_MQTT_RC_UNSPECIFIED_ERROR ||
                      code == CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
-    bool is_done = s->is_unsubscribe ? code == 0 : code <= 2 && it->is_new;
+    bool is_done = s->is_unsubscribe ? code == 0 : code <= 2 && item->is_new;
     if (is_failed || is_done)
-        broker_conn_report_topic(s->conn, event[s->is_unsubscribe][is_failed], it->text, "");
+        broker_conn_report_topic(s->conn, event[s->is_unsubscribe][is_failed], item->text, "");
     if (code == CODEC_MQTT_RC_QUOTA_EXCEEDED)
-        broker_conn_report_topic(s->conn, BROKER_EV_OUT_OF_TENANT_RESOURCE, it->text,
+        broker_conn_report_topic(s->conn, BROKER_EV_OUT_OF_TENANT_RESOURCE, item->text,
                                  "a filter over MaxTopicFiltersPerInbox, MaxSharedGroupMembers or "
                                  "maxSubscriptions");
 }
 
-static void subscribe_answer(struct subscription *s)
+static void subscribe_answer(struct subscribe_request *s)
 {
     broker_conn_report(s->conn, s->is_unsubscribe ? BROKER_EV_UNSUB_ACKED : BROKER_EV_SUB_ACKED,
                        "");
@@ -99,21 +104,21 @@ static void subscribe_answer(struct subscription *s)
     broker_conn_step(s->conn, &ev);
 }
 
-static void subscribe_time(const struct subscription *s)
+static void subscribe_record_latency(const struct subscribe_request *s)
 {
     const struct broker_conn *c = s->conn;
     bool is_stored = session_is_persistent(c->session);
     if (s->is_unsubscribe && !is_stored)
         return; /* takes effect at once */
-    broker_metric_bytes(broker_loop_metrics(c->loop, c->tenant),
-                        s->is_unsubscribe ? BROKER_M_PUNSUB_LATENCY
-                        : is_stored       ? BROKER_M_PSUB_LATENCY
-                                          : BROKER_M_TSUB_LATENCY,
-                        usec_until(s->began, broker_loop_now(c->loop)), 1);
+    broker_metric_observe(broker_loop_metrics(c->loop, c->tenant),
+                          s->is_unsubscribe ? BROKER_M_PUNSUB_LATENCY
+                          : is_stored       ? BROKER_M_PSUB_LATENCY
+                                            : BROKER_M_TSUB_LATENCY,
+                          usec_until(s->began, broker_loop_now(c->loop)), 1);
 }
 
 /* Sets the reason code of one filter. The last one answers the packet. */
-static void subscribe_filter_done(struct subscription *s, uint32_t index, uint8_t code)
+static void subscribe_filter_done(struct subscribe_request *s, uint32_t index, uint8_t code)
 {
     struct broker_conn *c = s->conn;
     s->code[index] = code;
@@ -121,10 +126,10 @@ static void subscribe_filter_done(struct subscription *s, uint32_t index, uint8_
         subscribe_report(s, &s->item[index], code);
     if (index < s->count && s->item[index].pending)
         broker_pending_end(c->loop, s->item[index].pending);
-    must(s->left > 0);
-    if (--s->left > 0)
+    must(s->filters_left > 0);
+    if (--s->filters_left > 0)
         return;
-    subscribe_time(s);
+    subscribe_record_latency(s);
     if (s->done)
         s->done(s->arg, s->code[0], s->item[0].is_new);
     else
@@ -135,22 +140,23 @@ static void subscribe_filter_done(struct subscription *s, uint32_t index, uint8_
     }
     if (!s->done) {
         *(s->is_unsubscribe ? &c->unsubscribing : &c->subscribing) -= 1;
-        broker_conn_go_on(c);
+        broker_conn_resume_reading(c);
     }
     for (uint32_t i = 0; i < s->count; i++)
-        mem_free((void *)(uintptr_t)s->item[i].filter.p);
+        mem_free((void *)(uintptr_t)s->item[i].retained_filter.p);
     mem_free(s->code);
     mem_free(s);
-    broker_conn_publish_done(c);
+    broker_conn_packet_end(c);
 }
 
-static struct subscription *
-subscription_new(struct broker_conn *c, const struct session_subscribe *in, bool is_unsubscribe)
+static struct subscribe_request *
+request_new(struct broker_conn *c, const struct session_subscribe *in, bool is_unsubscribe)
 {
     size_t text_len = 0;
     for (uint32_t i = 0; i < in->count; i++)
         text_len += in->sub[i].filter.text.n;
-    struct subscription *s = mem_new(sizeof(*s) + in->count * sizeof(struct item) + text_len);
+    struct subscribe_request *s =
+        mem_new(sizeof(*s) + in->count * sizeof(struct filter_item) + text_len);
     char *text = (char *)&s->item[in->count];
     s->conn = c;
     s->packet_id = in->packet_id;
@@ -158,22 +164,22 @@ subscription_new(struct broker_conn *c, const struct session_subscribe *in, bool
     s->sub_id = in->sub_id;
     s->began = broker_loop_now(c->loop);
     s->count = in->count;
-    s->left = in->count + 1; /* one more for the loop over the filters */
+    s->filters_left = in->count + 1; /* one more for the loop over the filters */
     s->code = mem_new(in->count + 1);
     for (uint32_t i = 0; i < in->count; i++) {
         struct str from = in->sub[i].filter.text;
         memcpy(text, from.p, from.n);
-        s->item[i] = (struct item){.all = s, .index = i, .text = str_view(text, from.n)};
+        s->item[i] = (struct filter_item){.request = s, .index = i, .text = str_view(text, from.n)};
         text += from.n;
     }
-    broker_conn_publish_begin(c);
+    broker_conn_packet_begin(c);
     if (!is_unsubscribe)
         broker_retained_watch(c);
     return s;
 }
 
-/* Call it after the loop over the filters. */
-static void subscription_walked(struct subscription *s)
+/* Ends the extra count that kept the request open during the loop over its filters. May free s. */
+static void request_all_started(struct subscribe_request *s)
 {
     /* This index is beyond the filters, so that no reason code is overwritten. */
     subscribe_filter_done(s, s->count, 0);
@@ -181,15 +187,16 @@ static void subscription_walked(struct subscription *s)
 
 /* ---- ordinary subscriptions of clean sessions ---- */
 
-static bool has_text(const struct broker_conn *c, const struct broker_sub *sub, struct str text)
+static bool sub_has_filter(const struct broker_conn *c, const struct broker_sub *sub,
+                           struct str text)
 {
     return sub->filter && str_eq(broker_filter_text(c->loop->broker, sub->filter), text);
 }
 
-/* Finds another subscription of c to this filter than `but`, or returns NULL. Searches the shorter
- * of the two lists. */
+/* Finds a subscription of c to this filter other than `except`, or returns NULL. Searches the
+ * subscribers of the filter or the subscriptions of c, whichever list is shorter. */
 static struct broker_sub *sub_find(struct broker_conn *c, struct str text,
-                                   const struct broker_sub *but)
+                                   const struct broker_sub *except)
 {
     struct dist_filter *entry = dist_index_find(c->loop->routes, c->tenant->name, text);
     struct broker_filter *f = entry ? dist_filter_host(entry) : NULL;
@@ -198,12 +205,12 @@ static struct broker_sub *sub_find(struct broker_conn *c, struct str text,
     const struct broker_members *m = &f->loop[c->loop->index];
     if (m->count < c->sub_count) {
         for (uint32_t i = 0; i < m->count; i++)
-            if (m->sub[i]->conn == c && m->sub[i] != but)
+            if (m->sub[i]->conn == c && m->sub[i] != except)
                 return m->sub[i];
         return NULL;
     }
     for (struct broker_sub *s = c->subs; s; s = s->next)
-        if (s != but && has_text(c, s, text))
+        if (s != except && sub_has_filter(c, s, text))
             return s;
     return NULL;
 }
@@ -222,24 +229,25 @@ static void sub_remove(struct broker_conn *c, struct broker_sub *sub)
     mem_free(sub);
 }
 
-static void sub_set(const struct item *it, struct broker_sub *sub, const struct session_sub *in)
+static void sub_set_options(const struct filter_item *item, struct broker_sub *sub,
+                            const struct session_sub *in)
 {
     sub->qos = in->qos & 3u;
     sub->no_local = in->is_no_local;
     sub->as_published = in->is_retain_as_published;
-    sub->sub_id = it->all->sub_id & 0xfffffffu;
-    sub->is_checked = it->is_checked;
-    it->all->conn->loop->member_version++; /* makes cached targets invalid */
+    sub->sub_id = item->request->sub_id & 0xfffffffu;
+    sub->needs_acl_check = item->needs_acl_check;
+    item->request->conn->loop->member_version++; /* makes cached targets invalid */
 }
 
 /* Callback of broker_local_subs_join. The connection may have ended in the meantime. */
-static void local_subs_joined(struct broker_loop *l, struct broker_sub *sub, int outcome, void *arg)
+static void join_done(struct broker_loop *l, struct broker_sub *sub, int outcome, void *arg)
 {
-    struct item *it = arg;
+    struct filter_item *item = arg;
     struct broker_conn *c = sub->conn;
     if (outcome || !c->is_open) {
         sub_remove(c, sub);
-        subscribe_filter_done(it->all, it->index,
+        subscribe_filter_done(item->request, item->index,
                               outcome ? broker_conn_reason_of((enum outcome)outcome) : 0);
         return;
     }
@@ -248,36 +256,37 @@ static void local_subs_joined(struct broker_loop *l, struct broker_sub *sub, int
      * done. The second one counts. */
     if (duplicate)
         sub_remove(c, duplicate);
-    subscribe_filter_done(it->all, it->index, it->qos);
+    subscribe_filter_done(item->request, item->index, item->qos);
 }
 
 /* Adds an ordinary subscription of a clean session, or changes its options. */
-static void subscribe_local(struct broker_conn *c, struct item *it, const struct session_sub *in)
+static void subscribe_local(struct broker_conn *c, struct filter_item *item,
+                            const struct session_sub *in)
 {
     struct broker_sub *sub = sub_find(c, in->filter.filter, NULL);
     if (sub) {
-        sub_set(it, sub, in);
-        subscribe_filter_done(it->all, it->index, in->qos);
+        sub_set_options(item, sub, in);
+        subscribe_filter_done(item->request, item->index, in->qos);
         return;
     }
     if (c->sub_count >= (uint64_t)c->settings->value.max_topic_filters_per_inbox) {
-        subscribe_filter_done(it->all, it->index, CODEC_MQTT_RC_QUOTA_EXCEEDED);
+        subscribe_filter_done(item->request, item->index, CODEC_MQTT_RC_QUOTA_EXCEEDED);
         return;
     }
     sub = mem_new(sizeof(*sub));
-    sub_set(it, sub, in);
+    sub_set_options(item, sub, in);
     sub->conn = c;
     sub->next = c->subs;
     c->subs = sub;
     c->sub_count++;
-    it->is_new = true;
+    item->is_new = true;
     broker_metric_add(broker_loop_metrics(c->loop, c->tenant), BROKER_M_TSUB_NUM, 1);
-    broker_local_subs_join(c->loop, c->tenant, in->filter.filter, sub, local_subs_joined, it);
+    broker_local_subs_join(c->loop, c->tenant, in->filter.filter, sub, join_done, item);
 }
 
 /* ---- shared subscriptions of clean sessions ---- */
 
-static struct stores_route shared_route(struct broker_conn *c, const struct broker_shared *s)
+static struct stores_route shared_route(struct broker_conn *c, const struct broker_shared_sub *s)
 {
     return (struct stores_route){
         .tenant = c->tenant->name,
@@ -293,7 +302,7 @@ static struct stores_route shared_route(struct broker_conn *c, const struct brok
 bool broker_subscribe_restore(struct broker_conn *c, const struct stores_route *lost,
                               stores_done *done, void *arg)
 {
-    for (const struct broker_shared *s = c->shared; s; s = s->next) {
+    for (const struct broker_shared_sub *s = c->shared; s; s = s->next) {
         if (s->is_ordered != lost->is_ordered || !str_eq(s->group, lost->group) ||
             !str_eq(s->filter, lost->filter))
             continue;
@@ -304,77 +313,80 @@ bool broker_subscribe_restore(struct broker_conn *c, const struct stores_route *
     return false;
 }
 
-static struct broker_shared *shared_find(struct broker_conn *c, struct str text)
+static struct broker_shared_sub *shared_find(struct broker_conn *c, struct str text)
 {
-    for (struct broker_shared *s = c->shared; s; s = s->next)
+    for (struct broker_shared_sub *s = c->shared; s; s = s->next)
         if (str_eq(s->text, text))
             return s;
     return NULL;
 }
 
-static void route_gone(void *arg, enum outcome outcome)
+static void route_del_done(void *arg, enum outcome outcome)
 {
     /* A remaining route has a conn_id that no longer exists. Its messages are counted as
      * mqtt.drop.closed.count. */
     (void)outcome;
-    broker_conn_done(arg);
+    broker_conn_unref(arg);
 }
 
 /* UNSUBACK follows the removal on all nodes, as no message may go to this member after it. */
-static void unsubscribed_shared(void *arg, enum outcome outcome)
+static void shared_unsubscribe_done(void *arg, enum outcome outcome)
 {
-    struct item *it = arg;
-    struct broker_conn *c = it->all->conn;
-    subscribe_filter_done(it->all, it->index, 0);
-    route_gone(c, outcome);
+    struct filter_item *item = arg;
+    struct broker_conn *c = item->request->conn;
+    subscribe_filter_done(item->request, item->index, 0);
+    route_del_done(c, outcome);
 }
 
-/* it: the filter of an UNSUBSCRIBE that waits for the removal, or NULL. */
-static void shared_remove(struct broker_conn *c, struct broker_shared *s, struct item *it)
+/* Frees a shared subscription and removes its route. item: the filter of an UNSUBSCRIBE that waits
+ * for the removal, or NULL. */
+static void shared_remove(struct broker_conn *c, struct broker_shared_sub *s,
+                          struct filter_item *item)
 {
-    for (struct broker_shared **at = &c->shared; *at; at = &(*at)->next)
+    for (struct broker_shared_sub **at = &c->shared; *at; at = &(*at)->next)
         if (*at == s) {
             *at = s->next;
             c->sub_count--;
             break;
         }
     struct stores_route r = shared_route(c, s);
-    broker_conn_hold(c);
-    if (it)
-        stores_route_del(c->loop->stores, &r, unsubscribed_shared, it);
+    broker_conn_ref(c);
+    if (item)
+        stores_route_del(c->loop->stores, &r, shared_unsubscribe_done, item);
     else
-        stores_route_del(c->loop->stores, &r, route_gone, c);
+        stores_route_del(c->loop->stores, &r, route_del_done, c);
     broker_metric_sub(broker_loop_metrics(c->loop, c->tenant), BROKER_M_SHARED_NUM, 1);
     mem_free(s);
 }
 
-/* Removes a shared subscription whose route was never added, as it must not count against
- * limits. */
-static void shared_settle(struct broker_conn *c, uint64_t number, bool is_added)
+/* Records the result of adding the route. Removes a shared subscription whose route was never
+ * added, as it must not count against limits. */
+static void shared_finish_add(struct broker_conn *c, uint64_t number, bool is_added)
 {
-    struct broker_shared *s = c->shared;
+    struct broker_shared_sub *s = c->shared;
     while (s && s->number != number)
         s = s->next;
     if (!s) /* removed by UNSUBSCRIBE or the end of the connection */
         return;
     s->adding--;
-    s->is_on = s->is_on || is_added;
-    if (!s->is_on && s->adding == 0)
+    s->has_route = s->has_route || is_added;
+    if (!s->has_route && s->adding == 0)
         shared_remove(c, s, NULL);
 }
 
-static void shared_added(void *arg, enum outcome outcome)
+static void shared_add_done(void *arg, enum outcome outcome)
 {
-    struct item *it = arg;
-    shared_settle(it->all->conn, it->shared, outcome == OUTCOME_OK);
-    subscribe_filter_done(it->all, it->index,
-                          outcome == OUTCOME_OK ? it->qos : broker_conn_reason_of(outcome));
+    struct filter_item *item = arg;
+    shared_finish_add(item->request->conn, item->shared_number, outcome == OUTCOME_OK);
+    subscribe_filter_done(item->request, item->index,
+                          outcome == OUTCOME_OK ? item->qos : broker_conn_reason_of(outcome));
 }
 
 /* Adds a shared subscription of a clean session, or changes its options. */
-static void subscribe_shared(struct broker_conn *c, struct item *it, const struct session_sub *in)
+static void subscribe_shared(struct broker_conn *c, struct filter_item *item,
+                             const struct session_sub *in)
 {
-    struct broker_shared *s = shared_find(c, in->filter.text);
+    struct broker_shared_sub *s = shared_find(c, in->filter.text);
     if (!s) {
         s = mem_new(sizeof(*s) + in->filter.text.n);
         memcpy(s->bytes, in->filter.text.p, in->filter.text.n);
@@ -385,19 +397,19 @@ static void subscribe_shared(struct broker_conn *c, struct item *it, const struc
             str_view(s->bytes + (in->filter.filter.p - in->filter.text.p), in->filter.filter.n);
         s->is_ordered = in->filter.kind == CODEC_TOPIC_OSHARE;
         s->number = ++c->shared_last;
-        it->is_new = true;
+        item->is_new = true;
         s->next = c->shared;
         c->shared = s;
         c->sub_count++;
         broker_metric_add(broker_loop_metrics(c->loop, c->tenant), BROKER_M_SHARED_NUM, 1);
     }
     s->qos = in->qos;
-    s->sub_id = it->all->sub_id;
+    s->sub_id = item->request->sub_id;
     s->is_as_published = in->is_retain_as_published;
     struct stores_route r = shared_route(c, s);
-    it->shared = s->number;
+    item->shared_number = s->number;
     s->adding++;
-    stores_route_add(c->loop->stores, &r, shared_added, it);
+    stores_route_add(c->loop->stores, &r, shared_add_done, item);
 }
 
 /* ---- persistent sessions ---- */
@@ -416,41 +428,42 @@ static struct stores_sub stored_sub(const struct broker_conn *c, const struct se
     };
 }
 
-static void stored_count_add(struct broker_conn *c, bool is_more)
+static void stored_sub_gauge_update(struct broker_conn *c, bool is_added)
 {
     struct broker_metrics *m = broker_loop_metrics(c->loop, c->tenant);
-    if (!c->is_open || (!is_more && c->inbox_reader->sub_count == 0))
+    if (!c->is_open || (!is_added && c->inbox_reader->sub_count == 0))
         return;
-    c->inbox_reader->sub_count += is_more ? 1 : UINT32_MAX;
-    broker_metric_add(m, BROKER_M_PSUB_NUM, is_more ? 1 : UINT64_MAX);
+    c->inbox_reader->sub_count += is_added ? 1 : UINT32_MAX;
+    broker_metric_add(m, BROKER_M_PSUB_NUM, is_added ? 1 : UINT64_MAX);
 }
 
 static void stored_subscribe_done(void *arg, enum outcome outcome)
 {
-    struct item *it = arg;
-    it->is_new = outcome == OUTCOME_OK;
-    if (it->is_new)
-        stored_count_add(it->all->conn, true);
+    struct filter_item *item = arg;
+    item->is_new = outcome == OUTCOME_OK;
+    if (item->is_new)
+        stored_sub_gauge_update(item->request->conn, true);
     uint8_t code = outcome == OUTCOME_OK || outcome == OUTCOME_E_EXISTS
-                       ? it->qos
+                       ? item->qos
                        : broker_conn_reason_of(outcome);
-    subscribe_filter_done(it->all, it->index, code);
+    subscribe_filter_done(item->request, item->index, code);
 }
 
 static void stored_unsubscribe_done(void *arg, enum outcome outcome)
 {
-    struct item *it = arg;
+    struct filter_item *item = arg;
     if (outcome == OUTCOME_OK)
-        stored_count_add(it->all->conn, false);
-    subscribe_filter_done(it->all, it->index, broker_conn_reason_of(outcome));
+        stored_sub_gauge_update(item->request->conn, false);
+    subscribe_filter_done(item->request, item->index, broker_conn_reason_of(outcome));
 }
 
 /* ---- all filters of a packet ---- */
 
-/* If the access rules allow only a part of the topics, each message is checked. That is not
- * possible for shared subscriptions, as a message that the chosen member may not read would be lost
- * to all members. */
-static uint8_t subscribe_admit(struct broker_conn *c, struct item *it, const struct session_sub *in)
+/* Returns SESSION_SUB_PERFORM, or the reason code that refuses the filter. If the access rules
+ * allow only a part of the topics, each message is checked. That is not possible for shared
+ * subscriptions, as a message that the chosen member may not read would be lost to all members. */
+static uint8_t subscribe_admit(struct broker_conn *c, struct filter_item *item,
+                               const struct session_sub *in)
 {
     if (in->reason != SESSION_SUB_PERFORM)
         return in->reason;
@@ -458,43 +471,45 @@ static uint8_t subscribe_admit(struct broker_conn *c, struct item *it, const str
     enum broker_acl_cover cover = BROKER_ACL_ALL;
     if (acl)
         cover = broker_acl_covers(acl, c->user, session_client_id(c->session), in->filter.filter);
-    else if (c->access && !it->all->done) /* the service is not asked about what operators add */
+    else if (c->access &&
+             !item->request->done) /* the service is not asked about what operators add */
         cover = broker_access_allows(c, BROKER_ACL_READ, in->filter.filter) ? BROKER_ACL_ALL
                                                                             : BROKER_ACL_NONE;
     if (cover == BROKER_ACL_NONE && acl &&
-        broker_conn_may(c, acl, BROKER_ACL_READ, in->filter.filter))
+        broker_conn_acl_allows(c, acl, BROKER_ACL_READ, in->filter.filter))
         /* The rules do not decide about this client, and ByPassPermCheckError allows it. */
         cover = BROKER_ACL_ALL;
-    it->is_checked = cover == BROKER_ACL_SOME;
+    item->needs_acl_check = cover == BROKER_ACL_SOME;
     if (cover == BROKER_ACL_ALL ||
         (cover == BROKER_ACL_SOME && in->filter.kind == CODEC_TOPIC_NORMAL))
         return SESSION_SUB_PERFORM;
     broker_conn_report_topic(c, BROKER_EV_SUB_ACTION_DISALLOW, in->filter.text,
-                             broker_access_why(c));
+                             broker_access_error_text(c));
     return CODEC_MQTT_RC_NOT_AUTHORIZED;
 }
 
-static void subscribe_one(struct broker_conn *c, struct item *it, const struct session_sub *in)
+static void subscribe_one(struct broker_conn *c, struct filter_item *item,
+                          const struct session_sub *in)
 {
-    it->qos = in->qos;
-    it->retain_handling = in->retain_handling;
-    it->as_published = in->is_retain_as_published;
-    it->no_local = in->is_no_local;
-    it->is_shared = in->filter.kind != CODEC_TOPIC_NORMAL;
-    if (!it->is_shared && in->retain_handling < 2 && c->settings->value.retain_enabled)
-        it->filter = str_dup(in->filter.filter);
+    item->qos = in->qos;
+    item->retain_handling = in->retain_handling;
+    item->as_published = in->is_retain_as_published;
+    item->no_local = in->is_no_local;
+    item->is_shared = in->filter.kind != CODEC_TOPIC_NORMAL;
+    if (!item->is_shared && in->retain_handling < 2 && c->settings->value.retain_enabled)
+        item->retained_filter = str_dup(in->filter.filter);
     if (session_is_persistent(c->session)) {
         struct stores_session s = session_of(c);
-        struct stores_sub sub = stored_sub(c, in, it->all->sub_id);
-        stores_sub(c->loop->stores, &s, &sub, stored_subscribe_done, it);
-    } else if (it->is_shared) {
-        subscribe_shared(c, it, in);
+        struct stores_sub sub = stored_sub(c, in, item->request->sub_id);
+        stores_sub(c->loop->stores, &s, &sub, stored_subscribe_done, item);
+    } else if (item->is_shared) {
+        subscribe_shared(c, item, in);
     } else {
-        subscribe_local(c, it, in);
+        subscribe_local(c, item, in);
     }
 }
 
-static void subscribe_all(struct subscription *s, const struct session_subscribe *in)
+static void subscribe_all(struct subscribe_request *s, const struct session_subscribe *in)
 {
     struct broker_conn *c = s->conn;
     struct broker_metrics *m = broker_loop_metrics(c->loop, c->tenant);
@@ -504,7 +519,7 @@ static void subscribe_all(struct subscription *s, const struct session_subscribe
     for (uint32_t i = 0; i < in->count; i++) {
         uint8_t code = subscribe_admit(c, &s->item[i], &in->sub[i]);
         if (code == SESSION_SUB_PERFORM &&
-            !broker_quota_subscription(c, &in->sub[i].filter, &added))
+            !broker_quota_admit_subscription(c, &in->sub[i].filter, &added))
             code = CODEC_MQTT_RC_QUOTA_EXCEEDED;
         if (code != SESSION_SUB_PERFORM) {
             subscribe_filter_done(s, i, code);
@@ -513,33 +528,36 @@ static void subscribe_all(struct subscription *s, const struct session_subscribe
         s->item[i].pending = broker_pending_begin(c->loop, c->tenant, in->sub[i].filter.filter);
         subscribe_one(c, &s->item[i], &in->sub[i]);
     }
-    subscription_walked(s);
+    request_all_started(s);
 }
 
 void broker_subscribe(struct broker_conn *c, const struct session_subscribe *in)
 {
     c->subscribing++;
-    subscribe_all(subscription_new(c, in, false), in);
+    subscribe_all(request_new(c, in, false), in);
 }
 
 /* Removes a subscription of a clean session. */
-static void unsubscribe_live(struct broker_conn *c, struct item *it, const struct session_sub *in)
+static void unsubscribe_live(struct broker_conn *c, struct filter_item *item,
+                             const struct session_sub *in)
 {
     if (in->filter.kind != CODEC_TOPIC_NORMAL) {
-        struct broker_shared *s = shared_find(c, in->filter.text);
+        struct broker_shared_sub *s = shared_find(c, in->filter.text);
         if (s)
-            shared_remove(c, s, it);
+            shared_remove(c, s, item);
         else
-            subscribe_filter_done(it->all, it->index, CODEC_MQTT_RC_NO_SUBSCRIPTION_EXISTED);
+            subscribe_filter_done(item->request, item->index,
+                                  CODEC_MQTT_RC_NO_SUBSCRIPTION_EXISTED);
         return;
     }
     struct broker_sub *sub = sub_find(c, in->filter.filter, NULL);
     if (sub)
         sub_remove(c, sub);
-    subscribe_filter_done(it->all, it->index, sub ? 0 : CODEC_MQTT_RC_NO_SUBSCRIPTION_EXISTED);
+    subscribe_filter_done(item->request, item->index,
+                          sub ? 0 : CODEC_MQTT_RC_NO_SUBSCRIPTION_EXISTED);
 }
 
-static void unsubscribe_all(struct subscription *s, const struct session_subscribe *in)
+static void unsubscribe_all(struct subscribe_request *s, const struct session_subscribe *in)
 {
     struct broker_conn *c = s->conn;
     struct broker_metrics *m = broker_loop_metrics(c->loop, c->tenant);
@@ -556,21 +574,21 @@ static void unsubscribe_all(struct subscription *s, const struct session_subscri
             unsubscribe_live(c, &s->item[i], &in->sub[i]);
         }
     }
-    subscription_walked(s);
+    request_all_started(s);
 }
 
 void broker_unsubscribe(struct broker_conn *c, const struct session_subscribe *in)
 {
     c->unsubscribing++;
-    unsubscribe_all(subscription_new(c, in, true), in);
+    unsubscribe_all(request_new(c, in, true), in);
 }
 
-void broker_subscribe_ask(struct broker_conn *c, const struct session_sub *sub, bool is_unsubscribe,
-                          broker_subscribe_done *done, void *arg)
+void broker_subscribe_for_operator(struct broker_conn *c, const struct session_sub *sub,
+                                   bool is_unsubscribe, broker_subscribe_done *done, void *arg)
 {
     struct session_sub one = *sub;
     struct session_subscribe in = {.sub = &one, .count = 1};
-    struct subscription *s = subscription_new(c, &in, is_unsubscribe);
+    struct subscribe_request *s = request_new(c, &in, is_unsubscribe);
     s->done = done;
     s->arg = arg;
     if (is_unsubscribe)

@@ -6,8 +6,8 @@
 #include "broker/conn_priv.h"
 
 /* A shared subscription of a connected clean session. */
-struct broker_shared {
-    struct broker_shared *next;
+struct broker_shared_sub {
+    struct broker_shared_sub *next;
     struct str text;          /* as subscribed */
     struct str filter, group; /* views into text */
     /* distinguishes it from an earlier subscription of this connection with the same text */
@@ -15,7 +15,7 @@ struct broker_shared {
     uint32_t sub_id;
     uint32_t adding; /* requests to add its route that have no answer yet */
     uint8_t qos;
-    bool is_on; /* its route was added at least once */
+    bool has_route; /* its route was added at least once */
     bool is_ordered;
     bool is_as_published;
     char bytes[];
@@ -34,8 +34,8 @@ void broker_unsubscribe(struct broker_conn *c, const struct session_subscribe *s
 /* Subscribes or unsubscribes the client for an operator. done is called once, now or later. The
  * session state machine is not involved. */
 typedef void broker_subscribe_done(void *arg, uint8_t code, bool is_new);
-void broker_subscribe_ask(struct broker_conn *c, const struct session_sub *sub, bool is_unsubscribe,
-                          broker_subscribe_done *done, void *arg);
+void broker_subscribe_for_operator(struct broker_conn *c, const struct session_sub *sub,
+                                   bool is_unsubscribe, broker_subscribe_done *done, void *arg);
 
 /* Removes the subscriptions of a clean session when its connection ends. */
 void broker_subscribe_drop(struct broker_conn *c);

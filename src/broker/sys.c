@@ -28,7 +28,7 @@ static const char *const count_topic[] = {
     "$SYS/broker/publish/messages/dropped",
 };
 
-struct sys_facts {
+struct sys_stats {
     /* when the node started, in seconds since 1970; for a sum, the earliest start */
     uint64_t began;
     uint64_t count[countof(count_topic)];
@@ -40,14 +40,14 @@ struct broker_sys {
     struct net_timer timer;
     usec_t interval;
     uint64_t began;
-    struct sys_facts sent, published; /* the last values in the row, and in the topics */
+    struct sys_stats sent, published; /* the last values in the row, and in the topics */
     uint64_t put_count; /* messages of this file, which are not counted as received from clients */
     bool is_publishing; /* this node published the last values */
     bool is_failing;    /* the last message could not be stored: only one topic is tried again */
 };
 
 /* Callback for each $SYS message. Logs only when storing them begins to fail or works again. */
-static void on_put(void *arg, uint8_t reason)
+static void publish_done(void *arg, uint8_t reason)
 {
     struct broker *b = arg;
     bool is_failing = reason >= 0x80;
@@ -64,18 +64,18 @@ static void on_put(void *arg, uint8_t reason)
         log_line(b->conf.log, LOG_LEVEL_NOTICE, "broker.sys.back", "$SYS topics are stored again");
 }
 
-static void put(struct broker_sys *s, const char *topic, uint64_t value)
+static void publish_value(struct broker_sys *s, const char *topic, uint64_t value)
 {
     char text[32];
     int n = snprintf(text, sizeof(text), "%llu", (unsigned long long)value);
     struct codec_msg m = {
         .topic = str_of(topic), .payload = str_view(text, (size_t)n), .is_retain = true};
-    struct broker_publish_done done = {.fn = on_put, .arg = s->broker};
+    struct broker_publish_done done = {.fn = publish_done, .arg = s->broker};
     s->put_count++;
     broker_publish_message(&s->broker->loop[0], s->tenant, &m, &done);
 }
 
-static uint64_t total(const struct broker_metrics *m, enum broker_metric_id id)
+static uint64_t metric_sum(const struct broker_metrics *m, enum broker_metric_id id)
 {
     return atomic_load_explicit(&m->sum[id], memory_order_relaxed);
 }
@@ -85,65 +85,65 @@ static uint64_t metric_count(const struct broker_metrics *m, enum broker_metric_
     return atomic_load_explicit(&m->count[id], memory_order_relaxed);
 }
 
-static struct sys_facts facts_of(const struct broker_sys *s)
+static struct sys_stats local_stats(const struct broker_sys *s)
 {
     struct broker *b = s->broker;
     struct broker_metrics m;
     broker_metrics_sum(b, &m);
-    return (struct sys_facts){
+    return (struct sys_stats){
         .began = s->began,
         .count = {
             broker_connection_count(b),
-            total(&m, BROKER_M_TSUB_NUM) + total(&m, BROKER_M_SHARED_NUM),
+            metric_sum(&m, BROKER_M_TSUB_NUM) + metric_sum(&m, BROKER_M_SHARED_NUM),
             metric_count(&m, BROKER_M_INGRESS_QOS0) + metric_count(&m, BROKER_M_INGRESS_QOS1) +
                 metric_count(&m, BROKER_M_INGRESS_QOS2) - s->put_count,
             metric_count(&m, BROKER_M_EGRESS_QOS0) + metric_count(&m, BROKER_M_EGRESS_QOS1) +
                 metric_count(&m, BROKER_M_EGRESS_QOS2),
-            total(&m, BROKER_M_DROP_OVERFLOW) + total(&m, BROKER_M_DROP_OVERSIZE) +
-                total(&m, BROKER_M_DROP_RESOURCE) + total(&m, BROKER_M_DROP_CLOSED),
+            metric_sum(&m, BROKER_M_DROP_OVERFLOW) + metric_sum(&m, BROKER_M_DROP_OVERSIZE) +
+                metric_sum(&m, BROKER_M_DROP_RESOURCE) + metric_sum(&m, BROKER_M_DROP_CLOSED),
         }};
 }
 
 /* ---- counts of the other nodes ---- */
 
-static void facts_tell(struct broker_sys *s, const struct sys_facts *f)
+static void stats_gossip(struct broker_sys *s, const struct sys_stats *stats)
 {
     struct buf row = {0};
-    if (memcmp(f, &s->sent, sizeof *f) == 0)
+    if (memcmp(stats, &s->sent, sizeof *stats) == 0)
         return;
-    s->sent = *f;
-    buf_put_varint(&row, f->began);
+    s->sent = *stats;
+    buf_put_varint(&row, stats->began);
     for (size_t i = 0; i < countof(count_topic); i++)
-        buf_put_varint(&row, f->count[i]);
+        buf_put_varint(&row, stats->count[i]);
     must(cluster_row_put(s->broker->conf.cluster_view[0], CLUSTER_SPACE_NODE, ROW_KEY,
                          buf_str(&row)));
     buf_deinit(&row);
 }
 
-static void facts_add(struct sys_facts *sum, struct str row)
+static void stats_add_row(struct sys_stats *sum, struct str row)
 {
     struct codec_cursor c = codec_cursor_of(row);
-    struct sys_facts f = {.began = codec_cursor_varint(&c)};
+    struct sys_stats stats = {.began = codec_cursor_varint(&c)};
     for (size_t i = 0; i < countof(count_topic); i++)
-        f.count[i] = codec_cursor_varint(&c);
+        stats.count[i] = codec_cursor_varint(&c);
     if (c.bad)
         return;
-    sum->began = f.began < sum->began ? f.began : sum->began;
+    sum->began = stats.began < sum->began ? stats.began : sum->began;
     for (size_t i = 0; i < countof(count_topic); i++)
-        sum->count[i] += f.count[i];
+        sum->count[i] += stats.count[i];
 }
 
-static void facts_of_others(const struct cluster_view *cluster_view, struct sys_facts *sum)
+static void stats_add_other_nodes(const struct cluster_view *cluster_view, struct sys_stats *sum)
 {
     const struct cluster_row *row;
     size_t at = 0;
     while ((row = cluster_row_next(cluster_view, CLUSTER_SPACE_NODE, ROW_KEY, &at)))
         if (str_eq(row->key, ROW_KEY) && !uuid_eq(&row->owner, cluster_self(cluster_view)))
-            facts_add(sum, row->value);
+            stats_add_row(sum, row->value);
 }
 
 /* Tells whether this node publishes the sums. */
-static bool is_first(const struct cluster_view *cluster_view)
+static bool is_publishing_node(const struct cluster_view *cluster_view)
 {
     const struct cluster_member *m;
     for (size_t i = 0; (m = cluster_member_at(cluster_view, i)); i++)
@@ -160,32 +160,34 @@ static uint64_t time_seconds(const struct broker_sys *s)
     return net_loop_time(s->broker->loop[0].net) / USEC_SEC;
 }
 
-static void publish(struct broker_sys *s, const struct sys_facts *f)
+/* Publishes the values that have changed, and the uptime. While storing fails, only the uptime is
+ * tried. */
+static void publish_stats(struct broker_sys *s, const struct sys_stats *stats)
 {
     uint64_t now = time_seconds(s);
     bool is_new = !s->is_publishing;
     for (size_t i = 0; i < countof(count_topic) && !s->is_failing; i++)
-        if (is_new || f->count[i] != s->published.count[i])
-            put(s, count_topic[i], f->count[i]);
+        if (is_new || stats->count[i] != s->published.count[i])
+            publish_value(s, count_topic[i], stats->count[i]);
     if (!s->is_failing) {
-        s->published = *f;
+        s->published = *stats;
         s->is_publishing = true;
     }
-    put(s, "$SYS/broker/uptime", now > f->began ? now - f->began : 0);
+    publish_value(s, "$SYS/broker/uptime", now > stats->began ? now - stats->began : 0);
 }
 
-static void tick(void *arg, usec_t now)
+static void on_timer(void *arg, usec_t now)
 {
     struct broker_sys *s = arg;
     const struct cluster_view *cluster_view =
         s->broker->conf.cluster_view ? s->broker->conf.cluster_view[0] : NULL;
-    struct sys_facts f = facts_of(s);
+    struct sys_stats stats = local_stats(s);
     if (cluster_view) {
-        facts_tell(s, &f);
-        facts_of_others(cluster_view, &f);
+        stats_gossip(s, &stats);
+        stats_add_other_nodes(cluster_view, &stats);
     }
-    if (!cluster_view || is_first(cluster_view))
-        publish(s, &f);
+    if (!cluster_view || is_publishing_node(cluster_view))
+        publish_stats(s, &stats);
     else
         s->is_publishing = false;
     net_timer_set(s->broker->loop[0].net, &s->timer, now + s->interval);
@@ -198,7 +200,7 @@ struct broker_sys *broker_sys_new(struct broker *b, struct broker_tenant *tenant
     s->tenant = tenant;
     s->interval = interval;
     s->began = time_seconds(s);
-    net_timer_init(&s->timer, tick, s);
+    net_timer_init(&s->timer, on_timer, s);
     net_timer_set(b->loop[0].net, &s->timer, usec_add(net_loop_now(b->loop[0].net), interval));
     return s;
 }

@@ -33,7 +33,7 @@ static bool targets_eq(const void *item, const void *key)
 static struct broker_targets *targets_free(struct broker_targets *t)
 {
     mem_free(t->local);
-    mem_free(t->own);
+    mem_free(t->for_own_message);
     mem_free(t->sub_id);
     mem_free(t->node);
     mem_free(t->dead);
@@ -54,7 +54,9 @@ static void entries_free(struct broker_loop *l, struct map *entries)
     map_deinit(entries);
 }
 
-static bool age(void *arg, void *item)
+/* Returns true if the entry was not used since the last sweep, and clears its mark for the next
+ * one. */
+static bool check_idle(void *arg, void *item)
 {
     struct broker_targets *t = item;
     (void)arg;
@@ -67,7 +69,7 @@ static void sweep(void *arg, usec_t now)
 {
     struct broker_loop *l = arg;
     struct map idle = {0};
-    map_cut(&l->targets.by_topic, &idle, age, NULL);
+    map_cut(&l->targets.by_topic, &idle, check_idle, NULL);
     entries_free(l, &idle);
     if (l->targets.by_topic.count > 0)
         net_timer_set(l->net, &l->targets.sweep, usec_add(now, IDLE_USEC));
@@ -79,14 +81,14 @@ void broker_targets_init(struct broker_loop *l)
 {
     net_timer_init(&l->targets.sweep, sweep, l);
     l->targets.match = mem_new(sizeof(*l->targets.match));
-    l->targets.elsewhere = mem_new(sizeof(*l->targets.elsewhere));
+    l->targets.from_lookup = mem_new(sizeof(*l->targets.from_lookup));
 }
 
 void broker_targets_deinit(struct broker_loop *l)
 {
     net_timer_del(l->net, &l->targets.sweep);
     entries_free(l, &l->targets.by_topic);
-    l->targets.elsewhere = targets_free(l->targets.elsewhere);
+    l->targets.from_lookup = targets_free(l->targets.from_lookup);
     if (l->targets.match)
         dist_match_deinit(l->targets.match);
     l->targets.match = mem_free(l->targets.match);
@@ -99,7 +101,7 @@ static void add_members(struct broker_targets *t, const struct broker_members *m
     t->local = mem_grow(t->local, &t->local_cap, t->local_count + m->count, sizeof(*t->local));
     for (uint32_t i = 0; i < m->count; i++) {
         const struct broker_sub *s = m->sub[i];
-        if (s->is_checked && !broker_conn_may_read(s->conn, t->topic))
+        if (s->needs_acl_check && !broker_conn_may_read(s->conn, t->topic))
             continue;
         struct broker_target *x = &t->local[t->local_count++];
         *x = (struct broker_target){.conn = s->conn, .qos = (uint8_t)s->qos};
@@ -115,8 +117,8 @@ static void add_members(struct broker_targets *t, const struct broker_members *m
     }
 }
 
-static void add_once(const struct dist_node ***list, size_t *count, size_t *cap,
-                     const struct dist_node *n)
+static void add_node_once(const struct dist_node ***list, size_t *count, size_t *cap,
+                          const struct dist_node *n)
 {
     for (size_t i = 0; i < *count; i++)
         if ((*list)[i] == n)
@@ -130,7 +132,7 @@ static void add_node(struct broker_loop *l, struct broker_targets *t, const stru
                      const struct dist_node *n)
 {
     if (unlikely(atomic_load_explicit(&n->is_dead, memory_order_relaxed))) {
-        add_once(&t->dead, &t->dead_count, &t->dead_cap, n);
+        add_node_once(&t->dead, &t->dead_count, &t->dead_cap, n);
         return;
     }
     if (atomic_load_explicit(&n->is_local, memory_order_relaxed)) {
@@ -143,7 +145,7 @@ static void add_node(struct broker_loop *l, struct broker_targets *t, const stru
             add_members(t, &local_subs->loop[l->index]);
         return;
     }
-    add_once(&t->node, &t->node_count, &t->node_cap, n);
+    add_node_once(&t->node, &t->node_count, &t->node_cap, n);
 }
 
 static void add_filter(struct broker_loop *l, struct broker_targets *t, const struct dist_filter *f)
@@ -194,9 +196,10 @@ static void target_merge(struct broker_targets *t, struct broker_target *a,
     a->sub_id_count = (uint16_t)n;
 }
 
-/* x has all subscriptions of one session, some of them No Local. Its own messages come only by the
- * other ones. */
-static void add_own(struct broker_targets *t, const struct broker_target *x, size_t count)
+/* x has all subscriptions of one session, some of them with No Local. Merges the other ones into
+ * the target for messages that the session publishes itself. */
+static void add_for_own_message(struct broker_targets *t, const struct broker_target *x,
+                                size_t count)
 {
     struct broker_target own = {0};
     for (size_t i = 0; i < count; i++) {
@@ -209,16 +212,17 @@ static void add_own(struct broker_targets *t, const struct broker_target *x, siz
     }
     if (!own.conn)
         return;
-    t->own = mem_grow(t->own, &t->own_cap, t->own_count + 1, sizeof(*t->own));
-    t->own[t->own_count++] = own;
+    t->for_own_message =
+        mem_grow(t->for_own_message, &t->own_cap, t->own_count + 1, sizeof(*t->for_own_message));
+    t->for_own_message[t->own_count++] = own;
 }
 
-const struct broker_target *broker_target_own(const struct broker_targets *t,
-                                              const struct broker_target *x)
+const struct broker_target *broker_target_for_own_message(const struct broker_targets *t,
+                                                          const struct broker_target *x)
 {
     for (size_t i = 0; i < t->own_count; i++)
-        if (t->own[i].conn == x->conn)
-            return &t->own[i];
+        if (t->for_own_message[i].conn == x->conn)
+            return &t->for_own_message[i];
     return NULL;
 }
 
@@ -234,7 +238,7 @@ static void merge_local(struct broker_targets *t)
         for (next = i + 1; next < t->local_count && t->local[next].conn == all.conn; next++)
             target_merge(t, &all, &t->local[next]);
         if (next > i + 1 && (all.flags & BROKER_TARGET_NO_LOCAL))
-            add_own(t, &t->local[i], next - i);
+            add_for_own_message(t, &t->local[i], next - i);
         t->local[n++] = all;
     }
     t->local_count = n;
@@ -265,6 +269,7 @@ static void resolve_end(struct broker_targets *t, size_t filters)
         qsort(t->inbox, t->inbox_count, sizeof(struct dist_receiver *), receiver_cmp);
 }
 
+/* Matches the topic in the index and rebuilds the entry. */
 static void resolve(struct broker_loop *l, struct broker_targets *t)
 {
     struct dist_match *m = l->targets.match;
@@ -276,7 +281,9 @@ static void resolve(struct broker_loop *l, struct broker_targets *t)
     resolve_end(t, m->count);
 }
 
-static void add_here(struct broker_loop *l, struct broker_targets *t, const struct dist_filter *f)
+/* Adds the live subscribers of a filter on this node, and ignores its other routes. */
+static void add_local_routes(struct broker_loop *l, struct broker_targets *t,
+                             const struct dist_filter *f)
 {
     const struct dist_node *n = dist_filter_node(f);
     if (n && atomic_load_explicit(&n->is_local, memory_order_relaxed))
@@ -289,17 +296,19 @@ static void add_here(struct broker_loop *l, struct broker_targets *t, const stru
 
 /* Takes the live subscribers of this node from its own index, as the other index does not have
  * them. */
-const struct broker_targets *broker_targets_of(struct broker_loop *l, struct broker_tenant *tenant,
-                                               struct str topic, const struct dist_index *index)
+const struct broker_targets *broker_targets_from_lookup(struct broker_loop *l,
+                                                        struct broker_tenant *tenant,
+                                                        struct str topic,
+                                                        const struct dist_index *index)
 {
-    struct broker_targets *t = l->targets.elsewhere;
+    struct broker_targets *t = l->targets.from_lookup;
     struct dist_match *m = l->targets.match;
     t->tenant = tenant;
     t->topic = topic;
     resolve_begin(l, t);
     dist_index_match(l->routes, tenant->name, topic, m);
     for (size_t i = 0; i < m->count; i++)
-        add_here(l, t, m->filter[i]);
+        add_local_routes(l, t, m->filter[i]);
     size_t filters = m->count;
     dist_index_match(index, tenant->name, topic, m);
     for (size_t i = 0; i < m->count; i++)
@@ -326,6 +335,7 @@ static struct broker_targets *targets_new(struct broker_loop *l, const struct to
     return t;
 }
 
+/* Returns the cached entry of the topic, and rebuilds it first if any subscription has changed. */
 const struct broker_targets *broker_targets_match(struct broker_loop *l,
                                                   struct broker_tenant *tenant, struct str topic)
 {

@@ -26,7 +26,8 @@ struct dist_filter;
     65536 /* Topics cached by one loop. When the cache is full, it is emptied. */
 
 enum broker_target_flag {
-    BROKER_TARGET_NO_LOCAL = 1, /* at least one subscription is No Local: see broker_target_own */
+    BROKER_TARGET_NO_LOCAL =
+        1, /* at least one subscription is No Local: see broker_target_for_own_message */
     BROKER_TARGET_AS_PUBLISHED = 2,
 };
 
@@ -51,11 +52,10 @@ struct broker_targets {
     struct str topic;
     uint64_t index_version, local_subs_version, member_version;
     uint64_t loops; /* other loops of this node with live subscribers */
-    struct broker_target *local;
+    struct broker_target *local; /* the live subscribers on this loop */
     size_t local_count, local_cap;
-    struct broker_target
-        /* for sessions with No Local and other subscriptions: what the other ones alone give */
-        *own;
+    /* for sessions with No Local and other subscriptions: the merge of the other ones */
+    struct broker_target *for_own_message;
     size_t own_count, own_cap;
     uint32_t *sub_id;
     size_t sub_id_count, sub_id_cap;
@@ -75,7 +75,7 @@ struct broker_target_cache {
     struct map by_topic;
     struct net_timer sweep;
     struct dist_match *match;         /* scratch space for one match */
-    struct broker_targets *elsewhere; /* the result of broker_targets_of */
+    struct broker_targets *from_lookup; /* the result of broker_targets_from_lookup */
 };
 
 void broker_targets_init(struct broker_loop *l);
@@ -87,10 +87,12 @@ const struct broker_targets *broker_targets_match(struct broker_loop *l,
 
 /* The subscriptions by which a publisher gets its own message. x is an entry of t with
  * BROKER_TARGET_NO_LOCAL. NULL: none. */
-const struct broker_target *broker_target_own(const struct broker_targets *t,
-                                              const struct broker_target *x);
+const struct broker_target *broker_target_for_own_message(const struct broker_targets *t,
+                                                          const struct broker_target *x);
 
 /* The receivers that another node has matched (broker_lookup.index), together with the live
  * subscribers of this node. Valid until the next call. */
-const struct broker_targets *broker_targets_of(struct broker_loop *l, struct broker_tenant *tenant,
-                                               struct str topic, const struct dist_index *index);
+const struct broker_targets *broker_targets_from_lookup(struct broker_loop *l,
+                                                        struct broker_tenant *tenant,
+                                                        struct str topic,
+                                                        const struct dist_index *index);

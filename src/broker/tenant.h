@@ -30,7 +30,8 @@ struct broker_settings *broker_settings_unref(struct broker_settings *s);
 
 /* A rate limit that all loops share. */
 struct broker_rate {
-    _Atomic uint64_t paid; /* when the rate allows the next use: monotonic, nanoseconds */
+    _Atomic uint64_t
+        next_allowed_nsec; /* when the rate allows the next use: monotonic, nanoseconds */
 };
 
 /* The rates of all clients together. */

@@ -52,9 +52,9 @@ usec_t broker_throttle_login_begin(struct broker_throttle *t, struct broker_thro
                                    const struct broker_throttle_client *who, usec_t now);
 
 enum broker_throttle_result {
-    BROKER_THROTTLE_GOOD,
-    BROKER_THROTTLE_BAD,
-    BROKER_THROTTLE_OPEN, /* the login ended without a decision */
+    BROKER_THROTTLE_SUCCEEDED,
+    BROKER_THROTTLE_FAILED,
+    BROKER_THROTTLE_UNDECIDED, /* the login ended without a decision */
 };
 
 /* Call it once after each login for which login_begin did not return BROKER_THROTTLE_REFUSE. */

@@ -62,8 +62,8 @@ static void window_begin(struct broker_loop *l, struct broker_top_window *w, use
     w->began = now;
 }
 
-/* Returns the current window. */
-static struct broker_top_window *window_of(struct broker_loop *l)
+/* Returns the current window, and begins a new one first if its time is over. */
+static struct broker_top_window *window_rotate(struct broker_loop *l)
 {
     struct broker_top_window **w = l->top.window;
     usec_t now = broker_loop_now(l);
@@ -82,6 +82,8 @@ static struct broker_top_window *window_of(struct broker_loop *l)
     return w[0];
 }
 
+/* Finds the entry of a name. In a full table, a new name replaces the one with the lowest count and
+ * inherits that count as its error. */
 static struct entry *entry_ensure(struct broker_top_window *w, enum broker_top_kind kind,
                                   const struct broker_tenant *tenant, struct str name)
 {
@@ -121,11 +123,12 @@ static struct str prefix_of(struct broker_loop *l, struct str topic)
 
 /* Chooses the next publish for the sample. A random distance avoids that always the same one of
  * several clients is chosen. */
-static void next_choose(struct broker_loop *l)
+static void choose_next_sample(struct broker_loop *l)
 {
     struct broker_top_state *s = &l->top;
-    s->left = s->step > 1 ? (uint32_t)rng_between(net_loop_rng(l->net), 1, 2 * s->step - 1) : 1;
-    s->weight = s->left;
+    s->until_sample =
+        s->step > 1 ? (uint32_t)rng_between(net_loop_rng(l->net), 1, 2 * s->step - 1) : 1;
+    s->weight = s->until_sample;
 }
 
 /* Adapts the sample to the publishes of the last period. */
@@ -133,49 +136,52 @@ static void on_period(void *arg, usec_t now)
 {
     struct broker_loop *l = arg;
     struct broker_top_state *s = &l->top;
-    uint64_t passed = s->weight - s->left;
-    s->period += passed;
-    s->owed += passed;
-    if (s->period > 0)
+    uint64_t passed = s->weight - s->until_sample;
+    s->period_count += passed;
+    s->uncounted += passed;
+    if (s->period_count > 0)
         net_timer_set(l->net, &s->timer, usec_add(now, PERIOD_USEC));
-    s->step = (uint32_t)(s->period / PERIOD_SAMPLES) + 1;
-    s->period = s->count = 0;
-    next_choose(l);
+    s->step = (uint32_t)(s->period_count / PERIOD_SAMPLES) + 1;
+    s->period_count = s->sample_count = 0;
+    choose_next_sample(l);
 }
 
+/* Counts a sampled publish for its client, topic prefix and listener, weighted by the publishes
+ * that it stands for. */
 void broker_top_add(const struct broker_conn *c, struct str topic)
 {
     struct broker_loop *l = c->loop;
     struct broker_top_state *s = &l->top;
-    struct broker_top_window *w = window_of(l);
-    uint64_t n = s->weight + s->owed;
-    s->period += s->weight;
-    s->owed = 0;
+    struct broker_top_window *w = window_rotate(l);
+    uint64_t n = s->weight + s->uncounted;
+    s->period_count += s->weight;
+    s->uncounted = 0;
     w->published += n;
     entry_ensure(w, BROKER_TOP_CLIENTS, c->tenant, session_client_id(c->session))->count += n;
     entry_ensure(w, BROKER_TOP_TOPICS, c->tenant, prefix_of(l, topic))->count += n;
     entry_ensure(w, BROKER_TOP_LISTENERS, c->tenant, str_of(c->listener->name))->count += n;
-    if (++s->count == PERIOD_SAMPLES && s->step < STEP_MAX) { /* a burst must not cost more */
+    if (++s->sample_count == PERIOD_SAMPLES &&
+        s->step < STEP_MAX) { /* a burst must not cost more */
         s->step *= 2;
-        s->count = 0;
+        s->sample_count = 0;
     }
     if (!net_timer_is_set(&s->timer))
         net_timer_set(l->net, &s->timer, usec_add(broker_loop_now(l), PERIOD_USEC));
-    next_choose(l);
+    choose_next_sample(l);
 }
 
 /* ---- subscribers that are behind ---- */
 
-static uint64_t queued(const struct broker_conn *c)
+static uint64_t queued_count(const struct broker_conn *c)
 {
     const struct broker_inbox_reader *f = c->inbox_reader;
     return session_queue_count(c->session) +
            (f && f->next_seq < f->known_seq ? f->known_seq - f->next_seq : 0);
 }
 
-void broker_top_behind(struct broker_conn *c)
+void broker_top_update_behind(struct broker_conn *c)
 {
-    bool is_behind = c->is_open && queued(c) > 0;
+    bool is_behind = c->is_open && queued_count(c) > 0;
     if (likely(is_behind == !list_empty(&c->behind)))
         return;
     if (is_behind)
@@ -190,7 +196,7 @@ static usec_t age_of(const struct broker_conn *c)
 {
     uint64_t hlc = session_queue_hlc(c->session), now = broker_loop_time_ms(c->loop);
     if (hlc == 0 && c->inbox_reader)
-        hlc = c->inbox_reader->given_hlc;
+        hlc = c->inbox_reader->last_delivered_hlc;
     if (hlc == 0)
         return usec_until(c->opened_at, broker_loop_now(c->loop));
     return now > hlc_ms(hlc) ? (now - hlc_ms(hlc)) * USEC_MSEC : 0;
@@ -198,7 +204,7 @@ static usec_t age_of(const struct broker_conn *c)
 
 /* ---- requests ---- */
 
-struct take {
+struct top_request {
     struct broker_visit visit;
     size_t count_max;
     struct broker_top top;
@@ -211,38 +217,39 @@ struct take {
     void *arg;
 };
 
-static void row_add(struct take *k, enum broker_top_kind kind, const struct entry *e, double span)
+static void row_add(struct top_request *req, enum broker_top_kind kind, const struct entry *e,
+                    double span)
 {
     struct str name = str_view(e->text, e->len);
     double per_sec = (double)(e->count - e->error) / span;
-    size_t n = k->top.row_count[kind];
+    size_t n = req->top.row_count[kind];
     for (size_t i = 0; i < n; i++) {
-        struct broker_top_row *r = &k->row[kind][i];
+        struct broker_top_row *r = &req->row[kind][i];
         if (str_eq(r->name, name) && str_eq(r->tenant, e->tenant->name)) {
             r->per_sec += per_sec;
             return;
         }
     }
-    k->row[kind] = mem_grow(k->row[kind], &k->row_cap[kind], n + 1, sizeof *k->row[kind]);
-    k->row[kind][k->top.row_count[kind]++] =
+    req->row[kind] = mem_grow(req->row[kind], &req->row_cap[kind], n + 1, sizeof *req->row[kind]);
+    req->row[kind][req->top.row_count[kind]++] =
         (struct broker_top_row){e->tenant->name, str_dup(name), per_sec};
 }
 
-static void rates_add(struct take *k, struct broker_loop *l)
+static void rates_add(struct top_request *req, struct broker_loop *l)
 {
-    (void)window_of(l);
+    (void)window_rotate(l);
     struct broker_top_window *const *w = l->top.window;
     usec_t began = w[1]->began ? w[1]->began : w[0]->began;
     double span = (double)usec_max(usec_until(began, broker_loop_now(l)), USEC_SEC) / 1e6;
     uint64_t sent = w[1]->began ? w[1]->sent : w[0]->sent;
-    k->top.sent_per_sec += (double)(sent_total(l) - sent) / span;
+    req->top.sent_per_sec += (double)(sent_total(l) - sent) / span;
     for (int i = 0; i < 2; i++) {
         if (!w[i]->began)
             continue;
-        k->top.published_per_sec += (double)w[i]->published / span;
+        req->top.published_per_sec += (double)w[i]->published / span;
         for (int kind = 0; kind < BROKER_TOP_KINDS; kind++)
             for (uint32_t e = 0; e < w[i]->used[kind]; e++)
-                row_add(k, (enum broker_top_kind)kind, &w[i]->entry[kind][e], span);
+                row_add(req, (enum broker_top_kind)kind, &w[i]->entry[kind][e], span);
     }
 }
 
@@ -252,36 +259,38 @@ static int by_queue(const void *a, const void *b)
     return x->queued < y->queued ? 1 : x->queued > y->queued ? -1 : str_cmp(x->client, y->client);
 }
 
-static void slow_cut(struct take *k)
+static void slow_sort_and_trim(struct top_request *req)
 {
-    if (k->top.slow_count > 1)
-        qsort(k->slow, k->top.slow_count, sizeof *k->slow, by_queue);
-    while (k->top.slow_count > k->count_max)
-        mem_free((void *)(uintptr_t)k->slow[--k->top.slow_count].client.p);
+    if (req->top.slow_count > 1)
+        qsort(req->slow, req->top.slow_count, sizeof *req->slow, by_queue);
+    while (req->top.slow_count > req->count_max)
+        mem_free((void *)(uintptr_t)req->slow[--req->top.slow_count].client.p);
 }
 
-static void slow_add_one(struct take *k, const struct broker_conn *c)
+static void slow_add_one(struct top_request *req, const struct broker_conn *c)
 {
     if (!c->is_open) /* it has ended and is not freed yet */
         return;
     usec_t age = age_of(c);
-    k->top.age_usec = usec_max(k->top.age_usec, age);
-    k->slow = mem_grow(k->slow, &k->slow_cap, k->top.slow_count + 1, sizeof *k->slow);
-    k->slow[k->top.slow_count++] = (struct broker_top_slow){
-        c->tenant->name, str_dup(session_client_id(c->session)), queued(c), age};
+    req->top.age_usec = usec_max(req->top.age_usec, age);
+    req->slow = mem_grow(req->slow, &req->slow_cap, req->top.slow_count + 1, sizeof *req->slow);
+    req->slow[req->top.slow_count++] = (struct broker_top_slow){
+        c->tenant->name, str_dup(session_client_id(c->session)), queued_count(c), age};
 }
 
-static void slow_add(struct take *k, struct broker_loop *l)
+/* Collects up to VISITS_MAX subscribers of this loop that are behind, and keeps the longest
+ * queues. */
+static void slow_add(struct top_request *req, struct broker_loop *l)
 {
     const struct list *last = l->behind.prev;
     for (unsigned i = 0; i < VISITS_MAX && !list_empty(&l->behind); i++) {
         struct list *it = list_pop_front(&l->behind);
         list_push_back(&l->behind, it); /* the next request begins with those not seen yet */
-        slow_add_one(k, container_of(it, struct broker_conn, behind));
+        slow_add_one(req, container_of(it, struct broker_conn, behind));
         if (it == last)
             break;
     }
-    slow_cut(k);
+    slow_sort_and_trim(req);
 }
 
 static int by_rate(const void *a, const void *b)
@@ -290,56 +299,56 @@ static int by_rate(const void *a, const void *b)
     return x->per_sec < y->per_sec ? 1 : x->per_sec > y->per_sec ? -1 : str_cmp(x->name, y->name);
 }
 
-static void take_end(struct broker_visit *v)
+static void request_end(struct broker_visit *v)
 {
-    struct take *k = container_of(v, struct take, visit);
+    struct top_request *req = container_of(v, struct top_request, visit);
     for (int i = 0; i < BROKER_TOP_KINDS; i++) {
-        size_t n = k->top.row_count[i];
+        size_t n = req->top.row_count[i];
         if (n > 1)
-            qsort(k->row[i], n, sizeof *k->row[i], by_rate);
-        k->top.row[i] = k->row[i];
-        k->top.row_count[i] = n < k->count_max ? n : k->count_max;
+            qsort(req->row[i], n, sizeof *req->row[i], by_rate);
+        req->top.row[i] = req->row[i];
+        req->top.row_count[i] = n < req->count_max ? n : req->count_max;
         if (i == BROKER_TOP_KINDS - 1)
-            k->top.slow = k->slow;
-        k->row_cap[i] = n; /* from here on the number of names to free */
+            req->top.slow = req->slow;
+        req->row_cap[i] = n; /* from here on the number of names to free */
     }
-    k->cb(k->arg, &k->top);
+    req->cb(req->arg, &req->top);
     for (int i = 0; i < BROKER_TOP_KINDS; i++) {
-        for (size_t r = 0; r < k->row_cap[i]; r++)
-            mem_free((void *)(uintptr_t)k->row[i][r].name.p);
-        mem_free(k->row[i]);
+        for (size_t r = 0; r < req->row_cap[i]; r++)
+            mem_free((void *)(uintptr_t)req->row[i][r].name.p);
+        mem_free(req->row[i]);
     }
-    k->count_max = 0;
-    slow_cut(k);
-    mem_free(k->slow);
-    mem_free(k);
+    req->count_max = 0;
+    slow_sort_and_trim(req);
+    mem_free(req->slow);
+    mem_free(req);
 }
 
-static bool take_on_loop(struct broker_visit *v, struct broker_loop *l)
+static bool collect_on_loop(struct broker_visit *v, struct broker_loop *l)
 {
-    struct take *k = container_of(v, struct take, visit);
-    if (k->count_max > 0)
-        rates_add(k, l);
-    slow_add(k, l);
+    struct top_request *req = container_of(v, struct top_request, visit);
+    if (req->count_max > 0)
+        rates_add(req, l);
+    slow_add(req, l);
     return true;
 }
 
 void broker_top_get(struct broker *b, size_t count_max, broker_top_cb *cb, void *arg)
 {
-    struct take *k = mem_new(sizeof *k);
-    k->count_max = count_max;
-    k->cb = cb;
-    k->arg = arg;
-    k->visit.on_loop = take_on_loop;
-    k->visit.end = take_end;
-    broker_visit_begin(b, &k->visit);
+    struct top_request *req = mem_new(sizeof *req);
+    req->count_max = count_max;
+    req->cb = cb;
+    req->arg = arg;
+    req->visit.on_loop = collect_on_loop;
+    req->visit.end = request_end;
+    broker_visit_begin(b, &req->visit);
 }
 
 void broker_top_init(struct broker_loop *l)
 {
     list_init(&l->behind);
     net_timer_init(&l->top.timer, on_period, l);
-    l->top.step = l->top.left = l->top.weight = 1;
+    l->top.step = l->top.until_sample = l->top.weight = 1;
 }
 
 void broker_top_deinit(struct broker_loop *l)

@@ -14,9 +14,9 @@ void broker_top_add(const struct broker_conn *c, struct str topic);
 
 static inline void broker_top_publish(const struct broker_conn *c, struct str topic)
 {
-    if (unlikely(--c->loop->top.left == 0))
+    if (unlikely(--c->loop->top.until_sample == 0))
         broker_top_add(c, topic);
 }
 
 /* Adds c to the subscribers that are behind, or removes it. */
-void broker_top_behind(struct broker_conn *c);
+void broker_top_update_behind(struct broker_conn *c);

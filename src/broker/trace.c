@@ -24,7 +24,7 @@
 struct trace {
     struct list link; /* loop->traces */
     struct broker_loop *loop;
-    struct broker_trace_query what; /* owns its texts */
+    struct broker_trace_query query; /* owns its texts */
     struct net_range range;
     struct net_timer timer;
     struct buf lines;
@@ -45,15 +45,15 @@ struct subject {
 
 static bool is_wanted(const struct trace *t, const struct subject *s)
 {
-    if (t->what.is_messages != s->is_message ||
-        (s->tenant.n > 0 && !str_eq(t->what.tenant, s->tenant)))
+    if (t->query.is_messages != s->is_message ||
+        (s->tenant.n > 0 && !str_eq(t->query.tenant, s->tenant)))
         return false;
-    if (t->what.client.n)
-        return str_eq(t->what.client, s->client);
-    if (t->what.address.n)
+    if (t->query.client.n)
+        return str_eq(t->query.client, s->client);
+    if (t->query.address.n)
         return s->address && net_range_has(&t->range, s->address);
     return s->topic.n &&
-           (codec_topic_match(t->what.filter, s->topic) || str_eq(t->what.filter, s->topic));
+           (codec_topic_match(t->query.filter, s->topic) || str_eq(t->query.filter, s->topic));
 }
 
 static bool has_room(const struct trace *t)
@@ -65,24 +65,24 @@ static bool has_room(const struct trace *t)
  * missed. */
 static bool admit_line(const struct broker_loop *l, const struct subject *s)
 {
-    bool is = false;
+    bool is_admitted = false;
     list_each(&l->traces, it)
     {
         struct trace *t = container_of(it, struct trace, link);
         if (!is_wanted(t, s))
             continue;
-        is |= has_room(t);
+        is_admitted |= has_room(t);
         t->missed += !has_room(t);
     }
-    return is;
+    return is_admitted;
 }
 
 static struct subject subject_of(const struct broker_conn *c, struct str topic)
 {
-    return (struct subject){c->has_joined ? c->tenant->name : STR(""),
+    return (struct subject){c->has_joined_tenant ? c->tenant->name : STR(""),
                             session_client_id(c->session),
                             c->user,
-                            c->stream ? net_stream_peer(c->stream) : c->left,
+                            c->stream ? net_stream_peer(c->stream) : c->closed_address,
                             topic,
                             false};
 }
@@ -121,6 +121,7 @@ static struct buf *line_begin(struct broker_loop *l, const char *type, const str
     return b;
 }
 
+/* Closes the line and appends it to each trace that wants it and has room. */
 static void line_end(struct broker_loop *l, const struct subject *s)
 {
     buf_put_str(&l->trace_line, STR("}\n"));
@@ -379,15 +380,15 @@ static void trace_free(struct trace *t)
     struct broker_loop *l = t->loop;
     net_timer_del(l->net, &t->timer);
     list_del(&t->link);
-    l->message_trace_count -= t->what.is_messages;
-    if (!t->what.is_messages && --l->trace_count == 0)
+    l->message_trace_count -= t->query.is_messages;
+    if (!t->query.is_messages && --l->trace_count == 0)
         net_loop_tap(l->net, false);
     buf_deinit(&t->lines);
-    query_free(&t->what);
+    query_free(&t->query);
     mem_free(t);
 }
 
-static void trace_idle(void *arg, usec_t now)
+static void on_idle_timeout(void *arg, usec_t now)
 {
     (void)now;
     trace_free(arg);
@@ -398,7 +399,7 @@ static struct trace *trace_find(const struct broker_loop *l, uint64_t id)
     list_each(&l->traces, it)
     {
         struct trace *t = container_of(it, struct trace, link);
-        if (t->what.id == id)
+        if (t->query.id == id)
             return t;
     }
     return NULL;
@@ -408,10 +409,10 @@ static struct trace *trace_new(struct broker_loop *l, const struct broker_trace_
 {
     struct trace *t = mem_new(sizeof *t);
     t->loop = l;
-    t->what = query_dup(q);
+    t->query = query_dup(q);
     if (q->address.n && net_range_parse(q->address, &t->range))
-        t->what.address.n = 0; /* the API has checked it: then nothing matches */
-    net_timer_init(&t->timer, trace_idle, t);
+        t->query.address.n = 0; /* the API has checked it: then nothing matches */
+    net_timer_init(&t->timer, on_idle_timeout, t);
     list_push_back(&l->traces, &t->link);
     l->message_trace_count += q->is_messages;
     if (!q->is_messages && l->trace_count++ == 0)
@@ -419,39 +420,40 @@ static struct trace *trace_new(struct broker_loop *l, const struct broker_trace_
     return t;
 }
 
-struct take {
+struct trace_request {
     struct broker_visit visit;
-    struct broker_trace_query what;
+    struct broker_trace_query query;
     struct buf lines;
     uint64_t missed;
     broker_trace_cb *cb;
     void *arg;
 };
 
-static void take_end(struct broker_visit *v)
+static void request_end(struct broker_visit *v)
 {
-    struct take *k = container_of(v, struct take, visit);
-    k->cb(k->arg, buf_str(&k->lines), k->missed);
-    buf_deinit(&k->lines);
-    query_free(&k->what);
-    mem_free(k);
+    struct trace_request *req = container_of(v, struct trace_request, visit);
+    req->cb(req->arg, buf_str(&req->lines), req->missed);
+    buf_deinit(&req->lines);
+    query_free(&req->query);
+    mem_free(req);
 }
 
-static bool take_on_loop(struct broker_visit *v, struct broker_loop *l)
+/* Begins the trace on this loop if it is new, takes its lines, and ends it if the query says so. */
+static bool collect_on_loop(struct broker_visit *v, struct broker_loop *l)
 {
-    struct take *k = container_of(v, struct take, visit);
-    struct trace *t = trace_find(l, k->what.id);
-    if (!t && !k->what.is_end && l->trace_count + l->message_trace_count < TRACES_MAX)
-        t = trace_new(l, &k->what);
+    struct trace_request *req = container_of(v, struct trace_request, visit);
+    struct trace *t = trace_find(l, req->query.id);
+    if (!t && !req->query.is_end && l->trace_count + l->message_trace_count < TRACES_MAX)
+        t = trace_new(l, &req->query);
     if (t) {
-        buf_put_str(&k->lines, buf_str(&t->lines));
-        k->missed += t->missed;
+        buf_put_str(&req->lines, buf_str(&t->lines));
+        req->missed += t->missed;
         buf_deinit(&t->lines);
         t->messages = 0;
         t->missed = 0;
         net_timer_set(l->net, &t->timer, usec_add(broker_loop_now(l), BROKER_TRACE_IDLE_USEC));
     }
-    if (t && k->what.is_end)
+    if (t && req->query.is_end)
         trace_free(t);
     return true;
 }
@@ -459,13 +461,13 @@ static bool take_on_loop(struct broker_visit *v, struct broker_loop *l)
 void broker_trace_take(struct broker *b, const struct broker_trace_query *q, broker_trace_cb *cb,
                        void *arg)
 {
-    struct take *k = mem_new(sizeof *k);
-    k->what = query_dup(q);
-    k->cb = cb;
-    k->arg = arg;
-    k->visit.on_loop = take_on_loop;
-    k->visit.end = take_end;
-    broker_visit_begin(b, &k->visit);
+    struct trace_request *req = mem_new(sizeof *req);
+    req->query = query_dup(q);
+    req->cb = cb;
+    req->arg = arg;
+    req->visit.on_loop = collect_on_loop;
+    req->visit.end = request_end;
+    broker_visit_begin(b, &req->visit);
 }
 
 void broker_trace_deinit(struct broker_loop *l)

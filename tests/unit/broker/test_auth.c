@@ -9,12 +9,12 @@
 #include "unit/broker/suites.h"
 
 struct asked {
-    struct broker_auth_ask ask;
+    struct broker_auth_request ask;
     enum broker_auth_outcome outcome;
     int answers;
 };
 
-static void answered(struct broker_auth_ask *ask, enum broker_auth_outcome outcome)
+static void answered(struct broker_auth_request *ask, enum broker_auth_outcome outcome)
 {
     struct asked *a = container_of(ask, struct asked, ask);
     a->outcome = outcome;

@@ -25,7 +25,7 @@ static const char *sent(const char *format, const char *question, struct broker_
     struct broker_http_format *f = format_new(format, question, question, error);
     ck_assert_msg(f != NULL, "%s", error);
     struct buf url = {0}, body = {0};
-    enum broker_http_question q = v.topic.p ? BROKER_HTTP_ACCESS : BROKER_HTTP_LOGIN;
+    enum broker_http_endpoint q = v.topic.p ? BROKER_HTTP_ACCESS : BROKER_HTTP_LOGIN;
     bool is_good = broker_http_format_put(f, q, &v, &url, &body);
     snprintf(text, sizeof text, "%.*s%s%.*s", STR_ARG(buf_str(&url)), body.n ? " " : "",
              STR_ARG(buf_str(&body)));

@@ -19,7 +19,8 @@ static void setup(void)
     fixture_join();
     l = &fixture_broker->loop[0];
     broker_isolation_start(l);
-    FIXTURE_UNTIL(l->isolation.here_at == l->isolation.checked_at && l->isolation.processes != 0);
+    FIXTURE_UNTIL(l->isolation.contact_at == l->isolation.checked_at &&
+                  l->isolation.processes_hash != 0);
 }
 
 static void teardown(void)
@@ -34,9 +35,9 @@ static void cut_off(usec_t away)
 {
     do {
         usec_t last = l->isolation.checked_at;
-        l->isolation.here_at = net_clock_now() - away;
+        l->isolation.contact_at = net_clock_now() - away;
         FIXTURE_UNTIL(l->isolation.checked_at != last);
-    } while (l->isolation.here_at != l->isolation.checked_at);
+    } while (l->isolation.contact_at != l->isolation.checked_at);
 }
 
 /* In these seconds the node still takes live nodes for dead, even if it was isolated before. */
@@ -45,7 +46,7 @@ START_TEST(contact_counts_some_seconds_after_a_partition)
     FIXTURE_UNTIL(broker_isolation_has_contact(l));
     cut_off(6 * USEC_SEC);
     ck_assert(!broker_isolation_has_contact(l));
-    l->isolation.back_at -= 8 * USEC_SEC;
+    l->isolation.rejoined_at -= 8 * USEC_SEC;
     FIXTURE_UNTIL(broker_isolation_has_contact(l));
     cut_off(6 * USEC_SEC);
     ck_assert(!broker_isolation_has_contact(l));
@@ -57,9 +58,9 @@ START_TEST(partition_of_seconds_counts_as_isolation)
 {
     FIXTURE_UNTIL(broker_isolation_has_contact(l));
     cut_off(3 * USEC_SEC);
-    ck_assert_uint_eq(l->isolation.back_at, 0);
+    ck_assert_uint_eq(l->isolation.rejoined_at, 0);
     cut_off(4 * USEC_SEC + USEC_MSEC);
-    ck_assert_uint_ne(l->isolation.back_at, 0);
+    ck_assert_uint_ne(l->isolation.rejoined_at, 0);
 }
 END_TEST
 
@@ -76,12 +77,12 @@ START_TEST(isolated_node_does_not_collect_routes_of_dead_nodes)
 {
     check_without_contact();
     check_without_contact();
-    ck_assert(l->isolation.here_at != l->isolation.checked_at);
+    ck_assert(l->isolation.contact_at != l->isolation.checked_at);
     usec_t back_at = net_clock_now() - 11 * USEC_SEC;
-    l->isolation.back_at = back_at;
+    l->isolation.rejoined_at = back_at;
     check_without_contact();
-    ck_assert_uint_eq(l->isolation.back_at, back_at);
-    FIXTURE_UNTIL(l->isolation.back_at == 0);
+    ck_assert_uint_eq(l->isolation.rejoined_at, back_at);
+    FIXTURE_UNTIL(l->isolation.rejoined_at == 0);
 }
 END_TEST
 
@@ -90,7 +91,7 @@ static bool check_finds_contact(void)
     usec_t last = l->isolation.checked_at;
     FIXTURE_UNTIL(l->isolation.checked_at != last);
     ck_assert_int_eq(stores_index_state_get(l->stores), STORES_INDEX_PART);
-    return l->isolation.here_at == l->isolation.checked_at;
+    return l->isolation.contact_at == l->isolation.checked_at;
 }
 
 /* A part of its index was still loading. The state of the index does not show the partition then, and the node would
@@ -119,7 +120,7 @@ static uint64_t seconds_ago(const struct broker_conn *c)
 {
     bool has_hung;
     l->isolation.checked_at = net_clock_now(); /* a busy machine may have paused this process */
-    l->isolation.awake_at = 0;
+    l->isolation.resumed_at = 0;
     uint64_t sent = broker_isolation_sent_time(c, &has_hung);
     ck_assert(!has_hung);
     return sent ? (hlc_ms(hlc_of_ms(net_loop_time(l->net) / USEC_MSEC)) - hlc_ms(sent) + 500) / 1000
@@ -132,16 +133,16 @@ START_TEST(packets_read_after_a_partition_count_from_its_start)
     usec_t now = net_clock_now();
     struct broker_conn old = {.loop = l, .opened_at = now - 60 * USEC_SEC}, new = {.loop = l};
     ck_assert_uint_eq(seconds_ago(&old), 0);
-    l->isolation.here_at = l->isolation.cut_at = now - 5 * USEC_SEC;
-    l->isolation.joined_at = 0; /* the partition lasts */
+    l->isolation.contact_at = l->isolation.contact_lost_at = now - 5 * USEC_SEC;
+    l->isolation.regained_at = 0; /* the partition lasts */
     ck_assert_uint_eq(seconds_ago(&old), 5);
     cut_off(5 * USEC_SEC); /* the partition ends */
-    ck_assert_uint_ne(l->isolation.joined_at, 0);
+    ck_assert_uint_ne(l->isolation.regained_at, 0);
     ck_assert_uint_ge(seconds_ago(&old), 5);
     new.opened_at = net_clock_now();
     ck_assert_uint_eq(seconds_ago(&new), 0);
-    l->isolation.joined_at -= 10 * USEC_SEC;
-    l->isolation.cut_at -= 10 * USEC_SEC;
+    l->isolation.regained_at -= 10 * USEC_SEC;
+    l->isolation.contact_lost_at -= 10 * USEC_SEC;
     ck_assert_uint_eq(seconds_ago(&old), 0);
 }
 END_TEST
@@ -152,8 +153,8 @@ START_TEST(packets_count_from_the_connection_of_their_client)
 {
     usec_t now = net_clock_now();
     struct broker_conn c = {.loop = l, .opened_at = now - 2 * USEC_SEC};
-    l->isolation.here_at = l->isolation.cut_at = now - 8 * USEC_SEC;
-    l->isolation.joined_at = 0;
+    l->isolation.contact_at = l->isolation.contact_lost_at = now - 8 * USEC_SEC;
+    l->isolation.regained_at = 0;
     ck_assert_uint_eq(seconds_ago(&c), 2);
 }
 END_TEST
@@ -167,18 +168,18 @@ START_TEST(packets_read_after_several_stops_count_from_the_first)
     a->checked_at = net_clock_now() - 4 * USEC_SEC;
     (void)broker_isolation_sent_time(&old, &has_hung);
     ck_assert(has_hung);
-    usec_t first = a->stopped_at -= 5 * USEC_SEC;
-    a->awake_at -= 5 * USEC_SEC;
+    usec_t first = a->paused_at -= 5 * USEC_SEC;
+    a->resumed_at -= 5 * USEC_SEC;
     a->checked_at = net_clock_now() - 3 * USEC_SEC;
     (void)broker_isolation_sent_time(&old, &has_hung);
     ck_assert(has_hung);
-    ck_assert_uint_eq(a->stopped_at, first);
+    ck_assert_uint_eq(a->paused_at, first);
     /* a stop long after the last one counts alone */
-    a->awake_at -= 14 * USEC_SEC;
+    a->resumed_at -= 14 * USEC_SEC;
     a->checked_at = net_clock_now() - 2 * USEC_SEC;
     (void)broker_isolation_sent_time(&old, &has_hung);
     ck_assert(has_hung);
-    ck_assert_uint_gt(a->stopped_at, first);
+    ck_assert_uint_gt(a->paused_at, first);
 }
 END_TEST
 
@@ -186,12 +187,12 @@ END_TEST
 START_TEST(partition_of_less_than_a_second_is_ignored)
 {
     struct broker_conn old = {.loop = l, .opened_at = net_clock_now() - 60 * USEC_SEC};
-    l->isolation.joined_at -= 11 * USEC_SEC;
+    l->isolation.regained_at -= 11 * USEC_SEC;
     /* the index counts as current for a while */
-    for (int i = 0; i < 5 && l->isolation.joined_at; i++)
+    for (int i = 0; i < 5 && l->isolation.regained_at; i++)
         check_without_contact();
-    ck_assert_uint_eq(l->isolation.joined_at, 0);
-    l->isolation.cut_at = net_clock_now() - 500 * USEC_MSEC;
+    ck_assert_uint_eq(l->isolation.regained_at, 0);
+    l->isolation.contact_lost_at = net_clock_now() - 500 * USEC_MSEC;
     ck_assert_uint_eq(seconds_ago(&old), 0);
 }
 END_TEST

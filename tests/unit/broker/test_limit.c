@@ -209,8 +209,8 @@ START_TEST(listener_rate_is_shared_by_its_clients)
     clients_say(other, p, sizeof p);
     FIXTURE_UNTIL(far->is_slowed);
     ck_assert_uint_ge(far->slow_until, near->slow_until + sizeof p * USEC_SEC);
-    broker_slow_drop(near);
-    broker_slow_drop(far);
+    broker_slow_resume(near);
+    broker_slow_resume(far);
 }
 END_TEST
 

@@ -10,7 +10,7 @@ START_TEST(counters_are_summed_over_loops)
     broker_metric_add(&a, BROKER_M_CONNECTIONS, 5);
     /* connected on one loop, disconnected on another */
     broker_metric_sub(&b, BROKER_M_CONNECTIONS, 2);
-    broker_metric_bytes(&b, BROKER_M_INGRESS_QOS1, 100, 3);
+    broker_metric_observe(&b, BROKER_M_INGRESS_QOS1, 100, 3);
     broker_metrics_add(&sum, &a);
     broker_metrics_add(&sum, &b);
     ck_assert_uint_eq(sum.sum[BROKER_M_CONNECTIONS], 3);
@@ -73,7 +73,7 @@ START_TEST(prometheus_text)
                               "mqtt_connect_count_total{tenantId=\"default\"} 7\n"
                               "mqtt_connect_count_total{tenantId=\"a\\\"b\"} 0\n"));
     out.n = 0;
-    broker_metric_bytes(&m[0], BROKER_M_EGRESS_QOS0, 64, 2);
+    broker_metric_observe(&m[0], BROKER_M_EGRESS_QOS0, 64, 2);
     broker_metric_format(BROKER_M_EGRESS_QOS0, name, m, 1, &out);
     ck_str(buf_str(&out), STR("# HELP mqtt_egress_qos0_bytes QoS 0 publishes sent\n"
                               "# TYPE mqtt_egress_qos0_bytes summary\n"

@@ -40,13 +40,13 @@ static uint64_t delivered(void)
 
 /* Sends a batch with one message to a connection of a loop. Only loop 0 runs until the reply is there. Returns
  * false if the batch was refused. */
-static bool try_batch(const struct broker_peer_head *head, unsigned loop, struct str payload)
+static bool try_batch(const struct broker_peer_header *head, unsigned loop, struct str payload)
 {
     struct codec_msg msg = {.topic = STR("t"), .qos = 1, .payload = payload};
     struct broker_peer_record r = {
         .tenant = STR("default"), .conn_id = ((uint64_t)loop << 56) + 1, .qos = 1, .msg = &msg};
     struct buf batch = {0};
-    broker_peer_head_put(&batch, head);
+    broker_peer_header_put(&batch, head);
     broker_peer_record_put(&batch, &r);
     struct cluster_view *view = fixture_broker->conf.cluster_view[0];
     struct cluster_call call = {.peer = *cluster_self(view),
@@ -65,7 +65,7 @@ static bool try_batch(const struct broker_peer_head *head, unsigned loop, struct
 /* Sends a batch with one message. Returns how many messages were delivered. */
 static uint64_t send_batch(uint64_t to_epoch, uint64_t number)
 {
-    struct broker_peer_head head = {
+    struct broker_peer_header head = {
         .epoch = 1, .to_epoch = to_epoch, .number = number, .first = number};
     uint64_t before = delivered();
     ck_assert(try_batch(&head, 0, STR("")));
@@ -99,7 +99,8 @@ END_TEST
  * dropped. */
 START_TEST(batch_is_refused_while_a_loop_is_busy)
 {
-    struct broker_peer_head head = {.epoch = 1, .to_epoch = FIXTURE_EPOCH, .number = 1, .first = 1};
+    struct broker_peer_header head = {
+        .epoch = 1, .to_epoch = FIXTURE_EPOCH, .number = 1, .first = 1};
     struct buf payload = {0};
     memset(buf_reserve(&payload, 1 << 20), 'x', 1 << 20);
     payload.n = 1 << 20;

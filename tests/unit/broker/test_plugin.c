@@ -44,13 +44,13 @@ static void keep_step(void *self, const struct bilrost_client *client,
 }
 
 struct asked {
-    struct broker_plugin_ask ask;
+    struct broker_plugin_request ask;
     enum broker_plugin_outcome outcome;
     int answers;
     char tenant[8];
 };
 
-static void done(struct broker_plugin_ask *ask, enum broker_plugin_outcome outcome,
+static void done(struct broker_plugin_request *ask, enum broker_plugin_outcome outcome,
                  const struct broker_plugin_result *said)
 {
     struct asked *a = container_of(ask, struct asked, ask);
@@ -107,7 +107,7 @@ START_TEST(unanswered_plugin_request_times_out)
     char error[BROKER_PLUGIN_ERROR_MAX] = "";
     struct net_loop *loop = loop_of();
     struct broker_plugins *p = broker_plugins_new(&conf);
-    ck_assert_int_eq(broker_plugins_take(p, &ops, "silent.so", "", false, error), 0);
+    ck_assert_int_eq(broker_plugins_add_loaded(p, &ops, "silent.so", "", false, error), 0);
     memset(&seen.asked, 0, sizeof seen.asked);
     seen.late_lines = 0;
     struct asked a[2] = {{.ask.done = done}, {.ask.done = done}};
@@ -115,12 +115,12 @@ START_TEST(unanswered_plugin_request_times_out)
     for (int i = 0; i < 2; i++) {
         usec_t began = net_loop_now(loop);
         broker_plugin_begin(p, &a[i].ask, &client, i ? &step : NULL, loop);
-        ck_assert_ptr_nonnull(a[i].ask.under_way);
+        ck_assert_ptr_nonnull(a[i].ask.in_flight);
         turn_until(loop, &a[i].answers, 1);
         ck_assert_int_eq(a[i].outcome, BROKER_PLUGIN_E_ERROR);
         ck_assert_uint_ge(net_loop_now(loop) - began, LIMIT_USEC);
         ck_assert_int_eq(seen.late_lines, i + 1);
-        ck_assert_ptr_null(a[i].ask.under_way);
+        ck_assert_ptr_null(a[i].ask.in_flight);
         struct bilrost_verdict yes = {.answer = BILROST_LET_IN, .rules = {"topic x", 7}};
         seen.host->answer(seen.asked, &yes);
         net_loop_turn(loop, 0);
@@ -163,8 +163,8 @@ START_TEST(plugin_interface_versions)
     char error[BROKER_PLUGIN_ERROR_MAX] = "";
     struct broker_plugins *p = broker_plugins_new(&conf);
     struct net_loop *loop = loop_of();
-    ck_assert_int_eq(broker_plugins_take(p, ops, "old.so", "", false, error), 0);
-    ck_assert(broker_plugins_ask(p) && !broker_plugins_step(p));
+    ck_assert_int_eq(broker_plugins_add_loaded(p, ops, "old.so", "", false, error), 0);
+    ck_assert(broker_plugins_have_auth_hook(p) && !broker_plugins_have_step_hook(p));
     ck_assert_uint_eq(seen.host->abi, 1);
     struct asked a = {.ask.done = done};
     struct broker_plugin_client client = {.user = STR("ann")};
@@ -184,7 +184,7 @@ START_TEST(plugin_interface_versions)
     for (size_t i = 0; i < countof(bad); i++) {
         old.abi = bad[i].abi;
         old.size = (uint32_t)sizeof old + bad[i].more;
-        ck_assert_int_lt(broker_plugins_take(p, ops, "old.so", "", false, error), 0);
+        ck_assert_int_lt(broker_plugins_add_loaded(p, ops, "old.so", "", false, error), 0);
         ck_assert_msg(strstr(error, bad[i].says) && strstr(error, "old.so"), "%s", error);
     }
     broker_plugins_free(p);
@@ -206,7 +206,7 @@ START_TEST(the_tenant)
         struct broker_plugins_conf conf = {.loop_count = 1, .version = "1"};
         char error[BROKER_PLUGIN_ERROR_MAX] = "";
         struct broker_plugins *p = broker_plugins_new(&conf);
-        ck_assert_int_eq(broker_plugins_take(p, &ops, "tenant.so", "", false, error), 0);
+        ck_assert_int_eq(broker_plugins_add_loaded(p, &ops, "tenant.so", "", false, error), 0);
         struct asked a = {.ask.done = done};
         struct broker_plugin_client client = {.user = STR("ann")};
         struct bilrost_reply reply = {.tenant = {"red", 3}};

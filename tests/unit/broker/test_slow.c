@@ -127,7 +127,7 @@ START_TEST(paused_publisher_stays_in_its_socket_buffer)
         fixture_turn();
     }
     ck_assert_uint_eq(net_stream_read_total(clients_conn[pub]->stream), was);
-    broker_slow_go(clients_conn[sub]->loop, clients_conn[sub]->conn_id, 3);
+    broker_slow_resume_key(clients_conn[sub]->loop, clients_conn[sub]->conn_id, 3);
     FIXTURE_UNTIL(net_stream_read_total(clients_conn[pub]->stream) == was + 100 * sizeof p);
 }
 END_TEST
@@ -170,7 +170,7 @@ START_TEST(paused_publisher_can_disconnect)
     publish_until_slowed(pub, sub);
     clients_leave(pub);
     if (_i == 0)
-        broker_slow_go(l, clients_conn[sub]->conn_id, 3);
+        broker_slow_resume_key(l, clients_conn[sub]->conn_id, 3);
     else
         clients_leave(sub);
     FIXTURE_UNTIL(l->conn_count == count - 1 - (size_t)_i);
@@ -222,7 +222,7 @@ START_TEST(publisher_does_not_wait_for_a_stalled_receiver)
 {
     unsigned sub = subscriber_new(), near = clients_on(clients_conn[sub], true, 0);
     publish_until_slowed(near, sub);
-    broker_slow_go(clients_conn[sub]->loop, clients_conn[sub]->conn_id, 3);
+    broker_slow_resume_key(clients_conn[sub]->loop, clients_conn[sub]->conn_id, 3);
     FIXTURE_UNTIL(!clients_conn[near]->is_slowed);
     clients_conn[sub]->shrunk_at = 1; /* long ago */
     publish_on(near, sub);
@@ -247,10 +247,10 @@ START_TEST(publisher_resumes_when_the_other_loop_catches_up)
     unsigned sub = subscriber_new(), far = clients_on(clients_conn[sub], false, 0);
     struct broker_loop *to = clients_conn[sub]->loop, *from = clients_conn[far]->loop;
     uint64_t much = (uint64_t)2 << 20;
-    atomic_fetch_add(&to->loop_link.pending[from->index], much);
+    atomic_fetch_add(&to->loop_link.pending_bytes[from->index], much);
     publish_until_slowed(far, sub);
     ck_assert_uint_eq(clients_conn[far]->slow_key, broker_slow_key_of_loop(to->index));
-    atomic_fetch_sub(&to->loop_link.pending[from->index], much);
+    atomic_fetch_sub(&to->loop_link.pending_bytes[from->index], much);
     unsigned other = clients_on(clients_conn[far], true, 0);
     publish_one(other, 1);
     FIXTURE_UNTIL(!clients_conn[far]->is_slowed);
@@ -261,15 +261,15 @@ END_TEST
 START_TEST(pause_has_a_timeout)
 {
     unsigned id = clients_new(0);
-    broker_slow(clients_conn[id], 0, 1);
+    broker_slow_pause(clients_conn[id], 0, 1);
     ck_assert(clients_conn[id]->is_slowed);
     FIXTURE_UNTIL(!clients_conn[id]->is_slowed);
-    broker_slow(clients_conn[id], 77, BROKER_SLOW_USEC);
-    broker_slow_go(clients_conn[id]->loop, 78, 3);
+    broker_slow_pause(clients_conn[id], 77, BROKER_SLOW_USEC);
+    broker_slow_resume_key(clients_conn[id]->loop, 78, 3);
     for (unsigned i = 0; i < 4; i++)
         fixture_turn();
     ck_assert(clients_conn[id]->is_slowed);
-    broker_slow_go(clients_conn[id]->loop, 77, 3);
+    broker_slow_resume_key(clients_conn[id]->loop, 77, 3);
     FIXTURE_UNTIL(!clients_conn[id]->is_slowed);
 }
 END_TEST

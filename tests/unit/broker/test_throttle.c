@@ -42,7 +42,7 @@ static usec_t try(const char *address, const char *user, const char *client, con
 
 static usec_t good(const char *address, const char *user, const char *client)
 {
-    return try(address, user, client, "right", BROKER_THROTTLE_GOOD);
+    return try(address, user, client, "right", BROKER_THROTTLE_SUCCEEDED);
 }
 
 /* n attempts with different passwords by different clients. Returns how many were not refused. */
@@ -55,7 +55,7 @@ static int guess(const char *address, const char *user, int n)
         snprintf(client, sizeof client, "c%d", number);
         snprintf(password, sizeof password, "p%d", number++);
         count +=
-            try(address, user, client, password, BROKER_THROTTLE_BAD) != BROKER_THROTTLE_REFUSE;
+            try(address, user, client, password, BROKER_THROTTLE_FAILED) != BROKER_THROTTLE_REFUSE;
     }
     return count;
 }
@@ -100,7 +100,7 @@ START_TEST(failed_logins_do_not_delay_other_clients_of_the_address)
     for (; now < 1300 * USEC_SEC; now += USEC_SEC)
         for (int i = 0; i < 50; i++) {
             snprintf(client, sizeof client, "old%d", i);
-            usec_t wait = try("192.0.2.1", "fleet", client, "old", BROKER_THROTTLE_BAD);
+            usec_t wait = try("192.0.2.1", "fleet", client, "old", BROKER_THROTTLE_FAILED);
             ck_assert(wait <= USEC_SEC || now < 1010 * USEC_SEC);
         }
     for (int i = 0; i < 5000; i++) {
@@ -109,8 +109,8 @@ START_TEST(failed_logins_do_not_delay_other_clients_of_the_address)
     }
     int refused = 0;
     for (int i = 0; i < 100; i++)
-        refused +=
-            try("192.0.2.1", "fleet", "old0", "old", BROKER_THROTTLE_BAD) == BROKER_THROTTLE_REFUSE;
+        refused += try("192.0.2.1", "fleet", "old0", "old", BROKER_THROTTLE_FAILED) ==
+                   BROKER_THROTTLE_REFUSE;
     ck_assert_int_ge(refused, 80);
 }
 END_TEST
@@ -119,7 +119,7 @@ START_TEST(known_client_can_log_in_after_failures)
 {
     ck_assert(good("192.0.2.1", "ann", "phone") == 0);
     for (int i = 0; i < 60; i++, now += USEC_SEC)
-        (void)try("192.0.2.1", "ann", "phone", "typo", BROKER_THROTTLE_BAD);
+        (void)try("192.0.2.1", "ann", "phone", "typo", BROKER_THROTTLE_FAILED);
     ck_assert(good("192.0.2.1", "ann", "phone") <= 2 * USEC_SEC);
     now += 86400 * USEC_SEC + USEC_SEC; /* forgotten after a day */
     (void)guess("192.0.2.1", "", 1000);
@@ -148,7 +148,7 @@ START_TEST(successful_and_undecided_logins_are_not_counted)
     (void)guess("192.0.2.1", "", 110);
     for (int i = 0; i < 100; i++) {
         snprintf(user, sizeof user, "u%d", i);
-        ck_assert(try("192.0.2.1", user, "c", "x", BROKER_THROTTLE_OPEN) < 3 * USEC_SEC);
+        ck_assert(try("192.0.2.1", user, "c", "x", BROKER_THROTTLE_UNDECIDED) < 3 * USEC_SEC);
         ck_assert(good("192.0.2.1", user, "c") < 3 * USEC_SEC);
     }
 }
