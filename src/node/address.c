@@ -14,15 +14,15 @@
 #include "net/address.h"
 #include "node/node_priv.h"
 
-#define KEY_BEGIN "address/"
-#define KEY_MAX (sizeof KEY_BEGIN + NET_ADDRESS_TEXT)
+#define KEY_PREFIX "address/"
+#define KEY_MAX (sizeof KEY_PREFIX + NET_ADDRESS_TEXT)
 #define RELEASE_USEC_MAX (5 * USEC_SEC) /* keepalived checks the readiness every second */
 #define RELEASE_CHECK_USEC (50 * USEC_MSEC)
 /* Time for systemd/keepalived-hook to reset the connections to the address.  More clients reconnect
  * after a reset than after a DISCONNECT. */
 #define RESET_USEC (500 * USEC_MSEC)
 
-bool node_address_is_here(const struct net_address *a)
+bool node_address_is_local(const struct net_address *a)
 {
     struct net_address to = *a, from = {0};
     if (net_address_is_loopback(a))
@@ -34,14 +34,14 @@ bool node_address_is_here(const struct net_address *a)
     /* For a destination on this host the kernel chooses the same address as the source.  Nothing is
      * sent.  A bind proves nothing, as net.ipv4.ip_nonlocal_bind allows any address. */
     net_address_set_port(&to, 9);
-    bool is_here = connect(fd, &to.sa, n) == 0 && getsockname(fd, &from.sa, &n) == 0;
+    bool is_routable = connect(fd, &to.sa, n) == 0 && getsockname(fd, &from.sa, &n) == 0;
     close(fd);
     net_address_set_port(&from, 9);
-    return is_here && net_address_eq(&from, &to);
+    return is_routable && net_address_eq(&from, &to);
 }
 
-/* Takes the next address from the list of the configuration. */
-static bool next(struct str *list, struct str *text, struct net_address *out)
+/* Takes the next IP address from a comma-separated list, and skips invalid items. */
+static bool address_list_next(struct str *list, struct str *text, struct net_address *out)
 {
     while (list->n && str_next(list, ',', text)) {
         struct net_range r;
@@ -54,12 +54,12 @@ static bool next(struct str *list, struct str *text, struct net_address *out)
     return false;
 }
 
-static bool has_address(const struct node *n)
+static bool has_virtual_address(const struct node *n)
 {
     struct str list = str_of(n->conf->cluster_addresses), text;
     struct net_address a;
-    while (n->cluster_view && next(&list, &text, &a))
-        if (node_address_is_here(&a))
+    while (n->cluster_view && address_list_next(&list, &text, &a))
+        if (node_address_is_local(&a))
             return true;
     return false;
 }
@@ -68,23 +68,25 @@ static bool is_configured(const struct node *n, struct str wanted)
 {
     struct str list = str_of(n->conf->cluster_addresses), text;
     struct net_address a;
-    while (next(&list, &text, &a))
+    while (address_list_next(&list, &text, &a))
         if (str_eq(text, wanted))
             return true;
     return false;
 }
 
+/* Deletes the cluster rows of this node for addresses that are no longer configured. */
 static void remove_old_rows(struct node *n)
 {
     struct cluster_view *v = n->cluster_view[0];
     const struct cluster_row *row;
-    size_t at = 0, begin = strlen(KEY_BEGIN);
-    while ((row = cluster_row_next(v, CLUSTER_SPACE_NODE, STR(KEY_BEGIN), &at)))
+    size_t at = 0, prefix_len = strlen(KEY_PREFIX);
+    while ((row = cluster_row_next(v, CLUSTER_SPACE_NODE, STR(KEY_PREFIX), &at)))
         if (uuid_eq(&row->owner, &n->uuid) &&
-            !is_configured(n, str_view(row->key.p + begin, row->key.n - begin)))
+            !is_configured(n, str_view(row->key.p + prefix_len, row->key.n - prefix_len)))
             cluster_row_del(v, CLUSTER_SPACE_NODE, row->key);
 }
 
+/* Writes one cluster row per virtual address, if its value has changed. */
 void node_address_publish(struct node *n)
 {
     struct str list = str_of(n->conf->cluster_addresses), text;
@@ -93,9 +95,9 @@ void node_address_publish(struct node *n)
     if (!n->cluster_view)
         return;
     remove_old_rows(n);
-    while (next(&list, &text, &a)) {
-        snprintf(key, sizeof key, KEY_BEGIN "%.*s", STR_ARG(text));
-        struct str value = node_address_is_here(&a) ? STR("here") : STR("away");
+    while (address_list_next(&list, &text, &a)) {
+        snprintf(key, sizeof key, KEY_PREFIX "%.*s", STR_ARG(text));
+        struct str value = node_address_is_local(&a) ? STR("here") : STR("away");
         const struct cluster_row *row =
             cluster_row_find(n->cluster_view[0], CLUSTER_SPACE_NODE, str_of(key), &n->uuid);
         if (!row || !str_eq(row->value, value))
@@ -103,33 +105,35 @@ void node_address_publish(struct node *n)
     }
 }
 
-static void on_release(void *arg, usec_t now)
+/* Polls until keepalived has removed all virtual addresses from this host and RESET_USEC has
+ * passed, or until the deadline.  Then calls the `done` of node_address_release. */
+static void on_release_timer(void *arg, usec_t now)
 {
     struct node *n = arg;
-    if (n->is_over)
+    if (n->is_freeing)
         return;
-    if (has_address(n))
-        n->address.wait_until = usec_add(now, RESET_USEC);
-    if (now < usec_min(n->address.until, n->address.wait_until)) {
-        net_timer_set(n->loop[0], &n->address.timer, usec_add(now, RELEASE_CHECK_USEC));
+    if (has_virtual_address(n))
+        n->address_release.wait_until = usec_add(now, RESET_USEC);
+    if (now < usec_min(n->address_release.deadline, n->address_release.wait_until)) {
+        net_timer_set(n->loop[0], &n->address_release.timer, usec_add(now, RELEASE_CHECK_USEC));
         return;
     }
     node_address_publish(n);
-    n->address.done(n);
+    n->address_release.done(n);
 }
 
 void node_address_release(struct node *n, void (*done)(struct node *n))
 {
     usec_t now = net_loop_now(n->loop[0]);
-    n->address.done = done;
-    n->address.wait_until = 0;
-    n->address.until = usec_add(now, RELEASE_USEC_MAX);
+    n->address_release.done = done;
+    n->address_release.wait_until = 0;
+    n->address_release.deadline = usec_add(now, RELEASE_USEC_MAX);
     if (n->is_draining)
-        n->address.until = usec_min(n->address.until, n->drain_until);
-    on_release(n, now);
+        n->address_release.deadline = usec_min(n->address_release.deadline, n->drain_until);
+    on_release_timer(n, now);
 }
 
 void node_address_init(struct node *n)
 {
-    net_timer_init(&n->address.timer, on_release, n);
+    net_timer_init(&n->address_release.timer, on_release_timer, n);
 }

@@ -11,30 +11,30 @@
 
 #define NODE_API_SOCKET "/run/bilrost/api.sock" /* the default in conf.def */
 
-static const char *given(const char *text)
+static const char *null_if_empty(const char *text)
 {
     return text[0] ? text : NULL;
 }
 
-static void not_ready(void *arg, struct buf *why)
+static void put_not_ready_reasons(void *arg, struct buf *why)
 {
     node_health_reasons(arg, why);
 }
 
-static void warnings(void *arg, struct buf *out)
+static void put_warnings(void *arg, struct buf *out)
 {
     node_warnings_put(arg, out);
 }
 
-static void metrics(void *arg, struct buf *out)
+static void put_metrics(void *arg, struct buf *out)
 {
     const struct node *n = arg;
-    node_certificates_put(n, out);
+    node_certificates_metrics_put(n, out);
     broker_http_metrics_put(n->http, out);
     node_jwks_metrics_put(n, out);
 }
 
-static int tls_open(struct node *n, char error[NODE_ERROR_MAX])
+static int api_tls_open(struct node *n, char error[NODE_ERROR_MAX])
 {
     char why[NET_TLS_ERROR_MAX];
     struct net_tls_conf conf = {
@@ -44,12 +44,12 @@ static int tls_open(struct node *n, char error[NODE_ERROR_MAX])
     int r = net_tls_new(&conf, why, &n->api_tls);
     if (r)
         snprintf(error, NODE_ERROR_MAX, "apiServerConfig.sslConfig: %s", why);
-    return r ? node_outcome_of(r) : 0;
+    return r ? node_outcome_from_errno(r) : 0;
 }
 
 /* systemd creates the directory of the socket.  A node that was started by hand runs without the
  * default socket, but not without a configured one. */
-bool node_admin_goes_without(const struct node_conf *c)
+bool node_admin_is_socket_skipped(const struct node_conf *c)
 {
     char dir[256];
     const char *slash = strrchr(c->api_socket, '/');
@@ -57,10 +57,11 @@ bool node_admin_goes_without(const struct node_conf *c)
     return strcmp(c->api_socket, NODE_API_SOCKET) == 0 && access(dir, F_OK) < 0;
 }
 
+/* Returns the path of the unix socket, or NULL if the API has none. */
 static const char *socket_path(struct node *n)
 {
-    if (!node_admin_goes_without(n->conf))
-        return given(n->conf->api_socket);
+    if (!node_admin_is_socket_skipped(n->conf))
+        return null_if_empty(n->conf->api_socket);
     log_line(n->log, LOG_LEVEL_NOTICE, "node.api.socket",
              "no unix socket for the admin API: there is no directory for %s", NODE_API_SOCKET);
     return NULL;
@@ -72,7 +73,7 @@ int node_admin_open(struct node *n, char error[NODE_ERROR_MAX])
     char address[160], why[API_ERROR_MAX];
     if (!c->api_enable)
         return 0;
-    int r = tls_open(n, error);
+    int r = api_tls_open(n, error);
     if (r)
         return r;
     net_address_join(c->api_host, (uint16_t)c->api_port, address, sizeof address);
@@ -85,39 +86,40 @@ int node_admin_open(struct node *n, char error[NODE_ERROR_MAX])
         .env = c->cluster_env,
         .version = n->version,
         .node = n->uuid,
-        .data_path = given(c->data_dir),
+        .data_path = null_if_empty(c->data_dir),
         .durability = c->data_dir[0] ? c->durability : "memory",
         .memory_limit = n->memory_limit,
         .address = c->api_host[0] ? address : NULL,
         .unix_path = socket_path(n),
-        .unix_group = given(c->api_group),
-        .token_file = given(c->api_tokens),
+        .unix_group = null_if_empty(c->api_group),
+        .token_file = null_if_empty(c->api_tokens),
         .tls = n->api_tls,
         .worker = n->worker,
-        .console_dir = given(c->console_dir),
+        .console_dir = null_if_empty(c->console_dir),
         .console_names = c->console_names,
         .body_bytes_max = (size_t)c->api_content_max,
         .connection_count_max = (size_t)c->api_connection_max,
         .is_metrics_open = c->api_metrics_open != 0,
         .log = n->log,
-        .not_ready = not_ready,
-        .warnings = warnings,
-        .metrics = metrics,
+        .not_ready = put_not_ready_reasons,
+        .warnings = put_warnings,
+        .metrics = put_metrics,
         .arg = n,
     };
     r = api_new(&conf, why, &n->api);
     if (r)
         snprintf(error, NODE_ERROR_MAX, "%s", why);
-    return r ? node_outcome_of(r) : 0;
+    return r ? node_outcome_from_errno(r) : 0;
 }
 
+/* Checks the certificate and the token file of the admin API without opening it. */
 int node_admin_try(const struct node_conf *c, char error[NODE_ERROR_MAX])
 {
     char why[API_ERROR_MAX];
     struct node n = {.conf = (struct node_conf *)(uintptr_t)c};
     if (!c->api_enable)
         return 0;
-    int r = tls_open(&n, error);
+    int r = api_tls_open(&n, error);
     net_tls_unref(n.api_tls);
     if (r)
         return r;
@@ -127,18 +129,20 @@ int node_admin_try(const struct node_conf *c, char error[NODE_ERROR_MAX])
     return r ? NODE_E_CONFIG : 0;
 }
 
-int node_admin_reload(struct node *n, struct buf *say)
+/* Reads the certificate, the files of the console and the tokens again. */
+int node_admin_reload(struct node *n, struct buf *report)
 {
     char why[API_ERROR_MAX > NET_TLS_ERROR_MAX ? API_ERROR_MAX : NET_TLS_ERROR_MAX];
     if (n->api_tls && net_tls_reload(n->api_tls, why)) {
-        buf_printf(say, "apiServerConfig.sslConfig: %s; the old certificate stays in use\n", why);
+        buf_printf(report, "apiServerConfig.sslConfig: %s; the old certificate stays in use\n",
+                   why);
         return NODE_E_CONFIG;
     }
     if (n->api)
         api_console_reload(n->api);
     if (!n->api || api_tokens_reload(n->api, why) == 0)
         return 0;
-    buf_printf(say, "%s; the old tokens stay in use\n", why);
+    buf_printf(report, "%s; the old tokens stay in use\n", why);
     return NODE_E_CONFIG;
 }
 

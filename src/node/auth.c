@@ -5,11 +5,12 @@
 #include "base/mem.h"
 #include "node/node_priv.h"
 
-static const char *given(const char *text)
+static const char *null_if_empty(const char *text)
 {
     return text[0] ? text : NULL;
 }
 
+/* Loads each item of the key `plugins`, which is "FILE" or "FILE=SETTINGS". */
 int node_plugins_open(const struct node_conf *c, struct broker_plugins *plugins, bool is_trial,
                       char error[NODE_ERROR_MAX])
 {
@@ -31,6 +32,7 @@ int node_plugins_open(const struct node_conf *c, struct broker_plugins *plugins,
     return NODE_E_CONFIG;
 }
 
+/* Loads the password file, the ACL files and the settings for JWT and HTTP authentication. */
 int node_auth_open(const struct node *n, const struct node_conf *c, char error[NODE_ERROR_MAX],
                    struct broker_auth_files **out_files)
 {
@@ -59,8 +61,8 @@ int node_auth_open(const struct node *n, const struct node_conf *c, char error[N
         .cache_usec = (usec_t)c->http_cache_seconds * USEC_SEC,
         .service = n->http,
     };
-    struct broker_auth_conf conf = {.password_file = given(c->password_file),
-                                    .acl_file = given(c->acl_file),
+    struct broker_auth_conf conf = {.password_file = null_if_empty(c->password_file),
+                                    .acl_file = null_if_empty(c->acl_file),
                                     .acl = acl,
                                     .acl_count = count,
                                     .jwt = c->jwt_keys[0] ? &jwt : NULL,
@@ -76,6 +78,8 @@ int node_auth_open(const struct node *n, const struct node_conf *c, char error[N
     return NODE_E_CONFIG;
 }
 
+/* Passes the settings and limits of the tenants to the broker.  is_new_only skips tenants that the
+ * broker already has. */
 static void tenants_put(struct node *n, const struct node_conf *c, bool is_new_only)
 {
     for (size_t i = 0; i < c->tenant_count; i++) {
@@ -103,7 +107,9 @@ static void tenants_put(struct node *n, const struct node_conf *c, bool is_new_o
     }
 }
 
-int node_tenants_fit(const struct node *n, const struct node_conf *c, char error[NODE_ERROR_MAX])
+/* The broker keeps removed tenants until a restart, so they count against the limit too. */
+int node_tenants_check_count(const struct node *n, const struct node_conf *c,
+                             char error[NODE_ERROR_MAX])
 {
     size_t count = 0;
     while (broker_tenant_at(n->broker, count))
@@ -124,7 +130,7 @@ void node_tenants_put(struct node *n, const struct node_conf *c)
     tenants_put(n, c, false);
 }
 
-void node_tenants_add(struct node *n, const struct node_conf *c)
+void node_tenants_add_new(struct node *n, const struct node_conf *c)
 {
     tenants_put(n, c, true);
 }

@@ -16,12 +16,12 @@
 #define KEYS_MAX CLUSTER_KEYRING_MAX
 #define SEEDS_MAX 256
 
-static const char *given(const char *text)
+static const char *null_if_empty(const char *text)
 {
     return text[0] ? text : NULL;
 }
 
-static int outcome_of_start(int r)
+static int outcome_from_cluster_error(int r)
 {
     switch (-r) {
     case EADDRINUSE:
@@ -37,17 +37,16 @@ static int outcome_of_start(int r)
 
 /* --- keys and certificates --- */
 
-/* Returns the key in a line of the key file, without a comment.  The result is empty when there is
- * none. */
-static struct str key_of(struct str line)
+/* Returns a line of the key file without its comment and surrounding white space. */
+static struct str strip_comment(struct str line)
 {
     const char *comment = line.n ? memchr(line.p, '#', line.n) : NULL;
     return text_trim(comment ? str_view(line.p, (size_t)(comment - line.p)) : line);
 }
 
 /* Reads the gossip keys, one per line.  The text is erased from memory afterwards. */
-static int keys_read(const char *path, struct cluster_host_key key[KEYS_MAX], size_t *count,
-                     char error[NODE_ERROR_MAX])
+static int gossip_keys_read(const char *path, struct cluster_host_key key[KEYS_MAX], size_t *count,
+                            char error[NODE_ERROR_MAX])
 {
     struct buf text = {0};
     char why[TEXT_ERROR_MAX];
@@ -59,17 +58,17 @@ static int keys_read(const char *path, struct cluster_host_key key[KEYS_MAX], si
     }
     struct str left = buf_str(&text), line;
     for (size_t number = 1; r == 0 && str_next(&left, '\n', &line); number++) {
-        line = key_of(line);
+        line = strip_comment(line);
         if (line.n == 0)
             continue;
         if (*count < KEYS_MAX && cluster_key_parse(line, key[*count].bytes)) {
             ++*count;
             continue;
         }
-        struct text_lookalike odd;
+        struct text_lookalike lookalike;
         why[0] = 0;
-        if (text_lookalike_find(line, &odd))
-            text_character_say(line, odd.at, why);
+        if (text_lookalike_find(line, &lookalike))
+            text_character_say(line, lookalike.at, why);
         snprintf(error, NODE_ERROR_MAX,
                  "%.200s:%zu: at most %d keys, 64 hexadecimal digits a line%s%s", path, number,
                  KEYS_MAX, why[0] ? "; " : "", why);
@@ -81,15 +80,16 @@ static int keys_read(const char *path, struct cluster_host_key key[KEYS_MAX], si
     return r;
 }
 
-static int tls_make(const struct node_conf *c, bool is_server, char error[NODE_ERROR_MAX],
-                    struct net_tls **out)
+/* Creates one side of the mutual TLS between nodes.  *out is NULL if TLS is disabled. */
+static int rpc_tls_new(const struct node_conf *c, bool is_server, char error[NODE_ERROR_MAX],
+                       struct net_tls **out)
 {
     char why[NET_TLS_ERROR_MAX];
     struct net_tls_conf conf = {
         .is_server = is_server,
-        .cert_file = given(c->rpc_cert),
-        .key_file = given(c->rpc_key),
-        .ca_file = given(c->rpc_ca),
+        .cert_file = null_if_empty(c->rpc_cert),
+        .key_file = null_if_empty(c->rpc_key),
+        .ca_file = null_if_empty(c->rpc_ca),
         .verify = NET_TLS_VERIFY_REQUIRED,
         .version_min = "1.3",
     };
@@ -131,14 +131,14 @@ static int seeds_split(char *text, const char **out, size_t *count, char error[N
     return 0;
 }
 
-static int cluster_make(struct node *n, const struct cluster_host_conf *conf,
-                        char error[NODE_ERROR_MAX])
+static int cluster_create(struct node *n, const struct cluster_host_conf *conf,
+                          char error[NODE_ERROR_MAX])
 {
     char why[CLUSTER_HOST_ERROR_MAX] = "";
     int r = cluster_new(conf, why, &n->cluster);
     if (r) {
         snprintf(error, NODE_ERROR_MAX, "%s", why);
-        return outcome_of_start(r);
+        return outcome_from_cluster_error(r);
     }
     n->cluster_view = mem_new(n->loop_count * sizeof(struct cluster_view *));
     for (unsigned i = 0; i < n->loop_count; i++)
@@ -151,7 +151,8 @@ struct cluster_settings {
     struct cluster_host_conf conf; /* points into the other fields and into the configuration */
     struct cluster_host_key key[KEYS_MAX];
     struct net_tls *server, *client; /* NULL: no TLS */
-    char *seeds, api[160];
+    char *seeds;                     /* copy of the configured list; `seed` points into it */
+    char api[160];                   /* "host:port" of the admin API */
     const char *seed[SEEDS_MAX];
     struct node_name host, rpc_host;
 };
@@ -159,27 +160,28 @@ struct cluster_settings {
 static int secrets_open(const struct node_conf *c, struct cluster_settings *s,
                         char error[NODE_ERROR_MAX])
 {
-    int r = c->cluster_key_file[0] ? keys_read(c->cluster_key_file, s->key, &s->conf.key_count, error)
-                                   : 0;
+    int r = c->cluster_key_file[0]
+                ? gossip_keys_read(c->cluster_key_file, s->key, &s->conf.key_count, error)
+                : 0;
     if (r == 0)
-        r = tls_make(c, true, error, &s->server);
+        r = rpc_tls_new(c, true, error, &s->server);
     if (r == 0)
-        r = tls_make(c, false, error, &s->client);
+        r = rpc_tls_new(c, false, error, &s->client);
     return r;
 }
 
 /* With a name as clusterConfig.host, its address is announced, unless another one is configured. */
-static int names_set(const struct node_conf *c, struct cluster_settings *s,
-                     char error[NODE_ERROR_MAX])
+static int hosts_resolve(const struct node_conf *c, struct cluster_settings *s,
+                         char error[NODE_ERROR_MAX])
 {
-    int r = node_name_find("clusterConfig.host", c->cluster_host, &s->host, error);
+    int r = node_name_resolve("clusterConfig.host", c->cluster_host, &s->host, error);
     if (r == 0)
-        r = node_name_find("rpcConfig.host", c->rpc_host, &s->rpc_host, error);
+        r = node_name_resolve("rpcConfig.host", c->rpc_host, &s->rpc_host, error);
     if (r)
         return r;
     s->conf.host = s->host.listen;
-    s->conf.rpc_host = given(s->rpc_host.listen);
-    s->conf.advertise_host = given(c->cluster_advertise_host);
+    s->conf.rpc_host = null_if_empty(s->rpc_host.listen);
+    s->conf.advertise_host = null_if_empty(c->cluster_advertise_host);
     if (s->host.name && !s->conf.advertise_host) {
         s->conf.advertise_host = s->host.address;
         s->conf.advertise_name = s->host.name;
@@ -199,14 +201,14 @@ static int cluster_settings_open(const struct node_conf *c, struct cluster_setti
         .env = c->cluster_env,
         .port = (uint16_t)c->cluster_port,
         .advertise_port = (uint16_t)c->cluster_advertise_port,
-        .domain_name = given(c->cluster_domain),
+        .domain_name = null_if_empty(c->cluster_domain),
         .seed = s->seed,
         .rpc_port = (uint16_t)c->rpc_port,
         .key = s->key,
         .is_insecure = c->cluster_insecure,
         .api = c->api_enable && c->api_host[0] ? s->api : NULL,
     };
-    int r = names_set(c, s, error);
+    int r = hosts_resolve(c, s, error);
     if (r == 0)
         r = seeds_split(s->seeds, s->seed, &s->conf.seed_count, error);
     if (r == 0)
@@ -228,6 +230,7 @@ static void cluster_settings_close(struct cluster_settings *s)
     explicit_bzero(s->key, sizeof s->key);
 }
 
+/* Checks the cluster settings, keys and certificates without opening a socket. */
 int node_cluster_try(const struct node_conf *c, char error[NODE_ERROR_MAX])
 {
     struct cluster_settings s;
@@ -238,9 +241,10 @@ int node_cluster_try(const struct node_conf *c, char error[NODE_ERROR_MAX])
     return r;
 }
 
+/* Saves what a reload needs: the TLS contexts, and whether gossip is encrypted. */
 static void store_secrets(struct node *n, const struct cluster_settings *s)
 {
-    n->has_keys = s->conf.key_count > 0;
+    n->has_gossip_keys = s->conf.key_count > 0;
     if (s->server != NULL) {
         n->rpc_tls[0] = net_tls_ref(s->server);
         n->rpc_tls[1] = net_tls_ref(s->client);
@@ -271,63 +275,65 @@ int node_cluster_open(struct node *n, char error[NODE_ERROR_MAX])
     s.conf.arg = n;
     if (r == 0) {
         store_secrets(n, &s);
-        r = cluster_make(n, &s.conf, error);
+        r = cluster_create(n, &s.conf, error);
     }
     mem_free(path);
     cluster_settings_close(&s);
     return r;
 }
 
-int node_cluster_reload(struct node *n, const struct node_conf *c, struct buf *say)
+/* Reads the gossip keys and the certificates for links between nodes again. */
+int node_cluster_reload(struct node *n, const struct node_conf *c, struct buf *report)
 {
     struct cluster_host_key key[KEYS_MAX];
     size_t key_count = 0;
     char error[NODE_ERROR_MAX], why[NET_TLS_ERROR_MAX];
     if (n->cluster == NULL)
         return 0;
-    int r = c->cluster_key_file[0] ? keys_read(c->cluster_key_file, key, &key_count, error) : 0;
+    int r =
+        c->cluster_key_file[0] ? gossip_keys_read(c->cluster_key_file, key, &key_count, error) : 0;
     if (r != 0) {
-        buf_printf(say, "%s; the old keys stay in use\n", error);
+        buf_printf(report, "%s; the old keys stay in use\n", error);
         return r;
     }
     for (unsigned i = 0; i < countof(n->rpc_tls); i++)
         if (n->rpc_tls[i] != NULL && net_tls_reload(n->rpc_tls[i], why) != 0) {
-            buf_printf(say, "rpcConfig.sslConfig: %s; the old certificate stays in use\n", why);
+            buf_printf(report, "rpcConfig.sslConfig: %s; the old certificate stays in use\n", why);
             return NODE_E_CONFIG;
         }
-    if (n->has_keys != (key_count > 0)) {
-        buf_printf(say, "clusterConfig.keyFile: to add the first key or remove the last one, "
-                        "restart all nodes\n");
+    if (n->has_gossip_keys != (key_count > 0)) {
+        buf_printf(report, "clusterConfig.keyFile: to add the first key or remove the last one, "
+                           "restart all nodes\n");
         return NODE_E_CONFIG;
     }
     cluster_keys_set(n->cluster, key, key_count);
     return 0;
 }
 
-void node_cluster_ready(struct node *n)
+void node_cluster_announce_ready(struct node *n)
 {
     if (n->cluster_view != NULL)
         cluster_flags_set(n->cluster_view[0], CLUSTER_FLAG_READY, 0);
 }
 
-void node_cluster_serves(struct node *n)
+void node_cluster_announce_serving(struct node *n)
 {
-    if (n->cluster_view != NULL && !n->is_serving)
+    if (n->cluster_view != NULL && !n->has_served)
         cluster_serves(n->cluster_view[0]);
-    n->is_serving = true;
+    n->has_served = true;
 }
 
-void node_cluster_drain(struct node *n, bool is_on)
+void node_cluster_announce_draining(struct node *n, bool is_draining)
 {
     if (n->cluster_view == NULL)
         return;
-    if (is_on)
+    if (is_draining)
         cluster_flags_set(n->cluster_view[0], CLUSTER_FLAG_DRAINING, CLUSTER_FLAG_READY);
     else
         cluster_flags_set(n->cluster_view[0], CLUSTER_FLAG_READY, CLUSTER_FLAG_DRAINING);
 }
 
-void node_cluster_health(struct node *n)
+void node_cluster_announce_health(struct node *n)
 {
     const uint32_t all = CLUSTER_FLAG_STORAGE_FAILED | CLUSTER_FLAG_DEGRADED | CLUSTER_FLAG_APART;
     uint32_t set = (n->is_disk_bad ? CLUSTER_FLAG_STORAGE_FAILED : 0u) |

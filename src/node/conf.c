@@ -32,12 +32,12 @@ void node_conf_error(struct node_conf *c, const char *where, const char *fmt, ..
     va_start(args, fmt);
     vsnprintf(text, sizeof text, fmt, args);
     va_end(args);
-    struct text_lookalike odd;
+    struct text_lookalike lookalike;
     char name[TEXT_ERROR_MAX];
     buf_printf(&c->errors, "%s: %s", where, text);
     /* an invisible character would make the message confusing */
-    if (text_lookalike_find(str_of(text), &odd)) {
-        text_character_name(str_of(text + odd.at), name);
+    if (text_lookalike_find(str_of(text), &lookalike)) {
+        text_character_name(str_of(text + lookalike.at), name);
         buf_printf(&c->errors, " (the value has %s in it)", name);
     }
     buf_put_u8(&c->errors, '\n');
@@ -45,13 +45,13 @@ void node_conf_error(struct node_conf *c, const char *where, const char *fmt, ..
 
 void node_conf_check_text(struct node_conf *c, const char *where, const char *key, struct str value)
 {
-    struct text_lookalike odd;
+    struct text_lookalike lookalike;
     char name[TEXT_ERROR_MAX];
-    if (!text_lookalike_around(value, &odd))
+    if (!text_lookalike_around(value, &lookalike))
         return;
-    text_character_name(str_view(value.p + odd.at, value.n - odd.at), name);
+    text_character_name(str_view(value.p + lookalike.at, value.n - lookalike.at), name);
     buf_printf(&c->warnings, "%s: the text of %s %s with %s\n", where, key,
-               odd.at ? "ends" : "begins", name);
+               lookalike.at ? "ends" : "begins", name);
 }
 
 struct node_conf_tenant *node_conf_tenant_ensure(struct node_conf *c, struct str name,
@@ -108,8 +108,7 @@ struct node_conf_listener *node_conf_listener_find(struct node_conf *c, const ch
     return NULL;
 }
 
-/* Removes disabled listeners. */
-static void listeners_settle(struct node_conf *c)
+static void remove_disabled_listeners(struct node_conf *c)
 {
     size_t kept = 0;
     for (size_t i = 0; i < c->listener_count; i++) {
@@ -159,9 +158,9 @@ void node_conf_put(struct node_conf *c, const struct node_key *k, struct str tex
 {
     char why[256];
     size_t i = (size_t)(k - node_keys_root.key);
-    const char *wrong = node_key_set(k, c, text, why);
-    if (wrong) {
-        node_conf_error(c, where, "%s %s", k->path, wrong);
+    const char *problem = node_key_set(k, c, text, why);
+    if (problem) {
+        node_conf_error(c, where, "%s %s", k->path, problem);
         return;
     }
     node_conf_check_text(c, where, k->path, text);
@@ -170,6 +169,7 @@ void node_conf_put(struct node_conf *c, const struct node_key *k, struct str tex
     c->rank[i] = (uint8_t)rank;
 }
 
+/* Describes the tenant setting as a temporary key, so that node_key_set can parse it. */
 void node_conf_setting_put(struct node_conf *c, struct node_conf_tenant *t,
                            const struct session_setting *s, struct str text, const char *where)
 {
@@ -182,15 +182,17 @@ void node_conf_setting_put(struct node_conf *c, struct node_conf_tenant *t,
                          .offset = s->offset};
     char why[256];
     must(count <= NODE_CONF_SETTINGS_MAX);
-    const char *wrong = node_key_set(&k, t->settings, text, why);
-    if (wrong)
-        node_conf_error(c, where, "%s %s", s->name, wrong);
+    const char *problem = node_key_set(&k, t->settings, text, why);
+    if (problem)
+        node_conf_error(c, where, "%s %s", s->name, problem);
     else
         t->is_set[row] = true;
 }
 
-/* A tenant setting without a section belongs to the tenant "default". */
-static bool put_setting(struct node_conf *c, struct str name, struct str value, const char *where)
+/* A tenant setting in the environment or on the command line belongs to the tenant "default".
+ * Returns false if `name` is not a tenant setting. */
+static bool put_default_tenant_setting(struct node_conf *c, struct str name, struct str value,
+                                       const char *where)
 {
     const struct session_setting *s = session_settings_find(name);
     if (s)
@@ -199,7 +201,7 @@ static bool put_setting(struct node_conf *c, struct str name, struct str value, 
 }
 
 /* Copies the settings of "default" to tenants that do not set them. */
-static void inherit(struct node_conf *c)
+static void inherit_default_settings(struct node_conf *c)
 {
     size_t count;
     const struct session_setting *s = session_settings_table(&count);
@@ -223,7 +225,7 @@ void node_conf_read_environment(struct node_conf *c, char *const *environment)
         if (k)
             node_conf_put(c, k, rest, "environment", NODE_RANK_ENVIRONMENT);
         else
-            (void)put_setting(c, name, rest, "environment");
+            (void)put_default_tenant_setting(c, name, rest, "environment");
     }
 }
 
@@ -240,11 +242,12 @@ void node_conf_read_argument(struct node_conf *c, const char *text)
         node_conf_put(c, k, rest, "command line", NODE_RANK_ARGUMENT);
         return;
     }
-    if (put_setting(c, name, rest, "command line"))
+    if (put_default_tenant_setting(c, name, rest, "command line"))
         return;
-    struct str near = node_key_nearest(&node_keys_root, name, true);
+    struct str suggestion = node_key_nearest(&node_keys_root, name, true);
     node_conf_error(c, "command line", "unknown name \"%.*s\"%s%.*s%s", STR_ARG(name),
-                    near.n ? "; did you mean \"" : "", STR_ARG(near), near.n ? "\"?" : "");
+                    suggestion.n ? "; did you mean \"" : "", STR_ARG(suggestion),
+                    suggestion.n ? "\"?" : "");
 }
 
 /* Checks that involve several keys. */
@@ -256,7 +259,8 @@ const char *node_conf_origin(const struct node_conf *c, const char *path)
     return o ? o : "default";
 }
 
-static void check_file(struct node_conf *c, const char *where, const char *key, const char *file)
+static void check_file_readable(struct node_conf *c, const char *where, const char *key,
+                                const char *file)
 {
     if (file[0] && access(file, R_OK) < 0)
         node_conf_error(c, where, "%s: cannot read \"%s\": %s", key, file, strerrordesc_np(errno));
@@ -282,7 +286,8 @@ static void check_balancers(struct node_conf *c)
                             STR_ARG(one));
 }
 
-static void check_tenant(struct node_conf *c, const char *where, const char *key, const char *name)
+static void check_tenant_exists(struct node_conf *c, const char *where, const char *key,
+                                const char *name)
 {
     struct buf known = {0};
     for (size_t i = 0; i < c->tenant_count; i++) {
@@ -310,7 +315,8 @@ static void check_login_name(struct node_conf *c, const struct node_conf_tenant 
 }
 
 /* An error of the group database (such as LDAP) is not a mistake in the configuration. */
-static void check_group(struct node_conf *c, const char *where, const char *key, const char *group)
+static void check_group_exists(struct node_conf *c, const char *where, const char *key,
+                               const char *group)
 {
     errno = 0;
     if (group[0] && !getgrnam(group) && (errno == 0 || errno == ENOENT || errno == ESRCH))
@@ -321,12 +327,13 @@ static void check_group(struct node_conf *c, const char *where, const char *key,
             key, group);
 }
 
+/* Checks that each authentication method of a listener is known and has the settings it needs. */
 static void check_auth(struct node_conf *c, const struct node_conf_listener *l)
 {
     struct str all = str_of(l->auth), one;
-    bool is_any = false;
+    bool has_method = false;
     while (all.n && str_next(&all, ',', &one)) {
-        is_any = true;
+        has_method = true;
         if (str_eq(one, STR("certificate"))) {
             if (strcmp(l->client_auth, "NONE") == 0)
                 node_conf_error(
@@ -353,7 +360,7 @@ static void check_auth(struct node_conf *c, const struct node_conf_listener *l)
         node_conf_error(c, l->origin,
                         "tenantIdentity is %s, but clientAuth is NONE: use OPTIONAL or REQUIRE",
                         l->tenant_identity);
-    if (!is_any)
+    if (!has_method)
         node_conf_error(c, l->origin,
                         "auth is empty: nobody could connect; use for example [\"password\"]");
 }
@@ -365,16 +372,16 @@ static void check_no_tls(struct node_conf *c, const struct node_conf_listener *l
     const struct {
         const char *key;
         bool is_given;
-    } own[] = {{"certFile", l->cert[0]},
-               {"keyFile", l->key[0]},
-               {"trustCertsFile", l->ca[0]},
-               {"crlFile", l->crl[0]},
-               {"clientAuth", strcmp(l->client_auth, "NONE") != 0},
-               {"serverNames", l->sni[0]}};
-    for (size_t i = 0; i < countof(own); i++)
-        if (own[i].is_given)
+    } tls_key[] = {{"certFile", l->cert[0]},
+                   {"keyFile", l->key[0]},
+                   {"trustCertsFile", l->ca[0]},
+                   {"crlFile", l->crl[0]},
+                   {"clientAuth", strcmp(l->client_auth, "NONE") != 0},
+                   {"serverNames", l->sni[0]}};
+    for (size_t i = 0; i < countof(tls_key); i++)
+        if (tls_key[i].is_given)
             node_conf_error(c, l->origin, "%s is given, but kind is \"%s\": use tls or wss",
-                            own[i].key, l->kind);
+                            tls_key[i].key, l->kind);
 }
 
 static void check_listener(struct node_conf *c, const struct node_conf_listener *l)
@@ -399,10 +406,10 @@ static void check_listener(struct node_conf *c, const struct node_conf_listener 
         l->path[0] != '/')
         node_conf_error(c, l->origin, "path is \"%s\", but must begin with /, for example /mqtt",
                         l->path);
-    check_file(c, l->origin, "certFile", l->cert);
-    check_file(c, l->origin, "keyFile", l->key);
-    check_file(c, l->origin, "trustCertsFile", l->ca);
-    check_file(c, l->origin, "crlFile", l->crl);
+    check_file_readable(c, l->origin, "certFile", l->cert);
+    check_file_readable(c, l->origin, "keyFile", l->key);
+    check_file_readable(c, l->origin, "trustCertsFile", l->ca);
+    check_file_readable(c, l->origin, "crlFile", l->crl);
     if (strcmp(l->client_auth, "NONE") != 0 && !l->ca[0])
         node_conf_error(
             c, l->origin,
@@ -420,8 +427,8 @@ static void check_listener(struct node_conf *c, const struct node_conf_listener 
     if (*end || mode > 0777)
         node_conf_error(c, l->origin, "mode is \"%s\", but must be octal, for example 0660",
                         l->unix_mode);
-    check_group(c, l->origin, "group", l->unix_group);
-    check_tenant(c, l->origin, "tenant", l->tenant);
+    check_group_exists(c, l->origin, "group", l->unix_group);
+    check_tenant_exists(c, l->origin, "tenant", l->tenant);
     check_auth(c, l);
 }
 
@@ -451,38 +458,40 @@ static void check_cluster(struct node_conf *c)
                             STR_ARG(one));
 }
 
+/* Completes the configuration (inherited settings, disabled listeners), then checks it. */
 size_t node_conf_check(struct node_conf *c)
 {
-    inherit(c);
-    node_conf_durability_settle(c, c);
-    listeners_settle(c);
+    inherit_default_settings(c);
+    node_conf_durability_resolve(c, c);
+    remove_disabled_listeners(c);
     check_voters(c, "dist_worker_range_voter_count", c->dist_voters);
     check_voters(c, "inbox_store_range_voter_count", c->inbox_voters);
     check_voters(c, "retain_store_range_voter_count", c->retain_voters);
     check_balancers(c);
-    check_file(c, node_conf_origin(c, "auth.password_file"), "auth.password_file",
-               c->password_file);
-    check_file(c, node_conf_origin(c, "auth.acl_file"), "auth.acl_file", c->acl_file);
+    check_file_readable(c, node_conf_origin(c, "auth.password_file"), "auth.password_file",
+                        c->password_file);
+    check_file_readable(c, node_conf_origin(c, "auth.acl_file"), "auth.acl_file", c->acl_file);
     if (!c->jwt_user_claim[0])
         node_conf_error(c, node_conf_origin(c, "auth.jwt_user_claim"),
                         "auth.jwt_user_claim is empty, but must name a claim, for example sub");
-    check_file(c, node_conf_origin(c, "auth.http_ca_file"), "auth.http_ca_file", c->http_ca_file);
-    check_file(c, node_conf_origin(c, "auth.http_cert_file"), "auth.http_cert_file",
-               c->http_cert_file);
-    check_file(c, node_conf_origin(c, "auth.http_key_file"), "auth.http_key_file",
-               c->http_key_file);
-    check_file(c, node_conf_origin(c, "apiServerConfig.tokenFile"), "apiServerConfig.tokenFile",
-               c->api_tokens);
-    check_file(c, node_conf_origin(c, "apiServerConfig.sslConfig.certFile"),
-               "apiServerConfig.sslConfig.certFile", c->api_cert);
-    check_file(c, node_conf_origin(c, "apiServerConfig.sslConfig.keyFile"),
-               "apiServerConfig.sslConfig.keyFile", c->api_key);
+    check_file_readable(c, node_conf_origin(c, "auth.http_ca_file"), "auth.http_ca_file",
+                        c->http_ca_file);
+    check_file_readable(c, node_conf_origin(c, "auth.http_cert_file"), "auth.http_cert_file",
+                        c->http_cert_file);
+    check_file_readable(c, node_conf_origin(c, "auth.http_key_file"), "auth.http_key_file",
+                        c->http_key_file);
+    check_file_readable(c, node_conf_origin(c, "apiServerConfig.tokenFile"),
+                        "apiServerConfig.tokenFile", c->api_tokens);
+    check_file_readable(c, node_conf_origin(c, "apiServerConfig.sslConfig.certFile"),
+                        "apiServerConfig.sslConfig.certFile", c->api_cert);
+    check_file_readable(c, node_conf_origin(c, "apiServerConfig.sslConfig.keyFile"),
+                        "apiServerConfig.sslConfig.keyFile", c->api_key);
     if (c->api_ssl && (!c->api_cert[0] || !c->api_key[0]))
         node_conf_error(c, node_conf_origin(c, "apiServerConfig.enableSSL"),
                         "apiServerConfig.enableSSL needs sslConfig.certFile and keyFile");
-    check_group(c, node_conf_origin(c, "apiServerConfig.unixGroup"), "apiServerConfig.unixGroup",
-                c->api_group);
-    check_tenant(c, node_conf_origin(c, "sys_tenant"), "sys_tenant", c->sys_tenant);
+    check_group_exists(c, node_conf_origin(c, "apiServerConfig.unixGroup"),
+                       "apiServerConfig.unixGroup", c->api_group);
+    check_tenant_exists(c, node_conf_origin(c, "sys_tenant"), "sys_tenant", c->sys_tenant);
     check_cluster(c);
     for (size_t i = 0; i < c->listener_count; i++)
         check_listener(c, &c->listener[i]);
@@ -497,7 +506,7 @@ size_t node_conf_check(struct node_conf *c)
             node_conf_error(c, c->tenant[i].origin,
                             "tenant \"%s\": %s is above the setting that is its upper limit",
                             c->tenant[i].name, name);
-        check_file(c, c->tenant[i].origin, "aclFile", c->tenant[i].acl_file);
+        check_file_readable(c, c->tenant[i].origin, "aclFile", c->tenant[i].acl_file);
         check_login_name(c, &c->tenant[i]);
     }
     return c->error_count;

@@ -70,20 +70,21 @@ must_use size_t node_conf_check(struct node_conf *c);
 
 /* Appends one line for each setting that is valid but probably a mistake, such as expired
  * certificates or ignored seeds.  Reads the certificates. */
-void node_conf_warnings(const struct node_conf *c, struct buf *say);
+void node_conf_warnings(const struct node_conf *c, struct buf *warnings);
 
 /* The durability of acknowledgements on a node with this configuration, as a value of the tenant
  * setting Durability: 0 or 1. */
 int node_conf_durability(const struct node_conf *c);
 
-/* Gives all tenants of c without a Durability that of the node with the configuration `by`.  A
- * tenant that requires more than this becomes an error of c.  `by` is c itself, or the
- * configuration that the node uses until its next restart. */
-void node_conf_durability_settle(struct node_conf *c, const struct node_conf *by);
+/* Tenants of c without a Durability get the durability of the node.  A tenant that requires more
+ * becomes an error of c.  `running` is the configuration that the node uses until its next restart:
+ * c itself, except during a reload. */
+void node_conf_durability_resolve(struct node_conf *c, const struct node_conf *running);
 
 /* For a reload: copies all settings that can change at run time from `fresh` to `running`, and
  * appends a sentence for each other difference. */
-void node_conf_adopt(struct node_conf *running, struct node_conf *fresh, struct buf *say);
+void node_conf_apply_reloadable(struct node_conf *running, struct node_conf *fresh,
+                                struct buf *report);
 
 /* Writes all current settings in the syntax of a configuration file.  with_comments adds the
  * meaning, bounds and origin of each key. */

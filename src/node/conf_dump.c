@@ -14,18 +14,19 @@ static void indent(size_t depth, struct buf *out)
 }
 
 /* Marks keys that a reload does not change. */
-static const char *wait_of(const struct node_key *k)
+static const char *restart_note(const struct node_key *k)
 {
-    return k->is_fixed ? " (changes with a restart)" : "";
+    return k->needs_restart ? " (changes with a restart)" : "";
 }
 
-static void comment(const struct node_key *k, const char *origin, size_t depth, struct buf *out)
+static void put_key_comment(const struct node_key *k, const char *origin, size_t depth,
+                            struct buf *out)
 {
     indent(depth, out);
-    buf_printf(out, "# %s%s\n", k->meaning, wait_of(k));
+    buf_printf(out, "# %s%s\n", k->meaning, restart_note(k));
     indent(depth, out);
     buf_put_str(out, STR("# "));
-    node_key_bounds(k, out);
+    node_key_format_bounds(k, out);
     buf_printf(out, "; default %s", k->value_default[0] ? k->value_default : "empty");
     if (origin)
         buf_printf(out, "; set by %s", origin);
@@ -49,8 +50,8 @@ static size_t shared_depth(const char *a, const char *b)
     return n;
 }
 
-/* Closes and opens sections so that the next key is written in its section. */
-static void move_to(const char *from, const char *to, struct buf *out)
+/* Closes the sections of the key path `from` and opens those of `to`, except the shared ones. */
+static void switch_section(const char *from, const char *to, struct buf *out)
 {
     size_t have = depth_of(str_of(from)), shared = shared_depth(from, to);
     for (; have > shared; have--) {
@@ -83,12 +84,12 @@ static void put_key(const struct node_key *k, const void *base, size_t depth, st
 }
 
 /* Lists the keys of a listener when none is configured. */
-static void comment_listener(struct buf *out)
+static void put_listener_template(struct buf *out)
 {
     struct node_conf_listener one = {0};
     node_keys_init(&node_keys_listener, &one);
     for (size_t i = 0; i < node_keys_listener.count; i++) {
-        comment(&node_keys_listener.key[i], NULL, 1, out);
+        put_key_comment(&node_keys_listener.key[i], NULL, 1, out);
         buf_put_str(out, STR("  # "));
         put_key(&node_keys_listener.key[i], &one, 0, out);
     }
@@ -99,12 +100,12 @@ static void dump_listeners(const struct node_conf *c, bool with_comments, struct
 {
     buf_put_str(out, STR("listeners = (\n"));
     if (with_comments && c->listener_count == 0)
-        comment_listener(out);
+        put_listener_template(out);
     for (size_t i = 0; i < c->listener_count; i++) {
         buf_put_str(out, i ? STR(",\n  {\n") : STR("  {\n"));
         for (size_t j = 0; j < node_keys_listener.count; j++) {
             if (with_comments && i == 0)
-                comment(&node_keys_listener.key[j], NULL, 2, out);
+                put_key_comment(&node_keys_listener.key[j], NULL, 2, out);
             put_key(&node_keys_listener.key[j], &c->listener[i], 2, out);
         }
         buf_put_str(out, STR("  }"));
@@ -128,7 +129,7 @@ static void dump_tenants(const struct node_conf *c, bool with_comments, struct b
         buf_printf(out, "  %s: {\n", t->name);
         for (size_t j = 0; j < node_keys_tenant.count; j++) {
             if (with_comments && i == 0)
-                comment(&node_keys_tenant.key[j], NULL, 2, out);
+                put_key_comment(&node_keys_tenant.key[j], NULL, 2, out);
             put_key(&node_keys_tenant.key[j], t, 2, out);
         }
         for (size_t j = 0; j < count; j++) {
@@ -151,34 +152,35 @@ static void dump_tenants(const struct node_conf *c, bool with_comments, struct b
 
 void node_conf_dump(const struct node_conf *c, bool with_comments, struct buf *out)
 {
-    const char *before = "";
+    const char *previous_path = "";
     for (size_t i = 0; i < node_keys_root.count; i++) {
         const struct node_key *k = &node_keys_root.key[i];
-        move_to(before, k->path, out);
+        switch_section(previous_path, k->path, out);
         if (with_comments)
-            comment(k, c->origin[i], depth_of(str_of(k->path)), out);
+            put_key_comment(k, c->origin[i], depth_of(str_of(k->path)), out);
         put_key(k, c, depth_of(str_of(k->path)), out);
-        before = k->path;
+        previous_path = k->path;
     }
-    move_to(before, "", out);
+    switch_section(previous_path, "", out);
     dump_listeners(c, with_comments, out);
     dump_tenants(c, with_comments, out);
 }
 
 static void explain_key(const struct node_key *k, const char *section, struct buf *out)
 {
-    buf_printf(out, "%s%s\n  %s%s\n  ", section, k->path, k->meaning, wait_of(k));
-    node_key_bounds(k, out);
+    buf_printf(out, "%s%s\n  %s%s\n  ", section, k->path, k->meaning, restart_note(k));
+    node_key_format_bounds(k, out);
     buf_printf(out, "\n  default: %s\n", k->value_default[0] ? k->value_default : "(empty)");
 }
 
-/* True when the key is given by its path, by the last part of the path, or by its section. */
-static bool is_asked(struct str key, const char *section, const struct node_key *k)
+/* True if the query is the path of key k, the last part of that path, or one of its sections. */
+static bool key_matches(struct str query, const char *section, const struct node_key *k)
 {
     struct str path = str_of(k->path);
-    return str_eq(key, path) || str_eq(key, last_part(k->path)) ||
-           (str_has_prefix(path, key) && path.p[key.n] == '.') ||
-           (key.n > 0 && strcspn(section, ":.") == key.n && str_has_prefix(str_of(section), key));
+    return str_eq(query, path) || str_eq(query, last_part(k->path)) ||
+           (str_has_prefix(path, query) && path.p[query.n] == '.') ||
+           (query.n > 0 && strcspn(section, ":.") == query.n &&
+            str_has_prefix(str_of(section), query));
 }
 
 static void explain_setting(const struct session_setting *s, struct buf *out)
@@ -199,7 +201,7 @@ bool node_conf_explain(struct str key, struct buf *out)
     for (size_t i = 0; i < countof(all); i++)
         for (size_t j = 0; j < all[i].keys->count; j++) {
             const struct node_key *k = &all[i].keys->key[j];
-            if (is_asked(key, all[i].section, k)) {
+            if (key_matches(key, all[i].section, k)) {
                 explain_key(k, all[i].section, out);
                 is_found = true;
             }
@@ -213,19 +215,21 @@ bool node_conf_explain(struct str key, struct buf *out)
         }
     if (is_found)
         return true;
-    struct str near = node_key_nearest(&node_keys_root, key, true);
+    struct str suggestion = node_key_nearest(&node_keys_root, key, true);
     buf_printf(out, "no key \"%.*s\"%s%.*s%s\n", STR_ARG(key),
-               near.n ? "; did you mean \"" : "", STR_ARG(near), near.n ? "\"?" : "");
+               suggestion.n ? "; did you mean \"" : "", STR_ARG(suggestion),
+               suggestion.n ? "\"?" : "");
     return false;
 }
 
+/* Writes the keys as a Markdown table. */
 static void document_keys(const struct node_keys *t, struct buf *out)
 {
     buf_put_str(out, STR("| key | value | default | meaning |\n|---|---|---|---|\n"));
     for (size_t i = 0; i < t->count; i++) {
         const struct node_key *k = &t->key[i];
         struct buf bounds = {0};
-        node_key_bounds(k, &bounds);
+        node_key_format_bounds(k, &bounds);
         buf_printf(out, "| `%s` | ", k->path);
         for (size_t j = 0; j < bounds.n; j++) {
             if (bounds.p[j] == '|')
@@ -233,7 +237,7 @@ static void document_keys(const struct node_keys *t, struct buf *out)
             buf_put_u8(out, bounds.p[j]);
         }
         buf_printf(out, " | %s%s%s | %s%s |\n", k->value_default[0] ? "`" : "", k->value_default,
-                   k->value_default[0] ? "`" : "", k->meaning, wait_of(k));
+                   k->value_default[0] ? "`" : "", k->meaning, restart_note(k));
         buf_deinit(&bounds);
     }
     buf_put_str(out, STR("\n"));

@@ -7,8 +7,9 @@
 #include "node/conf_priv.h"
 #include "session/settings.h"
 
-static const char *const level_words[] = {"the disks of a quorum", "the memory of a quorum"};
+static const char *const level_description[] = {"the disks of a quorum", "the memory of a quorum"};
 
+/* 0: acknowledged data is on the disks of a quorum; 1: only in the memory of a quorum. */
 int node_conf_durability(const struct node_conf *c)
 {
     return strcmp(c->durability, "quorum_fsync") != 0 || !c->data_dir[0];
@@ -26,26 +27,28 @@ static void reason_put(const struct node_conf *c, bool is_running, struct buf *o
         buf_put_str(out, STR(" until its next restart"));
 }
 
-void node_conf_durability_settle(struct node_conf *c, const struct node_conf *by)
+/* Gives the durability of the node to tenants without the setting, and rejects tenants that require
+ * more.  A lower number is a stronger guarantee. */
+void node_conf_durability_resolve(struct node_conf *c, const struct node_conf *running)
 {
     size_t count,
         row = (size_t)(session_settings_find(STR("Durability")) - session_settings_table(&count));
-    int given = node_conf_durability(by);
+    int provided = node_conf_durability(running);
     for (size_t i = 0; i < c->tenant_count; i++) {
         struct node_conf_tenant *t = &c->tenant[i];
-        bool is_own = t->is_set[row];
-        if (!is_own && !c->tenant[0].is_set[row])
-            t->settings->durability = given;
-        if (t->settings->durability >= given)
+        bool is_set_by_tenant = t->is_set[row];
+        if (!is_set_by_tenant && !c->tenant[0].is_set[row])
+            t->settings->durability = provided;
+        if (t->settings->durability >= provided)
             continue;
         struct buf why = {0};
-        reason_put(by, by != c, &why);
-        node_conf_error(c, (is_own ? t : c->tenant)->origin,
+        reason_put(running, running != c, &why);
+        node_conf_error(c, (is_set_by_tenant ? t : c->tenant)->origin,
                         "tenant \"%s\": Durability is %lld (%s), but %.*s: give the node more "
                         "(durability, data_dir), or the tenant less (Durability = %d: %s)",
                         t->name, (long long)t->settings->durability,
-                        level_words[t->settings->durability], STR_ARG(buf_str(&why)), given,
-                        level_words[given]);
+                        level_description[t->settings->durability], STR_ARG(buf_str(&why)),
+                        provided, level_description[provided]);
         buf_deinit(&why);
     }
 }

@@ -11,18 +11,19 @@
 #define LINE_SHOWN_MAX 128   /* keys are shorter */
 #define INCLUDE_DEPTH_MAX 10 /* the limit of libconfig */
 
-struct place {
+struct file_reader {
     struct node_conf *conf;
     const char *file;
-    char where[320];
+    char where[320]; /* holds the result of location() */
 };
 
-static const char *at(struct place *p, const config_setting_t *s)
+/* Returns "file:line" of a setting, valid until the next call. */
+static const char *location(struct file_reader *r, const config_setting_t *s)
 {
     const char *file = config_setting_source_file(s);
-    snprintf(p->where, sizeof p->where, "%s:%u", file ? file : p->file,
+    snprintf(r->where, sizeof r->where, "%s:%u", file ? file : r->file,
              config_setting_source_line(s));
-    return p->where;
+    return r->where;
 }
 
 static const char *type_name(const config_setting_t *s)
@@ -43,7 +44,7 @@ static const char *type_name(const config_setting_t *s)
 
 /* Converts a value to text.  Returns false when it is a section, or a list where none is
  * allowed. */
-static bool text_of(const config_setting_t *s, bool may_be_list, struct buf *out)
+static bool value_to_text(const config_setting_t *s, bool may_be_list, struct buf *out)
 {
     switch (config_setting_type(s)) {
     case CONFIG_TYPE_INT:
@@ -69,62 +70,65 @@ static bool text_of(const config_setting_t *s, bool may_be_list, struct buf *out
             return false;
         if (i > 0)
             buf_put_u8(out, ',');
-        if (!text_of(config_setting_get_elem(s, (unsigned)i), false, out))
+        if (!value_to_text(config_setting_get_elem(s, (unsigned)i), false, out))
             return false;
     }
     return may_be_list;
 }
 
-static void unknown(struct place *p, const config_setting_t *s, const struct node_keys *keys,
-                    struct str path, bool with_settings)
+static void report_unknown_key(struct file_reader *r, const config_setting_t *s,
+                               const struct node_keys *keys, struct str path, bool with_settings)
 {
-    struct str near = node_key_nearest(keys, path, with_settings);
-    node_conf_error(p->conf, at(p, s), "unknown key \"%.*s\"%s%.*s%s", STR_ARG(path),
-                    near.n ? "; did you mean \"" : "", STR_ARG(near), near.n ? "\"?" : "");
+    struct str suggestion = node_key_nearest(keys, path, with_settings);
+    node_conf_error(r->conf, location(r, s), "unknown key \"%.*s\"%s%.*s%s", STR_ARG(path),
+                    suggestion.n ? "; did you mean \"" : "", STR_ARG(suggestion),
+                    suggestion.n ? "\"?" : "");
 }
 
 /* Sets key k in the struct at base. */
-static void read_value(struct place *p, const config_setting_t *s, const struct node_key *k,
+static void read_value(struct file_reader *r, const config_setting_t *s, const struct node_key *k,
                        void *base)
 {
     struct buf text = {0};
     char why[256];
     buf_reserve(&text, 1);
-    if (!text_of(s, k->kind == NODE_KEY_LIST, &text))
-        node_conf_error(p->conf, at(p, s), "%s is %s, but must be %s", k->path, type_name(s),
+    if (!value_to_text(s, k->kind == NODE_KEY_LIST, &text))
+        node_conf_error(r->conf, location(r, s), "%s is %s, but must be %s", k->path, type_name(s),
                         node_key_kind_name(k));
-    else if (base == p->conf)
-        node_conf_put(p->conf, k, buf_str(&text), at(p, s), NODE_RANK_FILE);
+    else if (base == r->conf)
+        node_conf_put(r->conf, k, buf_str(&text), location(r, s), NODE_RANK_FILE);
     else if (node_key_set(k, base, buf_str(&text), why))
-        node_conf_error(p->conf, at(p, s), "%s %s", k->path, why);
+        node_conf_error(r->conf, location(r, s), "%s %s", k->path, why);
     else
-        node_conf_check_text(p->conf, at(p, s), k->path, buf_str(&text));
+        node_conf_check_text(r->conf, location(r, s), k->path, buf_str(&text));
     buf_deinit(&text);
 }
 
 /* Returns the entry for a listener: the one with the same name from an earlier file, reset, or a
  * new one.  Returns NULL when the same file has two listeners of this name. */
-static struct node_conf_listener *listener_for(struct place *p, const config_setting_t *e)
+static struct node_conf_listener *listener_replace_or_add(struct file_reader *r,
+                                                          const config_setting_t *e)
 {
     const char *name = "";
     (void)config_setting_lookup_string(e, "name", &name);
-    struct node_conf_listener *l = name[0] ? node_conf_listener_find(p->conf, name) : NULL;
+    struct node_conf_listener *l = name[0] ? node_conf_listener_find(r->conf, name) : NULL;
     if (!l)
-        return node_conf_listener_add(p->conf, at(p, e));
-    size_t n = strlen(p->file);
-    if (strncmp(l->origin, p->file, n) == 0 && l->origin[n] == ':') {
-        node_conf_error(p->conf, at(p, e), "listeners has two entries with the name \"%s\"", name);
+        return node_conf_listener_add(r->conf, location(r, e));
+    size_t n = strlen(r->file);
+    if (strncmp(l->origin, r->file, n) == 0 && l->origin[n] == ':') {
+        node_conf_error(r->conf, location(r, e), "listeners has two entries with the name \"%s\"",
+                        name);
         return NULL;
     }
-    node_conf_listener_reset(l, at(p, e));
+    node_conf_listener_reset(l, location(r, e));
     return l;
 }
 
-static void read_listeners(struct place *p, const config_setting_t *s)
+static void read_listeners(struct file_reader *r, const config_setting_t *s)
 {
     if (!config_setting_is_list(s)) {
         node_conf_error(
-            p->conf, at(p, s),
+            r->conf, location(r, s),
             "listeners is %s, but must be a list: listeners = ( { kind = \"tcp\"; ... } );",
             type_name(s));
         return;
@@ -132,11 +136,11 @@ static void read_listeners(struct place *p, const config_setting_t *s)
     for (int i = 0; i < config_setting_length(s); i++) {
         const config_setting_t *e = config_setting_get_elem(s, (unsigned)i);
         if (!config_setting_is_group(e)) {
-            node_conf_error(p->conf, at(p, s), "listeners[%d] is %s, but must be a section { }", i,
-                            type_name(e));
+            node_conf_error(r->conf, location(r, s),
+                            "listeners[%d] is %s, but must be a section { }", i, type_name(e));
             continue;
         }
-        struct node_conf_listener *l = listener_for(p, e);
+        struct node_conf_listener *l = listener_replace_or_add(r, e);
         if (!l)
             continue;
         for (int j = 0; j < config_setting_length(e); j++) {
@@ -144,61 +148,62 @@ static void read_listeners(struct place *p, const config_setting_t *s)
             struct str name = str_of(config_setting_name(v));
             const struct node_key *k = node_key_find(&node_keys_listener, name);
             if (k)
-                read_value(p, v, k, l);
+                read_value(r, v, k, l);
             else
-                unknown(p, v, &node_keys_listener, name, false);
+                report_unknown_key(r, v, &node_keys_listener, name, false);
         }
     }
 }
 
-static void read_setting(struct place *p, const config_setting_t *s,
-                         const struct session_setting *set, struct node_conf_tenant *t)
+static void read_setting(struct file_reader *r, const config_setting_t *s,
+                         const struct session_setting *setting, struct node_conf_tenant *t)
 {
     struct buf text = {0};
     buf_reserve(&text, 1);
-    if (text_of(s, false, &text))
-        node_conf_setting_put(p->conf, t, set, buf_str(&text), at(p, s));
+    if (value_to_text(s, false, &text))
+        node_conf_setting_put(r->conf, t, setting, buf_str(&text), location(r, s));
     else
-        node_conf_error(p->conf, at(p, s), "%s is %s, but must be one value", set->name,
+        node_conf_error(r->conf, location(r, s), "%s is %s, but must be one value", setting->name,
                         type_name(s));
     buf_deinit(&text);
 }
 
-static void read_tenant(struct place *p, const config_setting_t *s)
+static void read_tenant(struct file_reader *r, const config_setting_t *s)
 {
     if (!config_setting_is_group(s)) {
-        node_conf_error(p->conf, at(p, s), "tenant %s is %s, but must be a section { }",
+        node_conf_error(r->conf, location(r, s), "tenant %s is %s, but must be a section { }",
                         config_setting_name(s), type_name(s));
         return;
     }
     struct str name = str_of(config_setting_name(s));
-    struct node_conf_tenant *t = node_conf_tenant_ensure(p->conf, name, at(p, s));
+    struct node_conf_tenant *t = node_conf_tenant_ensure(r->conf, name, location(r, s));
     for (int j = 0; j < config_setting_length(s); j++) {
         const config_setting_t *v = config_setting_get_elem(s, (unsigned)j);
         struct str key = str_of(config_setting_name(v));
-        const struct session_setting *set = session_settings_find(key);
+        const struct session_setting *setting = session_settings_find(key);
         const struct node_key *k = node_key_find(&node_keys_tenant, key);
-        if (set) {
-            read_setting(p, v, set, t);
+        if (setting) {
+            read_setting(r, v, setting, t);
         } else if (k) {
-            read_value(p, v, k, t);
+            read_value(r, v, k, t);
         } else {
-            unknown(p, v, &node_keys_tenant, key, true);
+            report_unknown_key(r, v, &node_keys_tenant, key, true);
         }
     }
 }
 
-static void read_tenants(struct place *p, const config_setting_t *s)
+static void read_tenants(struct file_reader *r, const config_setting_t *s)
 {
     if (!config_setting_is_group(s)) {
-        node_conf_error(p->conf, at(p, s), "tenants is %s, but must be a section { }",
+        node_conf_error(r->conf, location(r, s), "tenants is %s, but must be a section { }",
                         type_name(s));
         return;
     }
     for (int i = 0; i < config_setting_length(s); i++)
-        read_tenant(p, config_setting_get_elem(s, (unsigned)i));
+        read_tenant(r, config_setting_get_elem(s, (unsigned)i));
 }
 
+/* True if `path` is a section that contains known keys, such as "clusterConfig". */
 static bool is_section(struct str path)
 {
     for (size_t i = 0; i < node_keys_root.count; i++) {
@@ -209,7 +214,8 @@ static bool is_section(struct str path)
     return false;
 }
 
-static void read_group(struct place *p, const config_setting_t *s, const char *prefix)
+/* Reads the entries of a section, recursively.  prefix is its dotted path, or "" for the root. */
+static void read_group(struct file_reader *r, const config_setting_t *s, const char *prefix)
 {
     for (int i = 0; i < config_setting_length(s); i++) {
         const config_setting_t *v = config_setting_get_elem(s, (unsigned)i);
@@ -217,23 +223,23 @@ static void read_group(struct place *p, const config_setting_t *s, const char *p
         snprintf(path, sizeof path, "%s%s%s", prefix, prefix[0] ? "." : "", config_setting_name(v));
         const struct node_key *k = node_key_find(&node_keys_root, str_of(path));
         if (k)
-            read_value(p, v, k, p->conf);
+            read_value(r, v, k, r->conf);
         else if (strcmp(path, "listeners") == 0)
-            read_listeners(p, v);
+            read_listeners(r, v);
         else if (strcmp(path, "tenants") == 0)
-            read_tenants(p, v);
+            read_tenants(r, v);
         else if (config_setting_is_group(v) && is_section(str_of(path)))
-            read_group(p, v, path);
+            read_group(r, v, path);
         else if (is_section(str_of(path)))
-            node_conf_error(p->conf, at(p, v), "%s is %s, but must be a section { }", path,
+            node_conf_error(r->conf, location(r, v), "%s is %s, but must be a section { }", path,
                             type_name(v));
         else if (session_settings_find(str_of(path)) ||
                  node_key_find(&node_keys_tenant, str_of(path)))
-            node_conf_error(p->conf, at(p, v),
+            node_conf_error(r->conf, location(r, v),
                             "%s is a tenant setting: write tenants: { default: { %s = ...; }; };",
                             path, path);
         else
-            unknown(p, v, &node_keys_root, str_of(path), false);
+            report_unknown_key(r, v, &node_keys_root, str_of(path), false);
     }
 }
 
@@ -256,14 +262,14 @@ static void key_in_line(struct str text, int number, char out[LINE_SHOWN_MAX])
 struct source {
     struct node_conf *conf;
     const char *path;
-    struct buf text, ready; /* the original text; the text for libconfig, with a NUL */
+    struct buf text, prepared; /* the original text; the text for libconfig, with a NUL */
     struct node_conf_text_error error;
 };
 
 static void source_deinit(struct source *s)
 {
     buf_deinit(&s->text);
-    buf_deinit(&s->ready);
+    buf_deinit(&s->prepared);
 }
 
 static void report_error(const struct source *s, const char *path,
@@ -288,33 +294,36 @@ static void report_syntax(const struct source *s, const char *path, struct str t
 }
 
 /* True when libconfig accepts the prepared text. */
-static bool is_readable(const struct source *s)
+static bool is_parsable(const struct source *s)
 {
     config_t cfg;
     config_init(&cfg);
-    bool is_good = config_read_string(&cfg, (const char *)s->ready.p) == CONFIG_TRUE;
+    bool is_valid = config_read_string(&cfg, (const char *)s->prepared.p) == CONFIG_TRUE;
     config_destroy(&cfg);
-    return is_good;
+    return is_valid;
 }
 
-/* Reports a mistake in an included file. */
+/* Reports a mistake in an included file.  If the file parses after our own decoding, the mistake is
+ * its encoding, because libconfig reads included files as they are. */
 static void report_included(const struct source *s, const char *path, const config_t *cfg)
 {
-    struct source more = {.conf = s->conf};
+    struct source included = {.conf = s->conf};
     char why[TEXT_ERROR_MAX];
-    int r = net_file_read_text(path, &more.text, why);
-    bool is_ready = node_conf_text_prepare(buf_str(&more.text), false, &more.ready, &more.error);
-    buf_put_u8(&more.ready, 0);
-    if (r == 0 && !is_ready)
-        report_error(s, path, &more.error);
-    else if (r == 0 && is_readable(&more))
+    int r = net_file_read_text(path, &included.text, why);
+    bool is_prepared =
+        node_conf_text_prepare(buf_str(&included.text), false, &included.prepared, &included.error);
+    buf_put_u8(&included.prepared, 0);
+    if (r == 0 && !is_prepared)
+        report_error(s, path, &included.error);
+    else if (r == 0 && is_parsable(&included))
         node_conf_error(s->conf, path, "an included file must be UTF-8 without a byte-order mark");
     else
-        report_syntax(s, path, buf_str(&more.text), cfg);
-    source_deinit(&more);
+        report_syntax(s, path, buf_str(&included.text), cfg);
+    source_deinit(&included);
 }
 
-static void report_unreadable(const struct source *s, const config_t *cfg)
+/* Reports the most helpful explanation of why a file could not be parsed. */
+static void report_parse_failure(const struct source *s, const config_t *cfg)
 {
     const char *foreign = node_conf_text_foreign(buf_str(&s->text)), *file = config_error_file(cfg);
     if (foreign)
@@ -333,31 +342,32 @@ static void report_unreadable(const struct source *s, const config_t *cfg)
 static bool includes_check(const struct source *s, struct str text, unsigned depth)
 {
     struct str line, quoted;
-    bool is_good = true;
-    while (is_good && text.n && str_next(&text, '\n', &line)) {
+    bool is_valid = true;
+    while (is_valid && text.n && str_next(&text, '\n', &line)) {
         line = text_trim(line);
         if (!str_has_prefix(line, STR("@include")) || !str_next(&line, '"', &quoted) || !line.p ||
             !str_next(&line, '"', &quoted))
             continue;
-        struct source more = {.conf = s->conf};
+        struct source included = {.conf = s->conf};
         char why[TEXT_ERROR_MAX], path[256];
         (void)str_copy(path, sizeof path, quoted);
         /* otherwise libconfig reports the error */
-        if (net_file_read_text(path, &more.text, why) == 0) {
-            is_good = node_conf_text_prepare(buf_str(&more.text), true, &more.ready, &more.error);
-            if (!is_good)
-                report_error(s, path, &more.error);
+        if (net_file_read_text(path, &included.text, why) == 0) {
+            is_valid = node_conf_text_prepare(buf_str(&included.text), true, &included.prepared,
+                                              &included.error);
+            if (!is_valid)
+                report_error(s, path, &included.error);
             else if (depth < INCLUDE_DEPTH_MAX)
-                is_good = includes_check(s, buf_str(&more.text), depth + 1);
+                is_valid = includes_check(s, buf_str(&included.text), depth + 1);
         }
-        source_deinit(&more);
+        source_deinit(&included);
     }
-    return is_good;
+    return is_valid;
 }
 
 void node_conf_read_file(struct node_conf *c, const char *path)
 {
-    struct place p = {.conf = c, .file = path};
+    struct file_reader reader = {.conf = c, .file = path};
     struct source s = {.conf = c, .path = path};
     char why[TEXT_ERROR_MAX];
     config_t cfg;
@@ -365,12 +375,12 @@ void node_conf_read_file(struct node_conf *c, const char *path)
     if (net_file_read_text(path, &s.text, why)) {
         node_conf_error(c, path, "cannot read it: %s", why);
     } else {
-        bool is_ready = node_conf_text_prepare(buf_str(&s.text), false, &s.ready, &s.error);
-        buf_put_u8(&s.ready, 0);
-        if (!is_ready || config_read_string(&cfg, (const char *)s.ready.p) != CONFIG_TRUE)
-            report_unreadable(&s, &cfg);
+        bool is_prepared = node_conf_text_prepare(buf_str(&s.text), false, &s.prepared, &s.error);
+        buf_put_u8(&s.prepared, 0);
+        if (!is_prepared || config_read_string(&cfg, (const char *)s.prepared.p) != CONFIG_TRUE)
+            report_parse_failure(&s, &cfg);
         else if (includes_check(&s, buf_str(&s.text), 1))
-            read_group(&p, config_root_setting(&cfg), "");
+            read_group(&reader, config_root_setting(&cfg), "");
     }
     config_destroy(&cfg);
     source_deinit(&s);

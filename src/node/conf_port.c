@@ -10,21 +10,22 @@
 #include "net/address.h"
 #include "node/conf_priv.h"
 
-struct place {
+/* An address or unix socket on which the node would listen. */
+struct endpoint {
     struct net_address address;
     const char *path; /* of a unix socket; NULL: `address` is valid */
     const char *key;  /* the name of the configuration key */
     const char *origin;
-    char text[160];
+    char text[160]; /* "host:port", or the path */
 };
 
-static bool is_any(const struct net_address *a)
+static bool is_wildcard_address(const struct net_address *a)
 {
     return a->sa.sa_family == AF_INET ? a->v4.sin_addr.s_addr == 0
                                       : IN6_IS_ADDR_UNSPECIFIED(&a->v6.sin6_addr) != 0;
 }
 
-static bool is_conflict(const struct place *a, const struct place *b)
+static bool is_conflict(const struct endpoint *a, const struct endpoint *b)
 {
     const struct net_address *x = &a->address, *y = &b->address;
     if (a->path || b->path)
@@ -32,13 +33,14 @@ static bool is_conflict(const struct place *a, const struct place *b)
     if (net_address_port(x) != net_address_port(y))
         return false;
     if (x->sa.sa_family == y->sa.sa_family)
-        return is_any(x) || is_any(y) || net_address_eq(x, y);
-    return is_any(x->sa.sa_family == AF_INET6 ? x : y); /* [::] includes the IPv4 addresses */
+        return is_wildcard_address(x) || is_wildcard_address(y) || net_address_eq(x, y);
+    /* [::] includes the IPv4 addresses */
+    return is_wildcard_address(x->sa.sa_family == AF_INET6 ? x : y);
 }
 
 /* Parses the address.  Returns false when there is no fixed port, or no valid address (another
  * check reports this). */
-static bool place_parse(struct place *p)
+static bool endpoint_parse(struct endpoint *p)
 {
     struct str host;
     uint16_t port;
@@ -53,20 +55,21 @@ static bool place_parse(struct place *p)
     return true;
 }
 
-/* Returns the i-th address that the node opens, or false when that part is disabled. */
-static bool place_get(const struct node_conf *c, size_t i, struct place *p)
+/* Fills *p with endpoint i: first the listeners, then the port and the socket of the admin API, the
+ * gossip port and the RPC port.  Returns false if the endpoint is disabled or cannot conflict. */
+static bool endpoint_get(const struct node_conf *c, size_t i, struct endpoint *p)
 {
     const struct node_conf_listener *l = i < c->listener_count ? &c->listener[i] : NULL;
-    bool is_rpc_alone = c->rpc_host[0] != 0;
+    bool has_rpc_host = c->rpc_host[0] != 0;
     const char *host = "";
     int64_t port = 0;
-    *p = (struct place){0};
+    *p = (struct endpoint){0};
     if (l) {
         p->key = "address";
         p->origin = l->origin;
         p->path = strcmp(l->kind, "unix") == 0 ? l->address : NULL;
         snprintf(p->text, sizeof p->text, "%s", l->address);
-        return strcmp(l->kind, "systemd") != 0 && place_parse(p);
+        return strcmp(l->kind, "systemd") != 0 && endpoint_parse(p);
     }
     switch (i - c->listener_count) {
     case 0:
@@ -86,35 +89,35 @@ static bool place_get(const struct node_conf *c, size_t i, struct place *p)
         break;
     default:
         p->key = "rpcConfig.port";
-        host = !c->cluster_enable ? "" : is_rpc_alone ? c->rpc_host : c->cluster_host;
+        host = !c->cluster_enable ? "" : has_rpc_host ? c->rpc_host : c->cluster_host;
         port = c->rpc_port;
         break;
     }
     p->origin = node_conf_origin(c, p->key);
     if (!p->path)
         net_address_join(host, (uint16_t)port, p->text, sizeof p->text);
-    return (p->path || host[0]) && place_parse(p);
+    return (p->path || host[0]) && endpoint_parse(p);
 }
 
 void node_conf_check_ports(struct node_conf *c)
 {
     size_t max = c->listener_count + 4, count = 0;
-    struct place *place = mem_alloc(max * sizeof *place);
+    struct endpoint *endpoints = mem_alloc(max * sizeof *endpoints);
     for (size_t i = 0; i < max; i++) {
-        struct place *p = &place[count];
+        struct endpoint *p = &endpoints[count];
         size_t j = 0;
-        if (!place_get(c, i, p))
+        if (!endpoint_get(c, i, p))
             continue;
-        while (j < count && !is_conflict(&place[j], p))
+        while (j < count && !is_conflict(&endpoints[j], p))
             j++;
         if (j == count++)
             continue;
-        const struct place *q = &place[j];
-        bool is_listener = strcmp(q->key, "address") == 0;
+        const struct endpoint *earlier = &endpoints[j];
+        bool is_listener = strcmp(earlier->key, "address") == 0;
         node_conf_error(c, p->origin, "%s is \"%s\", but %s%s already uses %s: choose another",
-                        p->key, p->text, is_listener ? "the listener at " : q->key,
-                        is_listener ? q->origin : "",
-                        strcmp(p->text, q->text) == 0 ? "it" : q->text);
+                        p->key, p->text, is_listener ? "the listener at " : earlier->key,
+                        is_listener ? earlier->origin : "",
+                        strcmp(p->text, earlier->text) == 0 ? "it" : earlier->text);
     }
-    mem_free(place);
+    mem_free(endpoints);
 }

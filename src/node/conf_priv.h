@@ -13,8 +13,8 @@ struct node_key {
     int64_t min, max;
     const char *unit; /* unit of a number, or the choices */
     const char *meaning;
-    size_t offset;
-    bool is_fixed; /* a change needs a restart */
+    size_t offset; /* of the value in struct node_conf, node_conf_listener or node_conf_tenant */
+    bool needs_restart; /* a reload does not apply a change */
 };
 
 struct node_keys {
@@ -36,7 +36,7 @@ void node_keys_init(const struct node_keys *t, void *base);
 void node_keys_deinit(const struct node_keys *t, void *base);
 /* Writes the value in the syntax of the file. */
 void node_key_format(const struct node_key *k, const void *base, struct buf *out);
-void node_key_bounds(const struct node_key *k, struct buf *out);
+void node_key_format_bounds(const struct node_key *k, struct buf *out);
 const char *node_key_kind_name(const struct node_key *k);
 
 /* Returns the known name that is most similar to a wrong one, or "". */
@@ -51,6 +51,8 @@ void node_conf_check_ports(struct node_conf *c);
 /* Adds a warning when a text begins or ends with an invisible character. */
 void node_conf_check_text(struct node_conf *c, const char *where, const char *key,
                           struct str value);
+/* Parses the value of a key in node_keys_root and records its origin.  A mistake is added to the
+ * errors. */
 void node_conf_put(struct node_conf *c, const struct node_key *k, struct str text,
                    const char *where, enum node_rank rank);
 /* Parses a tenant setting.  A mistake is added to the errors. */

@@ -15,18 +15,21 @@
 #include "node/node_priv.h"
 #include "stores/stores.h"
 
+/* Writes the message for result r of opening the data, and returns its enum node_outcome. */
 static int open_error(char error[NODE_ERROR_MAX], int r, const char *what)
 {
-    bool is_damaged = r == -EBADMSG, is_strange = r == -EPROTO; /* results of kv_start */
+    bool is_damaged = r == -EBADMSG, is_foreign = r == -EPROTO; /* results of kv_start */
     snprintf(error, NODE_ERROR_MAX, "%s: %s", what,
              is_damaged   ? "the data are damaged, see the log; --verify-data lists all damage"
-             : is_strange ? "the data belong to another node or version, see the log"
+             : is_foreign ? "the data belong to another node or version, see the log"
              : r < 0      ? strerrordesc_np(-r)
                           : "rejected");
-    return r < 0 && !is_damaged && !is_strange ? node_outcome_of(r) : NODE_E_DATA;
+    return r < 0 && !is_damaged && !is_foreign ? node_outcome_from_errno(r) : NODE_E_DATA;
 }
 
-int node_uuid_find(const struct node_conf *c, char out[UUID_TEXT], char error[NODE_ERROR_MAX])
+/* Reads the UUID from the data directory.  Creates the directory, with a new UUID, if it is
+ * missing. */
+int node_uuid_ensure(const struct node_conf *c, char out[UUID_TEXT], char error[NODE_ERROR_MAX])
 {
     struct engine_dir_conf conf = {.path = c->data_dir, .fs = engine_fs_posix()};
     struct engine_dir *dir = NULL;
@@ -46,13 +49,13 @@ int node_uuid_find(const struct node_conf *c, char out[UUID_TEXT], char error[NO
         snprintf(error, NODE_ERROR_MAX, "data_dir \"%s\": %.*s", c->data_dir,
                  why.n ? (int)why.n : 32, why.n ? (const char *)why.p : strerrordesc_np(-r));
     buf_deinit(&why);
-    return r > 0 ? NODE_E_DATA : r < 0 ? node_outcome_of(r) : 0;
+    return r > 0 ? NODE_E_DATA : r < 0 ? node_outcome_from_errno(r) : 0;
 }
 
-int node_verify(const char *data_dir, void (*say_found)(void *arg, struct str sentence), void *arg,
+int node_verify(const char *data_dir, void (*on_problem)(void *arg, struct str sentence), void *arg,
                 char error[NODE_ERROR_MAX])
 {
-    struct engine_verify_conf c = {data_dir, engine_fs_posix(), say_found, arg};
+    struct engine_verify_conf c = {data_dir, engine_fs_posix(), on_problem, arg};
     int r = engine_verify(&c);
     if (r == ENGINE_VERIFY_E_DAMAGED)
         return NODE_E_DAMAGED;
@@ -61,12 +64,13 @@ int node_verify(const char *data_dir, void (*say_found)(void *arg, struct str se
                  r == -ENOENT ? "there is no data directory here"
                  : r < 0      ? strerrordesc_np(-r)
                               : "not checked");
-    return r > 0 || r == -ENOENT ? NODE_E_DATA : r < 0 ? node_outcome_of(r) : 0;
+    return r > 0 || r == -ENOENT ? NODE_E_DATA : r < 0 ? node_outcome_from_errno(r) : 0;
 }
 
 /* Enough for the new files of all stores at a start. */
 #define RESERVE_BYTES ((uint64_t)64 << 20)
 
+/* Opens and locks the data directory, which provides the UUID and the epoch of the node. */
 int node_data_open(struct node *n, char error[NODE_ERROR_MAX])
 {
     n->uuid = net_random_uuid();
@@ -91,7 +95,7 @@ int node_data_open(struct node *n, char error[NODE_ERROR_MAX])
             snprintf(error, NODE_ERROR_MAX, "data_dir \"%s\": %s", n->conf->data_dir,
                      r < 0 ? strerrordesc_np(-r) : "not a data directory");
         buf_deinit(&why);
-        return r > 0 ? NODE_E_DATA : node_outcome_of(r);
+        return r > 0 ? NODE_E_DATA : node_outcome_from_errno(r);
     }
     n->uuid = engine_dir_node(n->dir);
     n->epoch = engine_dir_epoch(n->dir);
@@ -101,8 +105,8 @@ int node_data_open(struct node *n, char error[NODE_ERROR_MAX])
     return r ? open_error(error, r, n->conf->data_dir) : 0;
 }
 
-/* Opens the stores of the cluster. */
-static int tables_open(struct node *n, char error[NODE_ERROR_MAX])
+/* Creates the replicated key-value store on which all stores are built. */
+static int kv_open(struct node *n, char error[NODE_ERROR_MAX])
 {
     const struct node_conf *c = n->conf;
     bool is_memory = strcmp(c->durability, "memory") == 0;
@@ -127,10 +131,11 @@ static int tables_open(struct node *n, char error[NODE_ERROR_MAX])
     return r ? open_error(error, r, "cannot open the replicated tables") : 0;
 }
 
+/* Creates the stores for subscriptions, sessions and retained messages, and starts the broker. */
 int node_stores_open(struct node *n, char error[NODE_ERROR_MAX])
 {
     const struct node_conf *c = n->conf;
-    int r = tables_open(n, error);
+    int r = kv_open(n, error);
     if (r)
         return r;
     struct stores_conf conf = {

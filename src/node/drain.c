@@ -9,8 +9,8 @@
  * other nodes do.  A second stop request ends the node at once.
  *
  * Out of service (cluster/admin_state.h) has the same steps, except that the node
- * stays in the cluster, until the operator puts it back.  The row "drain" shows what the node still
- * has. */
+ * stays in the cluster, until the operator puts it back.  The cluster row "drain" shows how many
+ * clients, leaderships and replicas the node still has. */
 #include <stdio.h>
 
 #include "cluster/cluster.h"
@@ -19,58 +19,62 @@
 
 #define CHECK_USEC (500 * USEC_MSEC)
 /* the first transfer of leaderships may take at most this fraction of the time: 1/4 */
-#define HAND_OVER_PART 4
+#define LEADER_TRANSFER_DIVISOR 4
 
-static void on_left(void *arg)
+static void cluster_leave_done(void *arg)
 {
     struct node *n = arg;
     net_loop_stop(n->loop[0]);
 }
 
-static void on_settled(void *arg)
+static void kv_drain_done(void *arg)
 {
     struct node *n = arg;
-    if (!n->is_over)
-        node_cluster_leave(n, on_left, n);
+    if (!n->is_freeing)
+        node_cluster_leave(n, cluster_leave_done, n);
 }
 
-static void on_clients_gone(void *arg)
+static void disconnect_all_done(void *arg)
 {
     struct node *n = arg;
-    if (n->is_over)
+    if (n->is_freeing)
         return;
     if (n->kv)
-        kv_drain(n->kv, n->drain_until, on_settled, n);
+        kv_drain(n->kv, n->drain_until, kv_drain_done, n);
     else
-        on_settled(n);
+        kv_drain_done(n);
 }
 
 static void disconnect_all(struct node *n)
 {
     broker_drain(n->broker, (unsigned)n->conf->mqtt_disconn_per_sec, n->drain_until,
-                 on_clients_gone, n);
+                 disconnect_all_done, n);
 }
 
-static void on_handed_over(void *arg)
+static void leader_transfer_done(void *arg)
 {
     struct node *n = arg;
-    if (!n->is_over)
+    if (!n->is_freeing)
         node_address_release(n, disconnect_all);
 }
 
-void node_drain_stop(struct node *n)
+/* Begins a stop with the transfer of leaderships.  The callbacks above run the further steps, from
+ * the bottom up. */
+void node_drain_for_stop(struct node *n)
 {
     usec_t now = net_loop_now(n->loop[0]), span = (usec_t)n->conf->drain_seconds * USEC_SEC;
-    node_cluster_drain(n, true);
+    node_cluster_announce_draining(n, true);
     n->drain_until = usec_add(now, span);
     if (n->kv)
-        kv_hand_over(n->kv, usec_add(now, span / HAND_OVER_PART), on_handed_over, n);
+        kv_hand_over(n->kv, usec_add(now, span / LEADER_TRANSFER_DIVISOR), leader_transfer_done, n);
     else
-        on_handed_over(n);
+        leader_transfer_done(n);
 }
 
 /* ---- out of service ---- */
 
+/* Runs after the virtual addresses are released.  Meanwhile an operator may have put the node back
+ * into service, or a stop may have begun. */
 static void disconnect_out_of_service(struct node *n)
 {
     if (n->is_out_of_service && !n->is_draining)
@@ -78,24 +82,24 @@ static void disconnect_out_of_service(struct node *n)
 }
 
 /* Takes the node out of service, or back, when an operator has changed its state. */
-static void admin_state_follow(struct node *n, enum cluster_admin_state admin_state)
+static void admin_state_apply(struct node *n, enum cluster_admin_state admin_state)
 {
-    bool is_on = admin_state != CLUSTER_ADMIN_NONE;
-    if (is_on == n->is_out_of_service)
+    bool is_out_of_service = admin_state != CLUSTER_ADMIN_NONE;
+    if (is_out_of_service == n->is_out_of_service)
         return;
-    n->is_out_of_service = is_on;
-    log_line(n->log, LOG_LEVEL_NOTICE, is_on ? "node.out" : "node.in",
-             is_on ? "an operator takes this node out of service (%s)"
-                   : "an operator puts this node back into service",
+    n->is_out_of_service = is_out_of_service;
+    log_line(n->log, LOG_LEVEL_NOTICE, is_out_of_service ? "node.out" : "node.in",
+             is_out_of_service ? "an operator takes this node out of service (%s)"
+                               : "an operator puts this node back into service",
              cluster_admin_state_name(admin_state));
-    node_cluster_drain(n, is_on);
-    if (is_on)
+    node_cluster_announce_draining(n, is_out_of_service);
+    if (is_out_of_service)
         node_address_release(n, disconnect_out_of_service);
     else
         broker_drain_set(n->broker, false, 0);
-    if (is_on && n->kv)
+    if (is_out_of_service && n->kv)
         kv_hand_over(n->kv, usec_add(net_loop_now(n->loop[0]), 5 * USEC_SEC), NULL, NULL);
-    node_health_check(n);
+    node_health_check_soon(n);
 }
 
 /* Publishes what is left on this node, for tools that wait for the drain. */
@@ -117,29 +121,29 @@ static void publish_remaining(struct node *n, enum cluster_admin_state admin_sta
 
 /* Checks the administrative state of this node regularly, and reports what is left on a node out of
  * service. */
-static void on_check(void *arg, usec_t now)
+static void on_admin_state_timer(void *arg, usec_t now)
 {
     struct node *n = arg;
     enum cluster_admin_state admin_state = cluster_admin_state_get(n->cluster_view[0], &n->uuid);
     if (n->is_draining)
         return;
-    admin_state_follow(n, admin_state);
+    admin_state_apply(n, admin_state);
     if (admin_state != CLUSTER_ADMIN_NONE)
         publish_remaining(n, admin_state);
     else if (n->drain_published[0]) {
         n->drain_published[0] = 0;
         cluster_row_del(n->cluster_view[0], CLUSTER_SPACE_NODE, STR("drain"));
     }
-    net_timer_set(n->loop[0], &n->admin_check, usec_add(now, CHECK_USEC));
+    net_timer_set(n->loop[0], &n->admin_state_timer, usec_add(now, CHECK_USEC));
 }
 
-void node_drain_start(struct node *n)
+void node_drain_watch_start(struct node *n)
 {
     if (n->cluster_view)
-        net_timer_set(n->loop[0], &n->admin_check, net_loop_now(n->loop[0]));
+        net_timer_set(n->loop[0], &n->admin_state_timer, net_loop_now(n->loop[0]));
 }
 
 void node_drain_init(struct node *n)
 {
-    net_timer_init(&n->admin_check, on_check, n);
+    net_timer_init(&n->admin_state_timer, on_admin_state_timer, n);
 }

@@ -8,8 +8,8 @@
  * 3. The disk counts as bad when it is full, or when its queue was above the limit for
  *    DISK_BUSY_USEC_MAX.  It counts as good as soon as it accepts data again.
  * 4. The node counts as slow while a loop stalls or Lifeguard reports late probes, and for
- *    SLOW_KEPT_USEC afterwards.
- * 5. The node counts as apart while a live node answers only through others, and for SLOW_KEPT_USEC
+ *    FLAG_HOLD_USEC afterwards.
+ * 5. The node counts as apart while a live node answers only through others, and for FLAG_HOLD_USEC
  *    afterwards.  A leader must reach all replicas and all nodes with an index.
  * 6. Changes of 3 to 5 are announced to the other nodes, which take over the leaderships of a node
  *    that is apart or has a bad disk. */
@@ -20,21 +20,21 @@
 #include "net/clock.h"
 #include "node/node_priv.h"
 
-#define CHECK_USEC (100 * USEC_MSEC) /* delays at most the report that the node is ready */
+#define CHECK_USEC (100 * USEC_MSEC) /* interval of checks until the node is ready */
 /* A node must also start while all other nodes are down, so that they find it when they start. A
  * rolling upgrade waits this long for a node that does not find its cluster. */
 #define READY_USEC_MAX (30 * USEC_SEC)
 #define STATUS_USEC (20 * USEC_SEC)
 #define DISK_BUSY_USEC_MAX (5 * USEC_SEC) /* must be longer than a burst of writes */
-#define HAND_OVER_USEC (5 * USEC_SEC)     /* after this time the balancers move the rest */
+#define LEADER_TRANSFER_USEC (5 * USEC_SEC) /* after this time the balancers move the rest */
 /* clients notice turns of this length */
 #define STALL_USEC (2 * USEC_SEC)
-#define SLOW_KEPT_USEC (10 * USEC_SEC) /* prevents frequent changes of the state */
-/* of 7 (local health score of Lifeguard): several late probes in a row */
+#define FLAG_HOLD_USEC (10 * USEC_SEC) /* prevents frequent changes of the state */
+/* local health score of Lifeguard (at most 7) after several late probes in a row */
 #define SCORE_SLOW 4
-#define SOON_USEC USEC_SEC /* while the node starts or drains, or has a problem */
+#define SHORT_INTERVAL_USEC USEC_SEC /* of later checks, and of status lines during a problem */
 
-static void not_joined(const struct node *n, struct buf *why)
+static void put_not_joined_reason(const struct node *n, struct buf *why)
 {
     struct buf seeds = {0};
     cluster_seeds_why(n->cluster_view[0], &seeds);
@@ -60,7 +60,7 @@ void node_health_reasons(const struct node *n, struct buf *why)
     if (n->is_disk_bad)
         buf_put_str(why, STR("the disk is full or is too slow: new data are rejected\n"));
     if (n->cluster_view && !cluster_is_joined(n->cluster_view[0]))
-        not_joined(n, why);
+        put_not_joined_reason(n, why);
     /* a node that leads its ranges alone after the loss of all others is ready */
     if (n->cluster_view &&
         (cluster_is_isolated(n->cluster_view[0]) ||
@@ -68,7 +68,7 @@ void node_health_reasons(const struct node *n, struct buf *why)
         buf_put_str(why, STR("isolated: this node reaches too few of the other nodes\n"));
 }
 
-static void put_joined(struct buf *out, const struct buf *reasons)
+static void put_reasons_on_one_line(struct buf *out, const struct buf *reasons)
 {
     struct str rest = buf_str(reasons), line;
     while (rest.n && str_next(&rest, '\n', &line))
@@ -76,16 +76,17 @@ static void put_joined(struct buf *out, const struct buf *reasons)
             buf_printf(out, "; %.*s", STR_ARG(line));
 }
 
-static void report_status(struct node *n, void (*to)(void *arg, const char *text), const char *what,
-                          const struct buf *reasons)
+/* Passes a status line, such as "serving 3 clients; REASON", to the callback, which may be NULL. */
+static void report_status(struct node *n, void (*callback)(void *arg, const char *text),
+                          const char *state, const struct buf *reasons)
 {
     struct buf text = {0};
     unsigned long long clients = broker_connection_count(n->broker);
-    buf_printf(&text, "%s %llu client%s", what, clients, clients == 1 ? "" : "s");
-    put_joined(&text, reasons);
+    buf_printf(&text, "%s %llu client%s", state, clients, clients == 1 ? "" : "s");
+    put_reasons_on_one_line(&text, reasons);
     buf_put_u8(&text, 0);
-    if (to)
-        to(n->events.arg, (const char *)text.p);
+    if (callback)
+        callback(n->events.arg, (const char *)text.p);
     buf_deinit(&text);
 }
 
@@ -99,13 +100,14 @@ static void disk_update(struct node *n, usec_t now)
 
 /* The node is slow if a loop was stalled, or if the gossip score shows late answers. Gossip also
  * tells which nodes do not answer directly. */
-static void pace_update(struct node *n, usec_t now)
+static void slow_and_apart_update(struct node *n, usec_t now)
 {
     struct cluster_stats gossip = {0};
     for (unsigned i = 0; i < n->running_count; i++) {
-        struct net_loop_heartbeat p = net_loop_heartbeat(n->loop[i]);
-        if (p.turn_longest_usec >= STALL_USEC ||
-            (p.turn_began != 0 && !p.is_asleep && usec_until(p.turn_began, now) >= STALL_USEC))
+        struct net_loop_heartbeat heartbeat = net_loop_heartbeat(n->loop[i]);
+        if (heartbeat.turn_longest_usec >= STALL_USEC ||
+            (heartbeat.turn_began != 0 && !heartbeat.is_asleep &&
+             usec_until(heartbeat.turn_began, now) >= STALL_USEC))
             n->slow_at = now;
     }
     if (n->cluster_view)
@@ -114,24 +116,24 @@ static void pace_update(struct node *n, usec_t now)
         n->slow_at = now;
     if (gossip.apart > 0)
         n->apart_at = now;
-    n->is_slow = n->slow_at != 0 && usec_until(n->slow_at, now) < SLOW_KEPT_USEC;
-    n->is_apart = n->apart_at != 0 && usec_until(n->apart_at, now) < SLOW_KEPT_USEC;
+    n->is_slow = n->slow_at != 0 && usec_until(n->slow_at, now) < FLAG_HOLD_USEC;
+    n->is_apart = n->apart_at != 0 && usec_until(n->apart_at, now) < FLAG_HOLD_USEC;
 }
 
-/* See invariants 3 to 6. */
-static void check_self(struct node *n, usec_t now)
+/* Updates is_disk_bad, is_slow and is_apart.  Logs changes and announces them to the cluster. */
+static void health_flags_update(struct node *n, usec_t now)
 {
     bool was_bad = n->is_disk_bad, was_slow = n->is_slow, was_apart = n->is_apart;
     disk_update(n, now);
-    pace_update(n, now);
+    slow_and_apart_update(n, now);
     if (n->is_disk_bad != was_bad)
         log_line(n->log, n->is_disk_bad ? LOG_LEVEL_ERROR : LOG_LEVEL_NOTICE, "node.disk", "%s",
                  n->is_disk_bad ? "the disk is full or too slow: new data are "
                                   "rejected, and other nodes take over"
                                 : "the disk accepts data again");
-    /* the balancers are slower than a publisher waits */
+    /* Transfer the leaderships now: publishers would time out before the balancers act. */
     if (n->is_disk_bad && !was_bad && !n->is_draining)
-        kv_hand_over(n->kv, usec_add(now, HAND_OVER_USEC), NULL, NULL);
+        kv_hand_over(n->kv, usec_add(now, LEADER_TRANSFER_USEC), NULL, NULL);
     if (n->is_slow != was_slow)
         log_line(n->log, LOG_LEVEL_NOTICE, "node.pace", "%s",
                  n->is_slow ? "this node is slow: a loop stalled, or probes were late"
@@ -142,33 +144,33 @@ static void check_self(struct node *n, usec_t now)
                                "the ranges that this one leads"
                              : "all live nodes answer directly again");
     if (n->is_disk_bad != was_bad || n->is_slow != was_slow || n->is_apart != was_apart)
-        node_cluster_health(n);
+        node_cluster_announce_health(n);
 }
 
 /* Checks the node regularly.  Begins to serve clients when it is ready, or at the latest at
- * ready_by. */
-static void on_check(void *arg, usec_t now)
+ * ready_deadline. */
+static void on_health_timer(void *arg, usec_t now)
 {
     struct node *n = arg;
     struct buf reasons = {0};
-    check_self(n, now);
+    health_flags_update(n, now);
     node_warnings_check(n, now);
     cluster_time_save(n->time);
     node_address_publish(n);
     node_health_reasons(n, &reasons);
     if (reasons.n == 0)
-        node_cluster_serves(n);
-    usec_t pause = reasons.n == 0 ? STATUS_USEC : SOON_USEC;
+        node_cluster_announce_serving(n);
+    usec_t status_interval = reasons.n == 0 ? STATUS_USEC : SHORT_INTERVAL_USEC;
     if (!n->is_ready && !n->is_draining &&
-        (reasons.n == 0 || n->is_out_of_service || now >= n->ready_by)) {
+        (reasons.n == 0 || n->is_out_of_service || now >= n->ready_deadline)) {
         n->is_ready = true;
-        n->reported_at = now;
+        n->status_reported_at = now;
         if (!n->is_out_of_service)
-            node_cluster_ready(n);
+            node_cluster_announce_ready(n);
         broker_listen_begin(n->broker);
         report_status(n, n->events.ready, "serving", &reasons);
-    } else if (now >= usec_add(n->reported_at, pause)) {
-        n->reported_at = now;
+    } else if (now >= usec_add(n->status_reported_at, status_interval)) {
+        n->status_reported_at = now;
         report_status(n, n->events.status,
                       n->is_draining ? "draining:"
                       : n->is_ready  ? "serving"
@@ -176,49 +178,52 @@ static void on_check(void *arg, usec_t now)
                       &reasons);
     }
     buf_deinit(&reasons);
-    net_timer_set(n->loop[0], &n->check_timer, usec_add(now, n->is_ready ? SOON_USEC : CHECK_USEC));
+    net_timer_set(n->loop[0], &n->health_timer,
+                  usec_add(now, n->is_ready ? SHORT_INTERVAL_USEC : CHECK_USEC));
 }
 
 void node_health_init(struct node *n)
 {
-    net_timer_init(&n->check_timer, on_check, n);
+    net_timer_init(&n->health_timer, on_health_timer, n);
 }
 
 void node_health_start(struct node *n)
 {
     usec_t now = net_clock_now();
     for (unsigned i = 0; i < n->loop_count; i++)
-        atomic_store(&n->beat[i].at, now);
-    n->ready_by = usec_add(now, READY_USEC_MAX);
+        atomic_store(&n->heartbeat[i].answered_at, now);
+    n->ready_deadline = usec_add(now, READY_USEC_MAX);
     n->disk_good_at = now;
-    net_timer_set(n->loop[0], &n->check_timer, now);
+    net_timer_set(n->loop[0], &n->health_timer, now);
 }
 
-void node_health_check(struct node *n)
+void node_health_check_soon(struct node *n)
 {
-    n->reported_at = 0;
-    net_timer_set(n->loop[0], &n->check_timer, net_loop_now(n->loop[0]));
+    n->status_reported_at = 0;
+    net_timer_set(n->loop[0], &n->health_timer, net_loop_now(n->loop[0]));
 }
 
 /* Heartbeats of the loops. */
 
-static void beat_receive(struct net_loop *here, struct net_message *message)
+static void on_heartbeat(struct net_loop *loop, struct net_message *message)
 {
-    struct node_beat *b = container_of(message, struct node_beat, message);
-    atomic_store(&b->at, net_loop_now(here));
-    atomic_store(&b->is_out, false);
+    struct node_loop_heartbeat *b = container_of(message, struct node_loop_heartbeat, message);
+    atomic_store(&b->answered_at, net_loop_now(loop));
+    atomic_store(&b->is_in_flight, false);
 }
 
+/* For the watchdog: true if every other loop answered a heartbeat within span_usec.  Also sends the
+ * next heartbeats. */
 bool node_check_alive(struct node *n, uint64_t span_usec)
 {
     usec_t now = net_loop_now(n->loop[0]);
     bool is_alive = true;
     for (unsigned i = 1; i < n->running_count; i++) {
-        struct node_beat *b = &n->beat[i];
-        if (usec_until(atomic_load(&b->at), now) > span_usec)
+        struct node_loop_heartbeat *b = &n->heartbeat[i];
+        if (usec_until(atomic_load(&b->answered_at), now) > span_usec)
             is_alive = false;
-        if (!atomic_exchange(&b->is_out, true))
-            net_loop_post(n->loop[0], n->loop[i], &b->message, beat_receive);
+        if (!atomic_exchange(&b->is_in_flight, true))
+            net_loop_post(n->loop[0], n->loop[i], &b->message, on_heartbeat);
     }
     return is_alive;
 }

@@ -11,11 +11,12 @@
 #include "node/node_priv.h"
 
 #define CHECK_USEC USEC_SEC
-#define RENEW_USEC (300 * USEC_SEC)
+#define REFRESH_USEC (300 * USEC_SEC)
 #define RETRY_USEC (10 * USEC_SEC) /* after a failure or an unknown key */
-#define ANSWER_USEC (10 * USEC_SEC)
+#define REQUEST_TIMEOUT_USEC (10 * USEC_SEC)
 #define KEYS_BYTES_MAX ((size_t)1 << 20)
 
+/* One URL of auth.jwt_keys. */
 struct node_jwks {
     struct list link;
     struct node *node;
@@ -23,7 +24,8 @@ struct node_jwks {
     struct buf text;       /* the last keys that were valid; empty: none yet */
     usec_t requested_at;   /* 0: never */
     usec_t read_at;        /* when the keys were last read, or else when the first try began */
-    bool is_busy, is_gone; /* waits for the answer; the configuration no longer has it */
+    bool is_fetching;
+    bool is_removed;                 /* from the configuration; freed when its request has ended */
     char why[BROKER_AUTH_ERROR_MAX]; /* the last failure; empty: none */
     struct net_http_client_job job;
 };
@@ -37,29 +39,30 @@ static void jwks_free(struct node_jwks *k)
     mem_free(k);
 }
 
-static const char *consequence(const struct node_jwks *k)
+static const char *failure_consequence(const struct node_jwks *k)
 {
     return k->text.n ? "the old keys stay in use" : "its tokens are refused";
 }
 
-static void fail(struct node_jwks *k, const char *why)
+/* Saves the reason for the status of the node.  Logs only the first failure in a row. */
+static void record_failure(struct node_jwks *k, const char *why)
 {
     bool is_first = k->why[0] == 0;
     str_copy(k->why, sizeof k->why, str_of(why));
     if (is_first)
         log_line(k->node->log, LOG_LEVEL_WARN, "auth.jwks", "%.*s: %s; %s", STR_ARG(k->url), why,
-                 consequence(k));
+                 failure_consequence(k));
 }
 
 /* Gives all loops the new keys. */
-static void apply(struct node_jwks *k, struct str text)
+static void apply_keys(struct node_jwks *k, struct str text)
 {
     struct node *n = k->node;
     char error[BROKER_AUTH_ERROR_MAX];
     struct broker_auth_files *fresh = broker_auth_files_renew(n->auth, k->url, text, error);
     if (!fresh) {
         struct str name = k->url, why = str_of(error); /* the error begins with the name */
-        fail(k, str_has_prefix(why, name) ? error + name.n + strlen(": ") : error);
+        record_failure(k, str_has_prefix(why, name) ? error + name.n + strlen(": ") : error);
         return;
     }
     broker_auth_files_unref(n->auth);
@@ -76,8 +79,8 @@ static void on_answer(struct net_http_client_job *job)
 {
     struct node_jwks *k = container_of(job, struct node_jwks, job);
     char why[64];
-    k->is_busy = false;
-    if (k->is_gone) {
+    k->is_fetching = false;
+    if (k->is_removed) {
         jwks_free(k);
         return;
     }
@@ -85,7 +88,7 @@ static void on_answer(struct net_http_client_job *job)
         return;
     if (job->outcome || job->status != 200) {
         snprintf(why, sizeof why, "the answer has the status %d", job->status);
-        fail(k, job->outcome ? job->why : why);
+        record_failure(k, job->outcome ? job->why : why);
         return;
     }
     bool is_same = str_eq(buf_str(&job->answer), buf_str(&k->text));
@@ -94,7 +97,7 @@ static void on_answer(struct net_http_client_job *job)
                  STR_ARG(k->url));
     k->why[0] = 0;
     if (!is_same)
-        apply(k, buf_str(&job->answer));
+        apply_keys(k, buf_str(&job->answer));
     if (!k->why[0])
         k->read_at = net_clock_now();
 }
@@ -103,13 +106,15 @@ static void request_keys(struct node_jwks *k, usec_t now)
 {
     struct net_http_client_request r = {.url = k->url,
                                         .ca_file = str_of(k->node->conf->http_ca_file),
-                                        .timeout_usec = ANSWER_USEC,
+                                        .timeout_usec = REQUEST_TIMEOUT_USEC,
                                         .answer_bytes_max = KEYS_BYTES_MAX};
     k->requested_at = now;
-    k->is_busy = net_http_client_push(broker_http_client(k->node->http), k->node->loop[0], &k->job,
-                                      &r, on_answer) == NET_HTTP_CLIENT_OK;
+    k->is_fetching = net_http_client_push(broker_http_client(k->node->http), k->node->loop[0],
+                                          &k->job, &r, on_answer) == NET_HTTP_CLIENT_OK;
 }
 
+/* Requests the keys of each URL that is due: for a refresh, after a failure, or after a token that
+ * matched no key. */
 static void on_timer(void *arg, usec_t now)
 {
     struct node *n = arg;
@@ -118,10 +123,11 @@ static void on_timer(void *arg, usec_t now)
     {
         struct node_jwks *k = container_of(it, struct node_jwks, link);
         usec_t age = now - k->requested_at;
-        bool is_due = k->requested_at == 0 || age >= RENEW_USEC || (k->why[0] && age >= RETRY_USEC);
+        bool is_due =
+            k->requested_at == 0 || age >= REFRESH_USEC || (k->why[0] && age >= RETRY_USEC);
         if (!is_due && age >= RETRY_USEC && !is_key_missing)
             is_key_missing = broker_auth_files_miss_key(n->auth);
-        if (!k->is_busy && !k->is_gone && (is_due || (is_key_missing && age >= RETRY_USEC)))
+        if (!k->is_fetching && !k->is_removed && (is_due || (is_key_missing && age >= RETRY_USEC)))
             request_keys(k, now);
     }
     if (!list_empty(&n->jwks))
@@ -150,24 +156,25 @@ static struct node_jwks *jwks_ensure(struct node *n, struct str url)
     return k;
 }
 
-void node_jwks_renew(struct node *n, const struct node_conf *c)
+/* Adds the URLs of the configuration and removes all others.  Known URLs keep their keys. */
+void node_jwks_configure(struct node *n, const struct node_conf *c)
 {
     struct str all = str_of(c->jwt_keys), one;
     list_each(&n->jwks, it)
     {
-        container_of(it, struct node_jwks, link)->is_gone = true;
+        container_of(it, struct node_jwks, link)->is_removed = true;
     }
     while (all.n && str_next(&all, ',', &one))
         if (broker_jwt_is_url(one)) {
             struct node_jwks *k = jwks_ensure(n, one);
-            k->is_gone = false;
+            k->is_removed = false;
             if (k->text.n) /* the reload has read the files, but not the URL */
-                apply(k, buf_str(&k->text));
+                apply_keys(k, buf_str(&k->text));
         }
     list_each(&n->jwks, it)
     {
         struct node_jwks *k = container_of(it, struct node_jwks, link);
-        if (k->is_gone && !k->is_busy)
+        if (k->is_removed && !k->is_fetching)
             jwks_free(k);
     }
     if (!list_empty(&n->jwks))
@@ -190,7 +197,7 @@ void node_jwks_warnings_put(const struct node *n, struct buf *out)
         const struct node_jwks *k = container_of(it, struct node_jwks, link);
         if (k->why[0])
             buf_printf(out, "auth.jwt_keys: %.*s: %s; %s\n", STR_ARG(k->url), k->why,
-                       consequence(k));
+                       failure_consequence(k));
     }
 }
 

@@ -59,7 +59,7 @@ static bool is_number(const struct node_key *k)
     return k->kind == NODE_KEY_NUM || k->kind == NODE_KEY_BOOL;
 }
 
-static bool choices_have(const char *choices, struct str word)
+static bool is_choice(const char *choices, struct str word)
 {
     struct str all = str_of(choices), one;
     while (str_next(&all, '|', &one))
@@ -89,7 +89,7 @@ static bool unit_take(struct str *text, bool is_bytes, unsigned *out_shift)
 }
 
 /* Parses a number with an optional sign and unit. */
-static bool number_of(struct str text, bool is_bytes, int64_t *out)
+static bool parse_number(struct str text, bool is_bytes, int64_t *out)
 {
     bool is_negative = text.n && text.p[0] == '-';
     if (is_negative)
@@ -105,17 +105,19 @@ static bool number_of(struct str text, bool is_bytes, int64_t *out)
     return true;
 }
 
-/* In a time, "1m" is no 1,048,576. */
+/* Times take no suffix, because "1m" would mean 1,048,576 and not one minute. */
 static bool is_time(const struct node_key *k)
 {
     return strcmp(k->unit, "s") == 0 || strcmp(k->unit, "ms") == 0;
 }
 
-static bool is_plain(struct str number)
+static bool ends_with_digit(struct str number)
 {
     return number.n > 0 && number.p[number.n - 1] >= '0' && number.p[number.n - 1] <= '9';
 }
 
+/* Parses a number or boolean into *at.  Returns NULL, or `why` with the rest of an error
+ * sentence. */
 static const char *set_number(const struct node_key *k, int64_t *at, struct str text, char why[256])
 {
     int64_t v;
@@ -127,7 +129,7 @@ static const char *set_number(const struct node_key *k, int64_t *at, struct str 
             return why;
         }
         v = is_true;
-    } else if (!number_of(text, is_bytes, &v) || (is_time(k) && !is_plain(text))) {
+    } else if (!parse_number(text, is_bytes, &v) || (is_time(k) && !ends_with_digit(text))) {
         snprintf(why, 256, "is \"%.*s\", but must be a whole number (%s)%s",
                  (int)(text.n < 80 ? text.n : 80), text.p, k->unit,
                  is_bytes ? ", also with a unit: \"64K\", \"64 MB\", \"64MiB\"" : "");
@@ -143,27 +145,27 @@ static const char *set_number(const struct node_key *k, int64_t *at, struct str 
 }
 
 /* True for texts that clients or metrics show.  File names may contain any bytes. */
-static bool is_shown(const struct node_key *k)
+static bool needs_utf8(const struct node_key *k)
 {
     return k->unit[0] == 0 || strcmp(k->unit, "text") == 0;
 }
 
-/* Credentials of systemd are in a directory that is only known from the environment. `between`
- * divides the items of a list; 0: one text. */
-static char *text_of(struct str text, char between)
+/* Returns a copy of the text in which a leading $CREDENTIALS_DIRECTORY is replaced by its value.
+ * `separator` divides the items of a list, which are expanded one by one; 0: not a list. */
+static char *expand_credentials_dir(struct str text, char separator)
 {
     const char *dir = getenv("CREDENTIALS_DIRECTORY");
     struct buf b = {0};
     struct str rest = text, one;
     if (!dir || text.n == 0)
         return mem_dup(text.p, text.n);
-    while (str_next(&rest, between, &one)) {
+    while (str_next(&rest, separator, &one)) {
         bool is_credential = str_has_prefix(one, STR(CREDENTIALS));
         size_t skip = is_credential ? strlen(CREDENTIALS) : 0;
         buf_put_str(&b, is_credential ? str_of(dir) : STR(""));
         buf_put(&b, one.p + skip, one.n - skip);
         if (rest.p)
-            buf_put_u8(&b, (uint8_t)between);
+            buf_put_u8(&b, (uint8_t)separator);
     }
     char *all = mem_dup(b.p, b.n);
     buf_deinit(&b);
@@ -175,17 +177,17 @@ const char *node_key_set(const struct node_key *k, void *base, struct str text, 
     void *at = (char *)base + k->offset;
     if (is_number(k))
         return set_number(k, at, text_trim(text), why);
-    if (k->kind == NODE_KEY_STR && is_shown(k) && !str_is_utf8(text)) {
+    if (k->kind == NODE_KEY_STR && needs_utf8(k) && !str_is_utf8(text)) {
         snprintf(why, 256, "is not UTF-8: save the file as UTF-8");
         return why;
     }
-    if (k->kind == NODE_KEY_ENUM && !choices_have(k->unit, text)) {
+    if (k->kind == NODE_KEY_ENUM && !is_choice(k->unit, text)) {
         snprintf(why, 256, "is \"%.*s\", but must be one of %s", STR_ARG(text), k->unit);
         return why;
     }
     char **slot = at;
     mem_free(*slot);
-    *slot = text_of(text, k->kind == NODE_KEY_LIST ? ',' : 0);
+    *slot = expand_credentials_dir(text, k->kind == NODE_KEY_LIST ? ',' : 0);
     return NULL;
 }
 
@@ -238,7 +240,8 @@ void node_key_format(const struct node_key *k, const void *base, struct buf *out
     }
 }
 
-static bool is_same(const struct node_key *k, const struct node_conf *a, const struct node_conf *b)
+static bool is_same_value(const struct node_key *k, const struct node_conf *a,
+                          const struct node_conf *b)
 {
     struct buf x = {0}, y = {0};
     node_key_format(k, a, &x);
@@ -249,31 +252,34 @@ static bool is_same(const struct node_key *k, const struct node_conf *a, const s
     return same;
 }
 
-void node_conf_adopt(struct node_conf *running, struct node_conf *fresh, struct buf *say)
+/* Swaps the changed values and the listeners into `running`, and reports keys that need a
+ * restart. */
+void node_conf_apply_reloadable(struct node_conf *running, struct node_conf *fresh,
+                                struct buf *report)
 {
     for (size_t i = 0; i < countof(root); i++) {
         const struct node_key *k = &root[i];
         uint8_t *a = (uint8_t *)running + k->offset, *b = (uint8_t *)fresh + k->offset;
-        if (is_same(k, running, fresh))
+        if (is_same_value(k, running, fresh))
             continue;
-        if (k->is_fixed) {
-            buf_printf(say, "%s changes with the next restart\n", k->path);
+        if (k->needs_restart) {
+            buf_printf(report, "%s changes with the next restart\n", k->path);
             continue;
         }
         size_t size = is_number(k) ? sizeof(int64_t) : sizeof(char *);
-        uint8_t keep[sizeof(int64_t)];
-        memcpy(keep, a, size); /* a text belongs to its struct, so the two texts are exchanged */
+        uint8_t tmp[sizeof(int64_t)];
+        memcpy(tmp, a, size); /* a text belongs to its struct, so the two texts are exchanged */
         memcpy(a, b, size);
-        memcpy(b, keep, size);
+        memcpy(b, tmp, size);
     }
     /* the next reload must know which ports this node has open */
-    struct node_conf was = *running;
+    struct node_conf old = *running;
     running->listener = fresh->listener;
     running->listener_count = fresh->listener_count;
     running->listener_cap = fresh->listener_cap;
-    fresh->listener = was.listener;
-    fresh->listener_count = was.listener_count;
-    fresh->listener_cap = was.listener_cap;
+    fresh->listener = old.listener;
+    fresh->listener_count = old.listener_count;
+    fresh->listener_cap = old.listener_cap;
 }
 
 const char *node_key_kind_name(const struct node_key *k)
@@ -286,7 +292,7 @@ const char *node_key_kind_name(const struct node_key *k)
     return name[k->kind];
 }
 
-void node_key_bounds(const struct node_key *k, struct buf *out)
+void node_key_format_bounds(const struct node_key *k, struct buf *out)
 {
     if (k->kind == NODE_KEY_NUM && k->max == INT64_MAX)
         buf_printf(out, "%lld or more (%s)", (long long)k->min, k->unit);
@@ -314,44 +320,46 @@ struct nearest {
     size_t edits;
 };
 
-static void compare(struct nearest *x, struct str name, size_t n)
+static void nearest_consider(struct nearest *best, struct str name, size_t edits)
 {
     /* the user left out the end of the name */
-    if (n > 2 && x->wrong.n > 2 && str_has_prefix(name, x->wrong))
-        n = 2;
-    if (n < x->edits) {
-        x->edits = n;
-        x->name = name;
+    if (edits > 2 && best->wrong.n > 2 && str_has_prefix(name, best->wrong))
+        edits = 2;
+    if (edits < best->edits) {
+        best->edits = edits;
+        best->name = name;
     }
 }
 
 /* Compares with the sections, including listeners and tenants. */
-static void compare_sections(struct nearest *x)
+static void nearest_consider_sections(struct nearest *best)
 {
     const struct str more[] = {STR("listeners"), STR("tenants")};
     for (size_t i = 0; i < countof(more); i++)
-        compare(x, more[i], text_edits(x->wrong, more[i]));
+        nearest_consider(best, more[i], text_edits(best->wrong, more[i]));
     for (size_t i = 0; i < node_keys_root.count; i++) {
         struct str path = str_of(node_keys_root.key[i].path);
         for (size_t n = 0; n < path.n; n++)
             if (path.p[n] == '.')
-                compare(x, str_view(path.p, n), text_edits(x->wrong, str_view(path.p, n)));
+                nearest_consider(best, str_view(path.p, n),
+                                 text_edits(best->wrong, str_view(path.p, n)));
     }
 }
 
+/* Suggests the name with the smallest edit distance, or "" if even that name is too different. */
 struct str node_key_nearest(const struct node_keys *t, struct str wrong, bool with_settings)
 {
-    struct nearest x = {.wrong = wrong, .edits = SIZE_MAX};
+    struct nearest best = {.wrong = wrong, .edits = SIZE_MAX};
     size_t setting_count;
     if (t == &node_keys_root)
-        compare_sections(&x);
+        nearest_consider_sections(&best);
     for (size_t i = 0; i < t->count; i++) {
         struct str path = str_of(t->key[i].path);
         size_t whole = text_edits(wrong, path), tail = text_edits(last_part(wrong), last_part(path)) + 1;
-        compare(&x, path, whole < tail ? whole : tail);
+        nearest_consider(&best, path, whole < tail ? whole : tail);
     }
     const struct session_setting *s = session_settings_table(&setting_count);
     for (size_t i = 0; with_settings && i < setting_count; i++)
-        compare(&x, str_of(s[i].name), text_edits(wrong, str_of(s[i].name)));
-    return x.edits <= wrong.n / 2 + 1 ? x.name : STR("");
+        nearest_consider(&best, str_of(s[i].name), text_edits(wrong, str_of(s[i].name)));
+    return best.edits <= wrong.n / 2 + 1 ? best.name : STR("");
 }

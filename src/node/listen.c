@@ -1,7 +1,7 @@
 /* Opens the listeners of the configuration.  SPDX-License-Identifier: Apache-2.0
  *
- * An entry of n->listening is open (`at` is its number in the broker) or is about to be opened.  A
- * reload closes and opens only the listeners whose settings have changed. */
+ * An entry of n->listener is open (it has a broker_index) or is about to be opened.  A reload
+ * closes and opens only the listeners whose settings have changed. */
 #include <errno.h>
 #include <limits.h>
 #include <stdio.h>
@@ -13,14 +13,14 @@
 #include "node/node_priv.h"
 
 /* WebSocket subprotocols: "mqtt" of MQTT 5 (6.0-3), and those of MQTT 3.1 clients */
-#define PROTOCOLS "mqtt,mqttv3.1,mqttv3.1.1"
-#define RANGES_MAX 64
-#define NAMES_MAX 64
+#define WS_PROTOCOLS "mqtt,mqttv3.1,mqttv3.1.1"
+#define PROXY_RANGES_MAX 64
+#define SERVER_NAMES_MAX 64
 /* for three stores (up to 1,000 open files each), log, links and admin API */
-#define FILES_OWN_MAX 4096
-#define FILES_OWN_MIN 64 /* for a node without data and cluster */
+#define RESERVED_FDS_MAX 4096
+#define RESERVED_FDS_MIN 64 /* for a node without data and cluster */
 
-int node_outcome_of(int r)
+int node_outcome_from_errno(int r)
 {
     switch (r) {
     case -EADDRINUSE:
@@ -39,7 +39,7 @@ int node_outcome_of(int r)
     }
 }
 
-static const char *given(const char *text)
+static const char *null_if_empty(const char *text)
 {
     return text[0] ? text : NULL;
 }
@@ -50,7 +50,7 @@ static bool is_tls(const struct node_conf_listener *l)
 }
 
 /* Splits "name=certFile:keyFile" in place. */
-static bool name_of(char *text, struct net_tls_name *out)
+static bool parse_server_name(char *text, struct net_tls_name *out)
 {
     char *eq = strchr(text, '=');
     char *colon = eq ? strchr(eq, ':') : NULL;
@@ -61,17 +61,17 @@ static bool name_of(char *text, struct net_tls_name *out)
     return true;
 }
 
-static int tls_of(const struct node_conf_listener *l, char error[NODE_ERROR_MAX],
-                  struct net_tls **out)
+static int listener_tls_new(const struct node_conf_listener *l, char error[NODE_ERROR_MAX],
+                            struct net_tls **out)
 {
-    struct net_tls_name name[NAMES_MAX];
-    char *text[NAMES_MAX], why[NET_TLS_ERROR_MAX] = "";
+    struct net_tls_name name[SERVER_NAMES_MAX];
+    char *text[SERVER_NAMES_MAX], why[NET_TLS_ERROR_MAX] = "";
     size_t count = 0;
     struct str all = str_of(l->sni), one;
     int r = 0;
     while (r == 0 && all.n && str_next(&all, ',', &one)) {
         text[count] = mem_dup(one.p, one.n);
-        if (count + 1 == NAMES_MAX || !name_of(text[count], &name[count])) {
+        if (count + 1 == SERVER_NAMES_MAX || !parse_server_name(text[count], &name[count])) {
             r = -EINVAL;
             snprintf(why, sizeof why, "serverNames has \"%.*s\", but needs name=certFile:keyFile",
                      STR_ARG(one));
@@ -82,13 +82,13 @@ static int tls_of(const struct node_conf_listener *l, char error[NODE_ERROR_MAX]
         .is_server = true,
         .cert_file = l->cert,
         .key_file = l->key,
-        .ca_file = given(l->ca),
-        .crl_file = given(l->crl),
+        .ca_file = null_if_empty(l->ca),
+        .crl_file = null_if_empty(l->crl),
         .verify = strcmp(l->client_auth, "REQUIRE") == 0    ? NET_TLS_VERIFY_REQUIRED
                   : strcmp(l->client_auth, "OPTIONAL") == 0 ? NET_TLS_VERIFY_OPTIONAL
                                                             : NET_TLS_VERIFY_NONE,
         .version_min = l->tls_min,
-        .ciphers = given(l->ciphers),
+        .ciphers = null_if_empty(l->ciphers),
         .alpn = strcmp(l->kind, "tls") == 0 ? "mqtt" : "http/1.1",
         .name = name,
         .name_count = count,
@@ -100,12 +100,12 @@ static int tls_of(const struct node_conf_listener *l, char error[NODE_ERROR_MAX]
     if (r == 0)
         return 0;
     snprintf(error, NODE_ERROR_MAX, "%s: %s", l->origin, why);
-    return node_outcome_of(r);
+    return node_outcome_from_errno(r);
 }
 
 /* Returns all settings of a listener as text.  A reload keeps a listener whose text is
  * unchanged. */
-static char *text_of(const struct node_conf *c, const struct node_conf_listener *l)
+static char *listener_settings_text(const struct node_conf *c, const struct node_conf_listener *l)
 {
     struct buf b = {0};
     for (size_t i = 0; i < node_keys_listener.count; i++) {
@@ -121,70 +121,72 @@ static char *text_of(const struct node_conf *c, const struct node_conf_listener 
 }
 
 /* Adds an entry with its certificates, which does not listen yet. */
-static int listening_add(struct node *n, const struct node_conf *c,
-                         const struct node_conf_listener *l, char error[NODE_ERROR_MAX])
+static int listener_add(struct node *n, const struct node_conf *c,
+                        const struct node_conf_listener *l, char error[NODE_ERROR_MAX])
 {
     struct net_tls *tls = NULL;
-    int r = is_tls(l) ? tls_of(l, error, &tls) : 0;
+    int r = is_tls(l) ? listener_tls_new(l, error, &tls) : 0;
     if (r)
         return r;
-    n->listening =
-        mem_grow(n->listening, &n->listening_cap, n->listening_count + 1, sizeof *n->listening);
-    n->listening[n->listening_count++] =
-        (struct node_listening){.text = text_of(c, l),
-                                .origin = mem_dup(l->origin, strlen(l->origin)),
-                                .address = mem_dup(l->address, strlen(l->address)),
-                                .tls = tls,
-                                .at = SIZE_MAX};
+    n->listener =
+        mem_grow(n->listener, &n->listener_cap, n->listener_count + 1, sizeof *n->listener);
+    n->listener[n->listener_count++] =
+        (struct node_listener){.settings_text = listener_settings_text(c, l),
+                               .origin = mem_dup(l->origin, strlen(l->origin)),
+                               .address = mem_dup(l->address, strlen(l->address)),
+                               .tls = tls,
+                               .broker_index = SIZE_MAX};
     return 0;
 }
 
-static void listening_drop(struct node *n, size_t i)
+static void listener_remove(struct node *n, size_t i)
 {
-    struct node_listening *x = &n->listening[i];
-    net_tls_unref(x->tls);
-    mem_free(x->text);
-    mem_free(x->origin);
-    mem_free(x->address);
-    memmove(x, x + 1, (--n->listening_count - i) * sizeof *x);
+    struct node_listener *entry = &n->listener[i];
+    net_tls_unref(entry->tls);
+    mem_free(entry->settings_text);
+    mem_free(entry->origin);
+    mem_free(entry->address);
+    memmove(entry, entry + 1, (--n->listener_count - i) * sizeof *entry);
 }
 
-int node_tls_open(struct node *n, char error[NODE_ERROR_MAX])
+/* Creates an entry for each configured listener and loads its certificates.  Opens no socket. */
+int node_listeners_prepare(struct node *n, char error[NODE_ERROR_MAX])
 {
     int r = 0;
     for (size_t i = 0; i < n->conf->listener_count && r == 0; i++)
-        r = listening_add(n, n->conf, &n->conf->listener[i], error);
+        r = listener_add(n, n->conf, &n->conf->listener[i], error);
     return r;
 }
 
-void node_tls_close(struct node *n)
+void node_listeners_free(struct node *n)
 {
-    while (n->listening_count)
-        listening_drop(n, n->listening_count - 1);
-    n->listening = mem_free(n->listening);
+    while (n->listener_count)
+        listener_remove(n, n->listener_count - 1);
+    n->listener = mem_free(n->listener);
 }
 
-int node_tls_reload(struct node *n, struct buf *say)
+int node_listeners_reload_tls(struct node *n, struct buf *report)
 {
     char why[NET_TLS_ERROR_MAX];
-    for (size_t i = 0; i < n->listening_count; i++)
-        if (n->listening[i].tls && net_tls_reload(n->listening[i].tls, why)) {
-            buf_printf(say, "%s: %s; the old certificates stay in use\n", n->listening[i].origin,
+    for (size_t i = 0; i < n->listener_count; i++)
+        if (n->listener[i].tls && net_tls_reload(n->listener[i].tls, why)) {
+            buf_printf(report, "%s: %s; the old certificates stay in use\n", n->listener[i].origin,
                        why);
             return NODE_E_CONFIG;
         }
     return 0;
 }
 
-static int handed_fd(const struct node_conf_run *run, const char *name)
+/* Returns the socket that systemd passed under this name (empty: the first one), or -1. */
+static int passed_socket_fd(const struct node_params *params, const char *name)
 {
-    for (size_t i = 0; run && i < run->handed_count; i++)
-        if (!name[0] || strcmp(run->handed[i].name, name) == 0)
-            return run->handed[i].fd;
+    for (size_t i = 0; params && i < params->passed_socket_count; i++)
+        if (!name[0] || strcmp(params->passed_socket[i].name, name) == 0)
+            return params->passed_socket[i].fd;
     return -1;
 }
 
-static unsigned methods_of(const char *list)
+static unsigned parse_auth_methods(const char *list)
 {
     unsigned m = 0;
     struct str all = str_of(list), one;
@@ -200,84 +202,89 @@ static unsigned methods_of(const char *list)
     return m;
 }
 
-static int64_t own_or(int64_t own, int64_t common)
+static int64_t value_or_default(int64_t value, int64_t node_default)
 {
-    return own < 0 ? common : own;
+    return value < 0 ? node_default : value;
 }
 
-/* Keeps descriptors for the node itself: a store that cannot open its next file ends the node. */
-static int files_for_clients(const struct node_conf *c)
+/* Returns the limit of descriptors for clients; 0: none.  The rest is reserved for the node,
+ * because a store that cannot open its next file ends the node. */
+static int client_fd_max(const struct node_conf *c)
 {
     struct rlimit lim;
     if (getrlimit(RLIMIT_NOFILE, &lim) < 0 || lim.rlim_cur > INT_MAX)
         return 0;
-    rlim_t own = c->data_dir[0] || c->cluster_enable ? FILES_OWN_MAX : FILES_OWN_MIN;
-    return (int)(lim.rlim_cur - (own < lim.rlim_cur / 4 ? own : lim.rlim_cur / 4));
+    rlim_t reserved = c->data_dir[0] || c->cluster_enable ? RESERVED_FDS_MAX : RESERVED_FDS_MIN;
+    return (int)(lim.rlim_cur - (reserved < lim.rlim_cur / 4 ? reserved : lim.rlim_cur / 4));
 }
 
-static void net_conf_of(struct node *n, const struct node_conf *c,
-                        const struct node_conf_listener *l, struct net_range *range,
-                        struct net_listener_conf *out)
+static void net_conf_init(struct node *n, const struct node_conf *c,
+                          const struct node_conf_listener *l, struct net_range *range,
+                          struct net_listener_conf *out)
 {
     bool is_ws = strcmp(l->kind, "ws") == 0 || strcmp(l->kind, "wss") == 0;
     bool is_unix = strcmp(l->kind, "unix") == 0;
     struct str all = str_of(l->proxy_from), one;
     size_t range_count = 0;
-    while (all.n && str_next(&all, ',', &one) && range_count < RANGES_MAX)
+    while (all.n && str_next(&all, ',', &one) && range_count < PROXY_RANGES_MAX)
         range_count += net_range_parse(one, &range[range_count]) == 0;
     *out = (struct net_listener_conf){
         .kind = is_unix ? NET_LISTENER_UNIX : NET_LISTENER_TCP,
         .address = l->address,
         .unix_mode = (unsigned)strtoul(l->unix_mode, NULL, 8),
-        .unix_group = given(l->unix_group),
+        .unix_group = null_if_empty(l->unix_group),
         .ws_path = is_ws ? l->path : NULL,
-        .ws_protocol = is_ws ? PROTOCOLS : NULL,
+        .ws_protocol = is_ws ? WS_PROTOCOLS : NULL,
         .connection_count_max = (size_t)l->connection_max,
-        .fd_max = files_for_clients(c),
-        .connect_per_sec_max = (unsigned)own_or(l->conn_per_sec, c->mqtt_conn_per_sec),
+        .fd_max = client_fd_max(c),
+        .connect_per_sec_max = (unsigned)value_or_default(l->conn_per_sec, c->mqtt_conn_per_sec),
         .proxy_from = range,
         .proxy_from_count = range_count,
-        .limits.read_bytes_per_sec = (uint64_t)own_or(l->bandwidth, c->mqtt_bandwidth),
+        .limits.read_bytes_per_sec = (uint64_t)value_or_default(l->bandwidth, c->mqtt_bandwidth),
         .log = n->log,
     };
 }
 
-static void listen_tell(const struct node *n, const struct node_conf_listener *l, size_t at)
+static void log_listening(const struct node *n, const struct node_conf_listener *l,
+                          size_t broker_index)
 {
     char text[NET_ADDRESS_TEXT];
-    const struct net_address *a = broker_listen_address(n->broker, at);
+    const struct net_address *a = broker_listen_address(n->broker, broker_index);
     (void)net_address_format(a, text);
     log_line(n->log, LOG_LEVEL_NOTICE, "node.listen", "listening on %s (%s, tenant %s, auth %s)",
              a->sa.sa_family == AF_UNIX ? l->address : text, l->kind, l->tenant, l->auth);
 }
 
-/* run is NULL after the start, when no sockets are passed any more. */
+/* Makes the broker listen as configured in l.  params is NULL during a reload, because systemd
+ * passes sockets only at the start. */
 /* NOLINT(size): mostly one initializer and an error message */
-static int listen_one(struct node *n, const struct node_conf *c, const struct node_conf_listener *l,
-                      struct node_listening *x, const struct node_conf_run *run,
-                      char error[NODE_ERROR_MAX])
+static int listener_open(struct node *n, const struct node_conf *c,
+                         const struct node_conf_listener *l, struct node_listener *entry,
+                         const struct node_params *params, char error[NODE_ERROR_MAX])
 {
-    struct net_range range[RANGES_MAX];
+    struct net_range range[PROXY_RANGES_MAX];
     struct broker_listen_conf conf = {
         .name = l->name[0] ? l->name : l->kind,
         .tenant = l->tenant,
-        .auth = {.methods = methods_of(l->auth),
+        .auth = {.methods = parse_auth_methods(l->auth),
                  .tenant = strcmp(l->tenant_identity, "O") == 0    ? BROKER_AUTH_TENANT_O
                            : strcmp(l->tenant_identity, "OU") == 0 ? BROKER_AUTH_TENANT_OU
                                                                    : BROKER_AUTH_TENANT_NONE,
                  .identity = strcmp(l->identity, "SAN") == 0 ? BROKER_AUTH_IDENTITY_SAN
                                                              : BROKER_AUTH_IDENTITY_CN},
-        .connect_usec_max = (usec_t)own_or(l->conn_timeout, c->mqtt_conn_timeout) * USEC_SEC,
+        .connect_usec_max =
+            (usec_t)value_or_default(l->conn_timeout, c->mqtt_conn_timeout) * USEC_SEC,
         .out_bytes_max = (size_t)c->mqtt_out_bytes,
         .in_max = {(uint64_t)l->in_bytes_per_sec, (uint64_t)l->in_msgs_per_sec},
     };
-    net_conf_of(n, c, l, range, &conf.net);
-    conf.net.tls = x->tls;
-    /* before it has met the other nodes, this one does not know the connections of its clients there */
+    net_conf_init(n, c, l, range, &conf.net);
+    conf.net.tls = entry->tls;
+    /* Clients wait until the node is ready: before that, it does not know their connections on
+     * other nodes. */
     conf.net.is_waiting = !n->is_ready;
     if (strcmp(l->kind, "systemd") == 0) {
         conf.net.kind = NET_LISTENER_FD;
-        conf.net.fd = handed_fd(run, l->address);
+        conf.net.fd = passed_socket_fd(params, l->address);
         if (conf.net.fd < 0) {
             snprintf(error, NODE_ERROR_MAX,
                      "%s: systemd passed no socket with FileDescriptorName=%s", l->origin,
@@ -286,103 +293,105 @@ static int listen_one(struct node *n, const struct node_conf *c, const struct no
         }
     }
     char why[NET_LISTENER_ERROR_MAX];
-    size_t at = broker_listen_count(n->broker);
+    size_t broker_index = broker_listen_count(n->broker);
     int r = broker_listen(n->broker, &conf, why);
     if (r == 0) {
-        x->at = at;
-        listen_tell(n, l, at);
+        entry->broker_index = broker_index;
+        log_listening(n, l, broker_index);
         return 0;
     }
     snprintf(error, NODE_ERROR_MAX, "%s: %s", l->origin, why);
-    return node_outcome_of(r);
+    return node_outcome_from_errno(r);
 }
 
-int node_listen(struct node *n, const struct node_conf_run *run, char error[NODE_ERROR_MAX])
+int node_listen(struct node *n, const struct node_params *params, char error[NODE_ERROR_MAX])
 {
     int r = 0;
     for (size_t i = 0; i < n->conf->listener_count && r == 0; i++)
-        r = listen_one(n, n->conf, &n->conf->listener[i], &n->listening[i], run, error);
+        r = listener_open(n, n->conf, &n->conf->listener[i], &n->listener[i], params, error);
     return r;
 }
 
 /* ---- reload ---- */
 
-static struct node_listening *listening_find(struct node *n, const char *text)
+static struct node_listener *listener_find(struct node *n, const char *text)
 {
-    for (size_t i = 0; i < n->listening_count; i++)
-        if (strcmp(n->listening[i].text, text) == 0)
-            return &n->listening[i];
+    for (size_t i = 0; i < n->listener_count; i++)
+        if (strcmp(n->listener[i].settings_text, text) == 0)
+            return &n->listener[i];
     return NULL;
 }
 
 /* True when a listener that is about to be closed uses the address. */
 static bool replaces_closing_listener(const struct node *n, const struct node_conf_listener *l)
 {
-    for (size_t i = 0; i < n->listening_count; i++)
-        if (!n->listening[i].is_wanted && n->listening[i].at != SIZE_MAX &&
-            strcmp(n->listening[i].address, l->address) == 0)
+    for (size_t i = 0; i < n->listener_count; i++)
+        if (!n->listener[i].is_wanted && n->listener[i].broker_index != SIZE_MAX &&
+            strcmp(n->listener[i].address, l->address) == 0)
             return true;
     return false;
 }
 
-/* Opens the new listeners of c.  With is_late: those whose address has just become free. */
-static int listen_added(struct node *n, const struct node_conf *c, bool is_late,
-                        char error[NODE_ERROR_MAX])
+/* Opens the new listeners of c.  A listener that takes the address of an old one is opened only in
+ * the second call (is_after_close). */
+static int open_added_listeners(struct node *n, const struct node_conf *c, bool is_after_close,
+                                char error[NODE_ERROR_MAX])
 {
     int r = 0;
     for (size_t i = 0; i < c->listener_count && r == 0; i++) {
         const struct node_conf_listener *l = &c->listener[i];
-        char *text = text_of(c, l);
-        struct node_listening *x = listening_find(n, text);
+        char *text = listener_settings_text(c, l);
+        struct node_listener *entry = listener_find(n, text);
         mem_free(text);
-        if (x->at == SIZE_MAX && (is_late || !replaces_closing_listener(n, l)))
-            r = listen_one(n, c, l, x, NULL, error);
+        if (entry->broker_index == SIZE_MAX && (is_after_close || !replaces_closing_listener(n, l)))
+            r = listener_open(n, c, l, entry, NULL, error);
     }
     return r;
 }
 
 /* Closes the listeners from index `from` on whose is_wanted has this value. */
-static void listen_close(struct node *n, bool is_wanted, size_t from)
+static void close_listeners(struct node *n, bool is_wanted, size_t from)
 {
-    for (size_t i = n->listening_count; i-- > from;) {
-        struct node_listening *x = &n->listening[i];
-        if (x->is_wanted != is_wanted)
+    for (size_t i = n->listener_count; i-- > from;) {
+        struct node_listener *entry = &n->listener[i];
+        if (entry->is_wanted != is_wanted)
             continue;
-        if (x->at != SIZE_MAX) {
-            broker_listen_stop(n->broker, x->at);
+        if (entry->broker_index != SIZE_MAX) {
+            broker_listen_stop(n->broker, entry->broker_index);
             log_line(n->log, LOG_LEVEL_NOTICE, "node.listen.stop", "no longer listening on %s",
-                     x->address);
+                     entry->address);
         }
-        listening_drop(n, i);
+        listener_remove(n, i);
     }
 }
 
-int node_listen_again(struct node *n, struct node_conf *c, struct buf *say)
+/* Opens the new listeners before it closes the old ones, so that a failure can be undone. */
+int node_listen_reload(struct node *n, struct node_conf *c, struct buf *report)
 {
     char error[NODE_ERROR_MAX];
-    size_t before = n->listening_count;
+    size_t old_count = n->listener_count;
     int r = 0;
-    for (size_t i = 0; i < before; i++)
-        n->listening[i].is_wanted = false;
+    for (size_t i = 0; i < old_count; i++)
+        n->listener[i].is_wanted = false;
     for (size_t i = 0; i < c->listener_count && r == 0; i++) {
-        char *text = text_of(c, &c->listener[i]);
-        struct node_listening *x = listening_find(n, text);
+        char *text = listener_settings_text(c, &c->listener[i]);
+        struct node_listener *entry = listener_find(n, text);
         mem_free(text);
-        if (!x && (r = listening_add(n, c, &c->listener[i], error)) == 0)
-            x = &n->listening[n->listening_count - 1];
-        if (x)
-            x->is_wanted = true;
+        if (!entry && (r = listener_add(n, c, &c->listener[i], error)) == 0)
+            entry = &n->listener[n->listener_count - 1];
+        if (entry)
+            entry->is_wanted = true;
     }
-    node_tenants_add(n, c);
+    node_tenants_add_new(n, c);
     if (r == 0)
-        r = listen_added(n, c, false, error);
+        r = open_added_listeners(n, c, false, error);
     if (r) { /* close what was just opened; the other listeners are unchanged */
-        listen_close(n, true, before);
-        buf_printf(say, "%s; no listener has changed\n", error);
+        close_listeners(n, true, old_count);
+        buf_printf(report, "%s; no listener has changed\n", error);
         return NODE_E_CONFIG;
     }
-    listen_close(n, false, 0);
-    if (listen_added(n, c, true, error))
-        buf_printf(say, "%s; the previous listener on this address is closed\n", error);
+    close_listeners(n, false, 0);
+    if (open_added_listeners(n, c, true, error))
+        buf_printf(report, "%s; the previous listener on this address is closed\n", error);
     return 0;
 }

@@ -29,12 +29,12 @@
 
 #define CONF_FILE "/etc/bilrost/bilrostd.conf"
 #define ARGUMENTS_MAX 256
-#define HANDED_MAX 64
+#define PASSED_SOCKETS_MAX 64
 /* Extends the timeout of systemd while a start or a stop makes progress: replaying the log of a
  * large node takes long, and drain_seconds may exceed the timeout of the unit. */
-#define MORE_TIME "EXTEND_TIMEOUT_USEC=30000000"
+#define EXTEND_TIMEOUT "EXTEND_TIMEOUT_USEC=30000000"
 /* There are no status reports while the data are opened. */
-#define MORE_TIME_OPENING "EXTEND_TIMEOUT_USEC=600000000"
+#define EXTEND_TIMEOUT_OPENING "EXTEND_TIMEOUT_USEC=600000000"
 
 extern char **environ;
 
@@ -51,7 +51,8 @@ struct options {
     bool is_test, is_dump, is_document, is_node_id;
 };
 
-struct run {
+/* The state of a running bilrostd. */
+struct process {
     const struct options *options;
     struct node *node;
     struct node_sink sink;
@@ -61,9 +62,9 @@ struct run {
     usec_t watchdog_usec;
     struct {
         unsigned pending_count; /* reloads that some event loop has not applied yet */
-        usec_t began;           /* this and the rest: of the last one */
+        usec_t began;           /* this field and the following ones describe the last reload */
         bool is_refused;
-        struct buf text;
+        struct buf text; /* its errors, or the changes that need a restart */
     } reload;
     bool is_ready, is_stopping;
     int exit_code;
@@ -187,62 +188,63 @@ static int exit_code_of(int outcome)
 
 /* Reloading. */
 
-/* Reports the result of the last reload. */
-static void reload_end(void *arg)
+/* All event loops have applied a reload.  Reports the result, unless a later reload is pending. */
+static void reload_done(void *arg)
 {
-    struct run *r = arg;
-    bool bad = r->reload.is_refused;
-    if (--r->reload.pending_count > 0)
+    struct process *proc = arg;
+    bool is_refused = proc->reload.is_refused;
+    if (--proc->reload.pending_count > 0)
         return;
-    log_line(&r->sink.log, bad ? LOG_LEVEL_ERROR : LOG_LEVEL_NOTICE,
-             bad ? "node.reload.refused" : "node.reloaded",
-             bad ? "the configuration has mistakes: nothing was changed"
-                 : "the configuration is in effect");
+    log_line(&proc->sink.log, is_refused ? LOG_LEVEL_ERROR : LOG_LEVEL_NOTICE,
+             is_refused ? "node.reload.refused" : "node.reloaded",
+             is_refused ? "the configuration has mistakes: nothing was changed"
+                        : "the configuration is in effect");
     sd_notifyf(0, "READY=1\nSTATUS=%s",
-               bad ? "serving; the last reload was refused, see the log" : "reloaded");
-    node_reload_report(r->reload.began, bad ? buf_str(&r->reload.text) : STR(""));
-    buf_deinit(&r->reload.text);
+               is_refused ? "serving; the last reload was refused, see the log" : "reloaded");
+    node_reload_report(proc->reload.began, is_refused ? buf_str(&proc->reload.text) : STR(""));
+    buf_deinit(&proc->reload.text);
 }
 
-static void reload(struct run *r)
+/* Handles SIGHUP: reads the configuration again and applies it.  reload_done reports the result. */
+static void reload(struct process *proc)
 {
-    const struct log *log = &r->sink.log;
-    r->reload.text.n = 0;
-    r->reload.began = net_clock_now();
+    const struct log *log = &proc->sink.log;
+    proc->reload.text.n = 0;
+    proc->reload.began = net_clock_now();
     struct timespec now; /* systemd expects this clock */
     clock_gettime(CLOCK_MONOTONIC, &now);
     sd_notifyf(0, "RELOADING=1\nMONOTONIC_USEC=%llu\nSTATUS=reading the configuration",
                (unsigned long long)now.tv_sec * USEC_SEC + (unsigned long long)now.tv_nsec / 1000);
-    struct node_conf *c = conf_read(r->options);
+    struct node_conf *c = conf_read(proc->options);
     char level[16];
     (void)str_copy(level, sizeof level, str_of(c->log_level));
     size_t mistakes = node_conf_check(c);
-    int bad = node_reload(r->node, c, &r->reload.text);
-    must(bad || mistakes == 0);
-    if (!bad)
-        node_sink_level(&r->sink, level);
-    struct str rest = buf_str(&r->reload.text), line;
+    int is_refused = node_reload(proc->node, c, &proc->reload.text);
+    must(is_refused || mistakes == 0);
+    if (!is_refused)
+        node_sink_level_set(&proc->sink, level);
+    struct str rest = buf_str(&proc->reload.text), line;
     while (str_next(&rest, '\n', &line))
         if (line.n)
-            log_line(log, bad ? LOG_LEVEL_ERROR : LOG_LEVEL_NOTICE, "node.reload", "%.*s",
+            log_line(log, is_refused ? LOG_LEVEL_ERROR : LOG_LEVEL_NOTICE, "node.reload", "%.*s",
                      STR_ARG(line));
-    r->reload.is_refused = bad;
-    r->reload.pending_count++;
-    node_reload_await(r->node, reload_end, r);
+    proc->reload.is_refused = is_refused;
+    proc->reload.pending_count++;
+    node_reload_await(proc->node, reload_done, proc);
 }
 
 static void on_signal(void *arg, unsigned events)
 {
     (void)events;
-    struct run *r = arg;
+    struct process *proc = arg;
     struct signalfd_siginfo info;
-    while (read(r->signal_fd, &info, sizeof info) == sizeof info) {
+    while (read(proc->signal_fd, &info, sizeof info) == sizeof info) {
         if (info.ssi_signo == SIGHUP) {
-            reload(r);
+            reload(proc);
         } else {
-            r->is_stopping = true;
+            proc->is_stopping = true;
             sd_notify(0, "STOPPING=1");
-            node_stop(r->node);
+            node_stop(proc->node);
         }
     }
 }
@@ -251,34 +253,35 @@ static void on_signal(void *arg, unsigned events)
 
 static void on_ready(void *arg, const char *status)
 {
-    struct run *r = arg;
-    r->is_ready = true;
-    log_line(&r->sink.log, LOG_LEVEL_NOTICE, "node.ready", "bilrostd %s %s", BILROST_VERSION,
+    struct process *proc = arg;
+    proc->is_ready = true;
+    log_line(&proc->sink.log, LOG_LEVEL_NOTICE, "node.ready", "bilrostd %s %s", BILROST_VERSION,
              status);
     sd_notifyf(0, "READY=1\nSTATUS=%s", status);
 }
 
 static void on_status(void *arg, const char *status)
 {
-    const struct run *r = arg;
-    bool is_under_way = !r->is_ready || r->is_stopping;
-    sd_notifyf(0, "STATUS=%s%s", status, is_under_way ? "\n" MORE_TIME : "");
+    const struct process *proc = arg;
+    bool is_starting_or_stopping = !proc->is_ready || proc->is_stopping;
+    sd_notifyf(0, "STATUS=%s%s", status, is_starting_or_stopping ? "\n" EXTEND_TIMEOUT : "");
 }
 
 static void on_failed(void *arg, const char *why)
 {
-    struct run *r = arg;
-    log_line(&r->sink.log, LOG_LEVEL_ERROR, "node.failed", "%s", why);
-    r->exit_code = EX_OSERR;
-    node_stop(r->node);
+    struct process *proc = arg;
+    log_line(&proc->sink.log, LOG_LEVEL_ERROR, "node.failed", "%s", why);
+    proc->exit_code = EX_OSERR;
+    node_stop(proc->node);
 }
 
+/* Notifies the watchdog of systemd, but only while all event loops answer. */
 static void on_watchdog(void *arg, usec_t now)
 {
-    struct run *r = arg;
-    if (node_check_alive(r->node, r->watchdog_usec / 2))
+    struct process *proc = arg;
+    if (node_check_alive(proc->node, proc->watchdog_usec / 2))
         sd_notify(0, "WATCHDOG=1");
-    net_timer_set(node_loop(r->node), &r->watchdog, usec_add(now, r->watchdog_usec / 4));
+    net_timer_set(node_loop(proc->node), &proc->watchdog, usec_add(now, proc->watchdog_usec / 4));
 }
 
 static int signals_open(void)
@@ -294,7 +297,7 @@ static int signals_open(void)
 }
 
 /* Raises the limit of open files to the maximum, because each client needs one. */
-static void files_raise(const struct log *log)
+static void raise_open_files_limit(const struct log *log)
 {
     struct rlimit lim;
     if (getrlimit(RLIMIT_NOFILE, &lim) < 0 || lim.rlim_cur == lim.rlim_max)
@@ -309,76 +312,81 @@ static void files_raise(const struct log *log)
  * has finished its turn, instead of preempting it for each message.  engine/log_writer.c resets the
  * policy for the thread that writes the log.  A policy set by the unit is kept.  Failure only costs
  * speed. */
-static void policy_batch(void)
+static void use_batch_scheduling(void)
 {
     struct sched_param param = {0};
     if (sched_getscheduler(0) == SCHED_OTHER)
         (void)sched_setscheduler(0, SCHED_BATCH, &param);
 }
 
-static size_t handed_get(struct node_handed handed[HANDED_MAX], char ***out_names)
+/* Takes the sockets of systemd socket activation and returns their number.  The caller frees
+ * *out_names. */
+static size_t passed_sockets_take(struct node_passed_socket passed[PASSED_SOCKETS_MAX],
+                                  char ***out_names)
 {
     int count = sd_listen_fds_with_names(1, out_names);
     if (count <= 0)
         return 0;
-    if (count > HANDED_MAX)
-        count = HANDED_MAX;
+    if (count > PASSED_SOCKETS_MAX)
+        count = PASSED_SOCKETS_MAX;
     for (int i = 0; i < count; i++)
-        handed[i] = (struct node_handed){(*out_names)[i], SD_LISTEN_FDS_START + i};
+        passed[i] = (struct node_passed_socket){(*out_names)[i], SD_LISTEN_FDS_START + i};
     return (size_t)count;
 }
 
-static int serve(struct run *r, struct node_conf *conf)
+/* Runs a node until it stops, and returns the exit code.  Takes ownership of conf. */
+static int serve(struct process *proc, struct node_conf *conf)
 {
-    struct node_handed handed[HANDED_MAX];
+    struct node_passed_socket passed[PASSED_SOCKETS_MAX];
     char **names = NULL, error[NODE_ERROR_MAX] = "";
     uint64_t watchdog = 0;
-    node_sink_init(&r->sink, conf->log_level);
-    r->signal_fd = signals_open();
-    files_raise(&r->sink.log);
-    policy_batch();
-    node_memory_return();
-    struct node_conf_run run = {
+    node_sink_init(&proc->sink, conf->log_level);
+    proc->signal_fd = signals_open();
+    raise_open_files_limit(&proc->sink.log);
+    use_batch_scheduling();
+    node_memory_purge_start();
+    struct node_params params = {
         .conf = conf,
-        .log = &r->sink.log,
-        .handed = handed,
-        .handed_count = handed_get(handed, &names),
-        .events = {on_ready, on_status, on_failed, r},
+        .log = &proc->sink.log,
+        .passed_socket = passed,
+        .passed_socket_count = passed_sockets_take(passed, &names),
+        .events = {on_ready, on_status, on_failed, proc},
         .version = BILROST_VERSION,
         .memory_limit = node_memory_limit(NODE_CGROUP_PROC, NODE_CGROUP_SYS),
     };
-    sd_notify(0, "STATUS=opening the data\n" MORE_TIME_OPENING);
-    int outcome = node_new(&run, error, &r->node);
+    sd_notify(0, "STATUS=opening the data\n" EXTEND_TIMEOUT_OPENING);
+    int outcome = node_new(&params, error, &proc->node);
     for (char **name = names; name && *name; name++)
         free(*name);
     free(names);
     if (outcome) {
-        log_line(&r->sink.log, LOG_LEVEL_ERROR, "node.start.failed", "%s", error);
+        log_line(&proc->sink.log, LOG_LEVEL_ERROR, "node.start.failed", "%s", error);
         sd_notifyf(0, "STATUS=%s", error);
         return exit_code_of(outcome);
     }
     node_reload_report(0, STR(""));
-    r->watch = net_watch_new(node_loop(r->node), r->signal_fd, NET_WATCH_READ, on_signal, r);
-    net_timer_init(&r->watchdog, on_watchdog, r);
+    proc->watch =
+        net_watch_new(node_loop(proc->node), proc->signal_fd, NET_WATCH_READ, on_signal, proc);
+    net_timer_init(&proc->watchdog, on_watchdog, proc);
     if (sd_watchdog_enabled(0, &watchdog) > 0) {
-        r->watchdog_usec = watchdog;
-        net_timer_set(node_loop(r->node), &r->watchdog, 0);
+        proc->watchdog_usec = watchdog;
+        net_timer_set(node_loop(proc->node), &proc->watchdog, 0);
     }
-    node_run(r->node);
-    net_timer_del(node_loop(r->node), &r->watchdog);
-    net_watch_free(r->watch);
-    close(r->signal_fd);
-    node_free(r->node);
-    log_line(&r->sink.log, LOG_LEVEL_NOTICE, "node.stopped", "stopped");
-    return r->exit_code;
+    node_run(proc->node);
+    net_timer_del(node_loop(proc->node), &proc->watchdog);
+    net_watch_free(proc->watch);
+    close(proc->signal_fd);
+    node_free(proc->node);
+    log_line(&proc->sink.log, LOG_LEVEL_NOTICE, "node.stopped", "stopped");
+    return proc->exit_code;
 }
 
-/* Does not check the configuration: it may refer to files that are created for this very
- * identifier. */
+/* --node-id.  Does not check the configuration: it may refer to files that can only be created once
+ * the identifier is known. */
 static int node_id_show(struct node_conf *conf)
 {
     char text[UUID_TEXT], error[NODE_ERROR_MAX] = "";
-    int outcome = node_uuid_find(conf, text, error);
+    int outcome = node_uuid_ensure(conf, text, error);
     if (outcome)
         fprintf(stderr, "bilrostd: %s\n", error);
     else
@@ -387,13 +395,13 @@ static int node_id_show(struct node_conf *conf)
     return outcome ? exit_code_of(outcome) : EX_OK;
 }
 
-/* Prints each line to standard error, with a prefix. */
-static void print_lines(const char *before, struct buf *text)
+/* Prints each line to standard error, with a prefix, and frees the text. */
+static void print_lines(const char *prefix, struct buf *text)
 {
     struct str rest = buf_str(text), line;
     while (rest.n && str_next(&rest, '\n', &line))
         if (line.n)
-            fprintf(stderr, "bilrostd: %s%.*s\n", before, STR_ARG(line));
+            fprintf(stderr, "bilrostd: %s%.*s\n", prefix, STR_ARG(line));
     buf_deinit(text);
 }
 
@@ -404,7 +412,7 @@ static int config_test(struct node_conf *conf)
     int outcome = node_try(conf, error);
     if (outcome == 0) {
         node_conf_warnings(conf, &warnings);
-        outcome = node_try_places(conf, NULL, &warnings, error);
+        outcome = node_try_resources(conf, NULL, &warnings, error);
     }
     print_lines("warning: ", &warnings);
     if (outcome)
@@ -414,14 +422,14 @@ static int config_test(struct node_conf *conf)
     return outcome ? exit_code_of(outcome) : EX_OK;
 }
 
-/* Reloads the process `text`.  conf is NULL when that process reports the result.  Otherwise (older
- * version, or no runtime directory) conf is checked here, and the signal is sent only if it is
- * valid. */
-static int reload_request(const char *text, struct node_conf *conf)
+/* --reload: makes another process reload, and returns the exit code.  conf is NULL if that process
+ * reports the result.  Otherwise (older version, or no runtime directory) conf is checked here, and
+ * the signal is sent only if it is valid. */
+static int reload_request(const char *pid_text, struct node_conf *conf)
 {
     uint64_t pid;
-    if (!str_to_u64(str_of(text), &pid) || pid < 2 || pid > INT32_MAX) {
-        fprintf(stderr, "bilrostd: --reload needs a process ID, not \"%s\"\n", text);
+    if (!str_to_u64(str_of(pid_text), &pid) || pid < 2 || pid > INT32_MAX) {
+        fprintf(stderr, "bilrostd: --reload needs a process ID, not \"%s\"\n", pid_text);
         return EX_USAGE;
     }
     int code = conf ? config_test(conf) : 0;
@@ -429,13 +437,13 @@ static int reload_request(const char *text, struct node_conf *conf)
         return code;
     int r = !conf ? node_reload_request((pid_t)pid) : kill((pid_t)pid, SIGHUP) < 0 ? -errno : 0;
     if (r < 0)
-        fprintf(stderr, "bilrostd: process %s: %s\n", text, strerrordesc_np(-r));
+        fprintf(stderr, "bilrostd: process %s: %s\n", pid_text, strerrordesc_np(-r));
     else if (r > 0)
         fputs("bilrostd: the reload was refused: nothing was changed\n", stderr);
     return r < 0 ? EX_UNAVAILABLE : r > 0 ? EX_CONFIG : EX_OK;
 }
 
-static void on_found(void *arg, struct str sentence)
+static void on_verify_problem(void *arg, struct str sentence)
 {
     (void)arg;
     printf("%.*s\n", STR_ARG(sentence));
@@ -444,7 +452,7 @@ static void on_found(void *arg, struct str sentence)
 /* Opening a store may create files.  Files of root would be unreadable for the broker, so root
  * continues as the owner of the data.  Returns the path to use, as the owner may not be able to
  * read the parent directories; NULL with errno on failure. */
-static const char *as_owner_of(const char *data_dir)
+static const char *become_owner_of(const char *data_dir)
 {
     struct stat s;
     if (geteuid() != 0 || stat(data_dir, &s) != 0 || s.st_uid == 0)
@@ -455,15 +463,15 @@ static const char *as_owner_of(const char *data_dir)
     return data_dir[0] == '/' && euidaccess(data_dir, R_OK | X_OK) == 0 ? data_dir : ".";
 }
 
-static int verify(const char *data_dir)
+static int verify_data(const char *data_dir)
 {
     char error[NODE_ERROR_MAX] = "";
-    const char *path = as_owner_of(data_dir);
+    const char *path = become_owner_of(data_dir);
     if (!path) {
         fprintf(stderr, "bilrostd: cannot check %s as its owner: %s\n", data_dir, strerror(errno));
         return EX_NOPERM;
     }
-    int outcome = node_verify(path, on_found, NULL, error);
+    int outcome = node_verify(path, on_verify_problem, NULL, error);
     if (error[0])
         fprintf(stderr, "bilrostd: %s\n", error);
     else
@@ -490,9 +498,9 @@ int main(int argc, char **argv)
         return is_known ? EX_OK : EX_USAGE;
     }
     if (o.verify)
-        return verify(o.verify);
+        return verify_data(o.verify);
     if (o.is_test)
-        node_service_test(o.file ? o.file : CONF_FILE, argv);
+        node_service_exec_config_test(o.file ? o.file : CONF_FILE, argv);
     struct node_conf *conf = conf_read(&o);
     if (o.is_node_id)
         return node_id_show(conf);
@@ -519,6 +527,6 @@ int main(int argc, char **argv)
         node_conf_free(conf);
         return code;
     }
-    struct run r = {.options = &o};
-    return serve(&r, conf);
+    struct process proc = {.options = &o};
+    return serve(&proc, conf);
 }

@@ -15,9 +15,10 @@ int mallctl(const char *name, void *old, size_t *old_len, void *new_value, size_
     __attribute__((weak));
 
 #define PATH_BYTES 4096
-#define NONE_BYTES (UINT64_C(1) << 60) /* version 1 reports "no limit" as a number near 2^63 */
+#define UNLIMITED (UINT64_C(1) << 60) /* version 1 reports "no limit" as a number near 2^63 */
 
-static uint64_t least(uint64_t a, uint64_t b)
+/* Returns the smaller limit, where 0 means no limit. */
+static uint64_t min_limit(uint64_t a, uint64_t b)
 {
     return a == 0 || (b != 0 && b < a) ? b : a;
 }
@@ -30,23 +31,23 @@ static uint64_t read_limit(const char *path)
         return 0;
     int n = fscanf(f, "%llu", &bytes); /* fails for "max" */
     fclose(f);
-    return n == 1 && bytes < NONE_BYTES ? bytes : 0;
+    return n == 1 && bytes < UNLIMITED ? bytes : 0;
 }
 
 /* Reads the limits of the group and all its parents.  Modifies `group`. */
-static uint64_t limit_of(const char *root, char *group, const char *file)
+static uint64_t cgroup_limit(const char *root, char *group, const char *file)
 {
     char path[2 * PATH_BYTES];
     uint64_t limit = 0;
     for (char *end = group + strlen(group); end; end = strrchr(group, '/')) {
         *end = 0;
         snprintf(path, sizeof path, "%s%s/%s", root, group, file);
-        limit = least(limit, read_limit(path));
+        limit = min_limit(limit, read_limit(path));
     }
     return limit;
 }
 
-static bool has_memory(const char *controllers)
+static bool has_memory_controller(const char *controllers)
 {
     struct str all = str_of(controllers), one;
     while (all.n && str_next(&all, ',', &one))
@@ -55,6 +56,7 @@ static bool has_memory(const char *controllers)
     return false;
 }
 
+/* Returns the smallest memory limit of the control groups of this process, or 0 without a limit. */
 uint64_t node_memory_limit(const char *proc, const char *sys)
 {
     char line[PATH_BYTES], root[PATH_BYTES];
@@ -70,17 +72,18 @@ uint64_t node_memory_limit(const char *proc, const char *sys)
             continue;
         *group++ = 0;
         if (controllers[0] == 0) {
-            limit = least(limit, limit_of(sys, group, "memory.max"));
-        } else if (has_memory(controllers)) {
+            limit = min_limit(limit, cgroup_limit(sys, group, "memory.max"));
+        } else if (has_memory_controller(controllers)) {
             snprintf(root, sizeof root, "%.2000s/memory", sys);
-            limit = least(limit, limit_of(root, group, "memory.limit_in_bytes"));
+            limit = min_limit(limit, cgroup_limit(root, group, "memory.limit_in_bytes"));
         }
     }
     fclose(f);
     return limit;
 }
 
-void node_memory_return(void)
+/* Starts the background thread of jemalloc, which returns freed memory to the system. */
+void node_memory_purge_start(void)
 {
     bool is_on = true;
     if (mallctl)

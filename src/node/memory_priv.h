@@ -13,4 +13,4 @@ uint64_t node_memory_limit(const char *proc, const char *sys);
 
 /* Starts a thread of the allocator that returns freed memory to the system after some seconds.
  * Otherwise an idle broker would keep the memory of its last peak. */
-void node_memory_return(void);
+void node_memory_purge_start(void);

@@ -39,8 +39,9 @@ static int resolve(const char *name, struct net_address *out)
     return r == 0 && !is_found ? EAI_NONAME : r;
 }
 
-int node_name_find(const char *key, const char *host, struct node_name *out,
-                   char error[NODE_ERROR_MAX])
+/* If `host` is a name, resolves it and chooses the wildcard address of its family for listening. */
+int node_name_resolve(const char *key, const char *host, struct node_name *out,
+                      char error[NODE_ERROR_MAX])
 {
     struct net_address a;
     *out = (struct node_name){.listen = host};

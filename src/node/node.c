@@ -26,18 +26,19 @@ static int system_error(char error[NODE_ERROR_MAX], int r, const char *what)
     return NODE_E_SYSTEM;
 }
 
-static unsigned loops_wanted(const struct node_conf *c)
+static unsigned configured_loop_count(const struct node_conf *c)
 {
     long n = c->workers ? (long)c->workers : sysconf(_SC_NPROCESSORS_ONLN);
     return n < 1 ? 1 : n > LOOPS_MAX ? LOOPS_MAX : (unsigned)n;
 }
 
+/* Creates the event loops and the worker threads and, with a data directory, the cluster time. */
 static int threads_new(struct node *n, char error[NODE_ERROR_MAX])
 {
-    unsigned count = loops_wanted(n->conf);
+    unsigned count = configured_loop_count(n->conf);
     n->grace = net_grace_new();
     n->loop = mem_new(count * sizeof(struct net_loop *));
-    n->beat = mem_new(count * sizeof *n->beat);
+    n->heartbeat = mem_new(count * sizeof *n->heartbeat);
     for (; n->loop_count < count; n->loop_count++) {
         struct net_loop_conf conf = {
             .index = n->loop_count, .log = n->log, .seed = net_random_u64(), .grace = n->grace};
@@ -57,17 +58,18 @@ static int threads_new(struct node *n, char error[NODE_ERROR_MAX])
     return 0;
 }
 
-/* The rest of the memory limit is for connections, tables and libraries. */
-static void limits_put(struct node *n)
+/* Passes the limits of memory and connections to the broker.  By default it gets three quarters of
+ * the memory limit of the service; the rest is for connections, tables and libraries. */
+static void apply_limits(struct node *n)
 {
-    uint64_t was = broker_memory_max(n->broker), share = n->memory_limit / 4 * 3;
-    uint64_t max = n->conf->memory_max ? (uint64_t)n->conf->memory_max : share;
+    uint64_t old_max = broker_memory_max(n->broker), default_max = n->memory_limit / 4 * 3;
+    uint64_t max = n->conf->memory_max ? (uint64_t)n->conf->memory_max : default_max;
     broker_limits_set(n->broker, max, (uint64_t)n->conf->connection_max);
-    if (max != was && max == share)
+    if (max != old_max && max == default_max)
         log_line(n->log, LOG_LEVEL_NOTICE, "node.memory",
                  "memory_max is %llu bytes: three quarters of the memory limit of this "
                  "service",
-                 (unsigned long long)share);
+                 (unsigned long long)default_max);
 }
 
 /* Without fsync on the nodes, acknowledged data is in the memory of a quorum, whether or not there
@@ -77,7 +79,7 @@ static enum broker_durability node_durability(const struct node_conf *c)
     return node_conf_durability(c) == 0 ? BROKER_DURABILITY_QUORUM_FSYNC : BROKER_DURABILITY_QUORUM;
 }
 
-static int broker_make(struct node *n, char error[NODE_ERROR_MAX])
+static int broker_and_stores_open(struct node *n, char error[NODE_ERROR_MAX])
 {
     const struct node_conf *c = n->conf;
     struct broker_conf conf = {
@@ -97,29 +99,29 @@ static int broker_make(struct node *n, char error[NODE_ERROR_MAX])
         .sys_interval_usec = (usec_t)c->sys_interval_seconds * USEC_SEC,
     };
     n->broker = broker_new(&conf);
-    limits_put(n);
+    apply_limits(n);
     return node_stores_open(n, error);
 }
 
-int node_new(const struct node_conf_run *run, char out_error[NODE_ERROR_MAX],
+int node_new(const struct node_params *params, char out_error[NODE_ERROR_MAX],
              struct node **out_node)
 {
     struct node *n = mem_new(sizeof *n);
-    n->conf = run->conf;
-    n->log = run->log;
-    n->events = run->events;
-    n->version = run->version;
+    n->conf = params->conf;
+    n->log = params->log;
+    n->events = params->events;
+    n->version = params->version;
     n->began = net_clock_now();
     net_random_bytes(n->auth_secret, sizeof n->auth_secret);
-    n->memory_limit = run->memory_limit;
+    n->memory_limit = params->memory_limit;
     node_health_init(n);
     node_drain_init(n);
     node_address_init(n);
     n->http = broker_http_new(n->log);
     node_jwks_init(n);
-    int r = node_tls_open(n, out_error);
+    int r = node_listeners_prepare(n, out_error);
     n->plugins = broker_plugins_new(&(struct broker_plugins_conf){
-        .loop_count = loops_wanted(n->conf), .version = n->version, .log = n->log});
+        .loop_count = configured_loop_count(n->conf), .version = n->version, .log = n->log});
     if (r == 0)
         r = node_plugins_open(n->conf, n->plugins, false, out_error);
     if (r == 0)
@@ -131,23 +133,23 @@ int node_new(const struct node_conf_run *run, char out_error[NODE_ERROR_MAX],
     if (r == 0)
         r = node_cluster_open(n, out_error);
     if (r == 0)
-        r = broker_make(n, out_error);
+        r = broker_and_stores_open(n, out_error);
     if (r == 0)
-        r = node_listen(n, run, out_error);
+        r = node_listen(n, params, out_error);
     if (r == 0)
         r = node_admin_open(n, out_error);
     if (r) {
         node_free(n);
         return r;
     }
-    node_warnings_renew(n, n->conf);
-    node_jwks_renew(n, n->conf);
+    node_warnings_update(n, n->conf);
+    node_jwks_configure(n, n->conf);
     *out_node = n;
     return 0;
 }
 
-/* The loops have stopped, so their remaining messages are received here. */
-static void loops_settle(struct node *n)
+/* Runs a few turns of each stopped loop on this thread, to deliver the remaining messages. */
+static void flush_loop_messages(struct node *n)
 {
     for (unsigned round = 0; round < 4; round++)
         for (unsigned i = 0; i < n->loop_count; i++)
@@ -158,25 +160,25 @@ struct node *node_free(struct node *n)
 {
     if (!n)
         return NULL;
-    n->is_over = true;
+    n->is_freeing = true;
     if (n->loop_count) {
-        net_timer_del(n->loop[0], &n->check_timer);
-        net_timer_del(n->loop[0], &n->address.timer);
+        net_timer_del(n->loop[0], &n->health_timer);
+        net_timer_del(n->loop[0], &n->address_release.timer);
     }
     if (n->running_count)
-        loops_settle(n); /* ends the work of an interrupted drain */
+        flush_loop_messages(n); /* ends the work of an interrupted drain */
     node_admin_close(n);
     node_cluster_stop(n);
-    /* its jobs use the rows of kv and the passwords of connections */
+    /* Stop the workers first: their jobs use the rows of kv and the passwords of connections. */
     if (n->worker)
         net_worker_stop(n->worker);
     broker_http_stop(n->http);
     n->kv = kv_free(n->kv); /* ends open requests and reports this to the broker */
     stores_stop(n->stores);
     if (n->running_count)
-        loops_settle(n);
+        flush_loop_messages(n);
     broker_free(n->broker);
-    loops_settle(n); /* the last requests of the broker reach the stores */
+    flush_loop_messages(n); /* the last requests of the broker reach the stores */
     stores_free(n->stores);
     net_worker_free(n->worker);
     broker_http_free(n->http); /* before the last turn, which receives its cancelled requests */
@@ -188,13 +190,13 @@ struct node *node_free(struct node *n)
         node_jwks_free(n);
     node_cluster_free(n);
     n->time = cluster_time_free(n->time);
-    node_tls_close(n);
+    node_listeners_free(n);
     broker_auth_files_unref(n->auth);
     broker_plugins_free(n->plugins);
     for (unsigned i = 0; i < n->loop_count; i++)
         net_loop_free(n->loop[i]);
     mem_free(n->loop);
-    mem_free(n->beat);
+    mem_free(n->heartbeat);
     net_grace_free(n->grace);
     node_data_close(n);
     node_warnings_deinit(n);
@@ -202,6 +204,7 @@ struct node *node_free(struct node *n)
     return mem_free(n);
 }
 
+/* Starts a thread for each further loop, and runs loop 0 on this thread until the node stops. */
 void node_run(struct node *n)
 {
     char text[128];
@@ -216,7 +219,7 @@ void node_run(struct node *n)
     }
     if (n->running_count == n->loop_count) {
         node_health_start(n);
-        node_drain_start(n);
+        node_drain_watch_start(n);
         int r = net_loop_run(n->loop[0]);
         must(r == 0);
     }
@@ -237,59 +240,60 @@ void node_stop(struct node *n)
     n->is_draining = true;
     log_line(n->log, LOG_LEVEL_NOTICE, "node.drain", "draining: at most %lld s",
              (long long)n->conf->drain_seconds);
-    node_health_check(n);
-    node_drain_stop(n);
+    node_health_check_soon(n);
+    node_drain_for_stop(n);
 }
 
 /* Checks the new configuration without applying it. */
-static int reload_try(struct node *n, struct node_conf *conf, struct buf *say_to,
+static int reload_try(struct node *n, struct node_conf *conf, struct buf *report,
                       struct broker_auth_files **out_auth)
 {
     char error[NODE_ERROR_MAX];
     if (conf->error_count == 0)
-        node_conf_durability_settle(conf, n->conf);
+        node_conf_durability_resolve(conf, n->conf);
     if (conf->error_count) {
-        buf_put_str(say_to, buf_str(&conf->errors));
+        buf_put_str(report, buf_str(&conf->errors));
         return NODE_E_CONFIG;
     }
     int r = node_try(conf, error);
     if (r == 0)
-        r = node_try_places(conf, n->conf, say_to, error);
+        r = node_try_resources(conf, n->conf, report, error);
     if (r == 0)
-        r = node_tenants_fit(n, conf, error);
+        r = node_tenants_check_count(n, conf, error);
     if (r == 0)
         r = node_auth_open(n, conf, error, out_auth);
     if (r)
-        buf_printf(say_to, "%s\n", error);
+        buf_printf(report, "%s\n", error);
     return r;
 }
 
-int node_reload(struct node *n, struct node_conf *conf, struct buf *say_to)
+/* Runs every step that can fail first, then switches to the new configuration.  Frees conf. */
+int node_reload(struct node *n, struct node_conf *conf, struct buf *report)
 {
     struct broker_auth_files *auth = NULL;
-    int r = reload_try(n, conf, say_to, &auth);
+    int r = reload_try(n, conf, report, &auth);
     if (r == 0)
-        r = node_tls_reload(n, say_to);
+        r = node_listeners_reload_tls(n, report);
     if (r == 0)
-        r = node_admin_reload(n, say_to);
+        r = node_admin_reload(n, report);
     if (r == 0)
-        r = node_cluster_reload(n, conf, say_to);
+        r = node_cluster_reload(n, conf, report);
     if (r == 0)
-        r = node_listen_again(n, conf, say_to);
-    node_reload_keep(n, r != 0, buf_str(say_to));
+        r = node_listen_reload(n, conf, report);
+    node_reload_result_save(n, r != 0, buf_str(report));
     if (r) {
         broker_auth_files_unref(auth);
         node_conf_free(conf);
         return NODE_E_CONFIG;
     }
-    node_warnings_renew(n, conf);
+    node_warnings_update(n, conf);
     broker_auth_set(n->broker, auth);
     broker_auth_files_unref(n->auth);
     n->auth = auth;
-    node_jwks_renew(n, conf);
+    node_jwks_configure(n, conf);
     node_tenants_put(n, conf);
-    node_conf_adopt(n->conf, conf, say_to);
-    limits_put(n);
+    node_conf_apply_reloadable(n->conf, conf, report);
+    apply_limits(n);
     node_conf_free(conf);
     return 0;
 }

@@ -27,7 +27,7 @@ enum node_outcome {
 #define NODE_ERROR_MAX 640
 
 /* A listening socket that systemd passed. */
-struct node_handed {
+struct node_passed_socket {
     const char *name;
     int fd;
 };
@@ -42,11 +42,12 @@ struct node_events {
     void *arg;
 };
 
-struct node_conf_run {
+/* The arguments of node_new. */
+struct node_params {
     struct node_conf *conf; /* owned by the node */
     const struct log *log;  /* must live longer than the node */
-    const struct node_handed *handed;
-    size_t handed_count;
+    const struct node_passed_socket *passed_socket;
+    size_t passed_socket_count;
     struct node_events events;
     const char *version;
     uint64_t memory_limit; /* memory limit of the service; 0: none */
@@ -59,27 +60,27 @@ must_use int node_try(struct node_conf *conf, char out_error[NODE_ERROR_MAX]);
 
 /* Checks the other requirements of a start: addresses are available, and directories are usable.
  * Binds and closes sockets.  An address that a running bilrostd uses counts as available.  Appends
- * a line to `say` for each host name without an address.  running: the configuration of the node in
- * this process, whose ports are its own; NULL: none.  Returns as node_try. */
-must_use int node_try_places(const struct node_conf *conf, const struct node_conf *running,
-                             struct buf *say, char out_error[NODE_ERROR_MAX]);
+ * a line to `warnings` for each seed without an address.  running: the configuration of the node in
+ * this process, whose ports count as available; NULL: none.  Returns as node_try. */
+must_use int node_try_resources(const struct node_conf *conf, const struct node_conf *running,
+                                struct buf *warnings, char out_error[NODE_ERROR_MAX]);
 
 /* Opens the data and the listeners, but serves no client yet.  Returns 0, or an outcome with one
  * sentence in out_error. */
-must_use int node_new(const struct node_conf_run *run, char out_error[NODE_ERROR_MAX],
+must_use int node_new(const struct node_params *params, char out_error[NODE_ERROR_MAX],
                       struct node **out_node);
 struct node *node_free(struct node *n);
 
 /* Returns the UUID of the node that owns the data directory, also while that node runs.  Creates a
  * missing directory.  Returns 0, or an outcome with one sentence in out_error. */
-must_use int node_uuid_find(const struct node_conf *c, char out[UUID_TEXT],
-                            char out_error[NODE_ERROR_MAX]);
+must_use int node_uuid_ensure(const struct node_conf *c, char out[UUID_TEXT],
+                              char out_error[NODE_ERROR_MAX]);
 
 /* Reads the complete data directory of a node that is not running: identity, log and stores.  Calls
- * `say` with one sentence for each problem, with the file and the remedy.  Returns 0 when there is
+ * on_problem with one sentence per problem, with the file and the remedy.  Returns 0 if there is
  * none, NODE_E_DAMAGED after problems, NODE_E_DATA when the directory is missing, unknown, newer or
  * in use, or another outcome with one sentence in out_error.  Blocks until the end. */
-must_use int node_verify(const char *data_dir, void (*say)(void *arg, struct str sentence),
+must_use int node_verify(const char *data_dir, void (*on_problem)(void *arg, struct str sentence),
                          void *arg, char out_error[NODE_ERROR_MAX]);
 
 /* Serves clients until the drain of node_stop has ended. */
@@ -90,10 +91,10 @@ void node_run(struct node *n);
 void node_stop(struct node *n);
 
 /* Applies all changes that are possible at run time: certificates, password and ACL files, tenants,
- * limits.  On loop 0.  Returns 0, and `say` lists the changes that need a restart; or
- * NODE_E_CONFIG, nothing has changed, and `say` has the reasons.  The node owns conf, which may
+ * limits.  On loop 0.  Returns 0, and `report` lists the changes that need a restart; or
+ * NODE_E_CONFIG, nothing has changed, and `report` has the reasons.  The node owns conf, which may
  * have errors. */
-must_use int node_reload(struct node *n, struct node_conf *conf, struct buf *say);
+must_use int node_reload(struct node *n, struct node_conf *conf, struct buf *report);
 /* Calls done on loop 0 when all event loops use the reloaded configuration, or when the node is freed. */
 void node_reload_await(struct node *n, void (*done)(void *arg), void *arg);
 

@@ -22,6 +22,7 @@
 #include "net/listener.h"
 #include "node/node_priv.h"
 
+/* The arguments of all checks.  A failed check writes `error` and returns an enum node_outcome. */
 struct trial {
     const struct node_conf *conf;
     const struct node_conf *running; /* of the node in this process, or NULL */
@@ -38,12 +39,12 @@ struct bound_socket {
 
 /* Returns whether a process has this socket open.  If its descriptors cannot be read, assumes that
  * it has; a service with PrivateUsers= hides them even from its own user. */
-static bool has_socket(const char *pid, const struct bound_socket *h)
+static bool has_socket(const char *pid, const struct bound_socket *sock)
 {
     char path[64], want[64], got[64];
     bool is_found = false;
     snprintf(path, sizeof path, "/proc/%.20s/fd", pid);
-    snprintf(want, sizeof want, "socket:[%lu]", h->inode);
+    snprintf(want, sizeof want, "socket:[%lu]", sock->inode);
     DIR *files = opendir(path);
     if (!files)
         return errno == EACCES || errno == EPERM;
@@ -74,56 +75,59 @@ static bool is_bilrostd(const char *pid, unsigned user)
     return strncmp(name, "bilrostd", 8) == 0;
 }
 
-static bool is_bound_by_bilrostd(const struct bound_socket *h)
+static bool is_bound_by_bilrostd(const struct bound_socket *sock)
 {
     DIR *proc = opendir("/proc");
     bool is_bound = false;
     for (const struct dirent *e; proc && !is_bound && (e = readdir(proc)) != NULL;)
-        is_bound = e->d_name[0] >= '1' && e->d_name[0] <= '9' && is_bilrostd(e->d_name, h->user) &&
-                   has_socket(e->d_name, h);
+        is_bound = e->d_name[0] >= '1' && e->d_name[0] <= '9' &&
+                   is_bilrostd(e->d_name, sock->user) && has_socket(e->d_name, sock);
     if (proc)
         closedir(proc);
     return is_bound;
 }
 
-/* Returns whether a running bilrostd uses the port.  Each line of the table describes a socket:
- * number, local and remote address, state, queues, timer, retransmits, user, timeout, inode. */
-static bool is_port_ours(const char *table, uint16_t port, unsigned state)
+/* Returns whether a table such as /proc/net/tcp has a socket of a running bilrostd with this port
+ * and state.  Each line describes a socket: number, local and remote address, state, queues, timer,
+ * retransmits, user, timeout, inode. */
+static bool is_port_in_proc_table(const char *table, uint16_t port, unsigned state)
 {
     char line[256];
-    struct bound_socket h;
+    struct bound_socket sock;
     bool is_bound = false;
     FILE *f = fopen(table, "re");
     while (f && !is_bound && fgets(line, sizeof line, f))
-        is_bound = sscanf(line, " %*u: %*[0-9A-F]:%x %*s %x %*s %*s %*s %u %*s %lu", &h.port,
-                          &h.state, &h.user, &h.inode) == 4 &&
-                   h.port == port && h.state == state && is_bound_by_bilrostd(&h);
+        is_bound = sscanf(line, " %*u: %*[0-9A-F]:%x %*s %x %*s %*s %*s %u %*s %lu", &sock.port,
+                          &sock.state, &sock.user, &sock.inode) == 4 &&
+                   sock.port == port && sock.state == state && is_bound_by_bilrostd(&sock);
     if (f)
         (void)fclose(f);
     return is_bound;
 }
 
-static bool is_bound_by_us(uint16_t port, bool is_udp)
+static bool is_port_used_by_bilrostd(uint16_t port, bool is_udp)
 {
     /* values of net/tcp_states.h; a bound UDP socket has the state "closed" */
     enum { LISTENS = 10, BOUND = 7 };
-    return is_udp ? is_port_ours("/proc/net/udp", port, BOUND) ||
-                        is_port_ours("/proc/net/udp6", port, BOUND)
-                  : is_port_ours("/proc/net/tcp", port, LISTENS) ||
-                        is_port_ours("/proc/net/tcp6", port, LISTENS);
+    return is_udp ? is_port_in_proc_table("/proc/net/udp", port, BOUND) ||
+                        is_port_in_proc_table("/proc/net/udp6", port, BOUND)
+                  : is_port_in_proc_table("/proc/net/tcp", port, LISTENS) ||
+                        is_port_in_proc_table("/proc/net/tcp6", port, LISTENS);
 }
 
-static bool is_port_of(const struct node_conf *c, uint16_t port)
+static bool is_port_configured(const struct node_conf *c, uint16_t port)
 {
     for (size_t i = 0; i < c->listener_count; i++) {
         struct str host;
-        uint16_t own;
-        if (net_address_split(str_of(c->listener[i].address), &host, &own) == 0 && own == port)
+        uint16_t listener_port;
+        if (net_address_split(str_of(c->listener[i].address), &host, &listener_port) == 0 &&
+            listener_port == port)
             return true;
     }
     return port == c->api_port || port == c->cluster_port || port == c->rpc_port;
 }
 
+/* Returns a bound UDP socket, or -errno with a sentence in `why`. */
 static int udp_bind(const char *address, char *why)
 {
     struct net_address a;
@@ -152,12 +156,12 @@ static int socket_try(struct trial *t, const char *where, const char *address, b
     uint16_t port = 0;
     int fd = is_udp ? udp_bind(address, why) : net_listener_try(address, why);
     (void)!net_address_split(str_of(address), &host, &port);
-    if (fd == -EADDRINUSE &&
-        (t->running ? is_port_of(t->running, port) : is_bound_by_us(port, is_udp)))
+    if (fd == -EADDRINUSE && (t->running ? is_port_configured(t->running, port)
+                                         : is_port_used_by_bilrostd(port, is_udp)))
         return 0;
     if (fd < 0) {
         snprintf(t->error, NODE_ERROR_MAX, "%s: %s", where, why);
-        return node_outcome_of(fd);
+        return node_outcome_from_errno(fd);
     }
     close(fd);
     return 0;
@@ -184,7 +188,7 @@ static bool is_made_by_systemd(const char *path)
 }
 
 /* Checks that a file can be created at this path. */
-static int beside_try(struct trial *t, const char *where, const char *path)
+static int create_file_try(struct trial *t, const char *where, const char *path)
 {
     char dir[1024];
     const char *slash = strrchr(path, '/');
@@ -195,7 +199,7 @@ static int beside_try(struct trial *t, const char *where, const char *path)
     int r = -errno;
     snprintf(t->error, NODE_ERROR_MAX, "%s: cannot create \"%s\": %s", where, path,
              strerrordesc_np(-r));
-    return node_outcome_of(r);
+    return node_outcome_from_errno(r);
 }
 
 /* Checks on an unnamed file that this process may change the group of a file to this one. */
@@ -210,14 +214,15 @@ static int group_try(struct trial *t, const char *where, const char *name)
         snprintf(t->error, NODE_ERROR_MAX,
                  "%s: group is \"%s\", but only a group of the service itself can have the socket",
                  where, name);
-    return r ? node_outcome_of(r) : 0;
+    return r ? node_outcome_from_errno(r) : 0;
 }
 
+/* Checks that a unix socket can be created at this path and given to this group. */
 static int unix_try(struct trial *t, const char *where, const char *path, const char *group)
 {
     struct sockaddr_un un;
     if (strlen(path) < sizeof un.sun_path) {
-        int r = beside_try(t, where, path);
+        int r = create_file_try(t, where, path);
         return r ? r : group_try(t, where, group);
     }
     snprintf(t->error, NODE_ERROR_MAX, "%s: \"%s\" is too long for the name of a socket", where,
@@ -226,19 +231,19 @@ static int unix_try(struct trial *t, const char *where, const char *path, const 
 }
 
 /* Checks that the data directory exists or can be created. */
-static int data_try(struct trial *t)
+static int data_dir_try(struct trial *t)
 {
     const char *dir = t->conf->data_dir;
     if (!dir[0] || access(dir, R_OK | W_OK | X_OK) == 0)
         return 0;
     if (errno == ENOENT)
-        return beside_try(t, "data_dir", dir);
+        return create_file_try(t, "data_dir", dir);
     if (errno == EROFS &&
         is_made_by_systemd(dir)) /* read-only for this process, but not for the service */
         return 0;
     int r = -errno;
     snprintf(t->error, NODE_ERROR_MAX, "data_dir: cannot use \"%s\": %s", dir, strerrordesc_np(-r));
-    return node_outcome_of(r);
+    return node_outcome_from_errno(r);
 }
 
 /* ---- all checks ---- */
@@ -265,7 +270,7 @@ static int api_try(struct trial *t)
         return 0;
     if (c->api_host[0])
         r = socket_try_at(t, "apiServerConfig", c->api_host, c->api_port, false);
-    if (r == 0 && c->api_socket[0] && !node_admin_goes_without(c))
+    if (r == 0 && c->api_socket[0] && !node_admin_is_socket_skipped(c))
         r = unix_try(t, "apiServerConfig.unixSocket", c->api_socket, c->api_group);
     return r;
 }
@@ -277,9 +282,9 @@ static int cluster_try(struct trial *t)
         return 0;
     struct node_name gossip, links;
     const char *rpc_host = c->rpc_host[0] ? c->rpc_host : c->cluster_host;
-    int r = node_name_find("clusterConfig.host", c->cluster_host, &gossip, t->error);
+    int r = node_name_resolve("clusterConfig.host", c->cluster_host, &gossip, t->error);
     if (r == 0)
-        r = node_name_find("rpcConfig.host", rpc_host, &links, t->error);
+        r = node_name_resolve("rpcConfig.host", rpc_host, &links, t->error);
     if (r == 0)
         r = socket_try_at(t, "clusterConfig", gossip.listen, c->cluster_port, false);
     if (r == 0)
@@ -290,7 +295,7 @@ static int cluster_try(struct trial *t)
 }
 
 /* A host name may get its address later, so this is only a warning. */
-static void seeds_check(const struct node_conf *c, struct buf *say)
+static void seeds_check(const struct node_conf *c, struct buf *warnings)
 {
     struct str all = str_of(c->cluster_enable ? c->cluster_seeds : ""), one, host;
     uint16_t port;
@@ -302,18 +307,18 @@ static void seeds_check(const struct node_conf *c, struct buf *say)
         (void)str_copy(name, sizeof name, host);
         int r = getaddrinfo(name, NULL, NULL, &found);
         if (r)
-            buf_printf(say, "clusterConfig.seedEndpoints: \"%s\" has no address now: %s\n", name,
-                       gai_strerror(r));
+            buf_printf(warnings, "clusterConfig.seedEndpoints: \"%s\" has no address now: %s\n",
+                       name, gai_strerror(r));
         else
             freeaddrinfo(found);
     }
 }
 
-int node_try_places(const struct node_conf *c, const struct node_conf *running, struct buf *say,
-                    char error[NODE_ERROR_MAX])
+int node_try_resources(const struct node_conf *c, const struct node_conf *running,
+                       struct buf *warnings, char error[NODE_ERROR_MAX])
 {
     struct trial t = {.conf = c, .running = running, .error = error};
-    int r = data_try(&t);
+    int r = data_dir_try(&t);
     if (r == 0)
         r = listeners_try(&t);
     if (r == 0)
@@ -321,6 +326,6 @@ int node_try_places(const struct node_conf *c, const struct node_conf *running, 
     if (r == 0)
         r = cluster_try(&t);
     if (r == 0 && !running) /* a reload must not wait for a name server */
-        seeds_check(c, say);
+        seeds_check(c, warnings);
     return r;
 }

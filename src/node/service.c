@@ -11,17 +11,19 @@
 #define CONF_PREFIX "/etc/bilrost"
 #define ARGUMENTS_MAX 600
 
-void node_service_test(const char *file, char *const *argv)
+/* If root tests the installed configuration, executes the package hook, which repeats the test with
+ * the rights of the service.  Otherwise returns. */
+void node_service_exec_config_test(const char *file, char *const *argv)
 {
     const char *arg[ARGUMENTS_MAX] = {"package-hook", "test", file};
-    char own[64];
+    char exe_path[64];
     size_t n = 3;
-    ssize_t len = readlink("/proc/self/exe", own, sizeof own - 1);
-    own[len > 0 ? len : 0] = 0;
-    if (geteuid() != 0 || getenv("BILROST_TEST_HERE") || strcmp(own, INSTALLED) != 0 ||
+    ssize_t len = readlink("/proc/self/exe", exe_path, sizeof exe_path - 1);
+    exe_path[len > 0 ? len : 0] = 0;
+    if (geteuid() != 0 || getenv("BILROST_TEST_HERE") || strcmp(exe_path, INSTALLED) != 0 ||
         strncmp(file, CONF_PREFIX, strlen(CONF_PREFIX)) != 0)
         return;
     for (size_t i = 1; argv[i] && n < ARGUMENTS_MAX - 1; i++)
         arg[n++] = argv[i];
-    execv(HOOK, (char *const *)(uintptr_t)arg); /* not there: we test here */
+    execv(HOOK, (char *const *)(uintptr_t)arg); /* returns if the hook is missing */
 }

@@ -27,7 +27,7 @@ static const struct {
     {"info", LOG_LEVEL_INFO},   {"debug", LOG_LEVEL_DEBUG},
 };
 
-static const char *name_of(enum log_level level)
+static const char *level_name(enum log_level level)
 {
     for (size_t i = 0; i < countof(levels); i++)
         if (levels[i].level == level)
@@ -35,7 +35,7 @@ static const char *name_of(enum log_level level)
     return "info";
 }
 
-static uint8_t upper(char c)
+static uint8_t journal_field_char(char c)
 {
     return (uint8_t)(c >= 'a' && c <= 'z' ? c - 32 : c == '.' || c == '-' ? '_' : c);
 }
@@ -53,6 +53,8 @@ static void put_text(struct buf *b, struct str text, const struct log_field *fie
     }
 }
 
+/* Sends one entry to the journal.  Its "KEY=value" fields are built in one buffer, and `start` has
+ * their offsets. */
 static void write_journal(void *arg, enum log_level level, const char *event, struct str text,
                           const struct log_field *field, size_t field_count)
 {
@@ -70,7 +72,7 @@ static void write_journal(void *arg, enum log_level level, const char *event, st
     for (size_t i = 0; i < field_count && i < FIELDS_MAX; i++) {
         start[count++] = b.n;
         for (const char *k = field[i].key; *k; k++)
-            buf_put_u8(&b, upper(*k));
+            buf_put_u8(&b, journal_field_char(*k));
         buf_put_u8(&b, '=');
         buf_put_str(&b, field[i].value);
     }
@@ -93,7 +95,7 @@ static void write_text(void *arg, enum log_level level, const char *event, struc
     gmtime_r(&t.tv_sec, &tm);
     must(strftime(second, sizeof second, "%Y-%m-%dT%H:%M:%S", &tm) > 0);
     (void)buf_reserve(&b, LINE_LEN);
-    buf_printf(&b, "%s.%03ldZ %s %s: ", second, t.tv_nsec / 1000000, name_of(level), event);
+    buf_printf(&b, "%s.%03ldZ %s %s: ", second, t.tv_nsec / 1000000, level_name(level), event);
     put_text(&b, text, field, field_count);
     buf_put_u8(&b, '\n');
     /* one call, so that lines of several threads do not mix */
@@ -113,7 +115,7 @@ static bool is_journal(void)
            fstat(STDERR_FILENO, &st) == 0 && st.st_dev == dev && st.st_ino == ino;
 }
 
-void node_sink_level(struct node_sink *s, const char *level)
+void node_sink_level_set(struct node_sink *s, const char *level)
 {
     for (size_t i = 0; i < countof(levels); i++)
         if (strcmp(levels[i].name, level) == 0)
@@ -126,5 +128,5 @@ void node_sink_init(struct node_sink *s, const char *level)
     s->is_journal = is_journal();
     s->log.write = s->is_journal ? write_journal : write_text;
     s->log.arg = s;
-    node_sink_level(s, level);
+    node_sink_level_set(s, level);
 }

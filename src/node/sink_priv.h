@@ -10,4 +10,4 @@ struct node_sink {
 
 /* level is a value of the key log_level. */
 void node_sink_init(struct node_sink *s, const char *level);
-void node_sink_level(struct node_sink *s, const char *level);
+void node_sink_level_set(struct node_sink *s, const char *level);

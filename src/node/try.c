@@ -10,7 +10,7 @@
 #include "engine/dir.h"
 #include "node/node_priv.h"
 
-static int data_try(const struct node_conf *c, char error[NODE_ERROR_MAX])
+static int data_format_try(const struct node_conf *c, char error[NODE_ERROR_MAX])
 {
     struct engine_dir_conf conf = {.path = c->data_dir,
                                    .fs = engine_fs_posix(),
@@ -26,15 +26,16 @@ static int data_try(const struct node_conf *c, char error[NODE_ERROR_MAX])
         snprintf(error, NODE_ERROR_MAX, "data_dir \"%s\": %.*s", c->data_dir,
                  why.n ? (int)why.n : 64, why.n ? (const char *)why.p : strerrordesc_np(-r));
     buf_deinit(&why);
-    return is_fine ? 0 : r > 0 ? NODE_E_DATA : node_outcome_of(r);
+    return is_fine ? 0 : r > 0 ? NODE_E_DATA : node_outcome_from_errno(r);
 }
 
+/* Loads and releases every file that a start reads, to find errors without starting a node. */
 int node_try(struct node_conf *c, char error[NODE_ERROR_MAX])
 {
     struct node n = {.conf = c};
     struct broker_plugins *plugins =
         broker_plugins_new(&(struct broker_plugins_conf){.version = ""});
-    int r = node_tls_open(&n, error);
+    int r = node_listeners_prepare(&n, error);
     if (r == 0)
         r = node_plugins_open(c, plugins, true, error);
     if (r == 0)
@@ -44,8 +45,8 @@ int node_try(struct node_conf *c, char error[NODE_ERROR_MAX])
     if (r == 0)
         r = node_cluster_try(c, error);
     if (r == 0)
-        r = data_try(c, error);
-    node_tls_close(&n);
+        r = data_format_try(c, error);
+    node_listeners_free(&n);
     broker_auth_files_unref(n.auth);
     broker_plugins_free(plugins);
     return r;

@@ -9,39 +9,39 @@
 #include "net/clock.h"
 #include "node/node_priv.h"
 
-#define CHECK_USEC (USEC_SEC * 3600 * 24) /* delays only the warning */
+#define CHECK_USEC (USEC_SEC * 3600 * 24) /* interval between checks of the certificates */
 
 /* ---- certificates, as lines "WHERE\tFILE" ---- */
 
-static void put(struct buf *list, const char *where, struct str file)
+static void certificate_list_add(struct buf *list, const char *where, struct str file)
 {
     if (file.n)
         buf_printf(list, "%s\t%.*s\n", where, STR_ARG(file));
 }
 
 /* Adds the certificates of serverNames: "name=certFile:keyFile", separated by commas. */
-static void put_names(struct buf *list, const struct node_conf_listener *l)
+static void certificate_list_add_server_names(struct buf *list, const struct node_conf_listener *l)
 {
     struct str all = str_of(l->sni), one, part;
     while (all.n && str_next(&all, ',', &one))
         if (str_next(&one, '=', &part) && one.p && str_next(&one, ':', &part))
-            put(list, l->origin, part);
+            certificate_list_add(list, l->origin, part);
 }
 
-static void certificates_of(const struct node_conf *c, struct buf *list)
+static void certificate_list_build(const struct node_conf *c, struct buf *list)
 {
     for (size_t i = 0; i < c->listener_count; i++) {
-        put(list, c->listener[i].origin, str_of(c->listener[i].cert));
-        put(list, c->listener[i].origin, str_of(c->listener[i].crl));
-        put_names(list, &c->listener[i]);
+        certificate_list_add(list, c->listener[i].origin, str_of(c->listener[i].cert));
+        certificate_list_add(list, c->listener[i].origin, str_of(c->listener[i].crl));
+        certificate_list_add_server_names(list, &c->listener[i]);
     }
     if (c->api_enable && c->api_ssl)
-        put(list, "apiServerConfig.sslConfig", str_of(c->api_cert));
+        certificate_list_add(list, "apiServerConfig.sslConfig", str_of(c->api_cert));
     if (c->cluster_enable && c->rpc_ssl)
-        put(list, "rpcConfig.sslConfig", str_of(c->rpc_cert));
+        certificate_list_add(list, "rpcConfig.sslConfig", str_of(c->rpc_cert));
 }
 
-static void check_file(struct str where, struct str path, struct buf *say)
+static void check_certificate_file(struct str where, struct str path, struct buf *warnings)
 {
     char file[1024];
     struct buf found = {0};
@@ -52,74 +52,75 @@ static void check_file(struct str where, struct str path, struct buf *say)
     rest = buf_str(&found);
     while (rest.n && str_next(&rest, '\n', &line))
         if (line.n)
-            buf_printf(say, "%.*s: file \"%s\": %.*s\n", STR_ARG(where), file, STR_ARG(line));
+            buf_printf(warnings, "%.*s: file \"%s\": %.*s\n", STR_ARG(where), file, STR_ARG(line));
     buf_deinit(&found);
 }
 
-static void check_certificates(struct str list, struct buf *say)
+static void check_certificates(struct str list, struct buf *warnings)
 {
     struct str line, where;
     while (list.n && str_next(&list, '\n', &line))
         if (str_next(&line, '\t', &where) && line.p)
-            check_file(where, line, say);
+            check_certificate_file(where, line, warnings);
 }
 
 /* ---- settings ---- */
 
 /* Reports settings above the largest value that has an effect. */
-static void check_settings(const struct node_conf *c, struct buf *say)
+static void check_settings(const struct node_conf *c, struct buf *warnings)
 {
     size_t count;
     const struct session_setting *row = session_settings_table(&count);
     for (size_t i = 0; i < c->tenant_count; i++)
         for (size_t j = 0; j < count; j++) {
             const struct node_conf_tenant *t = &c->tenant[i];
-            int64_t value, most = session_settings_most(&row[j]);
+            int64_t value, effective_max = session_settings_most(&row[j]);
             memcpy(&value, (const char *)t->settings + row[j].offset, sizeof value);
-            if (value > most && t->is_set[j])
-                buf_printf(say, "tenant %s: %s = %lld acts as %lld, the largest supported value\n",
-                           t->name, row[j].name, (long long)value, (long long)most);
+            if (value > effective_max && t->is_set[j])
+                buf_printf(warnings,
+                           "tenant %s: %s = %lld acts as %lld, the largest supported value\n",
+                           t->name, row[j].name, (long long)value, (long long)effective_max);
         }
 }
 
 /* An empty file is usually the result of a failed copy or export. */
-static void check_size(const char *key, const char *file, struct buf *say)
+static void check_not_empty(const char *key, const char *file, struct buf *warnings)
 {
     struct stat st;
     if (file[0] && stat(file, &st) == 0 && st.st_size == 0)
-        buf_printf(say, "%s: \"%s\" is empty: it allows no access\n", key, file);
+        buf_printf(warnings, "%s: \"%s\" is empty: it allows no access\n", key, file);
 }
 
-static void check_values(const struct node_conf *c, struct buf *say)
+static void check_values(const struct node_conf *c, struct buf *warnings)
 {
-    buf_put_str(say, buf_str(&c->warnings));
-    const char *way = c->cluster_seeds[0]    ? "seedEndpoints"
-                      : c->cluster_domain[0] ? "clusterDomainName"
-                                             : "";
-    if (!c->cluster_enable && way[0])
-        buf_printf(say,
+    buf_put_str(warnings, buf_str(&c->warnings));
+    const char *discovery_key = c->cluster_seeds[0]    ? "seedEndpoints"
+                                : c->cluster_domain[0] ? "clusterDomainName"
+                                                       : "";
+    if (!c->cluster_enable && discovery_key[0])
+        buf_printf(warnings,
                    "clusterConfig has %s, but enable is not true: this node does not join a "
                    "cluster\n",
-                   way);
-    check_size("auth.password_file", c->password_file, say);
-    check_size("auth.acl_file", c->acl_file, say);
-    check_size("apiServerConfig.tokenFile", c->api_tokens, say);
-    check_settings(c, say);
+                   discovery_key);
+    check_not_empty("auth.password_file", c->password_file, warnings);
+    check_not_empty("auth.acl_file", c->acl_file, warnings);
+    check_not_empty("apiServerConfig.tokenFile", c->api_tokens, warnings);
+    check_settings(c, warnings);
 }
 
-void node_conf_warnings(const struct node_conf *c, struct buf *say)
+void node_conf_warnings(const struct node_conf *c, struct buf *warnings)
 {
     struct buf list = {0};
-    certificates_of(c, &list);
-    check_values(c, say);
-    check_certificates(buf_str(&list), say);
+    certificate_list_build(c, &list);
+    check_values(c, warnings);
+    check_certificates(buf_str(&list), warnings);
     buf_deinit(&list);
 }
 
 /* ---- running nodes ---- */
 
 /* Appends one metric for each file; several listeners may use the same one. */
-static void expiry_put(struct str list, struct buf *out)
+static void expiry_metrics_put(struct str list, struct buf *out)
 {
     static const char name[] = "bilrost_certificate_expires_timestamp_seconds";
     struct str line, where;
@@ -142,66 +143,68 @@ static void expiry_put(struct str list, struct buf *out)
     }
 }
 
-void node_certificates_put(const struct node *n, struct buf *out)
+void node_certificates_metrics_put(const struct node *n, struct buf *out)
 {
-    buf_put_str(out, buf_str(&n->expiry));
+    buf_put_str(out, buf_str(&n->expiry_metrics));
 }
 
-/* Updates the warnings in the status, and logs them. */
-static void renew(struct node *n)
+/* Checks the certificates again, rebuilds the warnings and expiry metrics, and logs the
+ * warnings. */
+static void warnings_refresh(struct node *n)
 {
     struct buf all = {0};
     struct str rest, line;
-    check_certificates(buf_str(&n->certificates), &all);
-    buf_put_str(&all, buf_str(&n->odd));
+    check_certificates(buf_str(&n->certificate_files), &all);
+    buf_put_str(&all, buf_str(&n->value_warnings));
     rest = buf_str(&all);
     while (rest.n && str_next(&rest, '\n', &line))
         if (line.n)
             log_line(n->log, LOG_LEVEL_WARN, "node.warning", "%.*s", STR_ARG(line));
     buf_deinit(&n->warnings);
     n->warnings = all;
-    n->expiry.n = 0;
-    expiry_put(buf_str(&n->certificates), &n->expiry);
+    n->expiry_metrics.n = 0;
+    expiry_metrics_put(buf_str(&n->certificate_files), &n->expiry_metrics);
     n->warned_at = net_clock_now();
 }
 
-void node_warnings_renew(struct node *n, const struct node_conf *c)
+void node_warnings_update(struct node *n, const struct node_conf *c)
 {
-    n->certificates.n = n->odd.n = 0;
-    certificates_of(c, &n->certificates);
-    check_values(c, &n->odd);
-    renew(n);
+    n->certificate_files.n = n->value_warnings.n = 0;
+    certificate_list_build(c, &n->certificate_files);
+    check_values(c, &n->value_warnings);
+    warnings_refresh(n);
 }
 
 void node_warnings_check(struct node *n, usec_t now)
 {
     if (usec_until(n->warned_at, now) >= CHECK_USEC)
-        renew(n);
+        warnings_refresh(n);
 }
 
 void node_warnings_deinit(struct node *n)
 {
-    struct buf *all[] = {&n->warnings, &n->refused, &n->certificates, &n->odd, &n->expiry};
+    struct buf *all[] = {&n->warnings, &n->reload_warning, &n->certificate_files,
+                         &n->value_warnings, &n->expiry_metrics};
     for (size_t i = 0; i < countof(all); i++)
         buf_deinit(all[i]);
 }
 
-void node_reload_keep(struct node *n, bool is_refused, struct str said)
+void node_reload_result_save(struct node *n, bool is_refused, struct str report)
 {
     struct str first = STR("");
-    n->refused.n = 0;
-    if (is_refused && said.n)
-        (void)str_next(&said, '\n', &first);
+    n->reload_warning.n = 0;
+    if (is_refused && report.n)
+        (void)str_next(&report, '\n', &first);
     if (is_refused)
         buf_printf(
-            &n->refused,
+            &n->reload_warning,
             "the last reload was refused, the previous configuration is still in effect: %.*s\n",
             STR_ARG(first));
 }
 
 void node_warnings_put(const struct node *n, struct buf *out)
 {
-    buf_put_str(out, buf_str(&n->refused));
+    buf_put_str(out, buf_str(&n->reload_warning));
     buf_put_str(out, buf_str(&n->warnings));
     broker_http_warnings_put(n->http, out);
     node_jwks_warnings_put(n, out);

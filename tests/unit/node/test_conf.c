@@ -72,11 +72,12 @@ START_TEST(reload_applies_or_reports_each_change)
         change(k, fresh);
         node_key_format(k, fresh, &wanted);
         ck_assert_msg(!str_eq(buf_str(&was), buf_str(&wanted)), "%s", k->path);
-        node_conf_adopt(running, fresh, &say);
+        node_conf_apply_reloadable(running, fresh, &say);
         node_key_format(k, running, &now);
-        if (k->is_fixed)
+        if (k->needs_restart)
             buf_printf(&told, "%s changes with the next restart\n", k->path);
-        ck_assert_msg(str_eq(buf_str(&now), buf_str(k->is_fixed ? &was : &wanted)), "%s", k->path);
+        ck_assert_msg(str_eq(buf_str(&now), buf_str(k->needs_restart ? &was : &wanted)), "%s",
+                      k->path);
         ck_str(buf_str(&say), buf_str(&told));
         struct buf *all[] = {&was, &wanted, &now, &say, &told};
         for (size_t j = 0; j < countof(all); j++)
@@ -320,7 +321,7 @@ START_TEST(reload_checks_the_durability_of_the_running_node)
         ck_assert_uint_eq(node_conf_check(by), 0);
         struct node_conf *c = read_text(table[i].again);
         ck_assert_uint_eq(node_conf_check(c), 0);
-        node_conf_durability_settle(c, by);
+        node_conf_durability_resolve(c, by);
         ck_assert_uint_eq(c->error_count, table[i].got < 0 ? 1u : 0u);
         buf_put_u8(&c->errors, 0);
         if (table[i].got < 0)

@@ -65,7 +65,7 @@ static struct node_conf *small_conf(void)
 START_TEST(stalled_event_loop_is_detected)
 {
     struct bench b = {.is_held = true};
-    struct node_conf_run run = {.conf = small_conf(), .version = "0"};
+    struct node_params run = {.conf = small_conf(), .version = "0"};
     run.events = (struct node_events){.ready = on_ready, .arg = &b};
     char error[NODE_ERROR_MAX] = "";
     ck_assert_uint_eq(node_conf_check(run.conf), 0);
