@@ -8,7 +8,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "session/session_priv.h"
 
-static void drop(struct session *s, struct str *topic)
+static void topic_release(struct session *s, struct str *topic)
 {
     if (topic->p == NULL)
         return;
@@ -24,7 +24,10 @@ static struct session_alias *alias_ensure(struct session *s)
     return s->alias;
 }
 
-int session_alias_in(struct session *s, const struct codec_mqtt_publish *p, struct str *out_topic, const char **why)
+/* Checks the Topic Alias of a PUBLISH from the client, and looks up the topic if the packet has
+ * none. Returns 0, or the reason code that ends the session. */
+int session_alias_resolve(struct session *s, const struct codec_mqtt_publish *p,
+                          struct str *out_topic, const char **why)
 {
     if (!p->has_alias) {
         *why = "MQTT5 3.3.2.1: neither topic nor alias";
@@ -54,6 +57,7 @@ struct str session_alias_topic(const struct session *s, bool is_in, uint16_t ali
     return alias <= a->out_count ? a->out[alias - 1].topic : STR("");
 }
 
+/* Maps an alias of the client to a copy of the topic. Returns 0 or BUDGET_E_FULL. */
 int session_alias_set(struct session *s, uint16_t alias, struct str topic)
 {
     struct session_alias *a = alias_ensure(s);
@@ -67,24 +71,25 @@ int session_alias_set(struct session *s, uint16_t alias, struct str topic)
     }
     if (session_charge(s, topic.n) != 0)
         return BUDGET_E_FULL;
-    struct str kept = str_dup(topic);
-    drop(s, &a->in[alias]);
-    a->in[alias] = kept;
+    struct str copy = str_dup(topic);
+    topic_release(s, &a->in[alias]);
+    a->in[alias] = copy;
     return 0;
 }
 
 /* Finds the entry of a topic. Otherwise returns the entry to use for it: a free one, or the least
  * recently used one. */
-static struct alias_out *place(const struct session_alias *a, uint64_t hash, struct str topic, bool *out_known)
+static struct alias_out *alias_out_choose(const struct session_alias *a, uint64_t hash,
+                                          struct str topic, bool *out_known)
 {
     struct alias_out *oldest = NULL;
     for (uint32_t i = 0; i < a->out_count; i++) {
-        struct alias_out *x = &a->out[i];
-        *out_known = x->hash == hash && str_eq(x->topic, topic);
+        struct alias_out *entry = &a->out[i];
+        *out_known = entry->hash == hash && str_eq(entry->topic, topic);
         if (*out_known)
-            return x;
-        if (oldest == NULL || x->used_at < oldest->used_at)
-            oldest = x;
+            return entry;
+        if (oldest == NULL || entry->used_at < oldest->used_at)
+            oldest = entry;
     }
     *out_known = false;
     return a->out_count == a->out_max ? oldest : &a->out[a->out_count];
@@ -92,38 +97,41 @@ static struct alias_out *place(const struct session_alias *a, uint64_t hash, str
 
 /* The number of outgoing aliases: the limits of the client and of the tenant, and what can be
  * searched quickly. */
-static uint32_t out_max(const struct session *s)
+static uint32_t alias_out_max(const struct session *s)
 {
     uint32_t n = s->alias_max;
     n = n > s->settings->max_topic_alias ? (uint32_t)s->settings->max_topic_alias : n;
     return n > ALIAS_OUT_MAX ? ALIAS_OUT_MAX : n;
 }
 
-int session_alias_publish(struct session *s, struct buf *b, const struct codec_msg *m, struct codec_mqtt_delivery *d)
+/* Encodes a PUBLISH for the client. A topic with an alias is omitted. Any other topic is sent
+ * together with a new alias, if the budget and the packet size allow it. */
+int session_alias_encode_publish(struct session *s, struct buf *b, const struct codec_msg *m,
+                                 struct codec_mqtt_delivery *d)
 {
     struct codec_mqtt_peer peer = session_peer(s);
     /* the alias property takes 3 bytes */
     struct session_alias *a = s->alias_max > 0 && m->topic.n > 3 ? alias_ensure(s) : NULL;
-    if (a != NULL && a->out == NULL && out_max(s) > 0) {
-        a->out_max = out_max(s);
+    if (a != NULL && a->out == NULL && alias_out_max(s) > 0) {
+        a->out_max = alias_out_max(s);
         a->out = mem_new(a->out_max * sizeof *a->out);
     }
     if (a == NULL || a->out == NULL)
         return codec_mqtt_publish_encode(b, &peer, m, d);
     bool is_known;
     uint64_t hash = hash_str(m->topic, 0);
-    struct alias_out *x = place(a, hash, m->topic, &is_known);
+    struct alias_out *entry = alias_out_choose(a, hash, m->topic, &is_known);
     if (is_known || session_charge(s, m->topic.n) == 0) {
-        d->topic_alias = (uint16_t)(x - a->out + 1);
+        d->topic_alias = (uint16_t)(entry - a->out + 1);
         d->is_topic_omitted = is_known;
         int r = codec_mqtt_publish_encode(b, &peer, m, d);
         if (r == 0 && !is_known) {
-            a->out_count += x->topic.p == NULL;
-            drop(s, &x->topic);
-            x->topic = str_dup(m->topic);
-            x->hash = hash;
+            a->out_count += entry->topic.p == NULL;
+            topic_release(s, &entry->topic);
+            entry->topic = str_dup(m->topic);
+            entry->hash = hash;
         }
-        x->used_at = ++a->tick;
+        entry->used_at = ++a->lru_clock;
         if (r == 0 || is_known)
             return r;
         session_uncharge(s, m->topic.n);
@@ -138,9 +146,9 @@ void session_alias_free(struct session *s)
     if (a == NULL)
         return;
     for (uint32_t i = 0; i < a->in_cap; i++)
-        drop(s, &a->in[i]);
+        topic_release(s, &a->in[i]);
     for (uint32_t i = 0; i < a->out_count; i++)
-        drop(s, &a->out[i].topic);
+        topic_release(s, &a->out[i].topic);
     session_uncharge(s, a->in_cap * sizeof *a->in);
     mem_free(a->in);
     mem_free(a->out);

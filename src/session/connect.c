@@ -2,9 +2,9 @@
  *
  * 1. A client gets one CONNACK. A CONNACK that refuses is followed by the end of the connection
  *    [MQTT-3.2.2-5].
- * 2. A connection that another one of the client takes over before CONNACK is only closed. After a node has
- *    failed, it can be the only connection that the client has left, and some clients do not connect again after
- *    a CONNACK that refuses.
+ * 2. A connection that is taken over before its CONNACK is closed without one. After a node has
+ *    failed, it can be the only connection that the client has left, and some clients do not
+ *    reconnect after a CONNACK that refuses.
  * 3. The views of the pending CONNECT are valid until CONNACK.
  * 4. A CONNECT that the settings of the tenant forbid is refused before the host attaches anything.
  *
@@ -13,20 +13,20 @@
 
 #define RC(name) CODEC_MQTT_RC_##name
 /* A packet can have 5 bytes more, but Paho for Python accepts no larger Maximum Packet Size. */
-#define ANNOUNCED_MAX 268435455
+#define ANNOUNCED_PACKET_SIZE_MAX 268435455
 
-void session_pending_free(struct session *s)
+void session_handshake_free(struct session *s)
 {
-    if (s->pending == NULL)
+    if (s->handshake == NULL)
         return;
-    buf_deinit(&s->pending->body);
-    buf_deinit(&s->pending->scratch);
-    buf_deinit(&s->pending->answer);
-    s->pending = mem_free(s->pending);
+    buf_deinit(&s->handshake->body);
+    buf_deinit(&s->handshake->scratch);
+    buf_deinit(&s->handshake->connack_data);
+    s->handshake = mem_free(s->handshake);
 }
 
 /* The MQTT 3 return code for a reason. 0: none fits, so the connection is only closed. */
-static uint8_t return_code(uint8_t reason)
+static uint8_t mqtt3_return_code(uint8_t reason)
 {
     switch (reason) {
     case RC(UNSUPPORTED_PROTOCOL_VERSION):
@@ -62,14 +62,14 @@ void session_connack_refuse(struct session *s, struct session_out *out, const st
         r->reason == RC(SESSION_TAKEN_OVER))
         return;
     if (s->version != CODEC_MQTT_V5) {
-        c.reason = return_code(r->reason);
+        c.reason = mqtt3_return_code(r->reason);
         if (c.reason == 0)
             return;
     } else if (!codec_mqtt_reason_fits(r->reason, CODEC_MQTT_CONNACK)) {
         c.reason = RC(UNSPECIFIED_ERROR);
     }
     c.props.user = r->user;
-    if (s->is_problem_info && r->reason_string.n > 0)
+    if (s->wants_problem_info && r->reason_string.n > 0)
         CODEC_MQTT_SET(&c.props, REASON_STRING, reason_string, r->reason_string);
     if (r->server_reference.n > 0)
         CODEC_MQTT_SET(&c.props, SERVER_REFERENCE, server_reference, r->server_reference);
@@ -86,7 +86,8 @@ void session_connack_refuse(struct session *s, struct session_out *out, const st
 static uint8_t connect_check(const struct session *s, const struct codec_mqtt_connect *c,
                              enum session_end_cause *out_cause, const char **why)
 {
-    uint32_t id_len_max = c->version == CODEC_MQTT_V5 ? s->pending->id5_len_max : s->pending->id3_len_max;
+    uint32_t id_len_max = c->version == CODEC_MQTT_V5 ? s->handshake->mqtt5_client_id_len_max
+                                                      : s->handshake->mqtt3_client_id_len_max;
     bool is_v5 = c->version == CODEC_MQTT_V5;
     *out_cause = SESSION_END_IDENTIFIER_REJECTED;
     *why = "MQTT-3.1.3-8: client identifier";
@@ -113,8 +114,9 @@ static uint8_t connect_check(const struct session *s, const struct codec_mqtt_co
  * topic of its will. */
 static bool is_bridge(const struct codec_mqtt_connect *c)
 {
-    bool has_state = c->has_will && str_has_prefix(c->will.topic, STR("$SYS/broker/connection/"));
-    return c->version != CODEC_MQTT_V5 && (c->is_bridge || has_state);
+    bool has_bridge_will =
+        c->has_will && str_has_prefix(c->will.topic, STR("$SYS/broker/connection/"));
+    return c->version != CODEC_MQTT_V5 && (c->is_bridge || has_bridge_will);
 }
 
 /* Stores the options of CONNECT that apply to the whole connection. */
@@ -123,10 +125,10 @@ static void store_options(struct session *s, const struct codec_mqtt_connect *c)
     const struct codec_mqtt_props *p = &c->props;
     s->version = c->version;
     s->keep_alive_sec = c->keep_alive_sec;
-    s->is_clean = c->is_clean;
+    s->is_clean_start = c->is_clean;
     s->is_bridge = is_bridge(c);
     if (CODEC_MQTT_HAS(p, REQUEST_PROBLEM_INFORMATION))
-        s->is_problem_info = p->request_problem_info != 0;
+        s->wants_problem_info = p->request_problem_info != 0;
     if (CODEC_MQTT_HAS(p, MAXIMUM_PACKET_SIZE))
         s->packet_len_max = p->packet_len_max;
     if (CODEC_MQTT_HAS(p, RECEIVE_MAXIMUM))
@@ -137,7 +139,8 @@ static void store_options(struct session *s, const struct codec_mqtt_connect *c)
         s->auth_method = str_dup(p->auth_method);
 }
 
-static void unsupported(struct session *s, struct session_out *out, uint8_t level, const char *why)
+static void refuse_protocol_version(struct session *s, struct session_out *out, uint8_t level,
+                                    const char *why)
 {
     if (level > CODEC_MQTT_V5 && level < 0x80)
         s->version = CODEC_MQTT_V5; /* the newest version in which the server can answer */
@@ -146,9 +149,11 @@ static void unsupported(struct session *s, struct session_out *out, uint8_t leve
     session_end(s, out, SESSION_END_UNACCEPTED_PROTOCOL_VER, RC(UNSUPPORTED_PROTOCOL_VERSION), why);
 }
 
+/* Processes the first packet of a connection. After a valid CONNECT, asks the host to authenticate
+ * the client. */
 void session_connect(struct session *s, struct codec_mqtt_packet *p, struct session_out *out)
 {
-    struct session_pending *w = s->pending;
+    struct session_handshake *handshake = s->handshake;
     enum session_end_cause cause;
     const char *why;
     if (p->type != CODEC_MQTT_CONNECT) {
@@ -159,31 +164,34 @@ void session_connect(struct session *s, struct codec_mqtt_packet *p, struct sess
         session_end(s, out, SESSION_END_SERVER_BUSY, RC(SERVER_BUSY), "no memory for a CONNECT");
         return;
     }
-    buf_put_str(&w->body, p->body);
-    p->body = buf_str(&w->body);
-    int r = codec_mqtt_connect_decode(p, &w->scratch, &w->connect);
+    buf_put_str(&handshake->body, p->body);
+    p->body = buf_str(&handshake->body);
+    int r = codec_mqtt_connect_decode(p, &handshake->scratch, &handshake->connect);
     if (r == RC(UNSUPPORTED_PROTOCOL_VERSION)) {
-        unsupported(s, out, w->connect.version, p->why);
+        refuse_protocol_version(s, out, handshake->connect.version, p->why);
         return;
     }
     if (r != 0) {
-        s->version = w->connect.version;
-        session_end_bad(s, out, r, p->why);
+        s->version = handshake->connect.version;
+        session_end_bad_packet(s, out, r, p->why);
         return;
     }
-    store_options(s, &w->connect);
-    uint8_t reason = connect_check(s, &w->connect, &cause, &why);
+    store_options(s, &handshake->connect);
+    uint8_t reason = connect_check(s, &handshake->connect, &cause, &why);
     if (reason != 0) {
-        session_end_topic(
-            s, out, cause, reason,
-            cause == SESSION_END_MALFORMED_WILL_TOPIC ? w->connect.will.topic : STR(""), why);
+        session_end_topic(s, out, cause, reason,
+                          cause == SESSION_END_MALFORMED_WILL_TOPIC ? handshake->connect.will.topic
+                                                                    : STR(""),
+                          why);
         return;
     }
     s->state = SESSION_ST_AUTH;
     s->is_auth_running = true;
-    session_effect_put(out, SESSION_FX_AUTHENTICATE)->connect = &w->connect;
+    session_effect_put(out, SESSION_FX_AUTHENTICATE)->connect = &handshake->connect;
 }
 
+/* Processes a packet during enhanced authentication, or an AUTH that begins re-authentication.
+ * Passes a valid AUTH to the host. */
 void session_connect_auth(struct session *s, struct codec_mqtt_packet *p, struct session_out *out)
 {
     struct codec_mqtt_reasoned a;
@@ -202,7 +210,8 @@ void session_connect_auth(struct session *s, struct codec_mqtt_packet *p, struct
         p->why = "MQTT-4.12.0-7: no AUTH is expected";
         r = RC(PROTOCOL_ERROR);
     }
-    if (r == 0 && a.reason != (s->wants_auth ? RC(CONTINUE_AUTHENTICATION) : RC(RE_AUTHENTICATE))) {
+    if (r == 0 &&
+        a.reason != (s->awaits_auth_packet ? RC(CONTINUE_AUTHENTICATION) : RC(RE_AUTHENTICATE))) {
         p->why = "MQTT-4.12.0-3: reason of AUTH";
         r = RC(PROTOCOL_ERROR);
     }
@@ -211,11 +220,11 @@ void session_connect_auth(struct session *s, struct codec_mqtt_packet *p, struct
         r = RC(PROTOCOL_ERROR);
     }
     if (r != 0) {
-        session_end_bad(s, out, r, p->why);
+        session_end_bad_packet(s, out, r, p->why);
         return;
     }
     s->is_auth_running = true;
-    s->wants_auth = false;
+    s->awaits_auth_packet = false;
     struct session_effect *fx = session_effect_put(out, SESSION_FX_AUTH);
     fx->auth.method = s->auth_method;
     fx->auth.data = CODEC_MQTT_HAS(&a.props, AUTHENTICATION_DATA) ? a.props.auth_data : str_view("", 0);
@@ -223,11 +232,11 @@ void session_connect_auth(struct session *s, struct codec_mqtt_packet *p, struct
 }
 
 static void auth_put(struct session *s, struct session_out *out, uint8_t reason, struct str data,
-                     struct str reason_string, struct str user)
+                     struct str reason_string, struct str user_props)
 {
     struct codec_mqtt_peer peer = session_peer(s);
     struct codec_mqtt_reasoned a = {.reason = reason};
-    session_problem(s, &a.props, reason_string, user);
+    session_problem_info_set(s, &a.props, reason_string, user_props);
     CODEC_MQTT_SET(&a.props, AUTHENTICATION_METHOD, auth_method, s->auth_method);
     if (data.n > 0)
         CODEC_MQTT_SET(&a.props, AUTHENTICATION_DATA, auth_data, data);
@@ -235,18 +244,19 @@ static void auth_put(struct session *s, struct session_out *out, uint8_t reason,
         session_note(out, SESSION_NOTE_OVERSIZE_PACKET_DROPPED, STR(""), "AUTH");
 }
 
-void session_connect_continue(struct session *s, const struct session_event *ev, struct session_out *out)
+void session_connect_send_challenge(struct session *s, const struct session_event *ev,
+                                    struct session_out *out)
 {
     if (!s->is_auth_running)
         return;
     /* A challenge is only allowed if the client sent an authentication method [MQTT-4.12.0-6]. */
     must(s->auth_method.n > 0);
     s->is_auth_running = false;
-    s->wants_auth = true;
+    s->awaits_auth_packet = true;
     auth_put(s, out, RC(CONTINUE_AUTHENTICATION), ev->auth.data, ev->auth.reason_string, ev->auth.user);
 }
 
-static bool is_version_on(const struct session *s)
+static bool is_version_enabled(const struct session *s)
 {
     return s->version == CODEC_MQTT_V5    ? s->settings->mqtt5_enabled
            : s->version == CODEC_MQTT_V31 ? s->settings->mqtt3_enabled
@@ -254,54 +264,60 @@ static bool is_version_on(const struct session *s)
 }
 
 /* Checks the will against the settings. Returns 0, or a reason code with *out_cause and *why. */
-static uint8_t will_check(const struct session *s, const struct codec_mqtt_will *w, enum session_end_cause *out_cause,
-                          const char **why)
+static uint8_t will_check(const struct session *s, const struct codec_mqtt_will *will,
+                          enum session_end_cause *out_cause, const char **why)
 {
-    const struct session_settings *t = s->settings;
-    struct codec_topic_limits limits = {(uint32_t)t->max_topic_levels, (uint32_t)t->max_topic_level_length,
-                                        (uint32_t)t->max_topic_length};
+    const struct session_settings *settings = s->settings;
+    struct codec_topic_limits limits = {(uint32_t)settings->max_topic_levels,
+                                        (uint32_t)settings->max_topic_level_length,
+                                        (uint32_t)settings->max_topic_length};
     *out_cause = SESSION_END_PROTOCOL_VIOLATION;
     *why = "will larger than MaxLastWillBytes or MaxUserPayloadBytes";
-    if ((int64_t)w->len > t->max_last_will_bytes || (int64_t)w->payload.n > t->max_user_payload_bytes)
+    if ((int64_t)will->len > settings->max_last_will_bytes ||
+        (int64_t)will->payload.n > settings->max_user_payload_bytes)
         return RC(PACKET_TOO_LARGE);
     *why = "MQTT-3.2.2-13: retained wills are switched off";
-    if (w->is_retain && !t->retain_enabled)
+    if (will->is_retain && !settings->retain_enabled)
         return RC(RETAIN_NOT_SUPPORTED);
     *why = "MQTT-3.2.2-12: will QoS above MaximumQoS";
-    if (w->qos > t->maximum_qos)
+    if (will->qos > settings->maximum_qos)
         return RC(QOS_NOT_SUPPORTED);
     *why = "MQTT5 3.1.3.2.3: will payload is not UTF-8";
-    if (w->is_utf8 && t->payload_format_validation_enabled && !str_is_utf8_text(w->payload))
+    if (will->is_utf8 && settings->payload_format_validation_enabled &&
+        !str_is_utf8_text(will->payload))
         return RC(PAYLOAD_FORMAT_INVALID);
     *why = "MQTT-3.3.2-14: response topic empty or with a wildcard";
-    if (w->response_topic.p != NULL &&
-        codec_topic_name_check(w->response_topic, NULL) == CODEC_TOPIC_E_INVALID)
+    if (will->response_topic.p != NULL &&
+        codec_topic_name_check(will->response_topic, NULL) == CODEC_TOPIC_E_INVALID)
         return RC(PROTOCOL_ERROR);
     *out_cause = SESSION_END_INVALID_TOPIC;
-    int r = codec_topic_name_check(w->topic, &limits);
+    int r = codec_topic_name_check(will->topic, &limits);
     *why = r == CODEC_TOPIC_E_LIMIT ? SESSION_TOPIC_TOO_LONG : "will topic";
     return r != 0 ? RC(TOPIC_NAME_INVALID) : 0;
 }
 
-/* The session expiry that the server grants. */
-static uint32_t expiry_of(const struct session *s, const struct codec_mqtt_connect *c, bool is_transient)
+/* The Session Expiry Interval that the server grants; 0: the session ends with its connection. */
+static uint32_t granted_expiry_sec(const struct session *s, const struct codec_mqtt_connect *c,
+                                   bool is_transient)
 {
-    const struct session_settings *t = s->settings;
-    if (is_transient || t->force_transient)
+    const struct session_settings *settings = s->settings;
+    if (is_transient || settings->force_transient)
         return 0;
     if (c->version != CODEC_MQTT_V5)
-        return c->is_clean ? 0 : (uint32_t)t->max_session_expiry_seconds;
+        return c->is_clean ? 0 : (uint32_t)settings->max_session_expiry_seconds;
     int64_t requested =
         CODEC_MQTT_HAS(&c->props, SESSION_EXPIRY_INTERVAL) ? c->props.session_expiry_sec : 0;
     if (requested == 0)
         return 0;
-    requested =
-        requested < t->min_session_expiry_seconds ? t->min_session_expiry_seconds : requested;
-    return (uint32_t)(requested > t->max_session_expiry_seconds ? t->max_session_expiry_seconds
-                                                                : requested);
+    requested = requested < settings->min_session_expiry_seconds
+                    ? settings->min_session_expiry_seconds
+                    : requested;
+    return (uint32_t)(requested > settings->max_session_expiry_seconds
+                          ? settings->max_session_expiry_seconds
+                          : requested);
 }
 
-static void will_keep(struct session *s, const struct codec_mqtt_connect *c)
+static void will_save(struct session *s, const struct codec_mqtt_connect *c)
 {
     struct codec_msg m = {.topic = c->will.topic, .payload = c->will.payload, .props = c->will.props,
                           .publisher = s->client_id, .expiry_sec = c->will.expiry_sec,
@@ -311,22 +327,25 @@ static void will_keep(struct session *s, const struct codec_mqtt_connect *c)
     s->will_delay_sec = c->will.delay_sec;
 }
 
-void session_connect_ack_user(struct session *s, struct str user)
+void session_ack_user_props_set(struct session *s, struct str user_props)
 {
-    mem_free((void *)(uintptr_t)s->ack_user.p);
-    s->ack_user = user.n > 0 && s->version == CODEC_MQTT_V5 ? str_dup(user) : str_view(NULL, 0);
+    mem_free((void *)(uintptr_t)s->ack_user_props.p);
+    s->ack_user_props =
+        user_props.n > 0 && s->version == CODEC_MQTT_V5 ? str_dup(user_props) : str_view(NULL, 0);
 }
 
-/* The client is authenticated. Applies the settings of its tenant. */
-static void admitted(struct session *s, const struct session_authenticated *a, struct session_out *out)
+/* The client is authenticated. Checks its CONNECT against the settings of its tenant, then asks the
+ * host to attach the session. */
+static void admit_client(struct session *s, const struct session_authenticated *a,
+                         struct session_out *out)
 {
-    struct session_pending *w = s->pending;
-    const struct codec_mqtt_connect *c = &w->connect;
+    struct session_handshake *handshake = s->handshake;
+    const struct codec_mqtt_connect *c = &handshake->connect;
     enum session_end_cause cause;
     const char *why;
     s->settings = a->settings;
     s->has_settings = true;
-    if (!is_version_on(s)) {
+    if (!is_version_enabled(s)) {
         session_end(s, out, SESSION_END_UNACCEPTED_PROTOCOL_VER, RC(UNSUPPORTED_PROTOCOL_VERSION),
                     "MQTT-3.1.2-2: this version is switched off");
         return;
@@ -340,107 +359,122 @@ static void admitted(struct session *s, const struct session_authenticated *a, s
     must(!s->is_assigned_id || a->assigned_client_id.n > 0);
     mem_free((void *)(uintptr_t)s->client_id.p);
     s->client_id = str_dup(s->is_assigned_id ? a->assigned_client_id : c->client_id);
-    session_connect_ack_user(s, a->ack_user);
+    session_ack_user_props_set(s, a->ack_user);
     if (s->keep_alive_sec > 0 && s->keep_alive_sec < s->settings->min_keep_alive_seconds)
         s->keep_alive_sec = (uint16_t)s->settings->min_keep_alive_seconds;
-    s->expiry_sec = expiry_of(s, c, a->is_transient);
-    s->is_clean = c->is_clean || a->is_transient || s->settings->force_transient;
+    s->expiry_sec = granted_expiry_sec(s, c, a->is_transient);
+    s->is_clean_start = c->is_clean || a->is_transient || s->settings->force_transient;
     if (c->has_will)
-        will_keep(s, c);
-    buf_put_str(&w->answer, a->response_info);
-    buf_put_str(&w->answer, a->auth_data);
-    buf_put_str(&w->answer, a->user);
-    w->response_info_len = a->response_info.n;
-    w->auth_data_len = a->auth_data.n;
+        will_save(s, c);
+    buf_put_str(&handshake->connack_data, a->response_info);
+    buf_put_str(&handshake->connack_data, a->auth_data);
+    buf_put_str(&handshake->connack_data, a->user);
+    handshake->response_info_len = a->response_info.n;
+    handshake->auth_data_len = a->auth_data.n;
     s->state = SESSION_ST_ATTACH;
-    session_effect_put(out, SESSION_FX_ATTACH)->attach = (struct session_attach){
-        .client_id = s->client_id, .is_clean_start = s->is_clean, .is_persistent = s->expiry_sec > 0,
-        .expiry_sec = s->expiry_sec, .will = s->will, .will_delay_sec = s->will_delay_sec,
-        .keep_alive_sec = s->keep_alive_sec};
+    session_effect_put(out, SESSION_FX_ATTACH)->attach =
+        (struct session_attach){.client_id = s->client_id,
+                                .is_clean_start = s->is_clean_start,
+                                .is_persistent = s->expiry_sec > 0,
+                                .expiry_sec = s->expiry_sec,
+                                .will = s->will,
+                                .will_delay_sec = s->will_delay_sec,
+                                .keep_alive_sec = s->keep_alive_sec};
 }
 
+/* The host has accepted the credentials, at connect or (in an open session) at
+ * re-authentication. */
 void session_connect_authenticated(struct session *s, const struct session_authenticated *a,
                                    struct session_out *out)
 {
     if (!s->is_auth_running)
         return;
-    s->is_auth_running = s->wants_auth = false;
+    s->is_auth_running = s->awaits_auth_packet = false;
     if (s->state == SESSION_ST_OPEN)
         auth_put(s, out, RC(SUCCESS), a->auth_data, str_view("", 0), a->user);
     else
-        admitted(s, a, out);
+        admit_client(s, a, out);
 }
 
+/* The host has refused the client at connect, attach or re-authentication. Ends the session. */
 void session_connect_refused(struct session *s, const struct session_refused *r, struct session_out *out)
 {
-    struct session_refused how = *r;
+    struct session_refused refusal = *r;
     if (s->state == SESSION_ST_OPEN) {
         if (!s->is_auth_running)
             return;
-        how.cause = SESSION_END_RE_AUTH_FAILED; /* [MQTT-4.12.1-2] */
-        if (!codec_mqtt_reason_fits(how.reason, CODEC_MQTT_DISCONNECT))
-            how.reason = RC(NOT_AUTHORIZED);
+        refusal.cause = SESSION_END_RE_AUTH_FAILED; /* [MQTT-4.12.1-2] */
+        if (!codec_mqtt_reason_fits(refusal.reason, CODEC_MQTT_DISCONNECT))
+            refusal.reason = RC(NOT_AUTHORIZED);
     }
-    session_end_with(s, out, &how, how.why);
+    session_end_with(s, out, &refusal, refusal.why);
 }
 
 /* Sets the properties of CONNACK for a client of MQTT 5.0. */
 static void connack_props(const struct session *s, struct codec_mqtt_props *p)
 {
-    const struct session_pending *w = s->pending;
-    const struct session_settings *t = s->settings;
-    const struct codec_mqtt_props *c = &w->connect.props;
-    struct str answer = buf_str(&w->answer);
-    uint32_t requested = CODEC_MQTT_HAS(c, SESSION_EXPIRY_INTERVAL) ? c->session_expiry_sec : 0;
+    const struct session_handshake *handshake = s->handshake;
+    const struct session_settings *settings = s->settings;
+    const struct codec_mqtt_props *connect_props = &handshake->connect.props;
+    struct str data = buf_str(&handshake->connack_data);
+    uint32_t requested = CODEC_MQTT_HAS(connect_props, SESSION_EXPIRY_INTERVAL)
+                             ? connect_props->session_expiry_sec
+                             : 0;
     if (s->expiry_sec != requested)
         CODEC_MQTT_SET(p, SESSION_EXPIRY_INTERVAL, session_expiry_sec, s->expiry_sec);
-    if (t->receiving_maximum < UINT16_MAX)
-        CODEC_MQTT_SET(p, RECEIVE_MAXIMUM, receive_max, (uint16_t)t->receiving_maximum);
-    if (t->maximum_qos < 2)
-        CODEC_MQTT_SET(p, MAXIMUM_QOS, maximum_qos, (uint8_t)t->maximum_qos);
-    if (!t->retain_enabled)
+    if (settings->receiving_maximum < UINT16_MAX)
+        CODEC_MQTT_SET(p, RECEIVE_MAXIMUM, receive_max, (uint16_t)settings->receiving_maximum);
+    if (settings->maximum_qos < 2)
+        CODEC_MQTT_SET(p, MAXIMUM_QOS, maximum_qos, (uint8_t)settings->maximum_qos);
+    if (!settings->retain_enabled)
         CODEC_MQTT_SET(p, RETAIN_AVAILABLE, retain_available, 0);
     size_t len_max = session_packet_len_max(s);
-    CODEC_MQTT_SET(p, MAXIMUM_PACKET_SIZE, packet_len_max,
-                   (uint32_t)(len_max < ANNOUNCED_MAX ? len_max : ANNOUNCED_MAX));
+    CODEC_MQTT_SET(
+        p, MAXIMUM_PACKET_SIZE, packet_len_max,
+        (uint32_t)(len_max < ANNOUNCED_PACKET_SIZE_MAX ? len_max : ANNOUNCED_PACKET_SIZE_MAX));
     if (s->is_assigned_id)
         CODEC_MQTT_SET(p, ASSIGNED_CLIENT_IDENTIFIER, assigned_client_id, s->client_id);
-    if (t->max_topic_alias > 0)
-        CODEC_MQTT_SET(p, TOPIC_ALIAS_MAXIMUM, topic_alias_max, (uint16_t)t->max_topic_alias);
-    if (!t->wildcard_subscription_enabled)
+    if (settings->max_topic_alias > 0)
+        CODEC_MQTT_SET(p, TOPIC_ALIAS_MAXIMUM, topic_alias_max,
+                       (uint16_t)settings->max_topic_alias);
+    if (!settings->wildcard_subscription_enabled)
         CODEC_MQTT_SET(p, WILDCARD_SUBSCRIPTION_AVAILABLE, wildcard_available, 0);
-    if (!t->subscription_identifier_enabled)
+    if (!settings->subscription_identifier_enabled)
         CODEC_MQTT_SET(p, SUBSCRIPTION_IDENTIFIER_AVAILABLE, subscription_id_available, 0);
-    if (!t->shared_subscription_enabled)
+    if (!settings->shared_subscription_enabled)
         CODEC_MQTT_SET(p, SHARED_SUBSCRIPTION_AVAILABLE, shared_available, 0);
-    if (s->keep_alive_sec != w->connect.keep_alive_sec)
+    if (s->keep_alive_sec != handshake->connect.keep_alive_sec)
         CODEC_MQTT_SET(p, SERVER_KEEP_ALIVE, server_keep_alive_sec, s->keep_alive_sec);
-    bool wants_info = CODEC_MQTT_HAS(c, REQUEST_RESPONSE_INFORMATION) && c->request_response_info == 1;
-    if (wants_info && w->response_info_len > 0) /* [MQTT-3.1.2-28] */
-        CODEC_MQTT_SET(p, RESPONSE_INFORMATION, response_info, str_view(answer.p, w->response_info_len));
+    bool wants_info = CODEC_MQTT_HAS(connect_props, REQUEST_RESPONSE_INFORMATION) &&
+                      connect_props->request_response_info == 1;
+    if (wants_info && handshake->response_info_len > 0) /* [MQTT-3.1.2-28] */
+        CODEC_MQTT_SET(p, RESPONSE_INFORMATION, response_info,
+                       str_view(data.p, handshake->response_info_len));
     if (s->auth_method.n > 0) /* [MQTT-4.12.0-5] */
         CODEC_MQTT_SET(p, AUTHENTICATION_METHOD, auth_method, s->auth_method);
-    if (w->auth_data_len > 0 && s->auth_method.n > 0)
-        CODEC_MQTT_SET(p, AUTHENTICATION_DATA, auth_data, str_view(answer.p + w->response_info_len, w->auth_data_len));
-    size_t skip = w->response_info_len + w->auth_data_len;
-    if (answer.n > skip)
-        p->user = str_view(answer.p + skip, answer.n - skip);
+    if (handshake->auth_data_len > 0 && s->auth_method.n > 0)
+        CODEC_MQTT_SET(p, AUTHENTICATION_DATA, auth_data,
+                       str_view(data.p + handshake->response_info_len, handshake->auth_data_len));
+    size_t skip = handshake->response_info_len + handshake->auth_data_len;
+    if (data.n > skip)
+        p->user = str_view(data.p + skip, data.n - skip);
 }
 
+/* The host has attached the session. Sends CONNACK and restores unfinished QoS 2 exchanges. */
 void session_connect_attached(struct session *s, const struct session_attached *a, struct session_out *out)
 {
     struct codec_mqtt_peer peer = session_peer(s);
     struct codec_mqtt_connack c = {.is_session_present = a->is_session_present && s->version != CODEC_MQTT_V31};
-    must(!(s->is_clean && a->is_session_present)); /* [MQTT-3.2.2-2] */
+    must(!(s->is_clean_start && a->is_session_present)); /* [MQTT-3.2.2-2] */
     must(s->expiry_sec == 0 || a->incarnation != 0);
     s->state = SESSION_ST_OPEN;
     s->incarnation = a->incarnation;
-    s->last_in = out->now;
+    s->last_packet_at = out->now;
     if (s->version == CODEC_MQTT_V5)
         connack_props(s, &c.props);
     int r = codec_mqtt_connack_encode(out->bytes, &peer, &c);
-    session_uncharge(s, s->pending->body.n);
-    session_pending_free(s);
+    session_uncharge(s, s->handshake->body.n);
+    session_handshake_free(s);
     if (r != 0) { /* the Maximum Packet Size of the client does not even allow CONNACK */
         session_end(s, out, SESSION_END_PROTOCOL_VIOLATION, RC(PACKET_TOO_LARGE),
                     "CONNACK is over the client's Maximum Packet Size");

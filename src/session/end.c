@@ -9,7 +9,8 @@
 #include "session/session_priv.h"
 
 /* Decides whether the will must be published. */
-static enum session_will_verdict verdict(const struct session *s, const struct session_end *end, bool has_disconnect)
+static enum session_will_verdict will_verdict(const struct session *s,
+                                              const struct session_end *end, bool has_disconnect)
 {
     if (s->will == NULL || !end->was_open)
         return SESSION_WILL_NONE;
@@ -22,11 +23,11 @@ static enum session_will_verdict verdict(const struct session *s, const struct s
 
 #define REFUSED_ID_MAX 1024 /* bytes of a refused client identifier that are kept for reports */
 
-/* Keeps the names of a client that was refused, as the CONNECT is freed before the host reports
- * them. */
-static void names_keep(struct session *s, struct session_out *out, struct session_end *end)
+/* Copies the client identifier, user name and topic of a refused CONNECT, as the packet is freed
+ * before the host reports them. */
+static void save_refused_names(struct session *s, struct session_out *out, struct session_end *end)
 {
-    const struct codec_mqtt_connect *c = s->pending != NULL ? &s->pending->connect : NULL;
+    const struct codec_mqtt_connect *c = s->handshake != NULL ? &s->handshake->connect : NULL;
     if (c == NULL)
         return;
     if (s->client_id.n == 0 && c->client_id.n > 0) {
@@ -42,21 +43,24 @@ static void names_keep(struct session *s, struct session_out *out, struct sessio
 }
 
 /* The last step of every way to end a session. */
-static void finish(struct session *s, struct session_out *out, struct session_end end, bool has_disconnect)
+static void finish_session(struct session *s, struct session_out *out, struct session_end end,
+                           bool has_disconnect)
 {
     end.was_open = s->state == SESSION_ST_OPEN;
-    end.will = verdict(s, &end, has_disconnect);
+    end.will = will_verdict(s, &end, has_disconnect);
     end.expiry_sec = s->expiry_sec;
     end.will_delay_sec = s->will_delay_sec < s->expiry_sec ? s->will_delay_sec : s->expiry_sec;
     s->state = SESSION_ST_ENDED;
-    session_outgoing_close(s, &out->counts);
+    session_outgoing_drop_queued(s, &out->counts);
     session_alias_free(s);
-    names_keep(s, out, &end);
-    session_pending_free(s);
+    save_refused_names(s, out, &end);
+    session_handshake_free(s);
     session_uncharge(s, s->charged);
     session_effect_put(out, SESSION_FX_END)->end = end;
 }
 
+/* The server ends the session. Sends the reason in CONNACK or, to an open MQTT 5.0 session, in
+ * DISCONNECT. */
 void session_end_with(struct session *s, struct session_out *out, const struct session_refused *how, const char *why)
 {
     struct session_end end = {
@@ -67,14 +71,14 @@ void session_end_with(struct session *s, struct session_out *out, const struct s
         struct codec_mqtt_peer peer = session_peer(s);
         struct codec_mqtt_reasoned d = {.reason = how->reason};
         d.props.user = how->user;
-        if (s->is_problem_info && how->reason_string.n > 0)
+        if (s->wants_problem_info && how->reason_string.n > 0)
             CODEC_MQTT_SET(&d.props, REASON_STRING, reason_string, how->reason_string);
         if (how->server_reference.n > 0)
             CODEC_MQTT_SET(&d.props, SERVER_REFERENCE, server_reference, how->server_reference);
         if (codec_mqtt_reasoned_encode(out->bytes, &peer, CODEC_MQTT_DISCONNECT, &d) != 0)
             session_note(out, SESSION_NOTE_OVERSIZE_PACKET_DROPPED, STR(""), "DISCONNECT");
     }
-    finish(s, out, end, false);
+    finish_session(s, out, end, false);
 }
 
 void session_end_topic(struct session *s, struct session_out *out, enum session_end_cause cause,
@@ -98,10 +102,10 @@ void session_end_by_client(struct session *s, struct session_out *out, enum sess
 {
     bool is_by_client = cause != SESSION_END_CLIENT_CHANNEL_ERROR;
     struct session_end end = {.cause = cause, .reason = reason, .is_by_client = is_by_client};
-    finish(s, out, end, has_disconnect);
+    finish_session(s, out, end, has_disconnect);
 }
 
-void session_end_bad(struct session *s, struct session_out *out, int reason, const char *why)
+void session_end_bad_packet(struct session *s, struct session_out *out, int reason, const char *why)
 {
     enum session_end_cause cause = SESSION_END_PROTOCOL_VIOLATION;
     if (s->state != SESSION_ST_OPEN)

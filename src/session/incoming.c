@@ -14,75 +14,76 @@
 #include "session/session_priv.h"
 
 #define RC(name) CODEC_MQTT_RC_##name
-#define COUNTED (1u << 24)
+#define USES_QUOTA (1u << 24) /* in a slot of qos2_table: the message counts in quota_used */
 
 /* ---- The table of received QoS 2 packet identifiers ---- */
 
-static enum received_state state_of(uint32_t slot)
+static enum qos2_state qos2_state_of(uint32_t slot)
 {
-    return (enum received_state)(slot >> 16 & 0xFF);
+    return (enum qos2_state)(slot >> 16 & 0xFF);
 }
 
-static uint32_t hash_slot(const struct session_in *in, uint16_t id)
+static uint32_t qos2_home_index(const struct session_in *in, uint16_t id)
 {
-    return (uint32_t)hash_u64(id) & (in->received_cap - 1);
+    return (uint32_t)hash_u64(id) & (in->qos2_cap - 1);
 }
 
-static uint32_t *received_find(const struct session_in *in, uint16_t id)
+static uint32_t *qos2_find(const struct session_in *in, uint16_t id)
 {
-    if (in->received_count == 0)
+    if (in->qos2_count == 0)
         return NULL;
-    for (uint32_t i = hash_slot(in, id);; i = (i + 1) & (in->received_cap - 1)) {
-        if (in->received[i] == 0)
+    for (uint32_t i = qos2_home_index(in, id);; i = (i + 1) & (in->qos2_cap - 1)) {
+        if (in->qos2_table[i] == 0)
             return NULL;
-        if ((uint16_t)in->received[i] == id)
-            return &in->received[i];
+        if ((uint16_t)in->qos2_table[i] == id)
+            return &in->qos2_table[i];
     }
 }
 
-static void received_place(struct session_in *in, uint32_t slot)
+static void qos2_insert_slot(struct session_in *in, uint32_t slot)
 {
-    uint32_t i = hash_slot(in, (uint16_t)slot);
-    while (in->received[i] != 0)
-        i = (i + 1) & (in->received_cap - 1);
-    in->received[i] = slot;
+    uint32_t i = qos2_home_index(in, (uint16_t)slot);
+    while (in->qos2_table[i] != 0)
+        i = (i + 1) & (in->qos2_cap - 1);
+    in->qos2_table[i] = slot;
 }
 
 /* Adds a packet identifier. The table grows at three quarters of its size. */
-static void received_put(struct session_in *in, uint16_t id, enum received_state state, uint32_t counted)
+static void qos2_add(struct session_in *in, uint16_t id, enum qos2_state state, uint32_t quota_flag)
 {
-    if ((in->received_count + 1) * 4 > in->received_cap * 3) {
-        uint32_t *old = in->received, cap = in->received_cap;
-        in->received_cap = cap ? cap * 2 : 8;
-        in->received = mem_new(in->received_cap * sizeof *in->received);
+    if ((in->qos2_count + 1) * 4 > in->qos2_cap * 3) {
+        uint32_t *old = in->qos2_table, cap = in->qos2_cap;
+        in->qos2_cap = cap ? cap * 2 : 8;
+        in->qos2_table = mem_new(in->qos2_cap * sizeof *in->qos2_table);
         for (uint32_t i = 0; i < cap; i++)
             if (old[i] != 0)
-                received_place(in, old[i]);
+                qos2_insert_slot(in, old[i]);
         mem_free(old);
     }
-    received_place(in, id | (uint32_t)state << 16 | counted);
-    in->received_count++;
+    qos2_insert_slot(in, id | (uint32_t)state << 16 | quota_flag);
+    in->qos2_count++;
 }
 
-static void received_set(uint32_t *slot, enum received_state state)
+static void qos2_set_state(uint32_t *slot, enum qos2_state state)
 {
     *slot = (*slot & ~0xFF0000u) | (uint32_t)state << 16;
 }
 
-/* Removes an entry and moves back the entries that it had displaced. */
-static void received_del(struct session_in *in, uint32_t *slot)
+/* Removes a slot from the hash table and returns its quota. Later slots move back into the hole, so
+ * that linear probing still finds them. */
+static void qos2_remove(struct session_in *in, uint32_t *slot)
 {
-    uint32_t mask = in->received_cap - 1, hole = (uint32_t)(slot - in->received);
-    in->received_count--;
-    in->quota_used -= (*slot & COUNTED) != 0;
-    for (uint32_t i = (hole + 1) & mask; in->received[i] != 0; i = (i + 1) & mask) {
-        uint32_t want = hash_slot(in, (uint16_t)in->received[i]);
-        if (((i - want) & mask) >= ((i - hole) & mask)) {
-            in->received[hole] = in->received[i];
+    uint32_t mask = in->qos2_cap - 1, hole = (uint32_t)(slot - in->qos2_table);
+    in->qos2_count--;
+    in->quota_used -= (*slot & USES_QUOTA) != 0;
+    for (uint32_t i = (hole + 1) & mask; in->qos2_table[i] != 0; i = (i + 1) & mask) {
+        uint32_t home = qos2_home_index(in, (uint16_t)in->qos2_table[i]);
+        if (((i - home) & mask) >= ((i - hole) & mask)) {
+            in->qos2_table[hole] = in->qos2_table[i];
             hole = i;
         }
     }
-    in->received[hole] = 0;
+    in->qos2_table[hole] = 0;
 }
 
 /* ---- Creation and release ---- */
@@ -101,19 +102,22 @@ void session_incoming_free(struct session *s)
     if (s->in == NULL)
         return;
     mem_free(s->in->ring);
-    mem_free(s->in->received);
+    mem_free(s->in->qos2_table);
     s->in = mem_free(s->in);
 }
 
+/* After a reconnect, adds the QoS 2 packet identifiers that the client has not released yet. */
 void session_incoming_restore(struct session *s, const uint16_t *id, size_t count)
 {
     for (size_t i = 0; i < count; i++) {
         struct session_in *in = session_incoming_ensure(s);
-        if (id[i] != 0 && received_find(in, id[i]) == NULL)
-            received_put(in, id[i], RECEIVED_RESTORED, 0);
+        if (id[i] != 0 && qos2_find(in, id[i]) == NULL)
+            qos2_add(in, id[i], QOS2_RESTORED, 0);
     }
 }
 
+/* Tells whether reading must pause: for the publish rate, or because too many requests are in
+ * progress. */
 bool session_incoming_is_full(const struct session *s)
 {
     const struct session_in *in = s->in;
@@ -136,21 +140,21 @@ void session_incoming_check(const struct session *s)
     uint32_t count = 0, counted = 0, qos1 = 0;
     must(in->head <= in->next && in->next - in->head <= in->ring_cap);
     for (uint64_t t = in->head; t < in->next; t++) {
-        const struct session_incoming *p = &in->ring[t & (in->ring_cap - 1)];
+        const struct session_pending_publish *p = &in->ring[t & (in->ring_cap - 1)];
         /* invariant 4: all others wait for the first one */
         must(t != in->head || !p->is_done || s->state == SESSION_ST_ENDED);
         qos1 += p->qos == 1;
         if (p->qos == 2)
-            must(received_find(in, p->packet_id) != NULL || p->is_done); /* invariant 5 */
+            must(qos2_find(in, p->packet_id) != NULL || p->is_done); /* invariant 5 */
     }
-    for (uint32_t i = 0; i < in->received_cap; i++) {
-        if (in->received[i] == 0)
+    for (uint32_t i = 0; i < in->qos2_cap; i++) {
+        if (in->qos2_table[i] == 0)
             continue;
         count++;
-        counted += (in->received[i] & COUNTED) != 0;
-        must(received_find(in, (uint16_t)in->received[i]) == &in->received[i]);
+        counted += (in->qos2_table[i] & USES_QUOTA) != 0;
+        must(qos2_find(in, (uint16_t)in->qos2_table[i]) == &in->qos2_table[i]);
     }
-    must(count == in->received_count);
+    must(count == in->qos2_count);
     must(counted + qos1 <= in->quota_used && qos1 <= in->qos1_used);
 }
 
@@ -159,13 +163,14 @@ void session_incoming_check(const struct session *s)
 /* MQTT 3 has no reason codes in acknowledgements. A publish that was not accepted is left without
  * an acknowledgement, and the connection ends so that the client sends it again. A publish without
  * permission is acknowledged [MQTT-3.3.5-2]. */
-static bool is_refused_old(const struct session *s, uint8_t reason)
+static bool is_mqtt3_refusal(const struct session *s, uint8_t reason)
 {
     return s->version != CODEC_MQTT_V5 && reason >= 0x80 && reason != RC(NOT_AUTHORIZED);
 }
 
 /* Adds the User Property queue_full. Returns a view of out->scratch. */
-static struct str user_with_dropped(struct session_out *out, struct str user, uint32_t dropped)
+static struct str user_props_with_queue_full(struct session_out *out, struct str user_props,
+                                             uint32_t dropped)
 {
     char digit[10];
     size_t at = sizeof digit;
@@ -174,27 +179,32 @@ static struct str user_with_dropped(struct session_out *out, struct str user, ui
         dropped /= 10;
     } while (dropped > 0);
     out->scratch.n = 0;
-    buf_put_str(&out->scratch, user);
+    buf_put_str(&out->scratch, user_props);
     codec_mqtt_user_put(&out->scratch, STR("queue_full"), str_view(digit + at, sizeof digit - at));
     return buf_str(&out->scratch);
 }
 
-/* Writes PUBACK or PUBREC. The short form without properties is the usual case. */
-static void ack_put(struct session *s, struct session_out *out, const struct session_incoming *p,
-                    const struct session_published *more)
+/* Writes PUBACK or PUBREC. `details` may be NULL; it provides a Reason String and User Properties.
+ * The short form without properties is the usual case. */
+static void ack_put(struct session *s, struct session_out *out,
+                    const struct session_pending_publish *p,
+                    const struct session_published *details)
 {
     unsigned type = p->qos == 1 ? CODEC_MQTT_PUBACK : CODEC_MQTT_PUBREC;
     COUNT(&out->counts, acked[p->qos], 1);
-    struct str user = more != NULL && more->user.n > 0 ? more->user : s->ack_user;
-    if (likely(s->version != CODEC_MQTT_V5 || (p->reason == 0 && user.n == 0 && p->dropped == 0))) {
+    struct str user_props =
+        details != NULL && details->user.n > 0 ? details->user : s->ack_user_props;
+    if (likely(s->version != CODEC_MQTT_V5 ||
+               (p->reason == 0 && user_props.n == 0 && p->dropped == 0))) {
         codec_mqtt_ack_put(out->bytes, type, p->packet_id);
         return;
     }
     if (p->dropped > 0)
-        user = user_with_dropped(out, user, p->dropped);
+        user_props = user_props_with_queue_full(out, user_props, p->dropped);
     struct codec_mqtt_peer peer = session_peer(s);
     struct codec_mqtt_ack a = {.packet_id = p->packet_id, .reason = p->reason};
-    session_problem(s, &a.props, more != NULL ? more->reason_string : str_view("", 0), user);
+    session_problem_info_set(
+        s, &a.props, details != NULL ? details->reason_string : str_view("", 0), user_props);
     if (codec_mqtt_ack_encode(out->bytes, &peer, type, &a) != 0)
         session_note(out, SESSION_NOTE_OVERSIZE_PACKET_DROPPED, STR(""),
                      codec_mqtt_type_name(type));
@@ -202,10 +212,11 @@ static void ack_put(struct session *s, struct session_out *out, const struct ses
 
 /* Acknowledges the first publish of the ring, which is finished. */
 static void acknowledge(struct session *s, struct session_out *out,
-                        const struct session_incoming *p, const struct session_published *more)
+                        const struct session_pending_publish *p,
+                        const struct session_published *details)
 {
     struct session_in *in = s->in;
-    if (is_refused_old(s, p->reason)) {
+    if (is_mqtt3_refusal(s, p->reason)) {
         session_end(s, out, p->reason == RC(TOPIC_NAME_INVALID) ? SESSION_END_INVALID_TOPIC : SESSION_END_SERVER_BUSY,
                     p->reason, "a publish that could not be accepted");
         return;
@@ -214,29 +225,31 @@ static void acknowledge(struct session *s, struct session_out *out,
         in->quota_used--;
         in->qos1_used--;
     } else {
-        uint32_t *slot = received_find(in, p->packet_id);
+        uint32_t *slot = qos2_find(in, p->packet_id);
         must(slot != NULL);
         if (p->reason >= 0x80 && s->version == CODEC_MQTT_V5)
-            received_del(in, slot);
+            qos2_remove(in, slot);
         else
-            received_set(slot, RECEIVED_DONE);
+            qos2_set_state(slot, QOS2_WAIT_PUBREL);
     }
-    ack_put(s, out, p, more);
+    ack_put(s, out, p, details);
 }
 
+/* Records the result of a publish. Then acknowledges the finished publishes at the head of the
+ * ring, so that acknowledgements keep the order of the publishes. */
 void session_incoming_done(struct session *s, const struct session_published *p, struct session_out *out)
 {
     struct session_in *in = s->in;
     if (p->token == 0)
         return;
     must(in != NULL && p->token >= in->head && p->token < in->next);
-    struct session_incoming *done = &in->ring[p->token & (in->ring_cap - 1)];
+    struct session_pending_publish *done = &in->ring[p->token & (in->ring_cap - 1)];
     must(!done->is_done);
     done->is_done = true;
     done->reason = p->reason;
     done->dropped = p->dropped;
     while (in->head < in->next && s->state == SESSION_ST_OPEN) {
-        struct session_incoming *head = &in->ring[in->head & (in->ring_cap - 1)];
+        struct session_pending_publish *head = &in->ring[in->head & (in->ring_cap - 1)];
         if (!head->is_done)
             break;
         acknowledge(s, out, head, in->head == p->token ? p : NULL);
@@ -254,32 +267,33 @@ static uint64_t ring_push(struct session_in *in, uint16_t packet_id, uint8_t qos
 {
     if (unlikely(in->next - in->head == in->ring_cap)) {
         uint32_t cap = in->ring_cap ? in->ring_cap * 2 : 8;
-        struct session_incoming *ring = mem_alloc(cap * sizeof *ring);
+        struct session_pending_publish *ring = mem_alloc(cap * sizeof *ring);
         for (uint64_t t = in->head; t < in->next; t++)
             ring[t & (cap - 1)] = in->ring[t & (in->ring_cap - 1)];
         mem_free(in->ring);
         in->ring = ring;
         in->ring_cap = cap;
     }
-    in->ring[in->next & (in->ring_cap - 1)] = (struct session_incoming){.packet_id = packet_id, .qos = qos};
+    in->ring[in->next & (in->ring_cap - 1)] =
+        (struct session_pending_publish){.packet_id = packet_id, .qos = qos};
     return in->next++;
 }
 
 /* ---- PUBLISH ---------------------------------------------------------------------------------------------------- */
 
-/* Answers a publish of QoS 1 or 2 that is not routed. */
-static void answer(struct session *s, const struct codec_mqtt_publish *p, uint8_t reason,
-                   const char *why, struct session_out *out)
+/* Acknowledges a refused publish of QoS 1 or 2 with this reason, after all earlier publishes. */
+static void ack_without_routing(struct session *s, const struct codec_mqtt_publish *p,
+                                uint8_t reason, const char *why, struct session_out *out)
 {
     struct session_in *in = session_incoming_ensure(s);
     struct session_published done = {.reason = reason, .reason_string = str_of(why)};
     if (p->qos == 2) {
-        uint32_t *slot = received_find(in, p->packet_id);
+        uint32_t *slot = qos2_find(in, p->packet_id);
         if (slot != NULL) { /* a repetition: the first answer still applies */
             codec_mqtt_ack_put(out->bytes, CODEC_MQTT_PUBREC, p->packet_id);
             return;
         }
-        received_put(in, p->packet_id, RECEIVED_ROUTING, COUNTED);
+        qos2_add(in, p->packet_id, QOS2_ROUTING, USES_QUOTA);
     }
     in->quota_used++;
     in->qos1_used += p->qos == 1;
@@ -289,14 +303,14 @@ static void answer(struct session *s, const struct codec_mqtt_publish *p, uint8_
 
 /* Refuses a publish. MQTT 5.0 has a reason code for that at QoS 1 and 2; otherwise the connection
  * ends. */
-static void refuse(struct session *s, const struct codec_mqtt_publish *p,
-                   enum session_end_cause cause, uint8_t reason, const char *why,
-                   struct session_out *out)
+static void refuse_publish(struct session *s, const struct codec_mqtt_publish *p,
+                           enum session_end_cause cause, uint8_t reason, const char *why,
+                           struct session_out *out)
 {
     if (p->qos == 0 || s->version != CODEC_MQTT_V5)
         session_end_topic(s, out, cause, reason, p->topic, why);
     else
-        answer(s, p, reason, why, out);
+        ack_without_routing(s, p, reason, why, out);
 }
 
 /* Refuses a valid topic that exceeds a limit of the tenant. The connection stays open, as the
@@ -307,8 +321,9 @@ static void refuse_topic(struct session *s, const struct codec_mqtt_publish *p,
 {
     session_note(out, SESSION_NOTE_INVALID_TOPIC, p->topic, NULL);
     if (p->qos > 0)
-        answer(s, p, s->version == CODEC_MQTT_V5 ? RC(TOPIC_NAME_INVALID) : RC(NOT_AUTHORIZED),
-               SESSION_TOPIC_TOO_LONG, out);
+        ack_without_routing(
+            s, p, s->version == CODEC_MQTT_V5 ? RC(TOPIC_NAME_INVALID) : RC(NOT_AUTHORIZED),
+            SESSION_TOPIC_TOO_LONG, out);
 }
 
 /* Refuses a payload that exceeds the limit of the tenant, although the packet is within the Maximum
@@ -320,19 +335,20 @@ static void refuse_payload(struct session *s, const struct codec_mqtt_publish *p
     bool is_answered = p->qos > 0 && s->version == CODEC_MQTT_V5;
     if (is_answered)
         session_note(out, SESSION_NOTE_TOO_LARGE_PAYLOAD, p->topic, why);
-    refuse(s, p, SESSION_END_BAD_PACKET, is_answered ? RC(QUOTA_EXCEEDED) : RC(PACKET_TOO_LARGE),
-           why, out);
+    refuse_publish(s, p, SESSION_END_BAD_PACKET,
+                   is_answered ? RC(QUOTA_EXCEEDED) : RC(PACKET_TOO_LARGE), why, out);
 }
 
 /* Checks for errors that end the session at every QoS. Returns 0 or a reason code. */
-static int forbidden(const struct session *s, const struct codec_mqtt_publish *p, const char **why)
+static int check_fatal_errors(const struct session *s, const struct codec_mqtt_publish *p,
+                              const char **why)
 {
-    const struct session_settings *t = s->settings;
-    if (unlikely(p->is_retain && !t->retain_enabled)) {
+    const struct session_settings *settings = s->settings;
+    if (unlikely(p->is_retain && !settings->retain_enabled)) {
         *why = "MQTT-3.2.2-14: retained messages are switched off";
         return RC(RETAIN_NOT_SUPPORTED);
     }
-    if (unlikely(p->qos > t->maximum_qos)) {
+    if (unlikely(p->qos > settings->maximum_qos)) {
         *why = "MQTT-3.2.2-11: QoS above MaximumQoS";
         return RC(QOS_NOT_SUPPORTED);
     }
@@ -350,17 +366,19 @@ static int forbidden(const struct session *s, const struct codec_mqtt_publish *p
     return 0;
 }
 
-/* Finds the full topic and checks it. Returns false if the publish has been answered. */
-static bool topic_of(struct session *s, const struct codec_mqtt_publish *p, struct str *out_topic,
-                     struct session_out *out)
+/* Finds the topic, through its alias if necessary, checks it, and stores a new alias. Returns false
+ * if the publish was refused or the session has ended. */
+static bool resolve_topic(struct session *s, const struct codec_mqtt_publish *p,
+                          struct str *out_topic, struct session_out *out)
 {
-    const struct session_settings *t = s->settings;
-    struct codec_topic_limits limits = {(uint32_t)t->max_topic_levels, (uint32_t)t->max_topic_level_length,
-                                        (uint32_t)t->max_topic_length};
+    const struct session_settings *settings = s->settings;
+    struct codec_topic_limits limits = {(uint32_t)settings->max_topic_levels,
+                                        (uint32_t)settings->max_topic_level_length,
+                                        (uint32_t)settings->max_topic_length};
     const char *why = "MQTT-4.7.3-1: empty topic";
     *out_topic = p->topic;
     if (unlikely(p->has_alias || p->topic.n == 0)) {
-        int r = session_alias_in(s, p, out_topic, &why);
+        int r = session_alias_resolve(s, p, out_topic, &why);
         if (r != 0) {
             session_end(s, out, SESSION_END_PROTOCOL_VIOLATION, (uint8_t)r, why);
             return false;
@@ -381,7 +399,8 @@ static bool topic_of(struct session *s, const struct codec_mqtt_publish *p, stru
     if (unlikely(r != 0)) {
         if (p->qos > 0 && s->version == CODEC_MQTT_V5)
             session_note(out, SESSION_NOTE_INVALID_TOPIC, p->topic, NULL);
-        refuse(s, p, SESSION_END_INVALID_TOPIC, RC(TOPIC_NAME_INVALID), "MQTT-3.3.2-2: topic", out);
+        refuse_publish(s, p, SESSION_END_INVALID_TOPIC, RC(TOPIC_NAME_INVALID),
+                       "MQTT-3.3.2-2: topic", out);
         return false;
     }
     if (p->has_alias && session_alias_set(s, p->topic_alias, p->topic) != 0) {
@@ -391,38 +410,39 @@ static bool topic_of(struct session *s, const struct codec_mqtt_publish *p, stru
     return true;
 }
 
-/* Tells whether this QoS 2 publish is a repetition, and answers it from the table. */
-static bool answer_repeated(struct session *s, const struct codec_mqtt_publish *p,
-                            struct session_out *out)
+/* Returns true if this QoS 2 publish is a duplicate that must not be routed. Repeats the PUBREC if
+ * one was sent already. */
+static bool handle_qos2_duplicate(struct session *s, const struct codec_mqtt_publish *p,
+                                  struct session_out *out)
 {
-    uint32_t *slot = s->in != NULL ? received_find(s->in, p->packet_id) : NULL;
+    uint32_t *slot = s->in != NULL ? qos2_find(s->in, p->packet_id) : NULL;
     if (slot == NULL)
         return false;
-    switch (state_of(*slot)) {
-    case RECEIVED_ROUTING:
+    switch (qos2_state_of(*slot)) {
+    case QOS2_ROUTING:
         return true; /* its PUBREC follows */
-    case RECEIVED_DONE:
-    case RECEIVED_RELEASING:
+    case QOS2_WAIT_PUBREL:
+    case QOS2_RELEASING:
         codec_mqtt_ack_put(out->bytes, CODEC_MQTT_PUBREC, p->packet_id);
         return true;
-    case RECEIVED_RESTORED:
+    case QOS2_RESTORED:
         break;
     }
-    return false; /* routed again: receivers recognise the exchange that the inbox returns */
+    return false; /* routed again: receivers detect the duplicate by its msg.exchange */
 }
 
 /* Creates the entry for a publish and returns its token. A restored QoS 2 packet identifier is
  * used again. */
-static uint64_t token_new(struct session *s, const struct codec_mqtt_publish *p)
+static uint64_t track_publish(struct session *s, const struct codec_mqtt_publish *p)
 {
     struct session_in *in = session_incoming_ensure(s);
     if (p->qos == 2) {
-        uint32_t *slot = received_find(in, p->packet_id);
+        uint32_t *slot = qos2_find(in, p->packet_id);
         if (slot == NULL) {
-            received_put(in, p->packet_id, RECEIVED_ROUTING, COUNTED);
+            qos2_add(in, p->packet_id, QOS2_ROUTING, USES_QUOTA);
             in->quota_used++;
         } else {
-            received_set(slot, RECEIVED_ROUTING);
+            qos2_set_state(slot, QOS2_ROUTING);
         }
     } else {
         in->quota_used++;
@@ -436,21 +456,23 @@ static uint64_t token_new(struct session *s, const struct codec_mqtt_publish *p)
 static void rate_update(struct session *s, struct session_out *out)
 {
     struct session_in *in = session_incoming_ensure(s);
-    if (out->now - in->rate_at >= USEC_SEC) {
-        in->rate_at = out->now;
+    if (out->now - in->rate_period_start >= USEC_SEC) {
+        in->rate_period_start = out->now;
         in->rate_count = 0;
     }
     if (++in->rate_count < s->settings->msg_pub_per_sec)
         return;
-    in->paused_until = in->rate_at + USEC_SEC;
+    in->paused_until = in->rate_period_start + USEC_SEC;
     session_note(out, SESSION_NOTE_THROTTLED, STR(""), NULL);
 }
 
-static void route(struct session *s, const struct codec_mqtt_publish *p, struct str topic, struct session_out *out)
+/* Hands an accepted publish to the host, as SESSION_FX_PUBLISH. */
+static void route_publish(struct session *s, const struct codec_mqtt_publish *p, struct str topic,
+                          struct session_out *out)
 {
     struct session_effect *fx = session_effect_put(out, SESSION_FX_PUBLISH);
     struct session_publish *pub = &fx->publish;
-    pub->token = p->qos > 0 ? token_new(s, p) : 0;
+    pub->token = p->qos > 0 ? track_publish(s, p) : 0;
     pub->packet_id = p->packet_id;
     pub->is_dup = p->is_dup;
     pub->is_stored = p->qos == 2 && s->incarnation != 0;
@@ -479,15 +501,15 @@ void session_incoming_publish(struct session *s, struct codec_mqtt_packet *packe
     const char *why;
     int r = codec_mqtt_publish_decode(packet, s->version, &p);
     if (unlikely(r != 0)) {
-        session_end_bad(s, out, r, packet->why);
+        session_end_bad_packet(s, out, r, packet->why);
         return;
     }
-    r = forbidden(s, &p, &why);
+    r = check_fatal_errors(s, &p, &why);
     if (unlikely(r != 0)) {
-        session_end_bad(s, out, r, why);
+        session_end_bad_packet(s, out, r, why);
         return;
     }
-    if (p.qos == 2 && answer_repeated(s, &p, out))
+    if (p.qos == 2 && handle_qos2_duplicate(s, &p, out))
         return;
     if (p.qos == 2 && s->version == CODEC_MQTT_V5 && s->in != NULL &&
         s->in->quota_used - s->in->qos1_used >=
@@ -496,59 +518,63 @@ void session_incoming_publish(struct session *s, struct codec_mqtt_packet *packe
                     "MQTT-3.3.4-9: Receive Maximum");
         return;
     }
-    if (!topic_of(s, &p, &topic, out))
+    if (!resolve_topic(s, &p, &topic, out))
         return;
     if (unlikely((int64_t)p.payload.n > s->settings->max_user_payload_bytes)) {
         refuse_payload(s, &p, out);
         return;
     }
     if (unlikely(p.is_utf8) && s->settings->payload_format_validation_enabled && !str_is_utf8_text(p.payload)) {
-        refuse(s, &p, SESSION_END_PROTOCOL_VIOLATION, RC(PAYLOAD_FORMAT_INVALID), "MQTT5 3.3.2.3.2: not UTF-8", out);
+        refuse_publish(s, &p, SESSION_END_PROTOCOL_VIOLATION, RC(PAYLOAD_FORMAT_INVALID),
+                       "MQTT5 3.3.2.3.2: not UTF-8", out);
         return;
     }
-    route(s, &p, topic, out);
+    route_publish(s, &p, topic, out);
 }
 
 /* ---- PUBREL ----------------------------------------------------------------------------------------------------- */
 
+/* Answers PUBREL with PUBCOMP. A persistent session first has the host delete the packet identifier
+ * from the inbox; session_incoming_released then sends PUBCOMP. */
 void session_incoming_pubrel(struct session *s, struct codec_mqtt_packet *packet, struct session_out *out)
 {
     struct codec_mqtt_ack a;
     int r = codec_mqtt_ack_decode(packet, s->version, &a);
     if (r != 0) {
-        session_end_bad(s, out, r, packet->why);
+        session_end_bad_packet(s, out, r, packet->why);
         return;
     }
-    uint32_t *slot = s->in != NULL ? received_find(s->in, a.packet_id) : NULL;
+    uint32_t *slot = s->in != NULL ? qos2_find(s->in, a.packet_id) : NULL;
     if (slot == NULL) {
         /* The exchange ended before, and its PUBCOMP was lost: the message was published before its
          * PUBREC.  Client libraries report any other reason than success as a failed publish. */
         codec_mqtt_ack_put(out->bytes, CODEC_MQTT_PUBCOMP, a.packet_id);
         return;
     }
-    switch (state_of(*slot)) {
-    case RECEIVED_ROUTING:
+    switch (qos2_state_of(*slot)) {
+    case QOS2_ROUTING:
         session_end(s, out, SESSION_END_PROTOCOL_VIOLATION, RC(PROTOCOL_ERROR), "MQTT-4.3.3-4: PUBREL before PUBREC");
         return;
-    case RECEIVED_RELEASING:
+    case QOS2_RELEASING:
         return; /* its PUBCOMP follows */
-    case RECEIVED_DONE:
-    case RECEIVED_RESTORED:
+    case QOS2_WAIT_PUBREL:
+    case QOS2_RESTORED:
         break;
     }
     if (s->incarnation == 0) {
-        received_del(s->in, slot);
+        qos2_remove(s->in, slot);
         codec_mqtt_ack_put(out->bytes, CODEC_MQTT_PUBCOMP, a.packet_id); /* [MQTT-4.3.3-11] */
         return;
     }
-    received_set(slot, RECEIVED_RELEASING);
+    qos2_set_state(slot, QOS2_RELEASING);
     session_effect_put(out, SESSION_FX_RELEASE)->release.packet_id = a.packet_id;
 }
 
+/* The inbox has deleted the packet identifier of a QoS 2 message, so PUBCOMP may be sent. */
 void session_incoming_released(struct session *s, uint16_t packet_id, struct session_out *out)
 {
-    uint32_t *slot = s->in != NULL ? received_find(s->in, packet_id) : NULL;
-    must(slot != NULL && state_of(*slot) == RECEIVED_RELEASING);
-    received_del(s->in, slot);
+    uint32_t *slot = s->in != NULL ? qos2_find(s->in, packet_id) : NULL;
+    must(slot != NULL && qos2_state_of(*slot) == QOS2_RELEASING);
+    qos2_remove(s->in, slot);
     codec_mqtt_ack_put(out->bytes, CODEC_MQTT_PUBCOMP, packet_id);
 }

@@ -51,12 +51,12 @@ static uint32_t window_left(const struct session *s, unsigned qos)
 static bool has_window(const struct session *s, unsigned qos)
 {
     const struct session_flow *f = s->flow;
-    return f == NULL || (window_left(s, qos) > 0 && f->next - f->head < ID_COUNT - 1);
+    return f == NULL || (window_left(s, qos) > 0 && f->next - f->head < PACKET_ID_COUNT - 1);
 }
 
-static uint16_t id_of(uint64_t seq)
+static uint16_t packet_id_of(uint64_t seq)
 {
-    return (uint16_t)(seq % ID_COUNT + 1);
+    return (uint16_t)(seq % PACKET_ID_COUNT + 1);
 }
 
 static uint8_t *phase_at(const struct session_flow *f, uint64_t seq)
@@ -80,21 +80,22 @@ static void phase_push(struct session_flow *f, enum phase phase)
     f->inflight += phase > PHASE_UNSENT;
 }
 
-static void advance(struct session_flow *f)
+static void advance_head(struct session_flow *f)
 {
     while (f->head < f->next && *phase_at(f, f->head) == PHASE_DONE)
         f->head++;
 }
 
-/* There is progress to commit. The effect is raised once until the commit. */
-static void set_dirty(struct session *s, struct session_out *out)
+/* Notes that a persistent session has progress to commit to its inbox. Raises SESSION_FX_COMMIT
+ * once, and not while a commit is in progress. */
+static void request_commit(struct session *s, struct session_out *out)
 {
     struct session_flow *f = s->flow;
     if (s->incarnation == 0)
         return;
     f->is_dirty = true;
-    if (!f->is_committing && !f->is_announced) {
-        f->is_announced = true;
+    if (!f->is_committing && !f->is_commit_requested) {
+        f->is_commit_requested = true;
         session_effect_put(out, SESSION_FX_COMMIT);
     }
 }
@@ -104,21 +105,23 @@ static bool seq_find(const struct session_flow *f, uint16_t id, uint64_t *out_se
 {
     if (f == NULL || f->head == f->next)
         return false;
-    uint64_t ahead = ((uint64_t)id - 1 + ID_COUNT - f->head % ID_COUNT) % ID_COUNT;
+    uint64_t ahead =
+        ((uint64_t)id - 1 + PACKET_ID_COUNT - f->head % PACKET_ID_COUNT) % PACKET_ID_COUNT;
     *out_seq = f->head + ahead;
     return *out_seq < f->next;
 }
 
 /* ---- Writing ---- */
 
-static bool has_room(const struct session_out *out)
+static bool has_output_room(const struct session_out *out)
 {
     return out->bytes->n < out->bytes_max;
 }
 
-/* Appends the packet. Fails if it is too large for the client [MQTT-3.1.2-24]. */
-static int put(struct session *s, const struct outgoing *o, uint64_t wall_ms, uint16_t packet_id,
-               struct buf *b)
+/* Appends a PUBLISH, from the shared cache of encoded packets (images) if this client needs no
+ * packet of its own. Fails if it is too large for the client [MQTT-3.1.2-24]. */
+static int publish_put(struct session *s, const struct outgoing *o, uint64_t wall_ms,
+                       uint16_t packet_id, struct buf *b)
 {
     if (likely(o->images != NULL && s->alias_max == 0 && o->sub_id_count == 0 && !o->is_dup)) {
         struct codec_mqtt_image i =
@@ -139,7 +142,7 @@ static int put(struct session *s, const struct outgoing *o, uint64_t wall_ms, ui
     if (d.has_expiry) /* [MQTT-3.3.2-6] */
         d.expiry_sec = codec_msg_left_sec(o->msg, wall_ms);
     if (s->alias_max > 0)
-        return session_alias_publish(s, b, o->msg, &d);
+        return session_alias_encode_publish(s, b, o->msg, &d);
     return codec_mqtt_publish_encode(b, &peer, o->msg, &d);
 }
 
@@ -152,7 +155,7 @@ static int send_now(struct session *s, const struct outgoing *o, struct session_
         COUNT(&out->counts, dropped_expired[o->qos], 1);
         return SESSION_DELIVER_E_DROPPED;
     }
-    int r = put(s, o, out->wall_ms, f != NULL ? id_of(f->next) : 0, out->bytes);
+    int r = publish_put(s, o, out->wall_ms, f != NULL ? packet_id_of(f->next) : 0, out->bytes);
     if (unlikely(r != 0)) { /* counts as delivered [MQTT-3.1.2-25] */
         COUNT(&out->counts, dropped_oversize[o->qos], 1);
         return SESSION_DELIVER_E_DROPPED;
@@ -161,7 +164,7 @@ static int send_now(struct session *s, const struct outgoing *o, struct session_
     if (f != NULL) {
         if (f->inflight == 0)
             f->progress_at = out->now;
-        phase_push(f, o->qos == 1 ? PHASE_WAIT_ACK : PHASE_WAIT_REC);
+        phase_push(f, o->qos == 1 ? PHASE_WAIT_PUBACK : PHASE_WAIT_PUBREC);
         f->inflight_bytes += o->msg->topic.n + o->msg->payload.n;
         session_window_sent(s, f->next - 1, out->now);
     }
@@ -170,34 +173,34 @@ static int send_now(struct session *s, const struct outgoing *o, struct session_
 
 /* ---- Queues ---- */
 
-static void queue_push(struct session_queue *q, struct session_queued x)
+static void queue_push(struct session_queue *q, struct session_queued queued)
 {
     if (q->count == q->cap) {
         uint32_t cap = q->cap ? q->cap * 2 : 8;
         struct session_queued *ring = mem_alloc(cap * sizeof *ring);
         for (uint32_t i = 0; i < q->count; i++)
-            ring[i] = q->ring[(q->at + i) & (q->cap - 1)];
+            ring[i] = q->ring[(q->head + i) & (q->cap - 1)];
         mem_free(q->ring);
         *q = (struct session_queue){ring, cap, 0, q->count};
     }
-    q->ring[(q->at + q->count++) & (q->cap - 1)] = x;
+    q->ring[(q->head + q->count++) & (q->cap - 1)] = queued;
 }
 
 static struct session_queued *queue_head(struct session_queue *q)
 {
-    return q->count > 0 ? &q->ring[q->at & (q->cap - 1)] : NULL;
+    return q->count > 0 ? &q->ring[q->head & (q->cap - 1)] : NULL;
 }
 
 static void queue_pop(struct session *s, struct session_queue *q)
 {
-    struct session_queued *x = queue_head(q);
-    size_t cost = codec_msg_cost(x->msg);
+    struct session_queued *queued = queue_head(q);
+    size_t cost = codec_msg_cost(queued->msg);
     s->flow->queue_bytes -= cost;
     session_uncharge(s, cost);
-    if (x->sub_id_count > 1)
-        mem_free(x->sub_id.many);
-    codec_msg_unref(x->msg);
-    q->at = (q->at + 1) & (q->cap - 1);
+    if (queued->sub_id_count > 1)
+        mem_free(queued->sub_id.many);
+    codec_msg_unref(queued->msg);
+    q->head = (q->head + 1) & (q->cap - 1);
     if (--q->count == 0) {
         q->ring = mem_free(q->ring);
         *q = (struct session_queue){0};
@@ -236,50 +239,54 @@ static int enqueue(struct session *s, const struct outgoing *o, struct session_o
         COUNT(&out->counts, dropped_overflow[o->qos], 1);
         return SESSION_DELIVER_E_DROPPED;
     }
-    bool is_shed = o->qos == 0 && out->qos0_bytes_max > 0 && f->queue_bytes >= out->qos0_bytes_max;
-    if (is_shed || session_charge(s, cost) != 0) {
+    bool is_over_qos0_limit =
+        o->qos == 0 && out->qos0_bytes_max > 0 && f->queue_bytes >= out->qos0_bytes_max;
+    if (is_over_qos0_limit || session_charge(s, cost) != 0) {
         COUNT(&out->counts, dropped_budget[o->qos], 1);
         return SESSION_DELIVER_E_DROPPED;
     }
-    struct session_queued x = {.msg = codec_msg_keep(o->msg),
-                               .sub_id_count = (uint16_t)o->sub_id_count,
-                               .qos = o->qos,
-                               .is_retain = o->is_retain};
+    struct session_queued queued = {.msg = codec_msg_keep(o->msg),
+                                    .sub_id_count = (uint16_t)o->sub_id_count,
+                                    .qos = o->qos,
+                                    .is_retain = o->is_retain};
     if (o->sub_id_count == 1)
-        x.sub_id.one = o->sub_id[0];
+        queued.sub_id.one = o->sub_id[0];
     else if (o->sub_id_count > 1)
-        x.sub_id.many = mem_dup(o->sub_id, o->sub_id_count * sizeof *o->sub_id);
+        queued.sub_id.many = mem_dup(o->sub_id, o->sub_id_count * sizeof *o->sub_id);
     f->queue_bytes += cost;
-    queue_push(q, x);
+    queue_push(q, queued);
     return SESSION_DELIVER_E_QUEUED;
 }
 
 /* Sends queued messages while the window and the output buffer have room. */
-static void pump_queue(struct session *s, struct session_queue *q, struct session_out *out)
+static void send_from_queue(struct session *s, struct session_queue *q, struct session_out *out)
 {
-    struct session_queued *x;
-    while ((x = queue_head(q)) != NULL && has_room(out) && (x->qos == 0 || has_window(s, x->qos))) {
-        struct outgoing o = {.msg = x->msg,
-                             .qos = x->qos,
-                             .is_retain = x->is_retain,
-                             .sub_id_count = x->sub_id_count,
-                             .sub_id = x->sub_id_count > 1 ? x->sub_id.many : &x->sub_id.one};
+    struct session_queued *queued;
+    while ((queued = queue_head(q)) != NULL && has_output_room(out) &&
+           (queued->qos == 0 || has_window(s, queued->qos))) {
+        struct outgoing o = {.msg = queued->msg,
+                             .qos = queued->qos,
+                             .is_retain = queued->is_retain,
+                             .sub_id_count = queued->sub_id_count,
+                             .sub_id = queued->sub_id_count > 1 ? queued->sub_id.many
+                                                                : &queued->sub_id.one};
         (void)send_now(s, &o, out);
         queue_pop(s, q);
     }
 }
 
-void session_outgoing_pump(struct session *s, struct session_out *out)
+void session_outgoing_send_queued(struct session *s, struct session_out *out)
 {
     if (s->flow == NULL)
         return;
-    pump_queue(s, &s->flow->queue[1], out);
-    pump_queue(s, &s->flow->queue[0], out);
+    send_from_queue(s, &s->flow->queue[1], out);
+    send_from_queue(s, &s->flow->queue[0], out);
 }
 
 /* ---- Delivery ---- */
 
-/* Sends a message of the inbox. The inbox has numbered it, and messages come in order. */
+/* Sends message `seq` of the inbox; messages come in order. Returns 0 if it is sent now or was sent
+ * before, SESSION_DELIVER_E_FULL without room, or SESSION_DELIVER_E_DROPPED. */
 static int deliver_stored(struct session *s, const struct outgoing *o, uint64_t seq,
                           struct session_out *out)
 {
@@ -287,10 +294,11 @@ static int deliver_stored(struct session *s, const struct outgoing *o, uint64_t 
     if (seq < f->head || (seq < f->next && *phase_at(f, seq) != PHASE_UNSENT))
         return 0; /* sent on this connection, acknowledged, or with a PUBREC */
     f->last_qos = o->qos;
-    if (seq - f->head >= ID_COUNT - 1 || window_left(s, o->qos) == 0 || !has_room(out))
+    if (seq - f->head >= PACKET_ID_COUNT - 1 || window_left(s, o->qos) == 0 ||
+        !has_output_room(out))
         return SESSION_DELIVER_E_FULL;
-    for (uint64_t q = f->head; q < seq && q < f->next;
-         q++) /* messages that the inbox skipped no longer exist */
+    /* messages that the inbox skipped no longer exist */
+    for (uint64_t q = f->head; q < seq && q < f->next; q++)
         if (*phase_at(f, q) == PHASE_UNSENT)
             *phase_at(f, q) = PHASE_DONE;
     while (f->next <= seq)
@@ -298,7 +306,7 @@ static int deliver_stored(struct session *s, const struct outgoing *o, uint64_t 
     int r = SESSION_DELIVER_E_DROPPED;
     if (codec_msg_is_expired(o->msg, out->wall_ms) && !o->is_dup)
         COUNT(&out->counts, dropped_expired[o->qos], 1);
-    else if (!o->is_withheld && put(s, o, out->wall_ms, id_of(seq), out->bytes) != 0)
+    else if (!o->is_withheld && publish_put(s, o, out->wall_ms, packet_id_of(seq), out->bytes) != 0)
         COUNT(&out->counts, dropped_oversize[o->qos], 1);
     else if (!o->is_withheld)
         r = 0;
@@ -307,17 +315,19 @@ static int deliver_stored(struct session *s, const struct outgoing *o, uint64_t 
         if (f->inflight++ == 0)
             f->progress_at = out->now;
         f->inflight_bytes += o->msg->topic.n + o->msg->payload.n;
-        *phase_at(f, seq) = o->qos == 1 ? PHASE_WAIT_ACK : PHASE_WAIT_REC;
+        *phase_at(f, seq) = o->qos == 1 ? PHASE_WAIT_PUBACK : PHASE_WAIT_PUBREC;
         session_window_sent(s, seq, out->now);
     } else {
         *phase_at(f, seq) = PHASE_DONE;
         /* A delivery has no effects: the host calls session_commit_take after it. */
         f->is_dirty = true;
     }
-    advance(f);
+    advance_head(f);
     return r;
 }
 
+/* Sends a message to the client, or queues it while the send window or the output buffer is full.
+ * Messages from the inbox (is_stored) are never queued here. */
 int session_deliver(struct session *s, const struct session_delivery *d, struct session_out *out)
 {
     uint8_t qos = d->qos < d->msg->qos ? d->qos : d->msg->qos;
@@ -340,18 +350,19 @@ int session_deliver(struct session *s, const struct session_delivery *d, struct 
         must(s->incarnation != 0 && qos > 0);
         return deliver_stored(s, &o, d->seq, out);
     }
-    must(qos == 0 ||
-         s->incarnation == 0); /* the inbox provides QoS 1 and 2 messages of a persistent session */
+    /* the inbox provides QoS 1 and 2 messages of a persistent session */
+    must(qos == 0 || s->incarnation == 0);
     o.is_dup = false;
-    bool is_behind = f != NULL && f->queue[qos > 0].count > 0;
-    if (likely(!is_behind && has_room(out) && (qos == 0 || has_window(s, qos))))
+    bool has_queued = f != NULL && f->queue[qos > 0].count > 0;
+    if (likely(!has_queued && has_output_room(out) && (qos == 0 || has_window(s, qos))))
         return send_now(s, &o, out);
     return enqueue(s, &o, out);
 }
 
+/* The number of messages from the inbox that can be sent now. */
 uint32_t session_capacity(const struct session *s, const struct session_out *out)
 {
-    if (s->state != SESSION_ST_OPEN || !has_room(out))
+    if (s->state != SESSION_ST_OPEN || !has_output_room(out))
         return 0;
     return window_left(s, s->flow != NULL ? s->flow->last_qos : 0);
 }
@@ -359,7 +370,7 @@ uint32_t session_capacity(const struct session *s, const struct session_out *out
 bool session_is_stalled(const struct session *s, const struct session_out *out)
 {
     const struct session_flow *f = s->flow;
-    return s->state != SESSION_ST_OPEN || !has_room(out) ||
+    return s->state != SESSION_ST_OPEN || !has_output_room(out) ||
            (f != NULL && f->queue[0].count + f->queue[1].count > 0);
 }
 
@@ -369,8 +380,8 @@ bool session_is_stalled(const struct session *s, const struct session_out *out)
 static void message_done(struct session *s, uint64_t seq, struct session_out *out)
 {
     struct session_flow *f = s->flow;
-    unsigned qos = *phase_at(f, seq) == PHASE_WAIT_ACK ? 1 : 2;
-    uint64_t bytes = f->inflight_bytes / f->inflight;
+    unsigned qos = *phase_at(f, seq) == PHASE_WAIT_PUBACK ? 1 : 2;
+    uint64_t bytes = f->inflight_bytes / f->inflight; /* the average: sizes are not stored */
     session_window_acked(s, seq, qos, out);
     *phase_at(f, seq) = PHASE_DONE;
     f->inflight--;
@@ -379,9 +390,9 @@ static void message_done(struct session *s, uint64_t seq, struct session_out *ou
     out->counts.confirmed_bytes[qos] += bytes;
     f->progress_at = out->now;
     f->is_stalled = false;
-    advance(f);
-    set_dirty(s, out);
-    session_outgoing_pump(s, out);
+    advance_head(f);
+    request_commit(s, out);
+    session_outgoing_send_queued(s, out);
 }
 
 static void pubrel_put(struct session *s, uint16_t packet_id, uint8_t reason,
@@ -394,16 +405,16 @@ static void pubrel_put(struct session *s, uint16_t packet_id, uint8_t reason,
 }
 
 /* The PUBREL of a persistent session must wait until its PUBREC is committed. */
-static void pubrec(struct session *s, uint64_t seq, const struct codec_mqtt_ack *a,
-                   struct session_out *out)
+static void on_pubrec(struct session *s, uint64_t seq, const struct codec_mqtt_ack *a,
+                      struct session_out *out)
 {
     struct session_flow *f = s->flow;
     uint8_t *phase = phase_at(f, seq);
-    if (*phase == PHASE_WAIT_COMP) {
+    if (*phase == PHASE_WAIT_PUBCOMP) {
         pubrel_put(s, a->packet_id, 0, out); /* the client has not received the first PUBREL */
         return;
     }
-    if (*phase == PHASE_REC)
+    if (*phase == PHASE_COMMIT_PUBREC)
         return;              /* PUBREL follows after the commit */
     if (a->reason >= 0x80) { /* the client refuses the message [MQTT5 4.3.3] */
         message_done(s, seq, out);
@@ -413,24 +424,26 @@ static void pubrec(struct session *s, uint64_t seq, const struct codec_mqtt_ack 
     COUNT(&out->counts, received, 1);
     session_window_acked(s, seq, 2, out);
     if (s->incarnation == 0) {
-        *phase = PHASE_WAIT_COMP;
+        *phase = PHASE_WAIT_PUBCOMP;
         pubrel_put(s, a->packet_id, 0, out);
         return;
     }
-    *phase = PHASE_REC;
-    f->rec = mem_grow(f->rec, &f->rec_cap, f->rec_count + 1, sizeof *f->rec);
-    f->rec[f->rec_count++] = seq;
-    set_dirty(s, out);
+    *phase = PHASE_COMMIT_PUBREC;
+    f->pubrec_seq =
+        mem_grow(f->pubrec_seq, &f->pubrec_cap, f->pubrec_count + 1, sizeof *f->pubrec_seq);
+    f->pubrec_seq[f->pubrec_count++] = seq;
+    request_commit(s, out);
 }
 
 /* Tells whether this packet type is valid in this phase. */
-static bool is_expected(unsigned type, enum phase phase)
+static bool is_ack_expected(unsigned type, enum phase phase)
 {
-    return type == CODEC_MQTT_PUBACK   ? phase == PHASE_WAIT_ACK
-           : type == CODEC_MQTT_PUBREC ? phase >= PHASE_WAIT_REC
-                                       : phase == PHASE_WAIT_COMP;
+    return type == CODEC_MQTT_PUBACK   ? phase == PHASE_WAIT_PUBACK
+           : type == CODEC_MQTT_PUBREC ? phase >= PHASE_WAIT_PUBREC
+                                       : phase == PHASE_WAIT_PUBCOMP;
 }
 
+/* Processes PUBACK, PUBREC or PUBCOMP for a message to the client. */
 void session_outgoing_ack(struct session *s, struct codec_mqtt_packet *packet,
                           struct session_out *out)
 {
@@ -438,7 +451,7 @@ void session_outgoing_ack(struct session *s, struct codec_mqtt_packet *packet,
     uint64_t seq;
     int r = codec_mqtt_ack_decode(packet, s->version, &a);
     if (unlikely(r != 0)) {
-        session_end_bad(s, out, r, packet->why);
+        session_end_bad_packet(s, out, r, packet->why);
         return;
     }
     bool is_known = seq_find(s->flow, a.packet_id, &seq);
@@ -449,51 +462,56 @@ void session_outgoing_ack(struct session *s, struct codec_mqtt_packet *packet,
             pubrel_put(s, a.packet_id, RC(PACKET_IDENTIFIER_NOT_FOUND), out);
         return;
     }
-    if (unlikely(!is_expected(packet->type, phase))) {
+    if (unlikely(!is_ack_expected(packet->type, phase))) {
         session_end(s, out, SESSION_END_PROTOCOL_VIOLATION, RC(PROTOCOL_ERROR),
                     "MQTT-4.3.3-1: an acknowledgement of the other QoS");
         return;
     }
     if (packet->type == CODEC_MQTT_PUBREC)
-        pubrec(s, seq, &a, out);
+        on_pubrec(s, seq, &a, out);
     else
         message_done(s, seq, out);
 }
 
 /* ---- Commits ---- */
 
+/* Begins a commit of the acknowledgements of a persistent session to its inbox. Returns false if no
+ * commit is due. After the end of the session, always returns the final state. */
 bool session_commit_take(struct session *s, struct session_commit *out_commit)
 {
     struct session_flow *f = s->flow;
     bool is_last = s->state == SESSION_ST_ENDED;
     if (s->incarnation == 0 || f == NULL || (!is_last && (!f->is_dirty || f->is_committing)))
         return false;
-    *out_commit = (struct session_commit){f->head, f->next, f->rec, f->rec_count};
-    f->rec_taken = f->rec_count;
-    f->is_dirty = f->is_announced = false;
+    *out_commit = (struct session_commit){f->head, f->next, f->pubrec_seq, f->pubrec_count};
+    f->pubrec_committing = f->pubrec_count;
+    f->is_dirty = f->is_commit_requested = false;
     f->is_committing = true;
     return true;
 }
 
+/* The inbox has committed the progress. Sends the PUBRELs that waited for the commit. */
 void session_outgoing_committed(struct session *s, struct session_out *out)
 {
     struct session_flow *f = s->flow;
     if (f == NULL || !f->is_committing)
         return;
     f->is_committing = false;
-    for (size_t i = 0; i < f->rec_taken; i++) { /* in the order of the PUBRECs [MQTT-4.6.0-4] */
-        uint64_t seq = f->rec[i];
-        if (seq >= f->head && *phase_at(f, seq) == PHASE_REC) {
-            *phase_at(f, seq) = PHASE_WAIT_COMP;
-            pubrel_put(s, id_of(seq), 0, out);
+    /* in the order of the PUBRECs [MQTT-4.6.0-4] */
+    for (size_t i = 0; i < f->pubrec_committing; i++) {
+        uint64_t seq = f->pubrec_seq[i];
+        if (seq >= f->head && *phase_at(f, seq) == PHASE_COMMIT_PUBREC) {
+            *phase_at(f, seq) = PHASE_WAIT_PUBCOMP;
+            pubrel_put(s, packet_id_of(seq), 0, out);
         }
     }
-    f->rec_count -= f->rec_taken;
-    if (f->rec_count > 0)
-        memmove(f->rec, f->rec + f->rec_taken, f->rec_count * sizeof *f->rec);
-    f->rec_taken = 0;
+    f->pubrec_count -= f->pubrec_committing;
+    if (f->pubrec_count > 0)
+        memmove(f->pubrec_seq, f->pubrec_seq + f->pubrec_committing,
+                f->pubrec_count * sizeof *f->pubrec_seq);
+    f->pubrec_committing = 0;
     if (f->is_dirty)
-        set_dirty(s, out);
+        request_commit(s, out);
 }
 
 /* After a reconnect, sends all outstanding PUBRELs at once [MQTT-4.4.0-1]. The inbox provides the
@@ -508,28 +526,28 @@ void session_outgoing_restore(struct session *s, const struct session_attached *
     f->progress_at = out->now;
     for (size_t i = 0; i < a->rec_count; i++) {
         uint64_t seq = a->rec_seq[i];
-        if (seq < f->head || seq - f->head >= ID_COUNT - 1)
+        if (seq < f->head || seq - f->head >= PACKET_ID_COUNT - 1)
             continue;
         while (f->next <= seq)
             phase_push(f, PHASE_UNSENT);
-        if (*phase_at(f, seq) == PHASE_WAIT_COMP)
+        if (*phase_at(f, seq) == PHASE_WAIT_PUBCOMP)
             continue;
-        *phase_at(f, seq) = PHASE_WAIT_COMP;
+        *phase_at(f, seq) = PHASE_WAIT_PUBCOMP;
         f->inflight++;
-        pubrel_put(s, id_of(seq), 0, out);
+        pubrel_put(s, packet_id_of(seq), 0, out);
     }
 }
 
 /* ---- End and checks ---- */
 
-void session_outgoing_close(struct session *s, struct session_counts *counts)
+void session_outgoing_drop_queued(struct session *s, struct session_counts *counts)
 {
     if (s->flow == NULL)
         return;
     for (unsigned i = 0; i < 2; i++) {
-        struct session_queued *x;
-        while ((x = queue_head(&s->flow->queue[i])) != NULL) {
-            COUNT(counts, dropped_closed[x->qos], 1);
+        struct session_queued *queued;
+        while ((queued = queue_head(&s->flow->queue[i])) != NULL) {
+            COUNT(counts, dropped_closed[queued->qos], 1);
             queue_pop(s, &s->flow->queue[i]);
         }
     }
@@ -540,7 +558,7 @@ void session_outgoing_free(struct session *s)
     if (s->flow == NULL)
         return;
     mem_free(s->flow->phase);
-    mem_free(s->flow->rec);
+    mem_free(s->flow->pubrec_seq);
     s->flow = mem_free(s->flow);
 }
 
@@ -551,21 +569,21 @@ void session_outgoing_check(const struct session *s)
     uint64_t bytes = 0;
     if (f == NULL)
         return;
-    must(f->head <= f->next && f->next - f->head < ID_COUNT); /* invariant 1 */
+    must(f->head <= f->next && f->next - f->head < PACKET_ID_COUNT); /* invariant 1 */
     for (uint64_t q = f->head; q < f->next; q++)
         inflight += *phase_at(f, q) > PHASE_UNSENT;
-    must(inflight == f->inflight && inflight <= SESSION_WINDOW_MAX + ID_COUNT);
+    must(inflight == f->inflight && inflight <= SESSION_WINDOW_MAX + PACKET_ID_COUNT);
     must(f->inflight > 0 || f->inflight_bytes == 0);
     must(f->head == f->next || *phase_at(f, f->head) != PHASE_DONE); /* invariant 2 */
     for (unsigned i = 0; i < 2; i++) {
         const struct session_queue *q = &f->queue[i];
         for (uint32_t k = 0; k < q->count; k++)
-            bytes += codec_msg_cost(q->ring[(q->at + k) & (q->cap - 1)].msg);
+            bytes += codec_msg_cost(q->ring[(q->head + k) & (q->cap - 1)].msg);
     }
     must(bytes == f->queue_bytes && bytes <= s->charged); /* invariant 3 */
     must(f->queue[1].count == 0 || s->incarnation == 0);
-    must(f->rec_taken <= f->rec_count);
-    must(f->rec_count == 0 || s->incarnation != 0); /* invariant 6 */
+    must(f->pubrec_committing <= f->pubrec_count);
+    must(f->pubrec_count == 0 || s->incarnation != 0); /* invariant 6 */
     session_window_check(s);                        /* invariant 10 */
 }
 
@@ -574,6 +592,7 @@ size_t session_queue_bytes(const struct session *s)
     return s->flow != NULL ? s->flow->queue_bytes : 0;
 }
 
+/* Drops all queued QoS 0 messages to free memory, and returns their number. */
 size_t session_queue_shed(struct session *s, struct session_out *out)
 {
     struct session_queue *q = s->flow != NULL ? &s->flow->queue[0] : NULL;
@@ -589,12 +608,13 @@ size_t session_queue_count(const struct session *s)
     return s->flow != NULL ? s->flow->queue[0].count + s->flow->queue[1].count : 0;
 }
 
+/* The publish time (hybrid logical clock) of the oldest queued message; 0: none is queued. */
 uint64_t session_queue_hlc(const struct session *s)
 {
     uint64_t oldest = 0;
     for (int i = 0; s->flow != NULL && i < 2; i++) {
         const struct session_queue *q = &s->flow->queue[i];
-        uint64_t hlc = q->count > 0 ? q->ring[q->at & (q->cap - 1)].msg->hlc : 0;
+        uint64_t hlc = q->count > 0 ? q->ring[q->head & (q->cap - 1)].msg->hlc : 0;
         if (hlc != 0 && (oldest == 0 || hlc < oldest))
             oldest = hlc;
     }
@@ -616,9 +636,10 @@ size_t session_memory(const struct session *s)
     size_t n = sizeof *s + s->client_id.n + 1 + s->charged;
     if (s->in != NULL)
         n += sizeof *s->in + s->in->ring_cap * sizeof *s->in->ring +
-             s->in->received_cap * sizeof *s->in->received;
+             s->in->qos2_cap * sizeof *s->in->qos2_table;
     if (s->flow != NULL)
-        n += sizeof *s->flow + s->flow->phase_cap + s->flow->rec_cap * sizeof *s->flow->rec +
+        n += sizeof *s->flow + s->flow->phase_cap +
+             s->flow->pubrec_cap * sizeof *s->flow->pubrec_seq +
              (s->flow->queue[0].cap + s->flow->queue[1].cap) * sizeof *s->flow->queue[0].ring;
     if (s->alias != NULL)
         n += sizeof *s->alias + s->alias->out_max * sizeof *s->alias->out;

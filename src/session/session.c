@@ -13,6 +13,7 @@ struct session_effect *session_effect_put(struct session_out *out, enum session_
     return fx;
 }
 
+/* Adds an effect that the host only counts or reports. */
 void session_note(struct session_out *out, enum session_note_type type, struct str topic,
                   const char *why)
 {
@@ -35,6 +36,7 @@ struct codec_mqtt_peer session_peer(const struct session *s)
     return (struct codec_mqtt_peer){s->version, s->packet_len_max};
 }
 
+/* Charges n bytes to the memory budget. Returns 0 or BUDGET_E_FULL. */
 int session_charge(struct session *s, uint64_t n)
 {
     if (s->budget != NULL && budget_charge(s->budget, n) != 0)
@@ -60,13 +62,16 @@ void session_budget_set(struct session *s, struct budget *budget, uint32_t queue
     s->queue_bytes_max = queue_bytes_max;
 }
 
-void session_problem(const struct session *s, struct codec_mqtt_props *p, struct str reason_string, struct str user)
+/* Resets the properties, then adds Reason String and User Properties if the client accepts them
+ * (Request Problem Information). */
+void session_problem_info_set(const struct session *s, struct codec_mqtt_props *p,
+                              struct str reason_string, struct str user_props)
 {
     p->has = 0;
     p->user = str_view("", 0);
-    if (!s->is_problem_info)
+    if (!s->wants_problem_info)
         return;
-    p->user = user.n > 0 ? user : p->user;
+    p->user = user_props.n > 0 ? user_props : p->user;
     if (reason_string.n > 0)
         CODEC_MQTT_SET(p, REASON_STRING, reason_string, reason_string);
 }
@@ -76,18 +81,18 @@ struct session *session_new(const struct session_conf *conf, usec_t now)
     struct session *s = mem_new(sizeof *s);
     s->settings = conf->settings;
     s->budget = conf->budget;
-    s->pending = mem_new(sizeof *s->pending);
-    s->pending->deadline = usec_add(now, conf->connect_timeout_usec);
-    s->pending->len_max = conf->connect_len_max;
-    s->pending->id3_len_max = conf->mqtt3_client_id_len_max;
-    s->pending->id5_len_max = conf->mqtt5_client_id_len_max;
+    s->handshake = mem_new(sizeof *s->handshake);
+    s->handshake->deadline = usec_add(now, conf->connect_timeout_usec);
+    s->handshake->connect_len_max = conf->connect_len_max;
+    s->handshake->mqtt3_client_id_len_max = conf->mqtt3_client_id_len_max;
+    s->handshake->mqtt5_client_id_len_max = conf->mqtt5_client_id_len_max;
     s->queue_bytes_max = conf->queue_bytes_max;
     s->is_utf8_strict = conf->is_utf8_strict;
-    s->is_problem_info = true; /* the default [MQTT5 3.1.2.11.7] */
+    s->wants_problem_info = true; /* the default [MQTT5 3.1.2.11.7] */
     s->receive_max = UINT16_MAX;
     s->client_id = str_dup(str_view("", 0));
     s->auth_method = str_view("", 0);
-    s->last_in = now;
+    s->last_packet_at = now;
     return s;
 }
 
@@ -96,14 +101,14 @@ struct session *session_free(struct session *s)
     if (s == NULL)
         return NULL;
     struct session_counts none = {0};
-    session_outgoing_close(s, &none);
+    session_outgoing_drop_queued(s, &none);
     session_outgoing_free(s);
     session_incoming_free(s);
     session_alias_free(s);
-    session_pending_free(s);
+    session_handshake_free(s);
     codec_msg_unref(s->will);
     mem_free((void *)(uintptr_t)s->client_id.p);
-    mem_free((void *)(uintptr_t)s->ack_user.p);
+    mem_free((void *)(uintptr_t)s->ack_user_props.p);
     if (s->auth_method.n > 0)
         mem_free((void *)(uintptr_t)s->auth_method.p);
     session_uncharge(s, s->charged);
@@ -117,7 +122,7 @@ static bool is_ready(const struct session *s)
     case SESSION_ST_WAIT_CONNECT:
         return true;
     case SESSION_ST_AUTH:
-        return s->wants_auth;
+        return s->awaits_auth_packet;
     case SESSION_ST_OPEN:
         return s->in == NULL || !session_incoming_is_full(s);
     case SESSION_ST_ATTACH:
@@ -127,9 +132,10 @@ static bool is_ready(const struct session *s)
     return false;
 }
 
+/* Restarts the keep alive time after the host has paused reading from the client. */
 void session_excuse(struct session *s, usec_t now)
 {
-    s->last_in = now;
+    s->last_packet_at = now;
 }
 
 bool session_is_ready(const struct session *s)
@@ -137,11 +143,11 @@ bool session_is_ready(const struct session *s)
     return is_ready(s);
 }
 
-static void ping(struct session *s, struct codec_mqtt_packet *p, struct session_out *out)
+static void on_pingreq(struct session *s, struct codec_mqtt_packet *p, struct session_out *out)
 {
     int r = codec_mqtt_ping_decode(p);
     if (r != 0) {
-        session_end_bad(s, out, r, p->why);
+        session_end_bad_packet(s, out, r, p->why);
         return;
     }
     COUNT(&out->counts, pings, 1);
@@ -149,7 +155,7 @@ static void ping(struct session *s, struct codec_mqtt_packet *p, struct session_
 }
 
 /* See the column "sent by" of MQTT5 3.14.2.1. */
-static bool is_clients_reason(uint8_t reason)
+static bool is_client_disconnect_reason(uint8_t reason)
 {
     switch (reason) {
     case CODEC_MQTT_RC_NORMAL_DISCONNECTION:
@@ -172,11 +178,11 @@ static bool is_clients_reason(uint8_t reason)
     }
 }
 
-static void disconnect(struct session *s, struct codec_mqtt_packet *p, struct session_out *out)
+static void on_disconnect(struct session *s, struct codec_mqtt_packet *p, struct session_out *out)
 {
     struct codec_mqtt_reasoned d;
     int r = codec_mqtt_reasoned_decode(p, s->version, &d);
-    if (r == 0 && !is_clients_reason(d.reason)) {
+    if (r == 0 && !is_client_disconnect_reason(d.reason)) {
         p->why = "MQTT5 3.14.2.1: only servers give this reason";
         r = CODEC_MQTT_RC_PROTOCOL_ERROR;
     }
@@ -194,14 +200,14 @@ static void disconnect(struct session *s, struct codec_mqtt_packet *p, struct se
         }
     }
     if (r != 0) {
-        session_end_bad(s, out, r, p->why);
+        session_end_bad_packet(s, out, r, p->why);
         return;
     }
     session_end_by_client(s, out, SESSION_END_BY_CLIENT, d.reason, true);
 }
 
-/* A packet in an open session. */
-static void packet_open(struct session *s, struct codec_mqtt_packet *p, struct session_out *out)
+static void on_open_session_packet(struct session *s, struct codec_mqtt_packet *p,
+                                   struct session_out *out)
 {
     switch ((enum codec_mqtt_type)p->type) {
     case CODEC_MQTT_PUBLISH:
@@ -220,10 +226,10 @@ static void packet_open(struct session *s, struct codec_mqtt_packet *p, struct s
         session_subscribe(s, p, out);
         return;
     case CODEC_MQTT_PINGREQ:
-        ping(s, p, out);
+        on_pingreq(s, p, out);
         return;
     case CODEC_MQTT_DISCONNECT:
-        disconnect(s, p, out);
+        on_disconnect(s, p, out);
         return;
     case CODEC_MQTT_AUTH:
         session_connect_auth(s, p, out);
@@ -242,21 +248,21 @@ static void packet_open(struct session *s, struct codec_mqtt_packet *p, struct s
                 "a packet that only servers send");
 }
 
-static void packet(struct session *s, struct codec_mqtt_packet *p, struct session_out *out)
+static void on_packet(struct session *s, struct codec_mqtt_packet *p, struct session_out *out)
 {
     if (unlikely(s->state == SESSION_ST_ENDED))
         return;
     must(is_ready(s));
-    s->last_in = out->now;
+    s->last_packet_at = out->now;
     if (likely(s->state == SESSION_ST_OPEN))
-        packet_open(s, p, out);
+        on_open_session_packet(s, p, out);
     else if (s->state == SESSION_ST_WAIT_CONNECT)
         session_connect(s, p, out);
     else
         session_connect_auth(s, p, out);
 }
 
-static void begin(struct session_out *out)
+static void reset_effects(struct session_out *out)
 {
     out->effect_count = 0;
     out->scratch.n = 0;
@@ -264,14 +270,15 @@ static void begin(struct session_out *out)
 
 void session_packet(struct session *s, struct codec_mqtt_packet *p, struct session_out *out)
 {
-    begin(out);
-    packet(s, p, out);
+    reset_effects(out);
+    on_packet(s, p, out);
 }
 
+/* The host has routed the publish with this token: a short form of SESSION_EV_PUBLISHED. */
 void session_published(struct session *s, uint64_t token, uint8_t reason, struct session_out *out)
 {
     struct session_published p = {.token = token, .reason = reason};
-    begin(out);
+    reset_effects(out);
     if (s->state != SESSION_ST_OPEN)
         return;
     bool was_ready = is_ready(s);
@@ -281,38 +288,41 @@ void session_published(struct session *s, uint64_t token, uint8_t reason, struct
 }
 
 /* One and a half keep alive times after the last packet [MQTT-3.1.2-22]. */
-static usec_t idle_at(const struct session *s)
+static usec_t keep_alive_deadline(const struct session *s)
 {
-    return s->keep_alive_sec > 0 ? s->last_in + s->keep_alive_sec * (USEC_SEC * 3 / 2) : USEC_NEVER;
+    return s->keep_alive_sec > 0 ? s->last_packet_at + s->keep_alive_sec * (USEC_SEC * 3 / 2)
+                                 : USEC_NEVER;
 }
 
 /* The time at which a client that acknowledges nothing counts as stalled. */
-static usec_t stall_at(const struct session *s)
+static usec_t stall_deadline(const struct session *s)
 {
     const struct session_flow *f = s->flow;
-    usec_t patience = (usec_t)(s->settings->max_resend_times * s->settings->resend_timeout_seconds);
-    if (f == NULL || f->inflight == 0 || f->is_stalled || patience == 0)
+    usec_t timeout_sec =
+        (usec_t)(s->settings->max_resend_times * s->settings->resend_timeout_seconds);
+    if (f == NULL || f->inflight == 0 || f->is_stalled || timeout_sec == 0)
         return USEC_NEVER;
-    return usec_add(f->progress_at, patience > USEC_NEVER / USEC_SEC ? USEC_NEVER : patience * USEC_SEC);
+    return usec_add(f->progress_at,
+                    timeout_sec > USEC_NEVER / USEC_SEC ? USEC_NEVER : timeout_sec * USEC_SEC);
 }
 
 /* Processes the deadlines for CONNECT, keep alive, reading pauses and acknowledgements. */
-static void tick(struct session *s, struct session_out *out)
+static void on_tick(struct session *s, struct session_out *out)
 {
     if (s->state != SESSION_ST_OPEN) {
-        if (out->now >= s->pending->deadline)
+        if (out->now >= s->handshake->deadline)
             session_end(s, out, SESSION_END_CONNECT_TIMEOUT, CODEC_MQTT_RC_UNSPECIFIED_ERROR, "no CONNECT in time");
         return;
     }
     if (!is_ready(s)) /* the server does not read now, so the client is not idle */
-        s->last_in = out->now;
-    if (out->now >= idle_at(s)) {
+        s->last_packet_at = out->now;
+    if (out->now >= keep_alive_deadline(s)) {
         session_end(s, out, SESSION_END_IDLE, CODEC_MQTT_RC_KEEP_ALIVE_TIMEOUT, "MQTT-3.1.2-22: keep alive");
         return;
     }
     if (s->in != NULL && s->in->paused_until != 0 && out->now >= s->in->paused_until)
         s->in->paused_until = 0;
-    if (out->now >= stall_at(s)) {
+    if (out->now >= stall_deadline(s)) {
         s->flow->is_stalled = true;
         session_note(out, SESSION_NOTE_STALLED, STR(""), NULL);
     }
@@ -323,11 +333,11 @@ usec_t session_deadline(const struct session *s)
     if (s->state == SESSION_ST_ENDED)
         return USEC_NEVER;
     if (s->state != SESSION_ST_OPEN)
-        return s->pending->deadline;
-    usec_t at = idle_at(s);
+        return s->handshake->deadline;
+    usec_t at = keep_alive_deadline(s);
     if (s->in != NULL && s->in->paused_until != 0)
         at = usec_min(at, s->in->paused_until);
-    return usec_min(at, stall_at(s));
+    return usec_min(at, stall_deadline(s));
 }
 
 static bool is_connecting(const struct session *s)
@@ -335,7 +345,7 @@ static bool is_connecting(const struct session *s)
     return s->state == SESSION_ST_AUTH || s->state == SESSION_ST_ATTACH;
 }
 
-static void lost(struct session *s, bool is_by_client, struct session_out *out)
+static void on_connection_lost(struct session *s, bool is_by_client, struct session_out *out)
 {
     enum session_end_cause cause = is_by_client ? SESSION_END_BY_CLIENT : SESSION_END_CLIENT_CHANNEL_ERROR;
     if (s->state == SESSION_ST_AUTH && s->auth_method.n > 0)
@@ -344,13 +354,14 @@ static void lost(struct session *s, bool is_by_client, struct session_out *out)
 }
 
 /* Results of the host. Results that come after the session has moved on are ignored. */
-static void answer(struct session *s, const struct session_event *ev, struct session_out *out)
+static void on_host_result(struct session *s, const struct session_event *ev,
+                           struct session_out *out)
 {
     bool is_open = s->state == SESSION_ST_OPEN;
     switch (ev->type) {
     case SESSION_EV_AUTH_CONTINUE:
         if (s->state == SESSION_ST_AUTH || is_open)
-            session_connect_continue(s, ev, out);
+            session_connect_send_challenge(s, ev, out);
         break;
     case SESSION_EV_AUTHENTICATED:
         if (s->state == SESSION_ST_AUTH || is_open)
@@ -395,35 +406,37 @@ static void answer(struct session *s, const struct session_event *ev, struct ses
 
 void session_step(struct session *s, const struct session_event *ev, struct session_out *out)
 {
-    begin(out);
+    reset_effects(out);
     if (s->state == SESSION_ST_ENDED)
         return;
     bool was_ready = is_ready(s);
     switch (ev->type) {
     case SESSION_EV_PACKET:
-        packet(s, ev->packet, out);
+        on_packet(s, ev->packet, out);
         return;
     case SESSION_EV_BAD_FRAME:
-        s->last_in = out->now;
-        session_end_bad(s, out, ev->bad_frame,
-                        ev->bad_frame == CODEC_MQTT_E_TOO_LARGE ? "longer than the Maximum Packet Size" : "no packet");
+        s->last_packet_at = out->now;
+        session_end_bad_packet(s, out, ev->bad_frame,
+                               ev->bad_frame == CODEC_MQTT_E_TOO_LARGE
+                                   ? "longer than the Maximum Packet Size"
+                                   : "no packet");
         return;
     case SESSION_EV_WRITABLE:
         if (s->state == SESSION_ST_OPEN)
-            session_outgoing_pump(s, out);
+            session_outgoing_send_queued(s, out);
         break;
     case SESSION_EV_TICK:
-        tick(s, out);
+        on_tick(s, out);
         break;
     case SESSION_EV_LOST:
-        lost(s, ev->lost.is_by_client, out);
+        on_connection_lost(s, ev->lost.is_by_client, out);
         break;
     case SESSION_EV_KICK:
         session_end_with(s, out, &ev->kick, ev->kick.why);
         break;
     case SESSION_EV_SETTINGS:
         s->settings = ev->renewed.settings;
-        session_connect_ack_user(s, ev->renewed.ack_user);
+        session_ack_user_props_set(s, ev->renewed.ack_user);
         break;
     case SESSION_EV_AUTH_CONTINUE:
     case SESSION_EV_AUTHENTICATED:
@@ -434,7 +447,7 @@ void session_step(struct session *s, const struct session_event *ev, struct sess
     case SESSION_EV_SUBSCRIBED:
     case SESSION_EV_UNSUBSCRIBED:
     case SESSION_EV_COMMITTED:
-        answer(s, ev, out);
+        on_host_result(s, ev, out);
         break;
     }
     if (!was_ready && is_ready(s))
@@ -444,7 +457,7 @@ void session_step(struct session *s, const struct session_event *ev, struct sess
 void session_check(const struct session *s)
 {
     must(s->state <= SESSION_ST_ENDED);
-    must((s->state == SESSION_ST_OPEN || s->state == SESSION_ST_ENDED) == (s->pending == NULL));
+    must((s->state == SESSION_ST_OPEN || s->state == SESSION_ST_ENDED) == (s->handshake == NULL));
     must(s->state != SESSION_ST_OPEN || s->version >= CODEC_MQTT_V31);
     must(s->state != SESSION_ST_ENDED || s->charged == 0); /* invariant 8 */
     must(s->state != SESSION_ST_OPEN || s->client_id.n > 0);
@@ -460,7 +473,7 @@ enum session_state session_state_get(const struct session *s)
 size_t session_packet_len_max(const struct session *s)
 {
     if (s->state != SESSION_ST_OPEN)
-        return s->pending != NULL ? s->pending->len_max : 0;
+        return s->handshake != NULL ? s->handshake->connect_len_max : 0;
     size_t n = (size_t)s->settings->max_user_payload_bytes + PACKET_HEADROOM;
     return n < CODEC_MQTT_PACKET_MAX ? n : CODEC_MQTT_PACKET_MAX;
 }

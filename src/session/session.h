@@ -45,7 +45,7 @@ enum session_end_cause {
 };
 
 struct session_conf {
-    /* borrowed; until AUTHENTICATED brings those of the tenant */
+    /* borrowed; used until SESSION_EV_AUTHENTICATED provides the settings of the tenant */
     const struct session_settings *settings;
     struct budget *budget; /* charged for queued messages, aliases and kept packets; may be NULL */
     usec_t connect_timeout_usec;      /* from session_new to CONNACK */
@@ -178,7 +178,7 @@ struct session_counts {
     uint64_t dropped_overflow[3]; /* the queue was full, by messages or bytes */
     uint64_t dropped_expired[3];
     uint64_t dropped_oversize[3]; /* larger than the client's Maximum Packet Size */
-    uint64_t dropped_budget[3];
+    uint64_t dropped_budget[3];   /* memory was short */
     uint64_t dropped_closed[3];   /* still queued when the session ended */
     uint64_t confirmed[3]; /* [1], [2]: deliveries that the client has finally acknowledged */
     /* of topics and payloads, estimated from the average of the messages in flight */
@@ -246,6 +246,7 @@ struct session_authenticated {
     bool is_transient;   /* the client may not have a persistent session */
 };
 
+/* Why the host refuses or disconnects a client. */
 struct session_refused {
     enum session_end_cause cause;
     /* MQTT 5.0 reason code; a client of MQTT 3 gets the nearest return code, or only a close */
@@ -255,7 +256,7 @@ struct session_refused {
     const char *why;               /* text for the event; static; NULL: the cause is sufficient */
     struct str server_reference;   /* with 0x9C and 0x9D */
     struct str auth_data;          /* CONNACK: Authentication Data for a refusal */
-    struct str user;
+    struct str user;               /* encoded User Properties */
     struct str topic; /* for the event: the refused topic or filter */
 };
 
@@ -276,7 +277,7 @@ struct session_attached {
 struct session_published {
     uint64_t token;
     uint8_t reason;                /* 0, 0x10, or >= 0x80 */
-    struct str reason_string, user;
+    struct str reason_string, user; /* the User Properties are encoded */
     /* persistent sessions with a full queue; MQTT 5.0 publishers get the number in the User
      * Property queue_full */
     uint32_t dropped;
@@ -286,7 +287,7 @@ struct session_subscribed {
     uint16_t packet_id;
     const uint8_t *codes; /* one per filter of the request: 0..2 or an MQTT 5.0 reason code */
     uint32_t count;
-    struct str reason_string, user;
+    struct str reason_string, user; /* the User Properties are encoded */
 };
 
 struct session_event {
@@ -330,7 +331,7 @@ bool session_is_answered(const struct session *s, uint64_t token);
 /* Returns the charges of all queued messages to the budget. NULL is allowed. Returns NULL. */
 struct session *session_free(struct session *s);
 
-/* Moves all charges to another budget, even above its limit, and limits the queue anew. */
+/* Moves all charges to another budget, even above its limit, and sets a new queue limit. */
 void session_budget_set(struct session *s, struct budget *budget, uint32_t queue_bytes_max);
 
 /* The next time for SESSION_EV_TICK, or USEC_NEVER. Packets move it to a later time, so one timer
@@ -349,7 +350,7 @@ void session_check(const struct session *s);
 
 struct session_delivery {
     const struct codec_msg *msg;
-    /* begun for this msg and shared by all receivers of the loop; may be NULL */
+    /* cache of encoded packets for this msg, shared by all receivers on the loop; may be NULL */
     struct codec_mqtt_images *images;
     uint8_t qos; /* of the subscription; the message is sent with the lower of this and msg->qos */
     /* a retained message for a new subscription: sent with RETAIN 1 [MQTT-3.3.1-8] */

@@ -11,7 +11,7 @@
 #define SUBS_PENDING_MAX 16
 /* bytes of a PUBLISH besides its payload: the longest topic and 16 KiB of properties */
 #define PACKET_HEADROOM 81920
-#define ID_COUNT 65535 /* number of packet identifiers */
+#define PACKET_ID_COUNT 65535 /* number of packet identifiers */
 #define SESSION_TOPIC_TOO_LONG "a topic over MaxTopicLength, MaxTopicLevelLength or MaxTopicLevels"
 
 /* Adds to one field of struct session_counts. */
@@ -20,49 +20,52 @@
 /* ---- Messages from the client ---- */
 
 /* A publish in progress. Its position in the ring is its token. */
-struct session_incoming {
+struct session_pending_publish {
     uint16_t packet_id;
     uint8_t qos;
     uint8_t reason;
-    bool is_done;
+    bool is_done;     /* `reason` is known; the acknowledgement may still wait for earlier ones */
     uint32_t dropped; /* as in session_published */
 };
 
-enum received_state {
-    RECEIVED_ROUTING = 1, /* no answer yet */
-    RECEIVED_DONE,        /* PUBREC was sent */
+/* The state of a QoS 2 message from the client, between PUBLISH and PUBCOMP. */
+enum qos2_state {
+    QOS2_ROUTING = 1, /* no answer yet */
+    QOS2_WAIT_PUBREL, /* PUBREC was sent */
     /* from an earlier connection: the inbox knows whether the message was routed */
-    RECEIVED_RESTORED,
-    RECEIVED_RELEASING, /* PUBREL was received and is being committed */
+    QOS2_RESTORED,
+    QOS2_RELEASING, /* PUBREL was received and is being committed */
 };
 
+/* Requests of the client that are in progress. */
 struct session_in {
-    struct session_incoming *ring;
+    struct session_pending_publish *ring;
     uint32_t ring_cap;        /* 0 or a power of two */
     uint64_t head, next;      /* tokens, from 1 */
-    /* hash table with open addressing: packet identifier | state << 16 | is_counted << 24; 0:
-     * free */
-    uint32_t *received;
-    uint32_t received_cap, received_count;
+    /* QoS 2 messages that are not released, as a hash table with linear probing. A slot is
+     * packet identifier | enum qos2_state << 16 | USES_QUOTA, or 0 if it is free. */
+    uint32_t *qos2_table;
+    uint32_t qos2_cap, qos2_count;
     /* publishes of this connection without a final acknowledgement, limited by ReceivingMaximum */
     uint32_t quota_used;
     uint32_t qos1_used; /* those with QoS 1, which end without another packet of the client */
-    uint16_t sub_pending[SUBS_PENDING_MAX];
+    uint16_t sub_pending[SUBS_PENDING_MAX]; /* packet identifiers of (UN)SUBSCRIBE in progress */
     uint16_t sub_pending_count;
-    uint32_t rate_count;      /* publishes since rate_at */
-    usec_t rate_at;
+    uint32_t rate_count; /* publishes since rate_period_start, for MsgPubPerSec */
+    usec_t rate_period_start;
     usec_t paused_until;      /* 0: not paused */
 };
 
 /* ---- Messages to the client ---- */
 
+/* The state of a message to the client. The code compares phases by their order. */
 enum phase {
     PHASE_DONE,
-    PHASE_UNSENT,    /* a stored message that was not delivered yet, between others that were */
-    PHASE_WAIT_ACK,  /* QoS 1 */
-    PHASE_WAIT_REC,  /* QoS 2 */
-    PHASE_REC,       /* PUBREC was received and is being committed */
-    PHASE_WAIT_COMP, /* PUBREL was sent */
+    PHASE_UNSENT,        /* a stored message that was not delivered yet, between others that were */
+    PHASE_WAIT_PUBACK,   /* QoS 1 */
+    PHASE_WAIT_PUBREC,   /* QoS 2 */
+    PHASE_COMMIT_PUBREC, /* PUBREC was received and is being committed */
+    PHASE_WAIT_PUBCOMP,  /* PUBREL was sent */
 };
 
 struct session_queued {
@@ -78,39 +81,44 @@ struct session_queued {
 
 struct session_queue {
     struct session_queued *ring;
-    uint32_t cap, at, count; /* cap: 0 or a power of two */
+    uint32_t cap, head, count; /* cap: 0 or a power of two */
 };
 
-/* window.c */
+/* The send window, which adapts to the round-trip time (RTT) of acknowledgements (window.c). */
 struct session_window {
     uint64_t seq;            /* the message whose time is being measured */
     usec_t sent_at;          /* when its bytes were written */
     /* the shortest time to an acknowledgement in this and the last period; 0: none yet */
-    usec_t base;
-    usec_t base_next;        /* the shortest time in this period */
-    usec_t base_at;          /* when the period began */
+    usec_t base_rtt;
+    usec_t period_min_rtt; /* the shortest time in this period */
+    usec_t period_start;
     uint16_t size;           /* 0: the maximum */
-    uint16_t ahead;          /* messages in flight when the measured one was sent */
-    bool is_watching;
+    uint16_t inflight_at_send; /* messages in flight when the measured one was sent */
+    bool is_measuring;
     /* the window was full since the last measurement, so that a larger one would have been used */
     bool was_full;
 };
 
+/* Messages to the client that are in flight or queued. */
 struct session_flow {
     uint64_t head, next;     /* sequence numbers in flight: head <= seq < next */
     uint8_t *phase;          /* ring of enum phase, indexed by sequence number */
     uint32_t phase_cap;      /* 0 or a power of two */
-    uint32_t inflight; /* messages that wait for a packet of the client (phases from WAIT_ACK on) */
+    uint32_t inflight; /* messages that wait for a packet of the client (phases after UNSENT) */
     /* of their topics and payloads, for messages sent on this connection */
     uint64_t inflight_bytes;
     struct session_queue queue[2]; /* [0]: QoS 0; [1]: QoS 1 and 2 of a clean session */
     uint64_t queue_bytes;
-    uint64_t *rec; /* persistent session: messages with a PUBREC that is not committed yet */
-    size_t rec_count, rec_cap, rec_taken;
-    usec_t progress_at;
+    uint64_t *pubrec_seq; /* persistent session: messages with a PUBREC that is not committed yet */
+    size_t pubrec_count, pubrec_cap;
+    size_t pubrec_committing; /* how many of them the commit in progress contains */
+    usec_t progress_at;       /* last acknowledgement, or when the wait for one began */
     struct session_window window;
     uint8_t last_qos; /* QoS of the last message from the inbox, as an estimate for the next one */
-    bool is_dirty, is_announced, is_committing, is_stalled;
+    bool is_dirty;    /* there is progress to commit to the inbox */
+    bool is_commit_requested; /* SESSION_FX_COMMIT was raised, session_commit_take not called yet */
+    bool is_committing;       /* between session_commit_take and SESSION_EV_COMMITTED */
+    bool is_stalled; /* SESSION_NOTE_STALLED was raised, and no message was finished since */
 };
 
 /* ---- Aliases ---------------------------------------------------------------------------------------------------- */
@@ -123,37 +131,37 @@ struct session_alias {
     struct alias_out {
         uint64_t hash;
         struct str topic;
-        uint64_t used_at;
+        uint64_t used_at;    /* value of lru_clock */
     } *out;                  /* alias = index + 1 */
     uint32_t out_count, out_max;
-    uint64_t tick;
+    uint64_t lru_clock; /* counts the uses of outgoing aliases */
 };
 
 /* State that is needed until CONNACK. */
-struct session_pending {
+struct session_handshake {
     struct buf body; /* body of CONNECT, to which the views of `connect` point */
     struct buf scratch;
     struct codec_mqtt_connect connect;
     /* response information, authentication data and user properties, one after the other */
-    struct buf answer;
+    struct buf connack_data;
     size_t response_info_len, auth_data_len;
     usec_t deadline;
-    uint32_t len_max, id3_len_max, id5_len_max;
+    uint32_t connect_len_max, mqtt3_client_id_len_max, mqtt5_client_id_len_max;
 };
 
 struct session {
     const struct session_settings *settings;
     struct budget *budget;
-    uint64_t charged;
-    struct session_pending *pending;
-    struct session_in *in;
+    uint64_t charged;                    /* bytes charged to the budget */
+    struct session_handshake *handshake; /* NULL after CONNACK */
+    struct session_in *in;               /* in, flow and alias are NULL until their first use */
     struct session_flow *flow;
     struct session_alias *alias;
     struct codec_msg *will;
     struct str client_id;   /* on the heap */
     struct str auth_method; /* on the heap; empty: none */
-    usec_t last_in;
-    uint64_t incarnation;
+    usec_t last_packet_at;  /* the keep alive time counts from here */
+    uint64_t incarnation;   /* identifies the attached persistent session; 0: there is none */
     uint32_t expiry_sec;
     uint32_t will_delay_sec;
     uint32_t packet_len_max; /* Maximum Packet Size of the client; 0: none */
@@ -162,16 +170,16 @@ struct session {
     uint16_t receive_max; /* Receive Maximum of the client */
     uint16_t alias_max;   /* Topic Alias Maximum of the client */
     uint8_t version;
-    uint8_t state;
-    bool is_assigned_id;
-    bool is_clean;
+    uint8_t state;       /* enum session_state */
+    bool is_assigned_id; /* the server chose the client identifier */
+    bool is_clean_start;
     /* the client is another broker with MQTT 3: keep the RETAIN flag, and do not return its own
      * messages */
     bool is_bridge;
-    struct str ack_user;       /* User Properties for every PUBACK and PUBREC; owned */
-    bool is_problem_info;      /* Request Problem Information */
+    struct str ack_user_props; /* User Properties for every PUBACK and PUBREC; owned */
+    bool wants_problem_info;   /* Request Problem Information */
     bool is_utf8_strict;
-    bool wants_auth;      /* the client must send AUTH */
+    bool awaits_auth_packet; /* the client must send AUTH */
     bool is_auth_running; /* the host is processing an AUTH */
     bool has_settings;    /* `settings` are those of the tenant */
 };
@@ -185,7 +193,8 @@ must_use int session_charge(struct session *s, uint64_t n);
 void session_uncharge(struct session *s, uint64_t n);
 /* Sets a Reason String only if the client wants problem information [MQTT-3.1.2-29]. The same
  * applies to User Properties, except in CONNACK, PUBLISH and DISCONNECT. */
-void session_problem(const struct session *s, struct codec_mqtt_props *p, struct str reason_string, struct str user);
+void session_problem_info_set(const struct session *s, struct codec_mqtt_props *p,
+                              struct str reason_string, struct str user_props);
 
 /* ---- end.c */
 void session_end(struct session *s, struct session_out *out, enum session_end_cause cause, uint8_t reason,
@@ -196,20 +205,22 @@ void session_end_topic(struct session *s, struct session_out *out, enum session_
 void session_end_with(struct session *s, struct session_out *out, const struct session_refused *how, const char *why);
 void session_end_by_client(struct session *s, struct session_out *out, enum session_end_cause cause, uint8_t reason,
                            bool has_disconnect);
-/* Ends the session after a packet that could not be decoded. */
-void session_end_bad(struct session *s, struct session_out *out, int reason, const char *why);
+/* Ends the session after a packet that is malformed or violates the protocol. */
+void session_end_bad_packet(struct session *s, struct session_out *out, int reason,
+                            const char *why);
 
 /* ---- connect.c */
 void session_connect(struct session *s, struct codec_mqtt_packet *p, struct session_out *out);
 void session_connect_auth(struct session *s, struct codec_mqtt_packet *p, struct session_out *out);
-void session_connect_continue(struct session *s, const struct session_event *ev, struct session_out *out);
+void session_connect_send_challenge(struct session *s, const struct session_event *ev,
+                                    struct session_out *out);
 void session_connect_authenticated(struct session *s, const struct session_authenticated *a,
                                    struct session_out *out);
 /* Sets the User Properties for every PUBACK and PUBREC, which are copied. Empty: none. */
-void session_connect_ack_user(struct session *s, struct str user);
+void session_ack_user_props_set(struct session *s, struct str user_props);
 void session_connect_refused(struct session *s, const struct session_refused *r, struct session_out *out);
 void session_connect_attached(struct session *s, const struct session_attached *a, struct session_out *out);
-void session_pending_free(struct session *s);
+void session_handshake_free(struct session *s);
 /* Writes the CONNACK for a refusal. MQTT 3 has no return code for some reasons; then nothing is
  * written. */
 void session_connack_refuse(struct session *s, struct session_out *out, const struct session_refused *r);
@@ -227,10 +238,10 @@ void session_incoming_check(const struct session *s);
 
 /* ---- outgoing.c */
 void session_outgoing_ack(struct session *s, struct codec_mqtt_packet *p, struct session_out *out);
-void session_outgoing_pump(struct session *s, struct session_out *out);
+void session_outgoing_send_queued(struct session *s, struct session_out *out);
 void session_outgoing_committed(struct session *s, struct session_out *out);
 void session_outgoing_restore(struct session *s, const struct session_attached *a, struct session_out *out);
-void session_outgoing_close(struct session *s, struct session_counts *counts);
+void session_outgoing_drop_queued(struct session *s, struct session_counts *counts);
 void session_outgoing_free(struct session *s);
 void session_outgoing_check(const struct session *s);
 
@@ -249,10 +260,10 @@ void session_subscribed(struct session *s, unsigned type, const struct session_s
 
 /* ---- alias.c */
 /* Returns 0, or the reason code for ending the session. */
-must_use int session_alias_in(struct session *s, const struct codec_mqtt_publish *p, struct str *out_topic,
-                              const char **why);
+must_use int session_alias_resolve(struct session *s, const struct codec_mqtt_publish *p,
+                                   struct str *out_topic, const char **why);
 must_use int session_alias_set(struct session *s, uint16_t alias, struct str topic);
 /* Encodes the message, with a topic alias if that makes it shorter. */
-must_use int session_alias_publish(struct session *s, struct buf *b, const struct codec_msg *m,
-                                   struct codec_mqtt_delivery *d);
+must_use int session_alias_encode_publish(struct session *s, struct buf *b,
+                                          const struct codec_msg *m, struct codec_mqtt_delivery *d);
 void session_alias_free(struct session *s);

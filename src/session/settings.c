@@ -68,6 +68,7 @@ const char *session_settings_conflict(const struct session_settings *s)
     return NULL;
 }
 
+/* Takes the LIVE settings from `now` and keeps the CONNECT settings of `at_connect`. */
 void session_settings_renew(const struct session_settings *at_connect,
                             const struct session_settings *now, struct session_settings *out)
 {

@@ -17,9 +17,10 @@ enum session_setting_kind {
     SESSION_SETTING_NUM,
 };
 
-enum session_setting_when {                       /* when a change applies to a connected client */
-                            SESSION_SETTING_LIVE, /* at once */
-                            SESSION_SETTING_CONNECT, /* at its next connection */
+/* When a change applies to a connected client. */
+enum session_setting_when {
+    SESSION_SETTING_LIVE,    /* at once */
+    SESSION_SETTING_CONNECT, /* at its next connection */
 };
 
 /* One row of the table, for configuration, documentation and the admin API. */

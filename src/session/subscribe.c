@@ -15,9 +15,10 @@
 static uint8_t filter_check(const struct session *s, unsigned type, const struct codec_mqtt_sub *in,
                             struct session_sub *sub, const char **why)
 {
-    const struct session_settings *t = s->settings;
-    struct codec_topic_limits limits = {(uint32_t)t->max_topic_levels, (uint32_t)t->max_topic_level_length,
-                                        (uint32_t)t->max_topic_length};
+    const struct session_settings *settings = s->settings;
+    struct codec_topic_limits limits = {(uint32_t)settings->max_topic_levels,
+                                        (uint32_t)settings->max_topic_level_length,
+                                        (uint32_t)settings->max_topic_length};
     if (in->filter.n == 0) {
         *why = "MQTT-4.7.3-1: empty topic filter";
         return RC(PROTOCOL_ERROR);
@@ -40,22 +41,22 @@ static uint8_t filter_check(const struct session *s, unsigned type, const struct
         return RC(TOPIC_FILTER_INVALID);
     if (type == CODEC_MQTT_UNSUBSCRIBE)
         return SESSION_SUB_PERFORM;
-    if (is_shared && !t->shared_subscription_enabled)
+    if (is_shared && !settings->shared_subscription_enabled)
         return RC(SHARED_SUBSCRIPTIONS_NOT_SUPPORTED);
-    if (sub->filter.has_wildcard && !t->wildcard_subscription_enabled)
+    if (sub->filter.has_wildcard && !settings->wildcard_subscription_enabled)
         return RC(WILDCARD_SUBSCRIPTIONS_NOT_SUPPORTED);
     return SESSION_SUB_PERFORM;
 }
 
 /* Fills out->sub. Returns the number of filters to perform, or -1 if the session has ended. An
  * UNSUBSCRIBE has no limit, as UNSUBACK has no code for it and MQTT 3 has no codes at all. */
-static int64_t list_filters(struct session *s, unsigned type, const struct codec_mqtt_subscribe *req,
-                            struct session_out *out)
+static int64_t parse_filters(struct session *s, unsigned type,
+                             const struct codec_mqtt_subscribe *req, struct session_out *out)
 {
     struct codec_mqtt_sub in;
-    int64_t performed = 0, count_max = s->settings->max_topic_filters_per_sub;
+    int64_t accepted = 0, count_max = s->settings->max_topic_filters_per_sub;
     uint32_t n = 0;
-    bool is_over = false;
+    bool is_limit_reported = false;
     out->sub = mem_grow(out->sub, &out->sub_cap, req->count, sizeof *out->sub);
     for (struct str rest = req->list; codec_mqtt_sub_next(&rest, type, &in); n++) {
         struct session_sub *sub = &out->sub[n];
@@ -76,17 +77,17 @@ static int64_t list_filters(struct session *s, unsigned type, const struct codec
         }
         if (sub->reason == RC(TOPIC_FILTER_INVALID))
             session_note(out, SESSION_NOTE_INVALID_TOPIC_FILTER, in.filter, NULL);
-        if (type == CODEC_MQTT_SUBSCRIBE && performed == count_max &&
+        if (type == CODEC_MQTT_SUBSCRIBE && accepted == count_max &&
             sub->reason == SESSION_SUB_PERFORM) {
-            if (!is_over)
+            if (!is_limit_reported)
                 session_note(out, SESSION_NOTE_TOO_LARGE_SUBSCRIPTION, in.filter, NULL);
-            is_over = true;
+            is_limit_reported = true;
             sub->reason = RC(QUOTA_EXCEEDED);
         }
-        performed += sub->reason == SESSION_SUB_PERFORM;
+        accepted += sub->reason == SESSION_SUB_PERFORM;
     }
     must(n == req->count);
-    return performed;
+    return accepted;
 }
 
 static void suback_put(struct session *s, unsigned type, const struct codec_mqtt_suback *a, struct session_out *out)
@@ -117,6 +118,8 @@ static int pending_find(const struct session_in *in, uint16_t packet_id)
     return -1;
 }
 
+/* Processes SUBSCRIBE or UNSUBSCRIBE. Passes the request to the host, or answers at once if all
+ * filters are refused. */
 void session_subscribe(struct session *s, struct codec_mqtt_packet *p, struct session_out *out)
 {
     struct codec_mqtt_subscribe req;
@@ -124,7 +127,7 @@ void session_subscribe(struct session *s, struct codec_mqtt_packet *p, struct se
     unsigned ack = is_sub ? CODEC_MQTT_SUBACK : CODEC_MQTT_UNSUBACK;
     int r = codec_mqtt_subscribe_decode(p, s->version, &req);
     if (r != 0) {
-        session_end_bad(s, out, r, p->why);
+        session_end_bad_packet(s, out, r, p->why);
         return;
     }
     if (req.count > FILTERS_MAX) {
@@ -144,9 +147,9 @@ void session_subscribe(struct session *s, struct codec_mqtt_packet *p, struct se
         refuse_all(s, ack, &req, RC(SUBSCRIPTION_IDENTIFIERS_NOT_SUPPORTED), out);
         return;
     }
-    int64_t performed = list_filters(s, p->type, &req, out);
-    if (performed <= 0) {
-        if (performed == 0)
+    int64_t accepted = parse_filters(s, p->type, &req, out);
+    if (accepted <= 0) {
+        if (accepted == 0)
             refuse_all(s, ack, &req, 0, out);
         return;
     }
@@ -156,14 +159,16 @@ void session_subscribe(struct session *s, struct codec_mqtt_packet *p, struct se
         (struct session_subscribe){req.packet_id, sub_id, out->sub, req.count};
 }
 
-void session_subscribed(struct session *s, unsigned type, const struct session_subscribed *d,
+/* The host has finished a request. Sends its SUBACK or UNSUBACK (`type`). */
+void session_subscribed(struct session *s, unsigned type, const struct session_subscribed *result,
                         struct session_out *out)
 {
-    int at = s->in != NULL ? pending_find(s->in, d->packet_id) : -1;
+    int at = s->in != NULL ? pending_find(s->in, result->packet_id) : -1;
     if (at < 0)
         return;
     s->in->sub_pending[at] = s->in->sub_pending[--s->in->sub_pending_count];
-    struct codec_mqtt_suback a = {.packet_id = d->packet_id, .codes = str_view(d->codes, d->count)};
-    session_problem(s, &a.props, d->reason_string, d->user);
+    struct codec_mqtt_suback a = {.packet_id = result->packet_id,
+                                  .codes = str_view(result->codes, result->count)};
+    session_problem_info_set(s, &a.props, result->reason_string, result->user);
     suback_put(s, type, &a, out);
 }
