@@ -8,25 +8,26 @@
 
 #define SUBSCRIBE_MAX 100u /* filters per SUBSCRIBE; brokers limit the number */
 
-static void client_lost(struct bench_client *c, const char *why)
+/* Reconnects if the connection only removed an old session.  Otherwise tells the owner. */
+static void connection_ended(struct bench_client *c, const char *why)
 {
-    bool was_wanted = c->is_leaving, was_cleaning = c->state == BENCH_CLIENT_ST_CLEANING;
+    bool was_requested = c->is_disconnecting, was_cleaning = c->state == BENCH_CLIENT_ST_CLEANING;
     c->state = BENCH_CLIENT_ST_CLOSED;
     if (was_cleaning)
         bench_client_connect(c);
-    else if (was_wanted)
-        c->ops->left(c->arg, c);
+    else if (was_requested)
+        c->ops->disconnected(c->arg, c);
     else
         c->ops->lost(c->arg, c, why);
 }
 
-static void fail(struct bench_client *c, const char *why)
+static void abort_connection(struct bench_client *c, const char *why)
 {
     struct net_stream *s = c->stream;
     c->stream = NULL;
     if (s != NULL)
         net_stream_forget(s);
-    client_lost(c, why);
+    connection_ended(c, why);
 }
 
 static struct codec_mqtt_peer peer(const struct bench_client *c)
@@ -40,7 +41,7 @@ static void send_connect(struct bench_client *c)
     char id[128];
     snprintf(id, sizeof id, "%s-%s%u", conf->prefix, c->is_publisher ? "p" : "s", c->index);
     struct codec_mqtt_connect m = {.version = conf->version,
-                                   .is_clean = c->is_clean || !c->is_cleaned,
+                                   .is_clean = c->is_clean || !c->is_old_session_removed,
                                    .keep_alive_sec = (uint16_t)conf->keep_alive_sec,
                                    .client_id = str_of(id),
                                    .has_username = conf->username != NULL,
@@ -50,7 +51,7 @@ static void send_connect(struct bench_client *c)
     if (conf->version == CODEC_MQTT_V5 && !c->is_clean)
         CODEC_MQTT_SET(&m.props, SESSION_EXPIRY_INTERVAL, session_expiry_sec, 3600);
     if (codec_mqtt_connect_encode(net_stream_out(c->stream), &m) != 0)
-        fail(c, "the CONNECT packet is too large");
+        abort_connection(c, "the CONNECT packet is too large");
 }
 
 void bench_client_subscribe(struct bench_client *c)
@@ -76,7 +77,7 @@ void bench_client_subscribe(struct bench_client *c)
                                          .count = n};
         if (codec_mqtt_subscribe_encode(net_stream_out(c->stream), &to, CODEC_MQTT_SUBSCRIBE, &m,
                                         sub) == 0)
-            c->subacks++;
+            c->subacks_pending++;
     }
     buf_deinit(&text);
 }
@@ -91,20 +92,21 @@ static void become_ready(struct bench_client *c)
 /* Called after a successful CONNACK.  A client with a persistent session first connects with Clean
  * Start to remove the session of an earlier run.  Before MQTT 5.0, Clean Session also ends the new
  * session, so the client must connect a second time.  Returns true in this case. */
-static bool clean_up(struct bench_client *c)
+static bool remove_old_session(struct bench_client *c)
 {
-    if (c->is_clean || c->is_cleaned)
+    if (c->is_clean || c->is_old_session_removed)
         return false;
-    c->is_cleaned = true;
+    c->is_old_session_removed = true;
     if (c->conf->version >= CODEC_MQTT_V5)
         return false;
     /* use the same host again: the other nodes may not know yet that the session was removed */
     c->connects--;
-    bench_client_leave(c);
+    bench_client_disconnect(c);
     c->state = BENCH_CLIENT_ST_CLEANING;
     return true;
 }
 
+/* Subscribes if necessary; otherwise the client is ready.  Returns NULL or an error text. */
 static const char *on_connack(struct bench_client *c, struct codec_mqtt_packet *p)
 {
     struct codec_mqtt_connack m;
@@ -113,12 +115,12 @@ static const char *on_connack(struct bench_client *c, struct codec_mqtt_packet *
         return "invalid CONNACK";
     if (m.reason != 0)
         return "the broker refused the connection";
-    if (clean_up(c))
+    if (remove_old_session(c))
         return NULL;
     c->receive_max = CODEC_MQTT_HAS(&m.props, RECEIVE_MAXIMUM) ? m.props.receive_max : UINT16_MAX;
-    c->is_session_kept = m.is_session_present;
-    if (!m.is_session_present && c->received != NULL)
-        memset(c->received, 0, BENCH_PACKET_IDS / 8);
+    c->is_session_present = m.is_session_present;
+    if (!m.is_session_present && c->qos2_ids != NULL)
+        memset(c->qos2_ids, 0, BENCH_PACKET_IDS / 8);
     if (c->filter_count > 0 && !c->is_subscribed)
         bench_client_subscribe(c);
     else
@@ -135,20 +137,20 @@ static const char *on_suback(struct bench_client *c, struct codec_mqtt_packet *p
     for (size_t i = 0; i < m.codes.n; i++)
         if ((uint8_t)m.codes.p[i] >= 0x80)
             return "the broker refused a subscription";
-    if (--c->subacks == 0) {
+    if (--c->subacks_pending == 0) {
         c->is_subscribed = true;
         become_ready(c);
     }
     return NULL;
 }
 
-/* True if this QoS 2 message arrived before and is not released.  It must not be delivered again
- * [MQTT-4.3.3-10]. */
-static bool mark_received(struct bench_client *c, uint16_t packet_id)
+/* Records the packet id of a QoS 2 message.  Returns true if it was recorded already: the message
+ * is a duplicate and must not be delivered again [MQTT-4.3.3-10]. */
+static bool qos2_test_and_set(struct bench_client *c, uint16_t packet_id)
 {
-    if (c->received == NULL)
-        c->received = mem_new(BENCH_PACKET_IDS / 8);
-    uint8_t *at = &c->received[packet_id / 8], bit = (uint8_t)(1u << packet_id % 8);
+    if (c->qos2_ids == NULL)
+        c->qos2_ids = mem_new(BENCH_PACKET_IDS / 8);
+    uint8_t *at = &c->qos2_ids[packet_id / 8], bit = (uint8_t)(1u << packet_id % 8);
     bool was = (*at & bit) != 0;
     *at |= bit;
     return was;
@@ -163,29 +165,30 @@ static const char *on_publish(struct bench_client *c, struct codec_mqtt_packet *
         codec_mqtt_ack_put(net_stream_out(c->stream), CODEC_MQTT_PUBACK, m.packet_id);
     else if (m.qos == 2)
         codec_mqtt_ack_put(net_stream_out(c->stream), CODEC_MQTT_PUBREC, m.packet_id);
-    if (m.qos < 2 || !mark_received(c, m.packet_id))
+    if (m.qos < 2 || !qos2_test_and_set(c, m.packet_id))
         c->ops->message(c->arg, c, &m);
     return NULL;
 }
 
 /* Releases a packet id and finds the number of its message.  Returns false if the id was already
  * free, for example because an earlier connection received the acknowledgement. */
-static bool answered(struct bench_client *c, uint16_t packet_id, uint64_t *out_seq)
+static bool release_packet_id(struct bench_client *c, uint16_t packet_id, uint64_t *out_seq)
 {
-    if (c->phase[packet_id] == BENCH_OUT_NONE)
+    if (c->publish_state[packet_id] == BENCH_PUBLISH_NONE)
         return false;
-    unsigned behind = packet_id + BENCH_PACKET_IDS - 1 - bench_client_packet_id(c->oldest);
-    *out_seq = c->oldest + behind % (BENCH_PACKET_IDS - 1);
-    c->phase[packet_id] = BENCH_OUT_NONE;
-    while (c->oldest < c->seq && c->phase[bench_client_packet_id(c->oldest)] == BENCH_OUT_NONE)
-        c->oldest++;
+    unsigned offset = packet_id + BENCH_PACKET_IDS - 1 - bench_client_packet_id(c->oldest_unacked);
+    *out_seq = c->oldest_unacked + offset % (BENCH_PACKET_IDS - 1);
+    c->publish_state[packet_id] = BENCH_PUBLISH_NONE;
+    while (c->oldest_unacked < c->seq &&
+           c->publish_state[bench_client_packet_id(c->oldest_unacked)] == BENCH_PUBLISH_NONE)
+        c->oldest_unacked++;
     return true;
 }
 
-static void acknowledged(struct bench_client *c, uint16_t packet_id)
+static void publish_acked(struct bench_client *c, uint16_t packet_id)
 {
     uint64_t seq;
-    if (c->phase != NULL && !answered(c, packet_id, &seq))
+    if (c->publish_state != NULL && !release_packet_id(c, packet_id, &seq))
         return;
     c->acked++;
     c->ops->acked(c->arg, c);
@@ -193,15 +196,16 @@ static void acknowledged(struct bench_client *c, uint16_t packet_id)
 
 /* A refusal ends the message [MQTT-4.4.0-2].  If the client sent it again, it would be a new
  * message that is out of order. */
-static void refused(struct bench_client *c, uint16_t packet_id)
+static void publish_refused(struct bench_client *c, uint16_t packet_id)
 {
     uint64_t seq;
-    if (!answered(c, packet_id, &seq))
+    if (!release_packet_id(c, packet_id, &seq))
         return;
     c->refused++;
     c->ops->refused(c->arg, c, seq);
 }
 
+/* Handles PUBACK, PUBREC, PUBREL and PUBCOMP.  Returns NULL or an error text. */
 static const char *on_ack(struct bench_client *c, struct codec_mqtt_packet *p)
 {
     struct codec_mqtt_ack m;
@@ -209,26 +213,27 @@ static const char *on_ack(struct bench_client *c, struct codec_mqtt_packet *p)
         return "invalid acknowledgement";
     bool is_refused =
         m.reason >= 0x80 && p->type != CODEC_MQTT_PUBCOMP && p->type != CODEC_MQTT_PUBREL;
-    if (is_refused && c->phase == NULL)
+    if (is_refused && c->publish_state == NULL)
         return "the broker refused a message";
     if (is_refused) {
-        refused(c, m.packet_id);
+        publish_refused(c, m.packet_id);
         return NULL;
     }
     if (p->type == CODEC_MQTT_PUBREC) {
-        if (c->phase != NULL && c->phase[m.packet_id] != BENCH_OUT_NONE)
-            c->phase[m.packet_id] = BENCH_OUT_RECEIVED;
+        if (c->publish_state != NULL && c->publish_state[m.packet_id] != BENCH_PUBLISH_NONE)
+            c->publish_state[m.packet_id] = BENCH_PUBLISH_PUBREL_SENT;
         codec_mqtt_ack_put(net_stream_out(c->stream), CODEC_MQTT_PUBREL, m.packet_id);
     } else if (p->type == CODEC_MQTT_PUBREL) {
-        if (c->received != NULL)
-            c->received[m.packet_id / 8] &= (uint8_t) ~(1u << m.packet_id % 8);
+        if (c->qos2_ids != NULL)
+            c->qos2_ids[m.packet_id / 8] &= (uint8_t) ~(1u << m.packet_id % 8);
         codec_mqtt_ack_put(net_stream_out(c->stream), CODEC_MQTT_PUBCOMP, m.packet_id);
     } else {
-        acknowledged(c, m.packet_id);
+        publish_acked(c, m.packet_id);
     }
     return NULL;
 }
 
+/* Like each packet handler above, returns NULL, or the reason to abort the connection. */
 static const char *on_packet(struct bench_client *c, struct codec_mqtt_packet *p)
 {
     switch (p->type) {
@@ -264,7 +269,7 @@ static size_t on_read(void *arg, struct net_stream *s, const uint8_t *p, size_t 
             break;
         const char *why = r != 0 ? "invalid packet" : on_packet(c, &packet);
         if (why != NULL) {
-            fail(c, why);
+            abort_connection(c, why);
             return n;
         }
         if (c->stream == NULL) /* the callback closed the connection */
@@ -288,7 +293,7 @@ static void on_closed(void *arg, struct net_stream *s, enum net_stream_end why)
                        : why == NET_STREAM_END_TIMEOUT ? "timeout while connecting"
                                                        : net_stream_error_text(s);
     c->stream = NULL;
-    client_lost(c, text);
+    connection_ended(c, text);
 }
 
 static const struct net_stream_ops stream_ops = {
@@ -296,6 +301,7 @@ static const struct net_stream_ops stream_ops = {
 /* an incomplete packet stays in the input */
 static const struct net_stream_limits stream_limits = {.keep_bytes_max = CODEC_MQTT_PACKET_MAX};
 
+/* Opens a connection and sends CONNECT.  Each call uses the next host of the configuration. */
 void bench_client_connect(struct bench_client *c)
 {
     const struct bench_conf *conf = c->conf;
@@ -311,10 +317,10 @@ void bench_client_connect(struct bench_client *c)
                                  .ws_path = conf->ws_path,
                                  .ws_protocol = conf->ws_path != NULL ? "mqtt" : NULL};
     c->state = BENCH_CLIENT_ST_CONNECTING;
-    c->is_leaving = false;
+    c->is_disconnecting = false;
     if (net_stream_connect(c->loop, &host->address, &sc, &c->stream) != 0) {
         c->stream = NULL;
-        client_lost(c, "cannot open a socket");
+        connection_ended(c, "cannot open a socket");
         return;
     }
     send_connect(c);
@@ -335,18 +341,18 @@ void bench_client_publish(struct bench_client *c, const struct bench_message *m)
                                     .is_retain = m->is_retain,
                                     .packet_id = m->qos > 0 ? bench_client_packet_id(m->seq) : 0};
     if (codec_mqtt_publish_encode(net_stream_out(c->stream), &to, &msg, &d) == 0 &&
-        c->phase != NULL)
-        c->phase[d.packet_id] = BENCH_OUT_SENT;
+        c->publish_state != NULL)
+        c->publish_state[d.packet_id] = BENCH_PUBLISH_SENT;
 }
 
-void bench_client_release(struct bench_client *c, uint64_t seq)
+void bench_client_send_pubrel(struct bench_client *c, uint64_t seq)
 {
     codec_mqtt_ack_put(net_stream_out(c->stream), CODEC_MQTT_PUBREL, bench_client_packet_id(seq));
 }
 
 void bench_client_ping(struct bench_client *c)
 {
-    if (c->stream == NULL || c->state != BENCH_CLIENT_ST_READY || c->is_leaving)
+    if (c->stream == NULL || c->state != BENCH_CLIENT_ST_READY || c->is_disconnecting)
         return;
     buf_put_u8(net_stream_out(c->stream), CODEC_MQTT_PINGREQ << 4);
     buf_put_u8(net_stream_out(c->stream), 0);
@@ -357,21 +363,22 @@ void bench_client_deinit(struct bench_client *c)
     if (c->stream != NULL)
         net_stream_forget(c->stream);
     c->stream = NULL;
-    c->received = mem_free(c->received);
-    c->phase = mem_free(c->phase);
+    c->qos2_ids = mem_free(c->qos2_ids);
+    c->publish_state = mem_free(c->publish_state);
 }
 
-void bench_client_leave(struct bench_client *c)
+void bench_client_disconnect(struct bench_client *c)
 {
     if (c->stream == NULL)
         return;
     struct codec_mqtt_peer to = peer(c);
     struct codec_mqtt_reasoned m = {0};
-    c->is_leaving = true;
+    c->is_disconnecting = true;
     if (codec_mqtt_reasoned_encode(net_stream_out(c->stream), &to, CODEC_MQTT_DISCONNECT, &m) == 0)
         net_stream_close(c->stream);
 }
 
+/* Has a side effect: if the output buffer is full, the stream later calls on_drained. */
 bool bench_client_is_writable(const struct bench_client *c)
 {
     return c->stream != NULL && c->state == BENCH_CLIENT_ST_READY &&

@@ -17,10 +17,10 @@ enum bench_client_state {
 };
 
 /* state of a message that this client published */
-enum bench_phase_out {
-    BENCH_OUT_NONE,     /* not sent, or acknowledged */
-    BENCH_OUT_SENT,     /* PUBLISH sent */
-    BENCH_OUT_RECEIVED, /* PUBREC received, PUBREL sent */
+enum bench_publish_state {
+    BENCH_PUBLISH_NONE,        /* not sent, or acknowledged */
+    BENCH_PUBLISH_SENT,        /* PUBLISH sent */
+    BENCH_PUBLISH_PUBREL_SENT, /* PUBREC received, PUBREL sent */
 };
 
 #define BENCH_PACKET_IDS 65536u
@@ -35,15 +35,15 @@ struct bench_client_ops {
     /* A QoS 1 or 2 message of this client is completely acknowledged. */
     void (*acked)(void *arg, struct bench_client *c);
     /* The broker refused message seq.  The client does not send the message again.  Only for
-     * clients with `phase`. */
+     * clients with publish_state. */
     void (*refused)(void *arg, struct bench_client *c, uint64_t seq);
     /* The client may publish more: there is space in the output buffer, or an acknowledgement
      * arrived. */
     void (*writable)(void *arg, struct bench_client *c);
     /* The connection ended unexpectedly; why is a description for the report. */
     void (*lost)(void *arg, struct bench_client *c, const char *why);
-    /* The connection ended after bench_client_leave. */
-    void (*left)(void *arg, struct bench_client *c);
+    /* The connection ended after bench_client_disconnect. */
+    void (*disconnected)(void *arg, struct bench_client *c);
 };
 
 struct bench_client {
@@ -57,27 +57,27 @@ struct bench_client {
     uint32_t index;
     bool is_publisher, is_clean;
     /* the session of an earlier run was removed from the broker (if !is_clean) */
-    bool is_cleaned;
-    bool is_leaving;       /* bench_client_leave was called */
+    bool is_old_session_removed;
+    bool is_disconnecting; /* bench_client_disconnect was called */
     bool is_subscribed;    /* do not subscribe after connecting */
-    uint32_t subacks;      /* SUBACKs not yet received */
+    uint32_t subacks_pending;
     uint32_t filter_count; /* number of filters to subscribe to; filter() writes each of them */
     void (*filter)(const struct bench_client *c, uint32_t i, struct buf *out);
     /* bit set of QoS 2 packet ids received and not yet released; allocated on first use */
-    uint8_t *received;
+    uint8_t *qos2_ids;
     bool was_ready;       /* has been ready before, so the broker must have its session */
     uint32_t connects;    /* number of connections opened so far; selects the host */
-    bool is_session_kept; /* Session Present of the last CONNACK */
+    bool is_session_present; /* Session Present of the last CONNACK */
     /* publisher */
-    /* enum bench_phase_out by packet id; NULL: messages are never sent again */
-    uint8_t *phase;
-    uint64_t oldest;      /* lowest message number not yet acknowledged (only with phase) */
+    /* enum bench_publish_state by packet id; NULL: messages are never sent again */
+    uint8_t *publish_state;
+    uint64_t oldest_unacked; /* a message number (only with publish_state) */
     uint64_t seq;         /* number of the next message */
     uint64_t acked;       /* number of acknowledged messages */
-    uint64_t refused;     /* number of refused messages (only with phase) */
+    uint64_t refused;     /* number of refused messages (only with publish_state) */
     uint16_t receive_max; /* Receive Maximum of the broker */
     uint64_t delivered;   /* how many times subscribers received messages of this client */
-    struct list dirty;    /* member of bench_load.dirty */
+    struct list runnable_link; /* member of bench_load.runnable */
 };
 
 /* Opens the connection and subscribes; then calls ready(). */
@@ -87,7 +87,7 @@ void bench_client_connect(struct bench_client *c);
 void bench_client_subscribe(struct bench_client *c);
 
 /* Number of QoS 1 and 2 messages that the broker has not answered. */
-static inline uint64_t bench_client_flying(const struct bench_client *c)
+static inline uint64_t bench_client_inflight(const struct bench_client *c)
 {
     return c->seq - c->acked - c->refused;
 }
@@ -105,7 +105,7 @@ struct bench_message {
 void bench_client_publish(struct bench_client *c, const struct bench_message *m);
 
 /* Appends PUBREL for message number seq to the output. */
-void bench_client_release(struct bench_client *c, uint64_t seq);
+void bench_client_send_pubrel(struct bench_client *c, uint64_t seq);
 
 void bench_client_deinit(struct bench_client *c);
 
@@ -113,7 +113,7 @@ void bench_client_deinit(struct bench_client *c);
 void bench_client_ping(struct bench_client *c);
 
 /* Sends DISCONNECT and closes the connection. */
-void bench_client_leave(struct bench_client *c);
+void bench_client_disconnect(struct bench_client *c);
 
 /* True if the client is ready and its output buffer is not full. */
 bool bench_client_is_writable(const struct bench_client *c);

@@ -15,8 +15,8 @@ enum kind { KIND_U32, KIND_U64, KIND_U8, KIND_TEXT, KIND_FLAG };
 struct option_row {
     const char *name;
     enum kind kind;
-    size_t at;
-    const char *value, *meaning;
+    size_t offset;               /* in struct bench_conf */
+    const char *value, *meaning; /* for --help; value is NULL for a flag */
 };
 
 #define ROW(name, KIND, field, value, meaning)                                                     \
@@ -95,9 +95,9 @@ static void usage(FILE *f)
             "show the version");
 }
 
-static bool row_set(struct bench_conf *c, const struct option_row *r, const char *text)
+static bool option_set(struct bench_conf *c, const struct option_row *r, const char *text)
 {
-    char *at = (char *)c + r->at;
+    char *at = (char *)c + r->offset;
     uint64_t v = 0;
     if (r->kind == KIND_FLAG) {
         *(bool *)(void *)at = true;
@@ -134,7 +134,8 @@ static bool pid_add(struct bench_conf *c, const char *text)
     return true;
 }
 
-static void defaults(struct bench_conf *c)
+/* Sets the options that were not given, and overrides those that the scenario dictates. */
+static void apply_scenario_defaults(struct bench_conf *c)
 {
     static const uint32_t pubs[] = {
         [BENCH_FANOUT] = 1, [BENCH_RETAIN] = 1, [BENCH_OFFLINE] = 10, [BENCH_SCENARIO_COUNT] = 0};
@@ -236,7 +237,7 @@ int bench_conf_parse(int argc, char **argv, struct bench_conf *c)
                              .keep_alive_sec = 60,
                              .prefix = "bench"};
     for (int o; (o = getopt_long(argc, argv, "h", opt, NULL)) != -1;) {
-        bool ok = o >= 0 && o < OPT_HOST ? row_set(c, &row[o], optarg)
+        bool ok = o >= 0 && o < OPT_HOST ? option_set(c, &row[o], optarg)
                   : o == OPT_HOST        ? host_add(c, optarg)
                   : o == OPT_PID         ? pid_add(c, optarg)
                                          : o == OPT_HELP || o == 'h';
@@ -264,6 +265,6 @@ int bench_conf_parse(int argc, char **argv, struct bench_conf *c)
         fprintf(stderr, "bilrost-bench: %s\n", mistake);
         return EX_USAGE;
     }
-    defaults(c);
+    apply_scenario_defaults(c);
     return -1;
 }

@@ -17,7 +17,7 @@ static uint64_t task_nsec(const char *path)
     return nsec;
 }
 
-uint64_t bench_cpu_of(const int *pid, unsigned count)
+uint64_t bench_cpu_usec(const int *pid, unsigned count)
 {
     uint64_t nsec = 0;
     for (unsigned i = 0; i < count; i++) {

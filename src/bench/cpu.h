@@ -5,4 +5,4 @@
 
 /* Returns the CPU time in microseconds that all threads of these processes have used so far.
  * Unreadable processes count as 0. */
-uint64_t bench_cpu_of(const int *pid, unsigned count);
+uint64_t bench_cpu_usec(const int *pid, unsigned count);

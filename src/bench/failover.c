@@ -16,7 +16,7 @@
 /* mean delay before a client reconnects; adds to the measured outage */
 #define RETRY_USEC (50 * USEC_MSEC)
 
-static void retry(void *arg, usec_t now)
+static void on_retry_timer(void *arg, usec_t now)
 {
     struct bench_retry *r = arg;
     (void)now;
@@ -31,10 +31,10 @@ void bench_failover_init(struct bench_load *l)
             struct bench_retry *r = &l->pair[i].retry[k];
             r->load = l;
             r->client = k == 0 ? &l->publisher[i] : &l->subscriber[i];
-            net_timer_init(&r->timer, retry, r);
+            net_timer_init(&r->timer, on_retry_timer, r);
         }
         if (l->conf->qos > 0)
-            l->publisher[i].phase = mem_new(BENCH_PACKET_IDS);
+            l->publisher[i].publish_state = mem_new(BENCH_PACKET_IDS);
     }
 }
 
@@ -46,27 +46,28 @@ void bench_failover_deinit(struct bench_load *l)
     l->pair = mem_free(l->pair);
 }
 
+/* Notes the start of an outage, and reconnects the client after a short random delay. */
 void bench_failover_lost(struct bench_load *l, struct bench_client *c)
 {
     struct bench_pair *p = &l->pair[c->index];
     usec_t now = net_loop_now(l->loop);
-    if (p->broken_at == 0 && l->phase == BENCH_PHASE_RUN)
-        p->broken_at = now;
+    if (p->outage_began == 0 && l->phase == BENCH_PHASE_RUN)
+        p->outage_began = now;
     net_timer_set(l->loop, &p->retry[c->is_publisher ? 0 : 1].timer,
                   now + RETRY_USEC / 2 + rng_below(net_loop_rng(l->loop), RETRY_USEC));
 }
 
-static void resend(struct bench_load *l, struct bench_client *c)
+static void resend_unacked(struct bench_load *l, struct bench_client *c)
 {
-    for (uint64_t seq = c->oldest; c->phase != NULL && seq < c->seq; seq++) {
-        switch ((enum bench_phase_out)c->phase[bench_client_packet_id(seq)]) {
-        case BENCH_OUT_NONE:
+    for (uint64_t seq = c->oldest_unacked; c->publish_state != NULL && seq < c->seq; seq++) {
+        switch ((enum bench_publish_state)c->publish_state[bench_client_packet_id(seq)]) {
+        case BENCH_PUBLISH_NONE:
             break;
-        case BENCH_OUT_SENT:
+        case BENCH_PUBLISH_SENT:
             bench_load_send(l, c, seq, true);
             break;
-        case BENCH_OUT_RECEIVED:
-            bench_client_release(c, seq);
+        case BENCH_PUBLISH_PUBREL_SENT:
+            bench_client_send_pubrel(c, seq);
             break;
         }
     }
@@ -74,17 +75,18 @@ static void resend(struct bench_load *l, struct bench_client *c)
 
 void bench_failover_ready(struct bench_load *l, struct bench_client *c)
 {
-    if (c->was_ready && !c->is_session_kept)
+    if (c->was_ready && !c->is_session_present)
         l->result.sessions_lost++;
     if (c->is_publisher)
-        resend(l, c);
+        resend_unacked(l, c);
 }
 
+/* A message of this pair arrived.  This ends its outage, if it has one. */
 void bench_failover_message(struct bench_load *l, uint32_t pair)
 {
     struct bench_pair *p = &l->pair[pair];
-    if (p->broken_at == 0)
+    if (p->outage_began == 0)
         return;
-    bench_hist_put(&l->outage, net_loop_now(l->loop) - p->broken_at);
-    p->broken_at = 0;
+    bench_hist_put(&l->outage, net_loop_now(l->loop) - p->outage_began);
+    p->outage_began = 0;
 }

@@ -4,6 +4,7 @@
  * buckets. */
 #include "bench/hist.h"
 
+/* The highest set bit selects the power of two, and the next six bits the bucket within it. */
 static unsigned bucket_of(usec_t v)
 {
     if (v < BENCH_HIST_SUB)

@@ -12,10 +12,10 @@
 
 #define TURN_USEC (100 * USEC_MSEC)
 
-struct search {
+struct lookup {
     struct bench_host *host;
     int status;
-    bool is_over;
+    bool is_done;
 };
 
 bool bench_host_parse(struct str text, struct bench_host *out)
@@ -36,10 +36,11 @@ bool bench_host_parse(struct str text, struct bench_host *out)
     return true;
 }
 
-static void on_found(void *arg, int status, const struct net_address *address, size_t count)
+/* Uses the first IPv4 address, or else the first address. */
+static void on_resolved(void *arg, int status, const struct net_address *address, size_t count)
 {
-    struct search *s = arg;
-    s->is_over = true;
+    struct lookup *s = arg;
+    s->is_done = true;
     s->status = status;
     if (status != 0)
         return;
@@ -49,22 +50,22 @@ static void on_found(void *arg, int status, const struct net_address *address, s
     s->host->address = address[i < count ? i : 0];
 }
 
-static uint16_t port_of(const struct bench_conf *c)
+static uint16_t default_port(const struct bench_conf *c)
 {
     if (c->ws_path != NULL)
         return c->is_tls ? 8443 : 8080;
     return c->is_tls ? 8883 : 1883;
 }
 
-int bench_host_find_all(struct bench_conf *conf, struct net_loop *l)
+int bench_host_resolve_all(struct bench_conf *conf, struct net_loop *l)
 {
     for (unsigned i = 0; i < conf->host_count; i++) {
         struct bench_host *h = &conf->host[i];
-        struct search s = {.host = h};
+        struct lookup s = {.host = h};
         if (h->port == 0)
-            h->port = port_of(conf);
-        (void)net_resolve_host(l, str_of(h->name), h->port, 0, on_found, &s);
-        while (!s.is_over)
+            h->port = default_port(conf);
+        (void)net_resolve_host(l, str_of(h->name), h->port, 0, on_resolved, &s);
+        while (!s.is_done)
             net_loop_turn(l, TURN_USEC);
         if (s.status != 0) {
             fprintf(stderr, "bilrost-bench: cannot resolve host %s: %s\n", h->name,

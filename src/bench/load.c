@@ -18,7 +18,7 @@
 #define CONNECT_USEC_MAX (60 * USEC_SEC)
 #define TICK_USEC (1 * USEC_MSEC) /* granularity of --rate */
 /* without progress for this time, publishers skip lost messages */
-#define LATE_USEC (1 * USEC_SEC)
+#define NO_PROGRESS_USEC (1 * USEC_SEC)
 
 /* ---- topics and receivers ---- */
 
@@ -27,7 +27,8 @@ static void topic_put(const struct bench_load *l, uint64_t i, struct buf *out)
     buf_printf(out, "%s/%llu", l->conf->prefix, (unsigned long long)i);
 }
 
-static void filter_of(const struct bench_client *c, uint32_t i, struct buf *out)
+/* Appends the topic filter number i of a subscriber. */
+static void filter_put(const struct bench_client *c, uint32_t i, struct buf *out)
 {
     const struct bench_load *l = c->arg;
     switch (l->conf->scenario) {
@@ -58,14 +59,14 @@ static void filter_of(const struct bench_client *c, uint32_t i, struct buf *out)
 }
 
 /* offline: number of subscribers that publisher p writes to in turn. */
-static uint64_t share_of(const struct bench_load *l, uint32_t p)
+static uint64_t subscribers_of_publisher(const struct bench_load *l, uint32_t p)
 {
     const struct bench_conf *c = l->conf;
     return (c->subscribers - p + c->publishers - 1) / c->publishers;
 }
 
 /* Number of messages that publishers have sent so far to track t. */
-static uint64_t track_expects(const struct bench_load *l, size_t t)
+static uint64_t track_sent_count(const struct bench_load *l, size_t t)
 {
     const struct bench_conf *c = l->conf;
     if (c->scenario == BENCH_FANOUT)
@@ -73,10 +74,13 @@ static uint64_t track_expects(const struct bench_load *l, size_t t)
     if (c->scenario != BENCH_OFFLINE)
         return l->publisher[t].seq;
     uint32_t p = (uint32_t)t % c->publishers;
-    uint64_t place = t / c->publishers, n = l->publisher[p].seq, share = share_of(l, p);
-    return n / share + (place < n % share);
+    uint64_t position = t / c->publishers, n = l->publisher[p].seq,
+             subscriber_count = subscribers_of_publisher(l, p);
+    return n / subscriber_count + (position < n % subscriber_count);
 }
 
+/* Index of the track that counts a message: one per publisher if subscribers receive from several
+ * publishers or share a subscription, otherwise one per subscriber. */
 static size_t track_of(const struct bench_load *l, const struct bench_client *sub,
                        uint32_t publisher)
 {
@@ -89,7 +93,8 @@ static uint64_t fanout_of(const struct bench_load *l)
     return l->conf->scenario == BENCH_FANOUT ? l->conf->subscribers : 1;
 }
 
-static bool has_receivers(const struct bench_load *l)
+/* True if subscribers receive while the publishers send: pairs, fanin, fanout, shared, failover. */
+static bool has_live_subscribers(const struct bench_load *l)
 {
     return l->conf->scenario <= BENCH_SHARED || l->conf->scenario == BENCH_FAILOVER;
 }
@@ -109,15 +114,18 @@ static bool may_publish(const struct bench_load *l, const struct bench_client *p
     const struct bench_conf *c = l->conf;
     if (l->phase != BENCH_PHASE_RUN || !bench_client_is_writable(p))
         return false;
-    uint64_t most = c->scenario == BENCH_RETAIN ? c->filters : c->count;
-    if (most != 0 && p->seq >= most)
+    uint64_t count_max = c->scenario == BENCH_RETAIN ? c->filters : c->count;
+    if (count_max != 0 && p->seq >= count_max)
         return false;
-    uint64_t flying_max = c->window < p->receive_max ? c->window : p->receive_max;
-    if (c->qos > 0 && bench_client_flying(p) >= flying_max) /* [MQTT-3.3.4-7] */
+    uint64_t inflight_max = c->window < p->receive_max ? c->window : p->receive_max;
+    if (c->qos > 0 && bench_client_inflight(p) >= inflight_max) /* [MQTT-3.3.4-7] */
         return false;
-    return c->rate != 0 || !has_receivers(l) || p->seq < p->delivered / fanout_of(l) + c->window;
+    return c->rate != 0 || !has_live_subscribers(l) ||
+           p->seq < p->delivered / fanout_of(l) + c->window;
 }
 
+/* Sends message `seq` of publisher p.  retain uses one topic per message.  offline writes to the
+ * subscribers of p in turn, and numbers the messages per subscriber. */
 void bench_load_send(struct bench_load *l, struct bench_client *p, uint64_t seq, bool is_dup)
 {
     struct bench_payload head = {net_loop_now(l->loop), l->run, p->index, seq};
@@ -126,12 +134,12 @@ void bench_load_send(struct bench_load *l, struct bench_client *p, uint64_t seq,
     if (l->conf->scenario == BENCH_RETAIN) {
         target = seq;
     } else if (l->conf->scenario == BENCH_OFFLINE) {
-        uint64_t share = share_of(l, p->index);
-        target = p->index + seq % share * l->conf->publishers;
-        head.seq = seq / share;
+        uint64_t subscriber_count = subscribers_of_publisher(l, p->index);
+        target = p->index + seq % subscriber_count * l->conf->publishers;
+        head.seq = seq / subscriber_count;
     }
-    const char *form = l->conf->scenario == BENCH_RETAIN ? "%s/retain/%llu" : "%s/%llu";
-    snprintf(topic, sizeof topic, form, l->conf->prefix, (unsigned long long)target);
+    const char *format = l->conf->scenario == BENCH_RETAIN ? "%s/retain/%llu" : "%s/%llu";
+    snprintf(topic, sizeof topic, format, l->conf->prefix, (unsigned long long)target);
     bench_payload_put(l->payload, &head);
     struct bench_message m = {.seq = seq,
                               .topic = str_of(topic),
@@ -149,29 +157,32 @@ static void publish(struct bench_load *l, struct bench_client *p)
     l->result.published++;
 }
 
-static void publish_more(struct bench_load *l, struct bench_client *p)
+/* Lets p publish later in this turn of the loop.  With --rate, the timer publishes instead. */
+static void schedule_publisher(struct bench_load *l, struct bench_client *p)
 {
-    if (l->conf->rate != 0 || l->phase != BENCH_PHASE_RUN || !list_empty(&p->dirty))
+    if (l->conf->rate != 0 || l->phase != BENCH_PHASE_RUN || !list_empty(&p->runnable_link))
         return;
-    list_push_back(&l->dirty, &p->dirty);
-    net_loop_defer(l->loop, &l->pump);
+    list_push_back(&l->runnable, &p->runnable_link);
+    net_loop_defer(l->loop, &l->publish_defer);
 }
 
-static void pump(void *arg)
+static void run_publishers(void *arg)
 {
     struct bench_load *l = arg;
-    for (struct list *x; (x = list_pop_front(&l->dirty)) != NULL;) {
-        struct bench_client *p = container_of(x, struct bench_client, dirty);
+    for (struct list *x; (x = list_pop_front(&l->runnable)) != NULL;) {
+        struct bench_client *p = container_of(x, struct bench_client, runnable_link);
         while (may_publish(l, p))
             publish(l, p);
     }
 }
 
+/* Sends the messages that are due by --rate, from the publishers in turn.  A publisher that may not
+ * publish loses its turn. */
 static void publish_at_rate(struct bench_load *l, usec_t now)
 {
     /* the loop's time may be before run_began */
     uint64_t due = usec_until(l->run_began, now) * l->conf->rate / USEC_SEC;
-    for (; l->rate_given < due; l->rate_given++) {
+    for (; l->rate_allowed < due; l->rate_allowed++) {
         struct bench_client *p = &l->publisher[l->rate_next];
         l->rate_next = (l->rate_next + 1) % l->conf->publishers;
         if (may_publish(l, p))
@@ -181,6 +192,7 @@ static void publish_at_rate(struct bench_load *l, usec_t now)
 
 /* ---- phases ---- */
 
+/* Number of clients that connect in this round. */
 static uint32_t client_count(const struct bench_load *l)
 {
     if (l->conf->scenario == BENCH_OFFLINE || l->conf->scenario == BENCH_RETAIN)
@@ -201,6 +213,7 @@ static struct bench_client *client_at(struct bench_load *l, uint32_t i)
     return i < l->conf->subscribers ? &l->subscriber[i] : &l->publisher[i - l->conf->subscribers];
 }
 
+/* Opens further connections, at most --connect-window at the same time. */
 static void connect_more(struct bench_load *l)
 {
     while (l->connect_next < client_count(l) &&
@@ -218,22 +231,22 @@ static void round_begin(struct bench_load *l, uint32_t round)
 }
 
 /* Ends the run and computes the results. */
-static void finish(struct bench_load *l)
+static void finish_run(struct bench_load *l)
 {
     struct bench_result *r = &l->result;
     if (l->phase == BENCH_PHASE_DONE)
         return;
     l->phase = BENCH_PHASE_DONE;
     for (size_t t = 0; t < l->track_count; t++) {
-        uint64_t want = track_expects(l, t);
+        uint64_t want = track_sent_count(l, t);
         uint64_t have = l->track[t].unique + l->track[t].refused_missing;
         r->lost += want > have ? want - have : 0;
         r->duplicate += l->track[t].duplicate;
         if (l->conf->scenario != BENCH_RETAIN) /* no order between topics */
             r->reordered += l->track[t].reordered;
     }
-    r->cpu_usec = bench_cpu_of(l->conf->pid, l->conf->pid_count) - l->cpu_at;
-    r->cpu_self_usec = net_clock_cpu() - l->cpu_self_at;
+    r->cpu_usec = bench_cpu_usec(l->conf->pid, l->conf->pid_count) - l->cpu_at_start;
+    r->cpu_self_usec = net_clock_cpu() - l->cpu_self_at_start;
     for (uint32_t i = 0; i < l->conf->publishers; i++) {
         r->acked += l->publisher[i].acked;
         r->refused += l->publisher[i].refused;
@@ -241,55 +254,57 @@ static void finish(struct bench_load *l)
     net_loop_stop(l->loop);
 }
 
-static void fail(struct bench_load *l, const char *why)
+static void fail_run(struct bench_load *l, const char *why)
 {
     if (l->result.error == NULL)
         l->result.error = why;
-    finish(l);
+    finish_run(l);
 }
 
 /* True when all messages were acknowledged and received, or refused. */
 static bool all_arrived(const struct bench_load *l)
 {
     for (uint32_t i = 0; i < l->conf->publishers; i++)
-        if (l->conf->qos > 0 && bench_client_flying(&l->publisher[i]) > 0)
+        if (l->conf->qos > 0 && bench_client_inflight(&l->publisher[i]) > 0)
             return false;
     uint64_t want = 0, have = 0;
     for (size_t t = 0; t < l->track_count; t++) {
-        want += track_expects(l, t);
+        want += track_sent_count(l, t);
         have += l->track[t].unique + l->track[t].refused_missing;
     }
-    return have >= want || !(has_receivers(l) || is_reading(l));
+    return have >= want || !(has_live_subscribers(l) || is_reading(l));
 }
 
-static void drain(struct bench_load *l, usec_t now)
+/* Stops publishing, and begins to wait for the messages in flight. */
+static void drain_begin(struct bench_load *l, usec_t now)
 {
     l->phase = BENCH_PHASE_DRAIN;
     /* the loop's time may be before run_began */
     l->result.run_usec = usec_until(l->run_began, now);
     l->result.received_in_run = l->result.received;
-    l->phase_ends = now + l->conf->drain_sec * USEC_SEC;
+    l->drain_deadline = now + l->conf->drain_sec * USEC_SEC;
 }
 
+/* True if the run has a message count, and all messages are sent and, above QoS 0, answered. */
 static bool all_published(const struct bench_load *l)
 {
-    uint64_t most = l->conf->scenario == BENCH_RETAIN ? l->conf->filters : l->conf->count;
-    for (uint32_t i = 0; most != 0 && i < l->conf->publishers; i++)
-        if (l->publisher[i].seq < most ||
-            (l->conf->qos > 0 && bench_client_flying(&l->publisher[i]) > 0))
+    uint64_t count_max = l->conf->scenario == BENCH_RETAIN ? l->conf->filters : l->conf->count;
+    for (uint32_t i = 0; count_max != 0 && i < l->conf->publishers; i++)
+        if (l->publisher[i].seq < count_max ||
+            (l->conf->qos > 0 && bench_client_inflight(&l->publisher[i]) > 0))
             return false;
-    return most != 0;
+    return count_max != 0;
 }
 
 /* Ends the publishing round of an offline or retain run and starts the reading round. */
-static void second_part(struct bench_load *l, usec_t now)
+static void reading_round_begin(struct bench_load *l, usec_t now)
 {
     l->result.run_usec = usec_until(l->run_began, now);
     for (uint32_t i = 0; i < l->conf->publishers; i++)
-        bench_client_leave(&l->publisher[i]);
+        bench_client_disconnect(&l->publisher[i]);
     round_begin(l, l->round + 1);
     if (l->conf->scenario == BENCH_OFFLINE || l->conf->scenario == BENCH_RETAIN)
-        l->phase_ends = now + l->conf->drain_sec * USEC_SEC;
+        l->drain_deadline = now + l->conf->drain_sec * USEC_SEC;
 }
 
 /* Starts publishing and the measurement. */
@@ -303,14 +318,14 @@ static void run_begin(struct bench_load *l)
     l->run_ends = l->conf->count != 0 || l->conf->scenario == BENCH_RETAIN
                       ? USEC_NEVER
                       : now + l->conf->seconds * USEC_SEC;
-    l->cpu_at = bench_cpu_of(l->conf->pid, l->conf->pid_count);
-    l->cpu_self_at = net_clock_cpu();
+    l->cpu_at_start = bench_cpu_usec(l->conf->pid, l->conf->pid_count);
+    l->cpu_self_at_start = net_clock_cpu();
     for (uint32_t i = 0; i < l->conf->publishers; i++)
-        publish_more(l, &l->publisher[i]);
+        schedule_publisher(l, &l->publisher[i]);
 }
 
-/* All clients of this round are ready. */
-static void all_ready(struct bench_load *l)
+/* All clients of this round are ready.  Begins the next step of the scenario. */
+static void on_all_ready(struct bench_load *l)
 {
     usec_t now = net_clock_now();
     switch (l->conf->scenario) {
@@ -321,7 +336,7 @@ static void all_ready(struct bench_load *l)
     case BENCH_LOGIN:
         run_begin(l);
         for (uint32_t i = 0; i < l->conf->subscribers; i++)
-            bench_client_leave(&l->subscriber[i]);
+            bench_client_disconnect(&l->subscriber[i]);
         break;
     case BENCH_SUBSCRIBE:
         if (l->round == 0) {
@@ -335,13 +350,13 @@ static void all_ready(struct bench_load *l)
             l->result.run_usec = now - l->run_began;
             l->result.published = l->result.received =
                 (uint64_t)l->conf->subscribers * l->conf->filters;
-            finish(l);
+            finish_run(l);
         }
         break;
     case BENCH_OFFLINE:
         if (l->round == 0)
             for (uint32_t i = 0; i < l->conf->subscribers; i++)
-                bench_client_leave(&l->subscriber[i]);
+                bench_client_disconnect(&l->subscriber[i]);
         else if (l->round == 1)
             run_begin(l);
         else
@@ -374,26 +389,26 @@ static void on_ready(void *arg, struct bench_client *c)
         bench_failover_ready(l, c);
     if (l->conf->scenario == BENCH_LOGIN && l->phase != BENCH_PHASE_CONNECT) {
         l->result.published++;
-        bench_client_leave(c);
+        bench_client_disconnect(c);
         return;
     }
     if (l->phase != BENCH_PHASE_CONNECT) { /* reconnected */
-        publish_more(l, c);
+        schedule_publisher(l, c);
         return;
     }
     l->ready_count++;
     if (l->ready_count ==
         client_count(l) -
             (l->conf->scenario == BENCH_SUBSCRIBE && l->round == 1 ? l->conf->publishers : 0))
-        all_ready(l);
+        on_all_ready(l);
     else
         connect_more(l);
 }
 
 /* Reads the header of the payload.  Returns false if this run did not send the message to this
  * receiver. */
-static bool is_expected(const struct bench_load *l, const struct bench_client *c,
-                        const struct codec_mqtt_publish *m, struct bench_payload *out)
+static bool parse_own_payload(const struct bench_load *l, const struct bench_client *c,
+                              const struct codec_mqtt_publish *m, struct bench_payload *out)
 {
     const struct bench_conf *conf = l->conf;
     if (m->payload.n < BENCH_PAYLOAD_MIN || l->track_count == 0)
@@ -405,15 +420,16 @@ static bool is_expected(const struct bench_load *l, const struct bench_client *c
          conf->scenario == BENCH_OFFLINE) &&
         out->publisher != c->index % conf->publishers)
         return false;
-    return out->seq < track_expects(l, track_of(l, c, out->publisher));
+    return out->seq < track_sent_count(l, track_of(l, c, out->publisher));
 }
 
+/* Counts a received message, records its latency, and lets its publisher continue. */
 static void on_message(void *arg, struct bench_client *c, const struct codec_mqtt_publish *m)
 {
     struct bench_load *l = arg;
     struct bench_result *r = &l->result;
     struct bench_payload p;
-    if (!is_expected(l, c, m, &p)) {
+    if (!parse_own_payload(l, c, m, &p)) {
         r->stray++;
         return;
     }
@@ -423,17 +439,17 @@ static void on_message(void *arg, struct bench_client *c, const struct codec_mqt
     bool is_new = bench_track_put(t, p.seq);
     if (r->received++ == 0 && l->conf->scenario == BENCH_RETAIN)
         r->first_usec = net_clock_now() - l->round_began;
-    if (has_receivers(l)) {
+    if (has_live_subscribers(l)) {
         bench_hist_put(&l->hist, usec_until(p.sent, now));
         struct bench_client *pub = &l->publisher[p.publisher];
         pub->delivered += is_new;
-        publish_more(l, pub);
+        schedule_publisher(l, pub);
         if (l->conf->scenario == BENCH_FAILOVER)
             bench_failover_message(l, p.publisher);
     }
     if (l->conf->scenario == BENCH_RETAIN && t->unique == l->publisher[0].seq) {
         r->drain_usec = net_clock_now() - l->round_began;
-        finish(l);
+        finish_run(l);
     }
 }
 
@@ -441,7 +457,7 @@ static void on_acked(void *arg, struct bench_client *c)
 {
     struct bench_load *l = arg;
     l->progress_at = net_loop_now(l->loop);
-    publish_more(l, c);
+    schedule_publisher(l, c);
 }
 
 /* The window continues without the refused message. */
@@ -460,10 +476,12 @@ static void on_lost(void *arg, struct bench_client *c, const char *why)
     if (l->conf->scenario == BENCH_FAILOVER && l->phase != BENCH_PHASE_DONE)
         bench_failover_lost(l, c);
     else if (l->phase != BENCH_PHASE_DONE)
-        fail(l, why);
+        fail_run(l, why);
 }
 
-static void on_left(void *arg, struct bench_client *c)
+/* A client has disconnected on purpose.  login: it reconnects with a new client id.  offline: the
+ * publishers begin when the last subscriber has disconnected. */
+static void on_disconnected(void *arg, struct bench_client *c)
 {
     struct bench_load *l = arg;
     if (l->conf->scenario == BENCH_LOGIN && l->phase == BENCH_PHASE_RUN) {
@@ -483,17 +501,17 @@ static const struct bench_client_ops ops = {.ready = on_ready,
                                             .refused = on_refused,
                                             .writable = on_acked,
                                             .lost = on_lost,
-                                            .left = on_left};
+                                            .disconnected = on_disconnected};
 
 /* Keeps idle connections open: each client sends PINGREQ within half of its keep-alive time. */
-static void ping(struct bench_load *l, usec_t now)
+static void send_pings(struct bench_load *l, usec_t now)
 {
     const struct bench_conf *c = l->conf;
-    uint32_t total = c->subscribers + c->publishers, spread = c->keep_alive_sec / 2;
+    uint32_t total = c->subscribers + c->publishers, period_sec = c->keep_alive_sec / 2;
     if (c->keep_alive_sec == 0 || now < l->ping_at)
         return;
     l->ping_at = now + USEC_SEC / 2;
-    for (uint32_t i = 0; i < total / (2 * (spread ? spread : 1)) + 1; i++) {
+    for (uint32_t i = 0; i < total / (2 * (period_sec ? period_sec : 1)) + 1; i++) {
         uint32_t at = l->ping_next++ % total;
         bench_client_ping(at < c->subscribers ? &l->subscriber[at]
                                               : &l->publisher[at - c->subscribers]);
@@ -503,15 +521,15 @@ static void ping(struct bench_load *l, usec_t now)
 /* Lets publishers continue when lost messages fill their window. */
 static void skip_lost(struct bench_load *l, usec_t now)
 {
-    if (!has_receivers(l) || l->conf->rate != 0 ||
-        now < (l->progress_at > l->skipped_at ? l->progress_at : l->skipped_at) + LATE_USEC)
+    if (!has_live_subscribers(l) || l->conf->rate != 0 ||
+        now < (l->progress_at > l->skipped_at ? l->progress_at : l->skipped_at) + NO_PROGRESS_USEC)
         return;
     l->skipped_at = now;
     for (uint32_t i = 0; i < l->conf->publishers; i++) {
         struct bench_client *p = &l->publisher[i];
         if (p->delivered < p->seq * fanout_of(l))
             p->delivered = p->seq * fanout_of(l);
-        publish_more(l, p);
+        schedule_publisher(l, p);
     }
 }
 
@@ -520,39 +538,39 @@ static void skip_lost(struct bench_load *l, usec_t now)
 static bool is_stuck(const struct bench_load *l, usec_t now)
 {
     usec_t timeout = l->conf->drain_sec * USEC_SEC +
-                     (l->conf->scenario == BENCH_FAILOVER ? CONNECT_USEC_MAX : LATE_USEC);
+                     (l->conf->scenario == BENCH_FAILOVER ? CONNECT_USEC_MAX : NO_PROGRESS_USEC);
     return l->run_ends == USEC_NEVER && now > l->progress_at + timeout;
 }
 
 /* Runs every millisecond: publishes at the given rate and changes the phase. */
-static void tick(void *arg, usec_t now)
+static void on_tick(void *arg, usec_t now)
 {
     struct bench_load *l = arg;
     net_timer_set(l->loop, &l->timer, now + TICK_USEC);
-    ping(l, now);
+    send_pings(l, now);
     if (l->phase == BENCH_PHASE_CONNECT && now > l->round_began + CONNECT_USEC_MAX)
-        fail(l, "not all clients could connect");
+        fail_run(l, "not all clients could connect");
     if (l->phase == BENCH_PHASE_RUN) {
         if (l->conf->rate != 0)
             publish_at_rate(l, now);
         skip_lost(l, now);
         if (is_stuck(l, now)) {
             l->result.error = "the broker no longer responds";
-            drain(l, now);
+            drain_begin(l, now);
             return;
         }
         if (now < l->run_ends && !all_published(l))
             return;
         if (l->conf->scenario == BENCH_OFFLINE || l->conf->scenario == BENCH_RETAIN)
-            second_part(l, now);
+            reading_round_begin(l, now);
         else
-            drain(l, now);
+            drain_begin(l, now);
     } else if (l->phase == BENCH_PHASE_DRAIN) {
-        if (!all_arrived(l) && now < l->phase_ends)
+        if (!all_arrived(l) && now < l->drain_deadline)
             return;
         if (is_reading(l))
             l->result.drain_usec = usec_until(l->round_began, now);
-        finish(l);
+        finish_run(l);
     }
 }
 
@@ -571,8 +589,8 @@ static void client_init(struct bench_load *l, struct bench_client *c, uint32_t i
                                .is_publisher = is_publisher,
                                .is_clean = !conf->is_persistent ||
                                            (is_publisher && conf->scenario != BENCH_FAILOVER),
-                               .filter = filter_of};
-    list_init(&c->dirty);
+                               .filter = filter_put};
+    list_init(&c->runnable_link);
     if (is_publisher || conf->scenario == BENCH_CONN || conf->scenario == BENCH_LOGIN)
         return;
     c->filter_count = conf->scenario == BENCH_SUBSCRIBE ? conf->filters : 1;
@@ -586,7 +604,7 @@ struct progress_timer {
     void (*progress)(const struct bench_load *l);
 };
 
-static void progress_fn(void *arg, usec_t now)
+static void on_progress_timer(void *arg, usec_t now)
 {
     struct progress_timer *p = arg;
     p->progress(p->load);
@@ -599,16 +617,17 @@ void bench_load_play(struct bench_load *l, const struct bench_conf *conf, struct
     *l = (struct bench_load){
         .conf = conf, .loop = loop, .tls = tls, .run = (uint32_t)rng_u64(net_loop_rng(loop))};
     l->login_next = l->run;
-    list_init(&l->dirty);
-    net_defer_init(&l->pump, pump, l);
-    net_timer_init(&l->timer, tick, l);
+    list_init(&l->runnable);
+    net_defer_init(&l->publish_defer, run_publishers, l);
+    net_timer_init(&l->timer, on_tick, l);
     l->publisher = mem_new(conf->publishers * sizeof *l->publisher);
     l->subscriber = mem_new(conf->subscribers * sizeof *l->subscriber);
     for (uint32_t i = 0; i < conf->publishers; i++)
         client_init(l, &l->publisher[i], i, true);
     for (uint32_t i = 0; i < conf->subscribers; i++)
         client_init(l, &l->subscriber[i], i, false);
-    if (has_receivers(l) || conf->scenario == BENCH_OFFLINE || conf->scenario == BENCH_RETAIN)
+    if (has_live_subscribers(l) || conf->scenario == BENCH_OFFLINE ||
+        conf->scenario == BENCH_RETAIN)
         l->track_count = conf->scenario == BENCH_FANIN || conf->scenario == BENCH_SHARED ||
                                  conf->scenario == BENCH_RETAIN
                              ? conf->publishers
@@ -618,7 +637,7 @@ void bench_load_play(struct bench_load *l, const struct bench_conf *conf, struct
     if (conf->scenario == BENCH_FAILOVER)
         bench_failover_init(l);
     struct progress_timer p = {.load = l, .progress = progress};
-    net_timer_init(&p.timer, progress_fn, &p);
+    net_timer_init(&p.timer, on_progress_timer, &p);
     usec_t now = net_clock_now();
     l->started = now;
     net_timer_set(loop, &l->timer, now + TICK_USEC);
@@ -626,7 +645,7 @@ void bench_load_play(struct bench_load *l, const struct bench_conf *conf, struct
         net_timer_set(loop, &p.timer, now + USEC_SEC);
     round_begin(l, 0);
     if (l->phase != BENCH_PHASE_DONE && net_loop_run(loop) != 0)
-        fail(l, "the event loop failed");
+        fail_run(l, "the event loop failed");
     net_timer_del(loop, &p.timer);
     net_timer_del(loop, &l->timer);
 }

@@ -33,7 +33,7 @@ struct bench_result {
 
 /* failover: a publisher and its subscriber */
 struct bench_pair {
-    usec_t broken_at; /* time of the first lost connection in this outage; 0: no outage */
+    usec_t outage_began; /* time of the first lost connection in this outage; 0: no outage */
     struct bench_retry {
         struct net_timer timer;
         struct bench_load *load;
@@ -57,17 +57,19 @@ struct bench_load {
     /* counted over all clients of this round; publishers connect last */
     uint32_t connect_next, ready_count;
     uint32_t login_next; /* login: index of the next client; begins at a random number */
-    struct list dirty; /* publishers that may continue to publish */
-    struct net_defer pump;
+    struct list runnable;           /* publishers that may continue to publish */
+    struct net_defer publish_defer; /* lets them publish, once per turn of the loop */
     struct net_timer timer;
     usec_t ping_at;     /* time for the next group of clients to send PINGREQ */
     uint32_t ping_next; /* index of the next client to send PINGREQ */
     usec_t progress_at; /* last time that a message or acknowledgement of this run arrived */
     usec_t skipped_at;  /* last time that publishers skipped lost messages */
-    usec_t started, run_began, run_ends, phase_ends;
-    uint64_t rate_given;          /* number of messages that --rate has allowed so far */
+    usec_t started;     /* first connection attempt */
+    usec_t run_began, run_ends; /* of publishing; run_ends is USEC_NEVER with a message count */
+    usec_t drain_deadline;
+    uint64_t rate_allowed;        /* number of messages that --rate has allowed so far */
     uint32_t rate_next;           /* index of the next publisher */
-    uint64_t cpu_at, cpu_self_at; /* CPU times at the start of the run */
+    uint64_t cpu_at_start, cpu_self_at_start; /* CPU times of the broker and of this process */
     uint8_t *payload;             /* scratch buffer of conf->size bytes */
     /* offline: 0 subscribe and disconnect, 1 fill the queues, 2 read; retain: 0 publish, 1 read;
      * subscribe: 0 connect, 1 subscribe */

@@ -27,7 +27,8 @@ static int tls_open(const struct bench_conf *conf, struct net_tls **out)
     return EX_NOINPUT;
 }
 
-static bool is_broken(const struct bench_load *l)
+/* True after an error, a lost session, or losses or duplicates that the QoS does not allow. */
+static bool has_failed(const struct bench_load *l)
 {
     const struct bench_result *r = &l->result;
     uint8_t qos = l->conf->qos < l->conf->sub_qos ? l->conf->qos : l->conf->sub_qos;
@@ -82,7 +83,7 @@ int main(int argc, char **argv)
         fprintf(stderr, "bilrost-bench: cannot create the event loop\n");
         return EX_OSERR;
     }
-    exit_code = bench_host_find_all(&conf, loop);
+    exit_code = bench_host_resolve_all(&conf, loop);
     if (exit_code != 0) {
         net_loop_free(loop);
         if (tls != NULL)
@@ -100,7 +101,7 @@ int main(int argc, char **argv)
         bench_report_json(load);
     else
         bench_report_text(load);
-    exit_code = !is_broken(load)                                      ? 0
+    exit_code = !has_failed(load)                                     ? 0
                 : load->result.received + load->result.published == 0 ? EX_UNAVAILABLE
                                                                       : 1;
     net_watch_free(watch);

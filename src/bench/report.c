@@ -18,31 +18,33 @@ static double ms(usec_t v)
 void bench_report_progress(const struct bench_load *l)
 {
     static const char *const phase[] = {"connecting", "running", "draining", "done"};
-    usec_t since = net_clock_now() - (l->phase == BENCH_PHASE_CONNECT ? l->started : l->run_began);
+    usec_t elapsed =
+        net_clock_now() - (l->phase == BENCH_PHASE_CONNECT ? l->started : l->run_began);
     fprintf(stderr,
             "\r%-10s %6.1f s  ready %u  published %llu  received %llu (%.0f/s)  p99 %.1f ms\x1b[K",
-            phase[l->phase], (double)since / 1e6, l->ready_count,
+            phase[l->phase], (double)elapsed / 1e6, l->ready_count,
             (unsigned long long)l->result.published, (unsigned long long)l->result.received,
-            per_sec(l->result.received, since), ms(bench_hist_quantile(&l->hist, 990)));
+            per_sec(l->result.received, elapsed), ms(bench_hist_quantile(&l->hist, 990)));
     fflush(stderr);
 }
 
 /* Number of messages for the CPU time per message: received messages, or published ones if there
  * are no receivers. */
-static uint64_t messages(const struct bench_load *l)
+static uint64_t message_count(const struct bench_load *l)
 {
     return l->result.received > 0 ? l->result.received : l->result.published;
 }
 
-static double rate_of(const struct bench_load *l)
+static double throughput(const struct bench_load *l)
 {
     const struct bench_result *r = &l->result;
-    bool is_received = l->conf->scenario <= BENCH_SHARED || l->conf->scenario == BENCH_FAILOVER;
-    return per_sec(is_received ? r->received_in_run : r->published, r->run_usec);
+    bool has_live_subscribers =
+        l->conf->scenario <= BENCH_SHARED || l->conf->scenario == BENCH_FAILOVER;
+    return per_sec(has_live_subscribers ? r->received_in_run : r->published, r->run_usec);
 }
 
 /* The unit of work in which speed and processor time are reported. */
-static const char *unit(const struct bench_load *l)
+static const char *work_unit(const struct bench_load *l)
 {
     return l->conf->scenario == BENCH_LOGIN ? "login" : "message";
 }
@@ -58,7 +60,8 @@ void bench_report_text(const struct bench_load *l)
            c->subscribers, c->size);
     printf("  connected in      %10.1f ms (%.0f/s)\n", ms(r->connect_usec),
            per_sec(c->publishers + c->subscribers, r->connect_usec));
-    printf("  run               %10.1f ms, %.0f %ss/s\n", ms(r->run_usec), rate_of(l), unit(l));
+    printf("  run               %10.1f ms, %.0f %ss/s\n", ms(r->run_usec), throughput(l),
+           work_unit(l));
     if (r->drain_usec > 0)
         printf("  reading           %10.1f ms, %.0f messages/s, first after %.2f ms\n",
                ms(r->drain_usec), per_sec(r->received, r->drain_usec), ms(r->first_usec));
@@ -80,19 +83,19 @@ void bench_report_text(const struct bench_load *l)
                (unsigned long long)r->connections_lost, (unsigned long long)r->sessions_lost,
                (unsigned long long)l->outage.count, ms(bench_hist_quantile(&l->outage, 500)),
                ms(bench_hist_quantile(&l->outage, 990)), ms(l->outage.max));
-    if (c->pid_count > 0 && messages(l) > 0)
+    if (c->pid_count > 0 && message_count(l) > 0)
         printf("  broker CPU        %10.3f us a %s (%.1f ms)\n",
-               (double)r->cpu_usec / (double)messages(l), unit(l), ms(r->cpu_usec));
-    if (messages(l) > 0)
+               (double)r->cpu_usec / (double)message_count(l), work_unit(l), ms(r->cpu_usec));
+    if (message_count(l) > 0)
         printf("  this tool's CPU   %10.3f us a %s\n",
-               (double)r->cpu_self_usec / (double)messages(l), unit(l));
+               (double)r->cpu_self_usec / (double)message_count(l), work_unit(l));
 }
 
 void bench_report_json(const struct bench_load *l)
 {
     const struct bench_result *r = &l->result;
     const struct bench_conf *c = l->conf;
-    double n = messages(l) > 0 ? (double)messages(l) : 1;
+    double n = message_count(l) > 0 ? (double)message_count(l) : 1;
     printf("{\"scenario\":\"%s\",\"ok\":%s,\"mqtt\":%u,\"qos\":%u,\"sub_qos\":%u,\"publishers\":%u,"
            "\"subscribers\":%u,"
            "\"size\":%u,\"window\":%u,\"rate\":%llu,",
@@ -103,7 +106,7 @@ void bench_report_json(const struct bench_load *l)
         printf("\"error\":\"%s\",", r->error);
     printf("\"connect_ms\":%.3f,\"run_ms\":%.3f,\"messages_per_sec\":%.1f,\"reading_ms\":%.3f,"
            "\"reading_per_sec\":%.1f,\"first_ms\":%.3f,",
-           ms(r->connect_usec), ms(r->run_usec), rate_of(l), ms(r->drain_usec),
+           ms(r->connect_usec), ms(r->run_usec), throughput(l), ms(r->drain_usec),
            per_sec(r->received, r->drain_usec), ms(r->first_usec));
     printf("\"published\":%llu,\"acknowledged\":%llu,\"refused\":%llu,\"received\":%llu,\"lost\":%"
            "llu,\"duplicate\":"

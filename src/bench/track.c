@@ -18,27 +18,27 @@ void bench_track_deinit(struct bench_track *t)
 }
 
 /* Enlarges a bit set to contain the given word. */
-static void bits_reach(uint64_t **bits, uint64_t *have, uint64_t word)
+static void bitset_grow(uint64_t **bits, uint64_t *word_count, uint64_t word)
 {
-    if (word < *have)
+    if (word < *word_count)
         return;
-    uint64_t words = word + 1 > 2 * *have ? word + 1 : 2 * *have;
+    uint64_t words = word + 1 > 2 * *word_count ? word + 1 : 2 * *word_count;
     *bits = mem_resize(*bits, words * sizeof **bits);
-    memset(*bits + *have, 0, (words - *have) * sizeof **bits);
-    *have = words;
+    memset(*bits + *word_count, 0, (words - *word_count) * sizeof **bits);
+    *word_count = words;
 }
 
-static bool is_in(const uint64_t *bits, uint64_t words, uint64_t at)
+static bool bitset_has(const uint64_t *bits, uint64_t words, uint64_t at)
 {
     return at / 64 < words && (bits[at / 64] >> at % 64 & 1);
 }
 
 void bench_track_refused(struct bench_track *t, uint64_t seq)
 {
-    if (seq < t->from || is_in(t->seen, t->seen_words, seq - t->from) ||
-        is_in(t->refused, t->refused_words, seq))
+    if (seq < t->from || bitset_has(t->seen, t->seen_words, seq - t->from) ||
+        bitset_has(t->refused, t->refused_words, seq))
         return; /* the message arrived before its refusal */
-    bits_reach(&t->refused, &t->refused_words, seq / 64);
+    bitset_grow(&t->refused, &t->refused_words, seq / 64);
     t->refused[seq / 64] |= (uint64_t)1 << seq % 64;
     t->refused_missing++;
 }
@@ -46,12 +46,13 @@ void bench_track_refused(struct bench_track *t, uint64_t seq)
 /* A refused message arrived.  Returns false if `seq` was not refused. */
 static bool refused_arrived(struct bench_track *t, uint64_t seq)
 {
-    if (likely(t->refused_missing == 0) || !is_in(t->refused, t->refused_words, seq))
+    if (likely(t->refused_missing == 0) || !bitset_has(t->refused, t->refused_words, seq))
         return false;
     t->refused_missing--;
     return true;
 }
 
+/* Counts the arrival of message `seq`.  Returns false for a duplicate. */
 bool bench_track_put(struct bench_track *t, uint64_t seq)
 {
     if (likely(seq == t->next && t->seen == NULL)) {
@@ -65,7 +66,7 @@ bool bench_track_put(struct bench_track *t, uint64_t seq)
         return false;
     }
     uint64_t at = seq - t->from, bit = (uint64_t)1 << at % 64;
-    bits_reach(&t->seen, &t->seen_words, at / 64);
+    bitset_grow(&t->seen, &t->seen_words, at / 64);
     if ((t->seen[at / 64] & bit) != 0) {
         t->duplicate++;
         return false;
