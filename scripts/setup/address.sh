@@ -2,7 +2,7 @@
 # Finds this host's address and free ports.  Part of bilrost-setup.  SPDX-License-Identifier: Apache-2.0
 
 is_numeric() { [[ $1 =~ ^[0-9]+\.[0-9]+\.[0-9]+\.[0-9]+$ || $1 == *:* ]]; }
-is_loop() { [[ $1 == 127.* || $1 == ::1 || $1 == localhost ]]; }
+is_loopback() { [[ $1 == 127.* || $1 == ::1 || $1 == localhost ]]; }
 endpoint() { if [[ $1 == *:* ]]; then echo "[$1]:$2"; else echo "$1:$2"; fi; }
 own_addresses() { ip -o addr show 2>/dev/null | awk '{sub(/\/.*/, "", $4); if ($4 !~ /^(127\.|::1|fe80)/) print $4}'; }
 
@@ -10,7 +10,7 @@ split() { at_host=${1%:*} at_port=${1##*:}; at_host=${at_host#[}; at_host=${at_h
 # /etc/hosts often also has a loopback address for the host name: other addresses are preferred.
 address_of() { getent ahosts "$1" | awk '$2 == "STREAM" {if (!first) first = $1; if ($1 !~ /^(127\.|::1$)/) {found = $1; exit}} END {print found ? found : first}'; }
 
-host_at=''    # the address of $host, which may be a name
+host_address=''    # the address of $host, which may be a name
 find_host() { # sets the address of this node: --host, or the source address of the route to $1
     local given=$host all
     if [ -z "$host" ]; then
@@ -18,18 +18,18 @@ find_host() { # sets the address of this node: --host, or the source address of 
         [ -n "$host" ] || host=$(own_addresses | head -n 1)
         [ -n "$host" ] || fail 69 "this host has no network address yet: bring the network up, or give one with --host ADDRESS"
     fi
-    host_at=$host
+    host_address=$host
     if ! is_numeric "$host"; then
         [[ $host =~ ^[A-Za-z0-9._-]+$ ]] || fail 64 "\"$host\" is neither an address nor a host name"
-        host_at=$(address_of "$host")
-        [ -n "$host_at" ] || fail 69 "the name $given has no address: correct DNS or /etc/hosts, or give an address with --host"
+        host_address=$(address_of "$host")
+        [ -n "$host_address" ] || fail 69 "the name $given has no address: correct DNS or /etc/hosts, or give an address with --host"
     fi
-    if is_loop "$host_at" && [ -z "$loopback" ]; then
-        fail 69 "${given:-this host} is $host_at, which no other host reaches: give the address in the cluster's network with --host${given:+ (or correct $given in /etc/hosts)}"
+    if is_loopback "$host_address" && [ -z "$loopback" ]; then
+        fail 69 "${given:-this host} is $host_address, which other hosts cannot reach: give the address in the cluster's network with --host${given:+ (or correct $given in /etc/hosts)}"
     fi
     all=$(own_addresses)
-    if ! is_loop "$host_at" && [ -n "$all" ] && ! grep -qxF -- "$host_at" <<<"$all"; then
-        fail 69 "$host_at is not an address of this host, which has $(tr '\n' ' ' <<<"$all")- choose one of them with --host"
+    if ! is_loopback "$host_address" && [ -n "$all" ] && ! grep -qxF -- "$host_address" <<<"$all"; then
+        fail 69 "$host_address is not an address of this host, which has $(tr '\n' ' ' <<<"$all")- choose one of them with --host"
     fi
 }
 
@@ -48,13 +48,13 @@ port_taken() { # tcp|udp ADDRESS PORT
         END {exit !found}'
 }
 need_cluster_ports() {
-    need_port udp "$host_at" "$port" --port
-    need_port tcp "$host_at" "$port" --port
-    need_port tcp "$host_at" "$rpc_port" --rpc-port
+    need_port udp "$host_address" "$port" --port
+    need_port tcp "$host_address" "$port" --port
+    need_port tcp "$host_address" "$rpc_port" --rpc-port
 }
 need_port() { # tcp|udp ADDRESS PORT OPTION
     port_taken "$1" "$2" "$3" || return 0
     local who
     who=$(ss -Hlnp --"$1" 2>/dev/null | awk -v p=":$3" 'substr($4, length($4) - length(p) + 1) == p' | sed -n 's/.*users:(("\([^"]*\)".*/\1/p' | head -n 1)
-    fail 69 "port $3 ($1) is taken${who:+ by $who}: stop what listens there, or choose another with $4"
+    fail 69 "port $3 ($1) is in use${who:+ by $who}: stop that program, or choose another port with $4"
 }

@@ -17,7 +17,7 @@ fingerprints() { # FILE: of all certificates in it
 new_key() { openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 2>/dev/null; }
 stamp() { date -u -d "@$1" +%Y%m%d%H%M%SZ; }
 
-# ca_sign CA_PEM CA_KEY REQUEST EXTENSIONS [-selfsign]: a certificate for ten years.  It is valid since yesterday, so that it
+# ca_sign CA_PEM CA_KEY REQUEST EXTENSIONS [-selfsign]: a certificate for ten years.  It is valid from yesterday, so that it
 # can be used with clocks that are a little behind.
 ca_sign() {
     local dir now
@@ -46,7 +46,7 @@ make_ca() { # DIR NAME: ca.key and ca.pem
     new_key | write "$1/ca.key"
     request_of "$1/ca.key" "$2" | write "$1/ca.csr"
     ca_sign '' "$1/ca.key" "$1/ca.csr" "$extensions" -selfsign | write "$1/ca.pem"
-    [ -s "$1/ca.pem" ] || fail 69 "openssl could not make a CA"
+    [ -s "$1/ca.pem" ] || fail 69 "openssl could not create a CA"
     stage "$etc/ca/ca.key" 0600 <"$1/ca.key"
     stage "$etc/ca/ca.pem" 0600 <"$1/ca.pem"
 }
@@ -56,13 +56,13 @@ stage_enrol() { # CA_PEM CA_KEY: the certificate that the CA host presents to ho
     new_key | write "$work/enrol.key"
     request_of "$work/enrol.key" "bilrost-enrol" | write "$work/enrol.csr"
     ca_sign "$1" "$2" "$work/enrol.csr" "extendedKeyUsage=serverAuth"$'\n'"subjectAltName=$name" | write "$work/enrol.pem"
-    [ -s "$work/enrol.pem" ] || fail 69 "openssl could not make a certificate"
+    [ -s "$work/enrol.pem" ] || fail 69 "openssl could not create a certificate"
     stage "$etc/ca/enrol.key" 0600 <"$work/enrol.key"
     cat "$work/enrol.pem" "$1" | stage "$etc/ca/enrol.pem" 0600
     printf 'enrol=%s\nself=%s\ndomain=%s\n' "$(endpoint "$host" "$enrol_port")" "$(endpoint "$host" "$port")" "$domain" | stage "$etc/ca/self" 0600
 }
 # The CAs that nodes offer. Each certificate must be signed by a live node that was not revoked.
-authorities() { # LIST DIR: writes unknown CAs to DIR/new, and the nodes that have a CA to DIR/signers
+collect_offered_cas() { # LIST DIR: writes unknown CAs to DIR/new, and the nodes that have a CA to DIR/signers
     local one uuid known
     mkdir -p "$2/cms"
     : >"$2/new"
@@ -79,24 +79,24 @@ authorities() { # LIST DIR: writes unknown CAs to DIR/new, and the nodes that ha
     done
 }
 has_other_ca() { # LIST: does another node have a CA?
-    authorities "$1" "$stage_dir/ca"
+    collect_offered_cas "$1" "$stage_dir/ca"
     grep -qvxF -- "$(own_id)" "$stage_dir/ca/signers"
 }
 is_uuid() { [[ $1 =~ ^[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}$ ]]; }
 
-node_id() { # this node's identifier; its data directory is made when it is not there
+node_id() { # this node's identifier; creates the data directory if it is missing
     local dir as=()
     if [ -n "$dry" ] && [ ! -f "$(conf_get data_dir)/FORMAT" ]; then
         echo 00000000-0000-4000-8000-000000000000
         return
     fi
     dir=$(conf_get data_dir)
-    [ -n "$dir" ] || fail 78 "data_dir is empty in the configuration: a node of a cluster keeps its data; set data_dir"
+    [ -n "$dir" ] || fail 78 "data_dir is empty in the configuration: a cluster node must store its data; set data_dir"
     [ -f "$dir/FORMAT" ] || echo "$dir" | write "$stage_dir/made"
     if [ ! -d "$dir" ]; then
-        mkdir -p "$dir" && chmod 0750 "$dir" || fail 73 "cannot make $dir"
+        mkdir -p "$dir" && chmod 0750 "$dir" || fail 73 "cannot create $dir"
     fi
-    if is_group && [ -z "$root" ]; then
+    if can_set_group && [ -z "$root" ]; then
         [ -f "$dir/FORMAT" ] || chown bilrost:bilrost "$dir"
         as=(setpriv --reuid bilrost --regid bilrost --clear-groups)
     fi

@@ -10,11 +10,11 @@ answers() { timeout 3 bash -c 'exec 3<>"/dev/tcp/$1/$2"' _ "$1" "$2" 2>/dev/null
 check_disk() {
     local dir free left t0 t1
     dir=$(conf_get data_dir)
-    [ -n "$dir" ] || { hint "disk: data_dir is empty, nothing is kept"; return; }
+    [ -n "$dir" ] || { hint "disk: data_dir is not set, so nothing is stored on disk"; return; }
     [ -d "$dir" ] || dir=${dir%/*}
     read -r free left < <(df -Pk "$dir" | awk 'NR == 2 {print $4, 100 - $5}')
     if [ "${free:-0}" -lt 1048576 ] || [ "${left:-0}" -lt 5 ]; then
-        wrong "disk: $dir has $((free / 1024)) MiB ($left %) left: free some or enlarge it; without space nothing can be acknowledged"
+        wrong "disk: $dir has $((free / 1024)) MiB ($left %) left: free some space or enlarge the disk; a node with a full disk cannot acknowledge messages"
     else
         good "disk: $dir has $((free / 1024)) MiB left"
     fi
@@ -24,20 +24,20 @@ check_disk() {
     t1=$(date +%s%N)
     rm -f "$dir/.setup-probe"
     t1=$(((t1 - t0) / 20000))
-    if [ "$t1" -gt 20000 ]; then hint "disk: a write takes $((t1 / 1000)) ms until it is safe: acknowledgements wait for it; SSDs take 1 to 5"; else good "disk: a write is safe after $t1 us"; fi
+    if [ "$t1" -gt 20000 ]; then hint "disk: a synchronous write takes $((t1 / 1000)) ms, which delays acknowledgements; SSDs take 1 to 5 ms"; else good "disk: a synchronous write takes $t1 us"; fi
 }
 check_clock() {
     local apart others='' is_apart=''
     while read -r apart; do
-        wrong "clock: $apart: timedatectl set-ntp true on both"
+        wrong "clock: $apart: run timedatectl set-ntp true on both hosts"
         is_apart=1
-    done < <(clocks_apart)
+    done < <(clock_skew_alarms)
     [ -z "$is_apart" ] || return 0
-    ! is_node || ! api ready >/dev/null || others='; it agrees with those of the other nodes'
+    ! is_node || ! api ready >/dev/null || others='; it agrees with the clocks of the other nodes'
     case $(timedatectl show -p NTPSynchronized --value 2>/dev/null) in
-    yes) good "clock: kept right by NTP" ;;
-    no) hint "clock: not synchronised by NTP$others: timedatectl set-ntp true (a host joins only if its clock is right to 10 s)" ;;
-    *) hint "clock: cannot ask systemd whether NTP synchronises it$others; it says $(date -u '+%F %T UTC')" ;;
+    yes) good "clock: synchronised by NTP" ;;
+    no) hint "clock: not synchronised by NTP$others: timedatectl set-ntp true (a host joins only if its clock is off by at most 10 s)" ;;
+    *) hint "clock: cannot ask systemd whether NTP synchronises it$others; the time is $(date -u '+%F %T UTC')" ;;
     esac
 }
 check_limits() {
@@ -61,7 +61,7 @@ check_limits() {
 check_certificate() { # WHAT FILE
     [ -f "$2" ] || return 0
     if ! openssl x509 -in "$2" -noout -checkend 0 >/dev/null 2>&1; then
-        wrong "certificate: $1 $2 has expired: $([ "$1" = client ] && echo "bilrost-setup expose" || echo "run bilrost-setup join with a fresh line again")"
+        wrong "certificate: $1 $2 has expired: $([ "$1" = client ] && echo "bilrost-setup expose" || echo "run bilrost-setup join again with a new join line")"
     elif ! openssl x509 -in "$2" -noout -checkend 1209600 >/dev/null 2>&1; then
         hint "certificate: $1 $2 expires within two weeks"
     else
@@ -77,13 +77,13 @@ check_peer() { # ENDPOINT LIST
         return
     fi
     [ "$(endpoint "$at_host" "$at_port")" != "$own" ] || return 0
-    if ! is_loop "$at_host" && ! ip route get "$at_host" >/dev/null 2>&1; then
+    if ! is_loopback "$at_host" && ! ip route get "$at_host" >/dev/null 2>&1; then
         wrong "route: there is no route to $at_host: ip route get $at_host"
         return
     fi
     state=$(awk -v a="$at_host" -v p="$at_port" '$2 == a && $3 == p {s = $5 == "removed" ? "removed" : $4; if (s == "alive") exit} END {print s}' <<<"$2")
     if [ "$state" = removed ]; then
-        hint "gossip: $1 was removed from the cluster; the seeds forget it within two minutes"
+        hint "gossip: $1 was removed from the cluster; it will be removed from the seeds within two minutes"
         return
     fi
     if answers "$at_host" "$at_port"; then good "port: $1 (gossip, tcp) answers"; else wrong "port: $1 (gossip, tcp) does not answer: does that node run, and is $at_port open, tcp and udp?"; fi
@@ -94,7 +94,7 @@ check_peer() { # ENDPOINT LIST
     *) wrong "gossip: $1 is $state: does that node run, and is udp $at_port open in both directions?" ;;
     esac
 }
-check_links_in() { # LIST: each node dials the others by itself, so every living one has a link to here
+check_links_in() { # LIST: each node connects to all others, so every live node must have a link to this one
     local others in='' pause=0 at end=$((SECONDS + 10)) to
     to=$(conf_get rpcConfig.port)
     others=$(awk -v me="$(own_id)" '$4 == "alive" && $1 != me {print $2}' <<<"$1" | sort -u)
@@ -110,36 +110,36 @@ check_links_in() { # LIST: each node dials the others by itself, so every living
         pause=0.5
         in=$(ss -Htn state established "( sport = :$to )" | awk '{sub(/:[0-9]*$/, "", $4); gsub(/[][]|::ffff:/, "", $4); print $4}' | sort -u)
     done
-    good "port: $to (links, tcp) is reached by all others"
+    good "port: $to (links, tcp) is reachable from all other nodes"
 }
 check_service() { # LIST
     local why
     if [ -z "$1" ]; then
-        wrong "service: bilrostd does not answer on $(conf_get apiServerConfig.unixSocket): $(last_words)"
+        wrong "service: bilrostd does not answer on $(conf_get apiServerConfig.unixSocket): $(last_log_line)"
     elif why=$(ctl ready 2>&1); then
-        good "service: serves"
+        good "service: ready"
     else
         why=${why#bilrostctl: }
         wrong "service: ${why//$'\n'/; }"
     fi
 }
-check_put_aside() {
+check_backups() {
     local path
     while read -r path; do
-        hint "old data: $path ($(du -sh "$path" 2>/dev/null | cut -f1)) was put aside: bilrost-setup clean deletes it"
-    done < <(put_aside)
+        hint "old data: $path ($(du -sh "$path" 2>/dev/null | cut -f1)) was kept as a backup: bilrost-setup clean deletes it"
+    done < <(list_backups)
 }
 # Without root: only what every user can read.
 check_as_user() {
-    hint "you are not root: configuration, cluster, certificates and limits are not checked; sudo bilrost-setup check does"
+    hint "you are not root: configuration, cluster, certificates and limits are not checked; sudo bilrost-setup check includes them"
     if has_service; then
-        if systemctl is-active --quiet bilrostd.service; then good "service: runs"; else wrong "service: bilrostd does not run: systemctl status bilrostd"; fi
+        if systemctl is-active --quiet bilrostd.service; then good "service: running"; else wrong "service: bilrostd is not running: systemctl status bilrostd"; fi
     fi
     conf_value[data_dir]=/var/lib/bilrost
     check_disk
     check_end
 }
-check_end() { [ $bad -eq 0 ] || { say "bilrost-setup: $bad thing$([ $bad -eq 1 ] || echo s) to put right"; exit 1; }; }
+check_end() { [ $bad -eq 0 ] || { say "bilrost-setup: $bad problem$([ $bad -eq 1 ] || echo s) found"; exit 1; }; }
 run_check() {
     local list='' resolved at rpc
     need_tools
@@ -148,8 +148,8 @@ run_check() {
         return
     fi
     [ -f "$conf" ] || fail 78 "there is no $conf: install the package bilrost first"
-    if [ -f "$tx/committing" ]; then wrong "a former bilrost-setup did not get to its end: run it again, it rolls back its changes first"; fi
-    if test_conf; then good "configuration: good"; else
+    if [ -f "$transaction_dir/committing" ]; then wrong "an earlier run of bilrost-setup was interrupted: run the command again; it first rolls back the incomplete changes"; fi
+    if test_conf; then good "configuration: valid"; else
         wrong "configuration: $conf_error"
         say "the remaining checks are skipped"
         exit 1
@@ -158,7 +158,7 @@ run_check() {
     host=$(conf_get clusterConfig.host) port=$(conf_get clusterConfig.port)
     resolved=$(getent ahosts "$(hostname)" 2>/dev/null | awk '{print $1; exit}')
     if [ -z "$resolved" ]; then hint "name: $(hostname) has no address in DNS or /etc/hosts"
-    elif is_loop "$resolved" && is_node; then hint "name: $(hostname) is $resolved here; the cluster uses $host, so that does no harm"
+    elif is_loopback "$resolved" && is_node; then hint "name: $(hostname) is $resolved here; the cluster uses $host, so that does no harm"
     else good "name: $(hostname) is $resolved"; fi
     if is_node; then
         list=$(members)
@@ -172,13 +172,13 @@ run_check() {
         check_addresses "$list"
         check_certificate node "$(conf_get rpcConfig.sslConfig.certFile)"
     else
-        hint "cluster: this host is not a node of one: bilrost-setup init, or join LINE"
+        hint "cluster: this host is not a node of a cluster: bilrost-setup init, or join LINE"
     fi
     check_certificate client "$etc/tls/server.pem"
-    [ -f "$listeners_conf" ] || hint "clients: from this machine only, as far as bilrost-setup knows: bilrost-setup expose lets others in"
+    [ -f "$listeners_conf" ] || hint "clients: bilrost-setup has opened no listener to the network: bilrost-setup expose opens listeners for remote clients"
     check_clock
     check_disk
     check_limits
-    check_put_aside
+    check_backups
     check_end
 }

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Reads the configuration, and asks and restarts the service.  Part of bilrost-setup.  SPDX-License-Identifier: Apache-2.0
+# Reads the configuration, and queries and restarts the service.  Part of bilrost-setup.  SPDX-License-Identifier: Apache-2.0
 
 conf_error='' conf_code=''
 declare -A conf_value
@@ -34,7 +34,7 @@ need_tools() {
 }
 need_good_conf() {
     [ -f "$conf" ] || fail 78 "there is no $conf: install the package bilrost first"
-    test_conf || fail 78 "the configuration has a mistake already, correct it first: $conf_error"
+    test_conf || fail 78 "the existing configuration has an error, correct it first: $conf_error"
     conf_load
 }
 is_node() { [ -f "$cluster_conf" ]; }
@@ -44,11 +44,11 @@ api() {
     socket=$(conf_get apiServerConfig.unixSocket)
     "$bilrostctl" --json -H "unix:$socket" "$@" 2>/dev/null
 }
-# The last log lines of the service: if it does not run, they have the reason.
-last_words() {
+# The last log line of the service. If the service is not running, this line gives the reason.
+last_log_line() {
     local said=''
     ! has_service || said=$(journalctl -u bilrostd.service -t bilrostd -n 1 -o cat 2>/dev/null)
-    echo "${said:-systemctl status bilrostd says more}"
+    echo "${said:-see systemctl status bilrostd}"
 }
 service_restart() {
     if ! has_service; then
@@ -57,7 +57,7 @@ service_restart() {
     fi
     systemctl reset-failed bilrostd.service 2>/dev/null
     systemctl enable --quiet bilrostd.service 2>/dev/null
-    systemctl restart bilrostd.service 2>/dev/null || fail 69 "bilrostd does not start: $(last_words)"
+    systemctl restart bilrostd.service 2>/dev/null || fail 69 "bilrostd does not start: $(last_log_line)"
     ! systemctl cat bilrost-sync.timer >/dev/null 2>&1 || systemctl enable --quiet --now bilrost-sync.timer
 }
 # Applies changed listeners and certificates without disconnecting clients; starts a stopped broker.
@@ -81,16 +81,16 @@ members() { # a line each: uuid, address, port, state, and "removed", "revoked" 
          id = value("id"); sub(/^"/, "", id); print id, address, value("port"), state, mark}'
 }
 own_id() { api cluster | sed -n 's/.*"local":"\([0-9a-f-]*\)".*/\1/p'; }
-clocks_apart() { api status | grep -o 'node [^"]*: its clock is [^"]*'; }
+clock_skew_alarms() { api status | grep -o 'node [^"]*: its clock is [^"]*'; }
 rpc_endpoints() { # of all nodes that are alive
     api cluster | grep -o '"state":"alive"[^}]*"rpc":"[^"]*"' | sed 's/.*"rpc":"\(.*\)"/\1/'
 }
-wait_joined() { # until this node serves together with others, which may have to accept a new CA first
+wait_joined() { # waits until this node is ready; the other nodes may have to accept a new CA first
     local end=$((SECONDS + 150)) why=''
     has_service || return 0
     while [ "$SECONDS" -lt "$end" ]; do
         why=$(ctl ready 2>&1) && return 0
         sleep 0.5
     done
-    fail 75 "the node runs but does not serve after 150 s: ${why#bilrostctl: }; see bilrost-setup check"
+    fail 75 "the node is running but not ready after 150 s: ${why#bilrostctl: }; see bilrost-setup check"
 }

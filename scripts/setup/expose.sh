@@ -5,9 +5,9 @@ copy_pair() { # CERT KEY: both are checked and copied to where the service may r
     local a b
     [ -r "$1" ] || fail 78 "cannot read the certificate $1"
     [ -r "$2" ] || fail 78 "cannot read the key $2"
-    a=$(openssl x509 -in "$1" -noout -pubkey 2>/dev/null) && [ -n "$a" ] || fail 78 "$1 is no certificate in PEM form"
-    b=$(openssl pkey -in "$2" -pubout 2>/dev/null </dev/null) && [ -n "$b" ] || fail 78 "$2 is not a key in PEM form without a passphrase"
-    [ "$a" = "$b" ] || fail 78 "the key $2 is not that of the certificate $1"
+    a=$(openssl x509 -in "$1" -noout -pubkey 2>/dev/null) && [ -n "$a" ] || fail 78 "$1 is not a certificate in PEM format"
+    b=$(openssl pkey -in "$2" -pubout 2>/dev/null </dev/null) && [ -n "$b" ] || fail 78 "$2 is not a key in PEM format without a passphrase"
+    [ "$a" = "$b" ] || fail 78 "the key $2 does not match the certificate $1"
     openssl x509 -in "$1" -noout -checkend 0 >/dev/null || fail 78 "the certificate $1 has expired"
     stage "$etc/tls/server.pem" 0640 <"$1"
     stage "$etc/tls/server.key" 0640 <"$2"
@@ -25,7 +25,7 @@ make_pair() {
     new_key | write "$work/key"
     request_of "$work/key" "${names[0]}" | write "$work/csr"
     ca_sign '' "$work/key" "$work/csr" "basicConstraints=critical,CA:FALSE"$'\n'"extendedKeyUsage=serverAuth"$'\n'"subjectAltName=${san#,}" -selfsign | write "$work/pem"
-    [ -s "$work/pem" ] || fail 69 "openssl could not make a certificate"
+    [ -s "$work/pem" ] || fail 69 "openssl could not create a certificate"
     stage "$etc/tls/server.pem" 0640 <"$work/pem"
     stage "$etc/tls/server.key" 0640 <"$work/key"
 }
@@ -55,18 +55,18 @@ run_expose() {
     begin
     need_good_conf
     if [ -n "$acme" ]; then
-        [[ $acme =~ ^[A-Za-z0-9.-]+$ ]] || fail 64 "--acme is \"$acme\", which is no DNS name"
-        [ -r "$root/etc/letsencrypt/live/$acme/fullchain.pem" ] || fail 78 "there is no /etc/letsencrypt/live/$acme: certbot certonly --standalone -d $acme makes it"
+        [[ $acme =~ ^[A-Za-z0-9.-]+$ ]] || fail 64 "--acme is \"$acme\", which is not a DNS name"
+        [ -r "$root/etc/letsencrypt/live/$acme/fullchain.pem" ] || fail 78 "there is no /etc/letsencrypt/live/$acme: certbot certonly --standalone -d $acme creates it"
         copy_pair "$root/etc/letsencrypt/live/$acme/fullchain.pem" "$root/etc/letsencrypt/live/$acme/privkey.pem"
         stage_hook
     elif [ -n "$self_signed" ]; then
         if [ -s "$etc/tls/server.pem" ] && [ ${#names[@]} -eq 0 ]; then
-            say "The certificate $etc/tls/server.pem stays; a new one: --self-signed --name NAME"
+            say "Keeping the certificate $etc/tls/server.pem.  To create a new one, use --self-signed --name NAME"
         else
             make_pair
         fi
     else
-        [ -n "$cert" ] && [ -n "$key" ] || fail 64 "--cert and --key belong together"
+        [ -n "$cert" ] && [ -n "$key" ] || fail 64 "--cert and --key must be given together"
         copy_pair "$cert" "$key"
     fi
     stage_users
@@ -93,7 +93,7 @@ run_expose() {
     add_first_user
     finish
     say ""
-    tell_password
+    print_first_user
     [ "$tls_port" = 0 ] || say "Clients connect with TLS to port $tls_port."
     [ "$wss_port" = 0 ] || say "WebSocket clients connect with TLS to port $wss_port, path /mqtt."
     if [ -n "$console" ]; then

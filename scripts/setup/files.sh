@@ -3,8 +3,8 @@
 # Part of bilrost-setup.
 # SPDX-License-Identifier: Apache-2.0
 
-stage_dir='' is_committed='' is_keeping_new='' was_running=''
-is_group() { getent group bilrost >/dev/null 2>&1 && [ "$(id -u)" = 0 ]; }
+stage_dir='' is_committed='' keep_new_data='' was_running=''
+can_set_group() { getent group bilrost >/dev/null 2>&1 && [ "$(id -u)" = 0 ]; }
 
 write() { # PATH: writes standard input to PATH, or fails with the reason
     local error
@@ -18,15 +18,15 @@ write() { # PATH: writes standard input to PATH, or fails with the reason
 
 # Restores the files of an earlier run that was interrupted, for example by a power failure.
 recover() {
-    [ -d "$tx" ] || return 0
-    if [ -f "$tx/committing" ]; then
-        say "a former run did not get to its end: its changes are taken back"
-        stage_dir=$tx
-        put_back
+    [ -d "$transaction_dir" ] || return 0
+    if [ -f "$transaction_dir/committing" ]; then
+        say "an earlier run was interrupted: rolling back its changes"
+        stage_dir=$transaction_dir
+        roll_back
     fi
-    stage_dir=$tx
-    unmake_data
-    rm -rf "$tx"
+    stage_dir=$transaction_dir
+    remove_new_data_dir
+    rm -rf "$transaction_dir"
 }
 
 begin() {
@@ -44,25 +44,25 @@ begin() {
         *) fail 73 "cannot write $etc: ${error##*: }" ;;
     esac
     exec 9>"$etc/.setup.lock"
-    # the sync of the timer may be running, which takes a moment
-    flock -w 10 9 || fail 75 "another bilrost-setup is at work on this host: wait for it, then run the command again"
+    # the timer may be running bilrost-setup sync, which takes a moment
+    flock -w 10 9 || fail 75 "another bilrost-setup is running on this host: wait for it, then run the command again"
     recover
-    error=$({ mkdir -p "$tx/new" "$tx/old" && : >"$tx/plan"; } 2>&1) || fail 73 "no space left in $etc, or it cannot be written (${error##*: })"
-    stage_dir=$tx
+    error=$({ mkdir -p "$transaction_dir/new" "$transaction_dir/old" && : >"$transaction_dir/plan"; } 2>&1) || fail 73 "no space left in $etc, or it cannot be written (${error##*: })"
+    stage_dir=$transaction_dir
     ! has_service || ! systemctl is-active --quiet bilrostd.service || was_running=1
-    trap 'leave_tidy' EXIT
+    trap 'clean_up_on_exit' EXIT
     trap 'exit 130' INT TERM HUP
 }
 
-leave_tidy() {
+clean_up_on_exit() {
     local code=$?
     if [ "$code" -ne 0 ] && [ -n "$is_committed" ]; then
-        put_back
-        say "the files are as they were before"
+        roll_back
+        say "all file changes were rolled back"
         [ -z "$was_running" ] || systemctl restart bilrostd.service 2>/dev/null
     fi
-    [ "$code" -eq 0 ] || unmark
-    [ "$code" -eq 0 ] || unmake_data
+    [ "$code" -eq 0 ] || cancel_drain
+    [ "$code" -eq 0 ] || remove_new_data_dir
     rm -rf "$stage_dir"
     exit "$code"
 }
@@ -73,7 +73,7 @@ stage() {
     number=$(($(wc -l <"$stage_dir/plan") + 1))
     write "$stage_dir/new/$number"
     chmod "$2" "$stage_dir/new/$number"
-    if [ "$2" = 0640 ] && is_group; then chgrp bilrost "$stage_dir/new/$number"; fi
+    if [ "$2" = 0640 ] && can_set_group; then chgrp bilrost "$stage_dir/new/$number"; fi
     printf '%s %s\n' "$2" "$1" | cat "$stage_dir/plan" - | write "$stage_dir/plan.new"
     mv "$stage_dir/plan.new" "$stage_dir/plan"
 }
@@ -96,7 +96,7 @@ show_plan() {
             say "  replaces  $path (mode $mode)"
             case $path in *.conf) diff -u "$path" "$stage_dir/new/$n" | tail -n +3 | sed 's/^/      /' >&2 ;; esac
         else
-            say "  makes     $path (mode $mode)"
+            say "  creates   $path (mode $mode)"
             case $path in *.conf) sed 's/^/      /' "$stage_dir/new/$n" >&2 ;; esac
         fi
     done <"$stage_dir/plan"
@@ -107,8 +107,8 @@ commit() {
     sync "$stage_dir"/new/* "$stage_dir" 2>/dev/null
     while read -r mode path; do
         n=$((n + 1))
-        mkdir -p "${path%/*}" 2>/dev/null || fail 73 "cannot make ${path%/*}"
-        case ${path%/*} in "$etc/ca" | "$etc/ca/tokens") ;; *) folder_open "${path%/*}" ;; esac
+        mkdir -p "${path%/*}" 2>/dev/null || fail 73 "cannot create ${path%/*}"
+        case ${path%/*} in "$etc/ca" | "$etc/ca/tokens") ;; *) grant_service_access "${path%/*}" ;; esac
         [ ! -e "$path" ] || cp -a "$path" "$stage_dir/old/$n" || fail 73 "no space left to keep the old $path"
     done <"$stage_dir/plan"
     write "$stage_dir/committing" </dev/null
@@ -120,28 +120,28 @@ commit() {
         error=$(mv -f "$stage_dir/new/$n" "$path" 2>&1) || fail 73 "cannot write $path: ${error##*: }"
     done <"$stage_dir/plan"
     sync "$etc" "$etc/conf.d" 2>/dev/null
-    test_conf || fail 78 "with these changes the configuration has a mistake: $conf_error"
+    test_conf || fail 78 "these changes would make the configuration invalid: $conf_error"
 }
-# The service can read it: owned by root, with the group of the service, like /etc/bilrost.
-folder_open() {
+# Lets the service read a directory: owned by root, with the group of the service, like /etc/bilrost.
+grant_service_access() {
     [ "$1" != "$etc" ] && [[ $1 == "$etc"/* ]] || return 0
     chmod 0750 "$1"
-    ! is_group || chgrp bilrost "$1"
+    ! can_set_group || chgrp bilrost "$1"
 }
 
-# A data directory that this run created, and that has no data yet.
-unmake_data() {
+# Removes the data directory if this run created it and it has no data yet.
+remove_new_data_dir() {
     local dir
     read -r dir 2>/dev/null <"$stage_dir/made" || return 0
     [ -e "$dir/log" ] || { rm -f "$dir"/{LOCK,NODE,FORMAT} && rmdir "$dir"; } 2>/dev/null
 }
 
-contents_of() { # DIR BUT ACTION...: applies ACTION to the entries of DIR, except BUT and those of the file system
+contents_of() { # DIR EXCLUDED ACTION...: applies ACTION to the entries of DIR, except EXCLUDED and lost+found
     find "$1" -mindepth 1 -maxdepth 1 ! -path "$2" ! -name lost+found "${@:3}"
 }
-put_back() {
-    take_user_back
-    unmake_data
+roll_back() {
+    remove_added_user
+    remove_new_data_dir
     local n=0 mode path from to
     while read -r mode path; do
         n=$((n + 1))
@@ -153,7 +153,7 @@ put_back() {
         done <"$stage_dir/moved"
         find "$etc"/removed-* -depth -type d -empty -delete 2>/dev/null
     fi
-    if [ -z "$is_keeping_new" ] && read -r from to < <(cat "$stage_dir/aside" 2>/dev/null) && [ -d "$to" ]; then
+    if [ -z "$keep_new_data" ] && read -r from to < <(cat "$stage_dir/aside" 2>/dev/null) && [ -d "$to" ]; then
         if [ "${to%/*}" = "$from" ]; then
             contents_of "$from" "$to" -exec rm -rf {} +
             contents_of "$to" '' -exec mv -t "$from" {} + && rmdir "$to"

@@ -9,14 +9,14 @@ enrol_start() {
         -p "CapabilityBoundingSet=CAP_CHOWN CAP_DAC_OVERRIDE CAP_FOWNER" -p MemoryMax=256M -p TasksMax=64 "$self" serve ||
         fail 69 "cannot start the service that lets hosts join; see journalctl -u bilrost-enrol"
 }
-print_line() { # the join line of a new token
+print_join_line() { # the join line of a new token
     local id secret until
     id=$(random_hex 4) secret=$(random_hex 16) until=$(($(date +%s) + valid))
     mkdir -p "$etc/ca/tokens" 2>/dev/null
     printf 'secret %s\nexpires %s\nuses %s\n' "$secret" "$until" "$uses" | write "$etc/ca/tokens/.$id"
     mv "$etc/ca/tokens/.$id" "$etc/ca/tokens/$id" || fail 73 "cannot write $etc/ca/tokens"
     enrol_start
-    say "On each further host (at most $uses, until $(date -u -d "@$until" '+%F %R UTC')), with the package installed:"
+    say "Run this on each additional host (at most $uses, until $(date -u -d "@$until" '+%F %R UTC')), with the package installed:"
     say ""
     printf 'bilrost-setup join %s/%s-%s/%s/%s\n' "$(sed -n 's/^enrol=//p' "$etc/ca/self")" "$id" "$secret" "$(fingerprint "$etc/ca/ca.pem")" "$until"
     say ""
@@ -38,7 +38,7 @@ run_init() {
     env=${env:-Prod}
     find_host
     need_cluster_ports
-    need_port tcp "$host_at" "$enrol_port" --enrol-port
+    need_port tcp "$host_address" "$enrol_port" --enrol-port
     work=$stage_dir/work
     mkdir "$work"
     uuid=$(node_id) && is_uuid "$uuid" || fail 78 "the data directory $(conf_get data_dir) has no usable identifier"
@@ -46,7 +46,7 @@ run_init() {
     new_key | write "$work/node.key"
     request_of "$work/node.key" "$uuid" | write "$work/node.csr"
     ca_sign "$work/ca.pem" "$work/ca.key" "$work/node.csr" "$(node_extensions "$uuid")" | write "$work/node.pem"
-    [ -s "$work/node.pem" ] || fail 69 "openssl could not make the certificates"
+    [ -s "$work/node.pem" ] || fail 69 "openssl could not create the certificates"
     stage_enrol "$work/ca.pem" "$work/ca.key"
     stage "$etc/cluster/ca.pem" 0640 <"$work/ca.pem"
     stage "$etc/cluster/node.pem" 0640 <"$work/node.pem"
@@ -63,17 +63,17 @@ run_init() {
     finish
     say ""
     say "This host is the first node of the cluster \"$env\" at $host: gossip $port (udp, tcp), links $rpc_port (tcp)."
-    tell_password
-    print_line
+    print_first_user
+    print_join_line
     say "Between the hosts these ports have to be open: $port udp and tcp, $rpc_port tcp; to this host also $enrol_port tcp while hosts"
     say "join.  Next: bilrost-setup expose, bilrost-setup check."
 }
-tell_password() {
+print_first_user() {
     [ -n "$first_password" ] || return 0
     if [ -n "$password_file" ]; then
         say "MQTT user: $user."
     else
-        say "MQTT user: $user, password: $first_password (shown this once; change it: bilrostctl $([ -z "$is_user_due" ] && echo "passwd $passwords_at" || echo "user passwd") $user)"
+        say "MQTT user: $user, password: $first_password (shown only once; to change it: bilrostctl $([ -z "$must_add_user" ] && echo "passwd $passwords_path" || echo "user passwd") $user)"
     fi
 }
 
@@ -85,12 +85,12 @@ run_token() {
     need_tools
     begin
     need_ca
-    [ -n "$dry" ] || print_line
+    [ -n "$dry" ] || print_join_line
 }
 # A separate CA instead of a copy of the first one: no key leaves its host, and the first host may be lost.  The other nodes
 # accept the new one in their next sync, because a node of the cluster has signed its certificate. Certificates of the former
-# CA expire with it, so this node gets a certificate of the new one as soon as the others know it.
-renew_own() {
+# CA expire with it, so this node gets a certificate from the new CA once the other nodes know that CA.
+renew_node_certificate() {
     local work=$stage_dir/work uuid
     uuid=$(own_id)
     if openssl verify -CAfile "$etc/ca/ca.pem" "$etc/cluster/node.pem" >/dev/null 2>&1 || [ -z "$(find "$etc/ca/offer.pem" -mmin +2)" ]; then
@@ -106,7 +106,7 @@ renew_own() {
     commit
     ! has_service || systemctl reload bilrostd.service || fail 69 "bilrostd refused the change: see journalctl -u bilrostd"
     finish
-    say "This node has a certificate of the new CA now."
+    say "This node has a certificate from the new CA now."
 }
 run_take_ca() {
     local work apart
@@ -123,12 +123,12 @@ run_take_ca() {
     fi
     if [ -f "$etc/ca/ca.key" ]; then
         [ -n "$dry" ] || offer_ca
-        renew_own
+        renew_node_certificate
         return 0
     fi
     # certificates with a wrong date would be refused
-    apart=$(clocks_apart | head -n 1)
-    [ -z "$apart" ] || fail 78 "$apart: timedatectl set-ntp true on both, then run the command again"
+    apart=$(clock_skew_alarms | head -n 1)
+    [ -z "$apart" ] || fail 78 "$apart: run timedatectl set-ntp true on both hosts, then run the command again"
     host=$(conf_get clusterConfig.host) port=$(conf_get clusterConfig.port) domain=$(conf_get clusterConfig.clusterDomainName)
     # its name must differ from that of the first CA, which stays valid
     make_ca "$work" "Bilrost cluster $(conf_get clusterConfig.env) $(random_hex 4)"
@@ -150,7 +150,7 @@ offer_ca() {
     why=$(ctl cluster ca-add - <"$etc/ca/offer.pem" 2>&1) ||
         fail 75 "the new CA could not be offered to the other nodes (${why#bilrostctl: }): correct that, then run the command again"
     old=$(api cluster | grep -o '"state":"alive"[^}]*"release":"[^"]*"' | sed 's/.*"release":"//; s/"//' | sort -u)
-    [ "$(wc -l <<<"$old")" -le 1 ] || say "The nodes have different versions (${old//$'\n'/, }): those that do not know take-ca accept the new CA after their upgrade."
+    [ "$(wc -l <<<"$old")" -le 1 ] || say "The nodes have different versions (${old//$'\n'/, }): nodes without support for take-ca accept the new CA after their upgrade."
 }
 run_serve() {
     need_tools
@@ -163,14 +163,14 @@ run_serve() {
         "$etc/ca/tokens" "${program[@]}"
 }
 
-no() { printf '%s\n' "$*"; exit 1; }
+reject_join() { printf '%s\n' "$*"; exit 1; }
 field() { sed -n "/^-----/q; s/^$1=//p" "$stage_dir/request" | head -n 1; }
 put_file() { # NAME PATH
     [ -s "$2" ] || return 0
     printf -- '--- %s\n' "$1"
     sed 's/^/|/' "$2"
 }
-seeds_with() { # the seeds as they are, and ENDPOINT
+seeds_with() { # the current seeds plus ENDPOINT
     local seeds
     seeds=$(conf_get clusterConfig.seedEndpoints)
     [ -n "$seeds" ] || seeds=$(sed -n 's/^self=//p' "$etc/ca/self")
@@ -178,41 +178,41 @@ seeds_with() { # the seeds as they are, and ENDPOINT
 }
 run_sign() {
     local id=${words[0]:-} uuid at their_env their_time skew used seeds domain_now now token=$etc/ca/tokens/${words[0]:-}
-    fail() { shift; no "on the first host: $*"; }
+    fail() { shift; reject_join "on the first host: $*"; }
     exec 9>"$etc/.setup.lock"
-    flock -w 20 9 || no "the first host is busy with another bilrost-setup: try again"
-    [ ! -f "$tx/committing" ] || no "bilrost-setup did not get to its end on the first host: run bilrost-setup check there"
-    rm -rf "$tx"
-    mkdir -p "$tx/new" "$tx/old" && : >"$tx/plan" || no "the first host cannot write $etc"
-    stage_dir=$tx
-    trap 'leave_tidy' EXIT
+    flock -w 20 9 || reject_join "the first host is busy with another bilrost-setup: try again"
+    [ ! -f "$transaction_dir/committing" ] || reject_join "bilrost-setup was interrupted on the first host: run bilrost-setup check there"
+    rm -rf "$transaction_dir"
+    mkdir -p "$transaction_dir/new" "$transaction_dir/old" && : >"$transaction_dir/plan" || reject_join "the first host cannot write $etc"
+    stage_dir=$transaction_dir
+    trap 'clean_up_on_exit' EXIT
     head -c 65536 >"$stage_dir/request"
     conf_load
-    [ -s "$token" ] || no "the token was withdrawn"
+    [ -s "$token" ] || reject_join "the token was withdrawn"
     uuid=$(field uuid) at=$(field at) their_env=$(field env) their_time=$(field time)
-    is_uuid "$uuid" && [[ $at =~ ^[][0-9a-zA-Z._:-]+:[0-9]+$ ]] && [[ $their_time =~ ^[0-9]{1,12}$ ]] || no "the request cannot be understood: the versions of bilrost on both hosts are too far apart"
+    is_uuid "$uuid" && [[ $at =~ ^[][0-9a-zA-Z._:-]+:[0-9]+$ ]] && [[ $their_time =~ ^[0-9]{1,12}$ ]] || reject_join "the request cannot be understood: the versions of bilrost on both hosts are too far apart"
     now=$(date +%s)
     skew=$((their_time - now))
     if [ "${skew#-}" -gt 10 ]; then
-        no "your clock is ${skew#-} s $([ $skew -gt 0 ] && echo ahead of || echo behind) that of the first host: set it (timedatectl set-ntp true), then run the command again"
+        reject_join "your clock is ${skew#-} s $([ $skew -gt 0 ] && echo ahead of || echo behind) that of the first host: set it (timedatectl set-ntp true), then run the command again"
     fi
     env=$(conf_get clusterConfig.env)
-    [ -z "$their_env" ] || [ "$their_env" = "$env" ] || no "this is the cluster \"$env\", not \"$their_env\": omit --env, or use a join line of the other cluster"
-    [ "$at" != "$(sed -n 's/^self=//p' "$etc/ca/self")" ] || no "$at is the first host itself: give this host's own address with --host"
+    [ -z "$their_env" ] || [ "$their_env" = "$env" ] || reject_join "this is the cluster \"$env\", not \"$their_env\": omit --env, or use a join line of the other cluster"
+    [ "$at" != "$(sed -n 's/^self=//p' "$etc/ca/self")" ] || reject_join "$at is the first host itself: give this host's own address with --host"
     uses=$(sed -n 's/^uses //p' "$token")
     used=$(sed -n 's/^used //p' "$token")
     if ! grep -qxF -- "$at" <<<"$used"; then
-        [ "$(grep -c . <<<"$used")" -lt "$uses" ] || no "this join line was used by as many hosts as it was made for ($uses): bilrost-setup token on the first host prints another"
+        [ "$(grep -c . <<<"$used")" -lt "$uses" ] || reject_join "this join line has reached its limit of hosts ($uses): bilrost-setup token on the first host prints another"
         expires=$(sed -n 's/^expires //p' "$token")
-        # after the last use it continues for ten minutes, for a host that did not get its answer
+        # after its last use, the token stays valid for ten minutes, for a host that did not get its answer
         if [ "$(grep -c . <<<"$used")" -eq $((uses - 1)) ] && [ "$expires" -gt $((now + 600)) ]; then expires=$((now + 600)); fi
-        { sed "s/^expires .*/expires $expires/" "$token"; echo "used $at"; } >"$etc/ca/tokens/.$id" && mv "$etc/ca/tokens/.$id" "$token" || no "the first host cannot write $etc/ca"
+        { sed "s/^expires .*/expires $expires/" "$token"; echo "used $at"; } >"$etc/ca/tokens/.$id" && mv "$etc/ca/tokens/.$id" "$token" || reject_join "the first host cannot write $etc/ca"
     fi
     sed -n '/^-----BEGIN/,/^-----END/p' "$stage_dir/request" >"$stage_dir/csr"
-    openssl req -in "$stage_dir/csr" -noout -verify >/dev/null 2>&1 || no "the certificate request is damaged"
+    openssl req -in "$stage_dir/csr" -noout -verify >/dev/null 2>&1 || reject_join "the certificate request is damaged"
     openssl req -in "$stage_dir/csr" -noout -pubkey >"$stage_dir/pub" 2>/dev/null
-    # we choose the name, the host has the key
-    ca_sign "$etc/ca/ca.pem" "$etc/ca/ca.key" "$stage_dir/csr" "$(node_extensions "$uuid")" >"$stage_dir/pem" 2>/dev/null && [ -s "$stage_dir/pem" ] || no "the first host could not sign: is its disk full?"
+    # the CA sets the name in the certificate; the private key stays on the joining host
+    ca_sign "$etc/ca/ca.pem" "$etc/ca/ca.key" "$stage_dir/csr" "$(node_extensions "$uuid")" >"$stage_dir/pem" 2>/dev/null && [ -s "$stage_dir/pem" ] || reject_join "the first host could not sign: is its disk full?"
     seeds=$(seeds_with "$at")
     domain_now=$(sed -n 's/^domain=//p' "$etc/ca/self")
     if [ "$seeds" != "$(conf_get clusterConfig.seedEndpoints)" ]; then

@@ -1,8 +1,8 @@
 # shellcheck shell=bash
-# join: a further host.  Part of bilrost-setup.  SPDX-License-Identifier: Apache-2.0
+# join: adds this host to a cluster.  Part of bilrost-setup.  SPDX-License-Identifier: Apache-2.0
 
 first='' first_host='' token='' pin='' expires=''
-read_line() {
+parse_join_line() {
     local line=${words[0]:-}
     [ "${#words[@]}" -eq 1 ] && IFS=/ read -r first token pin expires <<<"$line" &&
         [[ $first =~ ^[][0-9a-zA-Z.:-]+:[0-9]+$ && $token =~ ^[0-9a-f]{8}-[0-9a-f]{32}$ && $pin =~ ^[0-9a-f]{64}$ && $expires =~ ^[0-9]+$ ]] ||
@@ -19,12 +19,12 @@ fetch_ca() { # FILE
     mkdir -p "$work"
     timeout 15 openssl s_client -connect "$first" -showcerts </dev/null >"$work/all" 2>"$work/error"
     grep -q 'BEGIN CERTIFICATE' "$work/all" ||
-        fail 69 "nobody answers at $first: is the line still valid (bilrost-setup token on $first_host prints another), and is tcp port ${first##*:} open between the hosts?"
+        fail 69 "no answer from $first: is the line still valid (bilrost-setup token on $first_host prints another), and is tcp port ${first##*:} open between the hosts?"
     split_pem CERTIFICATE "$work" <"$work/all"
     for n in "$work"/*.pem; do
         [ "$(fingerprint "$n")" != "$pin" ] || { openssl x509 -in "$n" | write "$1"; return; }
     done
-    fail 77 "$first does not show the certificate that the join line names: the line belongs to another cluster, or the connection is intercepted; nothing was sent"
+    fail 77 "$first does not present the certificate that the join line names: the line belongs to another cluster, or the connection is intercepted; nothing was sent"
 }
 enrol() { # CA REQUEST: the answer into $stage_dir/answer
     local verify=(-verify_ip "$first_host") status
@@ -38,25 +38,25 @@ enrol() { # CA REQUEST: the answer into $stage_dir/answer
     status=$(sed -n '1s/^HTTP\/1.[01] \([0-9]*\).*/\1/p' "$stage_dir/raw")
     case $status in
     200) ;;
-    401) fail 77 "$first_host refuses: $(head -n 1 "$stage_dir/answer"); bilrost-setup token there prints another line" ;;
-    409) fail 78 "$first_host refuses: $(head -n 1 "$stage_dir/answer")" ;;
+    401) fail 77 "$first_host rejected the request: $(head -n 1 "$stage_dir/answer"); bilrost-setup token there prints another line" ;;
+    409) fail 78 "$first_host rejected the request: $(head -n 1 "$stage_dir/answer")" ;;
     *) fail 69 "$first sent an incomplete answer${status:+ (status $status)}: try again, then see journalctl -u bilrost-enrol there" ;;
     esac
     [ "$(head -n 1 "$stage_dir/answer")" = 'bilrost-enrol 1' ] && [ "$(tail -n 1 "$stage_dir/answer")" = '--- end' ] ||
-        fail 69 "the answer of $first was cut off: run the command again"
+        fail 69 "the answer from $first was truncated: run the command again"
 }
 answer() { sed -n "/^---/q; s/^$1=//p" "$stage_dir/answer"; }
 has_answer() { grep -qxF -- "--- $1" "$stage_dir/answer"; }
 answer_file() { awk -v want="--- $1" '/^--- / {on = $0 == want; next} on {print substr($0, 2)}' "$stage_dir/answer"; }
 
 # Data from before the join are kept in another directory, because they do not belong to the cluster.
-set_aside() {
+back_up_data_dir() {
     local dir to
     dir=$(conf_get data_dir)
     [ -f "$dir/FORMAT" ] || return 0
     to=$dir.before-$(date +%Y%m%d-%H%M%S)
     [ "$(stat -c %d "$dir")" = "$(stat -c %d "${dir%/*}")" ] || to=$dir/${to##*.} # a separate disk cannot be renamed
-    say "The earlier data of this host (sessions, retained messages) is put aside: $to"
+    say "The earlier data of this host (sessions, retained messages) is moved to $to"
     [ -z "$dry" ] || return 0
     ! has_service || systemctl stop bilrostd.service
     echo "$dir $to" | write "$stage_dir/aside"
@@ -66,12 +66,12 @@ set_aside() {
         mkdir "$to" && contents_of "$dir" "$to" -exec mv -t "$to" {} +
     else
         mv "$dir" "$to"
-    fi 2>/dev/null || fail 73 "cannot put $dir aside: is there space, and is it writable?"
+    fi 2>/dev/null || fail 73 "cannot move $dir to $to: is there space, and is it writable?"
     conf_load
 }
 run_join() {
     local uuid was_node='' seeds
-    read_line
+    parse_join_line
     need_tools
     begin
     need_good_conf
@@ -80,7 +80,7 @@ run_join() {
         was_node=1
         fingerprints "$(conf_get rpcConfig.sslConfig.trustCertsFile)" | grep -qxF "$pin" ||
             fail 78 "this host is a node of another cluster, \"$(conf_get clusterConfig.env)\": bilrost-setup leave first"
-        [ "$(fingerprint "$etc/ca/ca.pem")" != "$pin" ] || fail 78 "this is the host that printed the line: run join on the others"
+        [ "$(fingerprint "$etc/ca/ca.pem")" != "$pin" ] || fail 78 "this is the host that printed the line: run join on the other hosts"
         host=$(conf_get clusterConfig.host) port=$(conf_get clusterConfig.port) rpc_port=$(conf_get rpcConfig.port)
     else
         [ "$(conf_get clusterConfig.enable)" != true ] || fail 78 "clusterConfig is already in the configuration, written by hand: remove it first"
@@ -88,36 +88,36 @@ run_join() {
         need_cluster_ports
     fi
     if [ -n "$dry" ]; then
-        say "Would ask $first to let $host in as a node, and with its answer make or replace these files:"
+        say "Would ask $first to add $host as a node, and would then create or replace these files:"
         printf '  %s\n' "$cluster_conf" "$users_conf" "$etc"/cluster/{ca.pem,node.pem,node.key,gossip.keys} "$etc/api-tokens" >&2
         return 0
     fi
-    [ -n "$was_node" ] || set_aside
+    [ -n "$was_node" ] || back_up_data_dir
     uuid=$(node_id) && is_uuid "$uuid" || fail 78 "the data directory $(conf_get data_dir) has no usable identifier"
     new_key | write "$stage_dir/node.key"
     printf 'uuid=%s\nat=%s\nenv=%s\ntime=%s\n' "$uuid" "$(endpoint "$host" "$port")" "$env" "$(date +%s)" | write "$stage_dir/ask"
-    request_of "$stage_dir/node.key" "$uuid" >>"$stage_dir/ask" || fail 69 "openssl could not make a certificate request"
+    request_of "$stage_dir/node.key" "$uuid" >>"$stage_dir/ask" || fail 69 "openssl could not create a certificate request"
     enrol "$stage_dir/ca.pem" "$stage_dir/ask"
     answer_file ca.pem | stage "$etc/cluster/ca.pem" 0640 # all CAs of the cluster, and the one that the join line names
     answer_file node.pem | stage "$etc/cluster/node.pem" 0640
     stage "$etc/cluster/node.key" 0640 <"$stage_dir/node.key"
     answer_file gossip.keys | stage "$etc/cluster/gossip.keys" 0640
     openssl verify -CAfile "$stage_dir/ca.pem" "$(staged "$etc/cluster/node.pem")" >/dev/null 2>&1 || fail 69 "the certificate from $first is not valid: run the command again"
-    take_users
+    stage_shared_users
     env=$(answer env) seeds=$(answer seeds)
     stage_cluster_conf "$env" "$seeds" "$(answer domain)"
     show_plan
     commit
     service_restart
     wait_joined
-    is_keeping_new=1
+    keep_new_data=1
     finish
     say ""
     say "This host is a node of the cluster \"$env\" at $host; all nodes: ${seeds//,/, }."
     say "Next: bilrost-setup expose, bilrost-setup check."
 }
-# Users and tokens are the same on all nodes, so a new node gets those of the cluster. Its own ones are kept in a copy.
-take_file() { # NAME PATH
+# Users and tokens are the same on all nodes, so a new node gets those of the cluster. A copy of its previous files is kept.
+stage_shared_file() { # NAME PATH
     local own=$2
     if [ -s "$own" ]; then
         ! cmp -s "$own" <(answer_file "$1") || return 0
@@ -126,15 +126,15 @@ take_file() { # NAME PATH
             return
         fi
         stage "$etc/removed-$(date +%Y%m%d-%H%M%S)/$1" 0640 <"$own"
-        say "  note      $own was this host's own; the cluster's replaces it, and a copy is kept"
+        say "  note      $own is replaced by the cluster's file; a copy of the old file is kept"
     fi
     answer_file "$1" | stage "$own" 0640
 }
-take_users() {
+stage_shared_users() {
     local passwords tokens
     passwords=$(conf_get auth.password_file) tokens=$(conf_get apiServerConfig.tokenFile)
     [ -n "$passwords" ] || ! has_answer passwords || passwords=$etc/passwords
-    [ -z "$passwords" ] || take_file passwords "$passwords"
-    take_file api-tokens "${tokens:-$etc/api-tokens}"
+    [ -z "$passwords" ] || stage_shared_file passwords "$passwords"
+    stage_shared_file api-tokens "${tokens:-$etc/api-tokens}"
     stage_users_conf "$passwords" "${tokens:-$etc/api-tokens}"
 }

@@ -1,8 +1,8 @@
 # shellcheck shell=bash
 # leave, reset and clean: removes a host from the cluster.  Part of bilrost-setup.  SPDX-License-Identifier: Apache-2.0
 
-# take_away PATH...: removes the files at the commit; a copy is kept in $etc/removed-TIME.
-take_away() {
+# remove_with_backup PATH...: removes the files at the commit; a copy is kept in $etc/removed-TIME.
+remove_with_backup() {
     local path n=0 keep
     keep=$etc/removed-$(date +%Y%m%d-%H%M%S)
     for path in "$@"; do
@@ -20,12 +20,12 @@ take_away() {
 }
 
 # ---- leave ---------------------------------------------------------------------------------------------------------------------
-# The removal mark that drains this node. It can be undone until the run ends.
-marked=''
-unmark() { # called when the run fails or is interrupted
-    local end=$((SECONDS + 30)) node=$marked
+# The ID of this node while it is being drained. The drain can be cancelled until the run ends.
+draining_node=''
+cancel_drain() { # called when the run fails or is interrupted
+    local end=$((SECONDS + 30)) node=$draining_node
     [ -n "$node" ] || return 0
-    marked=''
+    draining_node=''
     until ctl undrain "$node" >/dev/null 2>&1; do
         if [ "$SECONDS" -ge "$end" ]; then
             say "This node is still out of service: bilrostctl undrain $node puts it back."
@@ -36,16 +36,16 @@ unmark() { # called when the run fails or is interrupted
     say "This node is back in service."
 }
 replicas_left() { # prints the number of replicas on this node, or nothing when it does not answer
-    api drain list | tr '{' '\n' | sed -n "/\"node\":\"$marked\"/,\$p" | sed -n 's/.*"leaders":\([0-9]*\),"replicas":\([0-9]*\).*/\2/p' | head -n 1
+    api drain list | tr '{' '\n' | sed -n "/\"node\":\"$draining_node\"/,\$p" | sed -n 's/.*"leaders":\([0-9]*\),"replicas":\([0-9]*\).*/\2/p' | head -n 1
 }
 # The other nodes get all replicas of this one first, so that every range keeps its majority when the next host leaves.
-empty_node() { # NUMBER of other nodes in service
+drain_node() { # NUMBER of other nodes in service
     local left last='' since=$SECONDS why option=()
     [ "$1" -ge 3 ] || option=(fewer-replicas)
-    say "  empties   this node: $1 other nodes take over its data and clients"
+    say "  drains    this node: $1 other nodes take over its data and clients"
     [ -z "$dry" ] || return 0
-    marked=$(own_id)
-    why=$(ctl drain remove "$marked" "${option[@]}" 2>&1) || { marked=''; fail 78 "this node cannot leave: ${why#bilrostctl: }"; }
+    draining_node=$(own_id)
+    why=$(ctl drain remove "$draining_node" "${option[@]}" 2>&1) || { draining_node=''; fail 78 "this node cannot leave: ${why#bilrostctl: }"; }
     while :; do
         left=$(replicas_left)
         [ "$left" != 0 ] || return 0
@@ -54,7 +54,7 @@ empty_node() { # NUMBER of other nodes in service
             last=$left since=$SECONDS
         fi
         [ $((SECONDS - since)) -lt "${BILROST_LEAVE_SECONDS:-300}" ] ||
-            fail 75 "the other nodes do not take over the last ${left:+$left }replicas: bilrostctl status says why; or leave with --force"
+            fail 75 "the other nodes did not take over the last ${left:+$left }replicas: bilrostctl status shows why; or leave with --force"
         sleep 0.5
     done
 }
@@ -79,8 +79,8 @@ leave_cluster() { # hands over the replicas of this node, or says why that is no
         say "  leaves    without handing over its data, because not all ranges have a leader"
         return 0
     fi
-    [ "$others" -eq 0 ] || empty_node "$others"
-    [ -n "$dry" ] || has_service || { marked=''; fail 75 "this node is empty now: stop bilrostd, then run the same again"; }
+    [ "$others" -eq 0 ] || drain_node "$others"
+    [ -n "$dry" ] || has_service || { draining_node=''; fail 75 "this node is drained: stop bilrostd, then run the command again"; }
 }
 run_leave() {
     need_tools
@@ -93,15 +93,15 @@ run_leave() {
         systemctl stop bilrost-enrol.service 2>/dev/null
         systemctl disable --quiet --now bilrost-sync.timer bilrost-address.service 2>/dev/null
     fi
-    take_away "$cluster_conf" "$addresses_conf" "$keepalived_conf" "$etc/cluster" "$etc/ca"
-    set_aside
+    remove_with_backup "$cluster_conf" "$addresses_conf" "$keepalived_conf" "$etc/cluster" "$etc/ca"
+    back_up_data_dir
     finish
     rm -f "$stage_dir/aside"
     [ -z "$dry" ] || return 0
-    marked=''
-    ! has_service || systemctl start bilrostd.service || fail 69 "bilrostd does not start alone: see journalctl -u bilrostd"
+    draining_node=''
+    ! has_service || systemctl start bilrostd.service || fail 69 "bilrostd does not start as a single broker: see journalctl -u bilrostd"
     say "This host has left the cluster.  It runs as a single broker now, with no data.  The other nodes remove it from their seeds
-within two minutes.  bilrost-setup clean deletes what was put aside."
+within two minutes.  bilrost-setup clean deletes the old data and files."
 }
 
 # ---- reset ---------------------------------------------------------------------------------------------------------------------
@@ -118,14 +118,14 @@ run_reset() {
         systemctl stop bilrostd.service bilrost-enrol.service 2>/dev/null
         systemctl disable --quiet --now bilrost-address.service 2>/dev/null
     fi
-    take_away "$cluster_conf" "$addresses_conf" "$keepalived_conf" "$users_conf" "$listeners_conf" "$etc/cluster" "$etc/ca" "$etc/tls" "$root/etc/letsencrypt/renewal-hooks/deploy/bilrost"
-    [ -n "$dry" ] || test_conf || fail 78 "what would be left of the configuration has a mistake: $conf_error"
+    remove_with_backup "$cluster_conf" "$addresses_conf" "$keepalived_conf" "$users_conf" "$listeners_conf" "$etc/cluster" "$etc/ca" "$etc/tls" "$root/etc/letsencrypt/renewal-hooks/deploy/bilrost"
+    [ -n "$dry" ] || test_conf || fail 78 "the remaining configuration would be invalid: $conf_error"
     finish
     if [ -n "$delete_data" ] && [ -n "$dir" ] && [ -f "$dir/FORMAT" ]; then
-        say "  removes   everything in $dir, for good"
+        say "  removes   everything in $dir, permanently"
         [ -n "$dry" ] || rm -rf "${dir:?}"/*
     elif [ -n "$dir" ] && [ -f "$dir/FORMAT" ]; then
-        set_aside
+        back_up_data_dir
         finish
         rm -f "$stage_dir/aside"
     fi
@@ -137,7 +137,7 @@ run_reset() {
 # ---- clean ---------------------------------------------------------------------------------------------------------------------
 # Leftovers of init, join, leave and reset: old data beside data_dir, or in it when it is a disk of its own, and files in
 # removed-TIME.
-put_aside() {
+list_backups() {
     local dir
     dir=$(conf_get data_dir)
     [ -z "$dir" ] || find "${dir%/*}" -maxdepth 1 -type d -regex ".*/${dir##*/}\.before-[0-9]+-[0-9]+" 2>/dev/null
@@ -153,6 +153,6 @@ run_clean() {
         say "  deletes   $path ($(du -sh "$path" 2>/dev/null | cut -f1))"
         n=$((n + 1))
         [ -n "$dry" ] || rm -rf "${path:?}" || fail 73 "cannot delete $path"
-    done < <(put_aside)
-    [ $n -gt 0 ] || say "Nothing was put aside: nothing to delete."
+    done < <(list_backups)
+    [ $n -gt 0 ] || say "There are no old data or files: nothing to delete."
 }

@@ -3,7 +3,7 @@
 # SPDX-License-Identifier: Apache-2.0
 
 # ---- sync: the seeds and the CAs of the cluster ---------------------------------------------------------------------------
-# A seed that is a name stays a name; one without an address now stays as it is.
+# A seed given as a name stays a name. A seed that does not resolve at the moment is kept.
 numeric() { # ENDPOINT
     local at_host at_port found
     split "$1"
@@ -12,13 +12,13 @@ numeric() { # ENDPOINT
     [ -z "$found" ] || endpoint "$found" "$at_port"
 }
 # Whether this node has been ready for a minute. Then it knows all members, also those that are down.
-knows_all() {
+knows_all_members() {
     [ "$(api cluster | grep -o "{\"id\":\"$(own_id)\"[^}]*}" | sed 's/.*"sinceSeconds":\([0-9]*\).*/\1/')" -ge 60 ] 2>/dev/null &&
         api ready >/dev/null
 }
 seeds_of() { # LIST SEEDS: the seeds that are members now, in the same order, because the first one creates the stores
     local seeds='' at is_complete='' uuid address at_port state mark known
-    ! knows_all || is_complete=1
+    ! knows_all_members || is_complete=1
     for at in ${2//,/ }; do
         known=$(numeric "$at")
         state=$(awk -v at="$known" '{a = $2 ~ /:/ ? "[" $2 "]:" $3 : $2 ":" $3}
@@ -48,7 +48,7 @@ run_sync() {
     [ -n "$list" ] || fail 69 "bilrostd does not answer on $(conf_get apiServerConfig.unixSocket): systemctl status bilrostd"
     host=$(conf_get clusterConfig.host) port=$(conf_get clusterConfig.port) rpc_port=$(conf_get rpcConfig.port)
     work=$(mktemp -d) || fail 73 "cannot write to ${TMPDIR:-/tmp}"
-    authorities "$list" "$work"
+    collect_offered_cas "$list" "$work"
     seeds=$now
     [ "$(wc -l <<<"$list")" -le 1 ] || seeds=$(seeds_of "$list" "$now")
     ! has_stale_keepalived "$seeds" || is_stale=1
@@ -63,7 +63,7 @@ run_sync() {
     [ -z "$dry" ] || return 0
     commit
     [ -z "$(staged "$etc/cluster/ca.pem")" ] || ! has_service || systemctl reload bilrostd.service ||
-        fail 69 "bilrostd does not take the certificate of another CA: see journalctl -u bilrostd"
+        fail 69 "bilrostd does not accept the certificate of another CA: see journalctl -u bilrostd"
     [ -z "$is_stale" ] || addresses_restart
     finish
 }
@@ -76,7 +76,7 @@ run_move() {
     begin
     is_node || fail 78 "this host is not a node of a cluster: bilrost-setup init, or join LINE"
     # the old address may not exist any more, and then the configuration cannot be used unchanged
-    test_conf || [ "$conf_code" = 69 ] || fail 78 "the configuration has a mistake already, correct it first: $conf_error"
+    test_conf || [ "$conf_code" = 69 ] || fail 78 "the existing configuration has an error, correct it first: $conf_error"
     conf_load
     port=$(conf_get clusterConfig.port) rpc_port=$(conf_get rpcConfig.port)
     old=$(endpoint "$(conf_get clusterConfig.host)" "$port")
@@ -108,7 +108,7 @@ run_move() {
     addresses_restart
     finish
     if has_service && systemctl is-active --quiet bilrost-enrol.service; then enrol_start; fi
-    say "This node is reached at $host now.  The other nodes know it, and write it into their seeds within two minutes."
+    say "This node is reachable at $host now.  The other nodes know the address, and write it into their seeds within two minutes."
     [ ! -f "$etc/ca/ca.key" ] || say "Join lines with the old address are no longer valid: bilrost-setup token prints another one."
     ! is_old_in_certificate "${old%:*}" || say "The certificate for clients names ${old%:*}: run bilrost-setup expose again."
 }
@@ -122,12 +122,12 @@ keyring() { # ORDER ARGUMENT [INPUT]: repeats the keyring command until all node
         why=$(ctl cluster "keyring-$1" "$2" 2>&1 <<<"${3:-}") && return
         sleep 0.5
     done
-    fail 75 "the keys of gossip could not be changed (${why#bilrostctl: }): run the command again"
+    fail 75 "the gossip keys could not be changed (${why#bilrostctl: }): run the command again"
 }
 keyring_list() { api cluster keyring | grep -o '"key":"[0-9a-f]*"' | cut -d'"' -f4; }
 state_of() { members | awk -v u="$1" '$1 == u {print $4}'; }
-# Its replicas are replaced at once. An isolated node counts as alive for some more seconds.
-give_up() { # UUID
+# Makes the cluster forget a node, so that its replicas are replaced at once. An isolated node counts as alive for some more seconds.
+forget_member() { # UUID
     local end=$((SECONDS + 60)) why=''
     while [ -n "$(state_of "$1")" ]; do
         why=$(ctl cluster forget "$1" 2>&1) && return
@@ -146,7 +146,7 @@ run_forget() {
     [ -n "$list" ] || fail 69 "bilrostd does not answer on $(conf_get apiServerConfig.unixSocket): systemctl status bilrostd"
     while read -r other address at_port seen mark; do
         if [ "$node" = "$other" ] || [ "$node" = "$address" ] || [ "$node" = "$(endpoint "$address" "$at_port")" ]; then
-            [ -z "$uuid" ] || fail 64 "$node is more than one node: name it by its UUID (bilrostctl cluster lists them)"
+            [ -z "$uuid" ] || fail 64 "$node matches more than one node: name it by its UUID (bilrostctl cluster lists them)"
             uuid=$other at=$(endpoint "$address" "$at_port") state=$seen
         elif [ "$seen" = dead ] || [ "$seen" = suspect ]; then
             away=$other
@@ -160,24 +160,24 @@ run_forget() {
         [ -z "$away" ] || fail 78 "$away does not answer, and would not get the new keys: bring it back first, or forget it first with --force"
     fi
     say "  revokes   the certificate of $uuid${at:+ ($at)}, on all nodes"
-    say "  replaces  the key of gossip, on all nodes"
+    say "  replaces  the gossip key, on all nodes"
     [ -z "$dry" ] || return 0
     ctl cluster revoke "$uuid" >&2 || fail 69 "bilrostd refused the revocation: see journalctl -u bilrostd"
-    [ "$state" = alive ] || give_up "$uuid"
+    [ "$state" = alive ] || forget_member "$uuid"
     before=$(keyring_list)
     key=$(random_hex 32)
     keyring add - "$key"
     print=$(grep -vxF -- "$before" <(keyring_list))
     keyring use "$print"
     for other in $before; do keyring remove "$other"; done
-    # hosts that join from now on get this one
+    # hosts that join from now on get the new key
     echo "$key" | stage "$(conf_get clusterConfig.keyFile)" 0640
     commit
     finish
-    [ "$state" != alive ] || give_up "$uuid"
+    [ "$state" != alive ] || forget_member "$uuid"
     [ -z "$at" ] || forget_seed "$at"
-    say "$uuid is no node any more.  On other nodes clusterConfig.keyFile is outdated, which does no harm: they keep the new key in"
-    say "data_dir.  That host comes back only as a new node: bilrost-setup leave there, then join."
+    say "$uuid is no longer a member.  On other nodes clusterConfig.keyFile is outdated, which does no harm: they keep the new key in"
+    say "data_dir.  That host can only return as a new node: run bilrost-setup leave there, then join."
 }
 forget_seed() { # ENDPOINT
     local now seeds='' at

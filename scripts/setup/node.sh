@@ -15,7 +15,7 @@ rpcConfig: { host = "$host"; port = $rpc_port; enableSSL = true;
   sslConfig: { certFile = "$etc/cluster/node.pem"; keyFile = "$etc/cluster/node.key"; trustCertsFile = "$etc/cluster/ca.pem"; }; };
 END
 }
-first_password='' passwords_at='' is_user_due=''
+first_password='' passwords_path='' must_add_user=''
 read_password() {
     if [ -n "$password_file" ]; then
         [ "$password_file" != - ] || password_file=/dev/stdin
@@ -26,21 +26,21 @@ read_password() {
 }
 make_password_file() {
     local fresh error
-    passwords_at=${passwords_at:-$etc/passwords}
+    passwords_path=${passwords_path:-$etc/passwords}
     fresh=$(mktemp -d) || fail 73 "cannot write to ${TMPDIR:-/tmp}"
-    error=$(printf '%s\n' "$first_password" | "$bilrostctl" passwd "$fresh/p" "$user" 2>&1) || { rm -rf "$fresh"; fail 73 "cannot make a password file: $error"; }
-    stage "$passwords_at" 0640 <"$fresh/p"
+    error=$(printf '%s\n' "$first_password" | "$bilrostctl" passwd "$fresh/p" "$user" 2>&1) || { rm -rf "$fresh"; fail 73 "cannot create a password file: $error"; }
+    stage "$passwords_path" 0640 <"$fresh/p"
     rm -rf "$fresh"
 }
 # A first user, and a credential for the admin API, where the configuration has none.  The user is stored in the cluster,
 # or in a password file if this run does not start the service.
 stage_users() {
     local tokens
-    passwords_at=$(conf_get auth.password_file) tokens=$(conf_get apiServerConfig.tokenFile)
-    if [ -z "$passwords_at" ] || [ ! -s "$passwords_at" ]; then
+    passwords_path=$(conf_get auth.password_file) tokens=$(conf_get apiServerConfig.tokenFile)
+    if [ -z "$passwords_path" ] || [ ! -s "$passwords_path" ]; then
         read_password
         if has_service; then
-            is_user_due=1
+            must_add_user=1
             [ -z "$dry" ] || say "  adds      the user $user, unless the cluster has users"
         else
             make_password_file
@@ -50,7 +50,7 @@ stage_users() {
         tokens=$etc/api-tokens
         [ -s "$tokens" ] || printf '# ROLE TOKEN: who may use the admin API over TCP.\nadmin %s\n' "$(random_hex 24)" | stage "$tokens" 0640
     fi
-    stage_users_conf "$passwords_at" "$tokens"
+    stage_users_conf "$passwords_path" "$tokens"
 }
 stage_users_conf() { # PASSWORDS(empty: none) TOKENS
     [ ! -f "$users_conf" ] || return 0
@@ -63,7 +63,7 @@ stage_users_conf() { # PASSWORDS(empty: none) TOKENS
 # Call it once the node is ready.  A later failure in this run removes the user again.
 add_first_user() {
     local error
-    [ -n "$is_user_due" ] || return 0
+    [ -n "$must_add_user" ] || return 0
     wait_joined
     error=$(ctl --json user 2>&1) || fail 75 "cannot read the users of the cluster: ${error#bilrostctl: }"
     if [[ $error == *'"name"'* ]]; then
@@ -73,10 +73,10 @@ add_first_user() {
     echo "$user" | write "$stage_dir/user"
     error=$(printf '%s\n' "$first_password" | ctl user add "$user" 2>&1) || fail 75 "cannot add the user $user: ${error#bilrostctl: }"
 }
-take_user_back() {
+remove_added_user() {
     local name
     read -r name 2>/dev/null <"$stage_dir/user" || return 0
     conf_load
     ctl user remove "$name" >/dev/null 2>&1 || ! ctl user show "$name" >/dev/null 2>&1 ||
-        say "the user $name could not be removed again: bilrostctl user remove $name"
+        say "the user $name could not be removed during the rollback: bilrostctl user remove $name"
 }

@@ -13,7 +13,7 @@ is_v6() { [[ $1 == *:* ]]; }
 # The interface whose network contains the address. The route to the address itself would be lo while this host has it.
 interface_of() { # ADDRESS
     local version=-4
-    if is_loop "$1"; then echo lo; return; fi
+    if is_loopback "$1"; then echo lo; return; fi
     ! is_v6 "$1" || version=-6
     ip $version -o route show match "$1" 2>/dev/null | awk '$1 != "default" && !/ via / {
         n = split($1, a, "/") > 1 ? a[2] : 128
@@ -95,8 +95,8 @@ END
         i=$((i + 1))
     done
 }
-# An instance needs an address of the version of IP that its own messages use.  Where the nodes talk with the other one, it gets
-# an unused one on the loopback interface.
+# A VRRP instance needs an address of the IP version that its own messages use.  If the virtual address has the other version,
+# the instance also gets an unused address on the loopback interface.
 held_addresses() { # ADDRESS OWN ID
     local name=virtual_ipaddress none=''
     case $1,$2 in
@@ -131,11 +131,11 @@ has_stale_keepalived() { # SEEDS
     router_id=$(sed -n 's/^# router-id //p' "$keepalived_conf")
     ! make_keepalived "$1" | cmp -s - "$keepalived_conf"
 }
-addresses_restart() { # with the file as it is now
+addresses_restart() { # restarts keepalived with the current file
     has_service && [ -f "$keepalived_conf" ] || return 0
-    # keepalived ends a moment later if it cannot use the file
+    # keepalived exits a moment later if it cannot use the file
     systemctl reload-or-restart bilrost-address.service && sleep 1 && systemctl is-active --quiet bilrost-address.service ||
-        fail 69 "keepalived does not run: see journalctl -u bilrost-address"
+        fail 69 "keepalived is not running: see journalctl -u bilrost-address"
 }
 
 # ---- the command ---------------------------------------------------------------------------------------------------------------
@@ -146,12 +146,12 @@ neighbours() { # ADDRESS...: the hardware addresses that answer for them
     sleep 0.3
     for a in "$@"; do ip neigh show to "$a" 2>/dev/null | sed -n 's/.* lladdr \([^ ]*\).*/\1/p'; done
 }
-need_free() { # ADDRESS LIST: a virtual address belongs to no machine
+need_free_address() { # ADDRESS LIST: fails if a machine already uses the address
     local interface mac nodes
-    is_numeric "$1" || fail 64 "\"$1\" is no IP address"
-    ! awk '{print $2}' <<<"$2" | grep -qxF -- "$1" || fail 78 "$1 is the address of a node: a virtual address is one that no host has"
+    is_numeric "$1" || fail 64 "\"$1\" is not an IP address"
+    ! awk '{print $2}' <<<"$2" | grep -qxF -- "$1" || fail 78 "$1 is the address of a node: a virtual address must not belong to any host"
     interface=$(interface_of "$1")
-    [ -n "$interface" ] || fail 78 "$1 is in no network of this host, which has $(own_addresses | tr '\n' ' ')- choose a free address beside them"
+    [ -n "$interface" ] || fail 78 "$1 is not in any network of this host, which has $(own_addresses | tr '\n' ' ')- choose a free address in one of these networks"
     [ -z "$(ip -o addr show to "$1" 2>/dev/null)" ] || return 0
     mac=$(neighbours "$1")
     # another node of the cluster may have it already
@@ -172,11 +172,11 @@ remove_addresses() {
         return 0
     fi
     if [ -z "$dry" ] && has_service; then systemctl disable --quiet --now bilrost-address.service; fi
-    take_away "$addresses_conf" "$keepalived_conf"
+    remove_with_backup "$addresses_conf" "$keepalived_conf"
     [ -z "$dry" ] || return 0
     ! has_service || systemctl reload bilrostd.service || fail 69 "bilrostd refused the change: see journalctl -u bilrostd"
     finish
-    say "This host no longer keeps virtual addresses.  The other hosts do until the same is run there."
+    say "This host no longer keeps virtual addresses.  The other hosts keep them until you run this command there."
 }
 run_address() {
     local a list
@@ -191,7 +191,7 @@ run_address() {
     [ -z "$(printf '%s\n' "${words[@]}" | sort | uniq -d)" ] || fail 64 "an address is given twice"
     command -v keepalived >/dev/null || fail 69 "the program keepalived is missing: $(install_line)"
     list=$(members)
-    for a in "${words[@]}"; do need_free "$a" "$list"; done
+    for a in "${words[@]}"; do need_free_address "$a" "$list"; done
     need_free_ids "${words[@]}"
     stage_addresses "${words[@]}"
     conf_value[clusterConfig.virtualAddresses]=$(IFS=,; echo "${words[*]}")
@@ -205,24 +205,24 @@ run_address() {
         addresses_restart
     fi
     finish
-    say "This host takes part in keeping ${words[*]} on healthy nodes.  Run the same on each other host of the cluster."
-    say "Between the hosts, VRRP has to pass: IP protocol 112, in both directions."
-    tell_clients
+    say "This host now helps to keep ${words[*]} on healthy nodes.  Run the same command on every other host of the cluster."
+    say "Firewalls between the hosts must allow VRRP (IP protocol 112) in both directions."
+    print_client_hints
 }
 # Checks whether clients can connect to the virtual addresses.
 lacks_listener() { [ -z "$("$bilrostd" --config "$conf" --dump-config 2>/dev/null | grep -E '^ *address = "(\*|0\.0\.0\.0|\[::\]):')" ]; }
-unnamed_address() { # one that the certificate for clients does not have
+address_missing_from_certificate() { # prints a virtual address that the certificate for clients lacks
     local a
     [ -f "$etc/tls/server.pem" ] || return 0
     for a in $(virtual_addresses); do
         openssl x509 -in "$etc/tls/server.pem" -noout -checkip "$a" 2>/dev/null | grep -q 'does match' || { echo "$a"; return; }
     done
 }
-tell_clients() {
+print_client_hints() {
     local a
-    ! lacks_listener || say "No listener accepts clients there yet: bilrost-setup expose opens some, or give your own the address \"*:PORT\"."
-    a=$(unnamed_address)
-    [ -z "$a" ] || say "The certificate for clients does not have $a: bilrost-setup expose --self-signed --name NAME makes one that does."
+    ! lacks_listener || say "No listener accepts clients there yet: bilrost-setup expose opens listeners, or give your own listener the address \"*:PORT\"."
+    a=$(address_missing_from_certificate)
+    [ -z "$a" ] || say "The certificate for clients does not include $a: bilrost-setup expose --self-signed --name NAME creates one that does."
 }
 
 # ---- check ---------------------------------------------------------------------------------------------------------------------
@@ -232,7 +232,7 @@ check_addresses() { # LIST
     local line a holders missing own
     own=$(virtual_addresses)
     if [ -n "$own" ] && has_service && ! systemctl is-active --quiet bilrost-address.service; then
-        wrong "virtual address: keepalived does not run: systemctl status bilrost-address"
+        wrong "virtual address: keepalived is not running: systemctl status bilrost-address"
     fi
     while read -r line; do
         a=$(sed 's/{"address":"\([^"]*\)".*/\1/' <<<"$line")
@@ -246,7 +246,7 @@ check_addresses() { # LIST
         [ -z "$missing" ] || wrong "virtual address: $a is not configured on ${missing% }: run bilrost-setup address with the same addresses on each host"
     done < <(known_addresses)
     [ -n "$own" ] || return 0
-    ! lacks_listener || wrong "virtual address: no listener accepts clients there: bilrost-setup expose, or give yours the address \"*:PORT\""
-    a=$(unnamed_address)
-    [ -z "$a" ] || hint "virtual address: the certificate for clients does not have $a: bilrost-setup expose --self-signed --name NAME"
+    ! lacks_listener || wrong "virtual address: no listener accepts clients there: bilrost-setup expose, or give your own listener the address \"*:PORT\""
+    a=$(address_missing_from_certificate)
+    [ -z "$a" ] || hint "virtual address: the certificate for clients does not include $a: bilrost-setup expose --self-signed --name NAME"
 }

@@ -145,7 +145,7 @@ def test_virtualcluster_commands_affect_only_its_nodes(w):
         fails("there is no n7", "kill", "7")
         fails("needs a node number", "stop")
         fails("made with up --netns", "cut", "1")
-        fails("n1 runs", "wipe", "1")
+        fails("n1 is running", "wipe", "1")
         out = subprocess.run([SCRIPT, "exec", "-d", n.dir, "--", "sh", "-c", "echo $NODES $MQTT_1 $API_2"], env=n.env,
                              capture_output=True, text=True, timeout=60, check=True).stdout.split()
         assert out == ["2", n.mqtt[1], n.api[2]], out
@@ -158,13 +158,13 @@ def test_virtualcluster_commands_affect_only_its_nodes(w):
         assert status()[1] == "n2 stopped mqtt=%s api=%s" % (n.mqtt[2], n.api[2]), status()
         n.run("start", "2")
         assert pid_of(2) != old and status()[1].endswith(" running"), status()
-        assert "runs already" in n.run("start", "2")
+        assert "is already running" in n.run("start", "2")
         n.run("stop", "2")
         # the file has the number of a process that is not ours: it must not be signalled
         with subprocess.Popen(["sleep", "600"]) as other:
             with open(os.path.join(n.home(2), "pid"), "w") as f:
                 f.write("%d\n" % other.pid)
-            fails("n2 does not run", "kill", "2")
+            fails("n2 is not running", "kill", "2")
             one = int(pid_of(1))
             n.run("down")
             assert other.poll() is None

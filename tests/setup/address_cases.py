@@ -39,11 +39,11 @@ def test_virtual_addresses(w):
     for n in h:
         until(n.ready, "%s is not ready" % n.name)
     h[0].refused(64, "needs one or more free IP addresses", "address", env=here)
-    h[0].refused(64, '"mqtt" is no IP address', "address", "mqtt", env=here)
+    h[0].refused(64, '"mqtt" is not an IP address', "address", "mqtt", env=here)
     h[0].refused(64, "given twice", "address", "127.0.0.50", "127.0.0.50", env=here)
     h[0].refused(64, "must be 1 to 255", "address", "127.0.0.50", "--router-id", "256", env=here)
     h[0].refused(78, "127.0.0.3 is the address of a node", "address", "127.0.0.3", env=here)
-    h[0].refused(78, "203.0.113.5 is in no network of this host", "address", "203.0.113.5", env=here)
+    h[0].refused(78, "203.0.113.5 is not in any network of this host", "address", "203.0.113.5", env=here)
     until(lambda: h[0].setup("sync").returncode == 0 and keepalived(h[0])["127.0.0.50/32"]["peers"] == ["127.0.0.2", "127.0.0.3"],
           "keepalived does not learn of hosts that joined later")
     two = ("127.0.0.50", "127.0.0.51")

@@ -50,11 +50,11 @@ def test_leaving_hosts_lose_no_data(w):
     until(lambda: c.publish("kept", "x", 1, retain=True) in (0, 0x10), "it is not stored")
     h[2].refused(78, "only 2 other nodes would remain.*--fewer-replicas", "leave")
     r = h[2].setup("leave", "--fewer-replicas", env={"BILROST_LEAVE_SECONDS": "0"})
-    if r.returncode == 75 and "do not take over" in r.said:  # unless it was empty at once
+    if r.returncode == 75 and "did not take over" in r.said:  # unless it was empty at once
         assert "This node is back in service" in r.said, r.said
         until(lambda: "all nodes are in service" in ctl(w, h[0], "drain", "list"), "another node keeps the mark")
     for n in (h[2], h[1]):
-        r = n.refused(75, "this node is empty now: stop bilrostd, then run the same again", "leave", "--fewer-replicas")
+        r = n.refused(75, "this node is drained: stop bilrostd, then run the command again", "leave", "--fewer-replicas")
         n.stop()
         r = n.setup("leave", "--fewer-replicas")
         assert r.returncode == 0 and "has left the cluster" in r.said, r.said
@@ -75,7 +75,7 @@ def test_host_joins_after_a_mistaken_init(w):
     r = b.setup("leave")
     assert r.returncode == 0 and not os.path.exists(b.etc + "/ca"), r.said
     r = b.join(line)
-    assert r.returncode == 0 and "the cluster's replaces it, and a copy is kept" in r.said, r.said
+    assert r.returncode == 0 and "is replaced by the cluster's file; a copy of the old file is kept" in r.said, r.said
     for f in ("passwords", "api-tokens"):
         assert b.read(f) == a.read(f), f
     assert own in [v.decode() for k, v in b.files().items() if "/removed-" in k]

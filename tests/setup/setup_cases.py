@@ -41,7 +41,7 @@ def test_three_commands_create_a_cluster(w):
     for n in h:
         until(lambda: n.alive() == 3 and n.ready(), "%s does not see all nodes" % n.name)
         r = n.setup("check")
-        assert "ok    service: serves" in r.stdout and r.stdout.count("answers over udp") == 2 and r.stdout.count("(links, tcp) answers") == 3, r.said
+        assert "ok    service: ready" in r.stdout and r.stdout.count("answers over udp") == 2 and r.stdout.count("(links, tcp) answers") == 3, r.said
     # each host has its own certificate and name, private keys that only root and the service can read, and the users of
     # the first host
     uuid = w.tool(BROKER, "-c", h[1].etc + "/bilrostd.conf", "--node-id").strip()
@@ -74,7 +74,7 @@ def test_forgotten_node_is_excluded(w):
     until(lambda: state() == "alive", "it does not join")
     h[0].refused(78, "is (alive|suspect): bilrost-setup leave on that host first", "forget", lost)
     h[0].refused(64, "there is no node 10.9.9.9", "forget", "10.9.9.9")
-    h[0].refused(64, "127.0.0.1 is more than one node", "forget", "127.0.0.1")
+    h[0].refused(64, "127.0.0.1 matches more than one node", "forget", "127.0.0.1")
     h[0].refused(78, "is this host itself", "forget", "127.0.0.1:%d" % h[0].gossip)
     h[0].refused(64, "forget needs one node", "forget")
     h[1].refused(78, "key of the cluster's CA is not on this host", "forget", lost)
@@ -83,7 +83,7 @@ def test_forgotten_node_is_excluded(w):
     until(lambda: state() == "dead", "its death is not noticed")
     old = h[0].read("cluster/gossip.keys")
     r = h[0].setup("forget", lost)
-    assert r.returncode == 0 and "is no node any more" in r.said, r.said
+    assert r.returncode == 0 and "is no longer a member" in r.said, r.said
     assert h[0].read("cluster/gossip.keys") != old and lost not in h[0].read("conf.d/50-cluster.conf")
     # started again with its old certificate and key, it reaches no member
     h[1].start()
@@ -118,7 +118,7 @@ def test_dry_run_writes_nothing(w):
     for argv in (("init", *h.place()), ("expose", "--self-signed", "--name", "h")):
         before = h.files()
         r = h.setup(*argv, "--dry-run")
-        assert r.returncode == 0 and "makes     " in r.said and h.files() == before, r.said
+        assert r.returncode == 0 and "creates   " in r.said and h.files() == before, r.said
     assert not os.path.exists(h.root + "/var/lib/bilrost")
     line = h.init()
     other = w.host("n2")
@@ -161,7 +161,7 @@ def test_failed_leave_changes_nothing(w):
     # that depends on a file that reset removes
     h.write("conf.d/90-own.conf", 'listeners = ( { name = "x"; kind = "tls"; address = "127.0.0.1:%d"; auth = ["anonymous"]; '
             'certFile = "%s/cluster/node.pem"; keyFile = "%s/cluster/node.key"; } );\n' % (free_port(), h.etc, h.etc))
-    h.refused(78, "what would be left of the configuration has a mistake: .*node.pem", "reset", "--force")
+    h.refused(78, "the remaining configuration would be invalid: .*node.pem", "reset", "--force")
     os.remove(h.etc + "/conf.d/90-own.conf")
     assert h.setup("leave", "--force").returncode == 0 and not os.path.exists(h.etc + "/cluster")
 
@@ -174,8 +174,8 @@ def test_join_tokens(w):
     line = h.init("--uses", 1)
     at, token, pin, expires = line.split("/")
     wrong = "/".join((at, token[:-1] + ("0" if token[-1] != "0" else "1"), pin, expires))
-    n.refused(77, "127.0.0.1 refuses: the token does not belong to this cluster.*bilrost-setup token", "join", wrong, *n.place())
-    n.refused(77, "does not show the certificate that the join line names", "join", "/".join((at, token, "0" * 64, expires)), *n.place())
+    n.refused(77, "127.0.0.1 rejected the request: the token does not belong to this cluster.*bilrost-setup token", "join", wrong, *n.place())
+    n.refused(77, "does not present the certificate that the join line names", "join", "/".join((at, token, "0" * 64, expires)), *n.place())
     n.refused(77, "this join line expired at .*bilrost-setup token", "join", "/".join((at, token, pin, "1000")), *n.place())
     n.refused(64, "join needs the whole line", "join", at + "/" + token, *n.place())
     n.refused(64, "join needs the whole line", "join", *n.place())
@@ -191,7 +191,7 @@ def test_join_tokens(w):
     assert cert != n.read("cluster/node.pem")
     assert int(re.search(r"expires (\d+)", h.read("ca/tokens/" + token[:8])).group(1)) <= time.time() + 600  # used up: ends soon
     third = w.host("n3")
-    third.refused(78, r"used by as many hosts as it was made for \(1\)", "join", line, *third.place())
+    third.refused(78, r"has reached its limit of hosts \(1\)", "join", line, *third.place())
     r = h.setup("token", "--valid", 3600)
     assert r.returncode == 0 and third.join(r.stdout.split()[2]).returncode == 0
 
@@ -203,7 +203,7 @@ def test_expired_join_token(w):
     h.serve()
     until(lambda: time.time() > int(line.split("/")[3]) + 0.1, "the clock does not advance")
     later = "/".join(line.split("/")[:3] + [str(int(time.time()) + 600)])
-    n.refused(77, "refuses: the token has expired; bilrost-setup token", "join", later, *n.place())
+    n.refused(77, "rejected the request: the token has expired; bilrost-setup token", "join", later, *n.place())
 
 
 def test_enrolment_server_ends_with_the_last_token(w):
@@ -226,7 +226,7 @@ def test_join_with_a_wrong_clock(w):
 def test_join_with_an_unreachable_host(w):
     h, n = w.host("n1"), w.host("n2")
     line = h.init(serve=False)
-    n.refused(69, "nobody answers at 127.0.0.1:%d.*bilrost-setup token.*tcp port %d open" % (h.enrol, h.enrol), "join", line, *n.place())
+    n.refused(69, "no answer from 127.0.0.1:%d.*bilrost-setup token.*tcp port %d open" % (h.enrol, h.enrol), "join", line, *n.place())
 
 
 def test_ports_in_use(w):
@@ -237,14 +237,14 @@ def test_ports_in_use(w):
             if kind == socket.SOCK_STREAM:
                 s.listen()
             port = s.getsockname()[1]
-            h.refused(69, r"port %d \(%s\) is taken( by \S+)?: stop what listens there, or choose another with --%s" % (port, name, option),
+            h.refused(69, r"port %d \(%s\) is in use( by \S+)?: stop that program, or choose another port with --%s" % (port, name, option),
                       "init", *h.place(), "--" + option, port)
 
 
 def test_invalid_addresses(w):
     h = w.host("n1")
-    h.refused(69, "localhost is (127.0.0.1|::1), which no other host reaches: give the address", "init", "--host", "localhost")
-    h.refused(69, "which no other host reaches", "init", "--host", "127.0.1.1")
+    h.refused(69, "localhost is (127.0.0.1|::1), which other hosts cannot reach: give the address", "init", "--host", "localhost")
+    h.refused(69, "which other hosts cannot reach", "init", "--host", "127.0.1.1")
     h.refused(69, "192.0.2.77 is not an address of this host", "init", "--host", "192.0.2.77")
     h.refused(69, "the name no-such-host.invalid has no address", "init", "--host", "no-such-host.invalid")
 
@@ -262,7 +262,7 @@ def test_usage_errors(w):
 def test_broken_configuration_is_reported(w):
     h = w.host("n1")
     h.write("conf.d/10-own.conf", "\nclusterConfig: { prot = 1; };\n")
-    says = r'has a mistake already, correct it first: .*10-own.conf:2: unknown key "clusterConfig.prot"; did you mean "clusterConfig.port"'
+    says = r'the existing configuration has an error, correct it first: .*10-own.conf:2: unknown key "clusterConfig.prot"; did you mean "clusterConfig.port"'
     h.refused(78, says, "init", *h.place())
     h.refused(78, says, "expose", "--self-signed", "--name", "x")
     r = h.setup("check")
@@ -271,8 +271,8 @@ def test_broken_configuration_is_reported(w):
     # an error that appears only together with the written files is found before they are installed
     h.write("conf.d/10-own.conf", 'rpcConfig: { enableSSL = false; };\n')
     h.write("conf.d/99-own.conf", 'rpcConfig: { sslConfig: { certFile = ""; }; };\n')
-    r = h.refused(78, "with these changes the configuration has a mistake: .*rpcConfig.enableSSL needs", "init", *h.place())
-    assert "the files are as they were before" in r.said
+    r = h.refused(78, "these changes would make the configuration invalid: .*rpcConfig.enableSSL needs", "init", *h.place())
+    assert "all file changes were rolled back" in r.said
 
 
 def test_manually_configured_cluster(w):
@@ -293,12 +293,12 @@ def test_interrupted_run_is_rolled_back(w):
     assert any("/ca/ca.key" in k or "50-cluster" in k for k in h.files()), "it was killed too early to show anything"
     assert os.path.exists(h.etc + "/.setup/committing")
     r = h.setup("check")
-    assert r.returncode == 1 and "did not get to its end" in r.stdout
+    assert r.returncode == 1 and "bilrost-setup was interrupted" in r.stdout
     r = h.setup("init", "--dry-run", *h.place())
     h.refused(64, "expose needs one of", "expose")
     r = h.setup("expose", "--self-signed", "--name", "x", "--cert", "y")
     r = h.setup("reset")
-    assert "its changes are taken back" in r.said
+    assert "rolling back its changes" in r.said
     after = {k: v for k, v in h.files().items()}
     assert after == before, sorted(set(after) ^ set(before))
     assert h.setup("init", *h.place()).returncode == 0
@@ -309,7 +309,7 @@ def test_concurrent_runs(w):
     h = w.host("n1")
     with open(h.etc + "/.setup.lock", "w") as f:
         fcntl.flock(f, fcntl.LOCK_EX)
-        h.refused(75, "another bilrost-setup is at work", "init", *h.place())
+        h.refused(75, "another bilrost-setup is running", "init", *h.place())
         later = threading.Timer(2, lambda: fcntl.flock(f, fcntl.LOCK_UN))
         later.start()
         h.init(serve=False)
@@ -400,16 +400,16 @@ def test_expose_own_certificate(w):
                "-days", "2", "-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost")
     port = free_port()
     at = ("--bind", "127.0.0.1", "--tls-port", port, "--wss-port", 0)
-    h.refused(78, "o.pem is not that of the certificate", "expose", "--cert", crt, "--key", other, *at)
+    h.refused(78, "o.pem does not match the certificate", "expose", "--cert", crt, "--key", other, *at)
     h.refused(78, "cannot read the certificate /none", "expose", "--cert", "/none", "--key", key, *at)
-    h.refused(78, "is no certificate in PEM form", "expose", "--cert", key, "--key", key, *at)
-    h.refused(64, "--cert and --key belong together", "expose", "--cert", crt, *at)
+    h.refused(78, "is not a certificate in PEM format", "expose", "--cert", key, "--key", key, *at)
+    h.refused(64, "--cert and --key must be given together", "expose", "--cert", crt, *at)
     h.refused(64, "expose needs one of", "expose", *at)
     h.refused(78, "no /etc/letsencrypt/live/h.example: certbot", "expose", "--acme", "h.example", *at)
     with socket.socket() as s:
         s.bind(("127.0.0.1", port))
         s.listen()
-        h.refused(69, r"port %d \(tcp\) is taken" % port, "expose", "--cert", crt, "--key", key, *at)
+        h.refused(69, r"port %d \(tcp\) is in use" % port, "expose", "--cert", crt, "--key", key, *at)
     assert h.setup("expose", "--cert", crt, "--key", key, *at).returncode == 0
     h.start()
     assert tls(port, crt) == b"\x20\x02\x00\x05"

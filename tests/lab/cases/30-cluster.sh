@@ -11,7 +11,7 @@ on h1 "$(book QUICKSTART '1.' 1)" >"$work/join" 2>"$work/init.err"
 check "bilrost-setup init prints a join line" grep -q '^bilrost-setup join' "$work/join"
 line=$(grep '^bilrost-setup join' "$work/join")
 for h in h2 h3; do check "$h: $(echo "$line" | cut -c1-60)..." on $h "$line"; done
-for h in h1 h2 h3; do check "$h serves" soon 60 is_serving $h; done
+for h in h1 h2 h3; do check "$h is ready" soon 60 is_serving $h; done
 for h in h1 h2 h3; do check "$h has a leader for each range" on $h 'bilrostctl ready'; done
 took=$((SECONDS - began))
 # The limit is 60 s on a machine with a free core for each host. It is longer on a busy machine.
@@ -34,9 +34,9 @@ check "without root it reports what it cannot check" on h2 'setpriv --reuid nobo
 "$HOSTS" net nft 'table bridge one_way { chain drops { type filter hook forward priority 0; ip saddr 10.77.0.13 ip daddr 10.77.0.12 tcp dport 8898 drop; }; }'
 check "it names a host that a firewall blocks" soon 30 on h2 'bilrost-setup check | grep "^BAD   port: 10.77.0.13 has no link to this host: open 8898 tcp"'
 "$HOSTS" net nft delete table bridge one_way
-check "no problem after the firewall was opened" soon 30 on h2 'bilrost-setup check | grep "^ok    port: 8898 (links, tcp) is reached by all others"'
+check "no problem after the firewall was opened" soon 30 on h2 'bilrost-setup check | grep "^ok    port: 8898 (links, tcp) is reachable from all other nodes"'
 for h in h1 h2 h3; do listen_lab $h; done
-for h in h1 h2 h3; do check "$h: restarted with a listener for the lab, it serves" soon 40 is_serving $h; done
+for h in h1 h2 h3; do check "$h: restarted with a listener for the lab, it is ready" soon 40 is_serving $h; done
 check "three members" on h1 'test $(bilrostctl cluster | grep -c "10.77.0.1[123]") -ge 3'
 on h3 'timeout 30 mosquitto_sub -V 5 -h 10.77.0.13 -i there -t "lab/#" -q 1 -C 1 >/tmp/got 2>&1 & disown; sleep 1'
 on h2 'mosquitto_pub -V 5 -h 10.77.0.11 -t lab/x -m across -q 1'

@@ -23,5 +23,5 @@ for ((end = SECONDS + 90; SECONDS < end && refused < 5; )); do
     [[ $said != *"not authorised"* && $said != *"bad user name"* ]] || refused=$((refused + 1))
 done
 check "h3 refuses the user from its first answer on" test "$let_in,$refused" = 0,5
-check "h3 serves" soon 60 is_serving h3
+check "h3 is ready" soon 60 is_serving h3
 for h in h1 h2 h3; do on $h 'rm /etc/bilrost/conf.d/61-users.conf; systemctl reload bilrostd'; done

@@ -15,17 +15,17 @@ check "h3: isolated from the network" "$HOSTS" cut h3
 check "h3 logs that it is isolated" soon 20 on h3 'systemctl show -p StatusText --value bilrostd | grep -E "isolated|no leader"'
 check "its status reports itself as isolated, and no other node" soon 20 on h3 'bilrostctl status >/tmp/said; grep "this node is isolated" /tmp/said && ! grep -e forget -e recover /tmp/said'
 check "h3: network healed" "$HOSTS" heal h3
-check "h3 serves again" soon 40 is_serving h3
+check "h3 is ready again" soon 40 is_serving h3
 check "h1 and h2 do not reach each other" "$HOSTS" cut h1 h2
 sleep 6
 check "healed" "$HOSTS" heal h1 h2
-for h in h1 h2 h3; do check "$h serves" soon 40 is_serving $h; done
-for qos in 1 2; do check "QoS $qos: no acknowledged message was lost, nothing doubled that must not be" bench_good "faults$qos"; show; done
+for h in h1 h2 h3; do check "$h is ready" soon 40 is_serving $h; done
+for qos in 1 2; do check "QoS $qos: no acknowledged message was lost, and none at QoS 2 was duplicated" bench_good "faults$qos"; show; done
 
 # A full disk, on a separate file system.
 on h3 'systemctl stop bilrostd; cp -a /var/lib/bilrost /var/tmp/data; mount -t tmpfs -o size=300m tmpfs /var/lib/bilrost
     cp -a /var/tmp/data/. /var/lib/bilrost; chown bilrost:bilrost /var/lib/bilrost; chmod 750 /var/lib/bilrost; systemctl start bilrostd'
-check "h3 on a small disk serves" soon 40 is_serving h3
+check "h3 on a small disk is ready" soon 40 is_serving h3
 bench full 1 40 h1 h2 h3
 sleep 4
 on h3 'dd if=/dev/zero of=/var/lib/bilrost/filler bs=1M 2>/dev/null; df -h /var/lib/bilrost | tail -1'
@@ -46,7 +46,7 @@ check "h3 on its own disk again" soon 40 is_serving h3
 # The state of all nodes at the time of a backup, with the commands of OPERATE.
 on h1 'mosquitto_pub -V 5 -t ret/mistake -m dear -r -q 1'
 check "h2: a backup" on h2 "set -e; $(book OPERATE Backup 1)"
-check "h2 serves" soon 40 is_serving h2
+check "h2 is ready" soon 40 is_serving h2
 on h1 'mosquitto_pub -V 5 -t ret/mistake -n -r -q 1'
 check "a second broker on h2 has a message that was removed by mistake" on h2 "$(book OPERATE Backup 4) | tee /tmp/then; grep 'ret/mistake dear' /tmp/then"
 on h2 'systemctl stop bilrostd@then; rm -r /var/backups/bilrost.zst /var/lib/bilrost-then /etc/bilrost-then'

@@ -70,15 +70,15 @@ check "a client that only subscribes reconnects at once" wakes drained
 for h in h1 h2 h3; do on $h 'bilrostctl --yes undrain' >/dev/null; done
 survive "the broker hangs" 3 hang_broker
 for h in h1 h2 h3; do on $h 'kill -CONT $(systemctl show -p MainPID --value bilrostd)'; done
-for h in h1 h2 h3; do check "$h serves" soon 60 is_serving $h; done
+for h in h1 h2 h3; do check "$h is ready" soon 60 is_serving $h; done
 survive "power cut" 2 "$HOSTS" kill
 for h in h1 h2 h3; do "$HOSTS" start $h; done
-for h in h1 h2 h3; do check "$h serves" soon 60 is_serving $h; done
+for h in h1 h2 h3; do check "$h is ready" soon 60 is_serving $h; done
 lost=$(holder)
 survive "cut off from the network" 2 "$HOSTS" cut
 check "$lost has no quorum and releases the address" soon 20 not has "$lost" $vip
 "$HOSTS" heal "$lost"
-for h in h1 h2 h3; do check "$h serves" soon 60 is_serving $h; done
+for h in h1 h2 h3; do check "$h is ready" soon 60 is_serving $h; done
 lost=$(holder)
 other=h$((${lost#h} % 3 + 1))
 third=$(printf '%s\n' h1 h2 h3 | grep -vx "$lost" | grep -vx "$other")
@@ -95,9 +95,9 @@ sleep 15
 check "also after they reach each other again" is_on_third
 check "the clients continue" soon 60 hears_since "$(date +%s.%N)"
 echo "     two nodes lose each other: longest interruption $(interruption "$began") s"
-for h in h1 h2 h3; do check "$h serves" soon 60 is_serving $h; done
+for h in h1 h2 h3; do check "$h is ready" soon 60 is_serving $h; done
 survive "all hosts reboot" 0 reboot_all
-for h in h1 h2 h3; do check "$h serves" soon 90 is_serving $h; done
+for h in h1 h2 h3; do check "$h is ready" soon 90 is_serving $h; done
 check "one of them has the address" soon 20 is_on_one
 touch "$work/silence"
 sleep 3

@@ -17,7 +17,7 @@ for h in h1 h2 h3; do
     check "$h: downgrade at the same time as the others" wait "${downs[${h#h}]}"
     check "$h: ready with the older version" soon 60 on $h "bilrostctl ready && bilrostd --version | grep -q '$version$'"
 done
-cat "$work"/down-h? | grep '^bilrost: waits' | sort | uniq -c
+cat "$work"/down-h? | grep '^bilrost: waiting' | sort | uniq -c
 for h in h1 h2 h3; do
     on $h 'systemctl show -p ActiveExitTimestampMonotonic -p ActiveEnterTimestampMonotonic --value bilrostd' | sort -n | paste -sd ' '
 done | sort -n >"$work/away"
@@ -31,7 +31,7 @@ before=$(main_pid h1)
 on h2 'systemctl stop bilrostd'
 check "a node is down: the upgrade of another one is refused" not on h1 'BILROST_TURN_SECONDS=5 DEBIAN_FRONTEND=noninteractive apt-get -y -q install /lab/new/bilrost_*.deb </dev/null'
 cp "$out" "$work/said"
-check "and names the reason" grep -E 'bilrost: waits .*(2 of 3 voters are alive|is dead|did not answer|is not ready)' "$work/said"
+check "and names the reason" grep -E 'bilrost: waiting .*(2 of 3 voters are alive|is dead|did not answer|is not ready)' "$work/said"
 check "the old process keeps running" on h1 "test \$(systemctl show -p MainPID --value bilrostd) = $before"
 on h2 'systemctl start bilrostd'
 check "the node is up again: dpkg --configure -a completes the upgrade" on h1 "dpkg --configure -a && bilrostctl ready && bilrostd --version | grep -q '$newer' &&

@@ -32,7 +32,7 @@ check "h1 starts again and logs why it is rejected" "$HOSTS" start h1
 check "h1: status shows the cause and the solution" soon 60 says h1 'not joined: .*rejected this node'
 check "h1: leave" on h1 'bilrost-setup leave'
 check "h1: join, with a line of h2" on h1 "$(line_of h2)"
-check "h1 serves" soon 60 is_serving h1
+check "h1 is ready" soon 60 is_serving h1
 
 on h4 'rm -f /etc/bilrost/conf.d/60-lab.conf'
 move h4 10.77.0.14 10.77.0.54
@@ -48,9 +48,9 @@ check "the name gets another address: no command is needed" soon 90 alive_at h2 
 check "h3 leaves" on h3 'bilrost-setup leave'
 check "h4: leave with two remaining nodes needs an option" on h4 'bilrost-setup leave 2>&1 | grep -- --fewer-replicas'
 check "h4: an interrupted leave is undone" on h4 'timeout -s INT 0.5 bilrost-setup leave --fewer-replicas; sleep 1; test -e /etc/bilrost/conf.d/50-cluster.conf'
-check "h4 serves" soon 60 is_serving h4
+check "h4 is ready" soon 60 is_serving h4
 check "h4 leaves" on h4 'bilrost-setup leave --fewer-replicas'
 check "h2 has the only CA: leave is refused" on h2 'bilrost-setup leave --fewer-replicas 2>&1 | grep "take-ca on another node first"'
-for h in h1 h2; do check "$h serves" soon 40 is_serving $h; done
+for h in h1 h2; do check "$h is ready" soon 40 is_serving $h; done
 check "no message was lost" on h2 'timeout 10 mosquitto_sub -t hosts/1 -C 1 | grep dear'
 check "h3: check reports old data, and clean deletes it" on h3 'bilrost-setup check | grep "^note  old data" && bilrost-setup clean && ! ls -d /var/lib/bilrost.before-* /var/lib/bilrost/before-*'

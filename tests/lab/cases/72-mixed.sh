@@ -13,7 +13,7 @@ own() { echo "fd4c:4142::$((10 + ${1#h}))"; }
 line=$(on h1 "bilrost-setup init --host $(own h1)" 2>"$out" | grep '^bilrost-setup join')
 check "h1: init --host $(own h1)" test -n "$line"
 for h in h2 h3; do check "$h: join" on $h "$line --host $(own $h)"; done
-for h in h1 h2 h3; do check "$h serves" soon 60 is_serving $h; done
+for h in h1 h2 h3; do check "$h is ready" soon 60 is_serving $h; done
 for h in h1 h2 h3; do
     on $h 'echo "listeners = ( { name = \"virtual\"; kind = \"tcp\"; address = \"*:2883\"; auth = [\"anonymous\"]; } );" >/etc/bilrost/conf.d/65-lab.conf
         chgrp bilrost /etc/bilrost/conf.d/65-lab.conf; chmod 640 /etc/bilrost/conf.d/65-lab.conf; systemctl start bilrost-sync'
@@ -25,5 +25,5 @@ first=$(holder)
 check "$first loses power: another node has it" soon 10 is_elsewhere "$first"
 check "and clients can connect" soon 30 talks
 "$HOSTS" start "$first"
-check "$first serves" soon 60 is_serving "$first"
+check "$first is ready" soon 60 is_serving "$first"
 check "status shows the owner" soon 20 on "$first" "bilrostctl status | grep '^$vip .*fd4c:4142::1[123]'"

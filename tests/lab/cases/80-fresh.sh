@@ -1,5 +1,5 @@
 #!/bin/bash
-# the two commands of the README on a fresh Debian 12; LAB_CHECK=all, or names of its parts: scripts/check too, which takes its time
+# the two commands of the README on a fresh Debian 12; LAB_CHECK=all, or names of its parts: scripts/check too, which is slow
 mkdir -p "$LAB_SHARE/source"
 git archive HEAD | tar -x -C "$LAB_SHARE/source"
 "$HOSTS" kill h1

@@ -15,7 +15,7 @@ check "dnf upgrade restarts it" on h1 "dnf -y -q install /lab/new/bilrost-$newer
 check "and it has its old data" on h1 'timeout 10 mosquitto_sub -t keep/1 -C 1 | grep kept'
 before=$(main_pid h1)
 on h1 'echo "log_level = \"loud\";" >/etc/bilrost/conf.d/70-lab.conf'
-on h1 "dnf -y downgrade bilrost 2>&1" >"$work/said" # with -q dnf keeps to itself what scriptlets say
+on h1 "dnf -y downgrade bilrost 2>&1" >"$work/said" # with -q, dnf hides the output of scriptlets
 check "an invalid configuration: not restarted, with the reason" grep '70-lab.conf:1' "$work/said"
 show
 check "the old process keeps running" on h1 "test \$(systemctl show -p MainPID --value bilrostd) = $before && bilrostctl ready"
