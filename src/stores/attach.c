@@ -164,6 +164,7 @@ static void report_result(struct attach *attach, enum outcome outcome,
     update_live_session(attach, &result);
     attach->done(attach->arg, &result);
     attach->done = NULL;
+    stores_push_deliver_deferred(attach->op.client, tenant_of(attach), client_of(attach));
     mem_free(phases);
     mem_free(received);
 }

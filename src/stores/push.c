@@ -6,12 +6,18 @@
  * node of the leader itself publishes wills and removes the routes of ended sessions.
  *
  * SPDX-License-Identifier: Apache-2.0 */
+#include <inttypes.h>
+
 #include "base/mem.h"
 #include "cluster/cluster.h"
+#include "codec/cursor.h"
 #include "codec/msg.h"
 #include "codec/topic.h"
 #include "stores/route_priv.h"
 #include "stores/stores_priv.h"
+
+/* of the QoS 0 messages that wait for an attach on one loop; further ones are dropped */
+#define DEFERRED_BYTES_MAX ((size_t)8 << 20)
 
 struct effect_message {
     struct net_message message;
@@ -120,22 +126,39 @@ void stores_push_effect(void *arg, const struct kv_range_view *r, struct str eff
 
 /* ---- on the node of the owner ---- */
 
-/* Passes a pushed message to its sessions on this loop. A session that has another owner by now
- * is skipped. */
-static void deliver_push(struct stores_client *c, const struct inbox_effect *e)
+/* Keeps a QoS 0 message until the attach of its session has ended: it cannot be fetched later, as
+ * the inbox does not store it. encoded_push is the entry of this session in the effect. */
+static void defer_push(struct stores_client *c, struct stores_live_session *live,
+                       struct str message, struct str encoded_push)
+{
+    size_t bytes_before = live->deferred.n;
+    if (c->deferred_bytes >= DEFERRED_BYTES_MAX) {
+        live->dropped_count++;
+        return;
+    }
+    buf_put_sized(&live->deferred, message);
+    buf_put_sized(&live->deferred, encoded_push);
+    c->deferred_bytes += live->deferred.n - bytes_before;
+}
+
+/* Passes a pushed message to its sessions on this loop, which `pushes` lists. A session that has
+ * another owner by now is skipped. */
+static void deliver_push(struct stores_client *c, struct str tenant, struct str message,
+                         struct str pushes)
 {
     struct codec_msg msg;
-    struct str rest = e->rest;
     struct inbox_push push;
     const struct stores_host *host = &c->stores->conf.host;
-    if (codec_msg_decode(e->message, &msg) != 0)
+    if (codec_msg_decode(message, &msg) != 0)
         return;
-    while (inbox_effect_push(&rest, &push)) {
-        struct stores_live_session *live = stores_live_session_find(c, e->tenant, push.client);
+    for (struct str rest = pushes; inbox_effect_push(&rest, &push); pushes = rest) {
+        struct stores_live_session *live = stores_live_session_find(c, tenant, push.client);
         if (live == NULL)
             continue;
-        if (live->incarnation == 0) { /* being attached: it will fetch */
-            if (push.qos > 0 && push.seq >= live->missed_next_seq)
+        if (live->incarnation == 0) { /* being attached: it will fetch messages of QoS 1 and 2 */
+            if (push.qos == 0)
+                defer_push(c, live, message, str_view(pushes.p, pushes.n - rest.n));
+            else if (push.seq >= live->missed_next_seq)
                 live->missed_next_seq = push.seq + 1;
             continue;
         }
@@ -151,6 +174,29 @@ static void deliver_push(struct stores_client *c, const struct inbox_effect *e)
     }
 }
 
+void stores_push_deliver_deferred(struct stores_client *c, struct str tenant, struct str client)
+{
+    struct stores_live_session *live = stores_live_session_find(c, tenant, client);
+    if (live == NULL || live->incarnation == 0)
+        return;
+    if (live->dropped_count > 0)
+        log_fields(c->stores->conf.log, LOG_LEVEL_NOTICE, "stores.push.dropped",
+                   (struct log_field[]){{"tenant", tenant}, {"client_id", client}}, 2,
+                   "%" PRIu32 " messages of QoS 0 dropped: too many waited for connecting clients",
+                   live->dropped_count);
+    /* A delivery may end the connection and free `live`. */
+    struct buf deferred = live->deferred;
+    live->deferred = (struct buf){0};
+    live->dropped_count = 0;
+    c->deferred_bytes -= deferred.n;
+    for (struct codec_cursor in = codec_cursor_of(buf_str(&deferred));
+         codec_cursor_left(&in) > 0;) {
+        struct str message = codec_cursor_sized(&in);
+        deliver_push(c, tenant, message, codec_cursor_sized(&in));
+    }
+    buf_deinit(&deferred);
+}
+
 /* Runs on the loop of the owner. Delivers a message (PUSH), reports messages to fetch (MORE), or
  * ends a connection that has lost its session (TAKEN). Incarnation 0 means that the attach is in
  * progress. */
@@ -161,7 +207,7 @@ void stores_push_receive(struct stores_client *c, struct str effect)
     if (!inbox_effect_decode(effect, &e))
         return;
     if (e.kind == INBOX_EFFECT_PUSH) {
-        deliver_push(c, &e);
+        deliver_push(c, e.tenant, e.message, e.rest);
         return;
     }
     struct stores_live_session *live = stores_live_session_find(c, e.tenant, e.client);

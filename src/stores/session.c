@@ -55,6 +55,8 @@ void stores_live_session_free(struct stores_client *c, struct stores_live_sessio
 {
     map_del(&c->live_sessions, live->hash, live);
     list_del(&live->verify_link);
+    c->deferred_bytes -= live->deferred.n;
+    buf_deinit(&live->deferred);
     mem_free((void *)(uintptr_t)live->tenant.p);
     mem_free((void *)(uintptr_t)live->client.p);
     mem_free(live);

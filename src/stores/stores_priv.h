@@ -28,6 +28,8 @@ struct stores_live_session {
     uint64_t incarnation, mod; /* 0: being attached */
     /* the seq after the last message that was pushed or announced during the attach */
     uint64_t missed_next_seq;
+    struct buf deferred;     /* QoS 0 messages that were pushed during the attach (push.c) */
+    uint32_t dropped_count;  /* those that found no room there */
     bool is_abandoned;       /* the connection ended during the attach */
     struct list verify_link; /* in stores_verify.waiting */
 };
@@ -41,6 +43,7 @@ struct stores_client {
     struct stores_orphans orphans;
     struct stores_verify verify;
     struct map live_sessions; /* struct stores_live_session by tenant and client */
+    size_t deferred_bytes;    /* sum of their deferred messages */
     struct map latest_subs;   /* subscriptions that wait for the inbox, one per route (session.c) */
     struct map retained_usage; /* struct stores_retained_usage by tenant (retained_limit.c) */
     struct kv_client *kv[STORES_TABLE_COUNT];
@@ -86,3 +89,6 @@ void stores_push_effect(void *arg, const struct kv_range_view *r, struct str eff
 
 /* Processes an effect for sessions of this loop, from this or another node. */
 void stores_push_receive(struct stores_client *c, struct str effect);
+
+/* Delivers the QoS 0 messages that were pushed to a session before its attach had ended. */
+void stores_push_deliver_deferred(struct stores_client *c, struct str tenant, struct str client);
