@@ -33,7 +33,8 @@ struct broker_inbox_reader {
     uint64_t inserted_seq;      /* known_seq that includes all retained messages inserted so far */
     uint32_t inserting;         /* retained messages that are being inserted into the inbox */
     uint32_t sub_count;         /* subscriptions added on this connection, for the gauge */
-    /* QoS 2 publishes of the client, struct broker_pending_ack in their order */
+    /* QoS 2 publishes of the client whose packet identifier is being stored, and publishes behind
+     * them: struct broker_pending_ack in their order */
     struct list receiving;
     /* QoS 2 publishes for shared subscriptions that are being assigned to a member (group.c) */
     struct list assigning;
@@ -106,6 +107,7 @@ struct broker_conn {
     /* requests among them that are packets of the client which have not taken effect yet */
     uint32_t packets_in_progress;
     uint32_t subscribing, unsubscribing; /* packets that have not taken effect yet (order.c) */
+    uint32_t receiving_count;            /* its messages in inbox_reader.receiving */
     uint32_t held_count;                 /* its messages in held_publish.c */
     /* first pages of retained messages that are being read for the client */
     uint32_t retained_first_pages;

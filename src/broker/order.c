@@ -43,14 +43,15 @@ struct ordered_publish {
 /* A packet waits for earlier packets of another kind. Packets of the same kind may overlap. */
 bool broker_order_is_blocked(const struct broker_conn *c, uint8_t type)
 {
+    bool has_unmatched = c->ordered_bytes > 0 || c->held_count > 0 || c->receiving_count > 0;
     switch (type) {
     case CODEC_MQTT_PUBLISH:
         return c->subscribing + c->unsubscribing + c->retained_first_pages > 0 ||
                c->ordered_bytes > BYTES_MAX;
     case CODEC_MQTT_SUBSCRIBE:
-        return c->unsubscribing > 0 || c->ordered_bytes > 0 || c->held_count > 0;
+        return c->unsubscribing > 0 || has_unmatched;
     case CODEC_MQTT_UNSUBSCRIBE:
-        return c->subscribing > 0 || c->ordered_bytes > 0 || c->held_count > 0;
+        return c->subscribing > 0 || has_unmatched;
     default:
         return false;
     }

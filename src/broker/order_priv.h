@@ -1,8 +1,9 @@
 /* The order in which the packets of one client take effect.
  *
- * Most packets take effect at once. Three kinds take longer: SUBSCRIBE and UNSUBSCRIBE, which change
- * routes of the cluster, and a retained PUBLISH, which is stored before it is matched. Later packets
- * of the client must not overtake them.
+ * Most packets take effect at once. These take longer: SUBSCRIBE and UNSUBSCRIBE, which change routes
+ * of the cluster; a retained PUBLISH, which is stored before it is matched; and a QoS 2 PUBLISH of a
+ * persistent session, whose packet identifier is stored first (publish.c). Later packets of the
+ * client must not overtake them.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
@@ -15,7 +16,7 @@ bool broker_order_is_blocked(const struct broker_conn *c, uint8_t type);
 static inline bool broker_order_must_wait(const struct broker_conn *c, uint8_t type)
 {
     return unlikely(c->subscribing | c->unsubscribing | c->retained_first_pages | c->held_count |
-                    c->ordered_bytes) &&
+                    c->receiving_count | c->ordered_bytes) &&
            broker_order_is_blocked(c, type);
 }
 

@@ -584,6 +584,26 @@ static void route_exchange(struct broker_pending_ack *ack)
     (void)!broker_publishing_end(&p, &ignored);
 }
 
+/* Continues a publish of QoS 0 or 1 that has waited behind one of QoS 2. */
+static void route_queued(struct broker_pending_ack *ack)
+{
+    struct broker_conn *c = ack->publisher;
+    struct broker_publishing p = {.loop = ack->loop,
+                                  .tenant = ack->tenant,
+                                  .conn = c,
+                                  .token = ack->token,
+                                  .from_conn_id = c->conn_id,
+                                  .msg = ack->msg,
+                                  .pending_ack = ack};
+    uint8_t ignored;
+    if (ack->token && broker_slow_has_unconfirmed_refusal(c))
+        p.reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
+    else
+        publish_route(&p);
+    (void)!broker_publishing_end(&p, &ignored);
+    broker_conn_packet_end(c);
+}
+
 /* Callback of stores_receive. Answers can arrive out of order when a request was repeated. They are
  * used in the order of the publishes. */
 static void receive_done(void *arg, const struct stores_exchange *exchange)
@@ -592,28 +612,42 @@ static void receive_done(void *arg, const struct stores_exchange *exchange)
     struct broker_conn *c = ack->conn;
     struct list *waiting = &c->inbox_reader->receiving;
     ack->exchange = *exchange;
-    ack->has_exchange = true;
+    ack->is_ready = true;
     broker_conn_ref(c);
     while (!list_empty(waiting) &&
-           (ack = container_of(waiting->next, struct broker_pending_ack, link))->has_exchange) {
+           (ack = container_of(waiting->next, struct broker_pending_ack, link))->is_ready) {
         list_del(&ack->link);
-        route_exchange(ack);
+        c->receiving_count--;
+        if (ack->qos == 2)
+            route_exchange(ack);
+        else
+            route_queued(ack);
     }
+    if (c->receiving_count == 0 && session_is_ready(c->session))
+        broker_conn_resume_reading(c); /* a SUBSCRIBE or UNSUBSCRIBE may have waited */
     broker_conn_unref(c);
 }
 
-/* Stores the packet identifier of a QoS 2 publish in the inbox of its publisher. route_exchange
- * continues, and ends the first delivery, which belongs to the publish itself. */
-static int publish_receive(struct broker_publishing *p, const struct session_publish *in)
+/* Appends a publish to the queue that receive_done works off. Routing it ends its first delivery,
+ * which belongs to the publish itself. */
+static struct broker_pending_ack *receiving_append(struct broker_publishing *p)
 {
-    struct broker_conn *c = p->conn;
     struct broker_pending_ack *ack = broker_delivery_begin(p);
     ack->deliveries_left--;
     ack->msg = codec_msg_dup(p->msg);
+    list_push_back(&p->conn->inbox_reader->receiving, &ack->link);
+    p->conn->receiving_count++;
+    return ack;
+}
+
+/* Stores the packet identifier of a QoS 2 publish in the inbox of its publisher. */
+static int publish_receive(struct broker_publishing *p, const struct session_publish *in)
+{
+    struct broker_conn *c = p->conn;
+    struct broker_pending_ack *ack = receiving_append(p);
     ack->packet_id = in->packet_id;
     ack->may_be_delivered =
         in->is_dup; /* it may have been delivered during an earlier connection */
-    list_push_back(&c->inbox_reader->receiving, &ack->link);
     struct stores_session s = {p->tenant->name, session_client_id(c->session),
                                c->inbox_reader->incarnation, c->inbox_reader->mod};
     stores_receive(p->loop->stores, &s, in->packet_id, c->conn_id, receive_done, ack);
@@ -669,6 +703,11 @@ int broker_publish(struct broker_conn *c, const struct session_publish *in, uint
                                   .msg = &msg};
     if (in->is_stored)
         return publish_receive(&p, in);
+    if (unlikely(c->receiving_count > 0)) { /* it must not overtake a publish of QoS 2 */
+        broker_conn_packet_begin(c);
+        receiving_append(&p)->is_ready = true;
+        return BROKER_PUBLISH_E_PENDING;
+    }
     publish_route(&p);
     return broker_publishing_end(&p, out_reason);
 }

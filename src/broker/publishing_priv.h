@@ -23,10 +23,10 @@ struct broker_pending_ack {
     uint8_t qos;
     uint16_t packet_id;              /* if the inbox of the publisher stores it; else 0 */
     size_t len;                      /* bytes of topic and payload */
-    struct codec_msg *msg;           /* the message, while the inbox stores its packet identifier */
+    struct codec_msg *msg;           /* the message, while the inbox stores a packet identifier */
     struct list link;                /* in inbox_reader.receiving during that time */
     struct stores_exchange exchange; /* the answer of the inbox */
-    bool has_exchange;
+    bool is_ready;                   /* in that list: it only waits for earlier publishes */
     bool may_be_delivered; /* a receiver may have the message although the publish failed */
     bool must_repeat; /* disconnect the client instead of refusing the message */
     uint32_t topic_len;

@@ -34,6 +34,24 @@ def each_kind_of_session(w):
         yield nodes, c
 
 
+def test_no_packet_overtakes_a_publish_of_qos_2(w):
+    """A persistent session stores the packet identifier of such a publish before the message is routed."""
+    for i, (nodes, c) in enumerate(each_kind_of_session(w)):
+        t = topic("exact")
+        assert c.subscribe((t, 1)) == [1]
+        c.publish(t, "first", 2, retain=True, wait=False)
+        c.publish(t, "second", i // 4 % 2, retain=True, wait=False)
+        c.publish(t, "third", 2, wait=False)
+        filters(c, UNSUBSCRIBE, t)
+        payloads = set()
+        while len(payloads) < 3:
+            p = c.recv()
+            assert p is not None, "only %s came" % payloads
+            if p.kind == PUBLISH:
+                payloads.add(p.payload)
+        assert subscribed(nodes[i % 3], t, 1).message() == (t, "second")
+
+
 def test_publish_sent_right_after_subscribe_is_delivered(w):
     """Three SUBSCRIBE and three PUBLISH sent together, in clean and persistent sessions of a cluster."""
     for _, c in each_kind_of_session(w):
