@@ -15,30 +15,30 @@
 #include "stores/accounts.h"
 
 #define LIMIT_MAX 1000u
-#define TRIES_MAX 100 /* each is caused by the change of another operator */
+#define TRIES_MAX 100 /* each retry means that another operator has changed the record */
 
-static struct stores_client *client_of(const struct api_request *a)
+static struct stores_client *stores_client_of(const struct api_request *req)
 {
-    return stores_client_get(a->api->conf.stores, 0);
+    return stores_client_get(req->api->conf.stores, 0);
 }
 
 /* ---- reading ---- */
 
-/* Password hashes are only for administrators, who may export them. */
-static void put_record(struct buf *b, const struct accounts_record *r, bool has_hash)
+/* Writes a user or role as JSON.  Only administrators get the password hash, for exports. */
+static void put_record(struct buf *b, const struct accounts_record *r, bool includes_hash)
 {
     char error[CODEC_JSON_ERROR_MAX];
     struct codec_json *j = codec_json_parse(r->value, error);
     const struct codec_json *value;
     struct str key;
     void *at = NULL;
-    api_key(b, NULL);
+    api_put_key(b, NULL);
     buf_put_u8(b, '{');
     api_put_text(b, "name", r->name);
     if (r->kind == ACCOUNTS_USER)
         api_put_bool(b, "hasPassword", codec_json_text(codec_json_get(j, "password")).n > 0);
     while (codec_json_next(j, &at, &key, &value)) {
-        if (str_eq(key, STR("password")) && !has_hash)
+        if (str_eq(key, STR("password")) && !includes_hash)
             continue;
         buf_put_u8(b, ',');
         codec_json_put(b, key);
@@ -49,115 +49,119 @@ static void put_record(struct buf *b, const struct accounts_record *r, bool has_
     codec_json_free(j);
 }
 
+/* A request that reads one record or a page of records. */
 struct listing {
     struct api_request *request;
-    bool has_hash;
+    bool includes_hash;
 };
 
-static void found(void *arg, enum outcome outcome, struct accounts_reply *reply)
+static void find_done(void *arg, enum outcome outcome, struct accounts_reply *reply)
 {
     struct listing *l = arg;
     struct accounts_record r;
     struct buf b = {0};
     if (outcome != OUTCOME_OK) {
-        api_outcome(l->request, outcome);
+        api_reply_outcome(l->request, outcome);
     } else if (!accounts_reply_next(reply, &r)) {
-        api_text(l->request, 404, "there is no such name");
+        api_reply_text(l->request, 404, "there is no such name");
     } else {
-        put_record(&b, &r, l->has_hash);
-        api_json(l->request, 200, &b);
+        put_record(&b, &r, l->includes_hash);
+        api_reply_json(l->request, 200, &b);
     }
     buf_deinit(&b);
     mem_free(l);
 }
 
-static struct listing *listing_new(struct api_request *a)
+static struct listing *listing_new(struct api_request *req)
 {
     struct listing *l = mem_new(sizeof *l);
-    l->request = a;
-    l->has_hash = a->role == API_ROLE_ADMIN;
+    l->request = req;
+    l->includes_hash = req->role == API_ROLE_ADMIN;
     return l;
 }
 
-static void show(struct api_request *a, enum accounts_kind kind, const char *header)
+static void find_record(struct api_request *req, enum accounts_kind kind, const char *header)
 {
-    struct accounts_page page = {.kind = kind, .name = api_header(a, header), .count_max = 1};
-    stores_accounts_list(client_of(a), &page, found, listing_new(a));
+    struct accounts_page page = {.kind = kind, .name = api_header(req, header), .count_max = 1};
+    stores_accounts_list(stores_client_of(req), &page, find_done, listing_new(req));
 }
 
-static void listed(void *arg, enum outcome outcome, struct accounts_reply *reply)
+static void list_done(void *arg, enum outcome outcome, struct accounts_reply *reply)
 {
     struct listing *l = arg;
     struct accounts_record r;
     struct buf b = {0};
     if (outcome != OUTCOME_OK) {
-        api_outcome(l->request, outcome);
+        api_reply_outcome(l->request, outcome);
         mem_free(l);
         return;
     }
     buf_put_str(&b, STR("{\"accounts\":["));
     while (accounts_reply_next(reply, &r))
-        put_record(&b, &r, l->has_hash);
+        put_record(&b, &r, l->includes_hash);
     buf_put_u8(&b, ']');
     if (reply->after.n)
         api_put_text(&b, "after", reply->after);
     buf_put_u8(&b, '}');
-    api_json(l->request, 200, &b);
+    api_reply_json(l->request, 200, &b);
     buf_deinit(&b);
     mem_free(l);
 }
 
-static void list(struct api_request *a, enum accounts_kind kind)
+static void list_records(struct api_request *req, enum accounts_kind kind)
 {
-    struct api_number limit = {"limit", 1, LIMIT_MAX, 100};
+    struct api_number_param limit = {"limit", 1, LIMIT_MAX, 100};
     uint64_t count;
-    if (!api_number(a, &limit, &count))
+    if (!api_header_number(req, &limit, &count))
         return;
     struct accounts_page page = {.kind = kind,
-                                 .after = api_header(a, "after"),
-                                 .contains = api_header(a, "contains"),
+                                 .after = api_header(req, "after"),
+                                 .contains = api_header(req, "contains"),
                                  .count_max = (uint32_t)count};
-    stores_accounts_list(client_of(a), &page, listed, listing_new(a));
+    stores_accounts_list(stores_client_of(req), &page, list_done, listing_new(req));
 }
 
-void api_users(struct api_request *a)
+void api_users(struct api_request *req)
 {
-    list(a, ACCOUNTS_USER);
+    list_records(req, ACCOUNTS_USER);
 }
 
-void api_roles(struct api_request *a)
+void api_roles(struct api_request *req)
 {
-    list(a, ACCOUNTS_ROLE);
+    list_records(req, ACCOUNTS_ROLE);
 }
 
-void api_user(struct api_request *a)
+void api_user_find(struct api_request *req)
 {
-    show(a, ACCOUNTS_USER, "user_id");
+    find_record(req, ACCOUNTS_USER, "user_id");
 }
 
-void api_account_role(struct api_request *a)
+void api_role_find(struct api_request *req)
 {
-    show(a, ACCOUNTS_ROLE, "role_id");
+    find_record(req, ACCOUNTS_ROLE, "role_id");
 }
 
 /* ---- changing ---- */
 
+/* A change of a user or role: hash a new password, read the record, then write it if its version is
+ * still the same. */
 struct change {
     struct api_request *request;
     struct stores_client *stores;
     enum accounts_kind kind;
     struct str name;          /* owned */
     struct codec_json *patch; /* NULL: remove the record */
-    bool is_new, must_exist;
+    bool must_be_new, must_exist;
     unsigned tries;
     struct net_worker_job job; /* hashes newPassword */
     char hash[NET_PASSWORD_TEXT_MAX];
-    int result;
+    int hash_result;
 };
 
+/* Sends the response and frees the change. */
 static void change_end(struct change *c, int status, const char *text)
 {
-    api_text(c->request, status, text);
+    api_reply_text(c->request, status, text);
     mem_free((void *)(uintptr_t)c->name.p);
     codec_json_free(c->patch);
     mem_free(c);
@@ -172,15 +176,16 @@ static void put_member(struct buf *b, struct str key, const struct codec_json *v
 }
 
 /* Merges the patch into the members of a record (RFC 7396, first level only). */
-static void merge(const struct codec_json *old, const struct codec_json *patch, struct buf *out)
+static void merge_patch(const struct codec_json *old, const struct codec_json *patch,
+                        struct buf *out)
 {
     const struct codec_json *value;
     struct str key;
     buf_put_u8(out, '{');
     for (void *at = NULL; codec_json_next(old, &at, &key, &value);) {
-        char z[64];
-        str_copy(z, sizeof z, key);
-        if (!codec_json_get(patch, z))
+        char key_text[64];
+        str_copy(key_text, sizeof key_text, key);
+        if (!codec_json_get(patch, key_text))
             put_member(out, key, value);
     }
     for (void *at = NULL; codec_json_next(patch, &at, &key, &value);)
@@ -189,31 +194,32 @@ static void merge(const struct codec_json *old, const struct codec_json *patch, 
     buf_put_u8(out, '}');
 }
 
-static void change_begin(struct change *c);
+static void change_read_record(struct change *c);
 
-static void changed(void *arg, enum outcome outcome, struct str result)
+/* result has one byte: 0, or enum accounts_outcome.  After a conflict, the change starts again. */
+static void change_write_done(void *arg, enum outcome outcome, struct str result)
 {
     struct change *c = arg;
-    uint8_t refusal = outcome == OUTCOME_OK && result.n == 1 ? (uint8_t)result.p[0] : 0;
+    uint8_t rejection = outcome == OUTCOME_OK && result.n == 1 ? (uint8_t)result.p[0] : 0;
     if (outcome == OUTCOME_E_UNAVAILABLE || outcome == OUTCOME_E_FULL)
         change_end(c, 503, "TRY_LATER");
     else if (outcome != OUTCOME_OK)
         change_end(c, 500,
                    "the change may have been made or not: look, and repeat it if necessary");
-    else if (refusal == ACCOUNTS_E_CONFLICT && ++c->tries < TRIES_MAX)
-        change_begin(c);
-    else if (refusal == ACCOUNTS_E_CONFLICT)
+    else if (rejection == ACCOUNTS_E_CONFLICT && ++c->tries < TRIES_MAX)
+        change_read_record(c);
+    else if (rejection == ACCOUNTS_E_CONFLICT)
         change_end(c, 409, "CONFLICT");
-    else if (refusal == ACCOUNTS_E_NONE)
+    else if (rejection == ACCOUNTS_E_NONE)
         change_end(c, 404, "there is no such name");
-    else if (refusal)
+    else if (rejection)
         change_end(c, 400, "the name or the value is too long");
     else
         change_end(c, 200, "OK");
 }
 
-/* old: NULL if there is no record. */
-static void change_send(struct change *c, const struct accounts_record *old)
+/* Deletes the record, or writes it with the patch applied.  old: NULL if there is no record. */
+static void change_write_record(struct change *c, const struct accounts_record *old)
 {
     char error[BROKER_ACL_ERROR_MAX];
     struct buf command = {0}, value = {0};
@@ -221,9 +227,9 @@ static void change_send(struct change *c, const struct accounts_record *old)
     if (!c->patch) {
         accounts_command_del(&command, c->kind, c->name, ACCOUNTS_ANY);
     } else {
-        struct codec_json *was = old ? codec_json_parse(old->value, error) : NULL;
-        merge(was, c->patch, &value);
-        codec_json_free(was);
+        struct codec_json *old_json = old ? codec_json_parse(old->value, error) : NULL;
+        merge_patch(old_json, c->patch, &value);
+        codec_json_free(old_json);
         struct accounts_record new = {.kind = c->kind,
                                       .name = c->name,
                                       .value = buf_str(&value),
@@ -233,46 +239,47 @@ static void change_send(struct change *c, const struct accounts_record *old)
     if (c->patch && !broker_account_check(c->kind, buf_str(&value), error))
         change_end(c, 400, error);
     else
-        stores_accounts_change(c->stores, buf_str(&command), changed, c);
+        stores_accounts_change(c->stores, buf_str(&command), change_write_done, c);
     buf_deinit(&command);
     buf_deinit(&value);
 }
 
-static void was_read(void *arg, enum outcome outcome, struct accounts_reply *reply)
+static void change_read_done(void *arg, enum outcome outcome, struct accounts_reply *reply)
 {
     struct change *c = arg;
     struct accounts_record old;
-    bool is_there = outcome == OUTCOME_OK && accounts_reply_next(reply, &old);
+    bool exists = outcome == OUTCOME_OK && accounts_reply_next(reply, &old);
     if (outcome != OUTCOME_OK)
         change_end(c, 503, "TRY_LATER");
-    else if (is_there && c->is_new)
+    else if (exists && c->must_be_new)
         change_end(c, 409, "this name exists already");
-    else if (!is_there && c->must_exist)
+    else if (!exists && c->must_exist)
         change_end(c, 404, "there is no such name");
     else
-        change_send(c, is_there ? &old : NULL);
+        change_write_record(c, exists ? &old : NULL);
 }
 
-static void change_begin(struct change *c)
+static void change_read_record(struct change *c)
 {
     struct accounts_page page = {.kind = c->kind, .name = c->name, .count_max = 1};
-    stores_accounts_list(c->stores, &page, was_read, c);
+    stores_accounts_list(c->stores, &page, change_read_done, c);
 }
 
+/* Runs on a worker thread. */
 static void password_hash(struct net_worker_job *job)
 {
     struct change *c = container_of(job, struct change, job);
     struct str password = codec_json_text(codec_json_get(c->patch, "newPassword"));
-    c->result = net_password_hash(password, 0, 0, c->hash);
+    c->hash_result = net_password_hash(password, 0, 0, c->hash);
 }
 
-/* Replaces newPassword by the hash. */
-static void password_hashed(struct net_worker_job *job)
+/* Replaces newPassword in the patch by its hash, and continues the change. */
+static void password_hash_done(struct net_worker_job *job)
 {
     struct change *c = container_of(job, struct change, job);
     char error[CODEC_JSON_ERROR_MAX];
     struct buf hash = {0}, text = {0};
-    if (job->is_cancelled || c->result || !c->request->api) {
+    if (job->is_cancelled || c->hash_result || !c->request->api) {
         change_end(c, 503, "TRY_LATER");
         return;
     }
@@ -280,51 +287,53 @@ static void password_hashed(struct net_worker_job *job)
     codec_json_put(&hash, str_of(c->hash));
     buf_put_u8(&hash, '}');
     struct codec_json *j = codec_json_parse(buf_str(&hash), error);
-    merge(c->patch, j, &text);
+    merge_patch(c->patch, j, &text);
     codec_json_free(j);
     codec_json_free(c->patch);
     c->patch = codec_json_parse(buf_str(&text), error);
     buf_deinit(&hash);
     buf_deinit(&text);
-    change_begin(c);
+    change_read_record(c);
 }
 
-/* patch: consumed; NULL: remove the record. */
-static void change(struct api_request *a, enum accounts_kind kind, struct str name,
-                   struct codec_json *patch)
+/* Takes ownership of patch; NULL removes the record.  Without the header "create", a user must
+ * already exist; with "create: true", the record must not exist. */
+static void change_start(struct api_request *req, enum accounts_kind kind, struct str name,
+                         struct codec_json *patch)
 {
     struct change *c = mem_new(sizeof *c);
-    c->request = a;
-    c->stores = client_of(a);
+    c->request = req;
+    c->stores = stores_client_of(req);
     c->kind = kind;
     c->name = str_dup(name);
     c->patch = patch;
-    c->is_new = str_eq(api_header(a, "create"), STR("true"));
-    c->must_exist = patch && api_header(a, "create").n == 0 && kind == ACCOUNTS_USER;
+    c->must_be_new = str_eq(api_header(req, "create"), STR("true"));
+    c->must_exist = patch && api_header(req, "create").n == 0 && kind == ACCOUNTS_USER;
     if (kind != ACCOUNTS_USER || !codec_json_get(patch, "newPassword"))
-        change_begin(c);
+        change_read_record(c);
     else if (codec_json_text(codec_json_get(patch, "newPassword")).n == 0)
         change_end(c, 400, "newPassword must be a text that is not empty");
-    else if (net_worker_push(a->api->conf.worker, a->api->conf.loop, &c->job, password_hash,
-                             password_hashed))
+    else if (net_worker_push(req->api->conf.worker, req->api->conf.loop, &c->job, password_hash,
+                             password_hash_done))
         change_end(c, 503, "TRY_LATER");
 }
 
-/* An empty value removes the member. */
-static void put_or_remove(struct buf *b, const char *key, struct str value)
+/* Writes null for an empty value, so that the patch removes the member. */
+static void put_text_or_null(struct buf *b, const char *key, struct str value)
 {
     if (value.n) {
         api_put_text(b, key, value);
         return;
     }
-    api_key(b, key);
+    api_put_key(b, key);
     buf_put_str(b, STR("null"));
 }
 
+/* Writes the comma-separated roles as a JSON array. */
 static void put_roles(struct buf *b, struct str roles)
 {
     struct str role;
-    api_key(b, "roles");
+    api_put_key(b, "roles");
     buf_put_u8(b, '[');
     for (bool is_first = true; roles.n && str_next(&roles, ',', &role); is_first = false) {
         buf_put_str(b, is_first ? STR("") : STR(","));
@@ -333,37 +342,39 @@ static void put_roles(struct buf *b, struct str roles)
     buf_put_u8(b, ']');
 }
 
-/* Appends the members that a change sets by headers, as a script needs no JSON for them. Empty roles or
- * an empty tenant remove the old ones. */
-static void members_put(struct api_request *a, struct buf *b)
+/* Appends the members of a user that are given as headers, which spare scripts the JSON.  An empty
+ * header "roles" or "tenant" removes the old value. */
+static void put_header_members(struct api_request *req, struct buf *b)
 {
-    struct str disabled = api_header(a, "disabled"), duty = api_header(a, "operator"),
-               roles = net_http_header(a->q, "roles"), tenant = net_http_header(a->q, "tenant");
+    struct str disabled = api_header(req, "disabled"), operator_role = api_header(req, "operator"),
+               roles = net_http_header(req->http, "roles"),
+               tenant = net_http_header(req->http, "tenant");
     if (disabled.n) {
-        api_key(b, "disabled");
+        api_put_key(b, "disabled");
         buf_put_str(b, str_eq(disabled, STR("true")) ? STR("true") : STR("null"));
     }
     if (tenant.p)
-        put_or_remove(b, "tenant", tenant);
-    if (duty.n)
-        put_or_remove(b, "operator", str_eq(duty, STR("no")) ? STR("") : duty);
+        put_text_or_null(b, "tenant", tenant);
+    if (operator_role.n)
+        put_text_or_null(b, "operator", str_eq(operator_role, STR("no")) ? STR("") : operator_role);
     if (roles.p)
         put_roles(b, roles);
 }
 
-/* The changes that the headers ask for, or else the body. With the tenant, both count. */
-static struct codec_json *patch_of(struct api_request *a)
+/* Builds the patch for a user from the headers, or from the body if there are none.  The header
+ * "tenant" alone is combined with the body.  On an error, sends a 400 and returns NULL. */
+static struct codec_json *parse_patch(struct api_request *req)
 {
     char error[CODEC_JSON_ERROR_MAX];
     struct codec_json *body = NULL;
     const struct codec_json *value;
     struct str key;
     struct buf b = {0};
-    bool has_members = api_header(a, "disabled").n || api_header(a, "operator").n ||
-                       net_http_header(a->q, "roles").p;
-    bool has_tenant = net_http_header(a->q, "tenant").p != NULL;
-    if (!has_members && (!has_tenant || net_http_body(a->q).n > 0)) {
-        body = api_body(a, CODEC_JSON_OBJECT);
+    bool has_members = api_header(req, "disabled").n || api_header(req, "operator").n ||
+                       net_http_header(req->http, "roles").p;
+    bool has_tenant = net_http_header(req->http, "tenant").p != NULL;
+    if (!has_members && (!has_tenant || net_http_body(req->http).n > 0)) {
+        body = api_body_parse(req, CODEC_JSON_OBJECT);
         if (!body || !has_tenant)
             return body;
     }
@@ -371,22 +382,23 @@ static struct codec_json *patch_of(struct api_request *a)
     for (void *at = NULL; codec_json_next(body, &at, &key, &value);)
         if (!str_eq(key, STR("tenant")))
             put_member(&b, key, value);
-    members_put(a, &b);
+    put_header_members(req, &b);
     buf_put_u8(&b, '}');
     struct codec_json *j = codec_json_parse(buf_str(&b), error);
     codec_json_free(body);
     explicit_bzero(b.p, b.n); /* it may have a new password */
     buf_deinit(&b);
     if (!j)
-        api_text(a, 400, error);
+        api_reply_text(req, 400, error);
     return j;
 }
 
-/* {"rules": [...]} of a body with one rule per line. */
-static struct codec_json *rules_of(struct api_request *a)
+/* Converts a body with one rule per line to the patch {"rules": [...]}.  On an error, sends a 400
+ * and returns NULL. */
+static struct codec_json *parse_rules(struct api_request *req)
 {
     char error[CODEC_JSON_ERROR_MAX];
-    struct str rest = net_http_body(a->q), line;
+    struct str rest = net_http_body(req->http), line;
     struct buf b = {0};
     bool is_first = true;
     buf_put_str(&b, STR("{\"rules\":["));
@@ -402,42 +414,42 @@ static struct codec_json *rules_of(struct api_request *a)
     struct codec_json *j = codec_json_parse(buf_str(&b), error);
     buf_deinit(&b);
     if (!j)
-        api_text(a, 400, error);
+        api_reply_text(req, 400, error);
     return j;
 }
 
-void api_user_put(struct api_request *a)
+void api_user_put(struct api_request *req)
 {
-    struct codec_json *patch = patch_of(a);
+    struct codec_json *patch = parse_patch(req);
     struct str tenant = codec_json_text(codec_json_get(patch, "tenant"));
-    if (tenant.n && !broker_tenant_find(a->api->conf.broker, tenant)) {
-        api_text(a, 400, "there is no such tenant in the configuration of this node");
+    if (tenant.n && !broker_tenant_find(req->api->conf.broker, tenant)) {
+        api_reply_text(req, 400, "there is no such tenant in the configuration of this node");
         codec_json_free(patch);
     } else if (patch) {
-        change(a, ACCOUNTS_USER, api_header(a, "user_id"), patch);
+        change_start(req, ACCOUNTS_USER, api_header(req, "user_id"), patch);
     }
 }
 
-void api_user_delete(struct api_request *a)
+void api_user_delete(struct api_request *req)
 {
-    change(a, ACCOUNTS_USER, api_header(a, "user_id"), NULL);
+    change_start(req, ACCOUNTS_USER, api_header(req, "user_id"), NULL);
 }
 
-void api_user_rules(struct api_request *a)
+void api_user_rules_put(struct api_request *req)
 {
-    struct codec_json *patch = rules_of(a);
+    struct codec_json *patch = parse_rules(req);
     if (patch)
-        change(a, ACCOUNTS_USER, api_header(a, "user_id"), patch);
+        change_start(req, ACCOUNTS_USER, api_header(req, "user_id"), patch);
 }
 
-void api_role_put(struct api_request *a)
+void api_role_put(struct api_request *req)
 {
-    struct codec_json *patch = rules_of(a);
+    struct codec_json *patch = parse_rules(req);
     if (patch)
-        change(a, ACCOUNTS_ROLE, api_header(a, "role_id"), patch);
+        change_start(req, ACCOUNTS_ROLE, api_header(req, "role_id"), patch);
 }
 
-void api_role_delete(struct api_request *a)
+void api_role_delete(struct api_request *req)
 {
-    change(a, ACCOUNTS_ROLE, api_header(a, "role_id"), NULL);
+    change_start(req, ACCOUNTS_ROLE, api_header(req, "role_id"), NULL);
 }

@@ -52,19 +52,19 @@ struct api_conf {
     void *arg;
 };
 
-/* Returns 0, or -errno with one sentence. */
+/* Returns 0, or -errno with a message in out_error. */
 must_use int api_new(const struct api_conf *conf, char out_error[API_ERROR_MAX],
                      struct api **out_api);
 
 /* Answers open requests with 503.  The loops must have stopped.  Accepts NULL; returns NULL. */
-struct api *api_free(struct api *a);
+struct api *api_free(struct api *api);
 
-/* Checks whether a token file is valid.  Returns 0, or -errno with one sentence. */
+/* Checks whether a token file is valid.  Returns 0, or -errno with a message in out_error. */
 must_use int api_tokens_check(const char *file, char out_error[API_ERROR_MAX]);
 
 /* Reads the files of the web console again.  Without files there is no console. */
-void api_console_reload(struct api *a);
+void api_console_reload(struct api *api);
 
 /* Reads the token file again.  After an error the old tokens stay in use.  Returns 0, or -errno
- * with one sentence. */
-must_use int api_tokens_reload(struct api *a, char out_error[API_ERROR_MAX]);
+ * with a message in out_error. */
+must_use int api_tokens_reload(struct api *api, char out_error[API_ERROR_MAX]);

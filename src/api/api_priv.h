@@ -24,38 +24,38 @@ struct api_route {
     const char *method, *path;
     enum api_role role;
     bool is_open; /* needs no token if api_conf.is_metrics_open is set */
-    void (*fn)(struct api_request *a);
+    void (*fn)(struct api_request *req);
     const char *headers; /* separated by spaces; "!" marks a required one, "*" a prefix */
-    const char *body, *what;
+    const char *body, *what; /* descriptions of the body and of the endpoint, for docs/API.md */
 };
 
 /* The i-th row of routes.def; NULL after the last. */
 const struct api_route *api_route_at(size_t i);
 
 /* Failed sign-ins of one address (login.c). */
-struct api_guesses {
-    uint64_t from;
+struct api_login_failures {
+    uint64_t address_hash;
     unsigned count;
-    usec_t at; /* of the last one */
+    usec_t last_at;
 };
-#define API_GUESSES_MAX 64
+#define API_LOGIN_FAILURES_MAX 64
 
 struct api {
     struct api_conf conf;
-    struct net_http *tcp, *local;
+    struct net_http *tcp, *local; /* the servers on TCP and on the unix socket */
     struct api_token *token;
     size_t token_count, token_cap;
     char *token_file;
     struct list requests; /* open requests */
-    struct list watches;  /* open traces (trace.c) */
+    struct list traces;   /* open traces (trace.c) */
     struct api_history *history;
     struct api_console_file *console_file; /* console.c */
     size_t console_file_count;
-    struct list logins; /* sessions of operators (login.c) */
-    struct list waiting_logins;
-    size_t login_count;
-    struct api_guesses guesses[API_GUESSES_MAX];
-    usec_t began;
+    struct list sessions;       /* sessions of operators (login.c) */
+    struct list waiting_logins; /* sign-ins that wait until this node knows all users */
+    size_t session_count;
+    struct api_login_failures login_failures[API_LOGIN_FAILURES_MAX];
+    usec_t started_at;
     struct hlc request_id; /* the last generated request ID */
     struct api_restore *restore; /* backup.c; NULL: none */
 };
@@ -64,72 +64,73 @@ struct api {
 struct api_request {
     struct list link;
     struct api *api;            /* NULL: the API was freed, so responses are dropped */
-    struct net_http_request *q; /* NULL if api is NULL */
+    struct net_http_request *http; /* NULL if api is NULL */
     enum api_role role;
-    char who[128];
+    char who[128];                 /* the caller, as the audit log names it */
     const struct api_route *route; /* NULL: unknown path or method */
     uint64_t id;                   /* req_id of the client, or a generated one */
-    bool is_change;
+    bool is_change;                /* neither GET nor HEAD: goes to the audit log */
     struct buf audit; /* text for the audit log */
 };
 
 /* Sends the response and frees the request. */
-void api_reply(struct api_request *a, int status, const char *type, struct str body);
-void api_text(struct api_request *a, int status, const char *text);
-void api_json(struct api_request *a, int status, const struct buf *body);
+void api_reply(struct api_request *req, int status, const char *type, struct str body);
+void api_reply_text(struct api_request *req, int status, const char *text);
+void api_reply_json(struct api_request *req, int status, const struct buf *body);
 
-/* Begins a response that net_http_reply_part continues, and ends it.  The end frees the request. */
-void api_stream_begin(struct api_request *a, const char *type);
-void api_stream_end(struct api_request *a);
+/* Begin and end a streamed response; net_http_reply_part sends its parts.  The end frees req. */
+void api_stream_begin(struct api_request *req, const char *type);
+void api_stream_end(struct api_request *req);
 
 /* Sends the status and text for this outcome. */
-void api_outcome(struct api_request *a, enum outcome o);
+void api_reply_outcome(struct api_request *req, enum outcome o);
 
 /* Returns a header; empty when absent.  Read headers before any asynchronous call: they are freed
  * with the connection. */
-struct str api_header(const struct api_request *a, const char *name);
+struct str api_header(const struct api_request *req, const char *name);
 
 /* True when the name of a header begins with prefix, ignoring case. */
-bool api_name_begins(struct str name, struct str prefix);
+bool api_has_prefix_nocase(struct str name, struct str prefix);
 
-/* Reads a header with a number from min to max, or `absent` when there is no such header.  On an
- * error, sends a 400 with the name of the header and returns false. */
-struct api_number {
+/* Reads a header with a number from min to max, or default_value when there is no such header.
+ * On an error, sends a 400 with the name of the header and returns false. */
+struct api_number_param {
     const char *name;
-    uint64_t min, max, absent;
+    uint64_t min, max, default_value;
 };
-must_use bool api_number(struct api_request *a, const struct api_number *n, uint64_t *out);
+must_use bool api_header_number(struct api_request *req, const struct api_number_param *n,
+                                uint64_t *out);
 
-/* Reads the UUID of a node, or its beginning (at least 4 characters) if exactly one member
- * matches. */
-must_use bool api_node_read(const struct api *api, struct str text, struct uuid *out);
+/* Reads the UUID of a node, or a prefix of at least 4 characters that matches exactly one
+ * member. */
+must_use bool api_node_parse(const struct api *api, struct str text, struct uuid *out);
 
-/* Reads a header with a node.  On an error, sends a 400 and returns false. */
-must_use bool api_uuid(struct api_request *a, const char *name, struct uuid *out);
+/* Reads a header with the UUID of a node.  On an error, sends a 400 and returns false. */
+must_use bool api_header_node(struct api_request *req, const char *name, struct uuid *out);
 
 /* Parses the body as JSON of this kind.  The caller frees the result.  On an error, sends a 400 and
  * returns NULL. */
-struct codec_json *api_body(struct api_request *a, enum codec_json_kind kind);
+struct codec_json *api_body_parse(struct api_request *req, enum codec_json_kind kind);
 
 /* ---- param.c ---- */
 
 /* Checks that the request has the parameters of its route, and no misspelled ones.  On an error,
  * sends a 400 and returns false. */
-must_use bool api_params_check(struct api_request *a);
+must_use bool api_params_check(struct api_request *req);
 
 /* Decodes the parameters of a request with "header_encoding: percent", which can have any text.  On
  * an error, returns false. */
-must_use bool api_params_decode(struct api_request *a);
+must_use bool api_params_decode(struct api_request *req);
 
-/* For headers that limit a change: when the header is present but empty, sends a 400 and returns
- * false.  Scripts send an empty header when a variable is not set. */
-must_use bool api_check_chosen(struct api_request *a, const char *name);
+/* For optional headers that narrow a change: when the header is present but empty, sends a 400 and
+ * returns false.  Scripts send an empty header when a variable is not set. */
+must_use bool api_require_not_empty(struct api_request *req, const char *name);
 
 /* ---- pubsub.c ---- */
 
 /* Reads the header payload: how many bytes of a payload are shown.  On an error, sends a 400 and
  * returns false. */
-must_use bool api_payload_max(struct api_request *a, size_t *out);
+must_use bool api_header_payload_max(struct api_request *req, size_t *out);
 
 /* Adds a retained message to a list.  payload_max 0: without its payload. */
 struct codec_msg;
@@ -138,29 +139,29 @@ void api_put_retained(const struct api *api, const struct codec_msg *m, size_t p
 
 /* ---- token.c ---- */
 
-/* Determines the role of the client and describes the client in a->who. */
-enum api_role api_token_role(struct api_request *a);
-void api_token_free(struct api *a);
+/* Determines the role of the client and describes the client in req->who. */
+enum api_role api_authenticate(struct api_request *req);
+void api_token_free(struct api *api);
 
-/* Adds the address of the client to a->who. */
-void api_who_put_peer(struct api_request *a);
+/* Adds the address of the client to req->who. */
+void api_who_append_address(struct api_request *req);
 /* Returns the role of a token; API_ROLE_NONE when there is no such token. */
 enum api_role api_token_find(const struct api *api, struct str token);
-enum api_role api_role_named(struct str name);
+enum api_role api_role_parse(struct str name);
 
 /* ---- peer.c ---- */
 
-void api_peer_open(struct api *a);
-void api_peer_close(struct api *a);
+void api_peer_open(struct api *api);
+void api_peer_close(struct api *api);
 
 /* ---- backup.c ---- */
 
-void api_restore_free(struct api *a);
+void api_restore_free(struct api *api);
 
 /* ---- condition.c ---- */
 
 /* Appends metrics of this node.  queue_age_usec: of the oldest message that waits for a client. */
-void api_put_condition(const struct api *api, usec_t queue_age_usec, struct buf *b);
+void api_put_condition_metrics(const struct api *api, usec_t queue_age_usec, struct buf *b);
 
 /* ---- address.c ---- */
 
@@ -168,7 +169,8 @@ void api_put_condition(const struct api *api, usec_t queue_age_usec, struct buf 
 
 struct api_address { /* a virtual IP address */
     struct str address;
-    size_t begin, node_count; /* its rows: one for each node that is configured with it */
+    size_t first_row;         /* position of its first row in the cluster table */
+    size_t node_count;        /* nodes that are configured with it; each has one row */
     size_t holder_count;      /* nodes that have it; more than one is a fault */
     struct uuid holder[API_HOLDERS_MAX];
 };
@@ -177,10 +179,11 @@ struct api_address { /* a virtual IP address */
 bool api_address_next(const struct cluster_view *v, size_t *at, struct api_address *out);
 void api_put_addresses(const struct cluster_view *v, struct buf *b);
 
-/* ---- json pieces ---- */
+/* ---- writing JSON ---- */
 
-/* Writes "name": before a value, and a comma unless it is the first one. */
-void api_key(struct buf *b, const char *name);
+/* Begins a member of an object, or an element of an array if name is NULL.  Writes a comma first
+ * unless this is the first one. */
+void api_put_key(struct buf *b, const char *name);
 void api_put_text(struct buf *b, const char *name, struct str v);
 void api_put_number(struct buf *b, const char *name, uint64_t v);
 void api_put_bool(struct buf *b, const char *name, bool v);
@@ -191,23 +194,23 @@ void api_put_server(const struct uuid *node, const struct cluster_member *m, str
 /* The i-th store name; NULL after the last. */
 const char *api_store_at(size_t i);
 
-/* A range ID in the format of the endpoints. */
+/* Convert a range ID to and from "EPOCH-ID", both in hexadecimal. */
 struct kv_range_id;
 #define API_RANGE_TEXT 34
-void api_range_print(const struct kv_range_id *id, char out[API_RANGE_TEXT]);
-must_use bool api_range_read(struct str s, struct kv_range_id *out);
+void api_range_format(const struct kv_range_id *id, char out[API_RANGE_TEXT]);
+must_use bool api_range_parse(struct str s, struct kv_range_id *out);
 
-/* Read a number, and bytes, in lower-case hexadecimal. */
-must_use bool api_hex(struct str s, uint64_t *out);
-must_use bool api_hex_bytes(struct str s, struct buf *out);
+/* Convert lower-case hexadecimal text to a number, or to bytes. */
+must_use bool api_hex_parse(struct str s, uint64_t *out);
+must_use bool api_hex_decode(struct str s, struct buf *out);
 
 /* Sends a 200 with a list of names. */
-void api_names(struct api_request *a, const char *const *name, size_t count);
+void api_reply_names(struct api_request *req, const char *const *name, size_t count);
 
 /* The endpoints: all functions of routes.def. */
-#define X(method, path, role, is_open, fn, headers, body, what) void fn(struct api_request *a);
+#define X(method, path, role, is_open, fn, headers, body, what) void fn(struct api_request *req);
 #include "api/routes.def"
 #undef X
 
-/* Used by several endpoints. */
+/* Writes the object of GET /cluster, which GET /status contains too. */
 void api_put_members(const struct api *api, struct buf *b);

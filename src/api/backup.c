@@ -1,8 +1,8 @@
 /* Endpoints for backups and restores.  SPDX-License-Identifier: Apache-2.0
  *
- * A client takes a cut of all ranges, reads them one after the other, and ends the backup.  Only
- * the cut has a state, and every replica of a range keeps it, so any node can answer each request.
- * A restore belongs to the node that began it, because rows can be divided between requests.
+ * A client takes a cut (a consistent view of all ranges), reads the ranges one after the other, and
+ * ends the backup.  Every replica of a range keeps the cut, so any node can answer each request.
+ * A restore belongs to the node that began it, because a row can be split over two requests.
  *
  * The settings are rows as well: the traffic rules and the rules of the balancers. */
 #include <stdio.h>
@@ -22,133 +22,140 @@
 
 static const uint8_t setting_spaces[] = {CLUSTER_SPACE_TRAFFIC, CLUSTER_SPACE_BALANCER_RULE};
 
-/* The clients of the stores that a backup contains.  During an upgrade, the cluster has no accounts
- * yet.  On an error, sends a 409 and returns false. */
-static bool stores_of(struct api_request *a, struct kv_copy_stores *out)
+/* Gets the clients of the stores that a backup contains; during an upgrade, the accounts store may
+ * be missing.  If there are none, sends a 409 and returns false. */
+static bool require_stores(struct api_request *req, struct kv_copy_stores *out)
 {
-    struct stores_client *stores = stores_client_get(a->api->conf.stores, 0);
+    struct stores_client *client = stores_client_get(req->api->conf.stores, 0);
     *out = (struct kv_copy_stores){.count = 0};
-    for (size_t i = 0; a->api->conf.kv && stores_restore_at(i); i++) {
-        struct kv_client *c = stores_restore_client(stores, i);
+    for (size_t i = 0; req->api->conf.kv && stores_restore_at(i); i++) {
+        struct kv_client *c = stores_restore_client(client, i);
         if (c)
             out->client[out->count++] = c;
     }
     if (out->count == 0)
-        api_text(a, 409, "this node has its stores in memory, without ranges");
+        api_reply_text(req, 409, "this node has its stores in memory, without ranges");
     return out->count > 0;
 }
 
-static void reply_outcome(struct api_request *a, enum outcome o)
+static void reply_backup_outcome(struct api_request *req, enum outcome o)
 {
     if (o == OUTCOME_OK)
-        api_text(a, 200, "OK");
+        api_reply_text(req, 200, "OK");
     else if (o == OUTCOME_E_CONFLICT)
-        api_text(a, 409,
-                 "another backup, a restore or a change of ranges is running, or this backup has "
-                 "ended: try again");
+        api_reply_text(
+            req, 409,
+            "another backup, a restore or a change of ranges is running, or this backup has "
+            "ended: try again");
     else if (o == OUTCOME_E_INVALID)
-        api_text(a, 409, "a node runs an older version: upgrade all nodes first");
+        api_reply_text(req, 409, "a node runs an older version: upgrade all nodes first");
     else
-        api_text(a, 503, "a range does not answer: see bilrostctl status");
+        api_reply_text(req, 503, "a range does not answer: see bilrostctl status");
 }
 
-static void done(void *arg, enum outcome outcome)
+static void cut_command_done(void *arg, enum outcome outcome)
 {
-    reply_outcome(arg, outcome);
+    reply_backup_outcome(arg, outcome);
 }
 
 /* ---- backup ---- */
 
-struct taken {
+/* The response to POST /backup while its list of ranges is written. */
+struct backup_description {
     struct api_request *request;
     struct buf json;
 };
 
-static void range_one(void *arg, const struct kv_range_status *r)
+/* Adds a range if its store is part of a backup.  r is NULL after the last: sends the response. */
+static void on_range(void *arg, const struct kv_range_status *r)
 {
-    struct taken *t = arg;
+    struct backup_description *description = arg;
     char id[API_RANGE_TEXT];
     const char *name;
     for (size_t i = 0; r && (name = stores_restore_at(i)) != NULL; i++) {
         if (strcmp(r->store, name) != 0)
             continue;
-        api_range_print(&r->id, id);
-        api_key(&t->json, NULL);
-        buf_put_u8(&t->json, '{');
-        api_put_text(&t->json, "store", str_of(r->store));
-        api_put_text(&t->json, "id", str_of(id));
-        buf_put_u8(&t->json, '}');
+        api_range_format(&r->id, id);
+        api_put_key(&description->json, NULL);
+        buf_put_u8(&description->json, '{');
+        api_put_text(&description->json, "store", str_of(r->store));
+        api_put_text(&description->json, "id", str_of(id));
+        buf_put_u8(&description->json, '}');
     }
     if (r)
         return;
-    buf_put_str(&t->json, STR("]}"));
-    api_json(t->request, 200, &t->json);
-    buf_deinit(&t->json);
-    mem_free(t);
+    buf_put_str(&description->json, STR("]}"));
+    api_reply_json(description->request, 200, &description->json);
+    buf_deinit(&description->json);
+    mem_free(description);
 }
 
-static void taken(void *arg, enum outcome outcome, uint64_t id)
+/* Describes the new backup to the client: its ID, and the ranges to read. */
+static void cut_take_done(void *arg, enum outcome outcome, uint64_t id)
 {
-    struct api_request *a = arg;
-    struct kv_copy_stores s;
+    struct api_request *req = arg;
+    struct kv_copy_stores stores;
     char text[20];
-    if (outcome != OUTCOME_OK || !a->api) {
-        reply_outcome(a, outcome);
+    if (outcome != OUTCOME_OK || !req->api) {
+        reply_backup_outcome(req, outcome);
         return;
     }
-    if (!stores_of(a, &s))
+    if (!require_stores(req, &stores))
         return;
-    struct net_loop *l = a->api->conf.loop;
-    struct taken *t = mem_new(sizeof *t);
-    t->request = a;
+    struct net_loop *l = req->api->conf.loop;
+    struct backup_description *description = mem_new(sizeof *description);
+    description->request = req;
     snprintf(text, sizeof text, "%016llx", (unsigned long long)id);
-    buf_put_u8(&t->json, '{');
-    api_put_text(&t->json, "id", str_of(text));
-    api_put_number(&t->json, "createdAt", net_loop_date(l, net_loop_time(l)) / USEC_MSEC);
-    api_put_text(&t->json, "cluster", str_of(a->api->conf.env));
-    api_put_text(&t->json, "version", str_of(a->api->conf.version));
-    api_key(&t->json, "ranges");
-    buf_put_str(&t->json, STR("[{\"store\":\"" SETTINGS "\",\"id\":\"all\"}"));
-    kv_status(s.client[0], range_one, t);
+    buf_put_u8(&description->json, '{');
+    api_put_text(&description->json, "id", str_of(text));
+    api_put_number(&description->json, "createdAt", net_loop_date(l, net_loop_time(l)) / USEC_MSEC);
+    api_put_text(&description->json, "cluster", str_of(req->api->conf.env));
+    api_put_text(&description->json, "version", str_of(req->api->conf.version));
+    api_put_key(&description->json, "ranges");
+    buf_put_str(&description->json, STR("[{\"store\":\"" SETTINGS "\",\"id\":\"all\"}"));
+    kv_status(stores.client[0], on_range, description);
 }
 
-void api_backup_take(struct api_request *a)
+void api_backup_take(struct api_request *req)
 {
-    struct kv_copy_stores s;
-    if (stores_of(a, &s))
-        kv_client_cut_take(&s, usec_add(net_loop_now(a->api->conf.loop), TAKE_USEC), taken, a);
+    struct kv_copy_stores stores;
+    if (require_stores(req, &stores))
+        kv_client_cut_take(&stores, usec_add(net_loop_now(req->api->conf.loop), TAKE_USEC),
+                           cut_take_done, req);
 }
 
 /* Reads the stores and the id of the backup.  On an error, sends the response and returns false. */
-static bool backup_of(struct api_request *a, struct kv_copy_stores *s, uint64_t *out_id)
+static bool require_backup(struct api_request *req, struct kv_copy_stores *stores, uint64_t *out_id)
 {
-    if (!stores_of(a, s))
+    if (!require_stores(req, stores))
         return false;
-    if (api_hex(api_header(a, "backup_id"), out_id))
+    if (api_hex_parse(api_header(req, "backup_id"), out_id))
         return true;
-    api_text(a, 400, "backup_id is not an id as in the answer of POST /backup");
+    api_reply_text(req, 400, "backup_id is not an id as in the answer of POST /backup");
     return false;
 }
 
-void api_backup_keep(struct api_request *a)
+/* Replicas drop a cut that is not renewed for a minute. */
+void api_backup_renew(struct api_request *req)
 {
-    struct kv_copy_stores s;
+    struct kv_copy_stores stores;
     uint64_t id;
-    if (backup_of(a, &s, &id))
-        kv_client_cut_keep(&s, id, done, a);
+    if (require_backup(req, &stores, &id))
+        kv_client_cut_keep(&stores, id, cut_command_done, req);
 }
 
-void api_backup_end(struct api_request *a)
+void api_backup_end(struct api_request *req)
 {
-    struct kv_copy_stores s;
+    struct kv_copy_stores stores;
     uint64_t id;
-    if (backup_of(a, &s, &id))
-        kv_client_cut_drop(&s, id, done, a);
+    if (require_backup(req, &stores, &id))
+        kv_client_cut_drop(&stores, id, cut_command_done, req);
 }
 
-static void reply_settings(struct api_request *a)
+/* Sends the settings as rows.  Each key begins with the byte of its space in the cluster table. */
+static void reply_settings(struct api_request *req)
 {
-    const struct cluster_view *view = a->api->conf.cluster_view;
+    const struct cluster_view *view = req->api->conf.cluster_view;
     const struct cluster_row *row;
     struct buf rows = {0}, key = {0};
     for (size_t i = 0; view && i < countof(setting_spaces); i++)
@@ -158,55 +165,57 @@ static void reply_settings(struct api_request *a)
             buf_put_str(&key, row->key);
             kv_client_row_put(&rows, buf_str(&key), row->value);
         }
-    api_reply(a, 200, "application/octet-stream", buf_str(&rows));
+    api_reply(req, 200, "application/octet-stream", buf_str(&rows));
     buf_deinit(&rows);
     buf_deinit(&key);
 }
 
-static void rows_read(void *arg, const struct kv_reply *reply)
+static void cut_read_done(void *arg, const struct kv_reply *reply)
 {
     if (reply->outcome == OUTCOME_OK)
         api_reply(arg, 200, "application/octet-stream", reply->bytes);
     else
-        reply_outcome(arg, reply->outcome);
+        reply_backup_outcome(arg, reply->outcome);
 }
 
 /* Checks the store of the request.  On an error, sends a 404 and returns false. */
-static bool require_store_name(struct api_request *a)
+static bool require_store_name(struct api_request *req)
 {
     const char *name;
     for (size_t i = 0; (name = stores_restore_at(i)) != NULL; i++)
-        if (str_eq(api_header(a, "store_name"), str_of(name)))
+        if (str_eq(api_header(req, "store_name"), str_of(name)))
             return true;
-    api_text(
-        a, 404,
+    api_reply_text(
+        req, 404,
         "a backup has no such store: use inbox.store, retain.store, accounts.store or " SETTINGS);
     return false;
 }
 
-void api_backup_read(struct api_request *a)
+/* Sends the next page of rows of one range.  An empty page ends the range; the settings have only
+ * one page. */
+void api_backup_read(struct api_request *req)
 {
-    struct kv_copy_stores s;
-    struct kv_cut_read q = {.deadline = usec_add(net_loop_now(a->api->conf.loop), READ_USEC)};
-    struct str store = api_header(a, "store_name"), hex = api_header(a, "after");
+    struct kv_copy_stores stores;
+    struct kv_cut_read q = {.deadline = usec_add(net_loop_now(req->api->conf.loop), READ_USEC)};
+    struct str store = api_header(req, "store_name"), hex = api_header(req, "after");
     struct buf after = {0};
-    if (!backup_of(a, &s, &q.id))
+    if (!require_backup(req, &stores, &q.id))
         return;
     if (str_eq(store, STR(SETTINGS))) {
         if (hex.n > 0)
-            api_reply(a, 200, "application/octet-stream", STR(""));
+            api_reply(req, 200, "application/octet-stream", STR(""));
         else
-            reply_settings(a);
+            reply_settings(req);
         return;
     }
-    if (!require_store_name(a))
+    if (!require_store_name(req))
         return;
-    if (api_range_read(api_header(a, "range_id"), &q.range) && api_hex_bytes(hex, &after)) {
+    if (api_range_parse(api_header(req, "range_id"), &q.range) && api_hex_decode(hex, &after)) {
         q.after = buf_str(&after);
-        kv_client_cut_read(kv_client_get(kv_store_of_name(a->api->conf.kv, store), 0), &q,
-                           rows_read, a);
+        kv_client_cut_read(kv_client_get(kv_store_of_name(req->api->conf.kv, store), 0), &q,
+                           cut_read_done, req);
     } else {
-        api_text(a, 400, "range_id and after must be as in the answer of POST /backup");
+        api_reply_text(req, 400, "range_id and after must be as in the answer of POST /backup");
     }
     buf_deinit(&after);
 }
@@ -215,10 +224,10 @@ void api_backup_read(struct api_request *a)
 
 struct api_restore {
     struct stores_restore *stores;
-    struct api_request *request; /* the running one; NULL: none */
-    uint64_t id;
-    bool is_over;
-    unsigned old_nodes;
+    struct api_request *request; /* the request in progress; NULL: none */
+    uint64_t id;                 /* the ID of the request that began the restore */
+    bool is_ending;              /* the client has sent all rows */
+    unsigned unable_node_count;  /* nodes that did not answer or do not support restores */
 };
 
 static struct api_restore *restore_free(struct api_restore *r)
@@ -233,134 +242,141 @@ void api_restore_free(struct api *api)
     api->restore = restore_free(api->restore);
 }
 
-static void restored(void *arg, enum outcome outcome)
+/* Answers the request in progress, and frees the restore after its last step has succeeded. */
+static void restore_step_done(void *arg, enum outcome outcome)
 {
     struct api_restore *r = arg;
-    struct api_request *a = r->request;
+    struct api_request *req = r->request;
     char text[64];
     r->request = NULL;
-    if (!a->api) {
-        api_text(a, 503, "");
+    if (!req->api) {
+        api_reply_text(req, 503, "");
         return;
     }
-    if (r->is_over && outcome == OUTCOME_OK)
-        a->api->restore = restore_free(r);
-    snprintf(text, sizeof text, "{\"id\":\"%016llx\"}", (unsigned long long)a->id);
+    if (r->is_ending && outcome == OUTCOME_OK)
+        req->api->restore = restore_free(r);
+    snprintf(text, sizeof text, "{\"id\":\"%016llx\"}", (unsigned long long)req->id);
     if (outcome == OUTCOME_OK)
-        api_reply(a, 200, "application/json", str_of(text));
+        api_reply(req, 200, "application/json", str_of(text));
     else if (outcome == OUTCOME_E_INVALID)
-        api_text(a, 400, "these are not rows of a backup");
+        api_reply_text(req, 400, "these are not rows of a backup");
     else if (outcome == OUTCOME_E_CONFLICT)
-        api_text(a, 409,
-                 "another restore or a change of ranges is running: begin the restore again");
+        api_reply_text(req, 409,
+                       "another restore or a change of ranges is running: begin the restore again");
     else
-        api_text(a, 503,
-                 "a range does not answer: see bilrostctl status, then begin the restore again");
+        api_reply_text(
+            req, 503,
+            "a range does not answer: see bilrostctl status, then begin the restore again");
 }
 
-static void peer_answered(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
+static void on_node_answer(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
 {
     struct api_restore *r = arg;
     (void)node;
-    r->old_nodes += answer == NULL;
+    r->unable_node_count += answer == NULL;
 }
 
-/* All nodes have said whether they know restores. */
-static void peers_answered(void *arg)
+/* Begins the restore if all nodes have confirmed that they support it. */
+static void restore_check_done(void *arg)
 {
     struct api_restore *r = arg;
-    struct api_request *a = r->request;
-    if (!a->api || r->old_nodes == 0) {
-        stores_restore_begin(r->stores, restored, r);
+    struct api_request *req = r->request;
+    if (!req->api || r->unable_node_count == 0) {
+        stores_restore_begin(r->stores, restore_step_done, r);
         return;
     }
-    a->api->restore = restore_free(r);
-    api_text(
-        a, 409,
+    req->api->restore = restore_free(r);
+    api_reply_text(
+        req, 409,
         "a node does not answer or runs an older version, which cannot take part in a restore");
 }
 
-/* Checks the request.  Returns NULL if it has sent a response. */
-static struct stores_restore *restore_new(struct api_request *a)
+/* Checks the request and prepares the restore.  On an error, sends the response and returns
+ * NULL. */
+static struct stores_restore *restore_new(struct api_request *req)
 {
-    struct api *api = a->api;
-    struct kv_copy_stores s;
-    if (!stores_of(a, &s))
+    struct api *api = req->api;
+    struct kv_copy_stores stores;
+    if (!require_stores(req, &stores))
         return NULL;
     struct stores_restore *r =
-        stores_restore_new(stores_client_get(api->conf.stores, 0), api_header(a, "store_name"));
-    bool is_sure = str_eq(api_header(a, "confirm"), STR("replaces-all"));
+        stores_restore_new(stores_client_get(api->conf.stores, 0), api_header(req, "store_name"));
+    bool is_confirmed = str_eq(api_header(req, "confirm"), STR("replaces-all"));
     if (!r)
-        api_text(a, 404, "this node does not know all stores of the backup: upgrade it first");
-    else if (!is_sure)
-        api_text(a, 400, "confirm must be replaces-all: the contents of these stores are replaced");
+        api_reply_text(req, 404,
+                       "this node does not know all stores of the backup: upgrade it first");
+    else if (!is_confirmed)
+        api_reply_text(req, 400,
+                       "confirm must be replaces-all: the contents of these stores are replaced");
     else if (api->restore && api->restore->request)
-        api_text(a, 409, "another restore is running");
+        api_reply_text(req, 409, "another restore is running");
     else
         return r;
     return stores_restore_free(r);
 }
 
-void api_restore_begin(struct api_request *a)
+void api_restore_begin(struct api_request *req)
 {
-    struct api *api = a->api;
-    struct stores_restore *stores = restore_new(a);
+    struct api *api = req->api;
+    struct stores_restore *stores = restore_new(req);
     if (!stores)
         return;
     api_restore_free(api);
     struct api_restore *r = api->restore = mem_new(sizeof *r);
     r->stores = stores;
-    r->request = a;
-    r->id = a->id;
-    api_peer_all(api, &(struct api_peer_request){.op = API_PEER_RESTORE}, peer_answered,
-                 peers_answered, r);
+    r->request = req;
+    r->id = req->id;
+    api_peer_call_all(api, &(struct api_peer_request){.op = API_PEER_RESTORE}, on_node_answer,
+                      restore_check_done, r);
 }
 
-/* The restore of the request.  On an error, sends the response and returns NULL. */
-static struct api_restore *restore_claim(struct api_request *a)
+/* Makes req the request in progress of the restore that it names.  If that restore is unknown or
+ * busy, sends a 409 and returns NULL. */
+static struct api_restore *restore_claim(struct api_request *req)
 {
-    struct api_restore *r = a->api->restore;
+    struct api_restore *r = req->api->restore;
     uint64_t id;
-    if (!r || r->request || !api_hex(api_header(a, "restore_id"), &id) || id != r->id) {
-        api_text(a, 409, "this restore does not run on this node: begin it again");
+    if (!r || r->request || !api_hex_parse(api_header(req, "restore_id"), &id) || id != r->id) {
+        api_reply_text(req, 409, "this restore does not run on this node: begin it again");
         return NULL;
     }
-    r->request = a;
+    r->request = req;
     return r;
 }
 
-static void put_settings(struct api_restore *r, struct str rows)
+/* Writes the rows to the cluster table.  The first byte of each key is its space in that table. */
+static void restore_settings(struct api_restore *r, struct str rows)
 {
     struct cluster_view *view = r->request->api->conf.cluster_view;
     struct str key, value;
-    bool is_good = true;
-    while (is_good && kv_client_row_next(&rows, &key, &value)) {
-        is_good = key.n > 1 && memchr(setting_spaces, key.p[0], sizeof setting_spaces);
-        if (is_good && view) /* a node without a cluster has no such settings */
-            is_good =
+    bool is_valid = true;
+    while (is_valid && kv_client_row_next(&rows, &key, &value)) {
+        is_valid = key.n > 1 && memchr(setting_spaces, key.p[0], sizeof setting_spaces);
+        if (is_valid && view) /* a node without a cluster has no such settings */
+            is_valid =
                 cluster_row_put(view, (uint8_t)key.p[0], str_view(key.p + 1, key.n - 1), value);
     }
-    restored(r, is_good && rows.n == 0 ? OUTCOME_OK : OUTCOME_E_INVALID);
+    restore_step_done(r, is_valid && rows.n == 0 ? OUTCOME_OK : OUTCOME_E_INVALID);
 }
 
-void api_restore_put(struct api_request *a)
+void api_restore_put(struct api_request *req)
 {
-    struct str store = api_header(a, "store_name");
+    struct str store = api_header(req, "store_name");
     struct api_restore *r;
-    if ((!str_eq(store, STR(SETTINGS)) && !require_store_name(a)) || !(r = restore_claim(a)))
+    if ((!str_eq(store, STR(SETTINGS)) && !require_store_name(req)) || !(r = restore_claim(req)))
         return;
-    a->is_change = false; /* the audit log has the begin and the end of a restore */
+    req->is_change = false; /* the audit log has the begin and the end of a restore */
     if (str_eq(store, STR(SETTINGS)))
-        put_settings(r, net_http_body(a->q));
+        restore_settings(r, net_http_body(req->http));
     else
-        stores_restore_put(r->stores, store, net_http_body(a->q), restored, r);
+        stores_restore_put(r->stores, store, net_http_body(req->http), restore_step_done, r);
 }
 
-void api_restore_end(struct api_request *a)
+void api_restore_end(struct api_request *req)
 {
-    struct api_restore *r = restore_claim(a);
+    struct api_restore *r = restore_claim(req);
     if (!r)
         return;
-    r->is_over = true;
-    stores_restore_end(r->stores, restored, r);
+    r->is_ending = true;
+    stores_restore_end(r->stores, restore_step_done, r);
 }

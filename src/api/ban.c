@@ -10,149 +10,155 @@
 #define LIMIT_MAX 1000u
 #define SECONDS_MAX ((uint64_t)3650 * 86400)
 
-static struct stores_client *client_of(const struct api_request *a)
+static struct stores_client *stores_client_of(const struct api_request *req)
 {
-    return stores_client_get(a->api->conf.stores, 0);
+    return stores_client_get(req->api->conf.stores, 0);
 }
 
 /* ---- reading ---- */
 
-static void put_ban(const struct api_request *a, const struct accounts_record *r, struct buf *b)
+static void put_ban(const struct api_request *req, const struct accounts_record *r, struct buf *b)
 {
-    static const char *const text[] = {"kind", "name", "tenant", "why"};
+    static const char *const text_key[] = {"kind", "name", "tenant", "why"};
     char error[CODEC_JSON_ERROR_MAX];
     struct codec_json *j = codec_json_parse(r->value, error);
-    api_key(b, NULL);
+    api_put_key(b, NULL);
     buf_put_u8(b, '{');
-    for (size_t i = 0; i < countof(text); i++)
-        if (codec_json_get(j, text[i]))
-            api_put_text(b, text[i], codec_json_text(codec_json_get(j, text[i])));
+    for (size_t i = 0; i < countof(text_key); i++)
+        if (codec_json_get(j, text_key[i]))
+            api_put_text(b, text_key[i], codec_json_text(codec_json_get(j, text_key[i])));
     api_put_number(b, "bannedAt", codec_json_u64(codec_json_get(j, "at")));
     if (r->until_ms)
         api_put_number(b, "endsAt",
-                       net_loop_date(a->api->conf.loop, r->until_ms * USEC_MSEC) / USEC_MSEC);
+                       net_loop_date(req->api->conf.loop, r->until_ms * USEC_MSEC) / USEC_MSEC);
     buf_put_u8(b, '}');
     codec_json_free(j);
 }
 
-static void listed(void *arg, enum outcome outcome, struct accounts_reply *reply)
+static void list_done(void *arg, enum outcome outcome, struct accounts_reply *reply)
 {
-    struct api_request *a = arg;
+    struct api_request *req = arg;
     struct accounts_record r;
     struct buf b = {0};
     if (outcome != OUTCOME_OK) {
-        api_outcome(a, outcome);
+        api_reply_outcome(req, outcome);
         return;
     }
     buf_put_str(&b, STR("{\"bans\":["));
     while (accounts_reply_next(reply, &r))
-        put_ban(a, &r, &b);
+        put_ban(req, &r, &b);
     buf_put_u8(&b, ']');
     if (reply->after.n)
         api_put_text(&b, "after", reply->after);
     buf_put_u8(&b, '}');
-    api_json(a, 200, &b);
+    api_reply_json(req, 200, &b);
     buf_deinit(&b);
 }
 
-void api_bans(struct api_request *a)
+void api_bans(struct api_request *req)
 {
-    struct api_number limit = {"limit", 1, LIMIT_MAX, 100};
+    struct api_number_param limit = {"limit", 1, LIMIT_MAX, 100};
     uint64_t count;
-    if (!api_number(a, &limit, &count))
+    if (!api_header_number(req, &limit, &count))
         return;
     struct accounts_page page = {.kind = ACCOUNTS_BAN,
-                                 .after = api_header(a, "after"),
-                                 .contains = api_header(a, "contains"),
+                                 .after = api_header(req, "after"),
+                                 .contains = api_header(req, "contains"),
                                  .count_max = (uint32_t)count};
-    stores_accounts_list(client_of(a), &page, listed, a);
+    stores_accounts_list(stores_client_of(req), &page, list_done, req);
 }
 
 /* ---- changing ---- */
 
-static void changed(void *arg, enum outcome outcome, struct str result)
+/* result has one byte: 0, or enum accounts_outcome. */
+static void change_done(void *arg, enum outcome outcome, struct str result)
 {
     if (outcome != OUTCOME_OK)
-        api_outcome(arg, outcome);
+        api_reply_outcome(arg, outcome);
     else if (result.p[0] == ACCOUNTS_E_NONE)
-        api_text(arg, 404, "there is no such ban");
+        api_reply_text(arg, 404, "there is no such ban");
     else if (result.p[0])
-        api_text(arg, 400, "the name or the reason is too long");
+        api_reply_text(arg, 400, "the name or the reason is too long");
     else
-        api_text(arg, 200, "OK");
+        api_reply_text(arg, 200, "OK");
 }
 
-/* Appends the name of the record.  On an error, sends a 400 and returns false. */
-static bool name_of(struct api_request *a, struct buf *out, struct str *what)
+/* Appends the name of the ban's record to out.  *subject is the banned client, user or address, an
+ * address in its canonical form.  On an error, sends a 400 and returns false. */
+static bool parse_record_name(struct api_request *req, struct buf *out, struct str *subject)
 {
-    enum broker_ban ban = broker_ban_of(api_header(a, "kind"));
+    enum broker_ban ban = broker_ban_of(api_header(req, "kind"));
     struct net_range range;
-    *what = api_header(a, "name");
+    *subject = api_header(req, "name");
     if (ban == BROKER_BAN_COUNT) {
-        api_text(a, 400, "kind must be client, user or address");
+        api_reply_text(req, 400, "kind must be client, user or address");
         return false;
     }
     if (ban == BROKER_BAN_ADDRESS) {
-        char *host = arena_alloc(net_loop_arena(a->api->conf.loop), NET_ADDRESS_TEXT);
-        if (net_range_parse(*what, &range) || memchr(what->p, '/', what->n)) {
-            api_text(a, 400, "the name must be an IP address");
+        char *host = arena_alloc(net_loop_arena(req->api->conf.loop), NET_ADDRESS_TEXT);
+        if (net_range_parse(*subject, &range) || memchr(subject->p, '/', subject->n)) {
+            api_reply_text(req, 400, "the name must be an IP address");
             return false;
         }
         (void)net_address_format_host(&range.base, host);
-        *what = str_of(host);
+        *subject = str_of(host);
     }
-    broker_ban_name(out, ban, api_header(a, "tenant_id"), *what);
+    broker_ban_name(out, ban, api_header(req, "tenant_id"), *subject);
     return true;
 }
 
-static void value_put(const struct api_request *a, struct str what, struct buf *out)
+static void put_record_value(const struct api_request *req, struct str subject, struct buf *out)
 {
-    bool is_client = str_eq(api_header(a, "kind"), STR("client"));
+    bool is_client = str_eq(api_header(req, "kind"), STR("client"));
     buf_put_u8(out, '{');
-    api_put_text(out, "kind", api_header(a, "kind"));
-    api_put_text(out, "name", what);
+    api_put_text(out, "kind", api_header(req, "kind"));
+    api_put_text(out, "name", subject);
     if (is_client)
-        api_put_text(out, "tenant", api_header(a, "tenant_id"));
-    if (api_header(a, "why").n)
-        api_put_text(out, "why", api_header(a, "why"));
-    usec_t now = net_loop_time(a->api->conf.loop);
-    api_put_number(out, "at", net_loop_date(a->api->conf.loop, now) / USEC_MSEC);
+        api_put_text(out, "tenant", api_header(req, "tenant_id"));
+    if (api_header(req, "why").n)
+        api_put_text(out, "why", api_header(req, "why"));
+    usec_t now = net_loop_time(req->api->conf.loop);
+    api_put_number(out, "at", net_loop_date(req->api->conf.loop, now) / USEC_MSEC);
     buf_put_u8(out, '}');
 }
 
-void api_ban(struct api_request *a)
+/* Adds or replaces a ban.  Without the header "seconds", it never expires. */
+void api_ban(struct api_request *req)
 {
-    struct api_number seconds = {"seconds", 0, SECONDS_MAX, 0};
+    struct api_number_param seconds = {"seconds", 0, SECONDS_MAX, 0};
     struct buf name = {0}, value = {0}, command = {0};
-    uint64_t span;
-    struct str what;
-    if (!api_number(a, &seconds, &span) || !name_of(a, &name, &what)) {
+    uint64_t duration_sec;
+    struct str subject;
+    if (!api_header_number(req, &seconds, &duration_sec) ||
+        !parse_record_name(req, &name, &subject)) {
         buf_deinit(&name);
         return;
     }
-    value_put(a, what, &value);
-    struct accounts_record r = {
-        .kind = ACCOUNTS_BAN,
-        .name = buf_str(&name),
-        .value = buf_str(&value),
-        .version = ACCOUNTS_ANY,
-        .until_ms = span ? net_loop_time(a->api->conf.loop) / USEC_MSEC + span * 1000 : 0};
+    put_record_value(req, subject, &value);
+    struct accounts_record r = {.kind = ACCOUNTS_BAN,
+                                .name = buf_str(&name),
+                                .value = buf_str(&value),
+                                .version = ACCOUNTS_ANY,
+                                .until_ms = duration_sec
+                                                ? net_loop_time(req->api->conf.loop) / USEC_MSEC +
+                                                      duration_sec * 1000
+                                                : 0};
     accounts_command_begin(&command);
     accounts_command_put(&command, &r);
-    stores_accounts_change(client_of(a), buf_str(&command), changed, a);
+    stores_accounts_change(stores_client_of(req), buf_str(&command), change_done, req);
     buf_deinit(&name);
     buf_deinit(&value);
     buf_deinit(&command);
 }
 
-void api_unban(struct api_request *a)
+void api_unban(struct api_request *req)
 {
     struct buf name = {0}, command = {0};
-    struct str what;
-    if (name_of(a, &name, &what)) {
+    struct str subject;
+    if (parse_record_name(req, &name, &subject)) {
         accounts_command_begin(&command);
         accounts_command_del(&command, ACCOUNTS_BAN, buf_str(&name), ACCOUNTS_ANY);
-        stores_accounts_change(client_of(a), buf_str(&command), changed, a);
+        stores_accounts_change(stores_client_of(req), buf_str(&command), change_done, req);
     }
     buf_deinit(&name);
     buf_deinit(&command);

@@ -17,17 +17,17 @@
 #include "net/clock.h"
 #include "net/loop.h"
 
-#define ALONE "this node is not part of a cluster: clusterConfig.enable is false"
+#define NO_CLUSTER_TEXT "this node is not part of a cluster: clusterConfig.enable is false"
 
 static const char *const services[] = {"mqtt.broker", "dist.server", "inbox.server",
                                        "retain.server", "session.dict"};
 
-/* Returns false after sending a 409 (then a is freed) when the node is not part of a cluster. */
-static bool check_member(struct api_request *a)
+/* If this node is not part of a cluster, sends a 409, which frees req, and returns false. */
+static bool require_cluster(struct api_request *req)
 {
-    if (a->api->conf.cluster_view)
+    if (req->api->conf.cluster_view)
         return true;
-    api_text(a, 409, ALONE);
+    api_reply_text(req, 409, NO_CLUSTER_TEXT);
     return false;
 }
 
@@ -43,7 +43,7 @@ static void put_member(const struct api *api, const struct cluster_member *m, st
     uint32_t flags = m->state <= CLUSTER_ST_SUSPECT ? m->flags : 0; /* dead members are not ready */
     cluster_member_why(cluster_view, m, &why);
     net_address_join(m->rpc_host, m->rpc_port, rpc, sizeof rpc);
-    api_key(b, NULL);
+    api_put_key(b, NULL);
     buf_put_u8(b, '{');
     api_put_uuid(b, "id", &m->uuid);
     api_put_text(b, "address", str_of(m->host));
@@ -82,7 +82,7 @@ void api_put_members(const struct api *api, struct buf *b)
     api_put_text(b, "env", str_of(api->conf.env));
     api_put_uuid(b, "local", &api->conf.node);
     api_put_bool(b, "joined", cluster_view && cluster_is_joined(cluster_view));
-    api_key(b, "nodes");
+    api_put_key(b, "nodes");
     buf_put_u8(b, '[');
     for (size_t i = 0; cluster_view && (m = cluster_member_at(cluster_view, i)) != NULL; i++)
         put_member(api, m, b);
@@ -91,63 +91,63 @@ void api_put_members(const struct api *api, struct buf *b)
     buf_put_u8(b, '}');
 }
 
-void api_cluster(struct api_request *a)
+void api_cluster(struct api_request *req)
 {
     struct buf b = {0};
-    api_put_members(a->api, &b);
-    api_json(a, 200, &b);
+    api_put_members(req->api, &b);
+    api_reply_json(req, 200, &b);
     buf_deinit(&b);
 }
 
-void api_cluster_forget(struct api_request *a)
+void api_cluster_forget(struct api_request *req)
 {
     struct uuid node;
-    if (!check_member(a) || !api_uuid(a, "node_id", &node))
+    if (!require_cluster(req) || !api_header_node(req, "node_id", &node))
         return;
-    if (!cluster_member_find(a->api->conf.cluster_view, &node))
-        api_text(a, 404, "no such member");
-    else if (cluster_member_forget(a->api->conf.cluster_view, &node))
-        api_text(a, 200, "OK");
+    if (!cluster_member_find(req->api->conf.cluster_view, &node))
+        api_reply_text(req, 404, "no such member");
+    else if (cluster_member_forget(req->api->conf.cluster_view, &node))
+        api_reply_text(req, 200, "OK");
     else
-        api_text(a, 409, "this member is alive: stop it first, or use drain remove");
+        api_reply_text(req, 409, "this member is alive: stop it first, or use drain remove");
 }
 
 /* Revokes a certificate or accepts it again.  The node need not be a known member. */
-static void revoked_put(struct api_request *a, bool is_revoked)
+static void set_revoked(struct api_request *req, bool is_revoked)
 {
     struct uuid node;
-    if (!check_member(a) || !api_uuid(a, "node_id", &node))
+    if (!require_cluster(req) || !api_header_node(req, "node_id", &node))
         return;
-    if (is_revoked && uuid_eq(&node, &a->api->conf.node)) {
-        api_text(a, 409, "a node cannot revoke itself: ask another one");
+    if (is_revoked && uuid_eq(&node, &req->api->conf.node)) {
+        api_reply_text(req, 409, "a node cannot revoke itself: ask another one");
         return;
     }
-    cluster_revoked_put(a->api->conf.cluster_view, &node, is_revoked);
-    api_text(a, 200, "OK");
+    cluster_revoked_put(req->api->conf.cluster_view, &node, is_revoked);
+    api_reply_text(req, 200, "OK");
 }
 
-void api_revoke(struct api_request *a)
+void api_revoke(struct api_request *req)
 {
-    revoked_put(a, true);
+    set_revoked(req, true);
 }
 
-void api_unrevoke(struct api_request *a)
+void api_unrevoke(struct api_request *req)
 {
-    revoked_put(a, false);
+    set_revoked(req, false);
 }
 
 /* ---- keys ---- */
 
-void api_keyring(struct api_request *a)
+void api_keyring(struct api_request *req)
 {
     struct cluster_keyring_key key[CLUSTER_KEYRING_LIST_MAX];
     struct buf b = {0};
-    if (!check_member(a))
+    if (!require_cluster(req))
         return;
-    size_t n = cluster_keyring_list(a->api->conf.cluster_view, key);
+    size_t n = cluster_keyring_list(req->api->conf.cluster_view, key);
     buf_put_str(&b, STR("{\"keys\":["));
     for (size_t i = 0; i < n; i++) {
-        api_key(&b, NULL);
+        api_put_key(&b, NULL);
         buf_put_u8(&b, '{');
         api_put_text(&b, "key", str_of(key[i].print));
         api_put_number(&b, "holders", key[i].holders);
@@ -156,13 +156,13 @@ void api_keyring(struct api_request *a)
         buf_put_u8(&b, '}');
     }
     buf_put_u8(&b, ']');
-    api_put_number(&b, "members", cluster_live_count(a->api->conf.cluster_view));
+    api_put_number(&b, "members", cluster_live_count(req->api->conf.cluster_view));
     buf_put_u8(&b, '}');
-    api_json(a, 200, &b);
+    api_reply_json(req, 200, &b);
     buf_deinit(&b);
 }
 
-static const char *keyring_text(int outcome)
+static const char *keyring_error_text(int outcome)
 {
     switch ((enum cluster_keyring_outcome)outcome) {
     case CLUSTER_KEYRING_E_UNKNOWN:
@@ -181,47 +181,50 @@ static const char *keyring_text(int outcome)
     return "rejected";
 }
 
+/* Reports how many members have applied the change, and names one that has not. */
 static void keyring_done(void *arg, const struct cluster_keyring_result *r)
 {
     char text[256], id[UUID_TEXT];
     if (r->done == r->asked) {
         snprintf(text, sizeof text, "OK: %u of %u members", r->done, r->asked);
-        api_text(arg, 200, text);
+        api_reply_text(arg, 200, text);
         return;
     }
     uuid_format(&r->failed, id);
     snprintf(text, sizeof text, "%u of %u members; %s: %s; send the same request again", r->done,
-             r->asked, id, r->is_silent ? "did not answer" : keyring_text(r->outcome));
-    api_text(arg, 500, text);
+             r->asked, id, r->is_silent ? "did not answer" : keyring_error_text(r->outcome));
+    api_reply_text(arg, 500, text);
 }
 
 /* Removes newlines and blanks around the key. */
-static struct str key_line(struct str text)
+static struct str trim_key(struct str text)
 {
     while (text.n && text.p[text.n - 1] == '\n')
         text.n--;
     return text_trim(text);
 }
 
-void api_keyring_change(struct api_request *a)
+/* Adds, activates or removes a gossip key on all members.  A new key is in the body; an existing
+ * one is named by its fingerprint. */
+void api_keyring_change(struct api_request *req)
 {
-    struct str order = api_header(a, "order");
+    struct str order = api_header(req, "order");
     char why[TEXT_ERROR_MAX];
     struct buf text = {0};
     uint8_t key[CLUSTER_KEY_LEN];
-    struct cluster_keyring_change c = {.print = api_header(a, "key")};
-    if (!check_member(a))
+    struct cluster_keyring_change c = {.print = api_header(req, "key")};
+    if (!require_cluster(req))
         return;
     if (str_eq(order, STR("add"))) {
         c.order = CLUSTER_KEYRING_ADD;
         c.key = key;
-        bool is_key = text_decode(net_http_body(a->q), &text, why) == 0 &&
-                      cluster_key_parse(key_line(buf_str(&text)), key);
+        bool is_key = text_decode(net_http_body(req->http), &text, why) == 0 &&
+                      cluster_key_parse(trim_key(buf_str(&text)), key);
         if (text.n)
             explicit_bzero(text.p, text.n);
         buf_deinit(&text);
         if (!is_key) {
-            api_text(a, 400, "the body must be a key of 64 hexadecimal digits");
+            api_reply_text(req, 400, "the body must be a key of 64 hexadecimal digits");
             return;
         }
     } else if (str_eq(order, STR("use"))) {
@@ -229,54 +232,56 @@ void api_keyring_change(struct api_request *a)
     } else if (str_eq(order, STR("remove"))) {
         c.order = CLUSTER_KEYRING_REMOVE;
     } else {
-        api_text(a, 400, "order must be add, use or remove");
+        api_reply_text(req, 400, "order must be add, use or remove");
         return;
     }
-    int r = cluster_keyring_apply(a->api->conf.cluster_view, &c, keyring_done, a);
+    int r = cluster_keyring_apply(req->api->conf.cluster_view, &c, keyring_done, req);
     if (r)
-        api_text(a, r == CLUSTER_KEYRING_E_UNKNOWN ? 404 : 409, keyring_text(r));
+        api_reply_text(req, r == CLUSTER_KEYRING_E_UNKNOWN ? 404 : 409, keyring_error_text(r));
 }
 
 /* ---- certificate authorities ---- */
 
-/* The rows are only carried.  bilrost-setup checks their signatures on each host, because a row may come
- * from a node whose certificate was revoked. */
-#define AUTHORITY "ca/"
+/* The nodes only distribute these rows.  bilrost-setup checks their signatures on each host,
+ * because a row may come from a node whose certificate was revoked. */
+#define AUTHORITY_PREFIX "ca/"
 #define CMS_BEGIN "-----BEGIN CMS-----\n"
 
-void api_authorities(struct api_request *a)
+void api_authorities(struct api_request *req)
 {
     const struct cluster_row *row;
     struct buf b = {0};
     size_t at = 0;
-    if (!check_member(a))
+    if (!require_cluster(req))
         return;
-    while ((row = cluster_row_next(a->api->conf.cluster_view, CLUSTER_SPACE_SETTING, STR(AUTHORITY),
-                                   &at)))
+    while ((row = cluster_row_next(req->api->conf.cluster_view, CLUSTER_SPACE_SETTING,
+                                   STR(AUTHORITY_PREFIX), &at)))
         buf_put_str(&b, row->value);
-    api_reply(a, 200, "application/x-pem-file", buf_str(&b));
+    api_reply(req, 200, "application/x-pem-file", buf_str(&b));
     buf_deinit(&b);
 }
 
-void api_authority_put(struct api_request *a)
+/* Stores a signed CA certificate in the cluster table, under the hash of its text. */
+void api_authority_put(struct api_request *req)
 {
-    struct str body = net_http_body(a->q);
-    char key[sizeof AUTHORITY + 16];
-    if (!check_member(a))
+    struct str body = net_http_body(req->http);
+    char key[sizeof AUTHORITY_PREFIX + 16];
+    if (!require_cluster(req))
         return;
-    snprintf(key, sizeof key, AUTHORITY "%016llx",
+    snprintf(key, sizeof key, AUTHORITY_PREFIX "%016llx",
              (unsigned long long)hash_bytes(body.p, body.n, 0));
     if (!str_has_prefix(body, STR(CMS_BEGIN)))
-        api_text(a, 400, "the body must be a signed certificate: " CMS_BEGIN);
-    else if (!cluster_row_put(a->api->conf.cluster_view, CLUSTER_SPACE_SETTING, str_of(key), body))
-        api_text(a, 400, "the certificate is too long");
+        api_reply_text(req, 400, "the body must be a signed certificate: " CMS_BEGIN);
+    else if (!cluster_row_put(req->api->conf.cluster_view, CLUSTER_SPACE_SETTING, str_of(key),
+                              body))
+        api_reply_text(req, 400, "the certificate is too long");
     else
-        api_text(a, 200, "OK");
+        api_reply_text(req, 200, "OK");
 }
 
 /* ---- services ---- */
 
-static bool service_is(struct str name)
+static bool is_service(struct str name)
 {
     for (size_t i = 0; i < countof(services); i++)
         if (str_eq(name, str_of(services[i])))
@@ -285,18 +290,18 @@ static bool service_is(struct str name)
 }
 
 /* Reads the service name.  On an error, sends a 404 and returns false. */
-static bool service_of(struct api_request *a, struct str *out)
+static bool require_service(struct api_request *req, struct str *out)
 {
-    *out = api_header(a, "service_name");
-    if (service_is(*out))
+    *out = api_header(req, "service_name");
+    if (is_service(*out))
         return true;
-    api_text(a, 404, "no such service: GET /services lists them");
+    api_reply_text(req, 404, "no such service: GET /services lists them");
     return false;
 }
 
-void api_services(struct api_request *a)
+void api_services(struct api_request *req)
 {
-    api_names(a, services, countof(services));
+    api_reply_names(req, services, countof(services));
 }
 
 static void put_groups(const struct api *api, struct str service, const struct uuid *node,
@@ -306,7 +311,7 @@ static void put_groups(const struct api *api, struct str service, const struct u
     size_t n = api->conf.cluster_view
                    ? cluster_group_get(api->conf.cluster_view, service, node, group)
                    : 0;
-    api_key(b, "groups");
+    api_put_key(b, "groups");
     buf_put_u8(b, '[');
     for (size_t i = 0; i < n; i++)
         api_put_text(b, NULL, group[i]);
@@ -315,13 +320,13 @@ static void put_groups(const struct api *api, struct str service, const struct u
 
 void api_put_server(const struct uuid *node, const struct cluster_member *m, struct buf *b)
 {
-    api_key(b, NULL);
+    api_put_key(b, NULL);
     buf_put_u8(b, '{');
     api_put_uuid(b, "hostId", node);
     api_put_uuid(b, "id", node);
     api_put_text(b, "address", str_of(m ? m->rpc_host : ""));
     api_put_number(b, "port", m ? m->rpc_port : 0);
-    api_key(b, "attributes");
+    api_put_key(b, "attributes");
     buf_put_str(b, STR("{}"));
 }
 
@@ -333,64 +338,66 @@ static void put_server(const struct api *api, struct str service, const struct u
     buf_put_u8(b, '}');
 }
 
-void api_service_landscape(struct api_request *a)
+/* Lists the nodes that provide a service; BifroMQ calls this list the landscape. */
+void api_service_landscape(struct api_request *req)
 {
-    const struct cluster_view *cluster_view = a->api->conf.cluster_view;
+    const struct cluster_view *cluster_view = req->api->conf.cluster_view;
     const struct cluster_member *m;
     struct str service;
     struct buf b = {0};
-    if (!service_of(a, &service))
+    if (!require_service(req, &service))
         return;
     buf_put_u8(&b, '[');
     if (!cluster_view)
-        put_server(a->api, service, &a->api->conf.node, NULL, &b);
+        put_server(req->api, service, &req->api->conf.node, NULL, &b);
     for (size_t i = 0; cluster_view && (m = cluster_member_at(cluster_view, i)) != NULL; i++)
         if (cluster_is_live(cluster_view, &m->uuid, 0)) /* every member provides all services */
-            put_server(a->api, service, &m->uuid, m, &b);
+            put_server(req->api, service, &m->uuid, m, &b);
     buf_put_u8(&b, ']');
-    api_json(a, 200, &b);
+    api_reply_json(req, 200, &b);
     buf_deinit(&b);
 }
 
 /* ---- traffic rules and groups ---- */
 
-static void reply_traffic(struct api_request *a, struct str service)
+static void reply_traffic_changed(struct api_request *req, struct str service)
 {
-    api_text(a, 200,
-             cluster_traffic_is_used(service)
-                 ? "OK"
-                 : "OK, but without effect: every node does this for its own clients; "
-                   "only session.dict follows the rules");
+    api_reply_text(req, 200,
+                   cluster_traffic_is_used(service)
+                       ? "OK"
+                       : "OK, but without effect: every node does this for its own clients; "
+                         "only session.dict follows the rules");
 }
 
-void api_traffic(struct api_request *a)
+void api_traffic(struct api_request *req)
 {
-    const struct cluster_view *cluster_view = a->api->conf.cluster_view;
+    const struct cluster_view *cluster_view = req->api->conf.cluster_view;
     struct cluster_traffic_rule rule;
     struct buf b = {0};
     struct str service;
     size_t at = 0;
-    if (!service_of(a, &service))
+    if (!require_service(req, &service))
         return;
     buf_put_u8(&b, '{');
     while (cluster_view && cluster_traffic_next(cluster_view, service, &at, &rule)) {
-        api_key(&b, NULL);
+        api_put_key(&b, NULL);
         codec_json_put(&b, rule.prefix);
         buf_put_str(&b, STR(":{"));
         for (size_t i = 0; i < rule.share_count; i++) {
-            api_key(&b, NULL);
+            api_put_key(&b, NULL);
             codec_json_put(&b, rule.share[i].group);
             buf_printf(&b, ":%u", rule.share[i].weight);
         }
         buf_put_u8(&b, '}');
     }
     buf_put_u8(&b, '}');
-    api_json(a, 200, &b);
+    api_reply_json(req, 200, &b);
     buf_deinit(&b);
 }
 
-static bool rule_read(const struct codec_json *j, struct str prefix,
-                      struct cluster_traffic_rule *out)
+/* Reads {"GROUP": WEIGHT, ...}, the rule for tenants whose ID begins with prefix. */
+static bool parse_traffic_rule(const struct codec_json *j, struct str prefix,
+                               struct cluster_traffic_rule *out)
 {
     const struct codec_json *v;
     struct str group;
@@ -407,7 +414,7 @@ static bool rule_read(const struct codec_json *j, struct str prefix,
     return out->share_count > 0 && prefix.n <= CLUSTER_TRAFFIC_PREFIX_MAX;
 }
 
-static bool are_texts(const struct codec_json *j)
+static bool is_string_array(const struct codec_json *j)
 {
     for (size_t i = 0; i < codec_json_count(j); i++)
         if (codec_json_kind(codec_json_at(j, i)) != CODEC_JSON_TEXT)
@@ -415,67 +422,72 @@ static bool are_texts(const struct codec_json *j)
     return true;
 }
 
-void api_traffic_put(struct api_request *a)
+void api_traffic_put(struct api_request *req)
 {
     struct cluster_traffic_rule rule;
     const struct codec_json *v;
     struct str service, prefix;
     void *at = NULL;
-    bool is_good = true;
+    bool is_valid = true;
     struct codec_json *j = NULL;
-    if (!check_member(a) || !service_of(a, &service) || !(j = api_body(a, CODEC_JSON_OBJECT)))
+    if (!require_cluster(req) || !require_service(req, &service) ||
+        !(j = api_body_parse(req, CODEC_JSON_OBJECT)))
         return;
     while (codec_json_next(j, &at, &prefix, &v)) /* check everything before changing anything */
-        is_good = is_good && rule_read(v, prefix, &rule);
-    for (at = NULL; is_good && codec_json_next(j, &at, &prefix, &v);)
-        is_good = rule_read(v, prefix, &rule) &&
-                  cluster_traffic_put(a->api->conf.cluster_view, service, &rule);
-    if (is_good)
-        reply_traffic(a, service);
+        is_valid = is_valid && parse_traffic_rule(v, prefix, &rule);
+    for (at = NULL; is_valid && codec_json_next(j, &at, &prefix, &v);)
+        is_valid = parse_traffic_rule(v, prefix, &rule) &&
+                   cluster_traffic_put(req->api->conf.cluster_view, service, &rule);
+    if (is_valid)
+        reply_traffic_changed(req, service);
     else
-        api_text(a, 400,
-                 "each prefix of tenant ids (180 bytes at most) needs an object of 1 to 16 groups "
-                 "with weights from 0 to 1000");
+        api_reply_text(
+            req, 400,
+            "each prefix of tenant ids (180 bytes at most) needs an object of 1 to 16 groups "
+            "with weights from 0 to 1000");
     codec_json_free(j);
 }
 
-void api_traffic_delete(struct api_request *a)
+void api_traffic_delete(struct api_request *req)
 {
     struct str service;
     struct codec_json *j = NULL;
-    if (!check_member(a) || !service_of(a, &service) || !(j = api_body(a, CODEC_JSON_ARRAY)))
+    if (!require_cluster(req) || !require_service(req, &service) ||
+        !(j = api_body_parse(req, CODEC_JSON_ARRAY)))
         return;
-    bool is_good = are_texts(j);
-    for (size_t i = 0; is_good && i < codec_json_count(j); i++)
-        cluster_traffic_del(a->api->conf.cluster_view, service,
+    bool is_valid = is_string_array(j);
+    for (size_t i = 0; is_valid && i < codec_json_count(j); i++)
+        cluster_traffic_del(req->api->conf.cluster_view, service,
                             codec_json_text(codec_json_at(j, i)));
-    if (is_good)
-        api_text(a, 200, "OK");
+    if (is_valid)
+        api_reply_text(req, 200, "OK");
     else
-        api_text(a, 400, "the array holds prefixes of tenant ids");
+        api_reply_text(req, 400, "the array holds prefixes of tenant ids");
     codec_json_free(j);
 }
 
-void api_group_put(struct api_request *a)
+/* Sets the groups of a node for one service.  Traffic rules give weights to these groups. */
+void api_group_put(struct api_request *req)
 {
     struct str service, group[CLUSTER_TRAFFIC_GROUPS_MAX];
     struct uuid node;
     struct codec_json *j = NULL;
-    if (!check_member(a) || !service_of(a, &service) || !api_uuid(a, "server_id", &node))
+    if (!require_cluster(req) || !require_service(req, &service) ||
+        !api_header_node(req, "server_id", &node))
         return;
-    if (!cluster_member_find(a->api->conf.cluster_view, &node)) {
-        api_text(a, 404, "no such server");
+    if (!cluster_member_find(req->api->conf.cluster_view, &node)) {
+        api_reply_text(req, 404, "no such server");
         return;
     }
-    if (!(j = api_body(a, CODEC_JSON_ARRAY)))
+    if (!(j = api_body_parse(req, CODEC_JSON_ARRAY)))
         return;
     size_t n = codec_json_count(j);
-    bool is_good = n <= CLUSTER_TRAFFIC_GROUPS_MAX && are_texts(j);
-    for (size_t i = 0; is_good && i < n; i++)
+    bool is_valid = n <= CLUSTER_TRAFFIC_GROUPS_MAX && is_string_array(j);
+    for (size_t i = 0; is_valid && i < n; i++)
         group[i] = codec_json_text(codec_json_at(j, i));
-    if (is_good && cluster_group_put(a->api->conf.cluster_view, service, &node, group, n))
-        reply_traffic(a, service);
+    if (is_valid && cluster_group_put(req->api->conf.cluster_view, service, &node, group, n))
+        reply_traffic_changed(req, service);
     else
-        api_text(a, 400, "the array holds at most 16 short names of groups");
+        api_reply_text(req, 400, "the array holds at most 16 short names of groups");
     codec_json_free(j);
 }

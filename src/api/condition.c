@@ -5,18 +5,18 @@
 #include "api/api_priv.h"
 #include "broker/broker.h"
 
-static void put_head(struct buf *b, const char *name, const char *help, const char *type)
+static void put_metric_header(struct buf *b, const char *name, const char *help, const char *type)
 {
     buf_printf(b, "# HELP %s %s\n# TYPE %s %s\n", name, help, name, type);
 }
 
-static void put_number(struct buf *b, const char *name, const char *help, uint64_t v)
+static void put_gauge(struct buf *b, const char *name, const char *help, uint64_t v)
 {
-    put_head(b, name, help, "gauge");
+    put_metric_header(b, name, help, "gauge");
     buf_printf(b, "%s %llu\n", name, (unsigned long long)v);
 }
 
-static void put_refused(const struct broker_events *e, struct buf *b)
+static void put_refused_logins(const struct broker_events *e, struct buf *b)
 {
     static const struct {
         const char *reason;
@@ -30,7 +30,7 @@ static void put_refused(const struct broker_events *e, struct buf *b)
         {"version", {BROKER_EV_UNACCEPTED_PROTOCOL_VER, BROKER_EV_UNACCEPTED_PROTOCOL_VER}},
     };
     static const char name[] = "bilrost_logins_refused_total";
-    put_head(b, name, "refused logins, by reason", "counter");
+    put_metric_header(b, name, "refused logins, by reason", "counter");
     for (size_t i = 0; i < countof(row); i++) {
         uint64_t n = atomic_load_explicit(&e->count[row[i].event[0]], memory_order_relaxed);
         if (row[i].event[1] != row[i].event[0])
@@ -39,18 +39,18 @@ static void put_refused(const struct broker_events *e, struct buf *b)
     }
 }
 
-void api_put_condition(const struct api *api, usec_t queue_age_usec, struct buf *b)
+void api_put_condition_metrics(const struct api *api, usec_t queue_age_usec, struct buf *b)
 {
     struct statvfs fs;
     if (api->conf.data_path && statvfs(api->conf.data_path, &fs) == 0) {
-        put_number(b, "bilrost_disk_free_bytes", "free space on the disk of data_dir",
-                   (uint64_t)fs.f_bavail * fs.f_frsize);
-        put_number(b, "bilrost_disk_bytes", "size of the disk of data_dir",
-                   (uint64_t)fs.f_blocks * fs.f_frsize);
+        put_gauge(b, "bilrost_disk_free_bytes", "free space on the disk of data_dir",
+                  (uint64_t)fs.f_bavail * fs.f_frsize);
+        put_gauge(b, "bilrost_disk_bytes", "size of the disk of data_dir",
+                  (uint64_t)fs.f_blocks * fs.f_frsize);
     }
-    put_number(b, "bilrost_queue_age_seconds",
-               "age of the oldest message that waits for a connected client",
-               queue_age_usec / USEC_SEC);
-    put_refused(broker_events(api->conf.broker), b);
+    put_gauge(b, "bilrost_queue_age_seconds",
+              "age of the oldest message that waits for a connected client",
+              queue_age_usec / USEC_SEC);
+    put_refused_logins(broker_events(api->conf.broker), b);
     api->conf.metrics(api->conf.arg, b);
 }

@@ -18,13 +18,14 @@ struct api_console_file {
     char *path;       /* below ROOT */
     const char *type; /* of the content */
     struct buf text;
-    char tag[20]; /* changes with the content */
+    char etag[20]; /* changes with the content */
 };
 
-static const char *type_of(const char *name)
+/* Returns NULL for files that are not served: hidden ones, and those with an unknown extension. */
+static const char *content_type_of(const char *name)
 {
     static const struct {
-        const char *end, *type;
+        const char *extension, *type;
     } row[] = {
         {".html", "text/html; charset=utf-8"},
         {".js", "text/javascript; charset=utf-8"},
@@ -34,12 +35,13 @@ static const char *type_of(const char *name)
     };
     const char *dot = strrchr(name, '.');
     for (size_t i = 0; dot && name[0] != '.' && i < countof(row); i++)
-        if (strcmp(dot, row[i].end) == 0)
+        if (strcmp(dot, row[i].extension) == 0)
             return row[i].type;
     return NULL;
 }
 
-static void file_add(struct api *api, const char *dir, const char *name, const char *type)
+/* Reads a file into memory; skips it if it cannot be opened.  dir is empty or ends with '/'. */
+static void load_file(struct api *api, const char *dir, const char *name, const char *type)
 {
     char path[4096];
     snprintf(path, sizeof path, "%s/%s%s", api->conf.console_dir, dir, name);
@@ -53,19 +55,19 @@ static void file_add(struct api *api, const char *dir, const char *name, const c
     fclose(f);
     snprintf(path, sizeof path, "%s%s", dir, name);
     file->path = mem_dup(path, strlen(path));
-    snprintf(file->tag, sizeof file->tag, "\"%016llx\"",
+    snprintf(file->etag, sizeof file->etag, "\"%016llx\"",
              (unsigned long long)hash_bytes(file->text.p, file->text.n, 0));
 }
 
-static void dir_add(struct api *api, const char *dir)
+static void load_dir(struct api *api, const char *dir)
 {
     char path[4096];
     snprintf(path, sizeof path, "%s/%s", api->conf.console_dir, dir);
     DIR *d = opendir(path);
     for (const struct dirent *e; d && (e = readdir(d)) != NULL;) {
-        const char *type = type_of(e->d_name);
+        const char *type = content_type_of(e->d_name);
         if (type && api->console_file_count < FILES_MAX)
-            file_add(api, dir, e->d_name, type);
+            load_file(api, dir, e->d_name, type);
     }
     if (d)
         closedir(d);
@@ -87,36 +89,36 @@ void api_console_reload(struct api *api)
     if (!api->conf.console_dir)
         return;
     api->console_file = mem_new(FILES_MAX * sizeof *api->console_file);
-    dir_add(api, "");
-    dir_add(api, "pages/");
+    load_dir(api, "");
+    load_dir(api, "pages/");
 }
 
 /* ---- responses ---- */
 
-static void harden(struct api_request *a)
+static void add_security_headers(struct api_request *req)
 {
-    net_http_reply_header(a->q, "Content-Security-Policy",
+    net_http_reply_header(req->http, "Content-Security-Policy",
                           STR("default-src 'none'; script-src 'self'; style-src 'self'; "
                               "img-src 'self' data:; connect-src 'self'; base-uri 'none'; "
                               "form-action 'none'; frame-ancestors 'none'"));
-    net_http_reply_header(a->q, "X-Content-Type-Options", STR("nosniff"));
-    net_http_reply_header(a->q, "Referrer-Policy", STR("no-referrer"));
+    net_http_reply_header(req->http, "X-Content-Type-Options", STR("nosniff"));
+    net_http_reply_header(req->http, "Referrer-Policy", STR("no-referrer"));
 }
 
 /* "no-cache" lets the browser keep a file, but it asks each time whether the file has changed. */
-static void send_file(struct api_request *a, const struct api_console_file *f)
+static void send_file(struct api_request *req, const struct api_console_file *f)
 {
-    struct str known = net_http_header(a->q, "If-None-Match");
-    harden(a);
-    net_http_reply_header(a->q, "Cache-Control", STR("no-cache"));
-    net_http_reply_header(a->q, "ETag", str_of(f->tag));
-    if (known.n && memmem(known.p, known.n, f->tag, strlen(f->tag)))
-        api_reply(a, 304, NULL, STR(""));
+    struct str cached_etags = net_http_header(req->http, "If-None-Match");
+    add_security_headers(req);
+    net_http_reply_header(req->http, "Cache-Control", STR("no-cache"));
+    net_http_reply_header(req->http, "ETag", str_of(f->etag));
+    if (cached_etags.n && memmem(cached_etags.p, cached_etags.n, f->etag, strlen(f->etag)))
+        api_reply(req, 304, NULL, STR(""));
     else
-        api_reply(a, 200, f->type, buf_str(&f->text));
+        api_reply(req, 200, f->type, buf_str(&f->text));
 }
 
-static const struct api_console_file *find(const struct api *api, struct str path)
+static const struct api_console_file *file_find(const struct api *api, struct str path)
 {
     if (path.n == 0)
         path = STR("index.html");
@@ -126,33 +128,36 @@ static const struct api_console_file *find(const struct api *api, struct str pat
     return NULL;
 }
 
-static void redirect(struct api_request *a)
+static void redirect_to_console(struct api_request *req)
 {
-    net_http_reply_header(a->q, "Location", STR(ROOT));
-    api_text(a, 302, "the web console: " ROOT);
+    net_http_reply_header(req->http, "Location", STR(ROOT));
+    api_reply_text(req, 302, "the web console: " ROOT);
 }
 
-bool api_console_answer(struct api_request *a)
+/* Serves sign-in and the files below /console/, and redirects / and /console there. */
+bool api_console_handle(struct api_request *req)
 {
-    struct str path = net_http_path(a->q);
-    bool is_below = str_has_prefix(path, STR(ROOT));
-    if (a->api->console_file_count == 0)
+    struct str path = net_http_path(req->http);
+    bool is_below_root = str_has_prefix(path, STR(ROOT));
+    if (req->api->console_file_count == 0)
         return false;
     if (str_eq(path, STR(ROOT "session"))) {
-        harden(a);
-        api_login_answer(a);
+        add_security_headers(req);
+        api_login_handle(req);
         return true;
     }
-    if (a->is_change || (!is_below && !str_eq(path, STR("/")) && !str_eq(path, STR("/console"))))
+    if (req->is_change ||
+        (!is_below_root && !str_eq(path, STR("/")) && !str_eq(path, STR("/console"))))
         return false;
     const struct api_console_file *f =
-        is_below ? find(a->api, str_view(path.p + sizeof ROOT - 1, path.n - sizeof ROOT + 1))
-                 : NULL;
+        is_below_root
+            ? file_find(req->api, str_view(path.p + sizeof ROOT - 1, path.n - sizeof ROOT + 1))
+            : NULL;
     if (f)
-        send_file(a, f);
-    else if (is_below)
-        api_text(a, 404, "the web console has no such file");
+        send_file(req, f);
+    else if (is_below_root)
+        api_reply_text(req, 404, "the web console has no such file");
     else
-        redirect(a);
+        redirect_to_console(req);
     return true;
 }

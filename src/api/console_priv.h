@@ -8,16 +8,16 @@
 void api_console_free(struct api *api);
 
 /* Answers requests for the console.  Returns false for all others. */
-must_use bool api_console_answer(struct api_request *a);
+must_use bool api_console_handle(struct api_request *req);
 
 /* ---- login.c ---- */
 
 /* Answers a request for /console/session: who is signed in, sign-in, sign-out. */
-void api_login_answer(struct api_request *a);
+void api_login_handle(struct api_request *req);
 
 /* Returns the role of the session that the cookie of this request names, and appends the name of
- * the operator to a->who. */
-enum api_role api_login_role(struct api_request *a);
-/* Ends the sign-ins that wait, before the requests are freed. */
+ * the operator to req->who. */
+enum api_role api_login_authenticate(struct api_request *req);
+/* Cancels the waiting sign-ins.  Call it before the open requests are detached from the API. */
 void api_login_close(struct api *api);
 void api_login_free(struct api *api);

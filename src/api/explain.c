@@ -30,121 +30,126 @@ struct explain {
     struct stores_stored stored;
     struct str filters, user; /* of the stored session; owned */
     uint64_t oldest_ms;       /* when the oldest message of the queue was published; 0: unknown */
-    struct codec_json *live;  /* the connection; NULL: not connected */
-    bool is_silent;           /* the node of the client did not answer */
-    struct buf key, range;
-    /* the subscriptions that match */
-    struct buf subs;
-    unsigned sub_count, direct, shared, own;
+    struct codec_json *connection; /* from the client's node; NULL: not connected */
+    bool is_unanswered;            /* the node of the client did not answer */
+    struct buf key;                /* of the session in the inbox store */
+    struct buf range;              /* JSON: the range that contains the key */
+    struct buf subs;               /* JSON: the subscriptions that match */
+    unsigned sub_count;            /* all subscriptions of the client */
+    /* matching subscriptions: ordinary ones, shared ones, and those that No Local suppresses */
+    unsigned direct_count, shared_count, no_local_count;
 };
 
-static void text_free(struct str s)
+static void str_free(struct str s)
 {
     mem_free((void *)(uintptr_t)s.p);
 }
 
-static void explain_free(struct explain *x)
+static void explain_free(struct explain *ex)
 {
-    const struct str part[] = {x->tenant, x->client, x->topic, x->publisher, x->filters, x->user};
+    const struct str part[] = {ex->tenant,    ex->client,  ex->topic,
+                               ex->publisher, ex->filters, ex->user};
     for (size_t i = 0; i < countof(part); i++)
-        text_free(part[i]);
-    buf_deinit(&x->key);
-    buf_deinit(&x->range);
-    buf_deinit(&x->subs);
-    codec_json_free(x->live);
-    mem_free(x);
+        str_free(part[i]);
+    buf_deinit(&ex->key);
+    buf_deinit(&ex->range);
+    buf_deinit(&ex->subs);
+    codec_json_free(ex->connection);
+    mem_free(ex);
 }
 
 /* ---- subscriptions ---- */
 
 /* Adds a subscription of the client if it matches the topic. */
-static void sub_add(struct explain *x, const struct api_sub_view *s)
+static void match_sub(struct explain *ex, const struct api_sub_view *s)
 {
     struct codec_topic_filter f;
-    x->sub_count++;
-    if (codec_topic_filter_parse(s->filter, NULL, &f) || !codec_topic_match(f.filter, x->topic))
+    ex->sub_count++;
+    if (codec_topic_filter_parse(s->filter, NULL, &f) || !codec_topic_match(f.filter, ex->topic))
         return;
     bool is_shared = f.kind != CODEC_TOPIC_NORMAL;
-    bool is_own = !is_shared && s->is_no_local && str_eq(x->publisher, x->client);
-    api_key(&x->subs, NULL);
-    buf_put_u8(&x->subs, '{');
-    api_put_text(&x->subs, "topicFilter", s->filter);
-    api_put_number(&x->subs, "qos", s->qos);
-    api_put_bool(&x->subs, "noLocal", s->is_no_local);
+    bool is_suppressed = !is_shared && s->is_no_local && str_eq(ex->publisher, ex->client);
+    api_put_key(&ex->subs, NULL);
+    buf_put_u8(&ex->subs, '{');
+    api_put_text(&ex->subs, "topicFilter", s->filter);
+    api_put_number(&ex->subs, "qos", s->qos);
+    api_put_bool(&ex->subs, "noLocal", s->is_no_local);
     if (is_shared) {
-        uint64_t n = broker_group_members(x->request->api->conf.broker, x->tenant, &f);
+        uint64_t n = broker_group_members(ex->request->api->conf.broker, ex->tenant, &f);
         if (n) /* this node may not have the subscriptions yet */
-            api_put_number(&x->subs, "members", n);
+            api_put_number(&ex->subs, "members", n);
     }
-    buf_put_u8(&x->subs, '}');
-    x->shared += is_shared;
-    x->own += is_own;
-    x->direct += !is_shared && !is_own;
+    buf_put_u8(&ex->subs, '}');
+    ex->shared_count += is_shared;
+    ex->no_local_count += is_suppressed;
+    ex->direct_count += !is_shared && !is_suppressed;
 }
 
-static void subs_find(struct explain *x)
+/* Matches the subscriptions of the connection and of the stored session against the topic. */
+static void match_subs(struct explain *ex)
 {
-    const struct codec_json *of = GET(x->live, "topicFilters"), *o;
+    const struct codec_json *filters = GET(ex->connection, "topicFilters"), *options;
     struct stores_stored_filter f;
     struct str filter;
     void *at = NULL;
-    buf_put_u8(&x->subs, '[');
-    while (codec_json_next(of, &at, &filter, &o))
-        sub_add(x, &(struct api_sub_view){.filter = filter,
-                                          .qos = (uint8_t)codec_json_u64(GET(o, "qos")),
-                                          .is_no_local = codec_json_bool(GET(o, "noLocal"))});
-    for (struct str rest = x->filters; x->is_stored && stores_stored_filter(&rest, &f);)
-        sub_add(x, &(struct api_sub_view){
-                       .filter = f.filter, .qos = f.qos, .is_no_local = f.is_no_local});
-    buf_put_u8(&x->subs, ']');
+    buf_put_u8(&ex->subs, '[');
+    while (codec_json_next(filters, &at, &filter, &options))
+        match_sub(ex,
+                  &(struct api_sub_view){.filter = filter,
+                                         .qos = (uint8_t)codec_json_u64(GET(options, "qos")),
+                                         .is_no_local = codec_json_bool(GET(options, "noLocal"))});
+    for (struct str rest = ex->filters; ex->is_stored && stores_stored_filter(&rest, &f);)
+        match_sub(ex, &(struct api_sub_view){
+                          .filter = f.filter, .qos = f.qos, .is_no_local = f.is_no_local});
+    buf_put_u8(&ex->subs, ']');
 }
 
 /* ---- the answer ---- */
 
 enum reach { REACH_NO, REACH_UNKNOWN, REACH_LATER, REACH_MAYBE, REACH_NOW };
 
-/* The node of a connected client knows rules that a plugin gave.  Nodes of older versions do not
- * answer this, so this node applies the rules of the files. */
-static bool may_read(const struct explain *x)
+/* Prefers the answer of the client's node, which also knows the rules from a plugin.  If the client
+ * is not connected or its node is too old to answer this, applies the rules of this node. */
+static bool may_read(const struct explain *ex)
 {
-    const struct codec_json *may_read = GET(x->live, "mayRead");
-    struct str user = x->live ? codec_json_text(GET(x->live, "userId")) : x->user;
+    const struct codec_json *may_read = GET(ex->connection, "mayRead");
+    struct str user = ex->connection ? codec_json_text(GET(ex->connection, "userId")) : ex->user;
     return may_read ? codec_json_bool(may_read)
-                    : broker_client_may_read(x->request->api->conf.broker, x->tenant, user,
-                                             x->client, x->topic);
+                    : broker_client_may_read(ex->request->api->conf.broker, ex->tenant, user,
+                                             ex->client, ex->topic);
 }
 
-static bool is_full(const struct explain *x)
+static bool is_queue_full(const struct explain *ex)
 {
-    return x->is_stored && x->stored.limit && x->stored.queue_count >= x->stored.limit;
+    return ex->is_stored && ex->stored.limit && ex->stored.queue_count >= ex->stored.limit;
 }
 
-/* Decides, and writes one sentence. */
-static enum reach reach_of(const struct explain *x, char why[256])
+/* Decides whether the message would reach the client, and writes the reason to why. */
+static enum reach decide_reach(const struct explain *ex, char why[256])
 {
-    unsigned long long queued = codec_json_u64(GET(x->live, "queued"));
-    if (x->is_stored)
-        queued = x->stored.queue_count + x->stored.qos0_count;
-    if (x->is_silent) {
+    unsigned long long queued = codec_json_u64(GET(ex->connection, "queued"));
+    if (ex->is_stored)
+        queued = ex->stored.queue_count + ex->stored.qos0_count;
+    if (ex->is_unanswered) {
         snprintf(why, 256, "the node of the client does not answer");
         return REACH_UNKNOWN;
     }
-    if (!x->live && !x->is_stored)
+    if (!ex->connection && !ex->is_stored)
         snprintf(why, 256, "the client is not connected and has no stored session");
-    else if (x->direct + x->shared + x->own == 0)
-        snprintf(why, 256, "none of its %u subscriptions matches the topic", x->sub_count);
-    else if (!may_read(x))
+    else if (ex->direct_count + ex->shared_count + ex->no_local_count == 0)
+        snprintf(why, 256, "none of its %u subscriptions matches the topic", ex->sub_count);
+    else if (!may_read(ex))
         snprintf(why, 256, "the access rules do not let the client read this topic");
-    else if (x->direct + x->shared == 0)
+    else if (ex->direct_count + ex->shared_count == 0)
         snprintf(why, 256, "the client publishes the message itself and subscribed with No Local");
-    else if (is_full(x))
+    else if (is_queue_full(ex))
         snprintf(
             why, 256,
             "the queue of its session is full: messages are dropped until the client takes some");
-    else if (x->direct == 0) {
+    else if (ex->direct_count == 0) {
         snprintf(why, 256, "a shared subscription gives each message to one of its members");
         return REACH_MAYBE;
-    } else if (!x->live) {
+    } else if (!ex->connection) {
         snprintf(why, 256, "the client is away: its session stores the message until it returns");
         return REACH_LATER;
     } else if (queued > 0) {
@@ -158,17 +163,19 @@ static enum reach reach_of(const struct explain *x, char why[256])
     return REACH_NO;
 }
 
-static void put_queue(const struct explain *x, struct buf *b)
+/* Describes the queue of the stored session, or else that of the connection. */
+static void put_queue(const struct explain *ex, struct buf *b)
 {
-    const struct stores_stored *s = &x->stored;
-    uint64_t oldest = x->is_stored ? x->oldest_ms : codec_json_u64(GET(x->live, "oldestAt"));
-    api_key(b, "queue");
+    const struct stores_stored *s = &ex->stored;
+    uint64_t oldest =
+        ex->is_stored ? ex->oldest_ms : codec_json_u64(GET(ex->connection, "oldestAt"));
+    api_put_key(b, "queue");
     buf_put_u8(b, '{');
-    api_put_text(b, "store", x->is_stored ? STR(STORE) : STR(""));
+    api_put_text(b, "store", ex->is_stored ? STR(STORE) : STR(""));
     api_put_number(b, "messages",
-                   x->is_stored ? s->queue_count + s->qos0_count
-                                : codec_json_u64(GET(x->live, "queued")));
-    if (x->is_stored) {
+                   ex->is_stored ? s->queue_count + s->qos0_count
+                                 : codec_json_u64(GET(ex->connection, "queued")));
+    if (ex->is_stored) {
         api_put_number(b, "bytes", s->bytes);
         api_put_number(b, "limit", s->limit);
         if (s->detached_ms && s->expiry_sec < UINT32_MAX)
@@ -176,176 +183,181 @@ static void put_queue(const struct explain *x, struct buf *b)
     }
     if (oldest)
         api_put_number(b, "oldestAt", oldest);
-    if (x->range.n) {
-        api_key(b, "range");
-        buf_put_str(b, buf_str(&x->range));
+    if (ex->range.n) {
+        api_put_key(b, "range");
+        buf_put_str(b, buf_str(&ex->range));
     }
-    if (GET(x->live, "dropped")) {
-        api_key(b, "dropped");
-        codec_json_print(GET(x->live, "dropped"), b);
+    if (GET(ex->connection, "dropped")) {
+        api_put_key(b, "dropped");
+        codec_json_print(GET(ex->connection, "dropped"), b);
     }
     buf_put_u8(b, '}');
 }
 
-static void explain_end(struct explain *x)
+/* Sends the response and frees ex. */
+static void explain_end(struct explain *ex)
 {
-    static const char *const word[] = {[REACH_NO] = "no",
-                                       [REACH_UNKNOWN] = "unknown",
-                                       [REACH_LATER] = "later",
-                                       [REACH_MAYBE] = "maybe",
-                                       [REACH_NOW] = "now"};
+    static const char *const reach_name[] = {[REACH_NO] = "no",
+                                             [REACH_UNKNOWN] = "unknown",
+                                             [REACH_LATER] = "later",
+                                             [REACH_MAYBE] = "maybe",
+                                             [REACH_NOW] = "now"};
     char why[256];
     struct buf b = {0};
-    if (x->request->api) {
-        subs_find(x);
-        enum reach reach = reach_of(x, why);
+    if (ex->request->api) {
+        match_subs(ex);
+        enum reach reach = decide_reach(ex, why);
         buf_put_u8(&b, '{');
-        api_put_text(&b, "clientId", x->client);
-        api_put_text(&b, "topic", x->topic);
-        api_put_text(&b, "reaches", str_of(word[reach]));
+        api_put_text(&b, "clientId", ex->client);
+        api_put_text(&b, "topic", ex->topic);
+        api_put_text(&b, "reaches", str_of(reach_name[reach]));
         api_put_text(&b, "why", str_of(why));
-        api_put_bool(&b, "online", x->live != NULL);
-        api_put_bool(&b, "persistent", x->is_stored);
-        if (x->live)
-            api_put_text(&b, "node", codec_json_text(GET(x->live, "node")));
-        api_put_bool(&b, "mayRead", may_read(x));
-        api_key(&b, "subscriptions");
-        buf_put_str(&b, buf_str(&x->subs));
-        if (x->live || x->is_stored)
-            put_queue(x, &b);
+        api_put_bool(&b, "online", ex->connection != NULL);
+        api_put_bool(&b, "persistent", ex->is_stored);
+        if (ex->connection)
+            api_put_text(&b, "node", codec_json_text(GET(ex->connection, "node")));
+        api_put_bool(&b, "mayRead", may_read(ex));
+        api_put_key(&b, "subscriptions");
+        buf_put_str(&b, buf_str(&ex->subs));
+        if (ex->connection || ex->is_stored)
+            put_queue(ex, &b);
         buf_put_u8(&b, '}');
     }
-    api_json(x->request, 200, &b);
+    api_reply_json(ex->request, 200, &b);
     buf_deinit(&b);
-    explain_free(x);
+    explain_free(ex);
 }
 
 /* ---- the range of the queue ---- */
 
-static void range_seen(void *arg, const struct kv_range_status *r)
+/* Describes the range if it contains the key of the session.  r is NULL after the last range. */
+static void on_range(void *arg, const struct kv_range_status *r)
 {
-    struct explain *x = arg;
-    struct str key = buf_str(&x->key);
+    struct explain *ex = arg;
+    struct str key = buf_str(&ex->key);
     char id[API_RANGE_TEXT];
     if (!r) {
-        explain_end(x);
+        explain_end(ex);
         return;
     }
     if (strcmp(r->store, STORE) != 0 || str_cmp(key, r->start) < 0 ||
         (!r->is_open && str_cmp(key, r->end) >= 0))
         return;
-    struct buf *b = &x->range;
+    struct buf *b = &ex->range;
     b->n = 0;
-    api_range_print(&r->id, id);
+    api_range_format(&r->id, id);
     buf_put_u8(b, '{');
     api_put_text(b, "id", str_of(id));
     if (r->has_leader)
         api_put_uuid(b, "leader", &r->leader);
-    api_key(b, "replicas");
+    api_put_key(b, "replicas");
     buf_put_u8(b, '[');
     for (unsigned i = 0; i < r->member_count; i++)
         api_put_uuid(b, NULL, &r->member[i].node);
     buf_put_str(b, STR("]}"));
 }
 
-static void range_find(struct explain *x)
+static void range_find(struct explain *ex)
 {
-    struct kv *kv = x->request->api ? x->request->api->conf.kv : NULL;
-    struct kv_store *s = kv && x->is_stored ? kv_store_of_name(kv, STR(STORE)) : NULL;
+    struct kv *kv = ex->request->api ? ex->request->api->conf.kv : NULL;
+    struct kv_store *s = kv && ex->is_stored ? kv_store_of_name(kv, STR(STORE)) : NULL;
     if (!s) {
-        explain_end(x);
+        explain_end(ex);
         return;
     }
-    stores_session_key(&x->key, x->tenant, x->client);
-    kv_status(kv_client_get(s, 0), range_seen, x);
+    stores_session_key(&ex->key, ex->tenant, ex->client);
+    kv_status(kv_client_get(s, 0), on_range, ex);
 }
 
 /* ---- the connection ---- */
 
-static void live_found(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
+static void connection_found(void *arg, const struct uuid *node,
+                             const struct api_peer_answer *answer)
 {
-    struct explain *x = arg;
+    struct explain *ex = arg;
     struct api_peer_item item;
     struct str rest = answer ? answer->items : STR("");
     char why[CODEC_JSON_ERROR_MAX];
     (void)node;
-    x->is_silent = answer == NULL;
+    ex->is_unanswered = answer == NULL;
     if (api_peer_item(&rest, &item))
-        x->live = codec_json_parse(item.json, why);
-    range_find(x);
+        ex->connection = codec_json_parse(item.json, why);
+    range_find(ex);
 }
 
+/* The session directory has answered: asks the client's node for the connection, if there is
+ * one. */
 static void owner_found(void *arg, enum outcome o, const struct directory_owner *owner)
 {
-    struct explain *x = arg;
-    if (o != OUTCOME_OK || !owner || !x->request->api) {
-        x->is_silent = o != OUTCOME_OK && o != OUTCOME_E_NO_SESSION;
-        range_find(x);
+    struct explain *ex = arg;
+    if (o != OUTCOME_OK || !owner || !ex->request->api) {
+        ex->is_unanswered = o != OUTCOME_OK && o != OUTCOME_E_NO_SESSION;
+        range_find(ex);
         return;
     }
     struct api_peer_request q = {.op = API_PEER_LIST,
-                                 .tenant = x->tenant,
-                                 .client = x->client,
+                                 .tenant = ex->tenant,
+                                 .client = ex->client,
                                  .has_client = true,
-                                 .topic = x->topic,
+                                 .topic = ex->topic,
                                  .count_max = 1};
-    api_peer_call(x->request->api, &owner->node, &q, live_found, x);
+    api_peer_call(ex->request->api, &owner->node, &q, connection_found, ex);
 }
 
-static void owner_find(struct explain *x)
+static void owner_find(struct explain *ex)
 {
-    if (x->request->api)
-        directory_find(stores_directory(stores_client_get(x->request->api->conf.stores, 0)),
-                       x->tenant, x->client, owner_found, x);
+    if (ex->request->api)
+        directory_find(stores_directory(stores_client_get(ex->request->api->conf.stores, 0)),
+                       ex->tenant, ex->client, owner_found, ex);
     else
-        explain_end(x);
+        explain_end(ex);
 }
 
 /* ---- the stored session ---- */
 
 static void oldest_found(void *arg, uint64_t oldest_ms)
 {
-    struct explain *x = arg;
-    x->oldest_ms = oldest_ms;
-    owner_find(x);
+    struct explain *ex = arg;
+    ex->oldest_ms = oldest_ms;
+    owner_find(ex);
 }
 
 static void stored_found(void *arg, enum outcome o, const struct stores_stored *s)
 {
-    struct explain *x = arg;
+    struct explain *ex = arg;
     if (o != OUTCOME_OK && o != OUTCOME_E_NO_SESSION) {
-        api_outcome(x->request, o);
-        explain_free(x);
+        api_reply_outcome(ex->request, o);
+        explain_free(ex);
         return;
     }
-    x->is_stored = o == OUTCOME_OK;
-    if (!x->is_stored) {
-        owner_find(x);
+    ex->is_stored = o == OUTCOME_OK;
+    if (!ex->is_stored) {
+        owner_find(ex);
         return;
     }
-    x->stored = *s;
-    x->filters = str_dup(s->filters);
-    x->user = str_dup(s->user);
-    if (x->request->api)
-        stores_queue_oldest(stores_client_get(x->request->api->conf.stores, 0), x->tenant, s,
-                            oldest_found, x);
+    ex->stored = *s;
+    ex->filters = str_dup(s->filters);
+    ex->user = str_dup(s->user);
+    if (ex->request->api)
+        stores_queue_oldest(stores_client_get(ex->request->api->conf.stores, 0), ex->tenant, s,
+                            oldest_found, ex);
     else
-        explain_end(x);
+        explain_end(ex);
 }
 
-void api_explain(struct api_request *a)
+void api_explain(struct api_request *req)
 {
-    struct str topic = api_header(a, "topic");
+    struct str topic = api_header(req, "topic");
     if (codec_topic_name_check(topic, NULL)) {
-        api_text(a, 400, "UNACCEPTED_TOPIC");
+        api_reply_text(req, 400, "UNACCEPTED_TOPIC");
         return;
     }
-    struct explain *x = mem_new(sizeof *x);
-    x->request = a;
-    x->tenant = str_dup(api_header(a, "tenant_id"));
-    x->client = str_dup(api_header(a, "client_id"));
-    x->publisher = str_dup(api_header(a, "publisher"));
-    x->topic = str_dup(topic);
-    stores_stored_find(stores_client_get(a->api->conf.stores, 0), x->tenant, x->client,
-                       stored_found, x);
+    struct explain *ex = mem_new(sizeof *ex);
+    ex->request = req;
+    ex->tenant = str_dup(api_header(req, "tenant_id"));
+    ex->client = str_dup(api_header(req, "client_id"));
+    ex->publisher = str_dup(api_header(req, "publisher"));
+    ex->topic = str_dup(topic);
+    stores_stored_find(stores_client_get(req->api->conf.stores, 0), ex->tenant, ex->client,
+                       stored_found, ex);
 }

@@ -1,4 +1,4 @@
-/* Facts and metrics of this node.  SPDX-License-Identifier: Apache-2.0
+/* Facts (own state, for /status) and metrics of this node.  SPDX-License-Identifier: Apache-2.0
  *
  * No other node is queried. */
 #include <stdio.h>
@@ -39,11 +39,11 @@ static void put_disk(const struct api *api, struct buf *b)
     api_put_number(b, "diskBytes", (uint64_t)fs.f_blocks * fs.f_frsize);
 }
 
-static void put_kv(const struct kv *kv, struct buf *b)
+static void put_store_stats(const struct kv *kv, struct buf *b)
 {
     struct kv_stats s;
     kv_stats_get(kv, &s);
-    api_key(b, "stores");
+    api_put_key(b, "stores");
     buf_put_u8(b, '{');
     api_put_bool(b, "ready", kv_is_ready(kv));
     api_put_number(b, "replicas", s.replica_count);
@@ -62,7 +62,7 @@ static void put_kv(const struct kv *kv, struct buf *b)
     buf_put_u8(b, '}');
 }
 
-static void put_action(const struct kv_balancer_entry *s, struct buf *out)
+static void put_step_description(const struct kv_balancer_entry *s, struct buf *out)
 {
     char node[UUID_TEXT];
     uuid_format(&s->node, node);
@@ -80,21 +80,21 @@ static void put_balancer_steps(const struct api_conf *c, struct buf *b)
     struct kv_balancer_entry step[KV_BALANCER_LOG_MAX];
     uint64_t now = net_loop_time(c->loop) / USEC_MSEC;
     size_t n = kv_balancer_log_read(c->kv, step);
-    api_key(b, "steps");
+    api_put_key(b, "steps");
     buf_put_u8(b, '[');
     for (size_t i = 0; i < n; i++) {
         const struct kv_balancer_entry *s = &step[i];
-        struct buf did = {0};
+        struct buf description = {0};
         char id[API_RANGE_TEXT];
-        put_action(s, &did);
-        api_range_print(&s->id, id);
-        api_key(b, NULL);
+        put_step_description(s, &description);
+        api_range_format(&s->id, id);
+        api_put_key(b, NULL);
         buf_put_u8(b, '{');
         api_put_number(b, "secondsAgo", now > s->at_ms ? (now - s->at_ms) / 1000 : 0);
         api_put_text(b, "store", str_of(s->store));
         api_put_text(b, "range", str_of(id));
         api_put_text(b, "balancer", str_of(s->balancer));
-        api_put_text(b, "step", buf_str(&did));
+        api_put_text(b, "step", buf_str(&description));
         api_put_text(b, "why", str_of(s->why));
         if (s->kind == KV_CMD_TRANSFER)
             api_put_uuid(b, "node", &s->node);
@@ -103,7 +103,7 @@ static void put_balancer_steps(const struct api_conf *c, struct buf *b)
         if (s->times > 1)
             api_put_number(b, "times", s->times);
         buf_put_u8(b, '}');
-        buf_deinit(&did);
+        buf_deinit(&description);
     }
     buf_put_u8(b, ']');
 }
@@ -112,7 +112,7 @@ static void put_balancer_steps(const struct api_conf *c, struct buf *b)
 static void put_lines(struct buf *b, const char *name, struct str text)
 {
     struct str line;
-    api_key(b, name);
+    api_put_key(b, name);
     buf_put_u8(b, '[');
     while (text.n && str_next(&text, '\n', &line))
         if (line.n)
@@ -120,7 +120,8 @@ static void put_lines(struct buf *b, const char *name, struct str text)
     buf_put_u8(b, ']');
 }
 
-static void put_reasons(const struct api_conf *c, struct buf *b)
+/* Writes whether this node is ready, the reasons if it is not, and its configuration warnings. */
+static void put_readiness(const struct api_conf *c, struct buf *b)
 {
     struct buf why = {0}, warnings = {0};
     c->not_ready(c->arg, &why);
@@ -142,8 +143,9 @@ void api_files_tag(const struct api *api, enum broker_auth_kind kind, uint64_t s
              (unsigned long long)tag[1]);
 }
 
-/* Lets other nodes find out whether their files differ. */
-static void put_files(const struct api *api, struct buf *b)
+/* Writes salted hashes of the password file and the ACL files, so that another node can compare its
+ * own files with them. */
+static void put_auth_file_tags(const struct api *api, struct buf *b)
 {
     char salt[17], tag[API_FILES_TAG];
     uint64_t number = net_random_u64();
@@ -155,6 +157,7 @@ static void put_files(const struct api *api, struct buf *b)
     api_put_text(b, "aclFiles", str_of(tag));
 }
 
+/* Writes the state of this node, from which /status derives its alarms. */
 void api_put_facts(const struct api *api, struct buf *b)
 {
     const struct api_conf *c = &api->conf;
@@ -163,13 +166,14 @@ void api_put_facts(const struct api *api, struct buf *b)
     api_put_uuid(b, "id", &c->node);
     api_put_text(b, "version", str_of(c->version));
     api_put_text(b, "durability", str_of(c->durability));
-    put_reasons(c, b);
-    put_files(api, b);
+    put_readiness(c, b);
+    put_auth_file_tags(api, b);
     api_put_number(b, "timeMs", net_clock_wall() / USEC_MSEC);
     api_put_number(b, "pid", (uint64_t)getpid());
-    api_put_number(b, "uptimeSeconds", now > api->began ? (now - api->began) / USEC_SEC : 0);
+    api_put_number(b, "uptimeSeconds",
+                   now > api->started_at ? (now - api->started_at) / USEC_SEC : 0);
     api_put_number(b, "clients", broker_connection_count(c->broker));
-    api_key(b, "cpuSeconds");
+    api_put_key(b, "cpuSeconds");
     buf_printf(b, "%.2f", (double)net_clock_cpu() / 1e6);
     api_put_number(b, "memoryBytes", memory_used());
     api_put_number(b, "memoryLimitBytes", c->memory_limit);
@@ -177,7 +181,7 @@ void api_put_facts(const struct api *api, struct buf *b)
     api_put_number(b, "memoryMaxBytes", broker_memory_max(c->broker));
     put_disk(api, b);
     if (c->kv) {
-        put_kv(c->kv, b);
+        put_store_stats(c->kv, b);
         put_balancer_steps(c, b);
     }
     buf_put_u8(b, '}');
@@ -185,7 +189,8 @@ void api_put_facts(const struct api *api, struct buf *b)
 
 /* ---- metrics, health ---- */
 
-static void put_gauge(struct buf *b, const char *name, const char *help, const char *type, double v)
+static void put_metric(struct buf *b, const char *name, const char *help, const char *type,
+                       double v)
 {
     buf_printf(b, "# HELP %s %s\n# TYPE %s %s\n%s %.17g\n", name, help, name, type, name, v);
 }
@@ -194,47 +199,47 @@ static void put_kv_metrics(const struct kv *kv, struct buf *b)
 {
     struct kv_stats s;
     kv_stats_get(kv, &s);
-    put_gauge(b, "bilrost_store_replicas", "replicas of ranges on this node", "gauge",
-              s.replica_count);
-    put_gauge(b, "bilrost_store_leaders", "ranges led by this node", "gauge", s.leader_count);
-    put_gauge(b, "bilrost_store_proposals_total", "commands proposed on this node", "counter",
-              (double)s.proposal_count);
-    put_gauge(b, "bilrost_store_entries_total", "Raft log entries that hold these commands",
-              "counter", (double)s.entry_count);
-    put_gauge(b, "bilrost_store_applied_total", "commands applied on this node", "counter",
-              (double)s.apply_count);
-    put_gauge(b, "bilrost_store_pending", "proposals that are not committed yet", "gauge",
-              (double)s.pending_count);
-    put_gauge(b, "bilrost_store_snapshots_received_total", "range snapshots installed on this node",
-              "counter", (double)s.snapshot_in);
-    put_gauge(b, "bilrost_store_snapshot_received_bytes_total", "bytes of range snapshots received",
-              "counter", (double)s.snapshot_bytes_in);
-    put_gauge(b, "bilrost_store_snapshots_sent_total",
-              "range snapshots that this node began to send", "counter", (double)s.snapshot_out);
-    put_gauge(b, "bilrost_store_snapshots_resumed_total",
-              "range snapshots that continued after a broken link", "counter",
-              (double)s.snapshot_resumed);
-    put_gauge(b, "bilrost_store_snapshot_sent_bytes_total", "bytes of range snapshots sent",
-              "counter", (double)s.snapshot_bytes_out);
-    put_gauge(b, "bilrost_store_elections_total", "elections won by replicas on this node",
-              "counter", (double)s.elected_count);
+    put_metric(b, "bilrost_store_replicas", "replicas of ranges on this node", "gauge",
+               s.replica_count);
+    put_metric(b, "bilrost_store_leaders", "ranges led by this node", "gauge", s.leader_count);
+    put_metric(b, "bilrost_store_proposals_total", "commands proposed on this node", "counter",
+               (double)s.proposal_count);
+    put_metric(b, "bilrost_store_entries_total", "Raft log entries that hold these commands",
+               "counter", (double)s.entry_count);
+    put_metric(b, "bilrost_store_applied_total", "commands applied on this node", "counter",
+               (double)s.apply_count);
+    put_metric(b, "bilrost_store_pending", "proposals that are not committed yet", "gauge",
+               (double)s.pending_count);
+    put_metric(b, "bilrost_store_snapshots_received_total",
+               "range snapshots installed on this node", "counter", (double)s.snapshot_in);
+    put_metric(b, "bilrost_store_snapshot_received_bytes_total",
+               "bytes of range snapshots received", "counter", (double)s.snapshot_bytes_in);
+    put_metric(b, "bilrost_store_snapshots_sent_total",
+               "range snapshots that this node began to send", "counter", (double)s.snapshot_out);
+    put_metric(b, "bilrost_store_snapshots_resumed_total",
+               "range snapshots that continued after a broken link", "counter",
+               (double)s.snapshot_resumed);
+    put_metric(b, "bilrost_store_snapshot_sent_bytes_total", "bytes of range snapshots sent",
+               "counter", (double)s.snapshot_bytes_out);
+    put_metric(b, "bilrost_store_elections_total", "elections won by replicas on this node",
+               "counter", (double)s.elected_count);
 }
 
-static void put_http_metrics(const struct api *a, struct buf *b)
+static void put_http_metrics(const struct api *api, struct buf *b)
 {
     struct net_http_stat tcp = {0}, local = {0};
-    if (a->tcp)
-        tcp = net_http_stat(a->tcp);
-    if (a->local)
-        local = net_http_stat(a->local);
-    put_gauge(b, "bilrost_api_connections", "open connections to the admin API", "gauge",
-              (double)(tcp.connection_count + local.connection_count));
-    put_gauge(b, "bilrost_api_closed_full_total",
-              "admin API connections closed because there were too many", "counter",
-              (double)(tcp.closed_full + local.closed_full));
-    put_gauge(b, "bilrost_api_closed_slow_total",
-              "admin API connections closed because they were idle or slow", "counter",
-              (double)(tcp.closed_slow + local.closed_slow));
+    if (api->tcp)
+        tcp = net_http_stat(api->tcp);
+    if (api->local)
+        local = net_http_stat(api->local);
+    put_metric(b, "bilrost_api_connections", "open connections to the admin API", "gauge",
+               (double)(tcp.connection_count + local.connection_count));
+    put_metric(b, "bilrost_api_closed_full_total",
+               "admin API connections closed because there were too many", "counter",
+               (double)(tcp.closed_full + local.closed_full));
+    put_metric(b, "bilrost_api_closed_slow_total",
+               "admin API connections closed because they were idle or slow", "counter",
+               (double)(tcp.closed_slow + local.closed_slow));
 }
 
 /* Writes one value of a metric with a label. */
@@ -244,13 +249,13 @@ static void put_labelled(struct buf *b, const char *name, const char *label, con
     buf_printf(b, "%s{%s=\"%s\"} %.17g\n", name, label, value, v);
 }
 
-static void put_members(const struct cluster_view *cluster_view, struct buf *b)
+static void put_member_metrics(const struct cluster_view *cluster_view, struct buf *b)
 {
     static const char *const state[] = {"alive", "suspect", "dead", "left"};
     unsigned count[countof(state)] = {0};
     const struct cluster_member *m;
-    put_gauge(b, "bilrost_cluster_live_members", "members that are alive or suspect", "gauge",
-              (double)cluster_live_count(cluster_view));
+    put_metric(b, "bilrost_cluster_live_members", "members that are alive or suspect", "gauge",
+               (double)cluster_live_count(cluster_view));
     for (size_t i = 0; (m = cluster_member_at(cluster_view, i)) != NULL; i++)
         count[m->state]++;
     buf_printf(b, "# HELP bilrost_cluster_members members by the state that this node sees\n"
@@ -292,110 +297,115 @@ static void put_gossip_metrics(const struct cluster_view *cluster_view, struct b
         {"forged", s.forged},       {"replayed", s.replayed}, {"flooded", s.flooded},
         {"malformed", s.malformed},
     };
-    put_gauge(b, "bilrost_gossip_packets_received_total", "gossip packets accepted", "counter",
-              (double)s.packets_in);
-    put_gauge(b, "bilrost_gossip_packets_sent_total", "gossip packets sent", "counter",
-              (double)s.packets_out);
-    put_gauge(b, "bilrost_gossip_received_bytes_total",
-              "bytes of gossip packets and exchanges accepted", "counter", (double)s.bytes_in);
-    put_gauge(b, "bilrost_gossip_sent_bytes_total", "bytes of gossip packets and exchanges sent",
-              "counter", (double)s.bytes_out);
+    put_metric(b, "bilrost_gossip_packets_received_total", "gossip packets accepted", "counter",
+               (double)s.packets_in);
+    put_metric(b, "bilrost_gossip_packets_sent_total", "gossip packets sent", "counter",
+               (double)s.packets_out);
+    put_metric(b, "bilrost_gossip_received_bytes_total",
+               "bytes of gossip packets and exchanges accepted", "counter", (double)s.bytes_in);
+    put_metric(b, "bilrost_gossip_sent_bytes_total", "bytes of gossip packets and exchanges sent",
+               "counter", (double)s.bytes_out);
     buf_printf(b, "# HELP bilrost_gossip_dropped_total gossip packets ignored, by reason\n"
                   "# TYPE bilrost_gossip_dropped_total counter\n");
     for (size_t i = 0; i < countof(dropped); i++)
         put_labelled(b, "bilrost_gossip_dropped_total", "reason", dropped[i].why,
                      (double)dropped[i].count);
-    put_gauge(b, "bilrost_gossip_probes_total", "probes sent to members", "counter",
-              (double)s.probes);
-    put_gauge(b, "bilrost_gossip_probes_failed_total", "probes without an answer", "counter",
-              (double)s.probes_failed);
-    put_gauge(b, "bilrost_gossip_suspicions_total", "times this node suspected a member", "counter",
-              (double)s.suspicions);
-    put_gauge(b, "bilrost_gossip_refutes_total", "times this node refuted a suspicion", "counter",
-              (double)s.refutes);
-    put_gauge(b, "bilrost_gossip_false_deaths_total", "members declared dead that were alive",
-              "counter", (double)s.false_deaths);
-    put_gauge(b, "bilrost_gossip_exchanges_total", "full state exchanges that this node began",
-              "counter", (double)s.syncs);
-    put_gauge(b, "bilrost_gossip_health_score", "local health score: 0 healthy, 7 worst", "gauge",
-              s.score);
-    put_gauge(b, "bilrost_gossip_rumours", "updates that gossip has still to spread", "gauge",
-              (double)s.queue_len);
-    put_gauge(b, "bilrost_gossip_rows", "rows of the gossip table", "gauge", (double)s.rows);
-    put_gauge(b, "bilrost_gossip_clock_ahead_seconds",
-              "largest recent lead of the clock of another member", "gauge", (double)s.ahead / 1e6);
-    put_gauge(b, "bilrost_cluster_isolated", "1 when this node is probably cut off", "gauge",
-              cluster_is_isolated(cluster_view));
+    put_metric(b, "bilrost_gossip_probes_total", "probes sent to members", "counter",
+               (double)s.probes);
+    put_metric(b, "bilrost_gossip_probes_failed_total", "probes without an answer", "counter",
+               (double)s.probes_failed);
+    put_metric(b, "bilrost_gossip_suspicions_total", "times this node suspected a member",
+               "counter", (double)s.suspicions);
+    put_metric(b, "bilrost_gossip_refutes_total", "times this node refuted a suspicion", "counter",
+               (double)s.refutes);
+    put_metric(b, "bilrost_gossip_false_deaths_total", "members declared dead that were alive",
+               "counter", (double)s.false_deaths);
+    put_metric(b, "bilrost_gossip_exchanges_total", "full state exchanges that this node began",
+               "counter", (double)s.syncs);
+    put_metric(b, "bilrost_gossip_health_score", "local health score: 0 healthy, 7 worst", "gauge",
+               s.score);
+    put_metric(b, "bilrost_gossip_rumours", "updates that gossip has still to spread", "gauge",
+               (double)s.queue_len);
+    put_metric(b, "bilrost_gossip_rows", "rows of the gossip table", "gauge", (double)s.rows);
+    put_metric(b, "bilrost_gossip_clock_ahead_seconds",
+               "largest recent lead of the clock of another member", "gauge",
+               (double)s.ahead / 1e6);
+    put_metric(b, "bilrost_cluster_isolated", "1 when this node is probably cut off", "gauge",
+               cluster_is_isolated(cluster_view));
     put_round_trips(&s, b);
 }
 
+/* GET /metrics: first gets the age of the oldest queued message, then the stored totals. */
 struct metrics_request {
     struct api_request *request;
     size_t tenant_count;
     usec_t queue_age_usec;
 };
 
-static void metrics_put(void *arg, const struct stores_holding *holding)
+/* The last step of GET /metrics.  holding has the stored totals of each tenant. */
+static void reply_metrics(void *arg, const struct stores_holding *holding)
 {
     struct metrics_request *m = arg;
-    struct api_request *a = m->request;
-    const struct api_conf *c = &a->api->conf;
+    struct api_request *req = m->request;
+    const struct api_conf *c = &req->api->conf;
     struct buf b = {0};
     broker_metrics_format(c->broker, holding, m->tenant_count, &b);
-    api_put_condition(a->api, m->queue_age_usec, &b);
+    api_put_condition_metrics(req->api, m->queue_age_usec, &b);
     mem_free(m);
-    put_gauge(&b, "process_cpu_seconds_total", "processor time used by the process", "counter",
-              (double)net_clock_cpu() / 1e6);
-    put_gauge(&b, "process_resident_memory_bytes", "resident memory of the process", "gauge",
-              (double)memory_used());
-    put_gauge(&b, "bilrost_connections", "connected clients", "gauge",
-              (double)broker_connection_count(c->broker));
-    put_http_metrics(a->api, &b);
+    put_metric(&b, "process_cpu_seconds_total", "processor time used by the process", "counter",
+               (double)net_clock_cpu() / 1e6);
+    put_metric(&b, "process_resident_memory_bytes", "resident memory of the process", "gauge",
+               (double)memory_used());
+    put_metric(&b, "bilrost_connections", "connected clients", "gauge",
+               (double)broker_connection_count(c->broker));
+    put_http_metrics(req->api, &b);
     if (c->cluster_view) {
-        put_members(c->cluster_view, &b);
+        put_member_metrics(c->cluster_view, &b);
         put_gossip_metrics(c->cluster_view, &b);
     }
     if (c->kv)
         put_kv_metrics(c->kv, &b);
-    api_reply(a, 200, "text/plain; version=0.0.4", buf_str(&b));
+    api_reply(req, 200, "text/plain; version=0.0.4", buf_str(&b));
     buf_deinit(&b);
 }
 
-static void metrics_aged(void *arg, const struct broker_top *t)
+/* Notes the age of the oldest queued message, then asks the stores for the totals of all
+ * tenants. */
+static void queue_age_found(void *arg, const struct broker_top *t)
 {
     struct metrics_request *m = arg;
-    struct api_request *a = m->request;
-    if (!a->api) {
-        api_text(a, 503, "");
+    struct api_request *req = m->request;
+    if (!req->api) {
+        api_reply_text(req, 503, "");
         mem_free(m);
         return;
     }
-    const struct api_conf *c = &a->api->conf;
+    const struct api_conf *c = &req->api->conf;
     m->queue_age_usec = t->age_usec;
     while (broker_tenant_at(c->broker, m->tenant_count))
         m->tenant_count++;
     struct str *name = mem_new((m->tenant_count + 1) * sizeof *name);
     for (size_t i = 0; i < m->tenant_count; i++)
         name[i] = broker_tenant_at(c->broker, i)->name;
-    stores_holdings(stores_client_get(c->stores, 0), name, m->tenant_count, metrics_put, m);
+    stores_holdings(stores_client_get(c->stores, 0), name, m->tenant_count, reply_metrics, m);
     mem_free(name);
 }
 
-void api_metrics(struct api_request *a)
+void api_metrics(struct api_request *req)
 {
     struct metrics_request *m = mem_new(sizeof *m);
-    m->request = a;
-    broker_top_get(a->api->conf.broker, 0, metrics_aged, m);
+    m->request = req;
+    broker_top_get(req->api->conf.broker, 0, queue_age_found, m);
 }
 
-void api_health(struct api_request *a)
+void api_health(struct api_request *req)
 {
-    api_text(a, 200, "ok\n"); /* only a running loop can answer */
+    api_reply_text(req, 200, "ok\n"); /* only a running loop can answer */
 }
 
-/* Tells whether this node does not reach all others directly while another node does.
- * systemd/keepalived-hook then gives virtual addresses away. */
-static bool is_apart(const struct cluster_view *v)
+/* True if this node cannot reach all others directly (CLUSTER_FLAG_APART) while another ready node
+ * can.  systemd/keepalived-hook then moves the virtual addresses away. */
+static bool should_yield_addresses(const struct cluster_view *v)
 {
     const struct cluster_member *m, *self = v ? cluster_member_find(v, cluster_self(v)) : NULL;
     if (!self || !(self->flags & CLUSTER_FLAG_APART))
@@ -407,15 +417,15 @@ static bool is_apart(const struct cluster_view *v)
     return false;
 }
 
-void api_ready(struct api_request *a)
+void api_ready(struct api_request *req)
 {
     struct buf text = {0};
-    a->api->conf.not_ready(a->api->conf.arg, &text);
+    req->api->conf.not_ready(req->api->conf.arg, &text);
     bool is_ready = text.n == 0;
     if (is_ready)
         buf_put_str(&text, STR("ready\n"));
-    if (is_ready && is_apart(a->api->conf.cluster_view))
+    if (is_ready && should_yield_addresses(req->api->conf.cluster_view))
         buf_put_str(&text, STR("apart: another node reaches all nodes, and this one does not\n"));
-    api_reply(a, is_ready ? 200 : 503, "text/plain", buf_str(&text));
+    api_reply(req, is_ready ? 200 : 503, "text/plain", buf_str(&text));
     buf_deinit(&text);
 }

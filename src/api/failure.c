@@ -11,15 +11,17 @@
 struct failures {
     struct api_request *request;
     uint64_t limit;
-    struct buf lines, silent;
+    struct buf lines;      /* one JSON object per failure */
+    struct buf unanswered; /* open JSON array of the nodes that did not answer */
 };
 
-static void node_answered(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
+/* Collects the failures of one node, and adds the member "node" to each JSON object. */
+static void on_node_answer(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
 {
     struct failures *f = arg;
     struct str rest = answer ? answer->text : STR(""), line;
     if (!answer)
-        api_put_uuid(&f->silent, NULL, node);
+        api_put_uuid(&f->unanswered, NULL, node);
     while (rest.n && str_next(&rest, '\n', &line)) {
         char id[UUID_TEXT];
         uuid_format(node, id);
@@ -28,7 +30,8 @@ static void node_answered(void *arg, const struct uuid *node, const struct api_p
     }
 }
 
-static int by_time(const void *a, const void *b)
+/* Each line begins with its time in a fixed width. */
+static int compare_newest_first(const void *a, const void *b)
 {
     return memcmp(((const struct str *)b)->p, ((const struct str *)a)->p, BROKER_FAILURE_STAMP_LEN);
 }
@@ -46,40 +49,40 @@ static void failures_end(void *arg)
         count += line[count].n > 0;
     }
     if (count > 1)
-        qsort(line, count, sizeof *line, by_time);
+        qsort(line, count, sizeof *line, compare_newest_first);
     buf_put_str(&b, STR("{\"failures\":["));
     for (size_t i = 0; i < count && i < f->limit; i++) {
-        api_key(&b, NULL);
+        api_put_key(&b, NULL);
         buf_put_str(&b, line[i]);
     }
     buf_put_u8(&b, ']');
-    if (f->silent.n > 1) {
-        api_key(&b, "incomplete");
-        buf_printf(&b, "%.*s]", STR_ARG(buf_str(&f->silent)));
+    if (f->unanswered.n > 1) {
+        api_put_key(&b, "incomplete");
+        buf_printf(&b, "%.*s]", STR_ARG(buf_str(&f->unanswered)));
     }
     buf_put_u8(&b, '}');
-    api_json(f->request, 200, &b);
+    api_reply_json(f->request, 200, &b);
     buf_deinit(&b);
     buf_deinit(&f->lines);
-    buf_deinit(&f->silent);
+    buf_deinit(&f->unanswered);
     mem_free(line);
     mem_free(f);
 }
 
-void api_failures(struct api_request *a)
+void api_failures(struct api_request *req)
 {
-    struct api_number limit = {"limit", 1, LIMIT_MAX, 100};
+    struct api_number_param limit = {"limit", 1, LIMIT_MAX, 100};
     uint64_t max;
-    if (!api_number(a, &limit, &max))
+    if (!api_header_number(req, &limit, &max))
         return;
     struct failures *f = mem_new(sizeof *f);
-    f->request = a;
+    f->request = req;
     f->limit = max;
-    buf_put_u8(&f->silent, '[');
+    buf_put_u8(&f->unanswered, '[');
     struct api_peer_request q = {.op = API_PEER_FAILURES,
-                                 .tenant = api_header(a, "tenant_id"),
-                                 .client = api_header(a, "client_id"),
+                                 .tenant = api_header(req, "tenant_id"),
+                                 .client = api_header(req, "client_id"),
                                  .count_max = 1};
     q.has_client = q.client.n > 0;
-    api_peer_all(a->api, &q, node_answered, failures_end, f);
+    api_peer_call_all(req->api, &q, on_node_answer, failures_end, f);
 }

@@ -10,11 +10,11 @@
 #include "net/loop.h"
 
 #define PERIOD_USEC (5 * USEC_SEC)
-#define SAMPLES 720u
+#define SAMPLES_MAX 720u
 
-enum { CONNECTIONS, PUBLISHED, SENT, ACKNOWLEDGED, STORED, LATENCY, VALUES };
+enum { CONNECTIONS, PUBLISHED, SENT, ACKNOWLEDGED, STORED, LATENCY, VALUE_COUNT };
 
-static const char *const value_name[VALUES] = {
+static const char *const value_name[VALUE_COUNT] = {
     [CONNECTIONS] = "connections", [PUBLISHED] = "publishedPerSecond",
     [SENT] = "sentPerSecond",      [ACKNOWLEDGED] = "acknowledgedPerSecond",
     [STORED] = "storedPerSecond",  [LATENCY] = "latencyMicroseconds",
@@ -24,18 +24,20 @@ static const char *const value_name[VALUES] = {
 struct totals {
     uint64_t published, sent;
     uint64_t acknowledged;        /* publishes of QoS 1 and 2 */
-    uint64_t stored, stored_usec; /* acknowledged after a store or another node had them; latency */
+    /* publishes that were acknowledged after a store or another node had them; total latency */
+    uint64_t stored, stored_usec;
 };
 
 struct api_history {
     struct api *api;
     struct net_timer timer;
     struct totals last;
-    usec_t at; /* of the last sample */
-    uint64_t count;
-    uint32_t sample[SAMPLES][VALUES]; /* a ring: the i-th one is at i % SAMPLES */
+    usec_t sampled_at;
+    uint64_t count;                            /* samples since the start */
+    uint32_t sample[SAMPLES_MAX][VALUE_COUNT]; /* a ring: sample i is at i % SAMPLES_MAX */
 };
 
+/* Adds up the three counters for QoS 0, 1 and 2, which begin at `first`. */
 static uint64_t qos_sum(const struct broker_metrics *m, enum broker_metric_id first)
 {
     uint64_t n = 0;
@@ -64,13 +66,14 @@ static uint32_t per_second(uint64_t now, uint64_t before, usec_t period)
     return (uint32_t)((now - before) * USEC_SEC / (period ? period : 1));
 }
 
+/* Records the rates since the previous sample, and the mean latency in that period. */
 static void on_sample(void *arg, usec_t now)
 {
     struct api_history *h = arg;
     struct totals t = totals_of(h->api);
-    usec_t period = now - h->at;
+    usec_t period = now - h->sampled_at;
     uint64_t stored = t.stored - h->last.stored;
-    uint32_t *v = h->sample[h->count++ % SAMPLES];
+    uint32_t *v = h->sample[h->count++ % SAMPLES_MAX];
     v[CONNECTIONS] = (uint32_t)broker_connection_count(h->api->conf.broker);
     v[PUBLISHED] = per_second(t.published, h->last.published, period);
     v[SENT] = per_second(t.sent, h->last.sent, period);
@@ -78,7 +81,7 @@ static void on_sample(void *arg, usec_t now)
     v[STORED] = per_second(t.stored, h->last.stored, period);
     v[LATENCY] = stored ? (uint32_t)((t.stored_usec - h->last.stored_usec) / stored) : 0;
     h->last = t;
-    h->at = now;
+    h->sampled_at = now;
     net_timer_set(h->api->conf.loop, &h->timer, now + PERIOD_USEC);
 }
 
@@ -86,10 +89,10 @@ void api_history_open(struct api *api)
 {
     struct api_history *h = api->history = mem_new(sizeof *h);
     h->api = api;
-    h->at = net_loop_now(api->conf.loop);
+    h->sampled_at = net_loop_now(api->conf.loop);
     h->last = totals_of(api);
     net_timer_init(&h->timer, on_sample, h);
-    net_timer_set(api->conf.loop, &h->timer, h->at + PERIOD_USEC);
+    net_timer_set(api->conf.loop, &h->timer, h->sampled_at + PERIOD_USEC);
 }
 
 void api_history_close(struct api *api)
@@ -102,17 +105,17 @@ void api_history_close(struct api *api)
 void api_put_history(const struct api *api, uint64_t limit, struct buf *b)
 {
     const struct api_history *h = api->history;
-    uint64_t from = h->count > SAMPLES ? h->count - SAMPLES : 0;
+    uint64_t from = h->count > SAMPLES_MAX ? h->count - SAMPLES_MAX : 0;
     if (h->count - from > limit)
         from = h->count - limit;
     buf_put_u8(b, '{');
     api_put_uuid(b, "node", &api->conf.node);
-    api_put_number(b, "ageMs", (net_loop_now(api->conf.loop) - h->at) / USEC_MSEC);
-    for (size_t k = 0; k < VALUES; k++) {
-        api_key(b, value_name[k]);
+    api_put_number(b, "ageMs", (net_loop_now(api->conf.loop) - h->sampled_at) / USEC_MSEC);
+    for (size_t k = 0; k < VALUE_COUNT; k++) {
+        api_put_key(b, value_name[k]);
         buf_put_u8(b, '[');
         for (uint64_t i = from; i < h->count; i++)
-            buf_printf(b, i > from ? ",%u" : "%u", h->sample[i % SAMPLES][k]);
+            buf_printf(b, i > from ? ",%u" : "%u", h->sample[i % SAMPLES_MAX][k]);
         buf_put_u8(b, ']');
     }
     buf_put_u8(b, '}');
@@ -122,46 +125,46 @@ void api_put_history(const struct api *api, uint64_t limit, struct buf *b)
 
 struct history_request {
     struct api_request *request;
-    struct buf nodes, silent;
+    struct buf nodes, unanswered; /* open JSON arrays: the answers; the nodes without one */
 };
 
-static void node_answered(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
+static void on_node_answer(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
 {
     struct history_request *r = arg;
     if (answer) {
-        api_key(&r->nodes, NULL);
+        api_put_key(&r->nodes, NULL);
         buf_put_str(&r->nodes, answer->text);
     } else {
-        api_put_uuid(&r->silent, NULL, node);
+        api_put_uuid(&r->unanswered, NULL, node);
     }
 }
 
-static void all_answered(void *arg)
+static void history_end(void *arg)
 {
     struct history_request *r = arg;
     struct buf b = {0};
     buf_put_u8(&b, '{');
     api_put_number(&b, "periodSeconds", PERIOD_USEC / USEC_SEC);
-    api_key(&b, "nodes");
+    api_put_key(&b, "nodes");
     buf_printf(&b, "%.*s],\"incomplete\":%.*s]}", STR_ARG(buf_str(&r->nodes)),
-               STR_ARG(buf_str(&r->silent)));
-    api_json(r->request, 200, &b);
+               STR_ARG(buf_str(&r->unanswered)));
+    api_reply_json(r->request, 200, &b);
     buf_deinit(&b);
     buf_deinit(&r->nodes);
-    buf_deinit(&r->silent);
+    buf_deinit(&r->unanswered);
     mem_free(r);
 }
 
-void api_history(struct api_request *a)
+void api_history(struct api_request *req)
 {
-    struct api_number limit = {"limit", 1, SAMPLES, SAMPLES};
+    struct api_number_param limit = {"limit", 1, SAMPLES_MAX, SAMPLES_MAX};
     uint64_t n;
-    if (!api_number(a, &limit, &n))
+    if (!api_header_number(req, &limit, &n))
         return;
     struct history_request *r = mem_new(sizeof *r);
-    r->request = a;
+    r->request = req;
     buf_put_u8(&r->nodes, '[');
-    buf_put_u8(&r->silent, '[');
-    api_peer_all(a->api, &(struct api_peer_request){.op = API_PEER_HISTORY, .count_max = n},
-                 node_answered, all_answered, r);
+    buf_put_u8(&r->unanswered, '[');
+    api_peer_call_all(req->api, &(struct api_peer_request){.op = API_PEER_HISTORY, .count_max = n},
+                      on_node_answer, history_end, r);
 }

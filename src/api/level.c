@@ -2,8 +2,8 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * Topics are in bytewise order, so the topics of a branch are neighbours. After the first topic of a
- * branch, the search continues behind the branch. A level therefore costs one search for each branch
- * on it, however many topics are below.
+ * branch, the search skips the rest of the branch. A level therefore costs one search for each
+ * branch on it, however many topics are below.
  *
  * The topic "a/b" and the branch "a/b/" are two entries, as other topics such as "a/b-2" may be
  * between them. */
@@ -16,14 +16,14 @@
 
 #define LIMIT_MAX 1000u
 #define ANSWER_BYTES_MAX ((size_t)4 << 20)
-#define BEHIND 0xFF /* no topic has this byte, and it comes after all others */
+#define BYTE_AFTER_ALL 0xFF /* no topic has this byte, and it comes after all others */
 
-struct level {
+struct level_listing {
     struct api_request *request;
     struct stores_client *stores;
     struct str tenant, prefix; /* owned; the prefix is empty or ends with '/' */
     uint64_t limit, count;
-    uint32_t asked; /* number of messages of the current search */
+    uint32_t batch_size; /* number of messages that the current search asks for */
     size_t payload_max;
     bool is_sys; /* the search is for $SYS, which # does not match */
     struct buf filter, json;
@@ -31,124 +31,126 @@ struct level {
     struct buf after; /* the last entry */
 };
 
-static void level_end(struct level *v, enum outcome o, bool is_more)
+/* Sends the response and frees the listing. */
+static void level_end(struct level_listing *level, enum outcome o, bool is_more)
 {
     if (o == OUTCOME_OK) {
-        buf_put_u8(&v->json, ']');
+        buf_put_u8(&level->json, ']');
         if (is_more)
-            api_put_text(&v->json, "after", buf_str(&v->after));
-        buf_put_u8(&v->json, '}');
-        api_json(v->request, 200, &v->json);
+            api_put_text(&level->json, "after", buf_str(&level->after));
+        buf_put_u8(&level->json, '}');
+        api_reply_json(level->request, 200, &level->json);
     } else {
-        api_outcome(v->request, o);
+        api_reply_outcome(level->request, o);
     }
-    mem_free((void *)(uintptr_t)v->tenant.p);
-    mem_free((void *)(uintptr_t)v->prefix.p);
-    buf_deinit(&v->filter);
-    buf_deinit(&v->json);
-    buf_deinit(&v->seek);
-    buf_deinit(&v->after);
-    mem_free(v);
+    mem_free((void *)(uintptr_t)level->tenant.p);
+    mem_free((void *)(uintptr_t)level->prefix.p);
+    buf_deinit(&level->filter);
+    buf_deinit(&level->json);
+    buf_deinit(&level->seek);
+    buf_deinit(&level->after);
+    mem_free(level);
 }
 
-/* Sets where the search continues: after a topic, or behind a branch, which ends with '/'. */
-static void seek_set(struct level *v, struct str entry)
+/* Lets the next search begin after a topic, or after all topics of a branch (ending with '/'). */
+static void seek_past(struct level_listing *level, struct str entry)
 {
-    v->seek.n = 0;
-    buf_put_str(&v->seek, entry);
-    if (entry.n > v->prefix.n && entry.p[entry.n - 1] == '/')
-        buf_put_u8(&v->seek, BEHIND);
+    level->seek.n = 0;
+    buf_put_str(&level->seek, entry);
+    if (entry.n > level->prefix.n && entry.p[entry.n - 1] == '/')
+        buf_put_u8(&level->seek, BYTE_AFTER_ALL);
 }
 
 /* Adds the topic, or the branch that it is in. Returns false when the page is full. */
-static bool entry_put(struct level *v, const struct codec_msg *m, bool *out_is_branch)
+static bool add_entry(struct level_listing *level, const struct codec_msg *m, bool *out_is_branch)
 {
-    struct str rest = str_view(m->topic.p + v->prefix.n, m->topic.n - v->prefix.n);
+    struct str rest = str_view(m->topic.p + level->prefix.n, m->topic.n - level->prefix.n);
     const char *slash = rest.n ? memchr(rest.p, '/', rest.n) : NULL;
     struct str entry = slash ? str_view(m->topic.p, (size_t)(slash + 1 - m->topic.p)) : m->topic;
-    if (v->count == v->limit || v->json.n >= ANSWER_BYTES_MAX)
+    if (level->count == level->limit || level->json.n >= ANSWER_BYTES_MAX)
         return false;
-    v->count++;
+    level->count++;
     *out_is_branch = slash != NULL;
     if (slash) {
-        api_key(&v->json, NULL);
-        buf_put_u8(&v->json, '{');
-        api_put_text(&v->json, "branch", entry);
-        buf_put_u8(&v->json, '}');
+        api_put_key(&level->json, NULL);
+        buf_put_u8(&level->json, '{');
+        api_put_text(&level->json, "branch", entry);
+        buf_put_u8(&level->json, '}');
     } else {
-        api_put_retained(v->request->api, m, v->payload_max, &v->json);
+        api_put_retained(level->request->api, m, level->payload_max, &level->json);
     }
-    v->after.n = 0;
-    buf_put_str(&v->after, entry);
-    seek_set(v, entry);
+    level->after.n = 0;
+    buf_put_str(&level->after, entry);
+    seek_past(level, entry);
     return true;
 }
 
-static void level_next(struct level *v);
+static void search_next(struct level_listing *level);
 
-static void level_read(void *arg, const struct stores_retained *r)
+/* Adds the retained messages up to the first branch, then searches again or ends the page. */
+static void search_done(void *arg, const struct stores_retained *r)
 {
-    struct level *v = arg;
+    struct level_listing *level = arg;
     bool is_branch = false;
-    if (r->outcome != OUTCOME_OK || !v->request->api) {
-        level_end(v, r->outcome, false);
+    if (r->outcome != OUTCOME_OK || !level->request->api) {
+        level_end(level, r->outcome, false);
         return;
     }
     for (size_t i = 0; i < r->msg_count && !is_branch; i++)
-        if (!entry_put(v, &r->msg[i], &is_branch)) {
-            level_end(v, OUTCOME_OK, true);
+        if (!add_entry(level, &r->msg[i], &is_branch)) {
+            level_end(level, OUTCOME_OK, true);
             return;
         }
-    if (v->is_sys) {
-        v->is_sys = false;
-        v->seek.n = 0;
+    if (level->is_sys) {
+        level->is_sys = false;
+        level->seek.n = 0;
     } else if (!is_branch && r->after.n == 0) {
-        level_end(v, OUTCOME_OK, false);
+        level_end(level, OUTCOME_OK, false);
         return;
     } else if (!is_branch) {
-        v->seek.n = 0;
-        buf_put_str(&v->seek, r->after);
+        level->seek.n = 0;
+        buf_put_str(&level->seek, r->after);
     }
     /* ask for more after a topic: most levels have only branches or only topics */
-    uint64_t left = v->limit - v->count + 1, more = (uint64_t)v->asked * 2;
-    v->asked = is_branch ? 1 : (uint32_t)(more < left ? more : left);
-    level_next(v);
+    uint64_t left = level->limit - level->count + 1, more = (uint64_t)level->batch_size * 2;
+    level->batch_size = is_branch ? 1 : (uint32_t)(more < left ? more : left);
+    search_next(level);
 }
 
-static void level_next(struct level *v)
+static void search_next(struct level_listing *level)
 {
-    v->filter.n = 0;
-    buf_put_str(&v->filter, v->is_sys ? STR("$SYS/") : v->prefix);
-    buf_put_u8(&v->filter, '#');
-    stores_retain_match(v->stores, v->tenant, buf_str(&v->filter), buf_str(&v->seek), v->asked,
-                        level_read, v);
+    level->filter.n = 0;
+    buf_put_str(&level->filter, level->is_sys ? STR("$SYS/") : level->prefix);
+    buf_put_u8(&level->filter, '#');
+    stores_retain_match(level->stores, level->tenant, buf_str(&level->filter),
+                        buf_str(&level->seek), level->batch_size, search_done, level);
 }
 
-void api_retain_level(struct api_request *a)
+void api_retain_level(struct api_request *req)
 {
-    struct api_number limit = {"limit", 1, LIMIT_MAX, 100};
-    struct str prefix = api_header(a, "prefix"), after = api_header(a, "after");
+    struct api_number_param limit = {"limit", 1, LIMIT_MAX, 100};
+    struct str prefix = api_header(req, "prefix"), after = api_header(req, "after");
     uint64_t max;
     size_t payload_max;
-    if (!api_number(a, &limit, &max) || !api_payload_max(a, &payload_max))
+    if (!api_header_number(req, &limit, &max) || !api_header_payload_max(req, &payload_max))
         return;
     if (prefix.n && (prefix.p[prefix.n - 1] != '/' || codec_topic_name_check(prefix, NULL))) {
-        api_text(a, 400, "prefix must be the beginning of a topic and end with /");
+        api_reply_text(req, 400, "prefix must be the beginning of a topic and end with /");
         return;
     }
-    struct level *v = mem_new(sizeof *v);
-    v->request = a;
-    v->stores = stores_client_get(a->api->conf.stores, 0);
-    v->limit = max;
-    v->asked = 1;
-    v->tenant = str_dup(api_header(a, "tenant_id"));
-    v->prefix = str_dup(prefix);
-    v->payload_max = payload_max;
-    v->is_sys = prefix.n == 0 && after.n == 0;
+    struct level_listing *level = mem_new(sizeof *level);
+    level->request = req;
+    level->stores = stores_client_get(req->api->conf.stores, 0);
+    level->limit = max;
+    level->batch_size = 1;
+    level->tenant = str_dup(api_header(req, "tenant_id"));
+    level->prefix = str_dup(prefix);
+    level->payload_max = payload_max;
+    level->is_sys = prefix.n == 0 && after.n == 0;
     if (after.n)
-        seek_set(v, after);
+        seek_past(level, after);
     else if (prefix.n) /* the filter also matches the topic of the prefix without its '/' */
-        buf_put(&v->seek, prefix.p, prefix.n - 1);
-    buf_put_str(&v->json, STR("{\"entries\":["));
-    level_next(v);
+        buf_put(&level->seek, prefix.p, prefix.n - 1);
+    buf_put_str(&level->json, STR("{\"entries\":["));
+    search_next(level);
 }

@@ -23,7 +23,7 @@ void api_merge_put(struct api_merge *m, const struct api_merge_row *row)
                                                 str_dup(row->user), row->is_stored};
 }
 
-void api_merge_bound(struct api_merge *m, struct str last)
+void api_merge_set_bound(struct api_merge *m, struct str last)
 {
     if (m->is_bounded && str_cmp(last, buf_str(&m->bound)) >= 0)
         return;
@@ -32,7 +32,7 @@ void api_merge_bound(struct api_merge *m, struct str last)
     buf_put_str(&m->bound, last);
 }
 
-static int by_client(const void *a, const void *b)
+static int compare_clients(const void *a, const void *b)
 {
     const struct api_merge_row *x = a, *y = b;
     int r = str_cmp(x->client, y->client);
@@ -44,7 +44,7 @@ size_t api_merge_end(struct api_merge *m, size_t limit)
 {
     size_t sessions = 0, i = 0;
     if (m->count > 1)
-        qsort(m->row, m->count, sizeof *m->row, by_client);
+        qsort(m->row, m->count, sizeof *m->row, compare_clients);
     for (; i < m->count; i++) {
         bool is_same = i > 0 && str_eq(m->row[i].client, m->row[i - 1].client);
         if (m->is_bounded && str_cmp(m->row[i].client, buf_str(&m->bound)) > 0)
@@ -77,13 +77,14 @@ struct list_request {
     struct str client; /* owned; p NULL: all clients */
     struct str contains, user; /* owned; empty: any */
     uint64_t limit;
-    bool is_subs;
-    unsigned parts;
+    bool is_subs;           /* lists subscriptions instead of sessions */
+    unsigned pending_parts; /* of the two sources: the nodes and the stores */
     enum outcome outcome;
-    struct buf silent; /* JSON list of the nodes that did not answer */
+    struct buf unanswered; /* JSON list of the nodes that did not answer */
 };
 
-/* Writes the rows of one client, beginning at i: the connected one, then the stored one. */
+/* Merges the rows of one client, which begin at row i, into the response: the connection first,
+ * then the stored session.  Returns the index of the next client's first row. */
 static size_t put_client(const struct list_request *l, size_t i, size_t count, struct buf *b)
 {
     const struct api_merge_row *row = &l->merge.row[i], *stored = NULL;
@@ -93,16 +94,16 @@ static size_t put_client(const struct list_request *l, size_t i, size_t count, s
             stored = &l->merge.row[next];
     if (l->is_subs) {
         if (!row->is_stored && row->json.n) {
-            api_key(b, NULL);
+            api_put_key(b, NULL);
             buf_put_str(b, row->json);
         }
         if (stored && stored->json.n) {
-            api_key(b, NULL);
+            api_put_key(b, NULL);
             buf_put_str(b, stored->json);
         }
         return next;
     }
-    api_key(b, NULL);
+    api_put_key(b, NULL);
     if (row->is_stored) {
         buf_put_u8(b, '{');
         api_put_text(b, "clientId", row->client);
@@ -114,7 +115,7 @@ static size_t put_client(const struct list_request *l, size_t i, size_t count, s
         buf_put_str(b, str_view(row->json.p, row->json.n - 1));
     }
     if (stored) {
-        api_key(b, "inbox");
+        api_put_key(b, "inbox");
         buf_put_str(b, stored->json);
     }
     buf_put_u8(b, '}');
@@ -126,7 +127,7 @@ static void list_end(struct list_request *l)
 {
     struct buf b = {0};
     if (l->outcome != OUTCOME_OK) {
-        api_outcome(l->request, l->outcome);
+        api_reply_outcome(l->request, l->outcome);
     } else {
         size_t count = api_merge_end(&l->merge, (size_t)l->limit);
         buf_printf(&b, "{\"%s\":[", l->is_subs ? "subscriptions" : "sessions");
@@ -136,15 +137,15 @@ static void list_end(struct list_request *l)
         if (l->merge.is_more)
             api_put_text(&b, "after",
                          count > 0 ? l->merge.row[count - 1].client : buf_str(&l->merge.bound));
-        if (l->silent.n) {
-            api_key(&b, "incomplete");
-            buf_printf(&b, "[%.*s]", STR_ARG(buf_str(&l->silent)));
+        if (l->unanswered.n) {
+            api_put_key(&b, "incomplete");
+            buf_printf(&b, "[%.*s]", STR_ARG(buf_str(&l->unanswered)));
         }
         buf_put_u8(&b, '}');
-        api_json(l->request, 200, &b);
+        api_reply_json(l->request, 200, &b);
     }
     buf_deinit(&b);
-    buf_deinit(&l->silent);
+    buf_deinit(&l->unanswered);
     api_merge_deinit(&l->merge);
     mem_free((void *)(uintptr_t)l->filter.p);
     mem_free((void *)(uintptr_t)l->client.p);
@@ -153,52 +154,52 @@ static void list_end(struct list_request *l)
     mem_free(l);
 }
 
-static void list_part(struct list_request *l)
+static void list_part_done(struct list_request *l)
 {
-    if (--l->parts == 0)
+    if (--l->pending_parts == 0)
         list_end(l);
 }
 
-static bool has_text(struct str s, struct str part)
+static bool contains_text(struct str s, struct str part)
 {
     return part.n == 0 || (s.n && memmem(s.p, s.n, part.p, part.n));
 }
 
-/* Nodes of older versions do not search, so this node does it again. */
-static bool is_found(const struct list_request *l, const struct api_peer_item *item)
+/* Applies the header "contains" again, because nodes of older versions ignore it. */
+static bool matches_search(const struct list_request *l, const struct api_peer_item *item)
 {
     char why[CODEC_JSON_ERROR_MAX];
-    if (has_text(item->client, l->contains))
+    if (contains_text(item->client, l->contains))
         return true;
     struct codec_json *j = codec_json_parse(item->json, why);
-    bool is = has_text(codec_json_text(codec_json_get(j, "userId")), l->contains) ||
-              has_text(codec_json_text(codec_json_get(j, "address")), l->contains);
+    bool is_match = contains_text(codec_json_text(codec_json_get(j, "userId")), l->contains) ||
+                    contains_text(codec_json_text(codec_json_get(j, "address")), l->contains);
     codec_json_free(j);
-    return is;
+    return is_match;
 }
 
 /* Adds the connected clients of one node.  Nodes without an answer are listed as incomplete. */
-static void live(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
+static void on_node_answer(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
 {
     struct list_request *l = arg;
     struct api_peer_item item = {.client = STR("")};
     if (!answer) {
         char id[UUID_TEXT];
         uuid_format(node, id);
-        buf_printf(&l->silent, "%s\"%s\"", l->silent.n ? "," : "", id);
+        buf_printf(&l->unanswered, "%s\"%s\"", l->unanswered.n ? "," : "", id);
         return;
     }
     for (struct str rest = answer->items; api_peer_item(&rest, &item);)
-        if (is_found(l, &item))
+        if (matches_search(l, &item))
             api_merge_put(&l->merge,
                           &(struct api_merge_row){.client = item.client, .json = item.json});
     if (answer->is_more && item.client.n)
-        api_merge_bound(&l->merge, item.client);
+        api_merge_set_bound(&l->merge, item.client);
 }
 
-static void live_end(void *arg)
+static void nodes_done(void *arg)
 {
-    list_part(arg);
+    list_part_done(arg);
 }
 
 static void put_stored_subs(const struct list_request *l, const struct stores_stored *s,
@@ -216,13 +217,12 @@ static void put_stored_subs(const struct list_request *l, const struct stores_st
     }
 }
 
-/* Adds a stored session, if it is one that the request wants: leaders of older versions return
- * all. */
-static void put_stored(struct list_request *l, const struct stores_stored *s)
+/* Adds a stored session if it matches the request.  Leaders of older versions do not filter. */
+static void add_stored_session(struct list_request *l, const struct stores_stored *s)
 {
     struct buf b = {0};
-    bool is_found = has_text(s->client, l->contains) || has_text(s->user, l->contains);
-    if ((l->client.p && !str_eq(l->client, s->client)) || !is_found ||
+    bool is_match = contains_text(s->client, l->contains) || contains_text(s->user, l->contains);
+    if ((l->client.p && !str_eq(l->client, s->client)) || !is_match ||
         (l->user.n && !str_eq(l->user, s->user)))
         return;
     if (l->is_subs) {
@@ -238,44 +238,47 @@ static void put_stored(struct list_request *l, const struct stores_stored *s)
     buf_deinit(&b);
 }
 
-static void on_page(void *arg, const struct stores_session_page *s)
+static void on_stored_page(void *arg, const struct stores_session_page *s)
 {
     struct list_request *l = arg;
     l->outcome = s->outcome;
     for (size_t i = 0; i < s->count; i++)
-        put_stored(l, &s->session[i]);
+        add_stored_session(l, &s->session[i]);
     if (s->is_more && s->count > 0 && !l->client.p)
-        api_merge_bound(&l->merge, s->session[s->count - 1].client);
-    list_part(l);
+        api_merge_set_bound(&l->merge, s->session[s->count - 1].client);
+    list_part_done(l);
 }
 
-static void stored_one(void *arg, enum outcome o, const struct stores_stored *s)
+static void on_stored_session(void *arg, enum outcome o, const struct stores_stored *s)
 {
     struct list_request *l = arg;
     if (o == OUTCOME_OK)
-        put_stored(l, s);
+        add_stored_session(l, s);
     else if (o != OUTCOME_E_NO_SESSION)
         l->outcome = o;
-    list_part(l);
+    list_part_done(l);
 }
 
 /* ---- the endpoints ---- */
 
-static void list_begin(struct api_request *a, const struct api_peer_request *peer_request,
+/* Asks all nodes for their connected clients and, if wants_stored, the stores for their
+ * sessions. */
+static void list_begin(struct api_request *req, const struct api_peer_request *peer_request,
                        bool wants_stored)
 {
-    struct stores_client *stores = stores_client_get(a->api->conf.stores, 0);
+    struct stores_client *stores = stores_client_get(req->api->conf.stores, 0);
     struct list_request *l = mem_new(sizeof *l);
-    l->request = a;
+    l->request = req;
     l->limit = peer_request->count_max;
     l->is_subs = peer_request->wants_subs;
     l->filter = peer_request->filter.n ? str_dup(peer_request->filter) : str_view(NULL, 0);
     l->client = peer_request->has_client ? str_dup(peer_request->client) : str_view(NULL, 0);
     l->contains = str_dup(peer_request->contains);
     l->user = str_dup(peer_request->user);
-    l->parts = wants_stored ? 2 : 1;
+    l->pending_parts = wants_stored ? 2 : 1;
     if (wants_stored && peer_request->has_client)
-        stores_stored_find(stores, peer_request->tenant, peer_request->client, stored_one, l);
+        stores_stored_find(stores, peer_request->tenant, peer_request->client, on_stored_session,
+                           l);
     else if (wants_stored)
         stores_list_sessions(
             stores,
@@ -285,40 +288,41 @@ static void list_begin(struct api_request *a, const struct api_peer_request *pee
                                            .contains = peer_request->contains,
                                            .user = peer_request->user,
                                            .count_max = (uint32_t)peer_request->count_max},
-            on_page, l);
-    api_peer_all(a->api, peer_request, live, live_end, l);
+            on_stored_page, l);
+    api_peer_call_all(req->api, peer_request, on_node_answer, nodes_done, l);
 }
 
 /* Reads the parameters of both lists.  On an error, sends a 400 and returns false. */
-static bool peer_request_of(struct api_request *a, uint64_t limit_max, struct api_peer_request *out)
+static bool parse_list_params(struct api_request *req, uint64_t limit_max,
+                              struct api_peer_request *out)
 {
-    struct api_number limit = {"limit", 1, limit_max, 100};
+    struct api_number_param limit = {"limit", 1, limit_max, 100};
     *out = (struct api_peer_request){.op = API_PEER_LIST,
-                                     .tenant = api_header(a, "tenant_id"),
-                                     .after = api_header(a, "after"),
-                                     .prefix = api_header(a, "prefix"),
-                                     .contains = api_header(a, "contains")};
-    return api_number(a, &limit, &out->count_max);
+                                     .tenant = api_header(req, "tenant_id"),
+                                     .after = api_header(req, "after"),
+                                     .prefix = api_header(req, "prefix"),
+                                     .contains = api_header(req, "contains")};
+    return api_header_number(req, &limit, &out->count_max);
 }
 
-void api_session_list(struct api_request *a)
+void api_session_list(struct api_request *req)
 {
     struct api_peer_request peer_request;
-    if (!peer_request_of(a, SESSIONS_MAX, &peer_request))
+    if (!parse_list_params(req, SESSIONS_MAX, &peer_request))
         return;
-    peer_request.user = api_header(a, "user_id");
+    peer_request.user = api_header(req, "user_id");
     peer_request.has_user = peer_request.user.n > 0;
-    list_begin(a, &peer_request, !str_eq(api_header(a, "online"), STR("true")));
+    list_begin(req, &peer_request, !str_eq(api_header(req, "online"), STR("true")));
 }
 
-void api_sub_list(struct api_request *a)
+void api_sub_list(struct api_request *req)
 {
     struct api_peer_request peer_request;
-    if (!peer_request_of(a, SUBS_MAX, &peer_request))
+    if (!parse_list_params(req, SUBS_MAX, &peer_request))
         return;
     peer_request.wants_subs = true;
-    peer_request.filter = api_header(a, "topic_filter");
-    peer_request.client = api_header(a, "client_id");
+    peer_request.filter = api_header(req, "topic_filter");
+    peer_request.client = api_header(req, "client_id");
     peer_request.has_client = peer_request.client.n > 0;
-    list_begin(a, &peer_request, true);
+    list_begin(req, &peer_request, true);
 }

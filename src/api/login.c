@@ -28,24 +28,24 @@
 #define USERS_WAIT_USEC (9 * USEC_SEC) /* as long as clients wait (broker/auth.c) */
 #define USERS_CHECK_USEC (50 * USEC_MSEC)
 #define KEY_BYTES 32
-#define FREE_GUESSES 4
-#define GUESS_WAIT_SEC_MAX 60u
-#define COOKIE                                                                                     \
+#define FAILURES_WITHOUT_DELAY 4
+#define DELAY_SEC_MAX 60u
+#define COOKIE_NAME                                                                                \
     "bilrost-%.8s" /* nodes on one host have different names: ports do not separate cookies */
-/* takes as long as the hash of a real user */
-#define UNKNOWN_HASH                                                                               \
+/* checked for unknown users, so that the time does not reveal which users exist */
+#define DUMMY_HASH                                                                                 \
     "$argon2id$v=19$m=19456,t=2,p=1$AAAAAAAAAAAAAAAAAAAAAA$"                                       \
     "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"
 
 struct session {
     struct list link; /* the session that was used last is at the end */
-    char key[2 * KEY_BYTES + 1];
+    char key[2 * KEY_BYTES + 1]; /* the value of the cookie */
     struct str user;   /* empty: signed in with a token */
     struct str secret; /* the token, or the stored hash of the password */
-    usec_t began, used;
+    usec_t created_at, used_at;
 };
 
-static usec_t now_of(const struct api *api)
+static usec_t loop_now(const struct api *api)
 {
     return net_loop_now(api->conf.loop);
 }
@@ -60,27 +60,29 @@ static void secret_free(struct str s)
 static void session_end(struct api *api, struct session *s)
 {
     list_del(&s->link);
-    api->login_count--;
+    api->session_count--;
     secret_free(s->user);
     secret_free(s->secret);
     mem_free(s);
 }
 
-static struct session *oldest(const struct api *api)
+static struct session *least_recent_session(const struct api *api)
 {
-    return list_empty(&api->logins) ? NULL : container_of(api->logins.next, struct session, link);
+    return list_empty(&api->sessions) ? NULL
+                                      : container_of(api->sessions.next, struct session, link);
 }
 
 void api_login_free(struct api *api)
 {
-    for (struct session *s; (s = oldest(api)) != NULL;)
+    for (struct session *s; (s = least_recent_session(api)) != NULL;)
         session_end(api, s);
 }
 
 /* ---- operators ---- */
 
-/* Reads the role of a user of the cluster as an operator, and the hash of its password. */
-static enum api_role user_read(const struct api *api, struct str user, struct buf *out_hash)
+/* Returns the operator role of a user and appends its password hash.  A user that is unknown,
+ * disabled or without a password has API_ROLE_NONE. */
+static enum api_role operator_read(const struct api *api, struct str user, struct buf *out_hash)
 {
     char error[CODEC_JSON_ERROR_MAX];
     const struct accounts_record *r =
@@ -89,18 +91,19 @@ static enum api_role user_read(const struct api *api, struct str user, struct bu
     bool is_disabled = codec_json_bool(codec_json_get(j, "disabled"));
     enum api_role role = is_disabled
                              ? API_ROLE_NONE
-                             : api_role_named(codec_json_text(codec_json_get(j, "operator")));
+                             : api_role_parse(codec_json_text(codec_json_get(j, "operator")));
     buf_put_str(out_hash, codec_json_text(codec_json_get(j, "password")));
     codec_json_free(j);
     return out_hash->n ? role : API_ROLE_NONE;
 }
 
+/* Returns the current role of the session's token or user; none if the password has changed. */
 static enum api_role session_role(const struct api *api, const struct session *s)
 {
     struct buf hash = {0};
     if (s->user.n == 0)
         return api_token_find(api, s->secret);
-    enum api_role role = user_read(api, s->user, &hash);
+    enum api_role role = operator_read(api, s->user, &hash);
     if (!str_eq(buf_str(&hash), s->secret))
         role = API_ROLE_NONE;
     buf_deinit(&hash);
@@ -125,8 +128,8 @@ static struct str without_port(struct str host)
     return colon && colon > bracket ? str_view(host.p, (size_t)(colon - host.p)) : host;
 }
 
-/* True for an address and for the own names of this host.  The owner of any other name could let it
- * point here after the browser has loaded a page from there (DNS rebinding). */
+/* True for an IP address and for the names of this host.  The owner of any other name could point
+ * it at this host after the browser has loaded a page from that name (DNS rebinding). */
 static bool is_own_name(const struct api *api, struct str name)
 {
     struct net_address address;
@@ -137,10 +140,11 @@ static bool is_own_name(const struct api *api, struct str name)
            name_is_listed(host, name) || name_is_listed(api->conf.console_names, name);
 }
 
-static bool is_own_page(const struct api_request *a)
+/* Checks the headers Host and Origin, to reject requests from the pages of other sites. */
+static bool is_same_origin(const struct api_request *req)
 {
-    struct str host = api_header(a, "Host"), origin = api_header(a, "Origin");
-    if (!a->api->conf.tls && !is_own_name(a->api, without_port(host)))
+    struct str host = api_header(req, "Host"), origin = api_header(req, "Origin");
+    if (!req->api->conf.tls && !is_own_name(req->api, without_port(host)))
         return false; /* with TLS, the certificate has proved the name */
     const char *at = memmem(origin.p, origin.n, "://", 3);
     if (origin.n == 0)
@@ -149,7 +153,7 @@ static bool is_own_page(const struct api_request *a)
         return false;
     origin = str_view(at + 3, origin.n - (size_t)(at + 3 - origin.p));
     return (origin.n == host.n && strncasecmp(origin.p, host.p, host.n) == 0) ||
-           name_is_listed(a->api->conf.console_names, without_port(origin));
+           name_is_listed(req->api->conf.console_names, without_port(origin));
 }
 
 /* ---- sessions ---- */
@@ -158,14 +162,14 @@ static void cookie_name(const struct api *api, char out[32])
 {
     char id[UUID_TEXT];
     uuid_format(&api->conf.node, id);
-    snprintf(out, 32, COOKIE, id);
+    snprintf(out, 32, COOKIE_NAME, id);
 }
 
-static struct str cookie_of(const struct api_request *a)
+static struct str session_cookie(const struct api_request *req)
 {
-    struct str rest = api_header(a, "Cookie"), one, name;
+    struct str rest = api_header(req, "Cookie"), one, name;
     char want[32];
-    cookie_name(a->api, want);
+    cookie_name(req->api, want);
     while (rest.n && str_next(&rest, ';', &one)) {
         while (one.n && one.p[0] == ' ')
             one = str_view(one.p + 1, one.n - 1);
@@ -175,18 +179,19 @@ static struct str cookie_of(const struct api_request *a)
     return STR("");
 }
 
-static struct session *session_find(struct api_request *a)
+/* Returns the session that the request's cookie names, or NULL.  Also ends expired sessions. */
+static struct session *session_find(struct api_request *req)
 {
-    struct api *api = a->api;
+    struct api *api = req->api;
     struct session *found = NULL;
-    usec_t now = now_of(api);
-    if (api_header(a, "X-Bilrost-Console").n == 0 || !is_own_page(a))
+    usec_t now = loop_now(api);
+    if (api_header(req, "X-Bilrost-Console").n == 0 || !is_same_origin(req))
         return NULL;
-    struct str key = cookie_of(a);
-    for (struct list *x = api->logins.next, *next; x != &api->logins; x = next) {
-        struct session *s = container_of(x, struct session, link);
-        next = x->next;
-        if (now - s->used > IDLE_USEC_MAX || now - s->began > LIFE_USEC_MAX)
+    struct str key = session_cookie(req);
+    for (struct list *it = api->sessions.next, *next; it != &api->sessions; it = next) {
+        struct session *s = container_of(it, struct session, link);
+        next = it->next;
+        if (now - s->used_at > IDLE_USEC_MAX || now - s->created_at > LIFE_USEC_MAX)
             session_end(api, s);
         else if (net_password_eq(key, str_of(s->key)))
             found = s;
@@ -194,92 +199,99 @@ static struct session *session_find(struct api_request *a)
     return found;
 }
 
-enum api_role api_login_role(struct api_request *a)
+/* Also marks the session as used, or ends it if its token or user is no longer valid. */
+enum api_role api_login_authenticate(struct api_request *req)
 {
-    struct session *s = list_empty(&a->api->logins) ? NULL : session_find(a);
-    enum api_role role = s ? session_role(a->api, s) : API_ROLE_NONE;
+    struct session *s = list_empty(&req->api->sessions) ? NULL : session_find(req);
+    enum api_role role = s ? session_role(req->api, s) : API_ROLE_NONE;
     if (!s)
         return API_ROLE_NONE;
     if (role == API_ROLE_NONE) {
-        session_end(a->api, s);
+        session_end(req->api, s);
         return role;
     }
-    s->used = now_of(a->api);
+    s->used_at = loop_now(req->api);
     list_del(&s->link);
-    list_push_back(&a->api->logins, &s->link);
-    snprintf(a->who, sizeof a->who, "%.*s", s->user.n < 64 ? (int)s->user.n : 64, s->user.p);
-    net_http_reply_header(a->q, "Cache-Control", STR("no-store"));
+    list_push_back(&req->api->sessions, &s->link);
+    snprintf(req->who, sizeof req->who, "%.*s", s->user.n < 64 ? (int)s->user.n : 64, s->user.p);
+    net_http_reply_header(req->http, "Cache-Control", STR("no-store"));
     return role;
 }
 
-static void cookie_set(struct api_request *a, const char *value)
+/* An empty value deletes the cookie. */
+static void cookie_set(struct api_request *req, const char *value)
 {
     char name[32], text[256];
-    cookie_name(a->api, name);
+    cookie_name(req->api, name);
     snprintf(text, sizeof text, "%s=%s; Path=/; HttpOnly; SameSite=Strict%s%s", name, value,
-             a->api->conf.tls ? "; Secure" : "", value[0] ? "" : "; Max-Age=0");
-    net_http_reply_header(a->q, "Set-Cookie", str_of(text));
+             req->api->conf.tls ? "; Secure" : "", value[0] ? "" : "; Max-Age=0");
+    net_http_reply_header(req->http, "Set-Cookie", str_of(text));
 }
 
-static void session_begin(struct api_request *a, struct str user, struct str secret)
+/* Creates a session and sets its cookie.  At the limit, the least recently used session ends. */
+static void session_begin(struct api_request *req, struct str user, struct str secret)
 {
-    struct api *api = a->api;
+    struct api *api = req->api;
     uint8_t key[KEY_BYTES];
     struct session *s = mem_new(sizeof *s);
-    if (api->login_count >= SESSIONS_MAX)
-        session_end(api, oldest(api));
+    if (api->session_count >= SESSIONS_MAX)
+        session_end(api, least_recent_session(api));
     net_random_bytes(key, sizeof key);
     for (size_t i = 0; i < sizeof key; i++)
         snprintf(s->key + 2 * i, 3, "%02x", key[i]);
     s->user = str_dup(user);
     s->secret = str_dup(secret);
-    s->began = s->used = now_of(api);
-    list_push_back(&api->logins, &s->link);
-    api->login_count++;
-    cookie_set(a, s->key);
+    s->created_at = s->used_at = loop_now(api);
+    list_push_back(&api->sessions, &s->link);
+    api->session_count++;
+    cookie_set(req, s->key);
 }
 
-/* ---- guesses ---- */
+/* ---- failed sign-ins ---- */
 
-static struct api_guesses *guesses_of(struct api_request *a)
+/* Returns the entry for the client's address.  A new entry replaces the oldest one. */
+static struct api_login_failures *failures_ensure(struct api_request *req)
 {
-    struct api_guesses *g = a->api->guesses, *old = g;
+    struct api_login_failures *entry = req->api->login_failures, *oldest = entry;
     struct net_address peer = {0};
-    (void)net_http_peer(a->q, &peer);
+    (void)net_http_peer(req->http, &peer);
     const uint8_t *v6 = peer.v6.sin6_addr.s6_addr;
     /* One host has 2^64 addresses of IPv6.  An address of IPv4 is in the last 4 bytes. */
-    uint64_t from = peer.sa.sa_family != AF_INET6              ? hash_bytes(&peer.v4.sin_addr, 4, 0)
+    uint64_t hash = peer.sa.sa_family != AF_INET6              ? hash_bytes(&peer.v4.sin_addr, 4, 0)
                     : IN6_IS_ADDR_V4MAPPED(&peer.v6.sin6_addr) ? hash_bytes(v6 + 12, 4, 0)
                                                                : hash_bytes(v6, 8, 0);
-    for (size_t i = 0; i < API_GUESSES_MAX; i++) {
-        if (g[i].count && g[i].from == from)
-            return &g[i];
-        if (g[i].at < old->at)
-            old = &g[i];
+    for (size_t i = 0; i < API_LOGIN_FAILURES_MAX; i++) {
+        if (entry[i].count && entry[i].address_hash == hash)
+            return &entry[i];
+        if (entry[i].last_at < oldest->last_at)
+            oldest = &entry[i];
     }
-    *old = (struct api_guesses){.from = from};
-    return old;
+    *oldest = (struct api_login_failures){.address_hash = hash};
+    return oldest;
 }
 
-/* Returns the seconds until another sign-in is allowed; 0: now.  Counts it then. */
-static unsigned guess_wait(struct api_request *a)
+/* Counts a sign-in and returns 0 if it is allowed now; otherwise returns the seconds to wait.
+ * After the first few failures, the delay doubles with each one. */
+static unsigned count_attempt(struct api_request *req)
 {
-    struct api_guesses *g = guesses_of(a);
-    usec_t now = now_of(a->api);
-    unsigned over = g->count > FREE_GUESSES ? g->count - FREE_GUESSES : 0;
-    unsigned wait = over == 0 ? 0 : over > 6 ? GUESS_WAIT_SEC_MAX : 1u << (over - 1);
-    if (now < g->at + wait * USEC_SEC)
-        return (unsigned)((g->at + wait * USEC_SEC - now) / USEC_SEC) + 1;
-    if (now - g->at > IDLE_USEC_MAX)
-        g->count = 0;
-    g->count++;
-    g->at = now;
+    struct api_login_failures *failures = failures_ensure(req);
+    usec_t now = loop_now(req->api);
+    unsigned excess =
+        failures->count > FAILURES_WITHOUT_DELAY ? failures->count - FAILURES_WITHOUT_DELAY : 0;
+    unsigned wait = excess == 0 ? 0 : excess > 6 ? DELAY_SEC_MAX : 1u << (excess - 1);
+    if (now < failures->last_at + wait * USEC_SEC)
+        return (unsigned)((failures->last_at + wait * USEC_SEC - now) / USEC_SEC) + 1;
+    if (now - failures->last_at > IDLE_USEC_MAX)
+        failures->count = 0;
+    failures->count++;
+    failures->last_at = now;
     return 0;
 }
 
 /* ---- requests ---- */
 
-static void put_self(struct api_request *a, enum api_role role, struct str name)
+/* Tells the console who is signed in; an empty object means nobody. */
+static void reply_identity(struct api_request *req, enum api_role role, struct str name)
 {
     static const char *const role_name[] = {"", "read", "operate", "admin"};
     struct buf b = {0};
@@ -287,27 +299,29 @@ static void put_self(struct api_request *a, enum api_role role, struct str name)
     if (role != API_ROLE_NONE) {
         api_put_text(&b, "name", name);
         api_put_text(&b, "role", str_of(role_name[role]));
-        api_put_text(&b, "env", str_of(a->api->conf.env));
-        api_put_text(&b, "version", str_of(a->api->conf.version));
-        api_put_uuid(&b, "node", &a->api->conf.node);
+        api_put_text(&b, "env", str_of(req->api->conf.env));
+        api_put_text(&b, "version", str_of(req->api->conf.version));
+        api_put_uuid(&b, "node", &req->api->conf.node);
     }
     buf_put_u8(&b, '}');
-    api_json(a, 200, &b);
+    api_reply_json(req, 200, &b);
     buf_deinit(&b);
 }
 
+/* A sign-in with user and password. */
 struct login {
     struct net_worker_job job;
     struct api_request *request;
     enum api_role role; /* if the password is right */
     struct str user, password;
     struct buf hash;
-    int result;
-    struct list link; /* while it waits for the users */
+    int result;       /* of the password check; 0: right */
+    struct list link; /* in api.waiting_logins */
     struct net_timer wait;
     usec_t wait_until;
 };
 
+/* Runs on a worker thread. */
 static void password_check(struct net_worker_job *job)
 {
     struct login *l = container_of(job, struct login, job);
@@ -322,83 +336,86 @@ static void login_free(struct login *l)
     mem_free(l);
 }
 
+/* Sends the response, with a new session if the password was right, and frees the login. */
 static void login_end(struct login *l)
 {
-    struct api_request *a = l->request;
-    if (!a->api || l->job.is_cancelled) {
-        api_text(a, 503, "this node is busy or stops: try again");
+    struct api_request *req = l->request;
+    if (!req->api || l->job.is_cancelled) {
+        api_reply_text(req, 503, "this node is busy or stops: try again");
     } else if (l->result || l->role == API_ROLE_NONE) {
-        api_text(a, 401, "no operator has this name and password");
+        api_reply_text(req, 401, "no operator has this name and password");
     } else {
-        *guesses_of(a) = (struct api_guesses){0};
-        session_begin(a, l->user, buf_str(&l->hash));
-        put_self(a, l->role, l->user);
+        *failures_ensure(req) = (struct api_login_failures){0};
+        session_begin(req, l->user, buf_str(&l->hash));
+        reply_identity(req, l->role, l->user);
     }
     login_free(l);
 }
 
-static void password_checked(struct net_worker_job *job)
+static void password_check_done(struct net_worker_job *job)
 {
     login_end(container_of(job, struct login, job));
 }
 
-/* Counts a sign-in.  If there were too many, refuses it and returns false. */
-static bool may_guess(struct api_request *a)
+/* Counts a sign-in.  After too many failures, sends a 429 and returns false. */
+static bool admit_attempt(struct api_request *req)
 {
     char text[100];
-    unsigned wait = guess_wait(a);
+    unsigned wait = count_attempt(req);
     if (wait == 0)
         return true;
     snprintf(text, sizeof text, "too many failed sign-ins: try again in %u s", wait);
-    api_text(a, 429, text);
+    api_reply_text(req, 429, text);
     return false;
 }
 
-static void login_check(struct login *l)
+/* Looks up the user and passes the password check to a worker thread. */
+static void login_verify(struct login *l)
 {
-    struct api_request *a = l->request;
-    if (!may_guess(a)) {
+    struct api_request *req = l->request;
+    if (!admit_attempt(req)) {
         login_free(l);
         return;
     }
-    l->role = user_read(a->api, l->user, &l->hash);
+    l->role = operator_read(req->api, l->user, &l->hash);
     if (l->hash.n == 0)
-        buf_put_str(&l->hash, STR(UNKNOWN_HASH));
-    snprintf(a->who, sizeof a->who, "%.*s", l->user.n < 64 ? (int)l->user.n : 64, l->user.p);
-    api_who_put_peer(a);
-    if (!a->api->conf.worker || net_worker_push(a->api->conf.worker, a->api->conf.loop, &l->job,
-                                                password_check, password_checked)) {
+        buf_put_str(&l->hash, STR(DUMMY_HASH));
+    snprintf(req->who, sizeof req->who, "%.*s", l->user.n < 64 ? (int)l->user.n : 64, l->user.p);
+    api_who_append_address(req);
+    if (!req->api->conf.worker || net_worker_push(req->api->conf.worker, req->api->conf.loop,
+                                                  &l->job, password_check, password_check_done)) {
         l->job.is_cancelled = true;
         login_end(l);
     }
 }
 
-/* A node that has just started may not know all users yet. */
+/* Polls until this node knows all users, which takes a moment after its start, then verifies the
+ * login. */
 static void on_users_wait(void *arg, usec_t now)
 {
     struct login *l = arg;
     struct api *api = l->request->api;
     if (stores_accounts_are_current(api->conf.stores)) {
         list_del(&l->link);
-        login_check(l);
+        login_verify(l);
     } else if (now < l->wait_until) {
         net_timer_set(api->conf.loop, &l->wait, usec_add(now, USERS_CHECK_USEC));
     } else {
         list_del(&l->link);
-        api_text(l->request, 503, "this node does not know all users yet: try again");
+        api_reply_text(l->request, 503, "this node does not know all users yet: try again");
         login_free(l);
     }
 }
 
-static void sign_in_user(struct api_request *a, struct str user, struct str password)
+static void sign_in_user(struct api_request *req, struct str user, struct str password)
 {
     struct login *l = mem_new(sizeof *l);
-    usec_t now = now_of(a->api);
-    l->request = a;
+    usec_t now = loop_now(req->api);
+    l->request = req;
     l->user = str_dup(user);
     l->password = str_dup(password);
     l->wait_until = usec_add(now, USERS_WAIT_USEC);
-    list_push_back(&a->api->waiting_logins, &l->link);
+    list_push_back(&req->api->waiting_logins, &l->link);
     net_timer_init(&l->wait, on_users_wait, l);
     on_users_wait(l, now);
 }
@@ -413,55 +430,56 @@ void api_login_close(struct api *api)
     }
 }
 
-static void sign_in(struct api_request *a)
+static void sign_in(struct api_request *req)
 {
-    struct codec_json *j = api_body(a, CODEC_JSON_OBJECT);
+    struct codec_json *j = api_body_parse(req, CODEC_JSON_OBJECT);
     if (!j)
         return;
     struct str token = codec_json_text(codec_json_get(j, "token"));
-    enum api_role role = token.n ? api_token_find(a->api, token) : API_ROLE_NONE;
+    enum api_role role = token.n ? api_token_find(req->api, token) : API_ROLE_NONE;
     if (token.n == 0) {
-        sign_in_user(a, codec_json_text(codec_json_get(j, "user")),
+        sign_in_user(req, codec_json_text(codec_json_get(j, "user")),
                      codec_json_text(codec_json_get(j, "password")));
-    } else if (!may_guess(a)) {
+    } else if (!admit_attempt(req)) {
         /* refused */
     } else if (role == API_ROLE_NONE) {
-        api_text(a, 401, "there is no such token");
+        api_reply_text(req, 401, "there is no such token");
     } else {
-        *guesses_of(a) = (struct api_guesses){0};
-        session_begin(a, STR(""), token);
-        put_self(a, role, STR("token"));
+        *failures_ensure(req) = (struct api_login_failures){0};
+        session_begin(req, STR(""), token);
+        reply_identity(req, role, STR("token"));
     }
     codec_json_free(j);
 }
 
-static void sign_out(struct api_request *a)
+static void sign_out(struct api_request *req)
 {
-    struct session *s = session_find(a);
+    struct session *s = session_find(req);
     if (s)
-        session_end(a->api, s);
-    cookie_set(a, "");
-    api_text(a, 200, "OK");
+        session_end(req->api, s);
+    cookie_set(req, "");
+    api_reply_text(req, 200, "OK");
 }
 
-void api_login_answer(struct api_request *a)
+void api_login_handle(struct api_request *req)
 {
-    struct str method = net_http_method(a->q);
+    struct str method = net_http_method(req->http);
     struct session *s;
-    if (!is_own_page(a)) {
-        api_text(a, 403,
-                 "this name is not one of this node: open the console by its address or with TLS, "
-                 "or add the name to console_names");
-    } else if (!a->is_change) {
-        s = a->role == API_ROLE_NONE ? NULL : session_find(a);
-        put_self(a, s ? a->role : API_ROLE_NONE, s && s->user.n ? s->user : STR("token"));
-    } else if (api_header(a, "X-Bilrost-Console").n == 0) {
-        api_text(a, 403, "header not found: X-Bilrost-Console");
+    if (!is_same_origin(req)) {
+        api_reply_text(
+            req, 403,
+            "this name is not one of this node: open the console by its address or with TLS, "
+            "or add the name to console_names");
+    } else if (!req->is_change) {
+        s = req->role == API_ROLE_NONE ? NULL : session_find(req);
+        reply_identity(req, s ? req->role : API_ROLE_NONE, s && s->user.n ? s->user : STR("token"));
+    } else if (api_header(req, "X-Bilrost-Console").n == 0) {
+        api_reply_text(req, 403, "header not found: X-Bilrost-Console");
     } else if (str_eq(method, STR("POST"))) {
-        sign_in(a);
+        sign_in(req);
     } else if (str_eq(method, STR("DELETE"))) {
-        sign_out(a);
+        sign_out(req);
     } else {
-        api_text(a, 400, "no such path and method");
+        api_reply_text(req, 400, "no such path and method");
     }
 }

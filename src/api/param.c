@@ -10,31 +10,31 @@
 #include "api/api_priv.h"
 #include "base/text.h"
 
-#define COMMON                                                                                     \
+#define COMMON_PARAMS                                                                              \
     "req_id header_encoding tenant_id client_type client_meta_*" /* accepted on all routes */
 #define NAME_MAX_SHOWN 64
 static_assert(CODEC_JSON_ERROR_MAX >= TEXT_ERROR_MAX, "an error of base/text fits");
 
 /* When a required header is missing, sends a 400 and returns false. */
-static bool check_required(struct api_request *a)
+static bool check_required(struct api_request *req)
 {
-    struct str list = str_of(a->route->headers), name;
+    struct str list = str_of(req->route->headers), name;
     while (list.n && str_next(&list, ' ', &name)) {
-        char z[64], text[96];
+        char name_text[64], text[96];
         if (name.n == 0 || name.p[name.n - 1] != '!')
             continue;
-        str_copy(z, sizeof z, str_view(name.p, name.n - 1));
-        if (net_http_header(a->q, z).n > 0)
+        str_copy(name_text, sizeof name_text, str_view(name.p, name.n - 1));
+        if (net_http_header(req->http, name_text).n > 0)
             continue;
-        snprintf(text, sizeof text, "header not found: %s", z);
-        api_text(a, 400, text);
+        snprintf(text, sizeof text, "header not found: %s", name_text);
+        api_reply_text(req, 400, text);
         return false;
     }
     return true;
 }
 
 /* Reduces a name to its letters and digits, in lower case. */
-static struct str plain(struct str name, char out[NAME_MAX_SHOWN])
+static struct str normalize(struct str name, char out[NAME_MAX_SHOWN])
 {
     size_t n = 0;
     for (size_t i = 0; i < name.n && n < NAME_MAX_SHOWN; i++)
@@ -43,40 +43,40 @@ static struct str plain(struct str name, char out[NAME_MAX_SHOWN])
     return str_view(out, n);
 }
 
-static bool is_like(struct str a, struct str b)
+static bool eq_normalized(struct str a, struct str b)
 {
     char x[NAME_MAX_SHOWN], y[NAME_MAX_SHOWN];
-    return str_eq(plain(a, x), plain(b, y));
+    return str_eq(normalize(a, x), normalize(b, y));
 }
 
-/* Takes the next name of a list of headers.  *out_end is the mark after the name, or its last
- * letter. */
-static bool name_next(struct str *list, struct str *out, char *out_end)
+/* Takes the next name from a route's list of headers.  *out_mark is its last character, which is
+ * cut off if it is '!' (required) or '*' (prefix). */
+static bool name_next(struct str *list, struct str *out, char *out_mark)
 {
     if (list->n == 0 || !str_next(list, ' ', out))
         return false;
-    *out_end = out->n ? out->p[out->n - 1] : 0;
-    out->n -= *out_end == '!' || *out_end == '*';
+    *out_mark = out->n ? out->p[out->n - 1] : 0;
+    out->n -= *out_mark == '!' || *out_mark == '*';
     return true;
 }
 
-/* True when the list has this parameter.  Otherwise *like is a parameter that differs only in case
- * and punctuation, if there is one. */
-static bool is_listed(const char *headers, struct str name, struct str *like)
+/* True when `headers` has this parameter.  Otherwise sets *similar to a parameter that differs only
+ * in case and punctuation, if there is one. */
+static bool is_listed(const char *headers, struct str name, struct str *similar)
 {
-    struct str list = str_of(headers), one;
-    char end;
-    while (name_next(&list, &one, &end)) {
-        if (api_name_begins(name, one) && (end == '*' || name.n == one.n))
+    struct str list = str_of(headers), param;
+    char mark;
+    while (name_next(&list, &param, &mark)) {
+        if (api_has_prefix_nocase(name, param) && (mark == '*' || name.n == param.n))
             return true;
-        if (is_like(name, one))
-            *like = one;
+        if (eq_normalized(name, param))
+            *similar = param;
     }
     return false;
 }
 
 /* True for headers of HTTP and of proxies.  An entry that ends in "-" is a prefix. */
-static bool is_http(struct str name)
+static bool is_standard_header(struct str name)
 {
     static const char *const known[] = {
         "accept",
@@ -126,14 +126,14 @@ static bool is_http(struct str name)
     };
     for (size_t i = 0; i < countof(known); i++) {
         struct str k = str_of(known[i]);
-        if (api_name_begins(name, k) && (name.n == k.n || k.p[k.n - 1] == '-'))
+        if (api_has_prefix_nocase(name, k) && (name.n == k.n || k.p[k.n - 1] == '-'))
             return true;
     }
     return false;
 }
 
-/* The number of wrong letters at which a name still counts as misspelled. */
-static size_t slack(size_t n)
+/* The largest edit distance that still counts as a misspelling of a name with n letters. */
+static size_t typo_distance_max(size_t n)
 {
     return n >= 6 ? 2 : n == 5 ? 1 : 0;
 }
@@ -141,152 +141,156 @@ static size_t slack(size_t n)
 /* True for "username" or "user" instead of user_id, or "cleint_id" instead of client_id. */
 static bool is_misspelling_of(struct str name, struct str param)
 {
-    char x[NAME_MAX_SHOWN], y[NAME_MAX_SHOWN];
-    struct str rest = param, word, n = plain(name, x), p = plain(param, y);
-    (void)str_next(&rest, '_', &word);
-    if (rest.p && word.n >= 4 && api_name_begins(n, word))
+    char name_buf[NAME_MAX_SHOWN], param_buf[NAME_MAX_SHOWN];
+    struct str rest = param, first_word, plain_name = normalize(name, name_buf),
+               plain_param = normalize(param, param_buf);
+    (void)str_next(&rest, '_', &first_word);
+    if (rest.p && first_word.n >= 4 && api_has_prefix_nocase(plain_name, first_word))
         return true;
-    return text_edits(n, p) <= slack(p.n) || (rest.p && text_edits(n, word) <= slack(word.n));
+    return text_edits(plain_name, plain_param) <= typo_distance_max(plain_param.n) ||
+           (rest.p && text_edits(plain_name, first_word) <= typo_distance_max(first_word.n));
 }
 
 /* Returns the parameter that was probably meant and that the request does not have; empty: none. */
-static struct str suggest_param(const struct api_request *a, struct str name)
+static struct str suggest_param(const struct api_request *req, struct str name)
 {
-    struct str list = str_of(a->route->headers), one;
-    char end, z[NAME_MAX_SHOWN];
-    while (name_next(&list, &one, &end)) {
-        str_copy(z, sizeof z, one);
-        if (net_http_header(a->q, z).n == 0 && is_misspelling_of(name, one))
-            return one;
+    struct str list = str_of(req->route->headers), param;
+    char mark, name_text[NAME_MAX_SHOWN];
+    while (name_next(&list, &param, &mark)) {
+        str_copy(name_text, sizeof name_text, param);
+        if (net_http_header(req->http, name_text).n == 0 && is_misspelling_of(name, param))
+            return param;
     }
     return STR("");
 }
 
-/* True when some route has this parameter. */
-static bool is_any(struct str name)
+/* Also true if the name differs from a parameter only in case and punctuation. */
+static bool is_param_of_any_route(struct str name)
 {
     const struct api_route *r;
-    struct str like = STR("");
-    for (size_t i = 0; (r = api_route_at(i)) != NULL && like.n == 0; i++)
-        if (is_listed(r->headers, name, &like))
+    struct str similar = STR("");
+    for (size_t i = 0; (r = api_route_at(i)) != NULL && similar.n == 0; i++)
+        if (is_listed(r->headers, name, &similar))
             return true;
-    return like.n > 0;
+    return similar.n > 0;
 }
 
-/* Checks one header.  A name with "_", or one that is a parameter of some route, cannot be an HTTP
- * header.  If this route does not use it, sends a 400 and returns false. */
-static bool check_known(struct api_request *a, struct str name)
+/* Sends a 400 and returns false for a header that this route does not use but that looks like a
+ * parameter: it contains "_", belongs to another route, or is a misspelling. */
+static bool check_known(struct api_request *req, struct str name)
 {
-    const struct api_route *r = a->route;
-    struct str like = STR("");
+    const struct api_route *r = req->route;
+    struct str similar = STR("");
     char text[240];
-    if (is_listed(r->headers, name, &like) || is_listed(COMMON, name, &like))
+    if (is_listed(r->headers, name, &similar) || is_listed(COMMON_PARAMS, name, &similar))
         return true;
-    struct str slip = like.n || is_http(name) ? STR("") : suggest_param(a, name);
-    if (!like.n && !slip.n && !memchr(name.p, '_', name.n) && !is_any(name))
+    struct str suggestion =
+        similar.n || is_standard_header(name) ? STR("") : suggest_param(req, name);
+    if (!similar.n && !suggestion.n && !memchr(name.p, '_', name.n) && !is_param_of_any_route(name))
         return true;
     snprintf(text, sizeof text, "%s %s has no header %.*s%s%.*s%s", r->method, r->path,
              (int)(name.n < NAME_MAX_SHOWN ? name.n : NAME_MAX_SHOWN), name.p,
-             like.n   ? "; it is called "
-             : slip.n ? "; did you mean "
-                      : "",
-             STR_ARG(like.n ? like : slip), slip.n ? "?" : "");
-    api_text(a, 400, text);
+             similar.n      ? "; it is called "
+             : suggestion.n ? "; did you mean "
+                            : "",
+             STR_ARG(similar.n ? similar : suggestion), suggestion.n ? "?" : "");
+    api_reply_text(req, 400, text);
     return false;
 }
 
-static bool check_all_known(struct api_request *a)
+static bool check_all_known(struct api_request *req)
 {
     struct str name, value;
-    for (size_t i = 0; net_http_header_at(a->q, i, &name, &value); i++)
-        if (!check_known(a, name))
+    for (size_t i = 0; net_http_header_at(req->http, i, &name, &value); i++)
+        if (!check_known(req, name))
             return false;
     return true;
 }
 
 /* Rejects parameters in the URL of a change, because only headers are read. */
-static bool check_no_query(struct api_request *a)
+static bool check_no_query(struct api_request *req)
 {
-    struct str list = str_of(a->route->headers), name;
-    char end, z[64], text[160];
-    while (a->is_change && name_next(&list, &name, &end)) {
-        str_copy(z, sizeof z, name);
-        if (!net_http_query(a->q, z).p || net_http_header(a->q, z).n > 0)
+    struct str list = str_of(req->route->headers), name;
+    char mark, name_text[64], text[160];
+    while (req->is_change && name_next(&list, &name, &mark)) {
+        str_copy(name_text, sizeof name_text, name);
+        if (!net_http_query(req->http, name_text).p || net_http_header(req->http, name_text).n > 0)
             continue;
-        snprintf(text, sizeof text, "%s is a header of %s %s, not a part of the URL", z,
-                 a->route->method, a->route->path);
-        api_text(a, 400, text);
+        snprintf(text, sizeof text, "%s is a header of %s %s, not a part of the URL", name_text,
+                 req->route->method, req->route->path);
+        api_reply_text(req, 400, text);
         return false;
     }
     return true;
 }
 
-bool api_params_decode(struct api_request *a)
+bool api_params_decode(struct api_request *req)
 {
-    struct str name, value, like;
-    if (!a->route || !str_eq(api_header(a, "header_encoding"), STR("percent")))
+    struct str name, value, similar;
+    if (!req->route || !str_eq(api_header(req, "header_encoding"), STR("percent")))
         return true;
-    for (size_t i = 0; net_http_header_at(a->q, i, &name, &value); i++)
-        if ((is_listed(a->route->headers, name, &like) || is_listed(COMMON, name, &like)) &&
-            !net_http_header_unescape(a->q, i))
+    for (size_t i = 0; net_http_header_at(req->http, i, &name, &value); i++)
+        if ((is_listed(req->route->headers, name, &similar) ||
+             is_listed(COMMON_PARAMS, name, &similar)) &&
+            !net_http_header_unescape(req->http, i))
             return false;
     return true;
 }
 
-bool api_params_check(struct api_request *a)
+bool api_params_check(struct api_request *req)
 {
-    return check_all_known(a) && check_no_query(a) && check_required(a);
+    return check_all_known(req) && check_no_query(req) && check_required(req);
 }
 
-bool api_check_chosen(struct api_request *a, const char *name)
+bool api_require_not_empty(struct api_request *req, const char *name)
 {
     char text[160];
-    struct str v = net_http_header(a->q, name);
+    struct str v = net_http_header(req->http, name);
     if (!v.p || v.n > 0)
         return true;
     snprintf(text, sizeof text, "%s is empty: without it this would be done to %s", name,
              strcmp(name, "node_id") == 0 ? "the node that was asked"
                                           : "all clients of the tenant");
-    api_text(a, 400, text);
+    api_reply_text(req, 400, text);
     return false;
 }
 
 /* ---- the body ---- */
 
-/* The JSON parser reports the position of an error, but not that a character only looks like a
- * blank or a quote. */
-static void name_lookalike(struct str text, char why[CODEC_JSON_ERROR_MAX])
+/* Replaces the parser's message if the text has a character that only looks like a blank or a
+ * quote, as the parser reports just a position. */
+static void explain_lookalike(struct str text, char why[CODEC_JSON_ERROR_MAX])
 {
-    struct text_lookalike odd;
+    struct text_lookalike lookalike;
     struct str line;
-    char said[TEXT_ERROR_MAX];
+    char description[TEXT_ERROR_MAX];
     for (size_t number = 1; text.n && str_next(&text, '\n', &line); number++)
-        if (text_lookalike_find(line, &odd)) {
-            text_character_say(line, odd.at, said);
-            snprintf(why, CODEC_JSON_ERROR_MAX, "not JSON, line %zu %s", number, said);
+        if (text_lookalike_find(line, &lookalike)) {
+            text_character_say(line, lookalike.at, description);
+            snprintf(why, CODEC_JSON_ERROR_MAX, "not JSON, line %zu %s", number, description);
             return;
         }
 }
 
-struct codec_json *api_body(struct api_request *a, enum codec_json_kind kind)
+struct codec_json *api_body_parse(struct api_request *req, enum codec_json_kind kind)
 {
     char why[CODEC_JSON_ERROR_MAX];
     struct buf text = {0};
     struct codec_json *j = NULL;
-    if (net_http_body(a->q).n == 0) {
+    if (net_http_body(req->http).n == 0) {
         snprintf(why, sizeof why, "the body is empty, but must be JSON");
-    } else if (text_decode(net_http_body(a->q), &text, why) == 0) {
+    } else if (text_decode(net_http_body(req->http), &text, why) == 0) {
         j = codec_json_parse(buf_str(&text), why);
         if (!j)
-            name_lookalike(buf_str(&text), why);
+            explain_lookalike(buf_str(&text), why);
     }
     buf_deinit(&text);
     if (!j)
-        api_text(a, 400, why);
+        api_reply_text(req, 400, why);
     else if (codec_json_kind(j) != kind) {
-        api_text(a, 400,
-                 kind == CODEC_JSON_OBJECT ? "the body must be a JSON object"
-                                           : "the body must be a JSON array");
+        api_reply_text(req, 400,
+                       kind == CODEC_JSON_OBJECT ? "the body must be a JSON object"
+                                                 : "the body must be a JSON array");
         j = codec_json_free(j);
     }
     return j;

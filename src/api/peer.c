@@ -21,30 +21,32 @@
 
 /* ---- answering ---- */
 
-/* A request that runs on this node, for another node (rq) or for this node (cb). */
+/* A request that runs on this node, for another node (remote) or for this node (cb). */
 struct job {
-    struct cluster_request *rq;
+    struct cluster_request *remote;
     api_peer_cb *cb;
     void *arg;
     struct uuid self;
     struct str filter; /* owned */
-    bool wants_subs, is_one, has_topic;
+    bool wants_subs, is_single_client, has_topic;
 };
 
-static void job_end(struct job *j, const struct api_peer_answer *answer)
+/* Passes the answer to the requesting node or to the local callback, and frees the job.  A NULL
+ * answer refuses the request. */
+static void job_end(struct job *job, const struct api_peer_answer *answer)
 {
     struct buf b = {0};
-    if (j->rq && answer) {
+    if (job->remote && answer) {
         api_peer_answer_encode(&b, answer);
-        cluster_request_reply(j->rq, buf_str(&b));
-    } else if (j->rq) {
-        cluster_request_refuse(j->rq);
+        cluster_request_reply(job->remote, buf_str(&b));
+    } else if (job->remote) {
+        cluster_request_refuse(job->remote);
     } else {
-        j->cb(j->arg, &j->self, answer);
+        job->cb(job->arg, &job->self, answer);
     }
     buf_deinit(&b);
-    mem_free((void *)(uintptr_t)j->filter.p);
-    mem_free(j);
+    mem_free((void *)(uintptr_t)job->filter.p);
+    mem_free(job);
 }
 
 void api_put_sub(struct buf *b, const struct api_sub_view *s)
@@ -74,78 +76,82 @@ void api_put_filter(struct buf *b, const struct api_sub_view *s)
     buf_put_u8(b, '}');
 }
 
-static struct api_sub_view view_of(const struct broker_client_info *e,
-                                   const struct broker_client_filter *f)
+static struct api_sub_view sub_view_of(const struct broker_client_info *info,
+                                       const struct broker_client_filter *f)
 {
-    return (struct api_sub_view){e->client,          f->filter, f->qos, f->is_no_local,
+    return (struct api_sub_view){info->client,       f->filter, f->qos, f->is_no_local,
                                  f->is_as_published, false,     true,   f->sub_id};
 }
 
-static void put_subs(struct buf *b, const struct broker_client_info *e, struct str filter)
+/* Writes the subscriptions of a clean session, or only the one with `filter` if that is not empty.
+ * The stores list those of persistent sessions. */
+static void put_subs(struct buf *b, const struct broker_client_info *info, struct str filter)
 {
-    for (uint32_t i = 0; i < e->sub_count && !e->is_persistent; i++) {
-        const struct broker_client_filter *f = &e->sub[i];
+    for (uint32_t i = 0; i < info->sub_count && !info->is_persistent; i++) {
+        const struct broker_client_filter *f = &info->sub[i];
         if (filter.n && !str_eq(filter, f->filter))
             continue;
         if (b->n)
             buf_put_u8(b, ',');
-        struct api_sub_view v = view_of(e, f);
+        struct api_sub_view v = sub_view_of(info, f);
         api_put_sub(b, &v);
     }
 }
 
-/* Adds why the client has not got messages. */
-static void put_waiting(struct buf *b, const struct broker_client_info *e)
+/* Adds the time of the oldest queued message and the numbers of dropped ones, if there are any. */
+static void put_queue_problems(struct buf *b, const struct broker_client_info *info)
 {
-    if (e->oldest_ms)
-        api_put_number(b, "oldestAt", e->oldest_ms);
-    if (e->dropped_overflow + e->dropped_expired + e->dropped_oversize + e->dropped_memory == 0)
+    if (info->oldest_ms)
+        api_put_number(b, "oldestAt", info->oldest_ms);
+    if (info->dropped_overflow + info->dropped_expired + info->dropped_oversize +
+            info->dropped_memory ==
+        0)
         return;
-    api_key(b, "dropped");
+    api_put_key(b, "dropped");
     buf_put_u8(b, '{');
-    api_put_number(b, "queueFull", e->dropped_overflow);
-    api_put_number(b, "expired", e->dropped_expired);
-    api_put_number(b, "tooLarge", e->dropped_oversize);
-    api_put_number(b, "memoryFull", e->dropped_memory);
+    api_put_number(b, "queueFull", info->dropped_overflow);
+    api_put_number(b, "expired", info->dropped_expired);
+    api_put_number(b, "tooLarge", info->dropped_oversize);
+    api_put_number(b, "memoryFull", info->dropped_memory);
     buf_put_u8(b, '}');
 }
 
-static void put_session(struct buf *b, const struct broker_client_info *e, const struct uuid *node,
-                        const struct job *j)
+static void put_session(struct buf *b, const struct broker_client_info *info,
+                        const struct uuid *node, const struct job *job)
 {
     buf_put_u8(b, '{');
-    api_put_text(b, "clientId", e->client);
-    api_put_text(b, "userId", e->user);
+    api_put_text(b, "clientId", info->client);
+    api_put_text(b, "userId", info->user);
     api_put_bool(b, "online", true);
-    api_put_bool(b, "persistent", e->is_persistent);
+    api_put_bool(b, "persistent", info->is_persistent);
     api_put_uuid(b, "node", node);
-    api_put_text(b, "address", str_of(e->address));
-    api_put_text(b, "listener", e->listener);
+    api_put_text(b, "address", str_of(info->address));
+    api_put_text(b, "listener", info->listener);
     api_put_text(b, "protocol",
-                 e->version == 5   ? STR("5.0")
-                 : e->version == 4 ? STR("3.1.1")
-                                   : STR("3.1"));
-    api_put_number(b, "connectedAt", e->since_ms);
-    api_put_number(b, "keepAliveSeconds", e->keep_alive_sec);
-    api_put_number(b, "expirySeconds", e->expiry_sec);
-    api_put_bool(b, "stalled", e->is_stalled);
-    api_put_number(b, "queued", e->queue_count);
-    api_put_number(b, "inflight", e->inflight_count);
-    api_put_number(b, "memoryBytes", e->memory);
-    api_put_number(b, "loop", e->loop);
-    api_put_number(b, "published", e->published);
-    api_put_number(b, "delivered", e->delivered);
-    api_put_number(b, "receivedBytes", e->bytes_in);
-    api_put_number(b, "sentBytes", e->bytes_out);
-    put_waiting(b, e);
-    if (j->has_topic)
-        api_put_bool(b, "mayRead", e->may_read);
+                 info->version == 5   ? STR("5.0")
+                 : info->version == 4 ? STR("3.1.1")
+                                      : STR("3.1"));
+    api_put_number(b, "connectedAt", info->since_ms);
+    api_put_number(b, "keepAliveSeconds", info->keep_alive_sec);
+    api_put_number(b, "expirySeconds", info->expiry_sec);
+    api_put_bool(b, "stalled", info->is_stalled);
+    api_put_number(b, "queued", info->queue_count);
+    api_put_number(b, "inflight", info->inflight_count);
+    api_put_number(b, "memoryBytes", info->memory);
+    api_put_number(b, "loop", info->loop);
+    api_put_number(b, "published", info->published);
+    api_put_number(b, "delivered", info->delivered);
+    api_put_number(b, "receivedBytes", info->bytes_in);
+    api_put_number(b, "sentBytes", info->bytes_out);
+    put_queue_problems(b, info);
+    if (job->has_topic)
+        api_put_bool(b, "mayRead", info->may_read);
     /* for persistent sessions the stores know the filters */
-    if (j->is_one && !e->is_persistent) {
-        api_key(b, "topicFilters");
+    if (job->is_single_client && !info->is_persistent) {
+        api_put_key(b, "topicFilters");
         buf_put_u8(b, '{');
-        for (uint32_t i = 0; i < e->sub_count; i++) {
-            struct api_sub_view v = view_of(e, &e->sub[i]);
+        for (uint32_t i = 0; i < info->sub_count; i++) {
+            struct api_sub_view v = sub_view_of(info, &info->sub[i]);
             api_put_filter(b, &v);
         }
         buf_put_u8(b, '}');
@@ -153,29 +159,30 @@ static void put_session(struct buf *b, const struct broker_client_info *e, const
     buf_put_u8(b, '}');
 }
 
-static void listed(void *arg, const struct broker_client_info *e, size_t count, bool is_more)
+/* Answers API_PEER_LIST with the connected clients that the broker has found. */
+static void list_done(void *arg, const struct broker_client_info *info, size_t count, bool is_more)
 {
-    struct job *j = arg;
+    struct job *job = arg;
     struct buf items = {0}, json = {0};
     for (size_t i = 0; i < count; i++) {
         json.n = 0;
-        if (j->wants_subs)
-            put_subs(&json, &e[i], j->filter);
+        if (job->wants_subs)
+            put_subs(&json, &info[i], job->filter);
         else
-            put_session(&json, &e[i], &j->self, j);
+            put_session(&json, &info[i], &job->self, job);
         if (i > 0 && items.n + json.n > ITEMS_BYTES_MAX) { /* invariant 2 */
             is_more = true;
             break;
         }
-        api_peer_item_put(&items, e[i].client, buf_str(&json));
+        api_peer_item_put(&items, info[i].client, buf_str(&json));
     }
     struct api_peer_answer answer = {.is_more = is_more, .items = buf_str(&items)};
-    job_end(j, &answer);
+    job_end(job, &answer);
     buf_deinit(&items);
     buf_deinit(&json);
 }
 
-static void killed(void *arg, uint64_t count)
+static void kill_done(void *arg, uint64_t count)
 {
     job_end(arg, &(struct api_peer_answer){.count = count});
 }
@@ -185,119 +192,123 @@ static void subscription_done(void *arg, uint8_t code, bool is_new)
     job_end(arg, &(struct api_peer_answer){.code = code, .is_new = is_new});
 }
 
-static struct broker_clients_query query_of(const struct api_peer_request *a)
+static struct broker_clients_query clients_query_of(const struct api_peer_request *request)
 {
     struct broker_clients_query q = {
-        .tenant = a->tenant,
-        .prefix = a->prefix,
-        .after = a->after,
-        .topic = a->topic,
-        .contains = a->contains,
-        .count_max = a->count_max < 1      ? 1
-                     : a->count_max > 1000 ? 1000
-                                           : (uint32_t)a->count_max,
-        .wants_subs = a->wants_subs || a->has_client,
+        .tenant = request->tenant,
+        .prefix = request->prefix,
+        .after = request->after,
+        .topic = request->topic,
+        .contains = request->contains,
+        .count_max = request->count_max < 1      ? 1
+                     : request->count_max > 1000 ? 1000
+                                                 : (uint32_t)request->count_max,
+        .wants_subs = request->wants_subs || request->has_client,
     };
-    if (a->has_user)
-        q.user = a->user.n ? a->user : STR("");
-    if (a->has_client)
-        q.client = a->client;
+    if (request->has_user)
+        q.user = request->user.n ? request->user : STR("");
+    if (request->has_client)
+        q.client = request->client;
     return q;
 }
 
-static void facts(struct api *api, struct job *j)
+static void serve_facts(struct api *api, struct job *job)
 {
     struct buf b = {0};
     api_put_facts(api, &b);
-    job_end(j, &(struct api_peer_answer){.text = buf_str(&b)});
+    job_end(job, &(struct api_peer_answer){.text = buf_str(&b)});
     buf_deinit(&b);
 }
 
-static void traced(void *arg, struct str lines, uint64_t missed)
+static void trace_done(void *arg, struct str lines, uint64_t missed)
 {
     job_end(arg, &(struct api_peer_answer){.text = lines, .count = missed});
 }
 
-static void trace(struct api *api, struct job *j, const struct api_peer_request *a)
+static void serve_trace(struct api *api, struct job *job, const struct api_peer_request *request)
 {
-    struct broker_trace_query q = {a->conn_id,       a->tenant,  a->client,
-                                   a->filter,        a->address, a->op == API_PEER_MESSAGES,
-                                   a->is_unsubscribe};
-    broker_trace_take(api->conf.broker, &q, traced, j);
+    struct broker_trace_query q = {request->conn_id,       request->tenant,
+                                   request->client,        request->filter,
+                                   request->address,       request->op == API_PEER_MESSAGES,
+                                   request->is_unsubscribe};
+    broker_trace_take(api->conf.broker, &q, trace_done, job);
 }
 
-static void on_text(void *arg, struct str text)
+static void text_done(void *arg, struct str text)
 {
     job_end(arg, &(struct api_peer_answer){.text = text});
 }
 
-static void history(const struct api *api, struct job *j, uint64_t limit)
+static void serve_history(const struct api *api, struct job *job, uint64_t limit)
 {
     struct buf b = {0};
     api_put_history(api, limit, &b);
-    job_end(j, &(struct api_peer_answer){.text = buf_str(&b)});
+    job_end(job, &(struct api_peer_answer){.text = buf_str(&b)});
     buf_deinit(&b);
 }
 
-static void serve(struct api *api, struct job *j, const struct api_peer_request *a)
+/* Runs a request on this node.  Every branch leads to job_end, at once or in a callback. */
+static void serve(struct api *api, struct job *job, const struct api_peer_request *request)
 {
     struct broker *b = api->conf.broker;
-    j->wants_subs = a->wants_subs;
-    j->is_one = a->has_client;
-    j->has_topic = a->topic.n > 0;
-    j->filter = a->filter.n ? str_dup(a->filter) : str_view(NULL, 0);
-    if (a->op == API_PEER_LIST) {
-        struct broker_clients_query q = query_of(a);
-        broker_clients_list(b, &q, listed, j);
-    } else if (a->op == API_PEER_KILL) {
-        broker_clients_disconnect(
-            b, &(struct broker_clients_disconnect){query_of(a), (uint8_t)a->reason, a->reference},
-            killed, j);
-    } else if (a->op == API_PEER_SUB) {
+    job->wants_subs = request->wants_subs;
+    job->is_single_client = request->has_client;
+    job->has_topic = request->topic.n > 0;
+    job->filter = request->filter.n ? str_dup(request->filter) : str_view(NULL, 0);
+    if (request->op == API_PEER_LIST) {
+        struct broker_clients_query q = clients_query_of(request);
+        broker_clients_list(b, &q, list_done, job);
+    } else if (request->op == API_PEER_KILL) {
+        broker_clients_disconnect(b,
+                                  &(struct broker_clients_disconnect){clients_query_of(request),
+                                                                      (uint8_t)request->reason,
+                                                                      request->reference},
+                                  kill_done, job);
+    } else if (request->op == API_PEER_SUB) {
         broker_client_subscribe(b,
                                 &(struct broker_client_subscribe){
-                                    .loop = (unsigned)a->loop,
-                                    .conn_id = a->conn_id,
-                                    .user = a->has_user ? a->user : str_view(NULL, 0),
-                                    .filter = a->filter,
-                                    .qos = (uint8_t)a->qos,
-                                    .is_unsubscribe = a->is_unsubscribe,
+                                    .loop = (unsigned)request->loop,
+                                    .conn_id = request->conn_id,
+                                    .user = request->has_user ? request->user : str_view(NULL, 0),
+                                    .filter = request->filter,
+                                    .qos = (uint8_t)request->qos,
+                                    .is_unsubscribe = request->is_unsubscribe,
                                 },
-                                subscription_done, j);
-    } else if (a->op == API_PEER_FACTS) {
-        facts(api, j);
-    } else if (a->op == API_PEER_TRACE || a->op == API_PEER_MESSAGES) {
-        trace(api, j, a);
-    } else if (a->op == API_PEER_RESTORE) {
-        job_end(j, &(struct api_peer_answer){.count = 1});
-    } else if (a->op == API_PEER_FAILURES) {
-        broker_failures_get(b, a->tenant, a->client, on_text, j);
-    } else if (a->op == API_PEER_TENANTS) {
-        api_tenants_local(api, a->tenant, on_text, j);
-    } else if (a->op == API_PEER_HISTORY) {
-        history(api, j, a->count_max);
-    } else if (a->op == API_PEER_TOP) {
-        api_top_here(api, a->count_max, on_text, j);
+                                subscription_done, job);
+    } else if (request->op == API_PEER_FACTS) {
+        serve_facts(api, job);
+    } else if (request->op == API_PEER_TRACE || request->op == API_PEER_MESSAGES) {
+        serve_trace(api, job, request);
+    } else if (request->op == API_PEER_RESTORE) {
+        job_end(job, &(struct api_peer_answer){.count = 1});
+    } else if (request->op == API_PEER_FAILURES) {
+        broker_failures_get(b, request->tenant, request->client, text_done, job);
+    } else if (request->op == API_PEER_TENANTS) {
+        api_tenants_local(api, request->tenant, text_done, job);
+    } else if (request->op == API_PEER_HISTORY) {
+        serve_history(api, job, request->count_max);
+    } else if (request->op == API_PEER_TOP) {
+        api_top_local(api, request->count_max, text_done, job);
     } else {
-        job_end(j, NULL);
+        job_end(job, NULL);
     }
 }
 
-static void on_peer_request(void *arg, struct cluster_request *rq, const struct cluster_from *from,
-                     struct str payload)
+static void on_peer_request(void *arg, struct cluster_request *remote,
+                            const struct cluster_from *from, struct str payload)
 {
     struct api *api = arg;
-    struct api_peer_request a;
+    struct api_peer_request request;
     (void)from;
-    if (!rq)
+    if (!remote)
         return;
-    struct job *j = mem_new(sizeof *j);
-    j->rq = rq;
-    j->self = *cluster_self(api->conf.cluster_view);
-    if (api_peer_request_decode(payload, &a))
-        serve(api, j, &a);
+    struct job *job = mem_new(sizeof *job);
+    job->remote = remote;
+    job->self = *cluster_self(api->conf.cluster_view);
+    if (api_peer_request_decode(payload, &request))
+        serve(api, job, &request);
     else
-        job_end(j, NULL);
+        job_end(job, NULL);
 }
 
 void api_peer_open(struct api *api)
@@ -322,25 +333,26 @@ struct call {
     void *arg;
 };
 
-static void replied(void *arg, int outcome, struct str reply)
+static void on_reply(void *arg, int outcome, struct str reply)
 {
     struct call *c = arg;
-    struct api_peer_answer a;
-    bool is_good = outcome == 0 && api_peer_answer_decode(reply, &a);
-    c->cb(c->arg, &c->node, is_good ? &a : NULL);
+    struct api_peer_answer answer;
+    bool is_valid = outcome == 0 && api_peer_answer_decode(reply, &answer);
+    c->cb(c->arg, &c->node, is_valid ? &answer : NULL);
     mem_free(c);
 }
 
+/* Serves a request for this node directly, and sends any other over the cluster link. */
 void api_peer_call(struct api *api, const struct uuid *node, const struct api_peer_request *request,
                    api_peer_cb *cb, void *arg)
 {
     struct cluster_view *cluster_view = api->conf.cluster_view;
     if (!cluster_view || uuid_eq(node, cluster_self(cluster_view))) {
-        struct job *j = mem_new(sizeof *j);
-        j->cb = cb;
-        j->arg = arg;
-        j->self = api->conf.node;
-        serve(api, j, request);
+        struct job *job = mem_new(sizeof *job);
+        job->cb = cb;
+        job->arg = arg;
+        job->self = api->conf.node;
+        serve(api, job, request);
         return;
     }
     struct buf b = {0};
@@ -353,51 +365,53 @@ void api_peer_call(struct api *api, const struct uuid *node, const struct api_pe
                                 .shard = 0,
                                 .timeout = request->op == API_PEER_KILL ? KILL_USEC : CALL_USEC,
                                 .payload = buf_str(&b)};
-    if (cluster_link_call(cluster_view_link(cluster_view), &call, replied, c, NULL))
-        replied(c, CLUSTER_LINK_E_UNREACHABLE, STR(""));
+    if (cluster_link_call(cluster_view_link(cluster_view), &call, on_reply, c, NULL))
+        on_reply(c, CLUSTER_LINK_E_UNREACHABLE, STR(""));
     buf_deinit(&b);
 }
 
-struct fan {
-    unsigned left;
+/* A request to all live nodes. */
+struct fanout {
+    unsigned pending; /* answers that are still missing */
     api_peer_cb *each;
     void (*end)(void *arg);
     void *arg;
 };
 
-static void fan_part_done(struct fan *f)
+static void fanout_part_done(struct fanout *f)
 {
-    if (--f->left > 0)
+    if (--f->pending > 0)
         return;
     f->end(f->arg);
     mem_free(f);
 }
 
 /* Passes the answer of one node to the caller of a fan-out request, and counts that node as done. */
-static void fan_answered(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
+static void fanout_on_answer(void *arg, const struct uuid *node,
+                             const struct api_peer_answer *answer)
 {
-    struct fan *f = arg;
+    struct fanout *f = arg;
     f->each(f->arg, node, answer);
-    fan_part_done(f);
+    fanout_part_done(f);
 }
 
-void api_peer_all(struct api *api, const struct api_peer_request *request, api_peer_cb *each,
-                  void (*end)(void *arg), void *arg)
+void api_peer_call_all(struct api *api, const struct api_peer_request *request, api_peer_cb *each,
+                       void (*end)(void *arg), void *arg)
 {
     const struct cluster_view *cluster_view = api->conf.cluster_view;
     const struct cluster_member *m;
-    struct fan *f = mem_new(sizeof *f);
-    *f = (struct fan){1, each, end, arg}; /* one part for this function itself */
+    struct fanout *f = mem_new(sizeof *f);
+    *f = (struct fanout){1, each, end, arg}; /* 1: must not end before all calls have begun */
     if (!cluster_view) {
-        f->left++;
-        api_peer_call(api, &api->conf.node, request, fan_answered, f);
+        f->pending++;
+        api_peer_call(api, &api->conf.node, request, fanout_on_answer, f);
     }
     for (size_t i = 0; cluster_view && (m = cluster_member_at(cluster_view, i)) != NULL; i++) {
         struct uuid node = m->uuid;
         if (!cluster_is_live(cluster_view, &node, 0))
             continue;
-        f->left++;
-        api_peer_call(api, &node, request, fan_answered, f);
+        f->pending++;
+        api_peer_call(api, &node, request, fanout_on_answer, f);
     }
-    fan_part_done(f);
+    fanout_part_done(f);
 }

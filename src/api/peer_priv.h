@@ -10,10 +10,10 @@
 
 enum api_peer_op {
     API_PEER_LIST = 1, /* a page of sessions, or of their subscriptions */
-    API_PEER_KILL,
-    API_PEER_SUB,
-    API_PEER_FACTS, /* facts about the node itself */
-    API_PEER_TRACE, /* begins a trace, or takes its lines; conn_id names it, is_unsubscribe ends it */
+    API_PEER_KILL,     /* disconnects clients */
+    API_PEER_SUB,      /* subscribes or unsubscribes a connected client */
+    API_PEER_FACTS,    /* facts about the node itself */
+    API_PEER_TRACE,    /* starts or polls the trace conn_id; is_unsubscribe ends it */
     API_PEER_RESTORE,  /* can this node take part in a restore? */
     API_PEER_TOP,      /* rates and slow subscribers; uses count_max */
     API_PEER_MESSAGES, /* as TRACE, for messages with their payloads */
@@ -25,14 +25,18 @@ enum api_peer_op {
 
 struct api_peer_request {
     enum api_peer_op op;
+    /* the headers of the HTTP request; reference is the Server Reference for DISCONNECT */
     struct str tenant, user, client, prefix, after, filter, reference, topic, address, contains;
     bool has_user, has_client; /* otherwise all users and clients */
     bool wants_subs, is_unsubscribe;
-    uint64_t count_max, conn_id, loop, qos, reason;
+    uint64_t count_max;
+    uint64_t conn_id, loop; /* SUB: the connection and its event loop */
+    uint64_t qos;           /* SUB */
+    uint64_t reason;        /* KILL: the Reason Code for DISCONNECT */
 };
 
 struct api_peer_answer {
-    uint64_t count;   /* KILL; TRACE: missed lines */
+    uint64_t count;   /* KILL: disconnected clients; TRACE: missed lines */
     uint64_t code;    /* SUB: a code as in broker_client_subscribed */
     bool is_new;      /* SUB */
     bool is_more;     /* LIST */
@@ -40,9 +44,9 @@ struct api_peer_answer {
     struct str items; /* LIST: api_peer_item */
 };
 
-void api_peer_request_encode(struct buf *b, const struct api_peer_request *a);
+void api_peer_request_encode(struct buf *b, const struct api_peer_request *request);
 must_use bool api_peer_request_decode(struct str bytes, struct api_peer_request *out);
-void api_peer_answer_encode(struct buf *b, const struct api_peer_answer *a);
+void api_peer_answer_encode(struct buf *b, const struct api_peer_answer *answer);
 must_use bool api_peer_answer_decode(struct str bytes, struct api_peer_answer *out);
 
 /* Items of an answer: a client identifier, and JSON about the client.  For subscriptions, the JSON
@@ -61,8 +65,8 @@ void api_peer_call(struct api *api, const struct uuid *node, const struct api_pe
                    api_peer_cb *cb, void *arg);
 
 /* Sends a request to all live nodes.  Calls `each` for every node, then `end`. */
-void api_peer_all(struct api *api, const struct api_peer_request *request, api_peer_cb *each,
-                  void (*end)(void *arg), void *arg);
+void api_peer_call_all(struct api *api, const struct api_peer_request *request, api_peer_cb *each,
+                       void (*end)(void *arg), void *arg);
 
 /* Writes one subscription as JSON, without a comma before it. */
 struct api_sub_view {
@@ -81,13 +85,14 @@ struct stores_stored;
 void api_put_stored(struct buf *b, const struct stores_stored *s);
 
 /* top.c: passes a JSON object with the rates of this node to done. */
-void api_top_here(struct api *api, uint64_t limit, void (*done)(void *arg, struct str json),
-                  void *arg);
+void api_top_local(struct api *api, uint64_t limit, void (*done)(void *arg, struct str json),
+                   void *arg);
 
 /* tenant.c: passes a JSON object with the tenants of this node, or with one, to done. */
 void api_tenants_local(struct api *api, struct str tenant, void (*done)(void *arg, struct str json),
                        void *arg);
-/* history.c: samples of this node, at most `limit`, as a JSON object */
+
+/* history.c: start and stop sampling; write the latest `limit` samples as a JSON object. */
 void api_history_open(struct api *api);
 void api_history_close(struct api *api);
 void api_put_history(const struct api *api, uint64_t limit, struct buf *b);
@@ -95,7 +100,7 @@ void api_put_history(const struct api *api, uint64_t limit, struct buf *b);
 /* facts.c: writes a JSON object about this node. */
 void api_put_facts(const struct api *api, struct buf *b);
 
-/* Writes what this node would report for its files with the salt of another node. */
+/* Writes a salted hash of the password file or the ACL files of this node, in hexadecimal. */
 #define API_FILES_TAG 33
 void api_files_tag(const struct api *api, enum broker_auth_kind kind, uint64_t salt,
                    char out[API_FILES_TAG]);

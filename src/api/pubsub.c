@@ -16,9 +16,9 @@
 #define LIMIT_MAX 1000u
 #define ANSWER_BYTES_MAX ((size_t)4 << 20) /* limits the memory for a response with payloads */
 
-static struct stores_client *stores_of(const struct api_request *a)
+static struct stores_client *stores_client_of(const struct api_request *req)
 {
-    return stores_client_get(a->api->conf.stores, 0);
+    return stores_client_get(req->api->conf.stores, 0);
 }
 
 /* Returns why the message is rejected, or NULL. */
@@ -46,15 +46,15 @@ static const char *message_reject_reason(const struct broker_tenant *t, const st
 
 /* Converts headers client_meta_NAME: VALUE to User Properties.  On an error, sends a 400 and
  * returns false. */
-static bool meta_of(struct api_request *a, struct buf *out)
+static bool parse_user_properties(struct api_request *req, struct buf *out)
 {
     const struct str prefix = STR("client_meta_");
     struct str name, value;
-    for (size_t i = 0; net_http_header_at(a->q, i, &name, &value); i++) {
-        if (!api_name_begins(name, prefix) || name.n == prefix.n)
+    for (size_t i = 0; net_http_header_at(req->http, i, &name, &value); i++) {
+        if (!api_has_prefix_nocase(name, prefix) || name.n == prefix.n)
             continue;
         if (!str_is_utf8(name) || !str_is_utf8(value)) {
-            api_text(a, 400, "a client_meta_ header is not UTF-8");
+            api_reply_text(req, 400, "a client_meta_ header is not UTF-8");
             return false;
         }
         /* the server limits the size of all headers */
@@ -68,110 +68,113 @@ static bool meta_of(struct api_request *a, struct buf *out)
     return true;
 }
 
-/* Reads the message of /pub or /retain; its properties are stored in props.  On an error, sends the
- * response and returns NULL. */
-static struct broker_tenant *message_of(struct api_request *a, struct buf *props,
-                                        struct codec_msg *out)
+/* Reads the message of /pub or /retain, with its properties in props, and charges it to the rate
+ * limit.  Returns its tenant.  On an error, sends the response and returns NULL. */
+static struct broker_tenant *parse_message(struct api_request *req, struct buf *props,
+                                           struct codec_msg *out)
 {
-    struct str qos = api_header(a, "qos");
-    struct api_number expiry = {"expiry_seconds", 1, UINT32_MAX, 0};
+    struct str qos = api_header(req, "qos");
+    struct api_number_param expiry = {"expiry_seconds", 1, UINT32_MAX, 0};
     uint64_t seconds;
-    if (!api_number(a, &expiry, &seconds) || !meta_of(a, props))
+    if (!api_header_number(req, &expiry, &seconds) || !parse_user_properties(req, props))
         return NULL;
-    *out = (struct codec_msg){
-        .topic = api_header(a, "topic"), .payload = net_http_body(a->q), .props = buf_str(props)};
-    out->hlc = hlc_of_ms(net_loop_time(a->api->conf.loop) / USEC_MSEC);
+    *out = (struct codec_msg){.topic = api_header(req, "topic"),
+                              .payload = net_http_body(req->http),
+                              .props = buf_str(props)};
+    out->hlc = hlc_of_ms(net_loop_time(req->api->conf.loop) / USEC_MSEC);
     out->has_expiry = seconds > 0;
     out->expiry_sec = (uint32_t)seconds;
-    struct broker_tenant *t = broker_tenant_find(a->api->conf.broker, api_header(a, "tenant_id"));
-    const char *wrong = NULL;
+    struct broker_tenant *t =
+        broker_tenant_find(req->api->conf.broker, api_header(req, "tenant_id"));
+    const char *error = NULL;
     int status = 400;
     if (qos.n != 1 || qos.p[0] < '0' || qos.p[0] > '2') {
-        wrong = "INVALID_QOS";
+        error = "INVALID_QOS";
     } else if (!t) {
-        wrong = "no such tenant";
+        error = "no such tenant";
         status = 404;
     } else {
         out->qos = (uint8_t)(qos.p[0] - '0');
-        wrong = message_reject_reason(t, out, &status);
+        error = message_reject_reason(t, out, &status);
     }
-    if (!wrong && !broker_limit_admit(t, net_loop_now(a->api->conf.loop), out->payload.n)) {
-        wrong = "BACK_PRESSURE_REJECTED";
+    if (!error && !broker_limit_admit(t, net_loop_now(req->api->conf.loop), out->payload.n)) {
+        error = "BACK_PRESSURE_REJECTED";
         status = 429;
     }
-    if (wrong)
-        api_text(a, status, wrong);
-    return wrong ? NULL : t;
+    if (error)
+        api_reply_text(req, status, error);
+    return error ? NULL : t;
 }
 
-static void published(void *arg, uint8_t reason)
+/* reason is the Reason Code that a PUBACK would have. */
+static void publish_done(void *arg, uint8_t reason)
 {
     if (reason == 0)
-        api_text(arg, 200, "OK");
+        api_reply_text(arg, 200, "OK");
     else if (reason == CODEC_MQTT_RC_NO_MATCHING_SUBSCRIBERS)
-        api_text(arg, 200, "NO_MATCH");
+        api_reply_text(arg, 200, "NO_MATCH");
     else if (reason == CODEC_MQTT_RC_QUOTA_EXCEEDED)
-        api_text(arg, 400, "EXCEED_LIMIT");
+        api_reply_text(arg, 400, "EXCEED_LIMIT");
     else
-        api_text(arg, 500, "some receivers could not be reached: publish the message again");
+        api_reply_text(arg, 500, "some receivers could not be reached: publish the message again");
 }
 
-void api_pub(struct api_request *a)
+void api_pub(struct api_request *req)
 {
     struct codec_msg m;
     struct buf props = {0};
-    struct broker_tenant *t = message_of(a, &props, &m);
+    struct broker_tenant *t = parse_message(req, &props, &m);
     if (t)
-        must(broker_publish_ask(a->api->conf.broker, 0, t->name, &m, published, a));
+        must(broker_publish_ask(req->api->conf.broker, 0, t->name, &m, publish_done, req));
     buf_deinit(&props);
 }
 
 /* ---- retained messages ---- */
 
-struct put {
+struct retain_request {
     struct api_request *request;
     bool is_clear;
 };
 
-static void retained(void *arg, enum outcome o)
+static void retain_put_done(void *arg, enum outcome o)
 {
-    struct put *p = arg;
+    struct retain_request *p = arg;
     if (o == OUTCOME_OK)
-        api_text(p->request, 200, p->is_clear ? "CLEARED" : "RETAINED");
+        api_reply_text(p->request, 200, p->is_clear ? "CLEARED" : "RETAINED");
     else if (o == OUTCOME_E_FULL || outcome_is_unavailable(o))
-        api_text(p->request, 400, "BACK_PRESSURE_REJECTED");
+        api_reply_text(p->request, 400, "BACK_PRESSURE_REJECTED");
     else
-        api_outcome(p->request, o);
+        api_reply_outcome(p->request, o);
     mem_free(p);
 }
 
-static void retain_put(struct api_request *a, const struct broker_tenant *t, struct codec_msg *m)
+static void retain_put(struct api_request *req, const struct broker_tenant *t, struct codec_msg *m)
 {
     if (!t->loop[0].settings->value.retain_enabled) {
-        api_text(a, 401, "RetainEnabled is false for this tenant");
+        api_reply_text(req, 401, "RetainEnabled is false for this tenant");
         return;
     }
-    struct put *p = mem_new(sizeof *p);
-    p->request = a;
+    struct retain_request *p = mem_new(sizeof *p);
+    p->request = req;
     p->is_clear = m->payload.n == 0;
     m->is_retain = true;
     struct stores_retain_rules rules = {.topic_max = t->limits.retained_max,
                                         .byte_max = t->limits.retained_bytes_max};
-    stores_retain_put(stores_of(a), t->name, m, &rules, retained, p);
+    stores_retain_put(stores_client_of(req), t->name, m, &rules, retain_put_done, p);
 }
 
-void api_retain(struct api_request *a)
+void api_retain_put(struct api_request *req)
 {
     struct codec_msg m;
     struct buf props = {0};
-    const struct broker_tenant *t = message_of(a, &props, &m);
+    const struct broker_tenant *t = parse_message(req, &props, &m);
     if (t)
-        retain_put(a, t, &m);
+        retain_put(req, t, &m);
     buf_deinit(&props);
 }
 
-/* A page of the response.  Pages of the store are requested until it is full. */
-struct page {
+/* A response to GET /retain, which may need several reads from the store. */
+struct retained_page {
     struct api_request *request;
     struct stores_client *stores;
     struct str tenant, filter; /* owned */
@@ -180,15 +183,16 @@ struct page {
     struct buf json, after;
 };
 
-bool api_payload_max(struct api_request *a, size_t *out)
+/* The header is "true" (whole payloads), "false" (none) or a number of bytes. */
+bool api_header_payload_max(struct api_request *req, size_t *out)
 {
-    struct str text = api_header(a, "payload");
-    struct api_number n = {"payload", 0, UINT32_MAX, 0};
+    struct str text = api_header(req, "payload");
+    struct api_number_param n = {"payload", 0, UINT32_MAX, 0};
     uint64_t max;
     *out = str_eq(text, STR("true")) ? SIZE_MAX : 0;
     if (*out || str_eq(text, STR("false")))
         return true;
-    if (!api_number(a, &n, &max))
+    if (!api_header_number(req, &n, &max))
         return false;
     *out = (size_t)max;
     return true;
@@ -197,7 +201,7 @@ bool api_payload_max(struct api_request *a, size_t *out)
 void api_put_retained(const struct api *api, const struct codec_msg *m, size_t payload_max,
                       struct buf *b)
 {
-    api_key(b, NULL);
+    api_put_key(b, NULL);
     buf_put_u8(b, '{');
     api_put_text(b, "topic", m->topic);
     api_put_number(b, "qos", m->qos);
@@ -215,16 +219,17 @@ void api_put_retained(const struct api *api, const struct codec_msg *m, size_t p
     buf_put_u8(b, '}');
 }
 
-static void page_end(struct page *p, enum outcome o)
+/* Sends the response and frees the page. */
+static void page_end(struct retained_page *p, enum outcome o)
 {
     if (o == OUTCOME_OK) {
         buf_put_u8(&p->json, ']');
         if (p->after.n)
             api_put_text(&p->json, "after", buf_str(&p->after));
         buf_put_u8(&p->json, '}');
-        api_json(p->request, 200, &p->json);
+        api_reply_json(p->request, 200, &p->json);
     } else {
-        api_outcome(p->request, o);
+        api_reply_outcome(p->request, o);
     }
     mem_free((void *)(uintptr_t)p->tenant.p);
     mem_free((void *)(uintptr_t)p->filter.p);
@@ -233,90 +238,92 @@ static void page_end(struct page *p, enum outcome o)
     mem_free(p);
 }
 
-static void page_next(struct page *p);
+static void page_fetch(struct retained_page *p);
 
-static void page_read(void *arg, const struct stores_retained *r)
+static void page_fetch_done(void *arg, const struct stores_retained *r)
 {
-    struct page *p = arg;
+    struct retained_page *p = arg;
     for (size_t i = 0; i < r->msg_count && p->request->api; i++)
         api_put_retained(p->request->api, &r->msg[i], p->payload_max, &p->json);
     p->count += r->msg_count;
     p->after.n = 0;
     buf_put_str(&p->after, r->after);
-    bool is_enough = p->after.n == 0 || p->count >= p->limit || p->json.n >= ANSWER_BYTES_MAX;
-    if (r->outcome != OUTCOME_OK || is_enough || !p->request->api)
+    bool is_complete = p->after.n == 0 || p->count >= p->limit || p->json.n >= ANSWER_BYTES_MAX;
+    if (r->outcome != OUTCOME_OK || is_complete || !p->request->api)
         page_end(p, r->outcome);
     else
-        page_next(p);
+        page_fetch(p);
 }
 
-static void page_next(struct page *p)
+static void page_fetch(struct retained_page *p)
 {
     stores_retain_match(p->stores, p->tenant, p->filter, buf_str(&p->after),
-                        (uint32_t)(p->limit - p->count), page_read, p);
+                        (uint32_t)(p->limit - p->count), page_fetch_done, p);
 }
 
-void api_retain_list(struct api_request *a)
+void api_retain_list(struct api_request *req)
 {
     struct codec_topic_filter f;
-    struct api_number limit = {"limit", 1, LIMIT_MAX, 100};
-    struct str filter = api_header(a, "topic_filter");
+    struct api_number_param limit = {"limit", 1, LIMIT_MAX, 100};
+    struct str filter = api_header(req, "topic_filter");
     uint64_t max;
     size_t payload_max;
     if (filter.n == 0)
         filter = STR("#");
-    if (!api_number(a, &limit, &max) || !api_payload_max(a, &payload_max))
+    if (!api_header_number(req, &limit, &max) || !api_header_payload_max(req, &payload_max))
         return;
     if (codec_topic_filter_parse(filter, NULL, &f) || f.kind != CODEC_TOPIC_NORMAL) {
-        api_text(a, 400, "TOPIC_FILTER_INVALID");
+        api_reply_text(req, 400, "TOPIC_FILTER_INVALID");
         return;
     }
-    struct page *p = mem_new(sizeof *p);
-    p->request = a;
-    p->stores = stores_of(a);
+    struct retained_page *p = mem_new(sizeof *p);
+    p->request = req;
+    p->stores = stores_client_of(req);
     p->limit = max;
-    p->tenant = str_dup(api_header(a, "tenant_id"));
+    p->tenant = str_dup(api_header(req, "tenant_id"));
     p->filter = str_dup(filter);
     p->payload_max = payload_max;
-    buf_put_str(&p->after, api_header(a, "after"));
+    buf_put_str(&p->after, api_header(req, "after"));
     buf_put_str(&p->json, STR("{\"messages\":["));
-    page_next(p);
+    page_fetch(p);
 }
 
-static void expired(void *arg, enum outcome o, uint64_t count)
+static void expire_done(void *arg, enum outcome o, uint64_t count)
 {
-    struct api_request *a = arg;
+    struct api_request *req = arg;
     struct buf b = {0};
     if (o == OUTCOME_OK) {
         buf_put_u8(&b, '{');
         api_put_number(&b, "removed", count);
         buf_put_u8(&b, '}');
-        api_json(a, 200, &b);
+        api_reply_json(req, 200, &b);
     } else if (o == OUTCOME_E_FULL || outcome_is_unavailable(o)) {
         buf_printf(&b, "TRY_LATER: %llu were removed", (unsigned long long)count);
-        api_reply(a, 429, "text/plain", buf_str(&b));
+        api_reply(req, 429, "text/plain", buf_str(&b));
     } else {
-        api_outcome(a, o);
+        api_reply_outcome(req, o);
     }
     buf_deinit(&b);
 }
 
-static void expire(struct api_request *a,
+/* Lets fn remove the tenant's retained messages or sessions that are older than expiry_seconds. */
+static void expire(struct api_request *req,
                    void (*fn)(struct stores_client *c, struct str tenant, uint32_t age_sec,
                               stores_expired_cb *cb, void *arg))
 {
-    struct api_number age = {"expiry_seconds", 0, UINT32_MAX, 0};
+    struct api_number_param age = {"expiry_seconds", 0, UINT32_MAX, 0};
     uint64_t seconds;
-    if (api_number(a, &age, &seconds))
-        fn(stores_of(a), api_header(a, "tenant_id"), (uint32_t)seconds, expired, a);
+    if (api_header_number(req, &age, &seconds))
+        fn(stores_client_of(req), api_header(req, "tenant_id"), (uint32_t)seconds, expire_done,
+           req);
 }
 
-void api_retain_expire(struct api_request *a)
+void api_retain_expire(struct api_request *req)
 {
-    expire(a, stores_expire_retained);
+    expire(req, stores_expire_retained);
 }
 
-void api_session_expire(struct api_request *a)
+void api_session_expire(struct api_request *req)
 {
-    expire(a, stores_expire_sessions);
+    expire(req, stores_expire_sessions);
 }

@@ -19,31 +19,33 @@
 #define QUEUED_HIGH_PERCENT 75u /* above this, broker/limit.c slows publishers down */
 #define API_STORES_MAX 8u
 #define DURABILITY_MAX 16u
-#define CLOCK_APART_MS 2000u         /* only people and certificates depend on these clocks */
-#define RESTART_MAX (300 * USEC_SEC) /* a host that restarts is back by then */
-#define RANGE_ALARMS_MAX 20u         /* further alarms of the same kind have no additional value */
+#define CLOCK_SKEW_MS_MAX 2000u           /* only people and certificates depend on these clocks */
+#define RESTART_USEC_MAX (300 * USEC_SEC) /* a host that restarts is back by then */
+#define RANGE_ALARMS_MAX 20u              /* more alarms of this kind would not help */
 
 struct status {
     struct api_request *request;
-    unsigned parts;
-    usec_t asked; /* wall clock at the start of the request */
-    struct buf nodes, critical, warnings;
-    unsigned ranges, led, healthy, under, no_quorum, catching_up, single_voter, range_alarms;
-    uint64_t lag;
-    struct founding {
+    unsigned pending_parts;               /* of the two sources: the nodes and the ranges */
+    usec_t started_at;                    /* wall clock at the start of the request */
+    struct buf nodes, critical, warnings; /* elements of JSON arrays: facts, and alarms by level */
+    /* numbers of ranges, except catching_up (replicas) and range_alarms; led: with a leader */
+    unsigned ranges, led, healthy, under_replicated, no_quorum, catching_up, single_voter,
+        range_alarms;
+    uint64_t lag_max;
+    struct bootstrap { /* the epoch of the first range seen of each store */
         const char *store;
         uint64_t epoch;
         bool is_reported;
-    } founding[API_STORES_MAX];
-    unsigned founding_count;
+    } bootstrap[API_STORES_MAX];
+    unsigned bootstrap_count;
     struct {
-        char gives[DURABILITY_MAX], node[UUID_TEXT];
+        char durability[DURABILITY_MAX], node[UUID_TEXT];
         bool is_reported;
     } first; /* the first node that reported its durability; the others are compared with it */
     bool is_file_reported[BROKER_AUTH_KIND_COUNT];
 };
 
-static void alarm_put(struct status *s, const char *level, const char *what, const char *what_to_do)
+static void add_alarm(struct status *s, const char *level, const char *what, const char *remedy)
 {
     struct buf *b = strcmp(level, "critical") == 0 ? &s->critical : &s->warnings;
     if (b->n)
@@ -51,12 +53,12 @@ static void alarm_put(struct status *s, const char *level, const char *what, con
     buf_put_u8(b, '{');
     api_put_text(b, "level", str_of(level));
     api_put_text(b, "what", str_of(what));
-    api_put_text(b, "do", str_of(what_to_do));
+    api_put_text(b, "do", str_of(remedy));
     buf_put_u8(b, '}');
 }
 
-/* Returns whether the node that was asked is probably cut off.  Its peers are then healthy, and nothing
- * that it says about them counts. */
+/* True if this node is probably cut off from the cluster.  The other nodes are then likely to be
+ * healthy, so alarms about them would mislead. */
 static bool is_cut_off(const struct status *s)
 {
     const struct cluster_view *v = s->request->api ? s->request->api->conf.cluster_view : NULL;
@@ -65,48 +67,49 @@ static bool is_cut_off(const struct status *s)
 
 /* ---- ranges ---- */
 
+/* Adds an alarm for an unhealthy range.  live is the number of its voters that are alive. */
 static void range_alarm(struct status *s, const struct kv_range_status *r, unsigned live,
                         unsigned voters)
 {
     char what[512], id[API_RANGE_TEXT];
     if (s->range_alarms++ >= RANGE_ALARMS_MAX)
         return;
-    api_range_print(&r->id, id);
+    api_range_format(&r->id, id);
     snprintf(what, sizeof what, "range %s %s: %.*s", r->store, id, STR_ARG(r->reason));
     const struct cluster_view *v = s->request->api ? s->request->api->conf.cluster_view : NULL;
     if (is_cut_off(s) || (v && !cluster_is_joined(v)))
         return; /* another alarm names the cause and the remedy */
     if (voters > 0 && live * 2 <= voters)
-        alarm_put(
+        add_alarm(
             s, "critical", what,
             "start the nodes that hold it; only if they are permanently lost: bilrostctl store "
             "recover");
     else if (live < voters)
-        alarm_put(s, "warning", what,
+        add_alarm(s, "warning", what,
                   "start the node again, or add another one: the cluster then repairs the range "
                   "automatically");
     else if (str_has_prefix(r->reason, STR("a restore")))
-        alarm_put(s, "warning", what,
+        add_alarm(s, "warning", what,
                   "if it was interrupted, repeat it: until then, persistent sessions and retained "
                   "messages wait");
     else
-        alarm_put(s, "warning", what,
+        add_alarm(s, "warning", what,
                   "wait a minute; if it stays, look at the journal of its leader");
 }
 
-/* All ranges of a store must have been created together.  If a store was created twice, only the
- * operator can decide which data are valid. */
-static void founding_alarm(struct status *s, const struct kv_range_status *r)
+/* All ranges of a store have the epoch of its creation.  Two epochs mean that the store was created
+ * twice, and only the operator can decide which data are valid. */
+static void double_bootstrap_alarm(struct status *s, const struct kv_range_status *r)
 {
     char what[256];
     unsigned i = 0;
-    while (i < s->founding_count && strcmp(s->founding[i].store, r->store) != 0)
+    while (i < s->bootstrap_count && strcmp(s->bootstrap[i].store, r->store) != 0)
         i++;
     if (i == API_STORES_MAX)
         return;
-    if (i == s->founding_count)
-        s->founding[s->founding_count++] = (struct founding){r->store, r->id.epoch, false};
-    struct founding *f = &s->founding[i];
+    if (i == s->bootstrap_count)
+        s->bootstrap[s->bootstrap_count++] = (struct bootstrap){r->store, r->id.epoch, false};
+    struct bootstrap *f = &s->bootstrap[i];
     if (f->epoch == r->id.epoch || f->is_reported)
         return;
     f->is_reported = true;
@@ -115,29 +118,29 @@ static void founding_alarm(struct status *s, const struct kv_range_status *r)
         "store %s was founded twice (ranges %016llx-... and %016llx-...): two clusters have met, "
         "or a node without seedEndpoints came back with an empty disk",
         r->store, (unsigned long long)f->epoch, (unsigned long long)r->id.epoch);
-    alarm_put(s, "critical", what,
+    add_alarm(s, "critical", what,
               "bilrostctl range shows the nodes of each; stop the nodes whose data are not needed, "
               "empty their data_dir, start them again with seedEndpoints");
 }
 
-static void part(struct status *s);
+static void status_part_done(struct status *s);
 
 /* Adds a range to the totals, and an alarm if something is wrong with it. */
-static void range_count(struct status *s, const struct kv_range_status *r)
+static void count_range(struct status *s, const struct kv_range_status *r)
 {
     unsigned voters = 0, live = 0;
     for (unsigned i = 0; i < r->member_count; i++) {
         voters += r->member[i].is_voter;
         live += r->member[i].is_voter && r->member[i].is_live;
         s->catching_up += r->member[i].is_new && r->member[i].is_live;
-        if (r->member[i].lag > s->lag)
-            s->lag = r->member[i].lag;
+        if (r->member[i].lag > s->lag_max)
+            s->lag_max = r->member[i].lag;
     }
-    founding_alarm(s, r);
+    double_bootstrap_alarm(s, r);
     s->ranges++;
     s->led += r->has_leader;
     s->single_voter += voters == 1 && r->voters_ruled > 1 && r->voters_wanted == 1;
-    s->under += live < voters || live < r->voters_wanted;
+    s->under_replicated += live < voters || live < r->voters_wanted;
     s->no_quorum += voters > 0 && live * 2 <= voters;
     if (r->reason.n)
         range_alarm(s, r, live, voters);
@@ -145,23 +148,24 @@ static void range_count(struct status *s, const struct kv_range_status *r)
         s->healthy++;
 }
 
-static void range_seen(void *arg, const struct kv_range_status *r)
+/* r is NULL after the last range. */
+static void on_range(void *arg, const struct kv_range_status *r)
 {
     struct status *s = arg;
     if (r)
-        range_count(s, r);
+        count_range(s, r);
     else
-        part(s);
+        status_part_done(s);
 }
 
 /* ---- nodes ---- */
 
-/* Adds an alarm for a reason of node/health.c, with the remedy for its first words.  It is critical if
- * the reason does not go away without an operator. */
-static void reason_alarm(struct status *s, const char *id, struct str reason)
+/* Adds an alarm for a reason from node/health.c, whose first words select the remedy.  The alarm is
+ * critical if the problem does not go away without an operator. */
+static void not_ready_alarm(struct status *s, const char *id, struct str reason)
 {
     static const struct {
-        const char *begin, *level, *advice;
+        const char *prefix, *level, *remedy;
     } row[] = {
         {"draining", "warning", "nothing: the node is stopping"},
         {"some ranges have no leader", "warning",
@@ -183,23 +187,23 @@ static void reason_alarm(struct status *s, const char *id, struct str reason)
     if (is_cut_off(s) && (str_has_prefix(reason, STR("isolated")) ||
                           str_has_prefix(reason, STR("some ranges have no leader"))))
         return; /* cut_off_alarm says more */
-    while (!str_has_prefix(reason, str_of(row[i].begin)))
+    while (!str_has_prefix(reason, str_of(row[i].prefix)))
         i++;
     snprintf(what, sizeof what, "node %s is not ready: %.*s", id, STR_ARG(reason));
-    alarm_put(s, row[i].level, what, row[i].advice);
+    add_alarm(s, row[i].level, what, row[i].remedy);
 }
 
-static void memory_alarms(struct status *s, const struct codec_json *j, const char *id)
+static void memory_alarms(struct status *s, const struct codec_json *facts, const char *id)
 {
     char what[256];
-    uint64_t used = codec_json_u64(codec_json_get(j, "memoryBytes"));
-    uint64_t limit = codec_json_u64(codec_json_get(j, "memoryLimitBytes"));
-    uint64_t queued = codec_json_u64(codec_json_get(j, "queuedBytes"));
-    uint64_t max = codec_json_u64(codec_json_get(j, "memoryMaxBytes"));
+    uint64_t used = codec_json_u64(codec_json_get(facts, "memoryBytes"));
+    uint64_t limit = codec_json_u64(codec_json_get(facts, "memoryLimitBytes"));
+    uint64_t queued = codec_json_u64(codec_json_get(facts, "queuedBytes"));
+    uint64_t max = codec_json_u64(codec_json_get(facts, "memoryMaxBytes"));
     if (limit && used > limit / 100 * MEMORY_HIGH_PERCENT) {
         snprintf(what, sizeof what, "node %s uses %llu of the %llu MiB that its service may have",
                  id, (unsigned long long)(used >> 20), (unsigned long long)(limit >> 20));
-        alarm_put(s, "critical", what,
+        add_alarm(s, "critical", what,
                   "raise MemoryMax= of its service, or lower memory_max: above the limit the "
                   "system kills it");
     }
@@ -207,40 +211,40 @@ static void memory_alarms(struct status *s, const struct codec_json *j, const ch
         snprintf(what, sizeof what,
                  "node %s: %llu of the %llu MiB of memory_max wait for slow clients", id,
                  (unsigned long long)(queued >> 20), (unsigned long long)(max >> 20));
-        alarm_put(s, "warning", what,
+        add_alarm(s, "warning", what,
                   "publishers are slowed: look for slow subscribers (bilrostctl session list: "
                   "QUEUED), or raise memory_max");
     }
 }
 
-/* An acknowledgement needs a quorum, which may contain any node.  Its durability is therefore that
- * of the weakest node. */
-static void durability_alarm(struct status *s, const struct codec_json *j, const char *id)
+/* Warns once if nodes differ in durability.  A quorum may contain any node, so acknowledgements
+ * have the durability of the weakest one. */
+static void durability_alarm(struct status *s, const struct codec_json *facts, const char *id)
 {
     char what[256];
-    struct str gives = codec_json_text(codec_json_get(j, "durability"));
-    if (!gives.n || gives.n >= DURABILITY_MAX) /* a node of an older version */
+    struct str durability = codec_json_text(codec_json_get(facts, "durability"));
+    if (!durability.n || durability.n >= DURABILITY_MAX) /* a node of an older version */
         return;
-    if (!s->first.gives[0]) {
-        snprintf(s->first.gives, sizeof s->first.gives, "%.*s", STR_ARG(gives));
+    if (!s->first.durability[0]) {
+        snprintf(s->first.durability, sizeof s->first.durability, "%.*s", STR_ARG(durability));
         snprintf(s->first.node, sizeof s->first.node, "%s", id);
     }
-    if (s->first.is_reported || str_eq(gives, str_of(s->first.gives)))
+    if (s->first.is_reported || str_eq(durability, str_of(s->first.durability)))
         return;
     s->first.is_reported = true;
     snprintf(what, sizeof what,
              "node %s gives durability %.*s, node %s gives %s: acknowledgements may have only "
              "the lower durability",
-             id, STR_ARG(gives), s->first.node, s->first.gives);
-    alarm_put(s, "critical", what,
+             id, STR_ARG(durability), s->first.node, s->first.durability);
+    add_alarm(s, "critical", what,
               "give all nodes the same durability and a data_dir, and restart the changed ones");
 }
 
-/* Compares the files of a node with those of this node. */
-static void files_alarm(struct status *s, const struct codec_json *j, const char *id)
+/* Warns if the password file or the ACL files of a node differ from those of this node. */
+static void auth_files_alarm(struct status *s, const struct codec_json *facts, const char *id)
 {
     static const struct {
-        const char *key, *what, *advice;
+        const char *key, *what, *remedy;
     } row[] = {
         [BROKER_AUTH_USERS] =
             {"passwordFile", "another password file",
@@ -250,48 +254,49 @@ static void files_alarm(struct status *s, const struct codec_json *j, const char
                                "copy the right files to all nodes, then run systemctl reload "
                                "bilrostd there"},
     };
-    struct str hex = codec_json_text(codec_json_get(j, "filesSalt"));
+    struct str hex = codec_json_text(codec_json_get(facts, "filesSalt"));
     uint64_t salt;
-    if (!hex.n || !api_hex(hex, &salt)) /* a node of an older version */
+    if (!hex.n || !api_hex_parse(hex, &salt)) /* a node of an older version */
         return;
     for (unsigned i = 0; i < countof(row); i++) {
         char tag[API_FILES_TAG], what[256];
         api_files_tag(s->request->api, (enum broker_auth_kind)i, salt, tag);
         if (s->is_file_reported[i] ||
-            str_eq(codec_json_text(codec_json_get(j, row[i].key)), str_of(tag)))
+            str_eq(codec_json_text(codec_json_get(facts, row[i].key)), str_of(tag)))
             continue;
         s->is_file_reported[i] = true;
         snprintf(what, sizeof what, "node %s has %s than the node that was asked", id, row[i].what);
-        alarm_put(s, "warning", what, row[i].advice);
+        add_alarm(s, "warning", what, row[i].remedy);
     }
 }
 
-/* If both clocks are right, the node answered between the start of the request and now. */
-static void clock_check(struct status *s, const struct codec_json *j, const char *id)
+/* Warns if the node's wall clock is not between the start of the request and now, within a
+ * tolerance. */
+static void clock_alarm(struct status *s, const struct codec_json *facts, const char *id)
 {
     char what[256];
-    uint64_t theirs = codec_json_u64(codec_json_get(j, "timeMs"));
-    uint64_t from = s->asked / USEC_MSEC, to = net_clock_wall() / USEC_MSEC;
-    bool is_behind = theirs + CLOCK_APART_MS < from;
+    uint64_t node_ms = codec_json_u64(codec_json_get(facts, "timeMs"));
+    uint64_t from = s->started_at / USEC_MSEC, to = net_clock_wall() / USEC_MSEC;
+    bool is_behind = node_ms + CLOCK_SKEW_MS_MAX < from;
     /* 0: a node of an older version */
-    if (!theirs || (!is_behind && theirs <= to + CLOCK_APART_MS))
+    if (!node_ms || (!is_behind && node_ms <= to + CLOCK_SKEW_MS_MAX))
         return;
     snprintf(what, sizeof what, "node %s: its clock is %llu s %s that of the node which was asked",
-             id, (unsigned long long)(is_behind ? from - theirs : theirs - to) / 1000,
+             id, (unsigned long long)(is_behind ? from - node_ms : node_ms - to) / 1000,
              is_behind ? "behind" : "ahead of");
-    alarm_put(
+    add_alarm(
         s, "warning", what,
         "timedatectl set-ntp true on both: dates in logs and certificates go by these clocks");
 }
 
 /* Reports the progress of a drain that an operator requested. */
-static void drain_alarm(struct status *s, const struct codec_json *j, const char *id)
+static void drain_alarm(struct status *s, const struct codec_json *facts, const char *id)
 {
-    char what[256], fix[256];
-    const struct codec_json *kv = codec_json_get(j, "stores");
+    char what[256], remedy[256];
+    const struct codec_json *kv = codec_json_get(facts, "stores");
     const struct cluster_view *cluster_view =
         s->request->api ? s->request->api->conf.cluster_view : NULL;
-    unsigned long long clients = codec_json_u64(codec_json_get(j, "clients")),
+    unsigned long long clients = codec_json_u64(codec_json_get(facts, "clients")),
                        leaders = codec_json_u64(codec_json_get(kv, "leaders")),
                        replicas = codec_json_u64(codec_json_get(kv, "replicas"));
     struct uuid node;
@@ -301,53 +306,54 @@ static void drain_alarm(struct status *s, const struct codec_json *j, const char
              "node %s is out of service%s: %llu clients, %llu leaderships, %llu replicas are on it",
              id, is_remove ? " permanently" : "", clients, leaders, replicas);
     if (!is_remove)
-        snprintf(fix, sizeof fix, "after the maintenance: bilrostctl undrain %s", id);
+        snprintf(remedy, sizeof remedy, "after the maintenance: bilrostctl undrain %s", id);
     else
-        snprintf(fix, sizeof fix, "%s; to keep it: bilrostctl undrain %s",
+        snprintf(remedy, sizeof remedy, "%s; to keep it: bilrostctl undrain %s",
                  clients + leaders + replicas ? "wait until the node is empty, then stop it"
                                               : "the node is empty: stop it",
                  id);
-    alarm_put(s, "warning", what, fix);
+    add_alarm(s, "warning", what, remedy);
 }
 
 /* Adds the warnings about the configuration of a node. Clients refuse a certificate that has
  * expired, so that is critical. */
-static void warning_alarms(struct status *s, const struct codec_json *j, const char *id)
+static void config_alarms(struct status *s, const struct codec_json *facts, const char *id)
 {
-    const struct codec_json *all = codec_json_get(j, "warnings");
+    const struct codec_json *all = codec_json_get(facts, "warnings");
     for (size_t i = 0; i < codec_json_count(all); i++) {
         char what[640];
         snprintf(what, sizeof what, "node %s: %.*s", id,
                  STR_ARG(codec_json_text(codec_json_at(all, i))));
-        alarm_put(s, strstr(what, " expired on ") ? "critical" : "warning", what,
+        add_alarm(s, strstr(what, " expired on ") ? "critical" : "warning", what,
                   "correct the configuration there, then run bilrostd --test-config && systemctl "
                   "reload bilrostd");
     }
 }
 
-static void node_alarms(struct status *s, const struct codec_json *j, const char *id)
+/* Adds all alarms that follow from the facts of one node.  id is its UUID. */
+static void node_alarms(struct status *s, const struct codec_json *facts, const char *id)
 {
     char what[256];
-    uint64_t free_bytes = codec_json_u64(codec_json_get(j, "diskFreeBytes"));
-    uint64_t bytes = codec_json_u64(codec_json_get(j, "diskBytes"));
+    uint64_t free_bytes = codec_json_u64(codec_json_get(facts, "diskFreeBytes"));
+    uint64_t bytes = codec_json_u64(codec_json_get(facts, "diskBytes"));
     if (bytes && free_bytes < bytes / 100 * DISK_LOW_PERCENT) {
         snprintf(what, sizeof what, "node %s: %llu MiB of its disk are left", id,
                  (unsigned long long)(free_bytes >> 20));
-        alarm_put(s, "warning", what, "free space under data_dir, or enlarge the disk");
+        add_alarm(s, "warning", what, "free space under data_dir, or enlarge the disk");
     }
-    memory_alarms(s, j, id);
-    warning_alarms(s, j, id);
-    durability_alarm(s, j, id);
-    clock_check(s, j, id);
-    files_alarm(s, j, id);
-    const struct codec_json *why = codec_json_get(j, "reasons");
+    memory_alarms(s, facts, id);
+    config_alarms(s, facts, id);
+    durability_alarm(s, facts, id);
+    clock_alarm(s, facts, id);
+    auth_files_alarm(s, facts, id);
+    const struct codec_json *why = codec_json_get(facts, "reasons");
     for (size_t i = 0; i < codec_json_count(why); i++) {
         struct str text = codec_json_text(codec_json_at(why, i));
         if (str_has_prefix(text, STR("out of service"))) {
-            drain_alarm(s, j, id);
+            drain_alarm(s, facts, id);
             continue;
         }
-        reason_alarm(s, id, text);
+        not_ready_alarm(s, id, text);
     }
 }
 
@@ -367,80 +373,84 @@ static bool is_revoked(const struct status *s, const struct uuid *node)
 }
 
 /* Adds an alarm for a node that did not answer. */
-static void silent_alarm(struct status *s, const struct uuid *node, const char *id)
+static void no_answer_alarm(struct status *s, const struct uuid *node, const char *id)
 {
-    char what[128], fix[160];
+    char what[128], remedy[160];
     if (is_cut_off(s) || is_dead(s, node)) /* reported in more detail */
         return;
     if (is_revoked(s, node)) {
         snprintf(what, sizeof what, "node %s runs, but its certificate was revoked", id);
-        snprintf(fix, sizeof fix, "stop it, or, to take it back: bilrostctl cluster unrevoke %s",
-                 id);
+        snprintf(remedy, sizeof remedy,
+                 "stop it, or, to take it back: bilrostctl cluster unrevoke %s", id);
     } else {
         snprintf(what, sizeof what, "node %s did not answer within 5 s", id);
-        snprintf(fix, sizeof fix, "look at its journal and load; restart it when it hangs");
+        snprintf(remedy, sizeof remedy, "look at its journal and load; restart it when it hangs");
     }
-    alarm_put(s, "critical", what, fix);
+    add_alarm(s, "critical", what, remedy);
 }
 
 /* Adds the answer of a node, or a placeholder if it did not answer. */
-static void node_seen(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
+static void on_node_facts(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
 {
     struct status *s = arg;
     char id[UUID_TEXT], why[CODEC_JSON_ERROR_MAX];
-    struct codec_json *j = answer ? codec_json_parse(answer->text, why) : NULL;
+    struct codec_json *facts = answer ? codec_json_parse(answer->text, why) : NULL;
     uuid_format(node, id);
     if (s->nodes.n)
         buf_put_u8(&s->nodes, ',');
-    if (j) {
+    if (facts) {
         buf_put_str(&s->nodes, answer->text);
-        node_alarms(s, j, id);
+        node_alarms(s, facts, id);
     } else {
         buf_put_u8(&s->nodes, '{');
         api_put_text(&s->nodes, "id", str_of(id));
         api_put_bool(&s->nodes, "silent", true);
         buf_put_u8(&s->nodes, '}');
-        silent_alarm(s, node, id);
+        no_answer_alarm(s, node, id);
     }
-    codec_json_free(j);
+    codec_json_free(facts);
 }
 
-/* A node that was stopped announces that it leaves.  It returns if its host restarts. */
+/* Adds an alarm for a node that was stopped and has not been removed.  Its host may just be
+ * restarting. */
 static void left_alarm(struct status *s, const struct cluster_member *m, const char *id)
 {
     const struct api *api = s->request->api;
-    usec_t now = net_loop_now(api->conf.loop), gone = now > m->since ? now - m->since : 0;
-    char what[256], fix[160];
+    usec_t now = net_loop_now(api->conf.loop), stopped_usec = now > m->since ? now - m->since : 0;
+    char what[256], remedy[160];
     if (cluster_is_lost(api->conf.cluster_view, m) ||
         cluster_admin_state_get(api->conf.cluster_view, &m->uuid) == CLUSTER_ADMIN_REMOVE)
         return;
     snprintf(what, sizeof what, "node %s (%s) was stopped %llu s ago", id, m->host,
-             (unsigned long long)(gone / USEC_SEC));
-    snprintf(fix, sizeof fix,
+             (unsigned long long)(stopped_usec / USEC_SEC));
+    snprintf(remedy, sizeof remedy,
              "wait if it restarts; else start it, or, if it never returns: bilrostctl cluster "
              "forget %s",
              id);
     /* later, other nodes have its replicas, if there are enough of them */
-    alarm_put(s, gone < RESTART_MAX || s->under == 0 ? "warning" : "critical", what, fix);
+    add_alarm(s,
+              stopped_usec < RESTART_USEC_MAX || s->under_replicated == 0 ? "warning" : "critical",
+              what, remedy);
 }
 
-/* Another node relays its answers, so the nodes do not lose each other. */
-static void apart_alarm(struct status *s, const struct cluster_member *m, const char *id)
+/* Only a warning: other nodes relay its probes, so it stays a member. */
+static void partial_partition_alarm(struct status *s, const struct cluster_member *m,
+                                    const char *id)
 {
     char what[320];
     snprintf(what, sizeof what, "node %s (%s) reaches some nodes only through others", id, m->host);
-    alarm_put(s, "warning", what, "check the network between the nodes of these alarms");
+    add_alarm(s, "warning", what, "check the network between the nodes of these alarms");
 }
 
-/* Adds an alarm for a member that is suspected, dead, stopped or apart. */
+/* Adds an alarm for a member that is suspected, dead, stopped or partly unreachable. */
 static void member_alarm(struct status *s, const struct cluster_member *m)
 {
-    char id[UUID_TEXT], what[320], fix[160];
+    char id[UUID_TEXT], what[320], remedy[160];
     struct buf why = {0};
     uuid_format(&m->uuid, id);
     if (m->state == CLUSTER_ST_ALIVE) {
         if (m->flags & CLUSTER_FLAG_APART)
-            apart_alarm(s, m, id);
+            partial_partition_alarm(s, m, id);
         return;
     }
     if (m->state == CLUSTER_ST_LEFT) {
@@ -451,12 +461,12 @@ static void member_alarm(struct status *s, const struct cluster_member *m)
     snprintf(what, sizeof what, "node %s (%s) is %s: %.*s", id, m->host,
              m->state == CLUSTER_ST_DEAD ? "dead" : "suspected to be dead", STR_ARG(buf_str(&why)));
     if (m->state == CLUSTER_ST_DEAD)
-        snprintf(fix, sizeof fix,
+        snprintf(remedy, sizeof remedy,
                  "start it again, or, if it is permanently lost: bilrostctl cluster forget %s", id);
     else
-        snprintf(fix, sizeof fix,
+        snprintf(remedy, sizeof remedy,
                  "wait some seconds; if this happens repeatedly, check its network");
-    alarm_put(s, m->state == CLUSTER_ST_DEAD ? "critical" : "warning", what, fix);
+    add_alarm(s, m->state == CLUSTER_ST_DEAD ? "critical" : "warning", what, remedy);
     buf_deinit(&why);
 }
 
@@ -471,7 +481,7 @@ static void cut_off_alarm(struct status *s)
         dead += m->state == CLUSTER_ST_DEAD;
     snprintf(what, sizeof what, "this node is isolated: it reaches %zu of %zu other nodes", live,
              live + dead);
-    alarm_put(s, "critical", what,
+    add_alarm(s, "critical", what,
               "check the network of this host: ip addr, bilrost-setup check; only if the other "
               "nodes really are down, start them");
 }
@@ -486,7 +496,7 @@ static void rejected_node_alarm(struct status *s)
     cluster_rejected_sender(s->request->api->conf.cluster_view, &why);
     snprintf(what, sizeof what, "a node was rejected: %.*s", STR_ARG(buf_str(&why)));
     if (why.n)
-        alarm_put(
+        add_alarm(
             s, "warning", what,
             "if it is a node of this cluster, correct clusterConfig.env and keyFile there and "
             "restart it; else remove this cluster from its seedEndpoints");
@@ -519,7 +529,7 @@ static void address_alarms(struct status *s)
             continue;
         if (a.holder_count == 0) {
             snprintf(what, sizeof what, "no node has the virtual address %.*s", STR_ARG(a.address));
-            alarm_put(
+            add_alarm(
                 s, "critical", what,
                 "if it stays for more than some seconds, run bilrost-setup check on the hosts");
             continue;
@@ -528,12 +538,12 @@ static void address_alarms(struct status *s)
         uuid_format(&a.holder[1], other);
         snprintf(what, sizeof what, "nodes %s and %s both have the virtual address %.*s", one,
                  other, STR_ARG(a.address));
-        alarm_put(s, "critical", what,
+        add_alarm(s, "critical", what,
                   "let VRRP (IP protocol 112) pass between the hosts in both directions");
     }
 }
 
-/* Not for a cluster of one node, which cannot have more voters. */
+/* Warns about ranges with one voter, except in a cluster of one node, which cannot have more. */
 static void single_voter_alarm(struct status *s)
 {
     const struct cluster_view *cluster_view = s->request->api->conf.cluster_view;
@@ -544,7 +554,7 @@ static void single_voter_alarm(struct status *s)
              "%u ranges have one voter, as there are too few nodes for more: each stops when its "
              "voter's node does",
              s->single_voter);
-    alarm_put(s, "warning", what, "add a third node: three nodes tolerate the failure of one");
+    add_alarm(s, "warning", what, "add a third node: three nodes tolerate the failure of one");
 }
 
 /* An operator may have disabled a balancer during an incident and forgotten it. */
@@ -552,16 +562,16 @@ static void balancer_alarms(struct status *s)
 {
     const struct kv *kv = s->request->api->conf.kv;
     const char *store, *name;
-    char what[128], fix[192];
+    char what[128], remedy[192];
     for (size_t i = 0; kv && (store = api_store_at(i)); i++) {
         struct kv_client *c = kv_client_get(kv_store_of_name(kv, str_of(store)), 0);
         for (size_t k = 0; (name = kv_balancer_at(k)); k++) {
             if (!kv_balancer_is_halted(c, k))
                 continue;
             snprintf(what, sizeof what, "%s of %s is switched off", name, store);
-            snprintf(fix, sizeof fix, "when it is needed again: bilrostctl balancer enable %s %s",
-                     store, name);
-            alarm_put(s, "warning", what, fix);
+            snprintf(remedy, sizeof remedy,
+                     "when it is needed again: bilrostctl balancer enable %s %s", store, name);
+            add_alarm(s, "warning", what, remedy);
         }
     }
 }
@@ -579,28 +589,28 @@ static void status_end(struct status *s)
         single_voter_alarm(s);
         balancer_alarms(s);
         api_put_facts(api, &b); /* at the top level, for this node */
-        b.n--;
-        api_key(&b, "cluster");
+        b.n--;                  /* reopens the object */
+        api_put_key(&b, "cluster");
         api_put_members(api, &b);
-        api_key(&b, "nodes");
+        api_put_key(&b, "nodes");
         buf_printf(&b, "[%.*s]", STR_ARG(buf_str(&s->nodes)));
-        api_key(&b, "ranges");
+        api_put_key(&b, "ranges");
         buf_put_u8(&b, '{');
         api_put_number(&b, "total", s->ranges);
         api_put_number(&b, "led", s->led);
         api_put_number(&b, "healthy", s->healthy);
-        api_put_number(&b, "underReplicated", s->under);
+        api_put_number(&b, "underReplicated", s->under_replicated);
         api_put_number(&b, "withoutQuorum", s->no_quorum);
-        api_put_number(&b, "lagMax", s->lag);
+        api_put_number(&b, "lagMax", s->lag_max);
         api_put_number(&b, "catchingUp", s->catching_up);
         buf_put_u8(&b, '}');
-        api_key(&b, "alarms");
+        api_put_key(&b, "alarms");
         const char *comma = s->critical.n && s->warnings.n ? "," : "";
         /* critical alarms first */
         buf_printf(&b, "[%.*s%s%.*s]}", STR_ARG(buf_str(&s->critical)), comma,
                    STR_ARG(buf_str(&s->warnings)));
     }
-    api_json(s->request, 200, &b);
+    api_reply_json(s->request, 200, &b);
     buf_deinit(&b);
     buf_deinit(&s->nodes);
     buf_deinit(&s->critical);
@@ -608,27 +618,27 @@ static void status_end(struct status *s)
     mem_free(s);
 }
 
-static void part(struct status *s)
+static void status_part_done(struct status *s)
 {
-    if (--s->parts == 0)
+    if (--s->pending_parts == 0)
         status_end(s);
 }
 
-static void nodes_end(void *arg)
+static void nodes_done(void *arg)
 {
-    part(arg);
+    status_part_done(arg);
 }
 
-void api_status(struct api_request *a)
+void api_status(struct api_request *req)
 {
     struct status *s = mem_new(sizeof *s);
-    struct kv *kv = a->api->conf.kv;
+    struct kv *kv = req->api->conf.kv;
     struct kv_store *store = kv ? kv_store_of_name(kv, STR("dist.worker")) : NULL;
     struct api_peer_request peer_request = {.op = API_PEER_FACTS};
-    s->request = a;
-    s->asked = net_clock_wall();
-    s->parts = store ? 2 : 1;
+    s->request = req;
+    s->started_at = net_clock_wall();
+    s->pending_parts = store ? 2 : 1;
     if (store)
-        kv_status(kv_client_get(store, 0), range_seen, s);
-    api_peer_all(a->api, &peer_request, node_seen, nodes_end, s);
+        kv_status(kv_client_get(store, 0), on_range, s);
+    api_peer_call_all(req->api, &peer_request, on_node_facts, nodes_done, s);
 }

@@ -10,7 +10,7 @@
 #include "kv/kv.h"
 #include "net/loop.h"
 
-#define RUN_USEC (30 * USEC_SEC)
+#define COMMAND_USEC (30 * USEC_SEC)
 
 static const char *const stores[] = {"dist.worker", "inbox.store", "retain.store",
                                      "accounts.store"};
@@ -20,16 +20,17 @@ const char *api_store_at(size_t i)
     return i < countof(stores) ? stores[i] : NULL;
 }
 
-void api_stores(struct api_request *a)
+void api_stores(struct api_request *req)
 {
-    api_names(a, stores, countof(stores));
+    api_reply_names(req, stores, countof(stores));
 }
 
-/* Finds the store of the request.  On an error, sends a 404 and returns false. */
-static bool store_of(struct api_request *a, struct kv_client **out)
+/* Finds the store of the request; *out is NULL if this node keeps it in memory.  For an unknown
+ * store, sends a 404 and returns false. */
+static bool require_store(struct api_request *req, struct kv_client **out)
 {
-    struct str name = api_header(a, "store_name");
-    struct kv *kv = a->api->conf.kv;
+    struct str name = api_header(req, "store_name");
+    struct kv *kv = req->api->conf.kv;
     struct kv_store *s = kv ? kv_store_of_name(kv, name) : NULL;
     /* without a cluster and in memory there are no ranges */
     for (size_t i = 0; !s && i < countof(stores); i++)
@@ -39,17 +40,17 @@ static bool store_of(struct api_request *a, struct kv_client **out)
         }
     *out = s ? kv_client_get(s, 0) : NULL;
     if (!s)
-        api_text(a, 404, "no such store: use dist.worker, inbox.store or retain.store");
+        api_reply_text(req, 404, "no such store: use dist.worker, inbox.store or retain.store");
     return s != NULL;
 }
 
-void api_range_print(const struct kv_range_id *id, char out[API_RANGE_TEXT])
+void api_range_format(const struct kv_range_id *id, char out[API_RANGE_TEXT])
 {
     snprintf(out, API_RANGE_TEXT, "%016llx-%016llx", (unsigned long long)id->epoch,
              (unsigned long long)id->id);
 }
 
-bool api_hex(struct str s, uint64_t *out)
+bool api_hex_parse(struct str s, uint64_t *out)
 {
     *out = 0;
     for (size_t i = 0; i < s.n; i++) {
@@ -64,99 +65,105 @@ bool api_hex(struct str s, uint64_t *out)
     return true;
 }
 
-bool api_range_read(struct str s, struct kv_range_id *out)
+bool api_range_parse(struct str s, struct kv_range_id *out)
 {
-    return s.n == API_RANGE_TEXT - 1 && s.p[16] == '-' && api_hex(str_view(s.p, 16), &out->epoch) &&
-           api_hex(str_view(s.p + 17, 16), &out->id);
+    return s.n == API_RANGE_TEXT - 1 && s.p[16] == '-' &&
+           api_hex_parse(str_view(s.p, 16), &out->epoch) &&
+           api_hex_parse(str_view(s.p + 17, 16), &out->id);
 }
 
-bool api_hex_bytes(struct str hex, struct buf *out)
+bool api_hex_decode(struct str hex, struct buf *out)
 {
     uint64_t byte;
     size_t i = 0;
-    for (; i + 1 < hex.n && api_hex(str_view(hex.p + i, 2), &byte); i += 2)
+    for (; i + 1 < hex.n && api_hex_parse(str_view(hex.p + i, 2), &byte); i += 2)
         buf_put_u8(out, (uint8_t)byte);
     return i == hex.n;
 }
 
-/* ---- views ---- */
+/* ---- listings ---- */
 
-struct view {
+/* A response that lists ranges, or the nodes that hold them. */
+struct listing {
     struct api_request *request;
     struct buf json;
-    char store[40];
-    struct uuid node;
+    char store[40];   /* empty: all stores */
+    struct uuid node; /* with has_node: only ranges with a replica on this node */
     bool has_node;
     struct uuid *seen; /* landscape: nodes that are already listed */
     size_t seen_count, seen_cap;
 };
 
-static struct view *view_new(struct api_request *a)
+static struct listing *listing_new(struct api_request *req)
 {
-    struct view *v = mem_new(sizeof *v);
-    v->request = a;
-    str_copy(v->store, sizeof v->store, api_header(a, "store_name"));
-    buf_put_u8(&v->json, '[');
-    return v;
+    struct listing *listing = mem_new(sizeof *listing);
+    listing->request = req;
+    str_copy(listing->store, sizeof listing->store, api_header(req, "store_name"));
+    buf_put_u8(&listing->json, '[');
+    return listing;
 }
 
-static void view_end(struct view *v)
+/* Sends the response and frees the listing. */
+static void listing_end(struct listing *listing)
 {
-    buf_put_u8(&v->json, ']');
-    api_json(v->request, 200, &v->json);
-    buf_deinit(&v->json);
-    mem_free(v->seen);
-    mem_free(v);
+    buf_put_u8(&listing->json, ']');
+    api_reply_json(listing->request, 200, &listing->json);
+    buf_deinit(&listing->json);
+    mem_free(listing->seen);
+    mem_free(listing);
 }
 
-static void put_server(struct view *v, const struct uuid *node)
+static void put_server(struct listing *listing, const struct uuid *node)
 {
-    struct cluster_view *cluster_view = v->request->api->conf.cluster_view;
+    struct cluster_view *cluster_view = listing->request->api->conf.cluster_view;
     const struct cluster_member *m = cluster_view ? cluster_member_find(cluster_view, node) : NULL;
-    api_put_server(node, m, &v->json);
-    buf_put_u8(&v->json, '}');
+    api_put_server(node, m, &listing->json);
+    buf_put_u8(&listing->json, '}');
 }
 
-static void see(struct view *v, const struct uuid *node)
+static void add_node_once(struct listing *listing, const struct uuid *node)
 {
-    for (size_t i = 0; i < v->seen_count; i++)
-        if (uuid_eq(&v->seen[i], node))
+    for (size_t i = 0; i < listing->seen_count; i++)
+        if (uuid_eq(&listing->seen[i], node))
             return;
-    v->seen = mem_grow(v->seen, &v->seen_cap, v->seen_count + 1, sizeof *v->seen);
-    v->seen[v->seen_count++] = *node;
-    put_server(v, node);
+    listing->seen =
+        mem_grow(listing->seen, &listing->seen_cap, listing->seen_count + 1, sizeof *listing->seen);
+    listing->seen[listing->seen_count++] = *node;
+    put_server(listing, node);
 }
 
-static void landscape_one(void *arg, const struct kv_range_status *r)
+/* Adds the nodes of a range of the requested store.  r is NULL after the last range. */
+static void landscape_on_range(void *arg, const struct kv_range_status *r)
 {
-    struct view *v = arg;
-    if (!r || !v->request->api) {
+    struct listing *listing = arg;
+    if (!r || !listing->request->api) {
         if (!r)
-            view_end(v);
+            listing_end(listing);
         return;
     }
-    for (unsigned i = 0; strcmp(r->store, v->store) == 0 && i < r->member_count; i++)
-        see(v, &r->member[i].node);
+    for (unsigned i = 0; strcmp(r->store, listing->store) == 0 && i < r->member_count; i++)
+        add_node_once(listing, &r->member[i].node);
 }
 
-void api_store_landscape(struct api_request *a)
+/* Lists the nodes that have replicas of a store; BifroMQ calls this list the landscape. */
+void api_store_landscape(struct api_request *req)
 {
     struct kv_client *c;
-    if (!store_of(a, &c))
+    if (!require_store(req, &c))
         return;
-    struct view *v = view_new(a);
+    struct listing *listing = listing_new(req);
     if (c) {
-        kv_status(c, landscape_one, v);
+        kv_status(c, landscape_on_range, listing);
         return;
     }
-    see(v, &a->api->conf.node);
-    view_end(v);
+    add_node_once(listing, &req->api->conf.node);
+    listing_end(listing);
 }
 
-static void put_key(struct buf *b, const char *name, struct str key, bool is_there)
+static void put_hex_key(struct buf *b, const char *name, struct str key, bool is_set)
 {
-    api_key(b, name);
-    if (!is_there) {
+    api_put_key(b, name);
+    if (!is_set) {
         buf_put_str(b, STR("null"));
         return;
     }
@@ -166,30 +173,30 @@ static void put_key(struct buf *b, const char *name, struct str key, bool is_the
     buf_put_u8(b, '"');
 }
 
-enum part { VOTERS, LEARNERS, NEXT_VOTERS, NEXT_LEARNERS };
+enum member_set { VOTERS, LEARNERS, NEXT_VOTERS, NEXT_LEARNERS };
 
-/* Writes the nodes of one part.  The next voters are only listed while the members are changing. */
-static void put_part(struct buf *b, const char *name, const struct kv_range_status *r,
-                     enum part part)
+/* Writes one set of members.  The two NEXT sets are empty except during joint consensus. */
+static void put_member_set(struct buf *b, const char *name, const struct kv_range_status *r,
+                           enum member_set set)
 {
     bool is_joint = false;
     for (unsigned i = 0; i < r->member_count; i++)
         is_joint |= r->member[i].is_voter != r->member[i].is_next_voter;
-    api_key(b, name);
+    api_put_key(b, name);
     buf_put_u8(b, '[');
     for (unsigned i = 0; i < r->member_count; i++) {
         const struct kv_member *m = &r->member[i];
-        bool is_in = part == VOTERS        ? m->is_voter
-                     : part == LEARNERS    ? !m->is_voter && !m->is_next_voter
-                     : part == NEXT_VOTERS ? is_joint && m->is_next_voter
-                                           : is_joint && !m->is_next_voter && m->is_voter;
+        bool is_in = set == VOTERS        ? m->is_voter
+                     : set == LEARNERS    ? !m->is_voter && !m->is_next_voter
+                     : set == NEXT_VOTERS ? is_joint && m->is_next_voter
+                                          : is_joint && !m->is_next_voter && m->is_voter;
         if (is_in)
             api_put_uuid(b, NULL, &m->node);
     }
     buf_put_u8(b, ']');
 }
 
-static const struct kv_member *member_of(const struct kv_range_status *r, const struct uuid *node)
+static const struct kv_member *member_find(const struct kv_range_status *r, const struct uuid *node)
 {
     for (unsigned i = 0; i < r->member_count; i++)
         if (uuid_eq(&r->member[i].node, node))
@@ -197,12 +204,13 @@ static const struct kv_member *member_of(const struct kv_range_status *r, const 
     return NULL;
 }
 
-/* The role of the node in the range. */
-static const char *role_at(const struct view *v, const struct kv_range_status *r)
+/* The Raft role in this range of the node that the request names, or else of this node. */
+static const char *node_role_name(const struct listing *listing, const struct kv_range_status *r)
 {
-    const struct uuid *node = v->has_node ? &v->node : &v->request->api->conf.node;
-    const struct kv_member *m = member_of(r, node);
-    if (uuid_eq(node, &v->request->api->conf.node) && r->is_local)
+    const struct uuid *node =
+        listing->has_node ? &listing->node : &listing->request->api->conf.node;
+    const struct kv_member *m = member_find(r, node);
+    if (uuid_eq(node, &listing->request->api->conf.node) && r->is_local)
         return kv_role_name(r->role);
     return !m                                           ? "none"
            : r->has_leader && uuid_eq(&r->leader, node) ? "leader"
@@ -215,7 +223,7 @@ static void put_range(struct buf *b, const struct kv_range_status *r)
     char id[API_RANGE_TEXT];
     uint64_t lag = 0;
     unsigned voters = 0, live = 0;
-    api_range_print(&r->id, id);
+    api_range_format(&r->id, id);
     for (unsigned i = 0; i < r->member_count; i++) {
         lag = r->member[i].lag > lag ? r->member[i].lag : lag;
         voters += r->member[i].is_voter;
@@ -223,12 +231,12 @@ static void put_range(struct buf *b, const struct kv_range_status *r)
     }
     api_put_text(b, "store", str_of(r->store));
     api_put_text(b, "id", str_of(id));
-    api_key(b, "ver");
+    api_put_key(b, "ver");
     buf_printf(b, "%llu", (unsigned long long)r->boundary_version << 32 | r->config_version);
-    api_key(b, "boundary");
+    api_put_key(b, "boundary");
     buf_put_u8(b, '{');
-    put_key(b, "startKey", r->start, r->start.n > 0);
-    put_key(b, "endKey", r->end, !r->is_open);
+    put_hex_key(b, "startKey", r->start, r->start.n > 0);
+    put_hex_key(b, "endKey", r->end, !r->is_open);
     buf_put_u8(b, '}');
     api_put_text(b, "state", r->reason.n ? STR("degraded") : STR("normal"));
     if (r->reason.n)
@@ -243,79 +251,81 @@ static void put_range(struct buf *b, const struct kv_range_status *r)
     api_put_number(b, "lag", lag);
     api_put_number(b, "liveVoters", live);
     api_put_number(b, "voterCount", voters);
-    api_key(b, "clusterConfig");
+    api_put_key(b, "clusterConfig");
     buf_put_u8(b, '{');
-    put_part(b, "voters", r, VOTERS);
-    put_part(b, "learners", r, LEARNERS);
-    put_part(b, "nextVoters", r, NEXT_VOTERS);
-    put_part(b, "nextLearners", r, NEXT_LEARNERS);
+    put_member_set(b, "voters", r, VOTERS);
+    put_member_set(b, "learners", r, LEARNERS);
+    put_member_set(b, "nextVoters", r, NEXT_VOTERS);
+    put_member_set(b, "nextLearners", r, NEXT_LEARNERS);
     buf_put_u8(b, '}');
 }
 
 /* Called for each range, and with NULL at the end. */
-static void range_one(void *arg, const struct kv_range_status *r)
+static void ranges_on_range(void *arg, const struct kv_range_status *r)
 {
-    struct view *v = arg;
+    struct listing *listing = arg;
     if (!r) {
-        view_end(v);
+        listing_end(listing);
         return;
     }
-    bool is_asked = v->store[0] == 0 || strcmp(r->store, v->store) == 0;
-    if (!v->request->api || !is_asked || (v->has_node && !member_of(r, &v->node)))
+    bool is_wanted = listing->store[0] == 0 || strcmp(r->store, listing->store) == 0;
+    if (!listing->request->api || !is_wanted ||
+        (listing->has_node && !member_find(r, &listing->node)))
         return;
-    api_key(&v->json, NULL);
-    buf_put_u8(&v->json, '{');
-    put_range(&v->json, r);
-    api_put_text(&v->json, "role", str_of(role_at(v, r)));
-    buf_put_u8(&v->json, '}');
+    api_put_key(&listing->json, NULL);
+    buf_put_u8(&listing->json, '{');
+    put_range(&listing->json, r);
+    api_put_text(&listing->json, "role", str_of(node_role_name(listing, r)));
+    buf_put_u8(&listing->json, '}');
 }
 
-static bool is_known(const struct api *api, const struct uuid *node)
+static bool is_known_node(const struct api *api, const struct uuid *node)
 {
     return uuid_eq(node, &api->conf.node) ||
            (api->conf.cluster_view && cluster_member_find(api->conf.cluster_view, node));
 }
 
-/* Without a store name, any store client can list all ranges. */
-static bool ranges_of(struct api_request *a, struct kv_client **out)
+/* As require_store, but without a store name returns any client, as each one can list all
+ * ranges. */
+static bool require_store_or_any(struct api_request *req, struct kv_client **out)
 {
-    struct kv *kv = a->api->conf.kv;
-    if (api_header(a, "store_name").n > 0)
-        return store_of(a, out);
+    struct kv *kv = req->api->conf.kv;
+    if (api_header(req, "store_name").n > 0)
+        return require_store(req, out);
     struct kv_store *s = kv ? kv_store_of_name(kv, str_of(stores[0])) : NULL;
     *out = s ? kv_client_get(s, 0) : NULL;
     return true;
 }
 
-void api_store_ranges(struct api_request *a)
+void api_store_ranges(struct api_request *req)
 {
     struct kv_client *c;
     struct uuid node;
-    bool has_node = api_header(a, "store_id").n > 0;
-    if (!ranges_of(a, &c) || (has_node && !api_uuid(a, "store_id", &node)))
+    bool has_node = api_header(req, "store_id").n > 0;
+    if (!require_store_or_any(req, &c) || (has_node && !api_header_node(req, "store_id", &node)))
         return;
-    if (has_node && !is_known(a->api, &node)) {
-        api_text(a, 404, "no such node (bilrostctl cluster shows them)");
+    if (has_node && !is_known_node(req->api, &node)) {
+        api_reply_text(req, 404, "no such node (bilrostctl cluster shows them)");
         return;
     }
-    struct view *v = view_new(a);
-    v->has_node = has_node;
+    struct listing *listing = listing_new(req);
+    listing->has_node = has_node;
     if (has_node)
-        v->node = node;
+        listing->node = node;
     if (c)
-        kv_status(c, range_one, v);
+        kv_status(c, ranges_on_range, listing);
     else
-        view_end(v);
+        listing_end(listing);
 }
 
 /* ---- changes ---- */
 
 /* Sends the reason why a change is invalid, or impossible in the current state of the range. */
-static void reject_command(struct api_request *a, enum outcome o)
+static void reject_command(struct api_request *req, enum outcome o)
 {
     static const struct {
-        void (*fn)(struct api_request *a);
-        const char *wrong, *conflict;
+        void (*fn)(struct api_request *req);
+        const char *invalid, *conflict;
     } row[] = {
         {api_range_transfer, "this node is not a member of the range",
          "the node does not vote in the range or is behind, or another change of the range is in "
@@ -329,40 +339,41 @@ static void reject_command(struct api_request *a, enum outcome o)
          "a majority of its voters is alive: there is nothing to recover"},
     };
     size_t i = 0;
-    while (a->route->fn != row[i].fn)
+    while (req->route->fn != row[i].fn)
         must(++i < countof(row));
-    api_text(a, o == OUTCOME_E_INVALID ? 400 : 409,
-             o == OUTCOME_E_INVALID ? row[i].wrong : row[i].conflict);
+    api_reply_text(req, o == OUTCOME_E_INVALID ? 400 : 409,
+                   o == OUTCOME_E_INVALID ? row[i].invalid : row[i].conflict);
 }
 
 /* Sends the result of a change to a range. */
-static void run_done(void *arg, const struct kv_reply *reply)
+static void command_done(void *arg, const struct kv_reply *reply)
 {
-    struct api_request *a = arg;
+    struct api_request *req = arg;
     switch (reply->outcome) {
     case OUTCOME_OK:
-        api_text(a, 200, "OK");
+        api_reply_text(req, 200, "OK");
         return;
     case OUTCOME_E_VERSION:
-        api_text(a, 409, "the range has another version now: read it again");
+        api_reply_text(req, 409, "the range has another version now: read it again");
         return;
     case OUTCOME_E_CONFLICT:
     case OUTCOME_E_INVALID:
-        reject_command(a, reply->outcome);
+        reject_command(req, reply->outcome);
         return;
     case OUTCOME_E_NO_RANGE:
-        api_text(a, 404, "no such range");
+        api_reply_text(req, 404, "no such range");
         return;
     case OUTCOME_E_NO_LEADER:
     case OUTCOME_E_LOST:
-        api_text(a, 503, "the range has no leader");
+        api_reply_text(req, 503, "the range has no leader");
         return;
     case OUTCOME_E_UNAVAILABLE:
     case OUTCOME_E_UNKNOWN:
-        api_text(a, 408, "no answer in time: the change may have been made, check the range");
+        api_reply_text(req, 408,
+                       "no answer in time: the change may have been made, check the range");
         return;
     case OUTCOME_E_FULL:
-        api_text(a, 429, "BACK_PRESSURE_REJECTED");
+        api_reply_text(req, 429, "BACK_PRESSURE_REJECTED");
         return;
     case OUTCOME_E_STOPPED:
     case OUTCOME_E_APART:
@@ -374,43 +385,46 @@ static void run_done(void *arg, const struct kv_reply *reply)
     case OUTCOME_COUNT:
         break;
     }
-    api_text(a, 503, "this node is stopping");
+    api_reply_text(req, 503, "this node is stopping");
 }
 
-/* Finds the range of the request.  On an error, sends the response and returns false. */
-static bool command_of(struct api_request *a, struct kv_command *cmd, struct kv_client **c)
+/* Prepares a command for the range that the request names, and finds the client of its store.  On
+ * an error, sends the response and returns false. */
+static bool command_init(struct api_request *req, struct kv_command *cmd, struct kv_client **c)
 {
-    if (!store_of(a, c))
+    if (!require_store(req, c))
         return false;
     if (!*c) {
-        api_text(a, 409, "this node has its stores in memory, without ranges");
+        api_reply_text(req, 409, "this node has its stores in memory, without ranges");
         return false;
     }
     *cmd = (struct kv_command){.key = STR("")};
-    cmd->deadline = usec_add(net_loop_now(a->api->conf.loop), RUN_USEC);
-    if (api_range_read(api_header(a, "range_id"), &cmd->id))
+    cmd->deadline = usec_add(net_loop_now(req->api->conf.loop), COMMAND_USEC);
+    if (api_range_parse(api_header(req, "range_id"), &cmd->id))
         return true;
-    api_text(a, 400, "range_id is not an id as in GET /store/ranges");
+    api_reply_text(req, 400, "range_id is not an id as in GET /store/ranges");
     return false;
 }
 
-void api_range_transfer(struct api_request *a)
+void api_range_transfer(struct api_request *req)
 {
     struct kv_command cmd;
     struct kv_client *c;
-    if (!command_of(a, &cmd, &c) || !api_uuid(a, "node_id", &cmd.node[0]))
+    if (!command_init(req, &cmd, &c) || !api_header_node(req, "node_id", &cmd.node[0]))
         return;
     cmd.kind = KV_CMD_TRANSFER;
     cmd.node_count = 1;
-    kv_client_run(c, &cmd, run_done, a);
+    kv_client_run(c, &cmd, command_done, req);
 }
 
-static bool nodes_read(const struct api *api, struct str list, struct kv_command *cmd)
+/* Appends comma-separated nodes to cmd.  Returns false for an invalid or repeated one, or too
+ * many. */
+static bool parse_nodes(const struct api *api, struct str list, struct kv_command *cmd)
 {
     struct str one;
     while (list.n && str_next(&list, ',', &one)) {
         if (cmd->node_count == KV_MEMBER_MAX ||
-            !api_node_read(api, one, &cmd->node[cmd->node_count]))
+            !api_node_parse(api, one, &cmd->node[cmd->node_count]))
             return false;
         for (unsigned i = 0; i < cmd->node_count; i++)
             if (uuid_eq(&cmd->node[i], &cmd->node[cmd->node_count]))
@@ -420,64 +434,65 @@ static bool nodes_read(const struct api *api, struct str list, struct kv_command
     return true;
 }
 
-void api_range_config(struct api_request *a)
+void api_range_config(struct api_request *req)
 {
     struct kv_command cmd;
     struct kv_client *c;
-    struct api_number version = {"version", 0, UINT64_MAX, 0};
-    if (!command_of(a, &cmd, &c) || !api_number(a, &version, &cmd.version))
+    struct api_number_param version = {"version", 0, UINT64_MAX, 0};
+    if (!command_init(req, &cmd, &c) || !api_header_number(req, &version, &cmd.version))
         return;
-    bool is_good = nodes_read(a->api, api_header(a, "voters"), &cmd);
+    bool is_valid = parse_nodes(req->api, api_header(req, "voters"), &cmd);
     cmd.voter_count = cmd.node_count;
-    is_good = is_good && nodes_read(a->api, api_header(a, "learners"), &cmd);
-    if (!is_good) {
-        api_text(
-            a, 400,
+    is_valid = is_valid && parse_nodes(req->api, api_header(req, "learners"), &cmd);
+    if (!is_valid) {
+        api_reply_text(
+            req, 400,
             "voters and learners must be IDs of different nodes, separated by commas, at most 16");
     } else if (cmd.voter_count % 2 == 0) {
-        api_text(
-            a, 400,
+        api_reply_text(
+            req, 400,
             "the number of voters must be odd: an even number tolerates no more failures and needs "
             "a larger quorum");
     } else {
         cmd.kind = KV_CMD_CONFIG;
-        kv_client_run(c, &cmd, run_done, a);
+        kv_client_run(c, &cmd, command_done, req);
     }
 }
 
-void api_range_split(struct api_request *a)
+void api_range_split(struct api_request *req)
 {
     struct kv_command cmd;
     struct kv_client *c;
-    struct str hex = api_header(a, "key");
+    struct str hex = api_header(req, "key");
     struct buf key = {0};
-    if (!command_of(a, &cmd, &c))
+    if (!command_init(req, &cmd, &c))
         return;
-    if (!api_hex_bytes(hex, &key)) {
-        api_text(a, 400, "key is not hexadecimal, as in boundary of GET /store/ranges");
+    if (!api_hex_decode(hex, &key)) {
+        api_reply_text(req, 400, "key is not hexadecimal, as in boundary of GET /store/ranges");
     } else {
         cmd.kind = KV_CMD_SPLIT;
         cmd.key = buf_str(&key);
-        kv_client_run(c, &cmd, run_done, a);
+        kv_client_run(c, &cmd, command_done, req);
     }
     buf_deinit(&key);
 }
 
-void api_range_recover(struct api_request *a)
+/* Makes this node the only voter of a range that has lost its quorum. */
+void api_range_recover(struct api_request *req)
 {
     struct kv_command cmd;
     struct kv_client *c;
-    if (!str_eq(api_header(a, "confirm"), STR("may-lose-data"))) {
-        api_text(
-            a, 400,
+    if (!str_eq(api_header(req, "confirm"), STR("may-lose-data"))) {
+        api_reply_text(
+            req, 400,
             "confirm must be may-lose-data: data that only the lost majority had are lost, even if "
             "they were acknowledged");
         return;
     }
-    if (!command_of(a, &cmd, &c))
+    if (!command_init(req, &cmd, &c))
         return;
     cmd.kind = KV_CMD_RECOVER;
-    cmd.node[0] = a->api->conf.node;
+    cmd.node[0] = req->api->conf.node;
     cmd.node_count = cmd.voter_count = 1;
-    kv_client_run(c, &cmd, run_done, a);
+    kv_client_run(c, &cmd, command_done, req);
 }

@@ -13,61 +13,66 @@
 #include "net/loop.h"
 #include "stores/contents.h"
 
-/* Connections have small numbers (broker/connect.c). */
+/* Above the IDs of real connections (broker/connect.c). */
 #define CONN_ID_FIRST ((uint64_t)1 << 55)
 
-struct subscribing {
+/* The steps: find the session, check that the client is not connected, claim it, attach, subscribe,
+ * detach. */
+struct offline_subscribe {
     struct api_request *request;
     struct stores_client *stores;
     struct str tenant, client, user; /* owned */
-    const struct broker_tenant *limits;
+    const struct broker_tenant *broker_tenant;
     struct codec_json *filters;
     uint64_t conn_id;
     uint32_t expiry_sec;
     struct stores_session session;
-    size_t parts;
+    size_t pending_subs;
     enum outcome outcome;
 };
 
-static void end(struct subscribing *x)
+/* Sends the response and frees op. */
+static void subscribe_end(struct offline_subscribe *op)
 {
-    if (x->outcome == OUTCOME_E_NO_SESSION) /* there is an owner */
-        api_text(x->request, 409, "the client is connected: use PUT /sub");
+    if (op->outcome == OUTCOME_E_NO_SESSION) /* owner_found sets this for a connected client */
+        api_reply_text(op->request, 409, "the client is connected: use PUT /sub");
     else
-        api_outcome(x->request, x->outcome == OUTCOME_E_EXISTS ? OUTCOME_OK : x->outcome);
-    codec_json_free(x->filters);
-    mem_free((void *)(uintptr_t)x->tenant.p);
-    mem_free((void *)(uintptr_t)x->client.p);
-    mem_free((void *)(uintptr_t)x->user.p);
-    mem_free(x);
+        api_reply_outcome(op->request, op->outcome == OUTCOME_E_EXISTS ? OUTCOME_OK : op->outcome);
+    codec_json_free(op->filters);
+    mem_free((void *)(uintptr_t)op->tenant.p);
+    mem_free((void *)(uintptr_t)op->client.p);
+    mem_free((void *)(uintptr_t)op->user.p);
+    mem_free(op);
 }
 
-static void detached(void *arg, enum outcome outcome)
+/* Releases the claim on the client.  Also called when attaching has failed. */
+static void detach_done(void *arg, enum outcome outcome)
 {
-    struct subscribing *x = arg;
-    if (x->outcome == OUTCOME_OK)
-        x->outcome = outcome;
-    directory_release(stores_directory(x->stores), x->tenant, x->client, x->conn_id);
-    end(x);
+    struct offline_subscribe *op = arg;
+    if (op->outcome == OUTCOME_OK)
+        op->outcome = outcome;
+    directory_release(stores_directory(op->stores), op->tenant, op->client, op->conn_id);
+    subscribe_end(op);
 }
 
-static void subscribed(void *arg, enum outcome outcome)
+/* Detaches the session after the last subscription is stored. */
+static void sub_done(void *arg, enum outcome outcome)
 {
-    struct subscribing *x = arg;
+    struct offline_subscribe *op = arg;
     if (outcome != OUTCOME_OK && outcome != OUTCOME_E_EXISTS)
-        x->outcome = outcome;
-    if (--x->parts > 0)
+        op->outcome = outcome;
+    if (--op->pending_subs > 0)
         return;
-    stores_detach(x->stores, &x->session,
-                  &(struct stores_detach){.expiry_sec = x->expiry_sec, .is_will_discarded = true},
-                  detached, x);
+    stores_detach(op->stores, &op->session,
+                  &(struct stores_detach){.expiry_sec = op->expiry_sec, .is_will_discarded = true},
+                  detach_done, op);
 }
 
 /* Reads one subscription of the body, {filter: {qos, subId, retainAsPublished, noLocal}}. */
-static bool sub_read(const struct subscribing *x, struct str filter, const struct codec_json *j,
-                     struct stores_sub *out)
+static bool parse_sub(const struct offline_subscribe *op, struct str filter,
+                      const struct codec_json *j, struct stores_sub *out)
 {
-    const struct session_settings *s = &x->limits->loop[0].settings->value;
+    const struct session_settings *s = &op->broker_tenant->loop[0].settings->value;
     struct codec_topic_limits limits = {(uint32_t)s->max_topic_levels,
                                         (uint32_t)s->max_topic_level_length,
                                         (uint32_t)s->max_topic_length};
@@ -82,112 +87,118 @@ static bool sub_read(const struct subscribing *x, struct str filter, const struc
            id <= 268435455 && codec_topic_filter_parse(filter, &limits, &out->filter) == 0;
 }
 
-static void attached(void *arg, const struct stores_attached *a)
+/* Stores all subscriptions.  pending_subs starts at 1, so that the session stays attached until all
+ * are sent. */
+static void attach_done(void *arg, const struct stores_attached *a)
 {
-    struct subscribing *x = arg;
+    struct offline_subscribe *op = arg;
     const struct codec_json *j;
     struct str filter;
     if (a->outcome != OUTCOME_OK) {
-        detached(x, a->outcome);
+        detach_done(op, a->outcome);
         return;
     }
-    x->session = (struct stores_session){x->tenant, x->client, a->incarnation, a->mod};
-    x->parts = 1;
-    for (void *at = NULL; codec_json_next(x->filters, &at, &filter, &j);) {
+    op->session = (struct stores_session){op->tenant, op->client, a->incarnation, a->mod};
+    op->pending_subs = 1;
+    for (void *at = NULL; codec_json_next(op->filters, &at, &filter, &j);) {
         struct stores_sub sub;
-        must(sub_read(x, filter, j, &sub)); /* as before */
-        x->parts++;
-        stores_sub(x->stores, &x->session, &sub, subscribed, x);
+        must(parse_sub(op, filter, j, &sub)); /* require_valid_subs has checked it */
+        op->pending_subs++;
+        stores_sub(op->stores, &op->session, &sub, sub_done, op);
     }
-    subscribed(x, OUTCOME_OK);
+    sub_done(op, OUTCOME_OK);
 }
 
-static void claimed(void *arg, enum outcome outcome)
+/* The request now owns the client identifier: attaches its session, or creates one. */
+static void claim_done(void *arg, enum outcome outcome)
 {
-    struct subscribing *x = arg;
-    const struct session_settings *s = &x->limits->loop[0].settings->value;
+    struct offline_subscribe *op = arg;
+    const struct session_settings *s = &op->broker_tenant->loop[0].settings->value;
     if (outcome != OUTCOME_OK) {
-        x->outcome = outcome;
-        end(x);
+        op->outcome = outcome;
+        subscribe_end(op);
         return;
     }
-    struct stores_attach a = {.tenant = x->tenant,
-                              .client = x->client,
-                              .conn_id = x->conn_id,
-                              .expiry_sec = x->expiry_sec,
+    struct stores_attach a = {.tenant = op->tenant,
+                              .client = op->client,
+                              .conn_id = op->conn_id,
+                              .expiry_sec = op->expiry_sec,
                               .receive_max = 1,
                               .queue_len_max = (uint32_t)s->session_inbox_size,
-                              .queue_byte_max = x->limits->limits.queue_bytes_max,
+                              .queue_byte_max = op->broker_tenant->limits.queue_bytes_max,
                               .is_drop_oldest = s->qos0_drop_oldest != 0,
-                              .user = x->user};
-    stores_attach(x->stores, &a, attached, x);
+                              .user = op->user};
+    stores_attach(op->stores, &a, attach_done, op);
 }
 
+/* Claims the client in the session directory, unless it is connected. */
 static void owner_found(void *arg, enum outcome outcome, const struct directory_owner *owner)
 {
-    struct subscribing *x = arg;
+    struct offline_subscribe *op = arg;
     if (!owner && (outcome == OUTCOME_OK || outcome == OUTCOME_E_NO_SESSION)) {
-        directory_claim(stores_directory(x->stores), x->tenant, x->client, x->conn_id, false,
-                        claimed, x);
+        directory_claim(stores_directory(op->stores), op->tenant, op->client, op->conn_id, false,
+                        claim_done, op);
         return;
     }
-    x->outcome = owner ? OUTCOME_E_NO_SESSION : outcome;
-    end(x);
+    op->outcome = owner ? OUTCOME_E_NO_SESSION : outcome;
+    subscribe_end(op);
 }
 
 /* An existing session keeps its expiry and its user. */
 static void session_found(void *arg, enum outcome outcome, const struct stores_stored *s)
 {
-    struct subscribing *x = arg;
+    struct offline_subscribe *op = arg;
     if (outcome != OUTCOME_OK && outcome != OUTCOME_E_NO_SESSION) {
-        x->outcome = outcome;
-        end(x);
+        op->outcome = outcome;
+        subscribe_end(op);
         return;
     }
     if (outcome == OUTCOME_OK) {
-        x->expiry_sec = s->expiry_sec;
-        x->user = str_dup(s->user);
+        op->expiry_sec = s->expiry_sec;
+        op->user = str_dup(s->user);
     }
-    directory_find(stores_directory(x->stores), x->tenant, x->client, owner_found, x);
+    directory_find(stores_directory(op->stores), op->tenant, op->client, owner_found, op);
 }
 
-static bool require_valid_subs(struct api_request *a, const struct subscribing *x)
+static bool require_valid_subs(struct api_request *req, const struct offline_subscribe *op)
 {
     const struct codec_json *j;
     struct str filter;
-    for (void *at = NULL; codec_json_next(x->filters, &at, &filter, &j);) {
+    for (void *at = NULL; codec_json_next(op->filters, &at, &filter, &j);) {
         struct stores_sub sub;
         char text[160];
-        if (sub_read(x, filter, j, &sub))
+        if (parse_sub(op, filter, j, &sub))
             continue;
         snprintf(text, sizeof text, "not a valid subscription: %.*s", STR_ARG(filter));
-        api_text(a, 400, text);
+        api_reply_text(req, 400, text);
         return false;
     }
     return true;
 }
 
-void api_inbox_sub(struct api_request *a)
+/* Adds the subscriptions in the body to the persistent session of a client that is not
+ * connected. */
+void api_inbox_sub(struct api_request *req)
 {
-    struct str tenant = api_header(a, "tenant_id"), client = api_header(a, "client_id");
-    const struct broker_tenant *t = broker_tenant_find(a->api->conf.broker, tenant);
+    struct str tenant = api_header(req, "tenant_id"), client = api_header(req, "client_id");
+    const struct broker_tenant *t = broker_tenant_find(req->api->conf.broker, tenant);
     if (!t) {
-        api_text(a, 404, "no such tenant");
+        api_reply_text(req, 404, "no such tenant");
         return;
     }
-    struct subscribing *x = mem_new(sizeof *x);
-    x->request = a;
-    x->limits = t;
-    x->stores = stores_client_get(a->api->conf.stores, 0);
-    x->conn_id = CONN_ID_FIRST | (a->id & (CONN_ID_FIRST - 1));
-    x->expiry_sec = (uint32_t)t->loop[0].settings->value.max_session_expiry_seconds;
-    x->filters = api_body(a, CODEC_JSON_OBJECT);
-    if (!x->filters || !require_valid_subs(a, x)) {
-        codec_json_free(x->filters);
-        mem_free(x);
+    struct offline_subscribe *op = mem_new(sizeof *op);
+    op->request = req;
+    op->broker_tenant = t;
+    op->stores = stores_client_get(req->api->conf.stores, 0);
+    op->conn_id = CONN_ID_FIRST | (req->id & (CONN_ID_FIRST - 1));
+    op->expiry_sec = (uint32_t)t->loop[0].settings->value.max_session_expiry_seconds;
+    op->filters = api_body_parse(req, CODEC_JSON_OBJECT);
+    if (!op->filters || !require_valid_subs(req, op)) {
+        codec_json_free(op->filters);
+        mem_free(op);
         return;
     }
-    x->tenant = str_dup(tenant);
-    x->client = str_dup(client);
-    stores_stored_find(x->stores, tenant, client, session_found, x);
+    op->tenant = str_dup(tenant);
+    op->client = str_dup(client);
+    stores_stored_find(op->stores, tenant, client, session_found, op);
 }

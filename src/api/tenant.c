@@ -9,8 +9,8 @@
 #include "broker/broker.h"
 #include "stores/contents.h"
 
-/* The numbers of a tenant, in the order of the answer. */
-enum number {
+/* The counters of a tenant, in the order of the answer. */
+enum counter {
     CLIENTS,
     SESSIONS,
     SESSION_BYTES,
@@ -23,10 +23,10 @@ enum number {
     PUBLISHED_BYTES,
     DELIVERED_BYTES,
     DROPPED,
-    NUMBERS,
+    COUNTER_COUNT,
 };
 
-static const char *const name_of[NUMBERS] = {
+static const char *const counter_name[COUNTER_COUNT] = {
     [CLIENTS] = "clients",
     [SESSIONS] = "sessions",
     [SESSION_BYTES] = "sessionBytes",
@@ -43,16 +43,16 @@ static const char *const name_of[NUMBERS] = {
 
 /* ---- one node ---- */
 
-struct local_count {
+struct local_totals {
     const struct broker_tenant **tenant;
     size_t count;
     void (*done)(void *arg, struct str json);
     void *arg;
 };
 
-/* Adds up counters with neighbouring numbers: observations, or bytes. */
-static uint64_t sum(const _Atomic uint64_t *value, enum broker_metric_id first,
-                    enum broker_metric_id last)
+/* Adds up the metrics from first to last.  value is the array of counts or that of sums. */
+static uint64_t sum_metrics(const _Atomic uint64_t *value, enum broker_metric_id first,
+                            enum broker_metric_id last)
 {
     uint64_t n = 0;
     for (int id = (int)first; id <= (int)last; id++)
@@ -60,12 +60,14 @@ static uint64_t sum(const _Atomic uint64_t *value, enum broker_metric_id first,
     return n;
 }
 
+/* Writes the counters of a tenant on this node.  h: its totals in the ranges that this node
+ * leads. */
 static void put_tenant(const struct broker_tenant *t, const struct stores_holding *h, struct buf *b)
 {
     struct broker_metrics m = {0};
     for (size_t i = 0; i < t->loop_count; i++)
         broker_metrics_add(&m, &t->loop[i].metrics);
-    const uint64_t value[NUMBERS] = {
+    const uint64_t value[COUNTER_COUNT] = {
         [CLIENTS] = atomic_load_explicit(&t->connection_count, memory_order_relaxed),
         [SESSIONS] = h->sessions,
         [SESSION_BYTES] = h->session_bytes,
@@ -73,52 +75,52 @@ static void put_tenant(const struct broker_tenant *t, const struct stores_holdin
         [RETAINED_BYTES] = h->retained_bytes,
         [ROUTES] = h->routes,
         [MEMORY_BYTES] = budget_used(&t->memory),
-        [PUBLISHED] = sum(m.count, BROKER_M_INGRESS_QOS0, BROKER_M_INGRESS_QOS2),
-        [DELIVERED] = sum(m.count, BROKER_M_EGRESS_QOS0, BROKER_M_EGRESS_QOS2),
-        [PUBLISHED_BYTES] = sum(m.sum, BROKER_M_INGRESS_QOS0, BROKER_M_INGRESS_QOS2),
-        [DELIVERED_BYTES] = sum(m.sum, BROKER_M_EGRESS_QOS0, BROKER_M_EGRESS_QOS2),
-        [DROPPED] = sum(m.sum, BROKER_M_DROP_OVERFLOW, BROKER_M_DROP_MEMORY),
+        [PUBLISHED] = sum_metrics(m.count, BROKER_M_INGRESS_QOS0, BROKER_M_INGRESS_QOS2),
+        [DELIVERED] = sum_metrics(m.count, BROKER_M_EGRESS_QOS0, BROKER_M_EGRESS_QOS2),
+        [PUBLISHED_BYTES] = sum_metrics(m.sum, BROKER_M_INGRESS_QOS0, BROKER_M_INGRESS_QOS2),
+        [DELIVERED_BYTES] = sum_metrics(m.sum, BROKER_M_EGRESS_QOS0, BROKER_M_EGRESS_QOS2),
+        [DROPPED] = sum_metrics(m.sum, BROKER_M_DROP_OVERFLOW, BROKER_M_DROP_MEMORY),
     };
     if (b->n > 1)
         buf_put_u8(b, ',');
     codec_json_put(b, t->name);
     buf_put_str(b, STR(":{"));
-    for (size_t i = 0; i < NUMBERS; i++)
-        api_put_number(b, name_of[i], value[i]);
+    for (size_t i = 0; i < COUNTER_COUNT; i++)
+        api_put_number(b, counter_name[i], value[i]);
     buf_put_u8(b, '}');
 }
 
 static void on_holdings(void *arg, const struct stores_holding *h)
 {
-    struct local_count *x = arg;
+    struct local_totals *local = arg;
     struct buf b = {0};
     buf_put_u8(&b, '{');
-    for (size_t i = 0; i < x->count; i++)
-        put_tenant(x->tenant[i], &h[i], &b);
+    for (size_t i = 0; i < local->count; i++)
+        put_tenant(local->tenant[i], &h[i], &b);
     buf_put_u8(&b, '}');
-    x->done(x->arg, buf_str(&b));
+    local->done(local->arg, buf_str(&b));
     buf_deinit(&b);
-    mem_free(x->tenant);
-    mem_free(x);
+    mem_free(local->tenant);
+    mem_free(local);
 }
 
 void api_tenants_local(struct api *api, struct str tenant, void (*done)(void *arg, struct str json),
                        void *arg)
 {
-    struct local_count *x = mem_new(sizeof *x);
+    struct local_totals *local = mem_new(sizeof *local);
     const struct broker_tenant *t;
     size_t cap = 0;
-    *x = (struct local_count){.done = done, .arg = arg};
+    *local = (struct local_totals){.done = done, .arg = arg};
     for (size_t i = 0; (t = broker_tenant_at(api->conf.broker, i)) != NULL; i++) {
         if (tenant.n && !str_eq(tenant, t->name))
             continue;
-        x->tenant = mem_grow(x->tenant, &cap, x->count + 1, sizeof *x->tenant);
-        x->tenant[x->count++] = t;
+        local->tenant = mem_grow(local->tenant, &cap, local->count + 1, sizeof *local->tenant);
+        local->tenant[local->count++] = t;
     }
-    struct str *name = mem_new((x->count + 1) * sizeof *name);
-    for (size_t i = 0; i < x->count; i++)
-        name[i] = x->tenant[i]->name;
-    stores_holdings(stores_client_get(api->conf.stores, 0), name, x->count, on_holdings, x);
+    struct str *name = mem_new((local->count + 1) * sizeof *name);
+    for (size_t i = 0; i < local->count; i++)
+        name[i] = local->tenant[i]->name;
+    stores_holdings(stores_client_get(api->conf.stores, 0), name, local->count, on_holdings, local);
     mem_free(name);
 }
 
@@ -126,50 +128,51 @@ void api_tenants_local(struct api *api, struct str tenant, void (*done)(void *ar
 
 struct row {
     struct str name; /* owned */
-    uint64_t value[NUMBERS];
+    uint64_t value[COUNTER_COUNT];
 };
 
-struct tenants {
+struct cluster_totals {
     struct api_request *request;
-    const struct broker_tenant *one; /* the tenant of /tenant; NULL: all */
+    const struct broker_tenant *single; /* the tenant of /tenant; NULL: all */
     struct row *row;
     size_t count, cap;
-    struct buf silent;
+    struct buf unanswered; /* open JSON array of the nodes that did not answer */
 };
 
-static struct row *row_ensure(struct tenants *x, struct str name)
+static struct row *row_ensure(struct cluster_totals *totals, struct str name)
 {
-    for (size_t i = 0; i < x->count; i++)
-        if (str_eq(x->row[i].name, name))
-            return &x->row[i];
-    x->row = mem_grow(x->row, &x->cap, x->count + 1, sizeof *x->row);
-    x->row[x->count] = (struct row){.name = str_dup(name)};
-    return &x->row[x->count++];
+    for (size_t i = 0; i < totals->count; i++)
+        if (str_eq(totals->row[i].name, name))
+            return &totals->row[i];
+    totals->row = mem_grow(totals->row, &totals->cap, totals->count + 1, sizeof *totals->row);
+    totals->row[totals->count] = (struct row){.name = str_dup(name)};
+    return &totals->row[totals->count++];
 }
 
-static void node_answered(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
+/* Adds the counters of one node to the totals. */
+static void on_node_answer(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
 {
-    struct tenants *x = arg;
+    struct cluster_totals *totals = arg;
     char why[CODEC_JSON_ERROR_MAX];
     struct codec_json *j = answer ? codec_json_parse(answer->text, why) : NULL;
     const struct codec_json *value;
     struct str name;
     if (!j)
-        api_put_uuid(&x->silent, NULL, node);
+        api_put_uuid(&totals->unanswered, NULL, node);
     for (void *at = NULL; j && codec_json_next(j, &at, &name, &value);) {
-        struct row *r = row_ensure(x, name);
-        for (size_t i = 0; i < NUMBERS; i++)
-            r->value[i] += codec_json_u64(codec_json_get(value, name_of[i]));
+        struct row *r = row_ensure(totals, name);
+        for (size_t i = 0; i < COUNTER_COUNT; i++)
+            r->value[i] += codec_json_u64(codec_json_get(value, counter_name[i]));
     }
     codec_json_free(j);
 }
 
-static void put_limits(const struct broker_tenant *t, struct buf *b)
+static void put_limits_and_settings(const struct broker_tenant *t, struct buf *b)
 {
     size_t count;
     const struct session_setting *s = session_settings_table(&count);
-    const struct session_settings *now = &t->loop[0].settings->value;
-    api_key(b, "limits");
+    const struct session_settings *current = &t->loop[0].settings->value;
+    api_put_key(b, "limits");
     buf_put_u8(b, '{');
     api_put_number(b, "maxConnections", t->limits.connection_max);
     api_put_number(b, "maxConnPerSec", t->limits.connect_per_sec_max);
@@ -182,11 +185,11 @@ static void put_limits(const struct broker_tenant *t, struct buf *b)
     api_put_number(b, "maxRetained", t->limits.retained_max);
     api_put_number(b, "maxRetainedBytes", t->limits.retained_bytes_max);
     buf_put_u8(b, '}');
-    api_key(b, "settings");
+    api_put_key(b, "settings");
     buf_put_u8(b, '[');
     for (size_t i = 0; i < count; i++) {
-        int64_t value = *(const int64_t *)(const void *)((const char *)now + s[i].offset);
-        api_key(b, NULL);
+        int64_t value = *(const int64_t *)(const void *)((const char *)current + s[i].offset);
+        api_put_key(b, NULL);
         buf_put_u8(b, '{');
         api_put_text(b, "name", str_of(s[i].name));
         api_put_text(b, "meaning", str_of(s[i].meaning));
@@ -194,9 +197,9 @@ static void put_limits(const struct broker_tenant *t, struct buf *b)
             api_put_bool(b, "value", value != 0);
             api_put_bool(b, "default", s[i].value_default != 0);
         } else {
-            api_key(b, "value");
+            api_put_key(b, "value");
             buf_printf(b, "%lld", (long long)value);
-            api_key(b, "default");
+            api_put_key(b, "default");
             buf_printf(b, "%lld", (long long)s[i].value_default);
         }
         buf_put_u8(b, '}');
@@ -204,73 +207,75 @@ static void put_limits(const struct broker_tenant *t, struct buf *b)
     buf_put_u8(b, ']');
 }
 
-static int by_name(const void *a, const void *b)
+static int compare_names(const void *a, const void *b)
 {
     return str_cmp(((const struct row *)a)->name, ((const struct row *)b)->name);
 }
 
-static void put_row(const struct tenants *x, const struct row *r, struct buf *b)
+/* Writes the totals of a tenant.  The caller closes the object. */
+static void put_row(const struct cluster_totals *totals, const struct row *r, struct buf *b)
 {
-    api_key(b, NULL);
+    api_put_key(b, NULL);
     buf_put_u8(b, '{');
     api_put_text(b, "tenantId", r->name);
-    for (size_t i = 0; i < NUMBERS; i++)
-        api_put_number(b, name_of[i], r->value[i]);
-    if (x->one)
-        put_limits(x->one, b);
+    for (size_t i = 0; i < COUNTER_COUNT; i++)
+        api_put_number(b, counter_name[i], r->value[i]);
+    if (totals->single)
+        put_limits_and_settings(totals->single, b);
 }
 
+/* Sends the list of tenants, or the object of the single one, and frees the totals. */
 static void tenants_end(void *arg)
 {
-    struct tenants *x = arg;
+    struct cluster_totals *totals = arg;
     struct buf b = {0};
-    if (x->count > 1)
-        qsort(x->row, x->count, sizeof *x->row, by_name);
-    if (!x->one)
+    if (totals->count > 1)
+        qsort(totals->row, totals->count, sizeof *totals->row, compare_names);
+    if (!totals->single)
         buf_put_str(&b, STR("{\"tenants\":["));
-    for (size_t i = 0; i < x->count; i++) {
-        put_row(x, &x->row[i], &b);
-        if (!x->one)
+    for (size_t i = 0; i < totals->count; i++) {
+        put_row(totals, &totals->row[i], &b);
+        if (!totals->single)
             buf_put_u8(&b, '}');
-        mem_free((void *)(uintptr_t)x->row[i].name.p);
+        mem_free((void *)(uintptr_t)totals->row[i].name.p);
     }
-    if (!x->one)
+    if (!totals->single)
         buf_put_u8(&b, ']');
-    if (x->silent.n > 1) {
-        api_key(&b, "incomplete");
-        buf_printf(&b, "%.*s]", STR_ARG(buf_str(&x->silent)));
+    if (totals->unanswered.n > 1) {
+        api_put_key(&b, "incomplete");
+        buf_printf(&b, "%.*s]", STR_ARG(buf_str(&totals->unanswered)));
     }
     buf_put_u8(&b, '}');
-    api_json(x->request, 200, &b);
+    api_reply_json(totals->request, 200, &b);
     buf_deinit(&b);
-    buf_deinit(&x->silent);
-    mem_free(x->row);
-    mem_free(x);
+    buf_deinit(&totals->unanswered);
+    mem_free(totals->row);
+    mem_free(totals);
 }
 
-static void tenants_begin(struct api_request *a, const struct broker_tenant *one)
+static void tenants_begin(struct api_request *req, const struct broker_tenant *single)
 {
-    struct tenants *x = mem_new(sizeof *x);
-    x->request = a;
-    x->one = one;
-    buf_put_u8(&x->silent, '[');
-    if (one) /* also when no node answers */
-        (void)row_ensure(x, one->name);
-    struct api_peer_request q = {.op = API_PEER_TENANTS, .tenant = one ? one->name : STR("")};
-    api_peer_all(a->api, &q, node_answered, tenants_end, x);
+    struct cluster_totals *totals = mem_new(sizeof *totals);
+    totals->request = req;
+    totals->single = single;
+    buf_put_u8(&totals->unanswered, '[');
+    if (single) /* also when no node answers */
+        (void)row_ensure(totals, single->name);
+    struct api_peer_request q = {.op = API_PEER_TENANTS, .tenant = single ? single->name : STR("")};
+    api_peer_call_all(req->api, &q, on_node_answer, tenants_end, totals);
 }
 
-void api_tenants(struct api_request *a)
+void api_tenants(struct api_request *req)
 {
-    tenants_begin(a, NULL);
+    tenants_begin(req, NULL);
 }
 
-void api_tenant(struct api_request *a)
+void api_tenant(struct api_request *req)
 {
     const struct broker_tenant *t =
-        broker_tenant_find(a->api->conf.broker, api_header(a, "tenant_id"));
+        broker_tenant_find(req->api->conf.broker, api_header(req, "tenant_id"));
     if (t)
-        tenants_begin(a, t);
+        tenants_begin(req, t);
     else
-        api_text(a, 404, "no such tenant");
+        api_reply_text(req, 404, "no such tenant");
 }

@@ -24,12 +24,12 @@ enum api_role api_token_find(const struct api *api, struct str token)
     return role;
 }
 
-/* Reads "Bearer TOKEN"; the case of the scheme does not matter (RFC 9110, 11.1).  p == NULL:
- * another scheme. */
-static struct str bearer(struct str header)
+/* Returns the token of "Bearer TOKEN", or p == NULL for another scheme.  The case of the scheme
+ * does not matter (RFC 9110, 11.1). */
+static struct str bearer_token(struct str header)
 {
     static const struct str scheme = {"Bearer ", 7};
-    if (!api_name_begins(header, scheme))
+    if (!api_has_prefix_nocase(header, scheme))
         return (struct str){0};
     header = str_view(header.p + scheme.n, header.n - scheme.n);
     while (header.n && header.p[0] == ' ')
@@ -37,34 +37,35 @@ static struct str bearer(struct str header)
     return header;
 }
 
-void api_who_put_peer(struct api_request *a)
+void api_who_append_address(struct api_request *req)
 {
     struct net_address peer;
     char text[NET_ADDRESS_TEXT] = "?";
-    size_t n = strlen(a->who);
-    if (net_http_peer(a->q, &peer))
+    size_t n = strlen(req->who);
+    if (net_http_peer(req->http, &peer))
         (void)net_address_format_host(&peer, text);
-    snprintf(a->who + n, sizeof a->who - n, " at %s", text);
+    snprintf(req->who + n, sizeof req->who - n, " at %s", text);
 }
 
-enum api_role api_token_role(struct api_request *a)
+/* Tries the unix socket, then the header Authorization, or without it the cookie of the console. */
+enum api_role api_authenticate(struct api_request *req)
 {
     static const char *const name[] = {"nobody", "read", "operate", "admin"};
     uint32_t uid, gid;
-    if (net_http_peer_cred(a->q, &uid, &gid)) {
-        snprintf(a->who, sizeof a->who, "uid %u", uid);
+    if (net_http_peer_cred(req->http, &uid, &gid)) {
+        snprintf(req->who, sizeof req->who, "uid %u", uid);
         /* the mode of the socket admits only root, the service and its group */
         return API_ROLE_ADMIN;
     }
-    struct str header = net_http_header(a->q, "Authorization");
-    struct str token = bearer(header);
-    enum api_role role = token.p    ? api_token_find(a->api, token)
+    struct str header = net_http_header(req->http, "Authorization");
+    struct str token = bearer_token(header);
+    enum api_role role = token.p    ? api_token_find(req->api, token)
                          : header.n ? API_ROLE_NONE
-                                    : api_login_role(a);
-    if (!a->who[0])
-        snprintf(a->who, sizeof a->who, "%s",
+                                    : api_login_authenticate(req);
+    if (!req->who[0])
+        snprintf(req->who, sizeof req->who, "%s",
                  header.n && role == API_ROLE_NONE ? "a wrong token" : name[role]);
-    api_who_put_peer(a);
+    api_who_append_address(req);
     return role;
 }
 
@@ -75,12 +76,12 @@ static void tokens_free(struct api_token *token, size_t count)
     mem_free(token);
 }
 
-void api_token_free(struct api *a)
+void api_token_free(struct api *api)
 {
-    tokens_free(a->token, a->token_count);
+    tokens_free(api->token, api->token_count);
 }
 
-enum api_role api_role_named(struct str name)
+enum api_role api_role_parse(struct str name)
 {
     return str_eq(name, STR("admin"))     ? API_ROLE_ADMIN
            : str_eq(name, STR("operate")) ? API_ROLE_OPERATE
@@ -88,15 +89,15 @@ enum api_role api_role_named(struct str name)
                                           : API_ROLE_NONE;
 }
 
-static void token_put(struct api *into, enum api_role role, struct str text)
+static void token_add(struct api *into, enum api_role role, struct str text)
 {
     into->token =
         mem_grow(into->token, &into->token_cap, into->token_count + 1, sizeof *into->token);
     into->token[into->token_count++] = (struct api_token){role, mem_dup(text.p, text.n)};
 }
 
-/* Returns the text before " #", which begins a comment, or "".  A token may contain blanks, so both
- * readings are accepted. */
+/* Returns the text before " #", or "" if there is none.  " #" may begin a comment or be part of the
+ * token, so the caller accepts both tokens. */
 static struct str before_comment(struct str token)
 {
     const char *at = memmem(token.p, token.n, " #", 2);
@@ -104,17 +105,17 @@ static struct str before_comment(struct str token)
 }
 
 /* Reads "ROLE TOKEN".  On an error, returns false with a reason. */
-static bool token_read(struct str line, struct api *into, char error[TEXT_ERROR_MAX])
+static bool parse_line(struct str line, struct api *into, char error[TEXT_ERROR_MAX])
 {
-    struct text_lookalike odd;
+    struct text_lookalike lookalike;
     struct str token = text_trim(line);
     size_t n = 0;
     while (n < token.n && token.p[n] != ' ' && token.p[n] != '\t')
         n++;
-    enum api_role role = api_role_named(str_view(token.p, n));
+    enum api_role role = api_role_parse(str_view(token.p, n));
     token = text_trim(str_view(token.p + n, token.n - n));
-    if (text_lookalike_find(line, &odd)) {
-        text_character_say(line, odd.at, error);
+    if (text_lookalike_find(line, &lookalike)) {
+        text_character_say(line, lookalike.at, error);
         return false;
     }
     if (role == API_ROLE_NONE || token.n < TOKEN_LEN_MIN || into->token_count + 1 >= TOKENS_MAX) {
@@ -124,20 +125,20 @@ static bool token_read(struct str line, struct api *into, char error[TEXT_ERROR_
             TOKEN_LEN_MIN);
         return false;
     }
-    token_put(into, role, token);
+    token_add(into, role, token);
     if (before_comment(token).n >= TOKEN_LEN_MIN)
-        token_put(into, role, before_comment(token));
+        token_add(into, role, before_comment(token));
     return true;
 }
 
-static int tokens_read(struct str text, const char *file, struct api *into,
-                       char out_error[API_ERROR_MAX])
+static int parse_tokens(struct str text, const char *file, struct api *into,
+                        char out_error[API_ERROR_MAX])
 {
-    struct str line, seen;
+    struct str line, trimmed;
     for (unsigned number = 1; str_next(&text, '\n', &line); number++) {
         char why[TEXT_ERROR_MAX];
-        seen = text_trim(line);
-        if (seen.n == 0 || seen.p[0] == '#' || token_read(line, into, why))
+        trimmed = text_trim(line);
+        if (trimmed.n == 0 || trimmed.p[0] == '#' || parse_line(line, into, why))
             continue;
         snprintf(out_error, API_ERROR_MAX, "%s:%u: %s", file, number, why);
         return -EINVAL;
@@ -146,7 +147,7 @@ static int tokens_read(struct str text, const char *file, struct api *into,
 }
 
 /* Reads the file into `fresh`, which is empty. */
-static int tokens_open(const char *file, struct api *fresh, char out_error[API_ERROR_MAX])
+static int load_tokens(const char *file, struct api *fresh, char out_error[API_ERROR_MAX])
 {
     struct buf text = {0};
     char why[TEXT_ERROR_MAX];
@@ -154,7 +155,7 @@ static int tokens_open(const char *file, struct api *fresh, char out_error[API_E
     if (r)
         snprintf(out_error, API_ERROR_MAX, "cannot read \"%s\": %s", file, why);
     else
-        r = tokens_read(buf_str(&text), file, fresh, out_error);
+        r = parse_tokens(buf_str(&text), file, fresh, out_error);
     if (text.n)
         explicit_bzero(text.p, text.n);
     buf_deinit(&text);
@@ -166,23 +167,23 @@ static int tokens_open(const char *file, struct api *fresh, char out_error[API_E
 int api_tokens_check(const char *file, char out_error[API_ERROR_MAX])
 {
     struct api fresh = {0};
-    int r = tokens_open(file, &fresh, out_error);
+    int r = load_tokens(file, &fresh, out_error);
     if (r == 0)
         tokens_free(fresh.token, fresh.token_count);
     return r;
 }
 
-int api_tokens_reload(struct api *a, char out_error[API_ERROR_MAX])
+int api_tokens_reload(struct api *api, char out_error[API_ERROR_MAX])
 {
     struct api fresh = {0};
-    if (!a->token_file)
+    if (!api->token_file)
         return 0;
-    int r = tokens_open(a->token_file, &fresh, out_error);
+    int r = load_tokens(api->token_file, &fresh, out_error);
     if (r)
         return r;
-    tokens_free(a->token, a->token_count);
-    a->token = fresh.token;
-    a->token_count = fresh.token_count;
-    a->token_cap = fresh.token_cap;
+    tokens_free(api->token, api->token_count);
+    api->token = fresh.token;
+    api->token_count = fresh.token_count;
+    api->token_cap = fresh.token_cap;
     return 0;
 }

@@ -1,6 +1,6 @@
 /* /top: the busiest clients and topics, and the slowest subscribers.  SPDX-License-Identifier: Apache-2.0
  *
- * Every node ranks its own; this node adds up the rows of the same name and ranks them again. */
+ * Every node ranks its own clients; this node adds up equal names and ranks them again. */
 #include <stdio.h>
 
 #include "api/peer_priv.h"
@@ -10,9 +10,9 @@
 
 #define GET(j, key) codec_json_get(j, key)
 #define ROWS_MAX 100u
-#define ROWS 10u
+#define ROWS_DEFAULT 10u
 
-/* The lists of an answer, the member with the name of a row, and the one that ranks it. */
+/* The JSON keys of each ranking: of its list, of the name of a row, and of the value to rank by. */
 static const struct list_kind {
     const char *list, *name, *value;
 } kinds[] = {
@@ -21,28 +21,28 @@ static const struct list_kind {
     [BROKER_TOP_LISTENERS] = {"listeners", "listener", "perSecond"},
     {"slowest", "clientId", "queued"},
 };
-#define KINDS countof(kinds)
+#define KIND_COUNT countof(kinds)
 #define SLOWEST BROKER_TOP_KINDS
 
 /* ---- one node ---- */
 
-struct node_answer {
+struct local_top {
     void (*done)(void *arg, struct str json);
     void *arg;
 };
 
 static void put_rate(struct buf *b, const char *name, double per_sec)
 {
-    api_key(b, name);
+    api_put_key(b, name);
     buf_printf(b, "%.1f", per_sec);
 }
 
-static void put_slow(struct buf *b, const struct broker_top *t)
+static void put_slowest(struct buf *b, const struct broker_top *t)
 {
-    api_key(b, kinds[SLOWEST].list);
+    api_put_key(b, kinds[SLOWEST].list);
     buf_put_u8(b, '[');
     for (size_t i = 0; i < t->slow_count; i++) {
-        api_key(b, NULL);
+        api_put_key(b, NULL);
         buf_put_u8(b, '{');
         api_put_text(b, "tenantId", t->slow[i].tenant);
         api_put_text(b, "clientId", t->slow[i].client);
@@ -53,18 +53,19 @@ static void put_slow(struct buf *b, const struct broker_top *t)
     buf_put_u8(b, ']');
 }
 
-static void ranked(void *arg, const struct broker_top *t)
+/* Passes the rankings of this node to the caller of api_top_local, as JSON. */
+static void local_top_done(void *arg, const struct broker_top *t)
 {
-    struct node_answer *n = arg;
+    struct local_top *n = arg;
     struct buf b = {0};
     buf_put_u8(&b, '{');
     put_rate(&b, "publishedPerSecond", t->published_per_sec);
     put_rate(&b, "sentPerSecond", t->sent_per_sec);
     for (size_t k = 0; k < BROKER_TOP_KINDS; k++) {
-        api_key(&b, kinds[k].list);
+        api_put_key(&b, kinds[k].list);
         buf_put_u8(&b, '[');
         for (size_t i = 0; i < t->row_count[k]; i++) {
-            api_key(&b, NULL);
+            api_put_key(&b, NULL);
             buf_put_u8(&b, '{');
             api_put_text(&b, "tenantId", t->row[k][i].tenant);
             api_put_text(&b, kinds[k].name, t->row[k][i].name);
@@ -73,20 +74,21 @@ static void ranked(void *arg, const struct broker_top *t)
         }
         buf_put_u8(&b, ']');
     }
-    put_slow(&b, t);
+    put_slowest(&b, t);
     buf_put_u8(&b, '}');
     n->done(n->arg, buf_str(&b));
     buf_deinit(&b);
     mem_free(n);
 }
 
-void api_top_here(struct api *api, uint64_t limit, void (*done)(void *arg, struct str json),
-                  void *arg)
+void api_top_local(struct api *api, uint64_t limit, void (*done)(void *arg, struct str json),
+                   void *arg)
 {
-    struct node_answer *n = mem_new(sizeof *n);
-    *n = (struct node_answer){done, arg};
-    /* names may be high on no node and high in the sum */
-    broker_top_get(api->conf.broker, (size_t)(limit < ROWS_MAX ? 2 * limit : ROWS_MAX), ranked, n);
+    struct local_top *n = mem_new(sizeof *n);
+    *n = (struct local_top){done, arg};
+    /* extra rows, because a name can rank high in the sum without ranking high on any node */
+    broker_top_get(api->conf.broker, (size_t)(limit < ROWS_MAX ? 2 * limit : ROWS_MAX),
+                   local_top_done, n);
 }
 
 /* ---- all nodes ---- */
@@ -94,18 +96,19 @@ void api_top_here(struct api *api, uint64_t limit, void (*done)(void *arg, struc
 struct row {
     struct str tenant, name; /* owned */
     double value;
-    uint64_t age;
+    uint64_t age_sec;
     struct uuid node;
 };
 
 struct top {
     struct api_request *request;
     uint64_t limit;
-    struct buf nodes, silent;
-    struct row *row[KINDS];
-    size_t count[KINDS], cap[KINDS];
+    struct buf nodes, unanswered; /* open JSON arrays: rates by node; nodes that did not answer */
+    struct row *row[KIND_COUNT];
+    size_t count[KIND_COUNT], cap[KIND_COUNT];
 };
 
+/* Adds a row from one node to a ranking; rows with the same tenant and name are added up. */
 static void row_add(struct top *t, size_t kind, const struct codec_json *j, const struct uuid *node)
 {
     struct str tenant = codec_json_text(GET(j, "tenantId")),
@@ -123,22 +126,22 @@ static void row_add(struct top *t, size_t kind, const struct codec_json *j, cons
                                                   codec_json_u64(GET(j, "ageSeconds")), *node};
 }
 
-static void node_ranked(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
+static void on_node_answer(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
 {
     struct top *t = arg;
     char why[CODEC_JSON_ERROR_MAX];
     struct codec_json *j = answer ? codec_json_parse(answer->text, why) : NULL;
     if (!j) {
-        api_put_uuid(&t->silent, NULL, node);
+        api_put_uuid(&t->unanswered, NULL, node);
         return;
     }
-    api_key(&t->nodes, NULL);
+    api_put_key(&t->nodes, NULL);
     buf_put_u8(&t->nodes, '{');
     api_put_uuid(&t->nodes, "node", node);
     put_rate(&t->nodes, "publishedPerSecond", codec_json_number(GET(j, "publishedPerSecond")));
     put_rate(&t->nodes, "sentPerSecond", codec_json_number(GET(j, "sentPerSecond")));
     buf_put_u8(&t->nodes, '}');
-    for (size_t k = 0; k < KINDS; k++) {
+    for (size_t k = 0; k < KIND_COUNT; k++) {
         const struct codec_json *list = GET(j, kinds[k].list);
         for (size_t i = 0; i < codec_json_count(list); i++)
             row_add(t, k, codec_json_at(list, i), node);
@@ -146,27 +149,28 @@ static void node_ranked(void *arg, const struct uuid *node, const struct api_pee
     codec_json_free(j);
 }
 
-static int by_value(const void *a, const void *b)
+static int compare_highest_first(const void *a, const void *b)
 {
     const struct row *x = a, *y = b;
     return x->value < y->value ? 1 : x->value > y->value ? -1 : str_cmp(x->name, y->name);
 }
 
+/* Sorts a ranking and writes its first `limit` rows. */
 static void put_rows(struct top *t, size_t kind, struct buf *b)
 {
     if (t->count[kind] > 1)
-        qsort(t->row[kind], t->count[kind], sizeof(struct row), by_value);
-    api_key(b, kinds[kind].list);
+        qsort(t->row[kind], t->count[kind], sizeof(struct row), compare_highest_first);
+    api_put_key(b, kinds[kind].list);
     buf_put_u8(b, '[');
     for (size_t i = 0; i < t->count[kind] && i < t->limit; i++) {
         const struct row *r = &t->row[kind][i];
-        api_key(b, NULL);
+        api_put_key(b, NULL);
         buf_put_u8(b, '{');
         api_put_text(b, "tenantId", r->tenant);
         api_put_text(b, kinds[kind].name, r->name);
         if (kind == SLOWEST) {
             api_put_number(b, "queued", (uint64_t)r->value);
-            api_put_number(b, "ageSeconds", r->age);
+            api_put_number(b, "ageSeconds", r->age_sec);
         } else {
             put_rate(b, "perSecond", r->value);
         }
@@ -182,16 +186,16 @@ static void top_end(void *arg)
     struct top *t = arg;
     struct buf b = {0};
     buf_printf(&b, "{\"nodes\":%.*s]", STR_ARG(buf_str(&t->nodes)));
-    for (size_t k = 0; k < KINDS; k++)
+    for (size_t k = 0; k < KIND_COUNT; k++)
         put_rows(t, k, &b);
-    if (t->silent.n > 1) {
-        api_key(&b, "incomplete");
-        buf_printf(&b, "%.*s]", STR_ARG(buf_str(&t->silent)));
+    if (t->unanswered.n > 1) {
+        api_put_key(&b, "incomplete");
+        buf_printf(&b, "%.*s]", STR_ARG(buf_str(&t->unanswered)));
     }
     buf_put_u8(&b, '}');
-    api_json(t->request, 200, &b);
+    api_reply_json(t->request, 200, &b);
     buf_deinit(&b);
-    for (size_t k = 0; k < KINDS; k++) {
+    for (size_t k = 0; k < KIND_COUNT; k++) {
         for (size_t i = 0; i < t->count[k]; i++) {
             mem_free((void *)(uintptr_t)t->row[k][i].tenant.p);
             mem_free((void *)(uintptr_t)t->row[k][i].name.p);
@@ -199,21 +203,21 @@ static void top_end(void *arg)
         mem_free(t->row[k]);
     }
     buf_deinit(&t->nodes);
-    buf_deinit(&t->silent);
+    buf_deinit(&t->unanswered);
     mem_free(t);
 }
 
-void api_top(struct api_request *a)
+void api_top(struct api_request *req)
 {
-    struct api_number limit = {"limit", 1, ROWS_MAX, ROWS};
+    struct api_number_param limit = {"limit", 1, ROWS_MAX, ROWS_DEFAULT};
     uint64_t n;
-    if (!api_number(a, &limit, &n))
+    if (!api_header_number(req, &limit, &n))
         return;
     struct top *t = mem_new(sizeof *t);
-    t->request = a;
+    t->request = req;
     t->limit = n;
     buf_put_u8(&t->nodes, '[');
-    buf_put_u8(&t->silent, '[');
-    api_peer_all(a->api, &(struct api_peer_request){.op = API_PEER_TOP, .count_max = n},
-                 node_ranked, top_end, t);
+    buf_put_u8(&t->unanswered, '[');
+    api_peer_call_all(req->api, &(struct api_peer_request){.op = API_PEER_TOP, .count_max = n},
+                      on_node_answer, top_end, t);
 }

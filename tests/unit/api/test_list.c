@@ -16,9 +16,9 @@ START_TEST(merged_page_ends_at_the_least_bound)
     api_merge_put(&m, &(struct api_merge_row){STR("a"), STR("{}"), .is_stored = false});
     api_merge_put(&m, &(struct api_merge_row){STR("b"), STR("{}"), .is_stored = false});
     api_merge_put(&m, &(struct api_merge_row){STR("c"), STR("{}"), .is_stored = true});
-    api_merge_bound(&m, STR("x"));
-    api_merge_bound(&m, STR("c"));
-    api_merge_bound(&m, STR("d"));
+    api_merge_set_bound(&m, STR("x"));
+    api_merge_set_bound(&m, STR("c"));
+    api_merge_set_bound(&m, STR("d"));
     ck_assert_uint_eq(api_merge_end(&m, 10), 4); /* a, b, b, c: rows before d may be missing */
     ck_assert(m.is_more);
     ck_str(m.row[1].client, STR("b"));
@@ -50,7 +50,7 @@ static void source_page(const uint8_t mask[CLIENTS], unsigned source, struct str
         if (!(mask[i] >> source & 1) || str_cmp(str_of(name), after) <= 0)
             continue;
         if (n++ == limit) {
-            api_merge_bound(m, last);
+            api_merge_set_bound(m, last);
             return;
         }
         api_merge_put(m, &(struct api_merge_row){str_of(name), STR(""), .is_stored = source == 0});
