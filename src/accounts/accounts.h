@@ -32,9 +32,10 @@ struct accounts_record {
 enum accounts_outcome {
     ACCOUNTS_E_CONFLICT = 1, /* the record does not have the expected version */
     ACCOUNTS_E_NONE,         /* there is no record to remove */
-    ACCOUNTS_E_INVALID,      /* the name or value is empty or too long */
+    ACCOUNTS_E_INVALID,      /* the name is empty, or the name or value is too long */
 };
 
+/* Appends the key of a record: the byte of its kind, then its name. */
 void accounts_key(struct buf *out, enum accounts_kind kind, struct str name);
 
 /* --- commands */
@@ -68,7 +69,7 @@ struct accounts_page {
 void accounts_query_list(struct buf *out, const struct accounts_page *p);
 
 struct accounts_reply {
-    struct str rest;
+    struct str rest; /* the records that have not been read yet */
     /* continue after this name; empty: this was the last page */
     struct str after;
 };

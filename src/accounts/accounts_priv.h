@@ -9,7 +9,7 @@
 enum { /* first byte of commands and requests */
        ACCOUNTS_KIND_CHANGE = 0xF1,
        /* requested by tick: removes all records that have expired at the time of the command */
-       ACCOUNTS_KIND_COLLECT,
+       ACCOUNTS_KIND_EXPIRE,
        ACCOUNTS_KIND_LIST,
        ACCOUNTS_KIND_VALUE,
        ACCOUNTS_KIND_BARRIER,
@@ -37,25 +37,28 @@ struct accounts_item {
     struct str key;
     uint64_t hash;
     unsigned refs; /* used by the loop of the machine only */
-    char bytes[];
+    char bytes[];  /* the key, then the value */
 };
 
-void accounts_item_unref(struct accounts_item *i);
+void accounts_item_unref(struct accounts_item *item);
 
 /* Changes by the machine. */
-void accounts_index_put(struct accounts_index *x, struct accounts_item *i);
-void accounts_index_del(struct accounts_index *x, struct str key);
-void accounts_index_barrier_set(struct accounts_index *x, uint64_t barrier);
+void accounts_index_put(struct accounts_index *index, struct accounts_item *item);
+void accounts_index_del(struct accounts_index *index, struct str key);
+void accounts_index_barrier_set(struct accounts_index *index, uint64_t barrier);
 /* Replaces all records at once by `count` others. */
-void accounts_index_replace(struct accounts_index *x, struct accounts_item *const *item,
+void accounts_index_replace(struct accounts_index *index, struct accounts_item *const *item,
                             size_t count);
 
-/* The value of a row, and the change in a command. */
+/* One change in a command. */
 struct accounts_change {
     struct str key, value;
-    uint64_t expected, until_ms;
+    uint64_t expected; /* version that the record must have; 0: no record; or ACCOUNTS_ANY */
+    uint64_t until_ms; /* expiry time; 0: never */
     bool is_del;
 };
+
+/* The value of a row: value, version and expiry time of a record. */
 void accounts_value_encode(struct buf *out, const struct accounts_record *r);
 must_use bool accounts_value_decode(struct str value, struct accounts_record *out);
 must_use bool accounts_change_decode(struct str bytes, struct accounts_change *out);

@@ -16,15 +16,15 @@ struct accounts_index_conf {
 };
 
 struct accounts_index *accounts_index_new(const struct accounts_index_conf *conf);
-struct accounts_index *accounts_index_free(struct accounts_index *x);
+struct accounts_index *accounts_index_free(struct accounts_index *index);
 
 /* NULL: there is no such record. */
-const struct accounts_record *accounts_index_find(const struct accounts_index *x,
+const struct accounts_record *accounts_index_find(const struct accounts_index *index,
                                                   enum accounts_kind kind, struct str name);
 
 /* Grows with every change of a record of this kind. */
-uint64_t accounts_index_version(const struct accounts_index *x, enum accounts_kind kind);
+uint64_t accounts_index_version(const struct accounts_index *index, enum accounts_kind kind);
 /* The number of records of this kind. */
-size_t accounts_index_count(const struct accounts_index *x, enum accounts_kind kind);
+size_t accounts_index_count(const struct accounts_index *index, enum accounts_kind kind);
 /* The barrier of the last accounts_command_barrier that this node has applied. */
-uint64_t accounts_index_barrier(const struct accounts_index *x);
+uint64_t accounts_index_barrier(const struct accounts_index *index);

@@ -3,7 +3,7 @@
  * 1. There is one item for each row.
  * 2. The index has the items of the machine, except between reset and loaded: then it still has the
  *    former ones, so that clients can log in while a replica loads a snapshot.
- * 3. An item is in the heap exactly when it expires.
+ * 3. An item is in the heap exactly when it has an expiry time.
  * 4. The hash of the machine is the sum of the hashes of its items, independent of their order. */
 #include "accounts/accounts_priv.h"
 #include "base/hash.h"
@@ -12,12 +12,12 @@
 #include "codec/record.h"
 
 #define STATE_SEED 0x6163636f /* fixed, because processes compare state hashes */
-#define COLLECT_MAX 1000u     /* limit for the expired records that one command removes */
-#define LIST_STEPS 20000u     /* records that one page may visit */
-#define LIST_BYTES (1u << 20)
+#define EXPIRE_MAX 1000u      /* limit for the expired records that one command removes */
+#define LIST_STEPS_MAX 20000u /* records that one page may visit */
+#define LIST_BYTES_MAX (1u << 20)
 
 struct entry {
-    struct heap_node due;
+    struct heap_node expiry;
     struct accounts_item *item;
     uint64_t hash;
     struct skip_node node; /* must be last, because its pointers follow */
@@ -26,9 +26,9 @@ struct entry {
 struct machine {
     struct accounts_index *index;
     struct skip entries;
-    struct heap due;
+    struct heap expiry; /* entries by expiry time */
     uint64_t count, hash;
-    bool is_loading;
+    bool is_loading; /* between reset and loaded */
 };
 
 static struct entry *entry_find(const struct machine *m, struct str key)
@@ -37,16 +37,18 @@ static struct entry *entry_find(const struct machine *m, struct str key)
     return n ? container_of(n, struct entry, node) : NULL;
 }
 
-static void entry_drop(struct machine *m, struct entry *e)
+/* Removes the entry from the machine's memory only, not from the index or the stored rows. */
+static void entry_free(struct machine *m, struct entry *e)
 {
     skip_del(&m->entries, &e->node);
-    heap_del(&m->due, &e->due);
+    heap_del(&m->expiry, &e->expiry);
     m->hash -= e->hash;
     m->count--;
     accounts_item_unref(e->item);
     mem_free(e);
 }
 
+/* Copies the record into one allocation.  key is the byte of the kind, followed by the name. */
 static struct accounts_item *item_new(struct str key, const struct accounts_record *r)
 {
     struct accounts_item *i = mem_new(sizeof *i + key.n + r->value.n);
@@ -62,13 +64,13 @@ static struct accounts_item *item_new(struct str key, const struct accounts_reco
     return i;
 }
 
-/* Sets the record of a key; replaces an existing one. */
+/* Sets or replaces the record of a key in memory.  row is its stored form, for the state hash. */
 static void entry_set(struct machine *m, struct str key, const struct accounts_record *r,
                       struct str row)
 {
     struct entry *old = entry_find(m, key);
     if (old)
-        entry_drop(m, old);
+        entry_free(m, old);
     unsigned height = skip_height(&m->entries);
     struct entry *e = mem_new(sizeof *e + height * sizeof e->node.next[0]);
     e->item = item_new(key, r);
@@ -79,30 +81,31 @@ static void entry_set(struct machine *m, struct str key, const struct accounts_r
     m->count++;
     skip_put(&m->entries, &e->node);
     if (r->until_ms != 0)
-        heap_put(&m->due, &e->due, r->until_ms);
+        heap_put(&m->expiry, &e->expiry, r->until_ms);
     if (m->index && !m->is_loading)
         accounts_index_put(m->index, e->item);
 }
 
 /* ---- applying ---- */
 
-static void remove_entry(struct machine *m, struct entry *e, struct range_out *out)
+static void delete_record(struct machine *m, struct entry *e, struct range_out *out)
 {
     range_out_del(out, e->node.key);
     if (m->index)
         accounts_index_del(m->index, e->node.key);
-    entry_drop(m, e);
+    entry_free(m, e);
 }
 
-static bool is_valid(const struct accounts_change *c)
+static bool is_change_valid(const struct accounts_change *c)
 {
     return c->key.n > 1 && c->key.n <= ACCOUNTS_NAME_MAX + 1 && c->value.n <= ACCOUNTS_VALUE_MAX;
 }
 
+/* Puts or deletes a record that has the expected version.  Returns 0 or enum accounts_outcome. */
 static uint8_t apply_change(struct machine *m, const struct accounts_change *c, uint64_t version,
                             struct range_out *out)
 {
-    if (!is_valid(c))
+    if (!is_change_valid(c))
         return ACCOUNTS_E_INVALID;
     struct entry *e = entry_find(m, c->key);
     if (c->is_del && !e)
@@ -110,7 +113,7 @@ static uint8_t apply_change(struct machine *m, const struct accounts_change *c, 
     if (c->expected != ACCOUNTS_ANY && c->expected != (e ? e->item->record.version : 0))
         return ACCOUNTS_E_CONFLICT;
     if (c->is_del) {
-        remove_entry(m, e, out);
+        delete_record(m, e, out);
         return 0;
     }
     struct accounts_record r = {.value = c->value, .version = version, .until_ms = c->until_ms};
@@ -128,7 +131,7 @@ static bool is_change(const struct codec_field *f)
 }
 
 /* Checks the whole command first, so that an invalid command changes nothing. */
-static bool changes_are_whole(struct codec_cursor c)
+static bool can_decode_changes(struct codec_cursor c)
 {
     struct codec_field f;
     struct accounts_change change;
@@ -143,10 +146,10 @@ static void apply_changes(struct machine *m, struct codec_cursor c, const struct
 {
     struct codec_field f;
     struct accounts_change change;
-    /* (index, sub) is unique, and of several changes of a record in one command only the last can
-     * be seen */
+    /* The position of the command in the log is unique.  Its changes can share one version, as
+     * only the last change of a record is ever visible. */
     uint64_t version = in->index << 20 | (in->sub & 0xfffff);
-    if (!changes_are_whole(c))
+    if (!can_decode_changes(c))
         return;
     while (codec_record_next(&c, &f))
         if (is_change(&f) && accounts_change_decode(f.bytes, &change)) {
@@ -155,20 +158,21 @@ static void apply_changes(struct machine *m, struct codec_cursor c, const struct
         }
 }
 
-static void apply_collect(struct machine *m, uint64_t now_ms, struct range_out *out)
+static void apply_expire(struct machine *m, uint64_t now_ms, struct range_out *out)
 {
     struct heap_node *n;
     /* Records with the same expiry time are removed together, because the heaps of different
      * replicas may order them differently. */
     usec_t last = 0;
-    for (unsigned k = 0; (n = heap_top(&m->due)) != NULL && n->at <= now_ms; k++) {
-        if (k >= COLLECT_MAX && n->at > last)
+    for (unsigned k = 0; (n = heap_top(&m->expiry)) != NULL && n->at <= now_ms; k++) {
+        if (k >= EXPIRE_MAX && n->at > last)
             break;
         last = n->at;
-        remove_entry(m, container_of(n, struct entry, due), out);
+        delete_record(m, container_of(n, struct entry, expiry), out);
     }
 }
 
+/* Shows this node that it has applied all commands that were committed before the barrier. */
 static void apply_barrier(const struct machine *m, struct codec_cursor c)
 {
     struct codec_field f;
@@ -186,20 +190,20 @@ static void machine_apply(void *arg, const struct range_apply *in, struct range_
         return;
     if (kind == ACCOUNTS_KIND_CHANGE)
         apply_changes(arg, c, in, out);
-    else if (kind == ACCOUNTS_KIND_COLLECT)
-        apply_collect(arg, hlc_ms(in->hlc), out);
+    else if (kind == ACCOUNTS_KIND_EXPIRE)
+        apply_expire(arg, hlc_ms(in->hlc), out);
     else if (kind == ACCOUNTS_KIND_BARRIER)
         apply_barrier(arg, c);
 }
 
 /* ---- queries ---- */
 
-struct page {
+struct query {
     struct str kind, name, after, contains;
     uint32_t count_max;
 };
 
-static bool has_text(struct str name, struct str text)
+static bool contains_text(struct str name, struct str text)
 {
     return text.n == 0 || (name.n >= text.n && memmem(name.p, name.n, text.p, text.n));
 }
@@ -213,11 +217,11 @@ static void put_row(struct buf *out, struct str key, const struct accounts_recor
     buf_deinit(&row);
 }
 
-static void find_one(const struct machine *m, const struct page *p, struct buf *reply)
+static void query_record(const struct machine *m, const struct query *query, struct buf *reply)
 {
     struct buf key = {0};
-    buf_put_str(&key, p->kind);
-    buf_put_str(&key, p->name);
+    buf_put_str(&key, query->kind);
+    buf_put_str(&key, query->name);
     const struct entry *e = entry_find(m, buf_str(&key));
     buf_put_varint(reply, 0); /* no further page */
     if (e)
@@ -225,27 +229,30 @@ static void find_one(const struct machine *m, const struct page *p, struct buf *
     buf_deinit(&key);
 }
 
-static void list(const struct machine *m, const struct page *p, uint64_t now_ms, struct buf *reply)
+/* Replies with the name after which the next page begins (empty: none), then the matching records
+ * that have not expired. */
+static void query_page(const struct machine *m, const struct query *query, uint64_t now_ms,
+                       struct buf *reply)
 {
     struct buf from = {0}, rows = {0};
     struct str last = STR("");
     uint32_t count = 0, steps = 0;
-    buf_put_str(&from, p->kind);
-    buf_put_str(&from, p->after);
-    if (p->after.n)
+    buf_put_str(&from, query->kind);
+    buf_put_str(&from, query->after);
+    if (query->after.n)
         buf_put_u8(&from, 0); /* the first key after it */
     struct skip_node *n = skip_seek(&m->entries, buf_str(&from));
-    for (; n && n->key.p[0] == p->kind.p[0]; n = n->next[0]) {
+    for (; n && n->key.p[0] == query->kind.p[0]; n = n->next[0]) {
         const struct accounts_record *r = &container_of(n, struct entry, node)->item->record;
-        if (count == p->count_max || steps++ == LIST_STEPS || rows.n >= LIST_BYTES)
+        if (count == query->count_max || steps++ == LIST_STEPS_MAX || rows.n >= LIST_BYTES_MAX)
             break;
         last = r->name;
-        if (!has_text(r->name, p->contains) || (r->until_ms && r->until_ms <= now_ms))
+        if (!contains_text(r->name, query->contains) || (r->until_ms && r->until_ms <= now_ms))
             continue;
         count++;
         put_row(&rows, n->key, r);
     }
-    bool is_last = !n || n->key.p[0] != p->kind.p[0];
+    bool is_last = !n || n->key.p[0] != query->kind.p[0];
     buf_put_sized(reply, is_last ? STR("") : last);
     buf_put_str(reply, buf_str(&rows));
     buf_deinit(&from);
@@ -258,31 +265,31 @@ static int machine_query(void *arg, uint64_t hlc, struct str request, struct buf
     struct codec_cursor c = codec_cursor_of(request);
     struct codec_field f;
     uint8_t kind, version;
-    struct page p = {STR(""), STR(""), STR(""), STR(""), 1};
+    struct query query = {STR(""), STR(""), STR(""), STR(""), 1};
     (void)scan;
     codec_record_head(&c, &kind, &version);
     while (codec_record_next(&c, &f)) {
         if (f.tag == ACCOUNTS_TAG_KEY && f.is_bytes)
-            p.kind = f.bytes;
+            query.kind = f.bytes;
         else if (f.tag == ACCOUNTS_TAG_NAME && f.is_bytes)
-            p.name = f.bytes;
+            query.name = f.bytes;
         else if (f.tag == ACCOUNTS_TAG_AFTER && f.is_bytes)
-            p.after = f.bytes;
+            query.after = f.bytes;
         else if (f.tag == ACCOUNTS_TAG_CONTAINS && f.is_bytes)
-            p.contains = f.bytes;
+            query.contains = f.bytes;
         else if (f.tag == ACCOUNTS_TAG_MAX && f.u64 > 0)
-            p.count_max = f.u64 < ACCOUNTS_PAGE_MAX ? (uint32_t)f.u64 : ACCOUNTS_PAGE_MAX;
+            query.count_max = f.u64 < ACCOUNTS_PAGE_MAX ? (uint32_t)f.u64 : ACCOUNTS_PAGE_MAX;
     }
-    if (c.bad || version != ACCOUNTS_VERSION || kind != ACCOUNTS_KIND_LIST || p.kind.n != 1)
+    if (c.bad || version != ACCOUNTS_VERSION || kind != ACCOUNTS_KIND_LIST || query.kind.n != 1)
         return RANGE_QUERY_E_INVALID;
-    if (p.name.n)
-        find_one(arg, &p, reply);
+    if (query.name.n)
+        query_record(arg, &query, reply);
     else
-        list(arg, &p, hlc_ms(hlc), reply);
+        query_page(arg, &query, hlc_ms(hlc), reply);
     return 0;
 }
 
-/* ---- life ---- */
+/* ---- life cycle ---- */
 
 static void *machine_new(void *arg)
 {
@@ -293,17 +300,17 @@ static void *machine_new(void *arg)
     return m;
 }
 
-static void drop_all(struct machine *m)
+static void free_entries(struct machine *m)
 {
     for (struct skip_node *n; (n = skip_first(&m->entries)) != NULL;)
-        entry_drop(m, container_of(n, struct entry, node));
+        entry_free(m, container_of(n, struct entry, node));
 }
 
 static void machine_free(void *arg)
 {
     struct machine *m = arg;
-    drop_all(m);
-    heap_deinit(&m->due);
+    free_entries(m);
+    heap_deinit(&m->expiry);
     mem_free(m);
 }
 
@@ -311,7 +318,7 @@ static void machine_reset(void *arg, const struct range_bounds *b)
 {
     struct machine *m = arg;
     (void)b; /* there is only one range */
-    drop_all(m);
+    free_entries(m);
     m->is_loading = true;
 }
 
@@ -322,6 +329,7 @@ static void machine_load(void *arg, struct str key, struct str value)
         entry_set(arg, key, &r, value);
 }
 
+/* All rows are loaded: replaces the records of the index in one step. */
 static void machine_loaded(void *arg)
 {
     struct machine *m = arg;
@@ -336,13 +344,15 @@ static void machine_loaded(void *arg)
     mem_free(all);
 }
 
+/* Requests a command that removes expired records, if there are any.  Returns the earliest expiry
+ * time. */
 static uint64_t machine_tick(void *arg, uint64_t hlc, struct buf *out_command)
 {
     struct machine *m = arg;
-    uint64_t due_ms = heap_deadline(&m->due);
-    if (due_ms <= hlc_ms(hlc))
-        codec_record_begin(out_command, ACCOUNTS_KIND_COLLECT, ACCOUNTS_VERSION);
-    return due_ms;
+    uint64_t expiry_ms = heap_deadline(&m->expiry);
+    if (expiry_ms <= hlc_ms(hlc))
+        codec_record_begin(out_command, ACCOUNTS_KIND_EXPIRE, ACCOUNTS_VERSION);
+    return expiry_ms;
 }
 
 static uint64_t machine_state_hash(void *arg)
