@@ -17,8 +17,8 @@
 #define HEAD_MAX 4096u
 #define NAME_MAX_BYTES 64u
 #define PART_MAX ((size_t)64 << 20) /* far above the largest row */
-#define PIECE ((size_t)128 << 10)
-#define LEVEL 3
+#define CHUNK_BYTES ((size_t)128 << 10)
+#define COMPRESSION_LEVEL 3
 
 struct ctl_archive {
     int fd;
@@ -26,14 +26,14 @@ struct ctl_archive {
     ZSTD_DCtx *reader;
     struct buf file;  /* bytes from or for the file */
     size_t file_at;   /* reader: first unused byte */
-    struct buf text;  /* reader: decompressed and not yet used */
-    size_t used;      /* bytes of `text` that the last part occupies */
+    struct buf plain; /* reader: decompressed and not yet used; writer: the head */
+    size_t used;      /* bytes of `plain` that the last part occupies */
     struct buf store; /* name of the current store */
-    struct buf stores;
+    struct buf stores; /* see ctl_archive_stores */
     uint64_t row_bytes;
     size_t frame_left; /* reader: 0 at the end of the frame */
-    bool is_full;      /* reader: zstd may have more without more input */
-    bool has_head, is_over;
+    bool has_more_output; /* reader: zstd may yield more bytes without more input */
+    bool has_head, is_finished;
 };
 
 /* --- writing */
@@ -50,12 +50,12 @@ static int file_write(struct ctl_archive *a)
     return 0;
 }
 
-static int put(struct ctl_archive *a, struct str s, ZSTD_EndDirective how)
+static int compress_and_write(struct ctl_archive *a, struct str s, ZSTD_EndDirective how)
 {
     ZSTD_inBuffer in = {s.p, s.n, 0};
     size_t left = 1;
     while (in.pos < in.size || (how == ZSTD_e_end && left > 0)) {
-        ZSTD_outBuffer out = {buf_reserve(&a->file, PIECE), PIECE, 0};
+        ZSTD_outBuffer out = {buf_reserve(&a->file, CHUNK_BYTES), CHUNK_BYTES, 0};
         left = ZSTD_compressStream2(a->writer, &out, &in, how);
         if (ZSTD_isError(left))
             return -EIO;
@@ -72,12 +72,12 @@ static int put_record(struct ctl_archive *a, char kind, struct str s)
     struct buf head = {0};
     buf_put_u8(&head, (uint8_t)kind);
     buf_put_varint(&head, s.n);
-    int r = put(a, buf_str(&head), ZSTD_e_continue);
+    int r = compress_and_write(a, buf_str(&head), ZSTD_e_continue);
     buf_deinit(&head);
-    return r ? r : put(a, s, ZSTD_e_continue);
+    return r ? r : compress_and_write(a, s, ZSTD_e_continue);
 }
 
-struct ctl_archive *ctl_archive_write(int fd, struct str about)
+struct ctl_archive *ctl_archive_writer_new(int fd, struct str description)
 {
     struct ctl_archive *a = mem_new(sizeof *a);
     struct buf head = {0};
@@ -85,28 +85,29 @@ struct ctl_archive *ctl_archive_write(int fd, struct str about)
     a->writer = ZSTD_createCCtx();
     must(a->writer != NULL);
     must(!ZSTD_isError(ZSTD_CCtx_setParameter(a->writer, ZSTD_c_checksumFlag, 1)));
-    must(!ZSTD_isError(ZSTD_CCtx_setParameter(a->writer, ZSTD_c_compressionLevel, LEVEL)));
-    buf_printf(&head, MAGIC "%d %.*s\n", CTL_ARCHIVE_VERSION, STR_ARG(about));
-    buf_put_str(&a->text, buf_str(&head)); /* written with the first record */
+    must(!ZSTD_isError(
+        ZSTD_CCtx_setParameter(a->writer, ZSTD_c_compressionLevel, COMPRESSION_LEVEL)));
+    buf_printf(&head, MAGIC "%d %.*s\n", CTL_ARCHIVE_VERSION, STR_ARG(description));
+    buf_put_str(&a->plain, buf_str(&head)); /* written with the first record */
     buf_deinit(&head);
     return a;
 }
 
-/* Writes the head, whose errors the caller could not get before. */
+/* Writes the first line once.  This is delayed because ctl_archive_writer_new cannot fail. */
 static int put_head(struct ctl_archive *a)
 {
-    int r = a->has_head ? 0 : put(a, buf_str(&a->text), ZSTD_e_continue);
+    int r = a->has_head ? 0 : compress_and_write(a, buf_str(&a->plain), ZSTD_e_continue);
     a->has_head = true;
     return r;
 }
 
-int ctl_archive_store(struct ctl_archive *a, struct str name)
+int ctl_archive_put_store(struct ctl_archive *a, struct str name)
 {
     int r = put_head(a);
     return r ? r : put_record(a, 'S', name);
 }
 
-int ctl_archive_rows(struct ctl_archive *a, struct str rows)
+int ctl_archive_put_rows(struct ctl_archive *a, struct str rows)
 {
     a->row_bytes += rows.n;
     return rows.n > 0 ? put_record(a, 'R', rows) : 0;
@@ -118,14 +119,14 @@ int ctl_archive_end(struct ctl_archive *a)
     int r = put_head(a);
     buf_put_u8(&end, 'E');
     buf_put_u64(&end, a->row_bytes);
-    r = r ? r : put(a, buf_str(&end), ZSTD_e_end);
+    r = r ? r : compress_and_write(a, buf_str(&end), ZSTD_e_end);
     buf_deinit(&end);
     return r;
 }
 
 /* --- reading */
 
-struct ctl_archive *ctl_archive_read(int fd)
+struct ctl_archive *ctl_archive_reader_new(int fd)
 {
     struct ctl_archive *a = mem_new(sizeof *a);
     a->fd = fd;
@@ -135,7 +136,7 @@ struct ctl_archive *ctl_archive_read(int fd)
     return a;
 }
 
-/* Reads from the file if everything was used.  Returns the number of available bytes, or -errno. */
+/* Refills the input buffer if it is used up.  Returns the number of available bytes, or -errno. */
 static ssize_t file_read(struct ctl_archive *a)
 {
     if (a->file_at < a->file.n)
@@ -143,7 +144,7 @@ static ssize_t file_read(struct ctl_archive *a)
     a->file.n = a->file_at = 0;
     ssize_t n;
     do
-        n = read(a->fd, buf_reserve(&a->file, PIECE), PIECE);
+        n = read(a->fd, buf_reserve(&a->file, CHUNK_BYTES), CHUNK_BYTES);
     while (n < 0 && errno == EINTR);
     if (n < 0)
         return -errno;
@@ -151,20 +152,21 @@ static ssize_t file_read(struct ctl_archive *a)
     return n;
 }
 
-/* Decompresses until `text` has n bytes.  E_DAMAGED: the file ends before, or is wrong. */
-static int fill(struct ctl_archive *a, size_t n)
+/* Decompresses until `plain` has at least n bytes.  Returns 0, -errno, or E_DAMAGED if the file
+ * ends earlier or is corrupt. */
+static int decompress_until(struct ctl_archive *a, size_t n)
 {
-    while (a->text.n < n) {
-        ssize_t have = a->frame_left > 0 && !a->is_full ? file_read(a) : 0;
-        if (have < 0 || (have == 0 && !a->is_full))
-            return have < 0 ? (int)have : CTL_ARCHIVE_E_DAMAGED;
-        ZSTD_inBuffer in = {a->file.p + a->file_at, (size_t)have, 0};
-        ZSTD_outBuffer out = {buf_reserve(&a->text, PIECE), PIECE, 0};
+    while (a->plain.n < n) {
+        ssize_t available = a->frame_left > 0 && !a->has_more_output ? file_read(a) : 0;
+        if (available < 0 || (available == 0 && !a->has_more_output))
+            return available < 0 ? (int)available : CTL_ARCHIVE_E_DAMAGED;
+        ZSTD_inBuffer in = {a->file.p + a->file_at, (size_t)available, 0};
+        ZSTD_outBuffer out = {buf_reserve(&a->plain, CHUNK_BYTES), CHUNK_BYTES, 0};
         a->frame_left = ZSTD_decompressStream(a->reader, &out, &in);
         if (ZSTD_isError(a->frame_left))
             return CTL_ARCHIVE_E_DAMAGED;
-        a->is_full = out.pos == out.size;
-        a->text.n += out.pos;
+        a->has_more_output = out.pos == out.size;
+        a->plain.n += out.pos;
         a->file_at += in.pos;
     }
     return 0;
@@ -175,14 +177,14 @@ static int read_head(struct ctl_archive *a, struct ctl_archive_part *out)
 {
     struct str magic = STR(MAGIC);
     size_t n = magic.n;
-    int r = fill(a, n);
-    if (r == CTL_ARCHIVE_E_DAMAGED || (r == 0 && !str_has_prefix(buf_str(&a->text), magic)))
-        return CTL_ARCHIVE_E_ALIEN;
-    while (r == 0 && a->text.p[n - 1] != '\n' && n < HEAD_MAX)
-        r = fill(a, ++n);
-    if (r || a->text.p[n - 1] != '\n')
+    int r = decompress_until(a, n);
+    if (r == CTL_ARCHIVE_E_DAMAGED || (r == 0 && !str_has_prefix(buf_str(&a->plain), magic)))
+        return CTL_ARCHIVE_E_NOT_BACKUP;
+    while (r == 0 && a->plain.p[n - 1] != '\n' && n < HEAD_MAX)
+        r = decompress_until(a, ++n);
+    if (r || a->plain.p[n - 1] != '\n')
         return r ? r : CTL_ARCHIVE_E_DAMAGED;
-    struct str line = str_view(a->text.p + magic.n, n - magic.n - 1), version;
+    struct str line = str_view(a->plain.p + magic.n, n - magic.n - 1), version;
     uint64_t number;
     if (!str_next(&line, ' ', &version) || !str_to_u64(version, &number))
         return CTL_ARCHIVE_E_DAMAGED;
@@ -192,31 +194,33 @@ static int read_head(struct ctl_archive *a, struct ctl_archive_part *out)
     return number > CTL_ARCHIVE_VERSION ? CTL_ARCHIVE_E_VERSION : 0;
 }
 
-/* Nothing may follow the end record.  This also makes zstd check its checksum. */
+/* Checks the end record: 'E' and 8 bytes.  Trying to read a tenth byte proves that nothing follows,
+ * and makes zstd verify its checksum. */
 static int read_end(struct ctl_archive *a)
 {
     struct codec_cursor c;
-    int r = fill(a, 9);
+    int r = decompress_until(a, 9);
     if (r)
         return r;
-    c = codec_cursor_of(str_view(a->text.p + 1, 8));
-    if (codec_cursor_u64(&c) != a->row_bytes || a->text.n != 9 ||
-        fill(a, 10) != CTL_ARCHIVE_E_DAMAGED || a->frame_left != 0 || file_read(a) != 0)
+    c = codec_cursor_of(str_view(a->plain.p + 1, 8));
+    if (codec_cursor_u64(&c) != a->row_bytes || a->plain.n != 9 ||
+        decompress_until(a, 10) != CTL_ARCHIVE_E_DAMAGED || a->frame_left != 0 || file_read(a) != 0)
         return CTL_ARCHIVE_E_DAMAGED;
-    a->is_over = true;
+    a->is_finished = true;
     return CTL_ARCHIVE_E_END;
 }
 
-/* Reads the length of a record.  *out_n: bytes of kind and length. */
+/* Reads the varint after the kind of a record into *out_len.  *out_n is the size of kind and
+ * varint. */
 static int read_length(struct ctl_archive *a, size_t *out_n, size_t *out_len)
 {
     for (*out_n = 2; *out_n <= 11; ++*out_n) {
-        int r = fill(a, *out_n);
+        int r = decompress_until(a, *out_n);
         if (r)
             return r;
-        if (a->text.p[*out_n - 1] & 0x80)
+        if (a->plain.p[*out_n - 1] & 0x80)
             continue;
-        struct codec_cursor c = codec_cursor_of(str_view(a->text.p + 1, *out_n - 1));
+        struct codec_cursor c = codec_cursor_of(str_view(a->plain.p + 1, *out_n - 1));
         uint64_t n = codec_cursor_varint(&c);
         *out_len = (size_t)n;
         return c.bad || n > PART_MAX ? CTL_ARCHIVE_E_DAMAGED : 0;
@@ -228,10 +232,10 @@ static int read_record(struct ctl_archive *a, struct str *out)
 {
     size_t n, len = 0;
     int r = read_length(a, &n, &len);
-    r = r ? r : fill(a, n + len);
+    r = r ? r : decompress_until(a, n + len);
     if (r)
         return r;
-    *out = str_view(a->text.p + n, len);
+    *out = str_view(a->plain.p + n, len);
     a->used = n + len;
     return 0;
 }
@@ -251,18 +255,20 @@ struct str ctl_archive_stores(const struct ctl_archive *a)
     return buf_str(&a->stores);
 }
 
+/* Returns the description first, then each 'R' record with the store of the preceding 'S'
+ * record. */
 int ctl_archive_next(struct ctl_archive *a, struct ctl_archive_part *out)
 {
     struct str body;
     int r = 0;
-    if (a->is_over)
+    if (a->is_finished)
         return CTL_ARCHIVE_E_END;
-    buf_drop(&a->text, a->used);
+    buf_drop(&a->plain, a->used);
     a->used = 0;
     if (!a->has_head)
         return read_head(a, out);
-    while (r == 0 && (r = fill(a, 1)) == 0) {
-        char kind = (char)a->text.p[0];
+    while (r == 0 && (r = decompress_until(a, 1)) == 0) {
+        char kind = (char)a->plain.p[0];
         if (kind == 'E')
             return read_end(a);
         if ((kind != 'S' && kind != 'R') || (kind == 'R' && a->store.n == 0))
@@ -278,7 +284,7 @@ int ctl_archive_next(struct ctl_archive *a, struct ctl_archive_part *out)
         a->store.n = 0;
         if (r == 0)
             store_begin(a, body);
-        buf_drop(&a->text, a->used);
+        buf_drop(&a->plain, a->used);
         a->used = 0;
     }
     return r;
@@ -291,7 +297,7 @@ struct ctl_archive *ctl_archive_free(struct ctl_archive *a)
     ZSTD_freeCCtx(a->writer);
     ZSTD_freeDCtx(a->reader);
     buf_deinit(&a->file);
-    buf_deinit(&a->text);
+    buf_deinit(&a->plain);
     buf_deinit(&a->store);
     buf_deinit(&a->stores);
     return mem_free(a);

@@ -16,18 +16,18 @@
 
 struct ctl_archive;
 
-/* Begins a backup in an open file.  about: a JSON object in one line. */
-struct ctl_archive *ctl_archive_write(int fd, struct str about) must_use;
+/* Begins a backup in an open file.  description: a JSON object in one line. */
+struct ctl_archive *ctl_archive_writer_new(int fd, struct str description) must_use;
 /* These return 0 or -errno. */
-must_use int ctl_archive_store(struct ctl_archive *a, struct str name);
-must_use int ctl_archive_rows(struct ctl_archive *a, struct str rows);
+must_use int ctl_archive_put_store(struct ctl_archive *a, struct str name);
+must_use int ctl_archive_put_rows(struct ctl_archive *a, struct str rows);
 must_use int ctl_archive_end(struct ctl_archive *a); /* writes the end; free the archive next */
 
 enum ctl_archive_outcome {
-    CTL_ARCHIVE_E_END = 1, /* the backup is complete, and this was all */
-    CTL_ARCHIVE_E_ALIEN,   /* not a backup of Bilrost */
-    CTL_ARCHIVE_E_VERSION, /* a newer format */
-    CTL_ARCHIVE_E_DAMAGED, /* truncated or changed */
+    CTL_ARCHIVE_E_END = 1,    /* all parts were read, and the backup is complete */
+    CTL_ARCHIVE_E_NOT_BACKUP, /* not a backup of Bilrost */
+    CTL_ARCHIVE_E_VERSION,    /* a newer format */
+    CTL_ARCHIVE_E_DAMAGED,    /* truncated or changed */
 };
 
 struct ctl_archive_part {
@@ -36,7 +36,7 @@ struct ctl_archive_part {
 };
 
 /* Begins to read.  The first part is the description. */
-struct ctl_archive *ctl_archive_read(int fd) must_use;
+struct ctl_archive *ctl_archive_reader_new(int fd) must_use;
 /* Returns 0 with the next part, an outcome above, or -errno.  The strings are valid until the next
  * call. */
 must_use int ctl_archive_next(struct ctl_archive *a, struct ctl_archive_part *out);

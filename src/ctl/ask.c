@@ -18,7 +18,7 @@
 
 #define HEADERS_MAX 16
 #define TRACE_SECONDS "300"
-#define PAGE 500u      /* rows per request */
+#define PAGE_ROWS 500u /* rows per request */
 #define PAGE_SUBS 200u /* the maximum of the API */
 #define BODY_BYTES_MAX ((size_t)256 << 20)
 
@@ -32,16 +32,17 @@ struct request {
     struct buf body;
 };
 
-static void header_add(struct request *a, const char *name, struct str value)
+static void header_add(struct request *req, const char *name, struct str value)
 {
-    must(a->header_count < HEADERS_MAX);
-    struct buf *b = &a->header[a->header_count++];
+    must(req->header_count < HEADERS_MAX);
+    struct buf *b = &req->header[req->header_count++];
     buf_printf(b, "%s: ", name);
     for (size_t i = 0; i < value.n; i++) /* a line break would begin another header */
         buf_put_u8(b, value.p[i] == '\r' || value.p[i] == '\n' ? ' ' : (uint8_t)value.p[i]);
 }
 
-static int print_error(const char *target, int r)
+/* Prints the -errno r with a hint, and returns the exit code. */
+static int report_connection_error(const char *target, int r)
 {
     if (r == -EKEYREJECTED) {
         fprintf(stderr,
@@ -95,7 +96,7 @@ static const char *meaning_of(struct str word)
 }
 
 /* Prints the reason of a rejected request and returns the exit code. */
-static int refused(int status, struct str body)
+static int report_rejection(int status, struct str body)
 {
     while (body.n && body.p[body.n - 1] == '\n')
         body.n--;
@@ -106,40 +107,43 @@ static int refused(int status, struct str body)
                         "this bilrostctl; use a newer node (-H)\n");
         return CTL_EXIT_PROTOCOL;
     }
-    bool is_role = (status == 401 || status == 403) && meaning_of(body)[0] == 0;
-    return is_role ? CTL_EXIT_PERMISSION : CTL_EXIT_REFUSED;
+    bool is_forbidden = (status == 401 || status == 403) && meaning_of(body)[0] == 0;
+    return is_forbidden ? CTL_EXIT_PERMISSION : CTL_EXIT_REFUSED;
 }
 
-static int body_read(struct request *a, const char *arg)
+/* Takes the body from the argument, or from standard input for "-".  Returns 0 or an exit code. */
+static int body_read(struct request *req, const char *arg)
 {
     if (strcmp(arg, "-") != 0) {
-        buf_put_str(&a->body, str_of(arg));
+        buf_put_str(&req->body, str_of(arg));
         return 0;
     }
     for (;;) {
-        ssize_t n = read(STDIN_FILENO, buf_reserve(&a->body, 65536), 65536);
+        ssize_t n = read(STDIN_FILENO, buf_reserve(&req->body, 65536), 65536);
         if (n == 0)
             return 0;
-        if (n < 0 || a->body.n > BODY_BYTES_MAX) {
+        if (n < 0 || req->body.n > BODY_BYTES_MAX) {
             fprintf(stderr, "bilrostctl: standard input: %s\n",
                     n < 0 ? strerrordesc_np(errno) : "too long");
             return CTL_EXIT_USAGE;
         }
-        a->body.n += (size_t)n;
+        req->body.n += (size_t)n;
     }
 }
 
-static int password_read(struct request *a)
+/* Asks for a password and makes its hash the body.  Returns 0 or an exit code. */
+static int password_read(struct request *req)
 {
     char json[CTL_PASSWD_JSON_MAX];
-    int code = ctl_passwd_json(a->options->passwd, json);
+    int code = ctl_passwd_json(req->options->passwd, json);
     if (code == 0)
-        buf_put_str(&a->body, str_of(json));
+        buf_put_str(&req->body, str_of(json));
     return code;
 }
 
-/* p == NULL: the header is left out. */
-static struct str value_of(const struct ctl_options *o, struct str v)
+/* Replaces a placeholder of command.def by the value of its option; other text is unchanged. p ==
+ * NULL: leave the header out. */
+static struct str expand_placeholder(const struct ctl_options *o, struct str v)
 {
     return str_eq(v, STR("@T"))   ? str_of(o->tenant)
            : str_eq(v, STR("@N")) ? o->has_tenant ? str_of(o->tenant) : str_view(NULL, 0)
@@ -150,67 +154,70 @@ static struct str value_of(const struct ctl_options *o, struct str v)
                                   : v;
 }
 
-/* Converts the arguments of the command to headers and body. */
-static int fill(struct request *a, int argc, char *const *arg)
+/* Converts the arguments to headers and body, as the column "headers" of command.def says: NAME
+ * takes the next argument, NAME=VALUE is fixed, and @ is the body.  Returns 0 or an exit code. */
+static int request_build(struct request *req, int argc, char *const *arg)
 {
-    struct str rest = str_of(a->command->headers), word, name;
+    struct str rest = str_of(req->command->headers), word, name;
     int at = 0, r = 0;
     while (r == 0 && rest.n && str_next(&rest, ' ', &word)) {
-        char z[64];
+        char name_text[64];
         const char *eq = memchr(word.p, '=', word.n);
         if (str_eq(word, STR("@=password"))) {
-            r = password_read(a);
+            r = password_read(req);
         } else if (eq) {
             struct str value = str_view(eq + 1, word.n - (size_t)(eq + 1 - word.p));
             name = str_view(word.p, (size_t)(eq - word.p));
-            str_copy(z, sizeof z, name);
-            value = value_of(a->options, value);
+            str_copy(name_text, sizeof name_text, name);
+            value = expand_placeholder(req->options, value);
             if (value.p)
-                header_add(a, z, value);
+                header_add(req, name_text, value);
         } else if (at < argc && str_eq(word, STR("@"))) {
-            r = body_read(a, arg[at++]);
+            r = body_read(req, arg[at++]);
         } else if (at < argc) {
-            str_copy(z, sizeof z, word);
-            header_add(a, z, str_of(arg[at++]));
+            str_copy(name_text, sizeof name_text, word);
+            header_add(req, name_text, str_of(arg[at++]));
         }
     }
-    if (a->options->token) {
+    if (req->options->token) {
         struct buf b = {0};
-        buf_printf(&b, "Bearer %s", a->options->token);
-        header_add(a, "Authorization", buf_str(&b));
+        buf_printf(&b, "Bearer %s", req->options->token);
+        header_add(req, "Authorization", buf_str(&b));
         buf_deinit(&b);
     }
     return r;
 }
 
-static int tls_open(struct request *a)
+/* Prepares TLS if the target is https.  Returns 0 or an exit code. */
+static int tls_open(struct request *req)
 {
-    struct net_tls_conf conf = {.ca_file = a->options->ca, .verify = NET_TLS_VERIFY_REQUIRED};
+    struct net_tls_conf conf = {.ca_file = req->options->ca, .verify = NET_TLS_VERIFY_REQUIRED};
     char error[NET_TLS_ERROR_MAX];
-    if (strncmp(a->options->target, "https:", 6) != 0 || net_tls_new(&conf, error, &a->tls) == 0)
+    if (strncmp(req->options->target, "https:", 6) != 0 ||
+        net_tls_new(&conf, error, &req->tls) == 0)
         return 0;
     fprintf(stderr, "bilrostctl: %s\n", error);
     return CTL_EXIT_USAGE;
 }
 
-static void request_deinit(struct request *a)
+static void request_deinit(struct request *req)
 {
-    net_tls_unref(a->tls);
-    for (size_t i = 0; i < a->header_count; i++)
-        buf_deinit(&a->header[i]);
-    buf_deinit(&a->body);
+    net_tls_unref(req->tls);
+    for (size_t i = 0; i < req->header_count; i++)
+        buf_deinit(&req->header[i]);
+    buf_deinit(&req->body);
 }
 
 /* Sends one request; `after` and `limit` are only for pages.  Returns 0 with the body, or prints an
  * error and returns an exit code. */
-static int fetch(struct request *a, struct str after, uint64_t limit, struct buf *out)
+static int fetch(struct request *req, struct str after, uint64_t limit, struct buf *out)
 {
     struct str header[HEADERS_MAX + 2];
     struct buf extra[2] = {{0}};
     size_t n = 0;
     int status = 0;
-    for (; n < a->header_count; n++)
-        header[n] = buf_str(&a->header[n]);
+    for (; n < req->header_count; n++)
+        header[n] = buf_str(&req->header[n]);
     if (limit) {
         buf_printf(&extra[0], "limit: %llu", (unsigned long long)limit);
         header[n++] = buf_str(&extra[0]);
@@ -219,53 +226,54 @@ static int fetch(struct request *a, struct str after, uint64_t limit, struct buf
         buf_printf(&extra[1], "after: %.*s", STR_ARG(after));
         header[n++] = buf_str(&extra[1]);
     }
-    struct net_http_fetch_conf request = {.target = a->options->target,
-                                          .method = a->command->method,
-                                          .path = a->command->path,
-                                          .header = header,
-                                          .header_count = n,
-                                          .body = buf_str(&a->body),
-                                          .tls = a->tls,
-                                          .timeout_usec = 70 * USEC_SEC};
-    struct ctl_trace trace = {.is_json = a->options->is_json};
-    if (a->command->show == CTL_SHOW_TRACE) {
-        request.part = ctl_trace_part;
-        request.arg = &trace;
+    struct net_http_fetch_conf conf = {.target = req->options->target,
+                                       .method = req->command->method,
+                                       .path = req->command->path,
+                                       .header = header,
+                                       .header_count = n,
+                                       .body = buf_str(&req->body),
+                                       .tls = req->tls,
+                                       .timeout_usec = 70 * USEC_SEC};
+    struct ctl_trace trace = {.is_json = req->options->is_json};
+    if (req->command->show == CTL_SHOW_TRACE) {
+        conf.part = ctl_trace_part;
+        conf.arg = &trace;
     }
-    int r = net_http_fetch(&request, &status, out);
+    int r = net_http_fetch(&conf, &status, out);
     buf_deinit(&trace.rest);
     buf_deinit(&extra[0]);
     buf_deinit(&extra[1]);
     if (r)
-        return print_error(a->options->target, r);
-    return status / 100 == 2 ? 0 : refused(status, buf_str(out));
+        return report_connection_error(req->options->target, r);
+    return status / 100 == 2 ? 0 : report_rejection(status, buf_str(out));
 }
 
 int ctl_call(const struct ctl_options *o, const struct ctl_call *c, struct buf *out)
 {
     struct ctl_command command = {.method = c->method, .path = c->path, .headers = ""};
-    struct request a = {.options = o, .command = &command};
-    int r = fill(&a, 0, NULL);
+    struct request req = {.options = o, .command = &command};
+    int r = request_build(&req, 0, NULL);
     for (size_t i = 0; i < countof(c->header) && c->header[i]; i++)
-        buf_put_str(&a.header[a.header_count++], str_of(c->header[i]));
-    buf_put_str(&a.body, c->body);
-    r = r ? r : tls_open(&a);
+        buf_put_str(&req.header[req.header_count++], str_of(c->header[i]));
+    buf_put_str(&req.body, c->body);
+    r = r ? r : tls_open(&req);
     out->n = 0;
-    r = r ? r : fetch(&a, STR(""), 0, out);
-    request_deinit(&a);
+    r = r ? r : fetch(&req, STR(""), 0, out);
+    request_deinit(&req);
     return r;
 }
 
-static bool print(const struct request *a, struct str body)
+/* Returns true if the answer shows a critical alarm. */
+static bool print_answer(const struct request *req, struct str body)
 {
     struct buf out = {0};
     bool is_critical = false;
-    if (a->options->is_json) {
+    if (req->options->is_json) {
         buf_put_str(&out, body);
         if (out.n == 0 || out.p[out.n - 1] != '\n')
             buf_put_u8(&out, '\n');
     } else {
-        is_critical = ctl_show(a->command->show, body, net_clock_wall() / USEC_MSEC, &out);
+        is_critical = ctl_show(req->command->show, body, net_clock_wall() / USEC_MSEC, &out);
     }
     fwrite(out.p, 1, out.n, stdout);
     buf_deinit(&out);
@@ -273,7 +281,7 @@ static bool print(const struct request *a, struct str body)
 }
 
 /* The JSON member with the rows of a paged list; NULL: not a paged list. */
-static const char *rows_of(const struct ctl_command *c)
+static const char *rows_key_of(const struct ctl_command *c)
 {
     return c->show == CTL_SHOW_SESSIONS   ? "sessions"
            : c->show == CTL_SHOW_SUBS     ? "subscriptions"
@@ -284,21 +292,21 @@ static const char *rows_of(const struct ctl_command *c)
 }
 
 /* Requests and prints all pages of a list. */
-static int pages(struct request *a)
+static int run_paged(struct request *req)
 {
-    uint64_t left = a->options->limit ? a->options->limit : UINT64_MAX;
-    uint64_t max = a->command->show == CTL_SHOW_SUBS ? PAGE_SUBS : PAGE;
+    uint64_t left = req->options->limit ? req->options->limit : UINT64_MAX;
+    uint64_t max = req->command->show == CTL_SHOW_SUBS ? PAGE_SUBS : PAGE_ROWS;
     struct buf after = {0}, body = {0};
     int r = 0;
     do {
         char why[CODEC_JSON_ERROR_MAX];
         body.n = 0;
-        r = fetch(a, buf_str(&after), left < max ? left : max, &body);
+        r = fetch(req, buf_str(&after), left < max ? left : max, &body);
         if (r)
             break;
-        (void)print(a, buf_str(&body));
+        (void)print_answer(req, buf_str(&body));
         struct codec_json *j = codec_json_parse(buf_str(&body), why);
-        size_t count = codec_json_count(codec_json_get(j, rows_of(a->command)));
+        size_t count = codec_json_count(codec_json_get(j, rows_key_of(req->command)));
         left -= count < left ? count : left;
         after.n = 0;
         buf_put_str(&after, codec_json_text(codec_json_get(j, "after")));
@@ -309,26 +317,27 @@ static int pages(struct request *a)
     return r;
 }
 
-static int run(struct request *a)
+static int run_request(struct request *req)
 {
     struct buf body = {0};
-    if (rows_of(a->command))
-        return pages(a);
-    int r = fetch(a, STR(""), 0, &body);
-    if (r == 0 && a->command->show != CTL_SHOW_TRACE && print(a, buf_str(&body)))
+    if (rows_key_of(req->command))
+        return run_paged(req);
+    int r = fetch(req, STR(""), 0, &body);
+    if (r == 0 && req->command->show != CTL_SHOW_TRACE && print_answer(req, buf_str(&body)))
         r = CTL_EXIT_REFUSED;
     buf_deinit(&body);
     return r;
 }
 
-int ctl_ask(const struct ctl_options *o, const struct ctl_command *c, int argc, char *const *arg)
+int ctl_request_run(const struct ctl_options *o, const struct ctl_command *c, int argc,
+                    char *const *arg)
 {
-    struct request a = {.options = o, .command = c};
-    int r = fill(&a, argc, arg);
+    struct request req = {.options = o, .command = c};
+    int r = request_build(&req, argc, arg);
     if (r == 0)
-        r = tls_open(&a);
+        r = tls_open(&req);
     if (r == 0)
-        r = run(&a);
-    request_deinit(&a);
+        r = run_request(&req);
+    request_deinit(&req);
     return r;
 }

@@ -18,13 +18,13 @@ struct ctl_options {
     const char *target, *token, *tenant, *qos, *ca;
     uint64_t limit; /* 0: no limit */
     char seconds[24]; /* of --for; empty: not given */
-    const char *why;
+    const char *why;  /* the reason of a ban */
     bool has_tenant; /* --tenant was given */
-    enum ctl_passwd_what passwd;
-    bool is_json, is_sure;
+    enum ctl_passwd_action passwd; /* -s or -x */
+    bool is_json, is_confirmed;    /* --json, --yes */
 };
 
-/* A request of a command that needs several of them. */
+/* One HTTP request, for commands that send several, such as backup and import. */
 struct ctl_call {
     const char *method, *path;
     const char *header[6]; /* each "name: value"; NULL after the last */
@@ -33,6 +33,7 @@ struct ctl_call {
 /* Returns 0 with the body of the answer, or prints an error and returns an exit code. */
 int ctl_call(const struct ctl_options *o, const struct ctl_call *c, struct buf *out);
 
-/* Prints to standard output, and errors to standard error.  Returns an exit code.  The number of
- * arguments must be valid for the command. */
-int ctl_ask(const struct ctl_options *o, const struct ctl_command *c, int argc, char *const *arg);
+/* Sends the request of a command and prints the answer, or an error to standard error.  Returns an
+ * exit code.  The number of arguments must be valid for the command. */
+int ctl_request_run(const struct ctl_options *o, const struct ctl_command *c, int argc,
+                    char *const *arg);

@@ -19,13 +19,14 @@
 #include "ctl/keep.h"
 #include "net/clock.h"
 
-#define ATTEMPT_MAX 5             /* a backup begins anew when a node fails at a bad moment */
-#define KEEP_USEC (20 * USEC_SEC) /* the nodes keep a backup for a minute */
+#define ATTEMPT_MAX 5              /* a backup starts again if a node fails during it */
+#define RENEW_USEC (20 * USEC_SEC) /* the nodes drop a backup that is not renewed for a minute */
 #define BYTES_PER_SEC (32u << 20) /* so that clients do not notice the backup */
-#define PIECE ((size_t)128 << 10) /* below the default of apiServerConfig.maxContentLength */
+#define CHUNK_BYTES ((size_t)128 << 10) /* below the default of apiServerConfig.maxContentLength */
 #define EXIT_DAMAGED 65
 
-static int fail(const char *file, int error)
+/* Prints the error and returns the exit code. */
+static int report_errno(const char *file, int error)
 {
     fprintf(stderr, "bilrostctl: %s: %s\n", file, strerrordesc_np(error));
     return CTL_EXIT_REFUSED;
@@ -37,19 +38,20 @@ struct backup {
     const struct ctl_options *options;
     const char *file;
     struct ctl_archive *archive;
-    char id[64];
-    struct buf page, after; /* after: hexadecimal key */
-    usec_t began, kept;
+    char id[64]; /* the header backup_id */
+    struct buf page;
+    struct buf after; /* the header that asks for the next page */
+    usec_t started_at, renewed_at;
     uint64_t bytes;
 };
 
-static void header(char out[256], const char *name, struct str value)
+static void format_header(char out[256], const char *name, struct str value)
 {
     snprintf(out, 256, "%s: %.*s", name, STR_ARG(value));
 }
 
-/* Sets `after` to the last key of the page.  False: this is not a page of rows. */
-static bool page_end(struct backup *b)
+/* Sets the header `after` to the last key of the page.  Returns false if the page is malformed. */
+static bool advance_cursor(struct backup *b)
 {
     struct codec_cursor c = codec_cursor_of(buf_str(&b->page));
     struct str key = STR("");
@@ -65,26 +67,28 @@ static bool page_end(struct backup *b)
     return !c.bad;
 }
 
-/* Waits if the backup is faster than its rate, and tells the nodes that it goes on. */
-static int pace(struct backup *b)
+/* Sleeps if the backup is ahead of its rate limit, and renews it on the nodes when that is due. */
+static int throttle_and_renew(struct backup *b)
 {
-    struct buf none = {0};
-    usec_t now = net_clock_now(), due = b->began + b->bytes * USEC_SEC / BYTES_PER_SEC;
+    struct buf ignored = {0};
+    usec_t now = net_clock_now(), due = b->started_at + b->bytes * USEC_SEC / BYTES_PER_SEC;
     if (due > now)
         usleep((useconds_t)(due - now));
-    if (net_clock_now() < b->kept + KEEP_USEC)
+    if (net_clock_now() < b->renewed_at + RENEW_USEC)
         return 0;
-    b->kept = net_clock_now();
-    int r = ctl_call(b->options, &(struct ctl_call){"PUT", "/backup", {b->id}, STR("")}, &none);
-    buf_deinit(&none);
+    b->renewed_at = net_clock_now();
+    int r = ctl_call(b->options, &(struct ctl_call){"PUT", "/backup", {b->id}, STR("")}, &ignored);
+    buf_deinit(&ignored);
     return r;
 }
 
-static int read_range(struct backup *b, struct str store, struct str range)
+/* Copies all pages of a range to the archive.  Returns 0 or an exit code, which is negated if
+ * another attempt cannot help. */
+static int copy_range(struct backup *b, struct str store, struct str range)
 {
     char name[256], id[256];
-    header(name, "store_name", store);
-    header(id, "range_id", range);
+    format_header(name, "store_name", store);
+    format_header(id, "range_id", range);
     b->after.n = 0;
     for (;;) {
         const char *after = b->after.n ? (const char *)b->after.p : NULL;
@@ -93,21 +97,22 @@ static int read_range(struct backup *b, struct str store, struct str range)
                          &b->page);
         if (r || b->page.n == 0)
             return r;
-        if (!page_end(b)) {
+        if (!advance_cursor(b)) {
             fputs("bilrostctl: the node sent an invalid answer\n", stderr);
             return CTL_EXIT_PROTOCOL;
         }
         b->bytes += b->page.n;
-        r = ctl_archive_rows(b->archive, buf_str(&b->page));
+        r = ctl_archive_put_rows(b->archive, buf_str(&b->page));
         if (r)
-            return -fail(b->file, -r);
-        r = pace(b);
+            return -report_errno(b->file, -r);
+        r = throttle_and_renew(b);
         if (r)
             return r;
     }
 }
 
-static int read_all(struct backup *b, const struct codec_json *ranges)
+/* Copies the ranges that POST /backup has listed.  Returns the same as copy_range. */
+static int copy_ranges(struct backup *b, const struct codec_json *ranges)
 {
     char last[64] = "";
     int r = 0;
@@ -116,58 +121,59 @@ static int read_all(struct backup *b, const struct codec_json *ranges)
         struct str store = codec_json_text(codec_json_get(one, "store"));
         if (!str_eq(store, str_of(last))) {
             str_copy(last, sizeof last, store);
-            r = ctl_archive_store(b->archive, store);
+            r = ctl_archive_put_store(b->archive, store);
             if (r)
-                return -fail(b->file, -r);
+                return -report_errno(b->file, -r);
         }
-        r = read_range(b, store, codec_json_text(codec_json_get(one, "id")));
+        r = copy_range(b, store, codec_json_text(codec_json_get(one, "id")));
     }
     return r;
 }
 
 /* Removes line breaks, so that the description is one line. */
-static void one_line(struct buf *b)
+static void join_lines(struct buf *b)
 {
     for (size_t i = 0; i < b->n; i++)
         if (b->p[i] == '\n')
             b->p[i] = ' ';
 }
 
-/* One attempt.  Returns 0, an exit code after which another attempt can succeed, or a negative exit
- * code. */
+/* Takes a backup and writes it to fd.  Returns 0 or an exit code, which is negated if another
+ * attempt cannot help. */
 static int try_backup(struct backup *b, int fd)
 {
     char why[CODEC_JSON_ERROR_MAX];
-    struct buf about = {0}, none = {0};
-    int r = ctl_call(b->options, &(struct ctl_call){"POST", "/backup", {0}, STR("")}, &about);
+    struct buf description = {0}, ignored = {0};
+    int r = ctl_call(b->options, &(struct ctl_call){"POST", "/backup", {0}, STR("")}, &description);
     if (r) {
-        buf_deinit(&about);
-        return -r; /* the node has already tried for long */
+        buf_deinit(&description);
+        return -r; /* the node has already retried */
     }
-    one_line(&about);
-    struct codec_json *j = codec_json_parse(buf_str(&about), why);
+    join_lines(&description);
+    struct codec_json *j = codec_json_parse(buf_str(&description), why);
     snprintf(b->id, sizeof b->id, "backup_id: %.*s",
              STR_ARG(codec_json_text(codec_json_get(j, "id"))));
-    b->archive = ctl_archive_write(fd, buf_str(&about));
-    b->began = b->kept = net_clock_now();
+    b->archive = ctl_archive_writer_new(fd, buf_str(&description));
+    b->started_at = b->renewed_at = net_clock_now();
     b->bytes = 0;
-    r = read_all(b, codec_json_get(j, "ranges"));
+    r = copy_ranges(b, codec_json_get(j, "ranges"));
     if (r == 0) {
         r = ctl_archive_end(b->archive);
-        r = r ? -fail(b->file, -r) : 0;
+        r = r ? -report_errno(b->file, -r) : 0;
     }
     b->archive = ctl_archive_free(b->archive);
     /* Otherwise the nodes end it after a minute. */
     if (r == 0)
         (void)ctl_call(b->options, &(struct ctl_call){"DELETE", "/backup", {b->id}, STR("")},
-                       &none);
+                       &ignored);
     codec_json_free(j);
-    buf_deinit(&about);
-    buf_deinit(&none);
+    buf_deinit(&description);
+    buf_deinit(&ignored);
     return r;
 }
 
-static int backup_to(const struct ctl_options *o, const char *file, int fd)
+/* Repeats a failed backup from the start, except on standard output.  Returns an exit code. */
+static int backup_to_fd(const struct ctl_options *o, const char *file, int fd)
 {
     struct backup b = {.options = o, .file = file};
     bool is_file = strcmp(file, "-") != 0;
@@ -180,7 +186,7 @@ static int backup_to(const struct ctl_options *o, const char *file, int fd)
         if (i > 0) {
             fputs("bilrostctl: beginning the backup again\n", stderr);
             if (ftruncate(fd, 0) || lseek(fd, 0, SEEK_SET) < 0)
-                r = -fail(file, errno);
+                r = -report_errno(file, errno);
         }
         r = r < 0 ? r : try_backup(&b, fd);
     }
@@ -189,7 +195,8 @@ static int backup_to(const struct ctl_options *o, const char *file, int fd)
     return r < 0 ? -r : r;
 }
 
-static int backup_file(const struct ctl_options *o, const char *file)
+/* Writes FILE.part, and renames it when it is complete and synced. */
+static int backup_to_file(const struct ctl_options *o, const char *file)
 {
     struct buf part = {0};
     buf_printf(&part, "%s.part", file);
@@ -197,9 +204,9 @@ static int backup_file(const struct ctl_options *o, const char *file)
     const char *path = (const char *)part.p;
     /* Messages and client identifiers are not for other users. */
     int fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    int r = fd < 0 ? fail(path, errno) : backup_to(o, file, fd);
+    int r = fd < 0 ? report_errno(path, errno) : backup_to_fd(o, file, fd);
     if (r == 0 && (fsync(fd) || rename(path, file)))
-        r = fail(file, errno);
+        r = report_errno(file, errno);
     if (r && fd >= 0)
         (void)unlink(path);
     if (fd >= 0)
@@ -220,52 +227,53 @@ int ctl_backup(const struct ctl_options *o, const char *file, const char *keep)
         return CTL_EXIT_USAGE;
     }
     if (strcmp(file, "-") == 0)
-        return backup_to(o, file, STDOUT_FILENO);
+        return backup_to_fd(o, file, STDOUT_FILENO);
     if (!is_dir)
-        return backup_file(o, file);
-    ctl_keep_name(file, net_clock_wall() / USEC_MSEC, &path);
+        return backup_to_file(o, file);
+    ctl_backup_dir_new_path(file, net_clock_wall() / USEC_MSEC, &path);
     buf_put_u8(&path, 0);
-    int r = backup_file(o, (const char *)path.p);
-    int e = r == 0 && keep ? ctl_keep_last(file, count) : 0;
+    int r = backup_to_file(o, (const char *)path.p);
+    int e = r == 0 && keep ? ctl_backup_dir_prune(file, count) : 0;
     buf_deinit(&path);
-    return e ? fail(file, -e) : r;
+    return e ? report_errno(file, -e) : r;
 }
 
 /* ---- restore ---- */
 
-static int wrong(const char *file, int r)
+static int report_archive_error(const char *file, int r)
 {
-    const char *what = r == CTL_ARCHIVE_E_ALIEN     ? "this is not a backup of Bilrost"
+    const char *what = r == CTL_ARCHIVE_E_NOT_BACKUP ? "this is not a backup of Bilrost"
                        : r == CTL_ARCHIVE_E_VERSION ? "a newer version of Bilrost wrote this backup"
                                                     : "this backup is truncated or damaged";
     if (r < 0)
-        return fail(file, -r);
+        return report_errno(file, -r);
     fprintf(stderr, "bilrostctl: %s: %s. Nothing was changed\n", file, what);
     return EXIT_DAMAGED;
 }
 
 /* Reads the whole file.  Appends the names of its stores. */
-static int check(int fd, const char *file, struct buf *stores)
+static int verify_archive(int fd, const char *file, struct buf *stores)
 {
     struct ctl_archive_part part;
-    struct ctl_archive *a = ctl_archive_read(fd);
+    struct ctl_archive *a = ctl_archive_reader_new(fd);
     int r;
     while ((r = ctl_archive_next(a, &part)) == 0)
         continue;
     buf_put_str(stores, ctl_archive_stores(a));
     ctl_archive_free(a);
-    return r == CTL_ARCHIVE_E_END ? 0 : wrong(file, r);
+    return r == CTL_ARCHIVE_E_END ? 0 : report_archive_error(file, r);
 }
 
-static int send(const struct ctl_options *o, const char *id, const struct ctl_archive_part *part)
+static int send_part(const struct ctl_options *o, const char *id,
+                     const struct ctl_archive_part *part)
 {
     char name[256];
     struct str rest = part->rows;
     struct buf answer = {0};
     int r = 0;
-    header(name, "store_name", part->store);
+    format_header(name, "store_name", part->store);
     while (r == 0 && rest.n > 0) {
-        size_t n = rest.n < PIECE ? rest.n : PIECE;
+        size_t n = rest.n < CHUNK_BYTES ? rest.n : CHUNK_BYTES;
         struct ctl_call c = {"PUT", "/restore", {id, name}, str_view(rest.p, n)};
         r = ctl_call(o, &c, &answer);
         rest = str_view(rest.p + n, rest.n - n);
@@ -274,13 +282,14 @@ static int send(const struct ctl_options *o, const char *id, const struct ctl_ar
     return r;
 }
 
-static int send_all(const struct ctl_options *o, int fd, const char *file, struct str stores)
+/* Begins a restore of these stores, sends all rows and ends it.  Returns an exit code. */
+static int send_archive(const struct ctl_options *o, int fd, const char *file, struct str stores)
 {
     char id[64], why[CODEC_JSON_ERROR_MAX];
     struct ctl_archive_part part;
     struct buf answer = {0};
     char names[256];
-    header(names, "store_name", stores);
+    format_header(names, "store_name", stores);
     struct ctl_call begin = {"POST", "/restore", {"confirm: replaces-all", names}, STR("")};
     int r = ctl_call(o, &begin, &answer), next = 0;
     if (r) {
@@ -289,11 +298,12 @@ static int send_all(const struct ctl_options *o, int fd, const char *file, struc
     }
     struct codec_json *j = codec_json_parse(buf_str(&answer), why);
     snprintf(id, sizeof id, "restore_id: %.*s", STR_ARG(codec_json_text(codec_json_get(j, "id"))));
-    struct ctl_archive *a = ctl_archive_read(fd);
+    struct ctl_archive *a = ctl_archive_reader_new(fd);
     while (r == 0 && (next = ctl_archive_next(a, &part)) == 0)
-        r = part.store.n > 0 ? send(o, id, &part) : 0;
+        r = part.store.n > 0 ? send_part(o, id, &part) : 0;
     if (r == 0 && next != CTL_ARCHIVE_E_END)
-        r = fail(file, next < 0 ? -next : EIO); /* the file has changed since it was checked */
+        r = report_errno(file,
+                         next < 0 ? -next : EIO); /* the file has changed since it was checked */
     if (r == 0)
         r = ctl_call(o, &(struct ctl_call){"PUT", "/restore/end", {id}, STR("")}, &answer);
     if (r)
@@ -307,7 +317,7 @@ static int send_all(const struct ctl_options *o, int fd, const char *file, struc
 }
 
 /* Copies standard input to a file without a name, because a restore reads it twice. */
-static int spool(void)
+static int spool_stdin(void)
 {
     const char *dir = getenv("TMPDIR");
     uint8_t piece[65536];
@@ -324,14 +334,15 @@ static int spool(void)
 
 int ctl_restore(const struct ctl_options *o, const char *file)
 {
-    int fd = strcmp(file, "-") == 0 ? spool() : open(file, O_RDONLY | O_CLOEXEC);
+    int fd = strcmp(file, "-") == 0 ? spool_stdin() : open(file, O_RDONLY | O_CLOEXEC);
     if (fd < 0)
-        return fail(file, errno);
+        return report_errno(file, errno);
     struct buf stores = {0};
-    int r = lseek(fd, 0, SEEK_SET) < 0 ? fail(file, errno) : check(fd, file, &stores);
+    int r =
+        lseek(fd, 0, SEEK_SET) < 0 ? report_errno(file, errno) : verify_archive(fd, file, &stores);
     if (r == 0)
-        r = lseek(fd, 0, SEEK_SET) < 0 ? fail(file, errno)
-                                       : send_all(o, fd, file, buf_str(&stores));
+        r = lseek(fd, 0, SEEK_SET) < 0 ? report_errno(file, errno)
+                                       : send_archive(o, fd, file, buf_str(&stores));
     buf_deinit(&stores);
     close(fd);
     return r;

@@ -34,7 +34,7 @@ static const struct {
 static const struct {
     int code;
     const char *what;
-} exits[] = {
+} exit_codes[] = {
     {0, "done"},
     {1, "the node rejected the request, or status shows a critical alarm"},
     {64, "wrong usage"},
@@ -63,6 +63,7 @@ const struct ctl_command *ctl_command_find(int argc, char *const *argv, int *out
     return found;
 }
 
+/* Counts the words of c->args: [WORD] is optional, and "..." allows any number. */
 void ctl_command_arity(const struct ctl_command *c, int *out_min, int *out_max)
 {
     struct str rest = str_of(c->args), word;
@@ -76,7 +77,7 @@ void ctl_command_arity(const struct ctl_command *c, int *out_min, int *out_max)
 }
 
 /* Writes "name sub ARGS". */
-static size_t title(const struct ctl_command *c, char out[80])
+static size_t format_synopsis(const struct ctl_command *c, char out[80])
 {
     struct buf b = {0};
     buf_printf(&b, "%s%s%s%s%s", c->name, c->sub[0] ? " " : "", c->sub, c->args[0] ? " " : "",
@@ -91,7 +92,7 @@ void ctl_command_usage(struct buf *out)
     char text[80];
     buf_put_str(out, STR("Usage: bilrostctl [OPTIONS] COMMAND\n\n"));
     for (size_t i = 0; i < countof(table); i++) {
-        size_t n = title(&table[i], text);
+        size_t n = format_synopsis(&table[i], text);
         buf_printf(out, n > 32 ? "  %s\n  %-32s  %s\n" : "  %-32s  %s%s\n", text,
                    n > 32 ? "" : table[i].what, n > 32 ? table[i].what : "");
     }
@@ -99,8 +100,8 @@ void ctl_command_usage(struct buf *out)
     for (size_t i = 0; i < countof(option); i++)
         buf_printf(out, "  %-14s %-8s %s\n", option[i].name, option[i].arg, option[i].what);
     buf_put_str(out, STR("\nExit codes:\n"));
-    for (size_t i = 0; i < countof(exits); i++)
-        buf_printf(out, "  %2d  %s\n", exits[i].code, exits[i].what);
+    for (size_t i = 0; i < countof(exit_codes); i++)
+        buf_printf(out, "  %2d  %s\n", exit_codes[i].code, exit_codes[i].what);
     buf_put_str(out, STR("\nbilrostctl help COMMAND describes a command.\n"));
 }
 
@@ -112,7 +113,7 @@ bool ctl_command_help(const char *name, struct buf *out)
         const struct ctl_command *c = &table[i];
         if (strcmp(c->name, name) != 0)
             continue;
-        title(c, text);
+        format_synopsis(c, text);
         buf_printf(out, "%sbilrostctl %s\n    %s\n", is_known ? "\n" : "", text, c->what);
         if (c->more[0])
             buf_printf(out, "    %s\n", c->more);
@@ -188,9 +189,9 @@ void ctl_command_manual(struct buf *out)
         buf_put_str(out, STR(".\n"));
     }
     buf_put_str(out, STR(".SH EXIT STATUS\n"));
-    for (size_t i = 0; i < countof(exits); i++) {
-        buf_printf(out, ".TP\n\\fB%d\\fR\n", exits[i].code);
-        roff_put(out, exits[i].what);
+    for (size_t i = 0; i < countof(exit_codes); i++) {
+        buf_printf(out, ".TP\n\\fB%d\\fR\n", exit_codes[i].code);
+        roff_put(out, exit_codes[i].what);
         buf_put_str(out, STR(".\n"));
     }
     buf_put_str(
@@ -204,7 +205,8 @@ void ctl_command_manual(struct buf *out)
 
 /* ---- completion ---- */
 
-static bool is_first(size_t i)
+/* The table has one row for each subcommand.  True for the first row of a command. */
+static bool is_first_with_name(size_t i)
 {
     for (size_t k = 0; k < i; k++)
         if (strcmp(table[k].name, table[i].name) == 0)
@@ -212,14 +214,15 @@ static bool is_first(size_t i)
     return true;
 }
 
-static void names_put(struct buf *out)
+static void put_names(struct buf *out)
 {
     for (size_t i = 0; i < countof(table); i++)
-        if (is_first(i))
+        if (is_first_with_name(i))
             buf_printf(out, " %s", table[i].name);
 }
 
-static bool subs_put(const char *name, struct buf *out)
+/* Returns false if the command has none. */
+static bool put_subcommands(const char *name, struct buf *out)
 {
     bool has_any = false;
     for (size_t i = 0; i < countof(table); i++)
@@ -230,7 +233,7 @@ static bool subs_put(const char *name, struct buf *out)
     return has_any;
 }
 
-static const char longs[] =
+static const char long_options[] =
     "--host --token --tenant --qos --ca --limit --for --why --json --yes --version --help";
 
 static void complete_bash(struct buf *out)
@@ -248,16 +251,16 @@ static void complete_bash(struct buf *out)
                          "        esac\n"
                          "    done\n"
                          "    case $cur in -*) COMPREPLY=($(compgen -W '"));
-    buf_put_str(out, str_of(longs));
+    buf_put_str(out, str_of(long_options));
     buf_put_str(out, STR("' -- \"$cur\")); return ;; esac\n    case $cmd in\n"));
     buf_put_str(out, STR("    '') COMPREPLY=($(compgen -W '"));
-    names_put(out);
+    put_names(out);
     buf_put_str(out, STR("' -- \"$cur\")) ;;\n    help) COMPREPLY=($(compgen -W '"));
-    names_put(out);
+    put_names(out);
     buf_put_str(out, STR("' -- \"$cur\")) ;;\n"));
     for (size_t i = 0; i < countof(table); i++) {
         struct buf subs = {0};
-        if (is_first(i) && subs_put(table[i].name, &subs))
+        if (is_first_with_name(i) && put_subcommands(table[i].name, &subs))
             buf_printf(out, "    %s) COMPREPLY=($(compgen -W '%.*s' -- \"$cur\")) ;;\n",
                        table[i].name, STR_ARG(buf_str(&subs)));
         buf_deinit(&subs);
@@ -283,7 +286,7 @@ static void complete_zsh(struct buf *out)
     buf_put_str(out, STR("#compdef bilrostctl\n_bilrostctl() {\n"
                          "    local -a names subs\n    names=("));
     for (size_t i = 0; i < countof(table); i++)
-        if (is_first(i))
+        if (is_first_with_name(i))
             zsh_word(out, table[i].name, table[i].what);
     buf_put_str(
         out,
@@ -299,10 +302,10 @@ static void complete_zsh(struct buf *out)
             "    case $state in\n    name) _describe command names ;;\n    rest)\n"
             "        case $words[1] in\n        help) _describe command names ;;\n"));
     for (size_t i = 0; i < countof(table); i++) {
-        if (!is_first(i))
+        if (!is_first_with_name(i))
             continue;
         struct buf subs = {0};
-        bool has_any = subs_put(table[i].name, &subs);
+        bool has_any = put_subcommands(table[i].name, &subs);
         buf_deinit(&subs);
         if (!has_any)
             continue;
@@ -384,7 +387,7 @@ static void complete_fish(struct buf *out)
         buf_put_u8(out, '\n');
     }
     for (size_t i = 0; i < countof(table); i++) {
-        if (is_first(i)) {
+        if (is_first_with_name(i)) {
             fish_word(out, "", table[i].name, table[i].what);
             fish_word(out, "help", table[i].name, table[i].what);
         }

@@ -11,28 +11,30 @@
 #include <sysexits.h>
 #include <unistd.h>
 
-int ctl_daemon(const char *what, int argc, char *const *given)
+/* Translates the subcommand to options of bilrostd, and prefers the bilrostd next to this
+ * program. */
+int ctl_daemon_exec(const char *subcommand, int argc, char *const *user_arg)
 {
     const char *arg[6] = {"bilrostd"};
     size_t n = 1;
-    if (strcmp(what, "explain") == 0 || strcmp(what, "verify") == 0) {
-        arg[n++] = what[0] == 'e' ? "--explain-config" : "--verify-data";
-        arg[n++] = given[0];
+    if (strcmp(subcommand, "explain") == 0 || strcmp(subcommand, "verify") == 0) {
+        arg[n++] = subcommand[0] == 'e' ? "--explain-config" : "--verify-data";
+        arg[n++] = user_arg[0];
     } else {
-        arg[n++] = strcmp(what, "check") == 0 ? "--test-config" : "--dump-config";
+        arg[n++] = strcmp(subcommand, "check") == 0 ? "--test-config" : "--dump-config";
         if (argc > 0) {
             arg[n++] = "--config";
-            arg[n++] = given[0];
+            arg[n++] = user_arg[0];
         }
     }
-    char own[4096], path[4200];
-    ssize_t len = readlink("/proc/self/exe", own, sizeof own - 1);
-    own[len > 0 ? len : 0] = 0;
-    char *slash = strrchr(own, '/');
+    char own_dir[4096], path[4200];
+    ssize_t len = readlink("/proc/self/exe", own_dir, sizeof own_dir - 1);
+    own_dir[len > 0 ? len : 0] = 0;
+    char *slash = strrchr(own_dir, '/');
     if (slash)
         *slash = 0;
     for (unsigned i = 0; i < 2; i++) {
-        snprintf(path, sizeof path, i ? "%s/../sbin/bilrostd" : "%s/bilrostd", own);
+        snprintf(path, sizeof path, i ? "%s/../sbin/bilrostd" : "%s/bilrostd", own_dir);
         execv(path, (char *const *)(uintptr_t)arg);
     }
     execvp("bilrostd", (char *const *)(uintptr_t)arg);

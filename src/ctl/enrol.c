@@ -46,7 +46,7 @@ struct token {
     long long expires;
 };
 
-static bool is_plain(struct str s)
+static bool is_hex_id(struct str s)
 {
     bool ok = s.n > 0 && s.n < TOKEN_MAX;
     for (size_t i = 0; ok && i < s.n; i++)
@@ -58,7 +58,7 @@ static bool token_read(const char *dir, struct str id, struct token *out)
 {
     char path[4096], line[256];
     /* an ID has only hexadecimal digits, so the path stays within the directory */
-    if (!is_plain(id))
+    if (!is_hex_id(id))
         return false;
     snprintf(path, sizeof path, "%s/%.*s", dir, STR_ARG(id));
     FILE *f = fopen(path, "re");
@@ -80,7 +80,7 @@ static long long seconds_now(void)
 }
 
 /* Returns NULL and sets *out_id when the token is valid; otherwise returns the reason. */
-static const char *refusal(struct enrol *e, struct net_http_request *q, struct str *out_id)
+static const char *check_token(struct enrol *e, struct net_http_request *q, struct str *out_id)
 {
     struct token t;
     struct str header = net_http_header(q, "Authorization");
@@ -95,7 +95,8 @@ static const char *refusal(struct enrol *e, struct net_http_request *q, struct s
 
 /* ---- the program ---- */
 
-static void child(struct enrol *e, const char *id, int in, int out)
+/* Runs in the child process and never returns.  The token's ID is the last argument. */
+static void exec_program(struct enrol *e, const char *id, int in, int out)
 {
     const char *arg[ARGUMENTS_MAX + 2];
     size_t n = 0;
@@ -115,7 +116,7 @@ static void child(struct enrol *e, const char *id, int in, int out)
     _exit(127);
 }
 
-static bool fill(int fd, struct str s)
+static bool write_and_rewind(int fd, struct str s)
 {
     while (s.n > 0) {
         ssize_t n = write(fd, s.p, s.n);
@@ -128,14 +129,14 @@ static bool fill(int fd, struct str s)
 
 /* Returns the exit code of the program, and its output in `answer`.  -1: it did not run or was
  * killed. */
-static int run(struct enrol *e, struct str id, struct str body, struct buf *answer)
+static int run_program(struct enrol *e, struct str id, struct str body, struct buf *answer)
 {
     int in = memfd_create("enrol-in", MFD_CLOEXEC), out = memfd_create("enrol-out", MFD_CLOEXEC);
     int status = -1;
     char *name = mem_dup(id.p, id.n);
-    pid_t pid = in >= 0 && out >= 0 && fill(in, body) ? fork() : -1;
+    pid_t pid = in >= 0 && out >= 0 && write_and_rewind(in, body) ? fork() : -1;
     if (pid == 0)
-        child(e, name, in, out);
+        exec_program(e, name, in, out);
     if (pid > 0 && waitpid(pid, &status, 0) != pid)
         status = -1;
     if (pid > 0 && lseek(out, 0, SEEK_SET) == 0) {
@@ -151,7 +152,7 @@ static int run(struct enrol *e, struct str id, struct str body, struct buf *answ
     return pid > 0 && status >= 0 && WIFEXITED(status) ? WEXITSTATUS(status) : -1;
 }
 
-static void peer_tell(struct net_http_request *q)
+static void set_peer_env(struct net_http_request *q)
 {
     struct net_address peer;
     char text[NET_ADDRESS_TEXT] = "?";
@@ -160,6 +161,7 @@ static void peer_tell(struct net_http_request *q)
     setenv("BILROST_PEER", text, 1);
 }
 
+/* Handles POST /enrol: with a valid token, runs the signing program and returns its output. */
 static void on_request(void *arg, struct net_http_request *q)
 {
     struct enrol *e = arg;
@@ -169,15 +171,15 @@ static void on_request(void *arg, struct net_http_request *q)
         net_http_reply(q, 404, "text/plain", STR("no such path and method\n"));
         return;
     }
-    peer_tell(q);
-    const char *why = refusal(e, q, &id);
+    set_peer_env(q);
+    const char *why = check_token(e, q, &id);
     if (why) {
         fprintf(stderr, "bilrostctl: rejected the enrolment of %s: %s\n", getenv("BILROST_PEER"),
                 why);
         buf_printf(&answer, "%s\n", why);
         net_http_reply(q, 401, "text/plain", buf_str(&answer));
     } else {
-        int code = run(e, id, net_http_body(q), &answer);
+        int code = run_program(e, id, net_http_body(q), &answer);
         if (code < 0 || code == 127)
             buf_printf(&answer, "the first host could not run the enrolment program\n");
         net_http_reply(q, code == 0 ? 200 : 409, "text/plain", buf_str(&answer));
@@ -187,7 +189,7 @@ static void on_request(void *arg, struct net_http_request *q)
 
 /* ---- the server ---- */
 
-static bool has_token(struct enrol *e)
+static bool has_valid_token(struct enrol *e)
 {
     bool is_any = false;
     DIR *d = opendir(e->token_dir);
@@ -200,10 +202,11 @@ static bool has_token(struct enrol *e)
     return is_any;
 }
 
-static void on_second(void *arg, usec_t now)
+/* Stops the server when no valid token is left. */
+static void on_token_timer(void *arg, usec_t now)
 {
     struct enrol *e = arg;
-    if (has_token(e))
+    if (has_valid_token(e))
         net_timer_set(e->loop, &e->timer, usec_add(now, USEC_SEC));
     else
         net_loop_stop(e->loop);
@@ -230,7 +233,7 @@ int ctl_enrol(const char *address, const char *cert_file, const char *key_file,
     if (r == 0)
         r = net_http_new(e.loop, &conf, error, &http);
     if (r == 0) {
-        net_timer_init(&e.timer, on_second, &e);
+        net_timer_init(&e.timer, on_token_timer, &e);
         net_timer_set(e.loop, &e.timer, 0);
         r = net_loop_run(e.loop);
         net_timer_del(e.loop, &e.timer);

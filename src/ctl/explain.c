@@ -6,14 +6,14 @@
 
 #define GET(j, key) codec_json_get(j, key)
 
-static unsigned long long number(const struct codec_json *j, const char *key)
+static unsigned long long number_of(const struct codec_json *j, const char *key)
 {
     return codec_json_u64(GET(j, key));
 }
 
-static struct str age_of(uint64_t at_ms, uint64_t now_ms, char out[24])
+static struct str format_interval(uint64_t from_ms, uint64_t to_ms, char out[24])
 {
-    return ctl_span(now_ms > at_ms ? (now_ms - at_ms) / 1000 : 0, out);
+    return ctl_span(to_ms > from_ms ? (to_ms - from_ms) / 1000 : 0, out);
 }
 
 static void show_subs(const struct codec_json *list, struct buf *out)
@@ -26,10 +26,10 @@ static void show_subs(const struct codec_json *list, struct buf *out)
     for (size_t i = 0; i < codec_json_count(list); i++) {
         const struct codec_json *s = codec_json_at(list, i);
         ctl_table_put(&t, codec_json_text(GET(s, "topicFilter")));
-        ctl_table_printf(&t, "%llu", number(s, "qos"));
+        ctl_table_printf(&t, "%llu", number_of(s, "qos"));
         ctl_table_put(&t, codec_json_bool(GET(s, "noLocal")) ? STR("yes") : STR("no"));
         if (GET(s, "members"))
-            ctl_table_printf(&t, "%llu", number(s, "members"));
+            ctl_table_printf(&t, "%llu", number_of(s, "members"));
         else
             ctl_table_put(&t, STR(""));
     }
@@ -38,15 +38,15 @@ static void show_subs(const struct codec_json *list, struct buf *out)
 
 static void show_range(const struct codec_json *r, struct buf *out)
 {
-    const struct codec_json *on = GET(r, "replicas");
+    const struct codec_json *replicas = GET(r, "replicas");
     struct str leader = codec_json_text(GET(r, "leader"));
     if (!r)
         return;
     buf_printf(out, "stored in range %.*s of inbox.store, %s%.8s, replicas on",
                STR_ARG(codec_json_text(GET(r, "id"))), leader.n ? "led by " : "without a leader",
                leader.n ? leader.p : "");
-    for (size_t i = 0; i < codec_json_count(on); i++)
-        buf_printf(out, " %.8s", codec_json_text(codec_json_at(on, i)).p);
+    for (size_t i = 0; i < codec_json_count(replicas); i++)
+        buf_printf(out, " %.8s", codec_json_text(codec_json_at(replicas, i)).p);
     buf_put_u8(out, '\n');
 }
 
@@ -58,16 +58,16 @@ static void show_queue(const struct codec_json *q, uint64_t now_ms, struct buf *
     void *at = NULL;
     if (!q)
         return;
-    buf_printf(out, "\nqueue: %llu messages", number(q, "messages"));
-    if (number(q, "limit"))
-        buf_printf(out, " of at most %llu", number(q, "limit"));
-    if (number(q, "oldestAt"))
+    buf_printf(out, "\nqueue: %llu messages", number_of(q, "messages"));
+    if (number_of(q, "limit"))
+        buf_printf(out, " of at most %llu", number_of(q, "limit"));
+    if (number_of(q, "oldestAt"))
         buf_printf(out, ", the oldest waits for %.*s",
-                   STR_ARG(age_of(number(q, "oldestAt"), now_ms, text)));
+                   STR_ARG(format_interval(number_of(q, "oldestAt"), now_ms, text)));
     buf_put_u8(out, '\n');
-    if (number(q, "expiresAt"))
+    if (number_of(q, "expiresAt"))
         buf_printf(out, "the session and its queue end in %.*s\n",
-                   STR_ARG(age_of(now_ms, number(q, "expiresAt"), text)));
+                   STR_ARG(format_interval(now_ms, number_of(q, "expiresAt"), text)));
     show_range(GET(q, "range"), out);
     while (codec_json_next(dropped, &at, &why, &count))
         if (codec_json_u64(count))
@@ -75,7 +75,7 @@ static void show_queue(const struct codec_json *q, uint64_t now_ms, struct buf *
                        (unsigned long long)codec_json_u64(count), STR_ARG(why));
 }
 
-void ctl_explain(const struct codec_json *j, uint64_t now_ms, struct buf *out)
+void ctl_show_explain(const struct codec_json *j, uint64_t now_ms, struct buf *out)
 {
     buf_printf(out, "%.*s: %.*s\n", STR_ARG(codec_json_text(GET(j, "reaches"))),
                STR_ARG(codec_json_text(GET(j, "why"))));

@@ -5,4 +5,4 @@
 
 struct codec_json;
 
-void ctl_explain(const struct codec_json *answer, uint64_t now_ms, struct buf *out);
+void ctl_show_explain(const struct codec_json *answer, uint64_t now_ms, struct buf *out);

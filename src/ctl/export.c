@@ -5,7 +5,7 @@
 
 #include "codec/json.h"
 
-/* A field of the list in the admin API that the line gets under the same name. */
+/* Copies a member of a row from the admin API to the line, unless it is missing or null. */
 static void put_field(struct buf *line, const struct codec_json *row, const char *name)
 {
     const struct codec_json *j = codec_json_get(row, name);
@@ -60,28 +60,29 @@ static const struct {
     {"user", "/users", "accounts", NULL, is_any, account_put},
 };
 
-/* Prints one page.  Sets `after` for the next one; empty: there is none. */
-static int page(const struct ctl_options *o, size_t i, struct buf *after)
+/* Prints one page of a source.  `after` is the header that asks for this page, and is set for the
+ * next one; empty: the first page, or no further page. */
+static int export_page(const struct ctl_options *o, size_t source_index, struct buf *after)
 {
     char tenant[256], why[CODEC_JSON_ERROR_MAX];
     struct buf body = {0}, line = {0};
     snprintf(tenant, sizeof tenant, "tenant_id: %s", o->tenant);
-    struct ctl_call c = {"GET", source[i].path, {tenant}, STR("")};
+    struct ctl_call c = {"GET", source[source_index].path, {tenant}, STR("")};
     size_t n = 1;
-    if (source[i].header)
-        c.header[n++] = source[i].header;
+    if (source[source_index].header)
+        c.header[n++] = source[source_index].header;
     if (after->n > 0)
         c.header[n] = (const char *)after->p;
     int r = ctl_call(o, &c, &body);
     struct codec_json *j = r ? NULL : codec_json_parse(buf_str(&body), why);
-    const struct codec_json *rows = codec_json_get(j, source[i].rows);
+    const struct codec_json *rows = codec_json_get(j, source[source_index].rows);
     for (size_t k = 0; k < codec_json_count(rows); k++) {
         const struct codec_json *row = codec_json_at(rows, k);
-        if (!source[i].is_exported(row))
+        if (!source[source_index].is_exported(row))
             continue;
         line.n = 0;
-        buf_printf(&line, "{\"kind\":\"%s\"", source[i].kind);
-        source[i].put(&line, row);
+        buf_printf(&line, "{\"kind\":\"%s\"", source[source_index].kind);
+        source[source_index].put(&line, row);
         buf_put_str(&line, STR("}\n"));
         fwrite(line.p, 1, line.n, stdout);
     }
@@ -107,7 +108,7 @@ int ctl_export(const struct ctl_options *o, const char *kind)
             continue;
         is_known = true;
         do
-            r = page(o, i, &after);
+            r = export_page(o, i, &after);
         while (r == 0 && after.n > 0);
         buf_deinit(&after);
     }

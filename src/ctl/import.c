@@ -27,36 +27,37 @@ struct import {
     const struct ctl_options *options;
     const char *file;
     unsigned line;
-    char tenant[256];
-    uint8_t *sender; /* of each line */
+    char tenant[256]; /* the header tenant_id */
+    uint8_t *sender;  /* by line number: a hash that selects the sending process */
     size_t sender_cap;
-    unsigned sender_count, self;
+    unsigned sender_count, sender_index;
     _Atomic bool *has_failed; /* shared by the senders */
 };
 
-static int wrong(const struct import *x, const char *why)
+static int report_invalid_line(const struct import *import, const char *why)
 {
-    fprintf(stderr, "bilrostctl: %s: line %u: %s. Nothing was changed\n", x->file, x->line, why);
+    fprintf(stderr, "bilrostctl: %s: line %u: %s. Nothing was changed\n", import->file,
+            import->line, why);
     return EXIT_DAMAGED;
 }
 
 /* ---- fields ---- */
 
-static int digit_of(char c)
+static int base64_digit(char c)
 {
     static const char all[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     const char *at = c ? strchr(all, c) : NULL;
     return at ? (int)(at - all) : -1;
 }
 
-static bool base64_read(struct str s, struct buf *out)
+static bool base64_decode(struct str s, struct buf *out)
 {
     uint32_t bits = 0;
     unsigned count = 0;
     while (s.n > 0 && s.p[s.n - 1] == '=')
         s.n--;
     for (size_t i = 0; i < s.n; i++) {
-        int d = digit_of(s.p[i]);
+        int d = base64_digit(s.p[i]);
         if (d < 0)
             return false;
         bits = bits << 6 | (uint32_t)d;
@@ -67,13 +68,15 @@ static bool base64_read(struct str s, struct buf *out)
     return s.n % 4 != 1;
 }
 
+/* Appends "payload" or the decoded "payloadBase64".  Returns false for both at once or bad
+ * Base64. */
 static bool payload_read(const struct codec_json *j, struct buf *out)
 {
     const struct codec_json *text = codec_json_get(j, "payload"),
                             *bytes = codec_json_get(j, "payloadBase64");
     if (text)
         buf_put_str(out, codec_json_text(text));
-    return !bytes || (!text && base64_read(codec_json_text(bytes), out));
+    return !bytes || (!text && base64_decode(codec_json_text(bytes), out));
 }
 
 /* Returns why the field is wrong, or NULL. */
@@ -81,17 +84,17 @@ static const char *text_check(const struct codec_json *j, const char *name)
 {
     static char why[80];
     struct str s = codec_json_text(codec_json_get(j, name));
-    bool is_good = s.n > 0 && !memchr(s.p, 0, s.n) && !memchr(s.p, '\n', s.n);
+    bool is_valid = s.n > 0 && !memchr(s.p, 0, s.n) && !memchr(s.p, '\n', s.n);
     snprintf(why, sizeof why, "\"%s\" is missing, empty or has a line break", name);
-    return is_good ? NULL : why;
+    return is_valid ? NULL : why;
 }
 
 static const char *qos_check(const struct codec_json *j)
 {
     const struct codec_json *q = codec_json_get(j, "qos");
     double n = codec_json_number(q);
-    bool is_good = !q || (codec_json_kind(q) == CODEC_JSON_NUMBER && (n == 0 || n == 1 || n == 2));
-    return is_good ? NULL : "\"qos\" must be 0, 1 or 2";
+    bool is_valid = !q || (codec_json_kind(q) == CODEC_JSON_NUMBER && (n == 0 || n == 1 || n == 2));
+    return is_valid ? NULL : "\"qos\" must be 0, 1 or 2";
 }
 
 /* ---- kinds ---- */
@@ -99,32 +102,33 @@ static const char *qos_check(const struct codec_json *j)
 static const char *retained_check(const struct codec_json *j)
 {
     struct buf payload = {0};
-    bool is_good = payload_read(j, &payload) && payload.n > 0;
+    bool is_valid = payload_read(j, &payload) && payload.n > 0;
     const char *why = text_check(j, "topic");
     buf_deinit(&payload);
     why = why ? why : qos_check(j);
-    return why       ? why
-           : is_good ? NULL
-                     : "it needs \"payload\" or \"payloadBase64\", and not an empty one";
+    return why        ? why
+           : is_valid ? NULL
+                      : "it needs \"payload\" or \"payloadBase64\", and not an empty one";
 }
 
-static int retained_send(const struct import *x, const struct codec_json *j)
+static int retained_send(const struct import *import, const struct codec_json *j)
 {
     struct buf topic = {0}, payload = {0}, answer = {0};
-    char head[2][64];
+    char header[2][64];
     uint64_t expiry = codec_json_u64(codec_json_get(j, "expirySeconds"));
     buf_printf(&topic, "topic: %.*s", STR_ARG(codec_json_text(codec_json_get(j, "topic"))));
     buf_put_u8(&topic, 0);
-    snprintf(head[0], sizeof head[0], "qos: %u",
+    snprintf(header[0], sizeof header[0], "qos: %u",
              (unsigned)codec_json_u64(codec_json_get(j, "qos")));
-    snprintf(head[1], sizeof head[1], "expiry_seconds: %llu", (unsigned long long)expiry);
+    snprintf(header[1], sizeof header[1], "expiry_seconds: %llu", (unsigned long long)expiry);
     (void)payload_read(j, &payload);
     struct ctl_call c = {"POST",
                          "/retain",
-                         {x->tenant, (const char *)topic.p, head[0], "client_type: bilrostctl",
-                          expiry > 0 && expiry < UINT32_MAX ? head[1] : NULL},
+                         {import->tenant, (const char *)topic.p, header[0],
+                          "client_type: bilrostctl",
+                          expiry > 0 && expiry < UINT32_MAX ? header[1] : NULL},
                          buf_str(&payload)};
-    int r = ctl_call(x->options, &c, &answer);
+    int r = ctl_call(import->options, &c, &answer);
     buf_deinit(&topic);
     buf_deinit(&payload);
     buf_deinit(&answer);
@@ -138,7 +142,7 @@ static const char *subscription_check(const struct codec_json *j)
     return why ? why : qos_check(j);
 }
 
-static int subscription_send(const struct import *x, const struct codec_json *j)
+static int subscription_send(const struct import *import, const struct codec_json *j)
 {
     struct buf client = {0}, body = {0}, answer = {0};
     buf_printf(&client, "client_id: %.*s", STR_ARG(codec_json_text(codec_json_get(j, "clientId"))));
@@ -151,8 +155,8 @@ static int subscription_send(const struct import *x, const struct codec_json *j)
                codec_json_bool(codec_json_get(j, "noLocal")) ? "true" : "false",
                codec_json_bool(codec_json_get(j, "retainAsPublished")) ? "true" : "false");
     struct ctl_call c = {
-        "PUT", "/session/inbox", {x->tenant, (const char *)client.p}, buf_str(&body)};
-    int r = ctl_call(x->options, &c, &answer);
+        "PUT", "/session/inbox", {import->tenant, (const char *)client.p}, buf_str(&body)};
+    int r = ctl_call(import->options, &c, &answer);
     buf_deinit(&client);
     buf_deinit(&body);
     buf_deinit(&answer);
@@ -165,7 +169,7 @@ static const char *account_check(const struct codec_json *j)
 }
 
 /* Sends a user. Members that the line does not have are removed. */
-static int user_send(const struct import *x, const struct codec_json *j)
+static int user_send(const struct import *import, const struct codec_json *j)
 {
     static const char *const member[] = {"password", "disabled", "tenant",
                                          "operator", "roles",    "rules"};
@@ -181,16 +185,18 @@ static int user_send(const struct import *x, const struct codec_json *j)
             buf_put_str(&body, STR("null"));
     }
     buf_put_u8(&body, '}');
-    struct ctl_call c = {
-        "PUT", "/user", {x->tenant, (const char *)name.p, "create: if-missing"}, buf_str(&body)};
-    int r = ctl_call(x->options, &c, &answer);
+    struct ctl_call c = {"PUT",
+                         "/user",
+                         {import->tenant, (const char *)name.p, "create: if-missing"},
+                         buf_str(&body)};
+    int r = ctl_call(import->options, &c, &answer);
     buf_deinit(&name);
     buf_deinit(&body);
     buf_deinit(&answer);
     return r;
 }
 
-static int role_send(const struct import *x, const struct codec_json *j)
+static int role_send(const struct import *import, const struct codec_json *j)
 {
     const struct codec_json *rules = codec_json_get(j, "rules");
     struct buf name = {0}, body = {0}, answer = {0};
@@ -198,8 +204,8 @@ static int role_send(const struct import *x, const struct codec_json *j)
     buf_put_u8(&name, 0);
     for (size_t i = 0; i < codec_json_count(rules); i++)
         buf_printf(&body, "%.*s\n", STR_ARG(codec_json_text(codec_json_at(rules, i))));
-    struct ctl_call c = {"PUT", "/role", {x->tenant, (const char *)name.p}, buf_str(&body)};
-    int r = ctl_call(x->options, &c, &answer);
+    struct ctl_call c = {"PUT", "/role", {import->tenant, (const char *)name.p}, buf_str(&body)};
+    int r = ctl_call(import->options, &c, &answer);
     buf_deinit(&name);
     buf_deinit(&body);
     buf_deinit(&answer);
@@ -209,101 +215,108 @@ static int role_send(const struct import *x, const struct codec_json *j)
 static const struct {
     const char *kind;
     const char *(*check)(const struct codec_json *j); /* why the line is wrong, or NULL */
-    int (*send)(const struct import *x, const struct codec_json *j);
-} target[] = {
+    int (*send)(const struct import *import, const struct codec_json *j);
+} kinds[] = {
     {"retained", retained_check, retained_send},
     {"subscription", subscription_check, subscription_send},
     {"role", account_check, role_send},
     {"user", account_check, user_send},
 };
 
-/* countof(target): none */
-static size_t target_of(const struct codec_json *j)
+/* Returns countof(kinds) if the line has no known kind. */
+static size_t kind_index(const struct codec_json *j)
 {
     struct str kind = codec_json_text(codec_json_get(j, "kind"));
     size_t i = 0;
-    while (i < countof(target) && !str_eq(kind, str_of(target[i].kind)))
+    while (i < countof(kinds) && !str_eq(kind, str_of(kinds[i].kind)))
         i++;
     return i;
 }
 
 /* ---- lines ---- */
 
-static int line_check(struct import *x, struct str line)
+/* Validates a line and assigns it to a sender.  Lines about the same name, topic or client get the
+ * same sender, which keeps their order. */
+static int line_check(struct import *import, struct str line)
 {
     static const char *const key[] = {"name", "topic", "clientId"};
     char why[CODEC_JSON_ERROR_MAX];
     struct codec_json *j = codec_json_parse(line, why);
-    size_t i = target_of(j);
-    const char *bad = !j ? why
-                      : i == countof(target)
-                          ? "\"kind\" must be retained, subscription, role or user"
-                          : target[i].check(j);
+    size_t i = kind_index(j);
+    const char *error = !j ? why
+                        : i == countof(kinds)
+                            ? "\"kind\" must be retained, subscription, role or user"
+                            : kinds[i].check(j);
     uint64_t hash = 0;
     for (size_t k = 0; k < countof(key); k++)
         hash = hash_str(codec_json_text(codec_json_get(j, key[k])), hash);
-    x->sender = mem_grow(x->sender, &x->sender_cap, x->line + 1, 1);
-    x->sender[x->line] = (uint8_t)(hash % SENDERS_MAX);
-    int r = bad ? wrong(x, bad) : 0;
+    import->sender = mem_grow(import->sender, &import->sender_cap, import->line + 1, 1);
+    import->sender[import->line] = (uint8_t)(hash % SENDERS_MAX);
+    int r = error ? report_invalid_line(import, error) : 0;
     codec_json_free(j);
     return r;
 }
 
-static int line_send(struct import *x, struct str line)
+/* Sends the line if it is assigned to this process and no sender has failed. */
+static int line_send(struct import *import, struct str line)
 {
     char why[CODEC_JSON_ERROR_MAX];
-    if (x->sender[x->line] % x->sender_count != x->self || *x->has_failed)
+    if (import->sender[import->line] % import->sender_count != import->sender_index ||
+        *import->has_failed)
         return 0;
     struct codec_json *j = codec_json_parse(line, why);
-    int r = target[target_of(j)].send(x, j);
+    int r = kinds[kind_index(j)].send(import, j);
     if (r)
         fprintf(stderr,
                 "bilrostctl: %s: line %u was refused, and other lines may be missing: import the "
                 "file again when it is corrected\n",
-                x->file, x->line);
+                import->file, import->line);
     codec_json_free(j);
     return r;
 }
 
-static int lines(struct import *x, struct str text, int (*act)(struct import *x, struct str line))
+static int for_each_line(struct import *import, struct str text,
+                         int (*act)(struct import *import, struct str line))
 {
     struct str line;
     int r = 0;
-    for (x->line = 1; r == 0 && text.n > 0 && str_next(&text, '\n', &line); x->line++)
+    for (import->line = 1; r == 0 && text.n > 0 && str_next(&text, '\n', &line); import->line++)
         if (text_trim(line).n > 0)
-            r = act(x, text_trim(line));
+            r = act(import, text_trim(line));
     return r;
 }
 
-/* One of several processes. Only the first that fails says why, as the others often fail for the same
- * reason. */
-static int sender_run(struct import *x, struct str text)
+/* Runs in each sender process.  Its errors are captured, and only the first sender that fails
+ * prints them, as the others often fail for the same reason. */
+static int sender_run(struct import *import, struct str text)
 {
-    int terminal = dup(STDERR_FILENO), said = memfd_create("errors", MFD_CLOEXEC);
+    int terminal = dup(STDERR_FILENO), captured = memfd_create("errors", MFD_CLOEXEC);
     char why[4096];
-    if (said >= 0)
-        dup2(said, STDERR_FILENO);
-    int code = lines(x, text, line_send);
-    if (code && !atomic_exchange(x->has_failed, true)) {
-        ssize_t n = pread(said, why, sizeof why, 0);
+    if (captured >= 0)
+        dup2(captured, STDERR_FILENO);
+    int code = for_each_line(import, text, line_send);
+    if (code && !atomic_exchange(import->has_failed, true)) {
+        ssize_t n = pread(captured, why, sizeof why, 0);
         if (n > 0)
             dprintf(terminal, "%.*s", (int)n, why);
     }
     return code;
 }
 
-static int lines_send(struct import *x, struct str text)
+/* Forks the senders and waits for them.  Returns 0 or the first exit code of a failure. */
+static int run_senders(struct import *import, struct str text)
 {
-    unsigned count = x->line / LINES_PER_SENDER + 1;
+    unsigned count = import->line / LINES_PER_SENDER + 1;
     int code = 0, status;
-    x->sender_count = count < SENDERS_MAX ? count : SENDERS_MAX;
-    x->has_failed = mmap(NULL, sizeof *x->has_failed, PROT_READ | PROT_WRITE,
-                         MAP_SHARED | MAP_ANONYMOUS, -1, 0);
-    must(x->has_failed != MAP_FAILED);
-    for (x->self = 0; x->self < x->sender_count && code == 0; x->self++) {
+    import->sender_count = count < SENDERS_MAX ? count : SENDERS_MAX;
+    import->has_failed = mmap(NULL, sizeof *import->has_failed, PROT_READ | PROT_WRITE,
+                              MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+    must(import->has_failed != MAP_FAILED);
+    for (import->sender_index = 0; import->sender_index < import->sender_count && code == 0;
+         import->sender_index++) {
         pid_t pid = fork();
         if (pid == 0)
-            _exit(sender_run(x, text));
+            _exit(sender_run(import, text));
         if (pid < 0) {
             fprintf(stderr, "bilrostctl: cannot start a process: %s\n", strerrordesc_np(errno));
             code = CTL_EXIT_UNAVAILABLE;
@@ -332,11 +345,11 @@ static int file_read(const char *file, struct buf *out)
 
 int ctl_import(const struct ctl_options *o, const char *file)
 {
-    struct import x = {.options = o, .file = file};
+    struct import import = {.options = o, .file = file};
     struct buf bytes = {0}, text = {0};
     char why[TEXT_ERROR_MAX];
     int r = file_read(file, &bytes);
-    snprintf(x.tenant, sizeof x.tenant, "tenant_id: %s", o->tenant);
+    snprintf(import.tenant, sizeof import.tenant, "tenant_id: %s", o->tenant);
     if (r) {
         fprintf(stderr, "bilrostctl: %s: %s\n", file, strerrordesc_np(-r));
         r = CTL_EXIT_REFUSED;
@@ -344,11 +357,11 @@ int ctl_import(const struct ctl_options *o, const char *file)
         fprintf(stderr, "bilrostctl: %s: %s. Nothing was changed\n", file, why);
         r = EXIT_DAMAGED;
     } else {
-        r = lines(&x, buf_str(&text), line_check);
-        r = r ? r : lines_send(&x, buf_str(&text));
+        r = for_each_line(&import, buf_str(&text), line_check);
+        r = r ? r : run_senders(&import, buf_str(&text));
     }
     buf_deinit(&bytes);
     buf_deinit(&text);
-    mem_free(x.sender);
+    mem_free(import.sender);
     return r;
 }

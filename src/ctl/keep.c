@@ -15,7 +15,7 @@
 #define PATTERN "bilrost-0000-00-00T00-00-00Z.zst" /* 0: any digit */
 #define PART ".part"
 
-void ctl_keep_name(const char *dir, uint64_t now_ms, struct buf *out)
+void ctl_backup_dir_new_path(const char *dir, uint64_t now_ms, struct buf *out)
 {
     char name[sizeof PATTERN];
     struct tm tm;
@@ -25,28 +25,28 @@ void ctl_keep_name(const char *dir, uint64_t now_ms, struct buf *out)
     buf_printf(out, "%s/%s", dir, name);
 }
 
-static bool is_backup(const char *name, const char *end)
+static bool is_backup_name(const char *name, const char *suffix)
 {
     static const char pattern[] = PATTERN;
     size_t i = 0;
     for (; pattern[i]; i++)
         if (pattern[i] == '0' ? name[i] < '0' || name[i] > '9' : name[i] != pattern[i])
             return false;
-    return strcmp(name + i, end) == 0;
+    return strcmp(name + i, suffix) == 0;
 }
 
-static int complete(const struct dirent *e)
+static int is_complete_backup(const struct dirent *e)
 {
-    return is_backup(e->d_name, "");
+    return is_backup_name(e->d_name, "");
 }
 
-static int broken(const struct dirent *e)
+static int is_partial_backup(const struct dirent *e)
 {
-    return is_backup(e->d_name, PART);
+    return is_backup_name(e->d_name, PART);
 }
 
-/* Deletes the files that are chosen, except the last `keep` ones. */
-static int trim(const char *dir, int (*is_chosen)(const struct dirent *), uint64_t keep)
+/* Deletes the files that is_chosen selects, except the newest `keep`.  Returns 0 or -errno. */
+static int delete_oldest(const char *dir, int (*is_chosen)(const struct dirent *), uint64_t keep)
 {
     struct dirent **name;
     struct buf path = {0};
@@ -65,8 +65,8 @@ static int trim(const char *dir, int (*is_chosen)(const struct dirent *), uint64
     return r;
 }
 
-int ctl_keep_last(const char *dir, uint64_t count)
+int ctl_backup_dir_prune(const char *dir, uint64_t count)
 {
-    int r = trim(dir, broken, 0);
-    return r ? r : trim(dir, complete, count);
+    int r = delete_oldest(dir, is_partial_backup, 0);
+    return r ? r : delete_oldest(dir, is_complete_backup, count);
 }

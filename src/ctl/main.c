@@ -12,51 +12,52 @@
 #include "ctl/passwd.h"
 #include "ctl/trace.h"
 
-#define SPAN_MAX ((uint64_t)3650 * 86400) /* ten years */
+#define DURATION_SEC_MAX ((uint64_t)3650 * 86400) /* ten years */
 #define SOCKET "unix:/run/bilrost/api.sock"
 
 struct options {
-    struct ctl_options ask;
+    struct ctl_options request;
     bool is_help;
 };
 
-static int put(struct buf *text, FILE *to, int code)
+/* Returns code, so that callers can print and exit in one statement. */
+static int print_and_free(struct buf *text, FILE *to, int code)
 {
     fwrite(text->p, 1, text->n, to);
     buf_deinit(text);
     return code;
 }
 
-static int usage(FILE *to, int code)
+static int print_usage(FILE *to, int code)
 {
     struct buf b = {0};
     ctl_command_usage(&b);
-    return put(&b, to, code);
+    return print_and_free(&b, to, code);
 }
 
-static int help(const char *name)
+static int print_help(const char *name)
 {
     struct buf b = {0};
     if (ctl_command_help(name, &b))
-        return put(&b, stdout, CTL_EXIT_OK);
+        return print_and_free(&b, stdout, CTL_EXIT_OK);
     fprintf(stderr, "bilrostctl: no command \"%s\": bilrostctl --help lists them\n", name);
     return CTL_EXIT_USAGE;
 }
 
-static int complete(const char *shell)
+static int print_completion(const char *shell)
 {
     struct buf b = {0};
     if (ctl_command_complete(shell, &b))
-        return put(&b, stdout, CTL_EXIT_OK);
+        return print_and_free(&b, stdout, CTL_EXIT_OK);
     fputs("bilrostctl: completion supports bash, zsh and fish\n", stderr);
     return CTL_EXIT_USAGE;
 }
 
-static int manual(void)
+static int print_manual(void)
 {
     struct buf b = {0};
     ctl_command_manual(&b);
-    return put(&b, stdout, CTL_EXIT_OK);
+    return print_and_free(&b, stdout, CTL_EXIT_OK);
 }
 
 /* Returns the text of the confirmation that the command needs, or NULL.  Irreversible commands need
@@ -78,7 +79,7 @@ static bool confirm_command(const struct options *o, const struct ctl_command *c
 {
     const char *warning = confirmation_of(c, argc);
     char line[16] = "";
-    if (!warning || o->ask.is_sure)
+    if (!warning || o->request.is_confirmed)
         return true;
     if (!isatty(STDIN_FILENO)) {
         fprintf(stderr, "bilrostctl: %s%s%s%s needs --yes\n", c->name, c->sub[0] ? " " : "", c->sub,
@@ -91,27 +92,28 @@ static bool confirm_command(const struct options *o, const struct ctl_command *c
     return strcmp(line, "yes\n") == 0;
 }
 
-/* Runs commands that are not one request. */
-static int own_run(const struct options *o, const struct ctl_command *c, int argc, char **argv)
+/* Runs the commands that send no request, or several.  Returns an exit code. */
+static int run_special_command(const struct options *o, const struct ctl_command *c, int argc,
+                               char **argv)
 {
     if (strcmp(c->name, "passwd") == 0)
-        return ctl_passwd(argv[0], argv[1], o->ask.passwd);
+        return ctl_passwd(argv[0], argv[1], o->request.passwd);
     if (strcmp(c->name, "backup") == 0)
-        return ctl_backup(&o->ask, argv[0], argc > 1 ? argv[1] : NULL);
+        return ctl_backup(&o->request, argv[0], argc > 1 ? argv[1] : NULL);
     if (strcmp(c->name, "export") == 0)
-        return ctl_export(&o->ask, argc > 0 ? argv[0] : NULL);
+        return ctl_export(&o->request, argc > 0 ? argv[0] : NULL);
     if (strcmp(c->name, "import") == 0)
-        return ctl_import(&o->ask, argv[0]);
+        return ctl_import(&o->request, argv[0]);
     if (strcmp(c->name, "restore") == 0)
-        return confirm_command(o, c, argc) ? ctl_restore(&o->ask, argv[0]) : CTL_EXIT_USAGE;
+        return confirm_command(o, c, argc) ? ctl_restore(&o->request, argv[0]) : CTL_EXIT_USAGE;
     if (strcmp(c->name, "config") == 0 || strcmp(c->name, "store") == 0)
-        return ctl_daemon(c->sub, argc, argv);
+        return ctl_daemon_exec(c->sub, argc, argv);
     if (strcmp(c->name, "help") == 0)
-        return argc ? help(argv[0]) : usage(stdout, CTL_EXIT_OK);
+        return argc ? print_help(argv[0]) : print_usage(stdout, CTL_EXIT_OK);
     if (strcmp(c->name, "completion") == 0)
-        return complete(argv[0]);
+        return print_completion(argv[0]);
     if (strcmp(c->name, "manual") == 0)
-        return manual();
+        return print_manual();
     if (argc > 4) /* only `enrol` is left */
         return ctl_enrol(argv[0], argv[1], argv[2], argv[3], argv + 4);
     fputs("bilrostctl: enrol ADDRESS CERT KEY TOKENS PROGRAM...\n", stderr);
@@ -120,14 +122,14 @@ static int own_run(const struct options *o, const struct ctl_command *c, int arg
 
 /* Rejects empty names of nodes, clients and users for commands that change something.  An empty
  * name is usually an unset variable, and the node would read it as "all" or "this node". */
-static bool are_named(const struct ctl_command *c, int argc, char *const *arg)
+static bool check_names_not_empty(const struct ctl_command *c, int argc, char *const *arg)
 {
     struct str words = str_of(c->args), word;
     for (int i = 0; i < argc && words.n && str_next(&words, ' ', &word); i++) {
         struct str name = word.p[0] == '[' ? str_view(word.p + 1, word.n - 2) : word;
-        bool is_who = str_eq(name, STR("UUID")) || str_eq(name, STR("CLIENT")) ||
-                      str_eq(name, STR("USER"));
-        if (!is_who || arg[i][0] || strcmp(c->method, "GET") == 0)
+        bool is_name =
+            str_eq(name, STR("UUID")) || str_eq(name, STR("CLIENT")) || str_eq(name, STR("USER"));
+        if (!is_name || arg[i][0] || strcmp(c->method, "GET") == 0)
             continue;
         fprintf(stderr, "bilrostctl: %.*s is empty: is a variable not set?\n", STR_ARG(name));
         return false;
@@ -135,6 +137,7 @@ static bool are_named(const struct ctl_command *c, int argc, char *const *arg)
     return true;
 }
 
+/* Finds the command in argv, checks its arguments and runs it.  Returns an exit code. */
 static int command_run(const struct options *o, int argc, char **argv)
 {
     int used = 0, min, max;
@@ -146,10 +149,10 @@ static int command_run(const struct options *o, int argc, char **argv)
                     argv[0]);
             return CTL_EXIT_USAGE;
         }
-        return put(&b, stderr, CTL_EXIT_USAGE); /* the subcommand is missing */
+        return print_and_free(&b, stderr, CTL_EXIT_USAGE); /* the subcommand is missing */
     }
     if (o->is_help)
-        return help(c->name);
+        return print_help(c->name);
     ctl_command_arity(c, &min, &max);
     argc -= used;
     if (argc < min || argc > max) {
@@ -158,17 +161,18 @@ static int command_run(const struct options *o, int argc, char **argv)
         return CTL_EXIT_USAGE;
     }
     if (strcmp(c->method, "NONE") == 0)
-        return own_run(o, c, argc, argv + used);
-    if (c->show == CTL_SHOW_TRACE && strtoul(o->ask.seconds, NULL, 10) > CTL_TRACE_SECONDS_MAX) {
+        return run_special_command(o, c, argc, argv + used);
+    if (c->show == CTL_SHOW_TRACE &&
+        strtoul(o->request.seconds, NULL, 10) > CTL_TRACE_SECONDS_MAX) {
         fputs("bilrostctl: a trace runs for at most 1h\n", stderr);
         return CTL_EXIT_USAGE;
     }
-    return are_named(c, argc, argv + used) && confirm_command(o, c, argc)
-               ? ctl_ask(&o->ask, c, argc, argv + used)
+    return check_names_not_empty(c, argc, argv + used) && confirm_command(o, c, argc)
+               ? ctl_request_run(&o->request, c, argc, argv + used)
                : CTL_EXIT_USAGE;
 }
 
-static bool number(const char *text, uint64_t *out)
+static bool parse_limit(const char *text, uint64_t *out)
 {
     if (str_to_u64(str_of(text), out) && *out > 0)
         return true;
@@ -176,8 +180,8 @@ static bool number(const char *text, uint64_t *out)
     return false;
 }
 
-/* Reads "90", "90s", "5m", "1h" or "7d". */
-static bool span(const char *text, char out[24])
+/* Converts "90", "90s", "5m", "1h" or "7d" to a number of seconds, as text. */
+static bool parse_duration(const char *text, char out[24])
 {
     static const struct {
         char unit;
@@ -190,7 +194,7 @@ static bool span(const char *text, char out[24])
             factor = units[i].seconds;
     if (s.n && (text[s.n - 1] < '0' || text[s.n - 1] > '9'))
         s.n--;
-    if (!str_to_u64(s, &number) || number == 0 || number > SPAN_MAX / factor ||
+    if (!str_to_u64(s, &number) || number == 0 || number > DURATION_SEC_MAX / factor ||
         (factor == 1 && s.n < strlen(text) && text[s.n] != 's')) {
         fputs("bilrostctl: --for must be a time as 90s, 5m, 1h or 7d\n", stderr);
         return false;
@@ -204,7 +208,7 @@ static bool span(const char *text, char out[24])
 static int options_read(int argc, char **argv, struct options *o)
 {
     enum { CA = 256, JSON, LIMIT, YES, FOR, WHY };
-    static const struct option longs[] = {
+    static const struct option long_options[] = {
         {"host", required_argument, NULL, 'H'},
         {"token", required_argument, NULL, 't'},
         {"tenant", required_argument, NULL, 'T'},
@@ -219,37 +223,37 @@ static int options_read(int argc, char **argv, struct options *o)
         {"help", no_argument, NULL, 'h'},
         {NULL, 0, NULL, 0},
     };
-    for (int c; (c = getopt_long(argc, argv, "H:t:T:q:sxVh", longs, NULL)) != -1;) {
+    for (int c; (c = getopt_long(argc, argv, "H:t:T:q:sxVh", long_options, NULL)) != -1;) {
         if (c == 'H')
-            o->ask.target = optarg;
+            o->request.target = optarg;
         else if (c == 't')
-            o->ask.token = optarg;
+            o->request.token = optarg;
         else if (c == 'T') {
-            o->ask.tenant = optarg;
-            o->ask.has_tenant = true;
+            o->request.tenant = optarg;
+            o->request.has_tenant = true;
         } else if (c == 'q')
-            o->ask.qos = optarg;
+            o->request.qos = optarg;
         else if (c == 'x')
-            o->ask.passwd = CTL_PASSWD_DELETE;
+            o->request.passwd = CTL_PASSWD_DELETE;
         else if (c == 's')
-            o->ask.passwd = CTL_PASSWD_SCRAM;
+            o->request.passwd = CTL_PASSWD_SCRAM;
         else if (c == CA)
-            o->ask.ca = optarg;
+            o->request.ca = optarg;
         else if (c == WHY)
-            o->ask.why = optarg;
+            o->request.why = optarg;
         else if (c == JSON)
-            o->ask.is_json = true;
+            o->request.is_json = true;
         else if (c == YES)
-            o->ask.is_sure = true;
+            o->request.is_confirmed = true;
         else if (c == 'h')
             o->is_help = true;
         else if (c == 'V') {
             puts("bilrostctl " BILROST_VERSION);
             exit(CTL_EXIT_OK);
         } else if (c == FOR) {
-            if (!span(optarg, o->ask.seconds))
+            if (!parse_duration(optarg, o->request.seconds))
                 return CTL_EXIT_USAGE;
-        } else if (c != LIMIT || !number(optarg, &o->ask.limit))
+        } else if (c != LIMIT || !parse_limit(optarg, &o->request.limit))
             return CTL_EXIT_USAGE;
     }
     return 0;
@@ -257,14 +261,14 @@ static int options_read(int argc, char **argv, struct options *o)
 
 int main(int argc, char **argv)
 {
-    struct options o = {.ask = {.target = SOCKET,
-                                .token = getenv("BILROST_TOKEN"),
-                                .tenant = "default",
-                                .qos = "0",
-                                .why = ""}};
+    struct options o = {.request = {.target = SOCKET,
+                                    .token = getenv("BILROST_TOKEN"),
+                                    .tenant = "default",
+                                    .qos = "0",
+                                    .why = ""}};
     if (options_read(argc, argv, &o))
         return CTL_EXIT_USAGE;
     if (optind < argc)
         return command_run(&o, argc - optind, argv + optind);
-    return o.is_help ? usage(stdout, CTL_EXIT_OK) : usage(stderr, CTL_EXIT_USAGE);
+    return o.is_help ? print_usage(stdout, CTL_EXIT_OK) : print_usage(stderr, CTL_EXIT_USAGE);
 }

@@ -19,28 +19,28 @@
 
 #define PASSWORD_MAX 1024
 
-static int print_error(const char *what, const char *about, int err)
+static int print_error(const char *message, const char *file, int err)
 {
-    fprintf(stderr, "bilrostctl: %s \"%s\": %s\n", what, about, strerrordesc_np(err));
+    fprintf(stderr, "bilrostctl: %s \"%s\": %s\n", message, file, strerrordesc_np(err));
     return err == EACCES || err == EPERM ? EX_NOPERM : EX_CANTCREAT;
 }
 
 /* Reads the first line of standard input, which may have any encoding that text_decode supports.
  * Returns false when there is no valid line. */
-static bool input_read(char line[PASSWORD_MAX])
+static bool piped_line_read(char line[PASSWORD_MAX])
 {
     char *raw = NULL, why[TEXT_ERROR_MAX];
     size_t cap = 0;
     struct buf text = {0};
     struct str rest, first = STR("");
     ssize_t n = getline(&raw, &cap, stdin);
-    bool is_good = n > 0;
+    bool is_valid = n > 0;
     /* in UTF-16 this is half of the line break; the other half is before it or not read yet */
-    if (is_good && raw[n - 1] == '\n')
+    if (is_valid && raw[n - 1] == '\n')
         n -= n > 1 && n % 2 == 0 && !raw[n - 2] ? 2 : 1;
-    is_good = is_good && text_decode(str_view(raw, (size_t)n), &text, why) == 0;
+    is_valid = is_valid && text_decode(str_view(raw, (size_t)n), &text, why) == 0;
     rest = buf_str(&text);
-    is_good = is_good && (rest.n == 0 || str_next(&rest, '\n', &first)) && first.n < PASSWORD_MAX;
+    is_valid = is_valid && (rest.n == 0 || str_next(&rest, '\n', &first)) && first.n < PASSWORD_MAX;
     (void)str_copy(line, PASSWORD_MAX, first);
     if (raw)
         explicit_bzero(raw, cap);
@@ -48,29 +48,30 @@ static bool input_read(char line[PASSWORD_MAX])
     if (text.n)
         explicit_bzero(text.p, text.n);
     buf_deinit(&text);
-    return is_good;
+    return is_valid;
 }
 
 /* Reads a line without its line break, without echo on a terminal.  Returns false at the end of the
  * input. */
 static bool line_read(const char *prompt, char line[PASSWORD_MAX])
 {
-    struct termios was, quiet;
-    if (tcgetattr(STDIN_FILENO, &was) != 0)
-        return input_read(line);
-    quiet = was;
-    quiet.c_lflag &= ~(tcflag_t)ECHO;
-    tcsetattr(STDIN_FILENO, TCSAFLUSH, &quiet);
+    struct termios original, no_echo;
+    if (tcgetattr(STDIN_FILENO, &original) != 0)
+        return piped_line_read(line);
+    no_echo = original;
+    no_echo.c_lflag &= ~(tcflag_t)ECHO;
+    tcsetattr(STDIN_FILENO, TCSAFLUSH, &no_echo);
     fputs(prompt, stderr);
     char *got = fgets(line, PASSWORD_MAX, stdin);
-    tcsetattr(STDIN_FILENO, TCSAFLUSH, &was);
+    tcsetattr(STDIN_FILENO, TCSAFLUSH, &original);
     fputc('\n', stderr);
     if (got)
         line[strcspn(line, "\r\n")] = 0;
     return got != NULL;
 }
 
-static int password_ask(enum ctl_passwd_what what, char hash[NET_PASSWORD_TEXT_MAX])
+/* Reads a password, twice on a terminal, and hashes it.  Returns 0 or an exit code. */
+static int prompt_and_hash(enum ctl_passwd_action action, char hash[NET_PASSWORD_TEXT_MAX])
 {
     char first[PASSWORD_MAX], second[PASSWORD_MAX];
     if (!line_read("Password: ", first) || first[0] == 0) {
@@ -82,7 +83,7 @@ static int password_ask(enum ctl_passwd_what what, char hash[NET_PASSWORD_TEXT_M
         return EX_USAGE;
     }
     int r = 0;
-    if (what == CTL_PASSWD_SCRAM) {
+    if (action == CTL_PASSWD_SCRAM) {
         struct buf keys = {0};
         net_scram_store(str_of(first), 0, &keys);
         (void)str_copy(hash, NET_PASSWORD_TEXT_MAX, buf_str(&keys));
@@ -97,10 +98,10 @@ static int password_ask(enum ctl_passwd_what what, char hash[NET_PASSWORD_TEXT_M
     return r ? EX_OSERR : 0;
 }
 
-int ctl_passwd_json(enum ctl_passwd_what what, char out[CTL_PASSWD_JSON_MAX])
+int ctl_passwd_json(enum ctl_passwd_action action, char out[CTL_PASSWD_JSON_MAX])
 {
     char hash[NET_PASSWORD_TEXT_MAX];
-    int code = password_ask(what, hash);
+    int code = prompt_and_hash(action, hash);
     if (code == 0)
         snprintf(out, CTL_PASSWD_JSON_MAX, "{\"password\":\"%s\"}", hash);
     return code;
@@ -114,7 +115,8 @@ static int file_read(const char *file, struct buf *out, struct stat *st, char wh
     return net_file_read_text(file, out, why);
 }
 
-static int file_replace(const char *file, const struct buf *content, const struct stat *was)
+/* Replaces the file atomically, with the mode and owner of the original if there was one. */
+static int file_replace(const char *file, const struct buf *content, const struct stat *original)
 {
     char temporary[4096];
     snprintf(temporary, sizeof temporary, "%s.new.%d", file, (int)getpid());
@@ -122,8 +124,8 @@ static int file_replace(const char *file, const struct buf *content, const struc
     if (fd < 0)
         return -errno;
     int r = 0;
-    if (was->st_mode &&
-        (fchmod(fd, was->st_mode & 07777) < 0 || fchown(fd, was->st_uid, was->st_gid) < 0))
+    if (original->st_mode && (fchmod(fd, original->st_mode & 07777) < 0 ||
+                              fchown(fd, original->st_uid, original->st_gid) < 0))
         r = -errno;
     for (size_t at = 0; r == 0 && at < content->n;) {
         ssize_t n = write(fd, content->p + at, content->n - at);
@@ -142,22 +144,24 @@ static int file_replace(const char *file, const struct buf *content, const struc
 
 /* Returns whether this is the line of the name.  A name with blanks around it is also accepted at
  * login if there is no exact match, so deleting a name removes that line too. */
-static bool line_is_of(struct str line, struct str name, bool is_delete)
+static bool is_line_of_user(struct str line, struct str name, bool is_delete)
 {
-    struct str own;
-    return str_next(&line, ':', &own) && line.p &&
-           (str_eq(own, name) || (is_delete && str_eq(text_trim(own), name)));
+    struct str line_name;
+    return str_next(&line, ':', &line_name) && line.p &&
+           (str_eq(line_name, name) || (is_delete && str_eq(text_trim(line_name), name)));
 }
 
-int ctl_passwd(const char *file, const char *name, enum ctl_passwd_what what)
+/* Copies all lines except those of the user, then appends the new line unless the user is
+ * deleted. */
+int ctl_passwd(const char *file, const char *name, enum ctl_passwd_action action)
 {
-    bool is_delete = what == CTL_PASSWD_DELETE;
+    bool is_delete = action == CTL_PASSWD_DELETE;
     char hash[NET_PASSWORD_TEXT_MAX] = "";
-    struct buf old = {0}, fresh = {0};
+    struct buf old = {0}, updated = {0};
     struct stat st = {0};
-    struct str who = str_of(name), line;
-    bool was_there = false;
-    if (who.n == 0 || strpbrk(name, ":\n\r#")) {
+    struct str user = str_of(name), line;
+    bool is_found = false;
+    if (user.n == 0 || strpbrk(name, ":\n\r#")) {
         fputs("bilrostctl: a name must not be empty or contain a colon, a line break or #\n",
               stderr);
         return EX_USAGE;
@@ -169,27 +173,27 @@ int ctl_passwd(const char *file, const char *name, enum ctl_passwd_what what)
         fprintf(stderr, "bilrostctl: cannot read \"%s\": %s\n", file, why);
         return r == -EACCES || r == -EPERM ? EX_NOPERM : EX_CANTCREAT;
     }
-    int code = is_delete ? 0 : password_ask(what, hash);
+    int code = is_delete ? 0 : prompt_and_hash(action, hash);
     struct str rest = buf_str(&old);
     while (code == 0 && rest.p && str_next(&rest, '\n', &line)) {
-        if (line_is_of(line, who, is_delete)) {
-            was_there = true;
+        if (is_line_of_user(line, user, is_delete)) {
+            is_found = true;
             continue;
         }
         if (line.n || rest.p) {
-            buf_put_str(&fresh, line);
-            buf_put_u8(&fresh, '\n');
+            buf_put_str(&updated, line);
+            buf_put_u8(&updated, '\n');
         }
     }
     if (code == 0 && !is_delete)
-        buf_printf(&fresh, "%s:%s\n", name, hash);
-    if (code == 0 && is_delete && !was_there) {
+        buf_printf(&updated, "%s:%s\n", name, hash);
+    if (code == 0 && is_delete && !is_found) {
         fprintf(stderr, "bilrostctl: no \"%s\" in \"%s\"\n", name, file);
         code = 1;
     }
-    if (code == 0 && (r = file_replace(file, &fresh, &st)) < 0)
+    if (code == 0 && (r = file_replace(file, &updated, &st)) < 0)
         code = print_error("cannot write", file, -r);
     buf_deinit(&old);
-    buf_deinit(&fresh);
+    buf_deinit(&updated);
     return code;
 }

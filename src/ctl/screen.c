@@ -7,18 +7,18 @@
 #include "codec/json.h"
 #include "ctl/table.h"
 
-#define LATELY_SEC 600u
+#define RECENT_SEC 600u
 #define LATEST_MAX 8u /* must fit on one screen */
 
 #define GET(j, key) codec_json_get(j, key)
 
-static uint64_t number(const struct codec_json *j, const char *key)
+static uint64_t number_of(const struct codec_json *j, const char *key)
 {
     return codec_json_u64(GET(j, key));
 }
 
 /* Returns the node in the list of members, or NULL. */
-static const struct codec_json *member_of(const struct codec_json *status, struct str id)
+static const struct codec_json *member_find(const struct codec_json *status, struct str id)
 {
     const struct codec_json *nodes = GET(GET(status, "cluster"), "nodes");
     for (size_t i = 0; i < codec_json_count(nodes); i++)
@@ -27,11 +27,11 @@ static const struct codec_json *member_of(const struct codec_json *status, struc
     return NULL;
 }
 
-static void summary(const struct codec_json *s, struct buf *out)
+static void show_summary(const struct codec_json *status, struct buf *out)
 {
-    const struct codec_json *nodes = GET(s, "nodes"), *r = GET(s, "ranges"),
-                            *members = GET(GET(s, "cluster"), "nodes");
-    struct str env = codec_json_text(GET(GET(s, "cluster"), "env"));
+    const struct codec_json *nodes = GET(status, "nodes"), *ranges = GET(status, "ranges"),
+                            *members = GET(GET(status, "cluster"), "nodes");
+    struct str env = codec_json_text(GET(GET(status, "cluster"), "env"));
     size_t ready = 0, count = codec_json_count(members) ? 0 : 1;
     for (size_t i = 0; i < codec_json_count(nodes); i++)
         ready += codec_json_bool(GET(codec_json_at(nodes, i), "ready"));
@@ -41,56 +41,58 @@ static void summary(const struct codec_json *s, struct buf *out)
         buf_printf(out, "cluster %.*s: %zu of %zu nodes are ready\n", STR_ARG(env), ready, count);
     else
         buf_printf(out, "one node alone, %s\n", ready ? "ready" : "not ready");
-    uint64_t total = number(r, "total");
+    uint64_t total = number_of(ranges, "total");
     if (total == 0) {
         buf_put_str(out, STR("stores in memory: nothing is replicated\n"));
         return;
     }
     buf_printf(out, "ranges: %llu, %llu have a leader", (unsigned long long)total,
-               (unsigned long long)number(r, "led"));
+               (unsigned long long)number_of(ranges, "led"));
     buf_printf(out, "; %llu under-replicated, %llu without quorum; largest lag %llu entries",
-               (unsigned long long)number(r, "underReplicated"),
-               (unsigned long long)number(r, "withoutQuorum"),
-               (unsigned long long)number(r, "lagMax"));
-    if (number(r, "catchingUp"))
+               (unsigned long long)number_of(ranges, "underReplicated"),
+               (unsigned long long)number_of(ranges, "withoutQuorum"),
+               (unsigned long long)number_of(ranges, "lagMax"));
+    if (number_of(ranges, "catchingUp"))
         buf_printf(out, "; new replicas catching up: %llu",
-                   (unsigned long long)number(r, "catchingUp"));
+                   (unsigned long long)number_of(ranges, "catchingUp"));
     buf_put_u8(out, '\n');
 }
 
-static void node_put(struct ctl_table *t, const struct codec_json *status,
-                     const struct codec_json *n)
+/* Adds the nine cells of a live node, from its own report and from its entry in the member list. */
+static void put_node_row(struct ctl_table *t, const struct codec_json *status,
+                         const struct codec_json *node)
 {
     char text[24];
-    struct str id = codec_json_text(GET(n, "id"));
-    const struct codec_json *m = member_of(status, id), *kv = GET(n, "stores");
-    struct str state = codec_json_text(GET(m, "state"));
-    bool is_silent = codec_json_bool(GET(n, "silent"));
+    struct str id = codec_json_text(GET(node, "id"));
+    const struct codec_json *member = member_find(status, id), *kv = GET(node, "stores");
+    struct str state = codec_json_text(GET(member, "state"));
+    bool is_silent = codec_json_bool(GET(node, "silent"));
     ctl_table_put(t, str_view(id.p, id.n < 8 ? id.n : 8));
-    ctl_table_put(t, codec_json_text(GET(m, "address")));
+    ctl_table_put(t, codec_json_text(GET(member, "address")));
     if (is_silent)
         ctl_table_put(t, str_eq(state, STR("dead")) ? state : STR("no answer"));
-    else if (codec_json_bool(GET(m, "draining")))
+    else if (codec_json_bool(GET(member, "draining")))
         ctl_table_put(t, STR("draining"));
     else if (state.n && !str_eq(state, STR("alive")))
         ctl_table_put(t, state);
     else
-        ctl_table_put(t, codec_json_bool(GET(n, "ready")) ? STR("ready") : STR("not ready"));
+        ctl_table_put(t, codec_json_bool(GET(node, "ready")) ? STR("ready") : STR("not ready"));
     if (is_silent) {
         for (unsigned i = 3; i < 9; i++)
             ctl_table_put(t, STR(""));
         return;
     }
-    ctl_table_printf(t, "%llu", (unsigned long long)number(n, "clients"));
+    ctl_table_printf(t, "%llu", (unsigned long long)number_of(node, "clients"));
     if (kv)
-        ctl_table_printf(t, "%llu/%llu", (unsigned long long)number(kv, "leaders"),
-                         (unsigned long long)number(kv, "replicas"));
+        ctl_table_printf(t, "%llu/%llu", (unsigned long long)number_of(kv, "leaders"),
+                         (unsigned long long)number_of(kv, "replicas"));
     else
         ctl_table_put(t, STR(""));
-    ctl_table_put(t, ctl_size(number(n, "memoryBytes"), text));
-    ctl_table_put(t, GET(n, "diskBytes") ? ctl_size(number(n, "diskFreeBytes"), text) : STR(""));
-    ctl_table_put(t, ctl_span(number(n, "uptimeSeconds"), text));
-    ctl_table_put(t, codec_json_text(GET(n, "version")));
+    ctl_table_put(t, ctl_size(number_of(node, "memoryBytes"), text));
+    ctl_table_put(t, GET(node, "diskBytes") ? ctl_size(number_of(node, "diskFreeBytes"), text)
+                                            : STR(""));
+    ctl_table_put(t, ctl_span(number_of(node, "uptimeSeconds"), text));
+    ctl_table_put(t, codec_json_text(GET(node, "version")));
 }
 
 static bool has_row(const struct codec_json *nodes, struct str id)
@@ -101,8 +103,9 @@ static bool has_row(const struct codec_json *nodes, struct str id)
     return false;
 }
 
-static void dead_put(struct ctl_table *t, const struct codec_json *nodes,
-                     const struct codec_json *m)
+/* Adds a row for a dead member.  Dead members are not asked, so they are usually not in `nodes`. */
+static void put_dead_row(struct ctl_table *t, const struct codec_json *nodes,
+                         const struct codec_json *m)
 {
     struct str id = codec_json_text(GET(m, "id")), state = codec_json_text(GET(m, "state"));
     if (!str_eq(state, STR("dead")) || has_row(nodes, id))
@@ -118,15 +121,16 @@ static void dead_put(struct ctl_table *t, const struct codec_json *nodes,
 /* The latest steps of all balancers, newest first. */
 struct latest_steps {
     const struct codec_json *step[LATEST_MAX];
-    size_t count, more;
+    size_t count, omitted;
 };
 
-static void latest_steps_put(struct latest_steps *l, const struct codec_json *step)
+/* Inserts the step by its age.  If the list is full, the oldest step is omitted. */
+static void latest_steps_insert(struct latest_steps *l, const struct codec_json *step)
 {
     size_t at = l->count;
-    while (at > 0 && number(l->step[at - 1], "secondsAgo") > number(step, "secondsAgo"))
+    while (at > 0 && number_of(l->step[at - 1], "secondsAgo") > number_of(step, "secondsAgo"))
         at--;
-    l->more += l->count == LATEST_MAX;
+    l->omitted += l->count == LATEST_MAX;
     if (at == LATEST_MAX)
         return;
     l->count += l->count < LATEST_MAX;
@@ -135,15 +139,15 @@ static void latest_steps_put(struct latest_steps *l, const struct codec_json *st
     l->step[at] = step;
 }
 
-static void latest_steps_show(const struct codec_json *nodes, struct buf *out)
+static void show_latest_steps(const struct codec_json *nodes, struct buf *out)
 {
     struct latest_steps l = {.count = 0};
     struct ctl_table t;
     for (size_t i = 0; i < codec_json_count(nodes); i++) {
         const struct codec_json *steps = GET(codec_json_at(nodes, i), "steps");
         for (size_t k = 0; k < codec_json_count(steps); k++)
-            if (number(codec_json_at(steps, k), "secondsAgo") <= LATELY_SEC)
-                latest_steps_put(&l, codec_json_at(steps, k));
+            if (number_of(codec_json_at(steps, k), "secondsAgo") <= RECENT_SEC)
+                latest_steps_insert(&l, codec_json_at(steps, k));
     }
     if (l.count == 0)
         return;
@@ -154,7 +158,7 @@ static void latest_steps_show(const struct codec_json *nodes, struct buf *out)
         struct str step = codec_json_text(GET(s, "step")), why = codec_json_text(GET(s, "why")),
                    failed = codec_json_text(GET(s, "failed"));
         char text[24];
-        ctl_table_put(&t, ctl_span(number(s, "secondsAgo"), text));
+        ctl_table_put(&t, ctl_span(number_of(s, "secondsAgo"), text));
         ctl_table_put(&t, codec_json_text(GET(s, "store")));
         if (failed.n)
             ctl_table_printf(&t, "failed (%.*s): %.*s", STR_ARG(failed), STR_ARG(step));
@@ -163,13 +167,13 @@ static void latest_steps_show(const struct codec_json *nodes, struct buf *out)
         ctl_table_put(&t, why);
     }
     ctl_table_end(&t, out);
-    if (l.more)
-        buf_printf(out, "and %zu earlier ones: see --json or the journals\n", l.more);
+    if (l.omitted)
+        buf_printf(out, "and %zu earlier ones: see --json or the journals\n", l.omitted);
 }
 
-static void addresses_show(const struct codec_json *s, struct buf *out)
+static void show_addresses(const struct codec_json *status, struct buf *out)
 {
-    const struct codec_json *all = GET(GET(s, "cluster"), "virtualAddresses");
+    const struct codec_json *all = GET(GET(status, "cluster"), "virtualAddresses");
     struct ctl_table t;
     if (codec_json_count(all) == 0)
         return;
@@ -181,28 +185,28 @@ static void addresses_show(const struct codec_json *s, struct buf *out)
             struct str id = codec_json_text(codec_json_at(holders, k));
             ctl_table_put(&t, codec_json_text(GET(a, "address")));
             ctl_table_put(&t, id.n ? str_view(id.p, id.n < 8 ? id.n : 8) : STR("none"));
-            ctl_table_put(&t, codec_json_text(GET(member_of(s, id), "address")));
+            ctl_table_put(&t, codec_json_text(GET(member_find(status, id), "address")));
         }
     }
     ctl_table_end(&t, out);
 }
 
-bool ctl_screen(const struct codec_json *s, struct buf *out)
+bool ctl_show_status(const struct codec_json *status, struct buf *out)
 {
-    const struct codec_json *nodes = GET(s, "nodes"), *alarms = GET(s, "alarms"),
-                            *members = GET(GET(s, "cluster"), "nodes");
+    const struct codec_json *nodes = GET(status, "nodes"), *alarms = GET(status, "alarms"),
+                            *members = GET(GET(status, "cluster"), "nodes");
     struct ctl_table t;
     bool is_critical = false;
-    summary(s, out);
+    show_summary(status, out);
     buf_put_u8(out, '\n');
     ctl_table_begin(&t, "NODE|ADDRESS|STATE|CLIENTS|LEADS/HOLDS|MEMORY|DISK FREE|UP|VERSION");
     for (size_t i = 0; i < codec_json_count(nodes); i++)
-        node_put(&t, s, codec_json_at(nodes, i));
+        put_node_row(&t, status, codec_json_at(nodes, i));
     for (size_t i = 0; i < codec_json_count(members); i++)
-        dead_put(&t, nodes, codec_json_at(members, i));
+        put_dead_row(&t, nodes, codec_json_at(members, i));
     ctl_table_end(&t, out);
-    addresses_show(s, out);
-    latest_steps_show(nodes, out);
+    show_addresses(status, out);
+    show_latest_steps(nodes, out);
     buf_put_str(out, codec_json_count(alarms) ? STR("\nalarms:\n") : STR("\nno alarms\n"));
     for (size_t i = 0; i < codec_json_count(alarms); i++) {
         const struct codec_json *a = codec_json_at(alarms, i);

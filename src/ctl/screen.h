@@ -6,4 +6,4 @@
 struct codec_json;
 
 /* Returns true when there is a critical alarm. */
-bool ctl_screen(const struct codec_json *status, struct buf *out);
+bool ctl_show_status(const struct codec_json *status, struct buf *out);

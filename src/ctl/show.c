@@ -31,21 +31,21 @@ static void put_number(struct ctl_table *t, const struct codec_json *j, const ch
         ctl_table_put(t, STR(""));
 }
 
-static void put_yes(struct ctl_table *t, const struct codec_json *j, const char *key)
+static void put_yes_no(struct ctl_table *t, const struct codec_json *j, const char *key)
 {
     ctl_table_put(t, codec_json_bool(GET(j, key)) ? STR("yes") : STR("no"));
 }
 
-/* Prints the time since a moment in milliseconds. */
-static void put_age(struct ctl_table *t, const struct codec_json *moment, uint64_t now_ms)
+/* Adds the time since a timestamp, which is in milliseconds since 1970. */
+static void put_age(struct ctl_table *t, const struct codec_json *timestamp, uint64_t now_ms)
 {
     char text[24];
-    uint64_t at = codec_json_u64(moment);
+    uint64_t at = codec_json_u64(timestamp);
     ctl_table_put(t, at ? ctl_span(now_ms > at ? (now_ms - at) / 1000 : 0, text) : STR(""));
 }
 
 /* Prints "host:port" or "[v6]:port"; nothing without an address. */
-static void put_place(struct ctl_table *t, const struct codec_json *node)
+static void put_host_port(struct ctl_table *t, const struct codec_json *node)
 {
     struct str host = text_of(node, "address");
     bool is_v6 = host.n && memchr(host.p, ':', host.n);
@@ -73,7 +73,7 @@ static void show_members(const struct codec_json *j, struct buf *out)
     for (size_t i = 0; i < codec_json_count(nodes); i++) {
         const struct codec_json *n = codec_json_at(nodes, i);
         ctl_table_put(&t, text_of(n, "id"));
-        put_place(&t, n);
+        put_host_port(&t, n);
         ctl_table_printf(&t, "%.*s%s%s%s%s", STR_ARG(text_of(n, "state")),
                          codec_json_bool(GET(n, "ready")) ? ", ready" : "",
                          codec_json_bool(GET(n, "draining")) ? ", draining" : "",
@@ -106,7 +106,7 @@ static void show_keys(const struct codec_json *j, struct buf *out)
                          all);
         ctl_table_printf(&t, "%llu of %llu", (unsigned long long)codec_json_u64(GET(k, "users")),
                          all);
-        put_yes(&t, k, "here");
+        put_yes_no(&t, k, "here");
     }
     ctl_table_end(&t, out);
     if (codec_json_count(keys) == 0)
@@ -114,7 +114,7 @@ static void show_keys(const struct codec_json *j, struct buf *out)
 }
 
 /* True when the ranges belong to more than one store. */
-static bool is_mixed(const struct codec_json *j)
+static bool has_several_stores(const struct codec_json *j)
 {
     for (size_t i = 1; i < codec_json_count(j); i++)
         if (!str_eq(text_of(codec_json_at(j, i), "store"), text_of(codec_json_at(j, 0), "store")))
@@ -126,7 +126,7 @@ static void show_ranges(const struct codec_json *j, struct buf *out)
 {
     struct ctl_table t;
     char text[24];
-    bool has_store = is_mixed(j);
+    bool has_store = has_several_stores(j);
     ctl_table_begin(&t, has_store ? "STORE|RANGE|FROM|TO|LEADER|VOTERS|LEARNERS|LAG|SIZE|STATE"
                                   : "RANGE|FROM|TO|LEADER|VOTERS|LEARNERS|LAG|SIZE|STATE");
     for (size_t i = 0; i < codec_json_count(j); i++) {
@@ -186,10 +186,10 @@ static void show_subs(const struct codec_json *j, struct buf *out)
         ctl_table_put(&t, text_of(s, "clientId"));
         ctl_table_put(&t, text_of(s, "topicFilter"));
         put_number(&t, s, "qos");
-        put_yes(&t, s, "persistent");
-        put_yes(&t, s, "online");
-        put_yes(&t, s, "noLocal");
-        put_yes(&t, s, "retainAsPublished");
+        put_yes_no(&t, s, "persistent");
+        put_yes_no(&t, s, "online");
+        put_yes_no(&t, s, "noLocal");
+        put_yes_no(&t, s, "retainAsPublished");
         put_number(&t, s, "subscriptionId");
     }
     ctl_table_end(&t, out);
@@ -207,6 +207,7 @@ static void put_texts(struct ctl_table *t, const struct codec_json *list)
     buf_deinit(&b);
 }
 
+/* Shows a list of users or of roles; only users have the member hasPassword. */
 static void show_accounts(const struct codec_json *j, struct buf *out)
 {
     const struct codec_json *list = GET(j, "accounts");
@@ -218,8 +219,8 @@ static void show_accounts(const struct codec_json *j, struct buf *out)
         const struct codec_json *a = codec_json_at(list, i);
         ctl_table_put(&t, text_of(a, "name"));
         if (is_users) {
-            put_yes(&t, a, "hasPassword");
-            put_yes(&t, a, "disabled");
+            put_yes_no(&t, a, "hasPassword");
+            put_yes_no(&t, a, "disabled");
             ctl_table_put(&t, text_of(a, "tenant"));
             ctl_table_put(&t, text_of(a, "operator"));
             put_texts(&t, GET(a, "roles"));
@@ -268,7 +269,7 @@ static void show_retained(const struct codec_json *j, uint64_t now_ms, struct bu
     ctl_table_end(&t, out);
 }
 
-static void put_silent(const struct codec_json *j, struct buf *out)
+static void show_unanswered_nodes(const struct codec_json *j, struct buf *out)
 {
     const struct codec_json *list = GET(j, "incomplete");
     for (size_t i = 0; i < codec_json_count(list); i++)
@@ -287,7 +288,7 @@ static void show_servers(const struct codec_json *j, struct buf *out)
             buf_printf(&names, "%s%.*s", k ? ", " : "",
                        STR_ARG(codec_json_text(codec_json_at(groups, k))));
         ctl_table_put(&t, text_of(n, "id"));
-        put_place(&t, n);
+        put_host_port(&t, n);
         ctl_table_put(&t, buf_str(&names));
         buf_deinit(&names);
     }
@@ -306,7 +307,7 @@ static void show_drains(const struct codec_json *j, struct buf *out)
         const struct codec_json *n = codec_json_at(j, i), *left = GET(n, "left");
         ctl_table_put(&t, text_of(n, "node"));
         ctl_table_put(&t, text_of(n, "mark"));
-        put_yes(&t, n, "alive");
+        put_yes_no(&t, n, "alive");
         put_number(&t, left, "clients");
         put_number(&t, left, "leaders");
         put_number(&t, left, "replicas");
@@ -325,7 +326,7 @@ bool ctl_show(enum ctl_show how, struct str answer, uint64_t now_ms, struct buf 
     }
     switch (how) {
     case CTL_SHOW_STATUS:
-        is_critical = ctl_screen(j, out);
+        is_critical = ctl_show_status(j, out);
         break;
     case CTL_SHOW_MEMBERS:
         show_members(j, out);
@@ -358,17 +359,17 @@ bool ctl_show(enum ctl_show how, struct str answer, uint64_t now_ms, struct buf 
         show_drains(j, out);
         break;
     case CTL_SHOW_EXPLAIN:
-        ctl_explain(j, now_ms, out);
+        ctl_show_explain(j, now_ms, out);
         break;
     case CTL_SHOW_TOP:
-        ctl_top(j, out);
+        ctl_show_top(j, out);
         break;
     case CTL_SHOW_TEXT:
     case CTL_SHOW_ROWS:
     case CTL_SHOW_TRACE:
         break;
     }
-    put_silent(j, out);
+    show_unanswered_nodes(j, out);
     codec_json_free(j);
     return is_critical;
 }

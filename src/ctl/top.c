@@ -17,10 +17,11 @@ static void put_node(struct ctl_table *t, const struct codec_json *row)
     ctl_table_put(t, str_view(id.p, id.n < 8 ? id.n : 8));
 }
 
-static void show_rates(const struct codec_json *j, const char *list, const char *name,
+/* Shows one ranking of the answer as a table, unless it is empty. */
+static void show_rates(const struct codec_json *j, const char *list_key, const char *name_key,
                        const char *heads, struct buf *out)
 {
-    const struct codec_json *rows = GET(j, list);
+    const struct codec_json *rows = GET(j, list_key);
     struct ctl_table t;
     if (codec_json_count(rows) == 0)
         return;
@@ -28,7 +29,7 @@ static void show_rates(const struct codec_json *j, const char *list, const char 
     ctl_table_begin(&t, heads);
     for (size_t i = 0; i < codec_json_count(rows); i++) {
         const struct codec_json *r = codec_json_at(rows, i);
-        ctl_table_put(&t, codec_json_text(GET(r, name)));
+        ctl_table_put(&t, codec_json_text(GET(r, name_key)));
         ctl_table_put(&t, codec_json_text(GET(r, "tenantId")));
         put_rate(&t, r, "perSecond");
         if (GET(r, "node"))
@@ -58,7 +59,7 @@ static void show_slowest(const struct codec_json *rows, struct buf *out)
     ctl_table_end(&t, out);
 }
 
-void ctl_top(const struct codec_json *j, struct buf *out)
+void ctl_show_top(const struct codec_json *j, struct buf *out)
 {
     const struct codec_json *nodes = GET(j, "nodes");
     struct ctl_table t;

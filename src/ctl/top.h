@@ -5,4 +5,4 @@
 
 struct codec_json;
 
-void ctl_top(const struct codec_json *answer, struct buf *out);
+void ctl_show_top(const struct codec_json *answer, struct buf *out);

@@ -12,11 +12,11 @@
 #define GET(j, key) codec_json_get(j, key)
 #define VALUE_LEN_MAX 256
 
-static bool is_head(struct str key)
+static bool is_shown_in_prefix(struct str key)
 {
-    static const char *const head[] = {"at", "type", "node", "packet", "event", "what"};
-    for (size_t i = 0; i < countof(head); i++)
-        if (str_eq(key, str_of(head[i])))
+    static const char *const prefix_key[] = {"at", "type", "node", "packet", "event", "what"};
+    for (size_t i = 0; i < countof(prefix_key); i++)
+        if (str_eq(key, str_of(prefix_key[i])))
             return true;
     return false;
 }
@@ -30,6 +30,7 @@ static void put_field(struct buf *out, struct str key, const struct codec_json *
         codec_json_print(v, out);
 }
 
+/* Formats one event: time, node, type and packet or event, then the other members as key=value. */
 static void put_line(const struct codec_json *j, struct buf *out)
 {
     uint64_t ms = codec_json_u64(GET(j, "at"));
@@ -49,11 +50,12 @@ static void put_line(const struct codec_json *j, struct buf *out)
     if (GET(j, "what"))
         buf_printf(out, " (%.*s)", STR_ARG(codec_json_text(GET(j, "what"))));
     while (codec_json_next(j, &at, &key, &v))
-        if (!is_head(key))
+        if (!is_shown_in_prefix(key))
             put_field(out, key, v);
     buf_put_u8(out, '\n');
 }
 
+/* Prints the complete lines received so far, and keeps an incomplete one for the next call. */
 void ctl_trace_part(void *arg, struct str bytes)
 {
     struct ctl_trace *t = arg;
