@@ -1,9 +1,9 @@
 /* A small state machine for tests: registers, counters and append-lists.
  * SPDX-License-Identifier: Apache-2.0
  *
- * command = op u8, u16 key length, key, value:   's' set   'a' append (u64, kept as a list)   'c'
- * add (u64) to a counter
- *           'e' effect of value   'k' set value, only if absent (reply 1 or 0)
+ * command = op u8, u16 key length, key, value
+ *           's' set   'k' set if the key has no value   'a' append the value
+ *           'c' add the value (u64) to a counter   'e' emit the value as an effect
  * reply   = the new value of the key
  * query   = 'g' key: the value;   'r' from NUL to: rows, read by the host;   'k': all keys
  * Each row is one key.  The state's hash is a sum over the rows, so that it does not depend on
@@ -26,7 +26,7 @@ struct test_cell {
 struct test_machine {
     struct skip cell;
     uint64_t hash;
-    bool is_cut; /* after a split: the hash must be summed up again */
+    bool is_hash_stale; /* after a split: the hash must be summed up again */
     uint64_t applied_count;
     uint64_t last_index;
     struct buf start, end;
@@ -46,7 +46,7 @@ static inline struct test_cell *test_cell_find(const struct test_machine *m, str
     return n ? container_of(n, struct test_cell, node) : NULL;
 }
 
-static inline struct test_cell *test_cell_get(struct test_machine *m, struct str key)
+static inline struct test_cell *test_cell_ensure(struct test_machine *m, struct str key)
 {
     struct test_cell *c = test_cell_find(m, key);
     if (c)
@@ -73,7 +73,7 @@ static inline void test_machine_clear(struct test_machine *m)
     }
     skip_init(&m->cell, 1);
     m->hash = 0;
-    m->is_cut = false;
+    m->is_hash_stale = false;
 }
 
 static inline void *test_machine_new(void *conf)
@@ -93,7 +93,7 @@ static inline void test_machine_free(void *arg)
     mem_free(m);
 }
 
-static inline void test_machine_bound(struct test_machine *m, const struct range_bounds *b)
+static inline void test_machine_set_bounds(struct test_machine *m, const struct range_bounds *b)
 {
     m->start.n = m->end.n = 0;
     buf_put_str(&m->start, b->start);
@@ -105,7 +105,7 @@ static inline void test_machine_reset(void *arg, const struct range_bounds *b)
 {
     struct test_machine *m = arg;
     test_machine_clear(m);
-    test_machine_bound(m, b);
+    test_machine_set_bounds(m, b);
 }
 
 static inline void *test_machine_split(void *arg, const struct range_bounds *left,
@@ -114,17 +114,17 @@ static inline void *test_machine_split(void *arg, const struct range_bounds *lef
 {
     (void)rows;
     struct test_machine *m = arg, *out = test_machine_new(NULL);
-    test_machine_bound(m, left);
-    test_machine_bound(out, right);
+    test_machine_set_bounds(m, left);
+    test_machine_set_bounds(out, right);
     skip_cut(&m->cell, right->start, &out->cell);
-    m->is_cut = out->is_cut = true;
+    m->is_hash_stale = out->is_hash_stale = true;
     return out;
 }
 
 static inline void test_machine_load(void *arg, struct str key, struct str value)
 {
     struct test_machine *m = arg;
-    struct test_cell *c = test_cell_get(m, key);
+    struct test_cell *c = test_cell_ensure(m, key);
     buf_put_str(&c->value, value);
     test_cell_rehash(m, c);
 }
@@ -152,7 +152,7 @@ static inline void test_machine_apply(void *arg, const struct range_apply *in,
         range_out_effect(out, value);
         return;
     }
-    struct test_cell *cell = test_cell_get(m, key);
+    struct test_cell *cell = test_cell_ensure(m, key);
     if (op == 's') {
         cell->value.n = 0;
         buf_put_str(&cell->value, value);
@@ -214,11 +214,11 @@ static inline uint64_t test_machine_tick(void *arg, uint64_t hlc, struct buf *ou
 static inline uint64_t test_machine_hash(void *arg)
 {
     struct test_machine *m = arg;
-    if (m->is_cut) {
+    if (m->is_hash_stale) {
         m->hash = 0;
         for (struct skip_node *n = skip_first(&m->cell); n; n = n->next[0])
             m->hash += container_of(n, struct test_cell, node)->hash;
-        m->is_cut = false;
+        m->is_hash_stale = false;
     }
     return m->hash;
 }
@@ -251,6 +251,7 @@ static inline const struct range_machine_ops *test_machine_loading_ops(void)
     return &ops;
 }
 
+/* Appends an encoded command to out; the top of this file lists the values of op. */
 static inline void test_command(struct buf *out, char op, struct str key, struct str value)
 {
     buf_put_u8(out, (uint8_t)op);

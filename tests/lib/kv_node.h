@@ -37,10 +37,10 @@ struct kv_node {
     struct cluster_view *cluster_view[KV_NODE_LOOPS];
     struct kv *kv;
     struct kv_store *store, *second;
-    char path[3][512];
+    char path[3][512]; /* directories: of the node, of its log, of its state */
 };
 
-static inline void kv_node_join(struct kv_node *n, const struct kv_node_conf *c)
+static inline void kv_node_join_cluster(struct kv_node *n, const struct kv_node_conf *c)
 {
     char seed[KV_NODES][32], error[CLUSTER_HOST_ERROR_MAX];
     const char *seeds[KV_NODES];
@@ -83,7 +83,7 @@ static inline void kv_node_open(struct kv_node *n, const struct kv_node_conf *c)
         must(net_loop_new(&(struct net_loop_conf){.index = i, .seed = c->index + 1}, &n->loop[i]) ==
              0);
     must(net_worker_new(2, 10000, "kv", &n->worker) == 0);
-    kv_node_join(n, c);
+    kv_node_join_cluster(n, c);
     struct kv_conf conf = {
         .node = *cluster_self(cluster_view(n->cluster, 0)),
         .loop = n->loop,

@@ -20,8 +20,8 @@
 /* The first port of the block of this process and its children; the kernel frees it when they end. */
 static inline uint16_t port_block(void)
 {
-    static uint16_t mine;
-    for (unsigned i = 0; i < PORT_BLOCKS && !mine; i++) {
+    static uint16_t first_port;
+    for (unsigned i = 0; i < PORT_BLOCKS && !first_port; i++) {
         unsigned port = PORT_BLOCK_FIRST + ((unsigned)getpid() + i) % PORT_BLOCKS * PORT_BLOCK_SIZE;
         struct sockaddr_un name = {.sun_family = AF_UNIX};
         int n =
@@ -30,10 +30,10 @@ static inline uint16_t port_block(void)
         must(fd >= 0);
         if (bind(fd, (struct sockaddr *)&name,
                  (socklen_t)(offsetof(struct sockaddr_un, sun_path) + 1 + (size_t)n)) == 0)
-            mine = (uint16_t)port;
+            first_port = (uint16_t)port;
         else
             close(fd);
     }
-    must(mine);
-    return mine;
+    must(first_port);
+    return first_port;
 }

@@ -1,9 +1,8 @@
 /* How much longer tests wait under a sanitizer.  SPDX-License-Identifier: Apache-2.0
  *
  * ThreadSanitizer makes a program 5 to 15 times slower, AddressSanitizer 2 to 3 times.  A deadline
- * of a test is there to end it when what it waits for never comes, so it is multiplied; a time that
- * the program itself is configured with (a timeout, an interval) is multiplied where a slow program
- * would otherwise miss it. */
+ * only ends a test that hangs, so it is always multiplied.  A configured timeout or interval of the
+ * program is multiplied where a slow program would otherwise miss it. */
 #pragma once
 
 #if defined(__SANITIZE_THREAD__)

@@ -12,9 +12,10 @@
 #include <time.h>
 #include <unistd.h>
 
-static const char *wall = "0", *boot = "0";
+static const char *wall_offset = "0", *boot_offset = "0";
 
-static const char *map(const char *path)
+/* The live content of the file, or "0" if it cannot be mapped. */
+static const char *map_file(const char *path)
 {
     int fd = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
     void *p = fd >= 0 ? mmap(NULL, 24, PROT_READ, MAP_SHARED, fd, 0) : MAP_FAILED;
@@ -23,10 +24,10 @@ static const char *map(const char *path)
     return p != MAP_FAILED ? p : "0";
 }
 
-__attribute__((constructor)) static void begin(void)
+__attribute__((constructor)) static void map_offset_files(void)
 {
-    wall = map(getenv("WALL_CLOCK"));
-    boot = map(getenv("BOOT_CLOCK"));
+    wall_offset = map_file(getenv("WALL_CLOCK"));
+    boot_offset = map_file(getenv("BOOT_CLOCK"));
 }
 
 int clock_gettime(clockid_t id, struct timespec *t)
@@ -34,7 +35,7 @@ int clock_gettime(clockid_t id, struct timespec *t)
     int r = (int)syscall(SYS_clock_gettime, id, t);
     if (r == 0 && (id == CLOCK_REALTIME || id == CLOCK_BOOTTIME)) {
         char *end;
-        t->tv_sec += strtoll(id == CLOCK_REALTIME ? wall : boot, &end, 10);
+        t->tv_sec += strtoll(id == CLOCK_REALTIME ? wall_offset : boot_offset, &end, 10);
         t->tv_nsec += *end == '.' ? atol(end + 1) % 1000 * 1000000 : 0;
         t->tv_sec += t->tv_nsec / 1000000000;
         t->tv_nsec %= 1000000000;

@@ -350,7 +350,7 @@ static void check_history(struct world *w)
         if (!m)
             fail(w, "a key without a range");
         else
-            check_key(w, k, buf_str(&test_cell_get(m, str_of(key))->value));
+            check_key(w, k, buf_str(&test_cell_ensure(m, str_of(key))->value));
     }
 }
 
