@@ -87,7 +87,7 @@ static bool log_group(struct engine_log *log, uint64_t id, struct model_group *o
     struct engine_log_group g;
     check(engine_log_group(log, id, &g) == 0);
     bool is_fine = !g.is_damaged;
-    *out = (struct model_group){.is_there = true,
+    *out = (struct model_group){.exists = true,
                                 .term = g.hard.term,
                                 .commit = g.hard.commit,
                                 .vote = hash_bytes(g.hard.vote, g.hard.vote_n, 0),
@@ -111,7 +111,7 @@ static uint64_t log_print(struct engine_log *log)
     for (size_t i = 0; i < n; i++) {
         struct model_group g;
         check(log_group(log, id[i], &g));
-        h += group_print(id[i], &g);
+        h += group_fingerprint(id[i], &g);
         mem_free(g.entry);
     }
     mem_free(id);
@@ -187,11 +187,11 @@ static void put_some(struct world *w, struct engine_log_batch *b)
     struct model_group *g = &w->g[id - 1];
     uint8_t m[60];
     uint64_t what = rng_below(&w->rng, 100);
-    if (!g->is_there) {
+    if (!g->exists) {
         struct str meta = junk(&w->rng, m, sizeof m);
         engine_log_put_create(b, id, meta);
         mem_free(g->entry);
-        *g = (struct model_group){.is_there = true, .meta = hash_str(meta, 0)};
+        *g = (struct model_group){.exists = true, .meta = hash_str(meta, 0)};
         g->vote = hash_bytes("", 0, 0);
         g->config = hash_str(STR(""), 0);
     } else if (id == 1 && what < 90 && g->last > 5) {
@@ -211,7 +211,7 @@ static void put_some(struct world *w, struct engine_log_batch *b)
         g->meta = hash_str(meta, 0);
     } else {
         engine_log_put_destroy(b, id);
-        g->is_there = false;
+        g->exists = false;
     }
 }
 
@@ -233,7 +233,7 @@ static void remember(struct world *w)
 {
     w->print = mem_grow(w->print, &w->print_cap, w->submitted + 1, sizeof *w->print);
     w->history = mem_grow(w->history, &w->history_cap, w->submitted + 1, sizeof *w->history);
-    w->print[w->submitted] = model_print(w->g);
+    w->print[w->submitted] = model_fingerprint(w->g);
     w->history[w->submitted] = mem_new(GROUPS * sizeof **w->history);
     model_copy(w->history[w->submitted], w->g);
 }
@@ -241,7 +241,7 @@ static void remember(struct world *w)
 static void submit(struct world *w)
 {
     struct engine_log_batch *b = engine_log_batch_new();
-    if (w->is_uniform && w->g[1].is_there)
+    if (w->is_uniform && w->g[1].exists)
         put_hard(w, b, 2, &w->g[1]);
     else
         for (uint64_t n = rng_between(&w->rng, 1, 5); n > 0; n--)
@@ -443,7 +443,7 @@ static void stale(uint64_t seed)
         world_init(&w, seed * 100 + (uint64_t)fresh);
         world_open(&w);
         w.is_all_synced = true;
-        while (!w.g[1].is_there)
+        while (!w.g[1].exists)
             submit(&w);
         steps(&w);
         w.is_all_synced = false;
@@ -518,7 +518,8 @@ static size_t count_damaged(struct world *w)
     for (size_t i = 0; i < n; i++) {
         struct model_group g, *m = &w->g[id[i] - 1];
         bool is_fine = log_group(w->log, id[i], &g);
-        check(!is_fine || (m->is_there && group_print(id[i], &g) == group_print(id[i], m)));
+        check(!is_fine ||
+              (m->exists && group_fingerprint(id[i], &g) == group_fingerprint(id[i], m)));
         damaged += !is_fine;
         mem_free(g.entry);
     }
@@ -526,7 +527,7 @@ static size_t count_damaged(struct world *w)
         bool is_listed = false;
         for (size_t k = 0; k < n; k++)
             is_listed = is_listed || id[k] == i + 1;
-        there += w->g[i].is_there && !is_listed;
+        there += w->g[i].exists && !is_listed;
     }
     mem_free(id);
     return damaged + there;
@@ -540,12 +541,12 @@ static void heal(struct world *w)
     for (uint64_t id = 1; id <= GROUPS; id++) {
         struct engine_log_group g;
         if (engine_log_group(w->log, id, &g) != 0) {
-            w->g[id - 1].is_there = false;
+            w->g[id - 1].exists = false;
             continue;
         }
         if (g.is_damaged) {
             engine_log_put_destroy(b, id);
-            w->g[id - 1].is_there = false;
+            w->g[id - 1].exists = false;
         }
         engine_log_group_deinit(&g);
     }

@@ -62,7 +62,7 @@ static void all_join_one_seed(struct gossip_net *n, unsigned count, double limit
     for (unsigned i = 0; i < count; i++)
         gossip_net_start(n, i, 0, 1);
     within(n, limit, agree, "all joined");
-    n->expect_quiet = true;
+    n->expect_no_deaths = true;
     run_for(n, 20);
 }
 
@@ -108,7 +108,7 @@ static void play_rows(struct gossip_net *n)
     static const double limit[] = {1.5, 3, 5};
     settle(n, 50);
     for (unsigned k = 0; k < 3; k++) {
-        n->loss_million = k == 0 ? 0 : k == 1 ? 100000 : 300000;
+        n->loss_ppm = k == 0 ? 0 : k == 1 ? 100000 : 300000;
         write_and_wait(n, (unsigned)rng_below(&n->w->rng, 50), "service/one", STR("127.0.0.1:8898"),
                        limit[k]);
         char key[2] = {(char)('a' + k), 0};
@@ -141,7 +141,7 @@ static void kill_one(struct gossip_net *n, unsigned count, double limit)
     wanted_value.p = NULL;
     if (!has_row(n))
         world_fail(n->w, "rows of a dead node are visible");
-    n->expect_quiet = true;
+    n->expect_no_deaths = true;
     run_for(n, 60);
     if (!agree(n))
         world_fail(n->w, "dead members were revived");
@@ -165,8 +165,8 @@ static void play_kill_50(struct gossip_net *n)
 static void play_loss(struct gossip_net *n)
 {
     settle(n, 10);
-    n->loss_million = 100000;
-    n->expect_quiet = true;
+    n->loss_ppm = 100000;
+    n->expect_no_deaths = true;
     run_for(n, 3600);
     within(n, 5, agree, "still together");
 }
@@ -174,9 +174,9 @@ static void play_loss(struct gossip_net *n)
 static void play_loss_50(struct gossip_net *n)
 {
     settle(n, 50);
-    n->loss_million = 100000;
+    n->loss_ppm = 100000;
     n->check_every = 4096;
-    n->expect_quiet = true;
+    n->expect_no_deaths = true;
     run_for(n, 3600);
     within(n, 5, agree, "still together");
 }
@@ -287,7 +287,7 @@ static void play_pair_cut(struct gossip_net *n)
     n->cut[0] = true;
     n->cut_a = 2;
     n->cut_b = 7;
-    n->expect_quiet = true;
+    n->expect_no_deaths = true;
     run_for(n, 3600);
 }
 
@@ -411,10 +411,10 @@ static void play_400(struct gossip_net *n)
     run_for(n, 60);
     for (unsigned k = 0; k < 3; k++) {
         char key[2] = {(char)('a' + k), 0};
-        n->loss_million = k == 0 ? 0 : k == 1 ? 100000 : 300000;
+        n->loss_ppm = k == 0 ? 0 : k == 1 ? 100000 : 300000;
         write_and_wait(n, (unsigned)rng_below(&n->w->rng, 400), key, STR("a value"), limit[k]);
     }
-    n->loss_million = 0;
+    n->loss_ppm = 0;
     gossip_net_kill(n, 7);
     within(n, 20, seven_is_dead, "death known everywhere");
     within(n, 5, agree, "nobody else died");
@@ -429,7 +429,7 @@ static void play_400(struct gossip_net *n)
 static void play_lossy_node(struct gossip_net *n)
 {
     settle(n, 50);
-    n->node[4].loss_million = 500000;
+    n->node[4].loss_ppm = 500000;
     n->check_every = 4096;
     run_for(n, 3600);
     if (n->false_deaths > 1)
@@ -441,7 +441,7 @@ static void play_udp_blocked(struct gossip_net *n)
     settle(n, 10);
     n->udp_blocked = true;
     n->cut_a = 3;
-    n->expect_quiet = true;
+    n->expect_no_deaths = true;
     run_for(n, 300);
 }
 
@@ -451,7 +451,7 @@ static void play_streams_blocked(struct gossip_net *n)
     settle(n, 10);
     n->tcp_blocked = true;
     n->cut_a = 3;
-    n->expect_quiet = true;
+    n->expect_no_deaths = true;
     write_and_wait(n, 3, "from there", STR("a value"), 3);
     run_for(n, 3600);
     for (unsigned i = 0; i < n->count; i++)
@@ -466,7 +466,7 @@ static void play_streams_blocked(struct gossip_net *n)
 static void play_slow_host(struct gossip_net *n)
 {
     settle(n, 10);
-    n->expect_quiet = true;
+    n->expect_no_deaths = true;
     for (unsigned k = 0; k < 1800 && n->w->failure[0] == 0; k++) {
         n->node[6].stalled_until = n->w->now + 900 * USEC_MSEC;
         run_for(n, 1);
@@ -489,7 +489,7 @@ static void play_day(struct gossip_net *n)
     gossip_net_kill(n, 4);
     run_for(n, 3600);
     size_t bytes = mallinfo2().uordblks;
-    n->expect_quiet = true;
+    n->expect_no_deaths = true;
     run_for(n, 86400);
     gossip_stats_get(n->node[0].g, &stats);
     if (stats.suspicions != 1 || stats.queue_len != 0 || stats.score != 0)
@@ -505,12 +505,12 @@ static void play_day(struct gossip_net *n)
 static void play_stalls(struct gossip_net *n)
 {
     settle(n, 10);
-    n->expect_quiet = true;
+    n->expect_no_deaths = true;
     for (unsigned k = 0; k < 30; k++) { /* 2 s in every 10 */
         n->node[6].stalled_until = n->w->now + 2 * USEC_SEC;
         run_for(n, 10);
     }
-    n->expect_quiet = false;
+    n->expect_no_deaths = false;
     uint64_t epoch = n->node[6].epoch;
     n->node[6].stalled_until = n->w->now + 30 * USEC_SEC;
     run_for(n, 29);
@@ -558,7 +558,7 @@ static bool left_everywhere(void *arg)
 static void play_leave(struct gossip_net *n)
 {
     settle(n, 30);
-    n->expect_quiet = true;
+    n->expect_no_deaths = true;
     struct gossip_event ev = {.kind = GOSSIP_EV_LEAVE};
     gossip_net_step(n, 1, &ev);
     within(n, 1, left_everywhere, "good-bye everywhere");
@@ -679,7 +679,7 @@ static void chaos_step(struct gossip_net *n)
         heal_all(n);
         break;
     case 5:
-        n->loss_million = (uint32_t)rng_below(r, 300000);
+        n->loss_ppm = (uint32_t)rng_below(r, 300000);
         break;
     case 6:
         n->node[i].stalled_until = n->w->now + rng_below(r, 20 * USEC_SEC);
@@ -704,7 +704,7 @@ static void play_chaos(struct gossip_net *n)
         run_for(n, (double)rng_below(&n->w->rng, 5000) / 1000);
     }
     heal_all(n);
-    n->loss_million = 0;
+    n->loss_ppm = 0;
     for (unsigned i = 0; i < n->count; i++)
         if (n->node[i].g == NULL)
             gossip_net_start(n, i, 0, 3);

@@ -5,5 +5,5 @@
 
 int main(int argc, char **argv)
 {
-    return world_main(argc, argv, SHORT_COUNT, group_play);
+    return world_main(argc, argv, SHORT_COUNT, group_run);
 }

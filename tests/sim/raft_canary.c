@@ -11,7 +11,7 @@
 #include "sim/lib/group_play.h"
 
 #define SEEDS_MAX 3000 /* each fault must be found within these seeds */
-#define SEEDS_SOUND 20
+#define SEEDS_WITHOUT_FAULT 20
 
 static enum raft_canary_fault injected;
 
@@ -31,17 +31,17 @@ bool raft_canary(enum raft_canary_fault f)
     return f == injected;
 }
 
-/* True if the seed succeeded. */
-static bool play(uint64_t seed)
+/* Runs the seed in a child process; true if it succeeds. */
+static bool run_seed(uint64_t seed)
 {
     fflush(stdout);
     pid_t child = fork();
     if (child == 0) {
-        struct group_play_options o = {injected == RAFT_CANARY_LYING_DISK};
+        struct group_run_options o = {injected == RAFT_CANARY_LYING_DISK};
         struct world w = {.arg = &o};
         if (freopen("/dev/null", "w", stderr) == NULL)
             _exit(2);
-        group_play(&w, seed);
+        group_run(&w, seed);
         if (w.failure[0] != 0)
             printf("  %s\n", w.failure);
         fflush(stdout);
@@ -51,12 +51,13 @@ static bool play(uint64_t seed)
     return child > 0 && waitpid(child, &status, 0) == child && status == 0;
 }
 
-static bool is_seen(enum raft_canary_fault f, uint64_t from)
+/* True if a seed finds the fault f; for RAFT_CANARY_NONE, if no seed fails. */
+static bool check_canary(enum raft_canary_fault f, uint64_t from)
 {
-    uint64_t count = f == RAFT_CANARY_NONE ? SEEDS_SOUND : SEEDS_MAX;
+    uint64_t count = f == RAFT_CANARY_NONE ? SEEDS_WITHOUT_FAULT : SEEDS_MAX;
     injected = f;
     for (uint64_t seed = from; seed < from + count; seed++) {
-        if (play(seed))
+        if (run_seed(seed))
             continue;
         printf("%s: seen with seed %llu\n", name[f], (unsigned long long)seed);
         return f != RAFT_CANARY_NONE;
@@ -83,7 +84,7 @@ int main(int argc, char **argv)
     for (int f = 0; f < RAFT_CANARY_COUNT; f++) {
         if (only != NULL && strcmp(only, name[f]) != 0)
             continue;
-        bool ok = is_seen((enum raft_canary_fault)f, from);
+        bool ok = check_canary((enum raft_canary_fault)f, from);
         passed += ok;
         failed += !ok;
     }

@@ -104,17 +104,17 @@ static int sim_main(int argc, char **argv, const struct sim_main *m)
             passed++;
         else
             failed++;
-        tally.played += end.now;
-        tally.calm += end.calm;
+        tally.simulated_usec += end.now;
+        tally.idle_usec += end.calm;
     }
     for (const uint64_t *s = m->found; s && *s && from == 1 && !is_one; s++) {
         bool is_good = m->play(*s, false, 0, &end);
         passed += is_good;
         failed += !is_good;
-        tally.played += end.now;
-        tally.calm += end.calm;
+        tally.simulated_usec += end.now;
+        tally.idle_usec += end.calm;
     }
-    tally_tell(&tally);
+    tally_print(&tally);
     if (!is_one && failed == 0)
         failed += !is_repeated(m, from);
     if (!is_one && failed == 0 && from == 1 && m->moved)

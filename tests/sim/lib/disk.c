@@ -63,7 +63,8 @@ uint64_t group_disk_term(const struct group_disk *d, uint64_t index)
     return d->entry[index - d->base - 1].term;
 }
 
-static void cut_tail(struct group_disk *d, size_t count)
+/* Keeps the first `count` entries. */
+static void truncate_entries(struct group_disk *d, size_t count)
 {
     must(count <= d->count);
     entries_free(d->entry + count, d->count - count);
@@ -71,10 +72,10 @@ static void cut_tail(struct group_disk *d, size_t count)
 }
 
 /* Makes one batch durable. */
-static void carry_out(struct group_disk *d, struct group_write *w)
+static void write_apply(struct group_disk *d, struct group_write *w)
 {
     if (w->reset != 0) {
-        cut_tail(d, 0);
+        truncate_entries(d, 0);
         d->base = w->reset;
         d->base_term = w->reset_term;
     }
@@ -88,7 +89,7 @@ static void carry_out(struct group_disk *d, struct group_write *w)
         d->base_term = w->compact_term;
     }
     if (w->truncate != 0)
-        cut_tail(d, (size_t)(w->truncate - d->base - 1));
+        truncate_entries(d, (size_t)(w->truncate - d->base - 1));
     for (size_t i = 0; i < w->count; i++) {
         d->entry = mem_grow(d->entry, &d->cap, d->count + 1, sizeof *d->entry);
         d->entry[d->count++] = w->entry[i];
@@ -102,26 +103,27 @@ static void carry_out(struct group_disk *d, struct group_write *w)
 struct flush {
     struct world_event ev;
     struct group_node *n;
-    uint32_t life;
+    uint32_t boot_id;
     uint64_t seq;
 };
 
 static void flush_start(struct group_node *n);
 
+/* Makes the flushed writes durable and reports them to raft, unless the node has crashed. */
 static void flush_done(void *arg, struct world_event *ev)
 {
     struct flush *f = container_of(ev, struct flush, ev);
     struct group_node *n = f->n;
     struct group_disk *d = &n->disk;
     (void)arg;
-    if (f->life == n->life) {
+    if (f->boot_id == n->boot_id) {
         for (struct list *l; !list_empty(&d->queue);) {
             struct group_write *w = container_of(d->queue.next, struct group_write, link);
             if (w->seq > f->seq)
                 break;
             l = list_pop_front(&d->queue);
             must(l == &w->link);
-            carry_out(d, w);
+            write_apply(d, w);
             write_free(w);
         }
         d->flushing = 0;
@@ -132,7 +134,7 @@ static void flush_done(void *arg, struct world_event *ev)
     mem_free(f);
 }
 
-/* Merges all waiting batches into one. */
+/* Starts one flush for all queued writes, unless a flush is running. */
 static void flush_start(struct group_node *n)
 {
     struct group_disk *d = &n->disk;
@@ -141,10 +143,10 @@ static void flush_start(struct group_node *n)
     d->flushing = container_of(d->queue.prev, struct group_write, link)->seq;
     struct flush *f = mem_new(sizeof *f);
     f->n = n;
-    f->life = n->life;
+    f->boot_id = n->boot_id;
     f->seq = d->flushing;
     usec_t in = rng_between(&n->g->w.rng, n->g->o.disk_min, n->g->o.disk_max);
-    world_plan(&n->g->w, &f->ev, in, flush_done);
+    world_schedule(&n->g->w, &f->ev, in, flush_done);
 }
 
 void group_disk_submit(struct group_node *n, const struct raft_persist *p)
@@ -171,13 +173,13 @@ void group_disk_crash(struct group_node *n)
 {
     struct group_disk *d = &n->disk;
     /* any number of whole batches may be on disk without having been reported */
-    bool reached = rng_chance(&n->g->w.rng, 300000);
+    bool is_written = rng_chance(&n->g->w.rng, 300000);
     for (struct list *l; (l = list_pop_front(&d->queue)) != NULL;) {
         struct group_write *w = container_of(l, struct group_write, link);
-        if (reached)
-            carry_out(d, w);
+        if (is_written)
+            write_apply(d, w);
         write_free(w);
-        reached = reached && rng_chance(&n->g->w.rng, 700000);
+        is_written = is_written && rng_chance(&n->g->w.rng, 700000);
     }
     d->flushing = 0;
 }
@@ -190,12 +192,13 @@ void group_app_copy(struct group_app *to, const struct group_app *from)
     mem_free(old);
 }
 
-void group_disk_boot(struct group_node *n, struct raft_boot *b, struct buf *runs, struct buf *later)
+void group_disk_boot(struct group_node *n, struct raft_boot *b, struct buf *runs,
+                     struct buf *configs)
 {
     struct group_disk *d = &n->disk;
-    /* a snapshot was installed, and its record in the log was lost */
+    /* a snapshot was installed, but the reset of the log was lost: repeat the reset */
     if (d->app.applied > 0 && group_disk_term(d, d->app.applied) != d->app.term) {
-        cut_tail(d, 0);
+        truncate_entries(d, 0);
         d->base = d->app.applied;
         d->base_term = d->app.term;
     }
@@ -213,10 +216,10 @@ void group_disk_boot(struct group_node *n, struct raft_boot *b, struct buf *runs
         term = d->entry[i].term;
         struct raft_entry e = {index, term, d->entry[i].payload, d->entry[i].type};
         if (e.type == RAFT_ENTRY_CONFIG && index > d->app.applied)
-            buf_put(later, &e, sizeof e);
+            buf_put(configs, &e, sizeof e);
     }
     b->run = (const struct raft_run *)(const void *)runs->p;
     b->run_count = runs->n / sizeof(struct raft_run);
-    b->later = (const struct raft_entry *)(const void *)later->p;
-    b->later_count = later->n / sizeof(struct raft_entry);
+    b->later = (const struct raft_entry *)(const void *)configs->p;
+    b->later_count = configs->n / sizeof(struct raft_entry);
 }

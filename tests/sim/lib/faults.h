@@ -33,5 +33,5 @@ struct sim_clock {
 };
 usec_t sim_clock_at(const struct sim_clock *c, usec_t now);
 
-/* The true time until the clock shows at (0 if it is past). */
+/* How long it takes, in true time, until the clock shows `at`; 0 if that is past. */
 usec_t sim_clock_until(const struct sim_clock *c, usec_t now, usec_t at);

@@ -7,23 +7,23 @@
 #define DELAY_MAX (2 * USEC_MSEC)
 #define WALL_START ((usec_t)1700000000 * USEC_SEC)
 
-#define KNOCK_MAX 3 /* connecting to an unreachable address: after 1, 3 and 7 s, like TCP */
+#define CONNECT_RETRY_MAX 3 /* connecting to an unreachable address: after 1, 3 and 7 s, like TCP */
 
-enum { CARRY_PACKET, CARRY_FRAME, CARRY_FAILED, CARRY_KNOCK };
+enum { DELIVERY_PACKET, DELIVERY_FRAME, DELIVERY_FAILED, DELIVERY_CONNECT };
 
-struct carry { /* a packet or event for a node */
+struct delivery { /* a packet or event for a node */
     struct world_event ev;
     struct gossip_net *net;
-    unsigned kind, to, life;
-    /* CARRY_KNOCK: the node that `to` wants to reach, and the number of attempts */
-    unsigned door, knocks;
+    unsigned kind, to, boot_id;
+    /* DELIVERY_CONNECT: the node that `to` wants to reach, and the number of attempts */
+    unsigned target, attempts;
     uint64_t stream;
     struct gossip_addr from;
     size_t n;
     char bytes[];
 };
 
-static void timer_fires(void *arg, struct world_event *ev);
+static void on_timer(void *arg, struct world_event *ev);
 static void run_effects(struct gossip_net *n, unsigned i);
 
 void gossip_net_init(struct gossip_net *n, struct world *w, unsigned count)
@@ -36,30 +36,30 @@ void gossip_net_init(struct gossip_net *n, struct world *w, unsigned count)
     n->count = count;
     n->check_every = 64;
     for (unsigned i = 0; i < count; i++) {
-        struct net_node *x = &n->node[i];
+        struct net_node *node = &n->node[i];
         uint8_t random[16];
         for (unsigned k = 0; k < 16; k += 8) {
             uint64_t r = rng_u64(&w->rng);
             memcpy(random + k, &r, 8);
         }
-        x->uuid = uuid_from_random(random);
-        x->addr.ip[10] = x->addr.ip[11] = 0xFF;
-        x->addr.ip[12] = 10;
-        x->addr.ip[14] = is_one_host ? 0 : (uint8_t)(i >> 8);
-        x->addr.ip[15] = is_one_host ? 1 : (uint8_t)i;
-        x->addr.port = is_one_host ? (uint16_t)(20000 + i) : 8899;
+        node->uuid = uuid_from_random(random);
+        node->addr.ip[10] = node->addr.ip[11] = 0xFF;
+        node->addr.ip[12] = 10;
+        node->addr.ip[14] = is_one_host ? 0 : (uint8_t)(i >> 8);
+        node->addr.ip[15] = is_one_host ? 1 : (uint8_t)i;
+        node->addr.port = is_one_host ? (uint16_t)(20000 + i) : 8899;
     }
 }
 
-static void free_carry(struct world_event *ev)
+static void free_delivery(struct world_event *ev)
 {
-    if (ev->happen != timer_fires)
-        mem_free(container_of(ev, struct carry, ev));
+    if (ev->fire != on_timer)
+        mem_free(container_of(ev, struct delivery, ev));
 }
 
 void gossip_net_deinit(struct gossip_net *n)
 {
-    world_deinit(n->w, free_carry);
+    world_deinit(n->w, free_delivery);
     for (unsigned i = 0; i < n->count; i++)
         n->node[i].g = gossip_free(n->node[i].g);
     gossip_out_deinit(&n->out);
@@ -91,61 +91,63 @@ static bool is_cut(const struct gossip_net *n, unsigned from, unsigned to, bool 
     return (is_stream ? n->tcp_blocked : n->udp_blocked) && (from == n->cut_a || to == n->cut_a);
 }
 
-static void arm(struct gossip_net *n, unsigned i)
+static void arm_timer(struct gossip_net *n, unsigned i)
 {
-    struct net_node *x = &n->node[i];
-    world_unplan(n->w, &x->timer);
-    if (x->g == NULL)
+    struct net_node *node = &n->node[i];
+    world_unschedule(n->w, &node->timer);
+    if (node->g == NULL)
         return;
-    usec_t at = gossip_deadline(x->g);
-    at = at < x->stalled_until ? x->stalled_until : at;
+    usec_t at = gossip_deadline(node->g);
+    at = at < node->stalled_until ? node->stalled_until : at;
     must(at != USEC_NEVER);
-    world_plan(n->w, &x->timer, at > n->w->now ? at - n->w->now : 0, timer_fires);
+    world_schedule(n->w, &node->timer, at > n->w->now ? at - n->w->now : 0, on_timer);
 }
 
 void gossip_net_step(struct gossip_net *n, unsigned i, struct gossip_event *ev)
 {
-    struct net_node *x = &n->node[i];
-    if (x->g == NULL)
+    struct net_node *node = &n->node[i];
+    if (node->g == NULL)
         return;
     ev->now = n->w->now;
-    gossip_step(x->g, ev, &n->out);
+    gossip_step(node->g, ev, &n->out);
     if (++n->steps % n->check_every == 0)
-        gossip_check(x->g);
+        gossip_check(node->g);
     run_effects(n, i);
-    if (x->g != NULL)
-        arm(n, i);
+    if (node->g != NULL)
+        arm_timer(n, i);
 }
 
-static void timer_fires(void *arg, struct world_event *ev)
+static void on_timer(void *arg, struct world_event *ev)
 {
-    struct net_node *x = container_of(ev, struct net_node, timer);
+    struct net_node *node = container_of(ev, struct net_node, timer);
     struct gossip_net *n = arg;
     struct gossip_event tick = {.kind = GOSSIP_EV_TICK};
-    gossip_net_step(n, (unsigned)(x - n->node), &tick);
+    gossip_net_step(n, (unsigned)(node - n->node), &tick);
 }
 
-static bool knock(struct gossip_net *n, struct carry *c);
+static bool try_connect(struct gossip_net *n, struct delivery *c);
 
-static void arrives(void *arg, struct world_event *ev)
+/* Delivers a packet, a frame or a stream failure to its node, or repeats a connection attempt. */
+static void on_delivery(void *arg, struct world_event *ev)
 {
-    struct carry *c = container_of(ev, struct carry, ev);
+    struct delivery *c = container_of(ev, struct delivery, ev);
     struct gossip_net *n = arg;
-    struct net_node *x = &n->node[c->to];
-    if (c->kind == CARRY_KNOCK && x->g != NULL && x->life == c->life && knock(n, c))
+    struct net_node *node = &n->node[c->to];
+    if (c->kind == DELIVERY_CONNECT && node->g != NULL && node->boot_id == c->boot_id &&
+        try_connect(n, c))
         return;
-    if (x->g == NULL || x->life != c->life || c->kind == CARRY_KNOCK) {
+    if (node->g == NULL || node->boot_id != c->boot_id || c->kind == DELIVERY_CONNECT) {
         mem_free(c);
         return;
     }
-    if (x->stalled_until > n->w->now) { /* it lies in the socket buffer */
-        world_plan(n->w, &c->ev, x->stalled_until - n->w->now, arrives);
+    if (node->stalled_until > n->w->now) { /* it waits in the socket buffer */
+        world_schedule(n->w, &c->ev, node->stalled_until - n->w->now, on_delivery);
         return;
     }
     struct gossip_event e = {
-        .kind = c->kind == CARRY_PACKET  ? GOSSIP_EV_PACKET
-                : c->kind == CARRY_FRAME ? GOSSIP_EV_STREAM
-                                         : GOSSIP_EV_STREAM_FAILED,
+        .kind = c->kind == DELIVERY_PACKET  ? GOSSIP_EV_PACKET
+                : c->kind == DELIVERY_FRAME ? GOSSIP_EV_STREAM
+                                            : GOSSIP_EV_STREAM_FAILED,
         .addr = c->from,
         .stream = c->stream,
         .bytes = str_view(c->bytes, c->n),
@@ -154,22 +156,23 @@ static void arrives(void *arg, struct world_event *ev)
     mem_free(c);
 }
 
-static void carry(struct gossip_net *n, unsigned kind, unsigned from, unsigned to, uint64_t stream,
-                  struct str s, usec_t delay)
+/* Schedules the delivery of a copy of s to the node `to`. */
+static void schedule_delivery(struct gossip_net *n, unsigned kind, unsigned from, unsigned to,
+                              uint64_t stream, struct str s, usec_t delay)
 {
-    struct carry *c = mem_new(sizeof *c + s.n);
+    struct delivery *c = mem_new(sizeof *c + s.n);
     c->net = n;
     c->kind = kind;
     c->to = to;
-    c->life = n->node[to].life;
+    c->boot_id = n->node[to].boot_id;
     c->stream = stream;
     c->from = n->node[from].addr;
     c->n = s.n;
     memcpy(c->bytes, s.p, s.n);
-    world_plan(n->w, &c->ev, delay, arrives);
+    world_schedule(n->w, &c->ev, delay, on_delivery);
 }
 
-static usec_t delay(struct gossip_net *n)
+static usec_t random_delay(struct gossip_net *n)
 {
     return rng_between(&n->w->rng, DELAY_MIN, DELAY_MAX);
 }
@@ -182,49 +185,52 @@ static void send_packet(struct gossip_net *n, unsigned from, const struct gossip
     must(s.n <= 1400);
     if (to < 0 || is_cut(n, from, (unsigned)to, false) || n->node[to].g == NULL)
         return;
-    uint32_t loss = n->loss_million;
-    loss = n->node[from].loss_million > loss ? n->node[from].loss_million : loss;
-    loss = n->node[to].loss_million > loss ? n->node[to].loss_million : loss;
+    uint32_t loss = n->loss_ppm;
+    loss = n->node[from].loss_ppm > loss ? n->node[from].loss_ppm : loss;
+    loss = n->node[to].loss_ppm > loss ? n->node[to].loss_ppm : loss;
     if (rng_chance(&n->w->rng, loss))
         return;
-    carry(n, CARRY_PACKET, from, (unsigned)to, 0, s, delay(n));
+    schedule_delivery(n, DELIVERY_PACKET, from, (unsigned)to, 0, s, random_delay(n));
 }
 
-/* The stream that node i has opened and not closed; stream_count: none. */
-static size_t begun(const struct gossip_net *n, unsigned i, uint64_t id)
+/* The index of the stream that node i has opened and not closed; stream_count: none. */
+static size_t find_opened_stream(const struct gossip_net *n, unsigned i, uint64_t id)
 {
     size_t k = n->stream_count;
     while (k > 0 && !(n->stream[k - 1].a.node == i && n->stream[k - 1].a.id == id &&
-                      n->stream[k - 1].life_a == n->node[i].life))
+                      n->stream[k - 1].boot_id_a == n->node[i].boot_id))
         k--;
     return k > 0 ? k - 1 : n->stream_count;
 }
 
-/* Tries again to reach that address; returns true when c is used again. */
-static bool knock(struct gossip_net *n, struct carry *c)
+/* One connection attempt.  On success, the first frame is sent.  True if c has been scheduled for
+ * another attempt; otherwise the caller frees it. */
+static bool try_connect(struct gossip_net *n, struct delivery *c)
 {
-    size_t k = begun(n, c->to, c->stream);
+    size_t k = find_opened_stream(n, c->to, c->stream);
     if (k == n->stream_count)
         return false; /* cancelled meanwhile */
-    if (is_cut(n, c->to, c->door, true)) {
-        if (++c->knocks > KNOCK_MAX) {
+    if (is_cut(n, c->to, c->target, true)) {
+        if (++c->attempts > CONNECT_RETRY_MAX) {
             n->stream[k] = n->stream[--n->stream_count];
-            carry(n, CARRY_FAILED, c->to, c->to, c->stream, STR(""), 0);
+            schedule_delivery(n, DELIVERY_FAILED, c->to, c->to, c->stream, STR(""), 0);
             return false;
         }
-        world_plan(n->w, &c->ev, USEC_SEC << (c->knocks - 1), arrives);
+        world_schedule(n->w, &c->ev, USEC_SEC << (c->attempts - 1), on_delivery);
         return true;
     }
-    if (n->node[c->door].g == NULL) {
+    if (n->node[c->target].g == NULL) {
         n->stream[k] = n->stream[--n->stream_count];
-        carry(n, CARRY_FAILED, c->to, c->to, c->stream, STR(""), delay(n)); /* refused */
+        schedule_delivery(n, DELIVERY_FAILED, c->to, c->to, c->stream, STR(""),
+                          random_delay(n)); /* refused */
         return false;
     }
-    uint64_t theirs = GOSSIP_STREAM_THEIRS | ++n->node[c->door].streams;
-    n->stream[k].b = (struct net_stream_end){c->door, theirs};
-    n->stream[k].life_b = n->node[c->door].life;
+    uint64_t theirs = GOSSIP_STREAM_THEIRS | ++n->node[c->target].streams;
+    n->stream[k].b = (struct net_stream_end){c->target, theirs};
+    n->stream[k].boot_id_b = n->node[c->target].boot_id;
     n->stream[k].is_open = true;
-    carry(n, CARRY_FRAME, c->to, c->door, theirs, str_view(c->bytes, c->n), 2 * delay(n));
+    schedule_delivery(n, DELIVERY_FRAME, c->to, c->target, theirs, str_view(c->bytes, c->n),
+                      2 * random_delay(n));
     return false;
 }
 
@@ -233,40 +239,44 @@ static void open_stream(struct gossip_net *n, unsigned from, const struct gossip
 {
     int to = node_at(n, &e->addr);
     if (to < 0) {
-        carry(n, CARRY_FAILED, from, from, e->stream, STR(""), 5 * USEC_SEC); /* times out */
+        schedule_delivery(n, DELIVERY_FAILED, from, from, e->stream, STR(""),
+                          5 * USEC_SEC); /* times out */
         return;
     }
     n->stream = mem_grow(n->stream, &n->stream_cap, n->stream_count + 1, sizeof *n->stream);
     size_t k = n->stream_count++;
     n->stream[k].a = n->stream[k].b = (struct net_stream_end){from, e->stream};
-    n->stream[k].life_a = n->stream[k].life_b = n->node[from].life;
+    n->stream[k].boot_id_a = n->stream[k].boot_id_b = n->node[from].boot_id;
     n->stream[k].is_open = false;
-    struct carry *c = mem_new(sizeof *c + s.n);
-    *c = (struct carry){.net = n, .kind = CARRY_KNOCK, .to = from, .life = n->node[from].life};
-    c->door = (unsigned)to;
+    struct delivery *c = mem_new(sizeof *c + s.n);
+    *c = (struct delivery){
+        .net = n, .kind = DELIVERY_CONNECT, .to = from, .boot_id = n->node[from].boot_id};
+    c->target = (unsigned)to;
     c->stream = e->stream;
     c->n = s.n;
     memcpy(c->bytes, s.p, s.n);
-    if (!knock(n, c))
+    if (!try_connect(n, c))
         mem_free(c);
 }
 
-/* The other end of a stream; false: none. */
+/* Finds the other end of a stream of node i; false if it is not open or the peer has restarted.
+ * Sets *at to the index of the stream if it exists. */
 static bool other_end(struct gossip_net *n, unsigned i, uint64_t id, struct net_stream_end *out,
                       size_t *at)
 {
     for (size_t k = n->stream_count; k-- > 0;) {
         bool is_a = n->stream[k].a.node == i && n->stream[k].a.id == id &&
-                    n->stream[k].life_a == n->node[i].life;
+                    n->stream[k].boot_id_a == n->node[i].boot_id;
         bool is_b = n->stream[k].b.node == i && n->stream[k].b.id == id &&
-                    n->stream[k].life_b == n->node[i].life;
+                    n->stream[k].boot_id_b == n->node[i].boot_id;
         if (!is_a && !is_b)
             continue;
         *at = k;
         if (!n->stream[k].is_open)
             return false;
         *out = is_a ? n->stream[k].b : n->stream[k].a;
-        return n->node[out->node].life == (is_a ? n->stream[k].life_b : n->stream[k].life_a);
+        return n->node[out->node].boot_id ==
+               (is_a ? n->stream[k].boot_id_b : n->stream[k].boot_id_a);
     }
     return false;
 }
@@ -279,9 +289,9 @@ static void send_stream(struct gossip_net *n, unsigned i, const struct gossip_ef
     if (!other_end(n, i, e->stream, &to, &at))
         return;
     if (is_cut(n, i, to.node, true) || n->node[to.node].g == NULL)
-        carry(n, CARRY_FAILED, i, i, e->stream, STR(""), 5 * USEC_SEC);
+        schedule_delivery(n, DELIVERY_FAILED, i, i, e->stream, STR(""), 5 * USEC_SEC);
     else
-        carry(n, CARRY_FRAME, i, to.node, to.id, s, 2 * DELAY_MAX); /* in order */
+        schedule_delivery(n, DELIVERY_FRAME, i, to.node, to.id, s, 2 * DELAY_MAX); /* in order */
 }
 
 static void close_stream(struct gossip_net *n, unsigned i, uint64_t id)
@@ -289,7 +299,7 @@ static void close_stream(struct gossip_net *n, unsigned i, uint64_t id)
     struct net_stream_end to;
     size_t at = n->stream_count;
     if (other_end(n, i, id, &to, &at) && !is_cut(n, i, to.node, true) && n->node[to.node].g != NULL)
-        carry(n, CARRY_FAILED, i, to.node, to.id, STR(""), 3 * DELAY_MAX);
+        schedule_delivery(n, DELIVERY_FAILED, i, to.node, to.id, STR(""), 3 * DELAY_MAX);
     if (at < n->stream_count)
         n->stream[at] = n->stream[--n->stream_count];
 }
@@ -303,49 +313,50 @@ static int node_of(const struct gossip_net *n, const struct uuid *u)
 }
 
 /* Invariant 1 of the machine, checked from outside: (epoch, incarnation, state) only grows. */
-static void check_belief(struct gossip_net *n, unsigned i, unsigned who)
+static void check_monotonic(struct gossip_net *n, unsigned i, unsigned member)
 {
-    struct net_belief *b = &n->belief[i][who];
+    struct net_seen_state *b = &n->seen_state[i][member];
     const struct gossip_member *m =
-        n->node[i].g != NULL ? gossip_member_find(n->node[i].g, &n->node[who].uuid) : NULL;
-    if (m == NULL || i == who)
+        n->node[i].g != NULL ? gossip_member_find(n->node[i].g, &n->node[member].uuid) : NULL;
+    if (m == NULL || i == member)
         return;
-    struct net_belief now = {m->epoch, m->inc, m->state, n->node[i].life};
-    bool is_back = b->life == now.life &&
-                   (now.epoch < b->epoch ||
-                    (now.epoch == b->epoch &&
-                     (now.inc < b->inc || (now.inc == b->inc && now.state < b->state))));
-    if (is_back)
+    struct net_seen_state now = {m->epoch, m->inc, m->state, n->node[i].boot_id};
+    bool is_regression = b->boot_id == now.boot_id &&
+                         (now.epoch < b->epoch ||
+                          (now.epoch == b->epoch &&
+                           (now.inc < b->inc || (now.inc == b->inc && now.state < b->state))));
+    if (is_regression)
         world_fail(n->w, "node %u goes back on node %u: inc %u state %u, was inc %u state %u", i,
-                   who, (unsigned)now.inc, now.state, (unsigned)b->inc, b->state);
+                   member, (unsigned)now.inc, now.state, (unsigned)b->inc, b->state);
     *b = now;
 }
 
-static void note(struct gossip_net *n, unsigned i, const struct gossip_effect *e)
+/* Checks, traces and counts a change of a member's state that node i has reported. */
+static void on_member_change(struct gossip_net *n, unsigned i, const struct gossip_effect *e)
 {
-    struct net_node *x = &n->node[i];
-    int who = node_of(n, &e->uuid);
-    if (who < 0)
+    struct net_node *node = &n->node[i];
+    int member = node_of(n, &e->uuid);
+    if (member < 0)
         return;
-    check_belief(n, i, (unsigned)who);
-    if (n->w->is_loud || e->kind == GOSSIP_OUT_DEAD)
-        world_trace(n->w, "%u: %d %s", i, who,
+    check_monotonic(n, i, (unsigned)member);
+    if (n->w->is_verbose || e->kind == GOSSIP_OUT_DEAD)
+        world_trace(n->w, "%u: %d %s", i, member,
                     e->kind == GOSSIP_OUT_DEAD      ? "dead"
                     : e->kind == GOSSIP_OUT_SUSPECT ? "suspect"
                     : e->kind == GOSSIP_OUT_LEFT    ? "left"
                     : e->kind == GOSSIP_OUT_ALIVE   ? "alive"
                                                     : "changed");
     if (e->kind == GOSSIP_OUT_ALIVE)
-        x->alive_seen++;
+        node->alive_seen++;
     if (e->kind == GOSSIP_OUT_LEFT)
-        x->left_seen++;
+        node->left_seen++;
     if (e->kind != GOSSIP_OUT_DEAD)
         return;
-    x->dead_seen++;
-    if (n->node[who].g != NULL && n->node[who].epoch == e->epoch) {
+    node->dead_seen++;
+    if (n->node[member].g != NULL && n->node[member].epoch == e->epoch) {
         n->false_deaths++;
-        if (n->expect_quiet)
-            world_fail(n->w, "node %u took the living node %d for dead", i, who);
+        if (n->expect_no_deaths)
+            world_fail(n->w, "node %u took the living node %d for dead", i, member);
     }
 }
 
@@ -374,7 +385,7 @@ static void run_effects(struct gossip_net *n, unsigned i)
         case GOSSIP_OUT_DEAD:
         case GOSSIP_OUT_LEFT:
         case GOSSIP_OUT_UPDATED:
-            note(n, i, e);
+            on_member_change(n, i, e);
             break;
         case GOSSIP_OUT_ISOLATED:
             n->node[i].isolated_seen++;
@@ -407,22 +418,22 @@ static void run_effects(struct gossip_net *n, unsigned i)
 
 void gossip_net_start(struct gossip_net *n, unsigned i, unsigned seed_from, unsigned seed_count)
 {
-    struct net_node *x = &n->node[i];
+    struct net_node *node = &n->node[i];
     struct gossip_addr seed[100];
-    must(x->g == NULL && seed_count <= countof(seed));
+    must(node->g == NULL && seed_count <= countof(seed));
     usec_t wall_ms = wall_of(n, i) / USEC_MSEC;
-    x->epoch = x->epoch + 1 > wall_ms ? x->epoch + 1 : wall_ms;
-    x->life++;
+    node->epoch = node->epoch + 1 > wall_ms ? node->epoch + 1 : wall_ms;
+    node->boot_id++;
     struct gossip_conf c = {
-        .uuid = x->uuid,
-        .epoch = x->epoch,
-        .addr = x->addr,
+        .uuid = node->uuid,
+        .epoch = node->epoch,
+        .addr = node->addr,
         .meta = STR("facts about this node, as long as they usually are: loops, rpc, api"),
-        .version_min = x->version_min ? x->version_min : 1,
-        .version_max = x->version_max ? x->version_max : 1,
+        .version_min = node->version_min ? node->version_min : 1,
+        .version_max = node->version_max ? node->version_max : 1,
         .flags = GOSSIP_FLAG_READY,
     };
-    x->g = gossip_new(&c, n->w->now, wall_of(n, i), rng_u64(&n->w->rng));
+    node->g = gossip_new(&c, n->w->now, wall_of(n, i), rng_u64(&n->w->rng));
     for (unsigned k = 0; k < seed_count; k++)
         seed[k] = n->node[seed_from + k].addr;
     struct gossip_event ev = {.kind = GOSSIP_EV_SEEDS, .seed = seed, .seed_count = seed_count};
@@ -432,7 +443,7 @@ void gossip_net_start(struct gossip_net *n, unsigned i, unsigned seed_from, unsi
 void gossip_net_kill(struct gossip_net *n, unsigned i)
 {
     n->node[i].g = gossip_free(n->node[i].g);
-    world_unplan(n->w, &n->node[i].timer);
+    world_unschedule(n->w, &n->node[i].timer);
 }
 
 void gossip_net_put(struct gossip_net *n, unsigned i, uint8_t space, const char *key,

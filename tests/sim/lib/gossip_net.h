@@ -15,53 +15,53 @@ struct net_node {
     uint64_t epoch;
     uint16_t version_min, version_max; /* 0: 1 */
     int64_t skew;                      /* offset of its wall clock in usec, when it starts */
-    uint32_t loss_million;             /* of packets from and to it */
+    uint32_t loss_ppm;                 /* of packets from and to it */
     usec_t stalled_until;              /* SIGSTOP: nothing is read, no timer fires */
     unsigned group;                    /* only nodes of one group reach each other */
     bool is_mute, is_deaf;             /* one-way loss */
-    unsigned life;                     /* counts starts: packets for an earlier process are lost */
-    uint64_t streams;
+    unsigned boot_id;                  /* counts starts: packets for an earlier process are lost */
+    uint64_t streams;                  /* accepted so far */
+    /* how often the node has emitted these effects */
     unsigned alive_seen, dead_seen, left_seen, isolated_seen, duplicate_seen, gone_seen;
     unsigned packet_only_seen;
 };
 
 struct net_stream_end {
     unsigned node;
-    uint64_t id; /* as that instance calls it */
+    uint64_t id; /* the identifier of the stream on that node */
 };
 
-/* The latest state that one node has seen of another: it must never go back. */
-struct net_belief {
+/* The latest state of a member that one node has seen: it must never go back. */
+struct net_seen_state {
     uint64_t epoch;
     uint32_t inc;
-    unsigned state, life;
+    unsigned state, boot_id;
 };
 
 struct gossip_net {
-    struct net_belief belief[NET_NODES_MAX][NET_NODES_MAX];
+    struct net_seen_state seen_state[NET_NODES_MAX][NET_NODES_MAX];
     struct world *w;
     struct net_node node[NET_NODES_MAX];
     unsigned count;
-    uint32_t loss_million;
+    uint32_t loss_ppm;
     bool is_one_host;     /* set before gossip_net_init: one address with many ports */
     unsigned check_every; /* steps between two gossip_check of everything */
     uint64_t steps, packets, false_deaths;
-    bool cut[2]; /* scenario's own: see cut_a, cut_b */
+    bool cut[2]; /* [0]: the link between cut_a and cut_b is cut */
     unsigned cut_a, cut_b;
     bool udp_blocked; /* streams only, to and from cut_a */
     bool tcp_blocked; /* datagrams only */
     struct {
         struct net_stream_end a, b;
-        unsigned life_a, life_b;
+        unsigned boot_id_a, boot_id_b;
         bool is_open; /* the other end has been notified */
     } * stream;
     size_t stream_count, stream_cap;
     struct gossip_out out;
     /* called with each effect before it is executed; may be NULL */
     void (*watch)(struct gossip_net *n, unsigned node, const struct gossip_effect *e);
-    /* whether the scenario considers a node alive: for counting false deaths */
-    bool is_merging;   /* the scenario's own */
-    bool expect_quiet; /* any DEAD of a running node is a failure */
+    bool is_merging;       /* set and read by scenarios only */
+    bool expect_no_deaths; /* any DEAD of a running node is a failure */
 };
 
 void gossip_net_init(struct gossip_net *n, struct world *w, unsigned count);

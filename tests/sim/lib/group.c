@@ -4,78 +4,81 @@
 #include "base/hash.h"
 #include "base/mem.h"
 
-static void turn(struct group_node *n);
+static void after_step(struct group_node *n);
 
 /* ---- delayed events ---- */
 
-enum later_kind {
-    LATER_MESSAGE,
-    LATER_APPLY,
-    LATER_FETCH,
-    LATER_STREAM_HEAD,
-    LATER_STREAM_END,
-    LATER_STREAM_SENT,
-    LATER_REPLY,
+enum delayed_kind {
+    DELAYED_MESSAGE,
+    DELAYED_APPLY,
+    DELAYED_FETCH,
+    DELAYED_STREAM_HEAD,
+    DELAYED_STREAM_END,
+    DELAYED_STREAM_SENT,
+    DELAYED_REPLY,
 };
 
-struct later {
+/* A delayed event for node n; kind selects the fields that are used. */
+struct delayed {
     struct world_event ev;
-    enum later_kind kind;
+    enum delayed_kind kind;
     struct group *g;
     struct group_node *n;
-    uint32_t life;
+    uint32_t boot_id;
     struct buf bytes;
     struct raft_fetch fetch;
     struct raft_snapshot snapshot;
     struct group_app app;
     struct group_node *from;
-    uint32_t from_life;
+    uint32_t from_boot_id;
     bool ok;
     uint64_t op, value;
 };
 
-static void later_free(struct later *l)
+static void delayed_free(struct delayed *l)
 {
     buf_deinit(&l->bytes);
     mem_free(l->app.config);
     mem_free(l);
 }
 
-static void happen(void *arg, struct world_event *ev);
+static void on_delayed(void *arg, struct world_event *ev);
 
-static struct later *later_new(struct group_node *n, enum later_kind kind)
+static struct delayed *delayed_new(struct group_node *n, enum delayed_kind kind)
 {
-    struct later *l = mem_new(sizeof *l);
+    struct delayed *l = mem_new(sizeof *l);
     l->kind = kind;
     l->g = n->g;
     l->n = n;
-    l->life = n->life;
+    l->boot_id = n->boot_id;
     return l;
 }
 
-static void later_plan(struct later *l, usec_t in)
+static void delayed_schedule(struct delayed *l, usec_t delay)
 {
-    world_plan(&l->g->w, &l->ev, in, happen);
+    world_schedule(&l->g->w, &l->ev, delay, on_delayed);
 }
 
 /* ---- applying ---- */
 
-static void end_wait(struct group_node *n, uint64_t op, bool ok, uint64_t value)
+/* Reports the result of a client's call after a short delay. */
+static void reply_to_client(struct group_node *n, uint64_t op, bool ok, uint64_t value)
 {
-    struct later *l = later_new(n, LATER_REPLY);
+    struct delayed *l = delayed_new(n, DELAYED_REPLY);
     l->op = op;
     l->ok = ok;
     l->value = value;
-    later_plan(l, rng_below(&n->g->w.rng, 2 * USEC_MSEC));
+    delayed_schedule(l, rng_below(&n->g->w.rng, 2 * USEC_MSEC));
 }
 
-static void wake_waits(struct group_node *n)
+/* Answers the reads whose read index has been applied. */
+static void complete_reads(struct group_node *n)
 {
     size_t kept = 0;
     for (size_t i = 0; i < n->wait_count; i++) {
         struct group_wait w = n->wait[i];
         if (w.term == 0 && w.index != 0 && w.index <= n->app.applied) {
-            end_wait(n, w.op, true, n->app.value[w.key]);
+            reply_to_client(n, w.op, true, n->app.value[w.key]);
             continue;
         }
         n->wait[kept++] = w;
@@ -83,8 +86,9 @@ static void wake_waits(struct group_node *n)
     n->wait_count = kept;
 }
 
-/* The call of this entry has taken effect; one whose index another entry took never will. */
-static void settle(struct group_node *n, const struct raft_entry *e)
+/* Answers the proposals at the index of this applied entry.  A proposal of another term was
+ * overwritten and has failed. */
+static void complete_proposals(struct group_node *n, const struct raft_entry *e)
 {
     size_t kept = 0;
     for (size_t i = 0; i < n->wait_count; i++) {
@@ -92,9 +96,9 @@ static void settle(struct group_node *n, const struct raft_entry *e)
         if (w.term == 0 || w.index != e->index)
             n->wait[kept++] = w;
         else if (w.term == e->term)
-            end_wait(n, w.op, true, 0);
+            reply_to_client(n, w.op, true, 0);
         else
-            end_wait(n, w.op, false, 0);
+            reply_to_client(n, w.op, false, 0);
     }
     n->wait_count = kept;
 }
@@ -117,26 +121,27 @@ static void apply_one(struct group_node *n, const struct raft_entry *e)
         a->config = raft_config_decode(e->payload);
     }
     group_check_applied(n, e);
-    settle(n, e);
-    if (rng_chance(&n->g->w.rng, n->g->o.keep_app_ppm))
+    complete_proposals(n, e);
+    if (rng_chance(&n->g->w.rng, n->g->o.persist_app_ppm))
         group_app_copy(&n->disk.app, a);
 }
 
-static void apply_todo(struct group_node *n, size_t count)
+/* Applies the first `count` unapplied entries, reports that to raft, and sometimes compacts. */
+static void apply_entries(struct group_node *n, size_t count)
 {
     for (size_t i = 0; i < count; i++)
-        apply_one(n, &n->todo[i]);
-    n->todo_count -= count;
-    memmove(n->todo, n->todo + count, n->todo_count * sizeof *n->todo);
+        apply_one(n, &n->unapplied[i]);
+    n->unapplied_count -= count;
+    memmove(n->unapplied, n->unapplied + count, n->unapplied_count * sizeof *n->unapplied);
     size_t kept = 0;
-    for (size_t i = 0; i < n->hold_count; i++) {
-        if (n->hold[i].last <= n->app.applied)
-            mem_free(n->hold[i].data);
+    for (size_t i = 0; i < n->fetched_count; i++) {
+        if (n->fetched[i].last <= n->app.applied)
+            mem_free(n->fetched[i].data);
         else
-            n->hold[kept++] = n->hold[i];
+            n->fetched[kept++] = n->fetched[i];
     }
-    n->hold_count = kept;
-    wake_waits(n);
+    n->fetched_count = kept;
+    complete_reads(n);
     group_step(n, (struct raft_event){.kind = RAFT_EV_APPLIED, .index = n->app.applied});
     if (rng_chance(&n->g->w.rng, n->g->o.compact_ppm)) {
         uint64_t to = raft_compact_max(&n->raft);
@@ -148,40 +153,42 @@ static void apply_todo(struct group_node *n, size_t count)
     }
 }
 
-static void carry_apply(struct group_node *n, const struct raft_out *out)
+static void queue_for_apply(struct group_node *n, const struct raft_out *out)
 {
-    n->todo = mem_grow(n->todo, &n->todo_cap, n->todo_count + out->apply_count, sizeof *n->todo);
+    n->unapplied = mem_grow(n->unapplied, &n->unapplied_cap, n->unapplied_count + out->apply_count,
+                            sizeof *n->unapplied);
     for (size_t i = 0; i < out->apply_count; i++)
-        n->todo[n->todo_count++] = out->apply[i];
+        n->unapplied[n->unapplied_count++] = out->apply[i];
 }
 
 /* ---- sending ---- */
 
-static void carry_send(struct group_node *n, const struct raft_message *m)
+static void send_message(struct group_node *n, const struct raft_message *m)
 {
     struct group *g = n->g;
     struct group_node *to = group_by_id(g, m->to);
     usec_t delay[2];
     group_check_message(n, m);
     if (m->type == RAFT_MSG_SNAPSHOT || to == NULL)
-        return; /* sent at the beginning of its stream */
+        return; /* stream_begin sends a snapshot message */
     g->messages++;
-    unsigned copies = sim_net_route(&g->net, &g->w.rng, n->place, to->place, delay);
+    unsigned copies = sim_net_route(&g->net, &g->w.rng, n->index, to->index, delay);
     for (unsigned i = 0; i < copies; i++) {
-        struct later *l = later_new(to, LATER_MESSAGE);
+        struct delayed *l = delayed_new(to, DELAYED_MESSAGE);
         l->from = n;
         raft_message_encode(m, &l->bytes);
-        later_plan(l, delay[i]);
+        delayed_schedule(l, delay[i]);
     }
 }
 
-static void carry_snapshot(struct group_node *n, uint64_t peer)
+/* Schedules stream_begin. */
+static void schedule_snapshot(struct group_node *n, uint64_t peer)
 {
-    struct later *l = later_new(n, LATER_STREAM_SENT); /* first the view: it may take a while */
+    struct delayed *l = delayed_new(n, DELAYED_STREAM_SENT); /* opening the state takes a while */
     l->snapshot.peer = peer;
     l->ok = true;
     l->op = 1; /* not begun */
-    later_plan(l, rng_below(&n->g->w.rng, 20 * USEC_MSEC));
+    delayed_schedule(l, rng_below(&n->g->w.rng, 20 * USEC_MSEC));
 }
 
 /* The host of the leader begins to stream its current state. */
@@ -194,10 +201,10 @@ static void stream_begin(struct group_node *n, uint64_t peer)
     struct raft_event ev = {.kind = RAFT_EV_SNAPSHOT_BEGIN};
     ev.snapshot = (struct raft_snapshot){peer, n->app.applied, n->app.term, n->app.config};
     g->snapshots++;
-    struct later *head = to != NULL ? later_new(to, LATER_STREAM_HEAD) : NULL;
+    struct delayed *head = to != NULL ? delayed_new(to, DELAYED_STREAM_HEAD) : NULL;
     if (head != NULL) {
         head->from = n;
-        head->from_life = n->life;
+        head->from_boot_id = n->boot_id;
         head->snapshot = ev.snapshot;
         group_app_copy(&head->app, &n->app);
     }
@@ -210,25 +217,26 @@ static void stream_begin(struct group_node *n, uint64_t peer)
         raft_message_encode(m, &head->bytes);
         begun = true;
     }
-    if (begun && !rng_chance(&g->w.rng, g->o.stream_fail_ppm) && !g->net.cut[n->place][to->place]) {
-        later_plan(head, rng_between(&g->w.rng, g->net.delay_min, g->net.delay_max));
+    if (begun && !rng_chance(&g->w.rng, g->o.stream_fail_ppm) && !g->net.cut[n->index][to->index]) {
+        delayed_schedule(head, rng_between(&g->w.rng, g->net.delay_min, g->net.delay_max));
         return;
     }
     if (head != NULL)
-        later_free(head);
-    struct later *sent = later_new(n, LATER_STREAM_SENT);
+        delayed_free(head);
+    struct delayed *sent = delayed_new(n, DELAYED_STREAM_SENT);
     sent->snapshot.peer = peer;
-    later_plan(sent, rng_below(&g->w.rng, g->o.stream_max + 1));
+    delayed_schedule(sent, rng_below(&g->w.rng, g->o.stream_max + 1));
 }
 
-static void carry_fetch(struct group_node *n, struct raft_fetch f)
+static void schedule_fetch(struct group_node *n, struct raft_fetch f)
 {
-    struct later *l = later_new(n, LATER_FETCH);
+    struct delayed *l = delayed_new(n, DELAYED_FETCH);
     l->fetch = f;
-    later_plan(l, rng_below(&n->g->w.rng, 5 * USEC_MSEC));
+    delayed_schedule(l, rng_below(&n->g->w.rng, 5 * USEC_MSEC));
 }
 
-static void carry_reads(struct group_node *n, const struct raft_out *out)
+/* Gives each confirmed read the index to wait for, and fails the refused reads. */
+static void handle_read_results(struct group_node *n, const struct raft_out *out)
 {
     for (size_t i = 0; i < out->read_count; i++) {
         const struct raft_read_done *r = &out->read[i];
@@ -239,7 +247,7 @@ static void carry_reads(struct group_node *n, const struct raft_out *out)
             if (r->outcome == RAFT_OK) {
                 w->index = r->index > 0 ? r->index : 1;
             } else {
-                end_wait(n, w->op, false, 0);
+                reply_to_client(n, w->op, false, 0);
                 *w = n->wait[--n->wait_count];
             }
             break;
@@ -256,28 +264,29 @@ usec_t group_resumes_in(struct group_node *n)
     return in + (rng_chance(&n->g->w.rng, 200000) ? 0 : rng_below(&n->g->w.rng, 2 * USEC_MSEC));
 }
 
-static void timer_fires(void *arg, struct world_event *ev)
+static void on_timer(void *arg, struct world_event *ev)
 {
     (void)arg;
     struct group_node *n = container_of(ev, struct group_node, timer);
     if (n->is_up && n->g->w.now < n->paused_until)
-        world_plan(&n->g->w, &n->timer, group_resumes_in(n), timer_fires);
+        world_schedule(&n->g->w, &n->timer, group_resumes_in(n), on_timer);
     else if (n->is_up)
         group_step(n, (struct raft_event){.kind = RAFT_EV_TICK});
 }
 
-static void arm(struct group_node *n)
+static void arm_timer(struct group_node *n)
 {
     usec_t at = raft_deadline(&n->raft);
-    world_unplan(&n->g->w, &n->timer);
+    world_unschedule(&n->g->w, &n->timer);
     if (at != USEC_NEVER)
-        world_plan(&n->g->w, &n->timer, sim_clock_until(&n->clock, n->g->w.now, at), timer_fires);
+        world_schedule(&n->g->w, &n->timer, sim_clock_until(&n->clock, n->g->w.now, at), on_timer);
 }
 
-static void note_quiet(struct group_node *n)
+/* Remembers the leader's process, so that wake_hibernating can notice its restart. */
+static void remember_leader_boot(struct group_node *n)
 {
     struct group_node *leader = group_by_id(n->g, raft_status_get(&n->raft).leader);
-    n->leader_life = leader != NULL ? leader->life : 0;
+    n->leader_boot_id = leader != NULL ? leader->boot_id : 0;
 }
 
 void group_step(struct group_node *n, struct raft_event ev)
@@ -286,52 +295,53 @@ void group_step(struct group_node *n, struct raft_event ev)
     struct raft_out *out = &n->out;
     if (g->w.failure[0] != 0)
         return;
-    must(!g->is_nested);
-    g->is_nested = true;
+    must(!g->is_stepping);
+    g->is_stepping = true;
     ev.now = sim_clock_at(&n->clock, g->w.now);
     raft_out_reset(out);
     raft_step(&n->raft, &ev, out);
     raft_check(&n->raft);
     if (ev.kind == RAFT_EV_TICK && raft_deadline(&n->raft) <= ev.now)
-        world_fail(&g->w, "%zu would tick forever", n->place);
+        world_fail(&g->w, "%zu would tick forever", n->index);
     if (out->persist.seq != 0)
         group_disk_submit(n, &out->persist);
     group_check_out(n, out);
     for (size_t i = 0; i < out->message_count; i++)
-        carry_send(n, &out->message[i]);
-    carry_apply(n, out);
+        send_message(n, &out->message[i]);
+    queue_for_apply(n, out);
     for (size_t i = 0; i < out->fetch_count; i++)
-        carry_fetch(n, out->fetch[i]);
+        schedule_fetch(n, out->fetch[i]);
     for (size_t i = 0; i < out->snapshot_count; i++)
-        carry_snapshot(n, out->snapshot[i]);
-    carry_reads(n, out);
-    wake_waits(n);
+        schedule_snapshot(n, out->snapshot[i]);
+    handle_read_results(n, out);
+    complete_reads(n);
     if (out->changed & RAFT_CH_QUIET)
-        note_quiet(n);
-    arm(n);
-    g->is_nested = false;
-    turn(n);
+        remember_leader_boot(n);
+    arm_timer(n);
+    g->is_stepping = false;
+    after_step(n);
 }
 
-static void turn(struct group_node *n)
+/* The work after a step that needs further steps: applies committed entries, now or later. */
+static void after_step(struct group_node *n)
 {
     struct group *g = n->g;
     uint64_t seq = n->raft.seq;
     if (g->has_lying_disk && seq > n->raft.seq_durable)
         group_step(n, (struct raft_event){.kind = RAFT_EV_PERSISTED, .seq = seq});
-    if (n->todo_count == 0 || n->is_applying)
+    if (n->unapplied_count == 0 || n->is_applying)
         return;
     if (!g->o.has_late_apply) {
-        apply_todo(n, n->todo_count);
+        apply_entries(n, n->unapplied_count);
         return;
     }
     n->is_applying = true;
-    later_plan(later_new(n, LATER_APPLY), rng_below(&g->w.rng, 10 * USEC_MSEC));
+    delayed_schedule(delayed_new(n, DELAYED_APPLY), rng_below(&g->w.rng, 10 * USEC_MSEC));
 }
 
 /* ---- events whose time has come ---- */
 
-static void get_message(struct later *l)
+static void receive_message(struct delayed *l)
 {
     struct raft_message m;
     int r = raft_message_decode(buf_str(&l->bytes), &l->g->store, &m);
@@ -339,7 +349,8 @@ static void get_message(struct later *l)
     group_step(l->n, (struct raft_event){.kind = RAFT_EV_RECV, .message = &m});
 }
 
-static void answer_fetch(struct later *l)
+/* Reads the requested entries from the disk and passes them to raft. */
+static void answer_fetch(struct delayed *l)
 {
     struct group_node *n = l->n;
     struct group_disk *d = &n->disk;
@@ -365,24 +376,27 @@ static void answer_fetch(struct later *l)
     struct raft_event ev = {.kind = RAFT_EV_FETCHED};
     ev.fetched = (struct raft_fetched){l->fetch.peer, l->fetch.first, e, count};
     if (l->fetch.peer == 0 && count > 0) {
-        n->hold = mem_grow(n->hold, &n->hold_cap, n->hold_count + 1, sizeof *n->hold);
-        n->hold[n->hold_count++] = (struct group_hold){i - 1, (char *)data.p};
+        n->fetched =
+            mem_grow(n->fetched, &n->fetched_cap, n->fetched_count + 1, sizeof *n->fetched);
+        n->fetched[n->fetched_count++] = (struct group_fetched){i - 1, (char *)data.p};
         data = (struct buf){0};
     }
     group_step(n, ev);
     buf_deinit(&data);
 }
 
-static void stream_sent(struct group_node *leader, uint32_t life, uint64_t peer, bool ok)
+/* Schedules the report to the leader that its snapshot transfer has ended. */
+static void report_stream_sent(struct group_node *leader, uint32_t boot_id, uint64_t peer, bool ok)
 {
-    struct later *l = later_new(leader, LATER_STREAM_SENT);
-    l->life = life;
+    struct delayed *l = delayed_new(leader, DELAYED_STREAM_SENT);
+    l->boot_id = boot_id;
     l->snapshot.peer = peer;
     l->ok = ok;
-    later_plan(l, rng_below(&leader->g->w.rng, 10 * USEC_MSEC));
+    delayed_schedule(l, rng_below(&leader->g->w.rng, 10 * USEC_MSEC));
 }
 
-static void stream_head(struct later *l)
+/* The follower receives the snapshot message.  If raft wants the snapshot, the data follows. */
+static void on_stream_head(struct delayed *l)
 {
     struct group_node *n = l->n;
     struct raft_message m;
@@ -390,68 +404,71 @@ static void stream_head(struct later *l)
     must(r == 0);
     group_step(n, (struct raft_event){.kind = RAFT_EV_RECV, .message = &m});
     if (n->out.install.from == 0 || n->out.install.index != m.index) {
-        stream_sent(l->from, l->from_life, l->snapshot.peer, true);
+        report_stream_sent(l->from, l->from_boot_id, l->snapshot.peer, true);
         return;
     }
-    struct later *end = later_new(n, LATER_STREAM_END);
+    struct delayed *end = delayed_new(n, DELAYED_STREAM_END);
     end->from = l->from;
-    end->from_life = l->from_life;
+    end->from_boot_id = l->from_boot_id;
     end->snapshot = l->snapshot;
     end->ok = !rng_chance(&l->g->w.rng, l->g->o.stream_fail_ppm);
     group_app_copy(&end->app, &l->app);
-    later_plan(end, rng_below(&l->g->w.rng, l->g->o.stream_max + 1));
+    delayed_schedule(end, rng_below(&l->g->w.rng, l->g->o.stream_max + 1));
 }
 
-static void stream_end(struct later *l)
+/* The transfer has ended at the follower, which installs the snapshot if it is complete. */
+static void on_stream_end(struct delayed *l)
 {
     struct group_node *n = l->n;
-    stream_sent(l->from, l->from_life, l->snapshot.peer, l->ok);
+    report_stream_sent(l->from, l->from_boot_id, l->snapshot.peer, l->ok);
     if (n->raft.installing != l->snapshot.index)
-        return; /* another one has taken its place */
+        return; /* a newer snapshot has replaced it */
     if (!l->ok) {
         group_step(n, (struct raft_event){.kind = RAFT_EV_SNAPSHOT_FAILED});
         return;
     }
     must(l->app.applied > n->app.applied);
-    n->todo_count = 0;
-    for (size_t i = 0; i < n->hold_count; i++)
-        mem_free(n->hold[i].data);
-    n->hold_count = 0;
+    n->unapplied_count = 0;
+    for (size_t i = 0; i < n->fetched_count; i++)
+        mem_free(n->fetched[i].data);
+    n->fetched_count = 0;
     group_app_copy(&n->app, &l->app);
     group_app_copy(&n->disk.app, &l->app); /* the switch is durable */
     struct raft_event ev = {.kind = RAFT_EV_SNAPSHOT_INSTALLED};
     ev.snapshot = (struct raft_snapshot){0, l->app.applied, l->app.term, l->app.config};
     n->is_applying = false;
-    n->life += 0;
+    n->boot_id += 0;
     group_step(n, ev);
 }
 
-static void happen(void *arg, struct world_event *ev)
+/* Dispatches a delayed event.  A crash drops the events of the node, except messages in flight and
+ * replies to clients. */
+static void on_delayed(void *arg, struct world_event *ev)
 {
-    struct later *l = container_of(ev, struct later, ev);
+    struct delayed *l = container_of(ev, struct delayed, ev);
     struct group_node *n = l->n;
     (void)arg;
-    if (l->kind == LATER_REPLY) {
+    if (l->kind == DELAYED_REPLY) {
         l->g->done(l->g, l->op, l->ok, l->value);
-    } else if (n->is_up && l->life == n->life && l->g->w.now < n->paused_until) {
-        later_plan(l, group_resumes_in(n)); /* stopped: everything waits */
+    } else if (n->is_up && l->boot_id == n->boot_id && l->g->w.now < n->paused_until) {
+        delayed_schedule(l, group_resumes_in(n)); /* paused: everything waits */
         return;
-    } else if (!n->is_up || (l->life != n->life && l->kind != LATER_MESSAGE)) {
-        if (l->kind == LATER_STREAM_HEAD || l->kind == LATER_STREAM_END)
-            stream_sent(l->from, l->from_life, l->snapshot.peer, false);
-    } else if (l->kind == LATER_MESSAGE) {
-        get_message(l);
-    } else if (l->kind == LATER_APPLY) {
+    } else if (!n->is_up || (l->boot_id != n->boot_id && l->kind != DELAYED_MESSAGE)) {
+        if (l->kind == DELAYED_STREAM_HEAD || l->kind == DELAYED_STREAM_END)
+            report_stream_sent(l->from, l->from_boot_id, l->snapshot.peer, false);
+    } else if (l->kind == DELAYED_MESSAGE) {
+        receive_message(l);
+    } else if (l->kind == DELAYED_APPLY) {
         n->is_applying = false;
-        if (n->todo_count > 0)
-            apply_todo(n, 1 + (size_t)rng_below(&l->g->w.rng, n->todo_count));
-        turn(n);
-    } else if (l->kind == LATER_FETCH) {
+        if (n->unapplied_count > 0)
+            apply_entries(n, 1 + (size_t)rng_below(&l->g->w.rng, n->unapplied_count));
+        after_step(n);
+    } else if (l->kind == DELAYED_FETCH) {
         answer_fetch(l);
-    } else if (l->kind == LATER_STREAM_HEAD) {
-        stream_head(l);
-    } else if (l->kind == LATER_STREAM_END) {
-        stream_end(l);
+    } else if (l->kind == DELAYED_STREAM_HEAD) {
+        on_stream_head(l);
+    } else if (l->kind == DELAYED_STREAM_END) {
+        on_stream_end(l);
     } else if (l->op == 1) {
         stream_begin(n, l->snapshot.peer);
     } else {
@@ -460,7 +477,7 @@ static void happen(void *arg, struct world_event *ev)
         sent.ok = l->ok;
         group_step(n, sent);
     }
-    later_free(l);
+    delayed_free(l);
 }
 
 /* ---- crashes and restarts ---- */
@@ -488,7 +505,7 @@ struct group_node *group_leader(struct group *g)
 void group_start(struct group_node *n)
 {
     struct group *g = n->g;
-    struct buf runs = {0}, later = {0};
+    struct buf runs = {0}, configs = {0};
     must(!n->is_up);
     struct raft_boot b = {
         .id = n->id,
@@ -496,11 +513,11 @@ void group_start(struct group_node *n)
         .seed = rng_u64(&g->w.rng),
         .is_new = n->is_new,
     };
-    group_disk_boot(n, &b, &runs, &later);
+    group_disk_boot(n, &b, &runs, &configs);
     raft_init(&n->raft, &g->o.conf, &b);
     raft_check(&n->raft);
     buf_deinit(&runs);
-    buf_deinit(&later);
+    buf_deinit(&configs);
     group_app_copy(&n->app, &n->disk.app);
     n->is_up = true;
     n->is_new = false;
@@ -508,22 +525,22 @@ void group_start(struct group_node *n)
     n->was_leader = false;
     n->paused_until = 0;
     n->commit_seen = n->raft.log.commit;
-    world_trace(&g->w, "start %zu as %llu", n->place, (unsigned long long)n->id);
-    arm(n);
+    world_trace(&g->w, "start %zu as %llu", n->index, (unsigned long long)n->id);
+    arm_timer(n);
 }
 
 void group_crash(struct group_node *n)
 {
     must(n->is_up);
-    world_trace(&n->g->w, "crash %zu", n->place);
+    world_trace(&n->g->w, "crash %zu", n->index);
     n->is_up = false;
-    n->life++;
-    world_unplan(&n->g->w, &n->timer);
+    n->boot_id++;
+    world_unschedule(&n->g->w, &n->timer);
     group_disk_crash(n);
-    n->todo_count = n->wait_count = 0;
-    for (size_t i = 0; i < n->hold_count; i++)
-        mem_free(n->hold[i].data);
-    n->hold_count = 0;
+    n->unapplied_count = n->wait_count = 0;
+    for (size_t i = 0; i < n->fetched_count; i++)
+        mem_free(n->fetched[i].data);
+    n->fetched_count = 0;
     raft_deinit(&n->raft);
 }
 
@@ -536,7 +553,7 @@ void group_wipe(struct group_node *n)
     n->disk.app = (struct group_app){0};
     n->id = n->g->next_id++;
     n->is_new = true;
-    world_trace(&n->g->w, "wipe %zu, now %llu", n->place, (unsigned long long)n->id);
+    world_trace(&n->g->w, "wipe %zu, now %llu", n->index, (unsigned long long)n->id);
 }
 
 void group_restore(struct group_node *n, struct group_disk *copy)
@@ -545,7 +562,7 @@ void group_restore(struct group_node *n, struct group_disk *copy)
     group_disk_deinit(&n->disk);
     n->disk = *copy;
     list_init(&n->disk.queue);
-    world_trace(&n->g->w, "restore %zu", n->place);
+    world_trace(&n->g->w, "restore %zu", n->index);
 }
 
 void group_init(struct group *g, const struct group_options *o)
@@ -553,16 +570,16 @@ void group_init(struct group *g, const struct group_options *o)
     g->o = *o;
     g->count = g->net.count = o->nodes;
     g->next_id = o->nodes + 1;
-    group_truth_init(&g->truth);
+    group_history_init(&g->history);
     struct raft_member member[SIM_NODE_MAX];
     for (size_t i = 0; i < o->voters; i++)
         member[i] = (struct raft_member){.id = i + 1, .store.b[0] = (uint8_t)i, .role = RAFT_VOTER};
     struct raft_config *c = raft_config_new(member, o->voters, o->nodes);
-    g->truth.config = raft_config_dup(c);
+    g->history.config = raft_config_dup(c);
     for (size_t i = 0; i < g->count; i++) {
         struct group_node *n = &g->node[i];
         n->g = g;
-        n->place = i;
+        n->index = i;
         n->id = i < o->voters ? i + 1 : g->next_id++;
         n->is_new = true;
         n->clock.offset = rng_below(&g->w.rng, 1000 * USEC_SEC);
@@ -575,10 +592,10 @@ void group_init(struct group *g, const struct group_options *o)
 
 static void free_event(struct world_event *ev)
 {
-    if (ev->happen == happen)
-        later_free(container_of(ev, struct later, ev));
-    else if (ev->happen != timer_fires)
-        mem_free(ev); /* a flush: its event comes first */
+    if (ev->fire == on_delayed)
+        delayed_free(container_of(ev, struct delayed, ev));
+    else if (ev->fire != on_timer)
+        mem_free(ev); /* a flush: the event is its first member */
 }
 
 void group_deinit(struct group *g)
@@ -589,13 +606,13 @@ void group_deinit(struct group *g)
             group_crash(n);
         group_disk_deinit(&n->disk);
         mem_free(n->app.config);
-        mem_free(n->todo);
-        mem_free(n->hold);
+        mem_free(n->unapplied);
+        mem_free(n->fetched);
         mem_free(n->wait);
         raft_out_deinit(&n->out);
     }
     world_deinit(&g->w, free_event);
-    group_truth_deinit(&g->truth);
+    group_history_deinit(&g->history);
     mem_free(g->store.entry);
 }
 

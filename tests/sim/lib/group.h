@@ -1,9 +1,9 @@
-/* One Raft group in a simulated world: replicas, their hosts, disks and the lines between them.
+/* One Raft group in a simulated world: replicas, their hosts, disks and the links between them.
  * SPDX-License-Identifier: Apache-2.0
  *
- * A host here does what any host must do (raft/raft.h, "The host's turn"), with every freedom
- * it has drawn from the seed: late disks, late application, lost streams, entries forgotten and
- * read back.  The checker looks at the disks and the messages, not at the state of the replicas. */
+ * A host here does what any host must do (raft/raft.h, "The host's turn").  The seed
+ * decides how it uses its freedom: late writes, late application, lost snapshot streams, entries
+ * that are evicted and read back.  The checker judges durability by the simulated disks. */
 #pragma once
 
 #include "base/list.h"
@@ -25,7 +25,7 @@ struct group_app {
 };
 
 struct group_command {
-    uint64_t op; /* the client's number of it, 0: filler */
+    uint64_t op; /* number of the client's operation; 0: a filler */
     uint8_t kind, key;
     uint64_t arg;
 };
@@ -36,6 +36,7 @@ struct group_entry {
     struct str payload; /* own copy */
 };
 
+/* A copy of a raft_persist that waits for the disk. */
 struct group_write {
     struct list link;
     uint64_t seq, reset, reset_term, compact, compact_term, truncate;
@@ -51,7 +52,7 @@ struct group_disk {
     size_t count, cap;
     struct raft_hard hard;
     struct list queue;    /* group_write: submitted, not durable */
-    uint64_t flushing;    /* seq of the last in the batch under way, 0: idle */
+    uint64_t flushing;    /* seq of the last write of the running flush; 0: idle */
     struct group_app app; /* the durable state machine */
 };
 
@@ -62,18 +63,18 @@ struct group_wait {
     uint8_t key;
 };
 
-struct group_hold { /* a payload read back from disk, lent to raft until applied */
+struct group_fetched { /* a payload read back from disk, lent to raft until applied */
     uint64_t last;
     char *data;
 };
 
 struct group_node {
     struct group *g;
-    size_t place;
+    size_t index;  /* in group.node */
     uint64_t id;   /* of the replica; a wiped disk takes a new one */
-    uint32_t life; /* grows with every crash: events of an earlier process are ignored */
+    uint32_t boot_id; /* grows with every crash: events of an earlier process are ignored */
     bool is_up;
-    bool is_new;
+    bool is_new; /* the next start is the first one of this replica */
     usec_t paused_until;
     struct sim_clock clock;
     struct raft raft;
@@ -81,29 +82,29 @@ struct group_node {
     struct group_disk disk;
     struct group_app app;
     struct world_event timer;
-    bool is_applying;        /* later applications are planned */
-    struct raft_entry *todo; /* handed out, not applied */
-    size_t todo_count, todo_cap;
-    struct group_hold *hold;
-    size_t hold_count, hold_cap;
+    bool is_applying;             /* an apply event is scheduled */
+    struct raft_entry *unapplied; /* committed entries that raft has handed out */
+    size_t unapplied_count, unapplied_cap;
+    struct group_fetched *fetched;
+    size_t fetched_count, fetched_cap;
     struct group_wait *wait;
     size_t wait_count, wait_cap;
-    uint64_t commit_seen;
+    uint64_t commit_seen; /* at the last check */
     bool was_leader;
-    uint64_t leader_life; /* of the leader's node when the group began to hibernate */
+    uint64_t leader_boot_id; /* of the leader's node when the group began to hibernate */
 };
 
-/* Invariants of the whole group: 11 to 13 of src/raft/README.md. */
-struct group_truth {
+/* The history of the whole group, for invariants 11 to 13 of src/raft/README.md. */
+struct group_history {
     uint64_t *leader; /* by term: replica */
     uint64_t *term;   /* by index: of the committed entry */
-    uint64_t *by; /* by index: the term of the leader that committed it */
+    uint64_t *commit_term; /* by index: the term of the leader that committed it */
     uint64_t *hash;   /* by index: of the state after it */
     uint64_t committed;
-    struct group_fact { /* every entry that was ever written, with its predecessor */
-        uint64_t index, term, payload, before;
-    } * fact;
-    size_t fact_cap, fact_count;
+    struct group_written { /* every entry that was ever written, with its predecessor */
+        uint64_t index, term, payload, prev_term; /* payload: its hash */
+    } * written;
+    size_t written_cap, written_count;
     struct group_vote {
         uint64_t id, term, to;
     } * vote;
@@ -117,7 +118,7 @@ struct group_options {
     usec_t disk_min, disk_max; /* duration of a flush */
     bool has_late_apply;
     /* chance that the applied state becomes durable, per application */
-    uint32_t keep_app_ppm;
+    uint32_t persist_app_ppm;
     uint32_t stream_fail_ppm;
     usec_t stream_max;
     uint32_t compact_ppm; /* chance of a compaction per application */
@@ -131,10 +132,10 @@ struct group {
     struct group_node node[SIM_NODE_MAX];
     size_t count;
     uint64_t next_id;
-    struct group_truth truth;
+    struct group_history history;
     struct raft_message_store store;
-    bool is_nested; /* a replica is being stepped */
-    /* end of a client's call */
+    bool is_stepping; /* a replica is being stepped */
+    /* called when a client's call ends; !ok: it had no effect */
     void (*done)(struct group *g, uint64_t op, bool ok, uint64_t value);
     uint64_t messages, snapshots;
     bool has_lying_disk; /* injected fault: reports data as durable too early */
@@ -146,23 +147,24 @@ void group_deinit(struct group *g);
 /* The only caller of raft_step. Sets ev->now. */
 void group_step(struct group_node *n, struct raft_event ev);
 
-/* The time when a stopped node handles a waiting event. */
+/* The delay until a paused node handles a waiting event. */
 usec_t group_resumes_in(struct group_node *n);
 
 void group_crash(struct group_node *n);
 void group_start(struct group_node *n);
-/* The disk is lost: creates a new replica, which is member of nothing. */
+/* Simulates a lost disk: the node becomes a new replica outside the configuration. */
 void group_wipe(struct group_node *n);
 
-/* The disk is replaced by this older copy of it, which is taken; the replica stays the same. */
+/* Crashes the node and replaces its disk with an older copy, which it takes.  The replica keeps its
+ * id. */
 void group_restore(struct group_node *n, struct group_disk *copy);
 
 struct group_node *group_by_id(struct group *g, uint64_t id);
 /* The leader with the highest term, or NULL. */
 struct group_node *group_leader(struct group *g);
 
-/* A client's call, at the node now; g->done says how it ends, or never.  False: certainly not
- * done. */
+/* Starts a client's call at this node.  g->done reports the result, unless the node crashes first.
+ * False: the call had no effect. */
 bool group_call(struct group_node *n, uint64_t op, enum linear_kind kind, uint8_t key,
                 uint64_t arg);
 
@@ -175,13 +177,14 @@ void group_disk_submit(struct group_node *n, const struct raft_persist *p);
 void group_disk_crash(struct group_node *n);
 /* The term of a durable entry, 0 if it does not exist. */
 uint64_t group_disk_term(const struct group_disk *d, uint64_t index);
+/* Fills b from the disk.  b borrows the arrays in runs and configs. */
 void group_disk_boot(struct group_node *n, struct raft_boot *b, struct buf *runs,
-                     struct buf *later);
+                     struct buf *configs);
 void group_app_copy(struct group_app *to, const struct group_app *from);
 
 /* ---- group_check.c ---- */
-void group_truth_init(struct group_truth *t);
-void group_truth_deinit(struct group_truth *t);
+void group_history_init(struct group_history *t);
+void group_history_deinit(struct group_history *t);
 void group_check_out(struct group_node *n, const struct raft_out *out);
 void group_check_message(struct group_node *n, const struct raft_message *m);
 void group_check_applied(struct group_node *n, const struct raft_entry *e);

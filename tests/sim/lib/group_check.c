@@ -8,22 +8,22 @@
 #define fail(n, ...) world_fail(&(n)->g->w, __VA_ARGS__)
 #define U(x) ((unsigned long long)(x))
 
-void group_truth_init(struct group_truth *t)
+void group_history_init(struct group_history *t)
 {
-    *t = (struct group_truth){0};
+    *t = (struct group_history){0};
     t->leader = mem_new(GROUP_TERM_MAX * sizeof *t->leader);
     t->term = mem_new(GROUP_INDEX_MAX * sizeof *t->term);
-    t->by = mem_new(GROUP_INDEX_MAX * sizeof *t->by);
+    t->commit_term = mem_new(GROUP_INDEX_MAX * sizeof *t->commit_term);
     t->hash = mem_new(GROUP_INDEX_MAX * sizeof *t->hash);
 }
 
-void group_truth_deinit(struct group_truth *t)
+void group_history_deinit(struct group_history *t)
 {
     mem_free(t->leader);
     mem_free(t->term);
-    mem_free(t->by);
+    mem_free(t->commit_term);
     mem_free(t->hash);
-    mem_free(t->fact);
+    mem_free(t->written);
     mem_free(t->vote);
     mem_free(t->config);
 }
@@ -31,7 +31,7 @@ void group_truth_deinit(struct group_truth *t)
 /* One leader per term; it has all committed entries. */
 static void check_leader(struct group_node *n)
 {
-    struct group_truth *t = &n->g->truth;
+    struct group_history *t = &n->g->history;
     const struct raft *r = &n->raft;
     bool leads = r->role == RAFT_LEADER;
     if (!leads || n->was_leader) {
@@ -49,8 +49,8 @@ static void check_leader(struct group_node *n)
         fail(n, "two leaders in term %llu: %llu and %llu", U(term), U(t->leader[term]), U(n->id));
     t->leader[term] = n->id;
     for (uint64_t i = r->log.base + 1; i <= t->committed; i++)
-        /* a candidate that was elected by late votes leads nobody: later terms are not its own */
-        if (t->by[i] < term && raft_term_at(r, i) != t->term[i])
+        /* a leader that late votes have elected may lack the commits of later terms */
+        if (t->commit_term[i] < term && raft_term_at(r, i) != t->term[i])
             fail(n, "leader %llu of term %llu lacks committed entry %llu", U(n->id), U(term), U(i));
 }
 
@@ -61,14 +61,16 @@ static bool is_durable(struct group *g, const struct raft_config *c, uint64_t in
     for (size_t i = 0; i < c->count; i++) {
         const struct group_node *n = group_by_id(g, c->member[i].id);
         if (n == NULL || group_disk_term(&n->disk, index) == term || n->disk.app.applied >= index)
-            has[i] = 1; /* a wiped one may have had it: its word was good when it gave it */
+            has[i] = 1; /* a wiped disk counts: it may have had the entry at that time */
     }
     return raft_quorum_tally(c, has) == RAFT_TALLY_WON;
 }
 
+/* The commit index never decreases, a leader commits only entries that are durable on a quorum, and
+ * all replicas commit the same entries. */
 static void check_commit(struct group_node *n)
 {
-    struct group_truth *t = &n->g->truth;
+    struct group_history *t = &n->g->history;
     const struct raft *r = &n->raft;
     uint64_t commit = r->log.commit;
     if (commit < n->commit_seen)
@@ -83,13 +85,13 @@ static void check_commit(struct group_node *n)
         const struct raft_config *c = raft_config_get(r);
         /* the configuration that it used: a change may have followed in the same step */
         bool ok = is_durable(n->g, c, commit, raft_term_at(r, commit));
-        if (!ok && !c->is_joint && n->g->truth.config != NULL)
+        if (!ok && !c->is_joint && n->g->history.config != NULL)
             ok = is_durable(n->g, t->config, commit, raft_term_at(r, commit));
         if (!ok)
             fail(n, "%llu committed %llu, which is not durable on a quorum", U(n->id), U(commit));
         for (uint64_t i = t->committed + 1; i <= commit; i++) {
             t->term[i] = raft_term_at(r, i);
-            t->by[i] = r->hard.term;
+            t->commit_term[i] = r->hard.term;
         }
         t->committed = commit;
     }
@@ -103,42 +105,44 @@ static void check_commit(struct group_node *n)
     n->commit_seen = commit;
 }
 
-static struct group_fact *fact_at(struct group_truth *t, uint64_t index, uint64_t term)
+/* The slot of this entry in the hash table; its index is 0 if the entry is new. */
+static struct group_written *written_slot(struct group_history *t, uint64_t index, uint64_t term)
 {
-    size_t at = hash_u64(index * 8191 + term) & (t->fact_cap - 1);
-    while (t->fact[at].index != 0 && (t->fact[at].index != index || t->fact[at].term != term))
-        at = (at + 1) & (t->fact_cap - 1);
-    return &t->fact[at];
+    size_t at = hash_u64(index * 8191 + term) & (t->written_cap - 1);
+    while (t->written[at].index != 0 &&
+           (t->written[at].index != index || t->written[at].term != term))
+        at = (at + 1) & (t->written_cap - 1);
+    return &t->written[at];
 }
 
-static void facts_grow(struct group_truth *t)
+static void written_grow(struct group_history *t)
 {
-    struct group_fact *old = t->fact;
-    size_t cap = t->fact_cap;
-    t->fact_cap = cap ? 2 * cap : 1024;
-    t->fact = mem_new(t->fact_cap * sizeof *t->fact);
+    struct group_written *old = t->written;
+    size_t cap = t->written_cap;
+    t->written_cap = cap ? 2 * cap : 1024;
+    t->written = mem_new(t->written_cap * sizeof *t->written);
     for (size_t i = 0; i < cap; i++)
         if (old[i].index != 0)
-            *fact_at(t, old[i].index, old[i].term) = old[i];
+            *written_slot(t, old[i].index, old[i].term) = old[i];
     mem_free(old);
 }
 
-/* Same index and term: the same entry, and the same one before it (so, by induction, the same
- * log). */
+/* Log matching: entries with the same index and term have the same payload and the same previous
+ * term (so, by induction, the same log before them). */
 static void check_entries(struct group_node *n, const struct raft_persist *p)
 {
-    struct group_truth *t = &n->g->truth;
+    struct group_history *t = &n->g->history;
     for (size_t i = 0; i < p->entry_count; i++) {
         const struct raft_entry *e = &p->entry[i];
         uint64_t payload = hash_bytes(e->payload.p, e->payload.n, e->type);
-        uint64_t before = raft_term_at(&n->raft, e->index - 1);
-        if (2 * t->fact_count >= t->fact_cap)
-            facts_grow(t);
-        struct group_fact *f = fact_at(t, e->index, e->term);
+        uint64_t prev_term = raft_term_at(&n->raft, e->index - 1);
+        if (2 * t->written_count >= t->written_cap)
+            written_grow(t);
+        struct group_written *f = written_slot(t, e->index, e->term);
         if (f->index == 0) {
-            *f = (struct group_fact){e->index, e->term, payload, before};
-            t->fact_count++;
-        } else if (f->payload != payload || f->before != before) {
+            *f = (struct group_written){e->index, e->term, payload, prev_term};
+            t->written_count++;
+        } else if (f->payload != payload || f->prev_term != prev_term) {
             fail(n, "logs differ at index %llu, term %llu", U(e->index), U(e->term));
         }
     }
@@ -152,9 +156,10 @@ void group_check_out(struct group_node *n, const struct raft_out *out)
     check_leader(n);
 }
 
+/* A vote is durable before it is sent, and a replica votes once in a term. */
 static void check_vote(struct group_node *n, uint64_t term, uint64_t to)
 {
-    struct group_truth *t = &n->g->truth;
+    struct group_history *t = &n->g->history;
     if (n->disk.hard.term != term || n->disk.hard.vote != to)
         fail(n, "a vote of %llu leaves before it is durable", U(n->id));
     for (size_t i = 0; i < t->vote_count; i++) {
@@ -169,11 +174,12 @@ static void check_vote(struct group_node *n, uint64_t term, uint64_t to)
     t->vote[t->vote_count++] = (struct group_vote){n->id, term, to};
 }
 
+/* No vote, acknowledgement or term leaves a node before it is durable. */
 void group_check_message(struct group_node *n, const struct raft_message *m)
 {
     const struct group_disk *d = &n->disk;
     if (n->g->has_lying_disk)
-        return; /* the others must detect it */
+        return; /* the other checks must find this fault */
     if (m->type == RAFT_MSG_VOTE_REPLY && !m->is_refused)
         check_vote(n, m->term, m->to);
     if (m->type == RAFT_MSG_VOTE)
@@ -196,21 +202,22 @@ static bool may_follow(const struct raft_config *a, const struct raft_config *b)
     for (int side = 0; side < 2; side++) {
         const struct raft_config *c = side ? b : a;
         for (size_t i = 0; i < c->count; i++) {
-            const struct raft_member *x = raft_config_find(a, c->member[i].id);
-            const struct raft_member *y = raft_config_find(b, c->member[i].id);
-            uint8_t was = a->is_joint ? RAFT_NEXT_VOTER : RAFT_VOTER;
-            bool v = x != NULL && (x->role & was) != 0;
-            bool w = y != NULL && (y->role & RAFT_VOTER) != 0;
-            if (v != w)
+            const struct raft_member *before = raft_config_find(a, c->member[i].id);
+            const struct raft_member *after = raft_config_find(b, c->member[i].id);
+            uint8_t voter_role = a->is_joint ? RAFT_NEXT_VOTER : RAFT_VOTER;
+            bool was_voter = before != NULL && (before->role & voter_role) != 0;
+            bool is_voter = after != NULL && (after->role & RAFT_VOTER) != 0;
+            if (was_voter != is_voter)
                 return false;
         }
     }
     return true;
 }
 
+/* An applied entry is committed and durable, and gives the same state on all replicas. */
 void group_check_applied(struct group_node *n, const struct raft_entry *e)
 {
-    struct group_truth *t = &n->g->truth;
+    struct group_history *t = &n->g->history;
     if (e->index > t->committed || t->term[e->index] != e->term)
         fail(n, "%llu applies %llu, which is not committed", U(n->id), U(e->index));
     if (!n->g->has_lying_disk && group_disk_term(&n->disk, e->index) != e->term)

@@ -13,52 +13,54 @@
 #define CLIENTS 5
 #define OPS_PER_KEY 48
 #define CHAOS_MAX (20 * USEC_SEC)
-/* matters: a new follower gets two entries per round trip when the window is small */
+/* long enough for a new follower that gets two entries per round trip (a small window) */
 #define HEAL_MAX (25 * USEC_SEC)
-/* matters: a follower that is sent one append per heartbeat needs longer */
+/* too short for a follower that gets only one append per heartbeat */
 #define CATCH_UP_MAX (3 * USEC_SEC)
 #define SEARCH_STEPS 300000
-#define CALM_USEC (3600 * USEC_SEC) /* matters: clocks drift apart, timers come round often */
+#define IDLE_USEC (3600 * USEC_SEC) /* long enough for clocks to drift apart */
 
-struct swarm {
-    bool crash, wipe, split, pause, conf, transfer, unreachable, slow_disk, backlog;
-    usec_t chaos;
+/* The kinds of faults that this seed uses. */
+struct fault_mix {
+    bool crash, wipe, partition, pause, conf, transfer, unreachable, slow_disk, check_catch_up;
+    usec_t phase_usec;
     uint32_t read_ppm;
 };
 
 struct client {
     struct world_event ev;
-    struct play *p;
+    struct run *p;
     uint64_t op;              /* in flight, 0: none */
-    struct group_node *stuck; /* its next call waits until this one runs again */
+    struct group_node *blocked_on; /* its next call waits until this one runs again */
 };
 
-struct play {
+struct run {
     struct group g;
-    struct swarm s;
+    struct fault_mix faults;
     struct client client[CLIENTS];
     struct linear_op *op; /* by number - 1 */
     uint8_t *key;
     size_t op_count, op_cap, key_cap;
-    uint8_t key_now;
+    uint8_t current_key;
     size_t key_ops;
     bool is_healed;
-    unsigned troubles; /* number of started calls */
-    struct world_event fault, operate;
+    unsigned fault_phases; /* number of fault phases so far */
+    struct world_event fault_timer, operator_timer;
     uint64_t probe; /* write of the liveness phase */
     bool probe_done;
 };
 
-static struct play *play_of(struct group *g)
+static struct run *run_of(struct group *g)
 {
-    return container_of(g, struct play, g);
+    return container_of(g, struct run, g);
 }
 
 /* ---- clients ---- */
 
-static void client_plan(struct client *c, usec_t in);
+static void client_schedule(struct client *c, usec_t delay);
 
-static uint64_t op_new(struct play *p, enum linear_kind kind, uint8_t key)
+/* Adds a call to the history and returns its number, which a write also uses as its value. */
+static uint64_t op_new(struct run *p, enum linear_kind kind, uint8_t key)
 {
     size_t n = p->op_count;
     p->op = mem_grow(p->op, &p->op_cap, n + 1, sizeof *p->op);
@@ -71,7 +73,7 @@ static uint64_t op_new(struct play *p, enum linear_kind kind, uint8_t key)
 
 static void op_done(struct group *g, uint64_t op, bool ok, uint64_t value)
 {
-    struct play *p = play_of(g);
+    struct run *p = run_of(g);
     struct linear_op *o = &p->op[op - 1];
     if (op == p->probe) {
         p->probe_done = ok;
@@ -90,22 +92,23 @@ static void op_done(struct group *g, uint64_t op, bool ok, uint64_t value)
         if (c->op != op)
             continue;
         c->op = 0;
-        world_unplan(&g->w, &c->ev);
-        client_plan(c, rng_below(&g->w.rng, 20 * USEC_MSEC));
+        world_unschedule(&g->w, &c->ev);
+        client_schedule(c, rng_below(&g->w.rng, 20 * USEC_MSEC));
     }
 }
 
-static void client_acts(void *arg, struct world_event *ev)
+/* Sends the next call of a client, usually to the leader.  Also the timeout of its last call. */
+static void on_client_timer(void *arg, struct world_event *ev)
 {
     struct client *c = container_of(ev, struct client, ev);
-    struct play *p = c->p;
+    struct run *p = c->p;
     struct group *g = &p->g;
     (void)arg;
     c->op = 0; /* the call took too long: its result is unknown */
     if (p->is_healed)
         return;
-    if (p->key_ops >= OPS_PER_KEY && p->key_now + 1 < GROUP_KEYS) {
-        p->key_now++;
+    if (p->key_ops >= OPS_PER_KEY && p->current_key + 1 < GROUP_KEYS) {
+        p->current_key++;
         p->key_ops = 0;
     } else if (p->key_ops >= OPS_PER_KEY) {
         return;
@@ -113,45 +116,45 @@ static void client_acts(void *arg, struct world_event *ev)
     struct group_node *n = group_leader(g);
     if (n == NULL || rng_chance(&g->w.rng, 300000))
         n = &g->node[rng_below(&g->w.rng, g->count)];
-    if (c->stuck != NULL)
-        n = c->stuck;
-    c->stuck = NULL;
+    if (c->blocked_on != NULL)
+        n = c->blocked_on;
+    c->blocked_on = NULL;
     if (n->is_up && g->w.now < n->paused_until) {
         if (rng_chance(&g->w.rng, 800000)) {
-            client_plan(c, 20 * USEC_MSEC); /* not on this node */
+            client_schedule(c, 20 * USEC_MSEC); /* not on this node */
             return;
         }
-        c->stuck = n; /* the call waits in its socket */
-        client_plan(c, usec_until(g->w.now, n->paused_until));
+        c->blocked_on = n; /* the call waits in its socket */
+        client_schedule(c, usec_until(g->w.now, n->paused_until));
         return;
     }
-    enum linear_kind kind = rng_chance(&g->w.rng, p->s.read_ppm) ? LINEAR_READ
-                            : (p->key_now & 1)                   ? LINEAR_APPEND
-                                                                 : LINEAR_WRITE;
+    enum linear_kind kind = rng_chance(&g->w.rng, p->faults.read_ppm) ? LINEAR_READ
+                            : (p->current_key & 1)                    ? LINEAR_APPEND
+                                                                      : LINEAR_WRITE;
     if (!n->is_up || (kind != LINEAR_READ && n->raft.role != RAFT_LEADER)) {
-        client_plan(c, rng_between(&g->w.rng, 10 * USEC_MSEC, 200 * USEC_MSEC));
+        client_schedule(c, rng_between(&g->w.rng, 10 * USEC_MSEC, 200 * USEC_MSEC));
         return;
     }
-    c->op = op_new(p, kind, p->key_now);
+    c->op = op_new(p, kind, p->current_key);
     p->key_ops++;
-    client_plan(c, 2 * USEC_SEC);
+    client_schedule(c, 2 * USEC_SEC);
     uint64_t op = c->op;
-    if (!group_call(n, op, kind, p->key_now, op))
+    if (!group_call(n, op, kind, p->current_key, op))
         op_done(g, op, false, 0);
 }
 
-static void client_plan(struct client *c, usec_t in)
+static void client_schedule(struct client *c, usec_t delay)
 {
-    world_plan(&c->p->g.w, &c->ev, in, client_acts);
+    world_schedule(&c->p->g.w, &c->ev, delay, on_client_timer);
 }
 
 /* ---- faults ---- */
 
-/* Whether one disk may be lost: not if another one is, and only of three: Raft guarantees no
- * more. */
+/* Whether Raft tolerates the loss of a disk now: at least three voters, no member lost already, no
+ * node down and no membership change pending. */
 static bool may_wipe(struct group *g)
 {
-    const struct raft_config *c = g->truth.config;
+    const struct raft_config *c = g->history.config;
     const struct group_node *l = group_leader(g);
     size_t voters = 0;
     if (l == NULL || !raft_config_eq(c, raft_config_get(&l->raft)))
@@ -168,7 +171,8 @@ static bool may_wipe(struct group *g)
     return !c->is_joint && voters >= 3;
 }
 
-static void fault_node(struct play *p, struct group_node *n)
+/* Injects a random fault into a running node, or may restart a crashed one. */
+static void inject_node_fault(struct run *p, struct group_node *n)
 {
     struct group *g = &p->g;
     if (!n->is_up) {
@@ -177,35 +181,38 @@ static void fault_node(struct play *p, struct group_node *n)
         return;
     }
     uint64_t what = rng_below(&g->w.rng, 4);
-    if (what == 0 && p->s.crash) {
+    if (what == 0 && p->faults.crash) {
         group_crash(n);
-    } else if (what == 1 && p->s.wipe && may_wipe(g) && rng_chance(&g->w.rng, 300000)) {
+    } else if (what == 1 && p->faults.wipe && may_wipe(g) && rng_chance(&g->w.rng, 300000)) {
         group_wipe(n);
         group_start(n);
-    } else if (what == 2 && p->s.pause) {
+    } else if (what == 2 && p->faults.pause) {
         n->paused_until = g->w.now + rng_below(&g->w.rng, 3 * USEC_SEC);
-    } else if (what == 3 && p->s.unreachable) {
+    } else if (what == 3 && p->faults.unreachable) {
         struct raft_event ev = {.kind = RAFT_EV_UNREACHABLE};
         ev.peer = g->node[rng_below(&g->w.rng, g->count)].id;
         group_step(n, ev);
     }
 }
 
-static void wake_quiet(struct group *g)
+/* The failure detector: wakes hibernating followers whose leader is down, has restarted or is cut
+ * off. */
+static void wake_hibernating(struct group *g)
 {
     for (size_t i = 0; i < g->count; i++) {
         struct group_node *n = &g->node[i];
         if (!n->is_up || !n->raft.is_quiet || n->raft.role == RAFT_LEADER)
             continue;
         struct group_node *l = group_by_id(g, n->raft.leader);
-        if (l == NULL || !l->is_up || l->life != n->leader_life || g->net.cut[l->place][n->place])
+        if (l == NULL || !l->is_up || l->boot_id != n->leader_boot_id ||
+            g->net.cut[l->index][n->index])
             group_step(n, (struct raft_event){.kind = RAFT_EV_WAKE});
     }
 }
 
-static void fault_happens(void *arg, struct world_event *ev)
+static void on_fault_timer(void *arg, struct world_event *ev)
 {
-    struct play *p = container_of(ev, struct play, fault);
+    struct run *p = container_of(ev, struct run, fault_timer);
     struct group *g = &p->g;
     struct rng *rng = &g->w.rng;
     (void)arg;
@@ -214,89 +221,93 @@ static void fault_happens(void *arg, struct world_event *ev)
     switch (rng_below(rng, 4)) {
     case 0:
     case 1:
-        fault_node(p, &g->node[rng_below(rng, g->count)]);
+        inject_node_fault(p, &g->node[rng_below(rng, g->count)]);
         break;
     case 2:
-        if (p->s.split && rng_chance(rng, 500000))
+        if (p->faults.partition && rng_chance(rng, 500000))
             sim_net_split(&g->net, rng);
         else
             memset(g->net.cut, 0, sizeof g->net.cut);
         break;
     default:
-        if (p->s.slow_disk)
+        if (p->faults.slow_disk)
             g->o.disk_max = rng_chance(rng, 300000) ? 400 * USEC_MSEC : 3 * USEC_MSEC;
         break;
     }
-    world_plan(&g->w, &p->fault, rng_between(rng, 10 * USEC_MSEC, 800 * USEC_MSEC), fault_happens);
+    world_schedule(&g->w, &p->fault_timer, rng_between(rng, 10 * USEC_MSEC, 800 * USEC_MSEC),
+                   on_fault_timer);
 }
 
 /* ---- the operator: replaces, promotes and removes members; transfers leadership ---- */
 
-static void change_members(struct play *p, struct group_node *leader)
+/* Proposes a configuration of the current replicas: new ones join as learners and are promoted
+ * later.  With membership faults, it also swaps roles and wipes disks. */
+static void change_members(struct run *p, struct group_node *leader)
 {
     struct group *g = &p->g;
     const struct raft_config *c = raft_config_get(&leader->raft);
     struct raft_member want[SIM_NODE_MAX * 2];
     size_t n = 0, voters = 0;
-    bool random = p->s.conf && !p->is_healed;
+    bool is_random = p->faults.conf && !p->is_healed;
     if (c->is_joint)
         return;
     for (size_t i = 0; i < g->count; i++) {
         const struct raft_member *m = raft_config_find(c, g->node[i].id);
-        struct raft_member x = {.id = g->node[i].id, .store.b[0] = (uint8_t)i};
+        struct raft_member member = {.id = g->node[i].id, .store.b[0] = (uint8_t)i};
         if (m != NULL)
-            x.role =
+            member.role =
                 m->role == RAFT_LEARNER && rng_chance(&g->w.rng, 500000) ? RAFT_VOTER : m->role;
         else
-            x.role = RAFT_LEARNER;
-        if (x.role == RAFT_LEARNER && i >= g->o.voters && !random)
-            x.role = m != NULL ? m->role : RAFT_LEARNER;
-        if (random && rng_chance(&g->w.rng, 100000))
-            x.role = x.role == RAFT_VOTER ? RAFT_LEARNER : RAFT_VOTER;
-        if (random && rng_chance(&g->w.rng, 100000) && &g->node[i] != leader && may_wipe(g)) {
+            member.role = RAFT_LEARNER;
+        if (member.role == RAFT_LEARNER && i >= g->o.voters && !is_random)
+            member.role = m != NULL ? m->role : RAFT_LEARNER;
+        if (is_random && rng_chance(&g->w.rng, 100000))
+            member.role = member.role == RAFT_VOTER ? RAFT_LEARNER : RAFT_VOTER;
+        if (is_random && rng_chance(&g->w.rng, 100000) && &g->node[i] != leader && may_wipe(g)) {
             group_wipe(&g->node[i]); /* its disk is wiped, and it returns as another replica */
             group_start(&g->node[i]);
             return;
         }
-        voters += x.role == RAFT_VOTER;
-        want[n++] = x;
+        voters += member.role == RAFT_VOTER;
+        want[n++] = member;
     }
-    struct raft_config *now = raft_config_new(want, n, c->id_max);
-    if (now != NULL && !raft_config_eq(now, c)) {
+    struct raft_config *wanted = raft_config_new(want, n, c->id_max);
+    if (wanted != NULL && !raft_config_eq(wanted, c)) {
         struct raft_event ev = {.kind = RAFT_EV_CONF};
         ev.conf = (struct raft_conf_change){want, n};
         group_step(leader, ev);
     }
-    mem_free(now);
+    mem_free(wanted);
 }
 
-static void operate(void *arg, struct world_event *ev)
+static void on_operator_timer(void *arg, struct world_event *ev)
 {
-    struct play *p = container_of(ev, struct play, operate);
+    struct run *p = container_of(ev, struct run, operator_timer);
     struct group *g = &p->g;
     (void)arg;
-    wake_quiet(g);
+    wake_hibernating(g);
     struct group_node *l = group_leader(g);
     if (l != NULL && g->w.now >= l->paused_until) {
-        if (p->s.transfer && !p->is_healed && rng_chance(&g->w.rng, 150000)) {
+        if (p->faults.transfer && !p->is_healed && rng_chance(&g->w.rng, 150000)) {
             struct raft_event t = {.kind = RAFT_EV_TRANSFER};
             t.peer = g->node[rng_below(&g->w.rng, g->count)].id;
             group_step(l, t);
         }
-        bool whole = true;
+        bool has_all_members = true;
         const struct raft_config *c = raft_config_get(&l->raft);
         for (size_t i = 0; i < c->count; i++)
-            whole = whole && group_by_id(g, c->member[i].id) != NULL;
-        if (p->is_healed || !whole || (p->s.conf && rng_chance(&g->w.rng, 300000)))
+            has_all_members = has_all_members && group_by_id(g, c->member[i].id) != NULL;
+        if (p->is_healed || !has_all_members || (p->faults.conf && rng_chance(&g->w.rng, 300000)))
             change_members(p, l);
     }
-    world_plan(&g->w, &p->operate, rng_between(&g->w.rng, 100 * USEC_MSEC, 400 * USEC_MSEC),
-               operate);
+    world_schedule(&g->w, &p->operator_timer,
+                   rng_between(&g->w.rng, 100 * USEC_MSEC, 400 * USEC_MSEC), on_operator_timer);
 }
 
 /* ---- one seed ---- */
 
-static void draw(struct play *p)
+/* Chooses the size, settings and faults of the group from the seed, and creates it. */
+static void init_from_seed(struct run *p)
 {
     struct rng *r = &p->g.w.rng;
     struct group_options o = {0};
@@ -306,7 +317,7 @@ static void draw(struct play *p)
     o.disk_min = 100;
     o.disk_max = rng_chance(r, 500000) ? 3 * USEC_MSEC : 30 * USEC_MSEC;
     o.has_late_apply = rng_chance(r, 300000);
-    o.keep_app_ppm = rng_chance(r, 500000) ? 300000 : 5000;
+    o.persist_app_ppm = rng_chance(r, 500000) ? 300000 : 5000;
     o.stream_fail_ppm = rng_chance(r, 300000) ? 300000 : 0;
     o.stream_max = rng_chance(r, 300000) ? 500 * USEC_MSEC : 20 * USEC_MSEC;
     o.compact_ppm = rng_chance(r, 500000) ? 50000 : rng_chance(r, 500000) ? 2000 : 0;
@@ -334,17 +345,17 @@ static void draw(struct play *p)
     p->g.net.loss_ppm = rng_chance(r, 500000) ? (uint32_t)rng_below(r, 100000) : 0;
     p->g.net.dup_ppm = rng_chance(r, 500000) ? (uint32_t)rng_below(r, 100000) : 0;
     p->g.net.slow_ppm = rng_chance(r, 500000) ? (uint32_t)rng_below(r, 50000) : 0;
-    p->s = (struct swarm){
+    p->faults = (struct fault_mix){
         .crash = rng_chance(r, 700000),
         .wipe = rng_chance(r, 300000),
-        .split = rng_chance(r, 700000),
+        .partition = rng_chance(r, 700000),
         .pause = rng_chance(r, 500000),
         .conf = rng_chance(r, 400000),
         .transfer = rng_chance(r, 400000),
         .unreachable = rng_chance(r, 300000),
         .slow_disk = rng_chance(r, 300000),
-        .backlog = rng_chance(r, 300000),
-        .chaos = rng_between(r, 2 * USEC_SEC, CHAOS_MAX),
+        .check_catch_up = rng_chance(r, 300000),
+        .phase_usec = rng_between(r, 2 * USEC_SEC, CHAOS_MAX),
         .read_ppm = 500000,
     };
     bool drift = rng_chance(r, 500000);
@@ -354,7 +365,7 @@ static void draw(struct play *p)
             (int32_t)rng_below(r, 2 * o.conf.drift_ppm) - (int32_t)o.conf.drift_ppm;
 }
 
-static void heal(struct play *p)
+static void heal(struct run *p)
 {
     struct group *g = &p->g;
     world_trace(&g->w, "heal");
@@ -369,12 +380,13 @@ static void heal(struct play *p)
         if (!g->node[i].is_up)
             group_start(&g->node[i]);
     }
-    wake_quiet(g);
+    wake_hibernating(g);
 }
 
-static bool settled(void *arg)
+/* Every node is a member and has applied the whole log of the leader. */
+static bool is_settled(void *arg)
 {
-    struct play *p = arg;
+    struct run *p = arg;
     struct group *g = &p->g;
     struct group_node *l = group_leader(g);
     if (l == NULL || l->raft.log.commit != l->raft.log.last)
@@ -389,9 +401,10 @@ static bool settled(void *arg)
     return true;
 }
 
-static bool probed(void *arg)
+/* Proposes the probe write unless it is in flight; true once it has succeeded. */
+static bool try_probe_write(void *arg)
 {
-    struct play *p = arg;
+    struct run *p = arg;
     if (p->probe_done)
         return true;
     struct group_node *l = group_leader(&p->g);
@@ -403,60 +416,60 @@ static bool probed(void *arg)
     return p->probe_done;
 }
 
-static bool reads_done(void *arg)
+static bool are_reads_done(void *arg)
 {
-    struct play *p = arg;
+    struct run *p = arg;
     for (size_t i = p->op_count - p->g.count; i < p->op_count; i++)
         if (p->op[i].ret == USEC_NEVER)
             return false;
     return true;
 }
 
-/* The log of a world with more faults is longer, and so is the time for a replica that missed
- * all of it. */
-static usec_t heal_until(const struct play *p)
+/* The deadline for recovery.  Each fault phase makes the log longer that a replica may have
+ * missed. */
+static usec_t heal_deadline(const struct run *p)
 {
-    return p->g.w.now + p->troubles * HEAL_MAX;
+    return p->g.w.now + p->fault_phases * HEAL_MAX;
 }
 
-static void trouble_plan(struct play *p)
+static void start_fault_phase(struct run *p)
 {
-    p->troubles++;
+    p->fault_phases++;
     for (size_t i = 0; i < CLIENTS; i++)
-        client_plan(&p->client[i], USEC_SEC + rng_below(&p->g.w.rng, USEC_SEC));
-    world_plan(&p->g.w, &p->fault, USEC_SEC, fault_happens);
-    world_plan(&p->g.w, &p->operate, USEC_SEC, operate);
+        client_schedule(&p->client[i], USEC_SEC + rng_below(&p->g.w.rng, USEC_SEC));
+    world_schedule(&p->g.w, &p->fault_timer, USEC_SEC, on_fault_timer);
+    world_schedule(&p->g.w, &p->operator_timer, USEC_SEC, on_operator_timer);
 }
 
 /* Hours without load and faults; then the faults continue as before. */
-static void calm(struct play *p, usec_t for_usec)
+static void run_idle_phase(struct run *p, usec_t for_usec)
 {
     struct group *g = &p->g;
     struct sim_net net = g->net;
     struct group_options o = g->o;
     heal(p);
-    if (!world_run(&g->w, heal_until(p), settled)) {
+    if (!world_run(&g->w, heal_deadline(p), is_settled)) {
         world_fail(&g->w, "not settled before the calm");
         return;
     }
     world_run(&g->w, g->w.now + 5 * USEC_SEC, NULL); /* the last membership change, or transfer */
-    world_unplan(&g->w, &p->operate);
+    world_unschedule(&g->w, &p->operator_timer);
     struct group_node *l = group_leader(g);
     uint64_t term = l->raft.hard.term, last = l->raft.log.last;
     usec_t began = g->w.now;
     world_run(&g->w, began + for_usec, NULL);
-    g->w.calm += g->w.now - began;
+    g->w.idle_usec += g->w.now - began;
     if (l->raft.role != RAFT_LEADER || l->raft.hard.term != term || l->raft.log.last != last)
         world_fail(&g->w, "a leader is lost, or something written, while nothing happens");
     memset(net.cut, 0, sizeof net.cut);
     g->net = net;
     g->o = o;
     p->is_healed = false;
-    trouble_plan(p);
+    start_fault_phase(p);
 }
 
 /* A follower that missed many entries must catch up by acknowledgements, not by heartbeats. */
-static void backlog(struct play *p)
+static void check_catch_up(struct run *p)
 {
     struct group *g = &p->g;
     struct group_node *l = group_leader(g), *f = NULL;
@@ -470,7 +483,7 @@ static void backlog(struct play *p)
     if (f == NULL || g->count < 3)
         return;
     for (size_t i = 0; i < g->count; i++)
-        g->net.cut[f->place][i] = g->net.cut[i][f->place] = i != f->place;
+        g->net.cut[f->index][i] = g->net.cut[i][f->index] = i != f->index;
     for (int i = 0; i < 60 && g->w.failure[0] == 0; i++) {
         struct str payload[16];
         struct group_node *n = group_leader(g);
@@ -483,17 +496,17 @@ static void backlog(struct play *p)
         world_run(&g->w, g->w.now + 5 * USEC_MSEC, NULL);
     }
     memset(g->net.cut, 0, sizeof g->net.cut);
-    if (!world_run(&g->w, g->w.now + CATCH_UP_MAX, settled))
+    if (!world_run(&g->w, g->w.now + CATCH_UP_MAX, is_settled))
         world_fail(&g->w, "a follower that was away does not catch up in time");
 }
 
-static bool is_written(void *arg)
+static bool is_flushed(void *arg)
 {
     const struct group_node *n = arg;
     return list_empty(&n->disk.queue);
 }
 
-static struct group_node *follower(struct group *g)
+static struct group_node *find_follower(struct group *g)
 {
     struct group_node *l = group_leader(g);
     for (size_t i = 0; i < g->count && l != NULL; i++)
@@ -502,35 +515,37 @@ static struct group_node *follower(struct group *g)
     return NULL;
 }
 
-/* After a write a follower gets the disk back that it had before.  It has acknowledged the write, so
- * the leader must find out that it is missing there. */
-static void probe_and_restore(struct play *p)
+/* Checks that a write succeeds, then gives a follower the disk that it had before that write.  The
+ * follower has acknowledged the write, so the leader must notice that it is missing. */
+static void probe_and_restore(struct run *p)
 {
     struct group *g = &p->g;
-    struct group_node *f = follower(g);
+    struct group_node *f = find_follower(g);
     struct group_disk old;
     if (f != NULL) {
-        while (!is_written(f))
+        while (!is_flushed(f))
             world_run(&g->w, g->w.now + USEC_MSEC, NULL);
         group_disk_copy(&old, &f->disk);
     }
-    if (!world_run(&g->w, g->w.now + HEAL_MAX, probed))
+    if (!world_run(&g->w, g->w.now + HEAL_MAX, try_probe_write))
         world_fail(&g->w, "no write succeeds after all is well");
     else
-        world_run(&g->w, g->w.now + USEC_SEC, settled);
+        world_run(&g->w, g->w.now + USEC_SEC, is_settled);
     if (f == NULL)
         return;
     group_restore(f, &old);
     group_start(f);
-    if (g->w.failure[0] == 0 && !world_run(&g->w, g->w.now + CATCH_UP_MAX, settled))
+    if (g->w.failure[0] == 0 && !world_run(&g->w, g->w.now + CATCH_UP_MAX, is_settled))
         world_fail(&g->w, "a follower with an older copy of its disk does not catch up");
 }
 
-static void liveness(struct play *p)
+/* Ends all faults.  The group must then recover, accept a write and serve reads on every
+ * replica. */
+static void check_liveness(struct run *p)
 {
     struct group *g = &p->g;
     heal(p);
-    if (!world_run(&g->w, heal_until(p), settled)) {
+    if (!world_run(&g->w, heal_deadline(p), is_settled)) {
         world_fail(&g->w, "not settled in time after all is well");
         return;
     }
@@ -541,7 +556,7 @@ static void liveness(struct play *p)
         uint64_t op = op_new(p, LINEAR_READ, GROUP_KEYS - 1);
         group_call(&g->node[i], op, LINEAR_READ, GROUP_KEYS - 1, 0);
     }
-    if (!world_run(&g->w, g->w.now + 3 * USEC_SEC, reads_done)) {
+    if (!world_run(&g->w, g->w.now + 3 * USEC_SEC, are_reads_done)) {
         world_fail(&g->w, "a replica cannot read after all is well");
         return;
     }
@@ -551,11 +566,11 @@ static void liveness(struct play *p)
         group_call(l, op, LINEAR_READ, k, 0);
     }
     world_run(&g->w, g->w.now + USEC_SEC, NULL);
-    if (p->s.backlog)
-        backlog(p);
+    if (p->faults.check_catch_up)
+        check_catch_up(p);
 }
 
-static void check_history(struct play *p)
+static void check_history(struct run *p)
 {
     struct linear_op *op = mem_new((p->op_count + 1) * sizeof *op);
     for (unsigned k = 0; k < GROUP_KEYS; k++) {
@@ -569,41 +584,41 @@ static void check_history(struct play *p)
     mem_free(op);
 }
 
-void group_play(struct world *w, uint64_t seed)
+void group_run(struct world *w, uint64_t seed)
 {
-    struct play *p = mem_new(sizeof *p);
+    struct run *p = mem_new(sizeof *p);
     struct group *g = &p->g;
-    g->w.is_loud = w->is_loud;
+    g->w.is_verbose = w->is_verbose;
     world_init(&g->w, seed, p);
     g->done = op_done;
-    draw(p);
-    const struct group_play_options *po = w->arg;
+    init_from_seed(p);
+    const struct group_run_options *po = w->arg;
     g->has_lying_disk = po != NULL && po->has_lying_disk;
     for (size_t i = 0; i < g->count; i++)
         group_start(&g->node[i]);
     for (size_t i = 0; i < CLIENTS; i++)
         p->client[i].p = p;
-    trouble_plan(p);
-    world_run(&g->w, g->w.now + p->s.chaos, NULL);
+    start_fault_phase(p);
+    world_run(&g->w, g->w.now + p->faults.phase_usec, NULL);
     for (int i = 0; i < 3 && seed % 8 == 0 && g->w.failure[0] == 0; i++) {
-        calm(p, CALM_USEC);
-        world_run(&g->w, g->w.now + p->s.chaos, NULL);
+        run_idle_phase(p, IDLE_USEC);
+        world_run(&g->w, g->w.now + p->faults.phase_usec, NULL);
     }
     if (g->w.failure[0] == 0)
-        liveness(p);
+        check_liveness(p);
     if (g->w.failure[0] == 0)
         check_history(p);
     world_trace(&g->w, "end: %llu messages, %llu committed, %llu snapshots, %zu calls",
-                (unsigned long long)g->messages, (unsigned long long)g->truth.committed,
+                (unsigned long long)g->messages, (unsigned long long)g->history.committed,
                 (unsigned long long)g->snapshots, p->op_count);
     w->now = g->w.now;
-    w->calm = g->w.calm;
+    w->idle_usec = g->w.idle_usec;
     w->hash = g->w.hash;
     memcpy(w->failure, g->w.failure, sizeof w->failure);
     for (size_t i = 0; i < CLIENTS; i++)
-        world_unplan(&g->w, &p->client[i].ev);
-    world_unplan(&g->w, &p->fault);
-    world_unplan(&g->w, &p->operate);
+        world_unschedule(&g->w, &p->client[i].ev);
+    world_unschedule(&g->w, &p->fault_timer);
+    world_unschedule(&g->w, &p->operator_timer);
     g->w.failure[0] = 0;
     group_deinit(g);
     mem_free(p->op);

@@ -4,9 +4,9 @@
 #include "sim/lib/group.h"
 
 /* In world.arg; NULL: none. */
-struct group_play_options {
+struct group_run_options {
     bool has_lying_disk;
 };
 
-/* A world_play: faults, their end, and the checks of both. */
-void group_play(struct world *w, uint64_t seed);
+/* A world_seed_fn: faults, their end, and the checks of both. */
+void group_run(struct world *w, uint64_t seed);

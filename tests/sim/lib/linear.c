@@ -13,13 +13,13 @@
 
 struct search {
     const struct linear_op *op;
-    size_t count, words;
-    uint64_t *done; /* bits */
+    size_t count, word_count;
+    uint64_t *done; /* one bit for each operation */
     uint64_t *seen; /* hash set of (done, value), 0: free */
     size_t seen_cap, seen_count;
-    size_t must_left; /* operations with a known end that are not done */
+    size_t required_left; /* operations with a known end that are not done */
     size_t steps;
-    size_t low; /* all earlier ones are done */
+    size_t first_open; /* all earlier ones are done */
 };
 
 uint64_t linear_append(uint64_t list, uint64_t item)
@@ -32,12 +32,12 @@ static bool is_done(const struct search *s, size_t i)
     return s->done[i / 64] >> (i % 64) & 1;
 }
 
-static void flip(struct search *s, size_t i)
+static void toggle_done(struct search *s, size_t i)
 {
     s->done[i / 64] ^= (uint64_t)1 << (i % 64);
 }
 
-static void grow(struct search *s)
+static void seen_grow(struct search *s)
 {
     size_t cap = s->seen_cap ? s->seen_cap * 2 : 1024;
     uint64_t *seen = mem_new(cap * sizeof *seen);
@@ -55,14 +55,14 @@ static void grow(struct search *s)
     s->seen_cap = cap;
 }
 
-/* True if it was not in the set. */
-static bool remember(struct search *s, uint64_t value)
+/* Adds the state (done, value) to the visited set.  False if it was in the set already. */
+static bool seen_add(struct search *s, uint64_t value)
 {
-    /* the two must not cancel each other out, as seed and short input of one hash can */
-    uint64_t h = hash_bytes(s->done, s->words * sizeof *s->done, 0);
+    /* not value as the seed: a seed and a short input can cancel each other out */
+    uint64_t h = hash_bytes(s->done, s->word_count * sizeof *s->done, 0);
     h = hash_u64(h + hash_u64(value + 1)) | 1;
     if (2 * s->seen_count >= s->seen_cap)
-        grow(s);
+        seen_grow(s);
     size_t at = h & (s->seen_cap - 1);
     for (; s->seen[at] != 0; at = (at + 1) & (s->seen_cap - 1))
         if (s->seen[at] == h)
@@ -72,7 +72,7 @@ static bool remember(struct search *s, uint64_t value)
     return true;
 }
 
-static uint64_t effect(const struct linear_op *o, uint64_t value)
+static uint64_t value_after(const struct linear_op *o, uint64_t value)
 {
     switch (o->kind) {
     case LINEAR_READ:
@@ -85,40 +85,42 @@ static uint64_t effect(const struct linear_op *o, uint64_t value)
     return value;
 }
 
+/* Tries each operation that may come next on `value`, reads first, and recurses.  Returns a
+ * linear_verdict and restores the set of done operations. */
 static int search(struct search *s, uint64_t value, size_t step_max)
 {
-    if (s->must_left == 0)
+    if (s->required_left == 0)
         return LINEAR_OK;
     if (++s->steps > step_max)
         return LINEAR_E_TOO_HARD;
-    if (!remember(s, value))
+    if (!seen_add(s, value))
         return LINEAR_E_VIOLATION;
-    size_t low = s->low;
-    while (s->low < s->count && is_done(s, s->low))
-        s->low++;
-    usec_t ret_min = USEC_NEVER;
-    for (size_t i = s->low; i < s->count && s->op[i].call <= ret_min; i++)
-        if (!is_done(s, i) && s->op[i].ret < ret_min)
-            ret_min = s->op[i].ret;
+    size_t first_open = s->first_open;
+    while (s->first_open < s->count && is_done(s, s->first_open))
+        s->first_open++;
+    usec_t return_min = USEC_NEVER;
+    for (size_t i = s->first_open; i < s->count && s->op[i].call <= return_min; i++)
+        if (!is_done(s, i) && s->op[i].ret < return_min)
+            return_min = s->op[i].ret;
     int verdict = LINEAR_E_VIOLATION;
     bool took_read = false;
     for (int pass = 0; pass < 2 && verdict == LINEAR_E_VIOLATION && !took_read; pass++) {
-        for (size_t i = s->low; i < s->count && s->op[i].call <= ret_min; i++) {
+        for (size_t i = s->first_open; i < s->count && s->op[i].call <= return_min; i++) {
             const struct linear_op *o = &s->op[i];
             if (is_done(s, i) || (o->kind == LINEAR_READ) != (pass == 0) ||
                 (o->kind == LINEAR_READ && o->arg != value))
                 continue;
-            flip(s, i);
-            s->must_left -= o->ret != USEC_NEVER;
-            verdict = search(s, effect(o, value), step_max);
-            s->must_left += o->ret != USEC_NEVER;
-            flip(s, i);
+            toggle_done(s, i);
+            s->required_left -= o->ret != USEC_NEVER;
+            verdict = search(s, value_after(o, value), step_max);
+            s->required_left += o->ret != USEC_NEVER;
+            toggle_done(s, i);
             took_read = pass == 0;
             if (verdict != LINEAR_E_VIOLATION || took_read)
                 break;
         }
     }
-    s->low = low;
+    s->first_open = first_open;
     return verdict;
 }
 
@@ -137,10 +139,10 @@ int linear_check(struct linear_op *op, size_t count, size_t step_max)
     if (n == 0)
         return LINEAR_OK;
     qsort(op, n, sizeof *op, by_call);
-    struct search s = {.op = op, .count = n, .words = (n + 63) / 64};
-    s.done = mem_new(s.words * sizeof *s.done);
+    struct search s = {.op = op, .count = n, .word_count = (n + 63) / 64};
+    s.done = mem_new(s.word_count * sizeof *s.done);
     for (size_t i = 0; i < n; i++)
-        s.must_left += op[i].ret != USEC_NEVER;
+        s.required_left += op[i].ret != USEC_NEVER;
     int verdict = search(&s, 0, step_max);
     mem_free(s.done);
     mem_free(s.seen);

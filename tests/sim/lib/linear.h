@@ -32,5 +32,5 @@ enum linear_verdict {
     LINEAR_E_TOO_HARD, /* step_max states were visited without a result */
 };
 
-/* op is sorted by the time of the call. The value starts as 0. */
+/* Returns a linear_verdict.  Sorts and overwrites op.  The value starts as 0. */
 int linear_check(struct linear_op *op, size_t count, size_t step_max);

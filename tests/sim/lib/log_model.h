@@ -13,34 +13,37 @@ struct model_entry {
 };
 
 struct model_group {
-    bool is_there;
+    bool exists;
+    /* floor: the last compacted index; vote, meta and config are hashes */
     uint64_t term, commit, vote, floor, floor_term, last, meta, config;
     struct model_entry *entry; /* [i] is floor + 1 + i */
     size_t cap;
 };
 
-static uint64_t mix(uint64_t h, uint64_t v)
+static uint64_t hash_mix(uint64_t h, uint64_t v)
 {
     return hash_u64(h * 0x9e3779b97f4a7c15u + v);
 }
 
-static uint64_t group_print(uint64_t id, const struct model_group *g)
+/* A hash of the whole content of a group. */
+static uint64_t group_fingerprint(uint64_t id, const struct model_group *g)
 {
-    uint64_t h = mix(id, g->term);
-    h = mix(mix(mix(h, g->commit), g->vote), g->floor);
-    h = mix(mix(mix(mix(h, g->floor_term), g->last), g->meta), g->config);
+    uint64_t h = hash_mix(id, g->term);
+    h = hash_mix(hash_mix(hash_mix(h, g->commit), g->vote), g->floor);
+    h = hash_mix(hash_mix(hash_mix(hash_mix(h, g->floor_term), g->last), g->meta), g->config);
     for (uint64_t i = g->floor + 1; i <= g->last; i++) {
         const struct model_entry *e = &g->entry[i - g->floor - 1];
-        h = mix(mix(mix(h, e->term), e->hash), e->kind);
+        h = hash_mix(hash_mix(hash_mix(h, e->term), e->hash), e->kind);
     }
     return h;
 }
 
-static uint64_t model_print(const struct model_group *g)
+/* A hash of all GROUPS groups; a sum, so their order does not matter. */
+static uint64_t model_fingerprint(const struct model_group *g)
 {
     uint64_t h = 1;
     for (uint64_t i = 0; i < GROUPS; i++)
-        h += g[i].is_there ? group_print(i + 1, &g[i]) : 0;
+        h += g[i].exists ? group_fingerprint(i + 1, &g[i]) : 0;
     return h;
 }
 

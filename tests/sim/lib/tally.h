@@ -7,9 +7,9 @@
 #include "base/usec.h"
 
 struct tally {
-    usec_t played; /* of simulated time, in all worlds */
-    usec_t calm;   /* of that, without faults and calls */
-    usec_t began;
+    usec_t simulated_usec; /* in all worlds */
+    usec_t idle_usec;      /* of that, without load and faults; printed as "calm" */
+    usec_t began;          /* real time */
 };
 
 static inline usec_t tally_clock(void)
@@ -24,11 +24,11 @@ static inline void tally_begin(struct tally *t)
     *t = (struct tally){.began = tally_clock()};
 }
 
-/* A line that scripts/run-sim adds up. */
-static inline void tally_tell(const struct tally *t)
+/* Prints the line that scripts/run-sim adds up. */
+static inline void tally_print(const struct tally *t)
 {
-    double hours = (double)t->played / (3600.0 * USEC_SEC);
+    double hours = (double)t->simulated_usec / (3600.0 * USEC_SEC);
     double minutes = (double)(tally_clock() - t->began + 1) / (60.0 * USEC_SEC);
     printf("simulated %.3f hours in %.3f minutes, %.3f of them calm\n", hours, minutes,
-           (double)t->calm / (3600.0 * USEC_SEC));
+           (double)t->idle_usec / (3600.0 * USEC_SEC));
 }

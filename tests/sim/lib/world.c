@@ -8,12 +8,12 @@
 #include "base/hash.h"
 #include "sim/lib/tally.h"
 
-#define BEGIN (1000 * USEC_SEC) /* the value of clocks at the beginning */
+#define CLOCK_START (1000 * USEC_SEC) /* the value of clocks at the beginning */
 
 void world_init(struct world *w, uint64_t seed, void *arg)
 {
-    bool loud = w->is_loud;
-    *w = (struct world){.arg = arg, .is_loud = loud, .now = BEGIN};
+    bool is_verbose = w->is_verbose;
+    *w = (struct world){.arg = arg, .is_verbose = is_verbose, .now = CLOCK_START};
     rng_init(&w->rng, seed);
 }
 
@@ -27,14 +27,14 @@ void world_deinit(struct world *w, void (*free_event)(struct world_event *ev))
     heap_deinit(&w->heap);
 }
 
-void world_plan(struct world *w, struct world_event *ev, usec_t in,
-                void (*happen)(void *arg, struct world_event *ev))
+void world_schedule(struct world *w, struct world_event *ev, usec_t delay,
+                    void (*fire)(void *arg, struct world_event *ev))
 {
-    ev->happen = happen;
-    heap_put(&w->heap, &ev->node, w->now + in);
+    ev->fire = fire;
+    heap_put(&w->heap, &ev->node, w->now + delay);
 }
 
-void world_unplan(struct world *w, struct world_event *ev)
+void world_unschedule(struct world *w, struct world_event *ev)
 {
     heap_del(&w->heap, &ev->node);
 }
@@ -49,7 +49,7 @@ bool world_run(struct world *w, usec_t until, bool (*done)(void *arg))
         struct world_event *ev = container_of(heap_top(&w->heap), struct world_event, node);
         w->now = ev->node.at;
         heap_del(&w->heap, &ev->node);
-        ev->happen(w->arg, ev);
+        ev->fire(w->arg, ev);
     }
     if (w->now < until && w->failure[0] == 0)
         w->now = until;
@@ -65,8 +65,8 @@ void world_trace(struct world *w, const char *fmt, ...)
     va_end(ap);
     size_t len = n < (int)sizeof line ? (size_t)n : sizeof line - 1;
     w->hash = hash_bytes(line, len, w->hash + w->now);
-    if (w->is_loud)
-        printf("[%10.6f] %s\n", (double)(w->now - BEGIN) / 1e6, line);
+    if (w->is_verbose)
+        printf("[%10.6f] %s\n", (double)(w->now - CLOCK_START) / 1e6, line);
 }
 
 void world_fail(struct world *w, const char *fmt, ...)
@@ -74,27 +74,30 @@ void world_fail(struct world *w, const char *fmt, ...)
     va_list ap;
     if (w->failure[0] != 0)
         return;
-    int n = snprintf(w->failure, sizeof w->failure, "at %.3f s: ", (double)(w->now - BEGIN) / 1e6);
+    int n = snprintf(w->failure, sizeof w->failure,
+                     "at %.3f s: ", (double)(w->now - CLOCK_START) / 1e6);
     va_start(ap, fmt);
     vsnprintf(w->failure + n, sizeof w->failure - (size_t)n, fmt, ap);
     va_end(ap);
 }
 
-static bool play_one(world_play *play, const char *name, uint64_t seed, struct world *w)
+/* Runs one seed in a fresh world.  Prints its failure and returns false if it fails. */
+static bool run_and_report(world_seed_fn *run_seed, const char *name, uint64_t seed,
+                           struct world *w)
 {
-    bool loud = w->is_loud;
-    *w = (struct world){.is_loud = loud, .now = BEGIN};
-    play(w, seed);
+    bool is_verbose = w->is_verbose;
+    *w = (struct world){.is_verbose = is_verbose, .now = CLOCK_START};
+    run_seed(w, seed);
     if (w->failure[0] == 0)
         return true;
     printf("%s --seed %llu: %s\n", name, (unsigned long long)seed, w->failure);
     return false;
 }
 
-int world_main(int argc, char **argv, unsigned short_count, world_play *play)
+int world_main(int argc, char **argv, unsigned short_count, world_seed_fn *run_seed)
 {
     uint64_t from = 1, count = short_count, hash = 0;
-    struct world w = {.is_loud = false};
+    struct world w = {.is_verbose = false};
     struct tally tally;
     for (int i = 1; i < argc; i++) {
         if (strcmp(argv[i], "--short-count") == 0) {
@@ -108,7 +111,7 @@ int world_main(int argc, char **argv, unsigned short_count, world_play *play)
             count = strtoull(argv[i + 2], NULL, 10);
             i += 2;
         } else if (strcmp(argv[i], "--trace") == 0) {
-            w.is_loud = true;
+            w.is_verbose = true;
         } else {
             fprintf(stderr, "usage: %s [--seed N | --seeds FROM COUNT | --short-count] [--trace]\n",
                     argv[0]);
@@ -118,14 +121,14 @@ int world_main(int argc, char **argv, unsigned short_count, world_play *play)
     unsigned long long passed = 0, failed = 0;
     tally_begin(&tally);
     for (uint64_t s = from; s < from + count; s++) {
-        bool ok = play_one(play, argv[0], s, &w);
+        bool ok = run_and_report(run_seed, argv[0], s, &w);
         hash = w.hash;
-        tally.played += w.now - BEGIN;
-        tally.calm += w.calm;
-        if (ok && s == from && !w.is_loud) {
-            ok = play_one(play, argv[0], s, &w);
-            tally.played += w.now - BEGIN;
-            tally.calm += w.calm;
+        tally.simulated_usec += w.now - CLOCK_START;
+        tally.idle_usec += w.idle_usec;
+        if (ok && s == from && !w.is_verbose) { /* a second run must give the same trace */
+            ok = run_and_report(run_seed, argv[0], s, &w);
+            tally.simulated_usec += w.now - CLOCK_START;
+            tally.idle_usec += w.idle_usec;
             if (ok && hash != w.hash) {
                 printf("%s --seed %llu: two runs differ\n", argv[0], (unsigned long long)s);
                 ok = false;
@@ -134,7 +137,7 @@ int world_main(int argc, char **argv, unsigned short_count, world_play *play)
         passed += ok;
         failed += !ok;
     }
-    tally_tell(&tally);
+    tally_print(&tally);
     printf("trace %016llx\n%llu passed, %llu failed\n", (unsigned long long)hash, passed, failed);
     return failed != 0;
 }
