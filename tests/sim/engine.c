@@ -20,23 +20,24 @@
 
 #define check(x) ((x) ? (void)0 : fail(__LINE__, #x))
 
-static uint64_t the_seed;
+static uint64_t current_seed;
 static size_t spared_count; /* groups with no entry in the lost segment */
 
-static void say(void *arg, enum log_level level, const char *event, struct str text,
-                const struct log_field *field, size_t field_count)
+static void print_log_line(void *arg, enum log_level level, const char *event, struct str text,
+                           const struct log_field *field, size_t field_count)
 {
     (void)arg, (void)level, (void)field, (void)field_count;
     printf("  %s: %.*s\n", event, STR_ARG(text));
 }
 
-static const struct log loud = {LOG_LEVEL_DEBUG, say, NULL}; /* with VERBOSE in the environment */
-static bool is_loud;
+static const struct log verbose_log = {LOG_LEVEL_DEBUG, print_log_line,
+                                       NULL}; /* with VERBOSE in the environment */
+static bool is_verbose;
 
 static void fail(int line, const char *what)
 {
     printf("seed %llu: tests/sim/engine.c:%d: %s\n0 passed, 1 failed\n",
-           (unsigned long long)the_seed, line, what);
+           (unsigned long long)current_seed, line, what);
     exit(1);
 }
 
@@ -48,8 +49,8 @@ struct world {
     struct engine_log_conf conf;
     struct rng rng;
     struct model_group g[GROUPS];
-    uint64_t *print; /* fingerprint after batch i; [0] of the empty log */
-    size_t print_cap, submitted, durable, done;
+    uint64_t *fingerprint; /* fingerprint after batch i; [0] of the empty log */
+    size_t fingerprint_cap, submitted, durable, done; /* the last three: numbers of batches */
     struct model_group **history; /* the state of the model after batch i, to return to it */
     size_t history_cap;
     int error;
@@ -61,8 +62,8 @@ struct world {
 };
 
 /* Reads all entries of a group in small pieces. */
-static void log_entries(struct engine_log *log, uint64_t id, uint64_t floor, size_t n,
-                        struct model_entry *out)
+static void read_entries(struct engine_log *log, uint64_t id, uint64_t floor, size_t n,
+                         struct model_entry *out)
 {
     struct engine_log_entry *e = mem_alloc((n + 1) * sizeof *e);
     for (size_t got = 0; got < n;) {
@@ -81,12 +82,12 @@ static void log_entries(struct engine_log *log, uint64_t id, uint64_t floor, siz
     mem_free(e);
 }
 
-/* The group in the log, in the form of the model; false when it is damaged. */
-static bool log_group(struct engine_log *log, uint64_t id, struct model_group *out)
+/* Reads a group of the log into the form of the model; false when it is damaged. */
+static bool read_group(struct engine_log *log, uint64_t id, struct model_group *out)
 {
     struct engine_log_group g;
     check(engine_log_group(log, id, &g) == 0);
-    bool is_fine = !g.is_damaged;
+    bool is_healthy = !g.is_damaged;
     *out = (struct model_group){.exists = true,
                                 .term = g.hard.term,
                                 .commit = g.hard.commit,
@@ -98,19 +99,19 @@ static bool log_group(struct engine_log *log, uint64_t id, struct model_group *o
                                 .config = hash_str(g.config, 0)};
     size_t n = (size_t)(g.last_index - g.floor_index);
     out->entry = mem_alloc((n + 1) * sizeof *out->entry);
-    if (is_fine)
-        log_entries(log, id, g.floor_index, n, out->entry);
+    if (is_healthy)
+        read_entries(log, id, g.floor_index, n, out->entry);
     engine_log_group_deinit(&g);
-    return is_fine;
+    return is_healthy;
 }
 
-static uint64_t log_print(struct engine_log *log)
+static uint64_t log_fingerprint(struct engine_log *log)
 {
     size_t n;
     uint64_t *id = engine_log_groups(log, &n), h = 1;
     for (size_t i = 0; i < n; i++) {
         struct model_group g;
-        check(log_group(log, id[i], &g));
+        check(read_group(log, id[i], &g));
         h += group_fingerprint(id[i], &g);
         mem_free(g.entry);
     }
@@ -120,7 +121,7 @@ static uint64_t log_print(struct engine_log *log)
 
 /* -- The workload: each function writes one record and updates the model */
 
-static struct str junk(struct rng *r, uint8_t *p, size_t max)
+static struct str random_bytes(struct rng *r, uint8_t *p, size_t max)
 {
     size_t n = (size_t)rng_below(r, max + 1);
     for (size_t i = 0; i < n; i++)
@@ -143,7 +144,7 @@ static void put_entries(struct world *w, struct engine_log_batch *b, uint64_t id
     for (size_t i = 0; i < n; i++) {
         term += rng_below(&w->rng, 3);
         e[i] = (struct engine_log_entry){term, (uint8_t)rng_below(&w->rng, 4),
-                                         junk(&w->rng, data[i], max)};
+                                         random_bytes(&w->rng, data[i], max)};
         g->entry[first - g->floor - 1 + i] =
             (struct model_entry){term, hash_str(e[i].data, 0), e[i].kind};
     }
@@ -155,7 +156,7 @@ static void put_hard(struct world *w, struct engine_log_batch *b, uint64_t id,
 {
     struct engine_log_hard h = {.term = rng_between(&w->rng, 1000, 9999),
                                 .commit = rng_between(&w->rng, 1, 100)};
-    h.vote_n = (uint8_t)junk(&w->rng, h.vote, sizeof h.vote).n;
+    h.vote_n = (uint8_t)random_bytes(&w->rng, h.vote, sizeof h.vote).n;
     if (w->is_uniform)
         h.vote_n = 16;
     g->term = h.term;
@@ -169,7 +170,7 @@ static void put_compact(struct world *w, struct engine_log_batch *b, uint64_t id
 {
     uint64_t to = rng_between(&w->rng, g->floor, g->last + (rng_chance(&w->rng, 100000) ? 20 : 0));
     uint8_t c[40];
-    struct str config = junk(&w->rng, c, sizeof c);
+    struct str config = random_bytes(&w->rng, c, sizeof c);
     uint64_t term =
         to > g->floor && to <= g->last ? g->entry[to - g->floor - 1].term : g->floor_term;
     engine_log_put_compact(b, id, to, term, config);
@@ -181,14 +182,15 @@ static void put_compact(struct world *w, struct engine_log_batch *b, uint64_t id
     g->config = hash_str(config, 0);
 }
 
-static void put_some(struct world *w, struct engine_log_batch *b)
+/* Adds one random record for a random group. */
+static void put_random_record(struct world *w, struct engine_log_batch *b)
 {
     uint64_t id = rng_between(&w->rng, 1, GROUPS);
     struct model_group *g = &w->g[id - 1];
     uint8_t m[60];
     uint64_t what = rng_below(&w->rng, 100);
     if (!g->exists) {
-        struct str meta = junk(&w->rng, m, sizeof m);
+        struct str meta = random_bytes(&w->rng, m, sizeof m);
         engine_log_put_create(b, id, meta);
         mem_free(g->entry);
         *g = (struct model_group){.exists = true, .meta = hash_str(meta, 0)};
@@ -206,7 +208,7 @@ static void put_some(struct world *w, struct engine_log_batch *b)
         g->last = rng_between(&w->rng, g->floor + 1, g->last) - 1;
         engine_log_put_truncate(b, id, g->last + 1);
     } else if (what < 98) {
-        struct str meta = junk(&w->rng, m, sizeof m);
+        struct str meta = random_bytes(&w->rng, m, sizeof m);
         engine_log_put_meta(b, id, meta);
         g->meta = hash_str(meta, 0);
     } else {
@@ -215,6 +217,7 @@ static void put_some(struct world *w, struct engine_log_batch *b)
     }
 }
 
+/* The tag of a batch is twice its number, plus one if it is synced. */
 static void on_done(void *arg, const struct engine_log_done *d, size_t count)
 {
     struct world *w = arg;
@@ -229,11 +232,13 @@ static void on_done(void *arg, const struct engine_log_done *d, size_t count)
     }
 }
 
-static void remember(struct world *w)
+/* Saves the model and its fingerprint as the state after the last submitted batch. */
+static void save_model(struct world *w)
 {
-    w->print = mem_grow(w->print, &w->print_cap, w->submitted + 1, sizeof *w->print);
+    w->fingerprint =
+        mem_grow(w->fingerprint, &w->fingerprint_cap, w->submitted + 1, sizeof *w->fingerprint);
     w->history = mem_grow(w->history, &w->history_cap, w->submitted + 1, sizeof *w->history);
-    w->print[w->submitted] = model_fingerprint(w->g);
+    w->fingerprint[w->submitted] = model_fingerprint(w->g);
     w->history[w->submitted] = mem_new(GROUPS * sizeof **w->history);
     model_copy(w->history[w->submitted], w->g);
 }
@@ -245,10 +250,10 @@ static void submit(struct world *w)
         put_hard(w, b, 2, &w->g[1]);
     else
         for (uint64_t n = rng_between(&w->rng, 1, 5); n > 0; n--)
-            put_some(w, b);
+            put_random_record(w, b);
     bool is_synced = w->is_all_synced || rng_chance(&w->rng, w->sync_per_million);
     w->submitted++;
-    remember(w);
+    save_model(w);
     engine_log_submit(w->log, b, is_synced, w, (uint64_t)w->submitted << 1 | is_synced);
 }
 
@@ -264,16 +269,16 @@ static void world_init(struct world *w, uint64_t seed)
                                        .segment_soft_max = 4,
                                        .seed = seed + 1,
                                        .is_inline = true,
-                                       .log = is_loud ? &loud : NULL,
+                                       .log = is_verbose ? &verbose_log : NULL,
                                        .done = on_done,
                                        .arg = w};
     w->sync_per_million = 800000;
-    remember(w);
+    save_model(w);
 }
 
-static void forget_after(struct world *w, size_t keep)
+static void drop_models_after(struct world *w, size_t last_kept)
 {
-    for (; w->submitted > keep; w->submitted--) {
+    for (; w->submitted > last_kept; w->submitted--) {
         model_deinit(w->history[w->submitted]);
         mem_free(w->history[w->submitted]);
     }
@@ -282,11 +287,11 @@ static void forget_after(struct world *w, size_t keep)
 static void world_deinit(struct world *w)
 {
     w->log = engine_log_close(w->log);
-    forget_after(w, 0);
+    drop_models_after(w, 0);
     model_deinit(w->history[0]);
     mem_free(w->history[0]);
     mem_free(w->history);
-    mem_free(w->print);
+    mem_free(w->fingerprint);
     model_deinit(w->g);
     engine_fs_mem_free(w->disk);
 }
@@ -303,12 +308,12 @@ static void world_open(struct world *w)
 static void world_reopen(struct world *w)
 {
     world_open(w);
-    uint64_t print = log_print(w->log);
+    uint64_t fingerprint = log_fingerprint(w->log);
     size_t k = w->submitted;
-    while (k > w->durable && w->print[k] != print)
+    while (k > w->durable && w->fingerprint[k] != fingerprint)
         k--;
-    check(w->print[k] == print);
-    forget_after(w, k);
+    check(w->fingerprint[k] == fingerprint);
+    drop_models_after(w, k);
     w->done = w->durable = k;
     w->error = 0;
     model_deinit(w->g);
@@ -331,7 +336,8 @@ static void world_kill(struct world *w)
     engine_fs_mem_kill(w->disk);
 }
 
-static void steps(struct world *w)
+/* Lets the log write until it has no work left. */
+static void run_log(struct world *w)
 {
     for (int i = 0; i < 1000 && engine_log_step(w->log); i++)
         engine_log_check(w->log);
@@ -339,7 +345,8 @@ static void steps(struct world *w)
 
 /* -- Scenarios */
 
-static void life(struct world *w)
+/* Submits batches with random disk faults until the log fails or 120 rounds are over. */
+static void run_until_fault(struct world *w)
 {
     struct engine_fs_mem_fault f = {.power_off_at = rng_between(&w->rng, 1, 150)};
     if (rng_chance(&w->rng, 200000))
@@ -355,26 +362,26 @@ static void life(struct world *w)
     for (int i = 0; i < 120 && engine_log_admit(w->log) >= 0; i++) {
         for (uint64_t n = w->is_uniform ? 1 : rng_between(&w->rng, 1, 3); n > 0; n--)
             submit(w);
-        steps(w);
-        check(engine_log_admit(w->log) < 0 || log_print(w->log) == w->print[w->done]);
+        run_log(w);
+        check(engine_log_admit(w->log) < 0 || log_fingerprint(w->log) == w->fingerprint[w->done]);
     }
 }
 
-static void power_loss(uint64_t seed)
+static void test_power_loss(uint64_t seed)
 {
-    static const uint32_t keep[] = {0, 100000, 500000, 900000, 1000000};
+    static const uint32_t keep_ppm[] = {0, 100000, 500000, 900000, 1000000};
     struct world w;
     world_init(&w, seed);
     world_open(&w);
     for (int i = 0; i < 12; i++) {
-        life(&w);
+        run_until_fault(&w);
         if (rng_chance(&w.rng, 300000))
             w.log = engine_log_close(w.log);
         if (w.error < 0 && rng_chance(&w.rng, 500000)) {
             world_kill(&w);
             world_reopen(&w);
         }
-        world_crash(&w, keep[rng_below(&w.rng, countof(keep))]);
+        world_crash(&w, keep_ppm[rng_below(&w.rng, countof(keep_ppm))]);
         world_reopen(&w);
     }
     world_deinit(&w);
@@ -382,10 +389,10 @@ static void power_loss(uint64_t seed)
 
 /* Repeats the same short workload, with the power loss one operation later each time, and
  * another one during recovery. */
-static void every_point(uint64_t seed)
+static void test_power_loss_at_every_step(uint64_t seed)
 {
-    bool is_over = false;
-    for (uint64_t at = 1; at < 400 && !is_over; at++) {
+    bool is_past_end = false;
+    for (uint64_t at = 1; at < 400 && !is_past_end; at++) {
         struct world w;
         world_init(&w, seed);
         w.conf.segment_spare_max = 1 + (uint32_t)(seed / 10 % 2);
@@ -394,29 +401,29 @@ static void every_point(uint64_t seed)
         for (int i = 0; i < 60 && is_open && engine_log_admit(w.log) >= 0; i++) {
             submit(&w);
             submit(&w);
-            steps(&w);
+            run_log(&w);
         }
-        is_over = is_open && engine_log_admit(w.log) >= 0;
+        is_past_end = is_open && engine_log_admit(w.log) >= 0;
         world_crash(&w, 500000);
         engine_fs_mem_set(w.disk, &(struct engine_fs_mem_fault){.power_off_at = at % 7 + 1});
         w.error = 0;
         w.done = w.submitted;
         if (engine_log_open(&w.conf, &w.log) == 0)
-            steps(&w);
+            run_log(&w);
         world_crash(&w, 500000);
         world_reopen(&w);
         submit(&w);
-        steps(&w);
-        check(w.done == w.submitted && log_print(w.log) == w.print[w.done]);
+        run_log(&w);
+        check(w.done == w.submitted && log_fingerprint(w.log) == w.fingerprint[w.done]);
         world_deinit(&w);
     }
-    check(is_over);
+    check(is_past_end);
 }
 
 /* Overwrites the last frame with zeros or garbage from `cut` on; true when it had that content
  * already. */
-static bool tear(struct world *w, const struct engine_segment *s, uint64_t begin, uint64_t cut,
-                 bool is_garbage)
+static bool tear_last_frame(struct world *w, const struct engine_segment *s, uint64_t begin,
+                            uint64_t cut, bool is_garbage)
 {
     uint8_t tail[8192] = {0}, was[8192];
     for (size_t i = 0; is_garbage && i < sizeof tail; i++)
@@ -434,31 +441,31 @@ static bool tear(struct world *w, const struct engine_segment *s, uint64_t begin
     return is_same;
 }
 
-/* Frames that were never synced are lost in the middle, those behind them not; then new frames of
- * the same size and number take the place of the lost ones.  The old ones behind must stay dead. */
-static void stale(uint64_t seed)
+/* A crash loses unsynced frames but keeps later ones.  New frames of the same size and number then
+ * replace the lost ones.  Recovery must not accept the old frames behind them. */
+static void test_stale_frames(uint64_t seed)
 {
-    for (int fresh = 1; fresh < 12; fresh++) {
+    for (int new_count = 1; new_count < 12; new_count++) {
         struct world w;
-        world_init(&w, seed * 100 + (uint64_t)fresh);
+        world_init(&w, seed * 100 + (uint64_t)new_count);
         world_open(&w);
         w.is_all_synced = true;
         while (!w.g[1].exists)
             submit(&w);
-        steps(&w);
+        run_log(&w);
         w.is_all_synced = false;
         w.is_uniform = true;
         w.sync_per_million = 0;
         for (int i = 0; i < 40; i++) {
             submit(&w);
-            steps(&w);
+            run_log(&w);
         }
         world_crash(&w, 700000);
         world_reopen(&w);
-        for (int i = 0; i < fresh; i++) {
-            w.is_all_synced = i + 1 == fresh;
+        for (int i = 0; i < new_count; i++) {
+            w.is_all_synced = i + 1 == new_count;
             submit(&w);
-            steps(&w);
+            run_log(&w);
         }
         world_crash(&w, 0);
         size_t all = w.submitted;
@@ -470,7 +477,7 @@ static void stale(uint64_t seed)
 
 /* The last frame is truncated at any byte and followed by zeros or garbage: the result is always
  * the state before it. */
-static void torn(uint64_t seed)
+static void test_torn_frame(uint64_t seed)
 {
     for (uint64_t cut = 0, len = 1; cut < len; cut++) {
         struct world w;
@@ -479,7 +486,7 @@ static void torn(uint64_t seed)
         world_open(&w);
         for (int i = 0; i < 12; i++) {
             submit(&w);
-            steps(&w);
+            run_log(&w);
         }
         uint64_t begin = w.log->segment[w.log->segment_count - 1].used;
         size_t before = w.log->segment_count;
@@ -488,14 +495,14 @@ static void torn(uint64_t seed)
         const struct engine_segment *s = &w.log->segment[w.log->segment_count - 1];
         begin = w.log->segment_count == before ? begin : SEGMENT_HEAD;
         len = s->used - begin;
-        bool is_same = tear(&w, s, begin, cut, seed % 2 == 1);
+        bool is_same = tear_last_frame(&w, s, begin, cut, seed % 2 == 1);
         world_crash(&w, 0);
         size_t all = w.submitted;
         w.durable = all - 1;
         world_reopen(&w);
         check(w.submitted == all - 1 || is_same);
         submit(&w); /* later writes must not restore the torn frame */
-        steps(&w);
+        run_log(&w);
         world_crash(&w, 0);
         world_reopen(&w);
         world_deinit(&w);
@@ -510,32 +517,32 @@ static void on_damage(void *arg, const struct engine_log_damage *d)
         *last = d->group;
 }
 
-/* Checks that healthy groups are exact; returns how many are marked as damaged. */
+/* Checks that healthy groups equal the model; returns how many are damaged or missing. */
 static size_t count_damaged(struct world *w)
 {
-    size_t n, damaged = 0, there = 0;
+    size_t n, damaged = 0, missing = 0;
     uint64_t *id = engine_log_groups(w->log, &n);
     for (size_t i = 0; i < n; i++) {
         struct model_group g, *m = &w->g[id[i] - 1];
-        bool is_fine = log_group(w->log, id[i], &g);
-        check(!is_fine ||
+        bool is_healthy = read_group(w->log, id[i], &g);
+        check(!is_healthy ||
               (m->exists && group_fingerprint(id[i], &g) == group_fingerprint(id[i], m)));
-        damaged += !is_fine;
+        damaged += !is_healthy;
         mem_free(g.entry);
     }
     for (size_t i = 0; i < GROUPS; i++) {
         bool is_listed = false;
         for (size_t k = 0; k < n; k++)
             is_listed = is_listed || id[k] == i + 1;
-        there += w->g[i].exists && !is_listed;
+        missing += w->g[i].exists && !is_listed;
     }
     mem_free(id);
-    return damaged + there;
+    return damaged + missing;
 }
 
 /* The owners remove the damaged groups and create new ones. Everything is exact again, also
  * after the next crash, although the damaged segment may still exist. */
-static void heal(struct world *w)
+static void replace_damaged_groups(struct world *w)
 {
     struct engine_log_batch *b = engine_log_batch_new();
     for (uint64_t id = 1; id <= GROUPS; id++) {
@@ -551,28 +558,28 @@ static void heal(struct world *w)
         engine_log_group_deinit(&g);
     }
     w->submitted++;
-    remember(w);
+    save_model(w);
     engine_log_submit(w->log, b, true, w, (uint64_t)w->submitted << 1 | 1);
-    steps(w);
+    run_log(w);
     for (int i = 0; i < 100; i++) {
         submit(w);
-        steps(w);
+        run_log(w);
     }
-    check(log_print(w->log) == w->print[w->done]);
+    check(log_fingerprint(w->log) == w->fingerprint[w->done]);
     world_crash(w, 500000);
     world_reopen(w);
 }
 
 /* One bit of a closed log is flipped: verify reports it, healthy groups are exact, damaged ones
  * are marked. */
-static void flip(uint64_t seed)
+static void test_flipped_bit(uint64_t seed)
 {
     struct world w;
     world_init(&w, seed);
     world_open(&w);
     for (int i = 0; i < 150; i++) {
         submit(&w);
-        steps(&w);
+        run_log(&w);
     }
     const struct engine_segment *s = &w.log->segment[rng_below(&w.rng, w.log->segment_count)];
     uint64_t bit = rng_below(&w.rng, s->used * 8);
@@ -587,11 +594,11 @@ static void flip(uint64_t seed)
     size_t damaged = count_damaged(&w);
     check(found > 0 || damaged == 0);
     check(found != 1 || last == UINT64_MAX || damaged <= 1);
-    heal(&w);
+    replace_damaged_groups(&w);
     world_deinit(&w);
 }
 
-static bool is_there(struct world *w, uint64_t number)
+static bool segment_exists(struct world *w, uint64_t number)
 {
     char path[PATH_BYTES];
     struct engine_file *f;
@@ -611,14 +618,14 @@ static void flip_head(struct world *w, uint64_t number)
     check(engine_fs_mem_flip(w->disk, path, SEGMENT_HEAD_COPY * 8 + 77) == 0);
 }
 
-/* A segment is lost, unless only a bit was flipped. If the last segment is lost without a trace,
- * only the other replicas can know it. */
-static bool lose(struct world *w, uint64_t number)
+/* Deletes a segment, damages its header or makes it unreadable.  True if flip_head can undo the
+ * damage.  The last segment is never deleted: only other replicas could notice that. */
+static bool lose_segment(struct world *w, uint64_t number)
 {
     const struct engine_fs_ops *ops = w->conf.fs.ops;
     char path[PATH_BYTES];
     snprintf(path, sizeof path, "/log/%016llx.rlog", (unsigned long long)number);
-    switch (rng_between(&w->rng, is_there(w, number + 1) ? 0 : 1, 2)) {
+    switch (rng_between(&w->rng, segment_exists(w, number + 1) ? 0 : 1, 2)) {
     case 0:
         check(ops->unlink(w->disk, path) == 0 && ops->dirsync(w->disk, "/log") == 0);
         break;
@@ -633,7 +640,7 @@ static bool lose(struct world *w, uint64_t number)
 
 /* A whole segment is missing or unreadable. The log opens, groups that are reported as healthy
  * are exact, and groups with their last record before that segment are healthy. */
-static void lost(uint64_t seed)
+static void test_lost_segment(uint64_t seed)
 {
     struct world w;
     world_init(&w, seed);
@@ -642,7 +649,7 @@ static void lost(uint64_t seed)
     for (int i = 0; i < 250; i++) {
         w.is_growing = i > 20 && i % 30 > 3;
         submit(&w);
-        steps(&w);
+        run_log(&w);
     }
     if (seed % 2 == 0)
         w.log = engine_log_close(w.log);
@@ -660,8 +667,8 @@ static void lost(uint64_t seed)
         w.log = engine_log_close(w.log);
     else
         world_crash(&w, 1000000);
-    bool has_next = is_there(&w, number + 1);
-    bool is_flipped = lose(&w, number);
+    bool has_next = segment_exists(&w, number + 1);
+    bool is_flipped = lose_segment(&w, number);
     size_t found = 0;
     uint64_t last = 0;
     check(engine_log_verify(&w.conf, on_damage, &last, &found) == 0);
@@ -677,14 +684,14 @@ static void lost(uint64_t seed)
     if (is_flipped && rng_chance(&w.rng, 500000)) { /* the segment is back: everything is healthy */
         flip_head(&w, number);
         world_open(&w);
-        check(log_print(w.log) == w.print[w.done]);
+        check(log_fingerprint(w.log) == w.fingerprint[w.done]);
         world_deinit(&w);
         return;
     }
     world_open(&w); /* damaged groups stay damaged, also after new segments */
     struct engine_log_batch *b = engine_log_batch_new();
     w.submitted++;
-    remember(&w);
+    save_model(&w);
     engine_log_submit(w.log, b, true, &w, (uint64_t)w.submitted << 1 | 1);
     check(engine_log_step(w.log));
     for (int i = 0; i < 2; i++) {
@@ -692,12 +699,12 @@ static void lost(uint64_t seed)
         world_open(&w);
         (void)count_damaged(&w);
     }
-    heal(&w);
+    replace_damaged_groups(&w);
     world_deinit(&w);
 }
 
 /* The disk is full for a while: no data is lost, no write fails, and everything continues. */
-static void full(uint64_t seed)
+static void test_full_disk(uint64_t seed)
 {
     struct world w;
     world_init(&w, seed);
@@ -713,7 +720,7 @@ static void full(uint64_t seed)
             if (engine_log_admit(w.log) == 0 || i % 10 == 0)
                 submit(&w);
         was_full = was_full || engine_log_admit(w.log) == ENGINE_LOG_E_FULL;
-        steps(&w);
+        run_log(&w);
     }
     check(was_full);
     check(w.error == 0);
@@ -724,18 +731,18 @@ static void full(uint64_t seed)
     world_deinit(&w);
 }
 
-static void play(uint64_t seed)
+static void run_seed(uint64_t seed)
 {
-    the_seed = seed;
-    power_loss(seed);
-    flip(seed);
-    lost(seed);
-    full(seed);
-    stale(seed);
+    current_seed = seed;
+    test_power_loss(seed);
+    test_flipped_bit(seed);
+    test_lost_segment(seed);
+    test_full_disk(seed);
+    test_stale_frames(seed);
     if (seed % 10 == 0)
-        every_point(seed);
+        test_power_loss_at_every_step(seed);
     if (seed % 10 < 2)
-        torn(seed);
+        test_torn_frame(seed);
 }
 
 int main(int argc, char **argv)
@@ -745,7 +752,7 @@ int main(int argc, char **argv)
         printf("%d\n", SHORT_COUNT);
         return 0;
     }
-    is_loud = getenv("VERBOSE") != NULL;
+    is_verbose = getenv("VERBOSE") != NULL;
     if (argc == 3 && strcmp(argv[1], "--seed") == 0) {
         from = strtoull(argv[2], NULL, 10);
         count = 1;
@@ -754,7 +761,7 @@ int main(int argc, char **argv)
         count = strtoull(argv[3], NULL, 10);
     }
     for (uint64_t i = 0; i < count; i++)
-        play(from + i);
+        run_seed(from + i);
     check(count < SHORT_COUNT || spared_count > 0);
     printf("%llu passed, 0 failed\n", (unsigned long long)count);
     return 0;

@@ -12,12 +12,12 @@
 
 static struct gossip_net *net; /* of the current seed; the argument of the world */
 
-static bool agree(void *arg)
+static bool members_agree(void *arg)
 {
     return gossip_net_agrees(arg);
 }
 
-static bool agree_and_same(void *arg)
+static bool members_and_rows_agree(void *arg)
 {
     return gossip_net_agrees(arg) && gossip_net_same_table(arg);
 }
@@ -28,7 +28,8 @@ static usec_t sec(double s)
 }
 
 /* Runs until done returns true, and fails after limit. Checked every 50 ms of simulated time. */
-static void within(struct gossip_net *n, double limit, bool (*done)(void *arg), const char *what)
+static void expect_within(struct gossip_net *n, double limit, bool (*done)(void *arg),
+                          const char *what)
 {
     usec_t start = n->w->now, end = start + sec(limit);
     while (!done(n) && n->w->failure[0] == 0) {
@@ -47,12 +48,12 @@ static void run_for(struct gossip_net *n, double s)
 }
 
 /* Starts count nodes that all know each other. */
-static void settle(struct gossip_net *n, unsigned count)
+static void start_cluster(struct gossip_net *n, unsigned count)
 {
     gossip_net_init(n, n->w, count);
     for (unsigned i = 0; i < count; i++)
         gossip_net_start(n, i, 0, 1);
-    within(n, 30, agree, "settled");
+    expect_within(n, 30, members_agree, "settled");
     run_for(n, 12);
 }
 
@@ -61,7 +62,7 @@ static void all_join_one_seed(struct gossip_net *n, unsigned count, double limit
     gossip_net_init(n, n->w, count);
     for (unsigned i = 0; i < count; i++)
         gossip_net_start(n, i, 0, 1);
-    within(n, limit, agree, "all joined");
+    expect_within(n, limit, members_agree, "all joined");
     n->expect_no_deaths = true;
     run_for(n, 20);
 }
@@ -80,7 +81,8 @@ static void play_join_200(struct gossip_net *n)
 static const char *wanted_key;
 static struct str wanted_value;
 
-static bool has_row(void *arg)
+/* Every running node has wanted_value for wanted_key; with a NULL value, none has the row. */
+static bool all_have_row(void *arg)
 {
     struct gossip_net *n = arg;
     for (unsigned i = 0; i < n->count; i++) {
@@ -100,13 +102,13 @@ static void write_and_wait(struct gossip_net *n, unsigned i, const char *key, st
     gossip_net_put(n, i, 1, key, value);
     wanted_key = key;
     wanted_value = value;
-    within(n, limit, has_row, "row everywhere");
+    expect_within(n, limit, all_have_row, "row everywhere");
 }
 
 static void play_rows(struct gossip_net *n)
 {
     static const double limit[] = {1.5, 3, 5};
-    settle(n, 50);
+    start_cluster(n, 50);
     for (unsigned k = 0; k < 3; k++) {
         n->loss_ppm = k == 0 ? 0 : k == 1 ? 100000 : 300000;
         write_and_wait(n, (unsigned)rng_below(&n->w->rng, 50), "service/one", STR("127.0.0.1:8898"),
@@ -119,7 +121,7 @@ static void play_rows(struct gossip_net *n)
 static void play_big_rows(struct gossip_net *n)
 {
     static char big[60000];
-    settle(n, 20);
+    start_cluster(n, 20);
     memset(big, 'x', sizeof big);
     write_and_wait(n, 3, "ten", str_view(big, 10000), 4);
     write_and_wait(n, 4, "sixty", str_view(big, sizeof big), 4);
@@ -127,23 +129,23 @@ static void play_big_rows(struct gossip_net *n)
     write_and_wait(n, 4, "sixty", str_view(big, sizeof big), 4);
     gossip_net_del(n, 4, 1, "sixty");
     wanted_value.p = NULL;
-    within(n, 3, has_row, "row deleted on all nodes");
+    expect_within(n, 3, all_have_row, "row deleted on all nodes");
 }
 
 static void kill_one(struct gossip_net *n, unsigned count, double limit)
 {
-    settle(n, count);
+    start_cluster(n, count);
     gossip_net_put(n, 1, 1, "service", STR("here"));
     run_for(n, 3);
     gossip_net_kill(n, 1);
-    within(n, limit, agree, "death known everywhere");
+    expect_within(n, limit, members_agree, "death known everywhere");
     wanted_key = "service";
     wanted_value.p = NULL;
-    if (!has_row(n))
+    if (!all_have_row(n))
         world_fail(n->w, "rows of a dead node are visible");
     n->expect_no_deaths = true;
     run_for(n, 60);
-    if (!agree(n))
+    if (!members_agree(n))
         world_fail(n->w, "dead members were revived");
 }
 
@@ -164,24 +166,24 @@ static void play_kill_50(struct gossip_net *n)
 
 static void play_loss(struct gossip_net *n)
 {
-    settle(n, 10);
+    start_cluster(n, 10);
     n->loss_ppm = 100000;
     n->expect_no_deaths = true;
     run_for(n, 3600);
-    within(n, 5, agree, "still together");
+    expect_within(n, 5, members_agree, "still together");
 }
 
 static void play_loss_50(struct gossip_net *n)
 {
-    settle(n, 50);
+    start_cluster(n, 50);
     n->loss_ppm = 100000;
     n->check_every = 4096;
     n->expect_no_deaths = true;
     run_for(n, 3600);
-    within(n, 5, agree, "still together");
+    expect_within(n, 5, members_agree, "still together");
 }
 
-static void cut_in_parts(struct gossip_net *n, unsigned parts)
+static void partition_into(struct gossip_net *n, unsigned parts)
 {
     for (unsigned i = 0; i < n->count; i++)
         n->node[i].group = i % parts;
@@ -193,10 +195,12 @@ static void heal_all(struct gossip_net *n)
         n->node[i].group = 0;
 }
 
-static void partition(struct gossip_net *n, unsigned count, double duration, double limit)
+/* Splits the cluster into halves that change rows meanwhile.  After the merge, deleted rows stay
+ * deleted and the last writer wins. */
+static void partition_and_merge(struct gossip_net *n, unsigned count, double duration, double limit)
 {
     n->check_every = 512;
-    settle(n, count);
+    start_cluster(n, count);
     for (unsigned i = 0; i < count && count < 10; i++) { /* few find each other without seeds too */
         struct gossip_event none = {.kind = GOSSIP_EV_SEEDS};
         gossip_net_step(n, i, &none);
@@ -204,9 +208,9 @@ static void partition(struct gossip_net *n, unsigned count, double duration, dou
     gossip_net_put(n, 0, 1, "doomed", STR("x"));
     gossip_net_put(n, 1, 200, "shared", STR("old"));
     gossip_net_put(n, 1, 200, "shared-doomed", STR("x"));
-    within(n, 5, agree_and_same, "rows everywhere");
-    cut_in_parts(n, 2);
-    within(n, 45, agree, "each side alone");
+    expect_within(n, 5, members_and_rows_agree, "rows everywhere");
+    partition_into(n, 2);
+    expect_within(n, 45, members_agree, "each side alone");
     gossip_net_del(n, 0, 1, "doomed");
     gossip_net_del(n, 0, 200, "shared-doomed");
     gossip_net_put(n, 0, 200, "shared", STR("of even"));
@@ -214,7 +218,7 @@ static void partition(struct gossip_net *n, unsigned count, double duration, dou
     gossip_net_put(n, 1, 200, "shared", STR("of odd"));
     run_for(n, 2);
     heal_all(n);
-    within(n, limit, agree_and_same, "merged");
+    expect_within(n, limit, members_and_rows_agree, "merged");
     for (unsigned i = 0; i < count; i++) {
         const struct gossip_table *t = gossip_table_of(n->node[i].g);
         const struct gossip_row *r = gossip_row_find(t, 200, STR("shared"));
@@ -228,12 +232,12 @@ static void partition(struct gossip_net *n, unsigned count, double duration, dou
 
 static void play_partition_60s(struct gossip_net *n)
 {
-    partition(n, 50, 60, 25);
+    partition_and_merge(n, 50, 60, 25);
 }
 
 static void play_partition_20min(struct gossip_net *n)
 {
-    partition(n, 50, 1200, 25);
+    partition_and_merge(n, 50, 1200, 25);
 }
 
 /* Node 0 is isolated now and then: only it may be declared dead, and only it may declare others
@@ -249,14 +253,14 @@ static void watch_bystanders(struct gossip_net *n, unsigned i, const struct goss
 static void play_brief_cuts(struct gossip_net *n)
 {
     static const unsigned size[] = {4, 5, 10, 20};
-    settle(n, size[rng_below(&n->w->rng, 4)]);
+    start_cluster(n, size[rng_below(&n->w->rng, 4)]);
     n->watch = watch_bystanders;
     for (unsigned k = 0; k < 60 && n->w->failure[0] == 0; k++) {
         n->node[0].group = 1;
         n->is_merging = true;
         run_for(n, 5 + (double)rng_below(&n->w->rng, 40000) / 1000);
         n->node[0].group = 0;
-        within(n, 25, agree, "merged");
+        expect_within(n, 25, members_agree, "merged");
         n->is_merging = false;
         run_for(n, 5);
     }
@@ -264,26 +268,26 @@ static void play_brief_cuts(struct gossip_net *n)
 
 static void play_partition_of_4(struct gossip_net *n)
 {
-    partition(n, 4, 1200, 25);
+    partition_and_merge(n, 4, 1200, 25);
 }
 
 static void play_three_ways(struct gossip_net *n)
 {
-    settle(n, 60); /* each sees more dead members than it can contact in a round */
-    cut_in_parts(n, 3);
+    start_cluster(n, 60); /* each sees more dead members than it can contact in a round */
+    partition_into(n, 3);
     /* Usually 37 s, but 61 s in one of 300 worlds: a node that fails to reach two thirds probes
      * slowly. */
-    within(n, 90, agree, "three islands");
+    expect_within(n, 90, members_agree, "three islands");
     for (unsigned i = 0; i < n->count; i++)
         n->node[i].group = n->node[i].group == 2 ? 2 : 0;
-    within(n, 60, agree, "two islands");
+    expect_within(n, 60, members_agree, "two islands");
     heal_all(n);
-    within(n, 60, agree_and_same, "one");
+    expect_within(n, 60, members_and_rows_agree, "one");
 }
 
 static void play_pair_cut(struct gossip_net *n)
 {
-    settle(n, 10);
+    start_cluster(n, 10);
     n->cut[0] = true;
     n->cut_a = 2;
     n->cut_b = 7;
@@ -291,7 +295,7 @@ static void play_pair_cut(struct gossip_net *n)
     run_for(n, 3600);
 }
 
-static bool x_is_dead(void *arg)
+static bool is_node_0_dead(void *arg)
 {
     struct gossip_net *n = arg;
     bool known;
@@ -303,9 +307,9 @@ static bool x_is_dead(void *arg)
 
 static void play_mute(struct gossip_net *n)
 {
-    settle(n, 20);
+    start_cluster(n, 20);
     n->node[0].is_mute = true;
-    within(n, 60, x_is_dead, "the mute one is dead everywhere");
+    expect_within(n, 60, is_node_0_dead, "the mute one is dead everywhere");
     for (unsigned i = 1; i < n->count; i++)
         for (unsigned j = 1; j < n->count; j++) {
             bool known;
@@ -316,15 +320,15 @@ static void play_mute(struct gossip_net *n)
     if (n->node[0].isolated_seen == 0)
         world_fail(n->w, "the mute node does not know that it is isolated");
     n->node[0].is_mute = false;
-    within(n, 30, agree, "back");
+    expect_within(n, 30, members_agree, "back");
 }
 
-/* It receives nothing, but its packets arrive, with suspicions of the others. */
+/* Node 0 receives nothing, but its packets arrive, with suspicions of the others. */
 static void play_deaf(struct gossip_net *n)
 {
-    settle(n, 20);
+    start_cluster(n, 20);
     n->node[0].is_deaf = true;
-    within(n, 60, x_is_dead, "the deaf one is dead everywhere");
+    expect_within(n, 60, is_node_0_dead, "the deaf one is dead everywhere");
     for (unsigned i = 1; i < n->count; i++)
         for (unsigned j = 1; j < n->count; j++) {
             bool known;
@@ -335,7 +339,7 @@ static void play_deaf(struct gossip_net *n)
     if (n->node[0].isolated_seen == 0)
         world_fail(n->w, "the deaf node does not know that it is isolated");
     n->node[0].is_deaf = false;
-    within(n, 30, agree, "back");
+    expect_within(n, 30, members_agree, "back");
 }
 
 /* The traffic of an idle node, with the headers and tags of the host, UDP and IP. */
@@ -343,7 +347,7 @@ static void play_idle(struct gossip_net *n)
 {
     static struct gossip_stats before[50], after;
     const double seconds = 120;
-    settle(n, 50);
+    start_cluster(n, 50);
     for (unsigned i = 0; i < n->count; i++)
         for (unsigned k = 0; k < 6; k++) { /* as much metadata as a node has */
             char key[16];
@@ -367,7 +371,7 @@ static void play_idle(struct gossip_net *n)
     }
 }
 
-static bool seven_is_dead(void *arg)
+static bool is_node_7_dead(void *arg)
 {
     struct gossip_net *n = arg;
     bool known;
@@ -381,7 +385,7 @@ static bool seven_is_dead(void *arg)
 static void play_flood(struct gossip_net *n)
 {
     usec_t dead_at = 0;
-    settle(n, 50);
+    start_cluster(n, 50);
     n->check_every = 4096;
     gossip_net_kill(n, 7);
     usec_t killed = n->w->now;
@@ -392,12 +396,12 @@ static void play_flood(struct gossip_net *n)
             gossip_net_put(n, 1, 1, key, str_view(&k, sizeof k));
         }
         run_for(n, 0.01);
-        if (dead_at == 0 && seven_is_dead(n))
+        if (dead_at == 0 && is_node_7_dead(n))
             dead_at = n->w->now;
     }
     if (dead_at == 0 || dead_at - killed > sec(15))
         world_fail(n->w, "a failure was not detected during the flood");
-    within(n, 15, agree_and_same, "all rows everywhere");
+    expect_within(n, 15, members_and_rows_agree, "all rows everywhere");
 }
 
 static void play_400(struct gossip_net *n)
@@ -407,7 +411,7 @@ static void play_400(struct gossip_net *n)
     gossip_net_init(n, n->w, 400);
     for (unsigned i = 0; i < n->count; i++)
         gossip_net_start(n, i, 0, 4);
-    within(n, 60, agree, "400 joined");
+    expect_within(n, 60, members_agree, "400 joined");
     run_for(n, 60);
     for (unsigned k = 0; k < 3; k++) {
         char key[2] = {(char)('a' + k), 0};
@@ -416,19 +420,19 @@ static void play_400(struct gossip_net *n)
     }
     n->loss_ppm = 0;
     gossip_net_kill(n, 7);
-    within(n, 20, seven_is_dead, "death known everywhere");
-    within(n, 5, agree, "nobody else died");
+    expect_within(n, 20, is_node_7_dead, "death known everywhere");
+    expect_within(n, 5, members_agree, "nobody else died");
     for (unsigned i = 0; i < n->count; i++)
         if (n->node[i].g != NULL)
             gossip_net_kill(n, i);
     for (unsigned i = 0; i < n->count; i++)
         gossip_net_start(n, (i * 7) % 400, 0, 4);
-    within(n, 60, agree, "400 restarted");
+    expect_within(n, 60, members_agree, "400 restarted");
 }
 
 static void play_lossy_node(struct gossip_net *n)
 {
-    settle(n, 50);
+    start_cluster(n, 50);
     n->node[4].loss_ppm = 500000;
     n->check_every = 4096;
     run_for(n, 3600);
@@ -436,19 +440,20 @@ static void play_lossy_node(struct gossip_net *n)
         world_fail(n->w, "%llu false deaths", (unsigned long long)n->false_deaths);
 }
 
+/* A node that only streams can reach stays a member. */
 static void play_udp_blocked(struct gossip_net *n)
 {
-    settle(n, 10);
+    start_cluster(n, 10);
     n->udp_blocked = true;
     n->cut_a = 3;
     n->expect_no_deaths = true;
     run_for(n, 300);
 }
 
-/* The reverse: datagrams arrive, and no connection can be opened. Short rows still spread. */
+/* The reverse: datagrams arrive, and no connection can be opened. Short rows still arrive. */
 static void play_streams_blocked(struct gossip_net *n)
 {
-    settle(n, 10);
+    start_cluster(n, 10);
     n->tcp_blocked = true;
     n->cut_a = 3;
     n->expect_no_deaths = true;
@@ -459,13 +464,13 @@ static void play_streams_blocked(struct gossip_net *n)
             world_fail(n->w, "%u does not say that streams are blocked", i);
     n->tcp_blocked = false;
     gossip_net_put(n, 3, 1, "from there", STR("another"));
-    within(n, 5, agree_and_same, "well again");
+    expect_within(n, 5, members_and_rows_agree, "well again");
 }
 
 /* The process runs for a tenth of each second. */
 static void play_slow_host(struct gossip_net *n)
 {
-    settle(n, 10);
+    start_cluster(n, 10);
     n->expect_no_deaths = true;
     for (unsigned k = 0; k < 1800 && n->w->failure[0] == 0; k++) {
         n->node[6].stalled_until = n->w->now + 900 * USEC_MSEC;
@@ -485,7 +490,7 @@ static void play_day(struct gossip_net *n)
     }
     n->check_every = 1 << 16;
     gossip_net_put(n, 4, 1, "service", STR("here"));
-    within(n, 3, agree_and_same, "row everywhere");
+    expect_within(n, 3, members_and_rows_agree, "row everywhere");
     gossip_net_kill(n, 4);
     run_for(n, 3600);
     size_t bytes = mallinfo2().uordblks;
@@ -504,7 +509,7 @@ static void play_day(struct gossip_net *n)
 
 static void play_stalls(struct gossip_net *n)
 {
-    settle(n, 10);
+    start_cluster(n, 10);
     n->expect_no_deaths = true;
     for (unsigned k = 0; k < 30; k++) { /* 2 s in every 10 */
         n->node[6].stalled_until = n->w->now + 2 * USEC_SEC;
@@ -519,12 +524,12 @@ static void play_stalls(struct gossip_net *n)
         world_fail(n->w, "30 s of silence are not noticed");
     uint64_t before = n->false_deaths;
     run_for(n, 1);
-    within(n, 5, agree, "back after 30 s");
+    expect_within(n, 5, members_agree, "back after 30 s");
     if (n->node[6].epoch != epoch || n->false_deaths != before)
         world_fail(n->w, "the paused node declared others dead");
 }
 
-static bool has_rule(void *arg)
+static bool all_have_rule(void *arg)
 {
     struct gossip_net *n = arg;
     for (unsigned i = 0; i < n->count; i++) {
@@ -536,16 +541,17 @@ static bool has_rule(void *arg)
     return true;
 }
 
-static void rule_by(struct gossip_net *n, unsigned i, const char *value)
+/* Node i writes the shared row "rule", and all nodes must get that value. */
+static void write_rule_and_wait(struct gossip_net *n, unsigned i, const char *value)
 {
     gossip_net_put(n, i, 200, "rule", str_of(value));
     wanted_value = str_of(value);
-    within(n, 5, has_rule, value);
+    expect_within(n, 5, all_have_rule, value);
 }
 
 #include "sim/gossipsim/time.h"
 
-static bool left_everywhere(void *arg)
+static bool has_node_1_left(void *arg)
 {
     struct gossip_net *n = arg;
     bool known;
@@ -557,28 +563,28 @@ static bool left_everywhere(void *arg)
 
 static void play_leave(struct gossip_net *n)
 {
-    settle(n, 30);
+    start_cluster(n, 30);
     n->expect_no_deaths = true;
     struct gossip_event ev = {.kind = GOSSIP_EV_LEAVE};
     gossip_net_step(n, 1, &ev);
-    within(n, 1, left_everywhere, "good-bye everywhere");
+    expect_within(n, 1, has_node_1_left, "good-bye everywhere");
     run_for(n, 2);
     if (n->node[1].gone_seen == 0)
         world_fail(n->w, "it does not know that it may go");
     gossip_net_kill(n, 1);
     run_for(n, 120);
-    if (!left_everywhere(n))
+    if (!has_node_1_left(n))
         world_fail(n->w, "a node that left was revived");
 }
 
 static void play_restarts(struct gossip_net *n)
 {
-    settle(n, 10);
+    start_cluster(n, 10);
     for (unsigned i = 0; i < 10; i++) { /* a rolling restart: same identity, same address */
         gossip_net_kill(n, i);
         run_for(n, 0.5);
         gossip_net_start(n, i, (i + 1) % 9, 1);
-        within(n, 3, agree, "new epoch everywhere");
+        expect_within(n, 3, members_agree, "new epoch everywhere");
         run_for(n, 2);
     }
     /* a new identity at the address of a dead one */
@@ -592,29 +598,29 @@ static void play_restarts(struct gossip_net *n)
         if (i != 2 && (m == NULL || m->state != GOSSIP_ST_DEAD))
             world_fail(n->w, "%u still counts the node whose address was taken as alive", i);
     }
-    within(n, 3, agree, "new identity everywhere");
+    expect_within(n, 3, members_agree, "new identity everywhere");
     /* the same identity at another address */
     gossip_net_kill(n, 3);
     n->node[3].addr.port = 9999;
     gossip_net_start(n, 3, 5, 1);
-    within(n, 3, agree, "new address everywhere");
+    expect_within(n, 3, members_agree, "new address everywhere");
     run_for(n, 60);
-    if (!agree(n))
+    if (!members_agree(n))
         world_fail(n->w, "ghosts after restarts");
 }
 
 static void play_seed_island(struct gossip_net *n)
 {
-    settle(n, 3);
+    start_cluster(n, 3);
     gossip_net_kill(n, 0);
     run_for(n, 30);
     gossip_net_start(n, 0, 0, 0); /* the seed node itself has no seeds */
-    within(n, 40, agree, "the seed is found again");
+    expect_within(n, 40, members_agree, "the seed is found again");
 }
 
 static void play_duplicate(struct gossip_net *n)
 {
-    settle(n, 4);
+    start_cluster(n, 4);
     n->node[3].uuid = n->node[1].uuid; /* a copied data directory, started elsewhere */
     gossip_net_kill(n, 3);
     gossip_net_start(n, 3, 0, 1);
@@ -626,7 +632,7 @@ static void play_duplicate(struct gossip_net *n)
 /* Both copies were started in the same epoch, so the epoch does not tell which is older. */
 static void play_copied_directory(struct gossip_net *n)
 {
-    settle(n, 4);
+    start_cluster(n, 4);
     gossip_net_kill(n, 3);
     n->node[3].uuid = n->node[1].uuid;
     n->node[3].epoch = n->node[1].epoch - 1;
@@ -650,10 +656,10 @@ static void play_dead_seeds(struct gossip_net *n)
     gossip_net_init(n, n->w, 101);
     for (unsigned i = 0; i < 100; i += 2)
         gossip_net_start(n, i, 0, 1);
-    within(n, 30, agree, "fifty are together");
+    expect_within(n, 30, members_agree, "fifty are together");
     run_for(n, 12);
     gossip_net_start(n, 100, 0, 100);
-    within(n, 2, agree, "the new node and all others know each other");
+    expect_within(n, 2, members_agree, "the new node and all others know each other");
 }
 
 static void chaos_step(struct gossip_net *n)
@@ -698,7 +704,7 @@ static void play_chaos(struct gossip_net *n)
     static const unsigned size[] = {3, 5, 10, 20};
     unsigned count = size[rng_below(&n->w->rng, 4)];
     n->check_every = 16;
-    settle(n, count);
+    start_cluster(n, count);
     for (unsigned k = 0; k < 300 && n->w->failure[0] == 0; k++) {
         chaos_step(n);
         run_for(n, (double)rng_below(&n->w->rng, 5000) / 1000);
@@ -709,12 +715,12 @@ static void play_chaos(struct gossip_net *n)
         if (n->node[i].g == NULL)
             gossip_net_start(n, i, 0, 3);
     run_for(n, 20);
-    within(n, 60, agree_and_same, "after the chaos");
+    expect_within(n, 60, members_and_rows_agree, "after the chaos");
 }
 
 static const struct scenario {
     const char *name;
-    void (*play)(struct gossip_net *n);
+    void (*run)(struct gossip_net *n);
 } scenario[] = {
     {"chaos", play_chaos},
     {"join 50", play_join_50},
@@ -752,7 +758,8 @@ static const struct scenario {
     {"a day", play_day},
 };
 
-static void play(struct world *w, uint64_t seed)
+/* Runs the scenario that the seed selects. */
+static void run_seed(struct world *w, uint64_t seed)
 {
     const struct scenario *s = &scenario[seed % countof(scenario)];
     net = mem_new(sizeof *net);
@@ -761,7 +768,7 @@ static void play(struct world *w, uint64_t seed)
     net->is_one_host =
         (seed + seed / countof(scenario)) % 2; /* every scenario in both ways, in turn */
     world_trace(w, "%s%s", s->name, net->is_one_host ? ", on one host" : "");
-    s->play(net);
+    s->run(net);
     char why[512];
     if (w->failure[0] != 0) {
         str_copy(why, sizeof why, str_of(w->failure));
@@ -774,5 +781,5 @@ static void play(struct world *w, uint64_t seed)
 
 int main(int argc, char **argv)
 {
-    return world_main(argc, argv, countof(scenario), play);
+    return world_main(argc, argv, countof(scenario), run_seed);
 }

@@ -10,7 +10,7 @@ static int64_t time_error(const struct gossip_net *n, unsigned i)
     return gossip_time_offset(n->node[i].g) - wanted_time;
 }
 
-static bool is_one_time(void *arg)
+static bool clocks_agree(void *arg)
 {
     struct gossip_net *n = arg;
     for (unsigned i = 0; i < n->count; i++)
@@ -19,8 +19,8 @@ static bool is_one_time(void *arg)
     return true;
 }
 
-/* The time of running nodes does not change when others start or stop. */
-static void time_goes_on(struct gossip_net *n, double seconds, unsigned except)
+/* Runs for some seconds, in which the cluster time of no node but `except` may jump. */
+static void run_checking_time(struct gossip_net *n, double seconds, unsigned except)
 {
     for (usec_t end = n->w->now + sec(seconds); n->w->now < end;) {
         run_for(n, 0.1);
@@ -31,11 +31,11 @@ static void time_goes_on(struct gossip_net *n, double seconds, unsigned except)
     }
 }
 
-static int64_t any_skew(struct gossip_net *n)
+static int64_t random_skew(struct gossip_net *n)
 {
-    static const usec_t most[] = {USEC_SEC, 3600 * USEC_SEC, 3 * 365 * 86400 * USEC_SEC};
-    int64_t by = (int64_t)rng_below(&n->w->rng, most[rng_below(&n->w->rng, countof(most))]);
-    return rng_chance(&n->w->rng, 500000) ? by : -by;
+    static const usec_t limit[] = {USEC_SEC, 3600 * USEC_SEC, 3 * 365 * 86400 * USEC_SEC};
+    int64_t skew = (int64_t)rng_below(&n->w->rng, limit[rng_below(&n->w->rng, countof(limit))]);
+    return rng_chance(&n->w->rng, 500000) ? skew : -skew;
 }
 
 /* Clocks that are years apart: one time for all, which no new node changes, and the last writer
@@ -45,25 +45,25 @@ static void play_skew(struct gossip_net *n)
     struct gossip_event serves = {.kind = GOSSIP_EV_SERVES};
     gossip_net_init(n, n->w, 5);
     for (unsigned i = 0; i < n->count; i++) {
-        n->node[i].skew = any_skew(n);
+        n->node[i].skew = random_skew(n);
         gossip_net_start(n, i, 0, 1);
     }
-    within(n, 30, agree, "settled");
+    expect_within(n, 30, members_agree, "settled");
     run_for(n, 3);
     wanted_time = gossip_time_offset(n->node[0].g);
-    within(n, 0.1, is_one_time, "one time");
+    expect_within(n, 0.1, clocks_agree, "one time");
     for (unsigned i = 0; i < n->count; i++)
         gossip_net_step(n, i, &serves);
-    time_goes_on(n, 60, n->count);
+    run_checking_time(n, 60, n->count);
     for (unsigned k = 0; k < 6; k++) {
         unsigned i = (unsigned)rng_below(&n->w->rng, n->count);
         gossip_net_kill(n, i);
-        n->node[i].skew = any_skew(n);
+        n->node[i].skew = random_skew(n);
         gossip_net_start(n, i, (i + 1) % n->count, 1);
-        time_goes_on(n, 3, i);
-        within(n, 0.1, is_one_time, "the new node has the time");
-        rule_by(n, i, k % 2 ? "by the new node" : "by another new node");
-        rule_by(n, (i + 2) % n->count, "by an old node");
-        time_goes_on(n, 10, n->count);
+        run_checking_time(n, 3, i);
+        expect_within(n, 0.1, clocks_agree, "the new node has the time");
+        write_rule_and_wait(n, i, k % 2 ? "by the new node" : "by another new node");
+        write_rule_and_wait(n, (i + 2) % n->count, "by an old node");
+        run_checking_time(n, 10, n->count);
     }
 }
