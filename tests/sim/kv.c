@@ -22,15 +22,16 @@
 #define SPLIT_BYTES 4096
 #define CHAOS_USEC (30 * USEC_SEC)
 #define SETTLE_USEC (90 * USEC_SEC)
-#define MANY 40
-#define HOTSPOT 250 /* callers a split */
+#define SPLIT_COUNT 40
+#define HOTSPOT_CALLS 250 /* callers for each split */
 #define QUIET_SEC 10
-#define MUCH 200 /* rows of 2 KiB */
+#define BACKLOG_ROWS 200 /* rows of 2 KiB */
 #define RESETS 3
-#define EVEN_USEC (30 * USEC_SEC) /* three nodes, any number of ranges */
-#define CALM_USEC (3600 * USEC_SEC)
+#define BALANCE_USEC (30 * USEC_SEC) /* three nodes, any number of ranges */
+#define IDLE_USEC (3600 * USEC_SEC)
 #define HOLD_USEC USEC_SEC
 
+/* A request to the store, and its outcome. */
 struct op {
     unsigned key;
     uint64_t id; /* 0: a read */
@@ -42,19 +43,18 @@ struct op {
     struct world *world;
 };
 
-/* A request to the store, and its outcome. */
 struct kv_app {
     struct world world;
     struct op **op;
     size_t op_count, op_cap;
     uint64_t next_id;
     unsigned acked, unknown, refused, commands, merges, ranges, resets, resumed;
-    unsigned full_count;  /* disks that are full now */
-    uint64_t split_bytes; /* 0: nothing is split because of its size */
-    usec_t pace;          /* of commands, at most */
-    usec_t calm;          /* simulated hours in total */
-    bool has_safe_time;   /* how fresh local machines are is known, and true */
-    unsigned fresh_count; /* number of these checks */
+    unsigned full_count;    /* disks that are full now */
+    uint64_t split_bytes;   /* 0: nothing is split because of its size */
+    usec_t command_gap_max; /* between two range commands */
+    usec_t idle_usec;       /* time without load and faults */
+    bool has_safe_time;     /* the store tracks its safe time */
+    unsigned safe_checks;   /* checks of the safe time */
 };
 
 static struct kv_app *app_of(struct world *w)
@@ -69,7 +69,7 @@ static void check_state(struct sim_node *n, struct kv_replica *r)
 {
     struct world *w = n->cluster_view.world;
     uint64_t h = test_machine_hash(r->machine) ^ hash_u64(range_version_pack(r->range.version));
-    if (seen_value(&w->hashes, r->tag, r->applied.index, h) != h)
+    if (first_seen(&w->hashes, r->tag, r->applied.index, h) != h)
         fail(w, "replicas differ at one index");
     w->trace = hash_u64(w->trace ^ h ^ r->applied.index ^ w->now);
 }
@@ -128,7 +128,7 @@ static struct op *op_new(struct world *w, unsigned key, bool is_write)
     return o;
 }
 
-static void op_start(struct sim_node *n, struct op *o, usec_t patience)
+static void op_start(struct sim_node *n, struct op *o, usec_t timeout)
 {
     char key[8];
     struct buf cmd = {0}, id = {0};
@@ -137,30 +137,30 @@ static void op_start(struct sim_node *n, struct op *o, usec_t patience)
     if (o->id) {
         buf_put_u64(&id, o->id);
         test_command(&cmd, 'a', str_of(key), buf_str(&id));
-        kv_client_propose(c, str_of(key), buf_str(&cmd), n->loop->now + patience, on_reply, o);
+        kv_client_propose(c, str_of(key), buf_str(&cmd), n->loop->now + timeout, on_reply, o);
     } else {
         buf_printf(&cmd, "g%s", key);
         kv_client_query(
             c,
-            &(struct kv_query){str_of(key), buf_str(&cmd), KV_READ_LINEAR, n->loop->now + patience},
+            &(struct kv_query){str_of(key), buf_str(&cmd), KV_READ_LINEAR, n->loop->now + timeout},
             on_reply, o);
     }
     buf_deinit(&cmd);
     buf_deinit(&id);
 }
 
-static void load(struct world_event *ev)
+static void load_tick(struct world_event *ev)
 {
     struct world *w = ev->b;
     struct sim_node *n = &w->node[rng_below(&w->rng, w->node_count)];
     if (!w->is_chaos)
         return;
     if (n->is_up) {
-        sim_loop_look(n->loop);
+        sim_loop_read_clock(n->loop);
         op_start(n, op_new(w, (unsigned)rng_below(&w->rng, KEYS), rng_chance(&w->rng, 700000)),
                  2 * USEC_SEC);
     }
-    world_at(w, w->now + rng_below(&w->rng, 20 * USEC_MSEC), load, NULL, w);
+    world_at(w, w->now + rng_below(&w->rng, 20 * USEC_MSEC), load_tick, NULL, w);
 }
 
 /* The machine of this node that has the key, independent of its routes. */
@@ -175,8 +175,8 @@ static const struct test_machine *machine_of(const struct sim_node *n, struct st
     return NULL;
 }
 
-/* A fresh node has all that was acknowledged before; if it may be read in place, until now. */
-static void check_fresh(struct world *w, struct sim_node *n)
+/* A node has all writes acknowledged before its safe time; if it may read locally, all so far. */
+static void check_safe_time(struct world *w, struct sim_node *n)
 {
     struct kv_app *g = app_of(w);
     size_t have[KEYS];
@@ -201,18 +201,18 @@ static void check_fresh(struct world *w, struct sim_node *n)
         if (may_read && o->id)
             fail(w, "a write was answered before a node that reads in place had it");
     }
-    g->fresh_count += since > 0;
+    g->safe_checks += since > 0;
 }
 
-static void look_fresh(struct world_event *ev)
+static void safe_time_tick(struct world_event *ev)
 {
     struct world *w = ev->b;
     struct sim_node *n = &w->node[rng_below(&w->rng, w->node_count)];
     if (!w->is_chaos)
         return;
     if (n->is_up)
-        check_fresh(w, n);
-    world_at(w, w->now + rng_below(&w->rng, 10 * USEC_MSEC), look_fresh, NULL, w);
+        check_safe_time(w, n);
+    world_at(w, w->now + rng_below(&w->rng, 10 * USEC_MSEC), safe_time_tick, NULL, w);
 }
 
 /* ---- faults ---------------------------------------------------------------------------------- */
@@ -229,8 +229,8 @@ static void on_merge(void *arg, const struct kv_reply *r)
     app_of(w)->merges += r->outcome == OUTCOME_OK;
 }
 
-/* Requests a transfer or a split of a random range at a random node. */
-static void command(struct world *w)
+/* Requests a transfer, split or merge of a random range at a random node. */
+static void run_random_command(struct world *w)
 {
     struct sim_node *n = &w->node[rng_below(&w->rng, w->node_count)];
     struct kv_client *c = n->is_up ? kv_client_get(n->app, 0) : NULL;
@@ -239,7 +239,7 @@ static void command(struct world *w)
     char key[8];
     if (!c || c->routes.chain_count == 0)
         return;
-    sim_loop_look(n->loop);
+    sim_loop_read_clock(n->loop);
     const struct kv_route *r = &c->routes.chain[rng_below(&w->rng, c->routes.chain_count)]->known;
     struct kv_command cmd = {
         .kind = kind[rng_below(&w->rng, countof(kind))],
@@ -253,24 +253,24 @@ static void command(struct world *w)
     kv_client_run(c, &cmd, cmd.kind == KV_CMD_MERGE ? on_merge : on_command, w);
 }
 
-static void steer(struct world_event *ev)
+static void command_tick(struct world_event *ev)
 {
     struct world *w = ev->b;
     if (!w->is_chaos)
         return;
-    command(w);
-    world_at(w, w->now + rng_below(&w->rng, app_of(w)->pace), steer, NULL, w);
+    run_random_command(w);
+    world_at(w, w->now + rng_below(&w->rng, app_of(w)->command_gap_max), command_tick, NULL, w);
 }
 
-/* A disk is full for a while, under a running node or during a start. */
-static void space_is_back(struct world_event *ev)
+static void free_disk_space(struct world_event *ev)
 {
     struct world *w = ev->b;
     engine_fs_mem_set(w->node[ev->u].fs, &(struct engine_fs_mem_fault){0});
     app_of(w)->full_count--;
 }
 
-static void fill(struct world_event *ev)
+/* Now and then a disk is full for a while, under a running node or during a start. */
+static void full_disk_tick(struct world_event *ev)
 {
     struct world *w = ev->b;
     if (!w->is_chaos)
@@ -283,15 +283,15 @@ static void fill(struct world_event *ev)
         }
         engine_fs_mem_set(w->node[i].fs, &(struct engine_fs_mem_fault){.space_max = 1});
         app_of(w)->full_count++;
-        world_at(w, w->now + rng_below(&w->rng, 6 * USEC_SEC), space_is_back, NULL, w)->u = i;
+        world_at(w, w->now + rng_below(&w->rng, 6 * USEC_SEC), free_disk_space, NULL, w)->u = i;
     }
-    world_at(w, w->now + rng_below(&w->rng, 8 * USEC_SEC), fill, NULL, w);
+    world_at(w, w->now + rng_below(&w->rng, 8 * USEC_SEC), full_disk_tick, NULL, w);
 }
 
 /* ---- the end --------------------------------------------------------------------------------- */
 
 /* Each leader knows the size of its range, and no range that can be split is too large. */
-static bool is_sized(const struct world *w, const struct kv_replica *r)
+static bool is_size_ok(const struct world *w, const struct kv_replica *r)
 {
     uint64_t split = container_of(w, struct kv_app, world)->split_bytes;
     return !kv_replica_is_leader(r) ||
@@ -313,29 +313,29 @@ static bool has_all_keys(const struct sim_node *n)
 /* Every range has a leader and all voters, and all replicas have the same index. */
 static bool is_settled(struct world *w)
 {
-    struct map at = {0};
-    bool is_so = true;
+    struct map applied = {0};
+    bool is_ok = true;
     app_of(w)->ranges = 0;
-    for (unsigned i = 0; i < w->node_count && is_so; i++) {
+    for (unsigned i = 0; i < w->node_count && is_ok; i++) {
         struct sim_node *n = &w->node[i];
         size_t hosted = 0;
         if (!n->is_up || !kv_is_ready(n->kv)) {
-            is_so = false;
+            is_ok = false;
             break;
         }
         list_each(&n->kv->loop[0].replicas, x)
         {
             struct kv_replica *r = container_of(x, struct kv_replica, link);
             const struct raft_config *c = raft_config_get(&r->raft);
-            is_so = is_so && r->is_ready && is_staffed(w, c) && is_sized(w, r) &&
-                    seen_value(&at, r->tag, 0, r->applied.index) == r->applied.index;
+            is_ok = is_ok && r->is_ready && has_three_voters(w, c) && is_size_ok(w, r) &&
+                    first_seen(&applied, r->tag, 0, r->applied.index) == r->applied.index;
             hosted++;
         }
-        is_so = is_so && hosted == kv_client_get(n->app, 0)->routes.chain_count && has_all_keys(n);
+        is_ok = is_ok && hosted == kv_client_get(n->app, 0)->routes.chain_count && has_all_keys(n);
         app_of(w)->ranges = (unsigned)hosted;
     }
-    drop_map(&at);
-    return is_so;
+    map_free_items(&applied);
+    return is_ok;
 }
 
 #include "sim/kvsim/history.h"
@@ -354,7 +354,7 @@ static void check_history(struct world *w)
     }
 }
 
-static void print_all(const struct world *w)
+static void print_replicas(const struct world *w)
 {
     for (unsigned i = 0; w->is_verbose && i < w->node_count; i++) {
         list_each(&w->node[i].kv->loop[0].replicas, x)
@@ -369,7 +369,7 @@ static void print_all(const struct world *w)
     }
 }
 
-static void settle(struct world *w)
+static void heal_and_settle(struct world *w)
 {
     usec_t until = w->now + SETTLE_USEC;
     world_heal(w);
@@ -377,13 +377,13 @@ static void settle(struct world *w)
         run_until(w, w->now + USEC_SEC);
     if (!w->failed && !is_settled(w)) {
         fail(w, "did not settle after everything was healed");
-        print_all(w);
+        print_replicas(w);
     }
     run_until(w, w->now + 5 * USEC_SEC); /* the last deadlines */
 }
 
 /* The largest number of leaders of a node minus the smallest one. */
-static unsigned leaders_spread(const struct world *w)
+static unsigned leader_imbalance(const struct world *w)
 {
     unsigned most = 0, least = UINT32_MAX;
     for (unsigned i = 0; i < w->node_count; i++) {
@@ -405,20 +405,20 @@ static void on_hotspot(void *arg, const struct kv_reply *r)
 /* Many callers at once, on all nodes, for keys in all ranges that are being split. */
 static void hotspot_calls(struct world *w, unsigned *answered)
 {
-    for (unsigned i = 0; i < HOTSPOT; i++) {
+    for (unsigned i = 0; i < HOTSPOT_CALLS; i++) {
         struct sim_node *n = &w->node[i % w->node_count];
         struct buf cmd = {0};
         char key[8];
-        snprintf(key, sizeof key, "m%03uc", (unsigned)rng_below(&w->rng, MANY));
+        snprintf(key, sizeof key, "m%03uc", (unsigned)rng_below(&w->rng, SPLIT_COUNT));
         test_command(&cmd, 's', str_of(key), STR("x"));
-        sim_loop_look(n->loop);
+        sim_loop_read_clock(n->loop);
         kv_client_propose(kv_client_get(n->app, 0), str_of(key), buf_str(&cmd),
                           n->loop->now + 20 * USEC_SEC, on_hotspot, answered);
         buf_deinit(&cmd);
     }
 }
 
-static uint64_t retries(const struct world *w)
+static uint64_t count_retries(const struct world *w)
 {
     uint64_t sum = 0;
     for (unsigned i = 0; i < w->node_count; i++) {
@@ -429,21 +429,21 @@ static uint64_t retries(const struct world *w)
     return sum;
 }
 
-/* Splits until there are MANY more ranges. Ten thousand callers find the new ranges, and few
+/* Splits until there are SPLIT_COUNT more ranges. Ten thousand callers find the new ranges, and few
  * need a third attempt. */
-static void split_much(struct world *w)
+static void split_under_load(struct world *w)
 {
     usec_t until = w->now + SETTLE_USEC;
     unsigned asked = 0, answered = 0;
-    uint64_t before_all = retries(w);
-    for (unsigned i = 0; i < MANY && !w->failed && w->now < until;) {
+    uint64_t before_all = count_retries(w);
+    for (unsigned i = 0; i < SPLIT_COUNT && !w->failed && w->now < until;) {
         hotspot_calls(w, &answered);
-        asked += HOTSPOT;
+        asked += HOTSPOT_CALLS;
         struct kv_client *c = kv_client_get(w->node[0].app, 0);
         unsigned before = app_of(w)->commands;
         char key[8];
         snprintf(key, sizeof key, "m%03u", i);
-        sim_loop_look(w->node[0].loop);
+        sim_loop_read_clock(w->node[0].loop);
         struct kv_command cmd = {.kind = KV_CMD_SPLIT,
                                  .key = str_of(key),
                                  .deadline = w->node[0].loop->now + 3 * USEC_SEC};
@@ -456,28 +456,28 @@ static void split_much(struct world *w)
         run_until(w, w->now + 100 * USEC_MSEC);
         i += app_of(w)->commands > before;
     }
-    if (!w->failed && app_of(w)->commands < MANY)
+    if (!w->failed && app_of(w)->commands < SPLIT_COUNT)
         fail(w, "the store could not be split after the faults");
     run_until(w, w->now + 20 * USEC_SEC);
     if (!w->failed && answered < asked)
         fail(w, "splits left a caller without an answer");
-    if (!w->failed && retries(w) - before_all > 2 * asked)
+    if (!w->failed && count_retries(w) - before_all > 2 * asked)
         fail(w, "splits made callers try again and again");
 }
 
-/* Soon all nodes have the same number of leaders, whatever it was before. */
-static void even_out(struct world *w)
+/* The leaders must soon be spread evenly over the nodes. */
+static void await_balance(struct world *w)
 {
-    usec_t until = w->now + EVEN_USEC;
-    while (!w->failed && w->now < until && leaders_spread(w) > 1)
+    usec_t until = w->now + BALANCE_USEC;
+    while (!w->failed && w->now < until && leader_imbalance(w) > 1)
         run_until(w, w->now + USEC_SEC);
-    if (!w->failed && leaders_spread(w) > 1) {
+    if (!w->failed && leader_imbalance(w) > 1) {
         fail(w, "leaders are not even");
-        print_all(w);
+        print_replicas(w);
     }
 }
 
-static uint64_t packets(const struct world *w)
+static uint64_t count_packets(const struct world *w)
 {
     uint64_t sum = 0;
     for (unsigned i = 0; i < w->node_count; i++)
@@ -487,16 +487,16 @@ static uint64_t packets(const struct world *w)
 }
 
 /* All ranges of a node share one packet to another node in a turn, however many are awake. */
-static void check_gathered(struct world *w)
+static void check_batching(struct world *w)
 {
-    uint64_t before = packets(w), beats = QUIET_SEC * 10 * w->node_count * (w->node_count - 1);
+    uint64_t before = count_packets(w),
+             beats = QUIET_SEC * 10 * w->node_count * (w->node_count - 1);
     run_until(w, w->now + QUIET_SEC * USEC_SEC);
-    if (!w->failed && packets(w) - before > 4 * beats)
+    if (!w->failed && count_packets(w) - before > 4 * beats)
         fail(w, "each range sends separate packets");
 }
 
-/* There are no more requests: every range hibernates on every node. */
-static bool is_asleep(const struct world *w)
+static bool is_hibernating(const struct world *w)
 {
     for (unsigned i = 0; i < w->node_count; i++)
         list_each(&w->node[i].kv->loop[0].replicas, x)
@@ -508,7 +508,7 @@ static bool is_asleep(const struct world *w)
     return true;
 }
 
-/* The running nodes lead every range among themselves. */
+/* Every range has exactly one leader among the nodes other than `lost`. */
 static bool is_led_without(const struct world *w, unsigned lost)
 {
     const struct kv_client *c = kv_client_get(w->node[(lost + 1) % w->node_count].app, 0);
@@ -526,12 +526,13 @@ static bool is_led_without(const struct world *w, unsigned lost)
     return true;
 }
 
-static void sleep_and_wake(struct world *w)
+/* All ranges must hibernate, and must elect new leaders when a node fails then. */
+static void hibernate_and_wake(struct world *w)
 {
     usec_t until = w->now + 30 * USEC_SEC;
-    while (!w->failed && w->now < until && !is_asleep(w))
+    while (!w->failed && w->now < until && !is_hibernating(w))
         run_until(w, w->now + USEC_SEC);
-    if (!w->failed && !is_asleep(w))
+    if (!w->failed && !is_hibernating(w))
         fail(w, "an idle range does not sleep");
     if (w->failed)
         return;
@@ -549,33 +550,33 @@ static void sleep_and_wake(struct world *w)
 
 /* ---- a replica that is far behind ------------------------------------------------------------ */
 
-/* One of them misses more entries than the others keep in their logs. */
-static void on_much(void *arg, const struct kv_reply *r)
+static void ignore_reply(void *arg, const struct kv_reply *r)
 {
-    (void)arg;
-    (void)r; /* what was lost on the way makes the log no shorter than it has to be */
+    (void)arg, (void)r; /* a few lost writes do not matter */
 }
 
-static void write_much(struct world *w, const struct sim_node *n)
+/* Writes more entries than the logs keep. */
+static void write_backlog(struct world *w, const struct sim_node *n)
 {
     struct buf value = {0}, cmd = {0};
     for (unsigned i = 0; i < 2048; i++)
         buf_put_u8(&value, (uint8_t)i);
-    for (unsigned i = 0; i < MUCH && !w->failed; i++) {
+    for (unsigned i = 0; i < BACKLOG_ROWS && !w->failed; i++) {
         char key[8];
         snprintf(key, sizeof key, "far%03u", i);
         cmd.n = 0;
         test_command(&cmd, 's', str_of(key), buf_str(&value));
-        sim_loop_look(n->loop);
+        sim_loop_read_clock(n->loop);
         kv_client_propose(kv_client_get(n->app, 0), str_of(key), buf_str(&cmd),
-                          n->loop->now + 5 * USEC_SEC, on_much, NULL);
+                          n->loop->now + 5 * USEC_SEC, ignore_reply, NULL);
         run_until(w, w->now + 20 * USEC_MSEC);
     }
     buf_deinit(&value);
     buf_deinit(&cmd);
 }
 
-static uint64_t shipped(const struct world *w, uint64_t *out_resumed, uint64_t *out_bytes)
+static uint64_t snapshots_received(const struct world *w, uint64_t *out_resumed,
+                                   uint64_t *out_bytes)
 {
     uint64_t n = 0;
     *out_resumed = *out_bytes = 0;
@@ -594,16 +595,16 @@ static uint64_t shipped(const struct world *w, uint64_t *out_resumed, uint64_t *
 static void fall_behind(struct world *w)
 {
     unsigned lost = (unsigned)rng_below(&w->rng, w->node_count), resets = 0;
-    uint64_t resumed, bytes = 0, began, bytes_began, n = shipped(w, &resumed, &began);
+    uint64_t resumed, bytes = 0, began, bytes_began, n = snapshots_received(w, &resumed, &began);
     for (unsigned i = 0; i < w->node_count; i++)
         w->cut[i][lost] = w->cut[lost][i] = i != lost;
-    write_much(w, &w->node[(lost + 1) % w->node_count]);
+    write_backlog(w, &w->node[(lost + 1) % w->node_count]);
     run_until(w, w->now + 8 * USEC_SEC); /* logs are compacted after marks, in turn every 5 s */
     world_heal(w);
     bytes_began = began;
     for (usec_t until = w->now + SETTLE_USEC; !w->failed && w->now < until;) {
         run_until(w, w->now + 300 * USEC_MSEC);
-        if (shipped(w, &resumed, &bytes) > n && is_settled(w))
+        if (snapshots_received(w, &resumed, &bytes) > n && is_settled(w))
             break;
         if (bytes > bytes_began + 20000 && resets < RESETS) {
             world_reset(w, lost, (lost + 1) % w->node_count);
@@ -614,25 +615,25 @@ static void fall_behind(struct world *w)
     }
     app_of(w)->resumed = (unsigned)resumed;
     app_of(w)->resets = resets;
-    if (!w->failed && shipped(w, &resumed, &bytes) == n)
+    if (!w->failed && snapshots_received(w, &resumed, &bytes) == n)
         fail(w, "who was far behind got no snapshot");
     if (app_of(w)->ranges > 1) /* each of the other ranges may be too small for a mark */
         return;
     if (!w->failed && (resets == 0 || resumed == 0))
         fail(w, "a snapshot did not continue after its connection was reset");
-    if (!w->failed && bytes - began > MUCH * 2048 * 3 / 2)
+    if (!w->failed && bytes - began > BACKLOG_ROWS * 2048 * 3 / 2)
         fail(w, "a snapshot was sent more than once");
 }
 
 /* ---- a lost disk, and idle hours ------------------------------------------------------------- */
 
-static void begin_trouble(struct world *w)
+static void start_faults(struct world *w)
 {
     w->is_chaos = true;
-    world_at(w, w->now + 1, load, NULL, w);
+    world_at(w, w->now + 1, load_tick, NULL, w);
     world_at(w, w->now + 5 * USEC_SEC + rng_below(&w->rng, 5 * USEC_SEC), random_fault, NULL, w);
     if (app_of(w)->has_safe_time)
-        world_at(w, w->now + 1, look_fresh, NULL, w);
+        world_at(w, w->now + 1, safe_time_tick, NULL, w);
 }
 
 /* A node restarts with a damaged log, and the faults begin again. The others have all of its
@@ -643,14 +644,14 @@ static void damage_disk(struct world *w)
     node_down(w, i, false);
     disk_flip(w, i);
     node_up(w, i);
-    begin_trouble(w);
-    world_at(w, w->now + 1, disk_trouble, NULL, w);
+    start_faults(w);
+    world_at(w, w->now + 1, disk_fault_tick, NULL, w);
     run_until(w, w->now + CHAOS_USEC);
-    settle(w);
+    heal_and_settle(w);
 }
 
-/* The leader of each range, and since when. */
-static uint64_t order_of(const struct world *w)
+/* A hash of the terms and roles of all replicas: it changes with any election. */
+static uint64_t leadership_hash(const struct world *w)
 {
     uint64_t sum = 0;
     for (unsigned i = 0; i < w->node_count; i++)
@@ -663,23 +664,24 @@ static uint64_t order_of(const struct world *w)
     return sum;
 }
 
-static void rest(struct world *w)
+/* Runs an idle hour, in which no range may change its leader. */
+static void run_idle_hour(struct world *w)
 {
     run_until(w, w->now + SETTLE_USEC); /* the balancers react to the last writes */
     usec_t began = w->now;
-    uint64_t order = order_of(w);
-    w->is_calm = true;
-    run_until(w, began + CALM_USEC);
-    w->is_calm = false;
-    app_of(w)->calm += w->now - began;
-    if (!w->failed && order_of(w) != order)
+    uint64_t before = leadership_hash(w);
+    w->is_idle = true;
+    run_until(w, began + IDLE_USEC);
+    w->is_idle = false;
+    app_of(w)->idle_usec += w->now - began;
+    if (!w->failed && leadership_hash(w) != before)
         fail(w, "ranges changed hands while nothing happened");
 }
 
-static void game_end(struct world *w)
+static void app_deinit(struct world *w)
 {
     struct kv_app *g = app_of(w);
-    world_drop(w);
+    world_destroy(w);
     for (size_t i = 0; i < g->op_count; i++) {
         if (!g->op[i]->is_done)
             fail(w, "a call never ended");
@@ -690,24 +692,24 @@ static void game_end(struct world *w)
 
 static const struct world_app kv_app = {.stores = add_store, .check = check_state};
 
-static bool play(uint64_t seed, bool is_verbose, unsigned canary, struct sim_end *out)
+static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim_result *out)
 {
     struct kv_app *g = mem_new(sizeof *g);
     struct world *w = &g->world;
-    bool is_rough = seed % 4 == 1;
+    bool has_bad_disks = seed % 4 == 1;
     w->app = &kv_app;
     w->seed = seed;
     w->is_verbose = is_verbose;
     w->canary = canary;
-    w->hold = canary ? HOLD_USEC : 0; /* the log is synced before rows are written */
+    w->row_hold_max = canary ? HOLD_USEC : 0; /* the log is synced before rows are written */
     rng_init(&w->rng, seed);
     w->now = USEC_SEC;
     w->node_count = 3;
-    w->loss = (uint32_t)rng_below(&w->rng, 30000);
-    w->doubling = (uint32_t)rng_below(&w->rng, 30000);
-    w->slow = (uint32_t)rng_below(&w->rng, 20000);
+    w->loss_ppm = (uint32_t)rng_below(&w->rng, 30000);
+    w->dup_ppm = (uint32_t)rng_below(&w->rng, 30000);
+    w->slow_ppm = (uint32_t)rng_below(&w->rng, 20000);
     g->split_bytes = rng_chance(&w->rng, 300000) ? SPLIT_BYTES : 0;
-    g->pace = rng_chance(&w->rng, 500000) ? 400 * USEC_MSEC : 3 * USEC_SEC;
+    g->command_gap_max = rng_chance(&w->rng, 500000) ? 400 * USEC_MSEC : 3 * USEC_SEC;
     w->hibernate = rng_chance(&w->rng, 500000) ? 300 * USEC_MSEC : USEC_NEVER;
     if (rng_chance(&w->rng, 500000)) /* snapshots are slow and have many checkpoints */
         w->snapshot_part_bytes = 64 + rng_below(&w->rng, 4096);
@@ -715,44 +717,44 @@ static bool play(uint64_t seed, bool is_verbose, unsigned canary, struct sim_end
         w->snapshot_part_bytes = 128 << 10;
     if (w->snapshot_part_bytes > 0 || seed % 5 == 3)
         w->snapshot_bytes_per_sec = (20 + rng_below(&w->rng, 80)) << 10;
-    w->stops = seed % 8 == 5 ? 1500 : 0;
-    g->has_safe_time = is_rough && w->hibernate == USEC_NEVER; /* such ranges do not hibernate */
+    w->stall_ppm = seed % 8 == 5 ? 1500 : 0;
+    g->has_safe_time = has_bad_disks && w->hibernate == USEC_NEVER; /* never both */
     for (unsigned i = 0; i < w->node_count; i++) {
         w->node[i].fs = engine_fs_mem_new(rng_u64(&w->rng));
-        if (is_rough)
-            node_clock_draw(w, i);
+        if (has_bad_disks)
+            node_clock_randomize(w, i);
         node_up(w, i);
     }
     world_at(w, w->now + 1, members_tick, NULL, w);
-    begin_trouble(w);
-    if (is_rough) {
-        world_at(w, w->now + 5 * USEC_SEC, disk_trouble, NULL, w);
-        world_at(w, w->now + 8 * USEC_SEC + rng_below(&w->rng, 15 * USEC_SEC), disk_lost, NULL, w);
+    start_faults(w);
+    if (has_bad_disks) {
+        world_at(w, w->now + 5 * USEC_SEC, disk_fault_tick, NULL, w);
+        world_at(w, w->now + 8 * USEC_SEC + rng_below(&w->rng, 15 * USEC_SEC), lose_disk, NULL, w);
     }
     if (rng_chance(&w->rng, 700000))
-        world_at(w, w->now + 6 * USEC_SEC, steer, NULL, w);
+        world_at(w, w->now + 6 * USEC_SEC, command_tick, NULL, w);
     if (rng_chance(&w->rng, 400000))
-        world_at(w, w->now + 8 * USEC_SEC, fill, NULL, w);
+        world_at(w, w->now + 8 * USEC_SEC, full_disk_tick, NULL, w);
     run_until(w, w->now + CHAOS_USEC);
-    settle(w);
+    heal_and_settle(w);
     if (!w->failed && seed % 10 == 7)
-        split_much(w);
-    even_out(w);
+        split_under_load(w);
+    await_balance(w);
     if (!w->failed && seed % 10 == 7 && w->hibernate == USEC_NEVER)
-        check_gathered(w);
-    if (!w->failed && is_rough)
+        check_batching(w);
+    if (!w->failed && has_bad_disks)
         damage_disk(w);
     if (!w->failed && seed % 10 == 4) {
-        even_out(w);
-        rest(w);
+        await_balance(w);
+        run_idle_hour(w);
     }
     if (!w->failed && seed % 5 == 3 && g->split_bytes == 0) { /* or it would split for minutes */
         fall_behind(w);
-        settle(w);
+        heal_and_settle(w);
     }
     if (!w->failed && w->hibernate != USEC_NEVER) {
-        sleep_and_wake(w);
-        settle(w);
+        hibernate_and_wake(w);
+        heal_and_settle(w);
     }
     if (!w->failed)
         check_history(w);
@@ -763,20 +765,20 @@ static bool play(uint64_t seed, bool is_verbose, unsigned canary, struct sim_end
                "trace %016llx\n",
                (unsigned long long)seed, app_of(w)->acked, app_of(w)->unknown, app_of(w)->refused,
                w->crashes, app_of(w)->commands, app_of(w)->merges, app_of(w)->ranges,
-               app_of(w)->resets, app_of(w)->resumed, g->fresh_count, (unsigned long long)w->trace);
+               app_of(w)->resets, app_of(w)->resumed, g->safe_checks, (unsigned long long)w->trace);
     if (!w->failed && app_of(w)->acked < 100)
         fail(w, "almost nothing was acknowledged");
-    *out = (struct sim_end){w->trace, w->now, g->calm};
-    game_end(w);
-    bool is_good = !w->failed;
+    *out = (struct sim_result){w->trace, w->now, g->idle_usec};
+    app_deinit(w);
+    bool is_ok = !w->failed;
     mem_free(g);
-    return is_good;
+    return is_ok;
 }
 
 int main(int argc, char **argv)
 {
     static const char *const canary[] = {"acknowledging before the disk has it", NULL};
-    static const uint64_t found[] = {
+    static const uint64_t regression_seeds[] = {
         267,  /* an old replica and the merged range waited for each other */
         298,  /* a row of an earlier process was kept, in the simulator */
         101,  /* a later term without a leader removed the routes to the leader */
@@ -789,6 +791,6 @@ int main(int argc, char **argv)
         1727, /* an overtaken append was repeated only with the next heartbeat */
         2741, /* the right half of a split restarted beside its damaged log */
         0};
-    static const struct sim_main m = {play, 20, canary, CANARY_SEEDS, found, 0};
+    static const struct sim_main m = {run_seed, 20, canary, CANARY_SEEDS, regression_seeds, 0};
     return sim_main(argc, argv, &m);
 }

@@ -6,14 +6,14 @@
  * before a power loss. Two leaders in one term are a failure at any time, as in all worlds.
  *
  * In every fourth world all nodes then lose the end of their logs and keep their rows, as the data
- * of older versions may be after a power loss. Nodes that promise more than that must keep the rows
- * and wait; with this durability they go on from them. */
+ * of older versions may be after a power loss. With QUORUM_FSYNC the nodes must keep the rows
+ * and wait; with QUORUM they continue from the rows. */
 #include "lib/kv_machine.h"
 #include "sim/kvsim/main.h"
 #include "sim/kvsim/members.h"
 #include "sim/kvsim/world.h"
 
-#define LOSS_USEC (3 * USEC_SEC) /* "the last moments" */
+#define LOSS_USEC (3 * USEC_SEC) /* writes this close to a power loss may be lost */
 #define ARRIVAL_USEC USEC_SEC    /* an answer in flight when its sender lost power */
 #define HOLD_USEC USEC_SEC       /* as in kv.c */
 #define CUT_ENTRIES 20
@@ -24,7 +24,7 @@
 
 struct write {
     struct world *world;
-    usec_t acked_at; /* 0: not */
+    usec_t acked_at; /* 0: never acknowledged */
 };
 
 struct quorum_app {
@@ -66,7 +66,7 @@ static struct str key_of(char text[16], size_t i)
     return str_view(text, (size_t)snprintf(text, 16, "k%06zu", i));
 }
 
-static void load(struct world_event *ev)
+static void load_tick(struct world_event *ev)
 {
     struct world *w = ev->b;
     struct quorum_app *g = app_of(w);
@@ -82,12 +82,12 @@ static void load(struct world_event *ev)
         g->write = mem_grow(g->write, &g->write_cap, g->write_count + 1, sizeof(struct write *));
         g->write[g->write_count++] = x;
         test_command(&cmd, 's', key, STR("some value"));
-        sim_loop_look(n->loop);
+        sim_loop_read_clock(n->loop);
         kv_client_propose(kv_client_get(n->app, 0), key, buf_str(&cmd), n->loop->now + 2 * USEC_SEC,
                           on_write, x);
         buf_deinit(&cmd);
     }
-    world_at(w, w->now + rng_below(&w->rng, 20 * USEC_MSEC), load, NULL, w);
+    world_at(w, w->now + rng_below(&w->rng, 20 * USEC_MSEC), load_tick, NULL, w);
 }
 
 static void on_ended(struct sim_node *n)
@@ -106,7 +106,7 @@ static void lose_power(struct world *w, unsigned i)
         i;
 }
 
-static void blackout(struct world_event *ev)
+static void power_loss_tick(struct world_event *ev)
 {
     struct world *w = ev->b;
     if (!w->is_chaos)
@@ -116,7 +116,7 @@ static void blackout(struct world_event *ev)
     for (unsigned i = 0; i < w->node_count; i++)
         if (is_all || rng_chance(&w->rng, 300000))
             lose_power(w, i);
-    world_at(w, w->now + 2 * USEC_SEC + rng_below(&w->rng, 8 * USEC_SEC), blackout, NULL, w);
+    world_at(w, w->now + 2 * USEC_SEC + rng_below(&w->rng, 8 * USEC_SEC), power_loss_tick, NULL, w);
 }
 
 static struct kv_replica *replica_of(const struct sim_node *n)
@@ -128,7 +128,7 @@ static struct kv_replica *replica_of(const struct sim_node *n)
 
 static bool is_settled(struct world *w)
 {
-    if (!is_complete(w))
+    if (!is_membership_stable(w))
         return false;
     const struct kv_replica *first = replica_of(&w->node[0]);
     for (unsigned i = 0; i < w->node_count; i++) {
@@ -139,7 +139,8 @@ static bool is_settled(struct world *w)
     return true;
 }
 
-static bool is_excused(const struct quorum_app *g, const struct write *x)
+/* A write may be lost if it was acknowledged around the time of a power loss. */
+static bool may_be_lost(const struct quorum_app *g, const struct write *x)
 {
     for (size_t i = 0; i < g->loss_count; i++)
         if (x->acked_at < g->loss[i] + ARRIVAL_USEC && g->loss[i] < x->acked_at + LOSS_USEC)
@@ -147,6 +148,8 @@ static bool is_excused(const struct quorum_app *g, const struct write *x)
     return false;
 }
 
+/* All nodes have equal rows, with every write that may not be lost.  Returns the number of
+ * acknowledged writes. */
 static size_t check_writes(struct world *w)
 {
     struct quorum_app *g = app_of(w);
@@ -156,8 +159,8 @@ static size_t check_writes(struct world *w)
         struct str key = key_of(text, i);
         acked += g->write[i]->acked_at > 0;
         for (unsigned k = 0; k < w->node_count; k++) {
-            bool is_there = test_cell_find(replica_of(&w->node[k])->machine, key) != NULL;
-            bool is_lost = g->write[i]->acked_at > 0 && !is_there && !is_excused(g, g->write[i]);
+            bool is_stored = test_cell_find(replica_of(&w->node[k])->machine, key) != NULL;
+            bool is_lost = g->write[i]->acked_at > 0 && !is_stored && !may_be_lost(g, g->write[i]);
             if (is_lost && w->is_verbose)
                 printf("%.*s, acknowledged at %.3f s, is not on node %u\n", STR_ARG(key),
                        (double)g->write[i]->acked_at / 1e6, k);
@@ -173,7 +176,7 @@ static size_t check_writes(struct world *w)
     return acked;
 }
 
-static void settle(struct world *w)
+static void heal_and_settle(struct world *w)
 {
     world_heal(w);
     for (usec_t until = w->now + SETTLE_USEC; !w->failed && w->now < until && !is_settled(w);)
@@ -186,8 +189,8 @@ static void settle(struct world *w)
     run_until(w, w->now + 5 * USEC_SEC); /* the last deadlines */
 }
 
-/* Removes the last entries of its log. */
-static void cut_log(struct world *w, unsigned i)
+/* Removes the last entries from the log of a stopped node. */
+static void truncate_log(struct world *w, unsigned i)
 {
     struct engine_log_conf conf = {.dir = "/log",
                                    .fs = engine_fs_mem_fs(w->node[i].fs),
@@ -213,7 +216,7 @@ static void cut_log(struct world *w, unsigned i)
 }
 
 /* Without a quorum, no copy may be dropped. */
-static void check_kept(struct world *w)
+static void check_replicas_kept(struct world *w)
 {
     unsigned hosted = 0, kept = 0;
     for (unsigned i = 0; i < w->node_count; i++) {
@@ -224,28 +227,29 @@ static void check_kept(struct world *w)
         fail(w, "a replica was dropped while no other one was known to be good");
 }
 
-static void lose_ends(struct world *w)
+/* Truncates the logs of all nodes, and restarts them first with QUORUM_FSYNC, then with QUORUM. */
+static void lose_log_tails(struct world *w)
 {
     struct quorum_app *g = app_of(w);
     for (int round = 0; round < 2; round++) {
         for (unsigned i = 0; i < w->node_count; i++) {
             node_down(w, i, true);
             if (round == 0)
-                cut_log(w, i);
+                truncate_log(w, i);
         }
         g->durability = round == 0 ? KV_DURABILITY_QUORUM_FSYNC : KV_DURABILITY_QUORUM;
         for (unsigned i = 0; i < w->node_count; i++)
             node_up(w, i);
         run_until(w, w->now + 15 * USEC_SEC);
         if (round == 0)
-            check_kept(w);
+            check_replicas_kept(w);
     }
-    settle(w);
+    heal_and_settle(w);
 }
 
 static const struct world_app quorum_app = {.stores = add_store, .ended = on_ended};
 
-static bool play(uint64_t seed, bool is_verbose, unsigned canary, struct sim_end *out)
+static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim_result *out)
 {
     struct quorum_app *g = mem_new(sizeof *g);
     struct world *w = &g->world;
@@ -258,25 +262,25 @@ static bool play(uint64_t seed, bool is_verbose, unsigned canary, struct sim_end
     w->now = USEC_SEC;
     w->node_count = 3;
     w->hibernate = USEC_NEVER;
-    w->hold = HOLD_USEC;
+    w->row_hold_max = HOLD_USEC;
     g->durability = KV_DURABILITY_QUORUM;
-    w->loss = (uint32_t)rng_below(&w->rng, 20000);
+    w->loss_ppm = (uint32_t)rng_below(&w->rng, 20000);
     for (unsigned i = 0; i < w->node_count; i++) {
         w->node[i].fs = engine_fs_mem_new(rng_u64(&w->rng));
         node_up(w, i);
     }
     w->is_chaos = true;
     world_at(w, w->now + 1, members_tick, NULL, w);
-    world_at(w, w->now + 1, load, NULL, w);
-    world_at(w, w->now + 10 * USEC_SEC, blackout, NULL, w);
+    world_at(w, w->now + 1, load_tick, NULL, w);
+    world_at(w, w->now + 10 * USEC_SEC, power_loss_tick, NULL, w);
     if (seed % 2 == 0) /* links are cut as well */
         world_at(w, w->now + CUT_LATER_USEC, random_fault, NULL, w);
     run_until(w, w->now + CHAOS_USEC);
-    settle(w);
+    heal_and_settle(w);
     if (!w->failed)
         acked = check_writes(w);
     if (!w->failed && seed % 4 == 0) {
-        lose_ends(w);
+        lose_log_tails(w);
         acked = w->failed ? 0 : check_writes(w);
     }
     if (!w->failed && (acked < 100 || g->loss_count == 0))
@@ -285,20 +289,20 @@ static bool play(uint64_t seed, bool is_verbose, unsigned canary, struct sim_end
         printf("seed %llu: %zu writes, %zu acked, %zu power losses, %u of all nodes\n",
                (unsigned long long)seed, g->write_count, acked, g->loss_count, g->blackouts);
     w->is_over = true;
-    *out = (struct sim_end){hash_u64(w->now ^ acked ^ g->write_count << 20), w->now, 0};
-    world_drop(w);
+    *out = (struct sim_result){hash_u64(w->now ^ acked ^ g->write_count << 20), w->now, 0};
+    world_destroy(w);
     for (size_t i = 0; i < g->write_count; i++)
         mem_free(g->write[i]);
     mem_free(g->write);
     mem_free(g->loss);
-    bool is_good = !w->failed;
+    bool is_ok = !w->failed;
     mem_free(g);
-    return is_good;
+    return is_ok;
 }
 
 int main(int argc, char **argv)
 {
     static const char *const canary[] = {NULL};
-    static const struct sim_main m = {play, 20, canary, CANARY_SEEDS, NULL, 0};
+    static const struct sim_main m = {run_seed, 20, canary, CANARY_SEEDS, NULL, 0};
     return sim_main(argc, argv, &m);
 }

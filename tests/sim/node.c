@@ -71,7 +71,7 @@ static void mqtt_stores(struct sim_node *n)
     struct world *w = n->cluster_view.world;
     struct mqtt *m = n->app = mem_new(sizeof *m);
     struct broker_conf bc = {.node = world_uuid(n->cluster_view.world, n->cluster_view.node),
-                             .epoch = n->life,
+                             .epoch = n->boot_id,
                              .loop = &n->loop,
                              .loop_count = 1,
                              .cluster_view = n->cluster_views,
@@ -81,7 +81,7 @@ static void mqtt_stores(struct sim_node *n)
     m->broker = broker_new(&bc);
     struct stores_conf sc = {
         .node = world_uuid(n->cluster_view.world, n->cluster_view.node),
-        .epoch = n->life,
+        .epoch = n->boot_id,
         .loop = &n->loop,
         .loop_count = 1,
         .kv = n->kv,
@@ -156,9 +156,9 @@ static void mqtt_ended(struct sim_node *n)
     queues_check(n);
     stores_stop(m->stores);
     broker_free(m->broker);
-    sim_loop_settle(n->loop);
+    sim_loop_drain(n->loop);
     stores_free(m->stores);
-    sim_loop_settle(n->loop);
+    sim_loop_drain(n->loop);
     n->app = mem_free(m);
 }
 
@@ -169,13 +169,13 @@ static const struct world_app mqtt_app = {
 
 static void calm_down(struct world_event *ev)
 {
-    world_clear(ev->b);
+    world_clear_faults(ev->b);
 }
 
-static void rumour_begins(struct world *w, unsigned i, unsigned k)
+static void start_false_death(struct world *w, unsigned i, unsigned k)
 {
-    w->rumoured_at = w->now;
-    w->rumour[i][k] = w->now + 500 * USEC_MSEC + rng_below(&w->rng, 4 * USEC_SEC);
+    w->false_death_at = w->now;
+    w->false_death_until[i][k] = w->now + 500 * USEC_MSEC + rng_below(&w->rng, 4 * USEC_SEC);
 }
 
 static void cut_clients(struct world *w, unsigned i)
@@ -217,7 +217,7 @@ static void net_fault(struct world_event *ev)
             w->cut[i][k] = w->cut[k][i] = k != i;
         break;
     case 3:
-        rumour_begins(w, i, k);
+        start_false_death(w, i, k);
         break;
     case 4:
         w->lag[i][k] = rng_below(&w->rng, 1500 * USEC_MSEC);
@@ -263,7 +263,7 @@ static void begin_chaos(struct world_event *ev)
     w->is_chaos = true;
     enum fault_kind kind = fault_of(w->seed);
     w->is_indirect = kind == FAULT_LINKS || kind == FAULT_ALL || kind == FAULT_LONG;
-    w->is_patient = kind == FAULT_LONG || (kind == FAULT_ONE && rng_below(&w->rng, 2) == 0);
+    w->survives_cuts = kind == FAULT_LONG || (kind == FAULT_ONE && rng_below(&w->rng, 2) == 0);
     for (unsigned i = 0; i < w->node_count && kind == FAULT_ONE; i++)
         w->node[i].healthy_since = w->now;
     void (*begins)(struct world_event *) = kind == FAULT_CLUSTER ? random_fault
@@ -372,7 +372,7 @@ static void hosts_fill(struct bench_conf *c)
     c->host_count = NODES;
 }
 
-static bool play(uint64_t seed, bool is_verbose, unsigned canary, struct sim_end *out)
+static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim_result *out)
 {
     struct world *w = mem_new(sizeof *w);
     struct bench_load *load = mem_new(sizeof *load);
@@ -410,13 +410,13 @@ static bool play(uint64_t seed, bool is_verbose, unsigned canary, struct sim_end
     w->seed = seed;
     w->is_verbose = is_verbose;
     w->canary = canary;
-    w->hold = canary == 1 ? USEC_SEC : 0; /* the log is synced before rows are written */
+    w->row_hold_max = canary == 1 ? USEC_SEC : 0; /* the log is synced before rows are written */
     w->is_fifo = true;
     w->check_turns = 16; /* the simulator kv checks them after each turn */
     rng_init(&w->rng, seed);
     w->now = USEC_SEC;
     w->node_count = NODES;
-    w->slow = (uint32_t)rng_below(&w->rng, 5000);
+    w->slow_ppm = (uint32_t)rng_below(&w->rng, 5000);
     hosts_fill(&conf);
     if (has_wrong_clocks(w))
         clocks_begin(w);
@@ -472,13 +472,13 @@ static bool play(uint64_t seed, bool is_verbose, unsigned canary, struct sim_end
     failing_free(failing);
     workload_end(workload);
     mem_free(workload);
-    world_drop(w);
+    world_destroy(w);
     mem_free(steering);
-    sim_loop_settle(clients);
+    sim_loop_drain(clients);
     sim_loop_free(clients);
-    bool is_good = !w->failed;
+    bool is_ok = !w->failed;
     mem_free(w);
-    return is_good;
+    return is_ok;
 }
 
 #ifdef BILROST_SANITIZED
@@ -494,7 +494,7 @@ const char *__asan_default_options(void)
 int main(int argc, char **argv)
 {
     static const char *const canary[] = {"acknowledging before the disk has it", NULL};
-    static const uint64_t found[] = {
+    static const uint64_t regression_seeds[] = {
         15, 19, /* one node has the subscription index */
         143,    /* exchanges of QoS 2 were answered in another order than they were asked for */
         /* a client did not learn that a message was refused, and later ones were accepted */
@@ -507,6 +507,6 @@ int main(int argc, char **argv)
         3060612,  /* CONNECT waited for a failed leader until it was refused */
         3042177,  /* a client was accepted before its will, as a leader had failed */
         0};
-    static const struct sim_main m = {play, 8, canary, CANARY_SEEDS, found, 416};
+    static const struct sim_main m = {run_seed, 8, canary, CANARY_SEEDS, regression_seeds, 416};
     return sim_main(argc, argv, &m);
 }

@@ -37,7 +37,7 @@ struct cluster_view {
 struct cluster_link {
     struct world *world;
     unsigned node, index;
-    uint64_t life; /* of the process: messages for an earlier one are dropped */
+    uint64_t boot_id; /* of the process: messages for an earlier one are dropped */
     cluster_link_handler *handler[CLUSTER_SERVICE_MAX];
     void *handler_arg[CLUSTER_SERVICE_MAX];
     cluster_link_accept *accept[CLUSTER_SERVICE_MAX];
@@ -54,13 +54,15 @@ static struct uuid world_uuid(const struct world *w, unsigned node);
 /* The arrival time of a message that is sent now; USEC_NEVER: lost. */
 static usec_t world_arrival(struct world *w, unsigned from, unsigned to, bool is_ordered);
 static bool world_is_doubled(struct world *w);
-/* 0: it arrives now; otherwise the time of the next attempt, USEC_NEVER: it is lost. */
-static usec_t world_hold(struct world *w, unsigned from, unsigned to, usec_t sent, uint64_t place);
-static uint64_t world_place(struct world *w, unsigned from, unsigned to);
+/* Called when a packet is due.  0: deliver it now; USEC_NEVER: it is lost; otherwise the time of
+ * the next attempt. */
+static usec_t world_retry_at(struct world *w, unsigned from, unsigned to, usec_t sent,
+                             uint64_t seq);
+static uint64_t world_next_seq(struct world *w, unsigned from, unsigned to);
 /* The time until which this process is paused; 0: it runs. */
-static usec_t world_paused(const struct world *w, unsigned node);
-/* The arrival time of a stream packet that waited for that; packets keep their order. */
-static usec_t world_held(struct world *w, unsigned from, unsigned to);
+static usec_t world_paused_until(const struct world *w, unsigned node);
+/* The new arrival time of a stream packet for a paused node; packets keep their order. */
+static usec_t world_requeue_at(struct world *w, unsigned from, unsigned to);
 static void world_row_put(struct world *w, unsigned node, uint8_t space, struct str key,
                           const struct str *value);
 
@@ -171,7 +173,7 @@ struct cluster_link *cluster_view_link(struct cluster_view *s)
     return s->link;
 }
 
-static void cluster_view_event(struct cluster_view *s, const struct cluster_event *ev)
+static void cluster_view_emit(struct cluster_view *s, const struct cluster_event *ev)
 {
     list_each(&s->watches, x)
     {
@@ -180,19 +182,21 @@ static void cluster_view_event(struct cluster_view *s, const struct cluster_even
     }
 }
 
-/* value NULL: deleted */
-static void cluster_view_row(struct cluster_view *s, unsigned owner, uint8_t space, struct str key,
-                             const struct str *value)
+/* Stores a row of `owner` in this view, or deletes it if value is NULL, and notifies the
+ * watches. */
+static void cluster_view_set_row(struct cluster_view *s, unsigned owner, uint8_t space,
+                                 struct str key, const struct str *value)
 {
-    struct uuid who = world_uuid(s->world, owner);
+    struct uuid owner_uuid = world_uuid(s->world, owner);
     for (size_t i = 0; i < s->row_count; i++) {
         struct sim_row *r = s->row[i];
-        if (r->row.space != space || !str_eq(r->row.key, key) || !uuid_eq(&r->row.owner, &who))
+        if (r->row.space != space || !str_eq(r->row.key, key) ||
+            !uuid_eq(&r->row.owner, &owner_uuid))
             continue;
         if (!value) {
             s->row[i] = s->row[--s->row_count];
-            cluster_view_event(
-                s, &(struct cluster_event){.kind = CLUSTER_EV_ROW_GONE, .row = &r->row});
+            cluster_view_emit(s,
+                              &(struct cluster_event){.kind = CLUSTER_EV_ROW_GONE, .row = &r->row});
             buf_deinit(&r->key);
             buf_deinit(&r->value);
             mem_free(r);
@@ -201,7 +205,7 @@ static void cluster_view_row(struct cluster_view *s, unsigned owner, uint8_t spa
         r->value.n = 0;
         buf_put_str(&r->value, *value);
         r->row.value = buf_str(&r->value);
-        cluster_view_event(s, &(struct cluster_event){.kind = CLUSTER_EV_ROW, .row = &r->row});
+        cluster_view_emit(s, &(struct cluster_event){.kind = CLUSTER_EV_ROW, .row = &r->row});
         return;
     }
     if (!value)
@@ -210,23 +214,23 @@ static void cluster_view_row(struct cluster_view *s, unsigned owner, uint8_t spa
     buf_put_str(&r->key, key);
     buf_put_str(&r->value, *value);
     r->row = (struct cluster_row){
-        .owner = who, .space = space, .key = buf_str(&r->key), .value = buf_str(&r->value)};
+        .owner = owner_uuid, .space = space, .key = buf_str(&r->key), .value = buf_str(&r->value)};
     s->row = mem_grow(s->row, &s->row_cap, s->row_count + 1, sizeof *s->row);
     s->row[s->row_count++] = r;
-    cluster_view_event(s, &(struct cluster_event){.kind = CLUSTER_EV_ROW, .row = &r->row});
+    cluster_view_emit(s, &(struct cluster_event){.kind = CLUSTER_EV_ROW, .row = &r->row});
 }
 
-static void cluster_view_rows_gone(struct cluster_view *s, unsigned owner)
+static void cluster_view_drop_rows(struct cluster_view *s, unsigned owner)
 {
-    struct uuid who = s->member[owner].uuid;
+    struct uuid owner_uuid = s->member[owner].uuid;
     for (size_t i = 0; i < s->row_count;) {
         struct sim_row *r = s->row[i];
-        if (!uuid_eq(&r->row.owner, &who)) {
+        if (!uuid_eq(&r->row.owner, &owner_uuid)) {
             i++;
             continue;
         }
         s->row[i] = s->row[--s->row_count];
-        cluster_view_event(s, &(struct cluster_event){.kind = CLUSTER_EV_ROW_GONE, .row = &r->row});
+        cluster_view_emit(s, &(struct cluster_event){.kind = CLUSTER_EV_ROW_GONE, .row = &r->row});
         buf_deinit(&r->key);
         buf_deinit(&r->value);
         mem_free(r);
@@ -250,19 +254,19 @@ struct sim_packet {
     uint32_t shard;
     uint16_t service;
     uint64_t call; /* 0: a cast */
-    uint64_t life; /* of the sender */
+    uint64_t boot_id; /* of the sender */
     uint32_t loop; /* of the sender */
     struct buf payload;
     int outcome;
     usec_t sent;
-    uint64_t place; /* among all between these two */
+    uint64_t seq; /* among all packets from `from` to `to` */
 };
 
 struct cluster_request {
     struct world *world;
     unsigned from, to; /* from: the server; to: the client */
     uint32_t loop;
-    uint64_t call, life;
+    uint64_t call, boot_id;
 };
 
 void cluster_link_serve(struct cluster_link *l, uint16_t service, cluster_link_handler *handler,
@@ -293,10 +297,11 @@ static void call_end(struct sim_call *c, int outcome, struct str reply)
     mem_free(c);
 }
 
-static void link_call_end(struct cluster_link *l, uint64_t life, uint64_t call, int outcome,
+/* Ends a pending call, unless it has ended already or its process is gone. */
+static void link_call_end(struct cluster_link *l, uint64_t boot_id, uint64_t call, int outcome,
                           struct str reply)
 {
-    if (!l || l->life != life)
+    if (!l || l->boot_id != boot_id)
         return;
     list_each(&l->calls, x)
     {
@@ -313,14 +318,14 @@ static void reply_arrives(struct world_event *ev)
     struct sim_packet *p = ev->a;
     struct world *w = ev->b;
     struct cluster_link *l = world_link(w, p->to, p->loop);
-    usec_t later = world_hold(w, p->from, p->to, p->sent, p->place);
-    if (later != 0 && later != USEC_NEVER) {
-        world_at(w, later, reply_arrives, p, w);
+    usec_t retry_at = world_retry_at(w, p->from, p->to, p->sent, p->seq);
+    if (retry_at != 0 && retry_at != USEC_NEVER) {
+        world_at(w, retry_at, reply_arrives, p, w);
         return;
     }
-    if (later == USEC_NEVER)
+    if (retry_at == USEC_NEVER)
         p->outcome = CLUSTER_LINK_E_UNREACHABLE;
-    link_call_end(l, p->life, p->call, p->outcome, buf_str(&p->payload));
+    link_call_end(l, p->boot_id, p->call, p->outcome, buf_str(&p->payload));
     packet_free(p);
 }
 
@@ -329,26 +334,27 @@ static void packet_arrives(struct world_event *ev)
     struct sim_packet *p = ev->a;
     struct world *w = ev->b;
     struct cluster_link *l = world_link(w, p->to, p->shard);
-    usec_t later = world_hold(w, p->from, p->to, p->sent, p->place);
-    if (later != 0 && later != USEC_NEVER) {
-        world_at(w, later, packet_arrives, p, w);
+    usec_t retry_at = world_retry_at(w, p->from, p->to, p->sent, p->seq);
+    if (retry_at != 0 && retry_at != USEC_NEVER) {
+        world_at(w, retry_at, packet_arrives, p, w);
         return;
     }
-    if (later == USEC_NEVER)
-        link_call_end(world_link(w, p->from, p->loop), p->life, p->call, CLUSTER_LINK_E_UNREACHABLE,
-                      STR(""));
+    if (retry_at == USEC_NEVER)
+        link_call_end(world_link(w, p->from, p->loop), p->boot_id, p->call,
+                      CLUSTER_LINK_E_UNREACHABLE, STR(""));
     else if (l && l->handler[p->service]) {
         struct cluster_request *rq = NULL;
         struct cluster_from from = {.peer = p->sender, .shard = p->shard, .deadline = USEC_NEVER};
         if (p->call) {
             rq = mem_new(sizeof *rq);
-            *rq = (struct cluster_request){w, p->to, p->from, p->loop, p->call, p->life};
+            *rq = (struct cluster_request){w, p->to, p->from, p->loop, p->call, p->boot_id};
         }
         l->handler[p->service](l->handler_arg[p->service], rq, &from, buf_str(&p->payload));
     }
     packet_free(p);
 }
 
+/* Sends the reply and frees the request. */
 static void request_end(struct cluster_request *rq, int outcome, struct str payload)
 {
     usec_t at = world_arrival(rq->world, rq->from, rq->to, false);
@@ -356,12 +362,12 @@ static void request_end(struct cluster_request *rq, int outcome, struct str payl
         struct sim_packet *p = mem_new(sizeof *p);
         *p = (struct sim_packet){.to = rq->to,
                                  .call = rq->call,
-                                 .life = rq->life,
+                                 .boot_id = rq->boot_id,
                                  .loop = rq->loop,
                                  .outcome = outcome,
                                  .from = rq->from,
                                  .sent = world_now(rq->world),
-                                 .place = world_place(rq->world, rq->from, rq->to)};
+                                 .seq = world_next_seq(rq->world, rq->from, rq->to)};
         buf_put_str(&p->payload, payload);
         world_at(rq->world, at, reply_arrives, p, rq->world);
     }
@@ -381,8 +387,8 @@ void cluster_request_refuse(struct cluster_request *rq)
 static void send_packet(struct cluster_link *l, const struct cluster_call *c, uint64_t call)
 {
     unsigned to = world_node_of(l->world, &c->peer);
-    struct uuid is_there = world_uuid(l->world, to);
-    if (!uuid_eq(&is_there, &c->peer))
+    struct uuid current_uuid = world_uuid(l->world, to);
+    if (!uuid_eq(&current_uuid, &c->peer))
         return; /* to a node with a lost disk */
     usec_t at = world_arrival(l->world, l->node, to, false);
     for (int copy = 0; copy < (call == 0 && world_is_doubled(l->world) ? 2 : 1); copy++) {
@@ -395,10 +401,10 @@ static void send_packet(struct cluster_link *l, const struct cluster_call *c, ui
                                  .shard = c->shard,
                                  .service = c->service,
                                  .call = call,
-                                 .life = l->life,
+                                 .boot_id = l->boot_id,
                                  .loop = l->index,
                                  .sent = world_now(l->world),
-                                 .place = world_place(l->world, l->node, to)};
+                                 .seq = world_next_seq(l->world, l->node, to)};
         buf_put_str(&p->payload, c->payload);
         buf_put_str(&p->payload, c->more);
         world_at(l->world, at, packet_arrives, p, l->world);
@@ -420,7 +426,7 @@ int cluster_link_cast(struct cluster_link *l, const struct cluster_call *c)
 static void call_timeout(struct world_event *ev)
 {
     struct sim_call *c = ev->a;
-    usec_t paused = world_paused(c->from->world, c->from->node);
+    usec_t paused = world_paused_until(c->from->world, c->from->node);
     if (paused != 0)
         c->timeout = world_at(c->from->world, paused + 1, call_timeout, c, NULL);
     else
@@ -430,8 +436,7 @@ static void call_timeout(struct world_event *ev)
 int cluster_link_call(struct cluster_link *l, const struct cluster_call *c,
                       cluster_link_reply_cb *cb, void *arg, uint64_t *out_id)
 {
-    static uint64_t
-        id; /* the simulator is one thread and every run begins at any number: only equality counts */
+    static uint64_t id; /* not reset between runs: identifiers are only compared for equality */
     struct sim_call *call = mem_new(sizeof *call);
     (void)out_id;
     *call = (struct sim_call){.from = l, .cb = cb, .arg = arg, .id = ++id};
@@ -446,32 +451,32 @@ int cluster_link_call(struct cluster_link *l, const struct cluster_call *c,
 struct cluster_stream {
     struct list link;
     struct cluster_link *owner;
-    uint64_t id, life, peer_life;
+    uint64_t id, boot_id, peer_boot_id;
     unsigned node, peer;
     uint32_t loop, peer_loop;
     const struct cluster_stream_ops *ops;
     void *arg;
     size_t credit;
-    usec_t timeout, heard;
+    usec_t timeout, received_at;
     bool is_writer, is_open, is_ended;
 };
 
-enum stream_word {
-    WORD_OPEN,
-    WORD_ACCEPT,
-    WORD_DATA,
-    WORD_CREDIT,
-    WORD_END,
-    WORD_FINISH,
-    WORD_ABORT
+enum stream_packet_kind {
+    PACKET_OPEN,
+    PACKET_ACCEPT,
+    PACKET_DATA,
+    PACKET_CREDIT,
+    PACKET_END,
+    PACKET_FINISH,
+    PACKET_ABORT
 };
 
 struct stream_packet {
-    uint64_t id, life, to_life;
+    uint64_t id, boot_id, to_boot_id;
     unsigned from, to;
     uint32_t loop, from_loop;
     uint16_t service;
-    enum stream_word word;
+    enum stream_packet_kind kind;
     size_t n;
     usec_t timeout;
     struct buf payload;
@@ -479,7 +484,7 @@ struct stream_packet {
 
 static void stream_arrives(struct world_event *ev);
 
-static void stream_send(struct cluster_stream *s, enum stream_word word, struct str payload,
+static void stream_send(struct cluster_stream *s, enum stream_packet_kind kind, struct str payload,
                         size_t n, uint16_t service)
 {
     struct world *w = s->owner->world;
@@ -488,33 +493,35 @@ static void stream_send(struct cluster_stream *s, enum stream_word word, struct 
         return;
     struct stream_packet *p = mem_new(sizeof *p);
     *p = (struct stream_packet){.id = s->id,
-                                .life = s->life,
-                                .to_life = s->peer_life,
+                                .boot_id = s->boot_id,
+                                .to_boot_id = s->peer_boot_id,
                                 .from = s->node,
                                 .to = s->peer,
                                 .loop = s->peer_loop,
                                 .from_loop = s->loop,
                                 .service = service,
-                                .word = word,
+                                .kind = kind,
                                 .n = n,
                                 .timeout = s->timeout};
     buf_put_str(&p->payload, payload);
     world_at(w, at, stream_arrives, p, w);
 }
 
-static void stream_gone(struct cluster_stream *s)
+static void stream_free(struct cluster_stream *s)
 {
     list_del(&s->link);
     mem_free(s);
 }
 
-static void stream_watch(struct world_event *ev)
+/* Runs every second for a link, and closes a stream that has timed out. */
+static void stream_timeout_tick(struct world_event *ev)
 {
     struct cluster_link *l = ev->a;
     if (!l)
         return;
-    if (world_paused(l->world, l->node) != 0) {
-        world_at(l->world, world_paused(l->world, l->node) + USEC_SEC, stream_watch, l, NULL);
+    if (world_paused_until(l->world, l->node) != 0) {
+        world_at(l->world, world_paused_until(l->world, l->node) + USEC_SEC, stream_timeout_tick, l,
+                 NULL);
         return;
     }
     list_each(&l->streams, x)
@@ -522,13 +529,13 @@ static void stream_watch(struct world_event *ev)
         struct cluster_stream *s = container_of(x, struct cluster_stream, link);
         if (s->is_ended && !s->is_writer)
             continue;
-        if (world_now(l->world) > s->heard + s->timeout) {
+        if (world_now(l->world) > s->received_at + s->timeout) {
             s->ops->closed(s->arg, s, CLUSTER_LINK_E_TIMEOUT, STR(""));
-            stream_gone(s);
+            stream_free(s);
             break; /* the callback may have changed the list */
         }
     }
-    world_at(l->world, world_now(l->world) + USEC_SEC, stream_watch, l, NULL);
+    world_at(l->world, world_now(l->world) + USEC_SEC, stream_timeout_tick, l, NULL);
 }
 
 /* The connection of two nodes is reset: the streams on this side end now. */
@@ -541,7 +548,7 @@ static void link_reset(struct cluster_link *l, unsigned peer)
         if (s->peer != peer || (s->is_ended && !s->is_writer))
             continue;
         s->ops->closed(s->arg, s, CLUSTER_LINK_E_UNREACHABLE, STR(""));
-        stream_gone(s);
+        stream_free(s);
         x = l->streams.next; /* the callback may have changed the list */
     }
 }
@@ -552,59 +559,60 @@ static struct cluster_stream *stream_new(struct cluster_link *l, uint64_t id, un
     struct cluster_stream *s = mem_new(sizeof *s);
     s->owner = l;
     s->id = id;
-    s->life = l->life;
+    s->boot_id = l->boot_id;
     s->node = l->node;
     s->loop = l->index;
     s->peer = peer;
     s->timeout = timeout;
-    s->heard = world_now(l->world);
+    s->received_at = world_now(l->world);
     list_push_back(&l->streams, &s->link);
     return s;
 }
 
-static void stream_opened(struct cluster_link *l, struct stream_packet *p)
+/* Offers an incoming stream to its service, and answers with ACCEPT or ABORT. */
+static void stream_accept(struct cluster_link *l, struct stream_packet *p)
 {
     struct cluster_stream *s = stream_new(l, p->id, p->from, p->timeout);
     struct cluster_from from = {.peer = world_uuid(l->world, p->from), .deadline = USEC_NEVER};
-    s->peer_life = p->life;
+    s->peer_boot_id = p->boot_id;
     s->peer_loop = p->from_loop;
     if (!l->accept[p->service] || !l->accept[p->service](l->accept_arg[p->service], s, &from,
                                                          buf_str(&p->payload), &s->ops, &s->arg)) {
-        stream_send(s, WORD_ABORT, STR(""), 0, 0);
-        stream_gone(s);
+        stream_send(s, PACKET_ABORT, STR(""), 0, 0);
+        stream_free(s);
         return;
     }
-    stream_send(s, WORD_ACCEPT, STR(""), 0, 0);
+    stream_send(s, PACKET_ACCEPT, STR(""), 0, 0);
 }
 
-static void stream_take(struct cluster_stream *s, struct stream_packet *p)
+static void stream_receive(struct cluster_stream *s, struct stream_packet *p)
 {
-    s->heard = world_now(s->owner->world);
-    switch (p->word) {
-    case WORD_OPEN:
+    s->received_at = world_now(s->owner->world);
+    switch (p->kind) {
+    case PACKET_OPEN:
         break;
-    case WORD_ACCEPT:
-        s->peer_life = p->life;
+    case PACKET_ACCEPT:
+        s->peer_boot_id = p->boot_id;
         s->is_open = true;
         s->credit = CLUSTER_STREAM_WINDOW;
         s->ops->writable(s->arg, s);
         break;
-    case WORD_DATA:
+    case PACKET_DATA:
         s->ops->data(s->arg, s, buf_str(&p->payload));
         break;
-    case WORD_CREDIT:
+    case PACKET_CREDIT:
         s->credit += p->n;
         s->ops->writable(s->arg, s);
         break;
-    case WORD_END:
+    case PACKET_END:
         s->is_ended = true;
         s->ops->closed(s->arg, s, 0, STR(""));
         break;
-    case WORD_FINISH:
-    case WORD_ABORT:
-        s->ops->closed(s->arg, s, p->word == WORD_FINISH ? 0 : CLUSTER_LINK_E_CANCELLED,
+    case PACKET_FINISH:
+    case PACKET_ABORT:
+        s->ops->closed(s->arg, s, p->kind == PACKET_FINISH ? 0 : CLUSTER_LINK_E_CANCELLED,
                        buf_str(&p->payload));
-        stream_gone(s);
+        stream_free(s);
         break;
     }
 }
@@ -613,19 +621,19 @@ static void stream_arrives(struct world_event *ev)
 {
     struct stream_packet *p = ev->a;
     struct cluster_link *l = world_link(ev->b, p->to, p->loop);
-    if (world_paused(ev->b, p->to) != 0) {
-        world_at(ev->b, world_held(ev->b, p->from, p->to), stream_arrives, p, ev->b);
+    if (world_paused_until(ev->b, p->to) != 0) {
+        world_at(ev->b, world_requeue_at(ev->b, p->from, p->to), stream_arrives, p, ev->b);
         return;
     }
-    if (l && p->word == WORD_OPEN)
-        stream_opened(l, p);
+    if (l && p->kind == PACKET_OPEN)
+        stream_accept(l, p);
     else if (l)
         list_each(&l->streams, x)
         {
             struct cluster_stream *s = container_of(x, struct cluster_stream, link);
             if (s->id != p->id || s->peer != p->from)
                 continue;
-            stream_take(s, p);
+            stream_receive(s, p);
             break;
         }
     buf_deinit(&p->payload);
@@ -643,7 +651,7 @@ struct cluster_stream *cluster_stream_open(struct cluster_link *l, const struct 
     s->ops = ops;
     s->arg = arg;
     s->is_writer = true;
-    stream_send(s, WORD_OPEN, c->payload, 0, c->service);
+    stream_send(s, PACKET_OPEN, c->payload, 0, c->service);
     return s;
 }
 
@@ -652,7 +660,7 @@ int cluster_stream_write(struct cluster_stream *s, struct str piece)
     if (piece.n > s->credit)
         return CLUSTER_LINK_E_OVERLOADED;
     s->credit -= piece.n;
-    stream_send(s, WORD_DATA, piece, 0, 0);
+    stream_send(s, PACKET_DATA, piece, 0, 0);
     return 0;
 }
 
@@ -663,22 +671,22 @@ size_t cluster_stream_credit(const struct cluster_stream *s)
 
 void cluster_stream_end(struct cluster_stream *s)
 {
-    stream_send(s, WORD_END, STR(""), 0, 0);
+    stream_send(s, PACKET_END, STR(""), 0, 0);
 }
 
 void cluster_stream_consume(struct cluster_stream *s, size_t n)
 {
-    stream_send(s, WORD_CREDIT, STR(""), n, 0);
+    stream_send(s, PACKET_CREDIT, STR(""), n, 0);
 }
 
-void cluster_stream_finish(struct cluster_stream *s, struct str word)
+void cluster_stream_finish(struct cluster_stream *s, struct str result)
 {
-    stream_send(s, WORD_FINISH, word, 0, 0);
-    stream_gone(s);
+    stream_send(s, PACKET_FINISH, result, 0, 0);
+    stream_free(s);
 }
 
 void cluster_stream_abort(struct cluster_stream *s)
 {
-    stream_send(s, WORD_ABORT, STR(""), 0, 0);
-    stream_gone(s);
+    stream_send(s, PACKET_ABORT, STR(""), 0, 0);
+    stream_free(s);
 }

@@ -7,8 +7,8 @@
 
 #define DRIFT_PPM 5000 /* of a clock, in both directions: half of what raft allows */
 
-/* Its clock is up to an hour ahead of or behind the others, and drifts. */
-static void node_clock_draw(struct world *w, unsigned i)
+/* Gives node i a clock with a random offset of up to two hours, and a random drift. */
+static void node_clock_randomize(struct world *w, unsigned i)
 {
     w->node[i].clock = (struct sim_clock){
         .offset = rng_below(&w->rng, 7200 * USEC_SEC),
@@ -17,7 +17,7 @@ static void node_clock_draw(struct world *w, unsigned i)
 }
 
 /* Now and then a disk answers late, or a sync fails once: then the node ends and restarts. */
-static void disk_trouble(struct world_event *ev)
+static void disk_fault_tick(struct world_event *ev)
 {
     struct world *w = ev->b;
     struct sim_node *n = &w->node[rng_below(&w->rng, w->node_count)];
@@ -26,8 +26,8 @@ static void disk_trouble(struct world_event *ev)
     if (rng_chance(&w->rng, 700000))
         n->stalled_until = w->now + rng_below(&w->rng, 5 * USEC_SEC);
     else
-        n->is_failing = n->is_up;
-    world_at(w, w->now + rng_below(&w->rng, 8 * USEC_SEC), disk_trouble, NULL, w);
+        n->must_fail_sync = n->is_up;
+    world_at(w, w->now + rng_below(&w->rng, 8 * USEC_SEC), disk_fault_tick, NULL, w);
 }
 
 /* A stopped node gets an empty disk, and so another identity. */
@@ -44,14 +44,14 @@ static void disk_replace(struct world *w, unsigned i)
 
 /* One disk is lost during the other faults: acknowledged data may then be on one other disk
  * only. */
-static void disk_lost(struct world_event *ev)
+static void lose_disk(struct world_event *ev)
 {
     struct world *w = ev->b;
     unsigned i = (unsigned)rng_below(&w->rng, w->node_count);
     if (!w->is_chaos)
         return;
-    if (!is_complete(w)) {
-        world_at(w, w->now + 100 * USEC_MSEC, disk_lost, NULL, w);
+    if (!is_membership_stable(w)) {
+        world_at(w, w->now + 100 * USEC_MSEC, lose_disk, NULL, w);
         return;
     }
     node_down(w, i, false);

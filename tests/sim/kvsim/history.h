@@ -28,24 +28,24 @@ static uint64_t id_at(struct str list, size_t i)
 /* Compares the final list of a key with all answers about it. */
 static void check_key(struct world *w, unsigned key, struct str list)
 {
-    unsigned *times = mem_new((app_of(w)->next_id + 1) * sizeof *times);
-    struct op **of = mem_new(app_of(w)->op_count * sizeof(struct op *)),
+    unsigned *occurrences = mem_new((app_of(w)->next_id + 1) * sizeof *occurrences);
+    struct op **ended = mem_new(app_of(w)->op_count * sizeof(struct op *)),
               **started = mem_new(app_of(w)->op_count * sizeof(struct op *));
-    size_t n = 0, at = 0, floor_len = 0;
+    size_t n = 0, ended_count = 0, len_min = 0;
     for (size_t i = 0; i < list.n / 8; i++)
         if (id_at(list, i) <= app_of(w)->next_id)
-            times[id_at(list, i)]++;
+            occurrences[id_at(list, i)]++;
     for (size_t i = 0; i < app_of(w)->op_count; i++) {
         struct op *o = app_of(w)->op[i];
         if (o->key != key || !o->is_done)
             continue;
-        if (o->id && o->outcome == OUTCOME_OK && times[o->id] != 1)
-            fail(w, times[o->id] ? "an acknowledged append exists twice"
-                                 : "an append that was acknowledged is lost");
-        if (o->id && times[o->id] > 1)
+        if (o->id && o->outcome == OUTCOME_OK && occurrences[o->id] != 1)
+            fail(w, occurrences[o->id] ? "an acknowledged append exists twice"
+                                       : "an append that was acknowledged is lost");
+        if (o->id && occurrences[o->id] > 1)
             fail(w, "an append exists twice");
         if (o->id && o->outcome != OUTCOME_OK && o->outcome != OUTCOME_E_UNKNOWN &&
-            times[o->id] != 0)
+            occurrences[o->id] != 0)
             fail(w, "a refused append exists");
         if (o->outcome != OUTCOME_OK)
             continue;
@@ -53,20 +53,21 @@ static void check_key(struct world *w, unsigned key, struct str list)
             fail(w, "a reply has an unknown value");
         else if (o->id && (o->len < 8 || id_at(list, o->len / 8 - 1) != o->id))
             fail(w, "an append does not end in itself");
-        of[n] = started[n] = o;
+        ended[n] = started[n] = o;
         n++;
     }
-    qsort(of, n, sizeof *of, by_end);
+    qsort(ended, n, sizeof *ended, by_end);
     qsort(started, n, sizeof *started, by_start);
+    /* a reply is at least as long as every reply that ended before its call began */
     for (size_t i = 0; i < n && !w->failed; i++) {
-        while (at < n && of[at]->end < started[i]->start) {
-            floor_len = of[at]->len > floor_len ? of[at]->len : floor_len;
-            at++;
+        while (ended_count < n && ended[ended_count]->end < started[i]->start) {
+            len_min = ended[ended_count]->len > len_min ? ended[ended_count]->len : len_min;
+            ended_count++;
         }
-        if (started[i]->len < floor_len)
+        if (started[i]->len < len_min)
             fail(w, "a call misses a write that was acknowledged before it began");
     }
-    mem_free(times);
-    mem_free(of);
+    mem_free(occurrences);
+    mem_free(ended);
     mem_free(started);
 }

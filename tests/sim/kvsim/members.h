@@ -6,18 +6,18 @@
 #include "sim/kvsim/world.h"
 
 /* Three voters exist, and none of them is on a lost disk. */
-static bool is_staffed(struct world *w, const struct raft_config *c)
+static bool has_three_voters(struct world *w, const struct raft_config *c)
 {
     unsigned voters = 0;
     for (size_t i = 0; i < c->count; i++) {
-        struct uuid is_there = world_uuid(w, world_node_of(w, &c->member[i].store));
-        voters += (c->member[i].role & RAFT_VOTER) && uuid_eq(&is_there, &c->member[i].store);
+        struct uuid current_uuid = world_uuid(w, world_node_of(w, &c->member[i].store));
+        voters += (c->member[i].role & RAFT_VOTER) && uuid_eq(&current_uuid, &c->member[i].store);
     }
     return !c->is_joint && voters == 3;
 }
 
 /* Every range has its voters, and no membership change is pending. */
-static bool is_complete(struct world *w)
+static bool is_membership_stable(struct world *w)
 {
     for (unsigned i = 0; i < w->node_count; i++) {
         if (!w->node[i].is_up || list_empty(&w->node[i].kv->loop[0].replicas))
@@ -26,7 +26,8 @@ static bool is_complete(struct world *w)
         {
             const struct kv_replica *r = container_of(x, struct kv_replica, link);
             const struct raft_config *c = raft_config_get(&r->raft);
-            if (!is_staffed(w, c) || !r->applied.config || !raft_config_eq(c, r->applied.config))
+            if (!has_three_voters(w, c) || !r->applied.config ||
+                !raft_config_eq(c, r->applied.config))
                 return false;
         }
     }

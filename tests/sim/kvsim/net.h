@@ -16,8 +16,8 @@ struct world;
 struct world_event {
     struct heap_node node;
     void (*fn)(struct world_event *ev);
-    void *a, *b;
-    uint64_t u;
+    void *a, *b; /* arguments of fn; b is usually the world */
+    uint64_t u;  /* a further argument, often the index of a node */
 };
 
 /* Provided by the world, for the modules. */
@@ -28,8 +28,8 @@ static void world_move(struct world *w, struct world_event *ev, usec_t at);
 static void world_cancel(struct world *w, struct world_event *ev);
 static usec_t world_now(const struct world *w);
 static struct rng *world_rng(struct world *w);
-/* So many of a million turns stop after the clock was read. */
-static uint32_t world_stops(const struct world *w);
+/* How many of a million turns are paused after the clock was read. */
+static uint32_t world_stall_ppm(const struct world *w);
 
 struct net_worker {
     struct world *world;
@@ -48,10 +48,10 @@ struct net_loop {
     struct net_loop_conf conf;
     struct sim_clock clock; /* of its node */
     usec_t now;             /* as the clock of the node shows it */
-    usec_t stopped_until;   /* the time until which it is paused; 0: it runs */
+    usec_t stalled_until;   /* paused in the middle of a turn until then; 0: not */
     int64_t time_offset;    /* as of net_loop_time */
-    void (*looked)(void *arg); /* the clock was read: a turn begins */
-    void *looked_arg;
+    void (*before_turn)(void *arg); /* the clock was read: a turn begins */
+    void *before_turn_arg;
     struct heap timers;
     struct list defers;
     struct net_message *message, **message_tail;
@@ -60,31 +60,32 @@ struct net_loop {
     struct world_event *turn; /* scheduled */
     uint64_t turns;
     struct list streams, written;         /* of kvsim/stream.h */
-    void (*flush)(struct net_loop *loop); /* writes what they have, at the end of the turn */
+    void (*flush)(struct net_loop *loop); /* sends their output at the end of the turn */
     void *listener;
     bool is_stopped;
     usec_t paused_until; /* in simulated time: no turn before */
-    void (*turned)(void *arg);
-    void *turned_arg;
+    void (*after_turn)(void *arg);
+    void *after_turn_arg;
 };
 
 static void loop_turn(struct world_event *ev);
 
-/* Reads its clock before a call from outside of a turn. */
-static void sim_loop_look(struct net_loop *l)
+/* Updates the time of the loop; needed before a call from outside of a turn. */
+static void sim_loop_read_clock(struct net_loop *l)
 {
-    if (l->stopped_until == 0)
+    if (l->stalled_until == 0)
         l->now = sim_clock_at(&l->clock, world_now(l->world));
 }
 
-/* The true time at which its clock shows at. */
-static usec_t loop_when(const struct net_loop *l, usec_t at)
+/* The true time at which the clock of the loop shows `at`. */
+static usec_t loop_true_time(const struct net_loop *l, usec_t at)
 {
     usec_t now = world_now(l->world);
-    bool is_right = l->clock.offset == 0 && l->clock.ppm == 0;
-    return is_right || at == USEC_NEVER ? at : now + sim_clock_until(&l->clock, now, at);
+    bool is_exact = l->clock.offset == 0 && l->clock.ppm == 0;
+    return is_exact || at == USEC_NEVER ? at : now + sim_clock_until(&l->clock, now, at);
 }
 
+/* Makes sure that the loop has a turn no later than `at`. */
 static void loop_schedule(struct net_loop *l, usec_t at)
 {
     if (l->turn && l->turn->node.at <= at)
@@ -95,20 +96,21 @@ static void loop_schedule(struct net_loop *l, usec_t at)
         l->turn = world_at(l->world, at, loop_turn, l, NULL);
 }
 
-/* The process is paused in the middle of a turn: messages that arrived meanwhile are handled
- * with the old time. */
-static bool loop_stands_still(struct net_loop *l)
+/* Sometimes pauses the process after it has read its clock; true while that lasts.  The turn then
+ * continues with the old time. */
+static bool loop_stall(struct net_loop *l)
 {
     usec_t now = world_now(l->world);
-    if (l->stopped_until == 0 && world_stops(l->world) > 0 &&
-        rng_chance(world_rng(l->world), world_stops(l->world)))
-        l->stopped_until = now + rng_below(world_rng(l->world), 3 * USEC_SEC);
-    if (l->stopped_until <= now)
+    if (l->stalled_until == 0 && world_stall_ppm(l->world) > 0 &&
+        rng_chance(world_rng(l->world), world_stall_ppm(l->world)))
+        l->stalled_until = now + rng_below(world_rng(l->world), 3 * USEC_SEC);
+    if (l->stalled_until <= now)
         return false;
-    loop_schedule(l, l->stopped_until);
+    loop_schedule(l, l->stalled_until);
     return true;
 }
 
+/* One turn: posted messages, due timers, deferred calls, then the output of streams. */
 static void loop_turn(struct world_event *ev)
 {
     struct net_loop *l = ev->a;
@@ -117,12 +119,12 @@ static void loop_turn(struct world_event *ev)
         loop_schedule(l, l->paused_until + 1 + rng_below(world_rng(l->world), 1000));
         return;
     }
-    sim_loop_look(l);
-    if (loop_stands_still(l))
+    sim_loop_read_clock(l);
+    if (loop_stall(l))
         return;
     l->turns++;
-    if (l->looked)
-        l->looked(l->looked_arg);
+    if (l->before_turn)
+        l->before_turn(l->before_turn_arg);
     struct net_message *m = l->message;
     l->message = NULL;
     l->message_tail = &l->message;
@@ -142,14 +144,14 @@ static void loop_turn(struct world_event *ev)
     }
     if (l->flush)
         l->flush(l);
-    l->stopped_until = 0;
+    l->stalled_until = 0;
     arena_reset(&l->arena);
-    if (l->turned)
-        l->turned(l->turned_arg);
+    if (l->after_turn)
+        l->after_turn(l->after_turn_arg);
     if (l->message)
         loop_schedule(l, l->now + 1 + rng_below(world_rng(l->world), 50));
     else if (heap_deadline(&l->timers) != USEC_NEVER)
-        loop_schedule(l, loop_when(l, heap_deadline(&l->timers)));
+        loop_schedule(l, loop_true_time(l, heap_deadline(&l->timers)));
 }
 
 static struct net_loop *sim_loop_new(struct world *w, unsigned index, uint64_t seed)
@@ -234,7 +236,7 @@ void net_timer_set(struct net_loop *l, struct net_timer *t, usec_t at)
         return;
     }
     heap_put(&l->timers, &t->node, at);
-    at = loop_when(l, at);
+    at = loop_true_time(l, at);
     loop_schedule(l, at > world_now(l->world) ? at : world_now(l->world) + 1);
 }
 
@@ -262,8 +264,8 @@ void net_defer_del(struct net_defer *d)
     list_del(&d->link);
 }
 
-/* Data that was sent to it arrives, although it runs no more turns. */
-static void sim_loop_settle(struct net_loop *l)
+/* Handles all posted messages of a loop that runs no more turns. */
+static void sim_loop_drain(struct net_loop *l)
 {
     while (l->message) {
         struct net_message *m = l->message;
@@ -280,7 +282,7 @@ static void sim_loop_settle(struct net_loop *l)
 void net_loop_turn(struct net_loop *l, usec_t sleep_usec_max)
 {
     (void)sleep_usec_max;
-    sim_loop_settle(l);
+    sim_loop_drain(l);
 }
 
 void net_loop_post(struct net_loop *from, struct net_loop *to, struct net_message *message,
@@ -307,7 +309,7 @@ static void reclaim_message(struct net_loop *here, struct net_message *message)
     mem_free(r);
 }
 
-/* This loop is the only reader: there is no reader after its turn. */
+/* A node has only this loop, so no reader is left after its turn. */
 void net_loop_reclaim(struct net_loop *l, struct net_reclaim *item,
                       void (*fn)(struct net_reclaim *item, void *arg), void *arg)
 {

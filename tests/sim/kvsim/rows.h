@@ -1,4 +1,5 @@
-/* The places of the rows on one node.  SPDX-License-Identifier: Apache-2.0
+/* Checks where the replicas of one node store their rows.
+ * SPDX-License-Identifier: Apache-2.0
  *
  * 1. The spans of a replica are its bounds, without gaps.
  * 2. No two open replicas of a store have a key of one space in common: otherwise one of them could
@@ -12,7 +13,7 @@ static bool span_ends_before(const struct kv_span *a, const struct kv_span *b)
     return a->to.n > 0 && str_cmp(buf_str(&a->to), buf_str(&b->from)) <= 0;
 }
 
-static const char *spans_fault(const struct kv_spans *s, const struct range_bounds *b)
+static const char *spans_error(const struct kv_spans *s, const struct range_bounds *b)
 {
     struct str end = b->is_open ? STR("") : b->end;
     if (!str_eq(buf_str(&s->at[0].from), b->start) ||
@@ -24,7 +25,7 @@ static const char *spans_fault(const struct kv_spans *s, const struct range_boun
     return NULL;
 }
 
-static const char *spans_shared(const struct kv_spans *a, const struct kv_spans *b)
+static const char *spans_overlap_error(const struct kv_spans *a, const struct kv_spans *b)
 {
     for (size_t i = 0; i < a->count; i++)
         for (size_t k = 0; k < b->count; k++)
@@ -35,25 +36,25 @@ static const char *spans_shared(const struct kv_spans *a, const struct kv_spans 
 }
 
 /* The error in the rows of this node's replicas; NULL: none. */
-static const char *rows_fault(const struct kv_loop *l)
+static const char *rows_error(const struct kv_loop *l)
 {
-    const char *bad = NULL;
+    const char *error = NULL;
     list_each(&l->replicas, x)
     {
         struct kv_replica *r = container_of(x, struct kv_replica, link);
-        if (bad || r->life.is_closed || !r->has_range)
+        if (error || r->life.is_closed || !r->has_range)
             continue;
         struct kv_spans s = kv_spans_all(&r->parts, &r->range.bounds);
-        bad = spans_fault(&s, &r->range.bounds);
-        for (struct list *y = x->next; !bad && y != &l->replicas; y = y->next) {
+        error = spans_error(&s, &r->range.bounds);
+        for (struct list *y = x->next; !error && y != &l->replicas; y = y->next) {
             struct kv_replica *o = container_of(y, struct kv_replica, link);
             if (o->life.is_closed || !o->has_range || o->home->store != r->home->store)
                 continue;
             struct kv_spans t = kv_spans_all(&o->parts, &o->range.bounds);
-            bad = spans_shared(&s, &t);
+            error = spans_overlap_error(&s, &t);
             kv_spans_free(&t);
         }
         kv_spans_free(&s);
     }
-    return bad;
+    return error;
 }

@@ -1,8 +1,8 @@
 /* Connections of simulated clients to simulated nodes.  SPDX-License-Identifier: Apache-2.0
  *
  * Bodies of net/stream.h, net/listener.h, net/clock.h and net/random.h, and of net_loop_run. Bytes
- * keep their order and arrive after a while or, when a node has died, never. What a stream has at
- * the end of its loop's turn leaves then, as in a real loop. Node i listens on port i + 1. */
+ * keep their order and arrive after a while or, when a node has died, never. A stream sends its
+ * output at the end of a turn, as in a real loop. Node i listens on port i + 1. */
 #pragma once
 
 #include <errno.h>
@@ -28,18 +28,18 @@ struct net_stream {
     const struct net_stream_ops *ops;
     void *arg;
     struct buf out, in;
-    usec_t sent_at; /* what was sent last arrives then */
+    usec_t last_arrival; /* when the last packet that it sent arrives */
     unsigned paused, refs;
-    bool is_client, is_deaf; /* is_deaf: packets on their way to it were lost */
-    bool is_open, is_closing, is_ended, is_peer_gone, is_pumped;
+    bool is_client, has_lost_input; /* has_lost_input: packets on their way to it were lost */
+    bool is_open, is_closing, is_ended, is_peer_gone, is_process_posted;
     enum net_stream_end why;            /* is_closing: its owner must be notified */
-    uint64_t sent_count, arrived_count; /* flights to it */
+    uint64_t sent_count, arrived_count; /* packets sent to this stream */
     uint64_t read_total, written_total;
     struct net_address from;
-    unsigned node; /* between clients and this one */
+    unsigned node; /* the node at the server end */
 };
 
-struct pump_message {
+struct stream_message {
     struct net_message message;
     struct net_stream *stream;
 };
@@ -70,7 +70,7 @@ static struct net_stream *net_stream_make(struct net_loop *l)
     return s;
 }
 
-static void stream_pump_soon(struct net_stream *s);
+static void stream_process_soon(struct net_stream *s);
 
 static void stream_close(struct net_stream *s, enum net_stream_end why);
 
@@ -78,21 +78,21 @@ static void stream_close(struct net_stream *s, enum net_stream_end why);
 
 #define STREAM_HELD_USEC (3 * USEC_SEC) /* then TCP gives up */
 
-struct flight {
+struct tcp_packet {
     struct net_stream *to, *from; /* from: NULL when it has ended */
     struct buf bytes;
     usec_t sent;
-    uint64_t place;
+    uint64_t seq;
     bool is_end;
 };
 
-/* The delay between clients and a node, in the direction to s. */
+/* Whether the link between the clients and the node is cut in the direction to s. */
 static bool stream_is_cut(const struct net_stream *s)
 {
     return sim_world->client_cut[s->node][s->is_client ? 1 : 0];
 }
 
-static void flight_free(struct flight *f)
+static void tcp_packet_free(struct tcp_packet *f)
 {
     buf_deinit(&f->bytes);
     stream_unref(f->to);
@@ -101,73 +101,75 @@ static void flight_free(struct flight *f)
     mem_free(f);
 }
 
-/* Tells the sender that its packet was lost, or sent to an ended process. */
-static void flight_is_lost(struct flight *f)
+/* Resets the connection of the sender: its packet was lost, or reached a closed stream. */
+static void tcp_packet_drop(struct tcp_packet *f)
 {
     if (f->from && !f->from->is_ended)
         stream_close(f->from, NET_STREAM_END_ERROR);
-    flight_free(f);
+    tcp_packet_free(f);
 }
 
-static void flight_arrives(struct world_event *ev)
+/* Delivers a packet in order.  On a cut link it is retried until TCP would give up. */
+static void tcp_packet_arrives(struct world_event *ev)
 {
-    struct flight *f = ev->a;
+    struct tcp_packet *f = ev->a;
     struct net_stream *s = f->to;
     struct world *w = sim_world;
     if (stream_is_cut(s) && !w->is_over) {
-        if (!w->is_patient && w->now > f->sent + STREAM_HELD_USEC) {
-            s->is_deaf = true; /* the rest of the stream is lost as well */
+        if (!w->survives_cuts && w->now > f->sent + STREAM_HELD_USEC) {
+            s->has_lost_input = true; /* the rest of the stream is lost as well */
             if (f->is_end && s->is_client && !s->is_ended)
                 stream_close(s, NET_STREAM_END_TIMEOUT); /* TCP checks whether the node is alive */
-            flight_is_lost(f);
+            tcp_packet_drop(f);
             return;
         }
-        world_at(w, w->now + 50 * USEC_MSEC, flight_arrives, f, NULL);
+        world_at(w, w->now + 50 * USEC_MSEC, tcp_packet_arrives, f, NULL);
         return;
     }
-    if (s->is_ended || s->is_deaf) {
-        flight_is_lost(f);
+    if (s->is_ended || s->has_lost_input) {
+        tcp_packet_drop(f);
         return;
     }
-    if (f->place != s->arrived_count) { /* earlier packets are still delayed */
-        world_at(w, w->now + USEC_MSEC, flight_arrives, f, NULL);
+    if (f->seq != s->arrived_count) { /* earlier packets are still delayed */
+        world_at(w, w->now + USEC_MSEC, tcp_packet_arrives, f, NULL);
         return;
     }
     s->arrived_count++;
     buf_put_str(&s->in, buf_str(&f->bytes));
     s->is_peer_gone = s->is_peer_gone || f->is_end;
-    stream_pump_soon(s);
-    flight_free(f);
+    stream_process_soon(s);
+    tcp_packet_free(f);
 }
 
-static void stream_put(struct net_stream *s, bool is_end)
+/* Sends the output buffer to the peer as one packet; is_end: as the last one. */
+static void stream_transmit(struct net_stream *s, bool is_end)
 {
     struct world *w = sim_world;
     usec_t at = w->now + 20 + rng_below(&w->rng, 300);
     if (!s->peer)
         return;
-    struct flight *f = mem_new(sizeof *f);
+    struct tcp_packet *f = mem_new(sizeof *f);
     f->to = stream_ref(s->peer);
     f->from = is_end ? NULL : stream_ref(s);
     f->sent = w->now;
-    f->place = s->peer->sent_count++;
+    f->seq = s->peer->sent_count++;
     f->is_end = is_end;
     buf_put_str(&f->bytes, buf_str(&s->out));
     s->written_total += s->out.n;
     s->out.n = 0;
-    s->sent_at = at > s->sent_at ? at : s->sent_at + 1;
-    world_at(w, s->sent_at, flight_arrives, f, NULL);
+    s->last_arrival = at > s->last_arrival ? at : s->last_arrival + 1;
+    world_at(w, s->last_arrival, tcp_packet_arrives, f, NULL);
 }
 
-/* From now on, its owner gets no callbacks. */
-static void stream_leave(struct net_stream *s)
+/* Ends a stream without a callback, sends the end to its peer and drops the loop's reference. */
+static void stream_detach(struct net_stream *s)
 {
     must(!s->is_ended);
     s->is_ended = true;
     list_del(&s->link);
     list_del(&s->written);
     if (s->peer)
-        stream_put(s, true);
+        stream_transmit(s, true);
     if (s->peer)
         stream_unref(s->peer);
     s->peer = NULL;
@@ -178,13 +180,14 @@ static void stream_end(struct net_stream *s, enum net_stream_end why)
 {
     const struct net_stream_ops *ops = s->ops;
     stream_ref(s);
-    stream_leave(s);
+    stream_detach(s);
     if (ops)
         ops->closed(s->arg, s, why);
     stream_unref(s);
 }
 
-static void stream_pump(struct net_stream *s)
+/* Passes the input to the owner, then ends the stream if either side has closed it. */
+static void stream_process(struct net_stream *s)
 {
     while (!s->is_ended && !s->is_closing && s->paused == 0 && s->in.n > 0 && s->ops) {
         size_t used = s->ops->read(s->arg, s, s->in.p, s->in.n);
@@ -202,26 +205,26 @@ static void stream_pump(struct net_stream *s)
         stream_end(s, NET_STREAM_END_PEER);
 }
 
-static void stream_pumped(struct net_loop *here, struct net_message *message)
+static void on_stream_process(struct net_loop *here, struct net_message *message)
 {
-    struct pump_message *m = container_of(message, struct pump_message, message);
+    struct stream_message *m = container_of(message, struct stream_message, message);
     struct net_stream *s = m->stream;
     (void)here;
-    s->is_pumped = false;
+    s->is_process_posted = false;
     if (!s->is_ended)
-        stream_pump(s);
+        stream_process(s);
     mem_free(m);
     stream_unref(s);
 }
 
-static void stream_pump_soon(struct net_stream *s)
+static void stream_process_soon(struct net_stream *s)
 {
-    if (s->is_pumped)
+    if (s->is_process_posted)
         return;
-    struct pump_message *m = mem_new(sizeof *m);
-    s->is_pumped = true;
+    struct stream_message *m = mem_new(sizeof *m);
+    s->is_process_posted = true;
     m->stream = stream_ref(s);
-    net_loop_post(s->loop, s->loop, &m->message, stream_pumped);
+    net_loop_post(s->loop, s->loop, &m->message, on_stream_process);
 }
 
 static void streams_flush(struct net_loop *l)
@@ -230,10 +233,10 @@ static void streams_flush(struct net_loop *l)
     {
         struct net_stream *s = container_of(x, struct net_stream, written);
         if (!s->is_open)
-            continue; /* when it is */
+            continue; /* sent once it is connected */
         list_del(x);
         if (s->out.n > 0)
-            stream_put(s, false);
+            stream_transmit(s, false);
     }
 }
 
@@ -278,7 +281,7 @@ void net_stream_resume(struct net_stream *s)
 {
     must(s->paused > 0);
     if (--s->paused == 0)
-        stream_pump_soon(s);
+        stream_process_soon(s);
 }
 
 void net_stream_budget_set(struct net_stream *s, struct budget *b)
@@ -307,7 +310,7 @@ static void stream_close(struct net_stream *s, enum net_stream_end why)
         return;
     s->is_closing = true;
     s->why = why;
-    stream_pump_soon(s);
+    stream_process_soon(s);
 }
 
 void net_stream_close(struct net_stream *s)
@@ -315,7 +318,7 @@ void net_stream_close(struct net_stream *s)
     stream_close(s, NET_STREAM_END_CLOSED);
 }
 
-static void close_is_due(struct world_event *ev)
+static void on_close_timer(struct world_event *ev)
 {
     struct net_stream *s = ev->a;
     if (!s->is_ended)
@@ -325,7 +328,7 @@ static void close_is_due(struct world_event *ev)
 
 void net_stream_close_later(struct net_stream *s, usec_t delay_usec)
 {
-    world_at(sim_world, sim_world->now + delay_usec, close_is_due, stream_ref(s), NULL);
+    world_at(sim_world, sim_world->now + delay_usec, on_close_timer, stream_ref(s), NULL);
 }
 
 void net_stream_abort(struct net_stream *s)
@@ -337,7 +340,7 @@ void net_stream_abort(struct net_stream *s)
 void net_stream_forget(struct net_stream *s)
 {
     s->ops = NULL;
-    stream_leave(s);
+    stream_detach(s);
 }
 
 uint64_t net_stream_sent_position(const struct net_stream *s)
@@ -403,24 +406,25 @@ bool net_stream_is_revoked(const struct net_stream *s)
 
 static void stream_accepted(struct net_loop *here, struct net_message *message)
 {
-    struct pump_message *m = container_of(message, struct pump_message, message);
+    struct stream_message *m = container_of(message, struct stream_message, message);
     struct net_stream *s = m->stream;
     struct net_listener *n = here->listener;
     if (!s->is_ended && n)
         n->conf.accepted(n->conf.arg, here, s);
     else if (!s->is_ended)
-        stream_leave(s);
+        stream_detach(s);
     mem_free(m);
     stream_unref(s);
 }
 
-static void stream_connects(struct world_event *ev)
+/* A connection attempt reaches the node; ev->u counts the retries. */
+static void on_connect_attempt(struct world_event *ev)
 {
     struct net_stream *c = ev->a;
     struct sim_node *n = &sim_world->node[c->node];
     if (!c->is_ended && (sim_world->client_cut[c->node][0] || sim_world->client_cut[c->node][1])) {
         if (ev->u++ < 20) { /* SYN is repeated for a while */
-            world_at(sim_world, sim_world->now + 50 * USEC_MSEC, stream_connects, c, NULL)->u =
+            world_at(sim_world, sim_world->now + 50 * USEC_MSEC, on_connect_attempt, c, NULL)->u =
                 ev->u;
             return;
         }
@@ -432,7 +436,7 @@ static void stream_connects(struct world_event *ev)
         s->is_open = c->is_open = true;
         s->node = c->node;
         (void)!net_address_parse(STR("127.0.0.1:1"), &s->from);
-        struct pump_message *m = mem_new(sizeof *m);
+        struct stream_message *m = mem_new(sizeof *m);
         m->stream = stream_ref(s);
         net_loop_post(n->loop, n->loop, &m->message, stream_accepted);
         loop_schedule(c->loop, sim_world->now + 1);
@@ -449,7 +453,7 @@ int net_stream_connect(struct net_loop *l, const struct net_address *to,
     net_stream_set(s, conf->ops, conf->arg);
     s->node = net_address_port(to) - 1u;
     s->is_client = true;
-    world_at(sim_world, sim_world->now + 100, stream_connects, stream_ref(s), NULL);
+    world_at(sim_world, sim_world->now + 100, on_connect_attempt, stream_ref(s), NULL);
     *out_stream = s;
     return 0;
 }
@@ -469,7 +473,7 @@ int net_listener_new(struct net_loop *accept_loop, const struct net_listener_con
 
 void net_listener_begin(struct net_listener *n)
 {
-    (void)n; /* none waits here */
+    (void)n; /* no connection waits for this call */
 }
 
 void net_listener_stop(struct net_listener *n)

@@ -2,7 +2,7 @@
  * detection.  SPDX-License-Identifier: Apache-2.0
  *
  * kv, raft, range, balance, log and state are the real ones; this directory replaces net and cluster.
- * The simulator defines the load and what runs on top: it fills struct world_game and includes this
+ * The simulator defines the load and what runs on top: it fills struct world_app and includes this
  * file once.  After every turn of a node, each of its replicas is checked: one leader per range and
  * term, the invariants of raft and range, its rows (rows.h), no log compacted too far. */
 #pragma once
@@ -12,7 +12,6 @@
 
 #include "sim/kvsim/cluster.h"
 #include "sim/kvsim/net.h"
-
 #include "engine/fs.h"
 #include "gossip/clock.h"
 #include "kv/replica_priv.h"
@@ -24,20 +23,19 @@
 
 struct sim_node {
     bool is_up;
-    uint64_t life;
-    uint8_t disk_number;  /* incremented for an empty disk, which has another identity */
-    usec_t stalled_until; /* the disk is idle until then */
-    usec_t held_until;    /* rows are not written before */
-    usec_t paused_until;  /* its process is paused until then */
-    usec_t
-        healthy_since; /* it runs, and reaches the others and its clients; USEC_NEVER: it does not */
-    usec_t in_touch_since; /* the time of its last contact with the cluster, or earlier */
-    bool is_failing;       /* the next sync fails */
-    bool is_killed;        /* the process ends, the machine does not */
+    uint64_t boot_id;       /* counts the starts of its process */
+    uint8_t disk_number;    /* incremented for an empty disk, which has another identity */
+    usec_t stalled_until;   /* the disk is idle until then */
+    usec_t rows_held_until; /* rows are not written before */
+    usec_t paused_until;    /* its process is paused until then */
+    usec_t healthy_since;   /* it runs and reaches nodes and clients; USEC_NEVER: it does not */
+    usec_t in_touch_since;  /* the time of its last contact with the cluster, or earlier */
+    bool must_fail_sync;    /* the next sync fails */
+    bool is_killed;         /* the process ends, the machine does not */
     struct sim_clock clock;
-    int64_t wall_error;          /* of its wall clock, which operators and programs set */
-    struct gossip_clock time;    /* its offset to the cluster time */
-    usec_t time_kept, wall_kept; /* on its disk: the two of one moment */
+    int64_t wall_error;            /* of its wall clock, which operators and programs set */
+    struct gossip_clock time;      /* its offset to the cluster time */
+    usec_t saved_time, saved_wall; /* cluster and wall time of one moment, on disk */
     struct engine_fs_mem *fs;
     struct engine_fs fs_ops;
     struct engine_mem *mem[SIM_STORE_MAX]; /* rows of each store, in the order of requests */
@@ -48,14 +46,14 @@ struct sim_node {
     struct cluster_link link;
     struct cluster_view *cluster_views[1];
     struct kv *kv;
-    void *app; /* what runs on top */
-    struct world_event *disk;
-    bool is_disk_idle;     /* its turn may be earlier */
-    uint64_t shape;        /* hash of its replicas: their ranges and bounds */
-    uint64_t checked[256]; /* state of a replica at its last check, by its identity */
+    void *app;                /* what runs on top */
+    struct world_event *disk; /* the next disk_turn */
+    bool is_disk_idle;        /* so new work may move disk_turn forward */
+    uint64_t bounds_hash;     /* of its replicas, at the last check */
+    uint64_t checked[256];    /* state of a replica at its last check, by its identity */
 };
 
-struct seen { /* (tag, applied) or (tag, term) and its value */
+struct seen { /* the first value that was seen for the key (a, b) */
     uint64_t a, b, value;
 };
 
@@ -63,7 +61,7 @@ struct world_app {
     void (*stores)(struct sim_node *n);                      /* between kv_new and kv_start */
     void (*started)(struct sim_node *n);                     /* after kv_start */
     void (*ended)(struct sim_node *n);                       /* kv is gone, the loop still there */
-    void (*check)(struct sim_node *n, struct kv_replica *r); /* a ready one, after a turn */
+    void (*check)(struct sim_node *n, struct kv_replica *r); /* each ready replica, after a turn */
 };
 
 struct world {
@@ -74,37 +72,35 @@ struct world {
     uint64_t seed;
     unsigned node_count;
     struct sim_node node[SIM_NODE_MAX];
-    bool cut[SIM_NODE_MAX][SIM_NODE_MAX];
-    usec_t cut_since[SIM_NODE_MAX][SIM_NODE_MAX]; /* unreachable since */
-    usec_t last[SIM_NODE_MAX][SIM_NODE_MAX];
-    usec_t broke[SIM_NODE_MAX][SIM_NODE_MAX]; /* messages from before are lost */
+    bool cut[SIM_NODE_MAX][SIM_NODE_MAX];            /* [from][to], like all such arrays */
+    usec_t cut_since[SIM_NODE_MAX][SIM_NODE_MAX];    /* unreachable since */
+    usec_t last_arrival[SIM_NODE_MAX][SIM_NODE_MAX]; /* of an ordered packet */
+    usec_t broken_at[SIM_NODE_MAX][SIM_NODE_MAX];    /* earlier packets are lost */
     uint64_t sent_count[SIM_NODE_MAX][SIM_NODE_MAX], arrived_count[SIM_NODE_MAX][SIM_NODE_MAX];
-    usec_t lag[SIM_NODE_MAX][SIM_NODE_MAX];    /* a slow link */
-    /* until then the first one counts the second one as dead */
-    usec_t rumour[SIM_NODE_MAX][SIM_NODE_MAX];
-    usec_t rumoured_at;                        /* when the last one began */
+    usec_t lag[SIM_NODE_MAX][SIM_NODE_MAX];               /* a slow link */
+    usec_t false_death_until[SIM_NODE_MAX][SIM_NODE_MAX]; /* [i][k]: i takes k for dead */
+    usec_t false_death_at;                                /* when the last false death began */
     bool client_cut[SIM_NODE_MAX][2]; /* between clients and this node: 0 to it, 1 from it */
     bool is_indirect;                 /* members that are reached through a third node are alive */
-    bool is_patient; /* client connections survive a partition: delayed data arrives after it */
-    uint32_t loss, doubling, slow; /* per million */
-    uint32_t stops;                /* pauses of a process per million turns */
-    usec_t heals_at;               /* the last failure of one node is over by then */
-    usec_t resumed_at;             /* the last time when a paused process continued */
-    bool is_chaos, is_over;
-    bool is_calm;         /* no load: disks are checked rarely */
+    bool survives_cuts; /* client connections survive a partition: delayed data arrives after it */
+    uint32_t loss_ppm, dup_ppm, slow_ppm; /* of packets between nodes */
+    uint32_t stall_ppm;                   /* pauses of a process per million turns */
+    usec_t heals_at;                      /* the last failure of one node is over by then */
+    usec_t resumed_at;                    /* the last time when a paused process continued */
+    bool is_chaos, is_over;               /* is_chaos: the phase with faults is running */
+    bool is_idle;                         /* no load: disks are checked rarely */
     unsigned check_turns; /* replicas are checked after every so many turns; 0: after each */
     size_t snapshot_bytes_per_sec, snapshot_part_bytes; /* of snapshots; 0: as usual */
-    usec_t hold;      /* rows are held back for at most this long */
-    usec_t hibernate; /* idle time after which a range hibernates; USEC_NEVER: it does not */
-    struct map hashes, leaders;
-    struct map boots; /* (replica, node and life): committed as far as was known at the start */
-    uint64_t trace;
+    usec_t row_hold_max; /* rows are held back for at most this long */
+    usec_t hibernate;    /* idle time after which a range hibernates; USEC_NEVER: it does not */
+    struct map hashes, leaders; /* struct seen, by (range, index) and (range, term) */
+    struct map boots; /* struct seen: the commit index at the start, by (replica, process) */
+    uint64_t trace;   /* a hash of the run */
     unsigned crashes;
-    const char *failed;
+    const char *failed; /* the first failure; NULL: none */
     bool is_verbose;
     unsigned canary; /* 0, or the injected fault: failures are not printed then */
-    bool is_fifo; /* calls and casts of a pair of nodes keep their order and are never doubled, as
-                     over TCP */
+    bool is_fifo; /* as over TCP: packets between two nodes keep their order and are not doubled */
 };
 
 static void fail(struct world *w, const char *why)
@@ -151,9 +147,9 @@ static struct rng *world_rng(struct world *w)
     return &w->rng;
 }
 
-static uint32_t world_stops(const struct world *w)
+static uint32_t world_stall_ppm(const struct world *w)
 {
-    return w->is_chaos ? w->stops : 0;
+    return w->is_chaos ? w->stall_ppm : 0;
 }
 
 static struct uuid world_uuid(const struct world *w, unsigned node)
@@ -177,70 +173,70 @@ static usec_t world_arrival(struct world *w, unsigned from, unsigned to, bool is
 {
     is_ordered = is_ordered || w->is_fifo;
     if ((w->cut[from][to] && !w->is_fifo) || !w->node[to].is_up ||
-        (!is_ordered && rng_chance(&w->rng, w->loss)))
+        (!is_ordered && rng_chance(&w->rng, w->loss_ppm)))
         return USEC_NEVER;
     usec_t at = w->now + 50 + rng_below(&w->rng, 500) + w->lag[from][to];
-    if (rng_chance(&w->rng, w->slow))
+    if (rng_chance(&w->rng, w->slow_ppm))
         at += rng_below(&w->rng, 100 * USEC_MSEC);
     if (is_ordered) {
-        at = at > w->last[from][to] ? at : w->last[from][to] + 1;
-        w->last[from][to] = at;
+        at = at > w->last_arrival[from][to] ? at : w->last_arrival[from][to] + 1;
+        w->last_arrival[from][to] = at;
     }
     return at;
 }
 
-static uint64_t world_place(struct world *w, unsigned from, unsigned to)
+static uint64_t world_next_seq(struct world *w, unsigned from, unsigned to)
 {
     return w->sent_count[from][to]++;
 }
 
 /* Packets in flight during a partition: TCP retries for a while, then the connection breaks, and
  * its data is lost. Delayed packets keep their order. */
-static usec_t world_hold(struct world *w, unsigned from, unsigned to, usec_t sent, uint64_t place)
+static usec_t world_retry_at(struct world *w, unsigned from, unsigned to, usec_t sent, uint64_t seq)
 {
-    if (w->node[to].is_up && w->node[to].loop->stopped_until > w->now)
-        return w->node[to].loop->stopped_until;
+    if (w->node[to].is_up && w->node[to].loop->stalled_until > w->now)
+        return w->node[to].loop->stalled_until;
     if (!w->is_fifo || w->is_over)
         return 0;
-    if (world_paused(w, to) != 0) /* its kernel accepts it */
-        return world_paused(w, to) + 1;
+    if (world_paused_until(w, to) != 0) /* its kernel accepts it */
+        return world_paused_until(w, to) + 1;
     if (w->cut[from][to] && w->now > sent + 3 * USEC_SEC)
-        w->broke[from][to] = w->broke[to][from] = w->now;
-    if (w->cut[from][to] && sent > w->broke[from][to])
+        w->broken_at[from][to] = w->broken_at[to][from] = w->now;
+    if (w->cut[from][to] && sent > w->broken_at[from][to])
         return w->now + 50 * USEC_MSEC;
-    if (place != w->arrived_count[from][to])
+    if (seq != w->arrived_count[from][to])
         return w->now + USEC_MSEC;
     w->arrived_count[from][to]++;
-    return sent <= w->broke[from][to] ? USEC_NEVER : 0;
+    return sent <= w->broken_at[from][to] ? USEC_NEVER : 0;
 }
 
-static usec_t world_paused(const struct world *w, unsigned node)
+static usec_t world_paused_until(const struct world *w, unsigned node)
 {
     return w->now < w->node[node].paused_until ? w->node[node].paused_until : 0;
 }
 
-static usec_t world_held(struct world *w, unsigned from, unsigned to)
+static usec_t world_requeue_at(struct world *w, unsigned from, unsigned to)
 {
-    usec_t at = world_paused(w, to) + 1;
-    w->last[from][to] = at > w->last[from][to] ? at : w->last[from][to] + 1;
-    return w->last[from][to];
+    usec_t at = world_paused_until(w, to) + 1;
+    w->last_arrival[from][to] = at > w->last_arrival[from][to] ? at : w->last_arrival[from][to] + 1;
+    return w->last_arrival[from][to];
 }
 
 static bool world_is_doubled(struct world *w)
 {
-    return !w->is_fifo && rng_chance(&w->rng, w->doubling);
+    return !w->is_fifo && rng_chance(&w->rng, w->dup_ppm);
 }
 
-struct spread {
+struct row_update {
     unsigned from, to;
-    uint64_t life;
+    uint64_t boot_id;
     uint8_t space;
     struct buf key, value;
     bool is_gone, was_held;
 };
 
-/* The owner's current value: versions prevent that a delayed one replaces it. */
-static void spread_renew(struct spread *s, const struct sim_node *from)
+/* Takes the owner's current value: in gossip, a delayed update never replaces a newer one. */
+static void row_update_refresh(struct row_update *s, const struct sim_node *from)
 {
     struct uuid owner = world_uuid(from->cluster_view.world, s->from);
     const struct cluster_row *row =
@@ -251,23 +247,23 @@ static void spread_renew(struct spread *s, const struct sim_node *from)
         buf_put_str(&s->value, row->value);
 }
 
-static void spread_arrives(struct world_event *ev)
+static void row_update_arrives(struct world_event *ev)
 {
-    struct spread *s = ev->a;
+    struct row_update *s = ev->a;
     struct world *w = ev->b;
     struct sim_node *n = &w->node[s->to], *from = &w->node[s->from];
-    if (from->is_up && from->life == s->life && s->to != s->from &&
-        (w->cut[s->from][s->to] || world_paused(w, s->to) != 0)) {
+    if (from->is_up && from->boot_id == s->boot_id && s->to != s->from &&
+        (w->cut[s->from][s->to] || world_paused_until(w, s->to) != 0)) {
         s->was_held = true;
-        world_at(w, w->now + USEC_SEC, spread_arrives, s, w); /* gossip finds another path later */
+        world_at(w, w->now + USEC_SEC, row_update_arrives, s, w); /* gossip retries later */
         return;
     }
-    if (s->was_held && from->is_up && from->life == s->life)
-        spread_renew(s, from);
-    if (n->is_up && from->is_up && from->life == s->life) {
+    if (s->was_held && from->is_up && from->boot_id == s->boot_id)
+        row_update_refresh(s, from);
+    if (n->is_up && from->is_up && from->boot_id == s->boot_id) {
         struct str value = buf_str(&s->value);
-        cluster_view_row(&n->cluster_view, s->from, s->space, buf_str(&s->key),
-                         s->is_gone ? NULL : &value);
+        cluster_view_set_row(&n->cluster_view, s->from, s->space, buf_str(&s->key),
+                             s->is_gone ? NULL : &value);
     }
     buf_deinit(&s->key);
     buf_deinit(&s->value);
@@ -278,24 +274,27 @@ static void world_row_put(struct world *w, unsigned node, uint8_t space, struct 
                           const struct str *value)
 {
     for (unsigned i = 0; i < w->node_count; i++) {
-        struct spread *s = mem_new(sizeof *s);
-        *s = (struct spread){
-            .from = node, .to = i, .life = w->node[node].life, .space = space, .is_gone = !value};
+        struct row_update *s = mem_new(sizeof *s);
+        *s = (struct row_update){.from = node,
+                                 .to = i,
+                                 .boot_id = w->node[node].boot_id,
+                                 .space = space,
+                                 .is_gone = !value};
         buf_put_str(&s->key, key);
         if (value)
             buf_put_str(&s->value, *value);
         /* one delay per pair, so that rows of one owner keep their order */
-        world_at(w, w->now + (i == node ? 10 : 200 * USEC_MSEC), spread_arrives, s, w);
+        world_at(w, w->now + (i == node ? 10 : 200 * USEC_MSEC), row_update_arrives, s, w);
     }
 }
 
 static bool is_linked(const struct world *w, unsigned i, unsigned k)
 {
     return w->node[i].is_up && w->node[k].is_up && !w->cut[i][k] && !w->cut[k][i] &&
-           world_paused(w, i) == 0 && world_paused(w, k) == 0;
+           world_paused_until(w, i) == 0 && world_paused_until(w, k) == 0;
 }
 
-static bool is_reached(const struct world *w, unsigned i, unsigned k)
+static bool can_reach(const struct world *w, unsigned i, unsigned k)
 {
     if (i == k || is_linked(w, i, k))
         return true;
@@ -305,20 +304,20 @@ static bool is_reached(const struct world *w, unsigned i, unsigned k)
     return false;
 }
 
-static void time_look(struct sim_node *n);
+static void time_tick(struct sim_node *n);
 
-/* Updates the member states: reachability, noticed with a delay, and reports of others. */
+/* The failure detector of all nodes: notices lost links after 3 s, and false deaths at once. */
 static void members_tick(struct world_event *ev)
 {
     struct world *w = ev->b;
     for (unsigned i = 0; i < w->node_count; i++)
         for (unsigned k = 0; k < w->node_count; k++) {
             struct sim_node *n = &w->node[i];
-            if (world_paused(w, i) != 0)
+            if (world_paused_until(w, i) != 0)
                 continue;
-            bool is_rumoured = i != k && w->now < w->rumour[i][k];
-            bool reach = is_reached(w, i, k) && !is_rumoured;
-            if (reach)
+            bool is_false_death = i != k && w->now < w->false_death_until[i][k];
+            bool is_reachable = can_reach(w, i, k) && !is_false_death;
+            if (is_reachable)
                 w->cut_since[i][k] = 0;
             else if (w->cut_since[i][k] == 0)
                 w->cut_since[i][k] = w->now;
@@ -326,41 +325,41 @@ static void members_tick(struct world_event *ev)
                 continue;
             struct cluster_member *m = &n->cluster_view.member[k];
             bool is_live = m->state == CLUSTER_ST_ALIVE;
-            if (reach && (!is_live || m->epoch != w->node[k].life)) {
+            if (is_reachable && (!is_live || m->epoch != w->node[k].boot_id)) {
                 if (is_live) {
-                    cluster_view_event(&n->cluster_view, &(struct cluster_event){
-                                                             .kind = CLUSTER_EV_DOWN, .member = m});
+                    cluster_view_emit(&n->cluster_view, &(struct cluster_event){
+                                                            .kind = CLUSTER_EV_DOWN, .member = m});
                     if (i != k)
-                        cluster_view_rows_gone(&n->cluster_view, k); /* those of its former life */
+                        cluster_view_drop_rows(&n->cluster_view, k); /* of its last process */
                 }
                 m->uuid = world_uuid(w, k);
-                m->flaps = m->epoch == w->node[k].life ? m->flaps + 1 : 0;
+                m->flaps = m->epoch == w->node[k].boot_id ? m->flaps + 1 : 0;
                 m->state = CLUSTER_ST_ALIVE;
-                m->epoch = w->node[k].life;
+                m->epoch = w->node[k].boot_id;
                 m->since = sim_clock_at(&n->clock, w->now);
                 if (i != k)
                     n->cluster_view.is_joined = true;
-                cluster_view_event(&n->cluster_view,
-                                   &(struct cluster_event){.kind = CLUSTER_EV_UP, .member = m});
+                cluster_view_emit(&n->cluster_view,
+                                  &(struct cluster_event){.kind = CLUSTER_EV_UP, .member = m});
                 if (i != k) /* anti-entropy: its rows, from its own view */
                     for (size_t r = 0; r < w->node[k].cluster_view.row_count; r++) {
                         const struct cluster_row *row = &w->node[k].cluster_view.row[r]->row;
                         if (uuid_eq(&row->owner, &m->uuid))
-                            cluster_view_row(&n->cluster_view, k, row->space, row->key,
-                                             &row->value);
+                            cluster_view_set_row(&n->cluster_view, k, row->space, row->key,
+                                                 &row->value);
                     }
-            } else if (!reach && is_live &&
-                       (is_rumoured || w->now > w->cut_since[i][k] + 3 * USEC_SEC)) {
+            } else if (!is_reachable && is_live &&
+                       (is_false_death || w->now > w->cut_since[i][k] + 3 * USEC_SEC)) {
                 m->state = CLUSTER_ST_DEAD;
                 m->since = sim_clock_at(&n->clock, w->now);
-                cluster_view_event(&n->cluster_view,
-                                   &(struct cluster_event){.kind = CLUSTER_EV_DOWN, .member = m});
-                cluster_view_rows_gone(&n->cluster_view, k);
+                cluster_view_emit(&n->cluster_view,
+                                  &(struct cluster_event){.kind = CLUSTER_EV_DOWN, .member = m});
+                cluster_view_drop_rows(&n->cluster_view, k);
             }
         }
     for (unsigned i = 0; i < w->node_count; i++)
-        if (w->node[i].is_up && world_paused(w, i) == 0)
-            time_look(&w->node[i]);
+        if (w->node[i].is_up && world_paused_until(w, i) == 0)
+            time_tick(&w->node[i]);
     if (!w->is_over)
         world_at(w, w->now + 500 * USEC_MSEC, members_tick, NULL, w);
 }
@@ -373,8 +372,8 @@ static bool seen_eq(const void *item, const void *key)
     return x->a == y->a && x->b == y->b;
 }
 
-/* The value once seen for (a, b), or this one. */
-static uint64_t seen_value(struct map *m, uint64_t a, uint64_t b, uint64_t value)
+/* Returns the first value recorded for (a, b); records this one if there is none. */
+static uint64_t first_seen(struct map *m, uint64_t a, uint64_t b, uint64_t value)
 {
     struct seen key = {a, b, value};
     uint64_t h = hash_u64(a ^ hash_u64(b));
@@ -386,32 +385,31 @@ static uint64_t seen_value(struct map *m, uint64_t a, uint64_t b, uint64_t value
     return value;
 }
 
-/* Of this replica only: a replacement starts again. */
-static uint64_t boot_key(const struct kv_replica *r)
+/* Identifies a replica; its replacement has another key. */
+static uint64_t replica_key(const struct kv_replica *r)
 {
     return r->tag ^ hash_u64(r->id);
 }
 
 #include "sim/kvsim/checks.h"
 
-static void disk_look(struct sim_node *n);
+static void disk_wake(struct sim_node *n);
 
-static void on_turned(void *arg)
+static void on_turn_end(void *arg)
 {
     struct sim_node *n = arg;
-    uint64_t shape = 0;
-    disk_look(n);
+    uint64_t hash = 0;
+    disk_wake(n);
     list_each(&n->kv->loop[0].replicas, x)
     {
         struct kv_replica *r = container_of(x, struct kv_replica, link);
         check_replica(n->cluster_view.world, n, r);
-        shape =
-            hash_u64(shape ^ r->tag ^ r->range.version.boundary ^ (r->life.is_closed ? 1u : 0u));
+        hash = hash_u64(hash ^ r->tag ^ r->range.version.boundary ^ (r->life.is_closed ? 1u : 0u));
     }
-    const char *bad = shape != n->shape ? rows_fault(&n->kv->loop[0]) : NULL;
-    if (bad)
-        fail(n->cluster_view.world, bad);
-    n->shape = shape;
+    const char *error = hash != n->bounds_hash ? rows_error(&n->kv->loop[0]) : NULL;
+    if (error)
+        fail(n->cluster_view.world, error);
+    n->bounds_hash = hash;
 }
 
 /* ---- nodes ----------------------------------------------------------------------------------- */
@@ -444,15 +442,15 @@ static void on_log(void *arg, enum log_level level, const char *event, struct st
 static void node_down(struct world *w, unsigned i, bool is_clean);
 static void restart(struct world_event *ev);
 
-/* A sync fails: the process ends before it reports unsynced data as durable. */
-static bool disk_fails(struct sim_node *n)
+/* Fails the pending sync, which ends the process; it restarts later.  False: no sync is pending. */
+static bool disk_fail_sync(struct sim_node *n)
 {
     struct world *w = n->cluster_view.world;
     struct engine_log_stats st;
     engine_log_stats(n->kv->log, &st);
     if (st.queue_bytes == 0)
-        return false; /* no sync now */
-    n->is_failing = false;
+        return false;
+    n->must_fail_sync = false;
     n->kv->is_stopping = true;
     engine_fs_mem_set(n->fs, &(struct engine_fs_mem_fault){.sync_error_per_million = 1000000});
     (void)engine_log_step(n->kv->log);
@@ -466,7 +464,7 @@ static bool disk_fails(struct sim_node *n)
 
 static void disk_turn(struct world_event *ev);
 
-static void disk_at(struct sim_node *n, usec_t at, bool is_idle)
+static void disk_schedule(struct sim_node *n, usec_t at, bool is_idle)
 {
     if (n->disk)
         world_move(n->cluster_view.world, n->disk, at);
@@ -475,14 +473,15 @@ static void disk_at(struct sim_node *n, usec_t at, bool is_idle)
     n->is_disk_idle = is_idle;
 }
 
-/* After a turn of its node, the disk writes until no work is left. */
-static void disk_look(struct sim_node *n)
+/* Schedules a disk_turn soon, unless one is due soon already. */
+static void disk_wake(struct sim_node *n)
 {
     struct world *w = n->cluster_view.world;
     if (!n->disk || n->is_disk_idle)
-        disk_at(n, w->now + 100 + rng_below(&w->rng, w->is_calm ? 100000 : 3000), false);
+        disk_schedule(n, w->now + 100 + rng_below(&w->rng, w->is_idle ? 100000 : 3000), false);
 }
 
+/* Does the pending disk work of a node, unless its disk stalls or its process is paused. */
 static void disk_turn(struct world_event *ev)
 {
     struct sim_node *n = ev->a;
@@ -491,22 +490,22 @@ static void disk_turn(struct world_event *ev)
     n->disk = NULL;
     if (w->now < n->stalled_until || w->now < n->paused_until) {
         usec_t at = n->stalled_until > n->paused_until ? n->stalled_until : n->paused_until;
-        disk_at(n, at, false);
+        disk_schedule(n, at, false);
         return;
     }
-    if (n->is_failing && disk_fails(n))
+    if (n->must_fail_sync && disk_fail_sync(n))
         return;
-    if (w->now < n->held_until) {
+    if (w->now < n->rows_held_until) {
         (void)engine_log_step(n->kv->log);
     } else {
-        while ((has_more = kv_disk_step(n->kv)) && w->hold > 0)
-            continue; /* all that was held */
-        n->held_until = w->hold > 0 ? w->now + rng_below(&w->rng, w->hold) : 0;
+        while ((has_more = kv_disk_step(n->kv)) && w->row_hold_max > 0)
+            continue; /* write all rows that were held back */
+        n->rows_held_until = w->row_hold_max > 0 ? w->now + rng_below(&w->rng, w->row_hold_max) : 0;
     }
     if (has_more)
-        disk_look(n);
+        disk_wake(n);
     else
-        disk_at(n, w->now + DISK_IDLE_USEC, true); /* failed work is repeated */
+        disk_schedule(n, w->now + DISK_IDLE_USEC, true); /* failed work is repeated */
 }
 
 #include "sim/kvsim/time.h"
@@ -517,13 +516,13 @@ static void node_up(struct world *w, unsigned i)
 {
     struct sim_node *n = &w->node[i];
     n->is_up = true;
-    n->life++;
+    n->boot_id++;
     n->loop = sim_loop_new(w, 0, rng_u64(&w->rng));
     n->loop->clock = n->clock;
-    sim_loop_look(n->loop);
+    sim_loop_read_clock(n->loop);
     n->worker = (struct net_worker){.world = w};
     list_init(&n->worker.jobs);
-    n->link = (struct cluster_link){.world = w, .node = i, .life = n->life};
+    n->link = (struct cluster_link){.world = w, .node = i, .boot_id = n->boot_id};
     list_init(&n->link.calls);
     list_init(&n->link.streams);
     n->cluster_view = (struct cluster_view){
@@ -534,7 +533,7 @@ static void node_up(struct world *w, unsigned i)
         n->cluster_view.member[k] = (struct cluster_member){
             .uuid = world_uuid(w, k), .state = CLUSTER_ST_DEAD, .loops = 1, .since = n->loop->now};
     n->cluster_view.member[i].state = CLUSTER_ST_ALIVE;
-    n->cluster_view.member[i].epoch = n->life;
+    n->cluster_view.member[i].epoch = n->boot_id;
     n->cluster_views[0] = &n->cluster_view;
     n->fs_ops = engine_fs_mem_fs(n->fs);
     node_log[i] = (struct log){.level_max = LOG_LEVEL_DEBUG, .write = on_log, .arg = n};
@@ -570,19 +569,19 @@ static void node_up(struct world *w, unsigned i)
         list_each(&n->kv->loop[0].replicas, x)
         {
             struct kv_replica *r = container_of(x, struct kv_replica, link);
-            (void)seen_value(&w->boots, boot_key(r), n->life * SIM_NODE_MAX + i,
+            (void)first_seen(&w->boots, replica_key(r), n->boot_id * SIM_NODE_MAX + i,
                              r->raft.log.commit);
         }
-    n->loop->turned = on_turned;
-    n->loop->turned_arg = n;
-    disk_at(n, w->now + 100, false);
+    n->loop->after_turn = on_turn_end;
+    n->loop->after_turn_arg = n;
+    disk_schedule(n, w->now + 100, false);
     n->cluster_view.member[i].since = n->loop->now;
-    world_at(w, w->now + USEC_SEC, stream_watch, &n->link, NULL)->u = n->life;
+    world_at(w, w->now + USEC_SEC, stream_timeout_tick, &n->link, NULL)->u = n->boot_id;
     if (w->app->started)
         w->app->started(n);
 }
 
-static void cluster_view_end(struct cluster_view *s)
+static void cluster_view_deinit(struct cluster_view *s)
 {
     for (size_t i = 0; i < s->row_count; i++) {
         buf_deinit(&s->row[i]->key);
@@ -594,7 +593,7 @@ static void cluster_view_end(struct cluster_view *s)
     s->row_count = s->row_cap = 0;
 }
 
-static void link_end(struct cluster_link *l)
+static void link_deinit(struct cluster_link *l)
 {
     for (struct list *x; (x = list_pop_front(&l->calls));) {
         struct sim_call *c = container_of(x, struct sim_call, link);
@@ -610,7 +609,7 @@ static void node_resumes(struct world_event *ev)
     struct world *w = ev->b;
     const struct sim_node *n = &w->node[ev->u];
     if (n->is_up && n->paused_until <= w->now)
-        sim_loop_look(n->loop);
+        sim_loop_read_clock(n->loop);
 }
 
 /* The process is paused, as with SIGSTOP. Data that is sent to it waits in its kernel. */
@@ -621,7 +620,7 @@ static inline void node_pause(struct world *w, unsigned i, usec_t lasts)
     world_at(w, n->paused_until, node_resumes, NULL, w)->u = i;
 }
 
-/* A power loss: data that was not synced may be lost, in parts. */
+/* Stops a node.  Unless is_clean, it loses power, and with it any part of its unsynced data. */
 static void node_down(struct world *w, unsigned i, bool is_clean)
 {
     struct sim_node *n = &w->node[i];
@@ -631,14 +630,14 @@ static void node_down(struct world *w, unsigned i, bool is_clean)
     n->disk = NULL;
     if (!is_clean)
         engine_fs_mem_set(n->fs, &(struct engine_fs_mem_fault){.power_off_at = 1});
-    n->loop->turned = NULL;
+    n->loop->after_turn = NULL;
     atomic_store(&n->kv->is_stopping, true);
     sim_worker_cancel(&n->worker);
     n->kv = kv_free(n->kv);
     if (w->app->ended)
         w->app->ended(n);
-    link_end(&n->link);
-    cluster_view_end(&n->cluster_view);
+    link_deinit(&n->link);
+    cluster_view_deinit(&n->cluster_view);
     sim_loop_free(n->loop);
     n->is_up = false;
     n->paused_until = 0;
@@ -648,8 +647,8 @@ static void node_down(struct world *w, unsigned i, bool is_clean)
         else
             engine_fs_mem_crash(n->fs, (uint32_t)rng_below(&w->rng, 1000001));
         for (unsigned k = 0; k < SIM_STORE_MAX && n->mem[k]; k++) {
-            uint64_t un = engine_mem_unsynced(n->mem[k]);
-            engine_mem_crash(n->mem[k], un ? rng_below(&w->rng, un + 1) : 0);
+            uint64_t unsynced = engine_mem_unsynced(n->mem[k]);
+            engine_mem_crash(n->mem[k], unsynced ? rng_below(&w->rng, unsynced + 1) : 0);
         }
         engine_fs_mem_set(n->fs, &(struct engine_fs_mem_fault){0});
     }
@@ -720,13 +719,13 @@ static void random_fault(struct world_event *ev)
     world_at(w, w->now + 100 * USEC_MSEC + rng_below(&w->rng, 4 * USEC_SEC), random_fault, NULL, w);
 }
 
-static void world_clear(struct world *w)
+static void world_clear_faults(struct world *w)
 {
     memset(w->cut, 0, sizeof w->cut);
     memset(w->lag, 0, sizeof w->lag);
-    memset(w->rumour, 0, sizeof w->rumour);
+    memset(w->false_death_until, 0, sizeof w->false_death_until);
     for (unsigned i = 0; i < w->node_count; i++)
-        w->node[i].stalled_until = w->node[i].is_failing = 0;
+        w->node[i].stalled_until = w->node[i].must_fail_sync = 0;
     memset(w->client_cut, 0, sizeof w->client_cut);
 }
 
@@ -734,14 +733,14 @@ static void world_clear(struct world *w)
 static void world_heal(struct world *w)
 {
     w->is_chaos = false;
-    w->loss = w->doubling = w->slow = 0;
-    world_clear(w);
+    w->loss_ppm = w->dup_ppm = w->slow_ppm = 0;
+    world_clear_faults(w);
     for (unsigned i = 0; i < w->node_count; i++)
         if (!w->node[i].is_up)
             node_up(w, i);
 }
 
-/* A different run has another hash after the next event. */
+/* Mixes the time and the random state into the trace: different runs get different hashes. */
 static void world_trace(struct world *w)
 {
     struct rng next = w->rng;
@@ -761,7 +760,7 @@ static void run_until(struct world *w, usec_t until)
     w->now = until;
 }
 
-static void drop_map(struct map *m)
+static void map_free_items(struct map *m)
 {
     void *x;
     for (size_t at = 0; (x = map_next(m, &at));)
@@ -769,19 +768,17 @@ static void drop_map(struct map *m)
     map_deinit(m);
 }
 
-/* ---- the end --------------------------------------------------------------------------------- */
-
 /* Packets in flight are lost, and the disks are freed. */
-static void world_drop(struct world *w)
+static void world_destroy(struct world *w)
 {
     for (unsigned i = 0; i < w->node_count; i++)
         node_down(w, i, true);
-    world_clear(w); /* delayed packets arrive at stopped nodes */
+    world_clear_faults(w); /* delayed packets arrive at stopped nodes */
     while (heap_top(&w->events)) {
         struct world_event *ev = container_of(heap_top(&w->events), struct world_event, node);
         heap_del(&w->events, &ev->node);
         if (ev->fn == packet_arrives || ev->fn == reply_arrives || ev->fn == stream_arrives ||
-            ev->fn == spread_arrives)
+            ev->fn == row_update_arrives)
             ev->fn(ev);
         if (ev->fn == loop_turn && ev->a)
             ((struct net_loop *)ev->a)->turn = NULL; /* of clients: it outlives its world */
@@ -793,7 +790,7 @@ static void world_drop(struct world *w)
             engine_mem_free(w->node[i].mem[k]);
         engine_fs_mem_free(w->node[i].fs);
     }
-    drop_map(&w->hashes);
-    drop_map(&w->leaders);
-    drop_map(&w->boots);
+    map_free_items(&w->hashes);
+    map_free_items(&w->leaders);
+    map_free_items(&w->boots);
 }

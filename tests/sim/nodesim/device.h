@@ -407,12 +407,12 @@ static size_t line_read(void *arg, struct net_stream *s, const uint8_t *p, size_
         if (!line_counts(l))
             return n;
         struct device *d = l->device;
-        bool is_good = r == 0 && line_packet(l, &packet);
+        bool is_ok = r == 0 && line_packet(l, &packet);
         bool is_there = false; /* the callback may have ended it */
         list_each(&d->lines, x) is_there = is_there || container_of(x, struct line, link) == l;
-        if (is_there && !is_good)
+        if (is_there && !is_ok)
             line_break(l);
-        if (!is_there || !is_good)
+        if (!is_there || !is_ok)
             return n;
         used += packet.len;
     }
@@ -473,7 +473,7 @@ static void device_leave(struct device *d, uint8_t reason)
     if (l && l->is_confirmed && !l->is_mute) {
         int e = codec_mqtt_reasoned_encode(line_out(l), &device_peer, CODEC_MQTT_DISCONNECT, &m);
         must(e == 0);
-        stream_put(l->stream, false);
+        stream_transmit(l->stream, false);
     }
     device_break(d);
 }

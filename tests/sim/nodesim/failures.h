@@ -134,7 +134,7 @@ static void node_returns(struct world_event *ev)
     struct world *w = ev->b;
     if (!w->is_chaos)
         return;
-    world_clear(w);
+    world_clear_faults(w);
     if (!w->node[ev->u].is_up)
         node_up(w, (unsigned)ev->u);
     world_at(w, w->now + 1, await_whole, ev->a, w)->u = w->now;

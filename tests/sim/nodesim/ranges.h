@@ -104,7 +104,7 @@ static void steer(struct world_event *ev)
     struct sim_node *n = &w->node[rng_below(&w->rng, w->node_count)];
     if (!s->workload->is_active)
         return;
-    if (n->is_up && world_paused(w, n->cluster_view.node) == 0)
+    if (n->is_up && world_paused_until(w, n->cluster_view.node) == 0)
         steer_one(s, n, any_table(s));
     world_at(w, w->now + rng_below(&w->rng, PACE_USEC), steer, s, w);
 }

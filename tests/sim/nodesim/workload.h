@@ -202,7 +202,7 @@ static void on_message(struct device *d, const struct codec_mqtt_publish *p, uin
  * the session has expired, because its expiry is short. */
 static bool is_rumoured(const struct workload *c, usec_t alive)
 {
-    return c->world->rumoured_at != 0 && c->world->rumoured_at + GOSSIP_USEC > alive;
+    return c->world->false_death_at != 0 && c->world->false_death_at + GOSSIP_USEC > alive;
 }
 
 static void short_is_back(struct device *d, bool is_present)
