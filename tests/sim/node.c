@@ -33,7 +33,7 @@
 
 #define NODES 3
 #define PAIRS 5
-#define CALM_USEC (8 * USEC_SEC) /* cluster start, three voters, connected clients */
+#define WARMUP_USEC (8 * USEC_SEC) /* cluster start, three voters, connected clients */
 #define CHAOS_SEC 25
 #define DRAIN_SEC 60
 #define CANARY_SEEDS 20
@@ -66,7 +66,8 @@ static enum fault_kind fault_of(uint64_t seed)
 
 /* ---- one node -------------------------------------------------------------------------------- */
 
-static void mqtt_stores(struct sim_node *n)
+/* Creates the broker and the MQTT stores of a starting node. */
+static void mqtt_create(struct sim_node *n)
 {
     struct world *w = n->cluster_view.world;
     struct mqtt *m = n->app = mem_new(sizeof *m);
@@ -106,7 +107,7 @@ static void mqtt_stores(struct sim_node *n)
 }
 
 /* In some worlds only one node has the subscription index, and the others ask it. */
-static bool is_sparse(const struct world *w)
+static bool has_one_index_node(const struct world *w)
 {
     return w->seed / FAULT_COUNT % 4 == 3 && fault_of(w->seed) != FAULT_ONE;
 }
@@ -117,8 +118,8 @@ static bool has_wrong_clocks(const struct world *w)
     return w->seed % 3 != 0;
 }
 
-/* In others the ranges split, merge and move. */
-static bool is_steered(const struct world *w)
+/* In four of seven worlds the ranges split, merge and change their leader. */
+static bool has_range_changes(const struct world *w)
 {
     return w->seed % 7 % 2 == 0;
 }
@@ -126,7 +127,7 @@ static bool is_steered(const struct world *w)
 static void mqtt_started(struct sim_node *n)
 {
     struct mqtt *m = n->app;
-    if (is_sparse(n->cluster_view.world)) {
+    if (has_one_index_node(n->cluster_view.world)) {
         char why[KV_RULE_WHY_MAX];
         int r = kv_rule_put(kv_client_get(m->stores->store[STORES_TABLE_DIST], 0),
                             STR("ReplicaCntBalancer"),
@@ -139,8 +140,8 @@ static void mqtt_started(struct sim_node *n)
     must(e == 0);
 }
 
-/* A full queue drops messages, and PUBACK says so. This simulator demands all that was acknowledged, so its
- * load must not fill a queue. */
+/* A full queue drops messages, and PUBACK says so. This simulator expects every acknowledged
+ * message to arrive, so its load must not fill a queue. */
 static void queues_check(const struct sim_node *n)
 {
     const struct mqtt *m = n->app;
@@ -163,11 +164,11 @@ static void mqtt_ended(struct sim_node *n)
 }
 
 static const struct world_app mqtt_app = {
-    .stores = mqtt_stores, .started = mqtt_started, .ended = mqtt_ended};
+    .stores = mqtt_create, .started = mqtt_started, .ended = mqtt_ended};
 
 /* ---- network faults -------------------------------------------------------------------------- */
 
-static void calm_down(struct world_event *ev)
+static void on_fault_end(struct world_event *ev)
 {
     world_clear_faults(ev->b);
 }
@@ -178,6 +179,7 @@ static void start_false_death(struct world *w, unsigned i, unsigned k)
     w->false_death_until[i][k] = w->now + 500 * USEC_MSEC + rng_below(&w->rng, 4 * USEC_SEC);
 }
 
+/* Cuts the link between node i and all clients, in one direction or in both. */
 static void cut_clients(struct world *w, unsigned i)
 {
     uint64_t how = rng_below(&w->rng, 3);
@@ -185,7 +187,7 @@ static void cut_clients(struct world *w, unsigned i)
     w->client_cut[i][1] = how != 0;
 }
 
-static void crash(struct world *w, unsigned i)
+static void crash_and_restart(struct world *w, unsigned i)
 {
     if (!w->node[i].is_up)
         return;
@@ -227,10 +229,10 @@ static void net_fault(struct world_event *ev)
         cut_clients(w, i);
         break;
     default:
-        crash(w, i);
+        crash_and_restart(w, i);
         break;
     }
-    world_at(w, w->now + lasts, calm_down, NULL, w);
+    world_at(w, w->now + lasts, on_fault_end, NULL, w);
     lasts += rng_below(&w->rng, 3 * USEC_SEC);
     world_at(w, w->now + lasts, net_fault, NULL, w)->u = kind;
 }
@@ -250,7 +252,7 @@ static void long_cut(struct world_event *ev)
             w->cut[i][j] = w->cut[j][i] = true;
     w->client_cut[i][0] = w->client_cut[i][1] = is_whole;
     usec_t lasts = 4 * USEC_SEC + rng_below(&w->rng, 6 * USEC_SEC);
-    world_at(w, w->now + lasts, calm_down, NULL, w);
+    world_at(w, w->now + lasts, on_fault_end, NULL, w);
     lasts += 2 * USEC_SEC + rng_below(&w->rng, 4 * USEC_SEC);
     world_at(w, w->now + lasts, long_cut, NULL, w);
 }
@@ -266,34 +268,36 @@ static void begin_chaos(struct world_event *ev)
     w->survives_cuts = kind == FAULT_LONG || (kind == FAULT_ONE && rng_below(&w->rng, 2) == 0);
     for (unsigned i = 0; i < w->node_count && kind == FAULT_ONE; i++)
         w->node[i].healthy_since = w->now;
-    void (*begins)(struct world_event *) = kind == FAULT_CLUSTER ? random_fault
-                                           : kind == FAULT_ONE   ? node_fails
-                                           : kind == FAULT_LONG  ? long_cut
-                                                                 : net_fault;
-    world_at(w, w->now + 1, begins, ev->a, w)->u = kind;
+    void (*first_fault)(struct world_event *) = kind == FAULT_CLUSTER ? random_fault
+                                                : kind == FAULT_ONE   ? start_failure
+                                                : kind == FAULT_LONG  ? long_cut
+                                                                      : net_fault;
+    world_at(w, w->now + 1, first_fault, ev->a, w)->u = kind;
 }
 
-static struct steering *steering_new(struct world *w, struct workload *c)
+static struct range_changes *range_changes_new(struct world *w, struct workload *c)
 {
-    struct steering *s = mem_new(sizeof *s);
+    struct range_changes *s = mem_new(sizeof *s);
     s->world = w;
     s->workload = c;
     fanout_begin(&s->fanout, c);
-    world_at(w, w->now + CALM_USEC, steer, s, w);
+    world_at(w, w->now + WARMUP_USEC, range_command_tick, s, w);
     return s;
 }
 
+/* Ends all faults. The cluster counts as stable RECOVER_SEC later. */
 static void end_chaos(struct world_event *ev)
 {
     struct workload *c = ev->a;
     world_heal(ev->b);
-    c->calm_from = c->world->now + RECOVER_SEC * USEC_SEC;
+    c->stable_from = c->world->now + RECOVER_SEC * USEC_SEC;
     for (unsigned i = 0; i < c->world->node_count; i++)
         if (c->world->node[i].healthy_since > c->world->now)
-            c->world->node[i].healthy_since = c->calm_from;
+            c->world->node[i].healthy_since = c->stable_from;
 }
 
-static const char *verdict(const struct bench_load *l)
+/* The error in the result of the bilrost-bench pairs; NULL: none. */
+static const char *bench_error(const struct bench_load *l)
 {
     const struct bench_result *r = &l->result;
     if (r->error)
@@ -313,28 +317,28 @@ static const char *verdict(const struct bench_load *l)
     return NULL;
 }
 
-/* The pairs have ended. The other clients continue without faults, stop, are checked, and
- * disconnect. */
-static void workload_continue(struct workload *c, struct steering *s, struct status *status,
-                              struct probes *probes, struct net_loop *clients)
+/* Runs after the pairs of bilrost-bench have ended. The other clients continue without faults,
+ * stop, are checked, and disconnect. */
+static void finish_and_check(struct workload *c, struct range_changes *s, struct status *status,
+                             struct probes *probes, struct net_loop *clients)
 {
     struct world *w = c->world;
     char id[16];
-    while (c->calm_from == USEC_NEVER && !w->failed)
+    while (c->stable_from == USEC_NEVER && !w->failed)
         run_until(w, w->now + USEC_SEC);
     run_until(w, w->now + FULL_LOAD_SEC * USEC_SEC);
     if (w->seed % FULL_LOAD_SEEDS != 0)
         c->publish_ticks = LIGHT_LOAD_TICKS;
-    run_until(w, w->now > c->calm_from ? w->now : c->calm_from);
+    run_until(w, w->now > c->stable_from ? w->now : c->stable_from);
     probes_begin(probes, c);
     run_until(w, w->now + ACTIVE_SEC * USEC_SEC);
     c->is_active = false;
     run_until(w, w->now + REST_SEC * USEC_SEC);
-    usec_t calm = w->now;
+    usec_t stable_since = w->now;
     run_until(w, w->now + WATCH_SEC * USEC_SEC);
-    c->is_sourcing = false;
+    c->is_publishing = false;
     run_until(w, w->now + SETTLE_SEC * USEC_SEC);
-    messages_check(c, calm);
+    messages_check(c, stable_since);
     wills_check(c);
     if (!w->failed)
         status_check(status);
@@ -343,9 +347,9 @@ static void workload_continue(struct workload *c, struct steering *s, struct sta
     if (!w->failed)
         exchanges_check(w);
     if (!w->failed && s)
-        steering_check(s);
+        range_changes_check(s);
     if (!w->failed)
-        status_leaves(status);
+        status_leave(status);
     if (!w->failed)
         probes_leave(probes);
     if (!w->failed)
@@ -354,14 +358,14 @@ static void workload_continue(struct workload *c, struct steering *s, struct sta
         fanout_leave(&s->fanout);
     for (unsigned i = 0; i < 2 * PAIRS && !w->failed; i++) {
         snprintf(id, sizeof id, "sim-%c%u", i % 2 ? 's' : 'p', i / 2);
-        session_ends(w, clients, id);
+        end_session(w, clients, id);
     }
     run_until(w, w->now + EMPTY_SEC * USEC_SEC);
     for (unsigned i = 0; i < w->node_count && !w->failed; i++)
-        node_left(w, i);
+        check_node_empty(w, i);
 }
 
-static void hosts_fill(struct bench_conf *c)
+static void set_bench_hosts(struct bench_conf *c)
 {
     char text[32];
     for (unsigned i = 0; i < NODES; i++) {
@@ -377,7 +381,7 @@ static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim
     struct world *w = mem_new(sizeof *w);
     struct bench_load *load = mem_new(sizeof *load);
     struct workload *workload = mem_new(sizeof *workload);
-    struct steering *steering = NULL;
+    struct range_changes *range_changes = NULL;
     struct status *status = mem_new(sizeof *status);
     struct probes *probes = mem_new(sizeof *probes);
     struct failing *failing;
@@ -417,7 +421,7 @@ static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim
     w->now = USEC_SEC;
     w->node_count = NODES;
     w->slow_ppm = (uint32_t)rng_below(&w->rng, 5000);
-    hosts_fill(&conf);
+    set_bench_hosts(&conf);
     if (has_wrong_clocks(w))
         clocks_begin(w);
     for (unsigned i = 0; i < NODES; i++) {
@@ -426,26 +430,26 @@ static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim
         node_up(w, i);
     }
     world_at(w, w->now + 1, members_tick, NULL, w);
-    w->heals_at = w->now + CALM_USEC + conf.seconds * USEC_SEC;
+    w->heals_at = w->now + WARMUP_USEC + conf.seconds * USEC_SEC;
     world_at(w, w->heals_at, end_chaos, workload, w);
     struct net_loop *clients = sim_loop_new(w, 0, rng_u64(&w->rng));
     clients->flush = streams_flush;
     workload_begin(workload, clients, conf.qos, kind == FAULT_CLIENTS);
     failing = failing_new(workload);
-    world_at(w, w->now + CALM_USEC, begin_chaos, failing, w);
-    if (is_steered(w))
-        steering = steering_new(w, workload);
+    world_at(w, w->now + WARMUP_USEC, begin_chaos, failing, w);
+    if (has_range_changes(w))
+        range_changes = range_changes_new(w, workload);
     status_begin(status, workload);
-    world_at(w, w->now + 1, owners_watch, workload, w);
+    world_at(w, w->now + 1, owners_tick, workload, w);
     bench_load_play(load, &conf, clients, NULL, NULL);
     for (unsigned i = 0; i < NODES; i++)
         if (w->node[i].is_up)
             queues_check(&w->node[i]);
-    const char *why = verdict(load);
+    const char *why = bench_error(load);
     if (why)
         fail(w, why);
     if (!w->failed)
-        workload_continue(workload, steering, status, probes, clients);
+        finish_and_check(workload, range_changes, status, probes, clients);
     const struct bench_result *r = &load->result;
     out->trace = hash_u64(w->trace ^ r->received ^ (r->connections_lost << 20));
     out->now = w->now;
@@ -457,14 +461,15 @@ static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim
                (unsigned long long)r->acked, (unsigned long long)r->received,
                (unsigned long long)r->lost, (unsigned long long)r->duplicate,
                (unsigned long long)r->reordered, w->crashes, (unsigned long long)out->trace);
-    if (is_verbose && steering)
-        printf("splits %u, %u and %u, merges %u, transfers %u\n", steering->splits[0],
-               steering->splits[1], steering->splits[2], steering->merges, steering->transfers);
+    if (is_verbose && range_changes)
+        printf("splits %u, %u and %u, merges %u, transfers %u\n", range_changes->splits[0],
+               range_changes->splits[1], range_changes->splits[2], range_changes->merges,
+               range_changes->transfers);
     w->is_over = true;
     bench_load_deinit(load);
     mem_free(load);
-    if (steering)
-        fanout_end(&steering->fanout);
+    if (range_changes)
+        fanout_end(&range_changes->fanout);
     status_end(status);
     mem_free(status);
     probes_end(probes);
@@ -473,7 +478,7 @@ static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim
     workload_end(workload);
     mem_free(workload);
     world_destroy(w);
-    mem_free(steering);
+    mem_free(range_changes);
     sim_loop_drain(clients);
     sim_loop_free(clients);
     bool is_ok = !w->failed;

@@ -60,19 +60,21 @@ static void owners_check(struct world *w)
     }
 }
 
-static void owners_watch(struct world_event *ev)
+static void owners_tick(struct world_event *ev)
 {
     const struct workload *c = ev->a;
     struct world *w = c->world;
-    if (w->now >= usec_add(c->calm_from, OWNERS_SETTLE_USEC))
+    if (w->now >= usec_add(c->stable_from, OWNERS_SETTLE_USEC))
         owners_check(w);
     if (!w->is_over)
-        world_at(w, w->now + OWNERS_USEC, owners_watch, ev->a, w);
+        world_at(w, w->now + OWNERS_USEC, owners_tick, ev->a, w);
 }
 
 /* ---- messages -------------------------------------------------------------------------------- */
 
-static const char *sim_msg_fault(const struct workload *c, const struct sim_msg *n, usec_t calm)
+/* The error in the deliveries of a message; NULL: none. */
+static const char *sim_msg_error(const struct workload *c, const struct sim_msg *n,
+                                 usec_t stable_since)
 {
     bool is_once = c->qos == 2;
     if (n->sent && !n->acked && !n->is_refused)
@@ -89,7 +91,7 @@ static const char *sim_msg_fault(const struct workload *c, const struct sim_msg 
             return "a message to a group of stored sessions was lost";
         if (is_once && n->got > 1 && !n->is_refused)
             return "a QoS 2 message reached two stored sessions of a group";
-        if (n->sent > calm &&
+        if (n->sent > stable_since &&
             (n->got_by_mixed == 0 || (is_once && (n->got_by_mixed > 1 || n->got > 1))))
             return "a message to a group was not delivered once, without faults";
         return NULL;
@@ -102,12 +104,13 @@ static const char *sim_msg_fault(const struct workload *c, const struct sim_msg 
     }
 }
 
-/* calm: no client connected or disconnected after messages that were sent since then. */
-static void messages_check(struct workload *c, usec_t calm)
+/* Checks the deliveries of all messages. No client has connected or disconnected since the time
+ * stable_since. */
+static void messages_check(struct workload *c, usec_t stable_since)
 {
     for (size_t i = 1; i < c->sim_msg_count && !c->world->failed; i++) {
         const struct sim_msg *n = &c->sim_msg[i];
-        const char *why = sim_msg_fault(c, n, calm);
+        const char *why = sim_msg_error(c, n, stable_since);
         if (!why)
             continue;
         if (!c->world->canary)
@@ -213,34 +216,35 @@ static void exchanges_check(struct world *w)
 
 static void leaver_ready(struct device *d, bool is_present)
 {
-    bool *is_gone = d->arg;
+    bool *is_connected = d->arg;
     (void)is_present;
-    *is_gone = true;
+    *is_connected = true;
     d->will.id = 0;
 }
 
 static const struct device_ops leaver_ops = {.ready = leaver_ready};
 
 /* Ends the session of this client: a clean start and no expiry. */
-static void session_ends(struct world *w, struct net_loop *loop, const char *client)
+static void end_session(struct world *w, struct net_loop *loop, const char *client)
 {
     struct device *d = mem_new(sizeof *d);
-    bool is_gone = false;
+    bool is_connected = false;
     device_init(d, loop, &leaver_ops);
-    d->arg = &is_gone;
+    d->arg = &is_connected;
     d->is_clean = true;
     str_copy(d->id, sizeof d->id, str_of(client));
     device_connect(d, (unsigned)rng_below(&w->rng, w->node_count));
-    for (unsigned i = 0; i < 100 && !is_gone; i++)
+    for (unsigned i = 0; i < 100 && !is_connected; i++)
         run_until(w, w->now + 20 * USEC_MSEC);
-    if (!is_gone)
+    if (!is_connected)
         fail(w, "a client could not start a clean session");
-    device_leave(d, 0);
+    device_disconnect(d, 0);
     device_deinit(d);
     mem_free(d);
 }
 
-static void retained_end(struct workload *c)
+/* Deletes all retained messages of the writers. */
+static void retained_clear(struct workload *c)
 {
     for (unsigned i = 0; i < WORKLOAD_CLIENTS; i++) {
         struct device *d = &c->device[i];
@@ -259,18 +263,19 @@ static void retained_end(struct workload *c)
 
 static void workload_leave(struct workload *c)
 {
-    retained_end(c);
+    retained_clear(c);
     c->is_over = true;
     for (unsigned i = 0; i < WORKLOAD_CLIENTS; i++)
-        device_leave(&c->device[i], 0);
+        device_disconnect(&c->device[i], 0);
     for (unsigned i = 0; i < WORKLOAD_CLIENTS && !c->world->failed; i++)
         if (c->device[i].expiry_sec > SHORT_SEC)
-            session_ends(c->world, c->loop, c->device[i].id);
+            end_session(c->world, c->loop, c->device[i].id);
 }
 
 /* ---- no data is left ------------------------------------------------------------------------- */
 
-static void left(struct world *w, unsigned node, const char *what, uint64_t count)
+/* Fails the run if any of `what` is left on the node. */
+static void expect_none(struct world *w, unsigned node, const char *what, uint64_t count)
 {
     if (count == 0)
         return;
@@ -279,35 +284,35 @@ static void left(struct world *w, unsigned node, const char *what, uint64_t coun
     fail(w, "data is left after all clients have left");
 }
 
-static bool row_count(void *arg, struct str key, struct str value)
+static bool count_row(void *arg, struct str key, struct str value)
 {
     (void)key, (void)value;
     ++*(uint64_t *)arg;
     return true;
 }
 
-static void replica_left(struct world *w, unsigned node, struct kv_replica *r)
+static void check_replica_empty(struct world *w, unsigned node, struct kv_replica *r)
 {
     uint64_t rows = 0;
-    struct engine_scan scan = {.space = r->parts.space, .row = row_count, .arg = &rows};
+    struct engine_scan scan = {.space = r->parts.space, .row = count_row, .arg = &rows};
     struct kv_store *s = r->home->store;
-    struct buf ask = {0}, reply = {0};
+    struct buf query = {0}, reply = {0};
     int e = engine_state_scan(s->state, NULL, &scan);
     must(e == 0);
-    left(w, node, s->conf.name, rows);
+    expect_none(w, node, s->conf.name, rows);
     if (s->conf.ops == inbox_machine()) {
         struct inbox_stat st = {0};
-        inbox_query_stat(&ask, STR(""));
-        e = s->conf.ops->query(r->machine, 0, buf_str(&ask), &reply, &(struct range_scan){0});
+        inbox_query_stat(&query, STR(""));
+        e = s->conf.ops->query(r->machine, 0, buf_str(&query), &reply, &(struct range_scan){0});
         must(e == 0 && inbox_reply_stat(buf_str(&reply), &st));
-        left(w, node, "sessions", st.sessions);
-        left(w, node, "stored messages", st.messages + st.shared_messages + st.bytes);
+        expect_none(w, node, "sessions", st.sessions);
+        expect_none(w, node, "stored messages", st.messages + st.shared_messages + st.bytes);
     }
-    buf_deinit(&ask);
+    buf_deinit(&query);
     buf_deinit(&reply);
 }
 
-static void node_left(struct world *w, unsigned i)
+static void check_node_empty(struct world *w, unsigned i)
 {
     struct sim_node *n = &w->node[i];
     const struct mqtt *m = n->app;
@@ -315,21 +320,21 @@ static void node_left(struct world *w, unsigned i)
     const struct stores_client *c = &m->stores->client[0];
     struct dist_index_stat st;
     struct kv_stats kv;
-    left(w, i, "connections", l->conn_count + m->broker->connection_count);
-    left(w, i, "bytes of the budget", budget_used(&m->broker->memory));
-    left(w, i, "bytes acknowledged early", l->early_bytes);
-    left(w, i, "sessions by conn_id", l->by_conn_id.count);
-    left(w, i, "filters in flight", l->transit.count);
-    left(w, i, "held publishes", !list_empty(&l->held.waiting) || l->held.qos0_count > 0);
-    left(w, i, "lookups", !list_empty(&l->lookups.open) || l->lookups.asked_count > 0);
-    left(w, i, "attached sessions", c->live_sessions.count);
-    left(w, i, "owners", c->directory->entry.count);
-    left(w, i, "claims", c->directory->claim.count);
+    expect_none(w, i, "connections", l->conn_count + m->broker->connection_count);
+    expect_none(w, i, "bytes of the budget", budget_used(&m->broker->memory));
+    expect_none(w, i, "bytes acknowledged early", l->early_bytes);
+    expect_none(w, i, "sessions by conn_id", l->by_conn_id.count);
+    expect_none(w, i, "filters in flight", l->transit.count);
+    expect_none(w, i, "held publishes", !list_empty(&l->held.waiting) || l->held.qos0_count > 0);
+    expect_none(w, i, "lookups", !list_empty(&l->lookups.open) || l->lookups.asked_count > 0);
+    expect_none(w, i, "attached sessions", c->live_sessions.count);
+    expect_none(w, i, "owners", c->directory->entry.count);
+    expect_none(w, i, "claims", c->directory->claim.count);
     dist_index_stat(m->stores->index, &st);
-    left(w, i, "routes", st.node_routes + st.inbox_routes + st.members);
-    left(w, i, "groups", st.groups);
+    expect_none(w, i, "routes", st.node_routes + st.inbox_routes + st.members);
+    expect_none(w, i, "groups", st.groups);
     kv_stats_get(n->kv, &kv);
-    left(w, i, "pending proposals", kv.pending_count + kv.pending_bytes);
+    expect_none(w, i, "pending proposals", kv.pending_count + kv.pending_bytes);
     list_each(&n->kv->loop[0].replicas, x)
-        replica_left(w, i, container_of(x, struct kv_replica, link));
+        check_replica_empty(w, i, container_of(x, struct kv_replica, link));
 }

@@ -11,8 +11,8 @@
 
 #define DEVICE_KEEP_ALIVE_SEC 4
 #define DEVICE_PING_USEC USEC_SEC
-#define DEVICE_DEAF_USEC (4 * USEC_SEC) /* it gives up without an answer to PINGREQ for this long */
-#define DEVICE_PATIENT_USEC (10 * USEC_SEC) /* CONNACK arrives earlier while there is a quorum */
+#define DEVICE_TIMEOUT_USEC (4 * USEC_SEC)  /* for PINGRESP, and for CONNACK unless is_patient */
+#define DEVICE_CONNACK_USEC (10 * USEC_SEC) /* CONNACK arrives earlier while there is a quorum */
 
 struct device;
 
@@ -40,9 +40,9 @@ struct device_out {
 };
 
 struct device_ops {
-    void (*ready)(struct device *d, bool is_present); /* CONNACK, and SUBACK if it was owed */
+    void (*ready)(struct device *d, bool is_present); /* after CONNACK and any SUBACK */
     void (*message)(struct device *d, const struct codec_mqtt_publish *p, uint32_t id);
-    void (*sent)(struct device *d, const struct device_out *o); /* (again) */
+    void (*sent)(struct device *d, const struct device_out *o); /* also for each repetition */
     void (*acked)(struct device *d, const struct device_out *o);
     /* The server refused the message. False: the message is repeated with DUP on another
      * connection, and its order is not checked any more. */
@@ -50,8 +50,9 @@ struct device_ops {
     void (*lost)(struct device *d); /* the current connection has ended, or was refused */
 };
 
-struct line {
-    struct list link; /* device.lines */
+/* One network connection of a device. is_confirmed: CONNACK has accepted it. */
+struct device_conn {
+    struct list link; /* device.conns */
     struct device *device;
     struct net_stream *stream;
     unsigned node;
@@ -69,17 +70,17 @@ struct device {
     bool is_clean, is_subscribed;
     bool is_patient; /* waits for CONNACK as long as most client libraries */
     /* publishes immediately after CONNECT, and repeats nothing on the next connection */
-    bool is_eager;
+    bool is_pipelining;
     uint32_t expiry_sec;
     struct device_will will;
     struct device_sub sub;
-    struct line *line;  /* the newest connection; NULL: none */
-    struct list lines;  /* all connections with an open socket */
+    struct device_conn *conn; /* the newest connection; NULL: none */
+    struct list conns;        /* all connections with an open socket */
     struct list outbox; /* struct device_out */
     unsigned out_count;
     uint16_t packet_id_last;
-    bool received[65536];
-    usec_t alive_at; /* the server has shown that it knew of the connection then, or later */
+    bool received[65536]; /* by packet id: a QoS 2 message waits for PUBREL */
+    usec_t alive_at;      /* the server is known to have had the connection at this time */
 };
 
 static void device_init(struct device *d, struct net_loop *loop, const struct device_ops *ops)
@@ -87,23 +88,23 @@ static void device_init(struct device *d, struct net_loop *loop, const struct de
     d->world = sim_world;
     d->loop = loop;
     d->ops = ops;
-    list_init(&d->lines);
+    list_init(&d->conns);
     list_init(&d->outbox);
 }
 
-static struct buf *line_out(struct line *l)
+static struct buf *conn_out(struct device_conn *l)
 {
     return net_stream_out(l->stream);
 }
 
 static const struct codec_mqtt_peer device_peer = {.version = CODEC_MQTT_V5};
 
-/* Its node and a quorum have had no faults since it began. Then a client without errors is
- * neither refused nor disconnected. */
-static void line_fail_if_healthy(const struct line *l, const char *why)
+/* Fails the run if this is the client's newest connection and its node has been healthy since it
+ * was opened. Such a client must not be refused or disconnected. */
+static void conn_fail_if_healthy(const struct device_conn *l, const char *why)
 {
     struct world *w = l->device->world;
-    if (l->device->line != l || l->is_mute || w->node[l->node].healthy_since > l->opened)
+    if (l->device->conn != l || l->is_mute || w->node[l->node].healthy_since > l->opened)
         return;
     if (!w->canary)
         printf("%s at node %u since %.3f\n", l->device->id, l->node, (double)l->opened / 1e6);
@@ -112,7 +113,7 @@ static void line_fail_if_healthy(const struct line *l, const char *why)
 
 /* ---- sending --------------------------------------------------------------------------------- */
 
-static void line_connect(struct line *l)
+static void conn_send_connect(struct device_conn *l)
 {
     struct device *d = l->device;
     struct buf payload = {0};
@@ -130,29 +131,30 @@ static void line_connect(struct line *l)
                                           .is_retain = d->will.is_retain,
                                           .delay_sec = d->will.delay_sec};
     }
-    int e = codec_mqtt_connect_encode(line_out(l), &m);
+    int e = codec_mqtt_connect_encode(conn_out(l), &m);
     must(e == 0);
     buf_deinit(&payload);
 }
 
-static void line_subscribe(struct line *l)
+static void conn_send_subscribe(struct device_conn *l)
 {
     struct device *d = l->device;
     struct codec_mqtt_sub sub = {.filter = str_of(d->sub.filter), .qos = d->sub.qos};
     struct codec_mqtt_subscribe m = {.packet_id = 1, .count = 1};
-    int e = codec_mqtt_subscribe_encode(line_out(l), &device_peer, CODEC_MQTT_SUBSCRIBE, &m, &sub);
+    int e = codec_mqtt_subscribe_encode(conn_out(l), &device_peer, CODEC_MQTT_SUBSCRIBE, &m, &sub);
     must(e == 0);
 }
 
+/* Sends PUBLISH, or PUBREL if PUBREC has arrived. Does nothing until the connection is ready. */
 static void device_send(struct device *d, struct device_out *o)
 {
-    struct line *l = d->line;
+    struct device_conn *l = d->conn;
     struct buf payload = {0};
-    if (!l || (!l->is_confirmed && !d->is_eager) || l->is_mute ||
+    if (!l || (!l->is_confirmed && !d->is_pipelining) || l->is_mute ||
         (d->sub.filter && !d->is_subscribed))
         return;
     if (o->is_received) {
-        codec_mqtt_ack_put(line_out(l), CODEC_MQTT_PUBREL, o->packet_id);
+        codec_mqtt_ack_put(conn_out(l), CODEC_MQTT_PUBREL, o->packet_id);
         return;
     }
     if (!o->is_empty)
@@ -167,7 +169,7 @@ static void device_send(struct device *d, struct device_out *o)
                                       .packet_id = o->packet_id,
                                       .has_expiry = o->expiry_sec > 0,
                                       .expiry_sec = o->expiry_sec};
-    int e = codec_mqtt_publish_encode(line_out(l), &device_peer, &msg, &how);
+    int e = codec_mqtt_publish_encode(conn_out(l), &device_peer, &msg, &how);
     must(e == 0);
     o->was_sent = true;
     if (d->ops->sent)
@@ -175,7 +177,7 @@ static void device_send(struct device *d, struct device_out *o)
     buf_deinit(&payload);
 }
 
-/* Queued until it is acknowledged; takes all fields of o except its packet id. */
+/* Sends a copy of o with a new packet id, and keeps it until it is acknowledged. */
 static void device_publish(struct device *d, const struct device_out *o)
 {
     struct device_out *n = mem_dup(o, sizeof *o);
@@ -189,45 +191,48 @@ static void device_publish(struct device *d, const struct device_out *o)
 
 /* ---- connections ----------------------------------------------------------------------------- */
 
-static void line_break(struct line *l);
+static void conn_abort(struct device_conn *l);
 
-static void line_free(struct line *l)
+/* Frees a closed connection. If it was the newest, closes the older ones and reports the loss. */
+static void conn_free(struct device_conn *l)
 {
     struct device *d = l->device;
-    bool was = d->line == l;
+    bool was_newest = d->conn == l;
     list_del(&l->link);
     mem_free(l);
-    if (!was)
+    if (!was_newest)
         return;
-    d->line = NULL;
-    while (!list_empty(&d->lines)) /* older connections are ignored */
-        line_break(container_of(d->lines.next, struct line, link));
+    d->conn = NULL;
+    while (!list_empty(&d->conns)) /* older connections are ignored */
+        conn_abort(container_of(d->conns.next, struct device_conn, link));
     if (d->ops->lost)
         d->ops->lost(d);
 }
 
-static void line_break(struct line *l)
+static void conn_abort(struct device_conn *l)
 {
     struct net_stream *s = l->stream;
     l->stream = NULL;
     net_stream_out(s)->n = 0;
     net_stream_forget(s);
-    line_free(l);
+    conn_free(l);
 }
 
-static void line_ready(struct line *l)
+/* The session is connected and subscribed: notifies the owner and repeats unacknowledged
+ * messages. */
+static void conn_ready(struct device_conn *l)
 {
     struct device *d = l->device;
     d->ops->ready(d, l->is_present);
-    if (d->is_eager)
+    if (d->is_pipelining)
         return;
-    for (struct list *x = d->outbox.next, *next; x != &d->outbox && d->line == l; x = next) {
+    for (struct list *x = d->outbox.next, *next; x != &d->outbox && d->conn == l; x = next) {
         next = x->next;
         device_send(d, container_of(x, struct device_out, link));
     }
 }
 
-static bool line_connacked(struct line *l, struct codec_mqtt_packet *p)
+static bool conn_on_connack(struct device_conn *l, struct codec_mqtt_packet *p)
 {
     struct device *d = l->device;
     struct codec_mqtt_connack m;
@@ -238,13 +243,13 @@ static bool line_connacked(struct line *l, struct codec_mqtt_packet *p)
                (double)d->world->now / 1e6, d->id, l->node, m.reason, m.is_session_present,
                d->is_clean, d->expiry_sec, d->will.id);
     if (m.reason != 0)
-        line_fail_if_healthy(l, "a client was refused though there was a quorum");
-    if (m.reason != 0 || d->line != l)
+        conn_fail_if_healthy(l, "a client was refused though there was a quorum");
+    if (m.reason != 0 || d->conn != l)
         return m.reason == 0;
     l->is_confirmed = true;
-    list_each(&d->lines, x) /* older ones are ignored, also with a third one */
+    list_each(&d->conns, x) /* mute all older connections */
     {
-        struct line *older = container_of(x, struct line, link);
+        struct device_conn *older = container_of(x, struct device_conn, link);
         older->is_mute = older->is_mute || older != l;
     }
     l->is_present = m.is_session_present;
@@ -254,23 +259,23 @@ static bool line_connacked(struct line *l, struct codec_mqtt_packet *p)
         d->is_subscribed = false;
     }
     if (d->sub.filter && !d->is_subscribed)
-        line_subscribe(l);
+        conn_send_subscribe(l);
     else
-        line_ready(l);
+        conn_ready(l);
     return true;
 }
 
-static bool line_subacked(struct line *l, struct codec_mqtt_packet *p)
+static bool conn_on_suback(struct device_conn *l, struct codec_mqtt_packet *p)
 {
     struct codec_mqtt_suback m;
     if (codec_mqtt_suback_decode(p, CODEC_MQTT_V5, &m) != 0 || (uint8_t)m.codes.p[0] >= 0x80)
         return false;
     l->device->is_subscribed = true;
-    line_ready(l);
+    conn_ready(l);
     return true;
 }
 
-static bool line_published(struct line *l, struct codec_mqtt_packet *p)
+static bool conn_on_publish(struct device_conn *l, struct codec_mqtt_packet *p)
 {
     struct device *d = l->device;
     struct codec_mqtt_publish m;
@@ -281,7 +286,7 @@ static bool line_published(struct line *l, struct codec_mqtt_packet *p)
     if (m.qos == 2)
         d->received[m.packet_id] = true;
     if (m.qos > 0)
-        codec_mqtt_ack_put(line_out(l), m.qos == 1 ? CODEC_MQTT_PUBACK : CODEC_MQTT_PUBREC,
+        codec_mqtt_ack_put(conn_out(l), m.qos == 1 ? CODEC_MQTT_PUBACK : CODEC_MQTT_PUBREC,
                            m.packet_id);
     if (m.payload.n == 4) {
         struct codec_cursor c = codec_cursor_of(m.payload);
@@ -308,7 +313,8 @@ static struct device_out *device_out_find(struct device *d, uint16_t packet_id)
     return NULL;
 }
 
-static bool line_acked(struct line *l, struct codec_mqtt_packet *p)
+/* Handles PUBACK, PUBREC, PUBREL and PUBCOMP. */
+static bool conn_on_ack(struct device_conn *l, struct codec_mqtt_packet *p)
 {
     struct device *d = l->device;
     struct codec_mqtt_ack m;
@@ -317,18 +323,18 @@ static bool line_acked(struct line *l, struct codec_mqtt_packet *p)
     struct device_out *o = device_out_find(d, m.packet_id);
     if (p->type == CODEC_MQTT_PUBREL) {
         d->received[m.packet_id] = false;
-        codec_mqtt_ack_put(line_out(l), CODEC_MQTT_PUBCOMP, m.packet_id);
+        codec_mqtt_ack_put(conn_out(l), CODEC_MQTT_PUBCOMP, m.packet_id);
         return true;
     }
     bool is_refused = m.reason >= 0x80 && p->type != CODEC_MQTT_PUBCOMP;
     if (is_refused)
-        line_fail_if_healthy(l, "a message was refused though there was a quorum");
+        conn_fail_if_healthy(l, "a message was refused though there was a quorum");
     if (is_refused && o && !d->ops->refused(d, o))
         return false;
     if (p->type == CODEC_MQTT_PUBREC && !is_refused) {
         if (o)
             o->is_received = true;
-        codec_mqtt_ack_put(line_out(l), CODEC_MQTT_PUBREL, m.packet_id);
+        codec_mqtt_ack_put(conn_out(l), CODEC_MQTT_PUBREL, m.packet_id);
         return true;
     }
     if (o) {
@@ -344,7 +350,7 @@ static bool line_acked(struct line *l, struct codec_mqtt_packet *p)
 /* The connection of a clean session may be closed if its node had no contact with the cluster
  * yet when it began, and another node fails soon afterwards: the failed node may have
  * acknowledged messages without the session. */
-static bool line_may_have_missed(const struct line *l)
+static bool conn_may_have_missed(const struct device_conn *l)
 {
     const struct device *d = l->device;
     return d->sub.filter && d->expiry_sec == 0 &&
@@ -359,43 +365,45 @@ static bool is_missed_report(struct codec_mqtt_packet *p)
            m.reason == CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
 }
 
-static bool line_packet(struct line *l, struct codec_mqtt_packet *p)
+/* Handles a packet from the server. False, also from the handlers above: close the connection. */
+static bool conn_on_packet(struct device_conn *l, struct codec_mqtt_packet *p)
 {
     if (p->type != CODEC_MQTT_CONNACK && !l->is_confirmed)
         return false;
     switch (p->type) {
     case CODEC_MQTT_CONNACK:
-        return line_connacked(l, p);
+        return conn_on_connack(l, p);
     case CODEC_MQTT_SUBACK:
-        return line_subacked(l, p);
+        return conn_on_suback(l, p);
     case CODEC_MQTT_PUBLISH:
-        return line_published(l, p);
+        return conn_on_publish(l, p);
     case CODEC_MQTT_PUBACK:
     case CODEC_MQTT_PUBREC:
     case CODEC_MQTT_PUBREL:
     case CODEC_MQTT_PUBCOMP:
-        return line_acked(l, p);
+        return conn_on_ack(l, p);
     case CODEC_MQTT_PINGRESP:
         l->device->alive_at = l->pinged ? l->pinged : l->device->alive_at;
         l->pinged = 0;
         return true;
     default: /* DISCONNECT too: the broker closes */
-        if (!line_may_have_missed(l) || !is_missed_report(p))
-            line_fail_if_healthy(l, "a node closed the newest connection of a client");
+        if (!conn_may_have_missed(l) || !is_missed_report(p))
+            conn_fail_if_healthy(l, "a node closed the newest connection of a client");
         return false;
     }
 }
 
-/* While a newer connection waits for its CONNACK, the old one is still the current one. */
-static bool line_counts(const struct line *l)
+/* Whether packets of this connection are handled. While a newer connection waits for its CONNACK,
+ * the old one is still the current one. */
+static bool conn_is_current(const struct device_conn *l)
 {
     const struct device *d = l->device;
-    return !l->is_mute && (d->line == l || (l->is_confirmed && d->line && !d->line->is_confirmed));
+    return !l->is_mute && (d->conn == l || (l->is_confirmed && d->conn && !d->conn->is_confirmed));
 }
 
-static size_t line_read(void *arg, struct net_stream *s, const uint8_t *p, size_t n)
+static size_t conn_on_read(void *arg, struct net_stream *s, const uint8_t *p, size_t n)
 {
-    struct line *l = arg;
+    struct device_conn *l = arg;
     struct world *w = l->device->world;
     size_t used = 0;
     (void)s, (void)w;
@@ -404,43 +412,44 @@ static size_t line_read(void *arg, struct net_stream *s, const uint8_t *p, size_
         int r = codec_mqtt_frame(str_view(p + used, n - used), CODEC_MQTT_PACKET_MAX, &packet);
         if (r == CODEC_MQTT_E_MORE)
             break;
-        if (!line_counts(l))
+        if (!conn_is_current(l))
             return n;
         struct device *d = l->device;
-        bool is_ok = r == 0 && line_packet(l, &packet);
-        bool is_there = false; /* the callback may have ended it */
-        list_each(&d->lines, x) is_there = is_there || container_of(x, struct line, link) == l;
-        if (is_there && !is_ok)
-            line_break(l);
-        if (!is_there || !is_ok)
+        bool is_ok = r == 0 && conn_on_packet(l, &packet);
+        bool is_alive = false; /* the callback may have ended it */
+        list_each(&d->conns, x) is_alive =
+            is_alive || container_of(x, struct device_conn, link) == l;
+        if (is_alive && !is_ok)
+            conn_abort(l);
+        if (!is_alive || !is_ok)
             return n;
         used += packet.len;
     }
     return used;
 }
 
-static void line_drained(void *arg, struct net_stream *s)
+static void conn_on_drained(void *arg, struct net_stream *s)
 {
     (void)arg, (void)s;
 }
 
-static void line_closed(void *arg, struct net_stream *s, enum net_stream_end why)
+static void conn_on_closed(void *arg, struct net_stream *s, enum net_stream_end why)
 {
-    struct line *l = arg;
+    struct device_conn *l = arg;
     (void)s;
     /* a packet of the client that crosses the DISCONNECT resets the connection */
-    if (!line_may_have_missed(l) || why != NET_STREAM_END_ERROR)
-        line_fail_if_healthy(l, "a node closed the newest connection of a client");
-    line_free(l);
+    if (!conn_may_have_missed(l) || why != NET_STREAM_END_ERROR)
+        conn_fail_if_healthy(l, "a node closed the newest connection of a client");
+    conn_free(l);
 }
 
-static const struct net_stream_ops line_ops = {
-    .read = line_read, .drained = line_drained, .closed = line_closed};
+static const struct net_stream_ops conn_ops = {
+    .read = conn_on_read, .drained = conn_on_drained, .closed = conn_on_closed};
 
 /* Opens a new connection, in any state. */
 static void device_connect(struct device *d, unsigned node)
 {
-    struct line *l = mem_new(sizeof *l);
+    struct device_conn *l = mem_new(sizeof *l);
     struct net_address to;
     char text[32];
     snprintf(text, sizeof text, "127.0.0.1:%u", node + 1);
@@ -450,67 +459,68 @@ static void device_connect(struct device *d, unsigned node)
     l->node = node;
     l->opened = d->world->now;
     list_init(&l->link);
-    list_push_back(&d->lines, &l->link);
-    d->line = l;
-    e = net_stream_connect(d->loop, &to, &(struct net_stream_conf){.ops = &line_ops, .arg = l},
+    list_push_back(&d->conns, &l->link);
+    d->conn = l;
+    e = net_stream_connect(d->loop, &to, &(struct net_stream_conf){.ops = &conn_ops, .arg = l},
                            &l->stream);
     must(e == 0);
-    line_connect(l);
+    conn_send_connect(l);
 }
 
 /* Closes the socket without DISCONNECT. */
-static void device_break(struct device *d)
+static void device_abort(struct device *d)
 {
-    while (!list_empty(&d->lines))
-        line_break(container_of(d->lines.next, struct line, link));
+    while (!list_empty(&d->conns))
+        conn_abort(container_of(d->conns.next, struct device_conn, link));
 }
 
 /* Sends DISCONNECT, then closes the socket. */
-static void device_leave(struct device *d, uint8_t reason)
+static void device_disconnect(struct device *d, uint8_t reason)
 {
     struct codec_mqtt_reasoned m = {.reason = reason};
-    struct line *l = d->line;
+    struct device_conn *l = d->conn;
     if (l && l->is_confirmed && !l->is_mute) {
-        int e = codec_mqtt_reasoned_encode(line_out(l), &device_peer, CODEC_MQTT_DISCONNECT, &m);
+        int e = codec_mqtt_reasoned_encode(conn_out(l), &device_peer, CODEC_MQTT_DISCONNECT, &m);
         must(e == 0);
         stream_transmit(l->stream, false);
     }
-    device_break(d);
+    device_abort(d);
 }
 
+/* Stops sending and reading, but keeps the socket open. */
 static void device_mute(struct device *d)
 {
-    if (d->line)
-        d->line->is_mute = true;
+    if (d->conn)
+        d->conn->is_mute = true;
 }
 
-/* About every DEVICE_PING_USEC. */
+/* Call about every DEVICE_PING_USEC. Sends PINGREQ, or closes a connection that gets no answer. */
 static void device_ping(struct device *d)
 {
-    struct line *l = d->line;
+    struct device_conn *l = d->conn;
     if (!l || l->is_mute)
         return;
     usec_t since = l->is_confirmed ? l->pinged : l->opened;
-    usec_t patience = !l->is_confirmed && d->is_patient ? DEVICE_PATIENT_USEC : DEVICE_DEAF_USEC;
-    if (since && d->world->now > since + patience) {
+    usec_t timeout = !l->is_confirmed && d->is_patient ? DEVICE_CONNACK_USEC : DEVICE_TIMEOUT_USEC;
+    if (since && d->world->now > since + timeout) {
         if (l->is_confirmed || d->is_patient)
-            line_fail_if_healthy(l, "a client got no answer though there was a quorum");
-        line_break(l);
+            conn_fail_if_healthy(l, "a client got no answer though there was a quorum");
+        conn_abort(l);
         return;
     }
     if (!l->is_confirmed || l->pinged)
         return;
     l->pinged = d->world->now;
-    codec_mqtt_ping_encode(line_out(l), CODEC_MQTT_PINGREQ);
+    codec_mqtt_ping_encode(conn_out(l), CODEC_MQTT_PINGREQ);
 }
 
-static bool device_is_on(const struct device *d)
+static bool device_is_ready(const struct device *d)
 {
-    return d->line && d->line->is_confirmed && (!d->sub.filter || d->is_subscribed);
+    return d->conn && d->conn->is_confirmed && (!d->sub.filter || d->is_subscribed);
 }
 
-/* Unacknowledged messages are not repeated. */
-static void device_forget(struct device *d)
+/* Drops the unacknowledged messages, so they are not repeated. */
+static void device_clear_outbox(struct device *d)
 {
     for (struct list *x; (x = list_pop_front(&d->outbox));)
         mem_free(container_of(x, struct device_out, link));
@@ -521,6 +531,6 @@ static void device_deinit(struct device *d)
 {
     static const struct device_ops silent;
     d->ops = &silent;
-    device_break(d);
-    device_forget(d);
+    device_abort(d);
+    device_clear_outbox(d);
 }

@@ -2,7 +2,7 @@
  *
  * The node crashes, its process stops for a while, or its network fails, with or without the connections of
  * its clients. The next failure comes when every range has all its replicas again. Clients may expect more of
- * the nodes that did not fail: see line_fail_if_healthy in device.h.
+ * the nodes that did not fail: see conn_fail_if_healthy in device.h.
  *
  * Sometimes all links between nodes fail instead. Soon after they work again, each node must accept a new client,
  * and of two connections of a client one must have ended.
@@ -12,20 +12,20 @@
 
 #include "sim/nodesim/checks.h"
 
-#define FAILING_SEC 50              /* of such worlds */
-#define FAILING_REST (5 * USEC_SEC) /* then a node that has returned is as good as the others */
+#define FAILING_SEC 50              /* the fault phase of such worlds */
+#define FAILING_REST (5 * USEC_SEC) /* then a returned node counts as healthy */
 #define FAILING_LONG (12 * USEC_SEC)
 #define FAILING_NOTICED (4 * USEC_SEC) /* by then the nodes have declared each other dead */
 #define FAILING_BEHIND 100             /* entries that an up-to-date replica may lack */
-#define FAILING_WHOLE (25 * USEC_SEC)
+#define FAILING_REPAIR (25 * USEC_SEC) /* all replicas must be back by then */
 #define NEWCOMER_AFTER USEC_SEC      /* by then the nodes know that the links work */
 #define NEWCOMER_WAIT (4 * USEC_SEC) /* an election, and some round trips */
 
 enum failure {
     FAILURE_CRASH,
     FAILURE_PAUSE,
-    FAILURE_CUT,
-    FAILURE_CUT_OFF,
+    FAILURE_NETWORK,    /* from the other nodes and from its clients */
+    FAILURE_PEER_LINKS, /* from the other nodes only */
     FAILURE_ALL_LINKS,
     FAILURE_COUNT
 };
@@ -57,7 +57,7 @@ static bool is_replicated(const struct world *w, const struct kv_replica *r)
     return is_led && !is_behind;
 }
 
-static bool is_whole(const struct world *w)
+static bool is_all_replicated(const struct world *w)
 {
     for (unsigned i = 0; i < w->node_count; i++)
         list_each(&w->node[i].kv->loop[0].replicas,
@@ -79,9 +79,9 @@ static void new_clients_check(struct world_event *ev)
     struct failing *f = ev->a;
     struct world *w = ev->b;
     for (unsigned i = 0; i < w->node_count; i++) {
-        if (!device_is_on(&f->newcomer[i]))
+        if (!device_is_ready(&f->newcomer[i]))
             fail(w, "a client was not accepted soon after all links had failed");
-        device_leave(&f->newcomer[i], 0);
+        device_disconnect(&f->newcomer[i], 0);
     }
     owners_check(w);
 }
@@ -116,20 +116,23 @@ static struct failing *failing_free(struct failing *f)
 
 /* ---- failures -------------------------------------------------------------------------------- */
 
-static void node_fails(struct world_event *ev);
+static void start_failure(struct world_event *ev);
 
-static void await_whole(struct world_event *ev)
+/* Polls until all ranges are fully replicated, then starts the next failure. ev->u is the time when
+ * the last failure ended. */
+static void await_replication(struct world_event *ev)
 {
     struct world *w = ev->b;
     if (!w->is_chaos)
         return;
-    if (w->now > ev->u + FAILING_WHOLE)
+    if (w->now > ev->u + FAILING_REPAIR)
         fail(w, "a range lacks a replica long after all nodes were back");
-    bool is_over = w->now >= ev->u + FAILING_REST && is_whole(w);
-    world_at(w, w->now + 200 * USEC_MSEC, is_over ? node_fails : await_whole, ev->a, w)->u = ev->u;
+    bool is_repaired = w->now >= ev->u + FAILING_REST && is_all_replicated(w);
+    world_at(w, w->now + 200 * USEC_MSEC, is_repaired ? start_failure : await_replication, ev->a, w)
+        ->u = ev->u;
 }
 
-static void node_returns(struct world_event *ev)
+static void end_failure(struct world_event *ev)
 {
     struct world *w = ev->b;
     if (!w->is_chaos)
@@ -137,10 +140,11 @@ static void node_returns(struct world_event *ev)
     world_clear_faults(w);
     if (!w->node[ev->u].is_up)
         node_up(w, (unsigned)ev->u);
-    world_at(w, w->now + 1, await_whole, ev->a, w)->u = w->now;
+    world_at(w, w->now + 1, await_replication, ev->a, w)->u = w->now;
 }
 
-static void node_fails(struct world_event *ev)
+/* Starts a random failure, and schedules its end. */
+static void start_failure(struct world_event *ev)
 {
     struct world *w = ev->b;
     unsigned i = (unsigned)rng_below(&w->rng, w->node_count);
@@ -164,11 +168,11 @@ static void node_fails(struct world_event *ev)
             w->node[k].healthy_since = w->now + lasts + (is_all ? NEWCOMER_AFTER : FAILING_REST);
             w->node[k].in_touch_since = w->now + lasts + FAILING_REST;
         }
-        for (unsigned j = 0; j < k && how >= FAILURE_CUT; j++)
+        for (unsigned j = 0; j < k && how >= FAILURE_NETWORK; j++)
             w->cut[j][k] = w->cut[k][j] = j == i || k == i || is_all;
     }
-    w->client_cut[i][0] = w->client_cut[i][1] = how == FAILURE_CUT;
+    w->client_cut[i][0] = w->client_cut[i][1] = how == FAILURE_NETWORK;
     if (is_all)
         world_at(w, w->now + lasts + NEWCOMER_AFTER, newcomers_connect, ev->a, w);
-    world_at(w, w->now + lasts, node_returns, ev->a, w)->u = i;
+    world_at(w, w->now + lasts, end_failure, ev->a, w)->u = i;
 }

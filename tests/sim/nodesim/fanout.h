@@ -73,10 +73,10 @@ static void fanout_tick(struct world_event *ev)
         struct device *d = &h->device[i];
         if (ev->u % (DEVICE_PING_USEC / TICK_USEC) == 0)
             device_ping(d);
-        if (d->line && (now < h->act_at[i] || !c->is_active || !device_is_on(d)))
+        if (d->conn && (now < h->act_at[i] || !c->is_active || !device_is_ready(d)))
             continue;
         d->is_clean = i < CLEAN_SUBSCRIBERS && c->is_active;
-        device_connect(d, any_node(c));
+        device_connect(d, random_node(c));
     }
     world_at(c->world, now + TICK_USEC, fanout_tick, h, c->world)->u = ev->u + 1;
 }
@@ -115,8 +115,8 @@ static void fanout_check(const struct fanout *h)
 static void fanout_leave(struct fanout *h)
 {
     for (unsigned i = 0; i < SUBSCRIBERS && !h->workload->world->failed; i++) {
-        device_leave(&h->device[i], 0);
-        session_ends(h->workload->world, h->workload->loop, h->device[i].id);
+        device_disconnect(&h->device[i], 0);
+        end_session(h->workload->world, h->workload->loop, h->device[i].id);
     }
 }
 

@@ -18,7 +18,7 @@
 #define COUNTER_USEC (60 * USEC_MSEC)
 #define COUNTS_MAX 4096
 
-enum probe_word { PROBE_WANTED = 1, PROBE_UNWANTED, PROBE_LAST, PROBE_WORDS };
+enum probe_message { PROBE_WANTED = 1, PROBE_UNWANTED, PROBE_LAST, PROBE_KINDS };
 
 struct probe {
     struct probes *all;
@@ -28,7 +28,7 @@ struct probe {
     uint32_t round;
     bool is_confirmed, has_wanted, has_last;
     /* of the counter: last acknowledged value, and last received value (0: none) */
-    uint32_t floor, seen;
+    uint32_t count_min, seen;
 };
 
 struct probes {
@@ -36,25 +36,25 @@ struct probes {
     struct probe probe[PROBES];
     struct device counter;
     uint32_t count;           /* its current value */
-    usec_t acked[COUNTS_MAX]; /* each number */
+    usec_t acked[COUNTS_MAX]; /* when each value was acknowledged */
     bool is_counting, is_over;
     unsigned rounds;
 };
 
 /* ---- the counter ----------------------------------------------------------------------------- */
 
-static void counter_says(struct probes *s)
+static void counter_publish(struct probes *s)
 {
     struct device_out o = {.qos = 1, .is_retain = true, .id = ++s->count, .topic = "count"};
     must(s->count < COUNTS_MAX);
     device_publish(&s->counter, &o);
 }
 
-static void counter_goes_on(struct world_event *ev)
+static void on_counter_timer(struct world_event *ev)
 {
     struct probes *s = ev->a;
     if (s->workload->is_active && !s->is_over)
-        counter_says(s);
+        counter_publish(s);
     else
         s->is_counting = false;
 }
@@ -65,7 +65,7 @@ static void counter_acked(struct device *d, const struct device_out *o)
     s->acked[o->id] = d->world->now;
     if (o->id == s->count)
         world_at(d->world, d->world->now + rng_below(&s->workload->rng, COUNTER_USEC),
-                 counter_goes_on, s, NULL);
+                 on_counter_timer, s, NULL);
 }
 
 static bool counter_refused(struct device *d, const struct device_out *o)
@@ -82,6 +82,7 @@ static void counter_ready(struct device *d, bool is_present)
 static const struct device_ops counter_ops = {
     .ready = counter_ready, .acked = counter_acked, .refused = counter_refused};
 
+/* The highest value that was acknowledged by the time `at`; 0: none. */
 static uint32_t counter_acked_by(const struct probes *s, usec_t at)
 {
     uint32_t n = s->count;
@@ -103,12 +104,12 @@ static void probe_subscribe(struct probe *p, uint16_t packet_id, unsigned type, 
     must(e == 0);
 }
 
-static void probe_publish(struct probe *p, uint16_t packet_id, enum probe_word word)
+static void probe_publish(struct probe *p, uint16_t packet_id, enum probe_message kind)
 {
     char own[16];
     struct buf payload = {0};
     snprintf(own, sizeof own, "probe/%u", p->index);
-    buf_put_u32(&payload, p->round * PROBE_WORDS + word);
+    buf_put_u32(&payload, p->round * PROBE_KINDS + kind);
     struct codec_msg msg = {.topic = str_of(own), .payload = buf_str(&payload), .qos = 1};
     struct codec_mqtt_delivery how = {.qos = 1, .packet_id = packet_id};
     int e = codec_mqtt_publish_encode(net_stream_out(p->stream), &device_peer, &msg, &how);
@@ -116,7 +117,8 @@ static void probe_publish(struct probe *p, uint16_t packet_id, enum probe_word w
     buf_deinit(&payload);
 }
 
-static void probe_says(struct probe *p)
+/* Sends all packets of a round at once. */
+static void probe_send_all(struct probe *p)
 {
     char id[16];
     snprintf(id, sizeof id, "probe%u", p->index);
@@ -135,36 +137,36 @@ static void probe_says(struct probe *p)
 
 /* ---- received messages ----------------------------------------------------------------------- */
 
-static void probe_fault(const struct probe *p, const char *why)
+static void probe_fail(const struct probe *p, const char *why)
 {
     struct world *w = p->all->workload->world;
     if (!w->canary)
         printf("probe%u at node %u since %.3f: count %u, was at least %u, is %u\n", p->index,
-               p->node, (double)p->opened / 1e6, p->seen, p->floor, p->all->count);
+               p->node, (double)p->opened / 1e6, p->seen, p->count_min, p->all->count);
     fail(w, why);
 }
 
-static void probe_counted(struct probe *p, uint32_t n)
+static void probe_on_count(struct probe *p, uint32_t n)
 {
-    if (p->seen == 0 && n < p->floor)
-        probe_fault(p, "a retained message is older than what was acknowledged");
+    if (p->seen == 0 && n < p->count_min)
+        probe_fail(p, "a retained message is older than what was acknowledged");
     else if (p->seen != 0 && n < p->seen)
-        probe_fault(p, "an old message came behind a new one");
+        probe_fail(p, "an old message came behind a new one");
     else if (p->seen != 0 && n > p->seen + 1)
-        probe_fault(p, "a message is missing between the retained one and the live ones");
+        probe_fail(p, "a message is missing between the retained one and the live ones");
     p->seen = n;
 }
 
-static void probe_heard(struct probe *p, uint32_t payload)
+static void probe_on_own_message(struct probe *p, uint32_t payload)
 {
-    if (payload / PROBE_WORDS != p->round)
+    if (payload / PROBE_KINDS != p->round)
         return; /* of its previous connection */
-    if (payload % PROBE_WORDS == PROBE_UNWANTED)
-        probe_fault(p, "a message behind UNSUBSCRIBE was delivered");
-    p->has_wanted = p->has_wanted || payload % PROBE_WORDS == PROBE_WANTED;
-    p->has_last = p->has_last || payload % PROBE_WORDS == PROBE_LAST;
+    if (payload % PROBE_KINDS == PROBE_UNWANTED)
+        probe_fail(p, "a message behind UNSUBSCRIBE was delivered");
+    p->has_wanted = p->has_wanted || payload % PROBE_KINDS == PROBE_WANTED;
+    p->has_last = p->has_last || payload % PROBE_KINDS == PROBE_LAST;
     if (p->has_last && !p->has_wanted)
-        probe_fault(p, "a message right behind SUBSCRIBE was not delivered");
+        probe_fail(p, "a message right behind SUBSCRIBE was not delivered");
 }
 
 static void probe_packet(struct probe *p, struct codec_mqtt_packet *packet)
@@ -188,9 +190,9 @@ static void probe_packet(struct probe *p, struct codec_mqtt_packet *packet)
                (double)p->all->workload->world->now / 1e6, p->index, p->node,
                (double)p->opened / 1e6, STR_ARG(m.topic), payload, m.is_retain);
     if (str_eq(m.topic, STR("count")))
-        probe_counted(p, payload);
+        probe_on_count(p, payload);
     else
-        probe_heard(p, payload);
+        probe_on_own_message(p, payload);
 }
 
 static size_t probe_read(void *arg, struct net_stream *s, const uint8_t *at, size_t n)
@@ -222,17 +224,17 @@ static const struct net_stream_ops probe_ops = {
 
 /* ---- rounds ---------------------------------------------------------------------------------- */
 
-static void probe_begins(struct probe *p)
+static void probe_connect(struct probe *p)
 {
     struct probes *s = p->all;
     struct world *w = s->workload->world;
     struct net_address to;
     char text[32];
-    p->node = any_node(s->workload);
+    p->node = random_node(s->workload);
     p->opened = w->now;
     p->round = ++s->rounds;
     p->is_confirmed = p->has_wanted = p->has_last = false;
-    p->floor = counter_acked_by(s, w->now);
+    p->count_min = counter_acked_by(s, w->now);
     p->seen = 0;
     snprintf(text, sizeof text, "127.0.0.1:%u", p->node + 1);
     int e = net_address_parse(str_of(text), &to);
@@ -240,20 +242,20 @@ static void probe_begins(struct probe *p)
     e = net_stream_connect(s->workload->loop, &to,
                            &(struct net_stream_conf){.ops = &probe_ops, .arg = p}, &p->stream);
     must(e == 0);
-    probe_says(p);
+    probe_send_all(p);
 }
 
-/* There were no faults since it connected. */
-static void probe_ends(struct probe *p)
+/* Checks what a probe has received by the end of its connection. There were no faults meanwhile. */
+static void probe_check(struct probe *p)
 {
     struct world *w = p->all->workload->world;
     if (!p->is_confirmed || !p->has_last)
-        probe_fault(p, "a client did not get what it published to itself");
+        probe_fail(p, "a client did not get what it published to itself");
     else if (p->seen < counter_acked_by(p->all, w->now - PROBE_LATE))
-        probe_fault(p, "a subscriber did not get what was published after SUBACK");
+        probe_fail(p, "a subscriber did not get what was published after SUBACK");
 }
 
-static void probe_stops(struct probe *p)
+static void probe_close(struct probe *p)
 {
     if (p->stream)
         net_stream_forget(p->stream);
@@ -267,27 +269,27 @@ static void probes_tick(struct world_event *ev)
     usec_t now = c->world->now;
     if (s->is_over || c->is_over)
         return;
-    if (!s->counter.line)
-        device_connect(&s->counter, any_node(c));
+    if (!s->counter.conn)
+        device_connect(&s->counter, random_node(c));
     device_ping(&s->counter);
     if (!s->is_counting && c->is_active) {
         s->is_counting = true;
-        counter_says(s);
+        counter_publish(s);
     }
     for (unsigned i = 0; i < PROBES; i++) {
         struct probe *p = &s->probe[i];
         if (p->stream && now < p->opened + PROBE_SEC * USEC_SEC)
             continue;
         if (p->stream)
-            probe_ends(p);
-        probe_stops(p);
+            probe_check(p);
+        probe_close(p);
         if (c->is_active && rng_chance(&c->rng, 300000))
-            probe_begins(p);
+            probe_connect(p);
     }
     world_at(c->world, now + TICK_USEC, probes_tick, s, NULL);
 }
 
-/* Without faults. */
+/* Call after the faults have ended. */
 static void probes_begin(struct probes *s, struct workload *c)
 {
     s->workload = c;
@@ -305,16 +307,16 @@ static void probes_leave(struct probes *s)
     struct device_out o = {.qos = 1, .is_retain = true, .is_empty = true, .topic = "count"};
     s->is_over = true;
     for (unsigned i = 0; i < PROBES; i++)
-        probe_stops(&s->probe[i]);
+        probe_close(&s->probe[i]);
     device_publish(&s->counter, &o);
     run_until(s->workload->world, s->workload->world->now + USEC_SEC);
-    device_leave(&s->counter, 0);
+    device_disconnect(&s->counter, 0);
 }
 
 static void probes_end(struct probes *s)
 {
     for (unsigned i = 0; i < PROBES; i++)
-        probe_stops(&s->probe[i]);
+        probe_close(&s->probe[i]);
     if (s->workload)
         device_deinit(&s->counter);
 }

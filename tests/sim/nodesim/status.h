@@ -17,7 +17,7 @@ struct status_conn { /* one connection of a device */
     unsigned device;
     uint32_t number; /* of this device: increasing */
     usec_t opened, acked;
-    /* otherwise its node may have noticed it when the device was connected elsewhere already */
+    /* CONNACK has arrived. Otherwise its node may have seen it only after the next connection. */
     bool is_confirmed;
     bool is_over; /* the device, its network or a failure ended it */
 };
@@ -27,36 +27,35 @@ struct status {
     bool is_over;
     struct device device[STATUSES], listener[LISTENERS];
     usec_t act_at[STATUSES], listener_act_at[LISTENERS];
-    uint32_t let_in[STATUSES]; /* the number of the last connection that waited for so long */
-    uint32_t will_conn_of[STATUSES], heard[LISTENERS][STATUSES]; /* the newest */
-    struct status_conn *will_conn;                               /* connection 0 does not exist */
-    size_t will_conn_count, will_conn_cap;
+    uint32_t forced_conn[STATUSES]; /* the last connection that waited STATUS_WAIT_USEC */
+    uint32_t newest_conn[STATUSES], last_online[LISTENERS][STATUSES]; /* last_online: by number */
+    struct status_conn *conn; /* connection 0 does not exist */
+    size_t conn_count, conn_cap;
 };
 
 /* Payloads: twice the number of the connection, plus one for "online". */
 static const struct status_conn *status_conn_of(const struct status *s, uint32_t payload)
 {
-    must(payload / 2 > 0 && payload / 2 < s->will_conn_count);
-    return &s->will_conn[payload / 2];
+    must(payload / 2 > 0 && payload / 2 < s->conn_count);
+    return &s->conn[payload / 2];
 }
 
 /* ---- devices --------------------------------------------------------------------------------- */
 
-static void status_connects(struct status *s, struct device *d)
+static void status_connect(struct status *s, struct device *d)
 {
     struct world *w = s->workload->world;
     struct device_out o = {.qos = 1, .is_retain = true};
-    s->will_conn =
-        mem_grow(s->will_conn, &s->will_conn_cap, s->will_conn_count + 1, sizeof *s->will_conn);
-    uint32_t last = s->will_conn_of[d->index], id = (uint32_t)s->will_conn_count++;
-    s->will_conn[id] = (struct status_conn){
-        .device = d->index, .number = s->will_conn[last].number + 1, .opened = w->now};
-    s->will_conn[last].is_over = true;
-    s->will_conn_of[d->index] = id;
-    device_forget(d);
+    s->conn = mem_grow(s->conn, &s->conn_cap, s->conn_count + 1, sizeof *s->conn);
+    uint32_t last = s->newest_conn[d->index], id = (uint32_t)s->conn_count++;
+    s->conn[id] = (struct status_conn){
+        .device = d->index, .number = s->conn[last].number + 1, .opened = w->now};
+    s->conn[last].is_over = true;
+    s->newest_conn[d->index] = id;
+    device_clear_outbox(d);
     snprintf(d->will.topic, sizeof d->will.topic, "status/%u", d->index);
     d->will.id = 2 * id;
-    device_connect(d, any_node(s->workload));
+    device_connect(d, random_node(s->workload));
     memcpy(o.topic, d->will.topic, sizeof o.topic);
     o.id = 2 * id + 1;
     device_publish(d, &o);
@@ -66,11 +65,11 @@ static void status_ready(struct device *d, bool is_present)
 {
     struct status *s = d->arg;
     (void)is_present;
-    struct status_conn *l = &s->will_conn[s->will_conn_of[d->index]];
+    struct status_conn *l = &s->conn[s->newest_conn[d->index]];
     l->is_confirmed = true;
     if (d->world->now > l->opened + STATUS_WAIT_USEC &&
-        d->world->node[d->line->node].healthy_since > l->opened)
-        s->let_in[d->index] = l->number;
+        d->world->node[d->conn->node].healthy_since > l->opened)
+        s->forced_conn[d->index] = l->number;
     s->act_at[d->index] =
         d->world->now + 200 * USEC_MSEC + rng_below(&s->workload->rng, 6 * USEC_SEC);
 }
@@ -78,7 +77,7 @@ static void status_ready(struct device *d, bool is_present)
 static void status_acked(struct device *d, const struct device_out *o)
 {
     struct status *s = d->arg;
-    s->will_conn[o->id / 2].acked = d->world->now;
+    s->conn[o->id / 2].acked = d->world->now;
 }
 
 static bool status_refused(struct device *d, const struct device_out *o)
@@ -92,7 +91,7 @@ static bool status_refused(struct device *d, const struct device_out *o)
 static void status_lost(struct device *d)
 {
     struct status *s = d->arg;
-    s->will_conn[s->will_conn_of[d->index]].is_over = true;
+    s->conn[s->newest_conn[d->index]].is_over = true;
     s->act_at[d->index] = d->world->now + rng_below(&s->workload->rng, USEC_SEC);
 }
 
@@ -100,62 +99,65 @@ static const struct device_ops status_ops = {
     .ready = status_ready, .acked = status_acked, .refused = status_refused, .lost = status_lost};
 
 /* Reconnects at once, also while its previous connection is open. */
-static void status_acts(struct status *s, struct device *d)
+static void status_step(struct status *s, struct device *d)
 {
     struct workload *c = s->workload;
     device_ping(d);
-    if (c->world->now < s->act_at[d->index] || (d->line && !d->line->is_confirmed) ||
-        (d->line && !c->is_active))
+    if (c->world->now < s->act_at[d->index] || (d->conn && !d->conn->is_confirmed) ||
+        (d->conn && !c->is_active))
         return;
-    if (d->line && rng_chance(&c->rng, 300000)) {
-        s->will_conn[s->will_conn_of[d->index]].is_over = true;
+    if (d->conn && rng_chance(&c->rng, 300000)) {
+        s->conn[s->newest_conn[d->index]].is_over = true;
         device_mute(d);
-    } else if (d->line && rng_chance(&c->rng, 500000)) {
-        device_break(d);
+    } else if (d->conn && rng_chance(&c->rng, 500000)) {
+        device_abort(d);
     }
-    if (!d->line || s->act_at[d->index] <= c->world->now)
-        status_connects(s, d);
+    if (!d->conn || s->act_at[d->index] <= c->world->now)
+        status_connect(s, d);
 }
 
 /* ---- listeners ------------------------------------------------------------------------------- */
 
-static void status_fault(const struct status *s, const struct device *d, uint32_t payload,
-                         const char *why)
+static void status_fail(const struct status *s, const struct device *d, uint32_t payload,
+                        const char *why)
 {
     const struct status_conn *l = status_conn_of(s, payload);
     if (!d->world->canary)
         printf("%s, status/%u: %s of connection %u (since %.3f), after connection %u; now there is "
                "%u\n",
                d->id, l->device, payload % 2 ? "online" : "offline", l->number,
-               (double)l->opened / 1e6, s->heard[d->index][l->device],
-               s->will_conn[s->will_conn_of[l->device]].number);
+               (double)l->opened / 1e6, s->last_online[d->index][l->device],
+               s->conn[s->newest_conn[l->device]].number);
     fail(d->world, why);
 }
 
+/* Checks that a will arrives neither after "online" of a later connection nor while its own
+ * connection is open. */
 static void listener_message(struct device *d, const struct codec_mqtt_publish *p, uint32_t payload)
 {
     struct status *s = d->arg;
-    if (p->is_dup || payload == 0) /* the empty ones are the last */
+    if (p->is_dup || payload == 0) /* empty payloads only clean up at the end */
         return;
     const struct status_conn *l = status_conn_of(s, payload);
-    const struct line *line = s->device[l->device].line;
-    uint32_t *heard = &s->heard[d->index][l->device];
+    const struct device_conn *conn = s->device[l->device].conn;
+    uint32_t *last_online = &s->last_online[d->index][l->device];
     bool is_will = payload % 2 == 0;
     /* A will whose publish did not complete is published again: a clean session may get it late
      * while links are cut. */
-    bool is_exact = d->index < 2 || d->world->node[d->line->node].healthy_since <= d->line->opened;
-    /* It was accepted when wills could not be published, and has not got its CONNACK yet. */
-    const struct status_conn *newest = &s->will_conn[s->will_conn_of[l->device]];
-    bool is_let_in = !newest->is_confirmed && d->world->now > newest->opened + STATUS_WAIT_USEC;
-    if (is_will && is_exact && l->is_confirmed && l->number < *heard && !is_let_in &&
-        l->number >= s->let_in[l->device])
-        status_fault(s, d, payload, "the will of a connection came after the next connection");
-    if (is_will && line && line->is_confirmed && !l->is_over &&
-        s->will_conn_of[l->device] == payload / 2 &&
-        d->world->node[line->node].healthy_since <= line->opened)
-        status_fault(s, d, payload, "the will of a living connection was published");
-    if (!is_will && l->number > *heard)
-        *heard = l->number;
+    bool is_exact = d->index < 2 || d->world->node[d->conn->node].healthy_since <= d->conn->opened;
+    /* The newest connection may have been accepted without waiting for the will, and still lack its
+     * CONNACK. */
+    const struct status_conn *newest = &s->conn[s->newest_conn[l->device]];
+    bool is_forced = !newest->is_confirmed && d->world->now > newest->opened + STATUS_WAIT_USEC;
+    if (is_will && is_exact && l->is_confirmed && l->number < *last_online && !is_forced &&
+        l->number >= s->forced_conn[l->device])
+        status_fail(s, d, payload, "the will of a connection came after the next connection");
+    if (is_will && conn && conn->is_confirmed && !l->is_over &&
+        s->newest_conn[l->device] == payload / 2 &&
+        d->world->node[conn->node].healthy_since <= conn->opened)
+        status_fail(s, d, payload, "the will of a living connection was published");
+    if (!is_will && l->number > *last_online)
+        *last_online = l->number;
 }
 
 static void listener_ready(struct device *d, bool is_present)
@@ -168,12 +170,12 @@ static void listener_ready(struct device *d, bool is_present)
 static const struct device_ops listener_ops = {.ready = listener_ready,
                                                .message = listener_message};
 
-static void listener_acts(struct status *s, struct device *d)
+static void listener_step(struct status *s, struct device *d)
 {
     device_ping(d);
-    if (!d->line || (device_is_on(d) && s->workload->is_active &&
+    if (!d->conn || (device_is_ready(d) && s->workload->is_active &&
                      s->workload->world->now >= s->listener_act_at[d->index]))
-        device_connect(d, any_node(s->workload));
+        device_connect(d, random_node(s->workload));
 }
 
 /* ---- start, checks, end ---------------------------------------------------------------------- */
@@ -185,17 +187,17 @@ static void status_tick(struct world_event *ev)
     if (s->is_over || c->is_over)
         return;
     for (unsigned i = 0; i < LISTENERS; i++)
-        listener_acts(s, &s->listener[i]);
-    for (unsigned i = 0; i < STATUSES && c->is_open; i++)
-        status_acts(s, &s->device[i]);
+        listener_step(s, &s->listener[i]);
+    for (unsigned i = 0; i < STATUSES && c->is_subscribed; i++)
+        status_step(s, &s->device[i]);
     world_at(c->world, c->world->now + TICK_USEC, status_tick, s, NULL);
 }
 
 static void status_begin(struct status *s, struct workload *c)
 {
     s->workload = c;
-    s->will_conn = mem_grow(s->will_conn, &s->will_conn_cap, 1, sizeof *s->will_conn);
-    s->will_conn[s->will_conn_count++] = (struct status_conn){0};
+    s->conn = mem_grow(s->conn, &s->conn_cap, 1, sizeof *s->conn);
+    s->conn[s->conn_count++] = (struct status_conn){0};
     for (unsigned i = 0; i < STATUSES; i++) {
         struct device *d = &s->device[i];
         device_init(d, c->loop, &status_ops);
@@ -203,7 +205,7 @@ static void status_begin(struct status *s, struct workload *c)
         d->index = i;
         d->is_clean = i % 2 == 0;
         d->expiry_sec = i % 2 == 0 ? 0 : 1000;
-        d->is_patient = d->is_eager = d->will.is_retain = true;
+        d->is_patient = d->is_pipelining = d->will.is_retain = true;
         snprintf(d->id, sizeof d->id, "status%u", i);
     }
     for (unsigned i = 0; i < LISTENERS; i++) {
@@ -255,7 +257,7 @@ static void status_check(const struct status *s)
         device_connect(&r->device, n);
         run_until(w, w->now + USEC_SEC);
         for (unsigned i = 0; i < STATUSES && !w->failed; i++) {
-            uint32_t want = 2 * s->will_conn_of[i] + 1;
+            uint32_t want = 2 * s->newest_conn[i] + 1;
             if (r->shown[i] == want)
                 continue;
             if (!w->canary)
@@ -267,7 +269,7 @@ static void status_check(const struct status *s)
     }
 }
 
-static void status_leaves(struct status *s)
+static void status_leave(struct status *s)
 {
     struct workload *c = s->workload;
     s->is_over = true;
@@ -278,14 +280,14 @@ static void status_leaves(struct status *s)
     }
     run_until(c->world, c->world->now + USEC_SEC);
     for (unsigned i = 0; i < STATUSES; i++)
-        device_leave(&s->device[i], 0);
+        device_disconnect(&s->device[i], 0);
     for (unsigned i = 0; i < LISTENERS; i++)
-        device_leave(&s->listener[i], 0);
+        device_disconnect(&s->listener[i], 0);
     run_until(c->world, c->world->now + USEC_SEC); /* a takeover would publish the will */
     for (unsigned i = 0; i < STATUSES && !c->world->failed; i++)
-        session_ends(c->world, c->loop, s->device[i].id);
+        end_session(c->world, c->loop, s->device[i].id);
     for (unsigned i = 0; i < LISTENERS && !c->world->failed; i++)
-        session_ends(c->world, c->loop, s->listener[i].id);
+        end_session(c->world, c->loop, s->listener[i].id);
 }
 
 static void status_end(struct status *s)
@@ -294,5 +296,5 @@ static void status_end(struct status *s)
         device_deinit(&s->device[i]);
     for (unsigned i = 0; i < LISTENERS; i++)
         device_deinit(&s->listener[i]);
-    mem_free(s->will_conn);
+    mem_free(s->conn);
 }

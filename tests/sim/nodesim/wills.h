@@ -23,10 +23,10 @@ static void will_conn_begin(struct workload *c, struct device *d, unsigned node)
                           .expiry_sec = expiry[rng_below(&c->rng, countof(expiry))],
                           .is_clean = rng_chance(&c->rng, 300000)};
     uint32_t id = will_conn_new(c, &l);
-    c->will_conn[id].former = c->living[d->index];
-    if (c->living[d->index])
-        c->will_conn[c->living[d->index]].next = id;
-    c->living[d->index] = id;
+    c->will_conn[id].prev = c->current_will_conn[d->index];
+    if (c->current_will_conn[d->index])
+        c->will_conn[c->current_will_conn[d->index]].next = id;
+    c->current_will_conn[d->index] = id;
     d->is_clean = l.is_clean;
     d->expiry_sec = l.expiry_sec;
     snprintf(d->will.topic, sizeof d->will.topic, "will/%u", d->index);
@@ -37,12 +37,12 @@ static void will_conn_begin(struct workload *c, struct device *d, unsigned node)
 
 static void will_conn_confirmed(struct workload *c, struct device *d)
 {
-    c->will_conn[c->living[d->index]].confirmed = c->world->now;
+    c->will_conn[c->current_will_conn[d->index]].confirmed = c->world->now;
 }
 
 static void will_conn_end(struct workload *c, struct device *d, enum ending how)
 {
-    struct will_conn *l = &c->will_conn[c->living[d->index]];
+    struct will_conn *l = &c->will_conn[c->current_will_conn[d->index]];
     if (l->ended)
         return;
     l->ended = c->world->now;
@@ -55,24 +55,25 @@ static void will_conn_lost(struct workload *c, struct device *d)
     will_conn_end(c, d, ENDING_NONE);
 }
 
-static void will_client_acts(struct workload *c, struct device *d, unsigned node)
+/* Ends the client's connection in a random way, and records how. */
+static void will_client_disconnect(struct workload *c, struct device *d, unsigned node)
 {
-    size_t i = device_place(d);
+    size_t i = device_slot(d);
     enum ending how = 1 + (enum ending)rng_below(&c->rng, ENDING_COUNT - 1);
-    if (!device_is_on(d))
+    if (!device_is_ready(d))
         return;
     will_conn_end(c, d, how);
     switch (how) {
     case ENDING_BREAK:
-        device_break(d);
+        device_abort(d);
         break;
     case ENDING_MUTE:
         device_mute(d);
-        c->act_at[i] = USEC_NEVER; /* until the broker has had enough */
+        c->act_at[i] = USEC_NEVER; /* until the keep alive runs out */
         return;
     case ENDING_LEAVE:
     case ENDING_LEAVE_WITH_WILL:
-        device_leave(d, how == ENDING_LEAVE ? 0 : 0x04);
+        device_disconnect(d, how == ENDING_LEAVE ? 0 : 0x04);
         break;
     case ENDING_TAKEOVER:
         will_conn_begin(c, d, node);
@@ -92,7 +93,8 @@ static uint32_t will_conn_delay_sec(const struct will_conn *l)
     return l->delay_sec < l->expiry_sec ? l->delay_sec : l->expiry_sec;
 }
 
-static void will_got(struct workload *c, const struct device *d, uint32_t id)
+/* A watcher has received the will of the connection `id`: not twice, and not before its delay. */
+static void on_will(struct workload *c, const struct device *d, uint32_t id)
 {
     if (id == 0 || id >= c->will_conn_count) {
         fail(c->world, "an unknown will");
@@ -102,7 +104,7 @@ static void will_got(struct workload *c, const struct device *d, uint32_t id)
     c->wills++;
     if (++l->got[d->index] > 1)
         fail(c->world, "a will was sent twice");
-    if (is_calm(c) && l->ended && l->opened >= (c->has_no_node_faults ? 0 : c->calm_from) &&
+    if (is_stable(c) && l->ended && l->opened >= (c->has_no_node_faults ? 0 : c->stable_from) &&
         !l->next && c->world->now < l->alive + will_conn_delay_sec(l) * USEC_SEC)
         fail(c->world, "a will was sent before its delay was over");
 }
@@ -111,9 +113,8 @@ static void will_got(struct workload *c, const struct device *d, uint32_t id)
  * session. */
 static bool may_be_resumed(const struct workload *c, const struct will_conn *l)
 {
-    for (uint32_t i = l->former;
-         i && c->will_conn[i].opened + UNANSWERED_SEC * USEC_SEC > l->opened;
-         i = c->will_conn[i].former)
+    for (uint32_t i = l->prev; i && c->will_conn[i].opened + UNANSWERED_SEC * USEC_SEC > l->opened;
+         i = c->will_conn[i].prev)
         if (!c->will_conn[i].confirmed)
             return true;
     return false;
@@ -123,7 +124,7 @@ static bool may_be_resumed(const struct workload *c, const struct will_conn *l)
 static void will_conn_bounds(const struct workload *c, const struct will_conn *l, unsigned *out_min,
                              unsigned *out_max)
 {
-    bool is_strict = c->has_no_node_faults || l->opened >= c->calm_from;
+    bool is_strict = c->has_no_node_faults || l->opened >= c->stable_from;
     usec_t delay = will_conn_delay_sec(l) * USEC_SEC;
     const struct will_conn *next = l->next ? &c->will_conn[l->next] : NULL;
     bool may_resume = !is_strict && may_be_resumed(c, l);

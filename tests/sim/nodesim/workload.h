@@ -19,7 +19,7 @@
 #define SHORTS 3
 #define RETAINED_TOPICS 4 /* of one publisher */
 #define SHORT_SEC 3
-#define GOSSIP_USEC (8 * USEC_SEC) /* the longest one, and the expiry of a short session */
+#define FALSE_DEATH_USEC (8 * USEC_SEC) /* the longest one, plus the expiry of a short session */
 #define OFFLINE_SEC 2
 #define WORKLOAD_CLIENTS                                                                           \
     (WATCHERS + WILL_CLIENTS + MOVING_CLIENTS + SOURCES + WRITERS + GROUP_PERSISTENT +             \
@@ -51,7 +51,7 @@ struct sim_msg {
     unsigned source, target;
     uint32_t expiry_sec;
     bool is_empty, is_refused;
-    usec_t sent, acked;         /* first; 0: not yet */
+    usec_t sent, acked;         /* sent: the first time; 0: not yet */
     unsigned got, got_by_mixed; /* the number of deliveries */
 };
 
@@ -66,8 +66,8 @@ enum ending {
 };
 
 struct will_conn {
-    uint32_t next, former; /* of the same client; 0: none */
-    usec_t opened, confirmed, alive, ended;
+    uint32_t next, prev;                    /* of the same client; 0: none */
+    usec_t opened, confirmed, alive, ended; /* alive: device.alive_at at its end */
     uint32_t delay_sec, expiry_sec;
     bool is_clean;
     enum ending ending;
@@ -75,7 +75,7 @@ struct will_conn {
 };
 
 struct retained {                /* a retained topic and its value when no publish is in flight */
-    uint32_t under_way, sim_msg; /* message 0: none */
+    uint32_t in_flight, sim_msg; /* message 0: none */
 };
 
 struct workload {
@@ -85,10 +85,10 @@ struct workload {
     uint8_t qos;
     struct device device[WORKLOAD_CLIENTS];
     usec_t act_at[WORKLOAD_CLIENTS], retry_at[WORKLOAD_CLIENTS];
-    bool was_on[WORKLOAD_CLIENTS]; /* it has had its session once */
-    bool is_open;                  /* all subscribers have subscribed; nothing is sent before */
-    bool is_active, is_sourcing, is_over;
-    usec_t calm_from; /* since then only clients have closed connections; USEC_NEVER: not yet */
+    bool was_ready[WORKLOAD_CLIENTS]; /* it has been connected and subscribed */
+    bool is_subscribed;               /* all subscribers have subscribed; nothing is sent before */
+    bool is_active, is_publishing, is_over; /* is_active: clients disconnect and move */
+    usec_t stable_from; /* since then only clients have closed connections; USEC_NEVER: not yet */
     bool has_no_node_faults; /* nodes reach each other all the time */
     unsigned burst;          /* messages of a publisher at a time */
     unsigned publish_ticks;  /* a publisher sends in one of so many ticks */
@@ -96,12 +96,12 @@ struct workload {
     size_t sim_msg_count, sim_msg_cap;
     struct will_conn *will_conn;
     size_t will_conn_count, will_conn_cap;
-    uint32_t living[WILL_CLIENTS]; /* the current connection */
+    uint32_t current_will_conn[WILL_CLIENTS];
     struct retained retained[WRITERS * RETAINED_TOPICS];
-    uint32_t last_got[MOVING_CLIENTS][SOURCES]; /* messages in order */
+    uint32_t last_got[MOVING_CLIENTS][SOURCES]; /* the newest message, to check the order */
     struct {
         usec_t alive, ended; /* of the previous connection; ended 0: none, or it is still open */
-        bool was_calm;       /* the broker noticed its end immediately */
+        bool was_stable;     /* the broker noticed its end immediately */
     } shorts[SHORTS];
     unsigned wills, takeovers, expired, retained_read;
 };
@@ -111,14 +111,15 @@ static struct workload *workload_of(const struct device *d)
     return d->arg;
 }
 
-static size_t device_place(const struct device *d)
+static size_t device_slot(const struct device *d)
 {
     return (size_t)(d - workload_of(d)->device);
 }
 
-static bool is_calm(const struct workload *c)
+/* No faults of nodes or their links affect the clients now. */
+static bool is_stable(const struct workload *c)
 {
-    return c->has_no_node_faults || c->world->now >= c->calm_from;
+    return c->has_no_node_faults || c->world->now >= c->stable_from;
 }
 
 static uint32_t sim_msg_new(struct workload *c, const struct sim_msg *n)
@@ -132,7 +133,7 @@ static uint32_t sim_msg_new(struct workload *c, const struct sim_msg *n)
 
 /* ---- what arrives ---------------------------------------------------------------------------- */
 
-static void moving_got(struct workload *c, unsigned moving, uint32_t id)
+static void on_moving_message(struct workload *c, unsigned moving, uint32_t id)
 {
     struct sim_msg *n = &c->sim_msg[id];
     if (n->got++ > 0) {
@@ -152,7 +153,7 @@ static void moving_got(struct workload *c, unsigned moving, uint32_t id)
     c->last_got[moving][n->source] = id;
 }
 
-static void group_got(struct workload *c, const struct device *d, uint32_t id)
+static void on_group_message(struct workload *c, const struct device *d, uint32_t id)
 {
     struct sim_msg *n = &c->sim_msg[id];
     unsigned *got = d->role == ROLE_GROUP_MIXED ? &n->got_by_mixed : &n->got;
@@ -162,7 +163,7 @@ static void group_got(struct workload *c, const struct device *d, uint32_t id)
 /* The expiry begins when the broker accepts the message, at the latest with its acknowledgement.
  * A faulty link may delay a message, and a delivery that began in time is repeated as a
  * duplicate at any time. */
-static void offline_got(struct workload *c, uint32_t id, bool is_dup)
+static void on_offline_message(struct workload *c, uint32_t id, bool is_dup)
 {
     struct sim_msg *n = &c->sim_msg[id];
     n->got++;
@@ -181,7 +182,7 @@ static void on_message(struct device *d, const struct codec_mqtt_publish *p, uin
 {
     struct workload *c = workload_of(d);
     if (d->role == ROLE_WATCHER) {
-        will_got(c, d, id);
+        on_will(c, d, id);
         return;
     }
     if (id == 0 || id >= c->sim_msg_count || p->payload.n != 4) {
@@ -189,33 +190,36 @@ static void on_message(struct device *d, const struct codec_mqtt_publish *p, uin
         return;
     }
     if (d->role == ROLE_MOVING)
-        moving_got(c, d->index, id);
+        on_moving_message(c, d->index, id);
     else if (d->role == ROLE_GROUP_PERSISTENT || d->role == ROLE_GROUP_MIXED)
-        group_got(c, d, id);
+        on_group_message(c, d, id);
     else if (d->role == ROLE_OFFLINE)
-        offline_got(c, id, p->is_dup);
+        on_offline_message(c, id, p->is_dup);
 }
 
 /* ---- connections ----------------------------------------------------------------------------- */
 
-/* The leader of its inbox may have declared its node dead. The node does not learn that before
- * the session has expired, because its expiry is short. */
-static bool is_rumoured(const struct workload *c, usec_t alive)
+/* Whether a false death may have ended a short session that was alive at this time: the leader of
+ * its inbox declares its node dead, and the session expires before the node learns that. */
+static bool may_be_falsely_dead(const struct workload *c, usec_t alive)
 {
-    return c->world->false_death_at != 0 && c->world->false_death_at + GOSSIP_USEC > alive;
+    return c->world->false_death_at != 0 && c->world->false_death_at + FALSE_DEATH_USEC > alive;
 }
 
-static void short_is_back(struct device *d, bool is_present)
+/* A client with a short expiry has reconnected: its session must have expired neither too early nor
+ * too late. */
+static void check_short_expiry(struct device *d, bool is_present)
 {
     struct workload *c = workload_of(d);
     usec_t end = c->shorts[d->index].ended;
     if (end == 0)
         return;
     usec_t alive = c->shorts[d->index].alive;
-    if (!is_present && c->world->now < alive + SHORT_SEC * USEC_SEC && !is_rumoured(c, alive))
+    if (!is_present && c->world->now < alive + SHORT_SEC * USEC_SEC &&
+        !may_be_falsely_dead(c, alive))
         fail(c->world, "a session was over before its time");
     if (is_present && c->world->now > end + (SHORT_SEC + 1) * USEC_SEC &&
-        c->shorts[d->index].was_calm)
+        c->shorts[d->index].was_stable)
         fail(c->world, "a session is still there after its expiry");
     c->expired += !is_present;
     c->shorts[d->index].ended = 0;
@@ -225,28 +229,28 @@ static void on_ready(struct device *d, bool is_present)
 {
     struct workload *c = workload_of(d);
     usec_t now = c->world->now;
-    if (c->was_on[device_place(d)] && !is_present && d->expiry_sec > SHORT_SEC &&
+    if (c->was_ready[device_slot(d)] && !is_present && d->expiry_sec > SHORT_SEC &&
         d->role != ROLE_WILL)
         fail(c->world, "a session was lost");
-    c->was_on[device_place(d)] = true;
+    c->was_ready[device_slot(d)] = true;
     if (d->role == ROLE_WILL)
         will_conn_confirmed(c, d);
     if (d->role == ROLE_SHORT)
-        short_is_back(d, is_present);
+        check_short_expiry(d, is_present);
     if (d->role == ROLE_SHORT || d->role == ROLE_WILL)
-        c->act_at[device_place(d)] = now + 300 * USEC_MSEC + rng_below(&c->rng, 3 * USEC_SEC);
+        c->act_at[device_slot(d)] = now + 300 * USEC_MSEC + rng_below(&c->rng, 3 * USEC_SEC);
 }
 
 static void on_lost(struct device *d)
 {
     struct workload *c = workload_of(d);
-    size_t i = device_place(d);
+    size_t i = device_slot(d);
     if (d->role == ROLE_WILL)
         will_conn_lost(c, d);
     if (d->role == ROLE_SHORT && c->shorts[d->index].ended == 0 && d->is_subscribed) {
         c->shorts[d->index].alive = d->alive_at;
         c->shorts[d->index].ended = c->world->now;
-        c->shorts[d->index].was_calm = c->world->now >= c->calm_from;
+        c->shorts[d->index].was_stable = c->world->now >= c->stable_from;
     }
     c->retry_at[i] = c->world->now + 50 * USEC_MSEC + rng_below(&c->rng, 400 * USEC_MSEC);
 }
@@ -266,7 +270,7 @@ static void on_acked(struct device *d, const struct device_out *o)
         c->retained[n->target] = (struct retained){.sim_msg = o->id};
 }
 
-/* The retained value is unknown now, so the publisher writes it again. */
+/* A refused retained message is repeated, because the retained value is unknown now. */
 static bool on_refused(struct device *d, const struct device_out *o)
 {
     struct sim_msg *n = &workload_of(d)->sim_msg[o->id];
@@ -285,18 +289,18 @@ static const struct device_ops workload_ops = {.ready = on_ready,
 
 /* ---- actions of the clients ------------------------------------------------------------------ */
 
-static unsigned any_node(struct workload *c)
+static unsigned random_node(struct workload *c)
 {
     return (unsigned)rng_below(&c->rng, c->world->node_count);
 }
 
-static void source_acts(struct workload *c, struct device *d)
+static void source_publish(struct workload *c, struct device *d)
 {
     static const enum sim_msg_kind kind[] = {SIM_MSG_MOVING, SIM_MSG_MOVING, SIM_MSG_GROUP,
                                              SIM_MSG_GROUP, SIM_MSG_OFFLINE};
     struct sim_msg n = {.kind = kind[rng_below(&c->rng, countof(kind))], .source = d->index};
     struct device_out o = {.qos = c->qos};
-    if (!c->is_sourcing || !c->is_open || d->out_count > 30)
+    if (!c->is_publishing || !c->is_subscribed || d->out_count > 30)
         return;
     n.target = n.kind == SIM_MSG_MOVING ? (unsigned)rng_below(&c->rng, MOVING_CLIENTS) : 0;
     n.expiry_sec = n.kind == SIM_MSG_OFFLINE && rng_chance(&c->rng, 500000) ? OFFLINE_SEC : 0;
@@ -311,103 +315,105 @@ static void source_acts(struct workload *c, struct device *d)
 }
 
 /* One publish in flight per topic. */
-static void writer_acts(struct workload *c, struct device *d)
+static void writer_publish(struct workload *c, struct device *d)
 {
     unsigned at = d->index * RETAINED_TOPICS + (unsigned)rng_below(&c->rng, RETAINED_TOPICS);
     struct sim_msg n = {.kind = SIM_MSG_RETAINED, .target = at};
     struct device_out o = {.qos = c->qos, .is_retain = true};
-    if (!c->is_sourcing || !c->is_open || c->retained[at].under_way)
+    if (!c->is_publishing || !c->is_subscribed || c->retained[at].in_flight)
         return;
     n.is_empty = o.is_empty = rng_chance(&c->rng, 200000);
     n.expiry_sec = o.expiry_sec = !o.is_empty && rng_chance(&c->rng, 200000) ? OFFLINE_SEC : 0;
-    c->retained[at].under_way = o.id = sim_msg_new(c, &n);
+    c->retained[at].in_flight = o.id = sim_msg_new(c, &n);
     snprintf(o.topic, sizeof o.topic, "ret/%u/%u", d->index, at % RETAINED_TOPICS);
     device_publish(d, &o);
 }
 
-static void short_acts(struct workload *c, struct device *d)
+static void short_disconnect(struct workload *c, struct device *d)
 {
-    size_t i = device_place(d);
-    if (!device_is_on(d))
+    size_t i = device_slot(d);
+    if (!device_is_ready(d))
         return;
-    device_break(d);
+    device_abort(d);
     c->retry_at[i] = c->world->now + (rng_chance(&c->rng, 500000)
                                           ? rng_below(&c->rng, 2 * USEC_SEC)
                                           : 5 * USEC_SEC + rng_below(&c->rng, 4 * USEC_SEC));
 }
 
-/* Closes its connection now and then; some clients stay disconnected for a while. */
-static void others_act(struct workload *c, struct device *d)
+/* Closes or mutes the connection of a client; the offline client stays away for a while. */
+static void drop_connection(struct workload *c, struct device *d)
 {
-    size_t i = device_place(d);
-    if (device_is_on(d) && rng_chance(&c->rng, 300000))
+    size_t i = device_slot(d);
+    if (device_is_ready(d) && rng_chance(&c->rng, 300000))
         device_mute(d);
-    else if (device_is_on(d))
-        device_break(d);
+    else if (device_is_ready(d))
+        device_abort(d);
     if (d->role == ROLE_OFFLINE)
         c->retry_at[i] = c->world->now + rng_below(&c->rng, 6 * USEC_SEC);
     c->act_at[i] = c->world->now + USEC_SEC + rng_below(&c->rng, 8 * USEC_SEC);
 }
 
-static void moving_acts(struct workload *c, struct device *d)
+/* Takes over its own session with a second connection, at a random node. */
+static void move_session(struct workload *c, struct device *d)
 {
-    if (device_is_on(d)) {
-        device_connect(d, any_node(c));
+    if (device_is_ready(d)) {
+        device_connect(d, random_node(c));
         c->takeovers++;
     }
-    c->act_at[device_place(d)] = c->world->now + 200 * USEC_MSEC + rng_below(&c->rng, 3 * USEC_SEC);
+    c->act_at[device_slot(d)] = c->world->now + 200 * USEC_MSEC + rng_below(&c->rng, 3 * USEC_SEC);
 }
 
-static void device_acts(struct workload *c, struct device *d)
+/* One tick of a client: it reconnects, publishes, or does what its role demands. */
+static void device_step(struct workload *c, struct device *d)
 {
-    size_t i = device_place(d);
+    size_t i = device_slot(d);
     usec_t now = c->world->now;
-    if (!d->line && now >= c->retry_at[i] &&
-        (d->role != ROLE_WILL || (c->is_active && c->is_open))) {
+    if (!d->conn && now >= c->retry_at[i] &&
+        (d->role != ROLE_WILL || (c->is_active && c->is_subscribed))) {
         if (d->role == ROLE_WILL)
-            will_conn_begin(c, d, any_node(c));
+            will_conn_begin(c, d, random_node(c));
         else
-            device_connect(d, any_node(c));
+            device_connect(d, random_node(c));
         return;
     }
     bool may_publish = c->publish_ticks == 1 || rng_below(&c->rng, c->publish_ticks) == 0;
     for (unsigned k = 0; may_publish && d->role == ROLE_SOURCE && k < c->burst; k++)
-        source_acts(c, d);
+        source_publish(c, d);
     if (may_publish && d->role == ROLE_WRITER)
-        writer_acts(c, d);
-    if (now < c->act_at[i] || !c->is_active || !c->is_open)
+        writer_publish(c, d);
+    if (now < c->act_at[i] || !c->is_active || !c->is_subscribed)
         return;
     if (d->role == ROLE_WILL)
-        will_client_acts(c, d, any_node(c));
+        will_client_disconnect(c, d, random_node(c));
     else if (d->role == ROLE_SHORT)
-        short_acts(c, d);
+        short_disconnect(c, d);
     else if (d->role == ROLE_MOVING)
-        moving_acts(c, d);
+        move_session(c, d);
     else
-        others_act(c, d);
+        drop_connection(c, d);
 }
 
 static void workload_tick(struct world_event *ev)
 {
     struct workload *c = ev->a;
     bool is_ping = ++ev->u % (DEVICE_PING_USEC / TICK_USEC) == 0;
-    bool is_open = true;
+    bool is_subscribed = true;
     if (c->is_over)
         return;
     for (size_t i = 0; i < WORKLOAD_CLIENTS; i++)
-        is_open = is_open && (!c->device[i].sub.filter || c->was_on[i]);
-    c->is_open = c->is_open || is_open;
+        is_subscribed = is_subscribed && (!c->device[i].sub.filter || c->was_ready[i]);
+    c->is_subscribed = c->is_subscribed || is_subscribed;
     for (size_t i = 0; i < WORKLOAD_CLIENTS; i++) {
         if (is_ping)
             device_ping(&c->device[i]);
-        device_acts(c, &c->device[i]);
+        device_step(c, &c->device[i]);
     }
     world_at(c->world, c->world->now + TICK_USEC, workload_tick, c, NULL)->u = ev->u;
 }
 
 /* ---- start and end --------------------------------------------------------------------------- */
 
-static void device_role(struct workload *c, struct device *d)
+static void device_init_role(struct workload *c, struct device *d)
 {
     static const char *const filter[ROLE_COUNT] = {
         [ROLE_WATCHER] = "will/#",
@@ -437,8 +443,8 @@ static void workload_begin(struct workload *c, struct net_loop *loop, uint8_t qo
     c->qos = qos;
     c->has_no_node_faults = has_no_node_faults;
     c->burst = c->publish_ticks = 1;
-    c->calm_from = USEC_NEVER;
-    c->is_active = c->is_sourcing = true;
+    c->stable_from = USEC_NEVER;
+    c->is_active = c->is_publishing = true;
     rng_init(&c->rng, rng_u64(&c->world->rng));
     (void)sim_msg_new(c, &(struct sim_msg){0}); /* 0 is none */
     (void)will_conn_new(c, &(struct will_conn){0});
@@ -450,7 +456,7 @@ static void workload_begin(struct workload *c, struct net_loop *loop, uint8_t qo
             d->role = r;
             d->index = i;
             snprintf(d->id, sizeof d->id, "%s%u", role_name[r], i);
-            device_role(c, d);
+            device_init_role(c, d);
             c->retry_at[at] = c->world->now + 3 * USEC_SEC + rng_below(&c->rng, 2 * USEC_SEC);
             c->act_at[at] = c->retry_at[at] + 2 * USEC_SEC;
         }
