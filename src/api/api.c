@@ -100,7 +100,7 @@ static void audit_request(struct api_request *req, int status)
 /* Logs a request that the HTTP server rejected. */
 static void on_refused(void *arg, const struct net_http_refusal *r)
 {
-    audit_log(arg, r->what, r->who, r->status);
+    audit_log(arg, r->body, r->peer, r->status);
 }
 
 /* Requests with such a status are always logged, because they may be part of an attack. */

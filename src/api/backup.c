@@ -28,7 +28,7 @@ static bool require_stores(struct api_request *req, struct kv_copy_stores *out)
 {
     struct stores_client *client = stores_client_get(req->api->conf.stores, 0);
     *out = (struct kv_copy_stores){.count = 0};
-    for (size_t i = 0; req->api->conf.kv && stores_restore_at(i); i++) {
+    for (size_t i = 0; req->api->conf.kv && stores_restore_store_name(i); i++) {
         struct kv_client *c = stores_restore_client(client, i);
         if (c)
             out->client[out->count++] = c;
@@ -72,7 +72,7 @@ static void on_range(void *arg, const struct kv_range_status *r)
     struct backup_description *description = arg;
     char id[API_RANGE_TEXT];
     const char *name;
-    for (size_t i = 0; r && (name = stores_restore_at(i)) != NULL; i++) {
+    for (size_t i = 0; r && (name = stores_restore_store_name(i)) != NULL; i++) {
         if (strcmp(r->store, name) != 0)
             continue;
         api_range_format(&r->id, id);
@@ -108,7 +108,8 @@ static void cut_take_done(void *arg, enum outcome outcome, uint64_t id)
     snprintf(text, sizeof text, "%016llx", (unsigned long long)id);
     buf_put_u8(&description->json, '{');
     api_put_text(&description->json, "id", str_of(text));
-    api_put_number(&description->json, "createdAt", net_loop_date(l, net_loop_time(l)) / USEC_MSEC);
+    api_put_number(&description->json, "createdAt",
+                   net_loop_to_wall_time(l, net_loop_time(l)) / USEC_MSEC);
     api_put_text(&description->json, "cluster", str_of(req->api->conf.env));
     api_put_text(&description->json, "version", str_of(req->api->conf.version));
     api_put_key(&description->json, "ranges");
@@ -182,7 +183,7 @@ static void cut_read_done(void *arg, const struct kv_reply *reply)
 static bool require_store_name(struct api_request *req)
 {
     const char *name;
-    for (size_t i = 0; (name = stores_restore_at(i)) != NULL; i++)
+    for (size_t i = 0; (name = stores_restore_store_name(i)) != NULL; i++)
         if (str_eq(api_header(req, "store_name"), str_of(name)))
             return true;
     api_reply_text(

@@ -30,7 +30,8 @@ static void put_ban(const struct api_request *req, const struct accounts_record 
     api_put_number(b, "bannedAt", codec_json_u64(codec_json_get(j, "at")));
     if (r->until_ms)
         api_put_number(b, "endsAt",
-                       net_loop_date(req->api->conf.loop, r->until_ms * USEC_MSEC) / USEC_MSEC);
+                       net_loop_to_wall_time(req->api->conf.loop, r->until_ms * USEC_MSEC) /
+                           USEC_MSEC);
     buf_put_u8(b, '}');
     codec_json_free(j);
 }
@@ -88,7 +89,7 @@ static void change_done(void *arg, enum outcome outcome, struct str result)
 static bool parse_record_name(struct api_request *req, struct buf *out, struct str *subject)
 {
     enum broker_ban ban = broker_ban_of(api_header(req, "kind"));
-    struct net_range range;
+    struct net_cidr range;
     *subject = api_header(req, "name");
     if (ban == BROKER_BAN_COUNT) {
         api_reply_text(req, 400, "kind must be client, user or address");
@@ -96,14 +97,14 @@ static bool parse_record_name(struct api_request *req, struct buf *out, struct s
     }
     if (ban == BROKER_BAN_ADDRESS) {
         char *host = arena_alloc(net_loop_arena(req->api->conf.loop), NET_ADDRESS_TEXT);
-        if (net_range_parse(*subject, &range) || memchr(subject->p, '/', subject->n)) {
+        if (net_cidr_parse(*subject, &range) || memchr(subject->p, '/', subject->n)) {
             api_reply_text(req, 400, "the name must be an IP address");
             return false;
         }
         (void)net_address_format_host(&range.base, host);
         *subject = str_of(host);
     }
-    broker_ban_name(out, ban, api_header(req, "tenant_id"), *subject);
+    broker_ban_record_name_put(out, ban, api_header(req, "tenant_id"), *subject);
     return true;
 }
 
@@ -118,7 +119,7 @@ static void put_record_value(const struct api_request *req, struct str subject, 
     if (api_header(req, "why").n)
         api_put_text(out, "why", api_header(req, "why"));
     usec_t now = net_loop_time(req->api->conf.loop);
-    api_put_number(out, "at", net_loop_date(req->api->conf.loop, now) / USEC_MSEC);
+    api_put_number(out, "at", net_loop_to_wall_time(req->api->conf.loop, now) / USEC_MSEC);
     buf_put_u8(out, '}');
 }
 

@@ -41,7 +41,7 @@ static void put_member(const struct api *api, const struct cluster_member *m, st
     char rpc[160];
     usec_t now = net_loop_now(api->conf.loop);
     uint32_t flags = m->state <= CLUSTER_ST_SUSPECT ? m->flags : 0; /* dead members are not ready */
-    cluster_member_why(cluster_view, m, &why);
+    cluster_member_state_format(cluster_view, m, &why);
     net_address_join(m->rpc_host, m->rpc_port, rpc, sizeof rpc);
     api_put_key(b, NULL);
     buf_put_u8(b, '{');
@@ -53,7 +53,7 @@ static void put_member(const struct api *api, const struct cluster_member *m, st
     api_put_text(b, "why", buf_str(&why));
     api_put_number(b, "sinceSeconds", now > m->since ? (now - m->since) / USEC_SEC : 0);
     api_put_number(b, "epoch", m->epoch);
-    api_put_number(b, "incarnation", m->inc);
+    api_put_number(b, "incarnation", m->incarnation);
     api_put_bool(b, "ready", flags & CLUSTER_FLAG_READY);
     api_put_bool(b, "draining", flags & CLUSTER_FLAG_DRAINING);
     api_put_bool(b, "degraded", flags & CLUSTER_FLAG_DEGRADED);
@@ -149,7 +149,7 @@ void api_keyring(struct api_request *req)
     for (size_t i = 0; i < n; i++) {
         api_put_key(&b, NULL);
         buf_put_u8(&b, '{');
-        api_put_text(&b, "key", str_of(key[i].print));
+        api_put_text(&b, "key", str_of(key[i].fingerprint));
         api_put_number(&b, "holders", key[i].holders);
         api_put_number(&b, "users", key[i].users);
         api_put_bool(&b, "here", key[i].is_ours);
@@ -175,7 +175,7 @@ static const char *keyring_error_text(int outcome)
         return "the keyring is full: remove an old key first";
     case CLUSTER_KEYRING_E_CLASH:
         return "another key has the same number: generate a new key";
-    case CLUSTER_KEYRING_E_OPEN:
+    case CLUSTER_KEYRING_E_UNENCRYPTED:
         return "this cluster runs without keys: the first one needs a restart of all nodes";
     }
     return "rejected";
@@ -192,7 +192,7 @@ static void keyring_done(void *arg, const struct cluster_keyring_result *r)
     }
     uuid_format(&r->failed, id);
     snprintf(text, sizeof text, "%u of %u members; %s: %s; send the same request again", r->done,
-             r->asked, id, r->is_silent ? "did not answer" : keyring_error_text(r->outcome));
+             r->asked, id, r->is_link_error ? "did not answer" : keyring_error_text(r->outcome));
     api_reply_text(arg, 500, text);
 }
 
@@ -212,11 +212,11 @@ void api_keyring_change(struct api_request *req)
     char why[TEXT_ERROR_MAX];
     struct buf text = {0};
     uint8_t key[CLUSTER_KEY_LEN];
-    struct cluster_keyring_change c = {.print = api_header(req, "key")};
+    struct cluster_keyring_change c = {.fingerprint = api_header(req, "key")};
     if (!require_cluster(req))
         return;
     if (str_eq(order, STR("add"))) {
-        c.order = CLUSTER_KEYRING_ADD;
+        c.op = CLUSTER_KEYRING_ADD;
         c.key = key;
         bool is_key = text_decode(net_http_body(req->http), &text, why) == 0 &&
                       cluster_key_parse(trim_key(buf_str(&text)), key);
@@ -228,9 +228,9 @@ void api_keyring_change(struct api_request *req)
             return;
         }
     } else if (str_eq(order, STR("use"))) {
-        c.order = CLUSTER_KEYRING_USE;
+        c.op = CLUSTER_KEYRING_USE;
     } else if (str_eq(order, STR("remove"))) {
-        c.order = CLUSTER_KEYRING_REMOVE;
+        c.op = CLUSTER_KEYRING_REMOVE;
     } else {
         api_reply_text(req, 400, "order must be add, use or remove");
         return;

@@ -27,7 +27,7 @@ struct explain {
     struct api_request *request;
     struct str tenant, client, topic, publisher; /* owned */
     bool is_stored;
-    struct stores_stored stored;
+    struct stores_session_info stored;
     struct str filters, user; /* of the stored session; owned */
     uint64_t oldest_ms;       /* when the oldest message of the queue was published; 0: unknown */
     struct codec_json *connection; /* from the client's node; NULL: not connected */
@@ -75,7 +75,7 @@ static void match_sub(struct explain *ex, const struct api_sub_view *s)
     api_put_number(&ex->subs, "qos", s->qos);
     api_put_bool(&ex->subs, "noLocal", s->is_no_local);
     if (is_shared) {
-        uint64_t n = broker_group_members(ex->request->api->conf.broker, ex->tenant, &f);
+        uint64_t n = broker_group_member_count(ex->request->api->conf.broker, ex->tenant, &f);
         if (n) /* this node may not have the subscriptions yet */
             api_put_number(&ex->subs, "members", n);
     }
@@ -89,7 +89,7 @@ static void match_sub(struct explain *ex, const struct api_sub_view *s)
 static void match_subs(struct explain *ex)
 {
     const struct codec_json *filters = GET(ex->connection, "topicFilters"), *options;
-    struct stores_stored_filter f;
+    struct stores_session_filter f;
     struct str filter;
     void *at = NULL;
     buf_put_u8(&ex->subs, '[');
@@ -98,7 +98,7 @@ static void match_subs(struct explain *ex)
                   &(struct api_sub_view){.filter = filter,
                                          .qos = (uint8_t)codec_json_u64(GET(options, "qos")),
                                          .is_no_local = codec_json_bool(GET(options, "noLocal"))});
-    for (struct str rest = ex->filters; ex->is_stored && stores_stored_filter(&rest, &f);)
+    for (struct str rest = ex->filters; ex->is_stored && stores_session_filter(&rest, &f);)
         match_sub(ex, &(struct api_sub_view){
                           .filter = f.filter, .qos = f.qos, .is_no_local = f.is_no_local});
     buf_put_u8(&ex->subs, ']');
@@ -166,7 +166,7 @@ static enum reach decide_reach(const struct explain *ex, char why[256])
 /* Describes the queue of the stored session, or else that of the connection. */
 static void put_queue(const struct explain *ex, struct buf *b)
 {
-    const struct stores_stored *s = &ex->stored;
+    const struct stores_session_info *s = &ex->stored;
     uint64_t oldest =
         ex->is_stored ? ex->oldest_ms : codec_json_u64(GET(ex->connection, "oldestAt"));
     api_put_key(b, "queue");
@@ -280,7 +280,7 @@ static void connection_found(void *arg, const struct uuid *node,
     char why[CODEC_JSON_ERROR_MAX];
     (void)node;
     ex->is_unanswered = answer == NULL;
-    if (api_peer_item(&rest, &item))
+    if (api_peer_item_next(&rest, &item))
         ex->connection = codec_json_parse(item.json, why);
     range_find(ex);
 }
@@ -322,7 +322,7 @@ static void oldest_found(void *arg, uint64_t oldest_ms)
     owner_find(ex);
 }
 
-static void stored_found(void *arg, enum outcome o, const struct stores_stored *s)
+static void stored_found(void *arg, enum outcome o, const struct stores_session_info *s)
 {
     struct explain *ex = arg;
     if (o != OUTCOME_OK && o != OUTCOME_E_NO_SESSION) {
@@ -358,6 +358,6 @@ void api_explain(struct api_request *req)
     ex->client = str_dup(api_header(req, "client_id"));
     ex->publisher = str_dup(api_header(req, "publisher"));
     ex->topic = str_dup(topic);
-    stores_stored_find(stores_client_get(req->api->conf.stores, 0), ex->tenant, ex->client,
-                       stored_found, ex);
+    stores_session_info_read(stores_client_get(req->api->conf.stores, 0), ex->tenant, ex->client,
+                             stored_found, ex);
 }

@@ -329,7 +329,7 @@ static void put_gossip_metrics(const struct cluster_view *cluster_view, struct b
     put_metric(b, "bilrost_gossip_rows", "rows of the gossip table", "gauge", (double)s.rows);
     put_metric(b, "bilrost_gossip_clock_ahead_seconds",
                "largest recent lead of the clock of another member", "gauge",
-               (double)s.ahead / 1e6);
+               (double)s.clock_ahead / 1e6);
     put_metric(b, "bilrost_cluster_isolated", "1 when this node is probably cut off", "gauge",
                cluster_is_isolated(cluster_view));
     put_round_trips(&s, b);
@@ -343,7 +343,7 @@ struct metrics_request {
 };
 
 /* The last step of GET /metrics.  holding has the stored totals of each tenant. */
-static void reply_metrics(void *arg, const struct stores_holding *holding)
+static void reply_metrics(void *arg, const struct stores_tenant_usage *holding)
 {
     struct metrics_request *m = arg;
     struct api_request *req = m->request;
@@ -387,7 +387,8 @@ static void queue_age_found(void *arg, const struct broker_top *t)
     struct str *name = mem_new((m->tenant_count + 1) * sizeof *name);
     for (size_t i = 0; i < m->tenant_count; i++)
         name[i] = broker_tenant_at(c->broker, i)->name;
-    stores_holdings(stores_client_get(c->stores, 0), name, m->tenant_count, reply_metrics, m);
+    stores_tenant_usage_read(stores_client_get(c->stores, 0), name, m->tenant_count, reply_metrics,
+                             m);
     mem_free(name);
 }
 
@@ -403,16 +404,16 @@ void api_health(struct api_request *req)
     api_reply_text(req, 200, "ok\n"); /* only a running loop can answer */
 }
 
-/* True if this node cannot reach all others directly (CLUSTER_FLAG_APART) while another ready node
+/* True if this node cannot reach all others directly (CLUSTER_FLAG_INDIRECT) while another ready node
  * can.  systemd/keepalived-hook then moves the virtual addresses away. */
 static bool should_yield_addresses(const struct cluster_view *v)
 {
     const struct cluster_member *m, *self = v ? cluster_member_find(v, cluster_self(v)) : NULL;
-    if (!self || !(self->flags & CLUSTER_FLAG_APART))
+    if (!self || !(self->flags & CLUSTER_FLAG_INDIRECT))
         return false;
     for (size_t i = 0; (m = cluster_member_at(v, i)); i++)
         if (m->state == CLUSTER_ST_ALIVE && (m->flags & CLUSTER_FLAG_READY) &&
-            !(m->flags & CLUSTER_FLAG_APART))
+            !(m->flags & CLUSTER_FLAG_INDIRECT))
             return true;
     return false;
 }

@@ -16,7 +16,7 @@ static struct stores_client *stores_client_of(const struct api_request *req)
 
 /* ---- what is stored ---- */
 
-void api_put_stored(struct buf *b, const struct stores_stored *s)
+void api_put_stored(struct buf *b, const struct stores_session_info *s)
 {
     struct buf incarnation = {0};
     api_put_number(b, "createdAt", s->created_ms);
@@ -38,16 +38,16 @@ void api_put_stored(struct buf *b, const struct stores_stored *s)
 }
 
 /* Adds the remaining fields of BifroMQ's InboxState, under BifroMQ's names. */
-static void put_inbox_state(struct buf *b, const struct stores_stored *s, uint64_t now_ms)
+static void put_inbox_state(struct buf *b, const struct stores_session_info *s, uint64_t now_ms)
 {
-    struct stores_stored_filter f;
+    struct stores_session_filter f;
     api_put_number(b, "lastActiveAt", s->detached_ms ? s->detached_ms : now_ms);
     api_put_number(b, "undeliveredMsgCount", s->queue_count);
     api_put_number(b, "unfetchedQoS0MsgCount", s->qos0_count);
     api_put_bool(b, "dropOldest", s->is_qos0_oldest_dropped);
     api_put_key(b, "topicFilters");
     buf_put_u8(b, '{');
-    for (struct str rest = s->filters; stores_stored_filter(&rest, &f);)
+    for (struct str rest = s->filters; stores_session_filter(&rest, &f);)
         api_put_filter(b, &(struct api_sub_view){.filter = f.filter,
                                                  .qos = f.qos,
                                                  .is_no_local = f.is_no_local,
@@ -84,7 +84,7 @@ static void oldest_found(void *arg, uint64_t oldest_ms)
 }
 
 /* Answers with the session, and with the age of its queue if it has one. */
-static void reply_stored_session(struct api_request *req, const struct stores_stored *s)
+static void reply_stored_session(struct api_request *req, const struct stores_session_info *s)
 {
     struct inbox_answer *answer = mem_new(sizeof *answer);
     answer->request = req;
@@ -100,7 +100,7 @@ static void reply_stored_session(struct api_request *req, const struct stores_st
         oldest_found(answer, 0);
 }
 
-static void inbox_found(void *arg, enum outcome o, const struct stores_stored *s)
+static void inbox_found(void *arg, enum outcome o, const struct stores_session_info *s)
 {
     struct api_request *req = arg;
     if (o == OUTCOME_E_NO_SESSION) {
@@ -177,7 +177,7 @@ static void user_check_on_answer(void *arg, const struct uuid *node,
     struct user_check *c = arg;
     struct api_peer_item item;
     struct str rest = answer ? answer->items : STR("");
-    bool is_match = api_peer_item(&rest, &item);
+    bool is_match = api_peer_item_next(&rest, &item);
     (void)node;
     if (is_match && c->accepts_clean && reply_if_clean_session(c->request, item.json))
         user_check_free(c);
@@ -221,7 +221,7 @@ static void user_check_begin(struct api_request *req, bool accepts_clean,
 
 static void inbox_find(struct api_request *req, struct str tenant, struct str client)
 {
-    stores_stored_find(stores_client_of(req), tenant, client, inbox_found, req);
+    stores_session_info_read(stores_client_of(req), tenant, client, inbox_found, req);
 }
 
 void api_inbox_find(struct api_request *req)
@@ -270,7 +270,7 @@ static void inbox_delete(struct api_request *req, struct str tenant, struct str 
     r->tenant = str_dup(tenant);
     r->client = str_dup(client);
     struct stores_session s = {.tenant = r->tenant, .client = r->client};
-    stores_delete(r->stores, &s, delete_done, r);
+    stores_delete_session(r->stores, &s, delete_done, r);
 }
 
 void api_inbox_delete(struct api_request *req)

@@ -189,7 +189,7 @@ static void on_node_answer(void *arg, const struct uuid *node, const struct api_
         buf_printf(&l->unanswered, "%s\"%s\"", l->unanswered.n ? "," : "", id);
         return;
     }
-    for (struct str rest = answer->items; api_peer_item(&rest, &item);)
+    for (struct str rest = answer->items; api_peer_item_next(&rest, &item);)
         if (matches_search(l, &item))
             api_merge_put(&l->merge,
                           &(struct api_merge_row){.client = item.client, .json = item.json});
@@ -202,11 +202,11 @@ static void nodes_done(void *arg)
     list_part_done(arg);
 }
 
-static void put_stored_subs(const struct list_request *l, const struct stores_stored *s,
+static void put_stored_subs(const struct list_request *l, const struct stores_session_info *s,
                             struct buf *b)
 {
-    struct stores_stored_filter f;
-    for (struct str rest = s->filters; stores_stored_filter(&rest, &f);) {
+    struct stores_session_filter f;
+    for (struct str rest = s->filters; stores_session_filter(&rest, &f);) {
         if (l->filter.n && !str_eq(l->filter, f.filter))
             continue;
         if (b->n)
@@ -218,7 +218,7 @@ static void put_stored_subs(const struct list_request *l, const struct stores_st
 }
 
 /* Adds a stored session if it matches the request.  Leaders of older versions do not filter. */
-static void add_stored_session(struct list_request *l, const struct stores_stored *s)
+static void add_stored_session(struct list_request *l, const struct stores_session_info *s)
 {
     struct buf b = {0};
     bool is_match = contains_text(s->client, l->contains) || contains_text(s->user, l->contains);
@@ -249,7 +249,7 @@ static void on_stored_page(void *arg, const struct stores_session_page *s)
     list_part_done(l);
 }
 
-static void on_stored_session(void *arg, enum outcome o, const struct stores_stored *s)
+static void on_stored_session(void *arg, enum outcome o, const struct stores_session_info *s)
 {
     struct list_request *l = arg;
     if (o == OUTCOME_OK)
@@ -277,8 +277,8 @@ static void list_begin(struct api_request *req, const struct api_peer_request *p
     l->user = str_dup(peer_request->user);
     l->pending_parts = wants_stored ? 2 : 1;
     if (wants_stored && peer_request->has_client)
-        stores_stored_find(stores, peer_request->tenant, peer_request->client, on_stored_session,
-                           l);
+        stores_session_info_read(stores, peer_request->tenant, peer_request->client,
+                                 on_stored_session, l);
     else if (wants_stored)
         stores_list_sessions(
             stores,

@@ -147,8 +147,9 @@ static bool is_misspelling_of(struct str name, struct str param)
     (void)str_next(&rest, '_', &first_word);
     if (rest.p && first_word.n >= 4 && api_has_prefix_nocase(plain_name, first_word))
         return true;
-    return text_edits(plain_name, plain_param) <= typo_distance_max(plain_param.n) ||
-           (rest.p && text_edits(plain_name, first_word) <= typo_distance_max(first_word.n));
+    return text_edit_distance(plain_name, plain_param) <= typo_distance_max(plain_param.n) ||
+           (rest.p &&
+            text_edit_distance(plain_name, first_word) <= typo_distance_max(first_word.n));
 }
 
 /* Returns the parameter that was probably meant and that the request does not have; empty: none. */
@@ -266,7 +267,7 @@ static void explain_lookalike(struct str text, char why[CODEC_JSON_ERROR_MAX])
     char description[TEXT_ERROR_MAX];
     for (size_t number = 1; text.n && str_next(&text, '\n', &line); number++)
         if (text_lookalike_find(line, &lookalike)) {
-            text_character_say(line, lookalike.at, description);
+            text_character_describe(line, lookalike.at, description);
             snprintf(why, CODEC_JSON_ERROR_MAX, "not JSON, line %zu %s", number, description);
             return;
         }

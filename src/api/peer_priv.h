@@ -41,7 +41,7 @@ struct api_peer_answer {
     bool is_new;      /* SUB */
     bool is_more;     /* LIST */
     struct str text;  /* FACTS, TOP, TENANTS, HISTORY: a JSON object; others: one per line */
-    struct str items; /* LIST: api_peer_item */
+    struct str items; /* LIST: api_peer_item_next */
 };
 
 void api_peer_request_encode(struct buf *b, const struct api_peer_request *request);
@@ -56,7 +56,7 @@ struct api_peer_item {
 };
 void api_peer_item_put(struct buf *b, struct str client, struct str json);
 /* Reads the next item.  Returns false at the end or when the data are truncated. */
-must_use bool api_peer_item(struct str *rest, struct api_peer_item *out);
+must_use bool api_peer_item_next(struct str *rest, struct api_peer_item *out);
 
 /* Sends a request to one node, possibly this one.  cb is called exactly once, possibly at once.
  * answer is NULL when the node did not answer. */
@@ -81,8 +81,8 @@ void api_put_sub(struct buf *b, const struct api_sub_view *s);
 void api_put_filter(struct buf *b, const struct api_sub_view *s);
 
 /* inbox.c: adds the fields of a stored session to an open object. */
-struct stores_stored;
-void api_put_stored(struct buf *b, const struct stores_stored *s);
+struct stores_session_info;
+void api_put_stored(struct buf *b, const struct stores_session_info *s);
 
 /* top.c: passes a JSON object with the rates of this node to done. */
 void api_top_local(struct api *api, uint64_t limit, void (*done)(void *arg, struct str json),

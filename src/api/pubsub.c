@@ -125,7 +125,7 @@ void api_pub(struct api_request *req)
     struct buf props = {0};
     struct broker_tenant *t = parse_message(req, &props, &m);
     if (t)
-        must(broker_publish_ask(req->api->conf.broker, 0, t->name, &m, publish_done, req));
+        must(broker_publish_for_tenant(req->api->conf.broker, 0, t->name, &m, publish_done, req));
     buf_deinit(&props);
 }
 
@@ -207,7 +207,7 @@ void api_put_retained(const struct api *api, const struct codec_msg *m, size_t p
     api_put_number(b, "qos", m->qos);
     api_put_number(b, "bytes", m->payload.n);
     api_put_number(b, "retainedAt",
-                   net_loop_date(api->conf.loop, hlc_ms(m->hlc) * USEC_MSEC) / USEC_MSEC);
+                   net_loop_to_wall_time(api->conf.loop, hlc_ms(m->hlc) * USEC_MSEC) / USEC_MSEC);
     if (m->has_expiry)
         api_put_number(b, "expirySeconds", m->expiry_sec);
     if (m->publisher.n)

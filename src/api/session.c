@@ -123,7 +123,7 @@ static void find_done(void *arg, const struct uuid *node, const struct api_peer_
     (void)node;
     if (!answer) {
         api_reply_text(call->request, 500, "the client's node did not answer");
-    } else if (!api_peer_item(&rest, &item)) {
+    } else if (!api_peer_item_next(&rest, &item)) {
         api_reply_text(call->request, 404, "NO_SESSION");
     } else {
         buf_put_u8(&b, '{');

@@ -139,7 +139,7 @@ static void count_range(struct status *s, const struct kv_range_status *r)
     double_bootstrap_alarm(s, r);
     s->ranges++;
     s->led += r->has_leader;
-    s->single_voter += voters == 1 && r->voters_ruled > 1 && r->voters_wanted == 1;
+    s->single_voter += voters == 1 && r->voters_configured > 1 && r->voters_wanted == 1;
     s->under_replicated += live < voters || live < r->voters_wanted;
     s->no_quorum += voters > 0 && live * 2 <= voters;
     if (r->reason.n)
@@ -449,7 +449,7 @@ static void member_alarm(struct status *s, const struct cluster_member *m)
     struct buf why = {0};
     uuid_format(&m->uuid, id);
     if (m->state == CLUSTER_ST_ALIVE) {
-        if (m->flags & CLUSTER_FLAG_APART)
+        if (m->flags & CLUSTER_FLAG_INDIRECT)
             partial_partition_alarm(s, m, id);
         return;
     }
@@ -457,7 +457,7 @@ static void member_alarm(struct status *s, const struct cluster_member *m)
         left_alarm(s, m, id);
         return;
     }
-    cluster_member_why(s->request->api->conf.cluster_view, m, &why);
+    cluster_member_state_format(s->request->api->conf.cluster_view, m, &why);
     snprintf(what, sizeof what, "node %s (%s) is %s: %.*s", id, m->host,
              m->state == CLUSTER_ST_DEAD ? "dead" : "suspected to be dead", STR_ARG(buf_str(&why)));
     if (m->state == CLUSTER_ST_DEAD)
@@ -493,7 +493,7 @@ static void rejected_node_alarm(struct status *s)
     char what[256];
     if (!cluster_is_joined(s->request->api->conf.cluster_view))
         return; /* this node is the wrong one */
-    cluster_rejected_sender(s->request->api->conf.cluster_view, &why);
+    cluster_rejected_sender_format(s->request->api->conf.cluster_view, &why);
     snprintf(what, sizeof what, "a node was rejected: %.*s", STR_ARG(buf_str(&why)));
     if (why.n)
         add_alarm(
@@ -566,7 +566,7 @@ static void balancer_alarms(struct status *s)
     for (size_t i = 0; kv && (store = api_store_at(i)); i++) {
         struct kv_client *c = kv_client_get(kv_store_of_name(kv, str_of(store)), 0);
         for (size_t k = 0; (name = kv_balancer_at(k)); k++) {
-            if (!kv_balancer_is_halted(c, k))
+            if (!kv_balancer_is_disabled(c, k))
                 continue;
             snprintf(what, sizeof what, "%s of %s is switched off", name, store);
             snprintf(remedy, sizeof remedy,

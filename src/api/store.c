@@ -376,7 +376,7 @@ static void command_done(void *arg, const struct kv_reply *reply)
         api_reply_text(req, 429, "BACK_PRESSURE_REJECTED");
         return;
     case OUTCOME_E_STOPPED:
-    case OUTCOME_E_APART:
+    case OUTCOME_E_CROSS_RANGE:
     case OUTCOME_E_LATE:
     case OUTCOME_E_NO_SESSION:
     case OUTCOME_E_LIMIT:

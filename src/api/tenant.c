@@ -62,7 +62,8 @@ static uint64_t sum_metrics(const _Atomic uint64_t *value, enum broker_metric_id
 
 /* Writes the counters of a tenant on this node.  h: its totals in the ranges that this node
  * leads. */
-static void put_tenant(const struct broker_tenant *t, const struct stores_holding *h, struct buf *b)
+static void put_tenant(const struct broker_tenant *t, const struct stores_tenant_usage *h,
+                       struct buf *b)
 {
     struct broker_metrics m = {0};
     for (size_t i = 0; i < t->loop_count; i++)
@@ -90,7 +91,7 @@ static void put_tenant(const struct broker_tenant *t, const struct stores_holdin
     buf_put_u8(b, '}');
 }
 
-static void on_holdings(void *arg, const struct stores_holding *h)
+static void on_holdings(void *arg, const struct stores_tenant_usage *h)
 {
     struct local_totals *local = arg;
     struct buf b = {0};
@@ -120,7 +121,8 @@ void api_tenants_local(struct api *api, struct str tenant, void (*done)(void *ar
     struct str *name = mem_new((local->count + 1) * sizeof *name);
     for (size_t i = 0; i < local->count; i++)
         name[i] = local->tenant[i]->name;
-    stores_holdings(stores_client_get(api->conf.stores, 0), name, local->count, on_holdings, local);
+    stores_tenant_usage_read(stores_client_get(api->conf.stores, 0), name, local->count,
+                             on_holdings, local);
     mem_free(name);
 }
 

@@ -115,7 +115,7 @@ static bool parse_line(struct str line, struct api *into, char error[TEXT_ERROR_
     enum api_role role = api_role_parse(str_view(token.p, n));
     token = text_trim(str_view(token.p + n, token.n - n));
     if (text_lookalike_find(line, &lookalike)) {
-        text_character_say(line, lookalike.at, error);
+        text_character_describe(line, lookalike.at, error);
         return false;
     }
     if (role == API_ROLE_NONE || token.n < TOKEN_LEN_MIN || into->token_count + 1 >= TOKENS_MAX) {

@@ -215,7 +215,7 @@ static void on_poll_timer(void *arg, usec_t now)
 static bool parse_query(struct api_request *req, struct broker_trace_query *out)
 {
     struct codec_topic_filter f;
-    struct net_range range;
+    struct net_cidr range;
     *out = (struct broker_trace_query){.tenant = api_header(req, "tenant_id"),
                                        .client = api_header(req, "client_id"),
                                        .filter = api_header(req, "topic_filter"),
@@ -224,7 +224,7 @@ static bool parse_query(struct api_request *req, struct broker_trace_query *out)
         api_reply_text(req, 400, "one of client_id, topic_filter and address must be set");
     else if (out->filter.n && codec_topic_filter_parse(out->filter, NULL, &f))
         api_reply_text(req, 400, "TOPIC_FILTER_INVALID");
-    else if (out->address.n && net_range_parse(out->address, &range))
+    else if (out->address.n && net_cidr_parse(out->address, &range))
         api_reply_text(req, 400,
                        "address must be an address without port, or a range as 10.0.0.0/8");
     else

@@ -176,7 +176,7 @@ static struct str read_sized(struct codec_cursor *c)
 }
 
 /* Takes the next item from *rest. */
-bool api_peer_item(struct str *rest, struct api_peer_item *out)
+bool api_peer_item_next(struct str *rest, struct api_peer_item *out)
 {
     struct codec_cursor c = codec_cursor_of(*rest);
     if (rest->n == 0)

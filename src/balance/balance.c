@@ -50,7 +50,7 @@ struct balance_rule balance_rule_default(void)
 }
 
 /* The largest odd number that is at most `wanted` and at most n; at least 1. */
-unsigned balance_voters(unsigned wanted, unsigned n)
+unsigned balance_odd_voter_count(unsigned wanted, unsigned n)
 {
     unsigned k = wanted < n ? wanted : n;
     return k == 0 ? 1 : k % 2 ? k : k - 1;
@@ -286,7 +286,7 @@ unsigned balance_next(const struct balance_view *v, struct balance_step out[BALA
     for (size_t k = 0; k < countof(balancer); k++) {
         bool allows_many = k == BALANCE_LEADER && balance_is_usable(&s, &v->self);
         unsigned n = 0, max = allows_many ? BALANCE_STEP_MAX : 1;
-        for (size_t i = 0; i < v->mine_count && n < max && !v->rule.is_off[k]; i++) {
+        for (size_t i = 0; i < v->led_count && n < max && !v->rule.is_off[k]; i++) {
             const struct range_descriptor *d = &v->range[i];
             n += !d->is_joint && uuid_eq(&d->leader, &v->self) && balancer[k](&s, d, &out[n]);
         }

@@ -68,7 +68,7 @@ struct balance_view {
     size_t node_count;
     const struct range_descriptor *range;
     size_t range_count;
-    size_t mine_count; /* the first mine_count ranges are led by this node, which acts on them */
+    size_t led_count; /* the first mine_count ranges are led by this node, which acts on them */
     /* time since this node joined; a node that was not heard of in this time is dead */
     usec_t known_usec;
     struct balance_rule rule;
@@ -111,4 +111,4 @@ const char *balance_name(enum balance_kind k);
 enum balance_kind balance_kind_of(struct str name);
 
 /* The largest odd number of voters that n usable nodes allow, at most `wanted`. */
-unsigned balance_voters(unsigned wanted, unsigned n);
+unsigned balance_odd_voter_count(unsigned wanted, unsigned n);

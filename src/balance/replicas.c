@@ -65,9 +65,9 @@ static unsigned target_voter_count(const struct balance_plan *p, unsigned dead)
     for (size_t i = 0; i < s->node_count; i++)
         candidates += balance_is_usable(s, &s->view->node[i].node) &&
                       !balance_plan_has_voter(p, &s->view->node[i].node);
-    unsigned want = balance_voters(configured, candidates);
-    unsigned least =
-        balance_voters(configured < VOTERS_SAFE ? configured : VOTERS_SAFE, candidates + dead);
+    unsigned want = balance_odd_voter_count(configured, candidates);
+    unsigned least = balance_odd_voter_count(configured < VOTERS_SAFE ? configured : VOTERS_SAFE,
+                                             candidates + dead);
     return want > least ? want : least;
 }
 

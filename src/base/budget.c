@@ -10,7 +10,7 @@ void budget_init(struct budget *b, struct budget *parent, uint64_t limit)
     atomic_init(&b->limit, limit);
 }
 
-void budget_take(struct budget *b, uint64_t n)
+void budget_force_charge(struct budget *b, uint64_t n)
 {
     for (; b != NULL; b = b->parent)
         atomic_fetch_add_explicit(&b->used, n, memory_order_relaxed);

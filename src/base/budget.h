@@ -26,7 +26,7 @@ must_use int budget_charge(struct budget *b, uint64_t n);
 
 /* Charges n bytes that are already in use, even above the limit.  Later calls of budget_charge then
  * fail. */
-void budget_take(struct budget *b, uint64_t n);
+void budget_force_charge(struct budget *b, uint64_t n);
 
 /* Reverses a charge of n bytes. */
 void budget_return(struct budget *b, uint64_t n);

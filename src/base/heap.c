@@ -15,7 +15,7 @@ void heap_deinit(struct heap *h)
 static void slot_set(struct heap *h, size_t i, struct heap_slot s)
 {
     h->slot[i] = s;
-    s.x->place = i + 1;
+    s.node->position = i + 1;
 }
 
 static void sift_up(struct heap *h, size_t i, struct heap_slot s)
@@ -45,15 +45,15 @@ static void sift_down(struct heap *h, size_t i, struct heap_slot s)
 
 void heap_put(struct heap *h, struct heap_node *node, usec_t at)
 {
-    if (node->place == 0) {
+    if (node->position == 0) {
         h->slot = mem_grow(h->slot, &h->cap, h->count + 1, sizeof *h->slot);
         node->at = at;
         h->count++;
         sift_up(h, h->count - 1, (struct heap_slot){at, node});
         return;
     }
-    size_t i = node->place - 1;
-    must(i < h->count && h->slot[i].x == node);
+    size_t i = node->position - 1;
+    must(i < h->count && h->slot[i].node == node);
     usec_t old = node->at;
     node->at = at;
     if (at < old)
@@ -64,13 +64,13 @@ void heap_put(struct heap *h, struct heap_node *node, usec_t at)
 
 void heap_del(struct heap *h, struct heap_node *node)
 {
-    if (node->place == 0)
+    if (node->position == 0)
         return;
-    size_t i = node->place - 1;
-    must(i < h->count && h->slot[i].x == node);
-    node->place = 0;
+    size_t i = node->position - 1;
+    must(i < h->count && h->slot[i].node == node);
+    node->position = 0;
     struct heap_slot last = h->slot[--h->count];
-    if (last.x == node)
+    if (last.node == node)
         return;
     if (i > 0 && h->slot[(i - 1) / 2].at > last.at)
         sift_up(h, i, last);
@@ -81,19 +81,19 @@ void heap_del(struct heap *h, struct heap_node *node)
 static void heapify(struct heap *h)
 {
     for (size_t i = 0; i < h->count; i++)
-        h->slot[i].x->place = i + 1;
+        h->slot[i].node->position = i + 1;
     for (size_t i = h->count / 2; i-- > 0;)
         sift_down(h, i, h->slot[i]);
 }
 
-void heap_cut(struct heap *h, struct heap *out,
-              bool (*is_cut)(void *arg, const struct heap_node *node), void *arg)
+void heap_split(struct heap *h, struct heap *out,
+                bool (*is_cut)(void *arg, const struct heap_node *node), void *arg)
 {
     size_t kept = 0;
     must(out->count == 0);
     for (size_t i = 0; i < h->count; i++) {
         struct heap_slot s = h->slot[i];
-        if (!is_cut(arg, s.x)) {
+        if (!is_cut(arg, s.node)) {
             h->slot[kept++] = s;
             continue;
         }

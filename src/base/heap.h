@@ -7,13 +7,13 @@
 
 struct heap_node {
     usec_t at;
-    size_t place; /* index of the slot + 1; 0: not in a heap */
+    size_t position; /* index of the slot + 1; 0: not in a heap */
 };
 
 /* A slot has a copy of the time, so that a comparison does not read the node. */
 struct heap_slot {
     usec_t at;
-    struct heap_node *x;
+    struct heap_node *node;
 };
 
 struct heap {
@@ -30,13 +30,13 @@ void heap_put(struct heap *h, struct heap_node *x, usec_t at);
 void heap_del(struct heap *h, struct heap_node *x);
 
 /* Moves all nodes for which is_cut returns true to `out`, which must be empty.  O(n). */
-void heap_cut(struct heap *h, struct heap *out,
-              bool (*is_cut)(void *arg, const struct heap_node *x), void *arg);
+void heap_split(struct heap *h, struct heap *out,
+                bool (*is_cut)(void *arg, const struct heap_node *x), void *arg);
 
 /* The earliest node, or NULL. */
 static inline struct heap_node *heap_top(const struct heap *h)
 {
-    return h->count ? h->slot[0].x : NULL;
+    return h->count ? h->slot[0].node : NULL;
 }
 
 /* The time of the earliest node, or USEC_NEVER. */

@@ -107,7 +107,7 @@ static size_t mark_for_move(struct map *m, bool (*is_cut)(void *arg, void *item)
 }
 
 /* Marks the items to move, then empties each slot and inserts its item into m or out. */
-void map_cut(struct map *m, struct map *out, bool (*is_cut)(void *arg, void *item), void *arg)
+void map_split(struct map *m, struct map *out, bool (*is_cut)(void *arg, void *item), void *arg)
 {
     size_t count = mark_for_move(m, is_cut, arg), cap = MAP_MIN, start = 0;
     must(out->count == 0);

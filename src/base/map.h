@@ -35,7 +35,7 @@ bool map_del(struct map *m, uint64_t hash, const void *item);
 
 /* Moves all items for which is_cut returns true to `out`, which must be empty.  O(n).  is_cut is
  * called once for each item, in no particular order.  Items must have even addresses. */
-void map_cut(struct map *m, struct map *out, bool (*is_cut)(void *arg, void *item), void *arg);
+void map_split(struct map *m, struct map *out, bool (*is_cut)(void *arg, void *item), void *arg);
 
 /* Iterates over all items in no particular order, with *at = 0 at the start.  Returns NULL at the
  * end. The table must not change in the meantime. */

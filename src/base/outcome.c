@@ -7,7 +7,7 @@ bool outcome_is_unavailable(enum outcome o)
 {
     return o == OUTCOME_E_NO_RANGE || o == OUTCOME_E_NO_LEADER || o == OUTCOME_E_VERSION ||
            o == OUTCOME_E_LOST || o == OUTCOME_E_STOPPED || o == OUTCOME_E_UNAVAILABLE ||
-           o == OUTCOME_E_APART;
+           o == OUTCOME_E_CROSS_RANGE;
 }
 
 const char *outcome_name(enum outcome o)
@@ -24,7 +24,7 @@ const char *outcome_name(enum outcome o)
         [OUTCOME_E_CONFLICT] = "conflict",
         [OUTCOME_E_STOPPED] = "stopped",
         [OUTCOME_E_UNAVAILABLE] = "deadline",
-        [OUTCOME_E_APART] = "apart",
+        [OUTCOME_E_CROSS_RANGE] = "apart",
         [OUTCOME_E_LATE] = "late",
         [OUTCOME_E_NO_SESSION] = "no session",
         [OUTCOME_E_LIMIT] = "limit",

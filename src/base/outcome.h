@@ -24,7 +24,7 @@ enum outcome {
     OUTCOME_E_STOPPED = 9, /* the node is stopping */
 
     OUTCOME_E_UNAVAILABLE, /* no answer before the deadline */
-    OUTCOME_E_APART,       /* only with kv_proposal.last: the keys are now in different ranges */
+    OUTCOME_E_CROSS_RANGE, /* only with kv_proposal.last: the keys are now in different ranges */
     OUTCOME_E_LATE,        /* only with kv_proposal.must_be_prompt: the process was paused */
     OUTCOME_E_NO_SESSION,  /* the session does not exist, or has another incarnation */
     OUTCOME_E_LIMIT,       /* a limit of the tenant */

@@ -68,7 +68,7 @@ void skip_del(struct skip *s, struct skip_node *x)
     }
 }
 
-void skip_cut(struct skip *s, struct str key, struct skip *out)
+void skip_split(struct skip *s, struct str key, struct skip *out)
 {
     struct skip_node *const *before[SKIP_HEIGHT_MAX];
     must(out->head[0] == NULL);

@@ -41,7 +41,7 @@ void skip_put(struct skip *s, struct skip_node *x);
 void skip_del(struct skip *s, struct skip_node *x);
 
 /* Moves all nodes from `key` on to `out`, which must be initialized and empty.  O(log n). */
-void skip_cut(struct skip *s, struct str key, struct skip *out);
+void skip_split(struct skip *s, struct str key, struct skip *out);
 
 static inline struct skip_node *skip_first(const struct skip *s)
 {

@@ -154,7 +154,7 @@ bool text_lookalike_find(struct str s, struct text_lookalike *out)
 }
 
 /* Finds a lookalike that is the first or the last character of s. */
-bool text_lookalike_around(struct str s, struct text_lookalike *out)
+bool text_lookalike_at_ends(struct str s, struct text_lookalike *out)
 {
     size_t last_char_at = s.n;
     while (last_char_at > 0 && ((uint8_t)s.p[--last_char_at] & 0xC0) == 0x80)
@@ -179,7 +179,7 @@ void text_character_name(struct str s, char out[TEXT_ERROR_MAX])
                  name ? name : "a character that does not belong there", code);
 }
 
-void text_character_say(struct str line, size_t at, char out[TEXT_ERROR_MAX])
+void text_character_describe(struct str line, size_t at, char out[TEXT_ERROR_MAX])
 {
     size_t column = 1;
     for (size_t i = 0; i < at; i++)
@@ -194,7 +194,7 @@ bool text_value_check(struct str line, struct str value, char out_error[TEXT_ERR
 {
     struct text_lookalike lookalike;
     size_t at = SIZE_MAX;
-    if (text_lookalike_around(value, &lookalike))
+    if (text_lookalike_at_ends(value, &lookalike))
         at = lookalike.at;
     for (size_t i = 0; i < value.n && at == SIZE_MAX;) {
         uint32_t code;
@@ -205,7 +205,7 @@ bool text_value_check(struct str line, struct str value, char out_error[TEXT_ERR
     }
     if (at == SIZE_MAX)
         return true;
-    text_character_say(line, (size_t)(value.p - line.p) + at, out_error);
+    text_character_describe(line, (size_t)(value.p - line.p) + at, out_error);
     return false;
 }
 
@@ -224,7 +224,7 @@ struct str text_trim(struct str s)
 }
 
 /* The Levenshtein distance, computed row by row. */
-size_t text_edits(struct str a, struct str b)
+size_t text_edit_distance(struct str a, struct str b)
 {
     size_t row[128];
     if (b.n >= countof(row) || a.n >= countof(row))

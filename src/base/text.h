@@ -23,14 +23,14 @@ struct text_lookalike {
 /* Finds the first such character in s. */
 bool text_lookalike_find(struct str s, struct text_lookalike *out);
 /* Finds such a character at the beginning or end of s. */
-bool text_lookalike_around(struct str s, struct text_lookalike *out);
+bool text_lookalike_at_ends(struct str s, struct text_lookalike *out);
 
 /* Describes the first character of s, for example "a no-break space (U+00A0)". */
 void text_character_name(struct str s, char out[TEXT_ERROR_MAX]);
 
 /* Describes the character at `at` and its column, for example "column 7 has a no-break space
  * (U+00A0)". */
-void text_character_say(struct str line, size_t at, char out[TEXT_ERROR_MAX]);
+void text_character_describe(struct str line, size_t at, char out[TEXT_ERROR_MAX]);
 
 /* Returns false with the reason when a value of a line is not UTF-8, or begins or ends with a
  * lookalike. */
@@ -40,4 +40,4 @@ bool text_value_check(struct str line, struct str value, char out_error[TEXT_ERR
 struct str text_trim(struct str s);
 
 /* The edit distance of two names, ignoring case; SIZE_MAX for names of 128 bytes or more. */
-size_t text_edits(struct str a, struct str b);
+size_t text_edit_distance(struct str a, struct str b);

@@ -26,7 +26,7 @@ static void abort_connection(struct bench_client *c, const char *why)
     struct net_stream *s = c->stream;
     c->stream = NULL;
     if (s != NULL)
-        net_stream_forget(s);
+        net_stream_detach(s);
     connection_ended(c, why);
 }
 
@@ -299,7 +299,7 @@ static void on_closed(void *arg, struct net_stream *s, enum net_stream_end why)
 static const struct net_stream_ops stream_ops = {
     .read = on_read, .drained = on_drained, .closed = on_closed};
 /* an incomplete packet stays in the input */
-static const struct net_stream_limits stream_limits = {.keep_bytes_max = CODEC_MQTT_PACKET_MAX};
+static const struct net_stream_limits stream_limits = {.unused_bytes_max = CODEC_MQTT_PACKET_MAX};
 
 /* Opens a connection and sends CONNECT.  Each call uses the next host of the configuration. */
 void bench_client_connect(struct bench_client *c)
@@ -361,7 +361,7 @@ void bench_client_ping(struct bench_client *c)
 void bench_client_deinit(struct bench_client *c)
 {
     if (c->stream != NULL)
-        net_stream_forget(c->stream);
+        net_stream_detach(c->stream);
     c->stream = NULL;
     c->qos2_ids = mem_free(c->qos2_ids);
     c->publish_state = mem_free(c->publish_state);

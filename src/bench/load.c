@@ -611,8 +611,8 @@ static void on_progress_timer(void *arg, usec_t now)
     net_timer_set(p->load->loop, &p->timer, now + USEC_SEC);
 }
 
-void bench_load_play(struct bench_load *l, const struct bench_conf *conf, struct net_loop *loop,
-                     struct net_tls *tls, void (*progress)(const struct bench_load *l))
+void bench_load_run(struct bench_load *l, const struct bench_conf *conf, struct net_loop *loop,
+                    struct net_tls *tls, void (*progress)(const struct bench_load *l))
 {
     *l = (struct bench_load){
         .conf = conf, .loop = loop, .tls = tls, .run = (uint32_t)rng_u64(net_loop_rng(loop))};

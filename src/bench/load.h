@@ -78,8 +78,8 @@ struct bench_load {
 };
 
 /* Runs the scenario to its end and fills load->result.  Calls progress about once per second. */
-void bench_load_play(struct bench_load *l, const struct bench_conf *conf, struct net_loop *loop,
-                     struct net_tls *tls, void (*progress)(const struct bench_load *l));
+void bench_load_run(struct bench_load *l, const struct bench_conf *conf, struct net_loop *loop,
+                    struct net_tls *tls, void (*progress)(const struct bench_load *l));
 
 /* Ends the run early.  The drain phase still follows.  No effect in other phases. */
 void bench_load_end(struct bench_load *l);

@@ -94,7 +94,7 @@ int main(int argc, char **argv)
     struct bench_load *load = mem_new(sizeof *load);
     signals.load = load;
     struct net_watch *watch = net_watch_new(loop, signals.fd, NET_WATCH_READ, on_signal, &signals);
-    bench_load_play(load, &conf, loop, tls, is_terminal ? bench_report_progress : NULL);
+    bench_load_run(load, &conf, loop, tls, is_terminal ? bench_report_progress : NULL);
     if (is_terminal)
         fprintf(stderr, "\r\x1b[K");
     if (conf.is_json)
@@ -109,7 +109,7 @@ int main(int argc, char **argv)
     bench_load_deinit(load);
     mem_free(load);
     for (int i = 0; i < 3; i++)
-        net_loop_turn(loop, 0); /* lets the streams of net_stream_forget end */
+        net_loop_turn(loop, 0); /* lets the streams of net_stream_detach end */
     net_loop_free(loop);
     if (tls != NULL)
         net_tls_unref(tls);

@@ -1,7 +1,7 @@
 /* Asks the HTTP service about the topics of packets.
  *
  * 1. The answers belong to one packet. They are complete before the packet is read, and are dropped
- *    with the next one. http_ask.h caches them longer.
+ *    with the next one. http_request.h caches them longer.
  * 2. Without an answer, access is denied.
  *
  * SPDX-License-Identifier: Apache-2.0 */

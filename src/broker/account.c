@@ -65,8 +65,8 @@ static struct broker_acl *rules_read(const struct accounts_index *index,
     for (size_t i = 0; i < codec_json_count(roles); i++)
         role_rules_put(index, codec_json_text(codec_json_at(roles, i)), &text);
     bool has_rules = codec_json_count(roles) + codec_json_count(codec_json_get(user, "rules")) > 0;
-    if (has_rules && broker_acl_parse_own(buf_str(&text), &acl, &line, error))
-        must(broker_acl_parse_own(STR(""), &acl, &line, error) == 0);
+    if (has_rules && broker_acl_parse_for_client(buf_str(&text), &acl, &line, error))
+        must(broker_acl_parse_for_client(STR(""), &acl, &line, error) == 0);
     buf_deinit(&text);
     return acl;
 }
@@ -151,7 +151,7 @@ static bool record_check(enum accounts_kind kind, const struct codec_json *j,
     if (kind == ACCOUNTS_USER && tenant && codec_json_text(tenant).n == 0)
         return FAIL(error, "tenant must be the name of a tenant");
     rules_put(j, &text);
-    int r = broker_acl_parse_own(buf_str(&text), &acl, &line, error);
+    int r = broker_acl_parse_for_client(buf_str(&text), &acl, &line, error);
     buf_deinit(&text);
     broker_acl_free(acl);
     return r == 0;

@@ -33,7 +33,7 @@ must_use bool broker_account_read(const struct accounts_index *x, struct str use
                                   struct broker_account *a);
 void broker_account_deinit(struct broker_account *a);
 
-/* Appends a JSON list of rules as lines for broker_acl_parse_own. Returns false if an item is not a
+/* Appends a JSON list of rules as lines for broker_acl_parse_for_client. Returns false if an item is not a
  * text of one line. */
 bool broker_account_rules_put(const struct codec_json *rules, struct buf *out);
 

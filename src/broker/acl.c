@@ -62,7 +62,7 @@ struct parser {
 
 static bool fail_character(struct parser *r, const char *at)
 {
-    text_character_say(r->line, (size_t)(at - r->line.p), r->error);
+    text_character_describe(r->line, (size_t)(at - r->line.p), r->error);
     return false;
 }
 
@@ -219,8 +219,8 @@ int broker_acl_parse(struct str text, struct broker_acl **out_acl, size_t *out_l
     return 0;
 }
 
-int broker_acl_parse_own(struct str text, struct broker_acl **out_acl, size_t *out_line,
-                         char out_error[BROKER_ACL_ERROR_MAX])
+int broker_acl_parse_for_client(struct str text, struct broker_acl **out_acl, size_t *out_line,
+                                char out_error[BROKER_ACL_ERROR_MAX])
 {
     int r = broker_acl_parse(text, out_acl, out_line, out_error);
     if (r == 0)

@@ -33,8 +33,8 @@ must_use int broker_acl_parse(struct str text, struct broker_acl **out_acl, size
                               char out_error[BROKER_ACL_ERROR_MAX]);
 /* Parses the rules of one client. All lines are pattern lines. A rule without %u and %c applies
  * whatever the names of the client are. */
-must_use int broker_acl_parse_own(struct str text, struct broker_acl **out_acl, size_t *out_line,
-                                  char out_error[BROKER_ACL_ERROR_MAX]);
+must_use int broker_acl_parse_for_client(struct str text, struct broker_acl **out_acl,
+                                         size_t *out_line, char out_error[BROKER_ACL_ERROR_MAX]);
 
 /* A rule of a list whose order counts. */
 struct broker_acl_rule {

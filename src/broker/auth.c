@@ -251,7 +251,7 @@ struct broker_auth_files *broker_auth_files_renew(struct broker_auth_files *f, s
     return fresh;
 }
 
-bool broker_auth_files_miss_key(const struct broker_auth_files *f)
+bool broker_auth_files_take_key_miss(const struct broker_auth_files *f)
 {
     return f->jwt && broker_jwt_take_key_miss(f->jwt);
 }

@@ -80,7 +80,7 @@ must_use struct broker_auth_files *broker_auth_files_renew(struct broker_auth_fi
                                                            struct str url, struct str text,
                                                            char out_error[BROKER_AUTH_ERROR_MAX]);
 /* Whether no key fitted a token since the last call. */
-bool broker_auth_files_miss_key(const struct broker_auth_files *f);
+bool broker_auth_files_take_key_miss(const struct broker_auth_files *f);
 
 /* The access rules of a tenant; NULL: everything is allowed. */
 const struct broker_acl *broker_auth_acl_find(const struct broker_auth_files *f, struct str tenant);

@@ -17,7 +17,8 @@ enum broker_ban broker_ban_of(struct str kind)
     return (enum broker_ban)i;
 }
 
-void broker_ban_name(struct buf *out, enum broker_ban ban, struct str tenant, struct str subject)
+void broker_ban_record_name_put(struct buf *out, enum broker_ban ban, struct str tenant,
+                                struct str subject)
 {
     buf_printf(out, "%s ", kinds[ban]);
     if (ban == BROKER_BAN_CLIENT)
@@ -30,7 +31,7 @@ static bool ban_is_active(struct broker_conn *c, enum broker_ban ban, struct str
 {
     struct buf *name = &c->loop->scratch;
     name->n = 0;
-    broker_ban_name(name, ban, c->tenant->name, subject);
+    broker_ban_record_name_put(name, ban, c->tenant->name, subject);
     const struct accounts_record *r =
         accounts_index_find(stores_accounts(c->loop->broker->stores), ACCOUNTS_BAN, buf_str(name));
     return r && (r->until_ms == 0 || r->until_ms > net_loop_time(c->loop->net) / USEC_MSEC);

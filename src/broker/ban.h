@@ -20,4 +20,5 @@ enum broker_ban {
 enum broker_ban broker_ban_of(struct str kind);
 
 /* Appends the name of the record. */
-void broker_ban_name(struct buf *out, enum broker_ban ban, struct str tenant, struct str subject);
+void broker_ban_record_name_put(struct buf *out, enum broker_ban ban, struct str tenant,
+                                struct str subject);

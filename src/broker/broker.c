@@ -253,7 +253,7 @@ static void loop_deinit(struct broker_loop *l)
     broker_peer_deinit(l);
     map_deinit(&l->by_conn_id);
     map_deinit(&l->tenants);
-    map_deinit(&l->transit);
+    map_deinit(&l->route_changes);
     codec_mqtt_images_deinit(&l->images);
     for (size_t i = 0; i < BROKER_STEP_DEPTH; i++)
         session_out_deinit(&l->out[i]);
@@ -463,8 +463,8 @@ int broker_listen(struct broker *b, const struct broker_listen_conf *conf,
     listener->connection_max = net.connection_count_max;
     if (listener->connection_max > 0) /* clients above the limit still get a CONNACK */
         net.connection_count_max += (size_t)BROKER_LIMIT_REFUSED_MAX * b->loop_count;
-    if (net.limits.keep_bytes_max == 0)
-        net.limits.keep_bytes_max = KEEP_BYTES_MAX + SESSION_PAYLOAD_MAX;
+    if (net.limits.unused_bytes_max == 0)
+        net.limits.unused_bytes_max = KEEP_BYTES_MAX + SESSION_PAYLOAD_MAX;
     b->listener = mem_grow(b->listener, &b->listener_cap, b->listener_count + 1, sizeof(listener));
     int r = net_listener_new(b->loop[0].net, &net, out_error, &listener->net);
     if (r) {
@@ -505,9 +505,9 @@ const struct net_address *broker_listen_address(const struct broker *b, size_t i
 
 /* ---- requests of other directories ---- */
 
-bool broker_publish_ask(struct broker *b, unsigned here, struct str tenant,
-                        const struct codec_msg *msg, void (*done)(void *arg, uint8_t reason),
-                        void *arg)
+bool broker_publish_for_tenant(struct broker *b, unsigned here, struct str tenant,
+                               const struct codec_msg *msg, void (*done)(void *arg, uint8_t reason),
+                               void *arg)
 {
     struct broker_tenant *t = broker_tenant_find(b, tenant);
     struct broker_publish_done end = {.fn = done, .arg = arg};
@@ -552,7 +552,7 @@ void broker_metrics_sum(const struct broker *b, struct broker_metrics *out)
             broker_metrics_add(out, &b->tenant[i]->loop[j].metrics);
 }
 
-static void store_gauges_add(struct broker_metrics *m, const struct stores_holding *h)
+static void store_gauges_add(struct broker_metrics *m, const struct stores_tenant_usage *h)
 {
     broker_metric_add(m, BROKER_M_ROUTE_NUM, h->routes);
     broker_metric_add(m, BROKER_M_PSESSION_NUM, h->sessions);
@@ -561,8 +561,8 @@ static void store_gauges_add(struct broker_metrics *m, const struct stores_holdi
     broker_metric_add(m, BROKER_M_RETAIN_SPACE, h->retained_bytes);
 }
 
-void broker_metrics_format(struct broker *b, const struct stores_holding *holding, size_t count,
-                           struct buf *out)
+void broker_metrics_format(struct broker *b, const struct stores_tenant_usage *holding,
+                           size_t count, struct buf *out)
 {
     size_t n = atomic_load_explicit(&b->tenant_count, memory_order_acquire);
     struct broker_metrics *sum = mem_new((n + 1) * sizeof(*sum));

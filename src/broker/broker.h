@@ -24,7 +24,7 @@
 struct broker;
 struct cluster_view;
 struct stores;
-struct stores_holding;
+struct stores_tenant_usage;
 struct stores_host;
 
 /* Durability levels for acknowledging a message to persistent sessions, strongest first. */
@@ -136,9 +136,9 @@ struct codec_msg;
 /* Publishes a message of the API like any other message. Call it on loop `here`; msg is borrowed.
  * Calls done once, now or later on that loop, with the reason code that a PUBACK would have (0x10:
  * no matching subscribers). Returns false without a call of done when the tenant does not exist. */
-bool broker_publish_ask(struct broker *b, unsigned here, struct str tenant,
-                        const struct codec_msg *msg, void (*done)(void *arg, uint8_t reason),
-                        void *arg) must_use;
+bool broker_publish_for_tenant(struct broker *b, unsigned here, struct str tenant,
+                               const struct codec_msg *msg, void (*done)(void *arg, uint8_t reason),
+                               void *arg) must_use;
 
 /* Counters of all events, for the API. */
 const struct broker_events *broker_events(const struct broker *b);
@@ -148,8 +148,8 @@ void broker_metrics_sum(const struct broker *b, struct broker_metrics *out);
 
 /* Appends all metrics in Prometheus text format. holding has what the stores keep for the first
  * tenants, in the order of broker_tenant_at. Any thread. */
-void broker_metrics_format(struct broker *b, const struct stores_holding *holding, size_t count,
-                           struct buf *out);
+void broker_metrics_format(struct broker *b, const struct stores_tenant_usage *holding,
+                           size_t count, struct buf *out);
 
 /* Sets the limits for the bytes of all queued messages and buffers, and for the number of clients.
  * 0: no limit. Any thread. */

@@ -168,7 +168,8 @@ static struct entry *entry_new(const struct search *search, struct broker_conn *
     };
     uint64_t oldest = session_queue_hlc(c->session);
     if (oldest)
-        entry->info.oldest_ms = net_loop_date(c->loop->net, hlc_ms(oldest) * USEC_MSEC) / USEC_MSEC;
+        entry->info.oldest_ms =
+            net_loop_to_wall_time(c->loop->net, hlc_ms(oldest) * USEC_MSEC) / USEC_MSEC;
     if (c->drops) {
         entry->info.dropped_overflow = c->drops->overflow;
         entry->info.dropped_expired = c->drops->expired;
@@ -320,8 +321,8 @@ bool broker_client_may_read(struct broker *b, struct str tenant, struct str user
            (v == BROKER_ACL_ERROR && t && t->loop[0].settings->value.bypass_perm_check_error != 0);
 }
 
-uint64_t broker_group_members(struct broker *b, struct str tenant,
-                              const struct codec_topic_filter *f)
+uint64_t broker_group_member_count(struct broker *b, struct str tenant,
+                                   const struct codec_topic_filter *f)
 {
     const struct dist_filter *entry = dist_index_find(b->loop[0].routes, tenant, f->filter);
     uint8_t share =

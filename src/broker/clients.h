@@ -66,8 +66,8 @@ bool broker_client_may_read(struct broker *b, struct str tenant, struct str user
 
 /* The number of members of a shared subscription that this node knows. */
 struct codec_topic_filter;
-uint64_t broker_group_members(struct broker *b, struct str tenant,
-                              const struct codec_topic_filter *f);
+uint64_t broker_group_member_count(struct broker *b, struct str tenant,
+                                   const struct codec_topic_filter *f);
 
 /* Ends connections. reason: reason code of DISCONNECT (0x98 administrative action; 0x9C and 0x9D
  * with a server reference, which clients of MQTT 3 do not get). */

@@ -158,7 +158,7 @@ void broker_conn_unref(struct broker_conn *c)
 void broker_conn_force_free(struct broker_conn *c)
 {
     if (c->stream)
-        net_stream_forget(c->stream);
+        net_stream_detach(c->stream);
     c->stream = NULL;
     c->is_open = false;
     c->refs = 0;
@@ -179,13 +179,13 @@ static void detach_done(void *arg, enum outcome outcome)
 static void conn_detach(struct broker_conn *c)
 {
     if (c->is_attaching) { /* connect_attached finds the session ended and detaches the inbox */
-        stores_attach_leave(c->loop->stores, c->tenant->name, session_client_id(c->session),
-                            c->conn_id);
+        stores_attach_abandon(c->loop->stores, c->tenant->name, session_client_id(c->session),
+                              c->conn_id);
         return;
     }
     if (c->is_attached) {
         struct stores_session s = {c->tenant->name, session_client_id(c->session),
-                                   c->inbox_reader->incarnation, c->inbox_reader->mod};
+                                   c->inbox_reader->incarnation, c->inbox_reader->attach_seq};
         struct stores_detach d = {c->detach_expiry_sec, !c->is_will_due,
                                   broker_inbox_reader_sent_seq(c->inbox_reader)};
         broker_inbox_reader_commit(c);
@@ -234,8 +234,8 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
     };
     struct broker_loop *l = c->loop;
     bool is_before_connack = end->cause == SESSION_END_CLIENT_CHANNEL_ERROR && !end->was_open;
-    if (!c->user.p && end->user.n)
-        c->user = str_dup(end->user);
+    if (!c->user.p && end->username.n)
+        c->user = str_dup(end->username);
     if (c->refused_why)
         broker_conn_report(c, BROKER_EV_RESOURCE_THROTTLED, c->refused_why);
     else if (c->is_probe)
@@ -340,9 +340,9 @@ static void conn_release(struct broker_conn *c, uint16_t packet_id)
     struct broker_release *r = mem_new(sizeof(*r));
     *r = (struct broker_release){c, packet_id};
     struct stores_session s = {c->tenant->name, session_client_id(c->session),
-                               c->inbox_reader->incarnation, c->inbox_reader->mod};
+                               c->inbox_reader->incarnation, c->inbox_reader->attach_seq};
     broker_conn_ref(c);
-    stores_release(c->loop->stores, &s, packet_id, conn_release_done, r);
+    stores_qos2_release(c->loop->stores, &s, packet_id, conn_release_done, r);
 }
 
 /* A publish that was routed at once. The session learns the result after its other effects. */
@@ -542,7 +542,7 @@ static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_
                                  &packet);
         if (r == CODEC_MQTT_E_MORE) {
             if (packet.len > n - used)
-                net_stream_want(s, packet.len);
+                net_stream_set_read_min(s, packet.len);
             break;
         }
         must_wait = r == 0 &&
@@ -584,7 +584,7 @@ static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_
     broker_deliver_flush_counts(c, out);
     broker_deliver_update_backpressure(c);
     if (c->inbox_reader)
-        broker_inbox_reader_pump(c);
+        broker_inbox_reader_fetch(c);
     return used;
 }
 
@@ -595,7 +595,7 @@ static void on_drained(void *arg, struct net_stream *s)
     struct session_event ev = {.type = SESSION_EV_WRITABLE};
     broker_conn_step(c, &ev);
     if (c->inbox_reader && c->is_open)
-        broker_inbox_reader_pump(c);
+        broker_inbox_reader_fetch(c);
 }
 
 /* Callback of the stream when it has ended, for any reason. */
@@ -637,7 +637,7 @@ static void on_timer(void *arg, usec_t now)
     bool is_unread = c->is_slowed || (c->is_waiting && session_is_ready(c->session));
     if (is_unread &&
         !broker_slow_has_unconfirmed_refusal(c)) /* packets of the client may be waiting unread */
-        session_excuse(c->session, now);
+        session_keep_alive_restart(c->session, now);
     if (c->login_ends_at && c->login_ends_at <= now) {
         kick_expired_login(c);
         return;
@@ -657,7 +657,7 @@ void broker_conn_accept(void *arg, struct net_loop *here, struct net_stream *s)
                                               .drained = on_drained,
                                               .closed = on_closed,
                                               .message_len = codec_mqtt_packet_len,
-                                              .sends = broker_trace_sends};
+                                              .on_output = broker_trace_sends};
     struct broker_listener *listener = arg;
     struct broker *b = listener->broker;
     struct broker_loop *l = &b->loop[net_loop_index(here)];
@@ -675,7 +675,7 @@ void broker_conn_accept(void *arg, struct net_loop *here, struct net_stream *s)
     list_init(&c->ordered);
     list_push_back(&l->conns, &c->link);
     l->conn_count++;
-    net_stream_set(s, &ops, c);
+    net_stream_set_owner(s, &ops, c);
     broker_conn_arm_timer(c);
     if (!broker_limit_connect(c))
         net_stream_abort(s);

@@ -16,7 +16,7 @@ struct broker_connect_state; /* state of the connecting phase */
 /* Reads the stored messages of a persistent session from its inbox. */
 struct broker_inbox_reader {
     /* identify the session and this attach (struct stores_session) */
-    uint64_t incarnation, mod;
+    uint64_t incarnation, attach_seq;
     uint64_t next_seq;  /* the next message for the session */
     uint64_t known_seq; /* the inbox has messages below this number */
     uint64_t dup_seq;   /* messages below this number may have been sent on an earlier connection */

@@ -121,7 +121,7 @@ static void login_accept(struct broker_conn *c)
     ev.authenticated.auth_data = buf_str(&state->auth.out_data);
     struct buf ack_property = {0}, info = {0};
     broker_durability_property_put(c->loop->broker, &c->settings->value, &ack_property);
-    ev.authenticated.ack_user = buf_str(&ack_property);
+    ev.authenticated.ack_user_props = buf_str(&ack_property);
     response_info_put(c, &info);
     ev.authenticated.response_info = buf_str(&info);
     broker_conn_step(c, &ev);
@@ -383,8 +383,8 @@ static void session_notify_attached(struct broker_conn *c, const struct stores_a
             rec[ev.attached.rec_count++] = a->phases[i].seq;
     for (size_t i = 0; i < a->received_count; i++)
         received[i] = a->received[i].packet_id;
-    ev.attached.received = received;
-    ev.attached.received_count = a->received_count;
+    ev.attached.qos2_ids = received;
+    ev.attached.qos2_id_count = a->received_count;
     broker_conn_step(c, &ev);
 }
 
@@ -411,7 +411,7 @@ static void connect_attached(void *arg, const struct stores_attached *a)
     /* The connection broke in the meantime: detach the inbox as after any lost connection. */
     if (has_ended(c)) {
         struct stores_session s = {c->tenant->name, session_client_id(c->session), a->incarnation,
-                                   a->mod};
+                                   a->attach_seq};
         struct stores_detach d = {session_expiry_sec(c->session), false,
                                   a->is_present ? sent_seq_bound(a) : a->acked_seq + 1};
         stores_detach(c->loop->stores, &s, &d, detach_done, c);
@@ -422,7 +422,7 @@ static void connect_attached(void *arg, const struct stores_attached *a)
     list_init(&c->inbox_reader->receiving);
     list_init(&c->inbox_reader->assigning);
     c->inbox_reader->incarnation = a->incarnation;
-    c->inbox_reader->mod = a->mod;
+    c->inbox_reader->attach_seq = a->attach_seq;
     c->inbox_reader->next_seq = a->acked_seq + 1;
     c->inbox_reader->known_seq = a->next_seq;
     if (a->is_present)
@@ -435,7 +435,7 @@ static void connect_attached(void *arg, const struct stores_attached *a)
     broker_conn_unref(c);
 }
 
-/* Callback of stores_clear for a clean session, which needs no inbox. */
+/* Callback of stores_clean_start for a clean session, which needs no inbox. */
 static void connect_cleared(void *arg, enum outcome outcome)
 {
     struct broker_conn *c = arg;
@@ -506,8 +506,8 @@ static void connect_claimed(void *arg, enum outcome outcome)
     const struct session_settings *s = &c->settings->value;
     if (!needs_inbox(a)) {
         c->is_attaching = true;
-        stores_clear(c->loop->stores, c->tenant->name, a->client_id, c->conn_id, connect_cleared,
-                     c);
+        stores_clean_start(c->loop->stores, c->tenant->name, a->client_id, c->conn_id,
+                           connect_cleared, c);
         return;
     }
     char address[NET_ADDRESS_TEXT];
@@ -629,5 +629,5 @@ void broker_connect_connected(struct broker_conn *c, bool is_session_present)
     if (!is_session_present)
         broker_conn_report(c, BROKER_EV_MQTT_SESSION_START, "");
     if (c->inbox_reader)
-        broker_inbox_reader_pump(c);
+        broker_inbox_reader_fetch(c);
 }

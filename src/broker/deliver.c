@@ -223,18 +223,18 @@ static void add_session_metrics(struct broker_conn *c, struct broker_metrics *m,
             broker_metric_observe(m, (enum broker_metric_id)(BROKER_M_DELIVER_QOS1 + q - 1),
                                   counts->confirmed_bytes[q], counts->confirmed[q]);
     for (unsigned q = 1; q < 3; q++)
-        if (counts->rounds[q])
+        if (counts->rtt_samples[q])
             broker_metric_observe(m, (enum broker_metric_id)(BROKER_M_EX_QOS1_LATENCY + q - 1),
-                                  counts->round_usec[q], counts->rounds[q]);
+                                  counts->rtt_usec[q], counts->rtt_samples[q]);
     if (counts->window) {
         broker_metric_observe(m, BROKER_M_EX_QUOTA, counts->window,
-                              counts->rounds[1] + counts->rounds[2]);
+                              counts->rtt_samples[1] + counts->rtt_samples[2]);
         broker_metric_observe(m, BROKER_M_EX_CONFIRMING, counts->inflight,
-                              counts->rounds[1] + counts->rounds[2]);
+                              counts->rtt_samples[1] + counts->rtt_samples[2]);
     }
     report_each(c, BROKER_EV_QOS1_CONFIRMED, counts->confirmed[1]);
     report_each(c, BROKER_EV_QOS2_CONFIRMED, counts->confirmed[2]);
-    report_each(c, BROKER_EV_QOS2_RECEIVED, counts->received);
+    report_each(c, BROKER_EV_QOS2_RECEIVED, counts->pubrecs_received);
     report_each(c, BROKER_EV_PUB_ACKED, counts->acked[1]);
     report_each(c, BROKER_EV_PUB_RECED, counts->acked[2]);
     report_each(c, BROKER_EV_PING_REQ, counts->pings);

@@ -358,7 +358,7 @@ static void assign_member(struct shared_delivery *delivery)
 {
     const struct broker_conn *c = delivery->pending_ack->conn;
     struct stores_session s = {delivery->pending_ack->tenant->name, delivery->msg->publisher,
-                               delivery->msg->incarnation, c ? c->inbox_reader->mod : 0};
+                               delivery->msg->incarnation, c ? c->inbox_reader->attach_seq : 0};
     struct stores_assign a = {delivery->msg->exchange, delivery->group_id,
                               buf_str(&delivery->member), buf_str(&delivery->ended_member)};
     stores_assign(delivery->pending_ack->loop->stores, &s, &a, c ? c->conn_id : 0, assign_done,
@@ -367,7 +367,7 @@ static void assign_member(struct shared_delivery *delivery)
 
 /* The inbox says whether the member is connected. If it cannot tell, the member gets the
  * message. */
-static void online_check_done(void *arg, enum outcome outcome, const struct stores_stored *s)
+static void online_check_done(void *arg, enum outcome outcome, const struct stores_session_info *s)
 {
     struct shared_delivery *delivery = arg;
     if (outcome == OUTCOME_OK ? s->detached_ms == 0 : outcome != OUTCOME_E_NO_SESSION) {
@@ -399,8 +399,8 @@ static void exchange_choose(struct shared_delivery *delivery)
         return;
     }
     delivery->asked[delivery->asked_count++] = broker_share_member_id(r);
-    stores_stored_find(l->stores, delivery->pending_ack->tenant->name,
-                       str_view(r->client, r->client_len), online_check_done, delivery);
+    stores_session_info_read(l->stores, delivery->pending_ack->tenant->name,
+                             str_view(r->client, r->client_len), online_check_done, delivery);
 }
 
 static void exchange_begin(struct broker_publishing *p, const struct broker_target_group *g)
@@ -414,8 +414,8 @@ static void exchange_begin(struct broker_publishing *p, const struct broker_targ
 
 /* Returns a persistent member that needs no online check, so that the caller stores the message for
  * it together with the other inboxes. Sends the message itself in all other cases. */
-const struct dist_receiver *broker_publishing_group(struct broker_publishing *p,
-                                                    const struct broker_target_group *g)
+const struct dist_receiver *broker_publishing_send_to_group(struct broker_publishing *p,
+                                                            const struct broker_target_group *g)
 {
     if (p->msg->exchange) {
         exchange_begin(p, g);

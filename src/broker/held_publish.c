@@ -42,7 +42,7 @@ bool broker_held_publish_check_must_hold(const struct broker_publishing *p)
     }
     if (p->msg->qos > 0)
         return true;
-    if (index == STORES_INDEX_PART)
+    if (index == STORES_INDEX_PARTIAL)
         return !broker_lookup_check_failing(l, p->tenant, p->msg->topic);
     if (index == STORES_INDEX_BEHIND && l->held.behind_since == 0)
         l->held.behind_since = broker_loop_now(l);
@@ -67,7 +67,7 @@ static void hold_log(struct broker_loop *l, bool is_index_partial, usec_t now)
 void broker_held_publish_put(struct broker_publishing *p)
 {
     struct broker_loop *l = p->loop;
-    bool is_index_partial = stores_index_state_get(l->stores) == STORES_INDEX_PART;
+    bool is_index_partial = stores_index_state_get(l->stores) == STORES_INDEX_PARTIAL;
     usec_t now = broker_loop_now(l);
     struct held *h = mem_new(sizeof(*h));
     p->is_held = true;
@@ -100,7 +100,7 @@ static enum hold_verdict hold_decide(const struct held *h, enum stores_index_sta
         return HOLD_USE_LOCAL_INDEX;
     if (is_answered && h->lookup->index)
         return HOLD_USE_LOOKUP;
-    if (now < h->until && !(is_answered && index == STORES_INDEX_PART))
+    if (now < h->until && !(is_answered && index == STORES_INDEX_PARTIAL))
         return HOLD_WAIT;
     return h->msg->qos > 0 ? HOLD_REFUSE : HOLD_USE_LOCAL_INDEX;
 }
@@ -155,7 +155,7 @@ static void hold_resume(struct broker_loop *l, struct held *h, enum hold_verdict
         return;
     }
     p.lookup = verdict == HOLD_USE_LOOKUP ? h->lookup : NULL;
-    broker_publishing_fan(
+    broker_publishing_fan_out(
         &p, p.lookup ? broker_targets_from_lookup(l, p.tenant, p.msg->topic, p.lookup->index)
                      : broker_targets_match(l, p.tenant, p.msg->topic));
     uint8_t ignored;
@@ -180,7 +180,7 @@ void broker_held_publish_retry(struct broker_loop *l)
     usec_t now = broker_loop_now(l);
     while (!list_empty(&l->held.waiting)) {
         struct held *h = container_of(l->held.waiting.next, struct held, link);
-        if (index == STORES_INDEX_PART && !h->lookup)
+        if (index == STORES_INDEX_PARTIAL && !h->lookup)
             hold_start_lookups(l);
         enum hold_verdict verdict = hold_decide(h, index, now);
         if (verdict == HOLD_WAIT)

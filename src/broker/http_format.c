@@ -251,7 +251,7 @@ static bool endpoint_read(struct broker_http_format *f, enum broker_http_endpoin
 {
     static const char *const keys[] = {"auth.http_login", "auth.http_superuser",
                                        "auth.http_access"};
-    struct str body = text_trim(str_of(f->conf.question[i])), url;
+    struct str body = text_trim(str_of(f->conf.endpoint[i])), url;
     if (body.n == 0)
         return true;
     (void)str_next(&body, ' ', &url);
@@ -328,7 +328,7 @@ struct broker_http_format *broker_http_format_new(const struct broker_http_conf 
     f->conf.cert_file = cstr_dup(conf->cert_file);
     f->conf.key_file = cstr_dup(conf->key_file);
     for (int i = 0; i < BROKER_HTTP_ENDPOINT_COUNT; i++)
-        f->conf.question[i] = cstr_dup(conf->question[i]);
+        f->conf.endpoint[i] = cstr_dup(conf->endpoint[i]);
     for (size_t i = 0; i < countof(formats); i++)
         if (strcmp(conf->format, formats[i].name) == 0) {
             f->kind = (int)i;
@@ -354,7 +354,7 @@ struct broker_http_format *broker_http_format_free(struct broker_http_format *f)
         explicit_bzero(f->headers.p, f->headers.n);
     buf_deinit(&f->headers);
     for (int i = 0; i < BROKER_HTTP_ENDPOINT_COUNT; i++)
-        mem_free((void *)(uintptr_t)f->conf.question[i]);
+        mem_free((void *)(uintptr_t)f->conf.endpoint[i]);
     return mem_free(f);
 }
 

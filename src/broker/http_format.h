@@ -30,7 +30,7 @@ enum broker_http_endpoint {
 
 struct broker_http_conf {
     const char *format;
-    const char *question[BROKER_HTTP_ENDPOINT_COUNT]; /* empty: not asked */
+    const char *endpoint[BROKER_HTTP_ENDPOINT_COUNT]; /* empty: not asked */
     const char *header_file;                     /* "NAME: VALUE" lines; empty: none */
     const char *ca_file;                         /* empty: the CA certificates of the system */
     const char *cert_file, *key_file;            /* of this client; empty: none */

@@ -4,7 +4,7 @@
 
 #include "base/mem.h"
 #include "broker/auth_priv.h"
-#include "broker/http_ask.h"
+#include "broker/http_request.h"
 #include "net/address.h"
 #include "net/clock.h"
 
@@ -46,7 +46,7 @@ static struct broker_acl *superuser_rules(void)
     struct broker_acl *acl;
     char error[BROKER_ACL_ERROR_MAX];
     size_t line;
-    must(broker_acl_parse_own(STR("pattern #\npattern $SYS/#\n"), &acl, &line, error) == 0);
+    must(broker_acl_parse_for_client(STR("pattern #\npattern $SYS/#\n"), &acl, &line, error) == 0);
     return acl;
 }
 

@@ -17,7 +17,7 @@
 static struct stores_session session_of(const struct broker_conn *c)
 {
     return (struct stores_session){c->tenant->name, session_client_id(c->session),
-                                   c->inbox_reader->incarnation, c->inbox_reader->mod};
+                                   c->inbox_reader->incarnation, c->inbox_reader->attach_seq};
 }
 
 /* Passes one stored message to the session, and returns the result of session_deliver. A withheld
@@ -108,7 +108,7 @@ void broker_inbox_reader_deliver(struct broker_conn *c, const struct stores_deli
             deliver_stored(c, &d[i]) != SESSION_DELIVER_E_FULL)
             reader->next_seq++;
     }
-    broker_inbox_reader_pump(c);
+    broker_inbox_reader_fetch(c);
 }
 
 void broker_inbox_reader_backlog(struct broker_conn *c, uint64_t next_seq)
@@ -117,7 +117,7 @@ void broker_inbox_reader_backlog(struct broker_conn *c, uint64_t next_seq)
         return;
     if (next_seq > c->inbox_reader->known_seq)
         c->inbox_reader->known_seq = next_seq;
-    broker_inbox_reader_pump(c);
+    broker_inbox_reader_fetch(c);
 }
 
 /* Callback of stores_fetch for QoS 1 and 2. Temporary errors are ignored, as the next event
@@ -139,7 +139,7 @@ static void fetch_done(void *arg, const struct stores_fetched *r)
         /* the inbox no longer has messages below this number */
         if (r->count == 0 && reader->next_seq < reader->fetch_known_seq)
             reader->next_seq = reader->fetch_known_seq;
-        broker_inbox_reader_pump(c);
+        broker_inbox_reader_fetch(c);
     } else if (c->is_open && !outcome_is_unavailable(r->outcome) && r->outcome != OUTCOME_E_FULL) {
         broker_conn_kick(c, SESSION_END_INBOX_TRANSIENT_ERROR,
                          CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
@@ -157,21 +157,21 @@ static void fetch_qos0_done(void *arg, const struct stores_fetched *r)
             deliver_stored_qos0(c, &r->delivery[i]);
         if (r->count == 0 && reader->qos0_next_seq < reader->qos0_fetch_known_seq)
             reader->qos0_next_seq = reader->qos0_fetch_known_seq;
-        broker_inbox_reader_pump(c);
+        broker_inbox_reader_fetch(c);
     }
     broker_conn_unref(c);
 }
 
 /* Starts a fetch for each of the two queues (QoS 1 and 2; QoS 0) that has unread messages, if the
  * session has room. */
-void broker_inbox_reader_pump(struct broker_conn *c)
+void broker_inbox_reader_fetch(struct broker_conn *c)
 {
     struct broker_inbox_reader *reader = c->inbox_reader;
     if (!c->is_open)
         return;
     if (reader->next_seq < reader->known_seq && !reader->is_fetching) {
         struct session_out *out = broker_conn_prepare_out(c);
-        uint32_t room = session_capacity(c->session, out);
+        uint32_t room = session_send_capacity(c->session, out);
         broker_conn_request_drained(c, out);
         if (room > 0) {
             struct stores_session s = session_of(c);
@@ -208,7 +208,7 @@ static void commit_done(void *arg, enum outcome outcome)
             broker_conn_step(c, &ev);
         broker_inbox_reader_commit(c);
         if (c->is_open)
-            broker_inbox_reader_pump(c);
+            broker_inbox_reader_fetch(c);
     } else if (c->is_open) {
         broker_conn_kick(c, SESSION_END_INBOX_TRANSIENT_ERROR,
                          CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);

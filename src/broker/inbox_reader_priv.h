@@ -14,7 +14,7 @@ void broker_inbox_reader_deliver(struct broker_conn *c, const struct stores_deli
 void broker_inbox_reader_backlog(struct broker_conn *c, uint64_t next_seq);
 
 /* Fetches messages that the session does not have yet, if it has room. */
-void broker_inbox_reader_pump(struct broker_conn *c);
+void broker_inbox_reader_fetch(struct broker_conn *c);
 
 /* Commits the acknowledgements of the session, unless a commit is in progress. */
 void broker_inbox_reader_commit(struct broker_conn *c);

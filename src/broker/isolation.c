@@ -113,7 +113,7 @@ static bool has_contact(const struct broker_loop *l, const struct cluster_view *
 {
     enum stores_index_state s = stores_index_state_get(l->stores);
     return s == STORES_INDEX_CURRENT ||
-           (s == STORES_INDEX_PART && cluster_is_joined(cluster_view) &&
+           (s == STORES_INDEX_PARTIAL && cluster_is_joined(cluster_view) &&
             directory_has_majority(stores_directory(l->stores)));
 }
 

@@ -196,7 +196,7 @@ bool broker_limit_join_tenant(struct broker_conn *c, struct broker_tenant *t)
     c->tenant = t;
     session_budget_set(c->session, &t->memory,
                        own ? own : c->listener->session_conf.queue_bytes_max);
-    net_stream_budget_set(c->stream, &t->memory);
+    net_stream_set_budget(c->stream, &t->memory);
     return admit_or_refuse(c, admit_to_tenant(c, broker_loop_now(c->loop), &c->refused_reason));
 }
 

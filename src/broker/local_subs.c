@@ -144,13 +144,13 @@ static struct route_change *route_change_new(struct broker_loop *home, struct br
     change->last = &change->first;
     memcpy(change->bytes, text.p, text.n);
     change->text = str_view(change->bytes, text.n);
-    map_put(&home->transit, hash, change);
+    map_put(&home->route_changes, hash, change);
     return change;
 }
 
 static void route_change_free(struct route_change *change)
 {
-    must(map_del(&change->home->transit, change->hash, change));
+    must(map_del(&change->home->route_changes, change->hash, change));
     mem_free(change);
 }
 
@@ -205,7 +205,7 @@ static void route_done(void *arg, enum outcome outcome)
 static void home_join(struct broker_loop *home, struct local_subs_message *m)
 {
     struct filter_key key = {m->tenant, m->text};
-    struct route_change *change = map_find(&home->transit, m->hash, route_change_eq, &key);
+    struct route_change *change = map_find(&home->route_changes, m->hash, route_change_eq, &key);
     if (!change) {
         struct dist_filter *entry;
         struct broker_filter *f = filter_find(home, m->tenant->name, m->text, &entry);
@@ -229,7 +229,7 @@ static void home_leave(struct broker_loop *home, struct local_subs_message *m)
     struct filter_key key = {m->tenant, m->text};
     struct dist_filter *entry;
     struct broker_filter *f = filter_find(home, m->tenant->name, m->text, &entry);
-    bool is_changing = map_find(&home->transit, m->hash, route_change_eq, &key) != NULL;
+    bool is_changing = map_find(&home->route_changes, m->hash, route_change_eq, &key) != NULL;
     /* Several loops may have sent a LEAVE, so that the filter can already be gone or have new
      * subscribers. */
     if (f && !is_changing && atomic_load_explicit(&f->mask, memory_order_acquire) == 0) {
@@ -344,8 +344,8 @@ bool broker_local_subs_needs_route(struct broker_loop *home, struct broker_tenan
 {
     struct filter_key key = {tenant, filter};
     struct dist_filter *entry;
-    const struct route_change *change =
-        map_find(&home->transit, hash_of(home->broker, tenant, filter), route_change_eq, &key);
+    const struct route_change *change = map_find(
+        &home->route_changes, hash_of(home->broker, tenant, filter), route_change_eq, &key);
     return (change && change->state == ADDING) ||
            filter_find(home, tenant->name, filter, &entry) != NULL;
 }

@@ -59,7 +59,7 @@ struct broker_lookup *broker_lookup_ensure(struct broker_loop *l, struct broker_
     lookup->loop = l;
     lookup->refs = 1;
     map_put(&l->lookups.by_topic, hash, lookup);
-    list_push_back(&l->lookups.open, &lookup->link);
+    list_push_back(&l->lookups.unsent, &lookup->link);
     net_loop_defer(l->net, &l->turn_end);
     return broker_lookup_ref(lookup);
 }
@@ -69,7 +69,7 @@ struct broker_lookup *broker_lookup_ensure(struct broker_loop *l, struct broker_
 bool broker_lookup_check_failing(struct broker_loop *l, struct broker_tenant *tenant,
                                  struct str topic)
 {
-    if (l->lookups.is_failing && l->lookups.asked_count == 0)
+    if (l->lookups.is_failing && l->lookups.in_flight_count == 0)
         broker_lookup_unref(broker_lookup_ensure(l, tenant, topic));
     return l->lookups.is_failing;
 }
@@ -81,7 +81,7 @@ static void match_done(void *arg, enum outcome outcome, struct dist_index *index
     lookup->is_done = true;
     lookup->index = index;
     if (l) {
-        l->lookups.asked_count--;
+        l->lookups.in_flight_count--;
         l->lookups.is_failing = outcome != OUTCOME_OK;
         list_del(&lookup->link);
         broker_held_publish_retry(l);
@@ -92,12 +92,12 @@ static void match_done(void *arg, enum outcome outcome, struct dist_index *index
 
 void broker_lookup_flush(struct broker_loop *l)
 {
-    while (!list_empty(&l->lookups.open) && l->lookups.asked_count < IN_FLIGHT_MAX) {
+    while (!list_empty(&l->lookups.unsent) && l->lookups.in_flight_count < IN_FLIGHT_MAX) {
         struct broker_lookup *lookup =
-            container_of(list_pop_front(&l->lookups.open), struct broker_lookup, link);
+            container_of(list_pop_front(&l->lookups.unsent), struct broker_lookup, link);
         must(map_del(&l->lookups.by_topic, lookup->hash, lookup));
         list_push_back(&l->lookups.in_flight, &lookup->link);
-        l->lookups.asked_count++;
+        l->lookups.in_flight_count++;
         stores_match(l->stores, lookup->tenant->name, lookup->topic,
                      usec_add(broker_loop_now(l), BROKER_HELD_PUBLISH_USEC), match_done, lookup);
     }
@@ -105,7 +105,7 @@ void broker_lookup_flush(struct broker_loop *l)
 
 void broker_lookup_init(struct broker_loop *l)
 {
-    list_init(&l->lookups.open);
+    list_init(&l->lookups.unsent);
     list_init(&l->lookups.in_flight);
 }
 
@@ -113,7 +113,7 @@ void broker_lookup_deinit(struct broker_loop *l)
 {
     for (struct list *it; (it = list_pop_front(&l->lookups.in_flight));)
         container_of(it, struct broker_lookup, link)->loop = NULL;
-    for (struct list *it; (it = list_pop_front(&l->lookups.open));)
+    for (struct list *it; (it = list_pop_front(&l->lookups.unsent));)
         broker_lookup_unref(container_of(it, struct broker_lookup, link));
     map_deinit(&l->lookups.by_topic);
 }

@@ -12,7 +12,7 @@
 #include "base/list.h"
 #include "base/map.h"
 #include "broker/broker.h"
-#include "broker/http_ask.h"
+#include "broker/http_request.h"
 #include "broker/login_cache.h"
 #include "broker/loop_link_priv.h"
 #include "broker/target_priv.h"
@@ -78,7 +78,7 @@ struct broker_loop {
     struct hlc hlc; /* hybrid logical clock for the time of messages */
     /* of local_subs.c: filters whose home is this loop and whose node route is being added or
      * removed */
-    struct map transit;
+    struct map route_changes;
     uint64_t member_version; /* of local_subs.c: counts changes of the subscribers of this loop */
     struct broker_target_cache targets;
     struct broker_loop_link loop_link;
@@ -108,7 +108,7 @@ struct broker_loop {
     /* the publisher of another loop that was last told to wait, and when */
     uint64_t last_slowed_conn_id;
     usec_t last_slowed_at;
-    uint64_t early_bytes; /* acknowledged, but not stored yet (BROKER_DURABILITY_MEMORY) */
+    uint64_t early_acked_bytes;  /* acknowledged, but not stored yet (BROKER_DURABILITY_MEMORY) */
     uint64_t unfinished_bytes;   /* publishes that wait for stores or other nodes (publish.c) */
     bool has_unfinished_waiting; /* publishers wait until there are fewer */
     struct broker_held {  /* publishes that wait until the index is up to date (held_publish.c) */
@@ -120,8 +120,8 @@ struct broker_loop {
     } held;
     struct broker_lookups {  /* topics that other nodes match for this one (lookup.c) */
         struct map by_topic; /* lookups that have not been sent */
-        struct list open, in_flight;
-        unsigned asked_count;
+        struct list unsent, in_flight;
+        unsigned in_flight_count;
         bool is_failing; /* the last lookup got no answer */
     } lookups;
     /* finds out whether this node was cut off from the cluster (isolation.c) */

@@ -185,7 +185,7 @@ static bool deliver_records(struct broker_loop *l, struct codec_cursor *c)
 
 /* Callback of the connection for a batch of another node. rq is NULL for a batch of QoS 0, which
  * gets no reply. The other node sends a refused batch again. */
-static void received(void *arg, struct cluster_request *rq, const struct cluster_from *from,
+static void on_batch(void *arg, struct cluster_request *rq, const struct cluster_from *from,
                      struct str payload)
 {
     struct broker_loop *l = arg;
@@ -208,7 +208,7 @@ static void received(void *arg, struct cluster_request *rq, const struct cluster
 void broker_peer_init(struct broker_loop *l)
 {
     if (link_of(l))
-        cluster_link_serve(link_of(l), CLUSTER_SERVICE_DELIVER, received, l);
+        cluster_link_serve(link_of(l), CLUSTER_SERVICE_DELIVER, on_batch, l);
 }
 
 void broker_peer_deinit(struct broker_loop *l)

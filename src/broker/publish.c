@@ -5,7 +5,7 @@
  *   publish_receive          QoS 2 of a persistent session: stores the packet identifier first
  *   publish_route            passes retained messages, and those behind them, to order.c
  *   broker_publishing_match  finds the receivers; may wait in held_publish.c
- *   broker_publishing_fan    sends to this loop, other loops, other nodes and inboxes
+ *   broker_publishing_fan_out    sends to this loop, other loops, other nodes and inboxes
  *   broker_delivery_end      ends one delivery and keeps the worst reason code
  *   broker_publishing_end    acknowledges the publish
  *
@@ -166,8 +166,8 @@ static void release_packet_id(struct broker_pending_ack *ack)
 {
     const struct broker_conn *c = ack->conn;
     struct stores_session s = {ack->tenant->name, session_client_id(c->session),
-                               c->inbox_reader->incarnation, c->inbox_reader->mod};
-    stores_release(ack->loop->stores, &s, ack->packet_id, release_done, ack);
+                               c->inbox_reader->incarnation, c->inbox_reader->attach_seq};
+    stores_qos2_release(ack->loop->stores, &s, ack->packet_id, release_done, ack);
 }
 
 /* Ends one delivery and keeps the worst reason code. The last delivery answers the publisher and
@@ -246,7 +246,7 @@ static void report_overflow(struct broker_loop *l, struct broker_tenant *tenant,
                             const struct stores_inserted *r, struct str topic)
 {
     struct broker_event_client full = {
-        .tenant = tenant->name, .user = r->full_user, .client_id = r->full, .topic = topic};
+        .tenant = tenant->name, .user = r->full_user, .client_id = r->full_client, .topic = topic};
     if (r->dropped + r->displaced == 0)
         return;
     broker_metric_add(broker_loop_metrics(l, tenant), BROKER_M_DROP_OVERFLOW,
@@ -261,7 +261,7 @@ static void early_insert_done(void *arg, const struct stores_inserted *r)
         broker_metric_add(broker_loop_metrics(e->loop, e->tenant), BROKER_M_DROP_MEMORY, e->count);
     else
         report_overflow(e->loop, e->tenant, r, str_view(e->topic, e->topic_len));
-    e->loop->early_bytes -= e->bytes;
+    e->loop->early_acked_bytes -= e->bytes;
     mem_free(e);
 }
 
@@ -272,7 +272,7 @@ static bool may_ack_early(const struct broker_publishing *p)
     const struct session_settings *s =
         p->conn ? &p->conn->settings->value : &p->tenant->loop[p->loop->index].settings->value;
     return broker_durability_of(p->loop->broker, s) == BROKER_DURABILITY_MEMORY &&
-           p->loop->early_bytes < EARLY_ACKED_BYTES_MAX;
+           p->loop->early_acked_bytes < EARLY_ACKED_BYTES_MAX;
 }
 
 /* Stores the message without a delivery, so that the acknowledgement does not wait for it. */
@@ -286,7 +286,7 @@ static void insert_early(struct broker_publishing *p, const struct stores_receiv
                             .count = count,
                             .topic_len = (uint32_t)topic.n};
     memcpy(e->topic, topic.p, topic.n);
-    p->loop->early_bytes += e->bytes;
+    p->loop->early_acked_bytes += e->bytes;
     broker_metric_add(broker_loop_metrics(p->loop, p->tenant), BROKER_M_MEMORY_ACKED, 1);
     /* Without the conn_id of the publisher, its disconnect does not cancel the insert. */
     stores_insert(p->loop->stores, p->tenant->name, p->msg,
@@ -444,7 +444,7 @@ static void fan_out_to_inboxes(struct broker_publishing *p, const struct broker_
     if (unlikely(groups_left < (int64_t)t->group_count))
         fan_out_throttled(p, BROKER_EV_GROUP_FANOUT_THROTTLED);
     for (size_t i = 0; i < t->group_count && groups_left-- > 0; i++) {
-        const struct dist_receiver *r = broker_publishing_group(p, &t->group[i]);
+        const struct dist_receiver *r = broker_publishing_send_to_group(p, &t->group[i]);
         if (r)
             in[count++] = r;
     }
@@ -506,7 +506,7 @@ static void receiver_loops_set(struct broker_publishing *p, const struct broker_
 
 /* Sends the message to all targets: other loops, other nodes, inboxes and groups, and this loop. A
  * will that has become obsolete while it waited is dropped. */
-void broker_publishing_fan(struct broker_publishing *p, const struct broker_targets *t)
+void broker_publishing_fan_out(struct broker_publishing *p, const struct broker_targets *t)
 {
     const struct broker_publish_done *done = p->pending_ack ? &p->pending_ack->done : NULL;
     if (unlikely(done && done->is_needed && !done->is_needed(done->arg)))
@@ -537,7 +537,7 @@ void broker_publishing_match(struct broker_publishing *p)
     if (broker_held_publish_check_must_hold(p))
         broker_held_publish_put(p);
     else
-        broker_publishing_fan(p, t);
+        broker_publishing_fan_out(p, t);
 }
 
 static void publish_route(struct broker_publishing *p)
@@ -604,7 +604,7 @@ static void route_queued(struct broker_pending_ack *ack)
     broker_conn_packet_end(c);
 }
 
-/* Callback of stores_receive. Answers can arrive out of order when a request was repeated. They are
+/* Callback of stores_qos2_receive. Answers can arrive out of order when a request was repeated. They are
  * used in the order of the publishes. */
 static void receive_done(void *arg, const struct stores_exchange *exchange)
 {
@@ -649,8 +649,8 @@ static int publish_receive(struct broker_publishing *p, const struct session_pub
     ack->may_be_delivered =
         in->is_dup; /* it may have been delivered during an earlier connection */
     struct stores_session s = {p->tenant->name, session_client_id(c->session),
-                               c->inbox_reader->incarnation, c->inbox_reader->mod};
-    stores_receive(p->loop->stores, &s, in->packet_id, c->conn_id, receive_done, ack);
+                               c->inbox_reader->incarnation, c->inbox_reader->attach_seq};
+    stores_qos2_receive(p->loop->stores, &s, in->packet_id, c->conn_id, receive_done, ack);
     return BROKER_PUBLISH_E_PENDING;
 }
 

@@ -64,7 +64,7 @@ void broker_delivery_end(struct broker_pending_ack *ack, uint8_t reason);
 void broker_publishing_match(struct broker_publishing *p);
 
 /* Sends the message to all targets. */
-void broker_publishing_fan(struct broker_publishing *p, const struct broker_targets *t);
+void broker_publishing_fan_out(struct broker_publishing *p, const struct broker_targets *t);
 
 /* Stores the message in the inboxes of `in` as one delivery. The first `ordinary_count` entries are
  * ordinary subscriptions and the rest are shared ones. A session gets the message once for all its
@@ -91,8 +91,8 @@ bool broker_publishing_send_to_node(struct broker_publishing *p, const struct di
 
 /* Sends the message to one member of a shared subscription (group.c). Returns the member if the
  * caller has to store the message for it, else NULL. */
-const struct dist_receiver *broker_publishing_group(struct broker_publishing *p,
-                                                    const struct broker_target_group *g);
+const struct dist_receiver *broker_publishing_send_to_group(struct broker_publishing *p,
+                                                            const struct broker_target_group *g);
 
 /* Returns 0 when all deliveries have ended; *out_reason is then for the acknowledgement. Returns
  * BROKER_PUBLISH_E_PENDING while deliveries are left. */

@@ -26,7 +26,7 @@ static void check_finish(struct session_check *check, bool is_admitted)
     mem_free(check);
 }
 
-static void session_find_done(void *arg, enum outcome outcome, const struct stores_stored *s)
+static void session_find_done(void *arg, enum outcome outcome, const struct stores_session_info *s)
 {
     (void)s;
     check_finish(arg, outcome != OUTCOME_E_NO_SESSION);
@@ -38,8 +38,8 @@ static void session_count_done(void *arg, enum outcome outcome, uint64_t count)
     struct session_check *check = arg;
     const struct broker_tenant *t = check->conn->tenant;
     if (outcome == OUTCOME_OK && t->limits.session_max > 0 && count >= t->limits.session_max)
-        stores_stored_find(check->conn->loop->stores, t->name, check->client_id, session_find_done,
-                           check);
+        stores_session_info_read(check->conn->loop->stores, t->name, check->client_id,
+                                 session_find_done, check);
     else
         check_finish(check, true);
 }

@@ -25,7 +25,7 @@ static bool texts_read(const struct codec_json *list, struct broker_acl **out,
     bool is_valid = broker_account_rules_put(list, &text);
     if (!is_valid)
         (void)FAIL(error, "a rule must be a text of one line, \"ACCESS FILTER\"");
-    is_valid = is_valid && broker_acl_parse_own(buf_str(&text), out, &line, error) == 0;
+    is_valid = is_valid && broker_acl_parse_for_client(buf_str(&text), out, &line, error) == 0;
     buf_deinit(&text);
     return is_valid;
 }

@@ -1,7 +1,7 @@
 /* Hands changed settings and access rules to connected clients.
  *
  * A connection has a snapshot of the settings of its tenant. After a change it gets a new snapshot
- * that keeps the values agreed on at CONNECT (session_settings_renew). Connections that shared a
+ * that keeps the values agreed on at CONNECT (session_settings_merge_live). Connections that shared a
  * snapshot share the new one.
  *
  * 1. One turn updates at most STEP_MAX connections. The next connection is held, so that it stays
@@ -31,7 +31,7 @@ struct merge_cache {
 void broker_settings_update_rates(struct broker_conn *c)
 {
     const struct session_settings *s = &c->settings->value;
-    net_stream_set_rate(c->stream, (uint64_t)s->in_bound_band_width);
+    net_stream_set_read_rate(c->stream, (uint64_t)s->in_bound_band_width);
     net_stream_set_write_rate(c->stream, (uint64_t)s->out_bound_band_width);
 }
 
@@ -53,7 +53,7 @@ static struct broker_settings *settings_merge(struct merge_cache *cache,
         return cache->merged;
     merge_cache_clear(cache);
     struct session_settings s;
-    session_settings_renew(&old_settings->value, &tenant_settings->value, &s);
+    session_settings_merge_live(&old_settings->value, &tenant_settings->value, &s);
     cache->old_settings = broker_settings_ref(old_settings);
     cache->tenant_settings = broker_settings_ref(tenant_settings);
     cache->merged =

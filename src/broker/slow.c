@@ -30,10 +30,11 @@ static void update_refusal(struct broker_conn *c)
     if (c->refused_position == 0 || !c->stream)
         return;
     if (c->refused_position == POSITION_UNKNOWN &&
-        session_is_answered(c->session, c->refused_token) && net_stream_out_len(c->stream) == 0)
+        session_is_publish_acked(c->session, c->refused_token) &&
+        net_stream_out_len(c->stream) == 0)
         c->refused_position = net_stream_sent_position(c->stream);
     if (c->refused_position != POSITION_UNKNOWN &&
-        net_stream_is_confirmed(c->stream, c->refused_position))
+        net_stream_is_acked(c->stream, c->refused_position))
         c->refused_position = 0;
 }
 

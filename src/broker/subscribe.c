@@ -55,7 +55,7 @@ struct subscribe_request {
 static struct stores_session session_of(const struct broker_conn *c)
 {
     return (struct stores_session){c->tenant->name, session_client_id(c->session),
-                                   c->inbox_reader->incarnation, c->inbox_reader->mod};
+                                   c->inbox_reader->incarnation, c->inbox_reader->attach_seq};
 }
 
 /* Starts the retained messages for each granted filter, as its Retain Handling option demands. */

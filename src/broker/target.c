@@ -69,7 +69,7 @@ static void sweep(void *arg, usec_t now)
 {
     struct broker_loop *l = arg;
     struct map idle = {0};
-    map_cut(&l->targets.by_topic, &idle, check_idle, NULL);
+    map_split(&l->targets.by_topic, &idle, check_idle, NULL);
     entries_free(l, &idle);
     if (l->targets.by_topic.count > 0)
         net_timer_set(l->net, &l->targets.sweep, usec_add(now, IDLE_USEC));
@@ -150,7 +150,7 @@ static void add_node(struct broker_loop *l, struct broker_targets *t, const stru
 
 static void add_filter(struct broker_loop *l, struct broker_targets *t, const struct dist_filter *f)
 {
-    const struct dist_node *n = dist_filter_first(f);
+    const struct dist_node *n = dist_filter_first_node(f);
     if (n)
         add_node(l, t, f, n);
     for (const struct dist_receiver *r = dist_filter_receivers(f); r; r = dist_receiver_next(r)) {
@@ -285,7 +285,7 @@ static void resolve(struct broker_loop *l, struct broker_targets *t)
 static void add_local_routes(struct broker_loop *l, struct broker_targets *t,
                              const struct dist_filter *f)
 {
-    const struct dist_node *n = dist_filter_node(f);
+    const struct dist_node *n = dist_filter_live_node(f);
     if (n && atomic_load_explicit(&n->is_local, memory_order_relaxed))
         add_node(l, t, f, n);
     for (const struct dist_receiver *r = dist_filter_receivers(f); r; r = dist_receiver_next(r))

@@ -25,7 +25,7 @@ struct trace {
     struct list link; /* loop->traces */
     struct broker_loop *loop;
     struct broker_trace_query query; /* owns its texts */
-    struct net_range range;
+    struct net_cidr range;
     struct net_timer timer;
     struct buf lines;
     uint32_t messages; /* in lines */
@@ -51,7 +51,7 @@ static bool is_wanted(const struct trace *t, const struct subject *s)
     if (t->query.client.n)
         return str_eq(t->query.client, s->client);
     if (t->query.address.n)
-        return s->address && net_range_has(&t->range, s->address);
+        return s->address && net_cidr_contains(&t->range, s->address);
     return s->topic.n &&
            (codec_topic_match(t->query.filter, s->topic) || str_eq(t->query.filter, s->topic));
 }
@@ -410,7 +410,7 @@ static struct trace *trace_new(struct broker_loop *l, const struct broker_trace_
     struct trace *t = mem_new(sizeof *t);
     t->loop = l;
     t->query = query_dup(q);
-    if (q->address.n && net_range_parse(q->address, &t->range))
+    if (q->address.n && net_cidr_parse(q->address, &t->range))
         t->query.address.n = 0; /* the API has checked it: then nothing matches */
     net_timer_init(&t->timer, on_idle_timeout, t);
     list_push_back(&l->traces, &t->link);

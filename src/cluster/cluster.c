@@ -57,7 +57,7 @@ static void on_duplicate_identity(struct cluster *c, const struct gossip_effect 
     c->state.has_duplicate = true;
     char at[NET_ADDRESS_TEXT], why[256];
     struct net_address a;
-    cluster_addr_to(&e->addr, &a);
+    cluster_addr_to_net(&e->addr, &a);
     (void)net_address_format(&a, at);
     (void)snprintf(
         why, sizeof why,
@@ -104,7 +104,7 @@ static void on_cluster_effect(struct cluster *c, const struct gossip_effect *e)
         log_line(c->log, LOG_LEVEL_WARN, "cluster.stalled", "this node was stalled for %llu ms",
                  (unsigned long long)(e->epoch / USEC_MSEC));
         break;
-    case GOSSIP_OUT_SKEW:
+    case GOSSIP_OUT_VERSION_MISMATCH:
         log_version_mismatch(c, e);
         break;
     case GOSSIP_OUT_TIME:
@@ -123,7 +123,7 @@ static void on_cluster_effect(struct cluster *c, const struct gossip_effect *e)
     case GOSSIP_OUT_DUPLICATE:
         on_duplicate_identity(c, e);
         break;
-    case GOSSIP_OUT_GONE:
+    case GOSSIP_OUT_LEAVE_DONE:
         on_leave_done(c);
         break;
     default:
@@ -166,12 +166,12 @@ static void run_effect(struct cluster *c, const struct gossip_effect *e, bool *m
     case GOSSIP_OUT_RECOVERED:
     case GOSSIP_OUT_REFUTED:
     case GOSSIP_OUT_STALLED:
-    case GOSSIP_OUT_SKEW:
+    case GOSSIP_OUT_VERSION_MISMATCH:
     case GOSSIP_OUT_TIME:
     case GOSSIP_OUT_STREAM_ONLY:
     case GOSSIP_OUT_PACKET_ONLY:
     case GOSSIP_OUT_DUPLICATE:
-    case GOSSIP_OUT_GONE:
+    case GOSSIP_OUT_LEAVE_DONE:
         on_cluster_effect(c, e);
         break;
     }
@@ -356,7 +356,7 @@ static int advertised_addresses_init(struct cluster *c, const struct cluster_hos
         .release = str_of(conf->release != NULL ? conf->release : ""),
         .pid = (uint64_t)getpid(),
     };
-    cluster_addr_of(&rpc, &meta->rpc);
+    cluster_addr_from_net(&rpc, &meta->rpc);
     return 0;
 }
 
@@ -375,7 +375,7 @@ static void start_gossip(struct cluster *c, const struct cluster_host_conf *conf
         .version_max = CLUSTER_PROTOCOL,
         .packet_max = 1400 - CLUSTER_CIPHER_OVERHEAD,
     };
-    cluster_addr_of(&c->addr, &gc.addr);
+    cluster_addr_from_net(&c->addr, &gc.addr);
     c->gossip = gossip_new(&gc, net_loop_now(c->loop0), net_loop_time(c->loop0), net_random_u64());
     buf_deinit(&b);
     net_timer_init(&c->step.timer, on_gossip_timer, c);
@@ -585,11 +585,11 @@ void cluster_stats_get(const struct cluster_view *s, struct cluster_stats *out)
     out->false_deaths = g.false_deaths;
     out->syncs = g.syncs;
     out->score = g.score;
-    out->apart = g.apart;
+    out->indirect_count = g.indirect_count;
     out->queue_len = g.queue_len;
     out->rows = gossip_table_count(gossip_table_of(c->gossip));
     static_assert(CLUSTER_RTT_COUNT == GOSSIP_RTT_COUNT, "one is shown as the other");
     memcpy(out->rtt, g.rtt, sizeof out->rtt);
     out->rtt_sum = g.rtt_sum;
-    out->ahead = g.ahead;
+    out->clock_ahead = g.clock_ahead;
 }

@@ -30,7 +30,7 @@ enum cluster_flag {
     CLUSTER_FLAG_DRAINING = 2,
     CLUSTER_FLAG_DEGRADED = 4,
     CLUSTER_FLAG_STORAGE_FAILED = 8,
-    CLUSTER_FLAG_APART = 16,
+    CLUSTER_FLAG_INDIRECT = 16,
 };
 
 #define CLUSTER_ACCUSERS_MAX 4
@@ -41,7 +41,7 @@ enum cluster_flag {
 struct cluster_member {
     struct uuid uuid;
     uint64_t epoch; /* grows with every start of the node */
-    uint32_t inc;   /* SWIM incarnation within the epoch */
+    uint32_t incarnation; /* SWIM incarnation within the epoch */
     enum cluster_state state;
     uint32_t flags; /* cluster_flag */
     uint16_t version_min, version_max;
@@ -102,8 +102,8 @@ const struct cluster_member *cluster_member_at(const struct cluster_view *s, siz
 size_t cluster_live_count(const struct cluster_view *s);
 
 /* Appends one sentence, without a full stop, that explains the state of a member. */
-void cluster_member_why(const struct cluster_view *s, const struct cluster_member *m,
-                        struct buf *out);
+void cluster_member_state_format(const struct cluster_view *s, const struct cluster_member *m,
+                                 struct buf *out);
 
 /* Declares that a node which is dead or has left will never return: no node tries to reach it any
  * longer, and its replicas are replaced at once.  Returns false while the member is live. */
@@ -124,11 +124,11 @@ bool cluster_is_isolated(const struct cluster_view *s);
 bool cluster_is_minority(const struct cluster_view *s);
 
 /* Appends the last result of each configured seed.  Only for the cluster view of loop 0. */
-void cluster_seeds_why(const struct cluster_view *s, struct buf *out);
+void cluster_seeds_results_format(const struct cluster_view *s, struct buf *out);
 
 /* Appends the address of a node that was rejected within the last minute, and the reason; nothing if
  * there was none.  Only for the cluster view of loop 0. */
-void cluster_rejected_sender(const struct cluster_view *s, struct buf *out);
+void cluster_rejected_sender_format(const struct cluster_view *s, struct buf *out);
 
 /* True on the one node that may bootstrap the cluster.  The decision uses the addresses of the
  * first seed, or of the domain name if there are no seeds.  This node must have the lowest of them,
@@ -156,7 +156,7 @@ void cluster_flags_set(struct cluster_view *s, uint32_t set, uint32_t clear);
 
 /* Reports that all replicas of this node serve requests, so a quorum of the cluster is reachable.
  * From now on, nodes that start adopt the time of this node (gossip/clock.h). */
-void cluster_serves(struct cluster_view *s);
+void cluster_clock_settle(struct cluster_view *s);
 
 enum cluster_event_kind {
     CLUSTER_EV_UP,       /* member: alive; new, returned, or restarted with a new epoch */
@@ -201,12 +201,12 @@ struct cluster_stats {
     unsigned score;   /* local health score of Lifeguard: 0 (healthy) to 7 */
     size_t queue_len; /* updates waiting to be gossiped */
     size_t rows;      /* in the table */
-    size_t apart;     /* live members that answer only through others */
+    size_t indirect_count; /* live members that answer only through others */
     /* number of probes by round-trip time, see cluster_rtt_limit */
     uint64_t rtt[CLUSTER_RTT_COUNT];
     usec_t rtt_sum;
     /* largest lead of another node's clock over ours in the last one to two minutes */
-    usec_t ahead;
+    usec_t clock_ahead;
 };
 
 /* Upper limit of the i-th bucket of rtt; USEC_NEVER for the last one. */

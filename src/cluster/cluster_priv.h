@@ -83,8 +83,8 @@ struct meta {
 
 void cluster_meta_put(struct buf *b, const struct meta *m);
 void cluster_meta_get(struct str s, struct meta *out); /* damaged fields stay zero */
-void cluster_addr_of(const struct net_address *a, struct gossip_addr *out);
-void cluster_addr_to(const struct gossip_addr *a, struct net_address *out);
+void cluster_addr_from_net(const struct net_address *a, struct gossip_addr *out);
+void cluster_addr_to_net(const struct gossip_addr *a, struct net_address *out);
 
 /* --- view_update.c --- */
 

@@ -174,21 +174,21 @@ static int change_apply(struct cluster *c, const struct cluster_keyring_change *
     struct keyring *k = &c->keyring;
     int r = 0;
     if (k->count == 0)
-        return CLUSTER_KEYRING_E_OPEN;
-    if (change->order == CLUSTER_KEYRING_ADD)
+        return CLUSTER_KEYRING_E_UNENCRYPTED;
+    if (change->op == CLUSTER_KEYRING_ADD)
         r = ring_add(k, change->key);
-    else if (change->order == CLUSTER_KEYRING_REMOVE)
-        r = ring_remove(k, change->print);
-    else if (ring_find(k, change->print) == NULL)
+    else if (change->op == CLUSTER_KEYRING_REMOVE)
+        r = ring_remove(k, change->fingerprint);
+    else if (ring_find(k, change->fingerprint) == NULL)
         r = CLUSTER_KEYRING_E_UNKNOWN;
     else
-        ring_use(k, ring_find(k, change->print));
+        ring_use(k, ring_find(k, change->fingerprint));
     if (r != 0)
         return r;
     static const char *const what[] = {"", "added a key to the keyring",
                                        "encrypts with another key of the keyring",
                                        "removed a key from the keyring"};
-    log_line(c->log, LOG_LEVEL_NOTICE, "cluster.keyring", "this node %s", what[change->order]);
+    log_line(c->log, LOG_LEVEL_NOTICE, "cluster.keyring", "this node %s", what[change->op]);
     on_ring_changed(c);
     return 0;
 }
@@ -201,16 +201,16 @@ static struct cluster_keyring_key *key_list_ensure(struct cluster_keyring_key *l
                                                    const char *fingerprint)
 {
     size_t i = 0;
-    while (i < *count && strcmp(list[i].print, fingerprint) < 0)
+    while (i < *count && strcmp(list[i].fingerprint, fingerprint) < 0)
         i++;
-    if (i < *count && strcmp(list[i].print, fingerprint) == 0)
+    if (i < *count && strcmp(list[i].fingerprint, fingerprint) == 0)
         return &list[i];
     if (*count == CLUSTER_KEYRING_LIST_MAX)
         return NULL;
     memmove(list + i + 1, list + i, (*count - i) * sizeof *list);
     ++*count;
     list[i] = (struct cluster_keyring_key){0};
-    memcpy(list[i].print, fingerprint, CLUSTER_KEY_FINGERPRINT);
+    memcpy(list[i].fingerprint, fingerprint, CLUSTER_KEY_FINGERPRINT);
     return &list[i];
 }
 
@@ -243,7 +243,7 @@ static const struct cluster_keyring_key *key_list_find(const struct cluster_keyr
                                                        size_t count, struct str fingerprint)
 {
     for (size_t i = 0; i < count; i++)
-        if (str_eq(fingerprint, str_of(list[i].print)))
+        if (str_eq(fingerprint, str_of(list[i].fingerprint)))
             return &list[i];
     return NULL;
 }
@@ -268,14 +268,14 @@ static int change_check(const struct cluster_view *s, const struct cluster_keyri
 {
     struct cluster_keyring_key list[CLUSTER_KEYRING_LIST_MAX];
     size_t count = cluster_keyring_list(s, list);
-    const struct cluster_keyring_key *k = key_list_find(list, count, change->print);
+    const struct cluster_keyring_key *k = key_list_find(list, count, change->fingerprint);
     if (s->c->keyring.count == 0)
-        return CLUSTER_KEYRING_E_OPEN;
-    if (change->order == CLUSTER_KEYRING_ADD)
+        return CLUSTER_KEYRING_E_UNENCRYPTED;
+    if (change->op == CLUSTER_KEYRING_ADD)
         return 0;
     if (k == NULL)
         return CLUSTER_KEYRING_E_UNKNOWN;
-    if (change->order == CLUSTER_KEYRING_REMOVE)
+    if (change->op == CLUSTER_KEYRING_REMOVE)
         return k->users > 0 ? CLUSTER_KEYRING_E_USED : 0;
     return k->holders < receiver_count(s) ? CLUSTER_KEYRING_E_MISSING : 0;
 }
@@ -287,16 +287,16 @@ static void request_encrypt(struct cluster *c, const struct cluster_keyring_chan
                             const struct cluster_member *to, struct buf *out)
 {
     struct buf plain = {0};
-    struct cluster_order request = {.what = change->order,
-                                    .key = STR(""),
-                                    .print = change->print,
-                                    .target = to->uuid,
-                                    .epoch = to->epoch};
-    if (change->order == CLUSTER_KEYRING_ADD) {
+    struct cluster_keyring_request request = {.op = change->op,
+                                              .key = STR(""),
+                                              .fingerprint = change->fingerprint,
+                                              .target = to->uuid,
+                                              .epoch = to->epoch};
+    if (change->op == CLUSTER_KEYRING_ADD) {
         request.key = str_view(change->key, CLUSTER_KEY_LEN);
-        request.print = STR("");
+        request.fingerprint = STR("");
     }
-    cluster_record_order_put(&plain, &request);
+    cluster_record_keyring_request_put(&plain, &request);
     cluster_cipher_encrypt(c->cipher, buf_str(&plain), out);
     buf_deinit(&plain);
 }
@@ -305,12 +305,12 @@ static void request_encrypt(struct cluster *c, const struct cluster_keyring_chan
 static bool request_decode(const struct cluster *c, struct str plain,
                            struct cluster_keyring_change *change)
 {
-    struct cluster_order request;
-    if (!cluster_record_order_get(plain, &request) || !uuid_eq(&request.target, &c->id.uuid) ||
-        request.epoch != c->id.epoch)
+    struct cluster_keyring_request request;
+    if (!cluster_record_keyring_request_get(plain, &request) ||
+        !uuid_eq(&request.target, &c->id.uuid) || request.epoch != c->id.epoch)
         return false;
-    *change = (struct cluster_keyring_change){(enum cluster_keyring_op)request.what,
-                                              (const uint8_t *)request.key.p, request.print};
+    *change = (struct cluster_keyring_change){(enum cluster_keyring_op)request.op,
+                                              (const uint8_t *)request.key.p, request.fingerprint};
     return true;
 }
 
@@ -359,7 +359,7 @@ static void change_set_failure(struct pending_change *pending, const struct uuid
 {
     pending->result.failed = *peer;
     pending->result.outcome = outcome;
-    pending->result.is_silent = is_silent;
+    pending->result.is_link_error = is_silent;
 }
 
 /* The reply of a member is one byte: 0 or a cluster_keyring_outcome. */
@@ -448,7 +448,7 @@ static void put_hex(struct buf *b, const uint8_t *p, size_t n)
         buf_printf(b, "%02x", p[i]);
 }
 
-void cluster_keyring_fill(const struct keyring *k, struct buf *out)
+void cluster_keyring_format(const struct keyring *k, struct buf *out)
 {
     buf_printf(out, "origin %s\n", k->origin);
     for (size_t i = 0; i < k->count; i++) {

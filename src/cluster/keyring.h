@@ -26,7 +26,7 @@ uint8_t cluster_key_id(const uint8_t key[CLUSTER_KEY_LEN]);
 void cluster_key_fingerprint(const uint8_t key[CLUSTER_KEY_LEN], char out[CLUSTER_KEY_FINGERPRINT]);
 
 struct cluster_keyring_key {
-    char print[CLUSTER_KEY_FINGERPRINT]; /* hexadecimal, with a NUL */
+    char fingerprint[CLUSTER_KEY_FINGERPRINT]; /* hexadecimal, with a NUL */
     unsigned holders; /* live members that can decrypt with the key */
     unsigned users;   /* live members that encrypt with the key */
     bool is_ours;     /* this node has the key */
@@ -53,20 +53,20 @@ enum cluster_keyring_outcome {
     /* add: another key of the keyring has the same number; generate a new key */
     CLUSTER_KEYRING_E_CLASH,
     /* the cluster runs without keys: the first key needs a restart */
-    CLUSTER_KEYRING_E_OPEN,
+    CLUSTER_KEYRING_E_UNENCRYPTED,
 };
 
 struct cluster_keyring_change {
-    enum cluster_keyring_op order;
+    enum cluster_keyring_op op;
     const uint8_t *key; /* ADD: CLUSTER_KEY_LEN bytes */
-    struct str print;   /* USE, REMOVE */
+    struct str fingerprint; /* USE, REMOVE */
 };
 
 struct cluster_keyring_result {
     unsigned asked, done; /* number of members, including this node */
     struct uuid failed;            /* a member that did not apply the change, when done < asked */
     int outcome;                   /* result of that member: a keyring or link outcome */
-    bool is_silent;                /* outcome is a link outcome: the member did not answer */
+    bool is_link_error;            /* outcome is a link outcome: the member did not answer */
 };
 
 typedef void cluster_keyring_cb(void *arg, const struct cluster_keyring_result *r);

@@ -20,7 +20,7 @@ struct keyring {
 void cluster_keyring_init(struct cluster *c, const struct cluster_host_key *key, size_t key_count);
 void cluster_keyring_deinit(struct cluster *c);
 /* Appends the content of the file "keyring". */
-void cluster_keyring_fill(const struct keyring *k, struct buf *out);
+void cluster_keyring_format(const struct keyring *k, struct buf *out);
 /* Adds the keys of the file to *k; k->origin must be set.  Returns 0, -ESTALE when the file belongs
  * to other configured keys, or -EINVAL when the file is damaged; *k may then contain some keys. */
 must_use int cluster_keyring_parse(struct str text, struct keyring *k);

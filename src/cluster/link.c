@@ -80,7 +80,7 @@ struct cluster_link *cluster_link_new(const struct link_conf *c)
     l->limits = (struct net_stream_limits){
         .out_high_bytes = LINK_QUEUE_BYTES_MAX,
         .out_low_bytes = LINK_QUEUE_BYTES_MAX / 4,
-        .keep_bytes_max = CLUSTER_PAYLOAD_MAX + (64 << 10),
+        .unused_bytes_max = CLUSTER_PAYLOAD_MAX + (64 << 10),
     };
     list_init(&l->accepted);
     list_init(&l->failed);
@@ -145,7 +145,7 @@ static int conn_for_call(struct cluster_link *l, const struct cluster_call *c,
     *out = cluster_conn_find(l, &c->peer, c->priority, loop);
     if (*out == NULL || (*out)->state == LINK_ST_DOWN)
         *out = cluster_conn_dial(l, &c->peer, &p, c->priority, loop);
-    if (*out != NULL && cluster_conn_is_full(*out, c->payload.n + c->more.n)) {
+    if (*out != NULL && cluster_conn_is_full(*out, c->payload.n + c->payload_tail.n)) {
         return CLUSTER_LINK_E_OVERLOADED;
     }
     return 0;
@@ -168,7 +168,7 @@ static struct link_call *call_new(struct cluster_link *l, const struct cluster_c
 
 static void check_call(const struct cluster_call *c)
 {
-    must(c->payload.n + c->more.n <= CLUSTER_PAYLOAD_MAX);
+    must(c->payload.n + c->payload_tail.n <= CLUSTER_PAYLOAD_MAX);
     must(c->service > 0 && c->service < CLUSTER_SERVICE_MAX);
     must(c->priority < CLUSTER_PRIORITY_COUNT);
 }

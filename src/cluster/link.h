@@ -69,7 +69,7 @@ struct cluster_call {
     usec_t timeout; /* relative to now; required for calls; at most 60 s */
     struct str payload;
     /* appended to payload, so that the caller need not join two buffers */
-    struct str more;
+    struct str payload_tail;
 };
 
 /* outcome 0: reply is valid during the callback.  Otherwise outcome is a cluster_link_outcome, and

@@ -87,7 +87,7 @@ void cluster_conn_put(struct link_conn *c, const struct link_head *h, struct str
 void cluster_conn_put_call(struct link_conn *c, const struct link_head *h,
                            const struct cluster_call *call)
 {
-    put_frame(c, h, call->payload, call->more);
+    put_frame(c, h, call->payload, call->payload_tail);
 }
 
 /* type: LINK_FRAME_HELLO or LINK_FRAME_WELCOME, which have the same payload. */
@@ -199,7 +199,7 @@ static size_t on_read(void *arg, struct net_stream *s, const uint8_t *p, size_t 
             return n;
         }
         if (n - consumed < LINK_HEAD_LEN + (size_t)h.len) {
-            net_stream_want(s, LINK_HEAD_LEN + (size_t)h.len);
+            net_stream_set_read_min(s, LINK_HEAD_LEN + (size_t)h.len);
             break;
         }
         struct str payload = str_view(p + consumed + LINK_HEAD_LEN, h.len);
@@ -339,7 +339,7 @@ void cluster_conn_free(struct link_conn *c)
         (void)map_del(&l->conns, conn_hash(&c->peer, c->priority, c->loop), c);
     list_del(&c->link);
     if (c->s != NULL)
-        net_stream_forget(c->s);
+        net_stream_detach(c->s);
     dial_stop(c);
     conn_reset(c);
     must(c->s == NULL && c->dial == NULL);

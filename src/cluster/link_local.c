@@ -103,7 +103,7 @@ int cluster_local_send(struct cluster_link *l, const struct cluster_call *c,
 {
     uint32_t loop = c->shard == CLUSTER_SHARD_ANY ? l->conf.index : c->shard % l->conf.count;
     struct cluster_link *to = l->sibling != NULL ? l->sibling[loop] : l;
-    struct link_local_message *m = message_new(l, to, c->payload, c->more);
+    struct link_local_message *m = message_new(l, to, c->payload, c->payload_tail);
     m->is_cast = pending == NULL;
     m->id = pending != NULL ? pending->id : 0;
     m->service = c->service;

@@ -113,7 +113,7 @@ struct cluster_stream *cluster_stream_open(struct cluster_link *l, const struct 
         return NULL;
     *out_outcome = CLUSTER_LINK_E_OVERLOADED;
     if (conn->streams.count >= LINK_STREAMS_MAX ||
-        cluster_conn_is_full(conn, c->payload.n + c->more.n))
+        cluster_conn_is_full(conn, c->payload.n + c->payload_tail.n))
         return NULL;
     struct cluster_stream *s = stream_new(conn, ++l->last_id, true, c->timeout);
     s->ops = ops;

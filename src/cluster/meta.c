@@ -10,7 +10,7 @@
 enum { META_LOOPS = 1, META_RPC, META_API, META_RELEASE, META_PID };
 
 /* Gossip stores an IPv4 address in its IPv6 form, ::ffff:a.b.c.d. */
-void cluster_addr_of(const struct net_address *a, struct gossip_addr *out)
+void cluster_addr_from_net(const struct net_address *a, struct gossip_addr *out)
 {
     *out = (struct gossip_addr){.port = net_address_port(a)};
     if (a->sa.sa_family == AF_INET6) {
@@ -21,7 +21,7 @@ void cluster_addr_of(const struct net_address *a, struct gossip_addr *out)
     memcpy(out->ip + 12, &a->v4.sin_addr, 4);
 }
 
-void cluster_addr_to(const struct gossip_addr *a, struct net_address *out)
+void cluster_addr_to_net(const struct gossip_addr *a, struct net_address *out)
 {
     static const uint8_t mapped[12] = {0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xFF, 0xFF};
     *out = (struct net_address){0};

@@ -52,7 +52,7 @@ static void encode_peers(struct cluster *c, struct buf *b)
         char text[NET_ADDRESS_TEXT];
         if (m == gossip_self(c->gossip) || m->state == GOSSIP_ST_LEFT || ++count > PEERS_MAX)
             continue;
-        cluster_addr_to(&m->addr, &a);
+        cluster_addr_to_net(&m->addr, &a);
         (void)net_address_format(&a, text);
         buf_printf(b, "%s\n", text);
     }
@@ -95,7 +95,7 @@ static void write_start(struct saved_file *saved)
     else if (saved == &c->files.file[FILE_PEERS])
         encode_peers(c, &saved->content);
     else if (saved == &c->files.file[FILE_KEYRING])
-        cluster_keyring_fill(&c->keyring, &saved->content);
+        cluster_keyring_format(&c->keyring, &saved->content);
     else
         cluster_cipher_senders_save(c->cipher, &saved->content);
     if ((saved == &c->files.file[FILE_PEERS] || saved == &c->files.file[FILE_RECEIVED]) &&
@@ -197,7 +197,7 @@ static void load_peers(struct cluster *c)
         while (str_next(&text, '\n', &line) && c->seeds.cached_count < PEERS_MAX) {
             struct net_address a;
             if (line.n > 0 && net_address_parse(line, &a) == 0)
-                cluster_addr_of(&a, &c->seeds.cached[c->seeds.cached_count++]);
+                cluster_addr_from_net(&a, &c->seeds.cached[c->seeds.cached_count++]);
         }
     }
     buf_deinit(&b);

@@ -147,28 +147,30 @@ bool cluster_record_row_next(struct codec_cursor *c, struct gossip_event *out)
 /* ---- changes of the keyring ---- */
 
 static const struct codec_layout keyring_request_layout[] = {
-    CODEC_LAYOUT(struct cluster_order, 1, what),  CODEC_LAYOUT(struct cluster_order, 2, key),
-    CODEC_LAYOUT(struct cluster_order, 3, print), CODEC_LAYOUT(struct cluster_order, 4, target),
-    CODEC_LAYOUT(struct cluster_order, 5, epoch),
+    CODEC_LAYOUT(struct cluster_keyring_request, 1, op),
+    CODEC_LAYOUT(struct cluster_keyring_request, 2, key),
+    CODEC_LAYOUT(struct cluster_keyring_request, 3, fingerprint),
+    CODEC_LAYOUT(struct cluster_keyring_request, 4, target),
+    CODEC_LAYOUT(struct cluster_keyring_request, 5, epoch),
 };
 
-void cluster_record_order_put(struct buf *b, const struct cluster_order *o)
+void cluster_record_keyring_request_put(struct buf *b, const struct cluster_keyring_request *o)
 {
     codec_record_begin(b, KIND_KEYRING_REQUEST, 1);
     codec_layout_put(b, keyring_request_layout, countof(keyring_request_layout), o);
 }
 
-bool cluster_record_order_get(struct str s, struct cluster_order *out)
+bool cluster_record_keyring_request_get(struct str s, struct cluster_keyring_request *out)
 {
     struct codec_cursor c = codec_cursor_of(s);
     uint8_t kind, version;
-    *out = (struct cluster_order){.key = STR(""), .print = STR("")};
+    *out = (struct cluster_keyring_request){.key = STR(""), .fingerprint = STR("")};
     codec_record_head(&c, &kind, &version);
     if (c.bad || !codec_layout_get(c, keyring_request_layout, countof(keyring_request_layout), out))
         return false;
-    if (out->what == CLUSTER_KEYRING_ADD)
+    if (out->op == CLUSTER_KEYRING_ADD)
         return out->key.n == CLUSTER_KEY_LEN;
-    return out->what == CLUSTER_KEYRING_USE || out->what == CLUSTER_KEYRING_REMOVE;
+    return out->op == CLUSTER_KEYRING_USE || out->op == CLUSTER_KEYRING_REMOVE;
 }
 
 /* ---- traffic rules ---- */

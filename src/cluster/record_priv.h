@@ -36,15 +36,15 @@ must_use bool cluster_record_row_next(struct codec_cursor *c, struct gossip_even
 /* ---- changes of the keyring ---- */
 
 /* A change of the keyring as it is sent to one member. */
-struct cluster_order {
-    uint32_t what;    /* enum cluster_keyring_op */
+struct cluster_keyring_request {
+    uint32_t op;      /* enum cluster_keyring_op */
     struct str key;   /* ADD: 32 bytes */
-    struct str print; /* USE, REMOVE */
+    struct str fingerprint; /* USE, REMOVE */
     struct uuid target;
     uint64_t epoch; /* epoch of the target */
 };
-void cluster_record_order_put(struct buf *b, const struct cluster_order *o);
-must_use bool cluster_record_order_get(struct str s, struct cluster_order *out);
+void cluster_record_keyring_request_put(struct buf *b, const struct cluster_keyring_request *o);
+must_use bool cluster_record_keyring_request_get(struct str s, struct cluster_keyring_request *out);
 
 /* ---- traffic rules and server groups ---- */
 

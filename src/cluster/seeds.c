@@ -76,7 +76,7 @@ bool cluster_seeds_may_bootstrap(const struct cluster *c)
     size_t n = 0, at = 0;
     if (c->seeds.count == 0)
         return false;
-    cluster_addr_of(&c->addr, &self);
+    cluster_addr_from_net(&c->addr, &self);
     while (n < SEEDS_MAX && (m = gossip_member_next(c->gossip, &at)) != NULL)
         if (m->state == GOSSIP_ST_ALIVE)
             peer[n++] = m->addr;
@@ -95,7 +95,7 @@ static void on_seed_resolved(void *arg, int status, const struct net_address *ad
     }
     s->addr_count = 0;
     for (size_t i = 0; i < count && s->addr_count < countof(s->addr); i++)
-        cluster_addr_of(&address[i], &s->addr[s->addr_count++]);
+        cluster_addr_from_net(&address[i], &s->addr[s->addr_count++]);
     if (s == c->seeds.seed && cluster_seeds_may_bootstrap(c) != c->state.may_bootstrap)
         net_loop_defer(c->loop0, &c->view_update.publish);
     if (is_alone(c) && s->result[0] == 0)
@@ -141,9 +141,9 @@ static void change_own_address(struct cluster *c, const struct net_address *to)
     struct buf b = {0};
     struct meta meta;
     cluster_meta_get(gossip_self(c->gossip)->meta, &meta);
-    cluster_addr_of(&c->addr, &old);
+    cluster_addr_from_net(&c->addr, &old);
     c->addr = *to;
-    cluster_addr_of(&c->addr, &ev.addr);
+    cluster_addr_from_net(&c->addr, &ev.addr);
     if (memcmp(meta.rpc.ip, old.ip, sizeof old.ip) == 0)
         memcpy(meta.rpc.ip, ev.addr.ip, sizeof old.ip);
     cluster_meta_put(&b, &meta);
@@ -186,7 +186,7 @@ static void results_format(const struct cluster *c, struct buf *out)
 {
     struct gossip_addr own;
     size_t begin = out->n;
-    cluster_addr_of(&c->addr, &own);
+    cluster_addr_from_net(&c->addr, &own);
     for (size_t i = 0; i < c->seeds.count; i++) {
         const struct seed *s = &c->seeds.seed[i];
         if (s->addr_count == 1 && gossip_addr_eq(&s->addr[0], &own))
@@ -196,7 +196,7 @@ static void results_format(const struct cluster *c, struct buf *out)
     }
 }
 
-void cluster_seeds_why(const struct cluster_view *s, struct buf *out)
+void cluster_seeds_results_format(const struct cluster_view *s, struct buf *out)
 {
     results_format(s->c, out);
 }

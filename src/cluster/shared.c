@@ -40,7 +40,7 @@ struct shared_member *cluster_shared_member_new(const struct gossip_member *g,
     m->pub = (struct cluster_member){
         .uuid = g->uuid,
         .epoch = g->epoch,
-        .inc = g->inc,
+        .incarnation = g->incarnation,
         .state = (enum cluster_state)g->state,
         .flags = g->flags,
         .version_min = g->version_min,
@@ -58,10 +58,10 @@ struct shared_member *cluster_shared_member_new(const struct gossip_member *g,
         m->pub.suspect_until = s->deadline;
         memcpy(m->pub.accuser, s->accuser, s->count * sizeof *s->accuser);
     }
-    cluster_addr_to(&g->addr, &addr);
+    cluster_addr_to_net(&g->addr, &addr);
     (void)net_address_format_host(&addr, host);
     m->pub.host = copy_text(m, &at, str_of(host));
-    cluster_addr_to(&meta.rpc, &m->rpc);
+    cluster_addr_to_net(&meta.rpc, &m->rpc);
     (void)net_address_format_host(&m->rpc, host);
     m->pub.rpc_host = copy_text(m, &at, str_of(host));
     m->pub.api = copy_text(m, &at, meta.api);

@@ -360,8 +360,8 @@ static void put_accusers(const struct cluster_view *s, const struct cluster_memb
     }
 }
 
-void cluster_member_why(const struct cluster_view *s, const struct cluster_member *m,
-                        struct buf *out)
+void cluster_member_state_format(const struct cluster_view *s, const struct cluster_member *m,
+                                 struct buf *out)
 {
     usec_t now = net_loop_now(s->loop);
     switch (m->state) {
@@ -373,7 +373,8 @@ void cluster_member_why(const struct cluster_view *s, const struct cluster_membe
                        ? ", is slow: one of its loops stalls, or other nodes answer it late"
                        : "",
                    m->flags & CLUSTER_FLAG_STORAGE_FAILED ? ", cannot write to its disk" : "",
-                   m->flags & CLUSTER_FLAG_APART ? ", reaches some nodes only through others" : "");
+                   m->flags & CLUSTER_FLAG_INDIRECT ? ", reaches some nodes only through others"
+                                                    : "");
         return;
     case CLUSTER_ST_SUSPECT:
         buf_put_str(out, STR("has not answered "));
@@ -461,9 +462,9 @@ void cluster_flags_set(struct cluster_view *s, uint32_t set, uint32_t clear)
     request_send(s, request);
 }
 
-void cluster_serves(struct cluster_view *s)
+void cluster_clock_settle(struct cluster_view *s)
 {
-    request_send(s, request_new(s, GOSSIP_EV_SERVES, STR(""), STR("")));
+    request_send(s, request_new(s, GOSSIP_EV_CLOCK_SETTLED, STR(""), STR("")));
 }
 
 bool cluster_member_forget(struct cluster_view *s, const struct uuid *uuid)

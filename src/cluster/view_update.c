@@ -93,7 +93,7 @@ void cluster_log_member(struct cluster *c, const struct gossip_effect *e, enum l
     char uuid[UUID_TEXT], at[NET_ADDRESS_TEXT];
     struct net_address a;
     uuid_format(&e->uuid, uuid);
-    cluster_addr_to(&e->addr, &a);
+    cluster_addr_to_net(&e->addr, &a);
     (void)net_address_format(&a, at);
     log_line(c->log, level, event, "node %s at %s %s", uuid, at, what);
 }

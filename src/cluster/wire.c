@@ -25,7 +25,7 @@ struct wire {
     struct cluster *c;
     struct list link;
     struct net_stream *s;
-    uint64_t id; /* stream ID of gossip; with GOSSIP_STREAM_THEIRS for accepted streams */
+    uint64_t id; /* stream ID of gossip; with GOSSIP_STREAM_ACCEPTED for accepted streams */
     struct gossip_addr addr;
     struct net_timer idle;
     bool is_closing;
@@ -34,7 +34,7 @@ struct wire {
 static void addr_format(const struct gossip_addr *a, char out[NET_ADDRESS_TEXT])
 {
     struct net_address n;
-    cluster_addr_to(a, &n);
+    cluster_addr_to_net(a, &n);
     (void)net_address_format(&n, out);
 }
 
@@ -130,7 +130,7 @@ static void report_invalid_packet(struct cluster *c, int why, const struct gossi
     log_line(c->log, LOG_LEVEL_WARN, "cluster.foreign", "%s %s", at, text);
 }
 
-void cluster_rejected_sender(const struct cluster_view *s, struct buf *out)
+void cluster_rejected_sender_format(const struct cluster_view *s, struct buf *out)
 {
     const struct cluster *c = s->c;
     char at[NET_ADDRESS_TEXT];
@@ -162,7 +162,7 @@ static void on_datagram(void *arg, const struct net_address *from, const uint8_t
 {
     struct cluster *c = arg;
     struct gossip_addr addr;
-    cluster_addr_of(from, &addr);
+    cluster_addr_from_net(from, &addr);
     if (!count_against_rate_limit(c, &addr)) {
         c->stats.flooded++;
         return;
@@ -188,9 +188,9 @@ static void wire_free(struct wire *w)
     struct cluster *c = w->c;
     net_timer_del(c->loop0, &w->idle);
     list_del(&w->link);
-    c->wire.in_count -= (w->id & GOSSIP_STREAM_THEIRS) != 0;
+    c->wire.in_count -= (w->id & GOSSIP_STREAM_ACCEPTED) != 0;
     if (w->s != NULL)
-        net_stream_forget(w->s);
+        net_stream_detach(w->s);
     mem_free(w);
 }
 
@@ -200,7 +200,7 @@ static void wire_fail(struct wire *w, const char *what)
 {
     struct cluster *c = w->c;
     struct gossip_event ev = {.kind = GOSSIP_EV_STREAM_FAILED, .stream = w->id};
-    if (!(w->id & GOSSIP_STREAM_THEIRS) && what != NULL)
+    if (!(w->id & GOSSIP_STREAM_ACCEPTED) && what != NULL)
         cluster_seeds_result_set(c, &w->addr, what);
     wire_free(w);
     cluster_step(c, &ev);
@@ -277,7 +277,7 @@ static size_t on_read(void *arg, struct net_stream *s, const uint8_t *p, size_t 
             return n;
         }
         if (n - consumed - 4 < len) {
-            net_stream_want(s, 4 + (size_t)len);
+            net_stream_set_read_min(s, 4 + (size_t)len);
             break;
         }
         consumed += 4 + (size_t)len;
@@ -320,11 +320,11 @@ static void on_accepted(void *arg, struct net_loop *here, struct net_stream *s)
     (void)here;
     if (c->wire.in_count >= WIRES_IN_MAX)
         return; /* no owner is set, so the stream is closed */
-    cluster_addr_of(net_stream_peer(s), &addr);
-    struct wire *w = wire_new(c, GOSSIP_STREAM_THEIRS | ++c->wire.last_id, &addr);
+    cluster_addr_from_net(net_stream_peer(s), &addr);
+    struct wire *w = wire_new(c, GOSSIP_STREAM_ACCEPTED | ++c->wire.last_id, &addr);
     c->wire.in_count++;
     w->s = s;
-    net_stream_set(s, &wire_ops, w);
+    net_stream_set_owner(s, &wire_ops, w);
 }
 
 static struct wire *wire_find(struct cluster *c, uint64_t id)
@@ -349,7 +349,7 @@ static void open_stream(struct cluster *c, const struct gossip_effect *e, struct
         .limits = &c->wire.limits,
         .connect_usec_max = 3 * USEC_SEC,
     };
-    cluster_addr_to(&e->addr, &to);
+    cluster_addr_to_net(&e->addr, &to);
     if (net_stream_connect(c->loop0, &to, &conf, &w->s) != 0) {
         w->s = NULL;
         net_timer_set(c->loop0, &w->idle, net_loop_now(c->loop0));
@@ -363,7 +363,7 @@ static void open_stream(struct cluster *c, const struct gossip_effect *e, struct
 static void send_datagram(struct cluster *c, const struct gossip_effect *e, struct str bytes)
 {
     struct net_address to;
-    cluster_addr_to(&e->addr, &to);
+    cluster_addr_to_net(&e->addr, &to);
     c->wire.encrypted.n = 0;
     cluster_cipher_encrypt(c->cipher, bytes, &c->wire.encrypted);
     int r = net_dgram_send(c->wire.dgram, &to, c->wire.encrypted.p, c->wire.encrypted.n);
@@ -444,7 +444,7 @@ int cluster_wire_open(struct cluster *c, const struct cluster_host_conf *conf, c
     int r = -EADDRINUSE;
     list_init(&c->wire.open);
     c->wire.limits = (struct net_stream_limits){.out_high_bytes = 8 << 20,
-                                                .keep_bytes_max = FRAME_LEN_MAX + 4096,
+                                                .unused_bytes_max = FRAME_LEN_MAX + 4096,
                                                 .handshake_usec_max = 3 * USEC_SEC};
     /* UDP must use the same port as TCP: if the port chosen for TCP is taken, try another one */
     for (unsigned i = 0; i < (conf->port == 0 ? BIND_TRIES : 1) && r == -EADDRINUSE; i++) {

@@ -104,5 +104,5 @@ bool codec_layout_decode(struct str s, uint8_t kind, const struct codec_layout *
                          size_t count, void *to)
 {
     struct codec_cursor c;
-    return codec_record_is(s, kind, &c) && codec_layout_get(c, layout, count, to);
+    return codec_record_expect(s, kind, &c) && codec_layout_get(c, layout, count, to);
 }

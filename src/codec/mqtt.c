@@ -28,7 +28,7 @@ const char *codec_mqtt_reason_text(unsigned reason)
     }
 }
 
-bool codec_mqtt_reason_fits(unsigned reason, unsigned type)
+bool codec_mqtt_reason_is_allowed(unsigned reason, unsigned type)
 {
     static const uint16_t fits[256] = {
 #define X(NAME, code, text, packets) [code] = (packets),

@@ -46,7 +46,7 @@ const char *codec_mqtt_type_name(unsigned type);
 const char *codec_mqtt_reason_text(unsigned reason);
 
 /* Returns whether packets of this type may have this reason code (MQTT5 table 2-6). */
-bool codec_mqtt_reason_fits(unsigned reason, unsigned type);
+bool codec_mqtt_reason_is_allowed(unsigned reason, unsigned type);
 
 /* ---- Frames ---------------------------------------------------------------------------------------------------- */
 

@@ -163,7 +163,8 @@ int codec_mqtt_connack_decode(struct codec_mqtt_packet *p, unsigned version, str
         r = props_decode(p, &c, packet_bit_of(p), &out->props, &forwarded_len);
     if (r != 0)
         return r;
-    bool is_known = version == CODEC_MQTT_V5 ? codec_mqtt_reason_fits(out->reason, p->type) : out->reason <= 5;
+    bool is_known = version == CODEC_MQTT_V5 ? codec_mqtt_reason_is_allowed(out->reason, p->type)
+                                             : out->reason <= 5;
     if (!is_known)
         return refuse(p, CODEC_MQTT_RC_PROTOCOL_ERROR, "MQTT-3.2.2-8: reason code");
     return c.p != c.end ? malformed(p) : 0;
@@ -184,7 +185,7 @@ int codec_mqtt_ack_decode(struct codec_mqtt_packet *p, unsigned version, struct 
     if (c.p == c.end)
         return 0;
     out->reason = codec_cursor_u8(&c);
-    if (!codec_mqtt_reason_fits(out->reason, p->type))
+    if (!codec_mqtt_reason_is_allowed(out->reason, p->type))
         return refuse(p, CODEC_MQTT_RC_PROTOCOL_ERROR, "MQTT-3.4.2-1: reason code");
     if (c.p == c.end)
         return 0;
@@ -273,7 +274,8 @@ int codec_mqtt_suback_decode(struct codec_mqtt_packet *p, unsigned version, stru
         return malformed(p);
     for (size_t i = 0; i < out->codes.n; i++) {
         unsigned code = (uint8_t)out->codes.p[i];
-        if (version == CODEC_MQTT_V5 ? !codec_mqtt_reason_fits(code, p->type) : code > 2 && code != 0x80)
+        if (version == CODEC_MQTT_V5 ? !codec_mqtt_reason_is_allowed(code, p->type)
+                                     : code > 2 && code != 0x80)
             return refuse(p, CODEC_MQTT_RC_PROTOCOL_ERROR, "MQTT-3.9.3-2: reason code");
     }
     return 0;
@@ -296,7 +298,7 @@ int codec_mqtt_reasoned_decode(struct codec_mqtt_packet *p, unsigned version, st
     if (c.p == c.end)
         return 0;
     out->reason = codec_cursor_u8(&c);
-    if (!codec_mqtt_reason_fits(out->reason, p->type))
+    if (!codec_mqtt_reason_is_allowed(out->reason, p->type))
         return refuse(p, CODEC_MQTT_RC_PROTOCOL_ERROR, "MQTT-3.14.2-1: reason code");
     if (c.p == c.end)
         return 0;

@@ -53,7 +53,7 @@ void codec_record_head(struct codec_cursor *c, uint8_t *out_kind, uint8_t *out_v
     *out_version = codec_cursor_u8(c);
 }
 
-bool codec_record_is(struct str s, uint8_t kind, struct codec_cursor *out)
+bool codec_record_expect(struct str s, uint8_t kind, struct codec_cursor *out)
 {
     uint8_t actual_kind, version;
     *out = codec_cursor_of(s);

@@ -34,7 +34,7 @@ void codec_record_close(struct buf *b, size_t opened);
 void codec_record_head(struct codec_cursor *c, uint8_t *out_kind, uint8_t *out_version);
 
 /* Begins to read a record.  Returns false if it does not have this kind and version 1. */
-must_use bool codec_record_is(struct str s, uint8_t kind, struct codec_cursor *out);
+must_use bool codec_record_expect(struct str s, uint8_t kind, struct codec_cursor *out);
 
 /* The next field; false at the end or when c->bad. */
 bool codec_record_next(struct codec_cursor *c, struct codec_field *out);

@@ -16,7 +16,7 @@
 #include "codec/cursor.h"
 #include "codec/json.h"
 #include "ctl/archive.h"
-#include "ctl/keep.h"
+#include "ctl/backup_dir.h"
 #include "net/clock.h"
 
 #define ATTEMPT_MAX 5              /* a backup starts again if a node fails during it */

@@ -13,7 +13,7 @@ static unsigned long long number_of(const struct codec_json *j, const char *key)
 
 static struct str format_interval(uint64_t from_ms, uint64_t to_ms, char out[24])
 {
-    return ctl_span(to_ms > from_ms ? (to_ms - from_ms) / 1000 : 0, out);
+    return ctl_format_duration(to_ms > from_ms ? (to_ms - from_ms) / 1000 : 0, out);
 }
 
 static void show_subs(const struct codec_json *list, struct buf *out)

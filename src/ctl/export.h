@@ -4,7 +4,7 @@
  * in import.c. */
 #pragma once
 
-#include "ctl/ask.h"
+#include "ctl/request.h"
 
 /* Prints all records of the tenant, or those of one kind (NULL: all).  Returns an exit code. */
 int ctl_export(const struct ctl_options *o, const char *kind);

@@ -4,7 +4,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#include "ctl/ask.h"
+#include "ctl/request.h"
 #include "ctl/backup.h"
 #include "ctl/daemon.h"
 #include "ctl/enrol.h"

@@ -64,7 +64,7 @@ static size_t put_timestamp(struct printer *p, struct str json, size_t at)
     gmtime_r(&sec, &tm);
     strftime(date, sizeof date, "%F %T UTC", &tm);
     buf_printf(p->out, "%s, %.*s ago", date,
-               STR_ARG(ctl_span(p->now_ms > ms ? (p->now_ms - ms) / 1000 : 0, age)));
+               STR_ARG(ctl_format_duration(p->now_ms > ms ? (p->now_ms - ms) / 1000 : 0, age)));
     return at + n;
 }
 

@@ -7,7 +7,7 @@
 #include "codec/json.h"
 #include "ctl/explain.h"
 #include "ctl/print.h"
-#include "ctl/screen.h"
+#include "ctl/status.h"
 #include "ctl/table.h"
 #include "ctl/top.h"
 
@@ -41,7 +41,8 @@ static void put_age(struct ctl_table *t, const struct codec_json *timestamp, uin
 {
     char text[24];
     uint64_t at = codec_json_u64(timestamp);
-    ctl_table_put(t, at ? ctl_span(now_ms > at ? (now_ms - at) / 1000 : 0, text) : STR(""));
+    ctl_table_put(t,
+                  at ? ctl_format_duration(now_ms > at ? (now_ms - at) / 1000 : 0, text) : STR(""));
 }
 
 /* Prints "host:port" or "[v6]:port"; nothing without an address. */
@@ -79,7 +80,7 @@ static void show_members(const struct codec_json *j, struct buf *out)
                          codec_json_bool(GET(n, "draining")) ? ", draining" : "",
                          codec_json_bool(GET(n, "degraded")) ? ", degraded" : "",
                          codec_json_bool(GET(n, "storageFailed")) ? ", disk failed" : "");
-        ctl_table_put(&t, ctl_span(codec_json_u64(GET(n, "sinceSeconds")), span));
+        ctl_table_put(&t, ctl_format_duration(codec_json_u64(GET(n, "sinceSeconds")), span));
         if (codec_json_u64(GET(n, "rttMicroseconds")))
             ctl_table_printf(&t, "%.1f ms", codec_json_number(GET(n, "rttMicroseconds")) / 1000);
         else
@@ -143,7 +144,7 @@ static void show_ranges(const struct codec_json *j, struct buf *out)
                          (unsigned long long)codec_json_u64(GET(r, "voterCount")));
         ctl_table_printf(&t, "%zu", codec_json_count(GET(GET(r, "clusterConfig"), "learners")));
         put_number(&t, r, "lag");
-        ctl_table_put(&t, ctl_size(codec_json_u64(GET(r, "bytes")), text));
+        ctl_table_put(&t, ctl_format_size(codec_json_u64(GET(r, "bytes")), text));
         ctl_table_put(&t, why.n ? why : text_of(r, "state"));
     }
     ctl_table_end(&t, out);
@@ -170,7 +171,7 @@ static void show_sessions(const struct codec_json *j, uint64_t now_ms, struct bu
         ctl_table_put(&t, text_of(s, "protocol"));
         put_number(&t, inbox, "queued");
         ctl_table_put(&t, expiry == UINT32_MAX ? STR("never")
-                          : expiry             ? ctl_span(expiry, text)
+                          : expiry             ? ctl_format_duration(expiry, text)
                                                : STR(""));
     }
     ctl_table_end(&t, out);
@@ -242,8 +243,9 @@ static void show_bans(const struct codec_json *j, uint64_t now_ms, struct buf *o
         ctl_table_put(&t, text_of(b, "kind"));
         ctl_table_put(&t, text_of(b, "name"));
         put_age(&t, GET(b, "bannedAt"), now_ms);
-        ctl_table_put(&t, ends ? ctl_span(ends > now_ms ? (ends - now_ms) / 1000 : 0, text)
-                               : STR("never"));
+        ctl_table_put(&t,
+                      ends ? ctl_format_duration(ends > now_ms ? (ends - now_ms) / 1000 : 0, text)
+                           : STR("never"));
         ctl_table_put(&t, text_of(b, "why"));
     }
     ctl_table_end(&t, out);
@@ -259,10 +261,10 @@ static void show_retained(const struct codec_json *j, uint64_t now_ms, struct bu
         const struct codec_json *m = codec_json_at(list, i);
         ctl_table_put(&t, text_of(m, "topic"));
         put_number(&t, m, "qos");
-        ctl_table_put(&t, ctl_size(codec_json_u64(GET(m, "bytes")), text));
+        ctl_table_put(&t, ctl_format_size(codec_json_u64(GET(m, "bytes")), text));
         put_age(&t, GET(m, "retainedAt"), now_ms);
         ctl_table_put(&t, GET(m, "expirySeconds")
-                              ? ctl_span(codec_json_u64(GET(m, "expirySeconds")), text)
+                              ? ctl_format_duration(codec_json_u64(GET(m, "expirySeconds")), text)
                               : STR(""));
         ctl_table_put(&t, text_of(m, "publisher"));
     }

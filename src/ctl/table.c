@@ -83,7 +83,7 @@ void ctl_table_end(struct ctl_table *t, struct buf *out)
     mem_free(t->cell);
 }
 
-struct str ctl_size(uint64_t bytes, char out[24])
+struct str ctl_format_size(uint64_t bytes, char out[24])
 {
     static const char *const unit[] = {"B", "KiB", "MiB", "GiB", "TiB", "PiB"};
     double v = (double)bytes;
@@ -94,7 +94,7 @@ struct str ctl_size(uint64_t bytes, char out[24])
     return str_of(out);
 }
 
-struct str ctl_span(uint64_t seconds, char out[24])
+struct str ctl_format_duration(uint64_t seconds, char out[24])
 {
     unsigned long long s = seconds;
     if (s < 60)

@@ -26,5 +26,5 @@ void ctl_table_printf(struct ctl_table *t, const char *fmt, ...) print_like(2, 3
 void ctl_table_end(struct ctl_table *t, struct buf *out);
 
 /* Formats such as "1.5 GiB" and "3 d 4 h", with at most 12 characters. */
-struct str ctl_size(uint64_t bytes, char out[24]);
-struct str ctl_span(uint64_t seconds, char out[24]);
+struct str ctl_format_size(uint64_t bytes, char out[24]);
+struct str ctl_format_duration(uint64_t seconds, char out[24]);

@@ -53,7 +53,7 @@ static void show_slowest(const struct codec_json *rows, struct buf *out)
         ctl_table_put(&t, codec_json_text(GET(r, "clientId")));
         ctl_table_put(&t, codec_json_text(GET(r, "tenantId")));
         ctl_table_printf(&t, "%llu", (unsigned long long)codec_json_u64(GET(r, "queued")));
-        ctl_table_put(&t, ctl_span(codec_json_u64(GET(r, "ageSeconds")), text));
+        ctl_table_put(&t, ctl_format_duration(codec_json_u64(GET(r, "ageSeconds")), text));
         put_node(&t, r);
     }
     ctl_table_end(&t, out);

@@ -174,7 +174,7 @@ static void claim_move_to(struct directory_loop *d, struct claim *claim,
     struct directory_owner previous = claim->registrar;
     claim->registrar = *registrar;
     if (claim->state == CLAIM_ST_PENDING) {
-        claim->is_closed = claim->is_closed || directory_is_left(d, claim->conn_id);
+        claim->is_closed = claim->is_closed || directory_is_client_closed(d, claim->conn_id);
         /* the CLAIM may still arrive there */
         claim_send_to(d, claim, &previous, DIRECTORY_RELEASE);
         claim->attempt++;
@@ -275,7 +275,7 @@ static void on_repeat_claim(struct directory_loop *d, const struct directory_mes
         claim_send(d, claim, DIRECTORY_REGISTER);
     if (claim->state != CLAIM_ST_PENDING)
         return;
-    claim->is_closed = claim->is_closed || directory_is_left(d, claim->conn_id);
+    claim->is_closed = claim->is_closed || directory_is_client_closed(d, claim->conn_id);
     send_claim_request(d, claim, m->value);
 }
 
@@ -391,7 +391,7 @@ usec_t directory_deadline(const struct directory_loop *d, uint64_t conn_id)
                          : usec_add(net_loop_now(d->net), d->directory->conf.connect_usec);
 }
 
-uint64_t directory_number(struct directory_loop *d, uint64_t conn_id, uint64_t above)
+uint64_t directory_claim_number(struct directory_loop *d, uint64_t conn_id, uint64_t above)
 {
     const struct claim *claim = claim_find(d, conn_id);
     uint64_t number = claim != NULL ? claim->number : directory_number_next(d);

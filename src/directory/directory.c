@@ -6,24 +6,24 @@
 #include "cluster/link.h"
 #include "directory/directory_priv.h"
 
-bool directory_is_left(const struct directory_loop *d, uint64_t conn_id)
+bool directory_is_client_closed(const struct directory_loop *d, uint64_t conn_id)
 {
     const struct directory_host *h = &d->directory->conf.host;
-    return h->is_left != NULL && h->is_left(h->arg, d->index, conn_id);
+    return h->is_closed != NULL && h->is_closed(h->arg, d->index, conn_id);
 }
 
 /* Claim numbers come from a hybrid logical clock over the time of the cluster. */
 uint64_t directory_number_next(struct directory_loop *d)
 {
     usec_t time = net_loop_time(d->net);
-    if (hlc_ms(d->number.last) > usec_add(time, HLC_AHEAD_MAX) / USEC_MSEC)
-        d->number.last = 0; /* the clock was wrong until this node joined the cluster */
-    return hlc_now(&d->number, time);
+    if (hlc_ms(d->claim_clock.last) > usec_add(time, HLC_AHEAD_MAX) / USEC_MSEC)
+        d->claim_clock.last = 0; /* the clock was wrong until this node joined the cluster */
+    return hlc_now(&d->claim_clock, time);
 }
 
 void directory_number_seen(struct directory_loop *d, uint64_t number)
 {
-    hlc_update(&d->number, net_loop_time(d->net), number);
+    hlc_update(&d->claim_clock, net_loop_time(d->net), number);
 }
 
 /* ---- the cluster ----------------------------------------------------------------------------- */

@@ -46,7 +46,7 @@ struct directory_host {
     /* The connection must end. Call directory_release when it has. */
     void (*disconnect)(void *arg, unsigned loop, uint64_t conn_id, enum directory_disconnect why);
     /* Tells whether the client has closed this connection. NULL: unknown. */
-    bool (*is_left)(void *arg, unsigned loop, uint64_t conn_id);
+    bool (*is_closed)(void *arg, unsigned loop, uint64_t conn_id);
 };
 
 struct directory_conf {
@@ -98,10 +98,10 @@ usec_t directory_deadline(const struct directory_loop *d, uint64_t conn_id);
 /* The number of a claim, which is the fencing token for attaching to the inbox: a later claim of a
  * client has a higher number. The result exceeds `above`, a token that the inbox has already
  * seen. */
-uint64_t directory_number(struct directory_loop *d, uint64_t conn_id, uint64_t above);
+uint64_t directory_claim_number(struct directory_loop *d, uint64_t conn_id, uint64_t above);
 
 /* Tells whether the client has closed this connection, which must then not take over the session. */
-bool directory_is_left(const struct directory_loop *d, uint64_t conn_id);
+bool directory_is_client_closed(const struct directory_loop *d, uint64_t conn_id);
 
 /* Tells whether this node sees a majority of the members. */
 bool directory_has_majority(const struct directory_loop *d);

@@ -26,7 +26,7 @@ struct directory_loop {
     struct net_loop *net;
     struct cluster_watch *watch; /* NULL: no cluster */
     struct buf scratch;          /* for encoding one message */
-    struct hlc number;           /* the clock for claim numbers; see directory_number_next */
+    struct hlc claim_clock;      /* the clock for claim numbers; see directory_number_next */
 
     /* ---- members.c ---- */
 

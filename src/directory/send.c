@@ -205,7 +205,7 @@ static void on_retry_timer(void *arg, usec_t now)
                                       .owner = r->owner,
                                       .token = r->to.conn_id,
                                       .value = r->value};
-        if (r->kind == DIRECTORY_CLAIM && directory_is_left(d, r->owner.conn_id))
+        if (r->kind == DIRECTORY_CLAIM && directory_is_client_closed(d, r->owner.conn_id))
             m.value |= DIRECTORY_IS_CLOSED;
         if (is_worth_repeating(d, r, now))
             send_message(d, &r->to, &m, r->since);

@@ -192,7 +192,7 @@ static struct machine *machine_new_for_index(struct dist_index *x)
 {
     struct machine *m = mem_new(sizeof *m);
     m->index = x;
-    m->owner = dist_index_owner(m->index);
+    m->owner = dist_index_owner_new(m->index);
     m->is_open = true;
     return m;
 }
@@ -416,7 +416,7 @@ static void put_filter(struct machine *m, struct buf *reply, const struct dist_f
     struct dist_route r = {.tenant = dist_filter_tenant(f), .filter = filter};
     if (!is_in_range(m, r.tenant, filter))
         return;
-    const struct dist_node *n = dist_filter_node(f);
+    const struct dist_node *n = dist_filter_live_node(f);
     if (n != NULL) {
         struct dist_route first = r;
         first.kind = DIST_KIND_NODE;

@@ -379,7 +379,7 @@ void dist_index_free(struct dist_index *index)
 }
 
 /* Returns an unused number with which a range replica marks its routes in the index. */
-uint16_t dist_index_owner(struct dist_index *index)
+uint16_t dist_index_owner_new(struct dist_index *index)
 {
     if (index->free_count > 0)
         return index->free_owner[--index->free_count];

@@ -146,7 +146,7 @@ void dist_index_free(struct dist_index *index);
 
 /* Returns a new owner. Each range replica is an owner, so that the index can remove its routes
  * separately. */
-uint16_t dist_index_owner(struct dist_index *x) must_use;
+uint16_t dist_index_owner_new(struct dist_index *x) must_use;
 
 /* Removes all routes of an owner, except that routes of this process (dist_index_set_local_node) go
  * to the host, as they still exist. The number may be used again. */
@@ -243,10 +243,10 @@ struct dist_filter *dist_index_find(const struct dist_index *index, struct str t
 
 /* The first node route, which is the only route of most filters. NULL if there is none or the node
  * is dead. */
-const struct dist_node *dist_filter_node(const struct dist_filter *f);
+const struct dist_node *dist_filter_live_node(const struct dist_filter *f);
 
 /* The first node route, even if the node is dead. */
-const struct dist_node *dist_filter_first(const struct dist_filter *f);
+const struct dist_node *dist_filter_first_node(const struct dist_filter *f);
 
 /* The other routes: further nodes and persistent receivers, in no particular order. Check each with
  * dist_receiver_is_live. */

@@ -150,14 +150,14 @@ struct dist_filter *dist_index_find(const struct dist_index *index, struct str t
     return n != NULL ? atomic_load_explicit(&n->filter, memory_order_acquire) : NULL;
 }
 
-const struct dist_node *dist_filter_first(const struct dist_filter *f)
+const struct dist_node *dist_filter_first_node(const struct dist_filter *f)
 {
     return atomic_load_explicit(&f->first_node, memory_order_acquire);
 }
 
-const struct dist_node *dist_filter_node(const struct dist_filter *f)
+const struct dist_node *dist_filter_live_node(const struct dist_filter *f)
 {
-    const struct dist_node *n = dist_filter_first(f);
+    const struct dist_node *n = dist_filter_first_node(f);
     return n != NULL && !atomic_load_explicit(&n->is_dead, memory_order_relaxed) ? n : NULL;
 }
 

@@ -318,7 +318,8 @@ int engine_dir_peek(struct engine_fs fs, const char *path, struct engine_dir **o
     return 0;
 }
 
-int engine_dir_whose(struct engine_fs fs, const char *path, struct uuid *out, struct buf *out_why)
+int engine_dir_read_node_id(struct engine_fs fs, const char *path, struct uuid *out,
+                            struct buf *out_why)
 {
     struct engine_dir *d = mem_new(sizeof *d);
     d->fs = fs;
@@ -332,7 +333,7 @@ int engine_dir_whose(struct engine_fs fs, const char *path, struct uuid *out, st
     return r;
 }
 
-int engine_dir_try(const struct engine_dir_conf *conf, struct buf *out_why)
+int engine_dir_check(const struct engine_dir_conf *conf, struct buf *out_why)
 {
     struct engine_dir *d = mem_new(sizeof *d);
     d->fs = conf->fs;
@@ -367,7 +368,7 @@ uint64_t engine_dir_epoch(const struct engine_dir *d)
     return d->epoch;
 }
 
-int engine_dir_sub(struct engine_dir *d, const char *sub, char **out)
+int engine_dir_ensure_subdir(struct engine_dir *d, const char *sub, char **out)
 {
     struct buf b = {0};
     buf_printf(&b, "%s/%s", d->path, sub);

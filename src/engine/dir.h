@@ -48,12 +48,12 @@ must_use int engine_dir_open(const struct engine_dir_conf *conf, struct engine_d
 /* Reads the node id of a directory. Takes no lock and changes nothing, so it also works while a
  * process uses the directory. Returns the same values as engine_dir_open, and -ENOENT when the
  * directory does not exist yet. */
-must_use int engine_dir_whose(struct engine_fs fs, const char *path, struct uuid *out,
-                              struct buf *out_why);
+must_use int engine_dir_read_node_id(struct engine_fs fs, const char *path, struct uuid *out,
+                                     struct buf *out_why);
 
 /* Checks whether engine_dir_open would accept the directory. Takes no lock and changes nothing, so
  * it also works while a process uses the directory. */
-must_use int engine_dir_try(const struct engine_dir_conf *conf, struct buf *out_why);
+must_use int engine_dir_check(const struct engine_dir_conf *conf, struct buf *out_why);
 
 /* Releases the lock. Returns NULL. */
 struct engine_dir *engine_dir_close(struct engine_dir *d);
@@ -66,4 +66,4 @@ uint64_t engine_dir_epoch(const struct engine_dir *d);
 
 /* Creates the subdirectory `sub` when it is missing; its parent must exist. *out is its path on the
  * heap, which the caller frees with mem_free. Returns 0 or -errno. */
-must_use int engine_dir_sub(struct engine_dir *d, const char *sub, char **out);
+must_use int engine_dir_ensure_subdir(struct engine_dir *d, const char *sub, char **out);

@@ -35,7 +35,7 @@ int engine_fs_replace(struct engine_fs fs, const char *dir, const char *name, st
         snprintf(temp, sizeof temp, "%s/%s.new", dir, name) >= (int)sizeof temp)
         return -ENAMETOOLONG;
     struct engine_file *f;
-    int r = fs.ops->open(fs.arg, temp, ENGINE_FS_EMPTY, &f);
+    int r = fs.ops->open(fs.arg, temp, ENGINE_FS_TRUNCATE, &f);
     if (r < 0)
         return err_trace(r);
     struct iovec v = {.iov_base = (void *)(uintptr_t)content.p, .iov_len = content.n};

@@ -19,9 +19,9 @@
 struct engine_file; /* an open file; each implementation defines its own */
 
 enum engine_fs_open {
-    ENGINE_FS_READ = 0,  /* must exist */
-    ENGINE_FS_WRITE = 1, /* read and write; created when missing */
-    ENGINE_FS_EMPTY = 2, /* read and write; created or truncated */
+    ENGINE_FS_READ = 0,     /* must exist */
+    ENGINE_FS_WRITE = 1,    /* read and write; created when missing */
+    ENGINE_FS_TRUNCATE = 2, /* read and write; created or truncated */
 };
 
 struct engine_fs_ops {
@@ -98,11 +98,11 @@ struct engine_fs_mem_fault {
      * directory durable. */
     bool has_loose_names;
 };
-void engine_fs_mem_set(struct engine_fs_mem *m, const struct engine_fs_mem_fault *fault);
+void engine_fs_mem_set_faults(struct engine_fs_mem *m, const struct engine_fs_mem_fault *fault);
 
 /* Power fails now: every call returns -EIO until engine_fs_mem_crash. Close open files before that
  * crash, or a program that should be dead continues to write. */
-void engine_fs_mem_off(struct engine_fs_mem *m);
+void engine_fs_mem_power_off(struct engine_fs_mem *m);
 
 /* Power returns after a loss. Each 512-byte sector that was not synced keeps its new content with
  * probability keep_per_million, and otherwise has its old content. Of the changes of names, a
@@ -117,7 +117,7 @@ void engine_fs_mem_kill(struct engine_fs_mem *m);
 uint64_t engine_fs_mem_ops(struct engine_fs_mem *m);
 
 /* Reads at or after off return -EIO until something is written there. Returns 0 or -ENOENT. */
-must_use int engine_fs_mem_spoil(struct engine_fs_mem *m, const char *path, uint64_t off);
+must_use int engine_fs_mem_fail_reads(struct engine_fs_mem *m, const char *path, uint64_t off);
 
 /* Flips one bit of a file, in memory and on disk. Returns 0, -ENOENT or -ERANGE. */
 must_use int engine_fs_mem_flip(struct engine_fs_mem *m, const char *path, uint64_t bit);

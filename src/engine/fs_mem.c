@@ -293,14 +293,14 @@ static int open_locked(struct engine_fs_mem *m, const char *path, enum engine_fs
         return -EIO;
     if (how == ENGINE_FS_READ && !exists)
         return -ENOENT;
-    if (how != ENGINE_FS_READ && (!exists || how == ENGINE_FS_EMPTY)) {
+    if (how != ENGINE_FS_READ && (!exists || how == ENGINE_FS_TRUNCATE)) {
         int r = begin_operation(m);
         if (r < 0)
             return r;
     }
     if (!exists) {
         n = create_file(m, path);
-    } else if (how == ENGINE_FS_EMPTY) {
+    } else if (how == ENGINE_FS_TRUNCATE) {
         n->now->now.n = n->now->now_end = n->now->lost_pages.n = 0;
     }
     struct engine_file *f = mem_new(sizeof *f);
@@ -634,7 +634,7 @@ struct engine_fs engine_fs_mem_fs(struct engine_fs_mem *m)
     return (struct engine_fs){&disk_ops, m};
 }
 
-void engine_fs_mem_set(struct engine_fs_mem *m, const struct engine_fs_mem_fault *fault)
+void engine_fs_mem_set_faults(struct engine_fs_mem *m, const struct engine_fs_mem_fault *fault)
 {
     pthread_mutex_lock(&m->mutex);
     m->fault = *fault;
@@ -672,7 +672,7 @@ static void inode_crash(struct engine_fs_mem *m, struct inode *n, uint32_t keep_
     n->is_locked = false;
 }
 
-void engine_fs_mem_off(struct engine_fs_mem *m)
+void engine_fs_mem_power_off(struct engine_fs_mem *m)
 {
     pthread_mutex_lock(&m->mutex);
     m->is_off = true;
@@ -708,7 +708,7 @@ uint64_t engine_fs_mem_ops(struct engine_fs_mem *m)
     return n;
 }
 
-int engine_fs_mem_spoil(struct engine_fs_mem *m, const char *path, uint64_t off)
+int engine_fs_mem_fail_reads(struct engine_fs_mem *m, const char *path, uint64_t off)
 {
     pthread_mutex_lock(&m->mutex);
     struct name *n = name_find(m, path);

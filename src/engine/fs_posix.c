@@ -25,7 +25,7 @@ static int posix_open(void *fs, const char *path, enum engine_fs_open how, struc
     (void)fs;
     int flags = O_CLOEXEC;
     flags |= how == ENGINE_FS_READ ? O_RDONLY : O_RDWR | O_CREAT;
-    flags |= how == ENGINE_FS_EMPTY ? O_TRUNC : 0;
+    flags |= how == ENGINE_FS_TRUNCATE ? O_TRUNC : 0;
     int fd;
     do
         fd = open(path, flags, 0640);

@@ -215,7 +215,7 @@ struct pinned_entry {
 
 /* Finds the entries of a read and keeps their memory or segment files in use until the read
  * ends. */
-static int pin_entries(struct engine_log *log, const struct engine_log_want *want,
+static int pin_entries(struct engine_log *log, const struct engine_log_read_request *want,
                        struct pinned_entry *pinned, size_t *out_count)
 {
     const struct engine_group *g = engine_index_find(log, want->group);
@@ -271,8 +271,8 @@ static void unpin_entries(struct engine_log *log, const struct pinned_entry *pin
 
 /* Pins the entries under index_mutex and copies them without it, so that a disk read does not block
  * the writer. */
-int engine_log_read(struct engine_log *log, const struct engine_log_want *want, struct buf *bytes,
-                    struct engine_log_entry *entry, size_t *out_count)
+int engine_log_read(struct engine_log *log, const struct engine_log_read_request *want,
+                    struct buf *bytes, struct engine_log_entry *entry, size_t *out_count)
 {
     size_t n = want->count_max < READ_COUNT_MAX ? want->count_max : READ_COUNT_MAX;
     struct pinned_entry *pinned = mem_alloc((n + 1) * sizeof *pinned);

@@ -176,7 +176,7 @@ uint64_t *engine_log_groups(struct engine_log *log, size_t *out_count) must_use;
  * Never reads the disk. */
 must_use int engine_log_term(struct engine_log *log, uint64_t group, uint64_t index, uint64_t *out);
 
-struct engine_log_want {
+struct engine_log_read_request {
     uint64_t group, from;
     size_t count_max, bytes_max;
     bool may_wait; /* the calling thread may block on the disk */
@@ -186,7 +186,7 @@ struct engine_log_want {
  * allow. Appends the data to bytes and fills entry[]. entry[i].data points into bytes and is valid
  * until bytes changes. Returns 0 and *out_count, or _NONE, _GONE, _BEYOND, _DAMAGED, -errno; with
  * may_wait false also _DISK. */
-must_use int engine_log_read(struct engine_log *log, const struct engine_log_want *want,
+must_use int engine_log_read(struct engine_log *log, const struct engine_log_read_request *want,
                              struct buf *bytes, struct engine_log_entry *entry, size_t *out_count);
 
 /* -- Maintenance */

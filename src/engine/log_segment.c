@@ -69,7 +69,7 @@ static int create_allocated_file(struct engine_log *log, const char *path, uint6
                                  struct engine_file **out)
 {
     const struct engine_fs_ops *ops = log->conf.fs.ops;
-    int r = ops->open(log->conf.fs.arg, path, ENGINE_FS_EMPTY, out);
+    int r = ops->open(log->conf.fs.arg, path, ENGINE_FS_TRUNCATE, out);
     if (r < 0)
         return r == -EDQUOT ? -ENOSPC : err_trace(r);
     r = ops->allocate(*out, size);

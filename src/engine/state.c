@@ -34,7 +34,7 @@
 #define SPACE_STEP 1024u             /* numbers reserved at a time */
 #define SPACE_KEY "\x73space"        /* TAG_STORE */
 #define BULK_KEY "\x73spacebulk"
-#define SPACE_FIRST ((uint64_t)1 << 32) /* smaller numbers are for engine_state_space_bulk */
+#define SPACE_FIRST ((uint64_t)1 << 32) /* smaller numbers are for engine_state_new_bulk_space */
 
 /* JOB_CUT makes later writes go to new files of the table. */
 enum job_kind { JOB_WRITE, JOB_SYNC, JOB_VIEW, JOB_COPY, JOB_CUT };
@@ -162,7 +162,7 @@ static void reserve_spaces_locked(struct engine_state *s, struct str key, uint64
     buf_deinit(&v);
 }
 
-uint64_t engine_state_space(struct engine_state *s)
+uint64_t engine_state_new_space(struct engine_state *s)
 {
     pthread_mutex_lock(&s->mutex);
     if (s->space_next == s->space_end) {
@@ -176,7 +176,7 @@ uint64_t engine_state_space(struct engine_state *s)
 
 /* Returns a space number below all others, so that no file of LevelDB overlaps its rows and they
  * need no merge. Returns a normal number when none is left. */
-uint64_t engine_state_space_bulk(struct engine_state *s)
+uint64_t engine_state_new_bulk_space(struct engine_state *s)
 {
     pthread_mutex_lock(&s->mutex);
     if (s->bulk_next == s->bulk_end && s->bulk_end > 0) {
@@ -190,7 +190,7 @@ uint64_t engine_state_space_bulk(struct engine_state *s)
         enqueue_locked(s, j);
     }
     pthread_mutex_unlock(&s->mutex);
-    return space > 0 ? space : engine_state_space(s);
+    return space > 0 ? space : engine_state_new_space(s);
 }
 
 bool engine_state_is_full(const struct engine_state *s)
@@ -200,7 +200,7 @@ bool engine_state_is_full(const struct engine_state *s)
 
 /* The backpressure from 0 to 100: the fill level of the queue or the backlog of LevelDB's level 0
  * (4 to 12 files), whichever is higher. */
-int engine_state_stall(const struct engine_state *s)
+int engine_state_backpressure(const struct engine_state *s)
 {
     int error = atomic_load_explicit(&s->error, memory_order_relaxed);
     if (error < 0)

@@ -14,7 +14,7 @@
  * Threads: any thread may write. The thread of the state posts the completions (or
  * engine_state_step does). scan and the views block on the disk: call them on a worker thread.
  * A disk error poisons the state: everything completes with -errno, and the process must end. A
- * nearly full disk is no error: batches wait, engine_state_stall returns 100, and reads
+ * nearly full disk is no error: batches wait, engine_state_backpressure returns 100, and reads
  * continue. */
 #pragma once
 
@@ -49,7 +49,7 @@ struct engine_state_conf {
     struct engine_fs fs;         /* only with a dir */
     uint64_t write_buffer_bytes; /* 0: 32 MiB */
     uint64_t cache_bytes;        /* 0: 16 MiB */
-    /* bytes of waiting batches at which engine_state_stall returns 100; 0: 64 MiB */
+    /* bytes of waiting batches at which engine_state_backpressure returns 100; 0: 64 MiB */
     uint64_t queue_bytes_max;
     /* Batches wait while the disk has less free space than this. 0: four write buffers. */
     uint64_t space_min_bytes;
@@ -115,7 +115,7 @@ void engine_batch_copy(struct engine_batch *b, uint64_t from_space, struct str f
  * must repeat the copies. */
 void engine_state_copy(struct engine_state *s, struct engine_batch *b);
 
-/* Takes the batch. Never refuses and never blocks; callers must respect engine_state_stall. Readers
+/* Takes the batch. Never refuses and never blocks; callers must respect engine_state_backpressure. Readers
  * see the batch when it has completed. owner NULL: no caller waits for the completion, which is
  * posted nevertheless. */
 void engine_state_write(struct engine_state *s, struct engine_batch *b, void *owner, uint64_t tag);
@@ -128,16 +128,16 @@ void engine_state_sync(struct engine_state *s, void *owner, uint64_t tag);
 void engine_state_view(struct engine_state *s, void *owner, uint64_t tag);
 
 /* Returns a new, unused space number. Any thread may call. */
-uint64_t engine_state_space(struct engine_state *s);
+uint64_t engine_state_new_space(struct engine_state *s);
 
 /* Returns a new space for many rows that are written in the order of their keys (a snapshot).
  * LevelDB then writes these rows only once, as long as nothing else is written meanwhile, because
  * it need not merge them with existing rows. */
-uint64_t engine_state_space_bulk(struct engine_state *s);
+uint64_t engine_state_new_bulk_space(struct engine_state *s);
 
 /* Tells how much writers should slow down, from 0 (not at all) to 100 (no writes now). -errno: the
  * state is poisoned. */
-int engine_state_stall(const struct engine_state *s);
+int engine_state_backpressure(const struct engine_state *s);
 /* Tells whether batches wait for disk space. */
 bool engine_state_is_full(const struct engine_state *s);
 
@@ -186,7 +186,7 @@ void engine_mem_crash(struct engine_mem *m, uint64_t keep);
 
 /* From now on, reads of rows return this -errno; meta rows and writes are not affected. 0: reads
  * work again. */
-void engine_mem_spoil(struct engine_mem *m, int error);
+void engine_mem_fail_reads(struct engine_mem *m, int error);
 
 /* Number of rows in memory, with deleted ones that a view or a crash may still need. */
 size_t engine_mem_count(const struct engine_mem *m);

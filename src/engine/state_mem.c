@@ -404,7 +404,7 @@ uint64_t engine_mem_unsynced(const struct engine_mem *m)
     return m->seq - m->synced;
 }
 
-void engine_mem_spoil(struct engine_mem *m, int error)
+void engine_mem_fail_reads(struct engine_mem *m, int error)
 {
     pthread_mutex_lock(&m->mutex);
     m->read_error = error;

@@ -44,7 +44,7 @@ static void on_damage(void *arg, const struct engine_log_damage *d)
 static int verify_log(struct verify *v, struct engine_dir *d)
 {
     char *path;
-    int r = engine_dir_sub(d, "log", &path);
+    int r = engine_dir_ensure_subdir(d, "log", &path);
     if (r < 0)
         return err_trace(r);
     size_t count = 0;
@@ -73,7 +73,7 @@ static int verify_store(struct verify *v, struct engine_dir *d, const char *name
     char *path;
     buf_printf(&sub, "state/%s", name);
     buf_put_u8(&sub, 0);
-    int r = engine_dir_sub(d, (const char *)sub.p, &path);
+    int r = engine_dir_ensure_subdir(d, (const char *)sub.p, &path);
     if (r == 0) {
         struct engine_state_conf c = {.dir = path, .fs = v->conf->fs};
         r = engine_state_verify(&c, &what);
@@ -95,7 +95,7 @@ static int verify_stores(struct verify *v, struct engine_dir *d)
 {
     struct buf names = {0};
     char *path;
-    int r = engine_dir_sub(d, "state", &path);
+    int r = engine_dir_ensure_subdir(d, "state", &path);
     if (r < 0)
         return err_trace(r);
     r = v->conf->fs.ops->list(v->conf->fs.arg, path, &names);

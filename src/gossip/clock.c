@@ -22,8 +22,8 @@
 
 static int by_offset(const void *a, const void *b)
 {
-    int64_t x = ((const struct gossip_clock_word *)a)->offset,
-            y = ((const struct gossip_clock_word *)b)->offset;
+    int64_t x = ((const struct gossip_clock_sample *)a)->offset,
+            y = ((const struct gossip_clock_sample *)b)->offset;
     return (x > y) - (x < y);
 }
 
@@ -31,12 +31,12 @@ static int by_offset(const void *a, const void *b)
  * serving clocks, the later one is right: a monotonic clock can lose time while a virtual machine
  * is paused, but never gains time. Between two starting clocks, the earlier one is used, because
  * late expiry does less harm than early expiry. */
-static int64_t median_offset(const struct gossip_clock *c, struct gossip_clock_word *sample,
+static int64_t median_offset(const struct gossip_clock *c, struct gossip_clock_sample *sample,
                              size_t n)
 {
     enum gossip_clock_rank rank = GOSSIP_CLOCK_STARTING;
     size_t count = 0;
-    sample[n++] = (struct gossip_clock_word){
+    sample[n++] = (struct gossip_clock_sample){
         c->is_settled ? GOSSIP_CLOCK_SETTLED : GOSSIP_CLOCK_STARTING, c->offset};
     for (size_t i = 0; i < n; i++)
         rank = sample[i].rank > rank ? sample[i].rank : rank;
@@ -49,7 +49,7 @@ static int64_t median_offset(const struct gossip_clock *c, struct gossip_clock_w
 
 /* Follows the median. A settled clock slews small differences, and steps only when a large one
  * persists. A clock that is not settled steps at once. */
-int64_t gossip_clock_adjust(struct gossip_clock *c, usec_t now, struct gossip_clock_word *sample,
+int64_t gossip_clock_adjust(struct gossip_clock *c, usec_t now, struct gossip_clock_sample *sample,
                             size_t n)
 {
     bool was_settled = c->is_settled;
@@ -85,7 +85,7 @@ void gossip_time_set(struct gossip *g, usec_t now)
 /* Adjusts our clock to those of the live members, and reports a large change to the host. */
 static void compare_clocks(struct gossip *g, struct gossip_out *out)
 {
-    struct gossip_clock_word *sample = mem_alloc((g->ring_count + 1) * sizeof *sample);
+    struct gossip_clock_sample *sample = mem_alloc((g->ring_count + 1) * sizeof *sample);
     for (size_t i = 0; i < g->ring_count; i++)
         sample[i] = g->ring[i]->clock;
     int64_t diff = gossip_clock_adjust(&g->clock, g->now, sample, g->ring_count);

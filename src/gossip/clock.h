@@ -21,7 +21,7 @@ enum gossip_clock_rank {
     GOSSIP_CLOCK_SETTLED,  /* the time of a cluster that serves clients */
 };
 
-struct gossip_clock_word { /* the time that a member sent in its last packet */
+struct gossip_clock_sample { /* the time that a member sent in its last packet */
     enum gossip_clock_rank rank;
     int64_t offset; /* its time minus our monotonic clock */
 };
@@ -37,5 +37,5 @@ struct gossip_clock {
 /* Adjusts the clock. Called once a second, and when the first packet of a member arrives. sample:
  * the clocks of n other members, with space for one more element; it is reordered. Returns by how
  * much the time was set forward (negative: back). 0: no change, or only a small correction. */
-int64_t gossip_clock_adjust(struct gossip_clock *c, usec_t now, struct gossip_clock_word *sample,
+int64_t gossip_clock_adjust(struct gossip_clock *c, usec_t now, struct gossip_clock_sample *sample,
                             size_t n);

@@ -129,7 +129,7 @@ static void leave_tick(struct gossip *g, struct gossip_out *out)
     bool is_rumour_sent = !gossip_queue_has(&g->rumours, gossip_member_subject(&g->self->pub.uuid));
     if (is_rumour_sent || g->ring_count == 0 || g->leave_until <= g->now) {
         g->is_leave_done = true;
-        gossip_out_add(out, GOSSIP_OUT_GONE);
+        gossip_out_add(out, GOSSIP_OUT_LEAVE_DONE);
     }
 }
 
@@ -155,7 +155,7 @@ static void tick(struct gossip *g, struct gossip_out *out)
     leave_tick(g, out);
     if (g->expire_at <= g->now) {
         g->expire_at = g->now + EXPIRE_EVERY;
-        g->stats.ahead = g->clock_ahead;
+        g->stats.clock_ahead = g->clock_ahead;
         g->clock_ahead = 0;
         gossip_table_expire(&g->table, g->now, g->time);
         gossip_members_expire(g, out);
@@ -181,7 +181,7 @@ static void correct_sender(struct gossip *g, const struct gossip_head *h,
         return;
     }
     bool is_in_doubt = p->pub.state == GOSSIP_ST_SUSPECT || p->pub.state == GOSSIP_ST_DEAD;
-    if (is_in_doubt && h->epoch == p->pub.epoch && h->inc > p->pub.inc &&
+    if (is_in_doubt && h->epoch == p->pub.epoch && h->incarnation > p->pub.incarnation &&
         g->now >= p->view_sent_at + CORRECT_SENDER_EVERY) {
         /* the member has refuted, but we missed it; the exchange brings the new state */
         p->view_sent_at = g->now;
@@ -190,8 +190,8 @@ static void correct_sender(struct gossip *g, const struct gossip_head *h,
     }
     /* an old epoch means that two processes have the same identity */
     bool is_old_epoch = h->epoch < p->pub.epoch;
-    bool must_refute =
-        p->pub.state != GOSSIP_ST_ALIVE && h->epoch == p->pub.epoch && h->inc <= p->pub.inc;
+    bool must_refute = p->pub.state != GOSSIP_ST_ALIVE && h->epoch == p->pub.epoch &&
+                       h->incarnation <= p->pub.incarnation;
     if ((!is_old_epoch && !must_refute) || g->now < p->view_sent_at + CORRECT_SENDER_EVERY)
         return;
     p->view_sent_at = g->now;
@@ -212,7 +212,7 @@ static bool is_sender_unreliable(const struct gossip *g, const struct gossip_hea
 {
     const struct gossip_peer *p = gossip_peer_find(g, &h->uuid);
     return p == NULL || p->pub.state != GOSSIP_ST_ALIVE || h->epoch != p->pub.epoch ||
-           h->inc < p->pub.inc;
+           h->incarnation < p->pub.incarnation;
 }
 
 static void handle_message(struct gossip *g, const struct gossip_head *h,
@@ -222,7 +222,7 @@ static void handle_message(struct gossip *g, const struct gossip_head *h,
     uint64_t stream = ev->kind == GOSSIP_EV_STREAM ? ev->stream : 0;
     switch (m->kind) {
     case GOSSIP_MSG_PING:
-        if (stream == 0 || stream & GOSSIP_STREAM_THEIRS)
+        if (stream == 0 || stream & GOSSIP_STREAM_ACCEPTED)
             gossip_probe_on_ping(g, h, m, &ev->addr, stream, out);
         break;
     case GOSSIP_MSG_PING_REQ:
@@ -359,7 +359,7 @@ static void begin_leave(struct gossip *g, struct gossip_out *out)
         return;
     g->is_leaving = true;
     g->leave_until = g->now + LEAVE_TIMEOUT;
-    g->self->pub.inc += g->self->pub.inc < UINT32_MAX;
+    g->self->pub.incarnation += g->self->pub.incarnation < UINT32_MAX;
     g->self->pub.state = GOSSIP_ST_LEFT;
     gossip_msg_of_peer(g->self, GOSSIP_MSG_LEFT, &m);
     gossip_statement_queue(g, &m);
@@ -428,7 +428,7 @@ void gossip_step(struct gossip *g, const struct gossip_event *ev, struct gossip_
     case GOSSIP_EV_FORGET:
         mark_dead_as_left(g, &ev->uuid, out);
         break;
-    case GOSSIP_EV_SERVES:
+    case GOSSIP_EV_CLOCK_SETTLED:
         g->clock.is_settled = true;
         break;
     case GOSSIP_EV_LEAVE:
@@ -488,10 +488,10 @@ void gossip_stats_get(const struct gossip *g, struct gossip_stats *out)
     out->score = g->awareness.score;
     out->queue_len = gossip_queue_len(&g->rumours);
     out->is_isolated = g->is_isolated;
-    out->ahead = usec_max(g->stats.ahead, g->clock_ahead);
-    out->apart = 0;
+    out->clock_ahead = usec_max(g->stats.clock_ahead, g->clock_ahead);
+    out->indirect_count = 0;
     for (size_t i = 0; i < g->ring_count; i++)
-        out->apart += g->ring[i]->indirect_acks >= INDIRECT_ACKS_MIN;
+        out->indirect_count += g->ring[i]->indirect_acks >= INDIRECT_ACKS_MIN;
 }
 
 /* The numbers in the comments are those of the invariants in README.md. */

@@ -50,7 +50,8 @@ enum gossip_flag {
 struct gossip_member {
     struct uuid uuid;
     uint64_t epoch; /* grows with every start of the node */
-    uint32_t inc;   /* SWIM incarnation within the epoch; only the member itself increases it */
+    uint32_t
+        incarnation; /* SWIM incarnation within the epoch; only the member itself increases it */
     enum gossip_state state;
     uint32_t flags; /* enum gossip_flag as announced; DEGRADED also when we have detected it */
     struct gossip_addr addr;
@@ -85,7 +86,7 @@ enum gossip_event_kind {
     GOSSIP_EV_TICK,        /* gossip_deadline has passed; an early tick does no harm */
     GOSSIP_EV_PACKET,      /* addr, bytes */
     GOSSIP_EV_SEND_FAILED, /* addr: the kernel refused to send a packet there */
-    /* stream, addr, bytes: one frame. GOSSIP_STREAM_THEIRS is set for streams that the other side
+    /* stream, addr, bytes: one frame. GOSSIP_STREAM_ACCEPTED is set for streams that the other side
      * opened. */
     GOSSIP_EV_STREAM,
     /* stream: it could not be opened, broke, or was closed by the other side */
@@ -101,12 +102,12 @@ enum gossip_event_kind {
     GOSSIP_EV_ROW_LOAD,
     GOSSIP_EV_UNREACHABLE, /* uuid: the connection to this member was lost; probe it next */
     GOSSIP_EV_FORGET,      /* uuid: an operator confirms that this member never returns */
-    GOSSIP_EV_SERVES, /* this node serves all its data, so its time is authoritative (clock.h) */
-    GOSSIP_EV_LEAVE,  /* announce that this node leaves; GOSSIP_OUT_GONE follows */
+    GOSSIP_EV_CLOCK_SETTLED, /* this node serves all its data, so its time is authoritative (clock.h) */
+    GOSSIP_EV_LEAVE,         /* announce that this node leaves; GOSSIP_OUT_LEAVE_DONE follows */
 };
 
 /* set by the host in the ids of accepted streams */
-#define GOSSIP_STREAM_THEIRS ((uint64_t)1 << 63)
+#define GOSSIP_STREAM_ACCEPTED ((uint64_t)1 << 63)
 
 struct gossip_event {
     enum gossip_event_kind kind;
@@ -150,7 +151,7 @@ enum gossip_effect_kind {
     GOSSIP_OUT_REFUTED,
     GOSSIP_OUT_STALLED, /* a timer of this node was late by `epoch` microseconds */
     /* uuid, addr: the member has incompatible protocol versions (epoch: min << 16 | max) */
-    GOSSIP_OUT_SKEW,
+    GOSSIP_OUT_VERSION_MISMATCH,
     /* epoch: our time was set forward by this many microseconds; with the flag GOSSIP_TIME_BACK it
      * was set back */
     GOSSIP_OUT_TIME,
@@ -161,7 +162,7 @@ enum gossip_effect_kind {
     GOSSIP_OUT_PACKET_ONLY,
     /* addr: a node with our uuid and a higher epoch runs there; this node must stop now */
     GOSSIP_OUT_DUPLICATE,
-    GOSSIP_OUT_GONE, /* the announcement of leaving was sent; the host may stop */
+    GOSSIP_OUT_LEAVE_DONE, /* the announcement of leaving was sent; the host may stop */
 };
 
 #define GOSSIP_TIME_BACK 1
@@ -200,11 +201,11 @@ struct gossip_stats {
     unsigned score;   /* local health score of Lifeguard: 0 (healthy) to 7 */
     size_t queue_len; /* number of waiting rumours */
     bool is_isolated;
-    size_t apart;                   /* number of live members that answer only through others */
+    size_t indirect_count;          /* number of live members that answer only through others */
     uint64_t rtt[GOSSIP_RTT_COUNT]; /* number of probes by round trip time; see gossip_rtt_limit */
     usec_t rtt_sum;
     /* how far the most advanced clock was ahead of ours in the last one or two minutes */
-    usec_t ahead;
+    usec_t clock_ahead;
 };
 
 /* The longest round trip that rtt[i] counts; USEC_NEVER for the last one. */

@@ -107,7 +107,7 @@ struct gossip_peer *gossip_peer_new(struct gossip *g, const struct gossip_msg *m
     struct gossip_peer *p = mem_new(sizeof *p);
     p->pub.uuid = m->uuid;
     p->pub.epoch = m->epoch;
-    p->pub.inc = m->inc;
+    p->pub.incarnation = m->incarnation;
     p->pub.state = GOSSIP_ST_DEAD;
     p->pub.since = g->now;
     p->forget_at = g->now + g->conf.dead_keep;
@@ -133,7 +133,7 @@ void gossip_msg_of_peer(const struct gossip_peer *p, uint8_t kind, struct gossip
         .kind = kind,
         .uuid = p->pub.uuid,
         .epoch = p->pub.epoch,
-        .inc = p->pub.inc,
+        .incarnation = p->pub.incarnation,
         .key = STR(""),
         .bytes = STR(""),
     };
@@ -202,8 +202,8 @@ void gossip_announce(struct gossip *g, bool bump, enum gossip_rank rank, struct 
 {
     struct gossip_msg m;
     (void)out;
-    if (bump && g->self->pub.inc < UINT32_MAX)
-        g->self->pub.inc++;
+    if (bump && g->self->pub.incarnation < UINT32_MAX)
+        g->self->pub.incarnation++;
     gossip_msg_of_peer(g->self, GOSSIP_MSG_ALIVE, &m);
     g->msg.n = 0;
     gossip_msg_encode_bare(&g->msg, &m);
@@ -371,10 +371,10 @@ static void mark_alive(struct gossip *g, struct gossip_peer *p, const struct gos
     if (was_live)
         g->member_hash -= gossip_member_hash(&p->pub);
     p->pub.epoch = m->epoch;
-    p->clock = is_new_epoch ? (struct gossip_clock_word){0} : p->clock;
+    p->clock = is_new_epoch ? (struct gossip_clock_sample){0} : p->clock;
     if (was_live)
         g->member_hash += gossip_member_hash(&p->pub);
-    p->pub.inc = m->inc;
+    p->pub.incarnation = m->incarnation;
     p->failed_exchanges = old == GOSSIP_ST_ALIVE && !is_new_epoch ? p->failed_exchanges : 0;
     bool changed = copy_member_data(p, m);
     if (old != GOSSIP_ST_ALIVE)
@@ -399,7 +399,7 @@ static void report_version_mismatch(struct gossip *g, const struct gossip_msg *m
     if (g->now < g->version_report_at)
         return;
     g->version_report_at = g->now + VERSION_REPORT_EVERY;
-    struct gossip_effect *e = gossip_out_add(out, GOSSIP_OUT_SKEW);
+    struct gossip_effect *e = gossip_out_add(out, GOSSIP_OUT_VERSION_MISMATCH);
     e->uuid = m->uuid;
     e->addr = m->addr;
     e->epoch = (uint64_t)m->version_min << 16 | m->version_max;
@@ -441,18 +441,18 @@ static void apply_to_self(struct gossip *g, const struct gossip_msg *m, enum gos
         m->addr.port != 0 && !gossip_addr_eq(&m->addr, &self->addr) && state == GOSSIP_ST_ALIVE;
     if (m->epoch > self->epoch ||
         (m->epoch == self->epoch && has_other_address &&
-         (m->inc > self->inc ||
-          (m->inc == self->inc && is_higher_address(&m->addr, &self->addr))))) {
+         (m->incarnation > self->incarnation ||
+          (m->incarnation == self->incarnation && is_higher_address(&m->addr, &self->addr))))) {
         gossip_out_add(out, GOSSIP_OUT_DUPLICATE)->addr = m->addr;
         return;
     }
-    if (m->epoch < self->epoch || m->inc < self->inc || g->is_leaving)
+    if (m->epoch < self->epoch || m->incarnation < self->incarnation || g->is_leaving)
         return;
-    if (state == GOSSIP_ST_ALIVE && m->inc == self->inc && !has_other_address)
+    if (state == GOSSIP_ST_ALIVE && m->incarnation == self->incarnation && !has_other_address)
         return;
     /* SWIM 4.2: only this node can refute, with a higher incarnation. Being suspected is a sign of
      * bad local health. */
-    self->inc = m->inc;
+    self->incarnation = m->incarnation;
     g->stats.refutes++;
     /* this node was isolated, so its suspects had no chance to refute yet */
     if (state == GOSSIP_ST_DEAD)
@@ -580,9 +580,9 @@ static void apply_to_known(struct gossip *g, struct gossip_peer *p, const struct
 {
     bool has_member_data = m->kind == GOSSIP_MSG_ALIVE || m->kind == GOSSIP_MSG_MEMBER;
     bool new_epoch = m->epoch > p->pub.epoch;
-    if (m->epoch < p->pub.epoch || (!new_epoch && m->inc < p->pub.inc))
+    if (m->epoch < p->pub.epoch || (!new_epoch && m->incarnation < p->pub.incarnation))
         return;
-    bool newer = new_epoch || m->inc > p->pub.inc;
+    bool newer = new_epoch || m->incarnation > p->pub.incarnation;
     if (!newer && state <= p->pub.state) {
         if (state == GOSSIP_ST_SUSPECT && p->pub.state == GOSSIP_ST_SUSPECT)
             add_accuser(g, p, &m->from, out);
@@ -603,9 +603,9 @@ static void apply_to_known(struct gossip *g, struct gossip_peer *p, const struct
         return; /* the member stays dead until it refutes the death itself */
     if (new_epoch && gossip_is_live(p))
         mark_dead_or_left(g, p, GOSSIP_ST_DEAD, &m->from, out);
-    p->clock = new_epoch ? (struct gossip_clock_word){0} : p->clock;
+    p->clock = new_epoch ? (struct gossip_clock_sample){0} : p->clock;
     p->pub.epoch = m->epoch;
-    p->pub.inc = m->inc;
+    p->pub.incarnation = m->incarnation;
     if (state == GOSSIP_ST_SUSPECT)
         mark_suspect(g, p, &m->from, out);
     else

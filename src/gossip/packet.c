@@ -39,7 +39,7 @@ void gossip_head_encode(struct buf *b, const struct gossip_head *h)
     codec_record_begin(b, GOSSIP_PACKET_KIND, GOSSIP_PACKET_VERSION);
     codec_record_bytes(b, HEAD_UUID, str_view(h->uuid.b, sizeof h->uuid.b));
     codec_record_u64(b, HEAD_EPOCH, h->epoch);
-    codec_record_u64(b, HEAD_INC, h->inc);
+    codec_record_u64(b, HEAD_INC, h->incarnation);
     codec_record_u64(b, HEAD_HLC, h->hlc);
     codec_record_u64(b, HEAD_HASH, h->table_hash);
     codec_record_u64(b, HEAD_MEMBERS, h->member_hash);
@@ -65,7 +65,7 @@ void gossip_msg_encode_bare(struct buf *b, const struct gossip_msg *m)
     codec_record_begin(b, m->kind, 1);
     put_nonzero_uuid(b, TAG_UUID, &m->uuid);
     put_nonzero_u64(b, TAG_EPOCH, m->epoch);
-    put_nonzero_u64(b, TAG_INC, m->inc);
+    put_nonzero_u64(b, TAG_INC, m->incarnation);
     put_nonzero_uuid(b, TAG_FROM, &m->from);
     put_nonzero_u64(b, TAG_SEQ, m->seq);
     if (m->addr.port != 0) {
@@ -145,7 +145,7 @@ bool gossip_head_decode(struct codec_cursor *c, struct gossip_head *out)
             out->epoch = f.u64;
             break;
         case HEAD_INC:
-            out->inc = (uint32_t)check_max(c, f.u64, UINT32_MAX);
+            out->incarnation = (uint32_t)check_max(c, f.u64, UINT32_MAX);
             break;
         case HEAD_HLC:
             out->hlc = f.u64;
@@ -181,7 +181,7 @@ static void get_field(struct codec_cursor *c, const struct codec_field *f, struc
         m->epoch = f->u64;
         break;
     case TAG_INC:
-        m->inc = (uint32_t)check_max(c, f->u64, UINT32_MAX);
+        m->incarnation = (uint32_t)check_max(c, f->u64, UINT32_MAX);
         break;
     case TAG_FROM:
         get_uuid(c, f->bytes, &m->from);

@@ -55,7 +55,7 @@ struct gossip_msg {
     enum gossip_state state;
     struct uuid uuid, from; /* the subject; its accuser */
     uint64_t epoch, seq, replaces, version;
-    uint32_t inc, flags;
+    uint32_t incarnation, flags;
     uint16_t version_min, version_max;
     struct gossip_addr addr;
     struct str key, bytes; /* point into the packet; bytes is also the meta */
@@ -65,7 +65,7 @@ struct gossip_msg {
 struct gossip_head {
     struct uuid uuid;
     uint64_t epoch;
-    uint32_t inc;
+    uint32_t incarnation;
     uint64_t hlc;
     uint64_t table_hash;
     uint64_t member_hash; /* hash of (uuid, epoch) of all live members; 0: not sent */

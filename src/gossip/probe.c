@@ -221,7 +221,7 @@ void gossip_probe_on_ping(struct gossip *g, const struct gossip_head *h, const s
     ack.flags = g->self->pub.flags;
     gossip_packet_begin(g);
     /* the sender may have an outdated view of this node */
-    if (!is_for_us || g->self->pub.inc != 0) {
+    if (!is_for_us || g->self->pub.incarnation != 0) {
         gossip_msg_of_peer(g->self, GOSSIP_MSG_ALIVE, &alive);
         if (g->is_leaving)
             alive.kind = GOSSIP_MSG_LEFT;
@@ -369,12 +369,12 @@ void gossip_probe_on_ack(struct gossip *g, const struct gossip_head *h, const st
                          const struct gossip_event *ev, struct gossip_out *out)
 {
     struct gossip_peer *p = gossip_peer_find(g, &m->uuid);
-    if (p != NULL && p != g->self && p->pub.epoch == m->epoch && m->inc > p->pub.inc &&
-        p->pub.addr.port != 0) {
+    if (p != NULL && p != g->self && p->pub.epoch == m->epoch &&
+        m->incarnation > p->pub.incarnation && p->pub.addr.port != 0) {
         /* the member itself confirms that it lives, with a higher incarnation than the known one */
         struct gossip_msg alive;
         gossip_msg_of_peer(p, GOSSIP_MSG_ALIVE, &alive);
-        alive.inc = m->inc;
+        alive.incarnation = m->incarnation;
         alive.flags = m->flags;
         gossip_statement_apply(g, &alive, false, out);
     }

@@ -12,7 +12,7 @@ static void start_packet(struct gossip *g)
     struct gossip_head h = {
         .uuid = g->self->pub.uuid,
         .epoch = g->self->pub.epoch,
-        .inc = g->self->pub.inc,
+        .incarnation = g->self->pub.incarnation,
         .hlc = hlc_now(&g->hlc, g->time),
         .table_hash = gossip_table_hash(&g->table),
         .member_hash = g->member_hash,

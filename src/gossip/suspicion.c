@@ -38,9 +38,9 @@ void gossip_suspicion_begin(struct gossip_suspicion *s, usec_t now, usec_t min, 
                             const struct uuid *accuser)
 {
     *s = (struct gossip_suspicion){.start = now, .min = min, .max = MAX_OVER_MIN * min, .count = 1};
-    s->need = live < CONFIRMATIONS + 2 ? 0 : CONFIRMATIONS;
+    s->confirmations_needed = live < CONFIRMATIONS + 2 ? 0 : CONFIRMATIONS;
     s->accuser[0] = *accuser;
-    s->deadline = now + (s->need == 0 ? s->min : s->max);
+    s->deadline = now + (s->confirmations_needed == 0 ? s->min : s->max);
 }
 
 /* The duration falls logarithmically from max to min with the number of accusers (Lifeguard). */
@@ -54,7 +54,7 @@ static usec_t duration(const struct gossip_suspicion *s)
 /* A new accuser shortens the suspicion, until the needed confirmations have arrived. */
 int gossip_suspicion_accuse(struct gossip_suspicion *s, const struct uuid *accuser)
 {
-    if (s->count > s->need)
+    if (s->count > s->confirmations_needed)
         return GOSSIP_SUSPICION_E_KNOWN;
     for (unsigned i = 0; i < s->count; i++)
         if (uuid_eq(&s->accuser[i], accuser))
@@ -77,7 +77,7 @@ void gossip_suspicion_maximize(struct gossip_suspicion *s)
 
 void gossip_suspicion_recompute(struct gossip_suspicion *s)
 {
-    s->deadline = s->need == 0 ? s->start + s->min : s->start + duration(s);
+    s->deadline = s->confirmations_needed == 0 ? s->start + s->min : s->start + duration(s);
 }
 
 void gossip_suspicion_check(const struct gossip_suspicion *s)
@@ -85,7 +85,7 @@ void gossip_suspicion_check(const struct gossip_suspicion *s)
     must(s->deadline >= s->start + s->min); /* S1 */
     must(s->deadline <= s->start + s->max); /* S1 */
     must(s->count >= 1);                    /* S2 */
-    must(s->count <= s->need + 1);          /* S2 */
+    must(s->count <= s->confirmations_needed + 1); /* S2 */
     for (unsigned i = 0; i < s->count; i++)
         for (unsigned j = 0; j < i; j++)
             must(!uuid_eq(&s->accuser[i], &s->accuser[j])); /* S2 */

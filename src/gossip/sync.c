@@ -448,7 +448,7 @@ void gossip_sync_on_frame(struct gossip *g, const struct gossip_head *h, struct 
     struct digest d = {0};
     switch ((unsigned)sync_msg->state) {
     case GOSSIP_SYNC_REQUEST:
-        if (stream & GOSSIP_STREAM_THEIRS)
+        if (stream & GOSSIP_STREAM_ACCEPTED)
             on_sync_request(g, c, stream, sync_msg, out);
         break;
     case GOSSIP_SYNC_REPLY:
@@ -459,7 +459,7 @@ void gossip_sync_on_frame(struct gossip *g, const struct gossip_head *h, struct 
             }
         break;
     case GOSSIP_SYNC_FINISH:
-        if (stream & GOSSIP_STREAM_THEIRS)
+        if (stream & GOSSIP_STREAM_ACCEPTED)
             read_frame(g, c, &d, out);
         digest_deinit(&d);
         break;

@@ -1,7 +1,7 @@
 /* The inbox state machine: applies commands, and returns rows, replies and effects.
  * SPDX-License-Identifier: Apache-2.0
  *
- * 1. A command of an owner acts only when its incarnation and mod are those of the session.
+ * 1. A command of an owner acts only when its incarnation and attach_seq are those of the session.
  * 2. Every change in memory is also a change of rows, so a machine that is loaded from the rows has
  * the same state.
  * 3. has_host only decides about effects.
@@ -50,7 +50,7 @@ static struct inbox_session *session_of_command(struct inbox_apply_ctx *st,
     return s;
 }
 
-/* Returns the session of the command if its sender is the current owner: incarnation and mod (the
+/* Returns the session of the command if its sender is the current owner: incarnation and attach_seq (the
  * number of the attach) must match. Otherwise writes the error reply and returns NULL. */
 struct inbox_session *inbox_session_of_owner(struct inbox_apply_ctx *st,
                                              const struct inbox_fields *f)
@@ -62,7 +62,7 @@ struct inbox_session *inbox_session_of_owner(struct inbox_apply_ctx *st,
         inbox_reply_outcome(st, INBOX_E_NONE);
         return NULL;
     }
-    if (s->mod != f->u[INBOX_T_MOD] || s->owner_entry == NULL) {
+    if (s->attach_seq != f->u[INBOX_T_ATTACH_SEQ] || s->owner_entry == NULL) {
         inbox_reply_outcome(st, INBOX_E_CONFLICT);
         return NULL;
     }
@@ -80,7 +80,7 @@ static bool is_valid_attach(const struct inbox_fields *f, struct inbox_owner *ou
            f->s[INBOX_T_WILL].n <= UINT32_MAX;
 }
 
-/* Tells the former owner that it has lost the session. The effect has the next mod, so the owner
+/* Tells the former owner that it has lost the session. The effect has the next attach_seq, so the owner
  * can see that its own is older. */
 static void notify_taken_over(struct inbox_apply_ctx *st, const struct inbox_session *s,
                               const struct inbox_owner *old)
@@ -93,7 +93,7 @@ static void notify_taken_over(struct inbox_apply_ctx *st, const struct inbox_ses
     inbox_put_str(v, INBOX_T_TENANT, inbox_session_tenant(s));
     inbox_put_str(v, INBOX_T_CLIENT, inbox_session_client(s));
     inbox_put_u64(v, INBOX_T_INCARNATION, s->incarnation);
-    inbox_put_u64(v, INBOX_T_MOD, s->mod + 1);
+    inbox_put_u64(v, INBOX_T_ATTACH_SEQ, s->attach_seq + 1);
     range_out_effect(st->out, buf_str(v));
 }
 
@@ -138,7 +138,7 @@ void inbox_attach_reply_put(const struct inbox_machine *m, struct buf *reply,
     inbox_put_u64(reply, INBOX_T_FLAGS,
                   (is_present ? INBOX_FLAG_PRESENT : 0u) | (has_wills ? INBOX_FLAG_WILLS : 0u));
     inbox_put_u64(reply, INBOX_T_INCARNATION, s->incarnation);
-    inbox_put_u64(reply, INBOX_T_MOD, s->mod);
+    inbox_put_u64(reply, INBOX_T_ATTACH_SEQ, s->attach_seq);
     inbox_put_u64(reply, INBOX_T_ACKED, s->acked);
     inbox_put_u64(reply, INBOX_T_NEXT, s->next);
     inbox_put_u64(reply, INBOX_T_QOS0_ACKED, s->qos0_acked);
@@ -215,7 +215,7 @@ static void apply_attach(struct inbox_apply_ctx *st, const struct inbox_fields *
         s->incarnation = new_incarnation(s, st->in->hlc, former);
         s->created_hlc = st->in->hlc;
     }
-    s->mod++;
+    s->attach_seq++;
     s->token = token;
     s->detached_hlc = 0;
     s->expiry_sec = (uint32_t)f->u[INBOX_T_EXPIRY];
@@ -253,14 +253,15 @@ static void apply_detach(struct inbox_apply_ctx *st, const struct inbox_fields *
     inbox_reply_outcome(st, INBOX_OK);
 }
 
-/* Ends a session, also an attached one. An incarnation or mod of 0 matches any. */
+/* Ends a session, also an attached one. An incarnation or attach_seq of 0 matches any. */
 static void apply_delete(struct inbox_apply_ctx *st, const struct inbox_fields *f)
 {
     struct inbox_session *s = session_of_command(st, f);
-    uint64_t incarnation = f->u[INBOX_T_INCARNATION], mod = f->u[INBOX_T_MOD];
+    uint64_t incarnation = f->u[INBOX_T_INCARNATION], attach_seq = f->u[INBOX_T_ATTACH_SEQ];
     if (s == NULL)
         return;
-    if ((incarnation != 0 && incarnation != s->incarnation) || (mod != 0 && mod != s->mod)) {
+    if ((incarnation != 0 && incarnation != s->incarnation) ||
+        (attach_seq != 0 && attach_seq != s->attach_seq)) {
         inbox_reply_outcome(st, incarnation != s->incarnation ? INBOX_E_NONE : INBOX_E_CONFLICT);
         return;
     }
@@ -298,13 +299,14 @@ static void apply_element(struct inbox_apply_ctx *st, uint8_t kind, const struct
     if (inbox_validate_name(m, e->tenant, e->client) != 0)
         return;
     if (e->is_will) {
-        struct inbox_pending_will *w = inbox_pending_will_find(m, e->tenant, e->client, e->mod);
+        struct inbox_pending_will *w =
+            inbox_pending_will_find(m, e->tenant, e->client, e->attach_seq);
         if (w != NULL)
             inbox_pending_will_publish(st, w);
         return;
     }
     struct inbox_session *s = inbox_session_find(m, e->tenant, e->client);
-    if (s == NULL || s->incarnation != e->incarnation || s->mod != e->mod)
+    if (s == NULL || s->incarnation != e->incarnation || s->attach_seq != e->attach_seq)
         return;
     if (kind == INBOX_K_ORPHAN) {
         if (s->owner_entry != NULL)

@@ -9,7 +9,7 @@
  * tenant has at most 16 copies of a shared message, however many receivers it has.
  *
  * A session lives from the attach that created it to its end. Its incarnation is a number that no
- * other session ever has. Every attach increments `mod`. Commands of the owner carry both, and are
+ * other session ever has. Every attach increments `attach_seq`. Commands of the owner carry both, and are
  * refused when they are outdated (INBOX_E_NONE: the session was replaced; INBOX_E_CONFLICT: another
  * connection owns it, or none). So a connection that was taken over cannot change the session any
  * more. Inserts carry only the incarnation.
@@ -46,7 +46,7 @@
 enum inbox_outcome { /* first byte of every reply, and one byte for each receiver of an insert */
                      INBOX_OK = 0,
                      INBOX_E_NONE, /* no session with this incarnation */
-                     /* `mod` is outdated: another connection owns the session, or none */
+                     /* `attach_seq` is outdated: another connection owns the session, or none */
                      INBOX_E_CONFLICT,
                      INBOX_E_EXISTS,  /* sub: the filter existed; its options were replaced */
                      INBOX_E_NO_SUB,  /* unsub: there is no such filter */
@@ -94,10 +94,10 @@ void inbox_key_tenant(struct buf *from, struct buf *to, struct str tenant);
 
 /* --- commands: each function appends one operation to `out` */
 
-struct inbox_ref { /* one attach (mod) of one life (incarnation) of a session */
+struct inbox_ref { /* one attach (attach_seq) of one life (incarnation) of a session */
     struct str tenant, client;
     uint64_t incarnation;
-    uint64_t mod;
+    uint64_t attach_seq;
 };
 
 struct inbox_owner {
@@ -172,11 +172,11 @@ struct inbox_receiver {
 };
 void inbox_command_insert(struct buf *out);
 /* Begins a message. The caller then appends its encoded form, which is opaque here, and ends it. */
-struct inbox_opened {
+struct inbox_message_offsets {
     /* offsets of the two open record fields: the message, and its encoded form */
     size_t fields, bytes;
 } inbox_command_insert_message(struct buf *out, const struct inbox_message *m);
-void inbox_command_insert_message_end(struct buf *out, struct inbox_opened at);
+void inbox_command_insert_message_end(struct buf *out, struct inbox_message_offsets at);
 void inbox_command_insert_receiver(struct buf *out, const struct inbox_receiver *r);
 /* The reply is INBOX_OK and one byte for each receiver, in order. */
 
@@ -201,13 +201,13 @@ void inbox_command_receive(struct buf *out, const struct inbox_ref *ref, uint16_
  * first decision is kept until the exchange is released or the will is done. So a node that sends
  * the message again gets the same member [MQTT5 4.8.2]. */
 struct inbox_assign {
-    struct inbox_ref ref; /* session of the publisher; for a will without mod */
+    struct inbox_ref ref; /* session of the publisher; for a will without attach_seq */
     /* from `receive`, or the id of the will; INBOX_E_INVALID when it is finished */
     uint64_t exchange;
     uint64_t group;    /* identifies the shared subscription */
     struct str member; /* not empty; opaque here */
     /* a former member that can never get the message any more, so it is replaced; empty: none */
-    struct str gone;
+    struct str gone_member;
 };
 /* The reply has the chosen member. */
 void inbox_command_assign(struct buf *out, const struct inbox_assign *a);
@@ -216,7 +216,7 @@ void inbox_command_assign(struct buf *out, const struct inbox_assign *a);
  * reply.is_present. */
 void inbox_command_release(struct buf *out, const struct inbox_ref *ref, uint16_t packet_id);
 
-/* Ends a session on request of an administrator. mod 0: for any owner. incarnation 0: for any
+/* Ends a session on request of an administrator. attach_seq 0: for any owner. incarnation 0: for any
  * incarnation. */
 void inbox_command_delete(struct buf *out, const struct inbox_ref *ref);
 
@@ -231,7 +231,7 @@ struct inbox_reply {
     bool is_present;      /* attach: Session Present; release: the packet identifier was known */
     bool has_wills;       /* attach: wills of former connections are still being published */
     uint64_t incarnation; /* attach */
-    uint64_t mod;
+    uint64_t attach_seq;
     uint64_t acked; /* attach, commit */
     /* the seq of the next new message; there may be messages to fetch between acked and next */
     uint64_t next;
@@ -271,7 +271,7 @@ enum inbox_effect_kind {
      * until then */
     INBOX_EFFECT_WILL,
     INBOX_EFFECT_GONE, /* a session has ended: remove its routes */
-    /* to the owner: another connection has taken this session; mod is the new one */
+    /* to the owner: another connection has taken this session; attach_seq is the new one */
     INBOX_EFFECT_TAKEN,
 };
 
@@ -281,7 +281,7 @@ struct inbox_effect {
     struct str tenant;
     struct str client; /* all except PUSH */
     uint64_t incarnation;
-    uint64_t mod;
+    uint64_t attach_seq;
     uint64_t next; /* MORE */
     /* GONE: end of the session, by the same clock as the incarnations of its routes */
     uint64_t hlc;
@@ -294,7 +294,7 @@ must_use bool inbox_effect_decode(struct str bytes, struct inbox_effect *out);
 
 struct inbox_push {
     struct str client;
-    uint64_t incarnation, mod;
+    uint64_t incarnation, attach_seq;
     /* For QoS 0: the number in the QoS 0 queue, when older messages wait there; 0: not stored. */
     uint64_t seq;
     uint8_t qos, options;
@@ -311,7 +311,7 @@ must_use bool inbox_effect_filter(struct str *rest, struct inbox_sub *out);
 void inbox_query_fetch(struct buf *out, const struct inbox_ref *ref, bool is_qos0, uint64_t seq,
                        uint32_t row_max, uint32_t byte_max);
 struct inbox_fetched {
-    struct inbox_push head; /* client, incarnation and mod are not set */
+    struct inbox_push head; /* client, incarnation and attach_seq are not set */
     struct str message;     /* empty when `shared` is set */
     struct str shared;      /* id of a shared message; inbox_query_shared returns the message */
 };
@@ -330,7 +330,7 @@ must_use bool inbox_reply_shared(struct str reply, struct str *out_message);
 /* Describes a session. */
 struct inbox_state {
     uint8_t outcome;
-    uint64_t incarnation, mod, created_hlc, detached_hlc; /* detached_hlc 0: attached */
+    uint64_t incarnation, attach_seq, created_hlc, detached_hlc; /* detached_hlc 0: attached */
     uint64_t acked, next, qos0_acked, qos0_next, bytes;
     uint32_t expiry_sec, limit, sub_count, received_count, will_delay_sec;
     bool has_will, qos0_drop_oldest;

@@ -116,7 +116,7 @@ struct inbox_session {
     /* for each filter: varint length, filter, options, varint sub id (inbox_subs_encoded) */
     char *subs;
     struct inbox_subs_index *subs_index; /* not replicated; NULL: few filters */
-    uint64_t incarnation, mod;
+    uint64_t incarnation, attach_seq;
     uint64_t token; /* of the last attach */
     uint64_t created_hlc, detached_hlc;
     /* while detached: all messages below this seq were sent to the client; 0: unknown */
@@ -169,7 +169,7 @@ enum inbox_tag {
     INBOX_T_TENANT = 1,
     INBOX_T_CLIENT,
     INBOX_T_INCARNATION,
-    INBOX_T_MOD,
+    INBOX_T_ATTACH_SEQ,
     INBOX_T_FLAGS,
     INBOX_T_EXPIRY,
     INBOX_T_LIMIT,
@@ -270,10 +270,10 @@ void inbox_put_str(struct buf *b, uint32_t tag, struct str v); /* omitted when e
 void inbox_put_owner(struct buf *b, const struct inbox_owner *o);
 must_use bool inbox_fields_owner(const struct inbox_fields *f, struct inbox_owner *out);
 
-/* An element of a LIST: tenant, client, incarnation and mod. For a will, mod is its id. */
+/* An element of a LIST: tenant, client, incarnation and attach_seq. For a will, attach_seq is its id. */
 struct inbox_element {
     struct str tenant, client;
-    uint64_t incarnation, mod;
+    uint64_t incarnation, attach_seq;
     bool is_will;
 };
 void inbox_element_put(struct buf *b, const struct inbox_element *e);

@@ -179,7 +179,7 @@ static void add_to_push(struct insert *insert, struct inbox_session *s, uint64_t
     buf_put_varint(&entry->push_receivers, s->client_len);
     buf_put(&entry->push_receivers, s->client, s->client_len);
     buf_put_varint(&entry->push_receivers, s->incarnation);
-    buf_put_varint(&entry->push_receivers, s->mod);
+    buf_put_varint(&entry->push_receivers, s->attach_seq);
     buf_put_varint(&entry->push_receivers, seq);
     inbox_delivery_options_put(&entry->push_receivers, r->qos, r->options, r->sub_id,
                                r->sub_id_count);

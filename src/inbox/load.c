@@ -53,7 +53,7 @@ static void load_meta(struct inbox_machine *m, struct inbox_session *s,
 {
     struct inbox_owner owner;
     s->incarnation = f->u[INBOX_T_INCARNATION];
-    s->mod = f->u[INBOX_T_MOD];
+    s->attach_seq = f->u[INBOX_T_ATTACH_SEQ];
     s->expiry_sec = (uint32_t)f->u[INBOX_T_EXPIRY];
     s->limit = (uint32_t)f->u[INBOX_T_LIMIT];
     s->byte_max = f->u[INBOX_T_BYTE_MAX];
@@ -342,7 +342,7 @@ static uint64_t hash_live(const struct inbox_live *l)
 static uint64_t hash_session(const struct inbox_session *s)
 {
     uint64_t h = hash_str(inbox_session_client(s), hash_str(inbox_session_tenant(s), STATE_SEED));
-    const uint64_t v[] = {s->incarnation, s->mod,           s->created_hlc,      s->detached_hlc,
+    const uint64_t v[] = {s->incarnation, s->attach_seq,    s->created_hlc,      s->detached_hlc,
                           s->acked,       s->next,          s->qos0_acked,       s->qos0_next,
                           s->byte_max,    s->exchange_next, s->expiry_sec,       s->limit,
                           s->window,      s->sub_count,     s->qos0_drop_oldest, s->sent,
@@ -408,7 +408,7 @@ static void check_session(const struct inbox_session *s, struct inbox_stat *coun
     must(bytes == (l != NULL ? l->bytes : 0));
     must(l == NULL || l->seen_count <= INBOX_DEDUP_MAX);
     bool is_due = usec_min(inbox_session_will_ms(s), inbox_session_end_ms(s)) != USEC_NEVER;
-    must(is_due == (s->due.place != 0)); /* 3 */
+    must(is_due == (s->due.position != 0)); /* 3 */
     counted->sessions++;
     counted->attached += s->owner_entry != NULL;
     counted->subs += s->sub_count;

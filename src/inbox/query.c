@@ -191,7 +191,7 @@ static void query_attached(struct inbox_machine *m, const struct inbox_fields *f
     if (s != NULL && s->owner_entry != NULL && s->token == f->u[INBOX_T_TOKEN] &&
         inbox_fields_owner(f, &o) && uuid_eq(&s->owner_entry->owner.node, &o.node) &&
         s->owner_entry->owner.epoch == o.epoch && s->owner_entry->owner.shard == o.shard) {
-        inbox_attach_reply_put(m, reply, s, s->mod > 1, &(struct inbox_owner){.epoch = 0});
+        inbox_attach_reply_put(m, reply, s, s->attach_seq > 1, &(struct inbox_owner){.epoch = 0});
         return;
     }
     codec_record_begin(reply, INBOX_K_REPLY, INBOX_VERSION);
@@ -205,7 +205,7 @@ static void query_attached(struct inbox_machine *m, const struct inbox_fields *f
 static void put_session_element(struct buf *out, const struct inbox_session *s)
 {
     inbox_element_put(out, &(struct inbox_element){inbox_session_tenant(s), inbox_session_client(s),
-                                                   s->incarnation, s->mod, false});
+                                                   s->incarnation, s->attach_seq, false});
 }
 
 /* Completes a list command with the elements in m->value. Writes nothing when there are none. */
@@ -306,13 +306,13 @@ uint64_t inbox_tick(void *arg, uint64_t hlc, struct buf *out_command)
     for (size_t i = 0; i < m->due.count && i < 4 * DUE_MAX && count < DUE_MAX; i++) {
         if (m->due.slot[i].at <= now) {
             put_session_element(&m->value,
-                                container_of(m->due.slot[i].x, struct inbox_session, due));
+                                container_of(m->due.slot[i].node, struct inbox_session, due));
             count++;
         }
     }
     for (size_t i = 0; i < m->retry.count && i < 4 * DUE_MAX && count < 2 * DUE_MAX; i++) {
         const struct inbox_pending_will *w =
-            container_of(m->retry.slot[i].x, struct inbox_pending_will, retry);
+            container_of(m->retry.slot[i].node, struct inbox_pending_will, retry);
         if (w->retry.at > now)
             continue;
         inbox_element_put(&m->value,

@@ -89,7 +89,7 @@ void inbox_notify_backlog(struct inbox_apply_ctx *st, const struct inbox_session
     inbox_put_str(v, INBOX_T_TENANT, inbox_session_tenant(s));
     inbox_put_str(v, INBOX_T_CLIENT, inbox_session_client(s));
     inbox_put_u64(v, INBOX_T_INCARNATION, s->incarnation);
-    inbox_put_u64(v, INBOX_T_MOD, s->mod);
+    inbox_put_u64(v, INBOX_T_ATTACH_SEQ, s->attach_seq);
     inbox_put_u64(v, INBOX_T_NEXT, s->next);
     range_out_effect(st->out, buf_str(v));
 }
@@ -556,10 +556,10 @@ static void assign_will(struct inbox_apply_ctx *st, const struct inbox_fields *f
         inbox_pending_will_write(st, w);
 }
 
-/* Stores which member of a shared subscription gets an inbound QoS 2 message, or a will (mod 0). */
+/* Stores which member of a shared subscription gets an inbound QoS 2 message, or a will (attach_seq 0). */
 void inbox_apply_assign(struct inbox_apply_ctx *st, const struct inbox_fields *f)
 {
-    if (f->u[INBOX_T_MOD] == 0) {
+    if (f->u[INBOX_T_ATTACH_SEQ] == 0) {
         assign_will(st, f);
         return;
     }

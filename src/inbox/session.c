@@ -294,7 +294,7 @@ void inbox_session_write(struct inbox_apply_ctx *st, const struct inbox_session 
     v->n = 0;
     codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
     inbox_put_u64(v, INBOX_T_INCARNATION, s->incarnation);
-    inbox_put_u64(v, INBOX_T_MOD, s->mod);
+    inbox_put_u64(v, INBOX_T_ATTACH_SEQ, s->attach_seq);
     inbox_put_u64(v, INBOX_T_EXPIRY, s->expiry_sec);
     inbox_put_u64(v, INBOX_T_LIMIT, s->limit);
     inbox_put_u64(v, INBOX_T_BYTE_MAX, s->byte_max);
@@ -481,7 +481,7 @@ static void notify_ended(struct inbox_apply_ctx *st, const struct inbox_session 
     inbox_put_str(v, INBOX_T_TENANT, inbox_session_tenant(s));
     inbox_put_str(v, INBOX_T_CLIENT, inbox_session_client(s));
     inbox_put_u64(v, INBOX_T_INCARNATION, s->incarnation);
-    inbox_put_u64(v, INBOX_T_MOD, s->mod);
+    inbox_put_u64(v, INBOX_T_ATTACH_SEQ, s->attach_seq);
     inbox_put_u64(v, INBOX_T_HLC, st->in->hlc);
     inbox_put_str(v, INBOX_T_LIST, inbox_subs_encoded(s));
     range_out_effect(st->out, buf_str(v));

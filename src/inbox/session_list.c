@@ -12,7 +12,7 @@
 void inbox_state_put(struct buf *v, const struct inbox_session *s)
 {
     inbox_put_u64(v, INBOX_T_INCARNATION, s->incarnation);
-    inbox_put_u64(v, INBOX_T_MOD, s->mod);
+    inbox_put_u64(v, INBOX_T_ATTACH_SEQ, s->attach_seq);
     inbox_put_u64(v, INBOX_T_CREATED, s->created_hlc);
     inbox_put_u64(v, INBOX_T_HLC, s->detached_hlc);
     inbox_put_u64(v, INBOX_T_ACKED, s->acked);
@@ -37,7 +37,7 @@ void inbox_state_put(struct buf *v, const struct inbox_session *s)
 bool inbox_state_decode(const struct inbox_fields *f, struct inbox_state *out)
 {
     out->incarnation = f->u[INBOX_T_INCARNATION];
-    out->mod = f->u[INBOX_T_MOD];
+    out->attach_seq = f->u[INBOX_T_ATTACH_SEQ];
     out->created_hlc = f->u[INBOX_T_CREATED];
     out->detached_hlc = f->u[INBOX_T_HLC];
     out->acked = f->u[INBOX_T_ACKED];

@@ -112,7 +112,7 @@ static void write_copies(struct split *split, struct range_out *out)
     mem_free(split->copied);
 }
 
-/* Callback of map_cut. Moves the owner, tenant and statistics of a session that belongs to the
+/* Callback of map_split. Moves the owner, tenant and statistics of a session that belongs to the
  * right half, and returns true for it. */
 static bool move_session(void *arg, void *item)
 {
@@ -200,8 +200,8 @@ void *inbox_split(void *arg, const struct range_bounds *left, const struct range
                           .bucket = (uint8_t)nul[1]};
     inbox_machine_set_bounds(split.left, left);
     inbox_machine_set_bounds(split.right, right);
-    map_cut(&m->sessions, &split.right->sessions, move_session, &split);
-    heap_cut(&m->due, &split.right->due, due_goes_right, &split);
+    map_split(&m->sessions, &split.right->sessions, move_session, &split);
+    heap_split(&m->due, &split.right->due, due_goes_right, &split);
     move_shared(&split);
     move_wills(&split);
     write_copies(&split, out);

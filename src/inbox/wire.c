@@ -80,7 +80,7 @@ void inbox_element_put(struct buf *b, const struct inbox_element *e)
     buf_put_sized(b, e->tenant);
     buf_put_sized(b, e->client);
     buf_put_varint(b, e->incarnation);
-    buf_put_varint(b, e->mod);
+    buf_put_varint(b, e->attach_seq);
     buf_put_u8(b, e->is_will);
 }
 
@@ -91,7 +91,7 @@ bool inbox_element_next(struct codec_cursor *c, struct inbox_element *out)
     out->tenant = codec_cursor_sized(c);
     out->client = codec_cursor_sized(c);
     out->incarnation = codec_cursor_varint(c);
-    out->mod = codec_cursor_varint(c);
+    out->attach_seq = codec_cursor_varint(c);
     out->is_will = codec_cursor_u8(c) != 0;
     return !c->bad;
 }
@@ -181,7 +181,7 @@ static void put_ref(struct buf *out, const struct inbox_ref *r)
     inbox_put_str(out, INBOX_T_TENANT, r->tenant);
     inbox_put_str(out, INBOX_T_CLIENT, r->client);
     inbox_put_u64(out, INBOX_T_INCARNATION, r->incarnation);
-    inbox_put_u64(out, INBOX_T_MOD, r->mod);
+    inbox_put_u64(out, INBOX_T_ATTACH_SEQ, r->attach_seq);
 }
 
 void inbox_command_attach(struct buf *out, const struct inbox_attach *a)
@@ -239,7 +239,8 @@ void inbox_command_insert(struct buf *out)
     command_begin(out, INBOX_K_INSERT);
 }
 
-struct inbox_opened inbox_command_insert_message(struct buf *out, const struct inbox_message *m)
+struct inbox_message_offsets inbox_command_insert_message(struct buf *out,
+                                                          const struct inbox_message *m)
 {
     size_t fields = codec_record_open(out, INBOX_T_MESSAGE);
     inbox_put_str(out, INBOX_T_TENANT, m->tenant);
@@ -247,10 +248,10 @@ struct inbox_opened inbox_command_insert_message(struct buf *out, const struct i
     inbox_put_u64(out, INBOX_T_EXCHANGE, m->exchange);
     inbox_put_u64(out, INBOX_T_FLOOR, m->floor);
     inbox_put_u64(out, INBOX_T_FLAGS, m->is_for_connected ? INBOX_FLAG_FOR_CONNECTED : 0);
-    return (struct inbox_opened){fields, codec_record_open(out, INBOX_T_MESSAGE)};
+    return (struct inbox_message_offsets){fields, codec_record_open(out, INBOX_T_MESSAGE)};
 }
 
-void inbox_command_insert_message_end(struct buf *out, struct inbox_opened at)
+void inbox_command_insert_message_end(struct buf *out, struct inbox_message_offsets at)
 {
     codec_record_close(out, at.bytes);
     codec_record_close(out, at.fields);
@@ -340,7 +341,7 @@ void inbox_command_assign(struct buf *out, const struct inbox_assign *a)
     inbox_put_u64(out, INBOX_T_EXCHANGE, a->exchange);
     inbox_put_u64(out, INBOX_T_GROUP, a->group);
     inbox_put_str(out, INBOX_T_MEMBER, a->member);
-    inbox_put_str(out, INBOX_T_GONE, a->gone);
+    inbox_put_str(out, INBOX_T_GONE, a->gone_member);
 }
 
 void inbox_command_release(struct buf *out, const struct inbox_ref *ref, uint16_t packet_id)
@@ -380,7 +381,7 @@ bool inbox_reply_decode(struct str bytes, struct inbox_reply *out)
     out->is_present = (f.u[INBOX_T_FLAGS] & INBOX_FLAG_PRESENT) != 0;
     out->has_wills = (f.u[INBOX_T_FLAGS] & INBOX_FLAG_WILLS) != 0;
     out->incarnation = f.u[INBOX_T_INCARNATION];
-    out->mod = f.u[INBOX_T_MOD];
+    out->attach_seq = f.u[INBOX_T_ATTACH_SEQ];
     out->acked = f.u[INBOX_T_ACKED];
     out->next = f.u[INBOX_T_NEXT];
     out->qos0_acked = f.u[INBOX_T_QOS0_ACKED];
@@ -426,7 +427,7 @@ bool inbox_effect_decode(struct str bytes, struct inbox_effect *out)
 {
     struct inbox_fields f;
     uint8_t kind;
-    *out = (struct inbox_effect){.mod = 0};
+    *out = (struct inbox_effect){.attach_seq = 0};
     if (!inbox_record_decode(bytes, &kind, &f) || kind != INBOX_K_EFFECT ||
         f.u[INBOX_T_OUTCOME] < INBOX_EFFECT_PUSH || f.u[INBOX_T_OUTCOME] > INBOX_EFFECT_TAKEN ||
         !inbox_fields_owner(&f, &out->owner))
@@ -435,7 +436,7 @@ bool inbox_effect_decode(struct str bytes, struct inbox_effect *out)
     out->tenant = f.s[INBOX_T_TENANT];
     out->client = f.s[INBOX_T_CLIENT];
     out->incarnation = f.u[INBOX_T_INCARNATION];
-    out->mod = f.u[INBOX_T_MOD];
+    out->attach_seq = f.u[INBOX_T_ATTACH_SEQ];
     out->next = f.u[INBOX_T_NEXT];
     out->will_id = f.u[INBOX_T_WILL_ID];
     out->hlc = f.u[INBOX_T_HLC];
@@ -451,7 +452,7 @@ bool inbox_effect_push(struct str *rest, struct inbox_push *out)
         return false;
     out->client = codec_cursor_sized(&c);
     out->incarnation = codec_cursor_varint(&c);
-    out->mod = codec_cursor_varint(&c);
+    out->attach_seq = codec_cursor_varint(&c);
     out->seq = codec_cursor_varint(&c);
     bool is_valid = inbox_delivery_options_decode(&c, out);
     return advance(rest, &c) && is_valid;

@@ -62,7 +62,7 @@ static void put_rows(struct kv_replica *r, const struct range_out *out)
     for (size_t i = 0; i < out->row_count; i++) {
         struct range_write w = range_out_row(out, i);
         r->size.written_bytes += w.key.n + (w.is_del ? 0 : w.value.n);
-        uint64_t space = kv_parts_at(&r->parts, w.key);
+        uint64_t space = kv_space_map_lookup(&r->spaces, w.key);
         if (w.is_del)
             engine_batch_del(rows, space, w.key);
         else if (w.is_new)
@@ -113,7 +113,7 @@ static void apply_commands(struct kv_replica *r, const struct raft_entry *entry,
     while (range_command_next(c, &in.command)) {
         range_out_reset(out);
         ops->apply(r->machine, &in, out);
-        if (!range_has_rows(&r->range, out))
+        if (!range_contains_rows(&r->range, out))
             refuse_rows(r, &in, out);
         put_rows(r, out);
         struct kv_batch *b = batch_at(proposal, &at, in.sub);

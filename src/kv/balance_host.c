@@ -46,7 +46,7 @@ static void add_nodes(struct kv_loop *l, struct view *v)
             .is_live = is_live,
             .is_draining = admin_state == CLUSTER_ADMIN_DRAIN ||
                            (m->flags & (CLUSTER_FLAG_DRAINING | CLUSTER_FLAG_STORAGE_FAILED |
-                                        CLUSTER_FLAG_APART)),
+                                        CLUSTER_FLAG_INDIRECT)),
             .is_removed = admin_state == CLUSTER_ADMIN_REMOVE,
             .dead_usec = cluster_is_lost(l->cluster_view, m) ? USEC_NEVER
                          : !is_live && now > m->since        ? now - m->since
@@ -91,7 +91,7 @@ static void add_local(struct kv_loop *l, struct kv_store *s, struct view *v, boo
         struct range_descriptor d;
         bool is_leader = r->is_leader_announced && kv_replica_is_leader(r);
         if (r->home->store != s || r->life.is_closed ||
-            can_take_command != (is_leader && !r->command.ask))
+            can_take_command != (is_leader && !r->command.request))
             continue;
         kv_range_directory_describe(r, &d);
         if (!is_leader)
@@ -242,7 +242,7 @@ static void balance_store(struct kv_loop *l, struct kv_store *s)
             .node_count = v.node_count,
             .range = v.range,
             .range_count = v.range_count,
-            .mine_count = v.led_count,
+            .led_count = v.led_count,
             .known_usec = kv_loop_now(l) - l->balance.joined_at,
         };
         kv_rule_of(l, s, &view.rule);

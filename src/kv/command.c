@@ -48,7 +48,7 @@ static size_t build_members(const struct kv_replica *r, const struct kv_wire_com
 /* Keeps the request as the running command. kv_command_finish_if_done answers it later. */
 static void set_running(struct kv_replica *r, struct kv_request *req)
 {
-    r->command.ask = req;
+    r->command.request = req;
     list_del(&req->link);
 }
 
@@ -185,7 +185,7 @@ void kv_command_run(struct kv_replica *r, struct kv_request *req)
         kv_cut_run(r, req);
     else if (cmd->kind == KV_CMD_RESTORE)
         kv_restore_run(r, req);
-    else if (r->command.ask || r->command.entry)
+    else if (r->command.request || r->command.entry)
         kv_replica_answer(r, req, OUTCOME_E_CONFLICT);
     else if (cmd->kind == KV_CMD_CONFIG || cmd->kind == KV_CMD_RECOVER)
         run_config(r, req, cmd->kind == KV_CMD_RECOVER);
@@ -203,7 +203,7 @@ void kv_command_run(struct kv_replica *r, struct kv_request *req)
 static bool poll_command(struct kv_replica *r, enum outcome *out)
 {
     struct raft_status st = raft_status_get(&r->raft);
-    struct kv_request *req = r->command.ask;
+    struct kv_request *req = r->command.request;
     if (req->command.kind == KV_CMD_CUT || req->command.kind == KV_CMD_RESTORE)
         return kv_copy_poll(r, out);
     if (req->command.kind == KV_CMD_FREEZE)
@@ -241,10 +241,10 @@ static bool poll_command(struct kv_replica *r, enum outcome *out)
 void kv_command_finish_if_done(struct kv_replica *r)
 {
     enum outcome status = OUTCOME_E_UNKNOWN;
-    struct kv_request *req = r->command.ask;
+    struct kv_request *req = r->command.request;
     if (!req || (!r->life.is_closed && !poll_command(r, &status)))
         return;
-    r->command.ask = NULL;
+    r->command.request = NULL;
     r->command.pending_split = NULL;
     kv_replica_answer(r, req, status);
 }

@@ -3,7 +3,7 @@
  * kv_client/copy.c sends the commands, and cut.c and restore.c carry them out. */
 #pragma once
 
-#include "kv_client/order.h"
+#include "kv_client/copy_command.h"
 #include "kv_client/request.h"
 #include "range/command.h"
 

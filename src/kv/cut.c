@@ -98,7 +98,7 @@ static void create_cut(struct kv_replica *r, uint64_t id)
     kv_home_flush(r->home); /* the view must not contain later entries of this turn */
     c->id = id;
     c->home = r->home;
-    c->spans = kv_spans_all(&r->parts, &r->range.bounds);
+    c->spans = kv_spans_all(&r->spaces, &r->range.bounds);
     c->view.loop = r->loop;
     c->view.done = c->view.drop = on_view;
     net_timer_init(&c->expiry_timer, on_cut_expired, r);
@@ -294,7 +294,7 @@ static bool cut_resume(struct kv_replica *r, uint64_t id)
 /* Proposes the marker for a command of a backup. Returns false if the replica cannot do so now. */
 static bool start_marker_command(struct kv_replica *r, const struct kv_copy_command *cmd)
 {
-    if (!r->is_leader_announced || r->command.ask || r->command.entry)
+    if (!r->is_leader_announced || r->command.request || r->command.entry)
         return false;
     if (cmd->op == KV_COPY_CUT)
         return cut_begin(r, cmd->id);
@@ -318,7 +318,7 @@ void kv_cut_run(struct kv_replica *r, struct kv_request *req)
         kv_request_done(r->loop->net, req, OUTCOME_E_CONFLICT);
     else {
         r->copying.op = cmd.op;
-        r->command.ask = req;
+        r->command.request = req;
         list_del(&req->link);
     }
 }
@@ -346,7 +346,7 @@ static bool cut_poll(struct kv_replica *r, enum kv_copy_op op, enum outcome *out
 /* True if the running command of a backup or restore has ended; *out is then its outcome. */
 bool kv_copy_poll(struct kv_replica *r, enum outcome *out)
 {
-    const struct kv_request *req = r->command.ask;
+    const struct kv_request *req = r->command.request;
     if (req->command.kind == KV_CMD_CUT)
         return cut_poll(r, r->copying.op, out);
     *out = OUTCOME_OK;

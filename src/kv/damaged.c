@@ -36,7 +36,7 @@ void kv_damaged_put(struct kv_home *h, const struct kv_replica_init *init)
     struct damaged *damaged = mem_new(sizeof *damaged);
     damaged->tag = kv_tag(h->store, init->range_id);
     damaged->init = *init;
-    damaged->init.parts = kv_space_map_dup(&init->parts);
+    damaged->init.spaces = kv_space_map_dup(&init->spaces);
     damaged->init.config = damaged->config = init->config ? raft_config_dup(init->config) : NULL;
     if (init->range) {
         damaged->range = *init->range;
@@ -50,7 +50,7 @@ void kv_damaged_put(struct kv_home *h, const struct kv_replica_init *init)
 static void damaged_free(struct damaged *damaged)
 {
     list_del(&damaged->link);
-    kv_parts_free(&damaged->init.parts);
+    kv_space_map_free(&damaged->init.spaces);
     mem_free(damaged->config);
     if (damaged->init.range)
         range_deinit(&damaged->range);

@@ -387,9 +387,9 @@ enum kv_disk kv_disk_get(const struct kv *kv)
         const struct engine_state *state = kv->store[i]->state;
         if (state && engine_state_is_full(state))
             return KV_DISK_FULL;
-        is_busy |= state && engine_state_stall(state) >= 100;
+        is_busy |= state && engine_state_backpressure(state) >= 100;
     }
-    return is_busy ? KV_DISK_BUSY : KV_DISK_GOOD;
+    return is_busy ? KV_DISK_BUSY : KV_DISK_OK;
 }
 
 void kv_stats_get(const struct kv *kv, struct kv_stats *out)

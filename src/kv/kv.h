@@ -229,7 +229,7 @@ struct kv_range_status {
     uint64_t log_bytes;
     struct kv_member member[KV_MEMBER_MAX];
     unsigned member_count;
-    unsigned voters_ruled;  /* number of voters that the rules ask for */
+    unsigned voters_configured; /* number of voters that the rules ask for */
     unsigned voters_wanted; /* the same, limited by the number of usable nodes */
     struct str reason; /* why the range is not healthy, as text for operators; empty: healthy */
 };
@@ -244,7 +244,7 @@ void kv_status(struct kv_client *c, kv_status_cb *cb, void *arg);
 bool kv_is_ready(const struct kv *kv);
 
 enum kv_disk {
-    KV_DISK_GOOD,
+    KV_DISK_OK,
     KV_DISK_BUSY, /* the queue of pending writes is full */
     KV_DISK_FULL, /* no space left: new proposals are refused until there is some */
 };
@@ -294,7 +294,7 @@ size_t kv_balancer_log_read(const struct kv *kv, struct kv_balancer_entry out[KV
 enum kv_rule_outcome {
     KV_RULE_E_UNKNOWN = 1, /* no balancer has this name */
     KV_RULE_E_BAD,         /* the rules are refused; out_why contains the reason */
-    KV_RULE_E_ALONE,       /* this node has no cluster that could store rules */
+    KV_RULE_E_NO_CLUSTER,  /* this node has no cluster that could store rules */
 };
 #define KV_RULE_WHY_MAX 240
 
@@ -313,6 +313,6 @@ must_use int kv_rule_reset(struct kv_client *c, struct str balancer);
 /* The names of the balancers in the order in which they run; NULL after the last one. */
 const char *kv_balancer_at(size_t i);
 /* True if an operator has disabled balancer i for this store. */
-bool kv_balancer_is_halted(struct kv_client *c, size_t i);
+bool kv_balancer_is_disabled(struct kv_client *c, size_t i);
 /* Accepts a balancer's name and the names of BifroMQ's class or factory. */
 bool kv_balancer_is_known(struct str name);

@@ -162,7 +162,7 @@ void kv_load_begin(struct kv_replica *r, void (*done)(struct kv_replica *r))
     r->home->store->conf.ops->reset(r->machine, b);
     j->replica = r;
     j->done = done;
-    j->spans = kv_spans_all(&r->parts, b);
+    j->spans = kv_spans_all(&r->spaces, b);
     j->view.loop = r->loop;
     j->view.done = on_view;
     j->view.drop = on_view_dropped;

@@ -318,7 +318,7 @@ static void flush_calls(struct kv_loop *l)
 {
     kv_client_host_send(l->kv->clients, l->index);
     for (struct list *x; (x = list_pop_front(&l->turn.proposing));)
-        kv_propose_gathered(container_of(x, struct kv_replica, proposals.link));
+        kv_propose_flush(container_of(x, struct kv_replica, proposals.link));
 }
 
 /* Submits the row writes first, so that the scans of queries see them. */

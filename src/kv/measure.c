@@ -172,7 +172,7 @@ static void measure_done(struct net_worker_job *job)
     struct measure *m = container_of(job, struct measure, job);
     struct kv_replica *r = m->replica;
     bool is_range_unchanged = !r->life.is_closed && r->is_ready &&
-                              r->parts.space == m->spans.at[0].space &&
+                              r->spaces.space == m->spans.at[0].space &&
                               r->range.version.boundary == m->boundary;
     if (!is_range_unchanged || job->is_cancelled || m->result < 0)
         measure_free(m);
@@ -211,7 +211,7 @@ void kv_measure_if_due(struct kv_replica *r, usec_t now)
     m->replica = r;
     m->boundary = r->range.version.boundary;
     m->stride = m->next_sample_at = STRIDE_BYTES;
-    m->spans = kv_spans_all(&r->parts, b);
+    m->spans = kv_spans_all(&r->spaces, b);
     r->life.ref_count++;
     r->size.at = now;
     r->size.written_bytes = 0;

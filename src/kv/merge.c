@@ -38,8 +38,8 @@
  * invalid. */
 static bool decode_merge_request(struct str s, struct range_command *out)
 {
-    struct kv_wire_order wire;
-    if (kv_wire_order_decode(s, &wire) != 0)
+    struct kv_wire_merge_request wire;
+    if (kv_wire_merge_request_decode(s, &wire) != 0)
         return false;
     out->serial = wire.serial;
     out->other = wire.id;
@@ -168,8 +168,8 @@ static void send_merge_request(struct kv_replica *r, bool is_freeze)
     struct buf encoded = {0};
     struct merge_request *request = mem_new(sizeof *request);
     *request = (struct merge_request){r->home, r->tag, m->serial, is_freeze};
-    struct kv_wire_order wire = {m->serial, r->range_id, range_version_pack(m->version)};
-    kv_wire_order_encode(&wire, &encoded);
+    struct kv_wire_merge_request wire = {m->serial, r->range_id, range_version_pack(m->version)};
+    kv_wire_merge_request_encode(&wire, &encoded);
     struct kv_command cmd = {
         .kind = is_freeze ? KV_CMD_FREEZE : KV_CMD_THAW,
         .id = {m->mergee.epoch, m->mergee.id},
@@ -222,8 +222,9 @@ static bool has_contact_to_all(const struct kv_replica *r)
     const struct raft_config *c = raft_config_get(&r->raft);
     for (size_t i = 0; i < c->count && !r->raft.is_quiet; i++) {
         struct raft_peer p;
-        if (c->member[i].id != r->id && (!raft_peer_get(&r->raft, c->member[i].id, &p) ||
-                                         kv_loop_now(r->loop) > usec_add(p.contact, CONTACT_USEC)))
+        if (c->member[i].id != r->id &&
+            (!raft_peer_get(&r->raft, c->member[i].id, &p) ||
+             kv_loop_now(r->loop) > usec_add(p.contact_at, CONTACT_USEC)))
             return false;
     }
     return true;
@@ -304,7 +305,7 @@ struct kv_handoff {
     uint64_t mergee_tag, last_index, last_term; /* last valid entry of the mergee's log */
     bool is_found; /* the mergee is on this node, and has filled in the following fields */
     uint64_t group, id;
-    struct kv_parts spaces;
+    struct kv_space_map spaces;
     struct range_bounds bounds; /* owned if is_found */
     struct raft_config *config;
 };
@@ -313,7 +314,7 @@ void kv_handoff_free(struct kv_handoff *h)
 {
     if (!h)
         return;
-    kv_parts_free(&h->spaces);
+    kv_space_map_free(&h->spaces);
     if (h->is_found)
         range_bounds_free(&h->bounds);
     mem_free(h->config);
@@ -412,7 +413,7 @@ void kv_merge_hand_off(struct kv_replica *r)
     h->group = r->group;
     h->id = r->id;
     h->bounds = range_bounds_dup(&r->range.bounds);
-    h->spaces = kv_space_map_dup(&r->parts);
+    h->spaces = kv_space_map_dup(&r->spaces);
     r->merge.is_absorbed = true;
     kv_meta_tombstone_all(r->home, r->tag);
     kv_replica_close(r, false);
@@ -475,7 +476,7 @@ void kv_merge_apply(struct kv_replica *r)
     must(h != NULL);
     r->merge.absorbed = NULL;
     r->applied.is_meta_dirty = r->is_route_dirty = true;
-    kv_space_map_merge(&r->parts, h->bounds.start, &h->spaces);
+    kv_space_map_merge(&r->spaces, h->bounds.start, &h->spaces);
     delete_mergee_metadata(r, h);
     kv_handoff_free(h);
     kv_load_begin(r, NULL);
@@ -509,8 +510,9 @@ static bool is_needed_for_merge(const struct kv_replica *r, const struct kv_rout
  * when the leader was last heard. */
 static bool has_recent_leader(const struct kv_replica *r)
 {
-    return r->raft.leader != 0 && (r->raft.is_quiet || r->raft.leader == r->id ||
-                                   kv_loop_now(r->loop) < usec_add(r->raft.contact, ORPHAN_USEC));
+    return r->raft.leader != 0 &&
+           (r->raft.is_quiet || r->raft.leader == r->id ||
+            kv_loop_now(r->loop) < usec_add(r->raft.contact_at, ORPHAN_USEC));
 }
 
 /* True if another range owns this replica's keys. */

@@ -30,12 +30,12 @@ static void fill_replica_record(const struct kv_replica *r, struct kv_wire_repli
         .store = str_of(r->home->store->name),
         .id = r->range_id,
         .replica = r->id,
-        .space = r->parts.space,
+        .space = r->spaces.space,
         .snapshot_index = r->snapshot.index,
         .is_from_split = r->life.is_from_split,
         .config = STR(""),
         .range = STR(""),
-        .parts = STR(""),
+        .spaces = STR(""),
     };
 }
 
@@ -51,8 +51,8 @@ void kv_meta_put(struct kv_replica *r, struct engine_batch *b)
     range_encode(&r->range, &range);
     w.config = buf_str(&config);
     w.range = buf_str(&range);
-    kv_parts_encode(&r->parts, &spaces);
-    w.parts = buf_str(&spaces);
+    kv_space_map_encode(&r->spaces, &spaces);
+    w.spaces = buf_str(&spaces);
     kv_wire_replica_encode(&w, &row);
     kv_wire_key_encode(KV_WIRE_KEY_REPLICA, r->group, key);
     engine_batch_put_meta(b, str_view(key, sizeof key), buf_str(&row));
@@ -114,7 +114,7 @@ void kv_meta_del(struct kv_replica *r, struct engine_batch *b)
     engine_batch_put_meta(b, str_view(key, sizeof key), buf_str(&id));
     buf_deinit(&id);
     if (r->has_range)
-        kv_spans_drop(&r->parts, &r->range.bounds, b);
+        kv_spans_drop(&r->spaces, &r->range.bounds, b);
 }
 
 /* Blocks all replica ids of a merged range, in memory only. */
@@ -194,7 +194,7 @@ void kv_meta_create_store(struct kv_home *h, uint64_t epoch)
                                    .range = &range};
 
     range_init(&range, init.range_id);
-    init.parts.space = engine_state_space(h->store->state);
+    init.spaces.space = engine_state_new_space(h->store->state);
     struct kv_replica *r = create_at_index_one(h, &init);
     range_deinit(&range);
     mem_free(config);
@@ -222,7 +222,7 @@ struct kv_replica *kv_meta_create_empty(struct kv_home *h, struct range_id id, u
 
 /* Writes the metadata of a split's right half into the same batch as the left half's changes. */
 void kv_meta_put_right(struct kv_replica *left, const struct range *right,
-                       const struct kv_parts *spaces, uint64_t group)
+                       const struct kv_space_map *spaces, uint64_t group)
 {
     struct kv_replica r = {.home = left->home,
                            .loop = left->loop,
@@ -230,7 +230,7 @@ void kv_meta_put_right(struct kv_replica *left, const struct range *right,
                            .range = *right,
                            .group = group,
                            .id = left->id,
-                           .parts = *spaces,
+                           .spaces = *spaces,
                            .applied.config = left->applied.config,
                            .applied.index = 1,
                            .applied.term = 1,
@@ -241,8 +241,8 @@ void kv_meta_put_right(struct kv_replica *left, const struct range *right,
 
 /* The right half already exists here, because its leader asked for it. Deletes what the split wrote
  * for it. */
-void kv_meta_drop_right(const struct kv_replica *r, uint64_t group, const struct kv_parts *spaces,
-                        const struct range_bounds *bounds)
+void kv_meta_drop_right(const struct kv_replica *r, uint64_t group,
+                        const struct kv_space_map *spaces, const struct range_bounds *bounds)
 {
     struct kv_home *h = r->home;
     struct engine_batch *rows = kv_home_batch(h);
@@ -251,12 +251,12 @@ void kv_meta_drop_right(const struct kv_replica *r, uint64_t group, const struct
     engine_batch_del_meta(rows, str_view(key, sizeof key));
     kv_wire_key_encode(KV_WIRE_KEY_APPLIED, group, key);
     engine_batch_del_meta(rows, str_view(key, sizeof key));
-    if (r->parts.space != spaces->space)
+    if (r->spaces.space != spaces->space)
         kv_spans_drop(spaces, bounds, rows);
 }
 
 /* The same for a right half that must not exist here again. */
-void kv_meta_wipe_right(struct kv_home *h, uint64_t group, const struct kv_parts *spaces,
+void kv_meta_wipe_right(struct kv_home *h, uint64_t group, const struct kv_space_map *spaces,
                         const struct range_bounds *bounds)
 {
     struct kv_replica none = {.home = h};
@@ -348,7 +348,7 @@ static bool load_row(void *arg, struct str key, struct str value)
 static bool load_blocking(struct kv_replica *r, int *out_error)
 {
     const struct range_machine_ops *ops = r->home->store->conf.ops;
-    struct kv_spans s = kv_spans_all(&r->parts, &r->range.bounds);
+    struct kv_spans s = kv_spans_all(&r->spaces, &r->range.bounds);
     int e = 0;
     ops->reset(r->machine, &r->range.bounds);
     for (size_t i = 0; i < s.count && e == 0; i++) {
@@ -402,11 +402,11 @@ static int read_config_entries(struct kv *kv, uint64_t group, uint64_t from, uin
     struct buf bytes = {0};
     int e = 0;
     while (from <= last && e == 0) {
-        struct engine_log_want want = {.group = group,
-                                       .from = from,
-                                       .count_max = countof(part),
-                                       .bytes_max = 1u << 20,
-                                       .may_wait = true};
+        struct engine_log_read_request want = {.group = group,
+                                               .from = from,
+                                               .count_max = countof(part),
+                                               .bytes_max = 1u << 20,
+                                               .may_wait = true};
         size_t n = 0;
         bytes.n = 0;
         e = engine_log_read(kv->log, &want, &bytes, part, &n);
@@ -451,8 +451,8 @@ static int open_replica(struct kv_home *h, struct kv_replica_init *init,
         return e < 0 ? err_trace(e) : -EBADMSG;
     }
     read_term_runs(kv, init->group, &boot, &run);
-    boot.later = configs.entry;
-    boot.later_count = configs.count;
+    boot.config_entry = configs.entry;
+    boot.config_entry_count = configs.count;
     struct kv_replica *r = kv_replica_new(h, init, &boot);
     r->life.is_from_split = init->is_from_split;
     r->log.bytes = g->bytes;
@@ -475,7 +475,7 @@ void kv_meta_destroy(struct kv_home *h, const struct kv_replica_init *init, bool
                            .tag = kv_tag(h->store, init->range_id),
                            .group = init->group,
                            .id = init->id,
-                           .parts = init->parts,
+                           .spaces = init->spaces,
                            .has_range = init->range != NULL};
     if (init->range)
         r.range = *init->range;
@@ -513,7 +513,7 @@ void kv_meta_close_unreadable(struct kv_replica *r, int error)
                                    .id = r->id,
                                    .range_id = r->range_id,
                                    .range = &r->range,
-                                   .parts = r->parts,
+                                   .spaces = r->spaces,
                                    .config = raft_config_get(&r->raft)};
     char why[80];
     snprintf(why, sizeof why, "its rows cannot be read, error %d; --verify-data names the file",
@@ -588,13 +588,13 @@ static int open_group(struct kv_store *s, struct engine_log_group *g,
         range.hlc = row->applied.hlc;
         init.applied = row->applied.index;
         init.applied_term = row->applied.term;
-        init.parts = kv_parts_decode(w.space, w.parts);
+        init.spaces = kv_space_map_decode(w.space, w.spaces);
         init.snapshot_index = w.snapshot_index;
         init.is_from_split = w.is_from_split;
     } else if (meta->is_first_replica && g->floor_index == 1) {
         range_init(&range, meta->id);
         init.applied = init.applied_term = 1;
-        init.parts.space = engine_state_space(s->state);
+        init.spaces.space = engine_state_new_space(s->state);
         has_row = true;
     } else if (g->floor_index > 0)
         why = "its rows are missing";
@@ -619,7 +619,7 @@ static int open_group(struct kv_store *s, struct engine_log_group *g,
         e = open_replica(h, &init, g);
     if (has_row)
         range_deinit(&range);
-    kv_parts_free(&init.parts);
+    kv_space_map_free(&init.spaces);
     mem_free(config);
     return e;
 }
@@ -637,7 +637,7 @@ static int open_without_group(struct kv_store *s, struct stored_replica *row)
                                    .id = w.replica,
                                    .range_id = w.id,
                                    .range = &range,
-                                   .parts = kv_parts_decode(w.space, w.parts),
+                                   .spaces = kv_space_map_decode(w.space, w.spaces),
                                    .is_from_split = true};
     int e = 0;
     struct raft_config *config = raft_config_decode(w.config);
@@ -648,7 +648,7 @@ static int open_without_group(struct kv_store *s, struct stored_replica *row)
     if (has_group)
         engine_log_group_deinit(&g);
     if (existing)
-        kv_meta_drop_right(existing, row->group, &init.parts, &range.bounds);
+        kv_meta_drop_right(existing, row->group, &init.spaces, &range.bounds);
     else if (!has_group && w.is_from_split && row->applied.index == 1 && config &&
              !kv_meta_has_tombstone(h, kv_tag(s, w.id), w.replica)) {
         struct kv_replica *r = create_at_index_one(h, &init);
@@ -664,7 +664,7 @@ static int open_without_group(struct kv_store *s, struct stored_replica *row)
         kv_meta_destroy(h, &init, false, "its log is missing"); /* left over from a deletion */
     }
     range_deinit(&range);
-    kv_parts_free(&init.parts);
+    kv_space_map_free(&init.spaces);
     mem_free(config);
     return e;
 }

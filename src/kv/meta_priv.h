@@ -35,10 +35,10 @@ void kv_meta_close_unreadable(struct kv_replica *r, int error);
 
 /* The right half of a split. */
 void kv_meta_put_right(struct kv_replica *left, const struct range *right,
-                       const struct kv_parts *spaces, uint64_t group);
-void kv_meta_drop_right(const struct kv_replica *r, uint64_t group, const struct kv_parts *spaces,
-                        const struct range_bounds *b);
-void kv_meta_wipe_right(struct kv_home *h, uint64_t group, const struct kv_parts *spaces,
+                       const struct kv_space_map *spaces, uint64_t group);
+void kv_meta_drop_right(const struct kv_replica *r, uint64_t group,
+                        const struct kv_space_map *spaces, const struct range_bounds *b);
+void kv_meta_wipe_right(struct kv_home *h, uint64_t group, const struct kv_space_map *spaces,
                         const struct range_bounds *b);
 struct kv_replica *kv_meta_create_right(struct kv_home *h, struct kv_replica_init *init);
 

@@ -50,7 +50,7 @@ static struct kv_entry *entry_with_room(struct kv_replica *r, size_t bytes)
 }
 
 /* Copies a client's batch into the next log entry, or refuses it at once. */
-void kv_propose_take(struct kv_replica *r, struct kv_batch *b)
+void kv_propose_batch(struct kv_replica *r, struct kv_batch *b)
 {
     enum outcome refusal = OUTCOME_OK;
     if (r->life.is_closed || !r->has_range)
@@ -63,7 +63,7 @@ void kv_propose_take(struct kv_replica *r, struct kv_batch *b)
         refusal = OUTCOME_E_FULL; /* until the range is thawed or merged */
     else if (r->proposals.queued_bytes > r->loop->kv->conf.limits.pending_bytes_max ||
              engine_log_admit(r->loop->kv->log) != 0 ||
-             engine_state_stall(r->home->store->state) >= 100)
+             engine_state_backpressure(r->home->store->state) >= 100)
         refusal = OUTCOME_E_FULL; /* the caller retries, so the rate adapts to the disk */
     else if (!kv_sequence_accept(r, &b->sequence))
         refusal = OUTCOME_E_LOST;
@@ -169,7 +169,7 @@ void kv_propose_on_appended(struct kv_replica *r, const struct raft_out *out)
 
 /* At the end of the turn: starts the new reads, and proposes queued entries up to IN_FLIGHT_MAX. If
  * raft refuses one, all entries behind it fail too. */
-void kv_propose_gathered(struct kv_replica *r)
+void kv_propose_flush(struct kv_replica *r)
 {
     if (!r->life.is_closed)
         kv_read_request_index(r);

@@ -53,7 +53,8 @@ void kv_range_directory_members(const struct kv_replica *r, struct range_descrip
             continue;
         o->lag = r->raft.log.last > p.match ? r->raft.log.last - p.match : 0;
         /* Sleeping members are not asked; node_heartbeat.c wakes the range if one fails. */
-        o->silent_ms = now > p.contact && !r->raft.is_quiet ? (now - p.contact) / USEC_MSEC : 0;
+        o->silent_ms =
+            now > p.contact_at && !r->raft.is_quiet ? (now - p.contact_at) / USEC_MSEC : 0;
         /* Only a member that accepts entries directly counts as up to date. */
         o->is_current = p.state == RAFT_PEER_REPLICATE && o->silent_ms < SILENT_MS;
     }

@@ -50,7 +50,7 @@ static void queue_scan(struct kv_replica *r, struct kv_request *req, const struc
     if (!b->is_open && (to.n == 0 || str_cmp(b->end, to) < 0))
         to = b->end;
     struct pending_read *p = pending_new(req, &h->scans.reads);
-    p->spans = kv_spans_of(&r->parts, str_max(scan->from, b->start), to);
+    p->spans = kv_spans_of(&r->spaces, str_max(scan->from, b->start), to);
     p->row_max = scan->row_max > 0 ? scan->row_max : UINT32_MAX;
     p->byte_max = scan->byte_max > 0 ? scan->byte_max : UINT32_MAX;
     if (list_empty(&h->scans.link))

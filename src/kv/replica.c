@@ -115,11 +115,11 @@ struct fetch_job {
 static void fetch_work(struct net_worker_job *job)
 {
     struct fetch_job *f = container_of(job, struct fetch_job, job);
-    struct engine_log_want want = {.group = f->replica->group,
-                                   .from = f->want.first,
-                                   .count_max = countof(f->entry),
-                                   .bytes_max = f->want.bytes_max,
-                                   .may_wait = true};
+    struct engine_log_read_request want = {.group = f->replica->group,
+                                           .from = f->want.first,
+                                           .count_max = countof(f->entry),
+                                           .bytes_max = f->want.bytes_max,
+                                           .may_wait = true};
     uint64_t span = f->want.last - f->want.first + 1;
     if (want.count_max > span)
         want.count_max = span;
@@ -422,7 +422,7 @@ struct kv_replica *kv_replica_new(struct kv_home *home, const struct kv_replica_
     r->tag = kv_tag(home->store, init->range_id);
     r->group = init->group;
     r->id = init->id;
-    r->parts = kv_space_map_dup(&init->parts);
+    r->spaces = kv_space_map_dup(&init->spaces);
     r->applied.index = r->applied.durable = init->applied;
     r->applied.term = init->applied_term;
     r->snapshot.index = init->snapshot_index;
@@ -588,7 +588,7 @@ void kv_replica_reap(struct kv_replica *r)
     buf_deinit(&r->size.middle);
     buf_deinit(&r->size.hotspot);
     kv_sequence_reset(r);
-    kv_parts_free(&r->parts);
+    kv_space_map_free(&r->spaces);
     if (r->has_range)
         range_deinit(&r->range);
     mem_free(r);

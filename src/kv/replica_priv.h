@@ -67,7 +67,7 @@ struct kv_senders {
 
 /* The running command of an operator or balancer. */
 struct kv_running_command {
-    struct kv_request *ask;
+    struct kv_request *request;
     uint64_t index;               /* log index to wait for; SPLIT, MERGE: old boundary version */
     uint64_t serial;              /* FREEZE: the merge */
     struct kv_entry *entry;       /* its log entry, until that is applied, refused or lost */
@@ -102,7 +102,7 @@ struct kv_replica {
     struct range_id range_id;
     struct range range; /* when has_range */
     bool has_range;
-    struct kv_parts parts;
+    struct kv_space_map spaces;
     struct kv_time time;
     struct raft raft;
     struct net_timer timer;   /* of raft */
@@ -173,7 +173,7 @@ struct kv_replica {
 /* replica.c */
 struct kv_replica_init {
     uint64_t group, id;
-    struct kv_parts parts; /* owned by the caller */
+    struct kv_space_map spaces; /* owned by the caller */
     struct range_id range_id;
     const struct range *range;        /* NULL: a snapshot will bring it */
     const struct raft_config *config; /* configuration at `applied`; NULL: none */
@@ -196,13 +196,13 @@ void kv_replica_set_ready(struct kv_replica *r, bool is_ready);
 
 /* propose.c */
 void kv_propose_init(struct kv_replica *r);
-void kv_propose_take(struct kv_replica *r, struct kv_batch *b); /* ends with kv_batch_done */
+void kv_propose_batch(struct kv_replica *r, struct kv_batch *b); /* ends with kv_batch_done */
 /* Proposes an entry of its own. r->command.entry points to it until it has ended. */
 void kv_propose_command(struct kv_replica *r, struct str payload);
 void kv_propose_tick_soon(struct kv_replica *r); /* lets the machine propose commands */
 void kv_propose_soon(struct kv_replica *r);      /* at the end of the turn */
 void kv_propose_soon_if_queued(struct kv_replica *r);
-void kv_propose_gathered(struct kv_replica *r);
+void kv_propose_flush(struct kv_replica *r);
 void kv_propose_on_appended(struct kv_replica *r,
                             const struct raft_out *out); /* by the last step */
 void kv_propose_fail_queued(struct kv_replica *r, enum outcome status);

@@ -14,9 +14,9 @@ static void drop_all_rows(struct kv_replica *r)
 {
     struct kv_home *h = r->home;
     kv_home_flush(h); /* rows that were written before must not follow their deletion */
-    kv_spans_drop(&r->parts, &r->range.bounds, kv_home_batch(h));
-    kv_parts_free(&r->parts);
-    r->parts.space = engine_state_space_bulk(h->store->state);
+    kv_spans_drop(&r->spaces, &r->range.bounds, kv_home_batch(h));
+    kv_space_map_free(&r->spaces);
+    r->spaces.space = engine_state_new_bulk_space(h->store->state);
     r->applied.is_meta_dirty = true;
 }
 
@@ -26,7 +26,7 @@ static void put_rows(struct kv_replica *r, struct range_command *c)
     while (range_command_next(c, &rows))
         while (kv_client_row_next(&rows, &key, &value))
             if (range_bounds_has(&r->range.bounds, key)) { /* the leader has checked this */
-                engine_batch_put(kv_home_batch(r->home), r->parts.space, key, value);
+                engine_batch_put(kv_home_batch(r->home), r->spaces.space, key, value);
                 r->size.written_bytes += key.n + value.n;
             }
 }
@@ -64,13 +64,14 @@ static enum outcome check_command(const struct kv_replica *r, const struct kv_co
     if (cmd->op == KV_COPY_BEGIN && r->range.frozen != 0 &&
         !range_serial_is_restore(r->range.frozen))
         return OUTCOME_E_CONFLICT; /* a merge */
-    if (!r->is_leader_announced || r->command.ask || r->command.entry ||
+    if (!r->is_leader_announced || r->command.request || r->command.entry ||
         r->range.merge.state != RANGE_MERGE_NONE || (cmd->op == KV_COPY_ROWS && !is_this_restore) ||
         (cmd->op == KV_COPY_END && !is_this_restore && r->range.frozen != 0))
         return OUTCOME_E_CONFLICT;
     if (cmd->op == KV_COPY_ROWS && !are_rows_in_bounds(r, cmd->data))
         return OUTCOME_E_VERSION;
-    if (engine_log_admit(r->loop->kv->log) != 0 || engine_state_stall(r->home->store->state) >= 100)
+    if (engine_log_admit(r->loop->kv->log) != 0 ||
+        engine_state_backpressure(r->home->store->state) >= 100)
         return OUTCOME_E_FULL;
     return OUTCOME_OK;
 }
@@ -106,7 +107,7 @@ void kv_restore_run(struct kv_replica *r, struct kv_request *req)
         return;
     }
     r->copying.restore_count_before = r->copying.restore_count;
-    r->command.ask = req;
+    r->command.request = req;
     list_del(&req->link);
     propose_restore_command(r, &cmd);
 }

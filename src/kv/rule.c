@@ -69,7 +69,7 @@ const char *kv_balancer_at(size_t i)
     return i < BALANCE_KIND_COUNT ? balance_name((enum balance_kind)i) : NULL;
 }
 
-bool kv_balancer_is_halted(struct kv_client *c, size_t i)
+bool kv_balancer_is_disabled(struct kv_client *c, size_t i)
 {
     struct kv_home *h = kv_home_of(c);
     struct balance_rule r;
@@ -107,7 +107,7 @@ int kv_rule_put(struct kv_client *c, struct str balancer, struct str rules,
     if (k == BALANCE_KIND_COUNT)
         return KV_RULE_E_UNKNOWN;
     if (!h->loop->cluster_view)
-        return KV_RULE_E_ALONE;
+        return KV_RULE_E_NO_CLUSTER;
     kv_rule_of(h->loop, h->store, &r);
     if (balance_rule_put(&r, k, rules, out_why) != 0)
         return KV_RULE_E_BAD;
@@ -137,7 +137,7 @@ int kv_rule_reset(struct kv_client *c, struct str balancer)
     if (k == BALANCE_KIND_COUNT)
         return KV_RULE_E_UNKNOWN;
     if (!h->loop->cluster_view)
-        return KV_RULE_E_ALONE;
+        return KV_RULE_E_NO_CLUSTER;
     cluster_row_del(h->loop->cluster_view, CLUSTER_SPACE_BALANCER_RULE, key_of(h->store, k, key));
     return 0;
 }

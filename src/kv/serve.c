@@ -6,7 +6,7 @@ static void dispatch_batch(struct kv_loop *l, struct kv_batch *b)
 {
     struct kv_replica *r = kv_replica_find(l, b->tag);
     if (r)
-        kv_propose_take(r, b);
+        kv_propose_batch(r, b);
     else
         kv_batch_done(l->net, b, OUTCOME_E_NO_RANGE);
 }

@@ -267,7 +267,7 @@ static void receiver_switch(struct kv_snapshot_receiver *s)
     kv_apply_fail_proposals(r, s->index, OUTCOME_E_UNKNOWN);
     if (r->has_range) {
         kv_replica_set_ready(r, false);
-        kv_spans_drop(&r->parts, &r->range.bounds, b);
+        kv_spans_drop(&r->spaces, &r->range.bounds, b);
         range_deinit(&r->range);
     } else
         r->machine = r->home->store->conf.ops->new (r->home->store->conf.machine_conf);
@@ -275,8 +275,8 @@ static void receiver_switch(struct kv_snapshot_receiver *s)
     r->range = s->range;
     s->has_range = false;
     r->has_range = true;
-    kv_parts_free(&r->parts);
-    r->parts.space = s->space;
+    kv_space_map_free(&r->spaces);
+    r->spaces.space = s->space;
     kv_apply_drop_deferred(r); /* these entries are older than the snapshot */
     mem_free(r->applied.config);
     r->applied.config = raft_config_dup(s->config);
@@ -386,7 +386,7 @@ static struct kv_snapshot_receiver *receiver_new(struct kv_replica *r, const str
     s->replica = r;
     s->index = m->index;
     s->term = m->log_term;
-    s->space = engine_state_space_bulk(r->home->store->state);
+    s->space = engine_state_new_bulk_space(r->home->store->state);
     net_timer_init(&s->expiry_timer, on_expired, s);
     r->snapshot.receiver = s;
     r->life.ref_count++;

@@ -294,7 +294,7 @@ static void record_view_state(struct kv_state_job *view)
     s->term = r->applied.term;
     s->config = raft_config_dup(r->applied.config);
     range_encode(&r->range, &s->range);
-    s->spans = kv_spans_all(&r->parts, &r->range.bounds);
+    s->spans = kv_spans_all(&r->spaces, &r->range.bounds);
 }
 
 static struct cluster_stream *open_stream(struct kv_snapshot_sender *s,

@@ -7,7 +7,7 @@
 #include "kv/kv_priv.h"
 #include "kv/span_priv.h"
 
-void kv_parts_free(struct kv_parts *map)
+void kv_space_map_free(struct kv_space_map *map)
 {
     for (size_t i = 0; i < map->count; i++)
         buf_deinit(&map->more[i].from);
@@ -16,7 +16,7 @@ void kv_parts_free(struct kv_parts *map)
 }
 
 /* Appends a space that starts at `from`, unless it is the same as the last one. */
-static void add_space(struct kv_parts *map, uint64_t space, struct str from)
+static void add_space(struct kv_space_map *map, uint64_t space, struct str from)
 {
     uint64_t last = map->count > 0 ? map->more[map->count - 1].space : map->space;
     if (last == space)
@@ -27,16 +27,16 @@ static void add_space(struct kv_parts *map, uint64_t space, struct str from)
     buf_put_str(&map->more[map->count++].from, from);
 }
 
-struct kv_parts kv_space_map_dup(const struct kv_parts *map)
+struct kv_space_map kv_space_map_dup(const struct kv_space_map *map)
 {
-    struct kv_parts out = {.space = map->space};
+    struct kv_space_map out = {.space = map->space};
     for (size_t i = 0; i < map->count; i++)
         add_space(&out, map->more[i].space, buf_str(&map->more[i].from));
     return out;
 }
 
 /* Returns the engine's space that stores the row with this key. */
-uint64_t kv_parts_at(const struct kv_parts *map, struct str key)
+uint64_t kv_space_map_lookup(const struct kv_space_map *map, struct str key)
 {
     uint64_t space = map->space;
     for (size_t i = 0; i < map->count && str_cmp(buf_str(&map->more[i].from), key) <= 0; i++)
@@ -45,9 +45,9 @@ uint64_t kv_parts_at(const struct kv_parts *map, struct str key)
 }
 
 /* Leaves the keys before `key` in map, and returns the map of the other keys. */
-struct kv_parts kv_space_map_split(struct kv_parts *map, struct str key)
+struct kv_space_map kv_space_map_split(struct kv_space_map *map, struct str key)
 {
-    struct kv_parts right = {.space = kv_parts_at(map, key)};
+    struct kv_space_map right = {.space = kv_space_map_lookup(map, key)};
     size_t keep = 0;
     while (keep < map->count && str_cmp(buf_str(&map->more[keep].from), key) < 0)
         keep++;
@@ -58,14 +58,14 @@ struct kv_parts kv_space_map_split(struct kv_parts *map, struct str key)
     return right;
 }
 
-void kv_space_map_merge(struct kv_parts *map, struct str key, const struct kv_parts *right)
+void kv_space_map_merge(struct kv_space_map *map, struct str key, const struct kv_space_map *right)
 {
     add_space(map, right->space, key);
     for (size_t i = 0; i < right->count; i++)
         add_space(map, right->more[i].space, buf_str(&right->more[i].from));
 }
 
-void kv_parts_encode(const struct kv_parts *map, struct buf *out)
+void kv_space_map_encode(const struct kv_space_map *map, struct buf *out)
 {
     for (size_t i = 0; i < map->count; i++) {
         buf_put_varint(out, map->more[i].space);
@@ -73,10 +73,10 @@ void kv_parts_encode(const struct kv_parts *map, struct buf *out)
     }
 }
 
-struct kv_parts kv_parts_decode(uint64_t space, struct str s)
+struct kv_space_map kv_space_map_decode(uint64_t space, struct str s)
 {
     struct codec_cursor c = codec_cursor_of(s);
-    struct kv_parts out = {.space = space};
+    struct kv_space_map out = {.space = space};
     while (codec_cursor_left(&c) > 0) {
         uint64_t next = codec_cursor_varint(&c);
         struct str from = codec_cursor_sized(&c);
@@ -101,7 +101,7 @@ static void span_add(struct kv_spans *s, uint64_t space, struct str from, struct
 
 /* Divides the keys [from, to) into one span for each space that stores some of them. An empty `to`
  * means no end. */
-struct kv_spans kv_spans_of(const struct kv_parts *map, struct str from, struct str to)
+struct kv_spans kv_spans_of(const struct kv_space_map *map, struct str from, struct str to)
 {
     struct kv_spans s = {0};
     uint64_t space = map->space;
@@ -119,13 +119,13 @@ struct kv_spans kv_spans_of(const struct kv_parts *map, struct str from, struct 
     return s;
 }
 
-struct kv_spans kv_spans_all(const struct kv_parts *map, const struct range_bounds *b)
+struct kv_spans kv_spans_all(const struct kv_space_map *map, const struct range_bounds *b)
 {
     return kv_spans_of(map, b->start, b->is_open ? STR("") : b->end);
 }
 
 /* Adds the deletion of all rows within the bounds to the batch. */
-void kv_spans_drop(const struct kv_parts *map, const struct range_bounds *b,
+void kv_spans_drop(const struct kv_space_map *map, const struct range_bounds *b,
                    struct engine_batch *out)
 {
     struct kv_spans s = kv_spans_all(map, b);

@@ -14,7 +14,7 @@ struct kv_space_start {
     struct buf from; /* first key in this space */
 };
 /* Maps each key of a range to the engine's space (a separate set of keys) that stores its row. */
-struct kv_parts {
+struct kv_space_map {
     uint64_t space;       /* holds the rows from the start of the range */
     struct kv_space_start *more; /* further spaces with their first keys, in order; usually none */
     size_t count;
@@ -27,19 +27,19 @@ struct kv_spans {
     struct kv_span *at;
     size_t count; /* at least one */
 };
-void kv_parts_free(struct kv_parts *p);
-struct kv_parts kv_space_map_dup(const struct kv_parts *p);
-uint64_t kv_parts_at(const struct kv_parts *p, struct str key);
+void kv_space_map_free(struct kv_space_map *p);
+struct kv_space_map kv_space_map_dup(const struct kv_space_map *p);
+uint64_t kv_space_map_lookup(const struct kv_space_map *p, struct str key);
 /* Splits p at key and returns the right half. */
-struct kv_parts kv_space_map_split(struct kv_parts *p, struct str key);
+struct kv_space_map kv_space_map_split(struct kv_space_map *p, struct str key);
 /* Appends `right`, which starts at key. */
-void kv_space_map_merge(struct kv_parts *p, struct str key, const struct kv_parts *right);
+void kv_space_map_merge(struct kv_space_map *p, struct str key, const struct kv_space_map *right);
 /* Writes all spaces but the first one. */
-void kv_parts_encode(const struct kv_parts *p, struct buf *out);
-struct kv_parts kv_parts_decode(uint64_t space, struct str s);
-struct kv_spans kv_spans_of(const struct kv_parts *p, struct str from, struct str to);
-struct kv_spans kv_spans_all(const struct kv_parts *p, const struct range_bounds *b);
-void kv_spans_drop(const struct kv_parts *p, const struct range_bounds *b,
+void kv_space_map_encode(const struct kv_space_map *p, struct buf *out);
+struct kv_space_map kv_space_map_decode(uint64_t space, struct str s);
+struct kv_spans kv_spans_of(const struct kv_space_map *p, struct str from, struct str to);
+struct kv_spans kv_spans_all(const struct kv_space_map *p, const struct range_bounds *b);
+void kv_spans_drop(const struct kv_space_map *p, const struct range_bounds *b,
                    struct engine_batch *out);
 void kv_spans_free(struct kv_spans *s);
 /* Calls engine_state_scan for one span. The caller sets row, arg and limits. Its row callback may

@@ -148,7 +148,7 @@ static void right_half_free(struct right_half *half)
 {
     if (half->init.machine)
         half->home->store->conf.ops->free(half->init.machine);
-    kv_parts_free(&half->init.parts);
+    kv_space_map_free(&half->init.spaces);
     range_deinit(&half->range);
     mem_free(half->config);
     mem_free(half);
@@ -163,9 +163,9 @@ static void on_right_half(struct net_loop *here, struct net_message *message)
         kv_replica_find(half->home->loop, kv_tag(half->home->store, half->range.id));
     if (!existing &&
         kv_meta_has_tombstone(half->home, kv_tag(half->home->store, half->range.id), half->init.id))
-        kv_meta_wipe_right(half->home, half->init.group, &half->init.parts, &half->range.bounds);
+        kv_meta_wipe_right(half->home, half->init.group, &half->init.spaces, &half->range.bounds);
     else if (existing)
-        kv_meta_drop_right(existing, half->init.group, &half->init.parts, &half->range.bounds);
+        kv_meta_drop_right(existing, half->init.group, &half->init.spaces, &half->range.bounds);
     else {
         struct kv_replica *r = kv_meta_create_right(half->home, &half->init);
         r->life.should_campaign = half->is_leader;
@@ -191,24 +191,24 @@ static void on_split_dropped(struct kv_state_job *job)
 }
 
 /* Copies the rows that both halves need. Earlier writes were already submitted to the engine. */
-static void write_copies(struct kv_replica *r, const struct kv_parts *right,
+static void write_copies(struct kv_replica *r, const struct kv_space_map *right,
                          const struct range_out *out)
 {
     struct engine_batch *copies = engine_batch_new();
     for (size_t i = 0; i < out->row_count; i++) {
         struct range_write w = range_out_row(out, i);
         if (w.is_copy)
-            engine_batch_copy(copies, kv_parts_at(&r->parts, w.value), w.value,
-                              kv_parts_at(right, w.key), w.key);
+            engine_batch_copy(copies, kv_space_map_lookup(&r->spaces, w.value), w.value,
+                              kv_space_map_lookup(right, w.key), w.key);
         else
-            engine_batch_del(kv_home_batch(r->home), kv_parts_at(&r->parts, w.key), w.key);
+            engine_batch_del(kv_home_batch(r->home), kv_space_map_lookup(&r->spaces, w.key), w.key);
     }
     engine_state_copy(r->home->store->state, copies);
 }
 
 /* Returns the right half of the machine. NULL: both machines must be loaded. */
 static void *split_machine(struct kv_replica *r, const struct range *right,
-                           const struct kv_parts *spaces)
+                           const struct kv_space_map *spaces)
 {
     const struct range_machine_ops *ops = r->home->store->conf.ops;
     struct range_out *out = &r->loop->step.machine_out;
@@ -234,7 +234,7 @@ void kv_split_apply(struct kv_replica *r, const struct range *right)
     struct kv_store *s = r->home->store;
     struct right_half *half = mem_new(sizeof *half);
     uint64_t group = kv_meta_group_next(kv);
-    struct kv_parts spaces = kv_space_map_split(&r->parts, right->bounds.start);
+    struct kv_space_map spaces = kv_space_map_split(&r->spaces, right->bounds.start);
     kv_meta_put_right(r, right, &spaces, group);
     half->home = &s->home[kv_shard(s, right->id) % kv->loop_count];
     half->range = *right;
@@ -246,7 +246,7 @@ void kv_split_apply(struct kv_replica *r, const struct range *right)
                                           .range_id = right->id,
                                           .range = &half->range,
                                           .config = half->config,
-                                          .parts = spaces,
+                                          .spaces = spaces,
                                           .machine = split_machine(r, right, &spaces)};
     half->from = r->loop;
     half->durable.loop = r->loop;

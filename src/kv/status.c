@@ -101,7 +101,7 @@ static unsigned voters_wanted(const struct kv_loop *l, const struct item *item)
                                 cluster_is_live(l->cluster_view, &c->uuid, 0) &&
                                 !(c->flags & (CLUSTER_FLAG_DRAINING | CLUSTER_FLAG_STORAGE_FAILED));
     }
-    return balance_voters(item->voters_configured, candidates);
+    return balance_odd_voter_count(item->voters_configured, candidates);
 }
 
 /* Sets the reason why a range is not healthy. Only the most important reason is reported. */
@@ -151,7 +151,7 @@ static void item_set_descriptor(const struct kv_loop *l, struct item *item,
         .bytes = d->bytes,
         .log_bytes = d->log_bytes,
         .member_count = d->member_count,
-        .voters_ruled = item->voters_configured,
+        .voters_configured = item->voters_configured,
     };
     for (unsigned i = 0; i < d->member_count; i++)
         item->status.member[i] = (struct kv_member){

@@ -22,7 +22,7 @@ enum { FLAG_FIRST_REPLICA = 1, FLAG_FROM_SPLIT = 2 };
 
 /* --- merging ranges */
 
-void kv_wire_order_encode(const struct kv_wire_order *req, struct buf *out)
+void kv_wire_merge_request_encode(const struct kv_wire_merge_request *req, struct buf *out)
 {
     buf_put_u64(out, req->serial);
     buf_put_u64(out, req->id.epoch);
@@ -30,7 +30,7 @@ void kv_wire_order_encode(const struct kv_wire_order *req, struct buf *out)
     buf_put_u64(out, req->version);
 }
 
-int kv_wire_order_decode(struct str s, struct kv_wire_order *out)
+int kv_wire_merge_request_decode(struct str s, struct kv_wire_merge_request *out)
 {
     struct codec_cursor c = codec_cursor_of(s);
     out->serial = codec_cursor_u64(&c);
@@ -123,7 +123,7 @@ int kv_wire_ensure_decode(struct str s, struct kv_wire_ensure *out)
     struct codec_cursor c;
     struct codec_field f;
     *out = (struct kv_wire_ensure){.bounds = range_bounds_all()};
-    if (!codec_record_is(s, KIND_ENSURE, &c) ||
+    if (!codec_record_expect(s, KIND_ENSURE, &c) ||
         !codec_layout_get(c, ensure_layout, countof(ensure_layout), out))
         return KV_WIRE_E_BAD;
     while (codec_record_next(&c, &f))
@@ -145,7 +145,7 @@ static const struct codec_layout replica_layout[] = {
     CODEC_LAYOUT(struct kv_wire_replica, 7, snapshot_index),
     CODEC_LAYOUT(struct kv_wire_replica, 8, config),
     CODEC_LAYOUT(struct kv_wire_replica, 9, range),
-    CODEC_LAYOUT(struct kv_wire_replica, 10, parts),
+    CODEC_LAYOUT(struct kv_wire_replica, 10, spaces),
 };
 
 void kv_wire_replica_encode(const struct kv_wire_replica *r, struct buf *out)
@@ -162,8 +162,8 @@ int kv_wire_replica_decode(struct str s, struct kv_wire_replica *out)
     struct codec_cursor c;
     struct codec_field f;
     *out = (struct kv_wire_replica){
-        .store = STR(""), .config = STR(""), .range = STR(""), .parts = STR("")};
-    if (!codec_record_is(s, KIND_REPLICA, &c) ||
+        .store = STR(""), .config = STR(""), .range = STR(""), .spaces = STR("")};
+    if (!codec_record_expect(s, KIND_REPLICA, &c) ||
         !codec_layout_get(c, replica_layout, countof(replica_layout), out))
         return KV_WIRE_E_BAD;
     while (codec_record_next(&c, &f))

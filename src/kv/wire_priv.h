@@ -12,13 +12,13 @@
 
 /* --- FREEZE and THAW: keys and answers of these commands (merge.c) */
 
-struct kv_wire_order { /* the merger, and the version that it expects of the mergee */
+struct kv_wire_merge_request { /* the merger, and the version that it expects of the mergee */
     uint64_t serial;   /* not 0 */
     struct range_id id;
     uint64_t version;
 };
-void kv_wire_order_encode(const struct kv_wire_order *req, struct buf *out);
-must_use int kv_wire_order_decode(struct str s, struct kv_wire_order *out);
+void kv_wire_merge_request_encode(const struct kv_wire_merge_request *req, struct buf *out);
+must_use int kv_wire_merge_request_decode(struct str s, struct kv_wire_merge_request *out);
 
 struct kv_wire_frozen { /* the mergee's answer: its last state */
     uint64_t serial, version, index, term, hlc;
@@ -76,7 +76,7 @@ struct kv_wire_replica {
     bool is_from_split;
     struct str config; /* raft_config_encode */
     struct str range;  /* range_encode */
-    struct str parts;  /* kv_parts_encode: further spaces */
+    struct str spaces; /* kv_space_map_encode: further spaces */
 };
 void kv_wire_replica_encode(const struct kv_wire_replica *r, struct buf *out);
 must_use int kv_wire_replica_decode(struct str s, struct kv_wire_replica *out);

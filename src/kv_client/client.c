@@ -56,7 +56,7 @@ static void queue_in_order(struct kv_client *c, struct kv_client_batch *b);
  * not known yet. */
 static bool crosses_range_end(const struct kv_client_route *r, const struct kv_client_proposal *p)
 {
-    return p->last.n > 0 && !range_bounds_has(&r->known.bounds, p->last);
+    return p->last.n > 0 && !range_bounds_has(&r->info.bounds, p->last);
 }
 
 /* Closes the open batch of a range and returns it. */
@@ -65,7 +65,7 @@ static struct kv_client_batch *close_open_batch(struct kv_client_route *r)
     struct kv_client_batch *b = r->open_batch;
     r->open_batch = NULL;
     list_del(&r->link);
-    b->sent.tag = r->known.tag;
+    b->sent.tag = r->info.tag;
     return b;
 }
 
@@ -87,14 +87,14 @@ static void add_to_batch(struct kv_client *c, const struct kv_client_proposal *p
     if (unlikely(r && crosses_range_end(r, p))) {
         struct kv_client_batch *b = kv_client_batch_new(c);
         kv_client_batch_add(b, p);
-        b->sent.tag = r->known.tag;
+        b->sent.tag = r->info.tag;
         queue_in_order(c, b);
         return;
     }
     struct kv_client_batch **batch = r ? &r->open_batch : &c->unrouted;
     if (r && r->open_batch &&
         (r->open_batch->sent.boundary !=
-             r->known.version.boundary || /* the range's bounds have changed */
+             r->info.version.boundary || /* the range's bounds have changed */
          r->open_batch->sent.data.n + p->command.n > c->loop->host->conf.limits.batch_bytes_max))
         send_open_batch(c, r);
     if (!*batch) {
@@ -102,7 +102,7 @@ static void add_to_batch(struct kv_client *c, const struct kv_client_proposal *p
         if (order > 0)
             (*batch)->order = order;
         if (r) {
-            (*batch)->sent.boundary = r->known.version.boundary;
+            (*batch)->sent.boundary = r->info.version.boundary;
             list_del(&r->link);
             list_push_back(&c->open_routes, &r->link);
         }
@@ -152,7 +152,7 @@ void kv_client_propose(struct kv_client *c, struct str key, struct str command, 
 /* True if the keys of one command are in several ranges. */
 static bool is_in_several_ranges(const struct kv_client *c, struct str key, struct str last)
 {
-    return last.n > 0 && kv_client_border(c, key, last).n > 0;
+    return last.n > 0 && kv_client_find_boundary(c, key, last).n > 0;
 }
 
 void kv_client_propose_repeatable(struct kv_client *c, const struct kv_proposal *p, kv_reply_cb *cb,
@@ -224,13 +224,13 @@ static void send_remote(struct kv_client *c, struct kv_client_batch *b,
     out->n = 0;
     kv_client_wire_propose_begin(&p, out);
     struct cluster_call call = {
-        .peer = r->known.leader,
+        .peer = r->info.leader,
         .service = CLUSTER_SERVICE_KV,
         .priority = CLUSTER_PRIORITY_CONTROL,
         .shard = r->shard,
         .timeout = timeout_of(c, b->call[b->sent.count - 1].deadline),
         .payload = buf_str(out),
-        .more = p.data,
+        .payload_tail = p.data,
     };
     kv_client_counter_add(&c->loop->count.forward_count, b->sent.count);
     if (cluster_link_call(c->loop->conf.link, &call, on_remote_reply, b, NULL) != 0)
@@ -286,18 +286,18 @@ static bool must_wait(const struct kv_client *c, struct kv_client_route *r)
 static void send_batch(struct kv_client *c, struct kv_client_route *r, struct kv_client_batch *b)
 {
     const struct kv_client_host *h = c->store->host;
-    b->sent.tag = r->known.tag;
+    b->sent.tag = r->info.tag;
     if (must_wait(c, r) || has_late_calls(c, b)) {
         queue_in_order(c, b);
         return;
     }
-    b->peer = r->known.leader;
+    b->peer = r->info.leader;
     b->shard = r->shard;
     b->sent.sequence = r->sequence;
     r->sequence.number++;
     list_push_back(&c->in_flight, &b->in_flight_link);
     kv_client_schedule_tick(c, KV_CLIENT_TICK_USEC);
-    if (!uuid_eq(&r->known.leader, &h->conf.node)) {
+    if (!uuid_eq(&r->info.leader, &h->conf.node)) {
         send_remote(c, b, r);
         return;
     }
@@ -437,19 +437,19 @@ void kv_client_start_sequence(struct kv_client *c, struct kv_client_route *r)
  * for its answer. */
 void kv_client_resend_to_leader(struct kv_client *c, struct kv_client_route *r)
 {
-    if (has_batch_in_flight(c, r->known.tag))
+    if (has_batch_in_flight(c, r->info.tag))
         r->has_failed_batch = true; /* the new leader (or term) starts with the oldest batch */
     else
         kv_client_start_sequence(c, r);
     list_each(&c->in_flight, x)
     {
         struct kv_client_batch *b = container_of(x, struct kv_client_batch, in_flight_link);
-        if (b->sent.tag != r->known.tag || b->is_superseded || uuid_eq(&b->peer, &r->known.leader))
+        if (b->sent.tag != r->info.tag || b->is_superseded || uuid_eq(&b->peer, &r->info.leader))
             continue;
         b->is_superseded = true;
         requeue_calls(c, b, true);
     }
-    resume_after_failure(c, r->known.tag, 0);
+    resume_after_failure(c, r->info.tag, 0);
 }
 
 static void cancel_group_end(struct kv_client *c, uint64_t cancel_group);
@@ -600,7 +600,7 @@ static void take_waiting(struct kv_client *c, struct list *todo)
         list_push_back(todo, x);
 }
 
-/* Ends commands whose keys are now in several ranges with OUTCOME_E_APART, and late ones with
+/* Ends commands whose keys are now in several ranges with OUTCOME_E_CROSS_RANGE, and late ones with
  * OUTCOME_E_LATE. Commands that their callbacks propose take their place, and all other calls of
  * the batch move to the batch that is returned. */
 static struct kv_client_batch *end_changed_commands(struct kv_client *c, struct kv_client_batch *b)
@@ -617,7 +617,7 @@ static struct kv_client_batch *end_changed_commands(struct kv_client *c, struct 
         struct kv_client_proposal p = kv_client_batch_proposal_at(b, i);
         c->replacement.may_have_run = p.may_have_run;
         if (p.cb && is_in_several_ranges(c, p.key, p.last))
-            run_callback(c, &b->call[i], OUTCOME_E_APART, STR(""));
+            run_callback(c, &b->call[i], OUTCOME_E_CROSS_RANGE, STR(""));
         else if (p.cb && has_late && p.must_be_prompt)
             run_callback(c, &b->call[i], OUTCOME_E_LATE, STR(""));
         else if (p.cb)
@@ -686,14 +686,14 @@ static void retry_waiting(struct kv_client *c)
             continue;
         }
         if (!r || must_wait(c, r) || has_crossing_call(b, r)) {
-            b->sent.tag = r ? r->known.tag : 0;
+            b->sent.tag = r ? r->info.tag : 0;
             queue_in_order(c, b);
             continue;
         }
         /* Calls that join an open batch get its position. If they failed, they would then
          * overtake a batch in flight that lies between the two positions. */
         if (r->open_batch && r->open_batch->order != b->order &&
-            has_batch_in_flight(c, r->known.tag))
+            has_batch_in_flight(c, r->info.tag))
             send_open_batch(c, r);
         for (uint32_t i = 0; i < b->sent.count; i++) {
             struct kv_client_proposal p = kv_client_batch_proposal_at(b, i);

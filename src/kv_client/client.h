@@ -56,8 +56,8 @@ struct kv_proposal {
     usec_t deadline;
     uint64_t cancel_group;
     /* Last key of a command for several keys; `key` is the first one. Empty: the command has one
-     * key. All keys must be in one range (kv_client_border). If that range is split in the
-     * meantime, the command ends with OUTCOME_E_APART. Commands that its callback proposes instead
+     * key. All keys must be in one range (kv_client_find_boundary). If that range is split in the
+     * meantime, the command ends with OUTCOME_E_CROSS_RANGE. Commands that its callback proposes instead
      * take its place in the order. */
     struct str last;
     /* The command must not be sent, or sent again, after this process did not run for a while, as
@@ -71,7 +71,7 @@ void kv_client_propose_repeatable(struct kv_client *c, const struct kv_proposal 
 /* A key > `from` and <= `to` at which a range starts, as far as this loop knows. If there are
  * several, returns one in the middle; if there is none, an empty string. Valid until the end of the
  * loop turn. */
-struct str kv_client_border(const struct kv_client *c, struct str from, struct str to);
+struct str kv_client_find_boundary(const struct kv_client *c, struct str from, struct str to);
 
 /* --- queries */
 

@@ -111,7 +111,7 @@ struct kv_client_proposal kv_client_batch_proposal_at(const struct kv_client_bat
 /* --- routes (router.c) */
 
 struct kv_client_route {
-    struct kv_route known;
+    struct kv_route info;
     usec_t back_off_until; /* the leader was unreachable: do not use it until then */
     uint32_t shard;
     struct kv_client_batch *open_batch; /* batch of this turn */

@@ -7,7 +7,7 @@
 #include "kv_client/copy.h"
 
 #include "kv_client/client_priv.h"
-#include "kv_client/order.h"
+#include "kv_client/copy_command.h"
 
 #define RETRY_USEC (50 * USEC_MSEC)    /* interval of repeated commands */
 #define ATTEMPT_USEC (100 * USEC_MSEC) /* pause between two attempts of a cut */
@@ -178,7 +178,7 @@ static uint64_t for_each_range(struct fanout *fanout,
         if (!kv_client_covers_all_keys(c, is_any_route, NULL))
             return 0;
         for (size_t k = 0; k < c->routes.chain_count; k++) {
-            struct range_id id = c->routes.chain[k]->known.id;
+            struct range_id id = c->routes.chain[k]->info.id;
             hash = hash_u64(hash ^ hash_u64(id.epoch) ^ id.id) | 1;
             if (fn)
                 fn(fanout, i, id);

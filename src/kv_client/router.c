@@ -15,7 +15,7 @@
 struct kv_client_route *kv_client_route_of_id(const struct kv_client *c, struct range_id id)
 {
     for (size_t i = 0; i < c->routes.count; i++)
-        if (range_id_eq(c->routes.all[i]->known.id, id))
+        if (range_id_eq(c->routes.all[i]->info.id, id))
             return c->routes.all[i];
     return NULL;
 }
@@ -23,7 +23,7 @@ struct kv_client_route *kv_client_route_of_id(const struct kv_client *c, struct 
 struct kv_client_route *kv_client_route_of_tag(const struct kv_client *c, uint64_t tag)
 {
     for (size_t i = 0; i < c->routes.count; i++)
-        if (c->routes.all[i]->known.tag == tag)
+        if (c->routes.all[i]->info.tag == tag)
             return c->routes.all[i];
     return NULL;
 }
@@ -34,7 +34,7 @@ static size_t upper_bound(const struct kv_client *c, struct str key)
     size_t lo = 0, hi = c->routes.chain_count;
     while (lo < hi) {
         size_t mid = (lo + hi) / 2;
-        if (str_cmp(c->routes.chain[mid]->known.bounds.start, key) <= 0)
+        if (str_cmp(c->routes.chain[mid]->info.bounds.start, key) <= 0)
             lo = mid + 1;
         else
             hi = mid;
@@ -45,7 +45,7 @@ static size_t upper_bound(const struct kv_client *c, struct str key)
 struct kv_client_route *kv_client_route_find(const struct kv_client *c, struct str key)
 {
     size_t at = upper_bound(c, key);
-    if (at == 0 || !range_bounds_has(&c->routes.chain[at - 1]->known.bounds, key))
+    if (at == 0 || !range_bounds_has(&c->routes.chain[at - 1]->info.bounds, key))
         return NULL;
     return c->routes.chain[at - 1];
 }
@@ -53,19 +53,19 @@ struct kv_client_route *kv_client_route_find(const struct kv_client *c, struct s
 const struct kv_route *kv_client_route_of(const struct kv_client *c, struct str key)
 {
     const struct kv_client_route *r = kv_client_route_find(c, key);
-    return r ? &r->known : NULL;
+    return r ? &r->info : NULL;
 }
 
 const struct kv_route *kv_client_route_at(const struct kv_client *c, size_t i)
 {
-    return i < c->routes.count ? &c->routes.all[i]->known : NULL;
+    return i < c->routes.count ? &c->routes.all[i]->info : NULL;
 }
 
 /* Returns the middle one of the range starts in (from, to], or an empty string if there is none. */
-struct str kv_client_border(const struct kv_client *c, struct str from, struct str to)
+struct str kv_client_find_boundary(const struct kv_client *c, struct str from, struct str to)
 {
     size_t lo = upper_bound(c, from), hi = upper_bound(c, to);
-    return lo < hi ? c->routes.chain[(lo + hi) / 2]->known.bounds.start : STR("");
+    return lo < hi ? c->routes.chain[(lo + hi) / 2]->info.bounds.start : STR("");
 }
 
 bool kv_client_covers_all_keys(const struct kv_client *c,
@@ -75,7 +75,7 @@ bool kv_client_covers_all_keys(const struct kv_client *c,
     struct str next = STR("");
     bool is_open = false;
     for (size_t i = 0; i < c->routes.chain_count; i++) {
-        const struct kv_route *r = &c->routes.chain[i]->known;
+        const struct kv_route *r = &c->routes.chain[i]->info;
         if (!str_eq(r->bounds.start, next) || !predicate(arg, r))
             return false;
         next = r->bounds.end;
@@ -89,11 +89,11 @@ static int compare_precedence(const void *a, const void *b)
 {
     const struct kv_client_route *x = *(struct kv_client_route *const *)a,
                                  *y = *(struct kv_client_route *const *)b;
-    if (x->known.id.epoch != y->known.id.epoch)
-        return x->known.id.epoch < y->known.id.epoch ? -1 : 1;
-    if (x->known.version.boundary != y->known.version.boundary)
-        return x->known.version.boundary > y->known.version.boundary ? -1 : 1;
-    return range_id_cmp(x->known.id, y->known.id);
+    if (x->info.id.epoch != y->info.id.epoch)
+        return x->info.id.epoch < y->info.id.epoch ? -1 : 1;
+    if (x->info.version.boundary != y->info.version.boundary)
+        return x->info.version.boundary > y->info.version.boundary ? -1 : 1;
+    return range_id_cmp(x->info.id, y->info.id);
 }
 
 /* Rebuilds routes.chain. A route is left out if it overlaps one with higher precedence. */
@@ -105,12 +105,11 @@ static void rebuild_chain(struct kv_client *c)
     c->routes.chain_count = 0;
     for (size_t i = 0; i < c->routes.count; i++) {
         struct kv_client_route *r = c->routes.all[i];
-        size_t at = upper_bound(c, r->known.bounds.start);
-        if (at > 0 &&
-            range_bounds_overlap(&c->routes.chain[at - 1]->known.bounds, &r->known.bounds))
+        size_t at = upper_bound(c, r->info.bounds.start);
+        if (at > 0 && range_bounds_overlap(&c->routes.chain[at - 1]->info.bounds, &r->info.bounds))
             continue;
         if (at < c->routes.chain_count &&
-            range_bounds_overlap(&c->routes.chain[at]->known.bounds, &r->known.bounds))
+            range_bounds_overlap(&c->routes.chain[at]->info.bounds, &r->info.bounds))
             continue;
         memmove(c->routes.chain + at + 1, c->routes.chain + at,
                 (c->routes.chain_count - at) * sizeof *c->routes.chain);
@@ -124,13 +123,13 @@ static void rebuild_chain(struct kv_client *c)
  * now. */
 static bool has_older_call(const struct kv_client_batch *b, const struct kv_client_route *r)
 {
-    if (b->sent.tag == r->known.tag || b->order > r->moved_order)
+    if (b->sent.tag == r->info.tag || b->order > r->moved_order)
         return false;
     for (uint32_t i = 0; i < b->sent.count; i++) {
         struct kv_client_proposal p = kv_client_batch_proposal_at(b, i);
         struct str last = p.last.n > 0 ? p.last : p.key;
-        if (p.cb && str_cmp(r->known.bounds.start, last) <= 0 &&
-            (r->known.bounds.is_open || str_cmp(p.key, r->known.bounds.end) < 0))
+        if (p.cb && str_cmp(r->info.bounds.start, last) <= 0 &&
+            (r->info.bounds.is_open || str_cmp(p.key, r->info.bounds.end) < 0))
             return true;
     }
     return false;
@@ -159,24 +158,24 @@ bool kv_client_route_would_overtake(const struct kv_client *c, struct kv_client_
 static void set_leader(struct kv_client *c, struct kv_client_route *r, const struct uuid *leader,
                        uint64_t term)
 {
-    r->known.leader = *leader;
-    r->known.term = term;
+    r->info.leader = *leader;
+    r->info.term = term;
     kv_client_resend_to_leader(c, r);
     kv_client_requests_resend_to_leader(c, r);
 }
 
 static bool is_led_here(const struct kv_client *c, const struct kv_client_route *r)
 {
-    return uuid_eq(&r->known.leader, &c->loop->host->conf.node);
+    return uuid_eq(&r->info.leader, &c->loop->host->conf.node);
 }
 
 /* Guesses the leader of a new range: most likely the leader of the range before it, because a split
  * created the new range. The real leader may become known only with the next heartbeat. */
 static struct uuid guess_leader(const struct kv_client *c, const struct kv_client_route *r)
 {
-    size_t at = upper_bound(c, r->known.bounds.start);
+    size_t at = upper_bound(c, r->info.bounds.start);
     bool has_left_neighbour = at > 1 && c->routes.chain[at - 1] == r;
-    return has_left_neighbour ? c->routes.chain[at - 2]->known.leader : (struct uuid){{0}};
+    return has_left_neighbour ? c->routes.chain[at - 2]->info.leader : (struct uuid){{0}};
 }
 
 static struct kv_client_route *route_new(struct kv_client *c, const struct kv_route_update *update)
@@ -184,12 +183,12 @@ static struct kv_client_route *route_new(struct kv_client *c, const struct kv_ro
     struct kv_client_route *r = mem_new(sizeof *r);
     uint64_t tag = kv_route_tag(c->store->hash, update->id);
     list_init(&r->link);
-    r->known.id = update->id;
-    r->known.tag = tag;
+    r->info.id = update->id;
+    r->info.tag = tag;
     r->shard = kv_route_shard(c->store->hash, c->store->is_one_loop, tag);
     kv_client_start_sequence(c, r);
-    r->known.bounds = range_bounds_dup(&update->bounds);
-    r->known.local_bounds = range_bounds_dup(&update->bounds);
+    r->info.bounds = range_bounds_dup(&update->bounds);
+    r->info.local_bounds = range_bounds_dup(&update->bounds);
     c->routes.all =
         mem_grow(c->routes.all, &c->routes.cap, c->routes.count + 1, sizeof *c->routes.all);
     c->routes.all[c->routes.count++] = r;
@@ -225,7 +224,7 @@ static bool update_bounds(struct kv_route *r, const struct kv_route_update *upda
 static void update_leader(struct kv_client *c, struct kv_client_route *r,
                           const struct kv_route_update *update)
 {
-    struct kv_route *info = &r->known;
+    struct kv_route *info = &r->info;
     bool is_later = update->term > info->term;
     if (uuid_is_zero(&update->leader)) {
         if (update->is_local && (is_later || (update->term == info->term && is_led_here(c, r))))
@@ -247,11 +246,11 @@ void kv_client_update_route(struct kv_client *c, const struct kv_route_update *u
         return;
     if (is_new)
         r = route_new(c, update);
-    if (update_bounds(&r->known, update) || is_new)
+    if (update_bounds(&r->info, update) || is_new)
         rebuild_chain(c);
     update_leader(c, r, update);
-    if (is_new && uuid_is_zero(&r->known.leader))
-        r->known.leader = guess_leader(c, r);
+    if (is_new && uuid_is_zero(&r->info.leader))
+        r->info.leader = guess_leader(c, r);
     kv_client_routes_changed(c);
 }
 
@@ -263,14 +262,14 @@ void kv_client_route_redirect(struct kv_client *c, uint64_t tag, const struct uu
     struct kv_client_route *r = kv_client_route_of_tag(c, tag);
     const struct uuid *leader = &answer->leader;
     uint64_t term = answer->term;
-    if (!r || term < r->known.term)
+    if (!r || term < r->info.term)
         return;
     if (uuid_is_zero(leader)) {
-        if (term > r->known.term && uuid_eq(&r->known.leader, from))
-            r->known.leader = *leader;
+        if (term > r->info.term && uuid_eq(&r->info.leader, from))
+            r->info.leader = *leader;
         return;
     }
-    if (!uuid_eq(&r->known.leader, leader))
+    if (!uuid_eq(&r->info.leader, leader))
         r->back_off_until = 0;
     set_leader(c, r, leader, term);
 }
@@ -279,34 +278,34 @@ void kv_client_route_redirect(struct kv_client *c, uint64_t tag, const struct uu
 void kv_client_route_back_off(struct kv_client *c, uint64_t tag, const struct uuid *leader)
 {
     struct kv_client_route *r = kv_client_route_of_tag(c, tag);
-    if (r && uuid_eq(&r->known.leader, leader))
+    if (r && uuid_eq(&r->info.leader, leader))
         r->back_off_until = kv_client_now(c) + AVOID_USEC;
 }
 
 struct uuid kv_client_route_leader(const struct kv_client *c, const struct kv_client_route *r)
 {
-    return kv_client_now(c) < r->back_off_until ? (struct uuid){{0}} : r->known.leader;
+    return kv_client_now(c) < r->back_off_until ? (struct uuid){{0}} : r->info.leader;
 }
 
 void kv_client_route_set_unready(struct kv_client *c, uint64_t tag)
 {
     struct kv_client_route *r = kv_client_route_of_tag(c, tag);
     if (r)
-        r->known.is_ready = false;
+        r->info.is_ready = false;
 }
 
 void kv_client_node_down(struct kv_client *c, const struct uuid *node)
 {
     for (size_t i = 0; i < c->routes.count; i++)
-        if (uuid_eq(&c->routes.all[i]->known.leader, node))
-            c->routes.all[i]->known.leader = (struct uuid){{0}};
+        if (uuid_eq(&c->routes.all[i]->info.leader, node))
+            c->routes.all[i]->info.leader = (struct uuid){{0}};
 }
 
 static void route_free(struct kv_client_route *r)
 {
     must(!r->open_batch);
-    range_bounds_free(&r->known.bounds);
-    range_bounds_free(&r->known.local_bounds);
+    range_bounds_free(&r->info.bounds);
+    range_bounds_free(&r->info.local_bounds);
     mem_free(r);
 }
 
@@ -315,9 +314,9 @@ void kv_client_remove_route(struct kv_client *c, struct range_id id)
 {
     for (size_t i = 0; i < c->routes.count; i++) {
         struct kv_client_route *r = c->routes.all[i];
-        if (!range_id_eq(r->known.id, id))
+        if (!range_id_eq(r->info.id, id))
             continue;
-        if (r->known.is_local || r->open_batch)
+        if (r->info.is_local || r->open_batch)
             return;
         c->routes.all[i] = c->routes.all[--c->routes.count];
         rebuild_chain(c);

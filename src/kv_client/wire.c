@@ -36,7 +36,7 @@ void kv_client_wire_propose_begin(const struct kv_wire_propose *p, struct buf *o
     codec_record_bytes_begin(out, PROPOSE_DATA, p->data.n);
 }
 
-uint32_t kv_client_wire_count(struct str data)
+uint32_t kv_client_wire_count_commands(struct str data)
 {
     struct codec_cursor c = codec_cursor_of(data);
     struct codec_field f;
@@ -54,7 +54,7 @@ static int decode_propose(struct str s, struct kv_wire_propose *p)
     *p = (struct kv_wire_propose){.data = STR("")};
     if (!codec_layout_decode(s, KIND_PROPOSE, propose_layout, countof(propose_layout), p))
         return KV_WIRE_E_BAD;
-    p->count = kv_client_wire_count(p->data);
+    p->count = kv_client_wire_count_commands(p->data);
     return p->count == 0 || p->count == UINT32_MAX ? KV_WIRE_E_BAD : 0;
 }
 
@@ -98,7 +98,7 @@ static int decode_command(struct str s, struct kv_wire_command *cmd)
     struct codec_cursor c;
     struct codec_field f;
     *cmd = (struct kv_wire_command){.key = STR("")};
-    if (!codec_record_is(s, KIND_COMMAND, &c) ||
+    if (!codec_record_expect(s, KIND_COMMAND, &c) ||
         !codec_layout_get(c, command_layout, countof(command_layout), cmd))
         return KV_WIRE_E_BAD;
     while (codec_record_next(&c, &f)) {

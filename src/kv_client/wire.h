@@ -74,7 +74,7 @@ must_use int kv_client_wire_request_decode(struct str s, struct kv_wire_request 
 
 /* Counts the commands in data, which has the format of range_command_add. UINT32_MAX: the data is
  * invalid. */
-uint32_t kv_client_wire_count(struct str data);
+uint32_t kv_client_wire_count_commands(struct str data);
 
 struct kv_wire_reply {
     struct kv_wire_answer answer;

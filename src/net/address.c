@@ -134,7 +134,7 @@ bool net_address_eq(const struct net_address *a, const struct net_address *b)
     return memcmp(x, y, 16) == 0 && net_address_port(a) == net_address_port(b);
 }
 
-int net_range_parse(struct str text, struct net_range *out)
+int net_cidr_parse(struct str text, struct net_cidr *out)
 {
     memset(out, 0, sizeof *out);
     if (str_eq(text, STR("unix"))) {
@@ -153,7 +153,7 @@ int net_range_parse(struct str text, struct net_range *out)
     return 0;
 }
 
-bool net_range_has(const struct net_range *r, const struct net_address *a)
+bool net_cidr_contains(const struct net_cidr *r, const struct net_address *a)
 {
     uint8_t base[16], address[16];
     if (r->base.sa.sa_family == AF_UNIX || a->sa.sa_family == AF_UNIX)

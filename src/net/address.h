@@ -39,10 +39,10 @@ must_use int net_address_split(struct str text, struct str *out_host, uint16_t *
 void net_address_join(const char *host, uint16_t port, char *out, size_t n);
 
 /* An address range: "10.0.0.0/8", "fd00::/8", "192.0.2.1", "unix". */
-struct net_range {
+struct net_cidr {
     struct net_address base;
     unsigned bits; /* prefix length within 128 bits: 96 + 8 for "10.0.0.0/8" */
 };
 
-must_use int net_range_parse(struct str text, struct net_range *out);
-bool net_range_has(const struct net_range *r, const struct net_address *a);
+must_use int net_cidr_parse(struct str text, struct net_cidr *out);
+bool net_cidr_contains(const struct net_cidr *r, const struct net_address *a);

@@ -16,8 +16,8 @@ struct net_http_request;
 /* An invalid request that the server has answered itself.  The server closes the connection. */
 struct net_http_refusal {
     int status;      /* 400, 408 or 413 */
-    struct str what; /* the body of the response: one sentence */
-    const char *who; /* the address of the peer; "uid N" on a unix socket */
+    struct str body; /* the body of the response: one sentence */
+    const char *peer; /* the address of the peer; "uid N" on a unix socket */
 };
 
 struct net_http_conf {

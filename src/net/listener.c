@@ -35,7 +35,7 @@ struct net_listener {
     struct net_loop *accept_loop;
     struct net_loop **loop;
     _Atomic uint64_t *loop_connections; /* connections by index in loop[] */
-    struct net_range *proxy_from;
+    struct net_cidr *proxy_from;
     char *address, *ws_path, *ws_protocol;
     struct net_address bound;
     struct net_watch *watch;
@@ -184,7 +184,7 @@ static size_t least_loaded_loop(const struct net_listener *n)
 static bool is_proxied(const struct net_listener *n, const struct net_address *peer)
 {
     for (size_t i = 0; i < n->conf.proxy_from_count; i++)
-        if (net_range_has(&n->proxy_from[i], peer))
+        if (net_cidr_contains(&n->proxy_from[i], peer))
             return true;
     return false;
 }
@@ -414,7 +414,7 @@ int net_listener_unix_bind(const char *path, unsigned mode, const char *group)
     return fd;
 }
 
-int net_listener_try(const char *address, char out_error[NET_LISTENER_ERROR_MAX])
+int net_listener_probe_bind(const char *address, char out_error[NET_LISTENER_ERROR_MAX])
 {
     struct net_address a;
     int r = tcp_address_parse(str_of(address), &a, out_error);

@@ -45,13 +45,13 @@ struct net_listener_conf {
     int fd_max;
     unsigned connect_per_sec_max; /* 0: no limit.  Further clients wait in the backlog. */
     /* clients from these addresses must send a PROXY protocol header (v1 or v2); others must not */
-    const struct net_range *proxy_from;
+    const struct net_cidr *proxy_from;
     size_t proxy_from_count;            /* 0: no PROXY protocol */
     struct net_stream_limits limits;    /* copied */
     struct net_loop *const *loop;       /* the loops that get the connections; copied */
     size_t loop_count;
     /* Called on the loop of the connection when the first byte of the client can be read, after the
-     * handshakes of PROXY, TLS and WebSocket.  The callback must call net_stream_set, or the stream
+     * handshakes of PROXY, TLS and WebSocket.  The callback must call net_stream_set_owner, or the stream
      * is closed. */
     void (*accepted)(void *arg, struct net_loop *here, struct net_stream *s);
     /* Called on the loop where the connection ended, for each client that was not accepted.  `why`
@@ -72,7 +72,7 @@ must_use int net_listener_new(struct net_loop *accept_loop, const struct net_lis
 
 /* Checks whether a listener can use this address.  Returns a bound socket that does not listen, for
  * the caller to close, or -errno as net_listener_new does. */
-must_use int net_listener_try(const char *address, char out_error[NET_LISTENER_ERROR_MAX]);
+must_use int net_listener_probe_bind(const char *address, char out_error[NET_LISTENER_ERROR_MAX]);
 
 /* Starts to accept if conf.is_waiting was set; otherwise does nothing.  On accept_loop's thread. */
 void net_listener_begin(struct net_listener *n);

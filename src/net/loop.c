@@ -533,7 +533,7 @@ usec_t net_loop_time(const struct net_loop *l)
 
 /* Converts cluster time to wall clock time. Small changes of the offset are ignored, so that the
  * same time always gives the same date. */
-usec_t net_loop_date(struct net_loop *l, usec_t time)
+usec_t net_loop_to_wall_time(struct net_loop *l, usec_t time)
 {
     int64_t offset = (int64_t)(net_clock_wall() - net_clock_now()) -
                      atomic_load_explicit(&l->time_offset, memory_order_relaxed);
@@ -557,7 +557,7 @@ struct rng *net_loop_rng(struct net_loop *l)
     return &l->rng;
 }
 
-bool net_loop_is_here(const struct net_loop *l)
+bool net_loop_is_current(const struct net_loop *l)
 {
     return pthread_equal(atomic_load_explicit(&l->current_thread, memory_order_relaxed),
                          pthread_self());

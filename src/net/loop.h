@@ -74,7 +74,7 @@ usec_t net_loop_time(const struct net_loop *l);
 
 /* Converts a value of net_loop_time to the current wall clock, for people.  The same time gives the
  * same date as long as no clock is set. */
-usec_t net_loop_date(struct net_loop *l, usec_t time);
+usec_t net_loop_to_wall_time(struct net_loop *l, usec_t time);
 
 /* Sets the offset between net_loop_now and net_loop_time.  Any thread. */
 void net_loop_time_set(struct net_loop *l, int64_t offset);
@@ -100,7 +100,7 @@ struct arena *net_loop_arena(struct net_loop *l);
 struct rng *net_loop_rng(struct net_loop *l);
 
 /* True on the thread that runs l. */
-bool net_loop_is_here(const struct net_loop *l);
+bool net_loop_is_current(const struct net_loop *l);
 
 /* Timers.  Embed the structure (40 bytes); a timer needs no system resource.  It fires in the turn
  * that begins at or after its time, at most some milliseconds late. */
@@ -120,7 +120,7 @@ void net_timer_del(struct net_loop *l, struct net_timer *t);
 
 static inline bool net_timer_is_set(const struct net_timer *t)
 {
-    return t->node.place != 0;
+    return t->node.position != 0;
 }
 
 /* Deferred work runs once, later in this turn, before the loop writes and sleeps.  Embed the

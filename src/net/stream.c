@@ -306,7 +306,8 @@ void net_stream_written_add(struct net_stream *s, size_t n)
 
 static size_t unused_bytes_max(const struct net_stream *s)
 {
-    return s->limits && s->limits->keep_bytes_max ? s->limits->keep_bytes_max : UNUSED_BYTES_MAX;
+    return s->limits && s->limits->unused_bytes_max ? s->limits->unused_bytes_max
+                                                    : UNUSED_BYTES_MAX;
 }
 
 /* Passes `total` bytes at base to read() and keeps the unused ones in s->in. is_in_own_buffer: base
@@ -692,29 +693,29 @@ void net_stream_abort(struct net_stream *s)
     net_stream_end(s, NET_STREAM_END_ABORTED, -ECONNABORTED);
 }
 
-void net_stream_forget(struct net_stream *s)
+void net_stream_detach(struct net_stream *s)
 {
     /* before ops is cleared, because message_len is needed for the last frames */
     net_stream_close(s);
     s->ops = NULL;
-    net_stream_budget_set(s, NULL);
+    net_stream_set_budget(s, NULL);
     s->limits = NULL;
 }
 
 /* Settings. */
 
 /* Moves the current charge of the stream to the budget b, which may be NULL. */
-void net_stream_budget_set(struct net_stream *s, struct budget *b)
+void net_stream_set_budget(struct net_stream *s, struct budget *b)
 {
     if (b)
-        budget_take(b, s->charged);
+        budget_force_charge(b, s->charged);
     if (s->budget)
         budget_return(s->budget, s->charged);
     s->charged = b ? s->charged : 0;
     s->budget = b;
 }
 
-void net_stream_set(struct net_stream *s, const struct net_stream_ops *ops, void *arg)
+void net_stream_set_owner(struct net_stream *s, const struct net_stream_ops *ops, void *arg)
 {
     s->ops = ops;
     s->arg = arg;
@@ -738,14 +739,14 @@ void net_stream_resume(struct net_stream *s)
         net_stream_schedule(s, NET_STREAM_TODO_READ);
 }
 
-void net_stream_want(struct net_stream *s, size_t n)
+void net_stream_set_read_min(struct net_stream *s, size_t n)
 {
     size_t max = unused_bytes_max(s);
     s->want_bytes = (uint32_t)(n < max ? n : max);
 }
 
 /* A new rate ends a pause that the old rate has caused. */
-void net_stream_set_rate(struct net_stream *s, uint64_t read_bytes_per_sec)
+void net_stream_set_read_rate(struct net_stream *s, uint64_t read_bytes_per_sec)
 {
     uint64_t old_rate = s->read_rate;
     s->read_rate = read_bytes_per_sec ? read_bytes_per_sec

@@ -50,7 +50,7 @@ struct net_stream_ops {
     size_t (*message_len)(const uint8_t *p, size_t n);
     /* Gets the output of a turn before it is written, while net_loop_tap is on.  May be NULL.  Must
      * not call functions of streams that change them. */
-    void (*sends)(void *arg, const uint8_t *p, size_t n);
+    void (*on_output)(void *arg, const uint8_t *p, size_t n);
 };
 
 /* Settings that many streams share, such as those of one listener.  Must live longer than the
@@ -60,18 +60,18 @@ struct net_stream_limits {
     /* drained() is called at or below this; 0: a quarter of out_high_bytes */
     size_t out_low_bytes;
     /* bytes that read() may leave unused; the stream fails above this.  0: 64 KiB */
-    size_t keep_bytes_max;
+    size_t unused_bytes_max;
     uint64_t read_bytes_per_sec; /* limit for the input; 0: none */
     usec_t handshake_usec_max;   /* limit for the handshakes of TLS and WebSocket; 0: 10 s */
     /* Charged for buffers that live longer than a turn: output that the kernel did not accept, and
-     * unused input.  May be NULL.  Must live longer than the owner of the stream (net_stream_forget
+     * unused input.  May be NULL.  Must live longer than the owner of the stream (net_stream_detach
      * ends the charge). */
     struct budget *budget;
 };
 
 /* Sets the owner.  Called once, before the turn in which the stream was accepted or connected
  * ends. */
-void net_stream_set(struct net_stream *s, const struct net_stream_ops *ops, void *arg);
+void net_stream_set_owner(struct net_stream *s, const struct net_stream_ops *ops, void *arg);
 
 struct net_stream_conf {
     const struct net_stream_ops *ops;
@@ -115,11 +115,11 @@ void net_stream_pause(struct net_stream *s);
 void net_stream_resume(struct net_stream *s);
 
 /* A hint that read() needs at least n bytes, for example for the rest of a large packet. */
-void net_stream_want(struct net_stream *s, size_t n);
+void net_stream_set_read_min(struct net_stream *s, size_t n);
 
 /* Limits the read rate of this stream.  0: the rate of its limits.  A pause due to the old rate
  * ends. */
-void net_stream_set_rate(struct net_stream *s, uint64_t read_bytes_per_sec);
+void net_stream_set_read_rate(struct net_stream *s, uint64_t read_bytes_per_sec);
 /* Limits the write rate.  0: no limit.  Output above the limit waits. */
 void net_stream_set_write_rate(struct net_stream *s, uint64_t write_bytes_per_sec);
 
@@ -137,10 +137,10 @@ void net_stream_abort(struct net_stream *s);
 
 /* Moves the charge of the stream from limits->budget to another budget, which must live as long.
  * NULL: to none. */
-void net_stream_budget_set(struct net_stream *s, struct budget *b);
+void net_stream_set_budget(struct net_stream *s, struct budget *b);
 
 /* Detaches the owner: closed() is not called any more, and the stream closes by itself. */
-void net_stream_forget(struct net_stream *s);
+void net_stream_detach(struct net_stream *s);
 
 /* The address of the client; from the PROXY header if there was one. */
 const struct net_address *net_stream_peer(const struct net_stream *s);
@@ -150,11 +150,11 @@ const struct net_address *net_stream_peer(const struct net_stream *s);
 uint64_t net_stream_read_total(const struct net_stream *s);
 uint64_t net_stream_written_total(const struct net_stream *s);
 
-/* net_stream_sent_position returns the current position in the sent bytes.  net_stream_is_confirmed
+/* net_stream_sent_position returns the current position in the sent bytes.  net_stream_is_acked
  * returns whether the host of the peer has acknowledged (TCP ACK) all bytes before such a position.
  * With a proxy in between, this only proves that the proxy has the bytes. */
 uint64_t net_stream_sent_position(const struct net_stream *s);
-bool net_stream_is_confirmed(const struct net_stream *s, uint64_t position);
+bool net_stream_is_acked(const struct net_stream *s, uint64_t position);
 
 /* True when the peer has closed its side.  Bytes that it sent before may still be unread. */
 bool net_stream_is_closed_by_peer(const struct net_stream *s);

@@ -51,7 +51,7 @@ uint64_t net_stream_sent_position(const struct net_stream *s)
     return acked + unacked;
 }
 
-bool net_stream_is_confirmed(const struct net_stream *s, uint64_t position)
+bool net_stream_is_acked(const struct net_stream *s, uint64_t position)
 {
     uint64_t acked, unacked = unacked_bytes(s, &acked);
     return unacked == 0 || (acked > 0 && acked >= position);

@@ -95,7 +95,7 @@ void net_stream_update_charge(struct net_stream *s)
     if (likely(!b || held == s->charged))
         return;
     if (held > s->charged)
-        budget_take(b, held - s->charged);
+        budget_force_charge(b, held - s->charged);
     else
         budget_return(b, s->charged - held);
     s->charged = held;
@@ -118,8 +118,8 @@ void net_loop_tap(struct net_loop *l, bool is_on)
 static void tap_output(const struct net_stream *s)
 {
     const struct net_stream_block *b = s->out;
-    if (s->ops && s->ops->sends && b->buf.n > b->framed)
-        s->ops->sends(s->arg, b->buf.p + b->framed, b->buf.n - b->framed);
+    if (s->ops && s->ops->on_output && b->buf.n > b->framed)
+        s->ops->on_output(s->arg, b->buf.p + b->framed, b->buf.n - b->framed);
 }
 
 /* Length of the message that begins at p, of n bytes. */

@@ -49,7 +49,7 @@ static int check_http_head(struct net_stream *s, size_t *out_used)
     struct net_stream_extra *extra = s->extra;
     struct str head = buf_str(&extra->head);
     if (!s->is_accepted)
-        return net_ws_confirm(head, extra->ws_protocol, out_used);
+        return net_ws_check_response(head, extra->ws_protocol, out_used);
     struct buf answer = {0};
     int r =
         net_ws_accept(head, extra->ws_path, extra->ws_protocol, &answer, out_used, &extra->refusal);

@@ -196,7 +196,7 @@ void net_ws_request(struct buf *out, const char *host, const char *path, const c
 }
 
 /* Client: checks the server's response. key_text is the expected Sec-WebSocket-Accept. */
-int net_ws_confirm(struct str head, const char *key_text, size_t *out_used)
+int net_ws_check_response(struct str head, const char *key_text, size_t *out_used)
 {
     size_t used = head_len(head);
     if (!used)

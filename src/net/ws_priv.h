@@ -21,11 +21,11 @@ enum net_ws_outcome {
 must_use int net_ws_accept(struct str head, const char *path, const char *protocols,
                            struct buf *answer, size_t *out_used, const char **out_why);
 
-/* Client: appends the request.  key_text gets the value that net_ws_confirm expects in the
+/* Client: appends the request.  key_text gets the value that net_ws_check_response expects in the
  * response. */
 void net_ws_request(struct buf *out, const char *host, const char *path, const char *protocol,
                     char key_text[32]);
-must_use int net_ws_confirm(struct str head, const char *key_text, size_t *out_used);
+must_use int net_ws_check_response(struct str head, const char *key_text, size_t *out_used);
 
 struct net_ws *net_ws_new(bool is_server) must_use;
 struct net_ws *net_ws_free(struct net_ws *w);

@@ -44,9 +44,9 @@ bool node_address_is_local(const struct net_address *a)
 static bool address_list_next(struct str *list, struct str *text, struct net_address *out)
 {
     while (list->n && str_next(list, ',', text)) {
-        struct net_range r;
+        struct net_cidr r;
         *text = text_trim(*text);
-        if (net_range_parse(*text, &r) == 0 && r.base.sa.sa_family != AF_UNIX) {
+        if (net_cidr_parse(*text, &r) == 0 && r.base.sa.sa_family != AF_UNIX) {
             *out = r.base;
             return true;
         }

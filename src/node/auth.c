@@ -50,7 +50,7 @@ int node_auth_open(const struct node *n, const struct node_conf *c, char error[N
                                   .tenant_claim = c->jwt_tenant_claim};
     struct broker_http_conf http = {
         .format = c->http_format,
-        .question = {[BROKER_HTTP_LOGIN] = c->http_login,
+        .endpoint = {[BROKER_HTTP_LOGIN] = c->http_login,
                      [BROKER_HTTP_SUPERUSER] = c->http_superuser,
                      [BROKER_HTTP_ACCESS] = c->http_access},
         .header_file = c->http_header_file,
@@ -87,7 +87,7 @@ static void tenants_put(struct node *n, const struct node_conf *c, bool is_new_o
         if (is_new_only && broker_tenant_find(n->broker, str_of(t->name)))
             continue;
         struct session_settings value = *t->settings;
-        session_settings_lower(&value);
+        session_settings_clamp(&value);
         struct broker_settings *s = broker_settings_new(&value);
         s->response_info = str_dup(str_of(t->response_info));
         s->login_name = str_dup(str_of(t->login_name));

@@ -68,7 +68,7 @@ static int gossip_keys_read(const char *path, struct cluster_host_key key[KEYS_M
         struct text_lookalike lookalike;
         why[0] = 0;
         if (text_lookalike_find(line, &lookalike))
-            text_character_say(line, lookalike.at, why);
+            text_character_describe(line, lookalike.at, why);
         snprintf(error, NODE_ERROR_MAX,
                  "%.200s:%zu: at most %d keys, 64 hexadecimal digits a line%s%s", path, number,
                  KEYS_MAX, why[0] ? "; " : "", why);
@@ -259,7 +259,7 @@ int node_cluster_open(struct node *n, char error[NODE_ERROR_MAX])
     struct cluster_identity identity = {.uuid = n->uuid, .epoch = n->epoch, .lock = -1};
     if (!c->cluster_enable)
         return 0;
-    if (n->dir != NULL && engine_dir_sub(n->dir, "cluster", &path) != 0) {
+    if (n->dir != NULL && engine_dir_ensure_subdir(n->dir, "cluster", &path) != 0) {
         snprintf(error, NODE_ERROR_MAX, "%.200s/cluster: cannot be created", c->data_dir);
         return NODE_E_DATA;
     }
@@ -319,7 +319,7 @@ void node_cluster_announce_ready(struct node *n)
 void node_cluster_announce_serving(struct node *n)
 {
     if (n->cluster_view != NULL && !n->has_served)
-        cluster_serves(n->cluster_view[0]);
+        cluster_clock_settle(n->cluster_view[0]);
     n->has_served = true;
 }
 
@@ -335,10 +335,11 @@ void node_cluster_announce_draining(struct node *n, bool is_draining)
 
 void node_cluster_announce_health(struct node *n)
 {
-    const uint32_t all = CLUSTER_FLAG_STORAGE_FAILED | CLUSTER_FLAG_DEGRADED | CLUSTER_FLAG_APART;
+    const uint32_t all =
+        CLUSTER_FLAG_STORAGE_FAILED | CLUSTER_FLAG_DEGRADED | CLUSTER_FLAG_INDIRECT;
     uint32_t set = (n->is_disk_bad ? CLUSTER_FLAG_STORAGE_FAILED : 0u) |
                    (n->is_slow ? CLUSTER_FLAG_DEGRADED : 0u) |
-                   (n->is_apart ? CLUSTER_FLAG_APART : 0u);
+                   (n->is_apart ? CLUSTER_FLAG_INDIRECT : 0u);
     if (n->cluster_view != NULL)
         cluster_flags_set(n->cluster_view[0], set, all & ~set);
 }

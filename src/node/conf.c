@@ -47,7 +47,7 @@ void node_conf_check_text(struct node_conf *c, const char *where, const char *ke
 {
     struct text_lookalike lookalike;
     char name[TEXT_ERROR_MAX];
-    if (!text_lookalike_around(value, &lookalike))
+    if (!text_lookalike_at_ends(value, &lookalike))
         return;
     text_character_name(str_view(value.p + lookalike.at, value.n - lookalike.at), name);
     buf_printf(&c->warnings, "%s: the text of %s %s with %s\n", where, key,
@@ -416,8 +416,8 @@ static void check_listener(struct node_conf *c, const struct node_conf_listener 
             "clientAuth is %s, but trustCertsFile is not set: it names the CA of the clients",
             l->client_auth);
     while (all.n && str_next(&all, ',', &one)) {
-        struct net_range r;
-        if (net_range_parse(one, &r))
+        struct net_cidr r;
+        if (net_cidr_parse(one, &r))
             node_conf_error(c, l->origin,
                             "proxyFrom has \"%.*s\", but needs addresses or ranges like 10.0.0.0/8",
                             STR_ARG(one));
@@ -449,9 +449,9 @@ static void check_cluster(struct node_conf *c)
             node_conf_error(c, node_conf_origin(c, "clusterConfig.seedEndpoints"),
                             "clusterConfig.seedEndpoints has \"%.*s\", but needs HOST:PORT",
                             STR_ARG(one));
-    struct net_range r;
+    struct net_cidr r;
     for (all = str_of(c->cluster_addresses); all.n && str_next(&all, ',', &one);)
-        if (memchr(one.p, '/', one.n) || net_range_parse(text_trim(one), &r) ||
+        if (memchr(one.p, '/', one.n) || net_cidr_parse(text_trim(one), &r) ||
             r.base.sa.sa_family == AF_UNIX)
             node_conf_error(c, node_conf_origin(c, "clusterConfig.virtualAddresses"),
                             "clusterConfig.virtualAddresses has \"%.*s\", but needs IP addresses",

@@ -325,7 +325,8 @@ static void report_included(const struct source *s, const char *path, const conf
 /* Reports the most helpful explanation of why a file could not be parsed. */
 static void report_parse_failure(const struct source *s, const config_t *cfg)
 {
-    const char *foreign = node_conf_text_foreign(buf_str(&s->text)), *file = config_error_file(cfg);
+    const char *foreign = node_conf_text_detect_other_broker(buf_str(&s->text)),
+               *file = config_error_file(cfg);
     if (foreign)
         node_conf_error(s->conf, s->path,
                         "this is %s: docs/MIGRATE.md lists the corresponding settings", foreign);

@@ -81,4 +81,4 @@ bool node_conf_text_prepare(struct str text, bool is_included, struct buf *out,
 
 /* Recognizes the configuration file of another product.  Returns a description of it, or NULL.
  * Only for files with mistakes. */
-const char *node_conf_text_foreign(struct str text);
+const char *node_conf_text_detect_other_broker(struct str text);

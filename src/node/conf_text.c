@@ -51,7 +51,7 @@ static void describe_character(const struct scan *s, const char *p, char out[TEX
 {
     const char *text_end = s->left.p + s->left.n,
                *line_end = memchr(p, '\n', (size_t)(text_end - p));
-    text_character_say(
+    text_character_describe(
         str_view(s->line_start, (size_t)((line_end ? line_end : text_end) - s->line_start)),
         (size_t)(p - s->line_start), out);
 }
@@ -254,7 +254,7 @@ static bool is_yaml(struct str line, struct str rest)
            !memchr(inner.p, ';', inner.n);
 }
 
-const char *node_conf_text_foreign(struct str text)
+const char *node_conf_text_detect_other_broker(struct str text)
 {
     struct str line;
     while (text.n && str_next(&text, '\n', &line)) {

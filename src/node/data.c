@@ -35,7 +35,7 @@ int node_uuid_ensure(const struct node_conf *c, char out[UUID_TEXT], char error[
     struct engine_dir *dir = NULL;
     struct uuid uuid;
     struct buf why = {0};
-    int r = engine_dir_whose(conf.fs, conf.path, &uuid, &why);
+    int r = engine_dir_read_node_id(conf.fs, conf.path, &uuid, &why);
     if (r == -ENOENT) {
         net_random_bytes(conf.random, sizeof conf.random);
         r = engine_dir_open(&conf, &dir, &why);
@@ -99,9 +99,9 @@ int node_data_open(struct node *n, char error[NODE_ERROR_MAX])
     }
     n->uuid = engine_dir_node(n->dir);
     n->epoch = engine_dir_epoch(n->dir);
-    r = engine_dir_sub(n->dir, "log", &n->log_path);
+    r = engine_dir_ensure_subdir(n->dir, "log", &n->log_path);
     if (r == 0)
-        r = engine_dir_sub(n->dir, "state", &n->state_path);
+        r = engine_dir_ensure_subdir(n->dir, "state", &n->state_path);
     return r ? open_error(error, r, n->conf->data_dir) : 0;
 }
 

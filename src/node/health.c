@@ -37,7 +37,7 @@
 static void put_not_joined_reason(const struct node *n, struct buf *why)
 {
     struct buf seeds = {0};
-    cluster_seeds_why(n->cluster_view[0], &seeds);
+    cluster_seeds_results_format(n->cluster_view[0], &seeds);
     for (size_t i = 0; i < seeds.n; i++)
         if (seeds.p[i] == '\n') /* each reason is one line; other nodes chose some of this text */
             seeds.p[i] = ' ';
@@ -92,8 +92,8 @@ static void report_status(struct node *n, void (*callback)(void *arg, const char
 
 static void disk_update(struct node *n, usec_t now)
 {
-    enum kv_disk disk = n->kv ? kv_disk_get(n->kv) : KV_DISK_GOOD;
-    if (disk == KV_DISK_GOOD)
+    enum kv_disk disk = n->kv ? kv_disk_get(n->kv) : KV_DISK_OK;
+    if (disk == KV_DISK_OK)
         n->disk_good_at = now;
     n->is_disk_bad = disk == KV_DISK_FULL || usec_until(n->disk_good_at, now) >= DISK_BUSY_USEC_MAX;
 }
@@ -114,7 +114,7 @@ static void slow_and_apart_update(struct node *n, usec_t now)
         cluster_stats_get(n->cluster_view[0], &gossip);
     if (gossip.score >= SCORE_SLOW)
         n->slow_at = now;
-    if (gossip.apart > 0)
+    if (gossip.indirect_count > 0)
         n->apart_at = now;
     n->is_slow = n->slow_at != 0 && usec_until(n->slow_at, now) < FLAG_HOLD_USEC;
     n->is_apart = n->apart_at != 0 && usec_until(n->apart_at, now) < FLAG_HOLD_USEC;

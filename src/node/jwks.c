@@ -126,7 +126,7 @@ static void on_timer(void *arg, usec_t now)
         bool is_due =
             k->requested_at == 0 || age >= REFRESH_USEC || (k->why[0] && age >= RETRY_USEC);
         if (!is_due && age >= RETRY_USEC && !is_key_missing)
-            is_key_missing = broker_auth_files_miss_key(n->auth);
+            is_key_missing = broker_auth_files_take_key_miss(n->auth);
         if (!k->is_fetching && !k->is_removed && (is_due || (is_key_missing && age >= RETRY_USEC)))
             request_keys(k, now);
     }

@@ -336,13 +336,13 @@ static void nearest_consider_sections(struct nearest *best)
 {
     const struct str more[] = {STR("listeners"), STR("tenants")};
     for (size_t i = 0; i < countof(more); i++)
-        nearest_consider(best, more[i], text_edits(best->wrong, more[i]));
+        nearest_consider(best, more[i], text_edit_distance(best->wrong, more[i]));
     for (size_t i = 0; i < node_keys_root.count; i++) {
         struct str path = str_of(node_keys_root.key[i].path);
         for (size_t n = 0; n < path.n; n++)
             if (path.p[n] == '.')
                 nearest_consider(best, str_view(path.p, n),
-                                 text_edits(best->wrong, str_view(path.p, n)));
+                                 text_edit_distance(best->wrong, str_view(path.p, n)));
     }
 }
 
@@ -355,11 +355,12 @@ struct str node_key_nearest(const struct node_keys *t, struct str wrong, bool wi
         nearest_consider_sections(&best);
     for (size_t i = 0; i < t->count; i++) {
         struct str path = str_of(t->key[i].path);
-        size_t whole = text_edits(wrong, path), tail = text_edits(last_part(wrong), last_part(path)) + 1;
+        size_t whole = text_edit_distance(wrong, path),
+               tail = text_edit_distance(last_part(wrong), last_part(path)) + 1;
         nearest_consider(&best, path, whole < tail ? whole : tail);
     }
     const struct session_setting *s = session_settings_table(&setting_count);
     for (size_t i = 0; with_settings && i < setting_count; i++)
-        nearest_consider(&best, str_of(s[i].name), text_edits(wrong, str_of(s[i].name)));
+        nearest_consider(&best, str_of(s[i].name), text_edit_distance(wrong, str_of(s[i].name)));
     return best.edits <= wrong.n / 2 + 1 ? best.name : STR("");
 }

@@ -219,7 +219,7 @@ static int client_fd_max(const struct node_conf *c)
 }
 
 static void net_conf_init(struct node *n, const struct node_conf *c,
-                          const struct node_conf_listener *l, struct net_range *range,
+                          const struct node_conf_listener *l, struct net_cidr *range,
                           struct net_listener_conf *out)
 {
     bool is_ws = strcmp(l->kind, "ws") == 0 || strcmp(l->kind, "wss") == 0;
@@ -227,7 +227,7 @@ static void net_conf_init(struct node *n, const struct node_conf *c,
     struct str all = str_of(l->proxy_from), one;
     size_t range_count = 0;
     while (all.n && str_next(&all, ',', &one) && range_count < PROXY_RANGES_MAX)
-        range_count += net_range_parse(one, &range[range_count]) == 0;
+        range_count += net_cidr_parse(one, &range[range_count]) == 0;
     *out = (struct net_listener_conf){
         .kind = is_unix ? NET_LISTENER_UNIX : NET_LISTENER_TCP,
         .address = l->address,
@@ -262,7 +262,7 @@ static int listener_open(struct node *n, const struct node_conf *c,
                          const struct node_conf_listener *l, struct node_listener *entry,
                          const struct node_params *params, char error[NODE_ERROR_MAX])
 {
-    struct net_range range[PROXY_RANGES_MAX];
+    struct net_cidr range[PROXY_RANGES_MAX];
     struct broker_listen_conf conf = {
         .name = l->name[0] ? l->name : l->kind,
         .tenant = l->tenant,

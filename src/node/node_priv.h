@@ -2,7 +2,7 @@
 #pragma once
 
 #include "broker/broker.h"
-#include "broker/http_ask.h"
+#include "broker/http_request.h"
 #include "kv/kv.h"
 #include "net/loop.h"
 #include "net/tls.h"

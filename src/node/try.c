@@ -18,7 +18,7 @@ static int data_format_try(const struct node_conf *c, char error[NODE_ERROR_MAX]
     struct buf why = {0};
     if (!c->data_dir[0])
         return 0;
-    int r = engine_dir_try(&conf, &why);
+    int r = engine_dir_check(&conf, &why);
     /* If the directory is missing or unreadable for this user, the start creates it or reports the
      * error. */
     bool is_fine = r == 0 || r == -ENOENT || r == -EACCES;

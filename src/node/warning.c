@@ -74,7 +74,7 @@ static void check_settings(const struct node_conf *c, struct buf *warnings)
     for (size_t i = 0; i < c->tenant_count; i++)
         for (size_t j = 0; j < count; j++) {
             const struct node_conf_tenant *t = &c->tenant[i];
-            int64_t value, effective_max = session_settings_most(&row[j]);
+            int64_t value, effective_max = session_settings_effective_max(&row[j]);
             memcpy(&value, (const char *)t->settings + row[j].offset, sizeof value);
             if (value > effective_max && t->is_set[j])
                 buf_printf(warnings,

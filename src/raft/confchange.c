@@ -136,7 +136,7 @@ static bool are_new_voters_caught_up(const struct raft *r, const struct raft_con
         const struct raft_peer *p = raft_peer_find(r, id);
         if (p == NULL || p->match < r->log.base ||
             (p->state != RAFT_PEER_REPLICATE && p->match != r->log.last) ||
-            p->contact + r->conf->election_usec < r->now)
+            p->contact_at + r->conf->election_usec < r->now)
             return false;
     }
     return true;
@@ -149,7 +149,7 @@ void raft_conf_change(struct raft *r, struct raft_out *out, const struct raft_co
         out->outcome = RAFT_E_NOT_LEADER;
         return;
     }
-    if (r->transfer != 0) {
+    if (r->transfer_target != 0) {
         out->outcome = RAFT_E_TRANSFER;
         return;
     }
@@ -195,7 +195,7 @@ void raft_recover(struct raft *r, struct raft_out *out, const struct raft_conf_c
     out->index = r->log.last + 1;
     out->term = r->hard.term;
     append_config(r, out, next);
-    r->contact = 0;
+    r->contact_at = 0;
     r->started_at = 0;
     r->election_at = r->now;
 }

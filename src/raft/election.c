@@ -31,7 +31,7 @@ void raft_reset_election_timer(struct raft *r)
 /* Tells whether this replica may start an election. */
 bool raft_is_promotable(const struct raft *r)
 {
-    if (r->is_removed || r->installing != 0)
+    if (r->is_removed || r->installing_index != 0)
         return false;
     /* A change that removes our vote counts only when it is committed. Until then this replica may
      * be the only one with the change, and no other replica might be electable. */
@@ -47,7 +47,7 @@ bool raft_in_leader_lease(const struct raft *r)
 {
     if (r->role == RAFT_LEADER || r->is_quiet)
         return true;
-    return r->contact != 0 && r->now < r->contact + r->conf->election_usec;
+    return r->contact_at != 0 && r->now < r->contact_at + r->conf->election_usec;
 }
 
 static void set_role(struct raft *r, struct raft_out *out, enum raft_role role, uint64_t leader)
@@ -83,7 +83,7 @@ void raft_become_follower(struct raft *r, struct raft_out *out, uint64_t term, u
     if (!was_leader)
         return;
     raft_read_fail(r, out, RAFT_E_NOT_LEADER);
-    r->contact = 0;
+    r->contact_at = 0;
     r->uncommitted_bytes = 0;
     for (size_t i = 0; i < r->peer_count; i++) {
         raft_peer_become_probe(&r->peer[i], r->peer[i].match + 1);
@@ -95,18 +95,18 @@ void raft_become_follower(struct raft *r, struct raft_out *out, uint64_t term, u
 static void become_leader(struct raft *r, struct raft_out *out)
 {
     set_role(r, out, RAFT_LEADER, r->id);
-    r->contact = 0;
+    r->contact_at = 0;
     r->round = 0;
     r->epoch = 1;
     r->epoch_term = r->hard.term;
     r->epoch_since = 0;
     r->uncommitted_bytes = 0;
-    r->transfer = 0;
+    r->transfer_target = 0;
     r->active_at = r->now;
     for (size_t i = 0; i < r->peer_count; i++) {
         struct raft_peer *p = &r->peer[i];
         p->match = p->commit_sent = p->round_acked = p->stamp_acked = 0;
-        p->contact = r->now;
+        p->contact_at = r->now;
         p->is_fetching = false;
         raft_peer_become_probe(p, r->log.last + 1);
     }
@@ -303,7 +303,7 @@ void raft_transfer(struct raft *r, struct raft_out *out, uint64_t peer)
 {
     if (r->role != RAFT_LEADER) {
         out->outcome = RAFT_E_NOT_LEADER;
-    } else if (r->transfer != 0) {
+    } else if (r->transfer_target != 0) {
         out->outcome = RAFT_E_TRANSFER;
     } else if (peer == r->id || raft_peer_find(r, peer) == NULL ||
                !raft_config_is_voter(raft_config_get(r), peer)) {
@@ -312,7 +312,7 @@ void raft_transfer(struct raft *r, struct raft_out *out, uint64_t peer)
         out->outcome = RAFT_E_PENDING;
     } else {
         raft_wake(r, out);
-        r->transfer = peer; /* the lease ends here: see raft_has_lease */
+        r->transfer_target = peer; /* the lease ends here: see raft_has_lease */
         r->transfer_sent = false;
         r->transfer_until = r->now + r->conf->election_usec;
         raft_maybe_send_timeout_now(r, out);
@@ -321,7 +321,7 @@ void raft_transfer(struct raft *r, struct raft_out *out, uint64_t peer)
 
 void raft_maybe_send_timeout_now(struct raft *r, struct raft_out *out)
 {
-    struct raft_peer *p = r->transfer != 0 ? raft_peer_find(r, r->transfer) : NULL;
+    struct raft_peer *p = r->transfer_target != 0 ? raft_peer_find(r, r->transfer_target) : NULL;
     if (p == NULL || r->transfer_sent || p->match != r->log.last)
         return;
     struct raft_message m = {.to = p->id, .type = RAFT_MSG_TIMEOUT_NOW, .epoch = r->epoch};
@@ -332,7 +332,7 @@ void raft_maybe_send_timeout_now(struct raft *r, struct raft_out *out)
 /* Ends a leadership transfer, because it timed out or this replica stepped down. */
 void raft_transfer_end(struct raft *r, struct raft_out *out)
 {
-    if (r->transfer == 0)
+    if (r->transfer_target == 0)
         return;
     /* A TIMEOUT_NOW may still be on its way. A vote with its old epoch must not break a new
      * lease. */
@@ -342,6 +342,6 @@ void raft_transfer_end(struct raft *r, struct raft_out *out)
         for (size_t i = 0; i < r->peer_count; i++)
             r->peer[i].stamp_acked = 0;
     }
-    r->transfer = 0;
+    r->transfer_target = 0;
     out->changed |= RAFT_CH_TRANSFER;
 }

@@ -78,7 +78,7 @@ uint64_t raft_log_term(const struct raft_log *l, uint64_t index)
 
 /* After a refused append, finds the last entry at which two logs can still agree. Skips a whole
  * term at a time. */
-uint64_t raft_log_find(const struct raft_log *l, uint64_t index, uint64_t term)
+uint64_t raft_log_find_conflict_by_term(const struct raft_log *l, uint64_t index, uint64_t term)
 {
     if (index > l->last)
         index = l->last;

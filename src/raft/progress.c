@@ -102,7 +102,7 @@ void raft_peers_rebuild(struct raft *r)
             peer[n++] = *old;
             old->flight = NULL;
         } else {
-            peer[n++] = (struct raft_peer){.id = id, .next = r->log.last + 1, .contact = r->now};
+            peer[n++] = (struct raft_peer){.id = id, .next = r->log.last + 1, .contact_at = r->now};
         }
     }
     for (size_t i = 0; i < r->peer_count; i++)
@@ -125,7 +125,7 @@ uint64_t raft_quorum_of(const struct raft *r, enum raft_value what, uint64_t sel
         }
         const struct raft_peer *p = &r->peer[at++]; /* peers are in the order of the members */
         value[i] = what == RAFT_VALUE_MATCH     ? p->match
-                   : what == RAFT_VALUE_CONTACT ? p->contact
+                   : what == RAFT_VALUE_CONTACT ? p->contact_at
                    : what == RAFT_VALUE_STAMP   ? p->stamp_acked
                                                 : p->round_acked;
     }

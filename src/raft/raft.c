@@ -43,18 +43,18 @@ void raft_init(struct raft *r, const struct raft_conf *conf, const struct raft_b
     /* differs from the numbers that this replica used before a restart */
     r->read_round = rng_u64(&r->rng) >> 16;
     r->hard = b->hard;
-    r->contact = r->started_at = b->is_new ? 0 : b->now;
+    r->contact_at = r->started_at = b->is_new ? 0 : b->now;
     raft_log_init(&r->log, b);
     must(raft_log_term(&r->log, r->log.last) <= r->hard.term);
     struct raft_config *c =
         b->config != NULL ? raft_config_dup(b->config) : raft_config_new(NULL, 0, 0);
     raft_config_push(r, NULL, b->applied, c);
-    for (size_t i = 0; i < b->later_count; i++) {
-        c = raft_config_decode(b->later[i].payload);
+    for (size_t i = 0; i < b->config_entry_count; i++) {
+        c = raft_config_decode(b->config_entry[i].payload);
         must(c != NULL);
-        if (b->later[i].index <= r->log.commit)
+        if (b->config_entry[i].index <= r->log.commit)
             raft_config_clear(r); /* earlier configurations are not needed any more */
-        raft_config_push(r, NULL, b->later[i].index, c);
+        raft_config_push(r, NULL, b->config_entry[i].index, c);
     }
     raft_reset_election_timer(r);
     if (b->is_new && raft_config_get(r)->count == 1)
@@ -122,7 +122,7 @@ static bool accept_leader(struct raft *r, struct raft_out *out, const struct raf
         return false; /* only a faulty sender can cause this */
     if (r->role != RAFT_FOLLOWER || r->leader != m->from)
         raft_become_follower(r, out, m->term, m->from);
-    r->contact = r->now;
+    r->contact_at = r->now;
     raft_reset_election_timer(r);
     if (m->type != RAFT_MSG_HEARTBEAT || !m->is_quiet)
         raft_wake(r, out);
@@ -137,7 +137,7 @@ static void on_message(struct raft *r, struct raft_out *out, const struct raft_m
         return;
     struct raft_peer *p = raft_peer_find(r, m->from);
     if (r->role == RAFT_LEADER && p != NULL) {
-        p->contact = r->now;
+        p->contact_at = r->now;
         /* Only a late reply to an earlier heartbeat round leaves a quiet leader quiet. */
         if (m->type != RAFT_MSG_HEARTBEAT_REPLY || !r->is_quiet || m->round == r->round)
             raft_wake(r, out);
@@ -292,7 +292,7 @@ static void free_payloads(struct raft *r, const struct raft_event *ev)
 
 static void on_snapshot_failed(struct raft *r)
 {
-    r->installing = 0;
+    r->installing_index = 0;
     raft_reset_election_timer(r);
 }
 
@@ -409,7 +409,7 @@ struct raft_status raft_status_get(const struct raft *r)
         .is_quiet = r->is_quiet,
         .is_ready = r->role == RAFT_LEADER && r->log.commit >= r->term_start,
         .has_lease = raft_has_lease(r, r->now),
-        .transfer = r->role == RAFT_LEADER ? r->transfer : 0,
+        .transfer = r->role == RAFT_LEADER ? r->transfer_target : 0,
     };
 }
 
@@ -464,7 +464,7 @@ static void check_leader(const struct raft *r)
     if (!r->is_quiet)
         return;
     must(r->read_count == 0);
-    must(r->transfer == 0);
+    must(r->transfer_target == 0);
     must(r->log.applied == r->log.last);
     for (size_t p = 0; p < r->peer_count; p++)
         must(r->peer[p].match == r->log.last);

@@ -117,8 +117,8 @@ struct raft_boot {
     /* the configuration at `applied`; NULL or empty: not a member yet */
     const struct raft_config *config;
     /* the RAFT_ENTRY_CONFIG entries after `applied`, ascending, with payload */
-    const struct raft_entry *later;
-    size_t later_count;
+    const struct raft_entry *config_entry;
+    size_t config_entry_count;
 };
 
 enum raft_role {
@@ -358,7 +358,7 @@ struct raft_peer {
     uint64_t round_acked; /* newest heartbeat round that the peer has answered */
     uint64_t snapshot; /* index of the snapshot stream in progress; 0: it has not begun */
     usec_t match_at;   /* time at which match last grew */
-    usec_t contact;    /* time of the last message from the peer */
+    usec_t contact_at; /* time of the last message from the peer */
     /* stamp (our own time) of the newest heartbeat that the peer has answered */
     usec_t stamp_acked;
     usec_t sent_at;             /* time of the last append */
@@ -426,7 +426,7 @@ struct raft {
     size_t peer_count;
 
     usec_t election_at; /* time of the next election, unless this replica is the leader */
-    usec_t contact;     /* time of the last message from the leader, or of the start */
+    usec_t contact_at;  /* time of the last message from the leader, or of the start */
     /* Epoch of the lease of the leader. Within the lease, a vote for a transfer with a lower epoch
      * is refused. */
     uint64_t epoch;
@@ -445,14 +445,14 @@ struct raft {
     usec_t heartbeat_at;
     usec_t active_at; /* time of the last activity */
     uint64_t uncommitted_bytes;
-    uint64_t transfer; /* target of the leadership transfer; 0: none */
+    uint64_t transfer_target; /* target of the leadership transfer; 0: none */
     bool transfer_sent;    /* TIMEOUT_NOW was sent to the target */
     usec_t transfer_until; /* time at which the transfer is given up */
 
     struct raft_waiting_read *read;
     size_t read_count, read_cap;
     uint64_t read_round; /* number of the last read request to the leader */
-    uint64_t installing; /* index of the snapshot that is being received; 0: none */
+    uint64_t installing_index; /* index of the snapshot that is being received; 0: none */
     bool is_quiet;       /* hibernating: no heartbeats and no deadline */
     bool is_unwatched; /* value of the last TICK */
     bool is_removed;   /* removed from the group, or diverged: starts no more elections */

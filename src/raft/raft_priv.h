@@ -12,7 +12,7 @@ void raft_log_deinit(struct raft_log *l);
 /* The term of an entry, also of `base`; 0 when the entry is not in the log. */
 uint64_t raft_log_term(const struct raft_log *l, uint64_t index);
 /* The largest entry <= index whose term is <= term; base when there is none. */
-uint64_t raft_log_find(const struct raft_log *l, uint64_t index, uint64_t term);
+uint64_t raft_log_find_conflict_by_term(const struct raft_log *l, uint64_t index, uint64_t term);
 /* Appends entries from last + 1 on. Copies all payloads into one block. */
 void raft_log_append(struct raft_log *l, const struct raft_entry *e, size_t count);
 /* Removes the entries from index on; index must be > commit. */

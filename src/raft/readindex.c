@@ -26,7 +26,7 @@
 bool raft_has_lease(const struct raft *r, usec_t now)
 {
     const struct raft_conf *c = r->conf;
-    if (r->role != RAFT_LEADER || !c->has_lease || r->transfer != 0 ||
+    if (r->role != RAFT_LEADER || !c->has_lease || r->transfer_target != 0 ||
         r->log.commit < r->term_start)
         return false;
     if (raft_canary(RAFT_CANARY_ENDLESS_LEASE))

@@ -31,7 +31,7 @@ static int check_proposal(const struct raft *r, const struct raft_propose *p, si
     *out_bytes = 0;
     if (r->role != RAFT_LEADER)
         return RAFT_E_NOT_LEADER;
-    if (r->transfer != 0)
+    if (r->transfer_target != 0)
         return RAFT_E_TRANSFER;
     for (size_t i = 0; i < p->count; i++) {
         if (p->payload[i].n > r->conf->entry_bytes_max)
@@ -127,7 +127,7 @@ static uint64_t append_last_index(const struct raft *r, uint64_t first)
 
 static bool is_recently_active(const struct raft *r, const struct raft_peer *p)
 {
-    return r->now < p->contact + r->conf->election_usec;
+    return r->now < p->contact_at + r->conf->election_usec;
 }
 
 /* Sends one append, or starts the fetch or snapshot that is needed first. False when no more can be
@@ -255,7 +255,7 @@ static void on_append_refused(struct raft *r, struct raft_peer *p, const struct 
         raft_peer_become_probe(p, p->match + 1);
     } else if (p->state == RAFT_PEER_PROBE && m->index == p->next - 1 && m->index > p->match) {
         uint64_t hint = m->hint < m->index ? m->hint : m->index - 1;
-        uint64_t next = raft_log_find(&r->log, hint, m->hint_term) + 1;
+        uint64_t next = raft_log_find_conflict_by_term(&r->log, hint, m->hint_term) + 1;
         /* if the hint is below our log, the follower's own last entry tells where to continue */
         if (hint < r->log.base)
             next = hint + 1;
@@ -396,7 +396,7 @@ void raft_mark_diverged(struct raft *r, struct raft_out *out)
 void raft_recv_append(struct raft *r, struct raft_out *out, const struct raft_message *m)
 {
     struct raft_log *l = &r->log;
-    if (r->installing != 0 || !is_valid_append(r, m) ||
+    if (r->installing_index != 0 || !is_valid_append(r, m) ||
         (m->entry_count > 0 && is_apply_backlog_full(r)))
         return;
     if (is_diverged(l, m)) {
@@ -412,7 +412,7 @@ void raft_recv_append(struct raft *r, struct raft_out *out, const struct raft_me
     if (raft_log_term(l, m->index) != m->log_term || m->index > l->last) {
         reply.is_refused = true;
         reply.index = m->index;
-        reply.hint = raft_log_find(l, m->index, m->log_term);
+        reply.hint = raft_log_find_conflict_by_term(l, m->index, m->log_term);
         reply.hint_term = raft_log_term(l, reply.hint);
         raft_send(r, out, reply, RAFT_NEEDS_HARD);
         return;
@@ -434,9 +434,9 @@ static bool is_idle(const struct raft *r)
 {
     const struct raft_log *l = &r->log;
     if (r->conf->hibernate_usec == 0 || r->is_unwatched ||
-        r->now < r->active_at + r->conf->hibernate_usec || r->transfer != 0 || r->read_count > 0 ||
-        l->applied != l->last || l->commit != l->last || l->stable != l->last ||
-        raft_config_get(r)->is_joint || r->seq != r->seq_durable)
+        r->now < r->active_at + r->conf->hibernate_usec || r->transfer_target != 0 ||
+        r->read_count > 0 || l->applied != l->last || l->commit != l->last ||
+        l->stable != l->last || raft_config_get(r)->is_joint || r->seq != r->seq_durable)
         return false;
     for (size_t i = 0; i < r->peer_count; i++)
         if (r->peer[i].match != l->last || !is_recently_active(r, &r->peer[i]))
@@ -494,7 +494,7 @@ void raft_leader_tick(struct raft *r, struct raft_out *out)
         raft_become_follower(r, out, r->hard.term, 0);
         return;
     }
-    if (r->transfer != 0 && r->now >= r->transfer_until)
+    if (r->transfer_target != 0 && r->now >= r->transfer_until)
         raft_transfer_end(r, out);
     raft_read_tick(r, out);
     bool is_quiet = is_idle(r);
@@ -518,13 +518,13 @@ void raft_wake(struct raft *r, struct raft_out *out)
     raft_reset_election_timer(r);
     if (r->role != RAFT_LEADER) {
         /* A long silence has already passed, so only the random part of the timeout is left. */
-        if (r->now >= r->contact + r->conf->election_usec)
+        if (r->now >= r->contact_at + r->conf->election_usec)
             r->election_at -= r->conf->election_usec;
         return;
     }
     r->heartbeat_at = r->now;
     for (size_t i = 0; i < r->peer_count; i++)
-        r->peer[i].contact = r->now; /* the peers were not contacted while the group was quiet */
+        r->peer[i].contact_at = r->now; /* the peers were not contacted while the group was quiet */
 }
 
 /* Tells whether the heartbeat asks for hibernation and this follower has nothing left to do. */
@@ -532,7 +532,7 @@ static bool may_become_quiet(const struct raft *r, const struct raft_message *m)
 {
     const struct raft_log *l = &r->log;
     return m->is_quiet && m->index == l->last && l->commit == l->last && l->stable == l->last &&
-           l->applied == l->last && r->read_count == 0 && r->installing == 0 &&
+           l->applied == l->last && r->read_count == 0 && r->installing_index == 0 &&
            r->seq == r->seq_durable;
 }
 
@@ -540,7 +540,7 @@ static bool may_become_quiet(const struct raft *r, const struct raft_message *m)
  * reply would wake the leader. */
 void raft_recv_heartbeat(struct raft *r, struct raft_out *out, const struct raft_message *m)
 {
-    if (m->commit <= r->log.last && r->installing == 0)
+    if (m->commit <= r->log.last && r->installing_index == 0)
         raft_commit_set(r, out, m->commit);
     if (m->type == RAFT_MSG_COMMIT)
         return;

@@ -70,7 +70,7 @@ void raft_recv_snapshot(struct raft *r, struct raft_out *out, const struct raft_
         raft_send(r, out, reply, RAFT_NEEDS_ALL);
         return;
     }
-    r->installing = m->index;
+    r->installing_index = m->index;
     out->install = (struct raft_install){m->from, m->index, m->log_term, m->config};
 }
 
@@ -78,7 +78,7 @@ void raft_recv_snapshot(struct raft *r, struct raft_out *out, const struct raft_
  * acknowledges to the leader. */
 void raft_snapshot_installed(struct raft *r, struct raft_out *out, const struct raft_snapshot *s)
 {
-    r->installing = 0;
+    r->installing_index = 0;
     raft_reset_election_timer(r);
     if (s->index <= r->log.commit) {
         out->outcome = RAFT_E_STALE;
@@ -118,7 +118,7 @@ uint64_t raft_compact_max(const struct raft *r)
     for (size_t i = 0; r->role == RAFT_LEADER && i < r->peer_count; i++) {
         const struct raft_peer *p = &r->peer[i];
         if (p->state != RAFT_PEER_SNAPSHOT && p->match < index &&
-            r->now < p->contact + r->conf->election_usec)
+            r->now < p->contact_at + r->conf->election_usec)
             index = p->match;
     }
     return index > r->log.base ? index : r->log.base;

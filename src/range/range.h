@@ -60,7 +60,7 @@ must_use int range_apply(struct range *r, struct range_command *c, struct range 
 
 /* Checks that all rows of a command are within the bounds. Otherwise every replica refuses the
  * whole command, which was damaged, forged, or applied by a faulty machine. */
-bool range_has_rows(const struct range *r, const struct range_out *out);
+bool range_contains_rows(const struct range *r, const struct range_out *out);
 
 /* Tells whether this MERGE_COMMIT would succeed if it were applied now. */
 bool range_can_commit(const struct range *r, const struct range_command *c);

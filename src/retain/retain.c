@@ -462,8 +462,8 @@ static void *machine_split(void *arg, const struct range_bounds *left,
     struct retain_machine *m = arg, *right_machine = machine_new(NULL);
     set_bounds(m, left);
     set_bounds(right_machine, right);
-    skip_cut(&m->items, right->start, &right_machine->items);
-    heap_cut(&m->due, &right_machine->due, due_goes_right, right_machine);
+    skip_split(&m->items, right->start, &right_machine->items);
+    heap_split(&m->due, &right_machine->due, due_goes_right, right_machine);
     move_stats(m, right_machine);
     return right_machine;
 }

@@ -65,10 +65,10 @@ void session_connack_refuse(struct session *s, struct session_out *out, const st
         c.reason = mqtt3_return_code(r->reason);
         if (c.reason == 0)
             return;
-    } else if (!codec_mqtt_reason_fits(r->reason, CODEC_MQTT_CONNACK)) {
+    } else if (!codec_mqtt_reason_is_allowed(r->reason, CODEC_MQTT_CONNACK)) {
         c.reason = RC(UNSPECIFIED_ERROR);
     }
-    c.props.user = r->user;
+    c.props.user = r->user_props;
     if (s->wants_problem_info && r->reason_string.n > 0)
         CODEC_MQTT_SET(&c.props, REASON_STRING, reason_string, r->reason_string);
     if (r->server_reference.n > 0)
@@ -359,7 +359,7 @@ static void admit_client(struct session *s, const struct session_authenticated *
     must(!s->is_assigned_id || a->assigned_client_id.n > 0);
     mem_free((void *)(uintptr_t)s->client_id.p);
     s->client_id = str_dup(s->is_assigned_id ? a->assigned_client_id : c->client_id);
-    session_ack_user_props_set(s, a->ack_user);
+    session_ack_user_props_set(s, a->ack_user_props);
     if (s->keep_alive_sec > 0 && s->keep_alive_sec < s->settings->min_keep_alive_seconds)
         s->keep_alive_sec = (uint16_t)s->settings->min_keep_alive_seconds;
     s->expiry_sec = granted_expiry_sec(s, c, a->is_transient);
@@ -368,7 +368,7 @@ static void admit_client(struct session *s, const struct session_authenticated *
         will_save(s, c);
     buf_put_str(&handshake->connack_data, a->response_info);
     buf_put_str(&handshake->connack_data, a->auth_data);
-    buf_put_str(&handshake->connack_data, a->user);
+    buf_put_str(&handshake->connack_data, a->user_props);
     handshake->response_info_len = a->response_info.n;
     handshake->auth_data_len = a->auth_data.n;
     s->state = SESSION_ST_ATTACH;
@@ -391,7 +391,7 @@ void session_connect_authenticated(struct session *s, const struct session_authe
         return;
     s->is_auth_running = s->awaits_auth_packet = false;
     if (s->state == SESSION_ST_OPEN)
-        auth_put(s, out, RC(SUCCESS), a->auth_data, str_view("", 0), a->user);
+        auth_put(s, out, RC(SUCCESS), a->auth_data, str_view("", 0), a->user_props);
     else
         admit_client(s, a, out);
 }
@@ -404,7 +404,7 @@ void session_connect_refused(struct session *s, const struct session_refused *r,
         if (!s->is_auth_running)
             return;
         refusal.cause = SESSION_END_RE_AUTH_FAILED; /* [MQTT-4.12.1-2] */
-        if (!codec_mqtt_reason_fits(refusal.reason, CODEC_MQTT_DISCONNECT))
+        if (!codec_mqtt_reason_is_allowed(refusal.reason, CODEC_MQTT_DISCONNECT))
             refusal.reason = RC(NOT_AUTHORIZED);
     }
     session_end_with(s, out, &refusal, refusal.why);
@@ -480,7 +480,7 @@ void session_connect_attached(struct session *s, const struct session_attached *
                     "CONNACK is over the client's Maximum Packet Size");
         return;
     }
-    session_incoming_restore(s, a->received, a->received_count);
+    session_incoming_restore(s, a->qos2_ids, a->qos2_id_count);
     struct session_effect *fx = session_effect_put(out, SESSION_FX_CONNECTED);
     fx->connected.is_session_present = a->is_session_present;
     fx->connected.keep_alive_sec = s->keep_alive_sec;

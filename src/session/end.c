@@ -38,7 +38,7 @@ static void save_refused_names(struct session *s, struct session_out *out, struc
     size_t at = out->scratch.n;
     buf_put_str(&out->scratch, c->username);
     buf_put_str(&out->scratch, end->topic);
-    end->user = str_view((char *)out->scratch.p + at, c->username.n);
+    end->username = str_view((char *)out->scratch.p + at, c->username.n);
     end->topic = str_view((char *)out->scratch.p + at + c->username.n, end->topic.n);
 }
 
@@ -70,7 +70,7 @@ void session_end_with(struct session *s, struct session_out *out, const struct s
     } else if (s->version == CODEC_MQTT_V5) { /* [MQTT-4.13.2-1] */
         struct codec_mqtt_peer peer = session_peer(s);
         struct codec_mqtt_reasoned d = {.reason = how->reason};
-        d.props.user = how->user;
+        d.props.user = how->user_props;
         if (s->wants_problem_info && how->reason_string.n > 0)
             CODEC_MQTT_SET(&d.props, REASON_STRING, reason_string, how->reason_string);
         if (how->server_reference.n > 0)

@@ -193,7 +193,7 @@ static void ack_put(struct session *s, struct session_out *out,
     unsigned type = p->qos == 1 ? CODEC_MQTT_PUBACK : CODEC_MQTT_PUBREC;
     COUNT(&out->counts, acked[p->qos], 1);
     struct str user_props =
-        details != NULL && details->user.n > 0 ? details->user : s->ack_user_props;
+        details != NULL && details->user_props.n > 0 ? details->user_props : s->ack_user_props;
     if (likely(s->version != CODEC_MQTT_V5 ||
                (p->reason == 0 && user_props.n == 0 && p->dropped == 0))) {
         codec_mqtt_ack_put(out->bytes, type, p->packet_id);
@@ -257,7 +257,7 @@ void session_incoming_done(struct session *s, const struct session_published *p,
     }
 }
 
-bool session_is_answered(const struct session *s, uint64_t token)
+bool session_is_publish_acked(const struct session *s, uint64_t token)
 {
     return s->in == NULL || token < s->in->head;
 }

@@ -360,7 +360,7 @@ int session_deliver(struct session *s, const struct session_delivery *d, struct 
 }
 
 /* The number of messages from the inbox that can be sent now. */
-uint32_t session_capacity(const struct session *s, const struct session_out *out)
+uint32_t session_send_capacity(const struct session *s, const struct session_out *out)
 {
     if (s->state != SESSION_ST_OPEN || !has_output_room(out))
         return 0;
@@ -421,7 +421,7 @@ static void on_pubrec(struct session *s, uint64_t seq, const struct codec_mqtt_a
         return;
     }
     f->progress_at = out->now;
-    COUNT(&out->counts, received, 1);
+    COUNT(&out->counts, pubrecs_received, 1);
     session_window_acked(s, seq, 2, out);
     if (s->incarnation == 0) {
         *phase = PHASE_WAIT_PUBCOMP;

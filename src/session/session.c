@@ -55,7 +55,7 @@ void session_uncharge(struct session *s, uint64_t n)
 
 void session_budget_set(struct session *s, struct budget *budget, uint32_t queue_bytes_max)
 {
-    budget_take(budget, s->charged);
+    budget_force_charge(budget, s->charged);
     if (s->budget != NULL)
         budget_return(s->budget, s->charged);
     s->budget = budget;
@@ -133,7 +133,7 @@ static bool is_ready(const struct session *s)
 }
 
 /* Restarts the keep alive time after the host has paused reading from the client. */
-void session_excuse(struct session *s, usec_t now)
+void session_keep_alive_restart(struct session *s, usec_t now)
 {
     s->last_packet_at = now;
 }

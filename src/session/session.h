@@ -135,7 +135,7 @@ struct session_end {
     const char *why;             /* a string literal, or NULL */
     struct str topic;            /* the topic or filter that ended the session; empty: none */
     /* the user name in a CONNECT that was refused; empty: none. Valid as long as the effects. */
-    struct str user;
+    struct str username;
 };
 
 enum session_note_type {
@@ -184,11 +184,11 @@ struct session_counts {
     /* of topics and payloads, estimated from the average of the messages in flight */
     uint64_t confirmed_bytes[3];
     uint64_t acked[3]; /* PUBACK [1] and PUBREC [2] packets written */
-    uint64_t received; /* PUBREC packets received */
+    uint64_t pubrecs_received; /* PUBREC packets received */
     uint64_t pings;    /* PINGREQ packets received */
     /* [1], [2]: deliveries whose time was measured; one per session at a time */
-    uint64_t rounds[3];
-    uint64_t round_usec[3]; /* time from writing them to their acknowledgement */
+    uint64_t rtt_samples[3];
+    uint64_t rtt_usec[3]; /* time from writing them to their acknowledgement */
     /* sums over these deliveries: the send window, and the messages in flight */
     uint64_t window, inflight;
     bool has_changed; /* a count other than `sent` has changed since the last reset */
@@ -232,7 +232,7 @@ enum session_event_type {
     SESSION_EV_TICK,          /* session_deadline passed */
     SESSION_EV_LOST,          /* .lost: the connection ended */
     SESSION_EV_KICK,          /* .kick: the host ends it */
-    /* .renewed: the settings of the tenant have changed (session_settings_renew) */
+    /* .renewed: the settings of the tenant have changed (session_settings_merge_live) */
     SESSION_EV_SETTINGS,
 };
 
@@ -241,8 +241,9 @@ struct session_authenticated {
     struct str assigned_client_id; /* for a client without an identifier; must not be empty then */
     struct str response_info;      /* sent if the client asked for it; empty: none */
     struct str auth_data;          /* of the last step of enhanced authentication */
-    struct str user;               /* encoded User Properties for CONNACK or AUTH */
-    struct str ack_user; /* the same for every PUBACK and PUBREC without other User Properties */
+    struct str user_props;         /* encoded User Properties for CONNACK or AUTH */
+    struct str
+        ack_user_props;  /* the same for every PUBACK and PUBREC without other User Properties */
     bool is_transient;   /* the client may not have a persistent session */
 };
 
@@ -256,7 +257,7 @@ struct session_refused {
     const char *why;               /* text for the event; static; NULL: the cause is sufficient */
     struct str server_reference;   /* with 0x9C and 0x9D */
     struct str auth_data;          /* CONNACK: Authentication Data for a refusal */
-    struct str user;               /* encoded User Properties */
+    struct str user_props;         /* encoded User Properties */
     struct str topic; /* for the event: the refused topic or filter */
 };
 
@@ -270,14 +271,14 @@ struct session_attached {
     const uint64_t *rec_seq;
     size_t rec_count;
     /* packet identifiers of incoming QoS 2 messages that are not released */
-    const uint16_t *received;
-    size_t received_count;
+    const uint16_t *qos2_ids;
+    size_t qos2_id_count;
 };
 
 struct session_published {
     uint64_t token;
     uint8_t reason;                /* 0, 0x10, or >= 0x80 */
-    struct str reason_string, user; /* the User Properties are encoded */
+    struct str reason_string, user_props; /* the User Properties are encoded */
     /* persistent sessions with a full queue; MQTT 5.0 publishers get the number in the User
      * Property queue_full */
     uint32_t dropped;
@@ -326,7 +327,7 @@ void session_published(struct session *s, uint64_t token, uint8_t reason, struct
 
 /* Tells whether the acknowledgement of this publish has been written. It waits for those of earlier
  * publishes [MQTT-4.6.0-2, -3]. */
-bool session_is_answered(const struct session *s, uint64_t token);
+bool session_is_publish_acked(const struct session *s, uint64_t token);
 
 /* Returns the charges of all queued messages to the budget. NULL is allowed. Returns NULL. */
 struct session *session_free(struct session *s);
@@ -341,7 +342,7 @@ usec_t session_deadline(const struct session *s);
 
 /* The host has not read from the client for a while. The keep alive time begins again, as the
  * silence is not the fault of the client. A session that is not ready does this itself. */
-void session_excuse(struct session *s, usec_t now);
+void session_keep_alive_restart(struct session *s, usec_t now);
 
 /* Checks every invariant of README.md. */
 void session_check(const struct session *s);
@@ -371,7 +372,7 @@ struct session_delivery {
 enum session_deliver_outcome {
     SESSION_DELIVER_E_QUEUED = 1, /* queued with a reference to the message */
     SESSION_DELIVER_E_DROPPED,    /* counted in out->counts */
-    /* with is_stored: nothing was done; offer the message again when session_capacity allows it */
+    /* with is_stored: nothing was done; offer the message again when session_send_capacity allows it */
     SESSION_DELIVER_E_FULL,
 };
 
@@ -387,7 +388,7 @@ enum session_deliver_outcome {
 int session_deliver(struct session *s, const struct session_delivery *d, struct session_out *out);
 
 /* The number of stored messages that can be sent now; 0 while the output buffer is full. */
-uint32_t session_capacity(const struct session *s, const struct session_out *out);
+uint32_t session_send_capacity(const struct session *s, const struct session_out *out);
 
 /* Progress of a persistent session, to be committed to its inbox. */
 struct session_commit {

@@ -34,7 +34,7 @@ static const struct {
     {"MaxLastWillBytes", 256 << 10},
 };
 
-int64_t session_settings_most(const struct session_setting *row)
+int64_t session_settings_effective_max(const struct session_setting *row)
 {
     for (size_t i = 0; i < countof(effective_max); i++)
         if (str_eq(str_of(row->name), str_of(effective_max[i].name)))
@@ -53,10 +53,10 @@ void session_settings_init(struct session_settings *s)
         *value_of(s, &table[i]) = table[i].value_default;
 }
 
-void session_settings_lower(struct session_settings *s)
+void session_settings_clamp(struct session_settings *s)
 {
     for (size_t i = 0; i < countof(table); i++) {
-        int64_t *v = value_of(s, &table[i]), max = session_settings_most(&table[i]);
+        int64_t *v = value_of(s, &table[i]), max = session_settings_effective_max(&table[i]);
         *v = *v > max ? max : *v;
     }
 }
@@ -69,8 +69,8 @@ const char *session_settings_conflict(const struct session_settings *s)
 }
 
 /* Takes the LIVE settings from `now` and keeps the CONNECT settings of `at_connect`. */
-void session_settings_renew(const struct session_settings *at_connect,
-                            const struct session_settings *now, struct session_settings *out)
+void session_settings_merge_live(const struct session_settings *at_connect,
+                                 const struct session_settings *now, struct session_settings *out)
 {
     struct session_settings s = *now;
     for (size_t i = 0; i < countof(table); i++)

@@ -43,10 +43,10 @@ const struct session_setting *session_settings_table(size_t *out_count);
 const struct session_setting *session_settings_find(struct str name);
 
 /* The largest value that has an effect. The configuration accepts larger ones. */
-int64_t session_settings_most(const struct session_setting *row);
+int64_t session_settings_effective_max(const struct session_setting *row);
 
-/* Lowers every value to session_settings_most. */
-void session_settings_lower(struct session_settings *s);
+/* Lowers every value to session_settings_effective_max. */
+void session_settings_clamp(struct session_settings *s);
 
 /* Every setting at its default. */
 void session_settings_init(struct session_settings *s);
@@ -54,8 +54,8 @@ void session_settings_init(struct session_settings *s);
 /* Returns the settings for a connected client after a change. `at_connect` has the settings at its
  * CONNECT and `now` those of the tenant. Each setting comes from one or the other, depending on
  * session_setting.when. out may be at_connect. */
-void session_settings_renew(const struct session_settings *at_connect,
-                            const struct session_settings *now, struct session_settings *out);
+void session_settings_merge_live(const struct session_settings *at_connect,
+                                 const struct session_settings *now, struct session_settings *out);
 
 /* Asserts that every value is within its bounds and no setting contradicts another. */
 void session_settings_check(const struct session_settings *s);

@@ -75,8 +75,8 @@ void session_window_acked(struct session *s, uint64_t seq, unsigned qos, struct 
         return;
     usec_t now = out->now, rtt = now > w->sent_at ? now - w->sent_at : 1;
     uint32_t size = session_window_size(s), size_min = window_min(s);
-    COUNT(&out->counts, rounds[qos], 1);
-    out->counts.round_usec[qos] += rtt;
+    COUNT(&out->counts, rtt_samples[qos], 1);
+    out->counts.rtt_usec[qos] += rtt;
     out->counts.window += size;
     out->counts.inflight += s->flow->inflight;
     base_rtt_update(w, rtt, now);

@@ -77,8 +77,8 @@ static bool is_connection_current(const struct attach *attach)
     return live != NULL && live->conn_id == attach->conn_id && !live->is_abandoned;
 }
 
-void stores_attach_leave(struct stores_client *c, struct str tenant, struct str client,
-                         uint64_t conn_id)
+void stores_attach_abandon(struct stores_client *c, struct str tenant, struct str client,
+                           uint64_t conn_id)
 {
     struct stores_live_session *live = stores_live_session_find(c, tenant, client);
     if (live != NULL && live->conn_id == conn_id)
@@ -97,7 +97,8 @@ static void send_attach(struct attach *attach, uint64_t token_above)
     attach->step = STEP_ATTACH;
     attach->op.is_at_most_once = true;
     attach->op.deadline = attempt_deadline(attach);
-    attach->token = directory_number(attach->op.client->directory, attach->conn_id, token_above);
+    attach->token =
+        directory_claim_number(attach->op.client->directory, attach->conn_id, token_above);
     attach->op.is_query = false;
     attach->op.bytes.n = 0;
     buf_put_str(&attach->op.bytes, buf_str(&attach->command));
@@ -120,7 +121,7 @@ static void update_live_session(struct attach *attach, struct stores_attached *r
         return;
     }
     live->incarnation = result->incarnation;
-    live->mod = result->mod;
+    live->attach_seq = result->attach_seq;
     if (live->missed_next_seq > result->next_seq)
         result->next_seq = live->missed_next_seq;
     /* another owner may have attached in the meantime, which this node was not told */
@@ -134,7 +135,7 @@ static void report_result(struct attach *attach, enum outcome outcome,
 {
     struct stores_attached result = {.outcome = outcome,
                                      .incarnation = reply->incarnation,
-                                     .mod = reply->mod,
+                                     .attach_seq = reply->attach_seq,
                                      .is_present = reply->is_present,
                                      .acked_seq = reply->acked,
                                      .next_seq = reply->next,
@@ -235,8 +236,8 @@ static void on_higher_token(struct attach *attach, uint64_t token)
 {
     struct stores_client *c = attach->op.client;
     bool is_later_claim = hlc_ms(token) <= net_loop_time(c->net) / USEC_MSEC;
-    if (!is_connection_current(attach) || directory_is_left(c->directory, attach->conn_id) ||
-        is_later_claim)
+    if (!is_connection_current(attach) ||
+        directory_is_client_closed(c->directory, attach->conn_id) || is_later_claim)
         attach_fail(attach, OUTCOME_E_CONFLICT);
     else
         send_attach(attach, token);
@@ -285,7 +286,7 @@ static void undo_attach(struct attach *attach, enum outcome outcome,
                         const struct inbox_reply *reply)
 {
     struct stores_session s = {tenant_of(attach), client_of(attach), reply->incarnation,
-                               reply->mod};
+                               reply->attach_seq};
     struct stores_detach d = {.expiry_sec = attach->expiry_sec, .is_will_discarded = true};
     if (outcome != OUTCOME_OK && stores_op_retry_forever(&attach->op))
         return;
@@ -371,7 +372,7 @@ void stores_attach(struct stores_client *c, const struct stores_attach *a, store
     attach->tenant_n = a->tenant.n;
     struct stores_live_session *live = stores_live_session_ensure(c, a->tenant, a->client);
     live->conn_id = a->conn_id;
-    live->incarnation = live->mod = live->missed_next_seq = 0;
+    live->incarnation = live->attach_seq = live->missed_next_seq = 0;
     live->is_abandoned = false;
     c->scratch.n = 0;
     if (a->will != NULL) {

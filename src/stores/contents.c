@@ -18,30 +18,30 @@
 #define EXPIRE_BATCH_MAX 500u           /* sessions deleted by one command */
 #define EXPIRE_USEC_MAX (60 * USEC_SEC) /* timeout of the whole deletion */
 
-bool stores_stored_filter(struct str *rest, struct stores_stored_filter *out)
+bool stores_session_filter(struct str *rest, struct stores_session_filter *out)
 {
     struct inbox_sub s;
     if (!inbox_effect_filter(rest, &s))
         return false;
-    *out = (struct stores_stored_filter){s.filter, s.options & DIST_OPTION_QOS,
-                                         s.options & DIST_OPTION_NO_LOCAL,
-                                         s.options & DIST_OPTION_AS_PUBLISHED, s.sub_id};
+    *out = (struct stores_session_filter){s.filter, s.options & DIST_OPTION_QOS,
+                                          s.options & DIST_OPTION_NO_LOCAL,
+                                          s.options & DIST_OPTION_AS_PUBLISHED, s.sub_id};
     return true;
 }
 
 /* Converts a time of the hybrid logical clock to milliseconds since 1970. */
 static uint64_t date_ms(struct net_loop *l, uint64_t hlc)
 {
-    return net_loop_date(l, hlc_ms(hlc) * USEC_MSEC) / USEC_MSEC;
+    return net_loop_to_wall_time(l, hlc_ms(hlc) * USEC_MSEC) / USEC_MSEC;
 }
 
-static struct stores_stored session_info_of(struct net_loop *l, struct str client,
-                                            const struct inbox_state *s)
+static struct stores_session_info session_info_of(struct net_loop *l, struct str client,
+                                                  const struct inbox_state *s)
 {
-    return (struct stores_stored){
+    return (struct stores_session_info){
         .client = client,
         .incarnation = s->incarnation,
-        .mod = s->mod,
+        .attach_seq = s->attach_seq,
         .created_ms = date_ms(l, s->created_hlc),
         .detached_ms = uuid_is_zero(&s->owner.node) ? date_ms(l, s->detached_hlc) : 0,
         .queue_count = s->next > s->acked ? s->next - s->acked - 1 : 0,
@@ -64,11 +64,11 @@ static struct stores_stored session_info_of(struct net_loop *l, struct str clien
 struct find_op {
     struct stores_op op;
     struct str client; /* owned */
-    stores_stored_cb *cb;
+    stores_session_info_cb *cb;
     void *arg;
 };
 
-/* Callback of stores_stored_find: decodes the state of the session and its will. */
+/* Callback of stores_session_info_read: decodes the state of the session and its will. */
 static void find_done(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
     struct find_op *find = container_of(op, struct find_op, op);
@@ -81,7 +81,7 @@ static void find_done(struct stores_op *op, enum outcome outcome, const struct k
     }
     if (outcome == OUTCOME_OK)
         outcome = stores_inbox_outcome(s.outcome);
-    struct stores_stored stored = session_info_of(op->client->net, find->client, &s);
+    struct stores_session_info stored = session_info_of(op->client->net, find->client, &s);
     struct codec_msg message;
     stored.will_delay_sec = s.will_delay_sec;
     if (outcome == OUTCOME_OK && s.will.n && codec_msg_decode(s.will, &message) == 0)
@@ -91,8 +91,8 @@ static void find_done(struct stores_op *op, enum outcome outcome, const struct k
     stores_op_free(op);
 }
 
-void stores_stored_find(struct stores_client *c, struct str tenant, struct str client,
-                        stores_stored_cb *cb, void *arg)
+void stores_session_info_read(struct stores_client *c, struct str tenant, struct str client,
+                              stores_session_info_cb *cb, void *arg)
 {
     struct find_op *find = stores_op_new(c, STORES_TABLE_INBOX, sizeof *find, find_done);
     find->client = str_dup(client);
@@ -124,11 +124,11 @@ static void oldest_fetched(void *arg, const struct stores_fetched *f)
 
 /* Fetches the first message of the QoS 1 and 2 queue, or of the QoS 0 queue if the former is
  * empty. */
-void stores_queue_oldest(struct stores_client *c, struct str tenant, const struct stores_stored *s,
-                         stores_oldest_cb *cb, void *arg)
+void stores_queue_oldest(struct stores_client *c, struct str tenant,
+                         const struct stores_session_info *s, stores_oldest_cb *cb, void *arg)
 {
     struct oldest_request *request = mem_new(sizeof *request);
-    struct stores_session session = {tenant, s->client, s->incarnation, s->mod};
+    struct stores_session session = {tenant, s->client, s->incarnation, s->attach_seq};
     *request = (struct oldest_request){c->net, cb, arg};
     stores_fetch(c, &session, s->queue_count == 0, 0, 1, oldest_fetched, request);
 }
@@ -153,7 +153,7 @@ struct page_op {
     uint32_t count_max;
     struct buf *reply; /* one per range */
     size_t reply_count, reply_cap;
-    struct stores_stored *session; /* views into replies */
+    struct stores_session_info *session; /* views into replies */
     size_t count, cap;
     bool is_more;
     stores_session_page_cb *cb;
@@ -162,8 +162,8 @@ struct page_op {
 
 static int compare_by_client(const void *a, const void *b)
 {
-    return str_cmp(((const struct stores_stored *)a)->client,
-                   ((const struct stores_stored *)b)->client);
+    return str_cmp(((const struct stores_session_info *)a)->client,
+                   ((const struct stores_session_info *)b)->client);
 }
 
 /* Sorts the sessions of all ranges and keeps one page. */

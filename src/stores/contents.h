@@ -14,9 +14,9 @@
 struct codec_msg;
 
 /* A persistent session, connected or not. */
-struct stores_stored {
+struct stores_session_info {
     struct str client;
-    uint64_t incarnation, mod;
+    uint64_t incarnation, attach_seq;
     /* since 1970; detached_ms is 0 while a connection owns the session */
     uint64_t created_ms, detached_ms;
     /* messages that are not acknowledged, and those of the QoS 0 queue */
@@ -27,25 +27,26 @@ struct stores_stored {
     uint32_t expiry_sec, limit, sub_count, received_count;
     bool has_will, is_qos0_oldest_dropped;
     struct uuid node;             /* of the owner; zero: none */
-    struct str filters;           /* read them with stores_stored_filter */
+    struct str filters;           /* read them with stores_session_filter */
     struct str user;              /* unknown if a leader of an older version has listed it */
-    const struct codec_msg *will; /* only in the answer of stores_stored_find; NULL: none */
+    const struct codec_msg *will; /* only in the answer of stores_session_info_read; NULL: none */
     uint32_t will_delay_sec;
 };
 
-struct stores_stored_filter {
+struct stores_session_filter {
     struct str filter; /* as in the SUBSCRIBE packet */
     uint8_t qos;
     bool is_no_local, is_as_published;
     uint32_t sub_id;
 };
 /* Reads the next entry of s->filters. Begin with rest = s->filters. Returns false at the end. */
-must_use bool stores_stored_filter(struct str *rest, struct stores_stored_filter *out);
+must_use bool stores_session_filter(struct str *rest, struct stores_session_filter *out);
 
 /* The outcome is OK with s set, E_NO_SESSION or E_UNAVAILABLE. */
-typedef void stores_stored_cb(void *arg, enum outcome outcome, const struct stores_stored *s);
-void stores_stored_find(struct stores_client *c, struct str tenant, struct str client,
-                        stores_stored_cb *cb, void *arg);
+typedef void stores_session_info_cb(void *arg, enum outcome outcome,
+                                    const struct stores_session_info *s);
+void stores_session_info_read(struct stores_client *c, struct str tenant, struct str client,
+                              stores_session_info_cb *cb, void *arg);
 
 /* Appends the key in inbox.store under which the session is stored. */
 void stores_session_key(struct buf *out, struct str tenant, struct str client);
@@ -53,14 +54,14 @@ void stores_session_key(struct buf *out, struct str tenant, struct str client);
 /* Reads when the oldest message in the queues of s was published: milliseconds since 1970, or 0
  * when there is none. Copies the names. */
 typedef void stores_oldest_cb(void *arg, uint64_t published_ms);
-void stores_queue_oldest(struct stores_client *c, struct str tenant, const struct stores_stored *s,
-                         stores_oldest_cb *cb, void *arg);
+void stores_queue_oldest(struct stores_client *c, struct str tenant,
+                         const struct stores_session_info *s, stores_oldest_cb *cb, void *arg);
 
 /* The sessions with this prefix after `after`, in the order of client identifiers, at most
  * count_max. */
 struct stores_session_page {
     enum outcome outcome;
-    const struct stores_stored *session;
+    const struct stores_session_info *session;
     size_t count;
     bool is_more;
 };
@@ -83,16 +84,16 @@ void stores_count_sessions(struct stores_client *c, struct str tenant, stores_co
 
 /* The stored totals of a tenant in ranges that this node leads. The sum over all nodes counts
  * everything once. `routes` has those of the whole cluster on one node, and is 0 on the others. */
-struct stores_holding {
+struct stores_tenant_usage {
     uint64_t routes;
     /* persistent sessions, connected or not, and the bytes of their queues */
     uint64_t sessions, session_bytes;
     uint64_t retained, retained_bytes;
 };
 /* h has one entry per requested tenant. The callback does not depend on other nodes. */
-typedef void stores_holdings_cb(void *arg, const struct stores_holding *h);
-void stores_holdings(struct stores_client *c, const struct str *tenant, size_t count,
-                     stores_holdings_cb *cb, void *arg);
+typedef void stores_tenant_usage_cb(void *arg, const struct stores_tenant_usage *h);
+void stores_tenant_usage_read(struct stores_client *c, const struct str *tenant, size_t count,
+                              stores_tenant_usage_cb *cb, void *arg);
 
 /* stores_expire_sessions deletes the sessions of a tenant that had no owner for age_sec.
  * stores_expire_retained deletes its retained messages that are older than age_sec, except topics that

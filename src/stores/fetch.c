@@ -189,7 +189,7 @@ void stores_fetch(struct stores_client *c, const struct stores_session *s, bool 
                   uint64_t seq, uint32_t count_max, stores_fetched_cb *cb, void *arg)
 {
     struct fetch *fetch = stores_op_new(c, STORES_TABLE_INBOX, sizeof *fetch, on_rows_reply);
-    struct inbox_ref ref = {s->tenant, s->client, s->incarnation, s->mod};
+    struct inbox_ref ref = {s->tenant, s->client, s->incarnation, s->attach_seq};
     fetch->cb = cb;
     fetch->arg = arg;
     fetch->op.is_query = true;

@@ -63,7 +63,7 @@ static void record_full_queue(struct insert *insert, struct str client, struct s
 {
     insert->full_user.n = 0;
     buf_put_str(&insert->full_user, user);
-    insert->result.full = client;
+    insert->result.full_client = client;
     insert->result.full_user = buf_str(&insert->full_user);
 }
 
@@ -105,12 +105,12 @@ static bool add_result(struct stores_inserted *r, uint8_t result)
 
 static void batch_send(struct batch *batch);
 
-/* Callback of one command. OUTCOME_E_APART: the range was split, so the command must be divided. */
+/* Callback of one command. OUTCOME_E_CROSS_RANGE: the range was split, so the command must be divided. */
 static void on_insert_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
     struct batch *batch = container_of(op, struct batch, op);
     struct inbox_reply reply;
-    if (kv->outcome == OUTCOME_E_APART) {
+    if (kv->outcome == OUTCOME_E_CROSS_RANGE) {
         batch_send(batch);
         return;
     }
@@ -191,7 +191,7 @@ static void batch_send(struct batch *batch)
     batch_set_keys(batch);
     struct str border =
         kv && batch->op.last_key.n > 0
-            ? kv_client_border(kv, buf_str(&batch->op.key), buf_str(&batch->op.last_key))
+            ? kv_client_find_boundary(kv, buf_str(&batch->op.key), buf_str(&batch->op.last_key))
             : STR("");
     if (border.n > 0) {
         struct batch *rest = batch_split(batch, border);
@@ -256,7 +256,7 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
         .is_for_connected = from->is_for_connected,
     };
     inbox_command_insert(command);
-    struct inbox_opened offsets = inbox_command_insert_message(command, &m);
+    struct inbox_message_offsets offsets = inbox_command_insert_message(command, &m);
     codec_msg_encode(command, msg);
     inbox_command_insert_message_end(command, offsets);
     insert->message_n = command->n;

@@ -61,7 +61,7 @@ static void on_recheck_timer(void *arg, usec_t now)
     struct stores_client *c = arg;
     uint64_t cursor = 0;
     (void)now;
-    if (stores_index_state_get(c) == STORES_INDEX_PART)
+    if (stores_index_state_get(c) == STORES_INDEX_PARTIAL)
         dist_index_walk(c->stores->index, DIST_OWNER_HOST, &cursor, SIZE_MAX, report_lost,
                         c->stores);
 }

@@ -96,7 +96,7 @@ static void remove_session_routes(struct stores *s, unsigned loop, const struct 
             .session = e->incarnation,
             .incarnation = e->hlc,
         };
-        stores_route_drop(c, &route, NULL, NULL);
+        stores_dist_route_del(c, &route, NULL, NULL);
     }
 }
 
@@ -162,7 +162,7 @@ static void deliver_push(struct stores_client *c, struct str tenant, struct str 
                 live->missed_next_seq = push.seq + 1;
             continue;
         }
-        if (live->incarnation != push.incarnation || live->mod != push.mod)
+        if (live->incarnation != push.incarnation || live->attach_seq != push.attach_seq)
             continue;
         struct stores_delivery d = {.seq = push.seq,
                                     .msg = &msg,
@@ -216,10 +216,10 @@ void stores_push_receive(struct stores_client *c, struct str effect)
     if (e.kind == INBOX_EFFECT_MORE) {
         if (live->incarnation == 0)
             live->missed_next_seq = e.next > live->missed_next_seq ? e.next : live->missed_next_seq;
-        else if (live->incarnation == e.incarnation && live->mod == e.mod)
+        else if (live->incarnation == e.incarnation && live->attach_seq == e.attach_seq)
             host->backlog(host->arg, c->loop, live->conn_id, e.next);
     } else if (e.kind == INBOX_EFFECT_TAKEN && live->incarnation == e.incarnation &&
-               live->mod < e.mod) {
+               live->attach_seq < e.attach_seq) {
         host->disconnect(host->arg, c->loop, live->conn_id, DIRECTORY_DISCONNECT_GONE);
     }
 }

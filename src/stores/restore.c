@@ -41,7 +41,7 @@ static const struct {
     {"accounts.store", STORES_TABLE_ACCOUNTS},
 };
 
-const char *stores_restore_at(size_t i)
+const char *stores_restore_store_name(size_t i)
 {
     return i < countof(backup_stores) ? backup_stores[i].name : NULL;
 }
@@ -239,7 +239,7 @@ static void restore_route_done(void *arg, enum outcome outcome)
     bool is_retryable =
         outcome != OUTCOME_OK && outcome != OUTCOME_E_INVALID && outcome != OUTCOME_E_LIMIT;
     if (is_retryable && net_loop_now(restore->client->net) < restore->deadline) {
-        stores_route_put(restore->client, &request->route, 0, restore_route_done, request);
+        stores_dist_route_add(restore->client, &request->route, 0, restore_route_done, request);
         return;
     }
     buf_deinit(&request->text);
@@ -274,7 +274,7 @@ static void restore_route(struct stores_restore *restore, const struct inbox_res
                                          .options = row->sub.options,
                                          .sub_id = row->sub.sub_id};
     restore->pending_count++;
-    stores_route_put(restore->client, &request->route, 0, restore_route_done, request);
+    stores_dist_route_add(restore->client, &request->route, 0, restore_route_done, request);
 }
 
 /* Takes the complete rows out of partial_row, and returns them as they are to be written. Starts to

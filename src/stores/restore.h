@@ -13,7 +13,7 @@ struct kv_client;
 struct stores_restore;
 
 /* The name of the i-th store that a backup can contain; NULL after the last. */
-const char *stores_restore_at(size_t i);
+const char *stores_restore_store_name(size_t i);
 
 /* The kv client of the i-th store. NULL: the cluster has no accounts yet, because it is being
  * upgraded. */

@@ -122,7 +122,7 @@ void stores_retained_limit_for_range(struct stores_client *c, struct str tenant,
         return;
     retain_key_tenant(&from, &to, tenant);
     bool has_several_ranges =
-        kv_client_border(c->kv[STORES_TABLE_RETAIN], buf_str(&from), buf_str(&to)).n > 0;
+        kv_client_find_boundary(c->kv[STORES_TABLE_RETAIN], buf_str(&from), buf_str(&to)).n > 0;
     buf_deinit(&from);
     buf_deinit(&to);
     if (!has_several_ranges)

@@ -73,7 +73,7 @@ static bool index_has_route(const struct stores *s, const struct dist_route *rou
         return false;
     if (route->share != DIST_SHARE_NONE)
         return group_has_route(f, route);
-    const struct dist_node *n = dist_filter_node(f);
+    const struct dist_node *n = dist_filter_live_node(f);
     if (route->kind == DIST_KIND_NODE && n != NULL && n->epoch == route->epoch &&
         uuid_eq(&n->uuid, &route->node))
         return true;
@@ -115,7 +115,7 @@ static void local_route_send(struct route_op *request)
 static void wait_for_index(void *arg, usec_t now)
 {
     struct route_op *request = arg;
-    bool is_partial = stores_index_state_get(request->op.client) == STORES_INDEX_PART;
+    bool is_partial = stores_index_state_get(request->op.client) == STORES_INDEX_PARTIAL;
     if (index_has_route(request->op.client->stores, &request->route) ||
         (is_partial && request->route.kind == DIST_KIND_INBOX))
         route_end(request, OUTCOME_OK);
@@ -144,7 +144,7 @@ static void on_command_reply(struct stores_op *op, enum outcome outcome,
     case DIST_E_NONE:
         if (request->is_add && result == 0)
             wait_for_index(request, net_loop_now(op->client->net));
-        else if (!request->is_add && stores_index_state_get(op->client) == STORES_INDEX_PART)
+        else if (!request->is_add && stores_index_state_get(op->client) == STORES_INDEX_PARTIAL)
             local_route_send(request);
         else
             route_end(request, OUTCOME_OK);
@@ -186,14 +186,14 @@ static void route_send(struct stores_client *c, const struct dist_route *r, bool
     stores_op_send(&request->op);
 }
 
-void stores_route_put(struct stores_client *c, const struct dist_route *r, uint32_t member_max,
-                      stores_done *done, void *arg)
+void stores_dist_route_add(struct stores_client *c, const struct dist_route *r, uint32_t member_max,
+                           stores_done *done, void *arg)
 {
     route_send(c, r, true, member_max, done, arg);
 }
 
-void stores_route_drop(struct stores_client *c, const struct dist_route *r, stores_done *done,
-                       void *arg)
+void stores_dist_route_del(struct stores_client *c, const struct dist_route *r, stores_done *done,
+                           void *arg)
 {
     route_send(c, r, false, 0, done, arg);
 }
@@ -258,7 +258,7 @@ void stores_route_add(struct stores_client *c, const struct stores_route *r, sto
 {
     char conn_id[16];
     struct dist_route route = route_of_live_sessions(c, r, conn_id);
-    stores_route_put(c, &route, r->member_max, done, arg);
+    stores_dist_route_add(c, &route, r->member_max, done, arg);
 }
 
 void stores_route_del(struct stores_client *c, const struct stores_route *r, stores_done *done,
@@ -266,5 +266,5 @@ void stores_route_del(struct stores_client *c, const struct stores_route *r, sto
 {
     char conn_id[16];
     struct dist_route route = route_of_live_sessions(c, r, conn_id);
-    stores_route_drop(c, &route, done, arg);
+    stores_dist_route_del(c, &route, done, arg);
 }

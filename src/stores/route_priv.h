@@ -5,9 +5,9 @@
 #include "stores/stores.h"
 
 /* Adds or removes a route. An addition waits until the index of this node matches it. */
-void stores_route_put(struct stores_client *c, const struct dist_route *r, uint32_t member_max,
-                      stores_done *done, void *arg);
-void stores_route_drop(struct stores_client *c, const struct dist_route *r, stores_done *done,
-                       void *arg);
+void stores_dist_route_add(struct stores_client *c, const struct dist_route *r, uint32_t member_max,
+                           stores_done *done, void *arg);
+void stores_dist_route_del(struct stores_client *c, const struct dist_route *r, stores_done *done,
+                           void *arg);
 
 enum dist_share stores_route_share(const struct codec_topic_filter *f);

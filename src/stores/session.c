@@ -1,6 +1,6 @@
 /* Persistent sessions: detach, subscriptions, acknowledgements and QoS 2 exchanges.
  *
- * Each operation is one command to the range of the session, which checks incarnation and mod. A
+ * Each operation is one command to the range of the session, which checks incarnation and attach_seq. A
  * subscription needs two commands: first the inbox, then the route with a time of the inbox as its
  * incarnation. If the second one fails, the client gets an error. When it subscribes again, the
  * first command has no effect and the second one is repeated. */
@@ -149,7 +149,7 @@ session_op_new(struct stores_client *c, struct str tenant, struct str client,
 
 static struct inbox_ref ref_of(const struct stores_session *s)
 {
-    return (struct inbox_ref){s->tenant, s->client, s->incarnation, s->mod};
+    return (struct inbox_ref){s->tenant, s->client, s->incarnation, s->attach_seq};
 }
 
 static void finish_with_outcome(struct session_op *request, enum outcome outcome,
@@ -190,7 +190,7 @@ void stores_detach(struct stores_client *c, const struct stores_session *s,
     request->done = done;
     request->arg = arg;
     struct stores_live_session *live = stores_live_session_find(c, s->tenant, s->client);
-    if (live != NULL && live->incarnation == s->incarnation && live->mod == s->mod)
+    if (live != NULL && live->incarnation == s->incarnation && live->attach_seq == s->attach_seq)
         stores_live_session_free(c, live);
     struct inbox_detach detach = {ref_of(s), d->expiry_sec, !d->is_will_discarded, d->sent_seq};
     inbox_command_detach(&request->op.bytes, &detach);
@@ -267,10 +267,10 @@ static void finish_sub(struct session_op *request, enum outcome outcome,
     request->inbox_outcome = outcome;
     request->route.incarnation = r->hlc;
     if (request->is_add)
-        stores_route_put(request->op.client, &request->route, request->member_max, route_done,
-                         request);
+        stores_dist_route_add(request->op.client, &request->route, request->member_max, route_done,
+                              request);
     else
-        stores_route_drop(request->op.client, &request->route, route_done, request);
+        stores_dist_route_del(request->op.client, &request->route, route_done, request);
 }
 
 /* Creates the operation of a subscribe or unsubscribe, with the route that its second step adds or
@@ -354,8 +354,9 @@ static void finish_receive(struct session_op *request, enum outcome outcome,
 }
 
 /* Stores the packet identifier of an inbound QoS 2 PUBLISH until its PUBREL. */
-void stores_receive(struct stores_client *c, const struct stores_session *s, uint16_t packet_id,
-                    uint64_t cancel_group, stores_exchange_cb *cb, void *arg)
+void stores_qos2_receive(struct stores_client *c, const struct stores_session *s,
+                         uint16_t packet_id, uint64_t cancel_group, stores_exchange_cb *cb,
+                         void *arg)
 {
     struct session_op *request = session_op_new(c, s->tenant, s->client, finish_receive);
     request->op.cancel_group = cancel_group;
@@ -382,7 +383,7 @@ void stores_assign(struct stores_client *c, const struct stores_session *s,
                    void *arg)
 {
     struct session_op *request = session_op_new(c, s->tenant, s->client, finish_assign);
-    struct inbox_assign assign = {ref_of(s), a->exchange, a->group, a->member, a->gone};
+    struct inbox_assign assign = {ref_of(s), a->exchange, a->group, a->member, a->gone_member};
     request->op.cancel_group = cancel_group;
     request->assigned_cb = cb;
     request->arg = arg;
@@ -398,8 +399,8 @@ static void finish_release(struct session_op *request, enum outcome outcome,
 }
 
 /* Removes the packet identifier of an inbound QoS 2 message after its PUBREL. */
-void stores_release(struct stores_client *c, const struct stores_session *s, uint16_t packet_id,
-                    stores_done *done, void *arg)
+void stores_qos2_release(struct stores_client *c, const struct stores_session *s,
+                         uint16_t packet_id, stores_done *done, void *arg)
 {
     struct session_op *request = session_op_new(c, s->tenant, s->client, finish_release);
     struct inbox_ref ref = ref_of(s);
@@ -417,7 +418,8 @@ void stores_will_done(struct stores_client *c, struct str tenant, struct str cli
     stores_op_send(&request->op);
 }
 
-void stores_delete(struct stores_client *c, const struct stores_session *s, stores_done *done, void *arg)
+void stores_delete_session(struct stores_client *c, const struct stores_session *s,
+                           stores_done *done, void *arg)
 {
     struct session_op *request = session_op_new(c, s->tenant, s->client, finish_with_outcome);
     struct inbox_ref ref = ref_of(s);

@@ -34,7 +34,7 @@ uint64_t stores_hlc_next(struct stores_client *c)
 static struct net_loop *current_loop(const struct stores *s)
 {
     for (unsigned i = 0; i < s->conf.loop_count; i++)
-        if (net_loop_is_here(s->conf.loop[i]))
+        if (net_loop_is_current(s->conf.loop[i]))
             return s->conf.loop[i];
     return NULL;
 }
@@ -232,7 +232,7 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
         .loop = conf->loop,
         .loop_count = conf->loop_count,
         .cluster_view = conf->cluster_view,
-        .host = {conf->host.arg, conf->host.disconnect, conf->host.is_left},
+        .host = {conf->host.arg, conf->host.disconnect, conf->host.is_closed_by_client},
         .connect_usec = s->conf.connect_usec});
     s->client = mem_new(conf->loop_count * sizeof *s->client);
     for (unsigned i = 0; i < conf->loop_count; i++) {
@@ -317,7 +317,7 @@ enum stores_index_state stores_index_state_get(const struct stores_client *c)
 {
     usec_t safe_time = kv_safe_time_get(c->stores->store[STORES_TABLE_DIST]);
     if (safe_time == 0)
-        return STORES_INDEX_PART;
+        return STORES_INDEX_PARTIAL;
     return usec_until(safe_time, net_loop_input_now(c->net)) <= KV_STALENESS_USEC
                ? STORES_INDEX_CURRENT
                : STORES_INDEX_BEHIND;

@@ -75,7 +75,7 @@ struct stores_host {
      * current loop. May be NULL. */
     void (*route_lost)(void *arg, unsigned loop, const struct stores_route *r);
     /* Tells whether the client has closed this connection. NULL: unknown. */
-    bool (*is_left)(void *arg, unsigned loop, uint64_t conn_id);
+    bool (*is_closed_by_client)(void *arg, unsigned loop, uint64_t conn_id);
     /* Users or roles have changed (stores/accounts.h). Called on one loop. May be NULL. */
     void (*accounts_changed)(void *arg);
 };
@@ -124,13 +124,13 @@ struct dist_index *stores_index(struct stores *s);
 enum stores_index_state {
     STORES_INDEX_CURRENT, /* has every route that was added at least half a second ago */
     STORES_INDEX_BEHIND,  /* was complete, but no leader could be asked for changes since then */
-    STORES_INDEX_PART, /* lacks ranges of the table: they are loading, or belong to other nodes */
+    STORES_INDEX_PARTIAL, /* lacks ranges of the table: they are loading, or belong to other nodes */
 };
 /* Tells whether a match can be relied on. Call it after the match, so that a change during the
  * match is noticed. */
 enum stores_index_state stores_index_state_get(const struct stores_client *c);
 
-/* Asks the leaders which routes match this topic, for a node whose index is STORES_INDEX_PART.
+/* Asks the leaders which routes match this topic, for a node whose index is STORES_INDEX_PARTIAL.
  * index has the matching routes only, and every route that was added before the call. The caller
  * owns it (dist_index_free), and it does not change. It is NULL unless the outcome is OUTCOME_OK.
  * deadline: a time of net_loop_now. */
@@ -154,7 +154,7 @@ struct stores_route {
 };
 
 /* done(OK) is called when the route is committed and the index of this node matches it, even if the
- * index is STORES_INDEX_PART. E_LIMIT: the group is full. Additions and removals of one route take
+ * index is STORES_INDEX_PARTIAL. E_LIMIT: the group is full. Additions and removals of one route take
  * effect in the order of the calls on one loop. */
 void stores_route_add(struct stores_client *c, const struct stores_route *r, stores_done *done,
                       void *arg);
@@ -168,7 +168,7 @@ struct stores_session {
     struct str tenant;
     struct str client;
     uint64_t incarnation; /* new for each new session */
-    uint64_t mod;         /* grows with every attach */
+    uint64_t attach_seq;  /* grows with every attach */
 };
 
 struct stores_attach {
@@ -204,7 +204,7 @@ struct stores_inbound_qos2 { /* a QoS 2 message of the client that is not releas
 
 struct stores_attached {
     enum outcome outcome;
-    uint64_t incarnation, mod;
+    uint64_t incarnation, attach_seq;
     bool is_present;    /* Session Present */
     uint64_t acked_seq; /* all messages up to here are acknowledged */
     uint64_t next_seq;  /* the number of the next new message; fetch those in between */
@@ -226,8 +226,8 @@ void stores_attach(struct stores_client *c, const struct stores_attach *a, store
 
 /* The connection ended before the callback. The callback still comes, but failed requests are not
  * repeated. */
-void stores_attach_leave(struct stores_client *c, struct str tenant, struct str client,
-                         uint64_t conn_id);
+void stores_attach_abandon(struct stores_client *c, struct str tenant, struct str client,
+                           uint64_t conn_id);
 
 struct stores_detach {
     uint32_t expiry_sec;
@@ -276,7 +276,7 @@ struct stores_inserted {
     uint32_t stored, pushed, dropped, displaced, duplicate, gone, away;
     /* A receiver whose queue was full, and its user name: views for the callback. Empty: none, or
      * unknown. */
-    struct str full, full_user;
+    struct str full_client, full_user;
 };
 typedef void stores_inserted_cb(void *arg, const struct stores_inserted *r);
 
@@ -301,7 +301,7 @@ void stores_commit(struct stores_client *c, const struct stores_session *s, uint
                    uint64_t qos0_acked_seq, const struct stores_msg_phase *phases,
                    size_t phase_count, stores_done *done, void *arg);
 
-/* stores_receive stores the packet identifier of a QoS 2 message from the client and returns an
+/* stores_qos2_receive stores the packet identifier of a QoS 2 message from the client and returns an
  * exchange number. The number stays the same until the packet identifier is released. */
 struct stores_exchange {
     enum outcome outcome;
@@ -309,22 +309,23 @@ struct stores_exchange {
     uint64_t floor;
 };
 typedef void stores_exchange_cb(void *arg, const struct stores_exchange *x);
-void stores_receive(struct stores_client *c, const struct stores_session *s, uint16_t packet_id,
-                    uint64_t cancel_group, stores_exchange_cb *cb, void *arg);
+void stores_qos2_receive(struct stores_client *c, const struct stores_session *s,
+                         uint16_t packet_id, uint64_t cancel_group, stores_exchange_cb *cb,
+                         void *arg);
 /* Stores which member of a shared subscription gets a QoS 2 message (struct inbox_assign). member:
  * the assigned member, a view for the callback. */
 struct stores_assign {
     uint64_t exchange;
     uint64_t group;
-    struct str member, gone;
+    struct str member, gone_member;
 };
 typedef void stores_assigned_cb(void *arg, enum outcome outcome, struct str member);
 void stores_assign(struct stores_client *c, const struct stores_session *s,
                    const struct stores_assign *a, uint64_t cancel_group, stores_assigned_cb *cb,
                    void *arg);
 /* E_NO_SUB: the packet identifier was not stored. */
-void stores_release(struct stores_client *c, const struct stores_session *s, uint16_t packet_id,
-                    stores_done *done, void *arg);
+void stores_qos2_release(struct stores_client *c, const struct stores_session *s,
+                         uint16_t packet_id, stores_done *done, void *arg);
 
 struct stores_fetched {
     enum outcome outcome;
@@ -347,12 +348,12 @@ bool stores_will_is_due(const struct stores_client *c, struct str tenant, struct
 /* Deletes an old session of a client with Clean Start, and waits until its wills have been
  * published. OK also if no leader can be reached and this node knows of no session. conn_id: of the
  * claim. */
-void stores_clear(struct stores_client *c, struct str tenant, struct str client, uint64_t conn_id,
-                  stores_done *done, void *arg);
+void stores_clean_start(struct stores_client *c, struct str tenant, struct str client,
+                        uint64_t conn_id, stores_done *done, void *arg);
 
-/* Deletes a session. mod 0: with any owner; incarnation 0: the current session. */
-void stores_delete(struct stores_client *c, const struct stores_session *s, stores_done *done,
-                   void *arg);
+/* Deletes a session. attach_seq 0: with any owner; incarnation 0: the current session. */
+void stores_delete_session(struct stores_client *c, const struct stores_session *s,
+                           stores_done *done, void *arg);
 
 /* ---- retain: retained messages ---- */
 

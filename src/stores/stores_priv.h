@@ -25,7 +25,7 @@ struct stores_live_session {
     uint64_t hash;
     struct str tenant, client;
     uint64_t conn_id;
-    uint64_t incarnation, mod; /* 0: being attached */
+    uint64_t incarnation, attach_seq; /* 0: being attached */
     /* the seq after the last message that was pushed or announced during the attach */
     uint64_t missed_next_seq;
     struct buf deferred;     /* QoS 0 messages that were pushed during the attach (push.c) */

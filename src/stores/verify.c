@@ -26,7 +26,7 @@
 struct verify_query {
     struct stores_op op;
     struct str tenant, client; /* owned */
-    uint64_t conn_id, incarnation, mod;
+    uint64_t conn_id, incarnation, attach_seq;
 };
 
 static void start_queries(struct stores_client *c);
@@ -39,10 +39,10 @@ static void compare_with_inbox(struct stores_client *c, const struct verify_quer
     const struct stores_host *host = &c->stores->conf.host;
     const struct stores_live_session *live = stores_live_session_find(c, q->tenant, q->client);
     if (live == NULL || live->conn_id != q->conn_id || live->incarnation != q->incarnation ||
-        live->mod != q->mod)
+        live->attach_seq != q->attach_seq)
         return; /* the client has a new connection */
     bool is_ours = state->outcome == INBOX_OK && state->incarnation == live->incarnation &&
-                   state->mod == live->mod && state->detached_hlc == 0;
+                   state->attach_seq == live->attach_seq && state->detached_hlc == 0;
     if (is_ours)
         host->backlog(host->arg, c->loop, live->conn_id, state->next);
     else
@@ -80,7 +80,7 @@ static void query_state(struct stores_client *c, const struct stores_live_sessio
     q->client = str_dup(live->client);
     q->conn_id = live->conn_id;
     q->incarnation = live->incarnation;
-    q->mod = live->mod;
+    q->attach_seq = live->attach_seq;
     q->op.is_query = true;
     inbox_key(&q->op.key, live->tenant, live->client);
     inbox_query_state(&q->op.bytes, live->tenant, live->client);

@@ -26,7 +26,7 @@ static inline double bench_fdatasync(const char *dir, size_t n)
     char path[4096], *p = mem_new(n);
     double took[200];
     snprintf(path, sizeof path, "%s/probe", dir);
-    if (fs.ops->open(NULL, path, ENGINE_FS_EMPTY, &f) < 0 || fs.ops->allocate(f, 64 << 20) < 0)
+    if (fs.ops->open(NULL, path, ENGINE_FS_TRUNCATE, &f) < 0 || fs.ops->allocate(f, 64 << 20) < 0)
         abort();
     for (size_t i = 0; i < countof(took); i++) {
         struct iovec v = {p, n};

@@ -75,7 +75,7 @@ static struct inbox_ref make_session(struct bench *b, struct str client, bool is
     inbox_command_attach(&b->command, &a);
     apply(b, true);
     must(b->reply.outcome == INBOX_OK);
-    struct inbox_ref ref = {a.tenant, client, b->reply.incarnation, b->reply.mod};
+    struct inbox_ref ref = {a.tenant, client, b->reply.incarnation, b->reply.attach_seq};
     keep_rows(b);
     if (is_detached) {
         inbox_command_detach(&b->command, &(struct inbox_detach){ref, 86400, false, 0});
@@ -133,7 +133,7 @@ static void fan_out(bool is_detached, const char *what, unsigned commands)
     size_t row_bytes = 0;
     for (unsigned k = 0; k < commands; k++) {
         inbox_command_insert(&b.command);
-        struct inbox_opened at = inbox_command_insert_message(
+        struct inbox_message_offsets at = inbox_command_insert_message(
             &b.command, &(struct inbox_message){.tenant = STR("tenant")});
         buf_put(&b.command, message, sizeof message);
         inbox_command_insert_message_end(&b.command, at);

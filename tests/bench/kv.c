@@ -136,7 +136,7 @@ static void write_next(struct writer *w)
     w->key = order == ORDER_FILL ? n + 1 : 0;
     key_of(s->places ? n % s->places : n, key);
     c->value.n = s->bytes;
-    test_command(&cmd, 's', str_of(key), buf_str(&c->value));
+    test_command_encode(&cmd, 's', str_of(key), buf_str(&c->value));
     w->began = net_clock_now();
     kv_client_propose(kv_client_get(c->node.store, 0), str_of(key), buf_str(&cmd),
                       net_loop_now(loop_of(c)) + 10 * USEC_SEC, on_written, w);

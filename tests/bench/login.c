@@ -21,7 +21,7 @@ static void rules_check(const char *what, int rules)
     for (int i = 1; i < rules; i++)
         buf_printf(&text, "pattern read down/%d/%%c/#\n", i);
     buf_printf(&text, "pattern readwrite up/%%c/#\n");
-    must(broker_acl_parse_own(buf_str(&text), &acl, &line, error) == 0);
+    must(broker_acl_parse_for_client(buf_str(&text), &acl, &line, error) == 0);
     char topic[64];
     int allowed = 0;
     double began = bench_cpu();

@@ -17,7 +17,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n)
         must(str_eq(ask2.tenant, ask.tenant));
     }
     if (api_peer_answer_decode(s, &answer))
-        for (struct str rest = answer.items; api_peer_item(&rest, &item);)
+        for (struct str rest = answer.items; api_peer_item_next(&rest, &item);)
             must(item.client.n + item.json.n <= n);
     buf_deinit(&b);
     return 0;

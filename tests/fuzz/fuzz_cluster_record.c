@@ -49,8 +49,8 @@ static void meta_try(struct str s)
     cluster_meta_get(buf_str(&b), &again);
     must(m.loops == again.loops && m.pid == again.pid && str_eq(m.api, again.api) &&
          str_eq(m.release, again.release) && memcmp(m.rpc.ip, again.rpc.ip, sizeof m.rpc.ip) == 0);
-    cluster_addr_to(&m.rpc, &a);
-    cluster_addr_of(&a, &g);
+    cluster_addr_to_net(&m.rpc, &a);
+    cluster_addr_from_net(&a, &g);
     must(memcmp(g.ip, m.rpc.ip, sizeof g.ip) == 0 && g.port == m.rpc.port);
     buf_deinit(&b);
 }
@@ -79,14 +79,14 @@ static void rule_try(struct str s)
 
 static void order_try(struct str s)
 {
-    struct cluster_order o, again;
+    struct cluster_keyring_request o, again;
     struct buf b = {0};
-    if (cluster_record_order_get(s, &o)) {
-        must(o.what != CLUSTER_KEYRING_ADD || o.key.n == CLUSTER_KEY_LEN);
-        cluster_record_order_put(&b, &o);
-        must(cluster_record_order_get(buf_str(&b), &again));
-        must(o.what == again.what && o.epoch == again.epoch && str_eq(o.key, again.key) &&
-             str_eq(o.print, again.print) && uuid_eq(&o.target, &again.target));
+    if (cluster_record_keyring_request_get(s, &o)) {
+        must(o.op != CLUSTER_KEYRING_ADD || o.key.n == CLUSTER_KEY_LEN);
+        cluster_record_keyring_request_put(&b, &o);
+        must(cluster_record_keyring_request_get(buf_str(&b), &again));
+        must(o.op == again.op && o.epoch == again.epoch && str_eq(o.key, again.key) &&
+             str_eq(o.fingerprint, again.fingerprint) && uuid_eq(&o.target, &again.target));
     }
     buf_deinit(&b);
 }
@@ -138,7 +138,7 @@ static void keyring_try(struct str s)
     struct buf b = {0};
     if (cluster_keyring_parse(s, &k) == 0) {
         must(k.count > 0 && k.count <= CLUSTER_KEYRING_MAX);
-        cluster_keyring_fill(&k, &b);
+        cluster_keyring_format(&k, &b);
         must(cluster_keyring_parse(buf_str(&b), &again) == 0);
         must(again.count == k.count && memcmp(again.key, k.key, sizeof k.key) == 0);
     }

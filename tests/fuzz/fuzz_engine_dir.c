@@ -47,7 +47,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n)
     struct uuid whose, again;
     struct buf why = {0};
     put_files(conf.fs, p[0], str_view(p + 1, n - 1));
-    int r = engine_dir_whose(conf.fs, "/data", &whose, &why);
+    int r = engine_dir_read_node_id(conf.fs, "/data", &whose, &why);
     must(r == 0 || why.n > 0 || r < 0);
     must(engine_dir_open(&conf, &d, &why) == r);
     if (r == 0) {

@@ -24,7 +24,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n)
         .kind = how == 0 ? GOSSIP_EV_PACKET : GOSSIP_EV_STREAM,
         .now = 2,
         .addr = seed,
-        .stream = how == 1 ? GOSSIP_STREAM_THEIRS | 1 : 1,
+        .stream = how == 1 ? GOSSIP_STREAM_ACCEPTED | 1 : 1,
         .bytes = str_view(n > 0 ? p + 1 : p, n > 0 ? n - 1 : 0),
     };
     gossip_step(g, &ev, &out);

@@ -12,30 +12,30 @@ int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n);
 
 static void parts_try(struct str s)
 {
-    struct kv_parts a = kv_parts_decode(1, s);
+    struct kv_space_map a = kv_space_map_decode(1, s);
     struct buf once = {0}, twice = {0};
-    kv_parts_encode(&a, &once);
-    struct kv_parts b = kv_parts_decode(1, buf_str(&once));
-    kv_parts_encode(&b, &twice);
+    kv_space_map_encode(&a, &once);
+    struct kv_space_map b = kv_space_map_decode(1, buf_str(&once));
+    kv_space_map_encode(&b, &twice);
     must(a.count == b.count && str_eq(buf_str(&once), buf_str(&twice)));
     for (size_t i = 0; i < a.count; i++)
-        must(kv_parts_at(&a, buf_str(&a.more[i].from)) ==
-             kv_parts_at(&b, buf_str(&b.more[i].from)));
+        must(kv_space_map_lookup(&a, buf_str(&a.more[i].from)) ==
+             kv_space_map_lookup(&b, buf_str(&b.more[i].from)));
     struct kv_spans spans = kv_spans_of(&a, STR(""), STR(""));
     must(spans.count >= 1 && spans.at[spans.count - 1].to.n == 0);
     kv_spans_free(&spans);
-    kv_parts_free(&a);
-    kv_parts_free(&b);
+    kv_space_map_free(&a);
+    kv_space_map_free(&b);
     buf_deinit(&once);
     buf_deinit(&twice);
 }
 
 static void order_try(struct str s)
 {
-    struct kv_wire_order o;
+    struct kv_wire_merge_request o;
     struct buf b = {0};
-    if (kv_wire_order_decode(s, &o) == 0) {
-        kv_wire_order_encode(&o, &b);
+    if (kv_wire_merge_request_decode(s, &o) == 0) {
+        kv_wire_merge_request_encode(&o, &b);
         must(str_has_prefix(s, buf_str(&b)));
     }
     buf_deinit(&b);
@@ -77,9 +77,9 @@ static void meta_try(struct str s)
     if (kv_wire_replica_decode(value, &r) == 0) {
         kv_wire_replica_encode(&r, &b);
         must(kv_wire_replica_decode(buf_str(&b), &r2) == 0);
-        must(r.replica == r2.replica && str_eq(r.parts, r2.parts) && r.space == r2.space &&
+        must(r.replica == r2.replica && str_eq(r.spaces, r2.spaces) && r.space == r2.space &&
              r.is_first_replica == r2.is_first_replica && r.is_from_split == r2.is_from_split);
-        parts_try(r.parts);
+        parts_try(r.spaces);
     }
     b.n = 0;
     if (kv_wire_applied_decode(value, &a) == 0) {

@@ -16,7 +16,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     enum kv_wire_frame kind;
     uint64_t tag;
     if (kv_client_wire_request_decode(s, &rq) == 0 && rq.kind == KV_WIRE_PROPOSE)
-        must(rq.propose.count == kv_client_wire_count(rq.propose.data));
+        must(rq.propose.count == kv_client_wire_count_commands(rq.propose.data));
     if (kv_client_wire_reply_decode(s, &rp) == 0)
         must(rp.answer.status <= OUTCOME_E_STOPPED);
     (void)!kv_wire_ensure_decode(s, &e);

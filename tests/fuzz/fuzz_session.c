@@ -252,8 +252,8 @@ static void connect_answer(struct world *w, enum session_effect_type type, unsig
             ev.attached.incarnation = 5;
             ev.attached.rec_seq = rec;
             ev.attached.rec_count = f % 3;
-            ev.attached.received = received;
-            ev.attached.received_count = f / 4 % 3;
+            ev.attached.qos2_ids = received;
+            ev.attached.qos2_id_count = f / 4 % 3;
         }
     } else if (type == SESSION_FX_AUTH && f % 8 == 1) {
         ev.type = SESSION_EV_AUTH_CONTINUE;

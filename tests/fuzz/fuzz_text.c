@@ -31,7 +31,7 @@ static void configuration(struct str text)
     struct buf ready = {0};
     if (node_conf_text_prepare(text, false, &ready, &error))
         must(lines(buf_str(&ready)) == lines(text));
-    (void)node_conf_text_foreign(text);
+    (void)node_conf_text_detect_other_broker(text);
     buf_deinit(&ready);
 }
 

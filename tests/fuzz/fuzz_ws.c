@@ -42,7 +42,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     int r = net_ws_accept(head, "/mqtt", "mqtt,mqttv3.1", &answer, &used, &why);
     must(r != 0 || used <= size);
     must(r >= 0 || why); /* a refused client gets the reason */
-    (void)!net_ws_confirm(head, "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=", &used);
+    (void)!net_ws_check_response(head, "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=", &used);
     buf_deinit(&answer);
     buf_deinit(&whole.payload);
     buf_deinit(&whole.answer);

@@ -120,7 +120,7 @@ static void tell_member(struct simulation *t, const struct gossip_member *m)
 {
     static const char *const state[] = {"alive", "suspect", "dead", "left"};
     buf_printf(t->trace, "%s %s, epoch %lld inc %u, port %u", name_of(t, &m->uuid), state[m->state],
-               since(m->epoch), m->inc, m->addr.port);
+               since(m->epoch), m->incarnation, m->addr.port);
     tell_flags(t, m->flags);
     if (m->meta.n > 0 && m->meta.n < 20)
         buf_printf(t->trace, ", meta %.*s", STR_ARG(m->meta));
@@ -156,7 +156,7 @@ static void tell_msg(struct simulation *t, const struct gossip_msg *m)
     else if (m->kind != GOSSIP_MSG_NACK)
         buf_printf(t->trace, " %s", name_of(t, &m->uuid));
     if (m->kind >= GOSSIP_MSG_ACK && m->kind <= GOSSIP_MSG_LEFT && m->kind != GOSSIP_MSG_NACK)
-        buf_printf(t->trace, " inc %u", m->inc);
+        buf_printf(t->trace, " inc %u", m->incarnation);
     if (m->kind == GOSSIP_MSG_MEMBER && m->state == GOSSIP_ST_SUSPECT)
         buf_printf(t->trace, " suspect");
     if (m->kind == GOSSIP_MSG_SUSPECT || m->kind == GOSSIP_MSG_DEAD ||
@@ -211,10 +211,10 @@ static void tell_simple(struct simulation *t, unsigned who, const struct gossip_
         buf_printf(t->trace, "is no longer isolated\n");
     else if (e->kind == GOSSIP_OUT_REFUTED)
         buf_printf(t->trace, "refutes, accused by %s, now inc %u\n", name_of(t, &e->uuid),
-                   gossip_self(t->net->node[who].g)->inc);
+                   gossip_self(t->net->node[who].g)->incarnation);
     else if (e->kind == GOSSIP_OUT_STALLED)
         buf_printf(t->trace, "slept for %.1f s\n", (double)e->epoch / 1e6);
-    else if (e->kind == GOSSIP_OUT_SKEW)
+    else if (e->kind == GOSSIP_OUT_VERSION_MISMATCH)
         buf_printf(t->trace, "%s speaks versions %llu to %llu, which do not fit\n",
                    name_of(t, &e->uuid), (unsigned long long)(e->epoch >> 16),
                    (unsigned long long)(e->epoch & 0xFFFF));
@@ -268,12 +268,12 @@ static void watch(struct gossip_net *n, unsigned who, const struct gossip_effect
     case GOSSIP_OUT_RECOVERED:
     case GOSSIP_OUT_REFUTED:
     case GOSSIP_OUT_STALLED:
-    case GOSSIP_OUT_SKEW:
+    case GOSSIP_OUT_VERSION_MISMATCH:
     case GOSSIP_OUT_TIME:
     case GOSSIP_OUT_STREAM_ONLY:
     case GOSSIP_OUT_PACKET_ONLY:
     case GOSSIP_OUT_DUPLICATE:
-    case GOSSIP_OUT_GONE:
+    case GOSSIP_OUT_LEAVE_DONE:
         tell_simple(t, who, e);
         break;
     }
@@ -429,7 +429,7 @@ static void cmd_group(struct simulation *t, struct str line)
 {
     struct str name;
     for (size_t at = 0; scenario_next(line, "of", &at, &name);)
-        t->net->node[node_named(t, name)].group = (unsigned)scenario_num(line, "is", 1);
+        t->net->node[node_named(t, name)].partition = (unsigned)scenario_num(line, "is", 1);
 }
 
 static void cmd_mute(struct simulation *t, struct str line)
@@ -467,7 +467,7 @@ static void cmd_whole(struct simulation *t, struct str line)
     (void)line;
     t->net->cut[0] = t->net->udp_blocked = t->net->tcp_blocked = false;
     for (unsigned i = 0; i < t->net->count; i++) {
-        t->net->node[i].group = 0;
+        t->net->node[i].partition = 0;
         t->net->node[i].is_mute = t->net->node[i].is_deaf = false;
     }
 }
@@ -520,7 +520,7 @@ static void cmd_health(struct simulation *t, struct str line)
         t->trace,
         "  score %u, false deaths %llu, probes over streams %llu, indirect %llu, apart %zu\n",
         s.score, (unsigned long long)s.false_deaths, (unsigned long long)s.probes_stream,
-        (unsigned long long)s.probes_indirect, s.apart);
+        (unsigned long long)s.probes_indirect, s.indirect_count);
 }
 
 static uint8_t kind_named(struct str name)
@@ -550,7 +550,7 @@ static void cmd_say(struct simulation *t, struct str line)
         .from = by->uuid,
         .epoch =
             scenario_has(line, "epoch") ? BEGIN_MS + scenario_num(line, "epoch", 0) : who->epoch,
-        .inc = (uint32_t)scenario_num(line, "inc", 0),
+        .incarnation = (uint32_t)scenario_num(line, "inc", 0),
         .seq = scenario_num(line, "seq", 0),
         .addr = who->addr,
         .version_min = 1,

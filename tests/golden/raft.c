@@ -81,8 +81,8 @@ static void start(struct scenario *s, struct scenario_node *n)
         .run_count = runs.n / sizeof(struct raft_run),
         .applied = n->applied,
         .config = n->config,
-        .later = (const struct raft_entry *)(const void *)later.p,
-        .later_count = later.n / sizeof(struct raft_entry),
+        .config_entry = (const struct raft_entry *)(const void *)later.p,
+        .config_entry_count = later.n / sizeof(struct raft_entry),
     };
     b.hard.commit = 0;
     raft_init(&n->raft, &s->conf, &b);

@@ -93,7 +93,7 @@ static void cmd_write(struct named *n, struct str line, struct buf *t)
     range_command_add(&entry, key);
     int v = apply(&n->range, buf_str(&entry), &right, &c);
     range_out_put(&out, key, STR("v"));
-    bool is_mine = range_has_rows(&n->range, &out);
+    bool is_mine = range_contains_rows(&n->range, &out);
     buf_printf(t, "= %s\n", v == RANGE_OK && !is_mine ? "refused: a row outside" : verdict(v));
     range_out_deinit(&out);
     buf_deinit(&entry);

@@ -450,7 +450,7 @@ static struct session_refused refused_of(struct world *w, struct str line)
                                     .reason = (uint8_t)scenario_num(line, "reason", 0x80),
                                     .reason_string = scenario_str(line, "text", ""),
                                     .server_reference = scenario_str(line, "ref", ""),
-                                    .user = user_of(w, line)};
+                                    .user_props = user_of(w, line)};
 }
 
 static size_t list_of(struct str line, const char *key, uint64_t *out)
@@ -474,9 +474,9 @@ static void cmd_attached(struct world *w, struct str line)
     ev.attached.head_seq = scenario_num(line, "head", 1);
     ev.attached.rec_seq = w->rec;
     ev.attached.rec_count = list_of(line, "rec", w->rec);
-    ev.attached.received = id;
-    ev.attached.received_count = list_of(line, "received", received);
-    for (size_t i = 0; i < ev.attached.received_count; i++)
+    ev.attached.qos2_ids = id;
+    ev.attached.qos2_id_count = list_of(line, "received", received);
+    for (size_t i = 0; i < ev.attached.qos2_id_count; i++)
         id[i] = (uint16_t)received[i];
     session_step(w->session, &ev, &w->out);
 }
@@ -548,8 +548,9 @@ static void cmd_state(struct world *w, struct buf *t)
     const struct session *s = w->session;
     const struct session_counts *c = &w->out.counts;
     buf_printf(t, "= %s%s inflight=%zu queued=%zu capacity=%u%s\n", state[session_state_get(s)],
-               session_is_ready(s) ? " ready" : "", session_inflight_count(s), session_queue_count(s),
-               session_capacity(s, &w->out), session_is_stalled(s, &w->out) ? " stalled" : "");
+               session_is_ready(s) ? " ready" : "", session_inflight_count(s),
+               session_queue_count(s), session_send_capacity(s, &w->out),
+               session_is_stalled(s, &w->out) ? " stalled" : "");
     for (unsigned q = 0; q < 3; q++)
         if (c->sent[q] + c->dropped_overflow[q] + c->dropped_expired[q] + c->dropped_oversize[q] +
                 c->dropped_budget[q] + c->dropped_closed[q] > 0)
@@ -585,7 +586,7 @@ static bool host_event(struct world *w, struct str verb, struct str line)
                                            .assigned_client_id = scenario_str(line, "assigned", ""),
                                            .response_info = scenario_str(line, "info", ""),
                                            .auth_data = scenario_str(line, "data", ""),
-                                           .user = user_of(w, line),
+                                           .user_props = user_of(w, line),
                                            .is_transient = scenario_num(line, "transient", 0) != 0};
     } else if (str_eq(verb, STR("continue"))) {
         ev.type = SESSION_EV_AUTH_CONTINUE;
@@ -604,7 +605,7 @@ static bool host_event(struct world *w, struct str verb, struct str line)
             (struct session_published){.token = scenario_num(line, "token", 0),
                                        .reason = (uint8_t)scenario_num(line, "reason", 0),
                                        .reason_string = scenario_str(line, "text", ""),
-                                       .user = user_of(w, line),
+                                       .user_props = user_of(w, line),
                                        .dropped = (uint32_t)scenario_num(line, "dropped", 0)};
     } else if (str_eq(verb, STR("released"))) {
         ev.type = SESSION_EV_RELEASED;

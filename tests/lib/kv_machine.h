@@ -116,7 +116,7 @@ static inline void *test_machine_split(void *arg, const struct range_bounds *lef
     struct test_machine *m = arg, *out = test_machine_new(NULL);
     test_machine_set_bounds(m, left);
     test_machine_set_bounds(out, right);
-    skip_cut(&m->cell, right->start, &out->cell);
+    skip_split(&m->cell, right->start, &out->cell);
     m->is_hash_stale = out->is_hash_stale = true;
     return out;
 }
@@ -252,7 +252,7 @@ static inline const struct range_machine_ops *test_machine_loading_ops(void)
 }
 
 /* Appends an encoded command to out; the top of this file lists the values of op. */
-static inline void test_command(struct buf *out, char op, struct str key, struct str value)
+static inline void test_command_encode(struct buf *out, char op, struct str key, struct str value)
 {
     buf_put_u8(out, (uint8_t)op);
     buf_put_u16(out, (uint16_t)key.n);

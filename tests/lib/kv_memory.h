@@ -15,7 +15,7 @@ struct kv_memory {
     struct net_worker *worker;
 };
 
-static inline void kv_memory_new(struct kv_memory *m, struct net_loop *loop[2])
+static inline void kv_memory_init(struct kv_memory *m, struct net_loop *loop[2])
 {
     must(net_worker_new(1, 100, "tables", &m->worker) == 0);
     struct kv_conf conf = {.node = {{1}},
@@ -44,7 +44,7 @@ static inline void kv_memory_stop(struct kv_memory *m)
 }
 
 /* After the last turn of the loops. */
-static inline void kv_memory_free(struct kv_memory *m)
+static inline void kv_memory_deinit(struct kv_memory *m)
 {
     net_worker_free(m->worker);
 }

@@ -16,7 +16,7 @@
 #include "net/worker.h"
 
 #define KV_NODE_LOOPS 2
-#define KV_NODES 8
+#define KV_NODES_MAX 8
 
 struct kv_node_conf {
     const char *dir; /* of all nodes */
@@ -26,7 +26,7 @@ struct kv_node_conf {
     unsigned voter_count;
     int learner_count;
     bool has_safe_time, is_one_loop;
-    uint16_t second; /* a second store for nodes with this protocol version; 0: none */
+    uint16_t second_protocol; /* a second store for nodes with this protocol version; 0: none */
     const struct log *log;
 };
 
@@ -36,14 +36,14 @@ struct kv_node {
     struct cluster *cluster;
     struct cluster_view *cluster_view[KV_NODE_LOOPS];
     struct kv *kv;
-    struct kv_store *store, *second;
+    struct kv_store *store, *second_store;
     char path[3][512]; /* directories: of the node, of its log, of its state */
 };
 
 static inline void kv_node_join_cluster(struct kv_node *n, const struct kv_node_conf *c)
 {
-    char seed[KV_NODES][32], error[CLUSTER_HOST_ERROR_MAX];
-    const char *seeds[KV_NODES];
+    char seed[KV_NODES_MAX][32], error[CLUSTER_HOST_ERROR_MAX];
+    const char *seeds[KV_NODES_MAX];
     unsigned seed_count = 0;
     for (unsigned i = 0; i < c->count; i++)
         if (i != c->index) {
@@ -107,7 +107,7 @@ static inline void kv_node_open(struct kv_node *n, const struct kv_node_conf *c)
     must(kv_store_add(n->kv, &store, &n->store) == 0);
     struct kv_store_conf second = store;
     second.name = "second.store";
-    second.protocol = c->second;
-    must(c->second == 0 || kv_store_add(n->kv, &second, &n->second) == 0);
+    second.protocol = c->second_protocol;
+    must(c->second_protocol == 0 || kv_store_add(n->kv, &second, &n->second_store) == 0);
     must(kv_start(n->kv) == 0);
 }

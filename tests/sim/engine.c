@@ -68,7 +68,7 @@ static void read_entries(struct engine_log *log, uint64_t id, uint64_t floor, si
     struct engine_log_entry *e = mem_alloc((n + 1) * sizeof *e);
     for (size_t got = 0; got < n;) {
         struct buf bytes = {0};
-        struct engine_log_want w = {id, floor + 1 + got, n - got, 700, true};
+        struct engine_log_read_request w = {id, floor + 1 + got, n - got, 700, true};
         size_t k = 0;
         check(engine_log_read(log, &w, &bytes, e, &k) == 0);
         check(k > 0);
@@ -322,7 +322,7 @@ static void world_reopen(struct world *w)
 
 static void world_crash(struct world *w, uint32_t keep_per_million)
 {
-    engine_fs_mem_off(w->disk);
+    engine_fs_mem_power_off(w->disk);
     w->log = engine_log_close(w->log);
     engine_fs_mem_crash(w->disk, keep_per_million);
 }
@@ -331,7 +331,7 @@ static void world_crash(struct world *w, uint32_t keep_per_million)
  * read. */
 static void world_kill(struct world *w)
 {
-    engine_fs_mem_off(w->disk);
+    engine_fs_mem_power_off(w->disk);
     w->log = engine_log_close(w->log);
     engine_fs_mem_kill(w->disk);
 }
@@ -355,7 +355,7 @@ static void run_until_fault(struct world *w)
         f.write_error_per_million = 20000;
     if (rng_chance(&w->rng, 150000))
         f = (struct engine_fs_mem_fault){0};
-    engine_fs_mem_set(w->disk, &f);
+    engine_fs_mem_set_faults(w->disk, &f);
     static const uint32_t sync[] = {20000, 300000, 800000, 1000000};
     w->sync_per_million = sync[rng_below(&w->rng, countof(sync))];
     w->is_uniform = rng_chance(&w->rng, 400000);
@@ -396,7 +396,7 @@ static void test_power_loss_at_every_step(uint64_t seed)
         struct world w;
         world_init(&w, seed);
         w.conf.segment_spare_max = 1 + (uint32_t)(seed / 10 % 2);
-        engine_fs_mem_set(w.disk, &(struct engine_fs_mem_fault){.power_off_at = at});
+        engine_fs_mem_set_faults(w.disk, &(struct engine_fs_mem_fault){.power_off_at = at});
         bool is_open = engine_log_open(&w.conf, &w.log) == 0;
         for (int i = 0; i < 60 && is_open && engine_log_admit(w.log) >= 0; i++) {
             submit(&w);
@@ -405,7 +405,7 @@ static void test_power_loss_at_every_step(uint64_t seed)
         }
         is_past_end = is_open && engine_log_admit(w.log) >= 0;
         world_crash(&w, 500000);
-        engine_fs_mem_set(w.disk, &(struct engine_fs_mem_fault){.power_off_at = at % 7 + 1});
+        engine_fs_mem_set_faults(w.disk, &(struct engine_fs_mem_fault){.power_off_at = at % 7 + 1});
         w.error = 0;
         w.done = w.submitted;
         if (engine_log_open(&w.conf, &w.log) == 0)
@@ -633,7 +633,7 @@ static bool lose_segment(struct world *w, uint64_t number)
         flip_head(w, number);
         return true;
     default:
-        check(engine_fs_mem_spoil(w->disk, path, rng_below(&w->rng, SEGMENT_HEAD + 64)) == 0);
+        check(engine_fs_mem_fail_reads(w->disk, path, rng_below(&w->rng, SEGMENT_HEAD + 64)) == 0);
     }
     return false;
 }
@@ -713,9 +713,9 @@ static void test_full_disk(uint64_t seed)
     w.is_growing = true;
     for (int i = 0; i < 400; i++) {
         if (i == 50)
-            engine_fs_mem_set(w.disk, &(struct engine_fs_mem_fault){.space_max = 1});
+            engine_fs_mem_set_faults(w.disk, &(struct engine_fs_mem_fault){.space_max = 1});
         if (i == 300)
-            engine_fs_mem_set(w.disk, &(struct engine_fs_mem_fault){0});
+            engine_fs_mem_set_faults(w.disk, &(struct engine_fs_mem_fault){0});
         for (int k = 0; k < 3; k++)
             if (engine_log_admit(w.log) == 0 || i % 10 == 0)
                 submit(&w);

@@ -67,12 +67,12 @@ static void all_join_one_seed(struct gossip_net *n, unsigned count, double limit
     run_for(n, 20);
 }
 
-static void play_join_50(struct gossip_net *n)
+static void scenario_join_50(struct gossip_net *n)
 {
     all_join_one_seed(n, 50, 5);
 }
 
-static void play_join_200(struct gossip_net *n)
+static void scenario_join_200(struct gossip_net *n)
 {
     n->check_every = 4096;
     all_join_one_seed(n, 200, 8);
@@ -105,7 +105,7 @@ static void write_and_wait(struct gossip_net *n, unsigned i, const char *key, st
     expect_within(n, limit, all_have_row, "row everywhere");
 }
 
-static void play_rows(struct gossip_net *n)
+static void scenario_rows(struct gossip_net *n)
 {
     static const double limit[] = {1.5, 3, 5};
     start_cluster(n, 50);
@@ -118,7 +118,7 @@ static void play_rows(struct gossip_net *n)
     }
 }
 
-static void play_big_rows(struct gossip_net *n)
+static void scenario_big_rows(struct gossip_net *n)
 {
     static char big[60000];
     start_cluster(n, 20);
@@ -149,22 +149,22 @@ static void kill_one(struct gossip_net *n, unsigned count, double limit)
         world_fail(n->w, "dead members were revived");
 }
 
-static void play_kill_3(struct gossip_net *n)
+static void scenario_kill_3(struct gossip_net *n)
 {
     kill_one(n, 3, 8);
 }
 
-static void play_kill_10(struct gossip_net *n)
+static void scenario_kill_10(struct gossip_net *n)
 {
     kill_one(n, 10, 10);
 }
 
-static void play_kill_50(struct gossip_net *n)
+static void scenario_kill_50(struct gossip_net *n)
 {
     kill_one(n, 50, 15);
 }
 
-static void play_loss(struct gossip_net *n)
+static void scenario_loss(struct gossip_net *n)
 {
     start_cluster(n, 10);
     n->loss_ppm = 100000;
@@ -173,7 +173,7 @@ static void play_loss(struct gossip_net *n)
     expect_within(n, 5, members_agree, "still together");
 }
 
-static void play_loss_50(struct gossip_net *n)
+static void scenario_loss_50(struct gossip_net *n)
 {
     start_cluster(n, 50);
     n->loss_ppm = 100000;
@@ -186,13 +186,13 @@ static void play_loss_50(struct gossip_net *n)
 static void partition_into(struct gossip_net *n, unsigned parts)
 {
     for (unsigned i = 0; i < n->count; i++)
-        n->node[i].group = i % parts;
+        n->node[i].partition = i % parts;
 }
 
 static void heal_all(struct gossip_net *n)
 {
     for (unsigned i = 0; i < n->count; i++)
-        n->node[i].group = 0;
+        n->node[i].partition = 0;
 }
 
 /* Splits the cluster into halves that change rows meanwhile.  After the merge, deleted rows stay
@@ -230,12 +230,12 @@ static void partition_and_merge(struct gossip_net *n, unsigned count, double dur
     }
 }
 
-static void play_partition_60s(struct gossip_net *n)
+static void scenario_partition_60s(struct gossip_net *n)
 {
     partition_and_merge(n, 50, 60, 25);
 }
 
-static void play_partition_20min(struct gossip_net *n)
+static void scenario_partition_20min(struct gossip_net *n)
 {
     partition_and_merge(n, 50, 1200, 25);
 }
@@ -250,28 +250,28 @@ static void watch_bystanders(struct gossip_net *n, unsigned i, const struct goss
     world_fail(n->w, "node %u called one dead that was never cut off", i);
 }
 
-static void play_brief_cuts(struct gossip_net *n)
+static void scenario_brief_cuts(struct gossip_net *n)
 {
     static const unsigned size[] = {4, 5, 10, 20};
     start_cluster(n, size[rng_below(&n->w->rng, 4)]);
     n->watch = watch_bystanders;
     for (unsigned k = 0; k < 60 && n->w->failure[0] == 0; k++) {
-        n->node[0].group = 1;
+        n->node[0].partition = 1;
         n->is_merging = true;
         run_for(n, 5 + (double)rng_below(&n->w->rng, 40000) / 1000);
-        n->node[0].group = 0;
+        n->node[0].partition = 0;
         expect_within(n, 25, members_agree, "merged");
         n->is_merging = false;
         run_for(n, 5);
     }
 }
 
-static void play_partition_of_4(struct gossip_net *n)
+static void scenario_partition_of_4(struct gossip_net *n)
 {
     partition_and_merge(n, 4, 1200, 25);
 }
 
-static void play_three_ways(struct gossip_net *n)
+static void scenario_three_ways(struct gossip_net *n)
 {
     start_cluster(n, 60); /* each sees more dead members than it can contact in a round */
     partition_into(n, 3);
@@ -279,13 +279,13 @@ static void play_three_ways(struct gossip_net *n)
      * slowly. */
     expect_within(n, 90, members_agree, "three islands");
     for (unsigned i = 0; i < n->count; i++)
-        n->node[i].group = n->node[i].group == 2 ? 2 : 0;
+        n->node[i].partition = n->node[i].partition == 2 ? 2 : 0;
     expect_within(n, 60, members_agree, "two islands");
     heal_all(n);
     expect_within(n, 60, members_and_rows_agree, "one");
 }
 
-static void play_pair_cut(struct gossip_net *n)
+static void scenario_pair_cut(struct gossip_net *n)
 {
     start_cluster(n, 10);
     n->cut[0] = true;
@@ -305,7 +305,7 @@ static bool is_node_0_dead(void *arg)
     return true;
 }
 
-static void play_mute(struct gossip_net *n)
+static void scenario_mute(struct gossip_net *n)
 {
     start_cluster(n, 20);
     n->node[0].is_mute = true;
@@ -324,7 +324,7 @@ static void play_mute(struct gossip_net *n)
 }
 
 /* Node 0 receives nothing, but its packets arrive, with suspicions of the others. */
-static void play_deaf(struct gossip_net *n)
+static void scenario_deaf(struct gossip_net *n)
 {
     start_cluster(n, 20);
     n->node[0].is_deaf = true;
@@ -343,7 +343,7 @@ static void play_deaf(struct gossip_net *n)
 }
 
 /* The traffic of an idle node, with the headers and tags of the host, UDP and IP. */
-static void play_idle(struct gossip_net *n)
+static void scenario_idle(struct gossip_net *n)
 {
     static struct gossip_stats before[50], after;
     const double seconds = 120;
@@ -382,7 +382,7 @@ static bool is_node_7_dead(void *arg)
 }
 
 /* A thousand row changes per second must not delay the detection of a failure. */
-static void play_flood(struct gossip_net *n)
+static void scenario_flood(struct gossip_net *n)
 {
     usec_t dead_at = 0;
     start_cluster(n, 50);
@@ -404,7 +404,7 @@ static void play_flood(struct gossip_net *n)
     expect_within(n, 15, members_and_rows_agree, "all rows everywhere");
 }
 
-static void play_400(struct gossip_net *n)
+static void scenario_400(struct gossip_net *n)
 {
     static const double limit[] = {2, 3, 5};
     n->check_every = 1 << 20;
@@ -430,7 +430,7 @@ static void play_400(struct gossip_net *n)
     expect_within(n, 60, members_agree, "400 restarted");
 }
 
-static void play_lossy_node(struct gossip_net *n)
+static void scenario_lossy_node(struct gossip_net *n)
 {
     start_cluster(n, 50);
     n->node[4].loss_ppm = 500000;
@@ -441,7 +441,7 @@ static void play_lossy_node(struct gossip_net *n)
 }
 
 /* A node that only streams can reach stays a member. */
-static void play_udp_blocked(struct gossip_net *n)
+static void scenario_udp_blocked(struct gossip_net *n)
 {
     start_cluster(n, 10);
     n->udp_blocked = true;
@@ -451,7 +451,7 @@ static void play_udp_blocked(struct gossip_net *n)
 }
 
 /* The reverse: datagrams arrive, and no connection can be opened. Short rows still arrive. */
-static void play_streams_blocked(struct gossip_net *n)
+static void scenario_streams_blocked(struct gossip_net *n)
 {
     start_cluster(n, 10);
     n->tcp_blocked = true;
@@ -468,7 +468,7 @@ static void play_streams_blocked(struct gossip_net *n)
 }
 
 /* The process runs for a tenth of each second. */
-static void play_slow_host(struct gossip_net *n)
+static void scenario_slow_host(struct gossip_net *n)
 {
     start_cluster(n, 10);
     n->expect_no_deaths = true;
@@ -480,7 +480,7 @@ static void play_slow_host(struct gossip_net *n)
 
 /* More than a day without events: memory does not grow, and all nodes forget a member that died
  * at the beginning. */
-static void play_day(struct gossip_net *n)
+static void scenario_day(struct gossip_net *n)
 {
     static struct gossip_stats stats;
     gossip_net_init(n, n->w, 5);
@@ -507,7 +507,7 @@ static void play_day(struct gossip_net *n)
             world_fail(n->w, "%u remembers a member that died a day ago", i);
 }
 
-static void play_stalls(struct gossip_net *n)
+static void scenario_stalls(struct gossip_net *n)
 {
     start_cluster(n, 10);
     n->expect_no_deaths = true;
@@ -561,7 +561,7 @@ static bool has_node_1_left(void *arg)
     return true;
 }
 
-static void play_leave(struct gossip_net *n)
+static void scenario_leave(struct gossip_net *n)
 {
     start_cluster(n, 30);
     n->expect_no_deaths = true;
@@ -577,7 +577,7 @@ static void play_leave(struct gossip_net *n)
         world_fail(n->w, "a node that left was revived");
 }
 
-static void play_restarts(struct gossip_net *n)
+static void scenario_restarts(struct gossip_net *n)
 {
     start_cluster(n, 10);
     for (unsigned i = 0; i < 10; i++) { /* a rolling restart: same identity, same address */
@@ -609,7 +609,7 @@ static void play_restarts(struct gossip_net *n)
         world_fail(n->w, "ghosts after restarts");
 }
 
-static void play_seed_island(struct gossip_net *n)
+static void scenario_seed_island(struct gossip_net *n)
 {
     start_cluster(n, 3);
     gossip_net_kill(n, 0);
@@ -618,7 +618,7 @@ static void play_seed_island(struct gossip_net *n)
     expect_within(n, 40, members_agree, "the seed is found again");
 }
 
-static void play_duplicate(struct gossip_net *n)
+static void scenario_duplicate(struct gossip_net *n)
 {
     start_cluster(n, 4);
     n->node[3].uuid = n->node[1].uuid; /* a copied data directory, started elsewhere */
@@ -630,7 +630,7 @@ static void play_duplicate(struct gossip_net *n)
 }
 
 /* Both copies were started in the same epoch, so the epoch does not tell which is older. */
-static void play_copied_directory(struct gossip_net *n)
+static void scenario_copied_directory(struct gossip_net *n)
 {
     start_cluster(n, 4);
     gossip_net_kill(n, 3);
@@ -651,7 +651,7 @@ static void play_copied_directory(struct gossip_net *n)
                    n->node[1].g == NULL ? "both" : "none");
 }
 
-static void play_dead_seeds(struct gossip_net *n)
+static void scenario_dead_seeds(struct gossip_net *n)
 {
     gossip_net_init(n, n->w, 101);
     for (unsigned i = 0; i < 100; i += 2)
@@ -679,7 +679,7 @@ static void chaos_step(struct gossip_net *n)
             gossip_net_start(n, i, (unsigned)rng_below(r, n->count - 2), 3);
         break;
     case 3:
-        n->node[i].group = (unsigned)rng_below(r, 2);
+        n->node[i].partition = (unsigned)rng_below(r, 2);
         break;
     case 4:
         heal_all(n);
@@ -699,7 +699,7 @@ static void chaos_step(struct gossip_net *n)
     }
 }
 
-static void play_chaos(struct gossip_net *n)
+static void scenario_chaos(struct gossip_net *n)
 {
     static const unsigned size[] = {3, 5, 10, 20};
     unsigned count = size[rng_below(&n->w->rng, 4)];
@@ -722,40 +722,40 @@ static const struct scenario {
     const char *name;
     void (*run)(struct gossip_net *n);
 } scenario[] = {
-    {"chaos", play_chaos},
-    {"join 50", play_join_50},
-    {"rows", play_rows},
-    {"kill 1 of 3", play_kill_3},
-    {"kill 1 of 10", play_kill_10},
-    {"kill 1 of 50", play_kill_50},
-    {"loss, 1 h", play_loss},
-    {"partition, 60 s", play_partition_60s},
-    {"three ways", play_three_ways},
-    {"pair cut, 1 h", play_pair_cut},
-    {"mute", play_mute},
-    {"deaf", play_deaf},
-    {"idle", play_idle},
-    {"flood", play_flood},
-    {"lossy node", play_lossy_node},
-    {"datagrams blocked", play_udp_blocked},
-    {"stalls", play_stalls},
-    {"skew", play_skew},
-    {"leave", play_leave},
-    {"restarts", play_restarts},
-    {"seed island", play_seed_island},
-    {"duplicate identity", play_duplicate},
-    {"copied directory", play_copied_directory},
-    {"big rows", play_big_rows},
-    {"loss, 50 nodes", play_loss_50},
-    {"partition, 20 min", play_partition_20min},
-    {"join 200", play_join_200},
-    {"400 nodes", play_400},
-    {"partition of 4, 20 min", play_partition_of_4},
-    {"brief cuts", play_brief_cuts},
-    {"a hundred seeds, half of them dead", play_dead_seeds},
-    {"streams blocked", play_streams_blocked},
-    {"a tenth of a processor", play_slow_host},
-    {"a day", play_day},
+    {"chaos", scenario_chaos},
+    {"join 50", scenario_join_50},
+    {"rows", scenario_rows},
+    {"kill 1 of 3", scenario_kill_3},
+    {"kill 1 of 10", scenario_kill_10},
+    {"kill 1 of 50", scenario_kill_50},
+    {"loss, 1 h", scenario_loss},
+    {"partition, 60 s", scenario_partition_60s},
+    {"three ways", scenario_three_ways},
+    {"pair cut, 1 h", scenario_pair_cut},
+    {"mute", scenario_mute},
+    {"deaf", scenario_deaf},
+    {"idle", scenario_idle},
+    {"flood", scenario_flood},
+    {"lossy node", scenario_lossy_node},
+    {"datagrams blocked", scenario_udp_blocked},
+    {"stalls", scenario_stalls},
+    {"skew", scenario_skew},
+    {"leave", scenario_leave},
+    {"restarts", scenario_restarts},
+    {"seed island", scenario_seed_island},
+    {"duplicate identity", scenario_duplicate},
+    {"copied directory", scenario_copied_directory},
+    {"big rows", scenario_big_rows},
+    {"loss, 50 nodes", scenario_loss_50},
+    {"partition, 20 min", scenario_partition_20min},
+    {"join 200", scenario_join_200},
+    {"400 nodes", scenario_400},
+    {"partition of 4, 20 min", scenario_partition_of_4},
+    {"brief cuts", scenario_brief_cuts},
+    {"a hundred seeds, half of them dead", scenario_dead_seeds},
+    {"streams blocked", scenario_streams_blocked},
+    {"a tenth of a processor", scenario_slow_host},
+    {"a day", scenario_day},
 };
 
 /* Runs the scenario that the seed selects. */

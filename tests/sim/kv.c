@@ -136,7 +136,7 @@ static void op_start(struct sim_node *n, struct op *o, usec_t timeout)
     snprintf(key, sizeof key, "key%u", o->key);
     if (o->id) {
         buf_put_u64(&id, o->id);
-        test_command(&cmd, 'a', str_of(key), buf_str(&id));
+        test_command_encode(&cmd, 'a', str_of(key), buf_str(&id));
         kv_client_propose(c, str_of(key), buf_str(&cmd), n->loop->now + timeout, on_reply, o);
     } else {
         buf_printf(&cmd, "g%s", key);
@@ -240,7 +240,7 @@ static void run_random_command(struct world *w)
     if (!c || c->routes.chain_count == 0)
         return;
     sim_loop_read_clock(n->loop);
-    const struct kv_route *r = &c->routes.chain[rng_below(&w->rng, c->routes.chain_count)]->known;
+    const struct kv_route *r = &c->routes.chain[rng_below(&w->rng, c->routes.chain_count)]->info;
     struct kv_command cmd = {
         .kind = kind[rng_below(&w->rng, countof(kind))],
         .id = {r->id.epoch, r->id.id},
@@ -265,7 +265,7 @@ static void command_tick(struct world_event *ev)
 static void free_disk_space(struct world_event *ev)
 {
     struct world *w = ev->b;
-    engine_fs_mem_set(w->node[ev->u].fs, &(struct engine_fs_mem_fault){0});
+    engine_fs_mem_set_faults(w->node[ev->u].fs, &(struct engine_fs_mem_fault){0});
     app_of(w)->full_count--;
 }
 
@@ -281,7 +281,7 @@ static void full_disk_tick(struct world_event *ev)
             node_down(w, i, rng_chance(&w->rng, 500000));
             world_at(w, w->now + 300 * USEC_MSEC, restart, NULL, w)->u = i;
         }
-        engine_fs_mem_set(w->node[i].fs, &(struct engine_fs_mem_fault){.space_max = 1});
+        engine_fs_mem_set_faults(w->node[i].fs, &(struct engine_fs_mem_fault){.space_max = 1});
         app_of(w)->full_count++;
         world_at(w, w->now + rng_below(&w->rng, 6 * USEC_SEC), free_disk_space, NULL, w)->u = i;
     }
@@ -362,10 +362,10 @@ static void print_replicas(const struct world *w)
         struct kv_client *c = kv_client_get(w->node[i].app, 0);
         for (size_t k = 0; k < c->routes.count; k++)
             printf("  node %u route %016llx version %u term %llu leader %u local %d\n", i,
-                   (unsigned long long)c->routes.all[k]->known.id.id,
-                   c->routes.all[k]->known.version.boundary,
-                   (unsigned long long)c->routes.all[k]->known.term,
-                   c->routes.all[k]->known.leader.b[1], c->routes.all[k]->known.is_local);
+                   (unsigned long long)c->routes.all[k]->info.id.id,
+                   c->routes.all[k]->info.version.boundary,
+                   (unsigned long long)c->routes.all[k]->info.term,
+                   c->routes.all[k]->info.leader.b[1], c->routes.all[k]->info.is_local);
     }
 }
 
@@ -410,7 +410,7 @@ static void hotspot_calls(struct world *w, unsigned *answered)
         struct buf cmd = {0};
         char key[8];
         snprintf(key, sizeof key, "m%03uc", (unsigned)rng_below(&w->rng, SPLIT_COUNT));
-        test_command(&cmd, 's', str_of(key), STR("x"));
+        test_command_encode(&cmd, 's', str_of(key), STR("x"));
         sim_loop_read_clock(n->loop);
         kv_client_propose(kv_client_get(n->app, 0), str_of(key), buf_str(&cmd),
                           n->loop->now + 20 * USEC_SEC, on_hotspot, answered);
@@ -448,10 +448,10 @@ static void split_under_load(struct world *w)
                                  .key = str_of(key),
                                  .deadline = w->node[0].loop->now + 3 * USEC_SEC};
         for (size_t k = 0; k < c->routes.chain_count; k++)
-            if (str_cmp(c->routes.chain[k]->known.bounds.start, cmd.key) <
+            if (str_cmp(c->routes.chain[k]->info.bounds.start, cmd.key) <
                 0) /* the last one has it: keys rise */
-                cmd.id = (struct kv_range_id){c->routes.chain[k]->known.id.epoch,
-                                              c->routes.chain[k]->known.id.id};
+                cmd.id = (struct kv_range_id){c->routes.chain[k]->info.id.epoch,
+                                              c->routes.chain[k]->info.id.id};
         kv_client_run(c, &cmd, on_command, w);
         run_until(w, w->now + 100 * USEC_MSEC);
         i += app_of(w)->commands > before;
@@ -517,7 +517,7 @@ static bool is_led_without(const struct world *w, unsigned lost)
         for (unsigned i = 0; i < w->node_count; i++) {
             struct kv_replica *r =
                 i == lost ? NULL
-                          : kv_replica_find(&w->node[i].kv->loop[0], c->routes.chain[k]->known.tag);
+                          : kv_replica_find(&w->node[i].kv->loop[0], c->routes.chain[k]->info.tag);
             leaders += r && r->is_leader_announced;
         }
         if (leaders != 1)
@@ -565,7 +565,7 @@ static void write_backlog(struct world *w, const struct sim_node *n)
         char key[8];
         snprintf(key, sizeof key, "far%03u", i);
         cmd.n = 0;
-        test_command(&cmd, 's', str_of(key), buf_str(&value));
+        test_command_encode(&cmd, 's', str_of(key), buf_str(&value));
         sim_loop_read_clock(n->loop);
         kv_client_propose(kv_client_get(n->app, 0), str_of(key), buf_str(&cmd),
                           n->loop->now + 5 * USEC_SEC, ignore_reply, NULL);

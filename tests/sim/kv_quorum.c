@@ -81,7 +81,7 @@ static void load_tick(struct world_event *ev)
         x->world = w;
         g->write = mem_grow(g->write, &g->write_cap, g->write_count + 1, sizeof(struct write *));
         g->write[g->write_count++] = x;
-        test_command(&cmd, 's', key, STR("some value"));
+        test_command_encode(&cmd, 's', key, STR("some value"));
         sim_loop_read_clock(n->loop);
         kv_client_propose(kv_client_get(n->app, 0), key, buf_str(&cmd), n->loop->now + 2 * USEC_SEC,
                           on_write, x);

@@ -441,7 +441,7 @@ static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim
         range_changes = range_changes_new(w, workload);
     status_begin(status, workload);
     world_at(w, w->now + 1, owners_tick, workload, w);
-    bench_load_play(load, &conf, clients, NULL, NULL);
+    bench_load_run(load, &conf, clients, NULL, NULL);
     for (unsigned i = 0; i < NODES; i++)
         if (w->node[i].is_up)
             queues_check(&w->node[i]);

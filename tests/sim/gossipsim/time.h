@@ -40,9 +40,9 @@ static int64_t random_skew(struct gossip_net *n)
 
 /* Clocks that are years apart: one time for all, which no new node changes, and the last writer
  * wins. */
-static void play_skew(struct gossip_net *n)
+static void scenario_skew(struct gossip_net *n)
 {
-    struct gossip_event serves = {.kind = GOSSIP_EV_SERVES};
+    struct gossip_event serves = {.kind = GOSSIP_EV_CLOCK_SETTLED};
     gossip_net_init(n, n->w, 5);
     for (unsigned i = 0; i < n->count; i++) {
         n->node[i].skew = random_skew(n);

@@ -406,7 +406,7 @@ static void send_packet(struct cluster_link *l, const struct cluster_call *c, ui
                                  .sent = world_now(l->world),
                                  .seq = world_next_seq(l->world, l->node, to)};
         buf_put_str(&p->payload, c->payload);
-        buf_put_str(&p->payload, c->more);
+        buf_put_str(&p->payload, c->payload_tail);
         world_at(l->world, at, packet_arrives, p, l->world);
         at += rng_below(world_rng(l->world), 5000);
     }

@@ -46,7 +46,8 @@ static void print_replica(unsigned node, const struct kv_replica *r)
            (int)st.role, (unsigned long long)st.term, (unsigned long long)st.commit,
            (unsigned long long)r->applied.index, (unsigned long long)st.last, r->is_ready,
            r->loading.is_paused, r->range.frozen != 0, (int)r->range.merge.state,
-           r->command.ask ? (int)r->command.ask->command.kind : -1, r->command.entry != NULL);
+           r->command.request ? (int)r->command.request->command.kind : -1,
+           r->command.entry != NULL);
     for (size_t i = 0; i < c->count; i++)
         printf(" %llu@%u/%d", (unsigned long long)c->member[i].id, c->member[i].store.b[1] - 1u,
                c->member[i].role);

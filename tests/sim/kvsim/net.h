@@ -197,7 +197,7 @@ usec_t net_loop_time(const struct net_loop *l)
     return l->now + (usec_t)l->time_offset;
 }
 
-usec_t net_loop_date(struct net_loop *l, usec_t time)
+usec_t net_loop_to_wall_time(struct net_loop *l, usec_t time)
 {
     (void)l;
     return time;
@@ -213,7 +213,7 @@ struct rng *net_loop_rng(struct net_loop *l)
     return &l->rng;
 }
 
-bool net_loop_is_here(const struct net_loop *l)
+bool net_loop_is_current(const struct net_loop *l)
 {
     (void)l;
     return true; /* one thread, one loop of a node */

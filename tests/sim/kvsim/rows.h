@@ -44,13 +44,13 @@ static const char *rows_error(const struct kv_loop *l)
         struct kv_replica *r = container_of(x, struct kv_replica, link);
         if (error || r->life.is_closed || !r->has_range)
             continue;
-        struct kv_spans s = kv_spans_all(&r->parts, &r->range.bounds);
+        struct kv_spans s = kv_spans_all(&r->spaces, &r->range.bounds);
         error = spans_error(&s, &r->range.bounds);
         for (struct list *y = x->next; !error && y != &l->replicas; y = y->next) {
             struct kv_replica *o = container_of(y, struct kv_replica, link);
             if (o->life.is_closed || !o->has_range || o->home->store != r->home->store)
                 continue;
-            struct kv_spans t = kv_spans_all(&o->parts, &o->range.bounds);
+            struct kv_spans t = kv_spans_all(&o->spaces, &o->range.bounds);
             error = spans_overlap_error(&s, &t);
             kv_spans_free(&t);
         }

@@ -242,7 +242,7 @@ static void streams_flush(struct net_loop *l)
 
 /* ---- net/stream.h ---------------------------------------------------------------------------- */
 
-void net_stream_set(struct net_stream *s, const struct net_stream_ops *ops, void *arg)
+void net_stream_set_owner(struct net_stream *s, const struct net_stream_ops *ops, void *arg)
 {
     s->ops = ops;
     s->arg = arg;
@@ -284,17 +284,17 @@ void net_stream_resume(struct net_stream *s)
         stream_process_soon(s);
 }
 
-void net_stream_budget_set(struct net_stream *s, struct budget *b)
+void net_stream_set_budget(struct net_stream *s, struct budget *b)
 {
     (void)s, (void)b; /* its memory is not charged */
 }
 
-void net_stream_want(struct net_stream *s, size_t n)
+void net_stream_set_read_min(struct net_stream *s, size_t n)
 {
     (void)s, (void)n;
 }
 
-void net_stream_set_rate(struct net_stream *s, uint64_t read_bytes_per_sec)
+void net_stream_set_read_rate(struct net_stream *s, uint64_t read_bytes_per_sec)
 {
     (void)s, (void)read_bytes_per_sec;
 }
@@ -337,7 +337,7 @@ void net_stream_abort(struct net_stream *s)
     stream_close(s, NET_STREAM_END_ABORTED);
 }
 
-void net_stream_forget(struct net_stream *s)
+void net_stream_detach(struct net_stream *s)
 {
     s->ops = NULL;
     stream_detach(s);
@@ -348,7 +348,7 @@ uint64_t net_stream_sent_position(const struct net_stream *s)
     return s->peer ? s->peer->sent_count : 0;
 }
 
-bool net_stream_is_confirmed(const struct net_stream *s, uint64_t mark)
+bool net_stream_is_acked(const struct net_stream *s, uint64_t mark)
 {
     return s->peer && s->peer->arrived_count >= mark;
 }
@@ -450,7 +450,7 @@ int net_stream_connect(struct net_loop *l, const struct net_address *to,
                        const struct net_stream_conf *conf, struct net_stream **out_stream)
 {
     struct net_stream *s = net_stream_make(l);
-    net_stream_set(s, conf->ops, conf->arg);
+    net_stream_set_owner(s, conf->ops, conf->arg);
     s->node = net_address_port(to) - 1u;
     s->is_client = true;
     world_at(sim_world, sim_world->now + 100, on_connect_attempt, stream_ref(s), NULL);

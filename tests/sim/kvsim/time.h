@@ -14,14 +14,14 @@ static void time_adjust(void *arg)
 {
     struct sim_node *n = arg;
     struct world *w = n->cluster_view.world;
-    struct gossip_clock_word sample[SIM_NODE_MAX];
+    struct gossip_clock_sample sample[SIM_NODE_MAX];
     size_t count = 0;
     for (unsigned i = 0; i < w->node_count; i++) {
         const struct sim_node *other = &w->node[i];
         if (other == n || !is_linked(w, n->cluster_view.node, i))
             continue;
         usec_t theirs = sim_clock_at(&other->clock, w->now) + (usec_t)other->time.offset;
-        sample[count++] = (struct gossip_clock_word){
+        sample[count++] = (struct gossip_clock_sample){
             other->time.is_settled ? GOSSIP_CLOCK_SETTLED : GOSSIP_CLOCK_STARTING,
             (int64_t)(theirs - rng_below(&w->rng, USEC_MSEC) - n->loop->now)};
     }

@@ -131,7 +131,7 @@ static void world_move(struct world *w, struct world_event *ev, usec_t at)
 
 static void world_cancel(struct world *w, struct world_event *ev)
 {
-    if (!ev || ev->node.place == 0)
+    if (!ev || ev->node.position == 0)
         return;
     heap_del(&w->events, &ev->node);
     mem_free(ev);
@@ -452,7 +452,8 @@ static bool disk_fail_sync(struct sim_node *n)
         return false;
     n->must_fail_sync = false;
     n->kv->is_stopping = true;
-    engine_fs_mem_set(n->fs, &(struct engine_fs_mem_fault){.sync_error_per_million = 1000000});
+    engine_fs_mem_set_faults(n->fs,
+                             &(struct engine_fs_mem_fault){.sync_error_per_million = 1000000});
     (void)engine_log_step(n->kv->log);
     n->is_killed = true;
     node_down(w, n->cluster_view.node, false);
@@ -629,7 +630,7 @@ static void node_down(struct world *w, unsigned i, bool is_clean)
     world_cancel(w, n->disk);
     n->disk = NULL;
     if (!is_clean)
-        engine_fs_mem_set(n->fs, &(struct engine_fs_mem_fault){.power_off_at = 1});
+        engine_fs_mem_set_faults(n->fs, &(struct engine_fs_mem_fault){.power_off_at = 1});
     n->loop->after_turn = NULL;
     atomic_store(&n->kv->is_stopping, true);
     sim_worker_cancel(&n->worker);
@@ -650,7 +651,7 @@ static void node_down(struct world *w, unsigned i, bool is_clean)
             uint64_t unsynced = engine_mem_unsynced(n->mem[k]);
             engine_mem_crash(n->mem[k], unsynced ? rng_below(&w->rng, unsynced + 1) : 0);
         }
-        engine_fs_mem_set(n->fs, &(struct engine_fs_mem_fault){0});
+        engine_fs_mem_set_faults(n->fs, &(struct engine_fs_mem_fault){0});
     }
     w->crashes++;
 }

@@ -220,6 +220,6 @@ void group_disk_boot(struct group_node *n, struct raft_boot *b, struct buf *runs
     }
     b->run = (const struct raft_run *)(const void *)runs->p;
     b->run_count = runs->n / sizeof(struct raft_run);
-    b->later = (const struct raft_entry *)(const void *)configs->p;
-    b->later_count = configs->n / sizeof(struct raft_entry);
+    b->config_entry = (const struct raft_entry *)(const void *)configs->p;
+    b->config_entry_count = configs->n / sizeof(struct raft_entry);
 }

@@ -82,7 +82,7 @@ static int node_at(const struct gossip_net *n, const struct gossip_addr *a)
 static bool is_cut(const struct gossip_net *n, unsigned from, unsigned to, bool is_stream)
 {
     const struct net_node *a = &n->node[from], *b = &n->node[to];
-    if (a->group != b->group || a->is_mute || b->is_deaf)
+    if (a->partition != b->partition || a->is_mute || b->is_deaf)
         return true;
     if (is_stream && (a->is_deaf || b->is_mute))
         return true; /* a connection needs both ways */
@@ -225,7 +225,7 @@ static bool try_connect(struct gossip_net *n, struct delivery *c)
                           random_delay(n)); /* refused */
         return false;
     }
-    uint64_t theirs = GOSSIP_STREAM_THEIRS | ++n->node[c->target].streams;
+    uint64_t theirs = GOSSIP_STREAM_ACCEPTED | ++n->node[c->target].streams;
     n->stream[k].b = (struct net_stream_end){c->target, theirs};
     n->stream[k].boot_id_b = n->node[c->target].boot_id;
     n->stream[k].is_open = true;
@@ -320,7 +320,7 @@ static void check_monotonic(struct gossip_net *n, unsigned i, unsigned member)
         n->node[i].g != NULL ? gossip_member_find(n->node[i].g, &n->node[member].uuid) : NULL;
     if (m == NULL || i == member)
         return;
-    struct net_seen_state now = {m->epoch, m->inc, m->state, n->node[i].boot_id};
+    struct net_seen_state now = {m->epoch, m->incarnation, m->state, n->node[i].boot_id};
     bool is_regression = b->boot_id == now.boot_id &&
                          (now.epoch < b->epoch ||
                           (now.epoch == b->epoch &&
@@ -393,7 +393,7 @@ static void run_effects(struct gossip_net *n, unsigned i)
         case GOSSIP_OUT_DUPLICATE:
             n->node[i].duplicate_seen++;
             break;
-        case GOSSIP_OUT_GONE:
+        case GOSSIP_OUT_LEAVE_DONE:
             n->node[i].gone_seen++;
             break;
         case GOSSIP_OUT_PACKET_ONLY:
@@ -407,7 +407,7 @@ static void run_effects(struct gossip_net *n, unsigned i)
         case GOSSIP_OUT_RECOVERED:
         case GOSSIP_OUT_REFUTED:
         case GOSSIP_OUT_STALLED:
-        case GOSSIP_OUT_SKEW:
+        case GOSSIP_OUT_VERSION_MISMATCH:
         case GOSSIP_OUT_TIME:
         case GOSSIP_OUT_STREAM_ONLY:
             break;
@@ -476,12 +476,12 @@ bool gossip_net_agrees(const struct gossip_net *n)
         if (n->node[i].g == NULL)
             continue;
         for (unsigned j = 0; j < n->count; j++)
-            running += n->node[j].g != NULL && n->node[j].group == n->node[i].group;
+            running += n->node[j].g != NULL && n->node[j].partition == n->node[i].partition;
         if (gossip_live_count(n->node[i].g) != running)
             return false;
         for (unsigned j = 0; j < n->count; j++) {
             const struct gossip_member *m = gossip_member_find(n->node[i].g, &n->node[j].uuid);
-            bool here = n->node[j].g != NULL && n->node[j].group == n->node[i].group;
+            bool here = n->node[j].g != NULL && n->node[j].partition == n->node[i].partition;
             bool seen = m != NULL && m->state <= GOSSIP_ST_SUSPECT;
             if (here != seen || (here && m->epoch != n->node[j].epoch))
                 return false;

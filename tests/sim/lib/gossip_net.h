@@ -17,7 +17,7 @@ struct net_node {
     int64_t skew;                      /* offset of its wall clock in usec, when it starts */
     uint32_t loss_ppm;                 /* of packets from and to it */
     usec_t stalled_until;              /* SIGSTOP: nothing is read, no timer fires */
-    unsigned group;                    /* only nodes of one group reach each other */
+    unsigned partition;                /* only nodes of one group reach each other */
     bool is_mute, is_deaf;             /* one-way loss */
     unsigned boot_id;                  /* counts starts: packets for an earlier process are lost */
     uint64_t streams;                  /* accepted so far */

@@ -421,7 +421,7 @@ static void on_stream_end(struct delayed *l)
 {
     struct group_node *n = l->n;
     report_stream_sent(l->from, l->from_boot_id, l->snapshot.peer, l->ok);
-    if (n->raft.installing != l->snapshot.index)
+    if (n->raft.installing_index != l->snapshot.index)
         return; /* a newer snapshot has replaced it */
     if (!l->ok) {
         group_step(n, (struct raft_event){.kind = RAFT_EV_SNAPSHOT_FAILED});

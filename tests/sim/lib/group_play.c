@@ -408,7 +408,8 @@ static bool try_probe_write(void *arg)
     if (p->probe_done)
         return true;
     struct group_node *l = group_leader(&p->g);
-    if (p->probe == 0 && l != NULL && l->raft.transfer == 0 && l->raft.uncommitted_bytes == 0) {
+    if (p->probe == 0 && l != NULL && l->raft.transfer_target == 0 &&
+        l->raft.uncommitted_bytes == 0) {
         p->probe = op_new(p, LINEAR_WRITE, GROUP_KEYS - 1);
         if (!group_call(l, p->probe, LINEAR_WRITE, GROUP_KEYS - 1, p->probe))
             p->probe = 0;

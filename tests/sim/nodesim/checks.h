@@ -294,7 +294,7 @@ static bool count_row(void *arg, struct str key, struct str value)
 static void check_replica_empty(struct world *w, unsigned node, struct kv_replica *r)
 {
     uint64_t rows = 0;
-    struct engine_scan scan = {.space = r->parts.space, .row = count_row, .arg = &rows};
+    struct engine_scan scan = {.space = r->spaces.space, .row = count_row, .arg = &rows};
     struct kv_store *s = r->home->store;
     struct buf query = {0}, reply = {0};
     int e = engine_state_scan(s->state, NULL, &scan);
@@ -322,11 +322,11 @@ static void check_node_empty(struct world *w, unsigned i)
     struct kv_stats kv;
     expect_none(w, i, "connections", l->conn_count + m->broker->connection_count);
     expect_none(w, i, "bytes of the budget", budget_used(&m->broker->memory));
-    expect_none(w, i, "bytes acknowledged early", l->early_bytes);
+    expect_none(w, i, "bytes acknowledged early", l->early_acked_bytes);
     expect_none(w, i, "sessions by conn_id", l->by_conn_id.count);
-    expect_none(w, i, "filters in flight", l->transit.count);
+    expect_none(w, i, "filters in flight", l->route_changes.count);
     expect_none(w, i, "held publishes", !list_empty(&l->held.waiting) || l->held.qos0_count > 0);
-    expect_none(w, i, "lookups", !list_empty(&l->lookups.open) || l->lookups.asked_count > 0);
+    expect_none(w, i, "lookups", !list_empty(&l->lookups.unsent) || l->lookups.in_flight_count > 0);
     expect_none(w, i, "attached sessions", c->live_sessions.count);
     expect_none(w, i, "owners", c->directory->entry.count);
     expect_none(w, i, "claims", c->directory->claim.count);

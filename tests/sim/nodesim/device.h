@@ -214,7 +214,7 @@ static void conn_abort(struct device_conn *l)
     struct net_stream *s = l->stream;
     l->stream = NULL;
     net_stream_out(s)->n = 0;
-    net_stream_forget(s);
+    net_stream_detach(s);
     conn_free(l);
 }
 

@@ -258,7 +258,7 @@ static void probe_check(struct probe *p)
 static void probe_close(struct probe *p)
 {
     if (p->stream)
-        net_stream_forget(p->stream);
+        net_stream_detach(p->stream);
     p->stream = NULL;
 }
 

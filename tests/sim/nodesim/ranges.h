@@ -41,8 +41,8 @@ static const struct kv_route *find_route(const struct kv_client *c, struct str k
 {
     const struct kv_route *at = NULL;
     for (size_t i = 0; i < c->routes.chain_count; i++)
-        if (str_cmp(c->routes.chain[i]->known.bounds.start, key) <= 0)
-            at = &c->routes.chain[i]->known;
+        if (str_cmp(c->routes.chain[i]->info.bounds.start, key) <= 0)
+            at = &c->routes.chain[i]->info;
     return at;
 }
 

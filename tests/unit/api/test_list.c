@@ -122,10 +122,10 @@ START_TEST(peer_messages_round_trip)
     ck_assert(api_peer_answer_decode(buf_str(&b), &got));
     ck_assert(got.count == 3 && got.is_more && !got.is_new);
     struct str rest = got.items;
-    ck_assert(api_peer_item(&rest, &item));
+    ck_assert(api_peer_item_next(&rest, &item));
     ck_str(item.client, STR("c1"));
-    ck_assert(api_peer_item(&rest, &item) && item.json.n == 0);
-    ck_assert(!api_peer_item(&rest, &item));
+    ck_assert(api_peer_item_next(&rest, &item) && item.json.n == 0);
+    ck_assert(!api_peer_item_next(&rest, &item));
     b.n = 0;
     a.op = (enum api_peer_op)99; /* of a later version */
     api_peer_request_encode(&b, &a);
@@ -142,9 +142,9 @@ START_TEST(stored_session_numbers_fit_int64)
     char why[CODEC_JSON_ERROR_MAX];
     struct buf b = {0};
     buf_put_u8(&b, '{');
-    api_put_stored(&b, &(struct stores_stored){.incarnation = UINT64_MAX,
-                                               .created_ms = 1800000000000,
-                                               .expiry_sec = UINT32_MAX});
+    api_put_stored(&b, &(struct stores_session_info){.incarnation = UINT64_MAX,
+                                                     .created_ms = 1800000000000,
+                                                     .expiry_sec = UINT32_MAX});
     buf_put_u8(&b, '}');
     struct codec_json *j = codec_json_parse(buf_str(&b), why);
     ck_assert_ptr_nonnull(j);

@@ -85,8 +85,8 @@ unsigned model_ask(const struct model *m, size_t node, struct balance_step out[B
                              .rule = m->rule};
     for (size_t i = 0; i < m->ranges; i++)
         if (uuid_eq(&m->range[i].leader, &v.self))
-            range[v.mine_count++] = m->range[i];
-    v.range_count = v.mine_count;
+            range[v.led_count++] = m->range[i];
+    v.range_count = v.led_count;
     for (size_t i = 0; i < m->ranges; i++)
         if (!uuid_eq(&m->range[i].leader, &v.self))
             range[v.range_count++] = m->range[i];

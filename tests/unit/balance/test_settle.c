@@ -246,7 +246,7 @@ START_TEST(concurrent_balancers_reach_a_fixed_point)
         ck_assert_uint_le(round, 400);
     }
     /* otherwise no voter could take over */
-    if (balance_voters(m.rule.voter_count, (unsigned)m.nodes) > 1)
+    if (balance_odd_voter_count(m.rule.voter_count, (unsigned)m.nodes) > 1)
         model_check_even(&m);
 }
 END_TEST

@@ -79,7 +79,7 @@ START_TEST(heap_returns_the_least)
             heap_put(&h, &i->at, rng_below(&r, 1000));
         usec_t first = USEC_NEVER;
         for (int k = 0; k < KEYS; k++)
-            if (item[k].at.place != 0 && item[k].at.at < first)
+            if (item[k].at.position != 0 && item[k].at.at < first)
                 first = item[k].at.at;
         ck_assert_uint_eq(heap_deadline(&h), first);
     }
@@ -118,8 +118,8 @@ START_TEST(map_and_heap_are_split)
         map_put(&m, _i % 2 ? bad_hash(k) : hash_u64(k), &item[k]);
         heap_put(&h, &item[k].at, rng_below(&r, 1000));
     }
-    map_cut(&m, &odd, is_odd, &asked);
-    heap_cut(&h, &odd_h, is_odd_node, &asked);
+    map_split(&m, &odd, is_odd, &asked);
+    heap_split(&h, &odd_h, is_odd_node, &asked);
     ck_assert_uint_eq(asked, 2 * count);
     ck_assert_uint_eq(odd.count, count / 2);
     ck_assert_uint_eq(m.count, count - count / 2);
@@ -165,7 +165,7 @@ START_TEST(skip_list_is_split)
         x->node.height = height;
         skip_put(&left, &x->node);
     }
-    skip_cut(&left, STR("1495"), &right);
+    skip_split(&left, STR("1495"), &right);
     for (int i = 0; i < 200; i++) {
         struct skip_node *x = &all[i]->node;
         ck_assert_ptr_eq(skip_find(&left, x->key), i < 150 ? x : NULL);

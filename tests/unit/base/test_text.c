@@ -90,9 +90,10 @@ START_TEST(invisible_and_lookalike_characters_are_found)
         if (c[i].at == SIZE_MAX)
             continue;
         ck_assert_uint_eq(l.at, c[i].at);
-        text_character_say(str_of(c[i].text), l.at, said);
+        text_character_describe(str_of(c[i].text), l.at, said);
         ck_assert_str_eq(said, c[i].says);
-        ck_assert_msg(text_lookalike_around(str_of(c[i].text), &l) == c[i].is_around, "case %zu", i);
+        ck_assert_msg(text_lookalike_at_ends(str_of(c[i].text), &l) == c[i].is_around, "case %zu",
+                      i);
     }
 }
 END_TEST

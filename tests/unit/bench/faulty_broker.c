@@ -168,7 +168,7 @@ static void on_accept(void *arg, struct net_loop *here, struct net_stream *s)
     ck_assert_uint_lt(r->count, FAULTY_BROKER_CLIENT_MAX);
     struct faulty_broker_client *c = &r->client[r->count++];
     *c = (struct faulty_broker_client){.broker = r, .s = s};
-    net_stream_set(s, &ops, c);
+    net_stream_set_owner(s, &ops, c);
 }
 
 void faulty_broker_init(struct faulty_broker *r, struct net_loop *l)
@@ -185,7 +185,7 @@ void faulty_broker_deinit(struct faulty_broker *r, struct net_loop *l)
     net_listener_stop(r->listener);
     for (unsigned i = 0; i < r->count; i++) {
         if (r->client[i].s != NULL)
-            net_stream_forget(r->client[i].s);
+            net_stream_detach(r->client[i].s);
         for (unsigned k = 0; k < FAULTY_BROKER_CLIENT_MAX; k++)
             buf_deinit(&r->client[i].held[k]);
     }

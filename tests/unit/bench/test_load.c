@@ -46,7 +46,7 @@ static struct bench_conf conf_of(enum bench_scenario s, uint8_t qos, uint8_t ver
 static const struct bench_result *play(const struct bench_conf *c)
 {
     conf = *c;
-    bench_load_play(&load, &conf, loop, NULL, NULL);
+    bench_load_run(&load, &conf, loop, NULL, NULL);
     return &load.result;
 }
 

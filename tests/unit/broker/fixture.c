@@ -29,7 +29,7 @@ void fixture_setup(unsigned inbox_size)
     struct broker_conf bc = {
         .node = {{1}}, .epoch = FIXTURE_EPOCH, .loop = fixture_loop, .loop_count = 2, .seed = 3};
     fixture_broker = broker_new(&bc);
-    kv_memory_new(&tables, fixture_loop);
+    kv_memory_init(&tables, fixture_loop);
     struct stores_conf sc = {.kv = tables.kv,
                              .node = {{1}},
                              .epoch = FIXTURE_EPOCH,
@@ -65,7 +65,7 @@ void fixture_teardown(void)
     turns();
     fixture_stores = stores_free(fixture_stores);
     turns();
-    kv_memory_free(&tables);
+    kv_memory_deinit(&tables);
     for (unsigned i = 0; i < 2; i++)
         fixture_loop[i] = net_loop_free(fixture_loop[i]);
 }

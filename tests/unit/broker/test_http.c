@@ -9,7 +9,7 @@ static struct broker_http_format *format_new(const char *format, const char *log
                                              const char *access, char error[BROKER_HTTP_ERROR_MAX])
 {
     return broker_http_format_new(&(struct broker_http_conf){.format = format,
-                                                             .question = {login, "", access},
+                                                             .endpoint = {login, "", access},
                                                              .header_file = "",
                                                              .ca_file = "",
                                                              .cert_file = "",

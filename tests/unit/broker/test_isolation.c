@@ -90,7 +90,7 @@ static bool check_finds_contact(void)
 {
     usec_t last = l->isolation.checked_at;
     FIXTURE_UNTIL(l->isolation.checked_at != last);
-    ck_assert_int_eq(stores_index_state_get(l->stores), STORES_INDEX_PART);
+    ck_assert_int_eq(stores_index_state_get(l->stores), STORES_INDEX_PARTIAL);
     return l->isolation.contact_at == l->isolation.checked_at;
 }
 

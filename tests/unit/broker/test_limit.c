@@ -43,7 +43,7 @@ static void fill(unsigned sixteenths)
     uint64_t now = budget_used(&fixture_broker->memory),
              want = MEMORY_MAX / 32 * (2 * sixteenths + 1);
     if (want > now)
-        budget_take(&fixture_broker->memory, want - now);
+        budget_force_charge(&fixture_broker->memory, want - now);
     else
         budget_return(&fixture_broker->memory, now - want);
 }

@@ -21,7 +21,8 @@ static int publish(unsigned here, bool is_busy, struct str payload)
 {
     struct codec_msg msg = {.topic = STR("f"), .qos = 1, .payload = payload};
     int reason = -1;
-    ck_assert(broker_publish_ask(fixture_broker, here, STR("default"), &msg, on_done, &reason));
+    ck_assert(
+        broker_publish_for_tenant(fixture_broker, here, STR("default"), &msg, on_done, &reason));
     if (is_busy)
         net_loop_turn(fixture_loop[here], 0);
     else

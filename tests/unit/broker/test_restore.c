@@ -23,7 +23,7 @@ static bool has_route(const char *filter)
 {
     const struct dist_filter *f =
         dist_index_find(stores_index(fixture_stores), STR("default"), str_of(filter));
-    return f != NULL && dist_filter_node(f) != NULL;
+    return f != NULL && dist_filter_live_node(f) != NULL;
 }
 
 static unsigned ended;
@@ -61,7 +61,7 @@ static void collect(const char *filter)
                            .node = {{1}},
                            .epoch = 7,
                            .incarnation = UINT64_MAX / 2};
-    stores_route_drop(stores_client_get(fixture_stores, 0), &r, on_end, NULL);
+    stores_dist_route_del(stores_client_get(fixture_stores, 0), &r, on_end, NULL);
     wait_ended();
 }
 

@@ -31,7 +31,7 @@ static struct str print_of(const struct cluster_host_key *k)
 /* Runs the command on node 0 until it ends. */
 static int give(enum cluster_keyring_op order, const struct cluster_host_key *k)
 {
-    struct cluster_keyring_change c = {.order = order, .key = k->bytes, .print = print_of(k)};
+    struct cluster_keyring_change c = {.op = order, .key = k->bytes, .fingerprint = print_of(k)};
     results = 0;
     int r = cluster_keyring_apply(cluster_view(node[0].c, 0), &c, on_result, NULL);
     if (r != 0)
@@ -46,7 +46,7 @@ static struct cluster_keyring_key key_on(unsigned i, const struct cluster_host_k
     struct cluster_keyring_key list[CLUSTER_KEYRING_LIST_MAX], none = {0};
     size_t n = cluster_keyring_list(cluster_view(node[i].c, 0), list);
     for (size_t j = 0; j < n; j++)
-        if (str_eq(str_of(list[j].print), print_of(k)))
+        if (str_eq(str_of(list[j].fingerprint), print_of(k)))
             return list[j];
     return none;
 }
@@ -163,9 +163,9 @@ START_TEST(test_invalid_key_commands_are_refused)
     ck_assert_uint_eq(result.done, 0);
     ck_assert_int_eq(result.outcome, CLUSTER_KEYRING_E_FULL);
     nodes_start(&node[1], "open", NULL);
-    struct cluster_keyring_change c = {.order = CLUSTER_KEYRING_ADD, .key = nodes_key_b.bytes};
+    struct cluster_keyring_change c = {.op = CLUSTER_KEYRING_ADD, .key = nodes_key_b.bytes};
     ck_assert_int_eq(cluster_keyring_apply(cluster_view(node[1].c, 0), &c, on_result, NULL),
-                     CLUSTER_KEYRING_E_OPEN);
+                     CLUSTER_KEYRING_E_UNENCRYPTED);
 }
 END_TEST
 

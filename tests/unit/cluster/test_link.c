@@ -173,7 +173,7 @@ START_TEST(test_call_reaches_the_loop_of_its_shard)
         for (unsigned i = 0; i < 2; i++)
             cluster_link_serve(b.link[i], CLUSTER_SERVICE_KV, serve, &on[i]);
         struct cluster_call c = call_to(&b, CLUSTER_SERVICE_KV, shard, STR("hel"));
-        c.more = STR("lo");
+        c.payload_tail = STR("lo");
         ck_assert_int_eq(cluster_link_call(a.link[1], &c, on_reply, &w, NULL), 0);
         ck_assert_uint_eq(w.count, 0);
         until(&w.count, 1);
@@ -195,7 +195,7 @@ START_TEST(test_calls_to_the_own_node)
     for (unsigned i = 0; i < 2; i++) {
         cluster_link_serve(a.link[i], CLUSTER_SERVICE_KV, serve, &on[i]);
         struct cluster_call c = call_to(&a, CLUSTER_SERVICE_KV, i, STR("m"));
-        c.more = STR("e");
+        c.payload_tail = STR("e");
         ck_assert_int_eq(cluster_link_call(a.link[0], &c, on_reply, &w[i], NULL), 0);
         ck_assert_uint_eq(w[i].count, 0); /* the callback never runs inside the call */
     }
@@ -573,7 +573,7 @@ START_TEST(test_invalid_connections_are_closed)
         for (unsigned k = 0; k < 20; k++)
             turn_all();
         if (s != NULL)
-            net_stream_forget(s);
+            net_stream_detach(s);
     }
     struct answer w = {0};
     struct cluster_call c = call_to(&b, CLUSTER_SERVICE_ECHO, 0, STR("still there"));

@@ -93,7 +93,7 @@ static struct facts facts_of(struct unit_node *n)
                           st.rows,
                           n->ups,
                           n->downs,
-                          cluster_member_find(s, cluster_self(s))->inc};
+                          cluster_member_find(s, cluster_self(s))->incarnation};
 }
 
 static struct cluster_stats stats(void)

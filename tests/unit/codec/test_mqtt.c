@@ -248,9 +248,9 @@ START_TEST(packet_and_reason_names)
     ck_assert_str_eq(codec_mqtt_type_name(99), "?");
     ck_assert_str_eq(codec_mqtt_reason_text(0x87), "Not authorized");
     ck_assert_str_eq(codec_mqtt_reason_text(0x03), "?");
-    ck_assert(codec_mqtt_reason_fits(0x10, CODEC_MQTT_PUBACK));
-    ck_assert(!codec_mqtt_reason_fits(0x10, CODEC_MQTT_PUBCOMP));
-    ck_assert(!codec_mqtt_reason_fits(0x10, 99));
+    ck_assert(codec_mqtt_reason_is_allowed(0x10, CODEC_MQTT_PUBACK));
+    ck_assert(!codec_mqtt_reason_is_allowed(0x10, CODEC_MQTT_PUBCOMP));
+    ck_assert(!codec_mqtt_reason_is_allowed(0x10, 99));
 }
 END_TEST
 

@@ -231,7 +231,7 @@ START_TEST(allowed_reason_codes_of_each_packet)
             buf_put_u8(&in, 0);
         ck_assert_int_eq(codec_mqtt_frame(buf_str(&in), in.n, &p), 0);
         int r = echo(&e, &p, 5);
-        ck_assert_int_eq(r, codec_mqtt_reason_fits(code, type[_i]) ? 0 : PROTO);
+        ck_assert_int_eq(r, codec_mqtt_reason_is_allowed(code, type[_i]) ? 0 : PROTO);
         buf_deinit(&in);
         echo_deinit(&e);
     }

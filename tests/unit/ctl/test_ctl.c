@@ -84,8 +84,8 @@ START_TEST(sizes_and_durations_are_formatted)
                 {UINT64_MAX, "16384 PiB", "213503982334601 d 7 h"}};
     char text[24];
     for (size_t i = 0; i < countof(want); i++) {
-        ck_str(ctl_size(want[i].n, text), str_of(want[i].size));
-        ck_str(ctl_span(want[i].n, text), str_of(want[i].span));
+        ck_str(ctl_format_size(want[i].n, text), str_of(want[i].size));
+        ck_str(ctl_format_duration(want[i].n, text), str_of(want[i].span));
     }
 }
 END_TEST

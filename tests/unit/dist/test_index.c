@@ -123,7 +123,7 @@ START_TEST(routes_are_ordered)
     ck_assert_int_eq(dist_index_add(b.x, 0, &n2, 0), DIST_E_OLD);
     dist_index_check(b.x);
     f = dist_index_find(b.x, STR("t"), STR("a"));
-    ck_assert_ptr_null(dist_filter_node(f));
+    ck_assert_ptr_null(dist_filter_live_node(f));
     c = dist_filter_receivers(f);
     ck_assert(dist_receiver_is_live(c));
     dist_index_node_set_dead(b.x, &n2.node, n2.epoch, true);
@@ -204,7 +204,7 @@ START_TEST(index_is_reloaded)
 {
     struct bench_index b;
     index_open(&b);
-    uint16_t one = dist_index_owner(b.x), two = dist_index_owner(b.x);
+    uint16_t one = dist_index_owner_new(b.x), two = dist_index_owner_new(b.x);
     struct dist_route a = route_node("t", "a", 1, 1), c = route_inbox("t", "c/+", "x", 1),
                       z = route_inbox("t", "z/#", "x", 1);
     ck_assert_int_eq(dist_index_add(b.x, one, &a, 0), 0);
@@ -225,7 +225,7 @@ START_TEST(index_is_reloaded)
     ck_assert_ptr_nonnull(dist_index_find(b.x, STR("t"), STR("z/#"))); /* the owner is back */
     dist_index_owner_free(b.x, two);
     ck_assert_ptr_null(dist_index_find(b.x, STR("t"), STR("z/#")));
-    ck_assert_uint_eq(dist_index_owner(b.x), two);
+    ck_assert_uint_eq(dist_index_owner_new(b.x), two);
     index_close(&b);
 }
 END_TEST
@@ -279,7 +279,7 @@ static struct entry *model_find(struct model *m, const struct entry *e)
 
 static size_t routes_of(const struct dist_filter *f)
 {
-    size_t n = dist_filter_node(f) != NULL;
+    size_t n = dist_filter_live_node(f) != NULL;
     for (const struct dist_receiver *c = dist_filter_receivers(f); c != NULL;
          c = dist_receiver_next(c))
         n++;

@@ -44,9 +44,9 @@ START_TEST(test_directory_is_created_and_reopened)
     struct engine_dir *second;
     ck_assert_int_eq(engine_dir_open(&c, &second, NULL), ENGINE_DIR_E_LOCKED);
     struct uuid whose;
-    ck_assert_int_eq(engine_dir_whose(c.fs, c.path, &whose, NULL), 0); /* needs no lock */
+    ck_assert_int_eq(engine_dir_read_node_id(c.fs, c.path, &whose, NULL), 0); /* needs no lock */
     ck_assert(uuid_eq(&whose, &node));
-    ck_assert_int_eq(engine_dir_whose(c.fs, "/none", &whose, NULL), -ENOENT);
+    ck_assert_int_eq(engine_dir_read_node_id(c.fs, "/none", &whose, NULL), -ENOENT);
     engine_dir_close(d);
     ck_assert_int_eq(engine_dir_open(&c, &d, NULL), 0);
     struct uuid again = engine_dir_node(d);
@@ -70,11 +70,11 @@ START_TEST(test_full_disk)
     struct engine_dir *d;
     for (int has_reserve = 0; has_reserve < 2; has_reserve++) {
         c.reserve_bytes = has_reserve ? 4096 : 0;
-        engine_fs_mem_set(disk, &(struct engine_fs_mem_fault){.space_max = 1 << 20});
+        engine_fs_mem_set_faults(disk, &(struct engine_fs_mem_fault){.space_max = 1 << 20});
         ck_assert_int_eq(engine_dir_open(&c, &d, NULL), 0);
         engine_dir_close(d);
         uint64_t used = (1 << 20) - (uint64_t)c.fs.ops->space(c.fs.arg, c.path);
-        engine_fs_mem_set(disk, &(struct engine_fs_mem_fault){.space_max = used});
+        engine_fs_mem_set_faults(disk, &(struct engine_fs_mem_fault){.space_max = used});
         ck_assert_int_eq(engine_dir_open(&c, &d, NULL), has_reserve ? 0 : -ENOSPC);
         if (has_reserve)
             engine_dir_close(d);
@@ -144,7 +144,7 @@ START_TEST(test_power_loss_while_opening)
         struct engine_dir *d;
         uint64_t epoch = 0;
         struct uuid node = {{0}};
-        engine_fs_mem_set(disk, &(struct engine_fs_mem_fault){.power_off_at = at});
+        engine_fs_mem_set_faults(disk, &(struct engine_fs_mem_fault){.power_off_at = at});
         for (int i = 0; i < 4 && engine_dir_open(&c, &d, NULL) == 0; i++) {
             epoch = engine_dir_epoch(d);
             node = engine_dir_node(d);
@@ -171,13 +171,13 @@ START_TEST(test_new_directories_are_synced)
     struct engine_log *log;
     struct engine_state *state;
     char *path;
-    engine_fs_mem_set(disk, &(struct engine_fs_mem_fault){.has_loose_names = true});
+    engine_fs_mem_set_faults(disk, &(struct engine_fs_mem_fault){.has_loose_names = true});
     ck_assert_int_eq(engine_dir_open(&c, &d, NULL), 0);
-    ck_assert_int_eq(engine_dir_sub(d, "state", &path), 0);
+    ck_assert_int_eq(engine_dir_ensure_subdir(d, "state", &path), 0);
     struct engine_state_conf sc = {.dir = "/data/state/table", .fs = c.fs};
     ck_assert_int_eq(engine_state_open(&sc, &state), 0);
     mem_free(path);
-    ck_assert_int_eq(engine_dir_sub(d, "log", &path), 0);
+    ck_assert_int_eq(engine_dir_ensure_subdir(d, "log", &path), 0);
     struct engine_log_conf lc = {
         .dir = path, .fs = c.fs, .node = {{1}}, .segment_bytes = 64 << 10, .is_inline = true};
     ck_assert_int_eq(engine_log_open(&lc, &log), 0);
@@ -185,7 +185,7 @@ START_TEST(test_new_directories_are_synced)
     engine_log_put_create(b, 5, STR("five"));
     engine_log_submit(log, b, true, NULL, 0);
     ck_assert(engine_log_step(log));
-    engine_fs_mem_off(disk);
+    engine_fs_mem_power_off(disk);
     engine_log_close(log);
     engine_state_close(state);
     engine_dir_close(d);

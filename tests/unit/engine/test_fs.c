@@ -16,7 +16,7 @@ static void same(struct engine_fs fs, const char *dir)
     snprintf(b, sizeof b, "%s/b", dir);
     struct engine_file *f;
     ck_assert_int_eq(fs.ops->open(fs.arg, a, ENGINE_FS_READ, &f), -ENOENT);
-    ck_assert_int_eq(fs.ops->open(fs.arg, a, ENGINE_FS_EMPTY, &f), 0);
+    ck_assert_int_eq(fs.ops->open(fs.arg, a, ENGINE_FS_TRUNCATE, &f), 0);
     struct iovec v[3] = {{(void *)"hel", 3}, {(void *)"", 0}, {(void *)"lo", 2}};
     ck_assert_int_eq(fs.ops->pwritev(f, v, 3, 2), 0);
     ck_assert_int_eq((int)fs.ops->size(f), 7);
@@ -83,7 +83,7 @@ START_TEST(test_memory_files_lose_unsynced_data)
     struct engine_fs_mem *m = engine_fs_mem_new(1);
     struct engine_fs fs = engine_fs_mem_fs(m);
     struct engine_file *f;
-    ck_assert_int_eq(fs.ops->open(fs.arg, "/d/x", ENGINE_FS_EMPTY, &f), 0);
+    ck_assert_int_eq(fs.ops->open(fs.arg, "/d/x", ENGINE_FS_TRUNCATE, &f), 0);
     struct iovec v = {(void *)"kept", 4};
     ck_assert_int_eq(fs.ops->pwritev(f, &v, 1, 0), 0);
     ck_assert_int_eq(fs.ops->fdatasync(f), 0);
@@ -109,13 +109,13 @@ START_TEST(test_memory_files_inject_errors)
     struct engine_fs_mem *m = engine_fs_mem_new(1);
     struct engine_fs fs = engine_fs_mem_fs(m);
     struct engine_file *f;
-    ck_assert_int_eq(fs.ops->open(fs.arg, "/d/x", ENGINE_FS_EMPTY, &f), 0);
-    engine_fs_mem_set(m, &(struct engine_fs_mem_fault){.space_max = 100});
+    ck_assert_int_eq(fs.ops->open(fs.arg, "/d/x", ENGINE_FS_TRUNCATE, &f), 0);
+    engine_fs_mem_set_faults(m, &(struct engine_fs_mem_fault){.space_max = 100});
     ck_assert_int_eq(fs.ops->allocate(f, 101), -ENOSPC);
     ck_assert_int_eq(fs.ops->allocate(f, 100), 0);
-    engine_fs_mem_set(m, &(struct engine_fs_mem_fault){.sync_error_per_million = 1000000});
+    engine_fs_mem_set_faults(m, &(struct engine_fs_mem_fault){.sync_error_per_million = 1000000});
     ck_assert_int_eq(fs.ops->fdatasync(f), -EIO);
-    engine_fs_mem_set(m, &(struct engine_fs_mem_fault){.power_off_at = 2});
+    engine_fs_mem_set_faults(m, &(struct engine_fs_mem_fault){.power_off_at = 2});
     ck_assert_int_eq(fs.ops->fdatasync(f), 0);
     ck_assert_int_eq(fs.ops->fdatasync(f), -EIO);
     ck_assert_int_eq(fs.ops->fdatasync(f), -EIO);

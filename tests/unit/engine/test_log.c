@@ -114,7 +114,7 @@ static void expect(struct engine_log *log, uint64_t group)
     struct engine_log_entry e[100];
     struct buf bytes = {0};
     size_t n;
-    struct engine_log_want w = {group, BATCHES - 39, 100, 1 << 20, true};
+    struct engine_log_read_request w = {group, BATCHES - 39, 100, 1 << 20, true};
     ck_assert_int_eq(engine_log_read(log, &w, &bytes, e, &n), 0);
     ck_assert_uint_eq(n, 40);
     char data[128];
@@ -163,7 +163,7 @@ START_TEST(test_many_producers)
     struct engine_log_entry e;
     struct buf bytes = {0};
     size_t n;
-    struct engine_log_want w = {1, BATCHES, 1, 100, false};
+    struct engine_log_read_request w = {1, BATCHES, 1, 100, false};
     ck_assert_int_eq(engine_log_read(log, &w, &bytes, &e, &n), ENGINE_LOG_E_DISK);
     buf_deinit(&bytes);
     engine_log_close(log);

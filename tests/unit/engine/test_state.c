@@ -128,7 +128,7 @@ START_TEST(test_rows)
     struct engine_state_conf c = conf_of(is_level);
     struct engine_state *s;
     ck_assert_int_eq(engine_state_open(&c, &s), 0);
-    uint64_t one = engine_state_space(s), two = engine_state_space(s);
+    uint64_t one = engine_state_new_space(s), two = engine_state_new_space(s);
     ck_assert_uint_ne(one, two);
     put3(s, one, "1");
     put3(s, two, "2");
@@ -165,7 +165,7 @@ START_TEST(test_rows)
                      0);
     ck_str(buf_str(&b), STR("99"));
     buf_deinit(&b);
-    ck_assert_int_eq(engine_state_stall(s), 0);
+    ck_assert_int_eq(engine_state_backpressure(s), 0);
     engine_state_close(s);
 }
 END_TEST
@@ -264,9 +264,9 @@ static bool power_loss(uint64_t seed, bool is_unordered, bool has_loose_names)
     c.hold_usec = seed % 2 == 0 ? 0 : USEC_MSEC; /* batches one by one, or several in one write */
     c.hold_bytes_max = rng_between(&rng, 1, 20000);
     ck_assert_int_eq(engine_state_open(&c, &s), 0);
-    engine_fs_mem_set(disk,
-                      &(struct engine_fs_mem_fault){.power_off_at = rng_between(&rng, 20, 3000),
-                                                    .has_loose_names = has_loose_names});
+    engine_fs_mem_set_faults(
+        disk, &(struct engine_fs_mem_fault){.power_off_at = rng_between(&rng, 20, 3000),
+                                            .has_loose_names = has_loose_names});
     char value[2000] = {0};
     for (uint64_t i = 1; i <= 400; i++) {
         struct engine_batch *b = engine_batch_new();
@@ -280,7 +280,7 @@ static bool power_loss(uint64_t seed, bool is_unordered, bool has_loose_names)
     }
     if (rng_chance(&rng, 500000))
         wait_done(s, false, 400);
-    engine_fs_mem_off(disk);
+    engine_fs_mem_power_off(disk);
     engine_state_close(s);
     engine_fs_mem_crash(disk, seed % 3 == 0 ? 0 : 700000);
     uint64_t kept = 0, last_sync = synced;
@@ -329,13 +329,14 @@ START_TEST(test_disk_error)
     struct engine_state_conf c = conf_of(true);
     struct engine_state *s;
     ck_assert_int_eq(engine_state_open(&c, &s), 0);
-    engine_fs_mem_set(disk, &(struct engine_fs_mem_fault){.sync_error_per_million = 1000000});
+    engine_fs_mem_set_faults(disk,
+                             &(struct engine_fs_mem_fault){.sync_error_per_million = 1000000});
     put3(s, 1, "1");
     engine_state_sync(s, NULL, TAG_SYNC);
     put3(s, 1, "2");
     wait_done(s, false, 3);
     ck_assert_int_lt(error, 0);
-    ck_assert_int_lt(engine_state_stall(s), 0);
+    ck_assert_int_lt(engine_state_backpressure(s), 0);
     engine_state_close(s);
 }
 END_TEST
@@ -354,7 +355,8 @@ START_TEST(test_disk_error_and_restart)
         done = 0;
         error = 0;
         ck_assert_int_eq(engine_state_open(&c, &s), 0);
-        engine_fs_mem_set(disk, &(struct engine_fs_mem_fault){.sync_error_per_million = 200000});
+        engine_fs_mem_set_faults(disk,
+                                 &(struct engine_fs_mem_fault){.sync_error_per_million = 200000});
         char value[3000] = {0};
         for (unsigned i = 0; i < 100; i++) {
             struct engine_batch *b = engine_batch_new();
@@ -366,12 +368,12 @@ START_TEST(test_disk_error_and_restart)
         }
         wait_done(s, false, 110);
         failed += error < 0;
-        engine_fs_mem_off(disk);
+        engine_fs_mem_power_off(disk);
         engine_state_close(s);
         engine_fs_mem_kill(disk);
         ck_assert_int_eq(engine_state_open(&c, &s), 0);
         size_t rows = scan(s, NULL, (struct engine_scan){.space = 1}, 0).n;
-        engine_fs_mem_off(disk);
+        engine_fs_mem_power_off(disk);
         engine_state_close(s);
         engine_fs_mem_crash(disk, 0);
         ck_assert_int_eq(engine_state_open(&c, &s), 0);
@@ -389,16 +391,16 @@ START_TEST(test_full_disk)
     ck_assert_int_eq(engine_state_open(&c, &s), 0);
     put3(s, 1, "1");
     wait_done(s, false, 1);
-    engine_fs_mem_set(disk, &(struct engine_fs_mem_fault){.space_max = 200 << 10});
+    engine_fs_mem_set_faults(disk, &(struct engine_fs_mem_fault){.space_max = 200 << 10});
     put3(s, 1, "2");
-    while (engine_state_stall(s) != 100)
+    while (engine_state_backpressure(s) != 100)
         sched_yield();
     ck_str(scan(s, NULL, (struct engine_scan){.space = 1}, 0), STR("a=1 b=1 c=1 "));
     ck_assert_uint_eq(done, 1);
-    engine_fs_mem_set(disk, &(struct engine_fs_mem_fault){0});
+    engine_fs_mem_set_faults(disk, &(struct engine_fs_mem_fault){0});
     wait_done(s, false, 2);
     ck_assert_int_eq(error, 0);
-    ck_assert_int_eq(engine_state_stall(s), 0);
+    ck_assert_int_eq(engine_state_backpressure(s), 0);
     ck_str(scan(s, NULL, (struct engine_scan){.space = 1}, 0), STR("a=2 b=2 c=2 "));
     engine_state_close(s);
 }
@@ -456,7 +458,7 @@ START_TEST(test_batches_are_held_back)
     wait_done(s, false, 10);
     ck_value(s, "d", big);
     put1(s, "e", "1", NULL);
-    ck_assert_int_eq(engine_state_stall(s), 0);
+    ck_assert_int_eq(engine_state_backpressure(s), 0);
     engine_state_close(s); /* writes the held batches */
     ck_assert_int_eq(error, 0);
     ck_assert_int_eq(engine_state_open(&c, &s), 0);
@@ -640,7 +642,7 @@ START_TEST(test_spaces)
         struct engine_state *s;
         ck_assert_int_eq(engine_state_open(&c, &s), 0);
         for (int k = 0; k < 1500; k++) {
-            uint64_t n = engine_state_space(s);
+            uint64_t n = engine_state_new_space(s);
             ck_assert_uint_gt(n, last);
             last = n;
         }
@@ -663,8 +665,8 @@ START_TEST(test_spaces_of_older_versions)
     ck_assert_int_eq(t->ops->write(t, &space, 1, false), 0);
     t->ops->close(t);
     ck_assert_int_eq(engine_state_open(&c, &s), 0);
-    ck_assert_uint_eq(engine_state_space_bulk(s), 1025);
-    ck_assert_uint_eq(engine_state_space(s), 1026);
+    ck_assert_uint_eq(engine_state_new_bulk_space(s), 1025);
+    ck_assert_uint_eq(engine_state_new_space(s), 1026);
     engine_state_close(s);
     buf_deinit(&n);
 }
@@ -678,9 +680,9 @@ START_TEST(test_spaces_in_bulk)
         struct engine_state *s;
         ck_assert_int_eq(engine_state_open(&c, &s), 0);
         for (int k = 0; k < 1100; k++) {
-            uint64_t n = engine_state_space_bulk(s);
+            uint64_t n = engine_state_new_bulk_space(s);
             ck_assert_uint_lt(n, least);
-            ck_assert_uint_gt(engine_state_space(s), n);
+            ck_assert_uint_gt(engine_state_new_space(s), n);
             least = n;
         }
         engine_state_close(s);
@@ -714,11 +716,11 @@ START_TEST(test_bulk_is_written_once)
     rng_init(&rng, 1);
     for (int i = 0; i < 2; i++) { /* a start writes what it reads from the log to a file */
         ck_assert_int_eq(engine_state_open(&c, &s), 0);
-        put3(s, engine_state_space(s), "1");
+        put3(s, engine_state_new_space(s), "1");
         engine_state_close(s);
     }
     ck_assert_int_eq(engine_state_open(&c, &s), 0);
-    uint64_t space = engine_state_space_bulk(s), from = counted_bytes;
+    uint64_t space = engine_state_new_bulk_space(s), from = counted_bytes;
     for (int i = 0; i < ROWS; i++) {
         struct engine_batch *b = engine_batch_new();
         for (size_t k = 0; k < ROW; k++)

@@ -41,7 +41,7 @@ static void make(void)
     struct engine_dir *d;
     ck_assert_int_eq(engine_dir_open(&dc, &d, NULL), 0);
     char *path, *state;
-    ck_assert_int_eq(engine_dir_sub(d, "log", &path), 0);
+    ck_assert_int_eq(engine_dir_ensure_subdir(d, "log", &path), 0);
     struct engine_log_conf lc = {.dir = path,
                                  .fs = dc.fs,
                                  .node = engine_dir_node(d),
@@ -56,7 +56,7 @@ static void make(void)
     engine_log_put_entries(b, 42, 1, e, 3);
     engine_log_submit(log, b, true, NULL, 0);
     engine_log_close(log);
-    ck_assert_int_eq(engine_dir_sub(d, "state/inbox", &state), 0);
+    ck_assert_int_eq(engine_dir_ensure_subdir(d, "state/inbox", &state), 0);
     struct engine_state_conf sc = {.dir = state, .fs = dc.fs};
     struct engine_state *s;
     ck_assert_int_eq(engine_state_open(&sc, &s), 0);

@@ -13,7 +13,7 @@
 /* A node that starts at offset 0 receives these times. */
 static const struct {
     const char *what;
-    struct gossip_clock_word word[4];
+    struct gossip_clock_sample word[4];
     size_t n;
     int64_t want;
     bool is_settled;
@@ -43,7 +43,7 @@ static const struct {
 START_TEST(test_starting_nodes_agree_on_a_time)
 {
     struct gossip_clock c = {0};
-    struct gossip_clock_word word[5];
+    struct gossip_clock_sample word[5];
     memcpy(word, start[_i].word, sizeof start[_i].word);
     ck_assert_msg(gossip_clock_adjust(&c, USEC_SEC, word, start[_i].n) == start[_i].want, "%s",
                   start[_i].what);
@@ -54,11 +54,11 @@ END_TEST
 
 /* One second after the other; the others say the same all the time. */
 static int64_t judge_for(struct gossip_clock *c, unsigned seconds,
-                         const struct gossip_clock_word *others, size_t n)
+                         const struct gossip_clock_sample *others, size_t n)
 {
     int64_t set = 0;
     for (unsigned i = 0; i < seconds; i++) {
-        struct gossip_clock_word word[5];
+        struct gossip_clock_sample word[5];
         memcpy(word, others, n * sizeof *word);
         set += gossip_clock_adjust(c, (100 + i) * USEC_SEC, word, n);
     }
@@ -68,7 +68,7 @@ static int64_t judge_for(struct gossip_clock *c, unsigned seconds,
 START_TEST(test_starting_nodes_do_not_change_the_time)
 {
     struct gossip_clock c = {.is_settled = true};
-    const struct gossip_clock_word others[] = {{STARTING, YEAR}, {STARTING, -YEAR}, {WALL, YEAR}};
+    const struct gossip_clock_sample others[] = {{STARTING, YEAR}, {STARTING, -YEAR}, {WALL, YEAR}};
     ck_assert_int_eq(judge_for(&c, 60, others, 3), 0);
     ck_assert_int_eq(c.offset, 0);
 }
@@ -78,8 +78,8 @@ END_TEST
 START_TEST(test_paused_node_returns_to_the_cluster_time)
 {
     struct gossip_clock late = {.is_settled = true}, right = {.is_settled = true};
-    const struct gossip_clock_word ahead[] = {{SETTLED, 3600 * SEC}},
-                                   behind[] = {{SETTLED, -3600 * SEC}};
+    const struct gossip_clock_sample ahead[] = {{SETTLED, 3600 * SEC}},
+                                     behind[] = {{SETTLED, -3600 * SEC}};
     ck_assert_int_eq(judge_for(&late, 4, ahead, 1), 0); /* it may be an old packet */
     ck_assert_int_eq(judge_for(&late, 10, ahead, 1), 3600 * SEC);
     ck_assert_int_eq(judge_for(&right, 60, behind, 1), 0);
@@ -89,7 +89,7 @@ END_TEST
 START_TEST(test_small_differences_are_slewed)
 {
     struct gossip_clock c = {.is_settled = true};
-    const struct gossip_clock_word others[] = {{SETTLED, SEC}, {SETTLED, SEC}};
+    const struct gossip_clock_sample others[] = {{SETTLED, SEC}, {SETTLED, SEC}};
     for (int64_t before = 0, i = 0; i < 60; i++, before = c.offset) {
         ck_assert_int_eq(judge_for(&c, 1, others, 2), 0);
         ck_assert(c.offset >= before && c.offset - before < SEC / 10);
@@ -102,8 +102,8 @@ END_TEST
 START_TEST(test_start_under_load_keeps_the_cluster_time)
 {
     struct gossip_clock c = {0};
-    const struct gossip_clock_word late[] = {{SETTLED, -SEC}, {SETTLED, -SEC * 9 / 10}},
-                                   right[] = {{SETTLED, 0}, {SETTLED, 0}};
+    const struct gossip_clock_sample late[] = {{SETTLED, -SEC}, {SETTLED, -SEC * 9 / 10}},
+                                     right[] = {{SETTLED, 0}, {SETTLED, 0}};
     ck_assert_int_eq(judge_for(&c, 1, late, 2), -SEC * 9 / 10);
     ck_assert_int_eq(judge_for(&c, 1, right, 2), 0);
     ck_assert_int_eq(c.offset, 0);

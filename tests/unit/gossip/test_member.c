@@ -33,7 +33,7 @@ static void receive(uint8_t kind, const struct uuid *who, uint64_t epoch, uint32
         .kind = kind,
         .uuid = *who,
         .epoch = epoch,
-        .inc = inc,
+        .incarnation = inc,
         .addr = {.ip = {9}, .port = 99},
         .version_min = 2,
         .version_max = 3,
@@ -61,7 +61,7 @@ static void expect_state(enum gossip_state state, uint64_t epoch, uint32_t inc)
     const struct gossip_member *m = gossip_member_find(g, &x);
     ck_assert_int_eq(m->state, state);
     ck_assert_uint_eq(m->epoch, epoch);
-    ck_assert_uint_eq(m->inc, inc);
+    ck_assert_uint_eq(m->incarnation, inc);
 }
 
 START_TEST(test_an_equal_incarnation_does_not_refute)
@@ -113,13 +113,13 @@ START_TEST(test_own_suspicion_is_refuted)
 {
     receive(GOSSIP_MSG_SUSPECT, &us, 7, 0, &y);
     ck_assert(told(GOSSIP_OUT_REFUTED));
-    ck_assert_uint_eq(gossip_self(g)->inc, 1);
+    ck_assert_uint_eq(gossip_self(g)->incarnation, 1);
     receive(GOSSIP_MSG_DEAD, &us, 7, 0, &y); /* about an earlier state of this node */
-    ck_assert_uint_eq(gossip_self(g)->inc, 1);
+    ck_assert_uint_eq(gossip_self(g)->incarnation, 1);
     receive(GOSSIP_MSG_DEAD, &us, 7, 5, &y);
-    ck_assert_uint_eq(gossip_self(g)->inc, 6);
+    ck_assert_uint_eq(gossip_self(g)->incarnation, 6);
     receive(GOSSIP_MSG_DEAD, &us, 6, 50, &y); /* an earlier epoch */
-    ck_assert_uint_eq(gossip_self(g)->inc, 6);
+    ck_assert_uint_eq(gossip_self(g)->incarnation, 6);
     gossip_out_reset(&out);
     receive(GOSSIP_MSG_ALIVE, &us, 8, 0, NULL); /* another node has the identity of this one */
     ck_assert(told(GOSSIP_OUT_DUPLICATE));
@@ -145,7 +145,7 @@ static struct gossip_msg dead_for(const struct uuid *who, uint64_t seconds)
 START_TEST(test_dead_member_in_push_pull_is_suspected)
 {
     struct gossip_msg m = dead_for(&x, 0);
-    m.inc = 3;
+    m.incarnation = 3;
     receive(GOSSIP_MSG_ALIVE, &x, 5, 3, NULL);
     gossip_statement_apply(g, &m, true, &out);
     expect_state(GOSSIP_ST_SUSPECT, 5, 3);
@@ -225,7 +225,7 @@ static size_t answer_length(struct gossip *asker)
     gossip_step(asker, &ev, &asked);
     ck_assert_int_eq(asked.effect[0].kind, GOSSIP_OUT_STREAM_OPEN);
     ev = (struct gossip_event){.kind = GOSSIP_EV_STREAM,
-                               .stream = GOSSIP_STREAM_THEIRS | 1,
+                               .stream = GOSSIP_STREAM_ACCEPTED | 1,
                                .addr = {.ip = {8}, .port = 8},
                                .bytes = gossip_effect_bytes(&asked, &asked.effect[0])};
     gossip_step(g, &ev, &out);

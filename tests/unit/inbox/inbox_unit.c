@@ -46,7 +46,7 @@ struct inbox_ref attach(struct fixture *w, const struct inbox_attach *a)
 {
     inbox_command_attach(&w->command, a);
     ck_assert_uint_eq(apply(w), INBOX_OK);
-    return (struct inbox_ref){a->tenant, a->client, w->reply.incarnation, w->reply.mod};
+    return (struct inbox_ref){a->tenant, a->client, w->reply.incarnation, w->reply.attach_seq};
 }
 
 uint8_t detach(struct fixture *w, const struct inbox_ref *ref, uint32_t expiry_sec, bool keep_will)
@@ -67,7 +67,7 @@ uint8_t commit(struct fixture *w, const struct inbox_ref *ref, uint64_t acked, u
 
 void message_put(struct buf *command, const struct inbox_message *m, struct str bytes)
 {
-    struct inbox_opened at = inbox_command_insert_message(command, m);
+    struct inbox_message_offsets at = inbox_command_insert_message(command, m);
     buf_put_str(command, bytes);
     inbox_command_insert_message_end(command, at);
 }

@@ -90,7 +90,7 @@ START_TEST(queue_positions_only_advance)
     ck_assert_uint_eq(e.owner.shard, 3);
     ck_assert(inbox_effect_push(&e.rest, &p));
     ck_assert_uint_eq(p.seq, 1);
-    ck_assert_uint_eq(p.mod, ref.mod);
+    ck_assert_uint_eq(p.attach_seq, ref.attach_seq);
     ck_assert_uint_eq(p.sub_id[1], 70000);
     ck_assert(!inbox_effect_push(&e.rest, &p));
     for (int i = 2; i <= 10; i++) {

@@ -11,7 +11,7 @@ START_TEST(attach_fences_the_former_owner)
     struct inbox_attach a = attach_of("c", 1);
     struct inbox_ref one = attach(&w, &a);
     ck_assert(!w.reply.is_present);
-    ck_assert_uint_eq(one.mod, 1);
+    ck_assert_uint_eq(one.attach_seq, 1);
     ck_assert_uint_eq(w.reply.next, 1);
 
     a.owner.node.b[0] = 2;
@@ -19,7 +19,7 @@ START_TEST(attach_fences_the_former_owner)
     struct inbox_ref two = attach(&w, &a);
     ck_assert(w.reply.is_present);
     ck_assert_uint_eq(two.incarnation, one.incarnation);
-    ck_assert_uint_eq(two.mod, 2);
+    ck_assert_uint_eq(two.attach_seq, 2);
     ck_assert_uint_eq(w.reply.old.node.b[0], 1);
     ck_assert_uint_eq(w.reply.old.shard, 3);
     ck_assert_uint_eq(effects(&w, INBOX_EFFECT_TAKEN, &e), 1);
@@ -77,7 +77,7 @@ START_TEST(late_attach_is_rejected)
     late.will = STR("bye");
     late.will_delay_sec = 3;
     ck_assert_uint_eq(attach_with(&w, &late, 20), INBOX_OK);
-    struct inbox_ref ref = {late.tenant, late.client, w.reply.incarnation, w.reply.mod};
+    struct inbox_ref ref = {late.tenant, late.client, w.reply.incarnation, w.reply.attach_seq};
     for (int i = 0; i < 2; i++) {
         early.clean_start = i == 1;
         ck_assert_uint_eq(attach_with(&w, &early, 19), INBOX_E_CONFLICT);
@@ -127,7 +127,7 @@ START_TEST(attach_result_can_be_queried)
     ask_attached(&w, 6);
     ck_assert(w.reply.is_present && w.reply.has_wills);
     ck_assert_uint_eq(w.reply.incarnation, told.incarnation);
-    ck_assert_uint_eq(w.reply.mod, told.mod);
+    ck_assert_uint_eq(w.reply.attach_seq, told.attach_seq);
     ck_assert_uint_eq(w.reply.next, told.next);
     inbox_command_will_done(&w.command, STR("t"), STR("c"), e.will_id);
     ck_assert_uint_eq(apply(&w), INBOX_OK);

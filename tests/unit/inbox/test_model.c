@@ -13,7 +13,7 @@ struct simple {
     char name[8];
     bool is_there;
     bool is_attached;
-    uint64_t incarnation, mod;
+    uint64_t incarnation, attach_seq;
     uint64_t acked, next;
     uint64_t text[64]; /* of seq % 64 */
     uint64_t taken;    /* accepted messages */
@@ -29,7 +29,7 @@ static struct inbox_ref ref_of(struct rng *r, const struct simple *c)
 {
     uint64_t stale = rng_below(r, 20) == 0;
     return (struct inbox_ref){STR("t"), str_of(c->name), c->incarnation + stale,
-                              c->mod + (rng_below(r, 20) == 0)};
+                              c->attach_seq + (rng_below(r, 20) == 0)};
 }
 
 static void put_attach(struct rng *r, struct buf *out, const struct simple *c)
@@ -148,11 +148,11 @@ static void learn(struct model *m, struct fixture *w)
         if (m->c[i].incarnation == s.incarnation) {
             ck_assert_uint_ge(s.acked, m->c[i].acked);
             ck_assert_uint_ge(s.next, m->c[i].next);
-            ck_assert_uint_ge(s.mod, m->c[i].mod);
+            ck_assert_uint_ge(s.attach_seq, m->c[i].attach_seq);
         }
         m->c[i].is_there = true;
         m->c[i].incarnation = s.incarnation;
-        m->c[i].mod = s.mod;
+        m->c[i].attach_seq = s.attach_seq;
         m->c[i].acked = s.acked;
         m->c[i].next = s.next;
     }

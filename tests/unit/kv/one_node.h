@@ -191,7 +191,7 @@ static inline void put(struct node *n, unsigned loop, char op, struct str key, s
 {
     struct buf cmd = {0};
     struct got g = {0};
-    test_command(&cmd, op, key, value);
+    test_command_encode(&cmd, op, key, value);
     kv_client_propose(kv_client_get(n->store, loop), key, buf_str(&cmd),
                       net_loop_now(n->loop[loop]) + DEADLINE, on_reply, &g);
     ck_assert(!g.is_done);
@@ -235,7 +235,7 @@ static inline enum outcome try_put(struct node *n, struct str key, usec_t patien
 {
     struct buf cmd = {0};
     struct got g = {0};
-    test_command(&cmd, 's', key, STR("v"));
+    test_command_encode(&cmd, 's', key, STR("v"));
     kv_client_propose(kv_client_get(n->store, 0), key, buf_str(&cmd),
                       net_loop_now(n->loop[0]) + patience, on_reply, &g);
     buf_deinit(&cmd);
@@ -254,7 +254,7 @@ static inline void command(struct node *n, enum kv_command_kind kind, struct str
         struct got g = {0};
         struct kv_command cmd = {
             .kind = kind,
-            .id = {c->routes.chain[0]->known.id.epoch, c->routes.chain[0]->known.id.id},
+            .id = {c->routes.chain[0]->info.id.epoch, c->routes.chain[0]->info.id.id},
             .key = key,
             .deadline = net_loop_now(n->loop[0]) + DEADLINE};
         kv_client_run(c, &cmd, on_reply, &g);

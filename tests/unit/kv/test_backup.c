@@ -1,6 +1,6 @@
 /* Backups and restores.  SPDX-License-Identifier: Apache-2.0 */
 #include "kv_client/copy.h"
-#include "kv_client/order.h"
+#include "kv_client/copy_command.h"
 #include "unit/kv/one_node.h"
 
 struct copied {
@@ -49,7 +49,7 @@ static void read_cut(struct node *n, uint64_t id, struct buf *out)
             struct got g = {0};
             struct kv_cut_read q = {
                 id,
-                {c->routes.chain[i]->known.id.epoch, c->routes.chain[i]->known.id.id},
+                {c->routes.chain[i]->info.id.epoch, c->routes.chain[i]->info.id.id},
                 buf_str(&after),
                 deadline_after(n)};
             kv_client_cut_read(c, &q, on_reply, &g);
@@ -161,7 +161,7 @@ static void write_next(struct writer *w)
     static const uint8_t one[8] = {0, 0, 0, 0, 0, 0, 0, 1};
     struct str key = w->count % 2 == 0 ? STR("a") : STR("z");
     struct buf cmd = {0};
-    test_command(&cmd, 'c', key, str_view(one, 8));
+    test_command_encode(&cmd, 'c', key, str_view(one, 8));
     kv_client_propose(kv_client_get(w->n->store, 0), key, buf_str(&cmd), deadline_after(w->n),
                       on_written, w);
     buf_deinit(&cmd);
@@ -182,7 +182,7 @@ static bool order(struct node *n, size_t range, enum kv_copy_op op, uint64_t id)
     kv_client_copy_command_encode(&(struct kv_copy_command){op, id, STR("")}, &text);
     struct kv_command cmd = {
         .kind = KV_CMD_CUT,
-        .id = {c->routes.chain[range]->known.id.epoch, c->routes.chain[range]->known.id.id},
+        .id = {c->routes.chain[range]->info.id.epoch, c->routes.chain[range]->info.id.id},
         .key = buf_str(&text),
         .deadline = deadline_after(n)};
     kv_client_run(c, &cmd, on_reply, &g);

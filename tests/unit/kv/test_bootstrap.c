@@ -69,7 +69,7 @@ static void child_run(struct shared *s, unsigned index, const char *dir, uint16_
                                                   .loop_count = KV_NODE_LOOPS,
                                                   .port = s->port,
                                                   .voter_count = 3,
-                                                  .second = second});
+                                                  .second_protocol = second});
     net_timer_init(&c->timer, on_timer, c);
     net_timer_set(c->node.loop[0], &c->timer, net_loop_now(c->node.loop[0]) + 1);
     for (unsigned i = 1; i < KV_NODE_LOOPS; i++)

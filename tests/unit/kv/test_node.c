@@ -156,7 +156,7 @@ START_TEST(writers_share_disk_syncs)
     usec_t began = net_clock_now();
     for (size_t i = 0; i < countof(w); i++) {
         w[i] = (struct writer){.n = &n, .left = each, .done = &done};
-        test_command(&w[i].cmd, 's', STR("k"), str_view(value, sizeof value));
+        test_command_encode(&w[i].cmd, 's', STR("k"), str_view(value, sizeof value));
         kv_client_propose(kv_client_get(n.store, 0), STR("k"), buf_str(&w[i].cmd),
                           net_loop_now(n.loop[0]) + DEADLINE, on_written, &w[i]);
     }
@@ -241,7 +241,7 @@ START_TEST(rows_outside_the_range_are_refused)
     put(&n, 0, 's', STR("z"), STR("2"), STR("2"));
     split(&n, STR("m"));
     put(&n, 0, 's', STR("y"), STR("3"), STR("3"));
-    test_command(&cmd, 's', STR("a"), STR("poison"));
+    test_command_encode(&cmd, 's', STR("a"), STR("poison"));
     for (unsigned i = 0; i < 2; i++) {
         g.is_done = false;
         kv_client_propose(kv_client_get(n.store, 0), STR("z"), buf_str(&cmd),
@@ -308,7 +308,7 @@ START_TEST(range_with_unreadable_rows_is_not_served)
     node_start(&n);
     put(&n, 0, 's', STR("a"), STR("1"), STR("1"));
     put(&n, 0, 's', STR("z"), STR("2"), STR("2"));
-    engine_mem_spoil(n.mem, -EBADMSG);
+    engine_mem_fail_reads(n.mem, -EBADMSG);
     split(&n, STR("m")); /* both halves are loaded again */
     usec_t until = net_clock_now() + DEADLINE;
     do {
@@ -322,7 +322,7 @@ START_TEST(range_with_unreadable_rows_is_not_served)
     await(&n, &g);
     ck_assert(g.outcome != OUTCOME_OK && g.outcome != OUTCOME_E_UNKNOWN && g.outcome != OUTCOME_OK);
     node_stop(&n);
-    engine_mem_spoil(n.mem, 0);
+    engine_mem_fail_reads(n.mem, 0);
     engine_mem_free(n.mem);
     node_deinit(&n);
 }
@@ -539,7 +539,7 @@ static uint64_t refused_tick(void *arg, uint64_t hlc, struct buf *out)
     if (tick_count == 1)
         memset(buf_reserve(out, tick_bytes), 0, tick_bytes), out->n += tick_bytes;
     else if (tick_count == 2)
-        test_command(out, 's', STR("due"), STR("done"));
+        test_command_encode(out, 's', STR("due"), STR("done"));
     return UINT64_MAX;
 }
 

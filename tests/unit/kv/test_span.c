@@ -12,31 +12,31 @@ static void want_span(const struct kv_spans *s, size_t i, uint64_t space, const 
 }
 
 /* 1: [.., g), 2: [g, p), 3: [p, ..) */
-static struct kv_parts three(void)
+static struct kv_space_map three(void)
 {
-    struct kv_parts p = {.space = 1}, two = {.space = 2}, three = {.space = 3};
+    struct kv_space_map p = {.space = 1}, two = {.space = 2}, three = {.space = 3};
     kv_space_map_merge(&two, STR("p"), &three);
     kv_space_map_merge(&p, STR("g"), &two);
-    kv_parts_free(&two);
+    kv_space_map_free(&two);
     return p;
 }
 
 START_TEST(every_key_has_one_space)
 {
-    struct kv_parts p = three();
-    ck_assert_uint_eq(kv_parts_at(&p, STR("")), 1);
-    ck_assert_uint_eq(kv_parts_at(&p, STR("fz")), 1);
-    ck_assert_uint_eq(kv_parts_at(&p, STR("g")), 2);
-    ck_assert_uint_eq(kv_parts_at(&p, STR("ozz")), 2);
-    ck_assert_uint_eq(kv_parts_at(&p, STR("p")), 3);
-    ck_assert_uint_eq(kv_parts_at(&p, STR("zz")), 3);
-    kv_parts_free(&p);
+    struct kv_space_map p = three();
+    ck_assert_uint_eq(kv_space_map_lookup(&p, STR("")), 1);
+    ck_assert_uint_eq(kv_space_map_lookup(&p, STR("fz")), 1);
+    ck_assert_uint_eq(kv_space_map_lookup(&p, STR("g")), 2);
+    ck_assert_uint_eq(kv_space_map_lookup(&p, STR("ozz")), 2);
+    ck_assert_uint_eq(kv_space_map_lookup(&p, STR("p")), 3);
+    ck_assert_uint_eq(kv_space_map_lookup(&p, STR("zz")), 3);
+    kv_space_map_free(&p);
 }
 END_TEST
 
 START_TEST(spans_cover_the_range_without_gaps)
 {
-    struct kv_parts p = three();
+    struct kv_space_map p = three();
     struct kv_spans s = kv_spans_of(&p, STR("b"), STR("x"));
     ck_assert_uint_eq(s.count, 3);
     want_span(&s, 0, 1, "b", "g");
@@ -51,7 +51,7 @@ START_TEST(spans_cover_the_range_without_gaps)
     ck_assert_uint_eq(s.count, 1);
     want_span(&s, 0, 3, "q", "");
     kv_spans_free(&s);
-    kv_parts_free(&p);
+    kv_space_map_free(&p);
 }
 END_TEST
 
@@ -59,25 +59,27 @@ START_TEST(spans_are_unchanged_after_split_and_merge)
 {
     static const char *const at[] = {"a", "g", "h", "p", "z"};
     for (size_t i = 0; i < countof(at); i++) {
-        struct kv_parts p = three(), whole = three();
-        struct kv_parts right = kv_space_map_split(&p, str_of(at[i]));
+        struct kv_space_map p = three(), whole = three();
+        struct kv_space_map right = kv_space_map_split(&p, str_of(at[i]));
         struct kv_spans s = kv_spans_of(&p, STR(""), str_of(at[i]));
-        ck_assert_uint_eq(s.at[s.count - 1].space, kv_parts_at(&p, STR("zzz")));
+        ck_assert_uint_eq(s.at[s.count - 1].space, kv_space_map_lookup(&p, STR("zzz")));
         kv_spans_free(&s);
-        ck_assert_uint_eq(kv_parts_at(&right, str_of(at[i])), kv_parts_at(&whole, str_of(at[i])));
+        ck_assert_uint_eq(kv_space_map_lookup(&right, str_of(at[i])),
+                          kv_space_map_lookup(&whole, str_of(at[i])));
         kv_space_map_merge(&p, str_of(at[i]), &right);
         for (char key[2] = "a"; key[0] <= 'z'; key[0]++)
-            ck_assert_uint_eq(kv_parts_at(&p, str_of(key)), kv_parts_at(&whole, str_of(key)));
+            ck_assert_uint_eq(kv_space_map_lookup(&p, str_of(key)),
+                              kv_space_map_lookup(&whole, str_of(key)));
         struct buf b = {0};
-        kv_parts_encode(&p, &b);
-        struct kv_parts back = kv_parts_decode(p.space, buf_str(&b));
+        kv_space_map_encode(&p, &b);
+        struct kv_space_map back = kv_space_map_decode(p.space, buf_str(&b));
         ck_assert_uint_eq(back.count, 2);
-        ck_assert_uint_eq(kv_parts_at(&back, STR("h")), 2);
+        ck_assert_uint_eq(kv_space_map_lookup(&back, STR("h")), 2);
         buf_deinit(&b);
-        kv_parts_free(&back);
-        kv_parts_free(&right);
-        kv_parts_free(&p);
-        kv_parts_free(&whole);
+        kv_space_map_free(&back);
+        kv_space_map_free(&right);
+        kv_space_map_free(&p);
+        kv_space_map_free(&whole);
     }
 }
 END_TEST

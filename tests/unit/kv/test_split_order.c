@@ -29,7 +29,7 @@ static void drop_send(struct drop *d, bool is_wide)
 static void on_drop(void *arg, const struct kv_reply *r)
 {
     struct drop *d = arg;
-    if (r->outcome == OUTCOME_E_APART) {
+    if (r->outcome == OUTCOME_E_CROSS_RANGE) {
         d->s->apart++;
         drop_send(d, false);
         return;
@@ -46,7 +46,7 @@ static void append_next(struct stream *s, bool is_wide)
     struct drop *d = mem_new(sizeof *d);
     d->s = s;
     s->next++;
-    test_command(&d->command, 'a', STR("z"), str_view(be, 2));
+    test_command_encode(&d->command, 'a', STR("z"), str_view(be, 2));
     drop_send(d, is_wide);
 }
 
@@ -64,7 +64,7 @@ static void cut_under_way(struct stream *s)
     enum outcome cut = OUTCOME_E_CONFLICT; /* while the range has no leader that can serve yet */
     struct kv_command cmd = {
         .kind = KV_CMD_SPLIT,
-        .id = {c->routes.chain[0]->known.id.epoch, c->routes.chain[0]->known.id.id},
+        .id = {c->routes.chain[0]->info.id.epoch, c->routes.chain[0]->info.id.id},
         .key = STR("m"),
         .deadline = until};
     while ((cut != OUTCOME_OK || c->routes.chain_count < 2 || s->done < s->next) &&
@@ -73,7 +73,7 @@ static void cut_under_way(struct stream *s)
             cut = OUTCOME_E_UNAVAILABLE; /* until it answers */
             kv_client_run(c, &cmd, on_split, &cut);
         }
-        if (kv_client_border(c, STR("a"), STR("z")).n == 0 && s->next < STREAM_MAX) {
+        if (kv_client_find_boundary(c, STR("a"), STR("z")).n == 0 && s->next < STREAM_MAX) {
             append_next(s, true);
             append_next(s, false);
         }
@@ -91,7 +91,7 @@ static void merge_all(struct node *n)
         struct got g = {0};
         struct kv_command cmd = {
             .kind = KV_CMD_MERGE,
-            .id = {c->routes.chain[0]->known.id.epoch, c->routes.chain[0]->known.id.id},
+            .id = {c->routes.chain[0]->info.id.epoch, c->routes.chain[0]->info.id.id},
             .deadline = net_loop_now(n->loop[0]) + DEADLINE};
         ck_assert(net_clock_now() < until);
         kv_client_run(c, &cmd, on_reply, &g);
@@ -132,7 +132,7 @@ END_TEST
 static void append_mark(struct kv_client *c, uint8_t mark, const char *last, struct got *g)
 {
     struct buf command = {0};
-    test_command(&command, 'a', STR("a"), str_view(&mark, 1));
+    test_command_encode(&command, 'a', STR("a"), str_view(&mark, 1));
     struct kv_proposal p = {.key = STR("a"),
                             .last = str_of(last),
                             .command = buf_str(&command),
@@ -153,8 +153,8 @@ START_TEST(retried_commands_keep_their_order)
     put(&n, 0, 's', STR("a"), STR("0"), STR("0"));
     struct kv_client *c = kv_client_get(n.store, 0);
     struct kv_client_route *r = c->routes.chain[0];
-    struct range_bounds all = r->known.bounds;
-    r->known.bounds = (struct range_bounds){.start = all.start, .end = STR("m")};
+    struct range_bounds all = r->info.bounds;
+    r->info.bounds = (struct range_bounds){.start = all.start, .end = STR("m")};
     r->has_failed_batch = true;
     append_mark(c, '1', "", &g[0]);
     append_mark(c, '2', "z", &g[1]);
@@ -163,7 +163,7 @@ START_TEST(retried_commands_keep_their_order)
     for (usec_t until = net_clock_now() + 3 * KV_CLIENT_RETRY_USEC; net_clock_now() < until;)
         turn(&n);
     append_mark(c, '4', "", &g[3]);
-    r->known.bounds = all;
+    r->info.bounds = all;
     for (unsigned i = 0; i < 4; i++) {
         await(&n, &g[i]);
         ck_assert_str_eq(outcome_name(g[i].outcome), "ok");

@@ -106,7 +106,7 @@ static void write_next(struct writer *w)
     }
     atomic_store(&c->shared->state[w->id], 1);
     snprintf(key, sizeof key, "%010llu", (unsigned long long)w->id);
-    test_command(&cmd, 's', str_of(key), buf_str(&c->value));
+    test_command_encode(&cmd, 's', str_of(key), buf_str(&c->value));
     w->began = net_loop_now(c->loop);
     kv_client_propose(kv_client_get(c->store, 0), str_of(key), buf_str(&cmd),
                       w->began + 5 * USEC_SEC, on_written, w);

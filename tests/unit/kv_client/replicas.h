@@ -71,7 +71,7 @@ static inline const struct kv_route *replicas_tell(struct replicas *r, const str
                                 .term = term,
                                 .is_local = is_local};
     kv_client_update_route(r->client, &n);
-    return &kv_client_route_of_id(r->client, n.id)->known;
+    return &kv_client_route_of_id(r->client, n.id)->info;
 }
 
 /* Whether the leader may execute the batch: it is the next one of its sequence. */

@@ -52,7 +52,7 @@ void pair_accepted(void *arg, struct net_loop *here, struct net_stream *s)
     ck_assert_ptr_eq(here, pair_loop);
     e->s = s;
     e->is_open = true;
-    net_stream_set(s, &pair_ops, e);
+    net_stream_set_owner(s, &pair_ops, e);
 }
 
 void pair_listen(struct net_listener_conf conf)

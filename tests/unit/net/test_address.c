@@ -69,16 +69,16 @@ START_TEST(address_ranges)
         {"unix", "1.1.1.1:1", false},
     };
     for (size_t i = 0; i < countof(table); i++) {
-        struct net_range r;
+        struct net_cidr r;
         struct net_address a;
-        ck_assert_int_eq(net_range_parse(str_of(table[i].range), &r), 0);
+        ck_assert_int_eq(net_cidr_parse(str_of(table[i].range), &r), 0);
         ck_assert_int_eq(net_address_parse(str_of(table[i].address), &a), 0);
-        ck_assert_msg(net_range_has(&r, &a) == table[i].in, "%s %s", table[i].range,
+        ck_assert_msg(net_cidr_contains(&r, &a) == table[i].in, "%s %s", table[i].range,
                       table[i].address);
     }
-    struct net_range r;
-    ck_assert_int_eq(net_range_parse(STR("10.0.0.0/33"), &r), -EINVAL);
-    ck_assert_int_eq(net_range_parse(STR("nonsense"), &r), -EINVAL);
+    struct net_cidr r;
+    ck_assert_int_eq(net_cidr_parse(STR("10.0.0.0/33"), &r), -EINVAL);
+    ck_assert_int_eq(net_cidr_parse(STR("nonsense"), &r), -EINVAL);
 }
 END_TEST
 

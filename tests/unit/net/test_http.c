@@ -216,8 +216,8 @@ static void on_refused(void *arg, const struct net_http_refusal *r)
 {
     (void)arg;
     refusal = *r;
-    str_copy(refusal_what, sizeof refusal_what, r->what);
-    str_copy(refusal_who, sizeof refusal_who, str_of(r->who));
+    str_copy(refusal_what, sizeof refusal_what, r->body);
+    str_copy(refusal_who, sizeof refusal_who, str_of(r->peer));
 }
 
 /* Each byte arrives well before any timeout between two bytes. */

@@ -240,12 +240,13 @@ END_TEST
 START_TEST(a_time_has_one_date)
 {
     struct net_loop *l = loop_new(0, NULL);
-    usec_t time = net_loop_time(l), date = net_loop_date(l, time);
+    usec_t time = net_loop_time(l), date = net_loop_to_wall_time(l, time);
     ck_assert_uint_lt(usec_until(date, net_clock_wall()), USEC_SEC);
     block_loop(NULL, net_clock_now());
-    ck_assert_uint_eq(net_loop_date(l, time), date);
+    ck_assert_uint_eq(net_loop_to_wall_time(l, time), date);
     net_loop_time_set(l, 0);
-    ck_assert_uint_lt(usec_until(net_loop_date(l, net_loop_time(l)), net_clock_wall()), USEC_SEC);
+    ck_assert_uint_lt(usec_until(net_loop_to_wall_time(l, net_loop_time(l)), net_clock_wall()),
+                      USEC_SEC);
     net_loop_free(l);
 }
 END_TEST

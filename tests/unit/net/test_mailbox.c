@@ -21,7 +21,7 @@ static void receive(void *arg, struct net_mailbox_item *box)
 {
     struct sink *k = arg;
     struct item *i = container_of(box, struct item, box);
-    ck_assert(net_loop_is_here(k->loop));
+    ck_assert(net_loop_is_current(k->loop));
     ck_assert_int_eq(i->number, k->last[i->from] + 1);
     k->last[i->from] = i->number;
     k->count++;

@@ -64,7 +64,7 @@ START_TEST(buffered_data_is_charged_to_the_budget)
     struct budget budget;
     budget_init(&budget, NULL, 1000);
     pair_listen(
-        (struct net_listener_conf){.limits = {.budget = &budget, .keep_bytes_max = 1000000}});
+        (struct net_listener_conf){.limits = {.budget = &budget, .unused_bytes_max = 1000000}});
     pair_dial((struct net_stream_conf){0});
     turn_until(pair_loop, pair_server.s != NULL && pair_client.is_open);
     net_stream_pause(pair_client.s);
@@ -96,7 +96,7 @@ END_TEST
 
 START_TEST(unread_data_is_offered_again)
 {
-    pair_listen((struct net_listener_conf){.limits = {.keep_bytes_max = 1000000}});
+    pair_listen((struct net_listener_conf){.limits = {.unused_bytes_max = 1000000}});
     pair_dial((struct net_stream_conf){0});
     turn_until(pair_loop, pair_server.s != NULL);
     pair_server.hold = true;
@@ -116,7 +116,7 @@ START_TEST(unread_data_is_offered_again)
     pair_server.take_max = 0;
     pair_server.got.n = 0;
     unsigned reads = pair_server.reads;
-    net_stream_want(pair_server.s, 500000);
+    net_stream_set_read_min(pair_server.s, 500000);
     uint8_t *big = mem_new(500000);
     buf_put(net_stream_out(pair_client.s), big, 500000);
     turn_until(pair_loop, pair_server.got.n == 500000);
@@ -128,7 +128,7 @@ END_TEST
 
 START_TEST(too_much_unread_data_closes_the_stream)
 {
-    pair_listen((struct net_listener_conf){.limits = {.keep_bytes_max = 10}});
+    pair_listen((struct net_listener_conf){.limits = {.unused_bytes_max = 10}});
     pair_dial((struct net_stream_conf){0});
     turn_until(pair_loop, pair_server.s != NULL);
     pair_server.hold = true;
@@ -197,9 +197,9 @@ START_TEST(loop_ends_with_pending_closes)
         for (int i = 0; i < 10; i++)
             net_loop_turn(pair_loop, 0);
         ck_assert(!pair_server.is_closed);
-        net_stream_forget(pair_server.s);
+        net_stream_detach(pair_server.s);
         pair_server.s = NULL;
-        net_stream_forget(pair_client.s);
+        net_stream_detach(pair_client.s);
         pair_client.s = NULL;
         net_loop_turn(pair_loop, 0);
         pair_finish();
@@ -218,10 +218,11 @@ START_TEST(rate_slows_reading)
     turn_until(pair_loop, pair_server.got.n == 600000);
     usec_t took = net_clock_now() - from; /* 600 KB at 1 MB/s less a burst of 250 ms and one read */
     ck_assert_msg(took >= 150 * USEC_MSEC, "took %llu", (unsigned long long)took);
-    net_stream_set_rate(pair_server.s, 1000);
+    net_stream_set_read_rate(pair_server.s, 1000);
     buf_put(net_stream_out(pair_client.s), big, 600000); /* minutes */
     turn_until(pair_loop, pair_server.got.n > 600000);
-    net_stream_set_rate(pair_server.s, 0); /* waiting data continues at the rate of the limits */
+    net_stream_set_read_rate(pair_server.s,
+                             0); /* waiting data continues at the rate of the limits */
     turn_until(pair_loop, pair_server.got.n == 1200000);
     mem_free(big);
     pair_finish();

@@ -169,7 +169,7 @@ START_TEST(tls_reload_keeps_connections)
         .ops = &pair_ops, .arg = &second, .tls = ct, .tls_name = "new.test"};
     struct end first = pair_server;
     memset(&pair_server, 0, sizeof pair_server);
-    net_stream_set(first.s, &pair_ops, &first);
+    net_stream_set_owner(first.s, &pair_ops, &first);
     ck_assert_int_eq(
         net_stream_connect(pair_loop, net_listener_address(pair_listener), &conf, &second.s), 0);
     turn_until(pair_loop, second.is_open || second.is_closed);
@@ -201,8 +201,8 @@ START_TEST(tls_errors_do_not_affect_other_connections)
     pair_dial((struct net_stream_conf){.tls = ct, .tls_name = "broker.test"});
     echo(10);
     struct end bad = pair_server, bad_client = pair_client;
-    net_stream_set(bad.s, &pair_ops, &bad);
-    net_stream_set(bad_client.s, &pair_ops, &bad_client);
+    net_stream_set_owner(bad.s, &pair_ops, &bad);
+    net_stream_set_owner(bad_client.s, &pair_ops, &bad_client);
     memset(&pair_server, 0, sizeof pair_server);
     memset(&pair_client, 0, sizeof pair_client);
     pair_dial((struct net_stream_conf){.tls = ct, .tls_name = "broker.test"});
@@ -324,7 +324,7 @@ START_TEST(websocket_frames_each_message)
     pair_listen((struct net_listener_conf){.ws_path = ""});
     pair_dial((struct net_stream_conf){.ws_path = "/"});
     turn_until(pair_loop, pair_server.s && pair_client.is_open);
-    net_stream_set(pair_server.s, &ops, &pair_server);
+    net_stream_set_owner(pair_server.s, &ops, &pair_server);
     for (size_t i = 0; i < 300; i++) {
         size_t n = i % 3 ? i * 7919 % sizeof piece : i * 37 % 200;
         struct buf *out = net_stream_out(pair_server.s);
@@ -527,9 +527,9 @@ END_TEST
 
 START_TEST(proxy_header_gives_the_client_address)
 {
-    struct net_range from;
+    struct net_cidr from;
     char text[NET_ADDRESS_TEXT];
-    ck_assert_int_eq(net_range_parse(STR("127.0.0.0/8"), &from), 0);
+    ck_assert_int_eq(net_cidr_parse(STR("127.0.0.0/8"), &from), 0);
     pair_listen((struct net_listener_conf){.proxy_from = &from, .proxy_from_count = 1});
     pair_dial((struct net_stream_conf){0});
     struct str head = STR("PROXY TCP4 192.0.2.1 192.0.2.2 5000 1883\r\nhello");
@@ -549,9 +549,9 @@ END_TEST
 START_TEST(proxy_header_of_all_sizes)
 {
     static uint8_t block[UINT16_MAX] = {192, 0, 2, 1, 192, 0, 2, 2, 0x13, 0x88, 0x07, 0x5b};
-    struct net_range from;
+    struct net_cidr from;
     char text[NET_ADDRESS_TEXT];
-    ck_assert_int_eq(net_range_parse(STR("127.0.0.0/8"), &from), 0);
+    ck_assert_int_eq(net_cidr_parse(STR("127.0.0.0/8"), &from), 0);
     for (size_t n = 12; n <= sizeof block;
          n = n * 3 < sizeof block || n == sizeof block ? n * 3 : sizeof block) {
         pair_listen((struct net_listener_conf){.proxy_from = &from, .proxy_from_count = 1});
@@ -574,8 +574,8 @@ END_TEST
  * repeatedly until the deadline. */
 START_TEST(truncated_proxy_header_is_closed)
 {
-    struct net_range from;
-    ck_assert_int_eq(net_range_parse(STR("127.0.0.0/8"), &from), 0);
+    struct net_cidr from;
+    ck_assert_int_eq(net_cidr_parse(STR("127.0.0.0/8"), &from), 0);
     pair_listen((struct net_listener_conf){.proxy_from = &from, .proxy_from_count = 1});
     pair_dial((struct net_stream_conf){0});
     buf_put_str(net_stream_out(pair_client.s), STR("PROXY TCP4 192.0"));
@@ -615,8 +615,8 @@ START_TEST(health_checks_are_not_counted_as_failures)
         {"PROXY UNKNOWN\r\n", true, false, true, false},
         {"GET ", false, false, true, true},
     };
-    struct net_range from;
-    ck_assert_int_eq(net_range_parse(STR("127.0.0.0/8"), &from), 0);
+    struct net_cidr from;
+    ck_assert_int_eq(net_cidr_parse(STR("127.0.0.0/8"), &from), 0);
     certs();
     for (size_t i = 0; i < 2 * countof(row); i++) { /* each closed normally, and with a reset */
         struct net_tls *tls = row[i / 2].is_tls ? server_tls(NET_TLS_VERIFY_NONE) : NULL;
@@ -648,8 +648,8 @@ END_TEST
 
 START_TEST(missing_proxy_header_is_refused)
 {
-    struct net_range from;
-    ck_assert_int_eq(net_range_parse(STR("127.0.0.1"), &from), 0);
+    struct net_cidr from;
+    ck_assert_int_eq(net_cidr_parse(STR("127.0.0.1"), &from), 0);
     pair_listen((struct net_listener_conf){.proxy_from = &from, .proxy_from_count = 1});
     pair_dial((struct net_stream_conf){0});
     buf_put_str(net_stream_out(pair_client.s), STR("\x10\x0c no header"));

@@ -34,7 +34,8 @@ static void compare(const struct raft_log *l, const struct model *m, struct rng 
         ck_assert_uint_eq(raft_log_term(l, i), model_term(m, i));
     for (int k = 0; k < 10; k++) {
         uint64_t index = rng_below(r, m->last + 3), term = rng_below(r, 30);
-        ck_assert_uint_eq(raft_log_find(l, index, term), model_find(m, index, term));
+        ck_assert_uint_eq(raft_log_find_conflict_by_term(l, index, term),
+                          model_find(m, index, term));
     }
     for (uint64_t i = l->payload_first; i <= l->last; i++) {
         struct raft_entry e = raft_log_entry(l, i);
@@ -127,8 +128,8 @@ START_TEST(test_terms_after_a_restart)
     /* a hint beyond the end of the log has the same result as its end */
     ck_assert_uint_eq(l.commit, 12);
     ck_assert_uint_eq(l.payload_first, 13); /* no payload is in memory */
-    ck_assert_uint_eq(raft_log_find(&l, 12, 6), 8);
-    ck_assert_uint_eq(raft_log_find(&l, 12, 1), 5);
+    ck_assert_uint_eq(raft_log_find_conflict_by_term(&l, 12, 6), 8);
+    ck_assert_uint_eq(raft_log_find_conflict_by_term(&l, 12, 1), 5);
     raft_log_deinit(&l);
 }
 END_TEST

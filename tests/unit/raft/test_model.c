@@ -299,13 +299,13 @@ static uint64_t print_node(const struct model *m, unsigned n)
     uint64_t h = mix(mix(mix(n, r->role), r->leader), (uint64_t)r->own_vote);
     h = mix(mix(mix(h, r->hard.term), r->hard.vote), r->log.commit);
     h = mix(mix(mix(h, r->log.last), r->log.stable), r->log.applied);
-    h = mix(mix(mix(h, r->epoch), r->contact), r->held_count);
+    h = mix(mix(mix(h, r->epoch), r->contact_at), r->held_count);
     for (uint64_t i = 1; i <= r->log.last; i++)
         h = mix(h, raft_term_at(r, i));
     for (size_t i = 0; i < r->peer_count; i++) {
         const struct raft_peer *p = &r->peer[i];
         h = mix(mix(mix(mix(h, p->match), p->next), p->state), (uint64_t)p->vote);
-        h = mix(mix(mix(h, p->flight_count), p->is_paused), p->contact);
+        h = mix(mix(mix(h, p->flight_count), p->is_paused), p->contact_at);
     }
     h = mix(mix(mix(h, m->disk[n].hard.term), m->disk[n].hard.vote), m->disk[n].last);
     for (uint64_t i = 1; i <= m->disk[n].last; i++)

@@ -118,7 +118,7 @@ START_TEST(packet_ids_in_flight_are_unique)
             flying[k] = flying[--count];
         }
         ck_assert_uint_eq(session_inflight_count(w.s), count);
-        ck_assert_uint_eq(session_capacity(w.s, &w.out), SESSION_WINDOW_MAX - count);
+        ck_assert_uint_eq(session_send_capacity(w.s, &w.out), SESSION_WINDOW_MAX - count);
     }
     session_check(w.s);
     mem_free(used);
@@ -145,7 +145,7 @@ static void serve(struct slow *c, usec_t usec, usec_t each, usec_t delay, uint32
     *out_inflight = 0;
     *out_wait = 0;
     while (c->w.out.now < end) {
-        while (session_capacity(c->w.s, &c->w.out) > 0) {
+        while (session_send_capacity(c->w.s, &c->w.out) > 0) {
             c->w.bytes.n = 0;
             ck_assert_int_eq(session_deliver(c->w.s, &d, &c->w.out), 0);
             size_t k = (c->at + c->count++) % (SESSION_WINDOW_MAX + 1);
@@ -209,7 +209,7 @@ START_TEST(sleeping_client_keeps_its_send_window)
         ck_assert_int_eq(session_deliver(w.s, &d, &w.out), 0);
         w.out.now += i % 10 == 0 ? 1000 : 30 * USEC_SEC;
         ack(&w, 0x40, last_id(&w));
-        ck_assert_uint_eq(session_capacity(w.s, &w.out), SESSION_WINDOW_MAX);
+        ck_assert_uint_eq(session_send_capacity(w.s, &w.out), SESSION_WINDOW_MAX);
     }
     end(&w);
 }
@@ -231,7 +231,7 @@ START_TEST(qos2_window_of_a_mosquitto_bridge)
         ck_assert_uint_eq(session_inflight_count(w.s), 20);
         if (is_stored) {
             /* otherwise the inbox would offer it repeatedly */
-            ck_assert_uint_eq(session_capacity(w.s, &w.out), 0);
+            ck_assert_uint_eq(session_send_capacity(w.s, &w.out), 0);
         } else {
             ack(&w, 0x50, 1);
             ck_assert_uint_eq(session_queue_count(w.s), 1);

@@ -49,7 +49,7 @@ START_TEST(live_settings_are_renewed)
         int64_t other = row[i].value_default > row[i].value_min ? row[i].value_min : row[i].value_min + 1;
         session_settings_put(&now, &row[i], other);
     }
-    session_settings_renew(&born, &now, &got);
+    session_settings_merge_live(&born, &now, &got);
     for (size_t i = 0; i < n; i++) {
         const struct session_settings *of = row[i].when == SESSION_SETTING_LIVE ? &now : &born;
         size_t at = row[i].offset;
@@ -58,7 +58,7 @@ START_TEST(live_settings_are_renewed)
     }
     ck_assert_int_eq(got.receiving_maximum, born.receiving_maximum);
     ck_assert_int_eq(got.msg_pub_per_sec, now.msg_pub_per_sec);
-    session_settings_renew(&born, &now, &born); /* in place */
+    session_settings_merge_live(&born, &now, &born); /* in place */
     ck_assert_int_eq(memcmp(&born, &got, sizeof got), 0);
 }
 END_TEST
@@ -72,11 +72,11 @@ START_TEST(settings_are_clamped_to_fixed_limits)
     const struct session_setting *row = session_settings_table(&n);
     session_settings_init(&s);
     was = s;
-    session_settings_lower(&s);
+    session_settings_clamp(&s);
     ck_assert_int_eq(memcmp(&s, &was, sizeof s), 0);
     for (size_t i = 0; i < n; i++)
         session_settings_put(&s, &row[i], row[i].value_max);
-    session_settings_lower(&s);
+    session_settings_clamp(&s);
     ck_assert_int_eq(s.max_user_payload_bytes, SESSION_PAYLOAD_MAX);
     ck_assert_int_eq(s.max_topic_levels, 256);
     ck_assert_int_eq(s.max_last_will_bytes, 262144);

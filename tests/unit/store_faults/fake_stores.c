@@ -47,7 +47,7 @@ struct call {
     stores_inserted_cb *inserted;
     stores_exchange_cb *exchange;
     stores_assigned_cb *assigned;
-    stores_stored_cb *stored;
+    stores_session_info_cb *stored;
     stores_retained_cb *retained;
     stores_fetched_cb *fetched;
     stores_match_cb *match;
@@ -105,7 +105,7 @@ static void on_end(struct net_loop *here, struct net_message *message)
     if (k->attached)
         k->attached(k->arg, &(struct stores_attached){.outcome = o,
                                                       .incarnation = ++k->stores->last,
-                                                      .mod = 1,
+                                                      .attach_seq = 1,
                                                       .next_seq = 1,
                                                       .qos0_next_seq = 1});
     if (k->inserted)
@@ -115,7 +115,7 @@ static void on_end(struct net_loop *here, struct net_message *message)
     if (k->assigned)
         k->assigned(k->arg, o, STR(""));
     if (k->stored)
-        k->stored(k->arg, o, &(struct stores_stored){.detached_ms = 0});
+        k->stored(k->arg, o, &(struct stores_session_info){.detached_ms = 0});
     if (k->retained)
         k->retained(k->arg, &(struct stores_retained){.outcome = o});
     if (k->fetched)
@@ -150,7 +150,7 @@ struct stores *fake_stores_new(struct net_loop *l)
     s->loop = l;
     list_init(&s->waiting);
     s->index = index_new();
-    s->owner = dist_index_owner(s->index);
+    s->owner = dist_index_owner_new(s->index);
     s->accounts = accounts_index_new(&(struct accounts_index_conf){.reclaim = on_reclaim});
     return s;
 }
@@ -387,8 +387,9 @@ void stores_commit(struct stores_client *c, const struct stores_session *s, uint
     end_with(c, FAKE_STORES_OP_COUNT, done, arg);
 }
 
-void stores_receive(struct stores_client *c, const struct stores_session *s, uint16_t packet_id,
-                    uint64_t cancel_group, stores_exchange_cb *cb, void *arg)
+void stores_qos2_receive(struct stores_client *c, const struct stores_session *s,
+                         uint16_t packet_id, uint64_t cancel_group, stores_exchange_cb *cb,
+                         void *arg)
 {
     (void)s;
     (void)packet_id;
@@ -406,8 +407,8 @@ void stores_assign(struct stores_client *c, const struct stores_session *s,
     call_new(c, FAKE_STORES_ASSIGN, arg)->assigned = cb;
 }
 
-void stores_stored_find(struct stores_client *c, struct str tenant, struct str client,
-                        stores_stored_cb *cb, void *arg)
+void stores_session_info_read(struct stores_client *c, struct str tenant, struct str client,
+                              stores_session_info_cb *cb, void *arg)
 {
     (void)tenant;
     (void)client;
@@ -433,8 +434,8 @@ void stores_count_sessions(struct stores_client *c, struct str tenant, stores_co
     cb(arg, OUTCOME_OK, 0);
 }
 
-void stores_release(struct stores_client *c, const struct stores_session *s, uint16_t packet_id,
-                    stores_done *done, void *arg)
+void stores_qos2_release(struct stores_client *c, const struct stores_session *s,
+                         uint16_t packet_id, stores_done *done, void *arg)
 {
     (void)s;
     (void)packet_id;
@@ -469,8 +470,8 @@ bool stores_will_is_due(const struct stores_client *c, struct str tenant, struct
     return !c->all.is_will_over;
 }
 
-void stores_attach_leave(struct stores_client *c, struct str tenant, struct str client,
-                         uint64_t conn_id)
+void stores_attach_abandon(struct stores_client *c, struct str tenant, struct str client,
+                           uint64_t conn_id)
 {
     (void)c;
     (void)tenant;
@@ -478,8 +479,8 @@ void stores_attach_leave(struct stores_client *c, struct str tenant, struct str 
     (void)conn_id;
 }
 
-void stores_clear(struct stores_client *c, struct str tenant, struct str client, uint64_t conn_id,
-                  stores_done *done, void *arg)
+void stores_clean_start(struct stores_client *c, struct str tenant, struct str client,
+                        uint64_t conn_id, stores_done *done, void *arg)
 {
     (void)tenant;
     (void)client;

@@ -354,7 +354,7 @@ END_TEST
  * keep their order. */
 START_TEST(publish_asks_peers_for_missing_subscriptions)
 {
-    fake_stores_index(stores, STORES_INDEX_PART);
+    fake_stores_index(stores, STORES_INDEX_PARTIAL);
     fake_stores_hold(stores, FAKE_STORES_MATCH);
     ck_assert_uint_eq(CONNECT_CLEAN(), 0);
     SEND("\x32\x07\0\1t\0\1\0a");
@@ -376,7 +376,7 @@ END_TEST
 START_TEST(publish_fails_when_no_peer_answers)
 {
     fake_stores_subscriber(stores, "default", "t");
-    fake_stores_index(stores, STORES_INDEX_PART);
+    fake_stores_index(stores, STORES_INDEX_PARTIAL);
     fake_stores_hold(stores, FAKE_STORES_MATCH);
     fake_stores_set(stores, FAKE_STORES_MATCH, OUTCOME_E_UNAVAILABLE);
     ck_assert_uint_eq(CONNECT_CLEAN(), 0);

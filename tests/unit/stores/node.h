@@ -89,7 +89,7 @@ static inline void setup(void)
         struct net_loop_conf lc = {.index = i, .seed = i + 1};
         ck_assert_int_eq(net_loop_new(&lc, &loop[i]), 0);
     }
-    kv_memory_new(&tables, loop);
+    kv_memory_init(&tables, loop);
     struct stores_conf conf = {.kv = tables.kv,
                                .node = {{1}},
                                .epoch = 7,
@@ -117,7 +117,7 @@ static inline void teardown(void)
     stores = stores_free(stores);
     for (unsigned i = 0; i < 4; i++)
         turn(); /* frees what the index has unlinked */
-    kv_memory_free(&tables);
+    kv_memory_deinit(&tables);
     for (unsigned i = 0; i < 2; i++)
         loop[i] = net_loop_free(loop[i]);
 }

@@ -82,7 +82,7 @@ static struct stores_session attach_at(struct stores_client *c, uint64_t conn_id
                                .queue_len_max = 100};
     ASK(*a, stores_attach(c, &at, attached, a));
     ck_assert_int_eq(a->outcome, OUTCOME_OK);
-    return (struct stores_session){T, C, a->attached.incarnation, a->attached.mod};
+    return (struct stores_session){T, C, a->attached.incarnation, a->attached.attach_seq};
 }
 
 static struct stores_session attach(uint64_t conn_id, bool is_clean, struct answer *a)
@@ -138,7 +138,7 @@ START_TEST(session_keeps_its_messages)
     ck_assert(a.attached.is_present);
     ck_assert_uint_eq(a.attached.acked_seq, 1);
     ck_assert_uint_eq(a.attached.next_seq, 3);
-    ck_assert_uint_gt(s2.mod, s.mod);
+    ck_assert_uint_gt(s2.attach_seq, s.attach_seq);
     ASK(a, stores_fetch(client[1], &s2, false, 2, 10, fetched, &a));
     ck_assert_uint_eq(a.count, 1);
     ck_assert_uint_eq(a.seq[0], 2);
@@ -159,7 +159,7 @@ END_TEST
 static void number_claims_from(uint64_t ms)
 {
     for (unsigned i = 0; i < 2; i++)
-        stores_directory(client[i])->number.last = hlc_of_ms(ms);
+        stores_directory(client[i])->claim_clock.last = hlc_of_ms(ms);
 }
 
 /* The time of the cluster was once wrong. */
@@ -238,7 +238,7 @@ static char many_name[MANY][8];
 static struct stores_session attach_many(struct stores_receiver r[MANY])
 {
     struct answer a;
-    struct stores_session s = {.mod = 0};
+    struct stores_session s = {.attach_seq = 0};
     for (size_t i = 0; i < MANY; i++) {
         struct stores_attach at = {
             .tenant = T, .conn_id = 1, .expiry_sec = 100, .receive_max = 10, .queue_len_max = 100};
@@ -246,7 +246,7 @@ static struct stores_session attach_many(struct stores_receiver r[MANY])
         at.client = str_of(many_name[i]);
         ASK(a, stores_attach(client[1], &at, attached, &a));
         ck_assert_int_eq(a.outcome, OUTCOME_OK);
-        s = (struct stores_session){T, at.client, a.attached.incarnation, a.attached.mod};
+        s = (struct stores_session){T, at.client, a.attached.incarnation, a.attached.attach_seq};
         ASK(a, stores_detach(client[1], &s, &(struct stores_detach){100, true, 0}, done, &a));
         r[i] = (struct stores_receiver){.client = s.client, .incarnation = s.incarnation, .qos = 1};
     }
@@ -303,7 +303,7 @@ static void stop_inboxes_from(uint8_t bucket_group)
     struct buf key = {0};
     struct kv_replica *r;
     struct kv_client *c = kv_client_get(stores->store[STORES_TABLE_INBOX], 0);
-    const struct kv_route *all = &c->routes.chain[0]->known;
+    const struct kv_route *all = &c->routes.chain[0]->info;
     inbox_key_bucket_group(&key, T, bucket_group);
     struct kv_command split = {.kind = KV_CMD_SPLIT,
                                .id = {all->id.epoch, all->id.id},
@@ -339,10 +339,10 @@ START_TEST(clean_start_removes_the_session)
     subscribe(&s, OUTCOME_OK);
     ASK(a, stores_detach(client[1], &s, &(struct stores_detach){100, true, 0}, done, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
-    ASK(a, stores_clear(client[1], STR("t"), STR("nobody"), 1, done, &a));
+    ASK(a, stores_clean_start(client[1], STR("t"), STR("nobody"), 1, done, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
     ck_assert_uint_eq(matches(STR("a/b/c")), 1);
-    ASK(a, stores_clear(client[1], s.tenant, s.client, 1, done, &a));
+    ASK(a, stores_clean_start(client[1], s.tenant, s.client, 1, done, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
     for (int i = 0; i < 6; i++)
         turn();
@@ -372,7 +372,7 @@ START_TEST(exchanges_are_numbered_once)
 {
     struct answer a;
     struct stores_session s = attach(1, false, &a);
-    ASK(a, stores_release(client[1], &s, 5, done, &a));
+    ASK(a, stores_qos2_release(client[1], &s, 5, done, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_E_NO_SUB);
 }
 END_TEST
@@ -391,7 +391,7 @@ START_TEST(will_of_a_lost_session_is_published_once)
                                .address = STR("192.0.2.1:5"),
                                .will = &will};
     ASK(a, stores_attach(client[1], &at, attached, &a));
-    struct stores_session s = {T, C, a.attached.incarnation, a.attached.mod};
+    struct stores_session s = {T, C, a.attached.incarnation, a.attached.attach_seq};
     ASK(a, stores_detach(client[1], &s, &(struct stores_detach){0, false, 0}, done, &a));
     usec_t end = net_clock_now() + WAIT_USEC;
     while (heard.wills == 0 && net_clock_now() < end)
@@ -433,7 +433,7 @@ START_TEST(next_connection_waits_for_the_will)
         if (i < 2)
             stores_attach(client[i], &at, attached, &a);
         else
-            stores_clear(client[0], T, C, 2, done, &a);
+            stores_clean_start(client[0], T, C, 2, done, &a);
         while (heard.wills == 0 || net_clock_now() < began + 100 * USEC_MSEC)
             turn();
         ck_assert(!a.is_here);
@@ -457,10 +457,10 @@ static void on_page(void *arg, const struct stores_session_page *s)
     b->n = 0;
     for (size_t i = 0; i < s->count; i++) {
         struct str rest = s->session[i].filters;
-        struct stores_stored_filter f;
+        struct stores_session_filter f;
         buf_put_str(b, s->session[i].client);
         buf_put_u8(b, s->session[i].detached_ms ? '-' : '+');
-        while (stores_stored_filter(&rest, &f))
+        while (stores_session_filter(&rest, &f))
             buf_put_str(b, f.filter);
     }
     if (s->is_more)
@@ -468,7 +468,7 @@ static void on_page(void *arg, const struct stores_session_page *s)
     done(a, s->outcome);
 }
 
-static void stored(void *arg, enum outcome outcome, const struct stores_stored *s)
+static void stored(void *arg, enum outcome outcome, const struct stores_session_info *s)
 {
     struct answer *a = arg;
     a->count = (unsigned)s->queue_count;
@@ -488,7 +488,7 @@ START_TEST(sessions_are_listed_and_expired)
     struct answer a;
     struct stores_session_query q = {
         .tenant = T, .prefix = STR(""), .after = STR(""), .count_max = 5};
-    ASK(a, stores_stored_find(client[0], T, C, stored, &a));
+    ASK(a, stores_session_info_read(client[0], T, C, stored, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_E_NO_SESSION);
     struct stores_session s = attach(1, false, &a);
     subscribe(&s, OUTCOME_OK);
@@ -501,7 +501,7 @@ START_TEST(sessions_are_listed_and_expired)
     ASK(a, stores_count_sessions(client[0], STR("other"), expired, &a));
     ck_assert_uint_eq(a.count, 0);
     insert(&s, STR("waits"), &a);
-    ASK(a, stores_stored_find(client[0], T, C, stored, &a));
+    ASK(a, stores_session_info_read(client[0], T, C, stored, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
     ck_assert_uint_eq(a.count, 1);
     ck_assert(a.is_last);
@@ -555,7 +555,7 @@ static bool is_attached_after_search(void)
         stores_orphans_schedule_search(client[i]);
     for (usec_t end = net_clock_now() + 100 * USEC_MSEC; net_clock_now() < end;)
         turn();
-    ASK(a, stores_stored_find(client[0], T, C, stored, &a));
+    ASK(a, stores_session_info_read(client[0], T, C, stored, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
     return a.is_last;
 }

@@ -80,15 +80,15 @@ static void on_state_reply(struct stores_op *op, enum outcome outcome, const str
              has_no_session)
         query_again(clear, false, clear->deadline);
     else
-        stores_delete(op->client,
-                      &(struct stores_session){tenant_of(clear), client_of(clear),
-                                               state.incarnation, state.mod},
-                      on_session_deleted, clear);
+        stores_delete_session(op->client,
+                              &(struct stores_session){tenant_of(clear), client_of(clear),
+                                                       state.incarnation, state.attach_seq},
+                              on_session_deleted, clear);
 }
 
 /* Starts with a query, as most clients have no old session and need no command. */
-void stores_clear(struct stores_client *c, struct str tenant, struct str client, uint64_t conn_id,
-                  stores_done *done, void *arg)
+void stores_clean_start(struct stores_client *c, struct str tenant, struct str client,
+                        uint64_t conn_id, stores_done *done, void *arg)
 {
     struct clear *clear = stores_op_new(c, STORES_TABLE_INBOX, sizeof *clear, on_state_reply);
     clear->done = done;

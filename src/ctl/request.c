@@ -3,7 +3,7 @@
  * Invariant: the exit code is 0 only if the node answered 2xx.
  *
  * Tokens are never printed.  Requests that change something are never repeated. */
-#include "ctl/ask.h"
+#include "ctl/request.h"
 
 #include <errno.h>
 #include <stdio.h>

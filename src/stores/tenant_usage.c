@@ -17,9 +17,9 @@ struct usage_request {
     struct stores_client *client;
     struct str *tenant;
     size_t tenant_count;
-    struct stores_holding *sum;
+    struct stores_tenant_usage *sum;
     size_t pending_count; /* queries in progress, and one for the iteration over the ranges */
-    stores_holdings_cb *cb;
+    stores_tenant_usage_cb *cb;
     void *arg;
 };
 
@@ -27,7 +27,7 @@ struct usage_request {
 struct usage_query {
     struct stores_op op;
     struct usage_request *request;
-    struct stores_holding *sum;
+    struct stores_tenant_usage *sum;
 };
 
 /* Counts a finished query. The last one calls the callback and frees the request. */
@@ -119,8 +119,8 @@ static void on_range_status(void *arg, const struct kv_range_status *r)
 
 /* Sums the routes, sessions and retained messages of each tenant over the ranges that this node
  * leads. */
-void stores_holdings(struct stores_client *c, const struct str *tenant, size_t count,
-                     stores_holdings_cb *cb, void *arg)
+void stores_tenant_usage_read(struct stores_client *c, const struct str *tenant, size_t count,
+                              stores_tenant_usage_cb *cb, void *arg)
 {
     struct usage_request *request = mem_new(sizeof *request);
     *request = (struct usage_request){

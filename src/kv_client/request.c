@@ -131,18 +131,18 @@ static void send_call(struct call *call)
     const struct kv_client_route *r = sent->is_command
                                           ? kv_client_route_of_id(c, call->range)
                                           : kv_client_route_find(c, buf_str(&sent->key));
-    bool is_local = r && r->known.is_local &&
+    bool is_local = r && r->info.is_local &&
                     (sent->is_command ? sent->command.kind == KV_CMD_RECOVER
-                                      : sent->read == KV_READ_STALE && r->known.is_ready);
+                                      : sent->read == KV_READ_STALE && r->info.is_ready);
     struct uuid leader = r ? kv_client_route_leader(c, r) : (struct uuid){{0}};
     if (!r || (!is_local && uuid_is_zero(&leader)) || kv_client_is_stopping(c)) {
         queue_for_retry(call);
         return;
     }
-    sent->tag = r->known.tag;
+    sent->tag = r->info.tag;
     sent->reply.n = sent->range_end.n = 0;
     call->shard = r->shard;
-    call->peer = is_local ? h->conf.node : r->known.leader;
+    call->peer = is_local ? h->conf.node : r->info.leader;
     if (!uuid_eq(&call->peer, &h->conf.node)) {
         send_remote(c, call);
         return;
@@ -178,8 +178,8 @@ void kv_client_requests_resend_to_leader(struct kv_client *c, const struct kv_cl
     list_each(&c->requests.in_flight, x)
     {
         struct call *call = container_of(x, struct call, in_flight_link);
-        if (!call->cb || call->sent.is_command || call->sent.tag != r->known.tag ||
-            uuid_is_zero(&call->peer) || uuid_eq(&call->peer, &r->known.leader) ||
+        if (!call->cb || call->sent.is_command || call->sent.tag != r->info.tag ||
+            uuid_is_zero(&call->peer) || uuid_eq(&call->peer, &r->info.leader) ||
             uuid_eq(&call->peer, &c->store->host->conf.node))
             continue;
         struct kv_query q = {buf_str(&call->sent.key), buf_str(&call->sent.query), call->sent.read,

@@ -5,7 +5,7 @@
  *    not cached, so that a new user does not have to wait.
  *
  * SPDX-License-Identifier: Apache-2.0 */
-#include "broker/http_ask.h"
+#include "broker/http_request.h"
 
 #include <stdatomic.h>
 #include <stdio.h>

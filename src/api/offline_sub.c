@@ -98,7 +98,7 @@ static void attach_done(void *arg, const struct stores_attached *a)
         detach_done(op, a->outcome);
         return;
     }
-    op->session = (struct stores_session){op->tenant, op->client, a->incarnation, a->mod};
+    op->session = (struct stores_session){op->tenant, op->client, a->incarnation, a->attach_seq};
     op->pending_subs = 1;
     for (void *at = NULL; codec_json_next(op->filters, &at, &filter, &j);) {
         struct stores_sub sub;
@@ -145,7 +145,7 @@ static void owner_found(void *arg, enum outcome outcome, const struct directory_
 }
 
 /* An existing session keeps its expiry and its user. */
-static void session_found(void *arg, enum outcome outcome, const struct stores_stored *s)
+static void session_found(void *arg, enum outcome outcome, const struct stores_session_info *s)
 {
     struct offline_subscribe *op = arg;
     if (outcome != OUTCOME_OK && outcome != OUTCOME_E_NO_SESSION) {
@@ -200,5 +200,5 @@ void api_inbox_sub(struct api_request *req)
     }
     op->tenant = str_dup(tenant);
     op->client = str_dup(client);
-    stores_stored_find(op->stores, tenant, client, session_found, op);
+    stores_session_info_read(op->stores, tenant, client, session_found, op);
 }

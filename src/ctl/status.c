@@ -2,7 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * Every node and every alarm is shown. */
-#include "ctl/screen.h"
+#include "ctl/status.h"
 
 #include "codec/json.h"
 #include "ctl/table.h"
@@ -88,10 +88,11 @@ static void put_node_row(struct ctl_table *t, const struct codec_json *status,
                          (unsigned long long)number_of(kv, "replicas"));
     else
         ctl_table_put(t, STR(""));
-    ctl_table_put(t, ctl_size(number_of(node, "memoryBytes"), text));
-    ctl_table_put(t, GET(node, "diskBytes") ? ctl_size(number_of(node, "diskFreeBytes"), text)
-                                            : STR(""));
-    ctl_table_put(t, ctl_span(number_of(node, "uptimeSeconds"), text));
+    ctl_table_put(t, ctl_format_size(number_of(node, "memoryBytes"), text));
+    ctl_table_put(t, GET(node, "diskBytes")
+                         ? ctl_format_size(number_of(node, "diskFreeBytes"), text)
+                         : STR(""));
+    ctl_table_put(t, ctl_format_duration(number_of(node, "uptimeSeconds"), text));
     ctl_table_put(t, codec_json_text(GET(node, "version")));
 }
 
@@ -158,7 +159,7 @@ static void show_latest_steps(const struct codec_json *nodes, struct buf *out)
         struct str step = codec_json_text(GET(s, "step")), why = codec_json_text(GET(s, "why")),
                    failed = codec_json_text(GET(s, "failed"));
         char text[24];
-        ctl_table_put(&t, ctl_span(number_of(s, "secondsAgo"), text));
+        ctl_table_put(&t, ctl_format_duration(number_of(s, "secondsAgo"), text));
         ctl_table_put(&t, codec_json_text(GET(s, "store")));
         if (failed.n)
             ctl_table_printf(&t, "failed (%.*s): %.*s", STR_ARG(failed), STR_ARG(step));

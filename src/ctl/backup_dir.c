@@ -1,7 +1,7 @@
 /* Backups in a directory.  SPDX-License-Identifier: Apache-2.0
  *
  * The names sort by time, also after the end of daylight saving time, because they are in UTC. */
-#include "ctl/keep.h"
+#include "ctl/backup_dir.h"
 
 #include <dirent.h>
 #include <errno.h>

@@ -34,7 +34,7 @@ static void reply_rule_error(struct api_request *req, int outcome, const char *w
     case KV_RULE_E_BAD:
         api_reply_text(req, 409, why);
         break;
-    case KV_RULE_E_ALONE:
+    case KV_RULE_E_NO_CLUSTER:
         api_reply_text(req, 409, "this node is not part of a cluster: nothing is balanced");
         break;
     }

@@ -154,7 +154,7 @@ static int socket_try(struct trial *t, const char *where, const char *address, b
     char why[NET_LISTENER_ERROR_MAX];
     struct str host;
     uint16_t port = 0;
-    int fd = is_udp ? udp_bind(address, why) : net_listener_try(address, why);
+    int fd = is_udp ? udp_bind(address, why) : net_listener_probe_bind(address, why);
     (void)!net_address_split(str_of(address), &host, &port);
     if (fd == -EADDRINUSE && (t->running ? is_port_configured(t->running, port)
                                          : is_port_used_by_bilrostd(port, is_udp)))
