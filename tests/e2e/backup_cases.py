@@ -8,7 +8,7 @@ import threading
 import time
 
 from api_cases import OPERATE, ask, cluster_with_api, members_full, node, same, wait_detached
-from cluster_cases import PATIENCE, acked, again, connected, subscribed
+from cluster_cases import PATIENCE, RECOVERY_TIMEOUT, acked, again, connected, subscribed
 from ctl_cases import ctl, done, tool
 from mqtt import Client
 
@@ -29,7 +29,7 @@ class Counting(threading.Thread):
         while not self.is_over and self.number < 990:  # a session queues 1000 messages
             for side in ("left", "right"):
                 at = time.monotonic()
-                acked(self.client, side, str(self.number))
+                again(lambda: acked(self.client, side, str(self.number)), within=RECOVERY_TIMEOUT)
                 self.slowest = max(self.slowest, time.monotonic() - at)
             self.number += 1
 
@@ -40,10 +40,11 @@ class Counting(threading.Thread):
 
 
 def queue_of(n, name, topic):
-    """The queued messages of the session. A new message to this topic of its subscription marks their end."""
-    c = connected(n, name, **KEPT)
+    """The queued messages of the session. A new message to this topic of its subscription marks their end.
+    Retries the connections and the publish, because callers may have restored a backup."""
+    c = again(lambda: connected(n, name, **KEPT), within=RECOVERY_TIMEOUT)
     got = [c.message(PATIENCE)]
-    acked(connected(n), topic, "after")
+    again(lambda: acked(connected(n), topic, "after"), within=RECOVERY_TIMEOUT)
     got += iter(lambda: c.message(PATIENCE), (topic, "after"))
     c.disconnect()
     return got
@@ -91,7 +92,7 @@ def check(w, n, before):
     out = done(ctl(w, n, "retain", "r/#"))
     assert [line.split()[0] for line in out.splitlines()[1:]] == ["r/%d" % i for i in range(9)], out
     # A member of a shared subscription gets its message; the deleted one is not restored.
-    acked(connected(n), "work", "one")
+    again(lambda: acked(connected(n), "work", "one"), within=RECOVERY_TIMEOUT)
     assert ("work", "one") in queue_of(n, "worker", "work")
     rule = '"maxCommandsPerSecond":777'  # it arrives by gossip
     again(lambda: same(rule in done(ctl(w, n, "--json", "balancer", "inbox.store")).replace(" ", ""), True))
@@ -210,7 +211,7 @@ def test_exported_sessions_are_imported(w):
         assert done(ctl(w, n, "export")).splitlines() == lines.splitlines()
         c = Client(n.port, 5)
         c.connect("away", **KEPT)
-        acked(connected(n), "a/b", "it is subscribed")
+        again(lambda: acked(connected(n), "a/b", "it is subscribed"), within=RECOVERY_TIMEOUT)
         assert c.message(PATIENCE) == ("a/b", "it is subscribed")
         c.disconnect()
         wait_detached(port, "away")  # an import refuses a connected client

@@ -43,6 +43,7 @@ class Bridge:
         self.process = w.spawn("sh", "-c", "exec %s -c %s >%s 2>&1" % (program, conf, self.log.name))
 
     def client(self):
+        """A client of mosquitto. Retries until mosquitto has started."""
         def once():
             c = Client(self.port, 5)
             c.connect()
@@ -195,7 +196,7 @@ def test_two_bridges_do_not_loop(w):
         for c in clients:
             c.subscribe((t + "/#", 1 | 8))
         clients.append(connected(nodes[2]))
-        again(lambda: same(clients[2].subscribe((t + "/#", 1 | 8)), [1]))
+        same(clients[2].subscribe((t + "/#", 1 | 8)), [1])
         for here in clients:
             for there in clients:
                 if here is not there:

@@ -72,7 +72,7 @@ def each_way(w, program):
     """In order per QoS: the program's own messages, and those that another client publishes at the same time."""
     ports, n = [], w.node()
     ca = listen(n, ports)
-    n.start()
+    n.start().wait_ready()
     command, scheme = program(w)
     other, burst = connected(n), range(100, 130)
     for kind, port in ports[0].items():

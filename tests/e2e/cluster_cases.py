@@ -6,12 +6,14 @@ import subprocess
 import time
 
 from basic_cases import topic
-from mqtt import CONNACK, PUBACK, Client, Closed, gather
+from mqtt import CONNACK, DEADLINE, PUBACK, Client, Closed, gather
 
 STORES = ("dist.worker", "inbox.store", "retain.store", "accounts.store")
 # For what a cluster does without a request: joining, electing a leader, detecting a failure. It takes up to 10 s; a
 # busy machine is slower.
 PATIENCE = 90.0
+# How long a node may refuse clients after a case has disrupted the cluster. Calls to a healthy cluster are not repeated.
+RECOVERY_TIMEOUT = 90.0
 
 
 def again(action, within=PATIENCE):
@@ -28,34 +30,31 @@ def again(action, within=PATIENCE):
 
 
 def connected(node, cid="", **kw):
-    def once():
-        c = Client(node.port, 5)
-        c.connect(cid, **kw)
-        return c
-    return again(once)
+    """Connects a client of MQTT 5. Tries once, because a healthy cluster must not refuse it."""
+    c = Client(node.port, 5)
+    c.connect(cid, **kw)
+    return c
 
 
 def subscribed(node, flt, qos, cid="", **kw):
-    def once():
-        c = connected(node, cid, **kw)
-        assert c.subscribe((flt, qos)) == [qos]
-        return c
-    return again(once)
+    """Connects a client and subscribes. Tries once."""
+    c = connected(node, cid, **kw)
+    codes = c.subscribe((flt, qos))
+    assert codes == [qos], codes
+    return c
 
 
 def acked(client, t, body, qos=1):
-    """Publishes until it is acknowledged and the node of the publisher knows the subscription, which may be on another
-    node."""
-    def once():
-        assert client.publish(t, body, qos) == 0
-    again(once)
+    """Publishes once. The acknowledgement must report success and a matching subscriber."""
+    reason = client.publish(t, body, qos)
+    assert reason == 0, reason
 
 
 def test_first_seed_bootstraps_the_cluster(w):
     nodes = w.cluster(3, same_seeds=True)
     t = topic("founded")
-    c = subscribed(nodes[2], t, 1, "keeps", clean=False, p=[(0x11, 300)])
-    acked(c, t, "x")
+    c = again(lambda: subscribed(nodes[2], t, 1, "keeps", clean=False, p=[(0x11, 300)]), within=RECOVERY_TIMEOUT)
+    again(lambda: acked(c, t, "x"), within=RECOVERY_TIMEOUT)
 
     def said():  # readiness waits for existing ranges, not for a store that has not been created yet
         found = [logged(n, "this node created store") for n in nodes]
@@ -78,15 +77,13 @@ def three_voters(nodes, stores=STORES):
     again(once, 2 * PATIENCE)
 
 
-def reaches(p, t, *subs):
-    """Publishes until all these subscribers on other nodes get the message; they have read earlier ones."""
-    def once():
-        mark = "probe-%d" % random.getrandbits(40)
-        p.publish(t, mark, 1)
-        for s in subs:
-            while s.message(2) != (t, mark):
-                pass
-    again(once, 2 * PATIENCE)
+def reaches(p, t, *subs, within=DEADLINE):
+    """Publishes once; each subscriber must receive the message. Discards their earlier messages."""
+    mark = "probe-%d" % random.getrandbits(40)
+    acked(p, t, mark)
+    for s in subs:
+        while s.message(within) != (t, mark):
+            pass
 
 
 def test_three_nodes_exchange_messages(w):
@@ -238,9 +235,9 @@ def test_killed_node_loses_no_acknowledged_message(w):
     three_voters(nodes)
     nodes[0].kill()
     for _ in range(50):
-        acked(p, t + "/x", str(sent))
+        again(lambda: acked(p, t + "/x", str(sent)), within=RECOVERY_TIMEOUT)
         sent += 1
-    back = connected(nodes[1], cid, clean=False, p=[(0x11, 600)])
+    back = again(lambda: connected(nodes[1], cid, clean=False, p=[(0x11, 600)]), within=RECOVERY_TIMEOUT)
     got = set()
     while len(got) < sent:
         got.add(int(back.message(PATIENCE)[1]))
@@ -264,15 +261,15 @@ def test_memory_durability_applies_only_to_its_tenant(w):
     disable_balancer(apis[:1], "dist.worker", "ReplicaCntBalancer")
     for n in nodes[1:]:
         n.start()
+    for n in nodes[1:]:
+        n.wait_ready()
     t, cid = topic("dura"), "du-%d" % random.getrandbits(30)
 
     def quick(port, cid="", **kw):
-        def once():
-            c = Client(port, 5)
-            c.connect(cid, **kw)
-            return c
-        return again(once)
-    again(lambda: same(quick(ports[0], cid, clean=False, p=[(0x11, 600)]).subscribe((t, 1)), [1]))
+        c = Client(port, 5)
+        c.connect(cid, **kw)
+        return c
+    same(quick(ports[0], cid, clean=False, p=[(0x11, 600)]).subscribe((t, 1)), [1])
     subscribed(nodes[0], t, 1, cid, clean=False, p=[(0x11, 600)]).disconnect()
     p, safe = quick(ports[0]), connected(nodes[0])
     acked(p, t, "before")
@@ -323,7 +320,7 @@ def test_no_publish_is_acknowledged_without_a_quorum(w):
     subscribed(nodes[0], t + "/kept", 1, cid, clean=False, p=[(0x11, 600)]).disconnect()
     live = subscribed(nodes[0], t + "/live", 0)
     p5, p4 = connected(nodes[0]), Client(nodes[0].port, 4)
-    again(lambda: p4.connect())
+    p4.connect()
     acked(p5, t + "/kept", "before")
     three_voters(nodes)
     for n in nodes[1:]:
@@ -342,7 +339,7 @@ def test_no_publish_is_acknowledged_without_a_quorum(w):
     assert p5.publish(t + "/live", "refused", 1) >= 0x80
     p5.publish(t + "/live", "not promised")
     assert live.message() == (t + "/live", "not promised")
-    late = connected(nodes[0])
+    late = again(lambda: connected(nodes[0]), within=RECOVERY_TIMEOUT)
     late.publish(t + "/live", "also from a new client")
     assert live.message() == (t + "/live", "also from a new client")
     refused = Client(nodes[0].port, 5)
@@ -352,5 +349,5 @@ def test_no_publish_is_acknowledged_without_a_quorum(w):
     nodes[1].launch()
     for store in STORES:
         said(nodes[0], ["range " + store, "has a leader again"])
-    back = connected(nodes[0], cid, clean=False, p=[(0x11, 600)])
+    back = again(lambda: connected(nodes[0], cid, clean=False, p=[(0x11, 600)]), within=RECOVERY_TIMEOUT)
     assert back.message(PATIENCE) == (t + "/kept", "before")

@@ -10,7 +10,7 @@ import time
 
 from api_cases import READ, ask, same, view, with_api
 from basic_cases import topic
-from cluster_cases import PATIENCE, acked, again, connected, subscribed, three_voters
+from cluster_cases import PATIENCE, RECOVERY_TIMEOUT, acked, again, connected, subscribed, three_voters
 from drain_cases import BENCH
 
 KEPT = dict(clean=False, p=[(0x11, 3600)])
@@ -27,18 +27,19 @@ class Sessions:
         for name in self.names:
             subscribed(node, self.t + "/" + name, 1, name, **KEPT).disconnect()
 
-    def send(self, node, body):
-        p = connected(node)
+    def send(self, node, body, within=RECOVERY_TIMEOUT):
+        """Publishes to every session. Retries refusals, because a node may have just failed; within=0 tries once."""
+        p = again(lambda: connected(node), within=within)
         for name in self.names:
-            acked(p, self.t + "/" + name, body)
+            again(lambda: acked(p, self.t + "/" + name, body), within=within)
             self.sent[name].append(body)
         p.disconnect()
 
     def read(self, name, node):
         """Reads all messages since the last call, in order. Messages whose acknowledgement a killed node has lost may
-        come again first."""
+        come again first. Retries the connection, because the node may have just restarted."""
         def once():
-            c = connected(node, name, **KEPT)
+            c = again(lambda: connected(node, name, **KEPT), within=RECOVERY_TIMEOUT)
             got = []
             while not got or got[-1] != self.sent[name][-1]:
                 m = c.message(PATIENCE)
@@ -102,7 +103,7 @@ def check_restarts(w, damage):
     nodes = w.cluster(3)
     s = Sessions(nodes[0], 9)
     three_voters(nodes)
-    s.send(nodes[1], "first")
+    s.send(nodes[1], "first", within=0)
     for i in range(2):
         nodes[2].kill()
         damage(nodes[2], i)
@@ -200,7 +201,7 @@ def test_single_node_with_a_full_disk_refuses_writes(w):
     if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=400m", "none", data], capture_output=True, check=False).returncode:
         raise w.skip("may not mount")
     try:
-        n.start()
+        n.start().wait_ready()
         t = topic("full")
         p, live, keeper = connected(n), subscribed(n, t + "/live", 0), "keeper-%d" % random.getrandbits(30)
         subscribed(n, t + "/kept", 1, keeper, **KEPT).disconnect()
@@ -227,7 +228,7 @@ def test_single_node_with_a_full_disk_refuses_writes(w):
             assert reason in (0x80, 0x83, 0x97), reason
             assert "no disk space left for" in log_text(n), log_text(n)
             # Each store notices the full disk at its own next write. Until then, subscriptions fit into the log.
-            late, count = connected(n), 0
+            late, count = again(lambda: connected(n), within=RECOVERY_TIMEOUT), 0
             while late.subscribe((t + "/late/%d" % count, 0))[0] < 0x80:  # refused after as long as a publish waits
                 assert time.monotonic() < end
                 fill(f)
@@ -241,11 +242,11 @@ def test_single_node_with_a_full_disk_refuses_writes(w):
         assert status == 200 and t + "/retained" in said, said
         again(not_ready)
         os.unlink(os.path.join(data, "filler"))
-        again(lambda: acked(p, t + "/kept", "last"), within=120)
+        again(lambda: acked(p, t + "/kept", "last"), within=2 * RECOVERY_TIMEOUT)
         again(lambda: same("there is space again" in log_text(n), True))
         n.kill()
         n.start()
-        c, got = connected(n, keeper, **KEPT), []
+        c, got = again(lambda: connected(n, keeper, **KEPT), within=RECOVERY_TIMEOUT), []
         while not got or got[-1] != "last":
             got.append(c.message(PATIENCE)[1])
         assert [x for x in got if x in sent] == sent, [x[:9] for x in got]  # a refused one may have been stored later

@@ -10,7 +10,7 @@ import time
 
 from api_cases import ADMIN, ask, cluster_with_api, same, view, with_api
 from case_runner import measures_time
-from cluster_cases import PATIENCE, STORES, again, connected, logged, subscribed, three_voters
+from cluster_cases import PATIENCE, RECOVERY_TIMEOUT, STORES, again, connected, logged, subscribed, three_voters
 from mqtt import CONNACK, DISCONNECT, PUBLISH, Client, Closed
 from ports import free_port
 
@@ -52,7 +52,7 @@ def test_stopping_node_redirects_its_clients(w):
     assert said == others or (said and said < others and slow_count(nodes) > slow), said
     assert disconnect_packet(old) is None
     # no node is left for the last clients
-    alone = connected(nodes[1], "last")
+    alone = again(lambda: connected(nodes[1], "last"), within=RECOVERY_TIMEOUT)
     assert nodes[2].terminate(PATIENCE) == 0
     until(lambda: sum(m["state"] == "alive" for m in view(nodes[1].api, "/cluster")["nodes"]) == 1)
     nodes[1].process.terminate()
@@ -130,9 +130,11 @@ def wait_replicated(nodes):
 
 
 def wait_for_load(n, *prefixes):
-    """Waits for a message of each of the ten publishers of these runs of bilrost-bench."""
+    """Waits for a message of each of the ten publishers of these runs of bilrost-bench. Retries the
+    subscription, because a node may have just restarted."""
     for prefix in prefixes:
-        s, topics, end = subscribed(n, prefix + "/+", 0), set(), time.monotonic() + PATIENCE
+        s = again(lambda: subscribed(n, prefix + "/+", 0), within=RECOVERY_TIMEOUT)
+        topics, end = set(), time.monotonic() + PATIENCE
         while len(topics) < 10:
             assert time.monotonic() < end, topics
             topics.add(s.expect(PUBLISH).topic)
@@ -365,7 +367,7 @@ def test_drain_and_undrain_a_node(w):
     until(lambda: "out of service" in asked(nodes[0], "GET", "/readyz")[1])
     assert asked(nodes[0], "DELETE", "/drain") == (200, "OK")
     until(lambda: asked(nodes[0], "GET", "/readyz")[0] == 200)
-    back = connected(nodes[0], "moves", clean=False, p=[(0x11, 300)])
+    back = again(lambda: connected(nodes[0], "moves", clean=False, p=[(0x11, 300)]), within=RECOVERY_TIMEOUT)
     back.disconnect()
     until(lambda: left() == [])  # requested on another node: gossip distributes it
 

@@ -7,7 +7,7 @@ import time
 
 from api_cases import view, with_api
 from basic_cases import topic
-from cluster_cases import PATIENCE, STORES, acked, again, connected, reaches, subscribed, three_voters
+from cluster_cases import PATIENCE, RECOVERY_TIMEOUT, STORES, acked, again, connected, reaches, subscribed, three_voters
 from drain_cases import BENCH, wait_for_load
 from mqtt import DISCONNECT, PUBCOMP, PUBREC, PUBREL, Client
 
@@ -48,7 +48,7 @@ def test_voter_counts_of_each_store(w):
             assert tuple(len(c["voters"]) for c in config) == want and not any(c["nextVoters"] for c in config), config
             assert len(config[0]["learners"]) == count - want[0], config  # all nodes have the subscriptions
         again(said, 2 * PATIENCE)
-    back = connected(nodes[4], cid, **KEPT)
+    back = again(lambda: connected(nodes[4], cid, **KEPT), within=RECOVERY_TIMEOUT)
     assert back.message(PATIENCE) == (t, "of the first hour")
 
 
@@ -72,13 +72,14 @@ def test_wills_of_a_dead_node_are_published_once(w):
         assert sorted(watcher.message(PATIENCE)[0] for _ in want) == want
     nodes[0].start()
     for _, cid, kept in victims:  # answered when the previous connection is completely ended
-        connected(nodes[0], cid, **kept).disconnect()
-    reaches_next(connected(nodes[0]), t + "/end", *watchers)
+        again(lambda: connected(nodes[0], cid, **kept), within=RECOVERY_TIMEOUT).disconnect()
+    p = again(lambda: connected(nodes[0]), within=RECOVERY_TIMEOUT)
+    reaches_next(p, t + "/end", *watchers)
 
 
 def reaches_next(p, t, *subs):
-    """Checks that the next message of these clients is this one."""
-    acked(p, t, "end", 2)
+    """Checks that the next message of these clients is this one. Retries the publish, because a node has failed."""
+    again(lambda: acked(p, t, "end", 2), within=RECOVERY_TIMEOUT)
     for s in subs:
         assert s.message(PATIENCE) == (t, "end")
 
@@ -112,9 +113,9 @@ def test_repeated_qos2_publish_is_not_refused(w):
         c.publish(t, "old", 2, dup=dup, pid=9, wait=False)
         assert c.expect(PUBREC, PATIENCE).reason == 0
         return c
-    again(lambda: repeat(False)).drop()
+    repeat(False).drop()
     assert s.message(PATIENCE) == (t, "old")
-    c = again(lambda: connected(n, cid, **KEPT))
+    c = connected(n, cid, **KEPT)
     pause(nodes[1:])
     try:
         c.publish(t, "old", 2, dup=True, pid=9, wait=False)
@@ -138,7 +139,7 @@ def test_qos2_is_exactly_once_when_the_node_of_the_publisher_fails(w):
     pubs = [(v, name("p%d" % v)) for v in (4, 5)]
     rows = {}
     for v, cid in pubs:
-        c = again(lambda: publisher(nodes[0], v, cid))
+        c = publisher(nodes[0], v, cid)
         reaches(c, t + "/probe", *subs)
         c.pid = 100 * v
         rows[v] = c

@@ -2,7 +2,7 @@
 import signal
 
 from basic_cases import topic
-from cluster_cases import PATIENCE, acked, again, connected, logged, reaches, subscribed, three_voters
+from cluster_cases import PATIENCE, RECOVERY_TIMEOUT, acked, again, connected, logged, reaches, subscribed, three_voters
 from failover_cases import KEPT, name
 from takeover_cases import answers
 
@@ -53,25 +53,27 @@ def test_clean_sessions_end_after_an_isolation_if_messages_may_be_missed(w):
     reaches(p, t + "/a", *missing[:3], old, others[0])
 
     def meanwhile():
-        new.append(subscribed(nodes[2], t + "/a", 1, moved, will=(t + "/will", "new", 1, False)))
+        will = (t + "/will", "new", 1, False)
+        new.append(again(lambda: subscribed(nodes[2], t + "/a", 1, moved, will=will), within=RECOVERY_TIMEOUT))
         publish_all(p, t + "/a", 20, 1)
         publish_all(p, t + "/a", 20, 2)
     isolate_while(nodes, nodes[0], meanwhile)
     for c in missing:
         assert c.closed(PATIENCE) == MISSED
     old.closed(PATIENCE)
-    kept = connected(nodes[0], stored, **KEPT)  # a connection made there now misses nothing
+    # a connection made there now misses nothing
+    kept = again(lambda: connected(nodes[0], stored, **KEPT), within=RECOVERY_TIMEOUT)
     while kept.message(PATIENCE)[1] != "0":
         pass
     assert [kept.message(PATIENCE)[1] for _ in range(39)] == [str(i % 20) for i in range(1, 40)]
     assert answers(new[0]) and all(answers(c) for c in others)
     assert "messages may have been missed" in open(nodes[0].log.name).read()
-    later = [subscribed(nodes[0], t + "/b", q) for q in (1, 2)]
+    later = [again(lambda: subscribed(nodes[0], t + "/b", q), within=RECOVERY_TIMEOUT) for q in (1, 2)]
     for i in range(40):  # each of them arrives: none is taken for an older one
-        acked(p, t + "/b", str(i))
+        again(lambda: acked(p, t + "/b", str(i)), within=RECOVERY_TIMEOUT)
         for c in later:
             assert c.message(PATIENCE) == (t + "/b", str(i))
-    acked(p, t + "/will", "end")
+    again(lambda: acked(p, t + "/will", "end"), within=RECOVERY_TIMEOUT)
     wills = []
     while not wills or wills[-1] != "end":
         wills.append(watch.message(PATIENCE)[1])
@@ -90,7 +92,7 @@ def test_clean_sessions_without_missed_messages_stay_connected(w):
         p.publish(t + "/a", "0", 0)
         assert c.message(1)
     again(gets_message)
-    reaches(p, t + "/a", c)
+    again(lambda: reaches(p, t + "/a", c, within=2), within=2 * RECOVERY_TIMEOUT)
 
 
 def test_messages_count_as_missed_when_the_publishing_node_restarted(w):

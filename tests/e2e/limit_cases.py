@@ -5,7 +5,7 @@ import time
 
 from api_cases import same
 from basic_cases import topic
-from cluster_cases import again, connected, three_voters
+from cluster_cases import RECOVERY_TIMEOUT, again, connected, three_voters
 from mqtt import CONNACK, PUBLISH, Client
 from process_cases import log_has
 from persistent_session_cases import name
@@ -90,12 +90,14 @@ def test_payloads_of_megabytes_on_three_nodes(w):
     cid = name()
     away = stored(nodes[2], cid)
     for c in here + [away]:
-        again(lambda: same(c.subscribe((t, 1)), [1]))
+        same(c.subscribe((t, 1)), [1])
     away.disconnect(wait=True)
     assert again(lambda: accepted(probe, t, body), PATIENCE) is None
-    late = connected(nodes[1], keepalive=0)
+    # the disks may still be busy with the payload
+    late = again(lambda: connected(nodes[1], keepalive=0), within=RECOVERY_TIMEOUT)
     late.subscribe((t, 1))
-    for c in here + [stored(nodes[1], cid), late]:
+    back = again(lambda: stored(nodes[1], cid), within=RECOVERY_TIMEOUT)
+    for c in here + [back, late]:
         assert c.expect(PUBLISH, PATIENCE).payload == body
 
 
@@ -114,7 +116,7 @@ def test_payload_above_the_limit_is_refused(w):
 
 
 def test_retained_will_over_a_limit_is_published_once(w):
-    n, t = w.node(config="tenants: { default: { maxRetained = 1; }; };").start(), topic("full")
+    n, t = w.node(config="tenants: { default: { maxRetained = 1; }; };").start().wait_ready(), topic("full")
     watch, first = connected(n), connected(n)
     watch.subscribe((t + "/#", 1))
     again(lambda: first.publish(t + "/first", "x", 1, retain=True))

@@ -2,7 +2,7 @@
 import json
 
 from basic_cases import topic
-from cluster_cases import STORES, acked, again, connected, logged, subscribed
+from cluster_cases import RECOVERY_TIMEOUT, STORES, acked, again, connected, logged, subscribed
 from drain_cases import asked, even_voters, operated
 from mqtt import PUBACK, gather
 
@@ -61,9 +61,11 @@ def test_node_without_the_subscription_index_asks_peers(w):
     (*_, full), (bare,) = ruled(nodes, 3, 0)
     t = topic("lookup")
     note = t + "/note"
-    clean, stored = subscribed(bare, note + "/+", 2), subscribed(full, note + "/#", 2, "s", clean=False, p=[(0x11, 300)])
-    here = subscribed(bare, t + "/here", 1, "h", clean=False, p=[(0x11, 300)])
-    members = [subscribed(n, "$share/g/%s/job" % t, 1) for n in (bare, full)]
+    # replicas may still be moving
+    clean = again(lambda: subscribed(bare, note + "/+", 2), within=RECOVERY_TIMEOUT)
+    stored = again(lambda: subscribed(full, note + "/#", 2, "s", clean=False, p=[(0x11, 300)]), within=RECOVERY_TIMEOUT)
+    here = again(lambda: subscribed(bare, t + "/here", 1, "h", clean=False, p=[(0x11, 300)]), within=RECOVERY_TIMEOUT)
+    members = [again(lambda: subscribed(n, "$share/g/%s/job" % t, 1), within=RECOVERY_TIMEOUT) for n in (bare, full)]
     p, far = connected(bare), connected(full)
     for qos in (0, 1, 2):
         taken(p, note + "/x", "here %d" % qos, qos)
@@ -98,7 +100,7 @@ def test_node_without_the_subscription_index_asks_peers(w):
     for learners in (-1, 0):
         ruled(nodes, 3, learners)
         for c in (p, far):
-            acked(c, note + "/y", "again")
+            again(lambda: acked(c, note + "/y", "again"), within=RECOVERY_TIMEOUT)
             assert clean.message() == (note + "/y", "again")
 
 
@@ -106,14 +108,15 @@ def test_node_without_the_subscription_index_survives_a_leader_failure(w):
     nodes = operated(w, 4)
     _, (bare,) = ruled(nodes, 3, 0)
     t = topic("orphan")
-    stored, p = subscribed(bare, t, 1, "stored", clean=False, p=[(0x11, 300)]), connected(bare)
+    stored = again(lambda: subscribed(bare, t, 1, "stored", clean=False, p=[(0x11, 300)]), within=RECOVERY_TIMEOUT)
+    p = connected(bare)
     taken(p, t, "before", 1)
     assert stored.message() == (t, "before")
     for store in STORES:
         again(lambda: three_voters(table(bare, store)))
     leader = again(lambda: table(nodes[0])["leader"])
     next(n for n in nodes if json.loads(asked(n, "GET", "/cluster")[1])["local"] == leader).kill()
-    acked(p, t, "after")
+    again(lambda: acked(p, t, "after"), within=RECOVERY_TIMEOUT)
     assert stored.message() == (t, "after")
 
 

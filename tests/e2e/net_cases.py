@@ -13,7 +13,7 @@ import time
 import urllib.request
 
 from basic_cases import topic
-from cluster_cases import acked, again
+from cluster_cases import RECOVERY_TIMEOUT, acked, again
 from mqtt import Client
 from ports import cluster_base
 
@@ -103,13 +103,11 @@ class Nodes:
         self.until("%d members" % want, within, lambda: all(self.live(i) == want for i in nodes))
 
     def client(self, i, cid="", **kw):
+        """Connects a client of MQTT 5 to node i. Tries once."""
         host, port = self.mqtt[i].split(":")
-
-        def once():
-            c = Client(int(port), 5, host=host)
-            c.connect(cid, **kw)
-            return c
-        return again(once)
+        c = Client(int(port), 5, host=host)
+        c.connect(cid, **kw)
+        return c
 
     def namespace(self, i, *argv):
         names = subprocess.run(["ip", "netns", "list"], capture_output=True, text=True, check=True).stdout.split()
@@ -179,11 +177,11 @@ def test_isolated_node_rejoins(w):
         n.run("whole")
         t = topic("cut")
         s, p = n.client(2), n.client(1)
-        again(lambda: expect(s.subscribe((t, 1)) == [1]))
+        assert s.subscribe((t, 1)) == [1]
         acked(p, t, "before")
         assert s.message() == (t, "before")
         there = n.client(3)  # stays connected to the isolated node; with QoS 1 only for half a minute
-        again(lambda: expect(there.subscribe((t + "/far", 0)) == [0]))
+        assert there.subscribe((t + "/far", 0)) == [0]
         acked(p, t + "/far", "before")
         assert there.message() == (t + "/far", "before")
         n.run("cut", "3")
@@ -191,16 +189,16 @@ def test_isolated_node_rejoins(w):
         n.until("n3 says that it is cut off", 20, lambda: readiness(n, 3)[0] == 503)
         assert re.search("isolated|no leader", readiness(n, 3)[1]), readiness(n, 3)
         for k in range(20):
-            acked(p, t, "during %d" % k)
+            again(lambda: acked(p, t, "during %d" % k), within=RECOVERY_TIMEOUT)
             assert s.message() == (t, "during %d" % k)
         n.until("the isolated node notices too", 12, lambda: n.count_of(3, "is dead") >= 2)
         n.run("heal", "3")
         n.until_live(3, (1, 2, 3), 25)
-        late = n.client(3)
+        late = again(lambda: n.client(3), within=RECOVERY_TIMEOUT)
         again(lambda: expect(late.subscribe((t, 1)) == [1]))
-        acked(p, t, "after")
+        again(lambda: acked(p, t, "after"), within=RECOVERY_TIMEOUT)
         assert late.message() == (t, "after")
-        acked(p, t + "/far", "after")  # its subscriptions are still known
+        again(lambda: acked(p, t + "/far", "after"), within=RECOVERY_TIMEOUT)  # its subscriptions are still known
         assert there.message() == (t + "/far", "after")
         for i in (1, 2):  # no other node was declared dead
             assert n.count_of(i, "is dead") == 1, n.log(i)
@@ -211,7 +209,7 @@ def test_partitioned_bootstrap_creates_one_cluster(w):
         for one, other in ((a, b), (b, a)):
             one.until_live(2, (1, 2), 60)
             assert one.mqtt[1].rsplit(".", 1)[0] != other.mqtt[1].rsplit(".", 1)[0]
-            other.client(1).disconnect()
+            again(lambda: other.client(1), within=RECOVERY_TIMEOUT).disconnect()
 
 
 def test_node_with_blocked_udp_stays_a_member(w):
@@ -409,13 +407,14 @@ def test_full_disk_is_reported_to_other_nodes(w):
                 except OSError:
                     pass
             # the log has a spare segment: only writes beyond it fail
-            c = n.client(1)
+            c = again(lambda: n.client(1), within=RECOVERY_TIMEOUT)
             t = topic("full")
-            keeps = n.client(1, "keeps-full", clean=False)  # publishes reach every log
+            # with a persistent session, publishes reach every log
+            keeps = again(lambda: n.client(1, "keeps-full", clean=False), within=RECOVERY_TIMEOUT)
             again(lambda: expect(keeps.subscribe((t, 1)) == [1]))
 
             def told():
-                acked(c, t, "x" * 60000)
+                again(lambda: acked(c, t, "x" * 60000), within=RECOVERY_TIMEOUT)
                 return members_of(n, 1)[0][three]["storageFailed"]
             n.until("n1 knows that the disk is full", 60, told)
             n.until("n3 is not ready", 10, lambda: readiness(n, 3)[0] == 503)
@@ -448,13 +447,14 @@ def test_two_nodes_without_a_link_serve_their_clients(w):
         _, three = members_of(n, 3)
         n.until("n3 leads all ranges", 20, lambda: {r.get("leader") for r in asked(n, 3, "/store/ranges")} == {three})
         t = topic("apart")
-        s, p = n.client(1, "far", clean=False, p=[(0x11, 600)]), n.client(2)
+        s = again(lambda: n.client(1, "far", clean=False, p=[(0x11, 600)]), within=RECOVERY_TIMEOUT)
+        p = again(lambda: n.client(2), within=RECOVERY_TIMEOUT)
 
         def subscribe():
             assert s.subscribe((t, 1)) == [1]
         again(subscribe)
         for k in range(20):
-            acked(p, t, "during %d" % k)
+            again(lambda: acked(p, t, "during %d" % k), within=RECOVERY_TIMEOUT)
             assert s.message() == (t, "during %d" % k)
         n.until("all know the leaders", 10, lambda: "no leader" not in "".join(readiness(n, i)[1] for i in (1, 2, 3)))
         n.run("join", "1", "2")

@@ -8,7 +8,7 @@ import struct
 import threading
 
 from basic_cases import topic
-from cluster_cases import connected, subscribed, three_voters
+from cluster_cases import RECOVERY_TIMEOUT, again, connected, subscribed, three_voters
 from mqtt import DISCONNECT, PINGREQ, PUBLISH, SUBACK, SUBSCRIBE, UNSUBSCRIBE, Client, props, text, varint
 
 KEPT = dict(clean=False, p=[(0x11, 600)])
@@ -143,7 +143,7 @@ def test_publish_on_any_node_after_suback_is_delivered(w):
             threading.Timer(1, paused.process.send_signal, (signal.SIGCONT,)).start()
         at = [n for n in nodes if n is not paused]
         t, qos, kept = topic("now"), i % 2, i % 4 > 1
-        s = connected(at[i % len(at)], name("s"), **(KEPT if kept else {}))
+        s = again(lambda: connected(at[i % len(at)], name("s"), **(KEPT if kept else {})), within=RECOVERY_TIMEOUT)
         assert s.subscribe((t, qos)) == [qos]
         publishers[nodes.index(paused or at[(i + 1 + i % 2) % len(at)])].publish(t, "x", qos, wait=False)
         assert s.message() == (t, "x"), (i, qos, kept)

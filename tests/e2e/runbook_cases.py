@@ -95,7 +95,7 @@ def test_runbook_commands_work(w):
             assert book.pop(title), title
         assert len(book.pop("Web console")) == 2  # covered by tests/setup and tests/console
         book.pop("A message does not arrive")  # trace runs until it is stopped: covered by observability_cases.py
-        s.send(place[2], "at first")
+        s.send(place[2], "at first", within=0)
         play("Check the cluster")
         play("The load is high, or messages come late")
         play("The configuration changes")

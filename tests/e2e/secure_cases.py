@@ -13,7 +13,7 @@ import time
 from basic_cases import topic
 from mqtt import CONNACK, Client
 from net_cases import said_at
-from cluster_cases import acked, connected, reaches, subscribed
+from cluster_cases import RECOVERY_TIMEOUT, acked, again, connected, reaches, subscribed
 from listener_cases import authority, issued, tls
 from ports import free_port
 from process_cases import BARE, TCP, refused
@@ -83,6 +83,8 @@ def secure_cluster(w, count, env):
     key = os.urandom(32).hex() + "\n"
     for i in range(count):
         nodes.append(secure_node(w, env, [seed] if i else [], ca, key, port=None if i else seed).start())
+    for n in nodes:
+        n.wait_ready()
     return nodes, ca, key
 
 
@@ -360,7 +362,7 @@ def test_revoked_client_certificates_are_refused(w):
     goes.closed()
     for port in ports:
         assert said(port, ann, "ann/x")
-    acked(stays, "bob/y", "x")  # mosquitto_sub may not have subscribed yet
+    again(lambda: acked(stays, "bob/y", "x"), within=RECOVERY_TIMEOUT)  # mosquitto_sub may not have subscribed yet
     assert sub.wait(60) == 0
     revocations(n, ca, [ann], days=0)
     assert "revocation list expired on 2020-01-02" in n.reload()

@@ -3,7 +3,7 @@ import random
 
 from api_cases import ADMIN, ask, view, with_api
 from basic_cases import topic
-from cluster_cases import PATIENCE, STORES, acked, again, connected, subscribed
+from cluster_cases import PATIENCE, RECOVERY_TIMEOUT, STORES, acked, again, connected, subscribed
 
 
 def split(port, store, keys):
@@ -39,7 +39,7 @@ def test_stores_with_many_ranges(w):
                                     [head + retained[i].encode() for i in (1, 64, 130)])):
         split(ports[0], store, keys)
     for name in names:
-        acked(p, t + "/" + name, "after")
+        again(lambda: acked(p, t + "/" + name, "after"), within=RECOVERY_TIMEOUT)
     all_ = connected(n)
     assert all_.subscribe((t + "/r/#", 1)) == [1]
     assert [all_.message(PATIENCE) for _ in retained] == [(x, str(i)) for i, x in enumerate(retained)]

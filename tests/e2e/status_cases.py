@@ -7,7 +7,7 @@ import signal
 import subprocess
 
 from api_cases import cluster_with_api, members_full, same, with_api
-from cluster_cases import STORES, again, connected, logged, three_voters
+from cluster_cases import RECOVERY_TIMEOUT, STORES, again, connected, logged, three_voters
 from ctl_cases import ctl
 from mqtt import PUBLISH, Client
 from overload_cases import narrow
@@ -188,7 +188,8 @@ def test_status_reports_merged_clusters(w):
     lone.start()
     for n, said in ((first, b"first"), (lone, b"lone")):
         again(lambda n=n: same(logged(n, "this node created store"), len(STORES)))
-        assert connected(n).publish("founded/by", said, 1, retain=True) in (0, 0x10)
+        c = again(lambda: connected(n), within=RECOVERY_TIMEOUT)
+        assert c.publish("founded/by", said, 1, retain=True) in (0, 0x10)
     assert lone.terminate(60) == 0
     lone.edit('env = ', 'seedEndpoints = "127.0.0.1:%d"; env = ' % seed)
     lone.start()
@@ -201,7 +202,7 @@ def test_status_reports_merged_clusters(w):
     lone.edit('seedEndpoints = "127.0.0.1:%d"; ' % seed, '')
     for n, said in ((first, b"first"), (lone, b"lone")):  # partitioned again, each has its own data
         n.start()
-        c = connected(n)
+        c = again(lambda: connected(n), within=RECOVERY_TIMEOUT)
         c.subscribe(("founded/by", 1))
         got = c.expect(PUBLISH)
         assert got.payload == said, got

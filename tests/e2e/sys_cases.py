@@ -97,12 +97,12 @@ def test_store_sizes_are_reported_by_one_node(w):
     nodes = w.cluster(3, prepare=prepare)
     for i in range(5):
         c = connected(nodes[i % 3], "held%d" % i, clean=False, p=[(0x11, 600)])
-        again(lambda c=c, i=i: same(c.subscribe(("held/%d" % (i % 2), 1), ("held/all", 1)), [1, 1]))
+        same(c.subscribe(("held/%d" % (i % 2), 1), ("held/all", 1)), [1, 1])
         c.disconnect()
     p = connected(nodes[1])
     acked(p, "held/0", "x" * 1000)
     for i in range(4):
-        again(lambda i=i: same(p.publish("kept/%d" % i, "x" * 1000, 1, retain=True) in (0, 0x10), True))
+        assert p.publish("kept/%d" % i, "x" * 1000, 1, retain=True) in (0, 0x10)
 
     def told(name):
         return [int(v) for port in api for v in re.findall(r'^%s\{tenantId="default"} (\d+)$' % name, ask(port, "GET", "/metrics", READ)[1], re.M)]
@@ -119,6 +119,7 @@ def test_metrics_of_messages_in_flight(w):
     """Seven messages are allowed in flight, one is, and each is acknowledged. A repeated publish is counted for each
     receiver."""
     n, metric = metrics_node(w, "")
+    n.wait_ready()
     t, live, kept = topic("way"), connected(n, p=[(0x21, 7)]), connected(n, "kept", clean=False, p=[(0x11, 600), (0x21, 7)])
     live.subscribe((t, 2))
     kept.subscribe((t, 2))

@@ -7,7 +7,7 @@ import time
 from api_cases import view, with_api
 from basic_cases import topic
 from case_runner import measures_time
-from cluster_cases import acked, again, connected, reaches, subscribed, three_voters
+from cluster_cases import RECOVERY_TIMEOUT, acked, again, connected, reaches, subscribed, three_voters
 from failover_cases import KEPT, name
 from mqtt import CONNACK, DISCONNECT, PINGREQ, PINGRESP, PUBACK, Client, Closed, gather
 from net_cases import Nodes
@@ -34,10 +34,10 @@ def test_resumed_node_closes_no_newer_connection(w):
     kinds = [dict(), dict(clean=False, p=KEPT["p"]), dict(will=True), dict(will=True, clean=False, p=KEPT["p"])]
     clients = [(name("c%d" % i), dict(kinds[i % 4], keepalive=0)) for i in range(32)]
 
-    def connect(node, life):
+    def connect(node, life, within=0):
         def one(cid, kw):
             kw = dict(kw, will=(t + "/" + life, cid, 1, False) if "will" in kw else None)
-            return connected(node(cid), cid, **kw)
+            return again(lambda: connected(node(cid), cid, **kw), within=within)
         return [one(*c) for c in clients]
     old = connect(lambda cid: nodes[0], "old")
     nodes[0].process.send_signal(signal.SIGSTOP)
@@ -47,14 +47,14 @@ def test_resumed_node_closes_no_newer_connection(w):
             c = Client(nodes[0].port, 5)
             c.connect(cid, ok=False, clean=kw.get("clean", True), p=kw.get("p", ()))
             c.drop()
-        new = connect(lambda cid: nodes[1 + len(cid) % 2], "new")
+        new = connect(lambda cid: nodes[1 + len(cid) % 2], "new", within=RECOVERY_TIMEOUT)
         time.sleep(max(0.0, AWAY - (time.monotonic() - began)))
     finally:
         nodes[0].process.send_signal(signal.SIGCONT)
     again(lambda: [c.closed(1) for c in old])
     closed = [cid for (cid, _), c in zip(clients, new) if not answers(c)]
     assert not closed, "%d of %d newest connections were closed" % (len(closed), len(new))
-    acked(connected(nodes[2]), t + "/end", "end")
+    again(lambda: acked(connected(nodes[2]), t + "/end", "end"), within=RECOVERY_TIMEOUT)
     wills = [cid for at, cid in iter(watch.message, (t + "/end", "end")) if at == t + "/new"]
     assert not wills, "%d wills of living connections" % len(wills)
 
@@ -87,7 +87,7 @@ def test_will_comes_before_messages_of_the_next_connection(w):
                 assert seen == ["offline", "online %d" % life], (life, d, seen)
             s.inbox.clear()
         for i, (d, _) in enumerate(devices[::8]):
-            late = subscribed(nodes[1 + i % 2], d, 1)
+            late = again(lambda: subscribed(nodes[1 + i % 2], d, 1), within=RECOVERY_TIMEOUT)
             assert late.message() == (d, "online %d" % life)
             late.disconnect()
         for c in former:
@@ -132,7 +132,7 @@ def test_late_will_does_not_replace_newer_retained_messages(w):
     for d, c in zip(names, back):
         again(lambda d=d, c=c: online(d, c))
     time.sleep(5)  # the wills are published again every two seconds
-    reader = connected(nodes[1])
+    reader = again(lambda: connected(nodes[1]), within=RECOVERY_TIMEOUT)
     reader.subscribe((t + "/+", 1))
     got = dict(reader.message() for _ in range(len(names) + 1))
     assert [got[d] for d in names] == ["online"] * len(names), got
@@ -161,13 +161,14 @@ def test_no_will_after_disconnect_and_immediate_reconnect(w):
 
 
 def moved(old, new, t, others, last=lambda i: "new"):
-    """Each client has published "old" on its node, which does not answer, and now publishes on another one."""
+    """Each client has published "old" on its node, which does not answer, and now publishes on another one.
+    Retries the new connections, because the cluster is failing over."""
     for i, c in enumerate(old):
         c.publish("%s/%d" % (t, i), "old", 1, retain=True, wait=False)
         if i % 2:
             c.drop()  # the other clients do not even close their connection
     for i in range(len(old)):
-        c = new(others[i // 2 % 2], "%s-%d" % (t, i))
+        c = again(lambda: new(others[i // 2 % 2], "%s-%d" % (t, i)), within=RECOVERY_TIMEOUT)
         assert c.publish("%s/%d" % (t, i), last(i), 1, retain=True) in (0, 0x10)
         if i % 4 > 1:
             c.disconnect()
@@ -211,9 +212,10 @@ def test_resumed_node_replaces_no_newer_retained_message(w):
         nodes[0].process.send_signal(signal.SIGCONT)
     assert waits.expect(PUBACK).reason == 0x10
     again(lambda: [c.closed(1) for c in old[::2]])
-    got = {int(topic.split("/")[-1]): value for topic, value in kept(connected(nodes[1]), t).items()}
+    reader = again(lambda: connected(nodes[1]), within=RECOVERY_TIMEOUT)
+    got = {int(topic.split("/")[-1]): value for topic, value in kept(reader, t).items()}
     assert got == {i: last(i) for i in range(count) if last(i)}, got
-    assert subscribed(nodes[2], t + "-waits/#", 1).message()[1] == "waited"
+    assert again(lambda: subscribed(nodes[2], t + "-waits/#", 1), within=RECOVERY_TIMEOUT).message()[1] == "waited"
 
 
 def test_isolated_node_replaces_no_newer_retained_message(w):
@@ -229,7 +231,8 @@ def test_isolated_node_replaces_no_newer_retained_message(w):
             n.run("join", "1", other)
         for c in old[::2]:
             answered(c)
-        assert kept(n.client(2), t) == {"%s/%d" % (t, i): "new" for i in range(count)}
+        reader = again(lambda: n.client(2), within=RECOVERY_TIMEOUT)
+        assert kept(reader, t) == {"%s/%d" % (t, i): "new" for i in range(count)}
 
 
 @measures_time
