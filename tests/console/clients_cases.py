@@ -4,8 +4,8 @@ import contextlib
 from mqtt import CONNACK, Client, Closed
 from world import NO_LEADER
 
-HACK = "<img src=x onerror='window.hacked=1'>"
-ODD = [HACK, "\"'&amp;</td><script>window.hacked=1</script>", "\u202eevil\u2069 name", " blanks ", "a%2Fb/c?d#e", "q\tw\u200be", "x" * 65000]
+HTML_INJECTION = "<img src=x onerror='window.hacked=1'>"
+ODD = [HTML_INJECTION, "\"'&amp;</td><script>window.hacked=1</script>", "\u202eevil\u2069 name", " blanks ", "a%2Fb/c?d#e", "q\tw\u200be", "x" * 65000]
 
 
 def client(w, cid, node=1, **kw):
@@ -27,7 +27,7 @@ def confirm(w, action):
     w.until(lambda: not w.all("dialog"), "the dialog stays")
 
 
-def ends(c):
+def wait_closed(c):
     """Waits until the broker closes the connection."""
     with contextlib.suppress(Closed):
         c.closed()
@@ -49,16 +49,16 @@ def test_client_is_found_and_disconnected(w):
     w.type("input[type=search]", "und-4")
     w.until(lambda: rows(w) == ["found-4"])
     w.click("td a", "found-4")
-    w.see("127.0.0.1:")
+    w.wait_text("127.0.0.1:")
     live[4].subscribe(("found/+/state", 1))
     live[0].publish("found/4/state", "x", 1)
-    w.see("1 in all")
-    w.see("found/+/state")
+    w.wait_text("1 in all")
+    w.wait_text("found/+/state")
     w.click(".title button", "Disconnect")
     confirm(w, "Disconnect")
-    ends(live[4])
-    w.see("This client is not connected")
-    w.see("an operator ended it")
+    wait_closed(live[4])
+    w.wait_text("This client is not connected")
+    w.wait_text("an operator ended it")
     w.click(".title a", "Clients")
     w.until(lambda: w.js("return document.querySelector('input[type=search]')?.value") == "und-4", "the search is lost")
 
@@ -80,63 +80,63 @@ def test_stored_session_is_shown_and_deleted(w):
     for i in range(3):
         c.publish("queue/%d" % i, "x", 1)
     w.sign_in("ann", route="#/clients/queue")
-    w.see("3 of 1,000")
-    w.see("Oldest")
-    w.see("away")
-    w.see("Expires")
+    w.wait_text("3 of 1,000")
+    w.wait_text("Oldest")
+    w.wait_text("away")
+    w.wait_text("Expires")
     w.type(".line input", "queue/7")
     w.click(".line button", "Check")
-    w.see("its session stores the message until it returns")
-    w.see("is led by")
+    w.wait_text("its session stores the message until it returns")
+    w.wait_text("is led by")
     w.picture("client-away")
     w.click(".title button", "Delete the session…")
     confirm(w, "Delete")
-    w.see("This client is not connected and has no stored session")
+    w.wait_text("This client is not connected and has no stored session")
     assert w.cluster.api("GET", "/session/inbox", {"tenant_id": "default", "client_id": "queue"})[0] == 404
 
 
 def test_operator_subscribes_for_a_client(w):
     c = client(w, "subscriber", 3)
     w.sign_in("oda", route="#/clients/subscriber")
-    w.see("has no subscriptions")
+    w.wait_text("has no subscriptions")
     w.click("button", "Subscribe…")
     w.type("dialog input[name=filter]", "wrong/#/filter")
     w.expected = ["400"]
     w.click("dialog .actions button", "Subscribe")
-    w.see("TOPIC_FILTER_INVALID", "dialog .error")
+    w.wait_text("TOPIC_FILTER_INVALID", "dialog .error")
     w.type("dialog input[name=filter]", "given/#")
     confirm(w, "Subscribe")
-    w.see("given/#")
+    w.wait_text("given/#")
     client(w, "giver").publish("given/x", "hello", 1)
     assert c.message() == ("given/x", "hello")
     w.click("td button", "Remove")
     confirm(w, "Remove")
-    w.see("has no subscriptions")
+    w.wait_text("has no subscriptions")
 
 
 def test_banned_client_cannot_connect(w):
     def is_refused():
-        """By node 3, which may apply a change of the bans after the page has shown it."""
+        """Connects to node 3, which may apply a change of the bans after the page has shown it."""
         again = Client(int(w.cluster.value(3, "mqtt").split(":")[1]), 5)
         again.connect("nuisance", ok=False)
         reason = again.expect(CONNACK).reason
         if reason:
-            ends(again)
+            wait_closed(again)
         again.drop()
         return reason != 0
     c = client(w, "nuisance", 2)
     w.sign_in("oda", route="#/clients/nuisance")
     w.click(".title button", "Ban…")
-    w.see("client identifier nuisance", "dialog")
+    w.wait_text("client identifier nuisance", "dialog")
     w.type("dialog input[name=why]", "floods <b>topics</b>")
     w.picture("ban")
     confirm(w, "Ban")
-    ends(c)
-    w.see("banned")
+    wait_closed(c)
+    w.wait_text("banned")
     w.until(is_refused, "the ban does not reach node 3")
-    w.see("or the client is banned")
+    w.wait_text("or the client is banned")
     w.open("#/users/bans")
-    w.see("floods <b>topics</b>")
+    w.wait_text("floods <b>topics</b>")
     w.open("#/clients/nuisance")
     w.click(".title button", "End the ban")
     confirm(w, "End the ban")
@@ -147,29 +147,29 @@ def test_banned_client_cannot_connect(w):
 def test_client_names_are_escaped(w):
     live = [client(w, name, 1 + i % 3) for i, name in enumerate(ODD)]
     w.sign_in("ann", route="#/clients")
-    for name, want in zip(ODD, [HACK, "</td><script>", "202Eevil2069 name", "blanks", "a%2Fb/c?d#e", "q0009w200Be", "(65,000 characters)"]):
+    for name, want in zip(ODD, [HTML_INJECTION, "</td><script>", "202Eevil2069 name", "blanks", "a%2Fb/c?d#e", "q0009w200Be", "(65,000 characters)"]):
         w.open("#/clients")
-        w.see("connected")
+        w.wait_text("connected")
         w.type("input[type=search]", name.strip()[:12].split("\t")[0].strip("\u202e"))
-        w.see(want)
+        w.wait_text(want)
         w.open("#/clients/" + w.js("return encodeURIComponent(arguments[0])", name))
-        w.see("127.0.0.1:")
-        w.see(want, ".title")
+        w.wait_text("127.0.0.1:")
+        w.wait_text(want, ".title")
         if name in (ODD[2], ODD[-1]):
             w.picture("client-odd-%d" % len(name))
         w.click(".title button", "Disconnect")
         confirm(w, "Disconnect")
-        w.see("This client is not connected")
+        w.wait_text("This client is not connected")
     for c in live:
-        ends(c)
+        wait_closed(c)
     assert w.js("return window.hacked") is None
 
 
 def test_read_role_has_no_client_actions(w):
     stored(w, "quiet", "quiet/#")
     w.sign_in("rita", route="#/clients/quiet")
-    w.see("quiet/#")
-    w.see("Recent errors")
+    w.wait_text("quiet/#")
+    w.wait_text("Recent errors")
     assert w.js("return [...document.querySelectorAll('main button')].filter((b) => b.offsetParent).map((b) => b.innerText)") == ["Check"]
     w.expected = ["403"]
     refused = w.driver.execute_async_script("""
@@ -188,13 +188,13 @@ def test_client_page_during_node_failures(w):
     w.cluster.run("kill", "3")
     w.until(lambda: len(rows(w)) == 2, "the clients of the killed node stay")
     w.cluster.run("start", "3")
-    w.cluster.whole()
+    w.cluster.wait_healthy()
     w.expected = ["ERR_CONNECTION", "ERR_EMPTY", "401", "ERR_INCOMPLETE", "ERR_NETWORK", NO_LEADER]
     w.cluster.run("kill", "1")
-    w.see("does not answer", ".banner")
+    w.wait_text("does not answer", ".banner")
     w.picture("node-killed")
     w.cluster.run("start", "1")
-    w.cluster.whole()
+    w.cluster.wait_healthy()
     w.wait("form.sign-in")  # sessions of operators are kept in the memory of their node
     w.sign_in("ann", route="#/clients")
     w.type("input[type=search]", "survivor")

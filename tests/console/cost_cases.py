@@ -9,7 +9,7 @@ SHARE_MAX = 0.005  # of a core
 MEASURED = 15  # s
 
 
-def busy(w):
+def cpu_seconds(w):
     """Seconds of processor time of each node until now."""
     seconds = []
     for i in range(1, w.cluster.count + 1):
@@ -19,22 +19,22 @@ def busy(w):
     return seconds
 
 
-def share(w):
+def cpu_share(w):
     """The share of a core for each node."""
-    before, began = busy(w), time.monotonic()
+    before, began = cpu_seconds(w), time.monotonic()
     time.sleep(MEASURED)
     took = time.monotonic() - began
-    return [(b - a) / took for a, b in zip(before, busy(w))]
+    return [(b - a) / took for a, b in zip(before, cpu_seconds(w))]
 
 
 def cost(w, route):
     """The largest share of a core that this page adds to a node."""
     w.driver.get("about:blank")
-    without = share(w)
+    without = cpu_share(w)
     w.driver.get(w.url() + route)
     w.wait("main td")
     time.sleep(3)  # the first answer has the history of an hour
-    more = [b - a for a, b in zip(without, share(w))]
+    more = [b - a for a, b in zip(without, cpu_share(w))]
     print("  %s: %s of a core more" % (route, ", ".join("%.2f %%" % (100 * m) for m in more)))
     return max(more)
 

@@ -6,9 +6,9 @@ from world import Keys
 
 def test_sign_in_and_sign_out(w):
     w.sign_in("ann")
-    w.see("Overview", "main h1")
+    w.wait_text("Overview", "main h1")
     w.driver.refresh()
-    w.see("Overview", "main h1")  # the session stays
+    w.wait_text("Overview", "main h1")  # the session stays
     w.expected = ["401"]  # for a refresh between the end of the session and the reload
     w.js("window.isOld = true")
     w.click("header button", "Sign out")
@@ -33,9 +33,9 @@ def test_wrong_password_is_refused(w):
     w.type("input[name=user]", "ann")
     w.type("input[name=password]", "wrong")
     w.click("form.sign-in button.primary")
-    w.see("no operator has this name and password", ".sign-in")
+    w.wait_text("no operator has this name and password", ".sign-in")
     w.type("input[name=password]", "ann-secret" + Keys.ENTER)
-    w.see("Overview", "main h1")
+    w.wait_text("Overview", "main h1")
 
 
 def test_keyboard_navigation(w):
@@ -54,7 +54,7 @@ def test_keyboard_navigation(w):
             break
         press(Keys.TAB)
     press(Keys.ENTER)
-    w.see("Cluster", "main h1")
+    w.wait_text("Cluster", "main h1")
     w.until(lambda: w.all("td button"), "no buttons")
     for _ in range(30):
         if focus() == "Drain…":
@@ -73,7 +73,7 @@ def test_hidden_page_sends_no_requests(w):
     w.sign_in(route="#/cluster")
     w.until(lambda: w.all("td .replica"), "no ranges")
 
-    def asked(since):
+    def requested_urls(since):
         return w.js("return performance.getEntriesByType('resource').filter((r) => r.startTime > arguments[0]).map((r) => r.name)", since)
 
     def hide(is_hidden):
@@ -81,9 +81,9 @@ def test_hidden_page_sends_no_requests(w):
                     "document.dispatchEvent(new Event('visibilitychange')); return performance.now()", is_hidden)
     hidden_at = hide(True)
     time.sleep(5)
-    assert asked(hidden_at) == []
+    assert requested_urls(hidden_at) == []
     hide(False)
-    w.until(lambda: asked(hidden_at), "the page does not continue")
+    w.until(lambda: requested_urls(hidden_at), "the page does not continue")
 
 
 def test_nodes_are_named_by_address(w):

@@ -15,15 +15,15 @@ def load(w, seconds, clients=24, rate=120):
 
 def test_overview_shows_clients_and_messages(w):
     w.sign_in()
-    w.see("3 of 3")
-    w.see("Balancer", "td.name.wide")  # the leader depends on earlier cases
+    w.wait_text("3 of 3")
+    w.wait_text("Balancer", "td.name.wide")  # the leader depends on earlier cases
     bench = load(w, 600)
     try:
         w.until(lambda: float(w.text(".tile:nth-child(4) strong").replace(",", "")) > 50, "no rate")
         w.until(lambda: w.text(".tile:nth-child(3) strong") == "24", "not 24 clients")
         w.until(lambda: " ms" in w.text(".plot:nth-child(3) .legend"), "no latency")
         w.until(lambda: len(w.all(".plot:nth-child(1) .line")) == 2 and len(w.all(".plot:nth-child(2) .line")) == 3, "no lines")
-        w.see("bench-p", ".busy")
+        w.wait_text("bench-p", ".busy")
         w.picture("overview")
     finally:
         bench.terminate()
@@ -37,16 +37,16 @@ def test_overview_during_a_node_failure(w):
     w.cluster.run("kill", "3")
     w.until(lambda: len(w.all("td .replica.down")) == 4, "no node is shown as down")
     w.until(lambda: len(w.all("td .replica.leader")) == 4, "no new leaders")
-    w.see("dead")
+    w.wait_text("dead")
     w.picture("cluster")
     w.open("#/overview")
-    w.see("Start it again, or, if it is permanently lost")
-    w.see("2 of 3")
+    w.wait_text("Start it again, or, if it is permanently lost")
+    w.wait_text("2 of 3")
     w.picture("overview-alarm")
     w.cluster.run("start", "3")
-    w.cluster.whole()
-    w.see("3 of 3")
-    w.see("all is well")
+    w.cluster.wait_healthy()
+    w.wait_text("3 of 3")
+    w.wait_text("all is well")
 
 
 def test_overview_without_a_quorum(w):
@@ -55,14 +55,14 @@ def test_overview_without_a_quorum(w):
     w.until(lambda: len(w.all("td .replica.leader")) == 4, "no leaders")
     w.cluster.run("kill", "2")
     w.cluster.run("kill", "3")
-    w.see("no quorum: 1 of 3 voters are alive")
-    w.see("not ready")
+    w.wait_text("no quorum: 1 of 3 voters are alive")
+    w.wait_text("not ready")
     w.picture("cluster-majority-missing")
     w.open("#/clients")
-    w.see("The data cannot be reached at the moment", ".banner")
+    w.wait_text("The data cannot be reached at the moment", ".banner")
     w.cluster.run("start", "2")
     w.cluster.run("start", "3")
-    w.cluster.whole()
+    w.cluster.wait_healthy()
     w.until(lambda: w.text(".banner") == "", "the banner stays")
 
 
@@ -72,13 +72,13 @@ def test_page_survives_the_failure_of_its_node(w):
     w.sign_in(node=2, route="#/cluster")
     w.until(lambda: len(w.all("td .replica.leader")) == 4, "no leaders")
     w.cluster.run("kill", "2")
-    w.see("does not answer", ".banner")
+    w.wait_text("does not answer", ".banner")
     links = [a.get_attribute("href") for a in w.all(".banner a")]
     assert sorted(links) == sorted(w.url(i) + "#/cluster" for i in (1, 3)), links
     assert len(w.all("td .replica")) == 12  # the last refresh may have come between two leaders
     w.cluster.run("start", "2")
-    w.see("You have been signed out", ".sign-in")
-    w.cluster.whole()
+    w.wait_text("You have been signed out", ".sign-in")
+    w.cluster.wait_healthy()
 
 
 def test_node_is_drained_and_undrained(w):
@@ -89,14 +89,14 @@ def test_node_is_drained_and_undrained(w):
     w.click("dialog button", "Cancel")
     assert w.cluster.api("GET", "/drain")[1] == []
     w.click(row + " button", "Drain…")
-    w.see("Its clients are sent to other nodes", "dialog")
+    w.wait_text("Its clients are sent to other nodes", "dialog")
     w.click("dialog button", "Drain")
-    w.see("drained", row)
-    w.see("It can be stopped now.", row)
+    w.wait_text("drained", row)
+    w.wait_text("It can be stopped now.", row)
     w.click(row + " button", "Undrain…")
     w.click("dialog button", "Undrain")
-    w.see("ready", row)
-    w.cluster.whole()
+    w.wait_text("ready", row)
+    w.cluster.wait_healthy()
 
 
 def test_read_role_has_no_cluster_actions(w):
@@ -119,7 +119,7 @@ def test_virtual_address_owner_is_shown(w):
             os.kill(int(f.read()), signal.SIGHUP)
         all_nodes, w.cluster = w.cluster, own
         w.sign_in(route="#/cluster")
-        w.see("Virtual address 127.0.0.9: on node 127.0.0.1")
+        w.wait_text("Virtual address 127.0.0.9: on node 127.0.0.1")
         w.driver.get("about:blank")
         w.cluster = all_nodes
     finally:

@@ -12,7 +12,7 @@ CLIENTS, TOPICS = 20000, 100000
 SECONDS = 10  # for each step on a busy machine; otherwise they take tenths of a second
 
 
-def connected(w):
+def client_count(w):
     return w.cluster.api("GET", "/tenant", {"tenant_id": "default"})[1]["clients"]
 
 
@@ -41,19 +41,19 @@ def test_pages_are_fast_with_many_clients_and_topics(w):
     try:
         special = stored(w, "needle", "needle/#")
         retain(w, TOPICS)
-        w.until(lambda: connected(w) >= CLIENTS, "the clients do not connect", 300)
+        w.until(lambda: client_count(w) >= CLIENTS, "the clients do not connect", 300)
         w.sign_in("rita")
         within("first page of clients", lambda: (w.open("#/clients"), w.until(lambda: len(rows(w)) == 50)))
-        within("next page", lambda: (w.click(".paging button", "Next"), w.see("Page 2")))
+        within("next page", lambda: (w.click(".paging button", "Next"), w.wait_text("Page 2")))
         within("search for one", lambda: (w.type("input[type=search]", "eedl"), w.until(lambda: rows(w) == ["needle"])))
-        within("one client", lambda: (w.click("td a", "needle"), w.see("needle/#")))
-        within("first level of topics", lambda: (w.open("#/topics"), w.see("many")))
-        within("100 branches", lambda: (pick(w, "many/"), w.see("099")))
-        within("1000 branches, first page", lambda: (pick(w, "050/"), w.see("device-099")))
-        within("one message", lambda: (pick(w, "device-042/"), pick(w, "state"), w.see("50042")))
+        within("one client", lambda: (w.click("td a", "needle"), w.wait_text("needle/#")))
+        within("first level of topics", lambda: (w.open("#/topics"), w.wait_text("many")))
+        within("100 branches", lambda: (pick(w, "many/"), w.wait_text("099")))
+        within("1000 branches, first page", lambda: (pick(w, "050/"), w.wait_text("device-099")))
+        within("one message", lambda: (pick(w, "device-042/"), pick(w, "state"), w.wait_text("50042")))
         within("a filter", lambda: (w.type(".halves input[type=search]", "many/+/device-999/#"), w.click(".halves form button", "Find"),
-                                    w.see("many/099/device-999/state")))
-        print("seconds with %d clients and %d retained messages: %s" % (connected(w), TOPICS, took))
+                                    w.wait_text("many/099/device-999/state")))
+        print("seconds with %d clients and %d retained messages: %s" % (client_count(w), TOPICS, took))
         assert max(took.values()) < SECONDS, took
         special.disconnect()
     finally:

@@ -1,7 +1,7 @@
 """The page Topics: retained messages, live messages, publishing.  SPDX-License-Identifier: Apache-2.0"""
 import json
 
-from clients_cases import HACK, client, confirm
+from clients_cases import HTML_INJECTION, client, confirm
 
 
 def item(text):
@@ -33,7 +33,7 @@ def test_retained_messages_are_found_read_and_cleared(w):
     pick(w, "keep/")
     pick(w, "a/")
     pick(w, "state")
-    w.see("Publisher")
+    w.wait_text("Publisher")
     assert payload(w) == '{\n  "id": 12345678901234567890,\n  "list": [],\n  "deep": {\n    "a": [\n      1,\n      2.50\n    ]\n  },' \
         '\n  "text": "{,}"\n}', payload(w)
     assert payload(w, "Text") == state
@@ -45,12 +45,12 @@ def test_retained_messages_are_found_read_and_cleared(w):
     w.until(lambda: payload(w) == "grün")
     w.click(".card .actions button", "Clear…")
     confirm(w, "Clear")
-    w.see("Choose a topic")
+    w.wait_text("Choose a topic")
     assert [m["topic"] for m in w.cluster.api("GET", "/retain", {"tenant_id": "default", "topic_filter": "keep/#"})[1]["messages"]] \
         == ["keep/a/raw", "keep/a/state", "keep/b/c"]
     w.type(".halves input[type=search]", "keep/+/+")
     w.click(".halves form button", "Find")
-    w.see("keep/b/c")
+    w.wait_text("keep/b/c")
     w.until(lambda: len(w.all("[role=treeitem]")) == 3)
 
 
@@ -59,7 +59,7 @@ def test_topic_tree_keyboard_navigation(w):
     c.publish("keys/one/x", "1", 1, retain=True)
     c.publish("keys/two", "2", 1, retain=True)
     w.sign_in("rita", route="#/topics")
-    w.see("keys")
+    w.wait_text("keys")
     focused = lambda: w.js("return document.activeElement.firstChild?.innerText ?? ''").strip()
 
     def press(key, want):
@@ -69,14 +69,14 @@ def test_topic_tree_keyboard_navigation(w):
     while not focused().startswith("keys"):
         w.js("document.activeElement.dispatchEvent(new KeyboardEvent('keydown', {key: 'ArrowDown', bubbles: true}))")
     press("ArrowRight", "keys")
-    w.see("two")
+    w.wait_text("two")
     press("ArrowRight", "one")
     press("ArrowDown", "two")
     press("Enter", "two")
     w.until(lambda: payload(w) == "2")
     press("ArrowLeft", "keys")
     press("ArrowLeft", "keys")
-    w.gone("two", ".tree")
+    w.wait_text_gone("two", ".tree")
 
 
 def test_messages_are_published(w):
@@ -85,23 +85,23 @@ def test_messages_are_published(w):
     w.sign_in("oda", route="#/topics")
     w.click("button", "Publish a message…")
     w.type("dialog input[name=topic]", "out/text")
-    w.type("dialog textarea", HACK)
+    w.type("dialog textarea", HTML_INJECTION)
     w.click("dialog input[name=retain]")
     w.picture("publish")
     confirm(w, "Publish")
-    assert c.message() == ("out/text", HACK)
-    w.see("Publish again…")
-    assert payload(w) == HACK and w.js("return document.querySelector('main img')") is None
+    assert c.message() == ("out/text", HTML_INJECTION)
+    w.wait_text("Publish again…")
+    assert payload(w) == HTML_INJECTION and w.js("return document.querySelector('main img')") is None
     w.click("button", "Publish a message…")
     w.type("dialog input[name=topic]", "out/+")
     w.expected = ["403"]
     w.click("dialog .actions button", "Publish")
-    w.see("UNACCEPTED_TOPIC", "dialog .error")
+    w.wait_text("UNACCEPTED_TOPIC", "dialog .error")
     w.type("dialog input[name=topic]", "out/bytes")
     w.type("dialog textarea", "00 ff 0")
     w.click("dialog input[name=hex]")
     w.click("dialog .actions button", "Publish")
-    w.see("pairs of hexadecimal digits", "dialog .error")
+    w.wait_text("pairs of hexadecimal digits", "dialog .error")
     w.type("dialog textarea", "00 ff 07")
     confirm(w, "Publish")
     p = c.expect(3)
@@ -112,7 +112,7 @@ def test_messages_are_published(w):
 def test_messages_are_shown_live(w):
     senders = [client(w, "live-%d" % i, i) for i in (1, 2, 3)]
     w.sign_in("rita", route="#/topics?live=live/%23")
-    w.see("0 messages")
+    w.wait_text("0 messages")
 
     def begun(c):
         c.publish("live/begin", "x", 0)
@@ -121,38 +121,38 @@ def test_messages_are_shown_live(w):
         w.until(lambda c=c: begun(c))
     senders[0].publish("live/json", json.dumps({"temperature": 21.5}), 1)
     senders[1].publish("live/binary", b"\xff\x00\x01", 1)
-    senders[2].publish("live/" + HACK, HACK * 100, 2)
-    w.see('{"temperature": 21.5}')
-    w.see("ff 00 01")
-    w.see("live/" + HACK)
+    senders[2].publish("live/" + HTML_INJECTION, HTML_INJECTION * 100, 2)
+    w.wait_text('{"temperature": 21.5}')
+    w.wait_text("ff 00 01")
+    w.wait_text("live/" + HTML_INJECTION)
     assert w.js("const s = document.querySelector('.live').parentElement; return s.scrollWidth <= s.clientWidth"), "a long payload is not wrapped"
     w.picture("live")
     w.js("[...document.querySelectorAll('.payload-open')].find((b) => b.innerText.startsWith('<img')).click()")
-    w.until(lambda: payload(w) == HACK * 100)
+    w.until(lambda: payload(w) == HTML_INJECTION * 100)
     for i in range(3000):
         senders[0].publish("live/flood", "message %d" % i, 0)
-    w.see("too many to show")
+    w.wait_text("too many to show")
     assert len(w.all("table.live tbody tr")) <= 200
     w.click(".card button", "Stop")
-    w.see("stopped")
+    w.wait_text("stopped")
     senders[0].publish("live/late", "late", 1)
     w.type(".card form.line input:not([type=search])", "live/#/x")
     w.expected = ["400"]
     w.click(".card button", "Watch")
-    w.see("TOPIC_FILTER_INVALID")
+    w.wait_text("TOPIC_FILTER_INVALID")
     assert "late" not in w.text("table.live")
 
 
 def test_topics_and_payloads_with_any_characters(w):
     c = client(w, "poet")
-    topics = ["odd/%s" % HACK, "odd/\u202etxt.exe", "odd/ ", "odd//", "odd/\U0001f600", "odd/" + "long" * 1000]
+    topics = ["odd/%s" % HTML_INJECTION, "odd/\u202etxt.exe", "odd/ ", "odd//", "odd/\U0001f600", "odd/" + "long" * 1000]
     for t in topics:
         assert c.publish(t, t * 16, 1, retain=True) in (0, 0x10), t
     c.publish("odd/deep", "[" * 60000 + "]" * 60000, 1, retain=True)
     c.publish("odd/big", "z" * 65535, 1, retain=True)
     w.sign_in("oda", route="#/topics")
     pick(w, "odd/")
-    for label, size in ((HACK[:4], 16 * len(topics[0])), ("202Etxt.exe", None), ("deep", 120000), ("big", 65535), ("longlong", 16 * 4004)):
+    for label, size in ((HTML_INJECTION[:4], 16 * len(topics[0])), ("202Etxt.exe", None), ("deep", 120000), ("big", 65535), ("longlong", 16 * 4004)):
         pick(w, label)
         w.until(lambda: size is None or len(payload(w, "Text")) == size, label)
     w.picture("topics-odd")

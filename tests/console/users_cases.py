@@ -1,5 +1,5 @@
 """The page Users: users, roles with their rules, bans.  SPDX-License-Identifier: Apache-2.0"""
-from clients_cases import HACK, confirm
+from clients_cases import HTML_INJECTION, confirm
 
 
 def row(w, name, button):
@@ -30,33 +30,33 @@ def test_admin_manages_users(w):
     w.type("dialog textarea", "readwrite plant/%u/#\ndeny plant/secret")
     w.click("dialog select[name=operator] option", "read: may look")
     confirm(w, "Add")
-    w.see("readwrite plant/%u/#")
+    w.wait_text("readwrite plant/%u/#")
     assert user(w, "newcomer")["rules"] == ["readwrite plant/%u/#", "deny plant/secret"], user(w, "newcomer")
     row(w, "newcomer", "Change")
     w.type("dialog textarea", "read #")
     w.click("dialog input[name=disabled]")
     confirm(w, "Save")
-    w.see("disabled")
+    w.wait_text("disabled")
     u = user(w, "newcomer")
     assert u["rules"] == ["read #"] and u["disabled"] is True and u["operator"] == "read", u
     row(w, "newcomer", "Change")
     w.click("dialog input[name=disabled]")
     confirm(w, "Save")
-    w.gone("disabled")
+    w.wait_text_gone("disabled")
     before = user(w, "newcomer")["password"]
     row(w, "newcomer", "Password")
     w.type("dialog input[name=password]", "newcomer-secret")
     confirm(w, "Set the password")
     w.until(lambda: user(w, "newcomer")["password"] != before)
     w.sign_in("newcomer", route="#/users")  # with the role and the password that were just set
-    w.see("newcomer")
+    w.wait_text("newcomer")
     assert not w.js("return [...document.querySelectorAll('main button')].filter((b) => b.offsetParent).length")
     w.sign_in("ann", route="#/users")
     w.type("input[type=search]", "newc")
     w.until(lambda: len(w.all("tbody tr")) == 1)
     row(w, "newcomer", "Remove")
     confirm(w, "Remove")
-    w.gone("newcomer", "tbody")
+    w.wait_text_gone("newcomer", "tbody")
     assert w.cluster.api("GET", "/user", {"user_id": "newcomer"})[0] == 404
 
 
@@ -66,15 +66,15 @@ def test_roles_are_assigned_to_users(w):
     w.type("dialog input[name=role]", "valve")
     w.type("dialog textarea", "write up/%c/#\nread down/%c/#")
     confirm(w, "Save")
-    w.see("read down/%c/#")
+    w.wait_text("read down/%c/#")
     row(w, "valve", "Change")
     w.type("dialog textarea", "write up/%c/#")
     confirm(w, "Save")
-    w.gone("read down/%c/#")
+    w.wait_text_gone("read down/%c/#")
     w.picture("roles")
     w.open("#/users")
     row(w, "rita", "Change")
-    w.see("valve", "dialog")
+    w.wait_text("valve", "dialog")
     w.type("dialog input[name=roles]", "valve")
     confirm(w, "Save")
     w.until(lambda: user(w, "rita").get("roles") == ["valve"])
@@ -85,34 +85,34 @@ def test_roles_are_assigned_to_users(w):
     w.open("#/users/roles")
     row(w, "valve", "Remove")
     confirm(w, "Remove")
-    w.see("There are no roles")
+    w.wait_text("There are no roles")
 
 
 def test_operators_ban_addresses_and_users(w):
     w.sign_in("oda", route="#/users/bans")
-    w.see("Nobody is banned")
+    w.wait_text("Nobody is banned")
     w.click("button", "Add a ban…")
     w.click("dialog select[name=kind] option", "IP address")
     w.type("dialog input[name=name]", "not an address")
     w.expected = ["400"]
     w.click("dialog .actions button", "Ban")
-    w.see("the name must be an IP address", "dialog .error")
+    w.wait_text("the name must be an IP address", "dialog .error")
     w.type("dialog input[name=name]", "203.0.113.9")
     w.click("dialog select[name=seconds] option", "1 day")
     confirm(w, "Ban")
-    w.see("203.0.113.9")
-    w.see("in 23 h")
+    w.wait_text("203.0.113.9")
+    w.wait_text("in 23 h")
     w.click("button", "Add a ban…")
     w.click("dialog select[name=kind] option", "user")
-    w.type("dialog input[name=name]", HACK)
+    w.type("dialog input[name=name]", HTML_INJECTION)
     w.click("dialog select[name=seconds] option", "until somebody ends it")
     confirm(w, "Ban")
-    w.see(HACK)
+    w.wait_text(HTML_INJECTION)
     w.picture("bans")
-    for name in (HACK, "203"):
+    for name in (HTML_INJECTION, "203"):
         row(w, name, "End")
         confirm(w, "End the ban")
-    w.see("Nobody is banned")
+    w.wait_text("Nobody is banned")
     w.open("#/users")
-    w.see("rita")
+    w.wait_text("rita")
     assert not w.js("return [...document.querySelectorAll('main button')].filter((b) => b.offsetParent).length")

@@ -9,7 +9,7 @@ import subprocess
 import tempfile
 import time
 
-from case_runner import Stage
+from case_runner import Fixture
 
 try:
     from selenium import webdriver
@@ -31,7 +31,7 @@ def chromium():
     return shutil.which("chromium") or shutil.which("chromium-browser")
 
 
-def why_not():
+def skip_reason():
     if not chromium():
         return "chromium is not installed"
     if not shutil.which("chromedriver"):
@@ -68,7 +68,7 @@ class Cluster:
 
     def start(self):
         self.run("up", "-n", str(self.count))
-        self.whole()
+        self.wait_healthy()
         for name, role in OPERATORS.items():
             self.ctl("user", "add", name, stdin=name + "-secret\n")
             self.ctl("user", "operator", name, role)
@@ -79,9 +79,9 @@ class Cluster:
         assert r.returncode == 0, r.stdout + r.stderr
         return r.stdout
 
-    def whole(self):
+    def wait_healthy(self):
         """Waits until each node sees all nodes ready and as voters of all four ranges."""
-        def is_whole(node):
+        def is_healthy(node):
             try:
                 (a, status), (b, ranges) = (self.api("GET", path, node=node) for path in ("/status", "/store/ranges"))
             except OSError:  # the API opens after the MQTT port
@@ -89,7 +89,7 @@ class Cluster:
             return (a == b == 200 and [n.get("ready") for n in status["nodes"]] == [True] * self.count and len(ranges) >= 4
                     and all(r["liveVoters"] == self.count and not r.get("reason") for r in ranges))
         end = time.monotonic() + 2 * SECONDS
-        while not all(is_whole(i + 1) for i in range(self.count)):
+        while not all(is_healthy(i + 1) for i in range(self.count)):
             assert time.monotonic() < end, self.api("GET", "/status")
             time.sleep(0.25)
 
@@ -129,20 +129,20 @@ class World:
     def __init__(self, shared, name):
         self.cluster, self.driver, self.args, self.name = shared.cluster, shared.browser.driver, shared.args, name
         self.expected = []  # parts of messages in the browser log that are expected in this case
-        self.leave()
+        self.close_page()
         self.driver.get_log("browser")
 
     def url(self, node=1):
         return "http://%s/console/" % self.cluster.value(node, "api")
 
-    def leave(self):
+    def close_page(self):
         """Closes the page and then forgets the session. An open page would get 401 for its next refresh."""
         self.driver.get("about:blank")
         self.driver.execute_cdp_cmd("Network.clearBrowserCookies", {})
 
     def sign_in(self, user="ann", node=1, route="#/overview"):
         """Opens the console of a node at this route, signed in as this operator."""
-        self.leave()
+        self.close_page()
         self.driver.get(self.url(node) + route)
         self.type("input[name=user]", user)
         self.type("input[name=password]", user + "-secret")
@@ -158,53 +158,53 @@ class World:
     def js(self, script, *args):
         return self.driver.execute_script(script, *args)
 
-    def until(self, what, says="", within=SECONDS):
-        """Waits until what() is true; returns its result. The page may change meanwhile."""
+    def until(self, condition, message="", within=SECONDS):
+        """Waits until condition() is true; returns its result. The page may change meanwhile."""
         end, last, pause = time.monotonic() + within, None, 0.05
         while time.monotonic() < end:
             try:
-                last = what()
+                last = condition()
                 if last:
                     return last
             except (StaleElementReferenceException, ElementClickInterceptedException, ElementNotInteractableException) as e:
                 last = e.msg  # the element was replaced, covered or hidden, and has got no click
             time.sleep(pause)
             pause = min(1.3 * pause, 0.4)
-        raise AssertionError("%s: %r after %d s; the page says\n%s" % (says or "it does not come", last, within, self.text("body")))
+        raise AssertionError("%s: %r after %d s; the page says\n%s" % (message or "it does not come", last, within, self.text("body")))
 
-    def all(self, place):
-        return self.driver.find_elements("css selector", place)
+    def all(self, selector):
+        return self.driver.find_elements("css selector", selector)
 
-    def wait(self, place):
+    def wait(self, selector):
         """The first visible element for this selector."""
-        return self.until(lambda: next((e for e in self.all(place) if e.is_displayed()), None), place + " does not appear")
+        return self.until(lambda: next((e for e in self.all(selector) if e.is_displayed()), None), selector + " does not appear")
 
-    def text(self, place="main"):
-        return self.js("return document.querySelector(arguments[0])?.innerText ?? ''", place)
+    def text(self, selector="main"):
+        return self.js("return document.querySelector(arguments[0])?.innerText ?? ''", selector)
 
-    def see(self, text, place="main", within=SECONDS):
+    def wait_text(self, text, selector="main", within=SECONDS):
         """Waits until the page has this text."""
-        self.until(lambda: text in self.text(place), "%r does not appear" % text, within)
+        self.until(lambda: text in self.text(selector), "%r does not appear" % text, within)
 
-    def gone(self, text, place="main"):
-        self.until(lambda: text not in self.text(place), "%r stays" % text)
+    def wait_text_gone(self, text, selector="main"):
+        self.until(lambda: text not in self.text(selector), "%r stays" % text)
 
-    def click(self, place, text=None):
+    def click(self, selector, text=None):
         """Clicks the first visible element for this selector, or the one with this text."""
         def find():
-            e = next((e for e in self.all(place) if e.is_displayed() and e.is_enabled() and (text is None or e.text.strip() == text)), None)
+            e = next((e for e in self.all(selector) if e.is_displayed() and e.is_enabled() and (text is None or e.text.strip() == text)), None)
             if e:
                 e.click()
             return e
-        self.until(find, "%s %s cannot be clicked" % (place, text or ""))
+        self.until(find, "%s %s cannot be clicked" % (selector, text or ""))
 
-    def type(self, place, text):
+    def type(self, selector, text):
         """Replaces the text of a field."""
-        e = self.wait(place)
+        e = self.wait(selector)
         e.clear()
         e.send_keys(text)
 
-    def look(self, dark=False, phone=False, height=860):
+    def set_appearance(self, dark=False, phone=False, height=860):
         """Sets a light or dark page, with the size of a desktop or a phone."""
         d = self.driver
         d.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": [{"name": "prefers-color-scheme", "value": "dark" if dark else "light"}]})
@@ -215,16 +215,16 @@ class World:
         """Saves light, dark and phone pictures of the page with --pictures. Fails if a phone would need horizontal
         scrolling."""
         for kind in ("light", "dark", "phone"):
-            self.look(dark=kind == "dark", phone=kind == "phone")
+            self.set_appearance(dark=kind == "dark", phone=kind == "phone")
             if kind == "phone":
                 wide = self.js("return document.documentElement.scrollWidth - innerWidth")
                 assert wide <= 0, "%s is %d pixels too wide for a phone" % (name, wide)
             if self.args.pictures:
                 os.makedirs(self.args.pictures, exist_ok=True)
                 self.driver.save_screenshot("%s/%s-%s.png" % (self.args.pictures, name, kind))
-        self.look()
+        self.set_appearance()
 
-    def seen(self):
+    def diagnostics(self):
         """The page and the browser log, for a failed case."""
         try:
             if self.args.pictures:
@@ -237,7 +237,7 @@ class World:
         pass
 
 
-class Shared(Stage):
+class SharedCluster(Fixture):
     """The cluster and the browser of one process."""
 
     def __init__(self, args):
@@ -250,14 +250,14 @@ class Shared(Stage):
 
     def world(self, name):
         self.now = World(self, name)
-        self.now.look()
+        self.now.set_appearance()
         return self.now
 
-    def fault(self):
+    def check_errors(self):
         """Script errors and violations of the Content-Security-Policy."""
-        said = [m["message"] for m in self.browser.driver.get_log("browser") if m["level"] == "SEVERE"]
-        said = [m for m in said if not any(e in m for e in self.now.expected)]
-        return "\nthe browser reports errors:\n" + "\n".join(said) if said else None
+        errors = [m["message"] for m in self.browser.driver.get_log("browser") if m["level"] == "SEVERE"]
+        errors = [m for m in errors if not any(e in m for e in self.now.expected)]
+        return "\nthe browser reports errors:\n" + "\n".join(errors) if errors else None
 
     def close(self):
         if self.browser:

@@ -5,7 +5,7 @@ from api_cases import with_api
 from mqtt import Client
 from ports import free_port
 from service import Service
-from service_cases import counted, login
+from service_cases import auth_count, login
 
 
 def node(w, s, more=""):
@@ -15,12 +15,12 @@ def node(w, s, more=""):
     return n.start()
 
 
-def own(path, fields):
+def allow_own_topics(path, fields):
     """A client may use topics below its user name."""
     return {"result": "allow" if path == "/login" or fields["topic"].startswith(fields["username"] + "/") else "deny"}
 
 
-def asked(s):
+def access_requests(s):
     """The access requests since the last call."""
     found = [fields for path, fields in s.asked if path == "/access"]
     del s.asked[:]
@@ -28,17 +28,17 @@ def asked(s):
 
 
 def test_http_access_service_decides_topics(w):
-    with Service(own) as s:
+    with Service(allow_own_topics) as s:
         n = node(w, s)
         c = login(n.port)
         assert c.subscribe(("ann/#", 1), ("$share/g/ann/+", 1), ("ben/#", 1)) == [1, 1, 0x87]
         client = {"username": "ann", "clientid": "x", "peerhost": "127.0.0.1"}
-        assert asked(s) == [{**client, "topic": t, "action": "subscribe"} for t in ("ann/#", "ann/+", "ben/#")]
+        assert access_requests(s) == [{**client, "topic": t, "action": "subscribe"} for t in ("ann/#", "ann/+", "ben/#")]
         assert [c.publish(t, "", 1) for t in ("ben/1", "ann", "$SYS/x")] == [0x87] * 3
-        assert asked(s) == [{**client, "topic": t, "action": "publish"} for t in ("ben/1", "ann", "$SYS/x")]
+        assert access_requests(s) == [{**client, "topic": t, "action": "publish"} for t in ("ben/1", "ann", "$SYS/x")]
         for _ in range(20):
             assert c.publish("ann/1", "x", 1) == 0
-        assert len(asked(s)) == 1
+        assert len(access_requests(s)) == 1
         assert c.publish("ann/2", "", 1, p=[(0x23, 1)]) == 0 and c.publish("", "", 1, p=[(0x23, 1)]) == 0  # a topic alias
         assert c.publish("ben/2", "", 1, p=[(0x23, 2)]) == 0x87 and c.publish("", "", 1, p=[(0x23, 2)]) == 0x87
         for version, want in ((4, 5), (5, 0x87)):
@@ -53,7 +53,7 @@ def test_packets_keep_their_order_while_the_access_service_answers(w):
     """The answers take different times. The order of packets stays, and other clients are not delayed."""
     def slow(path, fields):
         time.sleep(0.3 if fields.get("topic", "").endswith(("/0", "/3")) else 0)
-        return own(path, fields)
+        return allow_own_topics(path, fields)
 
     with Service(slow) as s:
         n = node(w, s)
@@ -74,7 +74,7 @@ def test_packets_keep_their_order_while_the_access_service_answers(w):
 
 
 def test_access_is_denied_without_a_valid_answer(w):
-    now = [own]
+    now = [allow_own_topics]
     with Service(lambda path, fields: now[0](path, fields), port=free_port()) as s:  # the port stays free during the stop
         n = node(w, s, "http_cache_seconds = 0;")
         c = login(n.port)
@@ -83,11 +83,11 @@ def test_access_is_denied_without_a_valid_answer(w):
             now[0] = lambda *_, bad=bad: bad
             assert c.publish("ann/1", "", 1) == 0x87, bad
             assert c.subscribe(("ann/1", 1)) == [0x87], bad
-        assert counted(n, "answer") == 10
+        assert auth_count(n, "answer") == 10
         assert "PUB_ACTION_DISALLOW" in n.tail(5000) and "the authentication service gave no valid answer" in n.tail(5000)
         s.stop()
         assert c.publish("ann/1", "", 1) == 0x87
-        now[0] = own
+        now[0] = allow_own_topics
         s.start(s.port)
         assert c.publish("ann/1", "", 1) == 0x10
 
@@ -104,19 +104,19 @@ def test_access_service_formats_of_other_brokers(w):
         with Service(lambda path, _, good=good: 403 if path == "/superuser" else good) as s:
             n = node(w, s, 'http_format = "%s"; %s' % (kind, '%s = "%s";' % (more, s.url("/superuser")) if more else ""))
             c = login(n.port)
-            assert c.subscribe(("a/+/b", 1)) == [1] and asked(s) == subscribe
-            assert c.publish("a.b/c", "", 1) == 0x10 and asked(s) == publish
+            assert c.subscribe(("a/+/b", 1)) == [1] and access_requests(s) == subscribe
+            assert c.publish("a.b/c", "", 1) == 0x10 and access_requests(s) == publish
             n.terminate()
     with Service(lambda path, _: 403 if path == "/access" else 200) as s:
         n = node(w, s, 'http_format = "mosquitto"; http_superuser = "%s";' % s.url("/superuser"))
-        assert login(n.port).subscribe(("#", 1)) == [1] and asked(s) == []
+        assert login(n.port).subscribe(("#", 1)) == [1] and access_requests(s) == []
 
 
 def test_rules_in_the_login_answer_replace_access_requests(w):
     with Service(lambda path, _: {"result": "allow", "acl": ["readwrite a/#"]} if path == "/login" else {"result": "allow"}) as s:
         n = node(w, s)
         c = login(n.port)
-        assert c.subscribe(("a/1", 1), ("b", 1)) == [1, 0x87] and asked(s) == []
+        assert c.subscribe(("a/1", 1), ("b", 1)) == [1, 0x87] and access_requests(s) == []
         n.edit("http_access", "http_superuser")
         n.reload()
         other = Client(n.port, 5)

@@ -2,9 +2,9 @@
 import json
 import threading
 
-from api_cases import ADMIN, ask, same, view, with_api
-from cluster_cases import again, three_voters
-from ctl_cases import ctl, done
+from api_cases import ADMIN, api_get, api_request, assert_equal, with_api
+from cluster_cases import retry, wait_three_voters
+from ctl_cases import checked_output, ctl
 from mqtt import CONNACK, DISCONNECT, Client
 
 WITHIN = 30  # s: changes arrive within milliseconds, but the machine may be busy
@@ -12,19 +12,19 @@ WITHIN = 30  # s: changes arrive within milliseconds, but the machine may be bus
 
 def cluster(w, count=3, config=""):
     nodes = w.cluster(count, prepare=lambda n: (with_api(n), n.edit("apiServerConfig", config + "apiServerConfig")), auth="password")
-    again(lambda: [done(ctl(w, n, "ready")) for n in nodes])
+    retry(lambda: [checked_output(ctl(w, n, "ready")) for n in nodes])
     if count == 3:
-        three_voters(nodes, ["accounts.store"])  # a node is ready before it has a copy of the users
+        wait_three_voters(nodes, ["accounts.store"])  # a node is ready before it has a copy of the users
     return nodes
 
 
 def wait_applied(w, nodes):
     """Waits until all nodes have the changes of users, roles and bans so far. A command waits only for the leader."""
     def replica(n):
-        return json.loads(done(ctl(w, n, "--json", "range", "accounts.store")))[0]
+        return json.loads(checked_output(ctl(w, n, "--json", "range", "accounts.store")))[0]
     commit = max(replica(n)["commit"] for n in nodes)
     for n in nodes:
-        again(lambda: same(replica(n)["applied"] >= commit, True))
+        retry(lambda: assert_equal(replica(n)["applied"] >= commit, True))
 
 
 def login(n, user, password, cid="", **kw):
@@ -33,36 +33,36 @@ def login(n, user, password, cid="", **kw):
     return c
 
 
-def refused(n, user, password, want=0x86):
+def assert_refused(n, user, password, want=0x86):
     c = Client(n.port, 5)
     c.connect("", ok=False, user=user, password=password)
     assert c.expect(CONNACK).reason == want
 
 
-def disconnected(c, want=0x87):
+def assert_disconnected(c, want=0x87):
     assert c.expect(DISCONNECT, WITHIN).reason == want
 
 
 def test_user_can_log_in_on_all_nodes(w):
     """Also while a node is down. A node that was down when a user was removed does not accept that user later."""
     nodes = cluster(w)
-    done(ctl(w, nodes[0], "user", "add", "ann", stdin="secret\n"))
-    done(ctl(w, nodes[1], "user", "add", "ben", stdin="geheim\n"))
+    checked_output(ctl(w, nodes[0], "user", "add", "ann", stdin="secret\n"))
+    checked_output(ctl(w, nodes[1], "user", "add", "ben", stdin="geheim\n"))
     for n in nodes:
-        again(lambda n=n: login(n, "ann", "secret"), WITHIN)
-        again(lambda n=n: login(n, "ben", "geheim"), WITHIN)
-        refused(n, "ann", "geheim")
-        refused(n, "eve", "secret")
+        retry(lambda n=n: login(n, "ann", "secret"), WITHIN)
+        retry(lambda n=n: login(n, "ben", "geheim"), WITHIN)
+        assert_refused(n, "ann", "geheim")
+        assert_refused(n, "eve", "secret")
     nodes[2].kill()
-    again(lambda: done(ctl(w, nodes[0], "user")))  # the killed node may have been the leader
-    done(ctl(w, nodes[0], "user", "remove", "ann"))
-    done(ctl(w, nodes[0], "user", "passwd", "ben", stdin="new\n"))
+    retry(lambda: checked_output(ctl(w, nodes[0], "user")))  # the killed node may have been the leader
+    checked_output(ctl(w, nodes[0], "user", "remove", "ann"))
+    checked_output(ctl(w, nodes[0], "user", "passwd", "ben", stdin="new\n"))
     for n in nodes[:2]:
-        again(lambda n=n: refused(n, "ann", "secret"), WITHIN)
-        again(lambda n=n: login(n, "ben", "new"), WITHIN)
+        retry(lambda n=n: assert_refused(n, "ann", "secret"), WITHIN)
+        retry(lambda n=n: login(n, "ben", "new"), WITHIN)
     nodes[2].start()
-    refused(nodes[2], "ann", "secret")  # the first login there
-    refused(nodes[2], "ben", "geheim")
+    assert_refused(nodes[2], "ann", "secret")  # the first login there
+    assert_refused(nodes[2], "ben", "geheim")
     login(nodes[2], "ben", "new")
 
 
@@ -70,16 +70,16 @@ def test_user_changes_apply_to_connected_clients(w):
     """On all nodes, and only to clients of this user."""
     nodes = cluster(w)
     for name in ("ann", "ben"):
-        done(ctl(w, nodes[0], "user", "add", name, stdin="x\n"))
-    done(ctl(w, nodes[0], "role", "set", "device", "write up/%c/#\nread down/%c/#\ndeny up/%c/secret"))
-    done(ctl(w, nodes[0], "user", "roles", "ann", "device"))
-    assert "write up/%c/#, read down/%c/#, deny up/%c/secret" in done(ctl(w, nodes[2], "role"))
-    done(ctl(w, nodes[0], "user", "rules", "ben", "-", stdin="readwrite #\n"))
+        checked_output(ctl(w, nodes[0], "user", "add", name, stdin="x\n"))
+    checked_output(ctl(w, nodes[0], "role", "set", "device", "write up/%c/#\nread down/%c/#\ndeny up/%c/secret"))
+    checked_output(ctl(w, nodes[0], "user", "roles", "ann", "device"))
+    assert "write up/%c/#, read down/%c/#, deny up/%c/secret" in checked_output(ctl(w, nodes[2], "role"))
+    checked_output(ctl(w, nodes[0], "user", "rules", "ben", "-", stdin="readwrite #\n"))
     wait_applied(w, nodes)
-    ann = [again(lambda i=i: login(n, "ann", "x", "d%d" % i), WITHIN) for i, n in enumerate(nodes)]
-    ben = again(lambda: login(nodes[1], "ben", "x"), WITHIN)
+    ann = [retry(lambda i=i: login(n, "ann", "x", "d%d" % i), WITHIN) for i, n in enumerate(nodes)]
+    ben = retry(lambda: login(nodes[1], "ben", "x"), WITHIN)
     for i, c in enumerate(ann):
-        assert again(lambda c=c, i=i: c.publish("up/d%d/t" % i, "1", 1), WITHIN) in (0, 0x10)
+        assert retry(lambda c=c, i=i: c.publish("up/d%d/t" % i, "1", 1), WITHIN) in (0, 0x10)
         assert c.publish("up/d%d/secret" % i, "1", 1) == 0x87
         assert c.publish("up/other", "1", 1) == 0x87
         assert c.subscribe(("down/#", 1), ("up/#", 1)) == [1, 0x87]  # of down/# it gets only what it may read
@@ -89,34 +89,34 @@ def test_user_changes_apply_to_connected_clients(w):
     ann[1].nothing()
 
     # fewer rights: existing subscriptions no longer get these messages
-    done(ctl(w, nodes[2], "role", "set", "device", "write up/#"))
+    checked_output(ctl(w, nodes[2], "role", "set", "device", "write up/#"))
 
     def is_narrower(c, i):
         assert c.publish("up/d%d/secret" % i, "1", 1) in (0, 0x10)
     for i, c in enumerate(ann):
-        again(lambda c=c, i=i: is_narrower(c, i), WITHIN)
+        retry(lambda c=c, i=i: is_narrower(c, i), WITHIN)
     assert ben.publish("down/d1/x", "hello", 1) in (0, 0x10)
     ann[1].nothing()
 
     # disabled, another password, removed: disconnected everywhere
-    done(ctl(w, nodes[1], "user", "disable", "ann"))
+    checked_output(ctl(w, nodes[1], "user", "disable", "ann"))
     for c in ann:
-        disconnected(c)
-    refused(nodes[0], "ann", "x", 0x87)
-    done(ctl(w, nodes[1], "user", "enable", "ann"))
-    c = again(lambda: login(nodes[2], "ann", "x"), WITHIN)
-    done(ctl(w, nodes[0], "user", "passwd", "ann", stdin="y\n"))
-    disconnected(c)
-    c = again(lambda: login(nodes[2], "ann", "y"), WITHIN)
-    done(ctl(w, nodes[0], "user", "remove", "ann"))
-    disconnected(c)
+        assert_disconnected(c)
+    assert_refused(nodes[0], "ann", "x", 0x87)
+    checked_output(ctl(w, nodes[1], "user", "enable", "ann"))
+    c = retry(lambda: login(nodes[2], "ann", "x"), WITHIN)
+    checked_output(ctl(w, nodes[0], "user", "passwd", "ann", stdin="y\n"))
+    assert_disconnected(c)
+    c = retry(lambda: login(nodes[2], "ann", "y"), WITHIN)
+    checked_output(ctl(w, nodes[0], "user", "remove", "ann"))
+    assert_disconnected(c)
     assert ben.publish("t", "still here", 1) in (0, 0x10)
 
 
 def test_concurrent_changes_of_a_user(w):
     """Both changes are stored."""
     nodes = cluster(w)
-    done(ctl(w, nodes[0], "user", "add", "ann", stdin="x\n"))
+    checked_output(ctl(w, nodes[0], "user", "add", "ann", stdin="x\n"))
     wrong = []
 
     def change(i):
@@ -131,7 +131,7 @@ def test_concurrent_changes_of_a_user(w):
     for t in threads:
         t.join()
     assert not wrong, wrong
-    out = again(lambda: done(ctl(w, nodes[2], "user")), WITHIN)
+    out = retry(lambda: checked_output(ctl(w, nodes[2], "user")), WITHIN)
     assert out.splitlines()[1].split() == ["ann", "yes", "no", "-", "-", "r7", "read", "t/7"], out
 
 
@@ -139,16 +139,16 @@ def test_user_names_can_have_any_characters(w):
     nodes = cluster(w, 1)
     names = ["a/b", "+", "#", "a+b#c", "it's \"quoted\"", "Дмитрий", "李", "a b", "%u", "x" * 4000]
     for name in names:
-        done(ctl(w, nodes[0], "user", "add", name, stdin="x\n"))
-        done(ctl(w, nodes[0], "user", "rules", name, "readwrite own/#"))
-        c = again(lambda name=name: login(nodes[0], name, "x"), WITHIN)
+        checked_output(ctl(w, nodes[0], "user", "add", name, stdin="x\n"))
+        checked_output(ctl(w, nodes[0], "user", "rules", name, "readwrite own/#"))
+        c = retry(lambda name=name: login(nodes[0], name, "x"), WITHIN)
         assert c.publish("own/x", "1", 1) in (0, 0x10)
         assert c.publish("other", "1", 1) == 0x87
-    out = done(ctl(w, nodes[0], "--json", "user"))
+    out = checked_output(ctl(w, nodes[0], "--json", "user"))
     assert all(name.replace('"', '\\"') in out for name in names), out
     for name in names:
-        done(ctl(w, nodes[0], "user", "remove", name))
-        refused(nodes[0], name, "x")
+        checked_output(ctl(w, nodes[0], "user", "remove", name))
+        assert_refused(nodes[0], name, "x")
 
 
 def test_mosquitto_password_hashes_are_accepted(w):
@@ -162,86 +162,86 @@ def test_mosquitto_password_hashes_are_accepted(w):
     n.start()
     login(n, "ann", "secret")
     login(n, "ben", "geheim")
-    refused(n, "ann", "geheim")
+    assert_refused(n, "ann", "geheim")
     with open(path) as f:
         for line in f.read().splitlines():
             name, password = line.split(":", 1)
-            status, text = again(lambda n=name, p=password: ask(ports[0], "PUT", "/user", token=ADMIN, user_id="new " + n, create="true",
-                                                                body=('{"password": "%s"}' % p).encode()))
+            status, text = retry(lambda n=name, p=password: api_request(ports[0], "PUT", "/user", token=ADMIN, user_id="new " + n, create="true",
+                                                                        body=('{"password": "%s"}' % p).encode()))
             assert status == 200, text
-    again(lambda: login(n, "new ann", "secret"), WITHIN)
-    again(lambda: login(n, "new ben", "geheim"), WITHIN)
-    assert view(ports[0], "/user", user_id="new ann") == {"name": "new ann", "hasPassword": True}
-    assert ask(ports[0], "PUT", "/role", token=ADMIN, role_id="r", body=b"read a\n# comment\nwrite b")[0] == 200
-    again(lambda: same(view(ports[0], "/role", role_id="r"), {"name": "r", "rules": ["read a", "write b"]}), WITHIN)
+    retry(lambda: login(n, "new ann", "secret"), WITHIN)
+    retry(lambda: login(n, "new ben", "geheim"), WITHIN)
+    assert api_get(ports[0], "/user", user_id="new ann") == {"name": "new ann", "hasPassword": True}
+    assert api_request(ports[0], "PUT", "/role", token=ADMIN, role_id="r", body=b"read a\n# comment\nwrite b")[0] == 200
+    retry(lambda: assert_equal(api_get(ports[0], "/role", role_id="r"), {"name": "r", "rules": ["read a", "write b"]}), WITHIN)
 
 
 def test_bans_apply_on_all_nodes(w):
     """Bans of a client, a user and an address, until they end."""
     nodes = cluster(w)
     for name in ("ann", "ben"):
-        done(ctl(w, nodes[0], "user", "add", name, stdin="x\n"))
-    ann = [again(lambda i=i: login(n, "ann", "x", "a%d" % i), WITHIN) for i, n in enumerate(nodes)]
-    ben = again(lambda: login(nodes[2], "ben", "x", "b"), WITHIN)
-    done(ctl(w, nodes[1], "ban", "client", "a0", "--why", "it \"floods\""))
-    disconnected(ann[0], 0x98)
+        checked_output(ctl(w, nodes[0], "user", "add", name, stdin="x\n"))
+    ann = [retry(lambda i=i: login(n, "ann", "x", "a%d" % i), WITHIN) for i, n in enumerate(nodes)]
+    ben = retry(lambda: login(nodes[2], "ben", "x", "b"), WITHIN)
+    checked_output(ctl(w, nodes[1], "ban", "client", "a0", "--why", "it \"floods\""))
+    assert_disconnected(ann[0], 0x98)
     wait_applied(w, nodes)
-    again(lambda: login(nodes[1], "ann", "x", "other"), WITHIN)
+    retry(lambda: login(nodes[1], "ann", "x", "other"), WITHIN)
     for n in nodes:
         c = Client(n.port, 5)
         c.connect("a0", ok=False, user="ann", password="x")
         assert c.expect(CONNACK).reason == 0x8A
-    done(ctl(w, nodes[0], "ban", "user", "ann", "--for", "1h"))
+    checked_output(ctl(w, nodes[0], "ban", "user", "ann", "--for", "1h"))
     for c in ann[1:]:
-        disconnected(c, 0x98)
-    refused(nodes[2], "ann", "x", 0x8A)
-    out = done(ctl(w, nodes[2], "ban")).splitlines()
+        assert_disconnected(c, 0x98)
+    assert_refused(nodes[2], "ann", "x", 0x8A)
+    out = checked_output(ctl(w, nodes[2], "ban")).splitlines()
     assert out[1].split()[:2] == ["client", "a0"] and out[1].endswith('it "floods"') and " never " in out[1], out
     assert out[2].split()[:2] == ["user", "ann"] and len(out) == 3, out
-    done(ctl(w, nodes[2], "unban", "user", "ann"))
-    again(lambda: login(nodes[0], "ann", "x"), WITHIN)
+    checked_output(ctl(w, nodes[2], "unban", "user", "ann"))
+    retry(lambda: login(nodes[0], "ann", "x"), WITHIN)
     assert ben.publish("t", "still here", 1) in (0, 0x10)
-    done(ctl(w, nodes[0], "ban", "address", "127.0.0.1", "--for", "1h"))
-    disconnected(ben, 0x98)
+    checked_output(ctl(w, nodes[0], "ban", "address", "127.0.0.1", "--for", "1h"))
+    assert_disconnected(ben, 0x98)
     wait_applied(w, nodes)
-    refused(nodes[1], "ben", "x", 0x8A)
-    done(ctl(w, nodes[0], "ban", "address", "127.0.0.1", "--for", "2s"))
-    again(lambda: login(nodes[1], "ben", "x"), WITHIN)  # it has ended
-    for argv, says in ((("ban", "address", "10.0.0.0/8"), "must be an IP address"), (("unban", "client", "x"), "there is no such ban")):
+    assert_refused(nodes[1], "ben", "x", 0x8A)
+    checked_output(ctl(w, nodes[0], "ban", "address", "127.0.0.1", "--for", "2s"))
+    retry(lambda: login(nodes[1], "ben", "x"), WITHIN)  # it has ended
+    for argv, expected in ((("ban", "address", "10.0.0.0/8"), "must be an IP address"), (("unban", "client", "x"), "there is no such ban")):
         code, _, err = ctl(w, nodes[0], *argv)
-        assert code == 1 and says in err, err
+        assert code == 1 and expected in err, err
 
 
 def test_users_are_exported_and_imported(w):
     n = cluster(w, 1)[0]
-    done(ctl(w, n, "user", "add", "ann", stdin="x\n"))
-    done(ctl(w, n, "user", "add", "ben", stdin="y\n"))
-    done(ctl(w, n, "user", "disable", "ben"))
-    done(ctl(w, n, "role", "set", "r", "read a/#\nwrite b"))
-    done(ctl(w, n, "user", "roles", "ann", "r"))
-    lines = done(ctl(w, n, "export"))
+    checked_output(ctl(w, n, "user", "add", "ann", stdin="x\n"))
+    checked_output(ctl(w, n, "user", "add", "ben", stdin="y\n"))
+    checked_output(ctl(w, n, "user", "disable", "ben"))
+    checked_output(ctl(w, n, "role", "set", "r", "read a/#\nwrite b"))
+    checked_output(ctl(w, n, "user", "roles", "ann", "r"))
+    lines = checked_output(ctl(w, n, "export"))
     assert [line[:15] for line in lines.splitlines()] == ['{"kind":"role",', '{"kind":"user",', '{"kind":"user",'], lines
     for name in ("ann", "ben"):
-        done(ctl(w, n, "user", "remove", name))
-    done(ctl(w, n, "role", "remove", "r"))
-    assert done(ctl(w, n, "export")) == ""
+        checked_output(ctl(w, n, "user", "remove", name))
+    checked_output(ctl(w, n, "role", "remove", "r"))
+    assert checked_output(ctl(w, n, "export")) == ""
     for _ in range(2):  # existing users are left unchanged
-        assert done(ctl(w, n, "import", "-", stdin=lines)) == ""
-        assert done(ctl(w, n, "export")) == lines
-    c = again(lambda: login(n, "ann", "x"), WITHIN)
+        assert checked_output(ctl(w, n, "import", "-", stdin=lines)) == ""
+        assert checked_output(ctl(w, n, "export")) == lines
+    c = retry(lambda: login(n, "ann", "x"), WITHIN)
     assert c.subscribe(("a/b", 1), ("b", 1)) == [1, 0x87]
-    refused(n, "ben", "y", 0x87)
+    assert_refused(n, "ben", "y", 0x87)
 
 
 def test_invalid_user_commands_are_rejected(w):
     nodes = cluster(w, 1)
-    done(ctl(w, nodes[0], "user", "add", "ann", stdin="x\n"))
-    for argv, says in ((("user", "add", "ann"), "this name exists already"),
-                       (("user", "passwd", "bob"), "there is no such name"),
-                       (("user", "rules", "ann", "red x"), '"red" is not read, write, readwrite or deny'),
-                       (("user", "rules", "ann", "read a#"), "is not a topic filter"),
-                       (("user", "show", "bob"), "there is no such name"),
-                       (("role", "remove", "none"), "there is no such name")):
+    checked_output(ctl(w, nodes[0], "user", "add", "ann", stdin="x\n"))
+    for argv, expected in ((("user", "add", "ann"), "this name exists already"),
+                           (("user", "passwd", "bob"), "there is no such name"),
+                           (("user", "rules", "ann", "red x"), '"red" is not read, write, readwrite or deny'),
+                           (("user", "rules", "ann", "read a#"), "is not a topic filter"),
+                           (("user", "show", "bob"), "there is no such name"),
+                           (("role", "remove", "none"), "there is no such name")):
         code, out, err = ctl(w, nodes[0], *argv, stdin="y\n")
-        assert code == 1 and says in err and out == "", (argv, code, out, err)
+        assert code == 1 and expected in err and out == "", (argv, code, out, err)
     login(nodes[0], "ann", "x")

@@ -7,9 +7,9 @@ import os
 import re
 import socket
 
-from api_cases import (ADMIN, OPERATE, READ, all_ready, ask, disable_balancer, log_of, members_full, node, same, view, wait_detached,
-                       with_api)
-from cluster_cases import again
+from api_cases import (ADMIN, OPERATE, READ, api_get, api_request, assert_all_ready, assert_equal, assert_voter_count,
+                       disable_balancer, log_of, node, wait_detached, with_api)
+from cluster_cases import retry
 from mqtt import PUBLISH, Client
 
 HERE = os.path.dirname(os.path.abspath(__file__))
@@ -39,35 +39,35 @@ BODY = {"POST /pub": b"x", "POST /retain": b"x", "PUT /cluster/keyring": b"0" * 
         "PUT /store/balancer/rules": b'{"votersPerRange":1}'}
 
 
-def valid(path, headers):
+def valid_headers(path, headers):
     return {h: VALUE[h] for h, is_required in headers.items() if is_required}
 
 
-class Grounds:
+class SeededCluster:
     """A cluster of one node with some data of every kind that a request could change."""
 
     def __init__(self, w):
         ports = []
         self.node = w.cluster(1, prepare=lambda n: ports.append(with_api(n)))[0]
         self.port = ports[0]
-        again(lambda: all_ready(ports))
+        retry(lambda: assert_all_ready(ports))
         self.live = Client(self.node.port, 5)
         self.live.connect("live")
         assert self.live.subscribe(("roles/#", 1)) == [1]
-        kept = Client(self.node.port, 5)
-        kept.connect("kept", clean=False, p=[(0x11, 3600)])
-        assert kept.subscribe(("kept/#", 1)) == [1]
-        kept.disconnect()
+        persistent = Client(self.node.port, 5)
+        persistent.connect("kept", clean=False, p=[(0x11, 3600)])
+        assert persistent.subscribe(("kept/#", 1)) == [1]
+        persistent.disconnect()
         head = dict(tenant_id="default", topic="roles/there", qos=1, client_type="t")
-        again(lambda: same(self.ask("admin", "POST", "/retain", body=b"x", **head), (200, "RETAINED")))
+        retry(lambda: assert_equal(self.call_api("admin", "POST", "/retain", body=b"x", **head), (200, "RETAINED")))
         wait_detached(self.port, "kept")
-        self.before = self.seen()
+        self.before = self.snapshot()
 
-    def ask(self, role, method, path, **kw):
-        return ask(self.port, method, path, token=TOKEN.get(role, role), **kw)
+    def call_api(self, role, method, path, **kw):
+        return api_request(self.port, method, path, token=TOKEN.get(role, role), **kw)
 
-    def seen(self):
-        get = lambda path, **h: view(self.port, path, **h)
+    def snapshot(self):
+        get = lambda path, **h: api_get(self.port, path, **h)
         sessions = get("/sessions", tenant_id="default")
         for s in sessions["sessions"]:
             s.pop("memoryBytes", None)
@@ -78,80 +78,80 @@ class Grounds:
                 "revoked": [m.get("revoked") for m in get("/cluster")["nodes"]],
                 "keys": get("/cluster/keyring")["keys"]}
 
-    def unchanged(self):
-        assert self.seen() == self.before, (self.seen(), self.before)
+    def assert_unchanged(self):
+        assert self.snapshot() == self.before, (self.snapshot(), self.before)
         self.live.nothing()
 
 
-def audited(n, line):
-    """Exactly one line of the log."""
+def assert_audited(n, line):
+    """The log has exactly one such line."""
     text = log_of(n)
     assert len(re.findall("api.audit.*" + line, text)) == 1, (line, [x for x in text.splitlines() if "api.audit" in x][-5:])
 
 
-def one_sentence(text):
+def assert_one_sentence(text):
     assert text and "\n" not in text.strip() and len(text) < 300 and "<" not in text, text
 
 
 def test_each_endpoint_requires_its_role(w):
-    g = Grounds(w)
+    g = SeededCluster(w)
     for method, path, role, is_open, headers in endpoints():
         who = "%s %s" % (method, path)
-        head = valid(path, headers)
+        head = valid_headers(path, headers)
         for given in ("", "a wrong token of this length", "read", "operate", "admin"):
             is_known = given in ROLES
             if is_known and ROLES.index(given) >= ROLES.index(role):
                 if not any(headers.values()):
                     continue  # a valid request
-                assert g.ask(given, method, path, body=BODY.get(who))[0] == 400, (who, given)  # it has the role, but more headers are needed
+                assert g.call_api(given, method, path, body=BODY.get(who))[0] == 400, (who, given)  # it has the role, but more headers are needed
                 continue
             if is_open:
-                assert g.ask(given, method, path)[0] == 200, (who, given)
+                assert g.call_api(given, method, path)[0] == 200, (who, given)
                 continue
             rid = "%d" % (abs(hash((who, given))) % 2**60)
-            status, text = g.ask(given, method, path, body=BODY.get(who), req_id=rid, **head)
+            status, text = g.call_api(given, method, path, body=BODY.get(who), req_id=rid, **head)
             assert status == (403 if is_known and given else 401), (who, given, status, text)
-            one_sentence(text)
-            audited(g.node, r"%s .*req_id=%s by %s at 127\.0\.0\.1: %d" % (
+            assert_one_sentence(text)
+            assert_audited(g.node, r"%s .*req_id=%s by %s at 127\.0\.0\.1: %d" % (
                 re.escape(who), rid, given if is_known and given else "a wrong token" if given else "nobody", status))
-    g.unchanged()
+    g.assert_unchanged()
     assert READ not in log_of(g.node) and ADMIN not in log_of(g.node)
 
 
 def test_each_endpoint_rejects_invalid_requests(w):
-    g = Grounds(w)
+    g = SeededCluster(w)
     for method, path, role, _, headers in endpoints():
-        who, head = "%s %s" % (method, path), valid(path, headers)
+        who, head = "%s %s" % (method, path), valid_headers(path, headers)
         for h in head:
             rest = {k: v for k, v in head.items() if k != h}
             want = (400, "header not found: " + h)
-            assert g.ask(role, method, path, body=BODY.get(who), **rest) == want, (who, h)
-            assert g.ask(role, method, path, body=BODY.get(who), **dict(rest, **{h: ""})) == want, (who, h)
+            assert g.call_api(role, method, path, body=BODY.get(who), **rest) == want, (who, h)
+            assert g.call_api(role, method, path, body=BODY.get(who), **dict(rest, **{h: ""})) == want, (who, h)
         for h, like in (("no_such", ""), ("tenant-id", "; it is called tenant_id"), ("balancerFactoryClass", "; it is called "
                         "balancer_factory_class" if "balancer_factory_class" in headers else "")):
             want = (400, "%s %s has no header %s%s" % (method, path, h.title(), like))  # as urllib writes it
-            assert g.ask(role, method, path, body=BODY.get(who), **dict(head, **{h: "x"})) == want, (who, h)
+            assert g.call_api(role, method, path, body=BODY.get(who), **dict(head, **{h: "x"})) == want, (who, h)
         wrong = {k: v for k, v in (("limit", "x"), ("expiry_seconds", "-1"), ("qos", "3"), ("sub_qos", "3"), ("node_id", "x"),
                                    ("server_id", "x"), ("store_id", "x"), ("range_id", "x"), ("voters", "x"), ("order", "x"),
                                    ("server_redirect", "x"), ("topic_filter", "a/#/b"), ("confirm", "yes"), ("version", "x"))
                  if k in headers and not (k == "topic_filter" and path == "/subs") and not (k == "confirm" and path == "/drain")}
         for h, v in wrong.items():
-            status, text = g.ask(role, method, path, body=BODY.get(who), **dict(head, **{h: v}))
+            status, text = g.call_api(role, method, path, body=BODY.get(who), **dict(head, **{h: v}))
             assert status == 400, (who, h, status, text)
-            one_sentence(text)
+            assert_one_sentence(text)
         for h, v in (("store_name", "nothing"), ("service_name", "nothing"), ("tenant_id", "nobody")):
             if h in head and (h != "tenant_id" or method == "POST"):
-                assert g.ask(role, method, path, body=BODY.get(who), **dict(head, **{h: v}))[0] == 404, (who, h)
+                assert g.call_api(role, method, path, body=BODY.get(who), **dict(head, **{h: v}))[0] == 404, (who, h)
         if BODY.get(who, b"x")[:1] in b"{[":
             for bad in (b"", b"{", b"7", b"nonsense", b'[{"a":1}]', b'{"a":[1]}', b"\xff\xfe"):
-                own = {"server_id": view(g.port, "/cluster")["local"]} if "server_id" in head else {}
-                status, text = g.ask(role, method, path, body=bad, **dict(head, **own))
+                own = {"server_id": api_get(g.port, "/cluster")["local"]} if "server_id" in head else {}
+                status, text = g.call_api(role, method, path, body=bad, **dict(head, **own))
                 is_rule = path == "/store/balancer/rules" and bad == b'{"a":[1]}'  # JSON, and no rule
                 assert status == (409 if is_rule else 400), (who, bad, status, text)
-                one_sentence(text)
+                assert_one_sentence(text)
         for other in {"GET", "POST", "PUT", "DELETE", "PATCH", "OPTIONS"} - {m for m, p, _, _, _ in endpoints() if p == path}:
-            assert g.ask("admin", other, path, body=b"x", **head) == (400, "no such path and method"), (who, other)
-    g.unchanged()
+            assert g.call_api("admin", other, path, body=b"x", **head) == (400, "no such path and method"), (who, other)
+    g.assert_unchanged()
 
 
 def test_misspelled_headers_are_rejected(w):
@@ -161,29 +161,29 @@ def test_misspelled_headers_are_rejected(w):
     clients = [Client(n.port, 5) for _ in range(2)]
     for i, c in enumerate(clients):
         c.connect("c%d" % i)
-    asked = lambda method, path, **h: ask(port, method, path, token=ADMIN, tenant_id="default", client_type="t", **h)
+    request = lambda method, path, **h: api_request(port, method, path, token=ADMIN, tenant_id="default", client_type="t", **h)
     for slip in ("client-id", "clientid", "ClientId", "client_ids", "topic"):
-        status, text = asked("DELETE", "/kill", **{slip: "c0"})
+        status, text = request("DELETE", "/kill", **{slip: "c0"})
         assert status == 400 and text.startswith("DELETE /kill has no header " + slip.title()), (slip, text)
     for slip, meant in (("username", "user_id"), ("user", "user_id"), ("User-Name", "user_id"), ("client", "client_id"), ("cleint", "client_id"),
                         ("clientname", "client_id"), ("usrid", "user_id")):
-        status, text = asked("DELETE", "/kill", **{slip: "c0"})
+        status, text = request("DELETE", "/kill", **{slip: "c0"})
         assert (status, text) == (400, "DELETE /kill has no header %s; did you mean %s?" % (slip.title(), meant)), (slip, text)
     for empty in ("client_id", "user_id"):  # an empty variable
-        status, text = asked("DELETE", "/kill", **{empty: ""})
+        status, text = request("DELETE", "/kill", **{empty: ""})
         assert (status, text) == (400, empty + " is empty: without it this would be done to all clients of the tenant"), text
     for where in ("?client_id=c0", "?x=1&user_id=u"):
-        status, text = asked("DELETE", "/kill" + where)
+        status, text = request("DELETE", "/kill" + where)
         assert status == 400 and " is a header of DELETE /kill, not a part of the URL" in text, text
-    assert asked("POST", "/retain", body=b"x", topic="a/b", qos=1) == (200, "RETAINED")
-    assert asked("DELETE", "/retain", expiry_seconds=0, topic_filter="other/#")[0] == 400
-    assert len(view(port, "/retain", tenant_id="default")["messages"]) == 1
+    assert request("POST", "/retain", body=b"x", topic="a/b", qos=1) == (200, "RETAINED")
+    assert request("DELETE", "/retain", expiry_seconds=0, topic_filter="other/#")[0] == 400
+    assert len(api_get(port, "/retain", tenant_id="default")["messages"]) == 1
     for c in clients:
         c.nothing()
     for usual in ("User-Agent", "Client-IP", "X-Client-Id", "Range", "Prefer", "Server", "Priority", "Traceparent", "Cookie"):
-        assert asked("GET", "/sessions", **{usual: "x"})[0] == 200, usual
-    assert asked("DELETE", "/kill?client_id=c0", client_id="c0") == (200, '{"killed":1}')  # nothing was deleted
-    assert asked("DELETE", "/kill") == (200, '{"killed":1}')  # without a header that names a client, the request means all
+        assert request("GET", "/sessions", **{usual: "x"})[0] == 200, usual
+    assert request("DELETE", "/kill?client_id=c0", client_id="c0") == (200, '{"killed":1}')  # nothing was deleted
+    assert request("DELETE", "/kill") == (200, '{"killed":1}')  # without a header that names a client, the request means all
 
 
 def raw(port, data):
@@ -204,20 +204,20 @@ def test_invalid_http_requests_are_answered_and_logged(w):
     c.connect("c")
     assert c.subscribe(("#", 1)) == [1]
     auth = b"Authorization: Bearer " + ADMIN.encode() + b"\r\n"
-    asked = b"POST /pub HTTP/1.1\r\n" + auth + b"tenant_id: default\r\ntopic: x\r\nqos: 1\r\nclient_type: t\r\n"
+    request = b"POST /pub HTTP/1.1\r\n" + auth + b"tenant_id: default\r\ntopic: x\r\nqos: 1\r\nclient_type: t\r\n"
     for data, status, why in (
             (b"NONSENSE\r\n\r\n", 400, "this is not a request of HTTP/1.1"),
             (b"GET /cluster HTTP/1.1\r\nno colon\r\n\r\n", 400, "this is not a request of HTTP/1.1"),
             (b"FOO /cluster HTTP/1.1\r\n" + auth + b"\r\n", 400, "no such path and method"),
-            (asked + b"Content-Length: 300000\r\n\r\n", 413, "the body is larger than 262144 bytes")):
+            (request + b"Content-Length: 300000\r\n\r\n", 413, "the body is larger than 262144 bytes")):
         before = log_of(n).count("api.audit")
         got = raw(port, data)
         assert got == (status, why), (data, got)
         assert log_of(n).count("api.audit") == before + 1, data
-    audited(n, "the body is larger than 262144 bytes by 127.0.0.1: 413")
+    assert_audited(n, "the body is larger than 262144 bytes by 127.0.0.1: 413")
     for path in ("/nonsense", "/cluster/", "//cluster", "/CLUSTER", "/%zz"):
-        assert ask(port, "GET", path, token=READ) == (400, "no such path and method"), path
-    audited(n, "GET /nonsense req_id=[0-9]+ by read at 127.0.0.1: 400")
+        assert api_request(port, "GET", path, token=READ) == (400, "no such path and method"), path
+    assert_audited(n, "GET /nonsense req_id=[0-9]+ by read at 127.0.0.1: 400")
     c.nothing()
 
 
@@ -228,24 +228,24 @@ def test_request_headers_are_logged(w):
     assert live.subscribe(("a/#", 1)) == [1]
     c = http.client.HTTPConnection("127.0.0.1", port, timeout=60)  # keep-alive: one connection for all requests
 
-    def asked(method, path, body=None, **headers):
+    def request(method, path, body=None, **headers):
         c.request(method, path, body=body, headers=dict(headers, Authorization="Bearer " + ADMIN))
         a = c.getresponse()
         return a.status, a.read().decode(), a.getheader("req_id")
-    assert asked("GET", "/services", req_id="77")[2] == "77"
-    first, second = (int(asked("GET", "/services", **h)[2]) for h in ({}, {"req_id": "not a number"}))
+    assert request("GET", "/services", req_id="77")[2] == "77"
+    first, second = (int(request("GET", "/services", **h)[2]) for h in ({}, {"req_id": "not a number"}))
     assert 0 < first < second
     head = dict(tenant_id="default", topic="a/b", qos="1", client_type="billing", client_meta_region="eu", client_meta_Build="7")
-    assert asked("POST", "/pub", body=b"x", req_id="78", **head) == (200, "OK", "78")
+    assert request("POST", "/pub", body=b"x", req_id="78", **head) == (200, "OK", "78")
     p = live.expect(PUBLISH)
     assert [v for k, v in p.props if k == 0x26] == [("region", "eu"), ("Build", "7")], p.props
-    audited(n, "client_type=billing client_meta_region=eu client_meta_Build=7 req_id=78 by admin at 127.0.0.1: 200")
-    assert asked("POST", "/retain", body=b"x", **dict(head, topic="elsewhere"))[:2] == (200, "RETAINED")
+    assert_audited(n, "client_type=billing client_meta_region=eu client_meta_Build=7 req_id=78 by admin at 127.0.0.1: 200")
+    assert request("POST", "/retain", body=b"x", **dict(head, topic="elsewhere"))[:2] == (200, "RETAINED")
     assert live.subscribe(("elsewhere", 1)) == [1]
     assert ("region", "eu") in [v for k, v in live.expect(PUBLISH).props if k == 0x26]
-    assert asked("DELETE", "/kill", tenant_id="default", client_type="ops", client_id="nobody", client_meta_why="test")[0] == 404
-    audited(n, "DELETE /kill tenant_id=default client_type=ops client_id=nobody client_meta_why=test req_id=")
-    assert asked("POST", "/pub", body=b"x", **dict(head, client_meta_bad="\xff"))[:2] == (
+    assert request("DELETE", "/kill", tenant_id="default", client_type="ops", client_id="nobody", client_meta_why="test")[0] == 404
+    assert_audited(n, "DELETE /kill tenant_id=default client_type=ops client_id=nobody client_meta_why=test req_id=")
+    assert request("POST", "/pub", body=b"x", **dict(head, client_meta_bad="\xff"))[:2] == (
         400, "a client_meta_ header is not UTF-8")
 
 
@@ -262,21 +262,21 @@ def test_user_id_restricts_client_requests(w):
         clients[cid] = Client(n.port, 5)
         clients[cid].connect(cid, user=user, password=user, clean=False, p=[(0x11, 600)])
     a1 = dict(tenant_id="default", client_id="a1")
-    asked = lambda method, path, **h: ask(port, method, path, token=ADMIN, **h)
-    assert view(port, "/session", user_id="ann", **a1)["userId"] == "ann"
-    assert view(port, "/session/inbox", user_id="ann", **a1)["expirySeconds"] == 600
-    assert [s["clientId"] for s in view(port, "/sessions", tenant_id="default", user_id="ann")["sessions"]] == ["a1", "a2"]
+    request = lambda method, path, **h: api_request(port, method, path, token=ADMIN, **h)
+    assert api_get(port, "/session", user_id="ann", **a1)["userId"] == "ann"
+    assert api_get(port, "/session/inbox", user_id="ann", **a1)["expirySeconds"] == 600
+    assert [s["clientId"] for s in api_get(port, "/sessions", tenant_id="default", user_id="ann")["sessions"]] == ["a1", "a2"]
     for method, path, more in (("GET", "/session", {}), ("GET", "/session/inbox", {}), ("DELETE", "/session/inbox", {}),
                                ("PUT", "/sub", {"topic_filter": "x", "sub_qos": 0}), ("DELETE", "/unsub", {"topic_filter": "x"}),
                                ("DELETE", "/kill", {"client_type": "t"})):
-        assert asked(method, path, user_id="bob", **a1, **more)[0] == 404, (method, path)
+        assert request(method, path, user_id="bob", **a1, **more)[0] == 404, (method, path)
     clients["a1"].nothing()
-    assert asked("DELETE", "/kill", tenant_id="default", client_type="t", user_id="ann") == (200, '{"killed":2}')
+    assert request("DELETE", "/kill", tenant_id="default", client_type="t", user_id="ann") == (200, '{"killed":2}')
     assert [clients[c].closed() for c in ("a1", "a2")] == [0x98] * 2
     clients["b1"].nothing()
     wait_detached(port, "a1")
-    assert asked("DELETE", "/session/inbox", user_id="ann", **a1) == (200, "OK")
-    again(lambda: same(asked("GET", "/session/inbox", **a1), (404, "NO_INBOX")))
+    assert request("DELETE", "/session/inbox", user_id="ann", **a1) == (200, "OK")
+    retry(lambda: assert_equal(request("GET", "/session/inbox", **a1), (404, "NO_INBOX")))
 
 
 def test_admin_commands_apply_to_all_nodes(w):
@@ -286,57 +286,57 @@ def test_admin_commands_apply_to_all_nodes(w):
         ports.append(with_api(n))
         n.edit("clusterConfig : {", 'clusterConfig : { keyFile = "%s";' % n.file("keys", key + "\n"))
     w.cluster(3, prepare=prepare)
-    again(lambda: all_ready(ports))
+    retry(lambda: assert_all_ready(ports))
     for p in ports:
-        again(lambda: members_full(p, 3))
-    order = lambda i, method, path, body=None, **h: ask(ports[i], method, path, token=ADMIN, body=body, **h)
+        retry(lambda: assert_voter_count(p, 3))
+    order = lambda i, method, path, body=None, **h: api_request(ports[i], method, path, token=ADMIN, body=body, **h)
     # a new key is added and used, and the old one is removed on all nodes
     signed = "-----BEGIN CMS-----\nabc\n-----END CMS-----\n"
     assert order(0, "PUT", "/cluster/ca", b"abc")[0] == 400
     assert order(0, "PUT", "/cluster/ca", signed.encode()) == (200, "OK")
     for p in ports:
-        again(lambda p=p: same(ask(p, "GET", "/cluster/ca", token=ADMIN), (200, signed)))
-    again(lambda: same([(k["holders"], k["users"]) for k in view(ports[0], "/cluster/keyring")["keys"]], [(3, 3)]))
-    old = view(ports[0], "/cluster/keyring")["keys"]
+        retry(lambda p=p: assert_equal(api_request(p, "GET", "/cluster/ca", token=ADMIN), (200, signed)))
+    retry(lambda: assert_equal([(k["holders"], k["users"]) for k in api_get(ports[0], "/cluster/keyring")["keys"]], [(3, 3)]))
+    old = api_get(ports[0], "/cluster/keyring")["keys"]
     fresh = os.urandom(32).hex().encode()
-    again(lambda: same(order(1, "PUT", "/cluster/keyring", fresh, order="add"), (200, "OK: 3 of 3 members")))
-    mine = next(k["key"] for k in view(ports[1], "/cluster/keyring")["keys"] if k["key"] != old[0]["key"])
-    again(lambda: same(order(0, "PUT", "/cluster/keyring", order="use", key=mine), (200, "OK: 3 of 3 members")))
-    again(lambda: same(order(2, "PUT", "/cluster/keyring", order="remove", key=old[0]["key"]), (200, "OK: 3 of 3 members")))
+    retry(lambda: assert_equal(order(1, "PUT", "/cluster/keyring", fresh, order="add"), (200, "OK: 3 of 3 members")))
+    mine = next(k["key"] for k in api_get(ports[1], "/cluster/keyring")["keys"] if k["key"] != old[0]["key"])
+    retry(lambda: assert_equal(order(0, "PUT", "/cluster/keyring", order="use", key=mine), (200, "OK: 3 of 3 members")))
+    retry(lambda: assert_equal(order(2, "PUT", "/cluster/keyring", order="remove", key=old[0]["key"]), (200, "OK: 3 of 3 members")))
     for p in ports:
-        again(lambda: same([(k["key"], k["holders"], k["users"]) for k in view(p, "/cluster/keyring")["keys"]], [(mine, 3, 3)]))
+        retry(lambda: assert_equal([(k["key"], k["holders"], k["users"]) for k in api_get(p, "/cluster/keyring")["keys"]], [(mine, 3, 3)]))
     # a range is split, and its members are changed
     disable_balancer(ports, "retain.store", "RangeLeaderBalancer")  # a range refuses changes while its leader moves
     for i in range(4):
-        again(lambda: same(order(0, "POST", "/retain", b"x", tenant_id="default", topic="r/%d" % i, qos=1, client_type="t"),
-                           (200, "RETAINED")))
-    ranges = lambda i: view(ports[i], "/store/ranges", store_name="retain.store")
+        retry(lambda: assert_equal(order(0, "POST", "/retain", b"x", tenant_id="default", topic="r/%d" % i, qos=1, client_type="t"),
+                                   (200, "RETAINED")))
+    ranges = lambda i: api_get(ports[i], "/store/ranges", store_name="retain.store")
     r = ranges(1)[0]
     head = dict(store_name="retain.store", range_id=r["id"])
-    again(lambda: same(order(1, "PUT", "/store/range/split", key="64", **head), (200, "OK")))
+    retry(lambda: assert_equal(order(1, "PUT", "/store/range/split", key="64", **head), (200, "OK")))
     for i in range(3):
-        again(lambda: same([x["boundary"]["endKey"] for x in ranges(i)], ["64", None]))
+        retry(lambda: assert_equal([x["boundary"]["endKey"] for x in ranges(i)], ["64", None]))
     assert order(2, "PUT", "/store/range/config", voters=",".join(r["clusterConfig"]["voters"]), version=r["ver"], **head) == (
         409, "the range has another version now: read it again")
     balancer = dict(store_name="retain.store", balancer_factory_class="ReplicaCntBalancer")
     rule = lambda i: json.loads(order(i, "GET", "/store/balancer", **balancer)[1])["disable"]
     assert order(0, "PUT", "/store/balancer/disable", **balancer) == (200, "OK")
-    again(lambda: same([rule(i) for i in range(3)], [True] * 3))
-    again(lambda: same(order(2, "PUT", "/store/range/config", voters=ranges(2)[0]["leader"], **head), (200, "OK")))
-    again(lambda: same([len(x["clusterConfig"]["voters"]) for x in ranges(0) if x["id"] == r["id"]], [1]))
+    retry(lambda: assert_equal([rule(i) for i in range(3)], [True] * 3))
+    retry(lambda: assert_equal(order(2, "PUT", "/store/range/config", voters=ranges(2)[0]["leader"], **head), (200, "OK")))
+    retry(lambda: assert_equal([len(x["clusterConfig"]["voters"]) for x in ranges(0) if x["id"] == r["id"]], [1]))
     assert order(1, "PUT", "/store/balancer/enable", **balancer) == (200, "OK")
-    again(lambda: same([rule(i) for i in range(3)], [False] * 3))
-    again(lambda: members_full(ports[2], 3))  # the balancers have repaired it
+    retry(lambda: assert_equal([rule(i) for i in range(3)], [False] * 3))
+    retry(lambda: assert_voter_count(ports[2], 3))  # the balancers have repaired it
     # the certificate of a lost node
-    revoked = lambda i: [m["id"] for m in view(ports[i], "/cluster")["nodes"] if m.get("revoked")]
-    ids = [m["id"] for m in view(ports[0], "/cluster")["nodes"]]
-    mine = view(ports[0], "/cluster")["local"]
+    revoked = lambda i: [m["id"] for m in api_get(ports[i], "/cluster")["nodes"] if m.get("revoked")]
+    ids = [m["id"] for m in api_get(ports[0], "/cluster")["nodes"]]
+    mine = api_get(ports[0], "/cluster")["local"]
     assert order(0, "PUT", "/cluster/revoked", node_id=mine) == (409, "a node cannot revoke itself: ask another one")
     lost = next(i for i in ids if i != mine)
     assert order(0, "PUT", "/cluster/revoked", node_id=lost) == (200, "OK")
-    again(lambda: same([revoked(i) for i in range(3) if view(ports[i], "/cluster")["local"] != lost], [[lost]] * 2))
+    retry(lambda: assert_equal([revoked(i) for i in range(3) if api_get(ports[i], "/cluster")["local"] != lost], [[lost]] * 2))
     assert order(0, "DELETE", "/cluster/revoked", node_id=lost) == (200, "OK")
-    again(lambda: same([revoked(i) for i in range(3)], [[]] * 3))
+    retry(lambda: assert_equal([revoked(i) for i in range(3)], [[]] * 3))
 
 
 def test_every_endpoint_has_a_test(w):

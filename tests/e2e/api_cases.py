@@ -10,7 +10,7 @@ import time
 import urllib.error
 import urllib.request
 
-from cluster_cases import again
+from cluster_cases import retry
 from mqtt import DISCONNECT, PUBLISH, Client
 from ports import free_port
 
@@ -35,11 +35,11 @@ def node(w, extra="", **kw):
     n = w.node(**kw)
     port = with_api(n, extra)
     n.start()
-    again(lambda: same(ask(port, "GET", "/readyz", token=READ), (200, "ready\n")))
+    retry(lambda: assert_equal(api_request(port, "GET", "/readyz", token=READ), (200, "ready\n")))
     return n, port
 
 
-def ask(port, method, path, token=None, body=None, scheme="http", context=None, **headers):
+def api_request(port, method, path, token=None, body=None, scheme="http", context=None, **headers):
     q = urllib.request.Request("%s://127.0.0.1:%d%s" % (scheme, port, path), method=method, data=body)
     if token:
         q.add_header("Authorization", "Bearer " + token)
@@ -52,23 +52,23 @@ def ask(port, method, path, token=None, body=None, scheme="http", context=None, 
         return e.code, e.read().decode()
 
 
-def view(port, path, **headers):
-    status, text = ask(port, "GET", path, token=READ, **headers)
+def api_get(port, path, **headers):
+    status, text = api_request(port, "GET", path, token=READ, **headers)
     assert status == 200, (path, status, text)
     return json.loads(text)
 
 
 def wait_detached(port, client):
     """Waits until the store knows that the client of this persistent session has disconnected."""
-    again(lambda: view(port, "/session/inbox", tenant_id="default", client_id=client)["detachedAt"])
+    retry(lambda: api_get(port, "/session/inbox", tenant_id="default", client_id=client)["detachedAt"])
 
 
 def disable_balancer(ports, store, balancer):
     """Returns when the nodes with these API ports know the rule."""
     head = dict(store_name=store, balancer_factory_class=balancer)
-    again(lambda: expect_ok(ask(ports[0], "PUT", "/store/balancer/disable", token=ADMIN, **head)))
+    retry(lambda: expect_ok(api_request(ports[0], "PUT", "/store/balancer/disable", token=ADMIN, **head)))
     for p in ports:
-        again(lambda: same(view(p, "/store/balancer", **head)["disable"], True))
+        retry(lambda: assert_equal(api_get(p, "/store/balancer", **head)["disable"], True))
 
 
 def log_of(n):
@@ -78,26 +78,26 @@ def log_of(n):
 
 def test_api_requires_a_token(w):
     n, port = node(w)
-    assert ask(port, "GET", "/healthz") == (200, "ok\n")
-    assert ask(port, "HEAD", "/healthz")[0] == 200
-    assert ask(port, "GET", "/readyz") == (200, "ready\n")
-    status, text = ask(port, "GET", "/metrics")
+    assert api_request(port, "GET", "/healthz") == (200, "ok\n")
+    assert api_request(port, "HEAD", "/healthz")[0] == 200
+    assert api_request(port, "GET", "/readyz") == (200, "ready\n")
+    status, text = api_request(port, "GET", "/metrics")
     assert status == 200 and "mqtt_connect_count_total" in text and "bilrost_connections" in text
-    assert ask(port, "GET", "/cluster")[0] == 401
-    assert ask(port, "GET", "/nonsense")[0] == 401
-    assert ask(port, "GET", "/cluster", token="wrong")[0] == 401
-    assert ask(port, "GET", "/cluster", token=READ[:-1])[0] == 401
-    assert ask(port, "GET", "/cluster", token=READ)[0] == 200
-    assert ask(port, "GET", "/nonsense", token=READ) == (400, "no such path and method")
+    assert api_request(port, "GET", "/cluster")[0] == 401
+    assert api_request(port, "GET", "/nonsense")[0] == 401
+    assert api_request(port, "GET", "/cluster", token="wrong")[0] == 401
+    assert api_request(port, "GET", "/cluster", token=READ[:-1])[0] == 401
+    assert api_request(port, "GET", "/cluster", token=READ)[0] == 200
+    assert api_request(port, "GET", "/nonsense", token=READ) == (400, "no such path and method")
     head = dict(tenant_id="default", topic="a", qos=0, client_type="t")
-    assert ask(port, "POST", "/pub", token=READ, body=b"x", **head) == (403, "the role of this token does not allow that")
-    assert ask(port, "POST", "/pub", token=OPERATE, body=b"x", **head)[0] == 200
-    assert ask(port, "DELETE", "/session/inbox", token=OPERATE, tenant_id="default", client_id="x")[0] == 403
-    assert ask(port, "DELETE", "/session/inbox", token=ADMIN, tenant_id="default", client_id="x") == (404, "NO_INBOX")
+    assert api_request(port, "POST", "/pub", token=READ, body=b"x", **head) == (403, "the role of this token does not allow that")
+    assert api_request(port, "POST", "/pub", token=OPERATE, body=b"x", **head)[0] == 200
+    assert api_request(port, "DELETE", "/session/inbox", token=OPERATE, tenant_id="default", client_id="x")[0] == 403
+    assert api_request(port, "DELETE", "/session/inbox", token=ADMIN, tenant_id="default", client_id="x") == (404, "NO_INBOX")
     # changes and their users are logged, reads are not
     text = log_of(n)
-    for said in ("read at 127.0.0.1: 403", "operate at 127.0.0.1: 200"):
-        assert re.search("POST /pub tenant_id=default topic=a qos=0 client_type=t req_id=[0-9]+ by " + said, text), text
+    for reply in ("read at 127.0.0.1: 403", "operate at 127.0.0.1: 200"):
+        assert re.search("POST /pub tenant_id=default topic=a qos=0 client_type=t req_id=[0-9]+ by " + reply, text), text
     assert re.search("GET /cluster req_id=[0-9]+ by a wrong token at 127.0.0.1: 401", text), text
     assert "GET /metrics" not in text and READ not in text
 
@@ -105,8 +105,8 @@ def test_api_requires_a_token(w):
 def test_api_metrics_can_require_a_token(w):
     _, port = node(w, extra="metricsWithoutToken = false;")
     for path in ("/metrics", "/healthz", "/readyz"):
-        assert ask(port, "GET", path)[0] == 401
-        assert ask(port, "GET", path, token=READ)[0] == 200
+        assert api_request(port, "GET", path)[0] == 401
+        assert api_request(port, "GET", path, token=READ)[0] == 200
 
 
 def test_api_publishes_and_retains(w):
@@ -115,29 +115,29 @@ def test_api_publishes_and_retains(w):
     c.connect("c")
     assert c.subscribe(("a/#", 1)) == [1]
     head = dict(tenant_id="default", topic="a/b", qos=1, client_type="test")
-    assert ask(port, "POST", "/pub", token=OPERATE, body=b"hello", **head) == (200, "OK")
+    assert api_request(port, "POST", "/pub", token=OPERATE, body=b"hello", **head) == (200, "OK")
     p = c.expect(PUBLISH)
     assert (p.topic, p.payload) == ("a/b", b"hello"), p
-    assert ask(port, "POST", "/pub", token=OPERATE, body=b"x", **dict(head, topic="nobody")) == (200, "NO_MATCH")
-    assert ask(port, "POST", "/retain", token=OPERATE, body=b"kept", **dict(head, topic="r/1")) == (200, "RETAINED")
-    assert ask(port, "POST", "/retain", token=OPERATE, body=b"\xff\x00", **dict(head, topic="r/2", expiry_seconds=99)) \
+    assert api_request(port, "POST", "/pub", token=OPERATE, body=b"x", **dict(head, topic="nobody")) == (200, "NO_MATCH")
+    assert api_request(port, "POST", "/retain", token=OPERATE, body=b"kept", **dict(head, topic="r/1")) == (200, "RETAINED")
+    assert api_request(port, "POST", "/retain", token=OPERATE, body=b"\xff\x00", **dict(head, topic="r/2", expiry_seconds=99)) \
         == (200, "RETAINED")
     assert c.subscribe(("r/1", 1)) == [1]
     p = c.expect(PUBLISH)
     assert (p.topic, p.payload, p.retain, p.qos) == ("r/1", b"kept", True, 1), p
-    got = view(port, "/retain", tenant_id="default", payload="true")
+    got = api_get(port, "/retain", tenant_id="default", payload="true")
     assert [(m["topic"], m["qos"], m["bytes"]) for m in got["messages"]] == [("r/1", 1, 4), ("r/2", 1, 2)], got
     assert got["messages"][0]["payload"] == "kept" and got["messages"][1]["payloadBase64"] == "/wA=", got
     assert got["messages"][1]["expirySeconds"] == 99 and "after" not in got
-    first = view(port, "/retain", tenant_id="default", limit=1)
+    first = api_get(port, "/retain", tenant_id="default", limit=1)
     assert [m["topic"] for m in first["messages"]] == ["r/1"] and "payload" not in first["messages"][0]
-    rest = view(port, "/retain", tenant_id="default", limit=10, after=first["after"])
+    rest = api_get(port, "/retain", tenant_id="default", limit=10, after=first["after"])
     assert [m["topic"] for m in rest["messages"]] == ["r/2"], rest
-    assert [m["topic"] for m in view(port, "/retain", tenant_id="default", topic_filter="r/2")["messages"]] == ["r/2"]
-    assert ask(port, "POST", "/retain", token=OPERATE, body=b"", **dict(head, topic="r/1")) == (200, "CLEARED")
-    assert ask(port, "DELETE", "/retain", token=OPERATE, tenant_id="default", expiry_seconds=3600) == (200, '{"removed":0}')
-    assert ask(port, "DELETE", "/retain", token=OPERATE, tenant_id="default", expiry_seconds=0) == (200, '{"removed":1}')
-    assert view(port, "/retain", tenant_id="default") == {"messages": []}
+    assert [m["topic"] for m in api_get(port, "/retain", tenant_id="default", topic_filter="r/2")["messages"]] == ["r/2"]
+    assert api_request(port, "POST", "/retain", token=OPERATE, body=b"", **dict(head, topic="r/1")) == (200, "CLEARED")
+    assert api_request(port, "DELETE", "/retain", token=OPERATE, tenant_id="default", expiry_seconds=3600) == (200, '{"removed":0}')
+    assert api_request(port, "DELETE", "/retain", token=OPERATE, tenant_id="default", expiry_seconds=0) == (200, '{"removed":1}')
+    assert api_get(port, "/retain", tenant_id="default") == {"messages": []}
 
 
 def test_api_rejects_bad_input(w):
@@ -149,7 +149,7 @@ def test_api_rejects_bad_input(w):
 
     def pub(**change):
         h = dict(head, **change)
-        return ask(port, "POST", "/pub", token=OPERATE, body=b"x", **{k: v for k, v in h.items() if v is not None})
+        return api_request(port, "POST", "/pub", token=OPERATE, body=b"x", **{k: v for k, v in h.items() if v is not None})
     assert pub(qos=3) == (400, "INVALID_QOS")
     assert pub(qos="x") == (400, "INVALID_QOS")
     assert pub(topic="a/#") == (403, "UNACCEPTED_TOPIC")
@@ -159,25 +159,25 @@ def test_api_rejects_bad_input(w):
         assert pub(**{name: None}) == (400, "header not found: " + name)
     for bad in ("0", "-1", "x", "4294967296", ""):
         assert pub(expiry_seconds=bad) == (400, "expiry_seconds must be a number from 1 to 4294967295")
-    assert ask(port, "POST", "/pub", token=OPERATE, body=b"x" * 300000, **head)[0] == 413
+    assert api_request(port, "POST", "/pub", token=OPERATE, body=b"x" * 300000, **head)[0] == 413
     for path in ("/session", "/session/inbox", "/sessions", "/subs", "/retain"):
-        assert ask(port, "GET", path, token=READ) == (400, "header not found: tenant_id"), path
-    assert ask(port, "GET", "/sessions", token=READ, tenant_id="default", limit=0)[0] == 400
-    assert ask(port, "GET", "/sessions", token=READ, tenant_id="default", limit=1001)[0] == 400
-    assert ask(port, "GET", "/retain", token=READ, tenant_id="default", topic_filter="a/#/b") == (400, "TOPIC_FILTER_INVALID")
+        assert api_request(port, "GET", path, token=READ) == (400, "header not found: tenant_id"), path
+    assert api_request(port, "GET", "/sessions", token=READ, tenant_id="default", limit=0)[0] == 400
+    assert api_request(port, "GET", "/sessions", token=READ, tenant_id="default", limit=1001)[0] == 400
+    assert api_request(port, "GET", "/retain", token=READ, tenant_id="default", topic_filter="a/#/b") == (400, "TOPIC_FILTER_INVALID")
     kill = dict(tenant_id="default", client_type="t", client_id="c")
-    assert ask(port, "DELETE", "/kill", token=OPERATE, **dict(kill, server_redirect="away"))[0] == 400
-    assert ask(port, "DELETE", "/kill", token=OPERATE, tenant_id="default") == (400, "header not found: client_type")
-    assert ask(port, "PUT", "/sub", token=OPERATE, tenant_id="default", client_id="c", topic_filter="a/#/b", sub_qos=1) \
+    assert api_request(port, "DELETE", "/kill", token=OPERATE, **dict(kill, server_redirect="away"))[0] == 400
+    assert api_request(port, "DELETE", "/kill", token=OPERATE, tenant_id="default") == (400, "header not found: client_type")
+    assert api_request(port, "PUT", "/sub", token=OPERATE, tenant_id="default", client_id="c", topic_filter="a/#/b", sub_qos=1) \
         == (400, "TOPIC_FILTER_INVALID")
-    assert ask(port, "PUT", "/sub", token=OPERATE, tenant_id="default", client_id="c", topic_filter="a", sub_qos=3)[0] == 400
+    assert api_request(port, "PUT", "/sub", token=OPERATE, tenant_id="default", client_id="c", topic_filter="a", sub_qos=3)[0] == 400
     for method in ("PUT", "PATCH", "OPTIONS"):
-        assert ask(port, method, "/pub", token=ADMIN, body=b"x", **head) == (400, "no such path and method"), method
-    assert ask(port, "GET", "/store/ranges", token=READ, store_name="nothing")[0] == 404
-    assert ask(port, "GET", "/service/landscape", token=READ, service_name="nothing")[0] == 404
-    assert ask(port, "GET", "/cluster/", token=READ)[0] == 400
+        assert api_request(port, method, "/pub", token=ADMIN, body=b"x", **head) == (400, "no such path and method"), method
+    assert api_request(port, "GET", "/store/ranges", token=READ, store_name="nothing")[0] == 404
+    assert api_request(port, "GET", "/service/landscape", token=READ, service_name="nothing")[0] == 404
+    assert api_request(port, "GET", "/cluster/", token=READ)[0] == 400
     c.nothing()
-    assert view(port, "/subs", tenant_id="default", client_id="c")["subscriptions"][0]["topicFilter"] == "#"
+    assert api_get(port, "/subs", tenant_id="default", client_id="c")["subscriptions"][0]["topicFilter"] == "#"
     with socket.create_connection(("127.0.0.1", port)) as s:
         s.sendall(b"NONSENSE\r\n\r\n")
         s.settimeout(60)
@@ -186,7 +186,7 @@ def test_api_rejects_bad_input(w):
         s.settimeout(60)
         s.sendall(b"GET /cluster HTTP/1.1\r\n" + b"x: " + b"y" * 20000 + b"\r\n\r\n")
         assert b" 400 " in s.recv(4096)
-    assert ask(port, "GET", "/healthz") == (200, "ok\n")
+    assert api_request(port, "GET", "/healthz") == (200, "ok\n")
 
 
 def test_api_closes_slow_clients(w):
@@ -194,7 +194,7 @@ def test_api_closes_slow_clients(w):
     slow = [socket.create_connection(("127.0.0.1", port)) for _ in range(20)]
     for s in slow:
         s.sendall(b"POST /pub HTTP/1.1\r\nContent-Length: 10\r\n\r\nabc")
-    assert ask(port, "GET", "/healthz") == (200, "ok\n")
+    assert api_request(port, "GET", "/healthz") == (200, "ok\n")
     end = time.monotonic() + 60
     for s in slow:
         s.settimeout(max(0.1, end - time.monotonic()))
@@ -203,7 +203,7 @@ def test_api_closes_slow_clients(w):
             got += part
         assert b" 408 " in got and got.endswith(b"the request did not arrive whole within 10 s"), got
         s.close()
-    assert ask(port, "GET", "/healthz") == (200, "ok\n")
+    assert api_request(port, "GET", "/healthz") == (200, "ok\n")
     assert log_of(n).count("the request did not arrive whole within 10 s by 127.0.0.1: 408") == 20
 
 
@@ -216,11 +216,11 @@ def test_api_with_tls(w):
     port = with_api(n, 'enableSSL = true; sslConfig: { certFile = "%s"; keyFile = "%s"; };' % (cert, key))
     n.start()
     context = ssl.create_default_context(cafile=cert)
-    assert ask(port, "GET", "/healthz", scheme="https", context=context) == (200, "ok\n")
-    assert ask(port, "GET", "/cluster", scheme="https", context=context)[0] == 401
-    assert ask(port, "GET", "/cluster", scheme="https", context=context, token=READ)[0] == 200
+    assert api_request(port, "GET", "/healthz", scheme="https", context=context) == (200, "ok\n")
+    assert api_request(port, "GET", "/cluster", scheme="https", context=context)[0] == 401
+    assert api_request(port, "GET", "/cluster", scheme="https", context=context, token=READ)[0] == 200
     try:
-        ask(port, "GET", "/healthz")
+        api_request(port, "GET", "/healthz")
         assert False, "answered without TLS"
     except (OSError, urllib.error.URLError):
         pass
@@ -241,11 +241,11 @@ def test_api_unix_socket_group(w):
     assert "by uid %d: 404" % os.getuid() in log_of(n)
 
 
-def answers_as(path, gid):
+def status_for_group(path, gid):
     """The answer to a process of the user nobody with this group: the status, or "" if it may not connect."""
     read, write = os.pipe()
     if (child := os.fork()) == 0:
-        said = b""
+        reply = b""
         try:
             os.setgroups([])
             os.setgid(gid)
@@ -253,11 +253,11 @@ def answers_as(path, gid):
             with socket.socket(socket.AF_UNIX) as s:
                 s.connect(path)
                 s.sendall(b"GET /cluster HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
-                said = s.recv(4096).split()[1]
+                reply = s.recv(4096).split()[1]
         except PermissionError:
             pass
         finally:
-            os.write(write, said)
+            os.write(write, reply)
             os._exit(0)
     os.close(write)
     os.waitpid(child, 0)
@@ -271,8 +271,8 @@ def test_api_unix_socket_access_by_user_and_group(w):
     n, _ = node(w, extra='unixGroup = "daemon";')
     os.chmod(n.dir, 0o755)
     path = os.path.join(n.dir, "api.sock")
-    assert answers_as(path, grp.getgrnam("daemon").gr_gid) == "200"
-    assert answers_as(path, 65534) == ""
+    assert status_for_group(path, grp.getgrnam("daemon").gr_gid) == "200"
+    assert status_for_group(path, 65534) == ""
     with socket.socket(socket.AF_UNIX) as s:
         s.connect(path)
         s.sendall(b"GET /cluster HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
@@ -287,22 +287,22 @@ def test_api_lists_sessions_by_page(w):
         c.connect("live-%d" % i)
         assert c.subscribe(("a/%d" % i, 1)) == [1]
         live.append(c)
-    kept = Client(n.port, 5)
-    kept.connect("kept-0", clean=False, p=[(0x11, 600)])
-    assert kept.subscribe(("k/#", 2), ("$share/g/s", 1), ("all", 0)) == [2, 1, 0]
-    kept.disconnect()
+    persistent = Client(n.port, 5)
+    persistent.connect("kept-0", clean=False, p=[(0x11, 600)])
+    assert persistent.subscribe(("k/#", 2), ("$share/g/s", 1), ("all", 0)) == [2, 1, 0]
+    persistent.disconnect()
     wait_detached(port, "kept-0")
     back = Client(n.port, 5)
     back.connect("kept-1", clean=False, will=("gone", "x", 1, True, [(0x18, 9)]), p=[(0x11, 600)])
     want = ["kept-0", "kept-1"] + ["live-%d" % i for i in range(7)]
-    got = again(lambda: one_page(port, want))
+    got = retry(lambda: one_page(port, want))
     by_id = {s["clientId"]: s for s in got}
     assert not by_id["kept-0"]["online"] and by_id["kept-0"]["inbox"]["subscriptions"] == 3, by_id["kept-0"]
     assert by_id["kept-1"]["online"] and by_id["kept-1"]["persistent"] and "owner" in by_id["kept-1"]["inbox"]
     assert by_id["live-3"]["protocol"] == "5.0" and by_id["live-3"]["address"].startswith("127.0.0.1:")
     names, after, pages = [], "", 0
     while True:
-        page = view(port, "/sessions", tenant_id="default", limit=2, **({"after": after} if after else {}))
+        page = api_get(port, "/sessions", tenant_id="default", limit=2, **({"after": after} if after else {}))
         assert len(page["sessions"]) <= 2
         names += [s["clientId"] for s in page["sessions"]]
         pages += 1
@@ -310,46 +310,46 @@ def test_api_lists_sessions_by_page(w):
             break
         after = page["after"]
     assert names == want and pages >= 5, names
-    assert [s["clientId"] for s in view(port, "/sessions", tenant_id="default", prefix="kept-")["sessions"]] == want[:2]
-    assert [s["clientId"] for s in view(port, "/sessions", tenant_id="default", online="true", limit=3)["sessions"]] \
+    assert [s["clientId"] for s in api_get(port, "/sessions", tenant_id="default", prefix="kept-")["sessions"]] == want[:2]
+    assert [s["clientId"] for s in api_get(port, "/sessions", tenant_id="default", online="true", limit=3)["sessions"]] \
         == ["kept-1", "live-0", "live-1"]
-    assert view(port, "/sessions", tenant_id="other") == {"sessions": []}
+    assert api_get(port, "/sessions", tenant_id="other") == {"sessions": []}
     # their subscriptions
-    subs = view(port, "/subs", tenant_id="default")["subscriptions"]
+    subs = api_get(port, "/subs", tenant_id="default")["subscriptions"]
     assert sorted((s["clientId"], s["topicFilter"], s["qos"]) for s in subs) == sorted(
         [("kept-0", "$share/g/s", 1), ("kept-0", "all", 0), ("kept-0", "k/#", 2)]
         + [("live-%d" % i, "a/%d" % i, 1) for i in range(7)]), subs
-    assert [s["clientId"] for s in view(port, "/subs", tenant_id="default", topic_filter="a/4")["subscriptions"]] == ["live-4"]
-    assert len(view(port, "/subs", tenant_id="default", client_id="kept-0")["subscriptions"]) == 3
-    assert len(view(port, "/subs", tenant_id="default", limit=3)["subscriptions"]) == 4  # kept-0, kept-1 and live-0
+    assert [s["clientId"] for s in api_get(port, "/subs", tenant_id="default", topic_filter="a/4")["subscriptions"]] == ["live-4"]
+    assert len(api_get(port, "/subs", tenant_id="default", client_id="kept-0")["subscriptions"]) == 3
+    assert len(api_get(port, "/subs", tenant_id="default", limit=3)["subscriptions"]) == 4  # kept-0, kept-1 and live-0
     # one of each
-    got = view(port, "/session", tenant_id="default", client_id="live-3")
+    got = api_get(port, "/session", tenant_id="default", client_id="live-3")
     assert got["type"] == "MQTT" and got["tenantId"] == "default" and got["clientId"] == "live-3"
     meta = dict(got["metadata"])  # BifroMQ's ClientInfo
     assert int(meta.pop("channelId")) > 0 and meta == {
         "ver": "5", "userId": "", "clientId": "live-3", "address": got["address"], "broker": got["node"], "sessionType": "t"}, got
-    assert ask(port, "GET", "/session", token=READ, tenant_id="default", client_id="kept-0") == (404, "NO_SESSION")
-    assert ask(port, "GET", "/session", token=READ, tenant_id="default", client_id="live-3", user_id="x") == (404, "NO_SESSION")
-    got = view(port, "/session/inbox", tenant_id="default", client_id="kept-0")  # BifroMQ's InboxState, and more
+    assert api_request(port, "GET", "/session", token=READ, tenant_id="default", client_id="kept-0") == (404, "NO_SESSION")
+    assert api_request(port, "GET", "/session", token=READ, tenant_id="default", client_id="live-3", user_id="x") == (404, "NO_SESSION")
+    got = api_get(port, "/session/inbox", tenant_id="default", client_id="kept-0")  # BifroMQ's InboxState, and more
     assert (got["expirySeconds"], got["undeliveredMsgCount"], got["unfetchedQoS0MsgCount"]) == (600, 0, 0), got
     assert got["createdAt"] <= got["detachedAt"] == got["lastActiveAt"] and got["dropOldest"] is False, got
     assert {f: o["qos"] for f, o in got["topicFilters"].items()} == {"k/#": 2, "$share/g/s": 1, "all": 0}, got
-    got = view(port, "/session/inbox", tenant_id="default", client_id="kept-1")
+    got = api_get(port, "/session/inbox", tenant_id="default", client_id="kept-1")
     assert got["will"] == {"topic": "gone", "qos": 1, "isRetain": True, "delaySeconds": 9} and "detachedAt" not in got, got
-    got = view(port, "/session/inbox", tenant_id="default", client_id="live-3")  # a clean session: listed by its node
+    got = api_get(port, "/session/inbox", tenant_id="default", client_id="live-3")  # a clean session: listed by its node
     assert got["expirySeconds"] == 0 and got["topicFilters"] == {
         "a/3": {"qos": 1, "subId": 0, "retainAsPublished": False, "noLocal": False}}, got
-    assert ask(port, "GET", "/session/inbox", token=READ, tenant_id="default", client_id="nobody") == (404, "NO_INBOX")
+    assert api_request(port, "GET", "/session/inbox", token=READ, tenant_id="default", client_id="nobody") == (404, "NO_INBOX")
     # stored sessions are deleted by age
-    assert ask(port, "DELETE", "/session", token=OPERATE, tenant_id="default", expiry_seconds=3600) == (200, '{"removed":0}')
-    assert ask(port, "DELETE", "/session", token=OPERATE, tenant_id="default", expiry_seconds=0) == (200, '{"removed":1}')
-    assert ask(port, "GET", "/session/inbox", token=READ, tenant_id="default", client_id="kept-0") == (404, "NO_INBOX")
-    assert ask(port, "DELETE", "/session/inbox", token=ADMIN, tenant_id="default", client_id="kept-1") == (200, "OK")
+    assert api_request(port, "DELETE", "/session", token=OPERATE, tenant_id="default", expiry_seconds=3600) == (200, '{"removed":0}')
+    assert api_request(port, "DELETE", "/session", token=OPERATE, tenant_id="default", expiry_seconds=0) == (200, '{"removed":1}')
+    assert api_request(port, "GET", "/session/inbox", token=READ, tenant_id="default", client_id="kept-0") == (404, "NO_INBOX")
+    assert api_request(port, "DELETE", "/session/inbox", token=ADMIN, tenant_id="default", client_id="kept-1") == (200, "OK")
     back.closed()
 
 
 def one_page(port, want):
-    got = view(port, "/sessions", tenant_id="default")
+    got = api_get(port, "/sessions", tenant_id="default")
     assert [s["clientId"] for s in got["sessions"]] == want and "after" not in got, got
     return got["sessions"]
 
@@ -360,22 +360,22 @@ def test_api_subscribes_for_a_client(w):
         c = Client(n.port, 5)
         c.connect(cid, **kw)
         who = dict(token=OPERATE, tenant_id="default", client_id=cid)
-        assert ask(port, "PUT", "/sub", topic_filter="s/+", sub_qos=1, **who) == (200, "OK"), cid
-        assert ask(port, "PUT", "/sub", topic_filter="s/+", sub_qos=1, **who) == (200, "EXISTS"), cid
-        assert ask(port, "POST", "/pub", token=OPERATE, body=b"x", tenant_id="default", topic="s/1", qos=1,
-                   client_type="t") == (200, "OK")
+        assert api_request(port, "PUT", "/sub", topic_filter="s/+", sub_qos=1, **who) == (200, "OK"), cid
+        assert api_request(port, "PUT", "/sub", topic_filter="s/+", sub_qos=1, **who) == (200, "EXISTS"), cid
+        assert api_request(port, "POST", "/pub", token=OPERATE, body=b"x", tenant_id="default", topic="s/1", qos=1,
+                           client_type="t") == (200, "OK")
         assert c.message() == ("s/1", "x")
-        assert ask(port, "PUT", "/sub", topic_filter="$share/g/s/+", sub_qos=2, **who) == (200, "OK"), cid
-        assert [(s["topicFilter"], s["qos"]) for s in view(port, "/subs", tenant_id="default", client_id=cid)["subscriptions"]] \
+        assert api_request(port, "PUT", "/sub", topic_filter="$share/g/s/+", sub_qos=2, **who) == (200, "OK"), cid
+        assert [(s["topicFilter"], s["qos"]) for s in api_get(port, "/subs", tenant_id="default", client_id=cid)["subscriptions"]] \
             in ([("s/+", 1), ("$share/g/s/+", 2)], [("$share/g/s/+", 2), ("s/+", 1)])
-        assert ask(port, "DELETE", "/unsub", topic_filter="s/+", **who) == (200, "OK"), cid
-        assert ask(port, "DELETE", "/unsub", topic_filter="s/+", **who) == (200, "NO_SUB"), cid
-        assert ask(port, "DELETE", "/unsub", topic_filter="$share/g/s/+", **who) == (200, "OK"), cid
+        assert api_request(port, "DELETE", "/unsub", topic_filter="s/+", **who) == (200, "OK"), cid
+        assert api_request(port, "DELETE", "/unsub", topic_filter="s/+", **who) == (200, "NO_SUB"), cid
+        assert api_request(port, "DELETE", "/unsub", topic_filter="$share/g/s/+", **who) == (200, "OK"), cid
         c.publish("s/1", "y", 1)
         c.nothing()
-    assert ask(port, "PUT", "/sub", token=OPERATE, tenant_id="default", client_id="kept", user_id="x", topic_filter="s",
-               sub_qos=0) == (404, "NO_SESSION")
-    assert ask(port, "PUT", "/sub", token=OPERATE, tenant_id="default", client_id="nobody", topic_filter="s", sub_qos=0) \
+    assert api_request(port, "PUT", "/sub", token=OPERATE, tenant_id="default", client_id="kept", user_id="x", topic_filter="s",
+                       sub_qos=0) == (404, "NO_SESSION")
+    assert api_request(port, "PUT", "/sub", token=OPERATE, tenant_id="default", client_id="nobody", topic_filter="s", sub_qos=0) \
         == (404, "NO_SESSION")
 
 
@@ -391,153 +391,153 @@ def test_api_disconnects_clients_users_and_tenants(w):
         return out
     head = dict(token=OPERATE, tenant_id="default", client_type="t")
     a, b, c = clients(("a", None), ("b", None), ("c", None))
-    assert ask(port, "DELETE", "/kill", client_id="a", **head) == (200, '{"killed":1}')
+    assert api_request(port, "DELETE", "/kill", client_id="a", **head) == (200, '{"killed":1}')
     assert a.closed() == 0x98
-    assert ask(port, "DELETE", "/kill", client_id="a", **head) == (404, "NO_SESSION")
-    assert ask(port, "DELETE", "/kill", client_id="b", server_redirect="temp_use", server_reference="other:1883", **head) \
+    assert api_request(port, "DELETE", "/kill", client_id="a", **head) == (404, "NO_SESSION")
+    assert api_request(port, "DELETE", "/kill", client_id="b", server_redirect="temp_use", server_reference="other:1883", **head) \
         == (200, '{"killed":1}')
     p = b.expect(DISCONNECT)
     assert p.reason == 0x9C and p.prop(0x1C) == "other:1883", (p.reason, p.props)
-    assert ask(port, "DELETE", "/kill", client_id="c", server_redirect="move", server_reference="new:1883", **head)[0] == 200
+    assert api_request(port, "DELETE", "/kill", client_id="c", server_redirect="move", server_reference="new:1883", **head)[0] == 200
     assert c.expect(DISCONNECT).reason == 0x9D
     many = clients(*[("m-%d" % i, None) for i in range(150)])
-    assert ask(port, "DELETE", "/kill", user_id="somebody", **head) == (404, "NO_SESSION")
+    assert api_request(port, "DELETE", "/kill", user_id="somebody", **head) == (404, "NO_SESSION")
     many[0].nothing()
-    assert ask(port, "DELETE", "/kill", **head) == (200, '{"killed":150}')
+    assert api_request(port, "DELETE", "/kill", **head) == (200, '{"killed":150}')
     assert [m.closed() for m in many] == [0x98] * 150
-    assert ask(port, "DELETE", "/kill", **head) == (404, "NO_SESSION")
-    assert view(port, "/sessions", tenant_id="default") == {"sessions": []}
+    assert api_request(port, "DELETE", "/kill", **head) == (404, "NO_SESSION")
+    assert api_get(port, "/sessions", tenant_id="default") == {"sessions": []}
 
 
 def test_api_of_a_single_node(w):
     _, port = node(w)
-    got = view(port, "/cluster")
+    got = api_get(port, "/cluster")
     assert got["nodes"] == [] and not got["joined"], got
-    assert view(port, "/services") == ["mqtt.broker", "dist.server", "inbox.server", "retain.server", "session.dict"]
-    assert view(port, "/stores") == ["dist.worker", "inbox.store", "retain.store", "accounts.store"]
-    assert [s["id"] for s in view(port, "/service/landscape", service_name="mqtt.broker")] == [got["local"]]
-    assert [s["id"] for s in view(port, "/store/landscape", store_name="inbox.store")] == [got["local"]]
-    assert view(port, "/service/traffic", service_name="mqtt.broker") == {}
-    assert ask(port, "PUT", "/service/traffic", token=ADMIN, body=b"{}", service_name="mqtt.broker")[0] == 409
-    assert ask(port, "DELETE", "/cluster", token=ADMIN, node_id=got["local"])[0] == 409
-    assert view(port, "/status")["nodes"][0]["id"] == got["local"]
+    assert api_get(port, "/services") == ["mqtt.broker", "dist.server", "inbox.server", "retain.server", "session.dict"]
+    assert api_get(port, "/stores") == ["dist.worker", "inbox.store", "retain.store", "accounts.store"]
+    assert [s["id"] for s in api_get(port, "/service/landscape", service_name="mqtt.broker")] == [got["local"]]
+    assert [s["id"] for s in api_get(port, "/store/landscape", store_name="inbox.store")] == [got["local"]]
+    assert api_get(port, "/service/traffic", service_name="mqtt.broker") == {}
+    assert api_request(port, "PUT", "/service/traffic", token=ADMIN, body=b"{}", service_name="mqtt.broker")[0] == 409
+    assert api_request(port, "DELETE", "/cluster", token=ADMIN, node_id=got["local"])[0] == 409
+    assert api_get(port, "/status")["nodes"][0]["id"] == got["local"]
 
 
 def cluster_with_api(w, count):
     ports = []
     nodes = w.cluster(count, prepare=lambda n: ports.append(with_api(n)))
-    again(lambda: all_ready(ports))
+    retry(lambda: assert_all_ready(ports))
     return nodes, ports
 
 
-def all_ready(ports):
+def assert_all_ready(ports):
     for p in ports:
-        status, text = ask(p, "GET", "/readyz")
+        status, text = api_request(p, "GET", "/readyz")
         assert status == 200, text
-        assert sum(m["state"] == "alive" for m in view(p, "/cluster")["nodes"]) == len(ports)
+        assert sum(m["state"] == "alive" for m in api_get(p, "/cluster")["nodes"]) == len(ports)
 
 
-def members_full(port, count):
-    for store in view(port, "/stores"):
-        ranges = view(port, "/store/ranges", store_name=store)
+def assert_voter_count(port, count):
+    for store in api_get(port, "/stores"):
+        ranges = api_get(port, "/store/ranges", store_name=store)
         assert ranges, store
         for r in ranges:
             assert len(r["clusterConfig"]["voters"]) == count and r["state"] == "normal", r
 
 
 # The answer about rules that have no effect.
-MOVES_NOTHING = "OK, but without effect: every node does this for its own clients; only session.dict follows the rules"
+NO_EFFECT_ANSWER = "OK, but without effect: every node does this for its own clients; only session.dict follows the rules"
 
 
 def test_api_on_any_node_serves_the_whole_cluster(w):
     nodes, ports = cluster_with_api(w, 3)
     clients = []
     for i in range(6):
-        again(lambda: Client(nodes[i % 3].port, 5).connect("probe"))
+        retry(lambda: Client(nodes[i % 3].port, 5).connect("probe"))
         c = Client(nodes[i % 3].port, 5)
         c.connect("c-%d" % i)
         assert c.subscribe(("t/%d" % i, 1)) == [1]
         clients.append(c)
     for p in ports:
-        names = [s["clientId"] for s in view(p, "/sessions", tenant_id="default", prefix="c-")["sessions"]]
+        names = [s["clientId"] for s in api_get(p, "/sessions", tenant_id="default", prefix="c-")["sessions"]]
         assert names == ["c-%d" % i for i in range(6)], names
-        page = view(p, "/sessions", tenant_id="default", prefix="c-", limit=2)
+        page = api_get(p, "/sessions", tenant_id="default", prefix="c-", limit=2)
         assert [s["clientId"] for s in page["sessions"]] == ["c-0", "c-1"] and page["after"] == "c-1"
-        subs = view(p, "/subs", tenant_id="default")["subscriptions"]
+        subs = api_get(p, "/subs", tenant_id="default")["subscriptions"]
         assert [s["topicFilter"] for s in subs if s["clientId"].startswith("c-")] == ["t/%d" % i for i in range(6)]
-    ids = [s["node"] for s in view(ports[0], "/sessions", tenant_id="default", prefix="c-")["sessions"]]
+    ids = [s["node"] for s in api_get(ports[0], "/sessions", tenant_id="default", prefix="c-")["sessions"]]
     assert len(set(ids)) == 3 and ids[0] == ids[3]
-    assert view(ports[1], "/session", tenant_id="default", client_id="c-2")["node"] == ids[2]
+    assert api_get(ports[1], "/session", tenant_id="default", client_id="c-2")["node"] == ids[2]
     head = dict(token=OPERATE, tenant_id="default", client_type="t")
     # a publish, a subscription and a disconnect on another node
-    again(lambda: expect_ok(ask(ports[0], "POST", "/pub", body=b"x", topic="t/1", qos=1, **head)))
+    retry(lambda: expect_ok(api_request(ports[0], "POST", "/pub", body=b"x", topic="t/1", qos=1, **head)))
     assert clients[1].message() == ("t/1", "x")
-    assert ask(ports[0], "PUT", "/sub", client_id="c-2", topic_filter="more", sub_qos=1, **head) == (200, "OK")
-    again(lambda: expect_ok(ask(ports[1], "POST", "/pub", body=b"y", topic="more", qos=1, **head)))
+    assert api_request(ports[0], "PUT", "/sub", client_id="c-2", topic_filter="more", sub_qos=1, **head) == (200, "OK")
+    retry(lambda: expect_ok(api_request(ports[1], "POST", "/pub", body=b"y", topic="more", qos=1, **head)))
     assert clients[2].message() == ("more", "y")
-    assert ask(ports[0], "DELETE", "/unsub", client_id="c-2", topic_filter="more", **head) == (200, "OK")
-    assert ask(ports[2], "DELETE", "/kill", client_id="c-0", **head) == (200, '{"killed":1}')
+    assert api_request(ports[0], "DELETE", "/unsub", client_id="c-2", topic_filter="more", **head) == (200, "OK")
+    assert api_request(ports[2], "DELETE", "/kill", client_id="c-0", **head) == (200, '{"killed":1}')
     assert clients[0].closed() == 0x98
-    status, text = ask(ports[1], "DELETE", "/kill", **head)
+    status, text = api_request(ports[1], "DELETE", "/kill", **head)
     assert status == 200 and json.loads(text)["killed"] >= 5, text
     assert [c.closed() for c in clients[1:]] == [0x98] * 5
     # rules are the same on all nodes
     rules = {"": {"": 1}, "acme": {"fast": 3}}
-    assert ask(ports[0], "PUT", "/service/traffic", token=ADMIN, body=json.dumps(rules).encode(),
-               service_name="inbox.server") == (200, MOVES_NOTHING)
-    assert ask(ports[0], "PUT", "/service/traffic", token=ADMIN, body=json.dumps(rules).encode(),
-               service_name="session.dict") == (200, "OK")
+    assert api_request(ports[0], "PUT", "/service/traffic", token=ADMIN, body=json.dumps(rules).encode(),
+                       service_name="inbox.server") == (200, NO_EFFECT_ANSWER)
+    assert api_request(ports[0], "PUT", "/service/traffic", token=ADMIN, body=json.dumps(rules).encode(),
+                       service_name="session.dict") == (200, "OK")
     for p in ports[1:]:
-        again(lambda: same(view(p, "/service/traffic", service_name="inbox.server"), rules))
+        retry(lambda: assert_equal(api_get(p, "/service/traffic", service_name="inbox.server"), rules))
     for bad in (b"", b"[]", b"{", b'{"a":1}', b'{"a":{"g":-1}}', b'{"a":{"g":"x"}}', b'{"b":{"g":1},"a":7}'):
-        assert ask(ports[0], "PUT", "/service/traffic", token=ADMIN, body=bad, service_name="inbox.server")[0] == 400, bad
-    assert ask(ports[1], "DELETE", "/service/traffic", token=ADMIN, body=b'["acme"]', service_name="inbox.server") == (200, "OK")
-    again(lambda: same(view(ports[2], "/service/traffic", service_name="inbox.server"), {"": {"": 1}}))
-    assert ask(ports[0], "PUT", "/service/group", token=ADMIN, body=b'["fast"]', service_name="inbox.server",
-               server_id=ids[1]) == (200, MOVES_NOTHING)
-    again(lambda: same({s["id"]: s["groups"] for s in view(ports[2], "/service/landscape", service_name="inbox.server")},
-                       {ids[0]: [], ids[1]: ["fast"], ids[2]: []}))
+        assert api_request(ports[0], "PUT", "/service/traffic", token=ADMIN, body=bad, service_name="inbox.server")[0] == 400, bad
+    assert api_request(ports[1], "DELETE", "/service/traffic", token=ADMIN, body=b'["acme"]', service_name="inbox.server") == (200, "OK")
+    retry(lambda: assert_equal(api_get(ports[2], "/service/traffic", service_name="inbox.server"), {"": {"": 1}}))
+    assert api_request(ports[0], "PUT", "/service/group", token=ADMIN, body=b'["fast"]', service_name="inbox.server",
+                       server_id=ids[1]) == (200, NO_EFFECT_ANSWER)
+    retry(lambda: assert_equal({s["id"]: s["groups"] for s in api_get(ports[2], "/service/landscape", service_name="inbox.server")},
+                               {ids[0]: [], ids[1]: ["fast"], ids[2]: []}))
 
 
 def test_api_reads_stored_data_from_any_node(w):
     nodes, ports = cluster_with_api(w, 3)
     head = dict(token=OPERATE, tenant_id="default", client_type="t")
     mine = dict(tenant_id="default", client_id="kept")
-    again(lambda: Client(nodes[0].port, 5).connect("probe"))
+    retry(lambda: Client(nodes[0].port, 5).connect("probe"))
     c = Client(nodes[0].port, 5)
     c.connect("kept", clean=False, p=[(0x11, 3600)])
     assert c.subscribe(("q/+", 1)) == [1]
     for p in ports:
-        again(lambda: same(view(p, "/session/inbox", **mine)["subscriptions"], 1))
-        assert ask(p, "GET", "/session/inbox", token=READ, user_id="bob", **mine) == (404, "NO_INBOX")
+        retry(lambda: assert_equal(api_get(p, "/session/inbox", **mine)["subscriptions"], 1))
+        assert api_request(p, "GET", "/session/inbox", token=READ, user_id="bob", **mine) == (404, "NO_INBOX")
     c.disconnect()
     wait_detached(ports[0], "kept")
     for i, p in enumerate(ports):
-        again(lambda: expect_ok(ask(p, "POST", "/pub", body=b"x", topic="q/%d" % i, qos=1, **head)))
-        again(lambda: same(ask(p, "POST", "/retain", body=b"x", topic="r/%d" % i, qos=i, **head), (200, "RETAINED")))
+        retry(lambda: expect_ok(api_request(p, "POST", "/pub", body=b"x", topic="q/%d" % i, qos=1, **head)))
+        retry(lambda: assert_equal(api_request(p, "POST", "/retain", body=b"x", topic="r/%d" % i, qos=i, **head), (200, "RETAINED")))
     for p in ports:
-        again(lambda: same(view(p, "/session/inbox", **mine)["queued"], 3))
-        again(lambda: same([(m["topic"], m["qos"]) for m in view(p, "/retain", tenant_id="default")["messages"]],
-                           [("r/0", 0), ("r/1", 1), ("r/2", 2)]))
-        again(lambda: same([(s["topicFilter"], s["online"]) for s in view(p, "/subs", **mine)["subscriptions"]], [("q/+", False)]))
+        retry(lambda: assert_equal(api_get(p, "/session/inbox", **mine)["queued"], 3))
+        retry(lambda: assert_equal([(m["topic"], m["qos"]) for m in api_get(p, "/retain", tenant_id="default")["messages"]],
+                                   [("r/0", 0), ("r/1", 1), ("r/2", 2)]))
+        retry(lambda: assert_equal([(s["topicFilter"], s["online"]) for s in api_get(p, "/subs", **mine)["subscriptions"]], [("q/+", False)]))
     for p in ports:
-        again(lambda: some(view(p, "/store/landscape", store_name="retain.store")))  # changes on other nodes arrive by gossip
-        local = view(p, "/cluster")["local"]
+        retry(lambda: assert_not_empty(api_get(p, "/store/landscape", store_name="retain.store")))  # changes on other nodes arrive by gossip
+        local = api_get(p, "/cluster")["local"]
         assert all(r["role"] in ("leader", "follower", "learner", "candidate") and local in json.dumps(r["clusterConfig"])
-                   for r in view(p, "/store/ranges", store_name="inbox.store", store_id=local))
-        assert ask(p, "GET", "/store/ranges", token=READ, store_name="inbox.store",
-                   store_id="00000000-0000-0000-0000-00000000000a") == (404, "no such node (bilrostctl cluster shows them)")
-    assert again(lambda: same(ask(ports[1], "DELETE", "/retain", expiry_seconds=0, **head), (200, '{"removed":3}'))) is None
-    again(lambda: same(view(ports[2], "/retain", tenant_id="default"), {"messages": []}))
-    assert ask(ports[2], "DELETE", "/session", expiry_seconds=0, **head) == (200, '{"removed":1}')
-    again(lambda: same(ask(ports[0], "GET", "/session/inbox", token=READ, **mine), (404, "NO_INBOX")))
+                   for r in api_get(p, "/store/ranges", store_name="inbox.store", store_id=local))
+        assert api_request(p, "GET", "/store/ranges", token=READ, store_name="inbox.store",
+                           store_id="00000000-0000-0000-0000-00000000000a") == (404, "no such node (bilrostctl cluster shows them)")
+    assert retry(lambda: assert_equal(api_request(ports[1], "DELETE", "/retain", expiry_seconds=0, **head), (200, '{"removed":3}'))) is None
+    retry(lambda: assert_equal(api_get(ports[2], "/retain", tenant_id="default"), {"messages": []}))
+    assert api_request(ports[2], "DELETE", "/session", expiry_seconds=0, **head) == (200, '{"removed":1}')
+    retry(lambda: assert_equal(api_request(ports[0], "GET", "/session/inbox", token=READ, **mine), (404, "NO_INBOX")))
 
 
-def some(rows):
+def assert_not_empty(rows):
     assert rows
 
 
-def same(got, want):
+def assert_equal(got, want):
     assert got == want, (got, want)
 
 
@@ -548,54 +548,54 @@ def expect_ok(answer):
 def test_api_shows_and_changes_ranges(w):
     nodes, ports = cluster_with_api(w, 3)
     for p in ports:
-        again(lambda: members_full(p, 3))
-    ids = [m["id"] for m in view(ports[0], "/cluster")["nodes"]]
+        retry(lambda: assert_voter_count(p, 3))
+    ids = [m["id"] for m in api_get(ports[0], "/cluster")["nodes"]]
 
     def led():
-        found = view(ports[1], "/store/ranges", store_name="inbox.store")[0]
+        found = api_get(ports[1], "/store/ranges", store_name="inbox.store")[0]
         assert "leader" in found, found  # not while it moves between two nodes
         return found
 
-    r = again(led)
+    r = retry(led)
     assert r["boundary"] == {"startKey": None, "endKey": None} and sorted(r["clusterConfig"]["voters"]) == sorted(ids)
     other = next(i for i in ids if i != r["leader"])
     head = dict(token=ADMIN, store_name="inbox.store", range_id=r["id"])
-    assert ask(ports[0], "PUT", "/store/range/transfer", node_id="x", **head)[0] == 400
-    assert ask(ports[0], "PUT", "/store/range/transfer", token=ADMIN, store_name="inbox.store", range_id="1-2", node_id=other)[0] == 400
+    assert api_request(ports[0], "PUT", "/store/range/transfer", node_id="x", **head)[0] == 400
+    assert api_request(ports[0], "PUT", "/store/range/transfer", token=ADMIN, store_name="inbox.store", range_id="1-2", node_id=other)[0] == 400
     two = ",".join(ids[:2])
-    status, text = ask(ports[0], "PUT", "/store/range/config", voters=two, **head)
+    status, text = api_request(ports[0], "PUT", "/store/range/config", voters=two, **head)
     assert status == 400 and "odd" in text, text
-    assert ask(ports[0], "PUT", "/store/range/config", voters=ids[0] + "," + ids[0] + "," + ids[1], **head)[0] == 400
-    assert ask(ports[0], "PUT", "/store/range/split", key="xyz", **head)[0] == 400
-    status, text = ask(ports[0], "PUT", "/store/range/recover", confirm="yes", **head)
+    assert api_request(ports[0], "PUT", "/store/range/config", voters=ids[0] + "," + ids[0] + "," + ids[1], **head)[0] == 400
+    assert api_request(ports[0], "PUT", "/store/range/split", key="xyz", **head)[0] == 400
+    status, text = api_request(ports[0], "PUT", "/store/range/recover", confirm="yes", **head)
     assert status == 400 and "lost" in text, text
 
     def transfer():  # the balancer may have moved the leader meanwhile
         follower = min(set(ids) - {led()["leader"]})
-        expect_ok(ask(ports[0], "PUT", "/store/range/transfer", node_id=follower, **head))
-    again(transfer)
+        expect_ok(api_request(ports[0], "PUT", "/store/range/transfer", node_id=follower, **head))
+    retry(transfer)
     # the other nodes know the new leader a moment later
-    got = again(lambda: status_of_three(ports[2]))
+    got = retry(lambda: status_of_three(ports[2]))
     assert all(n["memoryBytes"] > 1 << 20 and n["diskBytes"] > 0 for n in got["nodes"])
     # a node dies: the others report it, and what to do
     nodes[2].kill()
-    dead = again(lambda: dead_alarm(ports[0]))
+    dead = retry(lambda: dead_alarm(ports[0]))
     assert "bilrostctl cluster forget" in dead["do"], dead
-    assert ask(ports[0], "DELETE", "/cluster", token=ADMIN, node_id=ids[0] if ids[0] not in dead["what"] else ids[1])[0] == 409
+    assert api_request(ports[0], "DELETE", "/cluster", token=ADMIN, node_id=ids[0] if ids[0] not in dead["what"] else ids[1])[0] == 409
     gone = next(i for i in ids if i in dead["what"])
-    assert ask(ports[0], "DELETE", "/cluster", token=ADMIN, node_id=gone) == (200, "OK")
-    again(lambda: same([m["state"] for m in view(ports[1], "/cluster")["nodes"] if m["id"] == gone], ["left"]))
+    assert api_request(ports[0], "DELETE", "/cluster", token=ADMIN, node_id=gone) == (200, "OK")
+    retry(lambda: assert_equal([m["state"] for m in api_get(ports[1], "/cluster")["nodes"] if m["id"] == gone], ["left"]))
 
 
 def status_of_three(port):
-    got = view(port, "/status")
+    got = api_get(port, "/status")
     assert len(got["nodes"]) == 3 and all(n["ready"] for n in got["nodes"]), got["nodes"]
     assert got["ranges"]["total"] >= 3 and got["ranges"]["withoutQuorum"] == 0, got["ranges"]
     return got
 
 
 def dead_alarm(port):
-    found = [a for a in view(port, "/status")["alarms"] if "is dead" in a["what"]]
+    found = [a for a in api_get(port, "/status")["alarms"] if "is dead" in a["what"]]
     assert found, "no alarm yet"
     return found[0]
 
@@ -625,7 +625,7 @@ def test_reload_with_a_bad_token_file_changes_nothing(w):
     with open(n.conf, "a") as f:
         f.write("tenants : { default : { MaximumQoS = 1; }; };\n")
     n.reload("nothing was changed")
-    assert ask(port, "GET", "/metrics", READ)[0] == 200
+    assert api_request(port, "GET", "/metrics", READ)[0] == 200
     c = Client(n.port, 5)
     assert c.connect().prop(0x24) is None
     try:

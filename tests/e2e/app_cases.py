@@ -13,7 +13,7 @@ import time
 
 from basic_cases import topic
 from bridge_cases import Bridge
-from cluster_cases import PATIENCE, again, connected, subscribed, three_voters
+from cluster_cases import CLUSTER_TIMEOUT, connected, retry, subscribed, wait_three_voters
 from interop_cases import with_mqttjs
 from mqtt import PUBACK, PUBLISH, Client
 from ports import free_port
@@ -73,13 +73,13 @@ class Balancer:
                     continue
                 node.settimeout(None)
                 for pair in ((client, node), (node, client)):
-                    threading.Thread(target=self.carry, args=pair, daemon=True).start()
+                    threading.Thread(target=self.forward, args=pair, daemon=True).start()
                 break
             else:
                 client.close()
 
     @staticmethod
-    def carry(a, b):
+    def forward(a, b):
         try:
             while data := a.recv(65536):
                 b.sendall(data)
@@ -95,9 +95,9 @@ class Balancer:
         self.s.close()
 
 
-def arrive(s, first, count):
+def assert_arrive_in_order(s, first, count):
     """These messages arrive at least once, and their first copies in order."""
-    got, end = [], time.monotonic() + 2 * PATIENCE
+    got, end = [], time.monotonic() + 2 * CLUSTER_TIMEOUT
     while len(got) < count:
         p = s.recv(1)
         assert time.monotonic() < end, got
@@ -111,23 +111,23 @@ def arrive(s, first, count):
     assert got == ["m%d" % i for i in range(first, first + count)], got
 
 
-def echoed(p, s, t, first, count):
+def assert_echoed(p, s, t, first, count):
     """Publishes messages; each returns at least once, and the first copies return in order."""
     for i in range(first, first + count):
-        again(lambda: accepted(p, t + "/in", "m%d" % i))
-    arrive(s, first, count)
+        retry(lambda: publish_accepted(p, t + "/in", "m%d" % i))
+    assert_arrive_in_order(s, first, count)
 
 
-def accepted(p, t, body):
+def publish_accepted(p, t, body):
     assert p.publish(t, body, 1) in (0, 0x10)
 
 
-def begun(p, s, t, way="/in"):
-    """The program has connected and subscribed."""
-    def once():
-        p.publish(t + way, "begin", 1)
+def wait_subscribed(p, s, t, suffix="/in"):
+    """Publishes probes until the program has connected and subscribed."""
+    def attempt():
+        p.publish(t + suffix, "begin", 1)
         assert s.recv(0.3) is not None
-    again(once, 3 * PATIENCE)
+    retry(attempt, 3 * CLUSTER_TIMEOUT)
 
 
 def alone_and_in_a_cluster(w, start, loses_first=False):
@@ -138,19 +138,19 @@ def alone_and_in_a_cluster(w, start, loses_first=False):
         c.connect(keepalive=0)
     s.subscribe((t + "/out", 1))
     start(w.port, t)
-    begun(p, s, t)
-    echoed(p, s, t, 0, 50)
+    wait_subscribed(p, s, t)
+    assert_echoed(p, s, t, 0, 50)
     nodes, t = w.cluster(3), topic("program")
-    three_voters(nodes)
+    wait_three_voters(nodes)
     front = Balancer(nodes)
     p, s = connected(nodes[1], keepalive=0), subscribed(nodes[2], t + "/out", 1, keepalive=0)
     start(front.port, t)
-    begun(p, s, t)
-    echoed(p, s, t, 0, 50)
+    wait_subscribed(p, s, t)
+    assert_echoed(p, s, t, 0, 50)
     nodes[0].kill()  # the node of its connection
     if loses_first:
-        begun(p, s, t)
-    echoed(p, s, t, 50, 50)
+        wait_subscribed(p, s, t)
+    assert_echoed(p, s, t, 50, 50)
     front.close()
 
 
@@ -204,21 +204,21 @@ def test_node_red_survives_a_node_failure(w):
 def test_mosquitto_bridge_survives_a_node_failure(w):
     """Messages that are published on either side during a node failure arrive on the other side."""
     nodes, t = w.cluster(3), topic("program")
-    three_voters(nodes)
+    wait_three_voters(nodes)
     front = Balancer(nodes)
     b = Bridge(w, [front.port], "b%d" % front.port, "topic %s/in in 1" % t, "topic %s/out out 1" % t)
     ours, theirs = subscribed(nodes[2], t + "/out", 1), b.client()
     p, q = connected(nodes[1]), b.client()
     theirs.subscribe((t + "/in", 1))
-    begun(p, theirs, t, "/in")
-    begun(q, ours, t, "/out")
+    wait_subscribed(p, theirs, t, "/in")
+    wait_subscribed(q, ours, t, "/out")
     for first in (0, 50):
         for i in range(first, first + 50):
-            again(lambda: accepted(p, t + "/in", "m%d" % i))
+            retry(lambda: publish_accepted(p, t + "/in", "m%d" % i))
             assert q.publish(t + "/out", "m%d" % i, 1) in (0, 0x10)
             if i == 60:
                 nodes[0].kill()  # the node of the bridge
-        arrive(theirs, first, 50)
-        arrive(ours, first, 50)
+        assert_arrive_in_order(theirs, first, 50)
+        assert_arrive_in_order(ours, first, 50)
     front.close()
     b.close()

@@ -13,7 +13,7 @@ pattern readwrite own/%u/#
 """
 
 
-def refused(port, version, want, **kw):
+def assert_refused(port, version, want, **kw):
     c = Client(port, version)
     c.connect("x", ok=False, **kw)
     assert c.expect(CONNACK).reason == want
@@ -34,10 +34,10 @@ def password_node(w, auth="password", config=""):
 
 def test_password_and_acl(w):
     n = password_node(w)
-    refused(n.port, 4, 0x04, user="alice", password="wrong")
-    refused(n.port, 5, 0x86, user="alice", password="wrong")
-    refused(n.port, 5, 0x86, user="nobody", password="secret")
-    refused(n.port, 5, 0x87)
+    assert_refused(n.port, 4, 0x04, user="alice", password="wrong")
+    assert_refused(n.port, 5, 0x86, user="alice", password="wrong")
+    assert_refused(n.port, 5, 0x86, user="nobody", password="secret")
+    assert_refused(n.port, 5, 0x87)
     c = Client(n.port, 5)
     c.connect("c", user="alice", password="secret")
     assert c.subscribe(("a/b", 1), ("b/#", 1), ("a/secret", 0), ("own/alice/x", 2)) == [1, 0x87, 0x87, 2]
@@ -65,7 +65,7 @@ def test_will_requires_publish_permission(w):
         older = Client(n.port, version)
         older.connect("x", **alice)
         for t in ("b/c", "a/secret", "$SYS/broker/uptime"):
-            refused(n.port, version, want, will=(t, "gone", 1, False), **alice)
+            assert_refused(n.port, version, want, will=(t, "gone", 1, False), **alice)
         assert older.publish("a/b", "still here", 1) in (None, 0)
         assert watch.message() == ("a/b", "still here")
         c = Client(n.port, version)
@@ -138,16 +138,16 @@ def test_scram_authenticates_client_and_server(w):
         c, ack = scram_connect(n.port, user, password)
         assert (ack.reason, ack.prop(DATA)) == (0x86, b"e=invalid-proof")
         c.closed()
-    refused(n.port, 5, 0x87, user="sam", password="pencil")  # the chain has no password method
-    refused(n.port, 5, 0x8C, p=[(METHOD, "GS2-KRB5"), (DATA, b"x")])
-    refused(n.port, 5, 0x87, p=[(METHOD, "SCRAM-SHA-256"), (DATA, b"nonsense")])
-    refused(n.port, 5, 0x87, p=[(METHOD, "SCRAM-SHA-256")])
+    assert_refused(n.port, 5, 0x87, user="sam", password="pencil")  # the chain has no password method
+    assert_refused(n.port, 5, 0x8C, p=[(METHOD, "GS2-KRB5"), (DATA, b"x")])
+    assert_refused(n.port, 5, 0x87, p=[(METHOD, "SCRAM-SHA-256"), (DATA, b"nonsense")])
+    assert_refused(n.port, 5, 0x87, p=[(METHOD, "SCRAM-SHA-256")])
 
 
 def test_plain_password_with_scram_keys(w):
     n = password_node(w)
-    refused(n.port, 5, 0x8C, p=[(METHOD, "SCRAM-SHA-256"), (DATA, b"n,,n=sam,r=x")])
-    refused(n.port, 4, 0x04, user="sam", password="wrong")
+    assert_refused(n.port, 5, 0x8C, p=[(METHOD, "SCRAM-SHA-256"), (DATA, b"n,,n=sam,r=x")])
+    assert_refused(n.port, 4, 0x04, user="sam", password="wrong")
     c = Client(n.port, 4)
     c.connect("c", user="sam", password="pencil")
 

@@ -7,16 +7,16 @@ import subprocess
 import threading
 import time
 
-from api_cases import OPERATE, ask, cluster_with_api, members_full, node, same, wait_detached
-from cluster_cases import PATIENCE, RECOVERY_TIMEOUT, acked, again, connected, subscribed
-from ctl_cases import ctl, done, tool
+from api_cases import OPERATE, api_request, assert_equal, assert_voter_count, cluster_with_api, node, wait_detached
+from cluster_cases import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, connected, publish_acked, retry, subscribed
+from ctl_cases import checked_output, ctl, ctl_path
 from mqtt import Client
 
-KEPT = dict(clean=False, p=[(0x11, 3600)])
+PERSISTENT = dict(clean=False, p=[(0x11, 3600)])
 BIG = "x" * (1 << 20)
 
 
-class Counting(threading.Thread):
+class CountingPublisher(threading.Thread):
     """Publishes 0, 1, 2, ... to the session "left", and each number to "right" after its acknowledgement."""
 
     def __init__(self, n):
@@ -29,7 +29,7 @@ class Counting(threading.Thread):
         while not self.is_over and self.number < 990:  # a session queues 1000 messages
             for side in ("left", "right"):
                 at = time.monotonic()
-                again(lambda: acked(self.client, side, str(self.number)), within=RECOVERY_TIMEOUT)
+                retry(lambda: publish_acked(self.client, side, str(self.number)), within=RECOVERY_TIMEOUT)
                 self.slowest = max(self.slowest, time.monotonic() - at)
             self.number += 1
 
@@ -42,10 +42,10 @@ class Counting(threading.Thread):
 def queue_of(n, name, topic):
     """The queued messages of the session. A new message to this topic of its subscription marks their end.
     Retries the connections and the publish, because callers may have restored a backup."""
-    c = again(lambda: connected(n, name, **KEPT), within=RECOVERY_TIMEOUT)
-    got = [c.message(PATIENCE)]
-    again(lambda: acked(connected(n), topic, "after"), within=RECOVERY_TIMEOUT)
-    got += iter(lambda: c.message(PATIENCE), (topic, "after"))
+    c = retry(lambda: connected(n, name, **PERSISTENT), within=RECOVERY_TIMEOUT)
+    got = [c.message(CLUSTER_TIMEOUT)]
+    retry(lambda: publish_acked(connected(n), topic, "after"), within=RECOVERY_TIMEOUT)
+    got += iter(lambda: c.message(CLUSTER_TIMEOUT), (topic, "after"))
     c.disconnect()
     return got
 
@@ -53,9 +53,9 @@ def queue_of(n, name, topic):
 def run_relayed(w, n, interrupt, size, *argv):
     """Runs bilrostctl through a relay, which calls interrupt(process) when `size` bytes have passed. Returns exit code
     and output."""
-    path, peer, end = os.path.join(n.dir, "relay.sock"), {}, time.monotonic() + 2 * PATIENCE
+    path, peer, end = os.path.join(n.dir, "relay.sock"), {}, time.monotonic() + 2 * CLUSTER_TIMEOUT
     with socket.create_server(path, family=socket.AF_UNIX) as relay:
-        process = w.spawn(tool(w), "-H", "unix:" + path, *argv)
+        process = w.spawn(ctl_path(w), "-H", "unix:" + path, *argv)
         while process.poll() is None:
             assert time.monotonic() < end, "bilrostctl does not end"
             for s in select.select([relay, *peer], [], [], 0.1)[0][:1]:
@@ -82,46 +82,46 @@ def run_relayed(w, n, interrupt, size, *argv):
     return process.returncode, out
 
 
-def check(w, n, before):
+def assert_restored(w, n, before):
     """The restored cluster has the state that the other one had at one moment."""
     left, right = ([int(body) for _, body in queue_of(n, name, name)] for name in ("left", "right"))
     assert left == list(range(len(left))) and right == list(range(len(right))), (left, right)
     assert len(right) >= before and len(right) <= len(left) <= len(right) + 1, (before, len(left), len(right))
     assert [len(body) for _, body in queue_of(n, "big", "big/1")] == [len(BIG)] * 40
     assert queue_of(n, "wide", "wide/x")[:20] == [("wide/%d" % i, "to all") for i in range(20)]
-    out = done(ctl(w, n, "retain", "r/#"))
+    out = checked_output(ctl(w, n, "retain", "r/#"))
     assert [line.split()[0] for line in out.splitlines()[1:]] == ["r/%d" % i for i in range(9)], out
     # A member of a shared subscription gets its message; the deleted one is not restored.
-    again(lambda: acked(connected(n), "work", "one"), within=RECOVERY_TIMEOUT)
+    retry(lambda: publish_acked(connected(n), "work", "one"), within=RECOVERY_TIMEOUT)
     assert ("work", "one") in queue_of(n, "worker", "work")
     rule = '"maxCommandsPerSecond":777'  # it arrives by gossip
-    again(lambda: same(rule in done(ctl(w, n, "--json", "balancer", "inbox.store")).replace(" ", ""), True))
+    retry(lambda: assert_equal(rule in checked_output(ctl(w, n, "--json", "balancer", "inbox.store")).replace(" ", ""), True))
 
 
 def test_backup_under_load_is_restored_into_a_cluster_of_another_size(w):
     nodes, ports = cluster_with_api(w, 3)
-    again(lambda: members_full(ports[0], 3))
+    retry(lambda: assert_voter_count(ports[0], 3))
     for name, flt in (("left", "left"), ("right", "right"), ("big", "big/#"), ("wide", "wide/#"), ("worker", "$share/g/work")):
-        subscribed(nodes[0], flt, 1, name, **KEPT).disconnect()
+        subscribed(nodes[0], flt, 1, name, **PERSISTENT).disconnect()
     for i in range(20):  # a long message is stored once for all
-        subscribed(nodes[i % 3], "wide/#", 1, "wide-%d" % i, **KEPT).disconnect()
-    done(ctl(w, nodes[0], "balancer", "rules", "inbox.store", "RangeSplitBalancer", '{"maxCommandsPerSecond": 777}'))
+        subscribed(nodes[i % 3], "wide/#", 1, "wide-%d" % i, **PERSISTENT).disconnect()
+    checked_output(ctl(w, nodes[0], "balancer", "rules", "inbox.store", "RangeSplitBalancer", '{"maxCommandsPerSecond": 777}'))
     p = connected(nodes[1])
     for i in range(20):
-        acked(p, "wide/%d" % i, "to all")
+        publish_acked(p, "wide/%d" % i, "to all")
     for i in range(9):
-        done(ctl(w, nodes[0], "retain", "set", "r/%d" % i, "kept"))
+        checked_output(ctl(w, nodes[0], "retain", "set", "r/%d" % i, "kept"))
     for i in range(40):
-        acked(p, "big/%d" % i, BIG)
-    load = Counting(nodes[0])
-    again(lambda: same(load.number > 20, True))
+        publish_acked(p, "big/%d" % i, BIG)
+    load = CountingPublisher(nodes[0])
+    retry(lambda: assert_equal(load.number > 20, True))
     path = os.path.join(nodes[0].dir, "backup")
     load.slowest, before = 0, load.number
 
     def kill_node(_):
         w.note("slowest PUBACK while a backup begins: %.0f ms" % (1000 * load.slowest))
         nodes[2].kill()
-    same(run_relayed(w, nodes[0], kill_node, 10 * len(BIG), "backup", path), (0, ""))
+    assert_equal(run_relayed(w, nodes[0], kill_node, 10 * len(BIG), "backup", path), (0, ""))
     load.end()
     assert os.stat(path).st_mode & 0o777 == 0o600
     with open(path, "rb") as f:
@@ -132,28 +132,28 @@ def test_backup_under_load_is_restored_into_a_cluster_of_another_size(w):
     for count in (1, 5):
         others, ports = cluster_with_api(w, count)
         if count > 1:  # other bounds than before
-            again(lambda: members_full(ports[0], 3 if count == 5 else count))
-            again(lambda: done(ctl(w, others[0], "range", "split", "inbox.store",
-                                   done(ctl(w, others[0], "range", "inbox.store")).split("\n")[1].split()[0],
-                                   b"default\0\x80".hex())))
+            retry(lambda: assert_voter_count(ports[0], 3 if count == 5 else count))
+            retry(lambda: checked_output(ctl(w, others[0], "range", "split", "inbox.store",
+                                             checked_output(ctl(w, others[0], "range", "inbox.store")).split("\n")[1].split()[0],
+                                             b"default\0\x80".hex())))
         path = others[0].file("backup", "")
         with open(path, "wb") as f:
             f.write(saved)
-        assert done(ctl(w, others[0], "--yes", "restore", path)) == ""
-        check(w, others[-1], before)
+        assert checked_output(ctl(w, others[0], "--yes", "restore", path)) == ""
+        assert_restored(w, others[-1], before)
         for n in others:
             n.kill()
 
 
 def test_damaged_backup_is_rejected(w):
     n, _ = node(w, data=True)
-    subscribed(n, "a", 1, "stays", **KEPT).disconnect()
-    acked(connected(n), "a", "first")
+    subscribed(n, "a", 1, "stays", **PERSISTENT).disconnect()
+    publish_acked(connected(n), "a", "first")
     path = os.path.join(n.dir, "backup")
-    done(ctl(w, n, "backup", path))
+    checked_output(ctl(w, n, "backup", path))
     with open(path, "rb") as f:
         good = f.read()
-    acked(connected(n), "a", "second")
+    publish_acked(connected(n), "a", "second")
     rng = random.Random(7)
     for i in range(40):
         bad = bytearray(good)
@@ -176,62 +176,62 @@ def test_damaged_backup_is_rejected(w):
 
 def test_interrupted_restore_can_be_repeated(w):
     n, _ = node(w, data=True)
-    subscribed(n, "big/#", 1, "big", **KEPT).disconnect()
+    subscribed(n, "big/#", 1, "big", **PERSISTENT).disconnect()
     p = connected(n)
     for i in range(30):
-        acked(p, "big/%d" % i, BIG + str(i) + os.urandom(1 << 19).hex())
+        publish_acked(p, "big/%d" % i, BIG + str(i) + os.urandom(1 << 19).hex())
     sock = "unix:" + os.path.join(n.dir, "api.sock")
     path = os.path.join(n.dir, "backup")
     with open(path, "wb") as f:  # to standard output
-        assert subprocess.run([tool(w), "-H", sock, "backup", "-"], stdout=f, timeout=100, check=False).returncode == 0
-    acked(p, "big/x", "later")
-    subscribed(n, "big/#", 1, "new", **KEPT).disconnect()
+        assert subprocess.run([ctl_path(w), "-H", sock, "backup", "-"], stdout=f, timeout=100, check=False).returncode == 0
+    publish_acked(p, "big/x", "later")
+    subscribed(n, "big/#", 1, "new", **PERSISTENT).disconnect()
     for size in (len(BIG), 10 * len(BIG)):
         run_relayed(w, n, subprocess.Popen.kill, size, "--yes", "restore", path)
     with open(path, "rb") as f:
-        r = subprocess.run([tool(w), "-H", sock, "--yes", "restore", "-"], stdin=f, capture_output=True, timeout=100, check=False)
+        r = subprocess.run([ctl_path(w), "-H", sock, "--yes", "restore", "-"], stdin=f, capture_output=True, timeout=100, check=False)
     assert (r.returncode, r.stdout, r.stderr) == (0, b"", b""), r
     assert [t for t, _ in queue_of(n, "big", "big/y")] == ["big/%d" % i for i in range(30)]
-    assert "new" not in done(ctl(w, n, "session", "list"))
-    assert done(ctl(w, n, "pub", "big/z", "1")) == "OK\n"
+    assert "new" not in checked_output(ctl(w, n, "session", "list"))
+    assert checked_output(ctl(w, n, "pub", "big/z", "1")) == "OK\n"
     assert n.stop() == 0
 
 
 def test_exported_sessions_are_imported(w):
     n, port = node(w, data=True)
-    subscribed(n, "a/#", 1, "away", **KEPT).disconnect()
+    subscribed(n, "a/#", 1, "away", **PERSISTENT).disconnect()
     wait_detached(port, "away")
-    done(ctl(w, n, "retain", "set", "r/text", 'with "quotes" and ü'))
-    assert ask(port, "POST", "/retain", token=OPERATE, body=b"\xff\0\n", tenant_id="default", topic="r/bytes", qos=1,
-               client_type="t") == (200, "RETAINED")
-    lines = done(ctl(w, n, "export"))
-    assert len(lines.splitlines()) == 3 and done(ctl(w, n, "export", "subscription")) == lines.splitlines()[2] + "\n", lines
+    checked_output(ctl(w, n, "retain", "set", "r/text", 'with "quotes" and ü'))
+    assert api_request(port, "POST", "/retain", token=OPERATE, body=b"\xff\0\n", tenant_id="default", topic="r/bytes", qos=1,
+                       client_type="t") == (200, "RETAINED")
+    lines = checked_output(ctl(w, n, "export"))
+    assert len(lines.splitlines()) == 3 and checked_output(ctl(w, n, "export", "subscription")) == lines.splitlines()[2] + "\n", lines
 
-    def restored():
-        assert done(ctl(w, n, "export")).splitlines() == lines.splitlines()
+    def assert_imported():
+        assert checked_output(ctl(w, n, "export")).splitlines() == lines.splitlines()
         c = Client(n.port, 5)
-        c.connect("away", **KEPT)
-        again(lambda: acked(connected(n), "a/b", "it is subscribed"), within=RECOVERY_TIMEOUT)
-        assert c.message(PATIENCE) == ("a/b", "it is subscribed")
+        c.connect("away", **PERSISTENT)
+        retry(lambda: publish_acked(connected(n), "a/b", "it is subscribed"), within=RECOVERY_TIMEOUT)
+        assert c.message(CLUSTER_TIMEOUT) == ("a/b", "it is subscribed")
         c.disconnect()
         wait_detached(port, "away")  # an import refuses a connected client
 
-    def emptied():
+    def delete_all():
         for topic in ("r/text", "r/bytes"):
-            done(ctl(w, n, "retain", "clear", topic))
-        again(lambda: done(ctl(w, n, "session", "delete", "away")))
-        assert done(ctl(w, n, "export")) == ""
+            checked_output(ctl(w, n, "retain", "clear", topic))
+        retry(lambda: checked_output(ctl(w, n, "session", "delete", "away")))
+        assert checked_output(ctl(w, n, "export")) == ""
 
     # In the formats of editors, spreadsheets and other systems.
     for how, text in (("utf-8", lines), ("utf-8-sig", lines.replace("\n", "\r\n")), ("utf-16", lines), ("utf-16-le", "\ufeff" + lines),
                       ("utf-8", lines.rstrip("\n")), ("utf-8", lines.replace("\n", "\n\n  \n"))):
-        emptied()
+        delete_all()
         with open(n.file("lines", ""), "wb") as f:
             f.write(text.encode(how))
-        assert done(ctl(w, n, "import", f.name)) == ""
-        restored()
-    assert done(ctl(w, n, "import", "-", stdin=lines)) == ""  # what is there already does no harm
-    restored()
+        assert checked_output(ctl(w, n, "import", f.name)) == ""
+        assert_imported()
+    assert checked_output(ctl(w, n, "import", "-", stdin=lines)) == ""  # what is there already does no harm
+    assert_imported()
     good = lines.splitlines()
     for i, bad in enumerate(("{", '{"kind":"user"}', '{"kind":"retained","topic":"x"}', '{"kind":"retained","topic":"x","payload":"y","qos":3}',
                              '{"kind":"retained","topic":"x","payloadBase64":"?"}', '{"kind":"subscription","clientId":"x"}',
@@ -244,4 +244,4 @@ def test_exported_sessions_are_imported(w):
     code, _, err = ctl(w, n, "import", "-", stdin='{"kind":"subscription","clientId":"live","topicFilter":"x"}\n')
     assert code == 1 and "the client is connected" in err, err
     live.disconnect()
-    assert done(ctl(w, n, "export")) == lines
+    assert checked_output(ctl(w, n, "export")) == lines

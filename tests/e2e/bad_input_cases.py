@@ -6,7 +6,7 @@ import socket
 import struct
 import time
 
-from api_cases import READ, ask
+from api_cases import READ, api_request
 from basic_cases import topic
 from mqtt import (CONNECT, DISCONNECT, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBACK, SUBSCRIBE, UNSUBACK, UNSUBSCRIBE, Client, props,
                   text, varint)
@@ -25,7 +25,7 @@ def packet(kind, flags, *body):
     return bytes([kind << 4 | flags]) + varint(len(b)) + b
 
 
-def hello(version=5, flags=2, cid=text("bad"), tail=b"", p=b"\0"):
+def connect_packet(version=5, flags=2, cid=text("bad"), tail=b"", p=b"\0"):
     """A CONNECT with these fields."""
     return packet(CONNECT, 0, text("MQTT"), bytes([version, flags]), b"\0\x3c", p if version == 5 else b"", cid, tail)
 
@@ -36,23 +36,23 @@ def publish(t, p=b"\0", qos=0, more=b"x"):
 
 # The first bytes of a connection: description, bytes, event, reason in CONNACK (None: closed without an answer).
 FIRST = (
-    ("a reserved flag in CONNECT", hello(flags=3), "PROTOCOL_ERROR", 0x81),
-    ("will QoS 3", hello(flags=0x1e, tail=b"\0" + text("w") + text("x")), "PROTOCOL_ERROR", 0x81),
-    ("an unknown property", hello(p=b"\2\x7f\1"), "PROTOCOL_ERROR", 0x81),
-    ("a property twice", hello(p=props([(0x21, 1), (0x21, 1)])), "PROTOCOL_ERROR", 0x82),
-    ("Receive Maximum 0", hello(p=props([(0x21, 0)])), "PROTOCOL_ERROR", 0x82),
-    ("a string longer than the packet", hello(cid=b"\0\x20bad"), "PROTOCOL_ERROR", 0x81),
-    ("bytes behind the last field", hello(tail=b"xx"), "PROTOCOL_ERROR", 0x81),
+    ("a reserved flag in CONNECT", connect_packet(flags=3), "PROTOCOL_ERROR", 0x81),
+    ("will QoS 3", connect_packet(flags=0x1e, tail=b"\0" + text("w") + text("x")), "PROTOCOL_ERROR", 0x81),
+    ("an unknown property", connect_packet(p=b"\2\x7f\1"), "PROTOCOL_ERROR", 0x81),
+    ("a property twice", connect_packet(p=props([(0x21, 1), (0x21, 1)])), "PROTOCOL_ERROR", 0x82),
+    ("Receive Maximum 0", connect_packet(p=props([(0x21, 0)])), "PROTOCOL_ERROR", 0x82),
+    ("a string longer than the packet", connect_packet(cid=b"\0\x20bad"), "PROTOCOL_ERROR", 0x81),
+    ("bytes behind the last field", connect_packet(tail=b"xx"), "PROTOCOL_ERROR", 0x81),
     ("a CONNECT longer than any", b"\x10\xff\xff\xff\x7f", "PROTOCOL_ERROR", None),
     ("a length of five bytes", b"\x10\xff\xff\xff\xff\1", "PROTOCOL_ERROR", None),
     ("another protocol's first bytes", b"GET / HTTP/1.1\r\nHost: x\r\n\r\n", "PROTOCOL_ERROR", None),
     ("PUBLISH before CONNECT", publish(text("t")), "PROTOCOL_ERROR", None),
     ("PINGREQ before CONNECT", b"\xc0\0", "PROTOCOL_ERROR", None),
-    ("a client identifier that is not UTF-8", hello(cid=BAD), "MALFORMED_CLIENT_IDENTIFIER", 0x85),
-    ("a user name that is not UTF-8", hello(flags=0x82, tail=SURROGATE), "MALFORMED_USERNAME", 0x81),
-    ("a will topic that is not UTF-8", hello(flags=6, tail=b"\0" + BAD + text("x")), "MALFORMED_WILL_TOPIC", 0x81),
-    ("a will to a filter", hello(flags=6, tail=b"\0" + text("a/+") + text("x")), "INVALID_TOPIC", 0x90),
-    ("an unknown version", hello(version=6), "UNACCEPTED_PROTOCOL_VER", 0x84),
+    ("a client identifier that is not UTF-8", connect_packet(cid=BAD), "MALFORMED_CLIENT_IDENTIFIER", 0x85),
+    ("a user name that is not UTF-8", connect_packet(flags=0x82, tail=SURROGATE), "MALFORMED_USERNAME", 0x81),
+    ("a will topic that is not UTF-8", connect_packet(flags=6, tail=b"\0" + BAD + text("x")), "MALFORMED_WILL_TOPIC", 0x81),
+    ("a will to a filter", connect_packet(flags=6, tail=b"\0" + text("a/+") + text("x")), "INVALID_TOPIC", 0x90),
+    ("an unknown version", connect_packet(version=6), "UNACCEPTED_PROTOCOL_VER", 0x84),
 )
 
 # On an open connection of MQTT 5: description, bytes, event, reason in DISCONNECT.
@@ -71,7 +71,7 @@ OPEN = (
     ("UNSUBSCRIBE with 65,536 filters", packet(UNSUBSCRIBE, 2, PID, b"\0", text("a") * 65536), "TOO_LARGE_UNSUBSCRIPTION", 0x98),
     ("UNSUBSCRIBE without a filter", packet(UNSUBSCRIBE, 2, PID, b"\0"), "PROTOCOL_VIOLATION", 0x82),
     ("a packet longer than the largest", b"\x30\xff\xff\xff\x7f", "BAD_PACKET", 0x95),
-    ("CONNECT again", hello(), "PROTOCOL_VIOLATION", 0x82),
+    ("CONNECT again", connect_packet(), "PROTOCOL_VIOLATION", 0x82),
     ("a server's packet", packet(SUBACK, 0, PID, b"\0\0"), "PROTOCOL_VIOLATION", 0x82),
     ("AUTH without a method", b"\xf0\0", "PROTOCOL_VIOLATION", 0x82),
     ("a reason PUBACK does not have", packet(PUBACK, 0, PID, b"\x55"), "PROTOCOL_VIOLATION", 0x82),
@@ -103,7 +103,7 @@ OPEN = (
 OPEN_V4 = (
     ("QoS 3", packet(PUBLISH, 6, text("t"), PID), "BAD_PACKET"),
     ("SUBSCRIBE with QoS 3", packet(SUBSCRIBE, 2, PID, text("f"), b"\3"), "BAD_PACKET"),
-    ("CONNECT again", hello(4), "PROTOCOL_VIOLATION"),
+    ("CONNECT again", connect_packet(4), "PROTOCOL_VIOLATION"),
     ("AUTH", b"\xf0\0", "BAD_PACKET"),
     ("a topic that is not UTF-8", packet(PUBLISH, 0, BAD), "MALFORMED_TOPIC"),
     ("a topic with a wildcard", packet(PUBLISH, 0, text("a/#")), "INVALID_TOPIC"),
@@ -112,7 +112,7 @@ OPEN_V4 = (
 )
 
 # Errors that are answered, while the connection stays open: description, version, bytes, answer, event.
-STAYS = (
+NON_FATAL = (
     ("# in the middle", 5, packet(SUBSCRIBE, 2, PID, b"\0", text("a/#/b"), b"\0"), packet(SUBACK, 0, PID, b"\0\x8f"), "INVALID_TOPIC_FILTER"),
     ("+ within a level", 4, packet(SUBSCRIBE, 2, PID, text("a+"), b"\0"), packet(SUBACK, 0, PID, b"\x80"), "INVALID_TOPIC_FILTER"),
     ("a share without a filter", 5, packet(SUBSCRIBE, 2, PID, b"\0", text("$share/g"), b"\0"), packet(SUBACK, 0, PID, b"\0\x8f"), "INVALID_TOPIC_FILTER"),
@@ -123,32 +123,32 @@ STAYS = (
 )
 
 
-def endings():
+def closing_events():
     """The events that end a connection, from the table of the broker."""
     with open(os.path.join(HERE, "../../src/session/end.def")) as f:
         return set(re.findall(r"^X\((\w+),", f.read(), re.M)) | {"CHANNEL_ERROR", "RESOURCE_THROTTLED"}
 
 
-class Watch:
+class CloseWatcher:
     """Counts the closed connections of a node, and checks that another client can still use it."""
 
     def __init__(self, n):
-        self.n, self.names, self.topic = n, endings(), topic("bystander")
+        self.n, self.names, self.topic = n, closing_events(), topic("bystander")
         self.bystander = connected(n.port, 5)
         self.bystander.subscribe((self.topic, 1))
-        self.was = self.count()
+        self.previous = self.count()
 
     def count(self):
-        body = ask(self.n.api, "GET", "/metrics", READ)[1]
+        body = api_request(self.n.api, "GET", "/metrics", READ)[1]
         return {e: int(k) for e, k in re.findall(r'event="(\w+)"} (\d+)', body) if e in self.names}
 
-    def saw(self, what, event):
+    def assert_event(self, what, event):
         end = time.monotonic() + WITHIN
-        while (now := self.count()) == self.was:
+        while (now := self.count()) == self.previous:
             assert time.monotonic() < end, "%s: no event" % what
             time.sleep(0.02)
-        more = {e: k - self.was[e] for e, k in now.items() if k != self.was[e]}
-        self.was = now
+        more = {e: k - self.previous[e] for e, k in now.items() if k != self.previous[e]}
+        self.previous = now
         assert more == {event: 1}, (what, event, more)
         assert self.bystander.publish(self.topic, what, 1) == 0
         assert self.bystander.message() == (self.topic, what), what
@@ -156,21 +156,21 @@ class Watch:
 
 def test_malformed_packets_end_only_their_connection(w):
     n, _ = metrics_node(w, "")
-    watch = Watch(n)
+    watch = CloseWatcher(n)
     for what, data, event, reason in FIRST:
         c = Client(n.port, 5)
         c.raw(data)
         assert (got := c.closed(WITHIN)) == reason, (what, got)
-        watch.saw(what, event)
+        watch.assert_event(what, event)
     for version, table in ((5, OPEN), (4, [row + (None,) for row in OPEN_V4])):
         for what, data, event, reason in table:
             c = connected(n.port, version)
             c.raw(data)
             assert (got := c.closed(WITHIN)) == reason, (what, got)
-            watch.saw(what, event)
+            watch.assert_event(what, event)
 
 
-def answer(c, n):
+def read_bytes(c, n):
     """Reads so many bytes from the broker."""
     c.s.settimeout(WITHIN)
     got = b""
@@ -183,19 +183,19 @@ def answer(c, n):
 
 def test_errors_with_a_reason_code_keep_the_connection(w):
     n, _ = metrics_node(w, "")
-    watch = Watch(n)
-    for what, version, data, want, event in STAYS:
+    watch = CloseWatcher(n)
+    for what, version, data, want, event in NON_FATAL:
         c = connected(n.port, version)
         c.raw(data)
-        assert (got := answer(c, len(want))) == want, (what, got)
+        assert (got := read_bytes(c, len(want))) == want, (what, got)
         c.nothing()
         if event:
-            watch.saw(what, event)
+            watch.assert_event(what, event)
         c.disconnect()
-        watch.saw(what, "BY_CLIENT")
+        watch.assert_event(what, "BY_CLIENT")
 
 
-def slowly(c, data):
+def send_slowly(c, data):
     """Sends a byte now and then until the connection is closed."""
     end = time.monotonic() + WITHIN
     for b in data:
@@ -214,38 +214,38 @@ def slowly(c, data):
 
 def test_incomplete_packets_time_out(w):
     """Half-open sockets, incomplete packets, and one byte at a time."""
-    n, _ = metrics_node(w, "", prepare=lambda n: setattr(n, "hasty", n.listen_also("tcp", "connTimeoutSec = 1;")))
-    watch = Watch(n)
+    n, _ = metrics_node(w, "", prepare=lambda n: setattr(n, "hasty", n.add_listener("tcp", "connTimeoutSec = 1;")))
+    watch = CloseWatcher(n)
     assert Client(n.hasty, 5).closed(WITHIN) is None
-    watch.saw("not a word", "CONNECT_TIMEOUT")
-    slowly(Client(n.hasty, 5), hello(tail=b"", p=props([(0x26, ("a", "b" * 2000))])))
-    watch.saw("a CONNECT, byte by byte", "CONNECT_TIMEOUT")
+    watch.assert_event("not a word", "CONNECT_TIMEOUT")
+    send_slowly(Client(n.hasty, 5), connect_packet(tail=b"", p=props([(0x26, ("a", "b" * 2000))])))
+    watch.assert_event("a CONNECT, byte by byte", "CONNECT_TIMEOUT")
     c = Client(n.hasty, 5)
-    c.raw(hello()[:9])
+    c.raw(connect_packet()[:9])
     assert c.closed(WITHIN) is None
-    watch.saw("half a CONNECT", "CONNECT_TIMEOUT")
+    watch.assert_event("half a CONNECT", "CONNECT_TIMEOUT")
     c = Client(n.port, 5)
-    c.raw(hello()[:9])
+    c.raw(connect_packet()[:9])
     c.s.shutdown(socket.SHUT_WR)
     assert c.closed(WITHIN) is None
-    watch.saw("half a CONNECT and the end", "BY_CLIENT")
+    watch.assert_event("half a CONNECT and the end", "BY_CLIENT")
     c = connected(n.port, 5)
     c.raw(publish(text("t"))[:4])
     c.s.shutdown(socket.SHUT_WR)
     assert c.closed(WITHIN) is None
-    watch.saw("half a PUBLISH and the end", "BY_CLIENT")
-    for c, data, event in ((Client(n.port, 5), hello()[:9], "CHANNEL_ERROR"), (connected(n.port, 5), publish(text("t"))[:4], "CLIENT_CHANNEL_ERROR")):
+    watch.assert_event("half a PUBLISH and the end", "BY_CLIENT")
+    for c, data, event in ((Client(n.port, 5), connect_packet()[:9], "CHANNEL_ERROR"), (connected(n.port, 5), publish(text("t"))[:4], "CLIENT_CHANNEL_ERROR")):
         c.raw(data)
         c.s.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         c.s.close()  # with a reset
-        watch.saw("half a packet and a reset", event)
+        watch.assert_event("half a packet and a reset", event)
     for version, reason in ((5, 0x8d), (4, None)):
         c = Client(n.port, version)
         c.connect(keepalive=1)
         assert c.closed(WITHIN) == reason
-        watch.saw("nothing more from it", "IDLE")
+        watch.assert_event("nothing more from it", "IDLE")
     c = Client(n.port, 5)
     c.connect(keepalive=1)
     c.raw(b"\x30\x7f")  # the beginning of a packet is not a packet
     assert c.closed(WITHIN) == 0x8d
-    watch.saw("half a packet and no more", "IDLE")
+    watch.assert_event("half a packet and no more", "IDLE")

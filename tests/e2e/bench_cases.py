@@ -9,10 +9,10 @@ import subprocess
 import tempfile
 import time
 
-from api_cases import same, view, with_api
+from api_cases import api_get, assert_equal, with_api
 from basic_cases import topic
-from client_cases import ways_in
-from cluster_cases import again
+from client_cases import node_with_all_listeners
+from cluster_cases import retry
 from ports import free_port
 
 WITHIN = 120  # s: no run here lasts longer than some seconds, but the machine may be busy
@@ -118,7 +118,7 @@ def test_bench_measures_other_brokers(w):
 
 
 def test_bench_over_tls_and_websocket(w):
-    ports, crt = ways_in(w)
+    ports, crt = node_with_all_listeners(w)
     for way, port in ports.items():
         how = (("--ca", crt) if way in ("mqtts", "wss") else ()) + (("--ws", "/mqtt") if way in ("ws", "wss") else ())
         for v in ("4", "5"):
@@ -137,13 +137,13 @@ def test_bench_over_tls_and_websocket(w):
 
 def wait_no_clients(api):
     """The connections of the last run count against the limits until the node has noticed their end."""
-    again(lambda: same(view(api, "/status")["clients"], 0))
+    retry(lambda: assert_equal(api_get(api, "/status")["clients"], 0))
 
 
 def test_bench_distributes_clients_over_hosts(w):
     """Each of two listeners accepts exactly half of the clients."""
     n = w.node()
-    ports = [n.listen_also("tcp", "maxConnections = 4;") for _ in range(2)]
+    ports = [n.add_listener("tcp", "maxConnections = 4;") for _ in range(2)]
     api = with_api(n)
     n.start()
     hosts = [x for p in ports for x in ("--host", "127.0.0.1:%d" % p)]
@@ -162,7 +162,7 @@ def test_bench_distributes_clients_over_hosts(w):
 def test_bench_connects_pairs_to_different_hosts(w):
     """Publisher and subscriber on two listeners that accept one client each."""
     n = w.node()
-    hosts = [x for _ in range(2) for x in ("--host", "127.0.0.1:%d" % n.listen_also("tcp", "maxConnections = 1;"))]
+    hosts = [x for _ in range(2) for x in ("--host", "127.0.0.1:%d" % n.add_listener("tcp", "maxConnections = 1;"))]
     api = with_api(n)
     n.start()
     assert run(w, "pairs", "--publishers", "1", "--count", "9", *hosts).returncode != 0

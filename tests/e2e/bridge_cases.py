@@ -7,9 +7,9 @@ import struct
 import tempfile
 import time
 
-from api_cases import same
+from api_cases import assert_equal
 from basic_cases import topic
-from cluster_cases import PATIENCE, again, connected, three_voters
+from cluster_cases import CLUSTER_TIMEOUT, connected, retry, wait_three_voters
 from mqtt import PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, Client
 from ports import free_port
 
@@ -44,19 +44,19 @@ class Bridge:
 
     def client(self):
         """A client of mosquitto. Retries until mosquitto has started."""
-        def once():
+        def attempt():
             c = Client(self.port, 5)
             c.connect()
             return c
-        return again(once)
+        return retry(attempt)
 
-    def said(self):
+    def log_text(self):
         with open(self.log.name) as f:
             return f.read()
 
     def close(self):
         self.process.terminate()
-        self.process.wait(PATIENCE)
+        self.process.wait(CLUSTER_TIMEOUT)
         self.log.close()
         self.dir.cleanup()
 
@@ -75,7 +75,7 @@ def next_message(c):
     return next(m for m in iter(lambda: c.expect(PUBLISH), None) if not is_probe(m))
 
 
-def kind(protocol, private):
+def protocol_options(protocol, private):
     return ["bridge_protocol_version " + protocol] + (["try_private " + private] if private else [])
 
 
@@ -90,17 +90,17 @@ def exchange(here, there, base):
             assert (got.topic, got.payload, got.qos, got.retain) == ("%s/%s" % (base, body), body.encode(), qos, is_retained)
 
 
-def bridged(here, there, base, within=2 * PATIENCE):
-    """Until a message that is published here arrives there."""
+def wait_bridged(here, there, base, within=2 * CLUSTER_TIMEOUT):
+    """Publishes probes with `here` until one arrives at `there`."""
     end, mark = time.monotonic() + within, b"%d" % random.getrandbits(40)
     while True:
         here.publish(base + "/ask", mark, 0)
-        if any(m.payload == mark for m in waiting(there)):
+        if any(m.payload == mark for m in read_pending(there)):
             break
         assert time.monotonic() < end, "nothing comes through the bridge"
 
 
-def waiting(c):
+def read_pending(c):
     """Reads all messages that this client has received or that are still on their way."""
     while True:
         p = c.recv(0.3)
@@ -119,23 +119,23 @@ def test_mosquitto_bridge_with_default_settings(w):
     for protocol, private in KINDS:
         base, name = topic("br"), new_name()
         state = "$SYS/broker/connection/%s.%s/state" % (socket.gethostname(), name)
-        seen = Client(w.port, 5)
-        seen.connect()
-        seen.subscribe((state, 1))
-        b = Bridge(w, [w.port], name, "topic %s/# both 2" % base, *kind(protocol, private))
-        assert seen.message() == (state, "1")
+        observer = Client(w.port, 5)
+        observer.connect()
+        observer.subscribe((state, 1))
+        b = Bridge(w, [w.port], name, "topic %s/# both 2" % base, *protocol_options(protocol, private))
+        assert observer.message() == (state, "1")
         ours, theirs = Client(w.port, 5), b.client()
         ours.connect()
         for c in (ours, theirs):  # as published: RETAIN shows what was sent
             c.subscribe((base + "/#", 2 | 8))
         for here, there in ((ours, theirs), (theirs, ours)):
-            bridged(here, there, base)
+            wait_bridged(here, there, base)
             exchange(here, there, base)
-            own = [next_message(here).payload for _ in range(6)] + [m.payload for m in waiting(here) if not is_probe(m)]
+            own = [next_message(here).payload for _ in range(6)] + [m.payload for m in read_pending(here) if not is_probe(m)]
             assert len(own) == len(set(own)) == 6, (protocol, private, own)  # each once: none was returned
-            assert not waiting(there)
+            assert not read_pending(there)
         b.process.kill()
-        assert seen.message() == (state, "0")
+        assert observer.message() == (state, "0")
         b.close()
 
 
@@ -154,13 +154,13 @@ def test_bridge_may_exceed_receive_maximum(w):
     """mosquitto ignores our Receive Maximum. It is read more slowly and stays connected."""
     for protocol in ("mqttv311", "mqttv50"):
         t = topic("burst")
-        b = Bridge(w, [w.port], new_name(), "topic %s/# out 1" % t, *kind(protocol, None))
+        b = Bridge(w, [w.port], new_name(), "topic %s/# out 1" % t, *protocol_options(protocol, None))
         ours = Client(w.port, 5)
         ours.connect()
         ours.subscribe((t + "/#", 1))
-        bridged(b.client(), ours, t)
+        wait_bridged(b.client(), ours, t)
         assert burst(b, ours, t + "/x", 3000) == list(range(3000)), protocol
-        assert b.said().count("sending CONNECT") == 1, b.said()[-2000:]
+        assert b.log_text().count("sending CONNECT") == 1, b.log_text()[-2000:]
         b.close()
 
 
@@ -170,37 +170,37 @@ def test_bridge_forwards_a_burst_of_qos2(w):
     lines = ["m%d" % i for i in range(1000)]
     for protocol, private in KINDS:
         t = topic("burst2")
-        b = Bridge(w, [w.port], new_name(), "topic %s/# both 2" % t, *kind(protocol, private))
+        b = Bridge(w, [w.port], new_name(), "topic %s/# both 2" % t, *protocol_options(protocol, private))
         ours, theirs = Client(w.port, 5), b.client()
         ours.connect()
         for c in (ours, theirs):
             c.subscribe((t + "/#", 2))
         for here, there, port in ((ours, theirs, w.port), (theirs, ours, b.port)):
-            bridged(here, there, t)
+            wait_bridged(here, there, t)
             w.tool("mosquitto_pub", "-V", "5", "-p", str(port), "-q", "2", "-t", t + "/x", "-l", stdin="\n".join(lines) + "\n")
             for c in (there, here):
                 got = [next_message(c).payload.decode() for _ in lines]
                 assert got == lines, (protocol, private, got[:3], got[-3:])
-        assert b.said().count("sending CONNECT") == 1, (protocol, private, b.said()[-2000:])
+        assert b.log_text().count("sending CONNECT") == 1, (protocol, private, b.log_text()[-2000:])
         b.close()
 
 
 def test_two_bridges_do_not_loop(w):
     """Each message arrives once on every broker, with its RETAIN flag, wherever it was published."""
     nodes = w.cluster(3)
-    three_voters(nodes)
+    wait_three_voters(nodes)
     for protocol in ("mqttv311", "mqttv50"):
         t = topic("two")
-        bridges = [Bridge(w, [n.port], new_name(), "topic %s/# both 1" % t, *kind(protocol, None)) for n in nodes[:2]]
+        bridges = [Bridge(w, [n.port], new_name(), "topic %s/# both 1" % t, *protocol_options(protocol, None)) for n in nodes[:2]]
         clients = [b.client() for b in bridges]
         for c in clients:
             c.subscribe((t + "/#", 1 | 8))
         clients.append(connected(nodes[2]))
-        same(clients[2].subscribe((t + "/#", 1 | 8)), [1])
+        assert_equal(clients[2].subscribe((t + "/#", 1 | 8)), [1])
         for here in clients:
             for there in clients:
                 if here is not there:
-                    bridged(here, there, t)
+                    wait_bridged(here, there, t)
         for i, here in enumerate(clients):
             for is_retained in (False, True):
                 body = b"m%d%d" % (i, is_retained)
@@ -208,6 +208,6 @@ def test_two_bridges_do_not_loop(w):
                 for c in clients:
                     m = next_message(c)
                     assert (m.payload, m.retain) == (body, is_retained), (protocol, i, m.payload)
-        assert not any(waiting(c) for c in clients)
+        assert not any(read_pending(c) for c in clients)
         for b in bridges:
             b.close()

@@ -47,12 +47,12 @@ def test_mosquitto_rr(w):
     assert "answer" in out, out
 
 
-def ways_in(w):
+def node_with_all_listeners(w):
     """A node with every kind of listener: its URLs and the certificate to trust."""
     n = w.node()
     crt, key = n.certificate()
     files = 'certFile = "%s"; keyFile = "%s";' % (crt, key)
-    ports = {kind: n.listen_also(kind, files if kind in ("tls", "wss") else "") for kind in ("tls", "ws", "wss")}
+    ports = {kind: n.add_listener(kind, files if kind in ("tls", "wss") else "") for kind in ("tls", "ws", "wss")}
     n.start()
     return {"mqtt": n.port, "mqtts": ports["tls"], "ws": ports["ws"], "wss": ports["wss"]}, crt
 
@@ -62,7 +62,7 @@ def test_paho(w):
         import paho.mqtt.client as paho
     except ImportError:
         raise w.skip("python3-paho-mqtt is not installed")
-    ports, crt = ways_in(w)
+    ports, crt = node_with_all_listeners(w)
     for way, port in ports.items():
         for version in (paho.MQTTv31, paho.MQTTv311, paho.MQTTv5):
             t, got = topic("paho"), []
@@ -93,7 +93,7 @@ def test_mqttjs(w):
         subprocess.run(["node", "-e", "require('mqtt')"], capture_output=True, timeout=90, check=True, env=env)
     except (OSError, subprocess.SubprocessError):
         raise w.skip("MQTT.js is not installed (npm install -g mqtt)")
-    ports, crt = ways_in(w)
+    ports, crt = node_with_all_listeners(w)
     for way, port in ports.items():
         url = "%s://localhost:%d%s" % (way, port, "/mqtt" if way in ("ws", "wss") else "")
         ca = "fs.readFileSync('%s')" % crt if way in ("mqtts", "wss") else "undefined"

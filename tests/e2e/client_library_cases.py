@@ -9,7 +9,7 @@ import threading
 import time
 
 from basic_cases import topic
-from cluster_cases import PATIENCE, connected, three_voters
+from cluster_cases import CLUSTER_TIMEOUT, connected, wait_three_voters
 from interop_cases import with_mqttjs
 from mqtt import text, varint
 
@@ -64,11 +64,11 @@ def listen(n, ports):
     crt, key = n.certificate()
     ports.append({"tcp": n.port})
     for kind in ("tls", "ws", "wss"):
-        ports[-1][kind] = n.listen_also(kind, 'certFile = "%s"; keyFile = "%s";' % (crt, key) if kind != "ws" else "")
+        ports[-1][kind] = n.add_listener(kind, 'certFile = "%s"; keyFile = "%s";' % (crt, key) if kind != "ws" else "")
     return crt
 
 
-def each_way(w, program):
+def check_each_listener(w, program):
     """In order per QoS: the program's own messages, and those that another client publishes at the same time."""
     ports, n = [], w.node()
     ca = listen(n, ports)
@@ -78,47 +78,47 @@ def each_way(w, program):
     for kind, port in ports[0].items():
         for version in (4, 5):
             p = Program(w, command, version, "012", 30, ca, ["%s://localhost:%d/mqtt" % (scheme[kind], port)])
-            p.until(lambda: len(p.m) >= 30 and len(p.a) == 30, PATIENCE)
+            p.until(lambda: len(p.m) >= 30 and len(p.a) == 30, CLUSTER_TIMEOUT)
             assert sorted(p.m) == sorted(p.a) == list(range(30)), (p.what, p.lines)
             for qos in range(3):
                 assert [k for k in p.m if k % 3 == qos] == list(range(qos, 30, 3)), (p.what, p.lines)
             head = text(p.topic) + b"\0"  # no properties
             other.raw(b"".join(b"\x30" + varint(len(head) + 4) + head + b"m%d" % k for k in burst))
-            p.until(lambda: len(p.m) >= 60, PATIENCE)
+            p.until(lambda: len(p.m) >= 60, CLUSTER_TIMEOUT)
             assert p.m[30:] == list(burst), (p.what, p.lines)
             p.process.kill()
 
 
-def while_one_is_killed(w, program, kinds):
+def check_node_failure(w, program, kinds):
     """All messages arrive, QoS 2 once unless the program published it again. Publishers start at the node that is
     killed."""
     ports, cas = [], []
     nodes = w.cluster(3, prepare=lambda n: cas.append(listen(n, ports)))
-    three_voters(nodes)
-    bundle = nodes[1].file("all.crt", "".join(open(crt).read() for crt in cas))
+    wait_three_voters(nodes)
+    ca_file = nodes[1].file("all.crt", "".join(open(crt).read() for crt in cas))
     command, scheme = program(w)
-    running = [Program(w, command, version, "12", COUNT, bundle, ["%s://localhost:%d/mqtt" % (scheme[kind], p[kind]) for p in ports])
+    running = [Program(w, command, version, "12", COUNT, ca_file, ["%s://localhost:%d/mqtt" % (scheme[kind], p[kind]) for p in ports])
                for kind in kinds for version in (4, 5)]
     for p in running:
-        p.until(lambda: len(p.m) >= KILLED_AT, 2 * PATIENCE)
+        p.until(lambda: len(p.m) >= KILLED_AT, 2 * CLUSTER_TIMEOUT)
     nodes[0].kill()
     for p in running:
-        p.until(lambda: len(p.a) == COUNT and set(p.m) == set(range(COUNT)), 4 * PATIENCE)
+        p.until(lambda: len(p.a) == COUNT and set(p.m) == set(range(COUNT)), 4 * CLUSTER_TIMEOUT)
         twice = {k for k in p.m if k % 2 and p.m.count(k) > 1 and k not in p.r}
         assert not twice, (twice, p.lines)
 
 
 def test_paho_c_on_each_listener(w):
-    each_way(w, paho)
+    check_each_listener(w, paho)
 
 
 def test_paho_c_during_a_node_failure(w):
-    while_one_is_killed(w, paho, ("tcp", "tls", "ws"))
+    check_node_failure(w, paho, ("tcp", "tls", "ws"))
 
 
 def test_mqttjs_on_each_listener(w):
-    each_way(w, mqttjs)
+    check_each_listener(w, mqttjs)
 
 
 def test_mqttjs_websocket_during_a_node_failure(w):
-    while_one_is_killed(w, mqttjs, ("ws", "wss"))
+    check_node_failure(w, mqttjs, ("ws", "wss"))

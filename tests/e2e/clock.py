@@ -24,6 +24,6 @@ def with_clock(w, seconds):
     def prepare(node):
         shim, clock, boot = os.path.join(node.dir, "wall_clock.so"), node.file("clock", " " * 24), node.file("boot", "%-24d" % 0)
         subprocess.run(["cc", "-shared", "-fPIC", "-o", shim, SHIM], check=True)
-        node.under = ["env", "LD_PRELOAD=" + shim, "WALL_CLOCK=" + clock, "BOOT_CLOCK=" + boot]
+        node.wrapper = ["env", "LD_PRELOAD=" + shim, "WALL_CLOCK=" + clock, "BOOT_CLOCK=" + boot]
         clock_set(node, left.pop(0))
     return prepare

@@ -3,32 +3,32 @@ import time
 
 from basic_cases import topic
 from clock import clock_set, with_clock
-from cluster_cases import PATIENCE, again, three_voters
+from cluster_cases import CLUSTER_TIMEOUT, retry, wait_three_voters
 from mqtt import PUBLISH, Client
 
 HOUR, YEAR = 3600, 365 * 86400
 EXPIRY = 0x02  # of a message
-LIFE = 600  # s, of each message
+LIFETIME = 600  # s, of each message
 
 
-def at(node, cid="", expiry=None):
+def connect_with_retry(node, cid="", expiry=None):
     """Connects to the node as soon as it serves the session, whose leader may have just failed."""
-    def once():
+    def attempt():
         c = Client(node.port, 5)
         c.present = c.connect(cid, clean=expiry is None, p=[(0x11, expiry)] if expiry else ()).present
         return c
-    return again(once)
+    return retry(attempt)
 
 
 def check_message(got, payload, began):
     """The message was published after `began`, and has aged no faster than the real time."""
-    least = LIFE - (time.monotonic() - began) - 30  # the clocks differ by hours
-    assert got.payload == payload and least < got.prop(EXPIRY) <= LIFE, (payload, got.payload, least, got.prop(EXPIRY))
+    least = LIFETIME - (time.monotonic() - began) - 30  # the clocks differ by hours
+    assert got.payload == payload and least < got.prop(EXPIRY) <= LIFETIME, (payload, got.payload, least, got.prop(EXPIRY))
 
 
-def retained_everywhere(nodes, t, payload, began):
+def assert_retained_everywhere(nodes, t, payload, began):
     for n in nodes:
-        c = at(n)
+        c = connect_with_retry(n)
         c.subscribe((t, 1))
         check_message(c.expect(PUBLISH), payload, began)
         c.disconnect()
@@ -39,31 +39,31 @@ def test_expiry_does_not_depend_on_wall_clocks(w):
     right time."""
     nodes = w.cluster(3, prepare=with_clock(w, (0, 3 * YEAR, -5 * HOUR)))
     t, count, began = topic("clock"), 100, time.monotonic()
-    away = at(nodes[0], "away", 600)
+    away = connect_with_retry(nodes[0], "away", 600)
     away.subscribe((t + "/q", 1))
     away.disconnect()
     for n in nodes:
-        c = at(n)
+        c = connect_with_retry(n)
         for i in range(count):
-            assert c.publish(t + "/q", "%d" % i, 1, p=[(EXPIRY, LIFE)]) == 0
-        c.publish(t + "/r", "by %d" % nodes.index(n), 1, retain=True, p=[(EXPIRY, LIFE)])
+            assert c.publish(t + "/q", "%d" % i, 1, p=[(EXPIRY, LIFETIME)]) == 0
+        c.publish(t + "/r", "by %d" % nodes.index(n), 1, retain=True, p=[(EXPIRY, LIFETIME)])
         c.disconnect()
-    retained_everywhere(nodes, t + "/r", b"by 2", began)
-    three_voters(nodes)
+    assert_retained_everywhere(nodes, t + "/r", b"by 2", began)
+    wait_three_voters(nodes)
     for n, ahead in zip(nodes, (YEAR, -YEAR, 2 * HOUR)):
         n.kill()
         clock_set(nodes[nodes.index(n) - 1], ahead)  # of a running node
-        at(nodes[nodes.index(n) - 1], "other", 600).disconnect()  # written by another leader
+        connect_with_retry(nodes[nodes.index(n) - 1], "other", 600).disconnect()  # written by another leader
         n.start()
-    retained_everywhere(nodes, t + "/r", b"by 2", began)
-    short = at(nodes[1], "short", 2)
+    assert_retained_everywhere(nodes, t + "/r", b"by 2", began)
+    short = connect_with_retry(nodes[1], "short", 2)
     short.disconnect()
-    end = time.monotonic() + PATIENCE
-    while (c := at(nodes[2], "short", 2)).present:
+    end = time.monotonic() + CLUSTER_TIMEOUT
+    while (c := connect_with_retry(nodes[2], "short", 2)).present:
         c.disconnect()
         assert time.monotonic() < end, "a session of 2 s never ends"
         time.sleep(4)
-    away = at(nodes[1], "away", 600)
+    away = connect_with_retry(nodes[1], "away", 600)
     assert away.present
     for i in range(3 * count):
         check_message(away.expect(PUBLISH), b"%d" % (i % count), began)

@@ -9,15 +9,14 @@ from basic_cases import topic
 from mqtt import CONNACK, DEADLINE, PUBACK, Client, Closed, gather
 
 STORES = ("dist.worker", "inbox.store", "retain.store", "accounts.store")
-# For what a cluster does without a request: joining, electing a leader, detecting a failure. It takes up to 10 s; a
-# busy machine is slower.
-PATIENCE = 90.0
+# The deadline for joining, electing a leader or detecting a failure. These take up to 10 s, and longer on a busy machine.
+CLUSTER_TIMEOUT = 90.0
 # How long a node may refuse clients after a case has disrupted the cluster. Calls to a healthy cluster are not repeated.
 RECOVERY_TIMEOUT = 90.0
 
 
-def again(action, within=PATIENCE):
-    """Repeats a call that may fail while ranges find their leaders; returns its result."""
+def retry(action, within=CLUSTER_TIMEOUT):
+    """Repeats a call until it succeeds or `within` seconds have passed; returns its result. within=0 tries once."""
     end, tries = time.monotonic() + within, 0
     while True:
         try:
@@ -44,7 +43,7 @@ def subscribed(node, flt, qos, cid="", **kw):
     return c
 
 
-def acked(client, t, body, qos=1):
+def publish_acked(client, t, body, qos=1):
     """Publishes once. The acknowledgement must report success and a matching subscriber."""
     reason = client.publish(t, body, qos)
     assert reason == 0, reason
@@ -53,34 +52,34 @@ def acked(client, t, body, qos=1):
 def test_first_seed_bootstraps_the_cluster(w):
     nodes = w.cluster(3, same_seeds=True)
     t = topic("founded")
-    c = again(lambda: subscribed(nodes[2], t, 1, "keeps", clean=False, p=[(0x11, 300)]), within=RECOVERY_TIMEOUT)
-    again(lambda: acked(c, t, "x"), within=RECOVERY_TIMEOUT)
+    c = retry(lambda: subscribed(nodes[2], t, 1, "keeps", clean=False, p=[(0x11, 300)]), within=RECOVERY_TIMEOUT)
+    retry(lambda: publish_acked(c, t, "x"), within=RECOVERY_TIMEOUT)
 
-    def said():  # readiness waits for existing ranges, not for a store that has not been created yet
-        found = [logged(n, "this node created store") for n in nodes]
+    def assert_created_once():  # readiness waits for existing ranges, not for a store that has not been created yet
+        found = [log_count(n, "this node created store") for n in nodes]
         assert found == [4, 0, 0], found
-    again(said)
+    retry(assert_created_once)
 
 
-def logged(node, what):
+def log_count(node, what):
     node.log.flush()
     with open(node.log.name) as f:
         return f.read().count(what)
 
 
-def three_voters(nodes, stores=STORES):
-    """The range of each store has its three voters, as the log of a node has reported."""
-    def once():
-        said = "".join(open(n.log.name).read() for n in nodes)
+def wait_three_voters(nodes, stores=STORES):
+    """Waits until a node has logged that the range of each store has three voters."""
+    def attempt():
+        logs = "".join(open(n.log.name).read() for n in nodes)
         for store in stores:
-            assert re.search(r"range %s .*\b3 voters\b" % re.escape(store), said), store
-    again(once, 2 * PATIENCE)
+            assert re.search(r"range %s .*\b3 voters\b" % re.escape(store), logs), store
+    retry(attempt, 2 * CLUSTER_TIMEOUT)
 
 
-def reaches(p, t, *subs, within=DEADLINE):
+def assert_delivered(p, t, *subs, within=DEADLINE):
     """Publishes once; each subscriber must receive the message. Discards their earlier messages."""
     mark = "probe-%d" % random.getrandbits(40)
-    acked(p, t, mark)
+    publish_acked(p, t, mark)
     for s in subs:
         while s.message(within) != (t, mark):
             pass
@@ -92,7 +91,7 @@ def test_three_nodes_exchange_messages(w):
     subs = [subscribed(n, t + "/#", 2) for n in nodes]
     pubs = [connected(n) for n in nodes]
     for p in pubs:
-        reaches(p, t + "/probe", *subs)
+        assert_delivered(p, t + "/probe", *subs)
     for q in (0, 1, 2):
         for k, p in enumerate(pubs):
             for i in range(20):
@@ -102,10 +101,10 @@ def test_three_nodes_exchange_messages(w):
                     assert s.message() == (t + "/%d" % k, "%d" % i)
     members = [subscribed(n, "$share/g/" + t + "/s", 1) for n in nodes]
     for i in range(60):
-        acked(pubs[i % 3], t + "/s", str(i))
+        publish_acked(pubs[i % 3], t + "/s", str(i))
     gather(members, 60)
     assert sorted(int(m.payload) for c in members for m in c.inbox) == list(range(60))
-    acked(pubs[0], t + "/r", "kept")
+    publish_acked(pubs[0], t + "/r", "kept")
     pubs[0].publish(t + "/r", "kept", 1, retain=True)
     late = subscribed(nodes[2], t + "/r", 1)
     assert late.message() == (t + "/r", "kept")
@@ -116,64 +115,64 @@ def test_cluster_share_skips_a_disconnected_persistent_member(w):
     """With the publisher on any node, the connected members get all messages of QoS 0 and 1."""
     from api_cases import cluster_with_api, wait_detached  # api_cases imports this file
     nodes, ports = cluster_with_api(w, 3)
-    t, kept = topic("cs"), dict(clean=False, p=[(0x11, 600)])
+    t, persistent = topic("cs"), dict(clean=False, p=[(0x11, 600)])
     flt = "$share/g/" + t
-    away = [subscribed(n, flt, 1, "away-%d" % i, **kept) for i, n in enumerate(nodes)]
+    away = [subscribed(n, flt, 1, "away-%d" % i, **persistent) for i, n in enumerate(nodes)]
     pubs = [connected(n) for n in nodes]
     for i, c in enumerate(away):
         c.disconnect()
         wait_detached(ports[i], "away-%d" % i)
-    acked(pubs[0], t, "nobody else")  # the session waits for one of them
-    here = [subscribed(nodes[0], flt, 1), subscribed(nodes[2], flt, 1, "here-%d" % random.getrandbits(30), **kept)]
+    publish_acked(pubs[0], t, "nobody else")  # the session waits for one of them
+    here = [subscribed(nodes[0], flt, 1), subscribed(nodes[2], flt, 1, "here-%d" % random.getrandbits(30), **persistent)]
 
     def got():
-        for c in here:  # all that is there already: waiting for one would keep the other's from being read
+        for c in here:  # reads without blocking: a wait for one client would leave the other one unread
             for m in iter(lambda: c.recv(0.02), None):
                 c.inbox.append(m)
                 c.send(PUBACK, 0, m.pid.to_bytes(2, "big")) if m.qos else None
         return {m.payload.decode() for c in here for m in c.inbox}
 
     def until(what, action):
-        def once():
+        def attempt():
             action()
             missing = what - got()
             assert not missing, missing
-        again(once)
+        retry(attempt)
     for k, p in enumerate(pubs):  # each node knows a connected member
-        until({"probe-%d" % k}, lambda: acked(p, t, "probe-%d" % k))
+        until({"probe-%d" % k}, lambda: publish_acked(p, t, "probe-%d" % k))
     for i in range(60):
-        acked(pubs[i % 3], t, "1-%d" % i)
+        publish_acked(pubs[i % 3], t, "1-%d" % i)
         pubs[i % 3].publish(t, "0-%d" % i, 0)
     until({"%d-%d" % (q, i) for q in (0, 1) for i in range(60)}, lambda: None)
     assert all(len(c.inbox) >= 10 for c in here), [len(c.inbox) for c in here]
 
 
 def test_cluster_share_finds_the_only_connected_member(w):
-    """However many members are disconnected, and however long each takes to refuse."""
+    """The connected member gets every message, however many other members are disconnected."""
     from api_cases import cluster_with_api, wait_detached  # api_cases imports this file
     nodes, ports = cluster_with_api(w, 3)
-    t, kept = topic("co"), dict(clean=False, p=[(0x11, 600)])
+    t, persistent = topic("co"), dict(clean=False, p=[(0x11, 600)])
     names = ["only-%d-%d" % (i, random.getrandbits(30)) for i in range(14)]
     for i, name in enumerate(names):
-        subscribed(nodes[i % 3], "$share/g/" + t, 1, name, **kept).disconnect()
+        subscribed(nodes[i % 3], "$share/g/" + t, 1, name, **persistent).disconnect()
         wait_detached(ports[i % 3], name)
-    here = connected(nodes[1], names[7], **kept)
+    here = connected(nodes[1], names[7], **persistent)
     pubs = [connected(n) for n in nodes]
     got = set()
     for k, p in enumerate(pubs):
-        acked(p, t, "1-%d" % k)
+        publish_acked(p, t, "1-%d" % k)
         p.publish(t, "0-%d" % k, 0)
     while not got >= {"%d-%d" % (q, k) for q in (0, 1) for k in range(3)}:
-        got.add(here.message(PATIENCE)[1])
+        got.add(here.message(CLUSTER_TIMEOUT)[1])
     stored, wants = [Client(n.port, 5) for n in nodes], set()
     for k, p in enumerate(stored):  # these must be assigned first: exchanges of stored publishers, wills
-        p.connect("from-%d-%d" % (k, random.getrandbits(30)), will=(t, "will-%d" % k, 2, False), **kept)
+        p.connect("from-%d-%d" % (k, random.getrandbits(30)), will=(t, "will-%d" % k, 2, False), **persistent)
         for i in range(5):
             p.publish(t, "2-%d-%d" % (k, i), 2)
             wants.add("2-%d-%d" % (k, i))
         p.disconnect(4)
         wants.add("will-%d" % k)
-    found = [here.message(PATIENCE)[1] for _ in wants]
+    found = [here.message(CLUSTER_TIMEOUT)[1] for _ in wants]
     assert sorted(found) == sorted(wants), found
 
 
@@ -186,7 +185,7 @@ def test_session_moves_between_nodes(w):
     assert b.connect(cid, clean=False, p=[(0x11, 600)]).present
     assert a.closed() == 0x8E
     for i in range(30):
-        acked(p, t, str(i))
+        publish_acked(p, t, str(i))
     for i in range(30):
         assert b.message() == (t, str(i))
 
@@ -199,22 +198,22 @@ def test_client_finds_its_session_during_a_failover(w):
         subscribed(nodes[i % 3], t + "/" + name, 1, name, clean=False, p=[(0x11, 600)]).disconnect()
     p = connected(nodes[1])
     for name in names:
-        acked(p, t + "/" + name, "kept")
-    three_voters(nodes)
+        publish_acked(p, t + "/" + name, "kept")
+    wait_three_voters(nodes)
     nodes[0].kill()  # it created the ranges and leads them
-    refused, waiting, end = set(), list(enumerate(names)), time.monotonic() + 2 * PATIENCE
+    refused, waiting, end = set(), list(enumerate(names)), time.monotonic() + 2 * CLUSTER_TIMEOUT
     while waiting:
         i, name = waiting.pop(0)
         assert time.monotonic() < end, refused
         c = Client(nodes[1 + i % 2].port, 5 if i % 4 < 2 else 4)
         c.connect(name, clean=False, ok=False, p=[(0x11, 600)] if c.version == 5 else ())
         try:
-            ack = c.recv(PATIENCE)
+            ack = c.recv(CLUSTER_TIMEOUT)
         except Closed:
             ack = None
         if ack is not None and ack.reason == 0:
             assert ack.present, name
-            assert c.message(PATIENCE) == (t + "/" + name, "kept")
+            assert c.message(CLUSTER_TIMEOUT) == (t + "/" + name, "kept")
         else:
             refused.add((c.version, ack.reason if ack else None))
             waiting.append((i, name))
@@ -230,31 +229,31 @@ def test_killed_node_loses_no_acknowledged_message(w):
     victim = connected(nodes[0], "victim-%d" % random.getrandbits(30), will=(t + "-will", "died", 1, False))
     p, sent = connected(nodes[2]), 0
     while sent < 400:  # fewer than SessionInboxSize, while ranges get their three voters
-        acked(p, t + "/x", str(sent))
+        publish_acked(p, t + "/x", str(sent))
         sent += 1
-    three_voters(nodes)
+    wait_three_voters(nodes)
     nodes[0].kill()
     for _ in range(50):
-        again(lambda: acked(p, t + "/x", str(sent)), within=RECOVERY_TIMEOUT)
+        retry(lambda: publish_acked(p, t + "/x", str(sent)), within=RECOVERY_TIMEOUT)
         sent += 1
-    back = again(lambda: connected(nodes[1], cid, clean=False, p=[(0x11, 600)]), within=RECOVERY_TIMEOUT)
+    back = retry(lambda: connected(nodes[1], cid, clean=False, p=[(0x11, 600)]), within=RECOVERY_TIMEOUT)
     got = set()
     while len(got) < sent:
-        got.add(int(back.message(PATIENCE)[1]))
-    assert watch.message(PATIENCE) == (t + "-will", "died")
+        got.add(int(back.message(CLUSTER_TIMEOUT)[1]))
+    assert watch.message(CLUSTER_TIMEOUT) == (t + "-will", "died")
     del victim
 
 
 def test_memory_durability_applies_only_to_its_tenant(w):
     """Without a quorum, a tenant with Durability 2 is acknowledged from memory, and another one is not. Later the
     message arrives."""
-    from api_cases import disable_balancer, same, with_api  # api_cases imports this file
+    from api_cases import disable_balancer, assert_equal, with_api  # api_cases imports this file
     ports, apis = [], []
 
     def prepare(n):
         with open(n.conf, "a") as f:
             f.write('tenants : { quick : { Durability = 2; DurabilityInPubAck = true; }; };\n')
-        ports.append(n.listen_also("tcp", 'tenant = "quick";'))
+        ports.append(n.add_listener("tcp", 'tenant = "quick";'))
         apis.append(with_api(n))
     nodes = w.cluster(3, prepare=prepare, started=1)
     # The subscriptions stay on the first node. Half a second after the loss of their quorum, it would hold all publishes.
@@ -265,28 +264,28 @@ def test_memory_durability_applies_only_to_its_tenant(w):
         n.wait_ready()
     t, cid = topic("dura"), "du-%d" % random.getrandbits(30)
 
-    def quick(port, cid="", **kw):
+    def connect_to(port, cid="", **kw):
         c = Client(port, 5)
         c.connect(cid, **kw)
         return c
-    same(quick(ports[0], cid, clean=False, p=[(0x11, 600)]).subscribe((t, 1)), [1])
+    assert_equal(connect_to(ports[0], cid, clean=False, p=[(0x11, 600)]).subscribe((t, 1)), [1])
     subscribed(nodes[0], t, 1, cid, clean=False, p=[(0x11, 600)]).disconnect()
-    p, safe = quick(ports[0]), connected(nodes[0])
-    acked(p, t, "before")
-    acked(safe, t, "before")
-    three_voters(nodes, ["inbox.store"])
+    p, safe = connect_to(ports[0]), connected(nodes[0])
+    publish_acked(p, t, "before")
+    publish_acked(safe, t, "before")
+    wait_three_voters(nodes, ["inbox.store"])
     for n in nodes[1:]:
         n.kill()
     p.publish(t, "meanwhile", 1, wait=False)
     safe.publish(t, "meanwhile", 1, wait=False)
-    ack = p.expect(PUBACK, PATIENCE)
+    ack = p.expect(PUBACK, CLUSTER_TIMEOUT)
     assert (ack.reason, ack.prop(0x26)) == (0, ("durability", "memory"))
-    assert safe.expect(PUBACK, PATIENCE).reason >= 0x80
+    assert safe.expect(PUBACK, CLUSTER_TIMEOUT).reason >= 0x80
 
 
-def said(n, what):
+def wait_for_log(n, what):
     """Waits until the log of this node has a line with all of these words."""
-    def once():
+    def attempt():
         with open(os.path.join(n.dir, "log")) as f:
             lines = f.readlines()
         found = [line for line in lines if all(x in line for x in what)]
@@ -294,43 +293,43 @@ def said(n, what):
             time.sleep(0.05)
         assert found, (what, "".join(x for x in lines if "_ERROR" not in x)[-4000:])
         return found
-    return again(once, 2 * PATIENCE)
+    return retry(attempt, 2 * CLUSTER_TIMEOUT)
 
 
-def tells_why(w, nodes):
+def assert_quorum_loss_reported(w, nodes):
     """The log of the last node names each range and its missing voters, and its status shows the reason."""
     ctl = os.path.join(os.path.dirname(os.path.abspath(w.args.broker)), "bilrostctl")
     for store in STORES:
-        said(nodes[0], ["range " + store, "no quorum: 1 of 3 voters are alive; missing: node "])
+        wait_for_log(nodes[0], ["range " + store, "no quorum: 1 of 3 voters are alive; missing: node "])
 
-    def once():
+    def attempt():
         r = subprocess.run([ctl, "-H", "unix:%s/api.sock" % nodes[0].dir, "status"], capture_output=True, text=True,
                            timeout=60, check=False)
         assert "4 without quorum" in r.stdout, r.stdout + r.stderr
         # the other nodes may be healthy, so it does not suggest removing them
         assert "critical: this node is isolated: it reaches 0 of 2 other nodes" in r.stdout, r.stdout
     if os.path.exists(ctl):
-        again(once)
+        retry(attempt)
 
 
 def test_no_publish_is_acknowledged_without_a_quorum(w):
-    from api_cases import with_api  # the condition needs this file
+    from api_cases import with_api  # api_cases imports this file
     nodes = w.cluster(3, prepare=with_api)
     t, cid = topic("quorum"), "q-%d" % random.getrandbits(30)
     subscribed(nodes[0], t + "/kept", 1, cid, clean=False, p=[(0x11, 600)]).disconnect()
     live = subscribed(nodes[0], t + "/live", 0)
     p5, p4 = connected(nodes[0]), Client(nodes[0].port, 4)
     p4.connect()
-    acked(p5, t + "/kept", "before")
-    three_voters(nodes)
+    publish_acked(p5, t + "/kept", "before")
+    wait_three_voters(nodes)
     for n in nodes[1:]:
         n.kill()
     p4.publish(t + "/kept", "v4", 1, wait=False)
     p5.publish(t + "/kept", "v5", 1, wait=False)
-    ack = p5.expect(PUBACK, PATIENCE)
+    ack = p5.expect(PUBACK, CLUSTER_TIMEOUT)
     assert ack.reason >= 0x80, "0x%02x" % ack.reason
     try:
-        p4.expect(PUBACK, PATIENCE)
+        p4.expect(PUBACK, CLUSTER_TIMEOUT)
         assert False, "a PUBACK without a quorum"
     except Closed:
         pass  # MQTT 3.1.1 has no other way to refuse
@@ -339,15 +338,15 @@ def test_no_publish_is_acknowledged_without_a_quorum(w):
     assert p5.publish(t + "/live", "refused", 1) >= 0x80
     p5.publish(t + "/live", "not promised")
     assert live.message() == (t + "/live", "not promised")
-    late = again(lambda: connected(nodes[0]), within=RECOVERY_TIMEOUT)
+    late = retry(lambda: connected(nodes[0]), within=RECOVERY_TIMEOUT)
     late.publish(t + "/live", "also from a new client")
     assert live.message() == (t + "/live", "also from a new client")
     refused = Client(nodes[0].port, 5)
     refused.connect(cid, clean=False, ok=False)
-    assert refused.expect(CONNACK, PATIENCE).reason in (0x88, 0x89)
-    tells_why(w, nodes)
+    assert refused.expect(CONNACK, CLUSTER_TIMEOUT).reason in (0x88, 0x89)
+    assert_quorum_loss_reported(w, nodes)
     nodes[1].launch()
     for store in STORES:
-        said(nodes[0], ["range " + store, "has a leader again"])
-    back = again(lambda: connected(nodes[0], cid, clean=False, p=[(0x11, 600)]), within=RECOVERY_TIMEOUT)
-    assert back.message(PATIENCE) == (t + "/kept", "before")
+        wait_for_log(nodes[0], ["range " + store, "has a leader again"])
+    back = retry(lambda: connected(nodes[0], cid, clean=False, p=[(0x11, 600)]), within=RECOVERY_TIMEOUT)
+    assert back.message(CLUSTER_TIMEOUT) == (t + "/kept", "before")

@@ -6,10 +6,10 @@ import time
 import urllib.parse
 from concurrent.futures import ThreadPoolExecutor
 
-from api_cases import ADMIN, READ, ask, log_of, members_full, node, same, with_api
+from api_cases import ADMIN, READ, api_request, assert_equal, assert_voter_count, log_of, node, with_api
 from clock import clock_set, with_clock
-from cluster_cases import again
-from ctl_cases import ctl, done
+from cluster_cases import retry
+from ctl_cases import checked_output, ctl
 from mqtt import Client
 
 FILES = os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../console")
@@ -21,7 +21,7 @@ class Page:
     def __init__(self, port, host=None):
         self.port, self.host, self.cookie, self.headers = port, host or "127.0.0.1:%d" % port, None, {}
 
-    def ask(self, method, path, body=None, own=True, **headers):
+    def send_request(self, method, path, body=None, own=True, **headers):
         c = http.client.HTTPConnection("127.0.0.1", self.port, timeout=30)
         c.putrequest(method, path, skip_host=True)
         c.putheader("Host", self.host)
@@ -42,10 +42,10 @@ class Page:
         return r.status, text
 
     def sign_in(self, user=None, password=None, **more):
-        return self.ask("POST", "/console/session", dict(user=user, password=password) if user else more)
+        return self.send_request("POST", "/console/session", dict(user=user, password=password) if user else more)
 
     def who(self):
-        status, text = self.ask("GET", "/console/session")
+        status, text = self.send_request("GET", "/console/session")
         assert status == 200, text
         return json.loads(text)
 
@@ -56,25 +56,25 @@ def console(w, conf="", **kw):
 
 
 def operator(w, n, name, role, password="secret"):
-    done(ctl(w, n, "user", "add", name, stdin=password + "\n"))
-    done(ctl(w, n, "user", "operator", name, role))
+    checked_output(ctl(w, n, "user", "add", name, stdin=password + "\n"))
+    checked_output(ctl(w, n, "user", "operator", name, role))
 
 
 def test_console_files(w):
     n, port = console(w)
     p = Page(port)
-    assert p.ask("GET", "/")[0] == 302 and p.headers["Location"] == "/console/"
-    status, text = p.ask("GET", "/console/", own=False)
+    assert p.send_request("GET", "/")[0] == 302 and p.headers["Location"] == "/console/"
+    status, text = p.send_request("GET", "/console/", own=False)
     assert status == 200 and "app.js" in text and p.headers["Content-Type"].startswith("text/html")
     assert "frame-ancestors 'none'" in p.headers["Content-Security-Policy"] and "unsafe" not in p.headers["Content-Security-Policy"]
     assert p.headers["X-Content-Type-Options"] == "nosniff"
-    assert p.ask("GET", "/console/", If_None_Match=p.headers["ETag"]) == (304, "")
-    assert p.ask("GET", "/console/pages/overview.js")[0] == 200
+    assert p.send_request("GET", "/console/", If_None_Match=p.headers["ETag"]) == (304, "")
+    assert p.send_request("GET", "/console/pages/overview.js")[0] == 200
     for path in ("/console/../bilrostd.conf", "/console/%2e%2e/Makefile", "/console/pages", "/console//etc/passwd", "/console/x"):
-        assert p.ask("GET", path)[0] in (400, 401, 404), path
-    assert ask(port, "PUT", "/console/", token=ADMIN)[0] == 400
+        assert p.send_request("GET", path)[0] in (400, 401, 404), path
+    assert api_request(port, "PUT", "/console/", token=ADMIN)[0] == 400
     n, port = node(w, config='console_dir = "";')
-    assert Page(port).ask("GET", "/console/")[0] == 401
+    assert Page(port).send_request("GET", "/console/")[0] == 401
 
 
 def test_console_session_has_the_role_of_its_user(w):
@@ -86,31 +86,31 @@ def test_console_session_has_the_role_of_its_user(w):
     status, text = p.sign_in("ann", "secret")
     assert status == 200 and json.loads(text)["role"] == "read", text
     assert "HttpOnly" in p.headers["Set-Cookie"] and "SameSite=Strict" in p.headers["Set-Cookie"]
-    assert p.who()["name"] == "ann" and p.ask("GET", "/cluster")[0] == 200 and p.headers["Cache-Control"] == "no-store"
-    assert p.ask("PUT", "/user", {}, user_id="ann", operator="admin")[0] == 403
-    done(ctl(w, n, "user", "operator", "ann", "admin"))
-    again(lambda: done_at(p.ask("PUT", "/user", {"newPassword": "other"}, user_id="ann")))  # which ends the session
-    again(lambda: gone(p))
+    assert p.who()["name"] == "ann" and p.send_request("GET", "/cluster")[0] == 200 and p.headers["Cache-Control"] == "no-store"
+    assert p.send_request("PUT", "/user", {}, user_id="ann", operator="admin")[0] == 403
+    checked_output(ctl(w, n, "user", "operator", "ann", "admin"))
+    retry(lambda: assert_status_ok(p.send_request("PUT", "/user", {"newPassword": "other"}, user_id="ann")))  # which ends the session
+    retry(lambda: assert_signed_out(p))
     assert p.sign_in("ann", "secret")[0] == 401 and p.sign_in("ann", "other")[0] == 200
     for change in ("disable", "enable"):
-        done(ctl(w, n, "user", change, "ann"))
-        again(lambda: gone(p))
+        checked_output(ctl(w, n, "user", change, "ann"))
+        retry(lambda: assert_signed_out(p))
     assert p.sign_in("ann", "other")[0] == 200
-    assert p.ask("DELETE", "/console/session")[0] == 200 and p.who() == {} and p.ask("GET", "/cluster")[0] == 401
+    assert p.send_request("DELETE", "/console/session")[0] == 200 and p.who() == {} and p.send_request("GET", "/cluster")[0] == 401
     assert p.sign_in("ann", "other")[0] == 200
-    done(ctl(w, n, "user", "operator", "ann", "no"))
-    again(lambda: gone(p))
+    checked_output(ctl(w, n, "user", "operator", "ann", "no"))
+    retry(lambda: assert_signed_out(p))
     assert p.sign_in("ann", "other")[0] == 401
     text = log_of(n)
     assert "POST /console/session" in text and "by ann at 127.0.0.1: 401" in text and "secret" not in text
 
 
-def done_at(answer):
+def assert_status_ok(answer):
     assert answer[0] == 200, answer
 
 
-def gone(p):
-    assert p.ask("GET", "/cluster")[0] == 401
+def assert_signed_out(p):
+    assert p.send_request("GET", "/cluster")[0] == 401
 
 
 def test_console_session_expires(w):
@@ -122,17 +122,17 @@ def test_console_session_expires(w):
     ports = []
     (n,) = w.cluster(1, prepare=console_with_clock)
     p, ahead = Page(ports[0]), 0
-    again(lambda: same(ask(ports[0], "GET", "/readyz", token=READ)[0], 200))
+    retry(lambda: assert_equal(api_request(ports[0], "GET", "/readyz", token=READ)[0], 200))
     assert p.sign_in(token=ADMIN)[0] == 200
     for _ in range(24):
         ahead += 1790
         clock_set(n, ahead, "boot")
-        assert p.ask("GET", "/cluster")[0] == 200, ahead
+        assert p.send_request("GET", "/cluster")[0] == 200, ahead
     clock_set(n, ahead + 300, "boot")
-    gone(p)
-    assert p.sign_in(token=ADMIN)[0] == 200 and p.ask("GET", "/cluster")[0] == 200
+    assert_signed_out(p)
+    assert p.sign_in(token=ADMIN)[0] == 200 and p.send_request("GET", "/cluster")[0] == 200
     clock_set(n, ahead + 300 + 1810, "boot")
-    gone(p)
+    assert_signed_out(p)
 
 
 def test_console_sign_in_waits_until_the_node_knows_all_users(w):
@@ -140,7 +140,7 @@ def test_console_sign_in_waits_until_the_node_knows_all_users(w):
     ports = []
     nodes = w.cluster(3, prepare=lambda n: (n.edit("data_dir", 'console_dir = "%s";\ndata_dir' % FILES), ports.append(with_api(n))))
     for p in ports:  # before that, the first node has a quorum alone, or the second one has no vote
-        again(lambda: members_full(p, 3))
+        retry(lambda: assert_voter_count(p, 3))
     operator(w, nodes[0], "ann", "read")
     for n in nodes:
         n.kill()
@@ -165,11 +165,11 @@ def test_console_sign_in_with_a_token(w):
     n, port = console(w)
     p = Page(port)
     assert p.sign_in(token="wrong-token-0123456789")[0] == 401
-    assert p.sign_in(token=ADMIN)[0] == 200 and p.who()["role"] == "admin" and p.ask("GET", "/cluster")[0] == 200
+    assert p.sign_in(token=ADMIN)[0] == 200 and p.who()["role"] == "admin" and p.send_request("GET", "/cluster")[0] == 200
     with open(os.path.join(n.dir, "tokens"), "w") as f:
         f.write("read %s\n" % READ)
     n.reload()
-    gone(p)
+    assert_signed_out(p)
 
 
 def test_console_rejects_cross_site_requests(w):
@@ -177,35 +177,35 @@ def test_console_rejects_cross_site_requests(w):
     p = Page(port)
     assert p.sign_in(token=ADMIN)[0] == 200
     here = "http://127.0.0.1:%d" % port
-    assert p.ask("PUT", "/drain", own=False)[0] == 401  # a form cannot set this header
+    assert p.send_request("PUT", "/drain", own=False)[0] == 401  # a form cannot set this header
     for origin in ("http://evil.example", "null", "http://127.0.0.1:1", here + ".evil.example"):
-        assert p.ask("GET", "/cluster", Origin=origin)[0] == 401, origin
-        assert p.ask("POST", "/console/session", {"token": ADMIN}, Origin=origin)[0] == 403, origin
-    assert p.ask("GET", "/cluster", Origin=here)[0] == 200
+        assert p.send_request("GET", "/cluster", Origin=origin)[0] == 401, origin
+        assert p.send_request("POST", "/console/session", {"token": ADMIN}, Origin=origin)[0] == 403, origin
+    assert p.send_request("GET", "/cluster", Origin=here)[0] == 200
     cookie = p.cookie
     for name, status in (("evil.example:%d" % port, 403), ("localhost:1", 200), ("[::1]:80", 200), ("Console.Example.org", 200)):
         p = Page(port, name)  # a host name of another site that resolves to this node
-        assert p.ask("GET", "/console/session")[0] == status, name
+        assert p.send_request("GET", "/console/session")[0] == status, name
         p.cookie = cookie
-        assert p.ask("GET", "/cluster")[0] == (200 if status == 200 else 401), name
+        assert p.send_request("GET", "/cluster")[0] == (200 if status == 200 else 401), name
 
 
 def test_console_rejects_invalid_sign_ins(w):
     n, port = console(w)
-    again(lambda: done(ctl(w, n, "user", "add", "ann", stdin="x\n")))  # the node has the users
+    retry(lambda: checked_output(ctl(w, n, "user", "add", "ann", stdin="x\n")))  # the node has the users
     for body, status in (({"user": 5, "password": 6}, 401), ({"user": "", "password": ""}, 401), ([], 400), (None, 400)):
-        again(lambda body=body, status=status: same(Page(port).ask("POST", "/console/session", body)[0], status))
-    assert Page(port).ask("PUT", "/console/session", {})[0] == 400 and Page(port).who() == {}
+        retry(lambda body=body, status=status: assert_equal(Page(port).send_request("POST", "/console/session", body)[0], status))
+    assert Page(port).send_request("PUT", "/console/session", {})[0] == 400 and Page(port).who() == {}
 
 
 def test_console_delays_password_guessing(w):
     n, port = console(w)
     operator(w, n, "ann", "read")
     p = Page(port)
-    again(lambda: done_at(p.sign_in("ann", "secret")))  # the node has the users, and earlier answers are not counted
+    retry(lambda: assert_status_ok(p.sign_in("ann", "secret")))  # the node has the users, and earlier answers are not counted
     answers = [p.sign_in("ann", "guess %d" % i)[0] for i in range(8)]
     assert answers[:4] == [401] * 4 and 429 in answers, answers
-    again(lambda: done_at(p.sign_in("ann", "secret")), 60)
+    retry(lambda: assert_status_ok(p.sign_in("ann", "secret")), 60)
     assert [p.sign_in("ann", "x")[0] for i in range(4)] == [401] * 4  # counting starts again
 
 
@@ -214,12 +214,12 @@ def test_console_parameters_can_have_any_characters(w):
     n, port = console(w)
     for name in (" blank ", "ümläut €", "line\nline", "100 %", "%41", "<b>x</b>"):
         quoted = urllib.parse.quote(name, safe="")
-        assert ask(port, "PUT", "/user", token=ADMIN, body=b'{"newPassword": "x"}', header_encoding="percent", create="true",
-                   user_id=quoted) == (200, "OK"), name
-        status, text = ask(port, "GET", "/user", token=READ, header_encoding="percent", user_id=quoted)
+        assert api_request(port, "PUT", "/user", token=ADMIN, body=b'{"newPassword": "x"}', header_encoding="percent", create="true",
+                           user_id=quoted) == (200, "OK"), name
+        status, text = api_request(port, "GET", "/user", token=READ, header_encoding="percent", user_id=quoted)
         assert status == 200 and json.loads(text)["name"] == name, text
     for wrong in ("%", "%4", "%zz", "a%00b"):
-        assert ask(port, "GET", "/user", token=READ, header_encoding="percent", user_id=wrong)[0] == 400, wrong
+        assert api_request(port, "GET", "/user", token=READ, header_encoding="percent", user_id=wrong)[0] == 400, wrong
     assert "line\nline" not in log_of(n)
 
 
@@ -228,21 +228,21 @@ def test_console_passwords_are_hashed_by_the_node(w):
     port = with_api(n)
     n.start()
     put = dict(token=ADMIN, user_id="ann", create="if-missing")
-    again(lambda: done_at(ask(port, "PUT", "/user", body=b'{"newPassword": "geheim"}', **put)))
-    text = ask(port, "GET", "/user", token=ADMIN, user_id="ann")[1]
+    retry(lambda: assert_status_ok(api_request(port, "PUT", "/user", body=b'{"newPassword": "geheim"}', **put)))
+    text = api_request(port, "GET", "/user", token=ADMIN, user_id="ann")[1]
     assert "geheim" not in text and json.loads(text)["password"].startswith("$argon2id$")
-    from account_cases import login, refused
+    from account_cases import login, assert_refused
     login(n, "ann", "geheim")
-    refused(n, "ann", "secret")
-    assert ask(port, "PUT", "/user", body=b'{"newPassword": ""}', **put)[0] == 400
-    assert ask(port, "PUT", "/user", body=b'{"newPassword": 7}', **put)[0] == 400
+    assert_refused(n, "ann", "secret")
+    assert api_request(port, "PUT", "/user", body=b'{"newPassword": ""}', **put)[0] == 400
+    assert api_request(port, "PUT", "/user", body=b'{"newPassword": 7}', **put)[0] == 400
 
 
 def test_history_has_rates_of_all_nodes(w):
     ports = []
     nodes = w.cluster(2, prepare=lambda n: ports.append(with_api(n)))
     port = ports[0]
-    again(lambda: [done(ctl(w, n, "ready")) for n in nodes])
+    retry(lambda: [checked_output(ctl(w, n, "ready")) for n in nodes])
     c = Client(nodes[1].port, 5)
     c.connect("c")
 
@@ -251,9 +251,9 @@ def test_history_has_rates_of_all_nodes(w):
         h = history(port)
         assert h["periodSeconds"] == 5 and h["incomplete"] == [] and len(h["nodes"]) == 2
         assert sorted(n["connections"][-1] for n in h["nodes"]) == [0, 1] and any(n["publishedPerSecond"][-1] for n in h["nodes"])
-    again(seen, 60)
+    retry(seen, 60)
     assert [len(n["connections"]) for n in history(port, limit="1")["nodes"]] == [1, 1]
 
 
 def history(port, **headers):
-    return json.loads(ask(port, "GET", "/history", token=READ, **headers)[1])
+    return json.loads(api_request(port, "GET", "/history", token=READ, **headers)[1])

@@ -6,18 +6,19 @@ import socket
 import subprocess
 import threading
 
-from api_cases import ADMIN, READ, cluster_with_api, disable_balancer, members_full, node, same, wait_detached, with_api
-from cluster_cases import again
+from api_cases import (ADMIN, READ, assert_equal, assert_voter_count, cluster_with_api, disable_balancer, node,
+                       wait_detached, with_api)
+from cluster_cases import retry
 from mqtt import PUBLISH, Client
 from ports import free_port
 
 
-def tool(w):
+def ctl_path(w):
     return os.path.join(os.path.dirname(w.args.broker), "bilrostctl")
 
 
 def run(w, *argv, stdin=None, env=None):
-    r = subprocess.run([tool(w), *argv], capture_output=True, text=True, timeout=100, check=False,
+    r = subprocess.run([ctl_path(w), *argv], capture_output=True, text=True, timeout=100, check=False,
                        stdin=subprocess.DEVNULL if stdin is None else None, input=stdin, env=env)
     return r.returncode, r.stdout, r.stderr
 
@@ -26,7 +27,7 @@ def ctl(w, n, *argv, **kw):
     return run(w, "-H", "unix:" + os.path.join(n.dir, "api.sock"), *argv, **kw)
 
 
-def done(answer):
+def checked_output(answer):
     code, out, err = answer
     assert code == 0 and err == "", answer
     return out
@@ -36,52 +37,52 @@ def test_ctl_with_a_single_node(w):
     n, port = node(w)
     c = Client(n.port, 5)
     c.connect("victim")
-    again(lambda: done(ctl(w, n, "ready")))
+    retry(lambda: checked_output(ctl(w, n, "ready")))
 
-    def well():  # a slow start raises an alarm, and the connection that probed the port counts until it is closed
-        out = done(ctl(w, n, "status"))
+    def assert_healthy():  # a slow start raises an alarm, and the connection that probed the port counts until it is closed
+        out = checked_output(ctl(w, n, "status"))
         assert out.startswith("one node alone, ready\n") and "no alarms" in out, out
-        assert json.loads(done(ctl(w, n, "--json", "status")))["clients"] == 1
-    again(well)
-    assert done(ctl(w, n, "ready")) == "ready\n"
-    assert "mqtt_connect_count_total" in done(ctl(w, n, "metrics"))
-    assert "which is alone" in done(ctl(w, n, "cluster"))
-    assert "dist.worker" in done(ctl(w, n, "store")) and "session.dict" in done(ctl(w, n, "service"))
-    assert "ADDRESS" in done(ctl(w, n, "store", "landscape", "inbox.store"))
-    assert "GROUPS" in done(ctl(w, n, "service", "landscape", "mqtt.broker"))
-    assert "RANGE" in done(ctl(w, n, "range", "inbox.store"))
-    assert "clientId: victim" in done(ctl(w, n, "session", "victim"))
+        assert json.loads(checked_output(ctl(w, n, "--json", "status")))["clients"] == 1
+    retry(assert_healthy)
+    assert checked_output(ctl(w, n, "ready")) == "ready\n"
+    assert "mqtt_connect_count_total" in checked_output(ctl(w, n, "metrics"))
+    assert "which is alone" in checked_output(ctl(w, n, "cluster"))
+    assert "dist.worker" in checked_output(ctl(w, n, "store")) and "session.dict" in checked_output(ctl(w, n, "service"))
+    assert "ADDRESS" in checked_output(ctl(w, n, "store", "landscape", "inbox.store"))
+    assert "GROUPS" in checked_output(ctl(w, n, "service", "landscape", "mqtt.broker"))
+    assert "RANGE" in checked_output(ctl(w, n, "range", "inbox.store"))
+    assert "clientId: victim" in checked_output(ctl(w, n, "session", "victim"))
     # subscriptions, messages
-    assert done(ctl(w, n, "-q", "1", "sub", "add", "victim", "a/+")) == "OK\n"
-    assert done(ctl(w, n, "sub", "add", "victim", "a/+")) == "EXISTS\n"
-    out = done(ctl(w, n, "sub", "victim"))
+    assert checked_output(ctl(w, n, "-q", "1", "sub", "add", "victim", "a/+")) == "OK\n"
+    assert checked_output(ctl(w, n, "sub", "add", "victim", "a/+")) == "EXISTS\n"
+    out = checked_output(ctl(w, n, "sub", "victim"))
     assert out.splitlines()[1].split()[:2] == ["victim", "a/+"], out
-    assert done(ctl(w, n, "pub", "a/1", "hello")) == "OK\n"
+    assert checked_output(ctl(w, n, "pub", "a/1", "hello")) == "OK\n"
     p = c.expect(PUBLISH)
     assert (p.topic, p.payload) == ("a/1", b"hello")
-    assert done(ctl(w, n, "pub", "a/1", "-", stdin="from stdin")) == "OK\n"
+    assert checked_output(ctl(w, n, "pub", "a/1", "-", stdin="from stdin")) == "OK\n"
     assert c.message() == ("a/1", "from stdin")
-    assert done(ctl(w, n, "pub", "b", "x")) == "NO_MATCH\n"
-    assert done(ctl(w, n, "sub", "remove", "victim", "a/+")) == "OK\n"
-    assert done(ctl(w, n, "retain", "set", "r/1", "kept")) == "RETAINED\n"
-    assert "r/1" in done(ctl(w, n, "retain")) and "r/1" in done(ctl(w, n, "retain", "r/+"))
-    assert done(ctl(w, n, "retain", "expire", "3600")) == "removed: 0\n"
-    assert done(ctl(w, n, "retain", "clear", "r/1")) == "CLEARED\n"
-    assert done(ctl(w, n, "retain")).count("\n") == 1
+    assert checked_output(ctl(w, n, "pub", "b", "x")) == "NO_MATCH\n"
+    assert checked_output(ctl(w, n, "sub", "remove", "victim", "a/+")) == "OK\n"
+    assert checked_output(ctl(w, n, "retain", "set", "r/1", "kept")) == "RETAINED\n"
+    assert "r/1" in checked_output(ctl(w, n, "retain")) and "r/1" in checked_output(ctl(w, n, "retain", "r/+"))
+    assert checked_output(ctl(w, n, "retain", "expire", "3600")) == "removed: 0\n"
+    assert checked_output(ctl(w, n, "retain", "clear", "r/1")) == "CLEARED\n"
+    assert checked_output(ctl(w, n, "retain")).count("\n") == 1
     # sessions
     k = Client(n.port, 5)
     k.connect("kept", clean=False, p=[(0x11, 600)])
     k.disconnect()
     wait_detached(port, "kept")
-    assert "away" in done(ctl(w, n, "session", "list", "kept"))
-    out = done(ctl(w, n, "session", "list"))
+    assert "away" in checked_output(ctl(w, n, "session", "list", "kept"))
+    out = checked_output(ctl(w, n, "session", "list"))
     assert [line.split()[0] for line in out.splitlines()] == ["CLIENT", "kept", "victim"], out
-    assert "expirySeconds: 600" in done(ctl(w, n, "session", "inbox", "kept"))
-    assert done(ctl(w, n, "session", "expire", "3600")) == "removed: 0\n"
-    assert done(ctl(w, n, "session", "delete", "kept")) == "OK\n"
+    assert "expirySeconds: 600" in checked_output(ctl(w, n, "session", "inbox", "kept"))
+    assert checked_output(ctl(w, n, "session", "expire", "3600")) == "removed: 0\n"
+    assert checked_output(ctl(w, n, "session", "delete", "kept")) == "OK\n"
     assert ctl(w, n, "session", "inbox", "kept") == (1, "", "bilrostctl: NO_INBOX: there is no such persistent session\n")
     # disconnects
-    assert done(ctl(w, n, "kill", "victim")) == "killed: 1\n"
+    assert checked_output(ctl(w, n, "kill", "victim")) == "killed: 1\n"
     c.closed()
     assert ctl(w, n, "kill", "victim") == (1, "", "bilrostctl: NO_SESSION: no such client is connected\n")
     assert ctl(w, n, "session", "victim")[0] == 1
@@ -96,10 +97,10 @@ def test_ctl_with_a_single_node(w):
     assert run(w, "-H", api, "cluster", env=dict(os.environ, BILROST_TOKEN=READ))[0] == 0
 
 
-def typed(w, n, answer, *argv):
+def run_on_terminal(w, n, answer, *argv):
     """Runs the command on a terminal and types this; returns exit code and output."""
     here, there = os.openpty()
-    p = subprocess.Popen([tool(w), "-H", "unix:" + os.path.join(n.dir, "api.sock"), *argv], stdin=there, stdout=subprocess.PIPE,
+    p = subprocess.Popen([ctl_path(w), "-H", "unix:" + os.path.join(n.dir, "api.sock"), *argv], stdin=there, stdout=subprocess.PIPE,
                          stderr=subprocess.STDOUT, text=True)
     os.close(there)
     os.write(here, answer.encode())
@@ -118,15 +119,15 @@ def test_ctl_rejects_empty_arguments(w):
         code, out, err = ctl(w, n, command)
         assert (code, out) == (64, "") and "without UUID, which is the node that answers, needs --yes" in err, err
         assert alone in ctl(w, n, command, "--yes")[2]
-        code, out = typed(w, n, "no\n", command)
+        code, out = run_on_terminal(w, n, "no\n", command)
         assert code == 64 and "Type yes to continue" in out and alone not in out, out
-        code, out = typed(w, n, "yes\n", command)
+        code, out = run_on_terminal(w, n, "yes\n", command)
         assert code == 1 and alone in out, out
     for words in (("drain", ""), ("undrain", ""), ("drain", "remove", ""), ("kill", ""), ("kill", "user", ""), ("cluster", "forget", ""),
                   ("session", "delete", "")):
         code, out, err = ctl(w, n, *words, "--yes")
         assert (code, out) == (64, "") and "is empty: is a variable not set?" in err, (words, err)
-    assert done(ctl(w, n, "retain", "set", "t", "")) != ""  # an empty message is one
+    assert checked_output(ctl(w, n, "retain", "set", "t", "")) != ""  # an empty message is one
     c.nothing()
 
 
@@ -136,7 +137,7 @@ def test_passwd_reads_files_in_any_encoding(w):
     path = n.file("pw", "")
     for i, raw in enumerate((b"secret\n", b"secret", b"secret\r\n", b"\xef\xbb\xbfsecret\r\n", "secret\r\n".encode("utf-16"), "secret".encode("utf-16"),
                              b"\xfe\xff" + "secret\n".encode("utf-16-be"))):
-        subprocess.run([tool(w), "passwd", path, "u%d" % i], input=raw, check=True, timeout=60)
+        subprocess.run([ctl_path(w), "passwd", path, "u%d" % i], input=raw, check=True, timeout=60)
     n.edit('auth = "anonymous"', 'auth = "password"')
     with open(n.conf, "a") as f:
         f.write('auth: { password_file = "%s"; };\n' % path)
@@ -147,8 +148,8 @@ def test_passwd_reads_files_in_any_encoding(w):
         text = f.read()
     with open(path, "w", encoding="utf-16", newline="\r\n") as f:
         f.write("# caf\u00e9\n " + text)
-    subprocess.run([tool(w), "passwd", path, "u1"], input=b"other", check=True, timeout=60)
-    subprocess.run([tool(w), "passwd", "-x", path, "u0"], check=True, timeout=60)
+    subprocess.run([ctl_path(w), "passwd", path, "u1"], input=b"other", check=True, timeout=60)
+    subprocess.run([ctl_path(w), "passwd", "-x", path, "u0"], check=True, timeout=60)
     with open(path, encoding="utf-8", newline="") as f:
         lines = f.read().split("\n")
     assert lines[0] == "# caf\u00e9" and [x.split(":")[0] for x in lines[1:]] == ["u2", "u3", "u4", "u5", "u6", "u1", ""], lines
@@ -162,34 +163,34 @@ def test_ctl_lists_all_pages(w):
         c.connect("c-%02d" % i)
         assert c.subscribe(("t/%d" % i, 0), ("all", 1)) == [0, 1]
         clients.append(c)
-    out = done(ctl(w, n, "session", "list"))
+    out = checked_output(ctl(w, n, "session", "list"))
     assert [line.split()[0] for line in out.splitlines()[1:]] == ["c-%02d" % i for i in range(30)], out
-    assert len(done(ctl(w, n, "--limit", "7", "session", "list")).splitlines()) == 8
-    assert len(done(ctl(w, n, "sub")).splitlines()) == 61
-    pages = [json.loads(line) for line in done(ctl(w, n, "--json", "--limit", "7", "session", "list")).splitlines()]
+    assert len(checked_output(ctl(w, n, "--limit", "7", "session", "list")).splitlines()) == 8
+    assert len(checked_output(ctl(w, n, "sub")).splitlines()) == 61
+    pages = [json.loads(line) for line in checked_output(ctl(w, n, "--json", "--limit", "7", "session", "list")).splitlines()]
     assert [s["clientId"] for p in pages for s in p["sessions"]] == ["c-%02d" % i for i in range(7)]
 
 
 def test_ctl_help_and_usage(w):
     assert run(w) [0] == 64
     assert run(w, "--help")[0] == 0 and "session list [PREFIX]" in run(w, "--help")[1]
-    assert "dead member" in done(run(w, "help", "cluster"))
-    assert "dead member" in done(run(w, "cluster", "--help"))
+    assert "dead member" in checked_output(run(w, "help", "cluster"))
+    assert "dead member" in checked_output(run(w, "cluster", "--help"))
     assert run(w, "help", "nothing")[0] == 64
     code, out, err = run(w, "nothing")
     assert code == 64 and out == "" and err == 'bilrostctl: no command "nothing": bilrostctl --help lists them\n'
     assert run(w, "config")[0] == 64 and run(w, "session")[0] == 64 and run(w, "kill", "a", "b", "c")[0] == 64
     assert run(w, "--limit", "x", "sub")[0] == 64 and run(w, "--nothing", "status")[0] == 64
-    assert "event loops" in done(run(w, "config", "explain", "workers"))
+    assert "event loops" in checked_output(run(w, "config", "explain", "workers"))
     with open(os.path.join(os.path.dirname(__file__), "../../docs/man/bilrostctl.1")) as f:
-        assert done(run(w, "manual")) == f.read()
+        assert checked_output(run(w, "manual")) == f.read()
     assert run(w, "completion", "tcsh")[0] == 64
 
 
 def test_ctl_bash_completion(w):
     if shutil.which("bash") is None:
         raise w.skip("bash is not installed")
-    script = done(run(w, "completion", "bash"))
+    script = checked_output(run(w, "completion", "bash"))
 
     def completed(*words):
         code = script + "\nCOMP_WORDS=(bilrostctl %s)\nCOMP_CWORD=%d\n_bilrostctl\nprintf '%%s\\n' \"${COMPREPLY[@]}\"\n" \
@@ -245,7 +246,7 @@ def test_ctl_verifies_tls_certificates(w):
     port = with_api(n, 'enableSSL = true; sslConfig: { certFile = "%s"; keyFile = "%s"; };' % (crt, key))
     n.start()
     api = "https://127.0.0.1:%d" % port
-    again(lambda: same(run(w, "-H", api, "--ca", crt, "-t", READ, "status")[0], 0))
+    retry(lambda: assert_equal(run(w, "-H", api, "--ca", crt, "-t", READ, "status")[0], 0))
     code, _, err = run(w, "-H", api, "--ca", crt, "status")
     assert code == 77 and "a token is needed" in err, (code, err)
     code, out, err = run(w, "-H", api, "-t", READ, "status")  # the certificate is not trusted
@@ -257,69 +258,69 @@ def test_ctl_verifies_tls_certificates(w):
 def test_ctl_with_a_cluster(w):
     nodes, ports = cluster_with_api(w, 3)
     for p in ports:
-        again(lambda: members_full(p, 3))
+        retry(lambda: assert_voter_count(p, 3))
 
-    def well():
-        out = done(ctl(w, nodes[0], "status"))
+    def assert_healthy():
+        out = checked_output(ctl(w, nodes[0], "status"))
         assert ": 3 of 3 nodes are ready" in out and "0 under-replicated, 0 without quorum" in out, out
-    again(well)
-    members = json.loads(done(ctl(w, nodes[0], "cluster", "--json")))["nodes"]
-    assert [line.split()[0] for line in done(ctl(w, nodes[1], "cluster")).splitlines()[3:]] == [m["id"] for m in members]
-    assert "not protected" in done(ctl(w, nodes[0], "cluster", "keyring"))
+    retry(assert_healthy)
+    members = json.loads(checked_output(ctl(w, nodes[0], "cluster", "--json")))["nodes"]
+    assert [line.split()[0] for line in checked_output(ctl(w, nodes[1], "cluster")).splitlines()[3:]] == [m["id"] for m in members]
+    assert "not protected" in checked_output(ctl(w, nodes[0], "cluster", "keyring"))
     # the beginning of an id identifies a node, as the status shows it
     brief = members[1]["id"][:8]
 
     def served():
-        return done(ctl(w, nodes[2], "service", "landscape", "mqtt.broker")).splitlines()[1:]
-    again(lambda: same(sorted(line.split()[0] for line in served()), sorted(m["id"] for m in members)))
-    assert done(ctl(w, nodes[2], "drain", "list")) == "all nodes are in service\n"
-    assert done(ctl(w, nodes[2], "drain", brief)) == "OK\n"
-    again(lambda: same([x.split() for x in done(ctl(w, nodes[0], "drain", "list")).splitlines()[1:]],
-                       [[members[1]["id"], "drain", "yes", "0", "0", "4"]]))
+        return checked_output(ctl(w, nodes[2], "service", "landscape", "mqtt.broker")).splitlines()[1:]
+    retry(lambda: assert_equal(sorted(line.split()[0] for line in served()), sorted(m["id"] for m in members)))
+    assert checked_output(ctl(w, nodes[2], "drain", "list")) == "all nodes are in service\n"
+    assert checked_output(ctl(w, nodes[2], "drain", brief)) == "OK\n"
+    retry(lambda: assert_equal([x.split() for x in checked_output(ctl(w, nodes[0], "drain", "list")).splitlines()[1:]],
+                               [[members[1]["id"], "drain", "yes", "0", "0", "4"]]))
 
     def drained():
         out = ctl(w, nodes[0], "status")[1]
         assert "out of service" in out and "-> after the maintenance: bilrostctl undrain " + members[1]["id"] in out, out
-    again(drained)
-    assert done(ctl(w, nodes[2], "undrain", brief)) == "OK\n"
+    retry(drained)
+    assert checked_output(ctl(w, nodes[2], "undrain", brief)) == "OK\n"
     unknown = min({"abc", "abd", "abe", "abf"} - {m["id"][:3] for m in members})
     code, _, err = ctl(w, nodes[0], "drain", unknown)
     assert code == 1 and "nor its unique beginning" in err, err
-    again(lambda: same("no alarms" in ctl(w, nodes[0], "status")[1], True))
+    retry(lambda: assert_equal("no alarms" in ctl(w, nodes[0], "status")[1], True))
     assert ctl(w, nodes[0], "cluster", "keyring-add", "00" * 32) == (
         1, "", "bilrostctl: this cluster runs without keys: the first one needs a restart of all nodes\n")
     assert ctl(w, nodes[0], "cluster", "keyring-add", "xyz")[0] == 1
     disable_balancer(ports, "retain.store", "RangeLeaderBalancer")  # it would undo the transfer
 
     def retain_range():
-        return json.loads(done(ctl(w, nodes[0], "--json", "range", "retain.store")))[0]
+        return json.loads(checked_output(ctl(w, nodes[0], "--json", "range", "retain.store")))[0]
     r = retain_range()
-    assert len(done(ctl(w, nodes[0], "range", "retain.store")).splitlines()) == 2
-    every = [line.split()[:2] for line in done(ctl(w, nodes[1], "range")).splitlines()]
+    assert len(checked_output(ctl(w, nodes[0], "range", "retain.store")).splitlines()) == 2
+    every = [line.split()[:2] for line in checked_output(ctl(w, nodes[1], "range")).splitlines()]
     assert every[0] == ["STORE", "RANGE"] and ["retain.store", r["id"]] in every and len(every) == 5, every
 
     def transfer():
         follower = min({m["id"] for m in members} - {retain_range()["leader"]})
-        assert done(ctl(w, nodes[0], "range", "transfer", "retain.store", r["id"], follower)) == "OK\n"
+        assert checked_output(ctl(w, nodes[0], "range", "transfer", "retain.store", r["id"], follower)) == "OK\n"
         return follower
-    other = again(transfer)
-    again(lambda: same(retain_range()["leader"], other))
+    other = retry(transfer)
+    retry(lambda: assert_equal(retain_range()["leader"], other))
     code, _, err = ctl(w, nodes[0], "range", "config", "retain.store", r["id"], ",".join(m["id"] for m in members[:2]))
     assert code == 1 and "must be odd" in err, err
     assert ctl(w, nodes[0], "store", "recover", "retain.store", r["id"])[0] == 64
-    assert done(ctl(w, nodes[0], "service", "traffic-set", "session.dict", '{"acme":{"fast":3}}')) == "OK\n"
-    again(lambda: same("fast: 3" in done(ctl(w, nodes[2], "service", "traffic", "session.dict")), True))
+    assert checked_output(ctl(w, nodes[0], "service", "traffic-set", "session.dict", '{"acme":{"fast":3}}')) == "OK\n"
+    retry(lambda: assert_equal("fast: 3" in checked_output(ctl(w, nodes[2], "service", "traffic", "session.dict")), True))
     assert ctl(w, nodes[0], "service", "traffic-set", "inbox.server", "{")[0] == 1
     assert ctl(w, nodes[0], "cluster", "forget", other) == (
         1, "", "bilrostctl: this member is alive: stop it first, or use drain remove\n")
     nodes[2].kill()
-    code, out, _ = again(lambda: critical(ctl(w, nodes[0], "status")))
-    gone = json.loads(done(ctl(w, nodes[0], "cluster", "--json")))
+    code, out, _ = retry(lambda: critical(ctl(w, nodes[0], "status")))
+    gone = json.loads(checked_output(ctl(w, nodes[0], "cluster", "--json")))
     dead = next(m["id"] for m in gone["nodes"] if m["state"] == "dead")
     assert [m["ready"] for m in gone["nodes"] if m["id"] == dead] == [False], gone
     assert "bilrostctl cluster forget " + dead in out, out
-    assert done(ctl(w, nodes[0], "cluster", "forget", dead)) == "OK\n"
-    again(lambda: same("is dead" in ctl(w, nodes[0], "status")[1], False))
+    assert checked_output(ctl(w, nodes[0], "cluster", "forget", dead)) == "OK\n"
+    retry(lambda: assert_equal("is dead" in ctl(w, nodes[0], "status")[1], False))
 
 
 def critical(answer):

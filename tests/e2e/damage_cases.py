@@ -8,12 +8,13 @@ import shutil
 import subprocess
 import time
 
-from api_cases import READ, ask, same, view, with_api
+from api_cases import READ, api_get, api_request, assert_equal, with_api
 from basic_cases import topic
-from cluster_cases import PATIENCE, RECOVERY_TIMEOUT, acked, again, connected, subscribed, three_voters
+from cluster_cases import (CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, connected, publish_acked, retry, subscribed,
+                           wait_three_voters)
 from drain_cases import BENCH
 
-KEPT = dict(clean=False, p=[(0x11, 3600)])
+PERSISTENT = dict(clean=False, p=[(0x11, 3600)])
 
 
 class Sessions:
@@ -25,29 +26,29 @@ class Sessions:
         self.sent = {name: [] for name in self.names}
         self.read_count = {name: 0 for name in self.names}
         for name in self.names:
-            subscribed(node, self.t + "/" + name, 1, name, **KEPT).disconnect()
+            subscribed(node, self.t + "/" + name, 1, name, **PERSISTENT).disconnect()
 
     def send(self, node, body, within=RECOVERY_TIMEOUT):
         """Publishes to every session. Retries refusals, because a node may have just failed; within=0 tries once."""
-        p = again(lambda: connected(node), within=within)
+        p = retry(lambda: connected(node), within=within)
         for name in self.names:
-            again(lambda: acked(p, self.t + "/" + name, body), within=within)
+            retry(lambda: publish_acked(p, self.t + "/" + name, body), within=within)
             self.sent[name].append(body)
         p.disconnect()
 
     def read(self, name, node):
         """Reads all messages since the last call, in order. Messages whose acknowledgement a killed node has lost may
         come again first. Retries the connection, because the node may have just restarted."""
-        def once():
-            c = again(lambda: connected(node, name, **KEPT), within=RECOVERY_TIMEOUT)
+        def attempt():
+            c = retry(lambda: connected(node, name, **PERSISTENT), within=RECOVERY_TIMEOUT)
             got = []
             while not got or got[-1] != self.sent[name][-1]:
-                m = c.message(PATIENCE)
+                m = c.message(CLUSTER_TIMEOUT)
                 assert m[0] == self.t + "/" + name
                 got.append(m[1])
             c.disconnect()
             return got
-        got, sent = once(), self.sent[name]
+        got, sent = attempt(), self.sent[name]
         new = [b for i, b in enumerate(got) if b not in got[:i]]  # QoS 1 allows duplicates
         first = sent.index(new[0])
         assert new == sent[first:] and first <= self.read_count[name], (name, got, sent, self.read_count[name])
@@ -58,7 +59,7 @@ def data_of(n):
     return os.path.join(n.dir, "data")
 
 
-def flip(paths, rng, count):
+def flip_bits(paths, rng, count):
     """Flips bits of these files in places that were written."""
     written = {}
     for path in paths:
@@ -90,19 +91,19 @@ def start_node(n):
         return True
     except RuntimeError:
         assert n.process.poll() is not None, "neither up nor ended"
-    said = log_text(n)[before:]
-    assert n.process.returncode > 0 and any(x in said for x in ("damaged", "cannot be opened")), (n.process.returncode, said)
+    output = log_text(n)[before:]
+    assert n.process.returncode > 0 and any(x in output for x in ("damaged", "cannot be opened")), (n.process.returncode, output)
     shutil.rmtree(data_of(n))
     n.start()
     return False
 
 
 def check_restarts(w, damage):
-    """The third node restarts twice with the disk that spoil(node, round) leaves. No acknowledged message is missing,
+    """The third node restarts twice with the disk that damage(node, round) leaves. No acknowledged message is missing,
     and it serves as before."""
     nodes = w.cluster(3)
     s = Sessions(nodes[0], 9)
-    three_voters(nodes)
+    wait_three_voters(nodes)
     s.send(nodes[1], "first", within=0)
     for i in range(2):
         nodes[2].kill()
@@ -130,14 +131,14 @@ def test_node_with_a_damaged_raft_log_loses_no_message(w):
     seed = random.getrandbits(30)
     print("seed %d" % seed)
     rng = random.Random(seed)
-    check_restarts(w, lambda n, i: flip(glob.glob(data_of(n) + "/log/*.rlog"), rng, 5))
+    check_restarts(w, lambda n, i: flip_bits(glob.glob(data_of(n) + "/log/*.rlog"), rng, 5))
 
 
 def test_node_with_damaged_rows_loses_no_message(w):
     seed = random.getrandbits(30)
     print("seed %d" % seed)
     rng = random.Random(seed)
-    check_restarts(w, lambda n, i: flip(glob.glob(data_of(n) + "/state/*/*"), rng, 5))
+    check_restarts(w, lambda n, i: flip_bits(glob.glob(data_of(n) + "/state/*/*"), rng, 5))
 
 
 def test_node_with_an_empty_disk_loses_no_message(w):
@@ -166,13 +167,13 @@ def test_leader_with_a_full_disk_is_replaced_in_time(w):
         mounts.append(data_of(n))
     try:
         nodes = w.cluster(3, prepare=prepare)
-        three_voters(nodes)
+        wait_three_voters(nodes)
         hosts = [x for n in nodes for x in ("--host", "127.0.0.1:%d" % n.port)]
         load = w.spawn(BENCH, "failover", "--json", "--qos", "1", "--mqtt", "5", "--publishers", "10", "--rate", "200",
                        "--prefix", "led", "--seconds", "900", "--drain", "60", *hosts)
         time.sleep(3)  # of load
-        leader = again(lambda: view(ports[0], "/store/ranges", store_name="inbox.store")[0]["leader"])
-        full, = [i for i, port in enumerate(ports) if view(port, "/cluster")["local"] == leader]
+        leader = retry(lambda: api_get(ports[0], "/store/ranges", store_name="inbox.store")[0]["leader"])
+        full, = [i for i, port in enumerate(ports) if api_get(port, "/cluster")["local"] == leader]
         with open(os.path.join(data_of(nodes[full]), "filler"), "wb", buffering=0) as f:
             end = time.monotonic() + 9
             while time.monotonic() < end:
@@ -204,16 +205,16 @@ def test_single_node_with_a_full_disk_refuses_writes(w):
         n.start().wait_ready()
         t = topic("full")
         p, live, keeper = connected(n), subscribed(n, t + "/live", 0), "keeper-%d" % random.getrandbits(30)
-        subscribed(n, t + "/kept", 1, keeper, **KEPT).disconnect()
-        acked(p, t + "/kept", "first")
+        subscribed(n, t + "/kept", 1, keeper, **PERSISTENT).disconnect()
+        publish_acked(p, t + "/kept", "first")
 
         def retained():
             reason = p.publish(t + "/retained", "kept", 1, retain=True)
             assert reason in (0, 0x10), reason
-        again(retained)
+        retry(retained)
 
         def not_ready():
-            assert ask(port, "GET", "/readyz")[0] == 503
+            assert api_request(port, "GET", "/readyz")[0] == 503
 
         refused, sent, end = 0, ["first"], time.monotonic() + 120
         with open(os.path.join(data, "filler"), "wb", buffering=0) as f:
@@ -228,7 +229,7 @@ def test_single_node_with_a_full_disk_refuses_writes(w):
             assert reason in (0x80, 0x83, 0x97), reason
             assert "no disk space left for" in log_text(n), log_text(n)
             # Each store notices the full disk at its own next write. Until then, subscriptions fit into the log.
-            late, count = again(lambda: connected(n), within=RECOVERY_TIMEOUT), 0
+            late, count = retry(lambda: connected(n), within=RECOVERY_TIMEOUT), 0
             while late.subscribe((t + "/late/%d" % count, 0))[0] < 0x80:  # refused after as long as a publish waits
                 assert time.monotonic() < end
                 fill(f)
@@ -237,18 +238,18 @@ def test_single_node_with_a_full_disk_refuses_writes(w):
         for event, about in (("QOS1_DIST_ERROR", "/kept"), ("MATCH_ERROR", "/late/%d" % count)):
             assert re.search(r" %s: .* client_id=\S+ address=\S+ topic=%s\n" % (event, t + about), log_text(n)), log_text(n)
         p.publish(t + "/live", "through", 0)
-        assert live.message(PATIENCE) == (t + "/live", "through")
-        status, said = ask(port, "GET", "/retain", token=READ, tenant_id="default", topic_filter=t + "/#")
-        assert status == 200 and t + "/retained" in said, said
-        again(not_ready)
+        assert live.message(CLUSTER_TIMEOUT) == (t + "/live", "through")
+        status, output = api_request(port, "GET", "/retain", token=READ, tenant_id="default", topic_filter=t + "/#")
+        assert status == 200 and t + "/retained" in output, output
+        retry(not_ready)
         os.unlink(os.path.join(data, "filler"))
-        again(lambda: acked(p, t + "/kept", "last"), within=2 * RECOVERY_TIMEOUT)
-        again(lambda: same("there is space again" in log_text(n), True))
+        retry(lambda: publish_acked(p, t + "/kept", "last"), within=2 * RECOVERY_TIMEOUT)
+        retry(lambda: assert_equal("there is space again" in log_text(n), True))
         n.kill()
         n.start()
-        c, got = again(lambda: connected(n, keeper, **KEPT), within=RECOVERY_TIMEOUT), []
+        c, got = retry(lambda: connected(n, keeper, **PERSISTENT), within=RECOVERY_TIMEOUT), []
         while not got or got[-1] != "last":
-            got.append(c.message(PATIENCE)[1])
+            got.append(c.message(CLUSTER_TIMEOUT)[1])
         assert [x for x in got if x in sent] == sent, [x[:9] for x in got]  # a refused one may have been stored later
     finally:
         n.kill()

@@ -9,7 +9,7 @@ from basic_cases import topic
 from mqtt import (CONNACK, CONNECT, DISCONNECT, PINGREQ, PINGRESP, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBACK, SUBSCRIBE, Client, Closed,
                   props, text)
 from protocol_cases import connected
-from persistent_session_cases import name
+from persistent_session_cases import unique_id
 
 WITHIN = 60  # s: nothing here takes long, but the machine may be busy
 
@@ -23,14 +23,14 @@ def stored(port, cid, expiry=600, version=5, **kw):
 def test_will_is_published_after_the_broker_was_killed(w):
     """Also a will without a delay, of a session that ends with its connection."""
     n = w.node(data=True).start()
-    t, cid = topic("kw"), name()
+    t, cid = topic("kw"), unique_id()
     watcher, _ = stored(n.port, cid)
     watcher.subscribe((t + "/#", 1))
     watcher.disconnect()
     clean, kept, left = Client(n.port, 5), Client(n.port, 5), Client(n.port, 5)
-    clean.connect(name(), will=(t + "/clean", "gone", 1, False))
-    kept.connect(name(), clean=False, p=[(0x11, 600)], will=(t + "/kept", "gone", 1, False))
-    left_id = name()
+    clean.connect(unique_id(), will=(t + "/clean", "gone", 1, False))
+    kept.connect(unique_id(), clean=False, p=[(0x11, 600)], will=(t + "/kept", "gone", 1, False))
+    left_id = unique_id()
     left.connect(left_id, will=(t + "/left", "gone", 1, False))
     left.disconnect(wait=True)
     Client(n.port, 5).connect(left_id)  # answered when the previous connection is completely ended
@@ -46,13 +46,13 @@ def test_will_is_published_after_the_broker_was_killed(w):
 def test_delayed_will_is_published_after_the_broker_was_killed(w):
     """Of a client that was connected, and of one whose will delay had begun."""
     n = w.node(data=True).start()
-    t, cid = topic("dw"), name()
+    t, cid = topic("dw"), unique_id()
     watcher, _ = stored(n.port, cid)
     watcher.subscribe((t + "/#", 1))
     watcher.disconnect()
     there, left = Client(n.port, 5), Client(n.port, 5)
     for c, leaf in ((there, "/there"), (left, "/left")):
-        c.connect(name(), clean=False, p=[(0x11, 600)], will=(t + leaf, "gone", 1, False, [(0x18, 5)]))
+        c.connect(unique_id(), clean=False, p=[(0x11, 600)], will=(t + leaf, "gone", 1, False, [(0x18, 5)]))
     left.send(DISCONNECT, 0, b"\4" + props(()))  # with its will
     assert left.closed(WITHIN) is None
     n.kill()
@@ -66,7 +66,7 @@ def test_delayed_will_is_published_after_the_broker_was_killed(w):
 
 def test_qos2_exchange_completes_after_message_expiry(w):
     """Message expiry does not apply after PUBREC: PUBREL is still sent, also on the next connection."""
-    t, cid = topic("xp"), name()
+    t, cid = topic("xp"), unique_id()
     c, _ = stored(w.port, cid)
     c.acks = False
     c.subscribe((t + "/m", 2))
@@ -98,7 +98,7 @@ def test_qos2_exchange_completes_after_message_expiry(w):
 
 def test_session_expires_after_the_broker_was_killed(w):
     n = w.node(data=True).start()
-    short, long = name(), name()
+    short, long = unique_id(), unique_id()
     for cid, sec in ((short, 1), (long, 3600)):
         c, _ = stored(n.port, cid, sec)
         c.subscribe((topic("ex"), 1))
@@ -117,7 +117,7 @@ def test_session_expires_after_the_broker_was_killed(w):
 
 def test_client_limits_above_the_server_limits_are_accepted(w):
     c = Client(w.port, 5)
-    ack = c.connect(name(), p=[(0x27, 0xffffffff), (0x22, 65535), (0x21, 65535)])
+    ack = c.connect(unique_id(), p=[(0x27, 0xffffffff), (0x22, 65535), (0x21, 65535)])
     assert ack.reason == 0
     c = Client(w.port, 5)
     assert c.connect("", clean=False).prop(0x12), "no client identifier was assigned"
@@ -126,7 +126,7 @@ def test_client_limits_above_the_server_limits_are_accepted(w):
 def test_unusual_valid_publishes(w):
     """The largest expiry, four-byte UTF-8, an alias that changes its topic, QoS 0 beyond Receive Maximum."""
     t, c = topic("odd"), Client(w.port, 5)
-    limit = c.connect(name()).prop(0x21) or 65535
+    limit = c.connect(unique_id()).prop(0x21) or 65535
     c.subscribe((t + "/#", 1))
     c.publish(t + "/e", "x", 1, p=[(0x02, 0xffffffff)])
     assert c.expect(PUBLISH, WITHIN).prop(0x02) >= 0xffffff00
@@ -150,7 +150,7 @@ def test_unusual_valid_publishes(w):
 def test_subscription_options_and_reason_codes(w):
     t, c = topic("sub"), connected(w.port, 5)
     c.publish(t + "/r", "kept", 1, retain=True)
-    s, _ = stored(w.port, name())
+    s, _ = stored(w.port, unique_id())
     for present in (False, True):  # Retain Handling 1 applies only to a new subscription, also of a persistent session
         assert s.subscribe((t + "/#", 1 | 1 << 4)) == [1]
         if present:
@@ -167,7 +167,7 @@ def test_subscription_options_and_reason_codes(w):
 
 def test_subscription_can_be_replaced_at_the_filter_limit(w):
     n = w.node(config="tenants : { default : { MaxTopicFiltersPerInbox = 2; }; };\n").start()
-    for c in (connected(n.port, 5), stored(n.port, name())[0]):
+    for c in (connected(n.port, 5), stored(n.port, unique_id())[0]):
         assert c.subscribe(("a", 0), ("b", 0)) == [0, 0]
         assert c.subscribe(("c", 0)) == [0x97]
         assert "OUT_OF_TENANT_RESOURCE: the tenant has used up a resource: a filter over MaxTopicFiltersPerInbox" in open(n.log.name).read()
@@ -194,7 +194,7 @@ def test_acknowledgements_of_the_wrong_type(w):
     PUBREL for nothing succeeds: a client sends it again when its PUBCOMP was lost, and the message was published."""
     t = topic("ack")
     c = Client(w.port, 5)
-    c.connect(name(), clean=False, p=[(0x11, 600)])
+    c.connect(unique_id(), clean=False, p=[(0x11, 600)])
     c.acks = False
     c.send(PUBREC, 0, struct.pack(">H", 77))
     p = c.recv(WITHIN)
@@ -217,7 +217,7 @@ def test_acknowledgements_of_the_wrong_type(w):
 
 def test_outgoing_packets_do_not_extend_keep_alive(w):
     c, p, t = Client(w.port, 5), connected(w.port, 5), topic("ka")
-    c.connect(name(), keepalive=3)
+    c.connect(unique_id(), keepalive=3)
     c.subscribe((t, 0))
     reason, end = None, time.monotonic() + WITHIN
     try:
@@ -241,7 +241,7 @@ def test_unknown_protocol_version_is_answered(w):
 def test_disconnect_reason_and_expiry_control_will_and_session(w):
     t, seen = topic("dw"), connected(w.port, 5)
     seen.subscribe((t, 1))
-    cid = name()
+    cid = unique_id()
     c = Client(w.port, 5)
     c.connect(cid, clean=False, p=[(0x11, 600)], will=(t, "will", 1, False))
     c.disconnect(0x04, p=[(0x11, 300)])
@@ -251,14 +251,14 @@ def test_disconnect_reason_and_expiry_control_will_and_session(w):
     c.disconnect(0, p=[(0x11, 0)], wait=True)
     assert not stored(w.port, cid)[1]
     c = Client(w.port, 5)
-    c.connect(name(), will=(t, "late", 1, False, [(0x18, 3600)]))  # the delay ends with the session: immediately
+    c.connect(unique_id(), will=(t, "late", 1, False, [(0x18, 3600)]))  # the delay ends with the session: immediately
     c.drop()
     assert seen.message(WITHIN) == (t, "late")
 
 
 def test_no_reason_string_when_problem_information_is_off(w):
     c = Client(w.port, 5)
-    c.connect(name(), p=[(0x17, 0)])
+    c.connect(unique_id(), p=[(0x17, 0)])
     c.send(SUBSCRIBE, 2, struct.pack(">H", 1) + props(()) + text("bad/#/x") + b"\1")
     p = c.expect(SUBACK, WITHIN)
     assert p.codes == [0x8f] and p.prop(0x1f) is None and p.prop(0x26) is None
@@ -267,7 +267,7 @@ def test_no_reason_string_when_problem_information_is_off(w):
 def test_shortest_connect_through_a_proxy_listener(w):
     """CONNECT has fourteen bytes, fewer than a PROXY header: the listener must not wait for more."""
     n = w.node()
-    port = n.listen_also("tcp", 'proxyFrom = [ "10.0.0.0/8" ];')
+    port = n.add_listener("tcp", 'proxyFrom = [ "10.0.0.0/8" ];')
     n.start()
     c = Client(port, 4)
     c.send(CONNECT, 0, text("MQTT") + b"\4\2\0\0" + text(""))
@@ -278,7 +278,7 @@ def test_shortest_connect_through_a_proxy_listener(w):
 
 def test_websocket_path_with_a_query(w):
     n = w.node()
-    port = n.listen_also("ws", 'path = "/mqtt";')
+    port = n.add_listener("ws", 'path = "/mqtt";')
     n.start()
     for target, status in ((b"/mqtt", b" 101 "), (b"/mqtt?token=1&x=%20", b" 101 "), (b"/mqttx", b" 404 ")):
         with socket.create_connection(("127.0.0.1", port), timeout=WITHIN) as s:

@@ -8,9 +8,10 @@ import subprocess
 import threading
 import time
 
-from api_cases import ADMIN, ask, cluster_with_api, same, view, with_api
+from api_cases import ADMIN, api_get, api_request, assert_equal, cluster_with_api, with_api
 from case_runner import measures_time
-from cluster_cases import PATIENCE, RECOVERY_TIMEOUT, STORES, again, connected, logged, subscribed, three_voters
+from cluster_cases import (CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, STORES, connected, log_count, retry, subscribed,
+                           wait_three_voters)
 from mqtt import CONNACK, DISCONNECT, PUBLISH, Client, Closed
 from ports import free_port
 
@@ -19,7 +20,7 @@ BENCH = os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../build/bi
 
 def disconnect_packet(client):
     """The DISCONNECT that the node sends: its packet, or None."""
-    last, end = None, time.monotonic() + PATIENCE
+    last, end = None, time.monotonic() + CLUSTER_TIMEOUT
     try:
         while time.monotonic() < end:
             p = client.recv(1)
@@ -31,30 +32,30 @@ def disconnect_packet(client):
 
 
 def slow_count(nodes):
-    return sum(logged(n, "this node is slow") + logged(n, "does not answer") for n in nodes)
+    return sum(log_count(n, "this node is slow") + log_count(n, "does not answer") for n in nodes)
 
 
 def test_stopping_node_redirects_its_clients(w):
-    nodes = operated(w, 3)
-    three_voters(nodes)
-    until(lambda: all(m["state"] == "alive" and not m["degraded"] for m in view(nodes[0].api, "/cluster")["nodes"]))
+    nodes = ready_cluster(w, 3)
+    wait_three_voters(nodes)
+    until(lambda: all(m["state"] == "alive" and not m["degraded"] for m in api_get(nodes[0].api, "/cluster")["nodes"]))
     slow = slow_count(nodes)
     new = [connected(nodes[0], "away-%d" % i) for i in range(6)]
     old = Client(nodes[0].port, 4)
     old.connect("old")
-    assert nodes[0].terminate(PATIENCE) == 0
-    others, said = {"127.0.0.1:%d" % n.port for n in nodes[1:]}, set()
+    assert nodes[0].terminate(CLUSTER_TIMEOUT) == 0
+    others, references = {"127.0.0.1:%d" % n.port for n in nodes[1:]}, set()
     for c in new:
         p = disconnect_packet(c)
         assert p is not None and p.reason == 0x9C, p and p.reason
-        said.add(p.prop(0x1C))
+        references.add(p.prop(0x1C))
     # distributed in turn, except a node that has become slow or suspect
-    assert said == others or (said and said < others and slow_count(nodes) > slow), said
+    assert references == others or (references and references < others and slow_count(nodes) > slow), references
     assert disconnect_packet(old) is None
     # no node is left for the last clients
-    alone = again(lambda: connected(nodes[1], "last"), within=RECOVERY_TIMEOUT)
-    assert nodes[2].terminate(PATIENCE) == 0
-    until(lambda: sum(m["state"] == "alive" for m in view(nodes[1].api, "/cluster")["nodes"]) == 1)
+    alone = retry(lambda: connected(nodes[1], "last"), within=RECOVERY_TIMEOUT)
+    assert nodes[2].terminate(CLUSTER_TIMEOUT) == 0
+    until(lambda: sum(m["state"] == "alive" for m in api_get(nodes[1].api, "/cluster")["nodes"]) == 1)
     nodes[1].process.terminate()
     p = disconnect_packet(alone)
     assert p is not None and p.reason == 0x8B, p and p.reason
@@ -64,11 +65,11 @@ def test_stopping_node_redirects_its_clients(w):
 def test_rolling_restart_loses_and_doubles_no_message(w):
     if not os.path.exists(BENCH):
         raise w.skip("bilrost-bench is not built")
-    nodes = operated(w, 3)
+    nodes = ready_cluster(w, 3)
     wait_replicated(nodes)
 
     def added():
-        return sum(logged(n, "new members start as learners") for n in nodes)
+        return sum(log_count(n, "new members start as learners") for n in nodes)
     before = added()  # nodes that join at different times are added in several steps
     hosts = [x for n in nodes for x in ("--host", "127.0.0.1:%d" % n.port)]
     loads = [w.spawn(BENCH, "failover", "--json", "--qos", str(q), "--mqtt", "5", "--publishers", "10", "--rate", "200",
@@ -76,7 +77,7 @@ def test_rolling_restart_loses_and_doubles_no_message(w):
     for n in nodes:
         wait_for_load(n, "roll1", "roll2")
         time.sleep(2)  # of load
-        code = n.terminate(PATIENCE)
+        code = n.terminate(CLUSTER_TIMEOUT)
         assert code == 0, (code, open(n.log.name).read()[-1500:])
         n.start()
         wait_replicated(nodes)
@@ -91,7 +92,7 @@ def test_rolling_restart_loses_and_doubles_no_message(w):
     assert added() == before >= len(STORES)  # a restart moves no data
 
 
-def operated(w, count):
+def ready_cluster(w, count):
     """The nodes of a ready cluster; each has the port of its admin API in .api."""
     nodes, ports = cluster_with_api(w, count)
     for n, port in zip(nodes, ports):
@@ -103,12 +104,12 @@ def operated(w, count):
 def wait_ready(nodes):
     """Waits until each node knows that all are ready. Clients are redirected only to such nodes."""
     for n in nodes:
-        again(lambda: same([(m["state"], m["ready"]) for m in view(n.api, "/cluster")["nodes"]], [("alive", True)] * len(nodes)))
+        retry(lambda: assert_equal([(m["state"], m["ready"]) for m in api_get(n.api, "/cluster")["nodes"]], [("alive", True)] * len(nodes)))
 
 
 def live_voters(n):
     """The voters of the only range of each store, which must be three live ones."""
-    ranges = [r for s in STORES for r in view(n.api, "/store/ranges", store_name=s)]
+    ranges = [r for s in STORES for r in api_get(n.api, "/store/ranges", store_name=s)]
     assert len(ranges) == len(STORES), ranges
     assert all(r["liveVoters"] == r["voterCount"] == 3 and not r["clusterConfig"]["nextVoters"] for r in ranges), ranges
     return [sorted(r["clusterConfig"]["voters"]) for r in ranges]
@@ -126,51 +127,51 @@ def wait_replicated(nodes):
     """Waits until any one node may stop."""
     wait_ready(nodes)
     for n in nodes:
-        again(lambda: live_voters(n))
+        retry(lambda: live_voters(n))
 
 
 def wait_for_load(n, *prefixes):
     """Waits for a message of each of the ten publishers of these runs of bilrost-bench. Retries the
     subscription, because a node may have just restarted."""
     for prefix in prefixes:
-        s = again(lambda: subscribed(n, prefix + "/+", 0), within=RECOVERY_TIMEOUT)
-        topics, end = set(), time.monotonic() + PATIENCE
+        s = retry(lambda: subscribed(n, prefix + "/+", 0), within=RECOVERY_TIMEOUT)
+        topics, end = set(), time.monotonic() + CLUSTER_TIMEOUT
         while len(topics) < 10:
             assert time.monotonic() < end, topics
             topics.add(s.expect(PUBLISH).topic)
         s.disconnect(wait=True)
 
 
-def asked(n, method, path, body=None, **headers):
-    return ask(n.api, method, path, token=ADMIN, body=body, **headers)
+def admin_request(n, method, path, body=None, **headers):
+    return api_request(n.api, method, path, token=ADMIN, body=body, **headers)
 
 
-def until(what):
-    def once():
-        assert what()
-    again(once, PATIENCE)
+def until(condition):
+    def attempt():
+        assert condition()
+    retry(attempt, CLUSTER_TIMEOUT)
 
 
 def test_rolling_drain_under_load_loses_no_message(w):
     """Each node is drained until only its replicas are left, stopped as for maintenance, restarted and undrained."""
     if not os.path.exists(BENCH):
         raise w.skip("bilrost-bench is not built")
-    nodes = operated(w, 3)
+    nodes = ready_cluster(w, 3)
     wait_replicated(nodes)
     hosts = [x for n in nodes for x in ("--host", "127.0.0.1:%d" % n.port)]
     load = w.spawn(BENCH, "failover", "--json", "--qos", "2", "--mqtt", "5", "--publishers", "10", "--rate", "200", "--prefix", "drained",
                    "--seconds", "900", "--drain", "60", *hosts)
     for i, n in enumerate(nodes):
         wait_for_load(n, "drained")
-        uuid, other = view(n.api, "/cluster")["local"], nodes[i - 1]
-        marked = lambda: [x for x in view(other.api, "/drain") if x["node"] == uuid]
-        until(lambda: asked(other, "PUT", "/drain", node_id=uuid) == (200, "OK"))
+        uuid, other = api_get(n.api, "/cluster")["local"], nodes[i - 1]
+        marked = lambda: [x for x in api_get(other.api, "/drain") if x["node"] == uuid]
+        until(lambda: admin_request(other, "PUT", "/drain", node_id=uuid) == (200, "OK"))
         until(lambda: [(x["left"]["clients"], x["left"]["leaders"]) for x in marked() if "left" in x] == [(0, 0)])
-        assert n.terminate(PATIENCE) == 0
-        until(lambda: [m["state"] for m in view(other.api, "/cluster")["nodes"] if m["id"] == uuid] == ["left"])
+        assert n.terminate(CLUSTER_TIMEOUT) == 0
+        until(lambda: [m["state"] for m in api_get(other.api, "/cluster")["nodes"] if m["id"] == uuid] == ["left"])
         n.start()
-        until(lambda: asked(n, "DELETE", "/drain", node_id=uuid) == (200, "OK"))
-        until(lambda: asked(n, "GET", "/readyz")[0] == 200)
+        until(lambda: admin_request(n, "DELETE", "/drain", node_id=uuid) == (200, "OK"))
+        until(lambda: admin_request(n, "GET", "/readyz")[0] == 200)
         wait_replicated(nodes)
     load.terminate()  # it waits for pending messages
     out, _ = load.communicate(timeout=150)
@@ -180,117 +181,117 @@ def test_rolling_drain_under_load_loses_no_message(w):
 
 
 def test_balancer_rules_apply_to_all_nodes_and_persist(w):
-    nodes = operated(w, 3)
+    nodes = ready_cluster(w, 3)
     wait_replicated(nodes)
     head = {"store_name": "inbox.store", "balancer_factory_class": "ReplicaCntBalancer"}
 
     def rules(n):
-        return view(n.api, "/store/balancer/rules", **head)
+        return api_get(n.api, "/store/balancer/rules", **head)
 
     until(lambda: rules(nodes[0])["votersPerRange"] == 3)
     for body, why in ((b'{"votersPerRange":4}', "odd"), (b'{"votersPerRange":0}', "1 to 15"),
                       (b'{"voters":3}', "no rule")):
-        status, text = asked(nodes[0], "PUT", "/store/balancer/rules", body=body, **head)
+        status, text = admin_request(nodes[0], "PUT", "/store/balancer/rules", body=body, **head)
         assert status == 409 and why in text, (status, text)
-    assert asked(nodes[0], "PUT", "/store/balancer/rules", body=b"{", **head)[0] == 400
-    assert asked(nodes[0], "PUT", "/store/balancer/rules", body=b"{}", store_name="inbox.store",
-                 balancer_factory_class="NoSuchBalancer")[0] == 404
-    assert asked(nodes[0], "PUT", "/store/balancer/enable", store_name="nothing", balancer_factory_class="x")[0] == 404
-    status, text = asked(nodes[0], "PUT", "/store/balancer/disable", store_name="inbox.store",
-                         balancer_factory_class="RangeBootstrapBalancer")
+    assert admin_request(nodes[0], "PUT", "/store/balancer/rules", body=b"{", **head)[0] == 400
+    assert admin_request(nodes[0], "PUT", "/store/balancer/rules", body=b"{}", store_name="inbox.store",
+                         balancer_factory_class="NoSuchBalancer")[0] == 404
+    assert admin_request(nodes[0], "PUT", "/store/balancer/enable", store_name="nothing", balancer_factory_class="x")[0] == 404
+    status, text = admin_request(nodes[0], "PUT", "/store/balancer/disable", store_name="inbox.store",
+                                 balancer_factory_class="RangeBootstrapBalancer")
     assert status == 409 and "cannot be disabled" in text
     for switch, code in (("enable", 200), ("disable", 409)):
-        status, text = asked(nodes[0], "PUT", "/store/balancer/" + switch, store_name="inbox.store",
-                             balancer_factory_class="RedundantEpochRemovalBalancer")
+        status, text = admin_request(nodes[0], "PUT", "/store/balancer/" + switch, store_name="inbox.store",
+                                     balancer_factory_class="RedundantEpochRemovalBalancer")
         assert status == code and "deletes nothing by itself" in text, (status, text)
-    status, text = asked(nodes[0], "PUT", "/store/balancer/enable", store_name="dist.worker",
-                         balancer_factory_class="RecoveryBalancer")
+    status, text = admin_request(nodes[0], "PUT", "/store/balancer/enable", store_name="dist.worker",
+                                 balancer_factory_class="RecoveryBalancer")
     assert status == 200 and "deprecated" in text and "bilrostctl store recover" in text, (status, text)
-    assert logged(nodes[0], "RecoveryBalancer is deprecated") == 1
-    assert asked(nodes[0], "PUT", "/store/balancer/rules", body=b'{"learnersPerRange":0}', **head)[0] == 200
-    assert asked(nodes[1], "PUT", "/store/balancer/disable", store_name="dist.worker",
-                 balancer_factory_class="org.apache.bifromq.RangeLeaderBalancerFactory")[0] == 200
-    assert asked(nodes[0], "PUT", "/store/balancer/rules", body=b'{"votersPerRange":1}', **head)[0] == 200
+    assert log_count(nodes[0], "RecoveryBalancer is deprecated") == 1
+    assert admin_request(nodes[0], "PUT", "/store/balancer/rules", body=b'{"learnersPerRange":0}', **head)[0] == 200
+    assert admin_request(nodes[1], "PUT", "/store/balancer/disable", store_name="dist.worker",
+                         balancer_factory_class="org.apache.bifromq.RangeLeaderBalancerFactory")[0] == 200
+    assert admin_request(nodes[0], "PUT", "/store/balancer/rules", body=b'{"votersPerRange":1}', **head)[0] == 200
     until(lambda: all(rules(n)["votersPerRange"] == 1 for n in nodes))
-    until(lambda: all("RangeLeaderBalancer\":{\"disable\":true" in asked(n, "GET", "/store/balancer", store_name="dist.worker")[1]
+    until(lambda: all("RangeLeaderBalancer\":{\"disable\":true" in admin_request(n, "GET", "/store/balancer", store_name="dist.worker")[1]
                       for n in nodes))
     voters = lambda n: [len(r["clusterConfig"]["voters"]) for r in
-                        view(n.api, "/store/ranges", store_name="inbox.store")]
+                        api_get(n.api, "/store/ranges", store_name="inbox.store")]
     until(lambda: voters(nodes[2]) == [1])  # the rules are applied
     for n in nodes:
-        assert n.terminate(PATIENCE) == 0
+        assert n.terminate(CLUSTER_TIMEOUT) == 0
     for n in nodes:
         n.launch()
     for n in nodes:
         n.wait()
     until(lambda: all(rules(n)["votersPerRange"] == 1 for n in nodes))
-    assert asked(nodes[2], "DELETE", "/store/balancer/rules", **head)[0] == 200
+    assert admin_request(nodes[2], "DELETE", "/store/balancer/rules", **head)[0] == 200
     until(lambda: all(rules(n)["votersPerRange"] == 3 for n in nodes))
     until(lambda: voters(nodes[0]) == [3])
 
 
 def test_dead_node_is_replaced_after_the_grace_period(w):
     """A fourth node could take over at once. A restart within the grace period moves no data."""
-    nodes = operated(w, 4)
+    nodes = ready_cluster(w, 4)
 
     def voters():
         return live_voters(nodes[0])
 
     def state(uuid):
-        return next(m["state"] for m in view(nodes[0].api, "/cluster")["nodes"] if m["id"] == uuid)
+        return next(m["state"] for m in api_get(nodes[0].api, "/cluster")["nodes"] if m["id"] == uuid)
 
     def snapshots_sent():
-        return {n["id"]: n["stores"]["snapshotsReceived"] for n in view(nodes[0].api, "/status")["nodes"]}
+        return {n["id"]: n["stores"]["snapshotsReceived"] for n in api_get(nodes[0].api, "/status")["nodes"]}
 
-    before, count = again(lambda: even_voters(nodes[0])), again(snapshots_sent)
-    dead = next(n for n in nodes[1:] if view(n.api, "/cluster")["local"] in before[0])
-    uuid = view(dead.api, "/cluster")["local"]
+    before, count = retry(lambda: even_voters(nodes[0])), retry(snapshots_sent)
+    dead = next(n for n in nodes[1:] if api_get(n.api, "/cluster")["local"] in before[0])
+    uuid = api_get(dead.api, "/cluster")["local"]
     p = connected(nodes[0])
     dead.kill()
     until(lambda: state(uuid) == "dead")
-    again(lambda: same(p.publish("while/away", "x", 1, retain=True) in (0, 0x10), True), PATIENCE)
+    retry(lambda: assert_equal(p.publish("while/away", "x", 1, retain=True) in (0, 0x10), True), CLUSTER_TIMEOUT)
     dead.start()
     until(lambda: state(uuid) == "alive")
-    assert again(voters, PATIENCE) == before
-    again(lambda: same(snapshots_sent(), dict(count, **{uuid: 0})))  # a new process starts counting at 0
+    assert retry(voters, CLUSTER_TIMEOUT) == before
+    retry(lambda: assert_equal(snapshots_sent(), dict(count, **{uuid: 0})))  # a new process starts counting at 0
     for s in STORES:
-        assert asked(nodes[0], "PUT", "/store/balancer/rules", body=b'{"deadSeconds":1}', store_name=s,
-                     balancer_factory_class="ReplicaCntBalancer") == (200, "OK")
+        assert admin_request(nodes[0], "PUT", "/store/balancer/rules", body=b'{"deadSeconds":1}', store_name=s,
+                             balancer_factory_class="ReplicaCntBalancer") == (200, "OK")
     dead.kill()
-    until(lambda: not any(uuid in v for v in again(voters, PATIENCE)))
+    until(lambda: not any(uuid in v for v in retry(voters, CLUSTER_TIMEOUT)))
 
 
 def test_leaders_of_many_ranges_are_balanced(w):
     """Without balancing, the leader of a range leads all ranges that are split from it."""
-    nodes, count = operated(w, 3), 60
+    nodes, count = ready_cluster(w, 3), 60
     wait_replicated(nodes)
     store = {"store_name": "retain.store"}
     leader = dict(store, balancer_factory_class="RangeLeaderBalancer")
-    ranges = lambda: view(nodes[0].api, "/store/ranges", **store)
+    ranges = lambda: api_get(nodes[0].api, "/store/ranges", **store)
 
     def leads():
         got = [r.get("leader") for r in ranges()]
         return sorted(got.count(x) for x in set(got))
 
     def is_split(key):  # a request that failed may have taken effect
-        return (asked(nodes[0], "PUT", "/store/range/split", range_id=first, key=key, **store) == (200, "OK")
+        return (admin_request(nodes[0], "PUT", "/store/range/split", range_id=first, key=key, **store) == (200, "OK")
                 or key in [r["boundary"]["startKey"] for r in ranges()])
 
     def has_one_leader():  # undoes the elections of a busy machine
         leaders = {r["id"]: r["leader"] for r in ranges()}
         most = statistics.mode(leaders.values())
         for range_id in [k for k, v in leaders.items() if v != most]:
-            asked(nodes[0], "PUT", "/store/range/transfer", range_id=range_id, node_id=most, **store)
+            admin_request(nodes[0], "PUT", "/store/range/transfer", range_id=range_id, node_id=most, **store)
         return leads() == [count]
 
-    assert asked(nodes[0], "PUT", "/store/balancer/disable", **leader)[0] == 200
-    until(lambda: all(view(n.api, "/store/balancer/rules", **leader)["disable"] for n in nodes))
+    assert admin_request(nodes[0], "PUT", "/store/balancer/disable", **leader)[0] == 200
+    until(lambda: all(api_get(n.api, "/store/balancer/rules", **leader)["disable"] for n in nodes))
     first = ranges()[0]["id"]
     for i in range(count - 1, 0, -1):  # the first one keeps its id
         until(lambda: is_split("%04x" % (i << 8)))
     until(has_one_leader)
     begun = time.monotonic()
-    assert asked(nodes[0], "PUT", "/store/balancer/enable", **leader)[0] == 200
+    assert admin_request(nodes[0], "PUT", "/store/balancer/enable", **leader)[0] == 200
     until(lambda: leads() == [count // 3] * 3)
     w.note("leaders of %d ranges are even after %.1f s" % (count, time.monotonic() - begun))
 
@@ -302,21 +303,21 @@ def test_balancers_are_configurable(w):
                'rpcConfig : { host = "127.0.0.1"; port = %d; };\n' % (free_port(), free_port()))
     n.api = with_api(n)
     n.start()
-    assert logged(n, "RecoveryBalancer is deprecated and does nothing. If a range has lost its majority, use") == 1
+    assert log_count(n, "RecoveryBalancer is deprecated and does nothing. If a range has lost its majority, use") == 1
     store = {"store_name": "inbox.store"}
 
-    def off():
-        return [k for k, v in view(n.api, "/store/balancer", **store).items() if v["disable"]]
+    def disabled_balancers():
+        return [k for k, v in api_get(n.api, "/store/balancer", **store).items() if v["disable"]]
 
     rest = ["UnreachableReplicaRemovalBalancer", "RangeLeaderBalancer", "RangeSplitBalancer", "RangeMergeBalancer"]
-    assert again(off) == rest
-    until(lambda: view(n.api, "/status")["alarms"] == [])
-    assert asked(n, "PUT", "/store/balancer/enable", balancer_factory_class=rest[1], **store) == (200, "OK")
-    until(lambda: off() == rest[:1] + rest[2:])
+    assert retry(disabled_balancers) == rest
+    until(lambda: api_get(n.api, "/status")["alarms"] == [])
+    assert admin_request(n, "PUT", "/store/balancer/enable", balancer_factory_class=rest[1], **store) == (200, "OK")
+    until(lambda: disabled_balancers() == rest[:1] + rest[2:])
 
 
 def test_hot_filter_gets_its_own_range(w):
-    n = operated(w, 1)[0]
+    n = ready_cluster(w, 1)[0]
     head = {"store_name": "dist.worker", "balancer_factory_class": "RangeSplitBalancer"}
     for i in range(30):
         c = Client(n.port, 5)
@@ -324,13 +325,13 @@ def test_hot_filter_gets_its_own_range(w):
         assert list(c.subscribe(("crowd/+", 1), ("own/%d" % i, 1))) == [1, 1]
         c.disconnect()
     bounds = lambda: [(r["boundary"]["startKey"], r["boundary"]["endKey"]) for r in
-                      view(n.api, "/store/ranges", store_name="dist.worker")]
+                      api_get(n.api, "/store/ranges", store_name="dist.worker")]
     until(lambda: len(bounds()) == 1)
-    assert asked(n, "PUT", "/store/balancer/rules", body=b'{"maxFanoutPerRange":20}', **head)[0] == 200
-    assert n.terminate(PATIENCE) == 0
+    assert admin_request(n, "PUT", "/store/balancer/rules", body=b'{"maxFanoutPerRange":20}', **head)[0] == 200
+    assert n.terminate(CLUSTER_TIMEOUT) == 0
     n.launch()  # the rule applies when it becomes leader
     n.wait()
-    until(lambda: len(bounds()) == 3)  # what is before, the filter's bucket and nothing else, what is after
+    until(lambda: len(bounds()) == 3)  # the bucket of the filter, and the keys before and after it
     p = Client(n.port, 5)
     p.connect("p")
     assert p.publish("crowd/x", "all", 1) == 0 and p.publish("own/7", "one", 1) == 0
@@ -343,13 +344,13 @@ def test_hot_filter_gets_its_own_range(w):
 
 
 def test_drain_and_undrain_a_node(w):
-    nodes = operated(w, 3)
+    nodes = ready_cluster(w, 3)
     wait_replicated(nodes)
-    uuid = view(nodes[0].api, "/cluster")["local"]
+    uuid = api_get(nodes[0].api, "/cluster")["local"]
     c = connected(nodes[0], "moves", clean=False, p=[(0x11, 300)])
-    assert asked(nodes[1], "PUT", "/drain", node_id="00000000-0000-0000-0000-000000000001")[0] == 404
-    until(lambda: "fewer than 3 nodes" in asked(nodes[1], "PUT", "/drain", node_id=uuid, remove="true")[1])
-    assert asked(nodes[1], "PUT", "/drain", node_id=uuid) == (200, "OK")  # requested on another node
+    assert admin_request(nodes[1], "PUT", "/drain", node_id="00000000-0000-0000-0000-000000000001")[0] == 404
+    until(lambda: "fewer than 3 nodes" in admin_request(nodes[1], "PUT", "/drain", node_id=uuid, remove="true")[1])
+    assert admin_request(nodes[1], "PUT", "/drain", node_id=uuid) == (200, "OK")  # requested on another node
     p = disconnect_packet(c)
     assert p is not None and p.reason == 0x9C and p.prop(0x1C) in ["127.0.0.1:%d" % n.port for n in nodes[1:]]
     late = Client(nodes[0].port, 5)
@@ -357,17 +358,17 @@ def test_drain_and_undrain_a_node(w):
     assert late.expect(CONNACK).reason == 0x9C
 
     def left():
-        return view(nodes[2].api, "/drain")
+        return api_get(nodes[2].api, "/drain")
 
     until(lambda: [n.get("left", {}).get(k) for n in left() for k in ("leaders", "clients")] == [0, 0])
     assert left()[0]["node"] == uuid and left()[0]["left"]["replicas"] > 0
-    assert asked(nodes[0], "GET", "/readyz")[0] == 503
-    nodes[0].terminate(PATIENCE)
+    assert admin_request(nodes[0], "GET", "/readyz")[0] == 503
+    nodes[0].terminate(CLUSTER_TIMEOUT)
     nodes[0].start()  # it is still out of service
-    until(lambda: "out of service" in asked(nodes[0], "GET", "/readyz")[1])
-    assert asked(nodes[0], "DELETE", "/drain") == (200, "OK")
-    until(lambda: asked(nodes[0], "GET", "/readyz")[0] == 200)
-    back = again(lambda: connected(nodes[0], "moves", clean=False, p=[(0x11, 300)]), within=RECOVERY_TIMEOUT)
+    until(lambda: "out of service" in admin_request(nodes[0], "GET", "/readyz")[1])
+    assert admin_request(nodes[0], "DELETE", "/drain") == (200, "OK")
+    until(lambda: admin_request(nodes[0], "GET", "/readyz")[0] == 200)
+    back = retry(lambda: connected(nodes[0], "moves", clean=False, p=[(0x11, 300)]), within=RECOVERY_TIMEOUT)
     back.disconnect()
     until(lambda: left() == [])  # requested on another node: gossip distributes it
 
@@ -377,7 +378,7 @@ def start_with_socket(n, sock):
     n.port = sock.getsockname()[1]
     n.process = subprocess.Popen(
         ["bash", "-c", 'exec 3<&%d; LISTEN_PID=$$ LISTEN_FDS=1 LISTEN_FDNAMES=mqtt exec "$0" "$@"' % sock.fileno(), n.args.broker,
-         "--config", n.conf], stdout=n.sink, stderr=n.sink, pass_fds=[sock.fileno()], start_new_session=True)
+         "--config", n.conf], stdout=n.log_writer, stderr=n.log_writer, pass_fds=[sock.fileno()], start_new_session=True)
 
 
 def test_restart_with_socket_activation_refuses_no_client(w):
@@ -409,7 +410,7 @@ def test_restart_with_socket_activation_refuses_no_client(w):
             count = len(answers)
             until(lambda: len(answers) > count + 40)
             n.process.terminate()
-            assert n.process.wait(PATIENCE) == 0
+            assert n.process.wait(CLUSTER_TIMEOUT) == 0
             start_with_socket(n, sock)
         count = len(answers)
         until(lambda: len(answers) > count + 40)
@@ -422,9 +423,9 @@ def test_restart_with_socket_activation_refuses_no_client(w):
 
 
 def test_server_reference_omits_closed_listeners(w):
-    nodes = operated(w, 2)
-    uuid = view(nodes[0].api, "/cluster")["local"]
-    more = [n.listen_also("tcp", 'name = "second";') for n in nodes]
+    nodes = ready_cluster(w, 2)
+    uuid = api_get(nodes[0].api, "/cluster")["local"]
+    more = [n.add_listener("tcp", 'name = "second";') for n in nodes]
 
     def refused_by(port):
         c = Client(port, 5)
@@ -435,7 +436,7 @@ def test_server_reference_omits_closed_listeners(w):
     for n, port in zip(nodes, more):
         n.process.send_signal(signal.SIGHUP)
         until(lambda: socket.socket().connect_ex(("127.0.0.1", port)) == 0)
-    until(lambda: asked(nodes[1], "PUT", "/drain", node_id=uuid) == (200, "OK"))
+    until(lambda: admin_request(nodes[1], "PUT", "/drain", node_id=uuid) == (200, "OK"))
     until(lambda: refused_by(more[0]) == (0x9C, "127.0.0.1:%d" % more[1]))
     nodes[1].edit('{ kind = "tcp"; address = "127.0.0.1:%d"; auth = "anonymous"; name = "second"; }, ' % more[1], "")
     nodes[1].process.send_signal(signal.SIGHUP)

@@ -3,19 +3,19 @@ import re
 import signal
 import subprocess
 
-from api_cases import READ, ask, with_api
+from api_cases import READ, api_request, with_api
 from basic_cases import topic
 from mqtt import PUBACK, PUBREC, Client
 from ports import free_port
-from process_cases import log_has, refused, BARE, TCP
-from status_cases import shows
+from process_cases import BARE, TCP, assert_start_fails, wait_log_contains
+from status_cases import wait_for_status
 
 LEVEL = ["quorum-fsync", "quorum", "memory"]  # the name in PUBACK; its number is the value of Durability and of the metric
 NODES = (("durability = \"quorum_fsync\";\n", True, 0), ("durability = \"quorum\";\n", True, 1),
          ("durability = \"memory\";\n", True, 1), ("", True, 0), ("", False, 1))
 
 
-def named(port):
+def reported_durability(port):
     """The durability in PUBACK and PUBREC for messages that a session stores."""
     t, keeper, p = topic("dl"), Client(port, 5), Client(port, 5)
     keeper.connect(t.replace("/", "-"), clean=False, p=[(0x11, 600)])
@@ -33,33 +33,33 @@ def named(port):
     return found.pop()[1]
 
 
-def tenant_config(asked):
-    return "a%s : { DurabilityInPubAck = true; %s };" % ("" if asked is None else asked, "" if asked is None else "Durability = %d;" % asked)
+def tenant_config(requested):
+    return "a%s : { DurabilityInPubAck = true; %s };" % ("" if requested is None else requested, "" if requested is None else "Durability = %d;" % requested)
 
 
 def test_tenants_get_at_least_their_durability(w):
     """PUBACK, PUBREC, metrics and log show the durability of a tenant. It is at least the configured one, or the
     configuration is refused."""
     for config, has_disk, given in NODES:
-        for asked in range(given):
-            refused(w, 78, 'Durability is %d (the disks of a quorum), but this node has ' % asked,
-                    BARE.replace('data_dir = ""', 'data_dir = "%s"' % ("@DIR@/data" if has_disk else "")) + TCP % "127.0.0.1:0" + config
-                    + "tenants : { %s };\n" % tenant_config(asked))
+        for requested in range(given):
+            assert_start_fails(w, 78, 'Durability is %d (the disks of a quorum), but this node has ' % requested,
+                               BARE.replace('data_dir = ""', 'data_dir = "%s"' % ("@DIR@/data" if has_disk else "")) + TCP % "127.0.0.1:0" + config
+                               + "tenants : { %s };\n" % tenant_config(requested))
         tenants = [None, *range(given, 3)]
         n = w.node(data=has_disk, config=config + "tenants : { %s };\n" % " ".join(map(tenant_config, tenants)))
         api, tokens = free_port(), n.file("tokens", "read %s\n" % READ)
         n.edit('apiServerConfig : { enable = false; unixSocket = ""; };',
                'apiServerConfig: { httpPort = %d; unixSocket = ""; tokenFile = "%s"; };' % (api, tokens))
-        ports = {a: n.listen_also("tcp", 'tenant = "a%s";' % ("" if a is None else a)) for a in tenants}
+        ports = {a: n.add_listener("tcp", 'tenant = "a%s";' % ("" if a is None else a)) for a in tenants}
         n.start()
-        for asked, port in ports.items():
-            got = given if asked is None else 2 if asked == 2 else min(asked, given)
-            assert got <= (asked if asked is not None else given), "more is fine, less is not"
-            assert named(port) == LEVEL[got], (config, asked)
-            tenant = "a%s" % ("" if asked is None else asked)
-            _, metrics = ask(api, "GET", "/metrics", READ)
-            assert 'mqtt_durability_gauge{tenantId="%s"} %d\n' % (tenant, got) in metrics, (config, asked)
-            log_has(n, "acknowledgements of tenant %s wait for: %s" % (
+        for requested, port in ports.items():
+            got = given if requested is None else 2 if requested == 2 else min(requested, given)
+            assert got <= (requested if requested is not None else given), "more is fine, less is not"
+            assert reported_durability(port) == LEVEL[got], (config, requested)
+            tenant = "a%s" % ("" if requested is None else requested)
+            _, metrics = api_request(api, "GET", "/metrics", READ)
+            assert 'mqtt_durability_gauge{tenantId="%s"} %d\n' % (tenant, got) in metrics, (config, requested)
+            wait_log_contains(n, "acknowledgements of tenant %s wait for: %s" % (
                 tenant, ["the disks of a quorum", "the memory of a quorum", "the memory of one node"][got]))
         assert n.stop() == 0
 
@@ -67,17 +67,17 @@ def test_tenants_get_at_least_their_durability(w):
 def test_reload_with_insufficient_durability_is_refused(w):
     """The settings of the running node count, not those that the file has for its next start."""
     n = w.node(data=True, config='durability = "quorum";\ntenants : { a : { DurabilityInPubAck = true; }; };\n')
-    port = n.listen_also("tcp", 'tenant = "a";')
+    port = n.add_listener("tcp", 'tenant = "a";')
     n.start()
-    assert named(port) == "quorum"
+    assert reported_durability(port) == "quorum"
 
-    def reload(old, new, says, bad):
+    def reload(old, new, expected, bad):
         n.edit(old, new)
         r = subprocess.run([w.args.broker, "-c", n.conf, "--test-config"], capture_output=True, text=True, timeout=60, check=False)
         assert r.returncode == bad, r.stderr
         n.process.send_signal(signal.SIGHUP)
-        log_has(n, says)
-        assert named(port) == "quorum"
+        wait_log_contains(n, expected)
+        assert reported_durability(port) == "quorum"
     reload("DurabilityInPubAck = true;", "DurabilityInPubAck = true; Durability = 0;",
            'Durability is 0 (the disks of a quorum), but this node has durability = "quorum"', 78)
     reload('durability = "quorum"', 'durability = "quorum_fsync"',
@@ -86,7 +86,7 @@ def test_reload_with_insufficient_durability_is_refused(w):
     assert n.terminate() == 0
     n.edit("DurabilityInPubAck = true;", "DurabilityInPubAck = true; Durability = 0;")
     n.start()
-    assert named(port) == "quorum-fsync"
+    assert reported_durability(port) == "quorum-fsync"
 
 
 def test_status_reports_different_durability(w):
@@ -97,10 +97,10 @@ def test_status_reports_different_durability(w):
             n.edit('data_dir = ', 'durability = "quorum"; data_dir = ')
     nodes = w.cluster(3, prepare=memory_node)
     for n in nodes:
-        out = shows(w, n, r"^  critical: node \S+ gives durability \w+, node \S+ gives \w+: ack.*\n    -> give all nodes the same", code=1)
+        out = wait_for_status(w, n, r"^  critical: node \S+ gives durability \w+, node \S+ gives \w+: ack.*\n    -> give all nodes the same", code=1)
         assert sorted(re.findall(r"gives (?:durability )?(quorum\w*)", out)) == ["quorum", "quorum_fsync"], out
     assert nodes[2].terminate(60) == 0
     nodes[2].edit('durability = "quorum"; ', '')
     nodes[2].start()
     for n in nodes:
-        shows(w, n, "3 of 3 nodes are ready", "^no alarms$", code=0)
+        wait_for_status(w, n, "3 of 3 nodes are ready", "^no alarms$", code=0)

@@ -9,20 +9,20 @@ import socket
 import struct
 import time
 
-from api_cases import READ, ask
+from api_cases import READ, api_request
 from basic_cases import topic
 from mqtt import PINGREQ, PINGRESP, PUBLISH, Client, text
 from overload_cases import metrics_node
 from ports import free_port
 from protocol_cases import connected
-from persistent_session_cases import name
+from persistent_session_cases import unique_id
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 SRC = os.path.join(HERE, "../../src/broker")
-NO_CHANCE = {"mqtt.read.paused.count", "mqtt.drop.link.count", "mqtt.route.cache.evict.count", "mqtt.ex.stalled.count",
-             "mqtt.drop.resource.count", "mqtt.memory.slowed.count", "mqtt.memory.shed.count", "mqtt.memory.refused.count",
-             "mqtt.session.mem.gauge", "mqtt.drop.expired.count", "mqtt.drop.closed.count",
-             "mqtt.drop.memory.count"}
+NOT_RAISED_HERE = {"mqtt.read.paused.count", "mqtt.drop.link.count", "mqtt.route.cache.evict.count", "mqtt.ex.stalled.count",
+                   "mqtt.drop.resource.count", "mqtt.memory.slowed.count", "mqtt.memory.shed.count", "mqtt.memory.refused.count",
+                   "mqtt.session.mem.gauge", "mqtt.drop.expired.count", "mqtt.drop.closed.count",
+                   "mqtt.drop.memory.count"}
 # NO_CHANCE: covered by overload_cases, raised only under load, or lost by a fault
 
 
@@ -39,7 +39,7 @@ def stored(n, cid, **kw):
     return c
 
 
-def ordinary(n):
+def run_ordinary_clients(n):
     """Connect, subscribe, publish, retain and disconnect with every QoS, in clean and persistent sessions."""
     t, c = topic("ev"), connected(n.port, 5)
     c.publish(t + "/r", "kept", 1, retain=True)
@@ -66,7 +66,7 @@ def ordinary(n):
     will = connected(n.port)
     will.subscribe((t + "/will", 0))
     d = Client(n.port, 5)
-    d.connect(name(), will=(t + "/will", "gone", 0, False))
+    d.connect(unique_id(), will=(t + "/will", "gone", 0, False))
     d.drop()
     assert will.message()[1] == "gone"
     shared = connected(n.port, 5)
@@ -79,7 +79,7 @@ def ordinary(n):
     return c, s, will, shared, still
 
 
-def refused(n):
+def run_refused_requests(n):
     """Requests that limits and access rules refuse."""
     t, c = topic("re"), connected(n.port, 5)
     assert c.publish("secret", "x", 1) == 0x87
@@ -133,9 +133,9 @@ def refused(n):
 
 def prepare(n):
     n.file("acl", "topic deny secret\ntopic readwrite #\n")
-    n.one = n.listen_also("tcp", "maxConnections = 1;")
-    n.tiny = n.listen_also("tcp", 'tenant = "tiny";')
-    n.odd = n.listen_also("tcp", 'tenant = "odd";')
+    n.one = n.add_listener("tcp", "maxConnections = 1;")
+    n.tiny = n.add_listener("tcp", 'tenant = "tiny";')
+    n.odd = n.add_listener("tcp", 'tenant = "odd";')
     n.file("odd", "pattern readwrite own/%c/#\n")
     n.locked = free_port()
     n.edit("listeners = ( ", 'listeners = ( { kind = "tcp"; address = "127.0.0.1:%d"; auth = "password"; }, ' % n.locked)
@@ -148,8 +148,8 @@ def test_every_event_and_metric_is_raised(w):
                                 MaxGroupFanout = 1; SessionInboxSize = 1; maxRetained = 1;
                                 MaxPersistentFanoutBytes = 500; MsgPubPerSec = 200; }; tiny : { maxConnections = 1; };
             odd : { aclFile = "@DIR@/odd"; }; };""", prepare=prepare)
-    kept = ordinary(n)
-    refused(n)
+    kept = run_ordinary_clients(n)
+    run_refused_requests(n)
     assert kept
     events, metrics = table("event.def", "EVENT"), table("metric.def", "METRIC")
     elsewhere = ""
@@ -160,13 +160,13 @@ def test_every_event_and_metric_is_raised(w):
     named = set(events) & set(re.findall(r"\w+", elsewhere))
 
     def missing():
-        body = ask(int(n.api), "GET", "/metrics", READ)[1]
+        body = api_request(int(n.api), "GET", "/metrics", READ)[1]
         seen = {e for e, k in re.findall(r'event="(\w+)"} (\d+)', body) if int(k)}
         seen_metrics = {m for m in metrics if re.search(r"^%s(_total|_count|)(\{[^}]*\})? (?!0$)" % m.replace(".", "_"), body, re.M)}
         excused = {e for e, what in events.items() if what.startswith("not raised: ")}
         assert not excused & seen, excused & seen
         seen_metrics |= {m for m in metrics if m.replace(".", "_") in elsewhere}
-        return (set(events) - seen - named - excused) | (set(metrics) - seen_metrics - NO_CHANCE)
+        return (set(events) - seen - named - excused) | (set(metrics) - seen_metrics - NOT_RAISED_HERE)
     end = time.monotonic() + 60
     while left := missing():
         assert time.monotonic() < end, sorted(left)

@@ -5,16 +5,17 @@ import random
 import signal
 import time
 
-from api_cases import view, with_api
+from api_cases import api_get, with_api
 from basic_cases import topic
-from cluster_cases import PATIENCE, RECOVERY_TIMEOUT, STORES, acked, again, connected, reaches, subscribed, three_voters
+from cluster_cases import (CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, STORES, assert_delivered, connected, publish_acked, retry,
+                           subscribed, wait_three_voters)
 from drain_cases import BENCH, wait_for_load
 from mqtt import DISCONNECT, PUBCOMP, PUBREC, PUBREL, Client
 
-KEPT = dict(clean=False, p=[(0x11, 600)])
+PERSISTENT = dict(clean=False, p=[(0x11, 600)])
 
 
-def name(what):
+def unique_name(what):
     return "%s-%d" % (what, random.getrandbits(30))
 
 
@@ -35,21 +36,21 @@ def test_voter_counts_of_each_store(w):
         with open(n.conf, "a") as f:
             f.write("dist_worker_range_voter_count = 1;\ninbox_store_range_voter_count = 3;\nretain_store_range_voter_count = 5;\n")
     nodes = w.cluster(5, prepare=prepare, started=1)
-    t, cid = topic("grow"), name("grow")
-    subscribed(nodes[0], t, 1, cid, **KEPT).disconnect()
-    acked(connected(nodes[0]), t, "of the first hour")
+    t, cid = topic("grow"), unique_name("grow")
+    subscribed(nodes[0], t, 1, cid, **PERSISTENT).disconnect()
+    publish_acked(connected(nodes[0]), t, "of the first hour")
     for count, want in ((1, (1, 1, 1, 1)), (3, (1, 3, 3, 3)), (5, (1, 3, 5, 3))):
         for n in nodes[:count]:
             if n.process is None:
                 n.start()
 
-        def said():
-            config = [view(ports[0], "/store/ranges", store_name=s)[0]["clusterConfig"] for s in STORES]
+        def assert_voters():
+            config = [api_get(ports[0], "/store/ranges", store_name=s)[0]["clusterConfig"] for s in STORES]
             assert tuple(len(c["voters"]) for c in config) == want and not any(c["nextVoters"] for c in config), config
             assert len(config[0]["learners"]) == count - want[0], config  # all nodes have the subscriptions
-        again(said, 2 * PATIENCE)
-    back = again(lambda: connected(nodes[4], cid, **KEPT), within=RECOVERY_TIMEOUT)
-    assert back.message(PATIENCE) == (t, "of the first hour")
+        retry(assert_voters, 2 * CLUSTER_TIMEOUT)
+    back = retry(lambda: connected(nodes[4], cid, **PERSISTENT), within=RECOVERY_TIMEOUT)
+    assert back.message(CLUSTER_TIMEOUT) == (t, "of the first hour")
 
 
 def test_wills_of_a_dead_node_are_published_once(w):
@@ -57,34 +58,34 @@ def test_wills_of_a_dead_node_are_published_once(w):
     node restarts."""
     nodes = w.cluster(3)
     t = topic("wills")
-    watchers = [subscribed(n, t + "/#", 2, name("watcher"), **KEPT) for n in nodes[1:]]
-    three_voters(nodes)
-    reaches(connected(nodes[0]), t + "/probe", *watchers)
+    watchers = [subscribed(n, t + "/#", 2, unique_name("watcher"), **PERSISTENT) for n in nodes[1:]]
+    wait_three_voters(nodes)
+    assert_delivered(connected(nodes[0]), t + "/probe", *watchers)
     victims = []
     for i in range(16):
-        kept, delay = (KEPT if i % 2 else {}), ([(0x18, 2)] if i % 4 == 3 else [])
-        c, cid = Client(nodes[0].port, 4 if i % 8 == 0 else 5), name("victim")
-        c.connect(cid, will=(t + "/%d" % i, "gone", i % 3, False, delay), **kept)
-        victims.append((c, cid, kept))
+        session, delay = (PERSISTENT if i % 2 else {}), ([(0x18, 2)] if i % 4 == 3 else [])
+        c, cid = Client(nodes[0].port, 4 if i % 8 == 0 else 5), unique_name("victim")
+        c.connect(cid, will=(t + "/%d" % i, "gone", i % 3, False, delay), **session)
+        victims.append((c, cid, session))
     nodes[0].kill()
     want = sorted(t + "/%d" % i for i in range(len(victims)))
     for watcher in watchers:
-        assert sorted(watcher.message(PATIENCE)[0] for _ in want) == want
+        assert sorted(watcher.message(CLUSTER_TIMEOUT)[0] for _ in want) == want
     nodes[0].start()
-    for _, cid, kept in victims:  # answered when the previous connection is completely ended
-        again(lambda: connected(nodes[0], cid, **kept), within=RECOVERY_TIMEOUT).disconnect()
-    p = again(lambda: connected(nodes[0]), within=RECOVERY_TIMEOUT)
-    reaches_next(p, t + "/end", *watchers)
+    for _, cid, session in victims:  # answered when the previous connection is completely ended
+        retry(lambda: connected(nodes[0], cid, **session), within=RECOVERY_TIMEOUT).disconnect()
+    p = retry(lambda: connected(nodes[0]), within=RECOVERY_TIMEOUT)
+    assert_next_message(p, t + "/end", *watchers)
 
 
-def reaches_next(p, t, *subs):
+def assert_next_message(p, t, *subs):
     """Checks that the next message of these clients is this one. Retries the publish, because a node has failed."""
-    again(lambda: acked(p, t, "end", 2), within=RECOVERY_TIMEOUT)
+    retry(lambda: publish_acked(p, t, "end", 2), within=RECOVERY_TIMEOUT)
     for s in subs:
-        assert s.message(PATIENCE) == (t, "end")
+        assert s.message(CLUSTER_TIMEOUT) == (t, "end")
 
 
-def finish(c, open_, received):
+def finish_qos2(c, open_, received):
     """Like [MQTT-4.4.0-1]: sends PUBREL for received messages and repeats the others, until all are complete."""
     for pid, (t, body) in open_.items():
         if pid in received:
@@ -92,7 +93,7 @@ def finish(c, open_, received):
         else:
             c.publish(t, body, 2, dup=True, pid=pid, wait=False)
     while open_:
-        p = c.recv(PATIENCE)
+        p = c.recv(CLUSTER_TIMEOUT)
         assert p is not None and p.kind in (PUBREC, PUBCOMP) and p.reason == 0, p and (p.kind, p.reason)
         if p.kind == PUBREC:
             c.send(PUBREL, 2, p.pid.to_bytes(2, "big"))
@@ -104,43 +105,43 @@ def test_repeated_qos2_publish_is_not_refused(w):
     """Subscribers may have got it on an earlier connection, and after a refusal it would be a new message. Without a
     quorum the connection ends instead, and the client repeats the message on the next one."""
     nodes = w.cluster(3)
-    n, t, cid = nodes[0], topic("repeat"), name("p")
+    n, t, cid = nodes[0], topic("repeat"), unique_name("p")
     s = subscribed(n, t, 2)
-    three_voters(nodes)
+    wait_three_voters(nodes)
 
     def repeat(dup=True):
-        c = connected(n, cid, **KEPT)
+        c = connected(n, cid, **PERSISTENT)
         c.publish(t, "old", 2, dup=dup, pid=9, wait=False)
-        assert c.expect(PUBREC, PATIENCE).reason == 0
+        assert c.expect(PUBREC, CLUSTER_TIMEOUT).reason == 0
         return c
     repeat(False).drop()
-    assert s.message(PATIENCE) == (t, "old")
-    c = connected(n, cid, **KEPT)
+    assert s.message(CLUSTER_TIMEOUT) == (t, "old")
+    c = connected(n, cid, **PERSISTENT)
     pause(nodes[1:])
     try:
         c.publish(t, "old", 2, dup=True, pid=9, wait=False)
-        assert c.recv(PATIENCE).kind == DISCONNECT
+        assert c.recv(CLUSTER_TIMEOUT).kind == DISCONNECT
     finally:
         for other in nodes[1:]:
             other.process.send_signal(signal.SIGCONT)
-    c = again(repeat)
+    c = retry(repeat)
     c.send(PUBREL, 2, (9).to_bytes(2, "big"))
-    assert c.expect(PUBCOMP, PATIENCE).reason == 0
+    assert c.expect(PUBCOMP, CLUSTER_TIMEOUT).reason == 0
     assert c.publish(t, "new", 2, pid=9) == 0
-    assert s.message(PATIENCE) == (t, "new")
+    assert s.message(CLUSTER_TIMEOUT) == (t, "new")
 
 
 def test_qos2_is_exactly_once_when_the_node_of_the_publisher_fails(w):
     """At any moment of the exchange, for persistent and clean subscribers, in order."""
     nodes = w.cluster(3)
     t = topic("once")
-    subs = [subscribed(nodes[1], t + "/#", 2, name("s"), **KEPT), subscribed(nodes[2], t + "/#", 2)]
-    three_voters(nodes)
-    pubs = [(v, name("p%d" % v)) for v in (4, 5)]
+    subs = [subscribed(nodes[1], t + "/#", 2, unique_name("s"), **PERSISTENT), subscribed(nodes[2], t + "/#", 2)]
+    wait_three_voters(nodes)
+    pubs = [(v, unique_name("p%d" % v)) for v in (4, 5)]
     rows = {}
     for v, cid in pubs:
         c = publisher(nodes[0], v, cid)
-        reaches(c, t + "/probe", *subs)
+        assert_delivered(c, t + "/probe", *subs)
         c.pid = 100 * v
         rows[v] = c
     open_, received = {v: {} for v, _ in pubs}, {v: set() for v, _ in pubs}
@@ -150,7 +151,7 @@ def test_qos2_is_exactly_once_when_the_node_of_the_publisher_fails(w):
             open_[v][c.pid] = (t + "/%d" % v, str(i))
     for v, c in rows.items():  # some exchanges are complete, some are partly complete, some are unanswered
         while len(received[v]) < 20 or len(open_[v]) > 50:
-            p = c.recv(PATIENCE)
+            p = c.recv(CLUSTER_TIMEOUT)
             assert p is not None and p.kind in (PUBREC, PUBCOMP) and p.reason == 0, p and (p.kind, p.reason)
             if p.kind == PUBCOMP:
                 open_[v].pop(p.pid)
@@ -160,19 +161,19 @@ def test_qos2_is_exactly_once_when_the_node_of_the_publisher_fails(w):
                 c.send(PUBREL, 2, p.pid.to_bytes(2, "big"))
     nodes[0].kill()
     for i, (v, cid) in enumerate(pubs):
-        finish(again(lambda: publisher(nodes[1 + i], v, cid), 2 * PATIENCE), open_[v], received[v])
+        finish_qos2(retry(lambda: publisher(nodes[1 + i], v, cid), 2 * CLUSTER_TIMEOUT), open_[v], received[v])
     for s in subs:
         got = {t + "/%d" % v: [] for v, _ in pubs}
         for _ in range(60 * len(pubs)):
-            where, body = s.message(PATIENCE)
+            where, body = s.message(CLUSTER_TIMEOUT)
             got[where].append(int(body))
         assert all(row == list(range(60)) for row in got.values()), got
-    reaches_next(connected(nodes[1]), t + "/end", *subs)
+    assert_next_message(connected(nodes[1]), t + "/end", *subs)
 
 
 def publisher(n, version, cid):
     c = Client(n.port, version)
-    c.connect(cid, clean=False, p=KEPT["p"] if version == 5 else ())
+    c.connect(cid, clean=False, p=PERSISTENT["p"] if version == 5 else ())
     return c
 
 

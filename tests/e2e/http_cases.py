@@ -3,7 +3,7 @@ SPDX-License-Identifier: Apache-2.0"""
 import http.client
 
 from admin_cases import raw
-from api_cases import ADMIN, READ, ask, node
+from api_cases import ADMIN, READ, api_request, node
 
 HOST = b"Host: x\r\n"
 
@@ -43,7 +43,7 @@ def test_ambiguous_http_requests_are_rejected(w):
     _, port = node(w)
     auth = b"Authorization: Bearer " + ADMIN.encode() + b"\r\n"
     get, put = b"GET /healthz HTTP/1.1\r\n", b"PUT /drain HTTP/1.1\r\n" + HOST + auth
-    last, before = b"Connection: close\r\n\r\n", ask(port, "GET", "/drain", token=READ)
+    last, before = b"Connection: close\r\n\r\n", api_request(port, "GET", "/drain", token=READ)
     host, length = "a request of HTTP/1.1 needs one Host header", "a request has one Content-Length, or Transfer-Encoding: chunked"
     for data, status, why in (
             (get + b"\r\n", 400, host), (get + HOST + b"host: y\r\n\r\n", 400, host),
@@ -54,7 +54,7 @@ def test_ambiguous_http_requests_are_rejected(w):
             (put + b"Transfer-Encoding: gzip, chunked\r\n\r\n0\r\n\r\n", 400, length)):
         got = raw(port, data)
         assert got[0] == status and why in (None, got[1]), (data, got)
-    assert ask(port, "GET", "/drain", token=READ) == before
+    assert api_request(port, "GET", "/drain", token=READ) == before
 
 
 def test_curl_requests(w):

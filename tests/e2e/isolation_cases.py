@@ -2,31 +2,32 @@
 import signal
 
 from basic_cases import topic
-from cluster_cases import PATIENCE, RECOVERY_TIMEOUT, acked, again, connected, logged, reaches, subscribed, three_voters
-from failover_cases import KEPT, name
-from takeover_cases import answers
+from cluster_cases import (CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, assert_delivered, connected, log_count, publish_acked,
+                           retry, subscribed, wait_three_voters)
+from failover_cases import PERSISTENT, unique_name
+from takeover_cases import answers_ping
 
 MISSED = 0x83  # the reason code of a connection that may have missed messages
 
 
-def isolate_while(nodes, gone, meanwhile):
-    """Stops the node until the others have declared it dead and done something; then resumes it, and waits until they
-    see it."""
-    others = [n for n in nodes if n is not gone]
-    was = [logged(n, "is alive") for n in others]
+def isolate_while(nodes, isolated, meanwhile):
+    """Pauses a node until the others declare it dead, and calls meanwhile(). Then resumes the node and waits until the
+    others see it alive."""
+    others = [n for n in nodes if n is not isolated]
+    was = [log_count(n, "is alive") for n in others]
 
     def is_declared_dead():
-        assert all(logged(n, "is dead") for n in others)
+        assert all(log_count(n, "is dead") for n in others)
 
     def is_alive_again():
-        assert all(logged(n, "is alive") > k for n, k in zip(others, was))
-    gone.process.send_signal(signal.SIGSTOP)
+        assert all(log_count(n, "is alive") > k for n, k in zip(others, was))
+    isolated.process.send_signal(signal.SIGSTOP)
     try:
-        again(is_declared_dead, 2 * PATIENCE)
+        retry(is_declared_dead, 2 * CLUSTER_TIMEOUT)
         meanwhile()
     finally:
-        gone.process.send_signal(signal.SIGCONT)
-    again(is_alive_again)
+        isolated.process.send_signal(signal.SIGCONT)
+    retry(is_alive_again)
 
 
 def publish_all(p, t, count, qos):
@@ -40,76 +41,76 @@ def test_clean_sessions_end_after_an_isolation_if_messages_may_be_missed(w):
     """A node is stopped until the others continue without it. A clean session there that may have missed a message of
     QoS 1 or 2 is disconnected. Other sessions and newer connections stay."""
     nodes = w.cluster(3)
-    t, moved = topic("away"), name("moved")
-    three_voters(nodes)
+    t, moved = topic("away"), unique_name("moved")
+    wait_three_voters(nodes)
     missing = [subscribed(nodes[0], t + "/" + f, q) for f, q in (("a", 1), ("a", 2), ("#", 1))]
     missing.append(subscribed(nodes[0], "$share/g/" + t + "/a", 1))
     old = subscribed(nodes[0], t + "/a", 1, moved, will=(t + "/will", "old", 1, False))
-    stored = name("stored")
-    subscribed(nodes[0], t + "/a", 1, stored, **KEPT)
+    stored = unique_name("stored")
+    subscribed(nodes[0], t + "/a", 1, stored, **PERSISTENT)
     others = [subscribed(nodes[0], t + "/a", 0), connected(nodes[0])]
     watch = subscribed(nodes[1], t + "/will", 1)
     p, new = connected(nodes[1]), []
-    reaches(p, t + "/a", *missing[:3], old, others[0])
+    assert_delivered(p, t + "/a", *missing[:3], old, others[0])
 
     def meanwhile():
         will = (t + "/will", "new", 1, False)
-        new.append(again(lambda: subscribed(nodes[2], t + "/a", 1, moved, will=will), within=RECOVERY_TIMEOUT))
+        new.append(retry(lambda: subscribed(nodes[2], t + "/a", 1, moved, will=will), within=RECOVERY_TIMEOUT))
         publish_all(p, t + "/a", 20, 1)
         publish_all(p, t + "/a", 20, 2)
     isolate_while(nodes, nodes[0], meanwhile)
     for c in missing:
-        assert c.closed(PATIENCE) == MISSED
-    old.closed(PATIENCE)
-    # a connection made there now misses nothing
-    kept = again(lambda: connected(nodes[0], stored, **KEPT), within=RECOVERY_TIMEOUT)
-    while kept.message(PATIENCE)[1] != "0":
+        assert c.closed(CLUSTER_TIMEOUT) == MISSED
+    old.closed(CLUSTER_TIMEOUT)
+    # a new connection to the resumed node misses no message
+    persistent = retry(lambda: connected(nodes[0], stored, **PERSISTENT), within=RECOVERY_TIMEOUT)
+    while persistent.message(CLUSTER_TIMEOUT)[1] != "0":
         pass
-    assert [kept.message(PATIENCE)[1] for _ in range(39)] == [str(i % 20) for i in range(1, 40)]
-    assert answers(new[0]) and all(answers(c) for c in others)
+    assert [persistent.message(CLUSTER_TIMEOUT)[1] for _ in range(39)] == [str(i % 20) for i in range(1, 40)]
+    assert answers_ping(new[0]) and all(answers_ping(c) for c in others)
     assert "messages may have been missed" in open(nodes[0].log.name).read()
-    later = [again(lambda: subscribed(nodes[0], t + "/b", q), within=RECOVERY_TIMEOUT) for q in (1, 2)]
+    later = [retry(lambda: subscribed(nodes[0], t + "/b", q), within=RECOVERY_TIMEOUT) for q in (1, 2)]
     for i in range(40):  # each of them arrives: none is taken for an older one
-        again(lambda: acked(p, t + "/b", str(i)), within=RECOVERY_TIMEOUT)
+        retry(lambda: publish_acked(p, t + "/b", str(i)), within=RECOVERY_TIMEOUT)
         for c in later:
-            assert c.message(PATIENCE) == (t + "/b", str(i))
-    again(lambda: acked(p, t + "/will", "end"), within=RECOVERY_TIMEOUT)
+            assert c.message(CLUSTER_TIMEOUT) == (t + "/b", str(i))
+    retry(lambda: publish_acked(p, t + "/will", "end"), within=RECOVERY_TIMEOUT)
     wills = []
     while not wills or wills[-1] != "end":
-        wills.append(watch.message(PATIENCE)[1])
+        wills.append(watch.message(CLUSTER_TIMEOUT)[1])
     assert wills == ["old", "end"], wills
 
 
 def test_clean_sessions_without_missed_messages_stay_connected(w):
     nodes = w.cluster(3)
     t = topic("calm")
-    three_voters(nodes)
+    wait_three_voters(nodes)
     c, p = subscribed(nodes[0], t + "/a", 1), connected(nodes[1])
-    reaches(p, t + "/a", c)
+    assert_delivered(p, t + "/a", c)
     isolate_while(nodes, nodes[0], lambda: publish_all(p, t + "/b", 20, 1))
 
     def gets_message():  # QoS 0: lost messages do not end the connection
         p.publish(t + "/a", "0", 0)
         assert c.message(1)
-    again(gets_message)
-    again(lambda: reaches(p, t + "/a", c, within=2), within=2 * RECOVERY_TIMEOUT)
+    retry(gets_message)
+    retry(lambda: assert_delivered(p, t + "/a", c, within=2), within=2 * RECOVERY_TIMEOUT)
 
 
 def test_messages_count_as_missed_when_the_publishing_node_restarted(w):
     """The node that acknowledged the messages has restarted meanwhile, and does not know about them."""
     nodes = w.cluster(3)
     t = topic("forgot")
-    three_voters(nodes)
+    wait_three_voters(nodes)
     c, p = subscribed(nodes[0], t, 1), connected(nodes[1])
-    reaches(p, t, c)
+    assert_delivered(p, t, c)
 
     def meanwhile():
         publish_all(p, t, 1, 1)
         nodes[1].kill()
         nodes[1].start()
-        again(lambda: publish_all(connected(nodes[1]), topic("else"), 1, 1))  # it serves clients again
+        retry(lambda: publish_all(connected(nodes[1]), topic("else"), 1, 1))  # it serves clients again
     isolate_while(nodes, nodes[0], meanwhile)
-    assert c.closed(PATIENCE) == MISSED
+    assert c.closed(CLUSTER_TIMEOUT) == MISSED
 
 
 def test_clients_leave_a_node_without_a_quorum(w):
@@ -117,13 +118,13 @@ def test_clients_leave_a_node_without_a_quorum(w):
     minute."""
     nodes = w.cluster(3)
     t = topic("alone")
-    three_voters(nodes)
+    wait_three_voters(nodes)
     c, other = subscribed(nodes[0], t, 1), subscribed(nodes[0], t, 0)
     for n in nodes[1:]:
         n.process.send_signal(signal.SIGSTOP)
     try:
-        assert c.closed(2 * PATIENCE) == MISSED
-        assert answers(other)
+        assert c.closed(2 * CLUSTER_TIMEOUT) == MISSED
+        assert answers_ping(other)
     finally:
         for n in nodes[1:]:
             n.process.send_signal(signal.SIGCONT)

@@ -3,14 +3,14 @@ SPDX-License-Identifier: Apache-2.0"""
 import contextlib
 import time
 
-from api_cases import same
+from api_cases import assert_equal
 from basic_cases import topic
-from cluster_cases import RECOVERY_TIMEOUT, again, connected, three_voters
+from cluster_cases import RECOVERY_TIMEOUT, connected, retry, wait_three_voters
 from mqtt import CONNACK, PUBLISH, Client
-from process_cases import log_has
-from persistent_session_cases import name
+from process_cases import wait_log_contains
+from persistent_session_cases import unique_id
 
-PATIENCE = 120  # for megabytes through three logs on one busy disk
+LARGE_PAYLOAD_TIMEOUT = 120  # for megabytes through three logs on one busy disk
 
 
 def stored(node, cid):
@@ -22,7 +22,7 @@ def test_subscribe_with_hundreds_of_filters(w):
     for v in (4, 5):
         for clean in (True, False):
             t, c, p = topic("many"), Client(w.port, v), Client(w.port)
-            c.connect(name(), clean=clean)
+            c.connect(unique_id(), clean=clean)
             p.connect()
             filters = ["%s/sensor_%d/state" % (t, i) for i in range(500)]
             assert c.subscribe(*((f, 0) for f in filters)) == [0] * 500
@@ -37,8 +37,8 @@ def test_subscribe_with_hundreds_of_filters(w):
 def test_subscribe_with_the_maximum_of_filters(w):
     """MaxTopicFiltersPerSub filters for a persistent session on three nodes."""
     nodes = w.cluster(3)
-    three_voters(nodes)
-    t, c = topic("all"), stored(nodes[1], name())
+    wait_three_voters(nodes)
+    t, c = topic("all"), stored(nodes[1], unique_id())
     filters = ["%s/%d" % (t, i) for i in range(10000)]
     assert set(c.subscribe(*((f, 0) for f in filters))) == {0}
     assert set(c.unsubscribe(*reversed(filters))) == {0}
@@ -49,7 +49,7 @@ def test_deep_and_long_topics(w):
     for t in ("/".join("d%d" % i for i in range(200)), topic("l") + "/" + "x" * 2000, "/" * 255):
         c, s, p = Client(w.port, 5), Client(w.port, 5), Client(w.port, 5)
         c.connect()
-        s.connect(name(), clean=False, p=[(0x11, 600)])
+        s.connect(unique_id(), clean=False, p=[(0x11, 600)])
         p.connect()
         for x in (c, s):
             x.subscribe((t, 1))
@@ -81,27 +81,27 @@ def test_long_client_identifiers(w):
 def test_payloads_of_megabytes_on_three_nodes(w):
     """The largest possible payload: live, stored, queued and retained, with clients on any node."""
     nodes = w.cluster(3, prepare=lambda n: n.edit("workers = ", "tenants : { default : { MaxUserPayloadBytes = 268435456; }; };\nworkers = "))
-    three_voters(nodes)
-    log_has(nodes[0], "MaxUserPayloadBytes = 268435456 acts as 12582912", 10)
+    wait_three_voters(nodes)
+    wait_log_contains(nodes[0], "MaxUserPayloadBytes = 268435456 acts as 12582912", 10)
     t, body = topic("mb"), bytes(range(256)) * (12 << 12)
     probe = Client(nodes[0].port, 5)
     assert probe.connect(keepalive=0).prop(0x27) < 268435456
-    here = [connected(n, keepalive=0) for n in nodes] + [stored(n, name()) for n in nodes]
-    cid = name()
+    here = [connected(n, keepalive=0) for n in nodes] + [stored(n, unique_id()) for n in nodes]
+    cid = unique_id()
     away = stored(nodes[2], cid)
     for c in here + [away]:
-        same(c.subscribe((t, 1)), [1])
+        assert_equal(c.subscribe((t, 1)), [1])
     away.disconnect(wait=True)
-    assert again(lambda: accepted(probe, t, body), PATIENCE) is None
+    assert retry(lambda: publish_retained(probe, t, body), LARGE_PAYLOAD_TIMEOUT) is None
     # the disks may still be busy with the payload
-    late = again(lambda: connected(nodes[1], keepalive=0), within=RECOVERY_TIMEOUT)
+    late = retry(lambda: connected(nodes[1], keepalive=0), within=RECOVERY_TIMEOUT)
     late.subscribe((t, 1))
-    back = again(lambda: stored(nodes[1], cid), within=RECOVERY_TIMEOUT)
+    back = retry(lambda: stored(nodes[1], cid), within=RECOVERY_TIMEOUT)
     for c in here + [back, late]:
-        assert c.expect(PUBLISH, PATIENCE).payload == body
+        assert c.expect(PUBLISH, LARGE_PAYLOAD_TIMEOUT).payload == body
 
 
-def accepted(p, t, body):
+def publish_retained(p, t, body):
     assert p.publish(t, body, 1, retain=True) == 0
 
 
@@ -119,12 +119,12 @@ def test_retained_will_over_a_limit_is_published_once(w):
     n, t = w.node(config="tenants: { default: { maxRetained = 1; }; };").start().wait_ready(), topic("full")
     watch, first = connected(n), connected(n)
     watch.subscribe((t + "/#", 1))
-    again(lambda: first.publish(t + "/first", "x", 1, retain=True))
-    for life in range(3):
-        connected(n, "device", will=(t + "/will", str(life), 1, True)).drop()
+    retry(lambda: first.publish(t + "/first", "x", 1, retain=True))
+    for attempt in range(3):
+        connected(n, "device", will=(t + "/will", str(attempt), 1, True)).drop()
         began = time.monotonic()
         connected(n, "device").disconnect()
         assert time.monotonic() < began + 5
     first.publish(t + "/end", "", 1)
     got = [m for m in iter(watch.message, (t + "/end", "")) if m[0] == t + "/will"]
-    assert got == [(t + "/will", str(life)) for life in range(3)], got
+    assert got == [(t + "/will", str(attempt)) for attempt in range(3)], got

@@ -9,16 +9,16 @@ import stat
 import subprocess
 import time
 
-from api_cases import same
-from bad_input_cases import Watch
+from api_cases import assert_equal
+from bad_input_cases import CloseWatcher
 from basic_cases import topic
-from cluster_cases import again
+from cluster_cases import retry
 from mqtt import CONNECT, PINGREQ, PINGRESP, Client, text
 from overload_cases import metrics_node
-from process_cases import log_has
+from process_cases import wait_log_contains
 from protocol_cases import connected
-from setting_cases import seconds, send_from_three, soonest
-from persistent_session_cases import name
+from setting_cases import seconds, send_from_three, shortest_time
+from persistent_session_cases import unique_id
 
 WITHIN = 60  # s: nothing here takes long, but the machine may be busy
 EC = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes")
@@ -30,14 +30,14 @@ def openssl(w, *argv):
     subprocess.run(["openssl", *argv], check=True, capture_output=True)
 
 
-def authority(w, d, cn):
+def make_authority(w, d, cn):
     crt, key = os.path.join(d, cn + ".crt"), os.path.join(d, cn + ".key")
     openssl(w, "req", "-x509", *EC, "-keyout", key, "-out", crt, "-days", "2", "-subj", "/CN=" + cn)
     return crt, key
 
 
-def issued(w, d, ca, cn, san="DNS:localhost,IP:127.0.0.1"):
-    """A certificate signed by ca: the paths of it and of its key. cn may have more fields, as in "ann/O=Example"."""
+def issue_certificate(w, d, ca, cn, san="DNS:localhost,IP:127.0.0.1"):
+    """A certificate signed by ca: returns the paths of certificate and key. cn may have more fields, as in "ann/O=Example"."""
     base = os.path.join(d, cn.replace("/", ",") + "-" + os.path.basename(ca[0])[:-4])
     ext = base + ".ext"
     with open(ext, "w") as f:
@@ -48,14 +48,14 @@ def issued(w, d, ca, cn, san="DNS:localhost,IP:127.0.0.1"):
     return base + ".crt", base + ".key"
 
 
-def over(s, version=5):
+def client_on_socket(s, version=5):
     """A client on an existing socket."""
     c = Client.__new__(Client)
     c.version, c.buf, c.pid, c.acks, c.inbox, c.s = version, b"", 0, True, [], s
     return c
 
 
-def revoked(w, d, ca, cert):
+def revocation_list(w, d, ca, cert):
     """A revocation list with this certificate; returns its path."""
     conf, base = os.path.join(d, "ca.conf"), os.path.join(d, "index")
     with open(conf, "w") as f:
@@ -76,37 +76,37 @@ def tls(port, ca, cert=None, server="localhost", newest=None, ciphers=None):
     if ciphers:
         context.set_ciphers(ciphers)
     raw = socket.create_connection(("127.0.0.1", port), timeout=WITHIN)
-    return over(context.wrap_socket(raw, server_hostname=server))
+    return client_on_socket(context.wrap_socket(raw, server_hostname=server))
 
 
 def is_refused(port, ca, cert=None, **how):
     try:
         c = tls(port, ca, cert, **how)
-        c.connect(name(), ok=False)
+        c.connect(unique_id(), ok=False)
         return c.s.recv(1) == b""
     except OSError:  # a TLS alert in any step of the handshake
         return True
 
 
-def v2(command, body=b""):
+def proxy_v2_header(command, body=b""):
     return b"\r\n\r\n\0\r\nQUIT\n" + bytes([0x20 | command, 0x11 if body else 0]) + struct.pack(">H", len(body)) + body
 
 
 def test_proxy_header_gives_the_client_address(w):
     n = w.node()
-    port = n.listen_also("tcp", 'proxyFrom = [ "127.0.0.0/8" ];')
+    port = n.add_listener("tcp", 'proxyFrom = [ "127.0.0.0/8" ];')
     n.start()
     for head, address in ((b"PROXY TCP4 203.0.113.7 192.0.2.1 5555 1883\r\n", "203.0.113.7:5555"),
                           (b"PROXY TCP6 2001:db8::7 2001:db8::1 5556 1883\r\n", "[2001:db8::7]:5556"),
-                          (v2(1, bytes([203, 0, 113, 8, 192, 0, 2, 1]) + struct.pack(">HH", 5557, 1883)), "203.0.113.8:5557")):
-        c, cid = Client(port, 5), name()
+                          (proxy_v2_header(1, bytes([203, 0, 113, 8, 192, 0, 2, 1]) + struct.pack(">HH", 5557, 1883)), "203.0.113.8:5557")):
+        c, cid = Client(port, 5), unique_id()
         c.raw(head)
         c.connect(cid)
-        log_has(n, address, WITHIN)
-    for head in (v2(0), v2(0, bytes(12)), b"PROXY UNKNOWN\r\n", b"PROXY UNKNOWN what it likes\r\n", v2(1, bytes(12) + b"\xe0\xff\xf0" + b"x" * 0xfff0)):
+        wait_log_contains(n, address, WITHIN)
+    for head in (proxy_v2_header(0), proxy_v2_header(0, bytes(12)), b"PROXY UNKNOWN\r\n", b"PROXY UNKNOWN what it likes\r\n", proxy_v2_header(1, bytes(12) + b"\xe0\xff\xf0" + b"x" * 0xfff0)):
         own = Client(port, 5)  # LOCAL, UNKNOWN, and the longest header
         own.raw(head)
-        own.connect(name())
+        own.connect(unique_id())
     for port, head in ((port, b""), (port, b"PROXY TCP4 nonsense\r\n"), (n.port, b"PROXY TCP4 203.0.113.9 192.0.2.1 5555 1883\r\n")):
         c = Client(port, 4)
         c.raw(head)
@@ -123,14 +123,14 @@ def test_proxy_headers_come_before_tls(w):
     """Also the header of a health check that continues with a handshake."""
     n = w.node()
     crt, key = n.certificate()
-    port = n.listen_also("tls", 'certFile = "%s"; keyFile = "%s"; proxyFrom = [ "127.0.0.1" ];' % (crt, key))
+    port = n.add_listener("tls", 'certFile = "%s"; keyFile = "%s"; proxyFrom = [ "127.0.0.1" ];' % (crt, key))
     n.start()
     context = ssl.create_default_context(cafile=crt)
-    for head in (v2(0), v2(0, bytes(12)), b"PROXY UNKNOWN\r\n", b"PROXY TCP4 203.0.113.7 192.0.2.1 5555 8883\r\n",
-                 v2(1, bytes([203, 0, 113, 8, 192, 0, 2, 1, 0, 1, 0, 2]) + b"\x04\0\5extra" * 5000)):
+    for head in (proxy_v2_header(0), proxy_v2_header(0, bytes(12)), b"PROXY UNKNOWN\r\n", b"PROXY TCP4 203.0.113.7 192.0.2.1 5555 8883\r\n",
+                 proxy_v2_header(1, bytes([203, 0, 113, 8, 192, 0, 2, 1, 0, 1, 0, 2]) + b"\x04\0\5extra" * 5000)):
         s = socket.create_connection(("127.0.0.1", port), timeout=WITHIN)
         s.sendall(head)
-        over(context.wrap_socket(s, server_hostname="localhost")).connect(name())
+        client_on_socket(context.wrap_socket(s, server_hostname="localhost")).connect(unique_id())
 
 
 def test_health_checks_are_counted_but_not_logged(w):
@@ -142,14 +142,14 @@ def test_health_checks_are_counted_but_not_logged(w):
         files = 'certFile = "%s"; keyFile = "%s"; ' % (crt, key)
         for kind in ("tcp", "tls", "ws", "wss"):
             for proxy in ("", 'proxyFrom = [ "127.0.0.1" ]; '):
-                ports[kind + ("+" if proxy else "")] = n.listen_also(kind, proxy + (files if kind in ("tls", "wss") else ""))
+                ports[kind + ("+" if proxy else "")] = n.add_listener(kind, proxy + (files if kind in ("tls", "wss") else ""))
     n, metric = metrics_node(w, "", prepare=prepare)
     context = ssl.create_default_context(cafile=os.path.join(n.dir, "s.crt"))
-    log_has(n, "node.ready", WITHIN)
-    again(lambda: same(metric("mqtt_connection_probe_count_total") > 0, True))  # the start of the node has checked its port
+    wait_log_contains(n, "node.ready", WITHIN)
+    retry(lambda: assert_equal(metric("mqtt_connection_probe_count_total") > 0, True))  # the start of the node has checked its port
     was, counted, done = os.path.getsize(os.path.join(n.dir, "log")), metric("mqtt_connection_probe_count_total"), 0
     for kind, port in ports.items():
-        for head in (b"", v2(0), b"PROXY UNKNOWN\r\n") if "+" in kind else (b"",):
+        for head in (b"", proxy_v2_header(0), b"PROXY UNKNOWN\r\n") if "+" in kind else (b"",):
             for shakes_hands in (False, True) if kind in ("tls", "wss") or head and kind in ("tls+", "wss+") else (False,):
                 for reset in (False, True):
                     s = socket.create_connection(("127.0.0.1", port), timeout=WITHIN)
@@ -172,14 +172,14 @@ def test_health_checks_are_counted_but_not_logged(w):
 
 def test_client_certificate_identifies_the_user(w):
     n = w.node()
-    ca, other_ca = authority(w, n.dir, "ca"), authority(w, n.dir, "other-ca")
-    server = issued(w, n.dir, ca, "server")
-    alice, bob = issued(w, n.dir, ca, "alice", "DNS:alice.example"), issued(w, n.dir, ca, "bob", "DNS:bob.example")
+    ca, other_ca = make_authority(w, n.dir, "ca"), make_authority(w, n.dir, "other-ca")
+    server = issue_certificate(w, n.dir, ca, "server")
+    alice, bob = issue_certificate(w, n.dir, ca, "alice", "DNS:alice.example"), issue_certificate(w, n.dir, ca, "bob", "DNS:bob.example")
     n.file("acl", "user alice\ntopic readwrite a/#\nuser bob.example\ntopic readwrite b/#\n")
     n.edit("apiServerConfig", 'tenants : { default : { aclFile = "%s/acl"; }; };\napiServerConfig' % n.dir)
     keys = 'certFile = "%s"; keyFile = "%s"; trustCertsFile = "%s"; clientAuth = "REQUIRE"; ' % (*server, ca[0])
-    by_cn = n.listen_also("tls", keys)
-    by_san = n.listen_also("tls", keys + 'identity = "SAN";')
+    by_cn = n.add_listener("tls", keys)
+    by_san = n.add_listener("tls", keys + 'identity = "SAN";')
     with open(n.conf) as f:
         conf = f.read()
     for port in (by_cn, by_san):
@@ -189,38 +189,38 @@ def test_client_certificate_identifies_the_user(w):
     n.start()
     for port, cert, good, bad in ((by_cn, alice, "a/x", "b/x"), (by_san, bob, "b/x", "a/x")):
         c = tls(port, ca[0], cert)
-        c.connect(name())
+        c.connect(unique_id())
         assert c.publish(good, "x", 1) in (0, 0x10)
         assert c.publish(bad, "x", 1) == 0x87
         assert is_refused(port, ca[0])
-        assert is_refused(port, ca[0], issued(w, n.dir, other_ca, "alice"))
+        assert is_refused(port, ca[0], issue_certificate(w, n.dir, other_ca, "alice"))
 
 
 def test_tls_files_are_reloaded_without_disconnects(w):
     """Certificate, key, CA for clients, and the certificates for SNI."""
     n = w.node()
-    old, new = authority(w, n.dir, "old"), authority(w, n.dir, "new")
+    old, new = make_authority(w, n.dir, "old"), make_authority(w, n.dir, "new")
     files = {k: os.path.join(n.dir, "now." + k) for k in ("crt", "key", "ca")}
 
     def put(cert, trusted):
         for k, source in (("crt", cert[0]), ("key", cert[1]), ("ca", trusted)):
             shutil.copy(source, files[k])
-    put(issued(w, n.dir, old, "server"), old[0])
-    other = issued(w, n.dir, old, "other", "DNS:other.example")
-    port = n.listen_also("tls", 'certFile = "%s"; keyFile = "%s"; trustCertsFile = "%s"; clientAuth = "REQUIRE"; '
-                         'serverNames = [ "other.example=%s:%s" ];' % (files["crt"], files["key"], files["ca"], *other))
+    put(issue_certificate(w, n.dir, old, "server"), old[0])
+    other = issue_certificate(w, n.dir, old, "other", "DNS:other.example")
+    port = n.add_listener("tls", 'certFile = "%s"; keyFile = "%s"; trustCertsFile = "%s"; clientAuth = "REQUIRE"; '
+                          'serverNames = [ "other.example=%s:%s" ];' % (files["crt"], files["key"], files["ca"], *other))
     n.start()
-    first, second = issued(w, n.dir, old, "first"), issued(w, n.dir, new, "second")
+    first, second = issue_certificate(w, n.dir, old, "first"), issue_certificate(w, n.dir, new, "second")
     stays = tls(port, old[0], first)
-    stays.connect(name())
+    stays.connect(unique_id())
     assert tls(port, old[0], first, "other.example").s.getpeercert()["subject"] == ((("commonName", "other"),),)
     assert is_refused(port, old[0], second)
-    put(issued(w, n.dir, new, "renewed"), new[0])
+    put(issue_certificate(w, n.dir, new, "renewed"), new[0])
     n.process.send_signal(signal.SIGHUP)
-    log_has(n, "the configuration is in effect", WITHIN)
+    wait_log_contains(n, "the configuration is in effect", WITHIN)
     c = tls(port, new[0], second)
     assert c.s.getpeercert()["subject"] == ((("commonName", "renewed"),),)
-    c.connect(name())
+    c.connect(unique_id())
     assert is_refused(port, new[0], first)
     t = topic("tls")
     stays.subscribe((t, 1))
@@ -228,8 +228,8 @@ def test_tls_files_are_reloaded_without_disconnects(w):
     assert stays.message(WITHIN) == (t, "x")
     shutil.copy(files["ca"], files["key"])  # without a key nothing changes
     n.process.send_signal(signal.SIGHUP)
-    log_has(n, "nothing was changed", WITHIN)
-    tls(port, new[0], second).connect(name())
+    wait_log_contains(n, "nothing was changed", WITHIN)
+    tls(port, new[0], second).connect(unique_id())
     stays.send(PINGREQ, 0, b"")
     stays.expect(PINGRESP, WITHIN)
 
@@ -238,21 +238,21 @@ def test_tls_versions_and_ciphers_are_configurable(w):
     n = w.node()
     files = 'certFile = "%s"; keyFile = "%s"; ' % n.certificate()
     crt, old, strong = os.path.join(n.dir, "s.crt"), ssl.TLSVersion.TLSv1_2, "ECDHE-ECDSA-AES256-GCM-SHA384"
-    any_port = n.listen_also("tls", files)
-    new_port = n.listen_also("tls", files + 'tlsVersionMin = "1.3";')
-    strong_port = n.listen_also("tls", files + 'ciphers = "%s";' % strong)
+    any_port = n.add_listener("tls", files)
+    new_port = n.add_listener("tls", files + 'tlsVersionMin = "1.3";')
+    strong_port = n.add_listener("tls", files + 'ciphers = "%s";' % strong)
     n.start()
-    tls(any_port, crt, newest=old).connect(name())
+    tls(any_port, crt, newest=old).connect(unique_id())
     assert is_refused(new_port, crt, newest=old)
-    tls(new_port, crt).connect(name())
+    tls(new_port, crt).connect(unique_id())
     assert is_refused(strong_port, crt, newest=old, ciphers="ECDHE-ECDSA-AES128-GCM-SHA256")
     c = tls(strong_port, crt, newest=old)
     assert c.s.cipher()[0] == strong
-    c.connect(name())
+    c.connect(unique_id())
 
 
-def says(port, data):
-    """Clients with this TLS option are disconnected, with any answer."""
+def send_until_closed(port, data):
+    """Sends these bytes and reads until the broker closes the connection."""
     with socket.create_connection(("127.0.0.1", port), timeout=WITHIN) as s:
         try:
             s.sendall(data)
@@ -267,72 +267,72 @@ def test_failures_before_connect_are_logged(w):
     ports, made = {}, {}
 
     def prepare(n):
-        ca = authority(w, n.dir, "ca")
-        made.update(ca=ca[0], good=issued(w, n.dir, ca, "good"), bad=issued(w, n.dir, ca, "bad"))
-        files = 'certFile = "%s"; keyFile = "%s"; ' % issued(w, n.dir, ca, "server")
+        ca = make_authority(w, n.dir, "ca")
+        made.update(ca=ca[0], good=issue_certificate(w, n.dir, ca, "good"), bad=issue_certificate(w, n.dir, ca, "bad"))
+        files = 'certFile = "%s"; keyFile = "%s"; ' % issue_certificate(w, n.dir, ca, "server")
         ports.update(
-            tls=n.listen_also("tls", files + 'tlsVersionMin = "1.3"; trustCertsFile = "%s"; crlFile = "%s"; clientAuth = "REQUIRE";'
-                              % (ca[0], revoked(w, n.dir, ca, made["bad"]))),
-            ws=n.listen_also("ws", 'path = "/mqtt";'), proxy=n.listen_also("tcp", 'proxyFrom = [ "127.0.0.1" ];'), one=n.listen_also("tcp", "maxConnections = 1;"))
+            tls=n.add_listener("tls", files + 'tlsVersionMin = "1.3"; trustCertsFile = "%s"; crlFile = "%s"; clientAuth = "REQUIRE";'
+                               % (ca[0], revocation_list(w, n.dir, ca, made["bad"]))),
+            ws=n.add_listener("ws", 'path = "/mqtt";'), proxy=n.add_listener("tcp", 'proxyFrom = [ "127.0.0.1" ];'), one=n.add_listener("tcp", "maxConnections = 1;"))
     n, _ = metrics_node(w, "", prepare=prepare)
     ask = b"GET %s HTTP/1.1\r\nHost: x\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\n" \
         b"Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Protocol: %s\r\n\r\n"
     good = tls(ports["tls"], made["ca"], made["good"])  # stays connected: its end would be one more event
-    good.connect(name())
+    good.connect(unique_id())
     only = connected(ports["one"])
-    watch = Watch(n)
-    for what, attempt, event, says_log in (
-            ("no TLS", lambda: says(ports["tls"], b"\x10\x0e\0\4MQTT\4\2\0\0\0\2ab"), "CHANNEL_ERROR", "TLS handshake: wrong version number"),
+    watch = CloseWatcher(n)
+    for what, attempt, event, expected_log in (
+            ("no TLS", lambda: send_until_closed(ports["tls"], b"\x10\x0e\0\4MQTT\4\2\0\0\0\2ab"), "CHANNEL_ERROR", "TLS handshake: wrong version number"),
             ("an old TLS", lambda: is_refused(ports["tls"], made["ca"], made["good"], newest=ssl.TLSVersion.TLSv1_2), "CHANNEL_ERROR",
              "TLS handshake: unsupported protocol"),
             ("no certificate", lambda: is_refused(ports["tls"], made["ca"]), "CHANNEL_ERROR", "TLS handshake: peer did not return a certificate"),
             ("a revoked certificate", lambda: is_refused(ports["tls"], made["ca"], made["bad"]), "CHANNEL_ERROR", "TLS handshake: certificate revoked"),
-            ("another path", lambda: says(ports["ws"], ask % (b"/other", b"mqtt")), "CHANNEL_ERROR", "WebSocket handshake: no WebSocket at this path"),
-            ("another subprotocol", lambda: says(ports["ws"], ask % (b"/mqtt", b"amqp")), "CHANNEL_ERROR",
+            ("another path", lambda: send_until_closed(ports["ws"], ask % (b"/other", b"mqtt")), "CHANNEL_ERROR", "WebSocket handshake: no WebSocket at this path"),
+            ("another subprotocol", lambda: send_until_closed(ports["ws"], ask % (b"/mqtt", b"amqp")), "CHANNEL_ERROR",
              "WebSocket handshake: no subprotocol that is spoken here"),
-            ("no PROXY header", lambda: says(ports["proxy"], b"\x10\x0e\0\4MQTT\4\2\0\0\0\2ab"), "CHANNEL_ERROR",
+            ("no PROXY header", lambda: send_until_closed(ports["proxy"], b"\x10\x0e\0\4MQTT\4\2\0\0\0\2ab"), "CHANNEL_ERROR",
              "PROXY header: missing or invalid"),
-            ("one too many", lambda: says(ports["one"], b"\x10\x0e\0\4MQTT\4\2\0\0\0\2ab"), "RESOURCE_THROTTLED", "too many connections here")):
+            ("one too many", lambda: send_until_closed(ports["one"], b"\x10\x0e\0\4MQTT\4\2\0\0\0\2ab"), "RESOURCE_THROTTLED", "too many connections here")):
         assert attempt() is not False, what
-        watch.saw(what, event)
-        log_has(n, says_log, WITHIN)
+        watch.assert_event(what, event)
+        wait_log_contains(n, expected_log, WITHIN)
     socket.create_connection(("127.0.0.1", ports["proxy"]), timeout=WITHIN).close()  # a health check of a proxy
     only.send(PINGREQ, 0, b"")
     only.expect(PINGRESP, WITHIN)
     only.disconnect()
-    watch.saw("the one that was in", "BY_CLIENT")
+    watch.assert_event("the one that was in", "BY_CLIENT")
 
 
 def test_listener_limits(w):
     """Connections per second, bytes per second of a connection, and bytes and messages per second of all clients
     together, beside a listener without limits."""
     n = w.node()
-    few, narrow = n.listen_also("tcp", "maxConnPerSec = 10;"), n.listen_also("tcp", "maxConnBandwidth = 100000;")
-    bytes_all, msgs_all = n.listen_also("tcp", "maxInBytesPerSec = 100000;"), n.listen_also("tcp", "maxInMsgsPerSec = 40;")
+    few, narrow = n.add_listener("tcp", "maxConnPerSec = 10;"), n.add_listener("tcp", "maxConnBandwidth = 100000;")
+    bytes_all, msgs_all = n.add_listener("tcp", "maxInBytesPerSec = 100000;"), n.add_listener("tcp", "maxInMsgsPerSec = 40;")
     n.start()
 
     def connect(port):
         for c in [Client(port) for _ in range(25)]:  # all connect at once: those above the rate wait
-            c.connect(name())
+            c.connect(unique_id())
 
     def send(port):
         c = connected(port)
         for _ in range(20):
             c.publish("in", b"x" * 10000, 1)
-    assert seconds(lambda: connect(few)) > 1 > soonest(lambda: connect(n.port), 1)
-    assert seconds(lambda: send(narrow)) > 1 > soonest(lambda: send(n.port), 1)
+    assert seconds(lambda: connect(few)) > 1 > shortest_time(lambda: connect(n.port), 1)
+    assert seconds(lambda: send(narrow)) > 1 > shortest_time(lambda: send(n.port), 1)
     assert seconds(lambda: send_from_three(bytes_all, b"x" * 5000, 10)) > 2.5
     assert seconds(lambda: send_from_three(msgs_all, b"x", 20)) > 2.5
 
 
 def test_ipv6_and_unix_socket_permissions(w):
     n = w.node()
-    path, port = os.path.join(n.dir, "mqtt.sock"), n.listen_also("tcp")
+    path, port = os.path.join(n.dir, "mqtt.sock"), n.add_listener("tcp")
     n.edit("127.0.0.1:%d" % port, "[::1]:%d" % port)
     n.edit("listeners = ( ", 'listeners = ( { kind = "unix"; address = "%s"; auth = "anonymous"; mode = "0606"; group = "daemon"; }, ' % path)
     n.start()
-    c = over(socket.create_connection(("::1", port), timeout=WITHIN))
-    c.connect(name())
-    log_has(n, "address=[::1]:", WITHIN)
+    c = client_on_socket(socket.create_connection(("::1", port), timeout=WITHIN))
+    c.connect(unique_id())
+    wait_log_contains(n, "address=[::1]:", WITHIN)
     s = os.stat(path)
     assert (stat.S_IMODE(s.st_mode), s.st_gid) == (0o606, 1)

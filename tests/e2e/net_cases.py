@@ -13,7 +13,7 @@ import time
 import urllib.request
 
 from basic_cases import topic
-from cluster_cases import RECOVERY_TIMEOUT, acked, again
+from cluster_cases import RECOVERY_TIMEOUT, publish_acked, retry
 from mqtt import Client
 from ports import cluster_base
 
@@ -21,7 +21,7 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 SCRIPT = os.path.join(HERE, "../../scripts/virtualcluster")
 
 
-class Tool:
+class StandaloneWorld:
     """The arguments for Nodes in programs other than the test runner: a broker."""
 
     class skip(Exception):
@@ -130,9 +130,9 @@ def test_virtualcluster_commands_affect_only_its_nodes(w):
         def status():
             return n.run("status").splitlines()
 
-        def fails(says, *argv):
+        def fails(expected, *argv):
             r = subprocess.run([SCRIPT, *argv, "-d", n.dir], env=n.env, capture_output=True, text=True, timeout=60, check=False)
-            assert r.returncode != 0 and says in r.stderr, (argv, r)
+            assert r.returncode != 0 and expected in r.stderr, (argv, r)
 
         def pid_of(i):
             with open(os.path.join(n.home(i), "pid")) as f:
@@ -168,7 +168,7 @@ def test_virtualcluster_commands_affect_only_its_nodes(w):
             assert other.poll() is None
             other.kill()
         assert not os.path.exists(n.dir)
-        again(lambda: expect(not os.path.exists("/proc/%d" % one) or ") Z " in open("/proc/%d/stat" % one).read()))
+        retry(lambda: expect(not os.path.exists("/proc/%d" % one) or ") Z " in open("/proc/%d/stat" % one).read()))
 
 
 def test_isolated_node_rejoins(w):
@@ -178,27 +178,27 @@ def test_isolated_node_rejoins(w):
         t = topic("cut")
         s, p = n.client(2), n.client(1)
         assert s.subscribe((t, 1)) == [1]
-        acked(p, t, "before")
+        publish_acked(p, t, "before")
         assert s.message() == (t, "before")
         there = n.client(3)  # stays connected to the isolated node; with QoS 1 only for half a minute
         assert there.subscribe((t + "/far", 0)) == [0]
-        acked(p, t + "/far", "before")
+        publish_acked(p, t + "/far", "before")
         assert there.message() == (t + "/far", "before")
         n.run("cut", "3")
         n.until_live(2, (1, 2), 12)
         n.until("n3 says that it is cut off", 20, lambda: readiness(n, 3)[0] == 503)
         assert re.search("isolated|no leader", readiness(n, 3)[1]), readiness(n, 3)
         for k in range(20):
-            again(lambda: acked(p, t, "during %d" % k), within=RECOVERY_TIMEOUT)
+            retry(lambda: publish_acked(p, t, "during %d" % k), within=RECOVERY_TIMEOUT)
             assert s.message() == (t, "during %d" % k)
         n.until("the isolated node notices too", 12, lambda: n.count_of(3, "is dead") >= 2)
         n.run("heal", "3")
         n.until_live(3, (1, 2, 3), 25)
-        late = again(lambda: n.client(3), within=RECOVERY_TIMEOUT)
-        again(lambda: expect(late.subscribe((t, 1)) == [1]))
-        again(lambda: acked(p, t, "after"), within=RECOVERY_TIMEOUT)
+        late = retry(lambda: n.client(3), within=RECOVERY_TIMEOUT)
+        retry(lambda: expect(late.subscribe((t, 1)) == [1]))
+        retry(lambda: publish_acked(p, t, "after"), within=RECOVERY_TIMEOUT)
         assert late.message() == (t, "after")
-        again(lambda: acked(p, t + "/far", "after"), within=RECOVERY_TIMEOUT)  # its subscriptions are still known
+        retry(lambda: publish_acked(p, t + "/far", "after"), within=RECOVERY_TIMEOUT)  # its subscriptions are still known
         assert there.message() == (t + "/far", "after")
         for i in (1, 2):  # no other node was declared dead
             assert n.count_of(i, "is dead") == 1, n.log(i)
@@ -209,7 +209,7 @@ def test_partitioned_bootstrap_creates_one_cluster(w):
         for one, other in ((a, b), (b, a)):
             one.until_live(2, (1, 2), 60)
             assert one.mqtt[1].rsplit(".", 1)[0] != other.mqtt[1].rsplit(".", 1)[0]
-            again(lambda: other.client(1), within=RECOVERY_TIMEOUT).disconnect()
+            retry(lambda: other.client(1), within=RECOVERY_TIMEOUT).disconnect()
 
 
 def test_node_with_blocked_udp_stays_a_member(w):
@@ -234,7 +234,7 @@ def test_node_with_blocked_tcp_stays_a_member(w):
             assert n.live(i) == 3 and n.count_of(i, "is dead") == 0, n.log(i)
 
 
-class Share:
+class CpuLimit:
     """Limits a process to this share of one core; needs root and control groups."""
 
     def __init__(self, w, percent):
@@ -271,7 +271,7 @@ class Share:
 def test_node_with_a_tenth_of_a_core_stays_a_member(w):
     """The clients send more than the node can process. They wait, and no node is declared dead."""
     load = os.path.join(os.path.dirname(w.args.broker), "bilrost-bench")
-    with Nodes(w) as n, Share(w, 10) as share:
+    with Nodes(w) as n, CpuLimit(w, 10) as share:
         n.until_live(3, (1, 2, 3), 10)
         n.run("whole")
         with open(os.path.join(n.home(3), "pid")) as f:
@@ -330,28 +330,28 @@ def test_repeated_restarts_of_a_node(w):
         n.until_live(3, (1, 2, 3), 5)
 
 
-def said_by(n, i, path, method="GET", body=None, **headers):
+def node_request(n, i, path, method="GET", body=None, **headers):
     """Status and text of an answer of the admin API of node i."""
-    return said_at(n.home(i), path, method, body, **headers)
+    return socket_request(n.home(i), path, method, body, **headers)
 
 
-def said_at(home, path, method="GET", body=None, **headers):
-    """Reads the files of the node and asks it over its unix socket, which works in every partition."""
+def socket_request(home, path, method="GET", body=None, **headers):
+    """Sends a request to the unix socket of a node, which works in every partition. Returns status and text."""
     c = http.client.HTTPConnection("localhost", timeout=10)
     c.sock = socket.socket(socket.AF_UNIX)
     c.sock.settimeout(10)
     c.sock.connect(os.path.join(home, "api.sock"))
     c.request(method, path, body, headers)
     r = c.getresponse()
-    said = r.read().decode()
+    reply = r.read().decode()
     c.close()
-    return r.status, said
+    return r.status, reply
 
 
-def asked(n, i, path, method="GET", **headers):
-    status, said = said_by(n, i, path, method, **headers)
-    assert status == 200, (path, status, said)
-    return json.loads(said) if method == "GET" else None
+def node_json(n, i, path, method="GET", **headers):
+    status, reply = node_request(n, i, path, method, **headers)
+    assert status == 200, (path, status, reply)
+    return json.loads(reply) if method == "GET" else None
 
 
 def expect(ok):
@@ -360,12 +360,12 @@ def expect(ok):
 
 def members_of(n, i):
     """The members as node i sees them: uuid to its fields, and its own uuid."""
-    said = asked(n, i, "/cluster")
-    return {m["id"]: m for m in said["nodes"]}, said["local"]
+    reply = node_json(n, i, "/cluster")
+    return {m["id"]: m for m in reply["nodes"]}, reply["local"]
 
 
 def readiness(n, i):
-    return said_by(n, i, "/readyz")
+    return node_request(n, i, "/readyz")
 
 
 def test_full_disk_is_reported_to_other_nodes(w):
@@ -375,14 +375,14 @@ def test_full_disk_is_reported_to_other_nodes(w):
         n.until_live(3, (1, 2, 3), 10)
         n.run("whole")
         n.run("stop", "3")
-        kept = data + ".kept"
-        os.rename(data, kept)
+        saved = data + ".kept"
+        os.rename(data, saved)
         os.mkdir(data)
         if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=400m", "none", data], capture_output=True,
                           check=False).returncode:
             raise w.skip("may not mount")
         try:
-            shutil.copytree(kept, data, dirs_exist_ok=True)
+            shutil.copytree(saved, data, dirs_exist_ok=True)
             n.run("start", "3")
             n.until_live(3, (1, 2, 3), 30)
             _, three = members_of(n, 3)
@@ -390,15 +390,15 @@ def test_full_disk_is_reported_to_other_nodes(w):
 
             def ranges():
                 return [r for x in ("dist.worker", "inbox.store", "retain.store", "accounts.store")
-                        for r in asked(n, 1, "/store/ranges", store_name=x)]
+                        for r in node_json(n, 1, "/store/ranges", store_name=x)]
 
             def make_leader():  # the balancer may move the leader back before n1 has seen it
                 found = ranges()
                 assert found
                 r = found[0]
                 if r.get("leader") != three:
-                    asked(n, 1, "/store/range/transfer", "PUT", store_name=r["store"], range_id=r["id"], node_id=three)
-            again(make_leader)
+                    node_json(n, 1, "/store/range/transfer", "PUT", store_name=r["store"], range_id=r["id"], node_id=three)
+            retry(make_leader)
             filler = os.path.join(data, "filler")
             with open(filler, "wb", buffering=0) as f:
                 try:
@@ -407,16 +407,16 @@ def test_full_disk_is_reported_to_other_nodes(w):
                 except OSError:
                     pass
             # the log has a spare segment: only writes beyond it fail
-            c = again(lambda: n.client(1), within=RECOVERY_TIMEOUT)
+            c = retry(lambda: n.client(1), within=RECOVERY_TIMEOUT)
             t = topic("full")
             # with a persistent session, publishes reach every log
-            keeps = again(lambda: n.client(1, "keeps-full", clean=False), within=RECOVERY_TIMEOUT)
-            again(lambda: expect(keeps.subscribe((t, 1)) == [1]))
+            persistent = retry(lambda: n.client(1, "keeps-full", clean=False), within=RECOVERY_TIMEOUT)
+            retry(lambda: expect(persistent.subscribe((t, 1)) == [1]))
 
-            def told():
-                again(lambda: acked(c, t, "x" * 60000), within=RECOVERY_TIMEOUT)
+            def is_reported():
+                retry(lambda: publish_acked(c, t, "x" * 60000), within=RECOVERY_TIMEOUT)
                 return members_of(n, 1)[0][three]["storageFailed"]
-            n.until("n1 knows that the disk is full", 60, told)
+            n.until("n1 knows that the disk is full", 60, is_reported)
             n.until("n3 is not ready", 10, lambda: readiness(n, 3)[0] == 503)
             assert "the disk is full" in readiness(n, 3)[1], readiness(n, 3)
             status = subprocess.run([os.path.join(os.path.dirname(w.args.broker), "bilrostctl"), "-H",
@@ -445,16 +445,16 @@ def test_two_nodes_without_a_link_serve_their_clients(w):
             return [i for i in (1, 2, 3) if "apart:" in readiness(n, i)[1]]
         n.until("they notice", 20, lambda: without_link() == [1, 2])
         _, three = members_of(n, 3)
-        n.until("n3 leads all ranges", 20, lambda: {r.get("leader") for r in asked(n, 3, "/store/ranges")} == {three})
+        n.until("n3 leads all ranges", 20, lambda: {r.get("leader") for r in node_json(n, 3, "/store/ranges")} == {three})
         t = topic("apart")
-        s = again(lambda: n.client(1, "far", clean=False, p=[(0x11, 600)]), within=RECOVERY_TIMEOUT)
-        p = again(lambda: n.client(2), within=RECOVERY_TIMEOUT)
+        s = retry(lambda: n.client(1, "far", clean=False, p=[(0x11, 600)]), within=RECOVERY_TIMEOUT)
+        p = retry(lambda: n.client(2), within=RECOVERY_TIMEOUT)
 
         def subscribe():
             assert s.subscribe((t, 1)) == [1]
-        again(subscribe)
+        retry(subscribe)
         for k in range(20):
-            again(lambda: acked(p, t, "during %d" % k), within=RECOVERY_TIMEOUT)
+            retry(lambda: publish_acked(p, t, "during %d" % k), within=RECOVERY_TIMEOUT)
             assert s.message() == (t, "during %d" % k)
         n.until("all know the leaders", 10, lambda: "no leader" not in "".join(readiness(n, i)[1] for i in (1, 2, 3)))
         n.run("join", "1", "2")

@@ -4,26 +4,26 @@ import os
 import shutil
 import time
 
-from api_cases import ADMIN, ask, cluster_with_api, members_full, same, view
-from cluster_cases import again
-from status_cases import shows
+from api_cases import ADMIN, api_get, api_request, assert_equal, assert_voter_count, cluster_with_api
+from cluster_cases import retry
+from status_cases import wait_for_status
 
 MINUTE = 60
 
 
 def voters(port):
     """The live voters of all ranges, which must be three each."""
-    found = view(port, "/store/ranges")
+    found = api_get(port, "/store/ranges")
     assert found and all(r["liveVoters"] == r["voterCount"] == 3 and not r["clusterConfig"]["nextVoters"] for r in found), found
     return {v for r in found for v in r["clusterConfig"]["voters"]}
 
 
-def replaced(port, uuid):
+def assert_replaced(port, uuid):
     assert uuid not in voters(port)
 
 
 def member(port, uuid):
-    return next(m for m in view(port, "/cluster")["nodes"] if m["id"] == uuid)
+    return next(m for m in api_get(port, "/cluster")["nodes"] if m["id"] == uuid)
 
 
 def state(port, uuid):
@@ -33,57 +33,57 @@ def state(port, uuid):
 def test_forgotten_node_is_replaced_within_a_minute(w):
     """Whether it was stopped or killed: after "forget", no node waits for its return."""
     nodes, ports = cluster_with_api(w, 5)
-    again(lambda: voters(ports[0]), within=90)
-    ids = [view(p, "/cluster")["local"] for p in ports]
+    retry(lambda: voters(ports[0]), within=90)
+    ids = [api_get(p, "/cluster")["local"] for p in ports]
     gone = []
     for want in ("left", "dead"):
-        i = max(map(ids.index, again(lambda: voters(ports[0]))))
+        i = max(map(ids.index, retry(lambda: voters(ports[0]))))
         end = nodes[i].terminate if want == "left" else nodes[i].kill
         gone.append(i)
-        assert ask(ports[0], "DELETE", "/cluster", token=ADMIN, node_id=ids[i])[0] == 409
+        assert api_request(ports[0], "DELETE", "/cluster", token=ADMIN, node_id=ids[i])[0] == 409
         end()
-        again(lambda: same(state(ports[0], ids[i]), want), within=90)
+        retry(lambda: assert_equal(state(ports[0], ids[i]), want), within=90)
         begun = time.monotonic()
-        assert ask(ports[0], "DELETE", "/cluster", token=ADMIN, node_id=ids[i]) == (200, "OK")
-        again(lambda: replaced(ports[0], ids[i]), within=MINUTE)
+        assert api_request(ports[0], "DELETE", "/cluster", token=ADMIN, node_id=ids[i]) == (200, "OK")
+        retry(lambda: assert_replaced(ports[0], ids[i]), within=MINUTE)
         w.note("%s: replaced after %.1f s" % (want, time.monotonic() - begun))
-        again(lambda: same(member(ports[1], ids[i]).get("removed"), True))
+        retry(lambda: assert_equal(member(ports[1], ids[i]).get("removed"), True))
     # if it returns nevertheless, it is an ordinary member
     nodes[gone[0]].start()
-    again(lambda: same(state(ports[0], ids[gone[0]]), "alive"), within=90)
-    again(lambda: same(member(ports[0], ids[gone[0]]).get("removed"), None))
+    retry(lambda: assert_equal(state(ports[0], ids[gone[0]]), "alive"), within=90)
+    retry(lambda: assert_equal(member(ports[0], ids[gone[0]]).get("removed"), None))
 
 
 def test_status_reports_a_stopped_node(w):
     nodes, ports = cluster_with_api(w, 3)
-    again(lambda: members_full(ports[0], 3), within=60)
+    retry(lambda: assert_voter_count(ports[0], 3), within=60)
     assert nodes[2].terminate() == 0
-    shows(w, nodes[0], r"warning: node .* was stopped [0-9]+ s ago\n    -> wait if it restarts; else start it", code=0)
+    wait_for_status(w, nodes[0], r"warning: node .* was stopped [0-9]+ s ago\n    -> wait if it restarts; else start it", code=0)
     nodes[2].start()
-    shows(w, nodes[0], "^no alarms$", code=0)
+    wait_for_status(w, nodes[0], "^no alarms$", code=0)
 
 
 def test_isolated_node_reports_itself_as_isolated(w):
     """It cannot know whether the others are dead, so it must not suggest removing them."""
     nodes, ports = cluster_with_api(w, 3)
-    again(lambda: members_full(ports[0], 3), within=60)
+    retry(lambda: assert_voter_count(ports[0], 3), within=60)
     for n in nodes[1:]:
         n.kill()
-    out = shows(w, nodes[0], "critical: this node is isolated: it reaches 0 of 2 other nodes\n    -> check the network of this host", code=1)
+    out = wait_for_status(w, nodes[0], "critical: this node is isolated: it reaches 0 of 2 other nodes\n    -> check the network of this host", code=1)
     assert "forget" not in out and "recover" not in out and "is dead" not in out, out
 
 
 def test_status_reports_a_different_env_on_both_sides(w):
     nodes, ports = cluster_with_api(w, 3)
-    again(lambda: members_full(ports[0], 3), within=60)
+    retry(lambda: assert_voter_count(ports[0], 3), within=60)
     assert nodes[2].terminate() == 0
-    env = view(ports[0], "/cluster")["env"]
+    env = api_get(ports[0], "/cluster")["env"]
     shutil.rmtree(os.path.join(nodes[2].dir, "data"))  # with data of a cluster, it does not start with another name
     nodes[2].edit('"%s"' % env, '"other"')
     nodes[2].start()
-    shows(w, nodes[2], 'critical: node .* is not ready: not joined: .* rejected this node: its clusterConfig.env is "%s", here it is "other"'
-          % env, code=1)
-    shows(w, nodes[0], r"warning: a node was rejected: 127.0.0.1:[0-9]+ belongs to another cluster \(clusterConfig.env differs\)")
+    wait_for_status(w, nodes[2], 'critical: node .* is not ready: not joined: .* rejected this node: its clusterConfig.env is "%s", here it is "other"'
+                    % env, code=1)
+    wait_for_status(w, nodes[0], r"warning: a node was rejected: 127.0.0.1:[0-9]+ belongs to another cluster \(clusterConfig.env differs\)")
 
 
 def test_status_reports_unreachable_seeds(w):
@@ -91,4 +91,4 @@ def test_status_reports_unreachable_seeds(w):
     for n in nodes:
         n.kill()
     nodes[1].start()
-    shows(w, nodes[1], r"critical: node .* is not ready: not joined: .*127.0.0.1:[0-9]+ Connection refused", code=1)
+    wait_for_status(w, nodes[1], r"critical: node .* is not ready: not joined: .*127.0.0.1:[0-9]+ Connection refused", code=1)

@@ -8,10 +8,11 @@ import subprocess
 import threading
 import time
 
-from api_cases import OPERATE, READ, all_ready, ask, cluster_with_api, log_of, members_full, node, same, view, with_api
+from api_cases import (OPERATE, READ, api_get, api_request, assert_all_ready, assert_equal, assert_voter_count,
+                       cluster_with_api, log_of, node, with_api)
 from auth_cases import password_node
-from cluster_cases import again
-from ctl_cases import ctl, done, tool
+from cluster_cases import retry
+from ctl_cases import checked_output, ctl, ctl_path
 from mqtt import CONNACK, Client
 from overload_cases import metrics_node
 from ports import free_port
@@ -19,14 +20,14 @@ from ports import free_port
 ESCAPE = "\x1b[2Jnote user=root\u009b1m\u202e"
 
 
-def line(n, event, client):
+def last_event_line(n, event, client):
     """The last log line of this event that names this client."""
     found = []
 
     def look():
         found[:] = [x for x in log_of(n).split("\n") if " %s: " % event in x and "client_id=" + client in x]
         assert found, "no %s names %s" % (event, client)
-    again(look)
+    retry(look)
     return found[-1]
 
 
@@ -38,24 +39,24 @@ def test_log_lines_name_the_client(w):
     c.connect("refused", user="mallory", password="x", ok=False)
     assert c.expect(CONNACK).reason == 0x86
     assert re.search(r" tenant=default client_id=refused user=mallory address=127\.0\.0\.1:\d+$",
-                     line(n, "UNAUTHENTICATED_CLIENT", "refused"))
+                     last_event_line(n, "UNAUTHENTICATED_CLIENT", "refused"))
     c = Client(n.port, 4)
     c.connect("dreamer", will=("other/will", "x"), ok=False, **alice)
     assert c.expect(CONNACK).reason == 5
-    assert " user=alice address=127.0.0.1:" in line(n, "PUB_ACTION_DISALLOW", "dreamer")
-    assert line(n, "PUB_ACTION_DISALLOW", "dreamer").endswith(" topic=other/will")
+    assert " user=alice address=127.0.0.1:" in last_event_line(n, "PUB_ACTION_DISALLOW", "dreamer")
+    assert last_event_line(n, "PUB_ACTION_DISALLOW", "dreamer").endswith(" topic=other/will")
     c = Client(n.port, 5)
     c.connect("reader", **alice)
     assert c.publish("b/c", "x", 1) == 0x87 and c.subscribe(("b/#", 1)) == [0x87]
     for event, topic in (("PUB_ACTION_DISALLOW", "b/c"), ("SUB_ACTION_DISALLOW", "b/#")):
-        assert re.search(r" user=alice address=127\.0\.0\.1:\d+ topic=%s$" % topic, line(n, event, "reader"))
+        assert re.search(r" user=alice address=127\.0\.0\.1:\d+ topic=%s$" % topic, last_event_line(n, event, "reader"))
     c.drop()
-    assert " user=alice address=127.0.0.1:" in line(n, "BY_CLIENT", "reader")
+    assert " user=alice address=127.0.0.1:" in last_event_line(n, "BY_CLIENT", "reader")
     c = Client(n.port, 5)
     c.connect("odd", **alice)
     c.publish("a/+", "x", 0)
     c.closed()
-    assert line(n, "INVALID_TOPIC", "odd").endswith(" topic=a/+")
+    assert last_event_line(n, "INVALID_TOPIC", "odd").endswith(" topic=a/+")
 
 
 def test_log_lines_of_stores_name_client_and_topic(w):
@@ -66,18 +67,18 @@ def test_log_lines_of_stores_name_client_and_topic(w):
     c.connect("full", clean=False, p=[(0x11, 60)], **alice)
     assert c.subscribe(("a/+", 1)) == [1] and c.subscribe(("a/b/#", 1)) == [0x97]
     assert re.search(r" client_id=full user=alice address=127\.0\.0\.1:\d+ topic=a/b/#$",
-                     line(n, "OUT_OF_TENANT_RESOURCE", "full"))
+                     last_event_line(n, "OUT_OF_TENANT_RESOURCE", "full"))
     c.disconnect(wait=True)
     c = Client(n.port, 5)
     c.connect("writer", **alice)
     c.publish("a/1", "x", 1)
     c.publish("a/2", "x", 1)
-    assert line(n, "OVERFLOWED", "full").endswith(" tenant=default client_id=full user=alice topic=a/2")
+    assert last_event_line(n, "OVERFLOWED", "full").endswith(" tenant=default client_id=full user=alice topic=a/2")
     c = Client(n.port, 5)
     c.connect("gone", will=("a/will", "x"), **alice)
     c.drop()
     assert re.search(r" tenant=default client_id=gone user=alice address=127\.0\.0\.1:\d+ topic=a/will$",
-                     line(n, "WILL_DISTED", "gone"))
+                     last_event_line(n, "WILL_DISTED", "gone"))
 
 
 def test_client_text_is_escaped_in_the_log(w):
@@ -86,12 +87,12 @@ def test_client_text_is_escaped_in_the_log(w):
     c = Client(n.port, 5)
     c.connect("tricky " + ESCAPE, user="a\nb", password="x", ok=False)
     c.closed()
-    said = line(n, "UNAUTHENTICATED_CLIENT", '"tricky')
-    assert r'client_id="tricky \x1b[2Jnote user=root\xc2\x9b1m\xe2\x80\xae" user=a\nb' in said.replace(r"\x0a", r"\n"), said
+    output = last_event_line(n, "UNAUTHENTICATED_CLIENT", '"tricky')
+    assert r'client_id="tricky \x1b[2Jnote user=root\xc2\x9b1m\xe2\x80\xae" user=a\nb' in output.replace(r"\x0a", r"\n"), output
 
 
-def explained(port, client, on, **more):
-    return view(port, "/explain", tenant_id="default", client_id=client, topic=on, **more)
+def explain(port, client, on, **more):
+    return api_get(port, "/explain", tenant_id="default", client_id=client, topic=on, **more)
 
 
 def test_explain_shows_why_a_message_is_delivered_or_not(w):
@@ -104,8 +105,8 @@ def test_explain_shows_why_a_message_is_delivered_or_not(w):
         ports.append(with_api(n))
     ports = []
     nodes = w.cluster(3, prepare=prepare)
-    again(lambda: all_ready(ports))
-    again(lambda: [members_full(p, 3) for p in ports])
+    retry(lambda: assert_all_ready(ports))
+    retry(lambda: [assert_voter_count(p, 3) for p in ports])
     here = Client(nodes[0].port, 5)
     here.connect("here")
     here.subscribe(("a/+", 1), ("#", 0), ("own", 4))
@@ -113,42 +114,42 @@ def test_explain_shows_why_a_message_is_delivered_or_not(w):
     away.connect("away", clean=False, p=[(0x11, 600)])
     away.subscribe(("a/b", 1), ("$share/g/shared", 1))
     away.disconnect()
-    again(lambda: same(explained(ports[2], "away", "a/b")["online"], False))
+    retry(lambda: assert_equal(explain(ports[2], "away", "a/b")["online"], False))
     pub = Client(nodes[2].port, 5)
     pub.connect("pub")
     for port in ports:
-        got = explained(port, "here", "a/b")
+        got = explain(port, "here", "a/b")
         assert (got["reaches"], got["online"], got["mayRead"]) == ("now", True, True), got
         assert sorted(s["topicFilter"] for s in got["subscriptions"]) == ["#", "a/+"], got
-        assert explained(port, "here", "secret/x")["why"] == "the access rules do not let the client read this topic"
-        assert explained(port, "here", "$SYS/x")["why"] == "none of its 3 subscriptions matches the topic"
-        got = explained(port, "nobody", "a/b")
+        assert explain(port, "here", "secret/x")["why"] == "the access rules do not let the client read this topic"
+        assert explain(port, "here", "$SYS/x")["why"] == "none of its 3 subscriptions matches the topic"
+        got = explain(port, "nobody", "a/b")
         assert (got["reaches"], got["why"]) == ("no", "the client is not connected and has no stored session"), got
-        assert explained(port, "away", "shared")["reaches"] == "maybe"
-        again(lambda p=port: same(explained(p, "away", "shared")["subscriptions"][0].get("members"), 1))
+        assert explain(port, "away", "shared")["reaches"] == "maybe"
+        retry(lambda p=port: assert_equal(explain(p, "away", "shared")["subscriptions"][0].get("members"), 1))
     here.unsubscribe("#")
-    assert "No Local" in explained(ports[1], "here", "own", publisher="here")["why"]
-    assert explained(ports[1], "here", "own", publisher="pub")["reaches"] == "now"
+    assert "No Local" in explain(ports[1], "here", "own", publisher="here")["why"]
+    assert explain(ports[1], "here", "own", publisher="pub")["reaches"] == "now"
     for i in range(4):
         assert pub.publish("a/b", str(i), 1) in (0, 0x97)
-        got = explained(ports[i % 3], "away", "a/b")
+        got = explain(ports[i % 3], "away", "a/b")
         assert got["reaches"] == ("later" if i < 2 else "no"), (i, got)
         queue = got["queue"]
         assert (queue["messages"], queue["limit"], queue["store"]) == (min(i + 1, 3), 3, "inbox.store"), queue
         assert 0 <= time.time() - queue["oldestAt"] / 1000 < 120 and len(queue["range"]["replicas"]) == 3, queue
         assert queue["range"]["leader"] in queue["range"]["replicas"]
     assert "is full" in got["why"], got
-    assert ask(ports[0], "GET", "/explain", READ, tenant_id="default", client_id="x", topic="a/#") == (400, "UNACCEPTED_TOPIC")
-    said = done(ctl(w, nodes[2], "explain", "away", "a/b"))
-    assert said.startswith("no: the queue of its session is full") and "queue: 3 messages of at most 3" in said, said
-    assert " of inbox.store, led by " in said, said
+    assert api_request(ports[0], "GET", "/explain", READ, tenant_id="default", client_id="x", topic="a/#") == (400, "UNACCEPTED_TOPIC")
+    output = checked_output(ctl(w, nodes[2], "explain", "away", "a/b"))
+    assert output.startswith("no: the queue of its session is full") and "queue: 3 messages of at most 3" in output, output
+    assert " of inbox.store, led by " in output, output
 
 
 class Trace:
     """bilrostctl trace, and the lines that it has printed."""
 
     def __init__(self, w, n, *what):
-        self.p = subprocess.Popen([tool(w), "-H", "unix:" + os.path.join(n.dir, "api.sock"), "--json", "trace", *what],
+        self.p = subprocess.Popen([ctl_path(w), "-H", "unix:" + os.path.join(n.dir, "api.sock"), "--json", "trace", *what],
                                   stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
         w.tools.append(self.p)
         self.lines, self.thread = [], threading.Thread(target=self.read, daemon=True)
@@ -163,7 +164,7 @@ class Trace:
         """Waits for a line with these fields."""
         def look():
             assert any(all(x.get(k) == v for k, v in want.items()) for x in self.lines), (want, self.lines[-5:])
-        again(look)
+        retry(look)
 
     def end(self):
         self.p.terminate()
@@ -173,18 +174,18 @@ class Trace:
 
 def publish_until_traced(clients, trace, **want):
     """Publishes until all nodes trace and the output shows it."""
-    def once():
+    def attempt():
         for c in clients:
             c.publish("stir/x", "x", 1)
         assert any(all(x.get(k) == v for k, v in want.items()) for x in trace.lines), trace.lines[-5:]
-    again(once)
+    retry(attempt)
 
 
 def test_trace_covers_the_cluster_during_a_node_failure(w):
     """Packets and decisions of clients on any node, shown on any node. The trace continues without the killed node."""
     nodes, ports = cluster_with_api(w, 3)
-    again(lambda: [members_full(p, 3) for p in ports])
-    ids = [view(p, "/cluster")["local"] for p in ports]
+    retry(lambda: [assert_voter_count(p, 3) for p in ports])
+    ids = [api_get(p, "/cluster")["local"] for p in ports]
     clients = []
     for i, n in enumerate(nodes):
         clients.append(Client(n.port, 5))
@@ -227,9 +228,9 @@ def test_trace_ends_on_timeout_or_disconnect(w):
     c = Client(n.port, 5)
     c.connect("c")
     assert ctl(w, n, "trace", "client", "c", "--for", "2h")[0] == 64
-    assert ask(port, "GET", "/trace", READ, tenant_id="default") \
+    assert api_request(port, "GET", "/trace", READ, tenant_id="default") \
         == (400, "one of client_id, topic_filter and address must be set")
-    assert ask(port, "GET", "/trace", READ, tenant_id="default", address="nowhere")[0] == 400
+    assert api_request(port, "GET", "/trace", READ, tenant_id="default", address="nowhere")[0] == 400
     timed = Trace(w, n, "client", "c", "--for", "5s")
     publish_until_traced([c], timed, packet="PUBLISH", clientId="c")
     for _ in range(12):  # more than the number of concurrent traces
@@ -251,7 +252,7 @@ def test_trace_ends_on_timeout_or_disconnect(w):
 
 def test_top_ranks_clients_of_all_nodes(w):
     nodes, ports = cluster_with_api(w, 3)
-    again(lambda: [members_full(p, 3) for p in ports])
+    retry(lambda: [assert_voter_count(p, 3) for p in ports])
     slow = Client(nodes[2].port, 5)  # one message at a time, without acknowledgement
     slow.connect("slow", p=[(0x21, 1)])
     slow.acks = False
@@ -270,7 +271,7 @@ def test_top_ranks_clients_of_all_nodes(w):
                 c.publish("plant/hall/%d" % k, "x", 0)
             c.publish("office/x", "x", 1)
         clients[0].publish("plant/hall/slow", "x", 1)
-        got = view(ports[1], "/top", limit=3)
+        got = api_get(ports[1], "/top", limit=3)
         assert [c["clientId"] for c in got["clients"]] == ["busy0", "busy1", "busy2"], got
         assert [t["topicFilter"] for t in got["topics"]] == ["plant/hall/#", "office/x"], got
         assert len(got["nodes"]) == 3 and all(n["publishedPerSecond"] > 0 for n in got["nodes"]), got
@@ -278,21 +279,21 @@ def test_top_ranks_clients_of_all_nodes(w):
         assert {s["clientId"] for s in got["slowest"]} == {"slow", "late"}, got
         assert all(s["queued"] > 2 and s["ageSeconds"] > 0 for s in got["slowest"]), got
         return got
-    got = again(busy)
+    got = retry(busy)
     assert "incomplete" not in got
     total = sum(n["publishedPerSecond"] for n in got["nodes"])
     assert abs(sum(c["perSecond"] for c in got["clients"]) - total) < 0.1 * total + 1, got
-    said = done(ctl(w, nodes[0], "top"))
-    assert "PUBLISHED/S" in said and "plant/hall/#" in said and "SLOWEST SUBSCRIBER" in said, said
+    output = checked_output(ctl(w, nodes[0], "top"))
+    assert "PUBLISHED/S" in output and "plant/hall/#" in output and "SLOWEST SUBSCRIBER" in output, output
     nodes[1].kill()
-    again(lambda: same(len(view(ports[0], "/top")["nodes"]), 2))
+    retry(lambda: assert_equal(len(api_get(ports[0], "/top")["nodes"]), 2))
 
 
 def test_metrics_show_the_condition_of_a_node(w):
     """Disk, certificates, refused logins and queued messages."""
     def prepare(n):
         crt, key = n.certificate()
-        n.listen_also("tls", 'certFile = "%s"; keyFile = "%s";' % (crt, key))
+        n.add_listener("tls", 'certFile = "%s"; keyFile = "%s";' % (crt, key))
         n.file("passwords", "")
         n.locked = free_port()
         n.edit("listeners = ( ", 'listeners = ( { kind = "tcp"; address = "127.0.0.1:%d"; auth = "password"; }, ' % n.locked)
@@ -305,7 +306,7 @@ def test_metrics_show_the_condition_of_a_node(w):
     c = Client(n.locked, 5)
     c.connect("x", user="u", password="p", ok=False)
     assert c.expect(CONNACK).reason == 0x86
-    text = ask(n.api, "GET", "/metrics", READ)[1]
+    text = api_request(n.api, "GET", "/metrics", READ)[1]
     assert 'bilrost_logins_refused_total{reason="credentials"} 1\n' in text, text
     slow, pub = Client(n.port, 5), Client(n.port, 5)
     slow.connect("slow", p=[(0x21, 1)])
@@ -314,9 +315,9 @@ def test_metrics_show_the_condition_of_a_node(w):
     pub.connect("pub")
     for i in range(3):
         pub.publish("t", "x", 1)
-    again(lambda: same(metric("bilrost_queue_age_seconds") > 0, True))
+    retry(lambda: assert_equal(metric("bilrost_queue_age_seconds") > 0, True))
     slow.drop()
-    again(lambda: same(metric("bilrost_queue_age_seconds"), 0))
+    retry(lambda: assert_equal(metric("bilrost_queue_age_seconds"), 0))
 
 
 def test_api_respects_tenant_limits(w):
@@ -325,13 +326,13 @@ def test_api_respects_tenant_limits(w):
     head = dict(tenant_id="default", qos=0, client_type="t")
 
     def put(on):
-        return again(lambda: other(ask(port, "POST", "/retain", OPERATE, b"x", topic=on, **head), (429, "BACK_PRESSURE_REJECTED")))
+        return retry(lambda: other(api_request(port, "POST", "/retain", OPERATE, b"x", topic=on, **head), (429, "BACK_PRESSURE_REJECTED")))
     assert [put(t) for t in ("$SYS/kept", "a", "b")] == [(200, "RETAINED"), (200, "RETAINED"), (400, "EXCEED_LIMIT")]
-    assert ask(port, "DELETE", "/retain", OPERATE, tenant_id="default", expiry_seconds=3600) == (200, '{"removed":0}')
-    assert ask(port, "DELETE", "/retain", OPERATE, tenant_id="default", expiry_seconds=0) == (200, '{"removed":1}')
-    assert view(port, "/retain", tenant_id="default", topic_filter="$SYS/kept")["messages"], "it is deleted"
-    assert view(port, "/retain", tenant_id="default") == {"messages": []}
-    answers = {ask(port, "POST", "/pub", OPERATE, b"x", topic="t", **head) for _ in range(50)}
+    assert api_request(port, "DELETE", "/retain", OPERATE, tenant_id="default", expiry_seconds=3600) == (200, '{"removed":0}')
+    assert api_request(port, "DELETE", "/retain", OPERATE, tenant_id="default", expiry_seconds=0) == (200, '{"removed":1}')
+    assert api_get(port, "/retain", tenant_id="default", topic_filter="$SYS/kept")["messages"], "it is deleted"
+    assert api_get(port, "/retain", tenant_id="default") == {"messages": []}
+    answers = {api_request(port, "POST", "/pub", OPERATE, b"x", topic="t", **head) for _ in range(50)}
     assert (429, "BACK_PRESSURE_REJECTED") in answers, answers
 
 

@@ -8,17 +8,17 @@ import struct
 import threading
 
 from basic_cases import topic
-from cluster_cases import RECOVERY_TIMEOUT, again, connected, subscribed, three_voters
+from cluster_cases import RECOVERY_TIMEOUT, connected, retry, subscribed, wait_three_voters
 from mqtt import DISCONNECT, PINGREQ, PUBLISH, SUBACK, SUBSCRIBE, UNSUBSCRIBE, Client, props, text, varint
 
-KEPT = dict(clean=False, p=[(0x11, 600)])
+PERSISTENT = dict(clean=False, p=[(0x11, 600)])
 
 
-def name(what):
+def unique_name(what):
     return "%s-%d" % (what, random.getrandbits(30))
 
 
-def filters(c, kind, *wanted):
+def send_filters(c, kind, *wanted):
     """Sends SUBSCRIBE or UNSUBSCRIBE without waiting for the answer."""
     body = struct.pack(">H", c.next_pid()) + (props(()) if c.version == 5 else b"")
     c.send(kind, 2, body + b"".join(text(f) + (b"\1" if kind == SUBSCRIBE else b"") for f in wanted))
@@ -26,11 +26,11 @@ def filters(c, kind, *wanted):
 
 def each_kind_of_session(w):
     nodes = w.cluster(3)
-    three_voters(nodes)
+    wait_three_voters(nodes)
     for i in range(24):
         c = Client(nodes[i % 3].port, 4 + i % 2)
         c.acks = True
-        c.connect(name("order"), **(dict(clean=False) if i % 4 > 1 and i % 2 == 0 else KEPT if i % 4 > 1 else {}))
+        c.connect(unique_name("order"), **(dict(clean=False) if i % 4 > 1 and i % 2 == 0 else PERSISTENT if i % 4 > 1 else {}))
         yield nodes, c
 
 
@@ -57,7 +57,7 @@ def test_publish_sent_right_after_subscribe_is_delivered(w):
     for _, c in each_kind_of_session(w):
         topics = [topic("own") for _ in range(3)]
         for t in topics:
-            filters(c, SUBSCRIBE, t)
+            send_filters(c, SUBSCRIBE, t)
         for t in topics:
             c.publish(t, t, 1, wait=False)
         got = set()
@@ -74,9 +74,9 @@ def test_publish_sent_right_after_unsubscribe_is_not_delivered(w):
     """SUBSCRIBE, PUBLISH, UNSUBSCRIBE and PUBLISH sent together: the first message arrives, the second does not."""
     for _, c in each_kind_of_session(w):
         t = topic("off")
-        filters(c, SUBSCRIBE, t)
+        send_filters(c, SUBSCRIBE, t)
         c.publish(t, "wanted", 1, wait=False)
-        filters(c, UNSUBSCRIBE, t)
+        send_filters(c, UNSUBSCRIBE, t)
         c.publish(t, "unwanted", 1, wait=False)
         c.publish(t, "unwanted", 0)
         got, kinds = [], []
@@ -94,18 +94,18 @@ def test_publish_sent_right_after_unsubscribe_is_not_delivered(w):
 def test_publish_before_an_immediate_disconnect_is_stored(w):
     """PUBLISH and DISCONNECT, or a closed socket, sent together: clean, connected and disconnected subscribers get it."""
     nodes = w.cluster(3)
-    three_voters(nodes)
-    t, away = topic("leave"), name("away")
-    clean, kept = subscribed(nodes[1], t, 1, name("clean")), subscribed(nodes[2], t, 1, name("kept"), **KEPT)
-    subscribed(nodes[0], t, 1, away, **KEPT).disconnect()
+    wait_three_voters(nodes)
+    t, away = topic("leave"), unique_name("away")
+    clean, persistent = subscribed(nodes[1], t, 1, unique_name("clean")), subscribed(nodes[2], t, 1, unique_name("kept"), **PERSISTENT)
+    subscribed(nodes[0], t, 1, away, **PERSISTENT).disconnect()
     want = []
     for i in range(24):
-        p = connected(nodes[i % 3], name("leaves"))
+        p = connected(nodes[i % 3], unique_name("leaves"))
         p.publish(t, str(i), 1 + i // 3 % 2, wait=False)
         want.append(str(i))
         p.disconnect() if i % 2 else p.drop()
-    back = connected(nodes[1], away, **KEPT)
-    for c in (clean, kept, back):
+    back = connected(nodes[1], away, **PERSISTENT)
+    for c in (clean, persistent, back):
         got = [c.message()[1] for _ in want]
         assert sorted(got) == sorted(want), got
 
@@ -113,14 +113,14 @@ def test_publish_before_an_immediate_disconnect_is_stored(w):
 def test_subscribe_during_a_retained_update_gets_the_new_value(w):
     """As the retained message or as a live one after it, never the old value alone."""
     nodes = w.cluster(3)
-    three_voters(nodes)
-    p = connected(nodes[0], name("device"))
+    wait_three_voters(nodes)
+    p = connected(nodes[0], unique_name("device"))
     for i in range(100):
         t = topic("state")
         p.publish(t, "old", 1, True)
-        s = connected(nodes[1 + i % 2], name("watch"))
+        s = connected(nodes[1 + i % 2], unique_name("watch"))
         p.publish(t, "new", 1, True, wait=False)
-        filters(s, SUBSCRIBE, t)
+        send_filters(s, SUBSCRIBE, t)
         seen = []
         while "new" not in seen:
             m = s.recv()
@@ -134,29 +134,29 @@ def test_subscribe_during_a_retained_update_gets_the_new_value(w):
 def test_publish_on_any_node_after_suback_is_delivered(w):
     """Clean and persistent sessions, QoS 0 and 1, also while a node is paused for a second now and then."""
     nodes = w.cluster(3)
-    three_voters(nodes)
-    publishers = [connected(n, name("p")) for n in nodes]
+    wait_three_voters(nodes)
+    publishers = [connected(n, unique_name("p")) for n in nodes]
     for i in range(300):
         paused = nodes[i // 60 % 3] if i % 60 == 30 else None
         if paused:
             paused.process.send_signal(signal.SIGSTOP)
             threading.Timer(1, paused.process.send_signal, (signal.SIGCONT,)).start()
         at = [n for n in nodes if n is not paused]
-        t, qos, kept = topic("now"), i % 2, i % 4 > 1
-        s = again(lambda: connected(at[i % len(at)], name("s"), **(KEPT if kept else {})), within=RECOVERY_TIMEOUT)
+        t, qos, persistent = topic("now"), i % 2, i % 4 > 1
+        s = retry(lambda: connected(at[i % len(at)], unique_name("s"), **(PERSISTENT if persistent else {})), within=RECOVERY_TIMEOUT)
         assert s.subscribe((t, qos)) == [qos]
         publishers[nodes.index(paused or at[(i + 1 + i % 2) % len(at)])].publish(t, "x", qos, wait=False)
-        assert s.message() == (t, "x"), (i, qos, kept)
+        assert s.message() == (t, "x"), (i, qos, persistent)
         s.drop()
 
 
 def test_publish_is_acknowledged_when_the_subscriber_node_failed(w):
     """A clean session whose node has failed gets no message. The publisher waits for a moment and is not refused."""
     nodes = w.cluster(3)
-    three_voters(nodes)
+    wait_three_voters(nodes)
     t = topic("dead")
-    listener = subscribed(nodes[0], t, 1, name("listener"))
-    publishers = [connected(n, name("p")) for n in nodes[1:]]
+    listener = subscribed(nodes[0], t, 1, unique_name("listener"))
+    publishers = [connected(n, unique_name("p")) for n in nodes[1:]]
     nodes[0].kill()
     for i in range(40):
         assert publishers[i % 2].publish(t, str(i), 1 + i // 2 % 2) in (0, 0x10), i
@@ -166,12 +166,12 @@ def test_publish_is_acknowledged_when_the_subscriber_node_failed(w):
 def test_subscription_applies_to_later_publishes_of_other_connections(w):
     """SUBSCRIBE on one connection and PUBLISH on another immediately after it, without waiting for SUBACK."""
     nodes = w.cluster(3)
-    three_voters(nodes)
-    p = connected(nodes[0], name("p"))
+    wait_three_voters(nodes)
+    p = connected(nodes[0], unique_name("p"))
     for i in range(200):
         t = topic("later")
-        s = connected(nodes[0], name("s"), **(KEPT if i % 2 else {}))
-        filters(s, SUBSCRIBE, t)
+        s = connected(nodes[0], unique_name("s"), **(PERSISTENT if i % 2 else {}))
+        send_filters(s, SUBSCRIBE, t)
         s.send(PINGREQ, 0, b"")
         kinds = [s.recv().kind]  # usually PINGRESP: the node has read the SUBSCRIBE
         p.publish(t, "x", i // 2 % 2, wait=False)
@@ -186,15 +186,15 @@ def test_stored_session_keeps_retained_messages_after_an_immediate_disconnect(w)
     """SUBSCRIBE and DISCONNECT sent together: the messages wait in the session. A SUBSCRIBE after a PUBLISH does not
     apply to it."""
     nodes = w.cluster(3)
-    three_voters(nodes)
+    wait_three_voters(nodes)
     for i in range(12):
-        t, cid = topic("kept"), name("leaves")
-        connected(nodes[0], name("p")).publish(t, "retained", 1, True)
-        c = connected(nodes[i % 3], cid, **KEPT)
-        filters(c, SUBSCRIBE, t)
+        t, cid = topic("kept"), unique_name("leaves")
+        connected(nodes[0], unique_name("p")).publish(t, "retained", 1, True)
+        c = connected(nodes[i % 3], cid, **PERSISTENT)
+        send_filters(c, SUBSCRIBE, t)
         c.send(DISCONNECT, 0, b"") if i % 2 else c.s.shutdown(socket.SHUT_WR)
         c.closed()  # otherwise the next connection could take over before the node has read the SUBSCRIBE
-        back = connected(nodes[(i + 1) % 3], cid, **KEPT)
+        back = connected(nodes[(i + 1) % 3], cid, **PERSISTENT)
         assert back.message() == (t, "retained"), i
         back.disconnect()
 
@@ -202,10 +202,10 @@ def test_stored_session_keeps_retained_messages_after_an_immediate_disconnect(w)
 def test_last_subscription_to_a_filter_sets_its_options(w):
     """Subscriptions that are sent together, in several packets or in one, are committed together."""
     nodes = w.cluster(3)
-    three_voters(nodes)
-    p = connected(nodes[1], name("p"))
-    for session, share, levels, is_one_packet in itertools.product(({}, KEPT), ("", "$share/g/"), ((0, 1), (1, 0), (1, 0, 1, 2)), (False, True)):
-        t, s = topic("options"), connected(nodes[0], name("s"), **session)
+    wait_three_voters(nodes)
+    p = connected(nodes[1], unique_name("p"))
+    for session, share, levels, is_one_packet in itertools.product(({}, PERSISTENT), ("", "$share/g/"), ((0, 1), (1, 0), (1, 0, 1, 2)), (False, True)):
+        t, s = topic("options"), connected(nodes[0], unique_name("s"), **session)
         wanted = [text(share + t) + bytes([qos]) for qos in levels]
         bodies = [b"".join(wanted)] if is_one_packet else wanted
         bodies = [struct.pack(">H", i) + props([(0x0B, i)]) + body for i, body in enumerate(bodies, 1)]

@@ -7,24 +7,24 @@ import statistics
 import threading
 import time
 
-from api_cases import READ, ask, same, with_api
+from api_cases import READ, api_request, assert_equal, with_api
 from basic_cases import topic
 from case_runner import measures_time
-from cluster_cases import PATIENCE, again, subscribed, three_voters
+from cluster_cases import CLUSTER_TIMEOUT, retry, subscribed, wait_three_voters
 from failover_cases import pause
 from mqtt import CONNACK, PUBACK, PUBLISH, SUBACK, SUBSCRIBE, Client, Closed, text
 from ports import free_port
 from protocol_cases import connected
-from persistent_session_cases import name
+from persistent_session_cases import unique_id
 
 
-def narrow(port):
+def small_buffer_client(port):
     """A connection with a small receive buffer, so that the broker notices soon if the client does not read."""
     c = Client.__new__(Client)
     c.version, c.buf, c.pid, c.acks, c.inbox = 4, b"", 0, True, []
     c.s = socket.socket()
     c.s.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
-    c.s.settimeout(PATIENCE)
+    c.s.settimeout(CLUSTER_TIMEOUT)
     c.s.connect(("127.0.0.1", port))
     return c
 
@@ -41,7 +41,7 @@ def metrics_node(w, config, prepare=None, **kw):
     n.start()
 
     def metric(name):
-        status, text = ask(port, "GET", "/metrics", READ)
+        status, text = api_request(port, "GET", "/metrics", READ)
         assert status == 200
         return sum(float(line.split()[-1]) for line in text.split("\n") if line.startswith(name + "{") or line.startswith(name + " "))
     return n, metric
@@ -58,7 +58,7 @@ def test_subscriber_gets_its_queue_after_a_stall(w):
     for size in (300, 3000, 30000, 300000 // 2):
         for q in (0, 1):
             t = topic("again")
-            s, p = narrow(n.port), connected(n.port)
+            s, p = small_buffer_client(n.port), connected(n.port)
             s.connect()
             s.subscribe((t, q))
             count = max(40, 4000000 // size)
@@ -79,7 +79,7 @@ def test_memory_stays_within_its_budget(w):
     n, metric = metrics_node(w, "memory_max = %d;\ntenants : { default : { SessionInboxSize = 65535; }; };\n" % budget)
     t, body = topic("mem"), b"x" * 20000
     before = rss(n)
-    stalled = [narrow(n.port) for _ in range(12)]
+    stalled = [small_buffer_client(n.port) for _ in range(12)]
     for c in stalled:
         c.connect()
         c.subscribe((t + "/stalled", 0))
@@ -109,7 +109,7 @@ def test_memory_stays_within_its_budget(w):
     assert 0 < metric("mqtt_session_mem_gauge") <= budget
     for c in stalled:
         c.drop()
-    again(lambda: same(metric("mqtt_session_mem_gauge"), 0))
+    retry(lambda: assert_equal(metric("mqtt_session_mem_gauge"), 0))
     p.publish(t + "/alive", "after", 1)
     assert alive.message()[1] == "after"
 
@@ -122,16 +122,16 @@ def test_publishers_wait_while_the_cluster_cannot_store(w):
     n, t = nodes[0], topic("slow")
 
     def metric(name):
-        lines = ask(n.api, "GET", "/metrics", READ)[1].split("\n")
+        lines = api_request(n.api, "GET", "/metrics", READ)[1].split("\n")
         return sum(float(line.split()[-1]) for line in lines if line.startswith(name + "{"))
-    three_voters(nodes)
+    wait_three_voters(nodes)
     for q, many in clients.items():
         for i in range(many):
             subscribed(n, "%s/%d/%d" % (t, q, i), 1, "slow-%d-%d" % (q, i), clean=False, p=[(0x11, 600)]).disconnect()
     publishers = [(q, i, connected(n.port)) for q, many in clients.items() for i in range(many)]
 
     def flood(q, i, c):
-        c.s.settimeout(PATIENCE)
+        c.s.settimeout(CLUSTER_TIMEOUT)
         paused.wait()
         for k in range(count):
             c.publish("%s/%d/%d" % (t, q, i), b"%03d" % k + b"x" * size, q, wait=False)
@@ -157,13 +157,13 @@ def test_publishers_wait_while_the_cluster_cannot_store(w):
         x.join()
     for q, _, c in publishers:
         for _ in range(count if q else 0):
-            c.expect(PUBACK, PATIENCE)
+            c.expect(PUBACK, CLUSTER_TIMEOUT)
         c.nothing()  # QoS 0 has been read as well
     assert metric("mqtt_drop_overflow_count_total") + metric("mqtt_drop_link_count_total") == 0
     for q, many in clients.items():
         for i in range(many):
-            s = again(lambda: connected(n.port, 5, cid="slow-%d-%d" % (q, i), clean=False))
-            assert [int(s.message(PATIENCE)[1][:3]) for _ in range(count)] == list(range(count)), (q, i)
+            s = retry(lambda: connected(n.port, 5, cid="slow-%d-%d" % (q, i), clean=False))
+            assert [int(s.message(CLUSTER_TIMEOUT)[1][:3]) for _ in range(count)] == list(range(count)), (q, i)
             s.disconnect()
 
 
@@ -177,12 +177,12 @@ def test_new_clients_are_refused_when_memory_is_full(w):
     s.subscribe((t, 1))
     for i in range(60):
         p.publish(t, b"%02d" % i + b"y" * 80000, 1, wait=False)
-    again(lambda: same(is_let_in(n.port), False))
+    retry(lambda: assert_equal(is_admitted(n.port), False))
     assert metric("mqtt_memory_refused_count_total") > 0
     p.publish(t, "60", 1, wait=False)  # the other messages may have been read before memory was low
-    again(lambda: same(metric("mqtt_memory_slowed_count_total") > 0, True))
+    retry(lambda: assert_equal(metric("mqtt_memory_slowed_count_total") > 0, True))
     s.acks = True
-    count, end = 0, time.monotonic() + PATIENCE
+    count, end = 0, time.monotonic() + CLUSTER_TIMEOUT
     while (m := s.recv(0.5)) or count + metric("mqtt_drop_resource_count_total") < 61:
         assert time.monotonic() < end, count
         if m:  # one after the other: Receive Maximum is 1
@@ -201,16 +201,16 @@ def test_slow_subscriber_does_not_delay_others(w):
     late.acks = False
     late.subscribe((t + "/both", 1), (t + "/late", 1))
     others.subscribe((t + "/both", 1), (t + "/others", 1))
-    for told, heard in (("/both", "/both"), ("/late", None), ("/others", "/others")):
-        end = time.monotonic() + 2 * PATIENCE
+    for reported, heard in (("/both", "/both"), ("/late", None), ("/others", "/others")):
+        end = time.monotonic() + 2 * CLUSTER_TIMEOUT
         for i in range(3000):  # more than its queue and its window hold
-            p.publish(t + told, str(i), 1)
+            p.publish(t + reported, str(i), 1)
             if heard:
                 assert others.message() == (t + heard, str(i))
             elif i % 10 == 0:
                 p.publish(t + "/others", str(i), 1)
                 assert others.message() == (t + "/others", str(i))
-            assert time.monotonic() < end, "%s: only %d" % (told, i)
+            assert time.monotonic() < end, "%s: only %d" % (reported, i)
     assert metric("mqtt_drop_overflow_count_total") > 0 and metric("mqtt_read_paused_count_total") == 0
 
 
@@ -233,8 +233,8 @@ def test_retained_messages_wait_for_a_slow_subscriber(w):
     for i in range(count):
         p.publish("%s/%d" % (t, i), "x" * 2000, 1, retain=True)
     for qos, is_kept in ((0, False), (1, False), (1, True), (0, True)):
-        s = narrow(n.port)
-        s.connect(name(), clean=not is_kept)
+        s = small_buffer_client(n.port)
+        s.connect(unique_id(), clean=not is_kept)
         s.send(SUBSCRIBE, 2, b"\0\1" + text(t + "/#") + bytes([qos]))
         end, held = time.monotonic() + 60, -1
         while (now := metric("mqtt_retain_matched_bytes_count")) != held:  # until no more data is read
@@ -248,7 +248,7 @@ def test_retained_messages_wait_for_a_slow_subscriber(w):
         s.disconnect()
 
 
-def is_let_in(port):
+def is_admitted(port):
     try:
         connected(port).disconnect()
         return True
@@ -265,7 +265,7 @@ def refusal(port, version, cid):
 def test_refused_connections_get_a_reason(w):
     """A CONNACK for each connection limit. Connections without CONNECT do not block other clients."""
     n, metric = metrics_node(w, "tenants : { small : { maxConnections = 1; }; slow : { maxConnPerSec = 1; }; };\n", prepare=lambda n: setattr(
-        n, "ports", [n.listen_also("tcp", more) for more in ("maxConnections = 1;", 'tenant = "small";', 'tenant = "slow";')]))
+        n, "ports", [n.add_listener("tcp", more) for more in ("maxConnections = 1;", 'tenant = "small";', 'tenant = "slow";')]))
     for port, reason, why in zip(n.ports, (0x97, 0x97, 0x9F), ("too many connections here", "too many connections", "too many connections a second")):
         began, admitted = time.monotonic(), 0
         first = connected(port, 5)
@@ -278,7 +278,7 @@ def test_refused_connections_get_a_reason(w):
         assert re.search(r"RESOURCE_THROTTLED: .*%s tenant=\w+ client_id=late5 " % why, n.log.read()), why
         first.disconnect()
     for port in n.ports[:2]:
-        first, end, before = again(lambda: connected(port)), time.monotonic() + 20, metric("mqtt_connect_refused_count_total")
+        first, end, before = retry(lambda: connected(port)), time.monotonic() + 20, metric("mqtt_connect_refused_count_total")
         silent = [socket.socket() for _ in range(300)]
         for s in silent:  # some are reset immediately
             s.connect_ex(("127.0.0.1", port))
@@ -286,7 +286,7 @@ def test_refused_connections_get_a_reason(w):
             assert time.monotonic() < end  # the limits of a tenant apply after CONNECT has named it
             time.sleep(0.02)
         first.disconnect()
-        while not is_let_in(port):
+        while not is_admitted(port):
             assert time.monotonic() < end
             time.sleep(0.02)
         for s in silent:
@@ -297,16 +297,16 @@ def test_refused_connections_get_a_reason(w):
 def test_full_tenant_does_not_affect_others(w):
     """Clients of the tenant wait and are refused, clients of other tenants are not."""
     n, metric = metrics_node(w, "tenants : { small : { maxMemory = 4000000; SessionInboxSize = 65535; }; };\n",
-                             prepare=lambda n: setattr(n, "small", n.listen_also("tcp", 'tenant = "small";')))
+                             prepare=lambda n: setattr(n, "small", n.add_listener("tcp", 'tenant = "small";')))
     t, s, p = topic("small"), Client(n.small, 5), connected(n.small, 5)
     s.acks = False
     s.connect(p=[(0x21, 1)])
     s.subscribe((t, 1))
     end = time.monotonic() + 60
-    while is_let_in(n.small):
+    while is_admitted(n.small):
         p.publish(t, b"x" * 80000, 1, wait=False)
         assert time.monotonic() < end
-    assert is_let_in(n.port) and metric("mqtt_memory_refused_count_total") > 0
+    assert is_admitted(n.port) and metric("mqtt_memory_refused_count_total") > 0
     other = connected(n.port, 5)
     other.subscribe((t, 1))
     times = []
@@ -327,17 +327,17 @@ def test_reload_changes_global_limits(w):
     for key in ("connection_max", "maxConnections"):
         n.edit(key + " = 0;", key + " = 1;")
         n.reload()
-        assert not is_let_in(n.port), key
+        assert not is_admitted(n.port), key
         n.edit(key + " = 1;", key + " = 0;")
         n.reload()
-        assert is_let_in(n.port), key
+        assert is_admitted(n.port), key
     n.edit("memory_max = 0;", "memory_max = 12345678;")
     n.reload()
-    assert '"memoryMaxBytes":12345678' in ask(n.api, "GET", "/status", READ)[1]
+    assert '"memoryMaxBytes":12345678' in api_request(n.api, "GET", "/status", READ)[1]
 
     def waiting():
         """The bytes for a client that does not read, with a queue of one message."""
-        t, s = topic("out"), narrow(n.port)
+        t, s = topic("out"), small_buffer_client(n.port)
         s.connect()
         s.subscribe((t, 0))
         held, dropped = 0, metric("mqtt_drop_overflow_count_total") + 50
@@ -348,7 +348,7 @@ def test_reload_changes_global_limits(w):
             held = max(held, metric("mqtt_session_mem_gauge"))
         held = max(held, metric("mqtt_session_mem_gauge"))
         s.drop()
-        again(lambda: same(metric("mqtt_session_mem_gauge"), 0))
+        retry(lambda: assert_equal(metric("mqtt_session_mem_gauge"), 0))
         return held
     much = waiting()
     n.edit(server % (1 << 20), server % (1 << 16))
@@ -359,14 +359,14 @@ def test_reload_changes_global_limits(w):
 
 def test_file_descriptors_are_reserved_for_the_node(w):
     """Idle connections use descriptors. The node keeps enough for its own files and its admin API."""
-    n, metric = metrics_node(w, "", prepare=lambda n: n.under.extend(["prlimit", "--nofile=200"]), data=True)
+    n, metric = metrics_node(w, "", prepare=lambda n: n.wrapper.extend(["prlimit", "--nofile=200"]), data=True)
     keeper, t = Client(n.port, 5), topic("files")
-    keeper.connect(name(), clean=False, p=[(0x11, 600)])
+    keeper.connect(unique_id(), clean=False, p=[(0x11, 600)])
     keeper.subscribe((t, 1))
     keeper.disconnect()
     p = connected(n.port)
     idle = [socket.create_connection(("127.0.0.1", n.port), timeout=8) for _ in range(300)]
-    again(lambda: same(metric("mqtt_connect_refused_count_total") >= 100, True))
+    retry(lambda: assert_equal(metric("mqtt_connect_refused_count_total") >= 100, True))
     for _ in range(30):  # new files of the log and of the rows
         for _ in range(20):
             p.publish(t, b"x" * 200000, 1, wait=False)
@@ -374,7 +374,7 @@ def test_file_descriptors_are_reserved_for_the_node(w):
             p.expect(PUBACK)
     for s in idle:
         s.close()
-    again(lambda: same(metric("bilrost_connections") <= 1, True))
+    retry(lambda: assert_equal(metric("bilrost_connections") <= 1, True))
     connected(n.port).disconnect()
 
 
@@ -418,8 +418,8 @@ def test_retained_messages_of_many_filters_fit_into_a_small_queue(w):
     t, p, filters, each = topic("filters"), connected(n.port), 100, 10
     for i in range(filters * each):
         p.publish("%s/%d/%d" % (t, i % filters, i), "x" * 2000, 1, retain=True)
-    s = narrow(n.port)
-    s.connect(name(), clean=False)
+    s = small_buffer_client(n.port)
+    s.connect(unique_id(), clean=False)
     s.subscribe(*(("%s/%d/#" % (t, i), 1) for i in range(filters)))
     assert len({s.message()[0] for _ in range(filters * each)}) == filters * each
 
@@ -429,7 +429,7 @@ def test_messages_that_are_not_sent_leave_the_queue(w):
     """Messages that are larger than the client accepts do not fill the queue of its session."""
     n, _ = metrics_node(w, "tenants : { default : { SessionInboxSize = 50; }; };\n")
     t, p, s = topic("large"), connected(n.port), Client(n.port, 5)
-    s.connect(name(), clean=False, p=[(0x11, 600), (0x27, 1000)])
+    s.connect(unique_id(), clean=False, p=[(0x11, 600), (0x27, 1000)])
     s.subscribe((t, 1))
     for i in range(200):
         p.publish(t, "x" * 2000, 1)

@@ -13,13 +13,13 @@ def persistent(w, cid, version=4):
     return c, ack.present
 
 
-def name():
+def unique_id():
     return "ps-%d" % random.getrandbits(40)
 
 
 def test_offline_messages_are_queued_in_order(w):
     for v in (4, 5):
-        cid, t = name(), topic("off")
+        cid, t = unique_id(), topic("off")
         c, present = persistent(w, cid, v)
         assert not present
         assert c.subscribe((t, 1)) == [1]
@@ -40,7 +40,7 @@ def test_offline_messages_are_queued_in_order(w):
 
 
 def test_unacknowledged_messages_are_redelivered_with_their_packet_id(w):
-    cid, t = name(), topic("again")
+    cid, t = unique_id(), topic("again")
     c, _ = persistent(w, cid)
     c.acks = False
     c.subscribe((t, 1))
@@ -55,14 +55,14 @@ def test_unacknowledged_messages_are_redelivered_with_their_packet_id(w):
     c, present = persistent(w, cid)
     assert present
     c.acks = False
-    again = [c.expect(PUBLISH) for _ in range(4)]
-    assert [m.pid for m in again] == [m.pid for m in first[1:]]
-    assert [m.payload for m in again] == [b"1", b"2", b"3", b"4"]
-    assert all(m.dup for m in again)
+    reconnected = [c.expect(PUBLISH) for _ in range(4)]
+    assert [m.pid for m in reconnected] == [m.pid for m in first[1:]]
+    assert [m.payload for m in reconnected] == [b"1", b"2", b"3", b"4"]
+    assert all(m.dup for m in reconnected)
 
 
 def test_qos2_resumes_with_pubrel_after_a_reconnect(w):
-    cid, t = name(), topic("rel")
+    cid, t = unique_id(), topic("rel")
     c, _ = persistent(w, cid)
     c.acks = False
     c.subscribe((t, 2))
@@ -85,7 +85,7 @@ def test_qos2_resumes_with_pubrel_after_a_reconnect(w):
 
 
 def test_received_qos2_packet_ids_survive_a_reconnect(w):
-    cid, t = name(), topic("in2")
+    cid, t = unique_id(), topic("in2")
     s = Client(w.port)
     s.connect()
     s.subscribe((t, 2))
@@ -113,7 +113,7 @@ def test_refused_qos2_publish_frees_its_packet_id(w):
     s.connect()
     s.subscribe((t, 2))
     for is_dropped in (False, True):
-        cid = name()
+        cid = unique_id()
         c, _ = persistent(n, cid, 5)
         assert c.publish(t, long, 2, retain=True, pid=9) == 0x97
         assert s.message() == (t, long)
@@ -126,7 +126,7 @@ def test_refused_qos2_publish_frees_its_packet_id(w):
 
 
 def test_clean_start_removes_the_session(w):
-    cid, t = name(), topic("forget")
+    cid, t = unique_id(), topic("forget")
     c, _ = persistent(w, cid)
     c.subscribe((t, 1))
     c.disconnect()
@@ -142,7 +142,7 @@ def test_clean_start_removes_the_session(w):
 
 
 def test_takeover_keeps_the_session(w):
-    cid, t = name(), topic("over")
+    cid, t = unique_id(), topic("over")
     a, _ = persistent(w, cid, 5)
     a.acks = False
     a.subscribe((t, 1))
@@ -158,7 +158,7 @@ def test_takeover_keeps_the_session(w):
 
 
 def test_delayed_will_is_cancelled_by_a_reconnect(w):
-    cid, t = name(), topic("dwill")
+    cid, t = unique_id(), topic("dwill")
     s = Client(w.port)
     s.connect()
     s.subscribe((t, 1))
@@ -177,7 +177,7 @@ def test_delayed_will_is_cancelled_by_a_reconnect(w):
 
 
 def test_unsubscribe_of_a_persistent_session(w):
-    cid, t = name(), topic("pu")
+    cid, t = unique_id(), topic("pu")
     c, _ = persistent(w, cid, 5)
     c.subscribe((t, 1), (t + "/#", 1))
     assert c.unsubscribe(t, t + "/no") == [0, 0x11]
@@ -188,7 +188,7 @@ def test_unsubscribe_of_a_persistent_session(w):
 
 
 def test_shared_subscription_with_a_persistent_member(w):
-    cid, t = name(), topic("psh")
+    cid, t = unique_id(), topic("psh")
     c, _ = persistent(w, cid, 5)
     assert c.subscribe(("$share/g/" + t, 1)) == [1]
     p = Client(w.port)
@@ -202,7 +202,7 @@ def test_shared_subscription_with_a_persistent_member(w):
 def test_takeover_during_an_attach(w):
     """The inbox answers an attach after it is on disk. A takeover before that must have no side effects."""
     n = w.node(data=True).start()
-    cids, clients = [name() for _ in range(4)], []
+    cids, clients = [unique_id() for _ in range(4)], []
     for i in range(120):
         clients.append(Client(n.port, 5))
         clients[-1].connect(cids[i % 4], clean=i % 3 == 0, p=[(0x11, 3600)], ok=False)

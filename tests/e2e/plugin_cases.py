@@ -20,7 +20,7 @@ def build(w, source, to):
     return to
 
 
-def refused(port, reason, **kw):
+def assert_refused(port, reason, **kw):
     c = Client(port, 5)
     c.connect("x", ok=False, **kw)
     assert c.expect(CONNACK).reason == reason, kw
@@ -36,10 +36,10 @@ def test_plugin_authenticates_and_authorizes(w):
     n = w.node(auth="plugin", config='plugins = ["@DIR@/door.so=swordfish"];\n')
     build(w, DOOR, os.path.join(n.dir, "door.so"))
     n.start()
-    refused(n.port, 0x86, user="ann", password="wrong")
-    refused(n.port, 0x86, user="ann")
-    refused(n.port, 0x87)  # it requires a user name
-    refused(n.port, 0x87, user="guest1", password="swordfish")  # not a user of the plugin, and no other method is asked
+    assert_refused(n.port, 0x86, user="ann", password="wrong")
+    assert_refused(n.port, 0x86, user="ann")
+    assert_refused(n.port, 0x87)  # it requires a user name
+    assert_refused(n.port, 0x87, user="guest1", password="swordfish")  # not a user of the plugin, and no other method is asked
     ann, bob = Client(n.port, 5), Client(n.port, 4)
     ann.connect("ann", user="ann", password="swordfish")
     bob.connect("bob", user="bob", password="swordfish")
@@ -66,39 +66,39 @@ def test_undecided_plugin_login_continues_in_the_chain(w):
     c = Client(n.port, 5)
     c.connect("g", user="guest1")
     assert c.subscribe(("bob/#", 1)) == [1]  # without rules of its own
-    refused(n.port, 0x86, user="ann", password="wrong")
+    assert_refused(n.port, 0x86, user="ann", password="wrong")
 
 
 def test_invalid_plugin_files_are_rejected(w):
     n = w.node(auth="plugin", config='plugins = ["@DIR@/door.so=swordfish"];\n')
     so, source = os.path.join(n.dir, "door.so"), os.path.join(n.dir, "other.c")
 
-    def says(*words):
+    def assert_config_error(*words):
         code, text = check_config(w, n)
         assert code == 78, (code, text)
         for word in words + ("plugins",):
             assert word in text, text
         assert len(text.strip().splitlines()) == 1, text
 
-    says(so, "No such file")
+    assert_config_error(so, "No such file")
     n.file("other.c", "int x;\n")
     build(w, source, so)
-    says(so, "does not export bilrost_plugin")
+    assert_config_error(so, "does not export bilrost_plugin")
     with open(DOOR) as f:
         text = f.read()
     n.file("other.c", text.replace(".abi = BILROST_PLUGIN_ABI", ".abi = 99"))
     build(w, source, so)
-    says(so, "interface 99", "this broker supports 1 to 3")
+    assert_config_error(so, "interface 99", "this broker supports 1 to 3")
     build(w, DOOR, so)
     assert check_config(w, n)[0] == 0
     n.edit("door.so=swordfish", "door.so")
-    says("the word is missing")
+    assert_config_error("the word is missing")
     n.launch()  # a start gives the same message
     assert n.process.wait(60) == 78
     n.log.seek(0)
     assert "the word is missing" in n.log.read()
     n.edit(n.dir + "/door.so", "door.so")
-    says("must be an absolute path")
+    assert_config_error("must be an absolute path")
 
 
 SLOW = r"""
@@ -152,7 +152,7 @@ def test_plugin_answers_asynchronously(w):
     gone.connect("gone", ok=False, user="left")
     waits.connect("waits", ok=False, user="wait")
     gone.drop()  # the client has disconnected when the answer arrives
-    refused(n.port, 0x88, user="rules")
+    assert_refused(n.port, 0x88, user="rules")
     end, answer = time.monotonic() + 60, None
     while answer is None:  # repeated until the plugin has received "go"
         go = Client(n.port, 5)
@@ -323,12 +323,12 @@ def test_plugin_enhanced_authentication(w):
     gone.connect("gone", ok=False, p=[(METHOD, "TWO"), (DATA, b"gone")])
     gone.expect(AUTH)
     gone.drop()  # no plugin continues this exchange
-    refused(n.port, 0x8C, p=[(METHOD, "THREE"), (DATA, b"x")])
-    refused(n.port, 0x8C, p=[(METHOD, "SCRAM-SHA-256"), (DATA, b"x")])  # not in this listener's chain
-    refused(n.port, 0x87, p=[(METHOD, "TWO"), (DATA, b"not its id")])
-    refused(n.port, 0x88, p=[(METHOD, "TWO"), (DATA, b"busy")])
-    refused(n.port, 0x88, p=[(METHOD, "ONE"), (DATA, b"much")])  # longer than AUTH allows
-    refused(n.port, 0x87, user="ann", password="x")  # no plugin checks passwords
+    assert_refused(n.port, 0x8C, p=[(METHOD, "THREE"), (DATA, b"x")])
+    assert_refused(n.port, 0x8C, p=[(METHOD, "SCRAM-SHA-256"), (DATA, b"x")])  # not in this listener's chain
+    assert_refused(n.port, 0x87, p=[(METHOD, "TWO"), (DATA, b"not its id")])
+    assert_refused(n.port, 0x88, p=[(METHOD, "TWO"), (DATA, b"busy")])
+    assert_refused(n.port, 0x88, p=[(METHOD, "ONE"), (DATA, b"much")])  # longer than AUTH allows
+    assert_refused(n.port, 0x87, user="ann", password="x")  # no plugin checks passwords
     assert n.terminate(60) == 0
 
 

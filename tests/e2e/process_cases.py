@@ -9,9 +9,9 @@ import subprocess
 import tempfile
 import time
 
-from api_cases import same, view, with_api
+from api_cases import api_get, assert_equal, with_api
 from case_runner import measures_time
-from cluster_cases import again, logged
+from cluster_cases import log_count, retry
 from mqtt import Client, gather
 from ports import free_port
 
@@ -30,10 +30,10 @@ def run(w, config, *options, within=60):
         return r.returncode, r.stdout + r.stderr
 
 
-def refused(w, code, says, config, *options):
+def assert_start_fails(w, code, expected, config, *options):
     got, text = run(w, config, *options)
     assert got == code, "exit code %d instead of %d: %s" % (got, code, text)
-    assert says in text, text
+    assert expected in text, text
 
 
 def test_exit_code_of_a_usage_error(w):
@@ -43,17 +43,17 @@ def test_exit_code_of_a_usage_error(w):
 
 
 def test_exit_code_of_a_configuration_error(w):
-    refused(w, 78, 'x.conf:4: unknown key "wokers"; did you mean "workers"?', BARE + "\nwokers = 1;\n")
-    refused(w, 78, "x.conf:3: syntax error", BARE + "workers = = 1;\n")
-    refused(w, 78, "must be between 0 and 64", BARE, "-D", "workers=1000")
-    refused(w, 78, 'cannot read "/nonexistent"', BARE + 'auth: { acl_file = "/nonexistent"; };\n')
+    assert_start_fails(w, 78, 'x.conf:4: unknown key "wokers"; did you mean "workers"?', BARE + "\nwokers = 1;\n")
+    assert_start_fails(w, 78, "x.conf:3: syntax error", BARE + "workers = = 1;\n")
+    assert_start_fails(w, 78, "must be between 0 and 64", BARE, "-D", "workers=1000")
+    assert_start_fails(w, 78, 'cannot read "/nonexistent"', BARE + 'auth: { acl_file = "/nonexistent"; };\n')
     # a name that does not exist
     acme = 'tenants: { acme: { }; };\n'
-    refused(w, 78, 'x.conf:3: tenant is "acne", but there is no such tenant: add it to tenants, which has default, acme',
-            BARE + TCP.replace("; }", '; tenant = "acne"; }') % "127.0.0.1:1" + acme)
-    refused(w, 78, 'x.conf:4: sys_tenant is "acne", but there is no such tenant', BARE + acme + 'sys_tenant = "acne";\n')
-    refused(w, 78, 'apiServerConfig.unixGroup is "no-such-group", but this machine has no such group',
-            BARE, "-D", "apiServerConfig.unixGroup=no-such-group")
+    assert_start_fails(w, 78, 'x.conf:3: tenant is "acne", but there is no such tenant: add it to tenants, which has default, acme',
+                       BARE + TCP.replace("; }", '; tenant = "acne"; }') % "127.0.0.1:1" + acme)
+    assert_start_fails(w, 78, 'x.conf:4: sys_tenant is "acne", but there is no such tenant', BARE + acme + 'sys_tenant = "acne";\n')
+    assert_start_fails(w, 78, 'apiServerConfig.unixGroup is "no-such-group", but this machine has no such group',
+                       BARE, "-D", "apiServerConfig.unixGroup=no-such-group")
     code, text = run(w, BARE + TCP % "127.0.0.1:1", "--test-config")
     assert code == 0 and "good" in text, text
     r = subprocess.run([w.args.broker, "-c", "/nonexistent.conf"], capture_output=True, text=True, timeout=60, check=False)
@@ -79,7 +79,7 @@ def test_configuration_errors_at_check_start_and_reload(w):
     def added(text):
         return good + text
     end = len(good.splitlines())
-    for config, says in (
+    for config, expected in (
             (added("twice = 1;\ntwice = 2;\n"), '%s:%d: duplicate setting name at "twice"' % (n.conf, end + 2)),
             (added("wokers = 1;\n"), '%s:%d: unknown key "wokers"; did you mean "workers"?' % (n.conf, end + 1)),
             (added('@include "%s"\n' % n.file("more", "\ninclude_mistake_count = 99;\n")), 'more:2: unknown key "include_mistake_count"'),
@@ -110,8 +110,8 @@ def test_configuration_errors_at_check_start_and_reload(w):
             f.write(config)
         for option in (["--test-config"], []):
             r = subprocess.run([w.args.broker, "-c", n.conf, *option], capture_output=True, text=True, timeout=60, check=False)
-            assert r.returncode == 78 and says in r.stderr, (says, option, r.returncode, r.stderr)
-        n.reload(says)
+            assert r.returncode == 78 and expected in r.stderr, (expected, option, r.returncode, r.stderr)
+        n.reload(expected)
         assert c.publish("a", "still here", 1) in (0, 0x10)
 
 
@@ -119,7 +119,7 @@ def test_refused_reload_is_shown_in_the_status(w):
     """systemctl reload fails, and the status shows the reason until a reload succeeds."""
     n = w.node()
     port = with_api(n)
-    n.under = ["env", "RUNTIME_DIRECTORY=" + n.dir]
+    n.wrapper = ["env", "RUNTIME_DIRECTORY=" + n.dir]
     n.start()
 
     def reload(pid=None):
@@ -128,23 +128,23 @@ def test_refused_reload_is_shown_in_the_status(w):
         return r.returncode, r.stderr
 
     def alarms():
-        return [a["what"] for a in view(port, "/status")["alarms"]]
-    again(lambda: same(alarms(), []))  # the ranges need a leader first
+        return [a["what"] for a in api_get(port, "/status")["alarms"]]
+    retry(lambda: assert_equal(alarms(), []))  # the ranges need a leader first
     assert reload() == (0, "") and alarms() == []
     with open(n.conf) as f:
         good = f.read()
-    for config, says in ((good + "wokers = 1;\n", 'unknown key "wokers"'),  # shown to every user of the status
-                         (good + 'auth: { acl_file = "%s"; };\n' % n.file("acl", "topic Deny x\n"), 'acl:1: "Deny" is not read, write'),
-                         (good + "durability = \"memory\"; tenants: { default: { Durability = 0; }; };\n", "Durability is 0"),
-                         # changes that need a restart must not prevent the next start
-                         (good.replace('data_dir = ""', 'data_dir = "/proc/none/data"'), 'cannot create "/proc/none/data"'),
-                         (good + 'clusterConfig: { enable = true; env = "x"; host = "192.0.2.1"; insecure = true; };\n',
-                          "Cannot assign requested address")):
+    for config, expected in ((good + "wokers = 1;\n", 'unknown key "wokers"'),  # shown to every user of the status
+                             (good + 'auth: { acl_file = "%s"; };\n' % n.file("acl", "topic Deny x\n"), 'acl:1: "Deny" is not read, write'),
+                             (good + "durability = \"memory\"; tenants: { default: { Durability = 0; }; };\n", "Durability is 0"),
+                             # changes that need a restart must not prevent the next start
+                             (good.replace('data_dir = ""', 'data_dir = "/proc/none/data"'), 'cannot create "/proc/none/data"'),
+                             (good + 'clusterConfig: { enable = true; env = "x"; host = "192.0.2.1"; insecure = true; };\n',
+                              "Cannot assign requested address")):
         with open(n.conf, "w") as f:
             f.write(config)
         code, text = reload()
-        assert code == 78 and says in text and "the reload was refused: nothing was changed" in text, (says, code, text)
-        assert len(alarms()) == 1 and "the last reload was refused" in alarms()[0] and says in alarms()[0], alarms()
+        assert code == 78 and expected in text and "the reload was refused: nothing was changed" in text, (expected, code, text)
+        assert len(alarms()) == 1 and "the last reload was refused" in alarms()[0] and expected in alarms()[0], alarms()
     with open(n.conf, "w") as f:
         f.write(good)
     assert reload() == (0, "") and alarms() == []
@@ -164,18 +164,18 @@ def test_configuration_warnings(w):
     with open(n.conf, "a") as f:
         f.write('clusterConfig: { env = "x"; seedEndpoints = "127.0.0.1:1"; };\n')
         f.write('auth: { password_file = "%s"; };\n' % n.file("users", ""))
-    says = ("certificate 1 of the file expired on ", "clusterConfig has seedEndpoints, but enable is not true",
-            'users" is empty: it allows no access')
+    expected = ("certificate 1 of the file expired on ", "clusterConfig has seedEndpoints, but enable is not true",
+                'users" is empty: it allows no access')
     r = subprocess.run([w.args.broker, "-c", n.conf, "--test-config"], capture_output=True, text=True, timeout=60, check=False)
     assert r.returncode == 0 and all("warning: " in line for line in r.stderr.splitlines()), r.stderr
     n.start()
-    log_has(n, "node.ready")  # ranges without a leader raise alarms too
-    found = view(port, "/status")["alarms"]
+    wait_log_contains(n, "node.ready")  # ranges without a leader raise alarms too
+    found = api_get(port, "/status")["alarms"]
     assert ["expired on" in a["what"] for a in found if a["level"] == "critical"] == [True], found
     alarms = [a["what"] for a in found]
-    for s in says:
+    for s in expected:
         assert s in r.stderr and any(s in a for a in alarms), (s, r.stderr, alarms)
-        log_has(n, s)
+        wait_log_contains(n, s)
 
 
 def chain(n):
@@ -200,7 +200,7 @@ def test_invalid_certificate_files_are_explained(w):
     n = w.node()
     text = chain(n)
     own, mid, key = text("own.pem"), text("mid.pem"), text("own.key")
-    for name, cert, keyfile, says in (
+    for name, cert, keyfile, expected in (
             ("whole", own + mid, "own.key", None),
             ("windows", "\ufeff" + (own + mid).replace("\n", "\r\n"), "own.key", None),
             ("one file", own + mid + key, None, None),
@@ -214,10 +214,10 @@ def test_invalid_certificate_files_are_explained(w):
         config = BARE + ('listeners = ( { kind = "tls"; address = "127.0.0.1:0"; auth = ["anonymous"]; certFile = "%s"; keyFile = "%s"; } );\n'
                          % (path, os.path.join(n.dir, keyfile) if keyfile else path))
         code, out = run(w, config, "--test-config")
-        assert code == (0 if says is None or says.startswith("warning") else 78), (name, out)
-        assert re.search(says, out) if says else "warning" not in out, (name, out)
+        assert code == (0 if expected is None or expected.startswith("warning") else 78), (name, out)
+        assert re.search(expected, out) if expected else "warning" not in out, (name, out)
         if code:
-            refused(w, 78, out.split(": ", 2)[-1].strip(), config)
+            assert_start_fails(w, 78, out.split(": ", 2)[-1].strip(), config)
 
 
 def test_configuration_check_agrees_with_the_start(w):
@@ -227,7 +227,7 @@ def test_configuration_check_agrees_with_the_start(w):
         s.listen()
         taken = s.getsockname()[1]
         cluster = 'clusterConfig: { enable = true; env = "x"; port = %d; };\nrpcConfig: { port = %d; };\n'
-        for code, config, says in (
+        for code, config, expected in (
                 (78, BARE + TCP % "localhost:1883", 'cannot listen on "localhost:1883": write ADDRESS:PORT'),
                 (69, BARE + TCP % ("127.0.0.1:%d" % taken), "another process already listens there"),
                 (69, BARE + TCP % "192.0.2.1:1883", "this machine does not have that address"),
@@ -244,7 +244,7 @@ def test_configuration_check_agrees_with_the_start(w):
                 (78, BARE + 'listeners = ( { kind = "unix"; address = "/run/none/mqtt.sock"; auth = "anonymous"; } );\n', "/run/none/mqtt.sock"),
                 (78, 'data_dir = "/etc";\n', "data_dir \"/etc\": ")):
             for option in (["--test-config"], []):
-                refused(w, code, says, config, *option)
+                assert_start_fails(w, code, expected, config, *option)
     n = w.node(data=True)
     with_api(n)
     n.start()
@@ -259,15 +259,15 @@ def test_configuration_check_agrees_with_the_start(w):
         if code == 0:
             n.start().terminate()
         else:
-            refused_file(w, n.conf, code, 'belong to the cluster "one", not to "two"')
+            assert_file_rejected(w, n.conf, code, 'belong to the cluster "one", not to "two"')
         with open(n.conf, "w") as f:
             f.write(text)
 
 
-def refused_file(w, path, code, says):
+def assert_file_rejected(w, path, code, expected):
     for option in (["--test-config"], []):
         r = subprocess.run([w.args.broker, "-c", path, *option], capture_output=True, text=True, timeout=60, check=False)
-        assert r.returncode == code and says in r.stderr, (option, r.returncode, r.stderr)
+        assert r.returncode == code and expected in r.stderr, (option, r.returncode, r.stderr)
 
 
 def test_configuration_check_in_a_sandbox(w):
@@ -285,8 +285,8 @@ def test_configuration_check_in_a_sandbox(w):
 def test_dumped_configuration_is_valid(w):
     code, text = run(w, BARE + TCP % "127.0.0.1:1", "--dump-config")
     assert code == 0
-    again, same = run(w, text, "--dump-config")
-    assert again == 0, same
+    second_code, same = run(w, text, "--dump-config")
+    assert second_code == 0, same
 
     def values(t):
         return [line for line in t.splitlines() if not line.lstrip().startswith("#")]
@@ -297,18 +297,18 @@ def test_exit_code_of_a_busy_port(w):
     with socket.socket() as s:
         s.bind(("127.0.0.1", 0))
         s.listen()
-        refused(w, 69, "another process already listens there", BARE + TCP % ("127.0.0.1:%d" % s.getsockname()[1]))
-    refused(w, 69, "this machine does not have that address", BARE + TCP % "192.0.2.1:1883")
+        assert_start_fails(w, 69, "another process already listens there", BARE + TCP % ("127.0.0.1:%d" % s.getsockname()[1]))
+    assert_start_fails(w, 69, "this machine does not have that address", BARE + TCP % "192.0.2.1:1883")
 
 
 def test_bad_certificates_are_reported(w):
     tls = 'listeners = ( { kind = "tls"; address = "127.0.0.1:0"; auth = ["anonymous"]; certFile = "@DIR@/x.conf"; keyFile = "@DIR@/x.conf"; } );\n'
-    refused(w, 78, 'certificate "', BARE + tls)
+    assert_start_fails(w, 78, 'certificate "', BARE + tls)
 
 
 def test_foreign_data_directory_is_refused(w):
     config = BARE.replace('data_dir = ""', 'data_dir = "/etc"') + TCP % "127.0.0.1:0"
-    refused(w, 78, 'data_dir "/etc"', config)
+    assert_start_fails(w, 78, 'data_dir "/etc"', config)
     config = BARE.replace('data_dir = ""', 'data_dir = "/proc/nonexistent/x"') + TCP % "127.0.0.1:0"
     code, text = run(w, config)
     assert code in (71, 77, 78) and "data_dir" in text, text
@@ -316,11 +316,11 @@ def test_foreign_data_directory_is_refused(w):
 
 def verify(w, path):
     """The result of bilrostd --verify for a stopped node; bilrostctl must agree."""
-    def said(*argv):
+    def run_command(*argv):
         r = subprocess.run(argv, capture_output=True, text=True, timeout=60, check=False)
         return r.returncode, r.stdout + r.stderr
-    answer = said(w.args.broker, "--verify-data", path)
-    assert said(os.path.join(os.path.dirname(w.args.broker), "bilrostctl"), "store", "verify", path) == answer
+    answer = run_command(w.args.broker, "--verify-data", path)
+    assert run_command(os.path.join(os.path.dirname(w.args.broker), "bilrostctl"), "store", "verify", path) == answer
     return answer
 
 
@@ -373,8 +373,8 @@ def test_verify_finds_damaged_data(w):
     n.launch()  # the only copy: nothing is deleted
     code = n.process.wait(60)
     assert code == 78, (code, open(os.path.join(n.dir, "log")).read())
-    log_has(n, "Its files were not changed. If no other node has the range")
-    log_has(n, segment)
+    wait_log_contains(n, "Its files were not changed. If no other node has the range")
+    wait_log_contains(n, segment)
     flip(path, at + 50)
     code, text = verify(w, data)
     assert code == 0, (code, text)
@@ -396,10 +396,10 @@ def test_foreign_and_damaged_data_is_refused(w):
     cluster = re.search('env = "([^"]+)"', open(first.conf).read()).group(1)
     data = os.path.join(first.dir, "data")
     for n in (first, second):
-        log_has(n, "node.ready")
+        wait_log_contains(n, "node.ready")
         assert n.terminate(60) == 0
 
-    def refuses(*says):
+    def refuses(*expected):
         before = tree(data)
         at = os.path.getsize(os.path.join(first.dir, "log"))
         first.launch()
@@ -407,7 +407,7 @@ def test_foreign_and_damaged_data_is_refused(w):
         with open(os.path.join(first.dir, "log"), errors="replace") as f:
             f.seek(at)
             text = f.read()
-        for x in says:
+        for x in expected:
             assert x in text, (x, text)
         return before == tree(data)
 
@@ -417,15 +417,15 @@ def test_foreign_and_damaged_data_is_refused(w):
     def written(name, content):
         path = os.path.join(data, name)
         with open(path, "rb") as f:
-            kept = f.read()
+            original = f.read()
         with open(path, "wb") as f:
             f.write(content)
-        return kept
-    kept = written("FORMAT", b"bilrost-data 4000000000\n")
+        return original
+    original = written("FORMAT", b"bilrost-data 4000000000\n")
     assert refuses(data, "newer version", "install that version")
     written("FORMAT", b"bilrost-")
     assert refuses(data, "FORMAT is damaged", "restore a copy")
-    written("FORMAT", kept)
+    written("FORMAT", original)
     first.edit('env = "%s"' % cluster, 'env = "others"')
     assert refuses(data, 'belong to the cluster "%s", not to "others"; correct' % cluster)
     first.edit('env = "others"', 'env = "%s"' % cluster)
@@ -444,7 +444,7 @@ def test_foreign_and_damaged_data_is_refused(w):
     assert first.terminate(60) == 0
 
 
-def log_has(n, text, within=60):
+def wait_log_contains(n, text, within=60):
     end = time.monotonic() + within
     while True:
         with open(os.path.join(n.dir, "log")) as f:
@@ -461,17 +461,17 @@ def test_reload_applies_valid_changes(w):
     with open(n.conf, "a") as f:
         f.write("wokers = 3;\n")
     n.process.send_signal(signal.SIGHUP)
-    log_has(n, 'unknown key "wokers"')
-    log_has(n, "nothing was changed")
+    wait_log_contains(n, 'unknown key "wokers"')
+    wait_log_contains(n, "nothing was changed")
     n.edit("wokers = 3;\n", "")
     n.edit('auth = "anonymous"', 'tenant = "acne"; auth = "anonymous"')
     n.process.send_signal(signal.SIGHUP)
-    log_has(n, 'tenant is "acne", but there is no such tenant')
+    wait_log_contains(n, 'tenant is "acne", but there is no such tenant')
     n.edit('tenant = "acne"; ', "")
     with open(n.conf, "a") as f:
         f.write("tenants: { default: { MaximumQoS = 1; }; };\n")
     n.process.send_signal(signal.SIGHUP)
-    log_has(n, "the configuration is in effect")
+    wait_log_contains(n, "the configuration is in effect")
     assert c.publish("a", "still here", 1) in (0, 0x10)
     late = Client(n.port, 5)
     late.connect("new")
@@ -481,19 +481,19 @@ def test_reload_applies_valid_changes(w):
 def test_reload_reports_settings_that_need_a_restart(w):
     n = w.node(config="drain_seconds = 20;\nsys_interval_seconds = 10;\n").start()
     n.edit("drain_seconds = 20;\nsys_interval_seconds = 10;", "drain_seconds = 10;\nsys_interval_seconds = 5;")
-    said = n.reload()
-    assert "sys_interval_seconds changes with the next restart" in said and "drain_seconds" not in said, said
+    output = n.reload()
+    assert "sys_interval_seconds changes with the next restart" in output and "drain_seconds" not in output, output
     n.process.send_signal(signal.SIGTERM)
-    log_has(n, "draining: at most 10 s")
+    wait_log_contains(n, "draining: at most 10 s")
 
 
 def test_tenant_count_is_limited(w):
     """Thousands of tenants work. More than the maximum are refused, also when reloads add them in steps."""
     def tenants(letter, count):
         return "tenants : { %s };\n" % " ".join("%s%d : { };" % (letter, i) for i in range(count))
-    refused(w, 78, "there are 5001 tenants, but a node can have 4096", BARE + TCP % "127.0.0.1:1" + tenants("t", 5000), "--test-config")
+    assert_start_fails(w, 78, "there are 5001 tenants, but a node can have 4096", BARE + TCP % "127.0.0.1:1" + tenants("t", 5000), "--test-config")
     n = w.node(config=tenants("a", 2500))
-    last = n.listen_also("tcp", 'tenant = "a2499";')
+    last = n.add_listener("tcp", 'tenant = "a2499";')
     n.start()
     n.edit(tenants("a", 2500), tenants("a", 2500)[:-3] + tenants("b", 2500)[11:])
     n.reload("but a node can have 4096")
@@ -524,15 +524,15 @@ def test_shutdown_disconnects_clients_at_a_limited_rate(w):
 def test_reload_adds_and_removes_listeners(w):
     """One is added, one removed, one changed. Connected clients stay connected, and a busy port changes nothing."""
     n = w.node()
-    second = n.listen_also("tcp", 'name = "second";')
+    second = n.add_listener("tcp", 'name = "second";')
     n.start()
     a, b = Client(n.port, 5), Client(second, 5)
     a.connect("a")
     b.connect("b")
     third = free_port()
 
-    def reload(says):
-        n.reload(says)
+    def reload(expected):
+        n.reload(expected)
         for c, t in ((a, "a"), (b, "b")):
             assert c.publish(t, "still here", 1) in (0, 0x10)
 
@@ -588,7 +588,7 @@ def test_single_node_stops_without_a_warning(w):
     assert c.subscribe(("a", 1)) == [1]
     n.process.send_signal(signal.SIGTERM)
     assert n.process.wait(60) == 0
-    assert logged(n, " warn ") + logged(n, " error ") == 0
+    assert log_count(n, " warn ") + log_count(n, " error ") == 0
 
 
 def test_unix_socket(w):
@@ -616,8 +616,8 @@ def websocket_upgrade(s):
 def test_tls_and_websocket_listeners(w):
     n = w.node()
     crt, key = n.certificate()
-    tls_port = n.listen_also("tls", 'certFile = "%s"; keyFile = "%s";' % (crt, key))
-    ws_port = n.listen_also("ws")
+    tls_port = n.add_listener("tls", 'certFile = "%s"; keyFile = "%s";' % (crt, key))
+    ws_port = n.add_listener("ws")
     n.start()
     connect = b"\x10\x0d\x00\x04MQTT\x04\x02\x00\x3c\x00\x01a"
     context = ssl.create_default_context(cafile=crt)
@@ -643,7 +643,7 @@ def test_start_timeout_is_extended_while_data_is_opened(w):
             n.start()
         finally:
             del os.environ["NOTIFY_SOCKET"]
-        said = []
-        while not any("READY=1" in m for m in said):
-            said.append(s.recv(4096).decode())
-    assert any("STATUS=opening the data" in m and "EXTEND_TIMEOUT_USEC=" in m for m in said[:-1]), said
+        output = []
+        while not any("READY=1" in m for m in output):
+            output.append(s.recv(4096).decode())
+    assert any("STATUS=opening the data" in m and "EXTEND_TIMEOUT_USEC=" in m for m in output[:-1]), output

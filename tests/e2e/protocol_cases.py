@@ -7,7 +7,7 @@ import time
 from basic_cases import VERSIONS, topic
 from mqtt import DEADLINE, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, Client, gather
 from process_cases import websocket_upgrade
-from persistent_session_cases import name, persistent
+from persistent_session_cases import persistent, unique_id
 
 
 def ack(c, kind, pid, flags=0):
@@ -16,7 +16,7 @@ def ack(c, kind, pid, flags=0):
 
 def connected(port, version=4, **kw):
     c = Client(port, version)
-    c.connect(**{"cid": name() if version == 3 else "", **kw})
+    c.connect(**{"cid": unique_id() if version == 3 else "", **kw})
     return c
 
 
@@ -45,7 +45,7 @@ def test_will_can_be_retained(w):
         for is_retained in (True, False):
             t, seen = topic("rw"), connected(w.port)
             seen.subscribe((t, 1))
-            c = connected(w.port, v, cid=name(), will=(t, "gone", 1, is_retained))
+            c = connected(w.port, v, cid=unique_id(), will=(t, "gone", 1, is_retained))
             c.drop()
             assert seen.message() == (t, "gone")
             late = connected(w.port)
@@ -76,7 +76,7 @@ def test_publish_without_retain_changes_no_retained_message(w):
 def test_retained_messages_outlive_their_session(w):
     t = topic("ro")
     for clean in (True, False):
-        cid = name()
+        cid = unique_id()
         p = connected(w.port, cid=cid, clean=clean)
         p.publish(t, "kept", 1, retain=True)
         p.disconnect()
@@ -90,7 +90,7 @@ def test_replacing_a_subscription_loses_no_message(w):
     """The publisher never stops, and the subscription is replaced repeatedly with other options."""
     for v in (4, 5):
         for is_kept in (False, True):
-            t, p, cid = topic("re"), connected(w.port), name()
+            t, p, cid = topic("re"), connected(w.port), unique_id()
             s = persistent(w, cid, v)[0] if is_kept else connected(w.port, v)
             s.subscribe((t, 1))
             for i in range(100):
@@ -108,7 +108,7 @@ def test_replacing_a_subscription_loses_no_message(w):
 def test_exchanges_complete_after_unsubscribe(w):
     for v in (4, 5):
         for is_kept in (False, True):
-            t, p, cid = topic("un"), connected(w.port), name()
+            t, p, cid = topic("un"), connected(w.port), unique_id()
             s = persistent(w, cid, v)[0] if is_kept else connected(w.port, v)
             s.acks = False
             s.subscribe((t, 2))
@@ -121,8 +121,8 @@ def test_exchanges_complete_after_unsubscribe(w):
                 s.drop()
                 s = persistent(w, cid, v)[0]
                 s.acks = False
-                again = [s.expect(PUBLISH), s.expect(PUBLISH)]
-                assert [(m.pid, m.payload, m.dup) for m in again] == [(one.pid, b"one", True), (two.pid, b"two", True)]
+                repeated = [s.expect(PUBLISH), s.expect(PUBLISH)]
+                assert [(m.pid, m.payload, m.dup) for m in repeated] == [(one.pid, b"one", True), (two.pid, b"two", True)]
             ack(s, PUBACK, one.pid)
             ack(s, PUBREC, two.pid)
             assert s.expect(PUBREL).pid == two.pid
@@ -134,7 +134,7 @@ def test_expired_session_is_removed(w):
     n = w.node(config="tenants : { default : { MinSessionExpirySeconds = 1; MaxSessionExpirySeconds = 1; }; };\n").start()
     t, p = topic("ex"), connected(n.port)
     for v in (4, 5):  # 3.1.1 gets the tenant's longest
-        cid = name()
+        cid = unique_id()
         c = Client(n.port, v)
         c.connect(cid, clean=False, p=[(0x11, 1)] if v == 5 else ())
         c.subscribe((t, 1))
@@ -159,7 +159,7 @@ def test_shared_members_get_their_granted_qos(w):
     for q in (0, 1, 2):
         t, p = topic("sq"), connected(w.port)
         s = connected(w.port, 5)
-        k, _ = persistent(w, name(), 5)
+        k, _ = persistent(w, unique_id(), 5)
         assert s.subscribe(("$share/a/" + t, q)) == [q]
         assert k.subscribe(("$share/b/" + t, q)) == [q]
         for published in (0, 1, 2):
@@ -169,7 +169,7 @@ def test_shared_members_get_their_granted_qos(w):
 
 
 def test_qos2_message_stays_with_its_shared_member(w):
-    t, p, cids = topic("s2"), connected(w.port), [name(), name()]
+    t, p, cids = topic("s2"), connected(w.port), [unique_id(), unique_id()]
     members = [persistent(w, cid, 5)[0] for cid in cids]
     for m in members:
         m.acks = False
@@ -187,7 +187,7 @@ def test_overlapping_subscriptions_give_the_highest_qos(w):
     for v in VERSIONS:
         for is_kept in (False, True):
             base, p = topic("ov"), connected(w.port)
-            s = persistent(w, name(), v)[0] if is_kept else connected(w.port, v)
+            s = persistent(w, unique_id(), v)[0] if is_kept else connected(w.port, v)
             s.subscribe((base + "/+", 0), (base + "/a", 2), (base + "/#", 1))
             for q in (0, 1, 2):
                 p.publish(base + "/a", "m%d" % q, q)
@@ -206,13 +206,13 @@ def test_shared_and_ordinary_subscriptions_each_get_a_copy(w):
         return sorted((m.prop(0x0B), m.qos) for m in got)
     for is_kept in (False, True):
         t = topic("own")
-        others = [persistent(w, name(), 5)[0] for _ in range(2)]
+        others = [persistent(w, unique_id(), 5)[0] for _ in range(2)]
         others[0].subscribe((t, 0))
-        s = persistent(w, name(), 5)[0] if is_kept else connected(w.port, 5)
+        s = persistent(w, unique_id(), 5)[0] if is_kept else connected(w.port, 5)
         for i, own in enumerate(((t, 2), ("$share/g/" + t, 1), ("$share/h/" + t, 0))):
             s.subscribe(own, p=[(0x0B, i + 1)])
         others[1].subscribe((t, 0))
-        for p in (connected(w.port, 5), persistent(w, name(), 5)[0]):
+        for p in (connected(w.port, 5), persistent(w, unique_id(), 5)[0]):
             for q in (0, 1, 2):
                 p.publish(t, "m%d" % q, q)
                 assert copies(s) == [(1, q), (2, min(q, 1)), (3, 0)], (is_kept, q)
@@ -222,7 +222,7 @@ def test_dup_is_set_only_on_redelivery(w):
     """Messages that were queued for a disconnected client, or did not fit into its window, are sent for the first
     time."""
     for v in (4, 5):
-        cid, t, p = name(), topic("dup"), connected(w.port)
+        cid, t, p = unique_id(), topic("dup"), connected(w.port)
         c = Client(w.port, v)
         c.acks = False
         p.subscribe((t + "-gone", 0))
@@ -243,7 +243,7 @@ def test_dup_is_set_only_on_redelivery(w):
 
 def test_websocket_accepts_only_binary_frames(w):
     n = w.node()
-    ws_port = n.listen_also("ws")
+    ws_port = n.add_listener("ws")
     n.start()
     connect = b"\x10\x0d\x00\x04MQTT\x04\x02\x00\x3c\x00\x01a"
     for opcode, is_taken in ((0x82, True), (0x81, False)):
@@ -259,10 +259,10 @@ def test_websocket_accepts_only_binary_frames(w):
 
 
 def test_share_skips_a_disconnected_persistent_member(w):
-    t, p, cid = topic("aw"), connected(w.port), name()
+    t, p, cid = topic("aw"), connected(w.port), unique_id()
     offline_session(w.port, cid, "$share/g/" + t, 1)
     p.publish(t, "kept", 1)  # no other member: the message waits for the disconnected one
-    here, stored = connected(w.port, 5), persistent(w, name(), 5)[0]
+    here, stored = connected(w.port, 5), persistent(w, unique_id(), 5)[0]
     here.subscribe(("$share/g/" + t, 1))
     stored.subscribe(("$share/g/" + t, 1))
     for i in range(20):
@@ -280,7 +280,7 @@ def test_share_skips_a_disconnected_persistent_member(w):
 
 def test_clean_start_0_without_expiry_resumes_a_stored_session(w):
     """It uses the stored session, and ends it with this connection."""
-    cid, t, p = name(), topic("c0"), connected(w.port)
+    cid, t, p = unique_id(), topic("c0"), connected(w.port)
     c = persistent(w, cid, 5)[0]
     c.subscribe((t, 1))
     c.disconnect()
@@ -299,7 +299,7 @@ def test_no_local_applies_to_each_subscription(w):
     retained one does not come to a No Local subscription later either. MQTT 5.0 3.8.3.1."""
     for is_kept in (False, True):
         def client():
-            return persistent(w, name(), 5)[0] if is_kept else connected(w.port, 5)
+            return persistent(w, unique_id(), 5)[0] if is_kept else connected(w.port, 5)
         t, c, other = topic("nl"), client(), client()
         for s in (c, other):
             s.subscribe((t + "/+", 0), p=[(0x0B, 1)])

@@ -6,8 +6,8 @@ import subprocess
 from types import SimpleNamespace
 
 from damage_cases import Sessions
-from net_cases import SCRIPT, Nodes, expect
-from cluster_cases import again
+from net_cases import Nodes, SCRIPT, expect
+from cluster_cases import retry
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 BOOK = os.path.join(HERE, "../../docs/OPERATE.md")
@@ -49,16 +49,16 @@ class Operator:
 
     def local(self, i):
         """The id of node i."""
-        return again(lambda: json.loads(self.sh("bilrostctl -H unix:%s/api.sock --json cluster" % self.n.home(i)))["local"])
+        return retry(lambda: json.loads(self.sh("bilrostctl -H unix:%s/api.sock --json cluster" % self.n.home(i)))["local"])
 
     def members(self):
         return {m["id"]: m for m in json.loads(self.sh("bilrostctl --json cluster"))["nodes"]}
 
-    def are_dead(self, *ids):
+    def assert_dead(self, *ids):
         members = self.members()
         assert all(members[i]["state"] == "dead" for i in ids), members
 
-    def is_well(self):
+    def assert_healthy(self):
         """Every range has three live voters."""
         for store in ("dist.worker", "inbox.store", "retain.store", "accounts.store"):
             ranges = json.loads(self.sh("bilrostctl --json range " + store))
@@ -72,22 +72,22 @@ def test_runbook_commands_work(w):
     book = chapters()
     with Nodes(w) as n:
         d = Operator(w, n)
-        again(d.is_well, 120)
+        retry(d.assert_healthy, 120)
         id_of = {i: d.local(i) for i in (1, 2, 3)}
-        place = {i: SimpleNamespace(port=int(n.mqtt[i].split(":")[1])) for i in (1, 2, 3)}
-        s = Sessions(place[1], 5)
+        node_at = {i: SimpleNamespace(port=int(n.mqtt[i].split(":")[1])) for i in (1, 2, 3)}
+        s = Sessions(node_at[1], 5)
 
         def read():
             for i, name in enumerate(s.names):
-                s.read(name, place[i % 3 + 1])
+                s.read(name, node_at[i % 3 + 1])
 
         d.names = {"NODE": id_of[2], "LOST": id_of[3]}
 
-        def play(title, then=None):
+        def run_section(title, then=None):
             for block in book.pop(title):
-                again(lambda b=block: d.sh(b), 120)
+                retry(lambda b=block: d.sh(b), 120)
             if then:
-                again(then, 120)
+                retry(then, 120)
 
         # with systemd: make lab, 20-unit, 40-faults and 60-members
         assert len(book.pop("Backup")) == 4
@@ -95,40 +95,40 @@ def test_runbook_commands_work(w):
             assert book.pop(title), title
         assert len(book.pop("Web console")) == 2  # covered by tests/setup and tests/console
         book.pop("A message does not arrive")  # trace runs until it is stopped: covered by observability_cases.py
-        s.send(place[2], "at first", within=0)
-        play("Check the cluster")
-        play("The load is high, or messages come late")
-        play("The configuration changes")
-        play("A node must restart", d.is_well)
-        play("A host needs maintenance", d.is_well)
-        s.send(place[3], "after the stop")
+        s.send(node_at[2], "at first", within=0)
+        run_section("Check the cluster")
+        run_section("The load is high, or messages come late")
+        run_section("The configuration changes")
+        run_section("A node must restart", d.assert_healthy)
+        run_section("A host needs maintenance", d.assert_healthy)
+        s.send(node_at[3], "after the stop")
         n.run("kill", "3")
-        s.send(place[2], "one is lost")
+        s.send(node_at[2], "one is lost")
         n.run("wipe", "3")
         n.run("start", "3")
-        again(lambda: expect(sum(m["state"] == "alive" for m in d.members().values()) == 3), 60)
-        play("A node is lost for good", d.is_well)
-        s.send(place[3], "by its successor")
+        retry(lambda: expect(sum(m["state"] == "alive" for m in d.members().values()) == 3), 60)
+        run_section("A node is lost for good", d.assert_healthy)
+        s.send(node_at[3], "by its successor")
         read()
         assert id_of[3] not in d.members() or d.members()[id_of[3]]["state"] != "alive"
-        play("Balancers must pause")
-        play("Certificates or keys change")
+        run_section("Balancers must pause")
+        run_section("Certificates or keys change")
         # refused while the majority is alive
         r = json.loads(d.sh("bilrostctl --json range inbox.store"))[0]["id"]
         assert "majority" in d.sh("bilrostctl --yes store recover inbox.store %s 2>&1 || true" % r)
-        s.send(place[2], "all are well")
-        again(lambda: expect(json.loads(d.sh("bilrostctl --json status"))["ranges"]["lagMax"] == 0), 60)
+        s.send(node_at[2], "all are well")
+        retry(lambda: expect(json.loads(d.sh("bilrostctl --json status"))["ranges"]["lagMax"] == 0), 60)
         d.names["GONE"] = " ".join(d.local(i) for i in (2, 3))
         n.run("kill", "2")
         n.run("kill", "3")
-        again(lambda: expect(subprocess.run([os.path.join(d.bin, "bilrostctl"), "ready"], capture_output=True,
-                                                   check=False).returncode != 0), 60)
-        again(lambda: d.are_dead(*d.names["GONE"].split()))  # a recovery that stops halfway cannot be repeated
-        play("A majority is lost for good")
+        retry(lambda: expect(subprocess.run([os.path.join(d.bin, "bilrostctl"), "ready"], capture_output=True,
+                                            check=False).returncode != 0), 60)
+        retry(lambda: d.assert_dead(*d.names["GONE"].split()))  # a recovery that stops halfway cannot be repeated
+        run_section("A majority is lost for good")
         for i in ("2", "3"):
             n.run("wipe", i)
             n.run("start", i)
-        again(d.is_well, 120)
-        s.send(place[3], "and again")
+        retry(d.assert_healthy, 120)
+        s.send(node_at[3], "and again")
         read()
         assert all(blocks == [] for blocks in book.values()), book  # every command of the page is tested

@@ -6,15 +6,15 @@ import shutil
 import signal
 import time
 
-from api_cases import same
-from cluster_cases import again
-from drain_cases import ADMIN, BENCH, asked
+from api_cases import assert_equal
+from cluster_cases import retry
+from drain_cases import ADMIN, BENCH, admin_request
 from ports import free_port
 
 ONLY_WHEN_NAMED = True  # make scale
 STORES = ("dist.worker", "inbox.store", "retain.store", "accounts.store")
 RANGES = 6  # of the inbox store: enough for different numbers on five nodes
-PATIENCE = 150.0
+SCALE_TIMEOUT = 150.0
 
 
 def with_api(n):
@@ -24,8 +24,8 @@ def with_api(n):
            'apiServerConfig: { httpPort = %d; unixSocket = ""; tokenFile = "%s"; };' % (n.api, tokens))
 
 
-def view(n, path, **headers):
-    status, text = asked(n, "GET", path, **headers)
+def api_get(n, path, **headers):
+    status, text = admin_request(n, "GET", path, **headers)
     assert status == 200, (path, status, text)
     return json.loads(text)
 
@@ -33,18 +33,18 @@ def view(n, path, **headers):
 def even(counts, ids):
     """The numbers of these nodes differ by at most one, and other nodes have none."""
     assert set(counts) <= set(ids), (counts, ids)
-    all_of = [counts.get(i, 0) for i in ids]
-    assert max(all_of) - min(all_of) <= 1, counts
+    all_ranges = [counts.get(i, 0) for i in ids]
+    assert max(all_ranges) - min(all_ranges) <= 1, counts
 
 
-def is_arranged(n, ids, ranges=RANGES):
+def assert_balanced(n, ids, ranges=RANGES):
     """Asks a cluster of these nodes: every range has three live voters, and votes and leaders are balanced."""
     led = {}
     for store in STORES:
         votes, leads = {}, {}
-        all_of = view(n, "/store/ranges", store_name=store)
-        assert len(all_of) == (ranges if store == "inbox.store" else 1), (store, len(all_of))
-        for r in all_of:
+        all_ranges = api_get(n, "/store/ranges", store_name=store)
+        assert len(all_ranges) == (ranges if store == "inbox.store" else 1), (store, len(all_ranges))
+        for r in all_ranges:
             assert r["liveVoters"] == r["voterCount"] == 3 and not r["clusterConfig"]["nextVoters"], r
             assert r.get("leader"), r  # there may be no leader during a transfer
             leads[r["leader"]] = leads.get(r["leader"], 0) + 1
@@ -53,7 +53,7 @@ def is_arranged(n, ids, ranges=RANGES):
                 votes[v] = votes.get(v, 0) + 1
         even(votes, ids)
         even(leads, ids)
-    s = view(n, "/status")
+    s = api_get(n, "/status")
     assert not [a for a in s["alarms"] if a["level"] == "critical"], s["alarms"]
     assert s["ranges"]["underReplicated"] == 0 and s["ranges"]["withoutQuorum"] == 0, s["ranges"]
 
@@ -61,19 +61,19 @@ def is_arranged(n, ids, ranges=RANGES):
 def split_inbox(n):
     """Splits until there are so many ranges, near the middle of the load's rows. Gossip announces each split, so the
     next one is requested after the previous one is visible."""
-    def once(count):
-        all_of = view(n, "/store/ranges", store_name="inbox.store")
-        if len(all_of) < count:
-            assert any(asked(n, "PUT", "/store/range/split", store_name="inbox.store", range_id=r["id"])[0] == 200
-                       for r in sorted(all_of, key=lambda r: -r["bytes"])), all_of
+    def attempt(count):
+        all_ranges = api_get(n, "/store/ranges", store_name="inbox.store")
+        if len(all_ranges) < count:
+            assert any(admin_request(n, "PUT", "/store/range/split", store_name="inbox.store", range_id=r["id"])[0] == 200
+                       for r in sorted(all_ranges, key=lambda r: -r["bytes"])), all_ranges
 
-    def seen(count):
-        all_of = view(n, "/store/ranges", store_name="inbox.store")
-        assert len(all_of) >= count, (len(all_of), count)
+    def assert_split_visible(count):
+        all_ranges = api_get(n, "/store/ranges", store_name="inbox.store")
+        assert len(all_ranges) >= count, (len(all_ranges), count)
 
     for count in range(2, RANGES + 1):
-        again(lambda: once(count), PATIENCE)
-        again(lambda: seen(count), PATIENCE)
+        retry(lambda: attempt(count), SCALE_TIMEOUT)
+        retry(lambda: assert_split_visible(count), SCALE_TIMEOUT)
 
 
 class Load:
@@ -101,52 +101,52 @@ class Load:
 
 def test_scale_to_five_and_back_under_load(w):
     nodes = w.cluster(5, prepare=with_api, started=3)
-    id_of = [again(lambda n=n: view(n, "/cluster")["local"]) for n in nodes[:3]]
-    again(lambda: is_arranged(nodes[0], id_of, 1), PATIENCE)
+    id_of = [retry(lambda n=n: api_get(n, "/cluster")["local"]) for n in nodes[:3]]
+    retry(lambda: assert_balanced(nodes[0], id_of, 1), SCALE_TIMEOUT)
     load = Load(w, nodes, "scale")
     begun = time.monotonic()
 
     def step(what, is_done):
-        again(is_done, PATIENCE)
+        retry(is_done, SCALE_TIMEOUT)
         w.note("%s after %.1f s" % (what, time.monotonic() - begun))
 
     split_inbox(nodes[0])
-    step("%d ranges, even over three nodes" % RANGES, lambda: is_arranged(nodes[0], id_of))
+    step("%d ranges, even over three nodes" % RANGES, lambda: assert_balanced(nodes[0], id_of))
     for n in nodes[3:]:
         n.start()
-    id_of += [again(lambda n=n: view(n, "/cluster")["local"]) for n in nodes[3:]]
-    step("even over five nodes", lambda: is_arranged(nodes[1], id_of))
+    id_of += [retry(lambda n=n: api_get(n, "/cluster")["local"]) for n in nodes[3:]]
+    step("even over five nodes", lambda: assert_balanced(nodes[1], id_of))
     for i in (0, 4):  # one that created it and one that joined
-        status, text = asked(nodes[1], "PUT", "/drain", node_id=id_of[i], remove="true")
+        status, text = admin_request(nodes[1], "PUT", "/drain", node_id=id_of[i], remove="true")
         assert status == 200, (status, text)
-    step("even over three again", lambda: is_arranged(nodes[1], id_of[1:4]))
-    again(lambda: same([n.get("left") for n in view(nodes[1], "/drain")], [{"leaders": 0, "clients": 0, "replicas": 0}] * 2))
+    step("even over three again", lambda: assert_balanced(nodes[1], id_of[1:4]))
+    retry(lambda: assert_equal([n.get("left") for n in api_get(nodes[1], "/drain")], [{"leaders": 0, "clients": 0, "replicas": 0}] * 2))
     for i in (0, 4):
-        assert nodes[i].terminate(PATIENCE) == 0
-    step("the two are stopped", lambda: is_arranged(nodes[2], id_of[1:4]))
+        assert nodes[i].terminate(SCALE_TIMEOUT) == 0
+    step("the two are stopped", lambda: assert_balanced(nodes[2], id_of[1:4]))
     load.end()
 
 
 def test_lost_node_is_replaced_under_load(w):
     """As described in "A node is lost for good" of docs/OPERATE.md."""
     nodes = w.cluster(3, prepare=with_api)
-    id_of = [again(lambda n=n: view(n, "/cluster")["local"]) for n in nodes]
-    again(lambda: is_arranged(nodes[0], id_of, 1), PATIENCE)
+    id_of = [retry(lambda n=n: api_get(n, "/cluster")["local"]) for n in nodes]
+    retry(lambda: assert_balanced(nodes[0], id_of, 1), SCALE_TIMEOUT)
     load = Load(w, nodes, "lost")
     split_inbox(nodes[0])
-    again(lambda: is_arranged(nodes[0], id_of), PATIENCE)
+    retry(lambda: assert_balanced(nodes[0], id_of), SCALE_TIMEOUT)
     lost, begun = id_of[2], time.monotonic()
     nodes[2].kill()
     shutil.rmtree(os.path.join(nodes[2].dir, "data"))
     nodes[2].start()
-    id_of[2] = again(lambda: view(nodes[2], "/cluster")["local"])
+    id_of[2] = retry(lambda: api_get(nodes[2], "/cluster")["local"])
     assert id_of[2] != lost
-    again(lambda: done(asked(nodes[0], "PUT", "/drain", node_id=lost, remove="true")), PATIENCE)
-    again(lambda: done(asked(nodes[0], "DELETE", "/cluster", node_id=lost)), PATIENCE)
-    again(lambda: is_arranged(nodes[0], id_of), PATIENCE)
+    retry(lambda: assert_ok(admin_request(nodes[0], "PUT", "/drain", node_id=lost, remove="true")), SCALE_TIMEOUT)
+    retry(lambda: assert_ok(admin_request(nodes[0], "DELETE", "/cluster", node_id=lost)), SCALE_TIMEOUT)
+    retry(lambda: assert_balanced(nodes[0], id_of), SCALE_TIMEOUT)
     w.note("even again %.1f s after a node was killed" % (time.monotonic() - begun))
     load.end()
 
 
-def done(answer):
+def assert_ok(answer):
     assert answer == (200, "OK"), answer

@@ -8,10 +8,11 @@ import time
 import urllib.request
 
 from account_cases import WITHIN, login
-from api_cases import OPERATE, READ, all_ready, ask, cluster_with_api, members_full, node, same, view, with_api
+from api_cases import (OPERATE, READ, api_get, api_request, assert_all_ready, assert_equal, assert_voter_count,
+                       cluster_with_api, node, with_api)
 from case_runner import measures_time
-from cluster_cases import again
-from ctl_cases import ctl, done
+from cluster_cases import retry
+from ctl_cases import checked_output, ctl
 from mqtt import CONNACK, Client
 
 D = {"tenant_id": "default"}
@@ -21,7 +22,7 @@ def pages(port, path, key, **headers):
     """All rows of a list, and the number of pages."""
     rows, after, count = [], {}, 0
     while count == 0 or after:
-        page = view(port, path, **D, **headers, **after)
+        page = api_get(port, path, **D, **headers, **after)
         rows += page[key]
         after = {"after": page["after"]} if "after" in page else {}
         count += 1
@@ -33,11 +34,11 @@ def with_users(w, count, *names):
     """A cluster where these users can log in with the password x."""
     ports = []
     nodes = w.cluster(count, prepare=lambda n: ports.append(with_api(n)), auth="password")
-    again(lambda: all_ready(ports))
+    retry(lambda: assert_all_ready(ports))
     for name in names:
-        done(ctl(w, nodes[0], "user", "add", name, stdin="x\n"))
+        checked_output(ctl(w, nodes[0], "user", "add", name, stdin="x\n"))
         for n in nodes:
-            again(lambda n=n, name=name: login(n, name, "x"), WITHIN).disconnect()
+            retry(lambda n=n, name=name: login(n, name, "x"), WITHIN).disconnect()
     return nodes, ports
 
 
@@ -47,24 +48,24 @@ def test_clients_are_found_by_part_of_a_name(w):
     live = [login(nodes[i % 3], "hall%d" % (i % 2), "x", "pump-%02d" % i) for i in range(30)]
     for i in range(12):
         login(nodes[i % 3], "hall%d" % (i % 2), "x", "away-pump-%02d" % i, clean=False, p=[(0x11, 600)]).disconnect()
-    again(lambda: same(len(view(ports[1], "/sessions", **D, contains="pump", online="true")["sessions"]), 30))
+    retry(lambda: assert_equal(len(api_get(ports[1], "/sessions", **D, contains="pump", online="true")["sessions"]), 30))
     names = lambda port, **h: [s["clientId"] for s in pages(port, "/sessions", "sessions", **h)[0]]
     assert names(ports[0], contains="p-07") == ["away-pump-07", "pump-07"]
     hall1 = ["away-pump-%02d" % i for i in range(1, 12, 2)] + ["pump-%02d" % i for i in range(1, 30, 2)]
     for port in ports:
         assert names(port, contains="all1") == names(port, user_id="hall1", limit=4) == hall1
     assert names(ports[1], user_id="all1") == []
-    assert view(ports[1], "/sessions", **D, user_id="hall1")["sessions"][0]["userId"] == "hall1"
+    assert api_get(ports[1], "/sessions", **D, user_id="hall1")["sessions"][0]["userId"] == "hall1"
     assert len(names(ports[2], contains="127.0.0.1:")) == 30
     assert names(ports[2], contains="nothing") == []
     rows, count = pages(ports[0], "/sessions", "sessions", contains="ump-", limit=5)
     assert len(rows) == 42 and count in (9, 10), (len(rows), count)
     assert live[0].publish("a/b", "12345", 1) == 0x10
-    one = view(ports[1], "/session", **D, client_id="pump-00")
+    one = api_get(ports[1], "/session", **D, client_id="pump-00")
     assert one["published"] == 1 and one["delivered"] == 0 and one["receivedBytes"] > 10 and one["sentBytes"] > 4, one
     live[0].subscribe(("a/b", 1))
     assert live[1].publish("a/b", "12345", 1) == 0 and live[0].message() == ("a/b", "12345")
-    assert view(ports[1], "/session", **D, client_id="pump-00")["delivered"] == 1
+    assert api_get(ports[1], "/session", **D, client_id="pump-00")["delivered"] == 1
 
 
 @measures_time
@@ -76,7 +77,7 @@ def test_users_are_found_among_20000_stored_sessions(w):
         w.tool(bench, "conn", "--persistent", "--subscribers", "5000", "--publishers", "0", "--username", "crowd", "--password", "x",
                "--quiet", "--prefix", "crowd%d" % i, *[a for n in nodes for a in ("--host", "127.0.0.1:%d" % n.port)], within=240)
         login(nodes[0], "ann", "x", "crowd%d-x" % i, clean=False, p=[(0x11, 600)]).disconnect()
-    again(lambda: same(view(ports[0], "/tenant", **D)["clients"], 0))
+    retry(lambda: assert_equal(api_get(ports[0], "/tenant", **D)["clients"], 0))
     longest = 0
 
     def timed(port, **h):
@@ -84,7 +85,7 @@ def test_users_are_found_among_20000_stored_sessions(w):
         took = []
         while len(took) < 5 and min(took, default=1) >= 1:  # a busy machine delays some answers, but not all
             began = time.monotonic()
-            page = view(port, "/sessions", **D, **h)
+            page = api_get(port, "/sessions", **D, **h)
             took.append(time.monotonic() - began)
         longest = max(longest, min(took))
         return page
@@ -105,17 +106,17 @@ def test_stored_session_shows_user_and_queue_age(w):
     c = login(n, "ann", "x", "away", clean=False, p=[(0x11, 600)])
     c.subscribe(("a", 1))
     c.disconnect()
-    again(lambda: same(view(port, "/sessions", **D)["sessions"][0]["online"], False))
-    got = view(port, "/session/inbox", **D, client_id="away")
+    retry(lambda: assert_equal(api_get(port, "/sessions", **D)["sessions"][0]["online"], False))
+    got = api_get(port, "/session/inbox", **D, client_id="away")
     assert got["userId"] == "ann" and "oldestAt" not in got, got
-    assert ask(port, "POST", "/pub", OPERATE, b"x", **D, topic="a", qos=1, client_type="t") == (200, "OK")
-    got = view(port, "/session/inbox", **D, client_id="away")
+    assert api_request(port, "POST", "/pub", OPERATE, b"x", **D, topic="a", qos=1, client_type="t") == (200, "OK")
+    got = api_get(port, "/session/inbox", **D, client_id="away")
     assert got["queued"] == 1 and abs(got["oldestAt"] - got["lastActiveAt"]) < 600000, got
 
 
 def test_retained_topics_are_listed_by_level(w):
     nodes, ports = cluster_with_api(w, 3)
-    again(lambda: all_ready(ports))
+    retry(lambda: assert_all_ready(ports))
     c = Client(nodes[0].port, 5)
     c.connect("c")
     topics = ["a", "a-1", "a/", "a/b", "a/b-1", "a/b/c", "a/b/c/d", "a/z", "/x", "//y", "z/ü", "z/\U0001f600/é"]
@@ -129,7 +130,7 @@ def test_retained_topics_are_listed_by_level(w):
         return [e.get("branch") or e["topic"] for e in pages(port, "/retain/level", "entries", **h)[0]]
     top = [t for t in level("") if t != "$SYS/"]
     assert top == ["/", "a", "a-1", "a/", "leaves/", "many/", "z/"], top
-    again(lambda: same(level("")[0], "$SYS/"))
+    retry(lambda: assert_equal(level("")[0], "$SYS/"))
     assert level("/") == ["//", "/x"] and level("//") == ["//y"]
     assert level("a/") == ["a/", "a/b", "a/b-1", "a/b/", "a/z"], level("a/")
     assert level("a/b/") == ["a/b/c", "a/b/c/"] and level("b/") == []
@@ -137,16 +138,16 @@ def test_retained_topics_are_listed_by_level(w):
     for limit in (1, 7, 100, 1000):
         assert level("many/", limit=limit) == ["many/%03d/" % i for i in range(250)] if limit > 1 else True
         assert level("leaves/", ports[2], limit=max(limit, 3)) == ["leaves/%03d" % i for i in range(250)]
-    got = view(ports[0], "/retain/level", **D, prefix="a/b/", payload="true", limit=1)
+    got = api_get(ports[0], "/retain/level", **D, prefix="a/b/", payload="true", limit=1)
     assert got["entries"][0]["payload"] == "payload of a/b/c" and got["after"] == "a/b/c", got
-    got = view(ports[0], "/retain/level", **D, prefix="z/", payload=14)["entries"][0]
+    got = api_get(ports[0], "/retain/level", **D, prefix="z/", payload=14)["entries"][0]
     assert got["payload"] == "payload of z/" and got["bytes"] == 15, got  # ü is not cut in half
-    assert view(ports[0], "/retain/level", **D, prefix="a/b/", after="a/b/c")["entries"] == [{"branch": "a/b/c/"}]
+    assert api_get(ports[0], "/retain/level", **D, prefix="a/b/", after="a/b/c")["entries"] == [{"branch": "a/b/c/"}]
     for bad in ("a", "a/+/", "#/"):
-        assert ask(ports[0], "GET", "/retain/level", READ, **D, prefix=bad)[0] == 400, bad
+        assert api_request(ports[0], "GET", "/retain/level", READ, **D, prefix=bad)[0] == 400, bad
 
 
-class Watch:
+class MessageStream:
     """GET /messages, read in another thread."""
 
     def __init__(self, port, topic_filter):
@@ -168,8 +169,8 @@ class Watch:
 def test_live_messages_are_shown(w):
     """Each message is shown once with its payload, for publishers on any node and without subscribers."""
     nodes, ports = cluster_with_api(w, 3)
-    again(lambda: members_full(ports[0], 3))
-    watch = Watch(ports[0], "hall/#")
+    retry(lambda: assert_voter_count(ports[0], 3))
+    watch = MessageStream(ports[0], "hall/#")
     clients = [Client(n.port, 5) for n in nodes]
     for i, c in enumerate(clients):
         c.connect("c%d" % i)
@@ -180,16 +181,16 @@ def test_live_messages_are_shown(w):
         assert watch.find(topic="hall/begin", clientId=c.cid)
     for c, name in zip(clients, ("c0", "c1", "c2")):
         c.cid = name
-        again(lambda c=c: begun(c))  # below the display rate
+        retry(lambda c=c: begun(c))  # below the display rate
     binary = bytes(range(1, 256))
     clients[1].publish("hall/text", "grün <b>", 1, retain=True)
     clients[2].publish("hall/deep/er", binary, 2)
     clients[0].publish("other", "secret", 1)
-    assert ask(ports[2], "POST", "/pub", OPERATE, b"", **D, topic="hall/api", qos=0, client_type="t")[0] == 200
+    assert api_request(ports[2], "POST", "/pub", OPERATE, b"", **D, topic="hall/api", qos=0, client_type="t")[0] == 200
     big = b"\xc3\xa4" * 40000
     clients[0].publish("hall/big", big, 1)
     for name in ("text", "deep/er", "api", "big"):
-        again(lambda name=name: same(len(watch.find(topic="hall/" + name)), 1))
+        retry(lambda name=name: assert_equal(len(watch.find(topic="hall/" + name)), 1))
     text, deep = watch.find(topic="hall/text")[0], watch.find(topic="hall/deep/er")[0]
     assert text["payload"] == "grün <b>" and text["retain"] and text["qos"] == 1 and text["clientId"] == "c1", text
     assert base64.b64decode(deep["payloadBase64"]) == binary and deep["bytes"] == 255, deep
@@ -197,16 +198,16 @@ def test_live_messages_are_shown(w):
     assert seen["bytes"] == 80000 and seen["payload"] == "ä" * 32768, (seen["bytes"], len(seen["payload"]))
     assert not watch.find(topic="other") and {x["type"] for x in watch.lines} <= {"message", "missed"}
     nodes[2].kill()
-    again(lambda: same(len(watch.find(type="silent")), 1))
+    retry(lambda: assert_equal(len(watch.find(type="silent")), 1))
     for i in range(2000):  # above the display rate, messages are left out and counted
         clients[1].publish("hall/flood", "%d" % i, 0)
-    again(lambda: watch.find(type="missed")[0])
+    retry(lambda: watch.find(type="missed")[0])
     clients[0].publish("hall/end", "x", 1)
-    again(lambda: same(len(watch.find(topic="hall/end")), 1))
+    retry(lambda: assert_equal(len(watch.find(topic="hall/end")), 1))
 
     def all_counted():  # the flood is on another node than the last message
         assert len(watch.find(topic="hall/flood")) + sum(x["count"] for x in watch.find(type="missed")) >= 2000
-    again(all_counted)
+    retry(all_counted)
 
 
 def test_client_failures_are_recorded(w):
@@ -214,22 +215,22 @@ def test_client_failures_are_recorded(w):
     nodes = w.cluster(3, prepare=lambda n: ports.append(with_api(n)), started=2)
     nodes[2].edit("workers = %d" % w.args.workers, "workers = 1")  # each event loop counts its own repeated failures
     nodes[2].start()
-    again(lambda: all_ready(ports))
-    again(lambda: members_full(ports[0], 3))
-    failures = lambda port=ports[0], **h: view(port, "/failures", **D, **h)["failures"]
+    retry(lambda: assert_all_ready(ports))
+    retry(lambda: assert_voter_count(ports[0], 3))
+    failures = lambda port=ports[0], **h: api_get(port, "/failures", **D, **h)["failures"]
     duplicates = [Client(n.port, 5) for n in nodes]  # three devices with one client identifier
     for c in duplicates:
         c.connect("duplicate")
-    again(lambda: same([f["event"] for f in failures(client_id="duplicate")], ["KICKED", "KICKED"]))
+    retry(lambda: assert_equal([f["event"] for f in failures(client_id="duplicate")], ["KICKED", "KICKED"]))
     for _ in range(2):
         odd = Client(nodes[2].port, 5)
         odd.connect("odd")
         odd.publish("a/+", "x", 0)
         odd.closed()
-    again(lambda: same([f["times"] for f in failures(ports[1], client_id="odd") if f["event"] == "INVALID_TOPIC"], [2]))
+    retry(lambda: assert_equal([f["times"] for f in failures(ports[1], client_id="odd") if f["event"] == "INVALID_TOPIC"], [2]))
     got = [f for f in failures(client_id="odd") if f["event"] == "INVALID_TOPIC"][0]
     assert got["topic"] == "a/+" and got["address"].startswith("127.0.0.1:"), got
-    assert got["node"] == view(ports[2], "/cluster")["local"] and got["what"], got
+    assert got["node"] == api_get(ports[2], "/cluster")["local"] and got["what"], got
     times = [f["at"] for f in failures()]
     assert len(times) >= 3 and times == sorted(times, reverse=True)
     assert len(failures(limit=1)) == 1 and failures(client_id="nobody") == []
@@ -237,12 +238,12 @@ def test_client_failures_are_recorded(w):
     full.connect("x" * 2000, ok=False)
     assert full.expect(CONNACK).reason == 0
     full.publish("#", "x", 0)
-    again(lambda: same(failures(client_id="x" * 2000)[0]["clientId"], "x" * 1024))
+    retry(lambda: assert_equal(failures(client_id="x" * 2000)[0]["clientId"], "x" * 1024))
 
 
 def test_tenants_show_their_usage(w):
     nodes, ports = cluster_with_api(w, 3)
-    again(lambda: members_full(ports[0], 3))
+    retry(lambda: assert_voter_count(ports[0], 3))
     clients = [Client(n.port, 5) for n in nodes]
     for i, c in enumerate(clients):
         c.connect("c%d" % i, clean=False, p=[(0x11, 600)])
@@ -250,26 +251,26 @@ def test_tenants_show_their_usage(w):
         c.publish("a/%d" % i, "x" * 100, 1, retain=True)
 
     def full():
-        t = view(ports[1], "/tenants")
+        t = api_get(ports[1], "/tenants")
         assert "incomplete" not in t and [x["tenantId"] for x in t["tenants"]] == ["default"], t
         t = t["tenants"][0]
         assert (t["clients"], t["sessions"], t["delivered"]) == (3, 3, 3), t
         assert t["published"] >= 3, t  # including $SYS
         assert t["retained"] >= 3 and t["retainedBytes"] > 300 and t["routes"] >= 3, t
         assert t["publishedBytes"] > 300 and t["deliveredBytes"] > 300 and t["dropped"] == 0, t
-    again(full)
-    one = view(ports[2], "/tenant", **D)
+    retry(full)
+    one = api_get(ports[2], "/tenant", **D)
     assert one["clients"] == 3 and one["limits"]["maxConnections"] == 0, one
     inbox = [s for s in one["settings"] if s["name"] == "SessionInboxSize"][0]
     assert (inbox["value"], inbox["default"]) == (1000, 1000) and "queue" in inbox["meaning"], inbox
-    assert ask(ports[0], "GET", "/tenant", READ, tenant_id="nobody") == (404, "no such tenant")
+    assert api_request(ports[0], "GET", "/tenant", READ, tenant_id="nobody") == (404, "no such tenant")
     nodes[0].kill()
-    again(lambda: same(view(ports[1], "/tenants")["tenants"][0]["clients"], 2))
+    retry(lambda: assert_equal(api_get(ports[1], "/tenants")["tenants"][0]["clients"], 2))
 
 
 def test_tenants_show_their_limits_and_settings(w):
     _, port = node(w, config="tenants : { acme : { maxConnections = 7; SessionInboxSize = 99; }; };\n")
-    one = view(port, "/tenant", tenant_id="acme")
+    one = api_get(port, "/tenant", tenant_id="acme")
     assert one["limits"]["maxConnections"] == 7 and one["tenantId"] == "acme", one
     assert [s["value"] for s in one["settings"] if s["name"] == "SessionInboxSize"] == [99]
-    assert [t["tenantId"] for t in view(port, "/tenants")["tenants"]] == ["acme", "default"]
+    assert [t["tenantId"] for t in api_get(port, "/tenants")["tenants"]] == ["acme", "default"]

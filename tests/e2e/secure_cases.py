@@ -12,11 +12,11 @@ import time
 
 from basic_cases import topic
 from mqtt import CONNACK, Client
-from net_cases import said_at
-from cluster_cases import RECOVERY_TIMEOUT, acked, again, connected, reaches, subscribed
-from listener_cases import authority, issued, tls
+from net_cases import socket_request
+from cluster_cases import RECOVERY_TIMEOUT, assert_delivered, connected, publish_acked, retry, subscribed
+from listener_cases import issue_certificate, make_authority, tls
 from ports import free_port
-from process_cases import BARE, TCP, refused
+from process_cases import BARE, TCP, assert_start_fails
 
 
 def log_of(node):
@@ -24,7 +24,7 @@ def log_of(node):
         return f.read()
 
 
-def until_logged(node, text, within=60):
+def wait_logged(node, text, within=60):
     end = time.monotonic() + within
     while text not in log_of(node):
         assert time.monotonic() < end, "no %r in the log of %d:\n%s" % (text, node.port, log_of(node)[-2000:])
@@ -45,7 +45,7 @@ def make_ca(path):
             "-keyout", path + ".key", "-out", path + ".pem")
 
 
-def certify(node, uuid, ca):
+def issue_node_certificate(node, uuid, ca):
     """Writes node.pem and node.key to its directory, with its uuid as DNS name and as URI."""
     at = os.path.join(node.dir, "node")
     openssl("req", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=node", "-keyout", at + ".key",
@@ -69,7 +69,7 @@ def secure_node(w, env, seed, ca, keys, host="127.0.0.1", port=None):
     bare = n.file("bare.conf", text[:text.index("clusterConfig")])
     r = subprocess.run([w.args.broker, "-c", bare, "--node-id"], capture_output=True, text=True, timeout=60, check=True)
     n.uuid = r.stdout.strip()
-    certify(n, n.uuid, ca)
+    issue_node_certificate(n, n.uuid, ca)
     return n
 
 
@@ -93,13 +93,13 @@ def test_three_nodes_under_tls_with_keys(w):
     t = topic("tls")
     subs = [subscribed(n, t + "/#", 1) for n in nodes]
     for k, n in enumerate(nodes):
-        reaches(connected(n), t + "/%d" % k, *subs)
+        assert_delivered(connected(n), t + "/%d" % k, *subs)
     for n in nodes:
         assert "cluster.link.failed" not in log_of(n), log_of(n)
     # new certificates and a new key, one node after the other, while they run
     fresh = os.urandom(32).hex() + "\n"
     for n in nodes:
-        certify(n, n.uuid, ca)
+        issue_node_certificate(n, n.uuid, ca)
         n.file("keys", key + fresh)
         n.reload()
     for step in (fresh + key, fresh):
@@ -110,7 +110,7 @@ def test_three_nodes_under_tls_with_keys(w):
     end = time.monotonic() + 4
     p, sent = connected(nodes[0]), 0
     while time.monotonic() < end:
-        acked(p, t + "/x", str(sent))
+        publish_acked(p, t + "/x", str(sent))
         for s in subs:
             assert s.message() == (t + "/x", str(sent))
         sent += 1
@@ -124,54 +124,54 @@ def test_three_nodes_under_tls_with_keys(w):
     seed = gossip_port(nodes[0])
     bad = secure_node(w, "tls3", [seed], other, fresh)
     bad.launch()
-    until_logged(bad, "cluster.link.failed")
+    wait_logged(bad, "cluster.link.failed")
     assert "unknown ca" in log_of(bad) or "certificate" in log_of(bad), log_of(bad)
     bad.kill()  # it would wait for ranges that it cannot reach
 
 
 def test_node_of_another_cluster_is_rejected_within_a_second(w):
     first = w.cluster(1)[0]
-    until_logged(first, "node.ready")
+    wait_logged(first, "node.ready")
     seed = gossip_port(first)
     other = w.node(data=True, config='clusterConfig : { enable = true; env = "another"; host = "127.0.0.1"; port = %d; '
                    'seedEndpoints = ["127.0.0.1:%d", "127.0.0.1:%d"]; };\nrpcConfig : { host = "127.0.0.1"; port = %d; };\n'
                    % (free_port(), seed, free_port(), free_port()))
     other.launch()
-    until_logged(other, "joined 0 of 2 seeds: ")
-    until_logged(first, "belongs to another cluster")
-    said = log_of(other)
-    assert 'here it is "another"' in said and "cluster.joined" not in said, said
+    wait_logged(other, "joined 0 of 2 seeds: ")
+    wait_logged(first, "belongs to another cluster")
+    log = log_of(other)
+    assert 'here it is "another"' in log and "cluster.joined" not in log, log
     # with the first exchange, not with a report, which begins 3 s after the start
-    assert 0 <= said.find("rejected this node: its clusterConfig.env is ") < said.find("joined 0 of 2 seeds: "), said
+    assert 0 <= log.find("rejected this node: its clusterConfig.env is ") < log.find("joined 0 of 2 seeds: "), log
     other.kill()
 
 
 def metric(node, name):
-    text = said_at(node.dir, "/metrics")[1]
+    text = socket_request(node.dir, "/metrics")[1]
     return float(re.search(r"^%s (\S+)" % re.escape(name), text, re.M).group(1))
 
 
-class Translator:
+class VersionProxy:
     """A proxy between a node and one that joins, which changes the protocol version in their packets to the next one."""
 
     def __init__(self, to):
         self.to = to
-        self.ear = socket.create_server(("127.0.0.1", 0))
-        self.port = self.ear.getsockname()[1]
+        self.server = socket.create_server(("127.0.0.1", 0))
+        self.port = self.server.getsockname()[1]
         threading.Thread(target=self.accept, daemon=True).start()
 
     def accept(self):
         while True:
-            joining = self.ear.accept()[0]
+            joining = self.server.accept()[0]
             try:
                 host = socket.create_connection(("127.0.0.1", self.to))
             except OSError:
                 return
             for a, b in ((joining, host), (host, joining)):
-                threading.Thread(target=self.carry, args=(a, b), daemon=True).start()
+                threading.Thread(target=self.forward, args=(a, b), daemon=True).start()
 
     @staticmethod
-    def carry(a, b):
+    def forward(a, b):
         """Frames: a length of 32 bits, and a packet whose third byte is the version."""
         try:
             with a.makefile("rb") as f:
@@ -195,8 +195,8 @@ def test_invalid_gossip_packets_are_counted(w):
         return n
 
     def state_of(n):
-        said = json.loads(said_at(n.dir, "/cluster")[1])  # its own incarnation grows when its metadata changes
-        return [(m["id"], m["epoch"], m["id"] != said["local"] and m["incarnation"], m["state"]) for m in said["nodes"]]
+        cluster = json.loads(socket_request(n.dir, "/cluster")[1])  # its own incarnation grows when its metadata changes
+        return [(m["id"], m["epoch"], m["id"] != cluster["local"] and m["incarnation"], m["state"]) for m in cluster["nodes"]]
 
     def until(done, within=60):
         end = time.monotonic() + within
@@ -204,28 +204,28 @@ def test_invalid_gossip_packets_are_counted(w):
             assert time.monotonic() < end, log_of(a)
             time.sleep(0.05)
     key = os.urandom(32).hex() + "\n"
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as ear, socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as mouth:
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as receiver, socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
         a = node(None, "one", key)
-        until_logged(a, "node.ready", 60)
+        wait_logged(a, "node.ready", 60)
         port = gossip_port(a)
         b = node(port, "one", key)
-        until_logged(a, "is alive", 60)
+        wait_logged(a, "is alive", 60)
         # b dies, and the test receives what a sends to it: packets of a real sender
         b.kill()
-        ear.bind(("127.0.0.1", gossip_port(b)))
-        ear.settimeout(60)
-        heard = [ear.recv(2048) for _ in range(3)]
-        ear.close()
+        receiver.bind(("127.0.0.1", gossip_port(b)))
+        receiver.settimeout(60)
+        captured = [receiver.recv(2048) for _ in range(3)]
+        receiver.close()
         until(lambda: [s[3] for s in state_of(a)].count("dead") == 1)
         was, refutes = state_of(a), metric(a, "bilrost_gossip_refutes_total")
-        mouth.setblocking(False)
+        sender.setblocking(False)
 
         def send_packets(packet):
-            mouth.sendto(packet, ("127.0.0.1", port))
+            sender.sendto(packet, ("127.0.0.1", port))
         # sends a's own packets back to it, with each byte changed and at each length; then random bytes
         dropped = {r: metric(a, 'bilrost_gossip_dropped_total{reason="%s"}' % r)
                    for r in ("junk", "foreign", "unkeyed", "forged", "replayed", "flooded")}
-        for p in heard[:1]:
+        for p in captured[:1]:
             for k in range(min(len(p), 200)):
                 send_packets(p[:k])
                 send_packets(p[:k] + bytes([p[k] ^ 1]) + p[k + 1:])
@@ -235,22 +235,22 @@ def test_invalid_gossip_packets_are_counted(w):
                 send_packets(os.urandom(random.randrange(1, 1400)))
             return sum(metric(a, 'bilrost_gossip_dropped_total{reason="%s"}' % r) - v for r, v in dropped.items()) >= 5000
         until(counted)
-        for p in heard:
+        for p in captured:
             send_packets(p)
         assert state_of(a) == was, (state_of(a), was)
         # other nodes that do not fit: both sides log what differs, and they do not become members
         c = node(port, "one", os.urandom(32).hex() + "\n")
-        until_logged(c, "rejected this node: it has the key numbers ", 60)
-        until_logged(a, "encrypts with a key that this node does not have", 60)
+        wait_logged(c, "rejected this node: it has the key numbers ", 60)
+        wait_logged(a, "encrypts with a key that this node does not have", 60)
         d = node(port, "two", key)
-        until_logged(d, 'rejected this node: its clusterConfig.env is "one", here it is "two"', 60)
-        junk, between = metric(a, 'bilrost_gossip_dropped_total{reason="junk"}'), Translator(port)
+        wait_logged(d, 'rejected this node: its clusterConfig.env is "one", here it is "two"', 60)
+        junk, between = metric(a, 'bilrost_gossip_dropped_total{reason="junk"}'), VersionProxy(port)
         e = node(between.port, "one", key)
-        until_logged(e, "rejected this node: it uses version 2 of the packet format, this node version 1", 60)
-        until_logged(a, "uses another version of the packet format", 60)
+        wait_logged(e, "rejected this node: it uses version 2 of the packet format, this node version 1", 60)
+        wait_logged(a, "uses another version of the packet format", 60)
         assert metric(a, 'bilrost_gossip_dropped_total{reason="junk"}') > junk
         for n in (c, d, e):
-            until_logged(n, "joined 0 of 1 seeds: ", 60)
+            wait_logged(n, "joined 0 of 1 seeds: ", 60)
             assert "cluster.joined" not in log_of(n), log_of(n)
             n.kill()
         assert state_of(a) == was, (state_of(a), was)
@@ -258,7 +258,7 @@ def test_invalid_gossip_packets_are_counted(w):
         assert metric(a, 'bilrost_gossip_dropped_total{reason="unkeyed"}') > 0
         assert metric(a, "bilrost_cluster_live_members") == 1 and metric(a, "bilrost_gossip_refutes_total") == refutes
         try:
-            raise AssertionError("it answered: %r" % mouth.recv(2048))
+            raise AssertionError("it answered: %r" % sender.recv(2048))
         except BlockingIOError:
             pass
         a.kill()
@@ -266,20 +266,20 @@ def test_invalid_gossip_packets_are_counted(w):
 
 def test_public_address_requires_keys_and_tls(w):
     conf = BARE + TCP % ("127.0.0.1:%d" % free_port()) + 'clusterConfig : { enable = true; env = "x"; host = "192.0.2.1"; %s };\n'
-    refused(w, 78, "needs cluster keys and TLS between the nodes", conf % "")
-    refused(w, 78, "192.0.2.2: an address other than loopback needs cluster keys and TLS between the nodes",
-            conf.replace("192.0.2.1", "127.0.0.1") % "" + 'rpcConfig : { host = "192.0.2.2"; };\n')
+    assert_start_fails(w, 78, "needs cluster keys and TLS between the nodes", conf % "")
+    assert_start_fails(w, 78, "192.0.2.2: an address other than loopback needs cluster keys and TLS between the nodes",
+                       conf.replace("192.0.2.1", "127.0.0.1") % "" + 'rpcConfig : { host = "192.0.2.2"; };\n')
     # acknowledged by the operator: it starts, and fails because the address is not ours
-    code_says = "192.0.2.1"
+    expected = "192.0.2.1"
     try:
-        refused(w, 69, code_says, conf % "insecure = true;")
+        assert_start_fails(w, 69, expected, conf % "insecure = true;")
     except AssertionError as e:
-        assert "needs cluster keys" not in str(e) and code_says in str(e), e
+        assert "needs cluster keys" not in str(e) and expected in str(e), e
 
 
 def test_data_directory_is_used_by_one_node(w):
     first = w.cluster(1)[0]
-    until_logged(first, "node.ready")
+    wait_logged(first, "node.ready")
     seed = gossip_port(first)
     # the same directory
     with open(first.conf) as f:
@@ -311,7 +311,7 @@ def test_data_directory_is_used_by_one_node(w):
     assert stays.process.poll() is None, log_of(stays)
 
 
-def revocations(n, ca, certs, days=2):
+def write_revocation_list(n, ca, certs, days=2):
     """Writes the revocation list."""
     conf, base = os.path.join(n.dir, "ca.conf"), os.path.join(n.dir, "index")
     with open(conf, "w") as f:
@@ -331,38 +331,38 @@ def test_revoked_client_certificates_are_refused(w):
         if shutil.which(tool) is None:
             raise w.skip(tool + " is not installed")
     n = w.node()
-    ca = authority(w, n.dir, "ca")
-    server = issued(w, n.dir, ca, "server")
-    ann, bob = issued(w, n.dir, ca, "ann", "email:ann@example.org"), issued(w, n.dir, ca, "bob", "URI:urn:dev:bob")
-    revocations(n, ca, [])
+    ca = make_authority(w, n.dir, "ca")
+    server = issue_certificate(w, n.dir, ca, "server")
+    ann, bob = issue_certificate(w, n.dir, ca, "ann", "email:ann@example.org"), issue_certificate(w, n.dir, ca, "bob", "URI:urn:dev:bob")
+    write_revocation_list(n, ca, [])
     n.file("acl", "pattern readwrite %u/#\n")
     n.edit("apiServerConfig", 'auth : { acl_file = "%s/acl"; };\napiServerConfig' % n.dir)
-    ports = [n.listen_also("tls", 'certFile = "%s"; keyFile = "%s"; trustCertsFile = "%s"; crlFile = "%s/crl"; clientAuth = "REQUIRE"; '
-                           'identity = "%s";' % (*server, ca[0], n.dir, field)) for field in ("CN", "SAN")]
+    ports = [n.add_listener("tls", 'certFile = "%s"; keyFile = "%s"; trustCertsFile = "%s"; crlFile = "%s/crl"; clientAuth = "REQUIRE"; '
+                            'identity = "%s";' % (*server, ca[0], n.dir, field)) for field in ("CN", "SAN")]
     for port in ports:
         n.edit('127.0.0.1:%d"; auth = "anonymous"' % port, '127.0.0.1:%d"; auth = "certificate"' % port)
     n.start()
 
-    def said(port, cert, topic):
+    def publish_error(port, cert, topic):
         """None, or the reason why mosquitto_pub fails."""
         r = subprocess.run(["mosquitto_pub", "-V", "5", "-h", "localhost", "-p", str(port), "--cafile", ca[0], "--cert", cert[0],
                             "--key", cert[1], "-q", "1", "-t", topic, "-m", "x"], capture_output=True, text=True, timeout=60, check=False)
         return r.stderr + r.stdout if r.returncode or r.stderr else None
     for port, cert, mine, other in ((ports[0], ann, "ann/x", "ann@example.org/x"), (ports[1], ann, "ann@example.org/x", "ann/x"),
                                     (ports[1], bob, "urn:dev:bob/x", "bob/x")):
-        assert said(port, cert, mine) is None
-        assert "authori" in said(port, cert, other)
+        assert publish_error(port, cert, mine) is None
+        assert "authori" in publish_error(port, cert, other)
     sub = w.spawn("mosquitto_sub", "-h", "localhost", "-p", str(ports[0]), "--cafile", ca[0], "--cert", bob[0], "--key", bob[1],
                   "-t", "bob/#", "-C", "1", "-W", "60")
     stays, goes = tls(ports[0], ca[0], bob), tls(ports[0], ca[0], ann)
     stays.connect("stays")
     goes.connect("goes")
-    revocations(n, ca, [ann])
+    write_revocation_list(n, ca, [ann])
     n.reload()
     goes.closed()
     for port in ports:
-        assert said(port, ann, "ann/x")
-    again(lambda: acked(stays, "bob/y", "x"), within=RECOVERY_TIMEOUT)  # mosquitto_sub may not have subscribed yet
+        assert publish_error(port, ann, "ann/x")
+    retry(lambda: publish_acked(stays, "bob/y", "x"), within=RECOVERY_TIMEOUT)  # mosquitto_sub may not have subscribed yet
     assert sub.wait(60) == 0
-    revocations(n, ca, [ann], days=0)
+    write_revocation_list(n, ca, [ann], days=0)
     assert "revocation list expired on 2020-01-02" in n.reload()

@@ -5,12 +5,12 @@ import shutil
 import subprocess
 import time
 
-from api_cases import READ, ask, same, with_api
-from cluster_cases import again, three_voters
+from api_cases import READ, api_request, assert_equal, with_api
+from cluster_cases import retry, wait_three_voters
 from jwt_cases import jwks, token
 from mqtt import CONNACK, DISCONNECT, Client
 from ports import free_port
-from process_cases import log_has
+from process_cases import wait_log_contains
 from service import Service, raw
 
 ODD = ("a/b+c#d\"e'\\", "Jörg Müller", "名前", "Ω%41%2F%", "a&b=c d;e", "${password}", "x" * 65535)
@@ -49,7 +49,7 @@ def test_http_service_decides_logins(w):
         login(n.port, "eve", want=0x86)
         login(n.port, "old", want=0x86)
         login(n.port, "nobody", want=0x86)
-        log_has(n, "the authentication service refuses the client")
+        wait_log_contains(n, "the authentication service refuses the client")
         before = len(s.asked)
         Client(n.port, 5).connect("nameless")
         assert len(s.asked) == before
@@ -66,7 +66,7 @@ def test_http_service_decides_logins(w):
         assert c.subscribe(("#", 1), ("$SYS/#", 0)) == [1, 0]
         answer["ann"] = {"result": "allow", "tenant": "acme"}
         login(n.port)
-        log_has(n, "CLIENT_CONNECTED: client connected tenant=acme")
+        wait_log_contains(n, "CLIENT_CONNECTED: client connected tenant=acme")
         answer["ann"] = {"result": "allow", "tenant": "unknown"}
         login(n.port, want=0x87)
         answer["ann"] = {"result": "allow", "expire_at": int(time.time()) + 6}
@@ -135,7 +135,7 @@ def test_failed_login_service_refuses_clients(w):
                 n.edit(current, timeouts[want])
                 n.reload()
                 current = timeouts[want]
-            before = counted(n, want)
+            before = auth_count(n, want)
             now[0] = bad
             began = time.monotonic()
             c = Client(n.port, 5)
@@ -143,21 +143,21 @@ def test_failed_login_service_refuses_clients(w):
             assert other.publish("a", "1", 1) in (0, 0x10)  # meanwhile
             assert c.expect(CONNACK, 30).reason == 0x88, str(bad)[:80]
             assert time.monotonic() - began < 20
-            assert counted(n, want) == before + 1, (want, str(bad)[:80])
-        log_has(n, "the authentication service gave no valid answer")
+            assert auth_count(n, want) == before + 1, (want, str(bad)[:80])
+        wait_log_contains(n, "the authentication service gave no valid answer")
         assert "elsewhere" not in str(s.asked)
         now[0] = {"result": "allow"}
         login(n.port)
-        log_has(n, "the authentication service answers again")
+        wait_log_contains(n, "the authentication service answers again")
         s.stop()
-        again(lambda: login(n.port, want=0x88))
-        assert counted(n, "unreachable") > 0
+        retry(lambda: login(n.port, want=0x88))
+        assert auth_count(n, "unreachable") > 0
         s.start(s.port)
         login(n.port)
 
 
-def counted(n, result):
-    text = ask(n.api, "GET", "/metrics")[1]
+def auth_count(n, result):
+    text = api_request(n.api, "GET", "/metrics")[1]
     return int(re.search(r'bilrost_auth_http_total{result="%s"} (\d+)' % result, text).group(1))
 
 
@@ -183,7 +183,7 @@ def test_login_service_certificate_is_verified(w):
         s.certificate = wrong
         s.start(s.port)
         login(n.port, "ben", want=0x88)
-        assert counted(n, "tls") == 1 and "no trusted certificate" in n.tail(3000)
+        assert auth_count(n, "tls") == 1 and "no trusted certificate" in n.tail(3000)
 
 
 def test_broker_authenticates_to_the_login_service(w):
@@ -198,15 +198,15 @@ def test_broker_authenticates_to_the_login_service(w):
         login(n.port, want=0x88)
         n.edit(keys, keys + 'http_cert_file = "%s"; http_key_file = "%s"; ' % tuple(client))
         n.reload()
-        again(lambda: login(n.port))
+        retry(lambda: login(n.port))
         assert (s.headers["Authorization"], s.headers["X-Site"], s.headers["Content-Type"]) == ("Bearer one", "a: b", "application/json")
         n.file("headers", "Authorization: Bearer two\n")
         n.reload()
-        again(lambda: [login(n.port), same(s.headers["Authorization"], "Bearer two")])
+        retry(lambda: [login(n.port), assert_equal(s.headers["Authorization"], "Bearer two")])
         for bad in ("Authorization Bearer three", "Content-Length: 3", "A B: c", "Name:"):
             n.file("headers", bad)
-            said = n.reload("nothing was changed")
-            assert "headers: line 1" in said and "three" not in said, said
+            output = n.reload("nothing was changed")
+            assert "headers: line 1" in output and "three" not in output, output
             login(n.port)
             assert s.headers["Authorization"] == "Bearer two"
 
@@ -215,16 +215,16 @@ def test_login_service_during_a_node_failure(w):
     with Service(lambda _, f: {"result": "allow" if f["password"] == "secret" else "deny", "acl": ["readwrite %u/#"]}) as s:
         nodes = w.cluster(3, auth="http", prepare=lambda n: n.edit("listeners", 'auth : { http_login = "%s"; };\nlisteners' % s.url("/login")))
         for i, n in enumerate(nodes):
-            again(lambda n=n, i=i: login(n.port, cid="c%d" % i))
-        three_voters(nodes)
+            retry(lambda n=n, i=i: login(n.port, cid="c%d" % i))
+        wait_three_voters(nodes)
         nodes[2].kill()
-        clients = [again(lambda n=n, i=i: login(n.port, cid="d%d" % i)) for i, n in enumerate(nodes[:2])]
+        clients = [retry(lambda n=n, i=i: login(n.port, cid="d%d" % i)) for i, n in enumerate(nodes[:2])]
         login(nodes[0].port, password="wrong", want=0x86)
-        again(lambda: same(clients[0].subscribe(("ann/#", 1), ("ben/#", 1)), [1, 0x87]))
-        again(lambda: same(clients[1].publish("ann/1", "hello", 1), 0))
+        retry(lambda: assert_equal(clients[0].subscribe(("ann/#", 1), ("ben/#", 1)), [1, 0x87]))
+        retry(lambda: assert_equal(clients[1].publish("ann/1", "hello", 1), 0))
         assert clients[0].message() == ("ann/1", "hello")
         nodes[2].start()
-        again(lambda: login(nodes[2].port))
+        retry(lambda: login(nodes[2].port))
 
 
 def test_keys_from_a_url_are_refreshed(w):
@@ -247,27 +247,27 @@ def test_keys_from_a_url_are_refreshed(w):
         n.api = with_api(n)
         n.start()
         assert reason(old) == 0x88  # undecided: the client may retry
-        log_has(n, "its tokens are refused")
+        wait_log_contains(n, "its tokens are refused")
         assert "/jwks: " in status(n)
         s.start(s.port)
-        again(lambda: renewed(old))
+        retry(lambda: renewed(old))
         assert reason(new) == 0x86 and "/jwks: " not in status(n)
         now[0] = jwks(old, new)
-        again(lambda: renewed(new))  # an unknown key: requested before the interval has ended
+        retry(lambda: renewed(new))  # an unknown key: requested before the interval has ended
         assert reason(old) == 0
         now[0] = '{"keys": []}'
-        again(lambda: [reason(b"an unknown secret of at least 32 bytes"), same("/jwks: has no key that verifies tokens" in status(n), True)])
+        retry(lambda: [reason(b"an unknown secret of at least 32 bytes"), assert_equal("/jwks: has no key that verifies tokens" in status(n), True)])
         assert "/jwks: http" not in status(n) and "the old keys stay in use" in status(n)
         assert reason(old) == reason(new) == 0
         s.stop()
         n.reload()
-        assert again(lambda: same(reason(new), 0)) is None
-        assert "bilrost_auth_keys_age_seconds{url=" in ask(n.api, "GET", "/metrics")[1]
+        assert retry(lambda: assert_equal(reason(new), 0)) is None
+        assert "bilrost_auth_keys_age_seconds{url=" in api_request(n.api, "GET", "/metrics")[1]
         s.start(s.port)
         now[0] = jwks(new)
-        again(lambda: renewed(old, 0x86))
+        retry(lambda: renewed(old, 0x86))
         assert reason(new) == 0
 
 
 def status(n):
-    return ask(n.api, "GET", "/status", READ)[1]
+    return api_request(n.api, "GET", "/status", READ)[1]

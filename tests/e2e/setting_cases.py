@@ -10,14 +10,14 @@ import struct
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from api_cases import READ, ask
+from api_cases import READ, api_request
 from basic_cases import topic
 from case_runner import measures_time
-from cluster_cases import said
+from cluster_cases import wait_for_log
 from mqtt import CONNACK, DEADLINE, PINGREQ, PINGRESP, PUBACK, PUBLISH, PUBREC, Client, Closed, gather
 from ports import free_port
 from protocol_cases import connected, offline_session
-from persistent_session_cases import name
+from persistent_session_cases import unique_id
 
 CASES = {}
 LIVE_ONLY = {"MinSendPerSec": {"MinSendPerSec": "12"}}  # this one takes long: the clients of setting_live are enough
@@ -34,11 +34,11 @@ def case(**settings):
 
 def connack(port, version=5, p=(), **kw):
     c = Client(port, version)
-    c.connect(kw.pop("cid", name()), ok=False, p=p, **kw)
+    c.connect(kw.pop("cid", unique_id()), ok=False, p=p, **kw)
     return c, c.expect(CONNACK)
 
 
-def told(port, key, **kw):
+def connack_property(port, key, **kw):
     return connack(port, **kw)[1].prop(key)
 
 
@@ -50,7 +50,7 @@ def published(port, t, payload="x", qos=1, **kw):
     return connected(port, 5).publish(t, payload, qos, **kw)
 
 
-def ended(port, *args, **kw):
+def disconnect_reason(port, *args, **kw):
     c = connected(port, 5)
     c.publish(*args, wait=False, **kw)
     return c.closed()
@@ -58,7 +58,7 @@ def ended(port, *args, **kw):
 
 def stored(port, cid=None, **kw):
     c = Client(port, 5)
-    c.connect(cid or name(), clean=False, p=[(0x11, 600)], **kw)
+    c.connect(cid or unique_id(), clean=False, p=[(0x11, 600)], **kw)
     return c
 
 
@@ -78,14 +78,14 @@ def seconds(f):
     return time.monotonic() - began
 
 
-def soonest(f, limit):
+def shortest_time(f, limit):
     """The shortest of several measurements, or the first one below limit: a busy machine delays some of them, but not
     all."""
     return next((t for t in (seconds(f) for _ in range(8)) if t < limit), limit)
 
 
 def event(tenant_event):
-    _, body = ask(METRICS["port"], "GET", "/metrics", READ)
+    _, body = api_request(METRICS["port"], "GET", "/metrics", READ)
     return int(re.search(r'event="%s"} (\d+)' % tenant_event, body).group(1))
 
 
@@ -106,19 +106,19 @@ def version_5(port, other):
 
 @case(DebugModeEnabled="true")
 def debug_mode(port, other):
-    for p, is_told in ((other, False), (port, True)):
+    for p, is_reported in ((other, False), (port, True)):
         before = [event("DISTED"), event("QOS1_PUSHED")]
         t, s = topic("d"), connected(p, 5)
         s.subscribe((t, 1))
         s.publish(t, "x", 1)
         s.expect(PUBLISH)
-        assert ([event("DISTED"), event("QOS1_PUSHED")] != before) == is_told
+        assert ([event("DISTED"), event("QOS1_PUSHED")] != before) == is_reported
 
 
 @case(ForceTransient="true")
 def force_transient(port, other):
     for p, is_kept in ((port, False), (other, True)):
-        cid = name()
+        cid = unique_id()
         c, ack = connack(p, cid=cid, clean=False, p=[(0x11, 100)])
         assert ack.prop(0x11) == (None if is_kept else 0)
         c.disconnect()
@@ -150,31 +150,31 @@ def payload_format(port, other):
 
 @case(RetainEnabled="false")
 def retain_enabled(port, other):
-    assert (told(port, 0x25), told(other, 0x25)) == (0, None)
-    assert ended(port, topic("r"), "x", 1, retain=True) == 0x9A
+    assert (connack_property(port, 0x25), connack_property(other, 0x25)) == (0, None)
+    assert disconnect_reason(port, topic("r"), "x", 1, retain=True) == 0x9A
 
 
 @case(WildcardSubscriptionEnabled="false")
 def wildcards(port, other):
-    assert (told(port, 0x28), subscribe(port, ("wild/+", 0)), subscribe(other, ("wild/+", 0))) == (0, [0xA2], [0])
+    assert (connack_property(port, 0x28), subscribe(port, ("wild/+", 0)), subscribe(other, ("wild/+", 0))) == (0, [0xA2], [0])
 
 
 @case(SubscriptionIdentifierEnabled="false")
 def subscription_ids(port, other):
     got = [subscribe(p, ("a/b", 0), p=[(0x0B, 7)]) for p in (port, other)]
-    assert (told(port, 0x29), got) == (0, [[0xA1], [0]])
+    assert (connack_property(port, 0x29), got) == (0, [[0xA1], [0]])
 
 
 @case(SharedSubscriptionEnabled="false")
 def shared(port, other):
     got = [subscribe(p, ("$share/g/a", 0)) for p in (port, other)]
-    assert (told(port, 0x2A), got) == (0, [[0x9E], [0]])
+    assert (connack_property(port, 0x2A), got) == (0, [[0x9E], [0]])
 
 
 @case(MaximumQoS="1")
 def maximum_qos(port, other):
-    assert (told(port, 0x24), told(other, 0x24)) == (1, None)
-    assert ended(port, topic("q"), "x", 2) == 0x9B
+    assert (connack_property(port, 0x24), connack_property(other, 0x24)) == (1, None)
+    assert disconnect_reason(port, topic("q"), "x", 2) == 0x9B
     assert subscribe(port, ("a", 2)) == [1]
 
 
@@ -196,8 +196,8 @@ def topic_length(port, other):
 
 @case(MaxTopicAlias="3")
 def topic_alias(port, other):
-    assert (told(port, 0x22), told(other, 0x22)) == (3, 10)
-    assert ended(port, topic("a"), "x", p=[(0x23, 4)]) == 0x94
+    assert (connack_property(port, 0x22), connack_property(other, 0x22)) == (3, 10)
+    assert disconnect_reason(port, topic("a"), "x", p=[(0x23, 4)]) == 0x94
 
 
 @case(MaxSharedGroupMembers="1")
@@ -223,12 +223,12 @@ def publish_rate(port, other):
         c = connected(p)
         for _ in range(30):
             c.publish("rate", "x", 1)
-    assert soonest(lambda: send(other), 1) < 1 < seconds(lambda: send(port))
+    assert shortest_time(lambda: send(other), 1) < 1 < seconds(lambda: send(port))
 
 
 @case(ReceivingMaximum="7")
 def receiving_maximum(port, other):
-    assert (told(port, 0x21), told(other, 0x21)) == (7, 200)
+    assert (connack_property(port, 0x21), connack_property(other, 0x21)) == (7, 200)
 
 
 @case(InBoundBandWidth="100000")
@@ -237,7 +237,7 @@ def bandwidth_in(port, other):
         c = connected(p)
         for _ in range(20):
             c.publish("in", b"x" * 10000, 1)
-    assert soonest(lambda: send(other), 1) < 1 < seconds(lambda: send(port))
+    assert shortest_time(lambda: send(other), 1) < 1 < seconds(lambda: send(port))
 
 
 @case(OutBoundBandWidth="100000")
@@ -249,7 +249,7 @@ def bandwidth_out(port, other):
             c.publish(t, b"x" * 10000)
         for _ in range(20):
             s.expect(PUBLISH)
-    assert soonest(lambda: take(other), 1) < 1 < seconds(lambda: take(port))
+    assert shortest_time(lambda: take(other), 1) < 1 < seconds(lambda: take(port))
 
 
 @case(MaxLastWillBytes="20")
@@ -260,30 +260,30 @@ def will_bytes(port, other):
 
 @case(MaxUserPayloadBytes="100")
 def payload_bytes(port, other):
-    assert told(port, 0x27) < told(other, 0x27)
+    assert connack_property(port, 0x27) < connack_property(other, 0x27)
     assert published(port, "t", "x" * 100) == 0x10
-    assert (published(port, "t", "x" * 101), ended(port, "t", "x" * 101)) == (0x97, 0x95)
+    assert (published(port, "t", "x" * 101), disconnect_reason(port, "t", "x" * 101)) == (0x97, 0x95)
     assert published(other, "t", "x" * 101) == 0x10
 
 
 def stall(port):
     """Waits until a client that does not acknowledge is logged as stalled. The counter includes other tenants."""
-    cid, t = name(), topic("st")
+    cid, t = unique_id(), topic("st")
     s = connected(port, 5, cid=cid)
     s.acks = False
     s.subscribe((t, 1))
     connected(port).publish(t, "x", 1)
-    said(METRICS["node"], ["SUB_STALLED", cid])
+    wait_for_log(METRICS["node"], ["SUB_STALLED", cid])
 
 
 @case(MaxResendTimes="1", ResendTimeoutSeconds="1")
 def resend_times(port, other):
-    assert 0.9 < soonest(lambda: stall(port), 2) < 2
+    assert 0.9 < shortest_time(lambda: stall(port), 2) < 2
 
 
 @case(ResendTimeoutSeconds="1")
 def resend_timeout(port, other):  # three times by default
-    assert 2.5 < soonest(lambda: stall(port), 4) < 4
+    assert 2.5 < shortest_time(lambda: stall(port), 4) < 4
 
 
 @case(MaxTopicFiltersPerSub="2")
@@ -293,11 +293,11 @@ def filters_per_sub(port, other):
     assert subscribe(port, *three) == [0, 0, 0x97]
 
 
-def fan_made(port, makers, t):
+def make_subscribers(port, makers, t):
     return [make(port, t) for make in makers]
 
 
-def fan_sent(clients, t, publisher, payload="x"):
+def count_receivers(clients, t, publisher, payload="x"):
     """The number of these subscribers that get a message, and the answer to its publisher."""
     code = publisher.publish(t, payload, 1)
     gather(clients, len(clients) if code == 0 else 1)
@@ -306,7 +306,7 @@ def fan_sent(clients, t, publisher, payload="x"):
 
 def fanout(port, makers, payload="x"):
     t = topic("fan")
-    return fan_sent(fan_made(port, makers, t), t, connected(port, 5), payload)
+    return count_receivers(make_subscribers(port, makers, t), t, connected(port, 5), payload)
 
 
 def member(group):
@@ -317,7 +317,7 @@ def member(group):
     return make
 
 
-def keeper(port, t):
+def persistent_subscriber(port, t):
     c = stored(port)
     c.subscribe((t, 1))
     return c
@@ -331,35 +331,35 @@ def group_fanout(port, other):
 
 @case(MaxPersistentFanout="1")
 def persistent_fanout(port, other):
-    two = [keeper, keeper]
+    two = [persistent_subscriber, persistent_subscriber]
     assert (fanout(port, two), fanout(other, two)) == ((1, 0x97), (2, 0))
 
 
 @case(MaxPersistentFanoutBytes="1000")
 def persistent_fanout_bytes(port, other):
-    two = [keeper, keeper]
+    two = [persistent_subscriber, persistent_subscriber]
     assert fanout(port, two) == (2, 0)
     assert (fanout(port, two, "x" * 600), fanout(other, two, "x" * 600)) == ((1, 0x97), (2, 0))
 
 
 @case(MaxSessionExpirySeconds="50")
 def expiry_max(port, other):
-    assert [told(p, 0x11, p=[(0x11, 100)]) for p in (port, other)] == [50, None]
+    assert [connack_property(p, 0x11, p=[(0x11, 100)]) for p in (port, other)] == [50, None]
 
 
 @case(MinSessionExpirySeconds="30")
 def expiry_min(port, other):
-    assert [told(p, 0x11, p=[(0x11, 5)]) for p in (port, other)] == [30, None]
+    assert [connack_property(p, 0x11, p=[(0x11, 5)]) for p in (port, other)] == [30, None]
 
 
 @case(MinKeepAliveSeconds="30")
 def keep_alive_min(port, other):
-    assert [told(p, 0x13, keepalive=5) for p in (port, other)] == [30, None]
+    assert [connack_property(p, 0x13, keepalive=5) for p in (port, other)] == [30, None]
 
 
-def waited(port, qos, least=3):
+def queued_messages(port, qos, least=3):
     """Which of ten messages a disconnected client gets later."""
-    t, cid = topic("wait"), name()
+    t, cid = topic("wait"), unique_id()
     offline_session(port, cid, t, qos)
     p = connected(port)
     for i in range(10):
@@ -369,13 +369,13 @@ def waited(port, qos, least=3):
 
 @case(SessionInboxSize="3")
 def inbox_size(port, other):
-    assert (waited(port, 1), waited(other, 1, 10)) == ([0, 1, 2], list(range(10)))
-    assert waited(port, 0) == [0, 1, 2]
+    assert (queued_messages(port, 1), queued_messages(other, 1, 10)) == ([0, 1, 2], list(range(10)))
+    assert queued_messages(port, 0) == [0, 1, 2]
     # the publisher learns that queues are full: its message is acknowledged, dropped for those sessions, and counted
     t, told_of = topic("full"), []
     before = of_tenant("t-SessionInboxSize", "mqtt_drop_overflow_count_total")
     for i in range(2):
-        offline_session(port, name(), t, 1)
+        offline_session(port, unique_id(), t, 1)
     p, old = connected(port, 5), connected(port, 4)
     for client, qos in ((p, 1), (p, 1), (p, 1), (p, 1), (old, 1), (p, 2)):
         client.publish(t, "x", qos, wait=False)
@@ -388,7 +388,7 @@ def inbox_size(port, other):
 
 @case(QoS0DropOldest="true", SessionInboxSize="3")
 def drop_oldest(port, other):
-    assert (waited(port, 0), waited(port, 1)) == ([7, 8, 9], [0, 1, 2])
+    assert (queued_messages(port, 0), queued_messages(port, 1)) == ([7, 8, 9], [0, 1, 2])
 
 
 @case(RetainMessageMatchLimit="2")
@@ -403,7 +403,7 @@ def retain_match(port, other):
 
 
 def of_tenant(tenant, metric):
-    _, body = ask(METRICS["port"], "GET", "/metrics", READ)
+    _, body = api_request(METRICS["port"], "GET", "/metrics", READ)
     return int(re.search(r'^%s\{tenantId="%s"\} (\d+)' % (metric, tenant), body, re.M).group(1))
 
 
@@ -413,7 +413,7 @@ def durability(port, other):
     memory arrive. A node without a disk offers at most the memory of a quorum (durability_cases.py tests all pairs)."""
     for q, level in ((port, "memory"), (other, None)):
         t = topic("du")
-        s = keeper(q, t)
+        s = persistent_subscriber(q, t)
         for version in (5, 4):
             p = connected(q, version)
             for qos, kind in ((1, PUBACK), (2, PUBREC)):
@@ -438,10 +438,10 @@ def retained_limits(port, other):
 
 @case(Reply="", responseInformation='"reply/%c/%u#"')
 def response_information(port, other):
-    """Not a setting either: the answer to a client that requests response information."""
+    """Not a setting: the answer to a client that requests response information."""
     for p, want in ((port, "reply/me/#"), (other, None)):
-        assert told(p, 0x1A, cid="me", p=[(0x19, 1)]) == want
-        assert told(p, 0x1A, cid="me") is None
+        assert connack_property(p, 0x1A, cid="me", p=[(0x19, 1)]) == want
+        assert connack_property(p, 0x1A, cid="me") is None
     _, ack = connack(port, cid="", p=[(0x19, 1)])
     assert ack.prop(0x1A) == "reply/%s/#" % ack.prop(0x12)
 
@@ -450,7 +450,7 @@ def response_information(port, other):
 def queue_bytes(port, other):
     """Ten messages of 1,000 bytes, for a disconnected session and for a client that reads them one by one."""
     for q, most in ((port, 5), (other, 10)):
-        t, cid, p = topic("qb"), name(), connected(q)
+        t, cid, p = topic("qb"), unique_id(), connected(q)
         offline_session(q, cid, t, 1)
         slow = Client(q, 5)
         slow.connect(p=[(0x21, 1)])
@@ -477,19 +477,19 @@ def send_from_three(port, body, each):
 @case(BytesRate="", maxInBytesPerSec="100000")
 def rate_of_bytes(port, other):
     """A limit of the tenant over all its clients, not a setting: 300,000 bytes."""
-    assert soonest(lambda: send_from_three(other, b"x" * 5000, 10), 1) < 1
+    assert shortest_time(lambda: send_from_three(other, b"x" * 5000, 10), 1) < 1
     assert seconds(lambda: send_from_three(port, b"x" * 5000, 10)) > 2.5
 
 
 @case(MessageRate="", maxInMsgsPerSec="40")
 def rate_of_messages(port, other):
-    """120 messages."""
-    assert soonest(lambda: send_from_three(other, b"x", 20), 1) < 1
+    """A limit of the tenant over all its clients: 120 messages."""
+    assert shortest_time(lambda: send_from_three(other, b"x", 20), 1) < 1
     assert seconds(lambda: send_from_three(port, b"x", 20)) > 2.5
 
 
-def is_let_in(port):
-    """Or refused: CONNACK with Connection rate exceeded, or closed when too many connections wait for theirs."""
+def is_admitted(port):
+    """False if CONNACK reports Connection rate exceeded, or if the broker closes because too many clients wait."""
     try:
         c = Client(port, 5)
         c.connect("rate", ok=False)
@@ -504,10 +504,10 @@ def is_let_in(port):
 def rate_of_connects(port, other):
     """Two connections at once, and one more each half second, however many were refused before."""
     for p, want in ((other, 20), (port, 2)):
-        got = sum(is_let_in(p) for _ in range(20))
+        got = sum(is_admitted(p) for _ in range(20))
         assert got == want if want == 20 else 2 <= got < 20, got
     end = time.monotonic() + DEADLINE
-    while not is_let_in(port):
+    while not is_admitted(port):
         assert time.monotonic() < end
         time.sleep(0.02)
 
@@ -549,7 +549,7 @@ def slow_least(two, enough):
 def test_every_setting_has_an_effect(w):
     """The tenants begin with the defaults and get their settings by a reload: for clients that connect after it, for
     those that are connected where that makes sense, and where it was agreed at CONNECT not for them."""
-    from setting_live import CHANGED, KEPT, OWN_TEST, table
+    from setting_live import CHANGED, FIXED_AT_CONNECT, OWN_TEST, table
     api = METRICS["port"] = free_port()
     when, tenants, port = table(), {}, {}
     settings_of = {**{key: s for key, (s, _) in CASES.items()}, **LIVE_ONLY}
@@ -566,7 +566,7 @@ def test_every_setting_has_an_effect(w):
     n.edit('apiServerConfig : { enable = false; unixSocket = ""; };',
            'apiServerConfig: { httpPort = %d; unixSocket = ""; tokenFile = "%s"; };' % (api, tokens))
     for t in ["plain", *tenants]:
-        port[t] = n.listen_also("tcp", 'tenant = "%s";' % t)
+        port[t] = n.add_listener("tcp", 'tenant = "%s";' % t)
     n.start()
     wrong = []
 
@@ -585,7 +585,7 @@ def test_every_setting_has_an_effect(w):
         with ThreadPoolExecutor(4) as pool:
             begun = {k: pool.submit(attempt, k, f, *args) for k, (f, *args) in functions.items()}
             return {k: b.result() for k, b in begun.items()}
-    live = attempts({k: (f, port["t-" + k], port["plain"]) for k, f in {**CHANGED, **KEPT}.items()})
+    live = attempts({k: (f, port["t-" + k], port["plain"]) for k, f in {**CHANGED, **FIXED_AT_CONNECT}.items()})
     n.edit(of_tenants(False).replace("@DIR@", n.dir), of_tenants(True).replace("@DIR@", n.dir))
     n.reload()
     attempts({key: (check,) for key, check in live.items() if check})
@@ -596,7 +596,7 @@ def test_every_setting_has_an_effect(w):
     both = {"Durability": "DurabilityInPubAck"}
     told = set(CHANGED) | OWN_TEST | {both.get(k) for k in CHANGED}
     assert {k for k in when if when[k] == "LIVE"} - told == set(), "no connected client for %s" % when
-    assert {k for k in when if when[k] == "CONNECT"} == set(KEPT)
+    assert {k for k in when if when[k] == "CONNECT"} == set(FIXED_AT_CONNECT)
 
 
 def test_wills_at_shutdown(w):
@@ -607,7 +607,7 @@ def test_wills_at_shutdown(w):
         n = w.node(data=True, config="tenants : { default : { %s }; };\n" % told[not is_kept_back]).start()
         t = topic("stop")
         c = Client(n.port, 5)
-        c.connect(name(), will=(t, "gone", 1, True))
+        c.connect(unique_id(), will=(t, "gone", 1, True))
         n.edit(told[not is_kept_back], told[is_kept_back])
         n.reload()
         n.process.send_signal(signal.SIGTERM)

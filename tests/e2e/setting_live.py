@@ -11,9 +11,10 @@ import time
 from basic_cases import topic
 from mqtt import PUBACK, PUBLISH, props, text
 from protocol_cases import connected
-from setting_cases import event, fan_made, fan_sent, keeper, member, name, received, seconds, slow, slow_least, stored
+from setting_cases import (count_receivers, event, make_subscribers, member, persistent_subscriber, received, seconds,
+                           slow, slow_least, stored, unique_id)
 
-CHANGED, KEPT = {}, {}
+CHANGED, FIXED_AT_CONNECT = {}, {}
 OWN_TEST = {"NoLWTWhenServerShuttingDown"}
 
 
@@ -28,8 +29,8 @@ def changed(key):
     return lambda f: CHANGED.setdefault(key, f)
 
 
-def kept(key):
-    return lambda f: KEPT.setdefault(key, f)
+def fixed_at_connect(key):
+    return lambda f: FIXED_AT_CONNECT.setdefault(key, f)
 
 
 def codes(port, ask, before, after):
@@ -191,36 +192,36 @@ def min_send(port, other):
     return check
 
 
-def fans(port, makers, payload="x"):
+def fanout_check(port, makers, payload="x"):
     t, p = topic("fan"), connected(port, 5)
-    clients = fan_made(port, makers, t)
-    assert fan_sent(clients, t, p, payload) == (2, 0)
+    clients = make_subscribers(port, makers, t)
+    assert count_receivers(clients, t, p, payload) == (2, 0)
 
     def check():
-        assert fan_sent(clients, t, p, payload) == (1, 0x97)
+        assert count_receivers(clients, t, p, payload) == (1, 0x97)
     return check
 
 
 @changed("MaxGroupFanout")
 def group_fanout(port, other):
-    return fans(port, [member("g1"), member("g2")])
+    return fanout_check(port, [member("g1"), member("g2")])
 
 
 @changed("MaxPersistentFanout")
 def persistent_fanout(port, other):
-    return fans(port, [keeper, keeper])
+    return fanout_check(port, [persistent_subscriber, persistent_subscriber])
 
 
 @changed("MaxPersistentFanoutBytes")
 def persistent_fanout_bytes(port, other):
-    return fans(port, [keeper, keeper], "x" * 600)
+    return fanout_check(port, [persistent_subscriber, persistent_subscriber], "x" * 600)
 
 
 @changed("Durability")
 def durability(port, other):
-    """And DurabilityInPubAck: the acknowledgement names the current level."""
+    """Also covers DurabilityInPubAck: the acknowledgement names the current level."""
     t, p, s = topic("du"), connected(port, 5), None
-    s = keeper(port, t)
+    s = persistent_subscriber(port, t)
 
     def named():
         p.publish(t, "x", 1, wait=False)
@@ -249,7 +250,7 @@ def retain_match(port, other):
 
 def waiting(port, qos):
     """A stored session keeps the queue limit of its last CONNECT."""
-    t, cid = topic("wait"), name()
+    t, cid = topic("wait"), unique_id()
     c, p = stored(port, cid), connected(port)
     c.subscribe((t, qos))
 
@@ -257,8 +258,8 @@ def waiting(port, qos):
         c.disconnect()
         for i in range(10):
             p.publish(t, str(i), 1)
-        again = stored(port, cid)
-        assert [again.message() for _ in range(10)] == [(t, str(i)) for i in range(10)]
+        repeated = stored(port, cid)
+        assert [repeated.message() for _ in range(10)] == [(t, str(i)) for i in range(10)]
     return check
 
 
@@ -273,42 +274,42 @@ def drop_oldest(port, other):
     return stays(port, 5)
 
 
-@kept("RetainEnabled")
+@fixed_at_connect("RetainEnabled")
 def retained(port, other):
     return codes(port, lambda c: c.publish("kept", "", 1, retain=True), 0x10, 0x10)
 
 
-@kept("WildcardSubscriptionEnabled")
+@fixed_at_connect("WildcardSubscriptionEnabled")
 def wildcards(port, other):
     return codes(port, lambda c: c.subscribe(("a/+", 0)), [0], [0])
 
 
-@kept("SubscriptionIdentifierEnabled")
+@fixed_at_connect("SubscriptionIdentifierEnabled")
 def subscription_ids(port, other):
     return codes(port, lambda c: c.subscribe(("a/b", 0), p=[(0x0B, 7)]), [0], [0])
 
 
-@kept("SharedSubscriptionEnabled")
+@fixed_at_connect("SharedSubscriptionEnabled")
 def shared(port, other):
     return codes(port, lambda c: c.subscribe(("$share/g/a", 0)), [0], [0])
 
 
-@kept("MaximumQoS")
+@fixed_at_connect("MaximumQoS")
 def maximum_qos(port, other):
     return codes(port, lambda c: c.subscribe(("a", 2)), [2], [2])
 
 
-@kept("MaxTopicAlias")
+@fixed_at_connect("MaxTopicAlias")
 def topic_alias(port, other):
     return codes(port, published("kept", p=[(0x23, 4)]), 0, 0)
 
 
-@kept("MaxUserPayloadBytes")
+@fixed_at_connect("MaxUserPayloadBytes")
 def payload_bytes(port, other):
     return codes(port, published("kept", "x" * 101), 0, 0)
 
 
-@kept("ReceivingMaximum")
+@fixed_at_connect("ReceivingMaximum")
 def receiving_maximum(port, other):
     """Nine messages in flight, where a new client may have seven."""
     c = connected(port, 5)
@@ -334,5 +335,5 @@ def stays(port, version):
 
 VERSIONS = {"MQTT3Enabled": 3, "MQTT4Enabled": 4}
 for _key, _when in table().items():
-    if _when == "CONNECT" and _key not in KEPT:
-        KEPT[_key] = lambda port, other, v=VERSIONS.get(_key, 5): stays(port, v)
+    if _when == "CONNECT" and _key not in FIXED_AT_CONNECT:
+        FIXED_AT_CONNECT[_key] = lambda port, other, v=VERSIONS.get(_key, 5): stays(port, v)

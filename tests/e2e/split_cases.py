@@ -1,23 +1,23 @@
 """Stores with several ranges behave like stores with one range.  SPDX-License-Identifier: Apache-2.0"""
 import random
 
-from api_cases import ADMIN, ask, view, with_api
+from api_cases import ADMIN, api_get, api_request, with_api
 from basic_cases import topic
-from cluster_cases import PATIENCE, RECOVERY_TIMEOUT, STORES, acked, again, connected, subscribed
+from cluster_cases import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, STORES, connected, publish_acked, retry, subscribed
 
 
 def split(port, store, keys):
     """Splits at each of these keys, in order."""
     for i, key in enumerate(keys):
-        def once():
-            last = max(view(port, "/store/ranges", store_name=store), key=lambda r: r["boundary"]["startKey"] or "")
-            answer = ask(port, "PUT", "/store/range/split", token=ADMIN, store_name=store, range_id=last["id"], key=key.hex())
+        def attempt():
+            last = max(api_get(port, "/store/ranges", store_name=store), key=lambda r: r["boundary"]["startKey"] or "")
+            answer = api_request(port, "PUT", "/store/range/split", token=ADMIN, store_name=store, range_id=last["id"], key=key.hex())
             assert answer == (200, "OK"), answer
-        again(once)
+        retry(attempt)
 
-        def said():
-            assert len(view(port, "/store/ranges", store_name=store)) == i + 2
-        again(said)
+        def assert_split_visible():
+            assert len(api_get(port, "/store/ranges", store_name=store)) == i + 2
+        retry(assert_split_visible)
 
 
 def test_stores_with_many_ranges(w):
@@ -25,30 +25,30 @@ def test_stores_with_many_ranges(w):
     ports = []
     n, = w.cluster(1, prepare=lambda n: ports.append(with_api(n)))
     t, names = topic("cut"), ["cut-%d-%d" % (i, random.getrandbits(30)) for i in range(40)]
-    kept = dict(clean=False, p=[(0x11, 600)])
+    persistent = dict(clean=False, p=[(0x11, 600)])
     for name in names:
-        subscribed(n, t + "/" + name, 1, name, **kept).disconnect()
+        subscribed(n, t + "/" + name, 1, name, **persistent).disconnect()
     p = connected(n)
     retained = ["%s/r/%03d" % (t, i) for i in range(200)]
     for i, x in enumerate(retained):
         assert p.publish(x, str(i), 1, retain=True) in (0, 0x10)
     for name in names:
-        acked(p, t + "/" + name, "before")
+        publish_acked(p, t + "/" + name, "before")
     head = b"default\0"
     for store, keys in zip(STORES, ([head + bytes([b]) for b in (0x30, 0x80, 0xF1)], [head + bytes([b]) for b in (0x20, 0x90, 0xE0)],
                                     [head + retained[i].encode() for i in (1, 64, 130)])):
         split(ports[0], store, keys)
     for name in names:
-        again(lambda: acked(p, t + "/" + name, "after"), within=RECOVERY_TIMEOUT)
+        retry(lambda: publish_acked(p, t + "/" + name, "after"), within=RECOVERY_TIMEOUT)
     all_ = connected(n)
     assert all_.subscribe((t + "/r/#", 1)) == [1]
-    assert [all_.message(PATIENCE) for _ in retained] == [(x, str(i)) for i, x in enumerate(retained)]
+    assert [all_.message(CLUSTER_TIMEOUT) for _ in retained] == [(x, str(i)) for i, x in enumerate(retained)]
     all_.nothing()
     one = subscribed(n, retained[64], 1)
     assert one.message() == (retained[64], "64")
-    page = view(ports[0], "/retain", tenant_id="default", topic_filter=t + "/r/+", limit=150)
+    page = api_get(ports[0], "/retain", tenant_id="default", topic_filter=t + "/r/+", limit=150)
     assert [m["topic"] for m in page["messages"]] == retained[:150], page
-    assert len(view(ports[0], "/sessions", tenant_id="default", limit=100)["sessions"]) >= len(names)
+    assert len(api_get(ports[0], "/sessions", tenant_id="default", limit=100)["sessions"]) >= len(names)
     for name in names:
-        c = connected(n, name, **kept)
-        assert [c.message(PATIENCE)[1] for _ in range(2)] == ["before", "after"]
+        c = connected(n, name, **persistent)
+        assert [c.message(CLUSTER_TIMEOUT)[1] for _ in range(2)] == ["before", "after"]

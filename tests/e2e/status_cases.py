@@ -6,37 +6,37 @@ import shutil
 import signal
 import subprocess
 
-from api_cases import cluster_with_api, members_full, same, with_api
-from cluster_cases import RECOVERY_TIMEOUT, STORES, again, connected, logged, three_voters
+from api_cases import assert_equal, assert_voter_count, cluster_with_api, with_api
+from cluster_cases import RECOVERY_TIMEOUT, STORES, connected, log_count, retry, wait_three_voters
 from ctl_cases import ctl
 from mqtt import PUBLISH, Client
-from overload_cases import narrow
+from overload_cases import small_buffer_client
 from ports import free_port
 from secure_cases import gossip_port
 
 
-def shows(w, n, *patterns, code=None):
-    """Repeats the command until its output has all of these."""
-    def once():
+def wait_for_status(w, n, *patterns, code=None):
+    """Repeats bilrostctl status until its output matches all patterns."""
+    def attempt():
         got, out, err = ctl(w, n, "status")
         for p in patterns:
             assert re.search(p, out, re.M), (p, out, err)
         assert code is None or got == code, (got, out)
         return out
-    return again(once)
+    return retry(attempt)
 
 
 def test_status_reports_a_stalled_node(w):
     nodes, ports = cluster_with_api(w, 3)
-    again(lambda: members_full(ports[0], 3), within=60)
+    retry(lambda: assert_voter_count(ports[0], 3), within=60)
 
-    def well():
-        out = shows(w, nodes[0], "^cluster e2e[0-9]+: 3 of 3 nodes are ready$", "^no alarms$",
-                    r"^ranges: (\d+), \1 have a leader; 0 under-replicated, 0 without quorum; largest lag [0-9]+ entries$", code=0)
+    def assert_healthy():
+        out = wait_for_status(w, nodes[0], "^cluster e2e[0-9]+: 3 of 3 nodes are ready$", "^no alarms$",
+                              r"^ranges: (\d+), \1 have a leader; 0 under-replicated, 0 without quorum; largest lag [0-9]+ entries$", code=0)
         rows = re.findall(r"^([0-9a-f]{8}) .* ready +(\d+) +(\d)/(\d) +[\d.]+ MiB +[\d.]+ [MGT]iB ", out, re.M)
         ranges = re.search(r"^ranges: (\d+)", out, re.M).group(1)
         assert len(rows) == 3 and sum(int(r[2]) for r in rows) == int(ranges) and {r[3] for r in rows} == {ranges}, out
-    again(well)
+    retry(assert_healthy)
     c = Client(nodes[0].port, 5)
     c.connect("c")
     nodes[2].process.send_signal(signal.SIGSTOP)
@@ -46,16 +46,16 @@ def test_status_reports_a_stalled_node(w):
             assert c.publish("lag/%d" % i, "x", 1, retain=True) in (0, 0x10)
         out = ctl(w, nodes[0], "status")[1]
         assert re.search("largest lag [1-9][0-9]* entries", out), out
-    again(lags)
-    out = shows(w, nodes[0], "2 of 3 nodes are ready", "; [1-9] under-replicated, 0 without quorum", r"^[0-9a-f]{8} .* dead +-",
-                "warning: range retain.store .*2 of 3 voters are alive\n    -> start the node again", code=1)
+    retry(lags)
+    out = wait_for_status(w, nodes[0], "2 of 3 nodes are ready", "; [1-9] under-replicated, 0 without quorum", r"^[0-9a-f]{8} .* dead +-",
+                          "warning: range retain.store .*2 of 3 voters are alive\n    -> start the node again", code=1)
     hung = re.search(r"^([0-9a-f]{8}) .* dead +-", out, re.M)
     assert hung and len(re.findall("^%s " % hung.group(1), out, re.M)) == 1, out
     assert re.search("critical: node %s.* is dead: .*\n    -> start it again, or, .*bilrostctl cluster forget %s" % (
         hung.group(1), hung.group(1)), out), out
     assert out.index("critical: ") < out.index("warning: "), out
     nodes[2].process.send_signal(signal.SIGCONT)
-    shows(w, nodes[0], "3 of 3 nodes are ready", " 0 under-replicated, 0 without quorum; largest lag 0 entries", "^no alarms$", code=0)
+    wait_for_status(w, nodes[0], "3 of 3 nodes are ready", " 0 under-replicated, 0 without quorum; largest lag 0 entries", "^no alarms$", code=0)
 
 
 def test_status_reports_low_memory_and_disk(w):
@@ -67,13 +67,13 @@ def test_status_reports_low_memory_and_disk(w):
         raise w.skip("may not mount")
     try:
         n.start()
-        shows(w, n, "^one node alone, ready$", r"^ranges: (\d+), \1 have a leader; ", "^no alarms$", code=0)
+        wait_for_status(w, n, "^one node alone, ready$", r"^ranges: (\d+), \1 have a leader; ", "^no alarms$", code=0)
         free = os.statvfs(data)  # rows below 128 MiB are kept in memory
         with open(os.path.join(data, "filler"), "wb") as f:
             f.write(b"x" * (free.f_bavail * free.f_frsize - (40 << 20)))
-        shows(w, n, r"^  warning: node \S+: [0-9]+ MiB of its disk are left\n    -> free space under data_dir, or enlarge the disk$", code=0)
+        wait_for_status(w, n, r"^  warning: node \S+: [0-9]+ MiB of its disk are left\n    -> free space under data_dir, or enlarge the disk$", code=0)
         os.unlink(os.path.join(data, "filler"))
-        stalled, p = [narrow(n.port) for _ in range(8)], Client(n.port, 4)
+        stalled, p = [small_buffer_client(n.port) for _ in range(8)], Client(n.port, 4)
         p.connect("p")
         for c in stalled:
             c.connect()
@@ -82,11 +82,11 @@ def test_status_reports_low_memory_and_disk(w):
         def fill():
             for _ in range(10):
                 p.publish("slow", b"x" * 20000, 0)
-            return shows_once(w, n, r"^  warning: node \S+: [0-9] of the 7 MiB of memory_max wait for slow clients\n    -> .*slow subscribers")
-        again(fill, within=90)
+            return assert_status(w, n, r"^  warning: node \S+: [0-9] of the 7 MiB of memory_max wait for slow clients\n    -> .*slow subscribers")
+        retry(fill, within=90)
         for c in stalled:
             c.s.close()
-        shows(w, n, "^no alarms$", code=0)
+        wait_for_status(w, n, "^no alarms$", code=0)
     finally:
         if n.process:
             n.kill()
@@ -98,46 +98,46 @@ def test_status_reports_balancer_steps(w):
     their balancer, and what is pending; also a disabled balancer."""
     ports = []
     nodes = w.cluster(4, prepare=lambda n: ports.append(with_api(n)), started=3)
-    again(lambda: members_full(ports[0], 3), within=60)
-    shows(w, nodes[0], "^steps of the balancers in the last 10 minutes:$", "^AGO +STORE +STEP +WHY$",
-          r"^\d+ s +(dist.worker|inbox.store|retain.store) +[345] members, 3 of them vote +members adjusted to the rules$", "^no alarms$", code=0)
+    retry(lambda: assert_voter_count(ports[0], 3), within=60)
+    wait_for_status(w, nodes[0], "^steps of the balancers in the last 10 minutes:$", "^AGO +STORE +STEP +WHY$",
+                    r"^\d+ s +(dist.worker|inbox.store|retain.store) +[345] members, 3 of them vote +members adjusted to the rules$", "^no alarms$", code=0)
     store = ("balancer", "disable", "inbox.store", "ReplicaCntBalancer")
     assert ctl(w, nodes[1], *store)[:2] == (0, "OK\n")
-    shows(w, nodes[0], "^  warning: ReplicaCntBalancer of inbox.store is switched off\n"
-          "    -> when it is needed again: bilrostctl balancer enable inbox.store ReplicaCntBalancer$")
-    shows(w, nodes[2], "ReplicaCntBalancer of inbox.store is switched off")
+    wait_for_status(w, nodes[0], "^  warning: ReplicaCntBalancer of inbox.store is switched off\n"
+                    "    -> when it is needed again: bilrostctl balancer enable inbox.store ReplicaCntBalancer$")
+    wait_for_status(w, nodes[2], "ReplicaCntBalancer of inbox.store is switched off")
     assert ctl(w, nodes[2], "balancer", "enable", *store[2:])[:2] == (0, "OK\n")
-    shows(w, nodes[0], "^no alarms$")
+    wait_for_status(w, nodes[0], "^no alarms$")
     nodes[3].start()
 
     def arranged():
         ranges = json.loads(ctl(w, nodes[3], "--json", "range")[1])  # also while its own replicas are created and have no data yet
         if not all(r["voterCount"] == 3 for r in ranges):
-            raise RuntimeError(ranges)  # again() does not take that for "not yet"
+            raise RuntimeError(ranges)  # retry() does not catch this exception
         assert all(r.get("leader") for r in ranges), ranges  # a range has none while its leadership moves
         out = ctl(w, nodes[0], "status")[1]
         assert ": 4 of 4 nodes are ready\n" in out and "gets a learner first\n" in out and "votes are spread evenly\n" in out, out
-    again(arranged, within=90)
+    retry(arranged, within=90)
     ids = {n: json.loads(ctl(w, n, "--json", "cluster")[1])["local"] for n in nodes}
     gone = ids[nodes[1]]
     assert ctl(w, nodes[0], "drain", "remove", gone)[:2] == (0, "OK\n")
-    shows(w, nodes[0], r"^  warning: node %s is out of service permanently: 0 clients, 0 leaderships, 0 replicas are on it\n"
-          r"    -> the node is empty: stop it; to keep it: bilrostctl undrain %s$" % (gone, gone),
-          "; 0 under-replicated, 0 without quorum", "^%s .* draining +0 +0/0 " % gone[:8])
+    wait_for_status(w, nodes[0], r"^  warning: node %s is out of service permanently: 0 clients, 0 leaderships, 0 replicas are on it\n"
+                    r"    -> the node is empty: stop it; to keep it: bilrostctl undrain %s$" % (gone, gone),
+                    "; 0 under-replicated, 0 without quorum", "^%s .* draining +0 +0/0 " % gone[:8])
     assert nodes[1].terminate(60) == 0
-    shows(w, nodes[0], ": 3 of 3 nodes are ready$", "^no alarms$", code=0)
+    wait_for_status(w, nodes[0], ": 3 of 3 nodes are ready$", "^no alarms$", code=0)
 
 
 def test_status_reports_missing_fault_tolerance(w):
     nodes = w.cluster(2, prepare=with_api)
-    shows(w, nodes[0], r"^  warning: \d+ ranges have one voter, as there are too few nodes for more: each stops when its voter's node does\n"
-          "    -> add a third node: three nodes tolerate the failure of one$", ": 2 of 2 nodes are ready$", code=0)
+    wait_for_status(w, nodes[0], r"^  warning: \d+ ranges have one voter, as there are too few nodes for more: each stops when its voter's node does\n"
+                    "    -> add a third node: three nodes tolerate the failure of one$", ": 2 of 2 nodes are ready$", code=0)
     other = json.loads(ctl(w, nodes[1], "--json", "cluster")[1])["local"]
     assert ctl(w, nodes[0], "cluster", "revoke", other)[:2] == (0, "OK\n")
-    shows(w, nodes[0], "^  critical: node %s runs, but its certificate was revoked\n"
-          "    -> stop it, or, to take it back: bilrostctl cluster unrevoke %s$" % (other, other), code=1)
+    wait_for_status(w, nodes[0], "^  critical: node %s runs, but its certificate was revoked\n"
+                    "    -> stop it, or, to take it back: bilrostctl cluster unrevoke %s$" % (other, other), code=1)
     assert ctl(w, nodes[0], "cluster", "unrevoke", other)[:2] == (0, "OK\n")
-    shows(w, nodes[0], ": 2 of 2 nodes are ready$", code=0)
+    wait_for_status(w, nodes[0], ": 2 of 2 nodes are ready$", code=0)
 
 
 def test_status_reports_a_wrong_clock(w):
@@ -149,7 +149,7 @@ def test_status_reports_a_wrong_clock(w):
                          "int clock_gettime(clockid_t id, struct timespec *t) {\n"
                          "  int r = (int)syscall(SYS_clock_gettime, id, t); t->tv_sec += id == CLOCK_REALTIME ? 5 : 0; return r; }\n")
     subprocess.run(["cc", "-shared", "-fPIC", "-D_GNU_SOURCE", "-o", shim + ".so", shim], check=True)
-    three_voters(nodes)
+    wait_three_voters(nodes)
     assert nodes[2].terminate(60) == 0
     os.environ["LD_PRELOAD"] = shim + ".so"
     try:
@@ -158,17 +158,17 @@ def test_status_reports_a_wrong_clock(w):
         del os.environ["LD_PRELOAD"]
     nodes[2].wait()
 
-    def reports(n, says, count):
-        out = shows(w, n, r"^  warning: node \S+: its clock is [45] s %s that of the node which was asked\n    -> timedatectl" % says, code=0)
+    def reports(n, relation, count):
+        out = wait_for_status(w, n, r"^  warning: node \S+: its clock is [45] s %s that of the node which was asked\n    -> timedatectl" % relation, code=0)
         assert out.count("its clock is") == count, out
-    again(lambda: reports(nodes[0], "ahead of", 1))
-    again(lambda: reports(nodes[2], "behind", 2))
+    retry(lambda: reports(nodes[0], "ahead of", 1))
+    retry(lambda: reports(nodes[2], "behind", 2))
     assert nodes[2].terminate(60) == 0
     nodes[2].start()
-    shows(w, nodes[0], "3 of 3 nodes are ready", "^no alarms$", code=0)
+    wait_for_status(w, nodes[0], "3 of 3 nodes are ready", "^no alarms$", code=0)
 
 
-def looked_at(w, n):
+def assert_ranges_merged(w, n):
     """All ranges exist, and the balancers of both clusters know the node of the other one: dist and retain add it as
     a learner."""
     ranges = json.loads(ctl(w, n, "--json", "range")[1])
@@ -180,36 +180,36 @@ def test_status_reports_merged_clusters(w):
     """Each one created its own stores. No node may delete the data of one, so the operator is informed, and nothing is
     deleted."""
     first = w.cluster(1, prepare=with_api)[0]
-    shows(w, first, "^no alarms$", code=0)
+    wait_for_status(w, first, "^no alarms$", code=0)
     seed = gossip_port(first)
     env = re.search(r'env = "(\w+)"', open(first.conf).read()).group(1)
     lone = w.node(data=True, config='clusterConfig : { enable = true; env = "%s"; host = "127.0.0.1"; port = %d; };\n'
                   'rpcConfig : { host = "127.0.0.1"; port = %d; };\n' % (env, free_port(), free_port()))
     lone.start()
-    for n, said in ((first, b"first"), (lone, b"lone")):
-        again(lambda n=n: same(logged(n, "this node created store"), len(STORES)))
-        c = again(lambda: connected(n), within=RECOVERY_TIMEOUT)
-        assert c.publish("founded/by", said, 1, retain=True) in (0, 0x10)
+    for n, payload in ((first, b"first"), (lone, b"lone")):
+        retry(lambda n=n: assert_equal(log_count(n, "this node created store"), len(STORES)))
+        c = retry(lambda: connected(n), within=RECOVERY_TIMEOUT)
+        assert c.publish("founded/by", payload, 1, retain=True) in (0, 0x10)
     assert lone.terminate(60) == 0
     lone.edit('env = ', 'seedEndpoints = "127.0.0.1:%d"; env = ' % seed)
     lone.start()
-    out = shows(w, first, *(r"^  critical: store %s was founded twice \(ranges (\w{16})-... and (?!\1)\w{16}-...\): two clusters"
-                            r".*\n    -> bilrostctl range shows" % re.escape(store)
-                            for store in ("dist.worker", "inbox.store", "retain.store", "accounts.store")), code=1)
+    out = wait_for_status(w, first, *(r"^  critical: store %s was founded twice \(ranges (\w{16})-... and (?!\1)\w{16}-...\): two clusters"
+                                      r".*\n    -> bilrostctl range shows" % re.escape(store)
+                                      for store in ("dist.worker", "inbox.store", "retain.store", "accounts.store")), code=1)
     assert out.count("was founded twice") == 4, out
-    again(lambda: looked_at(w, first))
+    retry(lambda: assert_ranges_merged(w, first))
     assert lone.terminate(60) == 0 and first.terminate(60) == 0
     lone.edit('seedEndpoints = "127.0.0.1:%d"; ' % seed, '')
-    for n, said in ((first, b"first"), (lone, b"lone")):  # partitioned again, each has its own data
+    for n, payload in ((first, b"first"), (lone, b"lone")):  # partitioned again, each has its own data
         n.start()
-        c = again(lambda: connected(n), within=RECOVERY_TIMEOUT)
+        c = retry(lambda: connected(n), within=RECOVERY_TIMEOUT)
         c.subscribe(("founded/by", 1))
         got = c.expect(PUBLISH)
-        assert got.payload == said, got
+        assert got.payload == payload, got
         assert n.terminate(60) == 0
 
 
-def shows_once(w, n, pattern):
+def assert_status(w, n, pattern):
     out = ctl(w, n, "status")[1]
     assert re.search(pattern, out, re.M), out
 
@@ -227,13 +227,13 @@ def test_status_reports_different_password_and_acl_files(w):
         with open(n.conf, "a") as f:
             f.write('auth : { password_file = "%s/passwords"; acl_file = "%s/acl"; };\n' % (n.dir, n.dir))
     nodes = w.cluster(3, prepare=prepare)
-    shows(w, nodes[0], "3 of 3 nodes are ready$", "^no alarms$", code=0)
+    wait_for_status(w, nodes[0], "3 of 3 nodes are ready$", "^no alarms$", code=0)
     nodes[2].file("passwords", hashes[0])
     nodes[1].file("acl", "topic read #\n")
     nodes[2].reload()
     nodes[1].reload()
     ids = [json.loads(ctl(w, n, "--json", "cluster")[1])["local"] for n in nodes]
-    out = shows(w, nodes[0], "^  warning: node %s has another password file than the node that was asked\n    -> copy" % ids[2],
-                "^  warning: node %s has other ACL files than the node that was asked\n    -> copy" % ids[1], code=0)
+    out = wait_for_status(w, nodes[0], "^  warning: node %s has another password file than the node that was asked\n    -> copy" % ids[2],
+                          "^  warning: node %s has other ACL files than the node that was asked\n    -> copy" % ids[1], code=0)
     assert out.count("than the node that was asked") == 2, out
     assert "A" * 20 not in ctl(w, nodes[0], "--json", "status")[1]

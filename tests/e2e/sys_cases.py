@@ -2,16 +2,16 @@
 import re
 import time
 
-from api_cases import READ, ask, same, with_api
+from api_cases import READ, api_request, assert_equal, with_api
 from basic_cases import topic
-from cluster_cases import PATIENCE, acked, again, connected, three_voters
+from cluster_cases import CLUSTER_TIMEOUT, connected, publish_acked, retry, wait_three_voters
 from mqtt import PUBLISH, PUBREC, Client, text
 from overload_cases import metrics_node
 
 TOPICS = {"clients/connected", "subscriptions/count", "messages/received", "messages/sent", "publish/messages/dropped", "uptime"}
 
 
-def kept(port):
+def sys_values(port):
     """The values that a new subscriber gets, as numbers by topic."""
     c, found = Client(port, 5), {}
     c.connect()
@@ -26,14 +26,14 @@ def kept(port):
     return found
 
 
-def counts(port, clients, subscriptions):
+def wait_for_counts(port, clients, subscriptions):
     """Waits until this port reports these numbers of clients and subscriptions, without the observer."""
-    def once():
-        got = kept(port)
+    def attempt():
+        got = sys_values(port)
         assert got["clients/connected"] - clients in (0, 1), got  # the observer may be counted
         assert got["subscriptions/count"] - subscriptions in (0, 1), got
         return got
-    return again(once)
+    return retry(attempt)
 
 
 def test_sys_topics_of_a_single_node(w):
@@ -42,17 +42,17 @@ def test_sys_topics_of_a_single_node(w):
     a.connect()
     b.connect()
     a.subscribe(("sys/a", 1), ("sys/b", 1))
-    before = counts(n.port, 2, 2)
+    before = wait_for_counts(n.port, 2, 2)
     for _ in range(20):
         assert b.publish("sys/a", "x", 1) == 0
 
     def grown():
-        got = kept(n.port)
+        got = sys_values(n.port)
         assert got["messages/received"] >= before["messages/received"] + 20, got
         assert got["messages/sent"] >= before["messages/sent"] + 20 and got["uptime"] > before["uptime"], got
-    again(grown)
+    retry(grown)
     b.disconnect()
-    counts(n.port, 1, 2)
+    wait_for_counts(n.port, 1, 2)
     refused = Client(n.port, 5)
     refused.connect()
     code = refused.publish("$SYS/broker/uptime", "0", 1)
@@ -63,28 +63,28 @@ def test_sys_topics_of_a_cluster(w):
     """One node publishes the sums, and another one when it fails. The numbers of a single node are never published as
     sums."""
     nodes = w.cluster(3, prepare=lambda n: n.edit("data_dir", "sys_interval_seconds = 1;\ndata_dir"))
-    three_voters(nodes)
+    wait_three_voters(nodes)
     clients = [connected(n, "sys%d" % i) for i, n in enumerate(nodes)] + [connected(nodes[0])]
     for c in clients[:3]:
         assert c.subscribe(("sys/of/%d" % clients.index(c), 0)) == [0]
     watcher = connected(nodes[2])
     assert watcher.subscribe(("$SYS/broker/clients/connected", 0)) == [0]
-    while watcher.message(PATIENCE)[1] != "5":  # not with counts(), whose observers would be in later sums
+    while watcher.message(CLUSTER_TIMEOUT)[1] != "5":  # not with wait_for_counts(), whose observers would be in later sums
         pass
     more = [connected(nodes[i % 3]) for i in range(5)]
 
     value = 0
     while value != 10:  # and the numbers of a single node are never published
-        t, text = watcher.message(PATIENCE)
+        t, text = watcher.message(CLUSTER_TIMEOUT)
         value = int(text)
         assert t == "$SYS/broker/clients/connected" and 5 <= value <= 12, value
     for c in more:
         c.disconnect()
     for n in nodes:
-        counts(n.port, 5, 4)
+        wait_for_counts(n.port, 5, 4)
     nodes[1].kill()  # the client of this node is gone with its subscription; it may have been the publishing node
     for n in (nodes[0], nodes[2]):
-        counts(n.port, 4, 3)
+        wait_for_counts(n.port, 4, 3)
 
 
 def test_store_sizes_are_reported_by_one_node(w):
@@ -97,22 +97,22 @@ def test_store_sizes_are_reported_by_one_node(w):
     nodes = w.cluster(3, prepare=prepare)
     for i in range(5):
         c = connected(nodes[i % 3], "held%d" % i, clean=False, p=[(0x11, 600)])
-        same(c.subscribe(("held/%d" % (i % 2), 1), ("held/all", 1)), [1, 1])
+        assert_equal(c.subscribe(("held/%d" % (i % 2), 1), ("held/all", 1)), [1, 1])
         c.disconnect()
     p = connected(nodes[1])
-    acked(p, "held/0", "x" * 1000)
+    publish_acked(p, "held/0", "x" * 1000)
     for i in range(4):
         assert p.publish("kept/%d" % i, "x" * 1000, 1, retain=True) in (0, 0x10)
 
-    def told(name):
-        return [int(v) for port in api for v in re.findall(r'^%s\{tenantId="default"} (\d+)$' % name, ask(port, "GET", "/metrics", READ)[1], re.M)]
+    def gauge_values(name):
+        return [int(v) for port in api for v in re.findall(r'^%s\{tenantId="default"} (\d+)$' % name, api_request(port, "GET", "/metrics", READ)[1], re.M)]
 
-    def as_many():
+    def assert_sizes():
         for name, least, most in (("mqtt_psession_num_gauge", 5, 5), ("mqtt_psession_space_gauge", 3000, 4000), ("mqtt_route_num_gauge", 10, 10),
                                   ("mqtt_retained_num_gauge", 4, 4), ("mqtt_retain_space_gauge", 4000, 5000)):
-            found = told(name)
+            found = gauge_values(name)
             assert len(found) == 3 and least <= sum(found) <= most, (name, found)
-    again(as_many)
+    retry(assert_sizes)
 
 
 def test_metrics_of_messages_in_flight(w):
@@ -120,23 +120,23 @@ def test_metrics_of_messages_in_flight(w):
     receiver."""
     n, metric = metrics_node(w, "")
     n.wait_ready()
-    t, live, kept = topic("way"), connected(n, p=[(0x21, 7)]), connected(n, "kept", clean=False, p=[(0x11, 600), (0x21, 7)])
+    t, live, persistent = topic("way"), connected(n, p=[(0x21, 7)]), connected(n, "kept", clean=False, p=[(0x11, 600), (0x21, 7)])
     live.subscribe((t, 2))
-    kept.subscribe((t, 2))
+    persistent.subscribe((t, 2))
     for i in range(10):
         live.publish(t, str(i), 1)
-        assert live.message()[1] == kept.message()[1] == str(i)
-        for c in (live, kept):
+        assert live.message()[1] == persistent.message()[1] == str(i)
+        for c in (live, persistent):
             c.nothing()  # the node has read the PUBACK before the next message
     for _ in range(2):
         p = connected(n, "p", clean=False, p=[(0x11, 600)])
         p.send(PUBLISH, 4 | 8, text(t) + b"\0\7\0again")
         p.expect(PUBREC)
         p.drop()
-    assert live.message()[1] == kept.message()[1] == "again"
+    assert live.message()[1] == persistent.message()[1] == "again"
 
     def counted():
         got = {m: (metric(m + "_sum"), metric(m + "_count")) for m in ("mqtt_ex_quota", "mqtt_ex_confirming", "mqtt_ex_dedup_bytes")}
         assert got == {"mqtt_ex_quota": (22 * 7, 22), "mqtt_ex_confirming": (22, 22), "mqtt_ex_dedup_bytes": (2 * len(t + "again"), 2)}, got
         assert (metric("mqtt_ex_qos1_latency_count"), metric("mqtt_ex_qos2_latency_count")) == (20, 2)
-    again(counted)
+    retry(counted)

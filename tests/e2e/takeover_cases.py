@@ -4,18 +4,19 @@ import signal
 import threading
 import time
 
-from api_cases import view, with_api
+from api_cases import api_get, with_api
 from basic_cases import topic
 from case_runner import measures_time
-from cluster_cases import RECOVERY_TIMEOUT, acked, again, connected, reaches, subscribed, three_voters
-from failover_cases import KEPT, name
+from cluster_cases import (RECOVERY_TIMEOUT, assert_delivered, connected, publish_acked, retry, subscribed,
+                           wait_three_voters)
+from failover_cases import PERSISTENT, unique_name
 from mqtt import CONNACK, DISCONNECT, PINGREQ, PINGRESP, PUBACK, Client, Closed, gather
 from net_cases import Nodes
 
-AWAY = 14.0  # a node is stopped for so long that its clients have reconnected elsewhere, and the others have declared it dead
+PAUSE_SECONDS = 14.0  # a node is stopped for so long that its clients have reconnected elsewhere, and the others have declared it dead
 
 
-def answers(c):
+def answers_ping(c):
     try:
         c.send(PINGREQ, 0, b"")
         c.expect(PINGRESP)
@@ -25,19 +26,19 @@ def answers(c):
 
 
 def test_resumed_node_closes_no_newer_connection(w):
-    """With sessions of every kind. Its data of the former connections is removed, and clients that gave up are
+    """Covers every kind of session. The resumed node removes the former connections, and clients that gave up are
     disconnected."""
     nodes = w.cluster(3)
     t = topic("back")
-    three_voters(nodes)
+    wait_three_voters(nodes)
     watch = subscribed(nodes[1], t + "/#", 1)
-    kinds = [dict(), dict(clean=False, p=KEPT["p"]), dict(will=True), dict(will=True, clean=False, p=KEPT["p"])]
-    clients = [(name("c%d" % i), dict(kinds[i % 4], keepalive=0)) for i in range(32)]
+    kinds = [dict(), dict(clean=False, p=PERSISTENT["p"]), dict(will=True), dict(will=True, clean=False, p=PERSISTENT["p"])]
+    clients = [(unique_name("c%d" % i), dict(kinds[i % 4], keepalive=0)) for i in range(32)]
 
-    def connect(node, life, within=0):
+    def connect(node, generation, within=0):
         def one(cid, kw):
-            kw = dict(kw, will=(t + "/" + life, cid, 1, False) if "will" in kw else None)
-            return again(lambda: connected(node(cid), cid, **kw), within=within)
+            kw = dict(kw, will=(t + "/" + generation, cid, 1, False) if "will" in kw else None)
+            return retry(lambda: connected(node(cid), cid, **kw), within=within)
         return [one(*c) for c in clients]
     old = connect(lambda cid: nodes[0], "old")
     nodes[0].process.send_signal(signal.SIGSTOP)
@@ -48,35 +49,35 @@ def test_resumed_node_closes_no_newer_connection(w):
             c.connect(cid, ok=False, clean=kw.get("clean", True), p=kw.get("p", ()))
             c.drop()
         new = connect(lambda cid: nodes[1 + len(cid) % 2], "new", within=RECOVERY_TIMEOUT)
-        time.sleep(max(0.0, AWAY - (time.monotonic() - began)))
+        time.sleep(max(0.0, PAUSE_SECONDS - (time.monotonic() - began)))
     finally:
         nodes[0].process.send_signal(signal.SIGCONT)
-    again(lambda: [c.closed(1) for c in old])
-    closed = [cid for (cid, _), c in zip(clients, new) if not answers(c)]
+    retry(lambda: [c.closed(1) for c in old])
+    closed = [cid for (cid, _), c in zip(clients, new) if not answers_ping(c)]
     assert not closed, "%d of %d newest connections were closed" % (len(closed), len(new))
-    again(lambda: acked(connected(nodes[2]), t + "/end", "end"), within=RECOVERY_TIMEOUT)
+    retry(lambda: publish_acked(connected(nodes[2]), t + "/end", "end"), within=RECOVERY_TIMEOUT)
     wills = [cid for at, cid in iter(watch.message, (t + "/end", "end")) if at == t + "/new"]
     assert not wills, "%d wills of living connections" % len(wills)
 
 
 def test_will_comes_before_messages_of_the_next_connection(w):
-    """A device that says that it is back stays so, also when it says so in one breath with its CONNECT: taken over
-    on the same node, on another one, and after the node of its connection has failed."""
+    """The will does not overwrite the "online" message of the next connection, even if that message is sent together with
+    CONNECT. Covers a takeover on the same node, on another node, and after a node failure."""
     nodes = w.cluster(3)
     t = topic("order")
-    three_voters(nodes)
+    wait_three_voters(nodes)
     watch = [subscribed(n, t + "/#", 1) for n in nodes[1:]]
-    reaches(connected(nodes[1]), t + "/probe", *watch)
-    devices = [(t + "/%d" % i, dict(clean=False, p=KEPT["p"]) if i % 2 else {}) for i in range(48)]
-    former = [connected(nodes[0], d, will=(d, "offline", 1, True), **kept) for d, kept in devices]
-    for life in range(4):
-        if life == 3:
+    assert_delivered(connected(nodes[1]), t + "/probe", *watch)
+    devices = [(t + "/%d" % i, dict(clean=False, p=PERSISTENT["p"]) if i % 2 else {}) for i in range(48)]
+    former = [connected(nodes[0], d, will=(d, "offline", 1, True), **session) for d, session in devices]
+    for generation in range(4):
+        if generation == 3:
             nodes[0].kill()
         back = []
-        for i, (d, kept) in enumerate(devices):
-            c = Client(nodes[(i + i // 3) % 3 if life < 2 else 0 if life == 2 else 1 + i % 2].port, 5)
-            c.connect(d, ok=False, will=(d, "offline", 1, True) if life < 3 else None, **kept)
-            c.publish(d, "online %d" % life, 1, retain=True, wait=False)
+        for i, (d, session) in enumerate(devices):
+            c = Client(nodes[(i + i // 3) % 3 if generation < 2 else 0 if generation == 2 else 1 + i % 2].port, 5)
+            c.connect(d, ok=False, will=(d, "offline", 1, True) if generation < 3 else None, **session)
+            c.publish(d, "online %d" % generation, 1, retain=True, wait=False)
             back.append(c)
         for c in back:
             assert c.expect(CONNACK).reason == 0 and c.expect(PUBACK).reason == 0
@@ -84,11 +85,11 @@ def test_will_comes_before_messages_of_the_next_connection(w):
         for s in watch:
             for d, _ in devices:
                 seen = [m.payload.decode() for m in s.inbox if m.topic == d]
-                assert seen == ["offline", "online %d" % life], (life, d, seen)
+                assert seen == ["offline", "online %d" % generation], (generation, d, seen)
             s.inbox.clear()
         for i, (d, _) in enumerate(devices[::8]):
-            late = again(lambda: subscribed(nodes[1 + i % 2], d, 1), within=RECOVERY_TIMEOUT)
-            assert late.message() == (d, "online %d" % life)
+            late = retry(lambda: subscribed(nodes[1 + i % 2], d, 1), within=RECOVERY_TIMEOUT)
+            assert late.message() == (d, "online %d" % generation)
             late.disconnect()
         for c in former:
             c.drop()
@@ -114,25 +115,25 @@ def test_late_will_does_not_replace_newer_retained_messages(w):
         with open(n.conf, "a") as f:
             f.write("retain_store_range_voter_count = 1;\n")
     nodes, t = w.cluster(3, prepare=prepare), topic("stuck")
-    three_voters(nodes, ("dist.worker", "inbox.store"))
+    wait_three_voters(nodes, ("dist.worker", "inbox.store"))
     names = [t + "/%d" % i for i in range(24)]
-    former = [connected(nodes[1], d, will=(d, "offline", 1, True), **(KEPT if i % 2 else {})) for i, d in enumerate(names)]
+    former = [connected(nodes[1], d, will=(d, "offline", 1, True), **(PERSISTENT if i % 2 else {})) for i, d in enumerate(names)]
     assert former[0].publish(t + "/probe", "x", 1, retain=True) == 0x10
     nodes[0].kill()  # it has created the stores
     for c in former:
         c.drop()
     back = [Client(nodes[2].port, 5) for _ in names]
     for i, c in enumerate(back):
-        c.connect(names[i], ok=False, **(KEPT if i % 2 else {}))
+        c.connect(names[i], ok=False, **(PERSISTENT if i % 2 else {}))
     assert [c.expect(CONNACK).reason for c in back] == [0] * len(back)
     nodes[0].start()
 
     def online(d, c):
         assert c.publish(d, "online", 1, retain=True) in (0, 0x10)
     for d, c in zip(names, back):
-        again(lambda d=d, c=c: online(d, c))
+        retry(lambda d=d, c=c: online(d, c))
     time.sleep(5)  # the wills are published again every two seconds
-    reader = again(lambda: connected(nodes[1]), within=RECOVERY_TIMEOUT)
+    reader = retry(lambda: connected(nodes[1]), within=RECOVERY_TIMEOUT)
     reader.subscribe((t + "/+", 1))
     got = dict(reader.message() for _ in range(len(names) + 1))
     assert [got[d] for d in names] == ["online"] * len(names), got
@@ -142,15 +143,15 @@ def test_no_will_after_disconnect_and_immediate_reconnect(w):
     """The next CONNECT may arrive before the DISCONNECT is read, on the same node or on another one."""
     nodes = w.cluster(3)
     t = topic("bye")
-    three_voters(nodes)
+    wait_three_voters(nodes)
     watch = subscribed(nodes[2], t + "/#", 1)
     names, last = ["%s-%d" % (t, i) for i in range(40)], [None] * 40
-    for life in range(20):
-        new = [Client(nodes[(i + life) % 3].port, 5) for i in range(len(names))]
+    for generation in range(20):
+        new = [Client(nodes[(i + generation) % 3].port, 5) for i in range(len(names))]
         for i, c in enumerate(new):
             if last[i]:
                 last[i].disconnect()
-            c.connect(names[i], ok=False, will=(t + "/%d" % i, str(life), 1, False), **(KEPT if i % 2 else {}))
+            c.connect(names[i], ok=False, will=(t + "/%d" % i, str(generation), 1, False), **(PERSISTENT if i % 2 else {}))
         for c in new:
             assert c.expect(CONNACK).reason == 0
         last = new
@@ -160,7 +161,7 @@ def test_no_will_after_disconnect_and_immediate_reconnect(w):
     assert watch.message() == (t + "/end", "end")
 
 
-def moved(old, new, t, others, last=lambda i: "new"):
+def move_clients(old, new, t, others, last=lambda i: "new"):
     """Each client has published "old" on its node, which does not answer, and now publishes on another one.
     Retries the new connections, because the cluster is failing over."""
     for i, c in enumerate(old):
@@ -168,14 +169,14 @@ def moved(old, new, t, others, last=lambda i: "new"):
         if i % 2:
             c.drop()  # the other clients do not even close their connection
     for i in range(len(old)):
-        c = again(lambda: new(others[i // 2 % 2], "%s-%d" % (t, i)), within=RECOVERY_TIMEOUT)
+        c = retry(lambda: new(others[i // 2 % 2], "%s-%d" % (t, i)), within=RECOVERY_TIMEOUT)
         assert c.publish("%s/%d" % (t, i), last(i), 1, retain=True) in (0, 0x10)
         if i % 4 > 1:
             c.disconnect()
 
 
-def answered(c):
-    """With a refusal, or by closing the connection."""
+def assert_refused_or_closed(c):
+    """The broker refuses the pending publish or closes the connection."""
     try:
         p = c.recv()
         assert p and p.kind in (PUBACK, DISCONNECT) and p.reason >= 0x80, p
@@ -183,7 +184,7 @@ def answered(c):
         pass
 
 
-def kept(reader, t):
+def retained_messages(reader, t):
     """The retained messages of the numbered topics below t. They come in the order of their topics, so a retained
     message marks the end. A live one could overtake them."""
     assert reader.publish(t + "/end", "end", 1, retain=True) in (0, 0x10)
@@ -192,47 +193,47 @@ def kept(reader, t):
 
 
 def test_resumed_node_replaces_no_newer_retained_message(w):
-    """It has unread messages of clients that published on another node while it was stopped. A client that has waited
+    """The resumed node has unread messages of clients that published on another node while it was stopped. A client that has waited
     is served."""
     nodes, count = w.cluster(3), 24
     t = topic("late")
 
     def last(i):
         return "" if i % 8 > 5 else "new"  # some clear their topics
-    three_voters(nodes)
-    old = [connected(nodes[0], "%s-%d" % (t, i), **(dict(clean=False, p=KEPT["p"]) if i % 3 else {})) for i in range(count)]
+    wait_three_voters(nodes)
+    old = [connected(nodes[0], "%s-%d" % (t, i), **(dict(clean=False, p=PERSISTENT["p"]) if i % 3 else {})) for i in range(count)]
     waits = connected(nodes[0])
     for i, c in enumerate([*old, waits]):
         assert c.publish("%s/%d" % (t if c is not waits else t + "-waits", i), "first", 1, retain=True) == 0x10
     nodes[0].process.send_signal(signal.SIGSTOP)
     try:
         waits.publish("%s-waits/%d" % (t, count), "waited", 1, retain=True, wait=False)
-        moved(old, connected, t, nodes[1:], last)
+        move_clients(old, connected, t, nodes[1:], last)
     finally:
         nodes[0].process.send_signal(signal.SIGCONT)
     assert waits.expect(PUBACK).reason == 0x10
-    again(lambda: [c.closed(1) for c in old[::2]])
-    reader = again(lambda: connected(nodes[1]), within=RECOVERY_TIMEOUT)
-    got = {int(topic.split("/")[-1]): value for topic, value in kept(reader, t).items()}
+    retry(lambda: [c.closed(1) for c in old[::2]])
+    reader = retry(lambda: connected(nodes[1]), within=RECOVERY_TIMEOUT)
+    got = {int(topic.split("/")[-1]): value for topic, value in retained_messages(reader, t).items()}
     assert got == {i: last(i) for i in range(count) if last(i)}, got
-    assert again(lambda: subscribed(nodes[2], t + "-waits/#", 1), within=RECOVERY_TIMEOUT).message()[1] == "waited"
+    assert retry(lambda: subscribed(nodes[2], t + "-waits/#", 1), within=RECOVERY_TIMEOUT).message()[1] == "waited"
 
 
 def test_isolated_node_replaces_no_newer_retained_message(w):
-    """It reaches its clients but not the other nodes, and later retries the messages that it could not store."""
+    """The isolated node reaches its clients but not the other nodes, and later retries the messages that it could not store."""
     t, count = topic("cut"), 16
     with Nodes(w, netns=True) as n:
         n.run("whole")
         old = [n.client(1, "%s-%d" % (t, i)) for i in range(count)]
         for other in "23":
             n.run("part", "1", other)
-        moved(old, n.client, t, (2, 3))
+        move_clients(old, n.client, t, (2, 3))
         for other in "23":
             n.run("join", "1", other)
         for c in old[::2]:
-            answered(c)
-        reader = again(lambda: n.client(2), within=RECOVERY_TIMEOUT)
-        assert kept(reader, t) == {"%s/%d" % (t, i): "new" for i in range(count)}
+            assert_refused_or_closed(c)
+        reader = retry(lambda: n.client(2), within=RECOVERY_TIMEOUT)
+        assert retained_messages(reader, t) == {"%s/%d" % (t, i): "new" for i in range(count)}
 
 
 @measures_time
@@ -243,19 +244,19 @@ def test_clients_wait_during_a_failover(w):
     ports, longest, ends = [], [0.0], [False]
     nodes = w.cluster(3, prepare=lambda n: ports.append(with_api(n)))
     t = topic("wait")
-    three_voters(nodes)
+    wait_three_voters(nodes)
 
     def leads(port):
-        return view(port, "/store/ranges", store_name="inbox.store")[0]["role"] == "leader"
-    victim = again(lambda: [leads(p) for p in ports].index(True))
+        return api_get(port, "/store/ranges", store_name="inbox.store")[0]["role"] == "leader"
+    victim = retry(lambda: [leads(p) for p in ports].index(True))
     others, refused = [n for n in nodes if n is not nodes[victim]], []
 
-    def come_and_go(k):
+    def reconnect_loop(k):
         i = 0
         while not ends[0]:
             i, began = i + 1, time.monotonic()
             c = Client(others[(i + k) % 2].port, 5)
-            c.connect("%s-%d-%d" % (t, k, i % 3), ok=False, clean=i % 4 == 0, p=KEPT["p"])
+            c.connect("%s-%d-%d" % (t, k, i % 3), ok=False, clean=i % 4 == 0, p=PERSISTENT["p"])
             codes = [c.expect(CONNACK).reason]
             longest[0] = max(longest[0], time.monotonic() - began)
             if codes == [0]:
@@ -263,14 +264,14 @@ def test_clients_wait_during_a_failover(w):
             if codes not in ([0, 1, 0], [0, 1, 0x10]):
                 refused.append("%s after %.1f s" % (codes, time.monotonic() - began))
             c.disconnect()
-    crowd = [threading.Thread(target=come_and_go, args=(k,)) for k in range(24)]
-    for x in crowd:
+    threads = [threading.Thread(target=reconnect_loop, args=(k,)) for k in range(24)]
+    for x in threads:
         x.start()
     time.sleep(1)  # of load
     nodes[victim].process.send_signal(signal.SIGSTOP)
     time.sleep(9)
     ends[0] = True
-    for x in crowd:
+    for x in threads:
         x.join()
     nodes[victim].process.send_signal(signal.SIGCONT)
     w.note("the longest CONNECT took %.1f s" % longest[0])

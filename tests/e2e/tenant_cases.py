@@ -2,14 +2,14 @@
 import os
 
 import jwt_cases
-from account_cases import WITHIN, cluster, disconnected, login, refused
-from api_cases import same
-from cluster_cases import again, three_voters
-from ctl_cases import ctl, done
-from listener_cases import authority, issued, over, tls
+from account_cases import WITHIN, assert_disconnected, assert_refused, cluster, login
+from api_cases import assert_equal
+from cluster_cases import retry, wait_three_voters
+from ctl_cases import checked_output, ctl
+from listener_cases import client_on_socket, issue_certificate, make_authority, tls
 from mqtt import CONNACK, DISCONNECT, Client
 from plugin_cases import build
-from process_cases import log_has
+from process_cases import wait_log_contains
 from protocol_cases import first_receiver
 from observability_cases import Trace
 from websocket_cases import WebSocket
@@ -20,12 +20,12 @@ TENANTS = "tenants : { red : { maxConnections = 2; MaximumQoS = 1; }; blue : { }
 def test_tenant_is_chosen_by_user(w):
     """Clients of two tenants have the same identifiers and topics on one port, and are separate, also on other nodes."""
     nodes = cluster(w, config=TENANTS)
-    done(ctl(w, nodes[0], "user", "add", "ann", "--tenant", "red", stdin="x\n"))
-    done(ctl(w, nodes[1], "user", "add", "ben", "--tenant", "blue", stdin="x\n"))
-    done(ctl(w, nodes[2], "user", "add", "cid", stdin="x\n"))
-    ann, ben, cid = (again(lambda n=n, u=u: login(n, u, "x", "same", will=("t", u + " is gone", 1, False), clean=False, p=[(0x11, 60)]), WITHIN)
+    checked_output(ctl(w, nodes[0], "user", "add", "ann", "--tenant", "red", stdin="x\n"))
+    checked_output(ctl(w, nodes[1], "user", "add", "ben", "--tenant", "blue", stdin="x\n"))
+    checked_output(ctl(w, nodes[2], "user", "add", "cid", stdin="x\n"))
+    ann, ben, cid = (retry(lambda n=n, u=u: login(n, u, "x", "same", will=("t", u + " is gone", 1, False), clean=False, p=[(0x11, 60)]), WITHIN)
                      for n, u in zip(nodes, ("ann", "ben", "cid")))
-    watch = [again(lambda u=u: login(nodes[0], u, "x", "watch"), WITHIN) for u in ("ann", "ben", "cid")]
+    watch = [retry(lambda u=u: login(nodes[0], u, "x", "watch"), WITHIN) for u in ("ann", "ben", "cid")]
     for c in (ann, ben, cid, *watch):
         c.subscribe(("t", 2))
     for c, text in ((ann, "of red"), (ben, "of blue"), (cid, "of default")):
@@ -37,38 +37,38 @@ def test_tenant_is_chosen_by_user(w):
     ann.drop()
     assert watch[0].message(WITHIN) == ("t", "ann is gone")
     watch[1].nothing()
-    again(lambda: login(nodes[1], "ben", "x", "same", clean=False, p=[(0x11, 60)]), WITHIN)  # takes over one session
+    retry(lambda: login(nodes[1], "ben", "x", "same", clean=False, p=[(0x11, 60)]), WITHIN)  # takes over one session
     assert ben.expect(DISCONNECT, WITHIN).reason == 0x8E
     cid.nothing()
 
 
 def test_limits_and_bans_of_the_users_tenant(w):
     n, = cluster(w, 1, config=TENANTS)
-    done(ctl(w, n, "user", "add", "ann", "--tenant", "red", stdin="x\n"))
-    done(ctl(w, n, "user", "add", "ben", "--tenant", "blue", stdin="x\n"))
-    done(ctl(w, n, "user", "add", "cid", stdin="x\n"))
+    checked_output(ctl(w, n, "user", "add", "ann", "--tenant", "red", stdin="x\n"))
+    checked_output(ctl(w, n, "user", "add", "ben", "--tenant", "blue", stdin="x\n"))
+    checked_output(ctl(w, n, "user", "add", "cid", stdin="x\n"))
     c = Client(n.port, 5)
     c.connect("r0", ok=False, user="ann", password="x")
     assert c.expect(CONNACK).prop(0x24) == 1  # Maximum QoS of the tenant
     two = [c, login(n, "ann", "x", "r1")]
-    refused(n, "ann", "x", 0x97)
+    assert_refused(n, "ann", "x", 0x97)
     others = [login(n, "ben", "x", "b%d" % i) for i in range(3)]
     for c in two + others:
         c.disconnect()
-    done(ctl(w, n, "ban", "client", "dev", "--tenant", "blue"))
-    again(lambda: refused_as(n, "ben", "dev", 0x8A), WITHIN)
-    again(lambda: login(n, "ann", "x", "dev"), WITHIN)
+    checked_output(ctl(w, n, "ban", "client", "dev", "--tenant", "blue"))
+    retry(lambda: assert_refused_as(n, "ben", "dev", 0x8A), WITHIN)
+    retry(lambda: login(n, "ann", "x", "dev"), WITHIN)
 
     # the user gets another tenant, and its clients reconnect there
     b = login(n, "ben", "x", "mover")
-    done(ctl(w, n, "user", "tenant", "ben", "default"))
-    disconnected(b)
+    checked_output(ctl(w, n, "user", "tenant", "ben", "default"))
+    assert_disconnected(b)
     c = login(n, "cid", "x", "other")
     c.subscribe(("t", 1))
-    again(lambda: login(n, "ben", "x", "mover"), WITHIN).publish("t", "hello", 1)
+    retry(lambda: login(n, "ben", "x", "mover"), WITHIN).publish("t", "hello", 1)
     assert c.message(WITHIN) == ("t", "hello")
-    done(ctl(w, n, "user", "tenant", "ben", ""))  # the tenant of the listener: the same one
-    assert "red" in done(ctl(w, n, "user"))
+    checked_output(ctl(w, n, "user", "tenant", "ben", ""))  # the tenant of the listener: the same one
+    assert "red" in checked_output(ctl(w, n, "user"))
 
     # a tenant that does not exist
     assert "no such tenant" in ctl(w, n, "user", "tenant", "ben", "green")[2]
@@ -76,11 +76,11 @@ def test_limits_and_bans_of_the_users_tenant(w):
     n.terminate()
     n.edit("red :", "green :")
     n.start()
-    again(lambda: refused(n, "ann", "x", 0x87), WITHIN)
-    log_has(n, 'its tenant "red" is not in the configuration of this node')
+    retry(lambda: assert_refused(n, "ann", "x", 0x87), WITHIN)
+    wait_log_contains(n, 'its tenant "red" is not in the configuration of this node')
 
 
-def refused_as(n, user, cid, want):
+def assert_refused_as(n, user, cid, want):
     c = Client(n.port, 5)
     c.connect(cid, ok=False, user=user, password="x")
     assert c.expect(CONNACK).reason == want
@@ -96,7 +96,7 @@ def readers_of(ports):
     return readers
 
 
-def heard(readers, c, text):
+def only_receiver(readers, c, text):
     """The name of the only subscriber that gets a message of c."""
     assert c.publish("t", text, 1) == 0
     name = list(readers)[first_receiver(list(readers.values()))]
@@ -110,20 +110,20 @@ def test_tenant_is_chosen_by_token(w):
     """Over TCP and WebSocket. The token takes precedence over the listener."""
     n = jwt_cases.jwt_node(w, 'jwt_tenant_claim = "org";')
     n.edit("apiServerConfig", 'tenants : { red : { loginName = "7, Red Ltd."; }; blue : { }; };\napiServerConfig')
-    ports = {name: n.listen_also("tcp", 'tenant = "%s";' % name) for name in ("default", "red", "blue")}
-    ws = n.listen_also("ws", 'path = "/mqtt";')
+    ports = {name: n.add_listener("tcp", 'tenant = "%s";' % name) for name in ("default", "red", "blue")}
+    ws = n.add_listener("ws", 'path = "/mqtt";')
     n.edit('"127.0.0.1:%d"; auth = "anonymous"' % ws, '"127.0.0.1:%d"; auth = "jwt"' % ws)
     n.start()
     readers = readers_of(ports)
     for org, want in (("red", "red"), ("7, Red Ltd.", "red"), ("blue", "blue"), (None, "default")):
         password = jwt_cases.token(**({"org": org} if org else {}))
         c, reason = jwt_cases.login(n.port, password)
-        assert reason == 0 and heard(readers, c, "x") == want
-        c = over(WebSocket(ws))
+        assert reason == 0 and only_receiver(readers, c, "x") == want
+        c = client_on_socket(WebSocket(ws))
         c.connect("w", user="ignored", password=password)
-        assert heard(readers, c, "x") == want
+        assert only_receiver(readers, c, "x") == want
     assert jwt_cases.login(n.port, jwt_cases.token(org="green"))[1] == 0x87
-    log_has(n, 'its tenant "green" is not in the configuration')
+    wait_log_contains(n, 'its tenant "green" is not in the configuration')
     assert jwt_cases.login(n.port, jwt_cases.token(org=7))[1] == 0x86
     n.edit("Red Ltd.", "Red Inc.")
     n.reload()
@@ -135,14 +135,14 @@ def test_trace_of_a_tenant_includes_connect(w):
     """Although only the login names the tenant."""
     n, = cluster(w, 1, config=TENANTS)
     for user, tenant in (("ann", "red"), ("ben", "blue")):
-        done(ctl(w, n, "user", "add", user, "--tenant", tenant, stdin="x\n"))
+        checked_output(ctl(w, n, "user", "add", user, "--tenant", tenant, stdin="x\n"))
     t = Trace(w, n, "client", "dev", "--tenant", "red")
 
     def seen():
         c = login(n, "ann", "x", "dev")
         assert any(x.get("packet") == "CONNECT" and x["userId"] == "ann" for x in t.lines)  # the trace has begun
         return c
-    c = again(seen, WITHIN)
+    c = retry(seen, WITHIN)
     t.saw(type="sent", packet="CONNACK", reason=0)
     login(n, "ben", "x", "dev").publish("t", "of another tenant", 1)
     c.publish("t", "x", 1)
@@ -154,20 +154,20 @@ def test_trace_of_a_tenant_includes_connect(w):
 def test_tenant_is_chosen_by_certificate(w):
     """With every authentication method."""
     n = w.node(config="tenants : { red : { }; blue : { }; };\n")
-    ca = authority(w, n.dir, "ca")
-    keys = 'certFile = "%s"; keyFile = "%s"; trustCertsFile = "%s"; clientAuth = "REQUIRE"; ' % (*issued(w, n.dir, ca, "server"), ca[0])
-    by_o, by_ou = n.listen_also("tls", keys + 'tenantIdentity = "O";'), n.listen_also("tls", keys + 'tenantIdentity = "OU";')
+    ca = make_authority(w, n.dir, "ca")
+    keys = 'certFile = "%s"; keyFile = "%s"; trustCertsFile = "%s"; clientAuth = "REQUIRE"; ' % (*issue_certificate(w, n.dir, ca, "server"), ca[0])
+    by_o, by_ou = n.add_listener("tls", keys + 'tenantIdentity = "O";'), n.add_listener("tls", keys + 'tenantIdentity = "OU";')
     n.edit('"127.0.0.1:%d"; auth = "anonymous"' % by_ou, '"127.0.0.1:%d"; auth = "certificate"' % by_ou)
-    ports = {name: n.listen_also("tcp", 'tenant = "%s";' % name) for name in ("default", "red", "blue")}
+    ports = {name: n.add_listener("tcp", 'tenant = "%s";' % name) for name in ("default", "red", "blue")}
     n.start()
     readers = readers_of(ports)
     for subject, of_o, of_ou in (("a/O=red/OU=blue", "red", "blue"), ("b/O=blue", "blue", "default")):
-        cert = issued(w, n.dir, ca, subject)
+        cert = issue_certificate(w, n.dir, ca, subject)
         for port, want in ((by_o, of_o), (by_ou, of_ou)):
             c = tls(port, ca[0], cert)
             c.connect("c")
-            assert heard(readers, c, "x") == want, (subject, want)
-    c = tls(by_o, ca[0], issued(w, n.dir, ca, "c/O=green"))
+            assert only_receiver(readers, c, "x") == want, (subject, want)
+    c = tls(by_o, ca[0], issue_certificate(w, n.dir, ca, "c/O=green"))
     c.connect("c", ok=False)
     assert c.expect(CONNACK).reason == 0x87
 
@@ -204,24 +204,24 @@ const struct bilrost_plugin bilrost_plugin = {.abi = BILROST_PLUGIN_ABI, .size =
 def test_tenant_is_chosen_by_plugin(w):
     n = w.node(auth="plugin", config='plugins = ["@DIR@/tenant.so"];\ntenants : { red : { }; };\n')
     build(w, n.file("tenant.c", PLUGIN), os.path.join(n.dir, "tenant.so"))
-    ports = {name: n.listen_also("tcp", 'tenant = "%s";' % name) for name in ("default", "red")}
+    ports = {name: n.add_listener("tcp", 'tenant = "%s";' % name) for name in ("default", "red")}
     n.start()
     readers = readers_of(ports)
     for password, want in (("red", "red"), (None, "default")):
         c = Client(n.port, 5)
         c.connect("c", user="ann", password=password)
-        assert heard(readers, c, "x") == want
-    refused(n, "ann", "green", 0x87)
+        assert only_receiver(readers, c, "x") == want
+    assert_refused(n, "ann", "green", 0x87)
 
 
 LIMITS = "tenants : { red : { maxSessions = 3; maxSubscriptions = 4; }; };\n"
-KEPT = {"clean": False, "p": [(0x11, 600)]}
+PERSISTENT = {"clean": False, "p": [(0x11, 600)]}
 
 
 def reason(n, user, cid, version=5, **kw):
     """The reason code in the CONNACK of a persistent session, which disconnects at once."""
     c = Client(n.port, version)
-    c.connect(cid, ok=False, user=user, password="x", **{**KEPT, **kw})
+    c.connect(cid, ok=False, user=user, password="x", **{**PERSISTENT, **kw})
     code = c.expect(CONNACK).reason
     if code == 0:
         c.disconnect()
@@ -231,12 +231,12 @@ def reason(n, user, cid, version=5, **kw):
 def test_tenant_limits_apply_to_the_whole_cluster(w):
     """Sessions and subscriptions on all nodes, also while one is down."""
     nodes = cluster(w, config=LIMITS)
-    three_voters(nodes)
+    wait_three_voters(nodes)
     for user, tenant in (("ann", "red"), ("cid", "default")):
-        done(ctl(w, nodes[0], "user", "add", user, "--tenant", tenant, stdin="x\n"))
+        checked_output(ctl(w, nodes[0], "user", "add", user, "--tenant", tenant, stdin="x\n"))
     for n in nodes:
-        again(lambda n=n: login(n, "ann", "x"), WITHIN)
-        again(lambda n=n: login(n, "cid", "x"), WITHIN)
+        retry(lambda n=n: login(n, "ann", "x"), WITHIN)
+        retry(lambda n=n: login(n, "cid", "x"), WITHIN)
     assert [reason(n, "ann", "s%d" % i) for i, n in enumerate(nodes)] == [0, 0, 0]
     for n in nodes:
         assert reason(n, "ann", "s3") == 0x97
@@ -244,52 +244,52 @@ def test_tenant_limits_apply_to_the_whole_cluster(w):
         assert reason(n, "ann", "s0") == 0  # it has its session already
         assert reason(n, "cid", "s3") == 0
         login(n, "ann", "x")  # a clean session is not stored
-        log_has(n, "the tenant has maxSessions", WITHIN)
-    c = login(nodes[0], "ann", "x", "s0", **KEPT)
+        wait_log_contains(n, "the tenant has maxSessions", WITHIN)
+    c = login(nodes[0], "ann", "x", "s0", **PERSISTENT)
     assert c.subscribe(("a", 1), ("b", 1), ("$share/g/c", 1)) == [1, 1, 1]
-    live = [again(lambda n=n: login(n, "ann", "x"), WITHIN) for n in nodes]
-    again(lambda: same(live[1].subscribe(("a", 1)), [1]), WITHIN)
+    live = [retry(lambda n=n: login(n, "ann", "x"), WITHIN) for n in nodes]
+    retry(lambda: assert_equal(live[1].subscribe(("a", 1)), [1]), WITHIN)
 
     def is_full(x):
         codes = x.subscribe(("d", 1), ("e", 1))
         x.unsubscribe("d", "e")  # a node whose index is behind grants one, and would then always grant it
         assert codes == [0x97, 0x97], codes
     for x in live[0], live[2]:
-        again(lambda x=x: is_full(x), WITHIN)
+        retry(lambda x=x: is_full(x), WITHIN)
     assert live[1].subscribe(("a", 0)) == [0]
     assert c.subscribe(("a", 0), ("f", 1), ("$share/g/c", 0)) == [0, 0x97, 0]
 
     nodes[1].kill()
     for n in nodes[0], nodes[2]:  # a node admits new sessions while it finds no leader that counts them
-        again(lambda n=n: same(reason(n, "ann", "s1"), 0))
-    again(lambda: same(reason(nodes[0], "ann", "s3"), 0x97), WITHIN)
-    again(lambda: same(reason(nodes[2], "ann", "s1", clean=True, p=()), 0), WITHIN)  # ends its session
-    again(lambda: same(reason(nodes[2], "ann", "s3"), 0), WITHIN)
+        retry(lambda n=n: assert_equal(reason(n, "ann", "s1"), 0))
+    retry(lambda: assert_equal(reason(nodes[0], "ann", "s3"), 0x97), WITHIN)
+    retry(lambda: assert_equal(reason(nodes[2], "ann", "s1", clean=True, p=()), 0), WITHIN)  # ends its session
+    retry(lambda: assert_equal(reason(nodes[2], "ann", "s3"), 0), WITHIN)
     c.unsubscribe("b")
     x = login(nodes[2], "ann", "x")
-    again(lambda: same(x.subscribe(("d", 1)), [1]), WITHIN)
+    retry(lambda: assert_equal(x.subscribe(("d", 1)), [1]), WITHIN)
 
 
 def test_retained_limit_applies_over_all_ranges(w):
     """After a second, because the numbers of other ranges are not requested for each message."""
     n, = cluster(w, 1, config="tenants : { red : { maxRetained = 6; maxRetainedBytes = 2000; }; };\n")
-    done(ctl(w, n, "user", "add", "ann", "--tenant", "red", stdin="x\n"))
-    c = again(lambda: login(n, "ann", "x"), WITHIN)
+    checked_output(ctl(w, n, "user", "add", "ann", "--tenant", "red", stdin="x\n"))
+    c = retry(lambda: login(n, "ann", "x"), WITHIN)
     for t in "abc", "xyz":
         for x in t:
             assert c.publish(x, "1", 1, retain=True) == 0x10
     assert c.publish("d", "1", 1, retain=True) == 0x97
-    store, = (line.split()[0] for line in done(ctl(w, n, "range", "retain.store")).splitlines()[1:])
-    done(ctl(w, n, "range", "split", "retain.store", store, (b"red\0m").hex()))
+    store, = (line.split()[0] for line in checked_output(ctl(w, n, "range", "retain.store")).splitlines()[1:])
+    checked_output(ctl(w, n, "range", "split", "retain.store", store, (b"red\0m").hex()))
 
     def refuses(topic, payload="1"):
         code = c.publish(topic, payload, 1, retain=True)
         assert c.publish(topic, "", 1, retain=True) == 0x10
         assert code == 0x97
     for topic in "d", "u":
-        again(lambda topic=topic: refuses(topic), WITHIN)
+        retry(lambda topic=topic: refuses(topic), WITHIN)
     assert c.publish("a", "2", 1, retain=True) == 0x10  # replaced
     for topic in "a", "x":
         assert c.publish(topic, "", 1, retain=True) == 0x10
-    again(lambda: same(c.publish("u", "y" * 1000, 1, retain=True), 0x10), WITHIN)
-    again(lambda: refuses("b", "y" * 1000), WITHIN)
+    retry(lambda: assert_equal(c.publish("u", "y" * 1000, 1, retain=True), 0x10), WITHIN)
+    retry(lambda: refuses("b", "y" * 1000), WITHIN)

@@ -5,8 +5,8 @@ import hashlib
 import threading
 import time
 
-from auth_cases import refused
-from listener_cases import log_has
+from auth_cases import assert_refused
+from listener_cases import wait_log_contains
 from mqtt import CONNACK, Client
 
 WITHIN = 60
@@ -14,7 +14,7 @@ HEAD = b"PROXY TCP4 %s 192.0.2.1 5555 1883\r\n"
 
 
 def password_node(w):
-    """Not started yet. Its hash has the format of mosquitto: with Argon2, logins on a busy machine fail too slowly
+    """A node that is not started yet. Its password hash has the format of mosquitto: with Argon2, logins on a busy machine fail too slowly
     to reach the limits."""
     n, salt = w.node(auth="password", config='auth : { password_file = "@DIR@/passwords"; };\n'), b"twelve bytes"
     digest = hashlib.pbkdf2_hmac("sha512", b"secret", salt, 101)
@@ -37,8 +37,8 @@ def login(port, cid, password="secret", head=b"", version=5):
 def test_wrong_passwords_delay_only_their_client(w):
     n = password_node(w).start()
     for i in range(15):
-        refused(n.port, 5, 0x86, user="alice", password="wrong")  # all with one client identifier
-    log_has(n, "LOGIN_THROTTLED", WITHIN)
+        assert_refused(n.port, 5, 0x86, user="alice", password="wrong")  # all with one client identifier
+    wait_log_contains(n, "LOGIN_THROTTLED", WITHIN)
     line = next(x for x in n.tail(100000).splitlines() if "LOGIN_THROTTLED" in x)
     assert "alice" in line and "127.0.0.1:" in line and "default" in line, line
     assert login(n.port, "x")[0] == 0  # the right password is accepted after a delay
@@ -49,7 +49,7 @@ def test_wrong_passwords_delay_only_their_client(w):
 
 def test_password_guessing_delays_its_address_briefly(w):
     n = password_node(w)
-    port = n.listen_also("tcp", 'proxyFrom = [ "127.0.0.0/8" ];')
+    port = n.add_listener("tcp", 'proxyFrom = [ "127.0.0.0/8" ];')
     n.edit('auth = "anonymous"; proxyFrom', 'auth = "password"; proxyFrom')
     n.start()
     bad, good = HEAD % b"203.0.113.7", HEAD % b"203.0.113.8"
@@ -91,7 +91,7 @@ def test_duplicate_client_identifiers_are_delayed_and_reported(w):
         c.connect("duplicate", ok=False)
         assert c.expect(CONNACK, WITHIN).reason == 0
         kept, c = c, kept
-    log_has(n, "RECONNECT_THROTTLED", WITHIN)
+    wait_log_contains(n, "RECONNECT_THROTTLED", WITHIN)
     assert any("RECONNECT_THROTTLED" in x and "duplicate" in x for x in n.tail(100000).splitlines())
     Client(n.port, 5).connect("single")
     assert not any("RECONNECT_THROTTLED" in x and "single" in x for x in n.tail(100000).splitlines())

@@ -4,9 +4,9 @@ import socket
 import struct
 
 from basic_cases import topic
-from listener_cases import over
+from listener_cases import client_on_socket
 from mqtt import PINGRESP, PUBLISH, SUBACK, SUBSCRIBE, Reader, text, varint
-from persistent_session_cases import name
+from persistent_session_cases import unique_id
 
 BINARY, CLOSE, PING, PONG = 2, 8, 9, 10
 WITHIN = 60
@@ -77,8 +77,8 @@ class WebSocket:
 
 def client(port, cid=None, **kw):
     """A client that is connected with MQTT 5; its socket is .s."""
-    c = over(WebSocket(port, **kw))
-    c.connect(cid or name())
+    c = client_on_socket(WebSocket(port, **kw))
+    c.connect(cid or unique_id())
     return c
 
 
@@ -96,7 +96,7 @@ def test_websocket_packets_have_separate_frames(w):
     """Also packets that are sent together: small ones, one with a payload that is not copied, and a WebSocket PONG
     between them."""
     n = w.node()
-    port = n.listen_also("ws")
+    port = n.add_listener("ws")
     n.start()
     c, t = client(port), topic("frames")
     sizes = [0, 1, 100, 126, 5000, 70000, 3, 200000] + [7] * 200
@@ -121,7 +121,7 @@ def test_websocket_packets_have_separate_frames(w):
 def test_websocket_close_frame_is_answered(w):
     """With the same code, after all other answers. Then the connection ends, also if DISCONNECT arrives with it."""
     n = w.node()
-    port = n.listen_also("ws")
+    port = n.add_listener("ws")
     n.start()
     for before, close, want in ((b"", b"\x03\xe8bye", b"\x03\xe8"), (b"", b"", b""), (b"", b"\x0f\xa0", b"\x0f\xa0"),
                                 (b"", b"\x03\xed", b"\x03\xea"), (b"", b"x", b"\x03\xea"), (b"", b"\x03\xe8\xff", b"\x03\xef"),
@@ -137,7 +137,7 @@ def test_websocket_close_frame_is_answered(w):
 
 def test_websocket_path_is_configurable(w):
     n = w.node()
-    any_path, one = n.listen_also("ws"), n.listen_also("ws", 'path = "/only";')
+    any_path, one = n.add_listener("ws"), n.add_listener("ws", 'path = "/only";')
     n.start()
     for path in ("/", "/mqtt", "/ws?token=1", "/a/b"):
         client(any_path, path=path)
@@ -148,7 +148,7 @@ def test_websocket_path_is_configurable(w):
 def test_websocket_header_lists_on_several_lines(w):
     """Proxies and some libraries send them like this."""
     n = w.node()
-    port = n.listen_also("ws")
+    port = n.add_listener("ws")
     n.start()
     c = client(port, headers=("connection: keep-alive", "Connection: x, UPGRADE", "Upgrade: h2c", "Upgrade: WebSocket",
                               "Sec-WebSocket-Protocol: amqp", "Sec-WebSocket-Protocol: stomp,  mqttv3.1 ,mqtt"))

@@ -14,14 +14,14 @@ import time
 import traceback
 
 CASE_SECONDS = 600  # no case may take longer, even on a busy machine
-SLOWEST = 12
+SLOWEST_COUNT = 12
 
 
 class Skip(Exception):
     """Raised by a case whose tool is not installed."""
 
 
-class TooLate(BaseException):
+class CaseTimeoutError(BaseException):
     """The case has used up its time. No case catches this exception."""
 
 
@@ -31,32 +31,32 @@ def measures_time(case):
     return case
 
 
-class Stage:
+class Fixture:
     """The shared objects of the cases in one process. Each runner derives its own class."""
 
     def open(self):
         """Called before the first case."""
 
     def world(self, name):
-        """The argument of a case. Its close() is called after the case, and its seen() after a failure."""
+        """The argument of a case. Its close() is called after the case, and its diagnostics() after a failure."""
 
-    def fault(self):
-        """Called after each case: the problem of the shared objects, or nothing."""
+    def check_errors(self):
+        """Called after each case: returns an error of the shared objects, or None."""
 
     def close(self):
-        """Called after the last case: the problem of the shared objects, or nothing."""
+        """Called after the last case: returns an error of the shared objects, or None."""
 
 
-def arguments(parser, jobs=None):
+def add_arguments(parser, jobs=None):
     parser.add_argument("-j", "--jobs", type=int, default=jobs or int(os.environ.get("CASE_JOBS", 2 * os.cpu_count())),
                         help="cases at the same time (CASE_JOBS; 2 for each processor, because most cases wait)")
     parser.add_argument("--only", choices=("together", "alone"), help="those that may run at the same time, or the others")
     parser.add_argument("-v", "--verbose", action="store_true", help="a line for each case, with its seconds")
-    parser.add_argument("case", nargs="*", help="part of a name; without one, all are played")
+    parser.add_argument("case", nargs="*", help="part of a name; without one, all cases run")
     return parser
 
 
-def shown(error):
+def format_failure(error):
     """The traceback, and the local variables of the case and of the function that failed."""
     lines = traceback.format_exception(type(error), error, error.__traceback__)
     frames = [f for f, _ in traceback.walk_tb(error.__traceback__) if f.f_code.co_filename.endswith("_cases.py")]
@@ -72,81 +72,81 @@ def shown(error):
     return "".join(lines)
 
 
-def play(stage, name, case):
+def run_case(fixture, name, case):
     """Runs one case; returns its result, its output and its seconds."""
-    began, said, world = time.monotonic(), io.StringIO(), None
+    began, output, world = time.monotonic(), io.StringIO(), None
 
-    def late(*_):
-        raise TooLate("the case has not ended after %d s" % CASE_SECONDS)
-    with contextlib.redirect_stdout(said):
-        signal.signal(signal.SIGALRM, late)
+    def on_timeout(*_):
+        raise CaseTimeoutError("the case has not ended after %d s" % CASE_SECONDS)
+    with contextlib.redirect_stdout(output):
+        signal.signal(signal.SIGALRM, on_timeout)
         signal.alarm(CASE_SECONDS)
         try:
-            world = stage.world(name)
+            world = fixture.world(name)
             case(world) if world is not None else case()
-            verdict, why = "passed", ""
+            verdict, details = "passed", ""
         except Skip as e:
-            verdict, why = "skipped", str(e)
-        except (Exception, TooLate) as e:  # a failed case must not stop the others
-            verdict, why = "failed", shown(e) + (world.seen() if hasattr(world, "seen") else "")
+            verdict, details = "skipped", str(e)
+        except (Exception, CaseTimeoutError) as e:  # a failed case must not stop the others
+            verdict, details = "failed", format_failure(e) + (world.diagnostics() if hasattr(world, "diagnostics") else "")
         finally:
             signal.alarm(0)
             if world is not None:
                 world.close()
-        fault = stage.fault()
-    if fault:
-        verdict, why = "failed", why + fault
-    return verdict, why, said.getvalue(), time.monotonic() - began
+        error = fixture.check_errors()
+    if error:
+        verdict, details = "failed", details + error
+    return verdict, details, output.getvalue(), time.monotonic() - began
 
 
-def end_once(*_):
+def exit_on_sigterm(*_):
     """On SIGTERM: ends everything that the process has started; a second signal is ignored."""
     signal.signal(signal.SIGTERM, lambda *_: None)
     sys.exit(143)
 
 
-def work(stage, cases, pipe):
-    """A process that runs the cases that it gets, until it gets none."""
-    signal.signal(signal.SIGTERM, end_once)
+def worker_main(fixture, cases, pipe):
+    """A process that runs the cases that it gets, until it gets None."""
+    signal.signal(signal.SIGTERM, exit_on_sigterm)
     signal.signal(signal.SIGINT, lambda *_: None)  # the parent ends this process; programs of a case get the default
     os.setsid()  # Linux shares the processors between sessions, so compilers and other cases cannot starve this one
     random.seed()
-    fault = None
+    error = None
     try:
-        stage.open()
-        while (at := pipe.recv()) is not None:
-            pipe.send(play(stage, *cases[at]))
+        fixture.open()
+        while (index := pipe.recv()) is not None:
+            pipe.send(run_case(fixture, *cases[index]))
     finally:
-        fault = stage.close()
-    pipe.send(fault)
+        error = fixture.close()
+    pipe.send(error)
 
 
 class Workers:
-    def __init__(self, stage, cases, jobs):
+    def __init__(self, fixture, cases, jobs):
         context, self.all = multiprocessing.get_context("fork"), {}
         for _ in range(jobs):
-            ours, theirs = context.Pipe()
-            p = context.Process(target=work, args=(stage, cases, theirs))
+            parent_end, child_end = context.Pipe()
+            p = context.Process(target=worker_main, args=(fixture, cases, child_end))
             p.start()
-            theirs.close()
-            self.all[ours] = p
+            child_end.close()
+            self.all[parent_end] = p
 
     def run(self, numbers):
         """Runs these cases and yields (number, result) as they end. If a process dies, its case has failed."""
-        todo, at = list(reversed(numbers)), {}
+        todo, running = list(reversed(numbers)), {}
 
-        def feed(pipe):
+        def assign_next(pipe):
             if todo:
-                at[pipe] = todo.pop()
-                pipe.send(at[pipe])
+                running[pipe] = todo.pop()
+                pipe.send(running[pipe])
         for pipe in list(self.all):
-            feed(pipe)
-        while at:
-            for pipe in multiprocessing.connection.wait(list(at)):
-                number = at.pop(pipe)
+            assign_next(pipe)
+        while running:
+            for pipe in multiprocessing.connection.wait(list(running)):
+                number = running.pop(pipe)
                 try:
                     result = pipe.recv()
-                    feed(pipe)
+                    assign_next(pipe)
                 except EOFError:
                     process = self.all.pop(pipe)
                     process.join()
@@ -154,18 +154,18 @@ class Workers:
                 yield number, result
         assert not todo, "every process of the cases has died"
 
-    def leave(self, keep=0):
-        """Ends all processes but so many; yields the problems of their shared objects."""
+    def stop(self, keep=0):
+        """Ends all processes except the first `keep`; yields the errors of their shared objects."""
         for pipe in list(self.all)[keep:]:
             process = self.all.pop(pipe)
             try:
                 pipe.send(None)
-                fault = pipe.recv()
+                error = pipe.recv()
             except (EOFError, OSError):
-                fault = "a process of the cases died at its end"
+                error = "a process of the cases died at its end"
             process.join()
-            if fault:
-                yield fault
+            if error:
+                yield error
 
     def kill(self):
         for process in self.all.values():
@@ -174,37 +174,37 @@ class Workers:
             process.join()
 
 
-def run(stage, cases, args):
+def run(fixture, cases, args):
     """Runs [(name, function)...] and prints the results; returns the exit code."""
     counts, seconds = {"passed": 0, "failed": 0, "skipped": 0}, []
     if args.only:
         cases = [c for c in cases if getattr(c[1], "measures_time", False) == (args.only == "alone")]
-    together = [i for i, (_, f) in enumerate(cases) if not getattr(f, "measures_time", False)]
-    after = [i for i in range(len(cases)) if i not in set(together)]
-    jobs = max(1, min(args.jobs, len(together)))
-    signal.signal(signal.SIGTERM, end_once)
-    workers, began = Workers(stage, cases, jobs), time.monotonic()
+    parallel = [i for i, (_, f) in enumerate(cases) if not getattr(f, "measures_time", False)]
+    serial = [i for i in range(len(cases)) if i not in set(parallel)]
+    jobs = max(1, min(args.jobs, len(parallel)))
+    signal.signal(signal.SIGTERM, exit_on_sigterm)
+    workers, began = Workers(fixture, cases, jobs), time.monotonic()
 
-    def tell(results):
-        for i, (verdict, why, said, took) in results:
+    def report_results(results):
+        for i, (verdict, details, output, took) in results:
             counts[verdict] += 1
             seconds.append((took, cases[i][0]))
             if verdict != "passed" or args.verbose:
-                print("%s%s: %s (%.1f s) %s" % (said, cases[i][0], verdict, took, why), flush=True)
+                print("%s%s: %s (%.1f s) %s" % (output, cases[i][0], verdict, took, details), flush=True)
 
-    def faults(found):
-        for fault in found:
-            print(fault)
+    def report_errors(found):
+        for error in found:
+            print(error)
             counts["failed"] += 1
     try:
-        tell(workers.run(together))
-        faults(workers.leave(keep=1 if after else 0))
-        tell(workers.run(after))
-        faults(workers.leave())
+        report_results(workers.run(parallel))
+        report_errors(workers.stop(keep=1 if serial else 0))
+        report_results(workers.run(serial))
+        report_errors(workers.stop())
     finally:
         workers.kill()
-    if len(cases) > SLOWEST:
-        for took, name in sorted(seconds, reverse=True)[:SLOWEST]:
+    if len(cases) > SLOWEST_COUNT:
+        for took, name in sorted(seconds, reverse=True)[:SLOWEST_COUNT]:
             print("slowest: %6.1f s  %s" % (took, name))
         print("slowest: %d cases took %.0f s, %d at a time %.0f s" % (len(cases), sum(s for s, _ in seconds), jobs, time.monotonic() - began))
     print("%(passed)d passed, %(failed)d failed, %(skipped)d skipped" % counts)
@@ -213,7 +213,7 @@ def run(stage, cases, args):
 
 def parse(doc, **more):
     """Parses the usual arguments; more: further ones with their defaults."""
-    a = arguments(argparse.ArgumentParser(description=doc, formatter_class=argparse.RawDescriptionHelpFormatter))
+    a = add_arguments(argparse.ArgumentParser(description=doc, formatter_class=argparse.RawDescriptionHelpFormatter))
     for name, default in more.items():
         a.add_argument("--" + name, type=type(default), default=default)
     return a.parse_args()
