@@ -11,7 +11,7 @@ from collections import Counter
 
 import model
 from basic_cases import topic
-from cluster_cases import three_voters
+from cluster_cases import wait_three_voters
 from model import Message
 from mqtt import (DEADLINE, PINGREQ, PINGRESP, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBACK, SUBSCRIBE, UNSUBACK, UNSUBSCRIBE,
                   Client, text)
@@ -197,7 +197,7 @@ class Scenario:
 
 def test_random_scenarios_match_a_single_broker(w):
     nodes = w.cluster(3)
-    three_voters(nodes)
+    wait_three_voters(nodes)
     first, count = map(int, os.environ.get("MODEL_SEEDS", "1 20").split())
     for seed in range(first, first + count):
         Scenario(nodes, seed).run()

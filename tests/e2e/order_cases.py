@@ -42,7 +42,7 @@ def test_no_packet_overtakes_a_publish_of_qos_2(w):
         c.publish(t, "first", 2, retain=True, wait=False)
         c.publish(t, "second", i // 4 % 2, retain=True, wait=False)
         c.publish(t, "third", 2, wait=False)
-        filters(c, UNSUBSCRIBE, t)
+        send_filters(c, UNSUBSCRIBE, t)
         payloads = set()
         while len(payloads) < 3:
             p = c.recv()

@@ -99,11 +99,11 @@ def test_will_comes_before_messages_of_the_next_connection(w):
 def test_qos0_messages_during_a_takeover_are_delivered(w):
     """The will is published before CONNACK, when the session already belongs to the new connection."""
     nodes = w.cluster(3)
-    three_voters(nodes)
+    wait_three_voters(nodes)
     for i in range(9):
-        cid, t = name("device"), topic("own")
-        old = subscribed(nodes[i % 3], t, 0, cid, will=(t, "will", 0, True), **KEPT)
-        new = connected(nodes[i // 3], cid, **KEPT)
+        cid, t = unique_name("device"), topic("own")
+        old = subscribed(nodes[i % 3], t, 0, cid, will=(t, "will", 0, True), **PERSISTENT)
+        new = connected(nodes[i // 3], cid, **PERSISTENT)
         assert new.message() == (t, "will")
         old.drop()
 
