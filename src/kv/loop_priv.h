@@ -128,6 +128,8 @@ struct kv_home {
         usec_t read_at;       /* when the tick noticed the call */
     } safe_time;
     struct kv_balance_check balance;
+    unsigned
+        right_half_count; /* is_one_loop: applied splits whose right replica is not created yet */
     struct map tombstone;         /* range tag -> largest replica id that was destroyed here */
     struct list damaged_replicas; /* of damaged.c */
 };

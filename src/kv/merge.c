@@ -515,15 +515,33 @@ static bool has_recent_leader(const struct kv_replica *r)
             kv_loop_now(r->loop) < usec_add(r->raft.contact_at, ORPHAN_USEC));
 }
 
-/* True if another range owns this replica's keys. */
+static bool is_other_range_with_leader(const void *replica, const struct kv_route *route)
+{
+    const struct kv_replica *r = replica;
+    return !range_id_eq(route->id, r->range_id) && route->id.epoch == r->range_id.epoch &&
+           kv_node_is_live(r->loop, &route->leader);
+}
+
+/* True if other ranges own this replica's keys. A replica that never got its snapshot does not know
+ * its keys, so they must own all keys. */
 static bool is_orphan(const struct kv_replica *r)
 {
-    if (r->life.is_closed || !r->has_range || r->merge.handoff || r->range.bounds.start.n == 0 ||
+    if (!r->life.is_closed && !r->has_range)
+        return !has_recent_leader(r) &&
+               kv_client_covers_all_keys(r->home->client, is_other_range_with_leader, r);
+    if (r->life.is_closed || r->merge.handoff || r->range.bounds.start.n == 0 ||
         (r->range.frozen == 0 && has_recent_leader(r)))
         return false;
     const struct kv_route *o = kv_client_route_of(r->home->client, r->range.bounds.start);
     return o && !range_id_eq(o->id, r->range_id) && o->id.epoch == r->range_id.epoch &&
            o->version.boundary > r->range.version.boundary && !is_needed_for_merge(r, o);
+}
+
+void kv_merge_delete_replica(struct kv_replica *r)
+{
+    kv_meta_tombstone_all(r->home, r->tag);
+    r->merge.is_merged = true;
+    kv_replica_close(r, true);
 }
 
 /* Deletes a replica that missed the merge of its range, when another range has owned its keys for
@@ -535,9 +553,9 @@ void kv_merge_close_orphan(struct kv_replica *r)
         r->merge.orphan_since = 0;
     else if (r->merge.orphan_since == 0)
         r->merge.orphan_since = now;
-    else if (now >= r->merge.orphan_since + ORPHAN_USEC) {
-        kv_meta_tombstone_all(r->home, r->tag);
-        r->merge.is_merged = true;
-        kv_replica_close(r, true);
-    }
+    else if (now >= r->merge.orphan_since + ORPHAN_USEC && r->has_range)
+        kv_merge_delete_replica(r);
+    else if (now >= r->merge.orphan_since + ORPHAN_USEC)
+        kv_replica_close(r,
+                         true); /* without bounds there is no proof: block only this replica id */
 }

@@ -46,4 +46,18 @@ void kv_merge_hand_off(struct kv_replica *r);
 void kv_merge_fail_handoff(struct kv_replica *r); /* the replica ended without a handover */
 void kv_merge_on_machine_released(void *machine, void *arg);
 void kv_merge_close_orphan(struct kv_replica *r);
+void kv_merge_delete_replica(struct kv_replica *r); /* its range was merged into another one */
 void kv_handoff_free(struct kv_handoff *h);
+
+/* overlap.c */
+enum kv_overlap {
+    KV_OVERLAP_NONE,
+    KV_OVERLAP_MERGED, /* only with replicas of ranges that were merged into the snapshot's range */
+    KV_OVERLAP_BLOCKED, /* another replica must catch up first, or the snapshot is outdated */
+};
+
+/* Tells whether other replicas of this node have keys of a snapshot for r. */
+enum kv_overlap kv_overlap_of_snapshot(const struct kv_replica *r, const struct range *snapshot);
+
+/* With KV_OVERLAP_MERGED, closes those replicas. They are gone at the end of the turn. */
+void kv_overlap_delete_merged(const struct kv_replica *r, const struct range *snapshot);

@@ -5,7 +5,8 @@
  *
  * 1. Rows are written to a new space, and only after the checksum behind them was correct. One
  * batch switches the replica to the new space. It is on the disk before raft is told.
- * 2. The switch happens only if the number and the checksum of all rows are correct.
+ * 2. The switch happens only if the number and the checksum of all rows are correct, and no other
+ * replica is in the way (overlap.c).
  * 3. If the stream breaks, the written rows are kept for KEEP_USEC. The same snapshot (equal index
  * and term mean equal rows) continues there; any other one starts again. Raft is told about the
  * failure.
@@ -206,7 +207,8 @@ static void receiver_advance(struct kv_snapshot_receiver *s)
     }
     if (s->is_writing)
         return;
-    if (s->has_stream_ended && s->rows.is_end)
+    if (s->has_stream_ended && s->rows.is_end &&
+        kv_overlap_of_snapshot(s->replica, &s->range) == KV_OVERLAP_NONE)
         receiver_switch(s);
     else if (s->has_stream_ended)
         receiver_fail(s);
@@ -465,8 +467,10 @@ static bool on_stream(void *arg, struct cluster_stream *stream, const struct clu
         mem_free(config);
         return false;
     }
-    if (range_id_eq(range.id, head.id) && offer_to_raft(r, &from->peer, &m) && !r->life.is_closed &&
+    if (range_id_eq(range.id, head.id) && kv_overlap_of_snapshot(r, &range) != KV_OVERLAP_BLOCKED &&
+        offer_to_raft(r, &from->peer, &m) && !r->life.is_closed &&
         receiver_begin(r, stream, &resume, &m, &range, config)) {
+        kv_overlap_delete_merged(r, &range);
         *out_ops = &receiver_ops;
         *out_arg = r->snapshot.receiver;
         return true;

@@ -43,6 +43,7 @@ struct kv_snapshot_sender {
     struct buf head, message, range; /* encoded: kv_wire_snapshot, and two of its fields */
     struct raft_config *config;
     uint64_t index, term;
+    uint32_t boundary; /* version of the range's bounds in the view */
     struct buf part; /* encoded rows that are not sent yet */
     size_t sent;     /* bytes of `part` that were sent */
     struct kv_wire_rows rows;
@@ -292,6 +293,7 @@ static void record_view_state(struct kv_state_job *view)
     struct kv_replica *r = s->replica;
     s->index = r->applied.index;
     s->term = r->applied.term;
+    s->boundary = r->range.version.boundary;
     s->config = raft_config_dup(r->applied.config);
     range_encode(&r->range, &s->range);
     s->spans = kv_spans_all(&r->spaces, &r->range.bounds);
@@ -408,7 +410,10 @@ static void on_query_closed(void *arg, struct cluster_stream *stream, int outcom
     bool can_resume = outcome == 0 && reply.n > 0 && kv_wire_resume_decode(reply, &resume) == 0 &&
                       resume.index == s->index && resume.term == s->term && resume.count > 0 &&
                       is_key_in_range(s, resume.key);
-    start_transfer(s, can_resume ? &resume : NULL, can_resume ? reply : STR(""));
+    if (!can_resume && s->boundary != s->replica->range.version.boundary)
+        sender_finish(s, false); /* the receiver may refuse former bounds: take a new view */
+    else
+        start_transfer(s, can_resume ? &resume : NULL, can_resume ? reply : STR(""));
 }
 
 static const struct cluster_stream_ops query_ops = {.writable = on_query_writable,

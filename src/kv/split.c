@@ -146,6 +146,8 @@ static void on_right_loaded(struct kv_replica *r)
 
 static void right_half_free(struct right_half *half)
 {
+    if (half->home->store->conf.is_one_loop)
+        half->home->right_half_count--;
     if (half->init.machine)
         half->home->store->conf.ops->free(half->init.machine);
     kv_space_map_free(&half->init.spaces);
@@ -237,6 +239,8 @@ void kv_split_apply(struct kv_replica *r, const struct range *right)
     struct kv_space_map spaces = kv_space_map_split(&r->spaces, right->bounds.start);
     kv_meta_put_right(r, right, &spaces, group);
     half->home = &s->home[kv_shard(s, right->id) % kv->loop_count];
+    if (s->conf.is_one_loop)
+        half->home->right_half_count++;
     half->range = *right;
     half->range.bounds = range_bounds_dup(&right->bounds);
     half->config = raft_config_dup(r->applied.config);

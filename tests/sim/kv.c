@@ -90,6 +90,7 @@ static void add_store(struct sim_node *n)
                                  .learner_count = 0,
                                  .split_bytes = app_of(w)->split_bytes,
                                  .has_safe_time = app_of(w)->has_safe_time,
+                                 .is_one_loop = w->seed % 3 != 0,
                                  .durability =
                                      w->canary ? KV_DURABILITY_QUORUM : KV_DURABILITY_QUORUM_FSYNC};
     int e = kv_store_add(n->kv, &conf, &store);
@@ -780,6 +781,8 @@ int main(int argc, char **argv)
     static const char *const canary[] = {"acknowledging before the disk has it", NULL};
     static const uint64_t regression_seeds[] = {
         267,  /* an old replica and the merged range waited for each other */
+        1027, /* a snapshot had the keys of a replica that had missed a split or merge */
+        1093, /* a replica that never got its snapshot stayed after its range was merged */
         298,  /* a row of an earlier process was kept, in the simulator */
         101,  /* a later term without a leader removed the routes to the leader */
         145,  /* a node with the only copy of a damaged range did not start */

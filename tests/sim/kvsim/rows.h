@@ -3,7 +3,8 @@
  *
  * 1. The spans of a replica are its bounds, without gaps.
  * 2. No two open replicas of a store have a key of one space in common: otherwise one of them could
- *    delete or transfer rows of the other. */
+ *    delete or transfer rows of the other.
+ * 3. If the state machines of a store share data, the bounds of its replicas do not overlap. */
 #pragma once
 
 #include "kv/replica_priv.h"
@@ -53,6 +54,9 @@ static const char *rows_error(const struct kv_loop *l)
             struct kv_spans t = kv_spans_all(&o->spaces, &o->range.bounds);
             error = spans_overlap_error(&s, &t);
             kv_spans_free(&t);
+            if (r->home->store->conf.is_one_loop &&
+                range_bounds_overlap(&r->range.bounds, &o->range.bounds))
+                error = "two state machines with shared data have the same keys";
         }
         kv_spans_free(&s);
     }
