@@ -10,6 +10,7 @@
  * the next entry. This is how batches form under load. Two entries keep both the disk and the
  * network busy. */
 #define IN_FLIGHT_MAX 2
+#define ENTRY_TIME_AGE_MAX USEC_MSEC      /* the resolution of an hlc */
 #define MACHINE_TICK_USEC (5 * USEC_MSEC) /* shortest interval between two ticks of a machine */
 
 void kv_propose_soon(struct kv_replica *r)
@@ -36,16 +37,22 @@ static struct kv_entry *entry_new(struct kv_replica *r)
 }
 
 /* Returns the last queued entry if it holds commands and has room for `bytes` more, or a new
- * entry. */
+ * entry. All its commands get one time, which is renewed while it waits: a session must not count
+ * its expiry from before its end. */
 static struct kv_entry *entry_with_room(struct kv_replica *r, size_t bytes)
 {
     struct kv_entry *e = list_empty(&r->proposals.queued)
                              ? NULL
                              : container_of(r->proposals.queued.prev, struct kv_entry, link);
-    if (e && e->count > 0 && e->payload.n + bytes <= r->loop->kv->conf.limits.batch_bytes_max)
-        return e;
-    e = entry_new(r);
-    range_command_begin(&e->payload, r->range.version.boundary, kv_replica_hlc(r));
+    usec_t now = kv_loop_now(r->loop);
+    if (!e || e->count == 0 || e->payload.n + bytes > r->loop->kv->conf.limits.batch_bytes_max) {
+        e = entry_new(r);
+        range_command_begin(&e->payload, r->range.version.boundary, kv_replica_hlc(r));
+        e->stamped_at = now;
+    } else if (now >= usec_add(e->stamped_at, ENTRY_TIME_AGE_MAX)) {
+        range_command_set_time(&e->payload, kv_replica_hlc(r));
+        e->stamped_at = now;
+    }
     return e;
 }
 

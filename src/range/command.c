@@ -29,6 +29,11 @@ void range_command_begin(struct buf *out, uint32_t boundary, uint64_t hlc)
 {
     codec_record_begin(out, RANGE_CMD_WRITE, RANGE_CMD_VERSION);
     codec_record_u64(out, TAG_VERSION, range_version_pack((struct range_version){boundary, 0}));
+    range_command_set_time(out, hlc);
+}
+
+void range_command_set_time(struct buf *out, uint64_t hlc)
+{
     codec_record_u64(out, TAG_HLC, hlc);
 }
 

@@ -68,6 +68,9 @@ struct range_command {
 void range_command_begin(struct buf *out, uint32_t boundary, uint64_t hlc);
 void range_command_add(struct buf *out, struct str command);
 
+/* Appends a new time for the whole batch. Every version reads the last one. */
+void range_command_set_time(struct buf *out, uint64_t hlc);
+
 /* Appends a write batch without commands, with a marker. Older versions ignore the marker. */
 void range_command_marker(struct buf *out, const struct range_command *c);
 

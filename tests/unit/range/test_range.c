@@ -68,6 +68,11 @@ START_TEST(writes_are_fenced_by_the_boundary_version)
     ck_assert_int_eq(apply(&r, &e, &right, &c), RANGE_OK);
     ck_assert_uint_eq(c.hlc, 100); /* time does not go back */
 
+    range_command_add(&e, STR("late"));
+    range_command_set_time(&e, 150);
+    ck_assert_int_eq(apply(&r, &e, &right, &c), RANGE_OK);
+    ck_assert_uint_eq(c.hlc, 150);
+
     e.n = 0;
     range_command_begin(&e, 2, 200);
     ck_assert_int_eq(apply(&r, &e, &right, &c), RANGE_E_VERSION);
