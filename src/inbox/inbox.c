@@ -133,7 +133,8 @@ void inbox_attach_reply_put(const struct inbox_machine *m, struct buf *reply,
                             const struct inbox_session *s, bool is_present,
                             const struct inbox_owner *old)
 {
-    bool has_wills = inbox_pending_will_exists(m, inbox_session_tenant(s), inbox_session_client(s));
+    bool has_wills =
+        inbox_pending_will_first(m, inbox_session_tenant(s), inbox_session_client(s)) != NULL;
     codec_record_begin(reply, INBOX_K_REPLY, INBOX_VERSION);
     inbox_put_u64(reply, INBOX_T_FLAGS,
                   (is_present ? INBOX_FLAG_PRESENT : 0u) | (has_wills ? INBOX_FLAG_WILLS : 0u));
@@ -271,7 +272,8 @@ static void apply_delete(struct inbox_apply_ctx *st, const struct inbox_fields *
     inbox_reply_outcome(st, INBOX_OK);
 }
 
-/* Deletes a pending will and its row 'W', as the host has published it. */
+/* Deletes a pending will and its row 'W', as the host has published it. The next will of the client
+ * follows. */
 static void apply_will_done(struct inbox_apply_ctx *st, const struct inbox_fields *f)
 {
     struct inbox_machine *m = st->m;
@@ -285,6 +287,9 @@ static void apply_will_done(struct inbox_apply_ctx *st, const struct inbox_field
         buf_put_u64(&m->key, w->id);
         range_out_del(st->out, buf_str(&m->key));
         inbox_pending_will_free(m, w);
+        struct inbox_pending_will *next = inbox_pending_will_first(m, tenant, client);
+        if (next != NULL)
+            inbox_pending_will_publish(st, next);
     }
     inbox_reply_outcome(st, w == NULL && name_error == 0 ? (uint8_t)INBOX_E_NONE : name_error);
 }

@@ -376,7 +376,9 @@ struct inbox_pending_will *inbox_pending_will_new(struct inbox_machine *m, struc
                                                   uint64_t id);
 /* Writes the row of the will. */
 void inbox_pending_will_write(struct inbox_apply_ctx *st, const struct inbox_pending_will *w);
-bool inbox_pending_will_exists(const struct inbox_machine *m, struct str tenant, struct str client);
+/* The oldest pending will of a client, or NULL. */
+struct inbox_pending_will *inbox_pending_will_first(const struct inbox_machine *m,
+                                                    struct str tenant, struct str client);
 struct inbox_pending_will *inbox_pending_will_find(const struct inbox_machine *m, struct str tenant,
                                                    struct str client, uint64_t id);
 /* Moves a will to another machine; t is its tenant there, with a reference for the will. */

@@ -155,7 +155,8 @@ static int query_state(struct inbox_machine *m, const struct inbox_fields *f, st
     if (outcome == 0 && s == NULL)
         outcome = INBOX_E_NONE;
     buf_put_u8(reply, outcome);
-    bool has_wills = outcome != INBOX_E_MOVED && inbox_pending_will_exists(m, tenant, client);
+    bool has_wills =
+        outcome != INBOX_E_MOVED && inbox_pending_will_first(m, tenant, client) != NULL;
     if (outcome != 0) {
         buf_put_varint(reply, 0);
         buf_put_u8(reply, has_wills);

@@ -329,19 +329,27 @@ static bool will_eq(const void *item, const void *key)
            str_eq(str_view(w->tenant->name, w->tenant->len), k->tenant);
 }
 
-static bool will_client_eq(const void *item, const void *key)
+/* Matches the wills of the key's client with a lower id. */
+static bool is_earlier_will(const void *item, const void *key)
 {
     const struct inbox_pending_will *w = item;
     const struct will_key *k = key;
-    return str_eq(w->client, k->client) &&
+    return w->id < k->id && str_eq(w->client, k->client) &&
            str_eq(str_view(w->tenant->name, w->tenant->len), k->tenant);
 }
 
 /* Wills of one client have the same hash; there is hardly ever more than one. */
-bool inbox_pending_will_exists(const struct inbox_machine *m, struct str tenant, struct str client)
+struct inbox_pending_will *inbox_pending_will_first(const struct inbox_machine *m,
+                                                    struct str tenant, struct str client)
 {
-    struct will_key k = {tenant, client, 0};
-    return map_find(&m->wills, session_hash(tenant, client), will_client_eq, &k) != NULL;
+    struct will_key k = {tenant, client, UINT64_MAX};
+    uint64_t hash = session_hash(tenant, client);
+    struct inbox_pending_will *first = NULL, *earlier;
+    while ((earlier = map_find(&m->wills, hash, is_earlier_will, &k)) != NULL) {
+        first = earlier;
+        k.id = first->id;
+    }
+    return first;
 }
 
 struct inbox_pending_will *inbox_pending_will_find(const struct inbox_machine *m, struct str tenant,
@@ -410,7 +418,8 @@ void inbox_pending_will_move(struct inbox_machine *from, struct inbox_machine *t
     heap_put(&to->retry, &w->retry, at);
 }
 
-/* Asks the host to publish the will, and schedules a repetition in case no confirmation comes. */
+/* Asks the host to publish the will, and schedules a repetition in case no confirmation comes. A
+ * will waits until the earlier ones of its client are confirmed. */
 void inbox_pending_will_publish(struct inbox_apply_ctx *st, struct inbox_pending_will *w)
 {
     struct buf *v = &st->m->value;
@@ -418,12 +427,13 @@ void inbox_pending_will_publish(struct inbox_apply_ctx *st, struct inbox_pending
     /* Only the leader publishes the will. A replica that becomes the leader publishes it again at once,
      * as the former leader may have failed before. */
     heap_put(&st->m->retry, &w->retry, st->in->has_host ? now_ms + INBOX_WILL_RETRY_MS : now_ms);
-    if (!st->in->has_host)
+    struct str tenant = str_view(w->tenant->name, w->tenant->len);
+    if (!st->in->has_host || inbox_pending_will_first(st->m, tenant, w->client) != w)
         return;
     v->n = 0;
     codec_record_begin(v, INBOX_K_EFFECT, INBOX_VERSION);
     inbox_put_u64(v, INBOX_T_OUTCOME, INBOX_EFFECT_WILL);
-    inbox_put_str(v, INBOX_T_TENANT, str_view(w->tenant->name, w->tenant->len));
+    inbox_put_str(v, INBOX_T_TENANT, tenant);
     inbox_put_str(v, INBOX_T_CLIENT, w->client);
     inbox_put_u64(v, INBOX_T_INCARNATION, w->incarnation);
     inbox_put_u64(v, INBOX_T_WILL_ID, w->id);

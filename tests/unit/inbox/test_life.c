@@ -156,6 +156,31 @@ START_TEST(new_leader_publishes_due_wills)
 }
 END_TEST
 
+/* A retained will that follows a later one of its client would be dropped as outdated. */
+START_TEST(wills_of_a_client_are_published_in_order)
+{
+    struct fixture w;
+    struct inbox_effect e;
+    fixture_open(&w);
+    struct inbox_attach a = attach_of("c", 1);
+    a.will = STR("first");
+    (void)attach(&w, &a);
+    a.will = STR("second");
+    (void)attach(&w, &a);
+    ck_assert_uint_eq(effects(&w, INBOX_EFFECT_WILL, &e), 1);
+    uint64_t first_id = e.will_id;
+    (void)attach(&w, &a);
+    ck_assert_uint_eq(effects(&w, INBOX_EFFECT_WILL, &e), 0);
+    replica_reload(&w.r); /* a new leader */
+    ck_assert_uint_eq(pass(&w, 0), 1);
+    inbox_command_will_done(&w.command, a.tenant, a.client, first_id);
+    ck_assert_uint_eq(apply(&w), INBOX_OK);
+    ck_assert_uint_eq(effects(&w, INBOX_EFFECT_WILL, &e), 1);
+    ck_str(e.message, STR("second"));
+    fixture_close(&w);
+}
+END_TEST
+
 START_TEST(takeover_of_a_session_without_expiry)
 {
     struct fixture w;
@@ -286,6 +311,7 @@ Suite *inbox_life_suite(void)
     tcase_add_test(t, late_attach_is_rejected);
     tcase_add_test(t, attach_result_can_be_queried);
     tcase_add_test(t, new_leader_publishes_due_wills);
+    tcase_add_test(t, wills_of_a_client_are_published_in_order);
     tcase_add_test(t, takeover_of_a_session_without_expiry);
     tcase_add_test(t, session_expiry);
     tcase_add_test(t, owner_of_an_expired_session_learns_its_token);
