@@ -494,12 +494,10 @@ static void device_mute(struct device *d)
         d->conn->is_mute = true;
 }
 
-/* Call about every DEVICE_PING_USEC. Sends PINGREQ, or closes a connection that gets no answer. */
-static void device_ping(struct device *d)
+/* Sends PINGREQ, or closes a connection that gets no answer. */
+static void conn_ping(struct device_conn *l)
 {
-    struct device_conn *l = d->conn;
-    if (!l || l->is_mute)
-        return;
+    struct device *d = l->device;
     usec_t since = l->is_confirmed ? l->pinged : l->opened;
     usec_t timeout = !l->is_confirmed && d->is_patient ? DEVICE_CONNACK_USEC : DEVICE_TIMEOUT_USEC;
     if (since && d->world->now > since + timeout) {
@@ -512,6 +510,17 @@ static void device_ping(struct device *d)
         return;
     l->pinged = d->world->now;
     codec_mqtt_ping_encode(conn_out(l), CODEC_MQTT_PINGREQ);
+}
+
+/* Call about every DEVICE_PING_USEC. */
+static void device_ping(struct device *d)
+{
+    struct device_conn *l = d->conn;
+    /* A mute client sends nothing that could fail, and the end of its connection may be lost. */
+    if (l && l->is_mute && l->stream->peer && l->stream->peer->is_ended)
+        conn_abort(l);
+    else if (l && !l->is_mute)
+        conn_ping(l);
 }
 
 static bool device_is_ready(const struct device *d)
