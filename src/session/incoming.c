@@ -366,26 +366,33 @@ static int check_fatal_errors(const struct session *s, const struct codec_mqtt_p
     return 0;
 }
 
-/* Finds the topic, through its alias if necessary, checks it, and stores a new alias. Returns false
- * if the publish was refused or the session has ended. */
-static bool resolve_topic(struct session *s, const struct codec_mqtt_publish *p,
-                          struct str *out_topic, struct session_out *out)
+/* Stores a new Topic Alias, or puts the topic of a known one into p. The client regards an alias as
+ * set even if its publish is refused. Returns false if the session has ended. */
+static bool apply_alias(struct session *s, struct codec_mqtt_publish *p, struct session_out *out)
+{
+    const char *why = "MQTT-4.7.3-1: empty topic";
+    bool is_new = p->topic.n > 0;
+    int r = session_alias_resolve(s, p, &p->topic, &why);
+    if (r != 0) {
+        session_end(s, out, SESSION_END_PROTOCOL_VIOLATION, (uint8_t)r, why);
+        return false;
+    }
+    if (is_new && session_alias_set(s, p->topic_alias, p->topic) != 0) {
+        session_end(s, out, SESSION_END_OUT_OF_TENANT_RESOURCE, RC(QUOTA_EXCEEDED),
+                    "no memory for an alias");
+        return false;
+    }
+    return true;
+}
+
+/* Checks the topic. Returns false if the publish was refused or the session has ended. */
+static bool check_topic(struct session *s, const struct codec_mqtt_publish *p,
+                        struct session_out *out)
 {
     const struct session_settings *settings = s->settings;
     struct codec_topic_limits limits = {(uint32_t)settings->max_topic_levels,
                                         (uint32_t)settings->max_topic_level_length,
                                         (uint32_t)settings->max_topic_length};
-    const char *why = "MQTT-4.7.3-1: empty topic";
-    *out_topic = p->topic;
-    if (unlikely(p->has_alias || p->topic.n == 0)) {
-        int r = session_alias_resolve(s, p, out_topic, &why);
-        if (r != 0) {
-            session_end(s, out, SESSION_END_PROTOCOL_VIOLATION, (uint8_t)r, why);
-            return false;
-        }
-        if (p->topic.n == 0)
-            return true;
-    }
     int r = codec_topic_name_check(p->topic, &limits);
     if (unlikely(r == CODEC_TOPIC_E_MALFORMED || (s->is_utf8_strict && codec_mqtt_has_control(p->topic)))) {
         session_end_topic(s, out, SESSION_END_MALFORMED_TOPIC, RC(MALFORMED_PACKET), p->topic,
@@ -401,10 +408,6 @@ static bool resolve_topic(struct session *s, const struct codec_mqtt_publish *p,
             session_note(out, SESSION_NOTE_INVALID_TOPIC, p->topic, NULL);
         refuse_publish(s, p, SESSION_END_INVALID_TOPIC, RC(TOPIC_NAME_INVALID),
                        "MQTT-3.3.2-2: topic", out);
-        return false;
-    }
-    if (p->has_alias && session_alias_set(s, p->topic_alias, p->topic) != 0) {
-        session_end(s, out, SESSION_END_OUT_OF_TENANT_RESOURCE, RC(QUOTA_EXCEEDED), "no memory for an alias");
         return false;
     }
     return true;
@@ -467,7 +470,7 @@ static void rate_update(struct session *s, struct session_out *out)
 }
 
 /* Hands an accepted publish to the host, as SESSION_FX_PUBLISH. */
-static void route_publish(struct session *s, const struct codec_mqtt_publish *p, struct str topic,
+static void route_publish(struct session *s, const struct codec_mqtt_publish *p,
                           struct session_out *out)
 {
     struct session_effect *fx = session_effect_put(out, SESSION_FX_PUBLISH);
@@ -477,7 +480,7 @@ static void route_publish(struct session *s, const struct codec_mqtt_publish *p,
     pub->is_dup = p->is_dup;
     pub->is_stored = p->qos == 2 && s->incarnation != 0;
     struct codec_msg *m = &pub->msg;
-    m->topic = topic;
+    m->topic = p->topic;
     m->payload = p->payload;
     m->props = p->has_props ? codec_mqtt_publish_props(p, &out->scratch) : str_view("", 0);
     m->publisher = s->client_id;
@@ -497,7 +500,6 @@ static void route_publish(struct session *s, const struct codec_mqtt_publish *p,
 void session_incoming_publish(struct session *s, struct codec_mqtt_packet *packet, struct session_out *out)
 {
     struct codec_mqtt_publish p;
-    struct str topic;
     const char *why;
     int r = codec_mqtt_publish_decode(packet, s->version, &p);
     if (unlikely(r != 0)) {
@@ -509,6 +511,8 @@ void session_incoming_publish(struct session *s, struct codec_mqtt_packet *packe
         session_end_bad_packet(s, out, r, why);
         return;
     }
+    if (unlikely(p.has_alias || p.topic.n == 0) && !apply_alias(s, &p, out))
+        return;
     if (p.qos == 2 && handle_qos2_duplicate(s, &p, out))
         return;
     if (p.qos == 2 && s->version == CODEC_MQTT_V5 && s->in != NULL &&
@@ -518,7 +522,7 @@ void session_incoming_publish(struct session *s, struct codec_mqtt_packet *packe
                     "MQTT-3.3.4-9: Receive Maximum");
         return;
     }
-    if (!resolve_topic(s, &p, &topic, out))
+    if (!check_topic(s, &p, out))
         return;
     if (unlikely((int64_t)p.payload.n > s->settings->max_user_payload_bytes)) {
         refuse_payload(s, &p, out);
@@ -529,7 +533,7 @@ void session_incoming_publish(struct session *s, struct codec_mqtt_packet *packe
                        "MQTT5 3.3.2.3.2: not UTF-8", out);
         return;
     }
-    route_publish(s, &p, topic, out);
+    route_publish(s, &p, out);
 }
 
 /* ---- PUBREL ----------------------------------------------------------------------------------------------------- */
