@@ -228,9 +228,7 @@ uint8_t broker_account_apply(struct broker_conn *c, struct broker_auth_request *
                           : tenant_join(c, auth, buf_str(&a->tenant));
 }
 
-/* Checks the subscriptions of a clean session again. Those of a persistent session are checked for
- * each message. */
-static void subscriptions_reauthorize(struct broker_conn *c)
+void broker_account_reauthorize(struct broker_conn *c)
 {
     const struct broker_acl *acl = broker_conn_acl(c);
     struct str id = session_client_id(c->session);
@@ -304,5 +302,5 @@ void broker_account_update(struct broker_conn *c)
         broker_conn_kick(c, SESSION_END_NOT_AUTHORIZED_CLIENT, CODEC_MQTT_RC_NOT_AUTHORIZED);
         return;
     }
-    subscriptions_reauthorize(c);
+    broker_account_reauthorize(c);
 }

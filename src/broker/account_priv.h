@@ -13,5 +13,9 @@ must_use uint8_t broker_account_apply(struct broker_conn *c, struct broker_auth_
  * checked. */
 bool broker_ban_applies(struct broker_conn *c, struct str client_id, struct str user);
 
+/* Checks the subscriptions of a clean session after its access rules have changed. Those of a
+ * persistent session are checked for each message. This may end the connection. */
+void broker_account_reauthorize(struct broker_conn *c);
+
 /* Applies changes of the user, of bans, its roles and the ACL files. This may end the connection. */
 void broker_account_update(struct broker_conn *c);

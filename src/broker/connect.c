@@ -143,9 +143,10 @@ static void reauth_accept(struct broker_conn *c)
     if (auth->out_acl) {
         broker_acl_free(c->acl);
         c->acl = auth->out_acl;
-        /* The new rules may have the address of the old ones, and the hash depends on it. */
-        c->allowed_topic_hash = 0;
         auth->out_acl = NULL;
+        broker_account_reauthorize(c);
+        if (!c->is_open)
+            return;
     }
     struct session_event ev = {.type = SESSION_EV_AUTHENTICATED};
     ev.authenticated.auth_data = buf_str(&auth->out_data);

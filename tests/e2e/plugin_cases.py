@@ -234,7 +234,7 @@ static void *answer(void *arg)
         r.verdict.answer = BILROST_LET_IN;
         r.verdict.user = w->client->client_id;
         r.verdict.rules = say(w->step->is_again ? "pattern readwrite %u/#\npattern readwrite later/#\n"
-                                                : "pattern readwrite %u/#\n");
+                                                : "pattern readwrite %u/#\npattern readwrite early/#\n");
         if (w->step->is_again && (w->client->user.n != w->client->client_id.n || w->client->password.p))
             r.verdict.answer = BILROST_NOT_AUTHORIZED;
         r.data = say("bye");
@@ -335,8 +335,11 @@ def test_plugin_enhanced_authentication(w):
 def test_plugin_reauthentication(w):
     n = sums_node(w)
     c, _ = sums_connect(n.port, "ann")
-    c.subscribe(("ann/#", 1))
+    assert c.subscribe(("ann/#", 1), ("early/#", 1)) == [1, 1]
     assert c.publish("later/x", "no", 1) == 0x87
+    other, _ = sums_connect(n.port, "carl")
+    other.publish("early/x", "allowed", 1)
+    assert c.message() == ("early/x", "allowed")
     for _ in range(2):
         auth_send(c, 0x19, b"ann", "TWO")
         ask = c.expect(AUTH)
@@ -349,6 +352,8 @@ def test_plugin_reauthentication(w):
         done = c.expect(AUTH)
         assert (done.reason, done.prop(METHOD), done.prop(DATA)) == (0, "TWO", b"bye")
         assert c.publish("later/x", "yes", 1) in (0, 0x10)  # it has new rules
+        other.publish("early/x", "denied now", 1)
+        c.nothing()
     for answers in ((b"5",), (b"4", b"8"), (b"4", b"nine")):  # the last answer is correct, but names another user
         c, ack = sums_connect(n.port, "bob")
         assert ack.reason == 0
