@@ -75,15 +75,20 @@ static void send_about_entry(struct directory_loop *d, const struct directory_ow
     directory_send(d, to, &m);
 }
 
-/* Also answers the KILLs that wait for this entry, as the client has no connection now. */
+/* Ends the KILLs that wait for the owner of this entry. */
+static void kills_end(struct directory_loop *d, struct entry *e, bool should_answer)
+{
+    for (struct kill_request *k; (k = e->kill_request) != NULL; mem_free(k)) {
+        e->kill_request = k->next;
+        if (should_answer)
+            send_about_entry(d, &k->requester, DIRECTORY_FOUND, e, DIRECTORY_HAS_OWNER);
+    }
+}
+
 static void entry_free(struct directory_loop *d, struct entry *e)
 {
     map_del(&d->entry, e->hash, e);
-    for (struct kill_request *k = e->kill_request, *next; k != NULL; k = next) {
-        next = k->next;
-        send_about_entry(d, &k->requester, DIRECTORY_FOUND, e, DIRECTORY_HAS_OWNER);
-        mem_free(k);
-    }
+    kills_end(d, e, true);
     mem_free((void *)(uintptr_t)e->tenant.p);
     mem_free((void *)(uintptr_t)e->client.p);
     mem_free(e);
@@ -92,6 +97,7 @@ static void entry_free(struct directory_loop *d, struct entry *e)
 /* The owner is gone. The waiting claim becomes the owner, or the entry is freed. */
 static void entry_promote_waiting(struct directory_loop *d, struct entry *e)
 {
+    kills_end(d, e, true);
     e->owner = e->waiting;
     e->waiting.conn_id = 0;
     if (e->owner.conn_id == 0)
@@ -254,7 +260,7 @@ static void on_find(struct directory_loop *d, const struct directory_message *m)
                      e != NULL ? DIRECTORY_HAS_OWNER : DIRECTORY_NO_OWNER);
 }
 
-/* Tells the owner to disconnect. entry_free sends the answer. */
+/* Tells the owner to disconnect. The answer follows when it is gone. */
 static void on_kill(struct directory_loop *d, const struct directory_message *m)
 {
     struct entry *e = entry_find(d, m->tenant, m->client);
@@ -302,7 +308,7 @@ void directory_registrar_deinit(struct directory_loop *d)
 {
     size_t at = 0;
     for (struct entry *e; (e = map_next(&d->entry, &at)) != NULL; at = 0) {
-        e->kill_request = NULL;
+        kills_end(d, e, false);
         entry_free(d, e);
     }
     map_deinit(&d->entry);

@@ -118,6 +118,18 @@ START_TEST(client_has_one_owner_at_a_time)
     ck_assert_int_eq(k.outcome, OUTCOME_OK);
     ASK(k, directory_kill(dir[1], T, C, done, &k));
     ck_assert_int_eq(k.outcome, OUTCOME_E_NO_SESSION);
+
+    /* a kill is answered when its owner is gone, also if the next connection already waits */
+    ASK(a, directory_claim(dir[0], T, C, 4, false, done, &a));
+    k = b = (struct answer){0};
+    directory_kill(dir[1], T, C, done, &k);
+    directory_claim(dir[1], T, C, 5, false, done, &b);
+    for (int i = 0; i < 5; i++)
+        turn();
+    directory_release(dir[0], T, C, 4);
+    wait_for(&b);
+    wait_for(&k);
+    ck_assert_int_eq(k.outcome, OUTCOME_OK);
 }
 END_TEST
 
