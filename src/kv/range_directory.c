@@ -144,9 +144,9 @@ void kv_range_directory_put(struct kv_replica *r, bool is_forced)
         r->announced.lag = lag;
         range_descriptor_encode(&d, &row);
         key_of(r, key);
-        if (!cluster_row_put(l->cluster_view, CLUSTER_SPACE_RANGE_DIRECTORY, str_of(key),
-                             buf_str(&row)))
-            r->reason = "its descriptor is too large for the cluster's shared table";
+        bool is_put = cluster_row_put(l->cluster_view, CLUSTER_SPACE_RANGE_DIRECTORY, str_of(key),
+                                      buf_str(&row));
+        r->reason = is_put ? NULL : "its descriptor is too large for the cluster's shared table";
     }
     r->announced.is_quiet =
         r->raft.is_quiet && r->announced.applied == r->applied.index && r->announced.lag == 0;
