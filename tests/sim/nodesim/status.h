@@ -91,7 +91,10 @@ static bool status_refused(struct device *d, const struct device_out *o)
 static void status_lost(struct device *d)
 {
     struct status *s = d->arg;
-    s->conn[s->newest_conn[d->index]].is_over = true;
+    struct status_conn *l = &s->conn[s->newest_conn[d->index]];
+    l->is_over = true;
+    if (!l->is_confirmed && d->world->now > l->opened + STATUS_WAIT_USEC)
+        s->forced_conn[d->index] = l->number; /* its CONNACK may have been lost */
     s->act_at[d->index] = d->world->now + rng_below(&s->workload->rng, USEC_SEC);
 }
 
