@@ -423,12 +423,6 @@ enum broker_acl_verdict broker_acl_check(const struct broker_acl *acl, struct st
     return r->access & ACCESS_DENY ? BROKER_ACL_NO : BROKER_ACL_YES;
 }
 
-bool broker_acl_allows(const struct broker_acl *acl, struct str user, struct str client_id,
-                       enum broker_acl_action action, struct str topic)
-{
-    return broker_acl_check(acl, user, client_id, action, topic) == BROKER_ACL_YES;
-}
-
 enum broker_acl_cover broker_acl_covers(const struct broker_acl *acl, struct str user,
                                         struct str client_id, struct str filter)
 {

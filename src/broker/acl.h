@@ -61,14 +61,11 @@ enum broker_acl_verdict {
 enum broker_acl_verdict broker_acl_check(const struct broker_acl *acl, struct str user,
                                          struct str client_id, enum broker_acl_action action,
                                          struct str topic);
-/* Tells whether the verdict is YES. */
-bool broker_acl_allows(const struct broker_acl *acl, struct str user, struct str client_id,
-                       enum broker_acl_action action, struct str topic);
 
 /* The part of a filter's topics that a client may read. */
 enum broker_acl_cover {
     BROKER_ACL_NONE, /* none: refuse the subscription */
-    BROKER_ACL_SOME, /* maybe some: grant it and ask broker_acl_allows for each topic */
+    BROKER_ACL_SOME, /* maybe some: grant it and ask broker_acl_check for each topic */
     BROKER_ACL_ALL,
 };
 enum broker_acl_cover broker_acl_covers(const struct broker_acl *acl, struct str user,

@@ -18,11 +18,6 @@ static const struct {
 #undef METRIC
 };
 
-enum broker_metric_kind broker_metric_kind(enum broker_metric_id id)
-{
-    return (enum broker_metric_kind)table[id].kind;
-}
-
 void broker_metrics_add(struct broker_metrics *into, const struct broker_metrics *from)
 {
     for (int i = 0; i < BROKER_METRIC_COUNT; i++)

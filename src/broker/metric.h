@@ -49,8 +49,6 @@ static inline void broker_metric_observe(struct broker_metrics *m, enum broker_m
                           memory_order_relaxed);
 }
 
-enum broker_metric_kind broker_metric_kind(enum broker_metric_id id);
-
 /* Adds the counters of `from` to `into`. */
 void broker_metrics_add(struct broker_metrics *into, const struct broker_metrics *from);
 

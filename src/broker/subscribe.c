@@ -32,7 +32,6 @@ struct filter_item {
     bool is_shared;
     bool needs_acl_check;
     bool is_new;
-    bool as_published;
     bool no_local;
     struct broker_pending *pending; /* messages that match the filter wait until the index has it */
 };
@@ -493,7 +492,6 @@ static void subscribe_one(struct broker_conn *c, struct filter_item *item,
 {
     item->qos = in->qos;
     item->retain_handling = in->retain_handling;
-    item->as_published = in->is_retain_as_published;
     item->no_local = in->is_no_local;
     item->is_shared = in->filter.kind != CODEC_TOPIC_NORMAL;
     if (!item->is_shared && in->retain_handling < 2 && c->settings->value.retain_enabled)

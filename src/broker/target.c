@@ -329,7 +329,6 @@ static struct broker_targets *targets_new(struct broker_loop *l, const struct to
     memcpy(t->text, key->topic.p, key->topic.n);
     t->topic = str_view(t->text, key->topic.n);
     t->tenant = key->tenant;
-    t->hash = hash;
     map_put(&c->by_topic, hash, t);
     broker_metric_add(broker_loop_metrics(l, key->tenant), BROKER_M_ROUTE_CACHE_SIZE, 1);
     return t;

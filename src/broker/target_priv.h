@@ -47,7 +47,6 @@ struct broker_target_group {
 };
 
 struct broker_targets {
-    uint64_t hash;
     struct broker_tenant *tenant;
     struct str topic;
     uint64_t index_version, local_subs_version, member_version;

@@ -197,7 +197,7 @@ struct gossip_stats {
     uint64_t probes_stream; /* probes answered only over a stream */
     /* false_deaths: members declared dead that returned in the same epoch */
     uint64_t suspicions, refutes, false_deaths;
-    uint64_t syncs, rows_in, rows_sent;
+    uint64_t syncs, rows_in;
     unsigned score;   /* local health score of Lifeguard: 0 (healthy) to 7 */
     size_t queue_len; /* number of waiting rumours */
     bool is_isolated;

@@ -97,7 +97,7 @@ struct gossip {
     unsigned table_mismatches;  /* consecutive answers with another table hash */
     usec_t suspicious_since;    /* start of the recent suspicions, to detect isolation */
     unsigned failed_probes;     /* consecutive probes without an answer */
-    bool is_isolated, is_joined, is_leaving, is_leave_done, is_busy;
+    bool is_isolated, is_joined, is_leaving, is_leave_done;
     usec_t leave_until;       /* deadline for spreading the LEFT rumour */
     usec_t version_report_at; /* time of the next report about incompatible versions */
     usec_t

@@ -175,7 +175,6 @@ static bool add_delta(struct gossip *g, const struct table_owner *o, uint64_t af
         struct gossip_msg m;
         msg_of_row(r, &m);
         gossip_packet_add(g, &m);
-        g->stats.rows_sent++;
     }
     return is_truncated;
 }
@@ -215,7 +214,6 @@ static bool add_missing_shared_rows(struct gossip *g, const struct digest *d, si
         struct gossip_msg m;
         msg_of_row(r, &m);
         gossip_packet_add(g, &m);
-        g->stats.rows_sent++;
     }
     return false;
 }

@@ -34,7 +34,6 @@
 #define INBOX_SUB_IDS_MAX 16u /* Subscription Identifiers stored with one queued message */
 /* subscriptions of a session, independent of the limit of the tenant */
 #define INBOX_SUBS_MAX 65535u
-#define INBOX_RECEIVED_MAX 65535u /* inbound QoS 2 packet identifiers of a session without PUBREL */
 /* exchanges of publishers that are remembered after their messages left the queue */
 #define INBOX_DEDUP_MAX 1024u
 #define INBOX_BUCKET_GROUPS 16u /* number of bucket groups of a tenant */
@@ -50,7 +49,7 @@ enum inbox_outcome { /* first byte of every reply, and one byte for each receive
                      INBOX_E_CONFLICT,
                      INBOX_E_EXISTS,  /* sub: the filter existed; its options were replaced */
                      INBOX_E_NO_SUB,  /* unsub: there is no such filter */
-                     INBOX_E_FULL,    /* sub, receive: the limit is reached */
+                     INBOX_E_FULL,    /* sub: the limit is reached */
                      INBOX_E_INVALID, /* not decodable, or above a limit of this header */
                      INBOX_E_MOVED,   /* the session belongs to another range */
                      INBOX_E_DROPPED, /* insert: the queue is full, and the message was dropped */

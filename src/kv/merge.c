@@ -304,10 +304,9 @@ struct kv_handoff {
     uint64_t merger_tag, commit_index;          /* index of COMMIT in the merger's log */
     uint64_t mergee_tag, last_index, last_term; /* last valid entry of the mergee's log */
     bool is_found; /* the mergee is on this node, and has filled in the following fields */
-    uint64_t group, id;
+    uint64_t group;
     struct kv_space_map spaces;
     struct range_bounds bounds; /* owned if is_found */
-    struct raft_config *config;
 };
 
 void kv_handoff_free(struct kv_handoff *h)
@@ -317,7 +316,6 @@ void kv_handoff_free(struct kv_handoff *h)
     kv_space_map_free(&h->spaces);
     if (h->is_found)
         range_bounds_free(&h->bounds);
-    mem_free(h->config);
     mem_free(h);
 }
 
@@ -411,7 +409,6 @@ void kv_merge_hand_off(struct kv_replica *r)
         return;
     h->is_found = true;
     h->group = r->group;
-    h->id = r->id;
     h->bounds = range_bounds_dup(&r->range.bounds);
     h->spaces = kv_space_map_dup(&r->spaces);
     r->merge.is_absorbed = true;

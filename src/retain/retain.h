@@ -12,7 +12,6 @@
 #include "range/machine.h"
 
 #define RETAIN_INLINE_MAX 512 /* larger messages are only on disk */
-#define RETAIN_LEVEL_MAX 256
 /* topics and branches that one page may visit; takes less than 1 ms */
 #define RETAIN_PAGE_STEPS 1024
 

@@ -344,7 +344,6 @@ static void admit_client(struct session *s, const struct session_authenticated *
     enum session_end_cause cause;
     const char *why;
     s->settings = a->settings;
-    s->has_settings = true;
     if (!is_version_enabled(s)) {
         session_end(s, out, SESSION_END_UNACCEPTED_PROTOCOL_VER, RC(UNSUPPORTED_PROTOCOL_VERSION),
                     "MQTT-3.1.2-2: this version is switched off");

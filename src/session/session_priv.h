@@ -180,8 +180,7 @@ struct session {
     bool wants_problem_info;   /* Request Problem Information */
     bool is_utf8_strict;
     bool awaits_auth_packet; /* the client must send AUTH */
-    bool is_auth_running; /* the host is processing an AUTH */
-    bool has_settings;    /* `settings` are those of the tenant */
+    bool is_auth_running;    /* the host is processing an AUTH */
 };
 
 /* ---- session.c */

@@ -3,6 +3,7 @@
 #include "base/text.h"
 #include "broker/acl.h"
 #include "node/conf_priv.h"
+#include "lib/acl.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n);
 
@@ -45,7 +46,7 @@ static void rules(struct str text)
         return;
     }
     struct str user = STR("alice"), client = STR("c/1"), topic = STR("a/b");
-    bool may = broker_acl_allows(acl, user, client, BROKER_ACL_READ, topic);
+    bool may = acl_allows(acl, user, client, BROKER_ACL_READ, topic);
     enum broker_acl_cover cover = broker_acl_covers(acl, user, client, topic);
     must(may == (cover == BROKER_ACL_ALL)); /* a topic is allowed or denied as a whole */
     broker_acl_free(acl);

@@ -7,6 +7,7 @@
 #include "base/buf.h"
 #include "base/rng.h"
 #include "unit/broker/suites.h"
+#include "lib/acl.h"
 
 static const char rules[] = "# for clients without a name\n"
                             "topic read public/#\n"
@@ -55,8 +56,8 @@ START_TEST(acl_decides_topics)
     };
     struct broker_acl *acl = parsed(rules);
     for (size_t i = 0; i < countof(c); i++)
-        ck_assert_msg(broker_acl_allows(acl, str_of(c[i].user), str_of(c[i].client), c[i].action,
-                                        str_of(c[i].topic)) == c[i].want,
+        ck_assert_msg(acl_allows(acl, str_of(c[i].user), str_of(c[i].client), c[i].action,
+                                 str_of(c[i].topic)) == c[i].want,
                       "case %zu: %s %s", i, c[i].user, c[i].topic);
     broker_acl_free(acl);
 }
@@ -150,9 +151,9 @@ START_TEST(acl_agrees_with_mosquitto)
 {
     struct broker_acl *acl = parsed(mosquitto_rules);
     for (size_t i = 0; i < countof(mosquitto_says); i++)
-        ck_assert_msg(broker_acl_allows(acl, str_of(mosquitto_says[i].user), str_of(mosquitto_says[i].client),
-                                        mosquitto_says[i].action, str_of(mosquitto_says[i].topic)) ==
-                          mosquitto_says[i].want,
+        ck_assert_msg(acl_allows(acl, str_of(mosquitto_says[i].user),
+                                 str_of(mosquitto_says[i].client), mosquitto_says[i].action,
+                                 str_of(mosquitto_says[i].topic)) == mosquitto_says[i].want,
                       "case %zu: %s %s %s", i, mosquitto_says[i].user, mosquitto_says[i].client,
                       mosquitto_says[i].topic);
     broker_acl_free(acl);

@@ -4,6 +4,7 @@
 
 #include "broker/rules.h"
 #include "unit/broker/suites.h"
+#include "lib/acl.h"
 
 static struct broker_http_format *format_new(const char *format, const char *login,
                                              const char *access, char error[BROKER_HTTP_ERROR_MAX])
@@ -146,7 +147,7 @@ END_TEST
 
 static bool may(const struct broker_acl *acl, enum broker_acl_action action, const char *topic)
 {
-    return broker_acl_allows(acl, STR("u"), STR("c"), action, str_of(topic));
+    return acl_allows(acl, STR("u"), STR("c"), action, str_of(topic));
 }
 
 static struct broker_acl *rules(const char *text, char error[BROKER_ACL_ERROR_MAX])

@@ -8,6 +8,7 @@
 #include "net/clock.h"
 #include "unit/broker/suites.h"
 #include "unit/broker/token.h"
+#include "lib/acl.h"
 
 #define NOW (1000000 * USEC_SEC)
 
@@ -278,17 +279,17 @@ START_TEST(login_result_of_a_token)
     ck_assert_uint_ge(login.remaining, 40 * USEC_SEC);
     ck_assert_uint_le(login.remaining, 40 * USEC_SEC + USEC_MSEC);
     struct str user = buf_str(&login.user);
-    ck_assert(broker_acl_allows(login.acl, user, STR("y"), BROKER_ACL_READ, STR("a/y")));
-    ck_assert(!broker_acl_allows(login.acl, user, STR("x"), BROKER_ACL_READ, STR("a/x")));
-    ck_assert(broker_acl_allows(login.acl, user, STR("x"), BROKER_ACL_WRITE, user));
-    ck_assert(!broker_acl_allows(login.acl, user, STR("x"), BROKER_ACL_WRITE, STR("b")));
+    ck_assert(acl_allows(login.acl, user, STR("y"), BROKER_ACL_READ, STR("a/y")));
+    ck_assert(!acl_allows(login.acl, user, STR("x"), BROKER_ACL_READ, STR("a/x")));
+    ck_assert(acl_allows(login.acl, user, STR("x"), BROKER_ACL_WRITE, user));
+    ck_assert(!acl_allows(login.acl, user, STR("x"), BROKER_ACL_WRITE, STR("b")));
     broker_jwt_login_deinit(&login);
     login = (struct broker_jwt_login){0};
     ck_assert_ptr_null(broker_jwt_check(j, token_make(&k, "{\"name\":\"ann\",\"acl\":[]}"),
                                         STR("x"), NOW, &login));
     ck_assert_uint_eq(login.remaining, 0);
-    ck_assert(!broker_acl_allows(login.acl, STR("ann"), STR("x"), BROKER_ACL_READ,
-                                 STR("a"))); /* [] allows nothing */
+    ck_assert(!acl_allows(login.acl, STR("ann"), STR("x"), BROKER_ACL_READ,
+                          STR("a"))); /* [] allows nothing */
     broker_jwt_login_deinit(&login);
     broker_jwt_free(j);
 }
