@@ -143,7 +143,7 @@ sim: $(SIMS) ## some seeds of each simulator
 	@scripts/run-sim short $^
 sims: $(SIMS)
 # Long searches use their own build for this processor. It takes two minutes and simulates a fifth more.
-sim-long: ## many seeds of each simulator (SEEDS=N, HOURS=N)
+sim-long: ## many seeds of each simulator (NODE_SEEDS=N, SEEDS=N, HOURS=N)
 	@$(MAKE) -s B=$(B)/fast OPT='-O3 -march=native -flto=auto' sims
 	@scripts/run-sim long $(SIMS:$(B)/%=$(B)/fast/%)
 release-check: all ## before a release, some hours: long searches, all of it under sanitizers, all canaries, the lab
