@@ -169,9 +169,9 @@ void api_put_condition_metrics(const struct api *api, usec_t queue_age_usec, str
 
 struct api_address { /* a virtual IP address */
     struct str address;
-    size_t first_row;         /* position of its first row in the cluster table */
-    size_t node_count;        /* nodes that are configured with it; each has one row */
-    size_t holder_count;      /* nodes that have it; more than one is a fault */
+    size_t first_row;    /* position of its first row in the cluster table */
+    size_t node_count;   /* nodes that are configured with it; each has one row */
+    size_t holder_count; /* nodes that have it; more than one is a fault */
     struct uuid holder[API_HOLDERS_MAX];
 };
 

@@ -23,7 +23,7 @@ static const char *const value_name[VALUE_COUNT] = {
 /* Counters since the start. */
 struct totals {
     uint64_t published, sent;
-    uint64_t acknowledged;        /* publishes of QoS 1 and 2 */
+    uint64_t acknowledged; /* publishes of QoS 1 and 2 */
     /* publishes that were acknowledged after a store or another node had them; total latency */
     uint64_t stored, stored_usec;
 };

@@ -38,10 +38,10 @@
     "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"
 
 struct session {
-    struct list link; /* the session that was used last is at the end */
+    struct list link;            /* the session that was used last is at the end */
     char key[2 * KEY_BYTES + 1]; /* the value of the cookie */
-    struct str user;   /* empty: signed in with a token */
-    struct str secret; /* the token, or the stored hash of the password */
+    struct str user;             /* empty: signed in with a token */
+    struct str secret;           /* the token, or the stored hash of the password */
     usec_t created_at, used_at;
 };
 

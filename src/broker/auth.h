@@ -116,9 +116,9 @@ struct broker_auth_request {
     struct str certificate;                /* the name in the verified certificate; empty: none */
     struct str client_id;                  /* for plugins and tokens */
     struct str tenant, address;            /* for plugins */
-    const struct stores *stores;       /* has the users of the cluster; NULL: only the files do */
+    const struct stores *stores; /* has the users of the cluster; NULL: only the files do */
     struct broker_login_cache *login_cache; /* of this loop; NULL: none */
-    struct broker_http_cache *http_cache; /* of this loop; for BROKER_AUTH_HTTP */
+    struct broker_http_cache *http_cache;   /* of this loop; for BROKER_AUTH_HTTP */
     void (*done)(struct broker_auth_request *req, enum broker_auth_outcome outcome);
     /* of enhanced authentication; p == NULL: none. With a method, user and password are ignored. */
     struct str method;

@@ -13,7 +13,7 @@
 #include "broker/visit_priv.h"
 #include "dist/index.h"
 
-#define STEP_MAX 512 /* connections per turn */
+#define STEP_MAX 512      /* connections per turn */
 #define DISCONNECT_MAX 64 /* ended connections per turn */
 
 /* An entry that does not depend on its connection. Its views point into `text`. */
@@ -30,7 +30,7 @@ struct search {
     struct broker_clients_query query; /* views into text */
     struct buf text;
     struct broker_conn *cursor; /* the connection at which the search continues; held */
-    struct entry **entry;   /* in the order of client identifiers */
+    struct entry **entry;       /* in the order of client identifiers */
     size_t count;
     bool has_more;
     bool is_disconnect;
@@ -339,8 +339,8 @@ uint64_t broker_group_member_count(struct broker *b, struct str tenant,
  * back. */
 struct operator_subscribe {
     struct net_message message;
-    struct list link;             /* in broker.operator_subscribes */
-    struct broker *broker;        /* NULL: the broker was freed */
+    struct list link;                       /* in broker.operator_subscribes */
+    struct broker *broker;                  /* NULL: the broker was freed */
     struct broker_client_subscribe request; /* owns its filter and user */
     broker_client_subscribed *cb;
     void *arg;

@@ -10,7 +10,7 @@
 #include "broker/loop_priv.h"
 #include "session/session.h"
 
-struct broker_access;   /* answers of a service about topics (access.c) */
+struct broker_access;        /* answers of a service about topics (access.c) */
 struct broker_connect_state; /* state of the connecting phase */
 
 /* Reads the stored messages of a persistent session from its inbox. */
@@ -88,8 +88,8 @@ struct broker_conn {
     /* the authenticated user name, on the heap; after a refusal the name that the client sent */
     struct str user;
     struct net_address *closed_address; /* the address of the client after its stream has ended */
-    struct broker_drops *drops; /* NULL: none */
-    struct list behind;         /* in loop->behind while messages wait for the client */
+    struct broker_drops *drops;         /* NULL: none */
+    struct list behind;                 /* in loop->behind while messages wait for the client */
     /* access rules for this client from a plugin; NULL: the rules of the files */
     struct broker_acl *acl;
     struct broker_access *access; /* NULL: the access rules decide */
@@ -113,7 +113,7 @@ struct broker_conn {
     uint32_t retained_first_pages;
     struct list ordered;                 /* messages that wait to be matched (order.c) */
     size_t ordered_bytes;
-    uint64_t retained_hlc;    /* when the client sent its latest retained message */
+    uint64_t retained_hlc;      /* when the client sent its latest retained message */
     uint32_t detach_expiry_sec; /* with is_detach_deferred: expiry interval of the session */
     bool is_will_due;           /* for the detach: the inbox must publish the will */
     uint32_t sub_count;
@@ -127,8 +127,8 @@ struct broker_conn {
     bool is_attached;   /* the inbox is attached to this connection */
     bool is_waiting;    /* reading is paused for the session or for earlier packets */
     bool was_connecting_at_drain; /* the connection was being established when the drain began */
-    bool is_slowed;     /* in loop->slow: reading is paused */
-    bool has_slow_timed_out; /* the last wait took its full time; nothing was read since */
+    bool is_slowed;               /* in loop->slow: reading is paused */
+    bool has_slow_timed_out;      /* the last wait took its full time; nothing was read since */
     bool is_stalled;    /* counted in broker.stalled */
     bool is_backlogged; /* the queue is so long that publishers should wait */
     bool is_without_backpressure; /* with is_backlogged: publishers do not wait for this receiver */

@@ -40,7 +40,7 @@ struct broker_connect_state {
     struct session_attach attach;
     struct broker_throttle_login login;
     struct net_timer wait_timer; /* for throttle.h */
-    usec_t claimed_at;     /* when the claim began */
+    usec_t claimed_at;           /* when the claim began */
     char assigned_id[40];
     char address[NET_ADDRESS_TEXT];
 };

@@ -25,9 +25,9 @@
 #include "cluster/cluster.h"
 #include "net/clock.h"
 
-#define CHECK_USEC (500 * USEC_MSEC) /* interval of the checks */
+#define CHECK_USEC (500 * USEC_MSEC)    /* interval of the checks */
 #define NO_CONTACT_USEC (30 * USEC_SEC) /* longer than an election or a restart of other nodes */
-#define HUNG_USEC (3 * USEC_SEC)     /* no check for so long: the process did not run */
+#define HUNG_USEC (3 * USEC_SEC)        /* no check for so long: the process did not run */
 #define GOSSIP_USEC                                                                                \
     (3 * USEC_SEC) /* after contact is back, gossip corrects its view in this time */
 /* after this time it is known which other processes have ended */

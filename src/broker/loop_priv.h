@@ -50,8 +50,8 @@ struct broker_offline_member {
 /* The sample of publishes that top.c counts. */
 struct broker_top_state {
     uint32_t until_sample; /* publishes until the next one of the sample */
-    uint32_t weight; /* the number of publishes that it stands for */
-    uint32_t step;   /* about every step-th publish is in the sample */
+    uint32_t weight;       /* the number of publishes that it stands for */
+    uint32_t step;         /* about every step-th publish is in the sample */
     uint32_t sample_count; /* publishes counted with this step */
     uint64_t uncounted;    /* publishes that no sample has counted */
     uint64_t period_count; /* publishes in this period */

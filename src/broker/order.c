@@ -20,7 +20,7 @@
 #include "broker/slow_priv.h"
 #include "net/clock.h"
 
-#define CHECK_USEC USEC_MSEC /* interval of checks whether the index has a pending subscription */
+#define CHECK_USEC USEC_MSEC   /* interval of checks whether the index has a pending subscription */
 #define TAKEOVER_USEC USEC_SEC /* other nodes let clients of a silent node in after this time */
 #define BYTES_MAX ((size_t)1 << 20) /* of messages of one client that wait here */
 

@@ -28,7 +28,7 @@ struct broker_pending_ack {
     struct stores_exchange exchange; /* the answer of the inbox */
     bool is_ready;                   /* in that list: it only waits for earlier publishes */
     bool may_be_delivered; /* a receiver may have the message although the publish failed */
-    bool must_repeat; /* disconnect the client instead of refusing the message */
+    bool must_repeat;      /* disconnect the client instead of refusing the message */
     uint32_t topic_len;
     char topic[]; /* for reports */
 };

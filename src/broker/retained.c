@@ -34,7 +34,7 @@ struct broker_retained {
     struct broker_retained *next;
     struct broker_conn *conn;
     struct str filter;
-    struct buf after; /* the last topic that was handled; empty: none */
+    struct buf after;    /* the last topic that was handled; empty: none */
     bool has_first_page; /* the first page has arrived */
     int64_t messages_left;
     struct broker_retained_sub sub;

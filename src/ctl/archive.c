@@ -24,14 +24,14 @@ struct ctl_archive {
     int fd;
     ZSTD_CCtx *writer;
     ZSTD_DCtx *reader;
-    struct buf file;  /* bytes from or for the file */
-    size_t file_at;   /* reader: first unused byte */
-    struct buf plain; /* reader: decompressed and not yet used; writer: the head */
-    size_t used;      /* bytes of `plain` that the last part occupies */
-    struct buf store; /* name of the current store */
+    struct buf file;   /* bytes from or for the file */
+    size_t file_at;    /* reader: first unused byte */
+    struct buf plain;  /* reader: decompressed and not yet used; writer: the head */
+    size_t used;       /* bytes of `plain` that the last part occupies */
+    struct buf store;  /* name of the current store */
     struct buf stores; /* see ctl_archive_stores */
     uint64_t row_bytes;
-    size_t frame_left; /* reader: 0 at the end of the frame */
+    size_t frame_left;    /* reader: 0 at the end of the frame */
     bool has_more_output; /* reader: zstd may yield more bytes without more input */
     bool has_head, is_finished;
 };

@@ -21,7 +21,7 @@
 
 #define ATTEMPT_MAX 5              /* a backup starts again if a node fails during it */
 #define RENEW_USEC (20 * USEC_SEC) /* the nodes drop a backup that is not renewed for a minute */
-#define BYTES_PER_SEC (32u << 20) /* so that clients do not notice the backup */
+#define BYTES_PER_SEC (32u << 20)  /* so that clients do not notice the backup */
 #define CHUNK_BYTES ((size_t)128 << 10) /* below the default of apiServerConfig.maxContentLength */
 #define EXIT_DAMAGED 65
 

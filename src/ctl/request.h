@@ -16,10 +16,10 @@ enum ctl_exit {
 
 struct ctl_options {
     const char *target, *token, *tenant, *qos, *ca;
-    uint64_t limit; /* 0: no limit */
-    char seconds[24]; /* of --for; empty: not given */
-    const char *why;  /* the reason of a ban */
-    bool has_tenant; /* --tenant was given */
+    uint64_t limit;                /* 0: no limit */
+    char seconds[24];              /* of --for; empty: not given */
+    const char *why;               /* the reason of a ban */
+    bool has_tenant;               /* --tenant was given */
     enum ctl_passwd_action passwd; /* -s or -x */
     bool is_json, is_confirmed;    /* --json, --yes */
 };

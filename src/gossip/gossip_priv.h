@@ -28,9 +28,9 @@ struct gossip_peer {          /* a member with the data that only this node has 
     unsigned stream_only_acks;      /* consecutive answers that came only over streams */
     unsigned indirect_acks;         /* consecutive answers that came only through other members */
     struct gossip_clock_sample clock; /* from its last packet */
-    unsigned failed_exchanges;      /* consecutive exchanges that it did not complete */
-    usec_t view_sent_at;            /* last time at which we told it our view of it */
-    usec_t sync_backoff, sync_at;   /* backoff for exchanges after a hash mismatch, and its end */
+    unsigned failed_exchanges;        /* consecutive exchanges that it did not complete */
+    usec_t view_sent_at;              /* last time at which we told it our view of it */
+    usec_t sync_backoff, sync_at;     /* backoff for exchanges after a hash mismatch, and its end */
 };
 
 struct gossip_probe {

@@ -16,7 +16,7 @@ enum gossip_suspicion_outcome {
 struct gossip_suspicion {
     usec_t start, min, max, deadline; /* min, max: limits of the duration */
     unsigned confirmations_needed;    /* confirmations that shorten the suspicion to min: 0 or 2 */
-    unsigned count; /* number of accusers: the first one and the confirmations */
+    unsigned count;                   /* number of accusers: the first one and the confirmations */
     struct uuid accuser[GOSSIP_ACCUSERS_MAX];
 };
 

@@ -28,7 +28,7 @@ struct inbox_owner_entry {
     struct inbox_owner owner;
     struct list sessions;
     uint64_t session_count;
-    uint64_t attached_hlc; /* not replicated: time of the last attach; 0: unknown */
+    uint64_t attached_hlc;     /* not replicated: time of the last attach; 0: unknown */
     struct buf push_receivers; /* receivers of the message that is being inserted */
     struct list push_link; /* in machine.pushing */
 };

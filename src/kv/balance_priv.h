@@ -11,7 +11,7 @@
 struct kv_loop;
 
 #define KV_BALANCER_ENTRY_WORDS (sizeof(struct kv_balancer_entry) / sizeof(uint64_t))
-struct kv_balancer_log { /* balancer_log.c: written by its loop, read by any thread */
+struct kv_balancer_log {    /* balancer_log.c: written by its loop, read by any thread */
     _Atomic uint64_t seq;   /* sequence lock: odd during a write */
     _Atomic uint64_t count; /* entries that were ever added */
     _Atomic uint64_t word[KV_BALANCER_LOG_MAX][KV_BALANCER_ENTRY_WORDS];

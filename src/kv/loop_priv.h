@@ -108,10 +108,10 @@ struct kv_home {
     struct kv_client *client;
     struct { /* row writes of this turn */
         struct engine_batch *batch;
-        size_t bytes;               /* size in the last turn that had any */
-        struct list dirty;          /* replicas whose applied index is written with the rows */
-        struct kv_state_job *jobs;  /* views and syncs, submitted after the batch */
-        struct list link;           /* of loop.turn.written */
+        size_t bytes;              /* size in the last turn that had any */
+        struct list dirty;         /* replicas whose applied index is written with the rows */
+        struct kv_state_job *jobs; /* views and syncs, submitted after the batch */
+        struct list link;          /* of loop.turn.written */
     } rows;
     struct {
         struct list reads; /* queries that need rows (read.c) */
@@ -130,7 +130,7 @@ struct kv_home {
     struct kv_balance_check balance;
     unsigned
         right_half_count; /* is_one_loop: applied splits whose right replica is not created yet */
-    struct map tombstone;         /* range tag -> largest replica id that was destroyed here */
+    struct map tombstone; /* range tag -> largest replica id that was destroyed here */
     struct list damaged_replicas; /* of damaged.c */
 };
 

@@ -12,8 +12,8 @@ struct kv_peer { /* one loop of another node */
     struct uuid node;
     uint32_t loop; /* index of the loop on that node */
     struct buf frame;
-    usec_t used_at;    /* when it was last sent something about a range */
-    struct {           /* node_heartbeat.c */
+    usec_t used_at;           /* when it was last sent something about a range */
+    struct {                  /* node_heartbeat.c */
         uint64_t incarnation; /* identifies the start of the peer's loop; 0: unknown */
         usec_t received_at, sent_at;
         uint32_t watcher_count; /* sleeping replicas that rely on this peer */

@@ -41,8 +41,8 @@ struct kv_applied {
 
 /* Loading of the state machine. */
 struct kv_loading {
-    bool is_loaded;  /* the machine contains all applied rows */
-    bool is_paused;  /* during a load or merge: committed entries wait in `deferred` */
+    bool is_loaded;    /* the machine contains all applied rows */
+    bool is_paused;    /* during a load or merge: committed entries wait in `deferred` */
     bool needs_reload; /* the machine does not match the rows: reload it after this entry */
     struct raft_entry *deferred;
     size_t deferred_count, deferred_cap;
@@ -69,9 +69,9 @@ struct kv_senders {
 /* The running command of an operator or balancer. */
 struct kv_running_command {
     struct kv_request *request;
-    uint64_t index;               /* log index to wait for; SPLIT, MERGE: old boundary version */
-    uint64_t serial;              /* FREEZE: the merge */
-    struct kv_entry *entry;       /* its log entry, until that is applied, refused or lost */
+    uint64_t index;         /* log index to wait for; SPLIT, MERGE: old boundary version */
+    uint64_t serial;        /* FREEZE: the merge */
+    struct kv_entry *entry; /* its log entry, until that is applied, refused or lost */
     struct kv_pending_split *pending_split; /* SPLIT: set until the entry is proposed */
 };
 
@@ -114,7 +114,7 @@ struct kv_replica {
     bool is_route_dirty;      /* clients and other nodes have to be told about a change */
     const char *reason;       /* why it is not healthy; NULL: nothing special */
 
-    struct { /* creation and end */
+    struct {             /* creation and end */
         usec_t split_at; /* when a split created it; otherwise 0 */
         bool is_from_split;
         /* starts an election at once: right half of a split that this node led */
@@ -123,7 +123,7 @@ struct kv_replica {
         bool should_wipe;   /* if closed: rows and log are deleted too */
         bool is_ended;      /* its calls are answered, and the loop no longer finds it */
         uint32_t ref_count; /* jobs that refer to it */
-        struct list link; /* of loop.turn.closed */
+        struct list link;   /* of loop.turn.closed */
     } life;
     struct { /* results of the last steps */
         int outcome;

@@ -92,8 +92,8 @@ struct kv_client_batch {
     /* Number of its first call in the client's order; waiting batches are sent in this order. */
     uint64_t order;
     bool was_overloaded; /* waits because the leader had too many pending calls */
-    bool is_final;    /* the answer is final: no retry */
-    bool is_superseded; /* its repeatable calls were sent again elsewhere; its answer is ignored */
+    bool is_final;       /* the answer is final: no retry */
+    bool is_superseded;  /* its repeatable calls were sent again elsewhere; its answer is ignored */
     struct buf data, keys; /* of its calls; sent.data is a view of data */
     struct kv_client_call *call;
     size_t call_cap;
@@ -115,8 +115,8 @@ struct kv_client_route {
     usec_t back_off_until; /* the leader was unreachable: do not use it until then */
     uint32_t shard;
     struct kv_client_batch *open_batch; /* batch of this turn */
-    struct list link;             /* of client.open_routes */
-    size_t waiting_count;         /* batches for this range in client.waiting */
+    struct list link;                   /* of client.open_routes */
+    size_t waiting_count;               /* batches for this range in client.waiting */
     bool has_failed_batch; /* a batch failed: no new one is sent until the others are answered */
     struct kv_sequence sequence; /* for the next batch */
     /* Batches with this order or an earlier one may hold keys that another range owned; 0: none. */

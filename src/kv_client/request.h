@@ -39,7 +39,7 @@ struct kv_request {
     struct kv_wire_answer answer;
     struct buf reply;
     struct buf range_end; /* end of the range that answered */
-    bool is_last;   /* it is the last range */
+    bool is_last;         /* it is the last range */
     void (*done)(struct kv_request *a, struct net_loop *here);
 };
 

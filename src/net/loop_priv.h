@@ -62,7 +62,7 @@ struct net_loop {
 
     struct arena arena;
     struct rng rng;
-    struct evdns_base *dns; /* created at the first use, and again when its files have changed */
+    struct evdns_base *dns;  /* created at the first use, and again when its files have changed */
     uint64_t dns_files_hash; /* a hash of the state of these files */
     unsigned dns_lookups;    /* lookups in progress */
     pthread_t thread;        /* of net_loop_start */

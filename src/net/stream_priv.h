@@ -76,8 +76,8 @@ struct net_stream {
     int fd, err;
     uint32_t want_bytes;          /* read() is not called with fewer bytes */
     uint32_t listener_loop_index; /* index in the loops of the listener */
-    struct budget *budget; /* NULL: none */
-    uint64_t charged;      /* to the budget */
+    struct budget *budget;        /* NULL: none */
+    uint64_t charged;             /* to the budget */
     uint16_t pause_count;
     short watched_events;            /* the events that libevent watches */
     uint8_t stage, todo, end_reason; /* enum net_stream_stage, net_stream_todo, net_stream_end */

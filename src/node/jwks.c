@@ -21,9 +21,9 @@ struct node_jwks {
     struct list link;
     struct node *node;
     struct str url;
-    struct buf text;       /* the last keys that were valid; empty: none yet */
-    usec_t requested_at;   /* 0: never */
-    usec_t read_at;        /* when the keys were last read, or else when the first try began */
+    struct buf text;     /* the last keys that were valid; empty: none yet */
+    usec_t requested_at; /* 0: never */
+    usec_t read_at;      /* when the keys were last read, or else when the first try began */
     bool is_fetching;
     bool is_removed;                 /* from the configuration; freed when its request has ended */
     char why[BROKER_AUTH_ERROR_MAX]; /* the last failure; empty: none */

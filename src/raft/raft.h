@@ -446,14 +446,14 @@ struct raft {
     usec_t active_at; /* time of the last activity */
     uint64_t uncommitted_bytes;
     uint64_t transfer_target; /* target of the leadership transfer; 0: none */
-    bool transfer_sent;    /* TIMEOUT_NOW was sent to the target */
-    usec_t transfer_until; /* time at which the transfer is given up */
+    bool transfer_sent;       /* TIMEOUT_NOW was sent to the target */
+    usec_t transfer_until;    /* time at which the transfer is given up */
 
     struct raft_waiting_read *read;
     size_t read_count, read_cap;
     uint64_t read_round; /* number of the last read request to the leader */
     uint64_t installing_index; /* index of the snapshot that is being received; 0: none */
-    bool is_quiet;       /* hibernating: no heartbeats and no deadline */
+    bool is_quiet;             /* hibernating: no heartbeats and no deadline */
     bool is_unwatched; /* value of the last TICK */
     bool is_removed;   /* removed from the group, or diverged: starts no more elections */
 };

@@ -258,7 +258,7 @@ struct session_refused {
     struct str server_reference;   /* with 0x9C and 0x9D */
     struct str auth_data;          /* CONNACK: Authentication Data for a refusal */
     struct str user_props;         /* encoded User Properties */
-    struct str topic; /* for the event: the refused topic or filter */
+    struct str topic;              /* for the event: the refused topic or filter */
 };
 
 struct session_attached {

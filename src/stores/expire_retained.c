@@ -18,8 +18,8 @@
 
 struct expire {
     struct stores_client *client;
-    struct str tenant; /* owned */
-    struct buf after;  /* start of the next page; empty: there is none */
+    struct str tenant;  /* owned */
+    struct buf after;   /* start of the next page; empty: there is none */
     uint64_t before_ms; /* messages that were published earlier are deleted */
     uint64_t deleted_count;
     unsigned pending_count;

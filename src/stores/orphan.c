@@ -17,7 +17,7 @@
 #include "stores/op_priv.h"
 #include "stores/stores_priv.h"
 
-#define SEARCH_USEC (30 * USEC_SEC) /* interval of searches without an event */
+#define SEARCH_USEC (30 * USEC_SEC)        /* interval of searches without an event */
 #define MEMBERS_KNOWN_USEC (60 * USEC_SEC) /* living members are known long before */
 /* after this time, a node without a majority also decides that others are dead */
 #define NO_MAJORITY_USEC (60 * USEC_SEC)

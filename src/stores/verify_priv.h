@@ -9,7 +9,7 @@
 struct stores_client;
 
 struct stores_verify {
-    struct list waiting; /* stores_live_session.verify_link: sessions to compare */
+    struct list waiting;  /* stores_live_session.verify_link: sessions to compare */
     unsigned query_count; /* queries in progress */
     struct net_timer retry_timer;
     struct net_timer round_timer; /* compares all sessions in turn */

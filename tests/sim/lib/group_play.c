@@ -30,7 +30,7 @@ struct fault_mix {
 struct client {
     struct world_event ev;
     struct run *p;
-    uint64_t op;              /* in flight, 0: none */
+    uint64_t op;                   /* in flight, 0: none */
     struct group_node *blocked_on; /* its next call waits until this one runs again */
 };
 

@@ -18,8 +18,8 @@
 #define FAILING_NOTICED (4 * USEC_SEC) /* by then the nodes have declared each other dead */
 #define FAILING_BEHIND 100             /* entries that an up-to-date replica may lack */
 #define FAILING_REPAIR (25 * USEC_SEC) /* all replicas must be back by then */
-#define NEWCOMER_AFTER USEC_SEC      /* by then the nodes know that the links work */
-#define NEWCOMER_WAIT (4 * USEC_SEC) /* an election, and some round trips */
+#define NEWCOMER_AFTER USEC_SEC        /* by then the nodes know that the links work */
+#define NEWCOMER_WAIT (4 * USEC_SEC)   /* an election, and some round trips */
 
 enum failure {
     FAILURE_CRASH,
