@@ -118,10 +118,10 @@ bool net_address_is_loopback(const struct net_address *a)
     uint8_t b[16];
     if (a->sa.sa_family == AF_UNIX)
         return true;
-    if (a->sa.sa_family == AF_INET6 && IN6_IS_ADDR_LOOPBACK(&a->v6.sin6_addr))
-        return true;
+    if (a->sa.sa_family == AF_INET6 && !IN6_IS_ADDR_V4MAPPED(&a->v6.sin6_addr))
+        return IN6_IS_ADDR_LOOPBACK(&a->v6.sin6_addr);
     to_v6_bytes(a, b);
-    return b[10] == 0xff && b[11] == 0xff && b[12] == 127;
+    return b[12] == 127;
 }
 
 bool net_address_eq(const struct net_address *a, const struct net_address *b)

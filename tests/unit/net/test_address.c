@@ -82,6 +82,24 @@ START_TEST(address_ranges)
 }
 END_TEST
 
+static bool is_loopback(const char *text)
+{
+    struct net_address a;
+    ck_assert_int_eq(net_address_parse(str_of(text), &a), 0);
+    return net_address_is_loopback(&a);
+}
+
+START_TEST(loopback_is_recognized)
+{
+    ck_assert(is_loopback("127.1.2.3:1"));
+    ck_assert(is_loopback("[::1]:1"));
+    ck_assert(is_loopback("[::ffff:127.0.0.1]:1"));
+    ck_assert(!is_loopback("10.0.0.1:1"));
+    ck_assert(!is_loopback("[::ffff:10.0.0.1]:1"));
+    ck_assert(!is_loopback("[2001:db8::ffff:7f00:1]:1"));
+}
+END_TEST
+
 Suite *address_suite(void)
 {
     Suite *s = suite_create("address");
@@ -89,6 +107,7 @@ Suite *address_suite(void)
     tcase_add_test(t, addresses_are_parsed_and_printed);
     tcase_add_test(t, host_and_port_are_joined);
     tcase_add_test(t, address_ranges);
+    tcase_add_test(t, loopback_is_recognized);
     suite_add_tcase(s, t);
     return s;
 }
