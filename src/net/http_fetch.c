@@ -175,6 +175,11 @@ static int read_response(struct fetch *f, size_t max, struct buf *response)
     }
 }
 
+static usec_t deadline_of(const struct net_http_fetch_conf *request)
+{
+    return usec_add(net_clock_now(), request->timeout_usec ? request->timeout_usec : TIMEOUT_USEC);
+}
+
 /* Passes the body of a response with status 200 to request->part as it arrives, and leaves only the
  * head in *response. Any other response is left there whole. */
 static int read_parts(struct fetch *f, const struct net_http_fetch_conf *request,
@@ -187,7 +192,7 @@ static int read_parts(struct fetch *f, const struct net_http_fetch_conf *request
         if (r <= 0)
             return (int)r;
         response->n += (size_t)r;
-        f->deadline = usec_add(net_clock_now(), request->timeout_usec);
+        f->deadline = deadline_of(request);
         const char *head_end = is_in_body ? NULL : memmem(response->p, response->n, "\r\n\r\n", 4);
         if (head_end && response->n > 12 && memcmp(response->p + 9, "200", 3) == 0) {
             is_in_body = true;
@@ -236,8 +241,7 @@ int net_http_fetch(const struct net_http_fetch_conf *request, int *out_status, s
 {
     struct fetch f = {.fd = -1};
     char host[256];
-    f.deadline =
-        usec_add(net_clock_now(), request->timeout_usec ? request->timeout_usec : TIMEOUT_USEC);
+    f.deadline = deadline_of(request);
     int r = connect_target(&f, request, host);
     if (r == 0)
         r = send_request(&f, request, host);

@@ -106,6 +106,52 @@ START_TEST(requests_are_answered)
 }
 END_TEST
 
+static void on_stream_end(void *arg, usec_t now)
+{
+    (void)arg;
+    (void)now;
+    ck_assert(net_http_reply_part(late.q, STR("two")));
+    net_http_reply_end(late.q);
+}
+
+static void on_stream(void *arg, struct net_http_request *q)
+{
+    net_http_reply_begin(q, 200, "text/plain");
+    ck_assert(net_http_reply_part(q, STR("one ")));
+    late.q = q;
+    net_timer_init(&late.timer, on_stream_end, NULL);
+    net_timer_set(arg, &late.timer, net_loop_now(arg) + 50 * USEC_MSEC);
+}
+
+static void on_part(void *arg, struct str bytes)
+{
+    buf_put_str(arg, bytes);
+}
+
+START_TEST(parts_are_awaited_with_the_default_timeout)
+{
+    struct net_loop *l = loop_new(0, NULL);
+    char error[256], target[NET_ADDRESS_TEXT + 8];
+    struct net_http *h = NULL;
+    struct net_http_conf conf = {.address = http_address(), .request = on_stream, .arg = l};
+    ck_assert_int_eq(net_http_new(l, &conf, error, &h), 0);
+    snprintf(target, sizeof target, "http://%s", http_address());
+    ck_assert_int_eq(net_loop_start(l), 0);
+    struct buf parts = {0}, body = {0};
+    struct net_http_fetch_conf request = {
+        .target = target, .method = "GET", .path = "/", .part = on_part, .arg = &parts};
+    int status = 0;
+    ck_assert_int_eq(net_http_fetch(&request, &status, &body), 0);
+    ck_str(buf_str(&parts), STR("one two"));
+    buf_deinit(&parts);
+    buf_deinit(&body);
+    net_loop_stop(l);
+    net_loop_join(l);
+    net_http_free(h);
+    net_loop_free(l);
+}
+END_TEST
+
 /* ---- limits: raw clients; this thread runs the loop ---- */
 
 #define LARGE_BYTES ((size_t)32 * 1024 * 1024) /* more than socket buffers hold */
@@ -337,6 +383,7 @@ Suite *http_suite(void)
     TCase *t = tcase_create("http");
     tcase_set_timeout(t, 30);
     tcase_add_test(t, requests_are_answered);
+    tcase_add_test(t, parts_are_awaited_with_the_default_timeout);
     tcase_add_test(t, excess_connection_closes_the_longest_idle_one);
     tcase_add_test(t, slow_request_times_out);
     tcase_add_test(t, idle_connection_is_closed);
