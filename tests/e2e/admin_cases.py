@@ -270,6 +270,8 @@ def test_user_id_restricts_client_requests(w):
                                ("PUT", "/sub", {"topic_filter": "x", "sub_qos": 0}), ("DELETE", "/unsub", {"topic_filter": "x"}),
                                ("DELETE", "/kill", {"client_type": "t"})):
         assert request(method, path, user_id="bob", **a1, **more)[0] == 404, (method, path)
+    assert request("DELETE", "/kill", tenant_id="default", client_type="t", user_id="ann", client_id="") \
+        == (400, "client_id is empty: without it this would be done to all clients of the user")
     clients["a1"].nothing()
     assert request("DELETE", "/kill", tenant_id="default", client_type="t", user_id="ann") == (200, '{"killed":2}')
     assert [clients[c].closed() for c in ("a1", "a2")] == [0x98] * 2
