@@ -67,8 +67,16 @@ static void put_inbox_state(struct buf *b, const struct stores_session_info *s, 
 
 struct inbox_answer {
     struct api_request *request;
+    struct str tenant; /* owned */
     struct buf json;
 };
+
+static void inbox_answer_free(struct inbox_answer *answer)
+{
+    mem_free((void *)(uintptr_t)answer->tenant.p);
+    buf_deinit(&answer->json);
+    mem_free(answer);
+}
 
 /* Completes and sends the response.  oldest_ms: when the oldest queued message was published; 0:
  * unknown or none. */
@@ -79,39 +87,38 @@ static void oldest_found(void *arg, uint64_t oldest_ms)
         api_put_number(&answer->json, "oldestAt", oldest_ms);
     buf_put_u8(&answer->json, '}');
     api_reply_json(answer->request, 200, &answer->json);
-    buf_deinit(&answer->json);
-    mem_free(answer);
+    inbox_answer_free(answer);
 }
 
 /* Answers with the session, and with the age of its queue if it has one. */
-static void reply_stored_session(struct api_request *req, const struct stores_session_info *s)
+static void reply_stored_session(struct inbox_answer *answer, const struct stores_session_info *s)
 {
-    struct inbox_answer *answer = mem_new(sizeof *answer);
-    answer->request = req;
+    struct api_request *req = answer->request;
     buf_put_u8(&answer->json, '{');
     api_put_text(&answer->json, "clientId", s->client);
     api_put_text(&answer->json, "userId", s->user);
     api_put_stored(&answer->json, s);
     put_inbox_state(&answer->json, s, net_clock_wall() / USEC_MSEC);
     if (s->queue_count + s->qos0_count > 0 && req->api)
-        stores_queue_oldest(stores_client_of(req), api_header(req, "tenant_id"), s, oldest_found,
-                            answer);
+        stores_queue_oldest(stores_client_of(req), answer->tenant, s, oldest_found, answer);
     else
         oldest_found(answer, 0);
 }
 
 static void inbox_found(void *arg, enum outcome o, const struct stores_session_info *s)
 {
-    struct api_request *req = arg;
-    if (o == OUTCOME_E_NO_SESSION) {
-        api_reply_text(req, 404, "NO_INBOX");
-    } else if (outcome_is_unavailable(o) || o == OUTCOME_E_UNKNOWN) {
-        api_reply_text(req, 409, "TRY_LATER");
-    } else if (o != OUTCOME_OK) {
-        api_reply_outcome(req, o);
-    } else {
-        reply_stored_session(req, s);
+    struct inbox_answer *answer = arg;
+    if (o == OUTCOME_OK) {
+        reply_stored_session(answer, s);
+        return;
     }
+    if (o == OUTCOME_E_NO_SESSION)
+        api_reply_text(answer->request, 404, "NO_INBOX");
+    else if (outcome_is_unavailable(o) || o == OUTCOME_E_UNKNOWN)
+        api_reply_text(answer->request, 409, "TRY_LATER");
+    else
+        api_reply_outcome(answer->request, o);
+    inbox_answer_free(answer);
 }
 
 /* session is the JSON of a connected client.  If its session is clean, sends the response and
@@ -221,7 +228,10 @@ static void user_check_begin(struct api_request *req, bool accepts_clean,
 
 static void inbox_find(struct api_request *req, struct str tenant, struct str client)
 {
-    stores_session_info_read(stores_client_of(req), tenant, client, inbox_found, req);
+    struct inbox_answer *answer = mem_new(sizeof *answer);
+    answer->request = req;
+    answer->tenant = str_dup(tenant);
+    stores_session_info_read(stores_client_of(req), tenant, client, inbox_found, answer);
 }
 
 void api_inbox_find(struct api_request *req)
