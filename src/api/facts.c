@@ -347,6 +347,11 @@ static void reply_metrics(void *arg, const struct stores_tenant_usage *holding)
 {
     struct metrics_request *m = arg;
     struct api_request *req = m->request;
+    if (!req->api) {
+        api_reply_text(req, 503, "");
+        mem_free(m);
+        return;
+    }
     const struct api_conf *c = &req->api->conf;
     struct buf b = {0};
     broker_metrics_format(c->broker, holding, m->tenant_count, &b);

@@ -256,6 +256,8 @@ static void auth_files_alarm(struct status *s, const struct codec_json *facts, c
     };
     struct str hex = codec_json_text(codec_json_get(facts, "filesSalt"));
     uint64_t salt;
+    if (!s->request->api)
+        return;
     if (!hex.n || !api_hex_parse(hex, &salt)) /* a node of an older version */
         return;
     for (unsigned i = 0; i < countof(row); i++) {
