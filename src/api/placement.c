@@ -21,7 +21,8 @@ static struct kv_client *require_store(struct api_request *req)
     struct kv_store *s = kv ? kv_store_of_name(kv, api_header(req, "store_name")) : NULL;
     if (s)
         return kv_client_get(s, 0);
-    api_reply_text(req, 404, "no such store: use dist.worker, inbox.store or retain.store");
+    api_reply_text(req, 404,
+                   "no such store: use dist.worker, inbox.store, retain.store or accounts.store");
     return NULL;
 }
 
