@@ -70,32 +70,38 @@ static bool line_read(const char *prompt, char line[PASSWORD_MAX])
     return got != NULL;
 }
 
+/* Returns 0 or an exit code. */
+static int password_hash(enum ctl_passwd_action action, struct str password,
+                         char hash[NET_PASSWORD_TEXT_MAX])
+{
+    int r = 0;
+    if (action == CTL_PASSWD_SCRAM) {
+        struct buf keys = {0};
+        net_scram_store(password, 0, &keys);
+        (void)str_copy(hash, NET_PASSWORD_TEXT_MAX, buf_str(&keys));
+        buf_deinit(&keys);
+    } else {
+        r = net_password_hash(password, 0, 0, hash);
+    }
+    if (r)
+        fprintf(stderr, "bilrostctl: cannot hash: %s\n", strerrordesc_np(-r));
+    return r ? EX_OSERR : 0;
+}
+
 /* Reads a password, twice on a terminal, and hashes it.  Returns 0 or an exit code. */
 static int prompt_and_hash(enum ctl_passwd_action action, char hash[NET_PASSWORD_TEXT_MAX])
 {
     char first[PASSWORD_MAX], second[PASSWORD_MAX];
-    if (!line_read("Password: ", first) || first[0] == 0) {
+    int code = EX_USAGE;
+    if (!line_read("Password: ", first) || first[0] == 0)
         fputs("bilrostctl: the password must not be empty\n", stderr);
-        return EX_USAGE;
-    }
-    if (isatty(STDIN_FILENO) && (!line_read("Again: ", second) || strcmp(first, second) != 0)) {
+    else if (isatty(STDIN_FILENO) && (!line_read("Again: ", second) || strcmp(first, second) != 0))
         fputs("bilrostctl: the passwords differ\n", stderr);
-        return EX_USAGE;
-    }
-    int r = 0;
-    if (action == CTL_PASSWD_SCRAM) {
-        struct buf keys = {0};
-        net_scram_store(str_of(first), 0, &keys);
-        (void)str_copy(hash, NET_PASSWORD_TEXT_MAX, buf_str(&keys));
-        buf_deinit(&keys);
-    } else {
-        r = net_password_hash(str_of(first), 0, 0, hash);
-    }
-    memset(first, 0, sizeof first);
-    memset(second, 0, sizeof second);
-    if (r)
-        fprintf(stderr, "bilrostctl: cannot hash: %s\n", strerrordesc_np(-r));
-    return r ? EX_OSERR : 0;
+    else
+        code = password_hash(action, str_of(first), hash);
+    explicit_bzero(first, sizeof first);
+    explicit_bzero(second, sizeof second);
+    return code;
 }
 
 int ctl_passwd_json(enum ctl_passwd_action action, char out[CTL_PASSWD_JSON_MAX])

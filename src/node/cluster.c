@@ -282,32 +282,51 @@ int node_cluster_open(struct node *n, char error[NODE_ERROR_MAX])
     return r;
 }
 
-/* Reads the gossip keys and the certificates for links between nodes again. */
-int node_cluster_reload(struct node *n, const struct node_conf *c, struct buf *report)
+/* Reads the gossip keys for a reload.  The caller erases them, also after an error. */
+static int gossip_keys_reread(const struct node *n, const struct node_conf *c,
+                              struct cluster_host_key key[KEYS_MAX], size_t *count,
+                              struct buf *report)
 {
-    struct cluster_host_key key[KEYS_MAX];
-    size_t key_count = 0;
-    char error[NODE_ERROR_MAX], why[NET_TLS_ERROR_MAX];
-    if (n->cluster == NULL)
-        return 0;
-    int r =
-        c->cluster_key_file[0] ? gossip_keys_read(c->cluster_key_file, key, &key_count, error) : 0;
+    char error[NODE_ERROR_MAX];
+    *count = 0;
+    int r = c->cluster_key_file[0] ? gossip_keys_read(c->cluster_key_file, key, count, error) : 0;
     if (r != 0) {
         buf_printf(report, "%s; the old keys stay in use\n", error);
         return r;
     }
+    if (n->has_gossip_keys != (*count > 0)) {
+        buf_printf(report, "clusterConfig.keyFile: to add the first key or remove the last one, "
+                           "restart all nodes\n");
+        return NODE_E_CONFIG;
+    }
+    return 0;
+}
+
+static int rpc_tls_reload(struct node *n, struct buf *report)
+{
+    char why[NET_TLS_ERROR_MAX];
     for (unsigned i = 0; i < countof(n->rpc_tls); i++)
         if (n->rpc_tls[i] != NULL && net_tls_reload(n->rpc_tls[i], why) != 0) {
             buf_printf(report, "rpcConfig.sslConfig: %s; the old certificate stays in use\n", why);
             return NODE_E_CONFIG;
         }
-    if (n->has_gossip_keys != (key_count > 0)) {
-        buf_printf(report, "clusterConfig.keyFile: to add the first key or remove the last one, "
-                           "restart all nodes\n");
-        return NODE_E_CONFIG;
-    }
-    cluster_keys_set(n->cluster, key, key_count);
     return 0;
+}
+
+/* Reads the gossip keys and the certificates for links between nodes again. */
+int node_cluster_reload(struct node *n, const struct node_conf *c, struct buf *report)
+{
+    struct cluster_host_key key[KEYS_MAX];
+    size_t key_count;
+    if (n->cluster == NULL)
+        return 0;
+    int r = gossip_keys_reread(n, c, key, &key_count, report);
+    if (r == 0)
+        r = rpc_tls_reload(n, report);
+    if (r == 0)
+        cluster_keys_set(n->cluster, key, key_count);
+    explicit_bzero(key, sizeof key);
+    return r;
 }
 
 void node_cluster_announce_ready(struct node *n)
