@@ -38,6 +38,7 @@ static const struct {
     {0, "done"},
     {1, "the node rejected the request, or status shows a critical alarm"},
     {64, "wrong usage"},
+    {65, "a backup, a file to import or the data directory is damaged or invalid"},
     {69, "no answer"},
     {76, "the answer is not from an admin API of this version"},
     {77, "not allowed"},
