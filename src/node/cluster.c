@@ -302,6 +302,16 @@ static int gossip_keys_reread(const struct node *n, const struct node_conf *c,
     return 0;
 }
 
+/* Checks that the running cluster can take the new gossip keys.  Changes nothing. */
+int node_cluster_reload_try(const struct node *n, const struct node_conf *c, struct buf *report)
+{
+    struct cluster_host_key key[KEYS_MAX];
+    size_t key_count;
+    int r = n->cluster ? gossip_keys_reread(n, c, key, &key_count, report) : 0;
+    explicit_bzero(key, sizeof key);
+    return r;
+}
+
 static int rpc_tls_reload(struct node *n, struct buf *report)
 {
     char why[NET_TLS_ERROR_MAX];

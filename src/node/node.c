@@ -273,6 +273,8 @@ int node_reload(struct node *n, struct node_conf *conf, struct buf *report)
     struct broker_auth_files *auth = NULL;
     int r = reload_try(n, conf, report, &auth);
     if (r == 0)
+        r = node_cluster_reload_try(n, conf, report);
+    if (r == 0)
         r = node_listeners_reload_tls(n, report);
     if (r == 0)
         r = node_admin_reload(n, report);

@@ -167,6 +167,8 @@ must_use int node_name_resolve(const char *key, const char *host, struct node_na
 /* cluster.c: membership and links; opened before the stores. */
 must_use int node_cluster_open(struct node *n, char error[NODE_ERROR_MAX]);
 must_use int node_cluster_try(const struct node_conf *c, char error[NODE_ERROR_MAX]);
+must_use int node_cluster_reload_try(const struct node *n, const struct node_conf *c,
+                                     struct buf *report);
 /* Reads keys and certificates again. */
 must_use int node_cluster_reload(struct node *n, const struct node_conf *c, struct buf *report);
 void node_cluster_announce_ready(struct node *n); /* the node serves clients */

@@ -616,6 +616,15 @@ def test_api_answers_during_shutdown(w):
     assert n.process.wait(30) == 0
 
 
+def test_reload_with_a_first_gossip_key_keeps_the_tokens(w):
+    n, port = node(w, data=True, config='clusterConfig : { enable = true; env = "keys"; host = "127.0.0.1"; port = %d; };\n'
+                             'rpcConfig : { port = %d; };\n' % (free_port(), free_port()))
+    n.file("tokens", "admin %s\n" % ADMIN)
+    n.edit('env = "keys";', 'env = "keys"; keyFile = "%s";' % n.file("keys", "ab" * 32 + "\n"))
+    n.reload("to add the first key")
+    assert api_request(port, "GET", "/metrics", READ)[0] == 200
+
+
 def test_reload_with_a_bad_token_file_changes_nothing(w):
     """Everything is checked before anything is applied: tokens, settings and listeners stay the same."""
     n, port = node(w)
