@@ -73,11 +73,15 @@ static void write_done(struct net_worker_job *job)
 {
     struct saved_file *saved = container_of(job, struct saved_file, job);
     saved->is_busy = false;
-    if (!job->is_cancelled && saved->result != 0)
+    if (job->is_cancelled) {
+        saved->is_dirty = true; /* cluster_persist_deinit writes the file */
+        return;
+    }
+    if (saved->result != 0)
         log_line(saved->c->log, LOG_LEVEL_ERROR, "cluster.file.failed",
                  "%s/%s cannot be written: %s", saved->c->data_path, saved->name,
                  strerrordesc_np(-saved->result));
-    if (saved->is_dirty && !job->is_cancelled)
+    if (saved->is_dirty)
         write_start(saved);
 }
 
@@ -107,6 +111,7 @@ static void write_start(struct saved_file *saved)
         saved->is_dirty = !saved->is_busy; /* the pool is full: the next timer tries again */
         return;
     }
+    saved->job.is_cancelled = false;
     write_on_worker(&saved->job);
     write_done(&saved->job);
 }
@@ -225,9 +230,11 @@ void cluster_persist_deinit(struct cluster *c)
 {
     net_timer_del(c->loop0, &c->files.timer);
     c->worker = NULL; /* the worker has stopped: write on this thread */
-    if (c->files.file[FILE_PEERS].is_dirty)
-        write_start(&c->files.file[FILE_PEERS]);
-    write_start(&c->files.file[FILE_RECEIVED]);
-    for (unsigned i = 0; i < countof(c->files.file); i++)
-        buf_deinit(&c->files.file[i].content);
+    c->files.file[FILE_RECEIVED].is_dirty = true;
+    for (unsigned i = 0; i < countof(c->files.file); i++) {
+        struct saved_file *saved = &c->files.file[i];
+        if (saved->is_dirty)
+            write_start(saved);
+        buf_deinit(&saved->content);
+    }
 }

@@ -67,6 +67,7 @@ int nodes_try(struct unit_node *n, const char *env, const struct cluster_host_ke
     struct cluster_host_conf c = {
         .loop = n->loop,
         .loop_count = LOOPS,
+        .worker = n->worker,
         .data_path = n->dir[0] != 0 ? n->dir : NULL,
         .env = env,
         .host = "127.0.0.1",

@@ -8,6 +8,7 @@
 #include "cluster/host.h"
 #include "net/clock.h"
 #include "net/loop.h"
+#include "net/worker.h"
 
 #define NODES 3
 #define LOOPS 2
@@ -20,6 +21,7 @@ struct unit_node {
     uint16_t port; /* of gossip; 0: any */
     char dir[64];
     const struct cluster_identity *identity; /* NULL: a new one */
+    struct net_worker *worker;               /* NULL: files are written on the loop */
     struct net_tls *tls_server, *tls_client; /* of the link */
     struct log log;
     char lines[16384]; /* the log: "event text\\n" */

@@ -124,6 +124,32 @@ START_TEST(test_shared_rows_survive)
 }
 END_TEST
 
+static bool has_rule(void)
+{
+    return cluster_row_find(cluster_view(node[0].c, 1), CLUSTER_SPACE_TRAFFIC, STR("rule"), NULL);
+}
+
+START_TEST(test_unwritten_rows_are_saved_at_the_end)
+{
+    char cmd[128];
+    snprintf(node[0].dir, sizeof node[0].dir, "/tmp/bilrost-unit-XXXXXX");
+    ck_assert_ptr_nonnull(mkdtemp(node[0].dir));
+    ck_assert_int_eq(net_worker_new(1, 16, "files", &node[0].worker), 0);
+    net_worker_stop(node[0].worker); /* it accepts no write */
+    nodes_start(&node[0], "test", NULL);
+    ck_assert(cluster_row_put(cluster_view(node[0].c, 0), CLUSTER_SPACE_TRAFFIC, STR("rule"),
+                              STR("kept")));
+    ck_assert(nodes_until(has_rule, 20));
+    nodes_stop(&node[0]);
+    node[0].worker = net_worker_free(node[0].worker);
+    nodes_start(&node[0], "test", NULL);
+    ck_assert(has_rule());
+    nodes_stop(&node[0]);
+    snprintf(cmd, sizeof cmd, "rm -r %s", node[0].dir);
+    ck_assert_int_eq(system(cmd), 0);
+}
+END_TEST
+
 /* The node ran for a moment only and has no seeds, and no other node knows its next address. */
 START_TEST(test_restarted_node_rejoins_without_seeds)
 {
@@ -176,6 +202,7 @@ Suite *suite_cluster(void)
     tcase_add_test(t, test_killed_node_is_detected);
     tcase_add_test(t, test_nodes_of_other_clusters_do_not_join);
     tcase_add_test(t, test_shared_rows_survive);
+    tcase_add_test(t, test_unwritten_rows_are_saved_at_the_end);
     tcase_add_test(t, test_restarted_node_rejoins_without_seeds);
     tcase_add_test(t, test_invalid_start_configurations);
     suite_add_tcase(s, t);
