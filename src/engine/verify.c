@@ -41,15 +41,21 @@ static void on_damage(void *arg, const struct engine_log_damage *d)
     report_finding(arg, &b);
 }
 
+/* Returns the path of a subdirectory, which need not exist. The caller frees it. */
+static char *subdir_path_new(const struct verify *v, const char *sub)
+{
+    struct buf b = {0};
+    buf_printf(&b, "%s/%s", v->conf->path, sub);
+    buf_put_u8(&b, 0);
+    return (char *)b.p;
+}
+
 static int verify_log(struct verify *v, struct engine_dir *d)
 {
-    char *path;
-    int r = engine_dir_ensure_subdir(d, "log", &path);
-    if (r < 0)
-        return err_trace(r);
+    char *path = subdir_path_new(v, "log");
     size_t count = 0;
     struct engine_log_conf c = {.dir = path, .fs = v->conf->fs, .node = engine_dir_node(d)};
-    r = engine_log_verify(&c, on_damage, v, &count);
+    int r = engine_log_verify(&c, on_damage, v, &count);
     if (r == -ENOENT)
         r = 0; /* the node never had a log */
     if (r > 0 || r == -EBADMSG) {
@@ -94,11 +100,10 @@ static int verify_store(struct verify *v, struct engine_dir *d, const char *name
 static int verify_stores(struct verify *v, struct engine_dir *d)
 {
     struct buf names = {0};
-    char *path;
-    int r = engine_dir_ensure_subdir(d, "state", &path);
-    if (r < 0)
-        return err_trace(r);
-    r = v->conf->fs.ops->list(v->conf->fs.arg, path, &names);
+    char *path = subdir_path_new(v, "state");
+    int r = v->conf->fs.ops->list(v->conf->fs.arg, path, &names);
+    if (r == -ENOENT)
+        r = 0; /* the node never had a store */
     for (size_t at = 0; r == 0 && at < names.n; at += strlen((const char *)names.p + at) + 1)
         r = verify_store(v, d, (const char *)names.p + at);
     buf_deinit(&names);

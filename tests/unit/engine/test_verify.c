@@ -100,12 +100,37 @@ START_TEST(test_verify_reports_damage)
 }
 END_TEST
 
+static int refuse_mkdir(void *fs, const char *path)
+{
+    (void)fs;
+    (void)path;
+    return -EROFS;
+}
+
+START_TEST(test_verify_creates_no_directory)
+{
+    disk = engine_fs_mem_new(1);
+    struct engine_dir_conf dc = {
+        .path = "/data", .fs = engine_fs_mem_fs(disk), .random = {1, 2, 3}};
+    struct engine_dir *d;
+    ck_assert_int_eq(engine_dir_open(&dc, &d, NULL), 0);
+    engine_dir_close(d);
+    struct engine_fs_ops ops = *dc.fs.ops;
+    ops.mkdir = refuse_mkdir;
+    struct engine_verify_conf c = {
+        .path = "/data", .fs = {.ops = &ops, .arg = dc.fs.arg}, .found = on_found};
+    ck_assert_int_eq(engine_verify(&c), 0);
+    engine_fs_mem_free(disk);
+}
+END_TEST
+
 Suite *suite_verify(void);
 Suite *suite_verify(void)
 {
     Suite *s = suite_create("engine verify");
     TCase *t = tcase_create("verify");
     tcase_add_test(t, test_verify_reports_damage);
+    tcase_add_test(t, test_verify_creates_no_directory);
     suite_add_tcase(s, t);
     return s;
 }
