@@ -118,7 +118,7 @@ run_reset() {
         systemctl stop bilrostd.service bilrost-enrol.service 2>/dev/null
         systemctl disable --quiet --now bilrost-address.service 2>/dev/null
     fi
-    remove_with_backup "$cluster_conf" "$addresses_conf" "$keepalived_conf" "$users_conf" "$listeners_conf" "$etc/cluster" "$etc/ca" "$etc/tls" "$root/etc/letsencrypt/renewal-hooks/deploy/bilrost"
+    remove_with_backup "$cluster_conf" "$addresses_conf" "$keepalived_conf" "$users_conf" "$listeners_conf" "$console_conf" "$etc/cluster" "$etc/ca" "$etc/tls" "$root/etc/letsencrypt/renewal-hooks/deploy/bilrost"
     [ -n "$dry" ] || test_conf || fail 78 "the remaining configuration would be invalid: $conf_error"
     finish
     if [ -n "$delete_data" ] && [ -n "$dir" ] && [ -f "$dir/FORMAT" ]; then

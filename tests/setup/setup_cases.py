@@ -390,6 +390,8 @@ def test_expose_console(w):
     assert "a token is needed" in w.tool("curl", "-sS", "--noproxy", "*", "--cacert", cert, url + "metrics")
     before = h.files()
     assert h.setup("expose", "--self-signed", "--console", *at).returncode == 0 and h.files() == before
+    r = h.setup("reset")
+    assert r.returncode == 0 and not os.path.exists(h.etc + "/conf.d/61-console.conf"), r.said
 
 
 def test_expose_own_certificate(w):
