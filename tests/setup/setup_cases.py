@@ -218,9 +218,9 @@ def test_enrolment_server_ends_with_the_last_token(w):
 def test_join_with_a_wrong_clock(w):
     h, n = w.host("n1"), w.host("n2")
     line = h.init()
-    for offset, says in ((-3600, "3[56]... s behind that of the first host"), (3600, "3[56].. s ahead of that of the first host|3600 s ahead")):
+    for offset, says in ((-3600, r"3\d{3} s behind"), (3600, r"3\d{3} s ahead of")):
         env = w.shim("date", 'if [ "$*" = +%%s ]; then echo $(($(/bin/date +%%s) + %d)); else exec /bin/date "$@"; fi\n' % offset)
-        n.refused(78, "your clock is .* that of the first host: set it", "join", line, *n.place(), env=env)
+        n.refused(78, "your clock is %s that of the first host: set it" % says, "join", line, *n.place(), env=env)
 
 
 def test_join_with_an_unreachable_host(w):

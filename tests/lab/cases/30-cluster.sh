@@ -2,11 +2,13 @@
 # three hosts become a cluster with the commands of QUICKSTART; clients on different hosts exchange messages
 for h in h1 h2 h3; do on $h 'systemctl is-active -q bilrostd && DEBIAN_FRONTEND=noninteractive apt-get -y -qq purge bilrost </dev/null; rm -rf /var/lib/bilrost /etc/bilrost' >/dev/null 2>&1; done
 began=$SECONDS
+declare -A installer
 for h in h1 h2 h3; do
-    check "$h: apt-get install bilrost" apt $h install bilrost mosquitto-clients &
+    apt $h install bilrost mosquitto-clients >"$work/install.$h" 2>&1 &
+    installer[$h]=$!
 done
-wait
-pass=$((pass + 3)) # counted in the background: failures are detected below
+await_install() { wait "${installer[$1]}" || { cat "$work/install.$1"; false; }; }
+for h in h1 h2 h3; do check "$h: apt-get install bilrost" await_install $h; done
 on h1 "$(book QUICKSTART '1.' 1)" >"$work/join" 2>"$work/init.err"
 check "bilrost-setup init prints a join line" grep -q '^bilrost-setup join' "$work/join"
 line=$(grep '^bilrost-setup join' "$work/join")
