@@ -29,7 +29,6 @@ void bench_failover_init(struct bench_load *l)
     for (uint32_t i = 0; i < l->conf->publishers; i++) {
         for (unsigned k = 0; k < 2; k++) {
             struct bench_retry *r = &l->pair[i].retry[k];
-            r->load = l;
             r->client = k == 0 ? &l->publisher[i] : &l->subscriber[i];
             net_timer_init(&r->timer, on_retry_timer, r);
         }

@@ -36,7 +36,6 @@ struct bench_pair {
     usec_t outage_began; /* time of the first lost connection in this outage; 0: no outage */
     struct bench_retry {
         struct net_timer timer;
-        struct bench_load *load;
         struct bench_client *client;
     } retry[2]; /* publisher, subscriber */
 };

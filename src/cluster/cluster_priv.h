@@ -112,7 +112,6 @@ struct cluster_view {
     size_t live_count;
     bool is_joined, is_isolated, may_bootstrap;
     struct list watchers;
-    bool has_new_watcher;
     struct net_defer new_watches_start; /* also frees the watchers that were removed */
     /* releases replaced lists, which may still be used in the current turn */
     struct net_timer old_lists_free;

@@ -53,7 +53,6 @@ struct link_head {
 
 struct link_peer { /* where to reach a member */
     struct net_address addr;
-    uint64_t epoch;
     uint32_t loops;
 };
 
@@ -126,7 +125,7 @@ struct cluster_stream {
     struct link_conn *conn;
     struct cluster_link *l;
     uint64_t id;
-    bool is_writer, is_accepted;
+    bool is_writer;
     bool is_ended;    /* the writer has sent END */
     bool in_callback; /* a callback is running, so the stream must not be freed */
     bool is_released; /* its user has called finish or abort */

@@ -489,7 +489,7 @@ bool cluster_view_peer_find(void *cluster_view, const struct uuid *peer, struct 
     if (m == NULL || m->pub.state > CLUSTER_ST_SUSPECT || m->pub.rpc_port == 0 ||
         cluster_is_revoked(s, peer))
         return false;
-    *out = (struct link_peer){.addr = m->rpc, .epoch = m->pub.epoch, .loops = m->pub.loops};
+    *out = (struct link_peer){.addr = m->rpc, .loops = m->pub.loops};
     return true;
 }
 

@@ -1,6 +1,6 @@
 /* A UDP socket.  SPDX-License-Identifier: Apache-2.0
  *
- * There is no send queue: a packet that the kernel does not accept is lost and counted. */
+ * There is no send queue: a packet that the kernel does not accept is lost. */
 #include "net/dgram.h"
 
 #include <errno.h>
@@ -17,8 +17,6 @@ struct net_dgram {
     struct net_dgram_conf conf;
     struct net_loop *loop;
     struct net_watch *watch;
-    struct net_address bound;
-    struct net_dgram_stats stats;
     int fd;
 };
 
@@ -35,8 +33,6 @@ static void on_readable(void *arg, unsigned events)
             return;
         if (n < 0)
             continue; /* an ICMP error for a packet we sent; a received packet may follow */
-        d->stats.received_count++;
-        d->stats.received_bytes += (uint64_t)n;
         d->conf.received(d->conf.arg, &from, d->loop->read_buffer, (size_t)n);
     }
 }
@@ -56,15 +52,12 @@ int net_dgram_new(struct net_loop *l, const struct net_dgram_conf *conf,
         (void)setsockopt(fd, SOL_SOCKET, SO_RCVBUF, &bytes, sizeof bytes);
         (void)setsockopt(fd, SOL_SOCKET, SO_SNDBUF, &bytes, sizeof bytes);
     }
-    struct net_dgram *d = mem_new(sizeof *d);
-    socklen_t len = sizeof d->bound.v6;
-    if (bind(fd, &conf->bind.sa, is_v6 ? sizeof conf->bind.v6 : sizeof conf->bind.v4) < 0 ||
-        getsockname(fd, &d->bound.sa, &len) < 0) {
+    if (bind(fd, &conf->bind.sa, is_v6 ? sizeof conf->bind.v6 : sizeof conf->bind.v4) < 0) {
         int r = -errno;
         close(fd);
-        mem_free(d);
         return err_trace(r);
     }
+    struct net_dgram *d = mem_new(sizeof *d);
     d->conf = *conf;
     d->loop = l;
     d->fd = fd;
@@ -85,17 +78,5 @@ struct net_dgram *net_dgram_free(struct net_dgram *d)
 int net_dgram_send(struct net_dgram *d, const struct net_address *to, const void *p, size_t n)
 {
     socklen_t len = to->sa.sa_family == AF_INET ? sizeof to->v4 : sizeof to->v6;
-    if (sendto(d->fd, p, n, MSG_NOSIGNAL, &to->sa, len) < 0) {
-        int r = -errno;
-        d->stats.send_failed_count++;
-        return r;
-    }
-    d->stats.sent_count++;
-    d->stats.sent_bytes += n;
-    return 0;
-}
-
-struct net_dgram_stats net_dgram_stats(const struct net_dgram *d)
-{
-    return d->stats;
+    return sendto(d->fd, p, n, MSG_NOSIGNAL, &to->sa, len) < 0 ? -errno : 0;
 }

@@ -25,8 +25,3 @@ struct net_dgram *net_dgram_free(struct net_dgram *d);
  * result is -EAGAIN. */
 must_use int net_dgram_send(struct net_dgram *d, const struct net_address *to, const void *p,
                             size_t n);
-
-struct net_dgram_stats {
-    uint64_t received_count, received_bytes, sent_count, sent_bytes, send_failed_count;
-};
-struct net_dgram_stats net_dgram_stats(const struct net_dgram *d);

@@ -111,7 +111,6 @@ int node_new(const struct node_params *params, char out_error[NODE_ERROR_MAX],
     n->log = params->log;
     n->events = params->events;
     n->version = params->version;
-    n->began = net_clock_now();
     net_random_bytes(n->auth_secret, sizeof n->auth_secret);
     n->memory_limit = params->memory_limit;
     node_health_init(n);

@@ -71,7 +71,6 @@ struct node {
     usec_t warned_at;
     struct uuid uuid;
     uint64_t epoch; /* grows with each start; always 1 without a data directory */
-    usec_t began;
     struct net_timer admin_state_timer; /* drain.c */
     char drain_published[128];          /* last value of the cluster row "drain"; empty: none */
     struct {

@@ -27,9 +27,8 @@ static bool find(void *arg, const struct uuid *peer, struct link_peer *out)
     (void)arg;
     if (!uuid_eq(peer, &to->uuid) || !b_is_known || (to->acceptor == NULL && door == NULL))
         return false;
-    *out = (struct link_peer){.addr = door != NULL ? *door : *cluster_acceptor_address(to->acceptor),
-                              .epoch = 1,
-                              .loops = 2};
+    *out = (struct link_peer){
+        .addr = door != NULL ? *door : *cluster_acceptor_address(to->acceptor), .loops = 2};
     return true;
 }
 
