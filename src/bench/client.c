@@ -378,8 +378,8 @@ void bench_client_disconnect(struct bench_client *c)
         net_stream_close(c->stream);
 }
 
-/* Has a side effect: if the output buffer is full, the stream later calls on_drained. */
-bool bench_client_is_writable(const struct bench_client *c)
+/* If the output buffer is full, the stream later calls on_drained. */
+bool bench_client_poll_writable(const struct bench_client *c)
 {
     return c->stream != NULL && c->state == BENCH_CLIENT_ST_READY &&
            !net_stream_await_drained(c->stream);

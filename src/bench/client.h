@@ -116,4 +116,4 @@ void bench_client_ping(struct bench_client *c);
 void bench_client_disconnect(struct bench_client *c);
 
 /* True if the client is ready and its output buffer is not full. */
-bool bench_client_is_writable(const struct bench_client *c);
+bool bench_client_poll_writable(const struct bench_client *c);

@@ -112,7 +112,7 @@ static bool is_reading(const struct bench_load *l)
 static bool may_publish(const struct bench_load *l, const struct bench_client *p)
 {
     const struct bench_conf *c = l->conf;
-    if (l->phase != BENCH_PHASE_RUN || !bench_client_is_writable(p))
+    if (l->phase != BENCH_PHASE_RUN || !bench_client_poll_writable(p))
         return false;
     uint64_t count_max = c->scenario == BENCH_RETAIN ? c->filters : c->count;
     if (count_max != 0 && p->seq >= count_max)
