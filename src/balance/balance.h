@@ -48,9 +48,9 @@ enum balance_kind {
 struct balance_rule {
     unsigned voter_count; /* wanted number of voters; odd */
     int learner_count;    /* wanted number of learners; -1: every other live node */
-    unsigned move_max;    /* limit for members of the whole store that are catching up; 0: 4 */
+    unsigned move_max;    /* limit for members of the whole store that are catching up */
     usec_t dead_usec;     /* grace period before a dead member is replaced */
-    /* time without an answer before a member on a live node is removed; 0: 15 s */
+    /* time without an answer before a member on a live node is removed */
     usec_t unreachable_usec;
     uint64_t split_bytes;  /* 0: no split because of the size */
     uint64_t split_rate;   /* commands per second; 0: no split because of the load */
