@@ -19,7 +19,7 @@
 
 static struct stores_client *stores_client_of(const struct api_request *req)
 {
-    return stores_client_get(req->api->conf.stores, 0);
+    return stores_client_get(req->api->conf.stores, /*loop=*/0);
 }
 
 /* ---- reading ---- */
@@ -270,7 +270,7 @@ static void password_hash(struct net_worker_job *job)
 {
     struct change *c = container_of(job, struct change, job);
     struct str password = codec_json_text(codec_json_get(c->patch, "newPassword"));
-    c->hash_result = net_password_hash(password, 0, 0, c->hash);
+    c->hash_result = net_password_hash(password, /*memory_kib=*/0, /*passes=*/0, c->hash);
 }
 
 /* Replaces newPassword in the patch by its hash, and continues the change. */

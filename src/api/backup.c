@@ -26,7 +26,7 @@ static const uint8_t setting_spaces[] = {CLUSTER_SPACE_TRAFFIC, CLUSTER_SPACE_BA
  * be missing.  If there are none, sends a 409 and returns false. */
 static bool require_stores(struct api_request *req, struct kv_copy_stores *out)
 {
-    struct stores_client *client = stores_client_get(req->api->conf.stores, 0);
+    struct stores_client *client = stores_client_get(req->api->conf.stores, /*loop=*/0);
     *out = (struct kv_copy_stores){.count = 0};
     for (size_t i = 0; req->api->conf.kv && stores_restore_store_name(i); i++) {
         struct kv_client *c = stores_restore_client(client, i);
@@ -213,8 +213,8 @@ void api_backup_read(struct api_request *req)
         return;
     if (api_range_parse(api_header(req, "range_id"), &q.range) && api_hex_decode(hex, &after)) {
         q.after = buf_str(&after);
-        kv_client_cut_read(kv_client_get(kv_store_of_name(req->api->conf.kv, store), 0), &q,
-                           cut_read_done, req);
+        kv_client_cut_read(kv_client_get(kv_store_of_name(req->api->conf.kv, store), /*loop=*/0),
+                           &q, cut_read_done, req);
     } else {
         api_reply_text(req, 400, "range_id and after must be as in the answer of POST /backup");
     }
@@ -300,8 +300,8 @@ static struct stores_restore *restore_new(struct api_request *req)
     struct kv_copy_stores stores;
     if (!require_stores(req, &stores))
         return NULL;
-    struct stores_restore *r =
-        stores_restore_new(stores_client_get(api->conf.stores, 0), api_header(req, "store_name"));
+    struct stores_restore *r = stores_restore_new(stores_client_get(api->conf.stores, /*loop=*/0),
+                                                  api_header(req, "store_name"));
     bool is_confirmed = str_eq(api_header(req, "confirm"), STR("replaces-all"));
     if (!r)
         api_reply_text(req, 404,

@@ -351,7 +351,8 @@ void api_service_landscape(struct api_request *req)
     if (!cluster_view)
         put_server(req->api, service, &req->api->conf.node, NULL, &b);
     for (size_t i = 0; cluster_view && (m = cluster_member_at(cluster_view, i)) != NULL; i++)
-        if (cluster_is_live(cluster_view, &m->uuid, 0)) /* every member provides all services */
+        if (cluster_is_live(cluster_view, &m->uuid,
+                            /*epoch=*/0)) /* every member provides all services */
             put_server(req->api, service, &m->uuid, m, &b);
     buf_put_u8(&b, ']');
     api_reply_json(req, 200, &b);

@@ -266,7 +266,7 @@ static void range_find(struct explain *ex)
         return;
     }
     stores_session_key(&ex->key, ex->tenant, ex->client);
-    kv_status(kv_client_get(s, 0), on_range, ex);
+    kv_status(kv_client_get(s, /*loop=*/0), on_range, ex);
 }
 
 /* ---- the connection ---- */
@@ -307,8 +307,9 @@ static void owner_found(void *arg, enum outcome o, const struct directory_owner 
 static void owner_find(struct explain *ex)
 {
     if (ex->request->api)
-        directory_find(stores_directory(stores_client_get(ex->request->api->conf.stores, 0)),
-                       ex->tenant, ex->client, owner_found, ex);
+        directory_find(
+            stores_directory(stores_client_get(ex->request->api->conf.stores, /*loop=*/0)),
+            ex->tenant, ex->client, owner_found, ex);
     else
         explain_end(ex);
 }
@@ -339,8 +340,8 @@ static void stored_found(void *arg, enum outcome o, const struct stores_session_
     ex->filters = str_dup(s->filters);
     ex->user = str_dup(s->user);
     if (ex->request->api)
-        stores_queue_oldest(stores_client_get(ex->request->api->conf.stores, 0), ex->tenant, s,
-                            oldest_found, ex);
+        stores_queue_oldest(stores_client_get(ex->request->api->conf.stores, /*loop=*/0),
+                            ex->tenant, s, oldest_found, ex);
     else
         explain_end(ex);
 }
@@ -358,6 +359,6 @@ void api_explain(struct api_request *req)
     ex->client = str_dup(api_header(req, "client_id"));
     ex->publisher = str_dup(api_header(req, "publisher"));
     ex->topic = str_dup(topic);
-    stores_session_info_read(stores_client_get(req->api->conf.stores, 0), ex->tenant, ex->client,
-                             stored_found, ex);
+    stores_session_info_read(stores_client_get(req->api->conf.stores, /*loop=*/0), ex->tenant,
+                             ex->client, stored_found, ex);
 }

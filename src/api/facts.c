@@ -392,8 +392,8 @@ static void queue_age_found(void *arg, const struct broker_top *t)
     struct str *name = mem_new((m->tenant_count + 1) * sizeof *name);
     for (size_t i = 0; i < m->tenant_count; i++)
         name[i] = broker_tenant_at(c->broker, i)->name;
-    stores_tenant_usage_read(stores_client_get(c->stores, 0), name, m->tenant_count, reply_metrics,
-                             m);
+    stores_tenant_usage_read(stores_client_get(c->stores, /*loop=*/0), name, m->tenant_count,
+                             reply_metrics, m);
     mem_free(name);
 }
 
@@ -401,7 +401,7 @@ void api_metrics(struct api_request *req)
 {
     struct metrics_request *m = mem_new(sizeof *m);
     m->request = req;
-    broker_top_get(req->api->conf.broker, 0, queue_age_found, m);
+    broker_top_get(req->api->conf.broker, /*count_max=*/0, queue_age_found, m);
 }
 
 void api_health(struct api_request *req)

@@ -140,7 +140,7 @@ void api_retain_level(struct api_request *req)
     }
     struct level_listing *level = mem_new(sizeof *level);
     level->request = req;
-    level->stores = stores_client_get(req->api->conf.stores, 0);
+    level->stores = stores_client_get(req->api->conf.stores, /*loop=*/0);
     level->limit = max;
     level->batch_size = 1;
     level->tenant = str_dup(api_header(req, "tenant_id"));

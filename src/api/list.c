@@ -266,7 +266,7 @@ static void on_stored_session(void *arg, enum outcome o, const struct stores_ses
 static void list_begin(struct api_request *req, const struct api_peer_request *peer_request,
                        bool wants_stored)
 {
-    struct stores_client *stores = stores_client_get(req->api->conf.stores, 0);
+    struct stores_client *stores = stores_client_get(req->api->conf.stores, /*loop=*/0);
     struct list_request *l = mem_new(sizeof *l);
     l->request = req;
     l->limit = peer_request->count_max;

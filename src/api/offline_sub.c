@@ -136,8 +136,8 @@ static void owner_found(void *arg, enum outcome outcome, const struct directory_
 {
     struct offline_subscribe *op = arg;
     if (!owner && (outcome == OUTCOME_OK || outcome == OUTCOME_E_NO_SESSION)) {
-        directory_claim(stores_directory(op->stores), op->tenant, op->client, op->conn_id, false,
-                        claim_done, op);
+        directory_claim(stores_directory(op->stores), op->tenant, op->client, op->conn_id,
+                        /*is_closed=*/false, claim_done, op);
         return;
     }
     op->outcome = owner ? OUTCOME_E_NO_SESSION : outcome;
@@ -189,7 +189,7 @@ void api_inbox_sub(struct api_request *req)
     struct offline_subscribe *op = mem_new(sizeof *op);
     op->request = req;
     op->broker_tenant = t;
-    op->stores = stores_client_get(req->api->conf.stores, 0);
+    op->stores = stores_client_get(req->api->conf.stores, /*loop=*/0);
     op->conn_id = CONN_ID_FIRST | (req->id & (CONN_ID_FIRST - 1));
     op->expiry_sec = (uint32_t)t->loop[0].settings->value.max_session_expiry_seconds;
     op->filters = api_body_parse(req, CODEC_JSON_OBJECT);

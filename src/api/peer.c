@@ -408,7 +408,7 @@ void api_peer_call_all(struct api *api, const struct api_peer_request *request, 
     }
     for (size_t i = 0; cluster_view && (m = cluster_member_at(cluster_view, i)) != NULL; i++) {
         struct uuid node = m->uuid;
-        if (!cluster_is_live(cluster_view, &node, 0))
+        if (!cluster_is_live(cluster_view, &node, /*epoch=*/0))
             continue;
         f->pending++;
         api_peer_call(api, &node, request, fanout_on_answer, f);

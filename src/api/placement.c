@@ -20,7 +20,7 @@ static struct kv_client *require_store(struct api_request *req)
     struct kv *kv = req->api->conf.kv;
     struct kv_store *s = kv ? kv_store_of_name(kv, api_header(req, "store_name")) : NULL;
     if (s)
-        return kv_client_get(s, 0);
+        return kv_client_get(s, /*loop=*/0);
     api_reply_text(req, 404,
                    "no such store: use dist.worker, inbox.store, retain.store or accounts.store");
     return NULL;
@@ -139,7 +139,7 @@ void api_drains(struct api_request *req)
         buf_put_u8(&b, '{');
         api_put_uuid(&b, "node", &m->uuid);
         api_put_text(&b, "mark", str_of(cluster_admin_state_name(admin_state)));
-        api_put_bool(&b, "alive", cluster_is_live(cluster_view, &m->uuid, 0));
+        api_put_bool(&b, "alive", cluster_is_live(cluster_view, &m->uuid, /*epoch=*/0));
         if (row) {
             api_put_key(&b, "left");
             buf_put_str(&b, row->value);
@@ -181,7 +181,7 @@ static unsigned count_in_service(const struct cluster_view *cluster_view,
     const struct cluster_member *m;
     unsigned count = 0;
     for (size_t i = 0; (m = cluster_member_at(cluster_view, i)); i++)
-        count += m != except && cluster_is_live(cluster_view, &m->uuid, 0) &&
+        count += m != except && cluster_is_live(cluster_view, &m->uuid, /*epoch=*/0) &&
                  cluster_admin_state_get(cluster_view, &m->uuid) == CLUSTER_ADMIN_NONE;
     return count;
 }

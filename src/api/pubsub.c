@@ -18,7 +18,7 @@
 
 static struct stores_client *stores_client_of(const struct api_request *req)
 {
-    return stores_client_get(req->api->conf.stores, 0);
+    return stores_client_get(req->api->conf.stores, /*loop=*/0);
 }
 
 /* Returns why the message is rejected, or NULL. */
@@ -125,7 +125,8 @@ void api_pub(struct api_request *req)
     struct buf props = {0};
     struct broker_tenant *t = parse_message(req, &props, &m);
     if (t)
-        must(broker_publish_for_tenant(req->api->conf.broker, 0, t->name, &m, publish_done, req));
+        must(broker_publish_for_tenant(req->api->conf.broker, /*here=*/0, t->name, &m, publish_done,
+                                       req));
     buf_deinit(&props);
 }
 

@@ -18,7 +18,7 @@
 
 static struct stores_client *stores_client_of(const struct api_request *req)
 {
-    return stores_client_get(req->api->conf.stores, 0);
+    return stores_client_get(req->api->conf.stores, /*loop=*/0);
 }
 
 /* A request to the node of a client, which must be found first. */

@@ -566,7 +566,7 @@ static void balancer_alarms(struct status *s)
     const char *store, *name;
     char what[128], remedy[192];
     for (size_t i = 0; kv && (store = api_store_at(i)); i++) {
-        struct kv_client *c = kv_client_get(kv_store_of_name(kv, str_of(store)), 0);
+        struct kv_client *c = kv_client_get(kv_store_of_name(kv, str_of(store)), /*loop=*/0);
         for (size_t k = 0; (name = kv_balancer_at(k)); k++) {
             if (!kv_balancer_is_disabled(c, k))
                 continue;
@@ -641,6 +641,6 @@ void api_status(struct api_request *req)
     s->started_at = net_clock_wall();
     s->pending_parts = store ? 2 : 1;
     if (store)
-        kv_status(kv_client_get(store, 0), on_range, s);
+        kv_status(kv_client_get(store, /*loop=*/0), on_range, s);
     api_peer_call_all(req->api, &peer_request, on_node_facts, nodes_done, s);
 }

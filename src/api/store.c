@@ -38,7 +38,7 @@ static bool require_store(struct api_request *req, struct kv_client **out)
             *out = NULL;
             return true;
         }
-    *out = s ? kv_client_get(s, 0) : NULL;
+    *out = s ? kv_client_get(s, /*loop=*/0) : NULL;
     if (!s)
         api_reply_text(req, 404, "no such store: use dist.worker, inbox.store or retain.store");
     return s != NULL;
@@ -293,7 +293,7 @@ static bool require_store_or_any(struct api_request *req, struct kv_client **out
     if (api_header(req, "store_name").n > 0)
         return require_store(req, out);
     struct kv_store *s = kv ? kv_store_of_name(kv, str_of(stores[0])) : NULL;
-    *out = s ? kv_client_get(s, 0) : NULL;
+    *out = s ? kv_client_get(s, /*loop=*/0) : NULL;
     return true;
 }
 

@@ -121,7 +121,7 @@ void api_tenants_local(struct api *api, struct str tenant, void (*done)(void *ar
     struct str *name = mem_new((local->count + 1) * sizeof *name);
     for (size_t i = 0; i < local->count; i++)
         name[i] = local->tenant[i]->name;
-    stores_tenant_usage_read(stores_client_get(api->conf.stores, 0), name, local->count,
+    stores_tenant_usage_read(stores_client_get(api->conf.stores, /*loop=*/0), name, local->count,
                              on_holdings, local);
     mem_free(name);
 }

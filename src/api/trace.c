@@ -167,7 +167,7 @@ static void poll_nodes(struct trace *trace)
         poll_node(trace, &trace->api->conf.node);
     for (size_t i = 0; view && (m = cluster_member_at(view, i)) != NULL; i++) {
         struct uuid node = m->uuid;
-        if (cluster_is_live(view, &node, 0))
+        if (cluster_is_live(view, &node, /*epoch=*/0))
             poll_node(trace, &node);
         else if (node_ensure(trace, &node)->is_polling)
             set_silent(trace, node_ensure(trace, &node), true);

@@ -63,7 +63,7 @@ static void resend_unacked(struct bench_load *l, struct bench_client *c)
         case BENCH_PUBLISH_NONE:
             break;
         case BENCH_PUBLISH_SENT:
-            bench_load_send(l, c, seq, true);
+            bench_load_send(l, c, seq, /*is_dup=*/true);
             break;
         case BENCH_PUBLISH_PUBREL_SENT:
             bench_client_send_pubrel(c, seq);

@@ -64,7 +64,7 @@ int bench_host_resolve_all(struct bench_conf *conf, struct net_loop *l)
         struct lookup s = {.host = h};
         if (h->port == 0)
             h->port = default_port(conf);
-        (void)net_resolve_host(l, str_of(h->name), h->port, 0, on_resolved, &s);
+        (void)net_resolve_host(l, str_of(h->name), h->port, /*timeout_usec=*/0, on_resolved, &s);
         while (!s.is_done)
             net_loop_turn(l, TURN_USEC);
         if (s.status != 0) {

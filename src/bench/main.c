@@ -109,7 +109,7 @@ int main(int argc, char **argv)
     bench_load_deinit(load);
     mem_free(load);
     for (int i = 0; i < 3; i++)
-        net_loop_turn(loop, 0); /* lets the streams of net_stream_detach end */
+        net_loop_turn(loop, /*sleep_usec_max=*/0); /* lets the streams of net_stream_detach end */
     net_loop_free(loop);
     if (tls != NULL)
         net_tls_unref(tls);

@@ -144,7 +144,8 @@ static bool publish_request_access(struct broker_access *a, struct codec_mqtt_pa
     bool is_allowed;
     if (codec_mqtt_publish_decode(&packet, session_version(c->session), &p))
         return false;
-    struct str topic = p.topic.n ? p.topic : session_alias_topic(c->session, true, p.topic_alias);
+    struct str topic =
+        p.topic.n ? p.topic : session_alias_topic(c->session, /*is_in=*/true, p.topic_alias);
     if (topic.n == 0)
         return false;
     struct broker_http_values v = {

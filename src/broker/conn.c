@@ -260,7 +260,7 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
             broker_metric_sub(m, BROKER_M_PSESSION_LIVE, 1);
             broker_metric_sub(m, BROKER_M_PSUB_NUM, c->inbox_reader->sub_count);
             broker_share_set_connected(l->broker, session_client_id(c->session),
-                                       c->inbox_reader->incarnation, false);
+                                       c->inbox_reader->incarnation, /*is_connected=*/false);
         }
         broker_metric_add(m, BROKER_M_DISCONNECT, 1);
         broker_throttle_disconnected(l->broker->throttle, c->tenant->name,

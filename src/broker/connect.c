@@ -570,7 +570,7 @@ static void attach_begin(struct broker_conn *c)
     }
     /* The client has given up while this process did not run, and may have connected elsewhere since.
      * Its will and its messages would come late. */
-    if (broker_isolation_detect_pause(l, 0) && net_stream_is_closed_by_peer(c->stream)) {
+    if (broker_isolation_detect_pause(l, /*since=*/0) && net_stream_is_closed_by_peer(c->stream)) {
         refuse(c, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
         return;
     }
@@ -622,7 +622,7 @@ void broker_connect_connected(struct broker_conn *c, bool is_session_present)
     if (session_is_persistent(c->session)) {
         broker_metric_add(m, BROKER_M_PSESSION_LIVE, 1);
         broker_share_set_connected(c->loop->broker, session_client_id(c->session),
-                                   c->inbox_reader->incarnation, true);
+                                   c->inbox_reader->incarnation, /*is_connected=*/true);
     }
     broker_settings_update_rates(c);
     broker_connect_state_free(c);

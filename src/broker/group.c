@@ -171,7 +171,7 @@ static void send_to_live_member(struct broker_publishing *p, const struct dist_r
 static void send_to_member(struct broker_publishing *p, const struct dist_receiver *r)
 {
     if (r->kind == DIST_KIND_INBOX)
-        broker_publishing_store(p, &r, 1, 0);
+        broker_publishing_store(p, &r, 1, /*ordinary_count=*/0);
     else
         send_to_live_member(p, r);
 }
@@ -237,7 +237,8 @@ static void offer(struct shared_delivery *delivery, struct broker_publishing *p,
 {
     size_t count;
     member_put(&delivery->member, r);
-    const struct stores_receiver *to = broker_publishing_admit_receivers(p, &r, 1, 0, &count);
+    const struct stores_receiver *to =
+        broker_publishing_admit_receivers(p, &r, 1, /*ordinary_count=*/0, &count);
     struct stores_origin from = {p->exchange_floor, p->token ? p->from_conn_id : 0,
                                  .is_for_connected = true};
     delivery->asked[delivery->asked_count++] = broker_share_member_id(r);

@@ -178,7 +178,7 @@ void broker_inbox_reader_fetch(struct broker_conn *c)
             reader->is_fetching = true;
             reader->fetch_known_seq = reader->known_seq;
             broker_conn_ref(c);
-            stores_fetch(c->loop->stores, &s, false, reader->next_seq,
+            stores_fetch(c->loop->stores, &s, /*is_qos0=*/false, reader->next_seq,
                          room < FETCH_COUNT_MAX ? room : FETCH_COUNT_MAX, fetch_done, c);
         }
     }
@@ -188,7 +188,7 @@ void broker_inbox_reader_fetch(struct broker_conn *c)
         reader->is_fetching_qos0 = true;
         reader->qos0_fetch_known_seq = reader->qos0_known_seq;
         broker_conn_ref(c);
-        stores_fetch(c->loop->stores, &s, true, reader->qos0_next_seq, FETCH_COUNT_MAX,
+        stores_fetch(c->loop->stores, &s, /*is_qos0=*/true, reader->qos0_next_seq, FETCH_COUNT_MAX,
                      fetch_qos0_done, c);
     }
     broker_top_update_behind(c);

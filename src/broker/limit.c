@@ -264,8 +264,8 @@ void broker_limit_charge_read(struct broker_conn *c, size_t n)
     enum broker_pressure p = published > 0 ? pressure_of(c) : BROKER_PRESSURE_NONE;
     if (unlikely(p > BROKER_PRESSURE_NONE)) {
         broker_metric_add(broker_loop_metrics(c->loop, t), BROKER_M_MEMORY_SLOWED, 1);
-        broker_slow_pause(c, 0, usec_max(delay, wait[p]));
+        broker_slow_pause(c, /*key=*/0, usec_max(delay, wait[p]));
     } else if (unlikely(delay > 0)) {
-        broker_slow_pause(c, 0, delay);
+        broker_slow_pause(c, /*key=*/0, delay);
     }
 }

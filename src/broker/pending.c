@@ -48,7 +48,7 @@ struct broker_pending *broker_pending_begin(struct broker_loop *l, const struct 
         p->name[i] = "0123456789abcdef"[p->number >> (60 - 4 * i) & 15];
     struct dist_route r = route_of(p);
     /* Fails for an invalid filter, which matches nothing. */
-    int ignored = dist_index_add(l->pending_subs, DIST_OWNER_HOST, &r, 0);
+    int ignored = dist_index_add(l->pending_subs, DIST_OWNER_HOST, &r, /*member_max=*/0);
     (void)ignored;
     atomic_fetch_add_explicit(&b->pending_count, 1, memory_order_release);
     return p;

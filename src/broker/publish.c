@@ -733,5 +733,5 @@ void broker_publish_live(struct broker_loop *l, struct broker_tenant *tenant,
     const struct broker_targets *t = broker_targets_match(l, tenant, msg->topic);
     if (t->loops)
         fan_out_to_loops(&p, t->loops);
-    broker_deliver_local(l, t, msg, NULL, 0, 0);
+    broker_deliver_local(l, t, msg, NULL, /*from_conn_id=*/0, /*receiver_loops=*/0);
 }

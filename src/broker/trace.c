@@ -382,7 +382,7 @@ static void trace_free(struct trace *t)
     list_del(&t->link);
     l->message_trace_count -= t->query.is_messages;
     if (!t->query.is_messages && --l->trace_count == 0)
-        net_loop_tap(l->net, false);
+        net_loop_tap(l->net, /*is_on=*/false);
     buf_deinit(&t->lines);
     query_free(&t->query);
     mem_free(t);
@@ -416,7 +416,7 @@ static struct trace *trace_new(struct broker_loop *l, const struct broker_trace_
     list_push_back(&l->traces, &t->link);
     l->message_trace_count += q->is_messages;
     if (!q->is_messages && l->trace_count++ == 0)
-        net_loop_tap(l->net, true);
+        net_loop_tap(l->net, /*is_on=*/true);
     return t;
 }
 

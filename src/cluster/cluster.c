@@ -410,10 +410,10 @@ static void drop_queued_changes(struct cluster *c)
 static void views_fill(struct cluster *c)
 {
     for (unsigned i = 0; i < c->loop_count; i++) {
-        c->cluster_view[i].members =
-            cluster_shared_list_new(c->view_update.member, c->view_update.member_count, false);
+        c->cluster_view[i].members = cluster_shared_list_new(
+            c->view_update.member, c->view_update.member_count, /*is_rows=*/false);
         c->cluster_view[i].rows =
-            cluster_shared_list_new(c->view_update.row, c->view_update.row_count, true);
+            cluster_shared_list_new(c->view_update.row, c->view_update.row_count, /*is_rows=*/true);
         c->cluster_view[i].live_count = c->view_update.member_count;
     }
     drop_queued_changes(c); /* a new watcher gets all current members and rows anyway */
@@ -469,7 +469,7 @@ int cluster_new(const struct cluster_host_conf *conf, char error[CLUSTER_HOST_ER
         cluster_free(c);
         return r;
     }
-    c->cipher = cluster_cipher_new(&c->id.uuid, c->id.epoch, str_of(c->env), NULL, 0);
+    c->cipher = cluster_cipher_new(&c->id.uuid, c->id.epoch, str_of(c->env), NULL, /*key_count=*/0);
     start_gossip(c, conf, &meta);
     views_fill(c);
     *out = c;

@@ -110,7 +110,8 @@ static void seed_resolve(struct cluster *c, struct seed *s)
     if (s->is_srv && c->worker != NULL)
         s->query = net_resolve_srv(c->loop0, c->worker, s->host, NULL, on_seed_resolved, s);
     else
-        s->query = net_resolve_host(c->loop0, s->host, s->port, 0, on_seed_resolved, s);
+        s->query =
+            net_resolve_host(c->loop0, s->host, s->port, /*timeout_usec=*/0, on_seed_resolved, s);
 }
 
 /* Chooses among the addresses of our host name.  Keeps the current address if it is still listed.
@@ -171,8 +172,8 @@ static void on_resolve_timer(void *arg, usec_t now)
     struct cluster *c = arg;
     if (c->seeds.own_name != NULL && c->seeds.own_query == NULL)
         c->seeds.own_query =
-            net_resolve_host(c->loop0, str_of(c->seeds.own_name), net_address_port(&c->addr), 0,
-                             on_own_name_resolved, c);
+            net_resolve_host(c->loop0, str_of(c->seeds.own_name), net_address_port(&c->addr),
+                             /*timeout_usec=*/0, on_own_name_resolved, c);
     for (size_t i = 0; i < c->seeds.count; i++)
         seed_resolve(c, &c->seeds.seed[i]);
     if (c->seeds.cached_count > 0 && is_alone(c))

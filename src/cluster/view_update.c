@@ -197,12 +197,13 @@ void cluster_view_update_publish(void *arg)
     struct shared_update *update =
         mem_new(sizeof *update + c->view_update.change_count * sizeof update->change[0]);
     update->refs = 1;
-    update->members =
-        c->view_update.members_changed
-            ? cluster_shared_list_new(c->view_update.member, c->view_update.member_count, false)
-            : NULL;
+    update->members = c->view_update.members_changed
+                          ? cluster_shared_list_new(c->view_update.member,
+                                                    c->view_update.member_count, /*is_rows=*/false)
+                          : NULL;
     update->rows = c->view_update.rows_changed
-                       ? cluster_shared_list_new(c->view_update.row, c->view_update.row_count, true)
+                       ? cluster_shared_list_new(c->view_update.row, c->view_update.row_count,
+                                                 /*is_rows=*/true)
                        : NULL;
     update->is_joined = c->state.is_joined;
     update->is_isolated = c->state.is_isolated;

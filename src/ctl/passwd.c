@@ -77,11 +77,11 @@ static int password_hash(enum ctl_passwd_action action, struct str password,
     int r = 0;
     if (action == CTL_PASSWD_SCRAM) {
         struct buf keys = {0};
-        net_scram_store(password, 0, &keys);
+        net_scram_store(password, /*iterations=*/0, &keys);
         (void)str_copy(hash, NET_PASSWORD_TEXT_MAX, buf_str(&keys));
         buf_deinit(&keys);
     } else {
-        r = net_password_hash(password, 0, 0, hash);
+        r = net_password_hash(password, /*memory_kib=*/0, /*passes=*/0, hash);
     }
     if (r)
         fprintf(stderr, "bilrostctl: cannot hash: %s\n", strerrordesc_np(-r));

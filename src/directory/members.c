@@ -192,7 +192,8 @@ void directory_member_refused(struct directory_loop *d, const struct directory_o
     resume_if_no_registrar(d);
 }
 
-/* When this node regains a majority, its clients may have got new owners on the other side. */
+/* When this node is back in a majority, it suspends its role as a registrar: while it was cut off,
+ * other registrars may have given its clients to new connections. */
 static void check_majority(struct directory_loop *d)
 {
     bool has_majority = directory_has_majority(d);

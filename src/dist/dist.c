@@ -109,7 +109,7 @@ void dist_command_add(struct buf *out, const struct dist_route *r, uint32_t memb
 
 void dist_command_del(struct buf *out, const struct dist_route *r)
 {
-    dist_wire_put(out, TAG_DEL, r, 0);
+    dist_wire_put(out, TAG_DEL, r, /*member_max=*/0);
 }
 
 /* Reads the head of a record. Returns true if it has this kind and a known version. */
@@ -161,7 +161,7 @@ static uint8_t apply_operation(struct machine *m, const struct codec_field *f,
     row_key(&key, &r);
     if (f->tag == TAG_ADD) {
         codec_record_begin(&value, KIND_ROW, VERSION);
-        dist_wire_put(&value, TAG_ADD, &r, 0);
+        dist_wire_put(&value, TAG_ADD, &r, /*member_max=*/0);
         range_out_put(out, buf_str(&key), buf_str(&value));
     } else {
         range_out_del(out, buf_str(&key));
@@ -249,7 +249,7 @@ static void load(void *arg, struct str key, struct str value)
         uint32_t member_max;
         if (f.tag == TAG_ADD && f.is_bytes && dist_wire_decode(f.bytes, &r, &member_max)) {
             /* Rows always have valid routes. The storage engine detects damaged ones. */
-            if (dist_index_add(m->index, m->owner, &r, 0) == DIST_E_INVALID)
+            if (dist_index_add(m->index, m->owner, &r, /*member_max=*/0) == DIST_E_INVALID)
                 return;
         }
     }
@@ -404,7 +404,7 @@ static void put_receiver(struct buf *reply, struct dist_route *r, const struct d
 {
     dist_receiver_to_route(c, r);
     if (dist_receiver_is_live(c))
-        dist_wire_put(reply, TAG_ADD, r, 0);
+        dist_wire_put(reply, TAG_ADD, r, /*member_max=*/0);
 }
 
 /* Appends the live routes of a filter, if it belongs to this range. text: scratch space of
@@ -422,7 +422,7 @@ static void put_filter(struct machine *m, struct buf *reply, const struct dist_f
         first.kind = DIST_KIND_NODE;
         first.node = n->uuid;
         first.epoch = n->epoch;
-        dist_wire_put(reply, TAG_ADD, &first, 0);
+        dist_wire_put(reply, TAG_ADD, &first, /*member_max=*/0);
     }
     const struct dist_receiver *c = dist_filter_receivers(f);
     for (; c != NULL; c = dist_receiver_next(c))
@@ -536,7 +536,7 @@ static void hash_route(void *arg, const struct dist_route *r)
 {
     struct hash_state *h = arg;
     h->encoded.n = 0;
-    dist_wire_put(&h->encoded, TAG_ADD, r, 0);
+    dist_wire_put(&h->encoded, TAG_ADD, r, /*member_max=*/0);
     h->sum += hash_bytes(h->encoded.p, h->encoded.n,
                          STATE_SEED); /* the sum does not depend on the order */
 }

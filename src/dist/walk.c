@@ -172,7 +172,7 @@ static void visit_sweep(void *arg, const struct dist_route *r, uint16_t *owner,
         *owner = 0;
         s->has_orphaned = true;
     } else {
-        dist_wire_put(&s->to_remove, TAG_ROUTE, r, 0);
+        dist_wire_put(&s->to_remove, TAG_ROUTE, r, /*member_max=*/0);
     }
 }
 

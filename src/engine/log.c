@@ -18,6 +18,8 @@
 
 #define READ_COUNT_MAX 4096u /* entries returned by one read */
 
+/* Sets the defaults. Spare segments are freed files that are kept for reuse. Above segment_soft_max
+ * files, the oldest one is emptied at any cost. The seed gives each segment its checksum salt. */
 static void conf_defaults(struct engine_log_conf *c)
 {
     c->segment_bytes = c->segment_bytes > 0 ? c->segment_bytes : 16u << 20;

@@ -164,7 +164,7 @@ int engine_log_gc_step(struct engine_log *log)
     gc.batch->is_internal = true;
     int r = collect_live_records(&gc);
     if (r == 0 && engine_log_batch_bytes(gc.batch) > 0)
-        r = engine_writer_write(log, gc.batch, 1, false);
+        r = engine_writer_write(log, gc.batch, 1, /*is_synced=*/false);
     engine_log_batch_free(gc.batch);
     buf_deinit(&gc.bytes);
     mem_free(gc.entry);

@@ -660,7 +660,7 @@ static struct span span_of(const struct engine_scan *scan)
     if (!scan->is_meta)
         span_end(&s.hi, scan->space, scan->to);
     else if (scan->to.n > 0)
-        engine_key_put(&s.hi, TAG_META, 0, scan->to);
+        engine_key_put(&s.hi, TAG_META, /*space=*/0, scan->to);
     else
         buf_put_u8(&s.hi, TAG_META + 1);
     return s;

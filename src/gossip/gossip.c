@@ -176,7 +176,7 @@ static void correct_sender(struct gossip *g, const struct gossip_head *h,
     if (p == NULL || h->epoch > p->pub.epoch) {
         if (g->now >= g->unknown_sender_at && from->port != 0) {
             g->unknown_sender_at = g->now + UNKNOWN_SENDER_EVERY;
-            gossip_sync_open(g, from, NULL, 0, out);
+            gossip_sync_open(g, from, NULL, /*flags=*/0, out);
         }
         return;
     }
@@ -185,7 +185,7 @@ static void correct_sender(struct gossip *g, const struct gossip_head *h,
         g->now >= p->view_sent_at + CORRECT_SENDER_EVERY) {
         /* the member has refuted, but we missed it; the exchange brings the new state */
         p->view_sent_at = g->now;
-        gossip_sync_open(g, from, &p->pub.uuid, 0, out);
+        gossip_sync_open(g, from, &p->pub.uuid, /*flags=*/0, out);
         return;
     }
     /* an old epoch means that two processes have the same identity */
@@ -281,7 +281,8 @@ static void handle_packet(struct gossip *g, const struct gossip_event *ev, struc
         handle_message(g, &h, &m, ev, out);
     }
     g->stats.malformed += c.bad;
-    gossip_time_sample(g, &h, false, out); /* the packet may have introduced its sender */
+    gossip_time_sample(g, &h, /*is_answer=*/false,
+                       out); /* the packet may have introduced its sender */
     if (ev->kind == GOSSIP_EV_PACKET && !is_self)
         correct_sender(g, &h, &ev->addr, out);
 }
@@ -314,7 +315,7 @@ static void update_self(struct gossip *g, const struct gossip_event *ev, struct 
         if (ev->addr.port != 0)
             self->pub.addr = ev->addr;
     }
-    gossip_announce(g, true, GOSSIP_RANK_REFUTE, out);
+    gossip_announce(g, /*bump=*/true, GOSSIP_RANK_REFUTE, out);
     struct gossip_effect *e = gossip_out_add(out, GOSSIP_OUT_UPDATED);
     e->uuid = self->pub.uuid;
     e->epoch = self->pub.epoch;
@@ -381,7 +382,7 @@ static void mark_dead_as_left(struct gossip *g, const struct uuid *uuid, struct 
         return;
     struct gossip_msg m;
     gossip_msg_of_peer(p, GOSSIP_MSG_LEFT, &m);
-    gossip_statement_apply(g, &m, false, out);
+    gossip_statement_apply(g, &m, /*is_unconfirmed=*/false, out);
 }
 
 /* Detects a stall of this node, handles the event, and then runs the timers that are due. */

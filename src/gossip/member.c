@@ -362,7 +362,7 @@ static void mark_alive(struct gossip *g, struct gossip_peer *p, const struct gos
     enum gossip_state old = p->pub.state;
     bool was_live = gossip_is_live(p);
     if (is_new_epoch && was_live) { /* the old epoch ends before the new one begins */
-        gossip_table_set_visible(&g->table, &p->pub.uuid, p->pub.epoch, false, out);
+        gossip_table_set_visible(&g->table, &p->pub.uuid, p->pub.epoch, /*visible=*/false, out);
         emit_member_effect(out, GOSSIP_OUT_DEAD, p);
     }
     if (!is_new_epoch && old == GOSSIP_ST_DEAD)
@@ -381,7 +381,7 @@ static void mark_alive(struct gossip *g, struct gossip_peer *p, const struct gos
         set_state(g, p, GOSSIP_ST_ALIVE, out);
     if (is_new_epoch) {
         p->sync_backoff = 0;
-        gossip_table_set_visible(&g->table, &p->pub.uuid, p->pub.epoch, true, out);
+        gossip_table_set_visible(&g->table, &p->pub.uuid, p->pub.epoch, /*visible=*/true, out);
     }
     if (is_new_epoch || !was_live || old == GOSSIP_ST_SUSPECT)
         emit_member_effect(out, GOSSIP_OUT_ALIVE, p);

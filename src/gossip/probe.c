@@ -153,7 +153,7 @@ static void on_probe_timeout(struct gossip *g, struct gossip_out *out)
     end_probe(g, out);
     if (p != NULL && gossip_is_live(p))
         gossip_accuse(g, p, out);
-    gossip_isolation_on_probe_done(g, false, out);
+    gossip_isolation_on_probe_done(g, /*answered=*/false, out);
 }
 
 /* Sends a NACK for each probe on behalf of another member that was not answered in time
@@ -328,13 +328,13 @@ static void on_own_probe_ack(struct gossip *g, const struct gossip_head *h,
     if (uuid_eq(&m->uuid, &g->probe.target) && m->epoch >= g->probe.epoch) {
         if (!g->probe.is_indirect && is_direct) {
             update_rtt(g, p);
-            gossip_time_sample(g, h, true, out);
+            gossip_time_sample(g, h, /*is_answer=*/true, out);
         }
         p->indirect_acks = g->probe.is_indirect && !is_direct ? p->indirect_acks + 1 : 0;
         gossip_awareness_add(&g->awareness, -1);
         report_blocked_transport(g, p, ev->kind == GOSSIP_EV_STREAM, out);
         end_probe(g, out);
-        gossip_isolation_on_probe_done(g, true, out);
+        gossip_isolation_on_probe_done(g, /*answered=*/true, out);
         return;
     }
     /* another node lives at the address of the probed member now */
@@ -376,7 +376,7 @@ void gossip_probe_on_ack(struct gossip *g, const struct gossip_head *h, const st
         gossip_msg_of_peer(p, GOSSIP_MSG_ALIVE, &alive);
         alive.incarnation = m->incarnation;
         alive.flags = m->flags;
-        gossip_statement_apply(g, &alive, false, out);
+        gossip_statement_apply(g, &alive, /*is_unconfirmed=*/false, out);
     }
     if (g->probe.is_active && m->seq == g->probe.seq)
         on_own_probe_ack(g, h, m, ev, out);

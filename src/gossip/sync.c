@@ -306,7 +306,7 @@ static void read_frame(struct gossip *g, struct codec_cursor *c, struct digest *
     for (struct gossip_msg m; gossip_msg_next(c, &m);) {
         switch (m.kind) {
         case GOSSIP_MSG_MEMBER:
-            gossip_statement_apply(g, &m, true, out);
+            gossip_statement_apply(g, &m, /*is_unconfirmed=*/true, out);
             break;
         case GOSSIP_MSG_DIGEST:
             digest_add_owner(d, &m);

@@ -268,7 +268,7 @@ void kv_apply_end(struct kv_replica *r)
     }
     r->applied.has_effects = false;
     if (r->loading.is_loaded && !r->is_ready)
-        kv_replica_set_ready(r, true);
+        kv_replica_set_ready(r, /*is_ready=*/true);
     if (r->applied.is_unreported)
         kv_propose_tick_soon(r);
 }

@@ -52,7 +52,7 @@ static bool all_nodes_support(const struct kv_loop *l, uint16_t protocol)
 {
     const struct cluster_member *m;
     for (size_t i = 0; l->cluster_view && (m = cluster_member_at(l->cluster_view, i)); i++)
-        if (m->version_max < protocol && cluster_is_live(l->cluster_view, &m->uuid, 0))
+        if (m->version_max < protocol && cluster_is_live(l->cluster_view, &m->uuid, /*epoch=*/0))
             return false;
     return true;
 }

@@ -133,7 +133,7 @@ static bool has_quorum_without(const struct kv_replica *r, const struct uuid *wi
             continue;
         up_to_date += m->id == r->id || (raft_peer_get(&r->raft, m->id, &p) && p.match >= index);
         live += m->id == r->id || !r->loop->cluster_view ||
-                cluster_is_live(r->loop->cluster_view, &m->store, 0);
+                cluster_is_live(r->loop->cluster_view, &m->store, /*epoch=*/0);
     }
     *out_is_possible = live > voters / 2;
     return up_to_date > voters / 2;

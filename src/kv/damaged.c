@@ -71,7 +71,8 @@ bool kv_damaged_destroy(struct kv_home *h, uint64_t tag)
         return false;
     if (kv_replica_find(h->loop, tag))
         return true; /* the replica is closing and may still write; the leader will ask again */
-    kv_meta_destroy(h, &damaged->init, true, "it is damaged, and another node leads the range");
+    kv_meta_destroy(h, &damaged->init, /*has_log=*/true,
+                    "it is damaged, and another node leads the range");
     damaged_free(damaged);
     return true;
 }

@@ -47,7 +47,7 @@ struct kv_drain {
 
 static bool is_live(const struct kv_loop *l, const struct uuid *node)
 {
-    return l->cluster_view && cluster_is_live(l->cluster_view, node, 0);
+    return l->cluster_view && cluster_is_live(l->cluster_view, node, /*epoch=*/0);
 }
 
 static bool is_draining(const struct kv_loop *l, const struct uuid *node)

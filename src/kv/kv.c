@@ -255,7 +255,7 @@ int kv_start(struct kv *kv)
         {
             struct kv_replica *r = container_of(x, struct kv_replica, link);
             if (!r->life.is_closed)
-                kv_range_directory_update_routes(r, false, NULL, NULL);
+                kv_range_directory_update_routes(r, /*is_gone=*/false, NULL, NULL);
         }
     }
     return 0;
@@ -293,7 +293,7 @@ static void close_replicas(struct kv_loop *l)
     list_each(&l->replicas, x)
     {
         struct kv_replica *r = container_of(x, struct kv_replica, link);
-        kv_replica_close(r, false);
+        kv_replica_close(r, /*should_wipe=*/false);
         r->life.should_wipe = r->life.should_wipe && l->kv->is_started;
     }
     kv_loop_final_flush(l);
@@ -315,7 +315,7 @@ static void receive_messages(struct kv *kv)
 {
     for (unsigned round = 0; round < 2; round++)
         for (unsigned i = 0; i < kv->loop_count; i++)
-            net_loop_turn(kv->loop[i].net, 0);
+            net_loop_turn(kv->loop[i].net, /*sleep_usec_max=*/0);
 }
 
 /* Shuts down in this order: services, replicas, disk jobs, engines, pending calls, memory. */

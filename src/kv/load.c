@@ -79,7 +79,7 @@ static void read_next_part(struct load_job *j)
 void kv_load_finish(struct kv_replica *r, void (*done)(struct kv_replica *r))
 {
     r->loading.is_paused = false;
-    kv_replica_set_ready(r, true);
+    kv_replica_set_ready(r, /*is_ready=*/true);
     r->life.ref_count++;
     kv_apply_resume(r);
     kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_APPLIED, .index = r->applied.index});
@@ -156,7 +156,7 @@ void kv_load_begin(struct kv_replica *r, void (*done)(struct kv_replica *r))
 {
     struct load_job *j = mem_new(sizeof *j);
     const struct range_bounds *b = &r->range.bounds;
-    kv_replica_set_ready(r, false);
+    kv_replica_set_ready(r, /*is_ready=*/false);
     r->loading.is_paused = true;
     r->life.ref_count++;
     r->home->store->conf.ops->reset(r->machine, b);

@@ -204,19 +204,19 @@ static void job_begin(struct kv_store *s, struct kv_state_job *job)
 void kv_state_view(struct kv_store *s, struct kv_state_job *job)
 {
     job_begin(s, job);
-    engine_state_view(s->state, job, 0);
+    engine_state_view(s->state, job, /*tag=*/0);
 }
 
 void kv_state_sync(struct kv_store *s, struct kv_state_job *job)
 {
     job_begin(s, job);
-    engine_state_sync(s->state, job, 0);
+    engine_state_sync(s->state, job, /*tag=*/0);
 }
 
 void kv_state_write(struct kv_store *s, struct engine_batch *b, struct kv_state_job *job)
 {
     job_begin(s, job);
-    engine_state_write(s->state, b, job, 0);
+    engine_state_write(s->state, b, job, /*tag=*/0);
 }
 
 /* The loops have stopped. Waits for the remaining jobs and drops their results. */
@@ -263,7 +263,7 @@ void kv_home_flush(struct kv_home *h)
     if (!h->rows.batch)
         return;
     h->rows.bytes = engine_batch_bytes(h->rows.batch);
-    engine_state_write(h->store->state, h->rows.batch, NULL, 0);
+    engine_state_write(h->store->state, h->rows.batch, NULL, /*tag=*/0);
     h->rows.batch = NULL;
     list_del(&h->rows.link);
     while (h->rows.jobs) {

@@ -329,7 +329,7 @@ struct wipe_job {
 static void on_metadata_deleted(struct kv_state_job *job)
 {
     struct wipe_job *w = container_of(job, struct wipe_job, job);
-    engine_log_put_destroy(kv_loop_log_batch(job->loop, true), w->group);
+    engine_log_put_destroy(kv_loop_log_batch(job->loop, /*needs_sync=*/true), w->group);
     kv_loop_wake(job->loop);
     mem_free(w);
 }
@@ -379,7 +379,7 @@ static void on_handoff_answer(struct net_loop *here, struct net_message *message
                  "the neighbour. This node deletes its copy of the range and gets a new one from "
                  "the other nodes",
                  h->store->name);
-        kv_replica_close(r, true);
+        kv_replica_close(r, /*should_wipe=*/true);
     }
     kv_handoff_free(h); /* if found but not needed, the next start deletes what is on the disk */
 }
@@ -413,7 +413,7 @@ void kv_merge_hand_off(struct kv_replica *r)
     h->spaces = kv_space_map_dup(&r->spaces);
     r->merge.is_absorbed = true;
     kv_meta_tombstone_all(r->home, r->tag);
-    kv_replica_close(r, false);
+    kv_replica_close(r, /*should_wipe=*/false);
 }
 
 /* The replica ends without handing off its rows: tells a waiting merger that it was not found. */
@@ -538,7 +538,7 @@ void kv_merge_delete_replica(struct kv_replica *r)
 {
     kv_meta_tombstone_all(r->home, r->tag);
     r->merge.is_merged = true;
-    kv_replica_close(r, true);
+    kv_replica_close(r, /*should_wipe=*/true);
 }
 
 /* Deletes a replica that missed the merge of its range, when another range has owned its keys for
@@ -554,5 +554,6 @@ void kv_merge_close_orphan(struct kv_replica *r)
         kv_merge_delete_replica(r);
     else if (now >= r->merge.orphan_since + ORPHAN_USEC)
         kv_replica_close(r,
+                         /*should_wipe=*/
                          true); /* without bounds there is no proof: block only this replica id */
 }

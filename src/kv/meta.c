@@ -153,7 +153,7 @@ void kv_meta_create_group(struct kv_replica *r, bool is_first_replica)
         raft_config_encode(r->applied.config, &config);
         engine_log_put_compact(b, r->group, r->applied.index, r->applied.term, buf_str(&config));
     }
-    engine_log_submit(r->loop->kv->log, b, true, NULL, 0);
+    engine_log_submit(r->loop->kv->log, b, /*is_synced=*/true, NULL, /*tag=*/0);
     buf_deinit(&meta);
     buf_deinit(&config);
 }
@@ -203,7 +203,7 @@ void kv_meta_create_store(struct kv_home *h, uint64_t epoch)
     kv_meta_put_applied(r, kv_home_batch(h));
     h->store->conf.ops->reset(r->machine, &r->range.bounds);
     h->store->conf.ops->loaded(r->machine);
-    kv_replica_set_ready(r, true);
+    kv_replica_set_ready(r, /*is_ready=*/true);
     log_line(kv->conf.log, LOG_LEVEL_NOTICE, "kv.store.founded", "this node created store %s",
              h->store->name);
     kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_CAMPAIGN});
@@ -365,7 +365,7 @@ static bool load_blocking(struct kv_replica *r, int *out_error)
         return false;
     }
     ops->loaded(r->machine);
-    kv_replica_set_ready(r, true);
+    kv_replica_set_ready(r, /*is_ready=*/true);
     return true;
 }
 
@@ -484,10 +484,10 @@ void kv_meta_destroy(struct kv_home *h, const struct kv_replica_init *init, bool
              "the other nodes",
              h->store->name, why);
     kv_meta_del(&r, rows);
-    engine_state_write(h->store->state, rows, NULL, 0);
+    engine_state_write(h->store->state, rows, NULL, /*tag=*/0);
     if (has_log)
         engine_log_put_destroy(log, init->group);
-    engine_log_submit(kv->log, log, true, NULL, 0);
+    engine_log_submit(kv->log, log, /*is_synced=*/true, NULL, /*tag=*/0);
 }
 
 /* The replica is unusable, but its files stay until another copy is known to work (damaged.c). */
@@ -519,7 +519,7 @@ void kv_meta_close_unreadable(struct kv_replica *r, int error)
     snprintf(why, sizeof why, "its rows cannot be read, error %d; --verify-data names the file",
              -error);
     (void)mark_damaged(r->home, &init, why); /* without a cluster, the range is not served */
-    kv_replica_close(r, false);
+    kv_replica_close(r, /*should_wipe=*/false);
 }
 
 /* True if the log has the last applied entry in the same term. False means that the log is older
@@ -554,7 +554,7 @@ static void reset_log(struct kv *kv, struct engine_log_group *g, const struct kv
     if (init->applied <= g->last_index)
         engine_log_put_truncate(fix, g->group, init->applied);
     engine_log_put_compact(fix, g->group, init->applied, init->applied_term, config);
-    engine_log_submit(kv->log, fix, true, NULL, 0);
+    engine_log_submit(kv->log, fix, /*is_synced=*/true, NULL, /*tag=*/0);
     g->floor_index = g->last_index = init->applied;
     g->floor_term = g->last_term = init->applied_term;
 }
@@ -563,7 +563,7 @@ static void destroy_group(struct kv *kv, uint64_t group)
 {
     struct engine_log_batch *b = engine_log_batch_new();
     engine_log_put_destroy(b, group);
-    engine_log_submit(kv->log, b, true, NULL, 0);
+    engine_log_submit(kv->log, b, /*is_synced=*/true, NULL, /*tag=*/0);
 }
 
 /* Opens the replica of one group in the log. row: its metadata from the rows, or NULL. If log and

@@ -207,7 +207,7 @@ static void recv_ensure(struct kv_loop *l, uint64_t tag, struct str body, bool i
      * even if the new one cannot start yet: a replica of a merged range may be waiting for the old
      * one, and blocks the new one until then. */
     if (r && r->id < e.replica)
-        kv_replica_close(r, true);
+        kv_replica_close(r, /*should_wipe=*/true);
     if (overlaps_local_range(h->client, &e))
         return;
     if (!r && atomic_load_explicit(&l->count.replica_count, memory_order_relaxed) <

@@ -255,7 +255,7 @@ static void announce_leadership(struct kv_replica *r)
     }
     if (h->leader)
         h->leader(h->arg, &v, leads);
-    kv_range_directory_put(r, true);
+    kv_range_directory_put(r, /*is_forced=*/true);
 }
 
 /* Tells the rest of kv about a changed role, configuration or bounds. */
@@ -275,7 +275,7 @@ static void replica_changed(struct kv_replica *r, uint32_t changed)
     kv_command_finish_if_done(r);
     if (r->is_route_dirty) {
         r->is_route_dirty = false;
-        kv_range_directory_update_routes(r, false, NULL, NULL);
+        kv_range_directory_update_routes(r, /*is_gone=*/false, NULL, NULL);
         kv_range_directory_put(r, changed & RAFT_CH_ROLE);
     }
     if (changed & RAFT_CH_DIVERGED)
@@ -495,7 +495,7 @@ struct wipe_job { /* The log is deleted after the deletion of the rows is on the
 static void on_rows_deleted(struct kv_state_job *job)
 {
     struct wipe_job *w = container_of(job, struct wipe_job, job);
-    engine_log_put_destroy(kv_loop_log_batch(job->loop, true), w->group);
+    engine_log_put_destroy(kv_loop_log_batch(job->loop, /*needs_sync=*/true), w->group);
     mem_free(w);
 }
 
@@ -533,10 +533,10 @@ static void announce_end(struct kv_replica *r)
         struct kv_handoff *h = r->merge.handoff;
         r->merge.handoff = NULL;
         kv_range_directory_remove(r);
-        kv_range_directory_update_routes(r, true, kv_merge_on_machine_released, h);
+        kv_range_directory_update_routes(r, /*is_gone=*/true, kv_merge_on_machine_released, h);
     } else {
         kv_merge_fail_handoff(r);
-        kv_range_directory_update_routes(r, true, free_machine, ops);
+        kv_range_directory_update_routes(r, /*is_gone=*/true, free_machine, ops);
     }
     kv_handoff_free(r->merge.absorbed);
     r->merge.absorbed = NULL;

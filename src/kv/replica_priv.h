@@ -185,7 +185,7 @@ struct kv_replica_init {
 struct kv_replica *kv_replica_new(struct kv_home *home, const struct kv_replica_init *init,
                                   struct raft_boot *boot);
 void kv_replica_step(struct kv_replica *r, struct raft_event *ev);
-void kv_replica_close(struct kv_replica *r, bool is_wiped);
+void kv_replica_close(struct kv_replica *r, bool should_wipe);
 void kv_replica_reap(struct kv_replica *r); /* frees a closed replica if nothing refers to it */
 struct kv_replica *kv_replica_find(struct kv_loop *l, uint64_t tag);
 bool kv_replica_is_leader(const struct kv_replica *r);

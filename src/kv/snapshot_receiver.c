@@ -60,7 +60,7 @@ static void receiver_free(struct kv_snapshot_receiver *s, bool delete_rows)
         s->batch = engine_batch_free(s->batch);
         s->batch = engine_batch_new();
         engine_batch_drop(s->batch, s->space, STR(""), STR(""));
-        engine_state_write(r->home->store->state, s->batch, NULL, 0);
+        engine_state_write(r->home->store->state, s->batch, NULL, /*tag=*/0);
         s->batch = NULL;
     }
     s->is_closed = true;
@@ -268,7 +268,7 @@ static void receiver_switch(struct kv_snapshot_receiver *s)
     kv_home_flush(r->home);
     kv_apply_fail_proposals(r, s->index, OUTCOME_E_UNKNOWN);
     if (r->has_range) {
-        kv_replica_set_ready(r, false);
+        kv_replica_set_ready(r, /*is_ready=*/false);
         kv_spans_drop(&r->spaces, &r->range.bounds, b);
         range_deinit(&r->range);
     } else
@@ -287,7 +287,7 @@ static void receiver_switch(struct kv_snapshot_receiver *s)
     r->is_route_dirty = true;
     kv_meta_put(r, b);
     kv_meta_put_applied(r, b);
-    engine_state_write(r->home->store->state, b, NULL, 0);
+    engine_state_write(r->home->store->state, b, NULL, /*tag=*/0);
     s->is_switching = s->is_writing = true;
     s->switch_job.loop = r->loop;
     s->switch_job.done = on_switched;

@@ -98,7 +98,7 @@ static unsigned voters_wanted(const struct kv_loop *l, const struct item *item)
         candidates += is_voter
                           ? admin_state != CLUSTER_ADMIN_REMOVE
                           : admin_state == CLUSTER_ADMIN_NONE &&
-                                cluster_is_live(l->cluster_view, &c->uuid, 0) &&
+                                cluster_is_live(l->cluster_view, &c->uuid, /*epoch=*/0) &&
                                 !(c->flags & (CLUSTER_FLAG_DRAINING | CLUSTER_FLAG_STORAGE_FAILED));
     }
     return balance_odd_voter_count(item->voters_configured, candidates);

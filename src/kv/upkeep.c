@@ -195,7 +195,7 @@ static void on_upkeep(void *arg, usec_t now)
         kv_measure_if_due(r, now);
         kv_merge_continue(r);
         kv_merge_close_orphan(r);
-        kv_range_directory_put(r, false);
+        kv_range_directory_put(r, /*is_forced=*/false);
     }
     bool is_ready = is_replayed(l) && all_ranges_have_leaders(l);
     atomic_store_explicit(&l->upkeep.is_ready, is_ready, memory_order_relaxed);

@@ -185,7 +185,7 @@ void kv_client_requests_resend_to_leader(struct kv_client *c, const struct kv_cl
         struct kv_query q = {buf_str(&call->sent.key), buf_str(&call->sent.query), call->sent.read,
                              call->deadline};
         queue_for_retry(query_new(c, &q, call->cb, call->arg));
-        kv_client_schedule_tick(c, 0);
+        kv_client_schedule_tick(c, /*wait=*/0);
         kv_client_counter_add(&c->loop->count.retry_count, 1);
         call->cb = NULL;
         c->pending.count--;

@@ -342,7 +342,7 @@ int node_cluster_reload(struct node *n, const struct node_conf *c, struct buf *r
 void node_cluster_announce_ready(struct node *n)
 {
     if (n->cluster_view != NULL)
-        cluster_flags_set(n->cluster_view[0], CLUSTER_FLAG_READY, 0);
+        cluster_flags_set(n->cluster_view[0], CLUSTER_FLAG_READY, /*clear=*/0);
 }
 
 void node_cluster_announce_serving(struct node *n)

@@ -244,7 +244,7 @@ void node_conf_read_argument(struct node_conf *c, const char *text)
     }
     if (put_default_tenant_setting(c, name, rest, "command line"))
         return;
-    struct str suggestion = node_key_nearest(&node_keys_root, name, true);
+    struct str suggestion = node_key_nearest(&node_keys_root, name, /*with_settings=*/true);
     node_conf_error(c, "command line", "unknown name \"%.*s\"%s%.*s%s", STR_ARG(name),
                     suggestion.n ? "; did you mean \"" : "", STR_ARG(suggestion),
                     suggestion.n ? "\"?" : "");

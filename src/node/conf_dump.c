@@ -215,7 +215,7 @@ bool node_conf_explain(struct str key, struct buf *out)
         }
     if (is_found)
         return true;
-    struct str suggestion = node_key_nearest(&node_keys_root, key, true);
+    struct str suggestion = node_key_nearest(&node_keys_root, key, /*with_settings=*/true);
     buf_printf(out, "no key \"%.*s\"%s%.*s%s\n", STR_ARG(key),
                suggestion.n ? "; did you mean \"" : "", STR_ARG(suggestion),
                suggestion.n ? "\"?" : "");

@@ -310,8 +310,8 @@ static void report_included(const struct source *s, const char *path, const conf
     struct source included = {.conf = s->conf};
     char why[TEXT_ERROR_MAX];
     int r = net_file_read_text(path, &included.text, why);
-    bool is_prepared =
-        node_conf_text_prepare(buf_str(&included.text), false, &included.prepared, &included.error);
+    bool is_prepared = node_conf_text_prepare(buf_str(&included.text), /*is_included=*/false,
+                                              &included.prepared, &included.error);
     buf_put_u8(&included.prepared, 0);
     if (r == 0 && !is_prepared)
         report_error(s, path, &included.error);
@@ -354,8 +354,8 @@ static bool includes_check(const struct source *s, struct str text, unsigned dep
         (void)str_copy(path, sizeof path, quoted);
         /* otherwise libconfig reports the error */
         if (net_file_read_text(path, &included.text, why) == 0) {
-            is_valid = node_conf_text_prepare(buf_str(&included.text), true, &included.prepared,
-                                              &included.error);
+            is_valid = node_conf_text_prepare(buf_str(&included.text), /*is_included=*/true,
+                                              &included.prepared, &included.error);
             if (!is_valid)
                 report_error(s, path, &included.error);
             else if (depth < INCLUDE_DEPTH_MAX)
@@ -376,7 +376,8 @@ void node_conf_read_file(struct node_conf *c, const char *path)
     if (net_file_read_text(path, &s.text, why)) {
         node_conf_error(c, path, "cannot read it: %s", why);
     } else {
-        bool is_prepared = node_conf_text_prepare(buf_str(&s.text), false, &s.prepared, &s.error);
+        bool is_prepared =
+            node_conf_text_prepare(buf_str(&s.text), /*is_included=*/false, &s.prepared, &s.error);
         buf_put_u8(&s.prepared, 0);
         if (!is_prepared || config_read_string(&cfg, (const char *)s.prepared.p) != CONFIG_TRUE)
             report_parse_failure(&s, &cfg);

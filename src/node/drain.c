@@ -63,7 +63,7 @@ static void leader_transfer_done(void *arg)
 void node_drain_for_stop(struct node *n)
 {
     usec_t now = net_loop_now(n->loop[0]), span = (usec_t)n->conf->drain_seconds * USEC_SEC;
-    node_cluster_announce_draining(n, true);
+    node_cluster_announce_draining(n, /*is_draining=*/true);
     n->drain_until = usec_add(now, span);
     if (n->kv)
         kv_hand_over(n->kv, usec_add(now, span / LEADER_TRANSFER_DIVISOR), leader_transfer_done, n);
@@ -78,7 +78,7 @@ void node_drain_for_stop(struct node *n)
 static void disconnect_out_of_service(struct node *n)
 {
     if (n->is_out_of_service && !n->is_draining)
-        broker_drain_set(n->broker, true, (unsigned)n->conf->mqtt_disconn_per_sec);
+        broker_drain_set(n->broker, /*is_on=*/true, (unsigned)n->conf->mqtt_disconn_per_sec);
 }
 
 /* Takes the node out of service, or back, when an operator has changed its state. */
@@ -96,7 +96,7 @@ static void admin_state_apply(struct node *n, enum cluster_admin_state admin_sta
     if (is_out_of_service)
         node_address_release(n, disconnect_out_of_service);
     else
-        broker_drain_set(n->broker, false, 0);
+        broker_drain_set(n->broker, /*is_on=*/false, /*disconnect_per_sec_max=*/0);
     if (is_out_of_service && n->kv)
         kv_hand_over(n->kv, usec_add(net_loop_now(n->loop[0]), 5 * USEC_SEC), NULL, NULL);
     node_health_check_soon(n);

@@ -364,7 +364,7 @@ static int serve(struct process *proc, struct node_conf *conf)
         sd_notifyf(0, "STATUS=%s", error);
         return exit_code_of(outcome);
     }
-    node_reload_report(0, STR(""));
+    node_reload_report(/*began=*/0, STR(""));
     proc->watch =
         net_watch_new(node_loop(proc->node), proc->signal_fd, NET_WATCH_READ, on_signal, proc);
     net_timer_init(&proc->watchdog, on_watchdog, proc);
@@ -516,7 +516,7 @@ int main(int argc, char **argv)
         return EX_CONFIG;
     }
     if (o.is_dump)
-        node_conf_dump(conf, true, &out);
+        node_conf_dump(conf, /*with_comments=*/true, &out);
     if (out.n)
         fwrite(out.p, 1, out.n, stdout);
     buf_deinit(&out);

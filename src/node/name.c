@@ -13,7 +13,7 @@ static bool is_name(const char *host)
 {
     char text[160];
     struct net_address a;
-    net_address_join(host, 0, text, sizeof text);
+    net_address_join(host, /*port=*/0, text, sizeof text);
     return host[0] != 0 && net_address_parse(str_of(text), &a) != 0;
 }
 

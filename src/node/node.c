@@ -122,7 +122,7 @@ int node_new(const struct node_params *params, char out_error[NODE_ERROR_MAX],
     n->plugins = broker_plugins_new(&(struct broker_plugins_conf){
         .loop_count = configured_loop_count(n->conf), .version = n->version, .log = n->log});
     if (r == 0)
-        r = node_plugins_open(n->conf, n->plugins, false, out_error);
+        r = node_plugins_open(n->conf, n->plugins, /*is_trial=*/false, out_error);
     if (r == 0)
         r = node_auth_open(n, n->conf, out_error, &n->auth);
     if (r == 0)
@@ -152,7 +152,7 @@ static void flush_loop_messages(struct node *n)
 {
     for (unsigned round = 0; round < 4; round++)
         for (unsigned i = 0; i < n->loop_count; i++)
-            net_loop_turn(n->loop[i], 0);
+            net_loop_turn(n->loop[i], /*sleep_usec_max=*/0);
 }
 
 struct node *node_free(struct node *n)
@@ -184,7 +184,7 @@ struct node *node_free(struct node *n)
     broker_plugins_close(n->plugins);
     /* Receives the results of the worker threads, so that they are freed. */
     for (unsigned i = 0; i < n->loop_count; i++)
-        net_loop_turn(n->loop[i], 0);
+        net_loop_turn(n->loop[i], /*sleep_usec_max=*/0);
     if (n->loop_count)
         node_jwks_free(n);
     node_cluster_free(n);

@@ -37,7 +37,7 @@ int node_try(struct node_conf *c, char error[NODE_ERROR_MAX])
         broker_plugins_new(&(struct broker_plugins_conf){.version = ""});
     int r = node_listeners_prepare(&n, error);
     if (r == 0)
-        r = node_plugins_open(c, plugins, true, error);
+        r = node_plugins_open(c, plugins, /*is_trial=*/true, error);
     if (r == 0)
         r = node_auth_open(&n, c, error, &n.auth);
     if (r == 0)

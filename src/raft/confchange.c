@@ -117,7 +117,7 @@ void raft_config_on_commit(struct raft *r, struct raft_out *out)
     if (r->role == RAFT_LEADER && !raft_config_is_voter(c, r->id)) {
         raft_commit_broadcast(r, out);
         transfer_to_best_voter(r, out);
-        raft_become_follower(r, out, r->hard.term, 0);
+        raft_become_follower(r, out, r->hard.term, /*leader=*/0);
     }
     if (raft_config_find(c, r->id) == NULL && r->id <= c->id_max && !r->is_removed) {
         r->is_removed = true;
@@ -190,7 +190,7 @@ void raft_recover(struct raft *r, struct raft_out *out, const struct raft_conf_c
     raft_wake(r, out);
     /* A new term that only this replica can use, so that the entry cannot be confused with an entry
      * of another leader. */
-    raft_become_follower(r, out, r->hard.term + 1, 0);
+    raft_become_follower(r, out, r->hard.term + 1, /*leader=*/0);
     r->hard.vote = r->id;
     out->index = r->log.last + 1;
     out->term = r->hard.term;

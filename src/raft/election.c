@@ -113,7 +113,7 @@ static void become_leader(struct raft *r, struct raft_out *out)
     r->term_start = r->log.last + 1;
     raft_read_take_over(r);
     raft_append_internal_entry(r, out, RAFT_ENTRY_NOOP, str_view("", 0));
-    raft_heartbeat_round(r, out, false);
+    raft_heartbeat_round(r, out, /*is_quiet=*/false);
 }
 
 /* Requests votes from the voters that have not answered, and plans the next request with a growing

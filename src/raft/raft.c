@@ -46,8 +46,8 @@ void raft_init(struct raft *r, const struct raft_conf *conf, const struct raft_b
     r->contact_at = r->started_at = b->is_new ? 0 : b->now;
     raft_log_init(&r->log, b);
     must(raft_log_term(&r->log, r->log.last) <= r->hard.term);
-    struct raft_config *c =
-        b->config != NULL ? raft_config_dup(b->config) : raft_config_new(NULL, 0, 0);
+    struct raft_config *c = b->config != NULL ? raft_config_dup(b->config)
+                                              : raft_config_new(NULL, /*count=*/0, /*id_max=*/0);
     raft_config_push(r, NULL, b->applied, c);
     for (size_t i = 0; i < b->config_entry_count; i++) {
         c = raft_config_decode(b->config_entry[i].payload);
@@ -203,7 +203,7 @@ static void on_tick(struct raft *r, struct raft_out *out, bool is_unwatched)
     if (r->read_count > 0 && r->now >= r->heartbeat_at)
         raft_read_tick(r, out);
     if (r->now >= r->election_at)
-        raft_campaign(r, out, 0);
+        raft_campaign(r, out, /*epoch=*/0);
     else
         raft_retry_vote_requests(r, out);
 }
@@ -368,7 +368,7 @@ void raft_step(struct raft *r, const struct raft_event *ev, struct raft_out *out
         break;
     case RAFT_EV_CAMPAIGN:
         raft_wake(r, out);
-        raft_campaign(r, out, 0);
+        raft_campaign(r, out, /*epoch=*/0);
         break;
     case RAFT_EV_RECOVER:
         raft_recover(r, out, &ev->conf);

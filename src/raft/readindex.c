@@ -107,7 +107,7 @@ void raft_read_start(struct raft *r, struct raft_out *out, const struct raft_rea
     if (was_in_flight)
         return;
     if (is_leader)
-        raft_heartbeat_round(r, out, false);
+        raft_heartbeat_round(r, out, /*is_quiet=*/false);
     else
         request_read_index(r, out);
 }
@@ -131,7 +131,7 @@ void raft_recv_read(struct raft *r, struct raft_out *out, const struct raft_mess
         reply.is_refused = true;
         raft_send(r, out, reply, RAFT_NEEDS_NOTHING);
     } else if (!was_in_flight) {
-        raft_heartbeat_round(r, out, false);
+        raft_heartbeat_round(r, out, /*is_quiet=*/false);
     }
 }
 
@@ -190,7 +190,7 @@ void raft_read_advance(struct raft *r, struct raft_out *out)
         return;
     remove_answered_reads(r, round);
     if (r->read_count > 0 && !is_round_in_flight(r))
-        raft_heartbeat_round(r, out, false);
+        raft_heartbeat_round(r, out, /*is_quiet=*/false);
 }
 
 /* A new leader confirms its waiting reads itself, with its first heartbeat round. */
@@ -208,7 +208,7 @@ void raft_read_fail(struct raft *r, struct raft_out *out, int outcome)
 {
     for (size_t i = 0; i < r->read_count; i++)
         if (r->read[i].from == 0)
-            raft_out_read(out, r->read[i].ctx, 0, outcome);
+            raft_out_read(out, r->read[i].ctx, /*index=*/0, outcome);
     r->read_count = 0;
 }
 
@@ -221,7 +221,7 @@ void raft_read_tick(struct raft *r, struct raft_out *out)
         if (r->now < w->since + r->conf->read_timeout_usec)
             r->read[kept++] = *w;
         else if (w->from == 0)
-            raft_out_read(out, w->ctx, 0, RAFT_E_TIMEOUT);
+            raft_out_read(out, w->ctx, /*index=*/0, RAFT_E_TIMEOUT);
     }
     r->read_count = kept;
     if (r->role != RAFT_LEADER && kept > 0)

@@ -491,7 +491,7 @@ void raft_leader_tick(struct raft *r, struct raft_out *out)
     usec_t contact = raft_quorum_of(r, RAFT_VALUE_CONTACT, r->now);
     if (r->now >= contact + r->conf->election_usec) {
         /* check-quorum: a quorum has not answered for too long */
-        raft_become_follower(r, out, r->hard.term, 0);
+        raft_become_follower(r, out, r->hard.term, /*leader=*/0);
         return;
     }
     if (r->transfer_target != 0 && r->now >= r->transfer_until)

@@ -198,7 +198,8 @@ void session_connect_auth(struct session *s, struct codec_mqtt_packet *p, struct
     bool is_open = s->state == SESSION_ST_OPEN;
     int r = 0;
     if (p->type == CODEC_MQTT_DISCONNECT && !is_open) {
-        session_end_by_client(s, out, SESSION_END_ENHANCED_AUTH_ABORT_BY_CLIENT, 0, false);
+        session_end_by_client(s, out, SESSION_END_ENHANCED_AUTH_ABORT_BY_CLIENT, /*reason=*/0,
+                              /*has_disconnect=*/false);
         return;
     }
     p->why = "MQTT-4.12.0-1: no AUTH is expected";

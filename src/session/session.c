@@ -203,7 +203,7 @@ static void on_disconnect(struct session *s, struct codec_mqtt_packet *p, struct
         session_end_bad_packet(s, out, r, p->why);
         return;
     }
-    session_end_by_client(s, out, SESSION_END_BY_CLIENT, d.reason, true);
+    session_end_by_client(s, out, SESSION_END_BY_CLIENT, d.reason, /*has_disconnect=*/true);
 }
 
 static void on_open_session_packet(struct session *s, struct codec_mqtt_packet *p,
@@ -350,7 +350,7 @@ static void on_connection_lost(struct session *s, bool is_by_client, struct sess
     enum session_end_cause cause = is_by_client ? SESSION_END_BY_CLIENT : SESSION_END_CLIENT_CHANNEL_ERROR;
     if (s->state == SESSION_ST_AUTH && s->auth_method.n > 0)
         cause = SESSION_END_ENHANCED_AUTH_ABORT_BY_CLIENT;
-    session_end_by_client(s, out, cause, 0, false);
+    session_end_by_client(s, out, cause, /*reason=*/0, /*has_disconnect=*/false);
 }
 
 /* Results of the host. Results that come after the session has moved on are ignored. */

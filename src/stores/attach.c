@@ -223,7 +223,7 @@ static void send_barrier(struct attach *attach)
     attach->op.deadline = attach->deadline;
     attach->op.bytes.n = 0;
     inbox_command_will_done(&attach->op.bytes, tenant_of(attach), client_of(attach),
-                            0); /* no will has number 0, so the command has no effect */
+                            /*will_id=*/0); /* no will has number 0, so the command has no effect */
     stores_op_send_again(&attach->op);
 }
 

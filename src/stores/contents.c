@@ -130,7 +130,7 @@ void stores_queue_oldest(struct stores_client *c, struct str tenant,
     struct oldest_request *request = mem_new(sizeof *request);
     struct stores_session session = {tenant, s->client, s->incarnation, s->attach_seq};
     *request = (struct oldest_request){c->net, cb, arg};
-    stores_fetch(c, &session, s->queue_count == 0, 0, 1, oldest_fetched, request);
+    stores_fetch(c, &session, s->queue_count == 0, /*seq=*/0, 1, oldest_fetched, request);
 }
 
 /* ---- iteration over ranges ---- */

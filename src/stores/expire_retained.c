@@ -81,7 +81,8 @@ static void delete_message(struct expire *expire, const struct codec_msg *m)
     deletion->expire = expire;
     retain_key(&deletion->op.key, expire->tenant, m->topic);
     retain_command_begin(&deletion->op.bytes);
-    retain_command_set(&deletion->op.bytes, expire->tenant, &empty_message, 0, 0);
+    retain_command_set(&deletion->op.bytes, expire->tenant, &empty_message, /*topic_max=*/0,
+                       /*byte_max=*/0);
     expire->pending_count++;
     stores_op_send(&deletion->op);
 }

@@ -46,7 +46,8 @@ static bool add_routes_of_reply(struct match *match, struct str reply)
     bool is_valid = true;
     while (dist_reply_match(&c, &r))
         is_valid =
-            dist_index_add(match->index, DIST_OWNER_HOST, &r, 0) != DIST_E_INVALID && is_valid;
+            dist_index_add(match->index, DIST_OWNER_HOST, &r, /*member_max=*/0) != DIST_E_INVALID &&
+            is_valid;
     return is_valid && !c.is_bad;
 }
 

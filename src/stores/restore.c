@@ -197,7 +197,8 @@ static void removal_query(struct route_removal *removal)
     removal->op.is_query = true;
     removal->op.bytes.n = 0;
     removal->op.deadline = 0;
-    dist_query_collect(&removal->op.bytes, &(struct uuid){{0}}, 0, removal->cursor, ROUTES_MAX);
+    dist_query_collect(&removal->op.bytes, &(struct uuid){{0}}, /*epoch=*/0, removal->cursor,
+                       ROUTES_MAX);
     stores_op_send(&removal->op);
 }
 
@@ -239,7 +240,8 @@ static void restore_route_done(void *arg, enum outcome outcome)
     bool is_retryable =
         outcome != OUTCOME_OK && outcome != OUTCOME_E_INVALID && outcome != OUTCOME_E_LIMIT;
     if (is_retryable && net_loop_now(restore->client->net) < restore->deadline) {
-        stores_dist_route_add(restore->client, &request->route, 0, restore_route_done, request);
+        stores_dist_route_add(restore->client, &request->route, /*member_max=*/0,
+                              restore_route_done, request);
         return;
     }
     buf_deinit(&request->text);
@@ -274,7 +276,8 @@ static void restore_route(struct stores_restore *restore, const struct inbox_res
                                          .options = row->sub.options,
                                          .sub_id = row->sub.sub_id};
     restore->pending_count++;
-    stores_dist_route_add(restore->client, &request->route, 0, restore_route_done, request);
+    stores_dist_route_add(restore->client, &request->route, /*member_max=*/0, restore_route_done,
+                          request);
 }
 
 /* Takes the complete rows out of partial_row, and returns them as they are to be written. Starts to

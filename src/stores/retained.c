@@ -76,7 +76,7 @@ static void put_send(struct put *put)
     out->n = 0;
     retain_command_begin(out);
     if (put->is_forced)
-        retain_command_set(out, tenant, &empty_message, 0, 0);
+        retain_command_set(out, tenant, &empty_message, /*topic_max=*/0, /*byte_max=*/0);
     if (put->is_late && !put->is_forced)
         retain_command_replace(out, tenant, &m, put->byte_max);
     else

@@ -108,7 +108,7 @@ static void cluster_subscribe(struct stores_client *c)
     struct cluster_view *cluster_view = c->stores->conf.cluster_view[c->loop];
     struct cluster_link *link = cluster_view_link(cluster_view);
     cluster_link_serve(link, CLUSTER_SERVICE_STORES, on_remote_effect, c);
-    c->watch = cluster_watch_new(cluster_view, 0, on_cluster_event, c);
+    c->watch = cluster_watch_new(cluster_view, /*space_mask=*/0, on_cluster_event, c);
 }
 
 static void cluster_unsubscribe(struct stores_client *c)
@@ -131,7 +131,7 @@ static void on_dist_ready(void *arg, const struct kv_range_view *r, bool is_read
     size_t at = 0;
     for (const struct dist_node *n; (n = dist_index_node_next(s->index, &at)) != NULL;)
         if (stores_process_has_ended(&s->client[r->loop], &n->uuid, n->epoch))
-            dist_index_node_set_dead(s->index, &n->uuid, n->epoch, true);
+            dist_index_node_set_dead(s->index, &n->uuid, n->epoch, /*is_dead=*/true);
     stores_orphans_schedule_sweep(&s->client[r->loop]);
 }
 
