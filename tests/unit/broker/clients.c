@@ -5,7 +5,7 @@
 #include <unistd.h>
 
 static int fd[CLIENTS_MAX];
-static unsigned count;
+static unsigned client_count;
 
 struct broker_conn *clients_conn[CLIENTS_MAX];
 
@@ -17,19 +17,19 @@ void clients_setup(unsigned inbox_size)
                                       .net = {.address = "127.0.0.1:0"},
                                       .auth = {.methods = BROKER_AUTH_ANONYMOUS}};
     ck_assert_int_eq(broker_listen(fixture_broker, &conf, error), 0);
-    count = 0;
+    client_count = 0;
 }
 
 void clients_teardown(void)
 {
-    for (unsigned i = 0; i < count; i++)
+    for (unsigned i = 0; i < client_count; i++)
         close(fd[i]);
     FIXTURE_UNTIL(list_empty(&fixture_broker->loop[0].conns) &&
                   list_empty(&fixture_broker->loop[1].conns));
     fixture_teardown();
 }
 
-static struct broker_conn *conn_of(unsigned id)
+static struct broker_conn *conn_find(unsigned id)
 {
     char name[] = {(char)('0' + id), 0};
     for (unsigned i = 0; i < 2; i++)
@@ -42,7 +42,7 @@ static struct broker_conn *conn_of(unsigned id)
     return NULL;
 }
 
-void clients_say(unsigned id, const void *bytes, size_t n)
+void clients_send(unsigned id, const void *bytes, size_t n)
 {
     ck_assert_int_eq(send(fd[id], bytes, n, MSG_NOSIGNAL), (ssize_t)n);
 }
@@ -60,33 +60,34 @@ int clients_socket(int rcvbuf)
 
 unsigned clients_new(int rcvbuf)
 {
-    unsigned id = count++;
+    unsigned id = client_count++;
     ck_assert_uint_lt(id, CLIENTS_MAX);
     fd[id] = clients_socket(rcvbuf);
-    char hello[] = "\x10\x0d\0\4MQTT\4\2\0\0\0\1?";
-    hello[14] = (char)('0' + id);
-    clients_say(id, hello, 15);
-    FIXTURE_UNTIL((clients_conn[id] = conn_of(id)) != NULL);
+    char connect_packet[] = "\x10\x0d\0\4MQTT\4\2\0\0\0\1?";
+    connect_packet[14] = (char)('0' + id);
+    clients_send(id, connect_packet, 15);
+    FIXTURE_UNTIL((clients_conn[id] = conn_find(id)) != NULL);
     return id;
 }
 
-unsigned clients_on(const struct broker_conn *like, bool is_same, int rcvbuf)
+/* Connects clients until one lands on the wanted loop. The others stay connected. */
+unsigned clients_new_on_loop(const struct broker_conn *peer, bool is_same_loop, int rcvbuf)
 {
     unsigned id;
     do
         id = clients_new(rcvbuf);
-    while ((clients_conn[id]->loop == like->loop) != is_same);
+    while ((clients_conn[id]->loop == peer->loop) != is_same_loop);
     return id;
 }
 
 void clients_subscribe(unsigned id, char topic, unsigned qos)
 {
     const uint8_t p[] = {0x82, 6, 0, 1, 0, 1, (uint8_t)topic, (uint8_t)qos};
-    clients_say(id, p, sizeof p);
+    clients_send(id, p, sizeof p);
     FIXTURE_UNTIL(clients_conn[id]->sub_count == 1);
 }
 
-void clients_leave(unsigned id)
+void clients_disconnect(unsigned id)
 {
     ck_assert_int_eq(shutdown(fd[id], SHUT_WR), 0);
 }

@@ -19,13 +19,12 @@ void clients_teardown(void);
  * receive buffer of its kernel in bytes, 0: the default. */
 int clients_socket(int rcvbuf) must_use;
 
-/* A connected client on any loop. */
+/* Connects a client on any loop, and returns its number. */
 unsigned clients_new(int rcvbuf);
-/* A connected client on the loop of `like`, or on the other one. */
-unsigned clients_on(const struct broker_conn *like, bool is_same, int rcvbuf);
-/* Sends these bytes. */
-void clients_say(unsigned id, const void *bytes, size_t n);
+/* Connects a client on the loop of `peer` (is_same_loop), or on the other loop. */
+unsigned clients_new_on_loop(const struct broker_conn *peer, bool is_same_loop, int rcvbuf);
+void clients_send(unsigned id, const void *bytes, size_t n);
 /* Subscribes to a topic of one character. */
 void clients_subscribe(unsigned id, char topic, unsigned qos);
-/* Closes the connection with DISCONNECT. */
-void clients_leave(unsigned id);
+/* Shuts down the sending side of the socket, without a DISCONNECT packet. */
+void clients_disconnect(unsigned id);

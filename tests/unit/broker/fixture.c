@@ -50,7 +50,7 @@ void fixture_setup(unsigned inbox_size)
     kv_memory_start(&tables, fixture_turn);
 }
 
-static void turns(void)
+static void run_pending_work(void)
 {
     for (unsigned i = 0; i < 8; i++)
         fixture_turn();
@@ -58,19 +58,19 @@ static void turns(void)
 
 void fixture_teardown(void)
 {
-    turns();
+    run_pending_work();
     kv_memory_stop(&tables);
     stores_stop(fixture_stores);
     fixture_broker = broker_free(fixture_broker);
-    turns();
+    run_pending_work();
     fixture_stores = stores_free(fixture_stores);
-    turns();
+    run_pending_work();
     kv_memory_deinit(&tables);
     for (unsigned i = 0; i < 2; i++)
         fixture_loop[i] = net_loop_free(fixture_loop[i]);
 }
 
-void fixture_join(void)
+void fixture_cluster_start(void)
 {
     struct cluster_identity identity = {.uuid = {{1}}, .epoch = FIXTURE_EPOCH, .lock = -1};
     struct cluster_host_conf conf = {.loop = fixture_loop,
@@ -86,7 +86,7 @@ void fixture_join(void)
     fixture_broker->conf.cluster_view = view;
 }
 
-void fixture_leave(void)
+void fixture_cluster_stop(void)
 {
     fixture_turn(); /* delivers the last messages between the loops */
     fixture_turn();

@@ -7,6 +7,7 @@
 #include "unit/unit.h"
 
 #define FIXTURE_WAIT_USEC TEST_PATIENCE(30 * USEC_SEC)
+/* Runs both loops until cond is true; fails the test after FIXTURE_WAIT_USEC. */
 #define FIXTURE_UNTIL(cond)                                                                        \
     for (usec_t fixture_end = net_clock_now() + FIXTURE_WAIT_USEC; !(cond); fixture_turn())        \
     ck_assert_msg(net_clock_now() < fixture_end, "never: " #cond)
@@ -21,6 +22,7 @@ void fixture_teardown(void);
 void fixture_turn(void);
 
 #define FIXTURE_EPOCH 7 /* of this process */
-/* After fixture_setup: the broker is a cluster of one node. fixture_leave comes before fixture_teardown. */
-void fixture_join(void);
-void fixture_leave(void);
+/* Makes the broker a cluster of one node. Call it after fixture_setup, and call
+ * fixture_cluster_stop before fixture_teardown. */
+void fixture_cluster_start(void);
+void fixture_cluster_stop(void);

@@ -5,19 +5,19 @@
 #include "unit/broker/suites.h"
 #include "unit/unit.h"
 
-static void reclaim(void *arg, void *ptr, void (*fn)(void *ptr))
+static void free_now(void *arg, void *ptr, void (*fn)(void *ptr))
 {
     (void)arg;
     fn(ptr);
 }
 
-static void put(struct accounts_index *x, enum accounts_kind kind, const char *name,
-                const char *value, uint64_t version)
+static void record_put(struct accounts_index *index, enum accounts_kind kind, const char *name,
+                       const char *value, uint64_t version)
 {
     struct accounts_item *i = mem_new(sizeof *i);
     i->record = (struct accounts_record){
         .kind = kind, .name = str_of(name), .value = str_of(value), .version = version};
-    accounts_index_put(x, i);
+    accounts_index_put(index, i);
 }
 
 static bool may_read(const struct broker_account *a, const char *topic)
@@ -29,34 +29,35 @@ static bool may_read(const struct broker_account *a, const char *topic)
 /* The result is cached until the user, its roles or the name change. */
 START_TEST(account_is_cached_until_it_changes)
 {
-    struct accounts_index *x =
-        accounts_index_new(&(struct accounts_index_conf){.reclaim = reclaim});
+    struct accounts_index *index =
+        accounts_index_new(&(struct accounts_index_conf){.reclaim = free_now});
     struct broker_account a = {0};
-    ck_assert(!broker_account_read(x, STR("ann"), &a));
-    put(x, ACCOUNTS_USER, "ann", "{\"password\":\"1\",\"roles\":[\"r\"],\"rules\":[\"read a\"]}",
-        7);
-    ck_assert(broker_account_read(x, STR("ann"), &a));
+    ck_assert(!broker_account_read(index, STR("ann"), &a));
+    record_put(index, ACCOUNTS_USER, "ann",
+               "{\"password\":\"1\",\"roles\":[\"r\"],\"rules\":[\"read a\"]}", 7);
+    ck_assert(broker_account_read(index, STR("ann"), &a));
     const struct broker_acl *acl = a.acl;
     ck_str(buf_str(&a.hash), STR("1"));
     ck_assert(may_read(&a, "a") && !may_read(&a, "b"));
-    ck_assert(broker_account_read(x, STR("ann"), &a));
+    ck_assert(broker_account_read(index, STR("ann"), &a));
     ck_assert_ptr_eq(a.acl, acl);
-    put(x, ACCOUNTS_ROLE, "r", "{\"rules\":[\"read b\"]}", 8);
-    ck_assert(broker_account_read(x, STR("ann"), &a));
+    record_put(index, ACCOUNTS_ROLE, "r", "{\"rules\":[\"read b\"]}", 8);
+    ck_assert(broker_account_read(index, STR("ann"), &a));
     ck_assert(may_read(&a, "a") && may_read(&a, "b"));
-    put(x, ACCOUNTS_USER, "bob", "{\"password\":\"2\"}", 7); /* changed by the same command */
-    ck_assert(broker_account_read(x, STR("bob"), &a));
+    record_put(index, ACCOUNTS_USER, "bob", "{\"password\":\"2\"}",
+               7); /* changed by the same command */
+    ck_assert(broker_account_read(index, STR("bob"), &a));
     ck_str(buf_str(&a.hash), STR("2"));
     ck_assert_ptr_null(a.acl);
-    put(x, ACCOUNTS_USER, "bob", "{\"password\":\"3\",\"disabled\":true}", 9);
-    ck_assert(broker_account_read(x, STR("bob"), &a));
+    record_put(index, ACCOUNTS_USER, "bob", "{\"password\":\"3\",\"disabled\":true}", 9);
+    ck_assert(broker_account_read(index, STR("bob"), &a));
     ck_str(buf_str(&a.hash), STR("3"));
     ck_assert(a.is_disabled);
-    accounts_index_del(x, STR("ubob"));
-    ck_assert(!broker_account_read(x, STR("bob"), &a));
+    accounts_index_del(index, STR("ubob"));
+    ck_assert(!broker_account_read(index, STR("bob"), &a));
     ck_assert(a.hash.n == 0 && !a.is_disabled);
     broker_account_deinit(&a);
-    accounts_index_free(x);
+    accounts_index_free(index);
 }
 END_TEST
 

@@ -21,7 +21,7 @@ static const char rules[] = "# for clients without a name\n"
                             "topic read #\r\n"
                             "pattern readwrite own/%u/%c/#\n";
 
-static struct broker_acl *parsed(const char *text)
+static struct broker_acl *acl_parse(const char *text)
 {
     struct broker_acl *acl = NULL;
     size_t line = 0;
@@ -54,7 +54,7 @@ START_TEST(acl_decides_topics)
         {"+", "c9", "own/x/c9/t", BROKER_ACL_WRITE, false},
         {"eve", "a/b", "own/eve/a/b", BROKER_ACL_WRITE, true},
     };
-    struct broker_acl *acl = parsed(rules);
+    struct broker_acl *acl = acl_parse(rules);
     for (size_t i = 0; i < countof(c); i++)
         ck_assert_msg(acl_allows(acl, str_of(c[i].user), str_of(c[i].client), c[i].action,
                                  str_of(c[i].topic)) == c[i].want,
@@ -102,7 +102,7 @@ static const struct {
     enum broker_acl_action action;
     const char *topic;
     bool want;
-} mosquitto_says[] = {
+} mosquitto_cases[] = {
     {"", "c", BROKER_ACL_READ, "public/x", true},
     {"", "c", BROKER_ACL_READ, "public", true},
     {"", "c", BROKER_ACL_WRITE, "public/x", false},
@@ -149,13 +149,13 @@ static const struct {
 
 START_TEST(acl_agrees_with_mosquitto)
 {
-    struct broker_acl *acl = parsed(mosquitto_rules);
-    for (size_t i = 0; i < countof(mosquitto_says); i++)
-        ck_assert_msg(acl_allows(acl, str_of(mosquitto_says[i].user),
-                                 str_of(mosquitto_says[i].client), mosquitto_says[i].action,
-                                 str_of(mosquitto_says[i].topic)) == mosquitto_says[i].want,
-                      "case %zu: %s %s %s", i, mosquitto_says[i].user, mosquitto_says[i].client,
-                      mosquitto_says[i].topic);
+    struct broker_acl *acl = acl_parse(mosquitto_rules);
+    for (size_t i = 0; i < countof(mosquitto_cases); i++)
+        ck_assert_msg(acl_allows(acl, str_of(mosquitto_cases[i].user),
+                                 str_of(mosquitto_cases[i].client), mosquitto_cases[i].action,
+                                 str_of(mosquitto_cases[i].topic)) == mosquitto_cases[i].want,
+                      "case %zu: %s %s %s", i, mosquitto_cases[i].user, mosquitto_cases[i].client,
+                      mosquitto_cases[i].topic);
     broker_acl_free(acl);
 }
 END_TEST
@@ -164,7 +164,7 @@ END_TEST
 START_TEST(acl_lines_that_mosquitto_rejects)
 {
     static const struct {
-        const char *line, *says; /* NULL: accepted */
+        const char *line, *want_error; /* NULL: accepted */
     } c[] = {
         {"topic Deny secret/#", "\"Deny\" is not read, write, readwrite or deny"},
         {"topic allow x", "\"allow\" is not"},
@@ -201,13 +201,13 @@ START_TEST(acl_lines_that_mosquitto_rejects)
         char text[128], error[BROKER_ACL_ERROR_MAX] = "";
         snprintf(text, sizeof text, "user q\n%s\n", c[i].line);
         int r = broker_acl_parse(str_of(text), &acl, &line, error);
-        if (!c[i].says) {
+        if (!c[i].want_error) {
             ck_assert_msg(r == 0, "%s: %s", c[i].line, error);
             broker_acl_free(acl);
             continue;
         }
         ck_assert_msg(r == BROKER_ACL_E_SYNTAX && line == 2, "%s: %d, line %zu", c[i].line, r, line);
-        ck_assert_msg(strstr(error, c[i].says) != NULL, "%s: %s", c[i].line, error);
+        ck_assert_msg(strstr(error, c[i].want_error) != NULL, "%s: %s", c[i].line, error);
     }
 }
 END_TEST
@@ -225,7 +225,7 @@ START_TEST(acl_decides_filters)
         {"alice", "+/b", BROKER_ACL_SOME},   {"bob smith", "x/+/#", BROKER_ACL_ALL},
         {"bob smith", "$SYS/#", BROKER_ACL_NONE},
     };
-    struct broker_acl *acl = parsed(rules);
+    struct broker_acl *acl = acl_parse(rules);
     for (size_t i = 0; i < countof(c); i++)
         ck_assert_msg(broker_acl_covers(acl, str_of(c[i].user), STR("c"), str_of(c[i].filter)) ==
                           c[i].want,
@@ -274,7 +274,7 @@ START_TEST(rules_agree_with_and_without_a_variable)
             buf_printf(&topic, "/%s", level[rng_below(&rng, 3)]);
         buf_put_u8(&fixed, 0);
         buf_put_u8(&variable, 0);
-        struct broker_acl *a = parsed((char *)fixed.p), *b = parsed((char *)variable.p);
+        struct broker_acl *a = acl_parse((char *)fixed.p), *b = acl_parse((char *)variable.p);
         ck_assert_msg(
             broker_acl_check(a, STR(""), STR("plant-7"), BROKER_ACL_READ, buf_str(&topic)) ==
                 broker_acl_check(b, STR(""), STR("plant-7"), BROKER_ACL_READ, buf_str(&topic)),

@@ -8,20 +8,20 @@
 #include "net/password.h"
 #include "unit/broker/suites.h"
 
-struct asked {
-    struct broker_auth_request ask;
+struct login {
+    struct broker_auth_request request;
     enum broker_auth_outcome outcome;
-    int answers;
+    int done_count;
 };
 
-static void answered(struct broker_auth_request *ask, enum broker_auth_outcome outcome)
+static void login_done(struct broker_auth_request *request, enum broker_auth_outcome outcome)
 {
-    struct asked *a = container_of(ask, struct asked, ask);
+    struct login *a = container_of(request, struct login, request);
     a->outcome = outcome;
-    a->answers++;
+    a->done_count++;
 }
 
-static void write_file(char path[32], const char *text)
+static void temp_file_write(char path[32], const char *text)
 {
     memcpy(path, "/tmp/auth-XXXXXX", 17);
     int fd = mkstemp(path);
@@ -30,10 +30,11 @@ static void write_file(char path[32], const char *text)
     close(fd);
 }
 
-/* The answer of the chain to a client; the password is checked by a worker. */
-static enum broker_auth_outcome ask(struct broker_auth_files *files, unsigned methods,
-                                    const char *user, const char *password, const char *certificate,
-                                    struct str *out_user)
+/* Runs the chain of these methods for one client, and waits for the outcome. A worker thread checks
+ * the password. */
+static enum broker_auth_outcome authenticate(struct broker_auth_files *files, unsigned methods,
+                                             const char *user, const char *password,
+                                             const char *certificate, struct str *out_user)
 {
     struct net_loop_conf conf = {.seed = 1};
     struct net_loop *loop;
@@ -41,17 +42,17 @@ static enum broker_auth_outcome ask(struct broker_auth_files *files, unsigned me
     ck_assert_int_eq(net_loop_new(&conf, &loop), 0);
     ck_assert_int_eq(net_worker_new(1, 10, "test", &worker), 0);
     struct broker_auth_chain chain = {.methods = methods};
-    struct asked a = {0};
-    a.ask.user = str_of(user);
-    a.ask.password = str_of(password);
-    a.ask.certificate = str_of(certificate);
-    a.ask.done = answered;
-    broker_auth_begin(&a.ask, &chain, files, worker, loop);
-    for (int i = 0; i < 1000 && a.answers == 0; i++)
+    struct login a = {0};
+    a.request.user = str_of(user);
+    a.request.password = str_of(password);
+    a.request.certificate = str_of(certificate);
+    a.request.done = login_done;
+    broker_auth_begin(&a.request, &chain, files, worker, loop);
+    for (int i = 0; i < 1000 && a.done_count == 0; i++)
         net_loop_turn(loop, 10 * USEC_MSEC);
-    ck_assert_int_eq(a.answers, 1);
-    *out_user = a.ask.out_user;
-    broker_auth_end(&a.ask);
+    ck_assert_int_eq(a.done_count, 1);
+    *out_user = a.request.out_user;
+    broker_auth_end(&a.request);
     net_worker_free(worker);
     net_loop_turn(loop, 0);
     net_loop_free(loop);
@@ -63,7 +64,7 @@ START_TEST(authentication_chain)
     char text[256], hash[NET_PASSWORD_TEXT_MAX], path[32], error[BROKER_AUTH_ERROR_MAX];
     ck_assert_int_eq(net_password_hash(STR("secret"), 8192, 1, hash), 0);
     snprintf(text, sizeof(text), "# people\nalice:%s\n", hash);
-    write_file(path, text);
+    temp_file_write(path, text);
     struct broker_auth_conf conf = {.password_file = path};
     struct broker_auth_files *f;
     ck_assert_int_eq(broker_auth_files_new(&conf, error, &f), 0);
@@ -71,7 +72,7 @@ START_TEST(authentication_chain)
         unsigned methods;
         const char *user, *password, *certificate;
         enum broker_auth_outcome want;
-        const char *who;
+        const char *want_user;
     } c[] = {
         {BROKER_AUTH_PASSWORD, "alice", "secret", NULL, BROKER_AUTH_OK, "alice"},
         {BROKER_AUTH_PASSWORD, "alice", "wrong", NULL, BROKER_AUTH_E_BAD_PASS, "alice"},
@@ -85,11 +86,11 @@ START_TEST(authentication_chain)
         {BROKER_AUTH_CERTIFICATE, "admin", "x", NULL, BROKER_AUTH_E_NOT_AUTHORIZED, ""},
     };
     for (size_t i = 0; i < countof(c); i++) {
-        struct str who;
-        ck_assert_msg(ask(f, c[i].methods, c[i].user, c[i].password, c[i].certificate, &who) ==
-                          c[i].want,
+        struct str user;
+        ck_assert_msg(authenticate(f, c[i].methods, c[i].user, c[i].password, c[i].certificate,
+                                   &user) == c[i].want,
                       "case %zu", i);
-        ck_str(who, str_of(c[i].who));
+        ck_str(user, str_of(c[i].want_user));
     }
     broker_auth_files_unref(f);
     unlink(path);
@@ -114,7 +115,7 @@ START_TEST(password_file_encodings)
     ck_assert_int_eq(net_password_hash(STR("secret"), 8192, 1, hash), 0);
     for (size_t i = 0; i < countof(c); i++) {
         snprintf(text, sizeof text, "%s%s:%s%s", c[i].before, c[i].name, hash, c[i].after);
-        write_file(path, text);
+        temp_file_write(path, text);
         ck_assert_msg(broker_auth_files_new(&(struct broker_auth_conf){.password_file = path}, error, &f) == 0,
                       "case %zu: %s", i, error);
         ck_str(broker_auth_hash_find(f, str_of(c[i].user)), str_of(hash));
@@ -131,7 +132,7 @@ START_TEST(user_name_with_blanks_replaces_no_other_user)
     ck_assert_int_eq(net_password_hash(STR("1"), 8192, 1, one), 0);
     ck_assert_int_eq(net_password_hash(STR("2"), 8192, 1, two), 0);
     snprintf(text, sizeof text, "alice:%s\n alice:%s\n", one, two);
-    write_file(path, text);
+    temp_file_write(path, text);
     ck_assert_int_eq(broker_auth_files_new(&(struct broker_auth_conf){.password_file = path}, error, &f), 0);
     ck_str(broker_auth_hash_find(f, STR("alice")), str_of(one));
     ck_str(broker_auth_hash_find(f, STR(" alice")), str_of(two));
@@ -140,10 +141,11 @@ START_TEST(user_name_with_blanks_replaces_no_other_user)
 }
 END_TEST
 
+/* An @ in a line stands for a valid hash. */
 START_TEST(invalid_password_lines_are_rejected)
 {
     static const struct {
-        const char *text, *says;
+        const char *text, *want_error;
     } c[] = {
         {"alice:plaintext\n", ":1: must be name:hash"},
         {"alice\n", ":1: must be name:hash"},
@@ -162,9 +164,10 @@ START_TEST(invalid_password_lines_are_rejected)
     for (size_t i = 0; i < countof(c); i++) {
         int n = (int)strcspn(c[i].text, "@");
         snprintf(text, sizeof text, "%.*s%s%s", n, c[i].text, c[i].text[n] ? hash : "", c[i].text[n] ? "\n" : "");
-        write_file(path, text);
+        temp_file_write(path, text);
         int r = broker_auth_files_new(&(struct broker_auth_conf){.password_file = path}, error, &f);
-        ck_assert_msg(r < 0 && strstr(error, c[i].says), "case %zu: %d %s", i, r, r ? error : "taken");
+        ck_assert_msg(r < 0 && strstr(error, c[i].want_error), "case %zu: %d %s", i, r,
+                      r ? error : "taken");
         unlink(path);
     }
 }
@@ -174,7 +177,7 @@ START_TEST(errors_in_files_name_the_line)
 {
     char path[32], error[BROKER_AUTH_ERROR_MAX], want[64];
     struct broker_auth_files *f;
-    write_file(path, "# fine\nalice:plaintext\n");
+    temp_file_write(path, "# fine\nalice:plaintext\n");
     struct broker_auth_conf conf = {.password_file = path};
     ck_assert_int_lt(broker_auth_files_new(&conf, error, &f), 0);
     snprintf(want, sizeof(want), "%s:2:", path);

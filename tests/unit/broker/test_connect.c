@@ -17,8 +17,8 @@ static size_t conn_count(void)
     return fixture_broker->loop[0].conn_count + fixture_broker->loop[1].conn_count;
 }
 
-/* Some client libraries do not connect again after a CONNACK that refuses. The client may have only this connection,
- * as another one can win after a node has failed. */
+/* Some client libraries do not reconnect after a CONNACK that refuses. The refused connection may
+ * be the only one of the client, because another connection can win after a node has failed. */
 START_TEST(connection_that_was_taken_over_gets_no_refusing_connack)
 {
     static const char connect[] = "\x10\x13\0\4MQTT\5\2\0\0\5\x11\0\0\0\x3c\0\1c";

@@ -18,39 +18,42 @@ static struct broker_http_format *format_new(const char *format, const char *log
                                   error);
 }
 
-/* The request for these values: "URL BODY". */
-static const char *sent(const char *format, const char *question, struct broker_http_values v)
+/* Returns the request for these values as "URL BODY", or NULL if a value cannot be encoded. It is
+ * an access request if v has a topic, otherwise a login request. */
+static const char *format_request(const char *format, const char *template,
+                                  struct broker_http_values v)
 {
     static char text[1024];
     char error[BROKER_HTTP_ERROR_MAX] = "";
-    struct broker_http_format *f = format_new(format, question, question, error);
+    struct broker_http_format *f = format_new(format, template, template, error);
     ck_assert_msg(f != NULL, "%s", error);
     struct buf url = {0}, body = {0};
-    enum broker_http_endpoint q = v.topic.p ? BROKER_HTTP_ACCESS : BROKER_HTTP_LOGIN;
-    bool is_good = broker_http_format_put(f, q, &v, &url, &body);
+    enum broker_http_endpoint endpoint = v.topic.p ? BROKER_HTTP_ACCESS : BROKER_HTTP_LOGIN;
+    bool is_valid = broker_http_format_put(f, endpoint, &v, &url, &body);
     snprintf(text, sizeof text, "%.*s%s%.*s", STR_ARG(buf_str(&url)), body.n ? " " : "",
              STR_ARG(buf_str(&body)));
     buf_deinit(&url);
     buf_deinit(&body);
     broker_http_format_free(f);
-    return is_good ? text : NULL;
+    return is_valid ? text : NULL;
 }
 
 START_TEST(placeholder_values_are_escaped)
 {
     struct broker_http_values v = {.username = STR("a\"&b=c\\%é"), .password = STR("1\n2/ 3")};
-    ck_assert_str_eq(sent("emqx", "http://h/?u=${username}", v),
+    ck_assert_str_eq(format_request("emqx", "http://h/?u=${username}", v),
                      "http://h/?u=a%22%26b%3Dc%5C%25%C3%A9");
-    ck_assert_str_eq(sent("emqx", "http://h/ u=${username}&p=${password}", v),
+    ck_assert_str_eq(format_request("emqx", "http://h/ u=${username}&p=${password}", v),
                      "http://h/ u=a%22%26b%3Dc%5C%25%C3%A9&p=1%0A2%2F%203");
-    ck_assert_str_eq(sent("emqx", "http://h/ {\"u\":\"${username}\",\"p\":\"${password}\"}", v),
-                     "http://h/ {\"u\":\"a\\\"&b=c\\\\%é\",\"p\":\"1\\u000a2/ 3\"}");
+    ck_assert_str_eq(
+        format_request("emqx", "http://h/ {\"u\":\"${username}\",\"p\":\"${password}\"}", v),
+        "http://h/ {\"u\":\"a\\\"&b=c\\\\%é\",\"p\":\"1\\u000a2/ 3\"}");
     v.username = STR("${password}");
-    ck_assert_str_eq(sent("emqx", "http://h/ {\"u\":\"${username}\"}", v),
+    ck_assert_str_eq(format_request("emqx", "http://h/ {\"u\":\"${username}\"}", v),
                      "http://h/ {\"u\":\"${password}\"}");
     v.username = STR("\xff");
-    ck_assert_ptr_null(sent("emqx", "http://h/ {\"u\":\"${username}\"}", v));
-    ck_assert_str_eq(sent("emqx", "http://h/ u=${username}", v), "http://h/ u=%FF");
+    ck_assert_ptr_null(format_request("emqx", "http://h/ {\"u\":\"${username}\"}", v));
+    ck_assert_str_eq(format_request("emqx", "http://h/ u=${username}", v), "http://h/ u=%FF");
 }
 END_TEST
 
@@ -60,26 +63,26 @@ START_TEST(access_requests_of_each_format)
                                    .clientid = STR("c"),
                                    .topic = STR("a.b/+/#"),
                                    .acc = BROKER_HTTP_SUBSCRIBE};
-    ck_assert_str_eq(sent("emqx", "https://h", v),
+    ck_assert_str_eq(format_request("emqx", "https://h", v),
                      "https://h {\"username\":\"u\",\"clientid\":\"c\",\"peerhost\":\"\","
                      "\"topic\":\"a.b/+/#\",\"action\":\"subscribe\"}");
-    ck_assert_str_eq(sent("mosquitto", "https://h", v),
+    ck_assert_str_eq(format_request("mosquitto", "https://h", v),
                      "https://h {\"username\":\"u\",\"clientid\":\"c\",\"topic\":\"a.b/+/#\","
                      "\"acc\":4}");
     v.acc = BROKER_HTTP_WRITE;
     v.qos = 2;
     v.is_retain = true;
-    ck_assert_str_eq(sent("rabbitmq", "https://h", v),
+    ck_assert_str_eq(format_request("rabbitmq", "https://h", v),
                      "https://h username=u&vhost=%2F&resource=topic&name=amq.topic&permission="
                      "write&routing_key=a%2Fb.%2A.%23&variable_map.client_id=c");
-    ck_assert_str_eq(sent("emqx", "https://h/?${action}${qos}${retain}${acc}", v),
+    ck_assert_str_eq(format_request("emqx", "https://h/?${action}${qos}${retain}${acc}", v),
                      "https://h/?publish2true2");
 }
 END_TEST
 
 START_TEST(invalid_request_templates_are_rejected)
 {
-    static const char *const question[][2] = {
+    static const char *const url_and_error[][2] = {
         {"ftp://h/", "auth.http_login must begin with https:// or http://"},
         {"https://", "auth.http_login must have the name of a host, without user and placeholders"},
         {"https://${username}.org/",
@@ -89,9 +92,9 @@ START_TEST(invalid_request_templates_are_rejected)
         {"https://h/ ${user}", "auth.http_login has \"${user}\", which is no known placeholder"},
     };
     char error[BROKER_HTTP_ERROR_MAX];
-    for (size_t i = 0; i < countof(question); i++) {
-        ck_assert_ptr_null(format_new("emqx", question[i][0], "", error));
-        ck_assert_str_eq(error, question[i][1]);
+    for (size_t i = 0; i < countof(url_and_error); i++) {
+        ck_assert_ptr_null(format_new("emqx", url_and_error[i][0], "", error));
+        ck_assert_str_eq(error, url_and_error[i][1]);
     }
 }
 END_TEST
@@ -145,12 +148,12 @@ START_TEST(only_a_valid_answer_allows)
 }
 END_TEST
 
-static bool may(const struct broker_acl *acl, enum broker_acl_action action, const char *topic)
+static bool allows(const struct broker_acl *acl, enum broker_acl_action action, const char *topic)
 {
     return acl_allows(acl, STR("u"), STR("c"), action, str_of(topic));
 }
 
-static struct broker_acl *rules(const char *text, char error[BROKER_ACL_ERROR_MAX])
+static struct broker_acl *rules_parse(const char *text, char error[BROKER_ACL_ERROR_MAX])
 {
     struct codec_json *j = codec_json_parse(str_of(text), error);
     struct broker_acl *acl = NULL;
@@ -165,24 +168,24 @@ START_TEST(emqx_rules_are_applied_in_order)
 {
     char error[BROKER_ACL_ERROR_MAX];
     struct broker_acl *acl =
-        rules("[{\"permission\":\"deny\",\"action\":\"publish\",\"topic\":\"a/1\"},"
-              "{\"permission\":\"allow\",\"action\":\"all\",\"topic\":\"a/#\"},"
-              "{\"permission\":\"allow\",\"action\":\"subscribe\",\"topic\":\"${username}/"
-              "${clientid}/%c\"},"
-              "{\"permission\":\"deny\",\"action\":\"all\",\"topic\":\"#\"},"
-              "{\"permission\":\"allow\",\"action\":\"all\",\"topic\":\"b\"}]",
-              error);
-    ck_assert(!may(acl, BROKER_ACL_WRITE, "a/1") && may(acl, BROKER_ACL_READ, "a/1"));
-    ck_assert(may(acl, BROKER_ACL_WRITE, "a/2") && !may(acl, BROKER_ACL_WRITE, "b"));
-    ck_assert(may(acl, BROKER_ACL_READ, "u/c/c") && !may(acl, BROKER_ACL_WRITE, "u/c/c"));
+        rules_parse("[{\"permission\":\"deny\",\"action\":\"publish\",\"topic\":\"a/1\"},"
+                    "{\"permission\":\"allow\",\"action\":\"all\",\"topic\":\"a/#\"},"
+                    "{\"permission\":\"allow\",\"action\":\"subscribe\",\"topic\":\"${username}/"
+                    "${clientid}/%c\"},"
+                    "{\"permission\":\"deny\",\"action\":\"all\",\"topic\":\"#\"},"
+                    "{\"permission\":\"allow\",\"action\":\"all\",\"topic\":\"b\"}]",
+                    error);
+    ck_assert(!allows(acl, BROKER_ACL_WRITE, "a/1") && allows(acl, BROKER_ACL_READ, "a/1"));
+    ck_assert(allows(acl, BROKER_ACL_WRITE, "a/2") && !allows(acl, BROKER_ACL_WRITE, "b"));
+    ck_assert(allows(acl, BROKER_ACL_READ, "u/c/c") && !allows(acl, BROKER_ACL_WRITE, "u/c/c"));
     ck_assert_int_eq(broker_acl_covers(acl, STR("u"), STR("c"), STR("a/#")), BROKER_ACL_ALL);
     ck_assert_int_eq(broker_acl_covers(acl, STR("u"), STR("c"), STR("#")), BROKER_ACL_SOME);
     ck_assert_int_eq(broker_acl_covers(acl, STR("u"), STR("c"), STR("b/#")), BROKER_ACL_NONE);
     broker_acl_free(acl);
-    acl = rules("{\"pub\":[\"p/%u\"],\"sub\":[\"s\"],\"all\":[\"x\"]}", error);
-    ck_assert(may(acl, BROKER_ACL_WRITE, "p/u") && !may(acl, BROKER_ACL_READ, "p/u"));
-    ck_assert(may(acl, BROKER_ACL_READ, "s") && !may(acl, BROKER_ACL_WRITE, "s"));
-    ck_assert(may(acl, BROKER_ACL_READ, "x") && may(acl, BROKER_ACL_WRITE, "x"));
+    acl = rules_parse("{\"pub\":[\"p/%u\"],\"sub\":[\"s\"],\"all\":[\"x\"]}", error);
+    ck_assert(allows(acl, BROKER_ACL_WRITE, "p/u") && !allows(acl, BROKER_ACL_READ, "p/u"));
+    ck_assert(allows(acl, BROKER_ACL_READ, "s") && !allows(acl, BROKER_ACL_WRITE, "s"));
+    ck_assert(allows(acl, BROKER_ACL_READ, "x") && allows(acl, BROKER_ACL_WRITE, "x"));
     broker_acl_free(acl);
 }
 END_TEST
@@ -205,7 +208,7 @@ START_TEST(unknown_rules_are_rejected)
     };
     for (size_t i = 0; i < countof(text); i++) {
         char error[BROKER_ACL_ERROR_MAX] = "";
-        ck_assert_msg(rules(text[i], error) == NULL, "%s", text[i]);
+        ck_assert_msg(rules_parse(text[i], error) == NULL, "%s", text[i]);
         ck_assert_msg(error[0], "%s", text[i]);
     }
 }

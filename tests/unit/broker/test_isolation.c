@@ -16,7 +16,7 @@ static struct broker_loop *l;
 static void setup(void)
 {
     fixture_setup(0);
-    fixture_join();
+    fixture_cluster_start();
     l = &fixture_broker->loop[0];
     broker_isolation_start(l);
     FIXTURE_UNTIL(l->isolation.contact_at == l->isolation.checked_at &&
@@ -26,29 +26,31 @@ static void setup(void)
 static void teardown(void)
 {
     broker_isolation_stop(l);
-    fixture_leave();
+    fixture_cluster_stop();
     fixture_teardown();
 }
 
-/* Sets the last contact so far into the past, until a check finds contact. */
-static void cut_off(usec_t away)
+/* Simulates the end of a partition of this duration: backdates the last contact until an isolation
+ * check finds contact again. */
+static void simulate_partition(usec_t duration)
 {
     do {
         usec_t last = l->isolation.checked_at;
-        l->isolation.contact_at = net_clock_now() - away;
+        l->isolation.contact_at = net_clock_now() - duration;
         FIXTURE_UNTIL(l->isolation.checked_at != last);
     } while (l->isolation.contact_at != l->isolation.checked_at);
 }
 
-/* In these seconds the node still takes live nodes for dead, even if it was isolated before. */
+/* For some seconds after a partition, the node still regards live nodes as dead, even if it was
+ * isolated before. */
 START_TEST(contact_counts_some_seconds_after_a_partition)
 {
     FIXTURE_UNTIL(broker_isolation_has_contact(l));
-    cut_off(6 * USEC_SEC);
+    simulate_partition(6 * USEC_SEC);
     ck_assert(!broker_isolation_has_contact(l));
     l->isolation.rejoined_at -= 8 * USEC_SEC;
     FIXTURE_UNTIL(broker_isolation_has_contact(l));
-    cut_off(6 * USEC_SEC);
+    simulate_partition(6 * USEC_SEC);
     ck_assert(!broker_isolation_has_contact(l));
 }
 END_TEST
@@ -57,36 +59,36 @@ END_TEST
 START_TEST(partition_of_seconds_counts_as_isolation)
 {
     FIXTURE_UNTIL(broker_isolation_has_contact(l));
-    cut_off(3 * USEC_SEC);
+    simulate_partition(3 * USEC_SEC);
     ck_assert_uint_eq(l->isolation.rejoined_at, 0);
-    cut_off(4 * USEC_SEC + USEC_MSEC);
+    simulate_partition(4 * USEC_SEC + USEC_MSEC);
     ck_assert_uint_ne(l->isolation.rejoined_at, 0);
 }
 END_TEST
 
-/* The tables do not answer until the next check. */
-static void check_without_contact(void)
+/* Runs only loop 0 until the next isolation check, so that the tables do not answer. */
+static void run_check_without_contact(void)
 {
     usec_t last = l->isolation.checked_at, end = net_clock_now() + FIXTURE_WAIT_USEC;
     while (l->isolation.checked_at == last && net_clock_now() < end)
         net_loop_turn(fixture_loop[0], USEC_MSEC);
 }
 
-/* An isolated node takes live nodes for dead. */
+/* An isolated node regards live nodes as dead. */
 START_TEST(isolated_node_does_not_collect_routes_of_dead_nodes)
 {
-    check_without_contact();
-    check_without_contact();
+    run_check_without_contact();
+    run_check_without_contact();
     ck_assert(l->isolation.contact_at != l->isolation.checked_at);
-    usec_t back_at = net_clock_now() - 11 * USEC_SEC;
-    l->isolation.rejoined_at = back_at;
-    check_without_contact();
-    ck_assert_uint_eq(l->isolation.rejoined_at, back_at);
+    usec_t rejoined_at = net_clock_now() - 11 * USEC_SEC;
+    l->isolation.rejoined_at = rejoined_at;
+    run_check_without_contact();
+    ck_assert_uint_eq(l->isolation.rejoined_at, rejoined_at);
     FIXTURE_UNTIL(l->isolation.rejoined_at == 0);
 }
 END_TEST
 
-static bool check_finds_contact(void)
+static bool next_check_finds_contact(void)
 {
     usec_t last = l->isolation.checked_at;
     FIXTURE_UNTIL(l->isolation.checked_at != last);
@@ -94,8 +96,9 @@ static bool check_finds_contact(void)
     return l->isolation.contact_at == l->isolation.checked_at;
 }
 
-/* A part of its index was still loading. The state of the index does not show the partition then, and the node would
- * acknowledge messages without the clients of the other nodes when it is back. */
+/* A part of the index is still loading, so the state of the index does not show the partition. If
+ * the node missed the partition, it would afterwards acknowledge messages without delivering them
+ * to the clients of other nodes. */
 START_TEST(node_with_a_part_of_the_index_notices_a_partition)
 {
     struct directory_loop *d = stores_directory(l->stores);
@@ -107,16 +110,18 @@ START_TEST(node_with_a_part_of_the_index_notices_a_partition)
                                    fixture_broker->conf.cluster_view[1]};
     FIXTURE_UNTIL(cluster_is_joined(view[0]));
     d->directory->conf.cluster_view = view;
-    ck_assert(check_finds_contact());
+    ck_assert(next_check_finds_contact());
     d->avoid[0].node = d->directory->conf.node; /* the only member does not answer */
     d->avoid[0].epoch = FIXTURE_EPOCH;
     d->avoid[0].until = USEC_NEVER;
-    ck_assert(!check_finds_contact());
+    ck_assert(!next_check_finds_contact());
     d->directory->conf.cluster_view = NULL;
 }
 END_TEST
 
-static uint64_t seconds_ago(const struct broker_conn *c)
+/* How many seconds ago, by the estimate of the broker, c may have sent the packets that are read
+ * now. 0: the packets count as new. */
+static uint64_t packet_age_sec(const struct broker_conn *c)
 {
     bool has_hung;
     l->isolation.checked_at = net_clock_now(); /* a busy machine may have paused this process */
@@ -132,30 +137,30 @@ START_TEST(packets_read_after_a_partition_count_from_its_start)
 {
     usec_t now = net_clock_now();
     struct broker_conn old = {.loop = l, .opened_at = now - 60 * USEC_SEC}, new = {.loop = l};
-    ck_assert_uint_eq(seconds_ago(&old), 0);
+    ck_assert_uint_eq(packet_age_sec(&old), 0);
     l->isolation.contact_at = l->isolation.contact_lost_at = now - 5 * USEC_SEC;
     l->isolation.regained_at = 0; /* the partition lasts */
-    ck_assert_uint_eq(seconds_ago(&old), 5);
-    cut_off(5 * USEC_SEC); /* the partition ends */
+    ck_assert_uint_eq(packet_age_sec(&old), 5);
+    simulate_partition(5 * USEC_SEC); /* the partition ends */
     ck_assert_uint_ne(l->isolation.regained_at, 0);
-    ck_assert_uint_ge(seconds_ago(&old), 5);
+    ck_assert_uint_ge(packet_age_sec(&old), 5);
     new.opened_at = net_clock_now();
-    ck_assert_uint_eq(seconds_ago(&new), 0);
+    ck_assert_uint_eq(packet_age_sec(&new), 0);
     l->isolation.regained_at -= 10 * USEC_SEC;
     l->isolation.contact_lost_at -= 10 * USEC_SEC;
-    ck_assert_uint_eq(seconds_ago(&old), 0);
+    ck_assert_uint_eq(packet_age_sec(&old), 0);
 }
 END_TEST
 
-/* The client was accepted while its node was isolated, after everything that the client had done
- * before. */
+/* The client connected while its node was isolated. Its packets cannot be older than its
+ * connection. */
 START_TEST(packets_count_from_the_connection_of_their_client)
 {
     usec_t now = net_clock_now();
     struct broker_conn c = {.loop = l, .opened_at = now - 2 * USEC_SEC};
     l->isolation.contact_at = l->isolation.contact_lost_at = now - 8 * USEC_SEC;
     l->isolation.regained_at = 0;
-    ck_assert_uint_eq(seconds_ago(&c), 2);
+    ck_assert_uint_eq(packet_age_sec(&c), 2);
 }
 END_TEST
 
@@ -163,23 +168,23 @@ END_TEST
 START_TEST(packets_read_after_several_stops_count_from_the_first)
 {
     bool has_hung;
-    struct broker_isolation *a = &l->isolation;
+    struct broker_isolation *isolation = &l->isolation;
     struct broker_conn old = {.loop = l, .opened_at = net_clock_now() - 60 * USEC_SEC};
-    a->checked_at = net_clock_now() - 4 * USEC_SEC;
+    isolation->checked_at = net_clock_now() - 4 * USEC_SEC;
     (void)broker_isolation_sent_time(&old, &has_hung);
     ck_assert(has_hung);
-    usec_t first = a->paused_at -= 5 * USEC_SEC;
-    a->resumed_at -= 5 * USEC_SEC;
-    a->checked_at = net_clock_now() - 3 * USEC_SEC;
+    usec_t first = isolation->paused_at -= 5 * USEC_SEC;
+    isolation->resumed_at -= 5 * USEC_SEC;
+    isolation->checked_at = net_clock_now() - 3 * USEC_SEC;
     (void)broker_isolation_sent_time(&old, &has_hung);
     ck_assert(has_hung);
-    ck_assert_uint_eq(a->paused_at, first);
+    ck_assert_uint_eq(isolation->paused_at, first);
     /* a stop long after the last one counts alone */
-    a->resumed_at -= 14 * USEC_SEC;
-    a->checked_at = net_clock_now() - 2 * USEC_SEC;
+    isolation->resumed_at -= 14 * USEC_SEC;
+    isolation->checked_at = net_clock_now() - 2 * USEC_SEC;
     (void)broker_isolation_sent_time(&old, &has_hung);
     ck_assert(has_hung);
-    ck_assert_uint_gt(a->paused_at, first);
+    ck_assert_uint_gt(isolation->paused_at, first);
 }
 END_TEST
 
@@ -190,10 +195,10 @@ START_TEST(partition_of_less_than_a_second_is_ignored)
     l->isolation.regained_at -= 11 * USEC_SEC;
     /* the index counts as current for a while */
     for (int i = 0; i < 5 && l->isolation.regained_at; i++)
-        check_without_contact();
+        run_check_without_contact();
     ck_assert_uint_eq(l->isolation.regained_at, 0);
     l->isolation.contact_lost_at = net_clock_now() - 500 * USEC_MSEC;
-    ck_assert_uint_eq(seconds_ago(&old), 0);
+    ck_assert_uint_eq(packet_age_sec(&old), 0);
 }
 END_TEST
 

@@ -12,8 +12,10 @@
 
 #define NOW (1000000 * USEC_SEC)
 
-static struct broker_jwt *open_text(struct broker_jwt_conf conf, struct str text,
-                                    char error[BROKER_JWT_ERROR_MAX])
+/* Loads a key file with this text, using defaults for the unset fields of conf. Returns NULL if the
+ * file or conf is rejected. */
+static struct broker_jwt *verifier_from_text(struct broker_jwt_conf conf, struct str text,
+                                             char error[BROKER_JWT_ERROR_MAX])
 {
     char path[] = "/tmp/jwt-XXXXXX";
     int fd = mkstemp(path);
@@ -27,14 +29,14 @@ static struct broker_jwt *open_text(struct broker_jwt_conf conf, struct str text
     conf.user_claim = conf.user_claim ? conf.user_claim : "sub";
     conf.client_claim = conf.client_claim ? conf.client_claim : "";
     conf.tenant_claim = conf.tenant_claim ? conf.tenant_claim : "";
-    struct broker_jwt *j = broker_jwt_new(&conf, error);
+    struct broker_jwt *verifier = broker_jwt_new(&conf, error);
     unlink(path);
-    return j;
+    return verifier;
 }
 
-/* Accepts tokens of this key, from a PEM file or a JWK Set. */
-static struct broker_jwt *open_key(struct broker_jwt_conf conf, const struct token_key *k,
-                                   bool is_pem)
+/* Returns a verifier that has loaded this key from a PEM file or a JWK Set. */
+static struct broker_jwt *verifier_from_key(struct broker_jwt_conf conf, const struct token_key *k,
+                                            bool is_pem)
 {
     char error[BROKER_JWT_ERROR_MAX] = "";
     struct buf text = {0};
@@ -45,17 +47,18 @@ static struct broker_jwt *open_key(struct broker_jwt_conf conf, const struct tok
         token_jwk_put(k, "one", &text);
         buf_printf(&text, "]}");
     }
-    struct broker_jwt *j = open_text(conf, buf_str(&text), error);
-    ck_assert_msg(j != NULL, "%s", error);
+    struct broker_jwt *verifier = verifier_from_text(conf, buf_str(&text), error);
+    ck_assert_msg(verifier != NULL, "%s", error);
     buf_deinit(&text);
-    return j;
+    return verifier;
 }
 
-/* Verifies a token at the time NOW. Returns "" if it is valid. */
-static const char *check(struct broker_jwt *j, struct str token)
+/* Verifies a token of the user "ann" at the time NOW. Returns the error text, or "" if the token is
+ * valid. */
+static const char *verify(struct broker_jwt *verifier, struct str token)
 {
     struct broker_jwt_login login = {0};
-    const char *why = broker_jwt_check(j, token, STR("client-1"), NOW, &login);
+    const char *why = broker_jwt_check(verifier, token, STR("client-1"), NOW, &login);
     if (!why)
         ck_str(buf_str(&login.user), STR("ann"));
     broker_jwt_login_deinit(&login);
@@ -72,21 +75,22 @@ START_TEST(every_signature_algorithm)
             struct token_key k = token_key_new(name[i]), other = token_key_new(name[i]);
             if (!k.pair && is_pem)
                 continue;
-            struct broker_jwt *j =
-                open_key((struct broker_jwt_conf){.algorithms = name[i]}, &k, is_pem);
+            struct broker_jwt *verifier =
+                verifier_from_key((struct broker_jwt_conf){.algorithms = name[i]}, &k, is_pem);
             struct str token = token_make(&k, "{\"sub\":\"ann\"}");
             ck_assert_msg(broker_jwt_is_token(token), "%s", name[i]);
-            ck_assert_msg(check(j, token)[0] == 0, "%s: %s", name[i], check(j, token));
+            ck_assert_msg(verify(verifier, token)[0] == 0, "%s: %s", name[i],
+                          verify(verifier, token));
             other.secret =
                 STR("another secret with thirty two b0another secret with thirty two b0");
-            ck_assert_str_eq(check(j, token_make(&other, "{\"sub\":\"ann\"}")),
+            ck_assert_str_eq(verify(verifier, token_make(&other, "{\"sub\":\"ann\"}")),
                              "the signature of the token is wrong");
-            broker_jwt_free(j);
-            j = open_key((struct broker_jwt_conf){.algorithms = i == 0 ? "EdDSA" : "HS256"}, &k,
-                         is_pem);
-            ck_assert_str_eq(check(j, token_make(&k, "{\"sub\":\"ann\"}")),
+            broker_jwt_free(verifier);
+            verifier = verifier_from_key(
+                (struct broker_jwt_conf){.algorithms = i == 0 ? "EdDSA" : "HS256"}, &k, is_pem);
+            ck_assert_str_eq(verify(verifier, token_make(&k, "{\"sub\":\"ann\"}")),
                              "the algorithm of the token is not allowed");
-            broker_jwt_free(j);
+            broker_jwt_free(verifier);
             token_key_free(&k);
             token_key_free(&other);
         }
@@ -101,13 +105,14 @@ START_TEST(public_key_is_not_accepted_as_hmac_secret)
     token_pem_put(&k, &pem);
     swapped.secret = buf_str(&pem);
     for (int is_pem = 0; is_pem < 2; is_pem++) {
-        struct broker_jwt *j = open_key((struct broker_jwt_conf){0}, &k, is_pem);
-        ck_assert_str_eq(check(j, token_make(&swapped, "{\"sub\":\"ann\"}")),
+        struct broker_jwt *verifier = verifier_from_key((struct broker_jwt_conf){0}, &k, is_pem);
+        ck_assert_str_eq(verify(verifier, token_make(&swapped, "{\"sub\":\"ann\"}")),
                          "there is no key for the token");
         /* the key of RS256 is also valid for PS256, but the signatures differ */
-        ck_assert_str_eq(check(j, token_sign(&k, "{\"alg\":\"PS256\"}", "{\"sub\":\"ann\"}")),
-                         "the signature of the token is wrong");
-        broker_jwt_free(j);
+        ck_assert_str_eq(
+            verify(verifier, token_sign(&k, "{\"alg\":\"PS256\"}", "{\"sub\":\"ann\"}")),
+            "the signature of the token is wrong");
+        broker_jwt_free(verifier);
     }
     buf_deinit(&pem);
     token_key_free(&k);
@@ -117,7 +122,7 @@ END_TEST
 START_TEST(token_headers)
 {
     struct token_key k = token_key_new("HS256");
-    struct broker_jwt *j = open_key((struct broker_jwt_conf){0}, &k, false);
+    struct broker_jwt *verifier = verifier_from_key((struct broker_jwt_conf){0}, &k, false);
     static const struct {
         const char *header, *want;
     } c[] = {
@@ -135,44 +140,46 @@ START_TEST(token_headers)
         {"", "the token has no valid header"},
     };
     for (size_t i = 0; i < countof(c); i++)
-        ck_assert_str_eq(check(j, token_sign(&k, c[i].header, "{\"sub\":\"ann\"}")), c[i].want);
-    broker_jwt_free(j);
+        ck_assert_str_eq(verify(verifier, token_sign(&k, c[i].header, "{\"sub\":\"ann\"}")),
+                         c[i].want);
+    broker_jwt_free(verifier);
 }
 END_TEST
 
 START_TEST(token_claims)
 {
     struct token_key k = token_key_new("HS256");
-    struct broker_jwt *j = open_key((struct broker_jwt_conf){.audience = "mqtt",
-                                                             .issuer = "https://id.example.org",
-                                                             .client_claim = "device"},
-                                    &k, false);
-#define REST                                                                                       \
+    struct broker_jwt *verifier = verifier_from_key(
+        (struct broker_jwt_conf){
+            .audience = "mqtt", .issuer = "https://id.example.org", .client_claim = "device"},
+        &k, false);
+#define VALID_CLAIMS                                                                               \
     ",\"sub\":\"ann\",\"aud\":\"mqtt\",\"iss\":\"https://"                                         \
     "id.example.org\",\"device\":\"client-1\"}"
     static const struct {
         const char *claims, *want;
     } c[] = {
-        {"{\"exp\":1000001,\"nbf\":999999" REST, ""},
-        {"{\"exp\":999971,\"nbf\":1000029" REST, ""}, /* 30 s of tolerance for clocks */
-        {"{\"exp\":1000000.5" REST, ""},
-        {"{\"exp\":1e300" REST, ""},
-        {"{\"exp\":999970" REST, "the token has expired"},
-        {"{\"exp\":-1e300" REST, "the token has expired"},
-        {"{\"nbf\":1000031" REST, "the token is not valid yet"},
-        {"{\"exp\":\"1000001\"" REST, "exp and nbf of the token must be numbers"},
-        {"{\"exp\":null" REST, "exp and nbf of the token must be numbers"},
-        {"{\"nbf\":[]" REST, "exp and nbf of the token must be numbers"},
-        {"{\"acl\":[\"read a/%c/#\"]" REST, ""},
-        {"{\"acl\":[]" REST, ""},
-        {"{\"acl\":\"read a\"" REST, "acl of the token must be a list of rules \"ACCESS FILTER\""},
-        {"{\"acl\":{\"read\":\"a\"}" REST,
+        {"{\"exp\":1000001,\"nbf\":999999" VALID_CLAIMS, ""},
+        {"{\"exp\":999971,\"nbf\":1000029" VALID_CLAIMS, ""}, /* 30 s of tolerance for clocks */
+        {"{\"exp\":1000000.5" VALID_CLAIMS, ""},
+        {"{\"exp\":1e300" VALID_CLAIMS, ""},
+        {"{\"exp\":999970" VALID_CLAIMS, "the token has expired"},
+        {"{\"exp\":-1e300" VALID_CLAIMS, "the token has expired"},
+        {"{\"nbf\":1000031" VALID_CLAIMS, "the token is not valid yet"},
+        {"{\"exp\":\"1000001\"" VALID_CLAIMS, "exp and nbf of the token must be numbers"},
+        {"{\"exp\":null" VALID_CLAIMS, "exp and nbf of the token must be numbers"},
+        {"{\"nbf\":[]" VALID_CLAIMS, "exp and nbf of the token must be numbers"},
+        {"{\"acl\":[\"read a/%c/#\"]" VALID_CLAIMS, ""},
+        {"{\"acl\":[]" VALID_CLAIMS, ""},
+        {"{\"acl\":\"read a\"" VALID_CLAIMS,
          "acl of the token must be a list of rules \"ACCESS FILTER\""},
-        {"{\"acl\":[\"read a\",7]" REST,
+        {"{\"acl\":{\"read\":\"a\"}" VALID_CLAIMS,
          "acl of the token must be a list of rules \"ACCESS FILTER\""},
-        {"{\"acl\":[\"read a\\npattern write b\"]" REST,
+        {"{\"acl\":[\"read a\",7]" VALID_CLAIMS,
          "acl of the token must be a list of rules \"ACCESS FILTER\""},
-        {"{\"acl\":[\"read a/#/b\"]" REST,
+        {"{\"acl\":[\"read a\\npattern write b\"]" VALID_CLAIMS,
+         "acl of the token must be a list of rules \"ACCESS FILTER\""},
+        {"{\"acl\":[\"read a/#/b\"]" VALID_CLAIMS,
          "acl of the token must be a list of rules \"ACCESS FILTER\""},
         {"{\"sub\":\"ann\",\"aud\":[\"x\",\"mqtt\"],\"iss\":\"https://"
          "id.example.org\",\"device\":\"client-1\"}",
@@ -199,28 +206,28 @@ START_TEST(token_claims)
         {"", "the token has no valid claims"},
     };
     for (size_t i = 0; i < countof(c); i++)
-        ck_assert_msg(strcmp(check(j, token_make(&k, c[i].claims)), c[i].want) == 0, "%s: %s",
-                      c[i].claims, check(j, token_make(&k, c[i].claims)));
-    broker_jwt_free(j);
+        ck_assert_msg(strcmp(verify(verifier, token_make(&k, c[i].claims)), c[i].want) == 0,
+                      "%s: %s", c[i].claims, verify(verifier, token_make(&k, c[i].claims)));
+    broker_jwt_free(verifier);
 }
 END_TEST
 
 START_TEST(malformed_tokens_are_rejected)
 {
     struct token_key k = token_key_new("HS256");
-    struct broker_jwt *j = open_key((struct broker_jwt_conf){0}, &k, false);
+    struct broker_jwt *verifier = verifier_from_key((struct broker_jwt_conf){0}, &k, false);
     char text[65536];
     struct str good = token_make(&k, "{\"sub\":\"ann\"}");
-    /* each character replaced, removed, and the token truncated */
+    /* replace each character, and truncate the token at each position */
     for (size_t i = 0; i < good.n; i++) {
         static const char other[] = "=+/. \n";
         memcpy(text, good.p, good.n);
         text[i] = other[i % 6];
         if (good.p[i] != '.')
-            ck_assert_msg(check(j, str_view(text, good.n))[0] != 0, "at %zu", i);
+            ck_assert_msg(verify(verifier, str_view(text, good.n))[0] != 0, "at %zu", i);
         text[i] = good.p[i] == 'A' ? 'B' : 'A';
-        ck_assert_msg(check(j, str_view(text, good.n))[0] != 0, "at %zu", i);
-        ck_assert_msg(check(j, str_view(good.p, i))[0] != 0, "of %zu", i);
+        ck_assert_msg(verify(verifier, str_view(text, good.n))[0] != 0, "at %zu", i);
+        ck_assert_msg(verify(verifier, str_view(good.p, i))[0] != 0, "of %zu", i);
     }
     static const char *const not_token[] = {"",        "secret", "e",  "e.e",
                                             "e.e.e.e", "x.y.z",  "..", "pass.word.1"};
@@ -230,14 +237,14 @@ START_TEST(malformed_tokens_are_rejected)
     memset(text, 'e', sizeof text);
     text[20000] = text[40000] = '.';
     ck_assert(broker_jwt_is_token(str_view(text, 65535)));
-    ck_assert_str_eq(check(j, str_view(text, 65535)), "the token has no valid header");
+    ck_assert_str_eq(verify(verifier, str_view(text, 65535)), "the token has no valid header");
     snprintf(text, sizeof text, "{\"sub\":\"ann\",\"more\":\"%045000d\"}", 0);
-    ck_assert_str_eq(check(j, token_make(&k, text)), "");
+    ck_assert_str_eq(verify(verifier, token_make(&k, text)), "");
     memset(text, '[', 45000); /* deeply nested */
     memcpy(text, "{\"a\":", 5);
     text[45000] = 0;
-    ck_assert_str_eq(check(j, token_make(&k, text)), "the token has no valid claims");
-    broker_jwt_free(j);
+    ck_assert_str_eq(verify(verifier, token_make(&k, text)), "the token has no valid claims");
+    broker_jwt_free(verifier);
 }
 END_TEST
 
@@ -253,14 +260,15 @@ START_TEST(the_tenant)
         {"org", "{\"sub\":\"ann\",\"org\":\"\"}", "", "the tenant in the token must be a text"}};
     struct token_key k = token_key_new("HS256");
     for (size_t i = 0; i < countof(c); i++) {
-        struct broker_jwt *j =
-            open_key((struct broker_jwt_conf){.tenant_claim = c[i].claim}, &k, false);
+        struct broker_jwt *verifier =
+            verifier_from_key((struct broker_jwt_conf){.tenant_claim = c[i].claim}, &k, false);
         struct broker_jwt_login login = {0};
-        const char *why = broker_jwt_check(j, token_make(&k, c[i].claims), STR("x"), NOW, &login);
+        const char *why =
+            broker_jwt_check(verifier, token_make(&k, c[i].claims), STR("x"), NOW, &login);
         ck_assert_str_eq(why ? why : "", c[i].why ? c[i].why : "");
         ck_str(buf_str(&login.tenant), str_of(c[i].tenant));
         broker_jwt_login_deinit(&login);
-        broker_jwt_free(j);
+        broker_jwt_free(verifier);
     }
 }
 END_TEST
@@ -268,10 +276,11 @@ END_TEST
 START_TEST(login_result_of_a_token)
 {
     struct token_key k = token_key_new("HS256");
-    struct broker_jwt *j = open_key((struct broker_jwt_conf){.user_claim = "name"}, &k, false);
+    struct broker_jwt *verifier =
+        verifier_from_key((struct broker_jwt_conf){.user_claim = "name"}, &k, false);
     struct broker_jwt_login login = {0};
     ck_assert_ptr_null(
-        broker_jwt_check(j,
+        broker_jwt_check(verifier,
                          token_make(&k, "{\"name\":\"\xC3\xA5nn\",\"exp\":1000010,\"acl\":[\"read "
                                         "a/%c\",\"deny a/x\",\"write %u\"]}"),
                          STR("x"), NOW, &login));
@@ -285,13 +294,13 @@ START_TEST(login_result_of_a_token)
     ck_assert(!acl_allows(login.acl, user, STR("x"), BROKER_ACL_WRITE, STR("b")));
     broker_jwt_login_deinit(&login);
     login = (struct broker_jwt_login){0};
-    ck_assert_ptr_null(broker_jwt_check(j, token_make(&k, "{\"name\":\"ann\",\"acl\":[]}"),
+    ck_assert_ptr_null(broker_jwt_check(verifier, token_make(&k, "{\"name\":\"ann\",\"acl\":[]}"),
                                         STR("x"), NOW, &login));
     ck_assert_uint_eq(login.remaining, 0);
     ck_assert(!acl_allows(login.acl, STR("ann"), STR("x"), BROKER_ACL_READ,
                           STR("a"))); /* [] allows nothing */
     broker_jwt_login_deinit(&login);
-    broker_jwt_free(j);
+    broker_jwt_free(verifier);
 }
 END_TEST
 
@@ -323,11 +332,12 @@ START_TEST(key_files_without_a_usable_key_are_rejected)
     };
     char error[BROKER_JWT_ERROR_MAX];
     for (size_t i = 0; i < countof(c); i++) {
-        ck_assert_ptr_null(open_text((struct broker_jwt_conf){0}, str_of(c[i].text), error));
+        ck_assert_ptr_null(
+            verifier_from_text((struct broker_jwt_conf){0}, str_of(c[i].text), error));
         ck_assert_msg(strstr(error, c[i].want) != NULL, "case %zu: %s", i, error);
     }
     ck_assert_ptr_null(
-        open_text((struct broker_jwt_conf){.algorithms = "RS256,none"}, STR("{}"), error));
+        verifier_from_text((struct broker_jwt_conf){.algorithms = "RS256,none"}, STR("{}"), error));
     ck_assert_msg(strstr(error, "\"none\"") != NULL, "%s", error);
 }
 END_TEST
@@ -341,13 +351,14 @@ START_TEST(key_file_with_several_keys)
     char error[BROKER_JWT_ERROR_MAX];
     token_pem_put(&old, &pem);
     token_pem_put(&new, &pem);
-    struct broker_jwt *j = open_text((struct broker_jwt_conf){0}, buf_str(&pem), error);
-    ck_assert_ptr_nonnull(j);
-    ck_assert_str_eq(check(j, token_make(&old, "{\"sub\":\"ann\"}")), "");
-    ck_assert_str_eq(check(j, token_make(&new, "{\"sub\":\"ann\"}")), "");
-    ck_assert_str_eq(check(j, token_make(&other, "{\"sub\":\"ann\"}")),
+    struct broker_jwt *verifier =
+        verifier_from_text((struct broker_jwt_conf){0}, buf_str(&pem), error);
+    ck_assert_ptr_nonnull(verifier);
+    ck_assert_str_eq(verify(verifier, token_make(&old, "{\"sub\":\"ann\"}")), "");
+    ck_assert_str_eq(verify(verifier, token_make(&new, "{\"sub\":\"ann\"}")), "");
+    ck_assert_str_eq(verify(verifier, token_make(&other, "{\"sub\":\"ann\"}")),
                      "the signature of the token is wrong");
-    broker_jwt_free(j);
+    broker_jwt_free(verifier);
     buf_deinit(&pem);
     token_key_free(&old);
     token_key_free(&new);
@@ -359,16 +370,16 @@ END_TEST
 START_TEST(token_verification_is_fast)
 {
     struct token_key k = token_key_new("HS256");
-    struct broker_jwt *j = open_key((struct broker_jwt_conf){0}, &k, false);
+    struct broker_jwt *verifier = verifier_from_key((struct broker_jwt_conf){0}, &k, false);
     struct str token =
         token_make(&k, "{\"sub\":\"ann\",\"exp\":2000000,\"acl\":[\"readwrite a/%c/#\"]}");
     usec_t began = net_clock_cpu();
     for (int i = 0; i < 5000; i++)
-        ck_assert_str_eq(check(j, token), "");
+        ck_assert_str_eq(verify(verifier, token), "");
     usec_t took = net_clock_cpu() - began;
     ck_assert_msg(took < TEST_PATIENCE(USEC_SEC) / 4, "5000 tokens took %llu us",
                   (unsigned long long)took);
-    broker_jwt_free(j);
+    broker_jwt_free(verifier);
 }
 END_TEST
 

@@ -19,26 +19,26 @@
 #define MANY 16       /* for the subscriber with the longer queue: more than twice as much */
 #define SEND_MAX 4096 /* any value: some megabytes fill the buffers of the kernel */
 
-static unsigned publisher, most, little, unacked;
+static unsigned publisher, long_queue_sub, short_queue_sub, unacked_sub;
 
 static void setup(void)
 {
     clients_setup(60000);
 }
 
-static uint64_t metric(enum broker_metric_id id)
+static uint64_t metric_sum(enum broker_metric_id id)
 {
     struct broker_tenant *t = broker_tenant_find(fixture_broker, STR("default"));
     return t->loop[0].metrics.sum[id] + t->loop[1].metrics.sum[id];
 }
 
-static uint64_t event(enum broker_event_id id)
+static uint64_t event_count(enum broker_event_id id)
 {
     return atomic_load(&fixture_broker->events.count[id]);
 }
 
-/* Sets the used memory to this many sixteenths and half of one more. */
-static void fill(unsigned sixteenths)
+/* Sets the used memory to (sixteenths + 0.5) / 16 of the limit. */
+static void memory_fill(unsigned sixteenths)
 {
     uint64_t now = budget_used(&fixture_broker->memory),
              want = MEMORY_MAX / 32 * (2 * sixteenths + 1);
@@ -48,21 +48,23 @@ static void fill(unsigned sixteenths)
         budget_return(&fixture_broker->memory, now - want);
 }
 
-static void empty(void)
+/* Undoes memory_fill: only the memory that the tenant really uses stays charged. */
+static void memory_reset(void)
 {
     uint64_t real = budget_used(&broker_tenant_find(fixture_broker, STR("default"))->memory);
     budget_return(&fixture_broker->memory, budget_used(&fixture_broker->memory) - real);
 }
 
-/* Until the broker has read everything and the publisher is not paused. */
+/* Waits until the publisher is not paused, sends a PUBLISH with a payload of len bytes, and waits
+ * until the broker has read it. */
 static void publish(char topic, unsigned qos, size_t len)
 {
     static uint8_t p[BODY_LEN + 16];
     static uint16_t packet_id;
     struct broker_conn *c = clients_conn[publisher];
-    size_t rest = (qos ? 5u : 3u) + len, n = 0;
+    size_t remaining_len = (qos ? 5u : 3u) + len, n = 0;
     p[n++] = (uint8_t)(0x30 | qos << 1);
-    for (size_t left = rest; n == 1 || left; left >>= 7)
+    for (size_t left = remaining_len; n == 1 || left; left >>= 7)
         p[n++] = (uint8_t)((left & 0x7f) | (left > 0x7f ? 0x80 : 0));
     p[n++] = 0;
     p[n++] = 1;
@@ -74,64 +76,69 @@ static void publish(char topic, unsigned qos, size_t len)
     }
     FIXTURE_UNTIL(!c->is_slowed);
     uint64_t want = net_stream_read_total(c->stream) + n + len;
-    clients_say(publisher, p, n + len);
+    clients_send(publisher, p, n + len);
     FIXTURE_UNTIL(net_stream_read_total(c->stream) == want);
     for (unsigned k = 0; k < 4; k++) /* a request and its answer between the loops */
         fixture_turn();
 }
 
-static size_t waiting(unsigned id)
+static size_t queue_len(unsigned id)
 {
     return session_queue_count(clients_conn[id]->session);
 }
 
-static void publish_until_waiting(unsigned id, char topic, unsigned qos, size_t count)
+static void publish_until_queued(unsigned id, char topic, unsigned qos, size_t count)
 {
-    for (unsigned i = 0; i < SEND_MAX && waiting(id) < count; i++)
+    for (unsigned i = 0; i < SEND_MAX && queue_len(id) < count; i++)
         publish(topic, qos, qos ? 1 : BODY_LEN);
-    ck_assert_uint_ge(waiting(id), count);
+    ck_assert_uint_ge(queue_len(id), count);
 }
 
-static bool is_let_in(void)
+/* Opens and closes a TCP connection. Returns false if the broker refused it. */
+static bool try_connect(void)
 {
-    uint64_t was = metric(BROKER_M_REFUSED);
+    uint64_t before = metric_sum(BROKER_M_REFUSED);
     struct broker_loop *l = fixture_broker->loop;
     uint64_t conns = l[0].conn_count + l[1].conn_count;
     int fd = clients_socket(0);
-    FIXTURE_UNTIL(metric(BROKER_M_REFUSED) > was || l[0].conn_count + l[1].conn_count > conns);
-    bool is_in = metric(BROKER_M_REFUSED) == was;
+    FIXTURE_UNTIL(metric_sum(BROKER_M_REFUSED) > before ||
+                  l[0].conn_count + l[1].conn_count > conns);
+    bool is_accepted = metric_sum(BROKER_M_REFUSED) == before;
     close(fd);
     FIXTURE_UNTIL(l[0].conn_count + l[1].conn_count == conns);
-    return is_in;
+    return is_accepted;
 }
 
-/* How often each step was taken since the last call. */
+/* Checks how often the broker took each step (slow, shed, refuse) since the last call. If `where`
+ * is NULL, only starts a new count. */
 static void expect_steps(const char *where, bool is_slowed, unsigned shed, bool is_refused)
 {
-    static uint64_t was[3];
+    static uint64_t before[3];
     static const enum broker_metric_id id[3] = {BROKER_M_MEMORY_SLOWED, BROKER_M_MEMORY_SHED,
                                                 BROKER_M_MEMORY_REFUSED};
     uint64_t want[3] = {is_slowed, shed, is_refused};
     for (unsigned i = 0; i < 3; i++) {
-        uint64_t now = metric(id[i]);
-        ck_assert_msg(!where || now - was[i] == want[i], "%s: step %u counted %lu times, not %lu",
-                      where, i, now - was[i], want[i]);
-        was[i] = now;
+        uint64_t now = metric_sum(id[i]);
+        ck_assert_msg(!where || now - before[i] == want[i],
+                      "%s: step %u counted %lu times, not %lu", where, i, now - before[i], want[i]);
+        before[i] = now;
     }
 }
 
+/* Connects the publisher and three subscribers on one loop, and fills the queues of the
+ * subscribers. */
 static void clients_prepare(void)
 {
     publisher = clients_new(0);
-    most = clients_on(clients_conn[publisher], true, 4096);
-    little = clients_on(clients_conn[publisher], true, 4096);
-    unacked = clients_on(clients_conn[publisher], true, 0);
-    clients_subscribe(most, 'm', 0);
-    clients_subscribe(little, 'l', 0);
-    clients_subscribe(unacked, 'u', 1);
-    publish_until_waiting(little, 'l', 0, FEW);
-    publish_until_waiting(most, 'm', 0, MANY);
-    publish_until_waiting(unacked, 'u', 1, 1);
+    long_queue_sub = clients_new_on_loop(clients_conn[publisher], true, 4096);
+    short_queue_sub = clients_new_on_loop(clients_conn[publisher], true, 4096);
+    unacked_sub = clients_new_on_loop(clients_conn[publisher], true, 0);
+    clients_subscribe(long_queue_sub, 'm', 0);
+    clients_subscribe(short_queue_sub, 'l', 0);
+    clients_subscribe(unacked_sub, 'u', 1);
+    publish_until_queued(short_queue_sub, 'l', 0, FEW);
+    publish_until_queued(long_queue_sub, 'm', 0, MANY);
+    publish_until_queued(unacked_sub, 'u', 1, 1);
 }
 
 START_TEST(memory_limits_apply_step_by_step)
@@ -139,59 +146,61 @@ START_TEST(memory_limits_apply_step_by_step)
     clients_prepare();
     atomic_store(&fixture_broker->memory.limit, MEMORY_MAX);
     expect_steps(NULL, 0, 0, 0);
-    uint64_t throttled = event(BROKER_EV_RESOURCE_THROTTLED), qos1 = waiting(unacked);
+    uint64_t throttled = event_count(BROKER_EV_RESOURCE_THROTTLED),
+             unacked_len = queue_len(unacked_sub);
 
-    fill(11);
+    memory_fill(11);
     publish('x', 0, 1);
-    ck_assert(is_let_in());
+    ck_assert(try_connect());
     expect_steps("11/16", false, 0, false);
 
-    fill(12);
+    memory_fill(12);
     publish('x', 0, 1);
-    ck_assert(is_let_in());
+    ck_assert(try_connect());
     expect_steps("12/16", true, 0, false);
-    ck_assert_uint_ge(waiting(most), MANY);
+    ck_assert_uint_ge(queue_len(long_queue_sub), MANY);
 
-    fill(13); /* the longest queue first, then the other one when it is the longest */
-    uint64_t dropped = metric(BROKER_M_DROP_RESOURCE), gone = waiting(most), left = waiting(little);
+    memory_fill(13); /* the longest queue first, then the other one when it is the longest */
+    uint64_t dropped = metric_sum(BROKER_M_DROP_RESOURCE), long_len = queue_len(long_queue_sub),
+             short_len = queue_len(short_queue_sub);
     publish('x', 0, 1);
-    FIXTURE_UNTIL(waiting(most) == 0);
-    ck_assert_uint_eq(event(BROKER_EV_QOS0_DROPPED) > 0, 1);
-    ck_assert_uint_ge(metric(BROKER_M_DROP_RESOURCE), dropped + gone);
-    FIXTURE_UNTIL(waiting(little) == 0);
-    ck_assert_uint_eq(metric(BROKER_M_DROP_RESOURCE), dropped + gone + left);
-    ck_assert(is_let_in());
+    FIXTURE_UNTIL(queue_len(long_queue_sub) == 0);
+    ck_assert_uint_eq(event_count(BROKER_EV_QOS0_DROPPED) > 0, 1);
+    ck_assert_uint_ge(metric_sum(BROKER_M_DROP_RESOURCE), dropped + long_len);
+    FIXTURE_UNTIL(queue_len(short_queue_sub) == 0);
+    ck_assert_uint_eq(metric_sum(BROKER_M_DROP_RESOURCE), dropped + long_len + short_len);
+    ck_assert(try_connect());
     expect_steps("13/16", true, 2, false);
 
-    fill(14);
+    memory_fill(14);
     publish('x', 0, 1);
-    ck_assert(!is_let_in());
-    ck_assert_uint_eq(event(BROKER_EV_RESOURCE_THROTTLED), throttled + 1);
+    ck_assert(!try_connect());
+    ck_assert_uint_eq(event_count(BROKER_EV_RESOURCE_THROTTLED), throttled + 1);
     expect_steps("14/16", true, 0, true);
     publish('m', 0, BODY_LEN);
-    ck_assert_uint_eq(metric(BROKER_M_DROP_RESOURCE), dropped + gone + left);
-    publish('m', 0, BODY_LEN); /* the first queue has one byte: no other one is dropped with it */
-    ck_assert_uint_le(waiting(most), 1);
+    ck_assert_uint_eq(metric_sum(BROKER_M_DROP_RESOURCE), dropped + long_len + short_len);
+    publish('m', 0, BODY_LEN); /* at 14/16, a QoS 0 queue takes only one message */
+    ck_assert_uint_le(queue_len(long_queue_sub), 1);
     expect_steps(NULL, 0, 0, 0);
 
-    fill(13);
+    memory_fill(13);
     publish('x', 0, 1);
-    ck_assert(is_let_in());
-    fill(12);
+    ck_assert(try_connect());
+    memory_fill(12);
     expect_steps(NULL, 0, 0, 0);
     publish('x', 0, 1);
-    ck_assert(is_let_in());
+    ck_assert(try_connect());
     expect_steps("12/16 again", true, 0, false);
-    FIXTURE_UNTIL(clients_conn[most]->loop->qos0_bytes_max == 0);
+    FIXTURE_UNTIL(clients_conn[long_queue_sub]->loop->qos0_bytes_max == 0);
 
-    fill(11);
+    memory_fill(11);
     publish('x', 0, 1);
-    ck_assert(is_let_in());
+    ck_assert(try_connect());
     expect_steps("11/16 again", false, 0, false);
-    publish_until_waiting(most, 'm', 0, MANY); /* as before */
-    ck_assert_uint_eq(waiting(unacked), qos1);
-    ck_assert_uint_eq(event(BROKER_EV_RESOURCE_THROTTLED), throttled + 1);
-    empty();
+    publish_until_queued(long_queue_sub, 'm', 0, MANY); /* as before */
+    ck_assert_uint_eq(queue_len(unacked_sub), unacked_len);
+    ck_assert_uint_eq(event_count(BROKER_EV_RESOURCE_THROTTLED), throttled + 1);
+    memory_reset();
 }
 END_TEST
 
@@ -199,18 +208,18 @@ END_TEST
 START_TEST(listener_rate_is_shared_by_its_clients)
 {
     publisher = clients_new(0);
-    struct broker_conn *near = clients_conn[publisher];
-    unsigned other = clients_on(near, false, 0);
-    struct broker_conn *far = clients_conn[other];
+    struct broker_conn *first = clients_conn[publisher];
+    unsigned other = clients_new_on_loop(first, false, 0);
+    struct broker_conn *second = clients_conn[other];
     fixture_broker->listener[0]->in_max.bytes_per_sec = 1;
     const uint8_t p[] = {0x30, 4, 0, 1, 'x', 'x'};
-    clients_say(publisher, p, sizeof p);
-    FIXTURE_UNTIL(near->is_slowed);
-    clients_say(other, p, sizeof p);
-    FIXTURE_UNTIL(far->is_slowed);
-    ck_assert_uint_ge(far->slow_until, near->slow_until + sizeof p * USEC_SEC);
-    broker_slow_resume(near);
-    broker_slow_resume(far);
+    clients_send(publisher, p, sizeof p);
+    FIXTURE_UNTIL(first->is_slowed);
+    clients_send(other, p, sizeof p);
+    FIXTURE_UNTIL(second->is_slowed);
+    ck_assert_uint_ge(second->slow_until, first->slow_until + sizeof p * USEC_SEC);
+    broker_slow_resume(first);
+    broker_slow_resume(second);
 }
 END_TEST
 

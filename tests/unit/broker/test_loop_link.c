@@ -16,15 +16,16 @@ static void on_done(void *arg, uint8_t reason)
     *(int *)arg = reason;
 }
 
-/* Publishes with QoS 1 on loop `here`. is_busy: the other loop does not run meanwhile. */
-static int publish(unsigned here, bool is_busy, struct str payload)
+/* Publishes with QoS 1 on from_loop, and returns the reason code, or -1 if there is none yet.
+ * is_busy: runs only one turn of from_loop, and none of the other loop. */
+static int publish(unsigned from_loop, bool is_busy, struct str payload)
 {
     struct codec_msg msg = {.topic = STR("f"), .qos = 1, .payload = payload};
     int reason = -1;
-    ck_assert(
-        broker_publish_for_tenant(fixture_broker, here, STR("default"), &msg, on_done, &reason));
+    ck_assert(broker_publish_for_tenant(fixture_broker, from_loop, STR("default"), &msg, on_done,
+                                        &reason));
     if (is_busy)
-        net_loop_turn(fixture_loop[here], 0);
+        net_loop_turn(fixture_loop[from_loop], 0);
     else
         FIXTURE_UNTIL(reason != -1);
     return reason;
@@ -34,23 +35,23 @@ static int publish(unsigned here, bool is_busy, struct str payload)
 START_TEST(publish_fails_while_the_other_loop_is_busy)
 {
     static const char filter[][11] = {"f", "$share/g/f"};
-    unsigned sub = clients_new(0), here = !clients_conn[sub]->loop->index;
+    unsigned sub = clients_new(0), from_loop = !clients_conn[sub]->loop->index;
     uint8_t n = (uint8_t)strlen(filter[_i]);
     uint8_t p[32] = {0x82, (uint8_t)(n + 5), 0, 1, 0, n};
     memcpy(p + 6, filter[_i], n);
     p[6 + n] = 1; /* QoS */
-    clients_say(sub, p, 7u + n);
+    clients_send(sub, p, 7u + n);
     FIXTURE_UNTIL(clients_conn[sub]->sub_count == 1);
-    FIXTURE_UNTIL(publish(here, false, STR("")) == 0); /* the route is in the index */
+    FIXTURE_UNTIL(publish(from_loop, false, STR("")) == 0); /* the route is in the index */
     struct buf payload = {0};
     memset(buf_reserve(&payload, MESSAGE_BYTES), 'x', MESSAGE_BYTES);
     payload.n = MESSAGE_BYTES;
     int reason = 0;
     for (size_t i = 0; i <= BROKER_LOOP_LINK_BYTES_MAX / MESSAGE_BYTES && reason == 0; i++)
-        reason = publish(here, true, buf_str(&payload));
+        reason = publish(from_loop, true, buf_str(&payload));
     ck_assert_int_eq(reason, CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
     fixture_turn();
-    ck_assert_int_eq(publish(here, false, buf_str(&payload)), 0);
+    ck_assert_int_eq(publish(from_loop, false, buf_str(&payload)), 0);
     buf_deinit(&payload);
 }
 END_TEST

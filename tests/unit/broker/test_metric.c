@@ -19,7 +19,7 @@ START_TEST(counters_are_summed_over_loops)
 }
 END_TEST
 
-static unsigned lines, others;
+static unsigned lines, limit_notices;
 
 static void count_line(void *arg, enum log_level level, const char *event, struct str text,
                        const struct log_field *field, size_t field_count)
@@ -29,7 +29,7 @@ static void count_line(void *arg, enum log_level level, const char *event, struc
     (void)event;
     (void)field;
     lines++;
-    others += field_count == 0;
+    limit_notices += field_count == 0;
     ck_assert(field_count > 0 || memmem(text.p, text.n, "only counted", 12));
 }
 
@@ -38,24 +38,25 @@ START_TEST(log_lines_of_one_kind_are_limited)
 {
     const struct log log = {LOG_LEVEL_INFO, count_line, NULL};
     struct broker_events *e = mem_new(sizeof *e);
-    const struct broker_event_client who = {.tenant = STR("t"), .client_id = STR("c")};
+    const struct broker_event_client client = {.tenant = STR("t"), .client_id = STR("c")};
     e->log = &log;
-    lines = others = 0;
+    lines = limit_notices = 0;
     for (unsigned i = 0; i < 5000; i++)
-        broker_event_report(e, BROKER_EV_PUB_ACTION_DISALLOW, &who, "a/b");
+        broker_event_report(e, BROKER_EV_PUB_ACTION_DISALLOW, &client, "a/b");
     ck_assert_uint_eq(atomic_load(&e->count[BROKER_EV_PUB_ACTION_DISALLOW]), 5000);
     ck_assert_uint_eq(lines, BROKER_EVENT_LINES_MAX + 1);
-    ck_assert_uint_eq(others, 1);
-    broker_event_report(e, BROKER_EV_DIST_ERROR, &who, "a/b"); /* another kind has its own limit */
+    ck_assert_uint_eq(limit_notices, 1);
+    broker_event_report(e, BROKER_EV_DIST_ERROR, &client,
+                        "a/b"); /* another kind has its own limit */
     ck_assert_uint_eq(lines, BROKER_EVENT_LINES_MAX + 2);
     /* the window has ended */
     atomic_fetch_sub(&e->window[BROKER_EV_PUB_ACTION_DISALLOW].began, BROKER_EVENT_WINDOW_USEC);
-    broker_event_report(e, BROKER_EV_PUB_ACTION_DISALLOW, &who, "a/b");
+    broker_event_report(e, BROKER_EV_PUB_ACTION_DISALLOW, &client, "a/b");
     ck_assert_uint_eq(lines, BROKER_EVENT_LINES_MAX + 3);
     /* connects and disconnects are always logged */
     lines = 0;
     for (unsigned i = 0; i < 500; i++)
-        broker_event_report(e, BROKER_EV_CLIENT_CHANNEL_ERROR, &who, "reset");
+        broker_event_report(e, BROKER_EV_CLIENT_CHANNEL_ERROR, &client, "reset");
     ck_assert_uint_eq(lines, 500);
     mem_free(e);
 }
@@ -83,8 +84,8 @@ START_TEST(prometheus_text)
 }
 END_TEST
 
-static void keep_event(void *arg, enum log_level level, const char *event, struct str text,
-                       const struct log_field *field, size_t field_count)
+static void format_line(void *arg, enum log_level level, const char *event, struct str text,
+                        const struct log_field *field, size_t field_count)
 {
     struct buf *b = arg;
     buf_printf(b, "%d %s [%.*s]", (int)level, event, STR_ARG(text));
@@ -95,12 +96,13 @@ static void keep_event(void *arg, enum log_level level, const char *event, struc
 START_TEST(events_are_counted_and_logged)
 {
     struct buf line = {0};
-    struct log log = {LOG_LEVEL_NOTICE, keep_event, &line};
+    struct log log = {LOG_LEVEL_NOTICE, format_line, &line};
     struct broker_events e = {.log = &log};
-    struct broker_event_client who = {.tenant = STR("t"), .client_id = STR("c")};
-    broker_event_report(&e, BROKER_EV_BY_CLIENT, &who, "%s", ""); /* info: counted, below the level */
+    struct broker_event_client client = {.tenant = STR("t"), .client_id = STR("c")};
+    broker_event_report(&e, BROKER_EV_BY_CLIENT, &client, "%s",
+                        ""); /* info: counted, below the level */
     ck_assert_uint_eq(line.n, 0);
-    broker_event_report(&e, BROKER_EV_QOS1_DROPPED, &who, "%s", "Overflow");
+    broker_event_report(&e, BROKER_EV_QOS1_DROPPED, &client, "%s", "Overflow");
     ck_str(buf_str(&line), STR("5 QOS1_DROPPED [QoS 1 message dropped: Overflow] tenant=t client_id=c"));
     ck_assert_uint_eq(e.count[BROKER_EV_BY_CLIENT], 1);
     ck_assert_uint_eq(e.count[BROKER_EV_QOS1_DROPPED], 1);

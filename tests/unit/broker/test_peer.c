@@ -12,13 +12,13 @@
 static void setup(void)
 {
     fixture_setup(0);
-    fixture_join();
+    fixture_cluster_start();
     broker_peer_init(&fixture_broker->loop[0]);
 }
 
 static void teardown(void)
 {
-    fixture_leave();
+    fixture_cluster_stop();
     fixture_teardown();
 }
 
@@ -28,7 +28,7 @@ static void on_reply(void *arg, int outcome, struct str reply)
     *(int *)arg = outcome;
 }
 
-static uint64_t delivered(void)
+static uint64_t delivered_count(void)
 {
     struct broker_tenant *t = broker_tenant_find(fixture_broker, STR("default"));
     uint64_t sum = 0;
@@ -38,9 +38,9 @@ static uint64_t delivered(void)
     return sum;
 }
 
-/* Sends a batch with one message to a connection of a loop. Only loop 0 runs until the reply is there. Returns
- * false if the batch was refused. */
-static bool try_batch(const struct broker_peer_header *head, unsigned loop, struct str payload)
+/* Sends a batch with one message for a connection of this loop, and runs only loop 0 until the
+ * reply arrives. Returns false if the batch was refused. */
+static bool try_send_batch(const struct broker_peer_header *head, unsigned loop, struct str payload)
 {
     struct codec_msg msg = {.topic = STR("t"), .qos = 1, .payload = payload};
     struct broker_peer_record r = {
@@ -67,9 +67,9 @@ static uint64_t send_batch(uint64_t to_epoch, uint64_t number)
 {
     struct broker_peer_header head = {
         .epoch = 1, .to_epoch = to_epoch, .number = number, .first = number};
-    uint64_t before = delivered();
-    ck_assert(try_batch(&head, 0, STR("")));
-    return delivered() - before;
+    uint64_t before = delivered_count();
+    ck_assert(try_send_batch(&head, 0, STR("")));
+    return delivered_count() - before;
 }
 
 /* Another node may not know yet that this node has restarted. */
@@ -104,13 +104,13 @@ START_TEST(batch_is_refused_while_a_loop_is_busy)
     struct buf payload = {0};
     memset(buf_reserve(&payload, 1 << 20), 'x', 1 << 20);
     payload.n = 1 << 20;
-    while (head.number < 20 && try_batch(&head, 1, buf_str(&payload)))
+    while (head.number < 20 && try_send_batch(&head, 1, buf_str(&payload)))
         head.first = ++head.number;
     ck_assert_uint_gt(head.number, 8);
     ck_assert_uint_lt(head.number, 20);
-    FIXTURE_UNTIL(delivered() == head.number - 1);
-    ck_assert(try_batch(&head, 1, buf_str(&payload)));
-    FIXTURE_UNTIL(delivered() == head.number);
+    FIXTURE_UNTIL(delivered_count() == head.number - 1);
+    ck_assert(try_send_batch(&head, 1, buf_str(&payload)));
+    FIXTURE_UNTIL(delivered_count() == head.number);
     buf_deinit(&payload);
 }
 END_TEST

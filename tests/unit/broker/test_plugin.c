@@ -6,16 +6,16 @@
 
 #include "unit/broker/suites.h"
 
-#define LIMIT_USEC (20 * USEC_MSEC) /* any value: the timeout of the plugin */
+#define TIMEOUT_USEC (20 * USEC_MSEC) /* for answers of the plugin; any value works */
 
 static struct {
     const struct bilrost_host *host;
-    struct bilrost_ask *asked;
+    struct bilrost_ask *pending; /* the last request that the plugin received */
     int late_lines;
 } seen;
 
-static int open_it(const struct bilrost_host *host, const char *settings,
-                   char error[BILROST_PLUGIN_ERROR_MAX], void **out_self)
+static int plugin_open(const struct bilrost_host *host, const char *settings,
+                       char error[BILROST_PLUGIN_ERROR_MAX], void **out_self)
 {
     (void)settings;
     (void)error;
@@ -24,44 +24,46 @@ static int open_it(const struct bilrost_host *host, const char *settings,
     return 0;
 }
 
-static void close_it(void *self)
+static void plugin_close(void *self)
 {
     (void)self;
 }
 
-static void keep(void *self, const struct bilrost_client *client, struct bilrost_ask *ask)
+/* Only saves the request. The test answers it later, or lets it time out. */
+static void plugin_authenticate(void *self, const struct bilrost_client *client,
+                                struct bilrost_ask *ask)
 {
     (void)self;
     (void)client;
-    seen.asked = ask;
+    seen.pending = ask;
 }
 
-static void keep_step(void *self, const struct bilrost_client *client,
-                      const struct bilrost_step *step, struct bilrost_ask *ask)
+static void plugin_step(void *self, const struct bilrost_client *client,
+                        const struct bilrost_step *step, struct bilrost_ask *ask)
 {
     (void)step;
-    keep(self, client, ask);
+    plugin_authenticate(self, client, ask);
 }
 
-struct asked {
-    struct broker_plugin_request ask;
+struct login {
+    struct broker_plugin_request request;
     enum broker_plugin_outcome outcome;
-    int answers;
+    int done_count;
     char tenant[8];
 };
 
-static void done(struct broker_plugin_request *ask, enum broker_plugin_outcome outcome,
-                 const struct broker_plugin_result *said)
+static void login_done(struct broker_plugin_request *request, enum broker_plugin_outcome outcome,
+                       const struct broker_plugin_result *result)
 {
-    struct asked *a = container_of(ask, struct asked, ask);
-    ck_assert_ptr_null(said->acl);
+    struct login *a = container_of(request, struct login, request);
+    ck_assert_ptr_null(result->acl);
     a->outcome = outcome;
-    str_copy(a->tenant, sizeof a->tenant, said->tenant);
-    a->answers++;
+    str_copy(a->tenant, sizeof a->tenant, result->tenant);
+    a->done_count++;
 }
 
-static void line(void *arg, enum log_level level, const char *event, struct str text,
-                 const struct log_field *field, size_t field_count)
+static void on_log_line(void *arg, enum log_level level, const char *event, struct str text,
+                        const struct log_field *field, size_t field_count)
 {
     (void)arg;
     if (strcmp(event, "plugin.late"))
@@ -74,7 +76,7 @@ static void line(void *arg, enum log_level level, const char *event, struct str 
     ck_str(text, STR("silent: no answer within 20 ms, refusing the client"));
 }
 
-static struct net_loop *loop_of(void)
+static struct net_loop *loop_new(void)
 {
     struct net_loop_conf conf = {.seed = 1};
     struct net_loop *loop;
@@ -96,41 +98,41 @@ START_TEST(unanswered_plugin_request_times_out)
     static const struct bilrost_plugin ops = {.abi = BILROST_PLUGIN_ABI,
                                               .size = sizeof ops,
                                               .name = "silent",
-                                              .open = open_it,
-                                              .close = close_it,
-                                              .authenticate = keep,
-                                              .step = keep_step};
+                                              .open = plugin_open,
+                                              .close = plugin_close,
+                                              .authenticate = plugin_authenticate,
+                                              .step = plugin_step};
     static const struct broker_plugin_step step = {.method = {"M", 1}};
-    const struct log log = {.level_max = LOG_LEVEL_WARN, .write = line};
+    const struct log log = {.level_max = LOG_LEVEL_WARN, .write = on_log_line};
     struct broker_plugins_conf conf = {
-        .loop_count = 1, .version = "1", .log = &log, .answer_usec_max = LIMIT_USEC};
+        .loop_count = 1, .version = "1", .log = &log, .answer_usec_max = TIMEOUT_USEC};
     char error[BROKER_PLUGIN_ERROR_MAX] = "";
-    struct net_loop *loop = loop_of();
+    struct net_loop *loop = loop_new();
     struct broker_plugins *p = broker_plugins_new(&conf);
     ck_assert_int_eq(broker_plugins_add_loaded(p, &ops, "silent.so", "", false, error), 0);
-    memset(&seen.asked, 0, sizeof seen.asked);
+    memset(&seen.pending, 0, sizeof seen.pending);
     seen.late_lines = 0;
-    struct asked a[2] = {{.ask.done = done}, {.ask.done = done}};
+    struct login a[2] = {{.request.done = login_done}, {.request.done = login_done}};
     struct broker_plugin_client client = {.user = STR("ann")};
     for (int i = 0; i < 2; i++) {
         usec_t began = net_loop_now(loop);
-        broker_plugin_begin(p, &a[i].ask, &client, i ? &step : NULL, loop);
-        ck_assert_ptr_nonnull(a[i].ask.in_flight);
-        turn_until(loop, &a[i].answers, 1);
+        broker_plugin_begin(p, &a[i].request, &client, i ? &step : NULL, loop);
+        ck_assert_ptr_nonnull(a[i].request.in_flight);
+        turn_until(loop, &a[i].done_count, 1);
         ck_assert_int_eq(a[i].outcome, BROKER_PLUGIN_E_ERROR);
-        ck_assert_uint_ge(net_loop_now(loop) - began, LIMIT_USEC);
+        ck_assert_uint_ge(net_loop_now(loop) - began, TIMEOUT_USEC);
         ck_assert_int_eq(seen.late_lines, i + 1);
-        ck_assert_ptr_null(a[i].ask.in_flight);
-        struct bilrost_verdict yes = {.answer = BILROST_LET_IN, .rules = {"topic x", 7}};
-        seen.host->answer(seen.asked, &yes);
+        ck_assert_ptr_null(a[i].request.in_flight);
+        struct bilrost_verdict allow = {.answer = BILROST_LET_IN, .rules = {"topic x", 7}};
+        seen.host->answer(seen.pending, &allow);
         net_loop_turn(loop, 0);
-        ck_assert_int_eq(a[i].answers, 1);
+        ck_assert_int_eq(a[i].done_count, 1);
     }
-    struct asked in_time = {.ask.done = done};
-    struct bilrost_verdict no = {.answer = BILROST_BAD_PASSWORD};
-    broker_plugin_begin(p, &in_time.ask, &client, NULL, loop);
-    seen.host->answer(seen.asked, &no);
-    turn_until(loop, &in_time.answers, 1);
+    struct login in_time = {.request.done = login_done};
+    struct bilrost_verdict deny = {.answer = BILROST_BAD_PASSWORD};
+    broker_plugin_begin(p, &in_time.request, &client, NULL, loop);
+    seen.host->answer(seen.pending, &deny);
+    turn_until(loop, &in_time.done_count, 1);
     ck_assert_int_eq(in_time.outcome, BROKER_PLUGIN_E_BAD_PASS);
     ck_assert_int_eq(seen.late_lines, 2);
     broker_plugins_free(p);
@@ -155,27 +157,27 @@ START_TEST(plugin_interface_versions)
     struct plugin_1 old = {.abi = 1,
                            .size = sizeof old,
                            .name = "old",
-                           .open = open_it,
-                           .close = close_it,
-                           .authenticate = keep};
+                           .open = plugin_open,
+                           .close = plugin_close,
+                           .authenticate = plugin_authenticate};
     const struct bilrost_plugin *ops = (const void *)&old;
     struct broker_plugins_conf conf = {.loop_count = 1, .version = "1"};
     char error[BROKER_PLUGIN_ERROR_MAX] = "";
     struct broker_plugins *p = broker_plugins_new(&conf);
-    struct net_loop *loop = loop_of();
+    struct net_loop *loop = loop_new();
     ck_assert_int_eq(broker_plugins_add_loaded(p, ops, "old.so", "", false, error), 0);
     ck_assert(broker_plugins_have_auth_hook(p) && !broker_plugins_have_step_hook(p));
     ck_assert_uint_eq(seen.host->abi, 1);
-    struct asked a = {.ask.done = done};
+    struct login a = {.request.done = login_done};
     struct broker_plugin_client client = {.user = STR("ann")};
     static const struct broker_plugin_step step = {.method = {"M", 1}};
     /* the plugin has no steps, so it is not called */
-    broker_plugin_begin(p, &a.ask, &client, &step, loop);
-    ck_assert_int_eq(a.answers, 1);
+    broker_plugin_begin(p, &a.request, &client, &step, loop);
+    ck_assert_int_eq(a.done_count, 1);
     ck_assert_int_eq(a.outcome, BROKER_PLUGIN_E_UNKNOWN);
     static const struct {
-        uint32_t abi, more; /* more bytes than it has */
-        const char *says;
+        uint32_t abi, extra_size; /* bytes added to the true size */
+        const char *want_error;
     } bad[] = {{0, 0, "interface 0, but this broker supports 1 to 3"},
                {4, 0, "interface 4, but this broker supports 1 to 3"},
                {1, 8, "lacks a valid size"},
@@ -183,9 +185,9 @@ START_TEST(plugin_interface_versions)
                {3, 0, "lacks a valid size"}};
     for (size_t i = 0; i < countof(bad); i++) {
         old.abi = bad[i].abi;
-        old.size = (uint32_t)sizeof old + bad[i].more;
+        old.size = (uint32_t)sizeof old + bad[i].extra_size;
         ck_assert_int_lt(broker_plugins_add_loaded(p, ops, "old.so", "", false, error), 0);
-        ck_assert_msg(strstr(error, bad[i].says) && strstr(error, "old.so"), "%s", error);
+        ck_assert_msg(strstr(error, bad[i].want_error) && strstr(error, "old.so"), "%s", error);
     }
     broker_plugins_free(p);
     net_loop_free(loop);
@@ -195,26 +197,26 @@ END_TEST
 /* In interface 2 the reply ends before the field `tenant`. */
 START_TEST(the_tenant)
 {
-    struct net_loop *loop = loop_of();
+    struct net_loop *loop = loop_new();
     for (uint32_t abi = 2; abi <= 3; abi++) {
         struct bilrost_plugin ops = {.abi = abi,
                                      .size = sizeof ops,
                                      .name = "tenant",
-                                     .open = open_it,
-                                     .close = close_it,
-                                     .authenticate = keep};
+                                     .open = plugin_open,
+                                     .close = plugin_close,
+                                     .authenticate = plugin_authenticate};
         struct broker_plugins_conf conf = {.loop_count = 1, .version = "1"};
         char error[BROKER_PLUGIN_ERROR_MAX] = "";
         struct broker_plugins *p = broker_plugins_new(&conf);
         ck_assert_int_eq(broker_plugins_add_loaded(p, &ops, "tenant.so", "", false, error), 0);
-        struct asked a = {.ask.done = done};
+        struct login a = {.request.done = login_done};
         struct broker_plugin_client client = {.user = STR("ann")};
         struct bilrost_reply reply = {.tenant = {"red", 3}};
         if (abi == 2)
             reply.tenant.p = (const char *)1; /* any memory after the reply */
-        broker_plugin_begin(p, &a.ask, &client, NULL, loop);
-        seen.host->reply(seen.asked, &reply);
-        turn_until(loop, &a.answers, 1);
+        broker_plugin_begin(p, &a.request, &client, NULL, loop);
+        seen.host->reply(seen.pending, &reply);
+        turn_until(loop, &a.done_count, 1);
         ck_assert_int_eq(a.outcome, BROKER_PLUGIN_OK);
         ck_assert_str_eq(a.tenant, abi == 2 ? "" : "red");
         broker_plugins_free(p);

@@ -26,34 +26,36 @@ static bool has_route(const char *filter)
     return f != NULL && dist_filter_live_node(f) != NULL;
 }
 
-static unsigned ended;
+static unsigned done_count;
 
-static void on_end(void *arg, enum outcome outcome)
+static void route_done(void *arg, enum outcome outcome)
 {
     (void)arg;
     ck_assert_int_eq(outcome, OUTCOME_OK);
-    ended++;
+    done_count++;
 }
 
-static void on_join(struct broker_loop *l, struct broker_sub *sub, int outcome, void *arg)
+static void join_done(struct broker_loop *l, struct broker_sub *sub, int outcome, void *arg)
 {
     (void)l;
     (void)sub;
     (void)arg;
     ck_assert_int_eq(outcome, 0);
-    ended++;
+    done_count++;
 }
 
-static void wait_ended(void)
+static void wait_until_done(void)
 {
-    for (usec_t end = net_clock_now() + FIXTURE_WAIT_USEC; ended == 0 && net_clock_now() < end;)
+    for (usec_t end = net_clock_now() + FIXTURE_WAIT_USEC;
+         done_count == 0 && net_clock_now() < end;)
         fixture_turn();
-    ck_assert_uint_eq(ended, 1);
-    ended = 0;
+    ck_assert_uint_eq(done_count, 1);
+    done_count = 0;
 }
 
-/* Removes the route as if the node were dead: the incarnation is the current one. */
-static void collect(const char *filter)
+/* Removes the route of this node as another node does that regards it as dead. The high incarnation
+ * makes the removal apply to the current route. */
+static void remove_route_as_dead(const char *filter)
 {
     struct dist_route r = {.tenant = STR("default"),
                            .filter = str_of(filter),
@@ -61,8 +63,8 @@ static void collect(const char *filter)
                            .node = {{1}},
                            .epoch = 7,
                            .incarnation = UINT64_MAX / 2};
-    stores_dist_route_del(stores_client_get(fixture_stores, 0), &r, on_end, NULL);
-    wait_ended();
+    stores_dist_route_del(stores_client_get(fixture_stores, 0), &r, route_done, NULL);
+    wait_until_done();
 }
 
 START_TEST(removed_route_with_subscribers_is_restored)
@@ -71,10 +73,10 @@ START_TEST(removed_route_with_subscribers_is_restored)
     for (unsigned i = 0; i < 2; i++) { /* each filter belongs to another loop */
         static const char *const filter[] = {"a/+", "b/#"};
         broker_local_subs_join(&fixture_broker->loop[i], tenant, str_of(filter[i]), &sub[i],
-                               on_join, NULL);
-        wait_ended();
+                               join_done, NULL);
+        wait_until_done();
         ck_assert(has_route(filter[i]));
-        collect(filter[i]);
+        remove_route_as_dead(filter[i]);
         for (usec_t end = net_clock_now() + FIXTURE_WAIT_USEC;
              !has_route(filter[i]) && net_clock_now() < end;)
             fixture_turn();
@@ -83,7 +85,7 @@ START_TEST(removed_route_with_subscribers_is_restored)
         for (usec_t end = net_clock_now() + FIXTURE_WAIT_USEC;
              has_route(filter[i]) && net_clock_now() < end;)
             fixture_turn();
-        ck_assert(!has_route(filter[i])); /* and the removal came later */
+        ck_assert(!has_route(filter[i])); /* the last unsubscribe removes the restored route */
     }
 }
 END_TEST
@@ -91,9 +93,9 @@ END_TEST
 START_TEST(removed_route_without_subscribers_is_not_restored)
 {
     struct stores_route r = {.tenant = STR("default"), .filter = STR("x")};
-    stores_route_add(stores_client_get(fixture_stores, 0), &r, on_end, NULL);
-    wait_ended();
-    collect("x");
+    stores_route_add(stores_client_get(fixture_stores, 0), &r, route_done, NULL);
+    wait_until_done();
+    remove_route_as_dead("x");
     for (unsigned i = 0; i < 20; i++)
         fixture_turn();
     ck_assert(!has_route("x"));

@@ -9,9 +9,9 @@
 #define IDLE_COUNT 2400 /* more than two loops update in one turn */
 #define TURNS_MAX 50
 
-static int idle[IDLE_COUNT];
+static int idle_fd[IDLE_COUNT];
 
-static void size_set(unsigned size)
+static void inbox_size_set(unsigned size)
 {
     struct session_settings values;
     session_settings_init(&values);
@@ -36,7 +36,7 @@ static void setup(void)
     clients_setup(10);
     (void)clients_new(0);
     for (unsigned i = 0; i < IDLE_COUNT; i++) {
-        idle[i] = clients_socket(0);
+        idle_fd[i] = clients_socket(0);
         if (i % 50 == 0)
             fixture_turn();
     }
@@ -48,7 +48,7 @@ static void setup(void)
 static void teardown(void)
 {
     for (unsigned i = 0; i < IDLE_COUNT; i++)
-        close(idle[i]);
+        close(idle_fd[i]);
     clients_teardown();
 }
 
@@ -56,10 +56,10 @@ static void teardown(void)
 START_TEST(change_reaches_all_clients_while_further_changes_arrive)
 {
     bool is_updated = false;
-    size_set(20);
+    inbox_size_set(20);
     broker_settings_await(fixture_broker, on_updated, &is_updated);
     for (unsigned turn = 0; turn < TURNS_MAX && !is_updated; turn++) {
-        size_set(20);
+        inbox_size_set(20);
         fixture_turn();
     }
     for (unsigned i = 0; i < 2; i++)
@@ -71,12 +71,12 @@ END_TEST
 START_TEST(change_during_an_update_reaches_all_clients)
 {
     bool is_updated = false;
-    size_set(20);
+    inbox_size_set(20);
     fixture_turn();
     ck_assert_msg(clients_conn[0]->settings->value.session_inbox_size !=
                       clients_conn[1]->settings->value.session_inbox_size,
                   "one turn has updated all connections");
-    size_set(30);
+    inbox_size_set(30);
     broker_settings_await(fixture_broker, on_updated, &is_updated);
     FIXTURE_UNTIL(is_updated);
     for (unsigned i = 0; i < 2; i++)

@@ -18,7 +18,7 @@ static struct dist_index *index_new(void)
     return dist_index_new(&(struct dist_index_conf){.seed = 7, .reclaim = free_now});
 }
 
-static struct dist_route member(enum dist_share share, const char *client)
+static struct dist_route member_route(enum dist_share share, const char *client)
 {
     return (struct dist_route){.tenant = STR("t"),
                                .filter = STR("a"),
@@ -30,9 +30,9 @@ static struct dist_route member(enum dist_share share, const char *client)
                                .incarnation = 1};
 }
 
-static const struct dist_group *group_of(const struct dist_index *x)
+static const struct dist_group *group_of(const struct dist_index *index)
 {
-    return dist_filter_groups(dist_index_find(x, STR("t"), STR("a")));
+    return dist_filter_groups(dist_index_find(index, STR("t"), STR("a")));
 }
 
 /* The second character of the client that gets message i; each message has another publisher. */
@@ -46,39 +46,39 @@ static char receiver_of(const struct dist_group *g, unsigned i)
 
 START_TEST(shared_members_take_turns)
 {
-    struct dist_index *x = index_new();
-    struct dist_route r = member(DIST_SHARE_UNORDERED, "c1");
-    ck_assert_int_eq(dist_index_add(x, 0, &r, 0), 0);
-    r = member(DIST_SHARE_UNORDERED, "c2");
-    ck_assert_int_eq(dist_index_add(x, 0, &r, 0), 0);
+    struct dist_index *index = index_new();
+    struct dist_route r = member_route(DIST_SHARE_UNORDERED, "c1");
+    ck_assert_int_eq(dist_index_add(index, 0, &r, 0), 0);
+    r = member_route(DIST_SHARE_UNORDERED, "c2");
+    ck_assert_int_eq(dist_index_add(index, 0, &r, 0), 0);
     unsigned first = 0;
     for (unsigned i = 0; i < MESSAGES; i++)
-        first += receiver_of(group_of(x), i) == '1';
+        first += receiver_of(group_of(index), i) == '1';
     ck_assert_uint_eq(first, MESSAGES / 2);
-    dist_index_free(x);
+    dist_index_free(index);
 }
 END_TEST
 
 /* A publisher of $oshare keeps its member when another member disconnects. */
 START_TEST(ordered_share_keeps_the_member_of_a_publisher)
 {
-    struct dist_index *x = index_new();
-    char name[8], was[MESSAGES];
+    struct dist_index *index = index_new();
+    char name[8], before[MESSAGES];
     struct dist_route r;
     for (int i = 0; i < 10; i++) {
         snprintf(name, sizeof name, "c%d", i);
-        r = member(DIST_SHARE_ORDERED, name);
-        ck_assert_int_eq(dist_index_add(x, 0, &r, 0), 0);
+        r = member_route(DIST_SHARE_ORDERED, name);
+        ck_assert_int_eq(dist_index_add(index, 0, &r, 0), 0);
     }
     for (unsigned i = 0; i < MESSAGES; i++)
-        was[i] = receiver_of(group_of(x), i);
-    r = member(DIST_SHARE_ORDERED, "c4");
-    ck_assert_int_eq(dist_index_del(x, 0, &r), 0);
+        before[i] = receiver_of(group_of(index), i);
+    r = member_route(DIST_SHARE_ORDERED, "c4");
+    ck_assert_int_eq(dist_index_del(index, 0, &r), 0);
     for (unsigned i = 0; i < MESSAGES; i++) {
-        char now = receiver_of(group_of(x), i);
-        ck_assert(was[i] == '4' ? now != '4' : now == was[i]);
+        char now = receiver_of(group_of(index), i);
+        ck_assert(before[i] == '4' ? now != '4' : now == before[i]);
     }
-    dist_index_free(x);
+    dist_index_free(index);
 }
 END_TEST
 

@@ -67,7 +67,7 @@ void token_pem_put(const struct token_key *k, struct buf *out)
     BIO_free(b);
 }
 
-static void put64(struct buf *out, const void *p, size_t n)
+static void base64url_put(struct buf *out, const void *p, size_t n)
 {
     size_t cap = sodium_base64_encoded_len(n, sodium_base64_VARIANT_URLSAFE_NO_PADDING);
     sodium_bin2base64((char *)buf_reserve(out, cap), cap, p, n,
@@ -75,7 +75,8 @@ static void put64(struct buf *out, const void *p, size_t n)
     out->n += cap - 1;
 }
 
-/* Appends a number of the key, padded with leading zeros to n bytes. */
+/* Appends a parameter of the key as a JWK member, padded with leading zeros to n bytes (0: no
+ * padding). */
 static void number_put(const struct token_key *k, const char *member, const char *param, int n,
                        struct buf *out)
 {
@@ -85,20 +86,20 @@ static void number_put(const struct token_key *k, const char *member, const char
     n = n ? n : BN_num_bytes(x);
     must(n <= (int)sizeof raw && BN_bn2binpad(x, raw, n) == n);
     buf_printf(out, ",\"%s\":\"", member);
-    put64(out, raw, (size_t)n);
+    base64url_put(out, raw, (size_t)n);
     buf_put_u8(out, '"');
     BN_free(x);
 }
 
 void token_jwk_put(const struct token_key *k, const char *id, struct buf *out)
 {
-    int half = k->pair ? (EVP_PKEY_get_bits(k->pair) + 7) / 8 : 0;
+    int coordinate_len = k->pair ? (EVP_PKEY_get_bits(k->pair) + 7) / 8 : 0;
     uint8_t raw[32];
     size_t n = sizeof raw;
     buf_printf(out, "{\"kid\":\"%s\"", id);
     if (!k->pair) {
         buf_printf(out, ",\"kty\":\"oct\",\"k\":\"");
-        put64(out, k->secret.p, k->secret.n);
+        base64url_put(out, k->secret.p, k->secret.n);
         buf_printf(out, "\"");
     } else if (EVP_PKEY_is_a(k->pair, "RSA")) {
         buf_printf(out, ",\"kty\":\"RSA\"");
@@ -106,27 +107,30 @@ void token_jwk_put(const struct token_key *k, const char *id, struct buf *out)
         number_put(k, "e", OSSL_PKEY_PARAM_RSA_E, 0, out);
     } else if (EVP_PKEY_is_a(k->pair, "EC")) {
         buf_printf(out, ",\"kty\":\"EC\",\"crv\":\"P-%d\"", EVP_PKEY_get_bits(k->pair));
-        number_put(k, "x", OSSL_PKEY_PARAM_EC_PUB_X, half, out);
-        number_put(k, "y", OSSL_PKEY_PARAM_EC_PUB_Y, half, out);
+        number_put(k, "x", OSSL_PKEY_PARAM_EC_PUB_X, coordinate_len, out);
+        number_put(k, "y", OSSL_PKEY_PARAM_EC_PUB_Y, coordinate_len, out);
     } else {
         must(EVP_PKEY_get_raw_public_key(k->pair, raw, &n) == 1);
         buf_printf(out, ",\"kty\":\"OKP\",\"crv\":\"Ed25519\",\"x\":\"");
-        put64(out, raw, n);
+        base64url_put(out, raw, n);
         buf_printf(out, "\"");
     }
     buf_put_u8(out, '}');
 }
 
-/* Converts a DER signature to its two numbers. */
-static size_t numbers_of(const struct token_key *k, uint8_t *sig, size_t n)
+/* Converts a DER signature in place to the JWS form: r and s with a fixed length. Returns the new
+ * length. */
+static size_t ecdsa_der_to_raw(const struct token_key *k, uint8_t *sig, size_t n)
 {
     const uint8_t *at = sig;
-    int half = (EVP_PKEY_get_bits(k->pair) + 7) / 8;
+    int coordinate_len = (EVP_PKEY_get_bits(k->pair) + 7) / 8;
     ECDSA_SIG *pair = d2i_ECDSA_SIG(NULL, &at, (long)n);
-    must(pair != NULL && BN_bn2binpad(ECDSA_SIG_get0_r(pair), sig, half) == half);
-    must(BN_bn2binpad(ECDSA_SIG_get0_s(pair), sig + half, half) == half);
+    must(pair != NULL &&
+         BN_bn2binpad(ECDSA_SIG_get0_r(pair), sig, coordinate_len) == coordinate_len);
+    must(BN_bn2binpad(ECDSA_SIG_get0_s(pair), sig + coordinate_len, coordinate_len) ==
+         coordinate_len);
     ECDSA_SIG_free(pair);
-    return 2 * (size_t)half;
+    return 2 * (size_t)coordinate_len;
 }
 
 static size_t sign(const struct token_key *k, struct str text, uint8_t sig[1024])
@@ -148,7 +152,7 @@ static size_t sign(const struct token_key *k, struct str text, uint8_t sig[1024]
              EVP_PKEY_CTX_set_rsa_pss_saltlen(options, RSA_PSS_SALTLEN_DIGEST) == 1);
     must(EVP_DigestSign(ctx, sig, &n, (const uint8_t *)text.p, text.n) == 1);
     EVP_MD_CTX_free(ctx);
-    return EVP_PKEY_is_a(k->pair, "EC") ? numbers_of(k, sig, n) : n;
+    return EVP_PKEY_is_a(k->pair, "EC") ? ecdsa_der_to_raw(k, sig, n) : n;
 }
 
 struct str token_sign(const struct token_key *k, const char *header, const char *claims)
@@ -156,12 +160,12 @@ struct str token_sign(const struct token_key *k, const char *header, const char 
     static char token[65536];
     uint8_t sig[1024];
     struct buf b = {0};
-    put64(&b, header, strlen(header));
+    base64url_put(&b, header, strlen(header));
     buf_put_u8(&b, '.');
-    put64(&b, claims, strlen(claims));
+    base64url_put(&b, claims, strlen(claims));
     size_t n = sign(k, buf_str(&b), sig);
     buf_put_u8(&b, '.');
-    put64(&b, sig, n);
+    base64url_put(&b, sig, n);
     must(b.n < sizeof token);
     n = str_copy(token, sizeof token, buf_str(&b));
     buf_deinit(&b);
