@@ -17,26 +17,27 @@ struct stores {
     struct dist_index *index;
     uint16_t owner;
     enum outcome outcome[FAKE_STORES_OP_COUNT];
-    uint64_t last; /* incarnations */
+    uint64_t last_number; /* the last incarnation or exchange number */
     unsigned wills_done;
-    bool is_will_over;
-    unsigned puts, row;
-    char topic[64]; /* topic to be retained */
+    bool are_wills_published;
+    unsigned retain_puts, retain_streak; /* the streak counts puts of last_topic in a row */
+    char last_topic[64];                 /* of the last retained message */
     bool is_held[FAKE_STORES_OP_COUNT];
-    struct list waiting; /* struct call */
+    struct list held; /* held operations (struct call) */
     enum stores_index_state index_state;
-    struct buf inserted;
+    struct buf inserted; /* the first payload byte of each inserted message */
     bool is_stopped;
     struct accounts_index *accounts;
 };
 
 struct stores_client {
-    struct stores all;
+    struct stores stores;
     struct directory_loop {
         struct stores_client *client;
     } directory;
 };
 
+/* An operation in progress. Only the callback for its kind is set. */
 struct call {
     struct net_message message;
     struct list link;
@@ -47,7 +48,7 @@ struct call {
     stores_inserted_cb *inserted;
     stores_exchange_cb *exchange;
     stores_assigned_cb *assigned;
-    stores_session_info_cb *stored;
+    stores_session_info_cb *session_info;
     stores_retained_cb *retained;
     stores_fetched_cb *fetched;
     stores_match_cb *match;
@@ -83,63 +84,68 @@ static void index_add(struct dist_index *x, uint16_t owner, const char *tenant, 
     must(dist_index_add(x, owner, &r, 0) == 0);
 }
 
-/* Another node has a subscriber for every topic. */
-static struct dist_index *index_elsewhere(void)
+/* The result of asking a peer: an index with a subscriber for every topic. */
+static struct dist_index *peer_index_new(void)
 {
     struct dist_index *x = index_new();
     index_add(x, DIST_OWNER_HOST, "default", "#");
     return x;
 }
 
-static void on_end(struct net_loop *here, struct net_message *message)
+static void call_complete(struct net_loop *here, struct net_message *message)
 {
-    struct call *k = container_of(message, struct call, message);
-    enum outcome o = k->outcome;
+    struct call *call = container_of(message, struct call, message);
+    enum outcome outcome = call->outcome;
     (void)here;
-    if (k->stores->is_stopped) {
-        mem_free(k);
+    if (call->stores->is_stopped) {
+        mem_free(call);
         return;
     }
-    if (k->done)
-        k->done(k->arg, o);
-    if (k->attached)
-        k->attached(k->arg, &(struct stores_attached){.outcome = o,
-                                                      .incarnation = ++k->stores->last,
-                                                      .attach_seq = 1,
-                                                      .next_seq = 1,
-                                                      .qos0_next_seq = 1});
-    if (k->inserted)
-        k->inserted(k->arg, &(struct stores_inserted){.outcome = o, .stored = 1});
-    if (k->exchange)
-        k->exchange(k->arg, &(struct stores_exchange){.outcome = o, .exchange = ++k->stores->last});
-    if (k->assigned)
-        k->assigned(k->arg, o, STR(""));
-    if (k->stored)
-        k->stored(k->arg, o, &(struct stores_session_info){.detached_ms = 0});
-    if (k->retained)
-        k->retained(k->arg, &(struct stores_retained){.outcome = o});
-    if (k->fetched)
-        k->fetched(k->arg, &(struct stores_fetched){.outcome = o});
-    if (k->match)
-        k->match(k->arg, o, o == OUTCOME_OK ? index_elsewhere() : NULL);
-    mem_free(k);
+    if (call->done)
+        call->done(call->arg, outcome);
+    if (call->attached)
+        call->attached(call->arg,
+                       &(struct stores_attached){.outcome = outcome,
+                                                 .incarnation = ++call->stores->last_number,
+                                                 .attach_seq = 1,
+                                                 .next_seq = 1,
+                                                 .qos0_next_seq = 1});
+    if (call->inserted)
+        call->inserted(call->arg, &(struct stores_inserted){.outcome = outcome, .stored = 1});
+    if (call->exchange)
+        call->exchange(call->arg, &(struct stores_exchange){
+                                      .outcome = outcome, .exchange = ++call->stores->last_number});
+    if (call->assigned)
+        call->assigned(call->arg, outcome, STR(""));
+    if (call->session_info)
+        call->session_info(call->arg, outcome, &(struct stores_session_info){.detached_ms = 0});
+    if (call->retained)
+        call->retained(call->arg, &(struct stores_retained){.outcome = outcome});
+    if (call->fetched)
+        call->fetched(call->arg, &(struct stores_fetched){.outcome = outcome});
+    if (call->match)
+        call->match(call->arg, outcome, outcome == OUTCOME_OK ? peer_index_new() : NULL);
+    mem_free(call);
 }
 
+/* Starts an operation that completes in the next turn, unless its kind is held. The caller sets the
+ * callback. With FAKE_STORES_OP_COUNT as op, the operation always succeeds. */
 static struct call *call_new(struct stores_client *c, enum fake_stores_op op, void *arg)
 {
-    struct stores *s = &c->all;
-    struct call *k = mem_new(sizeof *k);
-    k->stores = s;
-    k->outcome = op < FAKE_STORES_OP_COUNT ? s->outcome[op] : OUTCOME_OK;
-    k->arg = arg;
+    struct stores *s = &c->stores;
+    struct call *call = mem_new(sizeof *call);
+    call->stores = s;
+    call->outcome = op < FAKE_STORES_OP_COUNT ? s->outcome[op] : OUTCOME_OK;
+    call->arg = arg;
     if (op < FAKE_STORES_OP_COUNT && s->is_held[op])
-        list_push_back(&s->waiting, &k->link);
+        list_push_back(&s->held, &call->link);
     else
-        net_loop_post(s->loop, s->loop, &k->message, on_end);
-    return k;
+        net_loop_post(s->loop, s->loop, &call->message, call_complete);
+    return call;
 }
 
-static void end_with(struct stores_client *c, enum fake_stores_op op, stores_done *done, void *arg)
+static void call_with_done(struct stores_client *c, enum fake_stores_op op, stores_done *done,
+                           void *arg)
 {
     call_new(c, op, arg)->done = done;
 }
@@ -148,7 +154,7 @@ struct stores *fake_stores_new(struct net_loop *l)
 {
     struct stores *s = mem_new(sizeof(struct stores_client)); /* see stores_client_get */
     s->loop = l;
-    list_init(&s->waiting);
+    list_init(&s->held);
     s->index = index_new();
     s->owner = dist_index_owner_new(s->index);
     s->accounts = accounts_index_new(&(struct accounts_index_conf){.reclaim = on_reclaim});
@@ -163,14 +169,14 @@ void fake_stores_stop(struct stores *s)
 struct stores *fake_stores_free(struct stores *s)
 {
     accounts_index_free(s->accounts);
-    for (struct list *x; (x = list_pop_front(&s->waiting));)
+    for (struct list *x; (x = list_pop_front(&s->held));)
         mem_free(container_of(x, struct call, link));
     buf_deinit(&s->inserted);
     dist_index_free(s->index);
     return mem_free(s);
 }
 
-void fake_stores_set(struct stores *s, enum fake_stores_op op, enum outcome outcome)
+void fake_stores_set_outcome(struct stores *s, enum fake_stores_op op, enum outcome outcome)
 {
     s->outcome[op] = outcome;
 }
@@ -180,25 +186,25 @@ void fake_stores_hold(struct stores *s, enum fake_stores_op op)
     s->is_held[op] = true;
 }
 
-bool fake_stores_end_last(struct stores *s)
+bool fake_stores_complete_last(struct stores *s)
 {
-    if (list_empty(&s->waiting))
+    if (list_empty(&s->held))
         return false;
-    struct call *k = container_of(s->waiting.prev, struct call, link);
-    list_del(&k->link);
-    net_loop_post(s->loop, s->loop, &k->message, on_end);
+    struct call *call = container_of(s->held.prev, struct call, link);
+    list_del(&call->link);
+    net_loop_post(s->loop, s->loop, &call->message, call_complete);
     return true;
 }
 
-unsigned fake_stores_waiting(const struct stores *s)
+unsigned fake_stores_held_count(const struct stores *s)
 {
     unsigned n = 0;
-    for (const struct list *x = s->waiting.next; x != &s->waiting; x = x->next)
+    for (const struct list *x = s->held.next; x != &s->held; x = x->next)
         n++;
     return n;
 }
 
-void fake_stores_index(struct stores *s, enum stores_index_state state)
+void fake_stores_set_index_state(struct stores *s, enum stores_index_state state)
 {
     s->index_state = state;
 }
@@ -208,19 +214,19 @@ struct str fake_stores_inserted(const struct stores *s)
     return buf_str(&s->inserted);
 }
 
-void fake_stores_subscriber(struct stores *s, const char *tenant, const char *filter)
+void fake_stores_add_subscriber(struct stores *s, const char *tenant, const char *filter)
 {
     index_add(s->index, s->owner, tenant, filter);
 }
 
 unsigned fake_stores_retain_puts(const struct stores *s)
 {
-    return s->puts;
+    return s->retain_puts;
 }
 
-unsigned fake_stores_retain_row(const struct stores *s, const char *topic)
+unsigned fake_stores_retain_streak(const struct stores *s, const char *topic)
 {
-    return str_eq(str_of(topic), str_of(s->topic)) ? s->row : 0;
+    return str_eq(str_of(topic), str_of(s->last_topic)) ? s->retain_streak : 0;
 }
 
 unsigned fake_stores_wills_done(const struct stores *s)
@@ -228,9 +234,9 @@ unsigned fake_stores_wills_done(const struct stores *s)
     return s->wills_done;
 }
 
-void fake_stores_end_wills(struct stores *s)
+void fake_stores_mark_wills_published(struct stores *s)
 {
-    s->is_will_over = true;
+    s->are_wills_published = true;
 }
 
 /* ---- the interface of stores ---- */
@@ -259,7 +265,7 @@ struct dist_index *stores_index(struct stores *s)
 
 enum stores_index_state stores_index_state_get(const struct stores_client *c)
 {
-    return c->all.index_state;
+    return c->stores.index_state;
 }
 
 void stores_match(struct stores_client *c, struct str tenant, struct str topic, usec_t deadline,
@@ -284,13 +290,13 @@ bool directory_has_majority(const struct directory_loop *d)
 }
 
 void directory_claim(struct directory_loop *d, struct str tenant, struct str client,
-                     uint64_t conn_id, bool is_left, directory_done *done, void *arg)
+                     uint64_t conn_id, bool is_closed, directory_done *done, void *arg)
 {
     (void)tenant;
     (void)client;
     (void)conn_id;
-    (void)is_left;
-    end_with(d->client, FAKE_STORES_CLAIM, done, arg);
+    (void)is_closed;
+    call_with_done(d->client, FAKE_STORES_CLAIM, done, arg);
 }
 
 void directory_release(struct directory_loop *d, struct str tenant, struct str client,
@@ -307,29 +313,29 @@ void directory_kill(struct directory_loop *d, struct str tenant, struct str clie
 {
     (void)tenant;
     (void)client;
-    end_with(d->client, FAKE_STORES_OP_COUNT, done, arg);
+    call_with_done(d->client, FAKE_STORES_OP_COUNT, done, arg);
 }
 
 void stores_route_add(struct stores_client *c, const struct stores_route *r, stores_done *done,
                       void *arg)
 {
-    struct stores *s = &c->all;
+    struct stores *s = &c->stores;
     struct dist_route d = {.tenant = r->tenant,
                            .filter = r->filter,
                            .kind = DIST_KIND_NODE,
                            .node = {{1}},
                            .epoch = 7,
-                           .incarnation = ++s->last};
+                           .incarnation = ++s->last_number};
     if (s->outcome[FAKE_STORES_ROUTE_ADD] == OUTCOME_OK && r->group.n == 0)
         must(dist_index_add(s->index, s->owner, &d, 0) == 0);
-    end_with(c, FAKE_STORES_ROUTE_ADD, done, arg);
+    call_with_done(c, FAKE_STORES_ROUTE_ADD, done, arg);
 }
 
 void stores_route_del(struct stores_client *c, const struct stores_route *r, stores_done *done,
                       void *arg)
 {
     (void)r;
-    end_with(c, FAKE_STORES_OP_COUNT, done, arg);
+    call_with_done(c, FAKE_STORES_OP_COUNT, done, arg);
 }
 
 void stores_attach(struct stores_client *c, const struct stores_attach *a, stores_attached_cb *cb,
@@ -344,7 +350,7 @@ void stores_detach(struct stores_client *c, const struct stores_session *s,
 {
     (void)s;
     (void)d;
-    end_with(c, FAKE_STORES_OP_COUNT, done, arg);
+    call_with_done(c, FAKE_STORES_OP_COUNT, done, arg);
 }
 
 void stores_sub(struct stores_client *c, const struct stores_session *s,
@@ -352,7 +358,7 @@ void stores_sub(struct stores_client *c, const struct stores_session *s,
 {
     (void)s;
     (void)sub;
-    end_with(c, FAKE_STORES_SUB, done, arg);
+    call_with_done(c, FAKE_STORES_SUB, done, arg);
 }
 
 void stores_unsub(struct stores_client *c, const struct stores_session *s,
@@ -360,7 +366,7 @@ void stores_unsub(struct stores_client *c, const struct stores_session *s,
 {
     (void)s;
     (void)sub;
-    end_with(c, FAKE_STORES_UNSUB, done, arg);
+    call_with_done(c, FAKE_STORES_UNSUB, done, arg);
 }
 
 void stores_insert(struct stores_client *c, struct str tenant, const struct codec_msg *msg,
@@ -371,7 +377,7 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
     (void)from;
     (void)r;
     (void)count;
-    buf_put(&c->all.inserted, msg->payload.p, msg->payload.n > 0);
+    buf_put(&c->stores.inserted, msg->payload.p, msg->payload.n > 0);
     call_new(c, FAKE_STORES_INSERT, arg)->inserted = cb;
 }
 
@@ -384,7 +390,7 @@ void stores_commit(struct stores_client *c, const struct stores_session *s, uint
     (void)qos0_acked_seq;
     (void)phases;
     (void)phase_count;
-    end_with(c, FAKE_STORES_OP_COUNT, done, arg);
+    call_with_done(c, FAKE_STORES_OP_COUNT, done, arg);
 }
 
 void stores_qos2_receive(struct stores_client *c, const struct stores_session *s,
@@ -412,7 +418,7 @@ void stores_session_info_read(struct stores_client *c, struct str tenant, struct
 {
     (void)tenant;
     (void)client;
-    call_new(c, FAKE_STORES_OP_COUNT, arg)->stored = cb;
+    call_new(c, FAKE_STORES_OP_COUNT, arg)->session_info = cb;
 }
 
 /* The tenant of the tests has no limits. */
@@ -439,7 +445,7 @@ void stores_qos2_release(struct stores_client *c, const struct stores_session *s
 {
     (void)s;
     (void)packet_id;
-    end_with(c, FAKE_STORES_OP_COUNT, done, arg);
+    call_with_done(c, FAKE_STORES_OP_COUNT, done, arg);
 }
 
 void stores_fetch(struct stores_client *c, const struct stores_session *s, bool is_qos0,
@@ -458,7 +464,7 @@ void stores_will_done(struct stores_client *c, struct str tenant, struct str cli
     (void)tenant;
     (void)client;
     (void)will_id;
-    c->all.wills_done++;
+    c->stores.wills_done++;
 }
 
 bool stores_will_is_due(const struct stores_client *c, struct str tenant, struct str client,
@@ -467,7 +473,7 @@ bool stores_will_is_due(const struct stores_client *c, struct str tenant, struct
     (void)tenant;
     (void)client;
     (void)will_id;
-    return !c->all.is_will_over;
+    return !c->stores.are_wills_published;
 }
 
 void stores_attach_abandon(struct stores_client *c, struct str tenant, struct str client,
@@ -485,7 +491,7 @@ void stores_clean_start(struct stores_client *c, struct str tenant, struct str c
     (void)tenant;
     (void)client;
     (void)conn_id;
-    end_with(c, FAKE_STORES_CLEAR, done, arg);
+    call_with_done(c, FAKE_STORES_CLEAR, done, arg);
 }
 
 void stores_retain_put(struct stores_client *c, struct str tenant, const struct codec_msg *msg,
@@ -493,11 +499,11 @@ void stores_retain_put(struct stores_client *c, struct str tenant, const struct 
 {
     (void)tenant;
     (void)rules;
-    struct stores *s = &c->all;
-    s->puts++;
-    s->row = str_eq(msg->topic, str_of(s->topic)) ? s->row + 1 : 1;
-    str_copy(s->topic, sizeof s->topic, msg->topic);
-    end_with(c, FAKE_STORES_RETAIN_PUT, done, arg);
+    struct stores *s = &c->stores;
+    s->retain_puts++;
+    s->retain_streak = str_eq(msg->topic, str_of(s->last_topic)) ? s->retain_streak + 1 : 1;
+    str_copy(s->last_topic, sizeof s->last_topic, msg->topic);
+    call_with_done(c, FAKE_STORES_RETAIN_PUT, done, arg);
 }
 
 void stores_retain_match(struct stores_client *c, struct str tenant, struct str filter,

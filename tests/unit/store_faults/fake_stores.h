@@ -1,7 +1,8 @@
 /* Replaces the module stores: the test sets the outcome of every operation.
  * SPDX-License-Identifier: Apache-2.0
  *
- * This program is linked without the real module.  Operations end one turn later.  One loop. */
+ * This program is linked without the real module.  Operations complete one turn later.  There is
+ * only one loop. */
 #pragma once
 
 #include "stores/stores.h"
@@ -23,30 +24,32 @@ enum fake_stores_op {
 };
 
 struct stores *fake_stores_new(struct net_loop *l);
-void fake_stores_stop(struct stores *s); /* operations do not end any more: the broker stops */
+void fake_stores_stop(struct stores *s); /* no more callbacks: the broker stops */
 struct stores *fake_stores_free(struct stores *s);
-void fake_stores_set(struct stores *s, enum fake_stores_op op, enum outcome outcome);
+void fake_stores_set_outcome(struct stores *s, enum fake_stores_op op, enum outcome outcome);
 
 /* A disconnected session subscribes to filter, which may begin with $share/g/. */
-void fake_stores_subscriber(struct stores *s, const char *tenant, const char *filter);
+void fake_stores_add_subscriber(struct stores *s, const char *tenant, const char *filter);
 
-/* From now on these operations wait; the last waiting one ends. false: none waits. */
+/* Holds back all later operations of this kind. */
 void fake_stores_hold(struct stores *s, enum fake_stores_op op);
-bool fake_stores_end_last(struct stores *s);
-unsigned fake_stores_waiting(const struct stores *s);
+/* Completes the newest held operation in the next turn. Returns false if none is held. */
+bool fake_stores_complete_last(struct stores *s);
+unsigned fake_stores_held_count(const struct stores *s);
 
-/* The result of stores_index_state_get. */
-void fake_stores_index(struct stores *s, enum stores_index_state state);
+/* Sets the result of stores_index_state_get. */
+void fake_stores_set_index_state(struct stores *s, enum stores_index_state state);
 
 /* The first byte of each stored message, in order. */
 struct str fake_stores_inserted(const struct stores *s);
 
-/* The number of retained messages, and how many of the latest ones in a row had this topic. */
+/* The number of calls of stores_retain_put, and how many of the latest calls in a row had this
+ * topic. */
 unsigned fake_stores_retain_puts(const struct stores *s);
-unsigned fake_stores_retain_row(const struct stores *s, const char *topic);
+unsigned fake_stores_retain_streak(const struct stores *s, const char *topic);
 
 /* How often the broker confirmed a published will. */
 unsigned fake_stores_wills_done(const struct stores *s);
 
-/* Another node has published all wills. */
-void fake_stores_end_wills(struct stores *s);
+/* From now on no will is due, as if another node had published them all. */
+void fake_stores_mark_wills_published(struct stores *s);

@@ -23,7 +23,7 @@ static struct net_loop *loop;
 static struct broker *broker;
 static struct stores *stores;
 static int fd;
-static unsigned lines_failing, lines_back, lines_elsewhere; /* of the log: $SYS, subscriptions */
+static unsigned sys_failing_lines, sys_back_lines, ask_peers_lines; /* counts of log lines */
 
 static void on_line(void *arg, enum log_level level, const char *event, struct str text,
                     const struct log_field *field, size_t field_count)
@@ -33,12 +33,12 @@ static void on_line(void *arg, enum log_level level, const char *event, struct s
     (void)text;
     (void)field;
     (void)field_count;
-    lines_failing += strcmp(event, "broker.sys.failing") == 0;
-    lines_back += strcmp(event, "broker.sys.back") == 0;
-    lines_elsewhere += strcmp(event, "broker.publish.elsewhere") == 0;
+    sys_failing_lines += strcmp(event, "broker.sys.failing") == 0;
+    sys_back_lines += strcmp(event, "broker.sys.back") == 0;
+    ask_peers_lines += strcmp(event, "broker.publish.elsewhere") == 0;
 }
 
-static const struct log journal = {LOG_LEVEL_INFO, on_line, NULL};
+static const struct log test_log = {LOG_LEVEL_INFO, on_line, NULL};
 
 static void setup_with(usec_t sys_interval)
 {
@@ -49,7 +49,7 @@ static void setup_with(usec_t sys_interval)
                              .loop = &loop,
                              .loop_count = 1,
                              .seed = 3,
-                             .log = &journal,
+                             .log = &test_log,
                              .sys_interval_usec = sys_interval};
     broker = broker_new(&bc);
     stores = fake_stores_new(loop);
@@ -103,7 +103,7 @@ static void send_bytes(const char *bytes, size_t n)
 
 /* The next packet from the broker, which must be of this type and below 128 bytes; returns its
  * body. */
-static struct str receive(uint8_t type)
+static struct str receive_packet(uint8_t type)
 {
     static char p[130];
     size_t n = 0;
@@ -119,7 +119,7 @@ static struct str receive(uint8_t type)
     return str_view(p + 2, n - 2);
 }
 
-static void until_raised(enum broker_event_id id)
+static void wait_for_event(enum broker_event_id id)
 {
     for (usec_t end = net_clock_now() + WAIT_USEC;
          atomic_load(&broker_events(broker)->count[id]) == 0;) {
@@ -128,20 +128,22 @@ static void until_raised(enum broker_event_id id)
     }
 }
 
+/* Sends a CONNECT with this body, and returns the reason code of the CONNACK. */
 static uint8_t connect_with(const char *body, size_t n)
 {
     char p[64] = {0x10, (char)n};
     memcpy(p + 2, body, n);
     send_bytes(p, n + 2);
-    return (uint8_t)receive(2).p[1];
+    return (uint8_t)receive_packet(2).p[1];
 }
 #define CONNECT_CLEAN() connect_with("\0\4MQTT\5\2\0\0\0\0\1c", 14)
 #define CONNECT_STORED() connect_with("\0\4MQTT\5\2\0\0\5\x11\0\0\1\0\0\1c", 19)
 
+/* Subscribes to "f" with QoS 1, and returns the reason code of the SUBACK. */
 static uint8_t subscribe(void)
 {
     SEND("\x82\x07\0\1\0\0\1f\1");
-    struct str s = receive(9);
+    struct str s = receive_packet(9);
     return (uint8_t)s.p[s.n - 1];
 }
 
@@ -153,7 +155,7 @@ static uint8_t subscribe(void)
 
 START_TEST(connect_fails_without_a_registrar)
 {
-    fake_stores_set(stores, FAKE_STORES_CLAIM, OUTCOME_E_UNAVAILABLE);
+    fake_stores_set_outcome(stores, FAKE_STORES_CLAIM, OUTCOME_E_UNAVAILABLE);
     ck_assert_uint_eq(CONNECT_CLEAN(), 0x89);
     RAISED(SERVER_BUSY);
 }
@@ -161,7 +163,7 @@ END_TEST
 
 START_TEST(connect_fails_when_the_session_cannot_be_attached)
 {
-    fake_stores_set(stores, FAKE_STORES_ATTACH, OUTCOME_E_NO_SESSION);
+    fake_stores_set_outcome(stores, FAKE_STORES_ATTACH, OUTCOME_E_NO_SESSION);
     ck_assert_uint_eq(CONNECT_STORED(), 0x88);
     RAISED(INBOX_TRANSIENT_ERROR);
 }
@@ -177,47 +179,47 @@ END_TEST
 START_TEST(subscribe_fails_when_the_route_is_not_added)
 {
     ck_assert_uint_eq(CONNECT_CLEAN(), 0);
-    fake_stores_set(stores, FAKE_STORES_ROUTE_ADD, OUTCOME_E_UNAVAILABLE);
+    fake_stores_set_outcome(stores, FAKE_STORES_ROUTE_ADD, OUTCOME_E_UNAVAILABLE);
     ck_assert_uint_eq(subscribe(), 0x83);
     RAISED(MATCH_ERROR);
     NOT_RAISED(MATCHED);
-    fake_stores_set(stores, FAKE_STORES_ROUTE_ADD, OUTCOME_OK);
+    fake_stores_set_outcome(stores, FAKE_STORES_ROUTE_ADD, OUTCOME_OK);
     ck_assert_uint_eq(subscribe(), 1);
     RAISED(MATCHED);
 }
 END_TEST
 
-/* As if it had not been requested: the next attempt is a new one, and nothing needs to be
+/* A refused subscription leaves no trace: the next attempt is a new one, and nothing needs to be
  * undone. */
 START_TEST(subscribe_fails_when_the_group_is_full)
 {
     ck_assert_uint_eq(CONNECT_CLEAN(), 0);
-    fake_stores_set(stores, FAKE_STORES_ROUTE_ADD, OUTCOME_E_LIMIT);
+    fake_stores_set_outcome(stores, FAKE_STORES_ROUTE_ADD, OUTCOME_E_LIMIT);
     SEND("\x82\x10\0\1\0\0\x0a$share/g/f\1");
-    ck_assert_uint_eq((uint8_t)receive(9).p[3], 0x97);
+    ck_assert_uint_eq((uint8_t)receive_packet(9).p[3], 0x97);
     SEND("\xa2\x0f\0\2\0\0\x0a$share/g/f");
-    ck_assert_uint_eq((uint8_t)receive(11).p[3], 0x11);
-    fake_stores_set(stores, FAKE_STORES_ROUTE_ADD, OUTCOME_OK);
+    ck_assert_uint_eq((uint8_t)receive_packet(11).p[3], 0x11);
+    fake_stores_set_outcome(stores, FAKE_STORES_ROUTE_ADD, OUTCOME_OK);
     SEND("\x82\x10\0\3\0\0\x0a$share/g/f\1");
-    ck_assert_uint_eq((uint8_t)receive(9).p[3], 1);
+    ck_assert_uint_eq((uint8_t)receive_packet(9).p[3], 1);
     RAISED(MATCHED);
-    fake_stores_set(stores, FAKE_STORES_ROUTE_ADD, OUTCOME_E_UNKNOWN);
+    fake_stores_set_outcome(stores, FAKE_STORES_ROUTE_ADD, OUTCOME_E_UNKNOWN);
     SEND("\x82\x10\0\4\0\0\x0a$share/g/f\0");
-    ck_assert_uint_eq((uint8_t)receive(9).p[3], 0x83);
+    ck_assert_uint_eq((uint8_t)receive_packet(9).p[3], 0x83);
     SEND("\xa2\x0f\0\5\0\0\x0a$share/g/f"); /* the previous subscription still exists */
-    ck_assert_uint_eq((uint8_t)receive(11).p[3], 0);
+    ck_assert_uint_eq((uint8_t)receive_packet(11).p[3], 0);
 }
 END_TEST
 
 START_TEST(subscribe_fails_when_the_subscription_is_not_stored)
 {
     ck_assert_uint_eq(CONNECT_STORED(), 0);
-    fake_stores_set(stores, FAKE_STORES_SUB, OUTCOME_E_UNAVAILABLE);
+    fake_stores_set_outcome(stores, FAKE_STORES_SUB, OUTCOME_E_UNAVAILABLE);
     ck_assert_uint_eq(subscribe(), 0x83);
     RAISED(MATCH_ERROR);
-    fake_stores_set(stores, FAKE_STORES_UNSUB, OUTCOME_E_UNKNOWN);
+    fake_stores_set_outcome(stores, FAKE_STORES_UNSUB, OUTCOME_E_UNKNOWN);
     SEND("\xa2\x06\0\2\0\0\1f");
-    struct str s = receive(11);
+    struct str s = receive_packet(11);
     ck_assert_uint_eq((uint8_t)s.p[s.n - 1], 0x83);
     RAISED(UNMATCH_ERROR);
     NOT_RAISED(UNMATCHED);
@@ -227,9 +229,9 @@ END_TEST
 START_TEST(subscribe_succeeds_without_retained_messages)
 {
     ck_assert_uint_eq(CONNECT_CLEAN(), 0);
-    fake_stores_set(stores, FAKE_STORES_RETAIN_MATCH, OUTCOME_E_UNAVAILABLE);
+    fake_stores_set_outcome(stores, FAKE_STORES_RETAIN_MATCH, OUTCOME_E_UNAVAILABLE);
     ck_assert_uint_eq(subscribe(), 1); /* the subscription itself succeeds */
-    until_raised(BROKER_EV_MATCH_RETAIN_ERROR);
+    wait_for_event(BROKER_EV_MATCH_RETAIN_ERROR);
     RAISED(MATCH_RETAIN_ERROR);
 }
 END_TEST
@@ -237,9 +239,9 @@ END_TEST
 START_TEST(publish_fails_when_the_message_is_not_retained)
 {
     ck_assert_uint_eq(CONNECT_CLEAN(), 0);
-    fake_stores_set(stores, FAKE_STORES_RETAIN_PUT, OUTCOME_E_UNAVAILABLE);
+    fake_stores_set_outcome(stores, FAKE_STORES_RETAIN_PUT, OUTCOME_E_UNAVAILABLE);
     SEND("\x33\x07\0\1t\0\1\0x");
-    ck_assert_uint_eq((uint8_t)receive(4).p[2], 0x83);
+    ck_assert_uint_eq((uint8_t)receive_packet(4).p[2], 0x83);
     RAISED(MSG_RETAINED_ERROR);
     RAISED(QOS1_DIST_ERROR);
 }
@@ -247,26 +249,26 @@ END_TEST
 
 START_TEST(publish_fails_when_the_inbox_refuses)
 {
-    fake_stores_subscriber(stores, "default", "t");
-    fake_stores_set(stores, FAKE_STORES_INSERT, OUTCOME_E_UNAVAILABLE);
+    fake_stores_add_subscriber(stores, "default", "t");
+    fake_stores_set_outcome(stores, FAKE_STORES_INSERT, OUTCOME_E_UNAVAILABLE);
     ck_assert_uint_eq(CONNECT_CLEAN(), 0);
     SEND("\x30\x05\0\1t\0x");
-    until_raised(BROKER_EV_QOS0_DIST_ERROR);
+    wait_for_event(BROKER_EV_QOS0_DIST_ERROR);
     RAISED(QOS0_DIST_ERROR);
     RAISED(DELIVER_ERROR);
     RAISED(DIST_ERROR);
     NOT_RAISED(QOS1_DIST_ERROR);
     SEND("\x32\x07\0\1t\0\1\0x");
-    ck_assert_uint_eq((uint8_t)receive(4).p[2], 0x83);
+    ck_assert_uint_eq((uint8_t)receive_packet(4).p[2], 0x83);
     RAISED(QOS1_DIST_ERROR);
     NOT_RAISED(QOS2_DIST_ERROR);
     SEND("\x34\x07\0\1t\0\2\0x");
-    ck_assert_uint_eq((uint8_t)receive(5).p[2], 0x83);
+    ck_assert_uint_eq((uint8_t)receive_packet(5).p[2], 0x83);
     RAISED(QOS2_DIST_ERROR);
     ck_assert_uint_eq(COUNT(DIST_ERROR), 3);
-    fake_stores_set(stores, FAKE_STORES_INSERT, OUTCOME_OK);
+    fake_stores_set_outcome(stores, FAKE_STORES_INSERT, OUTCOME_OK);
     SEND("\x32\x07\0\1t\0\3\0x");
-    ck_assert_uint_eq(receive(4).n, 2); /* 0x00, left out */
+    ck_assert_uint_eq(receive_packet(4).n, 2); /* the PUBACK omits the reason code 0x00 */
     ck_assert_uint_eq(COUNT(DIST_ERROR), 3);
 }
 END_TEST
@@ -274,9 +276,9 @@ END_TEST
 START_TEST(qos2_publish_fails_when_its_packet_id_is_not_stored)
 {
     ck_assert_uint_eq(CONNECT_STORED(), 0);
-    fake_stores_set(stores, FAKE_STORES_RECEIVE, OUTCOME_E_UNAVAILABLE);
+    fake_stores_set_outcome(stores, FAKE_STORES_RECEIVE, OUTCOME_E_UNAVAILABLE);
     SEND("\x34\x07\0\1t\0\2\0x");
-    ck_assert_uint_eq((uint8_t)receive(5).p[2], 0x83);
+    ck_assert_uint_eq((uint8_t)receive_packet(5).p[2], 0x83);
     RAISED(QOS2_DIST_ERROR);
 }
 END_TEST
@@ -286,9 +288,9 @@ END_TEST
 START_TEST(qos2_publish_with_unknown_outcome_is_not_refused)
 {
     ck_assert_uint_eq(CONNECT_STORED(), 0);
-    fake_stores_set(stores, FAKE_STORES_RECEIVE, OUTCOME_E_UNKNOWN);
+    fake_stores_set_outcome(stores, FAKE_STORES_RECEIVE, OUTCOME_E_UNKNOWN);
     SEND("\x34\x07\0\1t\0\2\0x");
-    ck_assert_uint_eq((uint8_t)receive(14).p[0], 0x89);
+    ck_assert_uint_eq((uint8_t)receive_packet(14).p[0], 0x89);
 }
 END_TEST
 
@@ -296,12 +298,12 @@ END_TEST
  * send it as a new message. */
 START_TEST(partly_delivered_qos2_publish_is_not_refused)
 {
-    fake_stores_subscriber(stores, "default", "t");
-    fake_stores_subscriber(stores, "default", "$share/g/t");
-    fake_stores_set(stores, FAKE_STORES_ASSIGN, OUTCOME_E_UNAVAILABLE);
+    fake_stores_add_subscriber(stores, "default", "t");
+    fake_stores_add_subscriber(stores, "default", "$share/g/t");
+    fake_stores_set_outcome(stores, FAKE_STORES_ASSIGN, OUTCOME_E_UNAVAILABLE);
     ck_assert_uint_eq(CONNECT_STORED(), 0);
     SEND("\x34\x07\0\1t\0\2\0x");
-    ck_assert_uint_eq((uint8_t)receive(14).p[0], 0x89);
+    ck_assert_uint_eq((uint8_t)receive_packet(14).p[0], 0x89);
     ck_assert(str_eq(fake_stores_inserted(stores), STR("x")));
 }
 END_TEST
@@ -310,15 +312,15 @@ END_TEST
  * The messages keep their order. */
 START_TEST(qos2_publishes_keep_their_order)
 {
-    fake_stores_subscriber(stores, "default", "t");
+    fake_stores_add_subscriber(stores, "default", "t");
     fake_stores_hold(stores, FAKE_STORES_RECEIVE);
     ck_assert_uint_eq(CONNECT_STORED(), 0);
     SEND("\x34\x07\0\1t\0\1\0a\x34\x07\0\1t\0\2\0b\x34\x07\0\1t\0\3\0c");
-    TURN_UNTIL(fake_stores_waiting(stores) == 3);
-    while (fake_stores_end_last(stores))
+    TURN_UNTIL(fake_stores_held_count(stores) == 3);
+    while (fake_stores_complete_last(stores))
         net_loop_turn(loop, 0);
     for (char id = 1; id <= 3; id++)
-        ck_assert_int_eq(receive(5).p[1], id);
+        ck_assert_int_eq(receive_packet(5).p[1], id);
     ck_assert(str_eq(fake_stores_inserted(stores), STR("abc")));
 }
 END_TEST
@@ -327,26 +329,26 @@ END_TEST
  * read until the client has the refusal. */
 START_TEST(reads_stop_until_a_refusal_is_sent)
 {
-    fake_stores_subscriber(stores, "default", "t");
+    fake_stores_add_subscriber(stores, "default", "t");
     fake_stores_hold(stores, FAKE_STORES_INSERT);
     ck_assert_uint_eq(CONNECT_CLEAN(), 0);
     SEND("\x32\x07\0\1t\0\1\0a");
-    TURN_UNTIL(fake_stores_waiting(stores) == 1);
-    fake_stores_set(stores, FAKE_STORES_INSERT, OUTCOME_E_UNAVAILABLE);
+    TURN_UNTIL(fake_stores_held_count(stores) == 1);
+    fake_stores_set_outcome(stores, FAKE_STORES_INSERT, OUTCOME_E_UNAVAILABLE);
     SEND("\x32\x07\0\1t\0\2\0b");
-    TURN_UNTIL(fake_stores_waiting(stores) == 2);
-    ck_assert(fake_stores_end_last(stores));
-    until_raised(BROKER_EV_QOS1_DIST_ERROR);
+    TURN_UNTIL(fake_stores_held_count(stores) == 2);
+    ck_assert(fake_stores_complete_last(stores));
+    wait_for_event(BROKER_EV_QOS1_DIST_ERROR);
     SEND("\x32\x07\0\1t\0\3\0c");
     for (unsigned i = 0; i < 50; i++)
         net_loop_turn(loop, USEC_MSEC);
     ck_assert(str_eq(fake_stores_inserted(stores), STR("ab")));
-    ck_assert(fake_stores_end_last(stores));
-    ck_assert_uint_eq(receive(4).n, 2);
-    ck_assert_uint_eq((uint8_t)receive(4).p[2], 0x83);
+    ck_assert(fake_stores_complete_last(stores));
+    ck_assert_uint_eq(receive_packet(4).n, 2);
+    ck_assert_uint_eq((uint8_t)receive_packet(4).p[2], 0x83);
     TURN_UNTIL(fake_stores_inserted(stores).n == 3);
-    ck_assert(fake_stores_end_last(stores));
-    ck_assert_uint_eq((uint8_t)receive(4).p[2], 0x83);
+    ck_assert(fake_stores_complete_last(stores));
+    ck_assert_uint_eq((uint8_t)receive_packet(4).p[2], 0x83);
 }
 END_TEST
 
@@ -354,20 +356,21 @@ END_TEST
  * keep their order. */
 START_TEST(publish_asks_peers_for_missing_subscriptions)
 {
-    fake_stores_index(stores, STORES_INDEX_PARTIAL);
+    fake_stores_set_index_state(stores, STORES_INDEX_PARTIAL);
     fake_stores_hold(stores, FAKE_STORES_MATCH);
     ck_assert_uint_eq(CONNECT_CLEAN(), 0);
     SEND("\x32\x07\0\1t\0\1\0a");
-    TURN_UNTIL(fake_stores_waiting(stores) == 1);
+    TURN_UNTIL(fake_stores_held_count(stores) == 1);
     SEND("\x32\x07\0\1u\0\2\0b\x30\x05\0\1u\0c\x32\x07\0\1t\0\3\0d");
-    TURN_UNTIL(fake_stores_waiting(stores) == 3); /* the peer gets one request about u for both */
+    TURN_UNTIL(fake_stores_held_count(stores) ==
+               3); /* the peer gets one request about u for both */
     ck_assert_uint_eq(fake_stores_inserted(stores).n, 0);
-    while (fake_stores_end_last(stores))
+    while (fake_stores_complete_last(stores))
         net_loop_turn(loop, 0);
     for (char id = 1; id <= 3; id++)
-        ck_assert_int_eq(receive(4).p[1], id);
+        ck_assert_int_eq(receive_packet(4).p[1], id);
     ck_assert(str_eq(fake_stores_inserted(stores), STR("abcd")));
-    ck_assert_uint_eq(lines_elsewhere, 1);
+    ck_assert_uint_eq(ask_peers_lines, 1);
 }
 END_TEST
 
@@ -375,29 +378,29 @@ END_TEST
  * known subscribers, and does not wait again until a peer has answered. */
 START_TEST(publish_fails_when_no_peer_answers)
 {
-    fake_stores_subscriber(stores, "default", "t");
-    fake_stores_index(stores, STORES_INDEX_PARTIAL);
+    fake_stores_add_subscriber(stores, "default", "t");
+    fake_stores_set_index_state(stores, STORES_INDEX_PARTIAL);
     fake_stores_hold(stores, FAKE_STORES_MATCH);
-    fake_stores_set(stores, FAKE_STORES_MATCH, OUTCOME_E_UNAVAILABLE);
+    fake_stores_set_outcome(stores, FAKE_STORES_MATCH, OUTCOME_E_UNAVAILABLE);
     ck_assert_uint_eq(CONNECT_CLEAN(), 0);
     SEND("\x30\x05\0\1t\0z\x32\x07\0\1t\0\1\0a\x32\x07\0\1u\0\2\0b");
-    TURN_UNTIL(fake_stores_waiting(stores) == 2);
-    ck_assert(fake_stores_end_last(stores) && fake_stores_end_last(stores));
+    TURN_UNTIL(fake_stores_held_count(stores) == 2);
+    ck_assert(fake_stores_complete_last(stores) && fake_stores_complete_last(stores));
     for (char id = 1; id <= 2; id++) {
-        struct str s = receive(4);
+        struct str s = receive_packet(4);
         ck_assert_int_eq(s.p[1], id);
         ck_assert_uint_eq((uint8_t)s.p[2], 0x83);
     }
     ck_assert(str_eq(fake_stores_inserted(stores), STR("z")));
     SEND("\x30\x05\0\1t\0y");
     TURN_UNTIL(fake_stores_inserted(stores).n == 2);
-    ck_assert_uint_eq(fake_stores_waiting(stores), 1); /* it still asks */
-    fake_stores_set(stores, FAKE_STORES_MATCH, OUTCOME_OK);
-    ck_assert(fake_stores_end_last(stores));
+    ck_assert_uint_eq(fake_stores_held_count(stores), 1); /* the node still asks a peer */
+    fake_stores_set_outcome(stores, FAKE_STORES_MATCH, OUTCOME_OK);
+    ck_assert(fake_stores_complete_last(stores));
     SEND("\x32\x07\0\1u\0\3\0c");
-    TURN_UNTIL(fake_stores_waiting(stores) == 1);
-    ck_assert(fake_stores_end_last(stores));
-    ck_assert_uint_eq(receive(4).n, 2);
+    TURN_UNTIL(fake_stores_held_count(stores) == 1);
+    ck_assert(fake_stores_complete_last(stores));
+    ck_assert_uint_eq(receive_packet(4).n, 2);
     ck_assert(str_eq(fake_stores_inserted(stores), STR("zyc")));
 }
 END_TEST
@@ -408,16 +411,16 @@ START_TEST(failed_will_is_published_again)
     struct codec_msg msg = {.topic = STR("t"), .payload = STR("w"), .qos = 1};
     struct stores_will will = {
         .tenant = STR("default"), .client = STR("gone"), .msg = &msg, .id = 5};
-    fake_stores_subscriber(stores, "default", "t");
-    fake_stores_set(stores, FAKE_STORES_INSERT, OUTCOME_E_UNAVAILABLE);
+    fake_stores_add_subscriber(stores, "default", "t");
+    fake_stores_set_outcome(stores, FAKE_STORES_INSERT, OUTCOME_E_UNAVAILABLE);
     host->will(host->arg, 0, &will);
-    until_raised(BROKER_EV_WILL_DIST_ERROR);
+    wait_for_event(BROKER_EV_WILL_DIST_ERROR);
     RAISED(WILL_DIST_ERROR);
     NOT_RAISED(WILL_DISTED);
     ck_assert_uint_eq(fake_stores_wills_done(stores), 0); /* the store returns it again */
-    fake_stores_set(stores, FAKE_STORES_INSERT, OUTCOME_OK);
+    fake_stores_set_outcome(stores, FAKE_STORES_INSERT, OUTCOME_OK);
     host->will(host->arg, 0, &will);
-    until_raised(BROKER_EV_WILL_DISTED);
+    wait_for_event(BROKER_EV_WILL_DISTED);
     ck_assert_uint_eq(fake_stores_wills_done(stores), 1);
 }
 END_TEST
@@ -430,19 +433,19 @@ START_TEST(will_that_another_node_published_is_dropped)
     struct codec_msg msg = {.topic = STR("t"), .payload = STR("w"), .qos = 1};
     struct stores_will will = {
         .tenant = STR("default"), .client = STR("gone"), .msg = &msg, .id = 5};
-    fake_stores_subscriber(stores, "default", "t");
-    fake_stores_index(stores, STORES_INDEX_BEHIND);
+    fake_stores_add_subscriber(stores, "default", "t");
+    fake_stores_set_index_state(stores, STORES_INDEX_BEHIND);
     host->will(host->arg, 0, &will);
-    fake_stores_index(stores, STORES_INDEX_CURRENT);
-    until_raised(BROKER_EV_WILL_DISTED); /* it is still due */
+    fake_stores_set_index_state(stores, STORES_INDEX_CURRENT);
+    wait_for_event(BROKER_EV_WILL_DISTED); /* it is still due */
     ck_assert_uint_eq(fake_stores_inserted(stores).n, 1);
-    fake_stores_index(stores, STORES_INDEX_BEHIND);
+    fake_stores_set_index_state(stores, STORES_INDEX_BEHIND);
     host->will(host->arg, 0, &will);
-    fake_stores_end_wills(stores);
-    fake_stores_index(stores, STORES_INDEX_CURRENT);
+    fake_stores_mark_wills_published(stores);
+    fake_stores_set_index_state(stores, STORES_INDEX_CURRENT);
     ck_assert_uint_eq(CONNECT_CLEAN(), 0);
     SEND("\x32\x07\0\1t\0\1\0c"); /* messages leave in order */
-    ck_assert_uint_eq(receive(4).n, 2);
+    ck_assert_uint_eq(receive_packet(4).n, 2);
     ck_assert(str_eq(fake_stores_inserted(stores), STR("wc")));
     ck_assert_uint_eq(fake_stores_wills_done(stores), 1);
     NOT_RAISED(WILL_DIST_ERROR);
@@ -450,25 +453,25 @@ START_TEST(will_that_another_node_published_is_dropped)
 END_TEST
 
 /* Unchanged topics are not written again. During an outage, one topic is tried, and the log has
- * one line at its begin and one at its end. Then all topics are written again. */
+ * one line at its start and one at its end. Then all topics are written again. */
 START_TEST(failed_sys_topics_are_retained_again)
 {
     TURN_UNTIL(fake_stores_retain_puts(stores) >= 20);
-    ck_assert_uint_eq(fake_stores_retain_row(stores, "$SYS/broker/uptime"),
+    ck_assert_uint_eq(fake_stores_retain_streak(stores, "$SYS/broker/uptime"),
                       fake_stores_retain_puts(stores) - 5);
-    fake_stores_set(stores, FAKE_STORES_RETAIN_PUT, OUTCOME_E_UNAVAILABLE);
-    TURN_UNTIL(lines_failing == 1);
+    fake_stores_set_outcome(stores, FAKE_STORES_RETAIN_PUT, OUTCOME_E_UNAVAILABLE);
+    TURN_UNTIL(sys_failing_lines == 1);
     unsigned puts = fake_stores_retain_puts(stores);
     TURN_UNTIL(fake_stores_retain_puts(stores) >= puts + 3);
-    ck_assert_uint_eq(fake_stores_retain_row(stores, "$SYS/broker/uptime"),
+    ck_assert_uint_eq(fake_stores_retain_streak(stores, "$SYS/broker/uptime"),
                       fake_stores_retain_puts(stores) - 5);
-    ck_assert_uint_eq(lines_failing, 1);
-    ck_assert_uint_eq(lines_back, 0);
-    fake_stores_set(stores, FAKE_STORES_RETAIN_PUT, OUTCOME_OK);
-    TURN_UNTIL(fake_stores_retain_row(stores, "$SYS/broker/uptime") ==
+    ck_assert_uint_eq(sys_failing_lines, 1);
+    ck_assert_uint_eq(sys_back_lines, 0);
+    fake_stores_set_outcome(stores, FAKE_STORES_RETAIN_PUT, OUTCOME_OK);
+    TURN_UNTIL(fake_stores_retain_streak(stores, "$SYS/broker/uptime") ==
                1); /* other topics in between */
-    ck_assert_uint_eq(lines_failing, 1);
-    ck_assert_uint_eq(lines_back, 1);
+    ck_assert_uint_eq(sys_failing_lines, 1);
+    ck_assert_uint_eq(sys_back_lines, 1);
 }
 END_TEST
 
