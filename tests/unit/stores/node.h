@@ -15,9 +15,9 @@
 
 #define WAIT_USEC (10 * USEC_SEC) /* a test that waits longer has failed */
 
-struct heard { /* the callbacks to the broker */
-    unsigned quits;
-    uint64_t quit_conn_id;
+struct observed { /* what the stores have reported to the broker */
+    unsigned disconnects;
+    uint64_t disconnect_conn_id;
     enum directory_disconnect why;
     unsigned deliveries;
     uint64_t seq[16];
@@ -28,7 +28,7 @@ struct heard { /* the callbacks to the broker */
     unsigned will_loop;
 };
 
-static struct heard heard;
+static struct observed observed;
 static struct net_loop *loop[2];
 static struct kv_memory tables;
 static struct stores *stores;
@@ -41,9 +41,9 @@ static inline void on_deliver(void *arg, unsigned l, uint64_t conn_id,
     (void)l;
     (void)conn_id;
     for (size_t i = 0; i < count; i++) {
-        ck_assert_uint_lt(heard.deliveries, 16);
-        heard.seq[heard.deliveries] = d[i].seq;
-        str_copy(heard.payload[heard.deliveries++], 64, d[i].msg->payload);
+        ck_assert_uint_lt(observed.deliveries, 16);
+        observed.seq[observed.deliveries] = d[i].seq;
+        str_copy(observed.payload[observed.deliveries++], 64, d[i].msg->payload);
     }
 }
 
@@ -53,27 +53,28 @@ static inline void on_backlog(void *arg, unsigned l, uint64_t conn_id, uint64_t 
     (void)l;
     (void)conn_id;
     (void)next_seq;
-    heard.backlogs++;
+    observed.backlogs++;
 }
 
-static inline void on_quit(void *arg, unsigned l, uint64_t conn_id, enum directory_disconnect why)
+static inline void on_disconnect(void *arg, unsigned l, uint64_t conn_id,
+                                 enum directory_disconnect why)
 {
     (void)arg;
     (void)l;
-    heard.quits++;
-    heard.quit_conn_id = conn_id;
-    heard.why = why;
+    observed.disconnects++;
+    observed.disconnect_conn_id = conn_id;
+    observed.why = why;
 }
 
 static inline void on_will(void *arg, unsigned l, const struct stores_will *will)
 {
     (void)arg;
-    heard.wills++;
-    heard.will_loop = l;
-    heard.will_id = will->id;
-    str_copy(heard.will_topic, sizeof heard.will_topic, will->msg->topic);
-    str_copy(heard.will_user, sizeof heard.will_user, will->user);
-    str_copy(heard.will_address, sizeof heard.will_address, will->address);
+    observed.wills++;
+    observed.will_loop = l;
+    observed.will_id = will->id;
+    str_copy(observed.will_topic, sizeof observed.will_topic, will->msg->topic);
+    str_copy(observed.will_user, sizeof observed.will_user, will->user);
+    str_copy(observed.will_address, sizeof observed.will_address, will->address);
 }
 
 static inline void turn(void)
@@ -84,7 +85,7 @@ static inline void turn(void)
 
 static inline void setup(void)
 {
-    heard = (struct heard){0};
+    observed = (struct observed){0};
     for (unsigned i = 0; i < 2; i++) {
         struct net_loop_conf lc = {.index = i, .seed = i + 1};
         ck_assert_int_eq(net_loop_new(&lc, &loop[i]), 0);
@@ -97,7 +98,7 @@ static inline void setup(void)
                                .loop_count = 2,
                                .host = {.deliver = on_deliver,
                                         .backlog = on_backlog,
-                                        .disconnect = on_quit,
+                                        .disconnect = on_disconnect,
                                         .will = on_will},
                                .seed = 5,
                                .timeout_usec = USEC_SEC,
@@ -122,46 +123,48 @@ static inline void teardown(void)
         loop[i] = net_loop_free(loop[i]);
 }
 
+/* The result of an asynchronous call. Each callback fills in the fields that it has. */
 struct answer {
-    bool is_here;
+    bool is_done;
     enum outcome outcome;
     struct stores_attached attached;
     struct stores_inserted inserted;
     unsigned count;
-    char payload[8][64];
+    char payload[8][64]; /* of fetched messages; the topics of retained ones */
     uint64_t seq[8];
-    bool is_last;
-    size_t payload_n;
+    bool is_last;     /* the last page; for session info: the session is attached */
+    size_t payload_n; /* payload length of the last retained message */
 };
 
 static inline void wait_for(struct answer *a)
 {
     usec_t end = net_clock_now() + WAIT_USEC;
-    while (!a->is_here && net_clock_now() < end)
+    while (!a->is_done && net_clock_now() < end)
         turn();
-    ck_assert_msg(a->is_here, "no answer");
+    ck_assert_msg(a->is_done, "no answer");
 }
 
-static inline void done(void *arg, enum outcome outcome)
+static inline void answer_done(void *arg, enum outcome outcome)
 {
     struct answer *a = arg;
-    ck_assert(!a->is_here); /* once */
-    a->is_here = true;
+    ck_assert(!a->is_done); /* once */
+    a->is_done = true;
     a->outcome = outcome;
 }
 
-#define ASK(a, call)                                                                               \
+/* Runs `call`, which must pass answer `a` to its callback, and waits for the callback. */
+#define CALL_AND_WAIT(a, call)                                                                     \
     do {                                                                                           \
         (a) = (struct answer){0};                                                                  \
         call;                                                                                      \
-        ck_assert_msg(!(a).is_here, "answered inside its own call");                               \
+        ck_assert_msg(!(a).is_done, "answered inside its own call");                               \
         wait_for(&(a));                                                                            \
     } while (0)
 
-#define T STR("acme")
-#define C STR("sensor")
+#define TENANT STR("acme")
+#define CLIENT_ID STR("sensor")
 
-static inline void page(void *arg, const struct stores_retained *r)
+static inline void on_retained_page(void *arg, const struct stores_retained *r)
 {
     struct answer *a = arg;
     for (size_t i = 0; i < r->msg_count; i++) {
@@ -171,14 +174,15 @@ static inline void page(void *arg, const struct stores_retained *r)
         a->count++;
     }
     a->is_last = r->after.n == 0;
-    done(a, r->outcome);
+    answer_done(a, r->outcome);
 }
 
 static inline void retain(struct str topic, struct str payload)
 {
     struct answer a;
     struct codec_msg m = {.topic = topic, .payload = payload, .qos = 1, .is_retain = true};
-    ASK(a, stores_retain_put(client[0], T, &m, &(struct stores_retain_rules){0}, done, &a));
+    CALL_AND_WAIT(a, stores_retain_put(client[0], TENANT, &m, &(struct stores_retain_rules){0},
+                                       answer_done, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
 }
 

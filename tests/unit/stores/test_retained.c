@@ -11,33 +11,38 @@ START_TEST(retained_messages_are_found_and_cleared)
     retain(STR("r/1"), STR("one"));
     retain(STR("r/2"), str_view(big, 5000));
     retain(STR("$SYS/r"), STR("hidden"));
-    ASK(a, stores_retain_match(client[1], T, STR("r/1"), STR(""), 10, page, &a));
+    CALL_AND_WAIT(
+        a, stores_retain_match(client[1], TENANT, STR("r/1"), STR(""), 10, on_retained_page, &a));
     ck_assert_uint_eq(a.count, 1);
     ck_assert(a.is_last);
-    ASK(a, stores_retain_match(client[1], T, STR("r/2"), STR(""), 10, page, &a));
+    CALL_AND_WAIT(
+        a, stores_retain_match(client[1], TENANT, STR("r/2"), STR(""), 10, on_retained_page, &a));
     ck_assert_uint_eq(a.payload_n, 5000);
-    ASK(a, stores_retain_match(client[1], T, STR("#"), STR(""), 10, page, &a));
+    CALL_AND_WAIT(
+        a, stores_retain_match(client[1], TENANT, STR("#"), STR(""), 10, on_retained_page, &a));
     ck_assert_uint_eq(a.count, 2); /* [MQTT-4.7.2-1] */
     retain(STR("r/1"), STR(""));
-    ASK(a, stores_retain_match(client[1], T, STR("r/+"), STR(""), 10, page, &a));
+    CALL_AND_WAIT(
+        a, stores_retain_match(client[1], TENANT, STR("r/+"), STR(""), 10, on_retained_page, &a));
     ck_assert_uint_eq(a.count, 1);
     ck_assert_str_eq(a.payload[0], "r/2");
-    ASK(a, stores_retain_match(client[1], STR("other"), STR("#"), STR(""), 10, page, &a));
+    CALL_AND_WAIT(a, stores_retain_match(client[1], STR("other"), STR("#"), STR(""), 10,
+                                         on_retained_page, &a));
     ck_assert_uint_eq(a.count, 0);
     mem_free(big);
 }
 END_TEST
 
-static void proposed(void *arg, const struct kv_reply *reply)
+static void propose_done(void *arg, const struct kv_reply *reply)
 {
-    done(arg, reply->outcome == OUTCOME_OK && reply->bytes.n == 1 && reply->bytes.p[0] == 0
-                  ? OUTCOME_OK
-                  : OUTCOME_E_INVALID);
+    answer_done(arg, reply->outcome == OUTCOME_OK && reply->bytes.n == 1 && reply->bytes.p[0] == 0
+                         ? OUTCOME_OK
+                         : OUTCOME_E_INVALID);
 }
 
 /* Released versions stored such a message when the clock of the publisher's node was an hour
  * ahead. */
-static void retain_of_the_future(struct str topic)
+static void retain_with_future_time(struct str topic)
 {
     struct answer a;
     struct buf command = {0};
@@ -48,11 +53,12 @@ static void retain_of_the_future(struct str topic)
                                .hlc = hlc_of_ms(net_loop_time(loop[0]) / USEC_MSEC + 3600 * 1000),
                                .expiry_sec = UINT32_MAX};
     struct buf key = {0};
-    retain_key(&key, T, topic);
+    retain_key(&key, TENANT, topic);
     retain_command_begin(&command);
-    retain_command_set(&command, T, &m, 0, 0);
-    ASK(a, kv_client_propose(client[0]->kv[STORES_TABLE_RETAIN], buf_str(&key), buf_str(&command),
-                             net_loop_now(loop[0]) + WAIT_USEC, proposed, &a));
+    retain_command_set(&command, TENANT, &m, 0, 0);
+    CALL_AND_WAIT(a, kv_client_propose(client[0]->kv[STORES_TABLE_RETAIN], buf_str(&key),
+                                       buf_str(&command), net_loop_now(loop[0]) + WAIT_USEC,
+                                       propose_done, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
     buf_deinit(&command);
     buf_deinit(&key);
@@ -61,20 +67,23 @@ static void retain_of_the_future(struct str topic)
 START_TEST(retained_message_with_a_future_time_is_replaced_and_cleared)
 {
     struct answer a;
-    retain_of_the_future(STR("r/1"));
+    retain_with_future_time(STR("r/1"));
     retain(STR("r/1"), STR("new"));
-    ASK(a, stores_retain_match(client[1], T, STR("r/1"), STR(""), 10, page, &a));
+    CALL_AND_WAIT(
+        a, stores_retain_match(client[1], TENANT, STR("r/1"), STR(""), 10, on_retained_page, &a));
     ck_assert_uint_eq(a.count, 1);
     ck_assert_uint_eq(a.payload_n, 3);
-    retain_of_the_future(STR("r/2"));
+    retain_with_future_time(STR("r/2"));
     retain(STR("r/2"), STR(""));
-    ASK(a, stores_retain_match(client[1], T, STR("r/2"), STR(""), 10, page, &a));
+    CALL_AND_WAIT(
+        a, stores_retain_match(client[1], TENANT, STR("r/2"), STR(""), 10, on_retained_page, &a));
     ck_assert_uint_eq(a.count, 0);
 }
 END_TEST
 
-static enum outcome retain_with(struct str publisher, struct str payload, int ago_ms,
-                                struct stores_retain_rules rules)
+/* Retains a message on "r/1" that its publisher sent ago_ms milliseconds ago. */
+static enum outcome retain_with_rules(struct str publisher, struct str payload, int ago_ms,
+                                      struct stores_retain_rules rules)
 {
     struct answer a;
     struct codec_msg m = {.topic = STR("r/1"),
@@ -83,14 +92,14 @@ static enum outcome retain_with(struct str publisher, struct str payload, int ag
                           .qos = 1,
                           .is_retain = true};
     rules.sent_at = hlc_of_ms(net_loop_time(loop[0]) / USEC_MSEC - (uint64_t)ago_ms);
-    ASK(a, stores_retain_put(client[0], T, &m, &rules, done, &a));
+    CALL_AND_WAIT(a, stores_retain_put(client[0], TENANT, &m, &rules, answer_done, &a));
     return a.outcome;
 }
 
 static enum outcome retain_by(struct str publisher, struct str payload, int ago_ms, bool is_late)
 {
-    return retain_with(publisher, payload, ago_ms,
-                       (struct stores_retain_rules){.is_late = is_late});
+    return retain_with_rules(publisher, payload, ago_ms,
+                             (struct stores_retain_rules){.is_late = is_late});
 }
 
 START_TEST(late_message_does_not_replace_a_newer_one_of_its_client)
@@ -117,7 +126,7 @@ static struct codec_msg old_message(void)
                               .is_retain = true};
 }
 
-/* The leader gets both at the same time. */
+/* The leader gets the late message and the clear at the same time. */
 START_TEST(late_message_does_not_undo_a_clear)
 {
     struct answer late = {0}, clear = {0}, a;
@@ -125,14 +134,15 @@ START_TEST(late_message_does_not_undo_a_clear)
     uint64_t now = hlc_of_ms(net_loop_time(loop[0]) / USEC_MSEC);
     ck_assert_int_eq(retain_by(STR("a"), STR("first"), 5000, false), OUTCOME_OK);
     stores_retain_put(
-        client[0], T, &m,
-        &(struct stores_retain_rules){.is_late = true, .sent_at = now - hlc_of_ms(3000)}, done,
-        &late);
+        client[0], TENANT, &m,
+        &(struct stores_retain_rules){.is_late = true, .sent_at = now - hlc_of_ms(3000)},
+        answer_done, &late);
     m.payload = STR("");
-    stores_retain_put(client[0], T, &m, &(struct stores_retain_rules){0}, done, &clear);
+    stores_retain_put(client[0], TENANT, &m, &(struct stores_retain_rules){0}, answer_done, &clear);
     wait_for(&late);
     wait_for(&clear);
-    ASK(a, stores_retain_match(client[1], T, m.topic, STR(""), 10, page, &a));
+    CALL_AND_WAIT(
+        a, stores_retain_match(client[1], TENANT, m.topic, STR(""), 10, on_retained_page, &a));
     ck_assert_uint_eq(a.count, 0);
 }
 END_TEST
@@ -142,31 +152,32 @@ struct publish {
     struct answer answer;
 };
 
-/* Publishes "old", and stops before the end of the turn, in which the command would be sent. */
-static void publish_and_stop(struct net_loop *here, struct net_message *message)
+/* Publishes "old", and then blocks the loop for 600 ms before the end of the turn sends the
+ * command. */
+static void publish_and_stall(struct net_loop *here, struct net_message *message)
 {
     struct codec_msg m = old_message();
     (void)here;
-    stores_retain_put(client[0], T, &m, &(struct stores_retain_rules){0}, done,
+    stores_retain_put(client[0], TENANT, &m, &(struct stores_retain_rules){0}, answer_done,
                       &container_of(message, struct publish, message)->answer);
     /* in steps, because the clock of this test leaves out long pauses */
     for (usec_t until = net_clock_now() + 600 * USEC_MSEC; net_clock_now() < until;)
         usleep(USEC_MSEC);
 }
 
-static enum outcome retain_across_a_stop(void)
+static enum outcome retain_across_a_stall(void)
 {
     struct publish p;
-    ASK(p.answer, net_loop_post(NULL, loop[0], &p.message, publish_and_stop));
+    CALL_AND_WAIT(p.answer, net_loop_post(NULL, loop[0], &p.message, publish_and_stall));
     return p.answer.outcome;
 }
 
-/* Other nodes let a client of a stopped node in. It may have cleared the topic there. */
+/* While a node is stopped, its client can connect to another node and clear the topic there. */
 START_TEST(message_from_before_a_stop_replaces_but_creates_nothing)
 {
-    ck_assert_int_eq(retain_across_a_stop(), OUTCOME_E_CONFLICT);
+    ck_assert_int_eq(retain_across_a_stall(), OUTCOME_E_CONFLICT);
     ck_assert_int_eq(retain_by(STR("a"), STR("first"), 5000, false), OUTCOME_OK);
-    ck_assert_int_eq(retain_across_a_stop(), OUTCOME_OK);
+    ck_assert_int_eq(retain_across_a_stall(), OUTCOME_OK);
 }
 END_TEST
 
@@ -175,10 +186,10 @@ START_TEST(will_replaces_the_message_of_its_connection)
 {
     struct stores_retain_rules will = {.is_will = true};
     ck_assert_int_eq(retain_by(STR("a"), STR("online"), -400, false), OUTCOME_OK);
-    ck_assert_int_eq(retain_with(STR("a"), STR("offline"), 400, will), OUTCOME_OK);
+    ck_assert_int_eq(retain_with_rules(STR("a"), STR("offline"), 400, will), OUTCOME_OK);
     /* the client did not get an answer to this message, and has published another one */
     ck_assert_int_eq(retain_by(STR("a"), STR("online"), 0, false), OUTCOME_OK);
-    ck_assert_int_eq(retain_with(STR("a"), STR("offline"), 4000, will), OUTCOME_E_CONFLICT);
+    ck_assert_int_eq(retain_with_rules(STR("a"), STR("offline"), 4000, will), OUTCOME_E_CONFLICT);
 }
 END_TEST
 

@@ -9,10 +9,10 @@
 
 /* ---- routes ---------------------------------------------------------------------------------- */
 
-static size_t matches(struct str topic)
+static size_t match_count(struct str topic)
 {
     struct dist_match m = {0};
-    dist_index_match(stores_index(stores), T, topic, &m);
+    dist_index_match(stores_index(stores), TENANT, topic, &m);
     size_t n = m.count;
     dist_match_deinit(&m);
     return n;
@@ -21,47 +21,47 @@ static size_t matches(struct str topic)
 START_TEST(route_matches_after_its_acknowledgement)
 {
     struct answer a;
-    struct stores_route r = {.tenant = T, .filter = STR("a/+")};
-    ASK(a, stores_route_add(client[1], &r, done, &a));
+    struct stores_route r = {.tenant = TENANT, .filter = STR("a/+")};
+    CALL_AND_WAIT(a, stores_route_add(client[1], &r, answer_done, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
-    ck_assert_uint_eq(matches(STR("a/b")), 1);
-    ck_assert_uint_eq(matches(STR("b/b")), 0);
-    ASK(a, stores_route_del(client[0], &r, done, &a));
-    ck_assert_uint_eq(matches(STR("a/b")), 0);
+    ck_assert_uint_eq(match_count(STR("a/b")), 1);
+    ck_assert_uint_eq(match_count(STR("b/b")), 0);
+    CALL_AND_WAIT(a, stores_route_del(client[0], &r, answer_done, &a));
+    ck_assert_uint_eq(match_count(STR("a/b")), 0);
     struct stores_route g = {
-        .tenant = T, .filter = STR("a/+"), .group = STR("g"), .conn_id = 9, .member_max = 1};
-    ASK(a, stores_route_add(client[0], &g, done, &a));
+        .tenant = TENANT, .filter = STR("a/+"), .group = STR("g"), .conn_id = 9, .member_max = 1};
+    CALL_AND_WAIT(a, stores_route_add(client[0], &g, answer_done, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
     g.conn_id = 10;
-    ASK(a, stores_route_add(client[0], &g, done, &a));
+    CALL_AND_WAIT(a, stores_route_add(client[0], &g, answer_done, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_E_LIMIT);
 }
 END_TEST
 
 /* ---- sessions -------------------------------------------------------------------------------- */
 
-static void attached(void *arg, const struct stores_attached *r)
+static void on_attached(void *arg, const struct stores_attached *r)
 {
     struct answer *a = arg;
     a->attached = *r;
-    done(a, r->outcome);
+    answer_done(a, r->outcome);
 }
 
-static void inserted(void *arg, const struct stores_inserted *r)
+static void on_inserted(void *arg, const struct stores_inserted *r)
 {
     struct answer *a = arg;
     a->inserted = *r;
-    done(a, r->outcome);
+    answer_done(a, r->outcome);
 }
 
-static void fetched(void *arg, const struct stores_fetched *f)
+static void on_fetched(void *arg, const struct stores_fetched *f)
 {
     struct answer *a = arg;
     for (size_t i = 0; i < f->count && a->count < 8; i++) {
         a->seq[a->count] = f->delivery[i].seq;
         str_copy(a->payload[a->count++], 64, f->delivery[i].msg->payload);
     }
-    done(a, f->outcome);
+    answer_done(a, f->outcome);
 }
 
 static void wait_usec(usec_t usec)
@@ -73,16 +73,17 @@ static void wait_usec(usec_t usec)
 static struct stores_session attach_at(struct stores_client *c, uint64_t conn_id, bool is_clean,
                                        struct answer *a)
 {
-    struct stores_attach at = {.tenant = T,
-                               .client = C,
+    struct stores_attach at = {.tenant = TENANT,
+                               .client = CLIENT_ID,
                                .conn_id = conn_id,
                                .is_clean = is_clean,
                                .expiry_sec = 100,
                                .receive_max = 10,
                                .queue_len_max = 100};
-    ASK(*a, stores_attach(c, &at, attached, a));
+    CALL_AND_WAIT(*a, stores_attach(c, &at, on_attached, a));
     ck_assert_int_eq(a->outcome, OUTCOME_OK);
-    return (struct stores_session){T, C, a->attached.incarnation, a->attached.attach_seq};
+    return (struct stores_session){TENANT, CLIENT_ID, a->attached.incarnation,
+                                   a->attached.attach_seq};
 }
 
 static struct stores_session attach(uint64_t conn_id, bool is_clean, struct answer *a)
@@ -95,15 +96,17 @@ static void subscribe(const struct stores_session *s, enum outcome want)
     struct answer a;
     struct stores_sub sub = {.options = 1, .sub_max = 10};
     ck_assert_int_eq(codec_topic_filter_parse(STR("a/#"), NULL, &sub.filter), 0);
-    ASK(a, stores_sub(client[1], s, &sub, done, &a));
+    CALL_AND_WAIT(a, stores_sub(client[1], s, &sub, answer_done, &a));
     ck_assert_int_eq(a.outcome, want);
 }
 
 static void insert(const struct stores_session *s, struct str payload, struct answer *a)
 {
     struct codec_msg m = {.topic = STR("a/b"), .payload = payload, .qos = 1};
-    struct stores_receiver r = {.client = C, .incarnation = s->incarnation, .qos = 1, .options = 1};
-    ASK(*a, stores_insert(client[0], T, &m, &(struct stores_origin){0}, &r, 1, inserted, a));
+    struct stores_receiver r = {
+        .client = CLIENT_ID, .incarnation = s->incarnation, .qos = 1, .options = 1};
+    CALL_AND_WAIT(*a, stores_insert(client[0], TENANT, &m, &(struct stores_origin){0}, &r, 1,
+                                    on_inserted, a));
     ck_assert_int_eq(a->outcome, OUTCOME_OK);
 }
 
@@ -114,48 +117,51 @@ START_TEST(session_keeps_its_messages)
     ck_assert(!a.attached.is_present);
     subscribe(&s, OUTCOME_OK);
     subscribe(&s, OUTCOME_E_EXISTS);
-    ck_assert_uint_eq(matches(STR("a/b/c")), 1);
+    ck_assert_uint_eq(match_count(STR("a/b/c")), 1);
     insert(&s, STR("online"), &a);
     turn();
     turn();
-    ck_assert_uint_eq(heard.deliveries, 1);
-    ck_assert_uint_eq(heard.seq[0], 1);
-    ck_assert_str_eq(heard.payload[0], "online");
-    ASK(a, stores_commit(client[1], &s, 1, 0, NULL, 0, done, &a));
+    ck_assert_uint_eq(observed.deliveries, 1);
+    ck_assert_uint_eq(observed.seq[0], 1);
+    ck_assert_str_eq(observed.payload[0], "online");
+    CALL_AND_WAIT(a, stores_commit(client[1], &s, 1, 0, NULL, 0, answer_done, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
-    ASK(a, stores_detach(client[1], &s, &(struct stores_detach){100, true, 0}, done, &a));
+    CALL_AND_WAIT(
+        a, stores_detach(client[1], &s, &(struct stores_detach){100, true, 0}, answer_done, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
     struct codec_msg m = {.topic = STR("a/b"), .payload = STR("passed by"), .qos = 1};
-    struct stores_receiver r = {.client = C, .incarnation = s.incarnation, .qos = 1};
-    struct stores_origin held_only = {.is_for_connected = true};
-    ASK(a, stores_insert(client[0], T, &m, &held_only, &r, 1, inserted, &a));
+    struct stores_receiver r = {.client = CLIENT_ID, .incarnation = s.incarnation, .qos = 1};
+    struct stores_origin connected_only = {.is_for_connected = true};
+    CALL_AND_WAIT(a, stores_insert(client[0], TENANT, &m, &connected_only, &r, 1, on_inserted, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
     ck_assert_uint_eq(a.inserted.away, 1);
     insert(&s, STR("away"), &a);
     ck_assert_uint_eq(a.inserted.stored, 1);
-    ck_assert_uint_eq(heard.deliveries, 1);
+    ck_assert_uint_eq(observed.deliveries, 1);
     struct stores_session s2 = attach(2, false, &a);
     ck_assert(a.attached.is_present);
     ck_assert_uint_eq(a.attached.acked_seq, 1);
     ck_assert_uint_eq(a.attached.next_seq, 3);
     ck_assert_uint_gt(s2.attach_seq, s.attach_seq);
-    ASK(a, stores_fetch(client[1], &s2, false, 2, 10, fetched, &a));
+    CALL_AND_WAIT(a, stores_fetch(client[1], &s2, false, 2, 10, on_fetched, &a));
     ck_assert_uint_eq(a.count, 1);
     ck_assert_uint_eq(a.seq[0], 2);
     ck_assert_str_eq(a.payload[0], "away");
-    ASK(a, stores_commit(client[1], &s, 2, 0, NULL, 0, done, &a)); /* the former owner is fenced */
+    CALL_AND_WAIT(a, stores_commit(client[1], &s, 2, 0, NULL, 0, answer_done,
+                                   &a)); /* the former owner is fenced */
     ck_assert_int_eq(a.outcome, OUTCOME_E_CONFLICT);
     struct stores_session s3 = attach(3, true, &a); /* Clean Start: a new session */
     ck_assert(!a.attached.is_present);
     ck_assert_uint_ne(s3.incarnation, s2.incarnation);
     usec_t end = net_clock_now() + WAIT_USEC;
-    while (matches(STR("a/b/c")) > 0 && net_clock_now() < end)
+    while (match_count(STR("a/b/c")) > 0 && net_clock_now() < end)
         turn();
-    ck_assert_uint_eq(matches(STR("a/b/c")), 0); /* its routes were removed with it */
+    ck_assert_uint_eq(match_count(STR("a/b/c")), 0); /* its routes were removed with it */
 }
 END_TEST
 
-/* Numbers claims as a registrar does that knows of none but this one. */
+/* Resets the claim clock of both loops to this time, as in a registrar that knows no earlier
+ * claim. */
 static void number_claims_from(uint64_t ms)
 {
     for (unsigned i = 0; i < 2; i++)
@@ -169,11 +175,12 @@ START_TEST(attach_succeeds_with_a_stored_token_of_the_future)
     number_claims_from(net_loop_time(loop[1]) / USEC_MSEC + 9000);
     struct stores_session s = attach(1, false, &a);
     number_claims_from(0);
-    ASK(a, directory_claim(stores_directory(client[1]), T, C, 2, false, done, &a));
+    CALL_AND_WAIT(a, directory_claim(stores_directory(client[1]), TENANT, CLIENT_ID, 2, false,
+                                     answer_done, &a));
     struct stores_session s2 = attach(2, false, &a);
     ck_assert(a.attached.is_present);
     ck_assert_uint_eq(s2.incarnation, s.incarnation);
-    directory_release(stores_directory(client[1]), T, C, 2);
+    directory_release(stores_directory(client[1]), TENANT, CLIENT_ID, 2);
 }
 END_TEST
 
@@ -185,32 +192,34 @@ START_TEST(attach_succeeds_long_after_its_claim)
     struct stores_session s = attach(1, false, &a);
     number_claims_from(0);
     wait_usec(2 * USEC_MSEC);
-    ASK(a, directory_claim(stores_directory(client[1]), T, C, 2, false, done, &a));
+    CALL_AND_WAIT(a, directory_claim(stores_directory(client[1]), TENANT, CLIENT_ID, 2, false,
+                                     answer_done, &a));
     wait_usec(USEC_SEC + 100 * USEC_MSEC);
     struct stores_session s2 = attach(2, false, &a);
     ck_assert_uint_eq(s2.incarnation, s.incarnation);
-    directory_release(stores_directory(client[1]), T, C, 2);
+    directory_release(stores_directory(client[1]), TENANT, CLIENT_ID, 2);
 }
 END_TEST
 
-/* Its attach was delayed, and the client has connected again meanwhile. */
+/* The attach of connection 1 was delayed, and the client has connected again meanwhile. */
 START_TEST(late_attach_of_an_older_connection_fails)
 {
     struct answer a;
-    ASK(a, directory_claim(stores_directory(client[0]), T, C, 1, false, done, &a));
+    CALL_AND_WAIT(a, directory_claim(stores_directory(client[0]), TENANT, CLIENT_ID, 1, false,
+                                     answer_done, &a));
     for (unsigned i = 0; i < 2; i++)
-        directory_register(stores_directory(client[i]), T, C, 2, 1000);
+        directory_register(stores_directory(client[i]), TENANT, CLIENT_ID, 2, 1000);
     struct stores_session s = attach(2, false, &a);
-    struct stores_attach late = {.tenant = T,
-                                 .client = C,
+    struct stores_attach late = {.tenant = TENANT,
+                                 .client = CLIENT_ID,
                                  .conn_id = 1,
                                  .is_clean = true,
                                  .receive_max = 10,
                                  .queue_len_max = 1};
-    ASK(a, stores_attach(client[0], &late, attached, &a));
+    CALL_AND_WAIT(a, stores_attach(client[0], &late, on_attached, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_E_CONFLICT);
-    subscribe(&s, OUTCOME_OK); /* it still has its session */
-    directory_release(stores_directory(client[0]), T, C, 1);
+    subscribe(&s, OUTCOME_OK); /* connection 2 still has the session */
+    directory_release(stores_directory(client[0]), TENANT, CLIENT_ID, 1);
 }
 END_TEST
 
@@ -223,31 +232,36 @@ START_TEST(owner_is_notified_of_a_takeover)
         attach_at(client[i % 2], i + 1, i == 3, &a);
         for (unsigned k = 0; k < 4; k++)
             turn();
-        ck_assert_uint_eq(heard.quits, i);
-        ck_assert_uint_eq(heard.quit_conn_id, i);
+        ck_assert_uint_eq(observed.disconnects, i);
+        ck_assert_uint_eq(observed.disconnect_conn_id, i);
     }
-    ck_assert_int_eq(heard.why, DIRECTORY_DISCONNECT_GONE);
+    ck_assert_int_eq(observed.why, DIRECTORY_DISCONNECT_GONE);
 }
 END_TEST
 
-#define MANY 20
+#define SESSION_COUNT 20
 
-static char many_name[MANY][8];
+static char session_name[SESSION_COUNT][8];
 
 /* Creates detached sessions, and returns the last one. */
-static struct stores_session attach_many(struct stores_receiver r[MANY])
+static struct stores_session attach_many(struct stores_receiver r[SESSION_COUNT])
 {
     struct answer a;
     struct stores_session s = {.attach_seq = 0};
-    for (size_t i = 0; i < MANY; i++) {
-        struct stores_attach at = {
-            .tenant = T, .conn_id = 1, .expiry_sec = 100, .receive_max = 10, .queue_len_max = 100};
-        snprintf(many_name[i], sizeof many_name[i], "many%zu", i);
-        at.client = str_of(many_name[i]);
-        ASK(a, stores_attach(client[1], &at, attached, &a));
+    for (size_t i = 0; i < SESSION_COUNT; i++) {
+        struct stores_attach at = {.tenant = TENANT,
+                                   .conn_id = 1,
+                                   .expiry_sec = 100,
+                                   .receive_max = 10,
+                                   .queue_len_max = 100};
+        snprintf(session_name[i], sizeof session_name[i], "many%zu", i);
+        at.client = str_of(session_name[i]);
+        CALL_AND_WAIT(a, stores_attach(client[1], &at, on_attached, &a));
         ck_assert_int_eq(a.outcome, OUTCOME_OK);
-        s = (struct stores_session){T, at.client, a.attached.incarnation, a.attached.attach_seq};
-        ASK(a, stores_detach(client[1], &s, &(struct stores_detach){100, true, 0}, done, &a));
+        s = (struct stores_session){TENANT, at.client, a.attached.incarnation,
+                                    a.attached.attach_seq};
+        CALL_AND_WAIT(a, stores_detach(client[1], &s, &(struct stores_detach){100, true, 0},
+                                       answer_done, &a));
         r[i] = (struct stores_receiver){.client = s.client, .incarnation = s.incarnation, .qos = 1};
     }
     return s;
@@ -257,18 +271,18 @@ static struct stores_session attach_many(struct stores_receiver r[MANY])
 START_TEST(sessions_read_a_message_that_is_stored_once)
 {
     struct answer a;
-    struct stores_receiver r[MANY];
+    struct stores_receiver r[SESSION_COUNT];
     char text[200];
     struct stores_session s = attach_many(r);
     memset(text, '.', sizeof text);
     for (char i = 'a'; i <= 'e'; i++) {
         text[0] = i;
         struct codec_msg m = {.topic = STR("a/b"), .payload = {text, sizeof text}, .qos = 1};
-        ASK(a, stores_insert(client[0], T, &m, &(struct stores_origin){0}, r, countof(r), inserted,
-                             &a));
+        CALL_AND_WAIT(a, stores_insert(client[0], TENANT, &m, &(struct stores_origin){0}, r,
+                                       countof(r), on_inserted, &a));
         ck_assert_uint_eq(a.inserted.stored, countof(r));
     }
-    ASK(a, stores_fetch(client[1], &s, false, 1, 10, fetched, &a));
+    CALL_AND_WAIT(a, stores_fetch(client[1], &s, false, 1, 10, on_fetched, &a));
     ck_assert_uint_eq(a.count, 5);
     for (size_t i = 0; i < 5; i++) {
         ck_assert_uint_eq(a.seq[i], i + 1);
@@ -279,11 +293,11 @@ END_TEST
 
 static void on_split(void *arg, const struct kv_reply *r)
 {
-    done(arg, r->outcome);
+    answer_done(arg, r->outcome);
 }
 
-/* Returns the replica of the inboxes from this key on, or NULL. */
-static struct kv_replica *replica_from(struct str key)
+/* Returns the replica of the inbox range that starts at this key, or NULL. */
+static struct kv_replica *inbox_replica_find(struct str key)
 {
     for (unsigned i = 0; i < 2; i++)
         list_each(&tables.kv->loop[i].replicas, x)
@@ -304,30 +318,31 @@ static void stop_inboxes_from(uint8_t bucket_group)
     struct kv_replica *r;
     struct kv_client *c = kv_client_get(stores->store[STORES_TABLE_INBOX], 0);
     const struct kv_route *all = &c->routes.chain[0]->info;
-    inbox_key_bucket_group(&key, T, bucket_group);
+    inbox_key_bucket_group(&key, TENANT, bucket_group);
     struct kv_command split = {.kind = KV_CMD_SPLIT,
                                .id = {all->id.epoch, all->id.id},
                                .key = buf_str(&key),
                                .deadline = net_clock_now() + WAIT_USEC};
-    ASK(a, kv_client_run(c, &split, on_split, &a));
+    CALL_AND_WAIT(a, kv_client_run(c, &split, on_split, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
-    while (!(r = replica_from(buf_str(&key))))
+    while (!(r = inbox_replica_find(buf_str(&key))))
         turn();
     kv_replica_close(r, false);
     buf_deinit(&key);
 }
 
-/* Otherwise the client would take a QoS 2 message for refused that some sessions have. */
+/* Otherwise the client would regard a QoS 2 message as refused although some sessions have it. */
 START_TEST(insert_is_unsure_if_only_one_range_has_the_message)
 {
     struct answer a;
-    struct stores_receiver r[MANY];
+    struct stores_receiver r[SESSION_COUNT];
     struct codec_msg m = {.topic = STR("a/b"), .payload = STR("x"), .qos = 2};
     (void)attach_many(r);
     stop_inboxes_from(INBOX_BUCKET_GROUPS / 2);
-    ASK(a, stores_insert(client[0], T, &m, &(struct stores_origin){0}, r, MANY, inserted, &a));
+    CALL_AND_WAIT(a, stores_insert(client[0], TENANT, &m, &(struct stores_origin){0}, r,
+                                   SESSION_COUNT, on_inserted, &a));
     ck_assert_uint_gt(a.inserted.stored, 0);
-    ck_assert_uint_lt(a.inserted.stored, MANY);
+    ck_assert_uint_lt(a.inserted.stored, SESSION_COUNT);
     ck_assert_int_eq(a.outcome, OUTCOME_E_UNKNOWN);
 }
 END_TEST
@@ -337,16 +352,17 @@ START_TEST(clean_start_removes_the_session)
     struct answer a;
     struct stores_session s = attach(1, false, &a);
     subscribe(&s, OUTCOME_OK);
-    ASK(a, stores_detach(client[1], &s, &(struct stores_detach){100, true, 0}, done, &a));
+    CALL_AND_WAIT(
+        a, stores_detach(client[1], &s, &(struct stores_detach){100, true, 0}, answer_done, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
-    ASK(a, stores_clean_start(client[1], STR("t"), STR("nobody"), 1, done, &a));
+    CALL_AND_WAIT(a, stores_clean_start(client[1], STR("t"), STR("nobody"), 1, answer_done, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
-    ck_assert_uint_eq(matches(STR("a/b/c")), 1);
-    ASK(a, stores_clean_start(client[1], s.tenant, s.client, 1, done, &a));
+    ck_assert_uint_eq(match_count(STR("a/b/c")), 1);
+    CALL_AND_WAIT(a, stores_clean_start(client[1], s.tenant, s.client, 1, answer_done, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
     for (int i = 0; i < 6; i++)
         turn();
-    ck_assert_uint_eq(matches(STR("a/b/c")), 0);
+    ck_assert_uint_eq(match_count(STR("a/b/c")), 0);
     attach(2, false, &a);
     ck_assert(!a.attached.is_present);
 }
@@ -358,10 +374,11 @@ START_TEST(large_payloads_are_returned_whole)
     char *big = mem_new(100000);
     memset(big, 'x', 100000);
     struct stores_session s = attach(1, false, &a);
-    ASK(a, stores_detach(client[1], &s, &(struct stores_detach){100, true, 0}, done, &a));
+    CALL_AND_WAIT(
+        a, stores_detach(client[1], &s, &(struct stores_detach){100, true, 0}, answer_done, &a));
     insert(&s, str_view(big, 100000), &a);
     s = attach(2, false, &a);
-    ASK(a, stores_fetch(client[1], &s, false, 1, 10, fetched, &a));
+    CALL_AND_WAIT(a, stores_fetch(client[1], &s, false, 1, 10, on_fetched, &a));
     ck_assert_uint_eq(a.count, 1);
     ck_assert_uint_eq(strlen(a.payload[0]), 63);
     mem_free(big);
@@ -372,7 +389,7 @@ START_TEST(exchanges_are_numbered_once)
 {
     struct answer a;
     struct stores_session s = attach(1, false, &a);
-    ASK(a, stores_qos2_release(client[1], &s, 5, done, &a));
+    CALL_AND_WAIT(a, stores_qos2_release(client[1], &s, 5, answer_done, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_E_NO_SUB);
 }
 END_TEST
@@ -381,8 +398,8 @@ START_TEST(will_of_a_lost_session_is_published_once)
 {
     struct answer a;
     struct codec_msg will = {.topic = STR("w"), .payload = STR("gone"), .qos = 1};
-    struct stores_attach at = {.tenant = T,
-                               .client = C,
+    struct stores_attach at = {.tenant = TENANT,
+                               .client = CLIENT_ID,
                                .conn_id = 1,
                                .expiry_sec = 0,
                                .receive_max = 10,
@@ -390,24 +407,25 @@ START_TEST(will_of_a_lost_session_is_published_once)
                                .user = STR("ann"),
                                .address = STR("192.0.2.1:5"),
                                .will = &will};
-    ASK(a, stores_attach(client[1], &at, attached, &a));
-    struct stores_session s = {T, C, a.attached.incarnation, a.attached.attach_seq};
-    ASK(a, stores_detach(client[1], &s, &(struct stores_detach){0, false, 0}, done, &a));
+    CALL_AND_WAIT(a, stores_attach(client[1], &at, on_attached, &a));
+    struct stores_session s = {TENANT, CLIENT_ID, a.attached.incarnation, a.attached.attach_seq};
+    CALL_AND_WAIT(
+        a, stores_detach(client[1], &s, &(struct stores_detach){0, false, 0}, answer_done, &a));
     usec_t end = net_clock_now() + WAIT_USEC;
-    while (heard.wills == 0 && net_clock_now() < end)
+    while (observed.wills == 0 && net_clock_now() < end)
         turn();
-    ck_assert_uint_eq(heard.wills, 1);
-    ck_assert_str_eq(heard.will_topic, "w");
-    ck_assert_str_eq(heard.will_user, "ann");
-    ck_assert_str_eq(heard.will_address, "192.0.2.1:5");
-    ck_assert(stores_will_is_due(client[heard.will_loop], T, C, heard.will_id));
-    stores_will_done(client[1], T, C, heard.will_id);
+    ck_assert_uint_eq(observed.wills, 1);
+    ck_assert_str_eq(observed.will_topic, "w");
+    ck_assert_str_eq(observed.will_user, "ann");
+    ck_assert_str_eq(observed.will_address, "192.0.2.1:5");
+    ck_assert(stores_will_is_due(client[observed.will_loop], TENANT, CLIENT_ID, observed.will_id));
+    stores_will_done(client[1], TENANT, CLIENT_ID, observed.will_id);
     end = net_clock_now() + WAIT_USEC;
-    while (stores_will_is_due(client[heard.will_loop], T, C, heard.will_id) &&
+    while (stores_will_is_due(client[observed.will_loop], TENANT, CLIENT_ID, observed.will_id) &&
            net_clock_now() < end)
         turn();
-    ck_assert(!stores_will_is_due(client[heard.will_loop], T, C, heard.will_id));
-    ck_assert_uint_eq(heard.wills, 1);
+    ck_assert(!stores_will_is_due(client[observed.will_loop], TENANT, CLIENT_ID, observed.will_id));
+    ck_assert_uint_eq(observed.wills, 1);
 }
 END_TEST
 
@@ -417,43 +435,45 @@ START_TEST(next_connection_waits_for_the_will)
 {
     struct answer a;
     struct codec_msg will = {.topic = STR("w"), .payload = STR("gone"), .qos = 1};
-    struct stores_attach at = {.tenant = T,
-                               .client = C,
+    struct stores_attach at = {.tenant = TENANT,
+                               .client = CLIENT_ID,
                                .conn_id = 1,
                                .expiry_sec = 100,
                                .receive_max = 10,
                                .queue_len_max = 10,
                                .will = &will};
-    ASK(a, stores_attach(client[1], &at, attached, &a));
-    for (unsigned i = 0; i < 3;
-         i++) { /* published late, never, and for a client with Clean Start */
+    CALL_AND_WAIT(a, stores_attach(client[1], &at, on_attached, &a));
+    /* the will is published late (0), never (1), and before a Clean Start (2) */
+    for (unsigned i = 0; i < 3; i++) {
         usec_t began = net_clock_now();
-        heard.wills = 0;
+        observed.wills = 0;
         a = (struct answer){0};
         if (i < 2)
-            stores_attach(client[i], &at, attached, &a);
+            stores_attach(client[i], &at, on_attached, &a);
         else
-            stores_clean_start(client[0], T, C, 2, done, &a);
-        while (heard.wills == 0 || net_clock_now() < began + 100 * USEC_MSEC)
+            stores_clean_start(client[0], TENANT, CLIENT_ID, 2, answer_done, &a);
+        while (observed.wills == 0 || net_clock_now() < began + 100 * USEC_MSEC)
             turn();
-        ck_assert(!a.is_here);
+        ck_assert(!a.is_done);
         if (i != 1)
-            stores_will_done(client[1], T, C, heard.will_id);
+            stores_will_done(client[1], TENANT, CLIENT_ID, observed.will_id);
         wait_for(&a);
         ck_assert_int_eq(a.outcome, OUTCOME_OK);
         ck_assert(i == 2 || a.attached.is_present);
         ck_assert(i != 1 || net_clock_now() >= began + USEC_SEC);
-        stores_will_done(client[1], T, C, heard.will_id);
+        stores_will_done(client[1], TENANT, CLIENT_ID, observed.will_id);
     }
 }
 END_TEST
 
-static struct buf surveyed_names;
+static struct buf page_text;
 
-static void on_page(void *arg, const struct stores_session_page *s)
+/* Writes the page to page_text: for each session the client, + (attached) or - (detached), and its
+ * filters. "..." means that more pages follow. */
+static void on_session_page(void *arg, const struct stores_session_page *s)
 {
     struct answer *a = arg;
-    struct buf *b = &surveyed_names;
+    struct buf *b = &page_text;
     b->n = 0;
     for (size_t i = 0; i < s->count; i++) {
         struct str rest = s->session[i].filters;
@@ -465,70 +485,71 @@ static void on_page(void *arg, const struct stores_session_page *s)
     }
     if (s->is_more)
         buf_put_str(b, STR("..."));
-    done(a, s->outcome);
+    answer_done(a, s->outcome);
 }
 
-static void stored(void *arg, enum outcome outcome, const struct stores_session_info *s)
+static void on_session_info(void *arg, enum outcome outcome, const struct stores_session_info *s)
 {
     struct answer *a = arg;
     a->count = (unsigned)s->queue_count;
     a->is_last = s->detached_ms == 0;
-    done(a, outcome);
+    answer_done(a, outcome);
 }
 
-static void expired(void *arg, enum outcome outcome, uint64_t count)
+static void on_count(void *arg, enum outcome outcome, uint64_t count)
 {
     struct answer *a = arg;
     a->count = (unsigned)count;
-    done(a, outcome);
+    answer_done(a, outcome);
 }
 
 START_TEST(sessions_are_listed_and_expired)
 {
     struct answer a;
     struct stores_session_query q = {
-        .tenant = T, .prefix = STR(""), .after = STR(""), .count_max = 5};
-    ASK(a, stores_session_info_read(client[0], T, C, stored, &a));
+        .tenant = TENANT, .prefix = STR(""), .after = STR(""), .count_max = 5};
+    CALL_AND_WAIT(a, stores_session_info_read(client[0], TENANT, CLIENT_ID, on_session_info, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_E_NO_SESSION);
     struct stores_session s = attach(1, false, &a);
     subscribe(&s, OUTCOME_OK);
-    ASK(a, stores_list_sessions(client[0], &q, on_page, &a));
+    CALL_AND_WAIT(a, stores_list_sessions(client[0], &q, on_session_page, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
-    ck_str(buf_str(&surveyed_names), STR("sensor+a/#"));
-    ASK(a, stores_count_sessions(client[0], T, expired, &a));
+    ck_str(buf_str(&page_text), STR("sensor+a/#"));
+    CALL_AND_WAIT(a, stores_count_sessions(client[0], TENANT, on_count, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
     ck_assert_uint_eq(a.count, 1);
-    ASK(a, stores_count_sessions(client[0], STR("other"), expired, &a));
+    CALL_AND_WAIT(a, stores_count_sessions(client[0], STR("other"), on_count, &a));
     ck_assert_uint_eq(a.count, 0);
     insert(&s, STR("waits"), &a);
-    ASK(a, stores_session_info_read(client[0], T, C, stored, &a));
+    CALL_AND_WAIT(a, stores_session_info_read(client[0], TENANT, CLIENT_ID, on_session_info, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
     ck_assert_uint_eq(a.count, 1);
     ck_assert(a.is_last);
-    ASK(a, stores_expire_sessions(client[0], T, 0, expired, &a));
+    CALL_AND_WAIT(a, stores_expire_sessions(client[0], TENANT, 0, on_count, &a));
     ck_assert_uint_eq(a.count, 0); /* it is connected */
-    ASK(a, stores_detach(client[1], &s, &(struct stores_detach){100, true, 0}, done, &a));
-    ASK(a, stores_list_sessions(client[1], &q, on_page, &a));
-    ck_str(buf_str(&surveyed_names), STR("sensor-a/#"));
-    ASK(a, stores_expire_sessions(client[0], T, 3600, expired, &a));
+    CALL_AND_WAIT(
+        a, stores_detach(client[1], &s, &(struct stores_detach){100, true, 0}, answer_done, &a));
+    CALL_AND_WAIT(a, stores_list_sessions(client[1], &q, on_session_page, &a));
+    ck_str(buf_str(&page_text), STR("sensor-a/#"));
+    CALL_AND_WAIT(a, stores_expire_sessions(client[0], TENANT, 3600, on_count, &a));
     ck_assert_uint_eq(a.count, 0); /* too recent */
-    ASK(a, stores_expire_sessions(client[0], T, 0, expired, &a));
+    CALL_AND_WAIT(a, stores_expire_sessions(client[0], TENANT, 0, on_count, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
     ck_assert_uint_eq(a.count, 1);
-    ASK(a, stores_count_sessions(client[0], T, expired, &a));
+    CALL_AND_WAIT(a, stores_count_sessions(client[0], TENANT, on_count, &a));
     ck_assert_uint_eq(a.count, 0);
-    ASK(a, stores_list_sessions(client[0], &q, on_page, &a));
-    ck_str(buf_str(&surveyed_names), STR(""));
+    CALL_AND_WAIT(a, stores_list_sessions(client[0], &q, on_session_page, &a));
+    ck_str(buf_str(&page_text), STR(""));
     retain(STR("r/1"), STR("one"));
     retain(STR("r/2"), STR("two"));
-    ASK(a, stores_expire_retained(client[0], STR("other"), 0, expired, &a));
+    CALL_AND_WAIT(a, stores_expire_retained(client[0], STR("other"), 0, on_count, &a));
     ck_assert_uint_eq(a.count, 0);
     for (int i = 0; i < 20; i++)
         turn();
-    ASK(a, stores_expire_retained(client[0], T, 3600, expired, &a));
+    CALL_AND_WAIT(a, stores_expire_retained(client[0], TENANT, 3600, on_count, &a));
     ck_assert_uint_eq(a.count, 0);
-    buf_deinit(&surveyed_names);
-    surveyed_names = (struct buf){0};
+    buf_deinit(&page_text);
+    page_text = (struct buf){0};
 }
 END_TEST
 
@@ -538,7 +559,7 @@ static struct cluster_view cluster;
 static struct cluster_view *cluster_views[2] = {&cluster, &cluster};
 
 /* Gossip reports another node as dead since this time. */
-static void node_dies(const struct uuid *node, usec_t since)
+static void report_node_dead(const struct uuid *node, usec_t since)
 {
     struct gossip_member g = {.uuid = *node, .epoch = 3, .state = GOSSIP_ST_DEAD, .since = since};
     struct shared_member *m = cluster_shared_member_new(&g, NULL);
@@ -548,14 +569,14 @@ static void node_dies(const struct uuid *node, usec_t since)
     stores->conf.cluster_view = cluster_views;
 }
 
-static bool is_attached_after_search(void)
+static bool stays_attached_after_orphan_search(void)
 {
     struct answer a;
     for (unsigned i = 0; i < 2; i++)
         stores_orphans_schedule_search(client[i]);
     for (usec_t end = net_clock_now() + 100 * USEC_MSEC; net_clock_now() < end;)
         turn();
-    ASK(a, stores_session_info_read(client[0], T, C, stored, &a));
+    CALL_AND_WAIT(a, stores_session_info_read(client[0], TENANT, CLIENT_ID, on_session_info, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
     return a.is_last;
 }
@@ -566,15 +587,15 @@ START_TEST(session_stays_attached_when_its_node_is_just_back)
     struct answer a;
     struct stores_conf *conf = &stores->conf, own = *conf;
     struct uuid other = {{2}};
-    node_dies(&other, net_clock_now() - USEC_SEC);
+    report_node_dead(&other, net_clock_now() - USEC_SEC);
     conf->node = other;
     conf->epoch = 3;
     (void)attach(1, false, &a);
     conf->node = own.node;
     conf->epoch = own.epoch;
-    ck_assert(is_attached_after_search());
-    node_dies(&other, net_clock_now());
-    ck_assert(!is_attached_after_search());
+    ck_assert(stays_attached_after_orphan_search());
+    report_node_dead(&other, net_clock_now());
+    ck_assert(!stays_attached_after_orphan_search());
     conf->cluster_view = NULL;
     cluster.members = cluster_shared_list_unref(cluster.members);
 }
