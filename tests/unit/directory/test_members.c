@@ -31,8 +31,8 @@ static struct {
     cluster_link_reply_cb *fn;
     void *arg;
     struct uuid to;
-    struct directory_message message; /* without its texts */
-} call[CALLS_MAX];                    /* has not been answered */
+    struct directory_message message; /* its strings are not valid */
+} call[CALLS_MAX];                    /* calls that wait for their reply */
 static unsigned call_count;
 
 static struct uuid uuid_of(uint8_t node)
@@ -166,7 +166,7 @@ static struct directory_owner owner_at(uint8_t node)
     return (struct directory_owner){.node = uuid_of(node), .epoch = 1, .conn_id = 1};
 }
 
-static void tell(uint8_t node, enum directory_kind kind)
+static void send_to(uint8_t node, enum directory_kind kind)
 {
     struct directory_owner to = owner_at(node);
     struct directory_message m = {
@@ -174,16 +174,16 @@ static void tell(uint8_t node, enum directory_kind kind)
     directory_send(d, &to, &m);
 }
 
-/* Sends a message to a node, which answers with this outcome. */
-static void ask(uint8_t node, enum directory_kind kind, int outcome)
+/* Sends a message to a node, and completes the call with this outcome of the link. */
+static void send_and_complete(uint8_t node, enum directory_kind kind, int outcome)
 {
-    tell(node, kind);
+    send_to(node, kind);
     must(call_count > 0);
     call_count--;
     call[call_count].fn(call[call_count].arg, outcome, STR(""));
 }
 
-static bool answers(uint8_t node)
+static bool is_responsive(uint8_t node)
 {
     struct directory_owner o = owner_at(node);
     return directory_is_responsive(d, &o);
@@ -196,15 +196,16 @@ static void turn(void)
         net_loop_turn(loop[i % LOOPS], 0);
 }
 
-/* Another node claims a client of this loop. */
-static bool is_registrar(unsigned i)
+/* Delivers a CLAIM of node 1 to loop i. Returns whether the loop acts as a registrar, that is, does
+ * not refuse it. */
+static bool accepts_claim(unsigned i)
 {
     struct buf b = {0};
     struct cluster_from from = {0};
     struct directory_message m = {
         .kind = DIRECTORY_CLAIM, .tenant = STR("t"), .client = STR("c"), .owner = owner_at(1)};
     directory_encode(&b, &m);
-    /* the request is only forwarded */
+    /* the directory only passes the request back, so any pointer will do */
     handler[i].fn(handler[i].arg, (struct cluster_request *)&b, &from, buf_str(&b));
     buf_deinit(&b);
     return !was_refused;
@@ -212,25 +213,25 @@ static bool is_registrar(unsigned i)
 
 START_TEST(node_counts_as_answering_after_its_first_answer)
 {
-    ask(1, DIRECTORY_CLAIM, CLUSTER_LINK_E_TIMEOUT);
-    ck_assert(!answers(1));
-    ask(1, DIRECTORY_RELEASE, 0);
-    ck_assert(answers(1));
-    ask(2, DIRECTORY_CLAIM, CLUSTER_LINK_E_TIMEOUT);
-    ck_assert(!answers(2));
+    send_and_complete(1, DIRECTORY_CLAIM, CLUSTER_LINK_E_TIMEOUT);
+    ck_assert(!is_responsive(1));
+    send_and_complete(1, DIRECTORY_RELEASE, 0);
+    ck_assert(is_responsive(1));
+    send_and_complete(2, DIRECTORY_CLAIM, CLUSTER_LINK_E_TIMEOUT);
+    ck_assert(!is_responsive(2));
     ck_assert(directory_has_majority(d));
 }
 END_TEST
 
 START_TEST(isolated_registrar_steps_down_at_the_first_answer)
 {
-    ask(1, DIRECTORY_CLAIM, CLUSTER_LINK_E_TIMEOUT);
-    ask(2, DIRECTORY_CLAIM, CLUSTER_LINK_E_TIMEOUT);
+    send_and_complete(1, DIRECTORY_CLAIM, CLUSTER_LINK_E_TIMEOUT);
+    send_and_complete(2, DIRECTORY_CLAIM, CLUSTER_LINK_E_TIMEOUT);
     ck_assert(!directory_has_majority(d));
-    ck_assert(is_registrar(0));
-    ask(2, DIRECTORY_RELEASE, 0);
+    ck_assert(accepts_claim(0));
+    send_and_complete(2, DIRECTORY_RELEASE, 0);
     turn();
-    ck_assert(!is_registrar(0));
+    ck_assert(!accepts_claim(0));
 }
 END_TEST
 
@@ -238,45 +239,45 @@ START_TEST(node_becomes_registrar_when_no_live_node_is_one)
 {
     for (unsigned i = 0; i < LOOPS; i++) {
         directory_loop_get(dir, i)->last_run_at = net_loop_input_now(loop[i]) - 2 * USEC_SEC;
-        ck_assert(!is_registrar(i));
+        ck_assert(!accepts_claim(i));
     }
-    ask(1, DIRECTORY_CLAIM, CLUSTER_LINK_E_NO_SERVICE);
+    send_and_complete(1, DIRECTORY_CLAIM, CLUSTER_LINK_E_NO_SERVICE);
     turn();
-    ck_assert(!is_registrar(0));
-    ask(2, DIRECTORY_CLAIM, CLUSTER_LINK_E_NO_SERVICE);
+    ck_assert(!accepts_claim(0));
+    send_and_complete(2, DIRECTORY_CLAIM, CLUSTER_LINK_E_NO_SERVICE);
     turn();
-    ck_assert(is_registrar(0));
-    ck_assert(is_registrar(1));
+    ck_assert(accepts_claim(0));
+    ck_assert(accepts_claim(1));
 }
 END_TEST
 
 /* The node that does not answer may be a registrar. */
 START_TEST(node_without_a_majority_does_not_become_registrar)
 {
-    ask(1, DIRECTORY_CLAIM, CLUSTER_LINK_E_TIMEOUT);
+    send_and_complete(1, DIRECTORY_CLAIM, CLUSTER_LINK_E_TIMEOUT);
     d->last_run_at = net_loop_input_now(loop[0]) - 2 * USEC_SEC;
-    ask(2, DIRECTORY_CLAIM, CLUSTER_LINK_E_NO_SERVICE);
+    send_and_complete(2, DIRECTORY_CLAIM, CLUSTER_LINK_E_NO_SERVICE);
     turn();
-    ck_assert(!is_registrar(0));
+    ck_assert(!accepts_claim(0));
 }
 END_TEST
 
 /* There was no time to answer messages that were sent before the stall. */
 START_TEST(timeouts_during_a_stall_do_not_count_against_other_nodes)
 {
-    tell(1, DIRECTORY_CLAIM);
+    send_to(1, DIRECTORY_CLAIM);
     d->last_run_at = net_loop_input_now(loop[0]) - 2 * USEC_SEC;
     call_count--;
     call[call_count].fn(call[call_count].arg, CLUSTER_LINK_E_TIMEOUT, STR(""));
-    ck_assert(answers(1));
-    ck_assert(!is_registrar(0));
+    ck_assert(is_responsive(1));
+    ck_assert(!accepts_claim(0));
 }
 END_TEST
 
 /* ---- claims that arrive late ----------------------------------------------------------------- */
 
 /* The last message of this kind that was sent to this node; NULL: none. */
-static const struct directory_message *sent(uint8_t node, enum directory_kind kind)
+static const struct directory_message *find_sent(uint8_t node, enum directory_kind kind)
 {
     struct uuid to = uuid_of(node);
     for (unsigned i = call_count; i-- > 0;)
@@ -304,25 +305,25 @@ static void receive_claim(uint8_t node, uint64_t value, uint64_t token)
                                               .token = token});
 }
 
-/* The first CLAIM of node 2 was on its way while the link did not work. Its connection has another registrar since,
- * and the client has connected to node 1. */
+/* A broken link delayed the first CLAIM of node 2. Meanwhile that claim has moved to another
+ * registrar, and the client has connected to node 1. */
 START_TEST(late_claim_ends_no_newer_connection)
 {
     receive_claim(1, DIRECTORY_CAN_REPEAT, 0);
-    ck_assert_ptr_nonnull(sent(1, DIRECTORY_GRANT));
+    ck_assert_ptr_nonnull(find_sent(1, DIRECTORY_GRANT));
     receive_claim(2, DIRECTORY_CAN_REPEAT, 0);
-    ck_assert_ptr_null(sent(1, DIRECTORY_DISCONNECT));
-    const struct directory_message *asked = sent(2, DIRECTORY_REPEAT_CLAIM);
-    ck_assert_ptr_nonnull(asked);
+    ck_assert_ptr_null(find_sent(1, DIRECTORY_DISCONNECT));
+    const struct directory_message *repeat = find_sent(2, DIRECTORY_REPEAT_CLAIM);
+    ck_assert_ptr_nonnull(repeat);
     /* a repetition can arrive late too */
-    receive_claim(2, DIRECTORY_CAN_REPEAT, asked->value - 2 * USEC_SEC);
-    ck_assert_ptr_null(sent(1, DIRECTORY_DISCONNECT));
-    receive_claim(2, DIRECTORY_CAN_REPEAT, sent(2, DIRECTORY_REPEAT_CLAIM)->value);
-    ck_assert_ptr_nonnull(sent(1, DIRECTORY_DISCONNECT));
+    receive_claim(2, DIRECTORY_CAN_REPEAT, repeat->value - 2 * USEC_SEC);
+    ck_assert_ptr_null(find_sent(1, DIRECTORY_DISCONNECT));
+    receive_claim(2, DIRECTORY_CAN_REPEAT, find_sent(2, DIRECTORY_REPEAT_CLAIM)->value);
+    ck_assert_ptr_nonnull(find_sent(1, DIRECTORY_DISCONNECT));
 }
 END_TEST
 
-static struct directory_owner owner_of(uint8_t node, uint64_t conn_id, uint64_t number)
+static struct directory_owner owner_with_number(uint8_t node, uint64_t conn_id, uint64_t number)
 {
     struct directory_owner o = owner_at(node);
     o.conn_id = conn_id;
@@ -337,53 +338,53 @@ static void receive_from(const struct directory_owner *owner, enum directory_kin
                 .kind = kind, .tenant = STR("t"), .client = STR("c"), .owner = *owner});
 }
 
-/* Another registrar has granted its claim. */
+/* Another registrar has granted the claim of the connection that registers. */
 START_TEST(registered_connection_ends_only_for_a_later_claim)
 {
     uint64_t before = directory_number_next(d);
     receive_claim(1, 0, 0);
     receive_claim(2, 0, 0); /* waits for the owner */
-    struct directory_owner older = owner_of(1, 5, before),
-                           newer = owner_of(1, 6, directory_number_next(d));
+    struct directory_owner older = owner_with_number(1, 5, before),
+                           newer = owner_with_number(1, 6, directory_number_next(d));
     receive_from(&older, DIRECTORY_REGISTER);
-    ck_assert_uint_eq(sent(1, DIRECTORY_DISCONNECT)->token, 5);
-    ck_assert_ptr_null(sent(2, DIRECTORY_REFUSE));
+    ck_assert_uint_eq(find_sent(1, DIRECTORY_DISCONNECT)->token, 5);
+    ck_assert_ptr_null(find_sent(2, DIRECTORY_REFUSE));
     receive_from(&newer, DIRECTORY_REGISTER);
-    ck_assert_uint_eq(sent(1, DIRECTORY_DISCONNECT)->token, 1);
-    ck_assert_ptr_nonnull(sent(2, DIRECTORY_REFUSE));
+    ck_assert_uint_eq(find_sent(1, DIRECTORY_DISCONNECT)->token, 1);
+    ck_assert_ptr_nonnull(find_sent(2, DIRECTORY_REFUSE));
 }
 END_TEST
 
-/* It would wait for a repetition in vain. */
+/* An older version cannot repeat a claim, so the registrar would wait in vain. */
 START_TEST(claim_of_an_older_version_is_not_requested_again)
 {
     receive_claim(1, 0, 0);
     receive_claim(2, 0, 0);
-    ck_assert_ptr_null(sent(2, DIRECTORY_REPEAT_CLAIM));
-    ck_assert_ptr_nonnull(sent(1, DIRECTORY_DISCONNECT));
+    ck_assert_ptr_null(find_sent(2, DIRECTORY_REPEAT_CLAIM));
+    ck_assert_ptr_nonnull(find_sent(1, DIRECTORY_DISCONNECT));
 }
 END_TEST
 
-/* A refused claim is forgotten by its node, and would then stay with the registrar as the next owner. */
+/* A node forgets a refused claim, but the registrar would keep it as the next owner. */
 START_TEST(repeated_claim_of_a_closed_connection_keeps_waiting)
 {
     receive_claim(1, 0, 0);
     receive_claim(2, DIRECTORY_IS_CLOSED, 0);
     receive_claim(2, DIRECTORY_IS_CLOSED, 0);
-    ck_assert_ptr_null(sent(2, DIRECTORY_REFUSE));
+    ck_assert_ptr_null(find_sent(2, DIRECTORY_REFUSE));
 }
 END_TEST
 
 static unsigned granted_count;
 
-static void claimed(void *arg, enum outcome outcome)
+static void claim_done(void *arg, enum outcome outcome)
 {
     (void)arg;
     granted_count += outcome == OUTCOME_OK;
 }
 
 /* A registrar sends this message about the connection 1. */
-static void receive_answer(uint8_t node, enum directory_kind kind, uint64_t value)
+static void receive_from_registrar(uint8_t node, enum directory_kind kind, uint64_t value)
 {
     receive(node, &(struct directory_message){.kind = kind,
                                               .tenant = STR("t"),
@@ -399,19 +400,19 @@ START_TEST(registrar_gets_the_release_of_the_connection_that_it_names)
 {
     receive_claim(1, 0, 0);
     receive_claim(2, 0, 0);
-    ck_assert_ptr_null(sent(2, DIRECTORY_GRANT));
+    ck_assert_ptr_null(find_sent(2, DIRECTORY_GRANT));
     receive(1, &(struct directory_message){.kind = DIRECTORY_RELEASE,
                                            .tenant = STR("t"),
                                            .client = STR("c"),
                                            .owner = owner_at(1)});
-    ck_assert_ptr_nonnull(sent(2, DIRECTORY_GRANT));
+    ck_assert_ptr_nonnull(find_sent(2, DIRECTORY_GRANT));
     /* the other side: this node has no such connection, and would ask another registrar now */
     struct directory_owner regular = directory_registrar_choose(d, STR("t"), STR("c"));
     uint8_t former = regular.node.b[0] == 1 ? 2 : 1;
     enum directory_kind kind[] = {DIRECTORY_GRANT, DIRECTORY_DISCONNECT};
     for (unsigned i = 0; i < countof(kind); i++) {
         unsigned count = call_count;
-        receive_answer(former, kind[i], 0);
+        receive_from_registrar(former, kind[i], 0);
         ck_assert_uint_eq(call_count, count + 1);
         ck_assert_int_eq(call[count].message.kind, DIRECTORY_RELEASE);
         ck_assert_uint_eq(call[count].to.b[0], former);
@@ -422,18 +423,18 @@ END_TEST
 START_TEST(claim_is_repeated_only_for_its_current_registrar)
 {
     directory_member_refused(d, &(struct directory_owner){.node = uuid_of(0), .epoch = 1});
-    directory_claim(d, STR("t"), STR("c"), 1, false, claimed, NULL);
+    directory_claim(d, STR("t"), STR("c"), 1, false, claim_done, NULL);
     uint8_t first = call[0].to.b[0], next = 3 - first;
     ck_assert_int_eq(call[0].message.kind, DIRECTORY_CLAIM);
-    receive_answer(first, DIRECTORY_REPEAT_CLAIM, 77);
-    ck_assert_uint_eq(sent(first, DIRECTORY_CLAIM)->token, 77);
-    ask(first, DIRECTORY_CLAIM, CLUSTER_LINK_E_NO_SERVICE);
-    ck_assert_uint_eq(sent(next, DIRECTORY_CLAIM)->token, 0);
+    receive_from_registrar(first, DIRECTORY_REPEAT_CLAIM, 77);
+    ck_assert_uint_eq(find_sent(first, DIRECTORY_CLAIM)->token, 77);
+    send_and_complete(first, DIRECTORY_CLAIM, CLUSTER_LINK_E_NO_SERVICE);
+    ck_assert_uint_eq(find_sent(next, DIRECTORY_CLAIM)->token, 0);
     unsigned count = call_count;
-    receive_answer(first, DIRECTORY_REPEAT_CLAIM, 78);
+    receive_from_registrar(first, DIRECTORY_REPEAT_CLAIM, 78);
     ck_assert_uint_eq(call_count, count);
-    receive_answer(next, DIRECTORY_REPEAT_CLAIM, 79);
-    ck_assert_uint_eq(sent(next, DIRECTORY_CLAIM)->token, 79);
+    receive_from_registrar(next, DIRECTORY_REPEAT_CLAIM, 79);
+    ck_assert_uint_eq(find_sent(next, DIRECTORY_CLAIM)->token, 79);
 }
 END_TEST
 
@@ -442,34 +443,35 @@ START_TEST(late_grant_of_a_former_registrar_is_ignored)
 {
     directory_member_refused(d, &(struct directory_owner){.node = uuid_of(0), .epoch = 1});
     granted_count = 0;
-    directory_claim(d, STR("t"), STR("c"), 1, false, claimed, NULL);
+    directory_claim(d, STR("t"), STR("c"), 1, false, claim_done, NULL);
     uint8_t first = call[0].to.b[0], next = 3 - first;
-    ask(first, DIRECTORY_CLAIM, CLUSTER_LINK_E_NO_SERVICE);
-    receive_answer(first, DIRECTORY_GRANT, 0);
+    send_and_complete(first, DIRECTORY_CLAIM, CLUSTER_LINK_E_NO_SERVICE);
+    receive_from_registrar(first, DIRECTORY_GRANT, 0);
     ck_assert_uint_eq(granted_count, 0);
-    receive_answer(next, DIRECTORY_GRANT, 0);
+    receive_from_registrar(next, DIRECTORY_GRANT, 0);
     ck_assert_uint_eq(granted_count, 1);
 }
 END_TEST
 
-/* The claim has been elsewhere in the meantime. The registrar forgot it then, and knows another owner since. */
+/* The claim moved to another registrar and back. The first registrar forgot it meanwhile, and may
+ * know another owner now. */
 START_TEST(late_grant_is_ignored_when_the_claim_has_returned)
 {
     directory_member_refused(d, &(struct directory_owner){.node = uuid_of(0), .epoch = 1});
     granted_count = 0;
-    directory_claim(d, STR("t"), STR("c"), 1, false, claimed, NULL);
+    directory_claim(d, STR("t"), STR("c"), 1, false, claim_done, NULL);
     uint8_t first = call[0].to.b[0], next = 3 - first;
     struct directory_message grant = {
         .kind = DIRECTORY_GRANT, .tenant = STR("t"), .client = STR("c"), .token = 1};
-    grant.owner = sent(first, DIRECTORY_CLAIM)->owner;
-    ask(first, DIRECTORY_CLAIM, CLUSTER_LINK_E_NO_SERVICE);
-    ck_assert_ptr_nonnull(sent(next, DIRECTORY_CLAIM));
+    grant.owner = find_sent(first, DIRECTORY_CLAIM)->owner;
+    send_and_complete(first, DIRECTORY_CLAIM, CLUSTER_LINK_E_NO_SERVICE);
+    ck_assert_ptr_nonnull(find_sent(next, DIRECTORY_CLAIM));
     receive(first, &(struct directory_message){.kind = DIRECTORY_LIST_CLAIMS,
                                                .tenant = STR(""),
                                                .client = STR(""),
                                                .owner = owner_at(first)});
     turn();
-    const struct directory_message *last = sent(first, DIRECTORY_CLAIM);
+    const struct directory_message *last = find_sent(first, DIRECTORY_CLAIM);
     ck_assert_ptr_nonnull(last);
     receive(first, &grant);
     ck_assert_uint_eq(granted_count, 0);
@@ -479,20 +481,20 @@ START_TEST(late_grant_is_ignored_when_the_claim_has_returned)
 }
 END_TEST
 
-/* It registers its owner, or two connections of the client would stay. Older versions can grant a claim that they
- * then forget. */
+/* The node registers the owner again; otherwise two connections of the client would stay. Older
+ * versions can grant a claim and then forget it. */
 START_TEST(registrar_that_does_not_know_an_owner_learns_it)
 {
     directory_member_refused(d, &(struct directory_owner){.node = uuid_of(0), .epoch = 1});
     granted_count = 0;
-    directory_claim(d, STR("t"), STR("c"), 1, false, claimed, NULL);
+    directory_claim(d, STR("t"), STR("c"), 1, false, claim_done, NULL);
     uint8_t registrar = call[0].to.b[0];
-    receive_answer(registrar, DIRECTORY_GRANT, 0);
+    receive_from_registrar(registrar, DIRECTORY_GRANT, 0);
     ck_assert_uint_eq(granted_count, 1);
-    ck_assert_ptr_null(sent(registrar, DIRECTORY_REGISTER));
-    receive_answer(registrar, DIRECTORY_REPEAT_CLAIM, 77);
-    ck_assert_ptr_nonnull(sent(registrar, DIRECTORY_REGISTER));
-    ck_assert_uint_eq(sent(registrar, DIRECTORY_REGISTER)->owner.conn_id, 1);
+    ck_assert_ptr_null(find_sent(registrar, DIRECTORY_REGISTER));
+    receive_from_registrar(registrar, DIRECTORY_REPEAT_CLAIM, 77);
+    ck_assert_ptr_nonnull(find_sent(registrar, DIRECTORY_REGISTER));
+    ck_assert_uint_eq(find_sent(registrar, DIRECTORY_REGISTER)->owner.conn_id, 1);
 }
 END_TEST
 
