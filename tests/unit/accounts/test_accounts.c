@@ -14,14 +14,15 @@
 #define NAMES 40u
 #define NOW 1000000u
 
-/* The expected records. */
-struct expected {
-    bool is_there;
+/* The expected state of one user. */
+struct model_record {
+    bool exists;
     uint64_t version, until_ms;
     char value[32];
 };
 
-/* Frees nothing before the end, as a reader may still use it. */
+/* Memory that the index has released. It is freed only at the end of the test, as a reader may
+ * still use it. */
 struct garbage {
     struct {
         void *ptr;
@@ -30,7 +31,7 @@ struct garbage {
     size_t count, cap;
 };
 
-static void reclaim(void *arg, void *ptr, void (*fn)(void *ptr))
+static void reclaim_later(void *arg, void *ptr, void (*fn)(void *ptr))
 {
     struct garbage *g = arg;
     g->item = mem_grow(g->item, &g->cap, g->count + 1, sizeof *g->item);
@@ -50,112 +51,114 @@ struct fixture {
     struct garbage garbage;
     struct accounts_index *index;
     struct accounts_conf conf;
-    struct replica r;
+    struct replica replica;
 };
 
-static void fixture_open(struct fixture *w)
+static void fixture_open(struct fixture *f)
 {
-    *w = (struct fixture){0};
-    w->index =
-        accounts_index_new(&(struct accounts_index_conf){.reclaim = reclaim, .arg = &w->garbage});
-    w->conf.index = w->index;
-    replica_open(&w->r, accounts_machine(), &w->conf);
+    *f = (struct fixture){0};
+    f->index = accounts_index_new(
+        &(struct accounts_index_conf){.reclaim = reclaim_later, .arg = &f->garbage});
+    f->conf.index = f->index;
+    replica_open(&f->replica, accounts_machine(), &f->conf);
 }
 
-static void fixture_close(struct fixture *w)
+static void fixture_close(struct fixture *f)
 {
-    replica_close(&w->r);
-    reclaim_all(&w->garbage);
-    accounts_index_free(w->index);
+    replica_close(&f->replica);
+    reclaim_all(&f->garbage);
+    accounts_index_free(f->index);
 }
 
-static int put(struct fixture *w, struct str name, struct str value, uint64_t expected,
-               uint64_t until_ms)
+/* Applies a put command. Returns 0 or ACCOUNTS_E_*, or -1 for a malformed reply. */
+static int user_put(struct fixture *f, struct str name, struct str value, uint64_t expected_version,
+                    uint64_t until_ms)
 {
     struct buf b = {0};
     accounts_command_begin(&b);
     accounts_command_put(&b, &(struct accounts_record){.kind = ACCOUNTS_USER,
                                                        .name = name,
                                                        .value = value,
-                                                       .version = expected,
+                                                       .version = expected_version,
                                                        .until_ms = until_ms});
-    struct str reply = replica_apply(&w->r, hlc_of_ms(NOW), buf_str(&b), false);
+    struct str reply = replica_apply(&f->replica, hlc_of_ms(NOW), buf_str(&b), false);
     buf_deinit(&b);
     return reply.n == 1 ? reply.p[0] : -1;
 }
 
-static int del(struct fixture *w, struct str name, uint64_t expected)
+static int user_del(struct fixture *f, struct str name, uint64_t expected_version)
 {
     struct buf b = {0};
     accounts_command_begin(&b);
-    accounts_command_del(&b, ACCOUNTS_USER, name, expected);
-    struct str reply = replica_apply(&w->r, hlc_of_ms(NOW), buf_str(&b), false);
+    accounts_command_del(&b, ACCOUNTS_USER, name, expected_version);
+    struct str reply = replica_apply(&f->replica, hlc_of_ms(NOW), buf_str(&b), false);
     buf_deinit(&b);
     return reply.n == 1 ? reply.p[0] : -1;
 }
 
-static const struct accounts_record *find(const struct fixture *w, const char *name)
+static const struct accounts_record *user_find(const struct fixture *f, const char *name)
 {
-    return accounts_index_find(w->index, ACCOUNTS_USER, str_of(name));
+    return accounts_index_find(f->index, ACCOUNTS_USER, str_of(name));
 }
 
 START_TEST(change_requires_the_current_version)
 {
-    struct fixture w;
-    fixture_open(&w);
-    ck_assert_int_eq(put(&w, STR("ann"), STR("1"), 0, 0), 0);
-    uint64_t read = find(&w, "ann")->version;
-    ck_assert_int_eq(put(&w, STR("ann"), STR("2"), 0, 0), ACCOUNTS_E_CONFLICT);
-    ck_assert_int_eq(put(&w, STR("ann"), STR("2"), read, 0), 0);
-    ck_assert_int_eq(put(&w, STR("ann"), STR("3"), read, 0), ACCOUNTS_E_CONFLICT);
-    ck_assert_int_eq(del(&w, STR("ann"), read), ACCOUNTS_E_CONFLICT);
-    ck_str(find(&w, "ann")->value, STR("2"));
-    ck_assert_int_eq(put(&w, STR("ann"), STR("4"), ACCOUNTS_ANY, 0), 0);
-    ck_assert_int_eq(del(&w, STR("ann"), ACCOUNTS_ANY), 0);
-    ck_assert_ptr_null(find(&w, "ann"));
-    ck_assert_int_eq(del(&w, STR("ann"), ACCOUNTS_ANY), ACCOUNTS_E_NONE);
-    fixture_close(&w);
+    struct fixture f;
+    fixture_open(&f);
+    ck_assert_int_eq(user_put(&f, STR("ann"), STR("1"), 0, 0), 0);
+    uint64_t version = user_find(&f, "ann")->version;
+    ck_assert_int_eq(user_put(&f, STR("ann"), STR("2"), 0, 0), ACCOUNTS_E_CONFLICT);
+    ck_assert_int_eq(user_put(&f, STR("ann"), STR("2"), version, 0), 0);
+    ck_assert_int_eq(user_put(&f, STR("ann"), STR("3"), version, 0), ACCOUNTS_E_CONFLICT);
+    ck_assert_int_eq(user_del(&f, STR("ann"), version), ACCOUNTS_E_CONFLICT);
+    ck_str(user_find(&f, "ann")->value, STR("2"));
+    ck_assert_int_eq(user_put(&f, STR("ann"), STR("4"), ACCOUNTS_ANY, 0), 0);
+    ck_assert_int_eq(user_del(&f, STR("ann"), ACCOUNTS_ANY), 0);
+    ck_assert_ptr_null(user_find(&f, "ann"));
+    ck_assert_int_eq(user_del(&f, STR("ann"), ACCOUNTS_ANY), ACCOUNTS_E_NONE);
+    fixture_close(&f);
 }
 END_TEST
 
 START_TEST(name_and_value_limits)
 {
-    struct fixture w;
+    struct fixture f;
     static char text[ACCOUNTS_VALUE_MAX + 1];
     memset(text, 'x', sizeof text);
-    fixture_open(&w);
-    ck_assert_int_eq(put(&w, STR(""), STR("1"), 0, 0), ACCOUNTS_E_INVALID);
-    ck_assert_int_eq(put(&w, str_view(text, ACCOUNTS_NAME_MAX), STR("1"), 0, 0), 0);
-    ck_assert_int_eq(put(&w, str_view(text, ACCOUNTS_NAME_MAX + 1), STR("1"), 0, 0),
+    fixture_open(&f);
+    ck_assert_int_eq(user_put(&f, STR(""), STR("1"), 0, 0), ACCOUNTS_E_INVALID);
+    ck_assert_int_eq(user_put(&f, str_view(text, ACCOUNTS_NAME_MAX), STR("1"), 0, 0), 0);
+    ck_assert_int_eq(user_put(&f, str_view(text, ACCOUNTS_NAME_MAX + 1), STR("1"), 0, 0),
                      ACCOUNTS_E_INVALID);
-    ck_assert_int_eq(put(&w, STR("a"), str_view(text, ACCOUNTS_VALUE_MAX), 0, 0), 0);
-    ck_assert_int_eq(put(&w, STR("b"), str_view(text, ACCOUNTS_VALUE_MAX + 1), 0, 0),
+    ck_assert_int_eq(user_put(&f, STR("a"), str_view(text, ACCOUNTS_VALUE_MAX), 0, 0), 0);
+    ck_assert_int_eq(user_put(&f, STR("b"), str_view(text, ACCOUNTS_VALUE_MAX + 1), 0, 0),
                      ACCOUNTS_E_INVALID);
-    fixture_close(&w);
+    fixture_close(&f);
 }
 END_TEST
 
 START_TEST(expired_records_are_removed)
 {
-    struct fixture w;
+    struct fixture f;
     struct buf command = {0};
-    fixture_open(&w);
-    ck_assert_int_eq(put(&w, STR("a"), STR("1"), 0, NOW + 10), 0);
-    ck_assert_int_eq(put(&w, STR("b"), STR("1"), 0, NOW + 20), 0);
-    ck_assert_uint_eq(w.r.ops->tick(w.r.m, hlc_of_ms(NOW), &command), NOW + 10);
+    fixture_open(&f);
+    ck_assert_int_eq(user_put(&f, STR("a"), STR("1"), 0, NOW + 10), 0);
+    ck_assert_int_eq(user_put(&f, STR("b"), STR("1"), 0, NOW + 20), 0);
+    ck_assert_uint_eq(f.replica.ops->tick(f.replica.m, hlc_of_ms(NOW), &command), NOW + 10);
     ck_assert_uint_eq(command.n, 0);
-    (void)w.r.ops->tick(w.r.m, hlc_of_ms(NOW + 10), &command);
+    (void)f.replica.ops->tick(f.replica.m, hlc_of_ms(NOW + 10), &command);
     ck_assert_uint_gt(command.n, 0);
-    (void)replica_apply(&w.r, hlc_of_ms(NOW + 10), buf_str(&command), false);
-    ck_assert_ptr_null(find(&w, "a"));
-    ck_assert_ptr_nonnull(find(&w, "b"));
+    (void)replica_apply(&f.replica, hlc_of_ms(NOW + 10), buf_str(&command), false);
+    ck_assert_ptr_null(user_find(&f, "a"));
+    ck_assert_ptr_nonnull(user_find(&f, "b"));
     buf_deinit(&command);
-    fixture_close(&w);
+    fixture_close(&f);
 }
 END_TEST
 
 /* Reads all pages into "NAME NAME ..." and returns the number of records. */
-static unsigned list(struct fixture *w, struct str contains, uint32_t page_max, struct buf *out)
+static unsigned list_users(struct fixture *f, struct str contains, uint32_t page_max,
+                           struct buf *out)
 {
     struct accounts_page p = {.kind = ACCOUNTS_USER, .contains = contains, .count_max = page_max};
     unsigned count = 0;
@@ -168,7 +171,7 @@ static unsigned list(struct fixture *w, struct str contains, uint32_t page_max, 
         struct accounts_record record;
         unsigned in_page = 0;
         accounts_query_list(&request, &p);
-        ck_assert_int_eq(replica_query(&w->r, hlc_of_ms(NOW), buf_str(&request), &reply), 0);
+        ck_assert_int_eq(replica_query(&f->replica, hlc_of_ms(NOW), buf_str(&request), &reply), 0);
         ck_assert(accounts_reply_begin(buf_str(&reply), &r));
         while (accounts_reply_next(&r, &record)) {
             buf_put_str(out, record.name);
@@ -186,56 +189,57 @@ static unsigned list(struct fixture *w, struct str contains, uint32_t page_max, 
 
 START_TEST(paging_returns_each_record_once)
 {
-    struct fixture w;
+    struct fixture f;
     struct buf text = {0};
-    fixture_open(&w);
-    (void)put(&w, STR("b"), STR("1"), 0, 0);
-    (void)put(&w, STR("a"), STR("1"), 0, 0);
-    (void)put(&w, STR("ab"), STR("1"), 0, 0);
-    (void)put(&w, STR("c"), STR("1"), 0, 0);
+    fixture_open(&f);
+    (void)user_put(&f, STR("b"), STR("1"), 0, 0);
+    (void)user_put(&f, STR("a"), STR("1"), 0, 0);
+    (void)user_put(&f, STR("ab"), STR("1"), 0, 0);
+    (void)user_put(&f, STR("c"), STR("1"), 0, 0);
     struct buf role = {0};
     accounts_command_begin(&role);
     accounts_command_put(&role, &(struct accounts_record){ACCOUNTS_ROLE, STR("x"), STR("1"), 0, 0});
-    (void)replica_apply(&w.r, hlc_of_ms(NOW), buf_str(&role), false);
+    (void)replica_apply(&f.replica, hlc_of_ms(NOW), buf_str(&role), false);
     buf_deinit(&role);
     for (uint32_t max = 1; max < 6; max++) {
-        ck_assert_uint_eq(list(&w, STR(""), max, &text), 4);
+        ck_assert_uint_eq(list_users(&f, STR(""), max, &text), 4);
         ck_str(buf_str(&text), STR("a ab b c "));
-        ck_assert_uint_eq(list(&w, STR("b"), max, &text), 2);
+        ck_assert_uint_eq(list_users(&f, STR("b"), max, &text), 2);
         ck_str(buf_str(&text), STR("ab b "));
     }
     buf_deinit(&text);
-    fixture_close(&w);
+    fixture_close(&f);
 }
 END_TEST
 
-static void compare(struct fixture *w, const struct expected e[NAMES])
+static void assert_matches_model(struct fixture *f, const struct model_record model[NAMES])
 {
     size_t count = 0;
     for (unsigned i = 0; i < NAMES; i++) {
         char name[8];
         snprintf(name, sizeof name, "n%u", i);
-        const struct accounts_record *r = find(w, name);
-        ck_assert(e[i].is_there == (r != NULL));
-        count += e[i].is_there;
+        const struct accounts_record *r = user_find(f, name);
+        ck_assert(model[i].exists == (r != NULL));
+        count += model[i].exists;
         if (!r)
             continue;
-        ck_str(r->value, str_of(e[i].value));
-        ck_assert_uint_eq(r->until_ms, e[i].until_ms);
+        ck_str(r->value, str_of(model[i].value));
+        ck_assert_uint_eq(r->until_ms, model[i].until_ms);
     }
-    ck_assert_uint_eq(accounts_index_count(w->index, ACCOUNTS_USER), count);
+    ck_assert_uint_eq(accounts_index_count(f->index, ACCOUNTS_USER), count);
 }
 
 /* A copy that loads the rows has the same state. */
-static void compare_copy(struct fixture *w, const struct expected e[NAMES])
+static void assert_copy_matches_model(struct fixture *f, const struct model_record model[NAMES])
 {
     struct fixture copy = {0};
-    copy.index =
-        accounts_index_new(&(struct accounts_index_conf){.reclaim = reclaim, .arg = &copy.garbage});
+    copy.index = accounts_index_new(
+        &(struct accounts_index_conf){.reclaim = reclaim_later, .arg = &copy.garbage});
     copy.conf.index = copy.index;
-    replica_copy(&copy.r, &w->r, &copy.conf);
-    ck_assert_uint_eq(w->r.ops->state_hash(w->r.m), copy.r.ops->state_hash(copy.r.m));
-    compare(&copy, e);
+    replica_copy(&copy.replica, &f->replica, &copy.conf);
+    ck_assert_uint_eq(f->replica.ops->state_hash(f->replica.m),
+                      copy.replica.ops->state_hash(copy.replica.m));
+    assert_matches_model(&copy, model);
     fixture_close(&copy);
 }
 
@@ -243,60 +247,61 @@ START_TEST(random_changes_match_a_model)
 {
     struct rng rng;
     rng_init(&rng, (uint64_t)_i);
-    struct expected e[NAMES] = {0};
-    struct fixture w;
-    fixture_open(&w);
+    struct model_record model[NAMES] = {0};
+    struct fixture f;
+    fixture_open(&f);
     for (unsigned k = 0; k < 2000; k++) {
         unsigned i = (unsigned)rng_below(&rng, NAMES);
         char name[8], value[32];
         snprintf(name, sizeof name, "n%u", i);
         snprintf(value, sizeof value, "%u", k);
-        const struct accounts_record *r = find(&w, name);
-        uint64_t expected = rng_below(&rng, 3) == 0   ? 0
-                            : rng_below(&rng, 2) && r ? r->version
-                                                      : ACCOUNTS_ANY;
-        bool is_good = expected == ACCOUNTS_ANY || expected == (r ? r->version : 0);
+        const struct accounts_record *r = user_find(&f, name);
+        uint64_t expected_version = rng_below(&rng, 3) == 0   ? 0
+                                    : rng_below(&rng, 2) && r ? r->version
+                                                              : ACCOUNTS_ANY;
+        bool is_version_ok =
+            expected_version == ACCOUNTS_ANY || expected_version == (r ? r->version : 0);
         if (rng_below(&rng, 3) == 0) {
-            int want = !r ? ACCOUNTS_E_NONE : is_good ? 0 : ACCOUNTS_E_CONFLICT;
-            ck_assert_int_eq(del(&w, str_of(name), expected), want);
-            e[i].is_there = e[i].is_there && want != 0;
+            int want = !r ? ACCOUNTS_E_NONE : is_version_ok ? 0 : ACCOUNTS_E_CONFLICT;
+            ck_assert_int_eq(user_del(&f, str_of(name), expected_version), want);
+            model[i].exists = model[i].exists && want != 0;
         } else {
             uint64_t until_ms = rng_below(&rng, 4) ? 0 : NOW + rng_below(&rng, 100);
-            ck_assert_int_eq(put(&w, str_of(name), str_of(value), expected, until_ms),
-                             is_good ? 0 : ACCOUNTS_E_CONFLICT);
-            if (is_good) {
-                e[i] = (struct expected){.is_there = true, .until_ms = until_ms};
-                memcpy(e[i].value, value, sizeof value);
+            ck_assert_int_eq(user_put(&f, str_of(name), str_of(value), expected_version, until_ms),
+                             is_version_ok ? 0 : ACCOUNTS_E_CONFLICT);
+            if (is_version_ok) {
+                model[i] = (struct model_record){.exists = true, .until_ms = until_ms};
+                memcpy(model[i].value, value, sizeof value);
             }
         }
         if (k % 100 == 0) {
-            compare(&w, e);
-            compare_copy(&w, e);
-            replica_reload(&w.r); /* as after a snapshot */
-            compare(&w, e);
+            assert_matches_model(&f, model);
+            assert_copy_matches_model(&f, model);
+            replica_reload(&f.replica); /* as after a snapshot */
+            assert_matches_model(&f, model);
         }
     }
-    fixture_close(&w);
+    fixture_close(&f);
 }
 END_TEST
 
 struct reader {
     const struct accounts_index *index;
-    _Atomic bool is_over;
+    _Atomic bool should_stop;
     uint64_t reads;
 };
 
-/* "steady" is always there with a value that has only equal characters, whatever happens to the
- * other records. */
-static void *read_all(void *arg)
+/* Checks in a loop that the user "steady" exists and that its value is not torn (all characters are
+ * equal), whatever happens to the other records. */
+static void *reader_main(void *arg)
 {
     struct reader *r = arg;
-    while (!atomic_load(&r->is_over)) {
-        const struct accounts_record *x =
+    while (!atomic_load(&r->should_stop)) {
+        const struct accounts_record *record =
             accounts_index_find(r->index, ACCOUNTS_USER, STR("steady"));
-        must(x && x->value.n == 8);
-        for (size_t i = 1; i < x->value.n; i++)
-            must(x->value.p[i] == x->value.p[0]);
+        must(record && record->value.n == 8);
+        for (size_t i = 1; i < record->value.n; i++)
+            must(record->value.p[i] == record->value.p[0]);
         r->reads++;
     }
     return NULL;
@@ -304,30 +309,30 @@ static void *read_all(void *arg)
 
 START_TEST(index_is_read_without_locks)
 {
-    struct fixture w;
+    struct fixture f;
     pthread_t thread;
-    fixture_open(&w);
-    (void)put(&w, STR("steady"), STR("aaaaaaaa"), 0, 0);
-    struct reader r = {.index = w.index};
-    ck_assert_int_eq(pthread_create(&thread, NULL, read_all, &r), 0);
+    fixture_open(&f);
+    (void)user_put(&f, STR("steady"), STR("aaaaaaaa"), 0, 0);
+    struct reader r = {.index = f.index};
+    ck_assert_int_eq(pthread_create(&thread, NULL, reader_main, &r), 0);
     for (unsigned k = 0; k < 20000; k++) {
         char name[16], value[9];
         snprintf(name, sizeof name, "n%u", k % 3000);
         memset(value, 'a' + (int)(k % 26), 8);
         value[8] = 0;
         if (k % 7 == 0)
-            (void)put(&w, STR("steady"), str_of(value), ACCOUNTS_ANY, 0);
+            (void)user_put(&f, STR("steady"), str_of(value), ACCOUNTS_ANY, 0);
         else if (k % 3 == 0)
-            (void)del(&w, str_of(name), ACCOUNTS_ANY);
+            (void)user_del(&f, str_of(name), ACCOUNTS_ANY);
         else
-            (void)put(&w, str_of(name), STR("x"), ACCOUNTS_ANY, 0);
+            (void)user_put(&f, str_of(name), STR("x"), ACCOUNTS_ANY, 0);
         if (k % 5000 == 0)
-            replica_reload(&w.r);
+            replica_reload(&f.replica);
     }
-    atomic_store(&r.is_over, true);
+    atomic_store(&r.should_stop, true);
     ck_assert_int_eq(pthread_join(thread, NULL), 0);
     ck_assert_uint_gt(r.reads, 0);
-    fixture_close(&w);
+    fixture_close(&f);
 }
 END_TEST
 
