@@ -38,9 +38,10 @@ END_TEST
 #define SOURCES 4
 #define CLIENTS 60
 
-/* The page of one source: at most `limit` names after `after`. */
-static void source_page(const uint8_t mask[CLIENTS], unsigned source, struct str after,
-                        size_t limit, struct api_merge *m)
+/* Adds the page of one source to m: at most `limit` names after `after`. mask[i] has a bit for each
+ * source that knows client i; source 0 is the store. */
+static void merge_source_page(const uint8_t mask[CLIENTS], unsigned source, struct str after,
+                              size_t limit, struct api_merge *m)
 {
     char name[8];
     size_t n = 0;
@@ -70,7 +71,7 @@ START_TEST(paging_returns_each_client_once)
     for (unsigned pages = 0; pages < 200; pages++) {
         struct api_merge m = {.count = 0};
         for (unsigned s = 0; s < SOURCES; s++)
-            source_page(mask, s, str_of(after), limit, &m);
+            merge_source_page(mask, s, str_of(after), limit, &m);
         size_t n = api_merge_end(&m, limit);
         for (size_t i = 0; i < n; i++)
             if (i == 0 || !str_eq(m.row[i].client, m.row[i - 1].client))
@@ -91,28 +92,28 @@ END_TEST
 START_TEST(peer_messages_round_trip)
 {
     struct buf b = {0}, items = {0};
-    struct api_peer_request a = {.op = API_PEER_KILL,
-                                 .tenant = STR("t"),
-                                 .user = STR(""),
-                                 .client = STR("c"),
-                                 .after = STR("x"),
-                                 .reference = STR("r"),
-                                 .has_user = true,
-                                 .has_client = true,
-                                 .conn_id = UINT64_MAX,
-                                 .reason = 0x98},
-                            back;
-    api_peer_request_encode(&b, &a);
-    ck_assert(api_peer_request_decode(buf_str(&b), &back));
-    ck_assert_int_eq(back.op, API_PEER_KILL);
-    ck_str(back.tenant, STR("t"));
-    ck_str(back.client, STR("c"));
-    ck_str(back.reference, STR("r"));
-    ck_assert(back.has_user && back.user.n == 0 && back.has_client && !back.wants_subs);
-    ck_assert_uint_eq(back.conn_id, UINT64_MAX);
+    struct api_peer_request request = {.op = API_PEER_KILL,
+                                       .tenant = STR("t"),
+                                       .user = STR(""),
+                                       .client = STR("c"),
+                                       .after = STR("x"),
+                                       .reference = STR("r"),
+                                       .has_user = true,
+                                       .has_client = true,
+                                       .conn_id = UINT64_MAX,
+                                       .reason = 0x98},
+                            decoded;
+    api_peer_request_encode(&b, &request);
+    ck_assert(api_peer_request_decode(buf_str(&b), &decoded));
+    ck_assert_int_eq(decoded.op, API_PEER_KILL);
+    ck_str(decoded.tenant, STR("t"));
+    ck_str(decoded.client, STR("c"));
+    ck_str(decoded.reference, STR("r"));
+    ck_assert(decoded.has_user && decoded.user.n == 0 && decoded.has_client && !decoded.wants_subs);
+    ck_assert_uint_eq(decoded.conn_id, UINT64_MAX);
     /* truncated messages are rejected, or decoded without their end */
     for (size_t n = 0; n < b.n; n++)
-        (void)!api_peer_request_decode(str_view(b.p, n), &back);
+        (void)!api_peer_request_decode(str_view(b.p, n), &decoded);
     api_peer_item_put(&items, STR("c1"), STR("{}"));
     api_peer_item_put(&items, STR("c2"), STR(""));
     struct api_peer_answer answer = {.count = 3, .is_more = true, .items = buf_str(&items)}, got;
@@ -127,9 +128,9 @@ START_TEST(peer_messages_round_trip)
     ck_assert(api_peer_item_next(&rest, &item) && item.json.n == 0);
     ck_assert(!api_peer_item_next(&rest, &item));
     b.n = 0;
-    a.op = (enum api_peer_op)99; /* of a later version */
-    api_peer_request_encode(&b, &a);
-    ck_assert(!api_peer_request_decode(buf_str(&b), &back));
+    request.op = (enum api_peer_op)99; /* of a later version */
+    api_peer_request_encode(&b, &request);
+    ck_assert(!api_peer_request_decode(buf_str(&b), &decoded));
     buf_deinit(&b);
     buf_deinit(&items);
 }

@@ -4,7 +4,9 @@
 #include "api/api_priv.h"
 #include "unit/api/suites.h"
 
-static void row_of(const struct api_route *r, struct buf *out)
+/* Writes the table row that docs/API.md must have for this route. Required headers, which end in
+ * "!", are bold. */
+static void doc_row_format(const struct api_route *r, struct buf *out)
 {
     static const char *const role[] = {"", "read", "operate", "admin"};
     struct str list = str_of(r->headers), name;
@@ -31,18 +33,18 @@ START_TEST(every_endpoint_is_documented)
     struct buf text = {0}, row = {0};
     struct str rest, line;
     const struct api_route *r;
-    size_t at = 0;
+    size_t route_index = 0;
     file_read("docs/API.md", &text);
     rest = buf_str(&text);
     while (str_next(&rest, '\n', &line)) {
         if (!str_has_prefix(line, STR("| `")))
             continue;
-        r = api_route_at(at++);
+        r = api_route_at(route_index++);
         ck_assert_msg(r != NULL, "no such endpoint: %.*s", STR_ARG(line));
-        row_of(r, &row);
+        doc_row_format(r, &row);
         ck_str(line, buf_str(&row));
     }
-    r = api_route_at(at);
+    r = api_route_at(route_index);
     ck_assert_msg(r == NULL, "not in docs/API.md: %s %s", r ? r->method : "", r ? r->path : "");
     buf_deinit(&text);
     buf_deinit(&row);

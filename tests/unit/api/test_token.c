@@ -6,9 +6,9 @@
 #include "api/api_priv.h"
 #include "unit/api/suites.h"
 
-#define A "aaaaaaaaaaaaaaaa"
+#define TOKEN "aaaaaaaaaaaaaaaa"
 
-/* Returns 0 and the tokens, or an error. */
+/* Loads a token file with this text into a. Returns the result of api_tokens_reload. */
 static int read_tokens(const char *text, size_t n, struct api *a, char error[API_ERROR_MAX], char path[32])
 {
     memcpy(path, "/tmp/tokens-XXXXXX", 19);
@@ -29,26 +29,32 @@ START_TEST(token_file_encodings)
         size_t n;
         const char *token;
     } c[] = {
-#define FORM(text, token) {text, sizeof(text) - 1, token}
-        FORM("admin " A "\n", A),
-        FORM("admin " A, A),
-        FORM("admin " A "\r\n", A),
-        FORM("\xEF\xBB\xBF" "admin " A "\r\n", A),
-        FORM("# ops\n\n  # caf\xE9\n  admin\t " A "  \n", A),
-        FORM("admin " A " # ops\n", A),
-        FORM("admin " A " # ops\n", A " # ops"), /* as it was written, too */
-        FORM("admin correct horse battery staple\n", "correct horse battery staple"),
-        FORM("\xFF\xFE" "a\0d\0m\0i\0n\0 \0a\0a\0a\0a\0a\0a\0a\0a\0a\0a\0a\0a\0a\0a\0a\0a\0\r\0\n\0", A),
-#undef FORM
+#define CASE(text, token) {text, sizeof(text) - 1, token}
+        CASE("admin " TOKEN "\n", TOKEN),
+        CASE("admin " TOKEN, TOKEN),
+        CASE("admin " TOKEN "\r\n", TOKEN),
+        CASE("\xEF\xBB\xBF"
+             "admin " TOKEN "\r\n",
+             TOKEN),
+        CASE("# ops\n\n  # caf\xE9\n  admin\t " TOKEN "  \n", TOKEN),
+        CASE("admin " TOKEN " # ops\n", TOKEN),
+        CASE("admin " TOKEN " # ops\n", TOKEN " # ops"), /* as it was written, too */
+        CASE("admin correct horse battery staple\n", "correct horse battery staple"),
+        CASE("\xFF\xFE"
+             "a\0d\0m\0i\0n\0 \0a\0a\0a\0a\0a\0a\0a\0a\0a\0a\0a\0a\0a\0a\0a\0a\0\r\0\n\0",
+             TOKEN),
+#undef CASE
     };
     for (size_t i = 0; i < countof(c); i++) {
         struct api a;
         char error[API_ERROR_MAX] = "", path[32];
         ck_assert_msg(read_tokens(c[i].text, c[i].n, &a, error, path) == 0, "case %zu: %s", i, error);
-        bool has = false;
+        bool is_found = false;
         for (size_t k = 0; k < a.token_count; k++)
-            has |= a.token[k].role == API_ROLE_ADMIN && strcmp(a.token[k].text, c[i].token) == 0;
-        ck_assert_msg(has, "case %zu: %zu tokens, the first \"%s\"", i, a.token_count, a.token[0].text);
+            is_found |=
+                a.token[k].role == API_ROLE_ADMIN && strcmp(a.token[k].text, c[i].token) == 0;
+        ck_assert_msg(is_found, "case %zu: %zu tokens, the first \"%s\"", i, a.token_count,
+                      a.token[0].text);
         api_token_free(&a);
     }
 }
@@ -57,20 +63,21 @@ END_TEST
 START_TEST(invalid_token_lines_are_rejected)
 {
     static const struct {
-        const char *text, *says;
+        const char *text, *want_error;
     } c[] = {
         {"\nadmin short\n", ":2: needs ROLE TOKEN"},
-        {"root " A "\n", ":1: needs ROLE TOKEN"},
+        {"root " TOKEN "\n", ":1: needs ROLE TOKEN"},
         {"admin\n", ":1: needs ROLE TOKEN"},
-        {"admin\xC2\xA0" A "\n", ":1: column 6 has a no-break space (U+00A0)"},
-        {"admin " A "\xE2\x80\x8B\n", ":1: column 23 has an invisible character (U+200B)"},
-        {"admin \xE2\x80\x9C" A "\xE2\x80\x9D\n", ":1: column 7 has a typographic quote (U+201C)"},
+        {"admin\xC2\xA0" TOKEN "\n", ":1: column 6 has a no-break space (U+00A0)"},
+        {"admin " TOKEN "\xE2\x80\x8B\n", ":1: column 23 has an invisible character (U+200B)"},
+        {"admin \xE2\x80\x9C" TOKEN "\xE2\x80\x9D\n",
+         ":1: column 7 has a typographic quote (U+201C)"},
     };
     for (size_t i = 0; i < countof(c); i++) {
         struct api a;
         char error[API_ERROR_MAX] = "", path[32];
         ck_assert_msg(read_tokens(c[i].text, strlen(c[i].text), &a, error, path) < 0, "case %zu", i);
-        ck_assert_msg(strstr(error, c[i].says) != NULL, "case %zu: %s", i, error);
+        ck_assert_msg(strstr(error, c[i].want_error) != NULL, "case %zu: %s", i, error);
     }
 }
 END_TEST
