@@ -24,22 +24,23 @@ END_TEST
 
 START_TEST(commands_are_found_by_name)
 {
-    char *two[] = {(char *)"session", (char *)"list"}, *one[] = {(char *)"session", (char *)"bob"},
-         *sub[] = {(char *)"config"}, *none[] = {(char *)"nothing"};
+    char *with_sub[] = {(char *)"session", (char *)"list"},
+         *with_argument[] = {(char *)"session", (char *)"bob"}, *incomplete[] = {(char *)"config"},
+         *unknown[] = {(char *)"nothing"};
     int used = 0, min, max;
-    const struct ctl_command *c = ctl_command_find(2, two, &used);
+    const struct ctl_command *c = ctl_command_find(2, with_sub, &used);
     ck_assert(c && strcmp(c->sub, "list") == 0 && used == 2);
     ctl_command_arity(c, &min, &max);
     ck_assert(min == 0 && max == 1);
-    c = ctl_command_find(2, one, &used);
+    c = ctl_command_find(2, with_argument, &used);
     ck_assert(c && c->sub[0] == 0 && used == 1);
     ctl_command_arity(c, &min, &max);
     ck_assert(min == 1 && max == 1);
-    ck_assert(ctl_command_find(1, sub, &used) == NULL); /* needs a second word */
+    ck_assert(ctl_command_find(1, incomplete, &used) == NULL); /* needs a second word */
     char *list[] = {(char *)"user", (char *)"list"};
     ck_assert_str_eq(ctl_command_find(2, list, &used)->path, "/users");
     ck_assert_int_eq(used, 2);
-    ck_assert(ctl_command_find(1, none, &used) == NULL);
+    ck_assert(ctl_command_find(1, unknown, &used) == NULL);
 }
 END_TEST
 
@@ -57,15 +58,16 @@ START_TEST(command_table_is_valid)
         const struct ctl_command *c = ctl_command_find(names[i][1][0] ? 2 : 1, argv, &used);
         ck_assert(c && strcmp(c->sub, names[i][1]) == 0);
         struct str rest = str_of(c->headers), word;
-        int min, max, taken = 0;
+        int min, max, argument_headers = 0;
         ctl_command_arity(c, &min, &max);
         while (rest.n && str_next(&rest, ' ', &word))
-            taken += memchr(word.p, '=', word.n) == NULL;
+            argument_headers += memchr(word.p, '=', word.n) == NULL;
         if (strcmp(c->method, "NONE") == 0)
             ck_assert_msg(c->path[0] == 0, "%s %s", c->name, c->sub);
         else
-            ck_assert_msg(taken == max && c->path[0] == '/', "%s %s: %d arguments, %d headers",
-                          c->name, c->sub, max, taken);
+            ck_assert_msg(argument_headers == max && c->path[0] == '/',
+                          "%s %s: %d arguments, %d headers", c->name, c->sub, max,
+                          argument_headers);
         ck_assert(c->what[0]);
     }
 }
@@ -75,7 +77,7 @@ START_TEST(sizes_and_durations_are_formatted)
 {
     static const struct {
         uint64_t n;
-        const char *size, *span;
+        const char *size, *duration;
     } want[] = {{0, "0 B", "0 s"},
                 {59, "59 B", "59 s"},
                 {1023, "1023 B", "17 min 3 s"},
@@ -85,7 +87,7 @@ START_TEST(sizes_and_durations_are_formatted)
     char text[24];
     for (size_t i = 0; i < countof(want); i++) {
         ck_str(ctl_format_size(want[i].n, text), str_of(want[i].size));
-        ck_str(ctl_format_duration(want[i].n, text), str_of(want[i].span));
+        ck_str(ctl_format_duration(want[i].n, text), str_of(want[i].duration));
     }
 }
 END_TEST
