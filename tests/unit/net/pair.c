@@ -5,11 +5,11 @@
 
 static size_t on_read(void *arg, struct net_stream *s, const uint8_t *p, size_t n)
 {
-    struct end *e = arg;
+    struct pair_end *e = arg;
     e->reads++;
-    if (e->hold)
+    if (e->is_stalled)
         return 0;
-    size_t use = e->take_max && n > e->take_max ? e->take_max : n;
+    size_t use = e->consume_max && n > e->consume_max ? e->consume_max : n;
     buf_put(&e->got, p, use);
     if (e->is_echo)
         buf_put(net_stream_out(s), p, use);
@@ -19,12 +19,12 @@ static size_t on_read(void *arg, struct net_stream *s, const uint8_t *p, size_t 
 static void on_drained(void *arg, struct net_stream *s)
 {
     (void)s;
-    ((struct end *)arg)->is_drained = true;
+    ((struct pair_end *)arg)->is_drained = true;
 }
 
 static void on_closed(void *arg, struct net_stream *s, enum net_stream_end why)
 {
-    struct end *e = arg;
+    struct pair_end *e = arg;
     ck_assert(!e->is_closed);
     ck_assert_ptr_eq(e->s, s);
     e->is_closed = true;
@@ -36,19 +36,19 @@ static void on_closed(void *arg, struct net_stream *s, enum net_stream_end why)
 static void on_opened(void *arg, struct net_stream *s)
 {
     (void)s;
-    ((struct end *)arg)->is_open = true;
+    ((struct pair_end *)arg)->is_open = true;
 }
 
 const struct net_stream_ops pair_ops = {
     .read = on_read, .drained = on_drained, .closed = on_closed, .opened = on_opened};
 
-struct end pair_server, pair_client;
+struct pair_end pair_server, pair_client;
 struct net_loop *pair_loop;
 struct net_listener *pair_listener;
 
 void pair_accepted(void *arg, struct net_loop *here, struct net_stream *s)
 {
-    struct end *e = arg;
+    struct pair_end *e = arg;
     ck_assert_ptr_eq(here, pair_loop);
     e->s = s;
     e->is_open = true;

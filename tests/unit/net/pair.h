@@ -5,18 +5,18 @@
 #include "net/stream.h"
 #include "unit/net/net.h"
 
-struct end { /* one side of a connection */
+struct pair_end { /* one side of a connection */
     struct net_stream *s;
     struct buf got;
-    size_t take_max; /* read() consumes at most this much per call; 0: everything */
-    bool is_echo, is_open, is_closed, is_drained, hold;
+    size_t consume_max; /* read() consumes at most this much per call; 0: everything */
+    bool is_echo, is_open, is_closed, is_drained, is_stalled; /* stalled: read() consumes nothing */
     enum net_stream_end why;
     char error[128];
     unsigned reads;
 };
 
 extern const struct net_stream_ops pair_ops;
-extern struct end pair_server, pair_client;
+extern struct pair_end pair_server, pair_client;
 extern struct net_loop *pair_loop;
 extern struct net_listener *pair_listener;
 

@@ -11,28 +11,29 @@
 
 #define HUGE_BYTES ((size_t)8 * 1024 * 1024) /* more than socket buffers hold */
 
-struct late { /* an answer that is sent in a later turn */
+struct delayed_reply { /* an answer that is sent in a later turn */
     struct net_timer timer;
     struct net_http_request *q;
 };
 
-static struct late late;
+static struct delayed_reply delayed;
 
-static void on_late(void *arg, usec_t now)
+static void on_reply_timer(void *arg, usec_t now)
 {
     (void)arg;
     (void)now;
-    net_http_reply(late.q, 202, "text/plain", STR("late"));
+    net_http_reply(delayed.q, 202, "text/plain", STR("late"));
 }
 
+/* Replies with a description of the request. The reply to "/late" is sent from a timer. */
 static void on_request(void *arg, struct net_http_request *q)
 {
     struct net_loop *l = *(struct net_loop **)arg;
     struct buf b = {0};
     if (str_eq(net_http_path(q), STR("/late"))) {
-        late.q = q;
-        net_timer_init(&late.timer, on_late, NULL);
-        net_timer_set(l, &late.timer, net_loop_now(l) + 1000);
+        delayed.q = q;
+        net_timer_init(&delayed.timer, on_reply_timer, NULL);
+        net_timer_set(l, &delayed.timer, net_loop_now(l) + 1000);
         return;
     }
     struct str h = net_http_header(q, "tenant_id"), v = net_http_query(q, "k"),
@@ -46,8 +47,9 @@ static void on_request(void *arg, struct net_http_request *q)
     buf_deinit(&b);
 }
 
-static int ask(const char *target, const char *method, const char *path, struct str body,
-               struct buf *out)
+/* Sends a blocking request. Returns the HTTP status, or -errno. */
+static int fetch(const char *target, const char *method, const char *path, struct str body,
+                 struct buf *out)
 {
     struct str header = STR("tenant_id: t1");
     struct net_http_fetch_conf a = {.target = target,
@@ -66,7 +68,7 @@ static int ask(const char *target, const char *method, const char *path, struct 
 START_TEST(requests_are_answered)
 {
     struct net_loop *l = loop_new(0, NULL);
-    char error[256], tcp[NET_ADDRESS_TEXT + 8], path[64], un[80];
+    char error[256], tcp_target[NET_ADDRESS_TEXT + 8], path[64], unix_target[80];
     struct net_http *h = NULL, *u = NULL;
     struct net_http_conf conf = {
         .address = http_address(), .body_bytes_max = 1000, .request = on_request, .arg = &l};
@@ -75,27 +77,27 @@ START_TEST(requests_are_answered)
     conf.address = NULL;
     conf.unix_path = path;
     ck_assert_int_eq(net_http_new(l, &conf, error, &u), 0);
-    snprintf(tcp, sizeof tcp, "http://%s", http_address());
-    snprintf(un, sizeof un, "unix:%s", path);
+    snprintf(tcp_target, sizeof tcp_target, "http://%s", http_address());
+    snprintf(unix_target, sizeof unix_target, "unix:%s", path);
     ck_assert_int_eq(net_loop_start(l), 0);
     struct buf b = {0};
-    ck_assert_int_eq(ask(tcp, "GET", "/a%20b?k=v%26w", STR(""), &b), 200);
+    ck_assert_int_eq(fetch(tcp_target, "GET", "/a%20b?k=v%26w", STR(""), &b), 200);
     ck_str(buf_str(&b), STR("GET /a b h=t1 k=v&w body= cred=-1"));
-    ck_assert_int_eq(ask(tcp, "PUT", "/x", STR("hello"), &b), 200);
+    ck_assert_int_eq(fetch(tcp_target, "PUT", "/x", STR("hello"), &b), 200);
     ck_str(buf_str(&b), STR("PUT /x h=t1 k= body=hello cred=-1"));
-    ck_assert_int_eq(ask(un, "DELETE", "/y", STR(""), &b), 200);
+    ck_assert_int_eq(fetch(unix_target, "DELETE", "/y", STR(""), &b), 200);
     ck_str(buf_str(&b), STR("DELETE /y h=t1 k= body= cred=1"));
-    ck_assert_int_eq(ask(tcp, "GET", "/late", STR(""), &b), 202);
+    ck_assert_int_eq(fetch(tcp_target, "GET", "/late", STR(""), &b), 202);
     ck_str(buf_str(&b), STR("late"));
     char large[2000] = {0};
-    ck_assert_int_eq(ask(tcp, "POST", "/x", str_view(large, sizeof large), &b), 413);
+    ck_assert_int_eq(fetch(tcp_target, "POST", "/x", str_view(large, sizeof large), &b), 413);
     char *huge = mem_new(HUGE_BYTES); /* refused before the body is read */
-    ck_assert_int_eq(ask(un, "POST", "/x", str_view(huge, HUGE_BYTES), &b), 413);
+    ck_assert_int_eq(fetch(unix_target, "POST", "/x", str_view(huge, HUGE_BYTES), &b), 413);
     ck_str(buf_str(&b), STR("the body is larger than 1000 bytes"));
-    ck_assert_int_eq(ask(tcp, "POST", "/x", str_view(huge, HUGE_BYTES), &b), 413);
+    ck_assert_int_eq(fetch(tcp_target, "POST", "/x", str_view(huge, HUGE_BYTES), &b), 413);
     mem_free(huge);
-    ck_assert_int_eq(ask("unix:/nonexistent", "GET", "/", STR(""), &b), -ENOENT);
-    ck_assert_int_eq(ask("ftp://x", "GET", "/", STR(""), &b), -EINVAL);
+    ck_assert_int_eq(fetch("unix:/nonexistent", "GET", "/", STR(""), &b), -ENOENT);
+    ck_assert_int_eq(fetch("ftp://x", "GET", "/", STR(""), &b), -EINVAL);
     buf_deinit(&b);
     net_loop_stop(l);
     net_loop_join(l);
@@ -106,21 +108,21 @@ START_TEST(requests_are_answered)
 }
 END_TEST
 
-static void on_stream_end(void *arg, usec_t now)
+static void on_last_part_timer(void *arg, usec_t now)
 {
     (void)arg;
     (void)now;
-    ck_assert(net_http_reply_part(late.q, STR("two")));
-    net_http_reply_end(late.q);
+    ck_assert(net_http_reply_part(delayed.q, STR("two")));
+    net_http_reply_end(delayed.q);
 }
 
-static void on_stream(void *arg, struct net_http_request *q)
+static void on_request_reply_in_parts(void *arg, struct net_http_request *q)
 {
     net_http_reply_begin(q, 200, "text/plain");
     ck_assert(net_http_reply_part(q, STR("one ")));
-    late.q = q;
-    net_timer_init(&late.timer, on_stream_end, NULL);
-    net_timer_set(arg, &late.timer, net_loop_now(arg) + 50 * USEC_MSEC);
+    delayed.q = q;
+    net_timer_init(&delayed.timer, on_last_part_timer, NULL);
+    net_timer_set(arg, &delayed.timer, net_loop_now(arg) + 50 * USEC_MSEC);
 }
 
 static void on_part(void *arg, struct str bytes)
@@ -133,7 +135,8 @@ START_TEST(parts_are_awaited_with_the_default_timeout)
     struct net_loop *l = loop_new(0, NULL);
     char error[256], target[NET_ADDRESS_TEXT + 8];
     struct net_http *h = NULL;
-    struct net_http_conf conf = {.address = http_address(), .request = on_stream, .arg = l};
+    struct net_http_conf conf = {
+        .address = http_address(), .request = on_request_reply_in_parts, .arg = l};
     ck_assert_int_eq(net_http_new(l, &conf, error, &h), 0);
     snprintf(target, sizeof target, "http://%s", http_address());
     ck_assert_int_eq(net_loop_start(l), 0);
@@ -156,7 +159,7 @@ END_TEST
 
 #define LARGE_BYTES ((size_t)32 * 1024 * 1024) /* more than socket buffers hold */
 
-static void on_large(void *arg, struct net_http_request *q)
+static void on_request_reply_large(void *arg, struct net_http_request *q)
 {
     (void)arg;
     char *p = mem_new(LARGE_BYTES);
@@ -167,22 +170,23 @@ static void on_large(void *arg, struct net_http_request *q)
 static struct net_loop *loop;
 static struct net_http *http;
 
-static void limits_open(struct net_http_conf conf)
+static void server_start(struct net_http_conf conf)
 {
     char error[256];
     loop = loop_new(0, NULL);
     conf.address = http_address();
-    conf.request = on_large;
+    conf.request = on_request_reply_large;
     ck_assert_int_eq(net_http_new(loop, &conf, error, &http), 0);
 }
 
-static void limits_close(void)
+static void server_stop(void)
 {
     net_http_free(http);
     net_loop_free(loop);
 }
 
-static int client(void)
+/* Returns a connected socket, after the server has accepted or refused it. */
+static int connect_client(void)
 {
     size_t before = net_http_stat(http).connection_count + net_http_stat(http).closed_full;
     struct net_address a;
@@ -199,7 +203,7 @@ static void send_text(int fd, const char *text)
     ck_assert_int_eq(send(fd, text, strlen(text), MSG_NOSIGNAL), (ssize_t)strlen(text));
 }
 
-/* Reads until the server closes; returns the answer. */
+/* Reads the response into out until the server closes the connection. */
 static void read_to_end(int fd, char out[512])
 {
     size_t n = 0;
@@ -216,7 +220,7 @@ static void read_to_end(int fd, char out[512])
     out[n] = 0;
 }
 
-static bool is_ended(int fd)
+static bool is_closed_by_server(int fd)
 {
     char c;
     ssize_t n = recv(fd, &c, 1, MSG_DONTWAIT | MSG_PEEK);
@@ -231,47 +235,47 @@ static bool is_answered(int fd)
 
 START_TEST(excess_connection_closes_the_longest_idle_one)
 {
-    limits_open((struct net_http_conf){.connection_count_max = 2});
-    int busy = client(), mute = client();
+    server_start((struct net_http_conf){.connection_count_max = 2});
+    int busy = connect_client(), idle = connect_client();
     send_text(busy, "GET / HTTP/1.1\r\nHost: x\r\n\r\n");
     turn_until(loop, is_answered(busy));
-    int third = client();
-    turn_until(loop, is_ended(mute));
-    ck_assert(!is_ended(third));
+    int third = connect_client();
+    turn_until(loop, is_closed_by_server(idle));
+    ck_assert(!is_closed_by_server(third));
     send_text(third, "GET / HTTP/1.1\r\nHost: x\r\n\r\n");
     turn_until(loop, is_answered(third));
-    int fourth = client(); /* both places are taken by connections that wait for an answer */
-    turn_until(loop, is_ended(fourth));
+    int fourth = connect_client(); /* both connections are busy with a response */
+    turn_until(loop, is_closed_by_server(fourth));
     ck_assert(is_answered(busy) && is_answered(third));
     struct net_http_stat s = net_http_stat(http);
     ck_assert_uint_eq(s.connection_count, 2);
     ck_assert_uint_eq(s.closed_full, 2);
     ck_assert_uint_eq(s.closed_slow, 0);
-    limits_close();
+    server_stop();
     close(busy);
-    close(mute);
+    close(idle);
     close(third);
     close(fourth);
 }
 END_TEST
 
 static struct net_http_refusal refusal;
-static char refusal_what[128], refusal_who[64];
+static char refusal_body[128], refusal_peer[64];
 
 static void on_refused(void *arg, const struct net_http_refusal *r)
 {
     (void)arg;
     refusal = *r;
-    str_copy(refusal_what, sizeof refusal_what, r->body);
-    str_copy(refusal_who, sizeof refusal_who, str_of(r->peer));
+    str_copy(refusal_body, sizeof refusal_body, r->body);
+    str_copy(refusal_peer, sizeof refusal_peer, str_of(r->peer));
 }
 
 /* Each byte arrives well before any timeout between two bytes. */
 START_TEST(slow_request_times_out)
 {
     char text[512];
-    limits_open((struct net_http_conf){.idle_usec_max = 200 * USEC_MSEC, .refused = on_refused});
-    int fd = client();
+    server_start((struct net_http_conf){.idle_usec_max = 200 * USEC_MSEC, .refused = on_refused});
+    int fd = connect_client();
     send_text(fd, "GET / HTTP/1.1\r\nX-Long: ");
     usec_t next = 0; /* slowly, because a long header is refused for another reason */
     for (usec_t end = net_clock_now() + 10 * USEC_SEC; !is_answered(fd);) {
@@ -288,8 +292,8 @@ START_TEST(slow_request_times_out)
     turn_until(loop, net_http_stat(http).connection_count == 0);
     ck_assert_uint_eq(net_http_stat(http).closed_slow, 1);
     ck_assert_int_eq(refusal.status, 408);
-    ck_assert_str_eq(refusal_who, "127.0.0.1");
-    limits_close();
+    ck_assert_str_eq(refusal_peer, "127.0.0.1");
+    server_stop();
     close(fd);
 }
 END_TEST
@@ -299,12 +303,12 @@ START_TEST(idle_connection_is_closed)
 {
     char text[512];
     refusal.status = 0;
-    limits_open((struct net_http_conf){.idle_usec_max = 100 * USEC_MSEC, .refused = on_refused});
-    int fd = client();
+    server_start((struct net_http_conf){.idle_usec_max = 100 * USEC_MSEC, .refused = on_refused});
+    int fd = connect_client();
     read_to_end(fd, text);
     ck_assert_str_eq(text, "");
     ck_assert_int_eq(refusal.status, 0);
-    limits_close();
+    server_stop();
     close(fd);
 }
 END_TEST
@@ -314,7 +318,7 @@ START_TEST(invalid_requests_are_answered)
     static const struct {
         const char *text;
         int status;
-        const char *what;
+        const char *body;
     } row[] = {
         {"NONSENSE\r\n\r\n", 400, "this is not a request of HTTP/1.1"},
         {"GET / HTTP/3.9\r\n\r\n", 400, "this is not a request of HTTP/1.1"},
@@ -330,35 +334,35 @@ START_TEST(invalid_requests_are_answered)
         {"POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n70\r\n", 413,
          "the body is larger than 100 bytes"},
     };
-    limits_open((struct net_http_conf){.body_bytes_max = 100, .refused = on_refused});
+    server_start((struct net_http_conf){.body_bytes_max = 100, .refused = on_refused});
     for (size_t i = 0; i < countof(row); i++) {
         char text[512], begin[16];
-        int fd = client();
+        int fd = connect_client();
         refusal.status = 0;
         send_text(fd, row[i].text);
         read_to_end(fd, text);
         snprintf(begin, sizeof begin, "HTTP/1.1 %d", row[i].status);
         ck_assert_msg(strncmp(text, begin, strlen(begin)) == 0, "%zu: %s", i, text);
         const char *body = strstr(text, "\r\n\r\n");
-        ck_assert_msg(body && strcmp(body + 4, row[i].what) == 0, "%zu: %s", i, text);
+        ck_assert_msg(body && strcmp(body + 4, row[i].body) == 0, "%zu: %s", i, text);
         ck_assert_msg(strstr(text, "text/plain") != NULL, "%zu: %s", i, text);
         ck_assert_int_eq(refusal.status, row[i].status);
-        ck_assert_str_eq(refusal_what, row[i].what);
+        ck_assert_str_eq(refusal_body, row[i].body);
         close(fd);
     }
-    limits_close();
+    server_stop();
 }
 END_TEST
 
 START_TEST(unread_response_times_out)
 {
-    limits_open((struct net_http_conf){.send_usec_max = 100 * USEC_MSEC});
-    int fd = client();
+    server_start((struct net_http_conf){.send_usec_max = 100 * USEC_MSEC});
+    int fd = connect_client();
     send_text(fd, "GET / HTTP/1.1\r\nHost: x\r\n\r\n");
     turn_until(loop, is_answered(fd));
     turn_until(loop, net_http_stat(http).connection_count == 0);
     ck_assert_uint_eq(net_http_stat(http).closed_slow, 1);
-    limits_close();
+    server_stop();
     close(fd);
 }
 END_TEST
@@ -366,14 +370,14 @@ END_TEST
 /* The server stops while it has connections in every state. */
 START_TEST(server_stops_with_open_connections)
 {
-    limits_open((struct net_http_conf){0});
-    int leaving = client(), waiting = client();
-    send_text(leaving, "GET / HTTP/1.1\r\nHost: x\r\n\r\n");
-    turn_until(loop, is_answered(leaving));
-    limits_close();
-    ck_assert(is_ended(waiting));
-    close(leaving);
-    close(waiting);
+    server_start((struct net_http_conf){0});
+    int sending = connect_client(), idle = connect_client();
+    send_text(sending, "GET / HTTP/1.1\r\nHost: x\r\n\r\n");
+    turn_until(loop, is_answered(sending));
+    server_stop();
+    ck_assert(is_closed_by_server(idle));
+    close(sending);
+    close(idle);
 }
 END_TEST
 

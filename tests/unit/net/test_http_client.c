@@ -20,15 +20,16 @@
 static struct net_loop *loop;
 static struct net_http *server;
 static struct net_http_client *client;
-static struct net_http_request *kept; /* not answered yet */
+static struct net_http_request *unanswered; /* the request for "/never" */
 static unsigned done_count;
 
+/* Echoes the body, or else the query parameter k. "/away" redirects; "/never" gets no reply. */
 static void on_request(void *arg, struct net_http_request *q)
 {
     (void)arg;
     struct str path = net_http_path(q), body = net_http_body(q);
     if (str_eq(path, STR("/never"))) {
-        kept = q;
+        unanswered = q;
         return;
     }
     if (str_eq(path, STR("/away")))
@@ -37,9 +38,9 @@ static void on_request(void *arg, struct net_http_request *q)
                    body.n ? body : net_http_query(q, "k"));
 }
 
-static void open_all(struct net_tls *tls, struct net_http_client_conf conf)
+static void start_server_and_client(struct net_tls *tls, struct net_http_client_conf conf)
 {
-    kept = NULL;
+    unanswered = NULL;
     done_count = 0;
     char error[256];
     struct net_http_conf c = {.address = http_address(), .request = on_request, .tls = tls};
@@ -50,7 +51,7 @@ static void open_all(struct net_tls *tls, struct net_http_client_conf conf)
     done_count = 0;
 }
 
-static void close_all(void)
+static void stop_server_and_client(void)
 {
     client = net_http_client_free(client);
     net_loop_turn(loop, 0);
@@ -64,9 +65,9 @@ static void on_done(struct net_http_client_job *job)
     done_count++;
 }
 
-static enum net_http_client_outcome push(struct net_http_client_job *job,
-                                         struct net_http_client_request r, uint16_t port,
-                                         const char *path)
+static enum net_http_client_outcome start_request(struct net_http_client_job *job,
+                                                  struct net_http_client_request r, uint16_t port,
+                                                  const char *path)
 {
     char url[256];
     snprintf(url, sizeof url, "%s://localhost:%u%s", r.ca_file.n ? "https" : "http", port, path);
@@ -76,12 +77,12 @@ static enum net_http_client_outcome push(struct net_http_client_job *job,
     return net_http_client_push(client, loop, job, &r, on_done);
 }
 
-static enum net_http_client_outcome ask(struct net_http_client_job *job,
-                                        struct net_http_client_request r, uint16_t port,
-                                        const char *path)
+static enum net_http_client_outcome request_and_wait(struct net_http_client_job *job,
+                                                     struct net_http_client_request r,
+                                                     uint16_t port, const char *path)
 {
     done_count = 0;
-    ck_assert_int_eq(push(job, r, port, path), 0);
+    ck_assert_int_eq(start_request(job, r, port, path), 0);
     turn_until(loop, done_count == 1);
     return job->outcome;
 }
@@ -91,22 +92,24 @@ START_TEST(client_sends_requests)
     struct net_http_client_job job = {0};
     char *text = mem_new(LONG_BYTES);
     memset(text, 'x', LONG_BYTES);
-    open_all(NULL, (struct net_http_client_conf){0});
-    ck_assert_int_eq(ask(&job, (struct net_http_client_request){0}, port_block(), "/?k=a%2Fb"), 0);
+    start_server_and_client(NULL, (struct net_http_client_conf){0});
+    ck_assert_int_eq(
+        request_and_wait(&job, (struct net_http_client_request){0}, port_block(), "/?k=a%2Fb"), 0);
     ck_assert_int_eq(job.status, 200);
     ck_str(buf_str(&job.answer), STR("a/b"));
     struct net_http_client_request post = {
         .content_type = "text/plain", .body = {text, LONG_BYTES}, .answer_bytes_max = LONG_BYTES};
-    ck_assert_int_eq(ask(&job, post, port_block(), "/"), 0);
+    ck_assert_int_eq(request_and_wait(&job, post, port_block(), "/"), 0);
     ck_str(buf_str(&job.answer), post.body);
     post.answer_bytes_max--;
-    ck_assert_int_eq(ask(&job, post, port_block(), "/"), NET_HTTP_CLIENT_E_ANSWER);
+    ck_assert_int_eq(request_and_wait(&job, post, port_block(), "/"), NET_HTTP_CLIENT_E_ANSWER);
     ck_assert_str_eq(job.why, "the answer has more than 65534 bytes");
-    ck_assert_int_eq(ask(&job, (struct net_http_client_request){0}, port_block(), "/away"), 0);
+    ck_assert_int_eq(
+        request_and_wait(&job, (struct net_http_client_request){0}, port_block(), "/away"), 0);
     ck_assert_int_eq(job.status, 302);
     net_http_client_job_deinit(&job);
     mem_free(text);
-    close_all();
+    stop_server_and_client();
 }
 END_TEST
 
@@ -114,18 +117,18 @@ START_TEST(client_distinguishes_failures)
 {
     struct net_http_client_job job = {0};
     struct net_http_client_request r = {.timeout_usec = 100 * USEC_MSEC};
-    open_all(NULL, (struct net_http_client_conf){0});
-    ck_assert_int_eq(ask(&job, r, port_block(), "/never"), NET_HTTP_CLIENT_E_TIMEOUT);
-    if (kept) /* on a busy machine, the client may time out before the server reads */
-        net_http_reply(kept, 200, "text/plain", STR(""));
+    start_server_and_client(NULL, (struct net_http_client_conf){0});
+    ck_assert_int_eq(request_and_wait(&job, r, port_block(), "/never"), NET_HTTP_CLIENT_E_TIMEOUT);
+    if (unanswered) /* on a busy machine, the client may time out before the server reads */
+        net_http_reply(unanswered, 200, "text/plain", STR(""));
     uint16_t port = port_block();
     net_http_free(server);
     server = NULL;
     r.timeout_usec = 5 * USEC_SEC;
-    ck_assert_int_eq(ask(&job, r, port, "/"), NET_HTTP_CLIENT_E_UNREACHABLE);
+    ck_assert_int_eq(request_and_wait(&job, r, port, "/"), NET_HTTP_CLIENT_E_UNREACHABLE);
     ck_assert(job.why[0]);
     net_http_client_job_deinit(&job);
-    close_all();
+    stop_server_and_client();
 }
 END_TEST
 
@@ -141,12 +144,12 @@ START_TEST(client_rejects_invalid_responses)
     ck_assert_int_eq(bind(fd, (struct sockaddr *)&a, n), 0);
     ck_assert_int_eq(listen(fd, 8), 0);
     ck_assert_int_eq(getsockname(fd, (struct sockaddr *)&a, &n), 0);
-    open_all(NULL, (struct net_http_client_conf){0});
+    start_server_and_client(NULL, (struct net_http_client_conf){0});
     for (size_t i = 0; i < countof(text); i++) {
         char got[1024];
         done_count = 0;
-        ck_assert_int_eq(push(&job, (struct net_http_client_request){0}, ntohs(a.sin_port), "/"),
-                         0);
+        ck_assert_int_eq(
+            start_request(&job, (struct net_http_client_request){0}, ntohs(a.sin_port), "/"), 0);
         int peer = accept(fd, NULL, NULL);
         ck_assert_int_gt(recv(peer, got, sizeof got, 0), 0);
         ck_assert_int_eq(send(peer, text[i], strlen(text[i]), 0), (ssize_t)strlen(text[i]));
@@ -157,7 +160,7 @@ START_TEST(client_rejects_invalid_responses)
     }
     close(fd);
     net_http_client_job_deinit(&job);
-    close_all();
+    stop_server_and_client();
 }
 END_TEST
 
@@ -180,14 +183,15 @@ START_TEST(client_trusts_only_its_ca_file)
         struct net_tls_conf conf = {
             .is_server = true, .cert_file = file[2 + 2 * i], .key_file = file[3 + 2 * i]};
         ck_assert_int_eq(net_tls_new(&conf, error, &tls), 0);
-        open_all(tls, (struct net_http_client_conf){0});
+        start_server_and_client(tls, (struct net_http_client_conf){0});
         struct net_http_client_request r = {.ca_file = str_of(file[0])};
-        ck_assert_int_eq(ask(&job, r, port_block(), "/?k=x"), i == 0 ? 0 : NET_HTTP_CLIENT_E_TLS);
+        ck_assert_int_eq(request_and_wait(&job, r, port_block(), "/?k=x"),
+                         i == 0 ? 0 : NET_HTTP_CLIENT_E_TLS);
         r.ca_file = str_of(file[1]);
-        ck_assert_int_eq(ask(&job, r, port_block(), "/?k=x"), NET_HTTP_CLIENT_E_TLS);
+        ck_assert_int_eq(request_and_wait(&job, r, port_block(), "/?k=x"), NET_HTTP_CLIENT_E_TLS);
         r.ca_file = STR("/nonexistent");
-        ck_assert_int_eq(ask(&job, r, port_block(), "/?k=x"), NET_HTTP_CLIENT_E_TLS);
-        close_all();
+        ck_assert_int_eq(request_and_wait(&job, r, port_block(), "/?k=x"), NET_HTTP_CLIENT_E_TLS);
+        stop_server_and_client();
         net_tls_unref(tls);
     }
     net_http_client_job_deinit(&job);
@@ -203,27 +207,27 @@ START_TEST(client_limits_connections_and_ends_requests)
 {
     struct net_http_client_job job[3] = {0};
     struct net_http_client_request r = {.timeout_usec = 60 * USEC_SEC};
-    open_all(NULL,
-             (struct net_http_client_conf){.connection_count_max = 1, .waiting_count_max = 1});
-    ck_assert_int_eq(push(&job[0], r, port_block(), "/never"), 0);
-    turn_until(loop, kept);
+    start_server_and_client(
+        NULL, (struct net_http_client_conf){.connection_count_max = 1, .waiting_count_max = 1});
+    ck_assert_int_eq(start_request(&job[0], r, port_block(), "/never"), 0);
+    turn_until(loop, unanswered);
     r.timeout_usec = 100 * USEC_MSEC;
-    ck_assert_int_eq(push(&job[1], r, port_block(), "/"), 0);
-    ck_assert_int_eq(push(&job[2], r, port_block(), "/"), NET_HTTP_CLIENT_E_BUSY);
+    ck_assert_int_eq(start_request(&job[1], r, port_block(), "/"), 0);
+    ck_assert_int_eq(start_request(&job[2], r, port_block(), "/"), NET_HTTP_CLIENT_E_BUSY);
     turn_until(loop, done_count == 1);
     ck_assert_int_eq(job[1].outcome, NET_HTTP_CLIENT_E_TIMEOUT);
     r.timeout_usec = 60 * USEC_SEC;
-    ck_assert_int_eq(push(&job[1], r, port_block(), "/"), 0);
+    ck_assert_int_eq(start_request(&job[1], r, port_block(), "/"), 0);
     net_http_client_stop(client);
-    ck_assert_int_eq(push(&job[2], r, port_block(), "/"), NET_HTTP_CLIENT_E_CANCELLED);
+    ck_assert_int_eq(start_request(&job[2], r, port_block(), "/"), NET_HTTP_CLIENT_E_CANCELLED);
     turn_until(loop, done_count == 3);
     ck_assert_int_eq(job[0].outcome, NET_HTTP_CLIENT_E_CANCELLED);
     ck_assert_int_eq(job[1].outcome, NET_HTTP_CLIENT_E_CANCELLED);
     for (size_t i = 0; i < countof(job); i++)
         net_http_client_job_deinit(&job[i]);
-    net_http_reply(kept, 200, "text/plain", STR(""));
-    kept = NULL;
-    close_all();
+    net_http_reply(unanswered, 200, "text/plain", STR(""));
+    unanswered = NULL;
+    stop_server_and_client();
 }
 END_TEST
 

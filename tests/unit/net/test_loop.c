@@ -11,13 +11,14 @@
 static char trace[64];
 static size_t trace_n;
 
-static void mark(char c)
+static void trace_add(char c)
 {
     ck_assert_uint_lt(trace_n, sizeof trace);
     trace[trace_n++] = c;
 }
 
-struct one {
+/* Each of its callbacks adds `name` to the trace. */
+struct traced_task {
     struct net_timer timer;
     struct net_defer defer;
     struct net_message message;
@@ -27,15 +28,15 @@ struct one {
 
 static void on_timer(void *arg, usec_t now)
 {
-    struct one *o = arg;
+    struct traced_task *o = arg;
     ck_assert(now == net_loop_now(o->loop));
-    mark(o->name);
+    trace_add(o->name);
 }
 
 START_TEST(timers_fire_in_order)
 {
     struct net_loop *l = loop_new(0, NULL);
-    struct one o[3] = {
+    struct traced_task o[3] = {
         {.loop = l, .name = 'a'}, {.loop = l, .name = 'b'}, {.loop = l, .name = 'c'}};
     trace_n = 0;
     for (int i = 0; i < 3; i++)
@@ -53,7 +54,7 @@ START_TEST(timers_fire_in_order)
 }
 END_TEST
 
-struct listener {
+struct late_sender {
     struct net_message message;
     struct net_loop *loop;
     usec_t sent_at;
@@ -61,35 +62,35 @@ struct listener {
 
 static void on_input(struct net_loop *here, struct net_message *message)
 {
-    const struct listener *x = container_of(message, struct listener, message);
-    ck_assert(net_loop_now(here) < x->sent_at);
-    ck_assert(net_loop_input_now(here) >= x->sent_at);
-    mark('h');
+    const struct late_sender *sender = container_of(message, struct late_sender, message);
+    ck_assert(net_loop_now(here) < sender->sent_at);
+    ck_assert(net_loop_input_now(here) >= sender->sent_at);
+    trace_add('h');
 }
 
 /* As if the process had been stopped while another loop continued. */
-static void stand_still(void *arg, unsigned events)
+static void stall_then_post(void *arg, unsigned events)
 {
-    struct listener *x = arg;
+    struct late_sender *sender = arg;
     (void)events;
     for (usec_t until = net_clock_now() + 5 * USEC_MSEC; net_clock_now() < until;)
         ;
-    x->sent_at = net_clock_now();
-    net_loop_post(NULL, x->loop, &x->message, on_input);
-    mark('s');
+    sender->sent_at = net_clock_now();
+    net_loop_post(NULL, sender->loop, &sender->message, on_input);
+    trace_add('s');
 }
 
 START_TEST(input_time_is_not_before_the_message)
 {
     struct net_loop *l = loop_new(0, NULL);
-    struct listener x = {.loop = l};
+    struct late_sender sender = {.loop = l};
     int fd = eventfd(1, EFD_CLOEXEC | EFD_NONBLOCK);
     ck_assert_int_ge(fd, 0);
-    struct net_watch *w = net_watch_new(l, fd, NET_WATCH_READ, stand_still, &x);
+    struct net_watch *w = net_watch_new(l, fd, NET_WATCH_READ, stall_then_post, &sender);
     trace_n = 0;
     net_loop_turn(l, 0);
     ck_str(str_view(trace, trace_n), STR("sh"));
-    ck_assert(net_loop_input_now(l) >= x.sent_at);
+    ck_assert(net_loop_input_now(l) >= sender.sent_at);
     net_watch_free(w);
     close(fd);
     net_loop_free(l);
@@ -98,8 +99,8 @@ END_TEST
 
 static void on_defer(void *arg)
 {
-    struct one *o = arg;
-    mark(o->name);
+    struct traced_task *o = arg;
+    trace_add(o->name);
     if (o->name == 'd') {
         o->name = 'e';
         net_loop_defer(o->loop, &o->defer);
@@ -108,9 +109,9 @@ static void on_defer(void *arg)
 
 static void on_message(struct net_loop *here, struct net_message *message)
 {
-    struct one *o = container_of(message, struct one, message);
+    struct traced_task *o = container_of(message, struct traced_task, message);
     ck_assert_ptr_eq(here, o->loop);
-    mark(o->name);
+    trace_add(o->name);
     net_loop_defer(here, &o->defer);
     net_loop_defer(here, &o->defer); /* scheduled twice, called once */
 }
@@ -118,7 +119,7 @@ static void on_message(struct net_loop *here, struct net_message *message)
 START_TEST(deferred_work_runs_in_the_same_turn)
 {
     struct net_loop *l = loop_new(0, NULL);
-    struct one o = {.loop = l, .name = 'd'};
+    struct traced_task o = {.loop = l, .name = 'd'};
     trace_n = 0;
     net_defer_init(&o.defer, on_defer, &o);
     net_loop_post(l, l, &o.message, on_message);
@@ -138,7 +139,7 @@ struct node {
 struct reader {
     struct net_timer timer;
     struct net_loop *loop;
-    struct node *_Atomic *place;
+    struct node *_Atomic *current;
     _Atomic int reads;
 };
 
@@ -149,7 +150,7 @@ static void on_read(void *arg, usec_t now)
     struct reader *r = arg;
     (void)now;
     for (int i = 0; i < 100; i++) {
-        const struct node *n = atomic_load_explicit(r->place, memory_order_acquire);
+        const struct node *n = atomic_load_explicit(r->current, memory_order_acquire);
         ck_assert_int_eq(n->value, 42);
     }
     atomic_fetch_add(&r->reads, 1);
@@ -173,8 +174,8 @@ START_TEST(reclaim_waits_for_readers)
     struct net_loop *l = loop_new(0, g), *other = loop_new(1, g);
     struct node *first = mem_new(sizeof *first);
     first->value = 42;
-    struct node *_Atomic place = first;
-    struct reader r = {.loop = other, .place = &place};
+    struct node *_Atomic current = first;
+    struct reader r = {.loop = other, .current = &current};
     net_timer_init(&r.timer, on_read, &r);
     net_timer_set(other, &r.timer, 1);
     ck_assert_int_eq(net_loop_start(other), 0);
@@ -182,7 +183,7 @@ START_TEST(reclaim_waits_for_readers)
     for (int i = 0; i < 2000; i++) {
         struct node *n = mem_new(sizeof *n);
         n->value = 42;
-        struct node *old = atomic_exchange_explicit(&place, n, memory_order_acq_rel);
+        struct node *old = atomic_exchange_explicit(&current, n, memory_order_acq_rel);
         net_loop_reclaim(l, &old->reclaim, node_free, NULL);
         net_loop_turn(l, 0);
     }
@@ -193,7 +194,7 @@ START_TEST(reclaim_waits_for_readers)
     net_loop_free(l);
     net_loop_free(other);
     net_grace_free(g);
-    mem_free(place);
+    mem_free(current);
 }
 END_TEST
 

@@ -14,17 +14,17 @@ struct item {
 
 struct sink {
     struct net_loop *loop;
-    int last[2], count;
+    int last[2], count; /* last: the latest number from each source */
 };
 
-static void receive(void *arg, struct net_mailbox_item *box)
+static void on_item(void *arg, struct net_mailbox_item *box)
 {
-    struct sink *k = arg;
+    struct sink *sink = arg;
     struct item *i = container_of(box, struct item, box);
-    ck_assert(net_loop_is_current(k->loop));
-    ck_assert_int_eq(i->number, k->last[i->from] + 1);
-    k->last[i->from] = i->number;
-    k->count++;
+    ck_assert(net_loop_is_current(sink->loop));
+    ck_assert_int_eq(i->number, sink->last[i->from] + 1);
+    sink->last[i->from] = i->number;
+    sink->count++;
     mem_free(i);
 }
 
@@ -37,6 +37,7 @@ struct source {
 
 #define ITEMS 20000
 
+/* Pushes up to 100 items and sets the timer to continue, 1 ms later if the mailbox is full. */
 static void produce(struct source *s)
 {
     usec_t at = net_loop_now(s->loop);
@@ -66,8 +67,8 @@ static void on_timer(void *arg, usec_t now)
 START_TEST(mailbox_keeps_order_and_limit)
 {
     struct net_loop *to = loop_new(0, NULL);
-    struct sink k = {.loop = to};
-    struct net_mailbox *box = net_mailbox_new(to, 300, receive, &k);
+    struct sink sink = {.loop = to};
+    struct net_mailbox *box = net_mailbox_new(to, 300, on_item, &sink);
     struct source s[2] = {{.id = 0, .box = box}, {.id = 1, .box = box}};
     for (unsigned i = 0; i < 2; i++) {
         s[i].loop = loop_new(i + 1, NULL);
@@ -75,7 +76,7 @@ START_TEST(mailbox_keeps_order_and_limit)
         net_timer_set(s[i].loop, &s[i].timer, 1);
         ck_assert_int_eq(net_loop_start(s[i].loop), 0);
     }
-    while (k.count < 2 * ITEMS) {
+    while (sink.count < 2 * ITEMS) {
         ck_assert_uint_le(net_mailbox_len(box), 302);
         net_loop_turn(to, USEC_SEC);
     }
@@ -92,21 +93,21 @@ START_TEST(mailbox_keeps_order_and_limit)
 }
 END_TEST
 
-struct sum {
+struct doubling_job {
     struct net_worker_job job;
     int in, out;
     bool is_done;
 };
 
-static void work(struct net_worker_job *job)
+static void double_input(struct net_worker_job *job)
 {
-    struct sum *s = container_of(job, struct sum, job);
+    struct doubling_job *s = container_of(job, struct doubling_job, job);
     s->out = s->in * 2;
 }
 
-static void done(struct net_worker_job *job)
+static void job_done(struct net_worker_job *job)
 {
-    struct sum *s = container_of(job, struct sum, job);
+    struct doubling_job *s = container_of(job, struct doubling_job, job);
     s->is_done = true;
     if (!job->is_cancelled)
         ck_assert_int_eq(s->out, s->in * 2);
@@ -117,10 +118,10 @@ START_TEST(worker_results_return_to_their_loop)
     struct net_loop *l = loop_new(0, NULL);
     struct net_worker *w = NULL;
     ck_assert_int_eq(net_worker_new(2, 1000, "test", &w), 0);
-    struct sum s[500];
+    struct doubling_job s[500];
     for (int i = 0; i < 500; i++) {
-        s[i] = (struct sum){.in = i};
-        ck_assert_int_eq(net_worker_push(w, l, &s[i].job, work, done), 0);
+        s[i] = (struct doubling_job){.in = i};
+        ck_assert_int_eq(net_worker_push(w, l, &s[i].job, double_input, job_done), 0);
     }
     for (int i = 0; i < 500; i++)
         turn_until(l, s[i].is_done);
@@ -130,12 +131,13 @@ START_TEST(worker_results_return_to_their_loop)
 END_TEST
 
 static pthread_mutex_t gate = PTHREAD_MUTEX_INITIALIZER;
-static atomic_bool is_slow_begun;
+static atomic_bool is_at_gate;
 
-static void work_slow(struct net_worker_job *job)
+/* Occupies the worker thread until the test unlocks the gate. */
+static void wait_at_gate(struct net_worker_job *job)
 {
     (void)job;
-    atomic_store(&is_slow_begun, true);
+    atomic_store(&is_at_gate, true);
     pthread_mutex_lock(&gate);
     pthread_mutex_unlock(&gate);
 }
@@ -145,14 +147,14 @@ START_TEST(worker_queue_is_bounded_and_cancellable)
     struct net_loop *l = loop_new(0, NULL);
     struct net_worker *w = NULL;
     ck_assert_int_eq(net_worker_new(1, 2, "test", &w), 0);
-    struct sum s[4] = {0};
+    struct doubling_job s[4] = {0};
     pthread_mutex_lock(&gate);
-    ck_assert_int_eq(net_worker_push(w, l, &s[0].job, work_slow, done), 0);
-    while (!atomic_load(&is_slow_begun))
+    ck_assert_int_eq(net_worker_push(w, l, &s[0].job, wait_at_gate, job_done), 0);
+    while (!atomic_load(&is_at_gate))
         ;
-    ck_assert_int_eq(net_worker_push(w, l, &s[1].job, work, done), 0);
-    ck_assert_int_eq(net_worker_push(w, l, &s[2].job, work, done), 0);
-    ck_assert_int_eq(net_worker_push(w, l, &s[3].job, work, done), NET_WORKER_E_FULL);
+    ck_assert_int_eq(net_worker_push(w, l, &s[1].job, double_input, job_done), 0);
+    ck_assert_int_eq(net_worker_push(w, l, &s[2].job, double_input, job_done), 0);
+    ck_assert_int_eq(net_worker_push(w, l, &s[3].job, double_input, job_done), NET_WORKER_E_FULL);
     pthread_mutex_unlock(&gate);
     net_worker_free(w);
     turn_until(l, s[0].is_done && s[1].is_done && s[2].is_done);

@@ -10,13 +10,13 @@
 
 #define WAIT_USEC (20 * USEC_SEC)
 
-enum kind { TWO_TARGETS, NO_SUCH_NAME, SERVER_FAILS, CUT_RECORD, NO_TARGET };
+enum response_kind { TWO_TARGETS, NO_SUCH_NAME, SERVER_FAILS, TRUNCATED_RECORD, NO_TARGET };
 
 static struct dns {
     int fd;
     struct net_address address;
-    enum kind kind;
-    unsigned asked;
+    enum response_kind kind;
+    unsigned query_count;
     struct net_loop *loop;
     struct net_worker *worker;
     struct net_watch *watch;
@@ -26,8 +26,9 @@ static struct dns {
     struct net_address found[NET_RESOLVE_COUNT_MAX];
 } dns;
 
-/* A record: priority 1, weight 2, port, and a name whose labels are those of a numeric address. */
-static size_t record(uint8_t *at, uint16_t port, uint8_t last)
+/* Writes an SRV record with priority 1, weight 2 and the target "127.0.0.<last_digit>". Returns
+ * its length. */
+static size_t put_srv_record(uint8_t *at, uint16_t port, uint8_t last_digit)
 {
     const uint8_t r[] = {0xc0,
                          12,
@@ -56,14 +57,15 @@ static size_t record(uint8_t *at, uint16_t port, uint8_t last)
                          1,
                          '0',
                          1,
-                         last,
+                         last_digit,
                          0};
     memcpy(at, r, sizeof r);
     at[11] = (uint8_t)(sizeof r - 12);
     return sizeof r;
 }
 
-static void on_question(void *arg, unsigned events)
+/* The name server: turns the query in place into the response that dns.kind selects. */
+static void on_query(void *arg, unsigned events)
 {
     uint8_t p[1024];
     struct sockaddr_storage from;
@@ -77,15 +79,15 @@ static void on_question(void *arg, unsigned events)
     while (p[n] != 0)
         n += p[n] + 1u;
     n += 5; /* the question ends here; the answer does not repeat the rest */
-    dns.asked++;
+    dns.query_count++;
     p[2] = 0x81;
     p[3] = (uint8_t)(0x80 | (dns.kind == NO_SUCH_NAME ? 3 : dns.kind == SERVER_FAILS ? 2 : 0));
     memset(p + 6, 0, 6);
-    if (dns.kind == TWO_TARGETS || dns.kind == CUT_RECORD) {
+    if (dns.kind == TWO_TARGETS || dns.kind == TRUNCATED_RECORD) {
         p[7] = 2;
-        n += record(p + n, 4001, '1');
-        n += record(p + n, 4002, '2');
-        if (dns.kind == CUT_RECORD)
+        n += put_srv_record(p + n, 4001, '1');
+        n += put_srv_record(p + n, 4002, '2');
+        if (dns.kind == TRUNCATED_RECORD)
             n -= 40; /* within the first one */
     } else if (dns.kind == NO_TARGET) {
         const uint8_t r[] = {0xc0, 12, 0, 33, 0, 1, 0, 0, 0, 9, 0, 7, 0, 1, 0, 2, 0, 80, 0};
@@ -107,7 +109,7 @@ static void setup(void)
     dns.fd = socket(AF_INET, SOCK_DGRAM | SOCK_NONBLOCK, 0);
     ck_assert_int_eq(bind(dns.fd, &dns.address.sa, sizeof dns.address.v4), 0);
     ck_assert_int_eq(getsockname(dns.fd, &dns.address.sa, &len), 0);
-    dns.watch = net_watch_new(dns.loop, dns.fd, NET_WATCH_READ, on_question, NULL);
+    dns.watch = net_watch_new(dns.loop, dns.fd, NET_WATCH_READ, on_query, NULL);
 }
 
 static void teardown(void)
@@ -120,7 +122,7 @@ static void teardown(void)
     net_loop_free(dns.loop);
 }
 
-static void on_answer(void *arg, int status, const struct net_address *address, size_t count)
+static void on_resolved(void *arg, int status, const struct net_address *address, size_t count)
 {
     (void)arg;
     ck_assert(!dns.is_answered);
@@ -131,11 +133,11 @@ static void on_answer(void *arg, int status, const struct net_address *address, 
         dns.found[i] = address[i];
 }
 
-static void ask(enum kind kind, const char *name)
+static void resolve_and_wait(enum response_kind kind, const char *name)
 {
     dns.kind = kind;
     dns.is_answered = false;
-    (void)net_resolve_srv(dns.loop, dns.worker, str_of(name), &dns.address, on_answer, NULL);
+    (void)net_resolve_srv(dns.loop, dns.worker, str_of(name), &dns.address, on_resolved, NULL);
     for (usec_t end = net_clock_now() + WAIT_USEC; !dns.is_answered && net_clock_now() < end;)
         net_loop_turn(dns.loop, 10 * USEC_MSEC);
     ck_assert(dns.is_answered);
@@ -143,7 +145,7 @@ static void ask(enum kind kind, const char *name)
 
 START_TEST(srv_targets_have_ports)
 {
-    ask(TWO_TARGETS, "_bilrost._tcp.example.org");
+    resolve_and_wait(TWO_TARGETS, "_bilrost._tcp.example.org");
     ck_assert_int_eq(dns.status, 0);
     ck_assert_uint_eq(dns.count, 2);
     for (unsigned i = 0; i < 2; i++) {
@@ -153,7 +155,7 @@ START_TEST(srv_targets_have_ports)
         ck_assert_str_eq(text, is_second ? "127.0.0.2:4002" : "127.0.0.1:4001");
     }
     ck_assert_uint_ne(net_address_port(&dns.found[0]), net_address_port(&dns.found[1]));
-    ck_assert_uint_eq(dns.asked, 1);
+    ck_assert_uint_eq(dns.query_count, 1);
 }
 END_TEST
 
@@ -162,19 +164,19 @@ START_TEST(srv_lookups_without_targets)
     char longer[1100];
     memset(longer, 'x', sizeof longer);
     longer[sizeof longer - 1] = 0;
-    ask(NO_SUCH_NAME, "_bilrost._tcp.example.org");
+    resolve_and_wait(NO_SUCH_NAME, "_bilrost._tcp.example.org");
     ck_assert_int_eq(dns.status, -ENOENT);
-    ask(NO_TARGET, "_bilrost._tcp.example.org");
+    resolve_and_wait(NO_TARGET, "_bilrost._tcp.example.org");
     ck_assert_uint_eq(dns.count, 0);
     ck_assert_int_ne(dns.status, 0);
-    ask(SERVER_FAILS, "_bilrost._tcp.example.org");
+    resolve_and_wait(SERVER_FAILS, "_bilrost._tcp.example.org");
     ck_assert_int_eq(dns.status, -EAGAIN);
-    ask(CUT_RECORD, "_bilrost._tcp.example.org");
+    resolve_and_wait(TRUNCATED_RECORD, "_bilrost._tcp.example.org");
     ck_assert_uint_eq(dns.count, 0);
     ck_assert_int_ne(dns.status, 0);
-    ask(TWO_TARGETS, longer);
+    resolve_and_wait(TWO_TARGETS, longer);
     ck_assert_int_eq(dns.status, -ENOENT);
-    ask(TWO_TARGETS, "");
+    resolve_and_wait(TWO_TARGETS, "");
     ck_assert_int_eq(dns.status, -ENOENT);
 }
 END_TEST
@@ -183,8 +185,8 @@ END_TEST
 START_TEST(cancelled_query)
 {
     net_resolve_cancel(net_resolve_srv(dns.loop, dns.worker, STR("_a._udp.example.org"),
-                                       &dns.address, on_answer, NULL));
-    ask(TWO_TARGETS, "_b._udp.example.org");
+                                       &dns.address, on_resolved, NULL));
+    resolve_and_wait(TWO_TARGETS, "_b._udp.example.org");
     ck_assert_uint_eq(dns.count, 2);
 }
 END_TEST

@@ -5,11 +5,11 @@
 #include "unit/net/net.h"
 
 /* The keys of "pencil" with the salt of RFC 7677 section 3. */
-#define PENCIL                                                                                     \
+#define PENCIL_KEYS                                                                                \
     "SCRAM-SHA-256$4096:W22ZaJ0SNY7soEsUEjb6gQ==$WG5d8oPm3OtcPnkdi4Uo7BkeZkBFzpcXkuLmtbsT4qY=:"    \
     "wfPLwcE6nTWhTAmQ7tl2KeoiWGPlZqQxSrmfPwDl2dU="
-#define NONCE "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0"
-#define BOTH "rOprNGfwEbeRWgbNEkqO" NONCE
+#define SERVER_NONCE "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0"
+#define COMBINED_NONCE "rOprNGfwEbeRWgbNEkqO" SERVER_NONCE
 
 static const uint8_t secret[NET_SCRAM_SECRET_LEN] = {7};
 
@@ -19,13 +19,14 @@ START_TEST(example_of_rfc_7677)
     struct buf out = {0};
     ck_assert_int_eq(net_scram_begin(STR("n,,n=user,r=rOprNGfwEbeRWgbNEkqO"), &s), 0);
     ck_assert(str_eq(net_scram_user(s), STR("user")));
-    net_scram_challenge(s, STR(PENCIL), secret, STR(NONCE), &out);
-    ck_assert(str_eq(buf_str(&out), STR("r=" BOTH ",s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096")));
+    net_scram_challenge(s, STR(PENCIL_KEYS), secret, STR(SERVER_NONCE), &out);
+    ck_assert(str_eq(buf_str(&out), STR("r=" COMBINED_NONCE ",s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096")));
     out.n = 0;
-    ck_assert_int_eq(
-        net_scram_finish(s, STR("c=biws,r=" BOTH ",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="),
-                         &out),
-        0);
+    ck_assert_int_eq(net_scram_finish(s,
+                                      STR("c=biws,r=" COMBINED_NONCE
+                                          ",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="),
+                                      &out),
+                     0);
     ck_assert(str_eq(buf_str(&out), STR("v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=")));
     net_scram_free(s);
     buf_deinit(&out);
@@ -74,14 +75,16 @@ START_TEST(client_final_messages)
         const char *text;
         int want;
     } c[] = {
-        {"c=biws,r=" BOTH ",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=", 0},
-        {"c=biws,r=" BOTH ",p=eHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=", NET_SCRAM_E_WRONG},
-        {"c=eSws,r=" BOTH ",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=",
+        {"c=biws,r=" COMBINED_NONCE ",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=", 0},
+        {"c=biws,r=" COMBINED_NONCE ",p=eHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=",
+         NET_SCRAM_E_WRONG},
+        {"c=eSws,r=" COMBINED_NONCE ",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=",
          NET_SCRAM_E_FORMAT}, /* another header */
-        {"c=biws,r=" BOTH "x,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=", NET_SCRAM_E_FORMAT},
-        {"c=biws,r=" BOTH ",p=dHzbZapWIk4jUhN+", NET_SCRAM_E_FORMAT},
-        {"c=biws,r=" BOTH ",p=", NET_SCRAM_E_FORMAT},
-        {"c=biws,r=" BOTH, NET_SCRAM_E_FORMAT},
+        {"c=biws,r=" COMBINED_NONCE "x,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=",
+         NET_SCRAM_E_FORMAT},
+        {"c=biws,r=" COMBINED_NONCE ",p=dHzbZapWIk4jUhN+", NET_SCRAM_E_FORMAT},
+        {"c=biws,r=" COMBINED_NONCE ",p=", NET_SCRAM_E_FORMAT},
+        {"c=biws,r=" COMBINED_NONCE, NET_SCRAM_E_FORMAT},
         {"c=biws", NET_SCRAM_E_FORMAT},
         {"", NET_SCRAM_E_FORMAT},
         {",,,,", NET_SCRAM_E_FORMAT},
@@ -90,7 +93,7 @@ START_TEST(client_final_messages)
         struct net_scram *s;
         struct buf out = {0};
         ck_assert_int_eq(net_scram_begin(STR("n,,n=user,r=rOprNGfwEbeRWgbNEkqO"), &s), 0);
-        net_scram_challenge(s, STR(PENCIL), secret, STR(NONCE), &out);
+        net_scram_challenge(s, STR(PENCIL_KEYS), secret, STR(SERVER_NONCE), &out);
         ck_assert_msg(net_scram_finish(s, str_of(c[i].text), &out) == c[i].want, "case %zu", i);
         net_scram_free(s);
         buf_deinit(&out);
@@ -134,7 +137,7 @@ START_TEST(stored_scram_keys)
     ck_assert_uint_lt(text.n, NET_PASSWORD_TEXT_MAX);
     ck_assert_int_eq(net_password_check(STR("pencil"), buf_str(&text)), 0);
     ck_assert_int_eq(net_password_check(STR("Pencil"), buf_str(&text)), NET_PASSWORD_E_WRONG);
-    ck_assert_int_eq(net_password_check(STR("pencil"), STR(PENCIL)), 0);
+    ck_assert_int_eq(net_password_check(STR("pencil"), STR(PENCIL_KEYS)), 0);
     static const char *const bad[] = {"",
                                       "SCRAM-SHA-256$",
                                       "SCRAM-SHA-256$0:W22ZaJ0SNY7soEsUEjb6gQ==$AA==:AA==",

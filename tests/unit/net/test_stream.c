@@ -83,7 +83,7 @@ START_TEST(buffered_data_is_charged_to_the_budget)
     buf_put(net_stream_out(pair_server.s), big, 1000);
     net_stream_request_drained(pair_server.s, 1000);
     turn_until(pair_loop, pair_server.is_drained);
-    pair_server.hold = true;
+    pair_server.is_stalled = true;
     buf_put(net_stream_out(pair_client.s), big, 100000);
     turn_until(pair_loop, budget_used(&budget) >= 100000);
     net_stream_abort(pair_client.s);
@@ -99,13 +99,13 @@ START_TEST(unread_data_is_offered_again)
     pair_listen((struct net_listener_conf){.limits = {.unused_bytes_max = 1000000}});
     pair_dial((struct net_stream_conf){0});
     turn_until(pair_loop, pair_server.s != NULL);
-    pair_server.hold = true;
+    pair_server.is_stalled = true;
     buf_put_str(net_stream_out(pair_client.s), STR("abc"));
     turn_until(pair_loop, pair_server.reads == 1);
     buf_put_str(net_stream_out(pair_client.s), STR("def"));
     turn_until(pair_loop, pair_server.reads == 2);
-    pair_server.hold = false;
-    pair_server.take_max = 4;
+    pair_server.is_stalled = false;
+    pair_server.consume_max = 4;
     buf_put_str(net_stream_out(pair_client.s), STR("gh"));
     turn_until(pair_loop, pair_server.got.n == 4);
     net_stream_pause(pair_server.s);
@@ -113,7 +113,7 @@ START_TEST(unread_data_is_offered_again)
     turn_until(pair_loop, pair_server.got.n == 8);
     ck_str(buf_str(&pair_server.got), STR("abcdefgh"));
     /* A large packet: read() is called when it is complete. */
-    pair_server.take_max = 0;
+    pair_server.consume_max = 0;
     pair_server.got.n = 0;
     unsigned reads = pair_server.reads;
     net_stream_set_read_min(pair_server.s, 500000);
@@ -131,7 +131,7 @@ START_TEST(too_much_unread_data_closes_the_stream)
     pair_listen((struct net_listener_conf){.limits = {.unused_bytes_max = 10}});
     pair_dial((struct net_stream_conf){0});
     turn_until(pair_loop, pair_server.s != NULL);
-    pair_server.hold = true;
+    pair_server.is_stalled = true;
     buf_put_str(net_stream_out(pair_client.s), STR("0123456789a"));
     turn_until(pair_loop, pair_server.is_closed);
     ck_assert_int_eq(pair_server.why, NET_STREAM_END_ERROR);
@@ -300,7 +300,7 @@ START_TEST(full_listener_refuses)
     pair_listen((struct net_listener_conf){.connection_count_max = 1});
     pair_dial((struct net_stream_conf){0});
     turn_until(pair_loop, pair_server.s != NULL);
-    struct end second = {0};
+    struct pair_end second = {0};
     struct net_stream_conf conf = {.ops = &pair_ops, .arg = &second};
     ck_assert_int_eq(
         net_stream_connect(pair_loop, net_listener_address(pair_listener), &conf, &second.s), 0);

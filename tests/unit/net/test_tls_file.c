@@ -11,8 +11,8 @@
 
 static char dir[32];
 
-/* Writes a file of these certificates with the given line ends. */
-static void join(const char *to, const char *const *from, const char *line_end)
+/* Writes the files `from` (NULL-terminated) into the file `to`, with the given line ends. */
+static void concat_files(const char *to, const char *const *from, const char *line_end)
 {
     char path[64], line[512];
     snprintf(path, sizeof path, "%s/%s", dir, to);
@@ -29,7 +29,7 @@ static void join(const char *to, const char *const *from, const char *line_end)
     fclose(out);
 }
 
-static void make_all(void)
+static void certs_make(void)
 {
     memcpy(dir, "/tmp/tls-file-XXXXXX", 21);
     ck_assert_ptr_nonnull(mkdtemp(dir));
@@ -42,7 +42,7 @@ static void make_all(void)
     cert_make_for(dir, "later", "later", NULL, "ca", (struct cert_span){DAY, 9 * DAY});
 }
 
-static void remove_all(void)
+static void certs_remove(void)
 {
     char command[64];
     snprintf(command, sizeof command, "rm -r %s", dir);
@@ -52,7 +52,7 @@ static void remove_all(void)
 START_TEST(certificate_warnings)
 {
     static const struct {
-        const char *file[4], *says; /* "": nothing */
+        const char *file[4], *message; /* "": nothing */
     } c[] = {
         {{"own.crt"}, ""},
         {{"own.crt", "ca.crt"}, ""},
@@ -63,26 +63,27 @@ START_TEST(certificate_warnings)
         {{"later.crt"}, "certificate 1 of the file is not valid before 20"},
         {{"own.crt", "other.crt"}, "certificate 2 of the file is not the issuer of certificate 1"},
     };
-    make_all();
+    certs_make();
     for (size_t i = 0; i < countof(c); i++) {
         char path[64];
-        struct buf said = {0};
-        join("chain", c[i].file, "\n");
+        struct buf warnings = {0};
+        concat_files("chain", c[i].file, "\n");
         snprintf(path, sizeof path, "%s/chain", dir);
-        net_tls_file_warnings(path, &said);
-        buf_put_u8(&said, 0);
-        ck_assert_msg(c[i].says[0] ? strstr((char *)said.p, c[i].says) != NULL : said.n == 1, "case %zu: %s", i,
-                      (char *)said.p);
-        buf_deinit(&said);
+        net_tls_file_warnings(path, &warnings);
+        buf_put_u8(&warnings, 0);
+        ck_assert_msg(c[i].message[0] ? strstr((char *)warnings.p, c[i].message) != NULL
+                                      : warnings.n == 1,
+                      "case %zu: %s", i, (char *)warnings.p);
+        buf_deinit(&warnings);
     }
-    remove_all();
+    certs_remove();
 }
 END_TEST
 
 START_TEST(unusable_certificate_files)
 {
     static const struct {
-        const char *cert[3], *line_end, *key, *says; /* NULL: valid */
+        const char *cert[3], *line_end, *key, *message; /* NULL: valid */
     } c[] = {
         {{"own.crt", "ca.crt"}, "\n", "own.key", NULL},
         {{"own.crt", "ca.crt"}, "\r\n", "own.key", NULL},
@@ -96,18 +97,19 @@ START_TEST(unusable_certificate_files)
         {{"own.key"}, "\n", "own.key", "the file has no PEM block of this kind"},
         {{"own.crt"}, "\n", "none.key", "No such file or directory"},
     };
-    make_all();
+    certs_make();
     for (size_t i = 0; i < countof(c); i++) {
         char cert[64], key[64], error[NET_TLS_ERROR_MAX] = "";
         struct net_tls *tls = NULL;
-        join("chain", c[i].cert, c[i].line_end);
+        concat_files("chain", c[i].cert, c[i].line_end);
         snprintf(cert, sizeof cert, "%s/chain", dir);
         snprintf(key, sizeof key, "%s/%s", dir, c[i].key);
         int r = net_tls_new(&(struct net_tls_conf){.is_server = true, .cert_file = cert, .key_file = key}, error, &tls);
-        ck_assert_msg(c[i].says ? r < 0 && strstr(error, c[i].says) : r == 0, "case %zu: %d %s", i, r, error);
+        ck_assert_msg(c[i].message ? r < 0 && strstr(error, c[i].message) : r == 0,
+                      "case %zu: %d %s", i, r, error);
         net_tls_unref(tls);
     }
-    remove_all();
+    certs_remove();
 }
 END_TEST
 

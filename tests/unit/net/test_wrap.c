@@ -13,7 +13,8 @@
 
 static char dir[64];
 
-static const char *file(const char *name)
+/* The result is valid until eight more calls have been made. */
+static const char *path_in_dir(const char *name)
 {
     static char path[8][128];
     static unsigned at;
@@ -22,7 +23,7 @@ static const char *file(const char *name)
     return p;
 }
 
-static void certs(void)
+static void certs_make(void)
 {
     snprintf(dir, sizeof dir, "/tmp/bilrost-cert-XXXXXX");
     ck_assert_ptr_ne(mkdtemp(dir), NULL);
@@ -40,9 +41,9 @@ static void certs_remove(void)
     for (size_t i = 0; i < countof(name); i++) {
         char n[32];
         snprintf(n, sizeof n, "%s.crt", name[i]);
-        unlink(file(n));
+        unlink(path_in_dir(n));
         snprintf(n, sizeof n, "%s.key", name[i]);
-        unlink(file(n));
+        unlink(path_in_dir(n));
     }
     rmdir(dir);
 }
@@ -50,11 +51,11 @@ static void certs_remove(void)
 static struct net_tls *server_tls(enum net_tls_verify verify)
 {
     static struct net_tls_name name;
-    name = (struct net_tls_name){"*.test", file("other.crt"), file("other.key")};
+    name = (struct net_tls_name){"*.test", path_in_dir("other.crt"), path_in_dir("other.key")};
     struct net_tls_conf conf = {.is_server = true,
-                                .cert_file = file("server.crt"),
-                                .key_file = file("server.key"),
-                                .ca_file = file("ca.crt"),
+                                .cert_file = path_in_dir("server.crt"),
+                                .key_file = path_in_dir("server.key"),
+                                .ca_file = path_in_dir("ca.crt"),
                                 .verify = verify,
                                 .name = &name,
                                 .name_count = 0};
@@ -65,14 +66,15 @@ static struct net_tls *server_tls(enum net_tls_verify verify)
     return t;
 }
 
+/* name: of the client certificate; NULL: the client has none. */
 static struct net_tls *client_tls(const char *name)
 {
     char crt[32], key[32], error[NET_TLS_ERROR_MAX];
     snprintf(crt, sizeof crt, "%s.crt", name ? name : "");
     snprintf(key, sizeof key, "%s.key", name ? name : "");
-    struct net_tls_conf conf = {.cert_file = name ? file(crt) : NULL,
-                                .key_file = name ? file(key) : NULL,
-                                .ca_file = file("ca.crt"),
+    struct net_tls_conf conf = {.cert_file = name ? path_in_dir(crt) : NULL,
+                                .key_file = name ? path_in_dir(key) : NULL,
+                                .ca_file = path_in_dir("ca.crt"),
                                 .verify = NET_TLS_VERIFY_REQUIRED};
     struct net_tls *t = NULL;
     int r = net_tls_new(&conf, error, &t);
@@ -101,7 +103,7 @@ static void echo(size_t n)
 
 START_TEST(tls_carries_data)
 {
-    certs();
+    certs_make();
     struct net_tls *st = server_tls(NET_TLS_VERIFY_REQUIRED), *ct = client_tls("client");
     pair_listen((struct net_listener_conf){.tls = st});
     pair_dial((struct net_stream_conf){.tls = ct, .tls_name = "broker.test"});
@@ -124,22 +126,22 @@ START_TEST(tls_handshake_failures)
     static const struct {
         const char *client, *name;
         enum net_tls_verify verify;
-        bool is_good;
+        bool is_accepted;
     } table[] = {
         {"stranger", "broker.test", NET_TLS_VERIFY_REQUIRED, false},
         {NULL, "broker.test", NET_TLS_VERIFY_REQUIRED, false},
         {NULL, "broker.test", NET_TLS_VERIFY_OPTIONAL, true},
         {"client", "wrong.example", NET_TLS_VERIFY_REQUIRED, false},
     };
-    certs();
+    certs_make();
     for (size_t i = 0; i < countof(table); i++) {
         struct net_tls *st = server_tls(table[i].verify), *ct = client_tls(table[i].client);
         pair_listen((struct net_listener_conf){.tls = st});
         pair_dial((struct net_stream_conf){.tls = ct, .tls_name = table[i].name});
         buf_put_str(net_stream_out(pair_client.s), STR("x"));
         turn_until(pair_loop, pair_client.is_closed || pair_server.got.n);
-        ck_assert_msg((pair_server.got.n == 1) == table[i].is_good, "row %zu", i);
-        if (!table[i].is_good) {
+        ck_assert_msg((pair_server.got.n == 1) == table[i].is_accepted, "row %zu", i);
+        if (!table[i].is_accepted) {
             ck_assert_int_eq(pair_client.why, NET_STREAM_END_ERROR);
             ck_assert_str_ne(pair_client.error, "");
             turn_until(pair_loop, net_listener_stats(pair_listener).connection_count == 0);
@@ -155,7 +157,7 @@ END_TEST
 
 START_TEST(tls_reload_keeps_connections)
 {
-    certs();
+    certs_make();
     struct net_tls *st = server_tls(NET_TLS_VERIFY_OPTIONAL), *ct = client_tls(NULL);
     char error[NET_TLS_ERROR_MAX];
     pair_listen((struct net_listener_conf){.tls = st});
@@ -164,17 +166,17 @@ START_TEST(tls_reload_keeps_connections)
     cert_make(dir, "server", "server", "DNS:new.test", "ca");
     ck_assert_int_eq(net_tls_reload(st, error), 0);
     echo(100000); /* the old connection stays open */
-    struct end second = {0};
+    struct pair_end second = {0};
     struct net_stream_conf conf = {
         .ops = &pair_ops, .arg = &second, .tls = ct, .tls_name = "new.test"};
-    struct end first = pair_server;
+    struct pair_end first = pair_server;
     memset(&pair_server, 0, sizeof pair_server);
     net_stream_set_owner(first.s, &pair_ops, &first);
     ck_assert_int_eq(
         net_stream_connect(pair_loop, net_listener_address(pair_listener), &conf, &second.s), 0);
     turn_until(pair_loop, second.is_open || second.is_closed);
     ck_assert(second.is_open); /* and new ones get the new certificate */
-    FILE *f = fopen(file("server.crt"), "w");
+    FILE *f = fopen(path_in_dir("server.crt"), "w");
     fputs("nonsense", f);
     fclose(f);
     ck_assert_int_lt(net_tls_reload(st, error), 0);
@@ -195,12 +197,12 @@ END_TEST
 START_TEST(tls_errors_do_not_affect_other_connections)
 {
     static const uint8_t bad_record[5 + 32] = {23, 3, 3, 0, 32};
-    certs();
+    certs_make();
     struct net_tls *st = server_tls(NET_TLS_VERIFY_NONE), *ct = client_tls(NULL);
     pair_listen((struct net_listener_conf){.tls = st});
     pair_dial((struct net_stream_conf){.tls = ct, .tls_name = "broker.test"});
     echo(10);
-    struct end bad = pair_server, bad_client = pair_client;
+    struct pair_end bad = pair_server, bad_client = pair_client;
     net_stream_set_owner(bad.s, &pair_ops, &bad);
     net_stream_set_owner(bad_client.s, &pair_ops, &bad_client);
     memset(&pair_server, 0, sizeof pair_server);
@@ -229,14 +231,14 @@ END_TEST
 /* OpenSSL requires that a blocked write is repeated with at least as many bytes. */
 START_TEST(tls_blocked_write_continues_after_the_rate_is_lowered)
 {
-    static uint8_t much[20 * 1000 * 1000];
-    certs();
+    static uint8_t large[20 * 1000 * 1000];
+    certs_make();
     struct net_tls *st = server_tls(NET_TLS_VERIFY_NONE), *ct = client_tls(NULL);
     pair_listen((struct net_listener_conf){.tls = st});
     pair_dial((struct net_stream_conf){.tls = ct, .tls_name = "broker.test"});
     echo(10);
     net_stream_pause(pair_client.s);
-    buf_put(net_stream_out(pair_server.s), much, sizeof much);
+    buf_put(net_stream_out(pair_server.s), large, sizeof large);
     turn_until(pair_loop, pair_server.s->is_blocked);
     net_stream_set_write_rate(pair_server.s, 4000);
     net_stream_resume(pair_client.s);
@@ -244,7 +246,7 @@ START_TEST(tls_blocked_write_continues_after_the_rate_is_lowered)
     turn_until(pair_loop, pair_server.is_closed || net_stream_out_len(pair_server.s) < left);
     ck_assert_msg(!pair_server.is_closed, "%s", pair_server.error);
     net_stream_set_write_rate(pair_server.s, 0);
-    turn_until(pair_loop, pair_server.is_closed || pair_client.got.n == 10 + sizeof much);
+    turn_until(pair_loop, pair_server.is_closed || pair_client.got.n == 10 + sizeof large);
     ck_assert_msg(!pair_server.is_closed, "%s", pair_server.error);
     pair_finish();
     net_tls_unref(st);
@@ -257,7 +259,7 @@ END_TEST
  * the socket open. */
 START_TEST(tls_close_notify_after_data_is_seen)
 {
-    certs();
+    certs_make();
     struct net_tls *st = server_tls(NET_TLS_VERIFY_NONE), *ct = client_tls(NULL);
     pair_listen((struct net_listener_conf){.tls = st});
     pair_dial((struct net_stream_conf){.tls = ct, .tls_name = "broker.test"});
@@ -276,14 +278,15 @@ END_TEST
 
 START_TEST(tls_errors_name_the_file)
 {
-    certs();
+    certs_make();
     char error[NET_TLS_ERROR_MAX];
     struct net_tls *t = NULL;
-    struct net_tls_conf conf = {
-        .is_server = true, .cert_file = file("server.crt"), .key_file = file("none.key")};
+    struct net_tls_conf conf = {.is_server = true,
+                                .cert_file = path_in_dir("server.crt"),
+                                .key_file = path_in_dir("none.key")};
     ck_assert_int_eq(net_tls_new(&conf, error, &t), -ENOENT);
     ck_assert_ptr_ne(strstr(error, "none.key"), NULL);
-    conf.key_file = file("other.key"); /* of another certificate */
+    conf.key_file = path_in_dir("other.key"); /* of another certificate */
     ck_assert_int_eq(net_tls_new(&conf, error, &t), -EINVAL);
     ck_assert_ptr_ne(strstr(error, "other.key"), NULL);
     certs_remove();
@@ -306,8 +309,8 @@ START_TEST(websocket_carries_data)
 }
 END_TEST
 
-/* Its own length in the first four bytes. */
-static size_t length_first(const uint8_t *p, size_t n)
+/* A test message has its total length in its first four bytes. */
+static size_t prefixed_message_len(const uint8_t *p, size_t n)
 {
     return n < 4 ? 0 : (size_t)p[0] << 24 | (size_t)p[1] << 16 | (size_t)p[2] << 8 | p[3];
 }
@@ -320,7 +323,7 @@ START_TEST(websocket_frames_each_message)
     struct buf want = {0};
     for (size_t i = 0; i < sizeof piece; i++)
         piece[i] = (uint8_t)(i * 31);
-    ops.message_len = length_first;
+    ops.message_len = prefixed_message_len;
     pair_listen((struct net_listener_conf){.ws_path = ""});
     pair_dial((struct net_stream_conf){.ws_path = "/"});
     turn_until(pair_loop, pair_server.s && pair_client.is_open);
@@ -345,7 +348,7 @@ END_TEST
 
 START_TEST(websocket_over_tls)
 {
-    certs();
+    certs_make();
     struct net_tls *st = server_tls(NET_TLS_VERIFY_NONE), *ct = client_tls(NULL);
     pair_listen((struct net_listener_conf){.tls = st, .ws_path = "/mqtt", .ws_protocol = "mqtt"});
     pair_dial((struct net_stream_conf){
@@ -444,20 +447,21 @@ START_TEST(websocket_frames)
         {"\x88\x81\0\0\0\0\x03", 7, -EPROTO, "", {0x88, 2, 0x03, 0xea}}, /* half a code */
     };
     for (size_t i = 0; i < countof(table); i++)
-        for (size_t cut = 1; cut <= table[i].n; cut++) { /* in parts of every size */
+        for (size_t chunk_len = 1; chunk_len <= table[i].n;
+             chunk_len++) { /* in parts of every size */
             struct net_ws *w = net_ws_new(true);
             struct buf got = {0}, answer = {0};
             int r = 0;
-            for (size_t at = 0; at < table[i].n && r == 0; at += cut) {
+            for (size_t at = 0; at < table[i].n && r == 0; at += chunk_len) {
                 uint8_t piece[64];
-                size_t n = table[i].n - at < cut ? table[i].n - at : cut, out_n = 0;
+                size_t n = table[i].n - at < chunk_len ? table[i].n - at : chunk_len, out_n = 0;
                 memcpy(piece, table[i].in + at, n);
                 r = net_ws_decode(w, piece, n, &out_n, &answer);
                 buf_put(&got, piece, out_n);
             }
             if (r != 0)
                 net_ws_close(w, &answer);
-            ck_assert_msg(r == table[i].r, "row %zu cut %zu: %d", i, cut, r);
+            ck_assert_msg(r == table[i].r, "row %zu cut %zu: %d", i, chunk_len, r);
             ck_str(buf_str(&got), str_of(table[i].out));
             size_t want = table[i].answer[0] ? 2u + table[i].answer[1] : 0;
             ck_assert_msg(answer.n == want &&
@@ -586,7 +590,7 @@ START_TEST(truncated_proxy_header_is_closed)
 }
 END_TEST
 
-static unsigned silent, broken;
+static unsigned silent_count, broken_count;
 
 static void on_refused(void *arg, struct net_loop *here, const struct net_address *peer,
                        enum net_listener_refusal kind, const char *why)
@@ -595,8 +599,8 @@ static void on_refused(void *arg, struct net_loop *here, const struct net_addres
     (void)here;
     (void)peer;
     (void)why;
-    silent += kind == NET_LISTENER_SILENT;
-    broken += kind == NET_LISTENER_BROKEN;
+    silent_count += kind == NET_LISTENER_SILENT;
+    broken_count += kind == NET_LISTENER_BROKEN;
 }
 
 /* A client that closes without sending a byte is a health check, not a failed handshake. */
@@ -617,10 +621,10 @@ START_TEST(health_checks_are_not_counted_as_failures)
     };
     struct net_cidr from;
     ck_assert_int_eq(net_cidr_parse(STR("127.0.0.0/8"), &from), 0);
-    certs();
+    certs_make();
     for (size_t i = 0; i < 2 * countof(row); i++) { /* each closed normally, and with a reset */
         struct net_tls *tls = row[i / 2].is_tls ? server_tls(NET_TLS_VERIFY_NONE) : NULL;
-        silent = broken = 0;
+        silent_count = broken_count = 0;
         pair_listen((struct net_listener_conf){.proxy_from = &from,
                                                .proxy_from_count = row[i / 2].is_proxied,
                                                .tls = tls,
@@ -637,8 +641,8 @@ START_TEST(health_checks_are_not_counted_as_failures)
             net_stream_abort(pair_client.s);
         else
             net_stream_close(pair_client.s);
-        turn_until(pair_loop, silent + broken > 0);
-        ck_assert_msg(broken == row[i / 2].is_broken, "row %zu", i / 2);
+        turn_until(pair_loop, silent_count + broken_count > 0);
+        ck_assert_msg(broken_count == row[i / 2].is_broken, "row %zu", i / 2);
         pair_finish();
         net_tls_unref(tls);
     }
