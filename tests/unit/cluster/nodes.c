@@ -34,7 +34,7 @@ static void on_event(void *arg, struct cluster_view *s, const struct cluster_eve
     (void)s;
     n->ups += ev->kind == CLUSTER_EV_UP;
     n->rows += ev->kind == CLUSTER_EV_ROW;
-    n->gones += ev->kind == CLUSTER_EV_ROW_GONE;
+    n->rows_gone += ev->kind == CLUSTER_EV_ROW_GONE;
     if (ev->kind == CLUSTER_EV_DOWN) {
         n->downs++;
         n->last_down = ev->member->uuid;
@@ -57,7 +57,8 @@ bool nodes_logged(const struct unit_node *n, const char *what)
     return strstr(n->lines, what) != NULL;
 }
 
-int nodes_try(struct unit_node *n, const char *env, const struct cluster_host_key *key, char *error)
+int nodes_try_start(struct unit_node *n, const char *env, const struct cluster_host_key *key,
+                    char *error)
 {
     for (unsigned i = 0; i < LOOPS && n->loop[i] == NULL; i++) {
         struct net_loop_conf lc = {.index = i, .seed = i + 1};
@@ -91,17 +92,18 @@ int nodes_try(struct unit_node *n, const char *env, const struct cluster_host_ke
 void nodes_start(struct unit_node *n, const char *env, const struct cluster_host_key *key)
 {
     char error[CLUSTER_HOST_ERROR_MAX] = "";
-    int r = nodes_try(n, env, key, error);
+    int r = nodes_try_start(n, env, key, error);
     ck_assert_msg(r == 0, "%s", error);
     n->watch = cluster_watch_new(cluster_view(n->c, 1), ~(uint64_t)0, on_event, n);
 }
 
-void nodes_seed(struct unit_node *n, const struct unit_node *to)
+void nodes_set_seed(struct unit_node *n, const struct unit_node *to)
 {
     snprintf(n->seed_text, sizeof n->seed_text, "127.0.0.1:%u", (unsigned)cluster_port(to->c));
     n->seed = n->seed_text;
 }
 
+/* Runs one turn of every loop. Only the first loop may sleep, for at most 1 ms. */
 void nodes_turn(void)
 {
     unsigned first = 1;
@@ -135,7 +137,7 @@ void nodes_teardown(void)
             nodes_stop(&node[i]);
 }
 
-bool nodes_until(bool (*done)(void), double seconds)
+bool nodes_run_until(bool (*done)(void), double seconds)
 {
     usec_t end = net_clock_now() + (usec_t)(seconds * 1e6);
     while (!done() && net_clock_now() < end)
@@ -166,10 +168,10 @@ void nodes_start_three(const struct cluster_host_key *key)
 {
     nodes_start(&node[0], "test", key);
     for (unsigned i = 1; i < NODES; i++) {
-        nodes_seed(&node[i], &node[0]);
+        nodes_set_seed(&node[i], &node[0]);
         nodes_start(&node[i], "test", key);
     }
-    ck_assert(nodes_until(nodes_agree, 5));
+    ck_assert(nodes_run_until(nodes_agree, 5));
 }
 
 struct answer nodes_answer;
@@ -200,6 +202,6 @@ int nodes_call(struct unit_node *from, const struct uuid *to)
                               &nodes_answer, NULL);
     if (r != 0)
         return r;
-    ck_assert(nodes_until(nodes_answered, 4));
+    ck_assert(nodes_run_until(nodes_answered, 4));
     return nodes_answer.outcome;
 }

@@ -25,7 +25,7 @@ struct unit_node {
     struct net_tls *tls_server, *tls_client; /* of the link */
     struct log log;
     char lines[16384]; /* the log: "event text\\n" */
-    unsigned ups, downs, rows, gones, fatal, left;
+    unsigned ups, downs, rows, rows_gone, fatal, left; /* counts of events and callbacks */
     struct uuid last_down;
     struct cluster_watch *watch;
 };
@@ -36,18 +36,18 @@ extern const struct cluster_host_key nodes_key_a, nodes_key_b;
 bool nodes_logged(const struct unit_node *n, const char *what);
 
 /* Starts a node with these keys (NULL: none). Returns the result of cluster_new. */
-int nodes_try(struct unit_node *n, const char *env, const struct cluster_host_key *key,
-              char *error);
+int nodes_try_start(struct unit_node *n, const char *env, const struct cluster_host_key *key,
+                    char *error);
 void nodes_start(struct unit_node *n, const char *env, const struct cluster_host_key *key);
 void nodes_start_three(const struct cluster_host_key *key);
-void nodes_seed(struct unit_node *n, const struct unit_node *to);
+void nodes_set_seed(struct unit_node *n, const struct unit_node *to);
 void nodes_stop(struct unit_node *n);
 void nodes_setup(void);
 void nodes_teardown(void);
 
 void nodes_turn(void);
 void nodes_run(double seconds);
-bool nodes_until(bool (*done)(void), double seconds);
+bool nodes_run_until(bool (*done)(void), double seconds);
 bool nodes_agree(void); /* all running nodes see each other and no other node */
 
 struct answer {

@@ -5,17 +5,19 @@
 #include "base/rng.h"
 #include "cluster/cipher_priv.h"
 
-static const struct uuid a_name = {.b = {1}}, b_name = {.b = {2}};
-static const struct cluster_key one = {.id = 1, .bytes = {1}}, other = {.id = 1, .bytes = {9}},
-                                two = {.id = 2, .bytes = {2}};
+static const struct uuid a_uuid = {.b = {1}}, b_uuid = {.b = {2}};
+static const struct cluster_key key_1 = {.id = 1, .bytes = {1}},
+                                wrong_key_1 = {.id = 1, .bytes = {9}},
+                                key_2 = {.id = 2, .bytes = {2}};
 
 static struct cluster_cipher *a, *b;
 static struct buf encrypted, got;
 
-static void pair(const struct cluster_key *of_a, const struct cluster_key *of_b, struct str env_b)
+static void ciphers_new(const struct cluster_key *key_of_a, const struct cluster_key *key_of_b,
+                        struct str env_b)
 {
-    a = cluster_cipher_new(&a_name, 5, STR("env"), of_a, of_a != NULL);
-    b = cluster_cipher_new(&b_name, 6, env_b, of_b, of_b != NULL);
+    a = cluster_cipher_new(&a_uuid, 5, STR("env"), key_of_a, key_of_a != NULL);
+    b = cluster_cipher_new(&b_uuid, 6, env_b, key_of_b, key_of_b != NULL);
 }
 
 static void teardown(void)
@@ -26,7 +28,8 @@ static void teardown(void)
     buf_deinit(&got);
 }
 
-static int carry(void)
+/* Encrypts "hello" with a, and returns the result of decrypting it with b. */
+static int send_a_to_b(void)
 {
     encrypted.n = 0;
     cluster_cipher_encrypt(a, STR("hello"), &encrypted);
@@ -35,8 +38,8 @@ static int carry(void)
 
 START_TEST(test_packet_is_decrypted_once)
 {
-    pair(&one, &one, STR("env"));
-    ck_assert_int_eq(carry(), 0);
+    ciphers_new(&key_1, &key_1, STR("env"));
+    ck_assert_int_eq(send_a_to_b(), 0);
     ck_str(buf_str(&got), STR("hello"));
     ck_assert_uint_eq(encrypted.n, 5 + CLUSTER_CIPHER_OVERHEAD);
     ck_assert_ptr_null(memmem(encrypted.p, encrypted.n, "hello", 5));
@@ -48,7 +51,7 @@ END_TEST
 START_TEST(test_replay_window)
 {
     struct buf p[3] = {0};
-    pair(&one, &one, STR("env"));
+    ciphers_new(&key_1, &key_1, STR("env"));
     for (unsigned i = 0; i < 3; i++)
         cluster_cipher_encrypt(a, STR("x"), &p[i]);
     ck_assert_int_eq(cluster_cipher_decrypt(b, buf_str(&p[2]), &got), 0);
@@ -56,7 +59,7 @@ START_TEST(test_replay_window)
                      0); /* late, but not a replay */
     ck_assert_int_eq(cluster_cipher_decrypt(b, buf_str(&p[0]), &got), CLUSTER_CIPHER_E_REPLAYED);
     for (unsigned i = 0; i < 1100; i++)
-        ck_assert_int_eq(carry(), 0);
+        ck_assert_int_eq(send_a_to_b(), 0);
     ck_assert_int_eq(cluster_cipher_decrypt(b, buf_str(&p[1]), &got),
                      CLUSTER_CIPHER_E_REPLAYED); /* older than the window */
     for (unsigned i = 0; i < 3; i++)
@@ -67,11 +70,11 @@ END_TEST
 START_TEST(test_packets_of_an_earlier_epoch_are_rejected)
 {
     struct buf old = {0};
-    pair(&one, &one, STR("env"));
+    ciphers_new(&key_1, &key_1, STR("env"));
     cluster_cipher_encrypt(a, STR("x"), &old);
     a = cluster_cipher_free(a);
-    a = cluster_cipher_new(&a_name, 7, STR("env"), &one, 1);
-    ck_assert_int_eq(carry(), 0);
+    a = cluster_cipher_new(&a_uuid, 7, STR("env"), &key_1, 1);
+    ck_assert_int_eq(send_a_to_b(), 0);
     ck_assert_int_eq(cluster_cipher_decrypt(b, buf_str(&old), &got), CLUSTER_CIPHER_E_REPLAYED);
     buf_deinit(&old);
 }
@@ -81,33 +84,33 @@ END_TEST
  * rejected after it. */
 START_TEST(test_replay_protection_survives_a_restart)
 {
-    struct buf first = {0}, last = {0}, kept = {0};
-    pair(&one, &one, STR("env"));
+    struct buf first = {0}, last = {0}, saved = {0};
+    ciphers_new(&key_1, &key_1, STR("env"));
     cluster_cipher_encrypt(a, STR("x"), &first);
     ck_assert_int_eq(cluster_cipher_decrypt(b, buf_str(&first), &got), 0);
     a = cluster_cipher_free(a);
-    a = cluster_cipher_new(&a_name, 7, STR("env"), &one, 1);
+    a = cluster_cipher_new(&a_uuid, 7, STR("env"), &key_1, 1);
     for (unsigned i = 0; i < 2000; i++)
-        ck_assert_int_eq(carry(), 0);
+        ck_assert_int_eq(send_a_to_b(), 0);
     buf_put_str(&last, buf_str(&encrypted));
-    cluster_cipher_senders_save(b, &kept);
+    cluster_cipher_senders_save(b, &saved);
     for (unsigned i = 0; i < 2; i++) {
         b = cluster_cipher_free(b);
-        b = cluster_cipher_new(&b_name, 8 + i, STR("env"), &one, 1);
-        ck_assert(!cluster_cipher_senders_restore(b, str_view(kept.p, kept.n - 1)));
-        kept.p[3] ^= 1;
-        ck_assert(!cluster_cipher_senders_restore(b, buf_str(&kept)));
-        kept.p[3] ^= 1;
-        ck_assert(cluster_cipher_senders_restore(b, buf_str(&kept)));
+        b = cluster_cipher_new(&b_uuid, 8 + i, STR("env"), &key_1, 1);
+        ck_assert(!cluster_cipher_senders_restore(b, str_view(saved.p, saved.n - 1)));
+        saved.p[3] ^= 1;
+        ck_assert(!cluster_cipher_senders_restore(b, buf_str(&saved)));
+        saved.p[3] ^= 1;
+        ck_assert(cluster_cipher_senders_restore(b, buf_str(&saved)));
         ck_assert_int_eq(cluster_cipher_decrypt(b, buf_str(&first), &got),
                          CLUSTER_CIPHER_E_REPLAYED);
         ck_assert_int_eq(cluster_cipher_decrypt(b, buf_str(&last), &got),
                          CLUSTER_CIPHER_E_REPLAYED);
-        ck_assert_int_eq(carry(), 0);
+        ck_assert_int_eq(send_a_to_b(), 0);
     }
     buf_deinit(&first);
     buf_deinit(&last);
-    buf_deinit(&kept);
+    buf_deinit(&saved);
 }
 END_TEST
 
@@ -115,17 +118,17 @@ START_TEST(test_packets_of_other_clusters_are_rejected)
 {
     struct cluster_cipher_reject rej;
     struct buf numbers = {0};
-    pair(&one, &other, STR("env"));
-    ck_assert_int_eq(carry(), CLUSTER_CIPHER_E_FORGED);
+    ciphers_new(&key_1, &wrong_key_1, STR("env"));
+    ck_assert_int_eq(send_a_to_b(), CLUSTER_CIPHER_E_FORGED);
     teardown();
-    pair(&one, &two, STR("env"));
-    ck_assert_int_eq(carry(), CLUSTER_CIPHER_E_KEY);
+    ciphers_new(&key_1, &key_2, STR("env"));
+    ck_assert_int_eq(send_a_to_b(), CLUSTER_CIPHER_E_KEY);
     teardown();
-    pair(NULL, &two, STR("env")); /* without keys, to a node with keys */
-    ck_assert_int_eq(carry(), CLUSTER_CIPHER_E_KEY);
+    ciphers_new(NULL, &key_2, STR("env")); /* without keys, to a node with keys */
+    ck_assert_int_eq(send_a_to_b(), CLUSTER_CIPHER_E_KEY);
     teardown();
-    pair(&one, &one, STR("another"));
-    ck_assert_int_eq(carry(), CLUSTER_CIPHER_E_LABEL);
+    ciphers_new(&key_1, &key_1, STR("another"));
+    ck_assert_int_eq(send_a_to_b(), CLUSTER_CIPHER_E_LABEL);
     encrypted.n = 0;
     cluster_cipher_reject(b, CLUSTER_CIPHER_E_LABEL, &encrypted);
     ck_assert_int_eq(cluster_cipher_decrypt(a, buf_str(&encrypted), &got), CLUSTER_CIPHER_E_REJECT);
@@ -145,32 +148,32 @@ START_TEST(test_packets_of_other_clusters_are_rejected)
     ck_assert(cluster_cipher_reject_read(buf_str(&encrypted), &rej));
     ck_assert_uint_eq(rej.version, CLUSTER_CIPHER_VERSION + 1);
     teardown();
-    pair(&one, &one, STR("env"));
+    ciphers_new(&key_1, &key_1, STR("env"));
     encrypted.n = 0;
     cluster_cipher_encrypt(a, STR("hello"), &encrypted);
     encrypted.p[2]++;
     ck_assert_int_eq(cluster_cipher_decrypt(b, buf_str(&encrypted), &got),
                      CLUSTER_CIPHER_E_VERSION);
     teardown();
-    pair(NULL, NULL, STR("env"));
-    ck_assert_int_eq(carry(), 0);
+    ciphers_new(NULL, NULL, STR("env"));
+    ck_assert_int_eq(send_a_to_b(), 0);
 }
 END_TEST
 
 START_TEST(test_key_rotation_rejects_no_packet)
 {
-    const struct cluster_key both[] = {one, two}, turned[] = {two, one};
-    pair(&one, &one, STR("env"));
-    ck_assert_int_eq(carry(), 0);
+    const struct cluster_key both[] = {key_1, key_2}, two_first[] = {key_2, key_1};
+    ciphers_new(&key_1, &key_1, STR("env"));
+    ck_assert_int_eq(send_a_to_b(), 0);
     cluster_cipher_keys_set(b, both, 2); /* installed */
-    ck_assert_int_eq(carry(), 0);
-    cluster_cipher_keys_set(a, turned, 2); /* used */
-    ck_assert_int_eq(carry(), 0);
-    cluster_cipher_keys_set(b, turned, 2);
-    cluster_cipher_keys_set(b, &two, 1); /* the old one removed */
-    ck_assert_int_eq(carry(), 0);
-    cluster_cipher_keys_set(a, &one, 1);
-    ck_assert_int_eq(carry(), CLUSTER_CIPHER_E_KEY);
+    ck_assert_int_eq(send_a_to_b(), 0);
+    cluster_cipher_keys_set(a, two_first, 2); /* used */
+    ck_assert_int_eq(send_a_to_b(), 0);
+    cluster_cipher_keys_set(b, two_first, 2);
+    cluster_cipher_keys_set(b, &key_2, 1); /* the old one removed */
+    ck_assert_int_eq(send_a_to_b(), 0);
+    cluster_cipher_keys_set(a, &key_1, 1);
+    ck_assert_int_eq(send_a_to_b(), CLUSTER_CIPHER_E_KEY);
 }
 END_TEST
 
@@ -178,7 +181,7 @@ END_TEST
 START_TEST(test_truncated_packets_are_rejected)
 {
     for (unsigned keys = 0; keys < 2; keys++) {
-        pair(keys ? &one : NULL, keys ? &one : NULL, STR("env"));
+        ciphers_new(keys ? &key_1 : NULL, keys ? &key_1 : NULL, STR("env"));
         encrypted.n = 0;
         cluster_cipher_encrypt(a, STR(""), &encrypted);
         for (size_t n = CLUSTER_CIPHER_HEAD_LEN; n < encrypted.n; n++)
@@ -198,7 +201,7 @@ START_TEST(test_random_packets_are_rejected)
     uint8_t p[128];
     struct buf good = {0};
     rng_init(&r, 1);
-    pair(&one, &one, STR("env"));
+    ciphers_new(&key_1, &key_1, STR("env"));
     cluster_cipher_encrypt(a, STR("a packet like any other"), &good);
     for (unsigned i = 0; i < 1000000; i++) {
         size_t n = rng_below(&r, sizeof p);

@@ -17,7 +17,7 @@ static bool row_everywhere(void)
     return true;
 }
 
-/* Not visible on the other loops of node 1. */
+/* No node other than node 1, which wrote the row, still has it. */
 static bool row_nowhere(void)
 {
     for (unsigned i = 0; i < NODES; i++)
@@ -42,17 +42,17 @@ START_TEST(test_three_nodes)
     /* every loop of every node sees a row */
     ck_assert(
         cluster_row_put(cluster_view(node[1].c, 1), CLUSTER_SPACE_NODE, STR("mqtt"), STR("here")));
-    ck_assert(nodes_until(row_everywhere, 3));
+    ck_assert(nodes_run_until(row_everywhere, 3));
     /* a call from a loop to another node */
     ck_assert_int_eq(nodes_call(&node[0], cluster_self(cluster_view(node[2].c, 0))), 0);
     /* a node leaves: the others know at once, its rows are removed, and calls to it are refused */
     struct uuid gone = *cluster_self(cluster_view(node[1].c, 0));
     cluster_leave(node[1].c, nodes_on_left, &node[1]);
-    ck_assert(nodes_until(row_nowhere, 1.5));
+    ck_assert(nodes_run_until(row_nowhere, 1.5));
     nodes_run(0.5);
     ck_assert_uint_eq(node[1].left, 1);
     nodes_stop(&node[1]);
-    ck_assert(nodes_until(nodes_agree, 1));
+    ck_assert(nodes_run_until(nodes_agree, 1));
     ck_assert_int_eq(nodes_call(&node[0], &gone), CLUSTER_LINK_E_UNKNOWN);
     ck_assert_uint_eq(node[0].downs, 1);
     ck_assert(uuid_eq(&node[0].last_down, &gone));
@@ -64,20 +64,20 @@ START_TEST(test_killed_node_is_detected)
     nodes_start_three(NULL);
     ck_assert(
         cluster_row_put(cluster_view(node[1].c, 0), CLUSTER_SPACE_NODE, STR("mqtt"), STR("here")));
-    ck_assert(nodes_until(row_everywhere, 3));
+    ck_assert(nodes_run_until(row_everywhere, 3));
     nodes_stop(&node[1]); /* without leaving the cluster */
-    ck_assert(nodes_until(nodes_agree, 9));
+    ck_assert(nodes_run_until(nodes_agree, 9));
     ck_assert(row_nowhere());
-    ck_assert_uint_eq(node[0].gones, 1);
+    ck_assert_uint_eq(node[0].rows_gone, 1);
 }
 END_TEST
 
 START_TEST(test_nodes_of_other_clusters_do_not_join)
 {
     nodes_start(&node[0], "one", &nodes_key_a);
-    nodes_seed(&node[1], &node[0]);
+    nodes_set_seed(&node[1], &node[0]);
     nodes_start(&node[1], "two", &nodes_key_a); /* another name */
-    nodes_seed(&node[2], &node[0]);
+    nodes_set_seed(&node[2], &node[0]);
     nodes_start(&node[2], "one", &nodes_key_b); /* another key */
     nodes_run(3);
     struct cluster_stats st;
@@ -107,7 +107,7 @@ START_TEST(test_shared_rows_survive)
     /* the same directory a second time, while the first node uses it */
     char error[CLUSTER_HOST_ERROR_MAX];
     memcpy(node[1].dir, node[0].dir, sizeof node[0].dir);
-    ck_assert_int_eq(nodes_try(&node[1], "test", NULL, error), -EBUSY);
+    ck_assert_int_eq(nodes_try_start(&node[1], "test", NULL, error), -EBUSY);
     nodes_stop(&node[0]);
     nodes_start(&node[0], "test", NULL);
     ck_assert(uuid_eq(&uuid, cluster_self(cluster_view(node[0].c, 0))));
@@ -139,7 +139,7 @@ START_TEST(test_unwritten_rows_are_saved_at_the_end)
     nodes_start(&node[0], "test", NULL);
     ck_assert(cluster_row_put(cluster_view(node[0].c, 0), CLUSTER_SPACE_TRAFFIC, STR("rule"),
                               STR("kept")));
-    ck_assert(nodes_until(has_rule, 20));
+    ck_assert(nodes_run_until(has_rule, 20));
     nodes_stop(&node[0]);
     node[0].worker = net_worker_free(node[0].worker);
     nodes_start(&node[0], "test", NULL);
@@ -157,14 +157,14 @@ START_TEST(test_restarted_node_rejoins_without_seeds)
     snprintf(node[0].dir, sizeof node[0].dir, "/tmp/bilrost-unit-XXXXXX");
     ck_assert_ptr_nonnull(mkdtemp(node[0].dir));
     nodes_start(&node[0], "test", NULL);
-    nodes_seed(&node[1], &node[0]);
+    nodes_set_seed(&node[1], &node[0]);
     nodes_start(&node[1], "test", NULL);
-    ck_assert(nodes_until(nodes_agree, 20));
+    ck_assert(nodes_run_until(nodes_agree, 20));
     cluster_leave(node[0].c, nodes_on_left, &node[0]);
     nodes_run(0.2);
     nodes_stop(&node[0]);
     nodes_start(&node[0], "test", NULL); /* on another port */
-    ck_assert(nodes_until(nodes_agree, 20));
+    ck_assert(nodes_run_until(nodes_agree, 20));
     nodes_stop(&node[0]);
     snprintf(cmd, sizeof cmd, "rm -r %s", node[0].dir);
     ck_assert_int_eq(system(cmd), 0);

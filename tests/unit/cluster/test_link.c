@@ -8,6 +8,7 @@
 
 #define PATIENCE (60 * USEC_SEC) /* for a busy machine */
 
+/* A node with two event loops. */
 struct side {
     struct net_loop *loop[2];
     struct cluster_link *link[2];
@@ -19,20 +20,21 @@ struct side {
 static struct side a, b;
 static bool b_is_known = true;
 /* the address of b, also while b does not listen there; NULL: that of its acceptor */
-static const struct net_address *door;
+static const struct net_address *b_address;
 
-static bool find(void *arg, const struct uuid *peer, struct link_peer *out)
+static bool find_peer(void *arg, const struct uuid *peer, struct link_peer *out)
 {
     struct side *to = uuid_eq(peer, &a.uuid) ? &a : &b;
     (void)arg;
-    if (!uuid_eq(peer, &to->uuid) || !b_is_known || (to->acceptor == NULL && door == NULL))
+    if (!uuid_eq(peer, &to->uuid) || !b_is_known || (to->acceptor == NULL && b_address == NULL))
         return false;
-    *out = (struct link_peer){
-        .addr = door != NULL ? *door : *cluster_acceptor_address(to->acceptor), .loops = 2};
+    *out = (struct link_peer){.addr = b_address != NULL ? *b_address
+                                                        : *cluster_acceptor_address(to->acceptor),
+                              .loops = 2};
     return true;
 }
 
-static void lost(void *arg, const struct uuid *peer)
+static void on_peer_lost(void *arg, const struct uuid *peer)
 {
     (void)peer;
     ((struct side *)arg)->lost++;
@@ -52,8 +54,8 @@ static void side_init(struct side *s, uint8_t name, uint64_t label)
             .self = s->uuid,
             .epoch = 1,
             .label = label,
-            .find = find,
-            .lost = lost,
+            .find = find_peer,
+            .lost = on_peer_lost,
             .arg = s,
         };
         s->link[i] = cluster_link_new(&c);
@@ -83,7 +85,7 @@ static void side_deinit(struct side *s)
 static void setup(void)
 {
     b_is_known = true;
-    door = NULL;
+    b_address = NULL;
     side_init(&a, 1, 7);
     side_init(&b, 2, 7);
 }
@@ -100,13 +102,13 @@ static void teardown(void)
     }
 }
 
-/* Runs the loops until *flag is set, or fails. */
-static void until(const unsigned *flag, unsigned want)
+/* Runs the loops until *count reaches want. Fails after PATIENCE. */
+static void run_until_count(const unsigned *count, unsigned want)
 {
     usec_t end = net_clock_now() + PATIENCE;
-    while (*flag < want && net_clock_now() < end)
+    while (*count < want && net_clock_now() < end)
         turn_all();
-    ck_assert_uint_eq(*flag, want);
+    ck_assert_uint_eq(*count, want);
 }
 
 struct answer {
@@ -117,11 +119,11 @@ struct answer {
 
 static void on_reply(void *arg, int outcome, struct str reply)
 {
-    struct answer *w = arg;
-    w->count++;
-    w->outcome = outcome;
-    w->reply.n = 0;
-    buf_put_str(&w->reply, reply);
+    struct answer *answer = arg;
+    answer->count++;
+    answer->outcome = outcome;
+    answer->reply.n = 0;
+    buf_put_str(&answer->reply, reply);
 }
 
 static struct cluster_call call_to(const struct side *s, uint16_t service, uint32_t shard,
@@ -137,28 +139,30 @@ static struct cluster_call call_to(const struct side *s, uint16_t service, uint3
     };
 }
 
-struct served {
+struct service_state {
     struct cluster_link *link;
     unsigned count;
     struct buf got;
-    struct cluster_request *rq; /* kept for later */
-    bool keep, refuse;
+    struct cluster_request *rq; /* the unanswered request, if defers_reply */
+    bool defers_reply, refuses;
 };
 
-static void serve(void *arg, struct cluster_request *rq, const struct cluster_from *from,
-                  struct str payload)
+/* Records the payload, then echoes it, refuses it or defers the reply. rq is NULL for a one-way
+ * message. */
+static void on_request(void *arg, struct cluster_request *rq, const struct cluster_from *from,
+                       struct str payload)
 {
-    struct served *s = arg;
+    struct service_state *s = arg;
     ck_assert_uint_eq(from->peer.b[0], 1);
     s->count++;
     buf_put_str(&s->got, payload);
     if (rq == NULL)
         return;
-    if (s->keep) {
+    if (s->defers_reply) {
         s->rq = rq;
         return;
     }
-    if (s->refuse)
+    if (s->refuses)
         cluster_request_refuse(rq);
     else
         cluster_request_reply(rq, payload);
@@ -166,55 +170,55 @@ static void serve(void *arg, struct cluster_request *rq, const struct cluster_fr
 
 START_TEST(test_call_reaches_the_loop_of_its_shard)
 {
-    struct served on[2] = {0};
+    struct service_state server[2] = {0};
     for (unsigned shard = 0; shard < 4; shard++) {
-        struct answer w = {0};
+        struct answer answer = {0};
         for (unsigned i = 0; i < 2; i++)
-            cluster_link_serve(b.link[i], CLUSTER_SERVICE_KV, serve, &on[i]);
+            cluster_link_serve(b.link[i], CLUSTER_SERVICE_KV, on_request, &server[i]);
         struct cluster_call c = call_to(&b, CLUSTER_SERVICE_KV, shard, STR("hel"));
         c.payload_tail = STR("lo");
-        ck_assert_int_eq(cluster_link_call(a.link[1], &c, on_reply, &w, NULL), 0);
-        ck_assert_uint_eq(w.count, 0);
-        until(&w.count, 1);
-        ck_assert_int_eq(w.outcome, 0);
-        ck_str(buf_str(&w.reply), STR("hello"));
-        buf_deinit(&w.reply);
+        ck_assert_int_eq(cluster_link_call(a.link[1], &c, on_reply, &answer, NULL), 0);
+        ck_assert_uint_eq(answer.count, 0);
+        run_until_count(&answer.count, 1);
+        ck_assert_int_eq(answer.outcome, 0);
+        ck_str(buf_str(&answer.reply), STR("hello"));
+        buf_deinit(&answer.reply);
     }
-    ck_assert_uint_eq(on[0].count, 2);
-    ck_assert_uint_eq(on[1].count, 2);
-    buf_deinit(&on[0].got);
-    buf_deinit(&on[1].got);
+    ck_assert_uint_eq(server[0].count, 2);
+    ck_assert_uint_eq(server[1].count, 2);
+    buf_deinit(&server[0].got);
+    buf_deinit(&server[1].got);
 }
 END_TEST
 
 START_TEST(test_calls_to_the_own_node)
 {
-    struct served on[2] = {0};
-    struct answer w[2] = {0};
+    struct service_state server[2] = {0};
+    struct answer answer[2] = {0};
     for (unsigned i = 0; i < 2; i++) {
-        cluster_link_serve(a.link[i], CLUSTER_SERVICE_KV, serve, &on[i]);
+        cluster_link_serve(a.link[i], CLUSTER_SERVICE_KV, on_request, &server[i]);
         struct cluster_call c = call_to(&a, CLUSTER_SERVICE_KV, i, STR("m"));
         c.payload_tail = STR("e");
-        ck_assert_int_eq(cluster_link_call(a.link[0], &c, on_reply, &w[i], NULL), 0);
-        ck_assert_uint_eq(w[i].count, 0); /* the callback never runs inside the call */
+        ck_assert_int_eq(cluster_link_call(a.link[0], &c, on_reply, &answer[i], NULL), 0);
+        ck_assert_uint_eq(answer[i].count, 0); /* the callback never runs inside the call */
     }
-    until(&w[0].count, 1);
-    until(&w[1].count, 1);
+    run_until_count(&answer[0].count, 1);
+    run_until_count(&answer[1].count, 1);
     for (unsigned i = 0; i < 2; i++) {
-        ck_assert_int_eq(w[i].outcome, 0);
-        ck_assert_uint_eq(on[i].count, 1);
-        ck_str(buf_str(&on[i].got), STR("me"));
-        buf_deinit(&on[i].got);
-        buf_deinit(&w[i].reply);
+        ck_assert_int_eq(answer[i].outcome, 0);
+        ck_assert_uint_eq(server[i].count, 1);
+        ck_str(buf_str(&server[i].got), STR("me"));
+        buf_deinit(&server[i].got);
+        buf_deinit(&answer[i].reply);
     }
 }
 END_TEST
 
 START_TEST(test_one_way_messages_keep_their_order)
 {
-    struct served on = {0};
+    struct service_state server = {0};
     struct buf want = {0};
-    cluster_link_serve(b.link[0], CLUSTER_SERVICE_RAFT, serve, &on);
+    cluster_link_serve(b.link[0], CLUSTER_SERVICE_RAFT, on_request, &server);
     for (unsigned i = 0; i < 500; i++) {
         char text[8];
         int n = snprintf(text, sizeof text, "%u,", i);
@@ -224,95 +228,96 @@ START_TEST(test_one_way_messages_keep_their_order)
         if (i % 50 == 0)
             turn_all();
     }
-    until(&on.count, 500);
-    ck_str(buf_str(&on.got), buf_str(&want));
+    run_until_count(&server.count, 500);
+    ck_str(buf_str(&server.got), buf_str(&want));
     struct cluster_link_stats st;
     cluster_link_stats_get(a.link[0], &st);
     ck_assert_uint_eq(st.connects, 1);
-    buf_deinit(&on.got);
+    buf_deinit(&server.got);
     buf_deinit(&want);
 }
 END_TEST
 
 START_TEST(test_call_outcomes)
 {
-    struct served on = {.keep = true};
-    struct answer w = {0};
-    cluster_link_serve(b.link[0], CLUSTER_SERVICE_KV, serve, &on);
+    struct service_state server = {.defers_reply = true};
+    struct answer answer = {0};
+    cluster_link_serve(b.link[0], CLUSTER_SERVICE_KV, on_request, &server);
     struct cluster_call c = call_to(&b, CLUSTER_SERVICE_KV, 0, STR("x"));
     c.timeout = 200 * USEC_MSEC;
-    ck_assert_int_eq(cluster_link_call(a.link[0], &c, on_reply, &w, NULL), 0);
-    until(&w.count, 1);
-    ck_assert_int_eq(w.outcome, CLUSTER_LINK_E_TIMEOUT);
-    until(&on.count, 1);
-    cluster_request_reply(on.rq, STR("too late")); /* must be dropped */
+    ck_assert_int_eq(cluster_link_call(a.link[0], &c, on_reply, &answer, NULL), 0);
+    run_until_count(&answer.count, 1);
+    ck_assert_int_eq(answer.outcome, CLUSTER_LINK_E_TIMEOUT);
+    run_until_count(&server.count, 1);
+    cluster_request_reply(server.rq, STR("too late")); /* must be dropped */
     c.timeout = PATIENCE / 2;
-    on.keep = false;
-    on.refuse = true;
-    ck_assert_int_eq(cluster_link_call(a.link[0], &c, on_reply, &w, NULL), 0);
-    until(&w.count, 2);
-    ck_assert_int_eq(w.outcome, CLUSTER_LINK_E_NO_SERVICE);
+    server.defers_reply = false;
+    server.refuses = true;
+    ck_assert_int_eq(cluster_link_call(a.link[0], &c, on_reply, &answer, NULL), 0);
+    run_until_count(&answer.count, 2);
+    ck_assert_int_eq(answer.outcome, CLUSTER_LINK_E_NO_SERVICE);
     c.service = CLUSTER_SERVICE_STORES; /* no service has this number */
-    ck_assert_int_eq(cluster_link_call(a.link[0], &c, on_reply, &w, NULL), 0);
-    until(&w.count, 3);
-    ck_assert_int_eq(w.outcome, CLUSTER_LINK_E_NO_SERVICE);
+    ck_assert_int_eq(cluster_link_call(a.link[0], &c, on_reply, &answer, NULL), 0);
+    run_until_count(&answer.count, 3);
+    ck_assert_int_eq(answer.outcome, CLUSTER_LINK_E_NO_SERVICE);
     b_is_known = false;
-    ck_assert_int_eq(cluster_link_call(a.link[0], &c, on_reply, &w, NULL), CLUSTER_LINK_E_UNKNOWN);
+    ck_assert_int_eq(cluster_link_call(a.link[0], &c, on_reply, &answer, NULL),
+                     CLUSTER_LINK_E_UNKNOWN);
     b_is_known = true;
-    buf_deinit(&on.got);
-    buf_deinit(&w.reply);
+    buf_deinit(&server.got);
+    buf_deinit(&answer.reply);
 }
 END_TEST
 
 START_TEST(test_broken_connection_fails_calls_once)
 {
-    struct served on = {.keep = true};
-    struct answer w = {0};
-    cluster_link_serve(b.link[0], CLUSTER_SERVICE_KV, serve, &on);
+    struct service_state server = {.defers_reply = true};
+    struct answer answer = {0};
+    cluster_link_serve(b.link[0], CLUSTER_SERVICE_KV, on_request, &server);
     struct cluster_call c = call_to(&b, CLUSTER_SERVICE_KV, 0, STR("x"));
-    ck_assert_int_eq(cluster_link_call(a.link[0], &c, on_reply, &w, NULL), 0);
-    until(&on.count, 1);
+    ck_assert_int_eq(cluster_link_call(a.link[0], &c, on_reply, &answer, NULL), 0);
+    run_until_count(&server.count, 1);
     for (unsigned i = 0; i < 2; i++)
         b.link[i] = cluster_link_free(b.link[i]);
-    cluster_request_reply(on.rq, STR("no peer receives it"));
+    cluster_request_reply(server.rq, STR("no peer receives it"));
     b.acceptor = cluster_acceptor_free(b.acceptor);
-    until(&w.count, 1);
-    ck_assert_int_eq(w.outcome, CLUSTER_LINK_E_UNREACHABLE);
+    run_until_count(&answer.count, 1);
+    ck_assert_int_eq(answer.outcome, CLUSTER_LINK_E_UNREACHABLE);
     ck_assert_uint_eq(a.lost, 1);
-    buf_deinit(&on.got);
-    buf_deinit(&w.reply);
+    buf_deinit(&server.got);
+    buf_deinit(&answer.reply);
 }
 END_TEST
 
 START_TEST(test_a_foreign_cluster_is_refused)
 {
-    struct answer w = {0};
+    struct answer answer = {0};
     side_deinit(&b);
     for (unsigned i = 0; i < 2; i++)
         b.loop[i] = net_loop_free(b.loop[i]);
     side_init(&b, 2, 8); /* another env */
     struct cluster_call c = call_to(&b, CLUSTER_SERVICE_ECHO, 0, STR("x"));
-    ck_assert_int_eq(cluster_link_call(a.link[0], &c, on_reply, &w, NULL), 0);
-    until(&w.count, 1);
-    ck_assert_int_eq(w.outcome, CLUSTER_LINK_E_UNREACHABLE);
-    buf_deinit(&w.reply);
+    ck_assert_int_eq(cluster_link_call(a.link[0], &c, on_reply, &answer, NULL), 0);
+    run_until_count(&answer.count, 1);
+    ck_assert_int_eq(answer.outcome, CLUSTER_LINK_E_UNREACHABLE);
+    buf_deinit(&answer.reply);
 }
 END_TEST
 
 START_TEST(test_large_payloads)
 {
-    struct answer w = {0};
+    struct answer answer = {0};
     size_t n = 3 << 20;
     char *big = mem_alloc(n);
     for (size_t i = 0; i < n; i++)
         big[i] = (char)(i * 7);
     struct cluster_call c = call_to(&b, CLUSTER_SERVICE_ECHO, 0, str_view(big, n));
     c.priority = CLUSTER_PRIORITY_BULK;
-    ck_assert_int_eq(cluster_link_call(a.link[0], &c, on_reply, &w, NULL), 0);
-    until(&w.count, 1);
-    ck_assert_int_eq(w.outcome, 0);
-    ck_assert(str_eq(buf_str(&w.reply), str_view(big, n)));
-    buf_deinit(&w.reply);
+    ck_assert_int_eq(cluster_link_call(a.link[0], &c, on_reply, &answer, NULL), 0);
+    run_until_count(&answer.count, 1);
+    ck_assert_int_eq(answer.outcome, 0);
+    ck_assert(str_eq(buf_str(&answer.reply), str_view(big, n)));
+    buf_deinit(&answer.reply);
     mem_free(big);
 }
 END_TEST
@@ -320,17 +325,17 @@ END_TEST
 /* A queue whose peer does not read rejects new messages and does not grow. */
 START_TEST(test_full_queue_rejects)
 {
-    struct answer w = {0};
+    struct answer answer = {0};
     static char piece[1 << 20];
     int r = 0;
     struct cluster_call c = call_to(&b, CLUSTER_SERVICE_ECHO, 0, str_view(piece, sizeof piece));
     for (unsigned i = 0; i < 100 && r == 0; i++)
-        r = cluster_link_call(a.link[0], &c, on_reply, &w, NULL);
+        r = cluster_link_call(a.link[0], &c, on_reply, &answer, NULL);
     ck_assert_int_eq(r, CLUSTER_LINK_E_OVERLOADED);
     a.link[0] = cluster_link_free(a.link[0]); /* and all accepted messages end */
-    ck_assert_uint_ge(w.count, 30);
-    ck_assert_int_eq(w.outcome, CLUSTER_LINK_E_UNREACHABLE);
-    buf_deinit(&w.reply);
+    ck_assert_uint_ge(answer.count, 30);
+    ck_assert_int_eq(answer.outcome, CLUSTER_LINK_E_UNREACHABLE);
+    buf_deinit(&answer.reply);
 }
 END_TEST
 
@@ -338,31 +343,31 @@ END_TEST
  * own deadline. */
 START_TEST(test_unresponsive_peer_is_disconnected)
 {
-    struct served on = {.keep = true};
-    struct answer w = {0};
-    cluster_link_serve(b.link[0], CLUSTER_SERVICE_KV, serve, &on);
+    struct service_state server = {.defers_reply = true};
+    struct answer answer = {0};
+    cluster_link_serve(b.link[0], CLUSTER_SERVICE_KV, on_request, &server);
     struct cluster_call c = call_to(&b, CLUSTER_SERVICE_KV, 0, STR("x"));
     c.timeout = 60 * USEC_SEC;
-    ck_assert_int_eq(cluster_link_call(a.link[0], &c, on_reply, &w, NULL), 0);
-    until(&on.count, 1);
+    ck_assert_int_eq(cluster_link_call(a.link[0], &c, on_reply, &answer, NULL), 0);
+    run_until_count(&server.count, 1);
     usec_t end = net_clock_now() + TEST_PATIENCE(30 * USEC_SEC);
-    while (w.count == 0 && net_clock_now() < end)
+    while (answer.count == 0 && net_clock_now() < end)
         net_loop_turn(a.loop[0], 5000);
-    ck_assert_uint_eq(w.count, 1);
-    ck_assert_int_eq(w.outcome, CLUSTER_LINK_E_UNREACHABLE);
+    ck_assert_uint_eq(answer.count, 1);
+    ck_assert_int_eq(answer.outcome, CLUSTER_LINK_E_UNREACHABLE);
     ck_assert_uint_eq(a.lost, 1); /* the callback calls the peer again */
-    cluster_request_reply(on.rq, STR("no peer receives it"));
-    buf_deinit(&on.got);
+    cluster_request_reply(server.rq, STR("no peer receives it"));
+    buf_deinit(&server.got);
 }
 END_TEST
 
 START_TEST(test_bulk_does_not_delay_control)
 {
     static char piece[1 << 20];
-    struct answer w = {0}, bulk = {0};
+    struct answer answer = {0}, bulk = {0};
     struct cluster_call small = call_to(&b, CLUSTER_SERVICE_ECHO, 0, STR("vote")), c = small;
-    ck_assert_int_eq(cluster_link_call(a.link[0], &small, on_reply, &w, NULL), 0);
-    until(&w.count, 1);
+    ck_assert_int_eq(cluster_link_call(a.link[0], &small, on_reply, &answer, NULL), 0);
+    run_until_count(&answer.count, 1);
     c.priority = CLUSTER_PRIORITY_BULK;
     c.payload = str_view(piece, sizeof piece);
     c.timeout = 60 * USEC_SEC;
@@ -370,11 +375,11 @@ START_TEST(test_bulk_does_not_delay_control)
     while (cluster_link_call(a.link[0], &c, on_reply, &bulk, NULL) == 0)
         sent++;
     ck_assert_uint_ge(sent, 8);
-    ck_assert_int_eq(cluster_link_call(a.link[0], &small, on_reply, &w, NULL), 0);
-    until(&w.count, 2);
+    ck_assert_int_eq(cluster_link_call(a.link[0], &small, on_reply, &answer, NULL), 0);
+    run_until_count(&answer.count, 2);
     ck_assert_uint_lt(bulk.count, sent / 2);
-    until(&bulk.count, sent);
-    buf_deinit(&w.reply);
+    run_until_count(&bulk.count, sent);
+    buf_deinit(&answer.reply);
     buf_deinit(&bulk.reply);
 }
 END_TEST
@@ -382,136 +387,141 @@ END_TEST
 /* A peer that is down is not dialled for each call, and is found again after it has restarted. */
 START_TEST(test_reconnect_backs_off)
 {
-    struct answer w = {0};
+    struct answer answer = {0};
     struct cluster_link_stats st;
     struct cluster_call c = call_to(&b, CLUSTER_SERVICE_ECHO, 0, STR("x"));
     struct net_address gone = *cluster_acceptor_address(b.acceptor);
     struct acceptor_conf ac = {.loop = b.loop[0], .link = b.link, .link_count = 2, .bind = gone};
-    door = &gone;
+    b_address = &gone;
     b.acceptor = cluster_acceptor_free(b.acceptor);
     unsigned calls = 0;
     for (usec_t end = net_clock_now() + 700 * USEC_MSEC; net_clock_now() < end; turn_all())
-        calls += cluster_link_call(a.link[0], &c, on_reply, &w, NULL) == 0;
+        calls += cluster_link_call(a.link[0], &c, on_reply, &answer, NULL) == 0;
     cluster_link_stats_get(a.link[0], &st);
     ck_assert_uint_ge(st.connects, 2);
     ck_assert_uint_le(st.connects, 6); /* after at least 50 ms, then 100, 200 and 400 ms */
-    until(&w.count, calls);
-    ck_assert_int_eq(w.outcome, CLUSTER_LINK_E_UNREACHABLE);
+    run_until_count(&answer.count, calls);
+    ck_assert_int_eq(answer.outcome, CLUSTER_LINK_E_UNREACHABLE);
     ck_assert_int_eq(cluster_acceptor_new(&ac, &b.acceptor), 0);
     usec_t end = net_clock_now() + TEST_PATIENCE(30 * USEC_SEC);
-    while (w.outcome != 0 && net_clock_now() < end) {
-        unsigned next = w.count + 1;
-        ck_assert_int_eq(cluster_link_call(a.link[0], &c, on_reply, &w, NULL), 0);
-        until(&w.count, next);
+    while (answer.outcome != 0 && net_clock_now() < end) {
+        unsigned next = answer.count + 1;
+        ck_assert_int_eq(cluster_link_call(a.link[0], &c, on_reply, &answer, NULL), 0);
+        run_until_count(&answer.count, next);
     }
-    ck_assert_int_eq(w.outcome, 0);
-    buf_deinit(&w.reply);
+    ck_assert_int_eq(answer.outcome, 0);
+    buf_deinit(&answer.reply);
 }
 END_TEST
 
-struct copy {
+/* One end of a stream: the writer sends `want` bytes, the reader counts them in `got`. */
+struct transfer {
     struct cluster_stream *s;
     size_t sent, want, got;
     unsigned closed, accepted, finished;
     int outcome;
-    struct buf word;
+    struct buf close_message;
 };
 
-static void writable(void *arg, struct cluster_stream *s)
+static void on_writable(void *arg, struct cluster_stream *s)
 {
-    struct copy *x = arg;
+    struct transfer *transfer = arg;
     static char piece[10000];
-    while (x->sent < x->want && cluster_stream_credit(s) >= sizeof piece) {
+    while (transfer->sent < transfer->want && cluster_stream_credit(s) >= sizeof piece) {
         ck_assert_int_eq(cluster_stream_write(s, str_view(piece, sizeof piece)), 0);
-        x->sent += sizeof piece;
+        transfer->sent += sizeof piece;
     }
-    if (x->sent >= x->want)
+    if (transfer->sent >= transfer->want)
         cluster_stream_end(s);
 }
 
-static void data(void *arg, struct cluster_stream *s, struct str piece)
+static void on_data(void *arg, struct cluster_stream *s, struct str piece)
 {
-    struct copy *x = arg;
-    x->got += piece.n;
+    struct transfer *transfer = arg;
+    transfer->got += piece.n;
     cluster_stream_consume(s, piece.n);
 }
 
-static void writer_closed(void *arg, struct cluster_stream *s, int outcome, struct str word)
+static void on_writer_closed(void *arg, struct cluster_stream *s, int outcome,
+                             struct str close_message)
 {
-    struct copy *x = arg;
+    struct transfer *transfer = arg;
     (void)s;
-    x->closed++;
-    x->outcome = outcome;
-    buf_put_str(&x->word, word);
+    transfer->closed++;
+    transfer->outcome = outcome;
+    buf_put_str(&transfer->close_message, close_message);
 }
 
-static void reader_closed(void *arg, struct cluster_stream *s, int outcome, struct str word)
+static void on_reader_closed(void *arg, struct cluster_stream *s, int outcome,
+                             struct str close_message)
 {
-    struct copy *x = arg;
-    (void)word;
-    x->outcome = outcome;
+    struct transfer *transfer = arg;
+    (void)close_message;
+    transfer->outcome = outcome;
     if (outcome == 0)
         cluster_stream_finish(s, STR("all here"));
-    x->finished++;
+    transfer->finished++;
 }
 
-static const struct cluster_stream_ops writer_ops = {.writable = writable, .closed = writer_closed};
-static const struct cluster_stream_ops reader_ops = {.data = data, .closed = reader_closed};
+static const struct cluster_stream_ops writer_ops = {.writable = on_writable,
+                                                     .closed = on_writer_closed};
+static const struct cluster_stream_ops reader_ops = {.data = on_data, .closed = on_reader_closed};
 
-static bool take(void *arg, struct cluster_stream *s, const struct cluster_from *from,
-                 struct str first, const struct cluster_stream_ops **out_ops, void **out_arg)
+static bool on_stream_offered(void *arg, struct cluster_stream *s, const struct cluster_from *from,
+                              struct str first, const struct cluster_stream_ops **out_ops,
+                              void **out_arg)
 {
-    struct copy *x = arg;
+    struct transfer *transfer = arg;
     (void)from;
-    x->s = s;
-    x->accepted++;
+    transfer->s = s;
+    transfer->accepted++;
     *out_ops = &reader_ops;
-    *out_arg = x;
+    *out_arg = transfer;
     return str_eq(first, STR("snapshot"));
 }
 
 START_TEST(test_stream_flow_control)
 {
-    struct copy in = {0}, out = {.want = 3000000};
+    struct transfer in = {0}, out = {.want = 3000000};
     int outcome;
-    cluster_link_serve_stream(b.link[1], CLUSTER_SERVICE_SNAPSHOT, take, &in);
+    cluster_link_serve_stream(b.link[1], CLUSTER_SERVICE_SNAPSHOT, on_stream_offered, &in);
     struct cluster_call c = call_to(&b, CLUSTER_SERVICE_SNAPSHOT, 1, STR("snapshot"));
     c.priority = CLUSTER_PRIORITY_BULK;
     ck_assert_ptr_nonnull(cluster_stream_open(a.link[0], &c, &writer_ops, &out, &outcome));
-    until(&out.closed, 1);
+    run_until_count(&out.closed, 1);
     ck_assert_int_eq(out.outcome, 0);
-    ck_str(buf_str(&out.word), STR("all here"));
+    ck_str(buf_str(&out.close_message), STR("all here"));
     ck_assert_uint_eq(in.got, 3000000);
-    buf_deinit(&out.word);
+    buf_deinit(&out.close_message);
 
-    struct copy refused = {0};
+    struct transfer refused = {0};
     c.payload = STR("no");
     ck_assert_ptr_nonnull(cluster_stream_open(a.link[0], &c, &writer_ops, &refused, &outcome));
-    until(&refused.closed, 1);
+    run_until_count(&refused.closed, 1);
     ck_assert_int_eq(refused.outcome, CLUSTER_LINK_E_NO_SERVICE);
 }
 END_TEST
 
 START_TEST(test_stream_breaks_with_its_connection)
 {
-    struct copy in = {0}, out = {.want = SIZE_MAX};
+    struct transfer in = {0}, out = {.want = SIZE_MAX};
     int outcome;
-    cluster_link_serve_stream(b.link[0], CLUSTER_SERVICE_SNAPSHOT, take, &in);
+    cluster_link_serve_stream(b.link[0], CLUSTER_SERVICE_SNAPSHOT, on_stream_offered, &in);
     struct cluster_call c = call_to(&b, CLUSTER_SERVICE_SNAPSHOT, 0, STR("snapshot"));
     ck_assert_ptr_nonnull(cluster_stream_open(a.link[0], &c, &writer_ops, &out, &outcome));
-    until(&in.accepted, 1);
+    run_until_count(&in.accepted, 1);
     cluster_link_disconnect(a.link[0], &b.uuid);
     ck_assert_uint_eq(out.closed, 1);
     ck_assert_int_eq(out.outcome, CLUSTER_LINK_E_UNREACHABLE);
-    until(&in.finished, 1);
+    run_until_count(&in.finished, 1);
     ck_assert_int_eq(in.outcome, CLUSTER_LINK_E_UNREACHABLE);
 }
 END_TEST
 
 static struct answer second;
 
-/* Like kv, which sends commands again that may be repeated. */
-static void call_again(void *arg, int outcome, struct str reply)
+/* Starts a new call inside the callback, as kv does when it retries a command. */
+static void on_reply_call_again(void *arg, int outcome, struct str reply)
 {
     struct cluster_call c = call_to(&b, CLUSTER_SERVICE_ECHO, 0, STR("again"));
     on_reply(arg, outcome, reply);
@@ -520,27 +530,27 @@ static void call_again(void *arg, int outcome, struct str reply)
 
 START_TEST(test_call_from_a_failure_callback)
 {
-    struct served on = {.keep = true};
+    struct service_state server = {.defers_reply = true};
     struct answer first = {0};
     second = (struct answer){0};
-    cluster_link_serve(b.link[0], CLUSTER_SERVICE_KV, serve, &on);
+    cluster_link_serve(b.link[0], CLUSTER_SERVICE_KV, on_request, &server);
     struct cluster_call c = call_to(&b, CLUSTER_SERVICE_KV, 0, STR("wait"));
-    ck_assert_int_eq(cluster_link_call(a.link[0], &c, call_again, &first, NULL), 0);
-    until(&on.count, 1);
+    ck_assert_int_eq(cluster_link_call(a.link[0], &c, on_reply_call_again, &first, NULL), 0);
+    run_until_count(&server.count, 1);
     cluster_link_disconnect(a.link[0], &b.uuid);
     ck_assert_uint_eq(first.count, 1);
     ck_assert_int_eq(first.outcome, CLUSTER_LINK_E_UNREACHABLE);
-    until(&second.count, 1);
+    run_until_count(&second.count, 1);
     ck_assert_int_eq(second.outcome, 0);
     ck_str(buf_str(&second.reply), STR("again"));
-    cluster_request_reply(on.rq, STR("no peer receives it"));
+    cluster_request_reply(server.rq, STR("no peer receives it"));
     buf_deinit(&first.reply);
     buf_deinit(&second.reply);
-    buf_deinit(&on.got);
+    buf_deinit(&server.got);
 }
 END_TEST
 
-static size_t read_all(void *arg, struct net_stream *s, const uint8_t *p, size_t n)
+static size_t discard_input(void *arg, struct net_stream *s, const uint8_t *p, size_t n)
 {
     (void)arg;
     (void)s;
@@ -548,7 +558,7 @@ static size_t read_all(void *arg, struct net_stream *s, const uint8_t *p, size_t
     return n;
 }
 
-static void forget(void *arg, struct net_stream *s, enum net_stream_end why)
+static void on_raw_closed(void *arg, struct net_stream *s, enum net_stream_end why)
 {
     (void)s;
     (void)why;
@@ -559,27 +569,27 @@ static void forget(void *arg, struct net_stream *s, enum net_stream_end why)
 START_TEST(test_invalid_connections_are_closed)
 {
     struct net_stream *s;
-    static const struct net_stream_ops ops = {.read = read_all, .closed = forget};
+    static const struct net_stream_ops ops = {.read = discard_input, .closed = on_raw_closed};
     struct net_stream_conf conf = {.ops = &ops, .arg = &s};
-    static const char *const words[] = {"GET / HTTP/1.1\r\n\r\n", "BLN",
-                                        "BLNK\1\0\0\0junkjunkjunkjunkjunkjunkjunk", "BLNK\1\7\0\0",
-                                        "BLNK\1\0\0\1\377\377\377\377\1"};
-    for (unsigned i = 0; i < countof(words); i++) {
+    static const char *const inputs[] = {"GET / HTTP/1.1\r\n\r\n", "BLN",
+                                         "BLNK\1\0\0\0junkjunkjunkjunkjunkjunkjunk", "BLNK\1\7\0\0",
+                                         "BLNK\1\0\0\1\377\377\377\377\1"};
+    for (unsigned i = 0; i < countof(inputs); i++) {
         ck_assert_int_eq(
             net_stream_connect(a.loop[0], cluster_acceptor_address(b.acceptor), &conf, &s), 0);
-        size_t n = i < 2 ? strlen(words[i]) : i == 2 ? 36 : i == 3 ? 8 : 13;
-        buf_put(net_stream_out(s), words[i], n);
+        size_t n = i < 2 ? strlen(inputs[i]) : i == 2 ? 36 : i == 3 ? 8 : 13;
+        buf_put(net_stream_out(s), inputs[i], n);
         for (unsigned k = 0; k < 20; k++)
             turn_all();
         if (s != NULL)
             net_stream_detach(s);
     }
-    struct answer w = {0};
+    struct answer answer = {0};
     struct cluster_call c = call_to(&b, CLUSTER_SERVICE_ECHO, 0, STR("still there"));
-    ck_assert_int_eq(cluster_link_call(a.link[0], &c, on_reply, &w, NULL), 0);
-    until(&w.count, 1);
-    ck_str(buf_str(&w.reply), STR("still there"));
-    buf_deinit(&w.reply);
+    ck_assert_int_eq(cluster_link_call(a.link[0], &c, on_reply, &answer, NULL), 0);
+    run_until_count(&answer.count, 1);
+    ck_str(buf_str(&answer.reply), STR("still there"));
+    buf_deinit(&answer.reply);
 }
 END_TEST
 

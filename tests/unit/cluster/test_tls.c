@@ -11,7 +11,7 @@
 static char dir[64];
 static struct cluster_identity id[2];
 
-static void cert_of(unsigned i, const struct uuid *uuid, const char *ca)
+static void make_node_cert(unsigned i, const struct uuid *uuid, const char *ca)
 {
     char name[16], text[UUID_TEXT], san[128];
     uuid_format(uuid, text);
@@ -20,7 +20,7 @@ static void cert_of(unsigned i, const struct uuid *uuid, const char *ca)
     cert_make(dir, name, "bilrost node", san, ca);
 }
 
-static struct net_tls *tls_of(unsigned i, bool is_server, const char *ca)
+static struct net_tls *node_tls_new(unsigned i, bool is_server, const char *ca)
 {
     char cert[96], key[96], bundle[96], error[NET_TLS_ERROR_MAX];
     struct net_tls *t = NULL;
@@ -49,14 +49,14 @@ static void setup(void)
         id[i] =
             (struct cluster_identity){.uuid = {.b = {(uint8_t)(i + 1)}}, .epoch = 1, .lock = -1};
         node[i].identity = &id[i];
-        cert_of(i, &id[i].uuid, "ca");
+        make_node_cert(i, &id[i].uuid, "ca");
     }
 }
 
-static void with_tls(unsigned i, const char *ca)
+static void enable_tls(unsigned i, const char *ca)
 {
-    node[i].tls_server = tls_of(i, true, ca);
-    node[i].tls_client = tls_of(i, false, ca);
+    node[i].tls_server = node_tls_new(i, true, ca);
+    node[i].tls_client = node_tls_new(i, false, ca);
 }
 
 static void teardown(void)
@@ -71,12 +71,12 @@ static void teardown(void)
     ck_assert_int_eq(system(cmd), 0);
 }
 
-static void join(void)
+static void start_both_nodes(void)
 {
     nodes_start(&node[0], "test", &nodes_key_a);
-    nodes_seed(&node[1], &node[0]);
+    nodes_set_seed(&node[1], &node[0]);
     nodes_start(&node[1], "test", &nodes_key_a);
-    ck_assert(nodes_until(nodes_agree, 5));
+    ck_assert(nodes_run_until(nodes_agree, 5));
 }
 
 static int call(unsigned from, unsigned to)
@@ -86,9 +86,9 @@ static int call(unsigned from, unsigned to)
 
 START_TEST(test_nodes_connect_with_mutual_tls)
 {
-    with_tls(0, "ca");
-    with_tls(1, "ca");
-    join();
+    enable_tls(0, "ca");
+    enable_tls(1, "ca");
+    start_both_nodes();
     ck_assert_int_eq(call(0, 1), 0);
     ck_assert_int_eq(call(1, 0), 0);
     struct cluster_link_stats st;
@@ -99,10 +99,10 @@ END_TEST
 
 START_TEST(test_another_ca_is_refused)
 {
-    cert_of(1, &id[1].uuid, "ca2");
-    with_tls(0, "ca");
-    with_tls(1, "ca2");
-    join();
+    make_node_cert(1, &id[1].uuid, "ca2");
+    enable_tls(0, "ca");
+    enable_tls(1, "ca2");
+    start_both_nodes();
     ck_assert_int_eq(call(0, 1), CLUSTER_LINK_E_UNREACHABLE);
     ck_assert_int_eq(call(1, 0), CLUSTER_LINK_E_UNREACHABLE);
     ck_assert(nodes_logged(&node[0], "cluster.link.failed"));
@@ -114,10 +114,10 @@ END_TEST
 START_TEST(test_another_nodes_certificate_is_refused)
 {
     const struct uuid other = {.b = {7}};
-    cert_of(1, &other, "ca");
-    with_tls(0, "ca");
-    with_tls(1, "ca");
-    join();
+    make_node_cert(1, &other, "ca");
+    enable_tls(0, "ca");
+    enable_tls(1, "ca");
+    start_both_nodes();
     ck_assert_int_eq(call(0, 1), CLUSTER_LINK_E_UNREACHABLE); /* the dialling node detects it */
     ck_assert_int_eq(call(1, 0), CLUSTER_LINK_E_UNREACHABLE); /* the dialled node detects it */
     ck_assert(nodes_logged(&node[0], "the certificate belongs to another node"));
@@ -131,9 +131,9 @@ START_TEST(test_server_certificate_is_refused)
     uuid_format(&id[1].uuid, text);
     snprintf(san, sizeof san, "DNS:%s", text);
     cert_make(dir, "node1", "a web server", san, "ca");
-    with_tls(0, "ca");
-    with_tls(1, "ca");
-    join();
+    enable_tls(0, "ca");
+    enable_tls(1, "ca");
+    start_both_nodes();
     ck_assert_int_eq(call(0, 1), CLUSTER_LINK_E_UNREACHABLE);
     ck_assert_int_eq(call(1, 0), CLUSTER_LINK_E_UNREACHABLE);
 }
@@ -141,46 +141,46 @@ END_TEST
 
 START_TEST(test_plain_and_tls_nodes_refuse_each_other)
 {
-    with_tls(0, "ca");
-    join();
+    enable_tls(0, "ca");
+    start_both_nodes();
     ck_assert_int_ne(call(0, 1), 0);
     ck_assert_int_ne(call(1, 0), 0);
 }
 END_TEST
 
-static void reload(unsigned i)
+static void reload_tls(unsigned i)
 {
     char error[NET_TLS_ERROR_MAX];
     ck_assert_int_eq(net_tls_reload(node[i].tls_server, error), 0);
     ck_assert_int_eq(net_tls_reload(node[i].tls_client, error), 0);
 }
 
-/* Restarts node 0, so that the others dial it again. */
-static void again(void)
+/* Forces new connections between the nodes. */
+static void restart_node_0(void)
 {
     nodes_stop(&node[0]);
     id[0].epoch++;
-    nodes_seed(&node[0], &node[1]);
+    nodes_set_seed(&node[0], &node[1]);
     nodes_start(&node[0], "test", &nodes_key_a);
-    ck_assert(nodes_until(nodes_agree, 5));
+    ck_assert(nodes_run_until(nodes_agree, 5));
     nodes_run(0.2);
 }
 
 START_TEST(test_certificate_is_reloaded)
 {
     const struct uuid other = {.b = {7}};
-    with_tls(0, "ca");
-    with_tls(1, "ca");
-    join();
+    enable_tls(0, "ca");
+    enable_tls(1, "ca");
+    start_both_nodes();
     ck_assert_int_eq(call(0, 1), 0);
-    cert_of(1, &other, "ca");
-    reload(1);
+    make_node_cert(1, &other, "ca");
+    reload_tls(1);
     ck_assert_int_eq(call(0, 1), 0); /* open connections stay open */
-    again();
-    ck_assert_int_ne(call(0, 1), 0); /* the current one is shown */
-    cert_of(1, &id[1].uuid, "ca");
-    reload(1);
-    again();
+    restart_node_0();
+    ck_assert_int_ne(call(0, 1), 0); /* a new connection uses the reloaded certificate */
+    make_node_cert(1, &id[1].uuid, "ca");
+    reload_tls(1);
+    restart_node_0();
     ck_assert_int_eq(call(0, 1), 0);
     ck_assert_int_eq(call(1, 0), 0);
 }
@@ -194,7 +194,7 @@ static bool revoked_everywhere(void)
     return true;
 }
 
-static bool taken_again(void)
+static bool revoked_nowhere(void)
 {
     for (unsigned i = 0; i < 2; i++)
         if (cluster_is_revoked(cluster_view(node[i].c, 0), &id[1].uuid))
@@ -202,28 +202,28 @@ static bool taken_again(void)
     return true;
 }
 
-/* Its links are closed, no new one is opened in either direction, and it is told the reason.
- * After that it may connect again. */
+/* The links of a revoked node are closed, no new one is opened in either direction, and the node
+ * logs the reason. It may connect again when the revocation is removed. */
 START_TEST(test_revoked_node_is_disconnected)
 {
-    with_tls(0, "ca");
-    with_tls(1, "ca");
-    join();
+    enable_tls(0, "ca");
+    enable_tls(1, "ca");
+    start_both_nodes();
     ck_assert_int_eq(call(0, 1), 0);
     ck_assert_int_eq(call(1, 0), 0);
     cluster_revoked_put(cluster_view(node[0].c, 0), &id[1].uuid, true);
-    ck_assert(nodes_until(revoked_everywhere, 5));
+    ck_assert(nodes_run_until(revoked_everywhere, 5));
     ck_assert_int_ne(call(0, 1), 0);
     ck_assert_int_ne(call(1, 0), 0);
     ck_assert(nodes_logged(&node[1], "cluster.node.revoked"));
-    again();
-    ck_assert(nodes_until(revoked_everywhere, 5));
+    restart_node_0();
+    ck_assert(nodes_run_until(revoked_everywhere, 5));
     ck_assert_int_ne(call(0, 1), 0);
     ck_assert_int_ne(call(1, 0), 0);
     cluster_revoked_put(cluster_view(node[0].c, 0), &id[1].uuid, false);
-    ck_assert(nodes_until(taken_again, 5));
-    again();
-    ck_assert(nodes_until(taken_again, 5));
+    ck_assert(nodes_run_until(revoked_nowhere, 5));
+    restart_node_0();
+    ck_assert(nodes_run_until(revoked_nowhere, 5));
     ck_assert_int_eq(call(0, 1), 0);
 }
 END_TEST

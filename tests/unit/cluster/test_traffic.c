@@ -35,7 +35,7 @@ static void put_group(unsigned i, const char *group)
 
 static unsigned rows_wanted;
 
-static size_t rows_of(unsigned i)
+static size_t row_count(unsigned i)
 {
     size_t n = 0;
     for (size_t at = 0;
@@ -50,19 +50,19 @@ static size_t rows_of(unsigned i)
 static bool rows_everywhere(void)
 {
     for (unsigned i = 0; i < NODES; i++)
-        if (node[i].c != NULL && rows_of(i) != rows_wanted)
+        if (node[i].c != NULL && row_count(i) != rows_wanted)
             return false;
     return true;
 }
 
-static void settle(unsigned rows)
+static void wait_for_rows(unsigned rows)
 {
     rows_wanted = rows;
-    ck_assert(nodes_until(rows_everywhere, 3));
+    ck_assert(nodes_run_until(rows_everywhere, 3));
 }
 
 /* How often each node is chosen for a tenant. All nodes must make the same choice. */
-static void count(const char *tenant, unsigned out[NODES])
+static void count_picks(const char *tenant, unsigned out[NODES])
 {
     memset(out, 0, NODES * sizeof *out);
     for (unsigned k = 0; k < PICKS; k++) {
@@ -79,7 +79,8 @@ static void count(const char *tenant, unsigned out[NODES])
     }
 }
 
-static void about(unsigned got, unsigned percent)
+/* Allows a deviation of 5 percentage points. */
+static void expect_share(unsigned got, unsigned percent)
 {
     ck_assert_int_le(abs((int)(got * 100 / PICKS) - (int)percent), 5);
 }
@@ -88,36 +89,36 @@ START_TEST(test_traffic_shares)
 {
     unsigned n[NODES];
     nodes_start_three(NULL);
-    count("any", n); /* no groups and rules: all nodes get the same share */
+    count_picks("any", n); /* no groups and rules: all nodes get the same share */
     for (unsigned i = 0; i < NODES; i++)
-        about(n[i], 33);
+        expect_share(n[i], 33);
     /* one server of gold, one of silver, one of the default group */
     put_group(1, "gold");
     put_group(2, "silver");
     put_rule("acme", "gold", 3, "silver", 1);
     put_rule("acme-eu", "gold", 0, "silver", 1);
     put_rule("lost", "nobody", 5, "", 0);
-    settle(5);
-    count("any", n); /* no rule: the default group */
+    wait_for_rows(5);
+    count_picks("any", n); /* no rule: the default group */
     ck_assert_uint_eq(n[0], PICKS);
-    count("acme-us", n);
-    about(n[1], 75);
-    about(n[2], 25);
-    count("acme-eu-7", n); /* the longest prefix decides; weight 0 gets nothing */
+    count_picks("acme-us", n);
+    expect_share(n[1], 75);
+    expect_share(n[2], 25);
+    count_picks("acme-eu-7", n); /* the longest prefix decides; weight 0 gets nothing */
     ck_assert_uint_eq(n[2], PICKS);
-    count("lost", n); /* a group without servers: all nodes serve the tenant */
+    count_picks("lost", n); /* a group without servers: all nodes serve the tenant */
     for (unsigned i = 0; i < NODES; i++)
-        about(n[i], 33);
+        expect_share(n[i], 33);
     /* the share of a group does not depend on the number of its servers */
     put_group(0, "gold");
     nodes_run(0.5);
-    count("acme-us", n);
-    about(n[0] + n[1], 75);
-    about(n[2], 25);
+    count_picks("acme-us", n);
+    expect_share(n[0] + n[1], 75);
+    expect_share(n[2], 25);
     cluster_traffic_del(view(2), SERVICE, STR("acme"));
     put_group(0, "");
-    settle(4);
-    count("acme-us", n);
+    wait_for_rows(4);
+    count_picks("acme-us", n);
     ck_assert_uint_eq(n[0], PICKS);
 }
 END_TEST

@@ -15,14 +15,14 @@
 #define SOURCES 64
 
 static int udp[SOURCES];
-static struct sockaddr_in to;
+static struct sockaddr_in target;
 static struct cluster_key key_a, key_b;
 static struct buf encrypted;
 
-static int socket_at(unsigned last)
+static int udp_socket_new(unsigned last_octet)
 {
     struct sockaddr_in a = {.sin_family = AF_INET};
-    a.sin_addr.s_addr = htonl(0x7F000000u | last);
+    a.sin_addr.s_addr = htonl(0x7F000000u | last_octet);
     int fd = socket(AF_INET, SOCK_DGRAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     ck_assert_int_ge(fd, 0);
     ck_assert_int_eq(bind(fd, (struct sockaddr *)&a, sizeof a), 0);
@@ -41,7 +41,7 @@ static void setup(void)
     key_of(&nodes_key_a, &key_a);
     key_of(&nodes_key_b, &key_b);
     for (unsigned i = 0; i < SOURCES; i++)
-        udp[i] = socket_at(100 + i);
+        udp[i] = udp_socket_new(100 + i);
 }
 
 static void teardown(void)
@@ -54,17 +54,17 @@ static void teardown(void)
 
 static void set_target(const struct unit_node *n)
 {
-    to = (struct sockaddr_in){.sin_family = AF_INET, .sin_port = htons(cluster_port(n->c))};
-    to.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
+    target = (struct sockaddr_in){.sin_family = AF_INET, .sin_port = htons(cluster_port(n->c))};
+    target.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
 }
 
 static void send_packet(unsigned source, const void *p, size_t n)
 {
-    ssize_t r = sendto(udp[source], p, n, 0, (struct sockaddr *)&to, sizeof to);
+    ssize_t r = sendto(udp[source], p, n, 0, (struct sockaddr *)&target, sizeof target);
     ck_assert(r == (ssize_t)n || errno == EAGAIN);
 }
 
-static bool answered(void)
+static bool receive_any_reply(void)
 {
     char p[2048];
     for (unsigned i = 0; i < SOURCES; i++)
@@ -73,27 +73,28 @@ static bool answered(void)
     return false;
 }
 
-struct facts {
+/* The state that rejected packets must not change. */
+struct membership_state {
     size_t live;
     uint64_t suspicions, refutes, false_deaths;
     size_t rows;
     unsigned ups, downs;
-    uint32_t inc;
+    uint32_t incarnation;
 };
 
-static struct facts facts_of(struct unit_node *n)
+static struct membership_state membership_state_of(struct unit_node *n)
 {
     struct cluster_stats st;
     struct cluster_view *s = cluster_view(n->c, 0);
     cluster_stats_get(s, &st);
-    return (struct facts){cluster_live_count(s),
-                          st.suspicions,
-                          st.refutes,
-                          st.false_deaths,
-                          st.rows,
-                          n->ups,
-                          n->downs,
-                          cluster_member_find(s, cluster_self(s))->incarnation};
+    return (struct membership_state){cluster_live_count(s),
+                                     st.suspicions,
+                                     st.refutes,
+                                     st.false_deaths,
+                                     st.rows,
+                                     n->ups,
+                                     n->downs,
+                                     cluster_member_find(s, cluster_self(s))->incarnation};
 }
 
 static struct cluster_stats stats(void)
@@ -103,9 +104,10 @@ static struct cluster_stats stats(void)
     return st;
 }
 
-static void same(const struct facts *was)
+/* Node 0 is still in the state `was`, and has not replied to any of the UDP sockets. */
+static void expect_unchanged(const struct membership_state *was)
 {
-    struct facts now = facts_of(&node[0]);
+    struct membership_state now = membership_state_of(&node[0]);
     ck_assert_uint_eq(now.live, was->live);
     ck_assert_uint_eq(now.suspicions, was->suspicions);
     ck_assert_uint_eq(now.refutes, was->refutes);
@@ -113,8 +115,8 @@ static void same(const struct facts *was)
     ck_assert_uint_eq(now.rows, was->rows);
     ck_assert_uint_eq(now.ups, was->ups);
     ck_assert_uint_eq(now.downs, was->downs);
-    ck_assert_uint_eq(now.inc, was->inc);
-    ck_assert(!answered());
+    ck_assert_uint_eq(now.incarnation, was->incarnation);
+    ck_assert(!receive_any_reply());
 }
 
 /* A packet as this identity would encrypt it. */
@@ -134,12 +136,12 @@ START_TEST(test_a_million_random_packets_change_nothing)
     nodes_start_three(&nodes_key_a);
     nodes_run(0.5);
     set_target(&node[0]);
-    struct facts was = facts_of(&node[0]);
+    struct membership_state was = membership_state_of(&node[0]);
     /* a copy: the view may be replaced in any turn */
-    const struct cluster_member one =
+    const struct cluster_member member =
                                     *cluster_member_find(cluster_view(node[0].c, 0),
                                                          cluster_self(cluster_view(node[1].c, 0))),
-                                *m = &one;
+                                *m = &member;
     rng_init(&r, 1);
     for (unsigned i = 0; i < TEST_REPEATS(1000000); i++) {
         size_t n = rng_below(&r, 256);
@@ -162,7 +164,7 @@ START_TEST(test_a_million_random_packets_change_nothing)
             nodes_turn();
     }
     nodes_run(1);
-    same(&was);
+    expect_unchanged(&was);
     struct cluster_stats st = stats();
     ck_assert_uint_gt(st.junk, TEST_REPEATS(10000));
     ck_assert_uint_gt(st.unkeyed, TEST_REPEATS(10000));
@@ -178,12 +180,12 @@ START_TEST(test_modified_and_truncated_packets_are_rejected)
     nodes_start_three(&nodes_key_a);
     nodes_run(0.5);
     set_target(&node[0]);
-    struct facts was = facts_of(&node[0]);
+    struct membership_state was = membership_state_of(&node[0]);
     /* a copy: the view may be replaced in any turn */
-    const struct cluster_member one =
+    const struct cluster_member member =
                                     *cluster_member_find(cluster_view(node[0].c, 0),
                                                          cluster_self(cluster_view(node[1].c, 0))),
-                                *m = &one;
+                                *m = &member;
     struct buf p = {0};
     /* of a later epoch, so that only the tag protects the node */
     encrypt_as(&m->uuid, m->epoch + 1, &key_a, "test");
@@ -200,7 +202,7 @@ START_TEST(test_modified_and_truncated_packets_are_rejected)
     struct cluster_stats st = stats();
     ck_assert_uint_eq(st.forged + st.foreign + st.junk + st.flooded + st.replayed, refused);
     ck_assert_uint_gt(st.forged, 100);
-    same(&was);
+    expect_unchanged(&was);
     buf_deinit(&p);
 }
 END_TEST
@@ -214,13 +216,13 @@ START_TEST(test_replayed_packets_are_rejected)
     encrypt_as(&stranger, 1, &key_a, "test");
     send_packet(0, encrypted.p, encrypted.n);
     nodes_run(0.2);
-    struct facts was = facts_of(&node[0]);
+    struct membership_state was = membership_state_of(&node[0]);
     ck_assert_uint_eq(stats().replayed, 0);
     for (unsigned i = 0; i < 100; i++)
         send_packet(i % SOURCES, encrypted.p, encrypted.n);
     nodes_run(0.2);
     ck_assert_uint_eq(stats().replayed, 100);
-    same(&was);
+    expect_unchanged(&was);
 }
 END_TEST
 
@@ -250,20 +252,20 @@ START_TEST(test_replayed_packets_are_rejected_after_a_restart)
 }
 END_TEST
 
-static int tcp(void)
+static int connect_to_target(void)
 {
     int fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
     ck_assert_int_ge(fd, 0);
-    ck_assert_int_eq(connect(fd, (struct sockaddr *)&to, sizeof to), 0);
+    ck_assert_int_eq(connect(fd, (struct sockaddr *)&target, sizeof target), 0);
     return fd;
 }
 
-/* Sends one frame, reads until the connection ends, and returns the bytes. */
-static size_t ask(const void *p, size_t n, char *out, size_t max)
+/* Sends one frame, reads until the connection ends, and returns the number of bytes read. */
+static size_t exchange_frame(const void *p, size_t n, char *out, size_t max)
 {
     size_t got = 0;
     uint8_t len[4] = {0, 0, (uint8_t)(n >> 8), (uint8_t)n};
-    int fd = tcp();
+    int fd = connect_to_target();
     ck_assert_int_eq(send(fd, len, sizeof len, 0), 4);
     ck_assert_int_eq(send(fd, p, n, 0), (ssize_t)n);
     for (unsigned i = 0; i < 200; i++) {
@@ -285,7 +287,7 @@ START_TEST(test_reject_is_sent_over_streams_only)
     nodes_start(&node[0], "test", &nodes_key_a);
     nodes_run(0.2);
     set_target(&node[0]);
-    struct facts was = facts_of(&node[0]);
+    struct membership_state was = membership_state_of(&node[0]);
     for (unsigned i = 0; i < 500; i++) { /* not over UDP, where the sender address may be forged */
         encrypt_as(&stranger, i + 1, &key_a, "another");
         send_packet(0, encrypted.p, encrypted.n);
@@ -293,26 +295,26 @@ START_TEST(test_reject_is_sent_over_streams_only)
     nodes_run(0.3);
     ck_assert_uint_eq(stats().foreign, 500);
     ck_assert(nodes_logged(&node[0], "belongs to another cluster"));
-    same(&was);
+    expect_unchanged(&was);
     encrypt_as(&stranger, 1, &key_a, "another");
-    size_t n = ask(encrypted.p, encrypted.n, got, sizeof got);
+    size_t n = exchange_frame(encrypted.p, encrypted.n, got, sizeof got);
     ck_assert(n > 4 && cluster_cipher_reject_read(str_view(got + 4, n - 4), &rej));
     ck_assert_int_eq(rej.why, CLUSTER_CIPHER_E_LABEL);
     ck_str(rej.env, STR("test"));
     encrypt_as(&stranger, 1, &key_b, "test");
-    n = ask(encrypted.p, encrypted.n, got, sizeof got);
+    n = exchange_frame(encrypted.p, encrypted.n, got, sizeof got);
     ck_assert(n > 4 && cluster_cipher_reject_read(str_view(got + 4, n - 4), &rej));
     ck_assert_int_eq(rej.why, CLUSTER_CIPHER_E_KEY);
     ck_assert_uint_eq((uint8_t)rej.keys.p[0], key_a.id);
     encrypt_as(&stranger, 1, &key_a, "test");
     encrypted.p[2] = CLUSTER_CIPHER_VERSION + 1;
-    n = ask(encrypted.p, encrypted.n, got, sizeof got);
+    n = exchange_frame(encrypted.p, encrypted.n, got, sizeof got);
     ck_assert(n > 4 && cluster_cipher_reject_read(str_view(got + 4, n - 4), &rej));
     ck_assert_int_eq(rej.why, CLUSTER_CIPHER_E_VERSION);
     ck_assert_uint_eq(rej.version, CLUSTER_CIPHER_VERSION);
     /* invalid packets get no answer */
-    ck_assert_uint_eq(ask("GET / HTTP/1.1\r\n\r\n", 18, got, sizeof got), 0);
-    same(&was);
+    ck_assert_uint_eq(exchange_frame("GET / HTTP/1.1\r\n\r\n", 18, got, sizeof got), 0);
+    expect_unchanged(&was);
 }
 END_TEST
 
@@ -327,7 +329,7 @@ static bool unresolved_is_reported(void)
     return nodes_logged(&node[1], "joined 0 of 1 seeds: no-such-host.invalid:8899 no address");
 }
 
-static bool both_said(void)
+static bool mismatches_are_logged(void)
 {
     return nodes_logged(&node[0], "belongs to another cluster") &&
            nodes_logged(&node[1], "its clusterConfig.env is \"one\", here it is \"two\"") &&
@@ -341,15 +343,15 @@ START_TEST(test_rejected_node_logs_the_reason)
     char line[128];
     nodes_start(&node[0], "one", &nodes_key_a);
     nodes_run(0.2);
-    nodes_seed(&node[1], &node[0]);
+    nodes_set_seed(&node[1], &node[0]);
     nodes_start(&node[1], "two", &nodes_key_a);
-    nodes_seed(&node[2], &node[0]);
+    nodes_set_seed(&node[2], &node[0]);
     nodes_start(&node[2], "one", &nodes_key_b);
-    ck_assert(nodes_until(both_said, 1));
+    ck_assert(nodes_run_until(mismatches_are_logged, 1));
     snprintf(line, sizeof line, "rejected this node: it has the key numbers %u, this node %u",
              key_a.id, key_b.id);
     ck_assert(nodes_logged(&node[2], line));
-    ck_assert(nodes_until(alone_is_reported, 5));
+    ck_assert(nodes_run_until(alone_is_reported, 5));
     ck_assert(nodes_logged(&node[1], "joined 0 of 1 seeds: 127.0.0.1:"));
     ck_assert(!nodes_logged(&node[1], "cluster.joined"));
 }
@@ -371,7 +373,7 @@ START_TEST(test_a_foreign_node_at_a_members_address)
     node[2].seed = NULL;
     node[2].port = port;
     nodes_start(&node[2], "other", &nodes_key_a);
-    ck_assert(nodes_until(third_is_dead, 10));
+    ck_assert(nodes_run_until(third_is_dead, 10));
     ck_assert_uint_eq(cluster_live_count(cluster_view(node[2].c, 0)), 1);
     for (unsigned i = 0; i < 2; i++) {
         struct cluster_view *s = cluster_view(node[i].c, 0);
@@ -387,7 +389,7 @@ START_TEST(test_unresolvable_seeds)
     nodes_start(&node[0], "test", &nodes_key_a);
     node[1].seed = "no-such-host.invalid:8899";
     nodes_start(&node[1], "test", &nodes_key_a);
-    ck_assert(nodes_until(unresolved_is_reported, 100));
+    ck_assert(nodes_run_until(unresolved_is_reported, 100));
     ck_assert(!cluster_is_joined(cluster_view(node[1].c, 0)));
 }
 END_TEST
