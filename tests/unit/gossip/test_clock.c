@@ -13,7 +13,7 @@
 /* A node that starts at offset 0 receives these times. */
 static const struct {
     const char *what;
-    struct gossip_clock_sample word[4];
+    struct gossip_clock_sample sample[4];
     size_t n;
     int64_t want;
     bool is_settled;
@@ -43,46 +43,46 @@ static const struct {
 START_TEST(test_starting_nodes_agree_on_a_time)
 {
     struct gossip_clock c = {0};
-    struct gossip_clock_sample word[5];
-    memcpy(word, start[_i].word, sizeof start[_i].word);
-    ck_assert_msg(gossip_clock_adjust(&c, USEC_SEC, word, start[_i].n) == start[_i].want, "%s",
+    struct gossip_clock_sample sample[5];
+    memcpy(sample, start[_i].sample, sizeof start[_i].sample);
+    ck_assert_msg(gossip_clock_adjust(&c, USEC_SEC, sample, start[_i].n) == start[_i].want, "%s",
                   start[_i].what);
     ck_assert_int_eq(c.offset, start[_i].want);
     ck_assert_int_eq(c.is_settled, start[_i].is_settled);
 }
 END_TEST
 
-/* One second after the other; the others say the same all the time. */
-static int64_t judge_for(struct gossip_clock *c, unsigned seconds,
-                         const struct gossip_clock_sample *others, size_t n)
+/* Adjusts the clock once per second, always with the same samples. Returns the sum of the steps. */
+static int64_t adjust_for(struct gossip_clock *c, unsigned seconds,
+                          const struct gossip_clock_sample *others, size_t n)
 {
-    int64_t set = 0;
+    int64_t stepped = 0;
     for (unsigned i = 0; i < seconds; i++) {
-        struct gossip_clock_sample word[5];
-        memcpy(word, others, n * sizeof *word);
-        set += gossip_clock_adjust(c, (100 + i) * USEC_SEC, word, n);
+        struct gossip_clock_sample sample[5];
+        memcpy(sample, others, n * sizeof *sample);
+        stepped += gossip_clock_adjust(c, (100 + i) * USEC_SEC, sample, n);
     }
-    return set;
+    return stepped;
 }
 
 START_TEST(test_starting_nodes_do_not_change_the_time)
 {
     struct gossip_clock c = {.is_settled = true};
     const struct gossip_clock_sample others[] = {{STARTING, YEAR}, {STARTING, -YEAR}, {WALL, YEAR}};
-    ck_assert_int_eq(judge_for(&c, 60, others, 3), 0);
+    ck_assert_int_eq(adjust_for(&c, 60, others, 3), 0);
     ck_assert_int_eq(c.offset, 0);
 }
 END_TEST
 
-/* As a virtual machine that was paused for an hour: its steady clock stood still. */
+/* Like a virtual machine that was paused for an hour: its steady clock stood still. */
 START_TEST(test_paused_node_returns_to_the_cluster_time)
 {
     struct gossip_clock late = {.is_settled = true}, right = {.is_settled = true};
     const struct gossip_clock_sample ahead[] = {{SETTLED, 3600 * SEC}},
                                      behind[] = {{SETTLED, -3600 * SEC}};
-    ck_assert_int_eq(judge_for(&late, 4, ahead, 1), 0); /* it may be an old packet */
-    ck_assert_int_eq(judge_for(&late, 10, ahead, 1), 3600 * SEC);
-    ck_assert_int_eq(judge_for(&right, 60, behind, 1), 0);
+    ck_assert_int_eq(adjust_for(&late, 4, ahead, 1), 0); /* it may be an old packet */
+    ck_assert_int_eq(adjust_for(&late, 10, ahead, 1), 3600 * SEC);
+    ck_assert_int_eq(adjust_for(&right, 60, behind, 1), 0);
 }
 END_TEST
 
@@ -91,21 +91,21 @@ START_TEST(test_small_differences_are_slewed)
     struct gossip_clock c = {.is_settled = true};
     const struct gossip_clock_sample others[] = {{SETTLED, SEC}, {SETTLED, SEC}};
     for (int64_t before = 0, i = 0; i < 60; i++, before = c.offset) {
-        ck_assert_int_eq(judge_for(&c, 1, others, 2), 0);
+        ck_assert_int_eq(adjust_for(&c, 1, others, 2), 0);
         ck_assert(c.offset >= before && c.offset - before < SEC / 10);
     }
     ck_assert_int_gt(c.offset, SEC * 8 / 10);
 }
 END_TEST
 
-/* Two nodes serve. Their first packets waited until this process had started. */
+/* Two nodes have settled clocks. Their first packets were delayed while this process started. */
 START_TEST(test_start_under_load_keeps_the_cluster_time)
 {
     struct gossip_clock c = {0};
     const struct gossip_clock_sample late[] = {{SETTLED, -SEC}, {SETTLED, -SEC * 9 / 10}},
                                      right[] = {{SETTLED, 0}, {SETTLED, 0}};
-    ck_assert_int_eq(judge_for(&c, 1, late, 2), -SEC * 9 / 10);
-    ck_assert_int_eq(judge_for(&c, 1, right, 2), 0);
+    ck_assert_int_eq(adjust_for(&c, 1, late, 2), -SEC * 9 / 10);
+    ck_assert_int_eq(adjust_for(&c, 1, right, 2), 0);
     ck_assert_int_eq(c.offset, 0);
 }
 END_TEST

@@ -26,12 +26,12 @@ static void teardown(void)
     gossip_out_deinit(&out);
 }
 
-static void receive(uint8_t kind, const struct uuid *who, uint64_t epoch, uint32_t inc,
+static void receive(uint8_t kind, const struct uuid *member, uint64_t epoch, uint32_t inc,
                     const struct uuid *from)
 {
     struct gossip_msg m = {
         .kind = kind,
-        .uuid = *who,
+        .uuid = *member,
         .epoch = epoch,
         .incarnation = inc,
         .addr = {.ip = {9}, .port = 99},
@@ -46,7 +46,8 @@ static void receive(uint8_t kind, const struct uuid *who, uint64_t epoch, uint32
     gossip_check(g);
 }
 
-static bool told(enum gossip_effect_kind kind)
+/* Whether `out` has an effect of this kind. If so, clears all effects. */
+static bool consume_effect(enum gossip_effect_kind kind)
 {
     for (size_t i = 0; i < out.count; i++)
         if (out.effect[i].kind == kind) {
@@ -67,9 +68,9 @@ static void expect_state(enum gossip_state state, uint64_t epoch, uint32_t inc)
 START_TEST(test_an_equal_incarnation_does_not_refute)
 {
     receive(GOSSIP_MSG_ALIVE, &x, 5, 3, NULL);
-    ck_assert(told(GOSSIP_OUT_ALIVE));
+    ck_assert(consume_effect(GOSSIP_OUT_ALIVE));
     receive(GOSSIP_MSG_SUSPECT, &x, 5, 3, &y);
-    ck_assert(told(GOSSIP_OUT_SUSPECT));
+    ck_assert(consume_effect(GOSSIP_OUT_SUSPECT));
     receive(GOSSIP_MSG_ALIVE, &x, 5, 3, NULL);
     expect_state(GOSSIP_ST_SUSPECT, 5, 3);
     receive(GOSSIP_MSG_ALIVE, &x, 5, 4, NULL);
@@ -83,7 +84,7 @@ START_TEST(test_dead_member_stays_dead)
 {
     receive(GOSSIP_MSG_ALIVE, &x, 5, 3, NULL);
     receive(GOSSIP_MSG_DEAD, &x, 5, 3, &y);
-    ck_assert(told(GOSSIP_OUT_DEAD));
+    ck_assert(consume_effect(GOSSIP_OUT_DEAD));
     receive(GOSSIP_MSG_ALIVE, &x, 5, 3, NULL);
     receive(GOSSIP_MSG_ALIVE, &x, 4, 9, NULL);
     receive(GOSSIP_MSG_SUSPECT, &x, 5, 8, &y);
@@ -105,14 +106,14 @@ START_TEST(test_new_epoch_replaces_the_old_one)
     ck_assert_uint_ge(out.count, 2);
     ck_assert_int_eq(out.effect[0].kind, GOSSIP_OUT_DEAD);
     ck_assert_uint_eq(out.effect[0].epoch, 5);
-    ck_assert(told(GOSSIP_OUT_ALIVE));
+    ck_assert(consume_effect(GOSSIP_OUT_ALIVE));
 }
 END_TEST
 
 START_TEST(test_own_suspicion_is_refuted)
 {
     receive(GOSSIP_MSG_SUSPECT, &us, 7, 0, &y);
-    ck_assert(told(GOSSIP_OUT_REFUTED));
+    ck_assert(consume_effect(GOSSIP_OUT_REFUTED));
     ck_assert_uint_eq(gossip_self(g)->incarnation, 1);
     receive(GOSSIP_MSG_DEAD, &us, 7, 0, &y); /* about an earlier state of this node */
     ck_assert_uint_eq(gossip_self(g)->incarnation, 1);
@@ -122,15 +123,15 @@ START_TEST(test_own_suspicion_is_refuted)
     ck_assert_uint_eq(gossip_self(g)->incarnation, 6);
     gossip_out_reset(&out);
     receive(GOSSIP_MSG_ALIVE, &us, 8, 0, NULL); /* another node has the identity of this one */
-    ck_assert(told(GOSSIP_OUT_DUPLICATE));
+    ck_assert(consume_effect(GOSSIP_OUT_DUPLICATE));
 }
 END_TEST
 
-/* As in a push/pull exchange. */
-static struct gossip_msg dead_for(const struct uuid *who, uint64_t seconds)
+/* The entry of a push/pull exchange for a member that has been dead for `seconds`. */
+static struct gossip_msg dead_member_message(const struct uuid *member, uint64_t seconds)
 {
     return (struct gossip_msg){.kind = GOSSIP_MSG_MEMBER,
-                               .uuid = *who,
+                               .uuid = *member,
                                .epoch = 5,
                                .state = GOSSIP_ST_DEAD,
                                .seq = seconds,
@@ -144,7 +145,7 @@ static struct gossip_msg dead_for(const struct uuid *who, uint64_t seconds)
 
 START_TEST(test_dead_member_in_push_pull_is_suspected)
 {
-    struct gossip_msg m = dead_for(&x, 0);
+    struct gossip_msg m = dead_member_message(&x, 0);
     m.incarnation = 3;
     receive(GOSSIP_MSG_ALIVE, &x, 5, 3, NULL);
     gossip_statement_apply(g, &m, true, &out);
@@ -176,7 +177,8 @@ END_TEST
  * others. */
 START_TEST(test_forgotten_dead_member_is_not_learned_again)
 {
-    struct gossip_msg long_dead = dead_for(&x, 86400), dead = dead_for(&x, 86300);
+    struct gossip_msg long_dead = dead_member_message(&x, 86400),
+                      dead = dead_member_message(&x, 86300);
     struct gossip_event tick = {.kind = GOSSIP_EV_TICK};
     gossip_statement_apply(g, &long_dead, true, &out);
     ck_assert_ptr_null(gossip_member_find(g, &x));
@@ -185,7 +187,7 @@ START_TEST(test_forgotten_dead_member_is_not_learned_again)
     ck_assert_uint_eq(gossip_queue_len(&g->rumours), 0); /* an old message is not forwarded */
     for (; tick.now < 200 * USEC_SEC; tick.now += USEC_SEC)
         gossip_step(g, &tick, &out);
-    ck_assert(told(GOSSIP_OUT_FORGOTTEN));
+    ck_assert(consume_effect(GOSSIP_OUT_FORGOTTEN));
     ck_assert_ptr_null(gossip_member_find(g, &x));
 }
 END_TEST
@@ -195,8 +197,8 @@ static void add_dead_members(unsigned count)
     static char meta[200];
     memset(meta, 'm', sizeof meta);
     for (unsigned i = 0; i < count; i++) {
-        struct uuid who = {.b = {7, (uint8_t)(i >> 8), (uint8_t)i}};
-        struct gossip_msg m = dead_for(&who, 0);
+        struct uuid member = {.b = {7, (uint8_t)(i >> 8), (uint8_t)i}};
+        struct gossip_msg m = dead_member_message(&member, 0);
         m.kind = GOSSIP_MSG_ALIVE;
         m.state = GOSSIP_ST_ALIVE;
         m.bytes = str_view(meta, sizeof meta);
@@ -216,20 +218,20 @@ START_TEST(test_new_member_replaces_a_forgotten_one)
 }
 END_TEST
 
-/* The member that g answers: the first frame that is sent on the stream. */
-static size_t answer_length(struct gossip *asker)
+/* Lets `joiner` start a push/pull exchange with g. Returns the length of g's first frame. */
+static size_t push_pull_reply_len(struct gossip *joiner)
 {
-    struct gossip_out asked = {0};
+    struct gossip_out joiner_out = {0};
     struct gossip_addr seed = {.ip = {1}, .port = 1};
     struct gossip_event ev = {.kind = GOSSIP_EV_SEEDS, .seed = &seed, .seed_count = 1};
-    gossip_step(asker, &ev, &asked);
-    ck_assert_int_eq(asked.effect[0].kind, GOSSIP_OUT_STREAM_OPEN);
+    gossip_step(joiner, &ev, &joiner_out);
+    ck_assert_int_eq(joiner_out.effect[0].kind, GOSSIP_OUT_STREAM_OPEN);
     ev = (struct gossip_event){.kind = GOSSIP_EV_STREAM,
                                .stream = GOSSIP_STREAM_ACCEPTED | 1,
                                .addr = {.ip = {8}, .port = 8},
-                               .bytes = gossip_effect_bytes(&asked, &asked.effect[0])};
+                               .bytes = gossip_effect_bytes(&joiner_out, &joiner_out.effect[0])};
     gossip_step(g, &ev, &out);
-    gossip_out_deinit(&asked);
+    gossip_out_deinit(&joiner_out);
     for (size_t i = 0; i < out.count; i++)
         if (out.effect[i].kind == GOSSIP_OUT_STREAM_SEND)
             return out.effect[i].n;
@@ -249,11 +251,11 @@ START_TEST(test_push_pull_fits_into_a_frame)
     }
     gossip_out_reset(&out);
     struct gossip_conf c = {.uuid = x, .epoch = 7, .addr = {.ip = {8}, .port = 8}, .version_max = 1, .meta = STR("")};
-    struct gossip *asker = gossip_new(&c, 0, 1, 1);
-    size_t n = answer_length(asker);
+    struct gossip *joiner = gossip_new(&c, 0, 1, 1);
+    size_t n = push_pull_reply_len(joiner);
     ck_assert_uint_gt(n, sizeof big);
     ck_assert_uint_le(n, GOSSIP_FRAME_MAX);
-    gossip_free(asker);
+    gossip_free(joiner);
 }
 END_TEST
 

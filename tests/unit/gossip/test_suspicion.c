@@ -4,7 +4,7 @@
 #include "gossip/awareness.h"
 #include "gossip/suspicion.h"
 
-static struct uuid name(uint8_t i)
+static struct uuid uuid_of(uint8_t i)
 {
     return (struct uuid){.b = {i}};
 }
@@ -37,7 +37,7 @@ START_TEST(test_independent_suspicions_shorten_the_timeout)
 {
     struct gossip_suspicion s;
     usec_t min = 4 * USEC_SEC;
-    struct uuid a = name(1), b = name(2), c = name(3), d = name(4);
+    struct uuid a = uuid_of(1), b = uuid_of(2), c = uuid_of(3), d = uuid_of(4);
     gossip_suspicion_begin(&s, 100, min, 10, &a);
     ck_assert_uint_eq(s.deadline, 100 + 6 * min);
     ck_assert_int_eq(gossip_suspicion_accuse(&s, &a), GOSSIP_SUSPICION_E_KNOWN);
@@ -62,7 +62,7 @@ END_TEST
 START_TEST(test_suspicion_in_a_cluster_of_three)
 {
     struct gossip_suspicion s;
-    struct uuid a = name(1), b = name(2);
+    struct uuid a = uuid_of(1), b = uuid_of(2);
     gossip_suspicion_begin(&s, 0, 4 * USEC_SEC, 3, &a);
     ck_assert_uint_eq(s.deadline, 4 * USEC_SEC);
     ck_assert_int_eq(gossip_suspicion_accuse(&s, &b), GOSSIP_SUSPICION_E_KNOWN);

@@ -21,6 +21,7 @@ static void teardown(void)
     gossip_out_deinit(&out);
 }
 
+/* A NULL value makes a tombstone. */
 static struct gossip_row row(const struct uuid *owner, uint64_t epoch, uint64_t seq,
                              const char *key, const char *value)
 {
@@ -42,7 +43,8 @@ static int apply(struct gossip_row r)
     return gossip_table_apply(&t, &r, 0, &out);
 }
 
-static const char *seen(const char *key)
+/* Returns "-" if no row with this key is visible. */
+static const char *visible_value(const char *key)
 {
     const struct gossip_row *r = gossip_row_find(&t, 1, str_of(key));
     static char text[64];
@@ -55,25 +57,25 @@ static const char *seen(const char *key)
 START_TEST(test_rows_end_with_their_owner)
 {
     ck_assert_int_eq(apply(row(&them, 5, 1, "a", "x")), 0);
-    ck_assert_str_eq(seen("a"), "-"); /* not a member yet */
+    ck_assert_str_eq(visible_value("a"), "-"); /* not a member yet */
     ck_assert_uint_eq(out.count, 0);
     gossip_table_set_visible(&t, &them, 5, true, &out);
-    ck_assert_str_eq(seen("a"), "x");
+    ck_assert_str_eq(visible_value("a"), "x");
     ck_assert_uint_eq(out.count, 1);
     uint64_t hash = gossip_table_hash(&t);
     gossip_table_set_visible(&t, &them, 5, false, &out);
-    ck_assert_str_eq(seen("a"), "-");
+    ck_assert_str_eq(visible_value("a"), "-");
     gossip_table_set_visible(&t, &them, 5, true, &out);
     ck_assert_uint_eq(gossip_table_hash(&t), hash);
     /* a newer epoch starts without rows */
     ck_assert_int_eq(apply(row(&them, 6, 1, "b", "y")), 0);
-    ck_assert_str_eq(seen("a"), "-");
-    ck_assert_str_eq(seen("b"), "-");
+    ck_assert_str_eq(visible_value("a"), "-");
+    ck_assert_str_eq(visible_value("b"), "-");
     ck_assert_int_eq(apply(row(&them, 5, 2, "a", "z")), GOSSIP_TABLE_E_STALE);
     gossip_table_set_visible(&t, &them, 6, true, &out);
-    ck_assert_str_eq(seen("b"), "y");
+    ck_assert_str_eq(visible_value("b"), "y");
     gossip_table_forget(&t, &them, &out);
-    ck_assert_str_eq(seen("b"), "-");
+    ck_assert_str_eq(visible_value("b"), "-");
     ck_assert_uint_eq(gossip_table_count(&t), 0);
 }
 END_TEST
@@ -85,8 +87,8 @@ START_TEST(test_sequence_number_belongs_to_one_row)
     ck_assert_int_eq(apply(row(&them, 5, 2, "b", "y")), 0);
     ck_assert_int_eq(apply(row(&them, 5, 4, "b", "z")), GOSSIP_TABLE_E_STALE);
     gossip_table_set_visible(&t, &them, 5, true, &out);
-    ck_assert_str_eq(seen("a"), "x");
-    ck_assert_str_eq(seen("b"), "y");
+    ck_assert_str_eq(visible_value("a"), "x");
+    ck_assert_str_eq(visible_value("b"), "y");
     gossip_table_check(&t);
 }
 END_TEST
@@ -96,7 +98,7 @@ START_TEST(test_order_does_not_matter)
     gossip_table_set_visible(&t, &them, 5, true, &out);
     ck_assert_int_eq(apply(row(&them, 5, 3, "a", "3")), 0);
     ck_assert_int_eq(apply(row(&them, 5, 1, "a", "1")), GOSSIP_TABLE_E_STALE);
-    ck_assert_str_eq(seen("a"), "3");
+    ck_assert_str_eq(visible_value("a"), "3");
     const struct table_owner *o = gossip_table_owner_find(&t, &them);
     ck_assert_uint_eq(o->upto, 1); /* 2 is missing */
     ck_assert_int_eq(apply(row(&them, 5, 2, "b", "2")), 0);
@@ -105,7 +107,7 @@ START_TEST(test_order_does_not_matter)
     r.replaces = 4;
     ck_assert_int_eq(apply(r), 0);
     ck_assert_uint_eq(o->upto, 5);
-    ck_assert_str_eq(seen("b"), "-");
+    ck_assert_str_eq(visible_value("b"), "-");
 }
 END_TEST
 
@@ -120,9 +122,9 @@ START_TEST(test_reset_removes_deleted_rows)
     ck_assert_int_eq(apply(row(&them, 5, 4, "c", "4")), 0);
     struct table_delta d = {.uuid = &them, .after = 0, .upto = 4, .floor = 3, .reset = true};
     gossip_table_delta_end(&t, &d, &out);
-    ck_assert_str_eq(seen("a"), "-");
-    ck_assert_str_eq(seen("b"), "2");
-    ck_assert_str_eq(seen("c"), "4");
+    ck_assert_str_eq(visible_value("a"), "-");
+    ck_assert_str_eq(visible_value("b"), "2");
+    ck_assert_str_eq(visible_value("c"), "4");
     ck_assert_uint_eq(gossip_table_owner_find(&t, &them)->upto, 4);
     ck_assert_int_eq(apply(row(&them, 5, 1, "a", "1")),
                      GOSSIP_TABLE_E_STALE);                      /* it does not return */
