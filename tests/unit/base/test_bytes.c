@@ -13,18 +13,18 @@ START_TEST(utf8_table)
     } row[] = {
         {{"", 0}, true},
         {{"plain", 5}, true},
-        {{"\xC3\xA9", 2}, true},              /* e acute */
-        {{"\xF0\x9F\x98\x80", 4}, true},      /* an emoji: four bytes are fine */
-        {{"\xEF\xBB\xBF", 3}, true},          /* U+FEFF is kept (MQTT-1.5.4-3) */
-        {{"a\0b", 3}, false},                 /* U+0000 */
-        {{"\xC0\x80", 2}, false},             /* overlong */
-        {{"\xE0\x80\x80", 3}, false},         /* overlong */
-        {{"\xF0\x80\x80\x80", 4}, false},     /* overlong */
-        {{"\xED\xA0\x80", 3}, false},         /* a surrogate (MQTT-1.5.4-1) */
-        {{"\xF4\x90\x80\x80", 4}, false},     /* above U+10FFFF */
+        {{"\xC3\xA9", 2}, true},          /* e acute */
+        {{"\xF0\x9F\x98\x80", 4}, true},  /* an emoji: four bytes are fine */
+        {{"\xEF\xBB\xBF", 3}, true},      /* U+FEFF is kept (MQTT-1.5.4-3) */
+        {{"a\0b", 3}, false},             /* U+0000 */
+        {{"\xC0\x80", 2}, false},         /* overlong */
+        {{"\xE0\x80\x80", 3}, false},     /* overlong */
+        {{"\xF0\x80\x80\x80", 4}, false}, /* overlong */
+        {{"\xED\xA0\x80", 3}, false},     /* a surrogate (MQTT-1.5.4-1) */
+        {{"\xF4\x90\x80\x80", 4}, false}, /* above U+10FFFF */
         {{"\xF5\x80\x80\x80", 4}, false},
-        {{"\x80", 1}, false},                 /* a tail without a head */
-        {{"\xC3", 1}, false},                 /* cut */
+        {{"\x80", 1}, false}, /* a lone continuation byte */
+        {{"\xC3", 1}, false}, /* truncated */
         {{"\xE2\x82", 2}, false},
         {{"\xE2\x28\xA1", 3}, false},
     };

@@ -31,7 +31,7 @@ START_TEST(map_matches_an_array)
 {
     struct map m = {0};
     static struct item item[KEYS];
-    bool there[KEYS] = {false};
+    bool is_present[KEYS] = {false};
     size_t count = 0;
     struct rng r;
     rng_init(&r, 7);
@@ -39,8 +39,8 @@ START_TEST(map_matches_an_array)
         uint64_t k = rng_below(&r, KEYS);
         item[k].key = k;
         struct item *found = map_find(&m, bad_hash(k), item_eq, &k);
-        ck_assert_ptr_eq(found, there[k] ? &item[k] : NULL);
-        if (there[k]) {
+        ck_assert_ptr_eq(found, is_present[k] ? &item[k] : NULL);
+        if (is_present[k]) {
             ck_assert(map_del(&m, bad_hash(k), &item[k]));
             count--;
         } else {
@@ -48,12 +48,12 @@ START_TEST(map_matches_an_array)
             map_put(&m, bad_hash(k), &item[k]);
             count++;
         }
-        there[k] = !there[k];
+        is_present[k] = !is_present[k];
         ck_assert_uint_eq(m.count, count);
     }
     size_t walked = 0, at = 0;
     for (struct item *i; (i = map_next(&m, &at)) != NULL; walked++)
-        ck_assert(there[i->key]);
+        ck_assert(is_present[i->key]);
     ck_assert_uint_eq(walked, count);
     map_clear(&m);
     at = 0;
@@ -111,16 +111,16 @@ START_TEST(map_and_heap_are_split)
     struct map m = {0}, odd = {0};
     struct heap h = {0}, odd_h = {0};
     struct rng r;
-    size_t asked = 0, count = rng_below((rng_init(&r, (uint64_t)_i), &r), KEYS);
+    size_t predicate_calls = 0, count = rng_below((rng_init(&r, (uint64_t)_i), &r), KEYS);
     memset(item, 0, sizeof item);
     for (uint64_t k = 0; k < count; k++) {
         item[k].key = k;
         map_put(&m, _i % 2 ? bad_hash(k) : hash_u64(k), &item[k]);
         heap_put(&h, &item[k].at, rng_below(&r, 1000));
     }
-    map_split(&m, &odd, is_odd, &asked);
-    heap_split(&h, &odd_h, is_odd_node, &asked);
-    ck_assert_uint_eq(asked, 2 * count);
+    map_split(&m, &odd, is_odd, &predicate_calls);
+    heap_split(&h, &odd_h, is_odd_node, &predicate_calls);
+    ck_assert_uint_eq(predicate_calls, 2 * count);
     ck_assert_uint_eq(odd.count, count / 2);
     ck_assert_uint_eq(m.count, count - count / 2);
     ck_assert_uint_eq(odd_h.count, odd.count);

@@ -71,8 +71,8 @@ START_TEST(invisible_and_lookalike_characters_are_found)
     static const struct {
         const char *text;
         size_t at; /* SIZE_MAX: none */
-        bool is_around;
-        const char *says;
+        bool is_at_an_end;
+        const char *message;
     } c[] = {
         {"plain text", SIZE_MAX, false, ""},
         {"caf\xC3\xA9 \xE2\x82\xAC", SIZE_MAX, false, ""},
@@ -85,15 +85,15 @@ START_TEST(invisible_and_lookalike_characters_are_found)
     };
     for (size_t i = 0; i < countof(c); i++) {
         struct text_lookalike l = {0};
-        char said[TEXT_ERROR_MAX] = "";
+        char description[TEXT_ERROR_MAX] = "";
         ck_assert_msg(text_lookalike_find(str_of(c[i].text), &l) == (c[i].at != SIZE_MAX), "case %zu", i);
         if (c[i].at == SIZE_MAX)
             continue;
         ck_assert_uint_eq(l.at, c[i].at);
-        text_character_describe(str_of(c[i].text), l.at, said);
-        ck_assert_str_eq(said, c[i].says);
-        ck_assert_msg(text_lookalike_at_ends(str_of(c[i].text), &l) == c[i].is_around, "case %zu",
-                      i);
+        text_character_describe(str_of(c[i].text), l.at, description);
+        ck_assert_str_eq(description, c[i].message);
+        ck_assert_msg(text_lookalike_at_ends(str_of(c[i].text), &l) == c[i].is_at_an_end,
+                      "case %zu", i);
     }
 }
 END_TEST
