@@ -4,7 +4,7 @@
 
 enum { TAG_UNKNOWN = 99 };
 
-struct thing {
+struct sample {
     uint64_t big;
     uint32_t middle;
     uint8_t small;
@@ -14,20 +14,20 @@ struct thing {
 };
 
 static const struct codec_layout layout[] = {
-    CODEC_LAYOUT(struct thing, 1, big),    CODEC_LAYOUT(struct thing, 2, middle),
-    CODEC_LAYOUT(struct thing, 3, small),  CODEC_LAYOUT(struct thing, 4, is_set),
-    CODEC_LAYOUT(struct thing, 900, name), CODEC_LAYOUT(struct thing, 6, id),
+    CODEC_LAYOUT(struct sample, 1, big),    CODEC_LAYOUT(struct sample, 2, middle),
+    CODEC_LAYOUT(struct sample, 3, small),  CODEC_LAYOUT(struct sample, 4, is_set),
+    CODEC_LAYOUT(struct sample, 900, name), CODEC_LAYOUT(struct sample, 6, id),
 };
 
-static const struct thing example = {
-    UINT64_MAX, UINT32_MAX, UINT8_MAX, true, {"n\0m", 3}, {{1, 2, 3}}};
+static const struct sample example = {UINT64_MAX, UINT32_MAX,  UINT8_MAX,
+                                      true,       {"n\0m", 3}, {{1, 2, 3}}};
 
-static bool get(struct str s, struct thing *out)
+static bool decode(struct str s, struct sample *out)
 {
     return codec_layout_get(codec_cursor_of(s), layout, countof(layout), out);
 }
 
-static void same(const struct thing *a, const struct thing *b)
+static void expect_equal(const struct sample *a, const struct sample *b)
 {
     ck_assert_uint_eq(a->big, b->big);
     ck_assert_uint_eq(a->middle, b->middle);
@@ -40,12 +40,12 @@ static void same(const struct thing *a, const struct thing *b)
 START_TEST(round_trip)
 {
     struct buf b = {0};
-    struct thing got = {.name = STR("")};
+    struct sample got = {.name = STR("")};
     codec_record_u64(&b, TAG_UNKNOWN, 5);
     codec_layout_put(&b, layout, countof(layout), &example);
     codec_record_bytes(&b, TAG_UNKNOWN + 1, STR("later"));
-    ck_assert(get(buf_str(&b), &got));
-    same(&got, &example);
+    ck_assert(decode(buf_str(&b), &got));
+    expect_equal(&got, &example);
     buf_deinit(&b);
 }
 END_TEST
@@ -53,14 +53,14 @@ END_TEST
 START_TEST(fields_in_any_order)
 {
     struct buf b = {0};
-    struct thing got = {.name = STR("")};
+    struct sample got = {.name = STR("")};
     for (size_t i = countof(layout); i-- > 0;)
         codec_layout_put(&b, &layout[i], 1, &example);
     codec_record_u64(&b, 3, 4);
-    ck_assert(get(buf_str(&b), &got));
+    ck_assert(decode(buf_str(&b), &got));
     ck_assert_uint_eq(got.small, 4);
     got.small = example.small;
-    same(&got, &example);
+    expect_equal(&got, &example);
     buf_deinit(&b);
 }
 END_TEST
@@ -69,11 +69,11 @@ END_TEST
 START_TEST(missing_fields_keep_their_values)
 {
     struct buf b = {0};
-    struct thing got = example, none = {.name = STR("")};
+    struct sample got = example, none = {.name = STR("")};
     codec_layout_put(&b, layout, countof(layout), &none);
     ck_assert_uint_eq(b.n, 0);
-    ck_assert(get(buf_str(&b), &got));
-    same(&got, &example);
+    ck_assert(decode(buf_str(&b), &got));
+    expect_equal(&got, &example);
     buf_deinit(&b);
 }
 END_TEST
@@ -97,12 +97,12 @@ START_TEST(values_out_of_range_are_rejected)
     };
     for (size_t i = 0; i < countof(bad); i++) {
         struct buf b = {0};
-        struct thing got;
+        struct sample got;
         if (bad[i].is_bytes)
             codec_record_bytes(&b, bad[i].tag, bad[i].bytes);
         else
             codec_record_u64(&b, bad[i].tag, bad[i].u64);
-        ck_assert_msg(!get(buf_str(&b), &got), "row %zu was taken", i);
+        ck_assert_msg(!decode(buf_str(&b), &got), "row %zu was taken", i);
         buf_deinit(&b);
     }
 }
@@ -115,8 +115,8 @@ START_TEST(truncated_records)
     codec_layout_put(&b, layout, countof(layout), &example);
     size_t fields = 0;
     for (size_t n = 0; n <= b.n; n++) {
-        struct thing got = {.name = STR("")};
-        if (!get(str_view(b.p, n), &got))
+        struct sample got = {.name = STR("")};
+        if (!decode(str_view(b.p, n), &got))
             continue;
         whole.n = 0;
         codec_layout_put(&whole, layout, countof(layout), &got);

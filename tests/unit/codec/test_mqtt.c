@@ -65,7 +65,7 @@ static const struct row {
     {"auth 5 all", 5, "F0 0E 18 0C 15 \"M\" 16 \"D\" 1F \"w\""},
 };
 
-/* The length that the bytes of a row must state; the table above may state 00. */
+/* Decoding and encoding a row gives the same bytes. */
 START_TEST(round_trip)
 {
     struct buf in = {0};
@@ -78,7 +78,7 @@ START_TEST(round_trip)
     r = echo(&e, &p, row[_i].version);
     ck_assert_msg(r == 0, "%s: %d %s", row[_i].name, r, p.why);
     ck_assert_msg(str_eq(buf_str(&e.out), buf_str(&in)), "%s: not the same again", row[_i].name);
-    /* the same packet after another one, and byte by byte */
+    /* every prefix is incomplete, and the size limit is exact */
     for (size_t k = 0; k < in.n; k++)
         ck_assert_int_eq(codec_mqtt_frame(str_view(in.p, k), CODEC_MQTT_PACKET_MAX, &p), CODEC_MQTT_E_MORE);
     ck_assert_int_eq(codec_mqtt_frame(buf_str(&in), in.n - 1, &p), CODEC_MQTT_E_TOO_LARGE);

@@ -166,13 +166,14 @@ static void packet_with(struct buf *b, unsigned type, const struct buf *block)
     static const char *const before[16] = {
         [1] = "\"MQTT\" 05 02 0000", [2] = "00 00", [3] = "\"a\"", [4] = "0001 00", [5] = "0001 00", [6] = "0001 00",
         [7] = "0001 00", [8] = "0001", [9] = "0001", [10] = "0001", [11] = "0001", [14] = "00", [15] = "00"};
-    static const char *const behind[16] = {[1] = "\"\"", [8] = "\"a\" 00", [9] = "00", [10] = "\"a\"", [11] = "00"};
+    static const char *const after[16] = {
+        [1] = "\"\"", [8] = "\"a\" 00", [9] = "00", [10] = "\"a\"", [11] = "00"};
     struct buf body = {0};
     hex_put(&body, before[type]);
     buf_put_u8(&body, (uint8_t)block->n);
     buf_put_str(&body, buf_str(block));
-    if (behind[type] != NULL)
-        hex_put(&body, behind[type]);
+    if (after[type] != NULL)
+        hex_put(&body, after[type]);
     buf_put_u8(b, (uint8_t)(type << 4 | (type == 6 || type == 8 || type == 10 ? 2 : 0)));
     buf_put_u8(b, (uint8_t)body.n);
     buf_put_str(b, buf_str(&body));

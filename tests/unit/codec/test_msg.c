@@ -10,7 +10,7 @@ static struct codec_msg example(void)
                               .expiry_sec = 10, .has_expiry = true, .qos = 2, .is_retain = true, .is_utf8 = true};
 }
 
-static void same(const struct codec_msg *a, const struct codec_msg *b)
+static void expect_equal(const struct codec_msg *a, const struct codec_msg *b)
 {
     ck_str(a->topic, b->topic);
     ck_str(a->payload, b->payload);
@@ -28,14 +28,14 @@ START_TEST(message_is_copied)
 {
     struct codec_msg m = example();
     struct codec_msg *k = codec_msg_keep(&m);
-    same(k, &m);
+    expect_equal(k, &m);
     ck_assert_ptr_ne(k->topic.p, m.topic.p);
     ck_assert_uint_eq(k->refs, 1);
     struct codec_msg *again = codec_msg_keep(k);
     ck_assert_ptr_eq(again, k);
     ck_assert_uint_eq(k->refs, 2);
     ck_assert_ptr_null(codec_msg_unref(again));
-    same(k, &m);
+    expect_equal(k, &m);
     ck_assert_ptr_null(codec_msg_unref(k));
     ck_assert_ptr_null(codec_msg_unref(NULL));
 }
@@ -47,16 +47,16 @@ START_TEST(message_records_round_trip)
     struct buf b = {0};
     codec_msg_encode(&b, &m);
     ck_assert_int_eq(codec_msg_decode(buf_str(&b), &got), 0);
-    same(&got, &m);
+    expect_equal(&got, &m);
     ck_assert_uint_eq(got.refs, 0);
     codec_record_u64(&b, 99, 5); /* a field of a newer version */
     ck_assert_int_eq(codec_msg_decode(buf_str(&b), &got), 0);
-    same(&got, &m);
+    expect_equal(&got, &m);
     b.n = 0;
     codec_msg_encode(&b, &plain);
     ck_assert_uint_eq(b.n, 5);
     ck_assert_int_eq(codec_msg_decode(buf_str(&b), &got), 0);
-    same(&got, &plain);
+    expect_equal(&got, &plain);
     buf_deinit(&b);
 }
 END_TEST
@@ -69,7 +69,7 @@ START_TEST(invalid_message_records)
         {"M\x02\x03\x01t", 5},
         {"X\x01\x03\x01t", 5},
         {"M\x01", 2},                             /* no topic */
-        {"M\x01\x03\x05t", 5},                    /* cut */
+        {"M\x01\x03\x05t", 5},                    /* truncated */
         {"M\x01\x02\x01", 4},                     /* topic as a number */
         {"M\x01\x03\x01t\x12\x03", 7},            /* QoS 3 */
         {"M\x01\x03\x01t\x07\x01\xFF", 8},        /* invalid properties */
