@@ -39,9 +39,9 @@ START_TEST(defaults_are_valid)
 }
 END_TEST
 
-/* Another valid value of a key: one end of its range, another choice, or another text; the next
- * value if the key has that already. */
-static void change(const struct node_key *k, struct node_conf *c)
+/* Gives the key a different valid value: an end of its range, another choice, or another text.
+ * The second attempt is for a key that already has the value of the first. */
+static void change_value(const struct node_key *k, struct node_conf *c)
 {
     struct buf was = {0}, now = {0};
     char why[256], number[32];
@@ -67,19 +67,19 @@ START_TEST(reload_applies_or_reports_each_change)
     for (size_t i = 0; i < node_keys_root.count; i++) {
         const struct node_key *k = &node_keys_root.key[i];
         struct node_conf *running = node_conf_new(), *fresh = node_conf_new();
-        struct buf was = {0}, wanted = {0}, now = {0}, say = {0}, told = {0};
+        struct buf was = {0}, wanted = {0}, now = {0}, report = {0}, want_report = {0};
         node_key_format(k, running, &was);
-        change(k, fresh);
+        change_value(k, fresh);
         node_key_format(k, fresh, &wanted);
         ck_assert_msg(!str_eq(buf_str(&was), buf_str(&wanted)), "%s", k->path);
-        node_conf_apply_reloadable(running, fresh, &say);
+        node_conf_apply_reloadable(running, fresh, &report);
         node_key_format(k, running, &now);
         if (k->needs_restart)
-            buf_printf(&told, "%s changes with the next restart\n", k->path);
+            buf_printf(&want_report, "%s changes with the next restart\n", k->path);
         ck_assert_msg(str_eq(buf_str(&now), buf_str(k->needs_restart ? &was : &wanted)), "%s",
                       k->path);
-        ck_str(buf_str(&say), buf_str(&told));
-        struct buf *all[] = {&was, &wanted, &now, &say, &told};
+        ck_str(buf_str(&report), buf_str(&want_report));
+        struct buf *all[] = {&was, &wanted, &now, &report, &want_report};
         for (size_t j = 0; j < countof(all); j++)
             buf_deinit(all[j]);
         node_conf_free(running);
@@ -132,7 +132,7 @@ START_TEST(values_are_read)
 }
 END_TEST
 
-static void read_more(struct node_conf *c, const char *suffix, const char *text)
+static void read_another_file(struct node_conf *c, const char *suffix, const char *text)
 {
     char more[96];
     write_file(text);
@@ -146,15 +146,17 @@ static void read_more(struct node_conf *c, const char *suffix, const char *text)
 START_TEST(listeners_of_several_files)
 {
     struct node_conf *c = node_conf_new();
-    read_more(c, "1",
-              "listeners = ( { name = \"a\"; address = \"127.0.0.1:1\"; auth = \"anonymous\"; "
-              "maxConnections = 7; },\n"
-              "  { name = \"b\"; address = \"127.0.0.1:2\"; auth = \"anonymous\"; },\n"
-              "  { address = \"127.0.0.1:3\"; auth = \"anonymous\"; } );\n");
-    read_more(c, "2",
-              "listeners = ( { name = \"a\"; address = \"127.0.0.1:4\"; auth = \"anonymous\"; },\n"
-              "  { name = \"b\"; enable = false; },\n"
-              "  { name = \"c\"; address = \"127.0.0.1:5\"; auth = \"anonymous\"; } );\n");
+    read_another_file(
+        c, "1",
+        "listeners = ( { name = \"a\"; address = \"127.0.0.1:1\"; auth = \"anonymous\"; "
+        "maxConnections = 7; },\n"
+        "  { name = \"b\"; address = \"127.0.0.1:2\"; auth = \"anonymous\"; },\n"
+        "  { address = \"127.0.0.1:3\"; auth = \"anonymous\"; } );\n");
+    read_another_file(
+        c, "2",
+        "listeners = ( { name = \"a\"; address = \"127.0.0.1:4\"; auth = \"anonymous\"; },\n"
+        "  { name = \"b\"; enable = false; },\n"
+        "  { name = \"c\"; address = \"127.0.0.1:5\"; auth = \"anonymous\"; } );\n");
     ck_assert_msg(node_conf_check(c) == 0, "%.*s", STR_ARG(buf_str(&c->errors)));
     ck_assert_uint_eq(c->listener_count, 3);
     ck_assert_str_eq(c->listener[0].address, "127.0.0.1:4");
@@ -168,7 +170,7 @@ END_TEST
 START_TEST(configuration_errors_are_reported)
 {
     static const struct {
-        const char *text, *says;
+        const char *text, *message;
     } table[] = {
         {"\n\nworkerz = 3;", ":3: unknown key \"workerz\"; did you mean \"workers\"?"},
         {"clusterConfig: { prot = 1; };",
@@ -260,7 +262,7 @@ START_TEST(configuration_errors_are_reported)
         size_t n = node_conf_check(c);
         buf_put_u8(&c->errors, 0);
         ck_assert_msg(n > 0, "row %zu is no mistake: %s", i, table[i].text);
-        ck_assert_msg(strstr((char *)c->errors.p, table[i].says) != NULL, "row %zu says: %s", i,
+        ck_assert_msg(strstr((char *)c->errors.p, table[i].message) != NULL, "row %zu says: %s", i,
                       (char *)c->errors.p);
         node_conf_free(c);
     }
@@ -274,21 +276,21 @@ START_TEST(durability_below_the_tenant_setting_is_refused)
                                        "durability = \"memory\";", "data_dir = \"\";",
                                        "durability = \"quorum\"; data_dir = \"\";"};
     for (size_t i = 0; i < countof(node); i++)
-        for (int asked = -1; asked <= 2; asked++)
+        for (int requested = -1; requested <= 2; requested++)
             for (int of_default = 0; of_default < 2; of_default++) {
-                int given = i > 0, got = asked < 0 ? given : asked;
-                char text[256], wish[64] = "";
-                if (asked >= 0)
-                    snprintf(wish, sizeof wish, "Durability = %d;", asked);
+                int provided = i > 0, got = requested < 0 ? provided : requested;
+                char text[256], setting[64] = "";
+                if (requested >= 0)
+                    snprintf(setting, sizeof setting, "Durability = %d;", requested);
                 snprintf(text, sizeof text, "%s tenants: { %s: { %s }; x: { }; };", node[i],
-                         of_default ? "default" : "a", wish);
+                         of_default ? "default" : "a", setting);
                 struct node_conf *c = read_text(text);
                 size_t bad = node_conf_check(c);
                 buf_put_u8(&c->errors, 0);
                 /* tenant x inherits the setting of the default tenant */
-                ck_assert_msg(bad == (got >= given ? 0u : 1u + (unsigned)of_default), "%s %s", text,
-                              (char *)c->errors.p);
-                ck_assert_int_eq(node_conf_durability(c), given);
+                ck_assert_msg(bad == (got >= provided ? 0u : 1u + (unsigned)of_default), "%s %s",
+                              text, (char *)c->errors.p);
+                ck_assert_int_eq(node_conf_durability(c), provided);
                 if (bad)
                     ck_assert_msg(strstr((char *)c->errors.p,
                                          "Durability is 0 (the disks of a "
@@ -296,7 +298,7 @@ START_TEST(durability_below_the_tenant_setting_is_refused)
                                   "%s", (char *)c->errors.p);
                 ck_assert_int_eq(c->tenant[of_default ? 0 : 1].settings->durability, got);
                 ck_assert_int_eq(c->tenant[c->tenant_count - 1].settings->durability,
-                                 of_default ? got : given);
+                                 of_default ? got : provided);
                 node_conf_free(c);
             }
 }
@@ -307,7 +309,7 @@ END_TEST
 START_TEST(reload_checks_the_durability_of_the_running_node)
 {
     static const struct {
-        const char *running, *again;
+        const char *running, *reloaded;
         int got; /* of the default tenant; -1: refused */
     } table[] = {
         {"durability = \"quorum\";", "durability = \"quorum_fsync\";", 1},
@@ -317,11 +319,11 @@ START_TEST(reload_checks_the_durability_of_the_running_node)
         {"durability = \"quorum_fsync\";", "durability = \"memory\";", 0},
     };
     for (size_t i = 0; i < countof(table); i++) {
-        struct node_conf *by = read_text(table[i].running);
-        ck_assert_uint_eq(node_conf_check(by), 0);
-        struct node_conf *c = read_text(table[i].again);
+        struct node_conf *running = read_text(table[i].running);
+        ck_assert_uint_eq(node_conf_check(running), 0);
+        struct node_conf *c = read_text(table[i].reloaded);
         ck_assert_uint_eq(node_conf_check(c), 0);
-        node_conf_durability_resolve(c, by);
+        node_conf_durability_resolve(c, running);
         ck_assert_uint_eq(c->error_count, table[i].got < 0 ? 1u : 0u);
         buf_put_u8(&c->errors, 0);
         if (table[i].got < 0)
@@ -329,7 +331,7 @@ START_TEST(reload_checks_the_durability_of_the_running_node)
         else
             ck_assert_int_eq(c->tenant[0].settings->durability, table[i].got);
         node_conf_free(c);
-        node_conf_free(by);
+        node_conf_free(running);
     }
 }
 END_TEST
@@ -407,7 +409,7 @@ START_TEST(keys_are_explained)
     ck_assert(node_conf_explain(STR("httpPort"), &b));
     ck_assert(node_conf_explain(STR("MaximumQoS"), &b));
     static const struct {
-        const char *section, *says;
+        const char *section, *message;
     } table[] = {{"listeners", "listeners: certFile\n"},
                  {"tenants", "tenants.<name>: MaximumQoS\n"},
                  {"clusterConfig", "clusterConfig.port\n"}};
@@ -415,7 +417,8 @@ START_TEST(keys_are_explained)
         b.n = 0;
         ck_assert(node_conf_explain(str_of(table[i].section), &b));
         buf_put_u8(&b, 0);
-        ck_assert_msg(strstr((char *)b.p, table[i].says), "%s: %s", table[i].section, (char *)b.p);
+        ck_assert_msg(strstr((char *)b.p, table[i].message), "%s: %s", table[i].section,
+                      (char *)b.p);
     }
     b.n = 0;
     ck_assert(!node_conf_explain(STR("wrkers"), &b));

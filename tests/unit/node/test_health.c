@@ -9,48 +9,48 @@
 
 #define SPAN (50 * USEC_MSEC)
 
-struct bench {
+struct fixture {
     struct node *node;
     struct net_timer timer;
     struct net_message message;
-    _Atomic bool is_held; /* loop 1 is blocked while this is true */
+    _Atomic bool is_blocked; /* loop 1 is blocked while this is true */
     unsigned stage, ready_count;
 };
 
-static void hold(struct net_loop *here, struct net_message *message)
+static void block_loop(struct net_loop *here, struct net_message *message)
 {
     (void)here;
-    struct bench *b = container_of(message, struct bench, message);
-    while (atomic_load(&b->is_held))
+    struct fixture *f = container_of(message, struct fixture, message);
+    while (atomic_load(&f->is_blocked))
         ;
 }
 
 static void on_ready(void *arg, const char *status)
 {
-    struct bench *b = arg;
+    struct fixture *f = arg;
     ck_assert_ptr_ne(strstr(status, "serving 0 clients"), NULL);
-    b->ready_count++;
+    f->ready_count++;
 }
 
 /* Runs, then blocks the loop until the node reports that it is slow, then runs until the node
  * reports recovery. */
 static void on_step(void *arg, usec_t now)
 {
-    struct bench *b = arg;
-    bool is_alive = node_check_alive(b->node, SPAN);
-    if (b->stage == 0 && is_alive && b->ready_count) {
-        net_loop_post(b->node->loop[0], b->node->loop[1], &b->message, hold);
-        b->stage = 1;
-    } else if (b->stage == 1 && !is_alive && b->node->is_slow) {
-        atomic_store(&b->is_held, false);
-        b->stage = 2;
-    } else if (b->stage == 2 && is_alive) {
-        b->stage = 3;
-        node_stop(b->node);
-        node_stop(b->node);
+    struct fixture *f = arg;
+    bool is_alive = node_check_alive(f->node, SPAN);
+    if (f->stage == 0 && is_alive && f->ready_count) {
+        net_loop_post(f->node->loop[0], f->node->loop[1], &f->message, block_loop);
+        f->stage = 1;
+    } else if (f->stage == 1 && !is_alive && f->node->is_slow) {
+        atomic_store(&f->is_blocked, false);
+        f->stage = 2;
+    } else if (f->stage == 2 && is_alive) {
+        f->stage = 3;
+        node_stop(f->node);
+        node_stop(f->node);
         return;
     }
-    net_timer_set(node_loop(b->node), &b->timer, usec_add(now, SPAN / 10));
+    net_timer_set(node_loop(f->node), &f->timer, usec_add(now, SPAN / 10));
 }
 
 static struct node_conf *small_conf(void)
@@ -64,31 +64,32 @@ static struct node_conf *small_conf(void)
 
 START_TEST(stalled_event_loop_is_detected)
 {
-    struct bench b = {.is_held = true};
+    struct fixture f = {.is_blocked = true};
     struct node_params run = {.conf = small_conf(), .version = "0"};
-    run.events = (struct node_events){.ready = on_ready, .arg = &b};
+    run.events = (struct node_events){.ready = on_ready, .arg = &f};
     char error[NODE_ERROR_MAX] = "";
     ck_assert_uint_eq(node_conf_check(run.conf), 0);
-    ck_assert_msg(node_new(&run, error, &b.node) == 0, "%s", error);
-    net_timer_init(&b.timer, on_step, &b);
-    net_timer_set(node_loop(b.node), &b.timer, 0);
-    node_run(b.node);
-    ck_assert_uint_eq(b.stage, 3);
-    ck_assert_uint_eq(b.ready_count, 1);
-    node_free(b.node);
+    ck_assert_msg(node_new(&run, error, &f.node) == 0, "%s", error);
+    net_timer_init(&f.timer, on_step, &f);
+    net_timer_set(node_loop(f.node), &f.timer, 0);
+    node_run(f.node);
+    ck_assert_uint_eq(f.stage, 3);
+    ck_assert_uint_eq(f.ready_count, 1);
+    node_free(f.node);
 }
 END_TEST
 
-static void try_with(const char *argument, const char *expected)
+/* Runs node_try with this argument. want_error: a part of its error; NULL: it must succeed. */
+static void expect_start_check(const char *argument, const char *want_error)
 {
     struct node_conf *c = small_conf();
     char error[NODE_ERROR_MAX] = "";
     node_conf_read_argument(c, argument);
     ck_assert_uint_eq(node_conf_check(c), 0);
     int r = node_try(c, error);
-    ck_assert_msg((r == 0) == (expected == NULL), "%s: %s", argument, error);
-    if (expected)
-        ck_assert_msg(strstr(error, expected) != NULL, "%s: %s", argument, error);
+    ck_assert_msg((r == 0) == (want_error == NULL), "%s: %s", argument, error);
+    if (want_error)
+        ck_assert_msg(strstr(error, want_error) != NULL, "%s: %s", argument, error);
     node_conf_free(c);
 }
 
@@ -98,16 +99,16 @@ START_TEST(configuration_check_finds_start_failures)
     ck_assert_ptr_ne(mkdtemp(dir), NULL);
     snprintf(file, sizeof file, "%s/FORMAT", dir);
     snprintf(argument, sizeof argument, "data_dir=%s", dir);
-    try_with("data_dir=", NULL);
-    try_with("data_dir=/tmp/bilrost-try-not-there", NULL);
-    try_with(argument, NULL);
+    expect_start_check("data_dir=", NULL);
+    expect_start_check("data_dir=/tmp/bilrost-try-not-there", NULL);
+    expect_start_check(argument, NULL);
     FILE *f = fopen(file, "w");
     ck_assert_ptr_ne(f, NULL);
     fputs("bilrost-data 4000000000\n", f);
     fclose(f);
-    try_with(argument, "newer version");
+    expect_start_check(argument, "newer version");
     snprintf(argument, sizeof argument, "auth.password_file=%s", file);
-    try_with(argument, file);
+    expect_start_check(argument, file);
     (void)unlink(file);
     (void)rmdir(dir);
 }

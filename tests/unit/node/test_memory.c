@@ -7,34 +7,34 @@
 #include "node/memory_priv.h"
 #include "unit/node/suites.h"
 
-static char top[64], proc[128];
+static char cgroup_root[64], proc_file[128];
 
-static void put(const char *name, const char *text)
+static void write_file(const char *name, const char *text)
 {
     char path[256];
-    snprintf(path, sizeof path, "%s/%s", top, name);
+    snprintf(path, sizeof path, "%s/%s", cgroup_root, name);
     FILE *f = fopen(path, "w");
     ck_assert_ptr_ne(f, NULL);
     fputs(text, f);
     fclose(f);
 }
 
-static void dir(const char *name)
+static void make_dir(const char *name)
 {
     char path[256];
-    snprintf(path, sizeof path, "%s/%s", top, name);
+    snprintf(path, sizeof path, "%s/%s", cgroup_root, name);
     ck_assert_int_eq(mkdir(path, 0700), 0);
 }
 
 static void setup(void)
 {
-    snprintf(top, sizeof top, "/tmp/bilrost-memory-XXXXXX");
-    ck_assert_ptr_ne(mkdtemp(top), NULL);
-    snprintf(proc, sizeof proc, "%s/proc", top);
-    dir("s.slice");
-    dir("s.slice/b.service");
-    dir("memory");
-    dir("memory/s.slice");
+    snprintf(cgroup_root, sizeof cgroup_root, "/tmp/bilrost-memory-XXXXXX");
+    ck_assert_ptr_ne(mkdtemp(cgroup_root), NULL);
+    snprintf(proc_file, sizeof proc_file, "%s/proc", cgroup_root);
+    make_dir("s.slice");
+    make_dir("s.slice/b.service");
+    make_dir("memory");
+    make_dir("memory/s.slice");
 }
 
 static void teardown(void)
@@ -50,45 +50,46 @@ static void teardown(void)
                                        "memory"};
     char path[256];
     for (size_t i = 0; i < countof(file); i++) {
-        snprintf(path, sizeof path, "%s/%s", top, file[i]);
+        snprintf(path, sizeof path, "%s/%s", cgroup_root, file[i]);
         (void)remove(path);
     }
-    (void)rmdir(top);
+    (void)rmdir(cgroup_root);
 }
 
 START_TEST(cgroup_version_2_limit)
 {
-    put("proc", "0::/s.slice/b.service\n");
-    put("s.slice/b.service/memory.max", "400000000\n");
-    ck_assert_uint_eq(node_memory_limit(proc, top), 400000000);
+    write_file("proc", "0::/s.slice/b.service\n");
+    write_file("s.slice/b.service/memory.max", "400000000\n");
+    ck_assert_uint_eq(node_memory_limit(proc_file, cgroup_root), 400000000);
 }
 END_TEST
 
 START_TEST(limit_of_a_parent_slice_counts)
 {
-    put("proc", "0::/s.slice/b.service\n");
-    put("s.slice/b.service/memory.max", "max\n");
-    put("s.slice/memory.max", "1000000\n");
-    ck_assert_uint_eq(node_memory_limit(proc, top), 1000000);
+    write_file("proc", "0::/s.slice/b.service\n");
+    write_file("s.slice/b.service/memory.max", "max\n");
+    write_file("s.slice/memory.max", "1000000\n");
+    ck_assert_uint_eq(node_memory_limit(proc_file, cgroup_root), 1000000);
 }
 END_TEST
 
 START_TEST(cgroup_version_1_limit)
 {
-    put("proc", "12:cpu,cpuacct:/x\n9:memory:/s.slice\n1:name=systemd:/s.slice\n0::/s.slice\n");
-    put("memory/s.slice/memory.limit_in_bytes", "5000000\n");
-    put("memory/memory.limit_in_bytes", "9223372036854771712\n");
-    ck_assert_uint_eq(node_memory_limit(proc, top), 5000000);
+    write_file("proc",
+               "12:cpu,cpuacct:/x\n9:memory:/s.slice\n1:name=systemd:/s.slice\n0::/s.slice\n");
+    write_file("memory/s.slice/memory.limit_in_bytes", "5000000\n");
+    write_file("memory/memory.limit_in_bytes", "9223372036854771712\n");
+    ck_assert_uint_eq(node_memory_limit(proc_file, cgroup_root), 5000000);
 }
 END_TEST
 
 START_TEST(missing_cgroup_limit)
 {
-    ck_assert_uint_eq(node_memory_limit(proc, top), 0);
-    put("proc", "rubbish\n0::/s.slice/b.service\n9:memory:/s.slice\n");
-    put("s.slice/b.service/memory.max", "max\n");
-    put("memory/s.slice/memory.limit_in_bytes", "9223372036854771712\n");
-    ck_assert_uint_eq(node_memory_limit(proc, top), 0);
+    ck_assert_uint_eq(node_memory_limit(proc_file, cgroup_root), 0);
+    write_file("proc", "rubbish\n0::/s.slice/b.service\n9:memory:/s.slice\n");
+    write_file("s.slice/b.service/memory.max", "max\n");
+    write_file("memory/s.slice/memory.limit_in_bytes", "9223372036854771712\n");
+    ck_assert_uint_eq(node_memory_limit(proc_file, cgroup_root), 0);
 }
 END_TEST
 

@@ -12,8 +12,9 @@
     "# caf\xC3\xA9\nworkers = 3;\nmemory_max = \"64M\";\nclusterConfig: { env = \"caf\xC3\xA9\"; " \
     "};\n"
 
-/* The messages about these files; errors end with NUL. */
-static struct node_conf *conf_of(const void *p, size_t n, char path[40])
+/* Reads the bytes as a configuration file, whose name is returned in path, and checks the result.
+ * Its `errors` are NUL-terminated. */
+static struct node_conf *read_and_check(const void *p, size_t n, char path[40])
 {
     memcpy(path, "/tmp/bilrost-text-XXXXXX", 25);
     int fd = mkstemp(path);
@@ -23,18 +24,18 @@ static struct node_conf *conf_of(const void *p, size_t n, char path[40])
     struct node_conf *c = node_conf_new();
     node_conf_read_file(c, path);
     unlink(path);
-    size_t mistakes = node_conf_check(c);
-    ck_assert_uint_eq(mistakes, c->error_count);
+    size_t error_count = node_conf_check(c);
+    ck_assert_uint_eq(error_count, c->error_count);
     buf_put_u8(&c->errors, 0);
     return c;
 }
 
-static void is_read(const void *p, size_t n, const char *what)
+static void expect_values_of_text(const void *p, size_t n, const char *encoding)
 {
     char path[40];
-    struct node_conf *c = conf_of(p, n, path);
-    ck_assert_msg(c->error_count == 0, "%s: %s", what, (char *)c->errors.p);
-    ck_assert_msg(c->workers == 3 && c->memory_max == 64 << 20, "%s", what);
+    struct node_conf *c = read_and_check(p, n, path);
+    ck_assert_msg(c->error_count == 0, "%s: %s", encoding, (char *)c->errors.p);
+    ck_assert_msg(c->workers == 3 && c->memory_max == 64 << 20, "%s", encoding);
     ck_assert_str_eq(c->cluster_env, "caf\xC3\xA9");
     node_conf_free(c);
 }
@@ -42,14 +43,14 @@ static void is_read(const void *p, size_t n, const char *what)
 START_TEST(configuration_file_encodings)
 {
     struct buf b = {0};
-    is_read(TEXT, strlen(TEXT), "UTF-8");
-    is_read("\xEF\xBB\xBF" TEXT, strlen(TEXT) + 3, "with a byte-order mark");
+    expect_values_of_text(TEXT, strlen(TEXT), "UTF-8");
+    expect_values_of_text("\xEF\xBB\xBF" TEXT, strlen(TEXT) + 3, "with a byte-order mark");
     for (const char *p = TEXT; *p; p++) {
         if (*p == '\n')
             buf_put_u8(&b, '\r');
         buf_put_u8(&b, (uint8_t)*p);
     }
-    is_read(b.p, b.n, "of Windows");
+    expect_values_of_text(b.p, b.n, "of Windows");
     for (int has_mark = 0; has_mark < 2; has_mark++) {
         b.n = 0;
         if (has_mark)
@@ -59,7 +60,7 @@ START_TEST(configuration_file_encodings)
             buf_put_u8(&b, 0);
             p += (uint8_t)*p == 0xC3;
         }
-        is_read(b.p, b.n, "UTF-16");
+        expect_values_of_text(b.p, b.n, "UTF-16");
     }
     buf_deinit(&b);
 }
@@ -68,7 +69,7 @@ END_TEST
 START_TEST(errors_name_line_and_column)
 {
     static const struct {
-        const char *text, *says;
+        const char *text, *message;
     } c[] = {
         {"# x\nconnection_max =\xC2\xA0 5000;\n", ":2: column 17 has a no-break space (U+00A0)"},
         {"# \xC3\xA9\n  data_dir = \xE2\x80\x9Cx\xE2\x80\x9D;\n",
@@ -108,8 +109,8 @@ START_TEST(errors_name_line_and_column)
     };
     for (size_t i = 0; i < countof(c); i++) {
         char path[40], want[256];
-        struct node_conf *conf = conf_of(c[i].text, strlen(c[i].text), path);
-        snprintf(want, sizeof want, "%s%s", c[i].says[0] == ':' ? path : "", c[i].says);
+        struct node_conf *conf = read_and_check(c[i].text, strlen(c[i].text), path);
+        snprintf(want, sizeof want, "%s%s", c[i].message[0] == ':' ? path : "", c[i].message);
         ck_assert_msg(strstr((char *)conf->errors.p, want) != NULL, "row %zu says: %s", i,
                       (char *)conf->errors.p);
         node_conf_free(conf);
@@ -144,7 +145,7 @@ START_TEST(numbers_keep_their_value)
     for (size_t i = 0; i < countof(c); i++) {
         char path[40], text[128];
         int n = snprintf(text, sizeof text, "memory_max = %s;\n", c[i].text);
-        struct node_conf *conf = conf_of(text, (size_t)n, path);
+        struct node_conf *conf = read_and_check(text, (size_t)n, path);
         ck_assert_msg(conf->error_count == 0, "%s: %s", c[i].text, (char *)conf->errors.p);
         ck_assert_msg(conf->memory_max == c[i].want, "%s is %lld", c[i].text,
                       (long long)conf->memory_max);
@@ -153,7 +154,6 @@ START_TEST(numbers_keep_their_value)
 }
 END_TEST
 
-/* libconfig reads included files itself, so text that would be lost there is an error. */
 /* These characters may be intended, so they are accepted. */
 START_TEST(invisible_characters_at_the_ends_are_reported)
 {
@@ -163,26 +163,27 @@ START_TEST(invisible_characters_at_the_ends_are_reported)
                                "a\"; address = \"127.0.0.1:0\"; auth = \"anonymous\"; } );\n"
                                "tenants: { default: { responseInformation = \"a\xC2\xA0"
                                "b\"; }; };\n";
-    struct node_conf *c = conf_of(text, strlen(text), path);
-    struct buf said = {0};
+    struct node_conf *c = read_and_check(text, strlen(text), path);
+    struct buf warnings = {0};
     char want[256];
     ck_assert_msg(c->error_count == 0, "%s", (char *)c->errors.p);
     ck_assert_str_eq(c->cluster_env, "prod\xC2\xA0");
-    node_conf_warnings(c, &said);
+    node_conf_warnings(c, &warnings);
     snprintf(want, sizeof want,
              "%s:1: the text of clusterConfig.env ends with a no-break space (U+00A0)\n"
              "%s:2: the text of name begins with an invisible character (U+200B)\n",
              path, path);
-    ck_str(buf_str(&said), str_of(want));
-    buf_deinit(&said);
+    ck_str(buf_str(&warnings), str_of(want));
+    buf_deinit(&warnings);
     node_conf_free(c);
 }
 END_TEST
 
+/* libconfig reads included files itself, so text that would be lost there is an error. */
 START_TEST(included_files)
 {
     static const struct {
-        const char *text, *says; /* NULL: valid */
+        const char *text, *message; /* NULL: valid */
     } c[] = {
         {"memory_max = \"64M\";\n", NULL},
         {"memory_max = 8589934592L;\n", NULL},
@@ -200,10 +201,10 @@ START_TEST(included_files)
         ck_assert_int_eq((int)write(fd, c[i].text, strlen(c[i].text)), (int)strlen(c[i].text));
         close(fd);
         int n = snprintf(text, sizeof text, "log_level = \"warn\";\n@include \"%s\"\n", more);
-        struct node_conf *conf = conf_of(text, (size_t)n, path);
+        struct node_conf *conf = read_and_check(text, (size_t)n, path);
         unlink(more);
-        snprintf(want, sizeof want, "%s%s", more, c[i].says ? c[i].says : "");
-        if (c[i].says)
+        snprintf(want, sizeof want, "%s%s", more, c[i].message ? c[i].message : "");
+        if (c[i].message)
             ck_assert_msg(strstr((char *)conf->errors.p, want) != NULL, "row %zu says: %s", i,
                           (char *)conf->errors.p);
         else
@@ -220,7 +221,7 @@ END_TEST
 START_TEST(gossip_key_files)
 {
     static const struct {
-        const char *text, *says; /* NULL: valid */
+        const char *text, *message; /* NULL: valid */
     } c[] = {
         {KEY "\n", NULL},
         {"\xEF\xBB\xBF# newest first\r\n" KEY "\r\n", NULL},
@@ -239,11 +240,12 @@ START_TEST(gossip_key_files)
                          "data_dir = \"\"; apiServerConfig: { enable = false; };\n"
                          "clusterConfig: { enable = true; env = \"x\"; keyFile = \"%s\"; };\n",
                          keys);
-        struct node_conf *conf = conf_of(text, (size_t)n, path);
+        struct node_conf *conf = read_and_check(text, (size_t)n, path);
         int r = node_try(conf, error);
         unlink(keys);
-        snprintf(want, sizeof want, "%s%s", keys, c[i].says ? c[i].says : "");
-        ck_assert_msg(c[i].says ? r && strstr(error, want) : r == 0, "row %zu: %d %s", i, r, error);
+        snprintf(want, sizeof want, "%s%s", keys, c[i].message ? c[i].message : "");
+        ck_assert_msg(c[i].message ? r && strstr(error, want) : r == 0, "row %zu: %d %s", i, r,
+                      error);
         node_conf_free(conf);
     }
 }
