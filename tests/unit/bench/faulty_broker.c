@@ -8,7 +8,7 @@
 #include "codec/msg.h"
 #include "unit/unit.h"
 
-static void give(struct faulty_broker_client *to, struct str payload)
+static void send_publish(struct faulty_broker_client *to, struct str payload)
 {
     struct codec_mqtt_peer peer = {.version = to->version};
     struct codec_msg msg = {.topic = STR("t"), .payload = payload, .qos = to->sub_qos};
@@ -17,26 +17,29 @@ static void give(struct faulty_broker_client *to, struct str payload)
     ck_assert_int_eq(codec_mqtt_publish_encode(net_stream_out(to->s), &peer, &msg, &d), 0);
 }
 
+/* Applies the plan of faulty_broker.h. `digit` is the message number modulo 10, or 0 for a
+ * normal delivery. */
 static void deliver(struct faulty_broker_client *from, struct faulty_broker_client *to,
                     struct str payload)
 {
     struct buf *held = &from->held[to - from->broker->client];
-    unsigned what = from->broker->is_honest ? 0 : (unsigned)(from->published % 10);
-    if (from->broker->is_refusing && what != 7)
-        what = what == 3 ? 3 : 0;
-    if (what == 3)
+    unsigned digit = from->broker->is_reliable ? 0 : (unsigned)(from->published % 10);
+    if (from->broker->is_refusing && digit != 7)
+        digit = digit == 3 ? 3 : 0;
+    if (digit == 3)
         return;
-    if (what != 7)
-        give(to, payload);
-    if (what == 5)
-        give(to, payload);
+    if (digit != 7)
+        send_publish(to, payload);
+    if (digit == 5)
+        send_publish(to, payload);
     if (held->n > 0)
-        give(to, buf_str(held));
+        send_publish(to, buf_str(held));
     held->n = 0;
-    if (what == 1 || what == 7)
+    if (digit == 1 || digit == 7)
         buf_put_str(held, payload);
 }
 
+/* Supports only the filters of bilrost-bench: exact, ending in "+", or shared. */
 static bool matches(const char *filter, struct str topic)
 {
     size_t n = strlen(filter);
@@ -57,20 +60,20 @@ static void refuse(struct faulty_broker_client *c, unsigned type, uint16_t packe
 
 static void on_publish(struct faulty_broker_client *c, struct codec_mqtt_packet *p)
 {
-    struct faulty_broker *r = c->broker;
+    struct faulty_broker *broker = c->broker;
     struct codec_mqtt_publish m;
     ck_assert_int_eq(codec_mqtt_publish_decode(p, c->version, &m), 0);
-    if (r->is_mute)
+    if (broker->is_mute)
         return;
     unsigned answer = m.qos == 1 ? CODEC_MQTT_PUBACK : CODEC_MQTT_PUBREC;
-    unsigned what = (unsigned)(c->published % 10);
-    if (m.qos > 0 && r->is_refusing && (what == 3 || what == 7))
+    unsigned digit = (unsigned)(c->published % 10);
+    if (m.qos > 0 && broker->is_refusing && (digit == 3 || digit == 7))
         refuse(c, answer, m.packet_id);
     else if (m.qos > 0)
         codec_mqtt_ack_put(net_stream_out(c->s), answer, m.packet_id);
     bool is_shared = false;
-    for (unsigned i = 0; i < r->count; i++) {
-        struct faulty_broker_client *to = &r->client[i];
+    for (unsigned i = 0; i < broker->count; i++) {
+        struct faulty_broker_client *to = &broker->client[i];
         if (to->s == NULL || to->filter[0] == 0 || !matches(to->filter, m.topic) || is_shared)
             continue;
         deliver(c, to, m.payload);
@@ -87,7 +90,7 @@ static void on_connect(struct faulty_broker_client *c, struct codec_mqtt_packet 
     c->version = m.version;
     snprintf(c->id, sizeof c->id, "%.*s", STR_ARG(m.client_id));
     c->broker->connects++;
-    c->broker->cleaned += m.is_clean;
+    c->broker->clean_connects += m.is_clean;
     struct codec_mqtt_peer peer = {.version = c->version};
     struct codec_mqtt_connack ack = {0};
     if (c->broker->receive_max > 0)
@@ -111,7 +114,7 @@ static void on_subscribe(struct faulty_broker_client *c, struct codec_mqtt_packe
                      0);
     for (unsigned i = 0; i < countof(c->broker->stray); i++)
         if (c->broker->stray[i].n > 0)
-            give(c, c->broker->stray[i]);
+            send_publish(c, c->broker->stray[i]);
 }
 
 static void on_packet(struct faulty_broker_client *c, struct codec_mqtt_packet *p)
@@ -163,35 +166,38 @@ static const struct net_stream_ops ops = {.read = on_read, .closed = on_closed};
 
 static void on_accept(void *arg, struct net_loop *here, struct net_stream *s)
 {
-    struct faulty_broker *r = arg;
+    struct faulty_broker *broker = arg;
     (void)here;
-    ck_assert_uint_lt(r->count, FAULTY_BROKER_CLIENT_MAX);
-    struct faulty_broker_client *c = &r->client[r->count++];
-    *c = (struct faulty_broker_client){.broker = r, .s = s};
+    ck_assert_uint_lt(broker->count, FAULTY_BROKER_CLIENT_MAX);
+    struct faulty_broker_client *c = &broker->client[broker->count++];
+    *c = (struct faulty_broker_client){.broker = broker, .s = s};
     net_stream_set_owner(s, &ops, c);
 }
 
-void faulty_broker_init(struct faulty_broker *r, struct net_loop *l)
+void faulty_broker_init(struct faulty_broker *broker, struct net_loop *l)
 {
     char error[NET_LISTENER_ERROR_MAX];
-    *r = (struct faulty_broker){0};
-    struct net_listener_conf conf = {
-        .address = "127.0.0.1:0", .loop = &l, .loop_count = 1, .accepted = on_accept, .arg = r};
-    ck_assert_int_eq(net_listener_new(l, &conf, error, &r->listener), 0);
+    *broker = (struct faulty_broker){0};
+    struct net_listener_conf conf = {.address = "127.0.0.1:0",
+                                     .loop = &l,
+                                     .loop_count = 1,
+                                     .accepted = on_accept,
+                                     .arg = broker};
+    ck_assert_int_eq(net_listener_new(l, &conf, error, &broker->listener), 0);
 }
 
-void faulty_broker_deinit(struct faulty_broker *r, struct net_loop *l)
+void faulty_broker_deinit(struct faulty_broker *broker, struct net_loop *l)
 {
-    net_listener_stop(r->listener);
-    for (unsigned i = 0; i < r->count; i++) {
-        if (r->client[i].s != NULL)
-            net_stream_detach(r->client[i].s);
+    net_listener_stop(broker->listener);
+    for (unsigned i = 0; i < broker->count; i++) {
+        if (broker->client[i].s != NULL)
+            net_stream_detach(broker->client[i].s);
         for (unsigned k = 0; k < FAULTY_BROKER_CLIENT_MAX; k++)
-            buf_deinit(&r->client[i].held[k]);
+            buf_deinit(&broker->client[i].held[k]);
     }
     for (unsigned i = 0; i < 4; i++)
         net_loop_turn(l, 0);
-    r->listener = net_listener_free(r->listener);
+    broker->listener = net_listener_free(broker->listener);
     for (unsigned i = 0; i < 4; i++)
         net_loop_turn(l, 0);
 }

@@ -43,7 +43,7 @@ static struct bench_conf conf_of(enum bench_scenario s, uint8_t qos, uint8_t ver
     return c;
 }
 
-static const struct bench_result *play(const struct bench_conf *c)
+static const struct bench_result *run_load(const struct bench_conf *c)
 {
     conf = *c;
     bench_load_run(&load, &conf, loop, NULL, NULL);
@@ -55,16 +55,17 @@ static const struct {
     enum bench_scenario scenario;
     uint8_t qos, version;
     uint32_t window;
-} wrong[] = {{BENCH_PAIRS, 0, 4, 8},
-             {BENCH_FANIN, 1, 5, 64},
-             {BENCH_FANOUT, 2, 3, 64},
-             {BENCH_SHARED, 1, 4, 64}};
+} fault_cases[] = {{BENCH_PAIRS, 0, 4, 8},
+                   {BENCH_FANIN, 1, 5, 64},
+                   {BENCH_FANOUT, 2, 3, 64},
+                   {BENCH_SHARED, 1, 4, 64}};
 
 START_TEST(lost_doubled_and_reordered_messages_are_counted)
 {
-    struct bench_conf c = conf_of(wrong[_i].scenario, wrong[_i].qos, wrong[_i].version);
-    c.window = wrong[_i].window;
-    const struct bench_result *r = play(&c);
+    struct bench_conf c =
+        conf_of(fault_cases[_i].scenario, fault_cases[_i].qos, fault_cases[_i].version);
+    c.window = fault_cases[_i].window;
+    const struct bench_result *r = run_load(&c);
     ck_assert_ptr_null(r->error);
     ck_assert_uint_eq(r->published, c.publishers * 200);
     ck_assert_uint_eq(r->acked, c.qos > 0 ? r->published : 0);
@@ -83,7 +84,7 @@ START_TEST(refused_messages_are_not_counted_as_lost_or_late)
     struct bench_conf c = conf_of(BENCH_FAILOVER, (uint8_t)(_i + 1), 5);
     broker.is_refusing = true;
     c.is_persistent = true;
-    const struct bench_result *r = play(&c);
+    const struct bench_result *r = run_load(&c);
     ck_assert_ptr_null(r->error);
     ck_assert_uint_eq(r->published, 400);
     ck_assert_uint_eq(r->refused, 80);
@@ -106,8 +107,8 @@ START_TEST(messages_of_other_runs_are_counted_separately)
         broker.stray[i] = str_view((const char *)other[i], sizeof other[i]);
     broker.stray[2] = STR("short");
     broker.stray[3] = STR("nothing that this tool has ever sent");
-    broker.is_honest = true;
-    const struct bench_result *r = play(&c);
+    broker.is_reliable = true;
+    const struct bench_result *r = run_load(&c);
     ck_assert_ptr_null(r->error);
     ck_assert_uint_eq(r->stray, 4);
     ck_assert_uint_eq(r->received, 400);
@@ -120,14 +121,14 @@ END_TEST
 START_TEST(persistent_sessions_start_empty)
 {
     struct bench_conf c = conf_of(BENCH_PAIRS, 1, _i == 0 ? 4 : 5);
-    broker.is_honest = true;
+    broker.is_reliable = true;
     c.is_persistent = true;
-    const struct bench_result *r = play(&c);
+    const struct bench_result *r = run_load(&c);
     ck_assert_ptr_null(r->error);
     ck_assert_uint_eq(r->received, 400);
     ck_assert_uint_eq(r->connections_lost, 0);
     ck_assert_uint_eq(broker.connects, _i == 0 ? 6 : 4);
-    ck_assert_uint_eq(broker.cleaned, 4);
+    ck_assert_uint_eq(broker.clean_connects, 4);
 }
 END_TEST
 
@@ -136,7 +137,7 @@ START_TEST(run_ends_when_the_broker_does_not_answer)
     struct bench_conf c = conf_of(BENCH_PAIRS, 1, _i == 0 ? 4 : 5);
     broker.is_mute = true;
     broker.receive_max = 10;
-    const struct bench_result *r = play(&c);
+    const struct bench_result *r = run_load(&c);
     ck_assert_ptr_nonnull(r->error);
     /* a full window, or the smaller Receive Maximum of the broker */
     ck_assert_uint_eq(r->published, _i == 0 ? 128 : 20);
@@ -151,7 +152,8 @@ Suite *suite_load(void)
     TCase *t = tcase_create("load");
     tcase_add_checked_fixture(t, setup, teardown);
     tcase_set_timeout(t, 120);
-    tcase_add_loop_test(t, lost_doubled_and_reordered_messages_are_counted, 0, countof(wrong));
+    tcase_add_loop_test(t, lost_doubled_and_reordered_messages_are_counted, 0,
+                        countof(fault_cases));
     tcase_add_loop_test(t, refused_messages_are_not_counted_as_lost_or_late, 0, 2);
     tcase_add_test(t, messages_of_other_runs_are_counted_separately);
     tcase_add_loop_test(t, persistent_sessions_start_empty, 0, 2);
