@@ -40,26 +40,28 @@ END_TEST
 /* Settings that CONNACK announced stay; a LIVE setting follows its tenant. */
 START_TEST(live_settings_are_renewed)
 {
-    struct session_settings born, now, got;
+    struct session_settings at_connect, current, got;
     size_t n;
     const struct session_setting *row = session_settings_table(&n);
-    session_settings_init(&born);
-    session_settings_init(&now);
+    session_settings_init(&at_connect);
+    session_settings_init(&current);
     for (size_t i = 0; i < n; i++) {
         int64_t other = row[i].value_default > row[i].value_min ? row[i].value_min : row[i].value_min + 1;
-        session_settings_put(&now, &row[i], other);
+        session_settings_put(&current, &row[i], other);
     }
-    session_settings_merge_live(&born, &now, &got);
+    session_settings_merge_live(&at_connect, &current, &got);
     for (size_t i = 0; i < n; i++) {
-        const struct session_settings *of = row[i].when == SESSION_SETTING_LIVE ? &now : &born;
+        const struct session_settings *source =
+            row[i].when == SESSION_SETTING_LIVE ? &current : &at_connect;
         size_t at = row[i].offset;
-        ck_assert_msg(memcmp((const char *)&got + at, (const char *)of + at, sizeof(int64_t)) == 0, "%s",
-                      row[i].name);
+        ck_assert_msg(memcmp((const char *)&got + at, (const char *)source + at, sizeof(int64_t)) ==
+                          0,
+                      "%s", row[i].name);
     }
-    ck_assert_int_eq(got.receiving_maximum, born.receiving_maximum);
-    ck_assert_int_eq(got.msg_pub_per_sec, now.msg_pub_per_sec);
-    session_settings_merge_live(&born, &now, &born); /* in place */
-    ck_assert_int_eq(memcmp(&born, &got, sizeof got), 0);
+    ck_assert_int_eq(got.receiving_maximum, at_connect.receiving_maximum);
+    ck_assert_int_eq(got.msg_pub_per_sec, current.msg_pub_per_sec);
+    session_settings_merge_live(&at_connect, &current, &at_connect); /* in place */
+    ck_assert_int_eq(memcmp(&at_connect, &got, sizeof got), 0);
 }
 END_TEST
 
