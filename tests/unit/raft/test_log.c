@@ -17,7 +17,7 @@ static uint64_t model_term(const struct model *m, uint64_t i)
     return i == m->base ? m->base_term : i < m->base || i > m->last ? 0 : m->term[i];
 }
 
-static uint64_t model_find(const struct model *m, uint64_t index, uint64_t term)
+static uint64_t model_find_conflict(const struct model *m, uint64_t index, uint64_t term)
 {
     uint64_t i = index < m->last ? index : m->last;
     while (i > m->base && m->term[i] > term)
@@ -25,7 +25,7 @@ static uint64_t model_find(const struct model *m, uint64_t index, uint64_t term)
     return i > m->base ? i : m->base;
 }
 
-static void compare(const struct raft_log *l, const struct model *m, struct rng *r)
+static void expect_log_matches(const struct raft_log *l, const struct model *m, struct rng *r)
 {
     raft_log_check(l);
     ck_assert_uint_eq(l->last, m->last);
@@ -35,7 +35,7 @@ static void compare(const struct raft_log *l, const struct model *m, struct rng 
     for (int k = 0; k < 10; k++) {
         uint64_t index = rng_below(r, m->last + 3), term = rng_below(r, 30);
         ck_assert_uint_eq(raft_log_find_conflict_by_term(l, index, term),
-                          model_find(m, index, term));
+                          model_find_conflict(m, index, term));
     }
     for (uint64_t i = l->payload_first; i <= l->last; i++) {
         struct raft_entry e = raft_log_entry(l, i);
@@ -46,7 +46,7 @@ static void compare(const struct raft_log *l, const struct model *m, struct rng 
     }
 }
 
-static void append(struct raft_log *l, struct model *m, struct rng *r, uint64_t *term)
+static void append_random(struct raft_log *l, struct model *m, struct rng *r, uint64_t *term)
 {
     struct raft_entry e[8];
     char text[8][16];
@@ -75,33 +75,33 @@ START_TEST(test_log_matches_an_array)
         rng_init(&r, seed);
         raft_log_init(&l, &(struct raft_boot){.id = 1});
         for (int round = 0; round < 120; round++) {
-            uint64_t what = rng_below(&r, 10);
-            if (what < 5) {
-                append(&l, &m, &r, &term);
-            } else if (what == 5 && m.last > l.commit) {
+            uint64_t action = rng_below(&r, 10);
+            if (action < 5) {
+                append_random(&l, &m, &r, &term);
+            } else if (action == 5 && m.last > l.commit) {
                 uint64_t from = rng_between(&r, l.commit + 1, m.last);
                 raft_log_truncate(&l, from);
                 m.last = from - 1;
                 term++;
-            } else if (what == 6) {
+            } else if (action == 6) {
                 l.stable = rng_between(&r, l.stable, l.last);
                 l.commit = rng_between(&r, l.commit, l.last);
                 l.applying = l.commit < l.stable ? l.commit : l.stable;
                 l.applied = l.applying;
-            } else if (what == 7) {
+            } else if (action == 7) {
                 raft_log_free_payloads(&l, rng_between(&r, 0, l.applied));
-            } else if (what == 8 && l.applied > l.base) {
+            } else if (action == 8 && l.applied > l.base) {
                 uint64_t to = rng_between(&r, l.base + 1, l.applied);
                 m.base_term = model_term(&m, to);
                 m.base = to;
                 raft_log_compact(&l, to);
-            } else if (what == 9 && rng_chance(&r, 100000) && l.commit + 20 < LEN_MAX) {
+            } else if (action == 9 && rng_chance(&r, 100000) && l.commit + 20 < LEN_MAX) {
                 uint64_t to = l.commit + 1 + rng_below(&r, 10);
                 term++;
                 raft_log_reset(&l, to, term);
                 m = (struct model){.base = to, .base_term = term, .last = to};
             }
-            compare(&l, &m, &r);
+            expect_log_matches(&l, &m, &r);
         }
         raft_log_deinit(&l);
     }

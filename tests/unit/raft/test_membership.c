@@ -5,7 +5,8 @@
 #include "raft/membership.h"
 #include "unit/raft/suites.h"
 
-/* "v1 v2 l3 v>l4 >v5": current and next roles. */
+/* Parses members like "v1 l3 v>l4 >v5": v is a voter, l a learner, the digit is the id, and a
+ * role after ">" is that in the next configuration. */
 static struct raft_config *config_of(const char *text, uint64_t id_max)
 {
     struct raft_member m[RAFT_MEMBER_MAX];
@@ -50,6 +51,8 @@ START_TEST(test_configuration_is_well_formed)
 }
 END_TEST
 
+/* A change from `from` to `target` must first give `via` (NULL: it is refused). If `via` is
+ * joint, leaving it must give `to`; otherwise `to` is NULL. */
 static void check_change(const char *from, const char *target, const char *via, const char *to)
 {
     struct raft_config *a = config_of(from, 5), *t = config_of(target, 0);
@@ -110,7 +113,8 @@ START_TEST(test_configuration_record)
 END_TEST
 
 /* By definition: the largest v that more than half of the voters have reached. */
-static uint64_t naive(const struct raft_config *c, const uint64_t *value, uint8_t voter)
+static uint64_t reference_quorum_value(const struct raft_config *c, const uint64_t *value,
+                                       uint8_t voter)
 {
     uint64_t best = 0;
     for (size_t i = 0; i < c->count; i++) {
@@ -149,7 +153,8 @@ START_TEST(test_quorum_value)
             value[i] = rng_below(&r, 5);
             vote[i] = value[i] >= 3 ? 1 : value[i] >= 1 ? -1 : 0;
         }
-        uint64_t want = naive(c, value, RAFT_VOTER), next = naive(c, value, RAFT_NEXT_VOTER);
+        uint64_t want = reference_quorum_value(c, value, RAFT_VOTER),
+                 next = reference_quorum_value(c, value, RAFT_NEXT_VOTER);
         if (c->is_joint && next < want)
             want = next;
         ck_assert_uint_eq(raft_quorum_value(c, value), want);

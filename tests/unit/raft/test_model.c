@@ -18,7 +18,7 @@
 #include "unit/raft/suites.h"
 
 #define NODES 3
-#define BAG_MAX 12
+#define NETWORK_MAX 12
 #define LOG_MAX 8
 #define TERM_MAX 8
 #define PATH_MAX_LEN 64
@@ -26,10 +26,10 @@
 struct disk {
     struct raft_hard hard;
     uint64_t last, term[LOG_MAX];
-    uint64_t seq; /* durable up to this index */
+    uint64_t seq; /* of the last completed write */
 };
 
-struct pending { /* one write */
+struct pending_write {
     uint64_t seq, truncate, first, count, term[LOG_MAX];
     bool has_hard;
     struct raft_hard hard;
@@ -40,23 +40,23 @@ struct model {
     struct raft raft[NODES];
     struct raft_out out;
     struct disk disk[NODES];
-    struct pending pending[NODES][LOG_MAX];
+    struct pending_write pending[NODES][LOG_MAX];
     size_t pending_count[NODES];
-    struct buf bag[BAG_MAX];
-    size_t bag_count;
+    struct buf network[NETWORK_MAX]; /* encoded messages in flight, unordered */
+    size_t network_count;
     usec_t now;
-    unsigned campaigns, proposals, crashes; /* left */
+    unsigned campaigns, proposals, crashes; /* how many more may happen */
     uint64_t leader[TERM_MAX], vote[NODES][TERM_MAX];
     uint64_t applied, applied_term[LOG_MAX];
-    unsigned lives;
+    unsigned boot_count;
 };
 
-struct seen {
-    uint64_t print;
-    unsigned left;
+struct visited_state {
+    uint64_t fingerprint;
+    unsigned depth_left;
 };
 
-static struct seen *seen;
+static struct visited_state *seen;
 static size_t seen_cap, seen_count, step_count;
 
 static void check_leader(struct model *m, unsigned n)
@@ -72,6 +72,7 @@ static void check_leader(struct model *m, unsigned n)
                   raft_term_at(&m->raft[n], i) == m->applied_term[i]);
 }
 
+/* Log matching: two logs with the same term at an index also agree at all earlier indexes. */
 static void check_logs(const struct model *m)
 {
     for (unsigned a = 0; a < NODES; a++)
@@ -86,6 +87,7 @@ static void check_logs(const struct model *m)
         }
 }
 
+/* Every entry that replica n has committed is on the disks of a majority. */
 static void check_commit(const struct model *m, unsigned n)
 {
     uint64_t commit = m->raft[n].log.commit;
@@ -97,6 +99,7 @@ static void check_commit(const struct model *m, unsigned n)
     }
 }
 
+/* Records the vote that a message reveals. A replica has one vote per term. */
 static void note_vote(struct model *m, const struct raft_message *msg)
 {
     uint64_t to = 0;
@@ -116,14 +119,15 @@ static void note_persist(struct model *m, unsigned n, const struct raft_persist 
     if (p->seq == 0)
         return;
     ck_assert(p->reset == 0 && m->pending_count[n] < LOG_MAX);
-    struct pending *w = &m->pending[n][m->pending_count[n]++];
-    *w = (struct pending){p->seq, p->truncate, 0, p->entry_count, {0}, p->has_hard, p->hard};
+    struct pending_write *w = &m->pending[n][m->pending_count[n]++];
+    *w = (struct pending_write){p->seq, p->truncate, 0, p->entry_count, {0}, p->has_hard, p->hard};
     for (size_t i = 0; i < p->entry_count; i++) {
         w->first = w->first > 0 ? w->first : p->entry[i].index;
         w->term[i] = p->entry[i].term;
     }
 }
 
+/* Steps replica n, queues its writes and messages, applies entries and checks the invariants. */
 static void step(struct model *m, unsigned n, struct raft_event ev)
 {
     uint64_t applied = 0;
@@ -135,10 +139,10 @@ static void step(struct model *m, unsigned n, struct raft_event ev)
     note_persist(m, n, &m->out.persist);
     for (size_t i = 0; i < m->out.message_count; i++) {
         note_vote(m, &m->out.message[i]);
-        if (m->bag_count == BAG_MAX)
+        if (m->network_count == NETWORK_MAX)
             continue; /* lost */
-        m->bag[m->bag_count].n = 0;
-        raft_message_encode(&m->out.message[i], &m->bag[m->bag_count++]);
+        m->network[m->network_count].n = 0;
+        raft_message_encode(&m->out.message[i], &m->network[m->network_count++]);
     }
     for (size_t i = 0; i < m->out.apply_count; i++) {
         const struct raft_entry *e = &m->out.apply[i];
@@ -174,7 +178,7 @@ static void boot(struct model *m, unsigned n)
             run[runs++] = (struct raft_run){i, d->term[i]};
     struct raft_boot b = {.id = n + 1,
                           .now = m->now,
-                          .seed = ++m->lives,
+                          .seed = ++m->boot_count,
                           .is_new = true,
                           .hard = d->hard,
                           .last = d->last,
@@ -199,28 +203,29 @@ static void model_deinit(struct model *m)
     for (unsigned n = 0; n < NODES; n++)
         raft_deinit(&m->raft[n]);
     raft_out_deinit(&m->out);
-    for (size_t i = 0; i < BAG_MAX; i++)
-        buf_deinit(&m->bag[i]);
+    for (size_t i = 0; i < NETWORK_MAX; i++)
+        buf_deinit(&m->network[i]);
 }
 
 static void deliver(struct model *m, size_t i)
 {
     struct raft_message_store store = {0};
     struct raft_message msg;
-    struct buf b = m->bag[i];
-    m->bag[i] = m->bag[--m->bag_count];
-    m->bag[m->bag_count] = (struct buf){0};
+    struct buf b = m->network[i];
+    m->network[i] = m->network[--m->network_count];
+    m->network[m->network_count] = (struct buf){0};
     ck_assert_int_eq(raft_message_decode(buf_str(&b), &store, &msg), 0);
     step(m, (unsigned)msg.to - 1, (struct raft_event){.kind = RAFT_EV_RECV, .message = &msg});
     mem_free(store.entry);
     buf_deinit(&b);
 }
 
+/* Completes all pending writes of replica n. */
 static void persist(struct model *m, unsigned n)
 {
     struct disk *d = &m->disk[n];
     for (size_t i = 0; i < m->pending_count[n]; i++) {
-        const struct pending *w = &m->pending[n][i];
+        const struct pending_write *w = &m->pending[n][i];
         if (w->truncate > 0 && d->last >= w->truncate)
             d->last = w->truncate - 1;
         for (uint64_t k = 0; k < w->count; k++) {
@@ -243,12 +248,12 @@ static void crash(struct model *m, unsigned n)
 }
 
 /* Choices: a message, then for each replica a disk write, an election, a proposal or a crash. */
-static bool can(const struct model *m, unsigned c)
+static bool is_enabled(const struct model *m, unsigned choice)
 {
-    unsigned n = c % NODES;
-    if (c < BAG_MAX)
-        return c < m->bag_count;
-    switch ((c - BAG_MAX) / NODES) {
+    unsigned n = choice % NODES;
+    if (choice < NETWORK_MAX)
+        return choice < m->network_count;
+    switch ((choice - NETWORK_MAX) / NODES) {
     case 0:
         return m->pending_count[n] > 0;
     case 1:
@@ -260,16 +265,16 @@ static bool can(const struct model *m, unsigned c)
     }
 }
 
-static void choose(struct model *m, unsigned c)
+static void apply_choice(struct model *m, unsigned choice)
 {
     static const struct str payload = {"p", 1};
-    unsigned n = c % NODES;
-    must(can(m, c));
-    if (c < BAG_MAX) {
-        deliver(m, c);
+    unsigned n = choice % NODES;
+    must(is_enabled(m, choice));
+    if (choice < NETWORK_MAX) {
+        deliver(m, choice);
         return;
     }
-    switch ((c - BAG_MAX) / NODES) {
+    switch ((choice - NETWORK_MAX) / NODES) {
     case 0:
         persist(m, n);
         break;
@@ -286,14 +291,14 @@ static void choose(struct model *m, unsigned c)
         crash(m, n);
     }
 }
-#define CHOICES (BAG_MAX + 4 * NODES)
+#define CHOICES (NETWORK_MAX + 4 * NODES)
 
 static uint64_t mix(uint64_t h, uint64_t v)
 {
     return hash_u64(h * 0x9e3779b97f4a7c15u + v);
 }
 
-static uint64_t print_node(const struct model *m, unsigned n)
+static uint64_t node_fingerprint(const struct model *m, unsigned n)
 {
     const struct raft *r = &m->raft[n];
     uint64_t h = mix(mix(mix(n, r->role), r->leader), (uint64_t)r->own_vote);
@@ -315,14 +320,14 @@ static uint64_t print_node(const struct model *m, unsigned n)
     return mix(h, m->pending_count[n]);
 }
 
-static uint64_t print_of(const struct model *m)
+static uint64_t model_fingerprint(const struct model *m)
 {
-    uint64_t h = 0, bag = 0;
+    uint64_t h = 0, network = 0;
     for (unsigned n = 0; n < NODES; n++)
-        h = mix(h, print_node(m, n));
-    for (size_t i = 0; i < m->bag_count; i++) /* the order does not matter */
-        bag += hash_bytes(m->bag[i].p, m->bag[i].n, 1);
-    h = mix(mix(mix(h, bag), m->now), m->applied);
+        h = mix(h, node_fingerprint(m, n));
+    for (size_t i = 0; i < m->network_count; i++) /* the order does not matter */
+        network += hash_bytes(m->network[i].p, m->network[i].n, 1);
+    h = mix(mix(mix(h, network), m->now), m->applied);
     h = mix(mix(mix(h, m->campaigns), m->proposals), m->crashes);
     for (uint64_t t = 0; t < TERM_MAX; t++)
         h = mix(h, m->leader[t]);
@@ -331,71 +336,74 @@ static uint64_t print_of(const struct model *m)
     return h;
 }
 
-/* Whether this state was visited with at least as much depth left. */
-static bool is_known(uint64_t print, unsigned left)
+/* Returns whether this state was visited with at least as much depth left; records it if not. */
+static bool check_and_mark_visited(uint64_t fingerprint, unsigned depth_left)
 {
     if (seen_count * 2 >= seen_cap) {
-        struct seen *old = seen;
+        struct visited_state *old = seen;
         size_t cap = seen_cap;
         seen_cap = cap > 0 ? cap * 2 : 1 << 16;
         seen = mem_new(seen_cap * sizeof *seen);
         for (size_t i = 0; i < cap; i++)
-            for (size_t at = (size_t)old[i].print; old[i].print != 0; at++)
-                if (seen[at & (seen_cap - 1)].print == 0) {
+            for (size_t at = (size_t)old[i].fingerprint; old[i].fingerprint != 0; at++)
+                if (seen[at & (seen_cap - 1)].fingerprint == 0) {
                     seen[at & (seen_cap - 1)] = old[i];
                     break;
                 }
         mem_free(old);
     }
-    size_t at = (size_t)print;
-    while (seen[at & (seen_cap - 1)].print != 0 && seen[at & (seen_cap - 1)].print != print)
+    size_t at = (size_t)fingerprint;
+    while (seen[at & (seen_cap - 1)].fingerprint != 0 &&
+           seen[at & (seen_cap - 1)].fingerprint != fingerprint)
         at++;
-    struct seen *s = &seen[at & (seen_cap - 1)];
-    if (s->print == print && s->left >= left)
+    struct visited_state *s = &seen[at & (seen_cap - 1)];
+    if (s->fingerprint == fingerprint && s->depth_left >= depth_left)
         return true;
-    seen_count += s->print == 0;
-    *s = (struct seen){print, left};
+    seen_count += s->fingerprint == 0;
+    *s = (struct visited_state){fingerprint, depth_left};
     return false;
 }
 
-static void model_make(struct model *m, const unsigned *path, unsigned len)
+static void model_replay(struct model *m, const unsigned *path, unsigned len)
 {
     model_init(m);
     for (unsigned i = 0; i < len; i++)
-        choose(m, path[i]);
+        apply_choice(m, path[i]);
 }
 
-static void play(unsigned *path, unsigned len, unsigned depth)
+/* Depth-first search of the states that follow the `len` choices of `path`. */
+static void explore(unsigned *path, unsigned len, unsigned depth)
 {
     struct model m;
-    bool is_open[CHOICES];
-    model_make(&m, path, len);
-    bool is_new = depth > 0 && !is_known(print_of(&m), depth);
-    for (unsigned c = 0; c < CHOICES; c++)
-        is_open[c] = is_new && can(&m, c);
+    bool should_explore[CHOICES];
+    model_replay(&m, path, len);
+    bool is_new = depth > 0 && !check_and_mark_visited(model_fingerprint(&m), depth);
+    for (unsigned choice = 0; choice < CHOICES; choice++)
+        should_explore[choice] = is_new && is_enabled(&m, choice);
     model_deinit(&m);
-    for (unsigned c = 0; c < CHOICES; c++) {
-        path[len] = c;
-        if (is_open[c])
-            play(path, len + 1, depth - 1);
+    for (unsigned choice = 0; choice < CHOICES; choice++) {
+        path[len] = choice;
+        if (should_explore[choice])
+            explore(path, len + 1, depth - 1);
     }
 }
 
-/* Continues `count` times with the first pending disk write, or else the first message. */
-static unsigned settle(unsigned *path, unsigned len, unsigned count)
+/* Appends up to `count` choices: the first pending disk write, or else the first message.
+ * Returns the new length of the path. */
+static unsigned extend_path(unsigned *path, unsigned len, unsigned count)
 {
     struct model m;
-    model_make(&m, path, len);
-    for (unsigned c = BAG_MAX; count > 0 && c < 2 * BAG_MAX + NODES;) {
-        unsigned next = c % (BAG_MAX + NODES);
-        if (!can(&m, next)) {
-            c++;
+    model_replay(&m, path, len);
+    for (unsigned choice = NETWORK_MAX; count > 0 && choice < 2 * NETWORK_MAX + NODES;) {
+        unsigned next = choice % (NETWORK_MAX + NODES);
+        if (!is_enabled(&m, next)) {
+            choice++;
             continue;
         }
-        choose(&m, next);
+        apply_choice(&m, next);
         path[len++] = next;
         count--;
-        c = BAG_MAX;
+        choice = NETWORK_MAX;
     }
     model_deinit(&m);
     return len;
@@ -405,20 +413,21 @@ static unsigned settle(unsigned *path, unsigned len, unsigned count)
  * each of them also with the first replica crashed and another one as candidate. */
 START_TEST(test_every_order_of_events)
 {
-    const char *deep = getenv("MODEL_DEPTH");
-    unsigned depth = deep != NULL ? (unsigned)strtoul(deep, NULL, 10) : 4;
+    const char *depth_text = getenv("MODEL_DEPTH");
+    unsigned depth = depth_text != NULL ? (unsigned)strtoul(depth_text, NULL, 10) : 4;
     depth = depth < 16 ? depth : 16;
     for (unsigned stage = 0; stage < 24; stage += 4) {
-        unsigned path[PATH_MAX_LEN + 16] = {BAG_MAX + NODES}; /* the first replica is a candidate */
-        unsigned len = settle(path, 1, stage);
-        play(path, len, depth);
-        path[len++] = BAG_MAX + 3 * NODES; /* and crashes; the second one is a candidate */
-        path[len++] = BAG_MAX + NODES + 1;
+        unsigned path[PATH_MAX_LEN + 16] = {NETWORK_MAX +
+                                            NODES}; /* the first replica is a candidate */
+        unsigned len = extend_path(path, 1, stage);
+        explore(path, len, depth);
+        path[len++] = NETWORK_MAX + 3 * NODES; /* and crashes; the second one is a candidate */
+        path[len++] = NETWORK_MAX + NODES + 1;
         for (unsigned more = 0; more < 6; more += 3)
-            play(path, settle(path, len, more), depth);
+            explore(path, extend_path(path, len, more), depth);
     }
     ck_assert_uint_gt(seen_count, 1000);
-    if (deep != NULL)
+    if (depth_text != NULL)
         printf("%zu states, %zu steps\n", seen_count, step_count);
     seen = mem_free(seen);
     seen_cap = seen_count = 0;
