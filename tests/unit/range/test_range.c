@@ -5,7 +5,8 @@
 #include "range/range.h"
 #include "unit/range/suites.h"
 
-static struct range_bounds span(const char *from, const char *to)
+/* to == NULL: no upper bound. */
+static struct range_bounds bounds_of(const char *from, const char *to)
 {
     return (struct range_bounds){str_of(from), str_of(to ? to : ""), to == NULL};
 }
@@ -21,17 +22,18 @@ START_TEST(key_bounds)
         {"a", "b", "a", "aa", true},
     };
     for (size_t i = 0; i < countof(row); i++) {
-        struct range_bounds a = span(row[i].a0, row[i].a1), b = span(row[i].b0, row[i].b1);
+        struct range_bounds a = bounds_of(row[i].a0, row[i].a1),
+                            b = bounds_of(row[i].b0, row[i].b1);
         ck_assert_int_eq(range_bounds_overlap(&a, &b), row[i].overlap);
         ck_assert_int_eq(range_bounds_overlap(&b, &a), row[i].overlap);
     }
-    struct range_bounds b = span("b", "d");
+    struct range_bounds b = bounds_of("b", "d");
     ck_assert(!range_bounds_has(&b, STR("a")) && range_bounds_has(&b, STR("b")) &&
               range_bounds_has(&b, STR("czzz")));
     ck_assert(!range_bounds_has(&b, STR("d")));
     ck_assert(!range_bounds_can_split(&b, STR("b")) && range_bounds_can_split(&b, STR("c")) &&
               !range_bounds_can_split(&b, STR("d")));
-    b = span("d", "b");
+    b = bounds_of("d", "b");
     ck_assert(!range_bounds_is_valid(&b));
 }
 END_TEST
@@ -141,7 +143,7 @@ static void pair_deinit(struct pair *p)
 }
 
 /* Encodes, decodes and applies a command; then encodes and decodes the range itself. */
-static int merge(struct pair *p, struct range *r, struct range_command c)
+static int apply_merge_command(struct pair *p, struct range *r, struct range_command c)
 {
     struct range_command got;
     struct range none = {0}, back;
@@ -159,43 +161,44 @@ static int merge(struct pair *p, struct range *r, struct range_command c)
     return v;
 }
 
-static int begin(struct pair *p, uint64_t serial)
+static int merge_begin(struct pair *p, uint64_t serial)
 {
-    return merge(p, &p->left,
-                 (struct range_command){.kind = RANGE_CMD_MERGE_BEGIN,
-                                        .version = p->left.version,
-                                        .serial = serial,
-                                        .other = p->right.id,
-                                        .other_version = p->right.version});
+    return apply_merge_command(p, &p->left,
+                               (struct range_command){.kind = RANGE_CMD_MERGE_BEGIN,
+                                                      .version = p->left.version,
+                                                      .serial = serial,
+                                                      .other = p->right.id,
+                                                      .other_version = p->right.version});
 }
 
-static int freeze(struct pair *p, uint64_t serial, struct range_version at)
+static int merge_freeze(struct pair *p, uint64_t serial, struct range_version at)
 {
-    return merge(
+    return apply_merge_command(
         p, &p->right,
         (struct range_command){
             .kind = RANGE_CMD_MERGE_FREEZE, .version = at, .serial = serial, .other = p->left.id});
 }
 
-static int commit(struct pair *p, uint64_t serial)
+static int merge_commit(struct pair *p, uint64_t serial)
 {
-    return merge(p, &p->left,
-                 (struct range_command){.kind = RANGE_CMD_MERGE_COMMIT,
-                                        .version = p->left.version,
-                                        .serial = serial,
-                                        .other = p->right.id,
-                                        .other_version = p->right.version,
-                                        .other_index = 9,
-                                        .other_term = 2,
-                                        .other_hlc = 1000,
-                                        .bounds = p->right.bounds});
+    return apply_merge_command(p, &p->left,
+                               (struct range_command){.kind = RANGE_CMD_MERGE_COMMIT,
+                                                      .version = p->left.version,
+                                                      .serial = serial,
+                                                      .other = p->right.id,
+                                                      .other_version = p->right.version,
+                                                      .other_index = 9,
+                                                      .other_term = 2,
+                                                      .other_hlc = 1000,
+                                                      .bounds = p->right.bounds});
 }
 
-static int say(struct pair *p, struct range *r, enum range_command_kind kind, uint64_t serial,
-               struct range_version other)
+/* For the commands that need only a serial and a version: CANCEL, THAW and END. */
+static int merge_step(struct pair *p, struct range *r, enum range_command_kind kind,
+                      uint64_t serial, struct range_version other)
 {
-    return merge(p, r,
-                 (struct range_command){.kind = kind, .serial = serial, .other_version = other});
+    return apply_merge_command(
+        p, r, (struct range_command){.kind = kind, .serial = serial, .other_version = other});
 }
 
 static int write_to(struct pair *p, struct range *r)
@@ -208,7 +211,7 @@ static int write_to(struct pair *p, struct range *r)
     return apply(r, &p->entry, &none, &c);
 }
 
-static int restore(struct pair *p, enum range_command_kind kind, uint64_t serial)
+static int restore_step(struct pair *p, enum range_command_kind kind, uint64_t serial)
 {
     struct range none;
     struct range_command c = {.kind = kind, .hlc = 9, .serial = serial}, got;
@@ -226,17 +229,19 @@ START_TEST(restore_refuses_other_changes)
 {
     struct pair p;
     pair_init(&p);
-    ck_assert_int_eq(restore(&p, RANGE_CMD_RESTORE_ROWS, 20), RANGE_E_BUSY); /* has not begun */
-    ck_assert_int_eq(restore(&p, RANGE_CMD_RESTORE_BEGIN, 20), RANGE_OK);
+    ck_assert_int_eq(restore_step(&p, RANGE_CMD_RESTORE_ROWS, 20),
+                     RANGE_E_BUSY); /* has not begun */
+    ck_assert_int_eq(restore_step(&p, RANGE_CMD_RESTORE_BEGIN, 20), RANGE_OK);
     ck_assert_int_eq(write_to(&p, &p.right), RANGE_E_VERSION);
-    ck_assert_int_eq(freeze(&p, 0x51, p.right.version), RANGE_E_BUSY);
-    ck_assert_int_eq(restore(&p, RANGE_CMD_RESTORE_ROWS, 20), RANGE_OK);
-    ck_assert_int_eq(restore(&p, RANGE_CMD_RESTORE_BEGIN, 22), RANGE_OK); /* 20 was interrupted */
-    ck_assert_int_eq(restore(&p, RANGE_CMD_RESTORE_ROWS, 20), RANGE_E_BUSY);
-    ck_assert_int_eq(restore(&p, RANGE_CMD_RESTORE_END, 22), RANGE_OK);
+    ck_assert_int_eq(merge_freeze(&p, 0x51, p.right.version), RANGE_E_BUSY);
+    ck_assert_int_eq(restore_step(&p, RANGE_CMD_RESTORE_ROWS, 20), RANGE_OK);
+    ck_assert_int_eq(restore_step(&p, RANGE_CMD_RESTORE_BEGIN, 22),
+                     RANGE_OK); /* 20 was interrupted */
+    ck_assert_int_eq(restore_step(&p, RANGE_CMD_RESTORE_ROWS, 20), RANGE_E_BUSY);
+    ck_assert_int_eq(restore_step(&p, RANGE_CMD_RESTORE_END, 22), RANGE_OK);
     ck_assert_int_eq(write_to(&p, &p.right), RANGE_OK);
-    ck_assert_int_eq(freeze(&p, 0x51, p.right.version), RANGE_OK);
-    ck_assert_int_eq(restore(&p, RANGE_CMD_RESTORE_BEGIN, 24), RANGE_E_BUSY); /* a merge */
+    ck_assert_int_eq(merge_freeze(&p, 0x51, p.right.version), RANGE_OK);
+    ck_assert_int_eq(restore_step(&p, RANGE_CMD_RESTORE_BEGIN, 24), RANGE_E_BUSY); /* a merge */
     pair_deinit(&p);
 }
 END_TEST
@@ -246,21 +251,22 @@ START_TEST(adjacent_ranges_merge)
     struct pair p;
     pair_init(&p);
     p.right.version.boundary = 9; /* the range was split more often */
-    ck_assert_int_eq(begin(&p, 0x51), RANGE_OK);
-    ck_assert_int_eq(begin(&p, 0x52), RANGE_E_BUSY);
+    ck_assert_int_eq(merge_begin(&p, 0x51), RANGE_OK);
+    ck_assert_int_eq(merge_begin(&p, 0x52), RANGE_E_BUSY);
     ck_assert_int_eq(write_to(&p, &p.left), RANGE_OK); /* the merging range continues */
-    ck_assert_int_eq(freeze(&p, 0x51, p.right.version), RANGE_OK);
-    ck_assert_int_eq(freeze(&p, 0x51, p.right.version), RANGE_OK); /* requested twice */
-    ck_assert_int_eq(freeze(&p, 0x53, p.right.version), RANGE_E_BUSY);
+    ck_assert_int_eq(merge_freeze(&p, 0x51, p.right.version), RANGE_OK);
+    ck_assert_int_eq(merge_freeze(&p, 0x51, p.right.version), RANGE_OK); /* requested twice */
+    ck_assert_int_eq(merge_freeze(&p, 0x53, p.right.version), RANGE_E_BUSY);
     ck_assert_int_eq(write_to(&p, &p.right), RANGE_E_VERSION);
-    ck_assert_int_eq(commit(&p, 0x52), RANGE_E_BUSY);
-    ck_assert_int_eq(commit(&p, 0x51), RANGE_OK);
+    ck_assert_int_eq(merge_commit(&p, 0x52), RANGE_E_BUSY);
+    ck_assert_int_eq(merge_commit(&p, 0x51), RANGE_OK);
     ck_assert(p.left.bounds.is_open && p.left.bounds.start.n == 0);
     ck_assert_uint_eq(p.left.version.boundary, 10); /* above both */
     ck_assert_uint_eq(p.left.hlc, 1000);
-    ck_assert_int_eq(say(&p, &p.left, RANGE_CMD_MERGE_CANCEL, 0x51, (struct range_version){0}),
-                     RANGE_E_BUSY); /* the first decision counts */
-    ck_assert_int_eq(commit(&p, 0x51), RANGE_E_BUSY);
+    ck_assert_int_eq(
+        merge_step(&p, &p.left, RANGE_CMD_MERGE_CANCEL, 0x51, (struct range_version){0}),
+        RANGE_E_BUSY); /* the first decision counts */
+    ck_assert_int_eq(merge_commit(&p, 0x51), RANGE_E_BUSY);
     pair_deinit(&p);
 }
 END_TEST
@@ -272,22 +278,22 @@ START_TEST(cancelled_merge_unfreezes_the_range)
     struct range none = {0};
     pair_init(&p);
     struct range_version at = p.right.version;
-    ck_assert_int_eq(begin(&p, 0x51), RANGE_OK);
-    ck_assert_int_eq(freeze(&p, 0x51, at), RANGE_OK);
-    ck_assert_int_eq(say(&p, &p.left, RANGE_CMD_MERGE_CANCEL, 0x51, at), RANGE_OK);
-    ck_assert_int_eq(commit(&p, 0x51), RANGE_E_BUSY); /* too late */
+    ck_assert_int_eq(merge_begin(&p, 0x51), RANGE_OK);
+    ck_assert_int_eq(merge_freeze(&p, 0x51, at), RANGE_OK);
+    ck_assert_int_eq(merge_step(&p, &p.left, RANGE_CMD_MERGE_CANCEL, 0x51, at), RANGE_OK);
+    ck_assert_int_eq(merge_commit(&p, 0x51), RANGE_E_BUSY); /* too late */
     split.version = p.left.version;
     p.entry.n = 0;
     range_command_split(&p.entry, &split); /* not while another range may be frozen for this one */
     ck_assert_int_eq(apply(&p.left, &p.entry, &none, &got), RANGE_E_BUSY);
-    ck_assert_int_eq(say(&p, &p.right, RANGE_CMD_MERGE_THAW, 0x51, at), RANGE_OK);
+    ck_assert_int_eq(merge_step(&p, &p.right, RANGE_CMD_MERGE_THAW, 0x51, at), RANGE_OK);
     ck_assert_int_eq(write_to(&p, &p.right), RANGE_OK);
-    ck_assert_int_eq(freeze(&p, 0x51, at), RANGE_E_VERSION); /* even later */
+    ck_assert_int_eq(merge_freeze(&p, 0x51, at), RANGE_E_VERSION); /* even later */
     struct range_version thawed = p.right.version;
-    ck_assert_int_eq(say(&p, &p.right, RANGE_CMD_MERGE_THAW, 0x51, at), RANGE_OK);
+    ck_assert_int_eq(merge_step(&p, &p.right, RANGE_CMD_MERGE_THAW, 0x51, at), RANGE_OK);
     ck_assert_uint_eq(p.right.version.config, thawed.config);
-    ck_assert_int_eq(say(&p, &p.left, RANGE_CMD_MERGE_END, 0x51, at), RANGE_OK);
-    ck_assert_int_eq(begin(&p, 0x52), RANGE_OK); /* another attempt */
+    ck_assert_int_eq(merge_step(&p, &p.left, RANGE_CMD_MERGE_END, 0x51, at), RANGE_OK);
+    ck_assert_int_eq(merge_begin(&p, 0x52), RANGE_OK); /* another attempt */
     pair_deinit(&p);
 }
 END_TEST
@@ -298,8 +304,8 @@ START_TEST(thaw_before_its_freeze)
     struct pair p;
     pair_init(&p);
     struct range_version at = p.right.version;
-    ck_assert_int_eq(say(&p, &p.right, RANGE_CMD_MERGE_THAW, 0x51, at), RANGE_OK);
-    ck_assert_int_eq(freeze(&p, 0x51, at), RANGE_E_VERSION);
+    ck_assert_int_eq(merge_step(&p, &p.right, RANGE_CMD_MERGE_THAW, 0x51, at), RANGE_OK);
+    ck_assert_int_eq(merge_freeze(&p, 0x51, at), RANGE_E_VERSION);
     ck_assert_uint_eq(p.right.frozen, 0);
     pair_deinit(&p);
 }
@@ -309,7 +315,7 @@ START_TEST(membership_change_cancels_a_merge)
 {
     struct pair p;
     pair_init(&p);
-    ck_assert_int_eq(begin(&p, 0x51), RANGE_OK);
+    ck_assert_int_eq(merge_begin(&p, 0x51), RANGE_OK);
     struct range_version was = p.left.version;
     range_config_changed(&p.left);
     struct range_version now = p.left.version;
@@ -320,10 +326,10 @@ START_TEST(membership_change_cancels_a_merge)
                               .other_index = 3,
                               .bounds = p.right.bounds};
     p.left.version = now;
-    ck_assert_int_eq(merge(&p, &p.left, c), RANGE_E_BUSY);
+    ck_assert_int_eq(apply_merge_command(&p, &p.left, c), RANGE_E_BUSY);
     c.version = now;
     c.bounds.start = STR("n"); /* not an adjacent range */
-    ck_assert_int_eq(merge(&p, &p.left, c), RANGE_E_BUSY);
+    ck_assert_int_eq(apply_merge_command(&p, &p.left, c), RANGE_E_BUSY);
     pair_deinit(&p);
 }
 END_TEST
@@ -346,7 +352,7 @@ START_TEST(range_descriptors)
                                 {
                                     .id = {1, 2},
                                     .version = {3, 4},
-                                    .bounds = span("a", "b"),
+                                    .bounds = bounds_of("a", "b"),
                                     .replica = 5,
                                     .role = RANGE_ROLE_LEADER,
                                     .term = 6,
