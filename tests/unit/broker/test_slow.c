@@ -182,7 +182,7 @@ START_TEST(paused_publisher_can_disconnect)
 }
 END_TEST
 
-START_TEST(publisher_does_not_wait_for_a_receiver_with_other_publishers)
+START_TEST(publisher_with_another_subscriber_does_not_wait)
 {
     unsigned sub = subscriber_new(), other = clients_new_on_loop(clients_conn[sub], true, 0),
              same_loop_pub = clients_new_on_loop(clients_conn[sub], true, 0);
@@ -293,7 +293,7 @@ Suite *suite_slow(void)
     tcase_add_loop_test(t, paused_publisher_stays_in_its_socket_buffer, 0, 2);
     tcase_add_loop_test(t, publishers_that_subscribe_to_each_other_do_not_deadlock, 0, 2);
     tcase_add_loop_test(t, paused_publisher_can_disconnect, 0, 2);
-    tcase_add_test(t, publisher_does_not_wait_for_a_receiver_with_other_publishers);
+    tcase_add_test(t, publisher_with_another_subscriber_does_not_wait);
     tcase_add_test(t, publisher_does_not_wait_for_one_of_many_receivers_on_other_loops);
     tcase_add_loop_test(t, publisher_does_not_wait_when_others_get_its_next_message, 0, 4);
     tcase_add_test(t, publisher_does_not_wait_for_a_stalled_receiver);

@@ -108,8 +108,6 @@ END_TEST
 START_TEST(test_rows_are_bounded)
 {
     struct gossip_queue q;
-    struct rng r;
-    rng_init(&r, 1);
     gossip_queue_init(&q);
     gossip_queue_put(&q, 1, GOSSIP_RANK_GONE, message('D'));
     for (uint64_t i = 0; i < GOSSIP_QUEUE_ROWS_MAX + 500; i++)

@@ -34,7 +34,7 @@ START_TEST(slow_reader)
     pair_dial((struct net_stream_conf){0});
     turn_until(pair_loop, pair_server.s != NULL && pair_client.is_open);
     net_stream_pause(pair_client.s);
-    size_t n = 20 * 1000 * 1000, sum = 0;
+    size_t n = 20 * 1000 * 1000;
     uint8_t *big = mem_alloc(n);
     for (size_t i = 0; i < n; i++)
         big[i] = (uint8_t)(i * 7 + i / 251);
@@ -51,7 +51,6 @@ START_TEST(slow_reader)
     ck_assert(!net_stream_await_drained(pair_server.s));
     ck_assert_uint_eq(net_stream_out_len(pair_server.s), 0);
     ck_assert_int_eq(memcmp(pair_client.got.p, big, n), 0);
-    (void)sum;
     mem_free(big);
     pair_finish();
 }

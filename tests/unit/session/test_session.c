@@ -401,11 +401,6 @@ START_TEST(received_qos2_packet_ids)
 }
 END_TEST
 
-START_TEST(names_of_end_reasons)
-{
-}
-END_TEST
-
 Suite *suite_session(void)
 {
     Suite *s = suite_create("session");
@@ -422,7 +417,6 @@ Suite *suite_session(void)
     tcase_add_test(t, withheld_messages_are_acknowledged);
     tcase_add_test(t, deliveries_keep_earlier_effects);
     tcase_add_test(t, received_qos2_packet_ids);
-    tcase_add_test(t, names_of_end_reasons);
     suite_add_tcase(s, t);
     return s;
 }

@@ -133,7 +133,7 @@ struct answer {
     char payload[8][64]; /* of fetched messages; the topics of retained ones */
     uint64_t seq[8];
     bool is_last;     /* the last page; for session info: the session is attached */
-    size_t payload_n; /* payload length of the last retained message */
+    size_t payload_n; /* payload length of the last message */
 };
 
 static inline void wait_for(struct answer *a)

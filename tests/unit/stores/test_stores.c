@@ -59,6 +59,7 @@ static void on_fetched(void *arg, const struct stores_fetched *f)
     struct answer *a = arg;
     for (size_t i = 0; i < f->count && a->count < 8; i++) {
         a->seq[a->count] = f->delivery[i].seq;
+        a->payload_n = f->delivery[i].msg->payload.n;
         str_copy(a->payload[a->count++], 64, f->delivery[i].msg->payload);
     }
     answer_done(a, f->outcome);
@@ -380,12 +381,12 @@ START_TEST(large_payloads_are_returned_whole)
     s = attach(2, false, &a);
     CALL_AND_WAIT(a, stores_fetch(client[1], &s, false, 1, 10, on_fetched, &a));
     ck_assert_uint_eq(a.count, 1);
-    ck_assert_uint_eq(strlen(a.payload[0]), 63);
+    ck_assert_uint_eq(a.payload_n, 100000);
     mem_free(big);
 }
 END_TEST
 
-START_TEST(exchanges_are_numbered_once)
+START_TEST(release_of_an_unknown_packet_id_is_refused)
 {
     struct answer a;
     struct stores_session s = attach(1, false, &a);
@@ -619,7 +620,7 @@ Suite *unit_suites(int i)
     tcase_add_test(t, insert_is_unsure_if_only_one_range_has_the_message);
     tcase_add_test(t, clean_start_removes_the_session);
     tcase_add_test(t, large_payloads_are_returned_whole);
-    tcase_add_test(t, exchanges_are_numbered_once);
+    tcase_add_test(t, release_of_an_unknown_packet_id_is_refused);
     tcase_add_test(t, will_of_a_lost_session_is_published_once);
     tcase_add_test(t, next_connection_waits_for_the_will);
     tcase_add_test(t, sessions_are_listed_and_expired);
