@@ -35,7 +35,7 @@ struct node {
     bool is_clustered; /* a cluster of one */
     struct cluster *cluster;
     struct cluster_view *cluster_view[3];
-    _Atomic unsigned ready_loops; /* bit by bit: the ranges that had a complete state machine */
+    _Atomic unsigned ready_loops; /* bit i: a range became ready on loop i */
     enum kv_durability durability;
     const struct range_machine_ops *ops; /* NULL: the state machine of the tests */
     const struct engine_fs *fs;
@@ -68,7 +68,7 @@ static inline void on_effect(void *arg, const struct kv_range_view *r, struct st
     ((struct node *)arg)->effects++;
 }
 
-static inline void node_join(struct node *n)
+static inline void node_create_cluster(struct node *n)
 {
     char error[CLUSTER_HOST_ERROR_MAX];
     struct cluster_host_conf conf = {.loop = n->loop,
@@ -93,7 +93,7 @@ static inline void node_open(struct node *n)
             net_loop_new(&(struct net_loop_conf){.index = i, .seed = 1 + i}, &n->loop[i]), 0);
     ck_assert_int_eq(net_worker_new(2, 1024, "kv", &n->worker), 0);
     if (n->is_clustered)
-        node_join(n);
+        node_create_cluster(n);
     struct kv_conf conf = {
         .node = n->cluster ? *cluster_self(cluster_view(n->cluster, 0)) : (struct uuid){{1, 2, 3}},
         .cluster_view = n->cluster ? n->cluster_view : NULL,
@@ -157,13 +157,14 @@ static inline void node_deinit(struct node *n)
     ck_assert_int_eq(system(cmd), 0);
 }
 
-static inline void turn(struct node *n)
+/* Runs one turn of each event loop. */
+static inline void run_loops(struct node *n)
 {
     for (unsigned i = 0; i < n->loop_count; i++)
         net_loop_turn(n->loop[i], n->loop_count == 1 ? 10 * USEC_MSEC : 0);
 }
 
-struct got {
+struct awaited_reply {
     bool is_done;
     enum outcome outcome;
     struct buf bytes;
@@ -171,26 +172,27 @@ struct got {
 
 static inline void on_reply(void *arg, const struct kv_reply *r)
 {
-    struct got *g = arg;
+    struct awaited_reply *g = arg;
     ck_assert(!g->is_done);
     g->is_done = true;
     g->outcome = r->outcome;
     buf_put_str(&g->bytes, r->bytes);
 }
 
-static inline void await(struct node *n, struct got *g)
+static inline void await(struct node *n, struct awaited_reply *g)
 {
     usec_t until = net_clock_now() + DEADLINE;
     while (!g->is_done && net_clock_now() < until)
-        turn(n);
+        run_loops(n);
     ck_assert(g->is_done);
 }
 
-static inline void put(struct node *n, unsigned loop, char op, struct str key, struct str value,
-                       struct str want)
+/* Proposes a command of the test state machine on a loop; the reply must be `want`. */
+static inline void check_propose(struct node *n, unsigned loop, char op, struct str key,
+                                 struct str value, struct str want)
 {
     struct buf cmd = {0};
-    struct got g = {0};
+    struct awaited_reply g = {0};
     test_command_encode(&cmd, op, key, value);
     kv_client_propose(kv_client_get(n->store, loop), key, buf_str(&cmd),
                       net_loop_now(n->loop[loop]) + DEADLINE, on_reply, &g);
@@ -202,10 +204,11 @@ static inline void put(struct node *n, unsigned loop, char op, struct str key, s
     buf_deinit(&g.bytes);
 }
 
-static inline void get(struct node *n, unsigned loop, enum kv_read read, struct str request,
-                       struct str want)
+/* Sends a query (an operation letter, then the key) on a loop; the reply must be `want`. */
+static inline void check_query(struct node *n, unsigned loop, enum kv_read read, struct str request,
+                               struct str want)
 {
-    struct got g = {0};
+    struct awaited_reply g = {0};
     struct kv_query q = {str_view(request.p + 1, request.n - 1), request, read,
                          net_loop_now(n->loop[loop]) + DEADLINE};
     kv_client_query(kv_client_get(n->store, loop), &q, on_reply, &g);
@@ -218,40 +221,40 @@ static inline void get(struct node *n, unsigned loop, enum kv_read read, struct 
 
 struct found_range {
     struct kv_range_id id;
-    bool is_led;
+    bool has_leader;
 };
 
 static inline void on_range(void *arg, const struct kv_range_status *r)
 {
     struct found_range *f = arg;
-    if (!r || f->is_led || !r->has_leader)
+    if (!r || f->has_leader || !r->has_leader)
         return;
     f->id = r->id;
-    f->is_led = true;
+    f->has_leader = true;
 }
 
-/* The outcome of a proposal with the timeout `patience`. */
-static inline enum outcome try_put(struct node *n, struct str key, usec_t patience)
+/* The outcome of a proposal with this timeout. */
+static inline enum outcome try_put(struct node *n, struct str key, usec_t timeout)
 {
     struct buf cmd = {0};
-    struct got g = {0};
+    struct awaited_reply g = {0};
     test_command_encode(&cmd, 's', key, STR("v"));
     kv_client_propose(kv_client_get(n->store, 0), key, buf_str(&cmd),
-                      net_loop_now(n->loop[0]) + patience, on_reply, &g);
+                      net_loop_now(n->loop[0]) + timeout, on_reply, &g);
     buf_deinit(&cmd);
     await(n, &g);
     buf_deinit(&g.bytes);
     return g.outcome;
 }
 
-/* Proposes to the first range until it succeeds. */
-static inline void command(struct node *n, enum kv_command_kind kind, struct str key)
+/* Runs a split or merge on the first range, and repeats it after a conflict. */
+static inline void run_range_command(struct node *n, enum kv_command_kind kind, struct str key)
 {
     struct kv_client *c = kv_client_get(n->store, 0);
     usec_t until = net_clock_now() + DEADLINE;
     enum outcome outcome = OUTCOME_E_CONFLICT; /* while a range has no leader that can serve yet */
     while (outcome == OUTCOME_E_CONFLICT && net_clock_now() < until) {
-        struct got g = {0};
+        struct awaited_reply g = {0};
         struct kv_command cmd = {
             .kind = kind,
             .id = {c->routes.chain[0]->info.id.epoch, c->routes.chain[0]->info.id.id},

@@ -3,7 +3,7 @@
 #include "kv_client/copy_command.h"
 #include "unit/kv/one_node.h"
 
-struct copied {
+struct copy_result {
     bool is_done;
     enum outcome outcome;
     uint64_t id;
@@ -11,19 +11,19 @@ struct copied {
 
 static void on_cut(void *arg, enum outcome outcome, uint64_t id)
 {
-    *(struct copied *)arg = (struct copied){true, outcome, id};
+    *(struct copy_result *)arg = (struct copy_result){true, outcome, id};
 }
 
 static void on_copy(void *arg, enum outcome outcome)
 {
-    *(struct copied *)arg = (struct copied){true, outcome, 0};
+    *(struct copy_result *)arg = (struct copy_result){true, outcome, 0};
 }
 
-static void await_copy(struct node *n, const struct copied *x)
+static void await_copy(struct node *n, const struct copy_result *x)
 {
     usec_t until = net_clock_now() + DEADLINE;
     while (!x->is_done && net_clock_now() < until)
-        turn(n);
+        run_loops(n);
     ck_assert(x->is_done);
     ck_assert_str_eq(outcome_name(x->outcome), "ok");
 }
@@ -46,7 +46,7 @@ static void read_cut(struct node *n, uint64_t id, struct buf *out)
         struct buf after = {0};
         size_t before;
         do {
-            struct got g = {0};
+            struct awaited_reply g = {0};
             struct kv_cut_read q = {
                 id,
                 {c->routes.chain[i]->info.id.epoch, c->routes.chain[i]->info.id.id},
@@ -82,7 +82,7 @@ static void restore(struct node *n, const struct buf *rows)
 {
     struct kv_client *c = kv_client_get(n->store, 0);
     struct kv_copy_stores s = stores_of(n);
-    struct copied begun = {0}, filled = {0}, ended = {0};
+    struct copy_result begun = {0}, filled = {0}, ended = {0};
     uint64_t id = kv_client_restore_id(c);
     kv_client_restore_begin(&s, id, deadline_after(n), on_copy, &begun);
     await_copy(n, &begun);
@@ -99,18 +99,18 @@ static void restore(struct node *n, const struct buf *rows)
 START_TEST(backup_is_restored)
 {
     struct node n;
-    struct copied cut = {0}, kept = {0}, dropped = {0};
+    struct copy_result cut = {0}, kept = {0}, dropped = {0};
     struct buf rows = {0};
     node_init(&n);
     n.loop_count = 2;
     node_start(&n);
-    put(&n, 0, 's', STR("a"), STR("old"), STR("old"));
-    put(&n, 0, 's', STR("x"), STR("other"), STR("other"));
+    check_propose(&n, 0, 's', STR("a"), STR("old"), STR("old"));
+    check_propose(&n, 0, 's', STR("x"), STR("other"), STR("other"));
     struct kv_copy_stores s = stores_of(&n);
     kv_client_cut_take(&s, deadline_after(&n), on_cut, &cut);
     await_copy(&n, &cut);
-    put(&n, 0, 's', STR("a"), STR("new"), STR("new"));
-    put(&n, 0, 's', STR("k"), STR("later"), STR("later"));
+    check_propose(&n, 0, 's', STR("a"), STR("new"), STR("new"));
+    check_propose(&n, 0, 's', STR("k"), STR("later"), STR("later"));
     kv_client_cut_keep(&s, cut.id, on_copy, &kept);
     await_copy(&n, &kept);
     read_cut(&n, cut.id, &rows);
@@ -119,16 +119,16 @@ START_TEST(backup_is_restored)
     kv_client_cut_drop(&s, cut.id, on_copy, &dropped);
     await_copy(&n, &dropped);
 
-    command(&n, KV_CMD_SPLIT, STR("m")); /* other bounds than in the backup */
+    run_range_command(&n, KV_CMD_SPLIT, STR("m")); /* other bounds than in the backup */
     while (kv_client_get(n.store, 0)->routes.chain_count < 2)
-        turn(&n);
+        run_loops(&n);
     restore(&n, &(struct buf){0}); /* interrupted or empty: the next restore replaces everything */
     restore(&n, &rows);
     for (int i = 0; i < 2; i++) {
-        get(&n, 0, KV_READ_LINEAR, STR("ga"), STR("old"));
-        get(&n, 0, KV_READ_LINEAR, STR("gk"), STR(""));
-        get(&n, 0, KV_READ_LINEAR, STR("gx"), STR("other"));
-        put(&n, 0, 's', STR("z"), STR("1"), STR("1"));
+        check_query(&n, 0, KV_READ_LINEAR, STR("ga"), STR("old"));
+        check_query(&n, 0, KV_READ_LINEAR, STR("gk"), STR(""));
+        check_query(&n, 0, KV_READ_LINEAR, STR("gx"), STR("other"));
+        check_propose(&n, 0, 's', STR("z"), STR("1"), STR("1"));
         node_stop(&n); /* the disk has the same rows */
         node_start(&n);
     }
@@ -141,7 +141,7 @@ END_TEST
 struct writer { /* adds 1 to "a", then to "z", and so on */
     struct node *n;
     uint64_t count;
-    bool is_over, is_idle;
+    bool should_stop, is_idle;
 };
 
 static void write_next(struct writer *w);
@@ -151,8 +151,8 @@ static void on_written(void *arg, const struct kv_reply *r)
     struct writer *w = arg;
     ck_assert_str_eq(outcome_name(r->outcome), "ok");
     w->count++;
-    w->is_idle = w->is_over;
-    if (!w->is_over)
+    w->is_idle = w->should_stop;
+    if (!w->should_stop)
         write_next(w);
 }
 
@@ -173,12 +173,13 @@ static uint64_t number_of(const struct buf *rows, struct str key)
     return codec_cursor_u64(&c);
 }
 
-/* Returns false if the range has ended its pause before. */
-static bool order(struct node *n, size_t range, enum kv_copy_op op, uint64_t id)
+/* Sends one step of a backup to a range. Returns false if the pause of the range has already
+ * ended. */
+static bool send_copy_command(struct node *n, size_t range, enum kv_copy_op op, uint64_t id)
 {
     struct kv_client *c = kv_client_get(n->store, 0);
     struct buf text = {0};
-    struct got g = {0};
+    struct awaited_reply g = {0};
     kv_client_copy_command_encode(&(struct kv_copy_command){op, id, STR("")}, &text);
     struct kv_command cmd = {
         .kind = KV_CMD_CUT,
@@ -197,11 +198,12 @@ static bool order(struct node *n, size_t range, enum kv_copy_op op, uint64_t id)
 static bool cut_attempt(struct node *n, uint64_t id)
 {
     usec_t until = net_clock_now() + 50 * USEC_MSEC;
-    bool is_cut = order(n, 0, KV_COPY_CUT, id);
+    bool is_cut = send_copy_command(n, 0, KV_COPY_CUT, id);
     while (net_clock_now() < until)
-        turn(n);
-    return is_cut && order(n, 1, KV_COPY_CUT, id) && order(n, 0, KV_COPY_RESUME, id) &&
-           order(n, 1, KV_COPY_RESUME, id);
+        run_loops(n);
+    return is_cut && send_copy_command(n, 1, KV_COPY_CUT, id) &&
+           send_copy_command(n, 0, KV_COPY_RESUME, id) &&
+           send_copy_command(n, 1, KV_COPY_RESUME, id);
 }
 
 /* Takes a backup whose second range answers late, so that the writer can write many values meanwhile. On
@@ -216,7 +218,7 @@ static uint64_t cut_slowly(struct node *n)
 
 static uint64_t cut_quickly(struct node *n)
 {
-    struct copied cut = {0};
+    struct copy_result cut = {0};
     struct kv_copy_stores s = stores_of(n);
     kv_client_cut_take(&s, deadline_after(n), on_cut, &cut);
     await_copy(n, &cut);
@@ -232,16 +234,16 @@ START_TEST(backup_is_consistent)
     n.loop_count = 3;
     n.durability = KV_DURABILITY_MEMORY; /* so that many writes happen during a backup */
     node_start(&n);
-    put(&n, 0, 's', STR("b"), STR("1"), STR("1"));
-    command(&n, KV_CMD_SPLIT, STR("m"));
+    check_propose(&n, 0, 's', STR("b"), STR("1"), STR("1"));
+    run_range_command(&n, KV_CMD_SPLIT, STR("m"));
     while (kv_client_get(n.store, 0)->routes.chain_count < 2)
-        turn(&n);
+        run_loops(&n);
     struct writer w = {.n = &n};
     struct kv_copy_stores s = stores_of(&n);
     uint64_t last = 0;
     write_next(&w);
     for (int i = 0; i < 20; i++) {
-        struct copied dropped = {0};
+        struct copy_result dropped = {0};
         struct buf rows = {0};
         uint64_t before = w.count, id = i % 2 == 0 ? cut_slowly(&n) : cut_quickly(&n);
         read_cut(&n, id, &rows);
@@ -255,9 +257,9 @@ START_TEST(backup_is_consistent)
         await_copy(&n, &dropped);
     }
     ck_assert_uint_gt(last, 20);
-    w.is_over = true;
+    w.should_stop = true;
     while (!w.is_idle)
-        turn(&n);
+        run_loops(&n);
     node_stop(&n);
     node_deinit(&n);
 }

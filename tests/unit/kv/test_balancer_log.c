@@ -7,7 +7,7 @@
 
 #define ROUNDS 20000u
 
-static struct kv_balancer_entry step(uint64_t n)
+static struct kv_balancer_entry make_entry(uint64_t n)
 {
     return (struct kv_balancer_entry){
         .at_ms = n, .store = "s", .why = "w", .id = {n, n}, .times = n};
@@ -20,7 +20,7 @@ START_TEST(log_returns_the_newest_first)
     struct kv_balancer_entry got[KV_BALANCER_LOG_MAX];
     ck_assert_uint_eq(kv_balancer_log_read(&kv, got), 0);
     for (uint64_t i = 1; i <= 2 * KV_BALANCER_LOG_MAX + 5; i++) {
-        struct kv_balancer_entry s = step(i);
+        struct kv_balancer_entry s = make_entry(i);
         kv_balancer_log_put(&loop[i % 2].balance.log, &s);
     }
     ck_assert_uint_eq(kv_balancer_log_read(&kv, got), KV_BALANCER_LOG_MAX);
@@ -35,7 +35,7 @@ START_TEST(repeated_entries_are_counted)
 {
     struct kv_loop loop = {.index = 0};
     struct kv kv = {.loop = &loop, .loop_count = 1};
-    struct kv_balancer_entry got[KV_BALANCER_LOG_MAX], refused = step(7), done = refused;
+    struct kv_balancer_entry got[KV_BALANCER_LOG_MAX], refused = make_entry(7), done = refused;
     refused.outcome = OUTCOME_E_CONFLICT;
     for (int i = 0; i < 40; i++) {
         refused.at_ms++;
@@ -50,11 +50,11 @@ START_TEST(repeated_entries_are_counted)
 }
 END_TEST
 
-static void *write_steps(void *arg)
+static void *write_entries(void *arg)
 {
     struct kv_loop *l = arg;
     for (uint64_t i = 1; i <= ROUNDS; i++) {
-        struct kv_balancer_entry s = step(i);
+        struct kv_balancer_entry s = make_entry(i);
         kv_balancer_log_put(&l->balance.log, &s);
     }
     return NULL;
@@ -67,7 +67,7 @@ START_TEST(concurrent_reader_sees_whole_entries)
     struct kv kv = {.loop = &loop, .loop_count = 1};
     struct kv_balancer_entry got[KV_BALANCER_LOG_MAX];
     pthread_t writer;
-    ck_assert_int_eq(pthread_create(&writer, NULL, write_steps, &loop), 0);
+    ck_assert_int_eq(pthread_create(&writer, NULL, write_entries, &loop), 0);
     do {
         size_t n = kv_balancer_log_read(&kv, got);
         for (size_t i = 0; i < n; i++) {

@@ -58,7 +58,7 @@ static void on_timer(void *arg, usec_t now)
     net_timer_set(c->node.loop[0], &c->timer, now + 50 * USEC_MSEC);
 }
 
-static void child_run(struct shared *s, unsigned index, const char *dir, uint16_t second)
+static void child_run(struct shared *s, unsigned index, const char *dir, uint16_t second_protocol)
 {
     struct child *c = mem_new(sizeof *c);
     c->shared = s;
@@ -69,7 +69,7 @@ static void child_run(struct shared *s, unsigned index, const char *dir, uint16_
                                                   .loop_count = KV_NODE_LOOPS,
                                                   .port = s->port,
                                                   .voter_count = 3,
-                                                  .second_protocol = second});
+                                                  .second_protocol = second_protocol});
     net_timer_init(&c->timer, on_timer, c);
     net_timer_set(c->node.loop[0], &c->timer, net_loop_now(c->node.loop[0]) + 1);
     for (unsigned i = 1; i < KV_NODE_LOOPS; i++)
@@ -85,7 +85,7 @@ static void stop(struct cluster_of_three *t, unsigned i)
 }
 
 /* Starts a node with or without the second store; stops it first. */
-static void start(struct cluster_of_three *t, unsigned i, uint16_t second)
+static void start(struct cluster_of_three *t, unsigned i, uint16_t second_protocol)
 {
     if (t->pid[i])
         stop(t, i);
@@ -93,7 +93,7 @@ static void start(struct cluster_of_three *t, unsigned i, uint16_t second)
     t->pid[i] = fork();
     ck_assert_int_ge(t->pid[i], 0);
     if (t->pid[i] == 0 && prctl(PR_SET_PDEATHSIG, SIGKILL) == 0)
-        child_run(t->shared, i, t->dir, second);
+        child_run(t->shared, i, t->dir, second_protocol);
 }
 
 static bool are_ready(const struct cluster_of_three *t)
@@ -112,11 +112,11 @@ static bool have_second_store(const struct cluster_of_three *t)
     return true;
 }
 
-static bool await(const struct cluster_of_three *t, usec_t patience,
-                  bool (*is_so)(const struct cluster_of_three *t))
+static bool await(const struct cluster_of_three *t, usec_t timeout,
+                  bool (*is_met)(const struct cluster_of_three *t))
 {
-    usec_t until = net_clock_now() + TEST_PATIENCE(patience);
-    while (!is_so(t)) {
+    usec_t until = net_clock_now() + TEST_PATIENCE(timeout);
+    while (!is_met(t)) {
         if (net_clock_now() > until)
             return false;
         usleep(10000);

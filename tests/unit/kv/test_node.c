@@ -6,7 +6,7 @@
 
 static atomic_bool is_no_space;
 
-static int64_t space_is_low(void *fs, const char *path)
+static int64_t free_space(void *fs, const char *path)
 {
     return atomic_load(&is_no_space) ? 0 : engine_fs_posix().ops->space(fs, path);
 }
@@ -18,11 +18,11 @@ START_TEST(proposals_are_refused_while_rows_cannot_be_written)
     struct node n;
     node_init(&n);
     struct engine_fs_ops ops = *engine_fs_posix().ops;
-    ops.space = space_is_low;
+    ops.space = free_space;
     struct engine_fs fs = {&ops, NULL};
     n.fs = &fs;
     node_start(&n);
-    put(&n, 0, 's', STR("a"), STR("1"), STR("1"));
+    check_propose(&n, 0, 's', STR("a"), STR("1"), STR("1"));
     atomic_store(&is_no_space, true);
     usec_t until = net_clock_now() + TEST_PATIENCE(60 * USEC_SEC);
     enum outcome got = OUTCOME_OK;
@@ -31,7 +31,7 @@ START_TEST(proposals_are_refused_while_rows_cannot_be_written)
         got = try_put(&n, STR("b"), 50 * USEC_MSEC);
     ck_assert_str_eq(outcome_name(got), "full");
     ck_assert_int_eq(kv_disk_get(n.kv), KV_DISK_FULL);
-    get(&n, 0, KV_READ_LINEAR, STR("ga"), STR("1"));
+    check_query(&n, 0, KV_READ_LINEAR, STR("ga"), STR("1"));
     atomic_store(&is_no_space, false);
     while (got != OUTCOME_OK && net_clock_now() < until)
         got = try_put(&n, STR("c"), 2 * USEC_SEC);
@@ -47,21 +47,21 @@ START_TEST(acknowledged_writes_survive_a_restart)
     node_init(&n);
     n.loop_count = (unsigned)_i + 1;
     node_start(&n);
-    put(&n, 0, 's', STR("a"), STR("1"), STR("1"));
-    put(&n, n.loop_count - 1, 'a', STR("l"), STR("x"), STR("x"));
-    put(&n, 0, 'a', STR("l"), STR("y"), STR("xy"));
-    put(&n, 0, 'e', STR("q"), STR("boo"), STR(""));
+    check_propose(&n, 0, 's', STR("a"), STR("1"), STR("1"));
+    check_propose(&n, n.loop_count - 1, 'a', STR("l"), STR("x"), STR("x"));
+    check_propose(&n, 0, 'a', STR("l"), STR("y"), STR("xy"));
+    check_propose(&n, 0, 'e', STR("q"), STR("boo"), STR(""));
     ck_assert_uint_eq(n.leaders, 1);
     ck_assert_uint_eq(n.effects, 1);
-    get(&n, 0, KV_READ_LINEAR, STR("gl"), STR("xy"));
-    get(&n, n.loop_count - 1, KV_READ_STALE, STR("ga"), STR("1"));
-    get(&n, 0, KV_READ_LINEAR, STR("r\0z"), STR("\1a\0011\1l\2xy"));
+    check_query(&n, 0, KV_READ_LINEAR, STR("gl"), STR("xy"));
+    check_query(&n, n.loop_count - 1, KV_READ_STALE, STR("ga"), STR("1"));
+    check_query(&n, 0, KV_READ_LINEAR, STR("r\0z"), STR("\1a\0011\1l\2xy"));
     for (int round = 0; round < 3; round++) {
         node_stop(&n);
         node_start(&n);
-        get(&n, n.loop_count - 1, KV_READ_LINEAR, STR("gl"), STR("xy"));
-        get(&n, 0, KV_READ_LINEAR, STR("ga"), round ? STR("12") : STR("1"));
-        put(&n, 0, 's', STR("a"), STR("12"), STR("12"));
+        check_query(&n, n.loop_count - 1, KV_READ_LINEAR, STR("gl"), STR("xy"));
+        check_query(&n, 0, KV_READ_LINEAR, STR("ga"), round ? STR("12") : STR("1"));
+        check_propose(&n, 0, 's', STR("a"), STR("12"), STR("12"));
     }
     struct kv_stats st;
     kv_stats_get(n.kv, &st);
@@ -81,7 +81,7 @@ static void await_groups(struct node *n, size_t want)
         mem_free(engine_log_groups(n->kv->log, &count));
         if (count == want)
             return;
-        turn(n);
+        run_loops(n);
     }
     ck_assert_uint_eq(count, want);
 }
@@ -92,26 +92,26 @@ START_TEST(ranges_split_and_merge)
     node_init(&n);
     n.loop_count = (unsigned)_i + 1;
     node_start(&n);
-    put(&n, 0, 's', STR("a"), STR("1"), STR("1"));
-    put(&n, 0, 's', STR("x"), STR("2"), STR("2"));
+    check_propose(&n, 0, 's', STR("a"), STR("1"), STR("1"));
+    check_propose(&n, 0, 's', STR("x"), STR("2"), STR("2"));
     for (unsigned round = 0; round < 3; round++) {
-        command(&n, KV_CMD_SPLIT, STR("m"));
-        put(&n, 0, 's', STR("a"), STR("3"), STR("3"));
-        put(&n, n.loop_count - 1, 'a', STR("l"), STR("x"), STR("x"));
-        put(&n, 0, 'a', STR("y"), STR("y"), STR("y"));
+        run_range_command(&n, KV_CMD_SPLIT, STR("m"));
+        check_propose(&n, 0, 's', STR("a"), STR("3"), STR("3"));
+        check_propose(&n, n.loop_count - 1, 'a', STR("l"), STR("x"), STR("x"));
+        check_propose(&n, 0, 'a', STR("y"), STR("y"), STR("y"));
         await_groups(&n, 2);
-        command(&n, KV_CMD_MERGE, STR(""));
-        put(&n, n.loop_count - 1, 'a', STR("y"), STR("z"), STR("yz"));
-        get(&n, 0, KV_READ_LINEAR, STR("gl"), STR("x"));
+        run_range_command(&n, KV_CMD_MERGE, STR(""));
+        check_propose(&n, n.loop_count - 1, 'a', STR("y"), STR("z"), STR("yz"));
+        check_query(&n, 0, KV_READ_LINEAR, STR("gl"), STR("x"));
         await_groups(&n, 1);
         if (round == 1) {
             node_stop(&n);
             node_start(&n);
         }
-        get(&n, n.loop_count - 1, KV_READ_LINEAR, STR("r\0z"),
-            STR("\1a\0013\1l\1x\1x\0012\1y\2yz"));
-        put(&n, 0, 's', STR("l"), STR(""), STR(""));
-        put(&n, 0, 's', STR("y"), STR(""), STR(""));
+        check_query(&n, n.loop_count - 1, KV_READ_LINEAR, STR("r\0z"),
+                    STR("\1a\0013\1l\1x\1x\0012\1y\2yz"));
+        check_propose(&n, 0, 's', STR("l"), STR(""), STR(""));
+        check_propose(&n, 0, 's', STR("y"), STR(""), STR(""));
     }
     struct kv_stats st;
     kv_stats_get(n.kv, &st);
@@ -151,7 +151,7 @@ START_TEST(writers_share_disk_syncs)
 
     node_init(&n);
     node_start(&n);
-    put(&n, 0, 's', STR("k"), STR("1"), STR("1"));
+    check_propose(&n, 0, 's', STR("k"), STR("1"), STR("1"));
     engine_log_stats(n.kv->log, &before);
     usec_t began = net_clock_now();
     for (size_t i = 0; i < countof(w); i++) {
@@ -161,7 +161,7 @@ START_TEST(writers_share_disk_syncs)
                           net_loop_now(n.loop[0]) + DEADLINE, on_written, &w[i]);
     }
     while (done < countof(w) * each && net_clock_now() < began + DEADLINE)
-        turn(&n);
+        run_loops(&n);
     usec_t took = net_clock_now() - began;
     engine_log_stats(n.kv->log, &after);
     ck_assert_uint_eq(done, countof(w) * each);
@@ -184,8 +184,8 @@ START_TEST(memory_store)
     node_init(&n);
     n.is_memory = true;
     node_start(&n);
-    put(&n, 0, 's', STR("a"), STR("1"), STR("1"));
-    get(&n, 0, KV_READ_LINEAR, STR("ga"), STR("1"));
+    check_propose(&n, 0, 's', STR("a"), STR("1"), STR("1"));
+    check_query(&n, 0, KV_READ_LINEAR, STR("ga"), STR("1"));
     node_stop(&n);
     node_deinit(&n);
 }
@@ -194,7 +194,7 @@ END_TEST
 START_TEST(oversized_proposal_is_refused)
 {
     struct node n;
-    struct got g = {0};
+    struct awaited_reply g = {0};
     char *big = calloc(1, 14 << 20);
     node_init(&n);
     node_start(&n);
@@ -211,14 +211,14 @@ END_TEST
 
 static void split(struct node *n, struct str key)
 {
-    struct got g = {0};
+    struct awaited_reply g = {0};
     struct found_range f = {0};
     usec_t until = net_clock_now() + DEADLINE;
     do {
         f = (struct found_range){0};
         kv_status(kv_client_get(n->store, 0), on_range, &f);
-        turn(n);
-    } while (!f.is_led && net_clock_now() < until);
+        run_loops(n);
+    } while (!f.has_leader && net_clock_now() < until);
     struct kv_command c = {.kind = KV_CMD_SPLIT,
                            .id = f.id,
                            .key = key,
@@ -234,13 +234,13 @@ START_TEST(rows_outside_the_range_are_refused)
 {
     struct node n;
     struct buf cmd = {0};
-    struct got g = {0};
+    struct awaited_reply g = {0};
     node_init(&n);
     node_start(&n);
-    put(&n, 0, 's', STR("a"), STR("1"), STR("1"));
-    put(&n, 0, 's', STR("z"), STR("2"), STR("2"));
+    check_propose(&n, 0, 's', STR("a"), STR("1"), STR("1"));
+    check_propose(&n, 0, 's', STR("z"), STR("2"), STR("2"));
     split(&n, STR("m"));
-    put(&n, 0, 's', STR("y"), STR("3"), STR("3"));
+    check_propose(&n, 0, 's', STR("y"), STR("3"), STR("3"));
     test_command_encode(&cmd, 's', STR("a"), STR("poison"));
     for (unsigned i = 0; i < 2; i++) {
         g.is_done = false;
@@ -249,8 +249,8 @@ START_TEST(rows_outside_the_range_are_refused)
         await(&n, &g);
         ck_assert_str_eq(outcome_name(g.outcome), "ok");
         ck_assert_uint_eq(g.bytes.n, 0);
-        put(&n, 0, 'a', STR("z"), STR("+"), i ? STR("2++") : STR("2+"));
-        get(&n, 0, KV_READ_LINEAR, STR("ga"), STR("1"));
+        check_propose(&n, 0, 'a', STR("z"), STR("+"), i ? STR("2++") : STR("2+"));
+        check_query(&n, 0, KV_READ_LINEAR, STR("ga"), STR("1"));
         struct test_machine *m = test_machine_at(kv_client_get(n.store, 0), STR("z"));
         ck_assert_ptr_nonnull(test_cell_find(m, STR("y")));
         ck_assert_ptr_null(test_cell_find(m, STR("a")));
@@ -258,8 +258,8 @@ START_TEST(rows_outside_the_range_are_refused)
     buf_deinit(&cmd);
     node_stop(&n);
     node_start(&n);
-    get(&n, 0, KV_READ_LINEAR, STR("ga"), STR("1"));
-    get(&n, 0, KV_READ_LINEAR, STR("gz"), STR("2++"));
+    check_query(&n, 0, KV_READ_LINEAR, STR("ga"), STR("1"));
+    check_query(&n, 0, KV_READ_LINEAR, STR("gz"), STR("2++"));
     node_stop(&n);
     node_deinit(&n);
 }
@@ -277,13 +277,13 @@ START_TEST(single_writer_store_stays_on_one_loop)
     for (unsigned start = 0; start < 2; start++) {
         for (unsigned i = 0; start == 0 && i < 7; i++) {
             char key[] = {(char)('h' - i), 0};
-            put(&n, i % 3, 's', str_of(key), STR("1"), STR("1"));
+            check_propose(&n, i % 3, 's', str_of(key), STR("1"), STR("1"));
             split(&n, str_of(key));
         }
         await_groups(&n, 8);
         for (unsigned i = 0; i < 7; i++) {
             char request[] = {'g', (char)('h' - i), 0};
-            get(&n, i % 3, KV_READ_LINEAR, str_of(request), STR("1"));
+            check_query(&n, i % 3, KV_READ_LINEAR, str_of(request), STR("1"));
         }
         ck_assert_int_eq(__builtin_popcount(n.ready_loops), 1);
         node_stop(&n);
@@ -299,20 +299,20 @@ END_TEST
 START_TEST(range_with_unreadable_rows_is_not_served)
 {
     struct node n;
-    struct got g = {0};
+    struct awaited_reply g = {0};
     struct kv_stats st = {0};
     node_init(&n);
     n.is_memory = true;
     n.ops = test_machine_loading_ops();
     n.mem = engine_mem_new();
     node_start(&n);
-    put(&n, 0, 's', STR("a"), STR("1"), STR("1"));
-    put(&n, 0, 's', STR("z"), STR("2"), STR("2"));
+    check_propose(&n, 0, 's', STR("a"), STR("1"), STR("1"));
+    check_propose(&n, 0, 's', STR("z"), STR("2"), STR("2"));
     engine_mem_fail_reads(n.mem, -EBADMSG);
     split(&n, STR("m")); /* both halves are loaded again */
     usec_t until = net_clock_now() + DEADLINE;
     do {
-        turn(&n);
+        run_loops(&n);
         kv_stats_get(n.kv, &st);
     } while (st.replica_count > 0 && net_clock_now() < until);
     ck_assert_uint_eq(st.replica_count, 0);
@@ -336,13 +336,13 @@ START_TEST(closed_replica_ends_once)
     struct kv_stats st;
     node_init(&n);
     node_start(&n);
-    put(&n, 0, 's', STR("a"), STR("1"), STR("1"));
+    check_propose(&n, 0, 's', STR("a"), STR("1"), STR("1"));
     struct kv_loop *l = &n.kv->loop[0];
     struct kv_replica *r = container_of(l->replicas.next, struct kv_replica, link);
     kv_replica_close(r, false);
     kv_replica_reap(r);
     for (unsigned i = 0; i < 10; i++)
-        turn(&n);
+        run_loops(&n);
     kv_stats_get(n.kv, &st);
     ck_assert_uint_eq(st.replica_count, 0);
     node_stop(&n);
@@ -350,41 +350,42 @@ START_TEST(closed_replica_ends_once)
 }
 END_TEST
 
-static void no_completion(void *arg, const struct engine_state_done *done, size_t count)
+static void ignore_completions(void *arg, const struct engine_state_done *done, size_t count)
 {
     (void)arg, (void)done, (void)count;
 }
 
-/* While the node is stopped. */
+/* Opens the database of the store. The node must be stopped. */
 static struct engine_state *rows_open(struct node *n)
 {
     struct engine_state *s;
     char dir[128];
     snprintf(dir, sizeof dir, "%s/test.store", n->state_path);
-    struct engine_state_conf conf = {.dir = dir, .fs = engine_fs_posix(), .done = no_completion};
+    struct engine_state_conf conf = {
+        .dir = dir, .fs = engine_fs_posix(), .done = ignore_completions};
     ck_assert_int_eq(engine_state_open(&conf, &s), 0);
     return s;
 }
 
 /* While the node is stopped: sets the applied index in the row of a group, and returns the
  * previous row. */
-static struct kv_wire_applied pretend_applied(struct node *n, char group, struct kv_wire_applied a)
+static struct kv_wire_applied rewrite_applied(struct node *n, char group, struct kv_wire_applied a)
 {
     const char text[9] = {'a', 0, 0, 0, 0, 0, 0, 0, group};
     const struct str key = str_view(text, sizeof text);
     struct engine_state *s = rows_open(n);
     struct buf row = {0}, out = {0};
-    struct kv_wire_applied was;
+    struct kv_wire_applied original;
     struct engine_batch *b = engine_batch_new();
     ck_assert_int_eq(engine_test_get(s, (struct engine_scan){.is_meta = true}, key, &row), 0);
-    ck_assert_int_eq(kv_wire_applied_decode(buf_str(&row), &was), 0);
+    ck_assert_int_eq(kv_wire_applied_decode(buf_str(&row), &original), 0);
     kv_wire_applied_encode(&a, &out);
     engine_batch_put_meta(b, key, buf_str(&out));
     engine_state_write(s, b, NULL, 0);
     engine_state_close(s);
     buf_deinit(&row);
     buf_deinit(&out);
-    return was;
+    return original;
 }
 
 /* The only copy of the younger of two ranges has lost the end of its log. The start is refused
@@ -393,25 +394,25 @@ static struct kv_wire_applied pretend_applied(struct node *n, char group, struct
 START_TEST(refused_start_changes_nothing)
 {
     struct node n;
-    struct kv_wire_applied was;
+    struct kv_wire_applied original;
     node_init(&n);
     node_start(&n);
-    put(&n, 0, 's', STR("a"), STR("1"), STR("1"));
-    put(&n, 0, 's', STR("z"), STR("2"), STR("2"));
+    check_propose(&n, 0, 's', STR("a"), STR("1"), STR("1"));
+    check_propose(&n, 0, 's', STR("z"), STR("2"), STR("2"));
     split(&n, STR("m"));
-    put(&n, 0, 's', STR("z"), STR("3"), STR("3"));
+    check_propose(&n, 0, 's', STR("z"), STR("3"), STR("3"));
     node_stop(&n);
-    was = pretend_applied(&n, 2, (struct kv_wire_applied){.index = 1000, .term = 1});
+    original = rewrite_applied(&n, 2, (struct kv_wire_applied){.index = 1000, .term = 1});
     for (unsigned i = 0; i < 2; i++) {
         node_open(&n);
         ck_assert_int_eq(kv_start(n.kv), -EBADMSG);
         ck_assert(!list_empty(&n.kv->loop[0].replicas));
         node_stop(&n);
     }
-    (void)pretend_applied(&n, 2, was);
+    (void)rewrite_applied(&n, 2, original);
     node_start(&n);
-    get(&n, 0, KV_READ_LINEAR, STR("ga"), STR("1"));
-    get(&n, 0, KV_READ_LINEAR, STR("gz"), STR("3"));
+    check_query(&n, 0, KV_READ_LINEAR, STR("ga"), STR("1"));
+    check_query(&n, 0, KV_READ_LINEAR, STR("gz"), STR("3"));
     node_stop(&n);
     node_deinit(&n);
 }
@@ -422,24 +423,24 @@ END_TEST
 START_TEST(healthy_ranges_are_served_beside_a_damaged_one)
 {
     struct node n;
-    struct kv_wire_applied was;
+    struct kv_wire_applied original;
     node_init(&n);
     n.is_clustered = true;
     node_start(&n);
-    put(&n, 0, 's', STR("a"), STR("1"), STR("1"));
-    put(&n, 0, 's', STR("z"), STR("2"), STR("2"));
+    check_propose(&n, 0, 's', STR("a"), STR("1"), STR("1"));
+    check_propose(&n, 0, 's', STR("z"), STR("2"), STR("2"));
     split(&n, STR("m"));
-    put(&n, 0, 's', STR("z"), STR("3"), STR("3"));
+    check_propose(&n, 0, 's', STR("z"), STR("3"), STR("3"));
     node_stop(&n);
-    was = pretend_applied(&n, 2, (struct kv_wire_applied){.index = 1000, .term = 1});
+    original = rewrite_applied(&n, 2, (struct kv_wire_applied){.index = 1000, .term = 1});
     node_start(&n);
-    put(&n, 0, 's', STR("a"), STR("4"), STR("4"));
+    check_propose(&n, 0, 's', STR("a"), STR("4"), STR("4"));
     ck_assert_str_eq(outcome_name(try_put(&n, STR("z"), 300 * USEC_MSEC)), "no range");
     node_stop(&n);
-    (void)pretend_applied(&n, 2, was);
+    (void)rewrite_applied(&n, 2, original);
     node_start(&n);
-    get(&n, 0, KV_READ_LINEAR, STR("ga"), STR("4"));
-    get(&n, 0, KV_READ_LINEAR, STR("gz"), STR("3"));
+    check_query(&n, 0, KV_READ_LINEAR, STR("ga"), STR("4"));
+    check_query(&n, 0, KV_READ_LINEAR, STR("gz"), STR("3"));
     node_stop(&n);
     node_deinit(&n);
 }
@@ -447,16 +448,18 @@ END_TEST
 
 /* While the node is stopped: writes the row of the only replica with this config (if not empty)
  * and snapshot (if not 0). */
-static void replica_row(struct node *n, struct buf *was, struct str config, uint64_t snapshot)
+static void rewrite_replica_row(struct node *n, struct buf *original, struct str config,
+                                uint64_t snapshot)
 {
     const struct str key = str_view("r\0\0\0\0\0\0\0\1", 9);
     struct engine_state *s = rows_open(n);
     struct engine_batch *b = engine_batch_new();
     struct buf out = {0};
     struct kv_wire_replica w;
-    if (was->n == 0)
-        ck_assert_int_eq(engine_test_get(s, (struct engine_scan){.is_meta = true}, key, was), 0);
-    ck_assert_int_eq(kv_wire_replica_decode(buf_str(was), &w), 0);
+    if (original->n == 0)
+        ck_assert_int_eq(engine_test_get(s, (struct engine_scan){.is_meta = true}, key, original),
+                         0);
+    ck_assert_int_eq(kv_wire_replica_decode(buf_str(original), &w), 0);
     if (config.n > 0)
         w.config = config;
     if (snapshot > 0)
@@ -472,34 +475,34 @@ static void replica_row(struct node *n, struct buf *was, struct str config, uint
 START_TEST(range_with_an_unreadable_configuration_is_kept)
 {
     struct node n;
-    struct buf was = {0};
+    struct buf original = {0};
     node_init(&n);
     node_start(&n);
-    put(&n, 0, 's', STR("a"), STR("1"), STR("1"));
+    check_propose(&n, 0, 's', STR("a"), STR("1"), STR("1"));
     node_stop(&n);
-    replica_row(&n, &was, STR("no configuration"), 0);
+    rewrite_replica_row(&n, &original, STR("no configuration"), 0);
     node_open(&n);
     ck_assert_int_eq(kv_start(n.kv), -EBADMSG);
     node_stop(&n);
-    replica_row(&n, &was, STR(""), 0);
+    rewrite_replica_row(&n, &original, STR(""), 0);
     node_start(&n);
-    get(&n, 0, KV_READ_LINEAR, STR("ga"), STR("1"));
+    check_query(&n, 0, KV_READ_LINEAR, STR("ga"), STR("1"));
     node_stop(&n);
     node_deinit(&n);
-    buf_deinit(&was);
+    buf_deinit(&original);
 }
 END_TEST
 
 /* While the node is stopped: marks the rows of the only replica as a snapshot at (index, term). */
-static void pretend_snapshot(struct node *n, uint64_t index, uint64_t term)
+static void mark_as_snapshot(struct node *n, uint64_t index, uint64_t term)
 {
-    struct buf was = {0};
-    struct kv_wire_applied a = pretend_applied(n, 1, (struct kv_wire_applied){.index = 1});
+    struct buf original = {0};
+    struct kv_wire_applied a = rewrite_applied(n, 1, (struct kv_wire_applied){.index = 1});
     a.index = index;
     a.term = term;
-    (void)pretend_applied(n, 1, a);
-    replica_row(n, &was, STR(""), index);
-    buf_deinit(&was);
+    (void)rewrite_applied(n, 1, a);
+    rewrite_replica_row(n, &original, STR(""), index);
+    buf_deinit(&original);
 }
 
 /* The node crashed after a snapshot was installed and before the log was truncated. The entries
@@ -511,18 +514,18 @@ START_TEST(log_is_truncated_behind_an_installed_snapshot)
     node_init(&n);
     node_start(&n);
     for (unsigned i = 0; i < 8; i++)
-        put(&n, 0, 's', STR("k"), STR("v"), STR("v"));
+        check_propose(&n, 0, 's', STR("k"), STR("v"), STR("v"));
     node_stop(&n);
-    pretend_snapshot(&n, 5, 77);
+    mark_as_snapshot(&n, 5, 77);
     node_start(&n);
     struct kv_replica *r = container_of(n.kv->loop[0].replicas.next, struct kv_replica, link);
     ck_assert_uint_eq(r->raft.log.base, 5);
     ck_assert_uint_eq(r->raft.log.base_term, 77);
     ck_assert_uint_eq(r->raft.log.last, 5);
-    put(&n, 0, 's', STR("k"), STR("w"), STR("w"));
+    check_propose(&n, 0, 's', STR("k"), STR("w"), STR("w"));
     node_stop(&n);
     node_start(&n); /* and so it is on disk */
-    get(&n, 0, KV_READ_LINEAR, STR("gk"), STR("w"));
+    check_query(&n, 0, KV_READ_LINEAR, STR("gk"), STR("w"));
     node_stop(&n);
     node_deinit(&n);
 }
@@ -555,9 +558,9 @@ START_TEST(refused_command_of_a_state_machine_is_requested_again)
     tick_bytes = n.kv->raft_conf.entry_bytes_max;
     usec_t until = net_clock_now() + DEADLINE;
     while (tick_count < 3 && net_clock_now() < until) /* the third: after the second was applied */
-        turn(&n);
+        run_loops(&n);
     ck_assert_uint_ge(tick_count, 3);
-    get(&n, 0, KV_READ_LINEAR, STR("gdue"), STR("done"));
+    check_query(&n, 0, KV_READ_LINEAR, STR("gdue"), STR("done"));
     node_stop(&n);
     node_deinit(&n);
 }
@@ -577,25 +580,25 @@ START_TEST(time_of_a_range_is_monotonic)
     struct node n;
     node_init(&n);
     node_start(&n);
-    put(&n, 0, 's', STR("a"), STR("1"), STR("1"));
+    check_propose(&n, 0, 's', STR("a"), STR("1"), STR("1"));
     int64_t right = (int64_t)(net_loop_time(n.loop[0]) - net_loop_now(n.loop[0]));
     net_loop_time_set(n.loop[0], right + (int64_t)(day_ms * USEC_MSEC));
-    put(&n, 0, 's', STR("a"), STR("2"), STR("2"));
+    check_propose(&n, 0, 's', STR("a"), STR("2"), STR("2"));
     net_loop_time_set(n.loop[0], right);
     for (int round = 0; round < 2; round++) {
         uint64_t then = range_ms(&n);
         usec_t at = net_loop_now(n.loop[0]);
         ck_assert_uint_gt(then, net_loop_time(n.loop[0]) / USEC_MSEC + day_ms - 60000);
         while (net_loop_now(n.loop[0]) < at + 200 * USEC_MSEC)
-            turn(&n);
+            run_loops(&n);
         uint64_t idle = (net_loop_now(n.loop[0]) - at) / USEC_MSEC;
-        put(&n, 0, 's', STR("a"), STR("3"), STR("3"));
+        check_propose(&n, 0, 's', STR("a"), STR("3"), STR("3"));
         uint64_t passed = (net_loop_now(n.loop[0]) - at) / USEC_MSEC, shown = range_ms(&n) - then;
         ck_assert_uint_ge(shown + 50, idle); /* it does not advance between propose and apply */
         ck_assert_uint_le(shown, passed + 1);
         node_stop(&n);
         node_start(&n);
-        put(&n, 0, 's', STR("a"), STR("4"), STR("4"));
+        check_propose(&n, 0, 's', STR("a"), STR("4"), STR("4"));
     }
     node_stop(&n);
     node_deinit(&n);

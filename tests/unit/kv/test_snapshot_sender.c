@@ -8,13 +8,13 @@ START_TEST(snapshot_senders_share_the_rate_limit)
 {
     const size_t rate = 10 << 20, part = 64 << 10;
     _Atomic usec_t free_at = 0;
-    usec_t now = USEC_SEC, ask[3] = {now, now, now};
+    usec_t now = USEC_SEC, next_at[3] = {now, now, now};
     uint64_t sent[3] = {0};
     for (usec_t end = now + 10 * USEC_SEC; now < end; now += 100)
-        for (unsigned i = 0; i < countof(ask); i++) {
-            if (now < ask[i])
+        for (unsigned i = 0; i < countof(next_at); i++) {
+            if (now < next_at[i])
                 continue;
-            ask[i] = kv_snapshot_sender_pace(&free_at, now, part, rate) + 1;
+            next_at[i] = kv_snapshot_sender_pace(&free_at, now, part, rate) + 1;
             sent[i] += part;
         }
     uint64_t all = sent[0] + sent[1] + sent[2];

@@ -2,8 +2,8 @@
 #include "kv/span_priv.h"
 #include "unit/kv/suites.h"
 
-static void want_span(const struct kv_spans *s, size_t i, uint64_t space, const char *from,
-                      const char *to)
+static void check_span(const struct kv_spans *s, size_t i, uint64_t space, const char *from,
+                       const char *to)
 {
     ck_assert_uint_lt(i, s->count);
     ck_assert_uint_eq(s->at[i].space, space);
@@ -12,7 +12,7 @@ static void want_span(const struct kv_spans *s, size_t i, uint64_t space, const 
 }
 
 /* 1: [.., g), 2: [g, p), 3: [p, ..) */
-static struct kv_space_map three(void)
+static struct kv_space_map three_spaces(void)
 {
     struct kv_space_map p = {.space = 1}, two = {.space = 2}, three = {.space = 3};
     kv_space_map_merge(&two, STR("p"), &three);
@@ -23,7 +23,7 @@ static struct kv_space_map three(void)
 
 START_TEST(every_key_has_one_space)
 {
-    struct kv_space_map p = three();
+    struct kv_space_map p = three_spaces();
     ck_assert_uint_eq(kv_space_map_lookup(&p, STR("")), 1);
     ck_assert_uint_eq(kv_space_map_lookup(&p, STR("fz")), 1);
     ck_assert_uint_eq(kv_space_map_lookup(&p, STR("g")), 2);
@@ -36,20 +36,20 @@ END_TEST
 
 START_TEST(spans_cover_the_range_without_gaps)
 {
-    struct kv_space_map p = three();
+    struct kv_space_map p = three_spaces();
     struct kv_spans s = kv_spans_of(&p, STR("b"), STR("x"));
     ck_assert_uint_eq(s.count, 3);
-    want_span(&s, 0, 1, "b", "g");
-    want_span(&s, 1, 2, "g", "p");
-    want_span(&s, 2, 3, "p", "x");
+    check_span(&s, 0, 1, "b", "g");
+    check_span(&s, 1, 2, "g", "p");
+    check_span(&s, 2, 3, "p", "x");
     kv_spans_free(&s);
     s = kv_spans_of(&p, STR("g"), STR("p"));
     ck_assert_uint_eq(s.count, 1);
-    want_span(&s, 0, 2, "g", "p");
+    check_span(&s, 0, 2, "g", "p");
     kv_spans_free(&s);
     s = kv_spans_of(&p, STR("q"), STR(""));
     ck_assert_uint_eq(s.count, 1);
-    want_span(&s, 0, 3, "q", "");
+    check_span(&s, 0, 3, "q", "");
     kv_spans_free(&s);
     kv_space_map_free(&p);
 }
@@ -59,7 +59,7 @@ START_TEST(spans_are_unchanged_after_split_and_merge)
 {
     static const char *const at[] = {"a", "g", "h", "p", "z"};
     for (size_t i = 0; i < countof(at); i++) {
-        struct kv_space_map p = three(), whole = three();
+        struct kv_space_map p = three_spaces(), whole = three_spaces();
         struct kv_space_map right = kv_space_map_split(&p, str_of(at[i]));
         struct kv_spans s = kv_spans_of(&p, STR(""), str_of(at[i]));
         ck_assert_uint_eq(s.at[s.count - 1].space, kv_space_map_lookup(&p, STR("zzz")));

@@ -5,33 +5,33 @@
 
 struct stream {
     struct node *n;
-    unsigned next, done, apart;
+    unsigned next, done, cross_range_count;
 };
 
-struct drop { /* one value that is being written */
+struct append { /* one value that is being written */
     struct stream *s;
     struct buf command;
 };
 
-static void on_drop(void *arg, const struct kv_reply *r);
+static void on_appended(void *arg, const struct kv_reply *r);
 
 /* Appends to "z"; either as a command that may also write to "a", or as a command for "z" alone. */
-static void drop_send(struct drop *d, bool is_wide)
+static void append_send(struct append *d, bool spans_both_halves)
 {
     struct kv_client *c = kv_client_get(d->s->n->store, 0);
-    struct kv_proposal p = {.key = is_wide ? STR("a") : STR("z"),
-                            .last = is_wide ? STR("z") : STR(""),
+    struct kv_proposal p = {.key = spans_both_halves ? STR("a") : STR("z"),
+                            .last = spans_both_halves ? STR("z") : STR(""),
                             .command = buf_str(&d->command),
                             .deadline = net_loop_now(d->s->n->loop[0]) + DEADLINE};
-    kv_client_propose_repeatable(c, &p, on_drop, d);
+    kv_client_propose_repeatable(c, &p, on_appended, d);
 }
 
-static void on_drop(void *arg, const struct kv_reply *r)
+static void on_appended(void *arg, const struct kv_reply *r)
 {
-    struct drop *d = arg;
+    struct append *d = arg;
     if (r->outcome == OUTCOME_E_CROSS_RANGE) {
-        d->s->apart++;
-        drop_send(d, false);
+        d->s->cross_range_count++;
+        append_send(d, false);
         return;
     }
     ck_assert_str_eq(outcome_name(r->outcome), "ok");
@@ -40,14 +40,14 @@ static void on_drop(void *arg, const struct kv_reply *r)
     mem_free(d);
 }
 
-static void append_next(struct stream *s, bool is_wide)
+static void append_next(struct stream *s, bool spans_both_halves)
 {
     uint8_t be[2] = {(uint8_t)(s->next >> 8), (uint8_t)s->next};
-    struct drop *d = mem_new(sizeof *d);
+    struct append *d = mem_new(sizeof *d);
     d->s = s;
     s->next++;
     test_command_encode(&d->command, 'a', STR("z"), str_view(be, 2));
-    drop_send(d, is_wide);
+    append_send(d, spans_both_halves);
 }
 
 static void on_split(void *arg, const struct kv_reply *r)
@@ -56,30 +56,31 @@ static void on_split(void *arg, const struct kv_reply *r)
 }
 
 /* Splits the range while values are appended. Every second command has keys of both halves. */
-static void cut_under_way(struct stream *s)
+static void split_while_appending(struct stream *s)
 {
     struct node *n = s->n;
     struct kv_client *c = kv_client_get(n->store, 0);
     usec_t until = net_clock_now() + DEADLINE;
-    enum outcome cut = OUTCOME_E_CONFLICT; /* while the range has no leader that can serve yet */
+    enum outcome split_outcome =
+        OUTCOME_E_CONFLICT; /* while the range has no leader that can serve yet */
     struct kv_command cmd = {
         .kind = KV_CMD_SPLIT,
         .id = {c->routes.chain[0]->info.id.epoch, c->routes.chain[0]->info.id.id},
         .key = STR("m"),
         .deadline = until};
-    while ((cut != OUTCOME_OK || c->routes.chain_count < 2 || s->done < s->next) &&
+    while ((split_outcome != OUTCOME_OK || c->routes.chain_count < 2 || s->done < s->next) &&
            net_clock_now() < until) {
-        if (cut == OUTCOME_E_CONFLICT) {
-            cut = OUTCOME_E_UNAVAILABLE; /* until it answers */
-            kv_client_run(c, &cmd, on_split, &cut);
+        if (split_outcome == OUTCOME_E_CONFLICT) {
+            split_outcome = OUTCOME_E_UNAVAILABLE; /* until it answers */
+            kv_client_run(c, &cmd, on_split, &split_outcome);
         }
         if (kv_client_find_boundary(c, STR("a"), STR("z")).n == 0 && s->next < STREAM_MAX) {
             append_next(s, true);
             append_next(s, false);
         }
-        turn(n);
+        run_loops(n);
     }
-    ck_assert_str_eq(outcome_name(cut), "ok");
+    ck_assert_str_eq(outcome_name(split_outcome), "ok");
     ck_assert_uint_eq(s->done, s->next);
 }
 
@@ -88,7 +89,7 @@ static void merge_all(struct node *n)
 {
     struct kv_client *c = kv_client_get(n->store, 0);
     for (usec_t until = net_clock_now() + 2 * DEADLINE; c->routes.chain_count > 1;) {
-        struct got g = {0};
+        struct awaited_reply g = {0};
         struct kv_command cmd = {
             .kind = KV_CMD_MERGE,
             .id = {c->routes.chain[0]->info.id.epoch, c->routes.chain[0]->info.id.id},
@@ -97,7 +98,7 @@ static void merge_all(struct node *n)
         kv_client_run(c, &cmd, on_reply, &g);
         await(n, &g);
         buf_deinit(&g.bytes);
-        turn(n);
+        run_loops(n);
     }
 }
 
@@ -105,16 +106,16 @@ START_TEST(multi_key_commands_keep_their_order_during_a_split)
 {
     struct node n;
     struct stream s = {.n = &n};
-    struct got g = {0};
+    struct awaited_reply g = {0};
     usec_t until = net_clock_now() + 6 * DEADLINE;
     node_init(&n);
     node_start(&n);
-    put(&n, 0, 's', STR("a"), STR("1"), STR("1"));
+    check_propose(&n, 0, 's', STR("a"), STR("1"), STR("1"));
     do {
-        cut_under_way(&s);
+        split_while_appending(&s);
         merge_all(&n);
-    } while (s.apart < 3 && net_clock_now() < until);
-    ck_assert_uint_ge(s.apart, 3);
+    } while (s.cross_range_count < 3 && net_clock_now() < until);
+    ck_assert_uint_ge(s.cross_range_count, 3);
     kv_client_query(
         kv_client_get(n.store, 0),
         &(struct kv_query){STR("z"), STR("gz"), KV_READ_LINEAR, net_loop_now(n.loop[0]) + DEADLINE},
@@ -129,7 +130,8 @@ START_TEST(multi_key_commands_keep_their_order_during_a_split)
 }
 END_TEST
 
-static void append_mark(struct kv_client *c, uint8_t mark, const char *last, struct got *g)
+static void append_mark(struct kv_client *c, uint8_t mark, const char *last,
+                        struct awaited_reply *g)
 {
     struct buf command = {0};
     test_command_encode(&command, 'a', STR("a"), str_view(&mark, 1));
@@ -147,10 +149,10 @@ static void append_mark(struct kv_client *c, uint8_t mark, const char *last, str
 START_TEST(retried_commands_keep_their_order)
 {
     struct node n;
-    struct got g[5] = {{0}};
+    struct awaited_reply g[5] = {{0}};
     node_init(&n);
     node_start(&n);
-    put(&n, 0, 's', STR("a"), STR("0"), STR("0"));
+    check_propose(&n, 0, 's', STR("a"), STR("0"), STR("0"));
     struct kv_client *c = kv_client_get(n.store, 0);
     struct kv_client_route *r = c->routes.chain[0];
     struct range_bounds all = r->info.bounds;
@@ -161,7 +163,7 @@ START_TEST(retried_commands_keep_their_order)
     append_mark(c, '3', "", &g[2]);
     r->has_failed_batch = false;
     for (usec_t until = net_clock_now() + 3 * KV_CLIENT_RETRY_USEC; net_clock_now() < until;)
-        turn(&n);
+        run_loops(&n);
     append_mark(c, '4', "", &g[3]);
     r->info.bounds = all;
     for (unsigned i = 0; i < 4; i++) {

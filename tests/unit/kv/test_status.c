@@ -8,12 +8,13 @@ static struct kv_member member(uint8_t name, bool is_voter, bool is_next, bool i
         .node = {{name}}, .is_voter = is_voter, .is_next_voter = is_next, .is_live = is_live};
 }
 
-static bool status_is(const struct kv_member *m, unsigned count, const char *what)
+static bool status_is(const struct kv_member *m, unsigned count, const char *want_reason)
 {
     const struct kv_loop alone = {0};
     struct buf why = {0};
-    bool is_short = kv_status_no_quorum(&alone, m, count, &why);
-    bool ok = is_short == (what != NULL) && (!what || str_has_prefix(buf_str(&why), str_of(what)));
+    bool lacks_quorum = kv_status_no_quorum(&alone, m, count, &why);
+    bool ok = lacks_quorum == (want_reason != NULL) &&
+              (!want_reason || str_has_prefix(buf_str(&why), str_of(want_reason)));
     if (!ok)
         fprintf(stderr, "said: %.*s\n", STR_ARG(buf_str(&why)));
     buf_deinit(&why);

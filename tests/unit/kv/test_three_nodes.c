@@ -30,15 +30,15 @@
 #define FAILOVER_USEC (5 * USEC_SEC)
 #endif
 
-enum order { ORDER_NONE, ORDER_WRITE, ORDER_VERIFY, ORDER_STOP };
+enum task { TASK_NONE, TASK_WRITE, TASK_VERIFY, TASK_STOP };
 
 struct shared {
     uint16_t port;
-    _Atomic int order[NODES];
+    _Atomic int task[NODES];
     _Atomic bool is_ready[NODES], is_done[NODES];
     _Atomic uint32_t leads[NODES], voters[NODES];
     _Atomic uint64_t next, acked, unknown, refused, lost[NODES], seen[NODES];
-    _Atomic uint64_t lag_usec, lag_max; /* of acknowledged proposals */
+    _Atomic uint64_t latency_sum_usec, latency_max_usec; /* of acknowledged proposals */
     _Atomic uint64_t cpu_usec[NODES], syncs[NODES], entries[NODES];
     _Atomic uint64_t paused_usec; /* the time for which the machine did not run a node */
     unsigned writers, value_bytes;
@@ -56,7 +56,7 @@ struct child {
     struct kv_store *store;
     struct net_timer timer;
     usec_t ticked_at;
-    unsigned flying;
+    unsigned in_flight;
     bool is_verifying;
     struct buf value;
 };
@@ -77,9 +77,9 @@ static void on_written(void *arg, const struct kv_reply *r)
         uint64_t took = net_loop_now(w->child->loop) - w->began;
         atomic_store(&s->state[w->id], 2);
         atomic_fetch_add(&s->acked, 1);
-        atomic_fetch_add(&s->lag_usec, took);
-        if (took > atomic_load(&s->lag_max))
-            atomic_store(&s->lag_max, took);
+        atomic_fetch_add(&s->latency_sum_usec, took);
+        if (took > atomic_load(&s->latency_max_usec))
+            atomic_store(&s->latency_max_usec, took);
     } else if (r->outcome != OUTCOME_OK && r->outcome != OUTCOME_E_UNKNOWN) {
         atomic_store(&s->state[w->id], 3);
         atomic_fetch_add(&s->refused, 1);
@@ -88,7 +88,7 @@ static void on_written(void *arg, const struct kv_reply *r)
     if (r->outcome == OUTCOME_OK)
         write_next(w);
     else { /* after a short delay, like a client */
-        w->child->flying--;
+        w->child->in_flight--;
         mem_free(w);
     }
 }
@@ -99,8 +99,8 @@ static void write_next(struct writer *w)
     struct buf cmd = {0};
     char key[24];
     w->id = atomic_fetch_add(&c->shared->next, 1);
-    if (w->id >= IDS || atomic_load(&c->shared->order[c->index]) != ORDER_WRITE) {
-        c->flying--;
+    if (w->id >= IDS || atomic_load(&c->shared->task[c->index]) != TASK_WRITE) {
+        c->in_flight--;
         mem_free(w);
         return;
     }
@@ -126,11 +126,11 @@ static void on_keys(void *arg, const struct kv_reply *r)
     for (uint64_t id = 0; id < IDS && id < atomic_load(&s->next); id++) {
         char key[24];
         snprintf(key, sizeof key, "%010llu", (unsigned long long)id);
-        bool is_there = end - at >= KEY_LEN && memcmp(at, key, KEY_LEN) == 0;
-        at += is_there ? KEY_LEN : 0;
+        bool exists = end - at >= KEY_LEN && memcmp(at, key, KEY_LEN) == 0;
+        at += exists ? KEY_LEN : 0;
         uint8_t state = atomic_load(&s->state[id]);
-        lost += (state == 2 && !is_there) || (state == 3 && is_there);
-        seen += is_there;
+        lost += (state == 2 && !exists) || (state == 3 && exists);
+        seen += exists;
     }
     atomic_store(&s->lost[c->index], lost);
     atomic_store(&s->seen[c->index], seen);
@@ -176,25 +176,25 @@ static void on_timer(void *arg, usec_t now)
     engine_log_stats(c->kv->log, &log);
     atomic_store(&s->syncs[c->index], log.syncs);
     atomic_store(&s->entries[c->index], st.entry_count);
-    switch ((enum order)atomic_load(&s->order[c->index])) {
-    case ORDER_NONE:
+    switch ((enum task)atomic_load(&s->task[c->index])) {
+    case TASK_NONE:
         break;
-    case ORDER_WRITE:
-        for (; c->flying < s->writers && atomic_load(&s->next) < IDS; c->flying++) {
+    case TASK_WRITE:
+        for (; c->in_flight < s->writers && atomic_load(&s->next) < IDS; c->in_flight++) {
             struct writer *w = mem_new(sizeof *w);
             w->child = c;
             write_next(w);
         }
         break;
-    case ORDER_VERIFY:
-        if (c->flying > 0 || c->is_verifying || atomic_load(&s->is_done[c->index]))
+    case TASK_VERIFY:
+        if (c->in_flight > 0 || c->is_verifying || atomic_load(&s->is_done[c->index]))
             break;
         c->is_verifying = true;
         kv_client_query(kv_client_get(c->store, 0),
                         &(struct kv_query){STR(""), STR("g"), KV_READ_LINEAR, now + 5 * USEC_SEC},
                         on_verify, c);
         break;
-    case ORDER_STOP:
+    case TASK_STOP:
         net_loop_stop(c->loop);
         break;
     }
@@ -240,32 +240,32 @@ static void child_run(struct shared *s, unsigned index, const char *dir)
     _exit(0);
 }
 
-struct three {
+struct cluster_of_three {
     char dir[64];
     struct shared *shared;
     pid_t pid[NODES];
 };
 
-static void spawn(struct three *t, unsigned i)
+static void spawn(struct cluster_of_three *t, unsigned i)
 {
     atomic_store(&t->shared->is_ready[i], false);
     atomic_store(&t->shared->is_done[i], false);
     atomic_store(&t->shared->leads[i], 0);
-    atomic_store(&t->shared->order[i], ORDER_NONE);
+    atomic_store(&t->shared->task[i], TASK_NONE);
     t->pid[i] = fork();
     ck_assert_int_ge(t->pid[i], 0);
     if (t->pid[i] == 0 && prctl(PR_SET_PDEATHSIG, SIGKILL) == 0)
         child_run(t->shared, i, t->dir);
 }
 
-static void end(struct three *t, unsigned i)
+static void kill_node(struct cluster_of_three *t, unsigned i)
 {
     kill(t->pid[i], SIGKILL);
     waitpid(t->pid[i], NULL, 0);
     t->pid[i] = 0;
 }
 
-static void three_init(struct three *t, unsigned writers, bool is_one_loop)
+static void three_init(struct cluster_of_three *t, unsigned writers, bool is_one_loop)
 {
     snprintf(t->dir, sizeof t->dir, "/tmp/bilrost-kv3-XXXXXX");
     ck_assert_ptr_nonnull(mkdtemp(t->dir));
@@ -280,23 +280,23 @@ static void three_init(struct three *t, unsigned writers, bool is_one_loop)
         spawn(t, i);
 }
 
-static void three_deinit(struct three *t)
+static void three_deinit(struct cluster_of_three *t)
 {
     char cmd[128];
     for (unsigned i = 0; i < NODES; i++)
         if (t->pid[i])
-            end(t, i);
+            kill_node(t, i);
     munmap(t->shared, sizeof *t->shared);
     snprintf(cmd, sizeof cmd, "rm -rf %s", t->dir);
     ck_assert_int_eq(system(cmd), 0);
 }
 
-/* Checks every 5 ms until is_so or the timeout. */
-static bool await(struct three *t, usec_t patience, bool (*is_so)(struct three *t, uint64_t u),
-                  uint64_t u)
+/* Checks every 5 ms until the condition holds; returns false after the timeout. */
+static bool await(struct cluster_of_three *t, usec_t timeout,
+                  bool (*is_met)(struct cluster_of_three *t, uint64_t target), uint64_t target)
 {
-    usec_t until = net_clock_now() + patience;
-    while (!is_so(t, u)) {
+    usec_t until = net_clock_now() + timeout;
+    while (!is_met(t, target)) {
         if (net_clock_now() > until)
             return false;
         usleep(5000);
@@ -304,26 +304,26 @@ static bool await(struct three *t, usec_t patience, bool (*is_so)(struct three *
     return true;
 }
 
-static bool is_whole(struct three *t, uint64_t u)
+static bool is_cluster_ready(struct cluster_of_three *t, uint64_t target)
 {
-    (void)u;
+    (void)target;
     for (unsigned i = 0; i < NODES; i++)
         if (!t->shared->is_ready[i] || t->shared->voters[i] != 3)
             return false;
     return true;
 }
 
-static bool has_acked(struct three *t, uint64_t u)
+static bool has_acked(struct cluster_of_three *t, uint64_t target)
 {
-    return t->shared->acked >= u;
+    return t->shared->acked >= target;
 }
 
-static bool is_verified(struct three *t, uint64_t u)
+static bool is_verified(struct cluster_of_three *t, uint64_t target)
 {
-    return t->shared->is_done[u];
+    return t->shared->is_done[target];
 }
 
-static unsigned leader(struct three *t)
+static unsigned find_leader(struct cluster_of_three *t)
 {
     for (unsigned i = 0; i < NODES; i++)
         if (t->pid[i] && t->shared->leads[i])
@@ -335,32 +335,33 @@ static unsigned leader(struct three *t)
  * are random, so the test is repeated. */
 START_TEST(killed_leader_loses_no_acknowledged_write)
 {
-    struct three t = {0};
+    struct cluster_of_three t = {0};
     three_init(&t, 64, _i > 0);
-    ck_assert_msg(await(&t, TEST_PATIENCE(40 * USEC_SEC), is_whole, 0), "three voters within 40 s");
+    ck_assert_msg(await(&t, TEST_PATIENCE(40 * USEC_SEC), is_cluster_ready, 0),
+                  "three voters within 40 s");
     for (int round = 0; round < (_i ? 1 : 3); round++) {
-        unsigned victim = leader(&t), writer = (victim + 1) % NODES;
-        atomic_store(&t.shared->order[writer], ORDER_WRITE);
-        usec_t ordered_at = net_clock_now();
+        unsigned victim = find_leader(&t), writer = (victim + 1) % NODES;
+        atomic_store(&t.shared->task[writer], TASK_WRITE);
+        usec_t writes_began = net_clock_now();
         ck_assert(await(&t, TEST_PATIENCE(60 * USEC_SEC), has_acked, t.shared->acked + 2000));
         usec_t began = net_clock_now(), paused = t.shared->paused_usec;
-        end(&t, victim);
+        kill_node(&t, victim);
         ck_assert_msg(await(&t, TEST_PATIENCE(60 * USEC_SEC), has_acked, t.shared->acked + 500),
                       "writes continue");
         usec_t took = net_clock_now() - began;
         if (getenv("VERBOSE"))
             fprintf(stderr, "killed node %u: writes again after %.3f s\n", victim,
                     (double)took / 1e6);
-        /* the writes themselves and the pauses of a busy machine are no part of the failover */
+        /* the writes themselves and the pauses of a busy machine are not part of the failover */
         paused = t.shared->paused_usec - paused;
-        ck_assert_uint_le(took, FAILOVER_USEC + (began - ordered_at) + paused);
+        ck_assert_uint_le(took, FAILOVER_USEC + (began - writes_began) + paused);
         spawn(&t, victim);
-        ck_assert_msg(await(&t, TEST_PATIENCE(40 * USEC_SEC), is_whole, 0),
+        ck_assert_msg(await(&t, TEST_PATIENCE(40 * USEC_SEC), is_cluster_ready, 0),
                       "whole again within 40 s");
-        atomic_store(&t.shared->order[writer], ORDER_NONE);
+        atomic_store(&t.shared->task[writer], TASK_NONE);
     }
     for (unsigned i = 0; i < NODES; i++)
-        atomic_store(&t.shared->order[i], ORDER_VERIFY);
+        atomic_store(&t.shared->task[i], TASK_VERIFY);
     for (unsigned i = 0; i < NODES; i++)
         ck_assert_msg(await(&t, TEST_PATIENCE(30 * USEC_SEC), is_verified, i),
                       "node %u lost %llu of what was acked", i,
@@ -375,7 +376,7 @@ END_TEST
 
 START_TEST(throughput_of_three_nodes)
 {
-    struct three t = {0};
+    struct cluster_of_three t = {0};
     const char *seconds = getenv("KV_BENCH"), *writers = getenv("KV_WRITERS");
     uint64_t s = 0, w = 256;
     if (!seconds || !str_to_u64(str_of(seconds), &s))
@@ -383,34 +384,36 @@ START_TEST(throughput_of_three_nodes)
     if (writers)
         (void)str_to_u64(str_of(writers), &w);
     three_init(&t, (unsigned)w, false);
-    ck_assert(await(&t, TEST_PATIENCE(40 * USEC_SEC), is_whole, 0));
+    ck_assert(await(&t, TEST_PATIENCE(40 * USEC_SEC), is_cluster_ready, 0));
     for (int via = 0; via < 2; via++) {
-        unsigned writer = (leader(&t) + (unsigned)via) % NODES;
-        uint64_t acked = t.shared->acked, lag = t.shared->lag_usec, cpu = 0, syncs = 0, entries = 0;
-        atomic_store(&t.shared->lag_max, 0);
+        unsigned writer = (find_leader(&t) + (unsigned)via) % NODES;
+        uint64_t acked = t.shared->acked, latency = t.shared->latency_sum_usec, cpu = 0, syncs = 0,
+                 entries = 0;
+        atomic_store(&t.shared->latency_max_usec, 0);
         for (unsigned i = 0; i < NODES; i++) {
             cpu += t.shared->cpu_usec[i];
             syncs += t.shared->syncs[i];
             entries += t.shared->entries[i];
         }
-        atomic_store(&t.shared->order[writer], ORDER_WRITE);
+        atomic_store(&t.shared->task[writer], TASK_WRITE);
         usleep((useconds_t)(s * USEC_SEC));
         acked = t.shared->acked - acked;
-        lag = t.shared->lag_usec - lag;
+        latency = t.shared->latency_sum_usec - latency;
         uint64_t cpu_now = 0, syncs_now = 0, entries_now = 0;
         for (unsigned i = 0; i < NODES; i++) {
             cpu_now += t.shared->cpu_usec[i];
             syncs_now += t.shared->syncs[i];
             entries_now += t.shared->entries[i];
         }
-        atomic_store(&t.shared->order[writer], ORDER_NONE);
+        atomic_store(&t.shared->task[writer], TASK_NONE);
         fprintf(stderr,
                 "%s: %.0f/s, %.1f us of processor a proposal (all nodes), mean %.2f ms, longest "
                 "%.1f ms, %.1f per entry, "
                 "%.1f per sync\n",
                 via ? "by a follower" : "at the leader", (double)acked / (double)s,
-                (double)(cpu_now - cpu) / (double)acked, (double)lag / (double)acked / 1e3,
-                (double)t.shared->lag_max / 1e3, (double)acked / (double)(entries_now - entries),
+                (double)(cpu_now - cpu) / (double)acked, (double)latency / (double)acked / 1e3,
+                (double)t.shared->latency_max_usec / 1e3,
+                (double)acked / (double)(entries_now - entries),
                 (double)acked * 3 / (double)(syncs_now - syncs));
         usleep(500000);
     }

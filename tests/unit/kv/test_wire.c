@@ -118,8 +118,8 @@ START_TEST(reply_and_disk_records)
 }
 END_TEST
 
-/* Takes pieces of the wanted kinds, R, M, E and B, from s; short: the rest is not enough for
- * another one. */
+/* Reads pieces from s and compares their kinds with `wanted`: R row, M checkpoint, E end, B bad.
+ * is_short: the rest must be too short for another piece. */
 static void ck_pieces(struct str s, struct kv_wire_rows *r, const char *wanted, bool is_short)
 {
     struct codec_cursor c = codec_cursor_of(s);
