@@ -19,7 +19,7 @@ struct replicas {
     struct kv_sequence next; /* as in kv/sequence.c */
 };
 
-static const struct uuid ann = {{1}}, bob = {{2}}, none = {{0}};
+static const struct uuid node_a = {{1}}, node_b = {{2}}, no_node = {{0}};
 
 static inline void replicas_turn_end(void *arg)
 {
@@ -28,7 +28,7 @@ static inline void replicas_turn_end(void *arg)
     kv_client_host_deliver(r->host, 0);
 }
 
-static inline void replicas_take(void *arg, unsigned loop, struct kv_batch *b)
+static inline void replicas_on_batch(void *arg, unsigned loop, struct kv_batch *b)
 {
     struct replicas *r = arg;
     ck_assert_uint_eq(loop, 0);
@@ -42,9 +42,9 @@ static inline void replicas_init(struct replicas *r)
     ck_assert_int_eq(net_loop_new(&(struct net_loop_conf){.seed = 1}, &r->net), 0);
     net_defer_init(&r->turn_end, replicas_turn_end, r);
     rng_init(&r->rng, 1);
-    struct kv_client_host_conf conf = {.node = ann,
+    struct kv_client_host_conf conf = {.node = node_a,
                                        .limits = {1 << 20, 1 << 20, 1 << 24, 1000},
-                                       .serve_batch = replicas_take,
+                                       .serve_batch = replicas_on_batch,
                                        .arg = r};
     struct kv_client_loop_conf loop = {.net = r->net, .turn_end = &r->turn_end, .rng = &r->rng};
     r->host = kv_client_host_new(&conf, &loop, 1);
@@ -61,8 +61,8 @@ static inline void replicas_deinit(struct replicas *r)
 }
 
 /* Reports a range whose leader is `leader`. */
-static inline const struct kv_route *replicas_tell(struct replicas *r, const struct uuid *leader,
-                                                   uint64_t term, bool is_local)
+static inline const struct kv_route *
+replicas_report_leader(struct replicas *r, const struct uuid *leader, uint64_t term, bool is_local)
 {
     struct kv_route_update n = {.id = {1, 0},
                                 .version = {1, 1},
@@ -74,8 +74,8 @@ static inline const struct kv_route *replicas_tell(struct replicas *r, const str
     return &kv_client_route_of_id(r->client, n.id)->info;
 }
 
-/* Whether the leader may execute the batch: it is the next one of its sequence. */
-static inline bool replicas_is_next(struct replicas *r, const struct kv_sequence *s)
+/* Advances the sequence and returns true if the batch is the next one, so the leader may run it. */
+static inline bool replicas_accept_sequence(struct replicas *r, const struct kv_sequence *s)
 {
     if (s->number == 0 && s->id > r->next.id)
         r->next = *s;
@@ -93,7 +93,7 @@ static inline void replicas_answer(struct replicas *r, enum outcome status)
     struct codec_cursor c = codec_cursor_of(b->data);
     struct codec_field f;
     memmove(r->batch, r->batch + 1, --r->count * sizeof *r->batch);
-    if (status == OUTCOME_OK && !replicas_is_next(r, &b->sequence))
+    if (status == OUTCOME_OK && !replicas_accept_sequence(r, &b->sequence))
         status = OUTCOME_E_LOST;
     while (status == OUTCOME_OK && codec_record_next(&c, &f))
         buf_put_sized(&b->reply, f.bytes);

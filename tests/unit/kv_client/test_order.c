@@ -42,7 +42,7 @@ START_TEST(commands_of_one_turn_share_a_batch)
     struct replicas s;
     struct answers log = {0};
     replicas_init(&s);
-    (void)replicas_tell(&s, &ann, 1, true);
+    (void)replicas_report_leader(&s, &node_a, 1, true);
     propose(&s, "1", &log);
     propose(&s, "2", &log);
     net_loop_turn(s.net, 0);
@@ -60,7 +60,7 @@ START_TEST(refused_batch_is_retried_first)
     struct replicas s;
     struct answers log = {0};
     replicas_init(&s);
-    (void)replicas_tell(&s, &ann, 1, true);
+    (void)replicas_report_leader(&s, &node_a, 1, true);
     for (const char *c = "1\0002\0003\0"; *c; c += 2) {
         propose(&s, c, &log);
         net_loop_turn(s.net, 0);
@@ -82,7 +82,7 @@ START_TEST(new_leader_gets_the_oldest_batch_first)
     struct replicas s;
     struct answers log = {0};
     replicas_init(&s);
-    (void)replicas_tell(&s, &ann, 1, true);
+    (void)replicas_report_leader(&s, &node_a, 1, true);
     propose(&s, "1", &log);
     net_loop_turn(s.net, 0);
     propose(&s, "2", &log);
@@ -91,7 +91,7 @@ START_TEST(new_leader_gets_the_oldest_batch_first)
         replicas_answer(&s, OUTCOME_E_UNKNOWN);
     propose(&s, "3", &log);
     net_loop_turn(s.net, 0);
-    (void)replicas_tell(&s, &ann, 2, true);
+    (void)replicas_report_leader(&s, &node_a, 2, true);
     answer_all(&s);
     ck_assert_str_eq(log.text, "123");
     replicas_deinit(&s);
@@ -120,7 +120,7 @@ START_TEST(prompt_command_is_not_repeated_after_a_stop)
     struct kv_proposal p = {
         .key = STR("k"), .command = STR("0"), .deadline = UINT64_MAX, .must_be_prompt = true};
     replicas_init(&s);
-    (void)replicas_tell(&s, &ann, 1, true);
+    (void)replicas_report_leader(&s, &node_a, 1, true);
     kv_client_propose_repeatable(s.client, &p, on_late, &x);
     propose(&s, "2", &log);
     net_loop_turn(s.net, 0);
@@ -146,11 +146,11 @@ START_TEST(repeated_command_ends_as_unknown_when_the_node_stops)
     enum outcome sent = OUTCOME_OK, unsent = OUTCOME_OK;
     struct kv_proposal p = {.key = STR("k"), .command = STR("1"), .deadline = UINT64_MAX};
     replicas_init(&s);
-    (void)replicas_tell(&s, &ann, 1, true);
+    (void)replicas_report_leader(&s, &node_a, 1, true);
     kv_client_propose_repeatable(s.client, &p, on_end, &sent);
     net_loop_turn(s.net, 0);
     replicas_answer(&s, OUTCOME_E_UNKNOWN);
-    (void)replicas_tell(&s, &none, 2, true);
+    (void)replicas_report_leader(&s, &no_node, 2, true);
     net_loop_turn(s.net, 0);
     kv_client_propose_repeatable(s.client, &p, on_end, &unsent);
     ck_assert_int_eq(sent, OUTCOME_OK);

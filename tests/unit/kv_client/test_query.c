@@ -6,7 +6,7 @@
 
 #define CALLS_MAX 8
 
-static const struct uuid cid = {{3}};
+static const struct uuid node_c = {{3}};
 
 static struct {
     struct uuid peer;
@@ -51,27 +51,27 @@ static void on_reply(void *arg, const struct kv_reply *reply)
     str_copy(r->text, sizeof r->text, reply->bytes);
 }
 
-static void turns(struct replicas *s) /* until every waiting call has been sent */
+static void run_for_100_ms(struct replicas *s) /* until every waiting call has been sent */
 {
     usec_t end = net_clock_now() + 100 * USEC_MSEC;
     while (net_clock_now() < end)
         net_loop_turn(s->net, 5 * USEC_MSEC);
 }
 
-static void query_begin(struct replicas *s, usec_t patience, struct replies *replies)
+static void query_begin(struct replicas *s, usec_t timeout, struct replies *replies)
 {
     replicas_init(s);
-    (void)replicas_tell(s, &bob, 1, false);
+    (void)replicas_report_leader(s, &node_b, 1, false);
     struct kv_query q = {.key = STR("k"),
                          .request = STR("?"),
                          .read = KV_READ_LINEAR,
-                         .deadline = net_loop_now(s->net) + patience};
+                         .deadline = net_loop_now(s->net) + timeout};
     *replies = (struct replies){0};
     call_count = 0;
     kv_client_query(s->client, &q, on_reply, replies);
     net_loop_turn(s->net, 0);
     ck_assert_uint_eq(call_count, 1);
-    ck_assert(uuid_eq(&call[0].peer, &bob));
+    ck_assert(uuid_eq(&call[0].peer, &node_b));
 }
 
 /* The leader hangs, and another one takes over. The query does not wait for the first one. */
@@ -80,13 +80,13 @@ START_TEST(open_query_goes_to_the_new_leader)
     struct replicas s;
     struct replies replies;
     query_begin(&s, TEST_PATIENCE(10 * USEC_SEC), &replies);
-    (void)replicas_tell(&s, &bob, 2, false);
-    turns(&s);
+    (void)replicas_report_leader(&s, &node_b, 2, false);
+    run_for_100_ms(&s);
     ck_assert_uint_eq(call_count, 1); /* it is still the leader */
-    (void)replicas_tell(&s, &cid, 3, false);
-    turns(&s);
+    (void)replicas_report_leader(&s, &node_c, 3, false);
+    run_for_100_ms(&s);
     ck_assert_uint_eq(call_count, 2);
-    ck_assert(uuid_eq(&call[1].peer, &cid));
+    ck_assert(uuid_eq(&call[1].peer, &node_c));
     call_answer(&s, 0, OUTCOME_OK, "old"); /* late */
     ck_assert_uint_eq(replies.count, 0);
     call_answer(&s, 1, OUTCOME_OK, "new");
@@ -104,17 +104,17 @@ START_TEST(refused_query_is_repeated_once)
     struct replies replies;
     query_begin(&s, TEST_PATIENCE(10 * USEC_SEC), &replies);
     call_answer(&s, 0, OUTCOME_E_NO_LEADER, "");
-    (void)replicas_tell(&s, &cid, 2, false);
-    turns(&s);
+    (void)replicas_report_leader(&s, &node_c, 2, false);
+    run_for_100_ms(&s);
     ck_assert_uint_eq(call_count, 2);
-    ck_assert(uuid_eq(&call[1].peer, &cid));
+    ck_assert(uuid_eq(&call[1].peer, &node_c));
     call_answer(&s, 1, OUTCOME_OK, "new");
     ck_assert_uint_eq(replies.count, 1);
     replicas_deinit(&s);
 }
 END_TEST
 
-/* Nothing was executed, so callers need not wonder about the result: they ask again. */
+/* Nothing was executed, so the caller can safely send the query again. */
 START_TEST(query_without_an_answer_ends_as_unavailable)
 {
     struct replicas s;
@@ -122,7 +122,7 @@ START_TEST(query_without_an_answer_ends_as_unavailable)
     query_begin(&s, 1, &replies);
     call[0].fn(call[0].arg, CLUSTER_LINK_E_TIMEOUT, STR(""));
     net_loop_turn(s.net, 0);
-    turns(&s);
+    run_for_100_ms(&s);
     ck_assert_uint_eq(replies.count, 1);
     ck_assert_int_eq(replies.outcome, OUTCOME_E_UNAVAILABLE);
     replicas_deinit(&s);

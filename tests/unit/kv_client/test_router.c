@@ -1,7 +1,8 @@
 /* How a client learns the leader of a range.  SPDX-License-Identifier: Apache-2.0 */
 #include "unit/kv_client/replicas.h"
 
-static void hint(struct replicas *s, const struct kv_route *r, const struct uuid *from)
+static void redirect_without_leader(struct replicas *s, const struct kv_route *r,
+                                    const struct uuid *from)
 {
     kv_client_route_redirect(s->client, r->tag, from, &(struct kv_wire_answer){.term = 5});
 }
@@ -12,16 +13,17 @@ START_TEST(later_term_without_a_leader_keeps_the_known_leader)
 {
     struct replicas s;
     replicas_init(&s);
-    const struct kv_route *r = replicas_tell(&s, &ann, 4, true);
-    ck_assert(uuid_eq(&r->leader, &ann));
-    (void)replicas_tell(&s, &none, 5, false);
-    ck_assert(uuid_eq(&r->leader, &ann));
-    hint(&s, r, &bob);
-    ck_assert(uuid_eq(&r->leader, &ann));
-    hint(&s, r, &ann); /* from the leader itself: it is no longer the leader */
+    const struct kv_route *r = replicas_report_leader(&s, &node_a, 4, true);
+    ck_assert(uuid_eq(&r->leader, &node_a));
+    (void)replicas_report_leader(&s, &no_node, 5, false);
+    ck_assert(uuid_eq(&r->leader, &node_a));
+    redirect_without_leader(&s, r, &node_b);
+    ck_assert(uuid_eq(&r->leader, &node_a));
+    redirect_without_leader(&s, r,
+                            &node_a); /* from the leader itself: it is no longer the leader */
     ck_assert(uuid_is_zero(&r->leader));
-    (void)replicas_tell(&s, &bob, 6, false);
-    ck_assert(uuid_eq(&r->leader, &bob));
+    (void)replicas_report_leader(&s, &node_b, 6, false);
+    ck_assert(uuid_eq(&r->leader, &node_b));
     replicas_deinit(&s);
 }
 END_TEST
@@ -31,11 +33,11 @@ START_TEST(local_replica_without_a_leader_clears_the_known_leader)
 {
     struct replicas s;
     replicas_init(&s);
-    const struct kv_route *r = replicas_tell(&s, &bob, 4, true);
-    (void)replicas_tell(&s, &none, 5, true);
+    const struct kv_route *r = replicas_report_leader(&s, &node_b, 4, true);
+    (void)replicas_report_leader(&s, &no_node, 5, true);
     ck_assert(uuid_is_zero(&r->leader));
-    (void)replicas_tell(&s, &bob, 4, false);
-    ck_assert(uuid_eq(&r->leader, &bob));
+    (void)replicas_report_leader(&s, &node_b, 4, false);
+    ck_assert(uuid_eq(&r->leader, &node_b));
     replicas_deinit(&s);
 }
 END_TEST
