@@ -43,10 +43,10 @@ START_TEST(test_directory_is_created_and_reopened)
     ck_assert_uint_eq(engine_dir_epoch(d), 1);
     struct engine_dir *second;
     ck_assert_int_eq(engine_dir_open(&c, &second, NULL), ENGINE_DIR_E_LOCKED);
-    struct uuid whose;
-    ck_assert_int_eq(engine_dir_read_node_id(c.fs, c.path, &whose, NULL), 0); /* needs no lock */
-    ck_assert(uuid_eq(&whose, &node));
-    ck_assert_int_eq(engine_dir_read_node_id(c.fs, "/none", &whose, NULL), -ENOENT);
+    struct uuid node_id;
+    ck_assert_int_eq(engine_dir_read_node_id(c.fs, c.path, &node_id, NULL), 0); /* needs no lock */
+    ck_assert(uuid_eq(&node_id, &node));
+    ck_assert_int_eq(engine_dir_read_node_id(c.fs, "/none", &node_id, NULL), -ENOENT);
     engine_dir_close(d);
     ck_assert_int_eq(engine_dir_open(&c, &d, NULL), 0);
     struct uuid again = engine_dir_node(d);

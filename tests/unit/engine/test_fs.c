@@ -9,7 +9,7 @@
 
 #include "unit/unit.h"
 
-static void same(struct engine_fs fs, const char *dir)
+static void check_file_operations(struct engine_fs fs, const char *dir)
 {
     char a[64], b[64];
     snprintf(a, sizeof a, "%s/a", dir);
@@ -65,7 +65,7 @@ START_TEST(test_posix_files)
 {
     char dir[] = "/tmp/bilrost-fs-XXXXXX";
     ck_assert_ptr_nonnull(mkdtemp(dir));
-    same(engine_fs_posix(), dir);
+    check_file_operations(engine_fs_posix(), dir);
     ck_assert_int_eq(rmdir(dir), 0);
 }
 END_TEST
@@ -73,7 +73,7 @@ END_TEST
 START_TEST(test_memory_files)
 {
     struct engine_fs_mem *m = engine_fs_mem_new(1);
-    same(engine_fs_mem_fs(m), "/dir");
+    check_file_operations(engine_fs_mem_fs(m), "/dir");
     engine_fs_mem_free(m);
 }
 END_TEST

@@ -13,7 +13,7 @@
 #define PRODUCERS 4
 #define BATCHES 300
 
-struct count {
+struct completions {
     pthread_mutex_t mutex;
     pthread_cond_t cond;
     uint64_t done, last[PRODUCERS];
@@ -21,12 +21,12 @@ struct count {
 };
 
 static char dir[32];
-static struct count count;
+static struct completions count;
 static struct engine_log_conf conf;
 
 static void on_done(void *arg, const struct engine_log_done *d, size_t n)
 {
-    struct count *c = arg;
+    struct completions *c = arg;
     pthread_mutex_lock(&c->mutex);
     for (size_t i = 0; i < n; i++) {
         uint64_t *last = d[i].owner;
@@ -53,7 +53,7 @@ static void setup(void)
 {
     memcpy(dir, "/tmp/bilrost-log-XXXXXX", 24);
     ck_assert_ptr_nonnull(mkdtemp(dir));
-    count = (struct count){.error = 0};
+    count = (struct completions){.error = 0};
     pthread_mutex_init(&count.mutex, NULL);
     pthread_cond_init(&count.cond, NULL);
     conf = (struct engine_log_conf){.dir = dir,
@@ -100,7 +100,7 @@ static void *produce(void *arg)
     return NULL;
 }
 
-static void expect(struct engine_log *log, uint64_t group)
+static void check_group(struct engine_log *log, uint64_t group)
 {
     struct engine_log_group g;
     ck_assert_int_eq(engine_log_group(log, group, &g), 0);
@@ -150,7 +150,7 @@ START_TEST(test_many_producers)
     ck_assert_int_eq(count.error, 0);
     ck_assert_int_eq(engine_log_admit(log), 0);
     for (uint64_t i = 1; i <= PRODUCERS; i++)
-        expect(log, i);
+        check_group(log, i);
     struct engine_log_stats s;
     engine_log_stats(log, &s);
     ck_assert_uint_eq(s.batches, PRODUCERS * BATCHES);
@@ -159,7 +159,7 @@ START_TEST(test_many_producers)
     conf.cache_bytes = 1; /* read from the disk */
     ck_assert_int_eq(engine_log_open(&conf, &log), 0);
     for (uint64_t i = 1; i <= PRODUCERS; i++)
-        expect(log, i);
+        check_group(log, i);
     struct engine_log_entry e;
     struct buf bytes = {0};
     size_t n;
@@ -170,7 +170,7 @@ START_TEST(test_many_producers)
 }
 END_TEST
 
-static void submit_big(struct engine_log *log, uint64_t group, uint64_t index, size_t n)
+static void submit_entry(struct engine_log *log, uint64_t group, uint64_t index, size_t n)
 {
     struct engine_log_batch *b = engine_log_batch_new();
     char *p = mem_new(n);
@@ -186,8 +186,8 @@ START_TEST(test_larger_than_a_segment)
 {
     struct engine_log *log;
     ck_assert_int_eq(engine_log_open(&conf, &log), 0);
-    submit_big(log, 1, 1, 1 << 20);
-    submit_big(log, 1, 2, 10);
+    submit_entry(log, 1, 1, 1 << 20);
+    submit_entry(log, 1, 2, 10);
     wait_done(2);
     engine_log_close(log);
     ck_assert_int_eq(engine_log_open(&conf, &log), 0);
@@ -207,7 +207,7 @@ START_TEST(test_pins_and_recycling)
     ck_assert_int_eq(engine_log_open(&conf, &log), 0);
     uint64_t sent = 0;
     for (uint64_t i = 1; i <= 40; i++, sent++)
-        submit_big(log, 7, i, 20000);
+        submit_entry(log, 7, i, 20000);
     wait_done(sent);
     engine_log_stats(log, &s);
     ck_assert_uint_gt(s.segments, 10);
@@ -215,7 +215,7 @@ START_TEST(test_pins_and_recycling)
     engine_log_put_compact(b, 7, 40, 1, STR(""));
     engine_log_submit(log, b, true, NULL, 0);
     for (uint64_t i = 41; i < 60; i++)
-        submit_big(log, 7, i, 100);
+        submit_entry(log, 7, i, 100);
     wait_done(sent + 20);
     engine_log_close(log);
     ck_assert_int_eq(engine_log_open(&conf, &log), 0);
@@ -225,24 +225,24 @@ START_TEST(test_pins_and_recycling)
 }
 END_TEST
 
-static struct buf heard;
+static struct buf logged;
 
 static void on_log(void *arg, enum log_level level, const char *event, struct str text,
                    const struct log_field *field, size_t n)
 {
     (void)arg, (void)level, (void)event, (void)field, (void)n;
-    buf_put_str(&heard, text);
-    buf_put_u8(&heard, '\n');
+    buf_put_str(&logged, text);
+    buf_put_u8(&logged, '\n');
 }
 
-static void step_all(struct engine_log *log, struct engine_log_batch *b)
+static void submit_and_run(struct engine_log *log, struct engine_log_batch *b)
 {
     engine_log_submit(log, b, true, NULL, 0);
     while (engine_log_step(log))
         ;
 }
 
-static void put_big(struct engine_log *log, uint64_t group, uint64_t index)
+static void append_inline(struct engine_log *log, uint64_t group, uint64_t index)
 {
     static char big[3000];
     struct engine_log_batch *b = engine_log_batch_new();
@@ -250,24 +250,24 @@ static void put_big(struct engine_log *log, uint64_t group, uint64_t index)
     if (index == 1)
         engine_log_put_create(b, group, STR("meta"));
     engine_log_put_entries(b, group, index, &e, 1);
-    step_all(log, b);
+    submit_and_run(log, b);
 }
 
 /* Groups 1 to 4 write one after another to more than five segments. The third segment is
  * removed. */
 static void remove_third_segment(void)
 {
-    static const struct log ear = {LOG_LEVEL_NOTICE, on_log, NULL};
+    static const struct log log_sink = {LOG_LEVEL_NOTICE, on_log, NULL};
     struct engine_log *log;
     char path[80];
     conf.segment_bytes = 16384;
     conf.segment_soft_max = 100;
     conf.is_inline = true;
     conf.done = NULL;
-    conf.log = &ear;
+    conf.log = &log_sink;
     ck_assert_int_eq(engine_log_open(&conf, &log), 0);
     for (uint64_t i = 1; i <= 24; i++)
-        put_big(log, (i + 5) / 6, (i - 1) % 6 + 1);
+        append_inline(log, (i + 5) / 6, (i - 1) % 6 + 1);
     engine_log_close(log);
     snprintf(path, sizeof path, "%s/0000000000000003.rlog", dir);
     ck_assert_int_eq(unlink(path), 0);
@@ -280,12 +280,12 @@ START_TEST(test_missing_segment)
     struct engine_log *log;
     struct engine_log_group g;
     remove_third_segment();
-    heard.n = 0;
+    logged.n = 0;
     ck_assert_int_eq(engine_log_open(&conf, &log), 0);
-    buf_put_u8(&heard, 0);
-    ck_assert_ptr_nonnull(strstr((const char *)heard.p, "0000000000000003.rlog"));
-    ck_assert_ptr_nonnull(strstr((const char *)heard.p, "missing"));
-    ck_assert_ptr_nonnull(strstr((const char *)heard.p, "restore the file"));
+    buf_put_u8(&logged, 0);
+    ck_assert_ptr_nonnull(strstr((const char *)logged.p, "0000000000000003.rlog"));
+    ck_assert_ptr_nonnull(strstr((const char *)logged.p, "missing"));
+    ck_assert_ptr_nonnull(strstr((const char *)logged.p, "restore the file"));
     size_t damaged = 0;
     for (uint64_t i = 1; i <= 4; i++) {
         ck_assert_int_eq(engine_log_group(log, i, &g), 0);
@@ -297,11 +297,11 @@ START_TEST(test_missing_segment)
     ck_assert_uint_ge(damaged, 1);
     ck_assert_uint_le(damaged, 3);
     engine_log_close(log);
-    buf_deinit(&heard);
+    buf_deinit(&logged);
 }
 END_TEST
 
-static bool is_there(const char *name)
+static bool file_exists(const char *name)
 {
     char path[80];
     snprintf(path, sizeof path, "%s/%s", dir, name);
@@ -316,20 +316,20 @@ START_TEST(test_segments_of_a_damaged_group_are_kept)
     remove_third_segment();
     ck_assert_int_eq(engine_log_open(&conf, &log), 0);
     for (uint64_t i = 1; i <= 6; i++)
-        put_big(log, 5, i);
+        append_inline(log, 5, i);
     struct engine_log_batch *b = engine_log_batch_new();
     engine_log_put_destroy(b, 1);
-    step_all(log, b);
-    ck_assert(is_there("kept-0000000000000001.rlog"));
+    submit_and_run(log, b);
+    ck_assert(file_exists("kept-0000000000000001.rlog"));
     b = engine_log_batch_new();
     for (uint64_t i = 2; i <= 5; i++)
         engine_log_put_destroy(b, i);
-    step_all(log, b);
+    submit_and_run(log, b);
     for (uint64_t i = 1; i <= 12; i++)
-        put_big(log, 6, i);
-    ck_assert(!is_there("0000000000000005.rlog") && !is_there("kept-0000000000000005.rlog"));
+        append_inline(log, 6, i);
+    ck_assert(!file_exists("0000000000000005.rlog") && !file_exists("kept-0000000000000005.rlog"));
     engine_log_close(log);
-    buf_deinit(&heard);
+    buf_deinit(&logged);
 }
 END_TEST
 
@@ -337,7 +337,7 @@ START_TEST(test_foreign_and_newer_files_are_refused)
 {
     struct engine_log *log;
     ck_assert_int_eq(engine_log_open(&conf, &log), 0);
-    submit_big(log, 1, 1, 10);
+    submit_entry(log, 1, 1, 10);
     engine_log_close(log);
     conf.node.b[0] = 8;
     ck_assert_int_eq(engine_log_open(&conf, &log), ENGINE_LOG_E_FOREIGN);

@@ -51,14 +51,14 @@ static void wait_done(struct engine_state *s, bool is_inline, uint64_t n)
 
 static struct engine_fs_mem *disk;
 
-static void say(void *arg, enum log_level level, const char *event, struct str text,
-                const struct log_field *field, size_t field_count)
+static void on_log(void *arg, enum log_level level, const char *event, struct str text,
+                   const struct log_field *field, size_t field_count)
 {
     (void)arg, (void)level, (void)event, (void)field, (void)field_count;
     fprintf(stderr, "%.*s\n", STR_ARG(text));
 }
 
-static const struct log sink = {LOG_LEVEL_ERROR, say, NULL};
+static const struct log sink = {LOG_LEVEL_ERROR, on_log, NULL};
 
 static void setup(void)
 {
@@ -73,25 +73,25 @@ static void teardown(void)
     disk = engine_fs_mem_free(disk);
 }
 
-static struct engine_state_conf conf_of(bool is_level)
+static struct engine_state_conf conf_of(bool is_leveldb)
 {
-    return (struct engine_state_conf){.dir = is_level ? "/state" : NULL,
+    return (struct engine_state_conf){.dir = is_leveldb ? "/state" : NULL,
                                       .fs = engine_fs_mem_fs(disk),
                                       .write_buffer_bytes = 64 << 10,
                                       .drop_bytes_per_sec = 1 << 30,
-                                      .is_inline = !is_level,
+                                      .is_inline = !is_leveldb,
                                       .log = &sink,
                                       .done = on_done};
 }
 
-struct seen {
+struct scan_text {
     struct buf b;
     size_t rows;
 };
 
 static bool on_row(void *arg, struct str key, struct str value)
 {
-    struct seen *s = arg;
+    struct scan_text *s = arg;
     buf_put_str(&s->b, key);
     buf_put_u8(&s->b, '=');
     buf_put_str(&s->b, value);
@@ -100,10 +100,11 @@ static bool on_row(void *arg, struct str key, struct str value)
     return true;
 }
 
+/* Returns the rows as "key=value " in a static buffer. The scan must return `want`. */
 static struct str scan(struct engine_state *st, const struct engine_view *v, struct engine_scan q,
                        int want)
 {
-    static struct seen s;
+    static struct scan_text s;
     s.b.n = 0;
     s.rows = 0;
     q.row = on_row;
@@ -112,7 +113,8 @@ static struct str scan(struct engine_state *st, const struct engine_view *v, str
     return buf_str(&s.b);
 }
 
-static void put3(struct engine_state *s, uint64_t space, const char *value)
+/* Sets the rows a, b and c, and the meta row "applied", to the value. */
+static void put_abc(struct engine_state *s, uint64_t space, const char *value)
 {
     struct engine_batch *b = engine_batch_new();
     engine_batch_put(b, space, STR("a"), str_of(value));
@@ -124,17 +126,17 @@ static void put3(struct engine_state *s, uint64_t space, const char *value)
 
 START_TEST(test_rows)
 {
-    bool is_level = _i == 1;
-    struct engine_state_conf c = conf_of(is_level);
+    bool is_leveldb = _i == 1;
+    struct engine_state_conf c = conf_of(is_leveldb);
     struct engine_state *s;
     ck_assert_int_eq(engine_state_open(&c, &s), 0);
     uint64_t one = engine_state_new_space(s), two = engine_state_new_space(s);
     ck_assert_uint_ne(one, two);
-    put3(s, one, "1");
-    put3(s, two, "2");
+    put_abc(s, one, "1");
+    put_abc(s, two, "2");
     engine_state_view(s, NULL, TAG_VIEW);
-    put3(s, one, "9");
-    wait_done(s, !is_level, 4);
+    put_abc(s, one, "9");
+    wait_done(s, !is_leveldb, 4);
     struct engine_view *v = last_view;
     ck_str(scan(s, NULL, (struct engine_scan){.space = one}, 0), STR("a=9 b=9 c=9 "));
     ck_str(scan(s, v, (struct engine_scan){.space = one}, 0), STR("a=1 b=1 c=1 "));
@@ -172,10 +174,10 @@ END_TEST
 
 START_TEST(test_drop)
 {
-    bool is_level = _i == 1;
+    bool is_leveldb = _i == 1;
     struct engine_mem *mem = engine_mem_new();
-    struct engine_state_conf c = conf_of(is_level);
-    c.mem = is_level ? NULL : mem;
+    struct engine_state_conf c = conf_of(is_leveldb);
+    c.mem = is_leveldb ? NULL : mem;
     struct engine_state *s;
     ck_assert_int_eq(engine_state_open(&c, &s), 0);
     struct engine_batch *b = engine_batch_new();
@@ -188,7 +190,7 @@ START_TEST(test_drop)
     engine_batch_drop(b, 5, STR(""), STR("002000"));
     engine_batch_drop(b, 5, STR("002500"), STR(""));
     engine_state_write(s, b, NULL, TAG_WRITE);
-    if (!is_level)
+    if (!is_leveldb)
         (void)engine_state_step(s); /* the rows are hidden, and their removal has just begun */
     else
         wait_done(s, false, 1);
@@ -196,7 +198,7 @@ START_TEST(test_drop)
     ck_assert_int_eq(engine_state_open(&c, &s), 0);
     struct engine_scan all = {.space = 5};
     for (int i = 0; i < 10000000; i++) { /* it ends by itself: wait for it */
-        (void)(!is_level && engine_state_step(s));
+        (void)(!is_leveldb && engine_state_step(s));
         size_t n = scan(s, NULL, all, 0).n;
         if (n == 500 * 9)
             break;
@@ -251,7 +253,7 @@ END_TEST
 
 /* Batch i writes row i and the counter row. After a power loss with counter n, exactly the rows
  * 1 to n exist, and n is not before the last sync. Returns false if a row is missing. */
-static bool power_loss(uint64_t seed, bool is_unordered, bool has_loose_names)
+static bool survives_power_loss(uint64_t seed, bool is_unordered, bool has_loose_names)
 {
     setup();
     engine_fs_mem_free(disk);
@@ -309,7 +311,7 @@ static bool power_loss(uint64_t seed, bool is_unordered, bool has_loose_names)
 START_TEST(test_prefix)
 {
     for (uint64_t seed = 1; seed <= 60; seed++)
-        ck_assert_msg(power_loss(seed, false, seed % 2 == 1),
+        ck_assert_msg(survives_power_loss(seed, false, seed % 2 == 1),
                       "seed %llu lost something in the middle", (unsigned long long)seed);
 }
 END_TEST
@@ -319,7 +321,7 @@ START_TEST(test_missing_batch_is_detected)
 {
     int holes = 0;
     for (uint64_t seed = 1; seed <= 60; seed++)
-        holes += !power_loss(seed, true, false);
+        holes += !survives_power_loss(seed, true, false);
     ck_assert_int_gt(holes, 0);
 }
 END_TEST
@@ -331,9 +333,9 @@ START_TEST(test_disk_error)
     ck_assert_int_eq(engine_state_open(&c, &s), 0);
     engine_fs_mem_set_faults(disk,
                              &(struct engine_fs_mem_fault){.sync_error_per_million = 1000000});
-    put3(s, 1, "1");
+    put_abc(s, 1, "1");
     engine_state_sync(s, NULL, TAG_SYNC);
-    put3(s, 1, "2");
+    put_abc(s, 1, "2");
     wait_done(s, false, 3);
     ck_assert_int_lt(error, 0);
     ck_assert_int_lt(engine_state_backpressure(s), 0);
@@ -389,10 +391,10 @@ START_TEST(test_full_disk)
     struct engine_state_conf c = conf_of(true);
     struct engine_state *s;
     ck_assert_int_eq(engine_state_open(&c, &s), 0);
-    put3(s, 1, "1");
+    put_abc(s, 1, "1");
     wait_done(s, false, 1);
     engine_fs_mem_set_faults(disk, &(struct engine_fs_mem_fault){.space_max = 200 << 10});
-    put3(s, 1, "2");
+    put_abc(s, 1, "2");
     while (engine_state_backpressure(s) != 100)
         sched_yield();
     ck_str(scan(s, NULL, (struct engine_scan){.space = 1}, 0), STR("a=1 b=1 c=1 "));
@@ -416,7 +418,8 @@ static void ck_value(struct engine_state *s, const char *key, const char *want)
     buf_deinit(&b);
 }
 
-static void put1(struct engine_state *s, const char *key, const char *value, void *owner)
+/* Writes one row of space 1; a NULL value deletes it. */
+static void put_or_delete(struct engine_state *s, const char *key, const char *value, void *owner)
 {
     struct engine_batch *b = engine_batch_new();
     if (value != NULL)
@@ -434,30 +437,30 @@ START_TEST(test_batches_are_held_back)
     c.hold_bytes_max = 1000;
     struct engine_state *s;
     ck_assert_int_eq(engine_state_open(&c, &s), 0);
-    put1(s, "a", "1", NULL);
+    put_or_delete(s, "a", "1", NULL);
     ck_value(s, "a", NULL);
-    put1(s, "a", "2", NULL);
-    put1(s, "b", "1", NULL);
-    put1(s, "b", NULL, NULL);
+    put_or_delete(s, "a", "2", NULL);
+    put_or_delete(s, "b", "1", NULL);
+    put_or_delete(s, "b", NULL, NULL);
     engine_state_view(s, NULL, TAG_VIEW);
     wait_done(s, false, 5);
     ck_value(s, "a", "2");
     ck_value(s, "b", NULL);
     engine_view_free(s, last_view);
-    put1(s, "a", "3", NULL);
+    put_or_delete(s, "a", "3", NULL);
     engine_state_sync(s, NULL, TAG_SYNC);
     wait_done(s, false, 7);
     ck_value(s, "a", "3");
-    put1(s, "a", "4", NULL);
-    put1(s, "c", "1", s); /* a caller waits for it */
+    put_or_delete(s, "a", "4", NULL);
+    put_or_delete(s, "c", "1", s); /* a caller waits for it */
     wait_done(s, false, 9);
     ck_value(s, "a", "4");
     char big[1001] = {0};
     memset(big, 'x', 1000);
-    put1(s, "d", big, NULL); /* too much to hold back */
+    put_or_delete(s, "d", big, NULL); /* too much to hold back */
     wait_done(s, false, 10);
     ck_value(s, "d", big);
-    put1(s, "e", "1", NULL);
+    put_or_delete(s, "e", "1", NULL);
     ck_assert_int_eq(engine_state_backpressure(s), 0);
     engine_state_close(s); /* writes the held batches */
     ck_assert_int_eq(error, 0);
@@ -470,14 +473,14 @@ END_TEST
 /* The copy has the rows that were written before it, and none that are written later. */
 START_TEST(test_copied_rows)
 {
-    bool is_level = _i == 1;
-    struct engine_state_conf c = conf_of(is_level);
-    c.hold_usec = is_level ? 3600 * USEC_SEC : 0;
+    bool is_leveldb = _i == 1;
+    struct engine_state_conf c = conf_of(is_leveldb);
+    c.hold_usec = is_leveldb ? 3600 * USEC_SEC : 0;
     struct engine_state *s;
     static char big[700000];
     memset(big, 'x', sizeof big);
     ck_assert_int_eq(engine_state_open(&c, &s), 0);
-    put3(s, 1, "1");
+    put_abc(s, 1, "1");
     struct engine_batch *b = engine_batch_new();
     for (char k = 'p'; k < 't'; k++)
         engine_batch_put(b, 1, str_view(&k, 1), str_view(big, sizeof big));
@@ -492,7 +495,7 @@ START_TEST(test_copied_rows)
     engine_batch_del(b, 1, STR("a"));
     engine_state_write(s, b, NULL, TAG_WRITE);
     engine_state_sync(s, NULL, TAG_SYNC);
-    wait_done(s, !is_level, 4);
+    wait_done(s, !is_leveldb, 4);
     ck_str(scan(s, NULL, (struct engine_scan){.space = 2}, 0), STR("z=1 "));
     ck_str(scan(s, NULL, (struct engine_scan){.space = 1, .row_max = 1}, ENGINE_STATE_E_MORE),
            STR("b=1 "));
@@ -507,7 +510,7 @@ START_TEST(test_held_batch_is_written_after_the_delay)
     c.hold_usec = 5 * USEC_MSEC;
     struct engine_state *s;
     ck_assert_int_eq(engine_state_open(&c, &s), 0);
-    put1(s, "a", "1", NULL);
+    put_or_delete(s, "a", "1", NULL);
     wait_done(s, false, 1);
     ck_value(s, "a", "1");
     engine_state_close(s);
@@ -590,10 +593,10 @@ START_TEST(test_memory_state_after_a_crash)
     for (uint64_t keep = 0; keep <= 3; keep++) {
         struct engine_state *s;
         ck_assert_int_eq(engine_state_open(&c, &s), 0);
-        put3(s, 1, "base");
+        put_abc(s, 1, "base");
         engine_state_sync(s, NULL, TAG_SYNC);
-        put3(s, 1, "one");
-        put3(s, 1, "two");
+        put_abc(s, 1, "one");
+        put_abc(s, 1, "two");
         while (engine_state_step(s))
             ;
         ck_assert_uint_eq(engine_mem_unsynced(mem), 2);
@@ -651,8 +654,8 @@ START_TEST(test_spaces)
 }
 END_TEST
 
-/* Older versions numbered spaces from 1 on. There is no lower number, so a bulk space gets one
- * like all others. */
+/* Older versions numbered spaces from 1 on. There is no lower number, so a bulk space is numbered
+ * like any other. */
 START_TEST(test_spaces_of_older_versions)
 {
     struct engine_state_conf c = conf_of(true);
@@ -690,7 +693,7 @@ START_TEST(test_spaces_in_bulk)
 }
 END_TEST
 
-static struct engine_fs_ops counted;
+static struct engine_fs_ops counting_ops;
 static _Atomic uint64_t counted_bytes;
 
 static int count_pwritev(struct engine_file *f, struct iovec *iov, int n, uint64_t off)
@@ -709,14 +712,14 @@ START_TEST(test_bulk_is_written_once)
     struct rng rng;
     uint8_t value[ROW];
     char key[16];
-    counted = *c.fs.ops;
-    counted.pwritev = count_pwritev;
-    c.fs.ops = &counted;
+    counting_ops = *c.fs.ops;
+    counting_ops.pwritev = count_pwritev;
+    c.fs.ops = &counting_ops;
     c.hold_bytes_max = 32 << 10; /* of one write */
     rng_init(&rng, 1);
     for (int i = 0; i < 2; i++) { /* a start writes what it reads from the log to a file */
         ck_assert_int_eq(engine_state_open(&c, &s), 0);
-        put3(s, engine_state_new_space(s), "1");
+        put_abc(s, engine_state_new_space(s), "1");
         engine_state_close(s);
     }
     ck_assert_int_eq(engine_state_open(&c, &s), 0);
@@ -740,7 +743,7 @@ START_TEST(test_verify)
     struct engine_state *s;
     struct buf what = {0};
     ck_assert_int_eq(engine_state_open(&c, &s), 0);
-    put3(s, 1, "1");
+    put_abc(s, 1, "1");
     engine_state_close(s);
     ck_assert_int_eq(engine_state_verify(&c, &what), 0);
     for (uint64_t bit = 0; bit < 80; bit += 8)

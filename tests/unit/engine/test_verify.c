@@ -10,31 +10,31 @@
 #include "unit/unit.h"
 
 static struct engine_fs_mem *disk;
-static struct buf said;
+static struct buf findings;
 
 static void on_found(void *arg, struct str sentence)
 {
     (void)arg;
-    buf_put_str(&said, sentence);
-    buf_put_u8(&said, '\n');
+    buf_put_str(&findings, sentence);
+    buf_put_u8(&findings, '\n');
 }
 
 static int verify(void)
 {
     struct engine_verify_conf c = {
         .path = "/data", .fs = engine_fs_mem_fs(disk), .found = on_found};
-    said.n = 0;
+    findings.n = 0;
     return engine_verify(&c);
 }
 
-static bool was_said(const char *what)
+static bool was_reported(const char *what)
 {
-    buf_put_u8(&said, 0);
-    return strstr((const char *)said.p, what) != NULL;
+    buf_put_u8(&findings, 0);
+    return strstr((const char *)findings.p, what) != NULL;
 }
 
 /* A directory with one group of three entries and one store with some rows. */
-static void make(void)
+static void create_data_dir(void)
 {
     struct engine_dir_conf dc = {
         .path = "/data", .fs = engine_fs_mem_fs(disk), .random = {1, 2, 3}};
@@ -73,16 +73,16 @@ START_TEST(test_verify_reports_damage)
 {
     disk = engine_fs_mem_new(1);
     ck_assert_int_eq(verify(), -ENOENT);
-    make();
+    create_data_dir();
     ck_assert_int_eq(verify(), 0);
-    ck_assert_uint_eq(said.n, 0);
+    ck_assert_uint_eq(findings.n, 0);
     const char *segment = "/data/log/0000000000000001.rlog";
     const uint64_t roll = 32 + 16 + 8; /* the first frame */
     const uint64_t bit =
         (4096 + roll + 32 + 2 * 16 + 10) * 8; /* in the first record or the second one */
     ck_assert_int_eq(engine_fs_mem_flip(disk, segment, bit), 0);
     ck_assert_int_eq(verify(), ENGINE_VERIFY_E_DAMAGED);
-    ck_assert(was_said("group 42"));
+    ck_assert(was_reported("group 42"));
     ck_assert_int_eq(engine_fs_mem_flip(disk, segment, bit), 0);
     ck_assert_int_eq(verify(), 0);
     struct engine_dir_conf dc = {.path = "/data", .fs = engine_fs_mem_fs(disk)};
@@ -90,12 +90,12 @@ START_TEST(test_verify_reports_damage)
     ck_assert_int_eq(engine_dir_open(&dc, &d, NULL), 0);
     ck_assert_uint_eq(engine_dir_epoch(d), 2); /* reading it changed nothing */
     ck_assert_int_eq(verify(), ENGINE_VERIFY_E_REFUSED);
-    ck_assert(was_said("another process"));
+    ck_assert(was_reported("another process"));
     engine_dir_close(d);
     ck_assert_int_eq(engine_fs_mem_flip(disk, "/data/state/inbox/CURRENT", 3), 0);
     ck_assert_int_eq(verify(), ENGINE_VERIFY_E_DAMAGED);
-    ck_assert(was_said("state/inbox"));
-    buf_deinit(&said);
+    ck_assert(was_reported("state/inbox"));
+    buf_deinit(&findings);
     engine_fs_mem_free(disk);
 }
 END_TEST
