@@ -1,7 +1,7 @@
 /* See model.h.  SPDX-License-Identifier: Apache-2.0 */
 #include "unit/balance/model.h"
 
-struct uuid model_name(size_t i)
+struct uuid model_node_id(size_t i)
 {
     return (struct uuid){{(uint8_t)(i + 1)}};
 }
@@ -26,18 +26,18 @@ void model_init(struct model *m, size_t nodes, size_t ranges)
     m->rule.dead_usec = 60 * USEC_SEC;
     ck_assert(nodes <= NODES && ranges <= RANGES);
     for (size_t i = 0; i < nodes; i++)
-        m->node[i] = (struct balance_node){.node = model_name(i), .is_live = true};
+        m->node[i] = (struct balance_node){.node = model_node_id(i), .is_live = true};
     for (size_t i = 0; i < ranges; i++) {
         m->range[i] = (struct range_descriptor){.id = {1, i},
                                                 .version = {1, 1},
                                                 .bounds = range_bounds_all(),
                                                 .role = RANGE_ROLE_LEADER,
-                                                .leader = model_name(0)};
-        model_member_put(&m->range[i], model_name(0), true);
+                                                .leader = model_node_id(0)};
+        model_member_put(&m->range[i], model_node_id(0), true);
     }
 }
 
-void model_carry_out(struct model *m, const struct balance_step *s)
+void model_apply_step(struct model *m, const struct balance_step *s)
 {
     struct range_descriptor *d = &m->range[s->id.id];
     ck_assert(range_id_eq(d->id, s->id) && d->version.config == s->version.config);
@@ -75,10 +75,11 @@ void model_carry_out(struct model *m, const struct balance_step *s)
 }
 
 /* The next command of this node. */
-unsigned model_ask(const struct model *m, size_t node, struct balance_step out[BALANCE_STEP_MAX])
+unsigned model_next_steps(const struct model *m, size_t node,
+                          struct balance_step out[BALANCE_STEP_MAX])
 {
     struct range_descriptor range[RANGES];
-    struct balance_view v = {.self = model_name(node),
+    struct balance_view v = {.self = model_node_id(node),
                              .node = m->node,
                              .node_count = m->nodes,
                              .range = range,
@@ -94,17 +95,17 @@ unsigned model_ask(const struct model *m, size_t node, struct balance_step out[B
 }
 
 /* Every live node acts in turn until none has a command: the fixed point. */
-void model_play(struct model *m, unsigned steps_max)
+void model_settle(struct model *m, unsigned steps_max)
 {
     m->steps = 0;
     for (;;) {
         bool is_quiet = true;
         for (size_t i = 0; i < m->nodes; i++) {
             struct balance_step s[BALANCE_STEP_MAX];
-            unsigned n = m->node[i].is_live ? model_ask(m, i, s) : 0;
+            unsigned n = m->node[i].is_live ? model_next_steps(m, i, s) : 0;
             is_quiet = is_quiet && n == 0;
             for (unsigned k = 0; k < n; k++)
-                model_carry_out(m, &s[k]);
+                model_apply_step(m, &s[k]);
         }
         if (is_quiet)
             return;

@@ -20,17 +20,18 @@ struct model {
 
 /* Live nodes. The first one leads all ranges and is their only voter. */
 void model_init(struct model *m, size_t nodes, size_t ranges);
-/* Of the i-th node; its first byte is i + 1. */
-struct uuid model_name(size_t i);
+/* The id of the i-th node; its first byte is i + 1. */
+struct uuid model_node_id(size_t i);
 bool model_is_live(const struct model *m, const struct uuid *u);
 bool model_is_usable(const struct model *m, size_t i);
 void model_member_put(struct range_descriptor *d, struct uuid node, bool is_voter);
 /* Fails the test if the command would break a quorum or is for another version. */
-void model_carry_out(struct model *m, const struct balance_step *s);
+void model_apply_step(struct model *m, const struct balance_step *s);
 /* The next commands of this node; returns their number. */
-unsigned model_ask(const struct model *m, size_t node, struct balance_step out[BALANCE_STEP_MAX]);
+unsigned model_next_steps(const struct model *m, size_t node,
+                          struct balance_step out[BALANCE_STEP_MAX]);
 /* Every live node acts in turn until none has a command: the fixed point. */
-void model_play(struct model *m, unsigned steps_max);
+void model_settle(struct model *m, unsigned steps_max);
 /* Call after nodes died or returned: dead leaders get a successor, and live replicas are up to
  * date. */
 void model_elect(struct model *m);

@@ -6,11 +6,11 @@ START_TEST(voters_grow_from_one_to_three)
 {
     struct model m;
     model_init(&m, 1, 4);
-    model_play(&m, 0);
+    model_settle(&m, 0);
     model_init(&m, 2, 4);
-    model_play(&m, 0); /* two voters tolerate no more failures than one */
+    model_settle(&m, 0); /* two voters tolerate no more failures than one */
     model_init(&m, 3, 4);
-    model_play(&m, 4 * 2 + 4);
+    model_settle(&m, 4 * 2 + 4);
     unsigned leads[3] = {0};
     for (size_t i = 0; i < m.ranges; i++) {
         ck_assert_uint_eq(model_voters(&m.range[i]), 3);
@@ -30,12 +30,12 @@ START_TEST(second_learner_is_added_after_a_split)
     model_init(&m, 3, 1);
     struct range_descriptor *d = &m.range[0];
     ck_assert_uint_eq(d->member_count, 1);
-    model_member_put(d, model_name(1), false);
-    ck_assert_uint_eq(model_ask(&m, 0, s), 1);
+    model_member_put(d, model_node_id(1), false);
+    ck_assert_uint_eq(model_next_steps(&m, 0, s), 1);
     ck_assert_int_eq(s->action, BALANCE_DO_CONFIG);
     ck_assert_uint_eq(s->node_count, 3);
     ck_assert_uint_eq(s->voter_count, 1);
-    model_play(&m, 10);
+    model_settle(&m, 10);
     ck_assert_uint_eq(model_voters(&m.range[0]), 3);
 }
 END_TEST
@@ -44,16 +44,16 @@ START_TEST(dead_voter_is_replaced_after_the_grace_period)
 {
     struct model m;
     model_init(&m, 4, 3);
-    model_play(&m, 100);
+    model_settle(&m, 100);
     m.node[1].is_live = false;
     m.node[1].dead_usec = 59 * USEC_SEC;
     model_elect(&m);
     struct model before = m;
-    model_play(&m, 20);
+    model_settle(&m, 20);
     for (size_t i = 0; i < m.ranges; i++) /* leaders may move, replicas may not */
         ck_assert_uint_eq(model_voters(&m.range[i]), model_voters(&before.range[i]));
     m.node[1].dead_usec = 61 * USEC_SEC;
-    model_play(&m, 20);
+    model_settle(&m, 20);
     for (size_t i = 0; i < m.ranges; i++) {
         ck_assert_uint_eq(model_voters(&m.range[i]), 3);
         for (unsigned k = 0; k < m.range[i].member_count; k++)
@@ -66,11 +66,11 @@ START_TEST(dead_voter_stays_during_the_grace_period)
 {
     struct model m;
     model_init(&m, 3, 2);
-    model_play(&m, 100);
+    model_settle(&m, 100);
     m.node[2].is_live = false;
     m.node[2].dead_usec = 10 * USEC_SEC;
     model_elect(&m);
-    model_play(&m, 10);
+    model_settle(&m, 10);
     for (size_t i = 0; i < m.ranges; i++)
         ck_assert_uint_eq(model_voters(&m.range[i]), 3);
 }
@@ -81,7 +81,7 @@ START_TEST(all_other_nodes_get_learners)
     struct model m;
     model_init(&m, 5, 2);
     m.rule.learner_count = -1;
-    model_play(&m, 100);
+    model_settle(&m, 100);
     for (size_t i = 0; i < m.ranges; i++) {
         ck_assert_uint_eq(model_voters(&m.range[i]), 3);
         ck_assert_uint_eq(m.range[i].member_count, 5);
@@ -93,7 +93,7 @@ START_TEST(unresponsive_voter_on_a_live_node_is_replaced)
 {
     struct model m;
     model_init(&m, 3, 1);
-    model_play(&m, 100);
+    model_settle(&m, 100);
     struct range_descriptor *d = &m.range[0];
     for (unsigned k = 0; k < d->member_count; k++)
         if (!uuid_eq(&d->member[k].node, &d->leader)) {
@@ -101,7 +101,7 @@ START_TEST(unresponsive_voter_on_a_live_node_is_replaced)
             d->member[k].silent_ms = 16000;
             break;
         }
-    model_play(&m, 10); /* removed, added again as a learner, promoted */
+    model_settle(&m, 10); /* removed, added again as a learner, promoted */
     ck_assert_uint_eq(model_voters(d), 3);
 }
 END_TEST
@@ -110,9 +110,9 @@ START_TEST(draining_node_transfers_its_leaders)
 {
     struct model m;
     model_init(&m, 3, 6);
-    model_play(&m, 100);
+    model_settle(&m, 100);
     m.node[0].is_draining = true;
-    model_play(&m, 20);
+    model_settle(&m, 20);
     for (size_t i = 0; i < m.ranges; i++)
         ck_assert(!uuid_eq(&m.range[i].leader, &m.node[0].node));
 }
@@ -122,9 +122,9 @@ START_TEST(last_voter_moves_off_a_removed_node)
 {
     struct model m;
     model_init(&m, 2, 4);
-    model_play(&m, 100);
+    model_settle(&m, 100);
     m.node[0].is_removed = true;
-    model_play(&m, 100);
+    model_settle(&m, 100);
     for (size_t i = 0; i < m.ranges; i++) {
         ck_assert_uint_eq(m.range[i].member_count, 1);
         ck_assert(uuid_eq(&m.range[i].leader, &m.node[1].node));
@@ -136,24 +136,24 @@ START_TEST(dead_node_does_not_reduce_the_voter_count)
 {
     struct model m;
     model_init(&m, 3, 3);
-    model_play(&m, 100);
+    model_settle(&m, 100);
     m.node[2].is_live = false;
     m.node[2].dead_usec = 100 * USEC_SEC; /* and there is no spare node */
     model_elect(&m);
-    model_play(&m, 10);
+    model_settle(&m, 10);
     for (size_t i = 0; i < m.ranges; i++)
         ck_assert_uint_eq(model_voters(&m.range[i]), 3);
     m.node[2].is_removed = true; /* an operator removes it: then two nodes have one voter */
-    model_play(&m, 10);
+    model_settle(&m, 10);
     for (size_t i = 0; i < m.ranges; i++)
         ck_assert_uint_eq(model_voters(&m.range[i]), 1);
     model_init(&m, 5, 3);
     m.rule.voter_count = 5;
-    model_play(&m, 200);
+    model_settle(&m, 200);
     m.node[3].is_live = m.node[4].is_live = false;
     m.node[3].dead_usec = m.node[4].dead_usec = 100 * USEC_SEC;
     model_elect(&m);
-    model_play(&m, 100);
+    model_settle(&m, 100);
     for (size_t i = 0; i < m.ranges; i++) /* three live voters are better than three of five */
         ck_assert_uint_eq(model_voters(&m.range[i]), 3);
 }
@@ -164,17 +164,17 @@ START_TEST(restart_moves_no_replicas)
     struct model m;
     model_init(&m, 5, RANGES);
     m.rule.learner_count = _i;
-    model_play(&m, 400);
+    model_settle(&m, 400);
     for (size_t i = 0; i < m.nodes; i++) {
         m.node[i].is_draining = true;
-        model_play(&m, 100); /* leaders move */
+        model_settle(&m, 100); /* leaders move */
         struct model before = m;
-        m.node[i] = (struct balance_node){.node = model_name(i), .dead_usec = 30 * USEC_SEC};
+        m.node[i] = (struct balance_node){.node = model_node_id(i), .dead_usec = 30 * USEC_SEC};
         model_elect(&m);
-        model_play(&m, 100);
-        m.node[i] = (struct balance_node){.node = model_name(i), .is_live = true};
+        model_settle(&m, 100);
+        m.node[i] = (struct balance_node){.node = model_node_id(i), .is_live = true};
         model_elect(&m);
-        model_play(&m, 100);
+        model_settle(&m, 100);
         for (size_t k = 0; k < m.ranges; k++) {
             ck_assert_uint_eq(m.range[k].member_count, before.range[k].member_count);
             for (unsigned j = 0; j < m.range[k].member_count; j++)
@@ -196,21 +196,21 @@ START_TEST(small_idle_adjacent_ranges_merge)
     m.range[0].bounds = (struct range_bounds){.start = STR(""), .end = STR("m")};
     m.range[1].bounds = (struct range_bounds){.start = STR("m"), .end = STR(""), .is_open = true};
     m.range[0].bytes = m.range[1].bytes = 500;
-    ck_assert_uint_eq(model_ask(&m, 0, s), 1);
+    ck_assert_uint_eq(model_next_steps(&m, 0, s), 1);
     ck_assert_int_eq(s->action, BALANCE_DO_MERGE);
     ck_assert(range_id_eq(s->id, m.range[0].id) && range_id_eq(s->neighbour, m.range[1].id));
     m.range[1].bytes = 501;
-    ck_assert_uint_eq(model_ask(&m, 0, s), 0);
+    ck_assert_uint_eq(model_next_steps(&m, 0, s), 0);
     m.range[1].bytes = 0;
     m.range[1].rate = 11;
-    ck_assert_uint_eq(model_ask(&m, 0, s), 0);
+    ck_assert_uint_eq(model_next_steps(&m, 0, s), 0);
     m.range[1].rate = 0;
     m.rule.merge_bytes = 1u << 30; /* a rule that would undo every split */
     m.range[0].bytes = 2001;
-    ck_assert_uint_eq(model_ask(&m, 0, s), 0);
+    ck_assert_uint_eq(model_next_steps(&m, 0, s), 0);
     m.rule.is_off[BALANCE_MERGE] = true;
     m.range[0].bytes = 0;
-    ck_assert_uint_eq(model_ask(&m, 0, s), 0);
+    ck_assert_uint_eq(model_next_steps(&m, 0, s), 0);
 }
 END_TEST
 
@@ -220,12 +220,12 @@ START_TEST(learner_on_a_removed_node_does_not_block_its_replacement)
 {
     struct model m;
     model_init(&m, 5, 1);
-    model_member_put(&m.range[0], model_name(1), true);
-    model_member_put(&m.range[0], model_name(2), true);
-    model_member_put(&m.range[0], model_name(4), false);
+    model_member_put(&m.range[0], model_node_id(1), true);
+    model_member_put(&m.range[0], model_node_id(2), true);
+    model_member_put(&m.range[0], model_node_id(4), false);
     m.node[2].is_removed = true;
     m.node[4].is_removed = true;
-    model_play(&m, 100);
+    model_settle(&m, 100);
     ck_assert_uint_eq(m.range[0].member_count, 3);
     for (unsigned i = 0; i < m.range[0].member_count; i++) {
         ck_assert(m.range[0].member[i].is_voter);
@@ -242,10 +242,10 @@ START_TEST(learner_on_a_drained_node_is_not_promoted)
     model_init(&m, 4, 1);
     m.rule.voter_count = 1;
     m.rule.learner_count = 1;
-    model_member_put(&m.range[0], model_name(1), false);
+    model_member_put(&m.range[0], model_node_id(1), false);
     m.node[0].is_removed = true;
     m.node[1].is_draining = true;
-    model_play(&m, 100);
+    model_settle(&m, 100);
     ck_assert(model_is_usable(&m, m.range[0].leader.b[0] - 1U));
     for (unsigned i = 0; i < m.range[0].member_count; i++)
         ck_assert_uint_ne(m.range[0].member[i].node.b[0], 1);
@@ -258,12 +258,12 @@ START_TEST(removed_leader_is_succeeded_by_a_drained_voter)
 {
     struct model m;
     model_init(&m, 5, 1);
-    model_member_put(&m.range[0], model_name(1), true);
-    model_member_put(&m.range[0], model_name(2), true);
+    model_member_put(&m.range[0], model_node_id(1), true);
+    model_member_put(&m.range[0], model_node_id(2), true);
     m.node[0].is_removed = true;
     m.node[1].is_draining = true;
     m.node[2].is_draining = true;
-    model_play(&m, 100);
+    model_settle(&m, 100);
     ck_assert_uint_eq(model_voters(&m.range[0]), 3);
     ck_assert(model_is_usable(&m, m.range[0].leader.b[0] - 1U));
     for (unsigned i = 0; i < m.range[0].member_count; i++)
@@ -278,18 +278,18 @@ START_TEST(voters_stay_while_their_removal_would_lose_the_quorum)
     struct model m;
     model_init(&m, 5, 2);
     m.rule.voter_count = 5;
-    model_play(&m, 100);
+    model_settle(&m, 100);
     for (size_t i = 3; i < 5; i++)
-        m.node[i] = (struct balance_node){.node = model_name(i), .dead_usec = USEC_SEC};
+        m.node[i] = (struct balance_node){.node = model_node_id(i), .dead_usec = USEC_SEC};
     model_elect(&m);
     m.node[1].is_removed = m.node[2].is_removed = true;
-    model_play(&m, 100);
+    model_settle(&m, 100);
     for (size_t i = 0; i < m.ranges; i++)
         ck_assert_uint_eq(model_voters(&m.range[i]), 5);
     for (size_t i = 3; i < 5; i++)
-        m.node[i] = (struct balance_node){.node = model_name(i), .is_live = true};
+        m.node[i] = (struct balance_node){.node = model_node_id(i), .is_live = true};
     model_elect(&m);
-    model_play(&m, 100);
+    model_settle(&m, 100);
     for (size_t i = 0; i < m.ranges; i++) {
         ck_assert_uint_eq(m.range[i].member_count, 3);
         for (unsigned k = 0; k < 3; k++)
@@ -304,7 +304,7 @@ START_TEST(unresponsive_voter_stays_while_another_is_dead)
 {
     struct model m;
     model_init(&m, 3, 1);
-    model_play(&m, 100);
+    model_settle(&m, 100);
     struct range_descriptor *d = &m.range[0];
     size_t silent = 0;
     while (uuid_eq(&d->member[silent].node, &d->leader))
@@ -318,7 +318,7 @@ START_TEST(unresponsive_voter_stays_while_another_is_dead)
     model_elect(&m);
     d->member[silent].is_current = false;
     d->member[silent].silent_ms = 16000;
-    model_play(&m, 0);
+    model_settle(&m, 0);
     ck_assert_uint_eq(model_voters(d), 3);
 }
 END_TEST
@@ -334,20 +334,21 @@ START_TEST(hot_filter_gets_its_own_range)
     m.range[1].bounds = (struct range_bounds){.start = STR("m"), .end = STR(""), .is_open = true};
     m.range[1].fanout = 101;
     m.range[1].has_hotspot = true;
-    ck_assert_uint_eq(model_ask(&m, 0, s), 1);
+    ck_assert_uint_eq(model_next_steps(&m, 0, s), 1);
     ck_assert_int_eq(s->action, BALANCE_DO_MERGE); /* splits by fan-out are disabled */
     m.rule.split_fanout = 101;
-    ck_assert_uint_eq(model_ask(&m, 0, s), 0); /* the largest possible number; too many to merge */
+    ck_assert_uint_eq(model_next_steps(&m, 0, s),
+                      0); /* the largest possible number; too many to merge */
     m.rule.split_fanout = 100;
-    ck_assert_uint_eq(model_ask(&m, 0, s), 1);
+    ck_assert_uint_eq(model_next_steps(&m, 0, s), 1);
     ck_assert_int_eq(s->action, BALANCE_DO_SPLIT);
     ck_assert(s->is_beside_hotspot && range_id_eq(s->id, m.range[1].id));
     m.range[1].has_hotspot = false;
-    ck_assert_uint_eq(model_ask(&m, 0, s), 0);
+    ck_assert_uint_eq(model_next_steps(&m, 0, s), 0);
     m.rule.split_bytes = 10;
     m.range[1].bytes = 11;
     m.range[1].has_hotspot = true;
-    ck_assert_uint_eq(model_ask(&m, 0, s), 1);
+    ck_assert_uint_eq(model_next_steps(&m, 0, s), 1);
     ck_assert_int_eq(s->action, BALANCE_DO_SPLIT);
     ck_assert(!s->is_beside_hotspot); /* split in the middle, because the range is also too large */
 }

@@ -10,7 +10,7 @@ START_TEST(five_nodes_are_balanced)
     struct model m;
     model_init(&m, 5, RANGES);
     m.rule.learner_count = _i;
-    model_play(&m, 400);
+    model_settle(&m, 400);
     model_check_even(&m);
     for (size_t i = 0; i < m.ranges; i++)
         ck_assert_uint_eq(m.range[i].member_count, _i < 0 ? 5 : 3 + (unsigned)_i);
@@ -22,15 +22,15 @@ START_TEST(scale_out_to_five_and_in_to_three)
     struct model m;
     unsigned votes[NODES], leads[NODES];
     model_init(&m, 3, RANGES);
-    model_play(&m, 400);
+    model_settle(&m, 400);
     m.nodes = 5;
     for (size_t i = 3; i < 5; i++)
-        m.node[i] = (struct balance_node){.node = model_name(i), .is_live = true};
-    model_play(&m, 400);
+        m.node[i] = (struct balance_node){.node = model_node_id(i), .is_live = true};
+    model_settle(&m, 400);
     model_check_even(&m);
     m.node[0].is_removed = true; /* the leader is to be removed */
     m.node[4].is_removed = true;
-    model_play(&m, 400);
+    model_settle(&m, 400);
     model_counts(&m, votes, leads);
     ck_assert_uint_eq(votes[0] + votes[4] + leads[0] + leads[4], 0);
     for (size_t i = 0; i < m.ranges; i++)
@@ -52,7 +52,7 @@ START_TEST(stores_are_balanced_together)
             m.node[i].leads_before = all_leads[i];
             m.node[i].votes_before = all_votes[i];
         }
-        model_play(&m, 100);
+        model_settle(&m, 100);
         model_check_even(&m);
         model_counts(&m, votes, leads);
         for (size_t i = 0; i < nodes; i++) {
@@ -67,10 +67,10 @@ START_TEST(stores_are_balanced_together)
 END_TEST
 
 /* Replicas that were no members before must catch up first. */
-static void carry_out_late(struct model *m, const struct balance_step *s)
+static void apply_step_with_lag(struct model *m, const struct balance_step *s)
 {
     struct range_descriptor *d = &m->range[s->id.id], old = *d;
-    model_carry_out(m, s);
+    model_apply_step(m, s);
     if (s->action != BALANCE_DO_CONFIG)
         return;
     for (unsigned i = 0; i < d->member_count; i++) {
@@ -81,7 +81,7 @@ static void carry_out_late(struct model *m, const struct balance_step *s)
     }
 }
 
-static unsigned behind(struct model *m, struct range_member **out_first)
+static unsigned count_lagging(struct model *m, struct range_member **out_first)
 {
     unsigned n = 0;
     for (size_t i = 0; i < m->ranges; i++)
@@ -103,15 +103,15 @@ START_TEST(number_of_replicas_that_catch_up_is_limited)
         bool is_quiet = true;
         for (size_t i = 0; i < m.nodes; i++) {
             struct balance_step s[BALANCE_STEP_MAX];
-            unsigned count = model_ask(&m, i, s);
+            unsigned count = model_next_steps(&m, i, s);
             is_quiet = is_quiet && count == 0;
             for (unsigned k = 0; k < count; k++)
-                carry_out_late(&m, &s[k]);
-            unsigned n = behind(&m, &first);
+                apply_step_with_lag(&m, &s[k]);
+            unsigned n = count_lagging(&m, &first);
             ck_assert_uint_le(n, m.rule.move_max);
             most = n > most ? n : most;
         }
-        if (is_quiet && behind(&m, &first) == 0)
+        if (is_quiet && count_lagging(&m, &first) == 0)
             break;
         if (is_quiet)
             first->is_current = true;
@@ -124,12 +124,12 @@ START_TEST(number_of_replicas_that_catch_up_is_limited)
 END_TEST
 
 /* The first node leads all ranges, and all three nodes vote in each. */
-static void all_led_by_one(struct model *m)
+static void init_with_one_leader(struct model *m)
 {
     model_init(m, 3, RANGES);
     for (size_t i = 0; i < m->ranges; i++) {
-        model_member_put(&m->range[i], model_name(1), true);
-        model_member_put(&m->range[i], model_name(2), true);
+        model_member_put(&m->range[i], model_node_id(1), true);
+        model_member_put(&m->range[i], model_node_id(2), true);
     }
 }
 
@@ -140,18 +140,18 @@ START_TEST(leader_transfers_from_one_view_do_not_overshoot)
     struct model m;
     struct balance_step s[BALANCE_STEP_MAX];
     unsigned votes[NODES], leads[NODES], wanted = RANGES - RANGES / 3;
-    all_led_by_one(&m);
-    ck_assert_uint_eq(model_ask(&m, 1, s), 0);
-    ck_assert_uint_eq(model_ask(&m, 0, s), wanted);
+    init_with_one_leader(&m);
+    ck_assert_uint_eq(model_next_steps(&m, 1, s), 0);
+    ck_assert_uint_eq(model_next_steps(&m, 0, s), wanted);
     model_counts(&m, votes, leads);
     for (unsigned k = 0, spread = model_spread(&m, leads); k < wanted; k++) {
-        model_carry_out(&m, &s[wanted - 1 - k]); /* the last one first */
+        model_apply_step(&m, &s[wanted - 1 - k]); /* the last one first */
         model_counts(&m, votes, leads);
         ck_assert_uint_le(model_spread(&m, leads), spread);
         spread = model_spread(&m, leads);
     }
     model_check_even(&m);
-    ck_assert_uint_eq(model_ask(&m, 0, s), 0);
+    ck_assert_uint_eq(model_next_steps(&m, 0, s), 0);
 }
 END_TEST
 
@@ -166,12 +166,12 @@ START_TEST(node_that_gets_a_leader_transfers_none)
     model_init(&m, 3, 5);
     m.rule.is_off[BALANCE_REPLICAS] = true;
     for (size_t i = 0; i < 4; i++)
-        model_member_put(&m.range[i], model_name(1), true);
-    m.range[4].leader = m.range[4].member[0].node = model_name(1);
-    model_member_put(&m.range[4], model_name(2), true);
-    ck_assert_uint_eq(model_ask(&m, 1, s), 0);
-    ck_assert_uint_eq(model_ask(&m, 0, s), 1);
-    model_play(&m, 5);
+        model_member_put(&m.range[i], model_node_id(1), true);
+    m.range[4].leader = m.range[4].member[0].node = model_node_id(1);
+    model_member_put(&m.range[4], model_node_id(2), true);
+    ck_assert_uint_eq(model_next_steps(&m, 1, s), 0);
+    ck_assert_uint_eq(model_next_steps(&m, 0, s), 1);
+    model_settle(&m, 5);
     model_counts(&m, votes, leads);
     ck_assert_uint_le(model_spread(&m, leads), 1);
 }
@@ -181,8 +181,8 @@ END_TEST
 START_TEST(each_leader_moves_at_most_once)
 {
     struct model m;
-    all_led_by_one(&m);
-    model_play(&m, RANGES);
+    init_with_one_leader(&m);
+    model_settle(&m, RANGES);
     ck_assert_uint_eq(m.steps, RANGES - RANGES / 3);
     model_check_even(&m);
 }
@@ -199,12 +199,12 @@ START_TEST(leaders_are_balanced_through_a_third_node)
     model_init(&m, 4, countof(voters));
     m.rule.is_off[BALANCE_REPLICAS] = true;
     for (size_t i = 0; i < m.ranges; i++) {
-        m.range[i].leader = model_name(voters[i][0]);
+        m.range[i].leader = model_node_id(voters[i][0]);
         m.range[i].member_count = 0;
         for (int k = 0; k < 3; k++)
-            model_member_put(&m.range[i], model_name(voters[i][k]), true);
+            model_member_put(&m.range[i], model_node_id(voters[i][k]), true);
     }
-    model_play(&m, 2);
+    model_settle(&m, 2);
     model_counts(&m, votes, leads);
     for (size_t i = 0; i < m.nodes; i++)
         ck_assert_uint_eq(leads[i], 2);
@@ -230,15 +230,15 @@ START_TEST(concurrent_balancers_reach_a_fixed_point)
         bool is_quiet = true;
         for (size_t i = 0; i < m.nodes; i++) {
             struct balance_step s[BALANCE_STEP_MAX], again[BALANCE_STEP_MAX];
-            unsigned n = model_ask(&view, i, s);
-            ck_assert_uint_eq(n, model_ask(&view, i, again));
+            unsigned n = model_next_steps(&view, i, s);
+            ck_assert_uint_eq(n, model_next_steps(&view, i, again));
             ck_assert_int_eq(memcmp(s, again, n * sizeof *s), 0);
             is_quiet = is_quiet && n == 0;
             for (unsigned k = 0; k < n; k++) {
                 ck_assert(range_id_eq(m.range[s[k].id.id].id, s[k].id));
                 if (m.range[s[k].id.id].version.config == s[k].version.config &&
                     !rng_chance(&rng, 200000))
-                    model_carry_out(&m, &s[k]);
+                    model_apply_step(&m, &s[k]);
             }
         }
         if (is_quiet)
@@ -254,7 +254,7 @@ END_TEST
 /* With enough live nodes, a removed node has no replica left, and every range has as many voters
  * as the rule says, all on live nodes. Leaders and voters are even while no node is drained: a
  * drained node keeps its votes, and its ranges may have no other possible leader. */
-static void is_as_wanted(const struct model *m)
+static void check_placement(const struct model *m)
 {
     unsigned usable = 0, drained = 0;
     for (size_t i = 0; i < m->nodes; i++) {
@@ -291,7 +291,7 @@ START_TEST(random_clusters_reach_a_fixed_point)
         m.node[i].leads_before = (unsigned)rng_below(&rng, 5);
         m.node[i].votes_before = (unsigned)rng_below(&rng, 9);
     }
-    model_play(&m, 1000);
+    model_settle(&m, 1000);
     for (int round = 0; round < 10; round++) {
         size_t i = rng_below(&rng, m.nodes), dead = 0, voters_max = 0;
         for (size_t k = 0; k < m.nodes; k++)
@@ -318,8 +318,8 @@ START_TEST(random_clusters_reach_a_fixed_point)
             has_quorum = has_quorum && live * 2 > model_voters(&m.range[k]);
         }
         if (has_quorum) {
-            model_play(&m, 1000);
-            is_as_wanted(&m);
+            model_settle(&m, 1000);
+            check_placement(&m);
         }
     }
 }
