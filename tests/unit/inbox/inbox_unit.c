@@ -94,8 +94,8 @@ uint8_t insert(struct fixture *w, const struct inbox_ref *ref, uint8_t qos, cons
                        str_of(message));
 }
 
-uint8_t insert_above(struct fixture *w, const struct inbox_ref *ref, uint64_t publisher,
-                     uint64_t exchange, uint64_t floor)
+uint8_t insert_with_floor(struct fixture *w, const struct inbox_ref *ref, uint64_t publisher,
+                          uint64_t exchange, uint64_t floor)
 {
     return insert_with(
         w, ref, 2,
@@ -104,15 +104,15 @@ uint8_t insert_above(struct fixture *w, const struct inbox_ref *ref, uint64_t pu
         STR("m"));
 }
 
-uint8_t insert_for_held(struct fixture *w, const struct inbox_ref *ref, uint8_t qos,
-                        const char *message)
+uint8_t insert_if_connected(struct fixture *w, const struct inbox_ref *ref, uint8_t qos,
+                            const char *message)
 {
     return insert_with(w, ref, qos,
                        &(struct inbox_message){.tenant = ref->tenant, .is_for_connected = true},
                        str_of(message));
 }
 
-unsigned effects(struct fixture *w, enum inbox_effect_kind kind, struct inbox_effect *out)
+unsigned count_effects(struct fixture *w, enum inbox_effect_kind kind, struct inbox_effect *out)
 {
     unsigned count = 0;
     for (size_t i = w->r.out.effect_count; i-- > 0;) {
@@ -126,7 +126,7 @@ unsigned effects(struct fixture *w, enum inbox_effect_kind kind, struct inbox_ef
     return count;
 }
 
-unsigned pass(struct fixture *w, uint64_t ms)
+unsigned advance_time(struct fixture *w, uint64_t ms)
 {
     unsigned wills = 0;
     w->ms += ms;
@@ -137,12 +137,12 @@ unsigned pass(struct fixture *w, uint64_t ms)
             return wills;
         struct inbox_effect e;
         apply(w);
-        wills += effects(w, INBOX_EFFECT_WILL, &e);
+        wills += count_effects(w, INBOX_EFFECT_WILL, &e);
     }
     ck_abort_msg("tick never rests");
 }
 
-struct str backlog(struct fixture *w, const struct inbox_ref *ref, bool is_qos0, uint64_t seq)
+struct str read_backlog(struct fixture *w, const struct inbox_ref *ref, bool is_qos0, uint64_t seq)
 {
     struct inbox_fetch f;
     struct inbox_fetched m;

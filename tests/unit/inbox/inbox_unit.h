@@ -33,15 +33,15 @@ void message_put(struct buf *command, const struct inbox_message *m, struct str 
 uint8_t insert(struct fixture *w, const struct inbox_ref *ref, uint8_t qos, const char *message,
                uint64_t publisher, uint64_t exchange);
 /* QoS 2; floor: all exchanges of this publisher below it are released. */
-uint8_t insert_above(struct fixture *w, const struct inbox_ref *ref, uint64_t publisher,
-                     uint64_t exchange, uint64_t floor);
+uint8_t insert_with_floor(struct fixture *w, const struct inbox_ref *ref, uint64_t publisher,
+                          uint64_t exchange, uint64_t floor);
 /* Only if the session has a connected client. */
-uint8_t insert_for_held(struct fixture *w, const struct inbox_ref *ref, uint8_t qos,
-                        const char *message);
-/* Calls tick and applies its commands until it has none. Returns the number of wills that were
- * due. */
-unsigned pass(struct fixture *w, uint64_t ms);
+uint8_t insert_if_connected(struct fixture *w, const struct inbox_ref *ref, uint8_t qos,
+                            const char *message);
+/* Advances the clock, then applies the commands of tick until there are none. Returns the number
+ * of wills that were due. */
+unsigned advance_time(struct fixture *w, uint64_t ms);
 /* The number of effects of a kind that the last command had. The first one is decoded. */
-unsigned effects(struct fixture *w, enum inbox_effect_kind kind, struct inbox_effect *out);
+unsigned count_effects(struct fixture *w, enum inbox_effect_kind kind, struct inbox_effect *out);
 /* Reads the queue from seq on: messages separated by '|', each "seq:text". */
-struct str backlog(struct fixture *w, const struct inbox_ref *ref, bool is_qos0, uint64_t seq);
+struct str read_backlog(struct fixture *w, const struct inbox_ref *ref, bool is_qos0, uint64_t seq);

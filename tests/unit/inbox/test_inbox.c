@@ -33,11 +33,11 @@ START_TEST(session_subscriptions)
     inbox_command_delete(&w.command, &(struct inbox_ref){ref.tenant, ref.client, 0, 0});
     ck_assert_uint_eq(apply(&w), INBOX_OK);
     struct inbox_effect e;
-    ck_assert_uint_eq(effects(&w, INBOX_EFFECT_GONE, &e), 1);
+    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_GONE, &e), 1);
     ck_assert(inbox_effect_filter(&e.rest, &sub));
     ck_str(sub.filter, STR("$share/g/b"));
     ck_assert(!inbox_effect_filter(&e.rest, &sub));
-    ck_assert_uint_eq(effects(&w, INBOX_EFFECT_TAKEN, &e), 1);
+    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_TAKEN, &e), 1);
     ck_assert_uint_eq(w.r.row_count, 0);
     fixture_close(&w);
 }
@@ -48,7 +48,7 @@ START_TEST(many_subscriptions)
 {
     struct fixture w;
     struct rng r;
-    bool is_there[3000] = {0};
+    bool exists[3000] = {0};
     size_t count = 0;
     fixture_open(&w);
     rng_init(&r, 5);
@@ -56,7 +56,7 @@ START_TEST(many_subscriptions)
     struct inbox_ref ref = attach(&w, &a);
     for (int i = 0; i < 12000; i++) {
         char text[32];
-        size_t k = rng_below(&r, countof(is_there));
+        size_t k = rng_below(&r, countof(exists));
         bool is_sub = rng_below(&r, 12000) > (uint64_t)i / 2;
         int n = snprintf(text, sizeof text, "%zu/%.*s", k, (int)(k % 9), "abcdefgh");
         struct inbox_sub sub = {str_view(text, (size_t)n), 1, 5};
@@ -64,10 +64,10 @@ START_TEST(many_subscriptions)
             inbox_command_sub(&w.command, &ref, &sub, 5000);
         else
             inbox_command_unsub(&w.command, &ref, sub.filter);
-        ck_assert_uint_eq(apply(&w), is_sub ? (is_there[k] ? INBOX_E_EXISTS : INBOX_OK)
-                                            : (is_there[k] ? INBOX_OK : INBOX_E_NO_SUB));
-        count += (size_t)is_sub - (size_t)is_there[k];
-        is_there[k] = is_sub;
+        ck_assert_uint_eq(apply(&w), is_sub ? (exists[k] ? INBOX_E_EXISTS : INBOX_OK)
+                                            : (exists[k] ? INBOX_OK : INBOX_E_NO_SUB));
+        count += (size_t)is_sub - (size_t)exists[k];
+        exists[k] = is_sub;
         if (i == 6000)
             replica_reload(&w.r);
     }
@@ -85,7 +85,7 @@ START_TEST(queue_positions_only_advance)
     struct inbox_effect e;
     struct inbox_push p;
     ck_assert_uint_eq(insert(&w, &ref, 1, "m1", 0, 0), INBOX_OK);
-    ck_assert_uint_eq(effects(&w, INBOX_EFFECT_PUSH, &e), 1);
+    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_PUSH, &e), 1);
     ck_str(e.message, STR("m1"));
     ck_assert_uint_eq(e.owner.shard, 3);
     ck_assert(inbox_effect_push(&e.rest, &p));
@@ -97,13 +97,13 @@ START_TEST(queue_positions_only_advance)
         char m[8];
         snprintf(m, sizeof m, "m%d", i);
         ck_assert_uint_eq(insert(&w, &ref, 2, m, 0, 0), INBOX_OK);
-        ck_assert_uint_eq(effects(&w, INBOX_EFFECT_PUSH, &e), i <= 5);
-        ck_assert_uint_eq(effects(&w, INBOX_EFFECT_MORE, &e), i == 6);
+        ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_PUSH, &e), i <= 5);
+        ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_MORE, &e), i == 6);
     }
     ck_str(w.reply.user, STR(""));
     ck_assert_uint_eq(insert(&w, &ref, 1, "m11", 0, 0), INBOX_E_DROPPED);
     ck_str(w.reply.user, STR("user"));
-    ck_str(backlog(&w, &ref, false, 8), STR("8:m8|9:m9|10:m10"));
+    ck_str(read_backlog(&w, &ref, false, 8), STR("8:m8|9:m9|10:m10"));
     ck_assert_uint_eq(commit(&w, &ref, 2, 4, INBOX_PHASE_RECEIVED), INBOX_OK);
     ck_assert_uint_eq(w.reply.acked, 2);
     ck_assert_uint_eq(w.reply.next, 11);
@@ -112,7 +112,7 @@ START_TEST(queue_positions_only_advance)
     ck_assert_uint_eq(w.reply.acked, 2);
     ck_assert_uint_eq(commit(&w, &ref, 0, 5, INBOX_PHASE_RECEIVED),
                       INBOX_OK); /* nor does the phase */
-    ck_str(backlog(&w, &ref, false, 0), STR("3:m3|6:m6|7:m7|8:m8|9:m9|10:m10"));
+    ck_str(read_backlog(&w, &ref, false, 0), STR("3:m3|6:m6|7:m7|8:m8|9:m9|10:m10"));
     uint64_t hash = w.r.ops->state_hash(w.r.m);
     replica_reload(&w.r);
     ck_assert_uint_eq(w.r.ops->state_hash(w.r.m), hash);
@@ -129,10 +129,10 @@ START_TEST(queue_positions_only_advance)
     /* beyond the last delivered message: all */
     ck_assert_uint_eq(commit(&w, &ref, 1000, 0, 0), INBOX_OK);
     ck_assert_uint_eq(w.reply.acked, 10);
-    ck_str(backlog(&w, &ref, false, 0), STR(""));
+    ck_str(read_backlog(&w, &ref, false, 0), STR(""));
     replica_reload(&w.r);
     ck_assert_uint_eq(insert(&w, &ref, 1, "n", 0, 0), INBOX_OK);
-    ck_str(backlog(&w, &ref, false, 0),
+    ck_str(read_backlog(&w, &ref, false, 0),
            STR("11:n")); /* sequence numbers continue, so packet identifiers are not reused */
     fixture_close(&w);
 }
@@ -150,7 +150,7 @@ START_TEST(qos0_messages)
     size_t rows = w.r.row_count;
     ck_assert_uint_eq(insert(&w, &ref, 0, "online", 0, 0), INBOX_E_PUSHED);
     ck_assert_uint_eq(w.r.row_count, rows);
-    ck_assert_uint_eq(effects(&w, INBOX_EFFECT_PUSH, &e), 1);
+    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_PUSH, &e), 1);
     ck_assert(inbox_effect_push(&e.rest, &p));
     ck_assert_uint_eq(p.seq, 0);
     ck_assert_uint_eq(detach(&w, &ref, 100, true), INBOX_OK);
@@ -162,13 +162,13 @@ START_TEST(qos0_messages)
     ck_assert_uint_eq(w.reply.qos0_next, 4);
     ck_assert_uint_eq(detach(&w, &ref, 100, true), INBOX_OK);
     ck_assert_uint_eq(insert(&w, &ref, 0, "x", 0, 0), INBOX_E_DISPLACED);
-    ck_str(backlog(&w, &ref, true, 0), STR("2:o|3:o|4:x"));
+    ck_str(read_backlog(&w, &ref, true, 0), STR("2:o|3:o|4:x"));
     uint64_t hash = w.r.ops->state_hash(w.r.m);
     replica_reload(&w.r);
     ck_assert_uint_eq(w.r.ops->state_hash(w.r.m), hash);
     ref = attach(&w, &a);
     ck_assert_uint_eq(insert(&w, &ref, 0, "y", 0, 0), INBOX_E_DISPLACED); /* behind the backlog */
-    ck_assert_uint_eq(effects(&w, INBOX_EFFECT_PUSH, &e), 1);
+    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_PUSH, &e), 1);
     ck_assert(inbox_effect_push(&e.rest, &p));
     ck_assert_uint_eq(p.seq, 5);
     inbox_command_commit(&w.command, &(struct inbox_commit){.ref = ref, .qos0_acked = 5});
@@ -210,17 +210,17 @@ START_TEST(shared_message_is_refused_for_a_disconnected_member)
     fixture_open(&w);
     struct inbox_attach a = attach_of("c", 1);
     struct inbox_ref ref = attach(&w, &a);
-    ck_assert_uint_eq(insert_for_held(&w, &ref, 1, "here"), INBOX_OK);
-    ck_assert_uint_eq(insert_for_held(&w, &ref, 0, "here"), INBOX_E_PUSHED);
+    ck_assert_uint_eq(insert_if_connected(&w, &ref, 1, "here"), INBOX_OK);
+    ck_assert_uint_eq(insert_if_connected(&w, &ref, 0, "here"), INBOX_E_PUSHED);
     ck_assert_uint_eq(detach(&w, &ref, 100, true), INBOX_OK);
     uint64_t hash = w.r.ops->state_hash(w.r.m);
-    ck_assert_uint_eq(insert_for_held(&w, &ref, 1, "away"), INBOX_E_AWAY);
-    ck_assert_uint_eq(insert_for_held(&w, &ref, 0, "away"), INBOX_E_AWAY);
+    ck_assert_uint_eq(insert_if_connected(&w, &ref, 1, "away"), INBOX_E_AWAY);
+    ck_assert_uint_eq(insert_if_connected(&w, &ref, 0, "away"), INBOX_E_AWAY);
     ck_assert_uint_eq(w.r.ops->state_hash(w.r.m), hash);
     ck_assert_uint_eq(insert(&w, &ref, 1, "nobody else", 0, 0), INBOX_OK);
     ref = attach(&w, &a);
     ck_assert_uint_eq(w.reply.next, 3);
-    ck_assert_uint_eq(insert_for_held(&w, &ref, 1, "back"), INBOX_OK);
+    ck_assert_uint_eq(insert_if_connected(&w, &ref, 1, "back"), INBOX_OK);
     fixture_close(&w);
 }
 END_TEST
@@ -270,8 +270,8 @@ START_TEST(inbound_qos2)
 END_TEST
 
 /* Requests that `member` gets exchange 1 of this group; returns whether `want` has it. */
-static bool is_assigned(struct fixture *w, const struct inbox_ref *ref, uint64_t group,
-                        const char *member, const char *gone, const char *want)
+static bool assign_returns(struct fixture *w, const struct inbox_ref *ref, uint64_t group,
+                           const char *member, const char *gone, const char *want)
 {
     inbox_command_assign(&w->command,
                          &(struct inbox_assign){*ref, 1, group, str_of(member), str_of(gone)});
@@ -284,25 +284,25 @@ START_TEST(shared_member_of_an_exchange_is_fixed)
     fixture_open(&w);
     struct inbox_attach a = attach_of("c", 1);
     struct inbox_ref ref = attach(&w, &a);
-    ck_assert(!is_assigned(&w, &ref, 7, "one", "", "one")); /* no such exchange */
+    ck_assert(!assign_returns(&w, &ref, 7, "one", "", "one")); /* no such exchange */
     ck_assert_uint_eq(w.reply.outcome, INBOX_E_INVALID);
     inbox_command_receive(&w.command, &ref, 9);
     ck_assert_uint_eq(apply(&w), INBOX_OK);
-    ck_assert(is_assigned(&w, &ref, 7, "one", "", "one"));
-    ck_assert(is_assigned(&w, &ref, 8, "two", "", "two"));
+    ck_assert(assign_returns(&w, &ref, 7, "one", "", "one"));
+    ck_assert(assign_returns(&w, &ref, 8, "two", "", "two"));
     struct inbox_ref old = ref;
     a.owner.node.b[0] = 2;
     ref = attach(&w, &a);
     replica_reload(&w.r);
-    ck_assert(!is_assigned(&w, &old, 7, "two", "one", "two"));
+    ck_assert(!assign_returns(&w, &old, 7, "two", "one", "two"));
     ck_assert_uint_eq(w.reply.outcome, INBOX_E_CONFLICT);
-    ck_assert(is_assigned(&w, &ref, 7, "two", "", "one"));
-    ck_assert(is_assigned(&w, &ref, 7, "two", "one", "two"));
-    ck_assert(is_assigned(&w, &ref, 7, "three", "one", "two")); /* the same command again */
-    ck_assert(is_assigned(&w, &ref, 8, "three", "", "two"));
+    ck_assert(assign_returns(&w, &ref, 7, "two", "", "one"));
+    ck_assert(assign_returns(&w, &ref, 7, "two", "one", "two"));
+    ck_assert(assign_returns(&w, &ref, 7, "three", "one", "two")); /* the same command again */
+    ck_assert(assign_returns(&w, &ref, 8, "three", "", "two"));
     inbox_command_release(&w.command, &ref, 9);
     ck_assert_uint_eq(apply(&w), INBOX_OK);
-    ck_assert(!is_assigned(&w, &ref, 8, "three", "", "two"));
+    ck_assert(!assign_returns(&w, &ref, 8, "three", "", "two"));
     fixture_close(&w);
 }
 END_TEST
@@ -316,7 +316,7 @@ START_TEST(shared_member_of_a_will_is_fixed)
     a.will = STR("will");
     struct inbox_ref ref = attach(&w, &a);
     ck_assert_uint_eq(detach(&w, &ref, 0, true), INBOX_OK);
-    ck_assert_uint_eq(effects(&w, INBOX_EFFECT_WILL, &e), 1);
+    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_WILL, &e), 1);
     struct inbox_assign s = {
         {ref.tenant, ref.client, ref.incarnation, 0}, e.will_id, 7, STR("one"), STR("")};
     for (int i = 0; i < 2; i++) {
@@ -365,16 +365,16 @@ START_TEST(late_inserts_of_a_finished_exchange_are_dropped)
     fixture_open(&w);
     struct inbox_attach a = attach_of("c", 1);
     struct inbox_ref ref = attach(&w, &a);
-    ck_assert_uint_eq(insert_above(&w, &ref, 77, 4, 4), INBOX_OK);
-    ck_assert_uint_eq(insert_above(&w, &ref, 77, 5, 5), INBOX_OK);
-    ck_assert_uint_eq(insert_above(&w, &ref, 77, 4, 4), INBOX_E_DUPLICATE);
-    ck_assert_uint_eq(insert_above(&w, &ref, 77, 3, 3), INBOX_E_DUPLICATE);
+    ck_assert_uint_eq(insert_with_floor(&w, &ref, 77, 4, 4), INBOX_OK);
+    ck_assert_uint_eq(insert_with_floor(&w, &ref, 77, 5, 5), INBOX_OK);
+    ck_assert_uint_eq(insert_with_floor(&w, &ref, 77, 4, 4), INBOX_E_DUPLICATE);
+    ck_assert_uint_eq(insert_with_floor(&w, &ref, 77, 3, 3), INBOX_E_DUPLICATE);
     ck_assert_uint_eq(commit(&w, &ref, 2, 0, 0), INBOX_OK);
-    ck_assert_uint_eq(insert_above(&w, &ref, 77, 4, 4), INBOX_E_DUPLICATE);
+    ck_assert_uint_eq(insert_with_floor(&w, &ref, 77, 4, 4), INBOX_E_DUPLICATE);
     replica_reload(&w.r);
-    ck_assert_uint_eq(insert_above(&w, &ref, 77, 4, 4), INBOX_E_DUPLICATE);
-    ck_assert_uint_eq(insert_above(&w, &ref, 78, 4, 4), INBOX_OK);
-    ck_assert_uint_eq(insert_above(&w, &ref, 77, 6, 5), INBOX_OK);
+    ck_assert_uint_eq(insert_with_floor(&w, &ref, 77, 4, 4), INBOX_E_DUPLICATE);
+    ck_assert_uint_eq(insert_with_floor(&w, &ref, 78, 4, 4), INBOX_OK);
+    ck_assert_uint_eq(insert_with_floor(&w, &ref, 77, 6, 5), INBOX_OK);
     fixture_close(&w);
 }
 END_TEST
@@ -389,64 +389,62 @@ START_TEST(wills)
     a.will_delay_sec = 10;
     struct inbox_ref ref = attach(&w, &a);
     ck_assert_uint_eq(detach(&w, &ref, 100, true), INBOX_OK);
-    ck_assert_uint_eq(effects(&w, INBOX_EFFECT_WILL, &e), 0);
-    ck_assert_uint_eq(pass(&w, 9999), 0);
+    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_WILL, &e), 0);
+    ck_assert_uint_eq(advance_time(&w, 9999), 0);
     replica_reload(&w.r); /* a new leader */
-    ck_assert_uint_eq(pass(&w, 1), 1);
+    ck_assert_uint_eq(advance_time(&w, 1), 1);
     replica_reload(&w.r); /* another new leader: no will has been confirmed */
-    ck_assert_uint_eq(pass(&w, 0), 1);
-    ck_assert_uint_eq(pass(&w, INBOX_WILL_RETRY_MS - 1), 0);
-    ck_assert_uint_eq(pass(&w, 1), 1);
+    ck_assert_uint_eq(advance_time(&w, 0), 1);
+    ck_assert_uint_eq(advance_time(&w, INBOX_WILL_RETRY_MS - 1), 0);
+    ck_assert_uint_eq(advance_time(&w, 1), 1);
     w.ms += INBOX_WILL_RETRY_MS;
     (void)w.r.ops->tick(w.r.m, (w.ms << 16) + 5, &w.command);
     apply(&w);
-    ck_assert_uint_eq(effects(&w, INBOX_EFFECT_WILL, &e), 1);
+    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_WILL, &e), 1);
     ck_str(e.message, STR("bye"));
     ck_assert_uint_eq(e.incarnation, ref.incarnation);
     inbox_command_will_done(&w.command, e.tenant, e.client, e.will_id);
     ck_assert_uint_eq(apply(&w), INBOX_OK);
-    ck_assert_uint_eq(pass(&w, INBOX_WILL_RETRY_MS), 0);
-    ck_assert_uint_eq(pass(&w, 200000), 0); /* the session has ended too */
+    ck_assert_uint_eq(advance_time(&w, INBOX_WILL_RETRY_MS), 0);
+    ck_assert_uint_eq(advance_time(&w, 200000), 0); /* the session has ended too */
     ck_assert_uint_eq(w.r.row_count, 0);
 
     ref = attach(&w, &a); /* a reconnect in time cancels a delayed will */
     ck_assert_uint_eq(detach(&w, &ref, 100, true), INBOX_OK);
     w.ms += 9999;
     ref = attach(&w, &a);
-    ck_assert_uint_eq(effects(&w, INBOX_EFFECT_WILL, &e), 0);
+    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_WILL, &e), 0);
     ck_assert_uint_eq(detach(&w, &ref, 100, false), INBOX_OK); /* so does a normal DISCONNECT */
-    ck_assert_uint_eq(pass(&w, 50000), 0);
+    ck_assert_uint_eq(advance_time(&w, 50000), 0);
 
     a.will_delay_sec = 0;
     ref = attach(&w, &a);
     a.owner.node.b[0] = 2;
     ref = attach(&w, &a); /* after a takeover the will of the old connection is due */
-    ck_assert_uint_eq(effects(&w, INBOX_EFFECT_WILL, &e), 1);
+    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_WILL, &e), 1);
     uint64_t id = e.will_id;
     a.clean_start = true;
     ref = attach(&w, &a); /* the session ends */
-    ck_assert_uint_eq(effects(&w, INBOX_EFFECT_WILL, &e), 1);
+    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_WILL, &e), 1);
     ck_assert(e.will_id != id);
     ck_assert_uint_eq(detach(&w, &ref, 0, true),
                       INBOX_OK); /* expiry 0: due now, and only the wills remain */
-    ck_assert_uint_eq(effects(&w, INBOX_EFFECT_WILL, &e), 1);
+    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_WILL, &e), 1);
     ck_assert_uint_eq(w.r.row_count, 3);
 
     a.will_delay_sec = 1000; /* the end of the session comes first */
     ref = attach(&w, &a);
     ck_assert_uint_eq(detach(&w, &ref, 20, true), INBOX_OK);
-    ck_assert_uint_eq(pass(&w, 0), 0);
+    ck_assert_uint_eq(advance_time(&w, 0), 0);
     w.ms += 20000;
     w.command.n = 0;
     (void)w.r.ops->tick(w.r.m, w.ms << 16, &w.command);
     apply(&w);
-    ck_assert_uint_eq(effects(&w, INBOX_EFFECT_GONE, &e), 1);
+    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_GONE, &e), 1);
     fixture_close(&w);
 }
 END_TEST
 
-/* A session without expiry ends with its connection. A takeover finds no session, and a delayed
- * will is due. */
 START_TEST(messages_for_several_sessions_are_stored_once)
 {
     struct fixture w;
@@ -474,8 +472,9 @@ START_TEST(messages_for_several_sessions_are_stored_once)
     ck_assert_uint_eq(w.reply.results.n, 400);
     ck_assert_uint_eq(w.r.row_count, rows + 400 + 2);
     struct inbox_effect e;
-    ck_assert_uint_eq(effects(&w, INBOX_EFFECT_PUSH, &e), 2); /* one for each owner and message */
-    ck_str(backlog(&w, &ref[3], false, 0), STR("1:bbbbbbbb|2:bbbbbbbb"));
+    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_PUSH, &e),
+                      2); /* one for each owner and message */
+    ck_str(read_backlog(&w, &ref[3], false, 0), STR("1:bbbbbbbb|2:bbbbbbbb"));
     uint64_t hash = w.r.ops->state_hash(w.r.m);
     replica_reload(&w.r);
     ck_assert_uint_eq(w.r.ops->state_hash(w.r.m), hash);
@@ -507,16 +506,16 @@ START_TEST(owners_are_notified_of_unsent_messages)
         ck_assert_uint_eq(insert(&w, &ref, 1, "m", 0, 0), INBOX_OK);
     for (uint64_t acked = 1; acked <= 3; acked++) { /* 5, 4 and 3 are left: more than was sent */
         ck_assert_uint_eq(commit(&w, &ref, acked, 0, 0), INBOX_OK);
-        ck_assert_uint_eq(effects(&w, INBOX_EFFECT_MORE, &e), 1);
+        ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_MORE, &e), 1);
         ck_assert_uint_eq(e.next, 7);
     }
     /* from 3 to 2: from now on all messages are sent */
     ck_assert_uint_eq(commit(&w, &ref, 4, 0, 0), INBOX_OK);
-    ck_assert_uint_eq(effects(&w, INBOX_EFFECT_MORE, &e), 1);
+    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_MORE, &e), 1);
     ck_assert_uint_eq(commit(&w, &ref, 5, 0, 0), INBOX_OK);
-    ck_assert_uint_eq(effects(&w, INBOX_EFFECT_MORE, &e), 0);
+    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_MORE, &e), 0);
     replica_reload(&w.r);
-    unsigned told = 0;
+    unsigned reminders = 0;
     for (uint64_t ms = 0; ms < 4 * INBOX_REMINDER_MS; ms += 100) {
         w.ms += 100;
         w.command.n = 0;
@@ -524,10 +523,10 @@ START_TEST(owners_are_notified_of_unsent_messages)
         if (w.command.n == 0)
             continue;
         apply(&w);
-        told += effects(&w, INBOX_EFFECT_MORE, &e);
+        reminders += count_effects(&w, INBOX_EFFECT_MORE, &e);
     }
-    ck_assert_uint_ge(told, 3); /* at once, and after every INBOX_REMINDER_MS */
-    ck_assert_uint_le(told, 5);
+    ck_assert_uint_ge(reminders, 3); /* at once, and after every INBOX_REMINDER_MS */
+    ck_assert_uint_le(reminders, 5);
     ck_assert_uint_eq(commit(&w, &ref, 6, 0, 0), INBOX_OK);
     w.command.n = 0;
     ck_assert_uint_eq(w.r.ops->tick(w.r.m, w.ms << 16, &w.command), UINT64_MAX);
@@ -566,14 +565,14 @@ START_TEST(state_query)
     ck_assert(inbox_reply_state(buf_str(&reply), &s));
     ck_assert_uint_eq(s.outcome, INBOX_E_NONE);
     ref.incarnation++;
-    ck_str(backlog(&w, &ref, false, 0), STR("outcome 1"));
+    ck_str(read_backlog(&w, &ref, false, 0), STR("outcome 1"));
     buf_deinit(&reply);
     fixture_close(&w);
 }
 END_TEST
 
 /* The answer to a query: names separated by ' ', and "+" if there are more. */
-static struct str found(struct fixture *w, const struct inbox_list_query *q)
+static struct str list_sessions(struct fixture *w, const struct inbox_list_query *q)
 {
     static char text[256];
     struct inbox_list l;
@@ -597,12 +596,12 @@ static struct str found(struct fixture *w, const struct inbox_list_query *q)
 }
 
 /* The page after `after` with this prefix. */
-static struct str listed(struct fixture *w, const char *prefix, const char *after, uint32_t max)
+static struct str list_page(struct fixture *w, const char *prefix, const char *after, uint32_t max)
 {
-    return found(w, &(struct inbox_list_query){.tenant = STR("t"),
-                                               .prefix = str_of(prefix),
-                                               .after = str_of(after),
-                                               .count_max = max});
+    return list_sessions(w, &(struct inbox_list_query){.tenant = STR("t"),
+                                                       .prefix = str_of(prefix),
+                                                       .after = str_of(after),
+                                                       .count_max = max});
 }
 
 /* Also after a takeover by another user, and after a reload. */
@@ -618,16 +617,17 @@ START_TEST(sessions_are_found_by_user)
         struct inbox_ref ref = attach(&w, &a);
         ck_assert_uint_eq(detach(&w, &ref, 100, false), INBOX_OK);
     }
-    struct inbox_list_query of = {.tenant = STR("t"), .user = STR("ann"), .count_max = 10},
-                            with = {.tenant = STR("t"), .contains = STR("ann"), .count_max = 3};
-    ck_str(found(&w, &of), STR("a c "));
-    ck_str(found(&w, &with), STR("a b-ann c +"));
+    struct inbox_list_query by_user = {.tenant = STR("t"), .user = STR("ann"), .count_max = 10},
+                            by_substring = {
+                                .tenant = STR("t"), .contains = STR("ann"), .count_max = 3};
+    ck_str(list_sessions(&w, &by_user), STR("a c "));
+    ck_str(list_sessions(&w, &by_substring), STR("a b-ann c +"));
     struct inbox_attach taken = attach_of("c", 2);
     taken.user = STR("somebody with a longer name");
     (void)attach(&w, &taken);
     for (int i = 0; i < 2; i++) {
-        ck_str(found(&w, &of), STR("a "));
-        ck_str(found(&w, &with), STR("a b-ann d "));
+        ck_str(list_sessions(&w, &by_user), STR("a "));
+        ck_str(list_sessions(&w, &by_substring), STR("a b-ann d "));
         replica_reload(&w.r);
     }
     fixture_close(&w);
@@ -638,7 +638,7 @@ START_TEST(sessions_are_listed_by_page)
 {
     struct fixture w;
     fixture_open(&w);
-    ck_str(listed(&w, "", "", 10), STR(""));
+    ck_str(list_page(&w, "", "", 10), STR(""));
     static const char *const name[] = {"d", "a2", "b", "a1", "c", "a"};
     for (size_t i = 0; i < countof(name); i++) {
         struct inbox_attach a = attach_of(name[i], 1);
@@ -647,15 +647,15 @@ START_TEST(sessions_are_listed_by_page)
     struct inbox_attach other = attach_of("z", 1);
     other.tenant = STR("u");
     (void)attach(&w, &other);
-    ck_str(listed(&w, "", "", 10), STR("a a1 a2 b c d "));
-    ck_str(listed(&w, "", "", 6), STR("a a1 a2 b c d "));
-    ck_str(listed(&w, "", "", 4), STR("a a1 a2 b +"));
-    ck_str(listed(&w, "", "b", 4), STR("c d "));
-    ck_str(listed(&w, "", "d", 4), STR(""));
-    ck_str(listed(&w, "a", "", 2), STR("a a1 +"));
-    ck_str(listed(&w, "a", "a1", 2), STR("a2 "));
-    ck_str(listed(&w, "x", "", 2), STR(""));
-    ck_str(listed(&w, "", "", 0), STR("a +"));
+    ck_str(list_page(&w, "", "", 10), STR("a a1 a2 b c d "));
+    ck_str(list_page(&w, "", "", 6), STR("a a1 a2 b c d "));
+    ck_str(list_page(&w, "", "", 4), STR("a a1 a2 b +"));
+    ck_str(list_page(&w, "", "b", 4), STR("c d "));
+    ck_str(list_page(&w, "", "d", 4), STR(""));
+    ck_str(list_page(&w, "a", "", 2), STR("a a1 +"));
+    ck_str(list_page(&w, "a", "a1", 2), STR("a2 "));
+    ck_str(list_page(&w, "x", "", 2), STR(""));
+    ck_str(list_page(&w, "", "", 0), STR("a +"));
     fixture_close(&w);
 }
 END_TEST

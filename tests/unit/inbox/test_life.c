@@ -22,7 +22,7 @@ START_TEST(attach_fences_the_former_owner)
     ck_assert_uint_eq(two.attach_seq, 2);
     ck_assert_uint_eq(w.reply.old.node.b[0], 1);
     ck_assert_uint_eq(w.reply.old.shard, 3);
-    ck_assert_uint_eq(effects(&w, INBOX_EFFECT_TAKEN, &e), 1);
+    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_TAKEN, &e), 1);
     ck_assert_uint_eq(e.owner.node.b[0], 1);
 
     ck_assert_uint_eq(detach(&w, &one, 100, true), INBOX_E_CONFLICT);
@@ -59,7 +59,7 @@ START_TEST(attach_fences_the_former_owner)
 }
 END_TEST
 
-static uint8_t attach_with(struct fixture *w, const struct inbox_attach *a, uint64_t token)
+static uint8_t attach_with_token(struct fixture *w, const struct inbox_attach *a, uint64_t token)
 {
     inbox_command_attach(&w->command, a);
     inbox_command_attach_token(&w->command, token);
@@ -76,23 +76,23 @@ START_TEST(late_attach_is_rejected)
     struct inbox_attach early = attach_of("c", 1), late = attach_of("c", 2);
     late.will = STR("bye");
     late.will_delay_sec = 3;
-    ck_assert_uint_eq(attach_with(&w, &late, 20), INBOX_OK);
+    ck_assert_uint_eq(attach_with_token(&w, &late, 20), INBOX_OK);
     struct inbox_ref ref = {late.tenant, late.client, w.reply.incarnation, w.reply.attach_seq};
     for (int i = 0; i < 2; i++) {
         early.clean_start = i == 1;
-        ck_assert_uint_eq(attach_with(&w, &early, 19), INBOX_E_CONFLICT);
+        ck_assert_uint_eq(attach_with_token(&w, &early, 19), INBOX_E_CONFLICT);
         ck_assert_uint_eq(w.reply.token, 20);
-        ck_assert_uint_eq(effects(&w, INBOX_EFFECT_TAKEN, &e), 0);
+        ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_TAKEN, &e), 0);
     }
     replica_reload(&w.r);
     ck_assert_uint_eq(detach(&w, &ref, 100, true), INBOX_OK);
-    ck_assert_uint_eq(attach_with(&w, &early, 19), INBOX_E_CONFLICT);
-    ck_assert_uint_eq(attach_with(&w, &early, 21), INBOX_OK);
+    ck_assert_uint_eq(attach_with_token(&w, &early, 19), INBOX_E_CONFLICT);
+    ck_assert_uint_eq(attach_with_token(&w, &early, 21), INBOX_OK);
     fixture_close(&w);
 }
 END_TEST
 
-static void ask_attached(struct fixture *w, uint64_t token)
+static void query_attached(struct fixture *w, uint64_t token)
 {
     w->query.n = w->answer.n = 0;
     struct inbox_attach a = attach_of("c", 1);
@@ -110,28 +110,28 @@ START_TEST(attach_result_can_be_queried)
     fixture_open(&w);
     struct inbox_attach a = attach_of("c", 1);
     a.will = STR("bye");
-    ask_attached(&w, 5);
+    query_attached(&w, 5);
     ck_assert_uint_eq(w.reply.outcome, INBOX_E_CONFLICT);
-    ck_assert_uint_eq(attach_with(&w, &a, 5), INBOX_OK);
+    ck_assert_uint_eq(attach_with_token(&w, &a, 5), INBOX_OK);
     ck_assert(!w.reply.has_wills);
-    ask_attached(&w, 5);
+    query_attached(&w, 5);
     ck_assert_uint_eq(w.reply.outcome, INBOX_OK);
     ck_assert(!w.reply.is_present && !w.reply.has_wills);
-    ck_assert_uint_eq(attach_with(&w, &a, 6), INBOX_OK);
+    ck_assert_uint_eq(attach_with_token(&w, &a, 6), INBOX_OK);
     ck_assert(w.reply.is_present && w.reply.has_wills);
-    struct inbox_reply told = w.reply;
-    ck_assert_uint_eq(effects(&w, INBOX_EFFECT_WILL, &e), 1);
+    struct inbox_reply attach_reply = w.reply;
+    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_WILL, &e), 1);
     replica_reload(&w.r);
-    ask_attached(&w, 5);
+    query_attached(&w, 5);
     ck_assert_uint_eq(w.reply.outcome, INBOX_E_CONFLICT);
-    ask_attached(&w, 6);
+    query_attached(&w, 6);
     ck_assert(w.reply.is_present && w.reply.has_wills);
-    ck_assert_uint_eq(w.reply.incarnation, told.incarnation);
-    ck_assert_uint_eq(w.reply.attach_seq, told.attach_seq);
-    ck_assert_uint_eq(w.reply.next, told.next);
+    ck_assert_uint_eq(w.reply.incarnation, attach_reply.incarnation);
+    ck_assert_uint_eq(w.reply.attach_seq, attach_reply.attach_seq);
+    ck_assert_uint_eq(w.reply.next, attach_reply.next);
     inbox_command_will_done(&w.command, STR("t"), STR("c"), e.will_id);
     ck_assert_uint_eq(apply(&w), INBOX_OK);
-    ask_attached(&w, 6);
+    query_attached(&w, 6);
     ck_assert(w.reply.is_present && !w.reply.has_wills);
     fixture_close(&w);
 }
@@ -149,9 +149,9 @@ START_TEST(new_leader_publishes_due_wills)
     inbox_command_attach(&w.command, &a);
     struct str reply = replica_apply(&w.r, hlc_of_ms(w.ms) + 1, buf_str(&w.command), false);
     ck_assert(inbox_reply_decode(reply, &w.reply) && w.reply.has_wills);
-    ck_assert_uint_eq(pass(&w, 0), 1);
-    ck_assert_uint_eq(pass(&w, INBOX_WILL_RETRY_MS - 1), 0);
-    ck_assert_uint_eq(pass(&w, 1), 1);
+    ck_assert_uint_eq(advance_time(&w, 0), 1);
+    ck_assert_uint_eq(advance_time(&w, INBOX_WILL_RETRY_MS - 1), 0);
+    ck_assert_uint_eq(advance_time(&w, 1), 1);
     fixture_close(&w);
 }
 END_TEST
@@ -167,20 +167,22 @@ START_TEST(wills_of_a_client_are_published_in_order)
     (void)attach(&w, &a);
     a.will = STR("second");
     (void)attach(&w, &a);
-    ck_assert_uint_eq(effects(&w, INBOX_EFFECT_WILL, &e), 1);
+    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_WILL, &e), 1);
     uint64_t first_id = e.will_id;
     (void)attach(&w, &a);
-    ck_assert_uint_eq(effects(&w, INBOX_EFFECT_WILL, &e), 0);
+    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_WILL, &e), 0);
     replica_reload(&w.r); /* a new leader */
-    ck_assert_uint_eq(pass(&w, 0), 1);
+    ck_assert_uint_eq(advance_time(&w, 0), 1);
     inbox_command_will_done(&w.command, a.tenant, a.client, first_id);
     ck_assert_uint_eq(apply(&w), INBOX_OK);
-    ck_assert_uint_eq(effects(&w, INBOX_EFFECT_WILL, &e), 1);
+    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_WILL, &e), 1);
     ck_str(e.message, STR("second"));
     fixture_close(&w);
 }
 END_TEST
 
+/* A session without expiry ends with its connection. A takeover finds no session, and a delayed
+ * will is due. */
 START_TEST(takeover_of_a_session_without_expiry)
 {
     struct fixture w;
@@ -194,8 +196,8 @@ START_TEST(takeover_of_a_session_without_expiry)
     ck_assert_uint_eq(insert(&w, &ref, 1, "x", 0, 0), INBOX_OK);
     a.owner.node.b[0] = 2;
     struct inbox_ref next = attach(&w, &a);
-    ck_assert_uint_eq(effects(&w, INBOX_EFFECT_WILL, &e), 1);
-    ck_assert_uint_eq(effects(&w, INBOX_EFFECT_GONE, &e), 1);
+    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_WILL, &e), 1);
+    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_GONE, &e), 1);
     ck_assert(next.incarnation != ref.incarnation);
     ck_assert_uint_eq(insert(&w, &ref, 1, "x", 0, 0), INBOX_E_NONE);
     ck_assert_uint_eq(insert(&w, &next, 1, "x", 0, 0), INBOX_OK);
@@ -211,11 +213,11 @@ START_TEST(session_expiry)
     struct inbox_ref ref = attach(&w, &a), ever = attach(&w, &never);
     ck_assert_uint_eq(detach(&w, &ref, 100, true), INBOX_OK);
     ck_assert_uint_eq(detach(&w, &ever, INBOX_NEVER, true), INBOX_OK);
-    pass(&w, 99999);
+    advance_time(&w, 99999);
     ck_assert_uint_eq(insert(&w, &ref, 1, "x", 0, 0), INBOX_OK);
-    pass(&w, 1);
+    advance_time(&w, 1);
     ck_assert_uint_eq(insert(&w, &ref, 1, "x", 0, 0), INBOX_E_NONE);
-    pass(&w, UINT64_C(1) << 40);
+    advance_time(&w, UINT64_C(1) << 40);
     ck_assert_uint_eq(insert(&w, &ever, 1, "x", 0, 0), INBOX_OK);
     w.query.n = w.command.n = 0;
     inbox_query_expire(&w.query, STR("t"), 10, 100);
@@ -243,13 +245,13 @@ START_TEST(owner_of_an_expired_session_learns_its_token)
     struct inbox_attach a = attach_of("c", 1);
     a.expiry_sec = 0;
     a.will = STR("bye");
-    ck_assert_uint_eq(attach_with(&w, &a, 5), INBOX_OK);
+    ck_assert_uint_eq(attach_with_token(&w, &a, 5), INBOX_OK);
     w.query.n = w.command.n = 0;
     inbox_query_dead(&w.query, &a.owner, UINT64_MAX, 4);
     ck_assert_int_eq(replica_query(&w.r, 0, buf_str(&w.query), &w.command), 0);
     ck_assert_uint_eq(apply(&w), INBOX_OK);
-    ck_assert_uint_eq(effects(&w, INBOX_EFFECT_WILL, &e), 1);
-    ask_attached(&w, 5);
+    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_WILL, &e), 1);
+    query_attached(&w, 5);
     ck_assert_uint_eq(w.reply.outcome, INBOX_E_CONFLICT);
     ck_assert_uint_eq(w.reply.token, 5);
     fixture_close(&w);
@@ -278,7 +280,7 @@ START_TEST(sessions_of_a_dead_node)
         if (w.command.n == 0)
             break;
         ck_assert_uint_eq(apply(&w), INBOX_OK);
-        offered += effects(&w, INBOX_EFFECT_WILL, &e);
+        offered += count_effects(&w, INBOX_EFFECT_WILL, &e);
     }
     ck_assert_uint_eq(offered, 15);
     ck_assert_uint_eq(rounds, 4);

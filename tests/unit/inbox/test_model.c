@@ -5,13 +5,13 @@
 #include "base/rng.h"
 #include "unit/inbox/inbox_unit.h"
 
-#define CLIENTS 24 /* long enough to be stored once for several sessions */
+#define CLIENTS 24
 #define PUBLISHERS 3
 
 /* The model of one session. */
-struct simple {
+struct session_model {
     char name[8];
-    bool is_there;
+    bool exists;
     bool is_attached;
     uint64_t incarnation, attach_seq;
     uint64_t acked, next;
@@ -20,19 +20,19 @@ struct simple {
 };
 
 struct model {
-    struct simple c[CLIENTS];
+    struct session_model c[CLIENTS];
     uint64_t text; /* number of the last message */
     uint64_t exchange[PUBLISHERS];
 };
 
-static struct inbox_ref ref_of(struct rng *r, const struct simple *c)
+static struct inbox_ref ref_of(struct rng *r, const struct session_model *c)
 {
     uint64_t stale = rng_below(r, 20) == 0;
     return (struct inbox_ref){STR("t"), str_of(c->name), c->incarnation + stale,
                               c->attach_seq + (rng_below(r, 20) == 0)};
 }
 
-static void put_attach(struct rng *r, struct buf *out, const struct simple *c)
+static void put_attach(struct rng *r, struct buf *out, const struct session_model *c)
 {
     static const char *const user[] = {"", "ann", "another user"};
     struct inbox_attach a = attach_of(c->name, (uint8_t)rng_between(r, 1, 3));
@@ -52,7 +52,7 @@ static void put_attach(struct rng *r, struct buf *out, const struct simple *c)
 
 static void put_insert(struct rng *r, struct buf *out, struct model *m)
 {
-    char text[300];
+    char text[300]; /* long enough to be stored once for several sessions */
     memset(text, '.', sizeof text);
     inbox_command_insert(out);
     for (uint64_t n = rng_between(r, 1, 2); n > 0; n--) {
@@ -78,7 +78,7 @@ static void put_insert(struct rng *r, struct buf *out, struct model *m)
 
 static void put_random(struct rng *r, struct buf *out, struct model *m, struct fixture *w)
 {
-    struct simple *c = &m->c[rng_below(r, CLIENTS)];
+    struct session_model *c = &m->c[rng_below(r, CLIENTS)];
     struct inbox_ref ref = ref_of(r, c);
     struct inbox_msg_phase phase[3];
     static const char *const filter[] = {"a", "b/+", "$share/g/c", "#"};
@@ -131,8 +131,8 @@ static void put_random(struct rng *r, struct buf *out, struct model *m, struct f
         put_insert(r, out, m);
 }
 
-/* Updates the model with the reply for one client. */
-static void learn(struct model *m, struct fixture *w)
+/* Copies the state of every session to the model, and checks that no position went back. */
+static void update_model(struct model *m, struct fixture *w)
 {
     struct buf reply = {0};
     for (size_t i = 0; i < CLIENTS; i++) {
@@ -142,7 +142,7 @@ static void learn(struct model *m, struct fixture *w)
         ck_assert_int_eq(replica_query(&w->r, 0, buf_str(&w->query), &reply), 0);
         ck_assert(inbox_reply_state(buf_str(&reply), &s));
         if (s.outcome != INBOX_OK) {
-            m->c[i].is_there = false;
+            m->c[i].exists = false;
             continue;
         }
         if (m->c[i].incarnation == s.incarnation) {
@@ -150,7 +150,7 @@ static void learn(struct model *m, struct fixture *w)
             ck_assert_uint_ge(s.next, m->c[i].next);
             ck_assert_uint_ge(s.attach_seq, m->c[i].attach_seq);
         }
-        m->c[i].is_there = true;
+        m->c[i].exists = true;
         m->c[i].incarnation = s.incarnation;
         m->c[i].attach_seq = s.attach_seq;
         m->c[i].acked = s.acked;
@@ -160,7 +160,7 @@ static void learn(struct model *m, struct fixture *w)
 }
 
 /* Each message that is stored once is needed by a session. */
-static void shared_check(struct replica *of)
+static void check_shared_messages(struct replica *of)
 {
     struct buf query = {0}, reply = {0};
     struct inbox_stat stat;
@@ -175,11 +175,11 @@ static void shared_check(struct replica *of)
     buf_deinit(&reply);
 }
 
-static void same_as_rows(struct replica *of)
+static void check_matches_rows(struct replica *of)
 {
     struct replica copy;
     inbox_machine_check(of->m);
-    shared_check(of);
+    check_shared_messages(of);
     replica_copy(&copy, of, NULL);
     ck_assert_uint_eq(copy.ops->state_hash(copy.m), copy.ops->state_hash(of->m));
     ck_assert_uint_eq(copy.ops->tick(copy.m, 1, &copy.out.reply),
@@ -189,7 +189,7 @@ static void same_as_rows(struct replica *of)
 
 /* Split at any key, both halves match their rows. Merged again and split elsewhere, they still
  * do. */
-static void cut(struct rng *r, const struct replica *of)
+static void check_splits(struct rng *r, const struct replica *of)
 {
     struct replica left, right;
     replica_copy(&left, of, NULL);
@@ -198,10 +198,10 @@ static void cut(struct rng *r, const struct replica *of)
         if (round > 0)
             key[0] = 't';
         replica_split(&left, &right, str_view(key, sizeof key));
-        same_as_rows(&left);
-        same_as_rows(&right);
+        check_matches_rows(&left);
+        check_matches_rows(&right);
         replica_join(&left, &right);
-        same_as_rows(&left);
+        check_matches_rows(&left);
     }
     replica_close(&left);
 }
@@ -239,14 +239,14 @@ START_TEST(replicas_agree)
         inbox_machine_check(a.r.m);
         uint64_t want = a.r.ops->state_hash(a.r.m);
         ck_assert_uint_eq(b.r.ops->state_hash(b.r.m), want);
-        learn(&m, &a);
+        update_model(&m, &a);
         if (step % 16 == 0) {
             struct replica c;
             replica_copy(&c, &b.r, NULL);
             inbox_machine_check(c.m);
             ck_assert_uint_eq(c.ops->state_hash(c.m), want);
             replica_close(&c);
-            cut(&r, &b.r);
+            check_splits(&r, &b.r);
             if (rng_below(&r, 3) == 0)
                 replica_reload(&b.r);
         }
@@ -286,7 +286,7 @@ START_TEST(random_commands_lose_and_double_no_message)
             ck_assert_uint_eq(w.reply.acked, seen);
             ck_assert_uint_eq(w.reply.next, stored + 1);
         } else if (seen < stored) {
-            struct str got = backlog(&w, &ref, false, 0);
+            struct str got = read_backlog(&w, &ref, false, 0);
             for (uint64_t take = rng_between(&r, 1, 5); take > 0 && seen < stored; take--) {
                 struct str one;
                 ck_assert(str_next(&got, '|', &one));
