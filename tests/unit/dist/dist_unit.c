@@ -3,33 +3,34 @@
 
 #include "base/mem.h"
 
-static void keep(void *arg, void *ptr, void (*fn)(void *ptr))
+static void defer_free(void *arg, void *ptr, void (*fn)(void *ptr))
 {
-    struct bench_index *b = arg;
-    b->dead = mem_grow(b->dead, &b->dead_cap, b->dead_count + 1, sizeof *b->dead);
-    b->dead[b->dead_count].ptr = ptr;
-    b->dead[b->dead_count++].fn = fn;
+    struct test_index *b = arg;
+    b->retired = mem_grow(b->retired, &b->retired_cap, b->retired_count + 1, sizeof *b->retired);
+    b->retired[b->retired_count].ptr = ptr;
+    b->retired[b->retired_count++].fn = fn;
 }
 
-void index_open(struct bench_index *b)
+void index_open(struct test_index *b)
 {
-    *b = (struct bench_index){0};
-    b->x = dist_index_new(&(struct dist_index_conf){.seed = 7, .reclaim = keep, .arg = b});
+    *b = (struct test_index){0};
+    b->index =
+        dist_index_new(&(struct dist_index_conf){.seed = 7, .reclaim = defer_free, .arg = b});
 }
 
-void index_grace(struct bench_index *b)
+void index_reclaim(struct test_index *b)
 {
-    for (size_t i = 0; i < b->dead_count; i++)
-        b->dead[i].fn(b->dead[i].ptr);
-    b->dead_count = 0;
+    for (size_t i = 0; i < b->retired_count; i++)
+        b->retired[i].fn(b->retired[i].ptr);
+    b->retired_count = 0;
 }
 
-void index_close(struct bench_index *b)
+void index_close(struct test_index *b)
 {
-    dist_index_check(b->x);
-    dist_index_free(b->x);
-    index_grace(b);
-    mem_free(b->dead);
+    dist_index_check(b->index);
+    dist_index_free(b->index);
+    index_reclaim(b);
+    mem_free(b->retired);
 }
 
 bool naive_match(struct str filter, struct str topic)

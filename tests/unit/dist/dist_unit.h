@@ -10,17 +10,17 @@ Suite *dist_suite(void);
 Suite *readers_suite(void);
 
 /* An index that frees nothing until the test says that no reader is left. */
-struct bench_index {
-    struct dist_index *x;
+struct test_index {
+    struct dist_index *index;
     struct {
         void *ptr;
         void (*fn)(void *ptr);
-    } * dead;
-    size_t dead_count, dead_cap;
+    } * retired;
+    size_t retired_count, retired_cap;
 };
-void index_open(struct bench_index *b);
-void index_grace(struct bench_index *b);
-void index_close(struct bench_index *b);
+void index_open(struct test_index *b);
+void index_reclaim(struct test_index *b);
+void index_close(struct test_index *b);
 
 /* Whether a filter matches a topic, by the simplest algorithm. */
 bool naive_match(struct str filter, struct str topic);

@@ -6,7 +6,7 @@
 #include "unit/replica.h"
 
 struct fixture {
-    struct bench_index index;
+    struct test_index index;
     struct dist_conf conf;
     struct replica r;
 };
@@ -14,7 +14,7 @@ struct fixture {
 static void fixture_open(struct fixture *w)
 {
     index_open(&w->index);
-    w->conf.index = w->index.x;
+    w->conf.index = w->index.index;
     replica_open(&w->r, dist_machine(), &w->conf);
 }
 
@@ -24,7 +24,7 @@ static void fixture_close(struct fixture *w)
     index_close(&w->index);
 }
 
-static uint8_t add(struct fixture *w, const struct dist_route *r, uint32_t member_max)
+static uint8_t add_route(struct fixture *w, const struct dist_route *r, uint32_t member_max)
 {
     struct buf b = {0};
     dist_command_begin(&b);
@@ -40,18 +40,18 @@ START_TEST(route_commands)
     struct fixture w;
     fixture_open(&w);
     struct dist_route r = route_inbox("t", "a/+", "c1", 3);
-    ck_assert_uint_eq(add(&w, &r, 0), 0);
+    ck_assert_uint_eq(add_route(&w, &r, 0), 0);
     ck_assert_uint_eq(w.r.row_count, 1);
-    ck_assert_uint_eq(add(&w, &r, 0), DIST_E_OLD);
+    ck_assert_uint_eq(add_route(&w, &r, 0), DIST_E_OLD);
     ck_assert_uint_eq(w.r.out.row_count, 0);
     r.share = DIST_SHARE_UNORDERED;
     r.group = STR("g");
-    ck_assert_uint_eq(add(&w, &r, 1), 0);
+    ck_assert_uint_eq(add_route(&w, &r, 1), 0);
     r.client = STR("c2");
-    ck_assert_uint_eq(add(&w, &r, 1), DIST_E_FULL);
+    ck_assert_uint_eq(add_route(&w, &r, 1), DIST_E_FULL);
     ck_assert_uint_eq(w.r.row_count, 2);
     r = route_node("t", "a/#/b", 1, 1);
-    ck_assert_uint_eq(add(&w, &r, 1), DIST_E_INVALID);
+    ck_assert_uint_eq(add_route(&w, &r, 1), DIST_E_INVALID);
 
     struct str bad = replica_apply(&w.r, 1, STR("\xD1\x01\xFF"), true);
     ck_assert_uint_eq(bad.n + w.r.out.row_count, 0);
@@ -82,7 +82,7 @@ START_TEST(routes_of_dead_nodes_are_collected)
     for (int i = 0; i < 1000; i++) {
         struct dist_route r = route_node("t", "", (uint8_t)(1 + i % 2), 1);
         r.filter = str_view(text, (size_t)snprintf(text, sizeof text, "f/%d", i));
-        ck_assert_uint_eq(add(&w, &r, 0), 0);
+        ck_assert_uint_eq(add_route(&w, &r, 0), 0);
     }
     struct uuid dead = {{1}};
     struct buf q = {0}, reply = {0};
@@ -104,7 +104,7 @@ START_TEST(routes_of_dead_nodes_are_collected)
     ck_assert_uint_gt(rounds, 2);
     ck_assert_uint_eq(w.r.row_count, 500);
     struct dist_route kept = route_inbox("t", "a/#", "client", 7);
-    ck_assert_uint_eq(add(&w, &kept, 0), 0);
+    ck_assert_uint_eq(add_route(&w, &kept, 0), 0);
     struct str command;
     q.n = reply.n = 0;
     dist_query_collect(&q, &(struct uuid){{0}}, 0, 0, 100); /* all persistent sessions */
@@ -160,35 +160,35 @@ static void random_command(struct rng *r, struct buf *out)
 }
 
 /* The index after a split matches the rows of both halves. */
-static void cut(struct rng *r, const struct replica *of)
+static void check_split(struct rng *r, const struct replica *of)
 {
     struct fixture w, other;
     struct replica right;
     char key[4] = {'t', (char)('1' + rng_below(r, 3)), 0, (char)rng_below(r, 256)};
     index_open(&w.index);
-    w.conf.index = w.index.x;
+    w.conf.index = w.index.index;
     replica_copy(&w.r, of, &w.conf);
     replica_split(&w.r, &right, str_view(key, sizeof key));
     const struct replica *half[] = {&w.r, &right};
     for (size_t i = 0; i < countof(half); i++) {
         index_open(&other.index);
-        other.conf.index = other.index.x;
+        other.conf.index = other.index.index;
         replica_copy(&other.r, half[i], &other.conf);
         ck_assert_uint_eq(other.r.ops->state_hash(other.r.m), of->ops->state_hash(half[i]->m));
         fixture_close(&other);
     }
     replica_close(&right);
-    dist_index_check(w.index.x);
+    dist_index_check(w.index.index);
     fixture_close(&w);
 }
 
 /* The routes that a host adds and removes itself, in the index that a replica writes to. */
-static void random_host(struct rng *r, struct dist_index *x)
+static void change_random_host_route(struct rng *r, struct dist_index *index)
 {
     struct route_text text;
     struct dist_route d = random_route(r, &text);
-    int ignored = rng_below(r, 10) < 6 ? dist_index_add(x, DIST_OWNER_HOST, &d, 0)
-                                       : dist_index_del(x, DIST_OWNER_HOST, &d);
+    int ignored = rng_below(r, 10) < 6 ? dist_index_add(index, DIST_OWNER_HOST, &d, 0)
+                                       : dist_index_del(index, DIST_OWNER_HOST, &d);
     (void)ignored;
 }
 
@@ -205,25 +205,25 @@ START_TEST(replicas_agree)
     for (int step = 0; step < (int)TEST_REPEATS(1500); step++) {
         command.n = 0;
         random_command(&r, &command);
-        random_host(&r, b.index.x);
+        change_random_host_route(&r, b.index.index);
         struct str one = replica_apply(&a.r, 1, buf_str(&command), true);
         struct str two = replica_apply(&b.r, 1, buf_str(&command), false);
         ck_assert(str_eq(one, two));
         if (step % 50 == 0) {
             struct fixture c;
             index_open(&c.index);
-            c.conf.index = c.index.x;
+            c.conf.index = c.index.index;
             replica_copy(&c.r, &a.r, &c.conf);
             uint64_t want = a.r.ops->state_hash(a.r.m);
             ck_assert_uint_eq(b.r.ops->state_hash(b.r.m), want);
             ck_assert_uint_eq(c.r.ops->state_hash(c.r.m), want);
             replica_reload(&b.r); /* the reply has its final size: nothing may change */
             ck_assert_uint_eq(b.r.ops->state_hash(b.r.m), want);
-            dist_index_check(b.index.x);
+            dist_index_check(b.index.index);
             fixture_close(&c);
-            cut(&r, &a.r);
-            index_grace(&a.index);
-            index_grace(&b.index);
+            check_split(&r, &a.r);
+            index_reclaim(&a.index);
+            index_reclaim(&b.index);
         }
     }
     buf_deinit(&command);
@@ -232,10 +232,10 @@ START_TEST(replicas_agree)
 }
 END_TEST
 
-static size_t routes_of(const struct dist_index *x)
+static size_t count_routes(const struct dist_index *index)
 {
     struct dist_index_stat s;
-    dist_index_stat(x, &s);
+    dist_index_stat(index, &s);
     return s.node_routes + s.inbox_routes + s.members;
 }
 
@@ -245,29 +245,29 @@ START_TEST(local_routes_survive_the_removal_of_their_range)
 {
     struct fixture w;
     fixture_open(&w);
-    dist_index_set_local_node(w.index.x, &(struct uuid){{1}}, 1);
+    dist_index_set_local_node(w.index.index, &(struct uuid){{1}}, 1);
     struct dist_route own = route_node("t", "a", 1, 1), other = route_node("t", "a", 2, 1),
                       session = route_inbox("t", "a", "c", 1), gone = route_node("t", "b", 1, 1);
-    ck_assert_uint_eq(add(&w, &own, 0), 0);
-    ck_assert_uint_eq(add(&w, &other, 0), 0);
-    ck_assert_uint_eq(add(&w, &session, 0), 0);
-    ck_assert_uint_eq(add(&w, &gone, 0), 0);
+    ck_assert_uint_eq(add_route(&w, &own, 0), 0);
+    ck_assert_uint_eq(add_route(&w, &other, 0), 0);
+    ck_assert_uint_eq(add_route(&w, &session, 0), 0);
+    ck_assert_uint_eq(add_route(&w, &gone, 0), 0);
     struct replica again;
     replica_copy(&again, &w.r, &w.conf);
     w.r.ops->free(w.r.m);
-    ck_assert_uint_eq(routes_of(w.index.x), 4); /* the second range has them all */
+    ck_assert_uint_eq(count_routes(w.index.index), 4); /* the second range has them all */
     again.ops->free(again.m);
-    ck_assert_uint_eq(routes_of(w.index.x), 2);
-    ck_assert_int_eq(dist_index_del(w.index.x, 0, &gone), DIST_E_NONE); /* in no table */
+    ck_assert_uint_eq(count_routes(w.index.index), 2);
+    ck_assert_int_eq(dist_index_del(w.index.index, 0, &gone), DIST_E_NONE); /* in no table */
     /* the range returns without one of them */
     again.m = again.ops->new (&w.conf);
     replica_write(&again,
                   &(struct range_write){.key = again.row[again.row_count - 1].key, .is_del = true});
     replica_reload(&again);
-    ck_assert_uint_eq(routes_of(w.index.x), 4);
-    dist_index_sweep_host_routes(w.index.x);
-    ck_assert_uint_eq(routes_of(w.index.x), 3);
-    ck_assert_ptr_null(dist_index_find(w.index.x, STR("t"), STR("b")));
+    ck_assert_uint_eq(count_routes(w.index.index), 4);
+    dist_index_sweep_host_routes(w.index.index);
+    ck_assert_uint_eq(count_routes(w.index.index), 3);
+    ck_assert_ptr_null(dist_index_find(w.index.index, STR("t"), STR("b")));
     replica_close(&again);
     w.r.m = w.r.ops->new (&w.conf);
     fixture_close(&w);
@@ -296,8 +296,8 @@ START_TEST(receiver_keys)
     struct fixture w;
     fixture_open(&w);
     struct dist_route r = route_inbox("t", "a/b", "one", 1), o = route_inbox("t", "a/b", "two", 1);
-    ck_assert_uint_eq(add(&w, &r, 0), 0);
-    ck_assert_uint_eq(add(&w, &o, 0), 0);
+    ck_assert_uint_eq(add_route(&w, &r, 0), 0);
+    ck_assert_uint_eq(add_route(&w, &o, 0), 0);
     struct str one = w.r.row[0].key, two = w.r.row[1].key;
     size_t n = dist_machine()->receiver(one);
     ck_assert_uint_eq(n, 7);
@@ -318,7 +318,7 @@ START_TEST(split_index_matches_both_halves)
     for (int i = 0; i < 200; i++) {
         struct dist_route r = route_inbox("t", "", "c", 1);
         r.filter = str_view(text, (size_t)snprintf(text, sizeof text, "f/%d", i));
-        ck_assert_uint_eq(add(&w, &r, 0), 0);
+        ck_assert_uint_eq(add_route(&w, &r, 0), 0);
     }
     buf_put_str(&hint, w.r.row[100].key);
     w.r.ops->split_key(w.r.m, buf_str(&hint), &key);
@@ -328,7 +328,7 @@ START_TEST(split_index_matches_both_halves)
     w.r.is_open = false;
     replica_reload(&w.r);
     struct dist_index_stat s;
-    dist_index_stat(w.index.x, &s);
+    dist_index_stat(w.index.index, &s);
     ck_assert_uint_eq(s.inbox_routes, 200);
     right = (struct replica){.ops = dist_machine(), .is_open = true};
     right.m = right.ops->new (&w.conf);
@@ -337,19 +337,19 @@ START_TEST(split_index_matches_both_halves)
         replica_write(&right,
                       &(struct range_write){.key = w.r.row[i].key, .value = w.r.row[i].value});
     replica_reload(&right);
-    dist_index_sweep_orphans(w.index.x);
-    dist_index_stat(w.index.x, &s);
+    dist_index_sweep_orphans(w.index.index);
+    dist_index_stat(w.index.index, &s);
     ck_assert_uint_eq(s.inbox_routes, 200);
     size_t moved = 0;
     for (int i = 0; i < 200; i++) {
         struct dist_route r = route_inbox("t", "", "c", 2);
         r.filter = str_view(text, (size_t)snprintf(text, sizeof text, "f/%d", i));
-        moved += add(&w, &r, 0) == DIST_REPLY_MOVED;
+        moved += add_route(&w, &r, 0) == DIST_REPLY_MOVED;
     }
     ck_assert_uint_gt(moved, 50);
     ck_assert_uint_lt(moved, 150);
     replica_close(&right);
-    dist_index_stat(w.index.x, &s);
+    dist_index_stat(w.index.index, &s);
     ck_assert_uint_eq(s.inbox_routes, 200 - moved);
     buf_deinit(&hint);
     buf_deinit(&key);

@@ -4,10 +4,10 @@
 #include "base/mem.h"
 #include "unit/dist/dist_unit.h"
 
-static size_t match_count(struct bench_index *b, const char *tenant, struct str topic,
+static size_t match_count(struct test_index *b, const char *tenant, struct str topic,
                           struct dist_match *m)
 {
-    dist_index_match(b->x, str_of(tenant), topic, m);
+    dist_index_match(b->index, str_of(tenant), topic, m);
     return m->count;
 }
 
@@ -30,24 +30,25 @@ START_TEST(matching_rules)
     };
     struct dist_match m = {0};
     for (size_t i = 0; i < countof(table); i++) {
-        struct bench_index b;
+        struct test_index b;
         index_open(&b);
         struct dist_route r = route_node("t", table[i].filter, 1, 1);
-        ck_assert_int_eq(dist_index_add(b.x, 0, &r, 0), 0);
+        ck_assert_int_eq(dist_index_add(b.index, 0, &r, 0), 0);
         ck_assert_msg((match_count(&b, "t", str_of(table[i].topic), &m) == 1) == table[i].is_match,
                       "%s on %s", table[i].filter, table[i].topic);
         ck_assert_uint_eq(match_count(&b, "other", str_of(table[i].topic), &m), 0);
         if (table[i].is_match) {
             char text[DIST_TEXT_MAX];
-            dist_index_match(b.x, STR("t"), str_of(table[i].topic), &m);
+            dist_index_match(b.index, STR("t"), str_of(table[i].topic), &m);
             ck_str(str_view(text, dist_filter_text(m.filter[0], text)), str_of(table[i].filter));
             ck_str(dist_filter_tenant(m.filter[0]), STR("t"));
-            ck_assert_ptr_eq(dist_index_find(b.x, STR("t"), str_of(table[i].filter)), m.filter[0]);
+            ck_assert_ptr_eq(dist_index_find(b.index, STR("t"), str_of(table[i].filter)),
+                             m.filter[0]);
         }
-        ck_assert_int_eq(dist_index_del(b.x, 0, &r), 0);
+        ck_assert_int_eq(dist_index_del(b.index, 0, &r), 0);
         ck_assert_uint_eq(match_count(&b, "t", str_of(table[i].topic), &m), 0);
         struct dist_index_stat s;
-        dist_index_stat(b.x, &s);
+        dist_index_stat(b.index, &s);
         ck_assert_uint_eq(s.trie_nodes + s.filters + s.tenants + s.node_routes, 0);
         index_close(&b);
     }
@@ -57,32 +58,32 @@ END_TEST
 
 START_TEST(invalid_routes_are_rejected)
 {
-    struct bench_index b;
+    struct test_index b;
     index_open(&b);
     static const char *const bad[] = {"", "a/#/b", "a#", "#a", "a+", "+a/b", "##", "#/a", "++"};
     for (size_t i = 0; i < countof(bad); i++) {
         struct dist_route r = route_node("t", bad[i], 1, 1);
-        ck_assert_int_eq(dist_index_add(b.x, 0, &r, 0), DIST_E_INVALID);
-        ck_assert_int_eq(dist_index_del(b.x, 0, &r), DIST_E_INVALID);
+        ck_assert_int_eq(dist_index_add(b.index, 0, &r, 0), DIST_E_INVALID);
+        ck_assert_int_eq(dist_index_del(b.index, 0, &r), DIST_E_INVALID);
     }
     struct dist_route r = route_inbox("t", "a", "c", 1);
     r.options = 3;
-    ck_assert_int_eq(dist_index_add(b.x, 0, &r, 0), DIST_E_INVALID);
+    ck_assert_int_eq(dist_index_add(b.index, 0, &r, 0), DIST_E_INVALID);
     r = route_inbox("t", "a", "", 1);
-    ck_assert_int_eq(dist_index_add(b.x, 0, &r, 0), DIST_E_INVALID);
+    ck_assert_int_eq(dist_index_add(b.index, 0, &r, 0), DIST_E_INVALID);
     r = route_inbox("t", "a", "c", 1);
     r.share = DIST_SHARE_ORDERED;
-    ck_assert_int_eq(dist_index_add(b.x, 0, &r, 0), DIST_E_INVALID);
+    ck_assert_int_eq(dist_index_add(b.index, 0, &r, 0), DIST_E_INVALID);
     r = route_inbox("t", "a", "c", 1);
     r.kind = DIST_KIND_MEMBER;
-    ck_assert_int_eq(dist_index_add(b.x, 0, &r, 0), DIST_E_INVALID);
+    ck_assert_int_eq(dist_index_add(b.index, 0, &r, 0), DIST_E_INVALID);
     char deep[DIST_LEVEL_MAX + 2];
     memset(deep, '/', sizeof deep);
     r = route_node("t", "a", 1, 1);
     r.filter = str_view(deep, DIST_LEVEL_MAX);
-    ck_assert_int_eq(dist_index_add(b.x, 0, &r, 0), DIST_E_INVALID);
+    ck_assert_int_eq(dist_index_add(b.index, 0, &r, 0), DIST_E_INVALID);
     r.filter = str_view(deep, DIST_LEVEL_MAX - 1);
-    ck_assert_int_eq(dist_index_add(b.x, 0, &r, 0), 0);
+    ck_assert_int_eq(dist_index_add(b.index, 0, &r, 0), 0);
     struct dist_match m = {0};
     ck_assert_uint_eq(match_count(&b, "t", r.filter, &m), 1);
     ck_assert_uint_eq(match_count(&b, "t", str_view(deep, DIST_LEVEL_MAX), &m), 0);
@@ -93,99 +94,99 @@ END_TEST
 
 START_TEST(routes_are_ordered)
 {
-    struct bench_index b;
+    struct test_index b;
     index_open(&b);
     struct dist_route r = route_inbox("t", "a", "c", 5);
-    ck_assert_int_eq(dist_index_add(b.x, 0, &r, 0), 0);
-    ck_assert_int_eq(dist_index_add(b.x, 0, &r, 0), DIST_E_OLD);
+    ck_assert_int_eq(dist_index_add(b.index, 0, &r, 0), 0);
+    ck_assert_int_eq(dist_index_add(b.index, 0, &r, 0), DIST_E_OLD);
     r.incarnation = 4;
-    ck_assert_int_eq(dist_index_add(b.x, 0, &r, 0), DIST_E_OLD);
-    ck_assert_int_eq(dist_index_del(b.x, 0, &r), DIST_E_OLD);
+    ck_assert_int_eq(dist_index_add(b.index, 0, &r, 0), DIST_E_OLD);
+    ck_assert_int_eq(dist_index_del(b.index, 0, &r), DIST_E_OLD);
     r.incarnation = 6;
     r.options = 2;
-    ck_assert_int_eq(dist_index_add(b.x, 0, &r, 0), 0);
-    struct dist_filter *f = dist_index_find(b.x, STR("t"), STR("a"));
+    ck_assert_int_eq(dist_index_add(b.index, 0, &r, 0), 0);
+    struct dist_filter *f = dist_index_find(b.index, STR("t"), STR("a"));
     const struct dist_receiver *c = dist_filter_receivers(f);
     ck_assert_uint_eq(c->options, 2);
     ck_assert_uint_eq(c->incarnation, 6);
     ck_assert_ptr_null(dist_receiver_next(c));
-    ck_assert_int_eq(dist_index_del(b.x, 0, &r), 0);
-    ck_assert_int_eq(dist_index_del(b.x, 0, &r), DIST_E_NONE);
-    ck_assert_ptr_null(dist_index_find(b.x, STR("t"), STR("a")));
+    ck_assert_int_eq(dist_index_del(b.index, 0, &r), 0);
+    ck_assert_int_eq(dist_index_del(b.index, 0, &r), DIST_E_NONE);
+    ck_assert_ptr_null(dist_index_find(b.index, STR("t"), STR("a")));
 
     /* with two nodes, the second route is added to the list, and the first one may be removed
      * before it */
     struct dist_route n1 = route_node("t", "a", 1, 1), n2 = route_node("t", "a", 2, 1);
-    ck_assert_int_eq(dist_index_add(b.x, 0, &n1, 0), 0);
-    ck_assert_int_eq(dist_index_add(b.x, 0, &n2, 0), 0);
-    ck_assert_int_eq(dist_index_add(b.x, 0, &n2, 0), DIST_E_OLD);
-    ck_assert_int_eq(dist_index_del(b.x, 0, &n1), 0);
-    ck_assert_int_eq(dist_index_add(b.x, 0, &n2, 0), DIST_E_OLD);
-    dist_index_check(b.x);
-    f = dist_index_find(b.x, STR("t"), STR("a"));
+    ck_assert_int_eq(dist_index_add(b.index, 0, &n1, 0), 0);
+    ck_assert_int_eq(dist_index_add(b.index, 0, &n2, 0), 0);
+    ck_assert_int_eq(dist_index_add(b.index, 0, &n2, 0), DIST_E_OLD);
+    ck_assert_int_eq(dist_index_del(b.index, 0, &n1), 0);
+    ck_assert_int_eq(dist_index_add(b.index, 0, &n2, 0), DIST_E_OLD);
+    dist_index_check(b.index);
+    f = dist_index_find(b.index, STR("t"), STR("a"));
     ck_assert_ptr_null(dist_filter_live_node(f));
     c = dist_filter_receivers(f);
     ck_assert(dist_receiver_is_live(c));
-    dist_index_node_set_dead(b.x, &n2.node, n2.epoch, true);
+    dist_index_node_set_dead(b.index, &n2.node, n2.epoch, true);
     ck_assert(!dist_receiver_is_live(c));
-    ck_assert_int_eq(dist_index_del(b.x, 0, &n2), 0);
+    ck_assert_int_eq(dist_index_del(b.index, 0, &n2), 0);
     index_close(&b);
 }
 END_TEST
 
 START_TEST(shared_subscription_groups)
 {
-    struct bench_index b;
+    struct test_index b;
     index_open(&b);
     struct dist_route r = route_inbox("t", "a/+", "c1", 1);
     r.share = DIST_SHARE_UNORDERED;
     r.group = STR("g");
-    ck_assert_int_eq(dist_index_add(b.x, 0, &r, 2), 0);
+    ck_assert_int_eq(dist_index_add(b.index, 0, &r, 2), 0);
     r.client = STR("c2");
     r.kind = DIST_KIND_MEMBER;
     r.node.b[0] = 3;
-    ck_assert_int_eq(dist_index_add(b.x, 0, &r, 2), 0);
+    ck_assert_int_eq(dist_index_add(b.index, 0, &r, 2), 0);
     r.client = STR("c3");
-    ck_assert_int_eq(dist_index_add(b.x, 0, &r, 2), DIST_E_FULL);
+    ck_assert_int_eq(dist_index_add(b.index, 0, &r, 2), DIST_E_FULL);
     r.share = DIST_SHARE_ORDERED; /* another group, although its name is the same */
-    ck_assert_int_eq(dist_index_add(b.x, 0, &r, 2), 0);
-    const struct dist_group *g = dist_filter_groups(dist_index_find(b.x, STR("t"), STR("a/+")));
+    ck_assert_int_eq(dist_index_add(b.index, 0, &r, 2), 0);
+    const struct dist_group *g = dist_filter_groups(dist_index_find(b.index, STR("t"), STR("a/+")));
     ck_assert_uint_eq(g->share, DIST_SHARE_ORDERED);
     g = dist_group_next(g);
     ck_assert_uint_eq(dist_group_members(g)->count, 2);
     ck_assert_ptr_null(dist_group_next(g));
-    ck_assert_int_eq(dist_index_del(b.x, 0, &r), 0);
+    ck_assert_int_eq(dist_index_del(b.index, 0, &r), 0);
     r.share = DIST_SHARE_UNORDERED;
     r.client = STR("c2");
-    ck_assert_int_eq(dist_index_del(b.x, 0, &r), 0);
+    ck_assert_int_eq(dist_index_del(b.index, 0, &r), 0);
     r = route_inbox("t", "a/+", "c1", 1);
-    /* a group member is no ordinary receiver */
-    ck_assert_int_eq(dist_index_del(b.x, 0, &r), DIST_E_NONE);
+    /* a group member is not an ordinary receiver */
+    ck_assert_int_eq(dist_index_del(b.index, 0, &r), DIST_E_NONE);
     r.share = DIST_SHARE_UNORDERED;
     r.group = STR("g");
-    ck_assert_int_eq(dist_index_del(b.x, 0, &r), 0);
-    ck_assert_ptr_null(dist_index_find(b.x, STR("t"), STR("a/+")));
+    ck_assert_int_eq(dist_index_del(b.index, 0, &r), 0);
+    ck_assert_ptr_null(dist_index_find(b.index, STR("t"), STR("a/+")));
     index_close(&b);
 }
 END_TEST
 
 START_TEST(host_slot)
 {
-    struct bench_index b;
+    struct test_index b;
     index_open(&b);
     int mine = 0;
     struct dist_route r = route_node("t", "a/b", 1, 1);
-    ck_assert_int_eq(dist_index_add(b.x, 0, &r, 0), 0);
-    struct dist_filter *f = dist_index_find(b.x, STR("t"), STR("a/b"));
+    ck_assert_int_eq(dist_index_add(b.index, 0, &r, 0), 0);
+    struct dist_filter *f = dist_index_find(b.index, STR("t"), STR("a/b"));
     ck_assert_int_eq(dist_filter_host_set(f, NULL, &mine), 0);
     ck_assert_int_eq(dist_filter_host_set(f, NULL, &b), DIST_E_CHANGED);
     ck_assert_ptr_eq(dist_filter_host(f), &mine);
-    ck_assert_int_eq(dist_index_del(b.x, 0, &r), 0);
-    ck_assert_ptr_eq(dist_index_find(b.x, STR("t"), STR("a/b")), f); /* the host holds it */
-    ck_assert_int_eq(dist_index_add(b.x, 0, &r, 0), 0);
+    ck_assert_int_eq(dist_index_del(b.index, 0, &r), 0);
+    ck_assert_ptr_eq(dist_index_find(b.index, STR("t"), STR("a/b")), f); /* the host holds it */
+    ck_assert_int_eq(dist_index_add(b.index, 0, &r, 0), 0);
     ck_assert_int_eq(dist_filter_host_set(f, &mine, NULL), 0);
-    ck_assert_int_eq(dist_index_del(b.x, 0, &r), 0);
-    ck_assert_ptr_null(dist_index_find(b.x, STR("t"), STR("a/b")));
+    ck_assert_int_eq(dist_index_del(b.index, 0, &r), 0);
+    ck_assert_ptr_null(dist_index_find(b.index, STR("t"), STR("a/b")));
     ck_assert_int_eq(dist_filter_host_set(f, NULL, &mine),
                      DIST_E_GONE); /* a reader may still use it */
     ck_assert_ptr_null(dist_filter_host(f));
@@ -193,7 +194,7 @@ START_TEST(host_slot)
 }
 END_TEST
 
-static bool below_m(void *arg, struct str tenant, struct str filter)
+static bool is_below_m(void *arg, struct str tenant, struct str filter)
 {
     (void)arg;
     (void)tenant;
@@ -202,30 +203,30 @@ static bool below_m(void *arg, struct str tenant, struct str filter)
 
 START_TEST(index_is_reloaded)
 {
-    struct bench_index b;
+    struct test_index b;
     index_open(&b);
-    uint16_t one = dist_index_owner_new(b.x), two = dist_index_owner_new(b.x);
+    uint16_t one = dist_index_owner_new(b.index), two = dist_index_owner_new(b.index);
     struct dist_route a = route_node("t", "a", 1, 1), c = route_inbox("t", "c/+", "x", 1),
                       z = route_inbox("t", "z/#", "x", 1);
-    ck_assert_int_eq(dist_index_add(b.x, one, &a, 0), 0);
-    ck_assert_int_eq(dist_index_add(b.x, one, &c, 0), 0);
-    ck_assert_int_eq(dist_index_add(b.x, one, &z, 0), 0);
-    dist_index_reload_begin(b.x, one);
-    ck_assert_int_eq(dist_index_add(b.x, one, &c, 0), DIST_E_OLD);
-    ck_assert_ptr_nonnull(dist_index_find(b.x, STR("t"), STR("a"))); /* no gap */
-    dist_index_reload_end(b.x, one, below_m, NULL);
-    ck_assert_ptr_null(dist_index_find(b.x, STR("t"), STR("a")));
-    ck_assert_ptr_nonnull(dist_index_find(b.x, STR("t"), STR("c/+")));
+    ck_assert_int_eq(dist_index_add(b.index, one, &a, 0), 0);
+    ck_assert_int_eq(dist_index_add(b.index, one, &c, 0), 0);
+    ck_assert_int_eq(dist_index_add(b.index, one, &z, 0), 0);
+    dist_index_reload_begin(b.index, one);
+    ck_assert_int_eq(dist_index_add(b.index, one, &c, 0), DIST_E_OLD);
+    ck_assert_ptr_nonnull(dist_index_find(b.index, STR("t"), STR("a"))); /* no gap */
+    dist_index_reload_end(b.index, one, is_below_m, NULL);
+    ck_assert_ptr_null(dist_index_find(b.index, STR("t"), STR("a")));
+    ck_assert_ptr_nonnull(dist_index_find(b.index, STR("t"), STR("c/+")));
     /* a route without an owner */
-    ck_assert_ptr_nonnull(dist_index_find(b.x, STR("t"), STR("z/#")));
-    dist_index_reload_begin(b.x, two);
-    ck_assert_int_eq(dist_index_add(b.x, two, &z, 0), DIST_E_OLD);
-    dist_index_reload_end(b.x, two, NULL, NULL);
-    dist_index_sweep_orphans(b.x);
-    ck_assert_ptr_nonnull(dist_index_find(b.x, STR("t"), STR("z/#"))); /* the owner is back */
-    dist_index_owner_free(b.x, two);
-    ck_assert_ptr_null(dist_index_find(b.x, STR("t"), STR("z/#")));
-    ck_assert_uint_eq(dist_index_owner_new(b.x), two);
+    ck_assert_ptr_nonnull(dist_index_find(b.index, STR("t"), STR("z/#")));
+    dist_index_reload_begin(b.index, two);
+    ck_assert_int_eq(dist_index_add(b.index, two, &z, 0), DIST_E_OLD);
+    dist_index_reload_end(b.index, two, NULL, NULL);
+    dist_index_sweep_orphans(b.index);
+    ck_assert_ptr_nonnull(dist_index_find(b.index, STR("t"), STR("z/#"))); /* the owner is back */
+    dist_index_owner_free(b.index, two);
+    ck_assert_ptr_null(dist_index_find(b.index, STR("t"), STR("z/#")));
+    ck_assert_uint_eq(dist_index_owner_new(b.index), two);
     index_close(&b);
 }
 END_TEST
@@ -277,7 +278,7 @@ static struct entry *model_find(struct model *m, const struct entry *e)
     return NULL;
 }
 
-static size_t routes_of(const struct dist_filter *f)
+static size_t count_routes(const struct dist_filter *f)
 {
     size_t n = dist_filter_live_node(f) != NULL;
     for (const struct dist_receiver *c = dist_filter_receivers(f); c != NULL;
@@ -288,7 +289,7 @@ static size_t routes_of(const struct dist_filter *f)
 
 START_TEST(random_operations_match_a_model)
 {
-    struct bench_index b;
+    struct test_index b;
     struct model m = {.count = 0};
     struct rng r;
     struct dist_match got = {0};
@@ -300,12 +301,12 @@ START_TEST(random_operations_match_a_model)
         struct entry *o = model_find(&m, &e);
         if (rng_below(&r, 100) < (step % 1000 < 600 ? 60u : 30u) && m.count < countof(m.at)) {
             int want = o != NULL && o->incarnation >= e.incarnation ? DIST_E_OLD : 0;
-            ck_assert_int_eq(dist_index_add(b.x, 0, &route, 0), want);
+            ck_assert_int_eq(dist_index_add(b.index, 0, &route, 0), want);
             if (want == 0)
                 *(o != NULL ? o : &m.at[m.count++]) = e;
         } else {
             int want = o == NULL ? DIST_E_NONE : o->incarnation > e.incarnation ? DIST_E_OLD : 0;
-            ck_assert_int_eq(dist_index_del(b.x, 0, &route), want);
+            ck_assert_int_eq(dist_index_del(b.index, 0, &route), want);
             if (want == 0)
                 *o = m.at[--m.count];
         }
@@ -314,21 +315,21 @@ START_TEST(random_operations_match_a_model)
         size_t want = 0, have = 0;
         for (size_t i = 0; i < m.count; i++)
             want += m.at[i].tenant[1] == '1' && naive_match(str_of(m.at[i].filter), topic);
-        dist_index_match(b.x, STR("t1"), topic, &got);
+        dist_index_match(b.index, STR("t1"), topic, &got);
         for (size_t i = 0; i < got.count; i++)
-            have += routes_of(got.filter[i]);
+            have += count_routes(got.filter[i]);
         ck_assert_uint_eq(have, want);
         if (step % 64 == 0) {
-            dist_index_check(b.x);
-            index_grace(&b);
+            dist_index_check(b.index);
+            index_reclaim(&b);
         }
     }
     while (m.count > 0) {
         struct dist_route route = route_of(&m.at[--m.count]);
-        ck_assert_int_eq(dist_index_del(b.x, 0, &route), 0);
+        ck_assert_int_eq(dist_index_del(b.index, 0, &route), 0);
     }
     struct dist_index_stat s;
-    dist_index_stat(b.x, &s);
+    dist_index_stat(b.index, &s);
     ck_assert_uint_eq(s.tenants + s.filters + s.trie_nodes, 0);
     dist_match_deinit(&got);
     index_close(&b);

@@ -14,18 +14,18 @@
 #define GARBAGE_MAX 512
 #define STABLE 64 /* filters that always exist */
 
-struct stage {
-    struct bench_index b;
+struct shared {
+    struct test_index b;
     _Atomic uint64_t round[READERS]; /* UINT64_MAX: ended */
-    _Atomic bool is_over;
+    _Atomic bool should_stop;
 };
 
 struct reader {
-    struct stage *stage;
+    struct shared *shared;
     unsigned i;
     pthread_t thread;
     uint64_t matches, hosts;
-    bool is_wrong;
+    bool has_failed;
 };
 
 /* A match that a reader keeps: valid within a round, as long as the version is the same. */
@@ -66,7 +66,7 @@ static bool check_match(struct reader *r, const struct dist_match *m, struct str
     return true;
 }
 
-static size_t stable_in(const struct dist_match *m)
+static size_t count_stable(const struct dist_match *m)
 {
     size_t n = 0;
     char text[128];
@@ -75,29 +75,29 @@ static size_t stable_in(const struct dist_match *m)
     return n;
 }
 
-static void *read_on(void *arg)
+static void *reader_main(void *arg)
 {
     struct reader *r = arg;
-    struct stage *s = r->stage;
+    struct shared *s = r->shared;
     struct rng rng;
     struct cached kept[8];
     struct dist_match m = {0};
     char at[64];
     memset(kept, 0, sizeof kept);
     rng_init(&rng, r->i + 10);
-    for (uint64_t round = 1; !atomic_load(&s->is_over) && !r->is_wrong; round++) {
+    for (uint64_t round = 1; !atomic_load(&s->should_stop) && !r->has_failed; round++) {
         atomic_store(&s->round[r->i], round);
         for (int k = 0; k < 8; k++) {
             struct cached *c = &kept[rng_below(&rng, countof(kept))];
-            if (c->topic.p == NULL || c->m.version != dist_index_version(s->b.x)) {
+            if (c->topic.p == NULL || c->m.version != dist_index_version(s->b.index)) {
                 c->topic = random_topic(&rng, c->at);
-                dist_index_match(s->b.x, STR("t"), c->topic, &c->m);
+                dist_index_match(s->b.index, STR("t"), c->topic, &c->m);
             }
-            r->is_wrong |= !check_match(r, &c->m, c->topic);
+            r->has_failed |= !check_match(r, &c->m, c->topic);
             int n = (int)rng_below(&rng, STABLE);
             struct str topic = str_view(at, (size_t)snprintf(at, sizeof at, "stable/%d/x", n));
-            dist_index_match(s->b.x, STR("t"), topic, &m);
-            r->is_wrong |= stable_in(&m) != 2; /* stable/n/x and stable/n/+ */
+            dist_index_match(s->b.index, STR("t"), topic, &m);
+            r->has_failed |= count_stable(&m) != 2; /* stable/n/x and stable/n/+ */
         }
     }
     atomic_store(&s->round[r->i], UINT64_MAX);
@@ -108,17 +108,17 @@ static void *read_on(void *arg)
 }
 
 /* Waits until every reader has begun a new round, then frees. */
-static void grace(struct stage *s)
+static void wait_and_reclaim(struct shared *s)
 {
     for (unsigned i = 0; i < READERS; i++) {
         uint64_t seen = atomic_load(&s->round[i]);
         while (seen != UINT64_MAX && atomic_load(&s->round[i]) == seen)
             sched_yield();
     }
-    index_grace(&s->b);
+    index_reclaim(&s->b);
 }
 
-static void write_one(struct stage *s, struct rng *rng, uint64_t step)
+static void change_random_route(struct shared *s, struct rng *rng, uint64_t step)
 {
     char at[64], client[8];
     struct dist_route r = {.tenant = rng_below(rng, 8) ? STR("t") : STR("other"),
@@ -133,13 +133,14 @@ static void write_one(struct stage *s, struct rng *rng, uint64_t step)
         r.client = str_view(client, (size_t)snprintf(client, 8, "c%d", (int)rng_below(rng, 30)));
     if (r.kind != DIST_KIND_INBOX)
         r.node.b[0] = (uint8_t)rng_between(rng, 1, 3);
-    int got = rng_below(rng, 2) ? dist_index_add(s->b.x, 0, &r, 5) : dist_index_del(s->b.x, 0, &r);
+    int got = rng_below(rng, 2) ? dist_index_add(s->b.index, 0, &r, 5)
+                                : dist_index_del(s->b.index, 0, &r);
     ck_assert_int_ne(got, DIST_E_INVALID);
 }
 
 START_TEST(index_is_read_without_locks)
 {
-    struct stage s = {.is_over = false};
+    struct shared s = {.should_stop = false};
     struct reader r[READERS];
     struct rng rng;
     char at[64];
@@ -149,25 +150,25 @@ START_TEST(index_is_read_without_locks)
         struct dist_route stable = route_node("t", "", 1, 1);
         stable.filter =
             str_view(at, (size_t)snprintf(at, sizeof at, "stable/%d/%s", i / 2, i % 2 ? "x" : "+"));
-        ck_assert_int_eq(dist_index_add(s.b.x, 0, &stable, 0), 0);
+        ck_assert_int_eq(dist_index_add(s.b.index, 0, &stable, 0), 0);
     }
     for (unsigned i = 0; i < READERS; i++) {
-        r[i] = (struct reader){.stage = &s, .i = i};
+        r[i] = (struct reader){.shared = &s, .i = i};
         atomic_store(&s.round[i], 0);
-        ck_assert_int_eq(pthread_create(&r[i].thread, NULL, read_on, &r[i]), 0);
+        ck_assert_int_eq(pthread_create(&r[i].thread, NULL, reader_main, &r[i]), 0);
     }
     for (uint64_t step = 0; step < STEPS; step++) {
-        write_one(&s, &rng, step);
-        if (s.b.dead_count >= GARBAGE_MAX)
-            grace(&s);
+        change_random_route(&s, &rng, step);
+        if (s.b.retired_count >= GARBAGE_MAX)
+            wait_and_reclaim(&s);
         if (step % 5000 == 0)
-            dist_index_check(s.b.x);
+            dist_index_check(s.b.index);
     }
-    atomic_store(&s.is_over, true);
+    atomic_store(&s.should_stop, true);
     uint64_t matches = 0;
     for (unsigned i = 0; i < READERS; i++) {
         ck_assert_int_eq(pthread_join(r[i].thread, NULL), 0);
-        ck_assert(!r[i].is_wrong);
+        ck_assert(!r[i].has_failed);
         matches += r[i].matches;
     }
     ck_assert_uint_gt(matches, 0);
