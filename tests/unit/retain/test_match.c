@@ -56,8 +56,8 @@ static enum retain_get get(struct fixture *w, const char *topic, struct retain_m
 
 /* Writes all matching topics of all pages to out, each followed by a blank; returns the number
  * of pages. */
-static unsigned match(struct fixture *w, const char *tenant, struct str filter, uint32_t page,
-                      struct buf *out)
+static unsigned match_pages(struct fixture *w, const char *tenant, struct str filter, uint32_t page,
+                            struct buf *out)
 {
     struct retain_reply r;
     struct retain_message m;
@@ -184,7 +184,7 @@ START_TEST(replacing_needs_an_existing_message)
     fixture_open(&w);
     uint64_t now = hlc_of_ms(w.ms);
     ck_assert_uint_eq(replace(&w, "a", now), RETAIN_E_FULL);
-    (void)match(&w, "t", STR("#"), 10, &topics);
+    (void)match_pages(&w, "t", STR("#"), 10, &topics);
     ck_assert_uint_eq(topics.n, 0);
     put(&w, "a", "x");
     ck_assert_uint_eq(replace(&w, "a", now - 1), RETAIN_E_OLD);
@@ -192,7 +192,7 @@ START_TEST(replacing_needs_an_existing_message)
     ck_assert_uint_eq(replace(&w, "b", now + 2), RETAIN_E_FULL);
     put(&w, "b/", "x"); /* the second topic of the command */
     ck_assert_uint_eq(replace(&w, "b", now + 2), RETAIN_E_FULL);
-    (void)match(&w, "t", STR("#"), 10, &topics);
+    (void)match_pages(&w, "t", STR("#"), 10, &topics);
     ck_str(buf_str(&topics), STR("a b/ "));
     buf_deinit(&topics);
     fixture_close(&w);
@@ -213,7 +213,7 @@ START_TEST(message_expiry)
     ck_assert_uint_eq(w.r.ops->tick(w.r.m, hlc_of_ms(w.ms), &w.command), w.ms + 1);
     w.ms += 1;
     ck_assert_int_eq(get(&w, "a", &got), RETAIN_GET_NONE);
-    (void)match(&w, "t", STR("#"), 10, &seen);
+    (void)match_pages(&w, "t", STR("#"), 10, &seen);
     ck_str(buf_str(&seen), STR("b "));
     replica_reload(&w.r);
     (void)w.r.ops->tick(w.r.m, hlc_of_ms(w.ms), &w.command);
@@ -235,7 +235,7 @@ START_TEST(message_expiry)
         retain_command_expire(&w.command, STR("t"), 3, 7);
         replica_apply(&w.r, hlc_of_ms(w.ms), buf_str(&w.command), true);
     }
-    (void)match(&w, "t", STR("#"), 10, &seen);
+    (void)match_pages(&w, "t", STR("#"), 10, &seen);
     ck_str(buf_str(&seen), STR("young "));
     buf_deinit(&seen);
     fixture_close(&w);
@@ -269,10 +269,10 @@ START_TEST(wildcard_matching)
         ck_assert_uint_eq(put(&w, topics[i], "x"), 0);
     for (size_t i = 0; i < countof(table); i++) {
         for (uint32_t page = 1; page < 5; page++) {
-            (void)match(&w, "t", str_of(table[i][0]), page, &seen);
+            (void)match_pages(&w, "t", str_of(table[i][0]), page, &seen);
             ck_str(buf_str(&seen), str_of(table[i][1]));
         }
-        (void)match(&w, "other", str_of(table[i][0]), 1, &seen);
+        (void)match_pages(&w, "other", str_of(table[i][0]), 1, &seen);
         ck_assert_uint_eq(seen.n, 0);
     }
     buf_deinit(&seen);
@@ -321,7 +321,7 @@ static struct str random_path(struct rng *r, char *at, bool is_filter)
 }
 
 /* The matching topics by the rows, in order. */
-static void naive_all(const struct replica *r, struct str filter, struct buf *out)
+static void naive_matches(const struct replica *r, struct str filter, struct buf *out)
 {
     out->n = 0;
     for (size_t i = 0; i < r->row_count; i++) {
@@ -359,8 +359,8 @@ START_TEST(random_operations_match_a_model)
         struct str two = replica_apply(&b.r, hlc_of_ms(a.ms), buf_str(&a.command), false);
         ck_assert(str_eq(one, two));
         struct str filter = random_path(&r, at, true);
-        (void)match(&a, "t", filter, (uint32_t)rng_between(&r, 1, 20), &seen);
-        naive_all(&a.r, filter, &want);
+        (void)match_pages(&a, "t", filter, (uint32_t)rng_between(&r, 1, 20), &seen);
+        naive_matches(&a.r, filter, &want);
         ck_str(buf_str(&seen), buf_str(&want));
         if (step % 50 == 0) {
             struct replica c;
@@ -402,13 +402,13 @@ START_TEST(paging_over_many_topics)
                        &w.r.out);
     }
 
-    unsigned pages = match(&w, "t", STR("+/none"), 10, &seen);
+    unsigned pages = match_pages(&w, "t", STR("+/none"), 10, &seen);
     ck_assert_uint_eq(seen.n, 0);
     ck_assert_uint_le(pages, 2); /* x/none does not exist: one seek */
-    pages = match(&w, "t", STR("x/+/2"), 10, &seen);
+    pages = match_pages(&w, "t", STR("x/+/2"), 10, &seen);
     ck_assert_uint_eq(seen.n, 0);
     ck_assert_uint_ge(pages, 4); /* a page takes a bounded number of steps */
-    (void)match(&w, "t", STR("x/+/1"), 1000, &seen);
+    (void)match_pages(&w, "t", STR("x/+/1"), 1000, &seen);
     unsigned count = 0;
     for (size_t i = 0; i < seen.n; i++)
         count += seen.p[i] == ' ';

@@ -9,7 +9,7 @@
 #include "unit/unit.h"
 
 #define ROWS 2000
-#define T STR("acme")
+#define TENANT STR("acme")
 
 /* The expected contents: topics of one tenant, and their rows. */
 struct model {
@@ -94,7 +94,7 @@ static uint8_t set(struct model *m, struct str topic, struct str payload, uint32
                                  .expiry_sec = expiry_sec,
                                  .qos = 1};
     retain_command_begin(&b);
-    retain_command_set(&b, T, &msg, topic_max, 0);
+    retain_command_set(&b, TENANT, &msg, topic_max, 0);
     return apply(m, &b);
 }
 
@@ -118,7 +118,7 @@ static void model_set(struct model *m, struct str topic, struct str payload, uin
     e->expiry_sec = expiry_sec;
 }
 
-static bool is_alive(const struct model *m, const struct entry *e)
+static bool is_unexpired(const struct model *m, const struct entry *e)
 {
     return e->expiry_sec == UINT32_MAX || hlc_ms(e->hlc) + e->expiry_sec * 1000ull > hlc_ms(m->hlc);
 }
@@ -133,7 +133,7 @@ static size_t match_all(struct model *m, struct str filter, uint32_t page_max)
         struct range_scan scan;
         struct retain_reply r;
         struct retain_message msg;
-        retain_query_match(&q, T, filter, str_of(after), page_max, 1 << 20);
+        retain_query_match(&q, TENANT, filter, str_of(after), page_max, 1 << 20);
         ck_assert_int_eq(retain_machine()->query(m->machine, m->hlc, buf_str(&q), &reply, &scan),
                          0);
         ck_assert(retain_reply_begin(buf_str(&reply), &r));
@@ -142,7 +142,7 @@ static size_t match_all(struct model *m, struct str filter, uint32_t page_max)
             while (i < m->count && !str_eq(str_of(m->entry[i].topic), msg.topic))
                 i++;
             ck_assert_msg(i < m->count, "%.*s was never set", STR_ARG(msg.topic));
-            ck_assert(is_alive(m, &m->entry[i]));
+            ck_assert(is_unexpired(m, &m->entry[i]));
             if (!msg.is_large)
                 ck_str(msg.payload, str_view(m->entry[i].payload, m->entry[i].payload_n));
             found++;
@@ -160,7 +160,7 @@ static size_t model_count(const struct model *m, struct str filter)
 {
     size_t n = 0;
     for (size_t i = 0; i < m->count; i++)
-        n += is_alive(m, &m->entry[i]) && codec_topic_match(filter, str_of(m->entry[i].topic));
+        n += is_unexpired(m, &m->entry[i]) && codec_topic_match(filter, str_of(m->entry[i].topic));
     return n;
 }
 
@@ -211,7 +211,8 @@ static int row_cmp(const void *a, const void *b)
     return str_cmp(((const struct row *)a)->key, ((const struct row *)b)->key);
 }
 
-static void *loaded(const struct model *m, const struct range_bounds *b)
+/* Returns a new state machine with the rows of the model that are within the bounds. */
+static void *load_machine(const struct model *m, const struct range_bounds *b)
 {
     void *machine = retain_machine()->new (NULL);
     retain_machine()->reset(machine, b);
@@ -223,12 +224,12 @@ static void *loaded(const struct model *m, const struct range_bounds *b)
     return machine;
 }
 
-static void is_same(void *a, void *b)
+static void check_same_state(void *a, void *b)
 {
     const struct range_machine_ops *ops = retain_machine();
     struct buf q = {0}, one = {0}, two = {0};
     struct range_scan scan;
-    retain_query_stat(&q, T);
+    retain_query_stat(&q, TENANT);
     ck_assert_int_eq(ops->query(a, 0, buf_str(&q), &one, &scan), 0);
     ck_assert_int_eq(ops->query(b, 0, buf_str(&q), &two, &scan), 0);
     ck_str(buf_str(&one), buf_str(&two));
@@ -240,17 +241,18 @@ static void is_same(void *a, void *b)
 }
 
 /* Split at any key, both halves match their rows. */
-static void cut(struct model *m, struct str topic)
+static void check_split(struct model *m, struct str topic)
 {
     struct buf key = {0};
-    retain_key(&key, T, topic);
+    retain_key(&key, TENANT, topic);
     struct range_bounds all = {.start = STR(""), .end = STR(""), .is_open = true},
                         left = {.start = STR(""), .end = buf_str(&key)},
                         right = {.start = buf_str(&key), .end = STR(""), .is_open = true};
-    void *one = loaded(m, &all), *left_m = loaded(m, &left), *right_m = loaded(m, &right);
+    void *one = load_machine(m, &all), *left_m = load_machine(m, &left),
+         *right_m = load_machine(m, &right);
     void *two = retain_machine()->split(one, &left, &right, NULL);
-    is_same(one, left_m);
-    is_same(two, right_m);
+    check_same_state(one, left_m);
+    check_same_state(two, right_m);
     retain_machine()->free(one);
     retain_machine()->free(two);
     retain_machine()->free(left_m);
@@ -276,10 +278,10 @@ START_TEST(reloaded_rows_give_the_same_state)
     }
     qsort(m->row, m->row_count, sizeof m->row[0], row_cmp);
     struct range_bounds all = {.start = STR(""), .end = STR(""), .is_open = true};
-    void *copy = loaded(m, &all);
+    void *copy = load_machine(m, &all);
     for (int i = 0; i < 50; i++) {
         random_topic(&r, topic, sizeof topic, false);
-        cut(m, str_of(topic));
+        check_split(m, str_of(topic));
     }
     ck_assert_uint_eq(retain_machine()->state_hash(copy), retain_machine()->state_hash(m->machine));
     retain_machine()->free(copy);
@@ -306,13 +308,13 @@ START_TEST(replicas_remove_the_same_expired_messages)
         ck_assert_uint_eq(set(m, str_of(topic), STR("v"), 5, 0), 0);
     }
     qsort(m->row, m->row_count, sizeof m->row[0], row_cmp);
-    void *copy = loaded(m, &all);
+    void *copy = load_machine(m, &all);
     m->hlc += (uint64_t)6000 << 16;
     ck_assert_uint_le(retain_machine()->tick(m->machine, m->hlc, &command), hlc_ms(m->hlc));
     retain_machine()->apply(
         copy, &(struct range_apply){.hlc = m->hlc, .command = buf_str(&command)}, &out);
     (void)apply(m, &command);
-    is_same(m->machine, copy);
+    check_same_state(m->machine, copy);
     ck_assert_uint_eq(m->row_count, 300); /* expires later: removed by the next command */
     range_out_deinit(&out);
     retain_machine()->free(copy);
@@ -330,7 +332,7 @@ START_TEST(large_messages_are_read_from_their_rows)
     struct retain_message msg;
     struct range_scan scan;
     struct buf q = {0}, reply = {0};
-    retain_query_get(&q, T, STR("a/b"));
+    retain_query_get(&q, TENANT, STR("a/b"));
     ck_assert_int_eq(retain_machine()->query(m->machine, m->hlc, buf_str(&q), &reply, &scan),
                      RANGE_QUERY_E_SCAN);
     ck_str(scan.from, m->row[0].key);
@@ -345,7 +347,7 @@ START_TEST(large_messages_are_read_from_their_rows)
     ck_str(msg.props, STR("\x01\x01"));
     ck_assert_uint_eq(msg.qos, 1);
     q.n = reply.n = 0;
-    retain_query_get(&q, T, STR("a/c"));
+    retain_query_get(&q, TENANT, STR("a/c"));
     ck_assert_int_eq(retain_machine()->query(m->machine, m->hlc, buf_str(&q), &reply, &scan), 0);
     ck_assert_int_eq(retain_reply_get(buf_str(&reply), m->hlc, &msg), RETAIN_GET_FOUND);
     ck_str(msg.payload, STR("short"));
@@ -371,7 +373,7 @@ START_TEST(topic_limit_and_order_of_pages)
     struct retain_message old = {
         .topic = STR("b"), .payload = STR("0"), .hlc = 5, .expiry_sec = UINT32_MAX};
     retain_command_begin(&b);
-    retain_command_set(&b, T, &old, 0, 0);
+    retain_command_set(&b, TENANT, &old, 0, 0);
     ck_assert_uint_eq(apply(m, &b), RETAIN_E_OLD);
     buf_put_str(&b, STR("junk"));
     ck_assert_uint_eq(apply(m, &b), 255);
@@ -380,7 +382,7 @@ START_TEST(topic_limit_and_order_of_pages)
     retain_machine()->reset(m->machine, &half);
     ck_assert_uint_eq(set(m, STR("a"), STR("1"), UINT32_MAX, 0), 0);
     ck_assert_uint_eq(set(m, STR("b"), STR("1"), UINT32_MAX, 0), RETAIN_E_MOVED);
-    retain_command_expire(&b, T, 0, 10);
+    retain_command_expire(&b, TENANT, 0, 10);
     m->hlc += (uint64_t)5000 << 16;
     ck_assert_uint_eq(apply(m, &b), 1); /* one removed */
     model_free(m);
