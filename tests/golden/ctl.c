@@ -16,7 +16,7 @@ static void end(void *world)
     (void)world;
 }
 
-static enum ctl_show show_named(struct str name)
+static enum ctl_show parse_show(struct str name)
 {
     static const char *const text[] = {"text",     "rows", "status",   "members", "keys",  "ranges",
                                        "sessions", "subs", "retained", "servers", "drains"};
@@ -27,24 +27,24 @@ static enum ctl_show show_named(struct str name)
 }
 
 /* show HOW JSON | usage | help NAME | complete SHELL */
-static void command(void *world, struct str line, struct buf *trace)
+static void run_command(void *world, struct str line, struct buf *trace)
 {
     struct str rest = line, verb, word = STR("");
     struct buf out = {0};
-    char z[64];
+    char name[64];
     (void)world;
     (void)str_next(&rest, ' ', &verb);
     if (str_eq(verb, STR("show"))) {
         (void)str_next(&rest, ' ', &word);
-        bool is_critical = ctl_show(show_named(word), rest, NOW_MS, &out);
+        bool is_critical = ctl_show(parse_show(word), rest, NOW_MS, &out);
         if (is_critical)
             buf_put_str(&out, STR("(critical)\n"));
     } else {
-        str_copy(z, sizeof z, rest.p ? rest : STR(""));
+        str_copy(name, sizeof name, rest.p ? rest : STR(""));
         if (str_eq(verb, STR("usage")))
             ctl_command_usage(&out);
-        else if (str_eq(verb, STR("help")) ? !ctl_command_help(z, &out)
-                                           : !ctl_command_complete(z, &out))
+        else if (str_eq(verb, STR("help")) ? !ctl_command_help(name, &out)
+                                           : !ctl_command_complete(name, &out))
             buf_put_str(&out, STR("no\n"));
     }
     for (rest = buf_str(&out);
@@ -56,5 +56,5 @@ static void command(void *world, struct str line, struct buf *trace)
 
 int main(void)
 {
-    return scenario_play("tests/golden/ctl", begin, command, end);
+    return scenario_play("tests/golden/ctl", begin, run_command, end);
 }

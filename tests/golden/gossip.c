@@ -26,7 +26,7 @@
 #include "sim/lib/gossip_net.h"
 
 #define NODES 26
-#define OLD 8
+#define WIPED_MAX 8
 #define BEGIN (1000 * USEC_SEC) /* start time of the simulation, and BEGIN_MS on the clocks */
 #define BEGIN_MS ((uint64_t)(1700000000ull + 1000ull) * 1000ull)
 
@@ -35,16 +35,17 @@ struct simulation {
     struct gossip_net *net;
     struct buf *trace;
     bool is_watched[NODES];
-    bool tells_packets;
+    bool traces_packets;
     struct {
         struct uuid uuid;
         unsigned node;
-    } old[OLD]; /* identities that were wiped */
-    size_t old_count;
+    } wiped[WIPED_MAX]; /* identities that were wiped */
+    size_t wiped_count;
 };
 
 /* --- names --- */
 
+/* The name of a node in the trace. The result is valid until the fourth next call. */
 static const char *name_of(const struct simulation *t, const struct uuid *u)
 {
     static char text[4][8];
@@ -54,9 +55,9 @@ static const char *name_of(const struct simulation *t, const struct uuid *u)
     for (unsigned i = 0; i < t->net->count; i++)
         if (uuid_eq(&t->net->node[i].uuid, u))
             snprintf(p, 8, "%c", 'a' + (int)i);
-    for (size_t i = 0; i < t->old_count && p[0] == '?'; i++)
-        if (uuid_eq(&t->old[i].uuid, u))
-            snprintf(p, 8, "old %c", 'a' + (int)t->old[i].node);
+    for (size_t i = 0; i < t->wiped_count && p[0] == '?'; i++)
+        if (uuid_eq(&t->wiped[i].uuid, u))
+            snprintf(p, 8, "old %c", 'a' + (int)t->wiped[i].node);
     if (uuid_is_zero(u))
         str_copy(p, 8, STR("nobody"));
     return p;
@@ -83,7 +84,7 @@ static unsigned node_of(const struct simulation *t, struct str line, const char 
     return node_named(t, scenario_str(line, key, "?"));
 }
 
-static long long since(uint64_t ms)
+static long long ms_since_begin(uint64_t ms)
 {
     return (long long)ms - (long long)BEGIN_MS;
 }
@@ -96,7 +97,7 @@ static void begin_line(struct simulation *t, unsigned who)
     buf_printf(t->trace, "[%8.3f] %c: ", now, 'a' + (int)who);
 }
 
-static void tell_flags(struct simulation *t, uint32_t flags)
+static void trace_flags(struct simulation *t, uint32_t flags)
 {
     static const char *const name[] = {"ready", "draining", "degraded", "storage failed"};
     for (unsigned i = 0; i < countof(name); i++)
@@ -104,7 +105,7 @@ static void tell_flags(struct simulation *t, uint32_t flags)
             buf_printf(t->trace, ", %s", name[i]);
 }
 
-static void tell_row(struct simulation *t, const struct gossip_row *r)
+static void trace_row(struct simulation *t, const struct gossip_row *r)
 {
     buf_printf(t->trace, "%u/%.*s ", r->space, STR_ARG(r->key));
     if (r->is_tombstone)
@@ -116,12 +117,12 @@ static void tell_row(struct simulation *t, const struct gossip_row *r)
     buf_printf(t->trace, ", by %s", name_of(t, &r->owner));
 }
 
-static void tell_member(struct simulation *t, const struct gossip_member *m)
+static void trace_member(struct simulation *t, const struct gossip_member *m)
 {
     static const char *const state[] = {"alive", "suspect", "dead", "left"};
     buf_printf(t->trace, "%s %s, epoch %lld inc %u, port %u", name_of(t, &m->uuid), state[m->state],
-               since(m->epoch), m->incarnation, m->addr.port);
-    tell_flags(t, m->flags);
+               ms_since_begin(m->epoch), m->incarnation, m->addr.port);
+    trace_flags(t, m->flags);
     if (m->meta.n > 0 && m->meta.n < 20)
         buf_printf(t->trace, ", meta %.*s", STR_ARG(m->meta));
     if (m->state == GOSSIP_ST_SUSPECT)
@@ -129,7 +130,7 @@ static void tell_member(struct simulation *t, const struct gossip_member *m)
                    (double)(m->suspect_until - BEGIN) / 1e6);
 }
 
-static void tell_msg(struct simulation *t, const struct gossip_msg *m)
+static void trace_msg(struct simulation *t, const struct gossip_msg *m)
 {
     static const char *const kind[] = {
         [GOSSIP_MSG_PING] = "ping",     [GOSSIP_MSG_PING_REQ] = "ask",
@@ -164,7 +165,7 @@ static void tell_msg(struct simulation *t, const struct gossip_msg *m)
         buf_printf(t->trace, " by %s", name_of(t, &m->from));
 }
 
-static void tell_packet(struct simulation *t, unsigned who, const struct gossip_effect *e)
+static void trace_packet(struct simulation *t, unsigned who, const struct gossip_effect *e)
 {
     struct codec_cursor c = codec_cursor_of(gossip_effect_bytes(&t->net->out, e));
     struct gossip_head h;
@@ -180,25 +181,26 @@ static void tell_packet(struct simulation *t, unsigned who, const struct gossip_
         buf_printf(t->trace, "on the stream ");
     for (struct gossip_msg m; gossip_msg_next(&c, &m); sep = "; ") {
         buf_printf(t->trace, "%s", sep);
-        tell_msg(t, &m);
+        trace_msg(t, &m);
     }
     buf_printf(t->trace, "\n");
 }
 
-static void tell_about(struct simulation *t, unsigned who, const struct gossip_effect *e)
+static void trace_member_change(struct simulation *t, unsigned who, const struct gossip_effect *e)
 {
     const struct gossip_member *m = gossip_member_find(t->net->node[who].g, &e->uuid);
     begin_line(t, who);
     if (e->kind == GOSSIP_OUT_DEAD && (m == NULL || m->epoch != e->epoch))
-        buf_printf(t->trace, "epoch %lld of %s has ended", since(e->epoch), name_of(t, &e->uuid));
+        buf_printf(t->trace, "epoch %lld of %s has ended", ms_since_begin(e->epoch),
+                   name_of(t, &e->uuid));
     else if (e->kind == GOSSIP_OUT_FORGOTTEN || m == NULL)
         buf_printf(t->trace, "%s is forgotten", name_of(t, &e->uuid));
     else
-        tell_member(t, m);
+        trace_member(t, m);
     buf_printf(t->trace, "\n");
 }
 
-static void tell_simple(struct simulation *t, unsigned who, const struct gossip_effect *e)
+static void trace_node_event(struct simulation *t, unsigned who, const struct gossip_effect *e)
 {
     begin_line(t, who);
     if (e->kind == GOSSIP_OUT_JOINED)
@@ -232,7 +234,7 @@ static void tell_simple(struct simulation *t, unsigned who, const struct gossip_
         buf_printf(t->trace, "may go\n");
 }
 
-static void watch(struct gossip_net *n, unsigned who, const struct gossip_effect *e)
+static void on_effect(struct gossip_net *n, unsigned who, const struct gossip_effect *e)
 {
     struct simulation *t = container_of(n->w, struct simulation, w);
     if (!t->is_watched[who])
@@ -241,8 +243,8 @@ static void watch(struct gossip_net *n, unsigned who, const struct gossip_effect
     case GOSSIP_OUT_PACKET:
     case GOSSIP_OUT_STREAM_OPEN:
     case GOSSIP_OUT_STREAM_SEND:
-        if (t->tells_packets)
-            tell_packet(t, who, e);
+        if (t->traces_packets)
+            trace_packet(t, who, e);
         break;
     case GOSSIP_OUT_STREAM_CLOSE:
         break;
@@ -252,14 +254,14 @@ static void watch(struct gossip_net *n, unsigned who, const struct gossip_effect
     case GOSSIP_OUT_LEFT:
     case GOSSIP_OUT_UPDATED:
     case GOSSIP_OUT_FORGOTTEN:
-        tell_about(t, who, e);
+        trace_member_change(t, who, e);
         break;
     case GOSSIP_OUT_ROW:
     case GOSSIP_OUT_SHARED:
         begin_line(t, who);
         if (e->kind == GOSSIP_OUT_SHARED)
             buf_printf(t->trace, "to disk ");
-        tell_row(t, &e->row);
+        trace_row(t, &e->row);
         buf_printf(t->trace, "\n");
         break;
     case GOSSIP_OUT_JOINED:
@@ -274,7 +276,7 @@ static void watch(struct gossip_net *n, unsigned who, const struct gossip_effect
     case GOSSIP_OUT_PACKET_ONLY:
     case GOSSIP_OUT_DUPLICATE:
     case GOSSIP_OUT_LEAVE_DONE:
-        tell_simple(t, who, e);
+        trace_node_event(t, who, e);
         break;
     }
 }
@@ -292,7 +294,7 @@ static void cmd_nodes(struct simulation *t, struct str line)
     must(count > 0 && count <= NODES);
     gossip_net_init(t->net, &t->w, (unsigned)count);
     t->net->check_every = 1;
-    t->net->watch = watch;
+    t->net->watch = on_effect;
 }
 
 static void cmd_set(struct simulation *t, struct str line)
@@ -326,22 +328,22 @@ static void cmd_kill(struct simulation *t, struct str line)
     gossip_net_kill(t->net, node_of(t, line, "of"));
 }
 
-static void step(struct simulation *t, struct str line, struct gossip_event ev)
+static void step_node(struct simulation *t, struct str line, struct gossip_event ev)
 {
     gossip_net_step(t->net, node_of(t, line, "of"), &ev);
 }
 
 static void cmd_leave(struct simulation *t, struct str line)
 {
-    step(t, line, (struct gossip_event){.kind = GOSSIP_EV_LEAVE});
+    step_node(t, line, (struct gossip_event){.kind = GOSSIP_EV_LEAVE});
 }
 
 static void cmd_wipe(struct simulation *t, struct str line)
 {
     unsigned i = node_of(t, line, "of");
-    must(t->old_count < OLD);
-    t->old[t->old_count].uuid = t->net->node[i].uuid;
-    t->old[t->old_count++].node = i;
+    must(t->wiped_count < WIPED_MAX);
+    t->wiped[t->wiped_count].uuid = t->net->node[i].uuid;
+    t->wiped[t->wiped_count++].node = i;
     t->net->node[i].uuid.b[0] ^= 0x55;
 }
 
@@ -366,20 +368,20 @@ static void cmd_flags(struct simulation *t, struct str line)
     while (str_next(&rest, ',', &word))
         for (unsigned i = 0; i < countof(name); i++)
             flags |= str_eq(word, str_of(name[i])) ? 1u << i : 0;
-    step(t, line, (struct gossip_event){.kind = GOSSIP_EV_FLAGS, .flags = flags});
+    step_node(t, line, (struct gossip_event){.kind = GOSSIP_EV_FLAGS, .flags = flags});
 }
 
 static void cmd_meta(struct simulation *t, struct str line)
 {
     struct gossip_event ev = {.kind = GOSSIP_EV_META, .bytes = scenario_str(line, "is", "")};
-    step(t, line, ev);
+    step_node(t, line, ev);
 }
 
 static void cmd_forget(struct simulation *t, struct str line)
 {
     unsigned who = node_of(t, line, "who");
     struct gossip_event ev = {.kind = GOSSIP_EV_FORGET, .uuid = t->net->node[who].uuid};
-    step(t, line, ev);
+    step_node(t, line, ev);
 }
 
 static void cmd_put(struct simulation *t, struct str line)
@@ -393,7 +395,7 @@ static void cmd_put(struct simulation *t, struct str line)
         .key = scenario_str(line, "key", ""),
         .bytes = length > 0 ? str_view(big, length) : scenario_str(line, "value", ""),
     };
-    step(t, line, ev);
+    step_node(t, line, ev);
 }
 
 static void cmd_del(struct simulation *t, struct str line)
@@ -404,7 +406,7 @@ static void cmd_del(struct simulation *t, struct str line)
         .key = scenario_str(line, "key", ""),
         .bytes = STR(""),
     };
-    step(t, line, ev);
+    step_node(t, line, ev);
 }
 
 static void cmd_run(struct simulation *t, struct str line)
@@ -482,20 +484,20 @@ static void cmd_watch(struct simulation *t, struct str line)
 
 static void cmd_packets(struct simulation *t, struct str line)
 {
-    t->tells_packets = str_eq(scenario_str(line, "is", "on"), STR("on"));
+    t->traces_packets = str_eq(scenario_str(line, "is", "on"), STR("on"));
 }
 
 static void cmd_show(struct simulation *t, struct str line)
 {
     const struct gossip *g = t->net->node[node_of(t, line, "of")].g;
-    for (unsigned i = 0; i < t->net->count + t->old_count; i++) {
+    for (unsigned i = 0; i < t->net->count + t->wiped_count; i++) {
         const struct uuid *u =
-            i < t->net->count ? &t->net->node[i].uuid : &t->old[i - t->net->count].uuid;
+            i < t->net->count ? &t->net->node[i].uuid : &t->wiped[i - t->net->count].uuid;
         const struct gossip_member *m = gossip_member_find(g, u);
         if (m == NULL)
             continue;
         buf_printf(t->trace, "  ");
-        tell_member(t, m);
+        trace_member(t, m);
         buf_printf(t->trace, "\n");
     }
 }
@@ -507,7 +509,7 @@ static void cmd_rows(struct simulation *t, struct str line)
     for (unsigned space = 1; space < 256; space++)
         for (size_t at = 0; (r = gossip_table_next(table, (uint8_t)space, STR(""), &at)) != NULL;) {
             buf_printf(t->trace, "  ");
-            tell_row(t, r);
+            trace_row(t, r);
             buf_printf(t->trace, "\n");
         }
 }
@@ -534,6 +536,7 @@ static uint8_t kind_named(struct str name)
     return 0;
 }
 
+/* Delivers a packet that the scenario composes, as if the node `by` had sent it. */
 static void cmd_say(struct simulation *t, struct str line)
 {
     unsigned to = node_of(t, line, "to");
@@ -592,7 +595,7 @@ static void end(void *world)
     mem_free(t);
 }
 
-static void play(void *world, struct str line, struct buf *trace)
+static void run_command(void *world, struct str line, struct buf *trace)
 {
     static const struct {
         const char *verb;
@@ -623,5 +626,5 @@ static void play(void *world, struct str line, struct buf *trace)
 
 int main(void)
 {
-    return scenario_play("tests/golden/gossip", begin, play, end);
+    return scenario_play("tests/golden/gossip", begin, run_command, end);
 }

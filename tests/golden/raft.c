@@ -21,7 +21,7 @@
  *          drop, dup              the same: lose it, deliver it and keep it
  *          disk ID [N]            finishes N writes, or all
  *          run                    messages and disks until nothing is pending
- *          lead ID                campaign and run, not told
+ *          lead ID                campaign and run; traces only the status
  *          wait MS, live MS       timers only; timers, messages and disks
  *          pass MS                time passes and no timer fires
  *          cut A B, heal
@@ -117,7 +117,7 @@ static void start_all(struct scenario *s)
 
 /* ---- commands ---- */
 
-static uint64_t number(struct str s)
+static uint64_t parse_number(struct str s)
 {
     uint64_t v = 0;
     if (!str_to_u64(s, &v))
@@ -151,17 +151,17 @@ static void set_conf(struct raft_conf *c, struct str name, uint64_t v)
         printf("no such setting: %.*s\n", STR_ARG(name));
 }
 
-static size_t members(const struct str *w, size_t n, struct raft_member *out)
+static size_t parse_members(const struct str *w, size_t n, struct raft_member *out)
 {
     for (size_t i = 0; i < n; i++) {
-        uint64_t id = number(str_view(w[i].p + 1, w[i].n - 1));
+        uint64_t id = parse_number(str_view(w[i].p + 1, w[i].n - 1));
         out[i] =
             (struct raft_member){.id = id, .role = w[i].p[0] == 'v' ? RAFT_VOTER : RAFT_LEARNER};
     }
     return n;
 }
 
-static void status(struct scenario *s)
+static void trace_status(struct scenario *s)
 {
     for (size_t i = 0; i < SCENARIO_NODES; i++) {
         const struct scenario_node *n = &s->node[i];
@@ -175,15 +175,15 @@ static void status(struct scenario *s)
         buf_printf(&s->trace,
                    "  %llu %s t%llu leader %llu log %llu..%llu durable %llu commit %llu applied "
                    "%llu%s%s ",
-                   U(n->id), scenario_role(st.role), U(st.term), U(st.leader), U(st.base + 1),
+                   U(n->id), scenario_role_name(st.role), U(st.term), U(st.leader), U(st.base + 1),
                    U(st.last), U(st.stable), U(st.commit), U(st.applied),
                    st.has_lease ? " lease" : "", st.is_quiet ? " quiet" : "");
-        scenario_tell_config(s, raft_config_get(&n->raft));
+        scenario_trace_config(s, raft_config_get(&n->raft));
         buf_printf(&s->trace, "\n");
     }
 }
 
-static void peers(struct scenario *s, const struct scenario_node *n)
+static void trace_peers(struct scenario *s, const struct scenario_node *n)
 {
     static const char *const name[] = {"probe", "replicate", "snapshot"};
     for (size_t i = 0; i < n->raft.peer_count; i++) {
@@ -195,14 +195,14 @@ static void peers(struct scenario *s, const struct scenario_node *n)
 }
 
 /* send A>B TYPE k=v...  entries: e=TERM,TERM,... then their payloads: p=WORD,WORD,... */
-static void send_made(struct scenario *s, const struct str *w, size_t n)
+static void cmd_send(struct scenario *s, const struct str *w, size_t n)
 {
     struct raft_message m = {0};
     struct raft_entry e[WORDS];
     struct str a, b = w[1], k;
     (void)str_next(&b, '>', &a);
-    m.from = number(a);
-    m.to = number(b);
+    m.from = parse_number(a);
+    m.to = parse_number(b);
     for (uint8_t t = 1; t <= RAFT_MSG_REMOVED; t++)
         if (str_eq(w[2], str_of(raft_message_name(t))))
             m.type = t;
@@ -212,7 +212,7 @@ static void send_made(struct scenario *s, const struct str *w, size_t n)
         if (str_eq(k, STR("e"))) {
             while (str_next(&v, ',', &item)) {
                 e[m.entry_count] = (struct raft_entry){.index = m.index + 1 + m.entry_count,
-                                                       .term = number(item),
+                                                       .term = parse_number(item),
                                                        .payload = STR("made")};
                 m.entry_count++;
             }
@@ -224,14 +224,14 @@ static void send_made(struct scenario *s, const struct str *w, size_t n)
                 e[at].payload = item;
             continue;
         }
-        uint64_t x = number(v), *field = str_eq(k, STR("t"))        ? &m.term
-                                         : str_eq(k, STR("index"))  ? &m.index
-                                         : str_eq(k, STR("lt"))     ? &m.log_term
-                                         : str_eq(k, STR("commit")) ? &m.commit
-                                         : str_eq(k, STR("round"))  ? &m.round
-                                         : str_eq(k, STR("epoch"))  ? &m.epoch
-                                         : str_eq(k, STR("hint"))   ? &m.hint
-                                                                    : NULL;
+        uint64_t x = parse_number(v), *field = str_eq(k, STR("t"))        ? &m.term
+                                               : str_eq(k, STR("index"))  ? &m.index
+                                               : str_eq(k, STR("lt"))     ? &m.log_term
+                                               : str_eq(k, STR("commit")) ? &m.commit
+                                               : str_eq(k, STR("round"))  ? &m.round
+                                               : str_eq(k, STR("epoch"))  ? &m.epoch
+                                               : str_eq(k, STR("hint"))   ? &m.hint
+                                                                          : NULL;
         if (field != NULL)
             *field = x;
         else if (str_eq(k, STR("refused")))
@@ -242,34 +242,36 @@ static void send_made(struct scenario *s, const struct str *w, size_t n)
     scenario_send(s, &m);
 }
 
-static bool command_before(struct scenario *s, const struct str *w, size_t n)
+/* Like the other command_ functions: w has the n words of a line; returns false for other
+ * commands. */
+static bool command_setup(struct scenario *s, const struct str *w, size_t n)
 {
     bool is_learner = str_eq(w[0], STR("learner"));
     if (is_learner || str_eq(w[0], STR("group"))) {
         for (size_t i = 1; i < n; i++) {
-            (void)node_new(s, number(w[i]));
+            (void)node_new(s, parse_number(w[i]));
             s->first[s->first_count++] = (struct raft_member){
-                .id = number(w[i]), .role = is_learner ? RAFT_LEARNER : RAFT_VOTER};
+                .id = parse_number(w[i]), .role = is_learner ? RAFT_LEARNER : RAFT_VOTER};
         }
     } else if (str_eq(w[0], STR("empty"))) {
-        (void)node_new(s, number(w[1]));
+        (void)node_new(s, parse_number(w[1]));
     } else if (str_eq(w[0], STR("log"))) {
-        struct scenario_node *x = scenario_node(s, number(w[1]));
+        struct scenario_node *x = scenario_node(s, parse_number(w[1]));
         for (size_t i = 2; i < n; i++) {
             x->disk = mem_grow(x->disk, &x->cap, x->count + 1, sizeof *x->disk);
             x->disk[x->count++] =
-                (struct scenario_entry){number(w[i]), RAFT_ENTRY_DATA, STR("old")};
-            x->hard.term = number(w[i]);
+                (struct scenario_entry){parse_number(w[i]), RAFT_ENTRY_DATA, STR("old")};
+            x->hard.term = parse_number(w[i]);
         }
         x->is_new = false;
     } else if (str_eq(w[0], STR("term"))) {
-        scenario_node(s, number(w[1]))->hard = (struct raft_hard){.term = number(w[2])};
+        scenario_node(s, parse_number(w[1]))->hard = (struct raft_hard){.term = parse_number(w[2])};
     } else if (str_eq(w[0], STR("base"))) {
-        struct scenario_node *x = scenario_node(s, number(w[1]));
-        x->base = x->applied = number(w[2]);
-        x->base_term = x->applied_term = x->hard.term = number(w[3]);
+        struct scenario_node *x = scenario_node(s, parse_number(w[1]));
+        x->base = x->applied = parse_number(w[2]);
+        x->base_term = x->applied_term = x->hard.term = parse_number(w[3]);
     } else if (str_eq(w[0], STR("set"))) {
-        set_conf(&s->conf, w[1], number(w[2]));
+        set_conf(&s->conf, w[1], parse_number(w[2]));
     } else if (str_eq(w[0], STR("start"))) {
         start_all(s);
     } else {
@@ -282,35 +284,35 @@ static bool command_world(struct scenario *s, const struct str *w, size_t n)
 {
     struct str none = str_view("", 0);
     if (str_eq(w[0], STR("deliver"))) {
-        scenario_move(s, 'd', n > 1 ? w[1] : none, n > 2 ? w[2] : none);
+        scenario_handle_messages(s, 'd', n > 1 ? w[1] : none, n > 2 ? w[2] : none);
     } else if (str_eq(w[0], STR("drop"))) {
-        scenario_move(s, 'r', n > 1 ? w[1] : none, n > 2 ? w[2] : none);
+        scenario_handle_messages(s, 'r', n > 1 ? w[1] : none, n > 2 ? w[2] : none);
     } else if (str_eq(w[0], STR("dup"))) {
-        scenario_move(s, 'k', n > 1 ? w[1] : none, n > 2 ? w[2] : none);
+        scenario_handle_messages(s, 'k', n > 1 ? w[1] : none, n > 2 ? w[2] : none);
     } else if (str_eq(w[0], STR("run"))) {
         scenario_run(s);
     } else if (str_eq(w[0], STR("wait")) || str_eq(w[0], STR("live"))) {
-        scenario_wait(s, s->now + number(w[1]) * USEC_MSEC, str_eq(w[0], STR("live")));
+        scenario_wait(s, s->now + parse_number(w[1]) * USEC_MSEC, str_eq(w[0], STR("live")));
     } else if (str_eq(w[0], STR("pass"))) {
-        s->now += number(w[1]) * USEC_MSEC;
+        s->now += parse_number(w[1]) * USEC_MSEC;
     } else if (str_eq(w[0], STR("cut"))) {
-        size_t a = scenario_place(s, scenario_node(s, number(w[1]))),
-               b = scenario_place(s, scenario_node(s, number(w[2])));
+        size_t a = scenario_node_index(s, scenario_node(s, parse_number(w[1]))),
+               b = scenario_node_index(s, scenario_node(s, parse_number(w[2])));
         s->cut[a][b] = s->cut[b][a] = true;
     } else if (str_eq(w[0], STR("heal"))) {
         memset(s->cut, 0, sizeof s->cut);
     } else if (str_eq(w[0], STR("status"))) {
-        status(s);
+        trace_status(s);
     } else if (str_eq(w[0], STR("send"))) {
-        send_made(s, w, n);
+        cmd_send(s, w, n);
     } else if (str_eq(w[0], STR("show"))) {
-        list_each(&s->lines, x)
+        list_each(&s->in_flight, x)
         {
-            struct scenario_line *l = container_of(x, struct scenario_line, link);
+            struct scenario_message *l = container_of(x, struct scenario_message, link);
             struct raft_message m;
             must(raft_message_decode(buf_str(&l->record), &s->store, &m) == 0);
             buf_printf(&s->trace, "  on the line: ");
-            scenario_tell_message(s, &m);
+            scenario_trace_message(s, &m);
         }
     } else {
         return false;
@@ -320,15 +322,15 @@ static bool command_world(struct scenario *s, const struct str *w, size_t n)
 
 static bool command_host(struct scenario *s, const struct str *w, size_t n, struct scenario_node *x)
 {
-    uint64_t arg = n > 2 && w[2].p[0] >= '0' && w[2].p[0] <= '9' ? number(w[2]) : 0;
+    uint64_t arg = n > 2 && w[2].p[0] >= '0' && w[2].p[0] <= '9' ? parse_number(w[2]) : 0;
     if (str_eq(w[0], STR("lead"))) {
         size_t before = s->trace.n;
         scenario_step(s, x, (struct raft_event){.kind = RAFT_EV_CAMPAIGN});
         scenario_run(s);
         s->trace.n = before;
-        status(s);
+        trace_status(s);
     } else if (str_eq(w[0], STR("disk"))) {
-        (void)scenario_disk(s, x, n > 2 ? (size_t)arg : SIZE_MAX);
+        (void)scenario_complete_writes(s, x, n > 2 ? (size_t)arg : SIZE_MAX);
     } else if (str_eq(w[0], STR("crash"))) {
         crash(x);
     } else if (str_eq(w[0], STR("restart"))) {
@@ -343,15 +345,16 @@ static bool command_host(struct scenario *s, const struct str *w, size_t n, stru
         list_init(&x->writes);
         start(s, x);
     } else if (str_eq(w[0], STR("hold"))) {
-        x->holds = true;
+        x->is_apply_held = true;
     } else if (str_eq(w[0], STR("apply"))) {
-        x->holds = false;
-        scenario_step(s, x, (struct raft_event){.kind = RAFT_EV_APPLIED, .index = x->handed});
+        x->is_apply_held = false;
+        scenario_step(s, x,
+                      (struct raft_event){.kind = RAFT_EV_APPLIED, .index = x->last_handed_out});
     } else if (str_eq(w[0], STR("install"))) {
         struct raft_config *c = raft_config_decode(buf_str(&x->install_config));
         struct raft_event ev = {.kind = RAFT_EV_SNAPSHOT_INSTALLED};
         ev.snapshot = (struct raft_snapshot){0, x->install.index, x->install.term, c};
-        x->applied = x->handed = x->install.index;
+        x->applied = x->last_handed_out = x->install.index;
         x->applied_term = x->install.term;
         mem_free(x->config);
         x->config = raft_config_dup(c);
@@ -360,7 +363,7 @@ static bool command_host(struct scenario *s, const struct str *w, size_t n, stru
     } else if (str_eq(w[0], STR("broken"))) {
         scenario_step(s, x, (struct raft_event){.kind = RAFT_EV_SNAPSHOT_FAILED});
     } else if (str_eq(w[0], STR("peers"))) {
-        peers(s, x);
+        trace_peers(s, x);
     } else {
         return false;
     }
@@ -372,7 +375,7 @@ static bool command_event(struct scenario *s, const struct str *w, size_t n,
 {
     struct raft_event ev = {0};
     struct raft_member m[WORDS];
-    uint64_t arg = n > 2 && w[2].p[0] >= '0' && w[2].p[0] <= '9' ? number(w[2]) : 0;
+    uint64_t arg = n > 2 && w[2].p[0] >= '0' && w[2].p[0] <= '9' ? parse_number(w[2]) : 0;
     if (str_eq(w[0], STR("campaign"))) {
         ev.kind = RAFT_EV_CAMPAIGN;
     } else if (str_eq(w[0], STR("propose"))) {
@@ -383,7 +386,7 @@ static bool command_event(struct scenario *s, const struct str *w, size_t n,
         ev.read = (struct raft_read){arg, n > 3};
     } else if (str_eq(w[0], STR("conf")) || str_eq(w[0], STR("recover"))) {
         ev.kind = str_eq(w[0], STR("conf")) ? RAFT_EV_CONF : RAFT_EV_RECOVER;
-        size_t count = members(w + 2, n - 2, m);
+        size_t count = parse_members(w + 2, n - 2, m);
         ev.conf = (struct raft_conf_change){m, count};
     } else if (str_eq(w[0], STR("compact"))) {
         ev.kind = RAFT_EV_COMPACT;
@@ -417,7 +420,7 @@ static bool command(struct scenario *s, struct str text)
     if (n == 0)
         return true;
     buf_printf(&s->trace, "> %.*s\n", STR_ARG(text));
-    if (command_before(s, w, n) || command_world(s, w, n))
+    if (command_setup(s, w, n) || command_world(s, w, n))
         return true;
     uint64_t id = 0;
     struct scenario_node *x = n > 1 && str_to_u64(w[1], &id) ? scenario_node(s, id) : NULL;
@@ -435,7 +438,7 @@ static bool play(struct str script, struct buf *out)
     raft_conf_default(&s->conf);
     s->conf.hibernate_usec = 0;
     s->now = 1000 * USEC_SEC;
-    list_init(&s->lines);
+    list_init(&s->in_flight);
     while (ok && str_next(&script, '\n', &line))
         if (line.n > 0 && line.p[0] != '#')
             ok = command(s, line);
@@ -449,7 +452,7 @@ static bool play(struct str script, struct buf *out)
         raft_out_deinit(&n->out);
         buf_deinit(&n->install_config);
     }
-    scenario_move(s, 'r', str_view("", 0), str_view("", 0));
+    scenario_handle_messages(s, 'r', str_view("", 0), str_view("", 0));
     mem_free(s->store.entry);
     arena_deinit(&s->payloads);
     mem_free(s);
@@ -500,7 +503,7 @@ static bool play_file(const char *path, bool rewrite)
     return ok;
 }
 
-static int by_name(const void *a, const void *b)
+static int compare_names(const void *a, const void *b)
 {
     return strcmp(*(char *const *)a, *(char *const *)b);
 }
@@ -518,7 +521,7 @@ int main(int argc, char **argv)
             name[count++] = mem_dup(e->d_name, strlen(e->d_name));
     if (d != NULL)
         closedir(d);
-    qsort(name, count, sizeof *name, by_name);
+    qsort(name, count, sizeof *name, compare_names);
     for (size_t i = 0; i < count; i++) {
         char path[512];
         snprintf(path, sizeof path, "%s/%s", dir, name[i]);

@@ -18,35 +18,35 @@
 
 #define RANGES 16
 
-struct named {
+struct named_range {
     char name[16];
     struct range range;
-    bool is_there;
+    bool is_used;
 };
 
 struct world {
-    struct named range[RANGES];
+    struct named_range range[RANGES];
     uint64_t id_last;
 };
 
-static struct named *named(struct world *w, struct str name, bool is_new)
+static struct named_range *find_range(struct world *w, struct str name, bool may_create)
 {
-    struct named *unused = NULL;
+    struct named_range *unused = NULL;
     for (size_t i = 0; i < RANGES; i++) {
-        struct named *n = &w->range[i];
-        if (n->is_there && str_eq(str_of(n->name), name))
+        struct named_range *n = &w->range[i];
+        if (n->is_used && str_eq(str_of(n->name), name))
             return n;
-        if (!n->is_there && !unused)
+        if (!n->is_used && !unused)
             unused = n;
     }
-    if (!is_new || !unused)
+    if (!may_create || !unused)
         return NULL;
     str_copy(unused->name, sizeof unused->name, name);
-    unused->is_there = true;
+    unused->is_used = true;
     return unused;
 }
 
-static void tell(const struct named *n, struct buf *t)
+static void trace_range(const struct named_range *n, struct buf *t)
 {
     const struct range *r = &n->range;
     range_check(r);
@@ -61,7 +61,7 @@ static void tell(const struct named *n, struct buf *t)
                                                          : "");
 }
 
-static const char *verdict(int v)
+static const char *outcome_text(int v)
 {
     static const char *const text[] = {
         [RANGE_OK] = "done",
@@ -81,7 +81,7 @@ static int apply(struct range *r, struct str entry, struct range *right, struct 
     return range_apply(r, c, right);
 }
 
-static void cmd_write(struct named *n, struct str line, struct buf *t)
+static void cmd_write(struct named_range *n, struct str line, struct buf *t)
 {
     struct buf entry = {0};
     struct range_command c;
@@ -93,13 +93,14 @@ static void cmd_write(struct named *n, struct str line, struct buf *t)
     range_command_add(&entry, key);
     int v = apply(&n->range, buf_str(&entry), &right, &c);
     range_out_put(&out, key, STR("v"));
-    bool is_mine = range_contains_rows(&n->range, &out);
-    buf_printf(t, "= %s\n", v == RANGE_OK && !is_mine ? "refused: a row outside" : verdict(v));
+    bool is_in_bounds = range_contains_rows(&n->range, &out);
+    buf_printf(t, "= %s\n",
+               v == RANGE_OK && !is_in_bounds ? "refused: a row outside" : outcome_text(v));
     range_out_deinit(&out);
     buf_deinit(&entry);
 }
 
-static void cmd_split(struct world *w, struct named *n, struct str line, struct buf *t)
+static void cmd_split(struct world *w, struct named_range *n, struct str line, struct buf *t)
 {
     struct buf entry = {0};
     struct range right;
@@ -113,43 +114,43 @@ static void cmd_split(struct world *w, struct named *n, struct str line, struct 
         };
     range_command_split(&entry, &c);
     int v = apply(&n->range, buf_str(&entry), &right, &out);
-    buf_printf(t, "= %s\n", verdict(v));
+    buf_printf(t, "= %s\n", outcome_text(v));
     if (v == RANGE_OK) {
-        struct named *r = named(w, scenario_str(line, "as", ""), true);
+        struct named_range *r = find_range(w, scenario_str(line, "as", ""), true);
         must(r != NULL);
         r->range = right;
         w->id_last = c.new_id.id > w->id_last ? c.new_id.id : w->id_last;
-        tell(n, t);
-        tell(r, t);
+        trace_range(n, t);
+        trace_range(r, t);
     }
     buf_deinit(&entry);
 }
 
-static void cmd_merge(struct world *w, struct named *n, struct str line, struct buf *t)
+static void cmd_merge(struct world *w, struct named_range *n, struct str line, struct buf *t)
 {
     static const char *const words[] = {
         [RANGE_CMD_MERGE_BEGIN] = "begin",   [RANGE_CMD_MERGE_FREEZE] = "freeze",
         [RANGE_CMD_MERGE_COMMIT] = "commit", [RANGE_CMD_MERGE_CANCEL] = "cancel",
         [RANGE_CMD_MERGE_THAW] = "thaw",     [RANGE_CMD_MERGE_END] = "end"};
-    struct named *with = named(w, scenario_str(line, "with", ""), false);
+    struct named_range *with = find_range(w, scenario_str(line, "with", ""), false);
     struct str word = scenario_str(line, "do", "");
     size_t kind = RANGE_CMD_MERGE_BEGIN;
     while (kind < countof(words) && !str_eq(word, str_of(words[kind])))
         kind++;
     must(with && kind < countof(words));
     bool is_mergee = kind == RANGE_CMD_MERGE_FREEZE || kind == RANGE_CMD_MERGE_THAW;
-    struct named *at = is_mergee ? with : n;
-    struct range_version thought =
+    struct named_range *at = is_mergee ? with : n;
+    struct range_version expected =
         n->range.merge.state == RANGE_MERGE_NONE || kind == RANGE_CMD_MERGE_COMMIT
             ? with->range.version
             : n->range.merge.version;
-    thought.boundary = (uint32_t)scenario_num(line, "boundary", thought.boundary);
-    thought.config = (uint32_t)scenario_num(line, "config", thought.config);
+    expected.boundary = (uint32_t)scenario_num(line, "boundary", expected.boundary);
+    expected.config = (uint32_t)scenario_num(line, "config", expected.config);
     struct range_command got, c = {.kind = (enum range_command_kind)kind,
-                                   .version = is_mergee ? thought : n->range.version,
+                                   .version = is_mergee ? expected : n->range.version,
                                    .serial = scenario_num(line, "serial", 5),
                                    .other = is_mergee ? n->range.id : with->range.id,
-                                   .other_version = thought,
+                                   .other_version = expected,
                                    .other_index = 1,
                                    .other_term = 1,
                                    .other_hlc = with->range.hlc,
@@ -157,13 +158,13 @@ static void cmd_merge(struct world *w, struct named *n, struct str line, struct 
     struct buf entry = {0};
     struct range none;
     range_command_merge(&entry, &c);
-    buf_printf(t, "= %s\n", verdict(apply(&at->range, buf_str(&entry), &none, &got)));
-    tell(at, t);
+    buf_printf(t, "= %s\n", outcome_text(apply(&at->range, buf_str(&entry), &none, &got)));
+    trace_range(at, t);
     buf_deinit(&entry);
 }
 
 /* As in a snapshot or after a restart. */
-static void carry(struct range *r, struct range *to)
+static void copy_by_encoding(struct range *r, struct range *to)
 {
     struct buf b = {0};
     range_encode(r, &b);
@@ -172,27 +173,28 @@ static void carry(struct range *r, struct range *to)
     buf_deinit(&b);
 }
 
-static void cmd_copy(struct world *w, struct named *n, struct str line, struct buf *t)
+static void cmd_copy(struct world *w, struct named_range *n, struct str line, struct buf *t)
 {
-    struct named *from = named(w, scenario_str(line, "from", ""), false);
+    struct named_range *from = find_range(w, scenario_str(line, "from", ""), false);
     must(from && from != n);
     if (n->range.version.boundary)
         range_deinit(&n->range);
-    carry(&from->range, &n->range);
-    tell(n, t);
+    copy_by_encoding(&from->range, &n->range);
+    trace_range(n, t);
 }
 
 static void command(void *arg, struct str line, struct buf *t)
 {
     struct world *w = arg;
     struct str verb = scenario_verb(line), name = scenario_str(line, "of", "");
-    struct named *n =
-        name.n ? named(w, name, str_eq(verb, STR("range")) || str_eq(verb, STR("copy"))) : NULL;
+    struct named_range *n =
+        name.n ? find_range(w, name, str_eq(verb, STR("range")) || str_eq(verb, STR("copy")))
+               : NULL;
     if (!n) {
         buf_printf(t, "= no such range\n");
     } else if (str_eq(verb, STR("range"))) {
         range_init(&n->range, (struct range_id){1, 0});
-        tell(n, t);
+        trace_range(n, t);
     } else if (str_eq(verb, STR("copy"))) {
         cmd_copy(w, n, line, t);
     } else if (str_eq(verb, STR("write"))) {
@@ -203,9 +205,9 @@ static void command(void *arg, struct str line, struct buf *t)
         cmd_merge(w, n, line, t);
     } else if (str_eq(verb, STR("config"))) {
         range_config_changed(&n->range);
-        tell(n, t);
+        trace_range(n, t);
     } else if (str_eq(verb, STR("show"))) {
-        tell(n, t);
+        trace_range(n, t);
     } else {
         buf_printf(t, "= no such command\n");
     }
@@ -220,7 +222,7 @@ static void end(void *arg)
 {
     struct world *w = arg;
     for (size_t i = 0; i < RANGES; i++)
-        if (w->range[i].is_there && w->range[i].range.version.boundary)
+        if (w->range[i].is_used && w->range[i].range.version.boundary)
             range_deinit(&w->range[i].range);
     mem_free(w);
 }

@@ -17,7 +17,7 @@ struct world {
     struct session_out out;
     struct budget budget;
     struct buf bytes, packet, user;
-    unsigned version;  /* of what the client sends, until the session knows */
+    unsigned version; /* MQTT version in which the client encodes */
     uint64_t rec[LIST_MAX];
 };
 
@@ -170,7 +170,7 @@ static void put_effect(struct buf *t, const struct session_effect *fx)
     buf_put_u8(t, '\n');
 }
 
-static void show(struct world *w, struct buf *t)
+static void trace_output(struct world *w, struct buf *t)
 {
     unsigned version = w->session != NULL ? session_version(w->session) : 0;
     packet_text(t, buf_str(&w->bytes), version);
@@ -185,7 +185,8 @@ static void show(struct world *w, struct buf *t)
 /* ---- Packets of the client
  * --------------------------------------------------------------------------------------- */
 
-static void give(struct world *w)
+/* Passes w->packet to the session. If input is left over, w->user gets a note for the trace. */
+static void feed_packets(struct world *w)
 {
     struct codec_mqtt_packet p;
     struct str in = buf_str(&w->packet);
@@ -346,16 +347,16 @@ static void cmd_reasoned(struct world *w, struct str line, unsigned type)
     must(codec_mqtt_reasoned_encode(&w->packet, &to, type, &r) == 0);
 }
 
-static unsigned digit(char c)
+static unsigned hex_digit(char c)
 {
     return c <= '9' ? (unsigned)(c - '0') : (unsigned)((c | 0x20) - 'a' + 10);
 }
 
-static void hex(struct buf *b, struct str s)
+static void put_hex_decoded(struct buf *b, struct str s)
 {
     for (size_t i = 0; i + 1 < s.n; i++)
         if (s.p[i] != ' ' && s.p[i] != ',') {
-            buf_put_u8(b, (uint8_t)(digit(s.p[i]) << 4 | digit(s.p[i + 1])));
+            buf_put_u8(b, (uint8_t)(hex_digit(s.p[i]) << 4 | hex_digit(s.p[i + 1])));
             i++;
         }
 }
@@ -384,13 +385,13 @@ static bool client_command(struct world *w, struct str verb, struct str line)
     else if (str_eq(verb, STR("auth")))
         cmd_reasoned(w, line, CODEC_MQTT_AUTH);
     else if (str_eq(verb, STR("raw")))
-        hex(&w->packet, str_view(line.p + 4, line.n - 4));
+        put_hex_decoded(&w->packet, str_view(line.p + 4, line.n - 4));
     for (size_t i = 0; i < countof(ack); i++)
         if (str_eq(verb, str_of(ack[i].verb)))
             cmd_ack(w, line, ack[i].type);
     if (w->packet.n == 0)
         return false;
-    give(w);
+    feed_packets(w);
     return true;
 }
 
@@ -453,7 +454,7 @@ static struct session_refused refused_of(struct world *w, struct str line)
                                     .user_props = user_of(w, line)};
 }
 
-static size_t list_of(struct str line, const char *key, uint64_t *out)
+static size_t parse_list(struct str line, const char *key, uint64_t *out)
 {
     struct str v = scenario_str(line, key, ""), part;
     size_t n = 0;
@@ -473,9 +474,9 @@ static void cmd_attached(struct world *w, struct str line)
     ev.attached.incarnation = scenario_num(line, "inc", 0);
     ev.attached.head_seq = scenario_num(line, "head", 1);
     ev.attached.rec_seq = w->rec;
-    ev.attached.rec_count = list_of(line, "rec", w->rec);
+    ev.attached.rec_count = parse_list(line, "rec", w->rec);
     ev.attached.qos2_ids = id;
-    ev.attached.qos2_id_count = list_of(line, "received", received);
+    ev.attached.qos2_id_count = parse_list(line, "received", received);
     for (size_t i = 0; i < ev.attached.qos2_id_count; i++)
         id[i] = (uint16_t)received[i];
     session_step(w->session, &ev, &w->out);
@@ -485,7 +486,7 @@ static void cmd_subscribed(struct world *w, struct str line, enum session_event_
 {
     struct buf codes = {0};
     struct session_event ev = {.type = type};
-    hex(&codes, scenario_str(line, "codes", "00"));
+    put_hex_decoded(&codes, scenario_str(line, "codes", "00"));
     ev.subscribed = (struct session_subscribed){.packet_id = (uint16_t)scenario_num(line, "id", 1),
                                                 .codes = codes.p,
                                                 .count = (uint32_t)codes.n,
@@ -517,7 +518,7 @@ static void cmd_deliver(struct world *w, struct str line, struct buf *t)
                                  .is_dup = scenario_num(line, "dup", 0) != 0,
                                  .seq = scenario_num(line, "seq", 0),
                                  .sub_id = sub_id,
-                                 .sub_id_count = list_of(line, "sub_id", list)};
+                                 .sub_id_count = parse_list(line, "sub_id", list)};
     for (size_t i = 0; i < d.sub_id_count; i++)
         sub_id[i] = (uint32_t)list[i];
     codec_mqtt_images_begin(&images, &m, w->out.wall_ms);
@@ -569,7 +570,7 @@ static void cmd_deadline(struct world *w, struct buf *t)
         buf_printf(t, "= in %u ms\n", (unsigned)(usec_until(w->out.now, at) / USEC_MSEC));
 }
 
-static void simple(struct world *w, enum session_event_type type)
+static void step_without_fields(struct world *w, enum session_event_type type)
 {
     struct session_event ev = {.type = type};
     session_step(w->session, &ev, &w->out);
@@ -641,13 +642,13 @@ static bool host_command(struct world *w, struct str verb, struct str line, stru
     else if (str_eq(verb, STR("commit")))
         cmd_commit(w, t);
     else if (str_eq(verb, STR("committed")))
-        simple(w, SESSION_EV_COMMITTED);
+        step_without_fields(w, SESSION_EV_COMMITTED);
     else if (str_eq(verb, STR("room")))
         w->out.bytes_max = scenario_num(line, "bytes", 0);
     else if (str_eq(verb, STR("writable")))
-        simple(w, SESSION_EV_WRITABLE);
+        step_without_fields(w, SESSION_EV_WRITABLE);
     else if (str_eq(verb, STR("tick")))
-        simple(w, SESSION_EV_TICK);
+        step_without_fields(w, SESSION_EV_TICK);
     else if (str_eq(verb, STR("state")))
         cmd_state(w, t);
     else if (str_eq(verb, STR("deadline")))
@@ -667,7 +668,7 @@ static void command(void *arg, struct str line, struct buf *t)
     } else if (!client_command(w, verb, line) && !host_command(w, verb, line, t) && !host_event(w, verb, line)) {
         buf_printf(t, "= no such command\n");
     }
-    show(w, t);
+    trace_output(w, t);
     if (w->user.n > 0 && str_eq(buf_str(&w->user), STR("not ready\n")))
         buf_printf(t, "= not ready\n");
     w->user.n = 0;

@@ -97,7 +97,8 @@ static int ack_text(struct buf *t, struct codec_mqtt_packet *p, unsigned version
     return 0;
 }
 
-static int one(struct buf *t, struct codec_mqtt_packet *p, unsigned version)
+/* Appends the fields of one packet. Returns non-zero if it is invalid or only clients send it. */
+static int fields_text(struct buf *t, struct codec_mqtt_packet *p, unsigned version)
 {
     struct codec_mqtt_connack c;
     struct codec_mqtt_reasoned d;
@@ -141,7 +142,7 @@ void packet_text(struct buf *t, struct str bytes, unsigned version)
         struct codec_mqtt_packet p;
         int r = codec_mqtt_frame(bytes, CODEC_MQTT_PACKET_MAX, &p);
         buf_printf(t, "< %s", r == 0 ? codec_mqtt_type_name(p.type) : "??");
-        if (r == 0 && one(t, &p, version) != 0)
+        if (r == 0 && fields_text(t, &p, version) != 0)
             buf_printf(t, " ?? %s", p.why);
         buf_put_u8(t, '\n');
         if (r != 0)

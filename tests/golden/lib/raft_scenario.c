@@ -16,14 +16,14 @@ struct scenario_node *scenario_node(struct scenario *s, uint64_t id)
     return NULL;
 }
 
-size_t scenario_place(const struct scenario *s, const struct scenario_node *n)
+size_t scenario_node_index(const struct scenario *s, const struct scenario_node *n)
 {
     return (size_t)(n - s->node);
 }
 
 /* ---- trace ---- */
 
-void scenario_tell_config(struct scenario *s, const struct raft_config *c)
+void scenario_trace_config(struct scenario *s, const struct raft_config *c)
 {
     buf_printf(&s->trace, "{");
     for (size_t i = 0; i < c->count; i++) {
@@ -35,7 +35,7 @@ void scenario_tell_config(struct scenario *s, const struct raft_config *c)
     buf_printf(&s->trace, "}%s", c->is_joint ? " joint" : "");
 }
 
-static void tell_entry(struct scenario *s, const struct raft_entry *e)
+static void trace_entry(struct scenario *s, const struct raft_entry *e)
 {
     buf_printf(&s->trace, " %llu/%llu", U(e->index), U(e->term));
     if (e->type == RAFT_ENTRY_DATA)
@@ -43,12 +43,12 @@ static void tell_entry(struct scenario *s, const struct raft_entry *e)
     if (e->type == RAFT_ENTRY_CONFIG) {
         struct raft_config *c = raft_config_decode(e->payload);
         must(c != NULL);
-        scenario_tell_config(s, c);
+        scenario_trace_config(s, c);
         mem_free(c);
     }
 }
 
-void scenario_tell_message(struct scenario *s, const struct raft_message *m)
+void scenario_trace_message(struct scenario *s, const struct raft_message *m)
 {
     struct buf *t = &s->trace;
     buf_printf(t, "%llu>%llu %s t%llu", U(m->from), U(m->to), raft_message_name(m->type),
@@ -65,7 +65,7 @@ void scenario_tell_message(struct scenario *s, const struct raft_message *m)
     case RAFT_MSG_APPEND:
         buf_printf(t, " after %llu/%llu commit %llu:", U(m->index), U(m->log_term), U(m->commit));
         for (uint32_t i = 0; i < m->entry_count; i++)
-            tell_entry(s, &m->entry[i]);
+            trace_entry(s, &m->entry[i]);
         break;
     case RAFT_MSG_APPEND_REPLY:
         buf_printf(t, " %llu", U(m->index));
@@ -100,8 +100,8 @@ void scenario_tell_message(struct scenario *s, const struct raft_message *m)
     buf_printf(t, "\n");
 }
 
-static void tell_persist(struct scenario *s, const struct scenario_node *n,
-                         const struct raft_persist *p)
+static void trace_persist(struct scenario *s, const struct scenario_node *n,
+                          const struct raft_persist *p)
 {
     struct buf *t = &s->trace;
     buf_printf(t, "%llu: write %llu:", U(n->id), U(p->seq));
@@ -112,7 +112,7 @@ static void tell_persist(struct scenario *s, const struct scenario_node *n,
     if (p->truncate != 0)
         buf_printf(t, " void from %llu", U(p->truncate));
     for (size_t i = 0; i < p->entry_count; i++)
-        tell_entry(s, &p->entry[i]);
+        trace_entry(s, &p->entry[i]);
     if (p->has_hard)
         buf_printf(t, " term %llu vote %llu", U(p->hard.term), U(p->hard.vote));
     buf_printf(t, "\n");
@@ -125,7 +125,7 @@ static const char *outcome_name(int outcome)
     return name[outcome];
 }
 
-const char *scenario_role(enum raft_role r)
+const char *scenario_role_name(enum raft_role r)
 {
     static const char *const name[] = {"follower", "precandidate", "candidate", "leader"};
     return name[r];
@@ -133,7 +133,7 @@ const char *scenario_role(enum raft_role r)
 
 /* ---- disk ---- */
 
-static void store(struct scenario_node *n, struct scenario_write *w)
+static void write_to_disk(struct scenario_node *n, struct scenario_write *w)
 {
     const struct raft_persist *p = &w->p;
     if (p->reset != 0) {
@@ -177,13 +177,13 @@ static void submit(struct scenario *s, struct scenario_node *n, const struct raf
     list_push_back(&n->writes, &w->link);
 }
 
-bool scenario_disk(struct scenario *s, struct scenario_node *n, size_t count)
+bool scenario_complete_writes(struct scenario *s, struct scenario_node *n, size_t count)
 {
     uint64_t seq = 0;
     while (count-- > 0 && !list_empty(&n->writes)) {
         struct scenario_write *w =
             container_of(list_pop_front(&n->writes), struct scenario_write, link);
-        store(n, w);
+        write_to_disk(n, w);
         seq = w->p.seq;
         mem_free(w->entry);
         mem_free(w);
@@ -199,16 +199,17 @@ void scenario_send(struct scenario *s, const struct raft_message *m)
 {
     const struct scenario_node *from = scenario_node(s, m->from), *to = scenario_node(s, m->to);
     bool is_beat = m->type == RAFT_MSG_HEARTBEAT || m->type == RAFT_MSG_HEARTBEAT_REPLY;
-    if (!s->is_calm || !is_beat || m->is_quiet)
-        scenario_tell_message(s, m);
-    if (to == NULL || (from != NULL && s->cut[scenario_place(s, from)][scenario_place(s, to)]))
+    if (!s->hides_heartbeats || !is_beat || m->is_quiet)
+        scenario_trace_message(s, m);
+    if (to == NULL ||
+        (from != NULL && s->cut[scenario_node_index(s, from)][scenario_node_index(s, to)]))
         return;
-    struct scenario_line *l = mem_new(sizeof *l);
+    struct scenario_message *l = mem_new(sizeof *l);
     l->type = m->type;
     l->from = m->from;
     l->to = m->to;
     raft_message_encode(m, &l->record);
-    list_push_back(&s->lines, &l->link);
+    list_push_back(&s->in_flight, &l->link);
 }
 
 static void fetch(struct scenario *s, struct scenario_node *n, struct raft_fetch f)
@@ -233,8 +234,8 @@ static void apply(struct scenario *s, struct scenario_node *n, const struct raft
     buf_printf(&s->trace, "%llu: apply", U(n->id));
     for (size_t i = 0; i < out->apply_count; i++) {
         const struct raft_entry *e = &out->apply[i];
-        tell_entry(s, e);
-        n->applied = n->handed = e->index;
+        trace_entry(s, e);
+        n->applied = n->last_handed_out = e->index;
         n->applied_term = e->term;
         if (e->type == RAFT_ENTRY_CONFIG) {
             mem_free(n->config);
@@ -244,20 +245,20 @@ static void apply(struct scenario *s, struct scenario_node *n, const struct raft
     buf_printf(&s->trace, "\n");
 }
 
-static void tell_changes(struct scenario *s, struct scenario_node *n, const struct raft_out *out,
-                         bool is_asked)
+static void trace_changes(struct scenario *s, struct scenario_node *n, const struct raft_out *out,
+                          bool is_request)
 {
     struct buf *t = &s->trace;
     if (out->outcome != RAFT_OK)
         buf_printf(t, "%llu: %s\n", U(n->id), outcome_name(out->outcome));
-    else if (is_asked && out->index != 0)
+    else if (is_request && out->index != 0)
         buf_printf(t, "%llu: takes it at %llu/%llu\n", U(n->id), U(out->index), U(out->term));
     if (out->changed & RAFT_CH_ROLE)
-        buf_printf(t, "%llu: %s in term %llu, leader %llu\n", U(n->id), scenario_role(n->raft.role),
-                   U(n->raft.hard.term), U(n->raft.leader));
+        buf_printf(t, "%llu: %s in term %llu, leader %llu\n", U(n->id),
+                   scenario_role_name(n->raft.role), U(n->raft.hard.term), U(n->raft.leader));
     if (out->changed & RAFT_CH_CONFIG) {
         buf_printf(t, "%llu: members ", U(n->id));
-        scenario_tell_config(s, raft_config_get(&n->raft));
+        scenario_trace_config(s, raft_config_get(&n->raft));
         buf_printf(t, "\n");
     }
     if (out->changed & RAFT_CH_QUIET)
@@ -268,7 +269,8 @@ static void tell_changes(struct scenario *s, struct scenario_node *n, const stru
         buf_printf(t, "%llu: the transfer has ended\n", U(n->id));
 }
 
-static void tell_rest(struct scenario *s, struct scenario_node *n, const struct raft_out *out)
+static void note_reads_and_snapshots(struct scenario *s, struct scenario_node *n,
+                                     const struct raft_out *out)
 {
     struct buf *t = &s->trace;
     for (size_t i = 0; i < out->read_count; i++)
@@ -294,21 +296,21 @@ void scenario_step(struct scenario *s, struct scenario_node *n, struct raft_even
     raft_out_reset(out);
     raft_step(&n->raft, &ev, out);
     raft_check(&n->raft);
-    tell_changes(s, n, out, ev.kind != RAFT_EV_RECV && ev.kind != RAFT_EV_TICK);
+    trace_changes(s, n, out, ev.kind != RAFT_EV_RECV && ev.kind != RAFT_EV_TICK);
     if (out->persist.seq != 0) {
-        tell_persist(s, n, &out->persist);
+        trace_persist(s, n, &out->persist);
         submit(s, n, &out->persist);
     }
     for (size_t i = 0; i < out->message_count; i++)
         scenario_send(s, &out->message[i]);
     apply(s, n, out);
-    tell_rest(s, n, out);
+    note_reads_and_snapshots(s, n, out);
     struct raft_fetch f[SCENARIO_NODES];
     size_t count = out->fetch_count;
     for (size_t i = 0; i < count; i++)
         f[i] = out->fetch[i];
     bool applied = out->apply_count > 0;
-    if (applied && !n->holds)
+    if (applied && !n->is_apply_held)
         scenario_step(s, n, (struct raft_event){.kind = RAFT_EV_APPLIED, .index = n->applied});
     for (size_t i = 0; i < count; i++)
         fetch(s, n, f[i]);
@@ -316,12 +318,12 @@ void scenario_step(struct scenario *s, struct scenario_node *n, struct raft_even
 
 /* ---- links ---- */
 
-static bool matches(const struct scenario_line *l, struct str which, struct str type)
+static bool matches(const struct scenario_message *l, struct str route, struct str type)
 {
     char key[48];
-    struct str a, b = which;
+    struct str a, b = route;
     snprintf(key, sizeof key, "%llu", U(l->from));
-    if (which.n > 0) {
+    if (route.n > 0) {
         if (!str_next(&b, '>', &a) || (!str_eq(a, STR("*")) && !str_eq(a, str_of(key))))
             return false;
         snprintf(key, sizeof key, "%llu", U(l->to));
@@ -331,13 +333,13 @@ static bool matches(const struct scenario_line *l, struct str which, struct str 
     return type.n == 0 || str_eq(type, str_of(raft_message_name(l->type)));
 }
 
-static void line_free(struct scenario_line *l)
+static void message_free(struct scenario_message *l)
 {
     buf_deinit(&l->record);
     mem_free(l);
 }
 
-static void deliver(struct scenario *s, struct scenario_line *l)
+static void deliver(struct scenario *s, struct scenario_message *l)
 {
     struct raft_message m;
     struct scenario_node *n = scenario_node(s, l->to);
@@ -347,22 +349,21 @@ static void deliver(struct scenario *s, struct scenario_line *l)
         scenario_step(s, n, (struct raft_event){.kind = RAFT_EV_RECV, .message = &m});
 }
 
-/* what: 'd'eliver, d'r'op, 'k'eep a copy. */
-void scenario_move(struct scenario *s, char what, struct str which, struct str type)
+void scenario_handle_messages(struct scenario *s, char what, struct str route, struct str type)
 {
     struct list old;
     list_init(&old);
-    for (struct list *x; (x = list_pop_front(&s->lines)) != NULL;)
+    for (struct list *x; (x = list_pop_front(&s->in_flight)) != NULL;)
         list_push_back(&old, x);
     for (struct list *x; (x = list_pop_front(&old)) != NULL;) {
-        struct scenario_line *l = container_of(x, struct scenario_line, link);
-        bool match = matches(l, which, type);
+        struct scenario_message *l = container_of(x, struct scenario_message, link);
+        bool match = matches(l, route, type);
         if (match && what != 'r')
             deliver(s, l);
         if (match && what != 'k')
-            line_free(l);
+            message_free(l);
         else
-            list_push_back(&s->lines, x);
+            list_push_back(&s->in_flight, x);
     }
 }
 
@@ -372,23 +373,23 @@ void scenario_run(struct scenario *s)
         busy = false;
         for (size_t i = 0; i < SCENARIO_NODES; i++)
             if (s->node[i].is_up)
-                busy = scenario_disk(s, &s->node[i], SIZE_MAX) || busy;
-        struct list *x = list_pop_front(&s->lines);
+                busy = scenario_complete_writes(s, &s->node[i], SIZE_MAX) || busy;
+        struct list *x = list_pop_front(&s->in_flight);
         if (x == NULL)
             continue;
         busy = true;
-        struct scenario_line *l = container_of(x, struct scenario_line, link);
+        struct scenario_message *l = container_of(x, struct scenario_message, link);
         deliver(s, l);
-        line_free(l);
+        message_free(l);
     }
 }
 
-void scenario_wait(struct scenario *s, usec_t until, bool lives)
+void scenario_wait(struct scenario *s, usec_t until, bool runs_io)
 {
-    s->is_calm = lives;
+    s->hides_heartbeats = runs_io;
     for (;;) {
         struct scenario_node *first = NULL;
-        if (lives)
+        if (runs_io)
             scenario_run(s);
         for (size_t i = 0; i < SCENARIO_NODES; i++)
             if (s->node[i].is_up &&
@@ -401,5 +402,5 @@ void scenario_wait(struct scenario *s, usec_t until, bool lives)
         scenario_step(s, first, (struct raft_event){.kind = RAFT_EV_TICK});
     }
     s->now = until;
-    s->is_calm = false;
+    s->hides_heartbeats = false;
 }

@@ -21,8 +21,8 @@ struct scenario_write {
 };
 
 struct scenario_node {
-    uint64_t id; /* 0: not there */
-    bool is_up, is_new, holds;
+    uint64_t id; /* 0: unused slot */
+    bool is_up, is_new, is_apply_held;
     struct raft raft;
     struct raft_out out;
     struct scenario_entry *disk;
@@ -34,10 +34,11 @@ struct scenario_node {
     struct raft_config *config; /* at applied */
     struct raft_install install;
     struct buf install_config;
-    uint64_t handed;
+    uint64_t last_handed_out; /* index of the last entry that Raft gave out to apply */
 };
 
-struct scenario_line {
+/* A message in flight. */
+struct scenario_message {
     struct list link;
     uint8_t type;
     uint64_t from, to;
@@ -47,34 +48,37 @@ struct scenario_line {
 struct scenario {
     struct scenario_node node[SCENARIO_NODES];
     struct raft_conf conf;
-    struct list lines;
+    struct list in_flight;
     struct raft_message_store store;
     bool cut[SCENARIO_NODES][SCENARIO_NODES];
     usec_t now;
-    bool is_calm; /* heartbeats are not traced */
+    bool hides_heartbeats; /* in the trace */
     struct buf trace;
     struct arena payloads; /* of all entries that were ever written */
-    struct raft_member first[SCENARIO_NODES];
+    struct raft_member first[SCENARIO_NODES]; /* the initial members */
     size_t first_count;
 };
 
 struct scenario_node *scenario_node(struct scenario *s, uint64_t id);
-size_t scenario_place(const struct scenario *s, const struct scenario_node *n);
+size_t scenario_node_index(const struct scenario *s, const struct scenario_node *n);
 
 /* The only caller of raft_step. */
 void scenario_step(struct scenario *s, struct scenario_node *n, struct raft_event ev);
 
 /* Appends to the trace. */
-void scenario_tell_config(struct scenario *s, const struct raft_config *c);
-void scenario_tell_message(struct scenario *s, const struct raft_message *m);
-const char *scenario_role(enum raft_role r);
+void scenario_trace_config(struct scenario *s, const struct raft_config *c);
+void scenario_trace_message(struct scenario *s, const struct raft_message *m);
+const char *scenario_role_name(enum raft_role r);
 
 /* Completes up to count writes; returns false if there was none. */
-bool scenario_disk(struct scenario *s, struct scenario_node *n, size_t count);
+bool scenario_complete_writes(struct scenario *s, struct scenario_node *n, size_t count);
 
 void scenario_send(struct scenario *s, const struct raft_message *m);
 
-/* what: 'd'eliver, d'r'op, 'k'eep a copy. */
-void scenario_move(struct scenario *s, char what, struct str which, struct str type);
+/* Handles the messages in flight that match route ("A>B") and type; an empty one matches all. what:
+ * 'd' delivers them, 'r' drops them, 'k' delivers them and keeps a copy. */
+void scenario_handle_messages(struct scenario *s, char what, struct str route, struct str type);
+/* Completes writes and delivers messages until none is left. */
 void scenario_run(struct scenario *s);
-void scenario_wait(struct scenario *s, usec_t until, bool lives);
+/* Fires the timers up to `until`. With runs_io, writes complete and messages arrive meanwhile. */
+void scenario_wait(struct scenario *s, usec_t until, bool runs_io);

@@ -5,7 +5,7 @@
 
 #include "base/mem.h"
 
-static bool find(struct str line, const char *key, size_t *at, struct str *out)
+static bool find_value(struct str line, const char *key, size_t *at, struct str *out)
 {
     size_t n = strlen(key);
     for (size_t i = *at; i + n < line.n; i++) {
@@ -24,21 +24,21 @@ static bool find(struct str line, const char *key, size_t *at, struct str *out)
 
 bool scenario_next(struct str line, const char *key, size_t *at, struct str *out)
 {
-    return find(line, key, at, out);
+    return find_value(line, key, at, out);
 }
 
 struct str scenario_str(struct str line, const char *key, const char *def)
 {
     size_t at = 0;
     struct str v;
-    return find(line, key, &at, &v) ? v : str_of(def);
+    return find_value(line, key, &at, &v) ? v : str_of(def);
 }
 
 bool scenario_has(struct str line, const char *key)
 {
     size_t at = 0;
     struct str v;
-    return find(line, key, &at, &v);
+    return find_value(line, key, &at, &v);
 }
 
 uint64_t scenario_num(struct str line, const char *key, uint64_t def)
@@ -69,7 +69,7 @@ static bool read_file(const char *path, struct buf *b)
     return true;
 }
 
-static void first_difference(const char *path, struct str want, struct str got)
+static void print_first_difference(const char *path, struct str want, struct str got)
 {
     struct str a = want, b = got, x = {0}, y = {0};
     for (unsigned line = 1;; line++) {
@@ -82,8 +82,9 @@ static void first_difference(const char *path, struct str want, struct str got)
     }
 }
 
-static bool play(const char *path, scenario_begin *begin, scenario_command *command,
-                 scenario_end *end)
+/* Runs the commands of a scenario; returns whether their output equals that in the file. */
+static bool play_file(const char *path, scenario_begin *begin, scenario_command *command,
+                      scenario_end *end)
 {
     struct buf want = {0}, got = {0};
     if (!read_file(path, &want))
@@ -112,7 +113,7 @@ static bool play(const char *path, scenario_begin *begin, scenario_command *comm
         printf("%s: written anew\n", path);
         is_same = true;
     } else if (!is_same) {
-        first_difference(path, buf_str(&want), buf_str(&got));
+        print_first_difference(path, buf_str(&want), buf_str(&got));
     }
     buf_deinit(&want);
     buf_deinit(&got);
@@ -129,7 +130,7 @@ int scenario_play(const char *dir, scenario_begin *begin, scenario_command *comm
         struct str name = str_of(entry[i]->d_name);
         snprintf(path, sizeof path, "%s/%s", dir, entry[i]->d_name);
         if (name.n > 4 && str_eq(str_view(name.p + name.n - 4, 4), STR(".txt"))) {
-            if (play(path, begin, command, end))
+            if (play_file(path, begin, command, end))
                 passed++;
             else
                 failed++;
