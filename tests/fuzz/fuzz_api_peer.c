@@ -6,15 +6,15 @@ int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n);
 int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n)
 {
     struct str s = str_view(p, n);
-    struct api_peer_request ask, ask2;
+    struct api_peer_request request, again;
     struct api_peer_answer answer;
     struct api_peer_item item;
     struct buf b = {0};
-    if (api_peer_request_decode(s, &ask)) {
-        api_peer_request_encode(&b, &ask);
-        must(api_peer_request_decode(buf_str(&b), &ask2));
-        must(ask2.op == ask.op);
-        must(str_eq(ask2.tenant, ask.tenant));
+    if (api_peer_request_decode(s, &request)) {
+        api_peer_request_encode(&b, &request);
+        must(api_peer_request_decode(buf_str(&b), &again));
+        must(again.op == request.op);
+        must(str_eq(again.tenant, request.tenant));
     }
     if (api_peer_answer_decode(s, &answer))
         for (struct str rest = answer.items; api_peer_item_next(&rest, &item);)

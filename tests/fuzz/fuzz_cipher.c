@@ -8,18 +8,18 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n);
 
-static const struct uuid a_name = {.b = {1}}, b_name = {.b = {2}};
+static const struct uuid sender_id = {.b = {1}}, receiver_id = {.b = {2}};
 static const struct cluster_key ring[] = {{.id = 1, .bytes = {1}}, {.id = 2, .bytes = {2}}};
 
 /* An encrypted packet can be decrypted once, to the same bytes, and not at all after any change. */
-static void friend_try(size_t keys, uint8_t at, struct str packet)
+static void check_round_trip(size_t key_count, uint8_t flip_at, struct str packet)
 {
-    struct cluster_cipher *a = cluster_cipher_new(&a_name, 5, STR("env"), ring, keys);
-    struct cluster_cipher *b = cluster_cipher_new(&b_name, 6, STR("env"), ring, keys);
+    struct cluster_cipher *a = cluster_cipher_new(&sender_id, 5, STR("env"), ring, key_count);
+    struct cluster_cipher *b = cluster_cipher_new(&receiver_id, 6, STR("env"), ring, key_count);
     struct buf encrypted = {0}, got = {0};
     cluster_cipher_encrypt(a, packet, &encrypted);
-    if (at > 0) {
-        encrypted.p[at * 131u % encrypted.n] ^= 1;
+    if (flip_at > 0) {
+        encrypted.p[flip_at * 131u % encrypted.n] ^= 1;
         must(cluster_cipher_decrypt(b, buf_str(&encrypted), &got) != 0);
     } else {
         must(cluster_cipher_decrypt(b, buf_str(&encrypted), &got) == 0);
@@ -32,9 +32,9 @@ static void friend_try(size_t keys, uint8_t at, struct str packet)
     cluster_cipher_free(b);
 }
 
-static void try_as_packet(size_t keys, struct str packet)
+static void check_raw_packet(size_t key_count, struct str packet)
 {
-    struct cluster_cipher *b = cluster_cipher_new(&b_name, 6, STR("env"), ring, keys);
+    struct cluster_cipher *b = cluster_cipher_new(&receiver_id, 6, STR("env"), ring, key_count);
     struct cluster_cipher_reject reject;
     struct buf got = {0}, text = {0};
     int r = cluster_cipher_decrypt(b, packet, &got);
@@ -48,7 +48,7 @@ static void try_as_packet(size_t keys, struct str packet)
     text.n = 0;
     cluster_cipher_reject(b, r, &text);
     must(cluster_cipher_reject_read(buf_str(&text), &reject) && reject.why == r &&
-         str_eq(reject.env, STR("env")) && reject.keys.n == keys);
+         str_eq(reject.env, STR("env")) && reject.keys.n == key_count);
     buf_deinit(&got);
     buf_deinit(&text);
     cluster_cipher_free(b);
@@ -58,10 +58,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n)
 {
     if (n < 2)
         return 0;
-    size_t keys = p[0] & 1 ? countof(ring) : 0;
+    size_t key_count = p[0] & 1 ? countof(ring) : 0;
     if (p[0] & 2)
-        friend_try(keys, p[1], str_view(p + 2, n - 2));
+        check_round_trip(key_count, p[1], str_view(p + 2, n - 2));
     else
-        try_as_packet(keys, str_view(p + 1, n - 1));
+        check_raw_packet(key_count, str_view(p + 1, n - 1));
     return 0;
 }

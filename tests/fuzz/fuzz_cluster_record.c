@@ -10,7 +10,7 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n);
 
-static void head_try(struct str s)
+static void check_link_head(struct str s)
 {
     struct link_head h, again;
     struct buf b = {0};
@@ -25,7 +25,7 @@ static void head_try(struct str s)
     buf_deinit(&b);
 }
 
-static void hello_try(struct str s)
+static void check_hello(struct str s)
 {
     struct cluster_hello h, again;
     struct buf b = {0};
@@ -37,7 +37,7 @@ static void hello_try(struct str s)
     buf_deinit(&b);
 }
 
-static void meta_try(struct str s)
+static void check_meta(struct str s)
 {
     struct meta m, again;
     struct buf b = {0};
@@ -55,7 +55,7 @@ static void meta_try(struct str s)
     buf_deinit(&b);
 }
 
-static void rule_try(struct str s)
+static void check_traffic_rule(struct str s)
 {
     struct cluster_traffic_rule r, again;
     struct str group[CLUSTER_TRAFFIC_GROUPS_MAX], twice[CLUSTER_TRAFFIC_GROUPS_MAX];
@@ -77,16 +77,17 @@ static void rule_try(struct str s)
     buf_deinit(&b);
 }
 
-static void order_try(struct str s)
+static void check_keyring_request(struct str s)
 {
-    struct cluster_keyring_request o, again;
+    struct cluster_keyring_request request, again;
     struct buf b = {0};
-    if (cluster_record_keyring_request_get(s, &o)) {
-        must(o.op != CLUSTER_KEYRING_ADD || o.key.n == CLUSTER_KEY_LEN);
-        cluster_record_keyring_request_put(&b, &o);
+    if (cluster_record_keyring_request_get(s, &request)) {
+        must(request.op != CLUSTER_KEYRING_ADD || request.key.n == CLUSTER_KEY_LEN);
+        cluster_record_keyring_request_put(&b, &request);
         must(cluster_record_keyring_request_get(buf_str(&b), &again));
-        must(o.op == again.op && o.epoch == again.epoch && str_eq(o.key, again.key) &&
-             str_eq(o.fingerprint, again.fingerprint) && uuid_eq(&o.target, &again.target));
+        must(request.op == again.op && request.epoch == again.epoch &&
+             str_eq(request.key, again.key) && str_eq(request.fingerprint, again.fingerprint) &&
+             uuid_eq(&request.target, &again.target));
     }
     buf_deinit(&b);
 }
@@ -105,7 +106,7 @@ static size_t rows_count(struct str file)
 
 /* Reads the file unchanged; then the same bytes with a valid header and checksum, and writes the
  * result again. */
-static void rows_try(struct str s)
+static void check_rows_file(struct str s)
 {
     struct buf b = {0}, again = {0};
     struct codec_cursor c;
@@ -132,7 +133,7 @@ static void rows_try(struct str s)
     buf_deinit(&again);
 }
 
-static void keyring_try(struct str s)
+static void check_keyring(struct str s)
 {
     struct keyring k = {.origin = "0123456789abcdef"}, again = {.origin = "0123456789abcdef"};
     struct buf b = {0};
@@ -145,7 +146,7 @@ static void keyring_try(struct str s)
     buf_deinit(&b);
 }
 
-static void address_try(struct str s)
+static void check_addresses(struct str s)
 {
     struct str line;
     while (str_next(&s, '\n', &line)) {
@@ -160,9 +161,10 @@ static void address_try(struct str s)
 
 int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n)
 {
-    static void (*const try[])(struct str s) = {head_try,  hello_try, meta_try,    rule_try,
-                                                order_try, rows_try,  keyring_try, address_try};
+    static void (*const checks[])(struct str s) = {
+        check_link_head,       check_hello,     check_meta,    check_traffic_rule,
+        check_keyring_request, check_rows_file, check_keyring, check_addresses};
     if (n > 0)
-        try[p[0] % countof(try)](str_view(p + 1, n - 1));
+        checks[p[0] % countof(checks)](str_view(p + 1, n - 1));
     return 0;
 }

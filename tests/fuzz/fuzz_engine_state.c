@@ -1,8 +1,8 @@
 /* A database with invalid rows: records of dropped spans, the next space, and others.
  * SPDX-License-Identifier: Apache-2.0
  *
- * Input: rows, each a length byte, the key, a length byte, the value.  Dropped rows go, all others
- * stay, and a record that makes no sense is removed. */
+ * Input: rows, each a length byte, the key, a length byte, the value. Dropped rows are removed, all
+ * others stay, and an invalid drop record is removed. */
 #include "base/mem.h"
 #include "codec/cursor.h"
 #include "engine/state_priv.h"
@@ -24,12 +24,12 @@ static size_t read_rows(struct str s, struct engine_change *row)
     while (count < ROWS_MAX && codec_cursor_left(&c) > 0) {
         struct str key = codec_cursor_bytes(&c, codec_cursor_u8(&c));
         struct str value = codec_cursor_bytes(&c, codec_cursor_u8(&c));
-        bool is_twice = false;
+        bool is_duplicate = false;
         for (size_t i = 0; i < count; i++)
-            is_twice = is_twice || str_eq(row[i].key, key);
+            is_duplicate = is_duplicate || str_eq(row[i].key, key);
         if (c.bad)
             break;
-        if (key.n > 0 && !is_twice)
+        if (key.n > 0 && !is_duplicate)
             row[count++] = (struct engine_change){.key = key, .value = value};
     }
     return count;
@@ -48,7 +48,8 @@ static bool is_dropped(struct str record, struct str row)
            str_cmp(from, key) <= 0 && (to.n == 0 || str_cmp(key, to) < 0);
 }
 
-static void check(struct engine_table *t, const struct engine_change *row, size_t count)
+static void check_remaining_rows(struct engine_table *t, const struct engine_change *row,
+                                 size_t count)
 {
     struct buf value = {0};
     for (size_t i = 0; i < count; i++) {
@@ -84,7 +85,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n)
         must(steps < STEPS_MAX);
         engine_state_close(s);
         must(engine_mem_open(mem, false, &t) == 0);
-        check(t, row, count);
+        check_remaining_rows(t, row, count);
         t->ops->close(t);
     }
     engine_mem_free(mem);

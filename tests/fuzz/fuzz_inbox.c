@@ -57,7 +57,7 @@ static void read_answer(struct str s)
     read_effect(s);
 }
 
-static void play(const struct range_machine_ops *ops, void *m, uint8_t letter, struct str s)
+static void run_piece(const struct range_machine_ops *ops, void *m, uint8_t letter, struct str s)
 {
     static const uint64_t ms = UINT64_C(1000) << 16;
     struct range_out out = {.row_count = 0};
@@ -97,14 +97,14 @@ int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n)
         if (is_loading)
             ops->loaded(m);
         is_loading = false;
-        play(ops, m, letter, s);
+        run_piece(ops, m, letter, s);
     }
     if (is_loading)
         ops->loaded(m);
     struct buf due = {0};
     (void)ops->tick(m, UINT64_MAX, &due);
     if (due.n > 0)
-        play(ops, m, 'c', buf_str(&due));
+        run_piece(ops, m, 'c', buf_str(&due));
     (void)ops->state_hash(m);
     buf_deinit(&due);
     ops->free(m);

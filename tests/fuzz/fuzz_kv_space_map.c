@@ -10,7 +10,7 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n);
 
-static void parts_try(struct str s)
+static void check_space_map(struct str s)
 {
     struct kv_space_map a = kv_space_map_decode(1, s);
     struct buf once = {0}, twice = {0};
@@ -30,18 +30,18 @@ static void parts_try(struct str s)
     buf_deinit(&twice);
 }
 
-static void order_try(struct str s)
+static void check_merge_request(struct str s)
 {
-    struct kv_wire_merge_request o;
+    struct kv_wire_merge_request request;
     struct buf b = {0};
-    if (kv_wire_merge_request_decode(s, &o) == 0) {
-        kv_wire_merge_request_encode(&o, &b);
+    if (kv_wire_merge_request_decode(s, &request) == 0) {
+        kv_wire_merge_request_encode(&request, &b);
         must(str_has_prefix(s, buf_str(&b)));
     }
     buf_deinit(&b);
 }
 
-static void frozen_try(struct str s)
+static void check_frozen(struct str s)
 {
     struct kv_wire_frozen f, g;
     struct buf b = {0};
@@ -55,7 +55,7 @@ static void frozen_try(struct str s)
 }
 
 /* A key of up to 9 bytes, and its value. */
-static void meta_try(struct str s)
+static void check_meta_row(struct str s)
 {
     size_t at = s.n < KV_WIRE_KEY ? s.n : KV_WIRE_KEY;
     struct str key = str_view(s.p, at), value = str_view(s.p + at, s.n - at);
@@ -79,7 +79,7 @@ static void meta_try(struct str s)
         must(kv_wire_replica_decode(buf_str(&b), &r2) == 0);
         must(r.replica == r2.replica && str_eq(r.spaces, r2.spaces) && r.space == r2.space &&
              r.is_first_replica == r2.is_first_replica && r.is_from_split == r2.is_from_split);
-        parts_try(r.spaces);
+        check_space_map(r.spaces);
     }
     b.n = 0;
     if (kv_wire_applied_decode(value, &a) == 0) {
@@ -89,8 +89,8 @@ static void meta_try(struct str s)
     buf_deinit(&b);
 }
 
-/* A stream that arrives in two parts, split at any byte, gives the same result as in one part. */
-static enum kv_wire_piece rows_all(struct kv_wire_rows *r, struct str s, size_t *out_used)
+/* Reads rows up to the first piece that is not a row, and returns the kind of that piece. */
+static enum kv_wire_piece read_rows(struct kv_wire_rows *r, struct str s, size_t *out_used)
 {
     struct codec_cursor c = codec_cursor_of(s);
     struct str key, value;
@@ -101,20 +101,21 @@ static enum kv_wire_piece rows_all(struct kv_wire_rows *r, struct str s, size_t 
     return piece;
 }
 
-static void rows_try(struct str s)
+/* A stream that arrives in two parts, split at any byte, gives the same result as in one part. */
+static void check_rows_in_two_parts(struct str s)
 {
     struct kv_wire_rows whole = {0}, cut = {0};
     size_t used, first, rest = 0, at = s.n > 0 ? (uint8_t)s.p[s.n - 1] % s.n : 0;
-    enum kv_wire_piece a = rows_all(&whole, s, &used);
-    enum kv_wire_piece b = rows_all(&cut, str_view(s.p, at), &first);
+    enum kv_wire_piece a = read_rows(&whole, s, &used);
+    enum kv_wire_piece b = read_rows(&cut, str_view(s.p, at), &first);
     if (b == KV_WIRE_PIECE_SHORT)
-        b = rows_all(&cut, str_view(s.p + first, s.n - first), &rest);
+        b = read_rows(&cut, str_view(s.p + first, s.n - first), &rest);
     must(a == b && used == first + rest);
     must(whole.count == cut.count && whole.crc == cut.crc && whole.is_end == cut.is_end);
 }
 
 /* Rows made from the input arrive unchanged, and one changed byte is detected. */
-static void rows_sent(struct str s)
+static void check_rows_round_trip(struct str s)
 {
     struct kv_wire_rows out = {0}, in = {0};
     struct buf b = {0};
@@ -124,15 +125,15 @@ static void rows_sent(struct str s)
         kv_wire_row_put(&out, str_view(s.p + at, n / 2), str_view(s.p + at + n / 2, n - n / 2), &b);
     }
     kv_wire_rows_end(&out, &b);
-    must(rows_all(&in, buf_str(&b), &used) == KV_WIRE_PIECE_END);
+    must(read_rows(&in, buf_str(&b), &used) == KV_WIRE_PIECE_END);
     must(used == b.n && in.count == want);
     in = (struct kv_wire_rows){0};
     b.p[(s.n > 0 ? (uint8_t)s.p[0] * 7919u : 0) % b.n] ^= 4;
-    must(rows_all(&in, buf_str(&b), &used) != KV_WIRE_PIECE_END);
+    must(read_rows(&in, buf_str(&b), &used) != KV_WIRE_PIECE_END);
     buf_deinit(&b);
 }
 
-static void answers_try(struct str s)
+static void check_answers(struct str s)
 {
     struct codec_cursor c = codec_cursor_of(s);
     struct buf b = {0};
@@ -152,9 +153,10 @@ static void answers_try(struct str s)
 
 int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n)
 {
-    static void (*const try[])(struct str s) = {parts_try, order_try, frozen_try, meta_try,
-                                                rows_try,  rows_sent, answers_try};
+    static void (*const checks[])(struct str s) = {
+        check_space_map,         check_merge_request,   check_frozen, check_meta_row,
+        check_rows_in_two_parts, check_rows_round_trip, check_answers};
     if (n > 0)
-        try[p[0] % countof(try)](str_view(p + 1, n - 1));
+        checks[p[0] % countof(checks)](str_view(p + 1, n - 1));
     return 0;
 }

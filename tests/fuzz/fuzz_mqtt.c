@@ -10,7 +10,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n);
 #define LEN_MAX 65536
 
 /* Every prefix must return MORE (or the same error) with the same length. */
-static void split(struct str in, int want, const struct codec_mqtt_packet *whole)
+static void check_prefixes(struct str in, int want, const struct codec_mqtt_packet *whole)
 {
     size_t end = want == 0 ? whole->len : in.n;
     for (size_t k = 0; k < end && k < 256; k++) {
@@ -23,7 +23,8 @@ static void split(struct str in, int want, const struct codec_mqtt_packet *whole
     }
 }
 
-static void again(const struct buf *first, unsigned version)
+/* Decoding and encoding the output of the encoder must give the same bytes. */
+static void check_reencoding(const struct buf *first, unsigned version)
 {
     struct echo e = {0};
     struct codec_mqtt_packet p;
@@ -46,7 +47,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t n)
         struct codec_mqtt_packet p;
         int r = codec_mqtt_frame(in, LEN_MAX, &p);
         if (packets == 0)
-            split(in, r, &p);
+            check_prefixes(in, r, &p);
         if (r != 0)
             break;
         unsigned v = version;
@@ -56,7 +57,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t n)
         if (r == 0) {
             if (p.type == CODEC_MQTT_CONNECT)
                 v = 0;
-            again(&e.out, v);
+            check_reencoding(&e.out, v);
         }
         in = str_view(in.p + p.len, in.n - p.len);
     }

@@ -18,8 +18,8 @@ static void apply(struct range *r, struct range_command *c)
     while (range_command_next(c, &in.command)) {
         range_out_reset(&out);
         ops->apply(m, &in, &out);
-        bool is_good = range_contains_rows(&part, &out);
-        for (size_t i = 0; is_good && i < out.row_count; i++)
+        bool is_in_bounds = range_contains_rows(&part, &out);
+        for (size_t i = 0; is_in_bounds && i < out.row_count; i++)
             must(range_bounds_has(&part.bounds, range_out_row(&out, i).key));
         in.sub++;
     }

@@ -27,11 +27,11 @@ struct world {
     struct request request[OPEN_MAX];
     size_t request_count;
     uint64_t next_seq;      /* of the inbox */
-    uint8_t flying[65536];  /* ids of what the client has not acknowledged: 0 none, else QoS */
+    uint8_t in_flight_qos[65536]; /* by packet id: QoS of the unacknowledged PUBLISH, or 0 */
     bool is_persistent, has_ended, is_committing;
 };
 
-static unsigned next(struct world *w)
+static unsigned next_byte(struct world *w)
 {
     return w->p < w->end ? *w->p++ : 0;
 }
@@ -40,15 +40,15 @@ static unsigned next(struct world *w)
  * ----------------------------------------------------------------------------------------------------- */
 
 /* A PUBLISH to the client: its packet id is free, unless the message is repeated. */
-static void sent_publish(struct world *w, struct codec_mqtt_packet *p)
+static void check_sent_publish(struct world *w, struct codec_mqtt_packet *p)
 {
     struct codec_mqtt_publish pub;
     int r = codec_mqtt_publish_decode(p, session_version(w->s), &pub);
     must(r == 0);
     if (pub.qos == 0)
         return;
-    must(w->flying[pub.packet_id] == 0);
-    w->flying[pub.packet_id] = pub.qos;
+    must(w->in_flight_qos[pub.packet_id] == 0);
+    w->in_flight_qos[pub.packet_id] = pub.qos;
 }
 
 static void check_bytes(struct world *w)
@@ -65,7 +65,7 @@ static void check_bytes(struct world *w)
         int r = codec_mqtt_frame(in, CODEC_MQTT_PACKET_MAX, &p);
         must(r == 0);
         if (p.type == CODEC_MQTT_PUBLISH)
-            sent_publish(w, &p);
+            check_sent_publish(w, &p);
         else if (p.type == CODEC_MQTT_CONNACK)
             r = codec_mqtt_connack_decode(&p, version, &c);
         else if (p.type == CODEC_MQTT_SUBACK || p.type == CODEC_MQTT_UNSUBACK)
@@ -83,13 +83,14 @@ static void check_bytes(struct world *w)
     w->bytes.n = 0;
 }
 
-static void remember(struct world *w, struct request r)
+static void add_request(struct world *w, struct request r)
 {
     if (w->request_count < OPEN_MAX)
         w->request[w->request_count++] = r;
 }
 
-static void check(struct world *w)
+/* Checks and clears the packets and effects of the last step; records what the host must answer. */
+static void check_output(struct world *w)
 {
     check_bytes(w);
     for (size_t i = 0; i < w->out.effect_count; i++) {
@@ -101,20 +102,20 @@ static void check(struct world *w)
             must((fx->publish.token != 0) == (fx->publish.msg.qos > 0));
             r.token = fx->publish.token;
             if (r.token != 0)
-                remember(w, r);
+                add_request(w, r);
         } else if (fx->type == SESSION_FX_SUBSCRIBE || fx->type == SESSION_FX_UNSUBSCRIBE) {
             r.packet_id = fx->subscribe.packet_id;
             r.count = fx->subscribe.count;
-            remember(w, r);
+            add_request(w, r);
         } else if (fx->type == SESSION_FX_RELEASE) {
             r.packet_id = fx->release.packet_id;
-            remember(w, r);
+            add_request(w, r);
         } else if (fx->type == SESSION_FX_END) {
             w->has_ended = true;
             must(i + 1 == w->out.effect_count);
         } else if (fx->type != SESSION_FX_NOTE && fx->type != SESSION_FX_RESUME && fx->type != SESSION_FX_COMMIT &&
                    fx->type != SESSION_FX_CONNECTED) {
-            remember(w, r); /* AUTHENTICATE, AUTH, ATTACH */
+            add_request(w, r); /* AUTHENTICATE, AUTH, ATTACH */
         }
     }
     w->out.effect_count = 0;
@@ -135,10 +136,11 @@ static void note_ack(struct world *w, struct codec_mqtt_packet *p)
     if (codec_mqtt_ack_decode(&copy, session_version(w->s), &a) != 0)
         return;
     if (p->type != CODEC_MQTT_PUBREC || a.reason >= 0x80)
-        w->flying[a.packet_id] = 0;
+        w->in_flight_qos[a.packet_id] = 0;
 }
 
-static void give(struct world *w, struct str bytes)
+/* Passes the complete packets in `bytes` to the session, as long as it is ready for input. */
+static void feed_bytes(struct world *w, struct str bytes)
 {
     while (bytes.n > 0 && session_is_ready(w->s)) {
         struct codec_mqtt_packet p;
@@ -149,7 +151,7 @@ static void give(struct world *w, struct str bytes)
             struct session_event ev = {.type = SESSION_EV_BAD_FRAME};
             ev.bad_frame = r;
             session_step(w->s, &ev, &w->out);
-            check(w);
+            check_output(w);
             return;
         }
         /* a copy of the exact size, so that a sanitizer detects every read past the end */
@@ -157,7 +159,7 @@ static void give(struct world *w, struct str bytes)
         p.body = body;
         note_ack(w, &p);
         session_packet(w->s, &p, &w->out);
-        check(w);
+        check_output(w);
         mem_free((void *)(uintptr_t)body.p);
         bytes = str_view(bytes.p + p.len, bytes.n - p.len);
     }
@@ -165,7 +167,7 @@ static void give(struct world *w, struct str bytes)
 
 static void client_connect(struct world *w)
 {
-    unsigned f = next(w), g = next(w);
+    unsigned f = next_byte(w), g = next_byte(w);
     struct codec_mqtt_connect c = {.version = (uint8_t)(3 + f % 3), .is_clean = (f & 4) != 0, .client_id = STR("c1"),
                                    .keep_alive_sec = (uint16_t)(f >> 4), .has_will = (f & 8) != 0};
     c.will.topic = STR("w");
@@ -174,11 +176,12 @@ static void client_connect(struct world *w)
     if ((g & 8) != 0)
         CODEC_MQTT_SET(&c.props, SESSION_EXPIRY_INTERVAL, session_expiry_sec, g);
     if ((g & 16) != 0)
-        CODEC_MQTT_SET(&c.props, RECEIVE_MAXIMUM, receive_max, (uint16_t)(1 + next(w) % 8));
+        CODEC_MQTT_SET(&c.props, RECEIVE_MAXIMUM, receive_max, (uint16_t)(1 + next_byte(w) % 8));
     if ((g & 32) != 0)
-        CODEC_MQTT_SET(&c.props, MAXIMUM_PACKET_SIZE, packet_len_max, 1 + next(w));
+        CODEC_MQTT_SET(&c.props, MAXIMUM_PACKET_SIZE, packet_len_max, 1 + next_byte(w));
     if ((g & 64) != 0)
-        CODEC_MQTT_SET(&c.props, TOPIC_ALIAS_MAXIMUM, topic_alias_max, (uint16_t)(next(w) % 4));
+        CODEC_MQTT_SET(&c.props, TOPIC_ALIAS_MAXIMUM, topic_alias_max,
+                       (uint16_t)(next_byte(w) % 4));
     if ((g & 128) != 0)
         CODEC_MQTT_SET(&c.props, AUTHENTICATION_METHOD, auth_method, STR("M"));
     must(codec_mqtt_connect_encode(&w->packet, &c) == 0);
@@ -187,12 +190,12 @@ static void client_connect(struct world *w)
 static void client_publish(struct world *w)
 {
     static const struct str topic[] = {{"a/b", 3}, {"c", 1}, {"", 0}, {"a/+", 3}, {"long/topic/name", 15}};
-    unsigned f = next(w);
+    unsigned f = next_byte(w);
     struct codec_mqtt_peer peer = {.version = (uint8_t)session_version(w->s)};
     struct codec_msg m = {.topic = topic[f % countof(topic)], .payload = STR("payload")};
     struct codec_mqtt_delivery d = {.qos = (uint8_t)(f / 8 % 3), .is_dup = (f & 64) != 0, .is_retain = (f & 128) != 0};
-    d.packet_id = d.qos > 0 ? (uint16_t)(1 + next(w) % 8) : 0;
-    d.topic_alias = (f & 32) != 0 ? (uint16_t)(1 + next(w) % 12) : 0;
+    d.packet_id = d.qos > 0 ? (uint16_t)(1 + next_byte(w) % 8) : 0;
+    d.topic_alias = (f & 32) != 0 ? (uint16_t)(1 + next_byte(w) % 12) : 0;
     must(codec_mqtt_publish_encode(&w->packet, &peer, &m, &d) == 0);
 }
 
@@ -201,10 +204,12 @@ static void client_subscribe(struct world *w)
     static const struct str filter[] = {{"a/b", 3}, {"#", 1}, {"$share/g/a", 10}, {"a#", 2}};
     struct codec_mqtt_peer peer = {.version = (uint8_t)session_version(w->s)};
     struct codec_mqtt_sub sub[3];
-    unsigned f = next(w);
-    struct codec_mqtt_subscribe s = {.packet_id = (uint16_t)(1 + next(w) % 4), .count = 1 + f % 3};
+    unsigned f = next_byte(w);
+    struct codec_mqtt_subscribe s = {.packet_id = (uint16_t)(1 + next_byte(w) % 4),
+                                     .count = 1 + f % 3};
     for (uint32_t i = 0; i < s.count; i++)
-        sub[i] = (struct codec_mqtt_sub){.filter = filter[next(w) % countof(filter)], .qos = (uint8_t)((f >> 3) % 3),
+        sub[i] = (struct codec_mqtt_sub){.filter = filter[next_byte(w) % countof(filter)],
+                                         .qos = (uint8_t)((f >> 3) % 3),
                                          .is_no_local = (f & 64) != 0};
     must(codec_mqtt_subscribe_encode(&w->packet, &peer, (f & 128) != 0 ? CODEC_MQTT_UNSUBSCRIBE : CODEC_MQTT_SUBSCRIBE,
                                      &s, sub) == 0);
@@ -213,20 +218,20 @@ static void client_subscribe(struct world *w)
 static void client_ack(struct world *w)
 {
     static const uint8_t type[] = {CODEC_MQTT_PUBACK, CODEC_MQTT_PUBREC, CODEC_MQTT_PUBREL, CODEC_MQTT_PUBCOMP};
-    unsigned f = next(w);
-    uint16_t id = (uint16_t)(1 + next(w) % 16);
+    unsigned f = next_byte(w);
+    uint16_t id = (uint16_t)(1 + next_byte(w) % 16);
     codec_mqtt_ack_put(&w->packet, type[f % 4], id);
 }
 
 /* The right acknowledgement for a message in flight, so that scripts reach later states. */
-static void client_proper_ack(struct world *w)
+static void client_valid_ack(struct world *w)
 {
-    uint16_t from = (uint16_t)(1 + next(w));
+    uint16_t from = (uint16_t)(1 + next_byte(w));
     for (uint16_t i = 0; i < 300; i++) {
         uint16_t id = (uint16_t)(from + i);
-        if (w->flying[id] == 1)
+        if (w->in_flight_qos[id] == 1)
             codec_mqtt_ack_put(&w->packet, CODEC_MQTT_PUBACK, id);
-        else if (w->flying[id] == 2)
+        else if (w->in_flight_qos[id] == 2)
             codec_mqtt_ack_put(&w->packet, CODEC_MQTT_PUBREC, id);
         else
             continue;
@@ -237,7 +242,7 @@ static void client_proper_ack(struct world *w)
 /* ---- Actions of the host
  * ----------------------------------------------------------------------------------------- */
 
-static void connect_answer(struct world *w, enum session_effect_type type, unsigned f)
+static void host_answer_connect(struct world *w, enum session_effect_type type, unsigned f)
 {
     struct session_event ev = {.type = SESSION_EV_REFUSED};
     if (f % 8 == 0) {
@@ -263,17 +268,17 @@ static void connect_answer(struct world *w, enum session_effect_type type, unsig
         ev.authenticated = (struct session_authenticated){.settings = &w->settings};
     }
     session_step(w->s, &ev, &w->out);
-    check(w);
+    check_output(w);
 }
 
 static void host_answer(struct world *w)
 {
     static const uint8_t reason[] = {0, 0, 0, 0x10, 0x87, 0x83};
-    unsigned f = next(w);
+    unsigned f = next_byte(w);
     uint8_t codes[3] = {0, (uint8_t)(f % 3), 0x87};
     if (w->request_count == 0)
         return;
-    size_t k = next(w) % w->request_count;
+    size_t k = next_byte(w) % w->request_count;
     struct request r = w->request[k];
     memmove(w->request + k, w->request + k + 1, (--w->request_count - k) * sizeof *w->request);
     struct session_event ev = {.type = SESSION_EV_TICK};
@@ -290,16 +295,16 @@ static void host_answer(struct world *w)
         ev.type = SESSION_EV_RELEASED;
         ev.released.packet_id = r.packet_id;
     } else {
-        connect_answer(w, r.type, f);
+        host_answer_connect(w, r.type, f);
         return;
     }
     session_step(w->s, &ev, &w->out);
-    check(w);
+    check_output(w);
 }
 
 static void host_deliver(struct world *w)
 {
-    unsigned f = next(w);
+    unsigned f = next_byte(w);
     static const uint32_t sub_id[] = {1, 300};
     struct codec_mqtt_images images = {0};
     struct codec_msg m = {.topic = (f & 1) != 0 ? STR("a/b") : STR("long/topic"), .payload = STR("x"),
@@ -319,12 +324,12 @@ static void host_deliver(struct world *w)
     if (d.is_stored && r != SESSION_DELIVER_E_FULL)
         w->next_seq++;
     codec_mqtt_images_deinit(&images);
-    check(w);
+    check_output(w);
 }
 
 static void host_other(struct world *w)
 {
-    unsigned f = next(w);
+    unsigned f = next_byte(w);
     struct session_event ev = {.type = SESSION_EV_TICK};
     struct session_commit k;
     switch (f % 8) {
@@ -346,13 +351,13 @@ static void host_other(struct world *w)
         ev.type = SESSION_EV_COMMITTED;
         break;
     case 4:
-        if (next(w) % 8 != 0)
+        if (next_byte(w) % 8 != 0)
             return;
         ev.type = SESSION_EV_KICK;
         ev.kick = (struct session_refused){.cause = SESSION_END_KICKED, .reason = 0x8E, .reason_string = STR("why")};
         break;
     case 5:
-        if (next(w) % 8 != 0)
+        if (next_byte(w) % 8 != 0)
             return;
         ev.type = SESSION_EV_LOST;
         break;
@@ -360,18 +365,18 @@ static void host_other(struct world *w)
         break;
     }
     session_step(w->s, &ev, &w->out);
-    check(w);
+    check_output(w);
 }
 
-static void act(struct world *w)
+static void run_script_step(struct world *w)
 {
-    unsigned op = next(w);
+    unsigned op = next_byte(w);
     bool is_open = session_state_get(w->s) == SESSION_ST_OPEN;
     w->packet.n = 0;
     if (op % 16 == 0) { /* raw bytes */
-        size_t n = next(w), left = (size_t)(w->end - w->p);
+        size_t n = next_byte(w), left = (size_t)(w->end - w->p);
         n = n < left ? n : left;
-        give(w, str_view(w->p, n));
+        feed_bytes(w, str_view(w->p, n));
         w->p += n;
         return;
     }
@@ -384,7 +389,7 @@ static void act(struct world *w)
     else if (is_open && op % 16 == 5)
         client_ack(w);
     else if (is_open && op % 16 == 6)
-        client_proper_ack(w);
+        client_valid_ack(w);
     else if (op % 16 <= 9)
         host_answer(w);
     else if (op % 16 <= 12)
@@ -392,7 +397,7 @@ static void act(struct world *w)
     else
         host_other(w);
     if (w->packet.n > 0)
-        give(w, buf_str(&w->packet));
+        feed_bytes(w, buf_str(&w->packet));
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t n)
@@ -402,8 +407,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t n)
     w->end = data + n;
     session_settings_init(&w->settings);
     w->settings.session_inbox_size = 4;
-    w->settings.receiving_maximum = 1 + next(w) % 8;
-    w->settings.msg_pub_per_sec = next(w) % 16;
+    w->settings.receiving_maximum = 1 + next_byte(w) % 8;
+    w->settings.msg_pub_per_sec = next_byte(w) % 16;
     budget_init(&w->budget, NULL, 4096);
     w->out.bytes = &w->bytes;
     w->out.bytes_max = 1 << 20;
@@ -414,7 +419,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t n)
                                 .mqtt5_client_id_len_max = 100, .is_utf8_strict = n % 2 == 0};
     w->s = session_new(&conf, w->out.now);
     while (w->p < w->end)
-        act(w);
+        run_script_step(w);
     session_free(w->s);
     must(budget_used(&w->budget) == 0);
     session_out_deinit(&w->out);

@@ -7,7 +7,7 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n);
 
-static size_t lines(struct str s)
+static size_t count_lines(struct str s)
 {
     size_t count = 0;
     for (size_t i = 0; i < s.n; i++)
@@ -16,7 +16,7 @@ static size_t lines(struct str s)
 }
 
 /* A decoded text does not change when it is decoded again. */
-static void decoded(struct str text)
+static void check_decoded(struct str text)
 {
     struct buf again = {0};
     char why[TEXT_ERROR_MAX];
@@ -26,17 +26,17 @@ static void decoded(struct str text)
     buf_deinit(&again);
 }
 
-static void configuration(struct str text)
+static void check_configuration(struct str text)
 {
     struct node_conf_text_error error;
     struct buf ready = {0};
     if (node_conf_text_prepare(text, false, &ready, &error))
-        must(lines(buf_str(&ready)) == lines(text));
+        must(count_lines(buf_str(&ready)) == count_lines(text));
     (void)node_conf_text_detect_other_broker(text);
     buf_deinit(&ready);
 }
 
-static void rules(struct str text)
+static void check_acl(struct str text)
 {
     struct broker_acl *acl = NULL;
     char error[BROKER_ACL_ERROR_MAX] = "";
@@ -46,9 +46,9 @@ static void rules(struct str text)
         return;
     }
     struct str user = STR("alice"), client = STR("c/1"), topic = STR("a/b");
-    bool may = acl_allows(acl, user, client, BROKER_ACL_READ, topic);
+    bool is_allowed = acl_allows(acl, user, client, BROKER_ACL_READ, topic);
     enum broker_acl_cover cover = broker_acl_covers(acl, user, client, topic);
-    must(may == (cover == BROKER_ACL_ALL)); /* a topic is allowed or denied as a whole */
+    must(is_allowed == (cover == BROKER_ACL_ALL)); /* a topic is allowed or denied as a whole */
     broker_acl_free(acl);
 }
 
@@ -57,9 +57,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n)
     struct buf text = {0};
     char why[TEXT_ERROR_MAX];
     if (text_decode(str_view(p, n), &text, why) == 0) {
-        decoded(buf_str(&text));
-        configuration(buf_str(&text));
-        rules(buf_str(&text));
+        check_decoded(buf_str(&text));
+        check_configuration(buf_str(&text));
+        check_acl(buf_str(&text));
     }
     buf_deinit(&text);
     return 0;

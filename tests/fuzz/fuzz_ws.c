@@ -4,17 +4,17 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-struct seen {
+struct decoded {
     struct buf payload, answer;
     int result;
 };
 
-static struct seen decode(const uint8_t *data, size_t size, size_t piece)
+static struct decoded decode(const uint8_t *data, size_t size, size_t piece_len)
 {
-    struct seen s = {0};
+    struct decoded s = {0};
     struct net_ws *w = net_ws_new(true);
-    for (size_t at = 0; at < size && s.result == 0; at += piece) {
-        size_t n = size - at < piece ? size - at : piece, out = 0;
+    for (size_t at = 0; at < size && s.result == 0; at += piece_len) {
+        size_t n = size - at < piece_len ? size - at : piece_len, out = 0;
         struct buf in = {0};
         buf_put(&in, data + at, n);
         s.result = net_ws_decode(w, in.p, n, &out, &s.answer);
@@ -31,8 +31,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     if (size < 2 || size > 65536)
         return 0;
-    size_t piece = 1 + data[0], used = 0;
-    struct seen whole = decode(data + 1, size - 1, size), cut = decode(data + 1, size - 1, piece);
+    size_t piece_len = 1 + data[0], used = 0;
+    struct decoded whole = decode(data + 1, size - 1, size),
+                   cut = decode(data + 1, size - 1, piece_len);
     must(whole.result == cut.result);
     must(str_eq(buf_str(&whole.payload), buf_str(&cut.payload)));
     must(str_eq(buf_str(&whole.answer), buf_str(&cut.answer)));

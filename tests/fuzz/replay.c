@@ -44,7 +44,7 @@ static void read_corpus(struct corpus *c, const char *dir)
 
 static void mutate(struct rng *r, struct buf *b, const struct corpus *c)
 {
-    static const uint8_t odd[] = {0, 1, 0x7F, 0x80, 0xFF, 0xFE, 0x10, 0x20};
+    static const uint8_t special[] = {0, 1, 0x7F, 0x80, 0xFF, 0xFE, 0x10, 0x20};
     for (uint64_t k = rng_between(r, 1, 8); k > 0; k--) {
         switch (rng_below(r, 6)) {
         case 0: /* flip a bit */
@@ -53,7 +53,7 @@ static void mutate(struct rng *r, struct buf *b, const struct corpus *c)
             break;
         case 1: /* a special byte */
             if (b->n > 0)
-                b->p[rng_below(r, b->n)] = odd[rng_below(r, sizeof odd)];
+                b->p[rng_below(r, b->n)] = special[rng_below(r, sizeof special)];
             break;
         case 2: /* truncate */
             b->n = rng_below(r, b->n + 1);
