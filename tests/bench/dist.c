@@ -13,13 +13,13 @@ static void free_now(void *arg, void *ptr, void (*fn)(void *ptr))
     fn(ptr);
 }
 
-static struct str topic_of(char *at, size_t cap, size_t client, size_t n, const char *last)
+static struct str topic_of(char *at, size_t cap, size_t client, size_t n, const char *suffix)
 {
-    return str_view(at, (size_t)snprintf(at, cap, "bench/c%zu/dev%zu%s", client, n, last));
+    return str_view(at, (size_t)snprintf(at, cap, "bench/c%zu/dev%zu%s", client, n, suffix));
 }
 
-static void match_time(struct dist_index *x, const char *what, size_t clients, size_t each,
-                       const char *last)
+static void measure_match(struct dist_index *index, const char *what, size_t clients,
+                          size_t filters_each, const char *suffix)
 {
     struct rng r;
     struct dist_match m = {0};
@@ -28,8 +28,9 @@ static void match_time(struct dist_index *x, const char *what, size_t clients, s
     rng_init(&r, 3);
     double t = bench_cpu();
     for (size_t i = 0; i < runs; i++) {
-        struct str s = topic_of(at, sizeof at, rng_below(&r, clients), rng_below(&r, each), last);
-        dist_index_match(x, STR("tenant"), s, &m);
+        struct str s =
+            topic_of(at, sizeof at, rng_below(&r, clients), rng_below(&r, filters_each), suffix);
+        dist_index_match(index, STR("tenant"), s, &m);
         hits += m.count;
     }
     t = bench_cpu() - t;
@@ -40,49 +41,50 @@ static void match_time(struct dist_index *x, const char *what, size_t clients, s
     dist_match_deinit(&m);
 }
 
-static void run(size_t clients, size_t each, const char *last)
+/* Adds filters_each filters for each client, then measures matches, removals and a split. */
+static void measure_index(size_t clients, size_t filters_each, const char *suffix)
 {
-    struct dist_index *x =
+    struct dist_index *index =
         dist_index_new(&(struct dist_index_conf){.seed = 1, .reclaim = free_now});
     struct dist_route r = {
         .tenant = STR("tenant"), .kind = DIST_KIND_NODE, .node = {{1}}, .incarnation = 1};
-    struct dist_conf conf = {x};
+    struct dist_conf conf = {index};
     void *m = dist_machine()->new (&conf); /* owner 1 of a new index */
     char at[64], line[80];
-    size_t count = clients * each;
+    size_t count = clients * filters_each;
     dist_machine()->reset(m, &(struct range_bounds){.is_open = true});
     double before = bench_rss(), t = bench_cpu();
     for (size_t i = 0; i < count; i++) {
-        r.filter = topic_of(at, sizeof at, i % clients, i / clients, last);
-        must(dist_index_add(x, 1, &r, 0) == 0);
+        r.filter = topic_of(at, sizeof at, i % clients, i / clients, suffix);
+        must(dist_index_add(index, 1, &r, 0) == 0);
     }
     t = bench_cpu() - t;
-    printf("-- %zu filters bench/c*/dev*%s of %zu clients\n", count, last, clients);
+    printf("-- %zu filters bench/c*/dev*%s of %zu clients\n", count, suffix, clients);
     bench_line("add", t / (double)count * 1e9, "ns");
     bench_line("memory", (bench_rss() - before) / (double)count, "bytes a filter");
-    match_time(x, "named", clients, each, last);
+    measure_match(index, "named", clients, filters_each, suffix);
     r.filter = STR("bench/+/dev1/#");
-    must(dist_index_add(x, 1, &r, 0) == 0);
+    must(dist_index_add(index, 1, &r, 0) == 0);
     r.filter = STR("#");
-    must(dist_index_add(x, 1, &r, 0) == 0);
-    match_time(x, "two wildcard filters besides", clients, each, last);
-    match_time(x, "nothing named", clients, each, "/none");
+    must(dist_index_add(index, 1, &r, 0) == 0);
+    measure_match(index, "two wildcard filters besides", clients, filters_each, suffix);
+    measure_match(index, "nothing named", clients, filters_each, "/none");
     t = bench_cpu();
-    for (size_t i = 0; i < each; i++) {
-        r.filter = topic_of(at, sizeof at, 1, i, last);
-        must(dist_index_del(x, 0, &r) == 0);
+    for (size_t i = 0; i < filters_each; i++) {
+        r.filter = topic_of(at, sizeof at, 1, i, suffix);
+        must(dist_index_del(index, 0, &r) == 0);
     }
     t = bench_cpu() - t;
-    snprintf(line, sizeof line, "removal of one client's %zu filters", each);
-    bench_line(line, t / (double)each * 1e9, "ns each");
+    snprintf(line, sizeof line, "removal of one client's %zu filters", filters_each);
+    bench_line(line, t / (double)filters_each * 1e9, "ns each");
     bench_split(dist_machine(), m, str_view("tenant\0\x80", 8));
     dist_machine()->free(m);
-    dist_index_free(x);
+    dist_index_free(index);
 }
 
 int main(void)
 {
-    run(1000, 1000, "");
-    run(1000, 1000, "/cmd");
+    measure_index(1000, 1000, "");
+    measure_index(1000, 1000, "/cmd");
     return 0;
 }

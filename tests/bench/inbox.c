@@ -30,7 +30,8 @@ static void apply(struct bench *b, bool has_host)
     must(inbox_reply_decode(buf_str(&b->out.reply), &b->reply));
 }
 
-static void keep_rows(struct bench *b)
+/* Appends the rows of the last command to b->rows, each key and value after its length. */
+static void save_rows(struct bench *b)
 {
     for (size_t i = 0; i < b->out.row_count; i++) {
         struct range_write w = range_out_row(&b->out, i);
@@ -42,7 +43,7 @@ static void keep_rows(struct bench *b)
     }
 }
 
-static void start(struct bench *b)
+static void bench_init(struct bench *b)
 {
     *b = (struct bench){.ops = inbox_machine()};
     b->m = b->ops->new (NULL);
@@ -50,7 +51,8 @@ static void start(struct bench *b)
     b->ops->loaded(b->m);
 }
 
-static struct str read_run(const uint8_t **p)
+/* Reads a varint length and that many bytes, and advances *p. */
+static struct str read_sized(const uint8_t **p)
 {
     uint64_t n = 0;
     for (unsigned shift = 0;; shift += 7) {
@@ -76,20 +78,20 @@ static struct inbox_ref make_session(struct bench *b, struct str client, bool is
     apply(b, true);
     must(b->reply.outcome == INBOX_OK);
     struct inbox_ref ref = {a.tenant, client, b->reply.incarnation, b->reply.attach_seq};
-    keep_rows(b);
+    save_rows(b);
     if (is_detached) {
         inbox_command_detach(&b->command, &(struct inbox_detach){ref, 86400, false, 0});
         apply(b, true);
-        keep_rows(b);
+        save_rows(b);
     }
     return ref;
 }
 
-static void load_sessions(void)
+static void measure_load(void)
 {
     struct bench b;
     char name[32];
-    start(&b);
+    bench_init(&b);
     for (unsigned i = 0; i < SESSIONS; i++) {
         struct str client =
             str_view(name, (size_t)snprintf(name, sizeof name, "user/client-%07u", i));
@@ -102,8 +104,8 @@ static void load_sessions(void)
     double before = bench_rss(), t = bench_cpu();
     const uint8_t *p = b.rows.p;
     while (p < b.rows.p + b.rows.n) {
-        struct str key = read_run(&p);
-        b.ops->load(b.m, key, read_run(&p));
+        struct str key = read_sized(&p);
+        b.ops->load(b.m, key, read_sized(&p));
     }
     b.ops->loaded(b.m);
     t = bench_cpu() - t;
@@ -117,13 +119,13 @@ static void load_sessions(void)
     b.ops->free(b.m);
 }
 
-static void fan_out(bool is_detached, const char *what, unsigned commands)
+static void measure_fan_out(bool is_detached, const char *what, unsigned commands)
 {
     struct bench b;
     struct inbox_ref *ref = mem_alloc(FAN_OUT * sizeof *ref);
     char(*name)[32] = mem_alloc(FAN_OUT * sizeof *name), message[256], line[80];
     memset(message, 'm', sizeof message);
-    start(&b);
+    bench_init(&b);
     for (unsigned i = 0; i < FAN_OUT; i++) {
         struct str client =
             str_view(name[i], (size_t)snprintf(name[i], sizeof name[i], "user/client-%07u", i));
@@ -169,8 +171,8 @@ static void fan_out(bool is_detached, const char *what, unsigned commands)
 
 int main(void)
 {
-    load_sessions();
-    fan_out(true, "offline sessions", 20);
-    fan_out(false, "online sessions", 20);
+    measure_load();
+    measure_fan_out(true, "offline sessions", 20);
+    measure_fan_out(false, "online sessions", 20);
     return 0;
 }

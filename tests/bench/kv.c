@@ -2,9 +2,9 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * bench/kv [part ...]: one, three, idle, failover, split, snapshot, recovery; without a part all of
- * them. Each node is a process of one loop with the test machine; the parent gives orders through
- * shared memory and looks. BENCH_DIR: where the data lie (default /tmp); BENCH_KILLS: how often the
- * leader dies (default 20). */
+ * them. Each node is a process of one loop with the test machine; the parent assigns tasks and
+ * reads reports through shared memory. BENCH_DIR: the directory for the data (default /tmp);
+ * BENCH_KILLS: how often the leader is killed (default 20). */
 #include <signal.h>
 #include <stdatomic.h>
 #include <sys/mman.h>
@@ -23,29 +23,29 @@
 #define LATENCIES 8000000
 #define SECONDS 5
 #define BYTES 256
-#define PATIENCE 600.0
+#define TIMEOUT_SEC 600.0
 
-enum order {
-    ORDER_NONE,
-    ORDER_WRITE, /* each writer sends its next proposal after the answer */
-    ORDER_FILL,  /* as many proposals as keys, in order */
-    ORDER_SPLIT, /* until there are so many ranges */
-    ORDER_CUT,   /* the range in the middle, while writers write */
+enum task {
+    TASK_NONE,
+    TASK_WRITE,        /* each writer sends its next proposal after the answer */
+    TASK_FILL,         /* as many proposals as keys, in order */
+    TASK_SPLIT,        /* until there are so many ranges */
+    TASK_SPLIT_LOADED, /* split the range in the middle, while writers write */
 };
 
-struct node_seen { /* written by the node */
+struct node_report { /* written by the node */
     _Atomic bool is_ready;
-    _Atomic uint32_t leads, ranges, voters, flying;
+    _Atomic uint32_t leads, ranges, voters, in_flight;
     _Atomic uint64_t syncs, entries, cpu_usec, opened_usec, snapshots, snapshot_bytes,
         snapshot_began;
 };
 
 struct shared {
-    _Atomic int order[NODES];
-    struct node_seen seen[NODES];
-    unsigned writers, bytes, ranges; /* of the command; written before it */
-    uint64_t keys, places; /* places: FILL uses only so many keys, again and again; 0: all */
-    _Atomic uint64_t next, acked, failed, cut_at, cut_done;
+    _Atomic int task[NODES];
+    struct node_report report[NODES];
+    unsigned writers, bytes, ranges; /* parameters of the task; written before it */
+    uint64_t keys, distinct_keys;    /* TASK_FILL cycles through distinct_keys keys; 0: all */
+    _Atomic uint64_t next, acked, failed, split_began, split_ended;
     _Atomic uint64_t latency_count;
     struct {
         uint64_t at; /* when it was answered */
@@ -63,16 +63,16 @@ struct child {
     struct net_timer timer;
     struct rng rng;
     struct buf value;
-    unsigned flying, splitting;
+    unsigned in_flight, splitting;
     unsigned split_next;
-    bool is_cutting;
+    bool is_split_pending;
     usec_t counted_at;
 };
 
 struct writer {
     struct child *child;
     usec_t began;
-    uint64_t key; /* that was refused and is tried again, plus one */
+    uint64_t key; /* 1 + the key to retry if the write fails; 0: none */
 };
 
 static struct net_loop *loop_of(const struct child *c)
@@ -80,9 +80,9 @@ static struct net_loop *loop_of(const struct child *c)
     return c->node.loop[0];
 }
 
-static int order_of(const struct child *c)
+static int task_of(const struct child *c)
 {
-    return atomic_load(&c->shared->order[c->index]);
+    return atomic_load(&c->shared->task[c->index]);
 }
 
 static void key_of(uint64_t n, char out[24])
@@ -110,11 +110,11 @@ static void on_written(void *arg, const struct kv_reply *r)
         return;
     }
     atomic_fetch_add(&s->failed, 1);
-    if (order_of(c) == ORDER_FILL) {
+    if (task_of(c) == TASK_FILL) {
         write_next(w);
         return;
     }
-    c->flying--; /* the timer creates another one */
+    c->in_flight--; /* the timer creates another one */
     mem_free(w);
 }
 
@@ -124,17 +124,17 @@ static void write_next(struct writer *w)
     struct shared *s = c->shared;
     struct buf cmd = {0};
     char key[24];
-    int order = order_of(c);
-    uint64_t n = w->key > 0            ? w->key - 1
-                 : order == ORDER_FILL ? atomic_fetch_add(&s->next, 1)
-                                       : rng_below(&c->rng, s->keys);
-    if (order == ORDER_NONE || order == ORDER_SPLIT || n >= s->keys) {
-        c->flying--;
+    int task = task_of(c);
+    uint64_t n = w->key > 0          ? w->key - 1
+                 : task == TASK_FILL ? atomic_fetch_add(&s->next, 1)
+                                     : rng_below(&c->rng, s->keys);
+    if (task == TASK_NONE || task == TASK_SPLIT || n >= s->keys) {
+        c->in_flight--;
         mem_free(w);
         return;
     }
-    w->key = order == ORDER_FILL ? n + 1 : 0;
-    key_of(s->places ? n % s->places : n, key);
+    w->key = task == TASK_FILL ? n + 1 : 0;
+    key_of(s->distinct_keys ? n % s->distinct_keys : n, key);
     c->value.n = s->bytes;
     test_command_encode(&cmd, 's', str_of(key), buf_str(&c->value));
     w->began = net_clock_now();
@@ -143,12 +143,12 @@ static void write_next(struct writer *w)
     buf_deinit(&cmd);
 }
 
-static void write_on(struct child *c)
+static void start_writers(struct child *c)
 {
     struct shared *s = c->shared;
-    for (;
-         c->flying < s->writers && !(order_of(c) == ORDER_FILL && atomic_load(&s->next) >= s->keys);
-         c->flying++) {
+    for (; c->in_flight < s->writers &&
+           !(task_of(c) == TASK_FILL && atomic_load(&s->next) >= s->keys);
+         c->in_flight++) {
         struct writer *w = mem_new(sizeof *w);
         w->child = c;
         write_next(w);
@@ -180,7 +180,7 @@ static bool split_at(struct child *c, struct str key, kv_reply_cb *done)
 }
 
 /* First in halves, then in quarters, so that many ranges can be split at the same time. */
-static void split_on(struct child *c)
+static void request_splits(struct child *c)
 {
     struct shared *s = c->shared;
     for (unsigned step = s->ranges; step > 1 && c->splitting < 64; step /= 2)
@@ -191,16 +191,16 @@ static void split_on(struct child *c)
         }
 }
 
-static void on_cut(void *arg, const struct kv_reply *r)
+static void on_loaded_split(void *arg, const struct kv_reply *r)
 {
     struct child *c = arg;
     c->splitting--;
     (void)r; /* the answer of a completed split may be lost: the routes show it */
-    c->is_cutting = false;
+    c->is_split_pending = false;
 }
 
 /* The smallest number of voters of all ranges here. */
-static uint32_t voters_of(const struct child *c)
+static uint32_t voter_count_min(const struct child *c)
 {
     uint32_t voters = UINT32_MAX;
     list_each(&c->node.kv->loop[0].replicas, x)
@@ -214,19 +214,19 @@ static uint32_t voters_of(const struct child *c)
     return voters == UINT32_MAX ? 0 : voters;
 }
 
-static void look(struct child *c, usec_t now)
+static void update_report(struct child *c, usec_t now)
 {
-    struct node_seen *n = &c->shared->seen[c->index];
+    struct node_report *n = &c->shared->report[c->index];
     struct kv_stats st;
     kv_stats_get(c->node.kv, &st);
     if (now >= c->counted_at + (st.replica_count > 100 ? 5 * USEC_SEC : 0)) {
         c->counted_at = now;
-        atomic_store(&n->voters, voters_of(c));
+        atomic_store(&n->voters, voter_count_min(c));
     }
     atomic_store(&n->leads, st.leader_count);
     atomic_store(&n->ranges, (uint32_t)kv_client_get(c->node.store, 0)->routes.chain_count);
-    atomic_store(&n->flying, c->flying);
-    if (order_of(c) != ORDER_NONE) { /* it checks every group */
+    atomic_store(&n->in_flight, c->in_flight);
+    if (task_of(c) != TASK_NONE) { /* engine_log_stats() visits every group */
         struct engine_log_stats log;
         engine_log_stats(c->node.kv->log, &log);
         atomic_store(&n->syncs, log.syncs);
@@ -244,24 +244,24 @@ static void on_timer(void *arg, usec_t now)
     struct child *c = arg;
     struct shared *s = c->shared;
     char key[24];
-    int order = order_of(c);
-    look(c, now);
-    if (order == ORDER_WRITE || order == ORDER_FILL || order == ORDER_CUT)
-        write_on(c);
-    if (order == ORDER_SPLIT)
-        split_on(c);
-    if (order == ORDER_CUT && !c->is_cutting && atomic_load(&s->cut_done) == 0) {
+    int task = task_of(c);
+    update_report(c, now);
+    if (task == TASK_WRITE || task == TASK_FILL || task == TASK_SPLIT_LOADED)
+        start_writers(c);
+    if (task == TASK_SPLIT)
+        request_splits(c);
+    if (task == TASK_SPLIT_LOADED && !c->is_split_pending && atomic_load(&s->split_ended) == 0) {
         key_of(s->keys / 2, key);
-        if (atomic_load(&s->cut_at) == 0)
-            atomic_store(&s->cut_at, net_clock_now());
+        if (atomic_load(&s->split_began) == 0)
+            atomic_store(&s->split_began, net_clock_now());
         if (kv_client_get(c->node.store, 0)->routes.chain_count > 1)
-            atomic_store(&s->cut_done, net_clock_now());
+            atomic_store(&s->split_ended, net_clock_now());
         else
-            c->is_cutting = split_at(c, str_of(key), on_cut);
+            c->is_split_pending = split_at(c, str_of(key), on_loaded_split);
     }
-    atomic_store(&s->seen[c->index].cpu_usec, net_clock_cpu());
+    atomic_store(&s->report[c->index].cpu_usec, net_clock_cpu());
     /* rarely while it is idle, because its processor time is measured */
-    net_timer_set(loop_of(c), &c->timer, now + (order == ORDER_NONE ? 100 : 5) * USEC_MSEC);
+    net_timer_set(loop_of(c), &c->timer, now + (task == TASK_NONE ? 100 : 5) * USEC_MSEC);
 }
 
 static void on_log(void *arg, enum log_level level, const char *event, struct str text,
@@ -299,7 +299,7 @@ static void child_run(struct shared *s, unsigned index, const char *dir, const s
     rng_init(&c->rng, index + 1);
     usec_t began = net_clock_now();
     kv_node_open(&c->node, &conf);
-    atomic_store(&s->seen[index].opened_usec, net_clock_now() - began);
+    atomic_store(&s->report[index].opened_usec, net_clock_now() - began);
     (void)buf_reserve(&c->value, 1 << 20);
     memset(c->value.p, 'v', 1 << 20);
     net_timer_init(&c->timer, on_timer, c);
@@ -326,14 +326,14 @@ static void fail(const char *what)
 
 static void spawn(struct bench *b, unsigned i)
 {
-    memset(&b->s->seen[i], 0, sizeof b->s->seen[i]);
-    atomic_store(&b->s->order[i], ORDER_NONE);
+    memset(&b->s->report[i], 0, sizeof b->s->report[i]);
+    atomic_store(&b->s->task[i], TASK_NONE);
     b->pid[i] = fork();
     if (b->pid[i] == 0 && prctl(PR_SET_PDEATHSIG, SIGKILL) == 0)
         child_run(b->s, i, b->dir, &b->plan);
 }
 
-static void end(struct bench *b, unsigned i)
+static void kill_node(struct bench *b, unsigned i)
 {
     kill(b->pid[i], SIGKILL);
     waitpid(b->pid[i], NULL, 0);
@@ -360,78 +360,80 @@ static void bench_end(struct bench *b)
     char cmd[300];
     for (unsigned i = 0; i < NODES; i++)
         if (b->pid[i])
-            end(b, i);
+            kill_node(b, i);
     munmap(b->s, sizeof *b->s);
     snprintf(cmd, sizeof cmd, "rm -rf %s", b->dir);
     if (system(cmd) != 0)
         fail("the directory stays");
 }
 
-typedef bool condition(struct bench *b, uint64_t u);
+typedef bool condition(struct bench *b, uint64_t target);
 
-/* Returns the elapsed seconds. */
-static double await(struct bench *b, condition *is_so, uint64_t u, const char *what)
+/* Polls until the condition holds, or aborts with the text `what`. Returns the elapsed seconds. */
+static double await(struct bench *b, condition *is_met, uint64_t target, const char *what)
 {
     double began = bench_now();
-    while (!is_so(b, u)) {
-        if (bench_now() > began + PATIENCE)
+    while (!is_met(b, target)) {
+        if (bench_now() > began + TIMEOUT_SEC)
             fail(what);
         usleep(500);
     }
     return bench_now() - began;
 }
 
-/* All running nodes see u ranges, each with a leader and all voters. */
-static bool is_whole(struct bench *b, uint64_t u)
+/* All running nodes see `target` ranges, each with a leader and all voters. */
+static bool is_cluster_ready(struct bench *b, uint64_t target)
 {
     uint32_t leads = 0;
     for (unsigned i = 0; i < b->plan.count; i++) {
-        const struct node_seen *n = &b->s->seen[i];
-        if (b->pid[i] && (!n->is_ready || n->ranges != u || n->voters != b->plan.voters))
+        const struct node_report *n = &b->s->report[i];
+        if (b->pid[i] && (!n->is_ready || n->ranges != target || n->voters != b->plan.voters))
             return false;
         leads += b->pid[i] ? n->leads : 0;
     }
-    return leads == u;
+    return leads == target;
 }
 
-static bool has_acked(struct bench *b, uint64_t u)
+static bool has_acked(struct bench *b, uint64_t target)
 {
-    return b->s->acked >= u;
+    return b->s->acked >= target;
 }
 
-static bool is_still(struct bench *b, uint64_t node)
+static bool is_idle(struct bench *b, uint64_t node)
 {
-    return b->s->seen[node].flying == 0;
+    return b->s->report[node].in_flight == 0;
 }
 
-static bool is_cut(struct bench *b, uint64_t u)
+static bool is_split_done(struct bench *b, uint64_t target)
 {
-    (void)u;
-    return b->s->cut_done != 0;
+    (void)target;
+    return b->s->split_ended != 0;
 }
 
-static unsigned leader(struct bench *b)
+/* The node that leads the most ranges. */
+static unsigned find_leader(struct bench *b)
 {
     unsigned best = 0;
     for (unsigned i = 1; i < b->plan.count; i++)
-        if (b->pid[i] && b->s->seen[i].leads > b->s->seen[best].leads)
+        if (b->pid[i] && b->s->report[i].leads > b->s->report[best].leads)
             best = i;
     return best;
 }
 
-static void begin_nodes(struct bench *b)
+static void start_nodes(struct bench *b)
 {
     for (unsigned i = 0; i < b->plan.count; i++)
         spawn(b, i);
-    await(b, is_whole, 1, "no cluster within ten minutes");
+    await(b, is_cluster_ready, 1, "no cluster within ten minutes");
 }
 
-static void give(struct bench *b, unsigned node, enum order o)
+static void set_task(struct bench *b, unsigned node, enum task o)
 {
-    atomic_store(&b->s->order[node], o);
+    atomic_store(&b->s->task[node], o);
 }
 
-static void fill(struct bench *b, unsigned node, uint64_t keys, unsigned bytes, unsigned writers)
+static void write_keys(struct bench *b, unsigned node, uint64_t keys, unsigned bytes,
+                       unsigned writers)
 {
     b->s->keys = keys;
     b->s->bytes = bytes;
@@ -439,9 +441,9 @@ static void fill(struct bench *b, unsigned node, uint64_t keys, unsigned bytes, 
     atomic_store(&b->s->next, 0);
     atomic_store(&b->s->acked, 0);
     double t = bench_now();
-    give(b, node, ORDER_FILL);
+    set_task(b, node, TASK_FILL);
     await(b, has_acked, keys, "filling takes too long");
-    give(b, node, ORDER_NONE);
+    set_task(b, node, TASK_NONE);
     t = bench_now() - t;
     printf("  (filled with %llu keys of %u bytes at %.0f/s)\n", (unsigned long long)keys, bytes,
            (double)keys / t);
@@ -455,19 +457,20 @@ struct sums {
 
 static struct sums sums_of(struct bench *b, unsigned node)
 {
-    struct sums s = {.syncs = b->s->seen[node].syncs, .entries = b->s->seen[node].entries};
+    struct sums s = {.syncs = b->s->report[node].syncs, .entries = b->s->report[node].entries};
     for (unsigned i = 0; i < b->plan.count; i++)
-        s.cpu += b->s->seen[i].cpu_usec;
+        s.cpu += b->s->report[i].cpu_usec;
     return s;
 }
 
-/* Sorts the latencies and returns the quantile q (0 .. 1) in milliseconds. */
+/* Returns the quantile q (0 .. 1) of the sorted values v. */
 static double quantile(double *v, size_t n, double q)
 {
     return n > 0 ? v[(size_t)((double)(n - 1) * q)] : 0;
 }
 
-static size_t latencies(struct bench *b, double **out)
+/* Returns the number of latencies; *out gets them in milliseconds, and the caller frees it. */
+static size_t sorted_latencies(struct bench *b, double **out)
 {
     size_t n = b->s->latency_count < LATENCIES ? b->s->latency_count : LATENCIES;
     double *v = mem_alloc((n + 1) * sizeof *v);
@@ -483,7 +486,7 @@ static void measure(struct bench *b, unsigned node, double fdatasync_ms)
 {
     struct shared *s = b->s;
     double *v;
-    give(b, node, ORDER_WRITE);
+    set_task(b, node, TASK_WRITE);
     usleep(1000000); /* the first batches are not measured */
     atomic_store(&s->latency_count, 0);
     struct sums from = sums_of(b, node);
@@ -491,13 +494,13 @@ static void measure(struct bench *b, unsigned node, double fdatasync_ms)
     usleep(SECONDS * 1000000);
     t = bench_now() - t;
     struct sums to = sums_of(b, node);
-    size_t n = latencies(b, &v);
-    give(b, node, ORDER_NONE);
+    size_t n = sorted_latencies(b, &v);
+    set_task(b, node, TASK_NONE);
     double p50 = quantile(v, n, 0.5);
     printf("  %u ranges: %.0f proposals/s, %.1f per fdatasync, %.1f per log entry, p50 %.2f ms = "
            "%.2f fdatasyncs, p99 "
            "%.2f ms, %.1f us of processor each\n",
-           s->seen[node].ranges, (double)n / t, (double)n / (double)(to.syncs - from.syncs),
+           s->report[node].ranges, (double)n / t, (double)n / (double)(to.syncs - from.syncs),
            (double)n / (double)(to.entries - from.entries), p50, p50 / fdatasync_ms,
            quantile(v, n, 0.99), (double)(to.cpu - from.cpu) / (double)n);
     fflush(stdout);
@@ -505,7 +508,7 @@ static void measure(struct bench *b, unsigned node, double fdatasync_ms)
     usleep(500000);
 }
 
-static double probe(struct bench *b)
+static double measure_fdatasync(struct bench *b)
 {
     double ms = bench_fdatasync(b->dir, 64 * (BYTES + 40)) / 1e3;
     printf("  one fdatasync of 64 such entries, by hand: p50 %.2f ms\n", ms);
@@ -514,45 +517,45 @@ static double probe(struct bench *b)
 
 static void split_to(struct bench *b, unsigned ranges)
 {
-    unsigned node = leader(b);
+    unsigned node = find_leader(b);
     double t = bench_now();
     b->s->ranges = ranges;
-    give(b, node, ORDER_SPLIT);
-    await(b, is_whole, ranges, "ranges were not split");
-    give(b, node, ORDER_NONE);
+    set_task(b, node, TASK_SPLIT);
+    await(b, is_cluster_ready, ranges, "ranges were not split");
+    set_task(b, node, TASK_NONE);
     printf("  (%u ranges after %.1f s)\n", ranges, bench_now() - t);
 }
 
 static const unsigned range_steps[] = {1, 16, 256, 4096};
 
-static void ranges_of(unsigned nodes)
+static void measure_range_counts(unsigned nodes)
 {
     struct bench b = {0};
     bench_begin(
         &b, (struct plan){.count = nodes, .voters = nodes, .limits = {.range_count_max = 10000}});
     printf("%u node%s, 64 writers, %u bytes\n", nodes, nodes > 1 ? "s" : "", BYTES);
-    double ms = probe(&b);
-    begin_nodes(&b);
+    double ms = measure_fdatasync(&b);
+    start_nodes(&b);
     for (size_t i = 0; i < countof(range_steps); i++) {
         if (range_steps[i] > 1)
             split_to(&b, range_steps[i]);
-        measure(&b, leader(&b), ms);
+        measure(&b, find_leader(&b), ms);
     }
     bench_end(&b);
 }
 
 static void part_one(void)
 {
-    ranges_of(1);
+    measure_range_counts(1);
 }
 
 static void part_three(void)
 {
-    ranges_of(3);
+    measure_range_counts(3);
 }
 
 /* Ranges with bounded reads do not hibernate, so few of them show the cost of each. */
-static void idle(bool has_safe_time)
+static void measure_idle(bool has_safe_time)
 {
     struct bench b = {0};
     bench_begin(&b, (struct plan){.count = 3,
@@ -560,7 +563,7 @@ static void idle(bool has_safe_time)
                                   .has_safe_time = has_safe_time,
                                   .limits = {.range_count_max = 10000}});
     printf("three idle nodes%s\n", has_safe_time ? ", with safe time" : "");
-    begin_nodes(&b);
+    start_nodes(&b);
     for (size_t i = 0; i < (has_safe_time ? 2 : countof(range_steps)); i++) {
         if (range_steps[i] > 1)
             split_to(&b, range_steps[i]);
@@ -578,8 +581,8 @@ static void idle(bool has_safe_time)
 
 static void part_idle(void)
 {
-    idle(false);
-    idle(true);
+    measure_idle(false);
+    measure_idle(true);
 }
 
 static void part_failover(void)
@@ -592,18 +595,18 @@ static void part_failover(void)
     bench_begin(&b, (struct plan){.count = 3, .voters = 3});
     double *took = mem_new((kills + 1) * sizeof *took);
     printf("three nodes, the leader is killed under load\n");
-    begin_nodes(&b);
+    start_nodes(&b);
     for (uint64_t k = 0; k < kills; k++) {
-        unsigned victim = leader(&b), node = (victim + 1) % NODES;
-        give(&b, node, ORDER_WRITE);
+        unsigned victim = find_leader(&b), node = (victim + 1) % NODES;
+        set_task(&b, node, TASK_WRITE);
         await(&b, has_acked, b.s->acked + 200, "nothing is written");
         double t = bench_now();
-        end(&b, victim);
+        kill_node(&b, victim);
         await(&b, has_acked, b.s->acked + 100, "nobody leads");
         took[k] = bench_now() - t;
-        give(&b, node, ORDER_NONE);
+        set_task(&b, node, TASK_NONE);
         spawn(&b, victim);
-        await(&b, is_whole, 1, "the node did not restart");
+        await(&b, is_cluster_ready, 1, "the node did not restart");
     }
     qsort(took, kills, sizeof *took, bench_double_cmp);
     printf("  %llu kills: writes continue after p50 %.2f s, p99 %.2f s, longest %.2f s\n",
@@ -618,22 +621,22 @@ static void part_split(void)
     struct bench b = {0};
     bench_begin(&b, (struct plan){.count = 3, .voters = 3});
     printf("three nodes, a range of 1,000,000 keys is split while 64 writers write\n");
-    begin_nodes(&b);
-    unsigned node = leader(&b);
-    fill(&b, node, 1000000, 100, 2000);
+    start_nodes(&b);
+    unsigned node = find_leader(&b);
+    write_keys(&b, node, 1000000, 100, 2000);
     measure(&b, node, 1);
     atomic_store(&b.s->latency_count, 0);
-    give(&b, node, ORDER_WRITE);
+    set_task(&b, node, TASK_WRITE);
     usleep(2000000);
-    give(&b, node, ORDER_CUT);
-    await(&b, is_cut, 0, "it is not split");
+    set_task(&b, node, TASK_SPLIT_LOADED);
+    await(&b, is_split_done, 0, "it is not split");
     usleep(3000000);
-    give(&b, node, ORDER_NONE);
-    await(&b, is_still, node, "a write never ended"); /* one that still waits counts, too */
+    set_task(&b, node, TASK_NONE);
+    await(&b, is_idle, node, "a write never ended"); /* one that still waits counts, too */
     uint64_t worst[3] = {0}; /* those that ended before the split, during it, and after it */
     for (uint64_t i = 0; i < b.s->latency_count && i < LATENCIES; i++) {
         uint64_t at = b.s->latency[i].at, took = b.s->latency[i].took;
-        unsigned when = at < b.s->cut_at ? 0 : at - took <= b.s->cut_done ? 1 : 2;
+        unsigned when = at < b.s->split_began ? 0 : at - took <= b.s->split_ended ? 1 : 2;
         worst[when] = took > worst[when] ? took : worst[when];
     }
     printf(
@@ -641,13 +644,13 @@ static void part_split(void)
         "3 s "
         "after it %.1f ms (%llu failed); split known after %.1f ms\n",
         (double)worst[0] / 1e3, (double)worst[1] / 1e3, (double)worst[2] / 1e3,
-        (unsigned long long)b.s->failed, (double)(b.s->cut_done - b.s->cut_at) / 1e3);
+        (unsigned long long)b.s->failed, (double)(b.s->split_ended - b.s->split_began) / 1e3);
     bench_end(&b);
 }
 
 static bool has_snapshot(struct bench *b, uint64_t node)
 {
-    return b->s->seen[node].snapshots > 0;
+    return b->s->report[node].snapshots > 0;
 }
 
 static void part_snapshot(void)
@@ -658,29 +661,29 @@ static void part_snapshot(void)
                                   .learners = -1,
                                   .limits = {.snapshot_bytes_per_sec = (size_t)16 << 30}});
     printf("a learner that was away is given 1 GiB\n");
-    begin_nodes(&b);
+    start_nodes(&b);
     usleep(3000000); /* the learner exists */
-    end(&b, 1);
-    fill(&b, 0, 65536, 16384, 64);
+    kill_node(&b, 1);
+    write_keys(&b, 0, 65536, 16384, 64);
     usleep(8000000); /* the log is compacted */
-    uint64_t cpu = b.s->seen[0].cpu_usec;
+    uint64_t cpu = b.s->report[0].cpu_usec;
     spawn(&b, 1);
     await(&b, has_snapshot, 1, "no snapshot came");
-    const struct node_seen *n = &b.s->seen[1];
+    const struct node_report *n = &b.s->report[1];
     double s = (double)(net_clock_now() - n->snapshot_began) / 1e6;
     printf("  %.0f MiB in %.2f s: %.0f MB/s; processor: sender %.2f s, receiver %.2f s\n",
            (double)n->snapshot_bytes / (1 << 20), s, (double)n->snapshot_bytes / 1e6 / s,
-           (double)(b.s->seen[0].cpu_usec - cpu) / 1e6, (double)n->cpu_usec / 1e6);
+           (double)(b.s->report[0].cpu_usec - cpu) / 1e6, (double)n->cpu_usec / 1e6);
     bench_end(&b);
 }
 
-static bool is_back(struct bench *b, uint64_t u)
+static bool leads_again(struct bench *b, uint64_t target)
 {
-    (void)u;
-    return b->s->seen[0].is_ready && b->s->seen[0].leads == 1;
+    (void)target;
+    return b->s->report[0].is_ready && b->s->report[0].leads == 1;
 }
 
-static void recover(uint64_t places)
+static void measure_recovery(uint64_t distinct_keys)
 {
     struct bench b = {0};
     bench_begin(&b, (struct plan){.count = 2,
@@ -689,27 +692,27 @@ static void recover(uint64_t places)
                                   .limits = {.log_bytes_max = (size_t)16 << 30}});
     printf(
         "a node is killed with a log of 2 GiB that a lost learner would need, %llu MiB of rows\n",
-        (unsigned long long)places * 16384 >> 20);
-    begin_nodes(&b);
+        (unsigned long long)distinct_keys * 16384 >> 20);
+    start_nodes(&b);
     usleep(3000000); /* the learner exists */
-    end(&b, 1);
-    b.s->places = places;
-    fill(&b, 0, 131072, 16384, 64);
-    end(&b, 0);
+    kill_node(&b, 1);
+    b.s->distinct_keys = distinct_keys;
+    write_keys(&b, 0, 131072, 16384, 64);
+    kill_node(&b, 0);
     double t = bench_now();
     spawn(&b, 0);
-    await(&b, is_back, 0, "it does not restart");
+    await(&b, leads_again, 0, "it does not restart");
     t = bench_now() - t;
     printf("  leads again after %.2f s, of which %.2f s until log and rows were open; %.2f s of "
            "processor\n",
-           t, (double)b.s->seen[0].opened_usec / 1e6, (double)b.s->seen[0].cpu_usec / 1e6);
+           t, (double)b.s->report[0].opened_usec / 1e6, (double)b.s->report[0].cpu_usec / 1e6);
     bench_end(&b);
 }
 
 static void part_recovery(void)
 {
-    recover(131072);
-    recover(8192);
+    measure_recovery(131072);
+    measure_recovery(8192);
 }
 
 int main(int argc, char **argv)

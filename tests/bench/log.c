@@ -24,7 +24,7 @@ struct bench {
     double *latency;
     size_t count, cap;
     double until;
-    uint64_t out; /* batches not yet done */
+    uint64_t pending; /* batches not yet done */
     pthread_mutex_t mutex;
     pthread_cond_t cond;
 };
@@ -61,20 +61,20 @@ static void on_done(void *arg, const struct engine_log_done *d, size_t n)
         }
     }
     pthread_mutex_lock(&b->mutex);
-    b->out -= n - again;
+    b->pending -= n - again;
     pthread_cond_signal(&b->cond);
     pthread_mutex_unlock(&b->mutex);
 }
 
-static void wait_until(struct bench *b, uint64_t out_max)
+static void wait_for_pending(struct bench *b, uint64_t pending_max)
 {
     pthread_mutex_lock(&b->mutex);
-    while (b->out > out_max)
+    while (b->pending > pending_max)
         pthread_cond_wait(&b->cond, &b->mutex);
     pthread_mutex_unlock(&b->mutex);
 }
 
-static void clean(const char *dir)
+static void remove_files(const char *dir)
 {
     struct engine_fs fs = engine_fs_posix();
     struct buf names = {0};
@@ -100,7 +100,7 @@ static void bench_open(struct bench *b, const char *dir)
         abort();
 }
 
-static void closed_loop(struct bench *b, const char *dir, size_t writers)
+static void measure_writers(struct bench *b, const char *dir, size_t writers)
 {
     bench_open(b, dir);
     double probe = bench_fdatasync(dir, 512 + writers * (ENTRY + 40));
@@ -108,12 +108,12 @@ static void closed_loop(struct bench *b, const char *dir, size_t writers)
     engine_log_stats(b->log, &before);
     double cpu = bench_cpu(), t = bench_now();
     b->until = t + SECONDS;
-    b->out = writers;
+    b->pending = writers;
     for (size_t i = 0; i < writers; i++) {
         b->writer[i] = (struct writer){.b = b, .group = i + 1};
         propose(&b->writer[i], bench_now());
     }
-    wait_until(b, 0);
+    wait_for_pending(b, 0);
     t = bench_now() - t;
     cpu = bench_cpu() - cpu;
     engine_log_stats(b->log, &after);
@@ -130,11 +130,11 @@ static void closed_loop(struct bench *b, const char *dir, size_t writers)
     bench_line("  cpu per proposal", cpu / (double)b->count * 1e6, "us");
     mem_free(b->latency);
     engine_log_close(b->log);
-    clean(dir);
+    remove_files(dir);
 }
 
 /* Fills the log with entries of 1 KiB of 100 groups and opens it again. */
-static void recovery(struct bench *b, const char *dir, double gib)
+static void measure_recovery(struct bench *b, const char *dir, double gib)
 {
     enum { GROUPS = 100, ENTRIES = 64 };
     static char data[1024];
@@ -152,12 +152,12 @@ static void recovery(struct bench *b, const char *dir, double gib)
         engine_log_put_entries(batch, g + 1, index[g] + 1, e, ENTRIES);
         index[g] += ENTRIES;
         pthread_mutex_lock(&b->mutex);
-        b->out++;
+        b->pending++;
         pthread_mutex_unlock(&b->mutex);
         engine_log_submit(b->log, batch, i % 16 == 0, NULL, 0);
-        wait_until(b, 64);
+        wait_for_pending(b, 64);
     }
-    wait_until(b, 0);
+    wait_for_pending(b, 0);
     engine_log_close(b->log);
     double t = bench_now();
     bench_open(b, dir);
@@ -169,7 +169,7 @@ static void recovery(struct bench *b, const char *dir, double gib)
     bench_line("  time", t, "s");
     bench_line("  index", (double)s.index_bytes / (double)(want * ENTRIES), "bytes/entry");
     engine_log_close(b->log);
-    clean(dir);
+    remove_files(dir);
 }
 
 int main(int argc, char **argv)
@@ -179,8 +179,8 @@ int main(int argc, char **argv)
     struct bench *b = mem_new(sizeof *b);
     static const size_t writers[] = {1, 16, 64, 256, 4096};
     for (size_t i = 0; i < countof(writers); i++)
-        closed_loop(b, dir, writers[i]);
-    recovery(b, dir, argc > 2 ? strtod(argv[2], NULL) : 2);
+        measure_writers(b, dir, writers[i]);
+    measure_recovery(b, dir, argc > 2 ? strtod(argv[2], NULL) : 2);
     mem_free(b);
     if (argc < 2)
         rmdir(dir);

@@ -12,7 +12,7 @@
 #define LOGINS 5000
 
 /* A user with these rules publishes to topics that are allowed by the last one. */
-static void rules_check(const char *what, int rules)
+static void measure_acl(const char *what, int rules)
 {
     struct buf text = {0};
     struct broker_acl *acl;
@@ -41,7 +41,7 @@ static void rules_check(const char *what, int rules)
     buf_deinit(&text);
 }
 
-static void token(const char *algorithm)
+static void measure_token(const char *algorithm)
 {
     char path[] = "/tmp/bench-login-XXXXXX", what[64], error[BROKER_JWT_ERROR_MAX];
     struct token_key key = token_key_new(algorithm);
@@ -77,7 +77,7 @@ static void token(const char *algorithm)
     buf_deinit(&set);
 }
 
-static void password(void)
+static void measure_password(void)
 {
     const uint64_t secret[4] = {1, 2, 3, 4};
     struct broker_login_cache cache = {0};
@@ -100,12 +100,12 @@ static void password(void)
 
 int main(void)
 {
-    rules_check("access check, one rule", 1);
-    rules_check("access check, 10 rules", 10);
-    rules_check("access check, 100 rules", 100);
-    password();
-    token("HS256");
-    token("ES256");
-    token("RS256");
+    measure_acl("access check, one rule", 1);
+    measure_acl("access check, 10 rules", 10);
+    measure_acl("access check, 100 rules", 100);
+    measure_password();
+    measure_token("HS256");
+    measure_token("ES256");
+    measure_token("RS256");
     return 0;
 }

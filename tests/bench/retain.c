@@ -14,7 +14,8 @@ static struct str topic_of(char *at, size_t cap, uint64_t i)
         at, (size_t)snprintf(at, cap, "site/%d/device/%d/state", (int)(i % 1000), (int)(i / 1000)));
 }
 
-static double ask(void *m, struct str filter, struct buf *reply, size_t *out_found)
+/* Returns the CPU seconds for the first page of matches. */
+static double time_match(void *m, struct str filter, struct buf *reply, size_t *out_found)
 {
     struct buf q = {0};
     struct range_scan scan;
@@ -32,8 +33,8 @@ static double ask(void *m, struct str filter, struct buf *reply, size_t *out_fou
     return t;
 }
 
-/* A subscription without wildcards. */
-static double get(void *m, struct str topic, struct buf *reply)
+/* Returns the CPU seconds for the lookup of a subscription without wildcards. */
+static double time_get(void *m, struct str topic, struct buf *reply)
 {
     struct buf q = {0};
     struct range_scan scan;
@@ -80,7 +81,7 @@ int main(void)
     size_t found;
     t = 0;
     for (unsigned i = 0; i < 100000; i++)
-        t += get(m, topic_of(at, sizeof at, rng_below(&r, TOPICS)), &b);
+        t += time_get(m, topic_of(at, sizeof at, rng_below(&r, TOPICS)), &b);
     bench_line("retain: exact match", t / 100000 * 1e6, "us");
     static const char *const filters[] = {"#",
                                           "site/500/#",
@@ -90,7 +91,7 @@ int main(void)
                                           "nothing/+"};
     for (size_t i = 0; i < countof(filters); i++) {
         char line[80];
-        t = ask(m, str_of(filters[i]), &b, &found);
+        t = time_match(m, str_of(filters[i]), &b, &found);
         snprintf(line, sizeof line, "retain: first page of %s (%zu found)", filters[i], found);
         bench_line(line, t * 1e6, "us");
     }

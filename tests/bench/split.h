@@ -5,7 +5,7 @@
 #include "bench/bench.h"
 #include "range/machine.h"
 
-/* Near `hint`; the right half is freed. */
+/* Measures a split of the state machine near the key `hint`, and frees the right half. */
 static inline void bench_split(const struct range_machine_ops *ops, void *m, struct str hint)
 {
     struct buf key = {0};
