@@ -425,12 +425,16 @@ START_TEST(wills)
     uint64_t id = e.will_id;
     a.clean_start = true;
     ref = attach(&w, &a); /* the session ends */
-    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_WILL, &e), 1);
-    ck_assert(e.will_id != id);
     ck_assert_uint_eq(detach(&w, &ref, 0, true),
                       INBOX_OK); /* expiry 0: due now, and only the wills remain */
-    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_WILL, &e), 1);
     ck_assert_uint_eq(w.r.row_count, 3);
+    for (int i = 0; i < 2; i++) { /* each follows when the one before it is confirmed */
+        inbox_command_will_done(&w.command, a.tenant, a.client, id);
+        ck_assert_uint_eq(apply(&w), INBOX_OK);
+        ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_WILL, &e), 1);
+        ck_assert_uint_gt(e.will_id, id);
+        id = e.will_id;
+    }
 
     a.will_delay_sec = 1000; /* the end of the session comes first */
     ref = attach(&w, &a);
