@@ -17,7 +17,7 @@
 #include "stores/stores_priv.h"
 
 /* of the QoS 0 messages that wait for an attach on one loop; further ones are dropped */
-#define DEFERRED_BYTES_MAX ((size_t)8 << 20)
+#define DEFERRED_BYTES_MAX 8388608u
 
 struct effect_message {
     struct net_message message;

@@ -117,6 +117,7 @@ def said(value, meaning):
 FIXED = {"subscriptions of a persistent session": ("inbox/inbox.h", "INBOX_SUBS_MAX"),
          "messages in flight to one client": ("session/session.h", "SESSION_WINDOW_MAX"),
          "Subscription Identifiers on a queued message": ("inbox/inbox.h", "INBOX_SUB_IDS_MAX"),
+         "bytes of QoS 0 messages that wait for a CONNACK, per event loop": ("stores/push.c", "DEFERRED_BYTES_MAX"),
          "tenants": ("broker/broker.h", "BROKER_TENANT_COUNT_MAX"),
          "replicas of a range": ("range/descriptor.h", "RANGE_MEMBER_MAX"),
          "members of a cluster, with the dead ones that gossip remembers": ("gossip/gossip.h", "GOSSIP_MEMBER_MAX"),
