@@ -4,13 +4,13 @@
  * Nodes are named a, b, c...; they use the network of the simulator with a fixed seed.
  * The trace has the events that the watched nodes (by default all) report to their hosts.
  *
- * Before:  nodes COUNT, set of=A min=N max=N skew=SECONDS meta=WORD
- * Nodes:   start of=A seeds=B..., kill of=A, leave of=A
+ * Before:  nodes COUNT, set of=A min=N max=N skew=SECONDS
+ * Nodes:   start of=A seed=B..., kill of=A, leave of=A
  *          wipe of=A (a new identity), move of=A port=N, copy of=A from=B (a copied directory)
  *          flags of=A is=ready,draining..., meta of=A is=WORD, forget of=A who=B
  *          put|del of=A space=N key=K [value=V] [long=BYTES]
- * World:   run ms=N, until WHAT [limit=MS]   what: agree, same
- *          group of=A is=N, mute|deaf|hears of=A, stall of=A ms=N, loss is=MILLION
+ * World:   run ms=N, until what=WHAT [ms=N]   what: agree, same
+ *          group of=A is=N, mute|deaf of=A, stall of=A ms=N
  *          part of=A from=B, block of=A [is=streams] (else datagrams), whole
  * Look:    watch of=A..., packets is=on|off, show of=A, rows of=A, health of=A
  * Forged: say to=A by=B kind=K who=C [inc=N] [epoch=N] [port=N] [key=K value=V version=MS]

@@ -320,7 +320,7 @@ START_TEST(range_with_unreadable_rows_is_not_served)
                          net_loop_now(n.loop[0]) + 100 * USEC_MSEC};
     kv_client_query(kv_client_get(n.store, 0), &q, on_reply, &g);
     await(&n, &g);
-    ck_assert(g.outcome != OUTCOME_OK && g.outcome != OUTCOME_E_UNKNOWN && g.outcome != OUTCOME_OK);
+    ck_assert(g.outcome != OUTCOME_OK && g.outcome != OUTCOME_E_UNKNOWN);
     node_stop(&n);
     engine_mem_fail_reads(n.mem, 0);
     engine_mem_free(n.mem);
