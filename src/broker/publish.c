@@ -558,11 +558,13 @@ static void route_exchange(struct broker_pending_ack *ack)
     /* messages behind a refused one are refused as well, to keep their order */
     if (broker_slow_has_unconfirmed_refusal(ack->conn))
         reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
-    /* The session was given up while this node was away: the client repeats the message elsewhere. */
-    if ((exchange->outcome == OUTCOME_E_CONFLICT || exchange->outcome == OUTCOME_E_NO_SESSION) &&
-        ack->conn->is_open)
-        broker_conn_kick(ack->conn, SESSION_END_INBOX_TRANSIENT_ERROR,
-                         CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
+    /* The session was given up while this node was away: the client repeats the message elsewhere.
+     * This reason code also keeps the messages behind it from overtaking it. */
+    if (exchange->outcome == OUTCOME_E_CONFLICT || exchange->outcome == OUTCOME_E_NO_SESSION) {
+        reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
+        if (ack->conn->is_open)
+            broker_conn_kick(ack->conn, SESSION_END_INBOX_TRANSIENT_ERROR, reason);
+    }
     if (reason) {
         broker_delivery_end(ack, reason);
         return;

@@ -325,6 +325,26 @@ START_TEST(qos2_publishes_keep_their_order)
 }
 END_TEST
 
+/* The session has another owner when the first packet identifier is stored again. The client repeats
+ * both messages, so the second one must not be delivered now. */
+START_TEST(qos2_publish_does_not_overtake_one_of_a_lost_session)
+{
+    fake_stores_add_subscriber(stores, "default", "t");
+    fake_stores_hold(stores, FAKE_STORES_RECEIVE);
+    ck_assert_uint_eq(CONNECT_STORED(), 0);
+    fake_stores_set_outcome(stores, FAKE_STORES_RECEIVE, OUTCOME_E_CONFLICT);
+    SEND("\x34\x07\0\1t\0\1\0a");
+    TURN_UNTIL(fake_stores_held_count(stores) == 1);
+    fake_stores_set_outcome(stores, FAKE_STORES_RECEIVE, OUTCOME_OK);
+    SEND("\x34\x07\0\1t\0\2\0b");
+    TURN_UNTIL(fake_stores_held_count(stores) == 2);
+    while (fake_stores_complete_last(stores))
+        net_loop_turn(loop, 0);
+    ck_assert_uint_eq((uint8_t)receive_packet(14).p[0], 0x83);
+    ck_assert_uint_eq(fake_stores_inserted(stores).n, 0);
+}
+END_TEST
+
 /* The missing answer to the first publish delays the refusal of the second one. Nothing more is
  * read until the client has the refusal. */
 START_TEST(reads_stop_until_a_refusal_is_sent)
@@ -496,6 +516,7 @@ Suite *unit_suites(int i)
     tcase_add_test(t, qos2_publish_with_unknown_outcome_is_not_refused);
     tcase_add_test(t, partly_delivered_qos2_publish_is_not_refused);
     tcase_add_test(t, qos2_publishes_keep_their_order);
+    tcase_add_test(t, qos2_publish_does_not_overtake_one_of_a_lost_session);
     tcase_add_test(t, reads_stop_until_a_refusal_is_sent);
     tcase_add_test(t, publish_asks_peers_for_missing_subscriptions);
     tcase_add_test(t, publish_fails_when_no_peer_answers);
