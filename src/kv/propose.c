@@ -62,7 +62,7 @@ void kv_propose_batch(struct kv_replica *r, struct kv_batch *b)
     enum outcome refusal = OUTCOME_OK;
     if (r->life.is_closed || !r->has_range)
         refusal = OUTCOME_E_NO_RANGE;
-    else if (!kv_replica_is_leader(r))
+    else if (!kv_replica_is_leader(r) || kv_sequence_is_of_former_term(r, &b->sequence))
         refusal = OUTCOME_E_NO_LEADER;
     else if (b->boundary != r->range.version.boundary)
         refusal = OUTCOME_E_VERSION;

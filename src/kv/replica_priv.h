@@ -213,6 +213,7 @@ void kv_entry_fail(struct kv_replica *r, struct kv_entry *e, enum outcome status
 /* sequence.c */
 /* Returns true if this is the next batch of its sender, and then expects the one after it. */
 bool kv_sequence_accept(struct kv_replica *r, const struct kv_sequence *c);
+bool kv_sequence_is_of_former_term(const struct kv_replica *r, const struct kv_sequence *seq);
 void kv_sequence_reset(struct kv_replica *r);
 
 /* apply.c */

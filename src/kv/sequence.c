@@ -9,7 +9,9 @@
  * 1. During one term of the leader and one boundary version of the range, the batches of a sequence
  * are accepted in order and without gaps.
  * 2. When a newer sequence of the same sender has started, the old one accepts no more batches.
- * 3. If the leader forgets a sequence, the sender has to repeat batches, but the order is kept. */
+ * 3. If the leader forgets a sequence, the sender has to repeat batches, but the order is kept.
+ * 4. A batch is accepted only in the term for which it was sent. Otherwise a delayed batch could
+ * take effect when its node leads again, after its sender has continued with another leader. */
 #include "base/hash.h"
 #include "kv/replica_priv.h"
 
@@ -46,6 +48,11 @@ static struct sender *sender_ensure(struct kv_replica *r, const struct kv_sequen
     s->id = seq->sender;
     map_put(&r->senders.by_id, hash_u64(s->id), s);
     return s;
+}
+
+bool kv_sequence_is_of_former_term(const struct kv_replica *r, const struct kv_sequence *seq)
+{
+    return seq->term != 0 && seq->term < raft_status_get(&r->raft).term;
 }
 
 /* Returns true if this is the next batch of its sender, and then expects the one after it. Batch 0

@@ -294,6 +294,7 @@ static void send_batch(struct kv_client *c, struct kv_client_route *r, struct kv
     b->peer = r->info.leader;
     b->shard = r->shard;
     b->sent.sequence = r->sequence;
+    b->sent.sequence.term = r->info.term > 0 ? r->info.term : 1; /* 0: the leader is a guess */
     r->sequence.number++;
     list_push_back(&c->in_flight, &b->in_flight_link);
     kv_client_schedule_tick(c, KV_CLIENT_TICK_USEC);
@@ -433,8 +434,8 @@ void kv_client_start_sequence(struct kv_client *c, struct kv_client_route *r)
     r->sequence = (struct kv_sequence){.sender = c->sender, .id = ++c->sequence_last};
 }
 
-/* After a change of leader: repeats the repeatable calls that went to another node, without waiting
- * for its answer. */
+/* After a change of leader: repeats the repeatable calls that went to a former leader, without
+ * waiting for its answer. */
 void kv_client_resend_to_leader(struct kv_client *c, struct kv_client_route *r)
 {
     if (has_batch_in_flight(c, r->info.tag))
@@ -444,7 +445,8 @@ void kv_client_resend_to_leader(struct kv_client *c, struct kv_client_route *r)
     list_each(&c->in_flight, x)
     {
         struct kv_client_batch *b = container_of(x, struct kv_client_batch, in_flight_link);
-        if (b->sent.tag != r->info.tag || b->is_superseded || uuid_eq(&b->peer, &r->info.leader))
+        if (b->sent.tag != r->info.tag || b->is_superseded ||
+            kv_client_route_is_leader(c, r, &b->peer, b->sent.sequence.term))
             continue;
         b->is_superseded = true;
         requeue_calls(c, b, true);

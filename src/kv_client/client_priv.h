@@ -132,6 +132,10 @@ void kv_client_route_redirect(struct kv_client *c, uint64_t tag, const struct uu
 void kv_client_route_back_off(struct kv_client *c, uint64_t tag, const struct uuid *leader);
 /* The node to ask now; zero: none yet. */
 struct uuid kv_client_route_leader(const struct kv_client *c, const struct kv_client_route *r);
+/* True if a call that went to `node` in `term` is with the present leader. Another node that leads
+ * again in a later term may have restarted without the call. */
+bool kv_client_route_is_leader(const struct kv_client *c, const struct kv_client_route *r,
+                               const struct uuid *node, uint64_t term);
 /* True if a new call on this route could run before an older call for a key that another range
  * owned at that time. The new call then has to wait. */
 bool kv_client_route_would_overtake(const struct kv_client *c, struct kv_client_route *r);

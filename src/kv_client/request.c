@@ -17,6 +17,7 @@ struct call {
     void *arg;
     uint32_t shard;
     struct uuid peer; /* the node it was sent to; zero: the call waits */
+    uint64_t term;    /* of the route at that time */
     bool is_bulk;
 };
 
@@ -143,6 +144,7 @@ static void send_call(struct call *call)
     sent->reply.n = sent->range_end.n = 0;
     call->shard = r->shard;
     call->peer = is_local ? h->conf.node : r->info.leader;
+    call->term = r->info.term;
     if (!uuid_eq(&call->peer, &h->conf.node)) {
         send_remote(c, call);
         return;
@@ -179,7 +181,7 @@ void kv_client_requests_resend_to_leader(struct kv_client *c, const struct kv_cl
     {
         struct call *call = container_of(x, struct call, in_flight_link);
         if (!call->cb || call->sent.is_command || call->sent.tag != r->info.tag ||
-            uuid_is_zero(&call->peer) || uuid_eq(&call->peer, &r->info.leader) ||
+            uuid_is_zero(&call->peer) || kv_client_route_is_leader(c, r, &call->peer, call->term) ||
             uuid_eq(&call->peer, &c->store->host->conf.node))
             continue;
         struct kv_query q = {buf_str(&call->sent.key), buf_str(&call->sent.query), call->sent.read,

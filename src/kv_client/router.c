@@ -169,6 +169,12 @@ static bool is_led_here(const struct kv_client *c, const struct kv_client_route 
     return uuid_eq(&r->info.leader, &c->loop->host->conf.node);
 }
 
+bool kv_client_route_is_leader(const struct kv_client *c, const struct kv_client_route *r,
+                               const struct uuid *node, uint64_t term)
+{
+    return uuid_eq(node, &r->info.leader) && (term >= r->info.term || is_led_here(c, r));
+}
+
 /* Guesses the leader of a new range: most likely the leader of the range before it, because a split
  * created the new range. The real leader may become known only with the next heartbeat. */
 static struct uuid guess_leader(const struct kv_client *c, const struct kv_client_route *r)

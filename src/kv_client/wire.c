@@ -25,6 +25,7 @@ static const struct codec_layout propose_layout[] = {
     CODEC_LAYOUT(struct kv_wire_propose, 5, sequence.sender),
     CODEC_LAYOUT(struct kv_wire_propose, 6, sequence.id),
     CODEC_LAYOUT(struct kv_wire_propose, 7, sequence.number),
+    CODEC_LAYOUT(struct kv_wire_propose, 8, sequence.term),
     /* The last field, so that a truncated record is refused, and so that the sender need not copy
      * it. */
     CODEC_LAYOUT(struct kv_wire_propose, PROPOSE_DATA, data),

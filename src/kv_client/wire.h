@@ -33,6 +33,7 @@ struct kv_sequence {
     uint64_t sender; /* 0: the batch has no order */
     uint64_t id;     /* of the sequence; the sender starts a new one after a failure */
     uint64_t number; /* of the batch in this sequence, from 0 */
+    uint64_t term;   /* of the leader that it was sent to; 0: from a version that does not tell */
 };
 
 struct kv_wire_propose {

@@ -73,6 +73,30 @@ START_TEST(acknowledged_writes_survive_a_restart)
 }
 END_TEST
 
+/* A batch for a former term may have been delayed. The leader refuses it and names its term, so that
+ * a sender that still waits for the answer repeats the batch. */
+START_TEST(batch_for_a_former_term_is_refused)
+{
+    struct node n;
+    struct kv_stats before, after;
+    node_init(&n);
+    node_start(&n);
+    check_propose(&n, 0, 's', STR("a"), STR("1"), STR("1"));
+    node_stop(&n);
+    node_start(&n);
+    check_propose(&n, 0, 'a', STR("a"), STR("2"), STR("12"));
+    struct kv_client_route *route = kv_client_route_find(kv_client_get(n.store, 0), STR("a"));
+    uint64_t term = route->info.term--;
+    kv_stats_get(n.kv, &before);
+    check_propose(&n, 0, 'a', STR("a"), STR("3"), STR("123"));
+    kv_stats_get(n.kv, &after);
+    ck_assert_uint_eq(after.retry_count, before.retry_count + 1);
+    ck_assert_uint_eq(route->info.term, term);
+    node_stop(&n);
+    node_deinit(&n);
+}
+END_TEST
+
 static void await_groups(struct node *n, size_t want)
 {
     usec_t until = net_clock_now() + DEADLINE;
@@ -611,6 +635,7 @@ Suite *suite_node(void)
     TCase *t = tcase_create("one node");
     tcase_set_timeout(t, TEST_PATIENCE(120));
     tcase_add_loop_test(t, acknowledged_writes_survive_a_restart, 0, 2);
+    tcase_add_test(t, batch_for_a_former_term_is_refused);
     tcase_add_test(t, proposals_are_refused_while_rows_cannot_be_written);
     tcase_add_loop_test(t, ranges_split_and_merge, 0, 3);
     tcase_add_test(t, single_writer_store_stays_on_one_loop);

@@ -12,7 +12,7 @@ START_TEST(request_records)
     range_command_add(&data, STR(""));
     kv_client_wire_propose_begin(
         &(struct kv_wire_propose){
-            .store = 7, .tag = 8, .boundary = 9, .sequence = {3, 4, 5}, .data = buf_str(&data)},
+            .store = 7, .tag = 8, .boundary = 9, .sequence = {3, 4, 5, 6}, .data = buf_str(&data)},
         &b);
     buf_put_str(&b, buf_str(&data));
     ck_assert_int_eq(kv_client_wire_request_decode(buf_str(&b), &w), 0);
@@ -20,7 +20,7 @@ START_TEST(request_records)
     ck_assert_uint_eq(w.propose.count, 2);
     ck_assert_uint_eq(w.propose.boundary, 9);
     ck_assert(w.propose.sequence.sender == 3 && w.propose.sequence.id == 4 &&
-              w.propose.sequence.number == 5);
+              w.propose.sequence.number == 5 && w.propose.sequence.term == 6);
     ck_str(w.propose.data, buf_str(&data));
     for (size_t n = 0; n < b.n; n++) /* every truncated record is rejected */
         ck_assert_int_ne(kv_client_wire_request_decode(str_view(b.p, n), &w), 0);

@@ -80,7 +80,7 @@ START_TEST(open_query_goes_to_the_new_leader)
     struct replicas s;
     struct replies replies;
     query_begin(&s, TEST_PATIENCE(10 * USEC_SEC), &replies);
-    (void)replicas_report_leader(&s, &node_b, 2, false);
+    (void)replicas_report_leader(&s, &node_b, 1, false);
     run_for_100_ms(&s);
     ck_assert_uint_eq(call_count, 1); /* it is still the leader */
     (void)replicas_report_leader(&s, &node_c, 3, false);
@@ -92,6 +92,23 @@ START_TEST(open_query_goes_to_the_new_leader)
     call_answer(&s, 1, OUTCOME_OK, "new");
     ck_assert_uint_eq(replies.count, 1);
     ck_assert_int_eq(replies.outcome, OUTCOME_OK);
+    ck_assert_str_eq(replies.text, "new");
+    replicas_deinit(&s);
+}
+END_TEST
+
+/* The leader has restarted without the query, and is elected again. */
+START_TEST(open_query_is_repeated_in_a_later_term)
+{
+    struct replicas s;
+    struct replies replies;
+    query_begin(&s, TEST_PATIENCE(10 * USEC_SEC), &replies);
+    (void)replicas_report_leader(&s, &node_b, 2, false);
+    run_for_100_ms(&s);
+    ck_assert_uint_eq(call_count, 2);
+    call_answer(&s, 1, OUTCOME_OK, "new");
+    call_answer(&s, 0, OUTCOME_OK, "old");
+    ck_assert_uint_eq(replies.count, 1);
     ck_assert_str_eq(replies.text, "new");
     replicas_deinit(&s);
 }
@@ -134,6 +151,7 @@ Suite *suite_query(void)
     Suite *s = suite_create("query");
     TCase *t = tcase_create("leaders");
     tcase_add_test(t, open_query_goes_to_the_new_leader);
+    tcase_add_test(t, open_query_is_repeated_in_a_later_term);
     tcase_add_test(t, refused_query_is_repeated_once);
     tcase_add_test(t, query_without_an_answer_ends_as_unavailable);
     suite_add_tcase(s, t);
