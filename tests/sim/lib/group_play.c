@@ -534,9 +534,10 @@ static void probe_and_restore(struct run *p)
         world_run(&g->w, g->w.now + USEC_SEC, is_settled);
     if (f == NULL)
         return;
+    usec_t limit = f == group_leader(g) ? HEAL_MAX : CATCH_UP_MAX; /* it may have been elected */
     group_restore(f, &old);
     group_start(f);
-    if (g->w.failure[0] == 0 && !world_run(&g->w, g->w.now + CATCH_UP_MAX, is_settled))
+    if (g->w.failure[0] == 0 && !world_run(&g->w, g->w.now + limit, is_settled))
         world_fail(&g->w, "a follower with an older copy of its disk does not catch up");
 }
 
