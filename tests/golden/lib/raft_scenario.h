@@ -54,7 +54,7 @@ struct scenario {
     usec_t now;
     bool hides_heartbeats; /* in the trace */
     struct buf trace;
-    struct arena payloads; /* of all entries that were ever written */
+    struct arena payloads;                    /* of all entries that were ever written */
     struct raft_member first[SCENARIO_NODES]; /* the initial members */
     size_t first_count;
 };

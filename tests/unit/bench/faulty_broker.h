@@ -29,8 +29,8 @@ struct faulty_broker {
     bool is_reliable; /* everything is delivered once, in order */
     bool is_refusing; /* refuses 3 and 7 of ten; delivers 7 late, and the others once, in order */
     bool is_mute;     /* acknowledges and delivers nothing */
-    uint16_t receive_max;       /* announced to 5.0 clients; 0: none */
-    struct str stray[4];        /* payloads that a subscriber gets as soon as it has subscribed */
+    uint16_t receive_max; /* announced to 5.0 clients; 0: none */
+    struct str stray[4];  /* payloads that a subscriber gets as soon as it has subscribed */
     unsigned connects, clean_connects; /* CONNECTs; those among them that are clean */
 };
 

@@ -24,7 +24,7 @@ struct unit_node {
     struct net_worker *worker;               /* NULL: files are written on the loop */
     struct net_tls *tls_server, *tls_client; /* of the link */
     struct log log;
-    char lines[16384]; /* the log: "event text\\n" */
+    char lines[16384];                                 /* the log: "event text\\n" */
     unsigned ups, downs, rows, rows_gone, fatal, left; /* counts of events and callbacks */
     struct uuid last_down;
     struct cluster_watch *watch;
