@@ -31,6 +31,7 @@ struct entry {
     struct str tenant, client;
     struct directory_owner owner, waiting; /* conn_id 0: none */
     bool is_waiting_closed;                /* the client has closed the waiting connection */
+    uint64_t takeover_at; /* when the latest claim with an open connection first arrived, or 0 */
     struct kill_request *kill_request;
 };
 
@@ -163,8 +164,18 @@ static void request_repetition(struct directory_loop *d, const struct directory_
     directory_send(d, &m->owner, &request);
 }
 
+/* Tells whether a CLAIM must not displace another claim: its connection is already closed, or it
+ * is a repetition and the other claim has arrived since we asked for it. */
+static bool is_superseded(const struct entry *e, const struct directory_message *m)
+{
+    if (owner_eq(&e->waiting, &m->owner))
+        return false;
+    return (e->waiting.conn_id != 0 && (m->value & DIRECTORY_IS_CLOSED)) ||
+           (m->token != 0 && m->token < e->takeover_at);
+}
+
 /* Grants a claim at once if the client has no owner. Otherwise the claim waits until the owner has
- * released the client. A claim whose connection is already closed displaces no other claim. */
+ * released the client. */
 static void on_claim(struct directory_loop *d, const struct directory_message *m)
 {
     struct entry *e = entry_find(d, m->tenant, m->client);
@@ -177,8 +188,7 @@ static void on_claim(struct directory_loop *d, const struct directory_message *m
         request_repetition(d, m);
         return;
     }
-    if (e != NULL && e->waiting.conn_id != 0 && !owner_eq(&e->waiting, &m->owner) &&
-        (m->value & DIRECTORY_IS_CLOSED)) {
+    if (e != NULL && is_superseded(e, m)) {
         send_about_entry(d, &m->owner, DIRECTORY_REFUSE, e, DIRECTORY_REFUSED);
         return;
     }
@@ -193,6 +203,8 @@ static void on_claim(struct directory_loop *d, const struct directory_message *m
         send_about_entry(d, &e->waiting, DIRECTORY_REFUSE, e, DIRECTORY_REFUSED);
     e->waiting = numbered.owner;
     e->is_waiting_closed = (m->value & DIRECTORY_IS_CLOSED) != 0;
+    if (!e->is_waiting_closed)
+        e->takeover_at = m->token != 0 ? m->token : net_loop_now(d->net);
     if (!directory_is_responsive(d, &e->owner))
         entry_replace_owner(d, e);
     else if (!(m->value & DIRECTORY_IS_CLOSED))

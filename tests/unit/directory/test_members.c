@@ -355,6 +355,21 @@ START_TEST(registered_connection_ends_only_for_a_later_claim)
 }
 END_TEST
 
+/* The client gives up its connection to node 2 and connects to node 1 while the repetition of node
+ * 2 is in transit. */
+START_TEST(repeated_claim_does_not_replace_one_that_arrived_later)
+{
+    struct directory_owner newest = owner_with_number(1, 5, 0);
+    receive_claim(1, 0, 0);
+    receive_claim(2, DIRECTORY_CAN_REPEAT, 0);
+    uint64_t requested_at = find_sent(2, DIRECTORY_REPEAT_CLAIM)->value - 1; /* time stands still */
+    receive_from(&newest, DIRECTORY_CLAIM);
+    receive_claim(2, DIRECTORY_CAN_REPEAT, requested_at);
+    ck_assert_ptr_null(find_sent(1, DIRECTORY_REFUSE));
+    ck_assert_ptr_nonnull(find_sent(2, DIRECTORY_REFUSE));
+}
+END_TEST
+
 /* An older version cannot repeat a claim, so the registrar would wait in vain. */
 START_TEST(claim_of_an_older_version_is_not_requested_again)
 {
@@ -509,6 +524,7 @@ TCase *test_case_members(void)
     tcase_add_test(t, timeouts_during_a_stall_do_not_count_against_other_nodes);
     tcase_add_test(t, late_claim_ends_no_newer_connection);
     tcase_add_test(t, registered_connection_ends_only_for_a_later_claim);
+    tcase_add_test(t, repeated_claim_does_not_replace_one_that_arrived_later);
     tcase_add_test(t, claim_of_an_older_version_is_not_requested_again);
     tcase_add_test(t, repeated_claim_of_a_closed_connection_keeps_waiting);
     tcase_add_test(t, registrar_gets_the_release_of_the_connection_that_it_names);
