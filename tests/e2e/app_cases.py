@@ -123,10 +123,19 @@ def publish_accepted(p, t, body):
 
 
 def wait_subscribed(p, s, t, suffix="/in"):
-    """Publishes probes until the program has connected and subscribed."""
+    """Publishes probes until one returns. Other messages prove nothing: a client library repeats its
+    unacknowledged publishes before it reports the connection to the program."""
+    probe = b"probe %d" % time.monotonic_ns()
+
     def attempt():
-        p.publish(t + suffix, "begin", 1)
-        assert s.recv(0.3) is not None
+        p.publish(t + suffix, probe.decode(), 1)
+        while True:
+            m = s.recv(0.3)
+            assert m is not None
+            if m.kind == PUBLISH and m.qos == 1:
+                s.send(PUBACK, 0, struct.pack(">H", m.pid))
+            if m.kind == PUBLISH and m.payload == probe:
+                return
     retry(attempt, 3 * CLUSTER_TIMEOUT)
 
 

@@ -103,6 +103,16 @@ def test_explain_shows_why_a_message_is_delivered_or_not(w):
         n.file("acl", acl)
         n.edit("data_dir", 'auth : { acl_file = "%s/acl"; };\ntenants : { default : { SessionInboxSize = 3; }; };\ndata_dir' % n.dir)
         ports.append(with_api(n))
+
+    def assert_names_leader(port):
+        """A node knows no leader for a moment while the balancer moves the leadership."""
+        found = explain(port, "away", "a/b")["queue"]["range"]
+        assert found.get("leader") in found["replicas"], found
+
+    def assert_prints_queue():
+        output = checked_output(ctl(w, nodes[2], "explain", "away", "a/b"))
+        assert output.startswith("no: the queue of its session is full") and "queue: 3 messages of at most 3" in output, output
+        assert " of inbox.store, led by " in output, output
     ports = []
     nodes = w.cluster(3, prepare=prepare)
     retry(lambda: assert_all_ready(ports))
@@ -137,12 +147,10 @@ def test_explain_shows_why_a_message_is_delivered_or_not(w):
         queue = got["queue"]
         assert (queue["messages"], queue["limit"], queue["store"]) == (min(i + 1, 3), 3, "inbox.store"), queue
         assert 0 <= time.time() - queue["oldestAt"] / 1000 < 120 and len(queue["range"]["replicas"]) == 3, queue
-        assert queue["range"]["leader"] in queue["range"]["replicas"]
+        retry(lambda port=ports[i % 3]: assert_names_leader(port))
     assert "is full" in got["why"], got
     assert api_request(ports[0], "GET", "/explain", READ, tenant_id="default", client_id="x", topic="a/#") == (400, "UNACCEPTED_TOPIC")
-    output = checked_output(ctl(w, nodes[2], "explain", "away", "a/b"))
-    assert output.startswith("no: the queue of its session is full") and "queue: 3 messages of at most 3" in output, output
-    assert " of inbox.store, led by " in output, output
+    retry(assert_prints_queue)
 
 
 class Trace:

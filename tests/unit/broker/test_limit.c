@@ -177,8 +177,10 @@ START_TEST(memory_limits_apply_step_by_step)
     ck_assert(!try_connect());
     ck_assert_uint_eq(event_count(BROKER_EV_RESOURCE_THROTTLED), throttled + 1);
     expect_steps("14/16", true, 0, true);
+    uint64_t shed = metric_sum(BROKER_M_MEMORY_SHED);
     publish('m', 0, BODY_LEN);
-    ck_assert_uint_eq(metric_sum(BROKER_M_DROP_RESOURCE), dropped + long_len + short_len);
+    shed = metric_sum(BROKER_M_MEMORY_SHED) - shed; /* 1 if the timer has emptied the queue again */
+    ck_assert_uint_eq(metric_sum(BROKER_M_DROP_RESOURCE), dropped + long_len + short_len + shed);
     publish('m', 0, BODY_LEN); /* at 14/16, a QoS 0 queue takes only one message */
     ck_assert_uint_le(queue_len(long_queue_sub), 1);
     expect_steps(NULL, 0, 0, 0);
