@@ -342,8 +342,8 @@ struct metrics_request {
     usec_t queue_age_usec;
 };
 
-/* The last step of GET /metrics.  holding has the stored totals of each tenant. */
-static void reply_metrics(void *arg, const struct stores_tenant_usage *holding)
+/* The last step of GET /metrics.  `usage` has the stored totals of each tenant. */
+static void reply_metrics(void *arg, const struct stores_tenant_usage *usage)
 {
     struct metrics_request *m = arg;
     struct api_request *req = m->request;
@@ -354,7 +354,7 @@ static void reply_metrics(void *arg, const struct stores_tenant_usage *holding)
     }
     const struct api_conf *c = &req->api->conf;
     struct buf b = {0};
-    broker_metrics_format(c->broker, holding, m->tenant_count, &b);
+    broker_metrics_format(c->broker, usage, m->tenant_count, &b);
     api_put_condition_metrics(req->api, m->queue_age_usec, &b);
     mem_free(m);
     put_metric(&b, "process_cpu_seconds_total", "processor time used by the process", "counter",

@@ -561,8 +561,8 @@ static void store_gauges_add(struct broker_metrics *m, const struct stores_tenan
     broker_metric_add(m, BROKER_M_RETAIN_SPACE, h->retained_bytes);
 }
 
-void broker_metrics_format(struct broker *b, const struct stores_tenant_usage *holding,
-                           size_t count, struct buf *out)
+void broker_metrics_format(struct broker *b, const struct stores_tenant_usage *usage, size_t count,
+                           struct buf *out)
 {
     size_t n = atomic_load_explicit(&b->tenant_count, memory_order_acquire);
     struct broker_metrics *sum = mem_new((n + 1) * sizeof(*sum));
@@ -576,7 +576,7 @@ void broker_metrics_format(struct broker *b, const struct stores_tenant_usage *h
             (uint64_t)atomic_load_explicit(&b->tenant[i]->durability, memory_order_relaxed));
         broker_metric_add(&sum[i], BROKER_M_SESSION_MEM, budget_used(&b->tenant[i]->memory));
         if (i < count)
-            store_gauges_add(&sum[i], &holding[i]);
+            store_gauges_add(&sum[i], &usage[i]);
     }
     for (int id = 0; id < BROKER_METRIC_COUNT; id++)
         broker_metric_format((enum broker_metric_id)id, name, sum, n, out);

@@ -146,10 +146,10 @@ const struct broker_events *broker_events(const struct broker *b);
 /* Adds up the metrics of all tenants since the start. Any thread. */
 void broker_metrics_sum(const struct broker *b, struct broker_metrics *out);
 
-/* Appends all metrics in Prometheus text format. holding has what the stores keep for the first
+/* Appends all metrics in Prometheus text format. `usage` has what the stores keep for the first
  * tenants, in the order of broker_tenant_at. Any thread. */
-void broker_metrics_format(struct broker *b, const struct stores_tenant_usage *holding,
-                           size_t count, struct buf *out);
+void broker_metrics_format(struct broker *b, const struct stores_tenant_usage *usage, size_t count,
+                           struct buf *out);
 
 /* Sets the limits for the bytes of all queued messages and buffers, and for the number of clients.
  * 0: no limit. Any thread. */
