@@ -217,6 +217,9 @@ static void apply_entry(struct kv_replica *r, const struct raft_entry *entry)
 {
     struct kv_entry *proposal = match_proposal(r, entry->index, entry->term);
     must(entry->index == r->applied.index + 1);
+    /* A new leader may apply its first proposal in one step with the first entry of its term. */
+    if (proposal && !r->is_leader_announced)
+        kv_replica_announce_leadership(r);
     if (entry->type == RAFT_ENTRY_DATA)
         apply_data(r, entry, proposal);
     else if (entry->type == RAFT_ENTRY_CONFIG)

@@ -235,7 +235,7 @@ void kv_replica_set_ready(struct kv_replica *r, bool is_ready)
 
 /* Tells the host when this replica starts or stops leading. It counts as leader only after it has
  * applied an entry of its own term. */
-static void announce_leadership(struct kv_replica *r)
+void kv_replica_announce_leadership(struct kv_replica *r)
 {
     struct raft_status st = raft_status_get(&r->raft);
     bool leads = st.role == RAFT_LEADER && r->is_ready && r->applied.term == st.term;
@@ -265,7 +265,7 @@ static void replica_changed(struct kv_replica *r, uint32_t changed)
         r->is_route_dirty = true;
     if (changed & (RAFT_CH_ROLE | RAFT_CH_CONFIG | RAFT_CH_QUIET))
         kv_node_heartbeat_update_watches(r);
-    announce_leadership(r);
+    kv_replica_announce_leadership(r);
     if ((changed & RAFT_CH_ROLE) && kv_replica_is_leader(r))
         kv_lease_on_elected(r);
     if ((changed & RAFT_CH_ROLE) && !kv_replica_is_leader(r)) {

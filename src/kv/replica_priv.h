@@ -194,6 +194,7 @@ void kv_replica_view(const struct kv_replica *r, struct kv_range_view *out);
 /* Ends a request with any status. The answer also names the leader and the term. */
 void kv_replica_answer(const struct kv_replica *r, struct kv_request *req, enum outcome status);
 void kv_replica_set_ready(struct kv_replica *r, bool is_ready);
+void kv_replica_announce_leadership(struct kv_replica *r);
 
 /* propose.c */
 void kv_propose_init(struct kv_replica *r);

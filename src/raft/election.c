@@ -319,10 +319,15 @@ void raft_transfer(struct raft *r, struct raft_out *out, uint64_t peer)
     }
 }
 
+/* Asks the target of a transfer to start its election, once it has all entries and this replica has
+ * applied them: only a leader acts on the entries that it applies. The second condition holds for
+ * half of the transfer's time, so that a leader with a slow disk can still be replaced. */
 void raft_maybe_send_timeout_now(struct raft *r, struct raft_out *out)
 {
     struct raft_peer *p = r->transfer_target != 0 ? raft_peer_find(r, r->transfer_target) : NULL;
     if (p == NULL || r->transfer_sent || p->match != r->log.last)
+        return;
+    if (r->log.applied < r->log.last && r->now + r->conf->election_usec / 2 < r->transfer_until)
         return;
     struct raft_message m = {.to = p->id, .type = RAFT_MSG_TIMEOUT_NOW, .epoch = r->epoch};
     raft_send(r, out, m, RAFT_NEEDS_NOTHING);

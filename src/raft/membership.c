@@ -76,6 +76,12 @@ bool raft_config_is_voter(const struct raft_config *c, uint64_t id)
     return m != NULL && (m->role & (RAFT_VOTER | RAFT_NEXT_VOTER)) != 0;
 }
 
+bool raft_config_stays_voter(const struct raft_config *c, uint64_t id)
+{
+    const struct raft_member *m = raft_config_find(c, id);
+    return m != NULL && (m->role & (c->is_joint ? RAFT_NEXT_VOTER : RAFT_VOTER)) != 0;
+}
+
 void raft_config_encode(const struct raft_config *c, struct buf *b)
 {
     codec_record_begin(b, RECORD_KIND, RECORD_VERSION);

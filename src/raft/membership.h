@@ -55,6 +55,8 @@ const struct raft_member *raft_config_find(const struct raft_config *c, uint64_t
 
 /* True when the member is a current or a next voter. */
 bool raft_config_is_voter(const struct raft_config *c, uint64_t id);
+/* Tells whether a member is still a voter when the change that is in progress, if any, has ended. */
+bool raft_config_stays_voter(const struct raft_config *c, uint64_t id);
 
 /* Encodes a configuration, as the payload of a RAFT_ENTRY_CONFIG entry and for the host, which
  * stores it with the applied index. */

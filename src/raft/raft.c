@@ -226,11 +226,12 @@ static void on_persisted(struct raft *r, struct raft_out *out, uint64_t seq)
     raft_commit_advance(r, out);
 }
 
-static void on_applied(struct raft *r, uint64_t index)
+static void on_applied(struct raft *r, struct raft_out *out, uint64_t index)
 {
     must(index <= r->log.applying);
     if (index > r->log.applied)
         r->log.applied = index;
+    raft_maybe_send_timeout_now(r, out);
 }
 
 /* The host has read entries from the disk, either for a peer or to be applied here. */
@@ -331,7 +332,7 @@ void raft_step(struct raft *r, const struct raft_event *ev, struct raft_out *out
         on_persisted(r, out, ev->seq);
         break;
     case RAFT_EV_APPLIED:
-        on_applied(r, ev->index);
+        on_applied(r, out, ev->index);
         break;
     case RAFT_EV_READ:
         raft_read_start(r, out, &ev->read);

@@ -216,7 +216,7 @@ enum raft_outcome {
     RAFT_E_NOT_LEADER = 1,
     RAFT_E_FULL,    /* certainly not done: too many uncommitted bytes or waiting reads; try later */
     RAFT_E_TOO_BIG, /* certainly not done: larger than entry_bytes_max */
-    RAFT_E_TRANSFER, /* certainly not done: a leadership transfer is in progress; try later */
+    RAFT_E_TRANSFER, /* certainly not done: the leader is about to step down; try later */
     /* another configuration change is in progress, or the first entry of the term is not committed
      * yet */
     RAFT_E_PENDING,

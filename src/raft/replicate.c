@@ -31,7 +31,8 @@ static int check_proposal(const struct raft *r, const struct raft_propose *p, si
     *out_bytes = 0;
     if (r->role != RAFT_LEADER)
         return RAFT_E_NOT_LEADER;
-    if (r->transfer_target != 0)
+    /* A leader that is about to step down would leave the entries to its successor. */
+    if (r->transfer_target != 0 || !raft_config_stays_voter(raft_config_get(r), r->id))
         return RAFT_E_TRANSFER;
     for (size_t i = 0; i < p->count; i++) {
         if (p->payload[i].n > r->conf->entry_bytes_max)
@@ -496,6 +497,7 @@ void raft_leader_tick(struct raft *r, struct raft_out *out)
     }
     if (r->transfer_target != 0 && r->now >= r->transfer_until)
         raft_transfer_end(r, out);
+    raft_maybe_send_timeout_now(r, out);
     raft_read_tick(r, out);
     bool is_quiet = is_idle(r);
     raft_heartbeat_round(r, out, is_quiet);

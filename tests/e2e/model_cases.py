@@ -196,8 +196,7 @@ class Scenario:
 
 
 def test_random_scenarios_match_a_single_broker(w):
-    """No balancer moves a leader, as a persistent session can miss a message of QoS 0 then (docs/LIMITS.md)."""
-    nodes = w.cluster(3, prepare=lambda n: n.edit("data_dir", 'balancers = ["ReplicaCntBalancer"];\ndata_dir'))
+    nodes = w.cluster(3)
     wait_three_voters(nodes)
     first, count = map(int, os.environ.get("MODEL_SEEDS", "1 20").split())
     for seed in range(first, first + count):

@@ -390,6 +390,65 @@ START_TEST(test_majority_has_lost_entries)
 }
 END_TEST
 
+static void propose_one(struct fixture *f)
+{
+    struct str payload = STR("x");
+    step(f, (struct raft_event){.kind = RAFT_EV_PROPOSE, .propose = {&payload, 1}});
+}
+
+/* Starts a transfer to replica 2, which has an entry that the leader has not yet written. */
+static void begin_transfer_with_unapplied_entry(struct fixture *f)
+{
+    fixture_init(f);
+    become_leader(f);
+    propose_one(f);
+    recv(f, (struct raft_message){.from = 2, .type = RAFT_MSG_APPEND_REPLY, .index = 2});
+    step(f, (struct raft_event){.kind = RAFT_EV_TRANSFER, .peer = 2});
+    ck_assert_int_eq(f->out.outcome, RAFT_OK);
+    ck_assert_uint_eq(count_messages(f, RAFT_MSG_TIMEOUT_NOW), 0);
+}
+
+START_TEST(test_transfer_waits_until_entries_are_applied)
+{
+    struct fixture f;
+    begin_transfer_with_unapplied_entry(&f);
+    persist(&f);
+    ck_assert_uint_eq(count_messages(&f, RAFT_MSG_TIMEOUT_NOW), 0);
+    step(&f, (struct raft_event){.kind = RAFT_EV_APPLIED, .index = 2});
+    ck_assert_uint_eq(count_messages(&f, RAFT_MSG_TIMEOUT_NOW), 1);
+    fixture_deinit(&f);
+}
+END_TEST
+
+START_TEST(test_leader_with_a_stuck_disk_can_transfer)
+{
+    struct fixture f;
+    begin_transfer_with_unapplied_entry(&f);
+    f.now += f.conf.election_usec / 2;
+    step(&f, (struct raft_event){.kind = RAFT_EV_TICK});
+    ck_assert_uint_eq(count_messages(&f, RAFT_MSG_TIMEOUT_NOW), 1);
+    fixture_deinit(&f);
+}
+END_TEST
+
+/* _i is the index of the member that becomes a learner; 0 is the leader. */
+START_TEST(test_only_a_leaving_leader_refuses_proposals)
+{
+    struct fixture f;
+    struct raft_member m[3];
+    for (int i = 0; i < 3; i++)
+        m[i] = (struct raft_member){.id = (uint64_t)i + 1,
+                                    .role = i == _i ? RAFT_LEARNER : RAFT_VOTER};
+    fixture_init(&f);
+    become_leader(&f);
+    step(&f, (struct raft_event){.kind = RAFT_EV_CONF, .conf = {.member = m, .count = 3}});
+    ck_assert_int_eq(f.out.outcome, RAFT_OK);
+    propose_one(&f);
+    ck_assert_int_eq(f.out.outcome, _i == 0 ? RAFT_E_TRANSFER : RAFT_OK);
+    fixture_deinit(&f);
+}
+END_TEST
+
 Suite *suite_step(void)
 {
     Suite *s = suite_create("step");
@@ -404,6 +463,9 @@ Suite *suite_step(void)
     tcase_add_test(t, test_slow_apply_stops_appends);
     tcase_add_test(t, test_lost_entries_are_resent);
     tcase_add_loop_test(t, test_majority_has_lost_entries, 0, 2);
+    tcase_add_test(t, test_transfer_waits_until_entries_are_applied);
+    tcase_add_test(t, test_leader_with_a_stuck_disk_can_transfer);
+    tcase_add_loop_test(t, test_only_a_leaving_leader_refuses_proposals, 0, 2);
     suite_add_tcase(s, t);
     return s;
 }
