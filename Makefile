@@ -17,10 +17,12 @@ CXXWARN := -Wall -Wextra $(WERROR) -Wshadow
 SANFLAG := $(if $(SAN),-fsanitize=$(SAN) -fno-sanitize-recover=all -fno-omit-frame-pointer -DBILROST_SANITIZED \
            -g1 -Wno-format-truncation)
 HARDEN  := $(if $(SAN),,-U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=2) -fstack-protector-strong -fPIE
+# On x86, gcc clears a struct of 100 bytes with `rep stos`, which is slow to start: 5 % of the time of a QoS 0 publish.
+TUNE    := $(shell $(CC) -mstringop-strategy=libcall -E -x c /dev/null >/dev/null 2>&1 && echo -mstringop-strategy=libcall)
 # Lists link items of different types. With strict aliasing, -flto and a profile, gcc 12 dropped the second read of a
 # link.
 COMMON   = $(OPT) -fno-strict-aliasing -g -pthread -D_GNU_SOURCE -include src/base/banned.h -Iinclude $(HARDEN) $(SANFLAG) -MMD -MP
-override CFLAGS   += -std=c11 $(COMMON) $(WARN)
+override CFLAGS   += -std=c11 $(COMMON) $(TUNE) $(WARN)
 override CXXFLAGS += -std=c++17 $(COMMON) $(CXXWARN)
 override LDFLAGS  += -pthread -pie -Wl,-z,relro,-z,now $(SANFLAG)
 

@@ -339,8 +339,11 @@ void broker_deliver_local(struct broker_loop *l, const struct broker_targets *t,
 {
     if (t->local_count == 0 || mark_delivered(l, t->tenant, msg, 0))
         return;
-    struct session_delivery d = {.msg = msg, .images = &l->images};
-    codec_mqtt_images_begin(&l->images, msg, broker_loop_time_ms(l));
+    struct session_delivery d = {.msg = msg};
+    if (t->local_count > 1) { /* for one receiver, an image would only be another copy */
+        d.images = &l->images;
+        codec_mqtt_images_begin(d.images, msg, broker_loop_time_ms(l));
+    }
     uint64_t count[3] = {0};
     struct broker_conn *behind_list = NULL, *fast_receiver = NULL;
     size_t behind_count = 0, queued_count = 0;
@@ -399,14 +402,12 @@ bool broker_deliver_one(struct broker_loop *l, const struct broker_loop_link_sen
         return true;
     struct session_delivery d = {
         .msg = send->msg,
-        .images = &l->images,
         .qos = send->qos,
         .is_retained = send->is_retained,
         .is_retain_as_published = (send->flags & BROKER_TARGET_AS_PUBLISHED) != 0,
         .sub_id = &send->sub_id,
         .sub_id_count = send->sub_id ? 1 : 0,
     };
-    codec_mqtt_images_begin(&l->images, send->msg, broker_loop_time_ms(l));
     d.is_without_backpressure = to->is_without_backpressure && !send->is_retained;
     int r = session_deliver(to->session, &d, broker_conn_prepare_out(to));
     struct broker_conn *from = broker_conn_id_loop(send->from_conn_id) == l->index
