@@ -282,7 +282,8 @@ struct inbox_effect {
     uint64_t incarnation;
     uint64_t attach_seq;
     uint64_t next; /* MORE */
-    /* GONE: end of the session, by the same clock as the incarnations of its routes */
+    /* The time of the log entry, which never goes back within a session. PUSH: 0 from older
+     * releases. GONE: by the same clock as the incarnations of the session's routes. */
     uint64_t hlc;
     /* WILL: with the incarnation, the exchange number for the detection of duplicates */
     uint64_t will_id;

@@ -195,6 +195,7 @@ static void flush_pushes(struct insert *insert)
         codec_record_begin(&m->value, INBOX_K_EFFECT, INBOX_VERSION);
         inbox_put_u64(&m->value, INBOX_T_OUTCOME, INBOX_EFFECT_PUSH);
         inbox_put_owner(&m->value, &entry->owner);
+        inbox_put_u64(&m->value, INBOX_T_HLC, insert->st->in->hlc);
         inbox_put_str(&m->value, INBOX_T_TENANT, insert->tenant);
         inbox_put_str(&m->value, INBOX_T_MESSAGE, insert->message);
         inbox_put_str(&m->value, INBOX_T_LIST, buf_str(&entry->push_receivers));

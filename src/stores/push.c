@@ -141,10 +141,20 @@ static void defer_push(struct stores_client *c, struct stores_live_session *live
     c->deferred_bytes += live->deferred.n - bytes_before;
 }
 
+/* The last pushes of a leader and the first ones of its successor take different ways. Tells
+ * whether this push, of a log entry with the time `hlc` (0: unknown), came after a later one. */
+static bool is_overtaken(struct stores_live_session *live, uint64_t hlc)
+{
+    if (hlc > live->pushed_hlc)
+        live->pushed_hlc = hlc;
+    return hlc != 0 && hlc < live->pushed_hlc;
+}
+
 /* Passes a pushed message to its sessions on this loop, which `pushes` lists. A session that has
- * another owner by now is skipped. */
+ * another owner by now is skipped. A message of QoS 0 is dropped if it would arrive out of order
+ * [MQTT-4.6.0-6]; stored messages are ordered by their numbers. */
 static void deliver_push(struct stores_client *c, struct str tenant, struct str message,
-                         struct str pushes)
+                         struct str pushes, uint64_t hlc)
 {
     struct codec_msg msg;
     struct inbox_push push;
@@ -153,7 +163,7 @@ static void deliver_push(struct stores_client *c, struct str tenant, struct str 
         return;
     for (struct str rest = pushes; inbox_effect_push(&rest, &push); pushes = rest) {
         struct stores_live_session *live = stores_live_session_find(c, tenant, push.client);
-        if (live == NULL)
+        if (live == NULL || (is_overtaken(live, hlc) && push.qos == 0 && push.seq == 0))
             continue;
         if (live->incarnation == 0) { /* being attached: it will fetch messages of QoS 1 and 2 */
             if (push.qos == 0)
@@ -192,7 +202,7 @@ void stores_push_deliver_deferred(struct stores_client *c, struct str tenant, st
     for (struct codec_cursor in = codec_cursor_of(buf_str(&deferred));
          codec_cursor_left(&in) > 0;) {
         struct str message = codec_cursor_sized(&in);
-        deliver_push(c, tenant, message, codec_cursor_sized(&in));
+        deliver_push(c, tenant, message, codec_cursor_sized(&in), /*hlc=*/0);
     }
     buf_deinit(&deferred);
 }
@@ -207,7 +217,7 @@ void stores_push_receive(struct stores_client *c, struct str effect)
     if (!inbox_effect_decode(effect, &e))
         return;
     if (e.kind == INBOX_EFFECT_PUSH) {
-        deliver_push(c, e.tenant, e.message, e.rest);
+        deliver_push(c, e.tenant, e.message, e.rest, e.hlc);
         return;
     }
     struct stores_live_session *live = stores_live_session_find(c, e.tenant, e.client);

@@ -28,6 +28,7 @@ struct stores_live_session {
     uint64_t incarnation, attach_seq; /* 0: being attached */
     /* the seq after the last message that was pushed or announced during the attach */
     uint64_t missed_next_seq;
+    uint64_t pushed_hlc;     /* the latest log entry that has pushed a message */
     struct buf deferred;     /* QoS 0 messages that were pushed during the attach (push.c) */
     uint32_t dropped_count;  /* those that found no room there */
     bool is_abandoned;       /* the connection ended during the attach */

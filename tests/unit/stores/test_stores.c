@@ -161,6 +161,31 @@ START_TEST(session_keeps_its_messages)
 }
 END_TEST
 
+/* As if a new leader had already pushed a later message: only the stored one is still delivered. */
+START_TEST(overtaken_push_of_qos_0_is_dropped)
+{
+    struct answer a;
+    struct stores_session s = attach(1, false, &a);
+    struct codec_msg m = {.topic = STR("a/b"), .payload = STR("qos 0")};
+    struct stores_receiver r = {.client = CLIENT_ID, .incarnation = s.incarnation};
+    struct stores_live_session *live = stores_live_session_find(client[1], TENANT, CLIENT_ID);
+    struct stores_origin origin = {0};
+    CALL_AND_WAIT(a, stores_insert(client[0], TENANT, &m, &origin, &r, 1, on_inserted, &a));
+    turn();
+    turn();
+    ck_assert_uint_eq(observed.deliveries, 1);
+    ck_assert_uint_ne(live->pushed_hlc, 0);
+
+    live->pushed_hlc = UINT64_MAX;
+    CALL_AND_WAIT(a, stores_insert(client[0], TENANT, &m, &origin, &r, 1, on_inserted, &a));
+    insert(&s, STR("stored"), &a);
+    turn();
+    turn();
+    ck_assert_uint_eq(observed.deliveries, 2);
+    ck_assert_str_eq(observed.payload[1], "stored");
+}
+END_TEST
+
 /* Resets the claim clock of both loops to this time, as in a registrar that knows no earlier
  * claim. */
 static void number_claims_from(uint64_t ms)
@@ -612,6 +637,7 @@ Suite *unit_suites(int i)
     tcase_add_checked_fixture(t, setup, teardown);
     tcase_add_test(t, route_matches_after_its_acknowledgement);
     tcase_add_test(t, session_keeps_its_messages);
+    tcase_add_test(t, overtaken_push_of_qos_0_is_dropped);
     tcase_add_test(t, attach_succeeds_with_a_stored_token_of_the_future);
     tcase_add_test(t, attach_succeeds_long_after_its_claim);
     tcase_add_test(t, late_attach_of_an_older_connection_fails);
