@@ -163,8 +163,14 @@ static void deliver_push(struct stores_client *c, struct str tenant, struct str 
         return;
     for (struct str rest = pushes; inbox_effect_push(&rest, &push); pushes = rest) {
         struct stores_live_session *live = stores_live_session_find(c, tenant, push.client);
-        if (live == NULL || (is_overtaken(live, hlc) && push.qos == 0 && push.seq == 0))
+        if (live == NULL)
             continue;
+        if (is_overtaken(live, hlc) && push.qos == 0 && push.seq == 0) {
+            log_fields(c->stores->conf.log, LOG_LEVEL_NOTICE, "stores.push.overtaken",
+                       (struct log_field[]){{"tenant", tenant}, {"client_id", push.client}}, 2,
+                       "a message of QoS 0 dropped: a new leader has delivered a later one");
+            continue;
+        }
         if (live->incarnation == 0) { /* being attached: it will fetch messages of QoS 1 and 2 */
             if (push.qos == 0)
                 defer_push(c, live, message, str_view(pushes.p, pushes.n - rest.n));
