@@ -40,6 +40,8 @@ static const struct {
     {64, "wrong usage"},
     {65, "a backup, a file to import or the data directory is damaged or invalid"},
     {69, "no answer"},
+    {71, "a password could not be hashed"},
+    {73, "a password file cannot be read or written"},
     {76, "the answer is not from an admin API of this version"},
     {77, "not allowed"},
 };
