@@ -29,7 +29,8 @@ static int deliver_stored(struct broker_conn *c, const struct stores_delivery *i
                        !broker_conn_may_read(c, in->msg->topic);
     if (is_withheld && in->qos == 0)
         return SESSION_DELIVER_E_DROPPED;
-    if (unlikely(in->msg->is_retain && c->overtaken) && !is_replay)
+    if (unlikely(in->msg->is_retain && c->overtaken) && !is_replay &&
+        !broker_retained_is_backlog(c, in))
         broker_retained_mark_overtaken(c, in->msg->topic);
     struct session_delivery d = {
         .msg = in->msg,

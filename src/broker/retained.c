@@ -6,6 +6,8 @@
  * 1. A request is either in progress and holds its connection, or waits in conn->retained.
  * 2. At most two pages wait for a client, however many messages match.
  * 3. A connected client gets no retained message after a newer live message of the same topic.
+ * 4. Messages that were queued before the SUBSCRIBE do not replace a retained message, and those of
+ * its QoS come before it: a full queue may have dropped the current value.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/retained_priv.h"
@@ -26,6 +28,8 @@ struct broker_overtaken {
     uint32_t replays;  /* retained messages on their way through the inbox */
     uint64_t bytes;    /* of the retained messages stored since the inbox was empty */
     bool is_reading;   /* a further page is being read */
+    /* Stored messages below these numbers were queued before the SUBSCRIBE. */
+    uint64_t backlog_seq, qos0_backlog_seq;
     struct map topics; /* the items are hashes of topics */
 };
 
@@ -51,8 +55,13 @@ static void overtaken_free_if_unused(struct broker_conn *c)
 
 void broker_retained_watch(struct broker_conn *c)
 {
-    if (!c->overtaken)
+    if (!c->overtaken) {
         c->overtaken = mem_new(sizeof *c->overtaken);
+        if (c->inbox_reader) {
+            c->overtaken->backlog_seq = c->inbox_reader->known_seq;
+            c->overtaken->qos0_backlog_seq = c->inbox_reader->qos0_known_seq;
+        }
+    }
     c->overtaken->refs++;
 }
 
@@ -79,6 +88,17 @@ void broker_retained_mark_overtaken(struct broker_conn *c, struct str topic)
     void *item = overtaken_item(topic);
     if (m->count < OVERTAKEN_MAX && !map_find(m, (uintptr_t)item, overtaken_eq, item))
         map_put(m, (uintptr_t)item, item);
+}
+
+bool broker_retained_is_backlog(const struct broker_conn *c, const struct stores_delivery *d)
+{
+    const struct broker_overtaken *o = c->overtaken;
+    return d->seq != 0 && d->seq < (d->qos > 0 ? o->backlog_seq : o->qos0_backlog_seq);
+}
+
+static bool has_qos0_backlog(const struct broker_conn *c)
+{
+    return c->inbox_reader && c->inbox_reader->qos0_next_seq < c->overtaken->qos0_backlog_seq;
 }
 
 static bool is_overtaken(const struct broker_conn *c, struct str topic)
@@ -162,8 +182,10 @@ static bool check_room_for_page(const struct broker_retained *r)
     struct session_out *out = broker_conn_prepare_out(c);
     bool is_stalled = session_is_stalled(c->session, out);
     broker_conn_request_drained(c, out);
-    if (is_stalled || !goes_through_inbox(c, r->sub.qos))
-        return !is_stalled;
+    if (is_stalled || has_qos0_backlog(c))
+        return false;
+    if (!goes_through_inbox(c, r->sub.qos))
+        return true;
     uint64_t count = stored_count(c);
     return reader->inserting == 0 && reader->known_seq >= reader->inserted_seq &&
            reader->next_seq >= reader->known_seq &&
@@ -219,7 +241,7 @@ static void insert(struct broker_retained *r, const struct codec_msg *msg, uint8
 }
 
 /* Sends one retained message, stores it in the inbox, or skips it. Returns false if it must wait
- * until the queue of the inbox has room. */
+ * until the queue of the inbox has room, or has been delivered (rule 4). */
 static bool deliver_retained(struct broker_retained *r, const struct codec_msg *msg)
 {
     struct broker_conn *c = r->conn;
@@ -236,6 +258,8 @@ static bool deliver_retained(struct broker_retained *r, const struct codec_msg *
         insert(r, msg, qos);
         return true;
     }
+    if (c->is_open && has_qos0_backlog(c))
+        return false;
     struct broker_loop_link_send send = {.tenant = c->tenant,
                                          .msg = msg,
                                          .conn_id = c->conn_id,

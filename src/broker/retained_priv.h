@@ -24,6 +24,9 @@ void broker_retained_unwatch(struct broker_conn *c);
 /* A live message with RETAIN was delivered. Older retained messages of its topic must not follow. */
 void broker_retained_mark_overtaken(struct broker_conn *c, struct str topic);
 
+/* Tells whether a stored message was queued before the SUBSCRIBE, and so overtakes nothing. */
+bool broker_retained_is_backlog(const struct broker_conn *c, const struct stores_delivery *d);
+
 /* Option of a stored delivery, beside DIST_OPTION_*: a retained message for a new subscription. */
 #define BROKER_OPTION_REPLAY 0x80u
 

@@ -9,7 +9,7 @@ import threading
 
 from basic_cases import topic
 from cluster_cases import RECOVERY_TIMEOUT, connected, retry, subscribed, wait_three_voters
-from mqtt import DISCONNECT, PINGREQ, PUBLISH, SUBACK, SUBSCRIBE, UNSUBSCRIBE, Client, props, text, varint
+from mqtt import DISCONNECT, PINGREQ, PUBACK, PUBLISH, SUBACK, SUBSCRIBE, UNSUBSCRIBE, Client, props, text, varint
 
 PERSISTENT = dict(clean=False, p=[(0x11, 600)])
 
@@ -128,6 +128,32 @@ def test_subscribe_during_a_retained_update_gets_the_new_value(w):
             if m.kind == 3:
                 seen.append(m.payload.decode())
         p.expect(4)
+        s.drop()
+
+
+def test_queued_messages_do_not_hide_a_newer_retained_one(w):
+    """The queue of an absent client has overflowed, so only the retained message has the current value. The client
+    subscribes again while it receives the queue."""
+    nodes = w.cluster(3, prepare=lambda n: n.edit("data_dir", "tenants: { default: { SessionInboxSize = 5; }; };\ndata_dir"))
+    wait_three_voters(nodes)
+    p = connected(nodes[0], unique_name("sensor"))
+    for i in range(12):
+        t, cid, qos = topic("state"), unique_name("display"), i % 2
+        subscribed(nodes[i % 3], t, qos, cid, **PERSISTENT).disconnect(wait=True)
+        for value in ["old"] * 8 + ["new"]:
+            p.publish(t, value, 1, True)
+        s = Client(nodes[i % 3].port, 5)
+        s.connect(cid, ok=False, p=[(0x11, 600), (0x21, 1)], clean=False)  # Receive Maximum 1
+        s.send(SUBSCRIBE, 2, b"\0\1\0" + text(t) + bytes([qos]))
+        seen = []
+        while "new" not in seen:
+            m = s.recv()
+            assert m is not None, "round %d: saw only %s" % (i, seen)
+            if m.kind == PUBLISH:
+                seen.append(m.payload.decode())
+                if m.qos:
+                    s.send(PUBACK, 0, struct.pack(">H", m.pid))
+        assert seen == ["old"] * 5 + ["new"], (i, seen)
         s.drop()
 
 
