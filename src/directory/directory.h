@@ -103,6 +103,14 @@ uint64_t directory_claim_number(struct directory_loop *d, uint64_t conn_id, uint
 /* Tells whether the client has closed this connection, which must then not take over the session. */
 bool directory_is_client_closed(const struct directory_loop *d, uint64_t conn_id);
 
+/* Tells whether a registrar has just failed. Its successor may not know all owners yet, and then
+ * grants a claim without waiting for the previous connection. */
+bool directory_is_unsettled(const struct directory_loop *d);
+
+/* Tells whether the process is alive and answered when it was last asked. A claim waits only for
+ * such an owner. */
+bool directory_is_responsive(const struct directory_loop *d, const struct directory_owner *o);
+
 /* Tells whether this node sees a majority of the members. */
 bool directory_has_majority(const struct directory_loop *d);
 

@@ -91,9 +91,6 @@ struct directory_owner directory_registrar_at(struct directory_loop *d, const st
 
 /* Tells whether the process of the owner is alive. */
 bool directory_is_live(const struct directory_loop *d, const struct directory_owner *o);
-/* Tells whether the process is alive and answered when it was last asked. A claim waits only for
- * such an owner. */
-bool directory_is_responsive(const struct directory_loop *d, const struct directory_owner *o);
 
 /* Tells whether this loop acts as a registrar now. */
 bool directory_acts_as_registrar(const struct directory_loop *d);

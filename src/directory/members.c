@@ -108,6 +108,15 @@ bool directory_has_majority(const struct directory_loop *d)
     return 2 * responsive >= all + 1 || all == 0;
 }
 
+bool directory_is_unsettled(const struct directory_loop *d)
+{
+    usec_t now = net_loop_now(d->net);
+    for (unsigned i = 0; i < DIRECTORY_AVOID_MAX; i++)
+        if (d->avoid[i].until > now)
+            return true;
+    return false;
+}
+
 static bool can_be_registrar(void *arg, const struct cluster_member *m)
 {
     return m->loops > 0 && !is_avoided(arg, AVOIDED_AS_REGISTRAR, &m->uuid, m->epoch);

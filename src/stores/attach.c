@@ -13,6 +13,11 @@
  * without a CONNACK gives up. A retained will that is published after that does not replace what the
  * client has published since (retained.c).
  *
+ * A claim normally waits until the previous connection has detached. After a registrar has failed,
+ * it may not, and the attach could overtake the detach of a DISCONNECT and publish its will. The
+ * attach then first asks for the owner of the session, and gives one that answers time to detach.
+ *
+ *   OWNER --no owner with a will, or waited long enough--> ATTACH
  *   ATTACH --answered--> done
  *      |--inbox has seen a higher token--> refused, or ATTACH with a higher token
  *      |--wills--> QUERY --attached, no wills--> done
@@ -36,7 +41,11 @@
  * election. */
 #define LATER_OWNER_USEC (4 * USEC_SEC)
 
+/* for a detach that waited for the same leader to arrive; a connected owner never sends one */
+#define DETACH_WAIT_USEC (500 * USEC_MSEC)
+
 enum attach_step {
+    STEP_OWNER,
     STEP_ATTACH,
     /* a command without effect: when it is answered, all earlier commands have been executed or
      * never will be */
@@ -57,6 +66,7 @@ struct attach {
     uint32_t expiry_sec;
     usec_t started_at, deadline; /* the deadline of the client */
     usec_t poll_delay;           /* before the last query; 0: there was no query */
+    usec_t detach_until;         /* of stores_attach_awaits_detach */
 };
 
 static struct str tenant_of(const struct attach *attach)
@@ -332,11 +342,56 @@ static void on_query_reply(struct attach *attach, enum outcome outcome,
     }
 }
 
+/* ---- OWNER ---- */
+
+bool stores_attach_awaits_detach(struct stores_client *c, const struct inbox_state *state,
+                                 usec_t *until)
+{
+    struct directory_owner owner = {.node = state->owner.node, .epoch = state->owner.epoch};
+    if (state->outcome != INBOX_OK || state->detached_hlc != 0 || !state->has_will ||
+        !directory_is_unsettled(c->directory) || !directory_is_responsive(c->directory, &owner))
+        return false;
+    if (*until == 0)
+        *until = usec_add(net_loop_now(c->net), DETACH_WAIT_USEC);
+    return net_loop_now(c->net) < *until;
+}
+
+static void send_owner_query(struct attach *attach)
+{
+    attach->step = STEP_OWNER;
+    attach->op.is_query = true;
+    attach->op.deadline = attach->deadline;
+    inbox_query_state(&attach->op.bytes, tenant_of(attach), client_of(attach));
+    stores_op_send(&attach->op);
+}
+
+/* Attaches, unless the owner of the session may be about to detach. */
+static void on_owner_reply(struct attach *attach, enum outcome outcome, const struct kv_reply *kv)
+{
+    struct stores_client *c = attach->op.client;
+    struct inbox_state state = {.outcome = INBOX_E_MOVED};
+    if (outcome == OUTCOME_OK && !inbox_reply_state(kv->bytes, &state))
+        attach_fail(attach, OUTCOME_E_INVALID);
+    else if (!is_connection_current(attach))
+        attach_fail(attach, OUTCOME_E_CONFLICT);
+    else if (outcome != OUTCOME_OK && !must_repeat(attach, outcome))
+        attach_fail(attach, outcome);
+    else if (state.outcome == INBOX_E_MOVED ||
+             stores_attach_awaits_detach(c, &state, &attach->detach_until))
+        stores_op_send_again(&attach->op);
+    else
+        send_attach(attach, 0);
+}
+
 /* Callback of every command and query of an attach. Continues according to its step. */
 static void on_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
     struct attach *attach = container_of(op, struct attach, op);
     struct inbox_reply reply = {0};
+    if (attach->step == STEP_OWNER) {
+        on_owner_reply(attach, outcome, kv);
+        return;
+    }
     if (outcome == OUTCOME_OK && !inbox_reply_decode(kv->bytes, &reply))
         outcome = OUTCOME_E_INVALID;
     if (outcome == OUTCOME_OK && reply.outcome == INBOX_OK && reply.has_wills &&
@@ -393,5 +448,8 @@ void stores_attach(struct stores_client *c, const struct stores_attach *a, store
                                    .will = buf_str(&c->scratch),
                                    .will_delay_sec = a->will_delay_sec};
     inbox_command_attach(&attach->command, &command);
-    send_attach(attach, 0);
+    if (directory_is_unsettled(c->directory))
+        send_owner_query(attach);
+    else
+        send_attach(attach, 0);
 }

@@ -19,7 +19,8 @@ struct clear {
     void *arg;
     struct buf names; /* tenant, followed by client */
     size_t tenant_n;
-    usec_t deadline; /* of the client */
+    usec_t deadline;     /* of the client */
+    usec_t detach_until; /* of stores_attach_awaits_detach */
 };
 
 static struct str tenant_of(const struct clear *clear)
@@ -77,7 +78,8 @@ static void on_state_reply(struct stores_op *op, enum outcome outcome, const str
     else if (op->allows_stale_read ||
              /* only a leader can delete the session, or knows whether the will has been
               * published */
-             has_no_session)
+             has_no_session ||
+             stores_attach_awaits_detach(op->client, &state, &clear->detach_until))
         query_again(clear, false, clear->deadline);
     else
         stores_delete_session(op->client,

@@ -85,6 +85,11 @@ void stores_route_lost(struct stores *s, const struct dist_route *r);
 /* Translates the outcome of an inbox. */
 enum outcome stores_inbox_outcome(uint8_t outcome);
 
+/* Tells whether a new connection must still wait for the detach of the session's owner (attach.c).
+ * *until is 0 at the first call, which sets it to the end of the wait. */
+bool stores_attach_awaits_detach(struct stores_client *c, const struct inbox_state *state,
+                                 usec_t *until);
+
 /* Processes an effect of an inbox on the loop of its leader (struct kv_host). */
 void stores_push_effect(void *arg, const struct kv_range_view *r, struct str effect);
 

@@ -276,3 +276,24 @@ def test_clients_wait_during_a_failover(w):
     nodes[victim].process.send_signal(signal.SIGCONT)
     w.note("the longest CONNECT took %.1f s" % longest[0])
     assert not refused and longest[0] < 9.5, (refused, longest)
+
+
+def test_no_will_after_disconnect_during_a_failover(w):
+    """The killed node leads the sessions and is the registrar of some clients. Their DISCONNECT and their next CONNECT
+    wait for the same election, on different nodes."""
+    nodes = w.cluster(3, prepare=lambda n: n.edit("data_dir", 'balancers = ["ReplicaCntBalancer"];\ndata_dir'))
+    wait_three_voters(nodes)
+    t = topic("bye")
+    watch = subscribed(nodes[1], t + "/#", 1)
+    names = ["%s/%d" % (t, i) for i in range(300)]
+    old = [connected(nodes[1], d, will=(d, "offline", 1), **(PERSISTENT if i % 4 < 2 else {})) for i, d in enumerate(names)]
+    nodes[0].kill()  # it has created the stores
+    for c in old:
+        c.disconnect()
+    new = [Client(nodes[2].port, 5) for _ in names]
+    for i, c in enumerate(new):
+        c.connect(names[i], ok=False, will=(names[i], "later", 1) if i % 2 else None, **(PERSISTENT if i % 4 < 2 else {}))
+        time.sleep(0.005)  # some arrive during the election
+    assert [c.expect(CONNACK).reason for c in new] == [0] * len(new)
+    publish_acked(new[0], t, "end")  # a will comes before CONNACK
+    assert watch.message() == (t, "end")
