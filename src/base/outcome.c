@@ -3,6 +3,11 @@
 
 #include "base/must.h"
 
+bool outcome_is_temporary(enum outcome o)
+{
+    return outcome_is_unavailable(o) || o == OUTCOME_E_UNKNOWN || o == OUTCOME_E_FULL;
+}
+
 bool outcome_is_unavailable(enum outcome o)
 {
     return o == OUTCOME_E_NO_RANGE || o == OUTCOME_E_NO_LEADER || o == OUTCOME_E_VERSION ||

@@ -35,4 +35,6 @@ enum outcome {
 
 /* Tells whether the request could not be executed in time: try again later. */
 bool outcome_is_unavailable(enum outcome o);
+/* A command that is safe to repeat may succeed later. */
+bool outcome_is_temporary(enum outcome o);
 const char *outcome_name(enum outcome o);

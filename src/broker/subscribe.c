@@ -322,7 +322,7 @@ static struct broker_shared_sub *shared_find(struct broker_conn *c, struct str t
 
 static void route_del_done(void *arg, enum outcome outcome)
 {
-    /* A remaining route has a conn_id that no longer exists. Its messages are counted as
+    /* The stores repeat a removal that failed. Until then, messages to the route are counted as
      * mqtt.drop.closed.count. */
     (void)outcome;
     broker_conn_unref(arg);

@@ -127,6 +127,22 @@ static void wait_for_index(void *arg, usec_t now)
         net_timer_set(request->op.client->net, &request->check_timer, now + CHECK_USEC);
 }
 
+/* Tells the caller that a removal has failed, and repeats it until it succeeds, as nothing else
+ * would remove the route. Its incarnation protects later routes. The exception is the UNSUBSCRIBE of
+ * a persistent session, which its client repeats. Returns false if the request is not repeated. */
+static bool retry_removal(struct route_op *request, enum outcome outcome)
+{
+    stores_done *done = request->done;
+    if (request->is_add || !outcome_is_temporary(outcome) ||
+        (request->route.kind == DIST_KIND_INBOX && done != NULL) ||
+        !stores_op_retry_forever(&request->op))
+        return false;
+    request->done = NULL;
+    if (done != NULL)
+        done(request->arg, outcome);
+    return true;
+}
+
 /* Callback of the command. An added route must also reach the index of this node. DIST_E_OLD and
  * DIST_E_NONE count as success: the command was a repetition, or a later one has overtaken it. */
 static void on_command_reply(struct stores_op *op, enum outcome outcome,
@@ -134,7 +150,8 @@ static void on_command_reply(struct stores_op *op, enum outcome outcome,
 {
     struct route_op *request = container_of(op, struct route_op, op);
     if (outcome != OUTCOME_OK) {
-        route_end(request, outcome);
+        if (!retry_removal(request, outcome))
+            route_end(request, outcome);
         return;
     }
     uint8_t result = reply->bytes.n == 1 ? (uint8_t)reply->bytes.p[0] : DIST_E_INVALID;

@@ -170,13 +170,11 @@ static void finish_with_outcome(struct session_op *request, enum outcome outcome
 static void finish_detach(struct session_op *request, enum outcome outcome,
                           const struct inbox_reply *reply)
 {
-    bool is_retryable = outcome_is_unavailable(outcome) || outcome == OUTCOME_E_UNKNOWN ||
-                        outcome == OUTCOME_E_FULL;
     stores_done *done = request->done;
     void *arg = request->arg;
     (void)reply;
     request->done = NULL;
-    if (!is_retryable || !stores_op_retry_forever(&request->op))
+    if (!outcome_is_temporary(outcome) || !stores_op_retry_forever(&request->op))
         session_op_free(request);
     if (done != NULL)
         done(arg, outcome);
