@@ -39,6 +39,7 @@ struct put {
     /* its client may have cleared the topic since, so only replace an existing message */
     bool is_late;
     bool is_forced; /* replaces a message with a later time */
+    uint64_t will_id; /* 0: not a will */
 };
 
 static void put_end(struct put *put, enum outcome outcome)
@@ -88,7 +89,8 @@ static void put_send(struct put *put)
 
 /* Callback with the stored message, whose time is later than ours. It stays if the same client has
  * published it, which must then have moved to another node. Otherwise ours replaces it: another
- * client published at the same moment, or an older version used a clock that was ahead. */
+ * client published at the same moment, or an older version used a clock that was ahead. A will that
+ * is no longer due here replaces nothing, as another leader may have let its client in again. */
 static void on_existing_message(struct stores_op *op, enum outcome outcome,
                                 const struct kv_reply *kv)
 {
@@ -100,6 +102,9 @@ static void on_existing_message(struct stores_op *op, enum outcome outcome,
         str_eq(m.publisher, put->msg->publisher) && m.hlc > put->later_hlc_min &&
         m.hlc < now + LATER_HLC)
         outcome = OUTCOME_E_CONFLICT;
+    if (outcome == OUTCOME_OK && put->will_id != 0 &&
+        !stores_will_is_due(op->client, buf_str(&put->tenant), put->msg->publisher, put->will_id))
+        outcome = OUTCOME_E_NO_LEADER;
     if (outcome != OUTCOME_OK) {
         put_end(put, outcome);
         return;
@@ -181,6 +186,7 @@ void stores_retain_put(struct stores_client *c, struct str tenant, const struct 
     buf_put_str(&put->tenant, tenant);
     put->sent_at = rules->sent_at != 0 ? rules->sent_at : now;
     put->later_hlc_min = put->sent_at + (rules->is_will ? LATER_THAN_WILL_HLC : LATER_HLC);
+    put->will_id = rules->is_will ? msg->exchange : 0;
     put->expiry_sec = expiry_from(msg, put->sent_at, now);
     put->is_late = may_be_cleared && rules->is_late;
     put->op.must_be_prompt = may_be_cleared && !rules->is_late && msg->publisher.n > 0;

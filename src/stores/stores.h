@@ -365,7 +365,8 @@ struct stores_retain_rules {
 };
 
 /* An empty payload deletes the message. E_CONFLICT: the publisher has sent a later message over
- * another node, which stays. */
+ * another node, which stays. E_NO_LEADER also for a will, identified by msg->exchange, that meets a
+ * later message and is no longer due here. */
 void stores_retain_put(struct stores_client *c, struct str tenant, const struct codec_msg *msg,
                        const struct stores_retain_rules *rules, stores_done *done, void *arg);
 

@@ -193,6 +193,26 @@ START_TEST(will_replaces_the_message_of_its_connection)
 }
 END_TEST
 
+/* Another leader has published this will 40 ms ago, and its client has connected again. */
+START_TEST(will_of_a_former_leader_replaces_no_later_message)
+{
+    struct answer a;
+    struct stores_retain_rules rules = {.sent_at = stores_hlc_next(client[0]) - hlc_of_ms(40),
+                                        .is_will = true};
+    struct codec_msg will = {.topic = STR("status"),
+                             .payload = STR("offline"),
+                             .publisher = STR("a"),
+                             .exchange = rules.sent_at};
+    struct codec_msg online = {
+        .topic = will.topic, .payload = STR("online"), .publisher = STR("a")};
+    CALL_AND_WAIT(a, stores_retain_put(client[0], TENANT, &online, &(struct stores_retain_rules){0},
+                                       answer_done, &a));
+    ck_assert_int_eq(a.outcome, OUTCOME_OK);
+    CALL_AND_WAIT(a, stores_retain_put(client[0], TENANT, &will, &rules, answer_done, &a));
+    ck_assert_int_eq(a.outcome, OUTCOME_E_NO_LEADER);
+}
+END_TEST
+
 TCase *test_case_retained(void)
 {
     TCase *t = tcase_create("retained");
@@ -204,5 +224,6 @@ TCase *test_case_retained(void)
     tcase_add_test(t, late_message_does_not_undo_a_clear);
     tcase_add_test(t, message_from_before_a_stop_replaces_but_creates_nothing);
     tcase_add_test(t, will_replaces_the_message_of_its_connection);
+    tcase_add_test(t, will_of_a_former_leader_replaces_no_later_message);
     return t;
 }
