@@ -38,7 +38,7 @@ struct put {
     uint32_t expiry_sec;
     /* its client may have cleared the topic since, so only replace an existing message */
     bool is_late;
-    bool is_forced; /* replaces a message with a later time */
+    bool is_forced;   /* replaces a message with a later time */
     uint64_t will_id; /* 0: not a will */
 };
 
