@@ -29,5 +29,9 @@ static inline uint64_t hlc_of_ms(uint64_t ms)
  * millisecond ahead. */
 uint64_t hlc_now(struct hlc *c, usec_t time);
 
+/* The same, but forgets previous times that are more than HLC_AHEAD_MAX ahead: the clock was wrong
+ * until this node joined the cluster. */
+uint64_t hlc_now_bounded(struct hlc *c, usec_t time);
+
 /* Adopts a time of another node, so that hlc_now returns later ones, unless it is too far ahead. */
 void hlc_update(struct hlc *c, usec_t time, uint64_t other);

@@ -681,7 +681,7 @@ static void publish_begin(struct broker_loop *l, struct broker_tenant *tenant,
                           struct codec_msg *msg)
 {
     if (msg->hlc == 0)
-        msg->hlc = hlc_now(&l->hlc, net_loop_time(l->net));
+        msg->hlc = hlc_now_bounded(&l->hlc, net_loop_time(l->net));
     struct broker_metrics *m = broker_loop_metrics(l, tenant);
     broker_metric_observe(m, (enum broker_metric_id)(BROKER_M_INGRESS_QOS0 + msg->qos),
                           msg->topic.n + msg->payload.n, 1);

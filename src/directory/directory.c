@@ -15,10 +15,7 @@ bool directory_is_client_closed(const struct directory_loop *d, uint64_t conn_id
 /* Claim numbers come from a hybrid logical clock over the time of the cluster. */
 uint64_t directory_number_next(struct directory_loop *d)
 {
-    usec_t time = net_loop_time(d->net);
-    if (hlc_ms(d->claim_clock.last) > usec_add(time, HLC_AHEAD_MAX) / USEC_MSEC)
-        d->claim_clock.last = 0; /* the clock was wrong until this node joined the cluster */
-    return hlc_now(&d->claim_clock, time);
+    return hlc_now_bounded(&d->claim_clock, net_loop_time(d->net));
 }
 
 void directory_number_seen(struct directory_loop *d, uint64_t number)

@@ -112,7 +112,7 @@ void stores_expire_retained(struct stores_client *c, struct str tenant, uint32_t
                             stores_expired_cb *cb, void *arg)
 {
     struct expire *expire = mem_new(sizeof *expire);
-    uint64_t now_ms = hlc_ms(stores_hlc_next(c)), age_ms = age_sec * UINT64_C(1000);
+    uint64_t now_ms = hlc_ms(stores_time(c)), age_ms = age_sec * UINT64_C(1000);
     expire->client = c;
     expire->tenant = str_dup(tenant);
     expire->before_ms = now_ms > age_ms ? now_ms - age_ms : 0;

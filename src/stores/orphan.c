@@ -135,8 +135,8 @@ static bool query_local_machine(struct led_range *range, const struct range_mach
 {
     struct range_scan scan;
     reply->n = 0;
-    return ops->query(range->machine, stores_hlc_next(range->client), buf_str(request), reply,
-                      &scan) == 0 &&
+    return ops->query(range->machine, stores_time(range->client), buf_str(request), reply, &scan) ==
+               0 &&
            reply->n > 0;
 }
 
@@ -148,7 +148,7 @@ static uint64_t dead_since_hlc(struct stores_client *c, const struct inbox_owner
     if (m == NULL || m->epoch != process->epoch || m->state != CLUSTER_ST_DEAD)
         return UINT64_MAX; /* it does not come back */
     usec_t dead_usec = net_loop_now(c->net) - usec_min(m->since, net_loop_now(c->net));
-    return stores_hlc_next(c) - hlc_of_ms(usec_min(dead_usec, COMEBACK_USEC) / USEC_MSEC);
+    return stores_time(c) - hlc_of_ms(usec_min(dead_usec, COMEBACK_USEC) / USEC_MSEC);
 }
 
 /* Proposes a command that detaches the sessions of a dead process in this range. */

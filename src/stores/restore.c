@@ -272,7 +272,7 @@ static void restore_route(struct stores_restore *restore, const struct inbox_res
                                          .kind = DIST_KIND_INBOX,
                                          .client = append_and_view(&request->text, row->client),
                                          .session = row->incarnation,
-                                         .incarnation = stores_hlc_next(restore->client),
+                                         .incarnation = stores_time(restore->client),
                                          .options = row->sub.options,
                                          .sub_id = row->sub.sub_id};
     restore->pending_count++;
@@ -286,7 +286,7 @@ static struct buf take_rows(struct stores_restore *restore, bool is_inbox)
 {
     struct buf out = {0}, value = {0};
     struct str rest = buf_str(&restore->partial_row), key, old;
-    uint64_t now = stores_hlc_next(restore->client);
+    uint64_t now = stores_time(restore->client);
     while (kv_client_row_next(&rest, &key, &old)) {
         value.n = 0;
         if (!is_inbox)

@@ -96,7 +96,7 @@ static void on_existing_message(struct stores_op *op, enum outcome outcome,
 {
     struct put *put = container_of(op, struct put, op);
     struct retain_message m;
-    uint64_t now = stores_hlc_next(op->client);
+    uint64_t now = stores_time(op->client);
     if (outcome == OUTCOME_OK && put->msg->publisher.n > 0 &&
         retain_reply_get(kv->bytes, now, &m) == RETAIN_GET_FOUND &&
         str_eq(m.publisher, put->msg->publisher) && m.hlc > put->later_hlc_min &&
@@ -179,7 +179,7 @@ void stores_retain_put(struct stores_client *c, struct str tenant, const struct 
 {
     struct put *put = stores_op_new(c, STORES_TABLE_RETAIN, sizeof *put, on_put_reply);
     bool may_be_cleared = msg->qos > 0 && msg->payload.n > 0 && !rules->is_will;
-    uint64_t now = stores_hlc_next(c);
+    uint64_t now = stores_time(c);
     put->done = done;
     put->arg = arg;
     put->msg = codec_msg_keep(msg);
@@ -273,7 +273,7 @@ static void on_large_reply(struct stores_op *op, enum outcome outcome, const str
     struct buf *b = &match->large_replies[match->large_index];
     buf_put_str(b, kv->bytes);
     struct retain_message m;
-    if (retain_reply_get(buf_str(b), stores_hlc_next(op->client), &m) == RETAIN_GET_FOUND) {
+    if (retain_reply_get(buf_str(b), stores_time(op->client), &m) == RETAIN_GET_FOUND) {
         match->found[match->large_index++] = m;
     } else { /* deleted or expired in the meantime */
         buf_deinit(b);
@@ -363,7 +363,7 @@ static void on_exact_reply(struct stores_op *op, enum outcome outcome, const str
     struct match *match = container_of(op, struct match, op);
     struct retain_message m;
     if (outcome == OUTCOME_OK) {
-        if (retain_reply_get(copy_reply(match, kv->bytes), stores_hlc_next(op->client), &m) ==
+        if (retain_reply_get(copy_reply(match, kv->bytes), stores_time(op->client), &m) ==
             RETAIN_GET_FOUND)
             add_found(match, &m);
     }

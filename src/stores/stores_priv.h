@@ -67,8 +67,15 @@ struct stores {
     _Atomic uint64_t hlc;  /* the last incarnation that any loop has used */
 };
 
-/* Returns a time that is later than every earlier result on this node. */
+/* Returns a number that is higher than every earlier result on this node. It is no time: it stays
+ * in the future if the clock was wrong before this node joined the cluster. */
 uint64_t stores_hlc_next(struct stores_client *c);
+
+/* The time of the cluster, as an HLC value. */
+static inline uint64_t stores_time(const struct stores_client *c)
+{
+    return hlc_of_ms(net_loop_time(c->net) / USEC_MSEC);
+}
 
 struct stores_live_session *stores_live_session_find(struct stores_client *c, struct str tenant,
                                                      struct str client);

@@ -213,6 +213,27 @@ START_TEST(will_of_a_former_leader_replaces_no_later_message)
 }
 END_TEST
 
+static void on_expiring(void *arg, const struct stores_retained *page)
+{
+    ck_assert_uint_eq(page->msg_count, 1);
+    ck_assert_uint_lt(page->msg[0].expiry_sec, 120);
+    answer_done(arg, page->outcome);
+}
+
+/* The clock was a year ahead until the node joined the cluster. */
+START_TEST(expiry_does_not_depend_on_a_former_clock)
+{
+    struct answer a;
+    struct codec_msg m = {
+        .topic = STR("r/1"), .payload = STR("x"), .has_expiry = true, .expiry_sec = 60};
+    struct stores_retain_rules rules = {.sent_at = stores_time(client[0])};
+    stores->hlc = rules.sent_at + hlc_of_ms(UINT64_C(365) * 86400 * 1000);
+    CALL_AND_WAIT(a, stores_retain_put(client[0], TENANT, &m, &rules, answer_done, &a));
+    ck_assert_int_eq(a.outcome, OUTCOME_OK);
+    CALL_AND_WAIT(a, stores_retain_match(client[0], TENANT, m.topic, STR(""), 1, on_expiring, &a));
+}
+END_TEST
+
 TCase *test_case_retained(void)
 {
     TCase *t = tcase_create("retained");
@@ -225,5 +246,6 @@ TCase *test_case_retained(void)
     tcase_add_test(t, message_from_before_a_stop_replaces_but_creates_nothing);
     tcase_add_test(t, will_replaces_the_message_of_its_connection);
     tcase_add_test(t, will_of_a_former_leader_replaces_no_later_message);
+    tcase_add_test(t, expiry_does_not_depend_on_a_former_clock);
     return t;
 }
