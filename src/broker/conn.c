@@ -188,7 +188,7 @@ static void conn_detach(struct broker_conn *c)
                                    c->inbox_reader->incarnation, c->inbox_reader->attach_seq};
         struct stores_detach d = {c->detach_expiry_sec, !c->is_will_due,
                                   broker_inbox_reader_sent_seq(c->inbox_reader)};
-        broker_inbox_reader_commit(c);
+        broker_inbox_reader_commit_last(c);
         broker_conn_ref(c);
         stores_detach(c->loop->stores, &s, &d, detach_done, c);
     } else if (c->is_claimed) {

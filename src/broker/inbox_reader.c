@@ -242,3 +242,10 @@ void broker_inbox_reader_commit(struct broker_conn *c)
     stores_commit(c->loop->stores, &s, commit.head_seq - 1, reader->qos0_acked_seq, phases,
                   commit.rec_count, commit_done, c);
 }
+
+/* Does not wait for a commit in progress: the inbox applies both in their order. */
+void broker_inbox_reader_commit_last(struct broker_conn *c)
+{
+    c->inbox_reader->is_committing = false;
+    broker_inbox_reader_commit(c);
+}

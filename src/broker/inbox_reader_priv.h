@@ -18,6 +18,8 @@ void broker_inbox_reader_fetch(struct broker_conn *c);
 
 /* Commits the acknowledgements of the session, unless a commit is in progress. */
 void broker_inbox_reader_commit(struct broker_conn *c);
+/* The same before a detach, after which the inbox accepts no commit of this connection. */
+void broker_inbox_reader_commit_last(struct broker_conn *c);
 
 /* All messages that were sent to the client, on this connection or earlier, are below this seq. */
 static inline uint64_t broker_inbox_reader_sent_seq(const struct broker_inbox_reader *reader)

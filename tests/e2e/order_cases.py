@@ -157,6 +157,21 @@ def test_queued_messages_do_not_hide_a_newer_retained_one(w):
         s.drop()
 
 
+def test_acknowledgements_right_before_disconnect_are_stored(w):
+    """A client collects its messages and leaves. The last PUBACK arrives while the first ones are being stored."""
+    nodes = w.cluster(3)
+    wait_three_voters(nodes)
+    t, cid, p = topic("mail"), unique_name("collector"), connected(nodes[0], unique_name("sender"))
+    subscribed(nodes[0], t, 1, cid, **PERSISTENT).disconnect(wait=True)
+    for i in range(30):
+        payloads = ["%d.%d" % (i, k) for k in range(10)]
+        for payload in payloads:
+            p.publish(t, payload, 1)
+        c = connected(nodes[i % 3], cid, **PERSISTENT)
+        assert [c.message()[1] for _ in payloads] == payloads
+        c.disconnect(wait=True)
+
+
 def test_publish_on_any_node_after_suback_is_delivered(w):
     """Clean and persistent sessions, QoS 0 and 1, also while a node is paused for a second now and then."""
     nodes = w.cluster(3)
