@@ -52,23 +52,32 @@ struct broker_drops {
 };
 
 struct broker_conn {
-    struct list link; /* loop->conns */
+    /* Each delivery reads these fields. They share two cache lines, as a fan-out finds none cached. */
     struct broker_loop *loop;
-    struct broker_listener *listener;
-    struct broker_tenant *tenant; /* until has_joined_tenant: that of the listener */
     struct broker_settings *settings;
     struct net_stream *stream; /* NULL: the stream has ended */
     struct session *session;
-    struct broker_connect_state *connect_state; /* until CONNACK */
+    uint64_t conn_id;
+    usec_t login_ends_at;         /* when the token of the client expires; 0: never */
+    uint64_t delivered_total;     /* messages to the client */
+    bool is_open;                 /* from CONNACK with reason 0 until the end of the connection */
+    bool is_backlogged;           /* the queue is so long that publishers should wait */
+    bool is_without_backpressure; /* with is_backlogged: publishers do not wait for this receiver */
+    bool is_waiting;              /* reading is paused for the session or for earlier packets */
+    bool is_dirty;                /* in loop->dirty */
+    struct net_timer timer;       /* for session_deadline and login_ends_at */
+    struct broker_tenant *tenant; /* until has_joined_tenant: that of the listener */
     struct broker_inbox_reader *inbox_reader; /* of a persistent session, else NULL */
+
+    struct list link; /* loop->conns */
+    struct broker_listener *listener;
+    struct broker_connect_state *connect_state; /* until CONNACK */
     struct broker_sub *subs;                  /* ordinary subscriptions of a clean session */
     struct broker_shared_sub *shared;         /* shared subscriptions of a clean session */
     /* retained messages that wait until the client has taken earlier ones */
     struct broker_retained *retained;
     struct broker_overtaken *overtaken; /* while retained messages are read (retained.c) */
-    uint64_t shared_last;   /* number of the last shared subscription */
-    struct net_timer timer; /* for session_deadline and login_ends_at */
-    usec_t login_ends_at;   /* when the token of the client expires; 0: never */
+    uint64_t shared_last;               /* number of the last shared subscription */
     struct list slow;       /* in loop->slow while this publisher waits (slow.c) */
     uint64_t slow_key;      /* identifies the cause of its back-pressure */
     usec_t slow_until;        /* the latest end of the wait */
@@ -84,7 +93,6 @@ struct broker_conn {
      * has (slow.c) */
     uint64_t refused_position;
     uint64_t refused_token; /* token of the last refused publish */
-    uint64_t conn_id;
     /* the authenticated user name, on the heap; after a refusal the name that the client sent */
     struct str user;
     struct net_address *closed_address; /* the address of the client after its stream has ended */
@@ -118,21 +126,16 @@ struct broker_conn {
     bool is_will_due;           /* for the detach: the inbox must publish the will */
     uint32_t sub_count;
     uint32_t published_uncharged;              /* publishes in the bytes that are being read */
-    uint64_t published_total, delivered_total; /* messages from and to the client */
-    bool is_open;       /* from CONNACK with reason 0 until the end of the connection */
+    uint64_t published_total;                  /* messages from the client */
     bool is_detach_deferred; /* ended; gives up its session after its packets in progress */
     bool is_claimed;    /* the session dict has granted the client identifier */
     /* the attach is in progress; if the connection ends first, its callback releases everything */
     bool is_attaching;
-    bool is_attached;   /* the inbox is attached to this connection */
-    bool is_waiting;    /* reading is paused for the session or for earlier packets */
+    bool is_attached;             /* the inbox is attached to this connection */
     bool was_connecting_at_drain; /* the connection was being established when the drain began */
     bool is_slowed;               /* in loop->slow: reading is paused */
     bool has_slow_timed_out;      /* the last wait took its full time; nothing was read since */
-    bool is_stalled;    /* counted in broker.stalled */
-    bool is_backlogged; /* the queue is so long that publishers should wait */
-    bool is_without_backpressure; /* with is_backlogged: publishers do not wait for this receiver */
-    bool is_dirty;      /* in loop->dirty */
+    bool is_stalled;              /* counted in broker.stalled */
     bool is_counted;    /* in connection_count of the process and the listener */
     bool has_joined_tenant; /* authenticated, and in connection_count of its tenant */
     bool is_probe;      /* the client disconnected before it sent a byte */
