@@ -72,18 +72,18 @@ struct broker_conn {
     struct list link; /* loop->conns */
     struct broker_listener *listener;
     struct broker_connect_state *connect_state; /* until CONNACK */
-    struct broker_sub *subs;                  /* ordinary subscriptions of a clean session */
-    struct broker_shared_sub *shared;         /* shared subscriptions of a clean session */
+    struct broker_sub *subs;                    /* ordinary subscriptions of a clean session */
+    struct broker_shared_sub *shared;           /* shared subscriptions of a clean session */
     /* retained messages that wait until the client has taken earlier ones */
     struct broker_retained *retained;
     struct broker_overtaken *overtaken; /* while retained messages are read (retained.c) */
     uint64_t shared_last;               /* number of the last shared subscription */
-    struct list slow;       /* in loop->slow while this publisher waits (slow.c) */
-    uint64_t slow_key;      /* identifies the cause of its back-pressure */
-    usec_t slow_until;        /* the latest end of the wait */
-    uint64_t waiting_loops;   /* loops with publishers that wait for this receiver, one bit each */
-    usec_t shrunk_at;         /* with is_backlogged: when the queue last became shorter */
-    size_t queue_len_seen;    /* length of the queue when it was last checked */
+    struct list slow;                   /* in loop->slow while this publisher waits (slow.c) */
+    uint64_t slow_key;                  /* identifies the cause of its back-pressure */
+    usec_t slow_until;                  /* the latest end of the wait */
+    uint64_t waiting_loops; /* loops with publishers that wait for this receiver, one bit each */
+    usec_t shrunk_at;       /* with is_backlogged: when the queue last became shorter */
+    size_t queue_len_seen;  /* length of the queue when it was last checked */
     struct broker_conn *next_behind; /* the next receiver that is behind with the current message */
     uint64_t behind_loops; /* of a publisher: loops where its receivers are behind, one bit each */
     usec_t behind_since;   /* when the first of these loops reported it */
@@ -102,8 +102,8 @@ struct broker_conn {
     struct broker_acl *acl;
     struct broker_access *access; /* NULL: the access rules decide */
     uint64_t connected_ms;        /* wall clock at CONNACK, since 1970 */
-    usec_t opened_at;  /* monotonic clock at CONNACK */
-    struct broker_conn_account { /* of account.c: the user as last applied */
+    usec_t opened_at;             /* monotonic clock at CONNACK */
+    struct broker_conn_account {  /* of account.c: the user as last applied */
         uint64_t version, roles_version, password_digest, bans_version;
         bool has_rules;        /* acl has its rules */
         bool has_fixed_tenant; /* the login named the tenant, so that of the user does not count */
@@ -119,16 +119,16 @@ struct broker_conn {
     uint32_t held_count;                 /* its messages in held_publish.c */
     /* first pages of retained messages that are being read for the client */
     uint32_t retained_first_pages;
-    struct list ordered;                 /* messages that wait to be matched (order.c) */
+    struct list ordered; /* messages that wait to be matched (order.c) */
     size_t ordered_bytes;
     uint64_t retained_hlc;      /* when the client sent its latest retained message */
     uint32_t detach_expiry_sec; /* with is_detach_deferred: expiry interval of the session */
     bool is_will_due;           /* for the detach: the inbox must publish the will */
     uint32_t sub_count;
-    uint32_t published_uncharged;              /* publishes in the bytes that are being read */
-    uint64_t published_total;                  /* messages from the client */
-    bool is_detach_deferred; /* ended; gives up its session after its packets in progress */
-    bool is_claimed;    /* the session dict has granted the client identifier */
+    uint32_t published_uncharged; /* publishes in the bytes that are being read */
+    uint64_t published_total;     /* messages from the client */
+    bool is_detach_deferred;      /* ended; gives up its session after its packets in progress */
+    bool is_claimed;              /* the session dict has granted the client identifier */
     /* the attach is in progress; if the connection ends first, its callback releases everything */
     bool is_attaching;
     bool is_attached;             /* the inbox is attached to this connection */
@@ -136,9 +136,9 @@ struct broker_conn {
     bool is_slowed;               /* in loop->slow: reading is paused */
     bool has_slow_timed_out;      /* the last wait took its full time; nothing was read since */
     bool is_stalled;              /* counted in broker.stalled */
-    bool is_counted;    /* in connection_count of the process and the listener */
-    bool has_joined_tenant; /* authenticated, and in connection_count of its tenant */
-    bool is_probe;      /* the client disconnected before it sent a byte */
+    bool is_counted;              /* in connection_count of the process and the listener */
+    bool has_joined_tenant;       /* authenticated, and in connection_count of its tenant */
+    bool is_probe;                /* the client disconnected before it sent a byte */
     struct list dirty;
 };
 
