@@ -52,7 +52,7 @@ struct broker_drops {
 };
 
 struct broker_conn {
-    /* Each delivery reads these fields. They share two cache lines, as a fan-out finds none cached. */
+    /* Each delivery uses these fields. Keep them in two cache lines, or fan-out gets slower. */
     struct broker_loop *loop;
     struct broker_settings *settings;
     struct net_stream *stream; /* NULL: the stream has ended */

@@ -320,8 +320,8 @@ void raft_transfer(struct raft *r, struct raft_out *out, uint64_t peer)
 }
 
 /* Asks the target of a transfer to start its election, once it has all entries and this replica has
- * applied them: only a leader acts on the entries that it applies. The second condition holds for
- * half of the transfer's time, so that a leader with a slow disk can still be replaced. */
+ * applied them: only a leader acts on the entries that it applies. After half of the timeout it no
+ * longer waits to apply them, so that a leader with a slow disk can still be replaced. */
 void raft_maybe_send_timeout_now(struct raft *r, struct raft_out *out)
 {
     struct raft_peer *p = r->transfer_target != 0 ? raft_peer_find(r, r->transfer_target) : NULL;

@@ -15,7 +15,7 @@
  *
  * A claim normally waits until the previous connection has detached. After a registrar has failed,
  * it may not, and the attach could overtake the detach of a DISCONNECT and publish its will. The
- * attach then first asks for the owner of the session, and gives one that answers time to detach.
+ * attach then first reads the session, and waits briefly if a responsive node still owns it.
  *
  *   OWNER --no owner with a will, or waited long enough--> ATTACH
  *   ATTACH --answered--> done
@@ -41,7 +41,7 @@
  * election. */
 #define LATER_OWNER_USEC (4 * USEC_SEC)
 
-/* for a detach that waited for the same leader to arrive; a connected owner never sends one */
+/* the longest wait for the detach of the previous connection, which may still be open */
 #define DETACH_WAIT_USEC (500 * USEC_MSEC)
 
 enum attach_step {

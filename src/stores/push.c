@@ -142,7 +142,8 @@ static void defer_push(struct stores_client *c, struct stores_live_session *live
 }
 
 /* The last pushes of a leader and the first ones of its successor take different ways. Tells
- * whether this push, of a log entry with the time `hlc` (0: unknown), came after a later one. */
+ * whether this push, of a log entry with the time `hlc` (0: unknown), came after a later one, and
+ * records the latest time. */
 static bool is_overtaken(struct stores_live_session *live, uint64_t hlc)
 {
     if (hlc > live->pushed_hlc)
