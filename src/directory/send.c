@@ -175,10 +175,13 @@ void directory_send(struct directory_loop *d, const struct directory_owner *to,
 }
 
 /* Tells whether a message is still needed. A process that has ended needs none, and a registrar
- * needs only the current state of a claim. */
-static bool is_worth_repeating(struct directory_loop *d, const struct unacked *r, usec_t now)
+ * needs only the current state of a claim. A RELEASE is readdressed to the next process of its node,
+ * because the CLAIM or REGISTER may have arrived there. */
+static bool is_worth_repeating(struct directory_loop *d, struct unacked *r, usec_t now)
 {
     const struct cluster_member *m = cluster_member_find(directory_cluster_view(d), &r->to.node);
+    if (m != NULL && r->kind == DIRECTORY_RELEASE)
+        r->to.epoch = m->epoch;
     if (m == NULL || m->epoch != r->to.epoch || now >= usec_add(r->since, RETRY_AGE_MAX))
         return false;
     if (r->kind == DIRECTORY_REGISTER || r->kind == DIRECTORY_CLAIM)

@@ -513,6 +513,19 @@ START_TEST(registrar_that_does_not_know_an_owner_learns_it)
 }
 END_TEST
 
+/* A CLAIM that waited for the link can arrive at the next process of the node, which would keep
+ * its entry for ever. */
+START_TEST(release_is_repeated_for_the_next_process_of_a_registrar)
+{
+    send_and_complete(1, DIRECTORY_RELEASE, CLUSTER_LINK_E_TIMEOUT);
+    view.member[1].epoch = 2;
+    usec_t until = net_loop_now(loop[0]) + 3 * USEC_SEC;
+    while (find_sent(1, DIRECTORY_RELEASE) == NULL && net_loop_now(loop[0]) < until)
+        net_loop_turn(loop[0], 10 * USEC_MSEC);
+    ck_assert_ptr_nonnull(find_sent(1, DIRECTORY_RELEASE));
+}
+END_TEST
+
 TCase *test_case_members(void)
 {
     TCase *t = tcase_create("members");
@@ -532,5 +545,6 @@ TCase *test_case_members(void)
     tcase_add_test(t, late_grant_of_a_former_registrar_is_ignored);
     tcase_add_test(t, late_grant_is_ignored_when_the_claim_has_returned);
     tcase_add_test(t, registrar_that_does_not_know_an_owner_learns_it);
+    tcase_add_test(t, release_is_repeated_for_the_next_process_of_a_registrar);
     return t;
 }
