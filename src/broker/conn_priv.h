@@ -187,6 +187,12 @@ void broker_conn_packet_end(struct broker_conn *c);
 /* Resumes reading if conn.c has paused the stream and nothing else requires the pause. */
 void broker_conn_resume_reading(struct broker_conn *c);
 
+static inline bool broker_conn_is_publisher(const struct broker_conn *c,
+                                            const struct codec_msg *msg)
+{
+    return msg->publisher.n > 0 && str_eq(msg->publisher, session_client_id(c->session));
+}
+
 /* Tells whether the access rules let c receive messages of this topic. Without rules every topic is
  * allowed. */
 bool broker_conn_may_read(const struct broker_conn *c, struct str topic);

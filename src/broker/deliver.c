@@ -327,11 +327,6 @@ static bool mark_delivered(struct broker_loop *l, struct broker_tenant *tenant,
 
 /* Compares client identifiers, as the client may have a new connection since it published (a will,
  * or a message that waited). */
-static bool is_publisher(const struct broker_conn *c, const struct codec_msg *msg)
-{
-    return msg->publisher.n > 0 && str_eq(msg->publisher, session_client_id(c->session));
-}
-
 /* The publisher is slowed down only if more than half of the receivers on this loop are behind. */
 void broker_deliver_local(struct broker_loop *l, const struct broker_targets *t,
                           const struct codec_msg *msg, struct broker_conn *from,
@@ -350,7 +345,7 @@ void broker_deliver_local(struct broker_loop *l, const struct broker_targets *t,
     for (size_t i = 0; i < t->local_count; i++) {
         const struct broker_target *target = &t->local[i];
         struct broker_conn *to = target->conn;
-        if (unlikely(target->flags & BROKER_TARGET_NO_LOCAL) && is_publisher(to, msg) &&
+        if (unlikely(target->flags & BROKER_TARGET_NO_LOCAL) && broker_conn_is_publisher(to, msg) &&
             !(target = broker_target_for_own_message(t, target)))
             continue;
         d.qos = target->qos;
@@ -360,7 +355,7 @@ void broker_deliver_local(struct broker_loop *l, const struct broker_targets *t,
         count[target->qos]++;
         d.is_without_backpressure = to->is_without_backpressure;
         if (unlikely(msg->is_retain && to->overtaken))
-            broker_retained_mark_overtaken(to, msg->topic);
+            broker_retained_mark_overtaken(to, msg);
         int r = session_deliver(to->session, &d, broker_conn_prepare_out(to));
         if (likely(r == 0)) {
             note_sent(to, &d);

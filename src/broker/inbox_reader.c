@@ -31,7 +31,7 @@ static int deliver_stored(struct broker_conn *c, const struct stores_delivery *i
         return SESSION_DELIVER_E_DROPPED;
     if (unlikely(in->msg->is_retain && c->overtaken) && !is_replay &&
         !broker_retained_is_backlog(c, in))
-        broker_retained_mark_overtaken(c, in->msg->topic);
+        broker_retained_mark_overtaken(c, in->msg);
     struct session_delivery d = {
         .msg = in->msg,
         .qos = in->qos,

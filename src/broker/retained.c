@@ -8,6 +8,7 @@
  * 3. A connected client gets no retained message after a newer live message of the same topic.
  * 4. Messages that were queued before the SUBSCRIBE do not replace a retained message, and those of
  * its QoS come before it: a full queue may have dropped the current value.
+ * 5. Nor does a message that the client itself has published before: the store already had it.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/retained_priv.h"
@@ -30,6 +31,7 @@ struct broker_overtaken {
     bool is_reading;   /* a further page is being read */
     /* Stored messages below these numbers were queued before the SUBSCRIBE. */
     uint64_t backlog_seq, qos0_backlog_seq;
+    uint64_t since_hlc; /* the client's own messages up to this time came before the SUBSCRIBE */
     struct map topics; /* the items are hashes of topics */
 };
 
@@ -57,6 +59,7 @@ void broker_retained_watch(struct broker_conn *c)
 {
     if (!c->overtaken) {
         c->overtaken = mem_new(sizeof *c->overtaken);
+        c->overtaken->since_hlc = c->loop->hlc.last;
         if (c->inbox_reader) {
             c->overtaken->backlog_seq = c->inbox_reader->known_seq;
             c->overtaken->qos0_backlog_seq = c->inbox_reader->qos0_known_seq;
@@ -82,10 +85,12 @@ static void *overtaken_item(struct str topic)
     return (void *)(uintptr_t)(hash_str(topic, 0) | 1);
 }
 
-void broker_retained_mark_overtaken(struct broker_conn *c, struct str topic)
+void broker_retained_mark_overtaken(struct broker_conn *c, const struct codec_msg *msg)
 {
+    if (msg->hlc <= c->overtaken->since_hlc && broker_conn_is_publisher(c, msg))
+        return;
     struct map *m = &c->overtaken->topics;
-    void *item = overtaken_item(topic);
+    void *item = overtaken_item(msg->topic);
     if (m->count < OVERTAKEN_MAX && !map_find(m, (uintptr_t)item, overtaken_eq, item))
         map_put(m, (uintptr_t)item, item);
 }
@@ -248,7 +253,7 @@ static bool deliver_retained(struct broker_retained *r, const struct codec_msg *
     uint8_t qos = r->sub.qos < msg->qos ? r->sub.qos : msg->qos;
     if (!broker_conn_may_read(c, msg->topic))
         return true;
-    if (r->sub.is_no_local && str_eq(msg->publisher, session_client_id(c->session)))
+    if (r->sub.is_no_local && broker_conn_is_publisher(c, msg))
         return true;
     if (is_overtaken(c, msg->topic))
         return true;

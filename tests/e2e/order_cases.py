@@ -157,6 +157,25 @@ def test_queued_messages_do_not_hide_a_newer_retained_one(w):
         s.drop()
 
 
+def test_own_retained_message_reaches_the_next_subscription(w):
+    """The copy for an older subscription is still on its way, and must not replace the one with RETAIN."""
+    nodes = w.cluster(3)
+    wait_three_voters(nodes)
+    for i in range(24):
+        t, old_qos, new_qos = topic("own"), i % 2, i // 2 % 2
+        c = subscribed(nodes[i % 3], t + "/#", old_qos, unique_name("writer"), **PERSISTENT)
+        c.publish(t, "value", 1, True, wait=False)
+        c.send(SUBSCRIBE, 2, b"\0\x63\0" + text(t) + bytes([new_qos]))
+        copies = []
+        while len(copies) < 2:
+            m = c.recv()
+            assert m is not None, "round %d: only (RETAIN, QoS) %s" % (i, copies)
+            if m.kind == PUBLISH:
+                copies.append((bool(m.retain), m.qos))
+        assert sorted(copies) == [(False, old_qos), (True, new_qos)], (i, copies)
+        c.drop()
+
+
 def test_acknowledgements_right_before_disconnect_are_stored(w):
     """A client collects its messages and leaves. The last PUBACK arrives while the first ones are being stored."""
     nodes = w.cluster(3)
