@@ -414,7 +414,8 @@ static void exchange_begin(struct broker_publishing *p, const struct broker_targ
 }
 
 /* Returns a persistent member that needs no online check, so that the caller stores the message for
- * it together with the other inboxes. Sends the message itself in all other cases. */
+ * it together with the other inboxes. Sends the message itself in all other cases. That includes
+ * QoS 2, as an inbox would take a second copy in one command for a repetition. */
 const struct dist_receiver *broker_publishing_send_to_group(struct broker_publishing *p,
                                                             const struct broker_target_group *g)
 {
@@ -425,11 +426,11 @@ const struct dist_receiver *broker_publishing_send_to_group(struct broker_publis
     const struct dist_receiver *r = broker_share_pick(p->loop, g->group, p->msg, NULL);
     if (!r)
         return NULL;
-    if (r->kind == DIST_KIND_INBOX && !broker_share_needs_online_check(p->loop, g->group, r))
-        return r;
-    if (r->kind == DIST_KIND_INBOX)
+    if (broker_share_needs_online_check(p->loop, g->group, r))
         offer(shared_delivery_new(p, g), p, r);
+    else if (r->kind == DIST_KIND_INBOX && p->msg->qos < 2)
+        return r;
     else
-        send_to_live_member(p, r);
+        send_to_member(p, r);
     return NULL;
 }

@@ -204,17 +204,17 @@ static bool check_room_for_page(const struct broker_retained *r)
 static void insert_done(void *arg, const struct stores_inserted *r)
 {
     struct broker_conn *c = arg;
+    uint64_t count = r->outcome == OUTCOME_OK ? r->stored + r->pushed + r->duplicate : 0;
     if (r->outcome != OUTCOME_OK && c->is_open)
         broker_conn_report(c, BROKER_EV_MATCH_RETAIN_ERROR, "");
     if (r->outcome == OUTCOME_OK && r->dropped) {
         broker_metric_add(broker_loop_metrics(c->loop, c->tenant), BROKER_M_DROP_OVERFLOW, 1);
         broker_conn_report(c, BROKER_EV_OVERFLOWED, "a retained message is dropped");
     }
-    if (r->outcome != OUTCOME_OK || r->stored + r->pushed == 0)
+    if (count == 0)
         broker_retained_replay_done(c);
     c->inbox_reader->inserting--;
-    if (r->outcome == OUTCOME_OK)
-        c->inbox_reader->inserted_seq += r->stored + r->pushed;
+    c->inbox_reader->inserted_seq += count;
     broker_retained_continue(c);
     broker_conn_packet_end(c);
 }

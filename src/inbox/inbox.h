@@ -153,12 +153,13 @@ void inbox_command_unsub(struct buf *out, const struct inbox_ref *ref, struct st
  * receivers must be in one range. */
 struct inbox_message {
     struct str tenant;
-    /* Incarnation of the publishing session, or of the session of a will, to detect duplicates. 0:
-     * do not check. */
+    /* To detect duplicates: the incarnation of the publishing session or of the session of a will,
+     * or else a number of the sending loop. 0: do not check. */
     uint64_t publisher;
     uint64_t exchange; /* number of the exchange from `receive`, or of the will */
     /* all exchanges of this publisher below this number are released and never come again */
     uint64_t floor;
+    bool has_fixed_floor;  /* every copy has this floor, which shortens the search for them */
     bool is_for_connected; /* only for connected sessions; the others return INBOX_E_AWAY */
 };
 struct inbox_receiver {

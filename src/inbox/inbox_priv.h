@@ -221,6 +221,7 @@ enum inbox_flag {
     INBOX_FLAG_PRESENT = 8,
     INBOX_FLAG_FOR_CONNECTED = 16,
     INBOX_FLAG_WILLS = 32,
+    INBOX_FLAG_FIXED_FLOOR = 64,
 };
 
 enum inbox_kind { /* kinds of records; the numbers are stored in logs, so new ones come last */

@@ -146,6 +146,15 @@ static bool is_stored_or_released(const struct insert *insert, uint64_t publishe
            (new_exchange == exchange || new_exchange < floor);
 }
 
+/* Tells whether no copy of the message is queued before this item: its floor would have kept the
+ * item out. */
+static bool precedes_all_copies(const struct insert *insert, const struct inbox_item *item)
+{
+    const uint64_t *u = insert->fields.u;
+    return (u[INBOX_T_FLAGS] & INBOX_FLAG_FIXED_FLOOR) && item->publisher == u[INBOX_T_PUBLISHER] &&
+           item->exchange < u[INBOX_T_FLOOR];
+}
+
 /* Searches the queue, and the exchanges that have left it, for the current message. */
 static bool is_duplicate(const struct insert *insert, const struct inbox_session *s)
 {
@@ -156,6 +165,8 @@ static bool is_duplicate(const struct insert *insert, const struct inbox_session
         const struct inbox_item *item = inbox_ring_at(&live->queue, i);
         if (is_stored_or_released(insert, item->publisher, item->exchange, item->floor))
             return true;
+        if (precedes_all_copies(insert, item))
+            break;
     }
     for (size_t i = live->seen_count; i-- > 0;) {
         if (is_stored_or_released(insert, live->seen[i].publisher, live->seen[i].exchange,

@@ -247,7 +247,9 @@ struct inbox_message_offsets inbox_command_insert_message(struct buf *out,
     inbox_put_u64(out, INBOX_T_PUBLISHER, m->publisher);
     inbox_put_u64(out, INBOX_T_EXCHANGE, m->exchange);
     inbox_put_u64(out, INBOX_T_FLOOR, m->floor);
-    inbox_put_u64(out, INBOX_T_FLAGS, m->is_for_connected ? INBOX_FLAG_FOR_CONNECTED : 0);
+    inbox_put_u64(out, INBOX_T_FLAGS,
+                  (m->is_for_connected ? INBOX_FLAG_FOR_CONNECTED : 0u) |
+                      (m->has_fixed_floor ? INBOX_FLAG_FIXED_FLOOR : 0u));
     return (struct inbox_message_offsets){fields, codec_record_open(out, INBOX_T_MESSAGE)};
 }
 

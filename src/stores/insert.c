@@ -6,8 +6,11 @@
  *
  * 1. The insert ends when every receiver has answered, or a command has failed.
  * 2. Messages for one receiver stay in order, even if their other receivers differ and ranges change.
+ * 3. A message of QoS 2 is stored once, although a new leader may get its command again. If no inbox
+ *    of its publisher has numbered it, this loop does.
  *
  * SPDX-License-Identifier: Apache-2.0 */
+#include "base/hash.h"
 #include "base/mem.h"
 #include "codec/msg.h"
 #include "stores/op_priv.h"
@@ -22,6 +25,8 @@ struct insert { /* one message */
     struct buf tenant;
     size_t message_n; /* length of the part of a command that does not depend on the receivers */
     struct inbox_receiver *receiver;
+    struct list link; /* in stores_client.numbered_inserts, if it has a number */
+    uint64_t number;
 };
 
 struct batch {           /* the receivers in one range */
@@ -49,6 +54,7 @@ static void batch_end(struct batch *batch, enum outcome outcome)
     stores_op_free(&batch->op);
     if (--insert->batch_count > 0)
         return;
+    list_del(&insert->link);
     insert->result.outcome = overall_outcome(&insert->result);
     if (insert->cb)
         insert->cb(insert->arg, &insert->result);
@@ -233,6 +239,27 @@ static struct inbox_receiver *dup_receivers(const struct stores_receiver *r, siz
     return copy;
 }
 
+static bool has_qos2_receiver(const struct stores_receiver *r, size_t count)
+{
+    for (size_t i = 0; i < count; i++)
+        if (r[i].qos == 2)
+            return true;
+    return false;
+}
+
+/* Makes this loop of this process the publisher of the message, so that inboxes recognise a
+ * repetition. Inserts before the oldest one in progress never come again. */
+static void number_insert(struct stores_client *c, struct insert *insert, struct inbox_message *m)
+{
+    const struct stores_conf *conf = &c->stores->conf;
+    insert->number = ++c->last_insert_number;
+    list_push_back(&c->numbered_inserts, &insert->link);
+    m->publisher = hash_bytes(&conf->node, sizeof conf->node, conf->epoch ^ hash_u64(c->loop)) | 1;
+    m->exchange = insert->number;
+    m->floor = container_of(c->numbered_inserts.next, struct insert, link)->number;
+    m->has_fixed_floor = true;
+}
+
 /* Encodes the message once, and sends it to each range that has receivers. */
 /* NOLINTNEXTLINE(readability-function-size): the callback and its argument are two of the parameters */
 void stores_insert(struct stores_client *c, struct str tenant, const struct codec_msg *msg,
@@ -243,6 +270,7 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
     struct insert *insert = mem_new(sizeof *insert);
     insert->cb = cb;
     insert->arg = arg;
+    list_init(&insert->link);
     buf_put_str(&insert->tenant, tenant);
     insert->receiver = dup_receivers(r, count);
     struct batch *batch = batch_new(c, insert, insert->receiver, count);
@@ -255,6 +283,8 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
         .floor = from->floor,
         .is_for_connected = from->is_for_connected,
     };
+    if (m.publisher == 0 && has_qos2_receiver(r, count))
+        number_insert(c, insert, &m);
     inbox_command_insert(command);
     struct inbox_message_offsets offsets = inbox_command_insert_message(command, &m);
     codec_msg_encode(command, msg);

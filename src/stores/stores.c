@@ -241,6 +241,7 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
         c->loop = i;
         c->net = conf->loop[i];
         list_init(&c->retrying);
+        list_init(&c->numbered_inserts);
         c->directory = directory_loop_get(s->directory, i);
         stores_orphans_init(c);
         stores_verify_init(c);

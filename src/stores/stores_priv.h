@@ -50,6 +50,8 @@ struct stores_client {
     struct kv_client *kv[STORES_TABLE_COUNT];
     struct net_timer local_route_timer; /* local_route.c */
     struct list retrying;               /* struct stores_op that are repeated without a deadline */
+    struct list numbered_inserts;       /* those in progress, oldest first (insert.c) */
+    uint64_t last_insert_number;
     struct cluster_watch *watch;        /* NULL: no cluster */
     struct buf scratch;                 /* valid during one call */
 };

@@ -177,6 +177,33 @@ def publisher(n, version, cid):
     return c
 
 
+def test_qos_2_of_clean_publishers_is_stored_once(w):
+    """The leader of the sessions fails before it has answered, so the other nodes repeat their commands. No inbox of a
+    publisher numbers these messages."""
+    if not os.path.exists(BENCH):
+        raise w.skip("bilrost-bench is not built")
+    ports = []
+    nodes = w.cluster(3, prepare=lambda n: ports.append(with_api(n)))
+
+    def leads(port):
+        return api_get(port, "/store/ranges", store_name="inbox.store")[0]["role"] == "leader"
+    for i in range(2):
+        wait_three_voters(nodes)
+        victim = nodes[retry(lambda: [leads(p) for p in ports].index(True))]
+        others = [n for n in nodes if n is not victim]
+        hosts = [x for n in others for x in ("--host", "127.0.0.1:%d" % n.port)]
+        load = w.spawn(BENCH, "pairs", "--json", "--persistent", "--qos", "2", "--mqtt", "5", "--publishers", "10",
+                       "--window", "8", "--prefix", "once%d" % i, "--seconds", "900", "--drain", "60", *hosts)
+        wait_for_load(others[0], "once%d" % i)
+        victim.kill()
+        victim.start()
+        wait_for_load(victim, "once%d" % i)
+        load.terminate()  # it waits for pending messages
+        out, _ = load.communicate(timeout=150)
+        r = json.loads(out[out.index("{"):])
+        assert r["ok"] and r["lost"] == 0 and r["duplicate"] == 0, r
+
+
 def test_killed_single_node_loses_no_acknowledged_message(w):
     if not os.path.exists(BENCH):
         raise w.skip("bilrost-bench is not built")

@@ -157,6 +157,20 @@ def test_queued_messages_do_not_hide_a_newer_retained_one(w):
         s.drop()
 
 
+def test_session_gets_a_copy_of_qos_2_for_each_shared_subscription(w):
+    """The inbox must not take these copies for repetitions."""
+    nodes = w.cluster(3)
+    wait_three_voters(nodes)
+    for options in ({}, PERSISTENT):
+        t = topic("copies")
+        s = subscribed(nodes[0], t, 2, unique_name("member"), **PERSISTENT)
+        assert s.subscribe(("$share/a/" + t, 2), ("$share/b/" + t, 2)) == [2, 2]
+        p = connected(nodes[1], unique_name("sender"), **options)
+        for payload in ("first", "second"):
+            p.publish(t, payload, 2)
+        assert [s.message()[1] for _ in range(6)] == ["first"] * 3 + ["second"] * 3
+
+
 def test_own_retained_message_reaches_the_next_subscription(w):
     """The copy for an older subscription is still on its way, and must not replace the one with RETAIN."""
     nodes = w.cluster(3)

@@ -72,8 +72,8 @@ void message_put(struct buf *command, const struct inbox_message *m, struct str 
     inbox_command_insert_message_end(command, at);
 }
 
-static uint8_t insert_with(struct fixture *w, const struct inbox_ref *ref, uint8_t qos,
-                           const struct inbox_message *m, struct str bytes)
+uint8_t insert_with(struct fixture *w, const struct inbox_ref *ref, uint8_t qos,
+                    const struct inbox_message *m, struct str bytes)
 {
     static const uint32_t ids[] = {7, 70000};
     inbox_command_insert(&w->command);

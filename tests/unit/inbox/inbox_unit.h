@@ -35,6 +35,8 @@ uint8_t insert(struct fixture *w, const struct inbox_ref *ref, uint8_t qos, cons
 /* QoS 2; floor: all exchanges of this publisher below it are released. */
 uint8_t insert_with_floor(struct fixture *w, const struct inbox_ref *ref, uint64_t publisher,
                           uint64_t exchange, uint64_t floor);
+uint8_t insert_with(struct fixture *w, const struct inbox_ref *ref, uint8_t qos,
+                    const struct inbox_message *m, struct str bytes);
 /* Only if the session has a connected client. */
 uint8_t insert_if_connected(struct fixture *w, const struct inbox_ref *ref, uint8_t qos,
                             const char *message);

@@ -379,6 +379,43 @@ START_TEST(late_inserts_of_a_finished_exchange_are_dropped)
 }
 END_TEST
 
+/* Commands arrive in any order and repeatedly, while the client takes some messages. Older versions
+ * ignore has_fixed_floor, so it must not change any result. */
+START_TEST(fixed_floor_changes_no_result)
+{
+    struct fixture w;
+    struct rng rng;
+    struct inbox_ref ref[2];
+    uint64_t floor_of[400] = {0}, floor = 1, stored = 0;
+    fixture_open(&w);
+    rng_init(&rng, (uint64_t)_i);
+    for (unsigned k = 0; k < 2; k++) {
+        struct inbox_attach a = attach_of(k ? "with" : "without", 1);
+        a.limit = 1000;
+        ref[k] = attach(&w, &a);
+    }
+    for (uint64_t last = 1; last < countof(floor_of); last++) {
+        floor += rng_below(&rng, 3) == 0 ? rng_below(&rng, last - floor + 1) : 0;
+        floor_of[last] = floor;
+        for (unsigned n = 0; n < 3; n++) {
+            uint64_t exchange = last - rng_below(&rng, last < 8 ? last : 8);
+            struct inbox_message m = {.tenant = ref[0].tenant,
+                                      .publisher = 77,
+                                      .exchange = exchange,
+                                      .floor = floor_of[exchange]};
+            uint8_t expected = insert_with(&w, &ref[0], 2, &m, STR("m"));
+            m.has_fixed_floor = true;
+            ck_assert_uint_eq(insert_with(&w, &ref[1], 2, &m, STR("m")), expected);
+            stored += expected == INBOX_OK;
+        }
+        for (unsigned k = 0; k < 2 && last % 50 == 0; k++)
+            ck_assert_uint_eq(commit(&w, &ref[k], stored - 1, 0, 0), INBOX_OK);
+    }
+    ck_assert_uint_gt(stored, 100);
+    fixture_close(&w);
+}
+END_TEST
+
 START_TEST(wills)
 {
     struct fixture w;
@@ -713,6 +750,7 @@ Suite *inbox_suite(void)
     tcase_add_test(t, shared_member_of_a_will_is_fixed);
     tcase_add_test(t, duplicate_exchanges_are_dropped);
     tcase_add_test(t, late_inserts_of_a_finished_exchange_are_dropped);
+    tcase_add_loop_test(t, fixed_floor_changes_no_result, 0, 10);
     tcase_add_test(t, wills);
     tcase_add_test(t, messages_for_several_sessions_are_stored_once);
     tcase_add_test(t, owners_are_notified_of_unsent_messages);
