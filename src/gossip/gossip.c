@@ -9,7 +9,6 @@
 
 #define STALL_MIN (1 * USEC_SEC) /* a timer that is later than this shows a stall of this node */
 #define EXPIRE_EVERY (60 * USEC_SEC)
-#define INDIRECT_ACKS_MIN 3 /* consecutive answers through others; fewer may be packet loss */
 /* minimum interval between two corrections for one member */
 #define CORRECT_SENDER_EVERY (1 * USEC_SEC)
 #define UNKNOWN_SENDER_EVERY (200 * USEC_MSEC) /* interval for exchanges with unknown senders */
@@ -492,7 +491,7 @@ void gossip_stats_get(const struct gossip *g, struct gossip_stats *out)
     out->clock_ahead = usec_max(g->stats.clock_ahead, g->clock_ahead);
     out->indirect_count = 0;
     for (size_t i = 0; i < g->ring_count; i++)
-        out->indirect_count += g->ring[i]->indirect_acks >= INDIRECT_ACKS_MIN;
+        out->indirect_count += g->ring[i]->indirect_acks >= GOSSIP_INDIRECT_ACKS_MIN;
 }
 
 /* The numbers in the comments are those of the invariants in README.md. */

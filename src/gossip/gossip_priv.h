@@ -14,6 +14,8 @@
 #include "gossip/table_priv.h"
 
 #define GOSSIP_SYNCS_MAX 4   /* limit for exchanges that this node has opened */
+/* consecutive answers through others that show a failed link; fewer may be packet loss */
+#define GOSSIP_INDIRECT_ACKS_MIN 3
 #define GOSSIP_RELAYS_MAX 64 /* limit for indirect probes on behalf of others */
 #define GOSSIP_SEEDS_MAX 256
 

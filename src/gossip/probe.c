@@ -331,6 +331,10 @@ static void on_own_probe_ack(struct gossip *g, const struct gossip_head *h,
             gossip_time_sample(g, h, /*is_answer=*/true, out);
         }
         p->indirect_acks = g->probe.is_indirect && !is_direct ? p->indirect_acks + 1 : 0;
+        /* clients wait until a failed link is confirmed */
+        if (p->indirect_acks > 0 && p->indirect_acks < GOSSIP_INDIRECT_ACKS_MIN &&
+            uuid_is_zero(&g->urgent_target))
+            g->urgent_target = p->pub.uuid;
         gossip_awareness_add(&g->awareness, -1);
         report_blocked_transport(g, p, ev->kind == GOSSIP_EV_STREAM, out);
         end_probe(g, out);

@@ -17,6 +17,8 @@
 #define BUSY_COMMANDS 100
 /* A member that is silent this long is not up to date; any election is over by then. */
 #define SILENT_MS 3000
+/* The same on a node that has lost a link: it must not hand its ranges to the node behind it. */
+#define SILENT_INDIRECT_MS 500
 
 static enum range_replica_role role_of(const struct kv_replica *r)
 {
@@ -28,6 +30,13 @@ static enum range_replica_role role_of(const struct kv_replica *r)
     if (!raft_config_is_voter(raft_config_get(&r->raft), r->id))
         return RANGE_ROLE_LEARNER;
     return r->raft.role == RAFT_FOLLOWER ? RANGE_ROLE_FOLLOWER : RANGE_ROLE_CANDIDATE;
+}
+
+static uint64_t silent_ms_max(const struct kv_loop *l)
+{
+    const struct cluster_member *self =
+        l->cluster_view ? cluster_member_find(l->cluster_view, &l->kv->conf.node) : NULL;
+    return self && (self->flags & CLUSTER_FLAG_INDIRECT) ? SILENT_INDIRECT_MS : SILENT_MS;
 }
 
 /* Adds the members to a descriptor. Only a leader knows their lag and when they were last heard. */
@@ -56,7 +65,7 @@ void kv_range_directory_members(const struct kv_replica *r, struct range_descrip
         o->silent_ms =
             now > p.contact_at && !r->raft.is_quiet ? (now - p.contact_at) / USEC_MSEC : 0;
         /* Only a member that accepts entries directly counts as up to date. */
-        o->is_current = p.state == RAFT_PEER_REPLICATE && o->silent_ms < SILENT_MS;
+        o->is_current = p.state == RAFT_PEER_REPLICATE && o->silent_ms < silent_ms_max(r->loop);
     }
 }
 
@@ -222,6 +231,9 @@ static void on_cluster_event(void *arg, struct cluster_view *view, const struct 
     struct range_id id;
     bool is_relevant = !ev->row || ev->row->space == CLUSTER_SPACE_RANGE_DIRECTORY;
     l->balance.change_count++;
+    /* writes of the nodes that cannot reach a leader wait for its transfer */
+    if (ev->kind == CLUSTER_EV_CHANGED && (ev->member->flags & CLUSTER_FLAG_INDIRECT))
+        net_timer_set(l->net, &l->balance.timer, kv_loop_now(l));
     if (!is_relevant)
         return; /* a changed rule or administrative state: the balancers check again */
     if (ev->kind == CLUSTER_EV_ROW)
