@@ -2,7 +2,7 @@
  *
  * The batches from one loop to one process of another node are numbered. If a batch fails, the
  * later ones wait and are sent again with it, in order. The receiver skips batches that it has
- * already processed (peer.c).
+ * already processed (peer.c). While the link between the two nodes is down, a third node relays them.
  *
  * Messages do not wait for a process that is taken for dead. Such a process may only have hung or
  * been cut off. When it is back, it is told that messages were acknowledged without it, and
@@ -151,7 +151,8 @@ static struct cluster_call call_of(const struct batch *b)
                                  .priority = CLUSTER_PRIORITY_BULK,
                                  .shard = b->to->loop->index,
                                  .timeout = CALL_USEC_MAX + b->bytes.n, /* at least 1 MB/s */
-                                 .payload = buf_str(&b->bytes)};
+                                 .payload = buf_str(&b->bytes),
+                                 .may_relay = true};
 }
 
 static void batch_send(struct batch *b)
@@ -319,7 +320,7 @@ static struct broker_forward *forward_ensure(struct broker_loop *l, const struct
 }
 
 /* Sends the batch of this turn. A batch without deliveries has QoS 0 only and is sent once,
- * without its header. */
+ * without its header. It is dropped while failed batches wait, as it would overtake them. */
 static void send_open_batch(struct broker_forward *f)
 {
     struct batch *b = f->open;
@@ -327,7 +328,8 @@ static void send_open_batch(struct broker_forward *f)
     if (b->delivery_count == 0) {
         struct cluster_call call = call_of(b);
         call.payload = str_view(b->bytes.p + b->header_len, b->bytes.n - b->header_len);
-        (void)!cluster_link_cast(cluster_view_link(cluster_view_of(f->loop)), &call);
+        if (!f->is_broken)
+            (void)!cluster_link_cast(cluster_view_link(cluster_view_of(f->loop)), &call);
         batch_free(b);
         return;
     }

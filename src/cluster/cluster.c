@@ -313,6 +313,7 @@ static int open_links(struct cluster *c, const struct cluster_host_conf *conf, c
             .tls = c->links.tls_client,
             .log = c->log,
             .find = cluster_view_peer_find,
+            .find_relay = cluster_view_relay_find,
             .refuses = cluster_view_is_peer_revoked,
             .lost = cluster_view_on_link_lost,
             .arg = &c->cluster_view[i],

@@ -126,6 +126,8 @@ void cluster_view_deinit(struct cluster_view *s);
 void cluster_view_broadcast(struct cluster *c, struct shared_update *update);
 /* The callbacks of struct link_conf. */
 bool cluster_view_peer_find(void *cluster_view, const struct uuid *peer, struct link_peer *out);
+bool cluster_view_relay_find(void *cluster_view, const struct uuid *peer, unsigned choice,
+                             struct uuid *out);
 bool cluster_view_is_peer_revoked(void *cluster_view, const struct uuid *peer);
 void cluster_view_on_link_lost(void *cluster_view, const struct uuid *peer);
 

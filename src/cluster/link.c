@@ -88,6 +88,7 @@ struct cluster_link *cluster_link_new(const struct link_conf *c)
     l->last_id = c->epoch << 20;
     cluster_local_init(l);
     cluster_link_serve(l, CLUSTER_SERVICE_ECHO, on_echo_request, l);
+    cluster_link_serve(l, CLUSTER_SERVICE_RELAY, cluster_relay_on_request, l);
     return l;
 }
 
@@ -133,7 +134,7 @@ static uint32_t peer_loop_of_shard(uint32_t shard, uint32_t loops, uint32_t own_
     return loops == 0 ? 0 : (shard == CLUSTER_SHARD_ANY ? own_loop : shard) % loops;
 }
 
-/* Finds or opens the connection for a call.  Returns 0 or an outcome.  *out is NULL when connecting
+/* Finds or opens the connection for a call.  Returns 0 or an outcome.  *out is DOWN when connecting
  * has just failed or must wait for the backoff. */
 static int conn_for_call(struct cluster_link *l, const struct cluster_call *c,
                          struct link_conn **out)
@@ -145,7 +146,7 @@ static int conn_for_call(struct cluster_link *l, const struct cluster_call *c,
     *out = cluster_conn_find(l, &c->peer, c->priority, loop);
     if (*out == NULL || (*out)->state == LINK_ST_DOWN)
         *out = cluster_conn_dial(l, &c->peer, &p, c->priority, loop);
-    if (*out != NULL && cluster_conn_is_full(*out, c->payload.n + c->payload_tail.n)) {
+    if (cluster_conn_is_full(*out, c->payload.n + c->payload_tail.n)) {
         return CLUSTER_LINK_E_OVERLOADED;
     }
     return 0;
@@ -199,6 +200,8 @@ int cluster_link_call(struct cluster_link *l, const struct cluster_call *c,
     int r = is_local ? 0 : conn_for_call(l, c, &conn);
     if (r != 0)
         return r;
+    if (conn != NULL && cluster_relay_choose(conn, c))
+        return cluster_relay_send(conn, c, cb, arg, out_id);
     if (conn != NULL && conn->call_count >= LINK_CALLS_MAX) {
         return CLUSTER_LINK_E_OVERLOADED;
     }
@@ -213,7 +216,7 @@ int cluster_link_call(struct cluster_link *l, const struct cluster_call *c,
         }
         return r;
     }
-    if (conn == NULL) {
+    if (conn->state == LINK_ST_DOWN) {
         cluster_call_fail_later(l, pending);
         return 0;
     }
@@ -235,8 +238,10 @@ int cluster_link_cast(struct cluster_link *l, const struct cluster_call *c)
     if (uuid_eq(&c->peer, &l->conf.self))
         return cluster_local_send(l, c, NULL);
     int r = conn_for_call(l, c, &conn);
-    if (r != 0 || conn == NULL)
+    if (r != 0)
         return r;
+    if (cluster_relay_choose(conn, c))
+        return cluster_relay_send(conn, c, NULL, NULL, NULL);
     struct link_head h = frame_head_of_call(c, LINK_FRAME_CAST, 0);
     cluster_conn_put_call(conn, &h, c);
     return 0;

@@ -41,6 +41,7 @@ enum cluster_service {
     CLUSTER_SERVICE_API = 7,
     CLUSTER_SERVICE_ECHO = 8,    /* part of the link: returns the payload */
     CLUSTER_SERVICE_KEYRING = 9, /* part of cluster: changes of the keyring */
+    CLUSTER_SERVICE_RELAY = 10,  /* part of the link: requests that go through a third node */
     CLUSTER_SERVICE_MAX = 16,
 };
 
@@ -70,6 +71,9 @@ struct cluster_call {
     struct str payload;
     /* appended to payload, so that the caller need not join two buffers */
     struct str payload_tail;
+    /* Calls and casts: after the connection has failed, go through a third node until it is up
+     * again.  Such requests keep their order only among themselves. */
+    bool may_relay;
 };
 
 /* outcome 0: reply is valid during the callback.  Otherwise outcome is a cluster_link_outcome, and

@@ -341,6 +341,7 @@ void cluster_conn_free(struct link_conn *c)
     if (c->s != NULL)
         net_stream_detach(c->s);
     dial_stop(c);
+    cluster_relay_detach(c);
     conn_reset(c);
     must(c->s == NULL && c->dial == NULL);
     map_deinit(&c->streams);
@@ -416,6 +417,7 @@ static struct link_conn *conn_new(struct cluster_link *l, enum cluster_priority 
     list_init(&c->calls);
     list_init(&c->requests);
     list_init(&c->link);
+    list_init(&c->relay.requests);
     net_timer_init(&c->timer, on_keepalive_timer, c);
     return c;
 }
@@ -508,14 +510,14 @@ struct link_conn *cluster_conn_dial(struct cluster_link *l, const struct uuid *p
     }
     must(c->state == LINK_ST_DOWN);
     if (net_loop_now(l->conf.loop) < c->retry_at)
-        return NULL;
+        return c;
     l->stats.connects++;
     c->fd = dial_socket(&p->addr);
     c->is_refused = c->fd == -ECONNREFUSED;
     if (c->fd < 0) {
         l->stats.connects_failed++;
         back_off(c);
-        return NULL;
+        return c;
     }
     c->dial = net_watch_new(l->conf.loop, c->fd, NET_WATCH_WRITE, on_connect_done, c);
     set_state_connecting(c, CONNECT_TIMEOUT);

@@ -66,6 +66,9 @@ struct link_conf {
     const struct log *log;
     /* Returns false when the peer is not a live member. */
     bool (*find)(void *arg, const struct uuid *peer, struct link_peer *out);
+    /* Chooses a live member other than this node and the peer; consecutive values of `choice` give
+     * all of them.  Returns false when there is none.  May be NULL. */
+    bool (*find_relay)(void *arg, const struct uuid *peer, unsigned choice, struct uuid *out);
     /* Returns true when the certificate of the peer was revoked.  May be NULL. */
     bool (*refuses)(void *arg, const struct uuid *peer);
     /* Called on this loop when a connection to the peer failed or could not be opened. */
@@ -74,6 +77,14 @@ struct link_conf {
 };
 
 enum link_state { LINK_ST_DOWN, LINK_ST_CONNECTING, LINK_ST_UP };
+
+/* The route of an outgoing connection while it is down. */
+struct link_relay {
+    struct uuid node;
+    unsigned choice; /* for link_conf.find_relay */
+    bool has_failed; /* a request has failed since the node was chosen */
+    struct list requests;
+};
 
 struct link_conn {
     struct cluster_link *l;
@@ -99,6 +110,7 @@ struct link_conn {
     usec_t retry_at, backoff; /* outgoing: earliest next attempt to connect, and its delay */
     struct net_timer timer; /* keepalive */
     struct list link;       /* accepted: link in l->accepted */
+    struct link_relay relay;
 };
 
 /* A call of this link that waits for its reply. */
@@ -203,7 +215,7 @@ void cluster_link_disconnect(struct cluster_link *l, const struct uuid *peer);
 /* link_conn.c */
 struct link_conn *cluster_conn_find(struct cluster_link *l, const struct uuid *peer,
                                     enum cluster_priority priority, uint32_t loop);
-/* Opens a connection.  Returns NULL when that failed just now or the backoff is not over. */
+/* Opens a connection.  It stays DOWN when that failed just now or the backoff is not over. */
 struct link_conn *cluster_conn_dial(struct cluster_link *l, const struct uuid *peer,
                                     const struct link_peer *p, enum cluster_priority priority,
                                     uint32_t loop);
@@ -226,6 +238,16 @@ int cluster_local_send(struct cluster_link *l, const struct cluster_call *c, str
 void cluster_local_reply(struct cluster_request *rq, int outcome, struct str payload);
 void cluster_local_init(struct cluster_link *l);
 void cluster_local_deinit(struct cluster_link *l);
+
+/* link_relay.c */
+/* Returns true when the request must go through a third node, and chooses that node. */
+bool cluster_relay_choose(struct link_conn *direct, const struct cluster_call *c);
+/* Like cluster_link_call, after cluster_relay_choose.  cb is NULL for a cast. */
+int cluster_relay_send(struct link_conn *direct, const struct cluster_call *c,
+                       cluster_link_reply_cb *cb, void *arg, uint64_t *out_id);
+/* The connection is being freed.  Its relayed requests continue. */
+void cluster_relay_detach(struct link_conn *direct);
+cluster_link_handler cluster_relay_on_request;
 
 /* link_stream.c */
 void cluster_stream_on_frame(struct link_conn *c, const struct link_head *h, struct str payload);

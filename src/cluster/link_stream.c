@@ -109,7 +109,7 @@ struct cluster_stream *cluster_stream_open(struct cluster_link *l, const struct 
     if (conn == NULL || conn->state == LINK_ST_DOWN)
         conn = cluster_conn_dial(l, &c->peer, &p, c->priority, loop);
     *out_outcome = CLUSTER_LINK_E_UNREACHABLE;
-    if (conn == NULL)
+    if (conn->state == LINK_ST_DOWN)
         return NULL;
     *out_outcome = CLUSTER_LINK_E_OVERLOADED;
     if (conn->streams.count >= LINK_STREAMS_MAX ||

@@ -493,6 +493,22 @@ bool cluster_view_peer_find(void *cluster_view, const struct uuid *peer, struct 
     return true;
 }
 
+bool cluster_view_relay_find(void *cluster_view, const struct uuid *peer, unsigned choice,
+                             struct uuid *out)
+{
+    const struct cluster_view *s = cluster_view;
+    size_t count = s->members->count;
+    for (size_t i = 0; i < count; i++) {
+        const struct cluster_member *m = cluster_member_at(s, (choice + i) % count);
+        if (m->state == CLUSTER_ST_ALIVE && !uuid_eq(&m->uuid, peer) &&
+            !uuid_eq(&m->uuid, cluster_self(s))) {
+            *out = m->uuid;
+            return true;
+        }
+    }
+    return false;
+}
+
 bool cluster_view_is_peer_revoked(void *cluster_view, const struct uuid *peer)
 {
     return cluster_is_revoked(cluster_view, peer);

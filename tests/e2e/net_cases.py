@@ -13,6 +13,7 @@ import time
 import urllib.request
 
 from basic_cases import topic
+from case_runner import measures_time
 from cluster_cases import RECOVERY_TIMEOUT, publish_acked, retry
 from mqtt import Client
 from ports import cluster_base
@@ -432,6 +433,36 @@ def test_full_disk_is_reported_to_other_nodes(w):
         finally:
             n.run("kill", "3")
             subprocess.run(["umount", data], capture_output=True, check=False)
+
+
+@measures_time
+def test_clean_sessions_get_messages_from_a_node_without_a_link(w):
+    """There is a quorum, so no publish is refused: the third node relays the messages."""
+    with Nodes(w, netns=True) as n:
+        n.until_live(3, (1, 2, 3), 10)
+        n.run("whole")
+        t = topic("relayed")
+        s, p = n.client(1), n.client(2)
+        assert s.subscribe((t, 1)) == [1]
+
+        def exchange(name, qos, count):
+            payloads = ["%s %d" % (name, k) for k in range(count)]
+            for payload in payloads:
+                assert p.publish(t, payload, qos) in (None, 0), payload
+            assert [s.message()[1] for _ in payloads] == payloads
+
+        exchange("before", 1, 1)
+        n.run("part", "1", "2")
+        exchange("first", 1, 1)
+        for qos in (0, 1, 2):
+            exchange("during", qos, 10)
+        n.run("join", "1", "2")
+        end = time.monotonic() + 8  # longer than the delay between two attempts to connect
+        while time.monotonic() < end:
+            exchange("after", 0, 200)
+        n.run("kill", "3")
+        n.until_live(2, (1, 2), 30)
+        exchange("direct", 1, 10)
 
 
 def test_two_nodes_without_a_link_serve_their_clients(w):

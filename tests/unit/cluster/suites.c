@@ -3,6 +3,7 @@
 #include "unit/unit.h"
 
 Suite *suite_link(void);
+Suite *suite_relay(void);
 Suite *suite_cluster(void);
 Suite *suite_cipher(void);
 Suite *suite_keyring(void);
@@ -14,8 +15,8 @@ Suite *suite_time(void);
 
 Suite *unit_suites(int i)
 {
-    Suite *(*const all[])(void) = {suite_link,    suite_cluster, suite_cipher,
-                                   suite_keyring, suite_tls,     suite_wire,
-                                   suite_traffic, suite_seeds,   suite_time};
+    Suite *(*const all[])(void) = {suite_link, suite_cluster, suite_cipher,  suite_keyring,
+                                   suite_tls,  suite_wire,    suite_traffic, suite_seeds,
+                                   suite_time, suite_relay};
     return i < (int)(sizeof all / sizeof all[0]) ? all[i]() : NULL;
 }
