@@ -318,6 +318,7 @@ void bench_client_connect(struct bench_client *c)
                                  .ws_protocol = conf->ws_path != NULL ? "mqtt" : NULL};
     c->state = BENCH_CLIENT_ST_CONNECTING;
     c->is_disconnecting = false;
+    c->connect_began = net_loop_now(c->loop);
     if (net_stream_connect(c->loop, &host->address, &sc, &c->stream) != 0) {
         c->stream = NULL;
         connection_ended(c, "cannot open a socket");
@@ -352,6 +353,10 @@ void bench_client_send_pubrel(struct bench_client *c, uint64_t seq)
 
 void bench_client_ping(struct bench_client *c)
 {
+    usec_t patience = c->conf->keep_alive_sec * USEC_SEC * 3 / 2;
+    if (c->state == BENCH_CLIENT_ST_CONNECTING &&
+        usec_until(c->connect_began, net_loop_now(c->loop)) > patience)
+        abort_connection(c, "no answer to CONNECT");
     if (c->stream == NULL || c->state != BENCH_CLIENT_ST_READY || c->is_disconnecting)
         return;
     buf_put_u8(net_stream_out(c->stream), CODEC_MQTT_PINGREQ << 4);

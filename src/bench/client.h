@@ -67,6 +67,7 @@ struct bench_client {
     uint8_t *qos2_ids;
     bool was_ready;       /* has been ready before, so the broker must have its session */
     uint32_t connects;    /* number of connections opened so far; selects the host */
+    usec_t connect_began;
     bool is_session_present; /* Session Present of the last CONNACK */
     /* publisher */
     /* enum bench_publish_state by packet id; NULL: messages are never sent again */
@@ -109,7 +110,8 @@ void bench_client_send_pubrel(struct bench_client *c, uint64_t seq);
 
 void bench_client_deinit(struct bench_client *c);
 
-/* Sends PINGREQ, if the client is ready. */
+/* Sends PINGREQ.  Ends a connection without CONNACK after 1.5 times the keep-alive time: the host
+ * may have failed, and the client sends nothing that would show it. */
 void bench_client_ping(struct bench_client *c);
 
 /* Sends DISCONNECT and closes the connection. */

@@ -514,6 +514,7 @@ int main(int argc, char **argv)
         5002050,  /* a detach got the time of an earlier command in the same log entry */
         2032,     /* the route of an expired session stayed, as a link was down for its removal */
         490,      /* a retained message never expired, as the clock of its node had been wrong */
+        6206,     /* a client of bilrost-bench waited for ever for a CONNACK that was lost */
         0};
     static const struct sim_main m = {run_seed, 8, canary, CANARY_SEEDS, regression_seeds, 416};
     return sim_main(argc, argv, &m);
