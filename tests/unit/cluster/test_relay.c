@@ -138,6 +138,7 @@ static void cast_next(void)
 static void setup(void)
 {
     memset(&target, 0, sizeof target);
+    sent_count = 0;
     for (unsigned i = 0; i < NODES; i++) {
         struct node *n = &node[i];
         struct net_loop *loop;
