@@ -65,7 +65,7 @@ void buf_put_varint(struct buf *b, uint64_t v)
         buf_put_u8(b, (uint8_t)v);
         return;
     }
-    uint8_t *at = buf_reserve(b, 10);
+    uint8_t *at = likely(b->cap - b->n >= 10) ? b->p + b->n : buf_reserve(b, 10);
     size_t n = 0;
     while (v >= 0x80) {
         at[n++] = (uint8_t)(v | 0x80);

@@ -44,13 +44,16 @@ uint64_t codec_cursor_varint(struct codec_cursor *c)
     uint64_t v = 0;
     if (likely(c->p < c->end && *c->p < 0x80))
         return *c->p++;
-    for (unsigned shift = 0; shift < 64; shift += 7) {
-        uint8_t b = codec_cursor_u8(c);
+    const uint8_t *p = c->p, *end = c->end;
+    for (unsigned shift = 0; shift < 64 && p < end; shift += 7) {
+        uint8_t b = *p++;
         if (shift == 63 && b > 1)
             break;
         v |= (uint64_t)(b & 0x7F) << shift;
-        if (b < 0x80)
-            return c->bad ? 0 : v;
+        if (b < 0x80) {
+            c->p = p;
+            return v;
+        }
     }
     codec_cursor_fail(c);
     return 0;

@@ -406,7 +406,11 @@ void inbox_notify_backlog(struct inbox_apply_ctx *st, const struct inbox_session
 /* Frees s->live when it is empty. */
 void inbox_live_free_if_empty(struct inbox_session *s);
 struct inbox_item *inbox_ring_push(struct inbox_ring *r);
-struct inbox_item *inbox_ring_at(const struct inbox_ring *r, size_t i);
+static inline struct inbox_item *inbox_ring_at(const struct inbox_ring *r, size_t i)
+{
+    must(i < r->count);
+    return &r->item[(r->head + i) & (r->cap - 1)];
+}
 void inbox_ring_pop(struct inbox_ring *r);
 struct inbox_shared_message *inbox_shared_new(struct inbox_machine *m, struct str tenant,
                                               uint8_t shared_group, struct str id, uint32_t size);

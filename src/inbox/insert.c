@@ -24,11 +24,15 @@ struct insert {
 
 /* --- reading */
 
-static bool message_decode(struct str bytes, struct inbox_fields *f)
+static bool is_valid_message(struct str bytes)
 {
     struct codec_cursor c = codec_cursor_of(bytes);
-    return inbox_fields_decode(&c, f) && f->s[INBOX_T_MESSAGE].n > 0 &&
-           f->s[INBOX_T_MESSAGE].n <= UINT32_MAX;
+    struct codec_field field;
+    size_t len = 0;
+    while (codec_record_next(&c, &field))
+        if (field.tag == INBOX_T_MESSAGE && field.is_bytes)
+            len = field.bytes.n;
+    return !c.bad && len > 0 && len <= UINT32_MAX;
 }
 
 /* Checks the whole command first, so that an invalid command changes nothing. */
@@ -36,7 +40,6 @@ static bool is_valid_insert(struct str command)
 {
     struct codec_cursor c = codec_cursor_of(command);
     struct codec_field field;
-    struct inbox_fields f;
     struct inbox_receiver r;
     uint32_t sub_id[INBOX_SUB_IDS_MAX];
     bool has_message = false;
@@ -44,7 +47,7 @@ static bool is_valid_insert(struct str command)
     codec_record_head(&c, &kind, &version);
     while (codec_record_next(&c, &field)) {
         if (field.tag == INBOX_T_MESSAGE) {
-            has_message = field.is_bytes && message_decode(field.bytes, &f);
+            has_message = field.is_bytes && is_valid_message(field.bytes);
             if (!has_message)
                 return false;
         } else if (field.tag == INBOX_T_LIST) {
@@ -320,7 +323,8 @@ void inbox_apply_insert(struct inbox_apply_ctx *st)
     while (codec_record_next(&c, &field)) {
         if (field.tag == INBOX_T_MESSAGE) {
             flush_pushes(&insert);
-            must(message_decode(field.bytes, &insert.fields));
+            struct codec_cursor fields = codec_cursor_of(field.bytes);
+            must(inbox_fields_decode(&fields, &insert.fields));
             insert.tenant = insert.fields.s[INBOX_T_TENANT];
             insert.message = insert.fields.s[INBOX_T_MESSAGE];
             insert.is_shared = should_share(&insert, c);

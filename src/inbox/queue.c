@@ -19,12 +19,6 @@
 
 /* --- rings */
 
-struct inbox_item *inbox_ring_at(const struct inbox_ring *r, size_t i)
-{
-    must(i < r->count);
-    return &r->item[(r->head + i) & (r->cap - 1)];
-}
-
 struct inbox_item *inbox_ring_push(struct inbox_ring *r)
 {
     if (r->count == r->cap) {
