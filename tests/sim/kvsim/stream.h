@@ -37,6 +37,8 @@ struct net_stream {
     uint64_t read_total, written_total;
     struct net_address from;
     unsigned node; /* the node at the server end */
+    /* of a client: gets the time when its node asks for a close that is still on its way */
+    usec_t *unseen_close_at;
 };
 
 struct stream_message {
@@ -355,6 +357,9 @@ bool net_stream_is_acked(const struct net_stream *s, uint64_t mark)
 
 bool net_stream_is_closed_by_peer(const struct net_stream *s)
 {
+    if (!sim_world->is_over && !s->is_peer_gone && s->peer && s->peer->is_ended &&
+        s->peer->unseen_close_at)
+        *s->peer->unseen_close_at = sim_world->now;
     return s->peer == NULL || s->is_peer_gone;
 }
 

@@ -71,6 +71,7 @@ struct device {
     bool is_patient; /* waits for CONNACK as long as most client libraries */
     /* publishes immediately after CONNECT, and repeats nothing on the next connection */
     bool is_pipelining;
+    usec_t unseen_close_at; /* when a node last took a closed connection of it for open */
     uint32_t expiry_sec;
     struct device_will will;
     struct device_sub sub;
@@ -105,6 +106,10 @@ static void conn_fail_if_healthy(const struct device_conn *l, const char *why)
 {
     struct world *w = l->device->world;
     if (l->device->conn != l || l->is_mute || w->node[l->node].healthy_since > l->opened)
+        return;
+    /* An old CONNECT that arrives without its close looks like a newer one, to any broker. */
+    if (l->device->unseen_close_at >= l->opened &&
+        w->now < l->device->unseen_close_at + 100 * USEC_MSEC)
         return;
     if (!w->canary)
         printf("%s at node %u since %.3f\n", l->device->id, l->node, (double)l->opened / 1e6);
@@ -464,6 +469,8 @@ static void device_connect(struct device *d, unsigned node)
     e = net_stream_connect(d->loop, &to, &(struct net_stream_conf){.ops = &conn_ops, .arg = l},
                            &l->stream);
     must(e == 0);
+    if (d->is_patient)
+        l->stream->unseen_close_at = &d->unseen_close_at;
     conn_send_connect(l);
 }
 
