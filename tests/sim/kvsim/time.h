@@ -31,25 +31,14 @@ static void time_adjust(void *arg)
         n->loop->before_turn = NULL; /* from now on as often as members are checked */
 }
 
-static bool has_settled_node(const struct world *w)
-{
-    for (unsigned i = 0; i < w->node_count; i++)
-        if (w->node[i].is_up && w->node[i].time.is_settled)
-            return true;
-    return false;
-}
-
 /* Sets the cluster time of a starting node: the saved time plus the wall time since then, or else
  * its wall clock. */
 static void time_begin(struct sim_node *n)
 {
-    struct world *w = n->cluster_view.world;
     usec_t time = wall_clock(n);
     if (n->saved_time)
         time = n->saved_time + usec_until(n->saved_wall, time);
     n->time = (struct gossip_clock){.offset = (int64_t)(time - n->loop->now)};
-    if (n->saved_time && n->is_wall_change_unchecked && !has_settled_node(w))
-        w->time_lost += usec_until(time, n->saved_time + (w->now - n->saved_at));
     n->loop->before_turn = time_adjust;
     n->loop->before_turn_arg = n;
     time_adjust(n);
@@ -64,7 +53,6 @@ static void time_tick(struct sim_node *n)
     time_adjust(n);
     n->saved_time = net_loop_time(n->loop);
     n->saved_wall = wall_clock(n);
-    n->saved_at = n->cluster_view.world->now;
     if (n->time.is_settled)
         n->is_wall_change_unchecked = false;
 }

@@ -36,7 +36,6 @@ struct sim_node {
     int64_t wall_error;            /* of its wall clock, which operators and programs set */
     struct gossip_clock time;      /* its offset to the cluster time */
     usec_t saved_time, saved_wall; /* cluster and wall time of one moment, on disk */
-    usec_t saved_at;               /* the true time of that moment */
     bool is_wall_change_unchecked; /* its wall clock was set, and it has not served since */
     struct engine_fs_mem *fs;
     struct engine_fs fs_ops;
@@ -82,7 +81,6 @@ struct world {
     usec_t lag[SIM_NODE_MAX][SIM_NODE_MAX];               /* a slow link */
     usec_t false_death_until[SIM_NODE_MAX][SIM_NODE_MAX]; /* [i][k]: i takes k for dead */
     usec_t false_death_at;                                /* when the last false death began */
-    usec_t time_lost; /* by restarts of all nodes, with a wall clock that was set back */
     bool client_cut[SIM_NODE_MAX][2]; /* between clients and this node: 0 to it, 1 from it */
     bool is_indirect;                 /* members that are reached through a third node are alive */
     bool survives_cuts; /* client connections survive a partition: delayed data arrives after it */

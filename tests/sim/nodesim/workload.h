@@ -215,8 +215,7 @@ static void check_short_expiry(struct device *d, bool is_present)
     if (end == 0)
         return;
     usec_t alive = c->shorts[d->index].alive;
-    /* ranges can differ by the lost time, and a merge takes the later time (docs/LIMITS.md) */
-    if (!is_present && c->world->now + c->world->time_lost < alive + SHORT_SEC * USEC_SEC &&
+    if (!is_present && c->world->now < alive + SHORT_SEC * USEC_SEC &&
         !may_be_falsely_dead(c, alive))
         fail(c->world, "a session was over before its time");
     if (is_present && c->world->now > end + (SHORT_SEC + 1) * USEC_SEC &&
