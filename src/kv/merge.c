@@ -27,8 +27,9 @@
 #define FREEZE_USEC (2 * USEC_SEC) /* writes wait this long if a member fails during a merge */
 #define CONTACT_USEC USEC_SEC      /* a member that was silent for longer may be down */
 #define THAW_USEC (3 * USEC_SEC)
-/* Largest clock difference between the ranges. Sessions may expire this much too early. */
-#define CLOCK_DIFF_MS_MAX 10000u
+/* Largest difference between the times of the ranges: nodes that agree on the time differ by up to
+ * 100 ms, and the answer to FREEZE takes a moment. */
+#define CLOCK_DIFF_MS_MAX 200u
 /* Long enough for all gossip about the neighbours to arrive. */
 #define ORPHAN_USEC (10 * USEC_SEC)
 
@@ -122,7 +123,7 @@ static void propose_result(struct kv_replica *r, enum range_command_kind kind,
 }
 
 /* True if both ranges have nearly the same time. A range can be ahead if a node with a wrong clock
- * led it. After a merge, the sessions of the other range would expire at once. */
+ * led it. After a merge, the sessions of the other range would expire too early. */
 static bool are_clocks_close(struct kv_replica *r, const struct kv_wire_frozen *f)
 {
     uint64_t ours = hlc_ms(kv_replica_now(r)), theirs = hlc_ms(f->hlc);

@@ -371,7 +371,8 @@ static void on_raft_timer(void *arg, usec_t now)
 /* --- time of the range */
 
 /* Returns the time of the range as an HLC value: the cluster's time, but at least the time of the
- * last command plus the time since it was applied. So a slow clock cannot turn it back. */
+ * last command plus the time since it was applied. So a slow clock cannot turn it back. A range that
+ * is ahead loses a millisecond per second, until it has the time of the others and can merge. */
 uint64_t kv_replica_now(struct kv_replica *r)
 {
     usec_t now = kv_loop_input_now(r->loop);
@@ -380,7 +381,8 @@ uint64_t kv_replica_now(struct kv_replica *r)
         r->time.hlc = r->range.hlc;
         r->time.at = now;
     }
-    usec_t time_min = hlc_ms(r->time.hlc) * USEC_MSEC + usec_until(r->time.at, now);
+    usec_t elapsed = usec_until(r->time.at, now);
+    usec_t time_min = hlc_ms(r->time.hlc) * USEC_MSEC + elapsed - elapsed / 1000;
     return hlc_of_ms(usec_max(time, time_min) / USEC_MSEC);
 }
 

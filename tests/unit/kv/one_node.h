@@ -247,23 +247,29 @@ static inline enum outcome try_put(struct node *n, struct str key, usec_t timeou
     return g.outcome;
 }
 
-/* Runs a split or merge on the first range, and repeats it after a conflict. */
-static inline void run_range_command(struct node *n, enum kv_command_kind kind, struct str key)
+/* Runs a split or merge on the first range, once. */
+static inline enum outcome try_range_command(struct node *n, enum kv_command_kind kind,
+                                             struct str key)
 {
     struct kv_client *c = kv_client_get(n->store, 0);
+    struct awaited_reply g = {0};
+    struct kv_command cmd = {
+        .kind = kind,
+        .id = {c->routes.chain[0]->info.id.epoch, c->routes.chain[0]->info.id.id},
+        .key = key,
+        .deadline = net_loop_now(n->loop[0]) + DEADLINE};
+    kv_client_run(c, &cmd, on_reply, &g);
+    await(n, &g);
+    buf_deinit(&g.bytes);
+    return g.outcome;
+}
+
+/* The same, but repeats the command after a conflict. */
+static inline void run_range_command(struct node *n, enum kv_command_kind kind, struct str key)
+{
     usec_t until = net_clock_now() + DEADLINE;
     enum outcome outcome = OUTCOME_E_CONFLICT; /* while a range has no leader that can serve yet */
-    while (outcome == OUTCOME_E_CONFLICT && net_clock_now() < until) {
-        struct awaited_reply g = {0};
-        struct kv_command cmd = {
-            .kind = kind,
-            .id = {c->routes.chain[0]->info.id.epoch, c->routes.chain[0]->info.id.id},
-            .key = key,
-            .deadline = net_loop_now(n->loop[0]) + DEADLINE};
-        kv_client_run(c, &cmd, on_reply, &g);
-        await(n, &g);
-        outcome = g.outcome;
-        buf_deinit(&g.bytes);
-    }
+    while (outcome == OUTCOME_E_CONFLICT && net_clock_now() < until)
+        outcome = try_range_command(n, kind, key);
     ck_assert_str_eq(outcome_name(outcome), "ok");
 }

@@ -629,6 +629,54 @@ START_TEST(time_of_a_range_is_monotonic)
 }
 END_TEST
 
+/* Otherwise an idle range would stay ahead for ever, and could never merge. */
+START_TEST(range_that_is_ahead_loses_time)
+{
+    const usec_t idle = 20 * USEC_SEC;
+    struct node n;
+    node_init(&n);
+    node_start(&n);
+    int64_t right = (int64_t)(net_loop_time(n.loop[0]) - net_loop_now(n.loop[0]));
+    net_loop_time_set(n.loop[0], right + (int64_t)(3600 * USEC_SEC));
+    check_propose(&n, 0, 's', STR("a"), STR("1"), STR("1"));
+    net_loop_time_set(n.loop[0], right);
+    usec_t began = net_loop_now(n.loop[0]);
+    uint64_t before = range_ms(&n);
+    container_of(n.kv->loop[0].replicas.next, struct kv_replica, link)->time.at -= idle;
+    uint64_t shown = range_ms(&n) - before;
+    ck_assert_uint_ge(shown, 19979);
+    ck_assert_uint_le(shown, 19982 + (net_clock_now() - began) / USEC_MSEC);
+    node_stop(&n);
+    node_deinit(&n);
+}
+END_TEST
+
+/* The left (_i = 0) or right range got a command from a clock that was 5 s ahead. A merge would
+ * move the time of the other range forward, so it must wait until the clocks have caught up. */
+START_TEST(ranges_with_different_times_do_not_merge)
+{
+    const int64_t lead = 5 * USEC_SEC;
+    struct str key = _i == 0 ? STR("a") : STR("z");
+    struct node n;
+    node_init(&n);
+    node_start(&n);
+    check_propose(&n, 0, 's', key, STR("1"), STR("1"));
+    run_range_command(&n, KV_CMD_SPLIT, STR("m"));
+    check_propose(&n, 0, 's', STR("a"), STR("2"), STR("2"));
+    check_propose(&n, 0, 's', STR("z"), STR("2"), STR("2"));
+    int64_t right = (int64_t)(net_loop_time(n.loop[0]) - net_loop_now(n.loop[0]));
+    net_loop_time_set(n.loop[0], right + lead);
+    check_propose(&n, 0, 's', key, STR("3"), STR("3"));
+    net_loop_time_set(n.loop[0], right);
+    ck_assert_int_eq(try_range_command(&n, KV_CMD_MERGE, STR("")), OUTCOME_E_CONFLICT);
+    net_loop_time_set(n.loop[0], right + lead);
+    run_range_command(&n, KV_CMD_MERGE, STR(""));
+    check_query(&n, 0, KV_READ_LINEAR, _i == 0 ? STR("ga") : STR("gz"), STR("3"));
+    node_stop(&n);
+    node_deinit(&n);
+}
+END_TEST
+
 Suite *suite_node(void)
 {
     Suite *s = suite_create("node");
@@ -638,6 +686,8 @@ Suite *suite_node(void)
     tcase_add_test(t, batch_for_a_former_term_is_refused);
     tcase_add_test(t, proposals_are_refused_while_rows_cannot_be_written);
     tcase_add_loop_test(t, ranges_split_and_merge, 0, 3);
+    tcase_add_test(t, range_that_is_ahead_loses_time);
+    tcase_add_loop_test(t, ranges_with_different_times_do_not_merge, 0, 2);
     tcase_add_test(t, single_writer_store_stays_on_one_loop);
     tcase_add_test(t, writers_share_disk_syncs);
     tcase_add_test(t, memory_store);
