@@ -201,13 +201,12 @@ static bool has_batch_in_flight(const struct broker_forward *f)
 static void end_expired_batches(struct broker_forward *f)
 {
     bool is_dead = is_process_dead(f);
-    usec_t now = broker_loop_now(f->loop);
     struct list ended;
     list_init(&ended);
     list_each(&f->sent, it)
     {
-        if (!is_dead && now < usec_add(container_of(it, struct batch, link)->first_sent_at,
-                                       BROKER_HELD_PUBLISH_USEC))
+        usec_t since = container_of(it, struct batch, link)->first_sent_at;
+        if (!is_dead && !broker_isolation_is_overdue(f->loop, since))
             break;
         list_del(it);
         list_push_back(&ended, it);
@@ -348,7 +347,8 @@ bool broker_forward_send(struct broker_loop *l, const struct dist_node *to,
     if (!cluster_view_of(l))
         return false;
     struct broker_forward *f = forward_ensure(l, to);
-    if (f->sent_bytes > SENT_BYTES_MAX)
+    bool is_sent_once = !done && !(f->open && f->open->delivery_count > 0);
+    if (f->sent_bytes > SENT_BYTES_MAX || (f->is_broken && is_sent_once))
         return false;
     if (f->open && f->open->bytes.n + codec_msg_cost(send->msg) > BATCH_BYTES_MAX)
         send_open_batch(f);

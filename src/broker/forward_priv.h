@@ -16,7 +16,8 @@ typedef void broker_forward_done(void *arg, uint8_t reason);
 
 /* Sends a message to the live subscribers of its topic on another node (conn_id 0), or to one
  * session there. done is called in a later turn for QoS 1 and 2, and is NULL for QoS 0. Returns
- * false without a call of done when there is no connection or too much is waiting. */
+ * false without a call of done when there is no connection or too much is waiting, and for QoS 0
+ * when it would overtake failed batches. */
 bool broker_forward_send(struct broker_loop *l, const struct dist_node *to,
                          const struct broker_loop_link_send *send, broker_forward_done *done,
                          void *arg);

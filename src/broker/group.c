@@ -239,8 +239,8 @@ static void offer(struct shared_delivery *delivery, struct broker_publishing *p,
     member_put(&delivery->member, r);
     const struct stores_receiver *to =
         broker_publishing_admit_receivers(p, &r, 1, /*ordinary_count=*/0, &count);
-    struct stores_origin from = {p->exchange_floor, p->token ? p->from_conn_id : 0,
-                                 .is_for_connected = true};
+    struct stores_origin from = broker_publishing_origin(p);
+    from.is_for_connected = true;
     delivery->asked[delivery->asked_count++] = broker_share_member_id(r);
     if (count)
         stores_insert(p->loop->stores, p->tenant->name, p->msg, &from, to, count, offer_done,

@@ -7,13 +7,14 @@
  * 2. A message of QoS 1 or 2 is refused unless a complete index has matched it.
  * 3. conn->held_count is the number of its messages here. A later SUBSCRIBE or UNSUBSCRIBE waits
  *    for them.
- * 4. A message of QoS 0 waits for at most BROKER_HELD_PUBLISH_USEC. Then it goes to the subscribers
- *    that this node knows.
+ * 4. A message of QoS 0 waits for at most STORES_PUBLISH_USEC, and for the messages before it. Then
+ *    it goes to the subscribers that this node knows.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/held_publish_priv.h"
 
 #include "base/mem.h"
+#include "broker/isolation_priv.h"
 #include "broker/lookup_priv.h"
 
 #define CHECK_USEC (5 * USEC_MSEC) /* interval of checks whether the index has caught up */
@@ -21,7 +22,7 @@
 
 struct held {
     struct list link; /* in loop.held.waiting, in the order of arrival */
-    usec_t until;
+    usec_t since;
     struct broker_pending_ack *pending_ack;
     /* NULL: the index of this node was complete when the message came */
     struct broker_lookup *lookup;
@@ -48,7 +49,7 @@ bool broker_held_publish_check_must_hold(const struct broker_publishing *p)
         l->held.behind_since = broker_loop_now(l);
     return l->held.qos0_count > 0 ||
            (index == STORES_INDEX_BEHIND &&
-            broker_loop_now(l) < usec_add(l->held.behind_since, BROKER_HELD_PUBLISH_USEC));
+            broker_loop_now(l) < usec_add(l->held.behind_since, STORES_PUBLISH_USEC));
 }
 
 static void hold_log(struct broker_loop *l, bool is_index_partial, usec_t now)
@@ -78,7 +79,7 @@ void broker_held_publish_put(struct broker_publishing *p)
     h->msg = codec_msg_dup(p->msg);
     h->from_conn_id = p->from_conn_id;
     h->exchange_floor = p->exchange_floor;
-    h->until = usec_add(now, BROKER_HELD_PUBLISH_USEC);
+    h->since = now;
     if (is_index_partial)
         h->lookup = broker_lookup_ensure(l, p->tenant, p->msg->topic);
     if (list_empty(&l->held.waiting)) {
@@ -92,15 +93,18 @@ void broker_held_publish_put(struct broker_publishing *p)
 enum hold_verdict { HOLD_WAIT, HOLD_USE_LOCAL_INDEX, HOLD_USE_LOOKUP, HOLD_REFUSE };
 
 /* Decides what to do with a held message, given the state of the index. */
-static enum hold_verdict hold_decide(const struct held *h, enum stores_index_state index,
-                                     usec_t now)
+static enum hold_verdict hold_decide(const struct broker_loop *l, const struct held *h,
+                                     enum stores_index_state index)
 {
     bool is_answered = h->lookup && h->lookup->is_done;
     if (index == STORES_INDEX_CURRENT)
         return HOLD_USE_LOCAL_INDEX;
     if (is_answered && h->lookup->index)
         return HOLD_USE_LOOKUP;
-    if (now < h->until && !(is_answered && index == STORES_INDEX_PARTIAL))
+    bool is_overdue = h->msg->qos > 0
+                          ? broker_isolation_is_overdue(l, h->since)
+                          : usec_until(h->since, broker_loop_now(l)) >= STORES_PUBLISH_USEC;
+    if (!is_overdue && !(is_answered && index == STORES_INDEX_PARTIAL))
         return HOLD_WAIT;
     return h->msg->qos > 0 ? HOLD_REFUSE : HOLD_USE_LOCAL_INDEX;
 }
@@ -182,7 +186,7 @@ void broker_held_publish_retry(struct broker_loop *l)
         struct held *h = container_of(l->held.waiting.next, struct held, link);
         if (index == STORES_INDEX_PARTIAL && !h->lookup)
             hold_start_lookups(l);
-        enum hold_verdict verdict = hold_decide(h, index, now);
+        enum hold_verdict verdict = hold_decide(l, h, index);
         if (verdict == HOLD_WAIT)
             break;
         list_del(&h->link);

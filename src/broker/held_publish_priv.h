@@ -5,9 +5,6 @@
 
 #include "broker/publishing_priv.h"
 
-#define BROKER_HELD_PUBLISH_USEC                                                                   \
-    (10 * USEC_SEC) /* longer than an election, so that only a lost quorum refuses publishes */
-
 /* Tells whether the message must wait. Call it after the match: if the index is current now, it was
  * complete during the match. */
 bool broker_held_publish_check_must_hold(const struct broker_publishing *p);

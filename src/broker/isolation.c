@@ -135,6 +135,16 @@ bool broker_isolation_has_hung(const struct broker_loop *l)
            (l->broker->conf.cluster_view && usec_until(l->isolation.checked_at, now) > HUNG_USEC);
 }
 
+bool broker_isolation_is_overdue(const struct broker_loop *l, usec_t since)
+{
+    usec_t waited = usec_until(since, broker_loop_now(l));
+    if (waited < STORES_PUBLISH_USEC)
+        return false;
+    return waited >= STORES_PUBLISH_USEC + STORES_PUBLISH_GRACE_USEC ||
+           !l->broker->conf.cluster_view || broker_isolation_has_hung(l) ||
+           !cluster_has_quorum(l->broker->conf.cluster_view[l->index]);
+}
+
 /* Records a pause of the process if the periodic check is overdue. The pause is dated CHECK_USEC
  * after the last check: other nodes wait one second before they accept a client of this node, so no
  * such client has acted by then. Consecutive pauses count as one, as packets from before the first

@@ -16,6 +16,9 @@ bool broker_isolation_has_contact(const struct broker_loop *l);
 /* Did the process hang a short time ago? Then requests timed out, although there is a quorum. */
 bool broker_isolation_has_hung(const struct broker_loop *l);
 
+/* True if a publish of QoS 1 or 2 that has waited for other nodes since then must be refused. */
+bool broker_isolation_is_overdue(const struct broker_loop *l, usec_t since);
+
 /* While a node hangs or is cut off, other nodes let its clients in. Packets that it reads afterwards
  * from older connections may be older than what these clients have done since. Returns the time (hlc)
  * when they may have been sent, or 0 if the packets of this connection are new. */

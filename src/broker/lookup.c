@@ -98,8 +98,7 @@ void broker_lookup_flush(struct broker_loop *l)
         must(map_del(&l->lookups.by_topic, lookup->hash, lookup));
         list_push_back(&l->lookups.in_flight, &lookup->link);
         l->lookups.in_flight_count++;
-        stores_match(l->stores, lookup->tenant->name, lookup->topic,
-                     usec_add(broker_loop_now(l), BROKER_HELD_PUBLISH_USEC), match_done, lookup);
+        stores_match(l->stores, lookup->tenant->name, lookup->topic, match_done, lookup);
     }
 }
 

@@ -289,9 +289,17 @@ static void insert_early(struct broker_publishing *p, const struct stores_receiv
     p->loop->early_acked_bytes += e->bytes;
     broker_metric_add(broker_loop_metrics(p->loop, p->tenant), BROKER_M_MEMORY_ACKED, 1);
     /* Without the conn_id of the publisher, its disconnect does not cancel the insert. */
-    stores_insert(p->loop->stores, p->tenant->name, p->msg,
-                  &(struct stores_origin){.floor = p->exchange_floor}, r, count, early_insert_done,
-                  e);
+    struct stores_origin from = broker_publishing_origin(p);
+    from.cancel_group = 0;
+    stores_insert(p->loop->stores, p->tenant->name, p->msg, &from, r, count, early_insert_done, e);
+}
+
+struct stores_origin broker_publishing_origin(const struct broker_publishing *p)
+{
+    const struct broker_publish_done *done = p->pending_ack ? &p->pending_ack->done : p->done;
+    return (struct stores_origin){.floor = p->exchange_floor,
+                                  .cancel_group = p->token ? p->from_conn_id : 0,
+                                  .is_will = done && done->is_needed};
 }
 
 /* Ends a delivery to inboxes with the result of stores_insert. */
@@ -402,7 +410,7 @@ void broker_publishing_store(struct broker_publishing *p, const struct dist_rece
     size_t admitted;
     const struct stores_receiver *r =
         broker_publishing_admit_receivers(p, in, count, ordinary_count, &admitted);
-    struct stores_origin from = {p->exchange_floor, p->token ? p->from_conn_id : 0, false};
+    struct stores_origin from = broker_publishing_origin(p);
     if (admitted == 0)
         return;
     if (may_ack_early(p))

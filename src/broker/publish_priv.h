@@ -21,7 +21,7 @@ struct broker_publish_done {
     void *arg;
     /* the client that left the message, for events; valid until fn is called; NULL: none */
     const struct broker_event_client *from;
-    /* Asked when a message that had to wait is routed: false drops it. NULL: it is always needed. */
+    /* Only for wills. Asked when the message is routed after a wait: false drops it. */
     bool (*is_needed)(void *arg);
 };
 void broker_publish_message(struct broker_loop *l, struct broker_tenant *tenant,

@@ -82,6 +82,8 @@ struct stores_receiver *broker_publishing_admit_receivers(struct broker_publishi
 void broker_publishing_report(const struct broker_publishing *p, enum broker_event_id id);
 void broker_pending_ack_report(const struct broker_pending_ack *ack, enum broker_event_id id);
 
+struct stores_origin broker_publishing_origin(const struct broker_publishing *p); /* for inserts */
+
 /* Ends a delivery to inboxes. */
 void broker_publishing_inserted(struct broker_pending_ack *ack, const struct stores_inserted *r);
 

@@ -101,6 +101,18 @@ bool cluster_is_live(const struct cluster_view *s, const struct uuid *uuid, uint
 const struct cluster_member *cluster_member_at(const struct cluster_view *s, size_t i);
 size_t cluster_live_count(const struct cluster_view *s);
 
+/* True if too few members have failed to take the quorum from a range with three voters. */
+static inline bool cluster_has_quorum(const struct cluster_view *s)
+{
+    const struct cluster_member *m;
+    size_t alive = 0, failed = 0;
+    for (size_t i = 0; (m = cluster_member_at(s, i)) != NULL; i++) {
+        alive += m->state == CLUSTER_ST_ALIVE;
+        failed += m->state == CLUSTER_ST_SUSPECT || m->state == CLUSTER_ST_DEAD;
+    }
+    return alive >= 2 && failed <= 1;
+}
+
 /* Appends one sentence, without a full stop, that explains the state of a member. */
 void cluster_member_state_format(const struct cluster_view *s, const struct cluster_member *m,
                                  struct buf *out);

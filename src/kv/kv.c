@@ -78,6 +78,12 @@ static void init_raft_conf(struct kv *kv)
             (uint32_t)(kv->conf.limits.batch_bytes_max + kv->conf.limits.command_bytes_max + 1024);
 }
 
+static bool has_quorum(void *kv, unsigned loop)
+{
+    const struct cluster_view *view = ((struct kv *)kv)->loop[loop].cluster_view;
+    return view && cluster_has_quorum(view);
+}
+
 static void create_clients(struct kv *kv)
 {
     const struct kv_limits *l = &kv->conf.limits;
@@ -87,6 +93,7 @@ static void create_clients(struct kv *kv)
                    l->pending_count_max},
         .serve_batch = kv_serve_batch,
         .serve_request = kv_serve_request,
+        .has_quorum = has_quorum,
         .arg = kv,
     };
     struct kv_client_loop_conf loop[KV_LOOP_MAX];

@@ -85,6 +85,7 @@ void kv_client_batch_add(struct kv_client_batch *b, const struct kv_client_propo
         .command_at = (uint32_t)(b->data.n - p->command.n),
         .command_n = (uint32_t)p->command.n,
         .deadline = p->deadline,
+        .grace = p->grace,
         .is_repeatable = p->is_repeatable,
         .may_have_run = p->may_have_run,
         .must_be_prompt = p->must_be_prompt,
@@ -107,6 +108,7 @@ struct kv_client_proposal kv_client_batch_proposal_at(const struct kv_client_bat
                                        .command =
                                            str_view(b->data.p + call->command_at, call->command_n),
                                        .deadline = call->deadline,
+                                       .grace = call->grace,
                                        .is_repeatable = call->is_repeatable,
                                        .may_have_run = call->may_have_run,
                                        .must_be_prompt = call->must_be_prompt,

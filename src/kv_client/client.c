@@ -163,6 +163,7 @@ void kv_client_propose_repeatable(struct kv_client *c, const struct kv_proposal 
                                           .last = p->last,
                                           .command = p->command,
                                           .deadline = p->deadline,
+                                          .grace = p->grace,
                                           .is_repeatable = true,
                                           .may_have_run =
                                               c->replacement.batch && c->replacement.may_have_run,
@@ -204,9 +205,9 @@ static void on_remote_reply(void *arg, int outcome, struct str reply)
     kv_batch_done(b->client->loop->conf.net, &b->sent, status);
 }
 
-static usec_t timeout_of(const struct kv_client *c, usec_t deadline)
+static usec_t timeout_of(const struct kv_client *c, const struct kv_client_call *call)
 {
-    usec_t t = usec_until(kv_client_now(c), deadline);
+    usec_t t = usec_until(kv_client_now(c), usec_add(call->deadline, call->grace));
     return t < USEC_MSEC ? USEC_MSEC : t > 60 * USEC_SEC ? 60 * USEC_SEC : t;
 }
 
@@ -228,7 +229,7 @@ static void send_remote(struct kv_client *c, struct kv_client_batch *b,
         .service = CLUSTER_SERVICE_KV,
         .priority = CLUSTER_PRIORITY_CONTROL,
         .shard = r->shard,
-        .timeout = timeout_of(c, b->call[b->sent.count - 1].deadline),
+        .timeout = timeout_of(c, &b->call[b->sent.count - 1]),
         .payload = buf_str(out),
         .payload_tail = p.data,
     };
@@ -493,16 +494,30 @@ void kv_client_batch_deliver(struct kv_client_batch *b)
 
 /* --- waiting */
 
-/* Answers calls whose deadline has passed. Returns false if no calls are left. */
+static bool has_quorum(const struct kv_client *c)
+{
+    const struct kv_client_host_conf *conf = &c->loop->host->conf;
+    return conf->has_quorum(conf->arg, c->loop->index);
+}
+
+bool kv_client_is_overdue(const struct kv_client *c, usec_t deadline, usec_t grace)
+{
+    usec_t now = kv_client_now(c);
+    return now >= deadline && (now >= usec_add(deadline, grace) || !has_quorum(c));
+}
+
+/* Answers calls whose deadline has passed. Returns false if no calls are left. There is no grace
+ * after a pause of this process, as the clients may have gone to other nodes. */
 static bool expire_calls(struct kv_client *c, struct kv_client_batch *b, enum outcome outcome)
 {
     usec_t now = kv_client_now(c), next = USEC_NEVER;
     bool has_calls_left = false;
     if (now < b->deadline)
         return true;
+    bool has_grace = !b->was_overloaded && b->order > c->stall_order && has_quorum(c);
     for (uint32_t i = 0; i < b->sent.count; i++) {
         struct kv_client_call *call = &b->call[i];
-        if (call->cb && call->deadline <= now) {
+        if (call->cb && usec_add(call->deadline, has_grace ? call->grace : 0) <= now) {
             if (call->cancel_group != 0)
                 cancel_group_end(c, call->cancel_group);
             run_callback(c, call, failure_outcome(call, outcome), STR(""));

@@ -54,6 +54,7 @@ void kv_client_propose(struct kv_client *c, struct str key, struct str command, 
 struct kv_proposal {
     struct str key, command;
     usec_t deadline;
+    usec_t grace; /* see kv_client_is_overdue; none if the leader is overloaded */
     uint64_t cancel_group;
     /* Last key of a command for several keys; `key` is the first one. Empty: the command has one
      * key. All keys must be in one range (kv_client_find_boundary). If that range is split in the
@@ -67,6 +68,10 @@ struct kv_proposal {
 };
 void kv_client_propose_repeatable(struct kv_client *c, const struct kv_proposal *p, kv_reply_cb *cb,
                                   void *arg);
+
+/* True if a call with this deadline must end now. While the cluster has a quorum, the call may take
+ * `grace` longer: its leader is then only slow, or is being replaced. */
+bool kv_client_is_overdue(const struct kv_client *c, usec_t deadline, usec_t grace);
 
 /* A key > `from` and <= `to` at which a range starts, as far as this loop knows. If there are
  * several, returns one in the middle; if there is none, an empty string. Valid until the end of the
@@ -86,6 +91,7 @@ struct kv_query {
     struct str request;
     enum kv_read read;
     usec_t deadline;
+    usec_t grace; /* see kv_client_is_overdue */
 };
 
 /* Queries the state machine. If the machine asks for rows, they are read on a worker thread and

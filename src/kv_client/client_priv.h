@@ -63,7 +63,7 @@ struct kv_client_store { /* the clients of one store */
 struct kv_client_call {
     uint32_t key_at, key_n, last_n; /* stored one after the other in batch.keys */
     uint32_t command_at, command_n; /* in the batch's data */
-    usec_t deadline;
+    usec_t deadline, grace;
     bool is_repeatable; /* may be repeated even if it was perhaps executed */
     bool may_have_run;  /* an earlier attempt may have been executed */
     bool must_be_prompt;
@@ -75,7 +75,7 @@ struct kv_client_call {
 /* A call as it was proposed. The strings are views. */
 struct kv_client_proposal {
     struct str key, last, command;
-    usec_t deadline;
+    usec_t deadline, grace;
     bool is_repeatable, may_have_run, must_be_prompt;
     uint64_t cancel_group;
     kv_reply_cb *cb;

@@ -22,6 +22,7 @@ struct kv_client_host_conf {
     /* These pass a batch or a request to the local replica, on its loop. */
     void (*serve_batch)(void *arg, unsigned loop, struct kv_batch *b);
     void (*serve_request)(void *arg, unsigned loop, struct kv_request *a);
+    bool (*has_quorum)(void *arg, unsigned loop); /* for kv_client_is_overdue */
     void *arg;
 };
 

@@ -12,7 +12,7 @@ struct call {
     struct net_message message;
     struct kv_client *client;
     struct range_id range; /* for commands */
-    usec_t deadline;
+    usec_t deadline, grace;
     kv_reply_cb *cb; /* NULL: answered */
     void *arg;
     uint32_t shard;
@@ -22,6 +22,11 @@ struct call {
 };
 
 static void on_answer(struct kv_request *sent, struct net_loop *here);
+
+static bool is_overdue(const struct call *call)
+{
+    return kv_client_is_overdue(call->client, call->deadline, call->grace);
+}
 
 static struct call *call_new(struct kv_client *c, usec_t deadline, kv_reply_cb *cb, void *arg)
 {
@@ -97,7 +102,7 @@ static void send_remote(struct kv_client *c, struct call *call)
 {
     struct buf *out = &c->loop->scratch;
     struct kv_request *sent = &call->sent;
-    usec_t timeout = usec_until(kv_client_now(c), call->deadline);
+    usec_t timeout = usec_until(kv_client_now(c), usec_add(call->deadline, call->grace));
     out->n = 0;
     if (sent->is_command) {
         sent->command.store = c->store->hash;
@@ -161,6 +166,7 @@ static struct call *query_new(struct kv_client *c, const struct kv_query *q, kv_
                               void *arg)
 {
     struct call *call = call_new(c, q->deadline, cb, arg);
+    call->grace = q->grace;
     call->sent.read = q->read;
     buf_put_str(&call->sent.key, q->key);
     buf_put_str(&call->sent.query, q->request);
@@ -185,7 +191,7 @@ void kv_client_requests_resend_to_leader(struct kv_client *c, const struct kv_cl
             uuid_eq(&call->peer, &c->store->host->conf.node))
             continue;
         struct kv_query q = {buf_str(&call->sent.key), buf_str(&call->sent.query), call->sent.read,
-                             call->deadline};
+                             call->deadline, call->grace};
         queue_for_retry(query_new(c, &q, call->cb, call->arg));
         kv_client_schedule_tick(c, /*wait=*/0);
         kv_client_counter_add(&c->loop->count.retry_count, 1);
@@ -266,7 +272,7 @@ void kv_client_request_deliver(struct kv_request *sent)
          (status == OUTCOME_E_UNKNOWN || status == OUTCOME_E_VERSION || status == OUTCOME_E_FULL));
     if (status == OUTCOME_E_NO_LEADER)
         kv_client_route_redirect(c, sent->tag, &call->peer, &sent->answer);
-    if (can_retry && call->cb && kv_client_now(c) < call->deadline && !kv_client_is_stopping(c)) {
+    if (can_retry && call->cb && !is_overdue(call) && !kv_client_is_stopping(c)) {
         kv_client_counter_add(&c->loop->count.retry_count, 1);
         queue_for_retry(call);
         return;
@@ -280,14 +286,13 @@ void kv_client_request_deliver(struct kv_request *sent)
 /* Sends the waiting calls again, and ends the calls whose deadline has passed. */
 void kv_client_requests_tick(struct kv_client *c)
 {
-    usec_t now = kv_client_now(c);
     struct list todo;
     list_init(&todo);
     for (struct list *x; (x = list_pop_front(&c->requests.waiting));)
         list_push_back(&todo, x);
     for (struct list *x; (x = list_pop_front(&todo));) {
         struct call *call = container_of(x, struct call, sent.link);
-        if (now < call->deadline) {
+        if (!is_overdue(call)) {
             send_call(call);
             continue;
         }
@@ -298,7 +303,7 @@ void kv_client_requests_tick(struct kv_client *c)
     list_each(&c->requests.in_flight, x)
     {
         struct call *call = container_of(x, struct call, in_flight_link);
-        if (now >= call->deadline && call->cb)
+        if (call->cb && is_overdue(call))
             run_callback(call, call->sent.is_command ? OUTCOME_E_UNKNOWN : OUTCOME_E_UNAVAILABLE);
     }
 }

@@ -169,6 +169,7 @@ static struct batch *batch_split(struct batch *batch, struct str border)
         batch_new(batch->op.client, batch->insert, batch->receiver + n, batch->count - n);
     rest->op.cancel_group = batch->op.cancel_group;
     rest->op.deadline = batch->op.deadline;
+    rest->op.grace = batch->op.grace;
     buf_put(&rest->op.bytes, batch->op.bytes.p, batch->insert->message_n);
     batch->count = n;
     return rest;
@@ -275,6 +276,7 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
     insert->receiver = dup_receivers(r, count);
     struct batch *batch = batch_new(c, insert, insert->receiver, count);
     batch->op.cancel_group = from->cancel_group;
+    batch->op.is_will = from->is_will;
     struct buf *command = &batch->op.bytes;
     struct inbox_message m = {
         .tenant = tenant,

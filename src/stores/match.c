@@ -63,8 +63,8 @@ static void on_match_reply(struct stores_op *op, enum outcome outcome, const str
 }
 
 /* Collects the matching routes from all ranges of the tenant in a temporary index. */
-void stores_match(struct stores_client *c, struct str tenant, struct str topic, usec_t deadline,
-                  stores_match_cb *cb, void *arg)
+void stores_match(struct stores_client *c, struct str tenant, struct str topic, stores_match_cb *cb,
+                  void *arg)
 {
     struct stores *s = c->stores;
     struct match *match = stores_op_new(c, STORES_TABLE_DIST, sizeof *match, on_match_reply);
@@ -74,7 +74,8 @@ void stores_match(struct stores_client *c, struct str tenant, struct str topic, 
     match->index = dist_index_new(&conf);
     dist_index_set_local_node(match->index, &s->conf.node, s->conf.epoch);
     match->op.is_query = true;
-    match->op.deadline = deadline;
+    match->op.deadline = usec_add(net_loop_now(c->net), STORES_PUBLISH_USEC);
+    match->op.grace = STORES_PUBLISH_GRACE_USEC;
     dist_key_tenant(&match->op.key, &match->end_key, tenant);
     dist_query_match(&match->op.bytes, tenant, topic);
     stores_op_send(&match->op);

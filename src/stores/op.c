@@ -8,6 +8,8 @@
 
 #define RESEND_USEC (20 * USEC_MSEC) /* delay before a request for a moved range is repeated */
 
+#define GRACE_TIMEOUTS 5 /* further timeouts that a request waits while there is a quorum */
+
 #define RETRY_USEC USEC_SEC /* interval of requests that are repeated until they succeed */
 
 static void on_resend_timer(void *arg, usec_t now)
@@ -45,12 +47,17 @@ static void on_kv_reply(void *arg, const struct kv_reply *reply)
     op->end(op, reply->outcome, reply);
 }
 
+bool stores_op_is_overdue(const struct stores_op *op)
+{
+    return kv_client_is_overdue(op->client->kv[op->table], op->deadline, op->grace);
+}
+
 void stores_op_send_again(struct stores_op *op)
 {
     usec_t now = net_loop_now(op->client->net);
     struct kv_reply empty_reply = {
         .outcome = OUTCOME_E_UNAVAILABLE, .bytes = STR(""), .range_end = STR("")};
-    if (now >= op->deadline)
+    if (stores_op_is_overdue(op))
         op->end(op, OUTCOME_E_UNAVAILABLE, &empty_reply);
     else
         net_timer_set(op->client->net, &op->resend_timer, now + RESEND_USEC);
@@ -94,13 +101,16 @@ void stores_op_send(struct stores_op *op)
     struct stores_client *c = op->client;
     struct stores *s = c->stores;
     list_del(&op->retrying);
-    if (op->deadline == 0)
+    if (op->deadline == 0) {
         /* One more microsecond per byte, as busy disks write at least 1 MB/s. */
         op->deadline = usec_add(net_loop_now(c->net), s->conf.timeout_usec + op->bytes.n);
+        op->grace = op->is_will ? 0 : GRACE_TIMEOUTS * s->conf.timeout_usec;
+    }
     if (!op->is_query) {
         struct kv_proposal p = {.key = buf_str(&op->key),
                                 .command = buf_str(&op->bytes),
                                 .deadline = op->deadline,
+                                .grace = op->grace,
                                 .cancel_group = op->cancel_group,
                                 .last = buf_str(&op->last_key),
                                 .must_be_prompt = op->must_be_prompt};
@@ -113,6 +123,7 @@ void stores_op_send(struct stores_op *op)
     struct kv_query q = {.key = buf_str(&op->key),
                          .request = buf_str(&op->bytes),
                          .read = op->allows_stale_read ? KV_READ_STALE : KV_READ_LINEAR,
-                         .deadline = op->deadline};
+                         .deadline = op->deadline,
+                         .grace = op->grace};
     kv_client_query(c->kv[op->table], &q, on_kv_reply, op);
 }

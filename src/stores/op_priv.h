@@ -20,6 +20,8 @@ struct stores_op {
     bool allows_stale_read; /* queries: any replica may answer */
     bool is_at_most_once;   /* commands: do not repeat them if they may have been executed */
     usec_t deadline;       /* 0: the default timeout from now */
+    usec_t grace;          /* kv_proposal.grace; set with the default timeout */
+    bool is_will;          /* no grace, as the next connection of its client waits only so long */
     bool must_be_prompt;   /* commands: kv_proposal.must_be_prompt */
     uint64_t cancel_group; /* commands: kv_proposal.cancel_group */
     struct buf key;        /* selects the range */
@@ -37,6 +39,9 @@ void *stores_op_new(struct stores_client *c, enum stores_table table, size_t siz
 
 /* Sends the request, also repeatedly. Key and bytes must be set. */
 void stores_op_send(struct stores_op *op);
+
+/* True if the time for the request is over. */
+bool stores_op_is_overdue(const struct stores_op *op);
 
 /* Sends the request again after a pause, as a missing leader is reported at once. Ends it with
  * E_UNAVAILABLE if its deadline has passed. */

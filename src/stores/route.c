@@ -121,7 +121,7 @@ static void wait_for_index(void *arg, usec_t now)
         route_end(request, OUTCOME_OK);
     else if (is_partial && !request->has_local_route)
         local_route_send(request);
-    else if (now >= request->op.deadline)
+    else if (stores_op_is_overdue(&request->op))
         route_end(request, OUTCOME_E_UNKNOWN);
     else
         net_timer_set(request->op.client->net, &request->check_timer, now + CHECK_USEC);

@@ -130,13 +130,17 @@ enum stores_index_state {
  * match is noticed. */
 enum stores_index_state stores_index_state_get(const struct stores_client *c);
 
+/* How long a publish waits for a complete index or for another node, and how much longer while the
+ * cluster has a quorum. */
+#define STORES_PUBLISH_USEC (10 * USEC_SEC)
+#define STORES_PUBLISH_GRACE_USEC (20 * USEC_SEC)
+
 /* Asks the leaders which routes match this topic, for a node whose index is STORES_INDEX_PARTIAL.
  * index has the matching routes only, and every route that was added before the call. The caller
- * owns it (dist_index_free), and it does not change. It is NULL unless the outcome is OUTCOME_OK.
- * deadline: a time of net_loop_now. */
+ * owns it (dist_index_free), and it does not change. It is NULL unless the outcome is OUTCOME_OK. */
 typedef void stores_match_cb(void *arg, enum outcome outcome, struct dist_index *index);
-void stores_match(struct stores_client *c, struct str tenant, struct str topic, usec_t deadline,
-                  stores_match_cb *cb, void *arg);
+void stores_match(struct stores_client *c, struct str tenant, struct str topic, stores_match_cb *cb,
+                  void *arg);
 
 /* A route to live sessions of this node. With an empty group there is one route per filter for all
  * sessions of the node, and the broker distributes the messages. Otherwise there is one route per
@@ -288,6 +292,7 @@ struct stores_origin {
     uint64_t cancel_group;
     /* store the message only for connected receivers; the others count as away */
     bool is_for_connected;
+    bool is_will;
 };
 /* Stores a message in inboxes. OK: all of them have committed it with the durability of the store.
  * msg->incarnation and msg->exchange identify repetitions. */

@@ -15,7 +15,7 @@ import urllib.request
 from basic_cases import topic
 from case_runner import measures_time
 from cluster_cases import RECOVERY_TIMEOUT, publish_acked, retry
-from mqtt import Client
+from mqtt import PUBACK, PUBREC, Client
 from ports import cluster_base
 
 HERE = os.path.dirname(os.path.abspath(__file__))
@@ -463,6 +463,44 @@ def test_clean_sessions_get_messages_from_a_node_without_a_link(w):
         n.run("kill", "3")
         n.until_live(2, (1, 2), 30)
         exchange("direct", 1, 10)
+
+
+@measures_time
+def test_publishes_wait_for_leaders_that_move_late(w):
+    """There is a quorum, so no publish is refused, although n2 cannot reach the leaders for longer than all timeouts."""
+    with Nodes(w, netns=True) as n:
+        n.until_live(3, (1, 2, 3), 10)
+        n.run("whole")
+        _, one = members_of(n, 1)
+
+        def switch_balancers(action):
+            for store in {r["store"] for r in node_json(n, 1, "/store/ranges")}:
+                retry(lambda store=store: node_json(n, 1, "/store/balancer/" + action, "PUT", store_name=store,
+                                                    balancer_factory_class="RangeLeaderBalancer"))
+
+        def leads_all():
+            others = [r for r in node_json(n, 1, "/store/ranges") if r.get("leader") != one]
+            for r in others:
+                node_request(n, 1, "/store/range/transfer", "PUT", store_name=r["store"], range_id=r["id"], node_id=one)
+            return not others
+        switch_balancers("disable")
+        n.until("n1 leads all ranges", 10, leads_all)
+        t = topic("late")
+        s = n.client(3, "late", clean=False, p=[(0x11, 600)])
+        assert s.subscribe((t, 2)) == [2]
+        early, late = n.client(2), n.client(2)
+        publish_acked(early, t, "before")
+        assert s.message() == (t, "before")
+        n.run("part", "1", "2")
+        early.publish(t, "waits for the store", 2, wait=False)
+        n.until("n2 knows that its index may be old", 5, lambda: "apart:" in readiness(n, 2)[1])
+        late.publish(t, "waits for the index", 1, wait=False)
+        assert late.recv(12) is None and early.recv(0.1) is None
+        switch_balancers("enable")
+        assert early.expect(PUBREC, RECOVERY_TIMEOUT).reason == 0
+        assert late.expect(PUBACK, RECOVERY_TIMEOUT).reason == 0
+        assert {s.message()[1], s.message()[1]} == {"waits for the store", "waits for the index"}
+        s.nothing()
 
 
 def test_two_nodes_without_a_link_serve_their_clients(w):

@@ -17,6 +17,7 @@ struct replicas {
     struct kv_batch *batch[BATCH_MAX]; /* received and not answered, in order */
     unsigned count;
     struct kv_sequence next; /* as in kv/sequence.c */
+    bool has_quorum;
 };
 
 static const struct uuid node_a = {{1}}, node_b = {{2}}, no_node = {{0}};
@@ -36,6 +37,12 @@ static inline void replicas_on_batch(void *arg, unsigned loop, struct kv_batch *
     r->batch[r->count++] = b;
 }
 
+static inline bool replicas_have_quorum(void *arg, unsigned loop)
+{
+    (void)loop;
+    return ((struct replicas *)arg)->has_quorum;
+}
+
 static inline void replicas_init(struct replicas *r)
 {
     *r = (struct replicas){0};
@@ -45,6 +52,7 @@ static inline void replicas_init(struct replicas *r)
     struct kv_client_host_conf conf = {.node = node_a,
                                        .limits = {1 << 20, 1 << 20, 1 << 24, 1000},
                                        .serve_batch = replicas_on_batch,
+                                       .has_quorum = replicas_have_quorum,
                                        .arg = r};
     struct kv_client_loop_conf loop = {.net = r->net, .turn_end = &r->turn_end, .rng = &r->rng};
     r->host = kv_client_host_new(&conf, &loop, 1);

@@ -146,6 +146,45 @@ START_TEST(query_without_an_answer_ends_as_unavailable)
 }
 END_TEST
 
+enum grace_end { LEADER_APPEARS, QUORUM_IS_LOST, GRACE_ENDS, GRACE_END_COUNT };
+
+/* A query (odd _i) or command waits for a leader beyond its deadline. */
+START_TEST(call_waits_longer_while_there_is_a_quorum)
+{
+    enum grace_end end = (enum grace_end)(_i / 2);
+    struct replicas s;
+    struct replies replies = {0};
+    replicas_init(&s);
+    s.has_quorum = true;
+    call_count = 0;
+    (void)replicas_report_leader(&s, &no_node, 1, false);
+    usec_t began = net_loop_now(s.net);
+    usec_t grace = end == GRACE_ENDS ? 100 * USEC_MSEC : 3600 * USEC_SEC;
+    struct kv_query q = {.key = STR("k"), .request = STR("?"), .deadline = began, .grace = grace};
+    struct kv_proposal p = {
+        .key = STR("k"), .command = STR("!"), .deadline = began, .grace = grace};
+    if (_i % 2 == 1)
+        kv_client_query(s.client, &q, on_reply, &replies);
+    else
+        kv_client_propose_repeatable(s.client, &p, on_reply, &replies);
+    if (end != GRACE_ENDS) {
+        run_for_100_ms(&s);
+        ck_assert_uint_eq(replies.count, 0);
+    }
+    s.has_quorum = end != QUORUM_IS_LOST;
+    if (end == LEADER_APPEARS)
+        (void)replicas_report_leader(&s, &node_b, 2, false);
+    while (replies.count + call_count == 0)
+        net_loop_turn(s.net, 5 * USEC_MSEC);
+    if (end == LEADER_APPEARS)
+        call_answer(&s, 0, OUTCOME_OK, "\1x");
+    ck_assert_uint_eq(replies.count, 1);
+    ck_assert_int_eq(replies.outcome, end == LEADER_APPEARS ? OUTCOME_OK : OUTCOME_E_NO_LEADER);
+    ck_assert_uint_ge(net_clock_now() - began, 100 * USEC_MSEC);
+    replicas_deinit(&s);
+}
+END_TEST
+
 Suite *suite_query(void)
 {
     Suite *s = suite_create("query");
@@ -153,6 +192,7 @@ Suite *suite_query(void)
     tcase_add_test(t, open_query_goes_to_the_new_leader);
     tcase_add_test(t, open_query_is_repeated_in_a_later_term);
     tcase_add_test(t, refused_query_is_repeated_once);
+    tcase_add_loop_test(t, call_waits_longer_while_there_is_a_quorum, 0, 2 * GRACE_END_COUNT);
     tcase_add_test(t, query_without_an_answer_ends_as_unavailable);
     suite_add_tcase(s, t);
     return s;

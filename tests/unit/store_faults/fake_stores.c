@@ -268,12 +268,11 @@ enum stores_index_state stores_index_state_get(const struct stores_client *c)
     return c->stores.index_state;
 }
 
-void stores_match(struct stores_client *c, struct str tenant, struct str topic, usec_t deadline,
-                  stores_match_cb *cb, void *arg)
+void stores_match(struct stores_client *c, struct str tenant, struct str topic, stores_match_cb *cb,
+                  void *arg)
 {
     (void)tenant;
     (void)topic;
-    (void)deadline;
     call_new(c, FAKE_STORES_MATCH, arg)->match = cb;
 }
 
