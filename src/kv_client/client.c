@@ -193,7 +193,7 @@ static void on_remote_reply(void *arg, int outcome, struct str reply)
     struct kv_wire_reply r;
     enum outcome status = OUTCOME_E_UNKNOWN;
     if (outcome == CLUSTER_LINK_E_UNREACHABLE || outcome == CLUSTER_LINK_E_TIMEOUT)
-        kv_client_route_back_off(b->client, b->sent.tag, &b->peer);
+        kv_client_route_back_off(b->client, b->sent.tag, &b->peer, b->sent.sequence.term);
     if (outcome == CLUSTER_LINK_E_NO_SERVICE)
         status = OUTCOME_E_NO_RANGE;
     else if (outcome == 0 && kv_client_wire_reply_decode(reply, &r) == 0) {
@@ -205,15 +205,10 @@ static void on_remote_reply(void *arg, int outcome, struct str reply)
     kv_batch_done(b->client->loop->conf.net, &b->sent, status);
 }
 
-static usec_t timeout_of(const struct kv_client *c, const struct kv_client_call *call)
-{
-    usec_t t = usec_until(kv_client_now(c), usec_add(call->deadline, call->grace));
-    return t < USEC_MSEC ? USEC_MSEC : t > 60 * USEC_SEC ? 60 * USEC_SEC : t;
-}
-
 static void send_remote(struct kv_client *c, struct kv_client_batch *b,
                         const struct kv_client_route *r)
 {
+    const struct kv_client_call *last = &b->call[b->sent.count - 1];
     struct buf *out = &c->loop->scratch;
     struct kv_wire_propose p = {
         .store = c->store->hash,
@@ -229,7 +224,7 @@ static void send_remote(struct kv_client *c, struct kv_client_batch *b,
         .service = CLUSTER_SERVICE_KV,
         .priority = CLUSTER_PRIORITY_CONTROL,
         .shard = r->shard,
-        .timeout = timeout_of(c, &b->call[b->sent.count - 1]),
+        .timeout = kv_client_attempt_timeout(c, last->deadline, last->grace),
         .payload = buf_str(out),
         .payload_tail = p.data,
     };

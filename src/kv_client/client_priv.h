@@ -18,6 +18,7 @@
 /* Retry interval of calls that wait for a route or a leader. */
 #define KV_CLIENT_RETRY_USEC (10 * USEC_MSEC)
 #define KV_CLIENT_TICK_USEC (20 * USEC_MSEC) /* how late a missed deadline may be noticed */
+#define KV_CLIENT_ATTEMPT_USEC (5 * USEC_SEC) /* timeout of an attempt after the deadline */
 
 struct kv_client_counters { /* Written by one loop, read by any thread. */
     _Atomic uint64_t proposal_count, proposal_bytes, forward_count, retry_count, query_count,
@@ -129,7 +130,8 @@ struct kv_client_route *kv_client_route_of_id(const struct kv_client *c, struct 
 /* `from` answered that it is not the leader. leader: the node that it believes to lead, or zero. */
 void kv_client_route_redirect(struct kv_client *c, uint64_t tag, const struct uuid *from,
                               const struct kv_wire_answer *answer);
-void kv_client_route_back_off(struct kv_client *c, uint64_t tag, const struct uuid *leader);
+void kv_client_route_back_off(struct kv_client *c, uint64_t tag, const struct uuid *leader,
+                              uint64_t term);
 /* The node to ask now; zero: none yet. */
 struct uuid kv_client_route_leader(const struct kv_client *c, const struct kv_client_route *r);
 /* True if a call that went to `node` in `term` is with the present leader. Another node that leads
@@ -204,6 +206,17 @@ void kv_client_request_deliver(struct kv_request *req);
 static inline usec_t kv_client_now(const struct kv_client *c)
 {
     return net_loop_now(c->loop->conf.net);
+}
+
+/* The timeout of one attempt over a link. During the grace time, the call is sent again at
+ * intervals, as the link may have lost it. */
+static inline usec_t kv_client_attempt_timeout(const struct kv_client *c, usec_t deadline,
+                                               usec_t grace)
+{
+    usec_t now = kv_client_now(c);
+    usec_t in_grace = usec_min(usec_until(now, usec_add(deadline, grace)), KV_CLIENT_ATTEMPT_USEC);
+    usec_t timeout = now < deadline ? deadline - now : in_grace;
+    return usec_min(usec_max(timeout, USEC_MSEC), 60 * USEC_SEC);
 }
 
 static inline bool kv_client_is_stopping(const struct kv_client *c)

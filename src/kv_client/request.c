@@ -83,7 +83,7 @@ static void on_remote_reply(void *arg, int outcome, struct str reply)
     struct kv_wire_reply r;
     enum outcome status = OUTCOME_E_UNKNOWN;
     if (outcome == CLUSTER_LINK_E_UNREACHABLE || outcome == CLUSTER_LINK_E_TIMEOUT)
-        kv_client_route_back_off(call->client, sent->tag, &call->peer);
+        kv_client_route_back_off(call->client, sent->tag, &call->peer, call->term);
     if (outcome == CLUSTER_LINK_E_NO_SERVICE)
         status = OUTCOME_E_NO_RANGE;
     else if (outcome == 0 && kv_client_wire_reply_decode(reply, &r) == 0 &&
@@ -102,7 +102,6 @@ static void send_remote(struct kv_client *c, struct call *call)
 {
     struct buf *out = &c->loop->scratch;
     struct kv_request *sent = &call->sent;
-    usec_t timeout = usec_until(kv_client_now(c), usec_add(call->deadline, call->grace));
     out->n = 0;
     if (sent->is_command) {
         sent->command.store = c->store->hash;
@@ -118,9 +117,7 @@ static void send_remote(struct kv_client *c, struct call *call)
         .service = CLUSTER_SERVICE_KV,
         .priority = call->is_bulk ? CLUSTER_PRIORITY_BULK : CLUSTER_PRIORITY_CONTROL,
         .shard = call->shard,
-        .timeout = timeout < USEC_MSEC       ? USEC_MSEC
-                   : timeout > 60 * USEC_SEC ? 60 * USEC_SEC
-                                             : timeout,
+        .timeout = kv_client_attempt_timeout(c, call->deadline, call->grace),
         .payload = buf_str(out),
     };
     if (cluster_link_call(c->loop->conf.link, &link_call, on_remote_reply, call, NULL) != 0)

@@ -280,11 +280,12 @@ void kv_client_route_redirect(struct kv_client *c, uint64_t tag, const struct uu
     set_leader(c, r, leader, term);
 }
 
-/* The leader is unreachable: sends no calls to it for a while. */
-void kv_client_route_back_off(struct kv_client *c, uint64_t tag, const struct uuid *leader)
+/* A call to the leader of `term` has failed: sends no calls to it for a while. */
+void kv_client_route_back_off(struct kv_client *c, uint64_t tag, const struct uuid *leader,
+                              uint64_t term)
 {
     struct kv_client_route *r = kv_client_route_of_tag(c, tag);
-    if (r && uuid_eq(&r->info.leader, leader))
+    if (r && kv_client_route_is_leader(c, r, leader, term))
         r->back_off_until = kv_client_now(c) + AVOID_USEC;
 }
 

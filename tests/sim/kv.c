@@ -141,10 +141,10 @@ static void op_start(struct sim_node *n, struct op *o, usec_t timeout)
         kv_client_propose(c, str_of(key), buf_str(&cmd), n->loop->now + timeout, on_reply, o);
     } else {
         buf_printf(&cmd, "g%s", key);
-        kv_client_query(
-            c,
-            &(struct kv_query){str_of(key), buf_str(&cmd), KV_READ_LINEAR, n->loop->now + timeout},
-            on_reply, o);
+        kv_client_query(c,
+                        &(struct kv_query){str_of(key), buf_str(&cmd), KV_READ_LINEAR,
+                                           n->loop->now + timeout, 0},
+                        on_reply, o);
     }
     buf_deinit(&cmd);
     buf_deinit(&id);

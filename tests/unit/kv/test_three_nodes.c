@@ -145,7 +145,7 @@ static void on_verify(void *arg, const struct kv_reply *r)
     if (c->is_verifying)
         kv_client_query(kv_client_get(c->store, 0),
                         &(struct kv_query){STR(""), STR("k"), KV_READ_STALE,
-                                           net_loop_now(c->loop) + 5 * USEC_SEC},
+                                           net_loop_now(c->loop) + 5 * USEC_SEC, 0},
                         on_keys, c);
 }
 
@@ -190,9 +190,10 @@ static void on_timer(void *arg, usec_t now)
         if (c->in_flight > 0 || c->is_verifying || atomic_load(&s->is_done[c->index]))
             break;
         c->is_verifying = true;
-        kv_client_query(kv_client_get(c->store, 0),
-                        &(struct kv_query){STR(""), STR("g"), KV_READ_LINEAR, now + 5 * USEC_SEC},
-                        on_verify, c);
+        kv_client_query(
+            kv_client_get(c->store, 0),
+            &(struct kv_query){STR(""), STR("g"), KV_READ_LINEAR, now + 5 * USEC_SEC, 0}, on_verify,
+            c);
         break;
     case TASK_STOP:
         net_loop_stop(c->loop);

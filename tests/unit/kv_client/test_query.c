@@ -114,6 +114,24 @@ START_TEST(open_query_is_repeated_in_a_later_term)
 }
 END_TEST
 
+/* The node leads again, so the timeout of a call from before says nothing about it. */
+START_TEST(timeout_from_an_earlier_term_delays_no_call)
+{
+    struct replicas s;
+    struct replies replies;
+    query_begin(&s, TEST_PATIENCE(10 * USEC_SEC), &replies);
+    const struct kv_route *route = replicas_report_leader(&s, &node_b, 2, false);
+    run_for_100_ms(&s);
+    call[0].fn(call[0].arg, CLUSTER_LINK_E_TIMEOUT, STR(""));
+    struct uuid leader =
+        kv_client_route_leader(s.client, kv_client_route_of_id(s.client, route->id));
+    ck_assert(uuid_eq(&leader, &node_b));
+    call_answer(&s, 1, OUTCOME_OK, "new");
+    ck_assert_str_eq(replies.text, "new");
+    replicas_deinit(&s);
+}
+END_TEST
+
 /* The former leader has refused the query, which is repeated after a pause. */
 START_TEST(refused_query_is_repeated_once)
 {
@@ -191,6 +209,7 @@ Suite *suite_query(void)
     TCase *t = tcase_create("leaders");
     tcase_add_test(t, open_query_goes_to_the_new_leader);
     tcase_add_test(t, open_query_is_repeated_in_a_later_term);
+    tcase_add_test(t, timeout_from_an_earlier_term_delays_no_call);
     tcase_add_test(t, refused_query_is_repeated_once);
     tcase_add_loop_test(t, call_waits_longer_while_there_is_a_quorum, 0, 2 * GRACE_END_COUNT);
     tcase_add_test(t, query_without_an_answer_ends_as_unavailable);
