@@ -245,7 +245,21 @@ bool balance_plan_step(const struct balance_plan *p, enum balance_kind kind, con
 
 /* ---- UnreachableReplicaRemovalBalancer ------------------------------------------------------- */
 
-/* Removes a member that has not answered for unreachable_usec although its node is live. */
+/* True if a usable node could take the vote of m: its own node, or one that has no vote. */
+static bool has_replacement(const struct balance_analysis *s, const struct range_descriptor *d,
+                            const struct range_member *m)
+{
+    for (size_t i = 0; i < s->node_count; i++) {
+        const struct uuid *node_id = &s->view->node[i].node;
+        const struct range_member *there = balance_member_of(d, node_id);
+        if (balance_is_usable(s, node_id) && (!there || there == m || !there->is_voter))
+            return true;
+    }
+    return false;
+}
+
+/* Removes a member that has not answered for unreachable_usec although its node is live. A voter
+ * stays if it cannot be replaced. */
 bool balance_unreachable(const struct balance_analysis *s, const struct range_descriptor *d,
                          struct balance_step *out)
 {
@@ -259,6 +273,8 @@ bool balance_unreachable(const struct balance_analysis *s, const struct range_de
             continue;
         /* the member did not answer because its node was away */
         if (n->live_usec && n->live_usec < limit)
+            continue;
+        if (m->is_voter && !has_replacement(s, d, m))
             continue;
         balance_plan_init(&p, s, d);
         balance_plan_drop(&p, &m->node);

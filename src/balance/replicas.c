@@ -2,7 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * 1. A new voter was a learner that keeps up. The number of voters stays odd, except while a leader
- * on a removed node waits for its successor.
+ * on a removed node waits for its successor, and while a silent voter is replaced.
  * 2. A dead voter is dropped after its grace period, and only when a live node replaces it or three
  * voters remain. A removed voter is dropped as soon as the others are enough.
  * 3. Voters move for an even spread only when the difference is at least two, and only as many at a
@@ -53,18 +53,33 @@ static unsigned drop_lost_members(struct balance_plan *p)
     return dead;
 }
 
+static unsigned voter_count(const struct range_descriptor *d)
+{
+    unsigned n = 0;
+    for (unsigned i = 0; i < d->member_count; i++)
+        n += d->member[i].is_voter;
+    return n;
+}
+
 /* The number of voters that the rule and the available nodes allow. The `dead` voters that the plan
  * has dropped still count up to VOTERS_SAFE, so dead nodes alone do not shrink a group below
- * that. */
+ * that. Two voters also wait for a third node that is draining or away for now. */
 static unsigned target_voter_count(const struct balance_plan *p, unsigned dead)
 {
     const struct balance_analysis *s = p->analysis;
     unsigned candidates = 0, configured = s->view->rule.voter_count;
     for (unsigned i = 0; i < p->voters; i++)
         candidates += !balance_is_removed(s, &p->voter[i]);
-    for (size_t i = 0; i < s->node_count; i++)
-        candidates += balance_is_usable(s, &s->view->node[i].node) &&
-                      !balance_plan_has_voter(p, &s->view->node[i].node);
+    bool has_two_voters = candidates == 2 && voter_count(p->range) == 2;
+    for (size_t i = 0; i < s->node_count; i++) {
+        const struct uuid *node_id = &s->view->node[i].node;
+        if (balance_plan_has_voter(p, node_id) || balance_is_removed(s, node_id))
+            continue;
+        if (balance_is_usable(s, node_id))
+            candidates++;
+        else if (has_two_voters && !balance_is_lost(s, node_id))
+            dead++;
+    }
     unsigned want = balance_odd_voter_count(configured, candidates);
     unsigned least = balance_odd_voter_count(configured < VOTERS_SAFE ? configured : VOTERS_SAFE,
                                              candidates + dead);

@@ -187,7 +187,7 @@ void stores_retain_put(struct stores_client *c, struct str tenant, const struct 
     put->sent_at = rules->sent_at != 0 ? rules->sent_at : now;
     put->later_hlc_min = put->sent_at + (rules->is_will ? LATER_THAN_WILL_HLC : LATER_HLC);
     put->will_id = rules->is_will ? msg->exchange : 0;
-    put->op.is_will = rules->is_will;
+    put->op.is_will = put->will_id != 0;
     put->expiry_sec = expiry_from(msg, put->sent_at, now);
     put->is_late = may_be_cleared && rules->is_late;
     put->op.must_be_prompt = may_be_cleared && !rules->is_late && msg->publisher.n > 0;

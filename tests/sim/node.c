@@ -516,6 +516,7 @@ int main(int argc, char **argv)
         490,      /* a retained message never expired, as the clock of its node had been wrong */
         6206,     /* a client of bilrost-bench waited for ever for a CONNACK that was lost */
         18370,    /* a merge of ranges with different times ended a session early */
+        297,      /* timeouts of old calls stopped all calls to a healthy leader */
         0};
     static const struct sim_main m = {run_seed, 8, canary, CANARY_SEEDS, regression_seeds, 416};
     return sim_main(argc, argv, &m);

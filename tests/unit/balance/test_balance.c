@@ -106,6 +106,29 @@ START_TEST(unresponsive_voter_on_a_live_node_is_replaced)
 }
 END_TEST
 
+/* A node with a full disk or a failed link counts as draining and gets no new replica. Its silent
+ * voter stays (_i = 0). If it was removed just before, the other two voters stay (_i = 1). */
+START_TEST(silent_voter_without_a_replacement_costs_no_copy)
+{
+    struct model m;
+    struct balance_step s[BALANCE_STEP_MAX];
+    model_init(&m, 3, 1);
+    m.rule.learner_count = 0;
+    struct range_descriptor *d = &m.range[0];
+    model_member_put(d, model_node_id(1), true);
+    if (_i == 0) {
+        model_member_put(d, model_node_id(2), true);
+        d->member[2].is_current = false;
+        d->member[2].silent_ms = 16000;
+    }
+    m.node[2].is_draining = true;
+    ck_assert_uint_eq(model_next_steps(&m, 0, s), 0);
+    m.node[2].is_draining = false;
+    model_settle(&m, 10);
+    ck_assert_uint_eq(model_voters(d), 3);
+}
+END_TEST
+
 START_TEST(draining_node_transfers_its_leaders)
 {
     struct model m;
@@ -364,6 +387,7 @@ Suite *suite_balance(void)
     tcase_add_test(t, dead_voter_stays_during_the_grace_period);
     tcase_add_test(t, all_other_nodes_get_learners);
     tcase_add_test(t, unresponsive_voter_on_a_live_node_is_replaced);
+    tcase_add_loop_test(t, silent_voter_without_a_replacement_costs_no_copy, 0, 2);
     tcase_add_test(t, draining_node_transfers_its_leaders);
     tcase_add_test(t, last_voter_moves_off_a_removed_node);
     tcase_add_test(t, dead_node_does_not_reduce_the_voter_count);
