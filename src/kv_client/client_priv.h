@@ -17,7 +17,7 @@
 
 /* Retry interval of calls that wait for a route or a leader. */
 #define KV_CLIENT_RETRY_USEC (10 * USEC_MSEC)
-#define KV_CLIENT_TICK_USEC (20 * USEC_MSEC) /* how late a missed deadline may be noticed */
+#define KV_CLIENT_TICK_USEC (20 * USEC_MSEC)  /* how late a missed deadline may be noticed */
 #define KV_CLIENT_ATTEMPT_USEC (5 * USEC_SEC) /* timeout of an attempt after the deadline */
 
 struct kv_client_counters { /* Written by one loop, read by any thread. */
