@@ -295,14 +295,17 @@ static bool is_linked(const struct world *w, unsigned i, unsigned k)
            world_paused_until(w, i) == 0 && world_paused_until(w, k) == 0;
 }
 
-static bool can_reach(const struct world *w, unsigned i, unsigned k)
+static bool is_linked_through_third(const struct world *w, unsigned i, unsigned k)
 {
-    if (i == k || is_linked(w, i, k))
-        return true;
-    for (unsigned j = 0; w->is_indirect && j < w->node_count; j++)
+    for (unsigned j = 0; j < w->node_count; j++)
         if (is_linked(w, i, j) && is_linked(w, j, k))
             return true;
     return false;
+}
+
+static bool can_reach(const struct world *w, unsigned i, unsigned k)
+{
+    return i == k || is_linked(w, i, k) || (w->is_indirect && is_linked_through_third(w, i, k));
 }
 
 static void time_tick(struct sim_node *n);
@@ -351,6 +354,8 @@ static void members_tick(struct world_event *ev)
                     }
             } else if (!is_reachable && is_live &&
                        (is_false_death || w->now > w->cut_since[i][k] + 3 * USEC_SEC)) {
+                if (is_linked_through_third(w, i, k)) /* gossip would keep it alive */
+                    w->false_death_at = w->now;
                 m->state = CLUSTER_ST_DEAD;
                 m->since = sim_clock_at(&n->clock, w->now);
                 cluster_view_emit(&n->cluster_view,
