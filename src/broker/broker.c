@@ -153,9 +153,11 @@ static void will_done(void *arg, uint8_t reason)
     struct will *w = arg;
     const struct broker_event_client *from = &w->from;
     bool is_published = reason < 0x80;
-    if (!is_published)
-        (void)will_is_needed(w); /* the failure of an obsolete copy is no error */
-    if (!w->is_obsolete)
+    bool was_dropped = w->is_obsolete;
+    /* A former leader reports nothing: the client must wait for the copy of the new one. */
+    if (!was_dropped)
+        (void)will_is_needed(w);
+    if (is_published ? !was_dropped : !w->is_obsolete)
         broker_loop_report(w->loop,
                            is_published ? BROKER_EV_WILL_DISTED : BROKER_EV_WILL_DIST_ERROR, from,
                            is_published ? "" : codec_mqtt_reason_text(reason));

@@ -517,6 +517,7 @@ int main(int argc, char **argv)
         6206,     /* a client of bilrost-bench waited for ever for a CONNACK that was lost */
         18370,    /* a merge of ranges with different times ended a session early */
         297,      /* timeouts of old calls stopped all calls to a healthy leader */
+        12954,    /* a former leader let a client in while the new one still published its will */
         0};
     static const struct sim_main m = {run_seed, 8, canary, CANARY_SEEDS, regression_seeds, 416};
     return sim_main(argc, argv, &m);
