@@ -160,9 +160,10 @@ static void send_to_live_member(struct broker_publishing *p, const struct dist_r
         if (!is_sent && p->msg->qos > 0)
             p->reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
     }
-    if (is_sent)
+    if (is_sent) {
         p->receiver_count++;
-    else {
+        broker_publishing_note_sent(p);
+    } else {
         broker_metric_add(broker_loop_metrics(p->loop, p->tenant), BROKER_M_DROP_CLOSED, 1);
         broker_publishing_report(p, BROKER_EV_DELIVER_ERROR);
     }

@@ -200,6 +200,8 @@ static void retain_put_done(void *arg, enum outcome outcome)
         broker_metric_observe(broker_loop_metrics(l, tenant), BROKER_M_RETAINED,
                               entry->msg->topic.n + entry->msg->payload.n, 1);
     entry->reason = broker_conn_reason_of(outcome);
+    if (outcome == OUTCOME_OK || outcome == OUTCOME_E_UNKNOWN)
+        entry->pending_ack->may_be_delivered = true;
     entry->is_superseded = outcome == OUTCOME_E_CONFLICT;
     if (outcome == OUTCOME_OK && entry->conn && !is_clear &&
         net_clock_now() > usec_add(entry->pending_ack->began, TAKEOVER_USEC)) {

@@ -117,6 +117,7 @@ struct broker_pending_ack *broker_delivery_begin(struct broker_publishing *p)
         ack->tenant = p->tenant;
         ack->token = p->token;
         ack->qos = p->msg->qos;
+        ack->may_be_delivered = p->may_be_delivered;
         ack->len = p->msg->topic.n + p->msg->payload.n;
         ack->began = broker_loop_now(p->loop);
         if (p->done)
@@ -190,11 +191,9 @@ void broker_delivery_end(struct broker_pending_ack *ack, uint8_t reason)
     codec_msg_unref(ack->msg);
     bool is_failed = ack->reason == CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
     /* The client sends its messages again over the next connection, and the cluster takes them.
-     * After a refusal it would send a QoS 2 message as a new one, which a receiver may then get
-     * twice. */
-    bool must_repeat = (ack->qos == 2 && ack->may_be_delivered) ||
-                       (ack->qos > 0 && (ack->must_repeat || broker_isolation_has_hung(ack->loop)));
-    if (unlikely(is_failed) && must_repeat && ack->conn && ack->conn->is_open)
+     * A refusal would tell it that nobody gets the message. */
+    if (unlikely(is_failed) && ack->qos > 0 && ack->conn && ack->conn->is_open &&
+        (ack->may_be_delivered || ack->must_repeat || broker_isolation_has_hung(ack->loop)))
         broker_conn_kick(ack->conn, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
     if (ack->conn && is_failed)
         broker_held_publish_refuse(ack->conn);
@@ -432,8 +431,10 @@ bool broker_publishing_send_to_node(struct broker_publishing *p, const struct di
     if (p->msg->qos == 0)
         return broker_forward_send(p->loop, to, send, NULL, NULL);
     struct broker_pending_ack *ack = broker_delivery_begin(p);
-    if (broker_forward_send(p->loop, to, send, forward_done, ack))
+    if (broker_forward_send(p->loop, to, send, forward_done, ack)) {
+        broker_publishing_note_sent(p);
         return true;
+    }
     ack->deliveries_left--;
     p->reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
     return false;
@@ -528,6 +529,8 @@ void broker_publishing_fan_out(struct broker_publishing *p, const struct broker_
         broker_trace_routed(p, t);
     p->receiver_count += t->local_count;
     receiver_loops_set(p, t);
+    if (t->local_count | t->loops)
+        broker_publishing_note_sent(p);
     if (t->loops)
         fan_out_to_loops(p, t->loops);
     if (t->node_count | t->dead_count)
@@ -656,8 +659,6 @@ static int publish_receive(struct broker_publishing *p, const struct session_pub
     struct broker_conn *c = p->conn;
     struct broker_pending_ack *ack = receiving_append(p);
     ack->packet_id = in->packet_id;
-    ack->may_be_delivered =
-        in->is_dup; /* it may have been delivered during an earlier connection */
     struct stores_session s = {p->tenant->name, session_client_id(c->session),
                                c->inbox_reader->incarnation, c->inbox_reader->attach_seq};
     stores_qos2_receive(p->loop->stores, &s, in->packet_id, c->conn_id, receive_done, ack);
@@ -710,7 +711,8 @@ int broker_publish(struct broker_conn *c, const struct session_publish *in, uint
                                   .conn = c,
                                   .token = in->token,
                                   .from_conn_id = c->conn_id,
-                                  .msg = &msg};
+                                  .msg = &msg,
+                                  .may_be_delivered = in->is_dup};
     if (in->is_stored)
         return publish_receive(&p, in);
     if (unlikely(c->receiving_count > 0)) { /* it must not overtake a publish of QoS 2 */

@@ -49,12 +49,21 @@ struct broker_publishing {
     size_t receiver_count;
     size_t stored_count;          /* the number of persistent sessions among the receivers */
     struct broker_lookup *lookup; /* another node matched it; NULL: the index of this node did */
+    bool may_be_delivered;        /* for the pending acknowledgement */
     bool is_held;                 /* delivery goes on later (held_publish.c) */
     uint8_t reason;
 };
 
 /* Adds a delivery to the pending acknowledgement. End it with broker_delivery_end. */
 struct broker_pending_ack *broker_delivery_begin(struct broker_publishing *p);
+
+/* Notes that a subscriber has the message or may get it, so that it is not refused any more. */
+static inline void broker_publishing_note_sent(struct broker_publishing *p)
+{
+    p->may_be_delivered = true;
+    if (p->pending_ack)
+        p->pending_ack->may_be_delivered = true;
+}
 
 /* Ends one delivery. The acknowledgement gets the worst reason of all deliveries and leaves with
  * the last one. */

@@ -358,7 +358,7 @@ struct session_delivery {
     bool is_retained;
     bool is_retain_as_published; /* keep the RETAIN flag of the publisher [MQTT-3.3.1-13] */
     bool is_stored; /* from the inbox, with its seq; QoS 1 or 2 of a persistent session */
-    bool is_dup;    /* with is_stored: it may have been sent before */
+    bool is_dup;    /* it may have been sent before */
     /* with is_stored: the client must not get it; it counts as acknowledged */
     bool is_withheld;
     /* no publisher waits for this client: SessionInboxSize also limits queued QoS 1 and 2

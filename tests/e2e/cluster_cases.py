@@ -6,7 +6,7 @@ import subprocess
 import time
 
 from basic_cases import topic
-from mqtt import CONNACK, DEADLINE, PUBACK, Client, Closed, gather
+from mqtt import CONNACK, DEADLINE, DISCONNECT, PUBACK, Client, Closed, gather
 
 STORES = ("dist.worker", "inbox.store", "retain.store", "accounts.store")
 # The deadline for joining, electing a leader or detecting a failure. These take up to 10 s, and longer on a busy machine.
@@ -326,8 +326,11 @@ def test_no_publish_is_acknowledged_without_a_quorum(w):
         n.kill()
     p4.publish(t + "/kept", "v4", 1, wait=False)
     p5.publish(t + "/kept", "v5", 1, wait=False)
-    ack = p5.expect(PUBACK, CLUSTER_TIMEOUT)
-    assert ack.reason >= 0x80, "0x%02x" % ack.reason
+    answer = p5.recv(CLUSTER_TIMEOUT)
+    is_refused = (answer.kind, answer.reason) == (PUBACK, 0x83)
+    if not is_refused:  # the message is in the log of the former leader, which may commit it later
+        assert (answer.kind, answer.reason) == (DISCONNECT, 0x89)
+        p5 = retry(lambda: connected(nodes[0]), within=RECOVERY_TIMEOUT)
     try:
         p4.expect(PUBACK, CLUSTER_TIMEOUT)
         assert False, "a PUBACK without a quorum"
@@ -350,3 +353,6 @@ def test_no_publish_is_acknowledged_without_a_quorum(w):
         wait_for_log(nodes[0], ["range " + store, "has a leader again"])
     back = retry(lambda: connected(nodes[0], cid, clean=False, p=[(0x11, 600)]), within=RECOVERY_TIMEOUT)
     assert back.message(CLUSTER_TIMEOUT) == (t + "/kept", "before")
+    retry(lambda: publish_acked(connected(nodes[0]), t + "/kept", "after"), within=RECOVERY_TIMEOUT)
+    while (payload := back.message(CLUSTER_TIMEOUT)[1]) != "after":
+        assert payload == "v4" or (payload == "v5" and not is_refused), payload

@@ -79,8 +79,8 @@ static const char *sim_msg_error(const struct workload *c, const struct sim_msg 
     bool is_once = c->qos == 2;
     if (n->sent && !n->acked && !n->is_refused)
         return "a message was never acknowledged";
-    if (n->is_refused && is_once && n->got + n->got_by_mixed > 0)
-        return "a QoS 2 message that was refused was delivered";
+    if (n->is_refused && n->got + n->got_by_mixed > 0)
+        return "a message that was refused was delivered";
     if (!n->acked)
         return NULL;
     switch (n->kind) {

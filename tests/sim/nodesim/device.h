@@ -47,8 +47,6 @@ struct device_ops {
     /* The server refused the message. False: the message is repeated with DUP on another
      * connection, and its order is not checked any more. */
     bool (*refused)(struct device *d, const struct device_out *o);
-    /* A refusal has reached the host of a mute client, which will repeat the message. */
-    void (*refusal_unread)(struct device *d, const struct device_out *o);
     void (*lost)(struct device *d); /* the current connection has ended, or was refused */
 };
 
@@ -408,24 +406,6 @@ static bool conn_is_current(const struct device_conn *l)
     return !l->is_mute && (d->conn == l || (l->is_confirmed && d->conn && !d->conn->is_confirmed));
 }
 
-/* Notes the refusals in input that the newest connection drops because it is mute. */
-static void conn_skip_input(struct device_conn *l, struct str in)
-{
-    struct device *d = l->device;
-    struct codec_mqtt_packet p;
-    struct codec_mqtt_ack m;
-    if (d->conn != l || !d->ops->refusal_unread)
-        return;
-    for (; codec_mqtt_frame(in, CODEC_MQTT_PACKET_MAX, &p) == 0;
-         in = str_view(in.p + p.len, in.n - p.len)) {
-        bool is_refusal = (p.type == CODEC_MQTT_PUBACK || p.type == CODEC_MQTT_PUBREC) &&
-                          codec_mqtt_ack_decode(&p, CODEC_MQTT_V5, &m) == 0 && m.reason >= 0x80;
-        const struct device_out *o = is_refusal ? device_out_find(d, m.packet_id) : NULL;
-        if (o)
-            d->ops->refusal_unread(d, o);
-    }
-}
-
 static size_t conn_on_read(void *arg, struct net_stream *s, const uint8_t *p, size_t n)
 {
     struct device_conn *l = arg;
@@ -437,10 +417,8 @@ static size_t conn_on_read(void *arg, struct net_stream *s, const uint8_t *p, si
         int r = codec_mqtt_frame(str_view(p + used, n - used), CODEC_MQTT_PACKET_MAX, &packet);
         if (r == CODEC_MQTT_E_MORE)
             break;
-        if (!conn_is_current(l)) {
-            conn_skip_input(l, str_view(p + used, n - used));
+        if (!conn_is_current(l))
             return n;
-        }
         struct device *d = l->device;
         bool is_ok = r == 0 && conn_on_packet(l, &packet);
         bool is_alive = false; /* the callback may have ended it */

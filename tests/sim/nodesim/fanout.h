@@ -40,7 +40,7 @@ static void subscriber_message(struct device *d, const struct codec_mqtt_publish
     must(id < SIM_MSG_MAX && id < c->sim_msg_count);
     const struct sim_msg *n = &c->sim_msg[id];
     uint32_t *last = &h->last[d->index][n->source][n->target];
-    bool is_again = h->got[d->index][id]++ > 0, is_ordered = !n->is_unordered;
+    bool is_again = h->got[d->index][id]++ > 0, is_ordered = !n->is_refused;
     if (d->index <
         CLEAN_SUBSCRIBERS) /* a session that subscribed meanwhile may get repeated messages */
         return;

@@ -51,7 +51,6 @@ struct sim_msg {
     unsigned source, target;
     uint32_t expiry_sec;
     bool is_empty, is_refused;
-    bool is_unordered;          /* it was refused, whether or not its publisher has read that */
     usec_t sent, acked;         /* sent: the first time; 0: not yet */
     unsigned got, got_by_mixed; /* the number of deliveries */
 };
@@ -144,7 +143,7 @@ static void on_moving_message(struct workload *c, unsigned moving, uint32_t id)
     }
     if (n->target != moving)
         fail(c->world, "a message for another client");
-    if (n->is_unordered)
+    if (n->is_refused) /* its order is not checked */
         return;
     if (id < c->last_got[moving][n->source] && !c->world->canary)
         printf("moving client %u: message %u (sent %.3f, acked %.3f) after %u\n", moving, id,
@@ -278,14 +277,7 @@ static bool on_refused(struct device *d, const struct device_out *o)
     if (d->world->is_verbose)
         printf("%10.3f %s: message %u is refused\n", (double)d->world->now / 1e6, d->id, o->id);
     n->is_refused = n->kind != SIM_MSG_RETAINED;
-    n->is_unordered = n->is_refused;
     return n->is_refused;
-}
-
-/* The repetition is a new message for the broker, behind those that it has accepted meanwhile. */
-static void on_refusal_unread(struct device *d, const struct device_out *o)
-{
-    workload_of(d)->sim_msg[o->id].is_unordered = true;
 }
 
 static const struct device_ops workload_ops = {.ready = on_ready,
@@ -293,7 +285,6 @@ static const struct device_ops workload_ops = {.ready = on_ready,
                                                .sent = on_sent,
                                                .acked = on_acked,
                                                .refused = on_refused,
-                                               .refusal_unread = on_refusal_unread,
                                                .lost = on_lost};
 
 /* ---- actions of the clients ------------------------------------------------------------------ */

@@ -64,7 +64,9 @@ static void on_reclaim(void *arg, void *ptr, void (*fn)(void *ptr))
 static struct dist_index *index_new(void)
 {
     struct dist_index_conf conf = {.seed = 1, .reclaim = on_reclaim};
-    return dist_index_new(&conf);
+    struct dist_index *x = dist_index_new(&conf);
+    dist_index_set_local_node(x, &(struct uuid){{1}}, 7);
+    return x;
 }
 
 static void index_add(struct dist_index *x, uint16_t owner, const char *tenant, const char *filter)

@@ -308,6 +308,29 @@ START_TEST(partly_delivered_qos2_publish_is_not_refused)
 }
 END_TEST
 
+enum taker { INBOX, RETAIN_STORE, LIVE_SUBSCRIBER, EARLIER_ATTEMPT, TAKER_COUNT };
+
+/* A publish of QoS 1 (even _i) or 2 fails, but someone may have the message. */
+START_TEST(publish_that_may_be_delivered_is_not_refused)
+{
+    enum taker taker = (enum taker)(_i / 2);
+    char publish[] = "\x30\x07\0\1f\0\1\0x";
+    publish[0] = (char)(0x30 | (taker == EARLIER_ATTEMPT) << 3 | (1 + _i % 2) << 1 |
+                        (taker == RETAIN_STORE));
+    fake_stores_add_subscriber(stores, "default", "f");
+    fake_stores_set_outcome(stores, FAKE_STORES_RETAIN_PUT, OUTCOME_E_UNKNOWN);
+    fake_stores_set_outcome(stores, FAKE_STORES_INSERT,
+                            taker == INBOX ? OUTCOME_E_UNKNOWN : OUTCOME_E_UNAVAILABLE);
+    ck_assert_uint_eq(CONNECT_CLEAN(), 0);
+    if (taker == LIVE_SUBSCRIBER)
+        ck_assert_uint_eq(subscribe(), 1);
+    SEND(publish);
+    if (taker == LIVE_SUBSCRIBER)
+        (void)receive_packet(3);
+    ck_assert_uint_eq((uint8_t)receive_packet(14).p[0], 0x89);
+}
+END_TEST
+
 /* The inbox answers for the second packet identifier first, as it may after a repeated request.
  * The messages keep their order. */
 START_TEST(qos2_publishes_keep_their_order)
@@ -472,6 +495,23 @@ START_TEST(will_that_another_node_published_is_dropped)
 }
 END_TEST
 
+/* Another node became the leader and publishes the will again. The client must wait for that. */
+START_TEST(former_leader_does_not_report_its_will)
+{
+    const struct stores_host *host = broker_stores_host(broker);
+    struct codec_msg msg = {.topic = STR("t"), .payload = STR("w"), .qos = 1};
+    struct stores_will will = {
+        .tenant = STR("default"), .client = STR("gone"), .msg = &msg, .id = 5};
+    fake_stores_add_subscriber(stores, "default", "t");
+    fake_stores_hold(stores, FAKE_STORES_INSERT);
+    host->will(host->arg, 0, &will);
+    fake_stores_mark_wills_published(stores);
+    ck_assert(fake_stores_complete_last(stores));
+    wait_for_event(BROKER_EV_WILL_DISTED);
+    ck_assert_uint_eq(fake_stores_wills_done(stores), 0);
+}
+END_TEST
+
 /* Unchanged topics are not written again. During an outage, one topic is tried, and the log has
  * one line at its start and one at its end. Then all topics are written again. */
 START_TEST(failed_sys_topics_are_retained_again)
@@ -514,7 +554,9 @@ Suite *unit_suites(int i)
     tcase_add_test(t, publish_fails_when_the_inbox_refuses);
     tcase_add_test(t, qos2_publish_fails_when_its_packet_id_is_not_stored);
     tcase_add_test(t, qos2_publish_with_unknown_outcome_is_not_refused);
+    tcase_add_test(t, former_leader_does_not_report_its_will);
     tcase_add_test(t, partly_delivered_qos2_publish_is_not_refused);
+    tcase_add_loop_test(t, publish_that_may_be_delivered_is_not_refused, 0, 2 * TAKER_COUNT);
     tcase_add_test(t, qos2_publishes_keep_their_order);
     tcase_add_test(t, qos2_publish_does_not_overtake_one_of_a_lost_session);
     tcase_add_test(t, reads_stop_until_a_refusal_is_sent);
