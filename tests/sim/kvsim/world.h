@@ -337,8 +337,6 @@ static void members_tick(struct world_event *ev)
                     }
             } else if (!is_reachable && is_live &&
                        (is_false_death || w->now > w->cut_since[i][k] + 3 * USEC_SEC)) {
-                if (is_linked_through_third(w, i, k)) /* gossip would keep it alive */
-                    w->false_death_at = w->now;
                 m->state = CLUSTER_ST_DEAD;
                 m->since = sim_clock_at(&n->clock, w->now);
                 cluster_view_emit(&n->cluster_view,
