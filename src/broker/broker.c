@@ -153,15 +153,14 @@ static void will_done(void *arg, uint8_t reason)
     struct will *w = arg;
     const struct broker_event_client *from = &w->from;
     bool is_published = reason < 0x80;
-    bool was_dropped = w->is_obsolete;
-    /* A former leader reports nothing: the client must wait for the copy of the new one. */
-    if (!was_dropped)
-        (void)will_is_needed(w);
-    if (is_published ? !was_dropped : !w->is_obsolete)
+    bool was_sent = is_published && !w->is_obsolete;
+    /* Only the leader tells the store, as the client must wait for the copy of a new leader. */
+    bool is_still_due = !w->is_obsolete && will_is_needed(w);
+    if (was_sent || is_still_due)
         broker_loop_report(w->loop,
                            is_published ? BROKER_EV_WILL_DISTED : BROKER_EV_WILL_DIST_ERROR, from,
                            is_published ? "" : codec_mqtt_reason_text(reason));
-    if (!w->is_obsolete && (is_published || reason == CODEC_MQTT_RC_QUOTA_EXCEEDED))
+    if (is_still_due && (is_published || reason == CODEC_MQTT_RC_QUOTA_EXCEEDED))
         stores_will_done(w->loop->stores, from->tenant, from->client_id, w->id);
     const char *owned[] = {from->user.p, from->client_id.p, from->address.p, from->topic.p};
     for (size_t i = 0; i < countof(owned); i++)

@@ -468,22 +468,27 @@ START_TEST(failed_will_is_published_again)
 }
 END_TEST
 
-/* While its publish waits for the subscriptions, another node can become the leader and publish the will. The client
- * has connected again then, and its will would come after its later messages. */
-START_TEST(will_that_another_node_published_is_dropped)
+static void publish_will(void)
 {
     const struct stores_host *host = broker_stores_host(broker);
     struct codec_msg msg = {.topic = STR("t"), .payload = STR("w"), .qos = 1};
     struct stores_will will = {
         .tenant = STR("default"), .client = STR("gone"), .msg = &msg, .id = 5};
+    host->will(host->arg, 0, &will);
+}
+
+/* While its publish waits for the subscriptions, another node can become the leader and publish the will. The client
+ * has connected again then, and its will would come after its later messages. */
+START_TEST(will_that_another_node_published_is_dropped)
+{
     fake_stores_add_subscriber(stores, "default", "t");
     fake_stores_set_index_state(stores, STORES_INDEX_BEHIND);
-    host->will(host->arg, 0, &will);
+    publish_will();
     fake_stores_set_index_state(stores, STORES_INDEX_CURRENT);
     wait_for_event(BROKER_EV_WILL_DISTED); /* it is still due */
     ck_assert_uint_eq(fake_stores_inserted(stores).n, 1);
     fake_stores_set_index_state(stores, STORES_INDEX_BEHIND);
-    host->will(host->arg, 0, &will);
+    publish_will();
     fake_stores_mark_wills_published(stores);
     fake_stores_set_index_state(stores, STORES_INDEX_CURRENT);
     ck_assert_uint_eq(CONNECT_CLEAN(), 0);
@@ -498,13 +503,9 @@ END_TEST
 /* Another node became the leader and publishes the will again. The client must wait for that. */
 START_TEST(former_leader_does_not_report_its_will)
 {
-    const struct stores_host *host = broker_stores_host(broker);
-    struct codec_msg msg = {.topic = STR("t"), .payload = STR("w"), .qos = 1};
-    struct stores_will will = {
-        .tenant = STR("default"), .client = STR("gone"), .msg = &msg, .id = 5};
     fake_stores_add_subscriber(stores, "default", "t");
     fake_stores_hold(stores, FAKE_STORES_INSERT);
-    host->will(host->arg, 0, &will);
+    publish_will();
     fake_stores_mark_wills_published(stores);
     ck_assert(fake_stores_complete_last(stores));
     wait_for_event(BROKER_EV_WILL_DISTED);
