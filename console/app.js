@@ -249,7 +249,12 @@ async function showRoute() {
         page = await import(`./pages/${route.page}.js`);
         if (!members.length) await named;
     } catch {
-        main.replaceChildren(el('h1', null, known[1]), el('p', null, 'This page could not be loaded.'));
+        // A browser does not repeat a failed import until the document is loaded again.
+        main.replaceChildren(
+            el('h1', null, known[1]),
+            el('p', null, 'This page could not be loaded.'),
+            button('Reload', () => location.reload()),
+        );
         return;
     }
     if (mine !== shown)

@@ -86,6 +86,21 @@ def test_hidden_page_sends_no_requests(w):
     w.until(lambda: requested_urls(hidden_at), "the page does not continue")
 
 
+def test_page_is_reloaded_after_a_network_error(w):
+    w.expected.append("clients.js")
+    w.sign_in()
+    w.driver.execute_cdp_cmd("Network.enable", {})
+    w.driver.execute_cdp_cmd("Network.setBlockedURLs", {"urls": ["*/clients.js"]})
+    try:
+        w.js("location.hash = '#/clients'")
+        w.wait_text("This page could not be loaded.")
+    finally:
+        w.driver.execute_cdp_cmd("Network.setBlockedURLs", {"urls": []})
+        w.driver.execute_cdp_cmd("Network.disable", {})
+    w.click("main button", "Reload")
+    w.wait("input[type=search]")
+
+
 def test_nodes_are_named_by_address(w):
     """Nodes with the same address, as in this test, are named by the beginning of their identifier."""
     w.sign_in()

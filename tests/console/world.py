@@ -256,9 +256,7 @@ class SharedCluster(Fixture):
     def check_errors(self):
         """Script errors and violations of the Content-Security-Policy."""
         errors = [m["message"] for m in self.browser.driver.get_log("browser") if m["level"] == "SEVERE"]
-        # Chromium aborts its requests when the host gains or loses a network interface, as in other tests.
-        expected = [*self.now.expected, "ERR_NETWORK_CHANGED"]
-        errors = [m for m in errors if not any(e in m for e in expected)]
+        errors = [m for m in errors if not any(e in m for e in self.now.expected)]
         return "\nthe browser reports errors:\n" + "\n".join(errors) if errors else None
 
     def close(self):
