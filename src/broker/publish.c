@@ -218,6 +218,9 @@ int broker_publishing_end(struct broker_publishing *p, uint8_t *out_reason)
 {
     if (p->receiver_count == 0 && p->reason == 0 && !p->is_held)
         p->reason = CODEC_MQTT_RC_NO_MATCHING_SUBSCRIBERS;
+    /* broker_delivery_end disconnects a publisher that cannot be refused any more. */
+    if (is_undelivered(p->reason) && p->may_be_delivered && p->token)
+        broker_delivery_begin(p)->deliveries_left--;
     if (!p->pending_ack) {
         if (is_undelivered(p->reason)) {
             broker_publishing_report(
@@ -476,6 +479,8 @@ static void fan_out_to_loops(struct broker_publishing *p, uint64_t loops)
             /* Without an acknowledgement the client sends the message again. */
             if (p->msg->qos > 0)
                 p->reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
+        } else {
+            broker_publishing_note_sent(p);
         }
         if (p->msg->qos > 0 && p->conn)
             broker_loop_link_slow_if_congested(p->conn, to, p->msg);
@@ -529,7 +534,7 @@ void broker_publishing_fan_out(struct broker_publishing *p, const struct broker_
         broker_trace_routed(p, t);
     p->receiver_count += t->local_count;
     receiver_loops_set(p, t);
-    if (t->local_count | t->loops)
+    if (t->local_count)
         broker_publishing_note_sent(p);
     if (t->loops)
         fan_out_to_loops(p, t->loops);

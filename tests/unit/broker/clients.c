@@ -58,16 +58,33 @@ int clients_socket(int rcvbuf)
     return s;
 }
 
-unsigned clients_new(int rcvbuf)
+bool clients_is_connected(unsigned id)
+{
+    return conn_find(id) != NULL;
+}
+
+/* packet: a CONNECT whose last byte is the client identifier, which this function sets. */
+static unsigned connect_client(int rcvbuf, char *packet, size_t n)
 {
     unsigned id = client_count++;
     ck_assert_uint_lt(id, CLIENTS_MAX);
     fd[id] = clients_socket(rcvbuf);
-    char connect_packet[] = "\x10\x0d\0\4MQTT\4\2\0\0\0\1?";
-    connect_packet[14] = (char)('0' + id);
-    clients_send(id, connect_packet, 15);
+    packet[n - 1] = (char)('0' + id);
+    clients_send(id, packet, n);
     FIXTURE_UNTIL((clients_conn[id] = conn_find(id)) != NULL);
     return id;
+}
+
+unsigned clients_new(int rcvbuf)
+{
+    char packet[] = "\x10\x0d\0\4MQTT\4\2\0\0\0\1?";
+    return connect_client(rcvbuf, packet, sizeof packet - 1);
+}
+
+unsigned clients_new_v5(void)
+{
+    char packet[] = "\x10\x0e\0\4MQTT\5\2\0\0\0\0\1?";
+    return connect_client(0, packet, sizeof packet - 1);
 }
 
 /* Connects clients until one lands on the wanted loop. The others stay connected. */

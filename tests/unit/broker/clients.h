@@ -1,7 +1,7 @@
 /* Clients over TCP of the broker with two loops.  SPDX-License-Identifier: Apache-2.0
  *
- * A client is a number; its client identifier is one character.  Clients use MQTT 3.1.1 and do not
- * read. */
+ * A client is a number; its client identifier is one character.  Clients use MQTT 3.1.1, except those of
+ * clients_new_v5, and do not read. */
 #pragma once
 
 #include "broker/conn_priv.h"
@@ -21,8 +21,10 @@ int clients_socket(int rcvbuf) must_use;
 
 /* Connects a client on any loop, and returns its number. */
 unsigned clients_new(int rcvbuf);
+unsigned clients_new_v5(void);
 /* Connects a client on the loop of `peer` (is_same_loop), or on the other loop. */
 unsigned clients_new_on_loop(const struct broker_conn *peer, bool is_same_loop, int rcvbuf);
+bool clients_is_connected(unsigned id);
 void clients_send(unsigned id, const void *bytes, size_t n);
 /* Subscribes to a topic of one character. */
 void clients_subscribe(unsigned id, char topic, unsigned qos);
