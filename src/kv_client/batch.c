@@ -21,7 +21,7 @@ struct kv_client_batch *kv_client_batch_new(struct kv_client *c)
     b->client = c;
     b->sent.done = kv_client_batch_answered;
     b->deadline = USEC_NEVER;
-    b->is_superseded = b->was_overloaded = false;
+    b->is_superseded = b->was_overloaded = b->has_local_term = false;
     b->sent.tag = 0;
     b->order = ++c->order_last;
     return b;
@@ -90,12 +90,14 @@ void kv_client_batch_add(struct kv_client_batch *b, const struct kv_client_propo
         .may_have_run = p->may_have_run,
         .must_be_prompt = p->must_be_prompt,
         .cancel_group = p->cancel_group,
+        .local_term = p->local_term,
         .cb = p->cb,
         .arg = p->arg,
     };
     buf_put_str(&b->keys, p->key);
     buf_put_str(&b->keys, p->last);
     b->deadline = usec_min(b->deadline, p->deadline);
+    b->has_local_term = b->has_local_term || p->local_term != 0;
 }
 
 /* Returns call i as it was proposed. The strings point into the batch. */
@@ -113,6 +115,7 @@ struct kv_client_proposal kv_client_batch_proposal_at(const struct kv_client_bat
                                        .may_have_run = call->may_have_run,
                                        .must_be_prompt = call->must_be_prompt,
                                        .cancel_group = call->cancel_group,
+                                       .local_term = call->local_term,
                                        .cb = call->cb,
                                        .arg = call->arg};
 }

@@ -169,6 +169,7 @@ void kv_client_propose_repeatable(struct kv_client *c, const struct kv_proposal 
                                               c->replacement.batch && c->replacement.may_have_run,
                                           .must_be_prompt = p->must_be_prompt,
                                           .cancel_group = p->cancel_group,
+                                          .local_term = p->local_term,
                                           .cb = cb,
                                           .arg = arg};
     propose(c, &proposal);
@@ -259,13 +260,20 @@ static void detect_stall(struct kv_client *c, usec_t due, usec_t now)
         c->stall_order = c->order_last;
 }
 
-/* True if the batch has must_be_prompt calls from before a pause of the process. They must not be
- * sent any more. */
+/* True if this call of the batch must not be sent any more: it is must_be_prompt and from before a
+ * pause of the process, or its local_term is over. */
+static bool is_late(const struct kv_client *c, const struct kv_client_batch *b, uint32_t i)
+{
+    struct kv_client_proposal p = kv_client_batch_proposal_at(b, i);
+    return p.cb && ((p.must_be_prompt && b->order <= c->stall_order) ||
+                    (p.local_term != 0 && !kv_client_route_is_local_term(c, p.key, p.local_term)));
+}
+
 static bool has_late_calls(const struct kv_client *c, const struct kv_client_batch *b)
 {
-    bool found = false;
-    for (uint32_t i = 0; i < b->sent.count && !found && b->order <= c->stall_order; i++)
-        found = b->call[i].cb && b->call[i].must_be_prompt;
+    bool found = false, may_have = b->has_local_term || b->order <= c->stall_order;
+    for (uint32_t i = 0; may_have && i < b->sent.count && !found; i++)
+        found = is_late(c, b, i);
     return found;
 }
 
@@ -617,7 +625,7 @@ static void take_waiting(struct kv_client *c, struct list *todo)
  * the batch move to the batch that is returned. */
 static struct kv_client_batch *end_changed_commands(struct kv_client *c, struct kv_client_batch *b)
 {
-    bool has_late = has_late_calls(c, b), must_end = has_late;
+    bool must_end = has_late_calls(c, b);
     for (uint32_t i = 0; i < b->sent.count && !must_end; i++) {
         struct kv_client_proposal p = kv_client_batch_proposal_at(b, i);
         must_end = p.cb && is_in_several_ranges(c, p.key, p.last);
@@ -630,7 +638,7 @@ static struct kv_client_batch *end_changed_commands(struct kv_client *c, struct 
         c->replacement.may_have_run = p.may_have_run;
         if (p.cb && is_in_several_ranges(c, p.key, p.last))
             run_callback(c, &b->call[i], OUTCOME_E_CROSS_RANGE, STR(""));
-        else if (p.cb && has_late && p.must_be_prompt)
+        else if (is_late(c, b, i))
             run_callback(c, &b->call[i], OUTCOME_E_LATE, STR(""));
         else if (p.cb)
             kv_client_batch_add(new_batch, &p);

@@ -65,6 +65,9 @@ struct kv_proposal {
      * other nodes may have taken over in the meantime. It then ends with OUTCOME_E_LATE. Commands
      * that its callback proposes instead take its place in the order. */
     bool must_be_prompt;
+    /* Not 0: the command is valid only while this node leads the range in this term. After that it
+     * is not sent any more, and ends with OUTCOME_E_LATE. */
+    uint64_t local_term;
 };
 void kv_client_propose_repeatable(struct kv_client *c, const struct kv_proposal *p, kv_reply_cb *cb,
                                   void *arg);

@@ -68,7 +68,7 @@ struct kv_client_call {
     bool is_repeatable; /* may be repeated even if it was perhaps executed */
     bool may_have_run;  /* an earlier attempt may have been executed */
     bool must_be_prompt;
-    uint64_t cancel_group;
+    uint64_t cancel_group, local_term;
     kv_reply_cb *cb; /* NULL: answered */
     void *arg;
 };
@@ -78,7 +78,7 @@ struct kv_client_proposal {
     struct str key, last, command;
     usec_t deadline, grace;
     bool is_repeatable, may_have_run, must_be_prompt;
-    uint64_t cancel_group;
+    uint64_t cancel_group, local_term;
     kv_reply_cb *cb;
     void *arg;
 };
@@ -95,6 +95,7 @@ struct kv_client_batch {
     bool was_overloaded; /* waits because the leader had too many pending calls */
     bool is_final;       /* the answer is final: no retry */
     bool is_superseded;  /* its repeatable calls were sent again elsewhere; its answer is ignored */
+    bool has_local_term; /* one of its calls has a local_term */
     struct buf data, keys; /* of its calls; sent.data is a view of data */
     struct kv_client_call *call;
     size_t call_cap;
@@ -138,6 +139,8 @@ struct uuid kv_client_route_leader(const struct kv_client *c, const struct kv_cl
  * again in a later term may have restarted without the call. */
 bool kv_client_route_is_leader(const struct kv_client *c, const struct kv_client_route *r,
                                const struct uuid *node, uint64_t term);
+/* True if this node leads the range of the key in this term. */
+bool kv_client_route_is_local_term(const struct kv_client *c, struct str key, uint64_t term);
 /* True if a new call on this route could run before an older call for a key that another range
  * owned at that time. The new call then has to wait. */
 bool kv_client_route_would_overtake(const struct kv_client *c, struct kv_client_route *r);

@@ -175,6 +175,12 @@ bool kv_client_route_is_leader(const struct kv_client *c, const struct kv_client
     return uuid_eq(node, &r->info.leader) && (term >= r->info.term || is_led_here(c, r));
 }
 
+bool kv_client_route_is_local_term(const struct kv_client *c, struct str key, uint64_t term)
+{
+    const struct kv_client_route *r = kv_client_route_find(c, key);
+    return r && is_led_here(c, r) && r->info.term == term;
+}
+
 /* Guesses the leader of a new range: most likely the leader of the range before it, because a split
  * created the new range. The real leader may become known only with the next heartbeat. */
 static struct uuid guess_leader(const struct kv_client *c, const struct kv_client_route *r)

@@ -113,7 +113,8 @@ void stores_op_send(struct stores_op *op)
                                 .grace = op->grace,
                                 .cancel_group = op->cancel_group,
                                 .last = buf_str(&op->last_key),
-                                .must_be_prompt = op->must_be_prompt};
+                                .must_be_prompt = op->must_be_prompt,
+                                .local_term = op->local_term};
         if (op->is_at_most_once)
             kv_client_propose(c->kv[op->table], p.key, p.command, p.deadline, on_kv_reply, op);
         else

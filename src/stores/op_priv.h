@@ -24,6 +24,7 @@ struct stores_op {
     bool is_will;          /* no grace, as the next connection of its client waits only so long */
     bool must_be_prompt;   /* commands: kv_proposal.must_be_prompt */
     uint64_t cancel_group; /* commands: kv_proposal.cancel_group */
+    uint64_t local_term;   /* commands: kv_proposal.local_term */
     struct buf key;        /* selects the range */
     struct buf last_key;   /* commands: kv_proposal.last */
     struct buf bytes;      /* the command or request */

@@ -139,6 +139,33 @@ static void on_end(void *arg, const struct kv_reply *reply)
     *(enum outcome *)arg = reply->outcome;
 }
 
+/* The first attempt is lost. Then this node still leads in the same term (_i is 0), leads in a later
+ * term, or has lost the range to another node. */
+START_TEST(local_command_runs_only_in_its_term)
+{
+    struct replicas s;
+    struct answers log = {0};
+    enum outcome outcome = OUTCOME_E_STOPPED;
+    struct kv_proposal p = {
+        .key = STR("k"), .command = STR("1"), .deadline = UINT64_MAX, .local_term = 1};
+    replicas_init(&s);
+    (void)replicas_report_leader(&s, &node_a, 1, true);
+    kv_client_propose_repeatable(s.client, &p, on_end, &outcome);
+    net_loop_turn(s.net, 0);
+    replicas_answer(&s, OUTCOME_E_LOST);
+    if (_i > 0)
+        (void)replicas_report_leader(&s, _i == 1 ? &node_a : &node_b, 2, true);
+    while (outcome == OUTCOME_E_STOPPED)
+        answer_all(&s);
+    ck_assert_str_eq(outcome_name(outcome), _i == 0 ? "ok" : "late");
+    (void)replicas_report_leader(&s, &node_a, 3, true);
+    propose(&s, "2", &log);
+    answer_all(&s);
+    ck_assert_str_eq(log.text, "2");
+    replicas_deinit(&s);
+}
+END_TEST
+
 /* The node stops while a command waits to be sent again. The failed leader may have executed it. */
 START_TEST(repeated_command_ends_as_unknown_when_the_node_stops)
 {
@@ -168,6 +195,7 @@ Suite *suite_order(void)
     tcase_add_test(t, refused_batch_is_retried_first);
     tcase_add_test(t, new_leader_gets_the_oldest_batch_first);
     tcase_add_test(t, prompt_command_is_not_repeated_after_a_stop);
+    tcase_add_loop_test(t, local_command_runs_only_in_its_term, 0, 3);
     tcase_add_test(t, repeated_command_ends_as_unknown_when_the_node_stops);
     suite_add_tcase(s, t);
     return s;
