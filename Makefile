@@ -85,7 +85,7 @@ $(B)/bilrost-bench: $(LIBS)
 
 all: $(LIBS) $(PROGS) ## build the libraries of all modules and the programs into build/
 
-# Tests.  tests/unit/<module>/test_*.c make one program per module (store_faults: the broker above stores that fail);
+# Tests.  tests/unit/<module>/test_*.c make one program per module (store_faults and witness: a part above mocks);
 # tests/golden/<module>.c plays tests/golden/<module>/*.txt;
 # tests/sim/<name>.c is a simulator linked with tests/sim/lib/*.c instead of the modules it replaces;
 # tests/fuzz/fuzz_*.c is a fuzzer, or with the replay main a test over its corpus.

@@ -1,9 +1,10 @@
 /* Removes what dead processes left behind.
  *
  * A process (node, epoch) is dead if the cluster says so, if its node runs a later process, or if
- * it is still unknown some time after this node has started. That is the view of this node only, so
- * the commands are safe if it is wrong. They do not change a session that was attached again, and
- * routes of a process that may only be cut off are kept for ROUTES_KEPT_USEC.
+ * it is still unknown some time after this node has started. That is the view of this node only and
+ * may be wrong. Sessions are therefore detached only if a second node agrees (witness.c), and not
+ * if they were attached again. Routes of a process that may only be cut off are kept for
+ * ROUTES_KEPT_USEC.
  *
  * Each range has one such command at a time.
  *
@@ -34,6 +35,7 @@ struct led_range {
     struct stores_client *client;
     enum stores_table table;
     struct kv_range_id id;
+    uint64_t term;
     void *machine;
     struct str start;
     bool is_busy;                 /* a command is in progress */
@@ -69,13 +71,15 @@ bool stores_process_has_ended(const struct stores_client *c, const struct uuid *
            (m->epoch == epoch && m->state >= CLUSTER_ST_DEAD && may_declare_dead(c, m));
 }
 
-/* Returns NULL for an unknown node, and without a cluster. */
-static const struct cluster_member *member_find(const struct stores_client *c,
-                                                const struct uuid *node)
+/* Returns the member if gossip has declared this process dead, so that it may still come back.
+ * Otherwise NULL. */
+static const struct cluster_member *dead_member_find(const struct stores_client *c,
+                                                     const struct uuid *node, uint64_t epoch)
 {
     const struct stores_conf *conf = &c->stores->conf;
-    return conf->cluster_view != NULL ? cluster_member_find(conf->cluster_view[c->loop], node)
-                                      : NULL;
+    const struct cluster_member *m =
+        conf->cluster_view != NULL ? cluster_member_find(conf->cluster_view[c->loop], node) : NULL;
+    return m != NULL && m->epoch == epoch && m->state == CLUSTER_ST_DEAD ? m : NULL;
 }
 
 /* Routes of a dead process are not matched, so they need not be removed quickly. A process that was
@@ -83,9 +87,8 @@ static const struct cluster_member *member_find(const struct stores_client *c,
 static bool may_remove_routes(const struct stores_client *c, const struct uuid *node,
                               uint64_t epoch)
 {
-    const struct cluster_member *m = member_find(c, node);
-    bool may_come_back = m != NULL && m->epoch == epoch && m->state == CLUSTER_ST_DEAD &&
-                         net_loop_now(c->net) < usec_add(m->since, ROUTES_KEPT_USEC);
+    const struct cluster_member *m = dead_member_find(c, node, epoch);
+    bool may_come_back = m != NULL && net_loop_now(c->net) < usec_add(m->since, ROUTES_KEPT_USEC);
     return !may_come_back && stores_process_has_ended(c, node, epoch);
 }
 
@@ -142,10 +145,9 @@ static bool query_local_machine(struct led_range *range, const struct range_mach
 
 /* Returns the time since which this process counts as dead. If it has attached a session later, it
  * is alive: it only hung or was cut off, and gossip has not reported that yet. */
-static uint64_t dead_since_hlc(struct stores_client *c, const struct inbox_owner *process)
+static uint64_t dead_since_hlc(struct stores_client *c, const struct cluster_member *m)
 {
-    const struct cluster_member *m = member_find(c, &process->node);
-    if (m == NULL || m->epoch != process->epoch || m->state != CLUSTER_ST_DEAD)
+    if (m == NULL)
         return UINT64_MAX; /* it does not come back */
     usec_t dead_usec = net_loop_now(c->net) - usec_min(m->since, net_loop_now(c->net));
     return stores_time(c) - hlc_of_ms(usec_min(dead_usec, COMEBACK_USEC) / USEC_MSEC);
@@ -164,8 +166,11 @@ static void search_inbox(struct led_range *range, struct buf *request, struct bu
     while (!range->is_busy && inbox_reply_owner(&rest, &owner, &sessions)) {
         if (sessions == 0 || !stores_process_has_ended(range->client, &owner.node, owner.epoch))
             continue;
+        const struct cluster_member *m = dead_member_find(range->client, &owner.node, owner.epoch);
+        if (m != NULL && !stores_witness_confirms_death(range->client, m))
+            continue;
         request->n = 0;
-        inbox_query_dead(request, &owner, dead_since_hlc(range->client, &owner), SESSIONS_MAX);
+        inbox_query_dead(request, &owner, dead_since_hlc(range->client, m), SESSIONS_MAX);
         if (query_local_machine(range, inbox_machine(), request, &detach_command))
             propose_cleanup(range, buf_str(&detach_command));
     }
@@ -273,24 +278,30 @@ void stores_orphans_on_leader_change(struct stores_client *c, enum stores_table 
     range->client = c;
     range->table = table;
     range->id = r->id;
+    range->term = r->term;
     range->machine = r->machine;
     range->start = str_dup(r->start);
     list_push_back(&c->orphans.led_ranges, &range->link);
     stores_orphans_schedule_search(c);
 }
 
-/* A will is due here while an inbox range that this loop leads has it as a pending will. */
-bool stores_will_is_due(const struct stores_client *c, struct str tenant, struct str client,
-                        uint64_t will_id)
+uint64_t stores_will_term(const struct stores_client *c, struct str tenant, struct str client,
+                          uint64_t will_id)
 {
     list_each(&c->orphans.led_ranges, it)
     {
         const struct led_range *range = container_of(it, struct led_range, link);
         if (range->table == STORES_TABLE_INBOX && !range->is_former_leader &&
             inbox_machine_has_will(range->machine, tenant, client, will_id))
-            return true;
+            return range->term;
     }
-    return false;
+    return 0;
+}
+
+bool stores_will_is_due(const struct stores_client *c, struct str tenant, struct str client,
+                        uint64_t will_id)
+{
+    return stores_will_term(c, tenant, client, will_id) != 0;
 }
 
 void stores_orphans_init(struct stores_client *c)

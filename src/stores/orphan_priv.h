@@ -35,6 +35,10 @@ void stores_orphans_schedule_search(struct stores_client *c);
  * removed a little later, when their new ranges have had time to load. */
 void stores_orphans_schedule_sweep(struct stores_client *c);
 
+/* The term in which this loop leads the range with this pending will; 0: it leads no such range. */
+uint64_t stores_will_term(const struct stores_client *c, struct str tenant, struct str client,
+                          uint64_t will_id);
+
 /* Tells whether this process has ended, as far as this node knows. */
 bool stores_process_has_ended(const struct stores_client *c, const struct uuid *node,
                               uint64_t epoch);

@@ -408,10 +408,16 @@ void stores_qos2_release(struct stores_client *c, const struct stores_session *s
     stores_op_send(&request->op);
 }
 
+/* A later leader publishes the will again. It must not get this report, which would let the client
+ * reconnect before that copy. */
 void stores_will_done(struct stores_client *c, struct str tenant, struct str client,
                       uint64_t will_id)
 {
+    uint64_t term = stores_will_term(c, tenant, client, will_id);
+    if (term == 0)
+        return;
     struct session_op *request = session_op_new(c, tenant, client, finish_with_outcome);
+    request->op.local_term = term;
     inbox_command_will_done(&request->op.bytes, tenant, client, will_id);
     stores_op_send(&request->op);
 }

@@ -108,6 +108,7 @@ static void cluster_subscribe(struct stores_client *c)
     struct cluster_view *cluster_view = c->stores->conf.cluster_view[c->loop];
     struct cluster_link *link = cluster_view_link(cluster_view);
     cluster_link_serve(link, CLUSTER_SERVICE_STORES, on_remote_effect, c);
+    stores_witness_init(c);
     c->watch = cluster_watch_new(cluster_view, /*space_mask=*/0, on_cluster_event, c);
 }
 
@@ -115,6 +116,7 @@ static void cluster_unsubscribe(struct stores_client *c)
 {
     struct cluster_link *link = cluster_view_link(c->stores->conf.cluster_view[c->loop]);
     cluster_link_serve(link, CLUSTER_SERVICE_STORES, NULL, NULL);
+    stores_witness_deinit(c);
     c->watch = cluster_watch_free(c->watch);
 }
 

@@ -342,7 +342,7 @@ typedef void stores_fetched_cb(void *arg, const struct stores_fetched *f);
 void stores_fetch(struct stores_client *c, const struct stores_session *s, bool is_qos0,
                   uint64_t seq, uint32_t count_max, stores_fetched_cb *cb, void *arg);
 
-/* Reports that the will was published. */
+/* Reports that the will was published. It has no effect unless stores_will_is_due. */
 void stores_will_done(struct stores_client *c, struct str tenant, struct str client,
                       uint64_t will_id);
 /* Tells whether this node must still publish the will. Another node does so after it has become the leader.

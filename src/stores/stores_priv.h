@@ -18,6 +18,7 @@
 #include "stores/table_priv.h"
 #include "stores/stores.h"
 #include "stores/verify_priv.h"
+#include "stores/witness_priv.h"
 
 /* A persistent session that is attached, or being attached, on this loop. Pushed messages find
  * their connection here. */
@@ -43,6 +44,7 @@ struct stores_client {
     struct directory_loop *directory;
     struct stores_orphans orphans;
     struct stores_verify verify;
+    struct stores_witness witness;
     struct map live_sessions; /* struct stores_live_session by tenant and client */
     size_t deferred_bytes;    /* sum of their deferred messages */
     struct map latest_subs;   /* subscriptions that wait for the inbox, one per route (session.c) */

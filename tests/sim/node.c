@@ -175,7 +175,6 @@ static void on_fault_end(struct world_event *ev)
 
 static void start_false_death(struct world *w, unsigned i, unsigned k)
 {
-    w->false_death_at = w->now;
     w->false_death_until[i][k] = w->now + 500 * USEC_MSEC + rng_below(&w->rng, 4 * USEC_SEC);
 }
 
@@ -518,6 +517,7 @@ int main(int argc, char **argv)
         18370,    /* a merge of ranges with different times ended a session early */
         297,      /* timeouts of old calls stopped all calls to a healthy leader */
         12954,    /* a former leader let a client in while the new one still published its will */
+        1652,     /* a leader that wrongly took a node for dead let its sessions expire */
         0};
     static const struct sim_main m = {run_seed, 8, canary, CANARY_SEEDS, regression_seeds, 416};
     return sim_main(argc, argv, &m);

@@ -80,7 +80,6 @@ struct world {
     uint64_t sent_count[SIM_NODE_MAX][SIM_NODE_MAX], arrived_count[SIM_NODE_MAX][SIM_NODE_MAX];
     usec_t lag[SIM_NODE_MAX][SIM_NODE_MAX];               /* a slow link */
     usec_t false_death_until[SIM_NODE_MAX][SIM_NODE_MAX]; /* [i][k]: i takes k for dead */
-    usec_t false_death_at;                                /* when the last false death began */
     bool client_cut[SIM_NODE_MAX][2]; /* between clients and this node: 0 to it, 1 from it */
     bool is_indirect;                 /* members that are reached through a third node are alive */
     bool survives_cuts; /* client connections survive a partition: delayed data arrives after it */

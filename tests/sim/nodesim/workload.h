@@ -19,7 +19,6 @@
 #define SHORTS 3
 #define RETAINED_TOPICS 4 /* of one publisher */
 #define SHORT_SEC 3
-#define FALSE_DEATH_USEC (8 * USEC_SEC) /* the longest one, plus the expiry of a short session */
 #define OFFLINE_SEC 2
 #define WORKLOAD_CLIENTS                                                                           \
     (WATCHERS + WILL_CLIENTS + MOVING_CLIENTS + SOURCES + WRITERS + GROUP_PERSISTENT +             \
@@ -199,13 +198,6 @@ static void on_message(struct device *d, const struct codec_mqtt_publish *p, uin
 
 /* ---- connections ----------------------------------------------------------------------------- */
 
-/* Whether a false death may have ended a short session that was alive at this time: the leader of
- * its inbox declares its node dead, and the session expires before the node learns that. */
-static bool may_be_falsely_dead(const struct workload *c, usec_t alive)
-{
-    return c->world->false_death_at != 0 && c->world->false_death_at + FALSE_DEATH_USEC > alive;
-}
-
 /* A client with a short expiry has reconnected: its session must have expired neither too early nor
  * too late. */
 static void check_short_expiry(struct device *d, bool is_present)
@@ -215,8 +207,7 @@ static void check_short_expiry(struct device *d, bool is_present)
     if (end == 0)
         return;
     usec_t alive = c->shorts[d->index].alive;
-    if (!is_present && c->world->now < alive + SHORT_SEC * USEC_SEC &&
-        !may_be_falsely_dead(c, alive))
+    if (!is_present && c->world->now < alive + SHORT_SEC * USEC_SEC)
         fail(c->world, "a session was over before its time");
     if (is_present && c->world->now > end + (SHORT_SEC + 1) * USEC_SEC &&
         c->shorts[d->index].was_stable)

@@ -445,7 +445,7 @@ START_TEST(will_of_a_lost_session_is_published_once)
     ck_assert_str_eq(observed.will_user, "ann");
     ck_assert_str_eq(observed.will_address, "192.0.2.1:5");
     ck_assert(stores_will_is_due(client[observed.will_loop], TENANT, CLIENT_ID, observed.will_id));
-    stores_will_done(client[1], TENANT, CLIENT_ID, observed.will_id);
+    stores_will_done(client[observed.will_loop], TENANT, CLIENT_ID, observed.will_id);
     end = net_clock_now() + WAIT_USEC;
     while (stores_will_is_due(client[observed.will_loop], TENANT, CLIENT_ID, observed.will_id) &&
            net_clock_now() < end)
@@ -482,12 +482,12 @@ START_TEST(next_connection_waits_for_the_will)
             turn();
         ck_assert(!a.is_done);
         if (i != 1)
-            stores_will_done(client[1], TENANT, CLIENT_ID, observed.will_id);
+            stores_will_done(client[observed.will_loop], TENANT, CLIENT_ID, observed.will_id);
         wait_for(&a);
         ck_assert_int_eq(a.outcome, OUTCOME_OK);
         ck_assert(i == 2 || a.attached.is_present);
         ck_assert(i != 1 || net_clock_now() >= began + USEC_SEC);
-        stores_will_done(client[1], TENANT, CLIENT_ID, observed.will_id);
+        stores_will_done(client[observed.will_loop], TENANT, CLIENT_ID, observed.will_id);
     }
 }
 END_TEST
