@@ -66,8 +66,8 @@ void kv_propose_batch(struct kv_replica *r, struct kv_batch *b)
         refusal = OUTCOME_E_NO_LEADER;
     else if (b->boundary != r->range.version.boundary)
         refusal = OUTCOME_E_VERSION;
-    else if (r->range.frozen != 0)
-        refusal = OUTCOME_E_FULL; /* until the range is thawed or merged */
+    else if (r->range.frozen != 0) /* a merge is no overload, so callers wait longer for its end */
+        refusal = range_serial_is_restore(r->range.frozen) ? OUTCOME_E_FULL : OUTCOME_E_VERSION;
     else if (r->proposals.queued_bytes > r->loop->kv->conf.limits.pending_bytes_max ||
              engine_log_admit(r->loop->kv->log) != 0 ||
              engine_state_backpressure(r->home->store->state) >= 100)

@@ -36,11 +36,11 @@ struct batch {           /* the receivers in one range */
     size_t count;
 };
 
-/* Some sessions may have the message although the range of others was unavailable. */
+/* Some sessions may have the message although the range of others has failed. */
 static enum outcome overall_outcome(const struct stores_inserted *r)
 {
     bool is_stored = r->stored + r->pushed + r->displaced + r->duplicate > 0;
-    return is_stored && outcome_is_unavailable(r->outcome) ? OUTCOME_E_UNKNOWN : r->outcome;
+    return is_stored && r->outcome != OUTCOME_OK ? OUTCOME_E_UNKNOWN : r->outcome;
 }
 
 /* Frees a batch and merges its outcome into that of the insert. The last batch calls the
@@ -48,8 +48,7 @@ static enum outcome overall_outcome(const struct stores_inserted *r)
 static void batch_end(struct batch *batch, enum outcome outcome)
 {
     struct insert *insert = batch->insert;
-    if (insert->result.outcome == OUTCOME_OK ||
-        (outcome == OUTCOME_E_UNKNOWN && outcome_is_unavailable(insert->result.outcome)))
+    if (insert->result.outcome == OUTCOME_OK || outcome == OUTCOME_E_UNKNOWN)
         insert->result.outcome = outcome;
     stores_op_free(&batch->op);
     if (--insert->batch_count > 0)

@@ -518,6 +518,7 @@ int main(int argc, char **argv)
         297,      /* timeouts of old calls stopped all calls to a healthy leader */
         12954,    /* a former leader let a client in while the new one still published its will */
         1652,     /* a leader that wrongly took a node for dead let its sessions expire */
+        8140,     /* a message was refused although one of two ranges had stored it */
         0};
     static const struct sim_main m = {run_seed, 8, canary, CANARY_SEEDS, regression_seeds, 416};
     return sim_main(argc, argv, &m);

@@ -336,8 +336,8 @@ static struct kv_replica *inbox_replica_find(struct str key)
     return NULL;
 }
 
-/* Splits the inboxes before this bucket group, and stops the range that begins there. */
-static void stop_inboxes_from(uint8_t bucket_group)
+/* Splits the inboxes before this bucket group, and returns the replica that begins there. */
+static struct kv_replica *split_inboxes_at(uint8_t bucket_group)
 {
     struct answer a;
     struct buf key = {0};
@@ -353,23 +353,43 @@ static void stop_inboxes_from(uint8_t bucket_group)
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
     while (!(r = inbox_replica_find(buf_str(&key))))
         turn();
-    kv_replica_close(r, false);
     buf_deinit(&key);
+    return r;
 }
 
-/* Otherwise the client would regard a QoS 2 message as refused although some sessions have it. */
+/* Otherwise the client would regard a QoS 2 message as refused although some sessions have it. The
+ * other range has stopped (_i is 0), or is busy with a restore. */
 START_TEST(insert_is_unsure_if_only_one_range_has_the_message)
 {
     struct answer a;
     struct stores_receiver r[SESSION_COUNT];
     struct codec_msg m = {.topic = STR("a/b"), .payload = STR("x"), .qos = 2};
     (void)attach_many(r);
-    stop_inboxes_from(INBOX_BUCKET_GROUPS / 2);
+    struct kv_replica *other = split_inboxes_at(INBOX_BUCKET_GROUPS / 2);
+    if (_i == 0)
+        kv_replica_close(other, false);
+    else
+        other->range.frozen = 2; /* restores have even serials */
     CALL_AND_WAIT(a, stores_insert(client[0], TENANT, &m, &(struct stores_origin){0}, r,
                                    SESSION_COUNT, on_inserted, &a));
     ck_assert_uint_gt(a.inserted.stored, 0);
     ck_assert_uint_lt(a.inserted.stored, SESSION_COUNT);
     ck_assert_int_eq(a.outcome, OUTCOME_E_UNKNOWN);
+}
+END_TEST
+
+/* A merge can last longer than a timeout when a node fails. It is no overload, which would end the
+ * wait although there is a quorum. */
+START_TEST(range_that_merges_is_not_overloaded)
+{
+    struct answer a;
+    struct stores_receiver r[SESSION_COUNT];
+    struct codec_msg m = {.topic = STR("a/b"), .payload = STR("x"), .qos = 1};
+    (void)attach_many(r);
+    inbox_replica_find(STR(""))->range.frozen = 1;
+    CALL_AND_WAIT(a, stores_insert(client[0], TENANT, &m, &(struct stores_origin){0}, r,
+                                   SESSION_COUNT, on_inserted, &a));
+    ck_assert_msg(outcome_is_unavailable(a.outcome), "%s", outcome_name(a.outcome));
 }
 END_TEST
 
@@ -643,7 +663,8 @@ Suite *unit_suites(int i)
     tcase_add_test(t, late_attach_of_an_older_connection_fails);
     tcase_add_test(t, owner_is_notified_of_a_takeover);
     tcase_add_test(t, sessions_read_a_message_that_is_stored_once);
-    tcase_add_test(t, insert_is_unsure_if_only_one_range_has_the_message);
+    tcase_add_loop_test(t, insert_is_unsure_if_only_one_range_has_the_message, 0, 2);
+    tcase_add_test(t, range_that_merges_is_not_overloaded);
     tcase_add_test(t, clean_start_removes_the_session);
     tcase_add_test(t, large_payloads_are_returned_whole);
     tcase_add_test(t, release_of_an_unknown_packet_id_is_refused);
