@@ -277,9 +277,11 @@ def test_memory_durability_applies_only_to_its_tenant(w):
     for n in nodes[1:]:
         n.kill()
     p.publish(t, "meanwhile", 1, wait=False)
-    safe.publish(t, "meanwhile", 1, wait=False)
     ack = p.expect(PUBACK, CLUSTER_TIMEOUT)
     assert (ack.reason, ack.prop(0x26)) == (0, ("durability", "memory"))
+    # A leader might still commit the message later, so it would disconnect the client instead of refusing.
+    wait_for_log(nodes[0], ["range inbox.store", "has no leader"])
+    safe.publish(t, "meanwhile", 1, wait=False)
     assert safe.expect(PUBACK, CLUSTER_TIMEOUT).reason >= 0x80
 
 
