@@ -279,8 +279,8 @@ def test_memory_durability_applies_only_to_its_tenant(w):
     p.publish(t, "meanwhile", 1, wait=False)
     ack = p.expect(PUBACK, CLUSTER_TIMEOUT)
     assert (ack.reason, ack.prop(0x26)) == (0, ("durability", "memory"))
-    # A leader might still commit the message later, so it would disconnect the client instead of refusing.
-    wait_for_log(nodes[0], ["range inbox.store", "has no leader"])
+    # Until then the message might reach a leader, so the node would disconnect the client instead of refusing it.
+    wait_for_log(nodes[0], ["range inbox.store", "no quorum: 1 of 3 voters are alive"])
     safe.publish(t, "meanwhile", 1, wait=False)
     assert safe.expect(PUBACK, CLUSTER_TIMEOUT).reason >= 0x80
 
