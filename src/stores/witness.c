@@ -1,7 +1,7 @@
 /* Asks another node whether a member is dead.
  *
  * The request is empty. The answer has the UUID and the epoch of each member that is ALIVE. A member
- * that has really failed is at least SUSPECT there, so the question costs one round trip.
+ * that is only SUSPECT there counts as dead, so the leader need not wait for a second verdict.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "stores/witness_priv.h"
