@@ -1,6 +1,7 @@
 /* A growing byte buffer.  SPDX-License-Identifier: Apache-2.0 */
 #include "base/buf.h"
 
+#include <endian.h>
 #include <stdarg.h>
 #include <stdio.h>
 
@@ -36,35 +37,26 @@ void buf_drop(struct buf *b, size_t n)
         memmove(b->p, b->p + n, b->n);
 }
 
-static void put_be(struct buf *b, uint64_t v, unsigned bytes)
-{
-    uint8_t *at = buf_reserve(b, bytes);
-    for (unsigned i = 0; i < bytes; i++)
-        at[i] = (uint8_t)(v >> (8 * (bytes - 1 - i)));
-    b->n += bytes;
-}
-
 void buf_put_u16(struct buf *b, uint16_t v)
 {
-    put_be(b, v, 2);
+    v = htobe16(v);
+    buf_put(b, &v, sizeof v);
 }
 
 void buf_put_u32(struct buf *b, uint32_t v)
 {
-    put_be(b, v, 4);
+    v = htobe32(v);
+    buf_put(b, &v, sizeof v);
 }
 
 void buf_put_u64(struct buf *b, uint64_t v)
 {
-    put_be(b, v, 8);
+    v = htobe64(v);
+    buf_put(b, &v, sizeof v);
 }
 
-void buf_put_varint(struct buf *b, uint64_t v)
+void buf_put_varint_long(struct buf *b, uint64_t v)
 {
-    if (likely(v < 0x80)) {
-        buf_put_u8(b, (uint8_t)v);
-        return;
-    }
     uint8_t *at = likely(b->cap - b->n >= 10) ? b->p + b->n : buf_reserve(b, 10);
     size_t n = 0;
     while (v >= 0x80) {

@@ -47,8 +47,16 @@ void buf_put_u16(struct buf *b, uint16_t v);
 void buf_put_u32(struct buf *b, uint32_t v);
 void buf_put_u64(struct buf *b, uint64_t v);
 
-/* Seven bits per byte, lowest first, at most 10 bytes. */
-void buf_put_varint(struct buf *b, uint64_t v);
+/* Seven bits per byte, lowest first, at most 10 bytes.  Tags and most lengths have one byte, so
+ * that case is inline. */
+void buf_put_varint_long(struct buf *b, uint64_t v);
+static inline void buf_put_varint(struct buf *b, uint64_t v)
+{
+    if (likely(v < 0x80 && b->n < b->cap))
+        b->p[b->n++] = (uint8_t)v;
+    else
+        buf_put_varint_long(b, v);
+}
 
 /* A varint with the length, and the bytes. */
 void buf_put_sized(struct buf *b, struct str s);

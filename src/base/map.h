@@ -27,6 +27,13 @@ void map_clear(struct map *m);
 /* The item with this key, or NULL. */
 void *map_find(const struct map *m, uint64_t hash, map_eq *eq, const void *key);
 
+/* Starts to load the slot of a hash into the processor cache, for a lookup that follows soon. */
+static inline void map_prefetch(const struct map *m, uint64_t hash)
+{
+    if (m->cap > 0)
+        __builtin_prefetch(&m->slot[hash & (m->cap - 1)]);
+}
+
 /* Inserts an item whose key is not in the table. */
 void map_put(struct map *m, uint64_t hash, void *item);
 

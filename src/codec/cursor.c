@@ -19,11 +19,6 @@ static uint64_t read_be(struct codec_cursor *c, unsigned bytes)
     return v;
 }
 
-uint8_t codec_cursor_u8(struct codec_cursor *c)
-{
-    return (uint8_t)read_be(c, 1);
-}
-
 uint16_t codec_cursor_u16(struct codec_cursor *c)
 {
     return (uint16_t)read_be(c, 2);
@@ -39,11 +34,9 @@ uint64_t codec_cursor_u64(struct codec_cursor *c)
     return read_be(c, 8);
 }
 
-uint64_t codec_cursor_varint(struct codec_cursor *c)
+uint64_t codec_cursor_varint_long(struct codec_cursor *c)
 {
     uint64_t v = 0;
-    if (likely(c->p < c->end && *c->p < 0x80))
-        return *c->p++;
     const uint8_t *p = c->p, *end = c->end;
     for (unsigned shift = 0; shift < 64 && p < end; shift += 7) {
         uint8_t b = *p++;
@@ -57,22 +50,6 @@ uint64_t codec_cursor_varint(struct codec_cursor *c)
     }
     codec_cursor_fail(c);
     return 0;
-}
-
-struct str codec_cursor_bytes(struct codec_cursor *c, size_t n)
-{
-    if (codec_cursor_left(c) < n) {
-        codec_cursor_fail(c);
-        return str_view("", 0);
-    }
-    struct str s = str_view(c->p, n);
-    c->p += n;
-    return s;
-}
-
-struct str codec_cursor_sized(struct codec_cursor *c)
-{
-    return codec_cursor_bytes(c, codec_cursor_varint(c));
 }
 
 struct str codec_cursor_str16(struct codec_cursor *c)

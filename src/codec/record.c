@@ -67,7 +67,7 @@ bool codec_record_next(struct codec_cursor *c, struct codec_field *out)
 {
     if (c->bad || c->p == c->end)
         return false;
-    uint64_t key = likely(*c->p < 0x80) ? *c->p++ : codec_cursor_varint(c);
+    uint64_t key = codec_cursor_varint(c);
     if (key >> 1 > UINT32_MAX)
         codec_cursor_fail(c);
     out->tag = (uint32_t)(key >> 1);

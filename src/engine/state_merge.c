@@ -12,6 +12,8 @@
 #include "base/mem.h"
 #include "engine/state_priv.h"
 
+#define READ_AHEAD 32 /* changes */
+
 struct key {
     const struct engine_merge *m;
     struct str s;
@@ -31,22 +33,35 @@ static bool is_noop(const struct engine_change *c)
     return c->is_del && c->is_new;
 }
 
+static void add_change(struct engine_merge *m, struct engine_change c, uint64_t hash)
+{
+    uintptr_t found = (uintptr_t)map_find(&m->map, hash, has_key, &(struct key){m, c.key});
+    if (found > 0) {
+        /* The first change decides whether the table has the row. */
+        c.is_new = m->change[found - 1].is_new;
+        m->change[found - 1] = c;
+        return;
+    }
+    m->change = mem_grow(m->change, &m->cap, m->count + 1, sizeof *m->change);
+    m->change[m->count++] = c;
+    map_put(&m->map, hash, (void *)m->count);
+}
+
+/* Under load the map is larger than the processor cache, so the slots of several changes are
+ * loaded at the same time. */
 void engine_merge_add(struct engine_merge *m, const struct engine_batch *b)
 {
-    struct engine_change c;
-    for (size_t at = 0; engine_batch_next(b, &at, &c);) {
-        uint64_t hash = hash_str(c.key, 0);
-        uintptr_t found = (uintptr_t)map_find(&m->map, hash, has_key, &(struct key){m, c.key});
-        if (found > 0) {
-            /* The first change decides whether the table has the row. */
-            c.is_new = m->change[found - 1].is_new;
-            m->change[found - 1] = c;
-            continue;
+    struct engine_change change[READ_AHEAD];
+    uint64_t hash[READ_AHEAD];
+    size_t at = 0, count;
+    do {
+        for (count = 0; count < READ_AHEAD && engine_batch_next(b, &at, &change[count]); count++) {
+            hash[count] = hash_str(change[count].key, 0);
+            map_prefetch(&m->map, hash[count]);
         }
-        m->change = mem_grow(m->change, &m->cap, m->count + 1, sizeof *m->change);
-        m->change[m->count++] = c;
-        map_put(&m->map, hash, (void *)m->count);
-    }
+        for (size_t i = 0; i < count; i++)
+            add_change(m, change[i], hash[i]);
+    } while (count == READ_AHEAD);
 }
 
 void engine_merge_end(struct engine_merge *m)
