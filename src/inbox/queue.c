@@ -322,17 +322,26 @@ void inbox_queue_clear(struct inbox_apply_ctx *st, struct inbox_session *s)
 
 /* --- commit */
 
-static void phase_write(struct inbox_apply_ctx *st, const struct inbox_session *s,
-                        const struct inbox_item *item, uint64_t seq)
+/* Moves an item to a later phase. Its first phase replaces the row 'q' by a new row 'p'. */
+static void phase_set(struct inbox_apply_ctx *st, struct inbox_session *s, struct inbox_item *item,
+                      uint64_t seq, uint8_t phase)
 {
     struct buf *v = &st->m->value;
+    bool is_first = item->phase == INBOX_PHASE_QUEUED;
+    if (is_first)
+        item_drop_message(st, s, item, 'q', seq);
+    item->phase = phase;
     v->n = 0;
     codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
     inbox_put_u64(v, INBOX_T_OUTCOME, item->phase);
     inbox_put_u64(v, INBOX_T_PUBLISHER, item->publisher);
     inbox_put_u64(v, INBOX_T_EXCHANGE, item->exchange);
     inbox_put_u64(v, INBOX_T_FLOOR, item->floor);
-    range_out_put(st->out, inbox_row_key_seq(st->m, s, 'p', seq), buf_str(v));
+    struct str key = inbox_row_key_seq(st->m, s, 'p', seq);
+    if (is_first)
+        range_out_put_new(st->out, key, buf_str(v));
+    else
+        range_out_put(st->out, key, buf_str(v));
 }
 
 /* Records PUBRECs, and acknowledgements out of order. Such a message is never sent again, so a row
@@ -344,12 +353,8 @@ static void commit_phases(struct inbox_apply_ctx *st, struct inbox_session *s, s
         if (change.seq <= s->acked || change.seq >= s->next || s->live == NULL)
             continue;
         struct inbox_item *item = inbox_ring_at(&s->live->queue, change.seq - s->acked - 1);
-        if (change.phase <= item->phase) /* a phase never goes back */
-            continue;
-        if (item->phase == INBOX_PHASE_QUEUED)
-            item_drop_message(st, s, item, 'q', change.seq);
-        item->phase = change.phase;
-        phase_write(st, s, item, change.seq);
+        if (change.phase > item->phase) /* a phase never goes back */
+            phase_set(st, s, item, change.seq, change.phase);
     }
 }
 

@@ -51,7 +51,7 @@ struct range_out {
 };
 
 void range_out_put(struct range_out *out, struct str key, struct str value);
-/* Puts a row whose key certainly does not exist, because it contains a new number. If the row is
+/* Puts a row whose key certainly does not exist, such as one with a new number. If the row is
  * deleted soon, neither change reaches the disk. */
 void range_out_put_new(struct range_out *out, struct str key, struct str value);
 void range_out_del(struct range_out *out, struct str key);

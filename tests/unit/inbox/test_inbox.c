@@ -138,6 +138,25 @@ START_TEST(queue_positions_only_advance)
 }
 END_TEST
 
+/* The store writes nothing for a new row that is deleted soon, as most rows of a phase are. */
+START_TEST(first_phase_of_a_message_is_a_new_row)
+{
+    struct fixture w;
+    fixture_open(&w);
+    struct inbox_attach a = attach_of("c", 1);
+    struct inbox_ref ref = attach(&w, &a);
+    ck_assert_uint_eq(insert(&w, &ref, 2, "m1", 0, 0), INBOX_OK);
+    ck_assert_uint_eq(insert(&w, &ref, 2, "m2", 0, 0), INBOX_OK);
+    ck_assert_uint_eq(commit(&w, &ref, 0, 2, INBOX_PHASE_RECEIVED), INBOX_OK);
+    ck_assert_uint_eq(w.r.out.row_count, 2);
+    ck_assert(range_out_row(&w.r.out, 0).is_del && range_out_row(&w.r.out, 1).is_new);
+    ck_assert_uint_eq(commit(&w, &ref, 0, 2, INBOX_PHASE_DONE), INBOX_OK);
+    ck_assert_uint_eq(w.r.out.row_count, 1);
+    ck_assert(!range_out_row(&w.r.out, 0).is_new);
+    fixture_close(&w);
+}
+END_TEST
+
 START_TEST(qos0_messages)
 {
     struct fixture w;
@@ -742,6 +761,7 @@ Suite *inbox_suite(void)
     tcase_add_test(t, session_subscriptions);
     tcase_add_test(t, many_subscriptions);
     tcase_add_test(t, queue_positions_only_advance);
+    tcase_add_test(t, first_phase_of_a_message_is_a_new_row);
     tcase_add_test(t, qos0_messages);
     tcase_add_test(t, queue_byte_limit);
     tcase_add_test(t, shared_message_is_refused_for_a_disconnected_member);
