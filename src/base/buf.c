@@ -1,7 +1,6 @@
 /* A growing byte buffer.  SPDX-License-Identifier: Apache-2.0 */
 #include "base/buf.h"
 
-#include <endian.h>
 #include <stdarg.h>
 #include <stdio.h>
 
@@ -37,22 +36,26 @@ void buf_drop(struct buf *b, size_t n)
         memmove(b->p, b->p + n, b->n);
 }
 
+static inline void put_be(struct buf *b, uint64_t v, unsigned bytes)
+{
+    uint8_t be[8] = {(uint8_t)(v >> 56), (uint8_t)(v >> 48), (uint8_t)(v >> 40), (uint8_t)(v >> 32),
+                     (uint8_t)(v >> 24), (uint8_t)(v >> 16), (uint8_t)(v >> 8),  (uint8_t)v};
+    buf_put(b, be + sizeof be - bytes, bytes);
+}
+
 void buf_put_u16(struct buf *b, uint16_t v)
 {
-    v = htobe16(v);
-    buf_put(b, &v, sizeof v);
+    put_be(b, v, 2);
 }
 
 void buf_put_u32(struct buf *b, uint32_t v)
 {
-    v = htobe32(v);
-    buf_put(b, &v, sizeof v);
+    put_be(b, v, 4);
 }
 
 void buf_put_u64(struct buf *b, uint64_t v)
 {
-    v = htobe64(v);
-    buf_put(b, &v, sizeof v);
+    put_be(b, v, 8);
 }
 
 void buf_put_varint_long(struct buf *b, uint64_t v)
