@@ -13,10 +13,14 @@ enum budget_outcome {
     BUDGET_E_FULL = 1,
 };
 
+/* All threads write to `used`. The padding keeps the neighbours of a budget out of that cache
+ * line. */
 struct budget {
+    char padding_before[64];
     struct budget *parent; /* NULL: no parent */
     _Atomic uint64_t used;
     _Atomic uint64_t limit; /* may change while in use */
+    char padding_after[64];
 };
 
 void budget_init(struct budget *b, struct budget *parent, uint64_t limit);

@@ -68,9 +68,9 @@ struct broker_conn {
     struct net_timer timer;       /* for session_deadline and login_ends_at */
     struct broker_tenant *tenant; /* until has_joined_tenant: that of the listener */
     struct broker_inbox_reader *inbox_reader; /* of a persistent session, else NULL */
-
-    struct list link; /* loop->conns */
     struct broker_listener *listener;
+
+    struct list link;                           /* loop->conns */
     struct broker_connect_state *connect_state; /* until CONNACK */
     struct broker_sub *subs;                    /* ordinary subscriptions of a clean session */
     struct broker_shared_sub *shared;           /* shared subscriptions of a clean session */

@@ -57,17 +57,21 @@ struct net_stream_extra {
 
 struct net_stream {
     struct event ev;
+    /* net_stream_out reads the next four fields, so they share one cache line */
+    struct net_loop *loop;
+    struct net_stream_block *out;    /* NULL: nothing to write */
+    struct list flush;               /* link in loop->flush, or in loop->unowned without an owner */
+    uint8_t stage, todo, end_reason; /* enum net_stream_stage, net_stream_todo, net_stream_end */
+    uint16_t pause_count;
+    short watched_events;             /* the events that libevent watches */
     const struct net_stream_ops *ops; /* NULL: no owner */
     void *arg;
-    struct net_loop *loop;
     const struct net_stream_limits *limits;
-    struct net_stream_block *out; /* NULL: nothing to write */
-    struct net_stream_block *in;  /* NULL: no unused input */
+    struct net_stream_block *in; /* NULL: no unused input */
     struct net_tls_link *tls;
     struct net_ws *ws;
     struct net_stream_extra *extra;
     struct net_listener *listener; /* NULL: an outgoing stream */
-    struct list flush;             /* link in loop->flush, or in loop->unowned without an owner */
     struct list later;             /* link in loop->later while todo is not 0 */
     uint64_t read_total, written_total;
     uint64_t read_rate; /* bytes per second; 0: no limit */
@@ -78,12 +82,9 @@ struct net_stream {
     uint32_t listener_loop_index; /* index in the loops of the listener */
     struct budget *budget;        /* NULL: none */
     uint64_t charged;             /* to the budget */
-    uint16_t pause_count;
-    short watched_events;            /* the events that libevent watches */
-    uint8_t stage, todo, end_reason; /* enum net_stream_stage, net_stream_todo, net_stream_end */
-    bool is_accepted : 1;            /* from a listener, not outgoing */
-    bool is_blocked : 1;             /* the socket buffer is full */
-    bool wants_drained : 1;          /* call drained() at the low water mark */
+    bool is_accepted : 1;         /* from a listener, not outgoing */
+    bool is_blocked : 1;          /* the socket buffer is full */
+    bool wants_drained : 1;       /* call drained() at the low water mark */
     bool is_in_read_callback : 1;
     bool is_eof : 1;           /* no more input is expected while closing */
     bool tls_wants_write : 1;  /* the handshake waits until the socket is writable */

@@ -101,24 +101,24 @@ struct session_window {
 
 /* Messages to the client that are in flight or queued. */
 struct session_flow {
-    uint64_t head, next;     /* sequence numbers in flight: head <= seq < next */
-    uint8_t *phase;          /* ring of enum phase, indexed by sequence number */
-    uint32_t phase_cap;      /* 0 or a power of two */
-    uint32_t inflight; /* messages that wait for a packet of the client (phases after UNSENT) */
+    uint64_t head, next; /* sequence numbers in flight: head <= seq < next */
+    uint8_t *phase;      /* ring of enum phase, indexed by sequence number */
+    uint32_t phase_cap;  /* 0 or a power of two */
+    uint32_t inflight;   /* messages that wait for a packet of the client (phases after UNSENT) */
     /* of their topics and payloads, for messages sent on this connection */
     uint64_t inflight_bytes;
-    struct session_queue queue[2]; /* [0]: QoS 0; [1]: QoS 1 and 2 of a clean session */
-    uint64_t queue_bytes;
-    uint64_t *pubrec_seq; /* persistent session: messages with a PUBREC that is not committed yet */
-    size_t pubrec_count, pubrec_cap;
-    size_t pubrec_committing; /* how many of them the commit in progress contains */
-    usec_t progress_at;       /* last acknowledgement, or when the wait for one began */
-    struct session_window window;
+    usec_t progress_at; /* last acknowledgement, or when the wait for one began */
     uint8_t last_qos; /* QoS of the last message from the inbox, as an estimate for the next one */
     bool is_dirty;    /* there is progress to commit to the inbox */
     bool is_commit_requested; /* SESSION_FX_COMMIT was raised, session_commit_take not called yet */
     bool is_committing;       /* between session_commit_take and SESSION_EV_COMMITTED */
     bool is_stalled; /* SESSION_NOTE_STALLED was raised, and no message was finished since */
+    struct session_window window;
+    struct session_queue queue[2]; /* [0]: QoS 0; [1]: QoS 1 and 2 of a clean session */
+    uint64_t queue_bytes;
+    uint64_t *pubrec_seq; /* persistent session: messages with a PUBREC that is not committed yet */
+    size_t pubrec_count, pubrec_cap;
+    size_t pubrec_committing; /* how many of them the commit in progress contains */
 };
 
 /* ---- Aliases ---------------------------------------------------------------------------------------------------- */
@@ -151,26 +151,28 @@ struct session_handshake {
 
 struct session {
     const struct session_settings *settings;
-    struct budget *budget;
-    uint64_t charged;                    /* bytes charged to the budget */
-    struct session_handshake *handshake; /* NULL after CONNACK */
-    struct session_in *in;               /* in, flow and alias are NULL until their first use */
+    struct session_in *in; /* in, flow and alias are NULL until their first use */
     struct session_flow *flow;
     struct session_alias *alias;
-    struct codec_msg *will;
-    struct str client_id;   /* on the heap */
-    struct str auth_method; /* on the heap; empty: none */
-    usec_t last_packet_at;  /* the keep alive time counts from here */
-    uint64_t incarnation;   /* identifies the attached persistent session; 0: there is none */
-    uint32_t expiry_sec;
-    uint32_t will_delay_sec;
+    usec_t last_packet_at;   /* the keep alive time counts from here */
+    uint64_t incarnation;    /* identifies the attached persistent session; 0: there is none */
     uint32_t packet_len_max; /* Maximum Packet Size of the client; 0: none */
-    uint32_t queue_bytes_max;
     uint16_t keep_alive_sec;
     uint16_t receive_max; /* Receive Maximum of the client */
     uint16_t alias_max;   /* Topic Alias Maximum of the client */
     uint8_t version;
-    uint8_t state;       /* enum session_state */
+    uint8_t state; /* enum session_state */
+    /* Each delivery reads the fields above, so they share one cache line. */
+
+    struct budget *budget;
+    uint64_t charged;                    /* bytes charged to the budget */
+    struct session_handshake *handshake; /* NULL after CONNACK */
+    struct codec_msg *will;
+    struct str client_id;   /* on the heap */
+    struct str auth_method; /* on the heap; empty: none */
+    uint32_t expiry_sec;
+    uint32_t will_delay_sec;
+    uint32_t queue_bytes_max;
     bool is_assigned_id; /* the server chose the client identifier */
     bool is_clean_start;
     /* the client is another broker with MQTT 3: keep the RETAIN flag, and do not return its own
