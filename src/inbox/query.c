@@ -232,17 +232,19 @@ next_owner_of_process(const struct inbox_machine *m, size_t *at, const struct in
 
 /* Answers with a command that detaches the sessions of a dead process. The reply is empty if the
  * process has attached a session since it was taken for dead. */
-static void query_dead(struct inbox_machine *m, const struct inbox_fields *f, struct buf *reply)
+static void query_dead(struct inbox_machine *m, uint64_t hlc, const struct inbox_fields *f,
+                       struct buf *reply)
 {
     struct inbox_owner process;
     uint64_t left = f->u[INBOX_T_LIMIT];
+    uint64_t latest = hlc + hlc_of_ms(HLC_AHEAD_MAX / USEC_MSEC); /* later: from a wrong clock */
     size_t at = 0;
     m->value.n = 0;
     if (!inbox_fields_owner(f, &process))
         return;
     for (const struct inbox_owner_entry *entry;
          (entry = next_owner_of_process(m, &at, &process)) != NULL;)
-        if (entry->attached_hlc > f->u[INBOX_T_HLC])
+        if (entry->attached_hlc > f->u[INBOX_T_HLC] && entry->attached_hlc <= latest)
             return;
     at = 0;
     for (const struct inbox_owner_entry *entry;
@@ -367,7 +369,7 @@ int inbox_query(void *arg, uint64_t hlc, struct str request, struct buf *reply,
         query_attached(m, &f, reply);
         return 0;
     case INBOX_K_Q_DEAD:
-        query_dead(m, &f, reply);
+        query_dead(m, hlc, &f, reply);
         return 0;
     case INBOX_K_Q_OWNERS:
         query_owners(m, reply);

@@ -90,6 +90,8 @@ void inbox_session_set_owner(struct inbox_machine *m, struct inbox_session *s,
     }
     s->owner_entry = entry;
     entry->session_count++;
+    if (s->token > entry->attached_hlc) /* the time of its claim survives a split or a reload */
+        entry->attached_hlc = s->token;
     list_push_back(&entry->sessions, &s->owner_link);
     inbox_update_waiting_list(m, s);
     s->tenant->stat.attached++;

@@ -258,6 +258,24 @@ START_TEST(owner_of_an_expired_session_learns_its_token)
 }
 END_TEST
 
+/* The node was taken for dead a second before it attached the session. A merge or snapshot then
+ * loads the rows. The second token is from a clock that was a day ahead, and proves nothing. */
+START_TEST(attach_of_a_node_that_is_back_is_known_after_a_reload)
+{
+    struct fixture w;
+    fixture_open(&w);
+    struct inbox_attach a = attach_of("c", 1);
+    uint64_t now = hlc_of_ms(w.ms), token = now + hlc_of_ms(_i == 0 ? 0 : 86400000);
+    ck_assert_uint_eq(attach_with_token(&w, &a, token), INBOX_OK);
+    replica_reload(&w.r);
+    w.query.n = w.command.n = 0;
+    inbox_query_dead(&w.query, &a.owner, now - hlc_of_ms(1000), 4);
+    ck_assert_int_eq(replica_query(&w.r, now, buf_str(&w.query), &w.command), 0);
+    ck_assert((w.command.n == 0) == (_i == 0));
+    fixture_close(&w);
+}
+END_TEST
+
 START_TEST(sessions_of_a_dead_node)
 {
     struct fixture w;
@@ -317,6 +335,7 @@ Suite *inbox_life_suite(void)
     tcase_add_test(t, takeover_of_a_session_without_expiry);
     tcase_add_test(t, session_expiry);
     tcase_add_test(t, owner_of_an_expired_session_learns_its_token);
+    tcase_add_loop_test(t, attach_of_a_node_that_is_back_is_known_after_a_reload, 0, 2);
     tcase_add_test(t, sessions_of_a_dead_node);
     suite_add_tcase(s, t);
     return s;
