@@ -15,6 +15,10 @@
 #define BALANCE_NEXT_USEC (20 * USEC_MSEC)
 #define BALANCE_IDLE_USEC (10 * USEC_SEC) /* between checks of sleeping ranges */
 #define BALANCE_RETRY_USEC (5 * USEC_SEC)
+/* After a failed transfer while a link is down, because clients wait for the leaders to move. */
+#define BALANCE_APART_USEC (200 * USEC_MSEC)
+#define COMMAND_USEC (30 * USEC_SEC)
+#define TRANSFER_USEC (3 * USEC_SEC) /* Raft gives a transfer up earlier */
 
 /* The nodes and the ranges of one store, as input for the balancers. */
 struct view {
@@ -180,7 +184,9 @@ static void command_done(void *arg, const struct kv_reply *reply)
         return;
     usec_t pause = BALANCE_NEXT_USEC;
     if (l->balance.succeeded == 0)
-        pause = BALANCE_RETRY_USEC / 2 + rng_below(&l->rng, BALANCE_RETRY_USEC);
+        pause = command->entry.kind == KV_CMD_TRANSFER && kv_loop_is_apart(l)
+                    ? BALANCE_APART_USEC
+                    : BALANCE_RETRY_USEC / 2 + rng_below(&l->rng, BALANCE_RETRY_USEC);
     net_timer_set(l->net, &l->balance.timer, kv_loop_now(l) + pause);
 }
 
@@ -201,7 +207,8 @@ static void start_command(struct kv_loop *l, struct kv_store *s, const struct ba
         .version = range_version_pack(step->version),
         .node_count = step->node_count,
         .voter_count = step->voter_count,
-        .deadline = kv_loop_now(l) + 30 * USEC_SEC,
+        .deadline =
+            kv_loop_now(l) + (step->action == BALANCE_DO_TRANSFER ? TRANSFER_USEC : COMMAND_USEC),
         .key = STR(""),
     };
     const struct kv_replica *r = kv_replica_find(l, kv_tag(s, step->id));

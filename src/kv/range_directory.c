@@ -32,11 +32,16 @@ static enum range_replica_role role_of(const struct kv_replica *r)
     return r->raft.role == RAFT_FOLLOWER ? RANGE_ROLE_FOLLOWER : RANGE_ROLE_CANDIDATE;
 }
 
-static uint64_t silent_ms_max(const struct kv_loop *l)
+bool kv_loop_is_apart(const struct kv_loop *l)
 {
     const struct cluster_member *self =
         l->cluster_view ? cluster_member_find(l->cluster_view, &l->kv->conf.node) : NULL;
-    return self && (self->flags & CLUSTER_FLAG_INDIRECT) ? SILENT_INDIRECT_MS : SILENT_MS;
+    return self && (self->flags & CLUSTER_FLAG_INDIRECT);
+}
+
+static uint64_t silent_ms_max(const struct kv_loop *l)
+{
+    return kv_loop_is_apart(l) ? SILENT_INDIRECT_MS : SILENT_MS;
 }
 
 /* Adds the members to a descriptor. Only a leader knows their lag and when they were last heard. */

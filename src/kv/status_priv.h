@@ -25,6 +25,8 @@ void kv_range_directory_remove(struct kv_replica *r);
 void kv_range_directory_describe(const struct kv_replica *r, struct range_descriptor *out);
 /* Fills in the members of the replica's own configuration. */
 void kv_range_directory_members(const struct kv_replica *r, struct range_descriptor *out);
+/* True if this node reaches some live node only through others. */
+bool kv_loop_is_apart(const struct kv_loop *l);
 
 /* status.c */
 bool kv_node_is_live(const struct kv_loop *l, const struct uuid *node); /* true for this node */

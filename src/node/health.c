@@ -9,7 +9,7 @@
  *    DISK_BUSY_USEC_MAX.  It counts as good as soon as it accepts data again.
  * 4. The node counts as slow while a loop stalls or Lifeguard reports late probes, and for
  *    FLAG_HOLD_USEC afterwards.
- * 5. The node counts as apart while a live node answers only through others, and for FLAG_HOLD_USEC
+ * 5. The node counts as apart while a live node answers only through others, and for APART_HOLD_USEC
  *    afterwards.  A leader must reach all replicas and all nodes with an index.
  * 6. Changes of 3 to 5 are announced to the other nodes, which take over the leaderships of a node
  *    that is apart or has a bad disk. */
@@ -30,6 +30,8 @@
 /* clients notice turns of this length */
 #define STALL_USEC (2 * USEC_SEC)
 #define FLAG_HOLD_USEC (10 * USEC_SEC) /* prevents frequent changes of the state */
+/* Connections are open again by then. While all nodes count as apart, no leader can move. */
+#define APART_HOLD_USEC (5 * USEC_SEC)
 /* local health score of Lifeguard (at most 7) after several late probes in a row */
 #define SCORE_SLOW 4
 #define SHORT_INTERVAL_USEC USEC_SEC /* of later checks, and of status lines during a problem */
@@ -117,7 +119,7 @@ static void slow_and_apart_update(struct node *n, usec_t now)
     if (gossip.indirect_count > 0)
         n->apart_at = now;
     n->is_slow = n->slow_at != 0 && usec_until(n->slow_at, now) < FLAG_HOLD_USEC;
-    n->is_apart = n->apart_at != 0 && usec_until(n->apart_at, now) < FLAG_HOLD_USEC;
+    n->is_apart = n->apart_at != 0 && usec_until(n->apart_at, now) < APART_HOLD_USEC;
 }
 
 /* Updates is_disk_bad, is_slow and is_apart.  Logs changes and announces them to the cluster. */
