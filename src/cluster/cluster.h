@@ -35,8 +35,9 @@ enum cluster_flag {
 
 #define CLUSTER_ACCUSERS_MAX 4
 
-/* The protocol version of this program.  Version 2 supports the store of accounts. */
-#define CLUSTER_PROTOCOL 2
+/* The protocol version of this program.  Version 2 supports the store of accounts, version 3 the
+ * tombstones of retained messages. */
+#define CLUSTER_PROTOCOL 3
 
 struct cluster_member {
     struct uuid uuid;
@@ -100,6 +101,10 @@ bool cluster_is_live(const struct cluster_view *s, const struct uuid *uuid, uint
  * remembered.  NULL after the last. */
 const struct cluster_member *cluster_member_at(const struct cluster_view *s, size_t i);
 size_t cluster_live_count(const struct cluster_view *s);
+
+/* The highest protocol version that all members support, including those that are down.  0
+ * until this node has joined. */
+unsigned cluster_common_protocol(const struct cluster_view *s);
 
 /* True if too few members have failed to take the quorum from a range with three voters. */
 static inline bool cluster_has_quorum(const struct cluster_view *s)

@@ -11,8 +11,8 @@
  *   L2  The callback of a call is never called from within cluster_link_call.
  *   L3  The calls of a connection are in its list and counted.
  *
- * A request is never executed twice.  There are no retries, and no call waits without a
- * deadline. */
+ * There are no retries, and no call waits without a deadline.  Only a hedged call (link_hedge.c) can
+ * be executed twice. */
 #include "cluster/link_priv.h"
 
 #include "base/hash.h"
@@ -134,6 +134,15 @@ static uint32_t peer_loop_of_shard(uint32_t shard, uint32_t loops, uint32_t own_
     return loops == 0 ? 0 : (shard == CLUSTER_SHARD_ANY ? own_loop : shard) % loops;
 }
 
+struct link_conn *cluster_call_conn_find(struct cluster_link *l, const struct cluster_call *c)
+{
+    struct link_peer p;
+    if (!l->conf.find(l->conf.arg, &c->peer, &p))
+        return NULL;
+    return cluster_conn_find(l, &c->peer, c->priority,
+                             peer_loop_of_shard(c->shard, p.loops, l->conf.index));
+}
+
 /* Finds or opens the connection for a call.  Returns 0 or an outcome.  *out is DOWN when connecting
  * has just failed or must wait for the backoff. */
 static int conn_for_call(struct cluster_link *l, const struct cluster_call *c,
@@ -197,6 +206,8 @@ int cluster_link_call(struct cluster_link *l, const struct cluster_call *c,
         return CLUSTER_LINK_E_OVERLOADED;
     }
     bool is_local = uuid_eq(&c->peer, &l->conf.self);
+    if (c->hedge_after > 0 && !is_local)
+        return cluster_hedge_call(l, c, cb, arg, out_id);
     int r = is_local ? 0 : conn_for_call(l, c, &conn);
     if (r != 0)
         return r;

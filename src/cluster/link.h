@@ -8,8 +8,8 @@
  * connection, at the end of the turn.
  *
  * Order: requests, casts and stream data of one link to the same peer, shard and priority arrive in
- * the order of sending while the connection lives.  Delivery: at most once.  Every call ends with
- * exactly one callback, by its deadline. */
+ * the order of sending while the connection lives.  Delivery: at most once, except with hedge_after.
+ * Every call ends with exactly one callback, by its deadline. */
 #pragma once
 
 #include "base/buf.h"
@@ -75,6 +75,9 @@ struct cluster_call {
     /* Calls and casts: after the connection has failed, go through a third node until it is up
      * again.  Such requests keep their order only among themselves. */
     bool may_relay;
+    /* Calls: also send a copy through a third node if the connection is down, or has been silent
+     * for this time; 0: never.  The first answer counts.  The peer may execute both. */
+    usec_t hedge_after;
 };
 
 /* outcome 0: reply is valid during the callback.  Otherwise outcome is a cluster_link_outcome, and

@@ -23,6 +23,9 @@
 #define PING_EVERY (2 * USEC_SEC)
 #define SILENCE_MAX (6 * USEC_SEC)
 #define CONNECT_TIMEOUT (3 * USEC_SEC)
+/* The host of the peer must acknowledge data in this time, which it also does for a process that
+ * hangs.  So a failed link is noticed before SILENCE_MAX. */
+#define UNACKED_MAX (3 * USEC_SEC)
 #define BACKOFF_MIN (100 * USEC_MSEC)
 #define BACKOFF_MAX (5 * USEC_SEC)
 #define WARN_EVERY (1 * USEC_SEC)
@@ -418,6 +421,7 @@ static struct link_conn *conn_new(struct cluster_link *l, enum cluster_priority 
     list_init(&c->requests);
     list_init(&c->link);
     list_init(&c->relay.requests);
+    list_init(&c->relay.uncopied);
     net_timer_init(&c->timer, on_keepalive_timer, c);
     return c;
 }
@@ -483,11 +487,12 @@ static void on_connect_done(void *arg, unsigned events)
 /* Starts a non-blocking connect.  Returns the socket or -errno. */
 static int dial_socket(const struct net_address *to)
 {
-    int one = 1;
+    int one = 1, unacked_ms = (int)(UNACKED_MAX / USEC_MSEC);
     int fd = socket(to->sa.sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     if (fd < 0)
         return -errno;
     (void)setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof one);
+    (void)setsockopt(fd, IPPROTO_TCP, TCP_USER_TIMEOUT, &unacked_ms, sizeof unacked_ms);
     socklen_t len = to->sa.sa_family == AF_INET6 ? sizeof to->v6 : sizeof to->v4;
     if (connect(fd, &to->sa, len) < 0 && errno != EINPROGRESS) {
         int r = -errno;

@@ -84,6 +84,8 @@ struct link_relay {
     unsigned choice; /* for link_conf.find_relay */
     bool has_failed; /* a request has failed since the node was chosen */
     struct list requests;
+    size_t request_count;
+    struct list uncopied; /* hedged calls without a copy, in order */
 };
 
 struct link_conn {
@@ -227,6 +229,8 @@ void cluster_conn_free(struct link_conn *c);
 void cluster_conn_end(struct link_conn *c, const char *why);
 
 /* link.c */
+/* The existing connection for a call; NULL: there is none, or the peer is not a live member. */
+struct link_conn *cluster_call_conn_find(struct cluster_link *l, const struct cluster_call *c);
 void cluster_link_on_frame(struct link_conn *c, const struct link_head *h, struct str payload);
 void cluster_call_end(struct cluster_link *l, struct link_call *k, int outcome, struct str reply);
 void cluster_requests_detach(struct link_conn *c);
@@ -242,12 +246,19 @@ void cluster_local_deinit(struct cluster_link *l);
 /* link_relay.c */
 /* Returns true when the request must go through a third node, and chooses that node. */
 bool cluster_relay_choose(struct link_conn *direct, const struct cluster_call *c);
-/* Like cluster_link_call, after cluster_relay_choose.  cb is NULL for a cast. */
+/* Chooses a third node whatever the state of the connection.  Returns false when there is none. */
+bool cluster_relay_find(struct link_conn *direct);
+/* Like cluster_link_call, after one of these has succeeded.  cb is NULL for a cast. */
 int cluster_relay_send(struct link_conn *direct, const struct cluster_call *c,
                        cluster_link_reply_cb *cb, void *arg, uint64_t *out_id);
 /* The connection is being freed.  Its relayed requests continue. */
 void cluster_relay_detach(struct link_conn *direct);
 cluster_link_handler cluster_relay_on_request;
+
+/* link_hedge.c */
+/* cluster_link_call for a call to another node with hedge_after. */
+int cluster_hedge_call(struct cluster_link *l, const struct cluster_call *c,
+                       cluster_link_reply_cb *cb, void *arg, uint64_t *out_id);
 
 /* link_stream.c */
 void cluster_stream_on_frame(struct link_conn *c, const struct link_head *h, struct str payload);

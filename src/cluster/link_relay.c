@@ -61,10 +61,14 @@ static void on_relay_reply(void *arg, int outcome, struct str reply)
     struct relayed *r = arg;
     cluster_link_reply_cb *cb = r->cb;
     void *cb_arg = r->arg;
-    if (outcome == 0)
+    if (outcome == CLUSTER_LINK_E_NO_SERVICE) /* the third node has refused, not the target */
+        outcome = CLUSTER_LINK_E_UNREACHABLE;
+    else if (outcome == 0)
         outcome = reply.n > 0 ? (uint8_t)reply.p[0] : CLUSTER_LINK_E_UNREACHABLE;
     if (outcome != 0 && r->direct != NULL)
         r->direct->relay.has_failed = true;
+    if (r->direct != NULL)
+        r->direct->relay.request_count--;
     list_del(&r->link);
     mem_free(r);
     if (cb != NULL)
@@ -73,13 +77,18 @@ static void on_relay_reply(void *arg, int outcome, struct str reply)
 
 bool cluster_relay_choose(struct link_conn *direct, const struct cluster_call *c)
 {
+    return c->may_relay && c->payload.n + c->payload_tail.n <= CLUSTER_PAYLOAD_MAX - ENVELOPE_LEN &&
+           (direct->backoff != 0 || !list_empty(&direct->relay.requests)) &&
+           cluster_relay_find(direct);
+}
+
+bool cluster_relay_find(struct link_conn *direct)
+{
     const struct link_conf *conf = &direct->l->conf;
     struct link_relay *relay = &direct->relay;
-    if (!c->may_relay || c->payload.n + c->payload_tail.n > CLUSTER_PAYLOAD_MAX - ENVELOPE_LEN)
-        return false;
     if (!list_empty(&relay->requests))
         return true;
-    if (direct->backoff == 0 || conf->find_relay == NULL)
+    if (conf->find_relay == NULL)
         return false;
     relay->choice += relay->has_failed;
     relay->has_failed = false;
@@ -111,6 +120,7 @@ int cluster_relay_send(struct link_conn *direct, const struct cluster_call *c,
         return CLUSTER_LINK_E_OVERLOADED; /* UNKNOWN would be about the target */
     }
     list_push_back(&direct->relay.requests, &r->link);
+    direct->relay.request_count++;
     return 0;
 }
 

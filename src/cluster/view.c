@@ -276,6 +276,16 @@ size_t cluster_live_count(const struct cluster_view *s)
     return s->live_count;
 }
 
+unsigned cluster_common_protocol(const struct cluster_view *s)
+{
+    unsigned common = s->is_joined ? CLUSTER_PROTOCOL : 0;
+    const struct cluster_member *m;
+    for (size_t i = 0; (m = cluster_member_at(s, i)) != NULL; i++)
+        if (m->version_max < common)
+            common = m->version_max;
+    return common;
+}
+
 bool cluster_is_joined(const struct cluster_view *s)
 {
     return s->is_joined;

@@ -96,6 +96,12 @@ static struct directory_message claim_message(const struct directory_loop *d,
                                       .value = claim->is_closed ? DIRECTORY_IS_CLOSED : 0u};
 }
 
+usec_t directory_claim_waited(const struct directory_loop *d, uint64_t conn_id)
+{
+    usec_t began_at = directory_deadline(d, conn_id) - d->directory->conf.connect_usec;
+    return usec_until(began_at, net_loop_now(d->net));
+}
+
 /* Sends the CLAIM to the registrar. requested_at: `value` of the REPEAT_CLAIM that it answers, or
  * 0. */
 static void send_claim_request(struct directory_loop *d, struct claim *claim, uint64_t requested_at)
@@ -103,6 +109,7 @@ static void send_claim_request(struct directory_loop *d, struct claim *claim, ui
     struct directory_message m = claim_message(d, claim, DIRECTORY_CLAIM);
     m.value |= DIRECTORY_CAN_REPEAT;
     m.token = requested_at;
+    m.waited = directory_claim_waited(d, claim->conn_id);
     m.owner.attempt = claim->attempt;
     directory_send(d, &claim->registrar, &m);
 }

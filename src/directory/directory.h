@@ -114,6 +114,14 @@ bool directory_is_responsive(const struct directory_loop *d, const struct direct
 /* Tells whether this node sees a majority of the members. */
 bool directory_has_majority(const struct directory_loop *d);
 
+/* Tells whether this loop sees no majority, or has recently seen none or has hung. Other nodes may
+ * then have accepted its clients without waiting for it. */
+bool directory_was_cut_off(const struct directory_loop *d);
+
+/* Tells whether this node has lost a link, but claims of its clients still reach it through a third
+ * node. */
+bool directory_is_relayed(const struct directory_loop *d);
+
 /* Call it at least once per second. After a longer pause, the loop does not act as a registrar for
  * a while, as its clients may have new owners elsewhere. */
 void directory_tick(struct directory_loop *d);

@@ -50,6 +50,8 @@ struct directory_loop {
     struct net_timer retry_timer; /* runs while `retries` has messages */
     struct list retries;          /* struct unacked: messages that wait to be sent again */
     size_t retry_count;
+    uint64_t seq_last;  /* of the messages to other nodes */
+    struct map senders; /* struct sender: the last seq of each loop that has sent claims */
 
     /* ---- registrar.c ---- */
 
@@ -118,6 +120,9 @@ void directory_members_deinit(struct directory_loop *d);
 
 void directory_send(struct directory_loop *d, const struct directory_owner *to,
                     const struct directory_message *m);
+/* Notes a message from the loop of m->owner. Returns false if it has arrived before, or a later one
+ * has. */
+bool directory_check_order(struct directory_loop *d, const struct directory_message *m);
 void directory_send_init(struct directory_loop *d);
 void directory_send_deinit(struct directory_loop *d);
 
@@ -152,6 +157,8 @@ void directory_claim_registered(struct directory_loop *d, uint64_t conn_id,
  * 0, it must be the current attempt. */
 bool directory_claim_is_registered_at(struct directory_loop *d, const struct directory_owner *owner,
                                       const struct directory_owner *registrar);
+/* The time since the claim of this connection began; 0 if it has none. */
+usec_t directory_claim_waited(const struct directory_loop *d, uint64_t conn_id);
 void directory_claims_init(struct directory_loop *d);
 /* Ends all claims and queries without a callback. */
 void directory_claims_drop(struct directory_loop *d);

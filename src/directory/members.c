@@ -134,6 +134,19 @@ bool directory_acts_as_registrar(const struct directory_loop *d)
     return !is_avoided(d, AVOIDED_AS_REGISTRAR, &d->directory->conf.node, d->directory->conf.epoch);
 }
 
+bool directory_was_cut_off(const struct directory_loop *d)
+{
+    return d->is_minority || !directory_acts_as_registrar(d);
+}
+
+bool directory_is_relayed(const struct directory_loop *d)
+{
+    const struct cluster_view *s = directory_cluster_view(d);
+    const struct cluster_member *self =
+        s != NULL ? cluster_member_find(s, &d->directory->conf.node) : NULL;
+    return self != NULL && (self->flags & CLUSTER_FLAG_INDIRECT) && !directory_was_cut_off(d);
+}
+
 /* The loop of this member, or of this node if m is NULL, that the hash selects. */
 static struct directory_owner registrar_on_member(const struct directory_loop *d,
                                                   const struct cluster_member *m, uint64_t hash)

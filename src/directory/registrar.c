@@ -1,6 +1,6 @@
 /* The owners of the clients whose registrar is this loop.
  *
- * The registrar numbers the claims in their order. The numbers are times of the cluster. Of two
+ * The registrar numbers the claims in the order in which they began, with times of the cluster. Of two
  * connections of a client, the one with the higher number stays. That decides if two nodes were the
  * registrar of the client at the same time, because one of them was cut off, had just started or did
  * not run.
@@ -18,6 +18,8 @@
 #include "base/arena.h"
 #include "base/mem.h"
 #include "directory/directory_priv.h"
+
+#define CLOCK_ERROR_USEC (500 * USEC_MSEC) /* the times of two nodes differ by less */
 
 /* A KILL that is answered when the entry is freed. */
 struct kill_request {
@@ -174,6 +176,25 @@ static bool is_superseded(const struct entry *e, const struct directory_message 
            (m->token != 0 && m->token < e->takeover_at);
 }
 
+/* Numbers a CLAIM by its arrival, but at most CLOCK_ERROR_USEC after it began. Its client may have
+ * connected elsewhere while it waited for a registrar. */
+static uint64_t number_of_claim(struct directory_loop *d, const struct directory_message *m)
+{
+    uint64_t now = directory_number_next(d);
+    usec_t late =
+        usec_min(usec_until(CLOCK_ERROR_USEC, m->waited), d->directory->conf.connect_usec);
+    uint64_t back = hlc_of_ms(late / USEC_MSEC);
+    return back == 0 ? now : usec_max(m->owner.number, usec_until(back, now));
+}
+
+/* Tells whether a claim that has waited began before the owner or an open waiting connection. */
+static bool is_overtaken(const struct entry *e, const struct directory_message *m)
+{
+    return m->waited > CLOCK_ERROR_USEC && !owner_eq(&e->waiting, &m->owner) &&
+           (is_later(&e->owner, &m->owner) ||
+            (e->waiting.conn_id != 0 && !e->is_waiting_closed && is_later(&e->waiting, &m->owner)));
+}
+
 /* Grants a claim at once if the client has no owner. Otherwise the claim waits until the owner has
  * released the client. */
 static void on_claim(struct directory_loop *d, const struct directory_message *m)
@@ -188,12 +209,12 @@ static void on_claim(struct directory_loop *d, const struct directory_message *m
         request_repetition(d, m);
         return;
     }
-    if (e != NULL && is_superseded(e, m)) {
+    struct directory_message numbered = *m;
+    numbered.owner.number = number_of_claim(d, m);
+    if (e != NULL && (is_superseded(e, m) || is_overtaken(e, &numbered))) {
         send_about_entry(d, &m->owner, DIRECTORY_REFUSE, e, DIRECTORY_REFUSED);
         return;
     }
-    struct directory_message numbered = *m;
-    numbered.owner.number = directory_number_next(d);
     if (e == NULL) {
         e = entry_new(d, &numbered);
         send_about_entry(d, &e->owner, DIRECTORY_GRANT, e, 0);
@@ -287,9 +308,26 @@ static void on_kill(struct directory_loop *d, const struct directory_message *m)
     send_about_entry(d, &e->owner, DIRECTORY_DISCONNECT, e, DIRECTORY_DISCONNECT_KILL);
 }
 
+/* A later message of the sender may have released this claim, or brought it back. The sender is
+ * asked, and answers only if the claim belongs here. */
+static void on_out_of_order(struct directory_loop *d, const struct directory_message *m)
+{
+    const struct entry *e = entry_find(d, m->tenant, m->client);
+    bool is_known =
+        e != NULL && (owner_eq(&e->owner, &m->owner) || owner_eq(&e->waiting, &m->owner));
+    bool is_release = m->kind == DIRECTORY_RELEASE;
+    if (is_release)
+        on_release(d, m);
+    if (is_known == is_release)
+        request_repetition(d, m);
+}
+
 void directory_registrar_receive(struct directory_loop *d, const struct directory_message *m)
 {
-    if (m->kind == DIRECTORY_CLAIM)
+    bool is_query = m->kind == DIRECTORY_FIND || m->kind == DIRECTORY_KILL;
+    if (!is_query && !directory_check_order(d, m))
+        on_out_of_order(d, m);
+    else if (m->kind == DIRECTORY_CLAIM)
         on_claim(d, m);
     else if (m->kind == DIRECTORY_REGISTER)
         on_register(d, m);

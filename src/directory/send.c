@@ -4,12 +4,17 @@
  * DISCONNECT within DIRECTORY_ACK_TIMEOUT, or it is avoided for a while. All messages except
  * queries and their answers are repeated until they are confirmed or no longer needed.
  *
+ * A failed link must not look like a failed node, as the connections of that node still work. A
+ * message without an answer therefore goes through a third node as well, and may arrive twice.
+ *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "base/mem.h"
 #include "cluster/cluster.h"
 #include "cluster/link.h"
 #include "directory/directory_priv.h"
 
+/* A REPEAT_CLAIM and its answer must fit into DIRECTORY_ACK_TIMEOUT if both are relayed. */
+#define HEDGE_USEC (300 * USEC_MSEC)
 #define RETRY_EVERY (1 * USEC_SEC) /* interval of repeated messages */
 /* messages are repeated for at most this time; a lost RELEASE then leaves an entry at its
  * registrar */
@@ -137,14 +142,17 @@ static void send_message(struct directory_loop *d, const struct directory_owner 
     struct cluster_view *cluster_view = directory_cluster_view(d);
     if (cluster_view == NULL)
         return;
+    struct directory_message numbered = *m;
+    numbered.seq = ++d->seq_last;
     d->scratch.n = 0;
-    directory_encode(&d->scratch, m);
+    directory_encode(&d->scratch, &numbered);
     struct cluster_call call = {.peer = to->node,
                                 .service = CLUSTER_SERVICE_SESSION,
                                 .priority = CLUSTER_PRIORITY_CONTROL,
                                 .shard = to->loop,
                                 .payload = buf_str(&d->scratch)};
     if (!needs_ack(m->kind)) {
+        call.may_relay = true;
         /* A message that cannot be sent counts as lost. The query then times out. */
         (void)!cluster_link_cast(cluster_view_link(cluster_view), &call);
         return;
@@ -163,6 +171,7 @@ static void send_message(struct directory_loop *d, const struct directory_owner 
     r->tenant = str_dup(m->tenant);
     r->client = str_dup(m->client);
     call.timeout = DIRECTORY_ACK_TIMEOUT;
+    call.hedge_after = HEDGE_USEC;
     int outcome = cluster_link_call(cluster_view_link(cluster_view), &call, on_ack, r, NULL);
     if (outcome != 0)
         net_loop_post(d->net, d->net, &r->message, on_send_failed);
@@ -210,10 +219,44 @@ static void on_retry_timer(void *arg, usec_t now)
                                       .value = r->value};
         if (r->kind == DIRECTORY_CLAIM && directory_is_client_closed(d, r->owner.conn_id))
             m.value |= DIRECTORY_IS_CLOSED;
+        if (r->kind == DIRECTORY_CLAIM)
+            m.waited = directory_claim_waited(d, r->owner.conn_id);
         if (is_worth_repeating(d, r, now))
             send_message(d, &r->to, &m, r->since);
         unacked_free(r);
     }
+}
+
+/* A loop of another node that has sent claims. */
+struct sender {
+    struct uuid node;
+    uint32_t loop;
+    uint64_t epoch, seq_last;
+};
+
+static bool sender_eq(const void *item, const void *key)
+{
+    const struct sender *s = item;
+    const struct directory_owner *o = key;
+    return s->loop == o->loop && uuid_eq(&s->node, &o->node);
+}
+
+bool directory_check_order(struct directory_loop *d, const struct directory_message *m)
+{
+    if (m->seq == 0)
+        return true;
+    uint64_t hash = hash_bytes(&m->owner.node, sizeof m->owner.node, m->owner.loop);
+    struct sender *s = map_find(&d->senders, hash, sender_eq, &m->owner);
+    if (s == NULL) {
+        s = mem_new(sizeof *s);
+        *s = (struct sender){.node = m->owner.node, .loop = m->owner.loop};
+        map_put(&d->senders, hash, s);
+    }
+    if (s->epoch == m->owner.epoch && m->seq <= s->seq_last)
+        return false;
+    s->epoch = m->owner.epoch;
+    s->seq_last = m->seq;
+    return true;
 }
 
 void directory_send_init(struct directory_loop *d)
@@ -227,4 +270,8 @@ void directory_send_deinit(struct directory_loop *d)
     net_timer_del(d->net, &d->retry_timer);
     for (struct list *it; (it = list_pop_front(&d->retries)) != NULL;)
         unacked_free(container_of(it, struct unacked, link));
+    size_t at = 0;
+    for (struct sender *s; (s = map_next(&d->senders, &at)) != NULL;)
+        mem_free(s);
+    map_deinit(&d->senders);
 }

@@ -18,7 +18,7 @@ enum { TAG_KIND = 1 };
 static const struct codec_layout layout[] = {
     FIELD(2, tenant),        FIELD(3, client),         FIELD(4, owner.node), FIELD(5, owner.epoch),
     FIELD(6, owner.loop),    FIELD(7, owner.conn_id),  FIELD(8, token),      FIELD(9, value),
-    FIELD(10, owner.number), FIELD(11, owner.attempt),
+    FIELD(10, owner.number), FIELD(11, owner.attempt), FIELD(12, waited),    FIELD(13, seq),
 };
 
 void directory_encode(struct buf *b, const struct directory_message *m)

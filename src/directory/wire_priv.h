@@ -47,6 +47,8 @@ struct directory_message {
     uint64_t token; /* conn_id of the receiver's claim or query; in CLAIM: see REPEAT_CLAIM */
     /* DISCONNECT: enum directory_disconnect; others: see above */
     uint64_t value;
+    uint64_t seq;    /* counts the messages of a loop to other nodes; 0: unknown */
+    uint64_t waited; /* CLAIM: microseconds since the claim began */
 };
 
 void directory_encode(struct buf *b, const struct directory_message *m);

@@ -257,11 +257,13 @@ static void on_higher_token(struct attach *attach, uint64_t token)
  * connection as owner. Attaches again, except in these cases. The token is ours: the attach took
  * effect, but this node was then taken for dead, and another attach would publish the will twice.
  * The token is higher: there is a later owner. There is no token, and enough time has passed for a
- * later owner whose session has ended. */
+ * later owner whose session has ended, and of whose claim this node may not have learned. */
 static void on_not_attached(struct attach *attach, uint64_t token)
 {
+    const struct stores_client *c = attach->op.client;
     bool may_have_had_later_owner =
-        net_loop_now(attach->op.client->net) >= usec_add(attach->started_at, LATER_OWNER_USEC);
+        !directory_is_relayed(c->directory) &&
+        net_loop_now(c->net) >= usec_add(attach->started_at, LATER_OWNER_USEC);
     if (!is_connection_current(attach) || token >= attach->token ||
         (token == 0 && may_have_had_later_owner))
         attach_fail(attach, OUTCOME_E_CONFLICT);

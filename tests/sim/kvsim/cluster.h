@@ -63,6 +63,10 @@ static uint64_t world_next_seq(struct world *w, unsigned from, unsigned to);
 static usec_t world_paused_until(const struct world *w, unsigned node);
 /* The new arrival time of a stream packet for a paused node; packets keep their order. */
 static usec_t world_requeue_at(struct world *w, unsigned from, unsigned to);
+/* The node through which `from` can send to `to`; `to` itself if there is none. */
+static unsigned world_relay(const struct world *w, unsigned from, unsigned to);
+/* The connection between two nodes has broken, and cannot be opened again. */
+static bool world_is_broken(const struct world *w, unsigned from, unsigned to);
 static void world_row_put(struct world *w, unsigned node, uint8_t space, struct str key,
                           const struct str *value);
 
@@ -102,6 +106,12 @@ size_t cluster_live_count(const struct cluster_view *s)
     for (size_t i = 0; i < s->member_count; i++)
         live += s->member[i].state <= CLUSTER_ST_SUSPECT;
     return live;
+}
+
+unsigned cluster_common_protocol(const struct cluster_view *s)
+{
+    (void)s;
+    return CLUSTER_PROTOCOL;
 }
 
 bool cluster_is_joined(const struct cluster_view *s)
@@ -246,10 +256,15 @@ struct sim_call {
     void *arg;
     uint64_t id;
     struct world_event *timeout;
+    struct world_event *hedge; /* sends `copy` through a third node */
+    struct cluster_call copy;
+    struct buf payload;     /* of the copy */
+    unsigned packets_count; /* the call fails when all of them are lost */
 };
 
 struct sim_packet {
-    unsigned from, to;
+    unsigned from, to;       /* of this hop */
+    unsigned origin, target; /* of the whole way */
     struct uuid sender;
     uint32_t shard;
     uint16_t service;
@@ -265,6 +280,7 @@ struct sim_packet {
 struct cluster_request {
     struct world *world;
     unsigned from, to; /* from: the server; to: the client */
+    unsigned next_hop;
     uint32_t loop;
     uint64_t call, boot_id;
 };
@@ -293,9 +309,13 @@ static void call_end(struct sim_call *c, int outcome, struct str reply)
 {
     list_del(&c->link);
     world_cancel(c->from->world, c->timeout);
+    world_cancel(c->from->world, c->hedge);
+    buf_deinit(&c->payload);
     c->cb(c->arg, outcome, reply);
     mem_free(c);
 }
+
+static void send_copies(struct sim_call *like);
 
 /* Ends a pending call, unless it has ended already or its process is gone. */
 static void link_call_end(struct cluster_link *l, uint64_t boot_id, uint64_t call, int outcome,
@@ -308,19 +328,42 @@ static void link_call_end(struct cluster_link *l, uint64_t boot_id, uint64_t cal
         struct sim_call *c = container_of(x, struct sim_call, link);
         if (c->id != call)
             continue;
-        call_end(c, outcome, reply);
+        if (outcome == CLUSTER_LINK_E_UNREACHABLE && c->hedge)
+            send_copies(c);
+        if (outcome != CLUSTER_LINK_E_UNREACHABLE || --c->packets_count == 0)
+            call_end(c, outcome, reply);
         break;
     }
+}
+
+/* A third node passes the packet on to its target. */
+static void packet_relay(struct world *w, struct sim_packet *p,
+                         void (*arrives)(struct world_event *))
+{
+    usec_t at = world_link(w, p->to, 0) ? world_arrival(w, p->to, p->target, false) : USEC_NEVER;
+    if (at == USEC_NEVER) {
+        packet_free(p);
+        return;
+    }
+    p->from = p->to;
+    p->to = p->target;
+    p->sent = world_now(w);
+    p->seq = world_next_seq(w, p->from, p->to);
+    world_at(w, at, arrives, p, w);
 }
 
 static void reply_arrives(struct world_event *ev)
 {
     struct sim_packet *p = ev->a;
     struct world *w = ev->b;
-    struct cluster_link *l = world_link(w, p->to, p->loop);
+    struct cluster_link *l = world_link(w, p->target, p->loop);
     usec_t retry_at = world_retry_at(w, p->from, p->to, p->sent, p->seq);
     if (retry_at != 0 && retry_at != USEC_NEVER) {
         world_at(w, retry_at, reply_arrives, p, w);
+        return;
+    }
+    if (retry_at == 0 && p->to != p->target) {
+        packet_relay(w, p, reply_arrives);
         return;
     }
     if (retry_at == USEC_NEVER)
@@ -339,15 +382,20 @@ static void packet_arrives(struct world_event *ev)
         world_at(w, retry_at, packet_arrives, p, w);
         return;
     }
+    if (retry_at == 0 && p->to != p->target) {
+        packet_relay(w, p, packet_arrives);
+        return;
+    }
     if (retry_at == USEC_NEVER)
-        link_call_end(world_link(w, p->from, p->loop), p->boot_id, p->call,
+        link_call_end(world_link(w, p->origin, p->loop), p->boot_id, p->call,
                       CLUSTER_LINK_E_UNREACHABLE, STR(""));
     else if (l && l->handler[p->service]) {
         struct cluster_request *rq = NULL;
         struct cluster_from from = {.peer = p->sender, .shard = p->shard, .deadline = USEC_NEVER};
         if (p->call) {
             rq = mem_new(sizeof *rq);
-            *rq = (struct cluster_request){w, p->to, p->from, p->loop, p->call, p->boot_id};
+            *rq = (struct cluster_request){w,       p->to,   p->origin, p->from,
+                                           p->loop, p->call, p->boot_id};
         }
         l->handler[p->service](l->handler_arg[p->service], rq, &from, buf_str(&p->payload));
     }
@@ -357,17 +405,18 @@ static void packet_arrives(struct world_event *ev)
 /* Sends the reply and frees the request. */
 static void request_end(struct cluster_request *rq, int outcome, struct str payload)
 {
-    usec_t at = world_arrival(rq->world, rq->from, rq->to, false);
+    usec_t at = world_arrival(rq->world, rq->from, rq->next_hop, false);
     if (at != USEC_NEVER) {
         struct sim_packet *p = mem_new(sizeof *p);
-        *p = (struct sim_packet){.to = rq->to,
+        *p = (struct sim_packet){.to = rq->next_hop,
+                                 .target = rq->to,
                                  .call = rq->call,
                                  .boot_id = rq->boot_id,
                                  .loop = rq->loop,
                                  .outcome = outcome,
                                  .from = rq->from,
                                  .sent = world_now(rq->world),
-                                 .seq = world_next_seq(rq->world, rq->from, rq->to)};
+                                 .seq = world_next_seq(rq->world, rq->from, rq->next_hop)};
         buf_put_str(&p->payload, payload);
         world_at(rq->world, at, reply_arrives, p, rq->world);
     }
@@ -384,10 +433,12 @@ void cluster_request_refuse(struct cluster_request *rq)
     request_end(rq, CLUSTER_LINK_E_NO_SERVICE, STR(""));
 }
 
-static void send_packet(struct cluster_link *l, const struct cluster_call *c, uint64_t call)
+static void send_packet(struct cluster_link *l, const struct cluster_call *c, uint64_t call,
+                        bool is_relayed)
 {
-    unsigned to = world_node_of(l->world, &c->peer);
-    struct uuid current_uuid = world_uuid(l->world, to);
+    unsigned target = world_node_of(l->world, &c->peer);
+    unsigned to = is_relayed ? world_relay(l->world, l->node, target) : target;
+    struct uuid current_uuid = world_uuid(l->world, target);
     if (!uuid_eq(&current_uuid, &c->peer))
         return; /* to a node with a lost disk */
     usec_t at = world_arrival(l->world, l->node, to, false);
@@ -398,6 +449,8 @@ static void send_packet(struct cluster_link *l, const struct cluster_call *c, ui
         *p = (struct sim_packet){.from = l->node,
                                  .sender = world_uuid(l->world, l->node),
                                  .to = to,
+                                 .origin = l->node,
+                                 .target = target,
                                  .shard = c->shard,
                                  .service = c->service,
                                  .call = call,
@@ -419,7 +472,7 @@ bool cluster_link_is_refused(const struct cluster_link *l, const struct uuid *pe
 
 int cluster_link_cast(struct cluster_link *l, const struct cluster_call *c)
 {
-    send_packet(l, c, 0);
+    send_packet(l, c, 0, false);
     return 0;
 }
 
@@ -433,16 +486,47 @@ static void call_timeout(struct world_event *ev)
         call_end(c, CLUSTER_LINK_E_TIMEOUT, STR(""));
 }
 
+/* Sends the missing copies of all hedged calls to the peer of this one, in order. */
+static void send_copies(struct sim_call *like)
+{
+    list_each(&like->from->calls, x)
+    {
+        struct sim_call *c = container_of(x, struct sim_call, link);
+        if (!c->hedge || !uuid_eq(&c->copy.peer, &like->copy.peer))
+            continue;
+        world_cancel(c->from->world, c->hedge);
+        c->hedge = NULL;
+        c->packets_count++;
+        send_packet(c->from, &c->copy, c->id, true);
+    }
+}
+
+static void call_hedge(struct world_event *ev)
+{
+    struct sim_call *c = ev->a;
+    if (world_paused_until(c->from->world, c->from->node) == 0)
+        send_copies(c);
+    c->hedge = NULL;
+}
+
 int cluster_link_call(struct cluster_link *l, const struct cluster_call *c,
                       cluster_link_reply_cb *cb, void *arg, uint64_t *out_id)
 {
     static uint64_t id; /* not reset between runs: identifiers are only compared for equality */
     struct sim_call *call = mem_new(sizeof *call);
     (void)out_id;
-    *call = (struct sim_call){.from = l, .cb = cb, .arg = arg, .id = ++id};
+    *call = (struct sim_call){.from = l, .cb = cb, .arg = arg, .id = ++id, .packets_count = 1};
     list_push_back(&l->calls, &call->link);
     call->timeout = world_at(l->world, world_now(l->world) + c->timeout, call_timeout, call, NULL);
-    send_packet(l, c, call->id);
+    bool is_broken = world_is_broken(l->world, l->node, world_node_of(l->world, &c->peer));
+    send_packet(l, c, call->id, c->may_relay && is_broken);
+    if (c->hedge_after == 0)
+        return 0;
+    buf_put_str(&call->payload, c->payload);
+    call->copy = *c;
+    call->copy.payload = buf_str(&call->payload);
+    call->hedge = world_at(l->world, world_now(l->world) + (is_broken ? 0 : c->hedge_after),
+                           call_hedge, call, NULL);
     return 0;
 }
 

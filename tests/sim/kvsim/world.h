@@ -30,6 +30,8 @@ struct sim_node {
     usec_t paused_until;    /* its process is paused until then */
     usec_t healthy_since;   /* it runs and reaches nodes and clients; USEC_NEVER: it does not */
     usec_t in_touch_since;  /* the time of its last contact with the cluster, or earlier */
+    usec_t direct_at;       /* when it last needed no third node to reach another one */
+    usec_t flagged_until;   /* with CLUSTER_FLAG_INDIRECT */
     bool must_fail_sync;    /* the next sync fails */
     bool is_killed;         /* the process ends, the machine does not */
     struct sim_clock clock;
@@ -86,6 +88,7 @@ struct world {
     uint32_t loss_ppm, dup_ppm, slow_ppm; /* of packets between nodes */
     uint32_t stall_ppm;                   /* pauses of a process per million turns */
     usec_t heals_at;                      /* the last failure of one node is over by then */
+    usec_t cleared_at;                    /* when faults last ended */
     usec_t resumed_at;                    /* the last time when a paused process continued */
     bool is_chaos, is_over;               /* is_chaos: the phase with faults is running */
     bool is_idle;                         /* no load: disks are checked rarely */
@@ -247,13 +250,16 @@ static void row_update_refresh(struct row_update *s, const struct sim_node *from
         buf_put_str(&s->value, row->value);
 }
 
+#include "sim/kvsim/links.h"
+
 static void row_update_arrives(struct world_event *ev)
 {
     struct row_update *s = ev->a;
     struct world *w = ev->b;
     struct sim_node *n = &w->node[s->to], *from = &w->node[s->from];
     if (from->is_up && from->boot_id == s->boot_id && s->to != s->from &&
-        (w->cut[s->from][s->to] || world_paused_until(w, s->to) != 0)) {
+        ((w->cut[s->from][s->to] && !can_reach(w, s->from, s->to)) ||
+         world_paused_until(w, s->to) != 0)) {
         s->was_held = true;
         world_at(w, w->now + USEC_SEC, row_update_arrives, s, w); /* gossip retries later */
         return;
@@ -287,8 +293,6 @@ static void world_row_put(struct world *w, unsigned node, uint8_t space, struct 
         world_at(w, w->now + (i == node ? 10 : 200 * USEC_MSEC), row_update_arrives, s, w);
     }
 }
-
-#include "sim/kvsim/links.h"
 
 static void time_tick(struct sim_node *n);
 
@@ -343,9 +347,11 @@ static void members_tick(struct world_event *ev)
                 cluster_view_drop_rows(&n->cluster_view, k);
             }
         }
-    for (unsigned i = 0; i < w->node_count; i++)
+    for (unsigned i = 0; i < w->node_count; i++) {
+        indirect_flags_update(w, i);
         if (w->node[i].is_up && world_paused_until(w, i) == 0)
             time_tick(&w->node[i]);
+    }
     if (!w->is_over)
         world_at(w, w->now + 500 * USEC_MSEC, members_tick, NULL, w);
 }
@@ -585,6 +591,8 @@ static void link_deinit(struct cluster_link *l)
     for (struct list *x; (x = list_pop_front(&l->calls));) {
         struct sim_call *c = container_of(x, struct sim_call, link);
         world_cancel(l->world, c->timeout);
+        world_cancel(l->world, c->hedge);
+        buf_deinit(&c->payload);
         mem_free(c);
     }
     for (struct list *x; (x = list_pop_front(&l->streams));)
@@ -708,6 +716,7 @@ static void random_fault(struct world_event *ev)
 
 static void world_clear_faults(struct world *w)
 {
+    w->cleared_at = w->now;
     memset(w->cut, 0, sizeof w->cut);
     memset(w->lag, 0, sizeof w->lag);
     memset(w->false_death_until, 0, sizeof w->false_death_until);

@@ -4,6 +4,8 @@
  * its clients. The next failure comes when every range has all its replicas again. Clients may expect more of
  * the nodes that did not fail: see conn_fail_if_healthy in device.h.
  *
+ * If only the link between two nodes fails, all clients may expect this.
+ *
  * Sometimes all links between nodes fail instead. Soon after they work again, each node must accept a new client,
  * and of two connections of a client one must have ended.
  *
@@ -27,6 +29,7 @@ enum failure {
     FAILURE_NETWORK,    /* from the other nodes and from its clients */
     FAILURE_PEER_LINKS, /* from the other nodes only */
     FAILURE_ALL_LINKS,
+    FAILURE_ONE_LINK, /* between two nodes: no node has failed */
     FAILURE_COUNT
 };
 
@@ -163,7 +166,10 @@ static void start_failure(struct world_event *ev)
         node_down(w, i, false);
     else if (how == FAILURE_PAUSE)
         node_pause(w, i, lasts);
-    for (unsigned k = 0; k < w->node_count; k++) {
+    w->is_indirect = how == FAILURE_ONE_LINK;
+    if (how == FAILURE_ONE_LINK)
+        w->cut[i][(i + 1) % w->node_count] = w->cut[(i + 1) % w->node_count][i] = true;
+    for (unsigned k = 0; k < w->node_count && how != FAILURE_ONE_LINK; k++) {
         if (k == i || is_all) {
             w->node[k].healthy_since = w->now + lasts + (is_all ? NEWCOMER_AFTER : FAILING_REST);
             w->node[k].in_touch_since = w->now + lasts + FAILING_REST;

@@ -21,7 +21,7 @@ static struct node {
 static struct {
     unsigned count, cast_count;
     uint32_t last_number; /* the payload of a request is its number */
-    bool refuses;
+    bool refuses, allows_copies;
 } target;
 
 static struct {
@@ -72,7 +72,7 @@ static void on_request(void *arg, struct cluster_request *rq, const struct clust
     ck_assert_uint_eq(from->epoch, 10 + SENDER);
     ck_assert_uint_eq(payload.n, sizeof number);
     memcpy(&number, payload.p, sizeof number);
-    ck_assert_uint_gt(number, target.last_number);
+    ck_assert(number > target.last_number || target.allows_copies);
     target.last_number = number;
     target.count++;
     if (rq == NULL)
@@ -243,6 +243,104 @@ START_TEST(test_relayed_call_outlives_its_connection)
 }
 END_TEST
 
+static struct cluster_call next_hedged_request(void)
+{
+    struct cluster_call c = next_request();
+    c.payload = str_view(&sent_count, sizeof sent_count);
+    c.payload_tail = STR("");
+    c.may_relay = false;
+    c.hedge_after = 20 * USEC_MSEC;
+    return c;
+}
+
+START_TEST(test_hedged_call_has_the_outcome_of_the_target)
+{
+    ck_assert_int_eq(outcome_of(next_hedged_request()), 0);
+    ck_assert_uint_eq(answer.number, sent_count);
+    target.refuses = true;
+    ck_assert_int_eq(outcome_of(next_hedged_request()), CLUSTER_LINK_E_NO_SERVICE);
+    /* a third node of an older version refuses, which says nothing about the target */
+    for (unsigned i = RELAY; i <= OTHER_RELAY; i++)
+        cluster_link_serve(node[i].link, CLUSTER_SERVICE_RELAY, NULL, NULL);
+    ck_assert_int_eq(outcome_of(next_hedged_request()), CLUSTER_LINK_E_UNREACHABLE);
+}
+END_TEST
+
+/* Opens the direct connection, and returns it. */
+static struct link_conn *connect_directly(void)
+{
+    struct uuid to = uuid_of(TARGET);
+    struct cluster_call c;
+    node[SENDER].is_cut[TARGET] = false;
+    do {
+        c = next_request();
+        c.may_relay = false;
+    } while (outcome_of(c) != 0);
+    return cluster_conn_find(node[SENDER].link, &to, 0, 0);
+}
+
+/* The target does not read the direct connection for a while. on_request checks the order of the
+ * copies. */
+START_TEST(test_calls_of_a_silent_connection_are_hedged_in_order)
+{
+    (void)connect_directly();
+    struct link_conn *accepted =
+        container_of(node[TARGET].link->accepted.next, struct link_conn, link);
+    unsigned answers = answer.count + 50, requests = target.count + 2 * 50;
+    net_stream_pause(accepted->s);
+    for (unsigned i = 0; i < 50; i++) {
+        struct cluster_call c = next_hedged_request();
+        ck_assert_int_eq(cluster_link_call(node[SENDER].link, &c, on_reply, NULL, NULL), 0);
+    }
+    run_until_count(&answer.count, answers);
+    ck_assert_int_eq(answer.outcome, 0);
+    target.allows_copies = true;
+    net_stream_resume(accepted->s);
+    run_until_count(&target.count, requests);
+    ck_assert_int_eq(outcome_of(next_request()), 0);
+    ck_assert_uint_eq(answer.count, answers + 1);
+}
+END_TEST
+
+START_TEST(test_copies_leave_room_for_calls_to_the_third_node)
+{
+    node[TARGET].is_paused = true;
+    for (unsigned i = 0; i < LINK_CALLS_MAX; i++) {
+        struct cluster_call c = next_hedged_request();
+        ck_assert_int_eq(cluster_link_call(node[SENDER].link, &c, on_reply, NULL, NULL), 0);
+    }
+    struct cluster_call echo = next_request();
+    echo.peer = uuid_of(RELAY);
+    echo.service = CLUSTER_SERVICE_ECHO;
+    ck_assert_int_eq(cluster_link_call(node[SENDER].link, &echo, on_reply, NULL, NULL), 0);
+}
+END_TEST
+
+START_TEST(test_call_of_a_working_connection_is_not_hedged)
+{
+    const struct link_conn *direct = connect_directly();
+    struct cluster_call c = next_hedged_request();
+    c.hedge_after = PATIENCE / 4;
+    ck_assert_int_eq(outcome_of(c), 0);
+    ck_assert(list_empty(&direct->relay.requests) && list_empty(&direct->relay.uncopied));
+    ck_assert(list_empty(&node[RELAY].link->accepted));
+}
+END_TEST
+
+START_TEST(test_hedged_call_survives_the_loss_of_its_connection)
+{
+    struct link_conn *direct = connect_directly();
+    struct cluster_call c = next_hedged_request();
+    unsigned count = answer.count;
+    c.hedge_after = PATIENCE;
+    target.allows_copies = true;
+    ck_assert_int_eq(cluster_link_call(node[SENDER].link, &c, on_reply, NULL, NULL), 0);
+    net_stream_abort(direct->s);
+    run_until_count(&answer.count, count + 1);
+    ck_assert_int_eq(answer.outcome, 0);
+}
+END_TEST
+
 /* Too short; for an unknown service; for the relay service; in the name of another node. */
 START_TEST(test_invalid_envelopes_are_refused)
 {
@@ -274,6 +372,11 @@ Suite *suite_relay(void)
     tcase_add_test(t, test_next_relay_is_tried_after_a_failure);
     tcase_add_test(t, test_order_is_kept_when_the_connection_returns);
     tcase_add_test(t, test_relayed_call_outlives_its_connection);
+    tcase_add_test(t, test_hedged_call_has_the_outcome_of_the_target);
+    tcase_add_test(t, test_calls_of_a_silent_connection_are_hedged_in_order);
+    tcase_add_test(t, test_copies_leave_room_for_calls_to_the_third_node);
+    tcase_add_test(t, test_call_of_a_working_connection_is_not_hedged);
+    tcase_add_test(t, test_hedged_call_survives_the_loss_of_its_connection);
     tcase_add_loop_test(t, test_invalid_envelopes_are_refused, 0, 4);
     suite_add_tcase(s, t);
     return s;

@@ -370,6 +370,71 @@ START_TEST(repeated_claim_does_not_replace_one_that_arrived_later)
 }
 END_TEST
 
+/* The claim of node 2 has waited for a registrar that did not answer. */
+static void receive_waited_claim(usec_t waited)
+{
+    receive(2, &(struct directory_message){.kind = DIRECTORY_CLAIM,
+                                           .tenant = STR("t"),
+                                           .client = STR("c"),
+                                           .owner = owner_at(2),
+                                           .waited = waited});
+}
+
+START_TEST(claim_that_has_waited_ends_only_earlier_connections)
+{
+    bool is_owner_later = _i == 0;
+    uint64_t number = directory_number_next(d) - hlc_of_ms(is_owner_later ? 200 : 1200);
+    struct directory_owner owner = owner_with_number(1, 5, number);
+    receive_from(&owner, DIRECTORY_REGISTER);
+    receive_waited_claim(USEC_SEC);
+    ck_assert((find_sent(2, DIRECTORY_REFUSE) != NULL) == is_owner_later);
+    ck_assert((find_sent(1, DIRECTORY_DISCONNECT) == NULL) == is_owner_later);
+}
+END_TEST
+
+/* This node is cut off. Another registrar has granted a connection that began 800 ms later. */
+START_TEST(claim_that_has_waited_loses_when_registrars_meet)
+{
+    struct directory_owner later =
+        owner_with_number(1, 5, directory_number_next(d) - hlc_of_ms(200));
+    receive_waited_claim(USEC_SEC);
+    receive_from(&later, DIRECTORY_REGISTER);
+    ck_assert_ptr_null(find_sent(1, DIRECTORY_DISCONNECT));
+    ck_assert_ptr_nonnull(find_sent(2, DIRECTORY_DISCONNECT));
+}
+END_TEST
+
+static void receive_numbered(enum directory_kind kind, uint64_t seq)
+{
+    receive(1, &(struct directory_message){.kind = kind,
+                                           .tenant = STR("t"),
+                                           .client = STR("c"),
+                                           .owner = owner_at(1),
+                                           .seq = seq});
+}
+
+/* The late message is a copy that a third node has relayed. */
+START_TEST(late_copy_does_not_undo_a_release)
+{
+    enum directory_kind kind = _i == 0 ? DIRECTORY_CLAIM : DIRECTORY_REGISTER;
+    receive_numbered(kind, 1);
+    receive_numbered(DIRECTORY_RELEASE, 2);
+    receive_numbered(kind, 1);
+    ck_assert_uint_eq(d->entry.count, 0);
+    ck_assert_ptr_nonnull(find_sent(1, DIRECTORY_REPEAT_CLAIM));
+}
+END_TEST
+
+START_TEST(owner_is_asked_again_after_a_late_release)
+{
+    receive_numbered(DIRECTORY_REGISTER, 2);
+    receive_numbered(DIRECTORY_REGISTER, 2);
+    ck_assert_ptr_null(find_sent(1, DIRECTORY_REPEAT_CLAIM));
+    receive_numbered(DIRECTORY_RELEASE, 1);
+    ck_assert_ptr_nonnull(find_sent(1, DIRECTORY_REPEAT_CLAIM));
+}
+END_TEST
+
 /* An older version cannot repeat a claim, so the registrar would wait in vain. */
 START_TEST(claim_of_an_older_version_is_not_requested_again)
 {
@@ -538,6 +603,10 @@ TCase *test_case_members(void)
     tcase_add_test(t, late_claim_ends_no_newer_connection);
     tcase_add_test(t, registered_connection_ends_only_for_a_later_claim);
     tcase_add_test(t, repeated_claim_does_not_replace_one_that_arrived_later);
+    tcase_add_loop_test(t, claim_that_has_waited_ends_only_earlier_connections, 0, 2);
+    tcase_add_test(t, claim_that_has_waited_loses_when_registrars_meet);
+    tcase_add_loop_test(t, late_copy_does_not_undo_a_release, 0, 2);
+    tcase_add_test(t, owner_is_asked_again_after_a_late_release);
     tcase_add_test(t, claim_of_an_older_version_is_not_requested_again);
     tcase_add_test(t, repeated_claim_of_a_closed_connection_keeps_waiting);
     tcase_add_test(t, registrar_gets_the_release_of_the_connection_that_it_names);
