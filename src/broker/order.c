@@ -171,7 +171,7 @@ static bool is_sent_by_conn(const struct broker_conn *c, uint64_t sent_at)
     return false;
 }
 
-/* Callback with the present message of the topic. Storing took so long that the client may have
+/* Callback with the last write of the topic. Storing took so long that the client may have
  * published a later one over another node. */
 static void compare_retained_done(void *arg, const struct stores_retained *r)
 {
@@ -203,10 +203,10 @@ static void retain_put_done(void *arg, enum outcome outcome)
     if (outcome == OUTCOME_OK || outcome == OUTCOME_E_UNKNOWN)
         entry->pending_ack->may_be_delivered = true;
     entry->is_superseded = outcome == OUTCOME_E_CONFLICT;
-    if (outcome == OUTCOME_OK && entry->conn && !is_clear &&
+    if (outcome == OUTCOME_OK && entry->conn &&
         net_clock_now() > usec_add(entry->pending_ack->began, TAKEOVER_USEC)) {
-        stores_retain_match(l->stores, tenant->name, entry->msg->topic, STR(""), 1,
-                            compare_retained_done, entry);
+        stores_retain_last_write(l->stores, tenant->name, entry->msg->topic, compare_retained_done,
+                                 entry);
         return;
     }
     entry->is_stored = true;

@@ -94,7 +94,8 @@ void retain_match(const struct retain_machine *m, const struct retain_page *p,
         enum verdict v = match_or_seek(p->filter, topic, &seek_key);
         if (v == VERDICT_END)
             break;
-        if (v == VERDICT_MATCH && (item->due.position == 0 || item->due.at > p->now_ms)) {
+        if (v == VERDICT_MATCH && item->tenant != NULL &&
+            (item->due.position == 0 || item->due.at > p->now_ms)) {
             put_match(item, out_messages);
             messages++;
         }

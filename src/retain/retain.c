@@ -2,7 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * 1. There is one item for each row; small values are also in memory.
- * 2. topics and bytes of a tenant are the sums over its items; a tenant without items is freed.
+ * 2. topics and bytes of a tenant are the sums over its messages; a tenant without any is freed.
  * 3. An item is in the heap exactly when it expires.
  * 4. The hash of the machine is the sum of the hashes of its items, independent of their order. */
 #include "retain/retain.h"
@@ -63,21 +63,30 @@ static void item_free(struct retain_machine *m, struct retain_item *item)
     heap_del(&m->due, &item->due);
     m->hash -= item->hash;
     m->count--;
-    t->topics--;
-    t->bytes -= item->bytes;
+    if (t != NULL) {
+        t->topics--;
+        t->bytes -= item->bytes;
+        tenant_free_if_empty(m, t);
+    } else {
+        m->tombstone_count--;
+    }
     mem_free((void *)(uintptr_t)item->node.key.p);
     mem_free((void *)(uintptr_t)item->inline_value.p);
     mem_free(item);
-    tenant_free_if_empty(m, t);
 }
 
-/* Sets the value of a key; replaces an existing item. */
+/* Sets the value of a key; replaces an existing item. Without a payload, it is a tombstone. */
 static void item_set(struct retain_machine *m, struct str tenant, struct str key, struct str value,
                      const struct retain_message *msg)
 {
     struct retain_item *old = item_find(m, key);
-    struct retain_tenant *t = tenant_ensure(m, tenant);
-    t->topics++; /* keeps the tenant while the old item is dropped */
+    struct retain_tenant *t = msg->payload.n > 0 ? tenant_ensure(m, tenant) : NULL;
+    if (t != NULL) { /* first, which keeps the tenant while the old item is dropped */
+        t->topics++;
+        t->bytes += (uint32_t)(key.n + value.n);
+    } else {
+        m->tombstone_count++;
+    }
     if (old != NULL)
         item_free(m, old);
     unsigned height = skip_height(&m->items);
@@ -91,7 +100,6 @@ static void item_set(struct retain_machine *m, struct str tenant, struct str key
     item->tenant_len = (uint32_t)tenant.n;
     if (value.n <= RETAIN_INLINE_MAX)
         item->inline_value = str_dup(value);
-    t->bytes += item->bytes;
     m->hash += item->hash;
     m->count++;
     skip_put(&m->items, &item->node);
@@ -111,6 +119,7 @@ static bool is_in_range(const struct retain_machine *m, struct str key)
 struct set_op {
     struct str tenant, topic, value;
     uint64_t topic_max, byte_max;
+    bool leaves_tombstone;
 };
 
 static bool set_decode(struct str bytes, struct set_op *out)
@@ -129,6 +138,8 @@ static bool set_decode(struct str bytes, struct set_op *out)
             out->topic_max = f.u64;
         else if (f.tag == RETAIN_TAG_BYTE_MAX)
             out->byte_max = f.u64;
+        else if (f.tag == RETAIN_TAG_TOMBSTONE)
+            out->leaves_tombstone = f.u64 != 0;
     }
     return !c.bad;
 }
@@ -140,6 +151,8 @@ static bool is_over_limits(const struct retain_machine *m, const struct set_op *
 {
     const struct retain_tenant *t = tenant_find(m, set->tenant);
     uint64_t topics = t != NULL ? t->topics : 0, used = t != NULL ? t->bytes : 0;
+    if (old != NULL && old->tenant == NULL)
+        old = NULL;
     if (set->topic_max != 0 && old == NULL && topics >= set->topic_max)
         return true;
     return set->byte_max != 0 && used - (old != NULL ? old->bytes : 0) + bytes > set->byte_max;
@@ -151,6 +164,21 @@ static bool is_valid_topic(struct str t)
 {
     return t.n > 0 && t.n <= UINT16_MAX && memchr(t.p, 0, t.n) == NULL &&
            memchr(t.p, '+', t.n) == NULL && memchr(t.p, '#', t.n) == NULL;
+}
+
+/* Replaces the item of a key with a tombstone. The time of a wrong clock must not keep it. */
+static void tombstone_put(struct retain_machine *m, struct str key,
+                          const struct retain_message *clear, uint64_t hlc, struct range_out *out)
+{
+    bool is_far_ahead = clear->hlc > hlc + hlc_of_ms(HLC_AHEAD_MAX / USEC_MSEC);
+    struct retain_message tombstone = {.payload = STR(""),
+                                       .publisher = clear->publisher,
+                                       .hlc = is_far_ahead ? hlc : clear->hlc,
+                                       .expiry_sec = RETAIN_TOMBSTONE_SEC};
+    m->scratch.n = 0;
+    retain_tombstone_encode(&m->scratch, &tombstone);
+    range_out_put(out, key, buf_str(&m->scratch));
+    item_set(m, STR(""), key, buf_str(&m->scratch), &tombstone);
 }
 
 /* Stores or clears the retained message of one topic, unless the stored one is newer. Returns 0 or
@@ -175,6 +203,9 @@ static uint8_t apply_set(struct retain_machine *m, const struct set_op *set, uin
         result = RETAIN_E_MOVED;
     } else if (old != NULL && old->hlc > msg.hlc) {
         result = RETAIN_E_OLD;
+    } else if (msg.payload.n == 0 && set->leaves_tombstone &&
+               m->tombstone_count < RETAIN_TOMBSTONES_MAX) {
+        tombstone_put(m, buf_str(&key), &msg, hlc, out);
     } else if (msg.payload.n == 0) { /* [MQTT-3.3.1-10] */
         if (old != NULL) {
             range_out_del(out, buf_str(&key));
@@ -259,7 +290,8 @@ static void apply_expire(struct retain_machine *m, struct codec_cursor c, uint64
     while (n != NULL && removed < max && str_cmp(n->key, buf_str(&to)) < 0) {
         struct retain_item *item = container_of(n, struct retain_item, node);
         n = n->next[0];
-        if (age_sec <= UINT32_MAX && hlc_ms(item->hlc) + age_sec * 1000 < now_ms) {
+        if (item->tenant != NULL && age_sec <= UINT32_MAX &&
+            hlc_ms(item->hlc) + age_sec * 1000 < now_ms) {
             delete_item_and_row(m, item, out);
             removed++;
         }
@@ -440,6 +472,12 @@ static void move_stats(struct retain_machine *left, struct retain_machine *right
     for (struct skip_node *n = skip_first(&right->items); n != NULL; n = n->next[0]) {
         struct retain_item *item = container_of(n, struct retain_item, node);
         struct retain_tenant *from = item->tenant;
+        right->hash += item->hash;
+        right->count++;
+        if (from == NULL) {
+            right->tombstone_count++;
+            continue;
+        }
         if (to == NULL || !str_eq(to->name, from->name))
             to = tenant_ensure(right, from->name);
         item->tenant = to;
@@ -447,12 +485,11 @@ static void move_stats(struct retain_machine *left, struct retain_machine *right
         to->bytes += item->bytes;
         from->topics--;
         from->bytes -= item->bytes;
-        right->hash += item->hash;
-        right->count++;
         tenant_free_if_empty(left, from);
     }
     left->hash -= right->hash;
     left->count -= right->count;
+    left->tombstone_count -= right->tombstone_count;
 }
 
 static void *machine_split(void *arg, const struct range_bounds *left,
@@ -472,7 +509,7 @@ static void machine_load(void *arg, struct str key, struct str value)
 {
     struct retain_message msg;
     const char *nul = key.n > 0 ? memchr(key.p, 0, key.n) : NULL;
-    if (nul != NULL && retain_value_decode(value, &msg))
+    if (nul != NULL && (retain_value_decode(value, &msg) || retain_tombstone_decode(value, &msg)))
         item_set(arg, str_view(key.p, (size_t)(nul - key.p)), key, value, &msg);
 }
 

@@ -6,7 +6,11 @@
  * disk. A match only names a large message, which retain_query_get then reads.
  *
  * The expiry of a message is measured with the clock of the leader in the command that set it.
- * Expired messages are never returned; a command that tick() requests removes them. */
+ * Expired messages are never returned; a command that tick() requests removes them.
+ *
+ * A cleared topic can keep a tombstone: the publisher and time of the clear. An older message that
+ * arrives later is compared with it as with a message. Matches and statistics leave tombstones out.
+ * Released versions ignore their rows. */
 #pragma once
 
 #include "range/machine.h"
@@ -14,6 +18,8 @@
 #define RETAIN_INLINE_MAX 512 /* larger messages are only on disk */
 /* topics and branches that one page may visit; takes less than 1 ms */
 #define RETAIN_PAGE_STEPS 1024
+#define RETAIN_TOMBSTONE_SEC 60u     /* a tombstone expires after this time */
+#define RETAIN_TOMBSTONES_MAX 100000 /* of one range; further clears leave none */
 
 enum retain_outcome {
     RETAIN_E_FULL = 1, /* the tenant has topic_max topics or byte_max bytes */
@@ -52,6 +58,10 @@ void retain_command_begin(struct buf *out);
 void retain_command_set(struct buf *out, struct str tenant, const struct retain_message *m,
                         uint64_t topic_max, uint64_t byte_max);
 
+/* Clears the topic of m, and leaves a tombstone. Replicas of released versions leave none, and could
+ * then decide differently about later commands. */
+void retain_command_clear(struct buf *out, struct str tenant, const struct retain_message *m);
+
 /* Sets m only if its topic has a message. The reply has three bytes; the second one is the result:
  * RETAIN_E_FULL without a message. */
 void retain_command_replace(struct buf *out, struct str tenant, const struct retain_message *m,
@@ -82,7 +92,12 @@ must_use bool retain_reply_next(struct retain_reply *r, struct retain_message *o
 /* Reads one message completely, from memory or with a scan of one row. retain_reply_get reads both
  * kinds of replies. */
 void retain_query_get(struct buf *out, struct str tenant, struct str topic);
-enum retain_get { RETAIN_GET_FOUND, RETAIN_GET_NONE, RETAIN_GET_BAD };
+enum retain_get {
+    RETAIN_GET_FOUND,
+    RETAIN_GET_NONE,
+    RETAIN_GET_BAD,
+    RETAIN_GET_CLEARED, /* *out is a tombstone */
+};
 must_use enum retain_get retain_reply_get(struct str reply, uint64_t hlc,
                                           struct retain_message *out);
 

@@ -13,10 +13,10 @@ struct retain_tenant {
     uint64_t topics, bytes;
 };
 
-/* One retained message. */
+/* One retained message or tombstone. */
 struct retain_item {
     struct heap_node due; /* by expiry time; not in the heap when the message never expires */
-    struct retain_tenant *tenant;
+    struct retain_tenant *tenant; /* NULL: a tombstone */
     uint64_t hash; /* hash of key and value, which is part of the state hash */
     uint64_t hlc;
     uint32_t bytes;        /* size of key and value */
@@ -31,6 +31,7 @@ struct retain_machine {
     struct map tenants;
     struct heap due;       /* items by expiry time */
     uint64_t count;        /* number of items */
+    uint64_t tombstone_count; /* of these items */
     uint64_t hash;         /* sum of the hashes of all items */
     struct buf start, end; /* bounds of the range */
     bool is_open;          /* the range has no upper bound */
@@ -45,6 +46,9 @@ static inline struct str retain_item_topic(const struct retain_item *i)
 /* Encode and decode the row value of a message; decoded strings point into the value. */
 void retain_value_encode(struct buf *out, const struct retain_message *m);
 must_use bool retain_value_decode(struct str value, struct retain_message *out);
+/* The same for a tombstone, whose payload is empty. */
+void retain_tombstone_encode(struct buf *out, const struct retain_message *m);
+must_use bool retain_tombstone_decode(struct str value, struct retain_message *out);
 
 /* Time of expiry in milliseconds since 1970; UINT64_MAX: never. */
 uint64_t retain_message_due_ms(uint64_t hlc, uint32_t expiry_sec);
@@ -72,6 +76,7 @@ enum { /* tags of fields */
        RETAIN_TAG_FILTER,
        RETAIN_TAG_AFTER,
        RETAIN_TAG_FROM,
+       RETAIN_TAG_TOMBSTONE,
 };
 
 /* The request for one page of matches. */

@@ -1,9 +1,11 @@
 /* Encodes and decodes keys, rows, commands, requests and replies.
  * SPDX-License-Identifier: Apache-2.0 */
+#include "base/must.h"
 #include "codec/record.h"
 #include "retain/retain_priv.h"
 
 #define KIND_VALUE 0xE8
+#define KIND_TOMBSTONE 0xE9
 
 enum { TAG_PAYLOAD = 1, TAG_PROPS, TAG_PUBLISHER, TAG_HLC, TAG_EXPIRY, TAG_QOS };
 
@@ -26,9 +28,9 @@ void retain_key_tenant(struct buf *from, struct buf *to, struct str tenant)
 
 /* ---- values ---------------------------------------------------------------------------------- */
 
-void retain_value_encode(struct buf *out, const struct retain_message *m)
+static void row_encode(struct buf *out, uint8_t kind, const struct retain_message *m)
 {
-    codec_record_begin(out, KIND_VALUE, RETAIN_VERSION);
+    codec_record_begin(out, kind, RETAIN_VERSION);
     codec_record_bytes(out, TAG_PAYLOAD, m->payload);
     if (m->props.n > 0)
         codec_record_bytes(out, TAG_PROPS, m->props);
@@ -41,7 +43,7 @@ void retain_value_encode(struct buf *out, const struct retain_message *m)
         codec_record_u64(out, TAG_QOS, m->qos);
 }
 
-bool retain_value_decode(struct str value, struct retain_message *out)
+static bool row_decode(struct str value, uint8_t expected_kind, struct retain_message *out)
 {
     struct codec_cursor c = codec_cursor_of(value);
     struct codec_field f;
@@ -66,7 +68,27 @@ bool retain_value_decode(struct str value, struct retain_message *out)
         else if (f.tag == TAG_QOS)
             out->qos = (uint8_t)(f.u64 & 3);
     }
-    return !c.bad && kind == KIND_VALUE && version == RETAIN_VERSION && out->qos <= 2;
+    return !c.bad && kind == expected_kind && version == RETAIN_VERSION && out->qos <= 2;
+}
+
+void retain_value_encode(struct buf *out, const struct retain_message *m)
+{
+    row_encode(out, KIND_VALUE, m);
+}
+
+bool retain_value_decode(struct str value, struct retain_message *out)
+{
+    return row_decode(value, KIND_VALUE, out);
+}
+
+void retain_tombstone_encode(struct buf *out, const struct retain_message *m)
+{
+    row_encode(out, KIND_TOMBSTONE, m);
+}
+
+bool retain_tombstone_decode(struct str value, struct retain_message *out)
+{
+    return row_decode(value, KIND_TOMBSTONE, out) && out->payload.n == 0;
 }
 
 uint64_t retain_message_due_ms(uint64_t hlc, uint32_t expiry_sec)
@@ -81,8 +103,8 @@ void retain_command_begin(struct buf *out)
     codec_record_begin(out, RETAIN_KIND_SET, RETAIN_VERSION);
 }
 
-void retain_command_set(struct buf *out, struct str tenant, const struct retain_message *m,
-                        uint64_t topic_max, uint64_t byte_max)
+/* Begins one set of a command. codec_record_close ends it. */
+static size_t set_open(struct buf *out, struct str tenant, const struct retain_message *m)
 {
     size_t set = codec_record_open(out, RETAIN_TAG_SET);
     codec_record_bytes(out, RETAIN_TAG_TENANT, tenant);
@@ -90,6 +112,21 @@ void retain_command_set(struct buf *out, struct str tenant, const struct retain_
     size_t value = codec_record_open(out, RETAIN_TAG_VALUE);
     retain_value_encode(out, m);
     codec_record_close(out, value);
+    return set;
+}
+
+void retain_command_clear(struct buf *out, struct str tenant, const struct retain_message *m)
+{
+    must(m->payload.n == 0);
+    size_t set = set_open(out, tenant, m);
+    codec_record_u64(out, RETAIN_TAG_TOMBSTONE, 1);
+    codec_record_close(out, set);
+}
+
+void retain_command_set(struct buf *out, struct str tenant, const struct retain_message *m,
+                        uint64_t topic_max, uint64_t byte_max)
+{
+    size_t set = set_open(out, tenant, m);
     if (topic_max != 0)
         codec_record_u64(out, RETAIN_TAG_TOPIC_MAX, topic_max);
     if (byte_max != 0)
@@ -183,11 +220,13 @@ enum retain_get retain_reply_get(struct str reply, uint64_t hlc, struct retain_m
         return RETAIN_GET_NONE;
     struct str key = codec_cursor_sized(&c), value = codec_cursor_sized(&c);
     const char *topic = key.n > 0 ? memchr(key.p, 0, key.n) : NULL;
-    if (c.bad || topic == NULL || !retain_value_decode(value, out))
+    bool is_message = retain_value_decode(value, out);
+    if (c.bad || topic == NULL || !(is_message || retain_tombstone_decode(value, out)))
         return RETAIN_GET_BAD;
     out->topic = str_view(topic + 1, key.n - (size_t)(topic + 1 - key.p));
-    return retain_message_due_ms(out->hlc, out->expiry_sec) <= hlc >> 16 ? RETAIN_GET_NONE
-                                                                         : RETAIN_GET_FOUND;
+    if (retain_message_due_ms(out->hlc, out->expiry_sec) <= hlc >> 16)
+        return RETAIN_GET_NONE;
+    return is_message ? RETAIN_GET_FOUND : RETAIN_GET_CLEARED;
 }
 
 void retain_query_stat(struct buf *out, struct str tenant)

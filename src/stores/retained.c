@@ -5,6 +5,7 @@
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "base/mem.h"
+#include "cluster/cluster.h"
 #include "codec/msg.h"
 #include "codec/topic.h"
 #include "retain/retain.h"
@@ -24,6 +25,10 @@
  * (attach.c). A will that is not late must never be lost, so its limit is higher than any difference
  * between two clocks, also right after the start of a node (FAR in gossip/clock.c). */
 #define LATER_THAN_WILL_HLC hlc_of_ms(2000)
+/* A message that is older than this when it arrives here may outlive the tombstone of a later clear,
+ * as it can wait another 30 s for the store. */
+#define TOO_OLD_HLC hlc_of_ms(RETAIN_TOMBSTONE_SEC * 1000 / 3)
+#define TOMBSTONE_PROTOCOL 3
 
 struct put {
     struct stores_op op;
@@ -55,6 +60,13 @@ static void put_end(struct put *put, enum outcome outcome)
 
 static void on_put_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv);
 
+/* Tells whether all replicas would keep a tombstone. */
+static bool has_tombstones(const struct stores_client *c)
+{
+    struct cluster_view **views = c->stores->conf.cluster_view;
+    return views == NULL || cluster_common_protocol(views[c->loop]) >= TOMBSTONE_PROTOCOL;
+}
+
 /* Sends the command that stores the message. With is_forced, it first clears the topic with the
  * latest possible time. With is_late, it only replaces an existing message. */
 static void put_send(struct put *put)
@@ -80,6 +92,8 @@ static void put_send(struct put *put)
         retain_command_set(out, tenant, &empty_message, /*topic_max=*/0, /*byte_max=*/0);
     if (put->is_late && !put->is_forced)
         retain_command_replace(out, tenant, &m, put->byte_max);
+    else if (m.payload.n == 0 && m.publisher.n > 0 && has_tombstones(put->op.client))
+        retain_command_clear(out, tenant, &m);
     else
         retain_command_set(out, tenant, &m, put->topic_max, put->byte_max);
     put->op.is_query = false;
@@ -87,20 +101,30 @@ static void put_send(struct put *put)
     stores_op_send(&put->op);
 }
 
-/* Callback with the stored message, whose time is later than ours. It stays if the same client has
- * published it, which must then have moved to another node. Otherwise ours replaces it: another
- * client published at the same moment, or an older version used a clock that was ahead. A will that
- * is no longer due here replaces nothing, as another leader may have let its client in again. */
+/* Tells whether the client of our message may have published a later one over another node. If this
+ * node was cut off, another client may have replaced that one since. */
+static bool is_superseded_by(const struct put *put, const struct retain_message *m, uint64_t now)
+{
+    bool may_have_moved =
+        str_eq(m->publisher, put->msg->publisher) ||
+        (!put->op.is_will && put->msg->qos > 0 && directory_was_cut_off(put->op.client->directory));
+    return put->msg->publisher.n > 0 && may_have_moved && m->hlc > put->later_hlc_min &&
+           m->hlc < now + LATER_HLC;
+}
+
+/* Callback with the stored message or tombstone, whose time is later than ours. It stays if our
+ * client has moved to another node. Otherwise ours replaces it: another client published at the same
+ * moment, or an older version used a clock that was ahead. A will that is no longer due here replaces
+ * nothing, as another leader may have let its client in again. */
 static void on_existing_message(struct stores_op *op, enum outcome outcome,
                                 const struct kv_reply *kv)
 {
     struct put *put = container_of(op, struct put, op);
     struct retain_message m;
     uint64_t now = stores_time(op->client);
-    if (outcome == OUTCOME_OK && put->msg->publisher.n > 0 &&
-        retain_reply_get(kv->bytes, now, &m) == RETAIN_GET_FOUND &&
-        str_eq(m.publisher, put->msg->publisher) && m.hlc > put->later_hlc_min &&
-        m.hlc < now + LATER_HLC)
+    enum retain_get got =
+        outcome == OUTCOME_OK ? retain_reply_get(kv->bytes, now, &m) : RETAIN_GET_BAD;
+    if ((got == RETAIN_GET_FOUND || got == RETAIN_GET_CLEARED) && is_superseded_by(put, &m, now))
         outcome = OUTCOME_E_CONFLICT;
     if (outcome == OUTCOME_OK && put->will_id != 0 &&
         !stores_will_is_due(op->client, buf_str(&put->tenant), put->msg->publisher, put->will_id))
@@ -189,8 +213,8 @@ void stores_retain_put(struct stores_client *c, struct str tenant, const struct 
     put->will_id = rules->is_will ? msg->exchange : 0;
     put->op.is_will = put->will_id != 0;
     put->expiry_sec = expiry_from(msg, put->sent_at, now);
-    put->is_late = may_be_cleared && rules->is_late;
-    put->op.must_be_prompt = may_be_cleared && !rules->is_late && msg->publisher.n > 0;
+    put->is_late = may_be_cleared && (rules->is_late || put->sent_at + TOO_OLD_HLC < now);
+    put->op.must_be_prompt = may_be_cleared && !put->is_late && msg->publisher.n > 0;
     retain_key(&put->op.key, tenant, msg->topic);
     put->topic_max = rules->topic_max;
     put->byte_max = rules->byte_max;
@@ -209,6 +233,7 @@ struct match {
     struct buf end_key; /* end of the keys of the tenant */
     struct str tenant, filter, after;
     uint32_t count_max;
+    bool wants_tombstone;
     struct buf *replies; /* one reply per range, kept while large messages are read */
     size_t reply_count, reply_cap;
     struct str next_after; /* start of the next page */
@@ -364,11 +389,25 @@ static void on_exact_reply(struct stores_op *op, enum outcome outcome, const str
     struct match *match = container_of(op, struct match, op);
     struct retain_message m;
     if (outcome == OUTCOME_OK) {
-        if (retain_reply_get(copy_reply(match, kv->bytes), stores_time(op->client), &m) ==
-            RETAIN_GET_FOUND)
+        enum retain_get got =
+            retain_reply_get(copy_reply(match, kv->bytes), stores_time(op->client), &m);
+        if (got == RETAIN_GET_FOUND || (got == RETAIN_GET_CLEARED && match->wants_tombstone))
             add_found(match, &m);
     }
     match_end(match, outcome);
+}
+
+void stores_retain_last_write(struct stores_client *c, struct str tenant, struct str topic,
+                              stores_retained_cb *cb, void *arg)
+{
+    struct match *match = stores_op_new(c, STORES_TABLE_RETAIN, sizeof *match, on_exact_reply);
+    match->cb = cb;
+    match->arg = arg;
+    match->wants_tombstone = match->op.is_query = true;
+    match->next_after = STR("");
+    retain_key(&match->op.key, tenant, topic);
+    retain_query_get(&match->op.bytes, tenant, topic);
+    stores_op_send(&match->op);
 }
 
 /* A filter without wildcards reads one key. Any other filter scans the ranges of the tenant in

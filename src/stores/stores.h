@@ -383,6 +383,10 @@ struct stores_retained {
 };
 typedef void stores_retained_cb(void *arg, const struct stores_retained *r);
 
+/* Reads the message of a topic. If it was cleared recently, the result has an empty payload. */
+void stores_retain_last_write(struct stores_client *c, struct str tenant, struct str topic,
+                              stores_retained_cb *cb, void *arg);
+
 /* Reads one page of at most count_max messages, without expired ones. A page may be empty although
  * others follow. */
 void stores_retain_match(struct stores_client *c, struct str tenant, struct str filter,

@@ -25,6 +25,16 @@ def answers_ping(c):
         return False
 
 
+def is_open(c):
+    """Discards what has arrived."""
+    try:
+        while c.recv(0.01):
+            pass
+        return True
+    except (Closed, OSError):
+        return False
+
+
 def test_resumed_node_closes_no_newer_connection(w):
     """Covers every kind of session. The resumed node removes the former connections, and clients that gave up are
     disconnected."""
@@ -222,18 +232,74 @@ def test_resumed_node_replaces_no_newer_retained_message(w):
 def test_isolated_node_replaces_no_newer_retained_message(w):
     """The isolated node reaches its clients but not the other nodes, and later retries the messages that it could not store."""
     t, count = topic("cut"), 16
+
+    def last(i):
+        return "" if i >= 8 else "new"  # half of them clear their topics
     with Nodes(w, netns=True) as n:
         n.run("whole")
         old = [n.client(1, "%s-%d" % (t, i)) for i in range(count)]
         for other in "23":
             n.run("part", "1", other)
-        move_clients(old, n.client, t, (2, 3))
+        move_clients(old, n.client, t, (2, 3), last)
         for other in "23":
             n.run("join", "1", other)
         for c in old[::2]:
             assert_refused_or_closed(c)
         reader = retry(lambda: n.client(2), within=RECOVERY_TIMEOUT)
-        assert retained_messages(reader, t) == {"%s/%d" % (t, i): "new" for i in range(count)}
+        assert retained_messages(reader, t) == {"%s/%d" % (t, i): "new" for i in range(count) if last(i)}
+
+
+@measures_time
+def test_waiting_connect_of_an_isolated_node_closes_no_newer_connection(w):
+    """The clients leave their first CONNECT open, and try another node while it still waits for a registrar."""
+    kinds = [dict(), dict(clean=False, p=PERSISTENT["p"]), dict(will=("gone", "x", 1, False))]
+    clients = [(unique_name("c%d" % i), dict(kinds[i % 3], keepalive=0)) for i in range(48)]
+    with Nodes(w, netns=True) as n:
+        n.run("whole")
+        for other in "23":
+            n.run("part", "1", other)
+        old = [n.client(1, cid, ok=False, **kw) for cid, kw in clients]
+        time.sleep(0.75)
+        new = [n.client(2 + i % 2, cid, ok=False, **kw) for i, (cid, kw) in enumerate(clients)]
+        assert [c.expect(CONNACK, RECOVERY_TIMEOUT).reason for c in new] == [0] * len(new)
+        for other in "23":
+            n.run("join", "1", other)
+
+        def one_connection_of_each_has_ended():
+            assert not any(answers_ping(b) and is_open(a) for a, b in zip(old, new))
+        retry(one_connection_of_each_has_ended, within=RECOVERY_TIMEOUT)
+        closed = [cid for (cid, _), c in zip(clients, new) if not answers_ping(c)]
+        assert not closed, "%d of %d newest connections were closed" % (len(closed), len(new))
+
+
+@measures_time
+def test_clients_move_between_two_nodes_without_a_link(w):
+    """Each client publishes on n1 and moves to n2 at once. Subscribers on all nodes get its packets in their order."""
+    t, count = topic("moved"), 24
+    with Nodes(w, netns=True) as n:
+        n.run("whole")
+        watchers = [n.client(i) for i in (1, 2, 3)]
+        for s in watchers:
+            assert s.subscribe((t + "/#", 1)) == [1]
+        names = ["%s/%d" % (t, i) for i in range(count)]
+        old = [n.client(1, name, **(dict(will=(name, "will", 1, True)) if i % 2 else {})) for i, name in enumerate(names)]
+        n.run("part", "1", "2")
+        for c, name in zip(old, names):
+            c.publish(name, "old", 1, retain=True, wait=False)
+        time.sleep(0.1)
+        new = [n.client(2, name, ok=False) for name in names]
+        for c, name in zip(new, names):
+            c.publish(name, "", 1, retain=True, wait=False)
+        assert [c.expect(CONNACK, RECOVERY_TIMEOUT).reason for c in new] == [0] * count
+        assert [c.expect(PUBACK, RECOVERY_TIMEOUT).reason for c in new] == [0] * count
+        n.run("join", "1", "2")
+        publish_acked(n.client(1), t + "/last", "last")
+        for s in watchers:
+            got = list(iter(s.message, (t + "/last", "last")))
+            for i, name in enumerate(names):
+                assert [v for at, v in got if at == name] == (["old", "will", ""] if i % 2 else ["old", ""]), (name, got)
+        assert all(answers_ping(c) for c in new)
+        assert retained_messages(n.client(3), t) == {}
 
 
 @measures_time

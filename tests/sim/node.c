@@ -9,7 +9,7 @@
  * between them is partitioned; later all faults end. A seed has one of six kinds of faults: of the
  * whole cluster (kvsim/world.h); of some links between nodes, while gossip finds other paths; of
  * links between clients and nodes; all of these and single crashes; long partitions that
- * connections survive; one node at a time, or all links between nodes (nodesim/failures.h).
+ * connections survive; one node or link at a time, or all links (nodesim/failures.h).
  *
  * In a quarter of the worlds, one node alone has the subscription index. In four of seven, the
  * ranges of all three tables split, merge and change their leader meanwhile.
@@ -43,6 +43,7 @@
 #define WATCH_SEC 6    /* and messages are checked exactly */
 #define SETTLE_SEC 30
 #define EMPTY_SEC 20
+#define TOMBSTONE_SEEDS 17 /* one of so many worlds waits until the tombstones have expired */
 /* Most of a world passes without faults. Publishers send less in that time, which halves the cost of a seed. */
 #define FULL_LOAD_SEC 3    /* after the last fault */
 #define FULL_LOAD_SEEDS 13 /* one of so many worlds keeps the full load */
@@ -359,9 +360,10 @@ static void finish_and_check(struct workload *c, struct range_changes *s, struct
         snprintf(id, sizeof id, "sim-%c%u", i % 2 ? 's' : 'p', i / 2);
         end_session(w, clients, id);
     }
-    run_until(w, w->now + EMPTY_SEC * USEC_SEC);
+    bool keeps_tombstones = w->seed % TOMBSTONE_SEEDS != 0;
+    run_until(w, w->now + (EMPTY_SEC + (keeps_tombstones ? 0u : RETAIN_TOMBSTONE_SEC)) * USEC_SEC);
     for (unsigned i = 0; i < w->node_count && !w->failed; i++)
-        check_node_empty(w, i);
+        check_node_empty(w, i, keeps_tombstones);
 }
 
 static void set_bench_hosts(struct bench_conf *c)
@@ -519,6 +521,7 @@ int main(int argc, char **argv)
         12954,    /* a former leader let a client in while the new one still published its will */
         1652,     /* a leader that wrongly took a node for dead let its sessions expire */
         8140,     /* a message was refused although one of two ranges had stored it */
+        2680, /* after a split, the leader detached a session of a node that had just returned */
         0};
     static const struct sim_main m = {run_seed, 8, canary, CANARY_SEEDS, regression_seeds, 416};
     return sim_main(argc, argv, &m);

@@ -5,6 +5,7 @@
 #include "broker/conn_priv.h"
 #include "directory/directory_priv.h"
 #include "inbox/inbox_priv.h"
+#include "retain/retain_priv.h"
 #include "session/session.h"
 #include "sim/nodesim/workload.h"
 #include "stores/stores_priv.h"
@@ -291,10 +292,19 @@ static bool count_row(void *arg, struct str key, struct str value)
     return true;
 }
 
-static void check_replica_empty(struct world *w, unsigned node, struct kv_replica *r)
+static bool count_unless_tombstone(void *arg, struct str key, struct str value)
+{
+    struct retain_message ignored;
+    return retain_tombstone_decode(value, &ignored) || count_row(arg, key, value);
+}
+
+static void check_replica_empty(struct world *w, unsigned node, struct kv_replica *r,
+                                bool keeps_tombstones)
 {
     uint64_t rows = 0;
-    struct engine_scan scan = {.space = r->spaces.space, .row = count_row, .arg = &rows};
+    struct engine_scan scan = {.space = r->spaces.space,
+                               .row = keeps_tombstones ? count_unless_tombstone : count_row,
+                               .arg = &rows};
     struct kv_store *s = r->home->store;
     struct buf query = {0}, reply = {0};
     int e = engine_state_scan(s->state, NULL, &scan);
@@ -312,7 +322,7 @@ static void check_replica_empty(struct world *w, unsigned node, struct kv_replic
     buf_deinit(&reply);
 }
 
-static void check_node_empty(struct world *w, unsigned i)
+static void check_node_empty(struct world *w, unsigned i, bool keeps_tombstones)
 {
     struct sim_node *n = &w->node[i];
     const struct mqtt *m = n->app;
@@ -336,5 +346,5 @@ static void check_node_empty(struct world *w, unsigned i)
     kv_stats_get(n->kv, &kv);
     expect_none(w, i, "pending proposals", kv.pending_count + kv.pending_bytes);
     list_each(&n->kv->loop[0].replicas, x)
-        check_replica_empty(w, i, container_of(x, struct kv_replica, link));
+        check_replica_empty(w, i, container_of(x, struct kv_replica, link), keeps_tombstones);
 }

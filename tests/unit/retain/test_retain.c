@@ -390,11 +390,12 @@ START_TEST(topic_limit_and_order_of_pages)
 END_TEST
 
 Suite *match_suite(void);
+Suite *tombstones_suite(void);
 
 Suite *unit_suites(int i)
 {
     if (i > 0)
-        return i == 1 ? match_suite() : NULL;
+        return i == 1 ? match_suite() : i == 2 ? tombstones_suite() : NULL;
     Suite *s = suite_create("retain");
     TCase *t = tcase_create("all");
     tcase_set_timeout(t, 120);

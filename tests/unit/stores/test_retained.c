@@ -113,7 +113,32 @@ START_TEST(late_message_does_not_replace_a_newer_one_of_its_client)
     ck_assert_int_eq(retain_by(STR("b"), STR("of b"), 3000, false), OUTCOME_OK);
     ck_assert_int_eq(retain_by(STR("a"), STR(""), 0, false), OUTCOME_OK);
     ck_assert_int_eq(retain_by(STR("a"), STR("old"), 3000, true), OUTCOME_E_CONFLICT);
-    ck_assert_int_eq(retain_by(STR("a"), STR("first"), 3000, false), OUTCOME_OK);
+    ck_assert_int_eq(retain_by(STR("a"), STR("old"), 3000, false), OUTCOME_E_CONFLICT);
+    ck_assert_int_eq(retain_by(STR("a"), STR("first"), 100, false), OUTCOME_OK);
+    ck_assert_int_eq(retain_by(STR("a"), STR(""), 0, false), OUTCOME_OK);
+    ck_assert_int_eq(retain_by(STR("b"), STR("of b"), 3000, false), OUTCOME_OK);
+}
+END_TEST
+
+/* The tombstone of a later clear may expire before such a message arrives. */
+START_TEST(very_old_message_replaces_but_creates_nothing)
+{
+    ck_assert_int_eq(retain_by(STR("a"), STR("old"), 25000, false), OUTCOME_E_CONFLICT);
+    ck_assert_int_eq(retain_by(STR("a"), STR("first"), 15000, false), OUTCOME_OK);
+    ck_assert_int_eq(retain_by(STR("b"), STR("old"), 25000, false), OUTCOME_OK);
+}
+END_TEST
+
+START_TEST(last_write_may_be_a_clear)
+{
+    struct answer a;
+    ck_assert_int_eq(retain_by(STR("a"), STR(""), 0, false), OUTCOME_OK);
+    CALL_AND_WAIT(a, stores_retain_last_write(client[1], TENANT, STR("r/1"), on_retained_page, &a));
+    ck_assert_uint_eq(a.count, 1);
+    ck_assert_uint_eq(a.payload_n, 0);
+    CALL_AND_WAIT(
+        a, stores_retain_match(client[1], TENANT, STR("r/1"), STR(""), 10, on_retained_page, &a));
+    ck_assert_uint_eq(a.count, 0);
 }
 END_TEST
 
@@ -242,6 +267,8 @@ TCase *test_case_retained(void)
     tcase_add_test(t, retained_messages_are_found_and_cleared);
     tcase_add_test(t, retained_message_with_a_future_time_is_replaced_and_cleared);
     tcase_add_test(t, late_message_does_not_replace_a_newer_one_of_its_client);
+    tcase_add_test(t, very_old_message_replaces_but_creates_nothing);
+    tcase_add_test(t, last_write_may_be_a_clear);
     tcase_add_test(t, late_message_does_not_undo_a_clear);
     tcase_add_test(t, message_from_before_a_stop_replaces_but_creates_nothing);
     tcase_add_test(t, will_replaces_the_message_of_its_connection);
