@@ -61,11 +61,21 @@ static void owners_check(struct world *w)
     }
 }
 
+/* No node has failed for a while, though a link between two of them may be down. */
+static bool are_all_nodes_healthy(const struct world *w)
+{
+    for (unsigned i = 0; i < w->node_count; i++)
+        if (w->now < w->node[i].healthy_since ||
+            w->now < w->node[i].in_touch_since + OWNERS_SETTLE_USEC)
+            return false;
+    return true;
+}
+
 static void owners_tick(struct world_event *ev)
 {
     const struct workload *c = ev->a;
     struct world *w = c->world;
-    if (w->now >= usec_add(c->stable_from, OWNERS_SETTLE_USEC))
+    if (w->now >= usec_add(c->stable_from, OWNERS_SETTLE_USEC) || are_all_nodes_healthy(w))
         owners_check(w);
     if (!w->is_over)
         world_at(w, w->now + OWNERS_USEC, owners_tick, ev->a, w);
