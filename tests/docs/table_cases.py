@@ -119,6 +119,7 @@ FIXED = {"subscriptions of a persistent session": ("inbox/inbox.h", "INBOX_SUBS_
          "Subscription Identifiers on a queued message": ("inbox/inbox.h", "INBOX_SUB_IDS_MAX"),
          "bytes of QoS 0 messages that wait for a CONNACK, per event loop": ("stores/push.c", "DEFERRED_BYTES_MAX"),
          "tenants": ("broker/broker.h", "BROKER_TENANT_COUNT_MAX"),
+         "cleared retained topics that a range remembers for a minute": ("retain/retain.h", "RETAIN_TOMBSTONES_MAX"),
          "replicas of a range": ("range/descriptor.h", "RANGE_MEMBER_MAX"),
          "members of a cluster, with the dead ones that gossip remembers": ("gossip/gossip.h", "GOSSIP_MEMBER_MAX"),
          "keys of gossip at one time": ("cluster/keyring.h", "CLUSTER_KEYRING_MAX")}

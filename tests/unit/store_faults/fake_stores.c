@@ -507,6 +507,12 @@ void stores_retain_put(struct stores_client *c, struct str tenant, const struct 
     call_with_done(c, FAKE_STORES_RETAIN_PUT, done, arg);
 }
 
+void stores_retain_last_write(struct stores_client *c, struct str tenant, struct str topic,
+                              stores_retained_cb *cb, void *arg)
+{
+    stores_retain_match(c, tenant, topic, STR(""), 1, cb, arg);
+}
+
 void stores_retain_match(struct stores_client *c, struct str tenant, struct str filter,
                          struct str after, uint32_t count_max, stores_retained_cb *cb, void *arg)
 {
