@@ -192,7 +192,8 @@ static void claim_move_to(struct directory_loop *d, struct claim *claim,
         claim->former_registrar = previous;
     else
         claim_send_flagged(d, claim, &previous, DIRECTORY_RELEASE, true);
-    if (is_same_process(&claim->former_registrar, registrar))
+    /* also if that node has restarted, as its new process would get the RELEASE */
+    if (uuid_eq(&claim->former_registrar.node, &registrar->node))
         claim->former_registrar.epoch = 0;
     claim_send(d, claim, DIRECTORY_REGISTER);
     if (uuid_eq(&registrar->node, &d->directory->conf.node))

@@ -522,6 +522,7 @@ int main(int argc, char **argv)
         1652,     /* a leader that wrongly took a node for dead let its sessions expire */
         8140,     /* a message was refused although one of two ranges had stored it */
         2680, /* after a split, the leader detached a session of a node that had just returned */
+        3081, /* a registrar that had restarted got the RELEASE for its former process */
         0};
     static const struct sim_main m = {run_seed, 8, canary, CANARY_SEEDS, regression_seeds, 416};
     return sim_main(argc, argv, &m);

@@ -578,6 +578,21 @@ START_TEST(registrar_that_does_not_know_an_owner_learns_it)
 }
 END_TEST
 
+START_TEST(restarted_registrar_keeps_the_owners_that_register_again)
+{
+    directory_member_refused(d, &(struct directory_owner){.node = uuid_of(0), .epoch = 1});
+    directory_claim(d, STR("t"), STR("c"), 1, false, claim_done, NULL);
+    uint8_t registrar = call[0].to.b[0];
+    receive_from_registrar(registrar, DIRECTORY_GRANT, 0);
+    view.member[registrar].epoch = 2;
+    directory_members_changed(d);
+    ck_assert_ptr_nonnull(find_sent(registrar, DIRECTORY_REGISTER));
+    call_count--;
+    call[call_count].fn(call[call_count].arg, 0, STR(""));
+    ck_assert_ptr_null(find_sent(registrar, DIRECTORY_RELEASE));
+}
+END_TEST
+
 /* A CLAIM that waited for the link can arrive at the next process of the node, which would keep
  * its entry for ever. */
 START_TEST(release_is_repeated_for_the_next_process_of_a_registrar)
@@ -614,6 +629,7 @@ TCase *test_case_members(void)
     tcase_add_test(t, late_grant_of_a_former_registrar_is_ignored);
     tcase_add_test(t, late_grant_is_ignored_when_the_claim_has_returned);
     tcase_add_test(t, registrar_that_does_not_know_an_owner_learns_it);
+    tcase_add_test(t, restarted_registrar_keeps_the_owners_that_register_again);
     tcase_add_test(t, release_is_repeated_for_the_next_process_of_a_registrar);
     return t;
 }
