@@ -209,6 +209,18 @@ uint64_t broker_isolation_sent_time(const struct broker_conn *c, bool *out_has_h
     return hlc_of_ms((net_loop_time(c->loop->net) - usec_until(since, now)) / USEC_MSEC);
 }
 
+/* Tells whether this node has hung or has lost a member since its last contact. Otherwise only the
+ * link to a leader had failed, and gossip has reached this node all the time. */
+static bool was_unreachable(const struct broker_isolation *iso,
+                            const struct cluster_view *cluster_view)
+{
+    const struct cluster_member *m;
+    for (size_t i = 0; (m = cluster_member_at(cluster_view, i)) != NULL; i++)
+        if (m->state != CLUSTER_ST_ALIVE || usec_add(m->since, CHECK_USEC) >= iso->contact_at)
+            return true;
+    return iso->resumed_at >= iso->contact_at;
+}
+
 /* Runs at intervals. Compares the contact with the cluster and the set of living processes with
  * those of the last run. */
 static void on_check_timer(void *arg, usec_t loop_now)
@@ -227,7 +239,8 @@ static void on_check_timer(void *arg, usec_t loop_now)
     if (no_contact_usec > NO_CONTACT_USEC && (has_dead || has_paused_long)) {
         disconnect_clients_before(l, now);
         iso->contact_at = now; /* clients cannot subscribe here before contact is back */
-    } else if (is_in_contact && no_contact_usec > cluster_suspicion_usec_min()) {
+    } else if (is_in_contact && no_contact_usec > cluster_suspicion_usec_min() &&
+               was_unreachable(iso, cluster_view)) {
         iso->rejoined_at = now; /* others may have taken this node for dead */
     }
     /* while this node is cut off, it takes living processes for dead */

@@ -521,8 +521,9 @@ int main(int argc, char **argv)
         12954,    /* a former leader let a client in while the new one still published its will */
         1652,     /* a leader that wrongly took a node for dead let its sessions expire */
         8140,     /* a message was refused although one of two ranges had stored it */
-        2680, /* after a split, the leader detached a session of a node that had just returned */
-        3081, /* a registrar that had restarted got the RELEASE for its former process */
+        2680,  /* after a split, the leader detached a session of a node that had just returned */
+        3081,  /* a registrar that had restarted got the RELEASE for its former process */
+        11458, /* clean sessions were closed when a node failed soon after a link */
         0};
     static const struct sim_main m = {run_seed, 8, canary, CANARY_SEEDS, regression_seeds, 416};
     return sim_main(argc, argv, &m);
