@@ -161,6 +161,8 @@ static void apply_data(struct kv_replica *r, const struct raft_entry *entry,
     int verdict = range_apply(&r->range, &c, &right);
     (void)kv_replica_now(r); /* records when the command was applied */
     if (verdict != RANGE_OK) {
+        if (r->range.frozen != 0)
+            kv_sequence_reset(r); /* after a thaw, later batches must not overtake this entry */
         answer_proposal(r, proposal,
                         verdict == RANGE_E_VERSION ? OUTCOME_E_VERSION : OUTCOME_E_CONFLICT);
         return;

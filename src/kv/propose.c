@@ -36,18 +36,20 @@ static struct kv_entry *entry_new(struct kv_replica *r)
     return e;
 }
 
-/* Returns the last queued entry if it holds commands and has room for `bytes` more, or a new
- * entry. All its commands get one time, which is renewed while it waits: a session must not count
- * its expiry from before its end. */
+/* Returns the last queued entry if it holds commands for the present bounds and has room for `bytes`
+ * more, or a new entry. All its commands get one time, which is renewed while it waits: a session
+ * must not count its expiry from before its end. */
 static struct kv_entry *entry_with_room(struct kv_replica *r, size_t bytes)
 {
     struct kv_entry *e = list_empty(&r->proposals.queued)
                              ? NULL
                              : container_of(r->proposals.queued.prev, struct kv_entry, link);
     usec_t now = kv_loop_now(r->loop);
-    if (!e || e->count == 0 || e->payload.n + bytes > r->loop->kv->conf.limits.batch_bytes_max) {
+    if (!e || e->count == 0 || e->boundary != r->range.version.boundary ||
+        e->payload.n + bytes > r->loop->kv->conf.limits.batch_bytes_max) {
         e = entry_new(r);
-        range_command_begin(&e->payload, r->range.version.boundary, kv_replica_hlc(r));
+        e->boundary = r->range.version.boundary;
+        range_command_begin(&e->payload, e->boundary, kv_replica_hlc(r));
         e->stamped_at = now;
     } else if (now >= usec_add(e->stamped_at, ENTRY_TIME_AGE_MAX)) {
         range_command_set_time(&e->payload, kv_replica_hlc(r));

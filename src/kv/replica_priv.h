@@ -22,6 +22,7 @@ struct kv_entry {
     struct buf payload;
     struct list batches;
     uint32_t count;       /* of commands */
+    uint32_t boundary;    /* the boundary version in the payload */
     usec_t stamped_at;    /* when the time in the payload was set */
     uint64_t index, term; /* 0: not proposed yet */
 };

@@ -1,4 +1,5 @@
 /* Commands for several keys whose range is split meanwhile.  SPDX-License-Identifier: Apache-2.0 */
+#include "kv/replica_priv.h"
 #include "unit/kv/one_node.h"
 
 #define STREAM_MAX 60000 /* fits a command that lists all appended values */
@@ -181,6 +182,90 @@ START_TEST(retried_commands_keep_their_order)
 }
 END_TEST
 
+struct sent_batch {
+    struct kv_batch batch;
+    struct buf data;
+    bool is_done;
+};
+
+static void on_batch_done(struct kv_batch *b, struct net_loop *here)
+{
+    (void)here;
+    container_of(b, struct sent_batch, batch)->is_done = true;
+}
+
+/* Starts a node, and returns the leader of its only range. */
+static struct kv_replica *leader_start(struct node *n)
+{
+    node_init(n);
+    node_start(n);
+    check_propose(n, 0, 's', STR("a"), STR("0"), STR("0"));
+    uint64_t tag = kv_client_get(n->store, 0)->routes.chain[0]->info.tag;
+    struct kv_replica *r = NULL;
+    for (unsigned i = 0; r == NULL; i++)
+        r = kv_replica_find(&n->kv->loop[i], tag);
+    return r;
+}
+
+/* Gives the leader a batch for the present bounds of its range. */
+static void batch_propose(struct kv_replica *r, struct sent_batch *s, struct kv_sequence sequence)
+{
+    struct buf command = {0};
+    test_command_encode(&command, 's', STR("a"), STR("1"));
+    *s = (struct sent_batch){.batch = {.boundary = r->range.version.boundary,
+                                       .sequence = sequence,
+                                       .count = 1,
+                                       .done = on_batch_done}};
+    list_init(&s->batch.link);
+    range_command_add(&s->data, buf_str(&command));
+    s->batch.data = buf_str(&s->data);
+    kv_propose_batch(r, &s->batch);
+    buf_deinit(&command);
+}
+
+static const char *batch_await(struct node *n, struct sent_batch *s)
+{
+    while (!s->is_done)
+        run_loops(n);
+    buf_deinit(&s->data);
+    buf_deinit(&s->batch.reply);
+    return outcome_name(s->batch.answer.status);
+}
+
+/* If the second batch failed with the first, the rest of its sequence would overtake it. */
+START_TEST(batch_after_a_split_joins_no_entry_from_before)
+{
+    struct node n;
+    struct sent_batch before, after;
+    struct kv_replica *r = leader_start(&n);
+    r->range.version.boundary--;
+    batch_propose(r, &before, (struct kv_sequence){.sender = 1, .id = 1});
+    r->range.version.boundary++;
+    batch_propose(r, &after, (struct kv_sequence){.sender = 3, .id = 1});
+    ck_assert_str_eq(batch_await(&n, &before), "version");
+    ck_assert_str_eq(batch_await(&n, &after), "ok");
+    node_stop(&n);
+    node_deinit(&n);
+}
+END_TEST
+
+/* The merge is given up before the sender has the answer to its first batch. */
+START_TEST(batch_that_met_a_frozen_range_is_not_overtaken)
+{
+    struct node n;
+    struct sent_batch first, second;
+    struct kv_replica *r = leader_start(&n);
+    batch_propose(r, &first, (struct kv_sequence){.sender = 1, .id = 1});
+    r->range.frozen = 1;
+    ck_assert_str_eq(batch_await(&n, &first), "version");
+    r->range.frozen = 0;
+    batch_propose(r, &second, (struct kv_sequence){.sender = 1, .id = 1, .number = 1});
+    ck_assert_str_eq(batch_await(&n, &second), outcome_name(OUTCOME_E_LOST));
+    node_stop(&n);
+    node_deinit(&n);
+}
+END_TEST
+
 Suite *suite_split_order(void)
 {
     Suite *s = suite_create("apart");
@@ -188,6 +273,8 @@ Suite *suite_split_order(void)
     tcase_set_timeout(t, TEST_PATIENCE(120));
     tcase_add_test(t, multi_key_commands_keep_their_order_during_a_split);
     tcase_add_test(t, retried_commands_keep_their_order);
+    tcase_add_test(t, batch_after_a_split_joins_no_entry_from_before);
+    tcase_add_test(t, batch_that_met_a_frozen_range_is_not_overtaken);
     suite_add_tcase(s, t);
     return s;
 }
