@@ -1,6 +1,8 @@
 /* Retained messages of the stores.  SPDX-License-Identifier: Apache-2.0 */
 #include <unistd.h>
 
+#include "cluster/cluster_priv.h"
+#include "directory/directory_priv.h"
 #include "unit/stores/node.h"
 
 START_TEST(retained_messages_are_found_and_cleared)
@@ -142,6 +144,44 @@ START_TEST(last_write_may_be_a_clear)
 }
 END_TEST
 
+/* Clears a topic in a cluster whose other member has this protocol version. */
+static bool leaves_tombstone(bool is_joined, uint16_t version, enum gossip_state state)
+{
+    struct answer a;
+    struct gossip_member other = {.uuid = {{2}}, .state = state, .version_max = version};
+    struct shared_member *m = cluster_shared_member_new(&other, NULL);
+    struct cluster_view view = {.members = cluster_shared_list_new((void *[]){m}, 1, false),
+                                .is_joined = is_joined};
+    struct cluster_view *views[2] = {&view, &view};
+    (void)cluster_shared_member_unref(m);
+    ck_assert_int_eq(retain_by(STR("a"), STR("first"), 0, false), OUTCOME_OK);
+    stores->conf.cluster_view = views;
+    ck_assert_int_eq(retain_by(STR("a"), STR(""), 0, false), OUTCOME_OK);
+    stores->conf.cluster_view = NULL;
+    (void)cluster_shared_list_unref(view.members);
+    CALL_AND_WAIT(a, stores_retain_last_write(client[1], TENANT, STR("r/1"), on_retained_page, &a));
+    return a.count == 1;
+}
+
+START_TEST(clear_leaves_no_tombstone_while_an_old_version_is_a_member)
+{
+    ck_assert(leaves_tombstone(true, 3, GOSSIP_ST_ALIVE));
+    ck_assert(!leaves_tombstone(true, 2, GOSSIP_ST_ALIVE));
+    ck_assert(!leaves_tombstone(true, 2, GOSSIP_ST_DEAD));
+    ck_assert(!leaves_tombstone(false, 3, GOSSIP_ST_ALIVE));
+}
+END_TEST
+
+/* Client "a" may have published a later message elsewhere, which "b" has replaced. */
+START_TEST(late_message_of_an_isolated_node_replaces_no_later_one)
+{
+    ck_assert_int_eq(retain_by(STR("b"), STR("of b"), 0, false), OUTCOME_OK);
+    client[0]->directory->is_minority = true;
+    ck_assert_int_eq(retain_by(STR("a"), STR("old"), 3000, false), OUTCOME_E_CONFLICT);
+    ck_assert_int_eq(retain_by(STR("a"), STR("new"), 100, false), OUTCOME_OK);
+}
+END_TEST
+
 static struct codec_msg old_message(void)
 {
     return (struct codec_msg){.topic = STR("r/1"),
@@ -269,6 +309,8 @@ TCase *test_case_retained(void)
     tcase_add_test(t, late_message_does_not_replace_a_newer_one_of_its_client);
     tcase_add_test(t, very_old_message_replaces_but_creates_nothing);
     tcase_add_test(t, last_write_may_be_a_clear);
+    tcase_add_test(t, clear_leaves_no_tombstone_while_an_old_version_is_a_member);
+    tcase_add_test(t, late_message_of_an_isolated_node_replaces_no_later_one);
     tcase_add_test(t, late_message_does_not_undo_a_clear);
     tcase_add_test(t, message_from_before_a_stop_replaces_but_creates_nothing);
     tcase_add_test(t, will_replaces_the_message_of_its_connection);
