@@ -10,6 +10,8 @@
 
 #include "base/err.h"
 #include "base/mem.h"
+#include "broker/absence_priv.h"
+#include "broker/arrivals.h"
 #include "broker/isolation_priv.h"
 #include "broker/conn_priv.h"
 #include "broker/drain_priv.h"
@@ -222,6 +224,7 @@ static void loop_init(struct broker *b, unsigned i)
     net_defer_init(&l->turn_end, loop_turn_end, l);
     broker_slow_init(l);
     broker_held_publish_init(l);
+    broker_absence_init(l);
     net_timer_init(&l->shed_timer, on_shed_timer, l);
     net_timer_init(&l->drain.timer, broker_drain_tick, l);
     net_timer_init(&l->settings_update.timer, broker_settings_update_tick, l);
@@ -245,6 +248,7 @@ static void loop_deinit(struct broker_loop *l)
     broker_failures_deinit(l);
     broker_top_deinit(l);
     broker_isolation_stop(l);
+    broker_absence_deinit(l);
     net_timer_del(l->net, &l->settings_update.timer);
     net_timer_del(l->net, &l->shed_timer);
     net_defer_del(&l->turn_end);
@@ -281,6 +285,7 @@ struct broker *broker_new(const struct broker_conf *conf)
     list_init(&b->drains);
     list_init(&b->operator_subscribes);
     b->throttle = broker_throttle_new(conf->seed);
+    b->arrivals = broker_arrivals_new(conf->seed);
     budget_init(&b->memory, NULL, UINT64_MAX);
     b->host = mem_new(sizeof(*b->host));
     *b->host = (struct stores_host){b,
@@ -305,6 +310,7 @@ void broker_start(struct broker *b, struct stores *s)
         b->loop[i].routes = stores_index(s);
         broker_peer_init(&b->loop[i]);
         broker_isolation_start(&b->loop[i]);
+        broker_absence_start(&b->loop[i]);
     }
     if (!broker_tenant_find(b, STR("default"))) {
         struct session_settings value;
@@ -342,6 +348,7 @@ struct broker *broker_free(struct broker *b)
     for (size_t i = 0; i < b->tenant_count; i++)
         broker_tenant_free(b->tenant[i]);
     broker_throttle_free(b->throttle);
+    broker_arrivals_free(b->arrivals);
     mem_free(b->listener);
     mem_free(b->loop);
     mem_free((void *)(uintptr_t)b->conf.loop);

@@ -65,6 +65,7 @@ struct broker_conn {
     bool is_without_backpressure; /* with is_backlogged: publishers do not wait for this receiver */
     bool is_waiting;              /* reading is paused for the session or for earlier packets */
     bool is_dirty;                /* in loop->dirty */
+    bool has_moved;               /* its client has connected elsewhere since (absence.c) */
     struct net_timer timer;       /* for session_deadline and login_ends_at */
     struct broker_tenant *tenant; /* until has_joined_tenant: that of the listener */
     struct broker_inbox_reader *inbox_reader; /* of a persistent session, else NULL */

@@ -18,6 +18,7 @@
 #include "base/mem.h"
 #include "broker/isolation_priv.h"
 #include "broker/access_priv.h"
+#include "broker/arrivals.h"
 #include "broker/drain_priv.h"
 #include "broker/durability_priv.h"
 #include "broker/inbox_reader_priv.h"
@@ -41,6 +42,7 @@ struct broker_connect_state {
     struct broker_throttle_login login;
     struct net_timer wait_timer; /* for throttle.h */
     usec_t claimed_at;           /* when the claim began */
+    bool was_closed;             /* the client had closed the connection by then */
     char assigned_id[40];
     char address[NET_ADDRESS_TEXT];
 };
@@ -484,6 +486,16 @@ static bool has_given_up(const struct broker_conn *c)
            net_stream_is_closed_by_peer(c->stream);
 }
 
+/* A connection that was closed before its claim may be older than one on a node that is away. */
+static void note_arrival(const struct broker_conn *c)
+{
+    const struct broker *b = c->loop->broker;
+    const struct broker_connect_state *state = c->connect_state;
+    if (b->conf.cluster_view && !state->was_closed)
+        broker_arrivals_add(b->arrivals, c->tenant->name, state->attach.client_id,
+                            state->claimed_at, net_clock_now());
+}
+
 /* Callback of directory_claim. Attaches an inbox if the session or its will must outlive the
  * connection. */
 static void connect_claimed(void *arg, enum outcome outcome)
@@ -503,6 +515,7 @@ static void connect_claimed(void *arg, enum outcome outcome)
         return;
     }
     c->is_claimed = true;
+    note_arrival(c);
     const struct session_attach *a = &c->connect_state->attach;
     const struct session_settings *s = &c->settings->value;
     if (!needs_inbox(a)) {
@@ -538,12 +551,13 @@ static void claim_client_id(struct broker_conn *c)
 {
     struct broker_loop *l = c->loop;
     c->connect_state->claimed_at = net_clock_now();
+    c->connect_state->was_closed = net_stream_is_closed_by_peer(c->stream);
     c->conn_id = (uint64_t)l->index << 56 | ++l->conn_id_last;
     map_put(&l->by_conn_id, hash_u64(c->conn_id), c);
     broker_conn_ref(c);
     directory_claim(stores_directory(l->stores), c->tenant->name,
-                    c->connect_state->attach.client_id, c->conn_id,
-                    net_stream_is_closed_by_peer(c->stream), connect_claimed, c);
+                    c->connect_state->attach.client_id, c->conn_id, c->connect_state->was_closed,
+                    connect_claimed, c);
 }
 
 static void quota_check_done(struct broker_conn *c, bool is_admitted)

@@ -14,11 +14,13 @@
  * 3. `sent` is in the order of the numbers. No new batch is sent while is_broken is set.
  * 4. A message that was refused is not sent again.
  * 5. The numbers continue while the process may come back.
+ * 6. No batch is repeated while the loop is away (absence.c).
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/forward_priv.h"
 
 #include "base/mem.h"
+#include "broker/absence_priv.h"
 #include "broker/isolation_priv.h"
 #include "broker/held_publish_priv.h"
 #include "broker/peer_priv.h"
@@ -36,6 +38,7 @@
 struct delivery {
     broker_forward_done *done;
     void *arg;
+    uint32_t at, len; /* its record in batch.bytes */
 };
 
 /* The messages from one loop to one node in one turn. */
@@ -225,6 +228,12 @@ static void forward_free(struct broker_forward *f)
     mem_free(f);
 }
 
+static void delivery_add(struct batch *b, struct delivery d)
+{
+    b->delivery = mem_grow(b->delivery, &b->delivery_cap, b->delivery_count + 1, sizeof(d));
+    b->delivery[b->delivery_count++] = d;
+}
+
 /* Appends a record to the batch of this turn. done, if set, is called when the batch ends. */
 static void add_to_batch(struct broker_forward *f, const struct broker_peer_record *r,
                          broker_forward_done *done, void *arg)
@@ -237,11 +246,10 @@ static void add_to_batch(struct broker_forward *f, const struct broker_peer_reco
         net_loop_defer(f->loop->net, &f->loop->turn_end);
     }
     struct batch *b = f->open;
+    size_t at = b->bytes.n;
     broker_peer_record_put(&b->bytes, r);
-    if (done) {
-        b->delivery = mem_grow(b->delivery, &b->delivery_cap, b->delivery_count + 1, sizeof(*b->delivery));
-        b->delivery[b->delivery_count++] = (struct delivery){done, arg};
-    }
+    if (done)
+        delivery_add(b, (struct delivery){done, arg, (uint32_t)at, (uint32_t)(b->bytes.n - at)});
 }
 
 static void missed_report_done(void *arg, uint8_t reason)
@@ -272,6 +280,8 @@ static void resend_batches(struct broker_forward *f)
 {
     end_expired_batches(f);
     f->is_broken = false;
+    if (!list_empty(&f->sent) && broker_absence_is_away(f->loop))
+        mark_broken(f);
     list_each(&f->sent, it)
     {
         if (f->is_broken)
@@ -356,6 +366,41 @@ bool broker_forward_send(struct broker_loop *l, const struct dist_node *to,
                                    send->qos,          send->flags,  send->msg};
     add_to_batch(f, &r, done, arg);
     return true;
+}
+
+/* Moves the unwanted deliveries of a batch to `ended`, and keeps only the records of the others. */
+static void batch_withdraw(struct batch *b, broker_forward_done *done,
+                           bool (*is_unwanted)(const void *arg), struct batch *ended)
+{
+    size_t kept = 0, len = b->header_len;
+    for (size_t i = 0; i < b->delivery_count; i++) {
+        struct delivery d = b->delivery[i];
+        if (d.done == done && is_unwanted(d.arg)) {
+            delivery_add(ended, d);
+            continue;
+        }
+        memmove(b->bytes.p + len, b->bytes.p + d.at, d.len);
+        d.at = (uint32_t)len;
+        len += d.len;
+        b->delivery[kept++] = d;
+    }
+    b->to->sent_bytes -= b->bytes.n - len;
+    b->bytes.n = len;
+    b->delivery_count = kept;
+}
+
+void broker_forward_withdraw(struct broker_loop *l, broker_forward_done *done,
+                             bool (*is_unwanted)(const void *arg))
+{
+    struct batch *ended = mem_new(sizeof(*ended));
+    list_init(&ended->link);
+    list_each(&l->forwards, it)
+    {
+        struct broker_forward *f = container_of(it, struct broker_forward, link);
+        list_each(&f->sent, x)
+            batch_withdraw(container_of(x, struct batch, link), done, is_unwanted, ended);
+    }
+    batch_end(ended, CODEC_MQTT_RC_UNSPECIFIED_ERROR);
 }
 
 void broker_forward_note_missed(struct broker_loop *l, const struct dist_node *to)

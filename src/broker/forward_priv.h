@@ -22,6 +22,11 @@ bool broker_forward_send(struct broker_loop *l, const struct dist_node *to,
                          const struct broker_loop_link_send *send, broker_forward_done *done,
                          void *arg);
 
+/* Ends the unanswered messages with this callback for whose argument is_unwanted returns true, with an
+ * error. Their batches are repeated without them, and without messages of QoS 0. */
+void broker_forward_withdraw(struct broker_loop *l, broker_forward_done *done,
+                             bool (*is_unwanted)(const void *arg));
+
 /* A message of QoS 1 or 2 is acknowledged without the live subscribers of `to`, as that process is
  * taken for dead. If the process comes back, it is told so. */
 void broker_forward_note_missed(struct broker_loop *l, const struct dist_node *to);

@@ -1,4 +1,4 @@
-/* Holds publishes while the match index of this node is not usable.
+/* Holds publishes while the match index of this node is not usable, or the loop is away (absence.c).
  *
  * If the index is behind that of the cluster, publishes wait until it has caught up. If the index
  * lacks ranges, other nodes match the topics (lookup.c).
@@ -9,11 +9,13 @@
  *    for them.
  * 4. A message of QoS 0 waits for at most STORES_PUBLISH_USEC, and for the messages before it. Then
  *    it goes to the subscribers that this node knows.
+ * 5. A message of a client that has moved is dropped, unless the retain store has taken it.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/held_publish_priv.h"
 
 #include "base/mem.h"
+#include "broker/absence_priv.h"
 #include "broker/isolation_priv.h"
 #include "broker/lookup_priv.h"
 
@@ -37,6 +39,9 @@ bool broker_held_publish_check_must_hold(const struct broker_publishing *p)
 {
     struct broker_loop *l = p->loop;
     enum stores_index_state index = stores_index_state_get(l->stores);
+    if (p->conn && unlikely(p->conn->has_moved ||
+                            (index == STORES_INDEX_CURRENT && broker_absence_is_away(l))))
+        return true;
     if (likely(index == STORES_INDEX_CURRENT && list_empty(&l->held.waiting))) {
         l->held.behind_since = 0;
         return false;
@@ -90,21 +95,26 @@ void broker_held_publish_put(struct broker_publishing *p)
     list_push_back(&l->held.waiting, &h->link);
 }
 
-enum hold_verdict { HOLD_WAIT, HOLD_USE_LOCAL_INDEX, HOLD_USE_LOOKUP, HOLD_REFUSE };
+enum hold_verdict { HOLD_WAIT, HOLD_USE_LOCAL_INDEX, HOLD_USE_LOOKUP, HOLD_REFUSE, HOLD_DROP };
 
 /* Decides what to do with a held message, given the state of the index. */
 static enum hold_verdict hold_decide(const struct broker_loop *l, const struct held *h,
                                      enum stores_index_state index)
 {
+    const struct broker_conn *from = h->pending_ack->publisher;
     bool is_answered = h->lookup && h->lookup->is_done;
-    if (index == STORES_INDEX_CURRENT)
+    bool may_continue = !from || !broker_absence_is_away(l);
+    if (from && from->has_moved && !h->msg->is_retain)
+        return HOLD_DROP;
+    if (may_continue && index == STORES_INDEX_CURRENT)
         return HOLD_USE_LOCAL_INDEX;
-    if (is_answered && h->lookup->index)
+    if (may_continue && is_answered && h->lookup->index)
         return HOLD_USE_LOOKUP;
+    bool has_lookup_failed = is_answered && !h->lookup->index && index == STORES_INDEX_PARTIAL;
     bool is_overdue = h->msg->qos > 0
                           ? broker_isolation_is_overdue(l, h->since)
                           : usec_until(h->since, broker_loop_now(l)) >= STORES_PUBLISH_USEC;
-    if (!is_overdue && !(is_answered && index == STORES_INDEX_PARTIAL))
+    if (!is_overdue && !has_lookup_failed)
         return HOLD_WAIT;
     return h->msg->qos > 0 ? HOLD_REFUSE : HOLD_USE_LOCAL_INDEX;
 }
@@ -154,8 +164,10 @@ static void hold_resume(struct broker_loop *l, struct held *h, enum hold_verdict
                                   .exchange_floor = h->exchange_floor,
                                   .msg = h->msg,
                                   .pending_ack = ack};
-    if (verdict == HOLD_REFUSE) {
-        broker_delivery_end(hold_take(l, h), CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
+    if (verdict == HOLD_REFUSE || verdict == HOLD_DROP) {
+        broker_delivery_end(hold_take(l, h), verdict == HOLD_DROP
+                                                 ? CODEC_MQTT_RC_UNSPECIFIED_ERROR
+                                                 : CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
         return;
     }
     p.lookup = verdict == HOLD_USE_LOOKUP ? h->lookup : NULL;

@@ -20,6 +20,7 @@
 
 #include "base/hash.h"
 #include "base/mem.h"
+#include "broker/absence_priv.h"
 #include "broker/conn_priv.h"
 #include "broker/subscribe_priv.h"
 #include "cluster/cluster.h"
@@ -254,6 +255,7 @@ static void on_check_timer(void *arg, usec_t loop_now)
     if (is_in_contact && iso->rejoined_at == 0)
         iso->processes_hash = processes;
     iso->checked_at = now;
+    broker_absence_check(l);
     net_timer_set(l->net, &iso->timer, usec_add(loop_now, CHECK_USEC));
 }
 

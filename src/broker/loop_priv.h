@@ -35,6 +35,7 @@ enum broker_pressure {
     BROKER_PRESSURE_FULL,   /* from 14/16: refuse new connections */
 };
 
+struct broker_arrivals;
 struct broker_conn;
 struct broker_throttle;
 struct dist_index;
@@ -138,6 +139,17 @@ struct broker_loop {
         usec_t rejoined_at;
         uint64_t processes_hash; /* hash of the processes that were alive while there was contact */
     } isolation;
+    /* finds the clients that have moved in such a time (absence.c) */
+    struct broker_absence {
+        usec_t present_until;   /* after this time, messages of clients wait */
+        usec_t contact_at;      /* when other nodes could last reach this one */
+        usec_t away_since;      /* the last contact before the absence; 0: the loop is present */
+        usec_t returned_at;     /* with away_since: the first contact of this round; 0: none yet */
+        uint64_t round;         /* counts the times when contact was lost */
+        uint64_t live_count;    /* the most live members that a node has reported in this round */
+        struct list sources;    /* the nodes that are asked */
+        struct net_timer timer; /* runs while the loop is away */
+    } absence;
     struct list restore; /* routes of live sessions that are being added again (restore.c) */
     enum broker_pressure pressure; /* of the memory of the process, as of this turn */
     /* QoS 0 messages are queued for a client while fewer bytes wait for it; 0: no limit */
@@ -214,6 +226,7 @@ struct broker {
     uint64_t seed;
     struct broker_events events;
     struct broker_throttle *throttle;
+    struct broker_arrivals *arrivals;
     struct budget memory;
     bool is_stopping; /* broker_free has begun: the stores accept no more commands */
     _Atomic uint64_t connection_count, connection_max; /* 0: no limit */

@@ -427,6 +427,17 @@ static void forward_done(void *arg, uint8_t reason)
     broker_delivery_end(arg, reason);
 }
 
+static bool has_publisher_moved(const void *arg)
+{
+    const struct broker_pending_ack *ack = arg;
+    return ack->publisher && ack->publisher->has_moved;
+}
+
+void broker_publish_withdraw_moved(struct broker_loop *l)
+{
+    broker_forward_withdraw(l, forward_done, has_publisher_moved);
+}
+
 /* Counts as a delivery for QoS 1 and 2, which must not be lost on the way. */
 bool broker_publishing_send_to_node(struct broker_publishing *p, const struct dist_node *to,
                                     const struct broker_loop_link_send *send)

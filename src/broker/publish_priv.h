@@ -27,6 +27,9 @@ struct broker_publish_done {
 void broker_publish_message(struct broker_loop *l, struct broker_tenant *tenant,
                             const struct codec_msg *msg, const struct broker_publish_done *done);
 
+/* Drops the messages for other nodes whose publishers have moved (absence.c). */
+void broker_publish_withdraw_moved(struct broker_loop *l);
+
 /* Delivers a message from another node to the live subscribers on all loops of this node. It does
  * not store the message. */
 void broker_publish_live(struct broker_loop *l, struct broker_tenant *tenant,

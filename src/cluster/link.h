@@ -39,10 +39,11 @@ enum cluster_service {
     CLUSTER_SERVICE_DELIVER = 5, /* messages for sessions on that node */
     CLUSTER_SERVICE_SESSION = 6, /* session directory: takeover, kill, exist */
     CLUSTER_SERVICE_API = 7,
-    CLUSTER_SERVICE_ECHO = 8,     /* part of the link: returns the payload */
-    CLUSTER_SERVICE_KEYRING = 9,  /* part of cluster: changes of the keyring */
-    CLUSTER_SERVICE_RELAY = 10,   /* part of the link: requests that go through a third node */
-    CLUSTER_SERVICE_WITNESS = 11, /* which members are alive for that node */
+    CLUSTER_SERVICE_ECHO = 8,      /* part of the link: returns the payload */
+    CLUSTER_SERVICE_KEYRING = 9,   /* part of cluster: changes of the keyring */
+    CLUSTER_SERVICE_RELAY = 10,    /* part of the link: requests that go through a third node */
+    CLUSTER_SERVICE_WITNESS = 11,  /* which members are alive for that node */
+    CLUSTER_SERVICE_ARRIVALS = 12, /* which clients have connected to that node */
     CLUSTER_SERVICE_MAX = 16,
 };
 

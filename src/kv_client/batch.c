@@ -119,3 +119,13 @@ struct kv_client_proposal kv_client_batch_proposal_at(const struct kv_client_bat
                                        .cb = call->cb,
                                        .arg = call->arg};
 }
+
+bool kv_client_batch_is_held(const struct kv_client_batch *b)
+{
+    if (kv_client_now(b->client) <= b->client->cancel_groups.hold_after)
+        return false;
+    for (uint32_t i = 0; i < b->sent.count; i++)
+        if (b->call[i].cb && b->call[i].cancel_group != 0)
+            return true;
+    return false;
+}

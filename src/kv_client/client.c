@@ -28,6 +28,7 @@ void kv_client_init(struct kv_client *c, struct kv_client_store *s, struct kv_cl
         list_init(heads[i]);
     c->store = s;
     c->loop = l;
+    c->cancel_groups.hold_after = USEC_NEVER;
     c->sender = rng_u64(l->conf.rng) | 1;
     net_timer_init(&c->tick, on_tick, c);
 }
@@ -291,7 +292,7 @@ static void send_batch(struct kv_client *c, struct kv_client_route *r, struct kv
 {
     const struct kv_client_host *h = c->store->host;
     b->sent.tag = r->info.tag;
-    if (must_wait(c, r) || has_late_calls(c, b)) {
+    if (must_wait(c, r) || has_late_calls(c, b) || kv_client_batch_is_held(b)) {
         queue_in_order(c, b);
         return;
     }
@@ -458,8 +459,6 @@ void kv_client_resend_to_leader(struct kv_client *c, struct kv_client_route *r)
     resume_after_failure(c, r->info.tag, 0);
 }
 
-static void cancel_group_end(struct kv_client *c, uint64_t cancel_group);
-
 /* A failure is reported as UNKNOWN if an earlier attempt may have been executed. */
 static enum outcome failure_outcome(const struct kv_client_call *call, enum outcome o)
 {
@@ -522,7 +521,7 @@ static bool expire_calls(struct kv_client *c, struct kv_client_batch *b, enum ou
         struct kv_client_call *call = &b->call[i];
         if (call->cb && usec_add(call->deadline, has_grace ? call->grace : 0) <= now) {
             if (call->cancel_group != 0)
-                cancel_group_end(c, call->cancel_group);
+                kv_client_cancel(c, call->cancel_group);
             run_callback(c, call, failure_outcome(call, outcome), STR(""));
         }
         if (!call->cb)
@@ -544,8 +543,12 @@ static bool cancel_group_has_ended(const struct kv_client *c, uint64_t cancel_gr
     return false;
 }
 
-/* Ends a cancel group: at the end of the turn, its remaining calls are answered. */
-static void cancel_group_end(struct kv_client *c, uint64_t cancel_group)
+void kv_client_hold_after(struct kv_client *c, usec_t time)
+{
+    c->cancel_groups.hold_after = time;
+}
+
+void kv_client_cancel(struct kv_client *c, uint64_t cancel_group)
 {
     if (cancel_group_has_ended(c, cancel_group))
         return;
@@ -705,7 +708,7 @@ static void retry_waiting(struct kv_client *c)
             kv_client_batch_free(b);
             continue;
         }
-        if (!r || must_wait(c, r) || has_crossing_call(b, r)) {
+        if (!r || must_wait(c, r) || has_crossing_call(b, r) || kv_client_batch_is_held(b)) {
             b->sent.tag = r ? r->info.tag : 0;
             queue_in_order(c, b);
             continue;

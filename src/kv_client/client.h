@@ -72,6 +72,12 @@ struct kv_proposal {
 void kv_client_propose_repeatable(struct kv_client *c, const struct kv_proposal *p, kv_reply_cb *cb,
                                   void *arg);
 
+/* Ends a cancel group: at the end of the turn, its remaining calls end with OUTCOME_E_UNKNOWN. */
+void kv_client_cancel(struct kv_client *c, uint64_t cancel_group);
+
+/* After this time, calls with a cancel group and the calls behind them wait until it is set again. */
+void kv_client_hold_after(struct kv_client *c, usec_t time);
+
 /* True if a call with this deadline must end now. While the cluster has a quorum, the call may take
  * `grace` longer: its leader is then only slow, or is being replaced. */
 bool kv_client_is_overdue(const struct kv_client *c, usec_t deadline, usec_t grace);

@@ -110,6 +110,9 @@ struct kv_client_batch *kv_client_batch_new_sibling(const struct kv_client_batch
 void kv_client_batch_add(struct kv_client_batch *b, const struct kv_client_proposal *p);
 struct kv_client_proposal kv_client_batch_proposal_at(const struct kv_client_batch *b, uint32_t i);
 
+/* True if kv_client_hold_after applies to a call of the batch now. */
+bool kv_client_batch_is_held(const struct kv_client_batch *b);
+
 /* --- routes (router.c) */
 
 struct kv_client_route {
@@ -177,6 +180,7 @@ struct kv_client {
     struct {
         uint64_t *ended; /* groups that end in this turn */
         size_t count, cap;
+        usec_t hold_after; /* see kv_client_hold_after */
     } cancel_groups;
     struct {
         struct list waiting, in_flight;

@@ -300,6 +300,12 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
                    const struct stores_origin *from, const struct stores_receiver *r, size_t count,
                    stores_inserted_cb *cb, void *arg);
 
+/* Ends the operations of this cancel group with OUTCOME_E_UNKNOWN, at the end of the turn. */
+void stores_cancel(struct stores_client *c, uint64_t cancel_group);
+
+/* Operations with a cancel group are not sent after this time, until it is set again. */
+void stores_hold_after(struct stores_client *c, usec_t time);
+
 /* Acknowledges all messages up to acked_seq, and sets these phases above it. Commits of one turn
  * share a command. */
 void stores_commit(struct stores_client *c, const struct stores_session *s, uint64_t acked_seq,

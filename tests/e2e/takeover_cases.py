@@ -14,6 +14,7 @@ from mqtt import CONNACK, DISCONNECT, PINGREQ, PINGRESP, PUBACK, Client, Closed,
 from net_cases import Nodes
 
 PAUSE_SECONDS = 14.0  # a node is stopped for so long that its clients have reconnected elsewhere, and the others have declared it dead
+ISOLATION_SECONDS = 4.0  # the kernel has ended the links of the node, but its publishes still wait
 
 
 def answers_ping(c):
@@ -247,6 +248,84 @@ def test_isolated_node_replaces_no_newer_retained_message(w):
             assert_refused_or_closed(c)
         reader = retry(lambda: n.client(2), within=RECOVERY_TIMEOUT)
         assert retained_messages(reader, t) == {"%s/%d" % (t, i): "new" for i in range(count) if last(i)}
+
+
+class Movers:
+    """Clients that publish on node 1 while it is away, and then on another node. One more client waits at node 1."""
+
+    def __init__(self, connect):
+        self.connect, self.topic = connect, topic("away")
+        self.names = ["%s/%d" % (self.topic, i) for i in range(16)]
+        self.sessions = [PERSISTENT if i & 8 else {} for i in range(len(self.names))]
+        self.watchers = [connect(2, unique_name("live")), connect(3, unique_name("stored"), **PERSISTENT)]
+        for s in self.watchers:
+            assert s.subscribe((self.topic + "/#", 1)) == [1]
+        self.old = [connect(1, name, **kw) for name, kw in zip(self.names, self.sessions)]
+        self.waits = connect(1, unique_name("waits"))
+
+    def publish_old(self, first_qos):
+        """Half of the clients close their connection."""
+        self.waits.publish(self.topic + "/waits", "waited", 1, wait=False)
+        for i, c in enumerate(self.old):
+            c.publish(self.names[i], "old", first_qos if i & 4 else 1, wait=False)
+            if i & 1:
+                c.drop()
+
+    def publish_new(self):
+        """Half of the clients have left again when node 1 is back."""
+        self.new = [self.connect(2 + i // 2 % 2, self.names[i], ok=False, **kw) for i, kw in enumerate(self.sessions)]
+        for c, name in zip(self.new, self.names):
+            c.publish(name, "new", 1, wait=False)
+        for i, c in enumerate(self.new):
+            assert c.expect(CONNACK, RECOVERY_TIMEOUT).reason == 0 and c.expect(PUBACK, RECOVERY_TIMEOUT).reason == 0
+            if i & 2:
+                c.disconnect()
+
+    def check(self, must_serve):
+        """must_serve: the waiting client gets its PUBACK. A node without a quorum may tell it to repeat the message."""
+        answer = self.waits.recv(RECOVERY_TIMEOUT)
+        is_served = (answer.kind, answer.reason) == (PUBACK, 0)
+        assert is_served or (not must_serve and (answer.kind, answer.reason) == (DISCONNECT, 0x89)), answer
+        end = self.topic + "/end"
+        retry(lambda: publish_acked(self.connect(1, unique_name("end")), end, "end"), within=RECOVERY_TIMEOUT)
+        for s in self.watchers:
+            got = list(iter(s.message, (end, "end")))
+            late = [name for name in self.names if [v for at, v in got if at == name][-1:] != ["new"]]
+            assert not late, "%d of %d old messages came last" % (len(late), len(self.names))
+            assert not is_served or (self.topic + "/waits", "waited") in got
+        retry(lambda: [c.closed(1) for c in self.old[::2]])
+        assert all(answers_ping(c) for i, c in enumerate(self.new) if not i & 2)
+
+
+def test_resumed_node_delivers_no_message_behind_later_ones(w):
+    """The resumed node reads messages of clients that have published on another node since."""
+    nodes = w.cluster(3)
+    wait_three_voters(nodes)
+    movers = Movers(lambda i, cid, **kw: connected(nodes[i - 1], cid, **kw))
+    nodes[0].process.send_signal(signal.SIGSTOP)
+    try:
+        movers.publish_old(first_qos=0)
+        movers.publish_new()
+    finally:
+        nodes[0].process.send_signal(signal.SIGCONT)
+    movers.check(must_serve=True)
+
+
+@measures_time
+def test_isolated_node_delivers_no_message_behind_later_ones(w):
+    """The node has passed the messages on before it notices that it is cut off. It is back before it would give them up."""
+    with Nodes(w, netns=True) as n:
+        n.run("whole")
+        movers = Movers(n.client)
+        for other in "23":
+            n.run("part", "1", other)
+        began = time.monotonic()
+        movers.publish_old(first_qos=1)
+        movers.publish_new()
+        time.sleep(max(0.0, ISOLATION_SECONDS - (time.monotonic() - began)))
+        for other in "23":
+            n.run("join", "1", other)
+        movers.check(must_serve=False)
 
 
 @measures_time

@@ -34,6 +34,7 @@ enum failure {
 };
 
 struct failing {
+    struct workload *workload;
     struct device newcomer[SIM_NODE_MAX]; /* one for each node, after all links have failed */
 };
 
@@ -101,6 +102,7 @@ static void newcomers_connect(struct world_event *ev)
 static struct failing *failing_new(struct workload *c)
 {
     struct failing *f = mem_new(sizeof *f);
+    f->workload = c;
     for (unsigned i = 0; i < SIM_NODE_MAX; i++) {
         struct device *d = &f->newcomer[i];
         device_init(d, c->loop, &newcomer_ops);
@@ -149,6 +151,7 @@ static void end_failure(struct world_event *ev)
 /* Starts a random failure, and schedules its end. */
 static void start_failure(struct world_event *ev)
 {
+    const struct failing *f = ev->a;
     struct world *w = ev->b;
     unsigned i = (unsigned)rng_below(&w->rng, w->node_count);
     enum failure how = (enum failure)rng_below(&w->rng, FAILURE_COUNT);
@@ -178,6 +181,8 @@ static void start_failure(struct world_event *ev)
             w->cut[j][k] = w->cut[k][j] = j == i || k == i || is_all;
     }
     w->client_cut[i][0] = w->client_cut[i][1] = how == FAILURE_NETWORK;
+    if (is_long && !is_all)
+        f->workload->absent_until = w->now + lasts;
     if (is_all)
         world_at(w, w->now + lasts + NEWCOMER_AFTER, newcomers_connect, ev->a, w);
     world_at(w, w->now + lasts, end_failure, ev->a, w)->u = i;

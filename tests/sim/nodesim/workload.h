@@ -50,6 +50,7 @@ struct sim_msg {
     unsigned source, target;
     uint32_t expiry_sec;
     bool is_empty, is_refused;
+    bool is_acked_in_absence;   /* while a node was away for a long time */
     usec_t sent, acked;         /* sent: the first time; 0: not yet */
     unsigned got, got_by_mixed; /* the number of deliveries */
 };
@@ -98,6 +99,7 @@ struct workload {
     uint32_t current_will_conn[WILL_CLIENTS];
     struct retained retained[WRITERS * RETAINED_TOPICS];
     uint32_t last_got[MOVING_CLIENTS][SOURCES]; /* the newest message, to check the order */
+    usec_t absent_until; /* the end of the last long failure of a single node */
     struct {
         usec_t alive, ended; /* of the previous connection; ended 0: none, or it is still open */
         bool was_stable;     /* the broker noticed its end immediately */
@@ -132,10 +134,20 @@ static uint32_t sim_msg_new(struct workload *c, const struct sim_msg *n)
 
 /* ---- what arrives ---------------------------------------------------------------------------- */
 
-static void on_moving_message(struct workload *c, unsigned moving, uint32_t id)
+/* A node that was away may still have a message that its publisher has repeated elsewhere. */
+static void check_copy(struct workload *c, unsigned moving, const struct sim_msg *copy)
+{
+    const struct sim_msg *last = &c->sim_msg[c->last_got[moving][copy->source]];
+    if (copy->acked && last->is_acked_in_absence && last->sent > copy->acked)
+        fail(c->world, "a node that was away delivered a message behind later ones");
+}
+
+static void on_moving_message(struct workload *c, unsigned moving, uint32_t id, bool is_dup)
 {
     struct sim_msg *n = &c->sim_msg[id];
     if (n->got++ > 0) {
+        if (!is_dup)
+            check_copy(c, moving, n);
         if (c->qos == 2)
             fail(c->world, "a client that moves got a QoS 2 message twice");
         return;
@@ -189,7 +201,7 @@ static void on_message(struct device *d, const struct codec_mqtt_publish *p, uin
         return;
     }
     if (d->role == ROLE_MOVING)
-        on_moving_message(c, d->index, id);
+        on_moving_message(c, d->index, id, p->is_dup);
     else if (d->role == ROLE_GROUP_PERSISTENT || d->role == ROLE_GROUP_MIXED)
         on_group_message(c, d, id);
     else if (d->role == ROLE_OFFLINE)
@@ -257,6 +269,7 @@ static void on_acked(struct device *d, const struct device_out *o)
     struct workload *c = workload_of(d);
     struct sim_msg *n = &c->sim_msg[o->id];
     n->acked = c->world->now;
+    n->is_acked_in_absence = n->acked < c->absent_until;
     if (n->kind == SIM_MSG_RETAINED)
         c->retained[n->target] = (struct retained){.sim_msg = o->id};
 }

@@ -4,6 +4,7 @@
 #include "unit/unit.h"
 
 Suite *suite_acl(void);
+Suite *suite_arrivals(void);
 Suite *suite_metric(void);
 Suite *suite_auth(void);
 Suite *suite_restore(void);

@@ -187,6 +187,34 @@ START_TEST(repeated_command_ends_as_unknown_when_the_node_stops)
 }
 END_TEST
 
+/* Calls without a group wait behind held ones. A cancelled call is never sent. */
+START_TEST(held_commands_are_sent_later_or_cancelled)
+{
+    struct replicas s;
+    struct answers log = {0};
+    struct kv_proposal p = {.key = STR("k"), .deadline = USEC_NEVER};
+    replicas_init(&s);
+    (void)replicas_report_leader(&s, &node_a, 1, true);
+    kv_client_hold_after(s.client, 0);
+    propose(&s, "0", &log);
+    answer_all(&s);
+    for (p.cancel_group = 1; p.cancel_group <= 2; p.cancel_group++) {
+        p.command = p.cancel_group == 1 ? STR("1") : STR("2");
+        kv_client_propose_repeatable(s.client, &p, on_reply, &log);
+    }
+    answer_all(&s);
+    propose(&s, "3", &log);
+    answer_all(&s);
+    ck_assert_str_eq(log.text, "0");
+    kv_client_cancel(s.client, 1);
+    kv_client_hold_after(s.client, USEC_NEVER);
+    while (log.n < 4)
+        answer_all(&s);
+    ck_assert_str_eq(log.text, "0?23");
+    replicas_deinit(&s);
+}
+END_TEST
+
 Suite *suite_order(void)
 {
     Suite *s = suite_create("order");
@@ -197,6 +225,7 @@ Suite *suite_order(void)
     tcase_add_test(t, prompt_command_is_not_repeated_after_a_stop);
     tcase_add_loop_test(t, local_command_runs_only_in_its_term, 0, 3);
     tcase_add_test(t, repeated_command_ends_as_unknown_when_the_node_stops);
+    tcase_add_test(t, held_commands_are_sent_later_or_cancelled);
     suite_add_tcase(s, t);
     return s;
 }

@@ -370,6 +370,16 @@ void stores_unsub(struct stores_client *c, const struct stores_session *s,
     call_with_done(c, FAKE_STORES_UNSUB, done, arg);
 }
 
+void stores_cancel(struct stores_client *c, uint64_t cancel_group)
+{
+    (void)c, (void)cancel_group;
+}
+
+void stores_hold_after(struct stores_client *c, usec_t time)
+{
+    (void)c, (void)time;
+}
+
 void stores_insert(struct stores_client *c, struct str tenant, const struct codec_msg *msg,
                    const struct stores_origin *from, const struct stores_receiver *r, size_t count,
                    stores_inserted_cb *cb, void *arg)

@@ -1,0 +1,19 @@
+/* Keeps the messages of a client in order when it has moved while this node was away.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "broker/loop_priv.h"
+
+/* Tells whether messages of clients must wait, as this loop may not know which of them have moved. */
+static inline bool broker_absence_is_away(const struct broker_loop *l)
+{
+    return broker_loop_now(l) > l->absence.present_until;
+}
+
+/* Call it at least twice per second in a cluster. */
+void broker_absence_check(struct broker_loop *l);
+
+void broker_absence_init(struct broker_loop *l);
+void broker_absence_start(struct broker_loop *l);
+void broker_absence_deinit(struct broker_loop *l);
