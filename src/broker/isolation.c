@@ -96,18 +96,23 @@ void broker_isolation_on_missed_report(struct broker_loop *l, usec_t ago)
     }
 }
 
-/* A hash of the living processes. *out_has_dead: there are dead members. */
-static uint64_t processes_hash(const struct cluster_view *cluster_view, bool *out_has_dead)
+struct processes {
+    uint64_t hash;      /* of all members; it changes when one restarts */
+    usec_t last_end_at; /* when the last of those that are dead or have left became so; 0: none */
+    bool has_dead;
+};
+
+static struct processes processes_of(const struct cluster_view *cluster_view)
 {
     const struct cluster_member *m;
-    uint64_t sum = 0;
-    *out_has_dead = false;
-    for (size_t i = 0; (m = cluster_member_at(cluster_view, i)) != NULL; i++)
-        if (m->state <= CLUSTER_ST_SUSPECT)
-            sum += hash_bytes(&m->uuid, sizeof m->uuid, m->epoch);
-        else if (m->state == CLUSTER_ST_DEAD)
-            *out_has_dead = true;
-    return sum;
+    struct processes p = {0};
+    for (size_t i = 0; (m = cluster_member_at(cluster_view, i)) != NULL; i++) {
+        p.hash += hash_bytes(&m->uuid, sizeof m->uuid, m->epoch);
+        p.has_dead = p.has_dead || m->state == CLUSTER_ST_DEAD;
+        if (m->state > CLUSTER_ST_SUSPECT)
+            p.last_end_at = usec_max(p.last_end_at, m->since);
+    }
+    return p;
 }
 
 static bool has_contact(const struct broker_loop *l, const struct cluster_view *cluster_view)
@@ -222,22 +227,22 @@ static bool was_unreachable(const struct broker_isolation *iso,
     return iso->resumed_at >= iso->contact_at;
 }
 
-/* Runs at intervals. Compares the contact with the cluster and the set of living processes with
+/* Runs at intervals. Compares the contact with the cluster and the processes of the members with
  * those of the last run. */
 static void on_check_timer(void *arg, usec_t loop_now)
 {
     struct broker_loop *l = arg;
     struct broker_isolation *iso = &l->isolation;
     const struct cluster_view *cluster_view = l->broker->conf.cluster_view[l->index];
-    bool has_dead, is_in_contact = has_contact(l, cluster_view);
-    uint64_t processes = processes_hash(cluster_view, &has_dead);
+    bool is_in_contact = has_contact(l, cluster_view);
+    struct processes processes = processes_of(cluster_view);
     usec_t now = net_clock_now(), no_contact_usec = usec_until(iso->contact_at, now);
     bool has_paused_long = usec_until(iso->checked_at, now) > NO_CONTACT_USEC;
     note_pause(iso, now);
     note_contact(iso, is_in_contact, now);
     if (usec_until(iso->checked_at, now) > HUNG_USEC)
         iso->hung_until = usec_add(now, ENDED_USEC);
-    if (no_contact_usec > NO_CONTACT_USEC && (has_dead || has_paused_long)) {
+    if (no_contact_usec > NO_CONTACT_USEC && (processes.has_dead || has_paused_long)) {
         disconnect_clients_before(l, now);
         iso->contact_at = now; /* clients cannot subscribe here before contact is back */
     } else if (is_in_contact && no_contact_usec > cluster_suspicion_usec_min() &&
@@ -246,14 +251,17 @@ static void on_check_timer(void *arg, usec_t loop_now)
     }
     /* while this node is cut off, it takes living processes for dead */
     if (is_in_contact && iso->rejoined_at != 0 && now > usec_add(iso->rejoined_at, ENDED_USEC)) {
-        if (processes != iso->processes_hash)
+        /* a process that has only come back can report what this node has missed */
+        if (processes.hash != iso->processes_hash || processes.last_end_at > iso->last_end_at)
             disconnect_clients_before(l, iso->rejoined_at);
         iso->rejoined_at = 0;
     }
     if (is_in_contact)
         iso->contact_at = now;
-    if (is_in_contact && iso->rejoined_at == 0)
-        iso->processes_hash = processes;
+    if (is_in_contact && iso->rejoined_at == 0) {
+        iso->processes_hash = processes.hash;
+        iso->last_end_at = processes.last_end_at;
+    }
     iso->checked_at = now;
     broker_absence_check(l);
     net_timer_set(l->net, &iso->timer, usec_add(loop_now, CHECK_USEC));

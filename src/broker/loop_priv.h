@@ -137,7 +137,9 @@ struct broker_loop {
         /* when contact came back, while the check for ended processes is still to do; 0: nothing to
          * do */
         usec_t rejoined_at;
-        uint64_t processes_hash; /* hash of the processes that were alive while there was contact */
+        /* the processes of the members, and the last end of one, while there was contact */
+        uint64_t processes_hash;
+        usec_t last_end_at;
     } isolation;
     /* finds the clients that have moved in such a time (absence.c) */
     struct broker_absence {

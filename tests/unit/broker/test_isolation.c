@@ -1,7 +1,7 @@
 /* A node that was cut off from the cluster.  SPDX-License-Identifier: Apache-2.0 */
 #include "broker/conn_priv.h"
 #include "broker/isolation_priv.h"
-#include "cluster/cluster.h"
+#include "cluster/cluster_priv.h"
 #include "directory/directory_priv.h"
 #include "kv/kv_priv.h"
 #include "kv/lease_priv.h"
@@ -9,7 +9,7 @@
 #include "stores/stores_priv.h"
 
 #include "unit/broker/suites.h"
-#include "unit/broker/fixture.h"
+#include "unit/broker/clients.h"
 
 static struct broker_loop *l;
 
@@ -202,6 +202,54 @@ START_TEST(partition_of_less_than_a_second_is_ignored)
 }
 END_TEST
 
+static const struct {
+    enum gossip_state before, after;
+    bool has_restarted, may_have_missed;
+} other_process[] = {
+    {GOSSIP_ST_DEAD, GOSSIP_ST_ALIVE, false, false},
+    {GOSSIP_ST_DEAD, GOSSIP_ST_DEAD, false, false},
+    {GOSSIP_ST_ALIVE, GOSSIP_ST_DEAD, false, true},
+    {GOSSIP_ST_ALIVE, GOSSIP_ST_ALIVE, true, true},
+};
+
+/* Makes g the only member of the view, and waits for a check that finds contact. */
+static void check_with_member(struct cluster_view *view, const struct gossip_member *g)
+{
+    usec_t last = l->isolation.checked_at;
+    struct shared_member *m = cluster_shared_member_new(g, NULL);
+    view->members = cluster_shared_list_new((void *[]){m}, 1, false);
+    (void)cluster_shared_member_unref(m);
+    FIXTURE_UNTIL(l->isolation.contact_at > last && l->isolation.rejoined_at == 0);
+    view->members = cluster_shared_list_unref(view->members);
+}
+
+/* After a loss of contact, only a process that has ended cannot report what this node has missed. */
+START_TEST(clean_session_ends_only_if_another_process_has_ended)
+{
+    clients_setup(0);
+    unsigned id = clients_new(0);
+    l = clients_conn[id]->loop;
+    clients_subscribe(id, 't', 1);
+    FIXTURE_UNTIL(clients_conn[id]->subs && clients_conn[id]->subscribing == 0);
+    struct cluster_view view = {0}, *views[] = {&view, &view};
+    struct gossip_member g = {.uuid = {{2}}, .state = other_process[_i].before, .since = 1};
+    fixture_broker->conf.cluster_view = views;
+    broker_isolation_start(l);
+    check_with_member(&view, &g);
+    g.since += g.state != other_process[_i].after;
+    g.state = other_process[_i].after;
+    g.epoch += other_process[_i].has_restarted;
+    l->isolation.rejoined_at = net_clock_now() - 11 * USEC_SEC;
+    clients_conn[id]->opened_at = l->isolation.rejoined_at - 1;
+    check_with_member(&view, &g);
+    broker_isolation_stop(l);
+    net_timer_del(l->net, &l->absence.timer);
+    fixture_broker->conf.cluster_view = NULL;
+    ck_assert_uint_eq(l->by_conn_id.count, !other_process[_i].may_have_missed);
+    clients_teardown();
+}
+END_TEST
+
 Suite *suite_isolation(void)
 {
     Suite *s = suite_create("isolation");
@@ -216,6 +264,11 @@ Suite *suite_isolation(void)
     tcase_add_test(t, packets_count_from_the_connection_of_their_client);
     tcase_add_test(t, packets_read_after_several_stops_count_from_the_first);
     tcase_add_test(t, partition_of_less_than_a_second_is_ignored);
+    suite_add_tcase(s, t);
+    t = tcase_create("with a client");
+    tcase_set_timeout(t, 60);
+    tcase_add_loop_test(t, clean_session_ends_only_if_another_process_has_ended, 0,
+                        countof(other_process));
     suite_add_tcase(s, t);
     return s;
 }
