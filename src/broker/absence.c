@@ -20,7 +20,7 @@
 
 #include "base/mem.h"
 #include "broker/arrivals.h"
-#include "broker/publish_priv.h"
+#include "broker/conn_priv.h"
 #include "cluster/cluster.h"
 #include "cluster/link.h"
 #include "codec/cursor.h"
@@ -80,7 +80,6 @@ static void on_request(void *arg, struct cluster_request *rq, const struct clust
 static void end_moved_conns(struct broker_loop *l, struct str report, usec_t reported_at)
 {
     struct broker_arrivals_index arrivals;
-    bool has_found = false;
     broker_arrivals_index_init(&arrivals, report);
     list_each(&l->conns, it)
     {
@@ -90,15 +89,13 @@ static void end_moved_conns(struct broker_loop *l, struct str report, usec_t rep
         usec_t age = broker_arrivals_age(&arrivals, c->tenant->name, session_client_id(c->session));
         if (usec_until(age, reported_at) <= c->opened_at)
             continue;
-        c->has_moved = has_found = true;
+        c->has_moved = true;
         if (c->packets_in_progress > 0)
             stores_cancel(l->stores, c->conn_id);
         if (c->is_open)
             broker_conn_kick(c, SESSION_END_KICKED, CODEC_MQTT_RC_SESSION_TAKEN_OVER);
     }
     broker_arrivals_index_deinit(&arrivals);
-    if (has_found)
-        broker_publish_withdraw_moved(l);
 }
 
 /* ---- away and present ---- */

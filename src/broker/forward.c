@@ -12,7 +12,7 @@
  * 1. done is called once for each message that was accepted with it.
  * 2. A batch has at most BATCH_BYTES_MAX bytes, apart from a batch with a single large message.
  * 3. `sent` is in the order of the numbers. No new batch is sent while is_broken is set.
- * 4. A message that was refused is not sent again.
+ * 4. A message that was refused or has become obsolete is not sent again.
  * 5. The numbers continue while the process may come back.
  * 6. No batch is repeated while the loop is away (absence.c).
  *
@@ -36,7 +36,7 @@
 #define DEAD_CHECK_USEC (200 * USEC_MSEC) /* interval of checks whether a dead process is back */
 
 struct delivery {
-    broker_forward_done *done;
+    const struct broker_forward_ops *ops;
     void *arg;
     uint32_t at, len; /* its record in batch.bytes */
 };
@@ -90,7 +90,7 @@ static void batch_end(struct batch *b, uint8_t reason)
         b->to->sent_bytes -= b->bytes.n;
     list_del(&b->link);
     for (size_t i = 0; i < b->delivery_count; i++)
-        b->delivery[i].done(b->delivery[i].arg, reason);
+        b->delivery[i].ops->done(b->delivery[i].arg, reason);
     batch_free(b);
 }
 
@@ -234,9 +234,9 @@ static void delivery_add(struct batch *b, struct delivery d)
     b->delivery[b->delivery_count++] = d;
 }
 
-/* Appends a record to the batch of this turn. done, if set, is called when the batch ends. */
+/* Appends a record to the batch of this turn. ops->done, if set, is called when the batch ends. */
 static void add_to_batch(struct broker_forward *f, const struct broker_peer_record *r,
-                         broker_forward_done *done, void *arg)
+                         const struct broker_forward_ops *ops, void *arg)
 {
     if (!f->open) {
         f->open = mem_new(sizeof(*f->open));
@@ -248,8 +248,8 @@ static void add_to_batch(struct broker_forward *f, const struct broker_peer_reco
     struct batch *b = f->open;
     size_t at = b->bytes.n;
     broker_peer_record_put(&b->bytes, r);
-    if (done)
-        delivery_add(b, (struct delivery){done, arg, (uint32_t)at, (uint32_t)(b->bytes.n - at)});
+    if (ops)
+        delivery_add(b, (struct delivery){ops, arg, (uint32_t)at, (uint32_t)(b->bytes.n - at)});
 }
 
 static void missed_report_done(void *arg, uint8_t reason)
@@ -264,6 +264,7 @@ static void missed_report_done(void *arg, uint8_t reason)
 /* Tells the process, which is back, that messages were acknowledged without it. */
 static void send_missed_report(struct broker_forward *f)
 {
+    static const struct broker_forward_ops ops = {.done = missed_report_done};
     struct buf ago = {0};
     buf_put_u64(&ago, usec_until(f->missed_at, net_clock_now()));
     struct codec_msg msg = {.topic = STR("missed"),
@@ -271,14 +272,46 @@ static void send_missed_report(struct broker_forward *f)
                             .props = STR(""),
                             .publisher = STR("")};
     f->missed_at = 0;
-    add_to_batch(f, &(struct broker_peer_record){.tenant = BROKER_PEER_MISSED, .msg = &msg},
-                 missed_report_done, f);
+    add_to_batch(f, &(struct broker_peer_record){.tenant = BROKER_PEER_MISSED, .msg = &msg}, &ops,
+                 f);
     buf_deinit(&ago);
+}
+
+/* Removes the records of obsolete messages from a batch, and moves their deliveries to `ended`. */
+static void batch_drop_obsolete(struct batch *b, struct batch *ended)
+{
+    size_t kept = 0, dropped_len = 0, read_at = 0;
+    for (size_t i = 0; i < b->delivery_count; i++) {
+        struct delivery d = b->delivery[i];
+        if (!d.ops->is_obsolete || !d.ops->is_obsolete(d.arg)) {
+            d.at -= (uint32_t)dropped_len;
+            b->delivery[kept++] = d;
+            continue;
+        }
+        memmove(b->bytes.p + read_at - dropped_len, b->bytes.p + read_at, d.at - read_at);
+        read_at = d.at + d.len;
+        dropped_len += d.len;
+        delivery_add(ended, d);
+    }
+    if (dropped_len > 0)
+        memmove(b->bytes.p + read_at - dropped_len, b->bytes.p + read_at, b->bytes.n - read_at);
+    b->bytes.n -= dropped_len;
+    b->to->sent_bytes -= dropped_len;
+    b->delivery_count = kept;
+}
+
+static void end_obsolete_messages(struct broker_forward *f)
+{
+    struct batch *ended = mem_new(sizeof(*ended));
+    list_init(&ended->link);
+    list_each(&f->sent, it) batch_drop_obsolete(container_of(it, struct batch, link), ended);
+    batch_end(ended, CODEC_MQTT_RC_UNSPECIFIED_ERROR);
 }
 
 static void resend_batches(struct broker_forward *f)
 {
     end_expired_batches(f);
+    end_obsolete_messages(f);
     f->is_broken = false;
     if (!list_empty(&f->sent) && broker_absence_is_away(f->loop))
         mark_broken(f);
@@ -351,56 +384,21 @@ static void send_open_batch(struct broker_forward *f)
 }
 
 bool broker_forward_send(struct broker_loop *l, const struct dist_node *to,
-                         const struct broker_loop_link_send *send, broker_forward_done *done,
-                         void *arg)
+                         const struct broker_loop_link_send *send,
+                         const struct broker_forward_ops *ops, void *arg)
 {
     if (!cluster_view_of(l))
         return false;
     struct broker_forward *f = forward_ensure(l, to);
-    bool is_sent_once = !done && !(f->open && f->open->delivery_count > 0);
+    bool is_sent_once = !ops && !(f->open && f->open->delivery_count > 0);
     if (f->sent_bytes > SENT_BYTES_MAX || (f->is_broken && is_sent_once))
         return false;
     if (f->open && f->open->bytes.n + codec_msg_cost(send->msg) > BATCH_BYTES_MAX)
         send_open_batch(f);
     struct broker_peer_record r = {send->tenant->name, send->conn_id, send->sub_id,
                                    send->qos,          send->flags,  send->msg};
-    add_to_batch(f, &r, done, arg);
+    add_to_batch(f, &r, ops, arg);
     return true;
-}
-
-/* Moves the unwanted deliveries of a batch to `ended`, and keeps only the records of the others. */
-static void batch_withdraw(struct batch *b, broker_forward_done *done,
-                           bool (*is_unwanted)(const void *arg), struct batch *ended)
-{
-    size_t kept = 0, len = b->header_len;
-    for (size_t i = 0; i < b->delivery_count; i++) {
-        struct delivery d = b->delivery[i];
-        if (d.done == done && is_unwanted(d.arg)) {
-            delivery_add(ended, d);
-            continue;
-        }
-        memmove(b->bytes.p + len, b->bytes.p + d.at, d.len);
-        d.at = (uint32_t)len;
-        len += d.len;
-        b->delivery[kept++] = d;
-    }
-    b->to->sent_bytes -= b->bytes.n - len;
-    b->bytes.n = len;
-    b->delivery_count = kept;
-}
-
-void broker_forward_withdraw(struct broker_loop *l, broker_forward_done *done,
-                             bool (*is_unwanted)(const void *arg))
-{
-    struct batch *ended = mem_new(sizeof(*ended));
-    list_init(&ended->link);
-    list_each(&l->forwards, it)
-    {
-        struct broker_forward *f = container_of(it, struct broker_forward, link);
-        list_each(&f->sent, x)
-            batch_withdraw(container_of(x, struct batch, link), done, is_unwanted, ended);
-    }
-    batch_end(ended, CODEC_MQTT_RC_UNSPECIFIED_ERROR);
 }
 
 void broker_forward_note_missed(struct broker_loop *l, const struct dist_node *to)

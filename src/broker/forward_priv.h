@@ -11,21 +11,20 @@
 
 struct dist_node;
 
-/* The result for one message: 0 or a reason code. */
-typedef void broker_forward_done(void *arg, uint8_t reason);
+/* The callbacks for a message of QoS 1 or 2. */
+struct broker_forward_ops {
+    void (*done)(void *arg, uint8_t reason); /* 0 or a reason code */
+    /* Asked before a repetition. True ends the message with an error. May be NULL. */
+    bool (*is_obsolete)(void *arg);
+};
 
 /* Sends a message to the live subscribers of its topic on another node (conn_id 0), or to one
- * session there. done is called in a later turn for QoS 1 and 2, and is NULL for QoS 0. Returns
- * false without a call of done when there is no connection or too much is waiting, and for QoS 0
- * when it would overtake failed batches. */
+ * session there. ops->done is called in a later turn; ops is NULL for QoS 0. Returns false without
+ * a call of done when there is no connection or too much is waiting, and for QoS 0 when it would
+ * overtake failed batches. */
 bool broker_forward_send(struct broker_loop *l, const struct dist_node *to,
-                         const struct broker_loop_link_send *send, broker_forward_done *done,
-                         void *arg);
-
-/* Ends the unanswered messages with this callback for whose argument is_unwanted returns true, with an
- * error. Their batches are repeated without them, and without messages of QoS 0. */
-void broker_forward_withdraw(struct broker_loop *l, broker_forward_done *done,
-                             bool (*is_unwanted)(const void *arg));
+                         const struct broker_loop_link_send *send,
+                         const struct broker_forward_ops *ops, void *arg);
 
 /* A message of QoS 1 or 2 is acknowledged without the live subscribers of `to`, as that process is
  * taken for dead. If the process comes back, it is told so. */

@@ -427,25 +427,24 @@ static void forward_done(void *arg, uint8_t reason)
     broker_delivery_end(arg, reason);
 }
 
-static bool has_publisher_moved(const void *arg)
+/* The message could come behind later ones: its publisher has moved, or another node has published
+ * this will. */
+static bool is_obsolete(void *arg)
 {
     const struct broker_pending_ack *ack = arg;
-    return ack->publisher && ack->publisher->has_moved;
-}
-
-void broker_publish_withdraw_moved(struct broker_loop *l)
-{
-    broker_forward_withdraw(l, forward_done, has_publisher_moved);
+    return ack->publisher ? ack->publisher->has_moved
+                          : ack->done.is_needed && !ack->done.is_needed(ack->done.arg);
 }
 
 /* Counts as a delivery for QoS 1 and 2, which must not be lost on the way. */
 bool broker_publishing_send_to_node(struct broker_publishing *p, const struct dist_node *to,
                                     const struct broker_loop_link_send *send)
 {
+    static const struct broker_forward_ops ops = {forward_done, is_obsolete};
     if (p->msg->qos == 0)
         return broker_forward_send(p->loop, to, send, NULL, NULL);
     struct broker_pending_ack *ack = broker_delivery_begin(p);
-    if (broker_forward_send(p->loop, to, send, forward_done, ack)) {
+    if (broker_forward_send(p->loop, to, send, &ops, ack)) {
         broker_publishing_note_sent(p);
         return true;
     }

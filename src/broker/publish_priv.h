@@ -21,14 +21,11 @@ struct broker_publish_done {
     void *arg;
     /* the client that left the message, for events; valid until fn is called; NULL: none */
     const struct broker_event_client *from;
-    /* Only for wills. Asked when the message is routed after a wait: false drops it. */
+    /* Only for wills. Asked when the message is routed after a wait, or repeated: false drops it. */
     bool (*is_needed)(void *arg);
 };
 void broker_publish_message(struct broker_loop *l, struct broker_tenant *tenant,
                             const struct codec_msg *msg, const struct broker_publish_done *done);
-
-/* Drops the messages for other nodes whose publishers have moved (absence.c). */
-void broker_publish_withdraw_moved(struct broker_loop *l);
 
 /* Delivers a message from another node to the live subscribers on all loops of this node. It does
  * not store the message. */
