@@ -99,7 +99,7 @@ struct workload {
     uint32_t current_will_conn[WILL_CLIENTS];
     struct retained retained[WRITERS * RETAINED_TOPICS];
     uint32_t last_got[MOVING_CLIENTS][SOURCES]; /* the newest message, to check the order */
-    usec_t absent_until; /* the end of the last long failure of a single node */
+    usec_t absent_until; /* the end of the last long failure of a node or link */
     struct {
         usec_t alive, ended; /* of the previous connection; ended 0: none, or it is still open */
         bool was_stable;     /* the broker noticed its end immediately */
