@@ -5,6 +5,7 @@
 
 Suite *suite_acl(void);
 Suite *suite_arrivals(void);
+Suite *suite_forward(void);
 Suite *suite_metric(void);
 Suite *suite_auth(void);
 Suite *suite_restore(void);
