@@ -195,6 +195,13 @@ static bool is_overtaken(const struct entry *e, const struct directory_message *
             (e->waiting.conn_id != 0 && !e->is_waiting_closed && is_later(&e->waiting, &m->owner)));
 }
 
+static void note_arrival(struct directory_loop *d, struct entry *e,
+                         const struct directory_message *m)
+{
+    if (!(m->value & DIRECTORY_IS_CLOSED))
+        e->takeover_at = m->token != 0 ? m->token : net_loop_now(d->net);
+}
+
 /* Grants a claim at once if the client has no owner. Otherwise the claim waits until the owner has
  * released the client. */
 static void on_claim(struct directory_loop *d, const struct directory_message *m)
@@ -217,6 +224,8 @@ static void on_claim(struct directory_loop *d, const struct directory_message *m
     }
     if (e == NULL) {
         e = entry_new(d, &numbered);
+        if (!may_be_late(d, m))
+            note_arrival(d, e, m);
         send_about_entry(d, &e->owner, DIRECTORY_GRANT, e, 0);
         return;
     }
@@ -224,8 +233,7 @@ static void on_claim(struct directory_loop *d, const struct directory_message *m
         send_about_entry(d, &e->waiting, DIRECTORY_REFUSE, e, DIRECTORY_REFUSED);
     e->waiting = numbered.owner;
     e->is_waiting_closed = (m->value & DIRECTORY_IS_CLOSED) != 0;
-    if (!e->is_waiting_closed)
-        e->takeover_at = m->token != 0 ? m->token : net_loop_now(d->net);
+    note_arrival(d, e, m);
     if (!directory_is_responsive(d, &e->owner))
         entry_replace_owner(d, e);
     else if (!(m->value & DIRECTORY_IS_CLOSED))

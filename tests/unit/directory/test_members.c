@@ -370,6 +370,21 @@ START_TEST(repeated_claim_does_not_replace_one_that_arrived_later)
 }
 END_TEST
 
+/* The same, but the later claim finds no owner and is granted at once. */
+START_TEST(repeated_claim_does_not_end_a_connection_that_arrived_later)
+{
+    struct directory_owner former = owner_at(1), newest = owner_with_number(1, 5, 0);
+    receive_claim(1, 0, 0);
+    receive_claim(2, DIRECTORY_CAN_REPEAT, 0);
+    uint64_t requested_at = find_sent(2, DIRECTORY_REPEAT_CLAIM)->value - 1;
+    receive_from(&former, DIRECTORY_RELEASE);
+    receive_from(&newest, DIRECTORY_CLAIM);
+    receive_claim(2, DIRECTORY_CAN_REPEAT, requested_at);
+    ck_assert_ptr_null(find_sent(1, DIRECTORY_DISCONNECT));
+    ck_assert_ptr_nonnull(find_sent(2, DIRECTORY_REFUSE));
+}
+END_TEST
+
 /* The claim of node 2 has waited for a registrar that did not answer. */
 static void receive_waited_claim(usec_t waited)
 {
@@ -618,6 +633,7 @@ TCase *test_case_members(void)
     tcase_add_test(t, late_claim_ends_no_newer_connection);
     tcase_add_test(t, registered_connection_ends_only_for_a_later_claim);
     tcase_add_test(t, repeated_claim_does_not_replace_one_that_arrived_later);
+    tcase_add_test(t, repeated_claim_does_not_end_a_connection_that_arrived_later);
     tcase_add_loop_test(t, claim_that_has_waited_ends_only_earlier_connections, 0, 2);
     tcase_add_test(t, claim_that_has_waited_loses_when_registrars_meet);
     tcase_add_loop_test(t, late_copy_does_not_undo_a_release, 0, 2);
