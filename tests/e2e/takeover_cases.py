@@ -1,5 +1,6 @@
 """Several connections of one client: the newest one stays, and the will of the previous one is published first.
 SPDX-License-Identifier: Apache-2.0"""
+import os
 import signal
 import threading
 import time
@@ -262,6 +263,7 @@ class Movers:
             assert s.subscribe((self.topic + "/#", 1)) == [1]
         self.old = [connect(1, name, **kw) for name, kw in zip(self.names, self.sessions)]
         self.waits = connect(1, unique_name("waits"))
+        time.sleep(0.5)  # a move within a round trip after CONNACK is not recognised
 
     def publish_old(self, first_qos):
         """Half of the clients close their connection."""
@@ -304,6 +306,7 @@ def test_resumed_node_delivers_no_message_behind_later_ones(w):
     movers = Movers(lambda i, cid, **kw: connected(nodes[i - 1], cid, **kw))
     nodes[0].process.send_signal(signal.SIGSTOP)
     try:
+        os.waitid(os.P_PID, nodes[0].process.pid, os.WSTOPPED | os.WNOWAIT)  # all threads have stopped
         movers.publish_old(first_qos=0)
         movers.publish_new()
     finally:

@@ -2,6 +2,8 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "unit/unit.h"
 
+#include <unistd.h>
+
 #include "base/mem.h"
 #include "cluster/acceptor_priv.h"
 #include "net/clock.h"
@@ -394,6 +396,8 @@ START_TEST(test_reconnect_backs_off)
     struct acceptor_conf ac = {.loop = b.loop[0], .link = b.link, .link_count = 2, .bind = gone};
     b_address = &gone;
     b.acceptor = cluster_acceptor_free(b.acceptor);
+    int keeper = socket(AF_INET, SOCK_STREAM, 0); /* keeps other connections off the port */
+    ck_assert_int_eq(bind(keeper, &gone.sa, sizeof gone.v4), 0);
     unsigned calls = 0;
     for (usec_t end = net_clock_now() + 700 * USEC_MSEC; net_clock_now() < end; turn_all())
         calls += cluster_link_call(a.link[0], &c, on_reply, &answer, NULL) == 0;
@@ -402,6 +406,7 @@ START_TEST(test_reconnect_backs_off)
     ck_assert_uint_le(st.connects, 6); /* after at least 50 ms, then 100, 200 and 400 ms */
     run_until_count(&answer.count, calls);
     ck_assert_int_eq(answer.outcome, CLUSTER_LINK_E_UNREACHABLE);
+    close(keeper);
     ck_assert_int_eq(cluster_acceptor_new(&ac, &b.acceptor), 0);
     usec_t end = net_clock_now() + TEST_PATIENCE(30 * USEC_SEC);
     while (answer.outcome != 0 && net_clock_now() < end) {
