@@ -363,6 +363,10 @@ void directory_message_handle(struct directory_loop *d, const struct uuid *from,
     case DIRECTORY_REPEAT_CLAIM:
         on_repeat_claim(d, m);
         break;
+    case DIRECTORY_AVOID:
+    case DIRECTORY_PROBE:
+        directory_members_receive(d, from, m);
+        break;
     }
 }
 

@@ -25,14 +25,14 @@ void directory_number_seen(struct directory_loop *d, uint64_t number)
 
 /* ---- the cluster ----------------------------------------------------------------------------- */
 
-/* Returns true for a CLAIM or REGISTER while this loop does not act as a registrar. The sender then
+/* Returns true for a CLAIM, REGISTER or PROBE while this loop does not act as a registrar. The sender then
  * uses the next registrar. First checks whether this loop has stalled. */
 static bool check_refusal(struct directory_loop *d, struct str message)
 {
     struct directory_message m;
     directory_tick(d);
     return !directory_acts_as_registrar(d) && directory_decode(message, &m) &&
-           (m.kind == DIRECTORY_CLAIM || m.kind == DIRECTORY_REGISTER);
+           (m.kind == DIRECTORY_CLAIM || m.kind == DIRECTORY_REGISTER || m.kind == DIRECTORY_PROBE);
 }
 
 static void on_message(void *arg, struct cluster_request *rq, const struct cluster_from *from,
@@ -44,7 +44,7 @@ static void on_message(void *arg, struct cluster_request *rq, const struct clust
     }
     if (rq != NULL)
         /* confirms the receipt; results come as separate messages */
-        cluster_request_reply(rq, STR(""));
+        cluster_request_reply(rq, DIRECTORY_CONFIRMATION);
     directory_receive(arg, &from->peer, payload);
 }
 
@@ -56,6 +56,8 @@ static void on_cluster_event(void *arg, struct cluster_view *cluster_view,
     (void)cluster_view;
     if (ev->row == NULL && ev->kind != CLUSTER_EV_UP && ev->kind != CLUSTER_EV_DOWN)
         return;
+    if (ev->row == NULL)
+        directory_begin_settling(d);
     directory_members_changed(d);
     if (ev->row == NULL && ev->kind == CLUSTER_EV_UP && ev->member->flaps > 0)
         /* the member may have been considered dead, which removed the entries of its clients */
@@ -102,8 +104,10 @@ struct directory *directory_new(const struct directory_conf *conf)
 
 void directory_stop(struct directory *dir)
 {
-    for (unsigned i = 0; i < dir->conf.loop_count; i++)
+    for (unsigned i = 0; i < dir->conf.loop_count; i++) {
+        dir->loop[i].is_stopped = true;
         directory_claims_drop(&dir->loop[i]);
+    }
 }
 
 struct directory *directory_free(struct directory *dir)

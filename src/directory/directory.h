@@ -103,7 +103,7 @@ uint64_t directory_claim_number(struct directory_loop *d, uint64_t conn_id, uint
 /* Tells whether the client has closed this connection, which must then not take over the session. */
 bool directory_is_client_closed(const struct directory_loop *d, uint64_t conn_id);
 
-/* Tells whether a registrar has just failed. Its successor may not know all owners yet, and then
+/* Tells whether a registrar has just failed. If the owners are slow to reach its successor, that one
  * grants a claim without waiting for the previous connection. */
 bool directory_is_unsettled(const struct directory_loop *d);
 

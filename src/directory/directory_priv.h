@@ -43,7 +43,11 @@ struct directory_loop {
     usec_t last_run_at;           /* when this loop last ran */
     bool is_minority;             /* this node had no majority at the last check */
     bool is_no_registrar;         /* this node did not act as a registrar at the last check */
-    struct net_timer avoid_timer; /* fires when an entry of `avoid` ends */
+    bool is_stopped;              /* the loops have ended */
+    usec_t settling_until;        /* see directory_is_settling */
+    usec_t unsettled_until;       /* see directory_is_unsettled */
+    struct net_timer avoid_timer; /* fires when `avoid` has changed, or one of its entries ends */
+    struct net_timer probe_timer; /* runs while another process is avoided */
 
     /* ---- send.c ---- */
 
@@ -97,6 +101,14 @@ bool directory_is_live(const struct directory_loop *d, const struct directory_ow
 /* Tells whether this loop acts as a registrar now. */
 bool directory_acts_as_registrar(const struct directory_loop *d);
 
+/* A registrar is settling for a moment after owners may have begun to move to it. */
+void directory_begin_settling(struct directory_loop *d);
+bool directory_is_settling(const struct directory_loop *d);
+
+/* Processes AVOID and PROBE. */
+void directory_members_receive(struct directory_loop *d, const struct uuid *from,
+                               const struct directory_message *m);
+
 /* This process has confirmed a message. */
 void directory_member_answered(struct directory_loop *d, const struct directory_owner *o);
 /* This process did not confirm a message in time. */
@@ -133,6 +145,8 @@ void directory_registrar_receive(struct directory_loop *d, const struct director
 /* This owner did not answer. The waiting claim replaces it. */
 void directory_registrar_replace_owner(struct directory_loop *d, struct str tenant,
                                        struct str client, const struct directory_owner *owner);
+/* Grants the claims that have waited while the registrar was settling. */
+void directory_registrar_grant_delayed(struct directory_loop *d);
 /* Removes the owners whose process has ended. */
 void directory_registrar_drop_dead_owners(struct directory_loop *d);
 void directory_registrar_deinit(struct directory_loop *d);

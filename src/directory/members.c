@@ -3,6 +3,10 @@
  * A process that could not be reached for a while is not used as a registrar until the other nodes
  * have registered their clients with it again, as it may know owners that have been replaced.
  *
+ * A takeover finds the old connection only if all loops choose the same registrar. So a loop that
+ * begins to avoid a process, also its own, tells all other loops (AVOID). Each of them then asks that
+ * process (PROBE) until it answers that it acts as a registrar.
+ *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "cluster/cluster.h"
 #include "cluster/traffic.h"
@@ -11,6 +15,8 @@
 #define AVOID_USEC (10 * USEC_SEC) /* gossip has detected a dead node by then */
 /* longer than the interval of directory_tick, shorter than the time in which other nodes notice */
 #define STALL_USEC (1500 * USEC_MSEC)
+#define PROBE_USEC (250 * USEC_MSEC)
+#define SETTLING_USEC (100 * USEC_MSEC) /* for an AVOID and the REGISTERs that it causes */
 #define HASH_SEED 0x5e55 /* the same on all nodes, as it selects the registrar */
 
 struct cluster_view *directory_cluster_view(const struct directory_loop *d)
@@ -49,11 +55,27 @@ static void schedule_avoid_check(struct directory_loop *d, usec_t at)
         net_timer_set(d->net, t, at);
 }
 
+bool directory_is_settling(const struct directory_loop *d)
+{
+    return net_loop_now(d->net) < d->settling_until;
+}
+
+void directory_begin_settling(struct directory_loop *d)
+{
+    d->settling_until = usec_add(net_loop_input_now(d->net), SETTLING_USEC);
+    schedule_avoid_check(d, d->settling_until);
+}
+
 /* Avoids this process for AVOID_USEC. Gossip needs some seconds to decide whether it is dead, and
  * clients must not wait for that. has_refused: it answers, but does not act as a registrar. */
 static void avoid_process(struct directory_loop *d, const struct uuid *node, uint64_t epoch,
                           bool has_refused)
 {
+    if (!is_avoided(d, AVOIDED_AS_REGISTRAR, node, epoch)) {
+        directory_begin_settling(d);
+        schedule_avoid_check(d, net_loop_now(d->net));
+        net_timer_set(d->net, &d->probe_timer, net_loop_now(d->net));
+    }
     unsigned i = 0;
     while (i < DIRECTORY_AVOID_MAX && !uuid_eq(&d->avoid[i].node, node))
         i++;
@@ -64,11 +86,63 @@ static void avoid_process(struct directory_loop *d, const struct uuid *node, uin
     d->avoid[i].is_responsive = has_refused;
     d->avoid[i].has_refused = has_refused;
     d->avoid[i].until = usec_add(net_loop_input_now(d->net), AVOID_USEC);
+    d->unsettled_until = d->avoid[i].until;
     schedule_avoid_check(d, d->avoid[i].until);
 }
 
+/* Tells all other loops of the cluster, except those of another node that is itself avoided. */
+static void send_avoid(struct directory_loop *d, const struct uuid *node, uint64_t epoch)
+{
+    const struct cluster_view *s = directory_cluster_view(d);
+    const struct cluster_member *m;
+    struct directory_message avoid = {.kind = DIRECTORY_AVOID,
+                                      .tenant = STR(""),
+                                      .client = STR(""),
+                                      .owner = {.node = *node, .epoch = epoch}};
+    for (size_t i = 0; !d->is_stopped && (m = cluster_member_at(s, i)) != NULL; i++) {
+        bool is_own = uuid_eq(&m->uuid, &d->directory->conf.node);
+        if (!cluster_is_live(s, &m->uuid, m->epoch) || (!is_own && uuid_eq(&m->uuid, node)))
+            continue;
+        struct directory_owner to = {.node = m->uuid, .epoch = m->epoch};
+        for (; to.loop < m->loops; to.loop++)
+            if (!is_own || to.loop != d->index)
+                directory_send(d, &to, &avoid);
+    }
+}
+
+/* A node that was cut off also reports nodes that work. Their answer to the PROBE corrects that. */
+void directory_members_receive(struct directory_loop *d, const struct uuid *from,
+                               const struct directory_message *m)
+{
+    const struct uuid *own = &d->directory->conf.node, *node = &m->owner.node;
+    if (m->kind == DIRECTORY_PROBE) {
+        directory_begin_settling(d);
+        return;
+    }
+    bool is_news = uuid_eq(node, own) ? uuid_eq(from, own)
+                                      : !is_avoided(d, AVOIDED_AS_REGISTRAR, node, m->owner.epoch);
+    if (is_news && directory_is_live(d, &m->owner))
+        avoid_process(d, node, m->owner.epoch, true);
+}
+
+static void on_probe_timer(void *arg, usec_t now)
+{
+    struct directory_loop *d = arg;
+    struct directory_message probe = {
+        .kind = DIRECTORY_PROBE, .tenant = STR(""), .client = STR("")};
+    for (unsigned i = 0; i < DIRECTORY_AVOID_MAX; i++) {
+        struct directory_owner to = {
+            .node = d->avoid[i].node, .epoch = d->avoid[i].epoch, .loop = d->index};
+        if (d->avoid[i].until <= now || uuid_eq(&to.node, &d->directory->conf.node))
+            continue;
+        if (directory_is_live(d, &to))
+            directory_send(d, &to, &probe);
+        net_timer_set(d->net, &d->probe_timer, usec_add(now, PROBE_USEC));
+    }
+}
+
 /* An avoided process has answered. Claims wait for its connections again and it counts for the
- * majority, but it stays avoided as a registrar. */
+ * majority, but it stays avoided as a registrar until it confirms a PROBE. */
 void directory_member_answered(struct directory_loop *d, const struct directory_owner *o)
 {
     usec_t now = net_loop_now(d->net);
@@ -110,11 +184,7 @@ bool directory_has_majority(const struct directory_loop *d)
 
 bool directory_is_unsettled(const struct directory_loop *d)
 {
-    usec_t now = net_loop_now(d->net);
-    for (unsigned i = 0; i < DIRECTORY_AVOID_MAX; i++)
-        if (d->avoid[i].until > now)
-            return true;
-    return false;
+    return net_loop_now(d->net) < d->unsettled_until;
 }
 
 static bool can_be_registrar(void *arg, const struct cluster_member *m)
@@ -190,7 +260,7 @@ static void suspend_registrar(struct directory_loop *d)
 {
     const struct directory_conf *conf = &d->directory->conf;
     avoid_process(d, &conf->node, conf->epoch, true);
-    schedule_avoid_check(d, net_loop_now(d->net));
+    send_avoid(d, &conf->node, conf->epoch);
 }
 
 /* After all nodes have lost each other for a while, none of them acts as a registrar. No node then
@@ -230,6 +300,8 @@ void directory_member_timed_out(struct directory_loop *d, const struct directory
 {
     if (!directory_acts_as_registrar(d))
         return;
+    if (!is_avoided(d, AVOIDED_AS_REGISTRAR, &o->node, o->epoch))
+        send_avoid(d, &o->node, o->epoch);
     avoid_process(d, &o->node, o->epoch, false);
     check_majority(d); /* another node may answer before the next event */
 }
@@ -296,8 +368,14 @@ static void on_avoid_timer(void *arg, usec_t now)
     directory_members_changed(d);
     bool was_no_registrar = d->is_no_registrar;
     d->is_no_registrar = !directory_acts_as_registrar(d);
-    if (was_no_registrar && !d->is_no_registrar)
+    if (was_no_registrar && !d->is_no_registrar) {
+        directory_begin_settling(d);
         announce_registrar(d);
+    }
+    if (directory_is_settling(d))
+        next = d->settling_until;
+    else
+        directory_registrar_grant_delayed(d);
     for (unsigned i = 0; i < DIRECTORY_AVOID_MAX; i++)
         if (d->avoid[i].until > now)
             next = usec_min(next, d->avoid[i].until);
@@ -307,9 +385,11 @@ static void on_avoid_timer(void *arg, usec_t now)
 void directory_members_init(struct directory_loop *d)
 {
     net_timer_init(&d->avoid_timer, on_avoid_timer, d);
+    net_timer_init(&d->probe_timer, on_probe_timer, d);
 }
 
 void directory_members_deinit(struct directory_loop *d)
 {
     net_timer_del(d->net, &d->avoid_timer);
+    net_timer_del(d->net, &d->probe_timer);
 }

@@ -9,6 +9,9 @@
  * the client may have a newer connection. Before a CLAIM of another node ends a connection, the registrar
  * therefore asks for it once more (REPEAT_CLAIM).
  *
+ * While owners move to this registrar, a client may have one that it does not know yet. The grant then
+ * waits for a moment.
+ *
  * 1. An entry has one owner.
  * 2. A waiting claim becomes the owner only when the owner has released the client, or its node
  *    does not answer.
@@ -33,6 +36,7 @@ struct entry {
     struct str tenant, client;
     struct directory_owner owner, waiting; /* conn_id 0: none */
     bool is_waiting_closed;                /* the client has closed the waiting connection */
+    bool is_delayed;      /* the owner has no GRANT yet; is_waiting_closed then applies to it */
     uint64_t takeover_at; /* when the latest claim with an open connection first arrived, or 0 */
     struct kill_request *kill_request;
 };
@@ -78,6 +82,12 @@ static void send_about_entry(struct directory_loop *d, const struct directory_ow
     directory_send(d, to, &m);
 }
 
+static void entry_grant(struct directory_loop *d, struct entry *e)
+{
+    e->is_delayed = false;
+    send_about_entry(d, &e->owner, DIRECTORY_GRANT, e, 0);
+}
+
 /* Ends the KILLs that wait for the owner of this entry. */
 static void kills_end(struct directory_loop *d, struct entry *e, bool should_answer)
 {
@@ -106,7 +116,7 @@ static void entry_promote_waiting(struct directory_loop *d, struct entry *e)
     if (e->owner.conn_id == 0)
         entry_free(d, e);
     else
-        send_about_entry(d, &e->owner, DIRECTORY_GRANT, e, 0);
+        entry_grant(d, e);
 }
 
 /* Replaces an owner that did not release the client. If its process is alive, it is told to
@@ -202,17 +212,30 @@ static void note_arrival(struct directory_loop *d, struct entry *e,
         e->takeover_at = m->token != 0 ? m->token : net_loop_now(d->net);
 }
 
-/* Grants a claim at once if the client has no owner. Otherwise the claim waits until the owner has
+/* The client has no known owner. */
+static void on_first_claim(struct directory_loop *d, const struct directory_message *m)
+{
+    struct entry *e = entry_new(d, m);
+    if (!may_be_late(d, m))
+        note_arrival(d, e, m);
+    e->is_waiting_closed = (m->value & DIRECTORY_IS_CLOSED) != 0;
+    e->is_delayed = directory_is_settling(d);
+    if (!e->is_delayed)
+        entry_grant(d, e);
+}
+
+/* Grants a claim if the client has no owner. Otherwise the claim waits until the owner has
  * released the client. */
 static void on_claim(struct directory_loop *d, const struct directory_message *m)
 {
     struct entry *e = entry_find(d, m->tenant, m->client);
     if (e != NULL && owner_eq(&e->owner, &m->owner)) {
         e->owner.attempt = m->owner.attempt;
-        send_about_entry(d, &e->owner, DIRECTORY_GRANT, e, 0);
+        if (!e->is_delayed)
+            entry_grant(d, e);
         return;
     }
-    if (e != NULL && may_be_late(d, m)) {
+    if ((e != NULL || directory_is_settling(d)) && may_be_late(d, m)) {
         request_repetition(d, m);
         return;
     }
@@ -223,12 +246,11 @@ static void on_claim(struct directory_loop *d, const struct directory_message *m
         return;
     }
     if (e == NULL) {
-        e = entry_new(d, &numbered);
-        if (!may_be_late(d, m))
-            note_arrival(d, e, m);
-        send_about_entry(d, &e->owner, DIRECTORY_GRANT, e, 0);
+        on_first_claim(d, &numbered);
         return;
     }
+    if (e->is_delayed) /* only a granted connection can be told to disconnect */
+        entry_grant(d, e);
     if (e->waiting.conn_id != 0 && !owner_eq(&e->waiting, &m->owner))
         send_about_entry(d, &e->waiting, DIRECTORY_REFUSE, e, DIRECTORY_REFUSED);
     e->waiting = numbered.owner;
@@ -238,6 +260,17 @@ static void on_claim(struct directory_loop *d, const struct directory_message *m
         entry_replace_owner(d, e);
     else if (!(m->value & DIRECTORY_IS_CLOSED))
         send_about_entry(d, &e->owner, DIRECTORY_DISCONNECT, e, DIRECTORY_DISCONNECT_TAKEOVER);
+}
+
+/* A new owner has registered while a claim waits. The later of them stays. */
+static void entry_resolve_waiting(struct directory_loop *d, struct entry *e)
+{
+    if (is_later(&e->owner, &e->waiting)) {
+        send_about_entry(d, &e->waiting, DIRECTORY_REFUSE, e, DIRECTORY_REFUSED);
+        e->waiting.conn_id = 0;
+    } else if (!e->is_waiting_closed) {
+        send_about_entry(d, &e->owner, DIRECTORY_DISCONNECT, e, DIRECTORY_DISCONNECT_TAKEOVER);
+    }
 }
 
 /* Records an owner that another registrar has granted. If the client has two owners, the earlier
@@ -251,6 +284,14 @@ static void on_register(struct directory_loop *d, const struct directory_message
     }
     if (owner_eq(&e->owner, &m->owner)) {
         e->owner.number = m->owner.number > e->owner.number ? m->owner.number : e->owner.number;
+        e->is_delayed = false;
+        return;
+    }
+    if (e->is_delayed) {
+        e->is_delayed = false;
+        e->waiting = e->owner;
+        e->owner = m->owner;
+        entry_resolve_waiting(d, e);
         return;
     }
     if (owner_eq(&e->waiting, &m->owner))
@@ -262,14 +303,8 @@ static void on_register(struct directory_loop *d, const struct directory_message
     if (directory_is_live(d, &e->owner))
         send_about_entry(d, &e->owner, DIRECTORY_DISCONNECT, e, DIRECTORY_DISCONNECT_TAKEOVER);
     e->owner = m->owner;
-    if (e->waiting.conn_id == 0)
-        return;
-    if (is_later(&e->owner, &e->waiting)) {
-        send_about_entry(d, &e->waiting, DIRECTORY_REFUSE, e, DIRECTORY_REFUSED);
-        e->waiting.conn_id = 0;
-    } else if (!e->is_waiting_closed) {
-        send_about_entry(d, &e->owner, DIRECTORY_DISCONNECT, e, DIRECTORY_DISCONNECT_TAKEOVER);
-    }
+    if (e->waiting.conn_id != 0)
+        entry_resolve_waiting(d, e);
 }
 
 /* Removes the waiting claim, or the owner, which the waiting claim then replaces. An owner that has
@@ -309,6 +344,8 @@ static void on_kill(struct directory_loop *d, const struct directory_message *m)
         on_find(d, m);
         return;
     }
+    if (e->is_delayed)
+        entry_grant(d, e);
     struct kill_request *k = mem_new(sizeof *k);
     k->requester = m->owner;
     k->next = e->kill_request;
@@ -345,6 +382,14 @@ void directory_registrar_receive(struct directory_loop *d, const struct director
         on_find(d, m);
     else
         on_kill(d, m);
+}
+
+void directory_registrar_grant_delayed(struct directory_loop *d)
+{
+    size_t at = 0;
+    for (struct entry *e; (e = map_next(&d->entry, &at)) != NULL;)
+        if (e->is_delayed)
+            entry_grant(d, e);
 }
 
 /* Removes the owners whose process has ended, and those that do not answer while a claim waits. The

@@ -2,7 +2,7 @@
  *
  * Every message goes to one loop of this or another node. Another node must confirm a CLAIM or
  * DISCONNECT within DIRECTORY_ACK_TIMEOUT, or it is avoided for a while. All messages except
- * queries and their answers are repeated until they are confirmed or no longer needed.
+ * queries, their answers, AVOID and PROBE are repeated until they are confirmed or no longer needed.
  *
  * A failed link must not look like a failed node, as the connections of that node still work. A
  * message without an answer therefore goes through a third node as well, and may arrive twice.
@@ -90,16 +90,17 @@ static void on_ack(void *arg, int outcome, struct str reply)
     struct directory_loop *d = r->from;
     bool is_claim = r->kind == DIRECTORY_CLAIM || r->kind == DIRECTORY_REGISTER,
          is_done = outcome == 0;
-    (void)reply;
     directory_tick(d); /* after a hang of this node, a timeout says nothing about the other */
     update_member_status(d, r, outcome);
+    if (is_done && r->kind == DIRECTORY_PROBE && str_eq(reply, DIRECTORY_CONFIRMATION))
+        directory_registrar_announced(d, &r->to);
     if (is_done && r->kind == DIRECTORY_REGISTER)
         directory_claim_registered(d, r->owner.conn_id, &r->to);
     else if (!is_done && is_claim)
         is_done = directory_claim_move(d, r->owner.conn_id);
     else if (!is_done && r->kind == DIRECTORY_DISCONNECT && !r->is_retry)
         directory_registrar_replace_owner(d, r->tenant, r->client, &r->to);
-    if (is_done)
+    if (is_done || r->kind == DIRECTORY_PROBE)
         unacked_free(r);
     else
         queue_retry(d, r);
@@ -112,10 +113,11 @@ static void on_send_failed(struct net_loop *net, struct net_message *message)
     on_ack(container_of(message, struct unacked, message), CLUSTER_LINK_E_UNREACHABLE, STR(""));
 }
 
-/* Queries and their answers are sent only once. If one is lost, the query times out. */
+/* If a query or its answer is lost, the query times out. An AVOID is only useful at once. */
 static bool needs_ack(enum directory_kind kind)
 {
-    return kind != DIRECTORY_FIND && kind != DIRECTORY_KILL && kind != DIRECTORY_FOUND;
+    return kind != DIRECTORY_FIND && kind != DIRECTORY_KILL && kind != DIRECTORY_FOUND &&
+           kind != DIRECTORY_AVOID;
 }
 
 static void send_to_own_node(struct directory_loop *d, unsigned loop,

@@ -42,6 +42,8 @@ static bool validate(struct directory_message *m)
     case DIRECTORY_GRANT:
     case DIRECTORY_LIST_CLAIMS:
     case DIRECTORY_REPEAT_CLAIM:
+    case DIRECTORY_AVOID:
+    case DIRECTORY_PROBE:
     case DIRECTORY_REFUSE:
     case DIRECTORY_FOUND:
         return true;
@@ -64,7 +66,7 @@ bool directory_decode(struct str bytes, struct directory_message *m)
         !codec_layout_get(c, layout, countof(layout), m))
         return false;
     while (codec_record_next(&c, &f))
-        if (f.tag == TAG_KIND && f.u64 <= DIRECTORY_REPEAT_CLAIM)
+        if (f.tag == TAG_KIND && f.u64 <= DIRECTORY_PROBE)
             m->kind = (enum directory_kind)f.u64;
     return validate(m);
 }

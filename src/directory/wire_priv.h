@@ -20,7 +20,12 @@ enum directory_kind {
     /* asks for a CLAIM once more, as the first one may have arrived late; `value` is the time of the
      * registrar, and the repetition returns it as `token` */
     DIRECTORY_REPEAT_CLAIM,
+    DIRECTORY_AVOID, /* the sender has begun to avoid the process in `owner` */
+    DIRECTORY_PROBE, /* asks an avoided process whether it acts as a registrar; if not, it refuses */
 };
+
+/* The confirmation of a message. Older versions send an empty one, and never refuse a PROBE. */
+#define DIRECTORY_CONFIRMATION STR("1")
 
 /* bits of `value` in CLAIM and RELEASE */
 enum {

@@ -315,6 +315,28 @@ def test_resumed_node_delivers_no_message_behind_later_ones(w):
 
 
 @measures_time
+def test_takeover_finds_the_old_connection_after_a_short_pause(w):
+    """Only node 2 has clients that wait for the paused node. After the longer pause, that node notices it too."""
+    nodes = w.cluster(3)
+    wait_three_voters(nodes)
+    for seconds in (1.2, 1.8):
+        moves = [(unique_name("c%d" % i), nodes[i % 3], nodes[(i + 1 + i // 3 % 2) % 3]) for i in range(72)]
+        old = [connected(first, cid) for cid, first, _ in moves]
+        nodes[0].process.send_signal(signal.SIGSTOP)
+        try:
+            waiting = [connected(nodes[1], unique_name("w%d" % i), ok=False) for i in range(24)]
+            time.sleep(seconds)
+        finally:
+            nodes[0].process.send_signal(signal.SIGCONT)
+        assert [c.expect(CONNACK, RECOVERY_TIMEOUT).reason for c in waiting] == [0] * len(waiting)
+        time.sleep(0.5)
+        new = [connected(second, cid) for cid, _, second in moves]
+        missed = [c for c in old if is_open(c)]
+        assert not missed, "%d of %d old connections are open after a pause of %s s" % (len(missed), len(old), seconds)
+        assert all(answers_ping(c) for c in new)
+
+
+@measures_time
 def test_isolated_node_delivers_no_message_behind_later_ones(w):
     """The node has passed the messages on before it notices that it is cut off. It is back before it would give them up."""
     with Nodes(w, netns=True) as n:

@@ -181,8 +181,7 @@ static void start_failure(struct world_event *ev)
             w->cut[j][k] = w->cut[k][j] = j == i || k == i || is_all;
     }
     w->client_cut[i][0] = w->client_cut[i][1] = how == FAILURE_NETWORK;
-    /* behind a failed link, order depends on the takeover, which needs nodes that agree (checks.h) */
-    if (is_long && !is_all && (how != FAILURE_ONE_LINK || are_all_nodes_healthy(w)))
+    if (is_long && !is_all)
         f->workload->absent_until = w->now + lasts;
     if (is_all)
         world_at(w, w->now + lasts + NEWCOMER_AFTER, newcomers_connect, ev->a, w);

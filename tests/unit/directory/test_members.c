@@ -34,6 +34,7 @@ static struct {
     struct directory_message message; /* its strings are not valid */
 } call[CALLS_MAX];                    /* calls that wait for their reply */
 static unsigned call_count;
+static unsigned avoid_count[NODES]; /* AVOID messages to each node */
 
 static struct uuid uuid_of(uint8_t node)
 {
@@ -89,7 +90,10 @@ int cluster_link_call(struct cluster_link *l, const struct cluster_call *c,
 
 int cluster_link_cast(struct cluster_link *l, const struct cluster_call *c)
 {
-    (void)l, (void)c;
+    struct directory_message m;
+    (void)l;
+    must(directory_decode(c->payload, &m));
+    avoid_count[c->peer.b[0]] += m.kind == DIRECTORY_AVOID;
     return 0;
 }
 
@@ -140,6 +144,7 @@ static void setup(void)
         ck_assert_int_eq(net_loop_new(&lc, &loop[i]), 0);
     }
     handler_count = 0;
+    memset(avoid_count, 0, sizeof avoid_count);
     dir = directory_new(&(struct directory_conf){.node = uuid_of(0),
                                                  .epoch = 1,
                                                  .loop = loop,
@@ -149,8 +154,16 @@ static void setup(void)
     d = directory_loop_get(dir, 0);
 }
 
+/* Messages are sent at the end of a turn and arrive in the next one. */
+static void turn(void)
+{
+    for (unsigned i = 0; i < 2 * LOOPS; i++)
+        net_loop_turn(loop[i % LOOPS], 0);
+}
+
 static void teardown(void)
 {
+    turn();
     directory_stop(dir);
     while (call_count > 0) { /* a link ends every call */
         call_count--;
@@ -187,13 +200,6 @@ static bool is_responsive(uint8_t node)
 {
     struct directory_owner o = owner_at(node);
     return directory_is_responsive(d, &o);
-}
-
-/* Messages are sent at the end of a turn and arrive in the next one. */
-static void turn(void)
-{
-    for (unsigned i = 0; i < 2 * LOOPS; i++)
-        net_loop_turn(loop[i % LOOPS], 0);
 }
 
 /* Delivers a CLAIM of node 1 to loop i. Returns whether the loop acts as a registrar, that is, does
@@ -621,6 +627,94 @@ START_TEST(release_is_repeated_for_the_next_process_of_a_registrar)
 }
 END_TEST
 
+/* ---- all loops choose the same registrar ----------------------------------------------------- */
+
+static bool is_a_registrar(unsigned at_loop, uint8_t node)
+{
+    for (char id = 'a'; id <= 'z'; id++)
+        if (directory_registrar_choose(directory_loop_get(dir, at_loop), STR("t"), str_view(&id, 1))
+                .node.b[0] == node)
+            return true;
+    return false;
+}
+
+/* Node 2 reports that it avoids this node. */
+static void receive_avoid(uint8_t node)
+{
+    receive(2, &(struct directory_message){.kind = DIRECTORY_AVOID,
+                                           .tenant = STR(""),
+                                           .client = STR(""),
+                                           .owner = owner_at(node)});
+}
+
+START_TEST(timeout_makes_all_loops_avoid_the_node)
+{
+    send_and_complete(1, DIRECTORY_CLAIM, CLUSTER_LINK_E_TIMEOUT);
+    send_and_complete(1, DIRECTORY_CLAIM, CLUSTER_LINK_E_TIMEOUT);
+    ck_assert(is_a_registrar(1, 1));
+    turn();
+    ck_assert(!is_a_registrar(1, 1));
+    ck_assert_uint_eq(avoid_count[1], 0);
+    ck_assert_uint_eq(avoid_count[2], LOOPS);
+}
+END_TEST
+
+START_TEST(stall_of_one_loop_makes_all_loops_avoid_its_node)
+{
+    receive_avoid(0);
+    ck_assert(accepts_claim(0)); /* the report of another node is not enough */
+    d->last_run_at = net_loop_input_now(loop[0]) - 2 * USEC_SEC;
+    directory_tick(d);
+    turn();
+    ck_assert(!accepts_claim(1));
+    ck_assert_uint_eq(avoid_count[1], LOOPS);
+    ck_assert_uint_eq(avoid_count[2], LOOPS);
+}
+END_TEST
+
+/* The empty confirmation comes from an older version. */
+START_TEST(reported_node_is_avoided_until_it_confirms_a_probe)
+{
+    int outcome[] = {0, 0, CLUSTER_LINK_E_NO_SERVICE, CLUSTER_LINK_E_TIMEOUT};
+    receive_avoid(1);
+    turn();
+    ck_assert(!is_a_registrar(0, 1));
+    ck_assert_ptr_nonnull(find_sent(1, DIRECTORY_PROBE));
+    call_count--;
+    call[call_count].fn(call[call_count].arg, outcome[_i],
+                        _i == 0 ? DIRECTORY_CONFIRMATION : STR(""));
+    ck_assert(is_a_registrar(0, 1) == (_i == 0));
+    ck_assert(is_responsive(1));
+}
+END_TEST
+
+/* The owner was registered with the node that is now avoided. */
+START_TEST(new_registrar_waits_for_an_owner_that_is_moving_to_it)
+{
+    struct directory_owner owner = owner_with_number(2, 5, directory_number_next(d));
+    receive_avoid(1);
+    receive_claim(2, 0, 0);
+    receive_from(&owner, DIRECTORY_REGISTER);
+    ck_assert_uint_eq(find_sent(2, DIRECTORY_DISCONNECT)->token, 5);
+    directory_registrar_grant_delayed(d);
+    ck_assert_ptr_null(find_sent(2, DIRECTORY_GRANT));
+    receive_from(&owner, DIRECTORY_RELEASE);
+    ck_assert_uint_eq(find_sent(2, DIRECTORY_GRANT)->token, 1);
+}
+END_TEST
+
+START_TEST(new_registrar_grants_a_claim_when_no_owner_comes)
+{
+    receive_avoid(1);
+    receive_claim(2, 0, 0);
+    ck_assert_ptr_null(find_sent(2, DIRECTORY_GRANT));
+    usec_t until = net_loop_now(loop[0]) + 3 * USEC_SEC;
+    while (find_sent(2, DIRECTORY_GRANT) == NULL && net_loop_now(loop[0]) < until)
+        net_loop_turn(loop[0], 10 * USEC_MSEC);
+    ck_assert_ptr_nonnull(find_sent(2, DIRECTORY_GRANT));
+}
+END_TEST
+
 TCase *test_case_members(void)
 {
     TCase *t = tcase_create("members");
@@ -647,5 +741,10 @@ TCase *test_case_members(void)
     tcase_add_test(t, registrar_that_does_not_know_an_owner_learns_it);
     tcase_add_test(t, restarted_registrar_keeps_the_owners_that_register_again);
     tcase_add_test(t, release_is_repeated_for_the_next_process_of_a_registrar);
+    tcase_add_test(t, timeout_makes_all_loops_avoid_the_node);
+    tcase_add_test(t, stall_of_one_loop_makes_all_loops_avoid_its_node);
+    tcase_add_loop_test(t, reported_node_is_avoided_until_it_confirms_a_probe, 0, 4);
+    tcase_add_test(t, new_registrar_waits_for_an_owner_that_is_moving_to_it);
+    tcase_add_test(t, new_registrar_grants_a_claim_when_no_owner_comes);
     return t;
 }
