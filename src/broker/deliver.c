@@ -48,7 +48,7 @@ static void stalled_set(struct broker_conn *c, bool is_stalled)
 
 static size_t inbox_size_fraction(const struct broker_conn *to, size_t divisor)
 {
-    return (size_t)to->settings->value.session_inbox_size / divisor + 1;
+    return session_settings_qos0_count_max(&to->settings->value) / divisor + 1;
 }
 
 /* Runs when the queue of `to` may have shrunk: continues its retained messages, and resumes the

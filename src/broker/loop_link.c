@@ -146,7 +146,7 @@ bool broker_loop_link_is_full(const struct broker_loop *l)
  * in messages of this size. */
 static size_t pending_bytes_max(const struct broker_conn *c, const struct codec_msg *m)
 {
-    size_t n = (size_t)c->settings->value.session_inbox_size / INBOX_DIVISOR;
+    size_t n = session_settings_qos0_count_max(&c->settings->value) / INBOX_DIVISOR;
     n *= sizeof(struct record) + views_len(m);
     return n < PENDING_BYTES_MIN   ? PENDING_BYTES_MIN
            : n > PENDING_BYTES_MAX ? PENDING_BYTES_MAX

@@ -142,7 +142,7 @@ static bool goes_through_inbox(const struct broker_conn *c, uint8_t qos)
 
 static uint32_t page_max(const struct broker_retained *r)
 {
-    int64_t limit = r->conn->settings->value.session_inbox_size / 4 + 1;
+    int64_t limit = session_settings_qos0_count_max(&r->conn->settings->value) / 4 + 1;
     if (limit > PAGE_MAX)
         limit = PAGE_MAX;
     return (uint32_t)(r->messages_left < limit ? r->messages_left : limit);
@@ -171,7 +171,7 @@ static bool reserve_inbox_room(struct broker_conn *c, const struct codec_msg *ms
     uint64_t size = MSG_OVERHEAD + msg->topic.n + msg->payload.n + msg->props.n + msg->publisher.n;
     if (count == 0)
         o->bytes = 0;
-    if (count >= (uint64_t)c->settings->value.session_inbox_size ||
+    if (count >= session_settings_qos0_count_max(&c->settings->value) ||
         (max > 0 && count > 0 && (o->bytes == 0 || o->bytes + size > max)))
         return false;
     o->bytes += size;
@@ -194,7 +194,7 @@ static bool check_room_for_page(const struct broker_retained *r)
     uint64_t count = stored_count(c);
     return reader->inserting == 0 && reader->known_seq >= reader->inserted_seq &&
            reader->next_seq >= reader->known_seq &&
-           count + page_max(r) <= (uint64_t)c->settings->value.session_inbox_size &&
+           count + page_max(r) <= session_settings_qos0_count_max(&c->settings->value) &&
            (count == 0 || c->tenant->limits.queue_bytes_max == 0);
 }
 

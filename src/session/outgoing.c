@@ -216,8 +216,9 @@ static bool queue_admit(struct session *s, struct session_queue *q, const struct
     /* Publishers get acknowledgements for QoS 1 and 2 messages. If the host lets the publisher
      * wait, the messages already on their way must fit into the queue, so that only the bytes are
      * limited. */
-    int64_t count_max =
-        o->qos == 0 || o->is_without_backpressure ? s->settings->session_inbox_size : UINT32_MAX;
+    uint32_t count_max = o->qos == 0 || o->is_without_backpressure
+                             ? session_settings_qos0_count_max(s->settings)
+                             : UINT32_MAX;
     if (cost > s->queue_bytes_max)
         return false;
     while (q->count >= count_max || f->queue_bytes + cost > s->queue_bytes_max) {

@@ -36,6 +36,16 @@ struct session_setting {
 /* A larger payload fits neither into a command of the stores nor into a request to another node. */
 #define SESSION_PAYLOAD_MAX (12 << 20)
 
+#define SESSION_QOS0_COUNT_DEFAULT 1000 /* without SessionInboxSize */
+
+/* The most QoS 0 messages that wait for one client. */
+static inline uint32_t session_settings_qos0_count_max(const struct session_settings *s)
+{
+    if (s->session_inbox_size == 0)
+        return SESSION_QOS0_COUNT_DEFAULT;
+    return s->session_inbox_size < UINT32_MAX ? (uint32_t)s->session_inbox_size : UINT32_MAX;
+}
+
 /* All rows in the order of settings.def. */
 const struct session_setting *session_settings_table(size_t *out_count);
 
