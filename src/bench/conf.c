@@ -155,7 +155,7 @@ static void apply_scenario_defaults(struct bench_conf *c)
         c->publishers = c->subscribers; /* each publisher needs a subscriber */
     if (s == BENCH_FANOUT)
         c->publishers = 1;
-    if (s == BENCH_PAIRS || s == BENCH_FAILOVER)
+    if (s == BENCH_PAIRS || (s == BENCH_FAILOVER && c->subscribers != 1))
         c->subscribers = c->publishers;
     if (s == BENCH_CONN || s == BENCH_LOGIN || s == BENCH_SUBSCRIBE)
         c->publishers = 0;

@@ -27,9 +27,9 @@ void bench_failover_init(struct bench_load *l)
 {
     l->pair = mem_new(l->conf->publishers * sizeof *l->pair);
     for (uint32_t i = 0; i < l->conf->publishers; i++) {
-        for (unsigned k = 0; k < 2; k++) {
+        for (unsigned k = 0; k < 2; k++) { /* a single subscriber belongs to the first pair */
             struct bench_retry *r = &l->pair[i].retry[k];
-            r->client = k == 0 ? &l->publisher[i] : &l->subscriber[i];
+            r->client = k == 0 ? &l->publisher[i] : &l->subscriber[i % l->conf->subscribers];
             net_timer_init(&r->timer, on_retry_timer, r);
         }
         if (l->conf->qos > 0)

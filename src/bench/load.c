@@ -27,11 +27,23 @@ static void topic_put(const struct bench_load *l, uint64_t i, struct buf *out)
     buf_printf(out, "%s/%llu", l->conf->prefix, (unsigned long long)i);
 }
 
+/* True if all publishers send to one subscriber. */
+static bool is_fanin(const struct bench_conf *c)
+{
+    return c->scenario == BENCH_FANIN ||
+           (c->scenario == BENCH_FAILOVER && c->subscribers < c->publishers);
+}
+
+static bool has_track_per_publisher(const struct bench_conf *c)
+{
+    return is_fanin(c) || c->scenario == BENCH_SHARED || c->scenario == BENCH_RETAIN;
+}
+
 /* Appends the topic filter number i of a subscriber. */
 static void filter_put(const struct bench_client *c, uint32_t i, struct buf *out)
 {
     const struct bench_load *l = c->arg;
-    switch (l->conf->scenario) {
+    switch (is_fanin(l->conf) ? BENCH_FANIN : l->conf->scenario) {
     case BENCH_FANIN:
         buf_printf(out, "%s/+", l->conf->prefix);
         break;
@@ -84,8 +96,7 @@ static uint64_t track_sent_count(const struct bench_load *l, size_t t)
 static size_t track_of(const struct bench_load *l, const struct bench_client *sub,
                        uint32_t publisher)
 {
-    enum bench_scenario s = l->conf->scenario;
-    return s == BENCH_FANIN || s == BENCH_SHARED || s == BENCH_RETAIN ? publisher : sub->index;
+    return has_track_per_publisher(l->conf) ? publisher : sub->index;
 }
 
 static uint64_t fanout_of(const struct bench_load *l)
@@ -418,7 +429,7 @@ static bool parse_own_payload(const struct bench_load *l, const struct bench_cli
         return false;
     if ((conf->scenario == BENCH_PAIRS || conf->scenario == BENCH_FAILOVER ||
          conf->scenario == BENCH_OFFLINE) &&
-        out->publisher != c->index % conf->publishers)
+        !is_fanin(conf) && out->publisher != c->index % conf->publishers)
         return false;
     return out->seq < track_sent_count(l, track_of(l, c, out->publisher));
 }
@@ -464,7 +475,7 @@ static void on_acked(void *arg, struct bench_client *c)
 static void on_refused(void *arg, struct bench_client *c, uint64_t seq)
 {
     struct bench_load *l = arg;
-    bench_track_refused(&l->track[c->index], seq); /* failover: one track per pair */
+    bench_track_refused(&l->track[c->index], seq); /* failover: one track per publisher */
     c->delivered++;
     on_acked(l, c);
 }
@@ -628,10 +639,7 @@ void bench_load_run(struct bench_load *l, const struct bench_conf *conf, struct 
         client_init(l, &l->subscriber[i], i, false);
     if (has_live_subscribers(l) || conf->scenario == BENCH_OFFLINE ||
         conf->scenario == BENCH_RETAIN)
-        l->track_count = conf->scenario == BENCH_FANIN || conf->scenario == BENCH_SHARED ||
-                                 conf->scenario == BENCH_RETAIN
-                             ? conf->publishers
-                             : conf->subscribers;
+        l->track_count = has_track_per_publisher(conf) ? conf->publishers : conf->subscribers;
     l->track = mem_new(l->track_count * sizeof *l->track);
     l->payload = mem_new(conf->size);
     if (conf->scenario == BENCH_FAILOVER)

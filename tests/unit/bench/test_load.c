@@ -58,13 +58,16 @@ static const struct {
 } fault_cases[] = {{BENCH_PAIRS, 0, 4, 8},
                    {BENCH_FANIN, 1, 5, 64},
                    {BENCH_FANOUT, 2, 3, 64},
-                   {BENCH_SHARED, 1, 4, 64}};
+                   {BENCH_SHARED, 1, 4, 64},
+                   {BENCH_FAILOVER, 1, 5, 64}};
 
 START_TEST(lost_doubled_and_reordered_messages_are_counted)
 {
     struct bench_conf c =
         conf_of(fault_cases[_i].scenario, fault_cases[_i].qos, fault_cases[_i].version);
     c.window = fault_cases[_i].window;
+    if (c.scenario == BENCH_FAILOVER)
+        c.subscribers = 1;
     const struct bench_result *r = run_load(&c);
     ck_assert_ptr_null(r->error);
     ck_assert_uint_eq(r->published, c.publishers * 200);
