@@ -179,6 +179,9 @@ bench-logins: all $(B)/bench/login ## processor time of logins and access checks
 	@$(B)/bench/login && scripts/bench-logins
 bench-burst: all ## what a node keeps after 2000000 queued messages were delivered
 	@scripts/bench-burst
+.PHONY: bench-queue
+bench-queue: all ## one session with COUNT=10000000 queued messages on NODES=3: memory, restart, drain rate, disk space, latency
+	@scripts/bench-queue $(or $(COUNT),10000000) $(or $(NODES),3)
 bench-idle-cluster: all ## processor time, memory and gossip of three idle nodes (NODES=50: of fifty)
 	@scripts/bench-idle-cluster 60 $(or $(NODES),3)
 bench-tables: $(B)/bench/dist $(B)/bench/retain $(B)/bench/inbox ## figures of the three tables: memory, time

@@ -57,6 +57,8 @@ static const struct option_row row[] = {
         "subscribers have persistent sessions; sessions of earlier runs are removed first"),
     ROW("apart", FLAG, is_apart, NULL,
         "pairs: connect each publisher to another host than its subscriber"),
+    ROW("pause", FLAG, is_pausing, NULL,
+        "offline, backlog: print \"paused\" when the queues are filled, and wait for SIGUSR1"),
     ROW("json", FLAG, is_json, NULL, "print the results as one JSON object"),
     ROW("quiet", FLAG, is_quiet, NULL, "do not print progress"),
 };
@@ -147,7 +149,7 @@ static void apply_scenario_defaults(struct bench_conf *c)
         c->publishers = pubs[s] != 0 ? pubs[s] : 100;
     if (c->subscribers == 0)
         c->subscribers = subs[s] != 0 ? subs[s] : 100;
-    if (s == BENCH_FANIN || s == BENCH_RETAIN)
+    if (s == BENCH_FANIN || s == BENCH_RETAIN || s == BENCH_BACKLOG)
         c->subscribers = 1;
     if (s == BENCH_RETAIN)
         c->publishers = 1;
@@ -176,7 +178,7 @@ static void apply_scenario_defaults(struct bench_conf *c)
         c->size = BENCH_PAYLOAD_MIN;
     if (c->host_count == 0)
         (void)host_add(c, "127.0.0.1");
-    if (s == BENCH_OFFLINE) {
+    if (s == BENCH_OFFLINE || s == BENCH_BACKLOG) {
         c->is_persistent = true;
         if (c->count == 0)
             c->count = 10000;

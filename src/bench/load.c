@@ -2,8 +2,8 @@
  *
  *   CONNECT --all ready--> RUN --count or seconds--> DRAIN --all arrived, or timeout--> DONE
  *
- * Scenarios with several rounds (subscribe, retain, offline) repeat CONNECT and RUN.  `round` is
- * the number of the round. */
+ * Scenarios with several rounds (subscribe, retain, offline, backlog) repeat CONNECT and RUN.
+ * `round` is the number of the round. */
 #include "bench/load.h"
 
 #include <stdio.h>
@@ -22,6 +22,12 @@
 
 /* ---- topics and receivers ---- */
 
+/* True if the subscribers are disconnected while the publishers send. */
+static bool is_offline(const struct bench_load *l)
+{
+    return l->conf->scenario == BENCH_OFFLINE || l->conf->scenario == BENCH_BACKLOG;
+}
+
 static void topic_put(const struct bench_load *l, uint64_t i, struct buf *out)
 {
     buf_printf(out, "%s/%llu", l->conf->prefix, (unsigned long long)i);
@@ -30,7 +36,7 @@ static void topic_put(const struct bench_load *l, uint64_t i, struct buf *out)
 /* True if all publishers send to one subscriber. */
 static bool is_fanin(const struct bench_conf *c)
 {
-    return c->scenario == BENCH_FANIN ||
+    return c->scenario == BENCH_FANIN || c->scenario == BENCH_BACKLOG ||
            (c->scenario == BENCH_FAILOVER && c->subscribers < c->publishers);
 }
 
@@ -45,6 +51,7 @@ static void filter_put(const struct bench_client *c, uint32_t i, struct buf *out
     const struct bench_load *l = c->arg;
     switch (is_fanin(l->conf) ? BENCH_FANIN : l->conf->scenario) {
     case BENCH_FANIN:
+    case BENCH_BACKLOG:
         buf_printf(out, "%s/+", l->conf->prefix);
         break;
     case BENCH_FANOUT:
@@ -91,8 +98,7 @@ static uint64_t track_sent_count(const struct bench_load *l, size_t t)
     return n / subscriber_count + (position < n % subscriber_count);
 }
 
-/* Index of the track that counts a message: one per publisher if subscribers receive from several
- * publishers or share a subscription, otherwise one per subscriber. */
+/* Index of the track that counts a message. */
 static size_t track_of(const struct bench_load *l, const struct bench_client *sub,
                        uint32_t publisher)
 {
@@ -113,8 +119,7 @@ static bool has_live_subscribers(const struct bench_load *l)
 /* True in the round of offline and retain that reads the published messages. */
 static bool is_reading(const struct bench_load *l)
 {
-    return (l->conf->scenario == BENCH_OFFLINE && l->round == 2) ||
-           (l->conf->scenario == BENCH_RETAIN && l->round == 1);
+    return (is_offline(l) && l->round == 2) || (l->conf->scenario == BENCH_RETAIN && l->round == 1);
 }
 
 /* ---- publishing ---- */
@@ -206,18 +211,17 @@ static void publish_at_rate(struct bench_load *l, usec_t now)
 /* Number of clients that connect in this round. */
 static uint32_t client_count(const struct bench_load *l)
 {
-    if (l->conf->scenario == BENCH_OFFLINE || l->conf->scenario == BENCH_RETAIN)
-        return l->round == 0 && l->conf->scenario == BENCH_OFFLINE ? l->conf->subscribers
-               : l->conf->scenario == BENCH_RETAIN                 ? 1
-               : l->round == 1                                     ? l->conf->publishers
-                                                                   : l->conf->subscribers;
+    if (l->conf->scenario == BENCH_RETAIN)
+        return 1;
+    if (is_offline(l))
+        return l->round == 1 ? l->conf->publishers : l->conf->subscribers;
     return l->conf->subscribers + l->conf->publishers;
 }
 
 /* Client i of this round in connection order: subscribers first. */
 static struct bench_client *client_at(struct bench_load *l, uint32_t i)
 {
-    if (l->conf->scenario == BENCH_OFFLINE)
+    if (is_offline(l))
         return l->round == 1 ? &l->publisher[i] : &l->subscriber[i];
     if (l->conf->scenario == BENCH_RETAIN)
         return l->round == 0 ? &l->publisher[0] : &l->subscriber[0];
@@ -307,15 +311,25 @@ static bool all_published(const struct bench_load *l)
     return count_max != 0;
 }
 
-/* Ends the publishing round of an offline or retain run and starts the reading round. */
-static void reading_round_begin(struct bench_load *l, usec_t now)
+static void reading_round_begin(struct bench_load *l)
+{
+    round_begin(l, l->round + 1);
+    l->drain_deadline = l->round_began + l->conf->drain_sec * USEC_SEC;
+}
+
+/* Ends the publishing round of an offline, backlog or retain run. */
+static void publishing_round_end(struct bench_load *l, usec_t now)
 {
     l->result.run_usec = usec_until(l->run_began, now);
     for (uint32_t i = 0; i < l->conf->publishers; i++)
         bench_client_disconnect(&l->publisher[i]);
-    round_begin(l, l->round + 1);
-    if (l->conf->scenario == BENCH_OFFLINE || l->conf->scenario == BENCH_RETAIN)
-        l->drain_deadline = now + l->conf->drain_sec * USEC_SEC;
+    if (!l->conf->is_pausing) {
+        reading_round_begin(l);
+        return;
+    }
+    l->phase = BENCH_PHASE_PAUSED;
+    puts("paused");
+    fflush(stdout);
 }
 
 /* Starts publishing and the measurement. */
@@ -365,6 +379,7 @@ static void on_all_ready(struct bench_load *l)
         }
         break;
     case BENCH_OFFLINE:
+    case BENCH_BACKLOG:
         if (l->round == 0)
             for (uint32_t i = 0; i < l->conf->subscribers; i++)
                 bench_client_disconnect(&l->subscriber[i]);
@@ -500,7 +515,7 @@ static void on_disconnected(void *arg, struct bench_client *c)
         bench_client_connect(c);
         return;
     }
-    if (l->conf->scenario != BENCH_OFFLINE || l->round != 0 || c->is_publisher)
+    if (!is_offline(l) || l->round != 0 || c->is_publisher)
         return;
     if (--l->ready_count == 0)
         round_begin(l, 1);
@@ -572,8 +587,8 @@ static void on_tick(void *arg, usec_t now)
         }
         if (now < l->run_ends && !all_published(l))
             return;
-        if (l->conf->scenario == BENCH_OFFLINE || l->conf->scenario == BENCH_RETAIN)
-            reading_round_begin(l, now);
+        if (is_offline(l) || l->conf->scenario == BENCH_RETAIN)
+            publishing_round_end(l, now);
         else
             drain_begin(l, now);
     } else if (l->phase == BENCH_PHASE_DRAIN) {
@@ -637,8 +652,7 @@ void bench_load_run(struct bench_load *l, const struct bench_conf *conf, struct 
         client_init(l, &l->publisher[i], i, true);
     for (uint32_t i = 0; i < conf->subscribers; i++)
         client_init(l, &l->subscriber[i], i, false);
-    if (has_live_subscribers(l) || conf->scenario == BENCH_OFFLINE ||
-        conf->scenario == BENCH_RETAIN)
+    if (has_live_subscribers(l) || is_offline(l) || conf->scenario == BENCH_RETAIN)
         l->track_count = has_track_per_publisher(conf) ? conf->publishers : conf->subscribers;
     l->track = mem_new(l->track_count * sizeof *l->track);
     l->payload = mem_new(conf->size);
@@ -662,6 +676,13 @@ void bench_load_end(struct bench_load *l)
 {
     if (l->phase == BENCH_PHASE_RUN)
         l->run_ends = 0;
+    bench_load_resume(l);
+}
+
+void bench_load_resume(struct bench_load *l)
+{
+    if (l->phase == BENCH_PHASE_PAUSED)
+        reading_round_begin(l);
 }
 
 void bench_load_deinit(struct bench_load *l)

@@ -8,6 +8,7 @@
 enum bench_phase {
     BENCH_PHASE_CONNECT, /* clients connect and subscribe */
     BENCH_PHASE_RUN,     /* publishers send messages */
+    BENCH_PHASE_PAUSED,  /* the queues are filled; waiting for bench_load_resume */
     BENCH_PHASE_DRAIN,   /* no new messages; waiting for messages in flight */
     BENCH_PHASE_DONE,
 };
@@ -70,8 +71,8 @@ struct bench_load {
     uint32_t rate_next;           /* index of the next publisher */
     uint64_t cpu_at_start, cpu_self_at_start; /* CPU times of the broker and of this process */
     uint8_t *payload;             /* scratch buffer of conf->size bytes */
-    /* offline: 0 subscribe and disconnect, 1 fill the queues, 2 read; retain: 0 publish, 1 read;
-     * subscribe: 0 connect, 1 subscribe */
+    /* offline, backlog: 0 subscribe and disconnect, 1 fill the queues, 2 read;
+     * retain: 0 publish, 1 read; subscribe: 0 connect, 1 subscribe */
     uint32_t round;
     usec_t round_began;
 };
@@ -80,8 +81,10 @@ struct bench_load {
 void bench_load_run(struct bench_load *l, const struct bench_conf *conf, struct net_loop *loop,
                     struct net_tls *tls, void (*progress)(const struct bench_load *l));
 
-/* Ends the run early.  The drain phase still follows.  No effect in other phases. */
+/* Ends the run or its pause early.  The drain phase still follows.  No effect in other phases. */
 void bench_load_end(struct bench_load *l);
+/* Begins the reading round of a paused run.  No effect in other phases. */
+void bench_load_resume(struct bench_load *l);
 void bench_load_deinit(struct bench_load *l);
 
 /* Sends message number seq of publisher p; is_dup if it is sent again. */

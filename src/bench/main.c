@@ -1,6 +1,7 @@
 /* bilrost-bench.  SPDX-License-Identifier: Apache-2.0
  *
  * The first SIGINT or SIGTERM ends the run early, with a report.  The second one ends the process.
+ * SIGUSR1 continues a run that waits because of --pause.
  *
  * Exit codes: 0 success; 1 the run failed, lost messages (QoS 1 and 2) or duplicated them (QoS 2);
  * 64 usage; 66 certificates unreadable; 68 unknown host; 69 no connection. */
@@ -49,6 +50,10 @@ static void on_signal(void *arg, unsigned events)
     (void)events;
     if (read(s->fd, &info, sizeof info) != (ssize_t)sizeof info)
         return;
+    if (info.ssi_signo == SIGUSR1) {
+        bench_load_resume(s->load);
+        return;
+    }
     if (s->was_signalled)
         _exit(1);
     s->was_signalled = true;
@@ -62,6 +67,7 @@ static int signals_open(void)
     sigemptyset(&set);
     sigaddset(&set, SIGINT);
     sigaddset(&set, SIGTERM);
+    sigaddset(&set, SIGUSR1);
     sigprocmask(SIG_BLOCK, &set, NULL);
     return signalfd(-1, &set, SFD_CLOEXEC | SFD_NONBLOCK);
 }

@@ -17,7 +17,7 @@ static double ms(usec_t v)
 
 void bench_report_progress(const struct bench_load *l)
 {
-    static const char *const phase[] = {"connecting", "running", "draining", "done"};
+    static const char *const phase[] = {"connecting", "running", "paused", "draining", "done"};
     usec_t elapsed =
         net_clock_now() - (l->phase == BENCH_PHASE_CONNECT ? l->started : l->run_began);
     fprintf(stderr,

@@ -74,6 +74,8 @@ def test_bench_reads_stored_and_retained_messages(w):
                       "--prefix", topic("bench"))
             sent = min(int(publishers), 4) * 50
             assert (r["published"], r["received"], r["lost"], r["duplicate"]) == (sent, sent, 0, 0), r
+        r = bench(w, "backlog", "--qos", "1", "--publishers", "3", "--count", "50", "--mqtt", v, "--prefix", topic("bench"))
+        assert (r["subscribers"], r["received"], r["lost"], r["duplicate"]) == (1, 150, 0, 0), r
         r = bench(w, "conn", "--subscribers", "5", "--mqtt", v)
         assert r["connect_ms"] > 0, r
         r = bench(w, "login", "--subscribers", "5", "--seconds", "1", "--mqtt", v)
