@@ -191,7 +191,7 @@ void api_inbox_sub(struct api_request *req)
     op->broker_tenant = t;
     op->stores = stores_client_get(req->api->conf.stores, /*loop=*/0);
     op->conn_id = CONN_ID_FIRST | (req->id & (CONN_ID_FIRST - 1));
-    op->expiry_sec = (uint32_t)t->loop[0].settings->value.max_session_expiry_seconds;
+    op->expiry_sec = session_settings_default_expiry_sec(&t->loop[0].settings->value);
     op->filters = api_body_parse(req, CODEC_JSON_OBJECT);
     if (!op->filters || !require_valid_subs(req, op)) {
         codec_json_free(op->filters);

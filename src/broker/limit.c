@@ -192,7 +192,8 @@ bool broker_limit_connect(struct broker_conn *c)
 
 bool broker_limit_join_tenant(struct broker_conn *c, struct broker_tenant *t)
 {
-    uint32_t own = t->limits.queue_bytes_max;
+    uint32_t own =
+        t->limits.queue_bytes_max < UINT32_MAX ? (uint32_t)t->limits.queue_bytes_max : UINT32_MAX;
     c->tenant = t;
     session_budget_set(c->session, &t->memory,
                        own ? own : c->listener->session_conf.queue_bytes_max);

@@ -32,6 +32,10 @@ const struct node_key *node_key_find(const struct node_keys *t, struct str path)
 /* Parses text and sets key k in the struct at base.  Returns NULL, or the rest of an error sentence
  * in `why`. */
 const char *node_key_set(const struct node_key *k, void *base, struct str text, char why[256]);
+/* The unit of a text that is a size or a percentage. */
+#define NODE_KEY_SHARE "bytes or percent"
+/* Parses such a text. whole_bytes is 100 percent. */
+must_use bool node_key_share_parse(struct str text, uint64_t whole_bytes, uint64_t *out_bytes);
 void node_keys_init(const struct node_keys *t, void *base);
 void node_keys_deinit(const struct node_keys *t, void *base);
 /* Writes the value in the syntax of the file. */

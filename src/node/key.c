@@ -105,6 +105,24 @@ static bool parse_number(struct str text, bool is_bytes, int64_t *out)
     return true;
 }
 
+bool node_key_share_parse(struct str text, uint64_t whole_bytes, uint64_t *out_bytes)
+{
+    text = text_trim(text);
+    uint64_t percent;
+    int64_t bytes;
+    if (text.n > 0 && text.p[text.n - 1] == '%') {
+        if (!str_to_u64(text_trim(str_view(text.p, text.n - 1)), &percent) || percent < 1 ||
+            percent > 100)
+            return false;
+        *out_bytes = whole_bytes / 100 * percent;
+        return true;
+    }
+    if (!parse_number(text, /*is_bytes=*/true, &bytes) || bytes < 0)
+        return false;
+    *out_bytes = (uint64_t)bytes;
+    return true;
+}
+
 /* Times take no suffix, because "1m" would mean 1,048,576 and not one minute. */
 static bool is_time(const struct node_key *k)
 {
@@ -183,6 +201,12 @@ const char *node_key_set(const struct node_key *k, void *base, struct str text, 
     }
     if (k->kind == NODE_KEY_ENUM && !is_choice(k->unit, text)) {
         snprintf(why, 256, "is \"%.*s\", but must be one of %s", STR_ARG(text), k->unit);
+        return why;
+    }
+    if (strcmp(k->unit, NODE_KEY_SHARE) == 0 && !node_key_share_parse(text, 0, &(uint64_t){0})) {
+        snprintf(why, 256,
+                 "is \"%.*s\", but must be a size such as \"20G\", or \"1%%\" to \"100%%\"",
+                 (int)(text.n < 80 ? text.n : 80), text.p);
         return why;
     }
     char **slot = at;

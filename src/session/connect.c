@@ -305,7 +305,7 @@ static uint32_t granted_expiry_sec(const struct session *s, const struct codec_m
     if (is_transient || settings->force_transient)
         return 0;
     if (c->version != CODEC_MQTT_V5)
-        return c->is_clean ? 0 : (uint32_t)settings->max_session_expiry_seconds;
+        return c->is_clean ? 0 : session_settings_default_expiry_sec(settings);
     int64_t requested =
         CODEC_MQTT_HAS(&c->props, SESSION_EXPIRY_INTERVAL) ? c->props.session_expiry_sec : 0;
     if (requested == 0)
@@ -313,9 +313,8 @@ static uint32_t granted_expiry_sec(const struct session *s, const struct codec_m
     requested = requested < settings->min_session_expiry_seconds
                     ? settings->min_session_expiry_seconds
                     : requested;
-    return (uint32_t)(requested > settings->max_session_expiry_seconds
-                          ? settings->max_session_expiry_seconds
-                          : requested);
+    uint32_t max = session_settings_expiry_sec_max(settings);
+    return requested > max ? max : (uint32_t)requested;
 }
 
 static void will_save(struct session *s, const struct codec_mqtt_connect *c)

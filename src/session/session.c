@@ -195,8 +195,8 @@ static void on_disconnect(struct session *s, struct codec_mqtt_packet *p, struct
             p->why = "MQTT5 3.14.2.2.2: session expiry after none at CONNECT";
             r = CODEC_MQTT_RC_PROTOCOL_ERROR;
         } else if (s->expiry_sec != 0) {
-            int64_t max = s->settings->max_session_expiry_seconds;
-            s->expiry_sec = d.props.session_expiry_sec > max ? (uint32_t)max : d.props.session_expiry_sec;
+            uint32_t max = session_settings_expiry_sec_max(s->settings);
+            s->expiry_sec = d.props.session_expiry_sec > max ? max : d.props.session_expiry_sec;
         }
     }
     if (r != 0) {

@@ -1,6 +1,8 @@
 /* The settings of a tenant.  SPDX-License-Identifier: Apache-2.0 */
 #include "session/settings.h"
 
+#define DEFAULT_EXPIRY_SEC 2592000 /* 30 days */
+
 static const struct session_setting table[] = {
 #define X(Name, field, KIND, def, min, max, WHEN, meaning) \
     {#Name, SESSION_SETTING_##KIND, SESSION_SETTING_##WHEN, def, min, max, meaning, \
@@ -61,9 +63,24 @@ void session_settings_clamp(struct session_settings *s)
     }
 }
 
+uint32_t session_settings_expiry_sec_max(const struct session_settings *s)
+{
+    return s->max_session_expiry_seconds != 0 ? (uint32_t)s->max_session_expiry_seconds
+                                              : UINT32_MAX;
+}
+
+uint32_t session_settings_default_expiry_sec(const struct session_settings *s)
+{
+    if (s->max_session_expiry_seconds != 0)
+        return (uint32_t)s->max_session_expiry_seconds;
+    return s->min_session_expiry_seconds > DEFAULT_EXPIRY_SEC
+               ? (uint32_t)s->min_session_expiry_seconds
+               : DEFAULT_EXPIRY_SEC;
+}
+
 const char *session_settings_conflict(const struct session_settings *s)
 {
-    if (s->min_session_expiry_seconds > s->max_session_expiry_seconds)
+    if (s->min_session_expiry_seconds > session_settings_expiry_sec_max(s))
         return "MinSessionExpirySeconds";
     return NULL;
 }

@@ -46,6 +46,12 @@ static inline uint32_t session_settings_qos0_count_max(const struct session_sett
     return s->session_inbox_size < UINT32_MAX ? (uint32_t)s->session_inbox_size : UINT32_MAX;
 }
 
+/* The longest Session Expiry Interval that a client gets. */
+uint32_t session_settings_expiry_sec_max(const struct session_settings *s);
+
+/* The expiry of a persistent session whose client cannot ask for one: MQTT 3, and the admin API. */
+uint32_t session_settings_default_expiry_sec(const struct session_settings *s);
+
 /* All rows in the order of settings.def. */
 const struct session_setting *session_settings_table(size_t *out_count);
 

@@ -107,7 +107,7 @@ def limits():
 
 def said(value, meaning):
     if value == "more" or value in ("2147483647", "4294967295", "9223372036854775807"):
-        return "never" if "expir" in meaning else "no limit"
+        return "no limit"
     if value == "0":
         return "one per processor" if "one per processor" in meaning else "no limit"
     return "{:,}".format(int(value))

@@ -344,7 +344,8 @@ def persistent_fanout_bytes(port, other):
 
 @case(MaxSessionExpirySeconds="50")
 def expiry_max(port, other):
-    assert [connack_property(p, 0x11, p=[(0x11, 100)]) for p in (port, other)] == [50, None]
+    for seconds_asked in (100, 400 * 86400, 0xFFFFFFFF):
+        assert [connack_property(p, 0x11, p=[(0x11, seconds_asked)]) for p in (port, other)] == [50, None]
 
 
 @case(MinSessionExpirySeconds="30")

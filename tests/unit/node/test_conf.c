@@ -45,7 +45,7 @@ static void change_value(const struct node_key *k, struct node_conf *c)
 {
     struct buf was = {0}, now = {0};
     char why[256], number[32];
-    struct str choices = str_of(k->unit), text = STR("changed");
+    struct str choices = str_of(k->unit), text = STR("7%");
     bool is_number = k->kind == NODE_KEY_NUM || k->kind == NODE_KEY_BOOL;
     node_key_format(k, c, &was);
     for (int i = 0; i < 2 && (i == 0 || str_eq(buf_str(&was), buf_str(&now))); i++) {
@@ -212,6 +212,8 @@ START_TEST(configuration_errors_are_reported)
          "MaximumQoS is 3, but must be between 0 and 2"},
         {"tenants: { default: { MinSessionExpirySeconds = 100; MaxSessionExpirySeconds = 5; }; };",
          "SessionExpirySeconds"},
+        {"queue_disk_max = \"101%\";", "queue_disk_max is \"101%\", but must be a size"},
+        {"queue_disk_max = \"half\";", "queue_disk_max is \"half\", but must be a size"},
         {"workers = 1;\n  workers = 2;", ":2: duplicate setting name at \"workers\""},
         {"tenants: { a: { MaximumQoS = 1;\nMaximumQoS = 2; }; };",
          ":2: duplicate setting name at \"MaximumQoS\""},

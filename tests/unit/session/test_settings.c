@@ -8,7 +8,7 @@ START_TEST(default_settings_are_in_range)
     struct session_settings s;
     size_t n;
     const struct session_setting *row = session_settings_table(&n);
-    ck_assert_uint_eq(n, 40);
+    ck_assert_uint_eq(n, 41);
     session_settings_init(&s);
     session_settings_check(&s);
     for (size_t i = 0; i < n; i++) {
@@ -32,7 +32,10 @@ START_TEST(settings_are_found_by_name)
     ck_assert_ptr_null(session_settings_find(STR("maximumqos")));
     ck_assert_ptr_null(session_settings_find(STR("")));
     ck_assert_ptr_null(session_settings_conflict(&s));
-    s.min_session_expiry_seconds = s.max_session_expiry_seconds + 1;
+    s.min_session_expiry_seconds = 3000000; /* above the 30 days of MQTT 3, which it extends */
+    ck_assert_ptr_null(session_settings_conflict(&s));
+    ck_assert_uint_eq(session_settings_default_expiry_sec(&s), 3000000);
+    s.max_session_expiry_seconds = s.min_session_expiry_seconds - 1;
     ck_assert_str_eq(session_settings_conflict(&s), "MinSessionExpirySeconds");
 }
 END_TEST
