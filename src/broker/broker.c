@@ -20,6 +20,7 @@
 #include "broker/held_publish_priv.h"
 #include "broker/inbox_reader_priv.h"
 #include "broker/lookup_priv.h"
+#include "broker/loss_priv.h"
 #include "broker/forward_priv.h"
 #include "broker/order_priv.h"
 #include "broker/peer_priv.h"
@@ -232,6 +233,7 @@ static void loop_init(struct broker *b, unsigned i)
     list_init(&l->traces);
     broker_targets_init(l);
     broker_top_init(l);
+    broker_loss_init(l);
     broker_loop_link_init(l);
 }
 
@@ -258,6 +260,7 @@ static void loop_deinit(struct broker_loop *l)
     broker_order_deinit(l);
     broker_pending_deinit(l);
     broker_peer_deinit(l);
+    broker_loss_deinit(l);
     map_deinit(&l->by_conn_id);
     map_deinit(&l->tenants);
     map_deinit(&l->route_changes);
@@ -597,6 +600,7 @@ void broker_metrics_format(struct broker *b, const struct stores_tenant_usage *u
             out, "mqtt_event_count_total{event=\"%s\"} %llu\n",
             broker_event_name((enum broker_event_id)id),
             (unsigned long long)atomic_load_explicit(&b->events.count[id], memory_order_relaxed));
+    broker_loss_metrics_format(b, out);
     mem_free(name);
     mem_free(sum);
 }

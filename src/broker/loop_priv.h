@@ -173,6 +173,7 @@ struct broker_loop {
         struct broker_failure *ring;           /* NULL: none yet */
         uint64_t count;                        /* failures recorded so far */
     } failures;
+    struct broker_losses *losses; /* dropped messages (loss.c) */
     bool is_draining;
     uint32_t refused_count; /* connections over a limit that wait for their CONNACK */
     size_t redirect_round_robin; /* picks the next server reference */
