@@ -124,7 +124,7 @@ static void claim_done(void *arg, enum outcome outcome)
                               .conn_id = op->conn_id,
                               .expiry_sec = op->expiry_sec,
                               .receive_max = 1,
-                              .queue_len_max = session_settings_qos0_count_max(s),
+                              .queue_len_max = (uint64_t)s->session_inbox_size,
                               .queue_byte_max = op->broker_tenant->limits.queue_bytes_max,
                               .is_drop_oldest = s->qos0_drop_oldest != 0,
                               .user = op->user};

@@ -131,6 +131,29 @@ static void host_accounts_changed(void *arg)
             net_loop_post(NULL, b->loop[i].net, &b->loop[i].accounts_message, on_accounts_changed);
 }
 
+/* Callback of the stores: a queue has dropped messages. */
+static void host_dropped(void *arg, unsigned loop, const struct stores_dropped *d)
+{
+    static const enum broker_loss_cause cause[STORES_DROP_CAUSE_COUNT] = {
+        [STORES_DROP_LIMIT] = BROKER_LOSS_QUEUE_LIMIT,
+        [STORES_DROP_DISK] = BROKER_LOSS_DISK_BUDGET,
+        [STORES_DROP_EXPIRED] = BROKER_LOSS_SESSION_EXPIRED,
+        [STORES_DROP_CLEAN_START] = BROKER_LOSS_CLEAN_START,
+        [STORES_DROP_ENDED] = BROKER_LOSS_SESSION_ENDED,
+        [STORES_DROP_DELETED] = BROKER_LOSS_DELETED,
+        [STORES_DROP_PURGED] = BROKER_LOSS_PURGED,
+        [STORES_DROP_GROUP_ENDED] = BROKER_LOSS_GROUP_ENDED,
+    };
+    struct broker *b = arg;
+    broker_loss_record(&b->loop[loop], &(struct broker_loss){.tenant = d->tenant,
+                                                             .client = d->client,
+                                                             .user = d->user,
+                                                             .count = d->count,
+                                                             .cause = cause[d->cause],
+                                                             .is_connected = d->is_connected,
+                                                             .is_qos0 = d->is_qos0});
+}
+
 /* A will that is being published. */
 struct will {
     struct broker_loop *loop;
@@ -298,7 +321,8 @@ struct broker *broker_new(const struct broker_conf *conf)
                                     host_will,
                                     broker_restore_on_route_lost,
                                     host_is_closed_by_client,
-                                    host_accounts_changed};
+                                    host_accounts_changed,
+                                    host_dropped};
     b->loop = mem_new(b->loop_count * sizeof(*b->loop));
     for (unsigned i = 0; i < b->loop_count; i++)
         loop_init(b, i);

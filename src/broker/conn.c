@@ -138,7 +138,7 @@ static void conn_free(struct broker_conn *c)
     broker_limit_leave(c);
     session_free(c->session);
     broker_settings_unref(c->settings);
-    mem_free(c->inbox_reader);
+    broker_inbox_reader_free(c->inbox_reader);
     broker_connect_state_free(c);
     broker_access_end(c);
     broker_acl_free(c->acl);

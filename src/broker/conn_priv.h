@@ -26,6 +26,11 @@ struct broker_inbox_reader {
     uint64_t qos0_acked_seq, qos0_committed_seq;
     uint64_t head_seq;    /* of the last commit, which may be in progress */
     uint64_t deleted_seq; /* the inbox has deleted the messages below this number */
+    /* for the commit: the offsets of delivered messages above head_seq, in their order */
+    struct broker_inbox_offset {
+        uint64_t seq, offset;
+    } * offsets;
+    size_t offset_count, offset_cap;
     /* when the last message for the session was published; 0: none yet */
     uint64_t last_delivered_hlc;
     bool is_fetching, is_fetching_qos0, is_committing;

@@ -533,7 +533,7 @@ static void connect_claimed(void *arg, enum outcome outcome)
         .is_clean = a->is_clean_start,
         .expiry_sec = a->is_persistent ? a->expiry_sec : 0,
         .receive_max = receive_max(c->connect_state->connect),
-        .queue_len_max = session_settings_qos0_count_max(s),
+        .queue_len_max = (uint64_t)s->session_inbox_size,
         .queue_byte_max = c->tenant->limits.queue_bytes_max,
         .is_drop_oldest = s->qos0_drop_oldest != 0,
         .user = c->user,

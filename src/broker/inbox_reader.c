@@ -8,6 +8,7 @@
 
 #include "base/mem.h"
 #include "broker/deliver_priv.h"
+#include "broker/loss_priv.h"
 #include "broker/retained_priv.h"
 #include "broker/top_priv.h"
 #include "dist/index.h"
@@ -20,13 +21,51 @@ static struct stores_session session_of(const struct broker_conn *c)
                                    c->inbox_reader->incarnation, c->inbox_reader->attach_seq};
 }
 
+void broker_inbox_reader_free(struct broker_inbox_reader *reader)
+{
+    if (reader)
+        mem_free(reader->offsets);
+    mem_free(reader);
+}
+
+static void offset_remember(struct broker_inbox_reader *reader, const struct stores_delivery *d)
+{
+    reader->offsets = mem_grow(reader->offsets, &reader->offset_cap, reader->offset_count + 1,
+                               sizeof(*reader->offsets));
+    reader->offsets[reader->offset_count++] = (struct broker_inbox_offset){d->seq, d->offset};
+}
+
+/* Forgets the offsets of the messages below head_seq, and returns the last one; 0: none. */
+static uint64_t offset_take(struct broker_inbox_reader *reader, uint64_t head_seq)
+{
+    size_t n = 0;
+    while (n < reader->offset_count && reader->offsets[n].seq < head_seq)
+        n++;
+    if (n == 0)
+        return 0;
+    uint64_t offset = reader->offsets[n - 1].offset;
+    reader->offset_count -= n;
+    memmove(reader->offsets, reader->offsets + n, reader->offset_count * sizeof(*reader->offsets));
+    return offset;
+}
+
+void broker_inbox_reader_record_denied(struct broker_conn *c)
+{
+    broker_loss_record(c->loop, &(struct broker_loss){.tenant = c->tenant->name,
+                                                      .client = session_client_id(c->session),
+                                                      .user = c->user,
+                                                      .count = 1,
+                                                      .cause = BROKER_LOSS_NOT_AUTHORIZED,
+                                                      .is_connected = true});
+}
+
 /* Passes one stored message to the session, and returns the result of session_deliver. A withheld
  * message (not readable, or an outdated retained one) is not sent, but leaves the queue too. */
 static int deliver_stored(struct broker_conn *c, const struct stores_delivery *in)
 {
     bool is_replay = (in->options & BROKER_OPTION_REPLAY) != 0;
-    bool is_withheld = (is_replay && broker_retained_is_overtaken(c, in->msg->topic)) ||
-                       !broker_conn_may_read(c, in->msg->topic);
+    bool is_denied = !broker_conn_may_read(c, in->msg->topic);
+    bool is_withheld = is_denied || (is_replay && broker_retained_is_overtaken(c, in->msg->topic));
     if (is_withheld && in->qos == 0)
         return SESSION_DELIVER_E_DROPPED;
     if (unlikely(in->msg->is_retain && c->overtaken) && !is_replay &&
@@ -44,12 +83,16 @@ static int deliver_stored(struct broker_conn *c, const struct stores_delivery *i
         .sub_id_count = in->sub_id_count,
     };
     int r = session_deliver(c->session, &d, broker_conn_prepare_out(c));
+    if (in->offset != 0 && r != SESSION_DELIVER_E_FULL)
+        offset_remember(c->inbox_reader, in);
     if (unlikely(is_replay) && r != SESSION_DELIVER_E_FULL)
         broker_retained_replay_done(c);
     if (r == SESSION_DELIVER_E_DROPPED) {
         broker_deliver_flush_counts(c, &c->loop->deliver_out);
         broker_conn_mark_dirty(c);
     }
+    if (is_denied && r == SESSION_DELIVER_E_DROPPED)
+        broker_inbox_reader_record_denied(c);
     if (is_withheld)
         return r;
     c->delivered_total += r == 0;
@@ -239,8 +282,12 @@ void broker_inbox_reader_commit(struct broker_conn *c)
         phases[i] = (struct stores_msg_phase){commit.rec_seq[i], STORES_PHASE_RECEIVED};
     reader->is_committing = true;
     broker_conn_ref(c);
-    stores_commit(c->loop->stores, &s, commit.head_seq - 1, reader->qos0_acked_seq, phases,
-                  commit.rec_count, commit_done, c);
+    struct stores_commit progress = {.acked_seq = commit.head_seq - 1,
+                                     .qos0_acked_seq = reader->qos0_acked_seq,
+                                     .offset = offset_take(reader, commit.head_seq),
+                                     .phases = phases,
+                                     .phase_count = commit.rec_count};
+    stores_commit(c->loop->stores, &s, &progress, commit_done, c);
 }
 
 /* Does not wait for a commit in progress: the inbox applies both in their order. */

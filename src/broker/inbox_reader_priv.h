@@ -8,10 +8,16 @@
 
 #include "broker/conn_priv.h"
 
+/* NULL is allowed. */
+void broker_inbox_reader_free(struct broker_inbox_reader *reader);
+
 /* Callbacks of the stores: stores_host.deliver and .backlog. */
 void broker_inbox_reader_deliver(struct broker_conn *c, const struct stores_delivery *d,
                                  size_t count);
 void broker_inbox_reader_backlog(struct broker_conn *c, uint64_t next_seq);
+
+/* Records that the access rules have withheld a stored message from the client. */
+void broker_inbox_reader_record_denied(struct broker_conn *c);
 
 /* Fetches messages that the session does not have yet, if it has room. */
 void broker_inbox_reader_fetch(struct broker_conn *c);

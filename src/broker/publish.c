@@ -243,25 +243,27 @@ struct early_ack {
     char topic[]; /* for reports */
 };
 
-/* Counts and reports the sessions whose queue was full. */
+/* Counts and reports the sessions whose queue was full. The leader of their range logs each of them. */
 static void report_overflow(struct broker_loop *l, struct broker_tenant *tenant,
                             const struct stores_inserted *r, struct str topic)
 {
     struct broker_event_client full = {
         .tenant = tenant->name, .user = r->full_user, .client_id = r->full_client, .topic = topic};
-    if (r->dropped + r->displaced == 0)
+    if (r->dropped + r->displaced + r->refused == 0)
         return;
     broker_metric_add(broker_loop_metrics(l, tenant), BROKER_M_DROP_OVERFLOW,
                       r->dropped + r->displaced);
-    broker_loop_report(l, BROKER_EV_OVERFLOWED, &full, "");
+    broker_loop_report(l, BROKER_EV_OVERFLOWED, &full,
+                       r->refused ? "the publisher is refused" : "");
 }
 
 static void early_insert_done(void *arg, const struct stores_inserted *r)
 {
     struct early_ack *e = arg;
-    if (r->outcome != OUTCOME_OK)
-        broker_metric_add(broker_loop_metrics(e->loop, e->tenant), BROKER_M_DROP_MEMORY, e->count);
-    else
+    if (r->outcome != OUTCOME_OK || r->refused)
+        broker_metric_add(broker_loop_metrics(e->loop, e->tenant), BROKER_M_DROP_MEMORY,
+                          r->outcome != OUTCOME_OK ? e->count : r->refused);
+    if (r->outcome == OUTCOME_OK)
         report_overflow(e->loop, e->tenant, r, str_view(e->topic, e->topic_len));
     e->loop->early_acked_bytes -= e->bytes;
     mem_free(e);
@@ -293,13 +295,24 @@ static void insert_early(struct broker_publishing *p, const struct stores_receiv
     /* Without the conn_id of the publisher, its disconnect does not cancel the insert. */
     struct stores_origin from = broker_publishing_origin(p);
     from.cancel_group = 0;
+    from.limits.is_rejecting = false; /* the publisher has its acknowledgement */
     stores_insert(p->loop->stores, p->tenant->name, p->msg, &from, r, count, early_insert_done, e);
+}
+
+struct stores_queue_limits broker_publish_queue_limits(const struct broker_loop *l,
+                                                       const struct broker_tenant *tenant)
+{
+    const struct session_settings *s = &tenant->loop[l->index].settings->value;
+    return (struct stores_queue_limits){.count_max = (uint64_t)s->session_inbox_size,
+                                        .byte_max = tenant->limits.queue_bytes_max,
+                                        .is_rejecting = s->reject_when_queues_full != 0};
 }
 
 struct stores_origin broker_publishing_origin(const struct broker_publishing *p)
 {
     const struct broker_publish_done *done = p->pending_ack ? &p->pending_ack->done : p->done;
-    return (struct stores_origin){.floor = p->exchange_floor,
+    return (struct stores_origin){.limits = broker_publish_queue_limits(p->loop, p->tenant),
+                                  .floor = p->exchange_floor,
                                   .cancel_group = p->token ? p->from_conn_id : 0,
                                   .is_will = done && done->is_needed};
 }
@@ -318,7 +331,9 @@ void broker_publishing_inserted(struct broker_pending_ack *ack, const struct sto
         ack->may_be_delivered || r->outcome == OUTCOME_E_UNKNOWN || r->outcome == OUTCOME_OK;
     if (r->outcome != OUTCOME_OK || r->gone)
         broker_pending_ack_report(ack, BROKER_EV_DELIVER_ERROR);
-    broker_delivery_end(ack, broker_conn_reason_of(r->outcome));
+    broker_delivery_end(ack, r->outcome == OUTCOME_OK && r->refused
+                                 ? (uint8_t)CODEC_MQTT_RC_QUOTA_EXCEEDED
+                                 : broker_conn_reason_of(r->outcome));
 }
 
 static void insert_done(void *arg, const struct stores_inserted *r)

@@ -17,6 +17,7 @@
 #include "base/map.h"
 #include "base/mem.h"
 #include "broker/deliver_priv.h"
+#include "broker/publish_priv.h"
 #include "dist/index.h"
 
 #define PAGE_MAX 64 /* messages per page */
@@ -241,8 +242,8 @@ static void insert(struct broker_retained *r, const struct codec_msg *msg, uint8
         c->inbox_reader->inserted_seq = c->inbox_reader->known_seq;
     broker_conn_packet_begin(c);
     c->overtaken->replays++;
-    stores_insert(c->loop->stores, c->tenant->name, &copy, &(struct stores_origin){0}, &to, 1,
-                  insert_done, c);
+    struct stores_origin from = {.limits = broker_publish_queue_limits(c->loop, c->tenant)};
+    stores_insert(c->loop->stores, c->tenant->name, &copy, &from, &to, 1, insert_done, c);
 }
 
 /* Sends one retained message, stores it in the inbox, or skips it. Returns false if it must wait

@@ -36,8 +36,8 @@ enum cluster_flag {
 #define CLUSTER_ACCUSERS_MAX 4
 
 /* The protocol version of this program.  Version 2 supports the store of accounts, version 3 the
- * tombstones of retained messages. */
-#define CLUSTER_PROTOCOL 3
+ * tombstones of retained messages, version 4 long queues and those of shared subscriptions. */
+#define CLUSTER_PROTOCOL 4
 
 struct cluster_member {
     struct uuid uuid;

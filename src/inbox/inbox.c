@@ -157,6 +157,12 @@ void inbox_attach_reply_put(const struct inbox_machine *m, struct buf *reply,
             buf_put_u8(reply, item->phase);
         }
     }
+    for (size_t i = 0; i < s->live->note_count; i++) {
+        if (s->live->note[i].phase != INBOX_PHASE_QUEUED) {
+            buf_put_varint(reply, s->live->note[i].seq);
+            buf_put_u8(reply, s->live->note[i].phase);
+        }
+    }
     codec_record_close(reply, opened);
     opened = codec_record_open(reply, INBOX_T_RECEIVED);
     for (size_t i = 0; i < s->live->inbound_count; i++) {
@@ -203,7 +209,10 @@ static void apply_attach(struct inbox_apply_ctx *st, const struct inbox_fields *
     bool has_ended = s != NULL && (inbox_session_end_ms(s) <= hlc_ms(st->in->hlc) ||
                                    (s->owner_entry != NULL && s->expiry_sec == 0));
     if (s != NULL && (has_ended || (f->u[INBOX_T_FLAGS] & INBOX_FLAG_CLEAN))) {
-        inbox_session_end(st, s);
+        inbox_session_end(st, s,
+                          !has_ended           ? INBOX_DROP_CLEAN_START
+                          : s->expiry_sec == 0 ? INBOX_DROP_ENDED
+                                               : INBOX_DROP_EXPIRED);
         s = NULL;
     }
     bool is_present = s != NULL;
@@ -268,8 +277,24 @@ static void apply_delete(struct inbox_apply_ctx *st, const struct inbox_fields *
     }
     if (s->owner_entry != NULL && st->in->has_host)
         notify_taken_over(st, s, &s->owner_entry->owner);
-    inbox_session_end(st, s);
+    inbox_session_end(st, s,
+                      f->u[INBOX_T_FLAGS] & INBOX_FLAG_CLEAN ? INBOX_DROP_CLEAN_START
+                                                             : INBOX_DROP_DELETED);
     inbox_reply_outcome(st, INBOX_OK);
+}
+
+static void apply_purge(struct inbox_apply_ctx *st, const struct inbox_fields *f)
+{
+    struct inbox_session *s = session_of_command(st, f);
+    if (s == NULL)
+        return;
+    uint64_t qos0_count = s->qos0_next - s->qos0_acked - 1;
+    uint64_t count = inbox_queue_clear(st, s, INBOX_DROP_PURGED);
+    s->dropped += count;
+    inbox_counters_write(st, s);
+    inbox_queue_changed(st->m, s);
+    inbox_reply_outcome(st, INBOX_OK);
+    inbox_put_u64(&st->out->reply, INBOX_T_DROPPED, count + qos0_count);
 }
 
 /* Deletes a pending will and its row 'W', as the host has published it. The next will of the client
@@ -318,7 +343,7 @@ static void apply_element(struct inbox_apply_ctx *st, uint8_t kind, const struct
             inbox_session_detach_orphan(st, s);
     } else if (s->owner_entry == NULL &&
                (kind == INBOX_K_EXPIRE || inbox_session_end_ms(s) <= now)) {
-        inbox_session_end(st, s);
+        inbox_session_end(st, s, kind == INBOX_K_EXPIRE ? INBOX_DROP_DELETED : INBOX_DROP_EXPIRED);
     } else if (inbox_session_will_ms(s) <= now) {
         inbox_session_publish_will(st, s);
         inbox_session_schedule(m, s);
@@ -333,6 +358,7 @@ static void apply_list(struct inbox_apply_ctx *st, uint8_t kind, const struct in
     if (kind == INBOX_K_DUE) {
         st->m->proposal_timeout_ms = 0;
         inbox_notify_stalled(st);
+        inbox_garbage_apply(st, f->s[INBOX_T_GARBAGE]);
     }
     while (inbox_element_next(&c, &e))
         apply_element(st, kind, &e);
@@ -383,6 +409,9 @@ static void apply(void *arg, const struct range_apply *in, struct range_out *out
     case INBOX_K_DELETE:
         apply_delete(&st, &f);
         break;
+    case INBOX_K_PURGE:
+        apply_purge(&st, &f);
+        break;
     case INBOX_K_WILL_DONE:
         apply_will_done(&st, &f);
         break;
@@ -412,6 +441,7 @@ static void free_contents(struct inbox_machine *m)
 {
     size_t at;
     inbox_session_free_all(m);
+    inbox_garbage_free_all(m);
     for (struct inbox_pending_will *w; at = 0, (w = map_next(&m->wills, &at)) != NULL;)
         inbox_pending_will_free(m, w);
     for (struct inbox_shared_message *shared;
@@ -453,7 +483,7 @@ static void machine_reset(void *arg, const struct range_bounds *b)
     struct inbox_machine *m = arg;
     free_contents(m);
     inbox_machine_set_bounds(m, b);
-    m->proposal_timeout_ms = m->next_reminder_ms = 0;
+    m->proposal_timeout_ms = m->next_reminder_ms = m->next_garbage_ms = 0;
     m->has_notified_owners = false;
 }
 
@@ -484,6 +514,7 @@ const struct range_machine_ops *inbox_machine(void)
                                                  .free = machine_free,
                                                  .reset = machine_reset,
                                                  .load = inbox_load,
+                                                 .run_prefix = inbox_run_prefix,
                                                  .loaded = inbox_loaded,
                                                  .split = inbox_split,
                                                  .apply = apply,

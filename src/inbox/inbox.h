@@ -18,6 +18,9 @@
  * 65535 + 1, so it stays the same after a failover. `acked` is cumulative: all messages up to it
  * are finished. A message above it is queued or has a phase.
  *
+ * Replicas of older versions apply the same log. So only inserts with `is_long` use data format 3,
+ * in which a queue has no limit of its own and no memory for its messages.
+ *
  * The time is the hybrid logical clock (hlc) of the applied command. A time of 0xFFFFFFFF seconds
  * never ends. */
 #pragma once
@@ -26,8 +29,13 @@
 #include "range/machine.h"
 
 #define INBOX_NEVER UINT32_MAX /* a session that never expires [MQTT5 3.1.2.11.2] */
-/* messages in a queue; prevents two messages with the same packet identifier */
+/* messages in a queue of format 2, in a QoS 0 queue, and in flight */
 #define INBOX_LIMIT_MAX 65534u
+#define INBOX_QOS0_COUNT_DEFAULT                                                                   \
+    1000u /* messages in a QoS 0 queue without inbox_limits.count_max */
+/* A queue takes messages while it is smaller than this multiple of the free disk budget. So the largest
+ * queue stops first, and the others go on (dynamic thresholds: Choudhury and Hahne, 1998). */
+#define INBOX_DISK_FACTOR 16u
 #define INBOX_INLINE_MAX 128u /* messages up to this size are stored in each session */
 /* A longer message is stored once when at least so many sessions of a range get it. */
 #define INBOX_SHARE_MIN 16u
@@ -61,6 +69,8 @@ enum inbox_outcome { /* first byte of every reply, and one byte for each receive
                      INBOX_E_PUSHED,
                      /* insert for connected sessions only: the session is not connected */
                      INBOX_E_AWAY,
+                     /* insert: there is no room, and the publisher must be refused */
+                     INBOX_E_REFUSED,
 };
 
 enum inbox_phase {
@@ -79,7 +89,18 @@ void inbox_machine_check(const void *m);
 /* Tells whether a will is due and not yet published. */
 bool inbox_machine_has_will(const void *m, struct str tenant, struct str client, uint64_t id);
 
+/* The bytes that the queues of this machine count against the disk budget. */
+uint64_t inbox_machine_disk_bytes(const void *m);
+
 /* --- keys */
+
+/* The queue of a shared subscription is named by this byte and its filter, as in SUBSCRIBE. No client
+ * identifier begins with it, as it is not valid UTF-8. */
+#define INBOX_GROUP_PREFIX "\xFF"
+static inline bool inbox_is_group(struct str client)
+{
+    return str_has_prefix(client, STR(INBOX_GROUP_PREFIX));
+}
 
 /* The key of a session, by which its commands and queries are routed. */
 void inbox_key(struct buf *out, struct str tenant, struct str client);
@@ -112,8 +133,9 @@ struct inbox_attach {
     bool clean_start; /* ends an existing session; its will is published first */
     /* 0: the session ends with the connection. It is still stored, for its will and its queue. */
     uint32_t expiry_sec;
-    uint32_t limit;    /* limit for the messages in each queue, 1 .. INBOX_LIMIT_MAX */
-    uint64_t byte_max; /* limit for the bytes in both queues together; 0: no limit */
+    /* Limits for inserts without `is_long`. */
+    uint32_t limit;    /* for the messages in each queue, 1 .. INBOX_LIMIT_MAX */
+    uint64_t byte_max; /* for the bytes in both queues together; 0: no limit */
     /* messages that are pushed before they are acknowledged: the Receive Maximum of the client, >=
      * 1 */
     uint32_t window;
@@ -149,6 +171,15 @@ void inbox_command_sub(struct buf *out, const struct inbox_ref *ref, const struc
                        uint32_t sub_max);
 void inbox_command_unsub(struct buf *out, const struct inbox_ref *ref, struct str filter);
 
+/* What the queues may hold. 0: no limit. */
+struct inbox_limits {
+    uint64_t count_max; /* messages of QoS 1 and 2 in one queue; the same for QoS 0 */
+    uint64_t byte_max;  /* bytes of all messages of one session */
+    /* With disk_max: the budget of a node for all queues, and what was recently left of it. */
+    uint64_t disk_max, disk_free;
+    bool is_rejecting; /* a full queue refuses messages of QoS 1 and 2 instead of dropping them */
+};
+
 /* An insert consists of a begin and any number of messages, each followed by its receivers. All
  * receivers must be in one range. */
 struct inbox_message {
@@ -161,6 +192,8 @@ struct inbox_message {
     uint64_t floor;
     bool has_fixed_floor;  /* every copy has this floor, which shortens the search for them */
     bool is_for_connected; /* only for connected sessions; the others return INBOX_E_AWAY */
+    bool is_long;          /* all replicas know format 3; `limits` replace those of the attach */
+    struct inbox_limits limits;
 };
 struct inbox_receiver {
     struct str client;
@@ -190,6 +223,7 @@ struct inbox_commit {
         uint8_t phase; /* RECEIVED or DONE */
     } * phases;        /* changed phases of messages above acked */
     size_t phase_count;
+    uint64_t offset; /* inbox_push.offset of the message `acked`; 0: unknown */
 };
 void inbox_command_commit(struct buf *out, const struct inbox_commit *c);
 
@@ -219,6 +253,11 @@ void inbox_command_release(struct buf *out, const struct inbox_ref *ref, uint16_
 /* Ends a session on request of an administrator. attach_seq 0: for any owner. incarnation 0: for any
  * incarnation. */
 void inbox_command_delete(struct buf *out, const struct inbox_ref *ref);
+/* The same for a client that connects with Clean Start. */
+void inbox_command_clean_start(struct buf *out, const struct inbox_ref *ref);
+
+/* Drops all queued messages of a session; needs format 3. The reply has their number. */
+void inbox_command_purge(struct buf *out, struct str tenant, struct str client);
 
 /* The will was published to all its receivers. */
 void inbox_command_will_done(struct buf *out, struct str tenant, struct str client,
@@ -239,6 +278,7 @@ struct inbox_reply {
     uint64_t qos0_next;
     uint64_t sent;     /* attach: the value of the last detach; 0: unknown */
     uint64_t exchange; /* receive */
+    uint64_t dropped;  /* purge */
     uint64_t floor;    /* receive, release: the lowest exchange without PUBREL */
     uint64_t token;    /* attach: the later token that caused INBOX_E_CONFLICT */
     uint64_t hlc;      /* sub, unsub: time of the command, which orders the routes */
@@ -273,6 +313,28 @@ enum inbox_effect_kind {
     INBOX_EFFECT_GONE, /* a session has ended: remove its routes */
     /* to the owner: another connection has taken this session; attach_seq is the new one */
     INBOX_EFFECT_TAKEN,
+    INBOX_EFFECT_DROPPED, /* messages were dropped: report them */
+    INBOX_EFFECT_END,
+};
+
+enum inbox_drop_cause {
+    INBOX_DROP_LIMIT, /* count_max or byte_max */
+    INBOX_DROP_DISK,
+    INBOX_DROP_EXPIRED, /* the session has expired */
+    INBOX_DROP_CLEAN_START,
+    INBOX_DROP_ENDED, /* the session has ended with its connection */
+    INBOX_DROP_DELETED,
+    INBOX_DROP_PURGED,
+    INBOX_DROP_GROUP_ENDED, /* the shared subscription has no members any more */
+    INBOX_DROP_CAUSE_COUNT,
+};
+
+struct inbox_drop {
+    enum inbox_drop_cause cause;
+    uint64_t count;
+    bool is_qos0;      /* else QoS 1 and 2 */
+    bool is_connected; /* the queue has a connected client */
+    struct str user;
 };
 
 struct inbox_effect {
@@ -290,6 +352,7 @@ struct inbox_effect {
     uint64_t will_id;
     struct str message; /* PUSH, WILL */
     struct str rest;    /* PUSH: read with inbox_effect_push; GONE: with inbox_effect_filter */
+    struct inbox_drop drop; /* DROPPED */
 };
 must_use bool inbox_effect_decode(struct str bytes, struct inbox_effect *out);
 
@@ -298,6 +361,7 @@ struct inbox_push {
     uint64_t incarnation, attach_seq;
     /* For QoS 0: the number in the QoS 0 queue, when older messages wait there; 0: not stored. */
     uint64_t seq;
+    uint64_t offset; /* for the commit of this message; 0 for format 2 */
     uint8_t qos, options;
     uint32_t sub_id_count;
     uint32_t sub_id[INBOX_SUB_IDS_MAX];
@@ -308,7 +372,8 @@ must_use bool inbox_effect_filter(struct str *rest, struct inbox_sub *out);
 /* --- queries */
 
 /* Fetches the messages of one session from seq on (is_qos0: of the QoS 0 queue). Read the reply
- * with inbox_fetch_begin and inbox_fetch_next. */
+ * with inbox_fetch_begin and inbox_fetch_next. It has at least one message if there is one. byte_max
+ * limits the rows, and also the shared messages that they name. */
 void inbox_query_fetch(struct buf *out, const struct inbox_ref *ref, bool is_qos0, uint64_t seq,
                        uint32_t row_max, uint32_t byte_max);
 struct inbox_fetched {
@@ -333,6 +398,7 @@ struct inbox_state {
     uint8_t outcome;
     uint64_t incarnation, attach_seq, created_hlc, detached_hlc; /* detached_hlc 0: attached */
     uint64_t acked, next, qos0_acked, qos0_next, bytes;
+    uint64_t dropped; /* messages of QoS 1 and 2 that the queue has dropped in format 3 */
     uint32_t expiry_sec, limit, sub_count, received_count, will_delay_sec;
     bool has_will, qos0_drop_oldest;
     /* wills of former connections are still being published; also set with INBOX_E_NONE */

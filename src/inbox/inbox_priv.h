@@ -44,7 +44,7 @@ struct inbox_shared_message {
     uint8_t id[INBOX_SHARED_ID_LEN];
 };
 
-/* One queued message. */
+/* One message of a QoS 0 queue, or of a queue of format 2. */
 struct inbox_item {
     struct inbox_shared_message *shared; /* NULL: the message is in its own row, or finished */
     uint64_t publisher, exchange, floor;
@@ -56,6 +56,18 @@ struct inbox_item {
 struct inbox_ring {
     struct inbox_item *item;
     size_t head, count, cap;
+};
+
+/* What the machine must know about one message of a backlog. */
+struct inbox_note {
+    uint64_t seq;
+    struct inbox_shared_message *shared; /* NULL: the message is in its own row */
+    uint8_t phase;                       /* enum inbox_phase */
+};
+
+/* What a session adds to the statistics of its tenant and to the disk budget. */
+struct inbox_usage {
+    uint64_t messages, bytes, disk_bytes;
 };
 
 /* An exchange whose message has left the queue, remembered to detect duplicates. */
@@ -82,9 +94,15 @@ struct inbox_live {
     struct inbox_session *session;
     /* not replicated: session->acked at the last reminder; UINT64_MAX: none yet */
     uint64_t acked_at_reminder;
-    struct inbox_ring queue, qos0;
-    uint64_t bytes;
-    struct inbox_seen *seen; /* oldest first */
+    struct inbox_ring queue, qos0;     /* queue: the first messages, if they have format 2 */
+    uint64_t item_bytes;               /* of both rings */
+    uint64_t shared_bytes;             /* of all messages that are shared */
+    uint64_t acked_offset, end_offset; /* of the backlog (backlog.c) */
+    struct inbox_note *note;
+    size_t note_count, note_cap;
+    struct inbox_usage counted; /* as of the last inbox_queue_changed */
+    struct inbox_dedup *dedup;  /* for format 3; NULL: none */
+    struct inbox_seen *seen;    /* for format 2; oldest first */
     size_t seen_count, seen_cap;
     struct inbox_inbound *inbound;
     size_t inbound_count, inbound_cap; /* ordered by packet identifier */
@@ -125,6 +143,7 @@ struct inbox_session {
     uint64_t acked, next, qos0_acked, qos0_next;
     uint64_t exchange_next;
     uint64_t byte_max;
+    uint64_t dropped; /* messages of QoS 1 and 2, in format 3 */
     /* limit: of the messages in each queue; window: Receive Maximum of the client */
     uint32_t expiry_sec, limit, window, subs_len, sub_count;
     uint16_t client_len, user_len;
@@ -141,7 +160,9 @@ struct inbox_orphan {
 #define INBOX_ORPHAN_SLOTS 4096 /* few suffice: an owner rarely still waits for its attach reply */
 
 struct inbox_machine {
-    struct map sessions, tenants, owners, shared_messages, wills;
+    struct map sessions, tenants, owners, shared_messages, wills, garbage;
+    uint64_t disk_bytes;      /* of all queues and shared messages */
+    uint64_t next_garbage_ms; /* not replicated: time of the next step of garbage.c */
     struct heap due, retry; /* sessions by will or expiry time; pending wills by next attempt */
     struct list pushing;    /* owners with receivers of the message that is being inserted */
     struct list waiting; /* attached sessions with queued messages */
@@ -211,6 +232,11 @@ enum inbox_tag {
     INBOX_T_GONE,
     INBOX_T_TOKEN,
     INBOX_T_USER,
+    INBOX_T_OFFSET,
+    INBOX_T_DISK_MAX,
+    INBOX_T_DISK_FREE,
+    INBOX_T_DROPPED,
+    INBOX_T_GARBAGE,
     INBOX_T_COUNT,
 };
 
@@ -222,6 +248,8 @@ enum inbox_flag {
     INBOX_FLAG_FOR_CONNECTED = 16,
     INBOX_FLAG_WILLS = 32,
     INBOX_FLAG_FIXED_FLOOR = 64,
+    INBOX_FLAG_LONG = 128,
+    INBOX_FLAG_REJECTING = 256,
 };
 
 enum inbox_kind { /* kinds of records; the numbers are stored in logs, so new ones come last */
@@ -251,6 +279,7 @@ enum inbox_kind { /* kinds of records; the numbers are stored in logs, so new on
                   INBOX_K_Q_LIST,
                   INBOX_K_ASSIGN,
                   INBOX_K_Q_ATTACHED,
+                  INBOX_K_PURGE,
 };
 #define INBOX_VERSION 1
 
@@ -288,6 +317,7 @@ void inbox_assigned_set(struct inbox_assigned *a, struct str list);
 /* Decodes a receiver of an insert. */
 must_use bool inbox_receiver_decode(struct str bytes, struct inbox_receiver *out,
                                     uint32_t sub_id[INBOX_SUB_IDS_MAX]);
+#define INBOX_PUSH_HAS_OFFSET 0xFFu /* in a push, in place of the QoS: an offset comes first */
 /* qos, options and subscription identifiers, as in receivers, pushes and rows. */
 void inbox_delivery_options_put(struct buf *b, uint8_t qos, uint8_t options, const uint32_t *sub_id,
                                 uint32_t count);
@@ -314,12 +344,14 @@ static inline uint8_t inbox_bucket_group(uint8_t bucket)
 void inbox_key_shared(struct buf *out, struct str tenant, uint8_t shared_group, struct str id);
 /* The key of a row of a session. The letter is the kind of the row:
  *
- *   W id         a pending will                     q seq     a queued QoS 1 or 2 message
- *   d            exchanges seen, for deduplication  r packet  an inbound QoS 2 exchange
- *   i            the user name                      s filter  a subscription
- *   k            the counters of both queues        w         the will
- *   m            identity, owner and limits         x         the next exchange number
- *   p seq        the phase that replaces a row q    z seq     a queued QoS 0 message */
+ *   G incarnation seq     rows t to be deleted       p seq     format 2: the phase that replaces q
+ *   W id                  a pending will             q seq     format 2: a message of QoS 1 or 2
+ *   d                     format 2: exchanges seen   r packet  an inbound QoS 2 exchange
+ *   e publisher exchange  an exchange seen           s filter  a subscription
+ *   i                     the user name              t incarnation seq  a message of the backlog
+ *   k                     the counters of the queues w         the will
+ *   m                     identity, owner, limits    x         the next exchange number
+ *   n seq                 the note of a row t        z seq     a queued QoS 0 message */
 void inbox_key_row(struct buf *out, struct str tenant, struct str client, char letter);
 
 /* --- sessions: session.c */
@@ -335,6 +367,10 @@ static inline struct str inbox_session_user(const struct inbox_session *s)
 static inline struct str inbox_session_tenant(const struct inbox_session *s)
 {
     return str_view(s->tenant->name, s->tenant->len);
+}
+static inline bool inbox_session_is_connected(const struct inbox_session *s)
+{
+    return s->owner_entry != NULL;
 }
 /* Finds or creates the tenant, and adds a reference to it. */
 struct inbox_tenant *inbox_tenant_ref(struct inbox_machine *m, struct str name);
@@ -361,7 +397,8 @@ uint64_t inbox_session_end_ms(const struct inbox_session *s);
 /* Writes the row with identity, owner and limits. */
 void inbox_session_write(struct inbox_apply_ctx *st, const struct inbox_session *s);
 /* Ends a session: removes its rows, asks the host to remove its routes, and publishes its will. */
-void inbox_session_end(struct inbox_apply_ctx *st, struct inbox_session *s);
+void inbox_session_end(struct inbox_apply_ctx *st, struct inbox_session *s,
+                       enum inbox_drop_cause cause);
 /* Detaches a session whose owner has gone. */
 void inbox_session_detach(struct inbox_apply_ctx *st, struct inbox_session *s);
 /* The same for an owner that was taken for dead. If the session ends, its token is remembered. */
@@ -396,6 +433,25 @@ struct str inbox_row_key_seq(struct inbox_machine *m, const struct inbox_session
 /* --- queues: queue.c */
 
 struct inbox_live *inbox_live_ensure(struct inbox_session *s);
+/* The number of QoS 1 and 2 messages. */
+static inline uint64_t inbox_queue_count(const struct inbox_session *s)
+{
+    return s->next - s->acked - 1;
+}
+/* The bytes of all messages. */
+static inline uint64_t inbox_queue_bytes(const struct inbox_session *s)
+{
+    const struct inbox_live *l = s->live;
+    return l != NULL ? l->item_bytes + l->end_offset - l->acked_offset : 0;
+}
+/* Updates the statistics and machine.waiting after a change of the queues. May free s->live. */
+void inbox_queue_changed(struct inbox_machine *m, struct inbox_session *s);
+/* Adds the usage of a session to its tenant and machine. factor UINT64_MAX subtracts it. */
+void inbox_queue_count_usage(struct inbox_machine *m, const struct inbox_session *s,
+                             uint64_t factor);
+/* On the leader: reports dropped messages to the host. */
+void inbox_notify_dropped(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                          enum inbox_drop_cause cause, bool is_qos0, uint64_t count);
 /* Adds the session to machine.waiting or removes it, as its state requires. */
 void inbox_update_waiting_list(struct inbox_machine *m, struct inbox_session *s);
 /* Reminds the owners of all queues that have not moved since the last call, because a push can be
@@ -405,6 +461,7 @@ void inbox_notify_stalled(struct inbox_apply_ctx *st);
 void inbox_notify_backlog(struct inbox_apply_ctx *st, const struct inbox_session *s);
 /* Frees s->live when it is empty. */
 void inbox_live_free_if_empty(struct inbox_session *s);
+void inbox_live_free(struct inbox_live *l);
 struct inbox_item *inbox_ring_push(struct inbox_ring *r);
 static inline struct inbox_item *inbox_ring_at(const struct inbox_ring *r, size_t i)
 {
@@ -425,14 +482,71 @@ struct str inbox_shared_key(struct inbox_machine *m, const struct inbox_shared_m
 void inbox_shared_move(struct inbox_machine *from, struct inbox_machine *to,
                        struct inbox_shared_message *b, struct inbox_tenant *t);
 void inbox_shared_free(struct inbox_machine *m, struct inbox_shared_message *b);
+/* A message of this queue begins or ends to refer to b, which may be NULL. */
+void inbox_shared_ref(struct inbox_live *l, struct inbox_shared_message *b);
+void inbox_shared_unref(struct inbox_apply_ctx *st, struct inbox_live *l,
+                        struct inbox_shared_message *b);
 /* Drops the oldest QoS 0 message. */
 void inbox_qos0_drop(struct inbox_apply_ctx *st, struct inbox_session *s);
 void inbox_counters_write(struct inbox_apply_ctx *st, const struct inbox_session *s);
 /* Remembers an exchange whose message was not queued. */
 void inbox_seen_remember(struct inbox_apply_ctx *st, struct inbox_session *s,
                          const struct inbox_fields *f);
-/* Deletes the rows of both queues and releases their shared messages. */
-void inbox_queue_clear(struct inbox_apply_ctx *st, struct inbox_session *s);
+/* Drops and reports all messages. Returns the number of those with QoS 1 or 2 that the client does
+ * not have. */
+uint64_t inbox_queue_clear(struct inbox_apply_ctx *st, struct inbox_session *s,
+                           enum inbox_drop_cause cause);
+
+/* --- messages that exist only in rows: backlog.c */
+
+/* The key of a row 't', in the buffer of the machine. */
+struct str inbox_backlog_key(struct inbox_machine *m, const struct inbox_session *s, uint64_t seq);
+/* Tells whether a message of this size is worth another note. */
+bool inbox_backlog_may_share(const struct inbox_session *s, size_t size);
+/* Appends a message and returns its offset. shared: where it is stored, or NULL. */
+uint64_t inbox_backlog_append(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t seq,
+                              const struct inbox_receiver *r, struct str message,
+                              struct inbox_shared_message *shared);
+/* Removes the messages [from, to), which have so many bytes, and adds them to s->acked. */
+void inbox_backlog_remove(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t from,
+                          uint64_t to, uint64_t bytes);
+void inbox_backlog_set_phase(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t seq,
+                             uint8_t phase);
+/* The index of the first note from seq on. */
+size_t inbox_note_position(const struct inbox_live *l, uint64_t seq);
+void inbox_note_load(struct inbox_machine *m, struct inbox_session *s, uint64_t seq,
+                     const struct inbox_fields *f);
+
+/* --- rows that are to be deleted: garbage.c */
+
+/* Deletes the rows 't' of the messages [from, to), now or later. */
+void inbox_garbage_add(struct inbox_apply_ctx *st, const struct inbox_session *s, uint64_t from,
+                       uint64_t to);
+/* The time of the next step in ms, or USEC_NEVER. */
+uint64_t inbox_garbage_deadline(const struct inbox_machine *m);
+/* Appends the field INBOX_T_GARBAGE to a command if a step is due. inbox_garbage_apply takes it. */
+void inbox_garbage_propose(struct inbox_machine *m, uint64_t now_ms, struct buf *out_command);
+void inbox_garbage_apply(struct inbox_apply_ctx *st, struct str list);
+void inbox_garbage_load(struct inbox_machine *m, struct str key, uint64_t from);
+void inbox_garbage_split(struct inbox_machine *left, struct inbox_machine *right);
+uint64_t inbox_garbage_hash(const struct inbox_machine *m);
+void inbox_garbage_free_all(struct inbox_machine *m);
+
+/* --- duplicates in format 3: dedup.c */
+
+/* Tells whether this exchange was stored before, or has been released. */
+bool inbox_dedup_has(const struct inbox_live *l, uint64_t publisher, uint64_t exchange);
+/* Remembers an exchange for which inbox_dedup_has is false. */
+void inbox_dedup_add(struct inbox_apply_ctx *st, struct inbox_session *s,
+                     const struct inbox_seen *seen);
+void inbox_dedup_delete_rows(struct inbox_apply_ctx *st, const struct inbox_session *s);
+void inbox_dedup_load(struct inbox_session *s, struct str key_rest, const struct inbox_fields *f);
+/* These three accept NULL. */
+void inbox_dedup_loaded(struct inbox_dedup *d);
+uint64_t inbox_dedup_hash(const struct inbox_dedup *d);
+void inbox_dedup_free(struct inbox_dedup *d);
+
+/* --- commands */
 
 void inbox_apply_insert(struct inbox_apply_ctx *st);
 void inbox_apply_commit(struct inbox_apply_ctx *st, const struct inbox_fields *f);
@@ -472,5 +586,6 @@ void inbox_machine_set_bounds(struct inbox_machine *m, const struct range_bounds
 void *inbox_split(void *arg, const struct range_bounds *left, const struct range_bounds *right,
                   struct range_out *out);
 uint64_t inbox_tick(void *arg, uint64_t hlc, struct buf *out_command);
+size_t inbox_run_prefix(struct str key);
 void inbox_load(void *arg, struct str key, struct str value);
 uint64_t inbox_state_hash(void *arg);

@@ -3,15 +3,20 @@
  *
  * 1. Each receiver gets exactly one byte of the reply, in order.
  * 2. A command is decoded completely before any part of it takes effect.
- * 3. A message is stored once for its receivers when the command has INBOX_SHARE_MIN or more receivers
- * for it, and when it is longer than INBOX_INLINE_MAX. The shared message is created with its first
- * reference.
+ * 3. A large message with many receivers in the command is stored once (should_share). The shared
+ * message is created with its first reference.
  * 4. The state decides what is pushed: messages for an attached session with fewer than `window`
  * messages after acked. */
 #include "inbox/inbox_priv.h"
 
 #include "base/hash.h"
 #include "base/mem.h"
+
+/* In format 3 a reference takes two rows, so only longer messages are shared. */
+#define LONG_INLINE_MAX 512u
+#define SHARE_ALWAYS_BYTES 16384u /* two receivers share a message of this size */
+/* The disk budget does not stop a connected client with so few bytes: it takes them at once. */
+#define CAUGHT_UP_BYTES 65536u
 
 /* One message of the command, and what was stored for it so far. */
 struct insert {
@@ -63,11 +68,13 @@ static bool is_valid_insert(struct str command)
 static bool should_share(const struct insert *insert, struct codec_cursor c)
 {
     struct codec_field field;
-    unsigned count = 0;
-    while (insert->message.n > INBOX_INLINE_MAX && count < INBOX_SHARE_MIN &&
+    bool is_long = (insert->fields.u[INBOX_T_FLAGS] & INBOX_FLAG_LONG) != 0;
+    size_t size = insert->message.n;
+    unsigned count = 0, wanted = is_long && size >= SHARE_ALWAYS_BYTES ? 2 : INBOX_SHARE_MIN;
+    while (size > (is_long ? LONG_INLINE_MAX : INBOX_INLINE_MAX) && count < wanted &&
            codec_record_next(&c, &field) && field.tag != INBOX_T_MESSAGE)
         count += field.tag == INBOX_T_LIST;
-    return count == INBOX_SHARE_MIN;
+    return count == wanted;
 }
 
 /* --- storing */
@@ -125,16 +132,13 @@ static void item_store(struct insert *insert, struct inbox_session *s, struct in
     struct inbox_item *item = inbox_ring_push(ring);
     item->size = (uint32_t)insert->message.n;
     item->shared = shared_ensure(insert, s->tenant);
-    if (item->shared != NULL)
-        item->shared->refs++;
+    inbox_shared_ref(s->live, item->shared);
     if (letter == 'q') {
         item->publisher = insert->fields.u[INBOX_T_PUBLISHER];
         item->exchange = insert->fields.u[INBOX_T_EXCHANGE];
         item->floor = insert->fields.u[INBOX_T_FLOOR];
     }
-    s->live->bytes += item->size;
-    s->tenant->stat.bytes += item->size;
-    s->tenant->stat.messages++;
+    s->live->item_bytes += item->size;
     item_write(insert, s, item, letter, seq, r);
 }
 
@@ -164,6 +168,9 @@ static bool is_duplicate(const struct insert *insert, const struct inbox_session
     const struct inbox_live *live = s->live;
     if (insert->fields.u[INBOX_T_PUBLISHER] == 0 || live == NULL)
         return false;
+    if (inbox_dedup_has(live, insert->fields.u[INBOX_T_PUBLISHER],
+                        insert->fields.u[INBOX_T_EXCHANGE]))
+        return true;
     for (size_t i = live->queue.count; i-- > 0;) {
         const struct inbox_item *item = inbox_ring_at(&live->queue, i);
         if (is_stored_or_released(insert, item->publisher, item->exchange, item->floor))
@@ -183,7 +190,7 @@ static bool is_duplicate(const struct insert *insert, const struct inbox_session
 
 /* On the leader: adds the session to the receivers that flush_pushes sends to its owner. */
 static void add_to_push(struct insert *insert, struct inbox_session *s, uint64_t seq,
-                        const struct inbox_receiver *r)
+                        uint64_t offset, const struct inbox_receiver *r)
 {
     struct inbox_owner_entry *entry = s->owner_entry;
     if (!insert->st->in->has_host)
@@ -195,6 +202,10 @@ static void add_to_push(struct insert *insert, struct inbox_session *s, uint64_t
     buf_put_varint(&entry->push_receivers, s->incarnation);
     buf_put_varint(&entry->push_receivers, s->attach_seq);
     buf_put_varint(&entry->push_receivers, seq);
+    if (offset != 0) {
+        buf_put_u8(&entry->push_receivers, INBOX_PUSH_HAS_OFFSET);
+        buf_put_varint(&entry->push_receivers, offset);
+    }
     inbox_delivery_options_put(&entry->push_receivers, r->qos, r->options, r->sub_id,
                                r->sub_id_count);
 }
@@ -220,9 +231,64 @@ static void flush_pushes(struct insert *insert)
 
 /* --- one receiver */
 
-static bool has_room(const struct inbox_session *s, const struct inbox_ring *ring, size_t size)
+/* Tells whether the message is stored in format 3. A queue that has this format keeps it, even if
+ * the sender has not learned of the change yet. */
+static bool is_long(const struct insert *insert, const struct inbox_session *s)
 {
-    return ring->count < s->limit && (s->byte_max == 0 || s->live->bytes + size <= s->byte_max);
+    return (insert->fields.u[INBOX_T_FLAGS] & INBOX_FLAG_LONG) ||
+           (s->live != NULL &&
+            (inbox_queue_count(s) > s->live->queue.count || s->live->dedup != NULL));
+}
+
+/* Tells whether the limits of the operator allow the message in a queue that has `count`. */
+static bool is_within_limits(const struct insert *insert, const struct inbox_session *s,
+                             uint64_t count, bool is_qos0)
+{
+    const uint64_t *u = insert->fields.u;
+    uint64_t count_max = s->limit, byte_max = s->byte_max;
+    if (u[INBOX_T_FLAGS] & INBOX_FLAG_LONG) {
+        count_max = u[INBOX_T_LIMIT];
+        byte_max = u[INBOX_T_BYTE_MAX];
+    } else if (count_max == INBOX_LIMIT_MAX && is_long(insert, s)) {
+        count_max = 0;
+    }
+    if (is_qos0 && (count_max == 0 || count_max > INBOX_LIMIT_MAX))
+        count_max = count_max == 0 ? INBOX_QOS0_COUNT_DEFAULT : INBOX_LIMIT_MAX;
+    return (count_max == 0 || count < count_max) &&
+           (byte_max == 0 || inbox_queue_bytes(s) + insert->message.n <= byte_max);
+}
+
+/* The free budget in the command is some seconds old, but includes the other ranges. */
+static bool is_within_budget(const struct insert *insert, const struct inbox_session *s)
+{
+    const uint64_t *u = insert->fields.u;
+    uint64_t max = u[INBOX_T_DISK_MAX], used = insert->st->m->disk_bytes;
+    uint64_t bytes = inbox_queue_bytes(s), left = max > used ? max - used : 0;
+    if (max == 0 || (inbox_session_is_connected(s) && bytes < CAUGHT_UP_BYTES))
+        return true;
+    left = u[INBOX_T_DISK_FREE] < left ? u[INBOX_T_DISK_FREE] : left;
+    if (s->live != NULL && s->live->counted.disk_bytes > bytes)
+        bytes = s->live->counted.disk_bytes;
+    return insert->message.n <= left && (bytes + insert->message.n) / INBOX_DISK_FACTOR < left;
+}
+
+/* Decides about a message of QoS 1 or 2: INBOX_OK, _E_DROPPED or _E_REFUSED. Only a client that is
+ * away loses messages to the disk budget. */
+static uint8_t admit(struct insert *insert, struct inbox_session *s)
+{
+    bool is_over_limit = !is_within_limits(insert, s, inbox_queue_count(s), /*is_qos0=*/false);
+    if (!is_over_limit && is_within_budget(insert, s))
+        return INBOX_OK;
+    if ((insert->fields.u[INBOX_T_FLAGS] & INBOX_FLAG_REJECTING) ||
+        (!is_over_limit && inbox_session_is_connected(s)))
+        return INBOX_E_REFUSED;
+    inbox_notify_dropped(insert->st, s, is_over_limit ? INBOX_DROP_LIMIT : INBOX_DROP_DISK,
+                         /*is_qos0=*/false, 1);
+    if (is_long(insert, s)) {
+        s->dropped++;
+        inbox_counters_write(insert->st, s);
+    }
+    return INBOX_E_DROPPED;
 }
 
 /* Pushes a QoS 0 message to a connected client without storing it. Queues it if the client is away
@@ -230,34 +296,80 @@ static bool has_room(const struct inbox_session *s, const struct inbox_ring *rin
 static uint8_t store_qos0(struct insert *insert, struct inbox_session *s,
                           const struct inbox_receiver *r)
 {
-    uint8_t outcome = INBOX_OK;
+    uint64_t displaced = 0;
     bool is_caught_up = s->owner_entry != NULL && (s->live == NULL || s->live->qos0.count == 0);
     if (is_caught_up) { /* with older messages in the queue, a pushed one would overtake them */
-        add_to_push(insert, s, 0, r);
+        add_to_push(insert, s, /*seq=*/0, /*offset=*/0, r);
         return INBOX_E_PUSHED;
     }
-    struct inbox_live *l = inbox_live_ensure(s);
-    while (s->qos0_drop_oldest && l->qos0.count > 0 && !has_room(s, &l->qos0, insert->message.n)) {
-        inbox_qos0_drop(insert->st, s);
-        outcome = INBOX_E_DISPLACED;
+    if (!is_within_budget(insert, s)) {
+        inbox_notify_dropped(insert->st, s, INBOX_DROP_DISK, /*is_qos0=*/true, 1);
+        return INBOX_E_DROPPED;
     }
-    if (!has_room(s, &l->qos0, insert->message.n)) {
-        /* no row contains the counters any more */
-        if (outcome == INBOX_E_DISPLACED && l->qos0.count == 0)
+    struct inbox_live *l = inbox_live_ensure(s);
+    for (; s->qos0_drop_oldest && l->qos0.count > 0 &&
+           !is_within_limits(insert, s, l->qos0.count, /*is_qos0=*/true);
+         displaced++)
+        inbox_qos0_drop(insert->st, s);
+    bool is_dropped = !is_within_limits(insert, s, l->qos0.count, /*is_qos0=*/true);
+    inbox_notify_dropped(insert->st, s, INBOX_DROP_LIMIT, /*is_qos0=*/true, displaced + is_dropped);
+    if (is_dropped) {
+        if (displaced > 0 && l->qos0.count == 0) /* no row contains the counters any more */
             inbox_counters_write(insert->st, s);
-        inbox_live_free_if_empty(s);
         return INBOX_E_DROPPED;
     }
     uint64_t seq = s->qos0_next++;
     item_store(insert, s, &l->qos0, 'z', seq, r);
     /* with its number in the queue: the owner sees the gap and fetches the older messages */
     if (s->owner_entry != NULL)
-        add_to_push(insert, s, seq, r);
-    return outcome;
+        add_to_push(insert, s, seq, /*offset=*/0, r);
+    return displaced > 0 ? INBOX_E_DISPLACED : INBOX_OK;
 }
 
-/* Queues the current message in one session, and pushes it to the owner if the Receive Maximum of
- * the client allows. Returns an enum inbox_outcome. */
+/* Appends the message to the backlog, and returns its offset. */
+static uint64_t backlog_store(struct insert *insert, struct inbox_session *s, uint64_t seq,
+                              const struct inbox_receiver *r)
+{
+    bool may_share = insert->is_shared && inbox_backlog_may_share(s, insert->message.n);
+    return inbox_backlog_append(insert->st, s, seq, r, insert->message,
+                                may_share ? shared_ensure(insert, s->tenant) : NULL);
+}
+
+/* Queues a message of QoS 1 or 2, and pushes it to the owner if the Receive Maximum of the client
+ * allows. Returns an enum inbox_outcome. */
+static uint8_t store_acknowledged(struct insert *insert, struct inbox_session *s,
+                                  const struct inbox_receiver *r)
+{
+    uint8_t outcome = admit(insert, s);
+    if (outcome != INBOX_OK)
+        return outcome;
+    uint64_t seq = s->next, offset = 0;
+    if (is_long(insert, s))
+        offset = backlog_store(insert, s, seq, r);
+    else
+        item_store(insert, s, &inbox_live_ensure(s)->queue, 'q', s->next++, r);
+    if (s->owner_entry == NULL)
+        return INBOX_OK;
+    if (inbox_queue_count(s) <= s->window)
+        add_to_push(insert, s, seq, offset, r);
+    else if (inbox_queue_count(s) == (uint64_t)s->window + 1)
+        inbox_notify_backlog(insert->st, s); /* once: the owner fetches the following messages */
+    return INBOX_OK;
+}
+
+/* Remembers the exchange of a message that the session has got. In format 2 an item does that. */
+static void remember_exchange(struct insert *insert, struct inbox_session *s, bool has_item)
+{
+    const uint64_t *u = insert->fields.u;
+    if (is_long(insert, s))
+        inbox_dedup_add(
+            insert->st, s,
+            &(struct inbox_seen){u[INBOX_T_PUBLISHER], u[INBOX_T_EXCHANGE], u[INBOX_T_FLOOR]});
+    else if (!has_item)
+        inbox_seen_remember(insert->st, s, &insert->fields);
+}
+
+/* Gives the current message to one session. Returns an enum inbox_outcome. */
 static uint8_t store_for_receiver(struct insert *insert, const struct inbox_receiver *r)
 {
     struct inbox_machine *m = insert->st->m;
@@ -271,28 +383,12 @@ static uint8_t store_for_receiver(struct insert *insert, const struct inbox_rece
         return INBOX_E_DUPLICATE;
     if (s->owner_entry == NULL && insert->fields.u[INBOX_T_FLAGS] & INBOX_FLAG_FOR_CONNECTED)
         return INBOX_E_AWAY;
-    if (r->qos == 0) {
-        uint8_t outcome = store_qos0(insert, s, r);
-        if (insert->fields.u[INBOX_T_PUBLISHER] != 0 && outcome != INBOX_E_DROPPED)
-            inbox_seen_remember(insert->st, s, &insert->fields);
-        return outcome;
-    }
-    struct inbox_live *l = inbox_live_ensure(s);
-    if (!has_room(s, &l->queue, insert->message.n)) {
-        inbox_live_free_if_empty(s);
-        return INBOX_E_DROPPED;
-    }
-    uint64_t seq = s->next++;
-    item_store(insert, s, &l->queue, 'q', seq, r);
-    inbox_update_waiting_list(m, s);
-    if (s->owner_entry == NULL)
-        return INBOX_OK;
-    if (l->queue.count <= s->window)
-        add_to_push(insert, s, seq, r);
-    else if (l->queue.count ==
-             (size_t)s->window + 1) /* only once: the owner fetches the following messages */
-        inbox_notify_backlog(insert->st, s);
-    return INBOX_OK;
+    uint8_t outcome = r->qos == 0 ? store_qos0(insert, s, r) : store_acknowledged(insert, s, r);
+    if (insert->fields.u[INBOX_T_PUBLISHER] != 0 && outcome != INBOX_E_DROPPED &&
+        outcome != INBOX_E_REFUSED)
+        remember_exchange(insert, s, /*has_item=*/r->qos > 0);
+    inbox_queue_changed(m, s);
+    return outcome;
 }
 
 /* Names the user of a receiver whose queue is full, for the log of the publisher's node. */
@@ -333,7 +429,8 @@ void inbox_apply_insert(struct inbox_apply_ctx *st)
             must(inbox_receiver_decode(field.bytes, &r, sub_id));
             uint8_t result = store_for_receiver(&insert, &r);
             buf_put_u8(&st->out->reply, result);
-            if (result == INBOX_E_DROPPED || result == INBOX_E_DISPLACED) {
+            if (result == INBOX_E_DROPPED || result == INBOX_E_DISPLACED ||
+                result == INBOX_E_REFUSED) {
                 full_client = r.client;
                 full_tenant = insert.tenant;
             }

@@ -1,16 +1,13 @@
-/* Loads a machine from its rows, and checks its invariants.
+/* Loads a machine from its rows.
  * SPDX-License-Identifier: Apache-2.0
  *
  * Rows come in the order of their keys: the shared messages of a bucket group before its sessions; for each
- * session first its wills that are being published ('W'), then d i k m p q r s w x z. So the
- * counters in 'k' are known before the queued messages, and each message extends its queue. Rows
+ * session in the order of their letters. So the counters in 'k' are known before the queued
+ * messages, and each message extends its queue. Of the rows 't', the last one is enough. Rows
  * that cannot be decoded are skipped, because detecting damage is the task of the engine. */
 #include "inbox/inbox_priv.h"
 
-#include "base/hash.h"
 #include "base/mem.h"
-
-#define STATE_SEED 0x696e626f78u /* fixed, because processes compare their hashes */
 
 struct row_key {
     struct str tenant, client;
@@ -86,10 +83,8 @@ static void load_item(struct inbox_machine *m, struct inbox_session *s, const st
     }
     if (seq <= *acked || seq - *acked > INBOX_LIMIT_MAX + UINT16_MAX)
         return;
-    while (ring->count < seq - *acked) {
+    while (ring->count < seq - *acked)
         (void)inbox_ring_push(ring);
-        s->tenant->stat.messages++;
-    }
     if (*next <= seq)
         *next = seq + 1;
     struct inbox_item *item = inbox_ring_at(ring, seq - *acked - 1);
@@ -105,10 +100,43 @@ static void load_item(struct inbox_machine *m, struct inbox_session *s, const st
     item->shared =
         inbox_shared_find(m, r->tenant, inbox_bucket_group(s->bucket), f->s[INBOX_T_SHARED]);
     item->size = item->shared != NULL ? item->shared->size : (uint32_t)f->s[INBOX_T_MESSAGE].n;
-    if (item->shared != NULL)
-        item->shared->refs++;
-    s->live->bytes += item->size;
-    s->tenant->stat.bytes += item->size;
+    inbox_shared_ref(s->live, item->shared);
+    s->live->item_bytes += item->size;
+}
+
+/* The rows 't' of one incarnation are a run. */
+size_t inbox_run_prefix(struct str key)
+{
+    struct row_key r;
+    return key_decode(key, &r) && r.letter == 't' && r.rest.n == 16 ? key.n - 7 : 0;
+}
+
+/* Loads a row 't', which may be newer than the counters. Rows that wait for their deletion have
+ * another incarnation or a lower seq. */
+static void load_backlog_end(struct inbox_session *s, const struct row_key *r,
+                             const struct inbox_fields *f)
+{
+    struct codec_cursor c = codec_cursor_of(r->rest);
+    uint64_t incarnation = codec_cursor_u64(&c), seq = codec_cursor_u64(&c);
+    if (c.bad || incarnation != s->incarnation || seq < s->next || seq == UINT64_MAX)
+        return;
+    s->next = seq + 1;
+    if (f->u[INBOX_T_OFFSET] > inbox_live_ensure(s)->end_offset)
+        s->live->end_offset = f->u[INBOX_T_OFFSET];
+}
+
+/* Loads the row 'k'. */
+static void load_counters(struct inbox_session *s, const struct inbox_fields *f)
+{
+    s->acked = f->u[INBOX_T_ACKED];
+    s->next = f->u[INBOX_T_NEXT];
+    s->qos0_acked = f->u[INBOX_T_QOS0_ACKED];
+    s->qos0_next = f->u[INBOX_T_QOS0_NEXT];
+    s->dropped = f->u[INBOX_T_DROPPED];
+    if (inbox_queue_count(s) == 0)
+        return;
+    inbox_live_ensure(s)->acked_offset = f->u[INBOX_T_OFFSET];
+    s->live->end_offset = f->u[INBOX_T_BYTES];
 }
 
 /* Loads the row 'd': the exchanges that are remembered to detect duplicates. */
@@ -149,11 +177,17 @@ static void load_row(struct inbox_machine *m, struct inbox_session *s, const str
     case 'm':
         load_meta(m, s, f);
         break;
-    case 'k': /* counters of the queues */
-        s->acked = f->u[INBOX_T_ACKED];
-        s->next = f->u[INBOX_T_NEXT];
-        s->qos0_acked = f->u[INBOX_T_QOS0_ACKED];
-        s->qos0_next = f->u[INBOX_T_QOS0_NEXT];
+    case 'k':
+        load_counters(s, f);
+        break;
+    case 't':
+        load_backlog_end(s, r, f);
+        break;
+    case 'n':
+        inbox_note_load(m, s, seq_decode(r->rest), f);
+        break;
+    case 'e':
+        inbox_dedup_load(s, r->rest, f);
         break;
     case 'q':
     case 'p':
@@ -216,6 +250,10 @@ void inbox_load(void *arg, struct str key, struct str value)
             (void)inbox_pending_will_new(m, r.tenant, &f, r.client, seq_decode(r.rest));
         return;
     }
+    if (r.letter == 'G')
+        inbox_garbage_load(m, key, f.u[INBOX_T_SEQ]);
+    if (r.letter == 'G' || (r.letter == 't' && s == NULL))
+        return; /* these rows may outlive their session */
     if (s == NULL)
         s = inbox_session_new(m, r.tenant, r.client, STR(""));
     load_row(m, s, &r, &f);
@@ -286,169 +324,8 @@ void inbox_loaded(void *arg)
     free_unused_shared(m);
     for (struct inbox_session *s; (s = map_next(&m->sessions, &at)) != NULL;) {
         inbox_session_schedule(m, s);
-        inbox_update_waiting_list(m, s);
-        inbox_live_free_if_empty(s);
+        if (s->live != NULL)
+            inbox_dedup_loaded(s->live->dedup);
+        inbox_queue_changed(m, s);
     }
-}
-
-/* --- state hash and invariants */
-
-static void hash_mix(uint64_t *h, uint64_t v)
-{
-    *h = hash_u64(*h ^ v) + 1;
-}
-
-static uint64_t hash_ring(const struct inbox_ring *r)
-{
-    uint64_t h = r->count;
-    for (size_t i = 0; i < r->count; i++) {
-        const struct inbox_item *item = inbox_ring_at(r, i);
-        hash_mix(&h, item->publisher);
-        hash_mix(&h, item->exchange);
-        hash_mix(&h, item->floor);
-        hash_mix(&h, item->size);
-        hash_mix(&h, item->phase);
-        hash_mix(&h, item->shared != NULL
-                         ? hash_bytes(item->shared->id, INBOX_SHARED_ID_LEN, STATE_SEED)
-                         : 0);
-    }
-    return h;
-}
-
-static uint64_t hash_live(const struct inbox_live *l)
-{
-    uint64_t h = 0, sum = 0;
-    if (l == NULL)
-        return 0;
-    hash_mix(&h, hash_ring(&l->queue));
-    hash_mix(&h, hash_ring(&l->qos0));
-    hash_mix(&h, l->bytes);
-    for (size_t i = 0; i < l->seen_count; i++) {
-        hash_mix(&h, l->seen[i].publisher);
-        hash_mix(&h, l->seen[i].exchange);
-        hash_mix(&h, l->seen[i].floor);
-    }
-    for (size_t i = 0; i < l->inbound_count; i++) {
-        const struct inbox_inbound *inbound = &l->inbound[i];
-        sum += hash_bytes(inbound->assigned.p, inbound->assigned.n,
-                          inbound->exchange << 16 ^ inbound->packet_id);
-    }
-    hash_mix(&h, sum);
-    return h;
-}
-
-/* Hashes everything that replicas must agree on. Parts without a fixed order are added up, so that
- * their order does not matter. */
-static uint64_t hash_session(const struct inbox_session *s)
-{
-    uint64_t h = hash_str(inbox_session_client(s), hash_str(inbox_session_tenant(s), STATE_SEED));
-    const uint64_t v[] = {s->incarnation, s->attach_seq,    s->created_hlc,      s->detached_hlc,
-                          s->acked,       s->next,          s->qos0_acked,       s->qos0_next,
-                          s->byte_max,    s->exchange_next, s->expiry_sec,       s->limit,
-                          s->window,      s->sub_count,     s->qos0_drop_oldest, s->sent,
-                          s->token};
-    for (size_t i = 0; i < countof(v); i++)
-        hash_mix(&h, v[i]);
-    if (s->owner_entry != NULL) {
-        hash_mix(&h, hash_bytes(&s->owner_entry->owner.node, sizeof s->owner_entry->owner.node,
-                                STATE_SEED));
-        hash_mix(&h, s->owner_entry->owner.epoch);
-        hash_mix(&h, s->owner_entry->owner.shard);
-    }
-    if (s->will != NULL) {
-        hash_mix(&h, s->will->delay_sec);
-        hash_mix(&h, hash_bytes(s->will->message, s->will->len, STATE_SEED));
-    }
-    struct str rest = inbox_subs_encoded(s);
-    struct inbox_sub sub;
-    uint64_t sum = 0;
-    while (inbox_sub_next(&rest, &sub))
-        sum += hash_str(sub.filter, (uint64_t)sub.sub_id << 8 | sub.options);
-    hash_mix(&h, sum);
-    hash_mix(&h, hash_str(inbox_session_user(s), STATE_SEED));
-    hash_mix(&h, hash_live(s->live));
-    return h;
-}
-
-uint64_t inbox_state_hash(void *arg)
-{
-    const struct inbox_machine *m = arg;
-    uint64_t sum = 0;
-    size_t at = 0;
-    for (const struct inbox_session *s; (s = map_next(&m->sessions, &at)) != NULL;)
-        sum += hash_session(s);
-    at = 0;
-    for (const struct inbox_pending_will *w; (w = map_next(&m->wills, &at)) != NULL;)
-        sum += hash_str(w->message, hash_str(w->client, w->id ^ w->incarnation)) ^
-               hash_bytes(w->assigned.p, w->assigned.n, w->id);
-    at = 0;
-    for (const struct inbox_shared_message *shared;
-         (shared = map_next(&m->shared_messages, &at)) != NULL;)
-        sum += hash_bytes(shared->id, INBOX_SHARED_ID_LEN, shared->refs) ^ shared->size;
-    return hash_u64(sum);
-}
-
-/* Asserts the invariants of one session, and adds it to the statistics. The numbers in comments are
- * those in README.md. */
-static void check_session(const struct inbox_session *s, struct inbox_stat *counted)
-{
-    must(s->acked < s->next && s->qos0_acked < s->qos0_next);
-    const struct inbox_live *l = s->live;
-    size_t queued = l != NULL ? l->queue.count : 0, qos0 = l != NULL ? l->qos0.count : 0;
-    uint64_t bytes = 0;
-    must(queued == s->next - s->acked - 1); /* 1 */
-    must(qos0 == s->qos0_next - s->qos0_acked - 1);
-    for (size_t i = 0; i < queued; i++) {
-        const struct inbox_item *item = inbox_ring_at(&l->queue, i);
-        must(item->phase == INBOX_PHASE_QUEUED || (item->size == 0 && item->shared == NULL));
-        bytes += item->size;
-    }
-    for (size_t i = 0; i < qos0; i++)
-        bytes += inbox_ring_at(&l->qos0, i)->size;
-    must(bytes == (l != NULL ? l->bytes : 0));
-    must(l == NULL || l->seen_count <= INBOX_DEDUP_MAX);
-    bool is_due = usec_min(inbox_session_will_ms(s), inbox_session_end_ms(s)) != USEC_NEVER;
-    must(is_due == (s->due.position != 0)); /* 3 */
-    counted->sessions++;
-    counted->attached += s->owner_entry != NULL;
-    counted->subs += s->sub_count;
-    counted->messages += queued + qos0;
-    counted->bytes += bytes;
-}
-
-void inbox_machine_check(const void *arg)
-{
-    const struct inbox_machine *m = arg;
-    struct inbox_stat counted = {0}, recorded = {0};
-    size_t at = 0;
-    uint64_t refs = 0, item_refs = 0, waiting_listed = 0, waiting_expected = 0;
-    for (const struct inbox_session *s; (s = map_next(&m->sessions, &at)) != NULL;) {
-        check_session(s, &counted);
-        waiting_expected += s->owner_entry != NULL && s->live != NULL && s->live->queue.count > 0;
-        for (size_t i = 0; s->live != NULL && i < s->live->queue.count; i++)
-            item_refs += inbox_ring_at(&s->live->queue, i)->shared != NULL;
-        for (size_t i = 0; s->live != NULL && i < s->live->qos0.count; i++)
-            item_refs += inbox_ring_at(&s->live->qos0, i)->shared != NULL;
-    }
-    at = 0;
-    for (const struct inbox_shared_message *shared;
-         (shared = map_next(&m->shared_messages, &at)) != NULL; refs += shared->refs) {
-        must(shared->refs > 0); /* 2 */
-        counted.shared_messages++;
-    }
-    must(refs == item_refs);
-    at = 0;
-    for (const struct inbox_tenant *t; (t = map_next(&m->tenants, &at)) != NULL;) {
-        recorded.sessions += t->stat.sessions;
-        recorded.attached += t->stat.attached;
-        recorded.subs += t->stat.subs;
-        recorded.messages += t->stat.messages;
-        recorded.bytes += t->stat.bytes;
-        recorded.shared_messages += t->stat.shared_messages;
-    }
-    must(memcmp(&counted, &recorded, sizeof counted) == 0); /* 5 */
-    must(list_empty(&m->pushing));
-    for (const struct list *l = m->waiting.next; l != &m->waiting; l = l->next)
-        waiting_listed++;
-    must(waiting_listed == waiting_expected);
 }

@@ -97,8 +97,58 @@ static int reply_without_scan(struct buf *reply)
     return 0;
 }
 
-/* Answers with the queued messages of a session from a seq on: a scan of its rows 'q', or 'z' for
- * QoS 0. */
+/* The number of items from the i-th on whose messages have at most byte_max bytes, at least one. */
+static uint64_t items_within(const struct inbox_ring *ring, size_t i, uint64_t byte_max)
+{
+    uint64_t count = 0, bytes = 0;
+    for (; i + count < ring->count; count++) {
+        bytes += inbox_ring_at(ring, i + count)->size;
+        if (bytes > byte_max)
+            break;
+    }
+    return count > 0 ? count : 1;
+}
+
+/* The same for the backlog from seq on. Only shared messages count: the scan limits the rows. */
+static uint64_t backlog_within(const struct inbox_session *s, uint64_t seq, uint64_t byte_max)
+{
+    const struct inbox_live *l = s->live;
+    uint64_t bytes = 0;
+    for (size_t i = inbox_note_position(l, seq); i < l->note_count; i++) {
+        bytes += l->note[i].shared != NULL ? l->note[i].shared->size : 0;
+        if (bytes > byte_max)
+            return l->note[i].seq > seq ? l->note[i].seq - seq : 1;
+    }
+    return s->next - seq;
+}
+
+/* Sets the keys for a scan of the rows that hold the messages from seq on: 'z' for QoS 0, else 'q' or
+ * 't'. Returns false if there are none. */
+static bool select_rows(struct inbox_machine *m, const struct inbox_session *s, bool is_qos0,
+                        uint64_t seq, uint64_t byte_max)
+{
+    const struct inbox_ring *ring = is_qos0 ? &s->live->qos0 : &s->live->queue;
+    uint64_t first = (is_qos0 ? s->qos0_acked : s->acked) + 1;
+    seq = seq > first ? seq : first;
+    while (seq - first < ring->count &&
+           inbox_ring_at(ring, seq - first)->phase != INBOX_PHASE_QUEUED)
+        seq++;
+    m->text.n = 0;
+    if (seq - first < ring->count) {
+        char letter = is_qos0 ? 'z' : 'q';
+        uint64_t end = seq + items_within(ring, seq - first, byte_max);
+        buf_put_str(&m->text, inbox_row_key_seq(m, s, letter, end));
+        (void)inbox_row_key_seq(m, s, letter, seq);
+        return true;
+    }
+    if (is_qos0 || seq >= s->next)
+        return false;
+    buf_put_str(&m->text, inbox_backlog_key(m, s, seq + backlog_within(s, seq, byte_max)));
+    (void)inbox_backlog_key(m, s, seq);
+    return true;
+}
+
+/* Answers with the queued messages of a session from a seq on. */
 static int query_fetch(struct inbox_machine *m, const struct inbox_fields *f, struct buf *reply,
                        struct range_scan *scan)
 {
@@ -108,14 +158,10 @@ static int query_fetch(struct inbox_machine *m, const struct inbox_fields *f, st
     if (outcome == 0 && (s == NULL || s->incarnation != f->u[INBOX_T_INCARNATION]))
         outcome = INBOX_E_NONE;
     buf_put_u8(reply, outcome);
-    if (outcome != 0)
+    uint64_t byte_max = f->u[INBOX_T_BYTE_MAX] > 0 ? f->u[INBOX_T_BYTE_MAX] : UINT64_MAX;
+    if (outcome != 0 || s->live == NULL ||
+        !select_rows(m, s, f->u[INBOX_T_QOS] == 0, f->u[INBOX_T_SEQ], byte_max))
         return reply_without_scan(reply);
-    bool is_qos0 = f->u[INBOX_T_QOS] == 0;
-    uint64_t from = f->u[INBOX_T_SEQ], acked = is_qos0 ? s->qos0_acked : s->acked;
-    char letter = is_qos0 ? 'z' : 'q';
-    (void)inbox_row_key_seq(m, s, letter, from > acked ? from : acked + 1);
-    m->text.n = 0;
-    inbox_key_row(&m->text, tenant, client, (char)(letter + 1));
     scan->row_max = f->u[INBOX_T_LIMIT] < UINT32_MAX ? (uint32_t)f->u[INBOX_T_LIMIT] : UINT32_MAX;
     scan->byte_max =
         f->u[INBOX_T_BYTE_MAX] < UINT32_MAX ? (uint32_t)f->u[INBOX_T_BYTE_MAX] : UINT32_MAX;
@@ -290,6 +336,7 @@ static void query_expire(struct inbox_machine *m, uint64_t hlc, const struct inb
 static uint64_t next_deadline(const struct inbox_machine *m)
 {
     uint64_t at = usec_min(heap_deadline(&m->due), heap_deadline(&m->retry));
+    at = usec_min(at, inbox_garbage_deadline(m));
     return list_empty(&m->waiting) ? at : usec_min(at, m->next_reminder_ms);
 }
 
@@ -326,6 +373,7 @@ uint64_t inbox_tick(void *arg, uint64_t hlc, struct buf *out_command)
     /* an empty list is enough to trigger inbox_notify_stalled */
     codec_record_begin(out_command, INBOX_K_DUE, INBOX_VERSION);
     inbox_put_str(out_command, INBOX_T_LIST, buf_str(&m->value));
+    inbox_garbage_propose(m, now, out_command);
     m->proposal_timeout_ms = now + PROPOSAL_TIMEOUT_MS;
     return m->proposal_timeout_ms;
 }
@@ -437,6 +485,7 @@ bool inbox_fetch_next(struct inbox_fetch *f, struct inbox_fetched *out)
         is_valid = inbox_delivery_options_decode(&c, &out->head);
         c = codec_cursor_of(str_view(key.p + key.n - 8, 8));
         out->head.seq = codec_cursor_u64(&c);
+        out->head.offset = v.u[INBOX_T_OFFSET];
         out->message = v.s[INBOX_T_MESSAGE];
         out->shared = v.s[INBOX_T_SHARED];
     }

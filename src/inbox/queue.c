@@ -1,21 +1,22 @@
-/* The queues of a session, the phases of its messages, its inbound QoS 2 exchanges, and shared
- * messages.
+/* The queues of a session, the phases of its messages, and shared messages.
  * SPDX-License-Identifier: Apache-2.0
  *
- * 1. The queue has an item for every seq between acked and next, in order. The same holds for the
- * QoS 0 queue.
+ * 1. The first messages after acked have an item if they were stored in format 2. The others are the
+ * backlog (backlog.c). The QoS 0 queue has an item for each message.
  * 2. An item in the phase QUEUED has a row 'q' (for QoS 0 'z') and possibly a shared message. An item in
  * another phase has a row 'p', no size and no shared message.
- * 3. The references of a shared message are the items that name it. When none is left, the same command
- * deletes its row.
- * 4. An exchange of a publisher is stored once. Duplicates are searched in the queue and among the
- * exchanges that have left it.
+ * 3. The references of a shared message are the items and notes that name it. When none is left, the same
+ * command deletes its row.
+ * 4. An exchange of a publisher is stored once. Format 2 searches duplicates among the items and among
+ * the exchanges that have left the queue.
  *
  * Messages are opaque bytes here. */
 #include "inbox/inbox_priv.h"
 
 #include "base/hash.h"
 #include "base/mem.h"
+
+#define ROW_OVERHEAD 64u /* bytes on disk for a message besides its own */
 
 /* --- rings */
 
@@ -60,7 +61,7 @@ void inbox_update_waiting_list(struct inbox_machine *m, struct inbox_session *s)
     struct inbox_live *l = s->live;
     if (l == NULL)
         return;
-    bool is_waiting = s->owner_entry != NULL && l->queue.count > 0;
+    bool is_waiting = s->owner_entry != NULL && inbox_queue_count(s) > 0;
     if (is_waiting && list_empty(&l->waiting)) {
         l->acked_at_reminder = UINT64_MAX;
         list_push_back(&m->waiting, &l->waiting);
@@ -107,17 +108,78 @@ void inbox_notify_stalled(struct inbox_apply_ctx *st)
     m->next_reminder_ms = now + INBOX_REMINDER_MS;
 }
 
+void inbox_notify_dropped(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                          enum inbox_drop_cause cause, bool is_qos0, uint64_t count)
+{
+    struct buf *v = &st->m->value;
+    if (!st->in->has_host || count == 0)
+        return;
+    v->n = 0;
+    codec_record_begin(v, INBOX_K_EFFECT, INBOX_VERSION);
+    inbox_put_u64(v, INBOX_T_OUTCOME, INBOX_EFFECT_DROPPED);
+    inbox_put_str(v, INBOX_T_TENANT, inbox_session_tenant(s));
+    inbox_put_str(v, INBOX_T_CLIENT, inbox_session_client(s));
+    inbox_put_str(v, INBOX_T_USER, inbox_session_user(s));
+    inbox_put_u64(v, INBOX_T_OPTIONS, cause);
+    inbox_put_u64(v, INBOX_T_DROPPED, count);
+    inbox_put_u64(v, INBOX_T_QOS, !is_qos0);
+    inbox_put_u64(v, INBOX_T_FLAGS, inbox_session_is_connected(s) ? INBOX_FLAG_PRESENT : 0u);
+    range_out_effect(st->out, buf_str(v));
+}
+
+void inbox_live_free(struct inbox_live *l)
+{
+    if (l == NULL)
+        return;
+    list_del(&l->waiting);
+    mem_free(l->queue.item);
+    mem_free(l->qos0.item);
+    mem_free(l->note);
+    inbox_dedup_free(l->dedup);
+    mem_free(l->seen);
+    for (size_t i = 0; i < l->inbound_count; i++)
+        mem_free(l->inbound[i].assigned.p);
+    mem_free(l->inbound);
+    mem_free(l);
+}
+
 void inbox_live_free_if_empty(struct inbox_session *s)
 {
     struct inbox_live *l = s->live;
-    if (l == NULL || l->queue.count + l->qos0.count + l->seen_count + l->inbound_count > 0)
+    if (l == NULL || l->dedup != NULL ||
+        inbox_queue_count(s) + l->qos0.count + l->seen_count + l->inbound_count > 0)
         return;
-    mem_free(l->queue.item);
-    mem_free(l->qos0.item);
-    mem_free(l->seen);
-    mem_free(l->inbound);
-    list_del(&l->waiting);
-    s->live = mem_free(l);
+    inbox_live_free(l);
+    s->live = NULL;
+}
+
+void inbox_queue_count_usage(struct inbox_machine *m, const struct inbox_session *s,
+                             uint64_t factor)
+{
+    if (s->live == NULL)
+        return;
+    s->tenant->stat.messages += factor * s->live->counted.messages;
+    s->tenant->stat.bytes += factor * s->live->counted.bytes;
+    m->disk_bytes += factor * s->live->counted.disk_bytes;
+}
+
+void inbox_queue_changed(struct inbox_machine *m, struct inbox_session *s)
+{
+    struct inbox_live *l = s->live;
+    if (l == NULL)
+        return;
+    uint64_t count = inbox_queue_count(s) + l->qos0.count, bytes = inbox_queue_bytes(s);
+    uint64_t own_bytes = bytes > l->shared_bytes ? bytes - l->shared_bytes : 0;
+    inbox_queue_count_usage(m, s, UINT64_MAX);
+    l->counted = (struct inbox_usage){count, bytes, own_bytes + count * ROW_OVERHEAD};
+    inbox_queue_count_usage(m, s, 1);
+    inbox_update_waiting_list(m, s);
+    inbox_live_free_if_empty(s);
+}
+
+uint64_t inbox_machine_disk_bytes(const void *m)
+{
+    return ((const struct inbox_machine *)m)->disk_bytes;
 }
 
 /* --- shared messages */
@@ -166,6 +228,7 @@ static void shared_link(struct inbox_machine *m, struct inbox_shared_message *sh
     shared->tenant = t;
     map_put(&m->shared_messages, shared_hash(&k), shared);
     t->stat.shared_messages++;
+    m->disk_bytes += shared->size;
     t->shared_groups |= (uint16_t)(1u << shared->shared_group);
 }
 
@@ -174,6 +237,7 @@ static void shared_unlink(struct inbox_machine *m, struct inbox_shared_message *
     struct shared_key k = {shared->tenant, shared->shared_group, (const char *)shared->id};
     must(map_del(&m->shared_messages, shared_hash(&k), shared));
     shared->tenant->stat.shared_messages--;
+    m->disk_bytes -= shared->size;
 }
 
 struct inbox_shared_message *inbox_shared_new(struct inbox_machine *m, struct str tenant,
@@ -209,9 +273,21 @@ struct str inbox_shared_key(struct inbox_machine *m, const struct inbox_shared_m
     return buf_str(&m->key);
 }
 
-static void shared_unref(struct inbox_apply_ctx *st, struct inbox_shared_message *shared)
+void inbox_shared_ref(struct inbox_live *l, struct inbox_shared_message *shared)
 {
-    if (shared == NULL || --shared->refs > 0)
+    if (shared == NULL)
+        return;
+    shared->refs++;
+    l->shared_bytes += shared->size;
+}
+
+void inbox_shared_unref(struct inbox_apply_ctx *st, struct inbox_live *l,
+                        struct inbox_shared_message *shared)
+{
+    if (shared == NULL)
+        return;
+    l->shared_bytes -= shared->size;
+    if (--shared->refs > 0)
         return;
     range_out_del(st->out, inbox_shared_key(st->m, shared));
     inbox_shared_free(st->m, shared);
@@ -225,9 +301,8 @@ static void item_drop_message(struct inbox_apply_ctx *st, struct inbox_session *
                               struct inbox_item *item, char letter, uint64_t seq)
 {
     range_out_del(st->out, inbox_row_key_seq(st->m, s, letter, seq));
-    s->live->bytes -= item->size;
-    s->tenant->stat.bytes -= item->size;
-    shared_unref(st, item->shared);
+    s->live->item_bytes -= item->size;
+    inbox_shared_unref(st, s->live, item->shared);
     item->shared = NULL;
     item->size = 0;
 }
@@ -301,23 +376,34 @@ void inbox_seen_remember(struct inbox_apply_ctx *st, struct inbox_session *s,
     seen_write(st, s);
 }
 
-/* Empties both queues and deletes their rows: messages ('q', 'z') and phases ('p'). */
-void inbox_queue_clear(struct inbox_apply_ctx *st, struct inbox_session *s)
+/* Removes the first item of the QoS 1 and 2 queue. */
+static void item_pop(struct inbox_apply_ctx *st, struct inbox_session *s)
+{
+    struct inbox_item *item = inbox_ring_at(&s->live->queue, 0);
+    s->acked++;
+    item_drop_message(st, s, item, item->phase == INBOX_PHASE_QUEUED ? 'q' : 'p', s->acked);
+    inbox_ring_pop(&s->live->queue);
+}
+
+uint64_t inbox_queue_clear(struct inbox_apply_ctx *st, struct inbox_session *s,
+                           enum inbox_drop_cause cause)
 {
     struct inbox_live *l = s->live;
     if (l == NULL)
-        return;
-    for (uint64_t seq = s->acked + 1; l->queue.count > 0; seq++) {
-        struct inbox_item *item = inbox_ring_at(&l->queue, 0);
-        item_drop_message(st, s, item, item->phase == INBOX_PHASE_QUEUED ? 'q' : 'p', seq);
-        inbox_ring_pop(&l->queue);
-        s->tenant->stat.messages--;
+        return 0;
+    uint64_t missed = inbox_queue_count(s);
+    for (size_t i = 0; i < l->note_count; i++)
+        missed -= l->note[i].phase != INBOX_PHASE_QUEUED;
+    while (l->queue.count > 0) {
+        missed -= inbox_ring_at(&l->queue, 0)->phase != INBOX_PHASE_QUEUED;
+        item_pop(st, s);
     }
-    for (uint64_t seq = s->qos0_acked + 1; l->qos0.count > 0; seq++) {
-        item_drop_message(st, s, inbox_ring_at(&l->qos0, 0), 'z', seq);
-        inbox_ring_pop(&l->qos0);
-        s->tenant->stat.messages--;
-    }
+    inbox_backlog_remove(st, s, s->acked + 1, s->next, UINT64_MAX);
+    inbox_notify_dropped(st, s, cause, /*is_qos0=*/false, missed);
+    inbox_notify_dropped(st, s, cause, /*is_qos0=*/true, l->qos0.count);
+    while (l->qos0.count > 0)
+        inbox_qos0_drop(st, s);
+    return missed;
 }
 
 /* --- commit */
@@ -352,27 +438,35 @@ static void commit_phases(struct inbox_apply_ctx *st, struct inbox_session *s, s
     while (inbox_reply_phase(&phases, &change)) {
         if (change.seq <= s->acked || change.seq >= s->next || s->live == NULL)
             continue;
+        if (change.seq - s->acked > s->live->queue.count) {
+            inbox_backlog_set_phase(st, s, change.seq, change.phase);
+            continue;
+        }
         struct inbox_item *item = inbox_ring_at(&s->live->queue, change.seq - s->acked - 1);
         if (change.phase > item->phase) /* a phase never goes back */
             phase_set(st, s, item, change.seq, change.phase);
     }
 }
 
-/* Removes all messages up to acked. True when an exchange was added to l->seen. */
-static bool commit_acked(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t acked)
+/* Removes all messages up to acked, whose offset is given. True when an exchange was added to
+ * l->seen. */
+static bool commit_acked(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t acked,
+                         uint64_t offset)
 {
+    struct inbox_live *l = s->live;
     bool has_seen = false;
-    while (s->acked < acked && s->acked + 1 < s->next) {
-        struct inbox_item *item = inbox_ring_at(&s->live->queue, 0);
-        s->acked++;
+    acked = acked < s->next ? acked : s->next - 1;
+    while (s->acked < acked && l->queue.count > 0) {
+        const struct inbox_item *item = inbox_ring_at(&l->queue, 0);
         if (item->publisher != 0) {
-            seen_add(s->live, item->publisher, item->exchange, item->floor);
+            seen_add(l, item->publisher, item->exchange, item->floor);
             has_seen = true;
         }
-        item_drop_message(st, s, item, item->phase == INBOX_PHASE_QUEUED ? 'q' : 'p', s->acked);
-        inbox_ring_pop(&s->live->queue);
-        s->tenant->stat.messages--;
+        item_pop(st, s);
     }
+    if (s->acked < acked)
+        inbox_backlog_remove(st, s, s->acked + 1, acked + 1,
+                             offset > l->acked_offset ? offset - l->acked_offset : 0);
     return has_seen;
 }
 
@@ -381,7 +475,6 @@ void inbox_qos0_drop(struct inbox_apply_ctx *st, struct inbox_session *s)
     s->qos0_acked++;
     item_drop_message(st, s, inbox_ring_at(&s->live->qos0, 0), 'z', s->qos0_acked);
     inbox_ring_pop(&s->live->qos0);
-    s->tenant->stat.messages--;
 }
 
 void inbox_counters_write(struct inbox_apply_ctx *st, const struct inbox_session *s)
@@ -393,6 +486,11 @@ void inbox_counters_write(struct inbox_apply_ctx *st, const struct inbox_session
     inbox_put_u64(v, INBOX_T_NEXT, s->next);
     inbox_put_u64(v, INBOX_T_QOS0_ACKED, s->qos0_acked);
     inbox_put_u64(v, INBOX_T_QOS0_NEXT, s->qos0_next);
+    inbox_put_u64(v, INBOX_T_DROPPED, s->dropped);
+    if (s->live != NULL) {
+        inbox_put_u64(v, INBOX_T_OFFSET, s->live->acked_offset);
+        inbox_put_u64(v, INBOX_T_BYTES, s->live->end_offset);
+    }
     range_out_put(st->out, inbox_row_key(st->m, s, 'k'), buf_str(v));
 }
 
@@ -403,8 +501,8 @@ void inbox_apply_commit(struct inbox_apply_ctx *st, const struct inbox_fields *f
     struct inbox_session *s = inbox_session_of_owner(st, f);
     if (s == NULL)
         return;
-    uint64_t acked = s->acked, qos0_acked = s->qos0_acked, queued = s->next - s->acked - 1;
-    bool has_seen = commit_acked(st, s, f->u[INBOX_T_ACKED]);
+    uint64_t acked = s->acked, qos0_acked = s->qos0_acked, queued = inbox_queue_count(s);
+    bool has_seen = commit_acked(st, s, f->u[INBOX_T_ACKED], f->u[INBOX_T_OFFSET]);
     while (s->qos0_acked < f->u[INBOX_T_QOS0_ACKED] && s->qos0_acked + 1 < s->qos0_next)
         inbox_qos0_drop(st, s);
     commit_phases(st, s, f->s[INBOX_T_PHASES]);
@@ -414,8 +512,7 @@ void inbox_apply_commit(struct inbox_apply_ctx *st, const struct inbox_fields *f
     }
     if (s->acked != acked || s->qos0_acked != qos0_acked)
         inbox_counters_write(st, s);
-    inbox_update_waiting_list(st->m, s);
-    inbox_live_free_if_empty(s);
+    inbox_queue_changed(st->m, s);
     /* messages beyond the window were not pushed */
     if (queued > s->window && s->acked + 1 < s->next)
         inbox_notify_backlog(st, s);
@@ -425,180 +522,4 @@ void inbox_apply_commit(struct inbox_apply_ctx *st, const struct inbox_fields *f
     inbox_put_u64(r, INBOX_T_NEXT, s->next);
     inbox_put_u64(r, INBOX_T_QOS0_ACKED, s->qos0_acked);
     inbox_put_u64(r, INBOX_T_QOS0_NEXT, s->qos0_next);
-}
-
-/* --- inbound QoS 2 */
-
-/* Returns the lowest inbound QoS 2 exchange without PUBREL, or the next number if there is none. */
-uint64_t inbox_inbound_floor(const struct inbox_session *s)
-{
-    uint64_t floor = s->exchange_next;
-    for (size_t i = 0; s->live != NULL && i < s->live->inbound_count; i++) {
-        if (s->live->inbound[i].exchange < floor)
-            floor = s->live->inbound[i].exchange;
-    }
-    return floor;
-}
-
-struct inbox_inbound *inbox_inbound_put(struct inbox_live *l, uint16_t packet_id, uint64_t exchange)
-{
-    l->inbound = mem_grow(l->inbound, &l->inbound_cap, l->inbound_count + 1, sizeof *l->inbound);
-    size_t i = l->inbound_count++;
-    for (; i > 0 && l->inbound[i - 1].packet_id > packet_id; i--)
-        l->inbound[i] = l->inbound[i - 1];
-    l->inbound[i] = (struct inbox_inbound){.exchange = exchange, .packet_id = packet_id};
-    return &l->inbound[i];
-}
-
-static struct inbox_inbound *inbound_find(const struct inbox_session *s, uint64_t packet_id)
-{
-    for (size_t i = 0; s->live != NULL && i < s->live->inbound_count; i++) {
-        if (s->live->inbound[i].packet_id == packet_id)
-            return &s->live->inbound[i];
-    }
-    return NULL;
-}
-
-static struct str inbound_key(struct inbox_apply_ctx *st, const struct inbox_session *s,
-                              uint16_t packet_id)
-{
-    (void)inbox_row_key(st->m, s, 'r');
-    buf_put_u16(&st->m->key, packet_id);
-    return buf_str(&st->m->key);
-}
-
-static void inbound_write(struct inbox_apply_ctx *st, const struct inbox_session *s,
-                          const struct inbox_inbound *inbound)
-{
-    struct buf *v = &st->m->value;
-    v->n = 0;
-    codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
-    inbox_put_u64(v, INBOX_T_EXCHANGE, inbound->exchange);
-    inbox_put_str(v, INBOX_T_LIST, str_view(inbound->assigned.p, inbound->assigned.n));
-    range_out_put(st->out, inbound_key(st, s, inbound->packet_id), buf_str(v));
-}
-
-/* Registers an inbound QoS 2 PUBLISH. A repeated packet identifier gets the same exchange number
- * again. */
-void inbox_apply_receive(struct inbox_apply_ctx *st, const struct inbox_fields *f)
-{
-    struct inbox_session *s = inbox_session_of_owner(st, f);
-    if (s == NULL)
-        return;
-    uint64_t packet_id = f->u[INBOX_T_PACKET_ID];
-    if (packet_id == 0 || packet_id > UINT16_MAX) {
-        inbox_reply_outcome(st, INBOX_E_INVALID);
-        return;
-    }
-    const struct inbox_inbound *inbound = inbound_find(s, packet_id);
-    bool is_present = inbound != NULL;
-    if (!is_present) {
-        inbound = inbox_inbound_put(inbox_live_ensure(s), (uint16_t)packet_id, s->exchange_next++);
-        inbound_write(st, s, inbound);
-    }
-    inbox_reply_outcome(st, INBOX_OK);
-    inbox_put_u64(&st->out->reply, INBOX_T_FLAGS, is_present ? INBOX_FLAG_PRESENT : 0u);
-    inbox_put_u64(&st->out->reply, INBOX_T_EXCHANGE, inbound->exchange);
-    inbox_put_u64(&st->out->reply, INBOX_T_FLOOR, inbox_inbound_floor(s));
-}
-
-/* Returns the member of this group; an empty string when there is none yet. Appends the members of
- * the other groups to `others`. */
-static struct str find_assigned_member(const struct inbox_assigned *a, uint64_t group,
-                                       struct buf *others)
-{
-    struct str rest = str_view(a->p, a->n), entry_member, member = STR("");
-    uint64_t entry_group;
-    while (inbox_assigned_next(&rest, &entry_group, &entry_member)) {
-        if (entry_group == group)
-            member = entry_member;
-        else
-            inbox_assigned_put(others, entry_group, entry_member);
-    }
-    return member;
-}
-
-/* Chooses the member of a shared subscription for a message, and writes the reply. An earlier
- * choice stays unless that member is gone. a is NULL if the exchange has ended. Returns true if *a
- * has changed. */
-static bool assign_member(struct inbox_apply_ctx *st, const struct inbox_fields *f,
-                          struct inbox_assigned *a)
-{
-    if (a == NULL || f->s[INBOX_T_MEMBER].n == 0) {
-        inbox_reply_outcome(st, INBOX_E_INVALID);
-        return false;
-    }
-    struct buf list = {0};
-    struct str member = find_assigned_member(a, f->u[INBOX_T_GROUP], &list);
-    bool is_new = member.n == 0 || str_eq(member, f->s[INBOX_T_GONE]);
-    inbox_reply_outcome(st, INBOX_OK);
-    inbox_put_str(&st->out->reply, INBOX_T_MEMBER, is_new ? f->s[INBOX_T_MEMBER] : member);
-    if (is_new) {
-        inbox_assigned_put(&list, f->u[INBOX_T_GROUP], f->s[INBOX_T_MEMBER]);
-        inbox_assigned_set(a, buf_str(&list));
-    }
-    buf_deinit(&list);
-    return is_new;
-}
-
-static void assign_will(struct inbox_apply_ctx *st, const struct inbox_fields *f)
-{
-    struct str tenant = f->s[INBOX_T_TENANT], client = f->s[INBOX_T_CLIENT];
-    uint8_t name_error = inbox_validate_name(st->m, tenant, client);
-    if (name_error != 0) {
-        inbox_reply_outcome(st, name_error);
-        return;
-    }
-    struct inbox_pending_will *w =
-        inbox_pending_will_find(st->m, tenant, client, f->u[INBOX_T_EXCHANGE]);
-    if (assign_member(st, f, w != NULL ? &w->assigned : NULL))
-        inbox_pending_will_write(st, w);
-}
-
-/* Stores which member of a shared subscription gets an inbound QoS 2 message, or a will (attach_seq 0). */
-void inbox_apply_assign(struct inbox_apply_ctx *st, const struct inbox_fields *f)
-{
-    if (f->u[INBOX_T_ATTACH_SEQ] == 0) {
-        assign_will(st, f);
-        return;
-    }
-    struct inbox_session *s = inbox_session_of_owner(st, f);
-    if (s == NULL)
-        return;
-    struct inbox_inbound *inbound = NULL;
-    for (size_t i = 0; s->live != NULL && i < s->live->inbound_count; i++)
-        if (s->live->inbound[i].exchange == f->u[INBOX_T_EXCHANGE])
-            inbound = &s->live->inbound[i];
-    if (assign_member(st, f, inbound != NULL ? &inbound->assigned : NULL))
-        inbound_write(st, s, inbound);
-}
-
-/* Ends an inbound QoS 2 exchange after its PUBREL. An unknown packet identifier is no error. */
-void inbox_apply_release(struct inbox_apply_ctx *st, const struct inbox_fields *f)
-{
-    struct inbox_session *s = inbox_session_of_owner(st, f);
-    if (s == NULL)
-        return;
-    struct inbox_inbound *inbound = inbound_find(s, f->u[INBOX_T_PACKET_ID]);
-    bool is_present = inbound != NULL;
-    if (is_present) {
-        range_out_del(st->out, inbound_key(st, s, inbound->packet_id));
-        /* no other row contains the next exchange number any more */
-        if (inbound->exchange + 1 == s->exchange_next) {
-            struct buf *v = &st->m->value;
-            v->n = 0;
-            codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
-            inbox_put_u64(v, INBOX_T_EXCHANGE, s->exchange_next);
-            range_out_put(st->out, inbox_row_key(st->m, s, 'x'), buf_str(v));
-        }
-        mem_free(inbound->assigned.p);
-        struct inbox_live *l = s->live;
-        size_t following_count = (size_t)(l->inbound + l->inbound_count - (inbound + 1));
-        memmove(inbound, inbound + 1, following_count * sizeof *inbound);
-        l->inbound_count--;
-        inbox_live_free_if_empty(s);
-    }
-    inbox_reply_outcome(st, INBOX_OK);
-    inbox_put_u64(&st->out->reply, INBOX_T_FLAGS, is_present ? INBOX_FLAG_PRESENT : 0u);
-    inbox_put_u64(&st->out->reply, INBOX_T_FLOOR, inbox_inbound_floor(s));
 }

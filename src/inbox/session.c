@@ -197,20 +197,6 @@ struct inbox_session *inbox_session_set_user(struct inbox_machine *m, struct inb
     return copy;
 }
 
-static void live_free(struct inbox_live *l)
-{
-    if (l == NULL)
-        return;
-    list_del(&l->waiting);
-    mem_free(l->queue.item);
-    mem_free(l->qos0.item);
-    mem_free(l->seen);
-    for (size_t i = 0; i < l->inbound_count; i++)
-        mem_free(l->inbound[i].assigned.p);
-    mem_free(l->inbound);
-    mem_free(l);
-}
-
 /* Frees a session and corrects the statistics. The caller removes it from m->sessions. */
 static void session_release(struct inbox_machine *m, struct inbox_session *s)
 {
@@ -218,11 +204,8 @@ static void session_release(struct inbox_machine *m, struct inbox_session *s)
     heap_del(&m->due, &s->due);
     s->tenant->stat.sessions--;
     s->tenant->stat.subs -= s->sub_count;
-    if (s->live != NULL) {
-        s->tenant->stat.messages -= s->live->queue.count + s->live->qos0.count;
-        s->tenant->stat.bytes -= s->live->bytes;
-    }
-    live_free(s->live);
+    inbox_queue_count_usage(m, s, UINT64_MAX);
+    inbox_live_free(s->live);
     mem_free(s->will);
     inbox_subs_free(s);
     inbox_tenant_unref(m, s->tenant);
@@ -501,7 +484,8 @@ static void notify_ended(struct inbox_apply_ctx *st, const struct inbox_session 
 
 /* Publishes the will and deletes all rows: subscriptions ('s'), queues, inbound QoS 2 exchanges
  * ('r'), and those that a session has once. Frees s. */
-void inbox_session_end(struct inbox_apply_ctx *st, struct inbox_session *s)
+void inbox_session_end(struct inbox_apply_ctx *st, struct inbox_session *s,
+                       enum inbox_drop_cause cause)
 {
     struct inbox_machine *m = st->m;
     inbox_session_publish_will(st, s);
@@ -514,8 +498,9 @@ void inbox_session_end(struct inbox_apply_ctx *st, struct inbox_session *s)
         buf_put_str(&m->key, sub.filter);
         range_out_del(st->out, buf_str(&m->key));
     }
-    inbox_queue_clear(st, s);
+    (void)inbox_queue_clear(st, s, cause);
     if (s->live != NULL) {
+        inbox_dedup_delete_rows(st, s);
         for (size_t i = 0; i < s->live->inbound_count; i++) {
             (void)inbox_row_key(m, s, 'r');
             buf_put_u16(&m->key, s->live->inbound[i].packet_id);
@@ -536,7 +521,7 @@ void inbox_session_detach(struct inbox_apply_ctx *st, struct inbox_session *s)
     s->detached_hlc = st->in->hlc;
     uint64_t now = hlc_ms(st->in->hlc);
     if (inbox_session_end_ms(s) <= now) {
-        inbox_session_end(st, s);
+        inbox_session_end(st, s, INBOX_DROP_ENDED);
         return;
     }
     if (inbox_session_will_ms(s) <= now)

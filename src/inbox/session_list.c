@@ -19,7 +19,8 @@ void inbox_state_put(struct buf *v, const struct inbox_session *s)
     inbox_put_u64(v, INBOX_T_NEXT, s->next);
     inbox_put_u64(v, INBOX_T_QOS0_ACKED, s->qos0_acked);
     inbox_put_u64(v, INBOX_T_QOS0_NEXT, s->qos0_next);
-    inbox_put_u64(v, INBOX_T_BYTES, s->live != NULL ? s->live->bytes : 0);
+    inbox_put_u64(v, INBOX_T_BYTES, inbox_queue_bytes(s));
+    inbox_put_u64(v, INBOX_T_DROPPED, s->dropped);
     inbox_put_u64(v, INBOX_T_EXPIRY, s->expiry_sec);
     inbox_put_u64(v, INBOX_T_LIMIT, s->limit);
     inbox_put_u64(v, INBOX_T_WINDOW, s->sub_count);
@@ -45,6 +46,7 @@ bool inbox_state_decode(const struct inbox_fields *f, struct inbox_state *out)
     out->qos0_acked = f->u[INBOX_T_QOS0_ACKED];
     out->qos0_next = f->u[INBOX_T_QOS0_NEXT];
     out->bytes = f->u[INBOX_T_BYTES];
+    out->dropped = f->u[INBOX_T_DROPPED];
     out->expiry_sec = (uint32_t)f->u[INBOX_T_EXPIRY];
     out->limit = (uint32_t)f->u[INBOX_T_LIMIT];
     out->sub_count = (uint32_t)f->u[INBOX_T_WINDOW];

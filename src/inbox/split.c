@@ -56,15 +56,12 @@ static void left_tenant_unref(struct split *split, struct inbox_tenant *from)
     inbox_tenant_unref(split->left, from);
 }
 
-static void add_session_stat(struct inbox_stat *stat, const struct inbox_session *session,
+static void add_session_stat(struct inbox_machine *m, const struct inbox_session *s,
                              uint64_t factor)
 {
-    stat->sessions += factor;
-    stat->subs += factor * session->sub_count;
-    if (session->live != NULL) {
-        stat->messages += factor * (session->live->queue.count + session->live->qos0.count);
-        stat->bytes += factor * session->live->bytes;
-    }
+    s->tenant->stat.sessions += factor;
+    s->tenant->stat.subs += factor * s->sub_count;
+    inbox_queue_count_usage(m, s, factor);
 }
 
 static struct inbox_shared_message *right_copy_ensure(struct split *split,
@@ -81,18 +78,25 @@ static struct inbox_shared_message *right_copy_ensure(struct split *split,
     return shared->right_copy;
 }
 
-/* Points the queue of a session that moves right to copies of the shared messages that stay in the
- * left half. */
-static void copy_shared_of(struct split *split, const struct inbox_ring *r)
+/* Points a reference of a session that moves right to a copy, if the shared message stays in the left
+ * half. */
+static void copy_shared(struct split *split, struct inbox_shared_message **ref)
 {
-    for (size_t i = 0; i < r->count; i++) {
-        struct inbox_item *item = inbox_ring_at(r, i);
-        if (item->shared == NULL || item->shared->shared_group >= inbox_bucket_group(split->bucket))
-            continue;
-        item->shared->refs--;
-        item->shared = right_copy_ensure(split, item->shared);
-        item->shared->refs++;
-    }
+    if (*ref == NULL || (*ref)->shared_group >= inbox_bucket_group(split->bucket))
+        return;
+    (*ref)->refs--;
+    *ref = right_copy_ensure(split, *ref);
+    (*ref)->refs++;
+}
+
+static void copy_shared_of(struct split *split, struct inbox_live *l)
+{
+    for (size_t i = 0; i < l->queue.count; i++)
+        copy_shared(split, &inbox_ring_at(&l->queue, i)->shared);
+    for (size_t i = 0; i < l->qos0.count; i++)
+        copy_shared(split, &inbox_ring_at(&l->qos0, i)->shared);
+    for (size_t i = 0; i < l->note_count; i++)
+        copy_shared(split, &l->note[i].shared);
 }
 
 /* Writes a row for each copied shared message, and removes the originals that the left half no
@@ -121,20 +125,18 @@ static bool move_session(void *arg, void *item)
     struct inbox_tenant *from = s->tenant;
     if (!goes_right(split, from, s->bucket))
         return false;
-    if (split->cached_order == 0 && s->live != NULL) {
-        copy_shared_of(split, &s->live->queue);
-        copy_shared_of(split, &s->live->qos0);
-    }
+    if (split->cached_order == 0 && s->live != NULL)
+        copy_shared_of(split, s->live);
     struct inbox_owner owner;
     bool is_owned = s->owner_entry != NULL;
     if (is_owned) {
         owner = s->owner_entry->owner;
         inbox_session_clear_owner(split->left, s);
     }
-    add_session_stat(&from->stat, s, UINT64_MAX); /* unsigned arithmetic: subtracts one */
+    add_session_stat(split->left, s, UINT64_MAX); /* unsigned arithmetic: subtracts one */
     s->tenant = right_tenant_ref(split, from);
     left_tenant_unref(split, from);
-    add_session_stat(&s->tenant->stat, s, 1);
+    add_session_stat(split->right, s, 1);
     if (is_owned)
         inbox_session_set_owner(split->right, s, &owner);
     return true;
@@ -204,6 +206,7 @@ void *inbox_split(void *arg, const struct range_bounds *left, const struct range
     heap_split(&m->due, &split.right->due, due_goes_right, &split);
     move_shared(&split);
     move_wills(&split);
+    inbox_garbage_split(split.left, split.right);
     write_copies(&split, out);
     return split.right;
 }

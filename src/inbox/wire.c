@@ -249,7 +249,15 @@ struct inbox_message_offsets inbox_command_insert_message(struct buf *out,
     inbox_put_u64(out, INBOX_T_FLOOR, m->floor);
     inbox_put_u64(out, INBOX_T_FLAGS,
                   (m->is_for_connected ? INBOX_FLAG_FOR_CONNECTED : 0u) |
-                      (m->has_fixed_floor ? INBOX_FLAG_FIXED_FLOOR : 0u));
+                      (m->has_fixed_floor ? INBOX_FLAG_FIXED_FLOOR : 0u) |
+                      (m->is_long ? INBOX_FLAG_LONG : 0u) |
+                      (m->is_long && m->limits.is_rejecting ? INBOX_FLAG_REJECTING : 0u));
+    if (m->is_long) {
+        inbox_put_u64(out, INBOX_T_LIMIT, m->limits.count_max);
+        inbox_put_u64(out, INBOX_T_BYTE_MAX, m->limits.byte_max);
+        inbox_put_u64(out, INBOX_T_DISK_MAX, m->limits.disk_max);
+        inbox_put_u64(out, INBOX_T_DISK_FREE, m->limits.disk_free);
+    }
     return (struct inbox_message_offsets){fields, codec_record_open(out, INBOX_T_MESSAGE)};
 }
 
@@ -319,6 +327,7 @@ void inbox_command_commit(struct buf *out, const struct inbox_commit *c)
     put_ref(out, &c->ref);
     inbox_put_u64(out, INBOX_T_ACKED, c->acked);
     inbox_put_u64(out, INBOX_T_QOS0_ACKED, c->qos0_acked);
+    inbox_put_u64(out, INBOX_T_OFFSET, c->offset);
     if (c->phase_count == 0)
         return;
     size_t opened = codec_record_open(out, INBOX_T_PHASES);
@@ -359,6 +368,18 @@ void inbox_command_delete(struct buf *out, const struct inbox_ref *ref)
     put_ref(out, ref);
 }
 
+void inbox_command_clean_start(struct buf *out, const struct inbox_ref *ref)
+{
+    inbox_command_delete(out, ref);
+    inbox_put_u64(out, INBOX_T_FLAGS, INBOX_FLAG_CLEAN);
+}
+
+void inbox_command_purge(struct buf *out, struct str tenant, struct str client)
+{
+    command_begin(out, INBOX_K_PURGE);
+    put_ref(out, &(struct inbox_ref){.tenant = tenant, .client = client});
+}
+
 void inbox_command_will_done(struct buf *out, struct str tenant, struct str client,
                              uint64_t will_id)
 {
@@ -390,6 +411,7 @@ bool inbox_reply_decode(struct str bytes, struct inbox_reply *out)
     out->qos0_next = f.u[INBOX_T_QOS0_NEXT];
     out->sent = f.u[INBOX_T_SENT];
     out->exchange = f.u[INBOX_T_EXCHANGE];
+    out->dropped = f.u[INBOX_T_DROPPED];
     out->floor = f.u[INBOX_T_FLOOR];
     out->token = f.u[INBOX_T_TOKEN];
     out->hlc = f.u[INBOX_T_HLC];
@@ -431,8 +453,8 @@ bool inbox_effect_decode(struct str bytes, struct inbox_effect *out)
     uint8_t kind;
     *out = (struct inbox_effect){.attach_seq = 0};
     if (!inbox_record_decode(bytes, &kind, &f) || kind != INBOX_K_EFFECT ||
-        f.u[INBOX_T_OUTCOME] < INBOX_EFFECT_PUSH || f.u[INBOX_T_OUTCOME] > INBOX_EFFECT_TAKEN ||
-        !inbox_fields_owner(&f, &out->owner))
+        f.u[INBOX_T_OUTCOME] < INBOX_EFFECT_PUSH || f.u[INBOX_T_OUTCOME] >= INBOX_EFFECT_END ||
+        f.u[INBOX_T_OPTIONS] >= INBOX_DROP_CAUSE_COUNT || !inbox_fields_owner(&f, &out->owner))
         return false;
     out->kind = (enum inbox_effect_kind)f.u[INBOX_T_OUTCOME];
     out->tenant = f.s[INBOX_T_TENANT];
@@ -444,6 +466,11 @@ bool inbox_effect_decode(struct str bytes, struct inbox_effect *out)
     out->hlc = f.u[INBOX_T_HLC];
     out->message = f.s[INBOX_T_MESSAGE];
     out->rest = f.s[INBOX_T_LIST];
+    out->drop = (struct inbox_drop){.cause = (enum inbox_drop_cause)f.u[INBOX_T_OPTIONS],
+                                    .count = f.u[INBOX_T_DROPPED],
+                                    .is_qos0 = f.u[INBOX_T_QOS] == 0,
+                                    .is_connected = (f.u[INBOX_T_FLAGS] & INBOX_FLAG_PRESENT) != 0,
+                                    .user = f.s[INBOX_T_USER]};
     return true;
 }
 
@@ -456,6 +483,11 @@ bool inbox_effect_push(struct str *rest, struct inbox_push *out)
     out->incarnation = codec_cursor_varint(&c);
     out->attach_seq = codec_cursor_varint(&c);
     out->seq = codec_cursor_varint(&c);
+    out->offset = 0;
+    if (codec_cursor_left(&c) > 0 && c.p[0] == INBOX_PUSH_HAS_OFFSET) {
+        (void)codec_cursor_u8(&c);
+        out->offset = codec_cursor_varint(&c);
+    }
     bool is_valid = inbox_delivery_options_decode(&c, out);
     return advance(rest, &c) && is_valid;
 }

@@ -1,7 +1,8 @@
 /* Loads the rows of a range into its state machine without blocking the loop.
  * SPDX-License-Identifier: Apache-2.0
  *
- * 1. Between reset and loaded, the machine gets every row of one view, in key order. In the
+ * 1. Between reset and loaded, the machine gets the rows of one view, in key order. It skips
+ * the middle of a long run (range/machine.h). In the
  * meantime the replica is not ready, and entries wait to be applied.
  * 2. If a row cannot be read, only this replica is closed.
  * 3. The view is requested after the rows of all applied entries were submitted, so it contains
@@ -11,6 +12,7 @@
 
 #define PART_BYTES (512u << 10)
 #define PART_ROWS 4096
+#define RUN_ROWS 32 /* of a run; reading so many takes as long as a seek to its end */
 
 struct load_job {
     struct kv_state_job view;
@@ -20,6 +22,8 @@ struct load_job {
     struct buf part; /* repeated: varint length, key, varint length, value */
     struct kv_spans spans;
     size_t span_index;
+    struct buf run; /* prefix of the run of the last row */
+    size_t run_rows, run_bytes;
     bool is_end;
     int result;
 };
@@ -30,6 +34,7 @@ static void load_job_free(struct load_job *j)
     if (j->view.view)
         engine_view_free(r->home->store->state, j->view.view);
     buf_deinit(&j->part);
+    buf_deinit(&j->run);
     kv_spans_free(&j->spans);
     mem_free(j);
     r->life.ref_count--;
@@ -50,15 +55,52 @@ static bool append_row(void *arg, struct str key, struct str value)
     return true;
 }
 
+static bool is_in_long_run(const struct load_job *j)
+{
+    return j->run_rows >= RUN_ROWS || j->run_bytes >= PART_BYTES / 4;
+}
+
+/* Does the same, and ends the scan in a long run. */
+static bool append_row_until_run(void *arg, struct str key, struct str value)
+{
+    struct load_job *j = arg;
+    size_t (*run_prefix)(struct str) = j->replica->home->store->conf.ops->run_prefix;
+    struct str run = str_view(key.p, run_prefix ? run_prefix(key) : 0);
+    if (run.n == 0 || !str_eq(run, buf_str(&j->run))) {
+        j->run.n = j->run_rows = j->run_bytes = 0;
+        buf_put_str(&j->run, run);
+    } else {
+        j->run_rows++;
+        j->run_bytes += value.n;
+    }
+    return append_row(j, key, value) && !is_in_long_run(j);
+}
+
+/* Reads the last row of the current run. Returns ENGINE_STATE_E_MORE or -errno. */
+static int skip_run(struct load_job *j)
+{
+    const struct kv_span *rest = &j->spans.at[j->span_index];
+    struct kv_span span = {.space = rest->space, .from = rest->from, .to = j->run};
+    while (span.to.n > 1 && span.to.p[span.to.n - 1] == UINT8_MAX)
+        span.to.n--;
+    span.to.p[span.to.n - 1]++; /* the first key behind the run */
+    struct engine_scan scan = {.is_reverse = true, .row_max = 1, .row = append_row, .arg = j};
+    int r = kv_span_scan(j->replica->home->store, j->view.view, &span, &scan);
+    j->run.n = j->run_rows = j->run_bytes = 0;
+    return r < 0 ? r : ENGINE_STATE_E_MORE;
+}
+
 /* On a worker thread: reads the next part of the rows. */
 static void read_part_work(struct net_worker_job *job)
 {
     struct load_job *j = container_of(job, struct load_job, job);
     struct engine_scan scan = {
-        .row_max = PART_ROWS, .byte_max = PART_BYTES, .row = append_row, .arg = j};
+        .row_max = PART_ROWS, .byte_max = PART_BYTES, .row = append_row_until_run, .arg = j};
     j->part.n = 0;
     j->result =
         kv_span_scan(j->replica->home->store, j->view.view, &j->spans.at[j->span_index], &scan);
+    if (j->result == ENGINE_STATE_E_MORE && is_in_long_run(j))
+        j->result = skip_run(j);
     j->is_end = j->result == 0 && ++j->span_index == j->spans.count;
 }
 

@@ -99,6 +99,11 @@ struct range_machine_ops {
     void (*load)(void *m, struct str key, struct str value);
     void (*loaded)(void *m);
 
+    /* Rows whose keys begin with the same prefix can be a run, of which load() needs only the last
+     * row. The host may skip the others. Returns the length of this prefix; 0: the row is in no run.
+     * Needs no machine and may run on any thread. May be NULL. */
+    size_t (*run_prefix)(struct str key);
+
     /* Splits the machine without reading rows. Keys from right->start on move to the returned
      * machine, whose bounds are `right`; the bounds of m become `left`. Both are then in the state
      * that loading their rows would give, but no operation has to wait. It must be fast, because it

@@ -295,8 +295,10 @@ static int deliver_stored(struct session *s, const struct outgoing *o, uint64_t 
     if (seq < f->head || (seq < f->next && *phase_at(f, seq) != PHASE_UNSENT))
         return 0; /* sent on this connection, acknowledged, or with a PUBREC */
     f->last_qos = o->qos;
-    if (seq - f->head >= PACKET_ID_COUNT - 1 || window_left(s, o->qos) == 0 ||
-        !has_output_room(out))
+    if (seq - f->head >= PACKET_ID_COUNT - 1 && f->inflight == 0) /* the queue was purged */
+        f->head = f->next = seq;
+    f->is_out_of_ids = seq - f->head >= PACKET_ID_COUNT - 1;
+    if (f->is_out_of_ids || window_left(s, o->qos) == 0 || !has_output_room(out))
         return SESSION_DELIVER_E_FULL;
     /* messages that the inbox skipped no longer exist */
     for (uint64_t q = f->head; q < seq && q < f->next; q++)
@@ -363,7 +365,8 @@ int session_deliver(struct session *s, const struct session_delivery *d, struct 
 /* The number of messages from the inbox that can be sent now. */
 uint32_t session_send_capacity(const struct session *s, const struct session_out *out)
 {
-    if (s->state != SESSION_ST_OPEN || !has_output_room(out))
+    if (s->state != SESSION_ST_OPEN || !has_output_room(out) ||
+        (s->flow != NULL && s->flow->is_out_of_ids))
         return 0;
     return window_left(s, s->flow != NULL ? s->flow->last_qos : 0);
 }
@@ -390,7 +393,7 @@ static void message_done(struct session *s, uint64_t seq, struct session_out *ou
     COUNT(&out->counts, confirmed[qos], 1);
     out->counts.confirmed_bytes[qos] += bytes;
     f->progress_at = out->now;
-    f->is_stalled = false;
+    f->is_stalled = f->is_out_of_ids = false;
     advance_head(f);
     request_commit(s, out);
     session_outgoing_send_queued(s, out);

@@ -113,6 +113,7 @@ struct session_flow {
     bool is_commit_requested; /* SESSION_FX_COMMIT was raised, session_commit_take not called yet */
     bool is_committing;       /* between session_commit_take and SESSION_EV_COMMITTED */
     bool is_stalled; /* SESSION_NOTE_STALLED was raised, and no message was finished since */
+    bool is_out_of_ids; /* the next stored message is too far ahead of one in flight */
     struct session_window window;
     struct session_queue queue[2]; /* [0]: QoS 0; [1]: QoS 1 and 2 of a clean session */
     uint64_t queue_bytes;

@@ -436,12 +436,13 @@ void stores_attach(struct stores_client *c, const struct stores_attach *a, store
         codec_msg_encode(&c->scratch, a->will);
         codec_msg_encode_origin(&c->scratch, a->user, a->address);
     }
+    bool is_limited = a->queue_len_max > 0 && a->queue_len_max < INBOX_LIMIT_MAX;
     struct inbox_attach command = {.tenant = a->tenant,
                                    .client = a->client,
                                    .clean_start = a->is_clean,
                                    .expiry_sec = a->expiry_sec,
-                                   .limit = a->queue_len_max < INBOX_LIMIT_MAX ? a->queue_len_max
-                                                                               : INBOX_LIMIT_MAX,
+                                   .limit =
+                                       is_limited ? (uint32_t)a->queue_len_max : INBOX_LIMIT_MAX,
                                    .byte_max = a->queue_byte_max,
                                    .window = a->receive_max,
                                    .qos0_drop_oldest = a->is_drop_oldest,

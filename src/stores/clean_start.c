@@ -82,10 +82,10 @@ static void on_state_reply(struct stores_op *op, enum outcome outcome, const str
              stores_attach_awaits_detach(op->client, &state, &clear->detach_until))
         query_again(clear, false, clear->deadline);
     else
-        stores_delete_session(op->client,
-                              &(struct stores_session){tenant_of(clear), client_of(clear),
-                                                       state.incarnation, state.attach_seq},
-                              on_session_deleted, clear);
+        stores_delete_for_clean_start(op->client,
+                                      &(struct stores_session){tenant_of(clear), client_of(clear),
+                                                               state.incarnation, state.attach_seq},
+                                      on_session_deleted, clear);
 }
 
 /* Starts with a query, as most clients have no old session and need no command. */

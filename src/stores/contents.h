@@ -22,7 +22,8 @@ struct stores_session_info {
     /* messages that are not acknowledged, and those of the QoS 0 queue */
     uint64_t queue_count, qos0_count;
     uint64_t bytes; /* of both queues */
-    /* limit: of the messages in each queue; received_count: inbound QoS 2 messages without
+    uint64_t dropped; /* messages of QoS 1 and 2 that were dropped or purged */
+    /* limit: of the messages in each queue at the last attach, or 0; received_count: inbound QoS 2 messages without
      * PUBREL */
     uint32_t expiry_sec, limit, sub_count, received_count;
     bool has_will, is_qos0_oldest_dropped;

@@ -81,6 +81,7 @@ static void fetch_deliver(struct fetch *fetch)
         if (codec_msg_decode(bytes, &msg[count]) != 0)
             continue; /* acknowledged between the two steps, so that its shared message was deleted */
         deliveries[count++] = (struct stores_delivery){.seq = row.head.seq,
+                                                       .offset = row.head.offset,
                                                        .qos = row.head.qos,
                                                        .options = row.head.options,
                                                        .sub_id_count = row.head.sub_id_count};

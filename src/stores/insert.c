@@ -94,6 +94,9 @@ static bool add_result(struct stores_inserted *r, uint8_t result)
     case INBOX_E_AWAY:
         r->away++;
         return true;
+    case INBOX_E_REFUSED:
+        r->refused++;
+        return true;
     case INBOX_E_NONE:
     case INBOX_E_CONFLICT:
     case INBOX_E_INVALID:
@@ -126,7 +129,7 @@ static void on_insert_reply(struct stores_op *op, enum outcome outcome, const st
         uint8_t result = (uint8_t)reply.results.p[i];
         if (!add_result(&batch->insert->result, result))
             outcome = OUTCOME_E_UNAVAILABLE;
-        if (result == INBOX_E_DROPPED || result == INBOX_E_DISPLACED)
+        if (result == INBOX_E_DROPPED || result == INBOX_E_DISPLACED || result == INBOX_E_REFUSED)
             record_full_queue(batch->insert, batch->receiver[i].client, reply.user);
     }
     batch_end(batch, outcome);
@@ -283,6 +286,12 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
         .exchange = msg->exchange,
         .floor = from->floor,
         .is_for_connected = from->is_for_connected,
+        .is_long = stores_has_long_queues(c),
+        .limits = {.count_max = from->limits.count_max,
+                   .byte_max = from->limits.byte_max,
+                   .disk_max = atomic_load_explicit(&c->stores->disk_max, memory_order_relaxed),
+                   .disk_free = atomic_load_explicit(&c->stores->disk_free, memory_order_relaxed),
+                   .is_rejecting = from->limits.is_rejecting},
     };
     if (m.publisher == 0 && has_qos2_receiver(r, count))
         number_insert(c, insert, &m);

@@ -100,6 +100,20 @@ static void remove_session_routes(struct stores *s, unsigned loop, const struct 
     }
 }
 
+static void report_dropped(const struct stores *s, unsigned loop, const struct inbox_effect *e)
+{
+    _Static_assert((int)STORES_DROP_CAUSE_COUNT == (int)INBOX_DROP_CAUSE_COUNT, "the same causes");
+    struct stores_dropped d = {.tenant = e->tenant,
+                               .client = e->client,
+                               .user = e->drop.user,
+                               .cause = (enum stores_drop_cause)e->drop.cause,
+                               .count = e->drop.count,
+                               .is_qos0 = e->drop.is_qos0,
+                               .is_connected = e->drop.is_connected};
+    if (s->conf.host.dropped != NULL)
+        s->conf.host.dropped(s->conf.host.arg, loop, &d);
+}
+
 /* Runs on the leader of an inbox range for each effect of an applied command. */
 void stores_push_effect(void *arg, const struct kv_range_view *r, struct str effect)
 {
@@ -119,7 +133,10 @@ void stores_push_effect(void *arg, const struct kv_range_view *r, struct str eff
     case INBOX_EFFECT_GONE:
         remove_session_routes(s, r->loop, &e);
         break;
-    default:
+    case INBOX_EFFECT_DROPPED:
+        report_dropped(s, r->loop, &e);
+        break;
+    case INBOX_EFFECT_END:
         break;
     }
 }
@@ -182,6 +199,7 @@ static void deliver_push(struct stores_client *c, struct str tenant, struct str 
         if (live->incarnation != push.incarnation || live->attach_seq != push.attach_seq)
             continue;
         struct stores_delivery d = {.seq = push.seq,
+                                    .offset = push.offset,
                                     .msg = &msg,
                                     .qos = push.qos,
                                     .options = push.options,

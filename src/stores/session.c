@@ -85,6 +85,7 @@ enum outcome stores_inbox_outcome(uint8_t outcome)
     case INBOX_E_DISPLACED:
     case INBOX_E_DUPLICATE:
     case INBOX_E_AWAY:
+    case INBOX_E_REFUSED:
     case INBOX_E_PUSHED:
         break;
     }
@@ -100,6 +101,7 @@ struct session_op {
         stores_done *done;
         stores_exchange_cb *exchange_cb;
         stores_assigned_cb *assigned_cb;
+        stores_purged_cb *purged_cb;
     };
     void *arg;
     bool is_add; /* for subscriptions: subscribe, not unsubscribe */
@@ -325,19 +327,19 @@ void stores_unsub(struct stores_client *c, const struct stores_session *s,
 /* ---- acknowledgements, exchanges and wills ---- */
 
 /* Stores which queued messages the client has acknowledged. */
-/* NOLINTNEXTLINE(readability-function-size): the callback and its argument are two of the parameters */
-void stores_commit(struct stores_client *c, const struct stores_session *s, uint64_t acked_seq,
-                   uint64_t qos0_acked_seq, const struct stores_msg_phase *phases,
-                   size_t phase_count, stores_done *done, void *arg)
+void stores_commit(struct stores_client *c, const struct stores_session *s,
+                   const struct stores_commit *commit, stores_done *done, void *arg)
 {
     struct session_op *request = session_op_new(c, s->tenant, s->client, finish_with_outcome);
+    size_t count = commit->phase_count;
     request->done = done;
     request->arg = arg;
-    struct inbox_msg_phase *m = arena_alloc(net_loop_arena(c->net), (phase_count + 1) * sizeof *m);
-    for (size_t i = 0; i < phase_count; i++)
-        m[i] = (struct inbox_msg_phase){phases[i].seq, (uint8_t)phases[i].phase};
-    struct inbox_commit commit = {ref_of(s), acked_seq, qos0_acked_seq, m, phase_count};
-    inbox_command_commit(&request->op.bytes, &commit);
+    struct inbox_msg_phase *m = arena_alloc(net_loop_arena(c->net), (count + 1) * sizeof *m);
+    for (size_t i = 0; i < count; i++)
+        m[i] = (struct inbox_msg_phase){commit->phases[i].seq, (uint8_t)commit->phases[i].phase};
+    inbox_command_commit(&request->op.bytes,
+                         &(struct inbox_commit){ref_of(s), commit->acked_seq,
+                                                commit->qos0_acked_seq, m, count, commit->offset});
     stores_op_send(&request->op);
 }
 
@@ -422,13 +424,48 @@ void stores_will_done(struct stores_client *c, struct str tenant, struct str cli
     stores_op_send(&request->op);
 }
 
-void stores_delete_session(struct stores_client *c, const struct stores_session *s,
-                           stores_done *done, void *arg)
+static void delete_with(struct stores_client *c, const struct stores_session *s,
+                        void (*encode)(struct buf *, const struct inbox_ref *), stores_done *done,
+                        void *arg)
 {
     struct session_op *request = session_op_new(c, s->tenant, s->client, finish_with_outcome);
     struct inbox_ref ref = ref_of(s);
     request->done = done;
     request->arg = arg;
-    inbox_command_delete(&request->op.bytes, &ref);
+    encode(&request->op.bytes, &ref);
+    stores_op_send(&request->op);
+}
+
+void stores_delete_session(struct stores_client *c, const struct stores_session *s,
+                           stores_done *done, void *arg)
+{
+    delete_with(c, s, inbox_command_delete, done, arg);
+}
+
+void stores_delete_for_clean_start(struct stores_client *c, const struct stores_session *s,
+                                   stores_done *done, void *arg)
+{
+    delete_with(c, s, inbox_command_clean_start, done, arg);
+}
+
+static void finish_purge(struct session_op *request, enum outcome outcome,
+                         const struct inbox_reply *r)
+{
+    stores_purged_cb *cb = request->purged_cb;
+    void *arg = request->arg;
+    session_op_free(request);
+    cb(arg, outcome, r->dropped);
+}
+
+/* The command is not repeated, as that would also drop later messages. */
+void stores_purge_queue(struct stores_client *c, struct str tenant, struct str client,
+                        stores_purged_cb *cb, void *arg)
+{
+    struct session_op *request = session_op_new(c, tenant, client, finish_purge);
+    request->purged_cb = cb;
+    request->arg = arg;
+    request->op.is_at_most_once = true;
+    /* Every version answers an empty client identifier with INBOX_E_INVALID. */
+    inbox_command_purge(&request->op.bytes, tenant, stores_has_long_queues(c) ? client : STR(""));
     stores_op_send(&request->op);
 }

@@ -14,6 +14,7 @@
 
 #define TIMEOUT_USEC (5 * USEC_SEC) /* of one operation */
 #define CONNECT_USEC (9 * USEC_SEC) /* longer than an election; clients wait for 10 s or longer */
+#define LONG_QUEUES_PROTOCOL 4
 
 /* Advances the hybrid logical clock that all loops of this node share. */
 uint64_t stores_hlc_next(struct stores_client *c)
@@ -324,6 +325,12 @@ enum stores_index_state stores_index_state_get(const struct stores_client *c)
     return usec_until(safe_time, net_loop_input_now(c->net)) <= KV_STALENESS_USEC
                ? STORES_INDEX_CURRENT
                : STORES_INDEX_BEHIND;
+}
+
+bool stores_has_long_queues(const struct stores_client *c)
+{
+    struct cluster_view **views = c->stores->conf.cluster_view;
+    return views == NULL || cluster_common_protocol(views[c->loop]) >= LONG_QUEUES_PROTOCOL;
 }
 
 struct dist_index *stores_index(struct stores *s)

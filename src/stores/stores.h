@@ -39,6 +39,7 @@ struct stores_delivery {
     /* QoS 1 and 2: consecutive from 1, packet identifier = seq % 65535 + 1. QoS 0: a number of the
      * QoS 0 queue, or 0 if the message is not stored. */
     uint64_t seq;
+    uint64_t offset;             /* for stores_commit; 0: none */
     const struct codec_msg *msg; /* borrowed during the call; keep it with codec_msg_keep */
     uint8_t qos;
     uint8_t options;        /* set of enum dist_option of the subscription */
@@ -52,6 +53,27 @@ struct stores_will {
     struct str user, address;
     const struct codec_msg *msg; /* its incarnation and exchange identify repetitions */
     uint64_t id;
+};
+
+enum stores_drop_cause {                      /* in the order of enum inbox_drop_cause */
+                         STORES_DROP_LIMIT,   /* stores_queue_limits */
+                         STORES_DROP_DISK,    /* the disk budget */
+                         STORES_DROP_EXPIRED, /* the session has expired */
+                         STORES_DROP_CLEAN_START,
+                         STORES_DROP_ENDED, /* the session has ended with its connection */
+                         STORES_DROP_DELETED,
+                         STORES_DROP_PURGED,
+                         STORES_DROP_GROUP_ENDED,
+                         STORES_DROP_CAUSE_COUNT,
+};
+
+/* Messages that a queue has dropped. */
+struct stores_dropped {
+    struct str tenant, client, user;
+    enum stores_drop_cause cause;
+    uint64_t count;
+    bool is_qos0; /* else QoS 1 and 2 */
+    bool is_connected;
 };
 
 struct stores_route;
@@ -78,6 +100,8 @@ struct stores_host {
     bool (*is_closed_by_client)(void *arg, unsigned loop, uint64_t conn_id);
     /* Users or roles have changed (stores/accounts.h). Called on one loop. May be NULL. */
     void (*accounts_changed)(void *arg);
+    /* Called on the node that leads the range of the queue. May be NULL. */
+    void (*dropped)(void *arg, unsigned loop, const struct stores_dropped *d);
 };
 
 struct stores_conf {
@@ -167,6 +191,9 @@ void stores_route_del(struct stores_client *c, const struct stores_route *r, sto
 
 /* ---- inbox: persistent sessions ---- */
 
+/* Tells whether all nodes know data format 3, in which queues are limited by bytes on disk. */
+bool stores_has_long_queues(const struct stores_client *c);
+
 /* One session of a client under one of its owners. */
 struct stores_session {
     struct str tenant;
@@ -181,8 +208,9 @@ struct stores_attach {
     bool is_clean;       /* Clean Start: delete an existing session, after its will was published */
     uint32_t expiry_sec; /* 0: the session ends with the connection; UINT32_MAX: never */
     uint32_t receive_max;         /* Receive Maximum of the client: limits unacknowledged pushes */
-    uint32_t queue_len_max;       /* SessionInboxSize; at most INBOX_LIMIT_MAX has an effect */
-    uint64_t queue_byte_max;      /* 0: no limit */
+    /* As in stores_queue_limits, until stores_has_long_queues. A queue then has at most
+     * INBOX_LIMIT_MAX messages. */
+    uint64_t queue_len_max, queue_byte_max;
     bool is_drop_oldest;          /* QoS0DropOldest */
     struct str user;
     struct str address;           /* address of the client; stored with the will */
@@ -278,14 +306,22 @@ struct stores_inserted {
     enum outcome outcome;
     /* number of receivers by result (enum inbox_outcome); gone: the session no longer exists */
     uint32_t stored, pushed, dropped, displaced, duplicate, gone, away;
+    uint32_t refused; /* the publisher must not get a successful acknowledgement */
     /* A receiver whose queue was full, and its user name: views for the callback. Empty: none, or
      * unknown. */
     struct str full_client, full_user;
 };
 typedef void stores_inserted_cb(void *arg, const struct stores_inserted *r);
 
+/* The limits of a tenant for each queue. 0: none. */
+struct stores_queue_limits {
+    uint64_t count_max, byte_max;
+    bool is_rejecting; /* a full queue refuses a message instead of dropping it */
+};
+
 /* The origin of a message. */
 struct stores_origin {
+    struct stores_queue_limits limits;
     uint64_t floor; /* as in struct inbox_message */
     /* operations of one connection, which end together (kv_proposal.cancel_group);
      * 0: none */
@@ -306,11 +342,15 @@ void stores_cancel(struct stores_client *c, uint64_t cancel_group);
 /* Operations with a cancel group are not sent after this time, until it is set again. */
 void stores_hold_after(struct stores_client *c, usec_t time);
 
-/* Acknowledges all messages up to acked_seq, and sets these phases above it. Commits of one turn
- * share a command. */
-void stores_commit(struct stores_client *c, const struct stores_session *s, uint64_t acked_seq,
-                   uint64_t qos0_acked_seq, const struct stores_msg_phase *phases,
-                   size_t phase_count, stores_done *done, void *arg);
+struct stores_commit {
+    uint64_t acked_seq, qos0_acked_seq;    /* all messages up to these are acknowledged */
+    uint64_t offset;                       /* of the delivery with acked_seq; 0: unknown */
+    const struct stores_msg_phase *phases; /* of messages above acked_seq */
+    size_t phase_count;
+};
+/* Commits of one turn share a command. */
+void stores_commit(struct stores_client *c, const struct stores_session *s,
+                   const struct stores_commit *commit, stores_done *done, void *arg);
 
 /* stores_qos2_receive stores the packet identifier of a QoS 2 message from the client and returns an
  * exchange number. The number stays the same until the packet identifier is released. */
@@ -365,6 +405,12 @@ void stores_clean_start(struct stores_client *c, struct str tenant, struct str c
 /* Deletes a session. attach_seq 0: with any owner; incarnation 0: the current session. */
 void stores_delete_session(struct stores_client *c, const struct stores_session *s,
                            stores_done *done, void *arg);
+
+/* Drops all queued messages of a session, and passes on their number. E_NO_SESSION; E_INVALID
+ * unless stores_has_long_queues. */
+typedef void stores_purged_cb(void *arg, enum outcome outcome, uint64_t count);
+void stores_purge_queue(struct stores_client *c, struct str tenant, struct str client,
+                        stores_purged_cb *cb, void *arg);
 
 /* ---- retain: retained messages ---- */
 

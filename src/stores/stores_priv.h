@@ -69,6 +69,8 @@ struct stores {
     struct stores_accounts_state accounts;
     struct dist_conf dist; /* configuration of the dist state machines, which it must outlive */
     _Atomic uint64_t hlc;  /* the last incarnation that any loop has used */
+    /* The smallest disk budget of any node (0: none), and the smallest unused part of one. */
+    _Atomic uint64_t disk_max, disk_free;
 };
 
 /* Returns a number that is higher than every earlier result on this node. It is no time: it stays
@@ -92,6 +94,10 @@ void stores_live_session_free(struct stores_client *c, struct stores_live_sessio
 /* Reports that a route of this process is gone, on the loop that writes the index. The client of
  * the route may still need it. */
 void stores_route_lost(struct stores *s, const struct dist_route *r);
+
+/* Deletes a session because its client connects with Clean Start. */
+void stores_delete_for_clean_start(struct stores_client *c, const struct stores_session *s,
+                                   stores_done *done, void *arg);
 
 /* Translates the outcome of an inbox. */
 enum outcome stores_inbox_outcome(uint8_t outcome);

@@ -65,6 +65,10 @@ static inline void replica_reload(struct replica *r)
     struct range_bounds b = {buf_str(&r->start), buf_str(&r->end), r->is_open};
     r->ops->reset(r->m, &b);
     for (size_t i = 0; i < r->row_count; i++) {
+        size_t run = r->ops->run_prefix ? r->ops->run_prefix(r->row[i].key) : 0;
+        if (run > 0 && i + 1 < r->row_count &&
+            str_has_prefix(r->row[i + 1].key, str_view(r->row[i].key.p, run)))
+            continue;
         if (str_cmp(b.start, r->row[i].key) <= 0 &&
             (b.is_open || str_cmp(r->row[i].key, b.end) < 0))
             r->ops->load(r->m, r->row[i].key, r->row[i].value);

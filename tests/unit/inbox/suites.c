@@ -10,6 +10,8 @@ Suite *unit_suites(int i)
         return model_suite();
     case 2:
         return inbox_life_suite();
+    case 3:
+        return inbox_backlog_suite();
     default:
         return NULL;
     }

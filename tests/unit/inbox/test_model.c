@@ -7,6 +7,7 @@
 
 #define CLIENTS 24
 #define PUBLISHERS 3
+#define LONG_FROM 150 /* the first message in format 3 */
 
 /* The model of one session. */
 struct session_model {
@@ -52,7 +53,7 @@ static void put_attach(struct rng *r, struct buf *out, const struct session_mode
 
 static void put_insert(struct rng *r, struct buf *out, struct model *m)
 {
-    char text[300]; /* long enough to be stored once for several sessions */
+    char text[600]; /* long enough to be stored once for several sessions */
     memset(text, '.', sizeof text);
     inbox_command_insert(out);
     for (uint64_t n = rng_between(r, 1, 2); n > 0; n--) {
@@ -62,7 +63,13 @@ static void put_insert(struct rng *r, struct buf *out, struct model *m)
         struct inbox_message msg = {.tenant = STR("t"),
                                     .publisher = rng_below(r, 2) ? 100 + p : 0,
                                     .exchange = m->exchange[p],
-                                    .floor = m->exchange[p] > 3 ? m->exchange[p] - 3 : 0};
+                                    .floor = m->exchange[p] > 3 ? m->exchange[p] - 3 : 0,
+                                    /* The format changes, and not all senders know at once. */
+                                    .is_long = m->text > LONG_FROM && rng_below(r, 8) > 0,
+                                    .limits = {.count_max = 20,
+                                               .byte_max = rng_below(r, 3) == 0 ? 4000 : 0,
+                                               .disk_max = rng_below(r, 3) == 0 ? 30000 : 0,
+                                               .disk_free = 30000}};
         message_put(out, &msg, str_view(text, rng_below(r, 2) ? sizeof text : 10));
         for (size_t i = 0; i < CLIENTS; i++) {
             if (rng_below(r, 4) == 0)
@@ -105,7 +112,8 @@ static void put_random(struct rng *r, struct buf *out, struct model *m, struct f
             phase[i] =
                 (struct inbox_msg_phase){c->acked + rng_below(r, 8), (uint8_t)rng_between(r, 1, 2)};
         inbox_command_commit(out, &(struct inbox_commit){ref, c->acked + rng_below(r, 4),
-                                                         rng_below(r, 20), phase, rng_below(r, 4)});
+                                                         rng_below(r, 20), phase, rng_below(r, 4),
+                                                         rng_below(r, 3000)});
         break;
     case 7:
         inbox_command_receive(out, &ref, (uint16_t)rng_between(r, 1, 4));
@@ -116,6 +124,8 @@ static void put_random(struct rng *r, struct buf *out, struct model *m, struct f
     case 9:
         if (rng_below(r, 8) == 0)
             inbox_command_delete(out, &ref);
+        else if (rng_below(r, 8) == 0)
+            inbox_command_purge(out, ref.tenant, ref.client);
         else
             (void)w->r.ops->tick(w->r.m, hlc_of_ms(w->ms), out);
         break;

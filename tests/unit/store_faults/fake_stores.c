@@ -392,15 +392,11 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
     call_new(c, FAKE_STORES_INSERT, arg)->inserted = cb;
 }
 
-void stores_commit(struct stores_client *c, const struct stores_session *s, uint64_t acked_seq,
-                   uint64_t qos0_acked_seq, const struct stores_msg_phase *phases,
-                   size_t phase_count, stores_done *done, void *arg)
+void stores_commit(struct stores_client *c, const struct stores_session *s,
+                   const struct stores_commit *commit, stores_done *done, void *arg)
 {
     (void)s;
-    (void)acked_seq;
-    (void)qos0_acked_seq;
-    (void)phases;
-    (void)phase_count;
+    (void)commit;
     call_with_done(c, FAKE_STORES_OP_COUNT, done, arg);
 }
 

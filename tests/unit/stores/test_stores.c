@@ -125,7 +125,8 @@ START_TEST(session_keeps_its_messages)
     ck_assert_uint_eq(observed.deliveries, 1);
     ck_assert_uint_eq(observed.seq[0], 1);
     ck_assert_str_eq(observed.payload[0], "online");
-    CALL_AND_WAIT(a, stores_commit(client[1], &s, 1, 0, NULL, 0, answer_done, &a));
+    CALL_AND_WAIT(
+        a, stores_commit(client[1], &s, &(struct stores_commit){.acked_seq = 1}, answer_done, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
     CALL_AND_WAIT(
         a, stores_detach(client[1], &s, &(struct stores_detach){100, true, 0}, answer_done, &a));
@@ -148,8 +149,8 @@ START_TEST(session_keeps_its_messages)
     ck_assert_uint_eq(a.count, 1);
     ck_assert_uint_eq(a.seq[0], 2);
     ck_assert_str_eq(a.payload[0], "away");
-    CALL_AND_WAIT(a, stores_commit(client[1], &s, 2, 0, NULL, 0, answer_done,
-                                   &a)); /* the former owner is fenced */
+    CALL_AND_WAIT(a, stores_commit(client[1], &s, &(struct stores_commit){.acked_seq = 2},
+                                   answer_done, &a)); /* the former owner is fenced */
     ck_assert_int_eq(a.outcome, OUTCOME_E_CONFLICT);
     struct stores_session s3 = attach(3, true, &a); /* Clean Start: a new session */
     ck_assert(!a.attached.is_present);
