@@ -4,8 +4,8 @@
  *    It carries the effects out before anything else happens to the connection.
  * 2. is_open implies a stream and an entry in loop->by_conn_id.
  * 3. A connection is freed only when it has no stream and refs is 0.
- * 4. Reading is paused exactly while is_waiting (for the session or for earlier packets, see
- *    order.c) or is_slowed is set.
+ * 4. Reading is paused exactly while is_waiting (for the session, for earlier packets or for
+ *    subscribers; see packet_must_wait) or is_slowed is set.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/conn_priv.h"
@@ -15,6 +15,7 @@
 #include "base/hash.h"
 #include "base/mem.h"
 #include "broker/access_priv.h"
+#include "broker/backpressure_priv.h"
 #include "broker/connect_priv.h"
 #include "broker/deliver_priv.h"
 #include "broker/failure_priv.h"
@@ -135,6 +136,7 @@ static void conn_free(struct broker_conn *c)
     list_del(&c->behind);
     net_timer_del(l->net, &c->timer);
     l->conn_count--;
+    broker_backpressure_drop(c);
     broker_limit_leave(c);
     session_free(c->session);
     broker_settings_unref(c->settings);
@@ -528,6 +530,13 @@ struct session_out *broker_conn_prepare_out(struct broker_conn *c)
 
 /* ---- the stream ---- */
 
+static bool packet_must_wait(struct broker_conn *c, const struct codec_mqtt_packet *packet)
+{
+    return (unlikely(c->backpressure) && packet->type == CODEC_MQTT_PUBLISH &&
+            broker_backpressure_must_wait(c)) ||
+           broker_order_must_wait(c, packet->type) || broker_access_must_wait(c, packet);
+}
+
 /* Callback of the stream with the received bytes. Returns how many have been processed. The
  * stream keeps the others and passes them again with the next bytes. */
 static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_t n)
@@ -545,8 +554,7 @@ static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_
                 net_stream_set_read_min(s, packet.len);
             break;
         }
-        must_wait = r == 0 &&
-                    (broker_order_must_wait(c, packet.type) || broker_access_must_wait(c, &packet));
+        must_wait = r == 0 && packet_must_wait(c, &packet);
         if (must_wait)
             break;
         out->bytes = net_stream_out(s);
@@ -570,7 +578,7 @@ static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_
             break;
     }
     c->loop->depth--;
-    c->has_slow_timed_out = false;
+    broker_deliver_flush_counts(c, out);
     if (session_state_get(c->session) == SESSION_ST_ENDED)
         return n;
     broker_conn_request_drained(c, out);
@@ -581,7 +589,6 @@ static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_
     broker_conn_arm_timer(c);
     if (used > charged)
         broker_limit_charge_read(c, used - charged);
-    broker_deliver_flush_counts(c, out);
     broker_deliver_update_backpressure(c);
     if (c->inbox_reader)
         broker_inbox_reader_fetch(c);

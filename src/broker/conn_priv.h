@@ -11,6 +11,7 @@
 #include "session/session.h"
 
 struct broker_access;        /* answers of a service about topics (access.c) */
+struct broker_backpressure;  /* a publisher that asks its subscribers for room */
 struct broker_connect_state; /* state of the connecting phase */
 
 /* Reads the stored messages of a persistent session from its inbox. */
@@ -66,7 +67,7 @@ struct broker_conn {
     usec_t login_ends_at;         /* when the token of the client expires; 0: never */
     uint64_t delivered_total;     /* messages to the client */
     bool is_open;                 /* from CONNACK with reason 0 until the end of the connection */
-    bool is_backlogged;           /* the queue is so long that publishers should wait */
+    bool is_backlogged;           /* the queue is so long that publishers ask for room */
     bool is_without_backpressure; /* with is_backlogged: publishers do not wait for this receiver */
     bool is_waiting;              /* reading is paused for the session or for earlier packets */
     bool is_dirty;                /* in loop->dirty */
@@ -87,12 +88,8 @@ struct broker_conn {
     struct list slow;                   /* in loop->slow while this publisher waits (slow.c) */
     uint64_t slow_key;                  /* identifies the cause of its back-pressure */
     usec_t slow_until;                  /* the latest end of the wait */
-    uint64_t waiting_loops; /* loops with publishers that wait for this receiver, one bit each */
-    usec_t shrunk_at;       /* with is_backlogged: when the queue last became shorter */
-    size_t queue_len_seen;  /* length of the queue when it was last checked */
-    struct broker_conn *next_behind; /* the next receiver that is behind with the current message */
-    uint64_t behind_loops; /* of a publisher: loops where its receivers are behind, one bit each */
-    usec_t behind_since;   /* when the first of these loops reported it */
+    struct broker_backpressure *backpressure; /* NULL: it never had to ask for room */
+    usec_t awaited_at; /* when a publisher last waited for this subscriber, or had no need to */
     const char *refused_why; /* the limit that refuses this connection; NULL: none */
     uint8_t refused_reason;  /* with refused_why: the reason code for CONNACK */
     /* the client may not have received the refusal of a publish before this byte position; 0: it
@@ -140,7 +137,6 @@ struct broker_conn {
     bool is_attached;             /* the inbox is attached to this connection */
     bool was_connecting_at_drain; /* the connection was being established when the drain began */
     bool is_slowed;               /* in loop->slow: reading is paused */
-    bool has_slow_timed_out;      /* the last wait took its full time; nothing was read since */
     bool is_stalled;              /* counted in broker.stalled */
     bool is_counted;              /* in connection_count of the process and the listener */
     bool has_joined_tenant;       /* authenticated, and in connection_count of its tenant */

@@ -5,12 +5,9 @@
 
 #include "broker/conn_priv.h"
 
-/* Delivers to all live subscribers on this loop. from: the publisher if it is on this loop, else
- * NULL. from_conn_id: its conn_id. receiver_loops: the loops that have all receivers, one bit each;
- * 0: the message also has other receivers, so that its publisher never waits. */
+/* Delivers to all live subscribers on this loop. */
 void broker_deliver_local(struct broker_loop *l, const struct broker_targets *t,
-                          const struct codec_msg *msg, struct broker_conn *from,
-                          uint64_t from_conn_id, uint64_t receiver_loops);
+                          const struct codec_msg *msg);
 
 /* Delivers to one session of this loop: a member of a shared subscription, or the receiver of a
  * retained message. *send has the subscription. Returns false when the session has ended. */
@@ -19,18 +16,11 @@ bool broker_deliver_one(struct broker_loop *l, const struct broker_loop_link_sen
 /* Delivers a message of another loop. */
 void broker_deliver_from_loop(struct broker_loop *l, const struct broker_loop_link_send *send);
 
-/* Notes that the receiver conn_id took a message of from_conn_id without queueing it. The publisher
- * then does not wait for its other receivers. BROKER_DELIVER_ELSEWHERE stands for receivers that a
- * publisher never waits for. */
-#define BROKER_DELIVER_ELSEWHERE UINT64_MAX
-void broker_deliver_note_fast_receiver(struct broker_loop *l, uint64_t from_conn_id,
-                                       uint64_t conn_id);
-
 /* Adds the counts of a session to the metrics of its tenant. */
 void broker_deliver_flush_counts(struct broker_conn *to, struct session_out *out);
 
-/* Call it when the session may have sent queued messages. Ends the stalled state when the queue is
- * empty. */
+/* Call it when the session may have sent queued messages. Continues its retained messages, and ends
+ * the stalled state when the queue is empty. */
 void broker_deliver_update_backpressure(struct broker_conn *to);
 
 /* Tells whether a session of this node has queued messages. Any thread. */

@@ -32,6 +32,8 @@
 #define BATCH_BYTES_MAX ((size_t)8 << 20) /* a larger message gets a batch of its own */
 #define SENT_BYTES_MAX ((size_t)64 << 20) /* may wait for one node that does not answer */
 #define CALL_USEC_MAX (5 * USEC_SEC)      /* most failures are reported earlier by the connection */
+#define BACKLOG_BYTES ((size_t)512 << 10) /* without an answer: the node counts as behind */
+#define ASK_USEC_MAX USEC_SEC
 #define RETRY_USEC (20 * USEC_MSEC)       /* delay before failed batches are sent again */
 #define DEAD_CHECK_USEC (200 * USEC_MSEC) /* interval of checks whether a dead process is back */
 
@@ -65,6 +67,7 @@ struct broker_forward {
     size_t sent_bytes;
     uint64_t last_number; /* number of the last batch */
     bool is_broken;       /* a batch has failed: send nothing until the retry */
+    bool has_backlog;     /* as of the last reply */
     /* when a message was last acknowledged without the process; 0: the process knows of all such
      * messages */
     usec_t missed_at;
@@ -116,8 +119,9 @@ static void schedule_dead_check(struct broker_forward *f)
 static void on_reply(void *arg, int outcome, struct str reply)
 {
     struct batch *b = arg;
-    (void)reply;
     b->is_in_flight = false;
+    if (b->to && !outcome)
+        b->to->has_backlog = str_has_prefix(reply, BROKER_PEER_REPLY_BACKLOG);
     if (!b->to)
         batch_free(b);
     else if (outcome)
@@ -147,14 +151,15 @@ static void header_put(struct batch *b)
     buf_deinit(&out);
 }
 
-static struct cluster_call call_of(const struct batch *b)
+static struct cluster_call call_of(const struct broker_loop *l, const struct uuid *node,
+                                   struct str payload, usec_t timeout)
 {
-    return (struct cluster_call){.peer = b->to->node,
+    return (struct cluster_call){.peer = *node,
                                  .service = CLUSTER_SERVICE_DELIVER,
                                  .priority = CLUSTER_PRIORITY_BULK,
-                                 .shard = b->to->loop->index,
-                                 .timeout = CALL_USEC_MAX + b->bytes.n, /* at least 1 MB/s */
-                                 .payload = buf_str(&b->bytes),
+                                 .shard = l->index,
+                                 .timeout = timeout + payload.n, /* at least 1 MB/s */
+                                 .payload = payload,
                                  .may_relay = true};
 }
 
@@ -162,7 +167,7 @@ static void batch_send(struct batch *b)
 {
     struct broker_forward *f = b->to;
     header_put(b);
-    struct cluster_call call = call_of(b);
+    struct cluster_call call = call_of(f->loop, &f->node, buf_str(&b->bytes), CALL_USEC_MAX);
     if (cluster_link_call(cluster_view_link(cluster_view_of(f->loop)), &call, on_reply, b, NULL))
         mark_broken(f);
     else
@@ -343,7 +348,7 @@ static void on_retry_timer(void *arg, usec_t now)
         schedule_dead_check(f);
 }
 
-static struct broker_forward *forward_ensure(struct broker_loop *l, const struct dist_node *to)
+static struct broker_forward *forward_find(struct broker_loop *l, const struct dist_node *to)
 {
     list_each(&l->forwards, it)
     {
@@ -351,7 +356,15 @@ static struct broker_forward *forward_ensure(struct broker_loop *l, const struct
         if (f->epoch == to->epoch && uuid_eq(&f->node, &to->uuid))
             return f;
     }
-    struct broker_forward *f = mem_new(sizeof(*f));
+    return NULL;
+}
+
+static struct broker_forward *forward_ensure(struct broker_loop *l, const struct dist_node *to)
+{
+    struct broker_forward *f = forward_find(l, to);
+    if (f)
+        return f;
+    f = mem_new(sizeof(*f));
     f->loop = l;
     f->node = to->uuid;
     f->epoch = to->epoch;
@@ -368,8 +381,8 @@ static void send_open_batch(struct broker_forward *f)
     struct batch *b = f->open;
     f->open = NULL;
     if (b->delivery_count == 0) {
-        struct cluster_call call = call_of(b);
-        call.payload = str_view(b->bytes.p + b->header_len, b->bytes.n - b->header_len);
+        struct str records = str_view(b->bytes.p + b->header_len, b->bytes.n - b->header_len);
+        struct cluster_call call = call_of(f->loop, &f->node, records, CALL_USEC_MAX);
         if (!f->is_broken)
             (void)!cluster_link_cast(cluster_view_link(cluster_view_of(f->loop)), &call);
         batch_free(b);
@@ -399,6 +412,28 @@ bool broker_forward_send(struct broker_loop *l, const struct dist_node *to,
                                    send->qos,          send->flags,  send->msg};
     add_to_batch(f, &r, ops, arg);
     return true;
+}
+
+bool broker_forward_has_backlog(struct broker_loop *l, const struct dist_node *to)
+{
+    const struct broker_forward *f = forward_find(l, to);
+    return f && (f->has_backlog || f->sent_bytes > BACKLOG_BYTES);
+}
+
+/* The question takes the way of the batches, so that the answer considers those already sent. */
+bool broker_forward_ask_room(struct broker_loop *l, const struct dist_node *to,
+                             const struct broker_tenant *tenant, struct str topic, bool is_repeated,
+                             cluster_link_reply_cb *cb, void *arg)
+{
+    struct codec_msg msg = {
+        .topic = topic, .payload = tenant->name, .props = STR(""), .publisher = STR("")};
+    struct broker_peer_record r = {.tenant = BROKER_PEER_ROOM, .flags = is_repeated, .msg = &msg};
+    struct buf bytes = {0};
+    broker_peer_record_put(&bytes, &r);
+    struct cluster_call call = call_of(l, &to->uuid, buf_str(&bytes), ASK_USEC_MAX);
+    int outcome = cluster_link_call(cluster_view_link(cluster_view_of(l)), &call, cb, arg, NULL);
+    buf_deinit(&bytes);
+    return outcome == 0;
 }
 
 void broker_forward_note_missed(struct broker_loop *l, const struct dist_node *to)

@@ -8,6 +8,7 @@
 #pragma once
 
 #include "broker/loop_priv.h"
+#include "cluster/link.h"
 
 struct dist_node;
 
@@ -25,6 +26,16 @@ struct broker_forward_ops {
 bool broker_forward_send(struct broker_loop *l, const struct dist_node *to,
                          const struct broker_loop_link_send *send,
                          const struct broker_forward_ops *ops, void *arg);
+
+/* Tells whether that node has reported a subscriber with a backlog, or is behind with the batches
+ * of this loop. */
+bool broker_forward_has_backlog(struct broker_loop *l, const struct dist_node *to);
+
+/* Asks whether the subscribers of a topic on that node have room (broker_backpressure_serve).
+ * Returns false if cb will not be called. */
+must_use bool broker_forward_ask_room(struct broker_loop *l, const struct dist_node *to,
+                                      const struct broker_tenant *tenant, struct str topic,
+                                      bool is_repeated, cluster_link_reply_cb *cb, void *arg);
 
 /* A message of QoS 1 or 2 is acknowledged without the live subscribers of `to`, as that process is
  * taken for dead. If the process comes back, it is told so. */

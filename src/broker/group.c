@@ -44,7 +44,6 @@ struct shared_delivery {
     struct broker_lookup *lookup; /* NULL: the index of this node matched it */
     uint64_t from_conn_id, exchange_floor;
     uint64_t group_id;
-    bool is_for_one_group;
     uint64_t asked[ASKED_MAX]; /* members asked so far; the last one is the current one */
     uint32_t asked_count;
     /* exchanges: the proposed and then the assigned member; the ended member it is taken from */
@@ -64,7 +63,6 @@ static struct shared_delivery *shared_delivery_new(struct broker_publishing *p,
     delivery->from_conn_id = p->from_conn_id;
     delivery->exchange_floor = p->exchange_floor;
     delivery->group_id = broker_share_group_id(g);
-    delivery->is_for_one_group = p->is_for_one_group;
     return delivery;
 }
 
@@ -95,7 +93,6 @@ static struct broker_publishing publishing_of(const struct shared_delivery *deli
                                       .exchange_floor = delivery->exchange_floor,
                                       .msg = delivery->msg,
                                       .pending_ack = delivery->pending_ack,
-                                      .is_for_one_group = delivery->is_for_one_group,
                                       .lookup = delivery->lookup};
 }
 
@@ -147,7 +144,6 @@ static void send_to_live_member(struct broker_publishing *p, const struct dist_r
     };
     bool is_sent;
     unsigned to = broker_conn_id_loop(send.conn_id);
-    send.receiver_loops = p->is_for_one_group ? (uint64_t)1 << (to & 63) : 0;
     if (!atomic_load_explicit(&r->node->is_local, memory_order_relaxed))
         is_sent = broker_publishing_send_to_node(p, r->node, &send);
     else if (to == p->loop->index)

@@ -68,7 +68,7 @@ enum broker_pressure broker_limit_pressure(const struct budget *b)
                                    : BROKER_PRESSURE_FULL;
 }
 
-static enum broker_pressure pressure_of(const struct broker_conn *c)
+enum broker_pressure broker_limit_pressure_of(const struct broker_conn *c)
 {
     enum broker_pressure own = broker_limit_pressure(&c->tenant->memory);
     return own > c->loop->pressure ? own : c->loop->pressure;
@@ -262,7 +262,7 @@ void broker_limit_charge_read(struct broker_conn *c, size_t n)
     usec_t delay = inbound_charge(&listener->in, &listener->in_max, now, n, published);
     if (c->has_joined_tenant)
         delay = usec_max(delay, inbound_charge(&t->in, &t->limits.in, now, n, published));
-    enum broker_pressure p = published > 0 ? pressure_of(c) : BROKER_PRESSURE_NONE;
+    enum broker_pressure p = published > 0 ? broker_limit_pressure_of(c) : BROKER_PRESSURE_NONE;
     if (unlikely(p > BROKER_PRESSURE_NONE)) {
         broker_metric_add(broker_loop_metrics(c->loop, t), BROKER_M_MEMORY_SLOWED, 1);
         broker_slow_pause(c, /*key=*/0, usec_max(delay, wait[p]));

@@ -11,6 +11,9 @@
 /* The measures that the fill level of a budget calls for. */
 enum broker_pressure broker_limit_pressure(const struct budget *b);
 
+/* The higher of the levels of the process and of the tenant of c. */
+enum broker_pressure broker_limit_pressure_of(const struct broker_conn *c);
+
 /* Connections of one loop that are over a limit and wait for their CONNACK. Further ones are closed
  * at once. */
 #define BROKER_LIMIT_REFUSED_MAX 64

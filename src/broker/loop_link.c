@@ -133,13 +133,23 @@ int broker_loop_link_put(struct broker_loop *l, unsigned to,
     return 0;
 }
 
-bool broker_loop_link_is_full(const struct broker_loop *l)
+static bool has_pending_above(const struct broker_loop *l, size_t bytes)
 {
     for (unsigned i = 0; i < l->broker->loop_count; i++)
         if (atomic_load_explicit(&l->broker->loop[i].loop_link.pending_bytes[l->index],
-                                 memory_order_relaxed) > BROKER_LOOP_LINK_BYTES_MAX)
+                                 memory_order_relaxed) > bytes)
             return true;
     return false;
+}
+
+bool broker_loop_link_is_full(const struct broker_loop *l)
+{
+    return has_pending_above(l, BROKER_LOOP_LINK_BYTES_MAX);
+}
+
+bool broker_loop_link_is_congested(const struct broker_loop *l)
+{
+    return has_pending_above(l, PENDING_BYTES_MAX);
 }
 
 /* The bytes that may be on their way to a loop before c waits: a part of what a receiver can queue

@@ -44,7 +44,6 @@ struct broker_loop_link_send {
     const struct codec_msg *msg;
     uint64_t from_conn_id;
     uint64_t conn_id;
-    uint64_t receiver_loops; /* see broker_deliver_local */
     uint32_t sub_id;
     uint8_t qos;
     uint8_t flags; /* enum broker_target_flag */
@@ -55,6 +54,9 @@ must_use int broker_loop_link_put(struct broker_loop *l, unsigned to,
 
 /* Tells whether too many bytes are on their way from l to any other loop. */
 bool broker_loop_link_is_full(const struct broker_loop *l);
+
+/* Tells whether another loop is behind with the messages of l. Any thread. */
+bool broker_loop_link_is_congested(const struct broker_loop *l);
 
 /* c has published m with QoS 1 or 2 to loop `to`. If too much is on its way to that loop, c waits
  * until the loop has taken most of it. */

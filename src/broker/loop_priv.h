@@ -106,9 +106,8 @@ struct broker_loop {
     struct net_timer slow_timer;
     /* [BROKER_DELIVERED_EXCHANGES_MAX]: QoS 2 exchanges that live sessions of this loop got */
     uint64_t *delivered_exchanges;
-    /* the publisher of another loop that was last told to wait, and when */
-    uint64_t last_slowed_conn_id;
-    usec_t last_slowed_at;
+    /* of backpressure.c: subscribers with a backlog, and publishers that ask for room */
+    uint64_t backlogged_count, asking_count;
     uint64_t early_acked_bytes;  /* acknowledged, but not stored yet (BROKER_DURABILITY_MEMORY) */
     uint64_t unfinished_bytes;   /* publishes that wait for stores or other nodes (publish.c) */
     bool has_unfinished_waiting; /* publishers wait until there are fewer */
@@ -210,16 +209,6 @@ struct broker_listener {
  * connected. */
 #define BROKER_CONNECTED_SLOTS ((size_t)1 << 18)
 
-/* Publishers share a slot by hash. After a collision a publisher may wait although it need not. */
-#define BROKER_PUBLISHER_WATCH_SLOTS 1024
-
-/* A publisher that has receivers with queued messages, and another receiver that took a message of
- * the publisher without queueing it. */
-struct broker_publisher_watch {
-    _Atomic uint64_t publisher, receiver; /* their conn_id; receiver 0: none yet */
-    _Atomic usec_t delivered_at;
-};
-
 struct broker {
     struct broker_conf conf;
     struct stores *stores;
@@ -241,8 +230,7 @@ struct broker {
     _Atomic uint16_t connected_sessions[BROKER_CONNECTED_SLOTS];
     /* by hash of conn_id: connections that do not keep up with their messages */
     _Atomic uint8_t stalled[BROKER_STALLED_SLOTS];
-    /* by hash of conn_id (deliver.c) */
-    struct broker_publisher_watch publisher_watch[BROKER_PUBLISHER_WATCH_SLOTS];
+    _Atomic uint64_t backlogged_loops; /* one bit each (backpressure.c) */
     struct broker_tenant *_Atomic tenant[BROKER_TENANT_COUNT_MAX];
     _Atomic size_t tenant_count;
     struct broker_listener **listener;

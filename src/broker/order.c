@@ -43,7 +43,7 @@ struct ordered_publish {
 /* A packet waits for earlier packets of another kind. Packets of the same kind may overlap. */
 bool broker_order_is_blocked(const struct broker_conn *c, uint8_t type)
 {
-    bool has_unmatched = c->ordered_bytes > 0 || c->held_count > 0 || c->receiving_count > 0;
+    bool has_unmatched = broker_order_has_unmatched(c);
     switch (type) {
     case CODEC_MQTT_PUBLISH:
         return c->subscribing + c->unsubscribing + c->retained_first_pages > 0 ||

@@ -20,6 +20,11 @@ static inline bool broker_order_must_wait(const struct broker_conn *c, uint8_t t
            broker_order_is_blocked(c, type);
 }
 
+static inline bool broker_order_has_unmatched(const struct broker_conn *c)
+{
+    return c->ordered_bytes > 0 || c->held_count > 0 || c->receiving_count > 0;
+}
+
 /* Tells whether broker_order_put must take the message. That is so for a retained message, for a
  * message behind a waiting one of the same client, and for a message that matches a pending
  * subscription. */

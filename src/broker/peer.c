@@ -14,6 +14,7 @@
 #include "broker/peer_priv.h"
 
 #include "base/mem.h"
+#include "broker/backpressure_priv.h"
 #include "broker/isolation_priv.h"
 #include "broker/deliver_priv.h"
 #include "broker/publish_priv.h"
@@ -183,6 +184,22 @@ static bool deliver_records(struct broker_loop *l, struct codec_cursor *c)
     return true;
 }
 
+/* Returns false if the request is no question about room. */
+static bool serve_question(struct broker_loop *l, struct cluster_request *rq, struct str payload)
+{
+    struct codec_cursor c = codec_cursor_of(payload);
+    struct broker_peer_record r;
+    struct codec_msg msg;
+    if (!broker_peer_record_next(&c, &r, &msg) || !str_eq(r.tenant, BROKER_PEER_ROOM))
+        return false;
+    struct broker_tenant *tenant = broker_tenant_find(l->broker, msg.payload);
+    if (tenant)
+        broker_backpressure_serve(l, rq, tenant, msg.topic, r.flags != 0);
+    else
+        cluster_request_refuse(rq);
+    return true;
+}
+
 /* Callback of the connection for a batch of another node. rq is NULL for a batch of QoS 0, which
  * gets no reply. The other node sends a refused batch again. */
 static void on_batch(void *arg, struct cluster_request *rq, const struct cluster_from *from,
@@ -194,13 +211,16 @@ static void on_batch(void *arg, struct cluster_request *rq, const struct cluster
         (void)deliver_records(l, &c);
         return;
     }
+    if (serve_question(l, rq, payload))
+        return;
     enum verdict v =
         broker_loop_link_is_full(l) ? RETRY_LATER : batch_accept(l, &from->peer, payload);
     l->loop_link.is_unlimited = true;
     bool is_accepted = v == SKIP || (v == DELIVER && deliver_records(l, &c));
     l->loop_link.is_unlimited = false;
     if (is_accepted)
-        cluster_request_reply(rq, str_view("", 0));
+        cluster_request_reply(rq, broker_backpressure_has_backlog(l) ? BROKER_PEER_REPLY_BACKLOG
+                                                                     : STR(""));
     else
         cluster_request_refuse(rq);
 }

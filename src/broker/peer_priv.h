@@ -15,6 +15,14 @@ void broker_peer_deinit(struct broker_loop *l);
  * find no tenant of this name and ignore the record. */
 #define BROKER_PEER_MISSED STR("\1missed")
 
+/* The tenant name of a record that comes alone and asks whether the subscribers of its topic have
+ * room. The payload is the real tenant, and flags is 1 in a repeated question. Older versions ignore
+ * it too. */
+#define BROKER_PEER_ROOM STR("\1room")
+
+/* The reply to a batch from a node that has a subscriber with a backlog. Other replies are empty. */
+#define BROKER_PEER_REPLY_BACKLOG STR("\1")
+
 /* The header of a batch that must arrive. Its length does not depend on its values. */
 struct broker_peer_header {
     uint64_t epoch;    /* of the sending process */

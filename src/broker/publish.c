@@ -24,6 +24,7 @@
 #include "base/mem.h"
 #include "broker/isolation_priv.h"
 #include "broker/access_priv.h"
+#include "broker/backpressure_priv.h"
 #include "broker/deliver_priv.h"
 #include "broker/durability_priv.h"
 #include "broker/failure_priv.h"
@@ -492,10 +493,8 @@ static void fan_out_to_inboxes(struct broker_publishing *p, const struct broker_
 /* Sends the message to other loops of this node. It is copied once per loop, not per subscriber. */
 static void fan_out_to_loops(struct broker_publishing *p, uint64_t loops)
 {
-    struct broker_loop_link_send send = {.tenant = p->tenant,
-                                         .msg = p->msg,
-                                         .from_conn_id = p->from_conn_id,
-                                         .receiver_loops = p->receiver_loops};
+    struct broker_loop_link_send send = {
+        .tenant = p->tenant, .msg = p->msg, .from_conn_id = p->from_conn_id};
     while (loops) {
         unsigned to = (unsigned)__builtin_ctzll(loops);
         loops &= loops - 1;
@@ -531,18 +530,6 @@ static void fan_out_to_nodes(struct broker_publishing *p, const struct broker_ta
     }
 }
 
-/* Sets which receivers the publisher may have to wait for (deliver.c). A message with further
- * receivers never makes its publisher wait. */
-static void receiver_loops_set(struct broker_publishing *p, const struct broker_targets *t)
-{
-    uint64_t live = t->loops | (t->local_count ? (uint64_t)1 << p->loop->index : 0);
-    size_t others = t->node_count + t->inbox_count + t->group_count;
-    p->receiver_loops = others ? 0 : live;
-    p->is_for_one_group = !live && others == 1 && t->group_count == 1;
-    if (t->node_count + t->inbox_count)
-        broker_deliver_note_fast_receiver(p->loop, p->from_conn_id, BROKER_DELIVER_ELSEWHERE);
-}
-
 /* Sends the message to all targets: other loops, other nodes, inboxes and groups, and this loop. A
  * will that has become obsolete while it waited is dropped. */
 void broker_publishing_fan_out(struct broker_publishing *p, const struct broker_targets *t)
@@ -558,7 +545,6 @@ void broker_publishing_fan_out(struct broker_publishing *p, const struct broker_
     if (unlikely(p->loop->trace_count | p->loop->message_trace_count))
         broker_trace_routed(p, t);
     p->receiver_count += t->local_count;
-    receiver_loops_set(p, t);
     if (t->local_count)
         broker_publishing_note_sent(p);
     if (t->loops)
@@ -567,7 +553,9 @@ void broker_publishing_fan_out(struct broker_publishing *p, const struct broker_
         fan_out_to_nodes(p, t);
     if (t->inbox_count | t->group_count)
         fan_out_to_inboxes(p, t);
-    broker_deliver_local(p->loop, t, p->msg, p->conn, p->from_conn_id, p->receiver_loops);
+    broker_deliver_local(p->loop, t, p->msg);
+    if (p->msg->qos > 0 && p->conn)
+        broker_backpressure_published(p->conn, t, p->msg);
 }
 
 /* Matches before it checks the state of the index. A current index was then complete during the
@@ -775,5 +763,5 @@ void broker_publish_live(struct broker_loop *l, struct broker_tenant *tenant,
     const struct broker_targets *t = broker_targets_match(l, tenant, msg->topic);
     if (t->loops)
         fan_out_to_loops(&p, t->loops);
-    broker_deliver_local(l, t, msg, NULL, /*from_conn_id=*/0, /*receiver_loops=*/0);
+    broker_deliver_local(l, t, msg);
 }

@@ -44,8 +44,6 @@ struct broker_publishing {
     const struct codec_msg *msg;
     const struct broker_publish_done *done;
     struct broker_pending_ack *pending_ack; /* NULL until the first delivery begins */
-    uint64_t receiver_loops;                /* see broker_deliver_local */
-    bool is_for_one_group; /* one shared subscription is its only receiver */
     size_t receiver_count;
     size_t stored_count;          /* the number of persistent sessions among the receivers */
     struct broker_lookup *lookup; /* another node matched it; NULL: the index of this node did */

@@ -58,10 +58,8 @@ static void on_timer(void *arg, usec_t now)
     list_each(&l->slow, it)
     {
         struct broker_conn *c = container_of(it, struct broker_conn, slow);
-        if (c->slow_until <= now) {
-            c->has_slow_timed_out = true;
+        if (c->slow_until <= now)
             try_resume(c);
-        }
         if (c->is_slowed)
             next = usec_min(next, c->slow_until);
     }

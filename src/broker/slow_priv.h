@@ -1,10 +1,9 @@
 /* Slows publishers down: their connections are not read until what they wait for has room again,
  * or for a fixed time. TCP then stops the client, whatever its MQTT version, QoS and window.
  *
- * A key names what the publisher waits for: the conn_id of a receiver, broker_slow_key_of_loop for
- * the bytes on their way to a loop, or BROKER_SLOW_KEY_UNFINISHED for the publishes of its own loop
- * that are not finished. broker_slow_resume_key ends the wait for a key on each loop that may have
- * such publishers.
+ * A key names what the publisher waits for: broker_slow_key_of_loop for the bytes on their way to a
+ * loop, or BROKER_SLOW_KEY_UNFINISHED for the publishes of its own loop that are not finished.
+ * broker_slow_resume_key ends the wait for a key on each loop that may have such publishers.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
@@ -17,10 +16,9 @@
 void broker_slow_init(struct broker_loop *l);
 void broker_slow_deinit(struct broker_loop *l);
 
-/* Differs from every conn_id, as no conn_id has this loop number. */
 static inline uint64_t broker_slow_key_of_loop(unsigned index)
 {
-    return (uint64_t)UINT8_MAX << 56 | index;
+    return (uint64_t)index + 1;
 }
 
 /* Stops reading from c until broker_slow_resume_key(key), but no longer than span. key 0: for

@@ -6,6 +6,7 @@
  *    inflight counts the phases that wait for the client.
  * 2. The phase at head is not DONE.
  * 3. The bytes of queued messages are charged and within the limits.
+ * 11. No message of QoS 1 or 2 is accepted after one that did not fit into the queue.
  *
  * A message is never sent twice on one connection [MQTT-4.4.0-1], so its content is released once
  * it is written. A message in flight takes one byte. After a reconnect the inbox provides the
@@ -196,6 +197,7 @@ static void queue_pop(struct session *s, struct session_queue *q)
     struct session_queued *queued = queue_head(q);
     size_t cost = codec_msg_cost(queued->msg);
     s->flow->queue_bytes -= cost;
+    s->flow->qos0_bytes -= queued->qos == 0 ? cost : 0;
     session_uncharge(s, cost);
     if (queued->sub_id_count > 1)
         mem_free(queued->sub_id.many);
@@ -207,27 +209,52 @@ static void queue_pop(struct session *s, struct session_queue *q)
     }
 }
 
-/* Makes room in a queue for one message. QoS0DropOldest allows it to drop the oldest QoS 0 message.
- * Returns false if there is no room. */
-static bool queue_admit(struct session *s, struct session_queue *q, const struct outgoing *o,
-                        size_t cost, struct session_out *out)
+/* Makes room for a QoS 0 message and charges it. QoS0DropOldest allows it to drop older ones.
+ * Returns false if it is dropped. */
+static bool admit_qos0(struct session *s, size_t cost, struct session_out *out)
 {
     struct session_flow *f = s->flow;
-    /* Publishers get acknowledgements for QoS 1 and 2 messages. If the host lets the publisher
-     * wait, the messages already on their way must fit into the queue, so that only the bytes are
-     * limited. */
-    uint32_t count_max = o->qos == 0 || o->is_without_backpressure
-                             ? session_settings_qos0_count_max(s->settings)
-                             : UINT32_MAX;
-    if (cost > s->queue_bytes_max)
-        return false;
-    while (q->count >= count_max || f->queue_bytes + cost > s->queue_bytes_max) {
-        if (o->qos > 0 || !s->settings->qos0_drop_oldest || q->count == 0)
+    struct session_queue *q = &f->queue[0];
+    while (q->count >= session_settings_qos0_count_max(s->settings) ||
+           f->queue_bytes + cost > s->queue_bytes_max) {
+        COUNT(&out->counts, dropped_overflow[0], 1);
+        if (!s->settings->qos0_drop_oldest || q->count == 0 || cost > s->queue_bytes_max)
             return false;
         queue_pop(s, q);
-        COUNT(&out->counts, dropped_overflow[0], 1);
+    }
+    if ((out->qos0_bytes_max > 0 && f->queue_bytes >= out->qos0_bytes_max) ||
+        session_charge(s, cost) != 0) {
+        COUNT(&out->counts, dropped_budget[0], 1);
+        return false;
     }
     return true;
+}
+
+/* Does the same for QoS 1 and 2, at the expense of QoS 0 messages. The session must end if the
+ * message does not fit. While publishers wait, the messages on their way may exceed the count. */
+static bool admit_acknowledged(struct session *s, const struct outgoing *o, size_t cost,
+                               struct session_out *out)
+{
+    struct session_flow *f = s->flow;
+    int64_t count_max = o->is_without_backpressure ? s->settings->session_inbox_size : 0;
+    while (f->queue_bytes + cost > s->queue_bytes_max && f->queue[0].count > 0) {
+        queue_pop(s, &f->queue[0]);
+        COUNT(&out->counts, dropped_overflow[0], 1);
+    }
+    if (count_max > 0 && f->queue[1].count >= count_max)
+        f->overflow_why = "the client is too slow: its queue exceeds SessionInboxSize";
+    else if (f->queue_bytes + cost > s->queue_bytes_max && f->queue[1].count > 0)
+        f->overflow_why = "the client is too slow: its queue exceeds maxQueueBytes";
+    if (f->overflow_why != NULL) {
+        COUNT(&out->counts, dropped_overflow[o->qos], 1);
+        return false;
+    }
+    if (session_charge(s, cost) == 0 ||
+        (session_queue_shed(s, out) > 0 && session_charge(s, cost) == 0))
+        return true;
+    f->overflow_why = "the client is too slow: no memory is left for its queue";
+    COUNT(&out->counts, dropped_budget[o->qos], 1);
+    return false;
 }
 
 /* Queues a message that cannot be sent now, or drops it because of a limit. */
@@ -236,16 +263,8 @@ static int enqueue(struct session *s, const struct outgoing *o, struct session_o
     struct session_flow *f = flow_ensure(s);
     struct session_queue *q = &f->queue[o->qos > 0];
     size_t cost = codec_msg_cost(o->msg);
-    if (!queue_admit(s, q, o, cost, out)) {
-        COUNT(&out->counts, dropped_overflow[o->qos], 1);
+    if (!(o->qos == 0 ? admit_qos0(s, cost, out) : admit_acknowledged(s, o, cost, out)))
         return SESSION_DELIVER_E_DROPPED;
-    }
-    bool is_over_qos0_limit =
-        o->qos == 0 && out->qos0_bytes_max > 0 && f->queue_bytes >= out->qos0_bytes_max;
-    if (is_over_qos0_limit || session_charge(s, cost) != 0) {
-        COUNT(&out->counts, dropped_budget[o->qos], 1);
-        return SESSION_DELIVER_E_DROPPED;
-    }
     struct session_queued queued = {.msg = codec_msg_keep(o->msg),
                                     .sub_id_count = (uint16_t)o->sub_id_count,
                                     .qos = o->qos,
@@ -255,6 +274,7 @@ static int enqueue(struct session *s, const struct outgoing *o, struct session_o
     else if (o->sub_id_count > 1)
         queued.sub_id.many = mem_dup(o->sub_id, o->sub_id_count * sizeof *o->sub_id);
     f->queue_bytes += cost;
+    f->qos0_bytes += o->qos == 0 ? cost : 0;
     queue_push(q, queued);
     return SESSION_DELIVER_E_QUEUED;
 }
@@ -356,7 +376,7 @@ int session_deliver(struct session *s, const struct session_delivery *d, struct 
     /* the inbox provides QoS 1 and 2 messages of a persistent session */
     must(qos == 0 || s->incarnation == 0);
     o.is_dup = false;
-    bool has_queued = f != NULL && f->queue[qos > 0].count > 0;
+    bool has_queued = f != NULL && (f->queue[qos > 0].count > 0 || f->overflow_why != NULL);
     if (likely(!has_queued && has_output_room(out) && (qos == 0 || has_window(s, qos))))
         return send_now(s, &o, out);
     return enqueue(s, &o, out);
@@ -548,6 +568,11 @@ void session_outgoing_drop_queued(struct session *s, struct session_counts *coun
 {
     if (s->flow == NULL)
         return;
+    for (uint64_t q = s->flow->head; s->incarnation == 0 && q < s->flow->next; q++) {
+        enum phase phase = *phase_at(s->flow, q);
+        if (phase == PHASE_WAIT_PUBACK || phase == PHASE_WAIT_PUBREC)
+            COUNT(counts, unacknowledged, 1);
+    }
     for (unsigned i = 0; i < 2; i++) {
         struct session_queued *queued;
         while ((queued = queue_head(&s->flow->queue[i])) != NULL) {
@@ -594,6 +619,24 @@ void session_outgoing_check(const struct session *s)
 size_t session_queue_bytes(const struct session *s)
 {
     return s->flow != NULL ? s->flow->queue_bytes : 0;
+}
+
+unsigned session_queue_fill(const struct session *s)
+{
+    const struct session_flow *f = s->flow;
+    if (f == NULL || f->queue[1].count == 0)
+        return 0;
+    uint64_t count_max = (uint64_t)s->settings->session_inbox_size;
+    uint64_t of_count = count_max ? (uint64_t)f->queue[1].count * SESSION_FILL_MAX / count_max : 0;
+    uint64_t of_bytes =
+        (f->queue_bytes - f->qos0_bytes) * SESSION_FILL_MAX / ((uint64_t)s->queue_bytes_max + 1);
+    uint64_t fill = of_count > of_bytes ? of_count : of_bytes;
+    return fill < SESSION_FILL_MAX ? (unsigned)fill + 1 : SESSION_FILL_MAX;
+}
+
+usec_t session_progress_at(const struct session *s)
+{
+    return s->flow != NULL ? s->flow->progress_at : 0;
 }
 
 /* Drops all queued QoS 0 messages to free memory, and returns their number. */

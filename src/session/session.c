@@ -314,6 +314,11 @@ static void on_tick(struct session *s, struct session_out *out)
             session_end(s, out, SESSION_END_CONNECT_TIMEOUT, CODEC_MQTT_RC_UNSPECIFIED_ERROR, "no CONNECT in time");
         return;
     }
+    if (s->flow != NULL && s->flow->overflow_why != NULL) {
+        session_end(s, out, SESSION_END_OUT_OF_TENANT_RESOURCE, CODEC_MQTT_RC_QUOTA_EXCEEDED,
+                    s->flow->overflow_why);
+        return;
+    }
     if (!is_ready(s)) /* the server does not read now, so the client is not idle */
         s->last_packet_at = out->now;
     if (out->now >= keep_alive_deadline(s)) {
@@ -334,6 +339,8 @@ usec_t session_deadline(const struct session *s)
         return USEC_NEVER;
     if (s->state != SESSION_ST_OPEN)
         return s->handshake->deadline;
+    if (s->flow != NULL && s->flow->overflow_why != NULL)
+        return s->last_packet_at; /* has passed */
     usec_t at = keep_alive_deadline(s);
     if (s->in != NULL && s->in->paused_until != 0)
         at = usec_min(at, s->in->paused_until);

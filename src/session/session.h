@@ -180,6 +180,7 @@ struct session_counts {
     uint64_t dropped_oversize[3]; /* larger than the client's Maximum Packet Size */
     uint64_t dropped_budget[3];   /* memory was short */
     uint64_t dropped_closed[3];   /* still queued when the session ended */
+    uint64_t unacknowledged; /* in flight without PUBACK or PUBREC when a clean session ended */
     uint64_t confirmed[3]; /* [1], [2]: deliveries that the client has finally acknowledged */
     /* of topics and payloads, estimated from the average of the messages in flight */
     uint64_t confirmed_bytes[3];
@@ -371,7 +372,8 @@ struct session_delivery {
 
 enum session_deliver_outcome {
     SESSION_DELIVER_E_QUEUED = 1, /* queued with a reference to the message */
-    SESSION_DELIVER_E_DROPPED,    /* counted in out->counts */
+    /* counted in out->counts; session_deadline is now if the session must end for it */
+    SESSION_DELIVER_E_DROPPED,
     /* with is_stored: nothing was done; offer the message again when session_send_capacity allows it */
     SESSION_DELIVER_E_FULL,
 };
@@ -421,6 +423,11 @@ const struct codec_msg *session_will(const struct session *s);
 uint32_t session_expiry_sec(const struct session *s);
 uint16_t session_keep_alive_sec(const struct session *s);
 size_t session_queue_bytes(const struct session *s); /* of the queued messages */
+/* How full the queue of QoS 1 and 2 is, by bytes or by SessionInboxSize. 0 only if it is empty. */
+#define SESSION_FILL_MAX 1024
+unsigned session_queue_fill(const struct session *s);
+/* When the client last acknowledged a message, or the wait for that began. */
+usec_t session_progress_at(const struct session *s);
 /* Drops the queued QoS 0 messages, counted in dropped_budget. Returns their number. */
 size_t session_queue_shed(struct session *s, struct session_out *out);
 size_t session_queue_count(const struct session *s); /* queued messages, without those in flight */

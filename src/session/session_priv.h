@@ -116,7 +116,9 @@ struct session_flow {
     bool is_out_of_ids; /* the next stored message is too far ahead of one in flight */
     struct session_window window;
     struct session_queue queue[2]; /* [0]: QoS 0; [1]: QoS 1 and 2 of a clean session */
-    uint64_t queue_bytes;
+    uint64_t queue_bytes, qos0_bytes; /* of both queues, and of the first one */
+    /* a message of QoS 1 or 2 did not fit, and the next tick ends the session; NULL: all did */
+    const char *overflow_why;
     uint64_t *pubrec_seq; /* persistent session: messages with a PUBREC that is not committed yet */
     size_t pubrec_count, pubrec_cap;
     size_t pubrec_committing; /* how many of them the commit in progress contains */

@@ -175,20 +175,20 @@ def test_new_clients_are_refused_when_memory_is_full(w):
     s.acks = False
     s.connect(p=[(0x21, 1)])
     s.subscribe((t, 1))
-    for i in range(60):
+    for i in range(46):
         p.publish(t, b"%02d" % i + b"y" * 80000, 1, wait=False)
     retry(lambda: assert_equal(is_admitted(n.port), False))
     assert metric("mqtt_memory_refused_count_total") > 0
-    p.publish(t, "60", 1, wait=False)  # the other messages may have been read before memory was low
+    p.publish(t, "46", 1, wait=False)  # the other messages may have been read before memory was low
     retry(lambda: assert_equal(metric("mqtt_memory_slowed_count_total") > 0, True))
     s.acks = True
     count, end = 0, time.monotonic() + CLUSTER_TIMEOUT
-    while (m := s.recv(0.5)) or count + metric("mqtt_drop_resource_count_total") < 61:
+    while (m := s.recv(0.5)) or count < 47:
         assert time.monotonic() < end, count
         if m:  # one after the other: Receive Maximum is 1
             count += m.kind == PUBLISH
             s.send(PUBACK, 0, m.pid.to_bytes(2, "big"))
-    assert count + metric("mqtt_drop_resource_count_total") == 61
+    assert count == 47
     connected(n.port, cid="late").disconnect()
 
 
@@ -203,7 +203,7 @@ def test_slow_subscriber_does_not_delay_others(w):
     others.subscribe((t + "/both", 1), (t + "/others", 1))
     for reported, heard in (("/both", "/both"), ("/late", None), ("/others", "/others")):
         end = time.monotonic() + 2 * CLUSTER_TIMEOUT
-        for i in range(3000):  # more than its queue and its window hold
+        for i in range(3000):  # more than its window holds
             p.publish(t + reported, str(i), 1)
             if heard:
                 assert others.message() == (t + heard, str(i))
@@ -211,7 +211,7 @@ def test_slow_subscriber_does_not_delay_others(w):
                 p.publish(t + "/others", str(i), 1)
                 assert others.message() == (t + "/others", str(i))
             assert time.monotonic() < end, "%s: only %d" % (reported, i)
-    assert metric("mqtt_drop_overflow_count_total") > 0 and metric("mqtt_read_paused_count_total") == 0
+    assert metric("mqtt_drop_overflow_count_total") == 0 and metric("mqtt_read_paused_count_total") == 0
 
 
 def test_publisher_waits_for_its_only_receiver(w):

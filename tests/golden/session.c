@@ -516,6 +516,7 @@ static void cmd_deliver(struct world *w, struct str line, struct buf *t)
                                  .is_retain_as_published = scenario_num(line, "rap", 0) != 0,
                                  .is_stored = scenario_has(line, "seq"),
                                  .is_dup = scenario_num(line, "dup", 0) != 0,
+                                 .is_without_backpressure = scenario_has(line, "unawaited"),
                                  .seq = scenario_num(line, "seq", 0),
                                  .sub_id = sub_id,
                                  .sub_id_count = parse_list(line, "sub_id", list)};
