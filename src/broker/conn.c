@@ -164,6 +164,8 @@ void broker_conn_force_free(struct broker_conn *c)
     c->stream = NULL;
     c->is_open = false;
     c->refs = 0;
+    for (struct broker_shared_sub *s; (s = c->shared) != NULL; mem_free(s))
+        c->shared = s->next; /* the stores have stopped, so the route cannot be removed */
     broker_subscribe_drop(c);
     conn_free(c);
 }
