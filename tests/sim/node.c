@@ -29,6 +29,7 @@
 #include "sim/nodesim/probe.h"
 #include "sim/nodesim/ranges.h"
 #include "sim/nodesim/status.h"
+#include "sim/nodesim/team_checks.h"
 #include "stores/stores.h"
 
 #define NODES 3
@@ -36,6 +37,7 @@
 #define WARMUP_USEC (8 * USEC_SEC) /* cluster start, three voters, connected clients */
 #define CHAOS_SEC 25
 #define DRAIN_SEC 60
+#define UPGRADE_USEC (2 * USEC_SEC)
 #define CANARY_SEEDS 20
 #define RECOVER_SEC 12 /* then all nodes have noticed the faults */
 #define ACTIVE_SEC 15  /* more faults of the clients, without other faults */
@@ -48,7 +50,6 @@
 #define FULL_LOAD_SEC 3    /* after the last fault */
 #define FULL_LOAD_SEEDS 13 /* one of so many worlds keeps the full load */
 #define LIGHT_LOAD_TICKS 8
-#define INBOX_SIZE 5000 /* more than a client misses while it is disconnected */
 
 enum fault_kind {
     FAULT_CLUSTER,
@@ -100,7 +101,6 @@ static void mqtt_create(struct sim_node *n)
     must(e == 0);
     struct session_settings values;
     session_settings_init(&values);
-    values.session_inbox_size = INBOX_SIZE;
     struct broker_settings *settings = broker_settings_new(&values);
     broker_tenant_set(m->broker, STR("default"), settings, &(struct broker_tenant_limits){0});
     broker_settings_unref(settings);
@@ -125,6 +125,24 @@ static bool has_range_changes(const struct world *w)
     return w->seed % 7 % 2 == 0;
 }
 
+/* In two of five worlds the service has a long backlog. */
+static bool has_backlog(const struct world *w)
+{
+    return w->seed % 5 < 2;
+}
+
+/* In one of three worlds the nodes begin with the previous protocol version, and learn of the new
+ * one during the faults, one after the other. Returns the time when all know it. */
+static usec_t plan_upgrade(struct world *w)
+{
+    if (w->seed / 5 % 3 != 1)
+        return 0;
+    usec_t from = w->now + WARMUP_USEC + rng_below(&w->rng, 6 * USEC_SEC);
+    for (unsigned i = 0; i < NODES; i++)
+        w->node[i].upgraded_at = from + rng_below(&w->rng, UPGRADE_USEC);
+    return from + UPGRADE_USEC;
+}
+
 static void mqtt_started(struct sim_node *n)
 {
     struct mqtt *m = n->app;
@@ -141,15 +159,14 @@ static void mqtt_started(struct sim_node *n)
     must(e == 0);
 }
 
-/* A full queue drops messages, and PUBACK says so. This simulator expects every acknowledged
- * message to arrive, so its load must not fill a queue. */
+/* With the default settings, no load of this simulator fills a queue. */
 static void queues_check(const struct sim_node *n)
 {
     const struct mqtt *m = n->app;
     struct broker_metrics all = {0};
     broker_metrics_sum(m->broker, &all);
     if (all.sum[BROKER_M_DROP_OVERFLOW])
-        fail(n->cluster_view.world, "the load is too high: the queue of a session was full");
+        fail(n->cluster_view.world, "a full queue dropped a message");
 }
 
 static void mqtt_ended(struct sim_node *n)
@@ -320,8 +337,9 @@ static const char *bench_error(const struct bench_load *l)
 /* Runs after the pairs of bilrost-bench have ended. The other clients continue without faults,
  * stop, are checked, and disconnect. */
 static void finish_and_check(struct workload *c, struct range_changes *s, struct status *status,
-                             struct probes *probes, struct net_loop *clients)
+                             struct probes *probes, struct teams *teams)
 {
+    struct net_loop *clients = c->loop;
     struct world *w = c->world;
     char id[16];
     while (c->stable_from == USEC_NEVER && !w->failed)
@@ -334,10 +352,14 @@ static void finish_and_check(struct workload *c, struct range_changes *s, struct
     run_until(w, w->now + ACTIVE_SEC * USEC_SEC);
     c->is_active = false;
     run_until(w, w->now + REST_SEC * USEC_SEC);
+    teams_calm_down(teams);
     usec_t stable_since = w->now;
     run_until(w, w->now + WATCH_SEC * USEC_SEC);
     c->is_publishing = false;
-    run_until(w, w->now + SETTLE_SEC * USEC_SEC);
+    run_until(w, w->now + SETTLE_SEC * USEC_SEC / 2);
+    teams_check(teams, SETTLE_SEC * USEC_SEC / 2);
+    if (!w->failed)
+        teams_leave(teams);
     messages_check(c, stable_since);
     wills_check(c);
     if (!w->failed)
@@ -441,6 +463,8 @@ static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim
     if (has_range_changes(w))
         range_changes = range_changes_new(w, workload);
     status_begin(status, workload);
+    (void)plan_upgrade(w);
+    struct teams *teams = teams_new(workload, has_backlog(w), /*queues_since=*/USEC_NEVER);
     world_at(w, w->now + 1, owners_tick, workload, w);
     bench_load_run(load, &conf, clients, NULL, NULL);
     for (unsigned i = 0; i < NODES; i++)
@@ -450,7 +474,7 @@ static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim
     if (why)
         fail(w, why);
     if (!w->failed)
-        finish_and_check(workload, range_changes, status, probes, clients);
+        finish_and_check(workload, range_changes, status, probes, teams);
     const struct bench_result *r = &load->result;
     out->trace = hash_u64(w->trace ^ r->received ^ (r->connections_lost << 20));
     out->now = w->now;
@@ -476,10 +500,12 @@ static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim
     probes_end(probes);
     mem_free(probes);
     failing_free(failing);
+    teams_deinit(teams);
     workload_end(workload);
     mem_free(workload);
     world_destroy(w);
     mem_free(range_changes);
+    mem_free(teams);
     sim_loop_drain(clients);
     sim_loop_free(clients);
     bool is_ok = !w->failed;

@@ -67,6 +67,8 @@ static usec_t world_requeue_at(struct world *w, unsigned from, unsigned to);
 static unsigned world_relay(const struct world *w, unsigned from, unsigned to);
 /* The connection between two nodes has broken, and cannot be opened again. */
 static bool world_is_broken(const struct world *w, unsigned from, unsigned to);
+/* This node knows that no member has the previous protocol version any more. */
+static bool world_is_upgraded(const struct world *w, unsigned node);
 static void world_row_put(struct world *w, unsigned node, uint8_t space, struct str key,
                           const struct str *value);
 
@@ -110,8 +112,7 @@ size_t cluster_live_count(const struct cluster_view *s)
 
 unsigned cluster_common_protocol(const struct cluster_view *s)
 {
-    (void)s;
-    return CLUSTER_PROTOCOL;
+    return world_is_upgraded(s->world, s->node) ? CLUSTER_PROTOCOL : CLUSTER_PROTOCOL - 1;
 }
 
 bool cluster_is_joined(const struct cluster_view *s)

@@ -32,6 +32,7 @@ struct sim_node {
     usec_t in_touch_since;  /* the time of its last contact with the cluster, or earlier */
     usec_t direct_at;       /* when it last needed no third node to reach another one */
     usec_t flagged_until;   /* with CLUSTER_FLAG_INDIRECT */
+    usec_t upgraded_at;     /* until then it sees a member with the previous protocol version */
     bool must_fail_sync;    /* the next sync fails */
     bool is_killed;         /* the process ends, the machine does not */
     struct sim_clock clock;
@@ -211,6 +212,11 @@ static usec_t world_retry_at(struct world *w, unsigned from, unsigned to, usec_t
         return w->now + USEC_MSEC;
     w->arrived_count[from][to]++;
     return sent <= w->broken_at[from][to] ? USEC_NEVER : 0;
+}
+
+static bool world_is_upgraded(const struct world *w, unsigned node)
+{
+    return w->now >= w->node[node].upgraded_at;
 }
 
 static usec_t world_paused_until(const struct world *w, unsigned node)

@@ -19,7 +19,7 @@ struct mqtt { /* a node: the parts above kv */
 
 /* ---- one owner ------------------------------------------------------------------------------- */
 
-#define OPEN_MAX 64
+#define OPEN_MAX 96
 #define OWNERS_USEC (20 * USEC_MSEC)
 #define OWNERS_SETTLE_USEC (10 * USEC_SEC) /* for this long nodes avoid those that did not answer */
 

@@ -13,6 +13,7 @@
 #define DEVICE_PING_USEC USEC_SEC
 #define DEVICE_TIMEOUT_USEC (4 * USEC_SEC)  /* for PINGRESP, and for CONNACK unless is_patient */
 #define DEVICE_CONNACK_USEC (10 * USEC_SEC) /* CONNACK arrives earlier while there is a quorum */
+#define DEVICE_WINDOW_MAX 100
 
 struct device;
 
@@ -36,6 +37,13 @@ struct device_out {
     char topic[24];
     bool is_retain, is_empty, is_received, was_sent;
     uint32_t expiry_sec; /* 0: none */
+    uint8_t qos;
+};
+
+/* A message to this client that waits for its PUBACK or PUBREC. */
+struct device_in {
+    uint32_t id;
+    uint16_t packet_id;
     uint8_t qos;
 };
 
@@ -81,6 +89,10 @@ struct device {
     unsigned out_count;
     uint16_t packet_id_last;
     bool received[65536]; /* by packet id: a QoS 2 message waits for PUBREL */
+    /* Receive Maximum. With one, messages wait for device_acknowledge; 0: none. */
+    uint16_t receive_max;
+    struct device_in unacked[DEVICE_WINDOW_MAX]; /* of the newest connection */
+    unsigned unacked_count;
     usec_t alive_at;      /* the server is known to have had the connection at this time */
 };
 
@@ -127,6 +139,8 @@ static void conn_send_connect(struct device_conn *l)
                                    .keep_alive_sec = DEVICE_KEEP_ALIVE_SEC,
                                    .client_id = str_of(d->id)};
     CODEC_MQTT_SET(&m.props, SESSION_EXPIRY_INTERVAL, session_expiry_sec, d->expiry_sec);
+    if (d->receive_max)
+        CODEC_MQTT_SET(&m.props, RECEIVE_MAXIMUM, receive_max, d->receive_max);
     if (d->will.id) {
         buf_put_u32(&payload, d->will.id);
         m.has_will = true;
@@ -194,6 +208,20 @@ static void device_publish(struct device *d, const struct device_out *o)
     device_send(d, n);
 }
 
+static void conn_acknowledge(struct device_conn *l, const struct device_in *m)
+{
+    codec_mqtt_ack_put(conn_out(l), m->qos == 1 ? CODEC_MQTT_PUBACK : CODEC_MQTT_PUBREC,
+                       m->packet_id);
+}
+
+/* Acknowledges all messages that a client with a Receive Maximum has got on its open connection. */
+static void device_acknowledge(struct device *d)
+{
+    for (unsigned i = 0; i < d->unacked_count; i++)
+        conn_acknowledge(d->conn, &d->unacked[i]);
+    d->unacked_count = 0;
+}
+
 /* ---- connections ----------------------------------------------------------------------------- */
 
 static void conn_abort(struct device_conn *l);
@@ -237,6 +265,12 @@ static void conn_ready(struct device_conn *l)
     }
 }
 
+static void device_forget_session(struct device *d)
+{
+    memset(d->received, 0, sizeof d->received);
+    d->is_subscribed = false;
+}
+
 static bool conn_on_connack(struct device_conn *l, struct codec_mqtt_packet *p)
 {
     struct device *d = l->device;
@@ -259,10 +293,8 @@ static bool conn_on_connack(struct device_conn *l, struct codec_mqtt_packet *p)
     }
     l->is_present = m.is_session_present;
     d->alive_at = l->opened;
-    if (!m.is_session_present) {
-        memset(d->received, 0, sizeof d->received);
-        d->is_subscribed = false;
-    }
+    if (!m.is_session_present)
+        device_forget_session(d);
     if (d->sub.filter && !d->is_subscribed)
         conn_send_subscribe(l);
     else
@@ -290,13 +322,17 @@ static bool conn_on_publish(struct device_conn *l, struct codec_mqtt_packet *p)
     bool is_repeated = m.qos == 2 && d->received[m.packet_id];
     if (m.qos == 2)
         d->received[m.packet_id] = true;
-    if (m.qos > 0)
-        codec_mqtt_ack_put(conn_out(l), m.qos == 1 ? CODEC_MQTT_PUBACK : CODEC_MQTT_PUBREC,
-                           m.packet_id);
     if (m.payload.n == 4) {
         struct codec_cursor c = codec_cursor_of(m.payload);
         id = codec_cursor_u32(&c);
     }
+    struct device_in in = {id, m.packet_id, m.qos};
+    if (m.qos > 0 && !d->receive_max)
+        conn_acknowledge(l, &in);
+    else if (m.qos > 0 && d->unacked_count < d->receive_max)
+        d->unacked[d->unacked_count++] = in;
+    else if (m.qos > 0)
+        fail(d->world, "a client got more messages than its Receive Maximum");
     if (d->world->is_verbose)
         printf("%10.3f %s at node %u: %.*s id %u payload %u dup %d retain %d from a connection of "
                "%.3f\n",
@@ -318,6 +354,15 @@ static struct device_out *device_out_find(struct device *d, uint16_t packet_id)
     return NULL;
 }
 
+static bool reports_full_queue(const struct codec_mqtt_ack *m)
+{
+    struct str rest = m->props.user, key, value;
+    while (codec_mqtt_user_next(&rest, &key, &value))
+        if (str_eq(key, STR("queue_full")))
+            return true;
+    return false;
+}
+
 /* Handles PUBACK, PUBREC, PUBREL and PUBCOMP. */
 static bool conn_on_ack(struct device_conn *l, struct codec_mqtt_packet *p)
 {
@@ -332,6 +377,8 @@ static bool conn_on_ack(struct device_conn *l, struct codec_mqtt_packet *p)
         return true;
     }
     bool is_refused = m.reason >= 0x80 && p->type != CODEC_MQTT_PUBCOMP;
+    if (m.reason == CODEC_MQTT_RC_QUOTA_EXCEEDED || reports_full_queue(&m))
+        fail(d->world, "a queue was full");
     if (is_refused)
         conn_fail_if_healthy(l, "a message was refused though there was a quorum");
     if (is_refused && o && !d->ops->refused(d, o))
@@ -466,6 +513,7 @@ static void device_connect(struct device *d, unsigned node)
     list_init(&l->link);
     list_push_back(&d->conns, &l->link);
     d->conn = l;
+    d->unacked_count = 0;
     e = net_stream_connect(d->loop, &to, &(struct net_stream_conf){.ops = &conn_ops, .arg = l},
                            &l->stream);
     must(e == 0);
