@@ -3,15 +3,16 @@
 import {api} from './api.js';
 import {askBan, endBan} from './bans.js';
 import {ask} from './form.js';
+import {droppedText, isShared, queuedMessages, readQueue} from './queue.js';
 import {cut, name} from './text.js';
 import {titleBar} from './title.js';
 import {
+    act,
     ago,
     badge,
     button,
     bytes,
     card,
-    confirm,
     duration,
     el,
     facts,
@@ -21,7 +22,6 @@ import {
     rate,
     table,
     time,
-    toast,
 } from './ui.js';
 
 export function stateOf(s) {
@@ -33,25 +33,6 @@ export function stateOf(s) {
 
 // Messages that wait for a client: in its stored session and on its connection.
 export const queueOf = (s) => (s.inbox ? s.inbox.queued + s.inbox.queuedQos0 : s.queued) ?? 0;
-
-const reasons = {
-    queueFull: 'queue full',
-    expired: 'expired',
-    tooLarge: 'too large for the client',
-    memoryFull: 'memory full',
-};
-
-// Asks, does it, and says so.
-async function act(question, work, said, then) {
-    if (!(await confirm(question))) return;
-    try {
-        await work();
-        toast(said);
-        then();
-    } catch (e) {
-        toast(e.message, 'bad');
-    }
-}
 
 // Rates between two looks at the counters of a connection.
 function rates() {
@@ -83,20 +64,18 @@ function connectionFacts(s) {
     ]);
 }
 
-function messageFacts(s, per) {
-    const dropped = Object.entries(s.dropped ?? {})
-        .filter(([, n]) => n > 0)
-        .map(([why, n]) => `${number(n)} ${reasons[why] ?? why}`);
+function messageFacts(s, per)
+{
     return facts([
-        ['From the client', `${per('published')} · ${number(s.published)} in all`],
-        ['To the client', `${per('delivered')} · ${number(s.delivered)} in all`],
-        ['Bytes in, out', `${per('receivedBytes', bytes)}, ${per('sentBytes', bytes)}`],
-        ['Not acknowledged', number(s.inflight)],
-        ['Dropped', dropped.length ? el('span', {class: 'error'}, dropped.join(', ')) : 'none'],
+        [ 'From the client', `${per('published')} · ${number(s.published)} in all` ],
+        [ 'To the client', `${per('delivered')} · ${number(s.delivered)} in all` ],
+        [ 'Bytes in, out', `${per('receivedBytes', bytes)}, ${per('sentBytes', bytes)}` ],
+        [ 'Not acknowledged', number(s.inflight) ],
     ]);
 }
 
-function queueFacts(s, inbox) {
+function queueFacts(s, inbox, drops)
+{
     const waiting = queueOf(s),
         oldest = inbox?.oldestAt ?? s.oldestAt,
         limit = s.inbox?.limit;
@@ -105,26 +84,25 @@ function queueFacts(s, inbox) {
             'Waiting',
             el(
                 'span',
-                {class: waiting > 0 && waiting >= limit ? 'error' : null},
+                {class : limit > 0 && waiting >= limit ? 'error' : null},
                 number(waiting),
-                limit && ` of ${number(limit)}`,
-            ),
+                limit > 0 && ` of ${number(limit)}`,
+                ),
         ],
-        ['Oldest', waiting && oldest ? ago(oldest) : null],
-        ['Bytes', s.inbox && bytes(s.inbox.queuedBytes)],
-        ['Session since', s.inbox && ago(s.inbox.createdAt)],
-        ['User', !s.online && inbox?.userId ? name(inbox.userId) : null],
-        ['Away since', s.inbox?.detachedAt && ago(s.inbox.detachedAt)],
+        [ 'Oldest', waiting && oldest ? ago(oldest) : null ],
+        [ 'Bytes', s.inbox && bytes(s.inbox.queuedBytes) ],
+        [ 'Dropped', droppedText(drops, s.inbox?.dropped, s.dropped) ],
+        [ 'Session since', s.inbox && ago(s.inbox.createdAt) ],
+        [ 'User', !s.online && inbox?.userId ? name(inbox.userId) : null ],
+        [ 'Away since', s.inbox?.detachedAt && ago(s.inbox.detachedAt) ],
         [
             'Expires',
             s.inbox &&
-                (s.inbox.expirySeconds >= 4294967295
-                    ? 'never'
-                    : s.inbox.detachedAt
-                      ? time(s.inbox.detachedAt + s.inbox.expirySeconds * 1000)
-                      : `${duration(s.inbox.expirySeconds)} after it leaves`),
+                (s.inbox.expirySeconds >= 4294967295 ? 'never'
+                 : s.inbox.detachedAt ? time(s.inbox.detachedAt + s.inbox.expirySeconds * 1000)
+                                      : `${duration(s.inbox.expirySeconds)} after it leaves`),
         ],
-        ['Will', inbox?.will && name(inbox.will.topic)],
+        [ 'Will', inbox?.will && name(inbox.will.topic) ],
     ]);
 }
 
@@ -304,10 +282,20 @@ export function failures(context, client) {
             rows: (await api('GET', '/failures', {tenant_id: context.tenant, client_id: client || null, limit: 50}))
                 .failures,
         }),
-        empty: 'No refusals, lost connections or dropped messages since the nodes started.',
+        empty: 'No refusals or lost connections since the nodes started.',
     });
     context.refresh(10, () => list.reload());
     return card('Recent errors', list.element);
+}
+
+function groupFacts(q, drops)
+{
+    return facts([
+        [ 'Waiting', number(q.queued) ],
+        [ 'Oldest', q.messages.length ? ago(q.messages[0].publishedAt) : null ],
+        [ 'Bytes', bytes(q.queuedBytes) ],
+        [ 'Dropped', droppedText(drops, q.dropped) ],
+    ]);
 }
 
 export function showClient(root, id, context, back) {
@@ -324,12 +312,13 @@ export function showClient(root, id, context, back) {
         card('Messages', messages),
         card('Queue', queue),
     );
-    const nobody = el('p', {class: 'card', hidden: true}, 'This client is not connected and has no stored session.');
+    const nobody = el('div', {class : 'card', hidden : true}), check = explanation(id, context),
+          errors = failures(context, id), queued = queuedMessages(id, context, () => load());
     let session, ban;
     const subs = subscriptions(id, context, () => session),
         sample = rates();
     titleBar(root, actions, el('a', {href: back}, 'Clients'), ' / ', name(id, 160), ' ', state);
-    root.append(nobody, cards, subs.element, explanation(id, context), failures(context, id));
+    root.append(nobody, cards, queued.element, subs.element, check, errors);
 
     const disconnect = () =>
         act(
@@ -355,7 +344,22 @@ export function showClient(root, id, context, back) {
             load,
         );
 
+    async function showGroup(group, drops)
+    {
+        nobody.hidden = connection.parentElement.hidden = messages.parentElement.hidden = true;
+        cards.hidden = false;
+        fill(state, badge('idle', 'shared subscription'));
+        fill(actions);
+        fill(queue, groupFacts(group, drops));
+        await queued.show(group.queued);
+    }
+
     const load = context.refresh(3, async () => {
+        const {drops} = await api('GET', '/drops', tenant);
+        const group = isShared(id) ? await readQueue(context, id, {limit : 1}) : undefined;
+        subs.element.hidden = check.hidden = errors.hidden = group?.kind === 'shared';
+        if (group?.kind === 'shared')
+            return showGroup(group, drops);
         // the identifier itself is the first one that begins with it
         const found = (await api('GET', '/sessions', {tenant_id: context.tenant, prefix: id, limit: 1})).sessions[0];
         session = found?.clientId === id ? found : undefined;
@@ -367,6 +371,12 @@ export function showClient(root, id, context, back) {
         const bans = (await api('GET', '/bans', {contains: id, limit: 100})).bans;
         ban = bans.find((b) => b.kind === 'client' && b.name === id && b.tenant === context.tenant);
         nobody.hidden = Boolean(session);
+        fill(
+            nobody,
+            isShared(id) ? 'This shared subscription has no queue.'
+                         : 'This client is not connected and has no stored session.',
+            drops.length > 0 && facts([ [ 'Dropped', droppedText(drops) ] ]),
+        );
         cards.hidden = !session;
         fill(
             state,
@@ -387,12 +397,14 @@ export function showClient(root, id, context, back) {
             context.may('admin') && session?.inbox && button('Delete the session…', remove, {class: 'warns'}),
         );
         await subs.show(session);
-        if (!session) return;
+        await queued.show(session?.inbox ? queueOf(session) : 0);
+        if (!session)
+            return;
         connection.parentElement.hidden = messages.parentElement.hidden = !session.online;
         if (session.online) {
             fill(connection, connectionFacts(session));
             fill(messages, messageFacts(session, sample(session)));
         }
-        fill(queue, queueFacts(session, inbox));
+        fill(queue, queueFacts(session, inbox, drops));
     });
 }

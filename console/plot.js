@@ -25,6 +25,7 @@ function path(points) {
     return text;
 }
 
+// title: text or a link.
 // format: (value) => text.  stack: the series add up, as areas above each other.  least: lowest upper end of the axis.
 // empty: what to say while there is no value.
 // Returns {element, update}.  update(span, names, points): span is in milliseconds; points are [{t, values}] in the
@@ -99,7 +100,8 @@ export function plot({title, format, stack = false, least = 1, empty}) {
         svg.setAttribute('width', width);
         svg.setAttribute(
             'aria-label',
-            `${title}: ${names.map((n, i) => `${n} ${format(points.at(-1)?.values[i] ?? 0)}`).join(', ')}`,
+            `${title.textContent ?? title}: ${
+                names.map((n, i) => `${n} ${format(points.at(-1)?.values[i] ?? 0)}`).join(', ')}`,
         );
         svg.replaceChildren(...parts);
         showValues(near);

@@ -234,6 +234,20 @@ export function toast(text, kind = 'good') {
     if (kind !== 'bad') setTimeout(() => note.remove(), 5000);
 }
 
+// Asks, does it, and says so.
+export async function act(question, work, said, then)
+{
+    if (!(await confirm(question)))
+        return;
+    try {
+        await work();
+        toast(said);
+        then();
+    } catch (e) {
+        toast(e.message, 'bad');
+    }
+}
+
 // ---- formats
 
 export const number = (v) => (v === undefined || v === null ? '–' : Number(v).toLocaleString('en'));

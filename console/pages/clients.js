@@ -3,10 +3,11 @@
 import {api} from '../api.js';
 import {queueOf, showClient, stateOf} from '../client.js';
 import {name} from '../text.js';
-import {ago, el, nodeName, nodeText, number, table} from '../ui.js';
+import {ago, badge, bytes, el, nodeName, nodeText, number, table} from '../ui.js';
 
 export const title = 'Clients';
 
+const PAGE_ROWS = 50, RANKED_MAX = 1000;
 let found = {}; // the last search, for the way back from a client
 
 function showList(root, route, context) {
@@ -19,66 +20,119 @@ function showList(root, route, context) {
         spellcheck: 'false',
         autocomplete: 'off',
     });
+    const chosen = route.query.sort === 'backlog' ? 'backlog' : (route.query.online ?? '');
     const which = el(
         'select',
-        {'aria-label': 'Which sessions'},
+        {'aria-label' : 'Which sessions'},
         [
-            ['', 'All sessions'],
-            ['true', 'Connected only'],
-        ].map(([value, text]) => el('option', {value, selected: value === (route.query.online ?? '')}, text)),
+            [ '', 'All sessions' ],
+            [ 'true', 'Connected only' ],
+            [ 'backlog', 'Largest backlog first' ],
+        ].map(([ value, text ]) => el('option', {value, selected : value === chosen}, text)),
     );
     const total = el('span', {class: 'dim total', role: 'status'}),
         missing = el('p', {class: 'banner', hidden: true});
-    const list = table({
-        columns: [
+    const client = {
+        title : 'Client',
+        value : (s) => el('a', {href : context.link('clients', [ s.clientId ]), class : 'main'},
+                          name(s.clientId, 80)),
+    };
+    const user = {
+        title : 'User',
+        value : (s) => (s.userId ? name(s.userId, 40) : el('span', {class : 'dim'}, '–')),
+        wide : true,
+    };
+    function showMissing(page)
+    {
+        missing.hidden = !page.incomplete && !page.partial;
+        missing.textContent =
+            page.incomplete
+                ? `Nodes that do not answer: ${page.incomplete.map(nodeText).join(', ')}. ` +
+                      'Their connected clients are missing here.'
+                : 'A node runs an older version. Queues may be missing here.';
+    }
+    const backlog = table({
+        columns : [
+            client,
             {
-                title: 'Client',
-                value: (s) =>
-                    el('a', {href: context.link('clients', [s.clientId]), class: 'main'}, name(s.clientId, 80)),
+                title : 'State',
+                value : (q) => (q.kind === 'shared' ? badge('idle', 'shared') : stateOf(q))
             },
-            {title: 'State', value: stateOf},
-            {
-                title: 'User',
-                value: (s) => (s.userId ? name(s.userId, 40) : el('span', {class: 'dim'}, '–')),
-                wide: true,
-            },
-            {title: 'Address', value: (s) => el('span', {class: 'address'}, s.address ?? '–'), wide: true},
-            {title: 'Node', value: (s) => nodeName(s.node), wide: true},
-            {title: 'Since', value: (s) => ago(s.online ? s.connectedAt : s.inbox?.detachedAt), wide: true},
-            {title: 'Waiting', value: (s) => number(queueOf(s)), number: true},
+            user,
+            {title : 'Oldest', value : (q) => ago(q.oldestAt), wide : true},
+            {title : 'Size', value : (q) => bytes(q.queuedBytes), number : true, wide : true},
+            {title : 'Dropped', value : (q) => number(q.dropped), number : true, wide : true},
+            {title : 'Waiting', value : (q) => number(q.queued), number : true},
         ],
-        load: async (after) => {
-            const page = await api('GET', '/sessions', {
-                tenant_id: context.tenant,
-                contains: search.value.trim() || null,
-                online: which.value || null,
-                limit: 50,
-                after: after ?? null,
+        load : async (from = 0) => {
+            const page = await api('GET', '/queues', {
+                tenant_id : context.tenant,
+                contains : search.value.trim() || null,
+                limit : Math.min(from + PAGE_ROWS + 1, RANKED_MAX),
             });
-            missing.hidden = !page.incomplete;
-            missing.textContent =
-                `Nodes that do not answer: ${(page.incomplete ?? []).map(nodeText).join(', ')}. ` +
-                'Their connected clients are missing here.';
+            const end = from + PAGE_ROWS;
+            showMissing(page);
+            return {
+                rows : page.queues.slice(from, end),
+                after : end < page.queues.length ? end : undefined
+            };
+        },
+        empty : () => (search.value ? 'No queue matches.' : 'No messages wait.'),
+    });
+    const list = table({
+        columns : [
+            client,
+            {title : 'State', value : stateOf},
+            user,
+            {
+                title : 'Address',
+                value : (s) => el('span', {class : 'address'}, s.address ?? '–'),
+                wide : true
+            },
+            {title : 'Node', value : (s) => nodeName(s.node), wide : true},
+            {
+                title : 'Since',
+                value : (s) => ago(s.online ? s.connectedAt : s.inbox?.detachedAt),
+                wide : true
+            },
+            {title : 'Waiting', value : (s) => number(queueOf(s)), number : true},
+        ],
+        load : async (after) => {
+            const page = await api('GET', '/sessions', {
+                tenant_id : context.tenant,
+                contains : search.value.trim() || null,
+                online : which.value || null,
+                limit : PAGE_ROWS,
+                after : after ?? null,
+            });
+            showMissing(page);
             return {rows: page.sessions, after: page.after};
         },
-        empty: () => (search.value || which.value ? 'No client matches.' : 'No client has connected yet.'),
+        empty : () =>
+            (search.value || which.value ? 'No client matches.' : 'No client has connected yet.'),
     });
     let timer;
     function changed() {
-        found = {search: search.value.trim(), online: which.value};
+        found = {
+            search : search.value.trim(),
+            [which.value === 'backlog' ? 'sort' : 'online'] : which.value
+        };
         history.replaceState(null, '', context.link('clients', [], found));
         clearTimeout(timer);
         timer = setTimeout(() => again(), 200);
     }
     search.addEventListener('input', changed);
     which.addEventListener('change', changed);
-    root.append(
-        el('section', {class: 'card'}, el('div', {class: 'bar tools'}, search, which, total), missing, list.element),
-    );
+    const place = el('div');
+    root.append(el('section', {class : 'card'},
+                   el('div', {class : 'bar tools'}, search, which, total), missing, place));
     let shown = '';
     const again = context.refresh(10, async () => {
         const what = search.value + which.value;
-        await list.reload(what !== shown);
+        const current = which.value === 'backlog' ? backlog : list;
+        if (place.firstChild !== current.element)
+            place.replaceChildren(current.element);
+        await current.reload(what !== shown);
         shown = what;
     });
     context.refresh(10, async () => {

@@ -57,6 +57,23 @@ groups:
         annotations:
           summary: "{{ $value }} proposals wait on {{ $labels.instance }}"
           description: "The disks or the network between the nodes cannot keep up."
+      - alert: BilrostAcknowledgedMessagesDropped
+        expr: >
+          sum by (cause) (increase(mqtt_dropped_messages_total{job="bilrost", qos="1-2",
+          cause!~"clean_start|session_ended|deleted|purged|group_ended|message_expired|not_authorized"}[15m])) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "messages of QoS 1 or 2 were dropped: {{ $labels.cause }}"
+          description: "Neither a client nor an operator asked for this. bilrostctl status names the clients and the remedy."
+      - alert: BilrostBacklogGrows
+        expr: >
+          sum(mqtt_psession_queued_gauge{job="bilrost"}) > 100000
+          and sum(mqtt_psession_queued_gauge{job="bilrost"}) > 1.1 * sum(mqtt_psession_queued_gauge{job="bilrost"} offset 15m)
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} messages wait in stored queues, and their number grows"
+          description: "A subscriber is away or too slow: bilrostctl queue names it."
       - alert: BilrostDrops
         expr: >
           sum by (instance) (rate(mqtt_drop_overflow_count_total{job="bilrost"}[5m]) + rate(mqtt_drop_oversize_count_total{job="bilrost"}[5m])

@@ -132,8 +132,11 @@ must_use bool api_require_not_empty(struct api_request *req, const char *name);
  * returns false. */
 must_use bool api_header_payload_max(struct api_request *req, size_t *out);
 
-/* Adds a retained message to a list.  payload_max 0: without its payload. */
+/* Adds a message to a list, as an open object.  payload_max 0: without its payload. */
 struct codec_msg;
+void api_put_message(const struct api *api, const struct codec_msg *m, const char *time_key,
+                     size_t payload_max, struct buf *b);
+/* The same for a retained message, as a complete object. */
 void api_put_retained(const struct api *api, const struct codec_msg *m, size_t payload_max,
                       struct buf *b);
 

@@ -1,4 +1,5 @@
-/* /history: rates, connections and latency of the last hour.  SPDX-License-Identifier: Apache-2.0
+/* /history: rates, connections, latency, backlog and drops of the last hour.
+ * SPDX-License-Identifier: Apache-2.0
  *
  * Each node takes a sample of its counters every five seconds and keeps those of the last hour in
  * memory.  A request asks all nodes.  A node loses its samples when it stops.
@@ -7,17 +8,21 @@
 #include "api/peer_priv.h"
 #include "base/mem.h"
 #include "broker/broker.h"
+#include "broker/loss.h"
+#include "broker/top.h"
 #include "net/loop.h"
+#include "stores/contents.h"
 
 #define PERIOD_USEC (5 * USEC_SEC)
 #define SAMPLES_MAX 720u
 
-enum { CONNECTIONS, PUBLISHED, SENT, ACKNOWLEDGED, STORED, LATENCY, VALUE_COUNT };
+enum { CONNECTIONS, PUBLISHED, SENT, ACKNOWLEDGED, STORED, LATENCY, QUEUED, DROPPED, VALUE_COUNT };
 
 static const char *const value_name[VALUE_COUNT] = {
     [CONNECTIONS] = "connections", [PUBLISHED] = "publishedPerSecond",
     [SENT] = "sentPerSecond",      [ACKNOWLEDGED] = "acknowledgedPerSecond",
     [STORED] = "storedPerSecond",  [LATENCY] = "latencyMicroseconds",
+    [QUEUED] = "queued",           [DROPPED] = "dropped",
 };
 
 /* Counters since the start. */
@@ -26,10 +31,13 @@ struct totals {
     uint64_t acknowledged; /* publishes of QoS 1 and 2 */
     /* publishes that were acknowledged after a store or another node had them; total latency */
     uint64_t stored, stored_usec;
+    uint64_t dropped; /* messages of QoS 1 and 2 */
 };
 
 struct api_history {
-    struct api *api;
+    struct api *api; /* NULL: it was freed while the queues were counted */
+    bool is_counting;
+    uint64_t memory_queued;
     struct net_timer timer;
     struct totals last;
     usec_t sampled_at;
@@ -51,7 +59,8 @@ static struct totals totals_of(const struct api *api)
     struct broker_metrics m;
     broker_metrics_sum(api->conf.broker, &m);
     struct totals t = {.published = qos_sum(&m, BROKER_M_INGRESS_QOS0),
-                       .sent = qos_sum(&m, BROKER_M_EGRESS_QOS0)};
+                       .sent = qos_sum(&m, BROKER_M_EGRESS_QOS0),
+                       .dropped = broker_loss_total(api->conf.broker)};
     t.acknowledged =
         t.published - atomic_load_explicit(&m.count[BROKER_M_INGRESS_QOS0], memory_order_relaxed);
     for (unsigned id = BROKER_M_IN_QOS1_LATENCY; id <= BROKER_M_IN_QOS2_LATENCY; id++) {
@@ -66,6 +75,32 @@ static uint32_t per_second(uint64_t now, uint64_t before, usec_t period)
     return (uint32_t)((now - before) * USEC_SEC / (period ? period : 1));
 }
 
+static uint32_t at_most_32_bits(uint64_t n)
+{
+    return n < UINT32_MAX ? (uint32_t)n : UINT32_MAX;
+}
+
+static void on_stored_queues(void *arg, const struct stores_tenant_usage *usage)
+{
+    struct api_history *h = arg;
+    h->is_counting = false;
+    h->sample[(h->count - 1) % SAMPLES_MAX][QUEUED] =
+        at_most_32_bits(h->memory_queued + usage->session_messages);
+    if (!h->api)
+        mem_free(h);
+}
+
+static void on_memory_queues(void *arg, const struct broker_top *t)
+{
+    struct api_history *h = arg;
+    h->memory_queued = t->memory_queued;
+    if (h->api)
+        stores_tenant_usage_read(stores_client_get(h->api->conf.stores, /*loop=*/0), &STR(""), 1,
+                                 on_stored_queues, h);
+    else
+        mem_free(h);
+}
+
 /* Records the rates since the previous sample, and the mean latency in that period. */
 static void on_sample(void *arg, usec_t now)
 {
@@ -73,6 +108,7 @@ static void on_sample(void *arg, usec_t now)
     struct totals t = totals_of(h->api);
     usec_t period = now - h->sampled_at;
     uint64_t stored = t.stored - h->last.stored;
+    uint32_t queued = h->count ? h->sample[(h->count - 1) % SAMPLES_MAX][QUEUED] : 0;
     uint32_t *v = h->sample[h->count++ % SAMPLES_MAX];
     v[CONNECTIONS] = (uint32_t)broker_connection_count(h->api->conf.broker);
     v[PUBLISHED] = per_second(t.published, h->last.published, period);
@@ -80,9 +116,15 @@ static void on_sample(void *arg, usec_t now)
     v[ACKNOWLEDGED] = per_second(t.acknowledged, h->last.acknowledged, period);
     v[STORED] = per_second(t.stored, h->last.stored, period);
     v[LATENCY] = stored ? (uint32_t)((t.stored_usec - h->last.stored_usec) / stored) : 0;
+    v[QUEUED] = queued; /* until the queues are counted */
+    v[DROPPED] = at_most_32_bits(t.dropped - h->last.dropped);
     h->last = t;
     h->sampled_at = now;
     net_timer_set(h->api->conf.loop, &h->timer, now + PERIOD_USEC);
+    if (h->is_counting)
+        return;
+    h->is_counting = true;
+    broker_top_get(h->api->conf.broker, /*count_max=*/0, on_memory_queues, h);
 }
 
 void api_history_open(struct api *api)
@@ -97,9 +139,14 @@ void api_history_open(struct api *api)
 
 void api_history_close(struct api *api)
 {
-    if (api->history)
-        net_timer_del(api->conf.loop, &api->history->timer);
-    api->history = mem_free(api->history);
+    struct api_history *h = api->history;
+    if (!h)
+        return;
+    net_timer_del(api->conf.loop, &h->timer);
+    api->history = NULL;
+    h->api = NULL;
+    if (!h->is_counting)
+        mem_free(h);
 }
 
 void api_put_history(const struct api *api, uint64_t limit, struct buf *b)

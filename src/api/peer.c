@@ -28,7 +28,7 @@ struct job {
     void *arg;
     struct uuid self;
     struct str filter; /* owned */
-    bool wants_subs, is_single_client, has_topic;
+    bool wants_subs, is_single_client, has_topic, is_ranked;
 };
 
 /* Passes the answer to the requesting node or to the local callback, and frees the job.  A NULL
@@ -176,7 +176,8 @@ static void list_done(void *arg, const struct broker_client_info *info, size_t c
         }
         api_peer_item_put(&items, info[i].client, buf_str(&json));
     }
-    struct api_peer_answer answer = {.is_more = is_more, .items = buf_str(&items)};
+    struct api_peer_answer answer = {
+        .is_more = is_more, .is_ranked = job->is_ranked, .items = buf_str(&items)};
     job_end(job, &answer);
     buf_deinit(&items);
     buf_deinit(&json);
@@ -203,6 +204,7 @@ static struct broker_clients_query clients_query_of(const struct api_peer_reques
         .count_max = request->count_max < 1      ? 1
                      : request->count_max > 1000 ? 1000
                                                  : (uint32_t)request->count_max,
+        .is_ranked = request->is_ranked,
         .wants_subs = request->wants_subs || request->has_client,
     };
     if (request->has_user)
@@ -253,6 +255,7 @@ static void serve(struct api *api, struct job *job, const struct api_peer_reques
     struct broker *b = api->conf.broker;
     job->wants_subs = request->wants_subs;
     job->is_single_client = request->has_client;
+    job->is_ranked = request->is_ranked;
     job->has_topic = request->topic.n > 0;
     job->filter = request->filter.n ? str_dup(request->filter) : str_view(NULL, 0);
     if (request->op == API_PEER_LIST) {
@@ -287,6 +290,9 @@ static void serve(struct api *api, struct job *job, const struct api_peer_reques
         api_tenants_local(api, request->tenant, text_done, job);
     } else if (request->op == API_PEER_HISTORY) {
         serve_history(api, job, request->count_max);
+    } else if (request->op == API_PEER_DROPS || request->op == API_PEER_DROP_ALARMS ||
+               request->op == API_PEER_ACKNOWLEDGE) {
+        api_drops_local(api, request, text_done, job);
     } else if (request->op == API_PEER_TOP) {
         api_top_local(api, request->count_max, text_done, job);
     } else {

@@ -9,17 +9,20 @@
 #include "broker/auth.h"
 
 enum api_peer_op {
-    API_PEER_LIST = 1, /* a page of sessions, or of their subscriptions */
-    API_PEER_KILL,     /* disconnects clients */
-    API_PEER_SUB,      /* subscribes or unsubscribes a connected client */
-    API_PEER_FACTS,    /* facts about the node itself */
-    API_PEER_TRACE,    /* starts or polls the trace conn_id; is_unsubscribe ends it */
-    API_PEER_RESTORE,  /* can this node take part in a restore? */
-    API_PEER_TOP,      /* rates and slow subscribers; uses count_max */
-    API_PEER_MESSAGES, /* as TRACE, for messages with their payloads */
-    API_PEER_FAILURES, /* the latest failures of clients; uses tenant and client */
-    API_PEER_TENANTS,  /* the totals of each tenant on the node; uses tenant */
-    API_PEER_HISTORY,  /* rates of the last hour; uses count_max */
+    API_PEER_LIST = 1,    /* a page of sessions, or of their subscriptions */
+    API_PEER_KILL,        /* disconnects clients */
+    API_PEER_SUB,         /* subscribes or unsubscribes a connected client */
+    API_PEER_FACTS,       /* facts about the node itself */
+    API_PEER_TRACE,       /* starts or polls the trace conn_id; is_unsubscribe ends it */
+    API_PEER_RESTORE,     /* can this node take part in a restore? */
+    API_PEER_TOP,         /* rates and slow subscribers; uses count_max */
+    API_PEER_MESSAGES,    /* as TRACE, for messages with their payloads */
+    API_PEER_FAILURES,    /* the latest failures of clients; uses tenant and client */
+    API_PEER_TENANTS,     /* the totals of each tenant on the node; uses tenant */
+    API_PEER_HISTORY,     /* rates of the last hour; uses count_max */
+    API_PEER_DROPS,       /* dropped messages; uses tenant, client and count_max */
+    API_PEER_DROP_ALARMS, /* those of them that raise an alarm */
+    API_PEER_ACKNOWLEDGE, /* the same, and ends the alarms */
     API_PEER_OP_END,
 };
 
@@ -29,6 +32,7 @@ struct api_peer_request {
     struct str tenant, user, client, prefix, after, filter, reference, topic, address, contains;
     bool has_user, has_client; /* otherwise all users and clients */
     bool wants_subs, is_unsubscribe;
+    bool is_ranked; /* LIST: as in broker_clients_query; older versions ignore it */
     uint64_t count_max;
     uint64_t conn_id, loop; /* SUB: the connection and its event loop */
     uint64_t qos;           /* SUB */
@@ -40,6 +44,7 @@ struct api_peer_answer {
     uint64_t code;    /* SUB: a code as in broker_client_subscribed */
     bool is_new;      /* SUB */
     bool is_more;     /* LIST */
+    bool is_ranked;   /* LIST: the node has obeyed is_ranked */
     struct str text;  /* FACTS, TOP, TENANTS, HISTORY: a JSON object; others: one per line */
     struct str items; /* LIST: api_peer_item_next */
 };
@@ -83,6 +88,13 @@ void api_put_filter(struct buf *b, const struct api_sub_view *s);
 /* inbox.c: adds the fields of a stored session to an open object. */
 struct stores_session_info;
 void api_put_stored(struct buf *b, const struct stores_session_info *s);
+
+/* backlog.c: adds the fields of a stored queue to an open object. */
+void api_put_queue(struct buf *b, const struct stores_session_info *s);
+
+/* drop.c: passes a JSON array with the drops on this node to done. */
+void api_drops_local(struct api *api, const struct api_peer_request *request,
+                     void (*done)(void *arg, struct str json), void *arg);
 
 /* top.c: passes a JSON object with the rates of this node to done. */
 void api_top_local(struct api *api, uint64_t limit, void (*done)(void *arg, struct str json),

@@ -199,15 +199,15 @@ bool api_header_payload_max(struct api_request *req, size_t *out)
     return true;
 }
 
-void api_put_retained(const struct api *api, const struct codec_msg *m, size_t payload_max,
-                      struct buf *b)
+void api_put_message(const struct api *api, const struct codec_msg *m, const char *time_key,
+                     size_t payload_max, struct buf *b)
 {
     api_put_key(b, NULL);
     buf_put_u8(b, '{');
     api_put_text(b, "topic", m->topic);
     api_put_number(b, "qos", m->qos);
     api_put_number(b, "bytes", m->payload.n);
-    api_put_number(b, "retainedAt",
+    api_put_number(b, time_key,
                    net_loop_to_wall_time(api->conf.loop, hlc_ms(m->hlc) * USEC_MSEC) / USEC_MSEC);
     if (m->has_expiry)
         api_put_number(b, "expirySeconds", m->expiry_sec);
@@ -217,6 +217,12 @@ void api_put_retained(const struct api *api, const struct codec_msg *m, size_t p
         buf_put_u8(b, ',');
         codec_json_put_payload(b, m->payload, payload_max);
     }
+}
+
+void api_put_retained(const struct api *api, const struct codec_msg *m, size_t payload_max,
+                      struct buf *b)
+{
+    api_put_message(api, m, "retainedAt", payload_max, b);
     buf_put_u8(b, '}');
 }
 

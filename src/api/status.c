@@ -4,6 +4,7 @@
  * description and a remedy. */
 #include <stdio.h>
 
+#include "api/drop_priv.h"
 #include "api/peer_priv.h"
 #include "base/mem.h"
 #include "broker/broker.h"
@@ -25,7 +26,7 @@
 
 struct status {
     struct api_request *request;
-    unsigned pending_parts;               /* of the two sources: the nodes and the ranges */
+    unsigned pending_parts;               /* of the sources: the nodes, their drops, the ranges */
     usec_t started_at;                    /* wall clock at the start of the request */
     struct buf nodes, critical, warnings; /* elements of JSON arrays: facts, and alarms by level */
     /* numbers of ranges, except catching_up (replicas) and range_alarms; led: with a leader */
@@ -212,8 +213,8 @@ static void memory_alarms(struct status *s, const struct codec_json *facts, cons
                  "node %s: %llu of the %llu MiB of memory_max wait for slow clients", id,
                  (unsigned long long)(queued >> 20), (unsigned long long)(max >> 20));
         add_alarm(s, "warning", what,
-                  "publishers are slowed: look for slow subscribers (bilrostctl session list: "
-                  "QUEUED), or raise memory_max");
+                  "publishers are slowed: look for slow subscribers (bilrostctl queue), "
+                  "or raise memory_max");
     }
 }
 
@@ -631,6 +632,13 @@ static void nodes_done(void *arg)
     status_part_done(arg);
 }
 
+static void drops_done(void *arg, struct api_drops *drops)
+{
+    struct status *s = arg;
+    api_drop_alarms_put(drops, &s->warnings);
+    status_part_done(s);
+}
+
 void api_status(struct api_request *req)
 {
     struct status *s = mem_new(sizeof *s);
@@ -639,7 +647,8 @@ void api_status(struct api_request *req)
     struct api_peer_request peer_request = {.op = API_PEER_FACTS};
     s->request = req;
     s->started_at = net_clock_wall();
-    s->pending_parts = store ? 2 : 1;
+    s->pending_parts = store ? 3 : 2;
+    api_drop_alarms_read(req->api, drops_done, s);
     if (store)
         kv_status(kv_client_get(store, /*loop=*/0), on_range, s);
     api_peer_call_all(req->api, &peer_request, on_node_facts, nodes_done, s);

@@ -1,12 +1,15 @@
 /* /top: the busiest clients and topics, and the slowest subscribers.  SPDX-License-Identifier: Apache-2.0
  *
- * Every node ranks its own clients; this node adds up equal names and ranks them again. */
+ * Every node ranks its own clients; this node adds up equal names and ranks them again.  A
+ * connection does not know the age of its messages in flight, so the stores are asked for it. */
 #include <stdio.h>
 
 #include "api/peer_priv.h"
 #include "base/mem.h"
 #include "broker/top.h"
 #include "codec/json.h"
+#include "net/loop.h"
+#include "stores/contents.h"
 
 #define GET(j, key) codec_json_get(j, key)
 #define ROWS_MAX 100u
@@ -98,14 +101,17 @@ struct row {
     double value;
     uint64_t age_sec;
     struct uuid node;
+    struct top *top;
 };
 
 struct top {
     struct api_request *request;
     uint64_t limit;
+    uint64_t now_ms;              /* since 1970 */
     struct buf nodes, unanswered; /* open JSON arrays: rates by node; nodes that did not answer */
     struct row *row[KIND_COUNT];
     size_t count[KIND_COUNT], cap[KIND_COUNT];
+    size_t pending_count; /* rows whose age is being read */
 };
 
 /* Adds a row from one node to a ranking; rows with the same tenant and name are added up. */
@@ -122,8 +128,8 @@ static void row_add(struct top *t, size_t kind, const struct codec_json *j, cons
         }
     }
     t->row[kind] = mem_grow(t->row[kind], &t->cap[kind], t->count[kind] + 1, sizeof(struct row));
-    t->row[kind][t->count[kind]++] = (struct row){str_dup(tenant), str_dup(name), value,
-                                                  codec_json_u64(GET(j, "ageSeconds")), *node};
+    t->row[kind][t->count[kind]++] = (struct row){
+        str_dup(tenant), str_dup(name), value, codec_json_u64(GET(j, "ageSeconds")), *node, t};
 }
 
 static void on_node_answer(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
@@ -155,11 +161,9 @@ static int compare_highest_first(const void *a, const void *b)
     return x->value < y->value ? 1 : x->value > y->value ? -1 : str_cmp(x->name, y->name);
 }
 
-/* Sorts a ranking and writes its first `limit` rows. */
+/* Writes the first `limit` rows of a ranking. */
 static void put_rows(struct top *t, size_t kind, struct buf *b)
 {
-    if (t->count[kind] > 1)
-        qsort(t->row[kind], t->count[kind], sizeof(struct row), compare_highest_first);
     api_put_key(b, kinds[kind].list);
     buf_put_u8(b, '[');
     for (size_t i = 0; i < t->count[kind] && i < t->limit; i++) {
@@ -181,9 +185,8 @@ static void put_rows(struct top *t, size_t kind, struct buf *b)
     buf_put_u8(b, ']');
 }
 
-static void top_end(void *arg)
+static void top_end(struct top *t)
 {
-    struct top *t = arg;
     struct buf b = {0};
     buf_printf(&b, "{\"nodes\":%.*s]", STR_ARG(buf_str(&t->nodes)));
     for (size_t k = 0; k < KIND_COUNT; k++)
@@ -207,6 +210,52 @@ static void top_end(void *arg)
     mem_free(t);
 }
 
+static void pending_done(struct top *t)
+{
+    if (--t->pending_count == 0)
+        top_end(t);
+}
+
+static void oldest_found(void *arg, uint64_t published_ms)
+{
+    struct row *r = arg;
+    uint64_t now_ms = r->top->now_ms;
+    if (published_ms)
+        r->age_sec = now_ms > published_ms ? (now_ms - published_ms) / 1000 : 0;
+    pending_done(r->top);
+}
+
+static void session_found(void *arg, enum outcome o, const struct stores_session_info *s)
+{
+    struct row *r = arg;
+    const struct api *api = r->top->request->api;
+    if (o == OUTCOME_OK && api)
+        stores_queue_oldest(stores_client_get(api->conf.stores, /*loop=*/0), r->tenant, s,
+                            oldest_found, r);
+    else
+        pending_done(r->top);
+}
+
+static void nodes_done(void *arg)
+{
+    struct top *t = arg;
+    const struct api *api = t->request->api;
+    for (size_t k = 0; k < KIND_COUNT; k++)
+        if (t->count[k] > 1)
+            qsort(t->row[k], t->count[k], sizeof(struct row), compare_highest_first);
+    if (api)
+        t->now_ms =
+            net_loop_to_wall_time(api->conf.loop, net_loop_time(api->conf.loop)) / USEC_MSEC;
+    t->pending_count = 1;
+    for (size_t i = 0; api && i < t->count[SLOWEST] && i < t->limit; i++) {
+        struct row *r = &t->row[SLOWEST][i];
+        t->pending_count++;
+        stores_session_info_read(stores_client_get(api->conf.stores, /*loop=*/0), r->tenant,
+                                 r->name, session_found, r);
+    }
+    pending_done(t);
+}
+
 void api_top(struct api_request *req)
 {
     struct api_number_param limit = {"limit", 1, ROWS_MAX, ROWS_DEFAULT};
@@ -219,5 +268,5 @@ void api_top(struct api_request *req)
     buf_put_u8(&t->nodes, '[');
     buf_put_u8(&t->unanswered, '[');
     api_peer_call_all(req->api, &(struct api_peer_request){.op = API_PEER_TOP, .count_max = n},
-                      on_node_answer, top_end, t);
+                      on_node_answer, nodes_done, t);
 }

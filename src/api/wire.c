@@ -34,6 +34,7 @@ enum {
     TAG_TOPIC,
     TAG_ADDRESS,
     TAG_CONTAINS,
+    TAG_RANKED,
     TAG_END,
 };
 
@@ -72,6 +73,7 @@ void api_peer_request_encode(struct buf *b, const struct api_peer_request *reque
     put_nonempty(b, TAG_TOPIC, request->topic);
     put_nonempty(b, TAG_ADDRESS, request->address);
     put_nonempty(b, TAG_CONTAINS, request->contains);
+    put_nonzero(b, TAG_RANKED, request->is_ranked);
 }
 
 /* Fields by tag.  If a field is repeated, the last one counts. */
@@ -122,6 +124,7 @@ bool api_peer_request_decode(struct str bytes, struct api_peer_request *out)
         .has_client = f.bytes[TAG_CLIENT].p != NULL,
         .wants_subs = f.number[TAG_SUBS] != 0,
         .is_unsubscribe = f.number[TAG_UNSUBSCRIBE] != 0,
+        .is_ranked = f.number[TAG_RANKED] != 0,
         .count_max = f.number[TAG_COUNT],
         .conn_id = f.number[TAG_CONN_ID],
         .loop = f.number[TAG_LOOP],
@@ -140,6 +143,7 @@ void api_peer_answer_encode(struct buf *b, const struct api_peer_answer *answer)
     put_nonzero(b, TAG_MORE, answer->is_more);
     put_nonempty(b, TAG_TEXT, answer->text);
     put_nonempty(b, TAG_ITEMS, answer->items);
+    put_nonzero(b, TAG_RANKED, answer->is_ranked);
 }
 
 bool api_peer_answer_decode(struct str bytes, struct api_peer_answer *out)
@@ -152,6 +156,7 @@ bool api_peer_answer_decode(struct str bytes, struct api_peer_answer *out)
         .code = f.number[TAG_CODE],
         .is_new = f.number[TAG_NEW] != 0,
         .is_more = f.number[TAG_MORE] != 0,
+        .is_ranked = f.number[TAG_RANKED] != 0,
         .text = f.bytes[TAG_TEXT],
         .items = f.bytes[TAG_ITEMS],
     };

@@ -593,6 +593,7 @@ static void store_gauges_add(struct broker_metrics *m, const struct stores_tenan
 {
     broker_metric_add(m, BROKER_M_ROUTE_NUM, h->routes);
     broker_metric_add(m, BROKER_M_PSESSION_NUM, h->sessions);
+    broker_metric_add(m, BROKER_M_PSESSION_QUEUED, h->session_messages);
     broker_metric_add(m, BROKER_M_PSESSION_SPACE, h->session_bytes);
     broker_metric_add(m, BROKER_M_RETAINED_NUM, h->retained);
     broker_metric_add(m, BROKER_M_RETAIN_SPACE, h->retained_bytes);

@@ -30,7 +30,7 @@ struct search {
     struct broker_clients_query query; /* views into text */
     struct buf text;
     struct broker_conn *cursor; /* the connection at which the search continues; held */
-    struct entry **entry;       /* in the order of client identifiers */
+    struct entry **entry;       /* in the order of the result */
     size_t count;
     bool has_more;
     bool is_disconnect;
@@ -97,6 +97,8 @@ static bool matches_query(const struct search *search, const struct broker_conn 
 {
     const struct broker_clients_query *q = &search->query;
     if (!c->is_open || !str_eq(c->tenant->name, q->tenant))
+        return false;
+    if (q->is_ranked && (session_is_persistent(c->session) || session_queue_count(c->session) == 0))
         return false;
     struct str client = session_client_id(c->session);
     return (!q->user.p || str_eq(q->user, c->user)) &&
@@ -190,13 +192,21 @@ static struct entry *entry_new(const struct search *search, struct broker_conn *
     return entry;
 }
 
-/* The index at which this client identifier belongs. */
-static size_t insert_position(const struct search *search, struct str client)
+static bool is_before(const struct search *search, const struct broker_client_info *info,
+                      const struct broker_conn *c)
+{
+    if (search->query.is_ranked && info->queue_count != session_queue_count(c->session))
+        return info->queue_count > session_queue_count(c->session);
+    return str_cmp(info->client, session_client_id(c->session)) < 0;
+}
+
+/* The index at which this client belongs. */
+static size_t insert_position(const struct search *search, const struct broker_conn *c)
 {
     size_t lo = 0, hi = search->count;
     while (lo < hi) {
         size_t mid = (lo + hi) / 2;
-        if (str_cmp(search->entry[mid]->info.client, client) < 0)
+        if (is_before(search, &search->entry[mid]->info, c))
             lo = mid + 1;
         else
             hi = mid;
@@ -204,10 +214,10 @@ static size_t insert_position(const struct search *search, struct str client)
     return lo;
 }
 
-/* Adds c to the result, which keeps the count_max lowest client identifiers. */
+/* Adds c to the result, which keeps the first count_max clients. */
 static void insert_sorted(struct search *search, struct broker_conn *c)
 {
-    size_t at = insert_position(search, session_client_id(c->session));
+    size_t at = insert_position(search, c);
     if (at >= search->query.count_max) {
         search->has_more = true;
         return;

@@ -32,7 +32,7 @@ struct broker_inbox_reader {
         uint64_t seq, offset;
     } * offsets;
     size_t offset_count, offset_cap;
-    /* when the last message for the session was published; 0: none yet */
+    /* when the last message of QoS 1 or 2 for the session was published; 0: none yet */
     uint64_t last_delivered_hlc;
     bool is_fetching, is_fetching_qos0, is_committing;
     bool is_committing_session; /* the current commit has acknowledgements of the session */

@@ -104,7 +104,7 @@ static int deliver_stored(struct broker_conn *c, const struct stores_delivery *i
     if (r == 0 && d.is_dup)
         broker_metric_observe(broker_loop_metrics(c->loop, c->tenant), BROKER_M_EX_RESEND,
                               in->msg->topic.n + in->msg->payload.n, 1);
-    if (r != SESSION_DELIVER_E_FULL)
+    if (r != SESSION_DELIVER_E_FULL && in->qos > 0)
         c->inbox_reader->last_delivered_hlc = in->msg->hlc;
     if (r != SESSION_DELIVER_E_FULL)
         broker_metric_observe(broker_loop_metrics(c->loop, c->tenant),

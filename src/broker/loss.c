@@ -8,18 +8,20 @@
  *
  * 1. The numbers in the log and the `unlogged` of all entries add up to the counters.
  * 2. An entry is in `waiting` if it has unlogged messages, else in `logged`.
+ * 3. An entry counts for the alarm of its cause only while both have the same `round`.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/loss_priv.h"
 
 #include "base/hash.h"
 #include "base/mem.h"
+#include "broker/visit_priv.h"
 
 #define SUM_USEC (5 * USEC_SEC)
 #define LINES_PER_SEC 200u /* of one ledger on all loops; journald accepts 333 by default */
 #define LINES_PER_SEC_MIN 10u
 #define LEDGER_BYTES_MAX ((size_t)16 << 20) /* of all loops; QoS 0 gets a sixteenth */
-#define LOGGED_MAX 1024u                    /* entries that are kept after their line */
+#define LOGGED_MAX 256u /* entries of one cause that are kept after their line */
 #define STOP_LINES_MAX 1000u                /* clients that a loop names when it stops */
 #define GROUP_PREFIX 0xFF                   /* of the queue of a shared subscription in the store */
 
@@ -27,32 +29,44 @@ struct entry {
     struct list link;
     struct broker_loss loss; /* its names follow the entry; count: all messages */
     uint64_t hash, unlogged;
+    uint64_t round, alarm_count;
+    usec_t dropped_at;
     usec_t due;     /* the earliest time of the next line */
     bool is_others; /* stands for the clients that did not fit */
 };
 
 struct ledger {
     struct map entries;
-    struct list waiting, logged; /* the oldest first */
-    size_t logged_count, bytes, bytes_max;
+    struct list waiting, logged[BROKER_LOSS_CAUSES]; /* the oldest first */
+    size_t logged_count[BROKER_LOSS_CAUSES];
+    size_t bytes, bytes_max;
     usec_t second_began;
     unsigned lines_left; /* in this second */
 };
 
+struct alarm {
+    uint64_t round; /* counts the times that it was raised */
+    uint64_t count; /* messages of this round; 0: acknowledged */
+    usec_t dropped_at;
+};
+
 struct broker_losses {
+    struct alarm alarm[BROKER_LOSS_CAUSES];
     struct ledger ledger[2]; /* by is_qos0 */
     struct net_timer timer;  /* runs while entries wait */
     _Atomic uint64_t count[2][BROKER_LOSS_CAUSES];
 };
 
-static const struct {
-    const char *name, *why;
-    bool is_requested;
-} causes[BROKER_LOSS_CAUSES] = {
-#define LOSS(id, name, is_requested, why, remedy) {name, why, is_requested},
+static const struct broker_loss_info causes[BROKER_LOSS_CAUSES] = {
+#define LOSS(id, name, is_requested, why, remedy) {name, why, remedy, is_requested},
 #include "broker/loss.def"
 #undef LOSS
 };
+
+const struct broker_loss_info *broker_loss_info(enum broker_loss_cause cause)
+{
+    return &causes[cause];
+}
 
 /* ---- entries ---- */
 
@@ -91,18 +105,25 @@ static struct entry *entry_new(struct ledger *g, const struct entry *key)
     }
     g->bytes += entry_size(&e->loss);
     map_put(&g->entries, e->hash, e);
-    list_push_back(&g->logged, &e->link);
-    g->logged_count++;
+    list_push_back(&g->logged[e->loss.cause], &e->link);
+    g->logged_count[e->loss.cause]++;
     return e;
 }
 
-static void forget_oldest_logged(struct ledger *g)
+static void forget_oldest_logged(struct ledger *g, enum broker_loss_cause cause)
 {
-    struct entry *e = container_of(list_pop_front(&g->logged), struct entry, link);
-    g->logged_count--;
+    struct entry *e = container_of(list_pop_front(&g->logged[cause]), struct entry, link);
+    g->logged_count[cause]--;
     g->bytes -= entry_size(&e->loss);
     map_del(&g->entries, e->hash, e);
     mem_free(e);
+}
+
+static void forget_logged_above(struct ledger *g, size_t bytes_max)
+{
+    for (enum broker_loss_cause cause = 0; cause < BROKER_LOSS_CAUSES; cause++)
+        while (g->logged_count[cause] > 0 && g->bytes > bytes_max)
+            forget_oldest_logged(g, cause);
 }
 
 static struct entry *others_ensure(const struct broker_loop *l, struct ledger *g,
@@ -124,10 +145,8 @@ static struct entry *entry_ensure(const struct broker_loop *l, struct ledger *g,
     struct entry *e = entry_find(l, g, &key);
     if (likely(e))
         return e;
-    size_t size = entry_size(&key.loss);
-    while (g->logged_count > 0 && g->bytes + size > g->bytes_max)
-        forget_oldest_logged(g);
-    return g->bytes + size > g->bytes_max ? others_ensure(l, g, loss) : entry_new(g, &key);
+    forget_logged_above(g, g->bytes_max);
+    return g->bytes > g->bytes_max ? others_ensure(l, g, loss) : entry_new(g, &key);
 }
 
 /* ---- the log ---- */
@@ -148,10 +167,9 @@ static void entry_mark_logged(struct ledger *g, struct entry *e)
 {
     e->unlogged = 0;
     list_del(&e->link);
-    list_push_back(&g->logged, &e->link);
-    g->logged_count++;
-    while (g->logged_count > LOGGED_MAX)
-        forget_oldest_logged(g);
+    list_push_back(&g->logged[e->loss.cause], &e->link);
+    if (++g->logged_count[e->loss.cause] > LOGGED_MAX)
+        forget_oldest_logged(g, e->loss.cause);
 }
 
 static void entry_log(struct broker_loop *l, struct ledger *g, struct entry *e)
@@ -200,6 +218,27 @@ static void on_timer(void *arg, usec_t now)
     }
 }
 
+/* ---- recording ---- */
+
+static bool is_raised(const struct broker_loop *l, enum broker_loss_cause cause)
+{
+    const struct alarm *a = &l->losses->alarm[cause];
+    return a->count > 0 && usec_until(a->dropped_at, broker_loop_now(l)) <
+                               (causes[cause].is_requested ? BROKER_LOSS_REQUESTED_ALARM_USEC
+                                                           : BROKER_LOSS_ALARM_USEC);
+}
+
+static void alarm_add(struct broker_loop *l, struct entry *e, uint64_t count)
+{
+    struct alarm *a = &l->losses->alarm[e->loss.cause];
+    if (!is_raised(l, e->loss.cause))
+        *a = (struct alarm){.round = a->round + 1};
+    a->count += count;
+    a->dropped_at = e->dropped_at;
+    e->alarm_count = (e->round == a->round ? e->alarm_count : 0) + count;
+    e->round = a->round;
+}
+
 /* Returns true if the entry had no unlogged messages before. */
 static bool entry_add(struct ledger *g, struct entry *e, uint64_t count)
 {
@@ -208,7 +247,7 @@ static bool entry_add(struct ledger *g, struct entry *e, uint64_t count)
     if (e->unlogged > count)
         return false;
     list_del(&e->link);
-    g->logged_count--;
+    g->logged_count[e->loss.cause]--;
     list_push_back(&g->waiting, &e->link);
     return true;
 }
@@ -223,9 +262,11 @@ void broker_loss_record(struct broker_loop *l, const struct broker_loss *loss)
                               memory_order_relaxed);
     struct entry *e = entry_ensure(l, g, loss);
     e->loss.is_connected = loss->is_connected;
+    usec_t now = e->dropped_at = broker_loop_now(l);
+    if (!loss->is_qos0)
+        alarm_add(l, e, loss->count);
     if (likely(!entry_add(g, e, loss->count)))
         return;
-    usec_t now = broker_loop_now(l);
     const struct entry *first = first_waiting(g);
     bool is_next = first == e || first->due > now; /* no other line is overdue */
     if (e->due <= now && is_next && take_line(l, g))
@@ -234,21 +275,147 @@ void broker_loss_record(struct broker_loop *l, const struct broker_loss *loss)
         net_timer_set(l->net, &s->timer, usec_add(now, USEC_SEC));
 }
 
+/* ---- reports ---- */
+
+struct report {
+    struct broker_visit visit;
+    struct broker_loss_query query; /* owns its names */
+    struct broker_loss_row *row;    /* own their names */
+    size_t count, cap;
+    broker_loss_cb *cb;
+    void *arg;
+};
+
+static void report_add(struct report *r, const struct broker_loss_row *row)
+{
+    r->row = mem_grow(r->row, &r->cap, r->count + 1, sizeof *r->row);
+    struct broker_loss_row *copy = &r->row[r->count++];
+    *copy = *row;
+    copy->tenant = str_dup(row->tenant);
+    copy->client = str_dup(row->client);
+    copy->user = str_dup(row->user);
+}
+
+/* The messages of an entry that the query asks for. */
+static uint64_t count_for(const struct broker_loop *l, const struct broker_loss_query *q,
+                          const struct entry *e)
+{
+    if ((q->tenant.n && !str_eq(q->tenant, e->loss.tenant)) ||
+        (q->client.n && !str_eq(q->client, e->loss.client)))
+        return 0;
+    if (!q->is_for_alarms)
+        return e->loss.count;
+    bool is_current = e->round == l->losses->alarm[e->loss.cause].round;
+    return is_current && is_raised(l, e->loss.cause) ? e->alarm_count : 0;
+}
+
+/* Adds the entries with the most messages of each cause. */
+static void report_ledger(struct report *r, const struct broker_loop *l, const struct ledger *g)
+{
+    size_t max = r->query.count_max, used[BROKER_LOSS_CAUSES] = {0}, at = 0;
+    struct ranked {
+        const struct entry *entry;
+        uint64_t count;
+    } *all = mem_new(BROKER_LOSS_CAUSES * (max + 1) * sizeof *all);
+    for (const struct entry *e; (e = map_next(&g->entries, &at)) != NULL;) {
+        struct ranked *top = all + e->loss.cause * (max + 1),
+                      next = {e, count_for(l, &r->query, e)};
+        size_t i = used[e->loss.cause];
+        if (next.count == 0)
+            continue;
+        for (; i > 0 && top[i - 1].count < next.count; i--)
+            top[i] = top[i - 1];
+        top[i] = next;
+        used[e->loss.cause] += used[e->loss.cause] < max;
+    }
+    for (size_t cause = 0; cause < BROKER_LOSS_CAUSES; cause++)
+        for (const struct ranked *t = all + cause * (max + 1); used[cause]-- > 0; t++)
+            report_add(r, &(struct broker_loss_row){
+                              .tenant = t->entry->loss.tenant,
+                              .client = t->entry->loss.client,
+                              .user = t->entry->loss.user,
+                              .cause = t->entry->loss.cause,
+                              .is_qos0 = t->entry->loss.is_qos0,
+                              .count = t->count,
+                              .age_usec = usec_until(t->entry->dropped_at, broker_loop_now(l))});
+    mem_free(all);
+}
+
+static bool report_on_loop(struct broker_visit *v, struct broker_loop *l)
+{
+    struct report *r = container_of(v, struct report, visit);
+    report_ledger(r, l, &l->losses->ledger[0]);
+    if (!r->query.is_for_alarms) {
+        report_ledger(r, l, &l->losses->ledger[1]);
+        return true;
+    }
+    for (enum broker_loss_cause cause = 0; cause < BROKER_LOSS_CAUSES; cause++) {
+        struct alarm *a = &l->losses->alarm[cause];
+        if (is_raised(l, cause))
+            report_add(r, &(struct broker_loss_row){
+                              .cause = cause,
+                              .is_alarm = true,
+                              .count = a->count,
+                              .age_usec = usec_until(a->dropped_at, broker_loop_now(l))});
+        if (r->query.is_acknowledge)
+            a->count = 0;
+    }
+    return true;
+}
+
+static void report_end(struct broker_visit *v)
+{
+    struct report *r = container_of(v, struct report, visit);
+    r->cb(r->arg, r->row, r->count);
+    for (size_t i = 0; i < r->count; i++) {
+        mem_free((void *)(uintptr_t)r->row[i].tenant.p);
+        mem_free((void *)(uintptr_t)r->row[i].client.p);
+        mem_free((void *)(uintptr_t)r->row[i].user.p);
+    }
+    mem_free(r->row);
+    mem_free((void *)(uintptr_t)r->query.tenant.p);
+    mem_free((void *)(uintptr_t)r->query.client.p);
+    mem_free(r);
+}
+
+void broker_loss_read(struct broker *b, const struct broker_loss_query *q, broker_loss_cb *cb,
+                      void *arg)
+{
+    struct report *r = mem_new(sizeof *r);
+    *r = (struct report){
+        .visit = {.on_loop = report_on_loop, .end = report_end}, .query = *q, .cb = cb, .arg = arg};
+    r->query.tenant = str_dup(q->tenant);
+    r->query.client = str_dup(q->client);
+    broker_visit_begin(b, &r->visit);
+}
+
 /* ---- metrics ---- */
+
+static uint64_t counter_sum(const struct broker *b, int is_qos0, int cause)
+{
+    uint64_t n = 0;
+    for (unsigned i = 0; i < b->loop_count; i++)
+        n += atomic_load_explicit(&b->loop[i].losses->count[is_qos0][cause], memory_order_relaxed);
+    return n;
+}
+
+uint64_t broker_loss_total(const struct broker *b)
+{
+    uint64_t n = 0;
+    for (int cause = 0; cause < BROKER_LOSS_CAUSES; cause++)
+        n += counter_sum(b, /*is_qos0=*/0, cause);
+    return n;
+}
 
 void broker_loss_metrics_format(const struct broker *b, struct buf *out)
 {
     buf_put_str(out, STR("# HELP mqtt_dropped_messages_total dropped messages by cause and QoS\n"
                          "# TYPE mqtt_dropped_messages_total counter\n"));
     for (int is_qos0 = 0; is_qos0 < 2; is_qos0++)
-        for (int cause = 0; cause < BROKER_LOSS_CAUSES; cause++) {
-            uint64_t n = 0;
-            for (unsigned i = 0; i < b->loop_count; i++)
-                n += atomic_load_explicit(&b->loop[i].losses->count[is_qos0][cause],
-                                          memory_order_relaxed);
+        for (int cause = 0; cause < BROKER_LOSS_CAUSES; cause++)
             buf_printf(out, "mqtt_dropped_messages_total{cause=\"%s\",qos=\"%s\"} %llu\n",
-                       causes[cause].name, is_qos0 ? "0" : "1-2", (unsigned long long)n);
-        }
+                       causes[cause].name, is_qos0 ? "0" : "1-2",
+                       (unsigned long long)counter_sum(b, is_qos0, cause));
 }
 
 /* ---- begin and end ---- */
@@ -260,7 +427,8 @@ void broker_loss_init(struct broker_loop *l)
     for (size_t i = 0; i < countof(l->losses->ledger); i++) {
         struct ledger *g = &l->losses->ledger[i];
         list_init(&g->waiting);
-        list_init(&g->logged);
+        for (size_t cause = 0; cause < BROKER_LOSS_CAUSES; cause++)
+            list_init(&g->logged[cause]);
         g->bytes_max = LEDGER_BYTES_MAX / (i ? 16 : 1) / l->broker->loop_count;
     }
 }
@@ -276,8 +444,7 @@ static void ledger_deinit(struct broker_loop *l, struct ledger *g)
         (void)entry_add(g, others_ensure(l, g, &e->loss), e->unlogged);
         entry_mark_logged(g, e);
     }
-    while (g->logged_count > 0)
-        forget_oldest_logged(g);
+    forget_logged_above(g, 0);
     map_deinit(&g->entries);
 }
 

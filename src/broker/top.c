@@ -190,16 +190,25 @@ void broker_top_update_behind(struct broker_conn *c)
         list_del(&c->behind);
 }
 
-/* The age of the oldest waiting message, at most: it was published after the last one that the
- * client got. */
+static usec_t age_of_hlc(const struct broker_conn *c, uint64_t hlc)
+{
+    uint64_t now = broker_loop_time_ms(c->loop);
+    return hlc && now > hlc_ms(hlc) ? (now - hlc_ms(hlc)) * USEC_MSEC : 0;
+}
+
+/* Estimates the age of the oldest message that the client has not acknowledged. Messages in flight
+ * are older than the last acknowledgement, and the inbox continues with the successor of the last
+ * message that the client got. */
 static usec_t age_of(const struct broker_conn *c)
 {
-    uint64_t hlc = session_queue_hlc(c->session), now = broker_loop_time_ms(c->loop);
-    if (hlc == 0 && c->inbox_reader)
-        hlc = c->inbox_reader->last_delivered_hlc;
-    if (hlc == 0)
-        return usec_until(c->opened_at, broker_loop_now(c->loop));
-    return now > hlc_ms(hlc) ? (now - hlc_ms(hlc)) * USEC_MSEC : 0;
+    const struct broker_inbox_reader *f = c->inbox_reader;
+    usec_t now = broker_loop_now(c->loop), age = age_of_hlc(c, session_queue_hlc(c->session));
+    if (session_inflight_count(c->session) > 0)
+        age = usec_max(age, usec_until(session_progress_at(c->session), now));
+    if (f && f->next_seq < f->known_seq)
+        age = usec_max(age, f->last_delivered_hlc ? age_of_hlc(c, f->last_delivered_hlc)
+                                                  : usec_until(c->opened_at, now));
+    return age;
 }
 
 /* ---- requests ---- */
@@ -273,6 +282,9 @@ static void slow_add_one(struct top_request *req, const struct broker_conn *c)
         return;
     usec_t age = age_of(c);
     req->top.age_usec = usec_max(req->top.age_usec, age);
+    req->top.memory_queued += session_queue_count(c->session);
+    if (req->count_max == 0)
+        return;
     req->slow = mem_grow(req->slow, &req->slow_cap, req->top.slow_count + 1, sizeof *req->slow);
     req->slow[req->top.slow_count++] = (struct broker_top_slow){
         c->tenant->name, str_dup(session_client_id(c->session)), queued_count(c), age};

@@ -31,7 +31,7 @@ struct broker_top_row {
 struct broker_top_slow {
     struct str tenant, client;
     uint64_t queued;
-    usec_t age_usec; /* of the oldest waiting message, at most */
+    usec_t age_usec; /* of the oldest waiting message; an estimate */
 };
 
 struct broker_top {
@@ -41,6 +41,7 @@ struct broker_top {
     const struct broker_top_slow *slow; /* the longest queues first */
     size_t slow_count;
     usec_t age_usec; /* of the oldest message that waits for a connected client; 0: none waits */
+    uint64_t memory_queued; /* messages that wait in the memory of connections */
 };
 
 /* The views are valid during the call. */

@@ -20,6 +20,9 @@ enum ctl_show {
     CTL_SHOW_TOP,
     CTL_SHOW_ACCOUNTS,
     CTL_SHOW_BANS,
+    CTL_SHOW_QUEUES,
+    CTL_SHOW_QUEUE,
+    CTL_SHOW_DROPS,
     CTL_SHOW_TRACE, /* lines as they come */
 };
 

@@ -66,7 +66,8 @@ static int print_manual(void)
 static const char *confirmation_of(const struct ctl_command *c, int argc)
 {
     if ((strcmp(c->name, "kill") == 0 && strcmp(c->sub, "all") == 0) ||
-        strcmp(c->sub, "recover") == 0 || strcmp(c->name, "restore") == 0)
+        strcmp(c->sub, "recover") == 0 || strcmp(c->sub, "purge") == 0 ||
+        strcmp(c->name, "restore") == 0)
         return c->more;
     if (argc == 0 && c->sub[0] == 0 &&
         (strcmp(c->name, "drain") == 0 || strcmp(c->name, "undrain") == 0))

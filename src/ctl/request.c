@@ -20,6 +20,7 @@
 #define TRACE_SECONDS "300"
 #define PAGE_ROWS 500u /* rows per request */
 #define PAGE_SUBS 200u /* the maximum of the API */
+#define ONE_PAGE_ROWS 1000u /* the same, for lists of which only the first page is shown */
 #define BODY_BYTES_MAX ((size_t)256 << 20)
 
 /* A request under construction. */
@@ -322,8 +323,11 @@ static int run_request(struct request *req)
     struct buf body = {0};
     if (rows_key_of(req->command))
         return run_paged(req);
-    int r = fetch(req, STR(""), 0, &body);
-    if (r == 0 && req->command->show != CTL_SHOW_TRACE && print_answer(req, buf_str(&body)))
+    enum ctl_show show = req->command->show;
+    bool is_one_page = show == CTL_SHOW_QUEUES || show == CTL_SHOW_QUEUE || show == CTL_SHOW_DROPS;
+    uint64_t limit = req->options->limit < ONE_PAGE_ROWS ? req->options->limit : ONE_PAGE_ROWS;
+    int r = fetch(req, STR(""), is_one_page ? limit : 0, &body);
+    if (r == 0 && show != CTL_SHOW_TRACE && print_answer(req, buf_str(&body)))
         r = CTL_EXIT_REFUSED;
     buf_deinit(&body);
     return r;

@@ -271,12 +271,82 @@ static void show_retained(const struct codec_json *j, uint64_t now_ms, struct bu
     ctl_table_end(&t, out);
 }
 
-static void show_unanswered_nodes(const struct codec_json *j, struct buf *out)
+static void show_queues(const struct codec_json *j, uint64_t now_ms, struct buf *out)
+{
+    const struct codec_json *list = GET(j, "queues");
+    struct ctl_table t;
+    char text[24];
+    ctl_table_begin(&t, "QUEUE|KIND|STATE|USER|MESSAGES|SIZE|OLDEST|DROPPED");
+    for (size_t i = 0; i < codec_json_count(list); i++) {
+        const struct codec_json *q = codec_json_at(list, i), *online = GET(q, "online");
+        ctl_table_put(&t, text_of(q, "clientId"));
+        ctl_table_put(&t, text_of(q, "kind"));
+        ctl_table_put(&t, str_of(!online ? "" : codec_json_bool(online) ? "connected" : "away"));
+        ctl_table_put(&t, text_of(q, "userId"));
+        put_number(&t, q, "queued");
+        ctl_table_put(&t, ctl_format_size(codec_json_u64(GET(q, "queuedBytes")), text));
+        put_age(&t, GET(q, "oldestAt"), now_ms);
+        put_number(&t, q, "dropped");
+    }
+    ctl_table_end(&t, out);
+    if (codec_json_bool(GET(j, "partial")))
+        buf_put_str(out, STR("a node runs an older version: queues may be missing\n"));
+}
+
+static void show_queue(const struct codec_json *j, uint64_t now_ms, struct buf *out)
+{
+    const struct codec_json *list = GET(j, "messages");
+    struct ctl_table t;
+    char text[24];
+    ctl_table_begin(&t, "POSITION|TOPIC|QOS|SIZE|AGE|PAYLOAD");
+    for (size_t i = 0; i < codec_json_count(list); i++) {
+        const struct codec_json *m = codec_json_at(list, i);
+        struct str payload = text_of(m, "payload");
+        uint64_t bytes = codec_json_u64(GET(m, "bytes"));
+        ctl_table_put(&t, text_of(m, "position"));
+        ctl_table_put(&t, text_of(m, "topic"));
+        put_number(&t, m, "qos");
+        ctl_table_put(&t, ctl_format_size(bytes, text));
+        put_age(&t, GET(m, "publishedAt"), now_ms);
+        if (GET(m, "payloadBase64"))
+            ctl_table_printf(&t, "base64: %.*s", STR_ARG(text_of(m, "payloadBase64")));
+        else if (payload.n < bytes)
+            ctl_table_printf(&t, "%.*s...", STR_ARG(payload));
+        else
+            ctl_table_put(&t, payload);
+    }
+    ctl_table_end(&t, out);
+    if (GET(j, "after"))
+        buf_printf(out, "%zu of %llu messages; the next ones are after %.*s\n",
+                   codec_json_count(list), (unsigned long long)codec_json_u64(GET(j, "queued")),
+                   STR_ARG(text_of(j, "after")));
+}
+
+static void show_drops(const struct codec_json *j, uint64_t now_ms, struct buf *out)
+{
+    const struct codec_json *list = GET(j, "drops");
+    struct ctl_table t;
+    ctl_table_begin(&t, "CLIENT|TENANT|MESSAGES|QOS|AGO|WHY");
+    for (size_t i = 0; i < codec_json_count(list); i++) {
+        const struct codec_json *d = codec_json_at(list, i);
+        ctl_table_put(&t, text_of(d, "clientId"));
+        ctl_table_put(&t, text_of(d, "tenantId"));
+        put_number(&t, d, "count");
+        ctl_table_put(&t, codec_json_bool(GET(d, "qos0")) ? STR("0") : STR("1, 2"));
+        put_age(&t, GET(d, "lastAt"), now_ms);
+        ctl_table_put(&t, text_of(d, "why"));
+    }
+    ctl_table_end(&t, out);
+}
+
+static void show_unanswered_nodes(enum ctl_show how, const struct codec_json *j, struct buf *out)
 {
     const struct codec_json *list = GET(j, "incomplete");
     for (size_t i = 0; i < codec_json_count(list); i++)
-        buf_printf(out, "node %.*s did not answer: its connected clients are missing\n",
-                   STR_ARG(codec_json_text(codec_json_at(list, i))));
+        buf_printf(out, "node %.*s did not answer%s are missing\n",
+                   STR_ARG(codec_json_text(codec_json_at(list, i))),
+                   how == CTL_SHOW_DROPS ? " or runs an older version: its drops"
+                                         : ": its connected clients");
 }
 
 static void show_servers(const struct codec_json *j, struct buf *out)
@@ -317,19 +387,13 @@ static void show_drains(const struct codec_json *j, struct buf *out)
     ctl_table_end(&t, out);
 }
 
-bool ctl_show(enum ctl_show how, struct str answer, uint64_t now_ms, struct buf *out)
+/* Returns true if the answer has a critical alarm. */
+static bool show_parsed(enum ctl_show how, const struct codec_json *j, uint64_t now_ms,
+                        struct buf *out)
 {
-    char why[CODEC_JSON_ERROR_MAX];
-    bool is_table = how != CTL_SHOW_TEXT && how != CTL_SHOW_ROWS, is_critical = false;
-    struct codec_json *j = is_table ? codec_json_parse(answer, why) : NULL;
-    if (!j) {
-        ctl_print_json(answer, now_ms, out);
-        return false;
-    }
     switch (how) {
     case CTL_SHOW_STATUS:
-        is_critical = ctl_show_status(j, out);
-        break;
+        return ctl_show_status(j, out);
     case CTL_SHOW_MEMBERS:
         show_members(j, out);
         break;
@@ -366,12 +430,34 @@ bool ctl_show(enum ctl_show how, struct str answer, uint64_t now_ms, struct buf 
     case CTL_SHOW_TOP:
         ctl_show_top(j, out);
         break;
+    case CTL_SHOW_QUEUES:
+        show_queues(j, now_ms, out);
+        break;
+    case CTL_SHOW_QUEUE:
+        show_queue(j, now_ms, out);
+        break;
+    case CTL_SHOW_DROPS:
+        show_drops(j, now_ms, out);
+        break;
     case CTL_SHOW_TEXT:
     case CTL_SHOW_ROWS:
     case CTL_SHOW_TRACE:
         break;
     }
-    show_unanswered_nodes(j, out);
+    return false;
+}
+
+bool ctl_show(enum ctl_show how, struct str answer, uint64_t now_ms, struct buf *out)
+{
+    char why[CODEC_JSON_ERROR_MAX];
+    bool is_table = how != CTL_SHOW_TEXT && how != CTL_SHOW_ROWS;
+    struct codec_json *j = is_table ? codec_json_parse(answer, why) : NULL;
+    if (!j) {
+        ctl_print_json(answer, now_ms, out);
+        return false;
+    }
+    bool is_critical = show_parsed(how, j, now_ms, out);
+    show_unanswered_nodes(how, j, out);
     codec_json_free(j);
     return is_critical;
 }

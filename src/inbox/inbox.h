@@ -426,10 +426,13 @@ void inbox_query_attached(struct buf *out, struct str tenant, struct str client,
 struct inbox_list_query {
     struct str tenant, prefix, contains, user, after;
     uint32_t count_max;
+    /* the longest queues first; with those of shared subscriptions, without empty ones of sessions */
+    bool is_ranked;
 };
 void inbox_query_list(struct buf *out, const struct inbox_list_query *q);
 struct inbox_list {
-    bool is_more; /* there are more sessions after the last one */
+    bool is_more;   /* there are more sessions after the last one */
+    bool is_ranked; /* older versions ignore is_ranked of the query */
     struct str rest;
     bool is_bad;
 };

@@ -2,9 +2,11 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * Sessions are in a hash table. One pass over it finds the smallest client identifiers after the
- * last one of the previous page. */
+ * last one of the previous page, or the longest queues. */
 #include "base/mem.h"
 #include "inbox/inbox_priv.h"
+
+enum { LIST_MORE = 1, LIST_RANKED = 2 }; /* the first byte of a reply */
 
 /* Encodes the description of a session. Some tags have another meaning here: WINDOW is the number
  * of subscriptions, PACKET_ID that of inbound QoS 2 exchanges, and DELAY says whether there is a
@@ -69,24 +71,36 @@ void inbox_query_list(struct buf *out, const struct inbox_list_query *q)
     inbox_put_str(out, INBOX_T_USER, q->user);
     inbox_put_str(out, INBOX_T_CLIENT, q->after);
     inbox_put_u64(out, INBOX_T_LIMIT, q->count_max);
+    inbox_put_u64(out, INBOX_T_FLAGS, q->is_ranked);
 }
 
-/* The smallest client identifiers found so far, in order. */
+/* The first sessions found so far, in order. */
 struct page {
     const struct inbox_session **session;
     size_t count, max;
-    bool is_more;
+    bool is_more, is_ranked;
 };
 
-/* Inserts a session in the order of client ids. If the page is full, the last session is
- * dropped. */
+static uint64_t message_count(const struct inbox_session *s)
+{
+    return inbox_queue_count(s) + (s->qos0_next - s->qos0_acked - 1);
+}
+
+static bool is_before(const struct page *p, const struct inbox_session *a,
+                      const struct inbox_session *b)
+{
+    if (p->is_ranked && message_count(a) != message_count(b))
+        return message_count(a) > message_count(b);
+    return str_cmp(inbox_session_client(a), inbox_session_client(b)) < 0;
+}
+
+/* Inserts a session at its place. If the page is full, the last session is dropped. */
 static void page_put(struct page *p, const struct inbox_session *s)
 {
-    struct str client = inbox_session_client(s);
     size_t lo = 0, hi = p->count;
     while (lo < hi) {
         size_t mid = (lo + hi) / 2;
-        if (str_cmp(inbox_session_client(p->session[mid]), client) < 0)
+        if (is_before(p, p->session[mid], s))
             lo = mid + 1;
         else
             hi = mid;
@@ -111,25 +125,29 @@ static bool is_listed(const struct inbox_fields *f, const struct inbox_session *
     struct str client = inbox_session_client(s), user = inbox_session_user(s);
     struct str part = f->s[INBOX_T_INFO], wanted_user = f->s[INBOX_T_USER],
                after = f->s[INBOX_T_CLIENT];
+    bool is_ranked = f->u[INBOX_T_FLAGS] != 0;
+    if (inbox_is_group(client) ? !is_ranked : is_ranked && message_count(s) == 0)
+        return false;
     return str_has_prefix(client, f->s[INBOX_T_FILTER]) &&
            (after.n == 0 || str_cmp(client, after) > 0) &&
            (wanted_user.n == 0 || str_eq(wanted_user, user)) &&
            (has_substring(client, part) || has_substring(user, part));
 }
 
-/* Answers with one page of a tenant's sessions, in the order of their client identifiers. */
+/* Answers with one page of a tenant's sessions. */
 void inbox_session_list(const struct inbox_machine *m, const struct inbox_fields *f,
                         struct buf *reply)
 {
     uint64_t max = f->u[INBOX_T_LIMIT];
     struct page p = {.max = max < 1 ? 1 : max < INBOX_LIST_MAX ? (size_t)max : INBOX_LIST_MAX};
+    p.is_ranked = f->u[INBOX_T_FLAGS] != 0;
     const struct inbox_tenant *t = inbox_tenant_find(m, f->s[INBOX_T_TENANT]);
     size_t at = 0;
     p.session = mem_new(p.max * sizeof *p.session);
     for (const struct inbox_session *s; t != NULL && (s = map_next(&m->sessions, &at)) != NULL;)
         if (s->tenant == t && is_listed(f, s))
             page_put(&p, s);
-    buf_put_u8(reply, p.is_more);
+    buf_put_u8(reply, (p.is_more ? LIST_MORE : 0) | (p.is_ranked ? LIST_RANKED : 0));
     struct buf entry = {0};
     for (size_t i = 0; i < p.count; i++) {
         entry.n = 0;
@@ -158,7 +176,9 @@ uint64_t inbox_expire_count(struct str command)
 bool inbox_list_begin(struct str reply, struct inbox_list *out)
 {
     struct codec_cursor c = codec_cursor_of(reply);
-    out->is_more = codec_cursor_u8(&c) != 0;
+    uint8_t flags = codec_cursor_u8(&c);
+    out->is_more = flags & LIST_MORE;
+    out->is_ranked = flags & LIST_RANKED;
     out->rest = str_view(c.p, codec_cursor_left(&c));
     out->is_bad = c.bad;
     return !c.bad;

@@ -46,6 +46,9 @@ static struct stores_session_info session_info_of(struct net_loop *l, struct str
         .detached_ms = uuid_is_zero(&s->owner.node) ? date_ms(l, s->detached_hlc) : 0,
         .queue_count = s->next > s->acked ? s->next - s->acked - 1 : 0,
         .qos0_count = s->qos0_next > s->qos0_acked ? s->qos0_next - s->qos0_acked - 1 : 0,
+        .last_seq = s->next - 1,
+        .qos0_last_seq = s->qos0_next - 1,
+        .is_group = inbox_is_group(client),
         .bytes = s->bytes,
         .expiry_sec = s->expiry_sec,
         .dropped = s->dropped,
@@ -105,6 +108,47 @@ void stores_session_info_read(struct stores_client *c, struct str tenant, struct
     stores_op_send(&find->op);
 }
 
+struct str stores_queue_name(const struct stores_session_info *s)
+{
+    size_t skip = s->is_group ? strlen(INBOX_GROUP_PREFIX) : 0;
+    return str_view(s->client.p + skip, s->client.n - skip);
+}
+
+struct group_search {
+    struct stores_client *client;
+    struct buf tenant, group;
+    stores_session_info_cb *cb;
+    void *arg;
+};
+
+static void group_search_done(void *arg, enum outcome outcome, const struct stores_session_info *s)
+{
+    struct group_search *search = arg;
+    if (outcome == OUTCOME_E_NO_SESSION)
+        stores_session_info_read(search->client, buf_str(&search->tenant), stores_queue_name(s),
+                                 search->cb, search->arg);
+    else
+        search->cb(search->arg, outcome, s);
+    buf_deinit(&search->tenant);
+    buf_deinit(&search->group);
+    mem_free(search);
+}
+
+void stores_queue_find(struct stores_client *c, struct str tenant, struct str name,
+                       stores_session_info_cb *cb, void *arg)
+{
+    if (!str_has_prefix(name, STR("$share/")) && !str_has_prefix(name, STR("$oshare/"))) {
+        stores_session_info_read(c, tenant, name, cb, arg);
+        return;
+    }
+    struct group_search *search = mem_new(sizeof *search);
+    *search = (struct group_search){.client = c, .cb = cb, .arg = arg};
+    buf_put_str(&search->tenant, tenant);
+    buf_put_str(&search->group, STR(INBOX_GROUP_PREFIX));
+    buf_put_str(&search->group, name);
+    stores_session_info_read(c, tenant, buf_str(&search->group), group_search_done, search);
+}
+
 void stores_session_key(struct buf *out, struct str tenant, struct str client)
 {
     inbox_key(out, tenant, client);
@@ -156,7 +200,7 @@ struct page_op {
     size_t reply_count, reply_cap;
     struct stores_session_info *session; /* views into replies */
     size_t count, cap;
-    bool is_more;
+    bool is_more, is_ranked, is_partial;
     stores_session_page_cb *cb;
     void *arg;
 };
@@ -167,11 +211,19 @@ static int compare_by_client(const void *a, const void *b)
                    ((const struct stores_session_info *)b)->client);
 }
 
+static int compare_longest_first(const void *a, const void *b)
+{
+    const struct stores_session_info *x = a, *y = b;
+    uint64_t n = x->queue_count + x->qos0_count, m = y->queue_count + y->qos0_count;
+    return n < m ? 1 : n > m ? -1 : compare_by_client(a, b);
+}
+
 /* Sorts the sessions of all ranges and keeps one page. */
 static void page_end(struct page_op *page, enum outcome outcome)
 {
     if (page->count > 1)
-        qsort(page->session, page->count, sizeof *page->session, compare_by_client);
+        qsort(page->session, page->count, sizeof *page->session,
+              page->is_ranked ? compare_longest_first : compare_by_client);
     if (page->count > page->count_max) {
         page->count = page->count_max;
         page->is_more = true;
@@ -179,7 +231,8 @@ static void page_end(struct page_op *page, enum outcome outcome)
     struct stores_session_page s = {.outcome = outcome,
                                     .session = page->session,
                                     .count = outcome == OUTCOME_OK ? page->count : 0,
-                                    .is_more = page->is_more};
+                                    .is_more = page->is_more,
+                                    .is_partial = page->is_partial};
     page->cb(page->arg, &s);
     for (size_t i = 0; i < page->reply_count; i++)
         buf_deinit(&page->reply[i]);
@@ -211,6 +264,7 @@ static void on_page_reply(struct stores_op *op, enum outcome outcome, const stru
         page->session[page->count++] = session_info_of(op->client->net, client, &state);
     }
     page->is_more |= list.is_more;
+    page->is_partial |= page->is_ranked && !list.is_ranked && list.is_more;
     if (!is_valid || list.is_bad)
         page_end(page, OUTCOME_E_INVALID);
     else if (go_to_next_range(op, kv, &page->end_key))
@@ -224,6 +278,7 @@ void stores_list_sessions(struct stores_client *c, const struct stores_session_q
 {
     struct page_op *page = stores_op_new(c, STORES_TABLE_INBOX, sizeof *page, on_page_reply);
     page->count_max = q->count_max;
+    page->is_ranked = q->is_ranked;
     page->cb = cb;
     page->arg = arg;
     page->op.is_query = true;
@@ -233,7 +288,8 @@ void stores_list_sessions(struct stores_client *c, const struct stores_session_q
                                                                  .contains = q->contains,
                                                                  .user = q->user,
                                                                  .after = q->after,
-                                                                 .count_max = q->count_max});
+                                                                 .count_max = q->count_max,
+                                                                 .is_ranked = q->is_ranked});
     stores_op_send(&page->op);
 }
 

@@ -13,7 +13,7 @@
 
 struct codec_msg;
 
-/* A persistent session, connected or not. */
+/* A persistent session, connected or not, or the queue of a shared subscription. */
 struct stores_session_info {
     struct str client;
     uint64_t incarnation, attach_seq;
@@ -21,18 +21,22 @@ struct stores_session_info {
     uint64_t created_ms, detached_ms;
     /* messages that are not acknowledged, and those of the QoS 0 queue */
     uint64_t queue_count, qos0_count;
+    uint64_t last_seq, qos0_last_seq; /* of the latest message in each */
     uint64_t bytes; /* of both queues */
     uint64_t dropped; /* messages of QoS 1 and 2 that were dropped or purged */
     /* limit: of the messages in each queue at the last attach, or 0; received_count: inbound QoS 2 messages without
      * PUBREL */
     uint32_t expiry_sec, limit, sub_count, received_count;
-    bool has_will, is_qos0_oldest_dropped;
+    bool has_will, is_qos0_oldest_dropped, is_group;
     struct uuid node;             /* of the owner; zero: none */
     struct str filters;           /* read them with stores_session_filter */
     struct str user;              /* unknown if a leader of an older version has listed it */
     const struct codec_msg *will; /* only in the answer of stores_session_info_read; NULL: none */
     uint32_t will_delay_sec;
 };
+
+/* The client identifier, or the filter of a shared subscription as in SUBSCRIBE. */
+struct str stores_queue_name(const struct stores_session_info *s);
 
 struct stores_session_filter {
     struct str filter; /* as in the SUBSCRIBE packet */
@@ -48,6 +52,10 @@ typedef void stores_session_info_cb(void *arg, enum outcome outcome,
                                     const struct stores_session_info *s);
 void stores_session_info_read(struct stores_client *c, struct str tenant, struct str client,
                               stores_session_info_cb *cb, void *arg);
+
+/* The same for a stores_queue_name. A shared subscription comes before a client of the same name. */
+void stores_queue_find(struct stores_client *c, struct str tenant, struct str name,
+                       stores_session_info_cb *cb, void *arg);
 
 /* Appends the key in inbox.store under which the session is stored. */
 void stores_session_key(struct buf *out, struct str tenant, struct str client);
@@ -65,6 +73,7 @@ struct stores_session_page {
     const struct stores_session_info *session;
     size_t count;
     bool is_more;
+    bool is_partial; /* a leader of an older version has not ranked its sessions */
 };
 typedef void stores_session_page_cb(void *arg, const struct stores_session_page *s);
 struct stores_session_query {
@@ -73,6 +82,7 @@ struct stores_session_query {
      * user, and may ignore contains. */
     struct str contains, user;
     uint32_t count_max; /* 1 .. STORES_SESSION_PAGE_MAX */
+    bool is_ranked;     /* the longest queues first, also those of shared subscriptions */
 };
 void stores_list_sessions(struct stores_client *c, const struct stores_session_query *q,
                           stores_session_page_cb *cb, void *arg);
@@ -87,11 +97,12 @@ void stores_count_sessions(struct stores_client *c, struct str tenant, stores_co
  * everything once. `routes` has those of the whole cluster on one node, and is 0 on the others. */
 struct stores_tenant_usage {
     uint64_t routes;
-    /* persistent sessions, connected or not, and the bytes of their queues */
-    uint64_t sessions, session_bytes;
+    /* persistent sessions, connected or not, and the messages and bytes of their queues */
+    uint64_t sessions, session_messages, session_bytes;
     uint64_t retained, retained_bytes;
 };
-/* h has one entry per requested tenant. The callback does not depend on other nodes. */
+/* h has one entry per requested tenant; an empty name stands for the sessions of all tenants.
+ * The callback does not depend on other nodes. */
 typedef void stores_tenant_usage_cb(void *arg, const struct stores_tenant_usage *h);
 void stores_tenant_usage_read(struct stores_client *c, const struct str *tenant, size_t count,
                               stores_tenant_usage_cb *cb, void *arg);

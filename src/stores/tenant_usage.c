@@ -56,6 +56,7 @@ static void usage_query_done(struct stores_op *op, enum outcome outcome, const s
         query->sum->routes += dist.routes;
     } else if (op->table == STORES_TABLE_INBOX && inbox_reply_stat(kv->bytes, &inbox)) {
         query->sum->sessions += inbox.sessions;
+        query->sum->session_messages += inbox.messages;
         query->sum->session_bytes += inbox.bytes;
     } else if (op->table == STORES_TABLE_RETAIN && retain_reply_stat(kv->bytes, &retain)) {
         query->sum->retained += retain.topics;
@@ -75,6 +76,20 @@ static const struct {
     [STORES_TABLE_RETAIN] = {retain_key_tenant, retain_query_stat},
 };
 
+static void query_send(struct usage_request *request, enum stores_table table, size_t i,
+                       struct str key)
+{
+    struct usage_query *query =
+        stores_op_new(request->client, table, sizeof *query, usage_query_done);
+    query->request = request;
+    query->sum = &request->sum[i];
+    query->op.is_query = query->op.allows_stale_read = true;
+    buf_put_str(&query->op.key, key);
+    table_ops[table].query(&query->op.bytes, request->tenant[i]);
+    request->pending_count++;
+    stores_op_send(&query->op);
+}
+
 /* Queries a range that this node leads, once for each requested tenant with keys in it. A dist
  * range reports all routes of a tenant, so only the one with the tenant's first key is asked. */
 static void query_range(struct usage_request *request, enum stores_table table,
@@ -82,6 +97,11 @@ static void query_range(struct usage_request *request, enum stores_table table,
 {
     struct buf from = {0}, to = {0};
     for (size_t i = 0; i < request->tenant_count; i++) {
+        if (request->tenant[i].n == 0) {
+            if (table == STORES_TABLE_INBOX)
+                query_send(request, table, i, r->start);
+            continue;
+        }
         from.n = to.n = 0;
         table_ops[table].key(&from, &to, request->tenant[i]);
         bool has_first_key = str_cmp(r->start, buf_str(&from)) <= 0;
@@ -89,15 +109,7 @@ static void query_range(struct usage_request *request, enum stores_table table,
             continue;
         if (!has_first_key && (table == STORES_TABLE_DIST || str_cmp(r->start, buf_str(&to)) >= 0))
             continue;
-        struct usage_query *query =
-            stores_op_new(request->client, table, sizeof *query, usage_query_done);
-        query->request = request;
-        query->sum = &request->sum[i];
-        query->op.is_query = query->op.allows_stale_read = true;
-        buf_put_str(&query->op.key, has_first_key ? buf_str(&from) : r->start);
-        table_ops[table].query(&query->op.bytes, request->tenant[i]);
-        request->pending_count++;
-        stores_op_send(&query->op);
+        query_send(request, table, i, has_first_key ? buf_str(&from) : r->start);
     }
     buf_deinit(&from);
     buf_deinit(&to);

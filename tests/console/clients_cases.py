@@ -80,7 +80,7 @@ def test_stored_session_is_shown_and_deleted(w):
     for i in range(3):
         c.publish("queue/%d" % i, "x", 1)
     w.sign_in("ann", route="#/clients/queue")
-    w.wait_text("3 of 1,000")
+    w.wait_text("Waiting\n3\n")
     w.wait_text("Oldest")
     w.wait_text("away")
     w.wait_text("Expires")
@@ -93,6 +93,41 @@ def test_stored_session_is_shown_and_deleted(w):
     confirm(w, "Delete")
     w.wait_text("This client is not connected and has no stored session")
     assert w.cluster.api("GET", "/session/inbox", {"tenant_id": "default", "client_id": "queue"})[0] == 404
+
+
+def test_queue_is_found_shown_and_purged(w):
+    """The purge raises an alarm, which an operator acknowledges."""
+    for name in ("backlog-long", "backlog-a-short"):
+        stored(w, name, "backlog/all", name).disconnect()
+    c = client(w, "sender", 2)
+    for i in range(30):
+        c.publish("backlog-long" if i else "backlog/all", '{"job":%d,"note":"%s"}' % (i, HTML_INJECTION), 1)
+    w.sign_in("ann")
+    w.until(lambda: int(w.text(".backlog .plot:nth-child(1) .legend strong").replace(",", "").replace("–", "") or 0) >= 31, "no backlog")
+    w.click(".backlog h2 a")
+    w.type("input[type=search]", "backlog-")
+    w.until(lambda: rows(w) == ["backlog-long", "backlog-a-short"])
+    w.picture("backlog")
+    w.click("td a", "backlog-long")
+    w.wait_text('{"job":19,', ".queued")
+    w.click(".queued .paging button", "Next")
+    w.wait_text('{"job":29,', ".queued")
+    w.click(".queued .payload-open")
+    w.wait_text('"job": 20', ".payload-text")
+    w.picture("queue")
+    w.click(".queued button", "Purge the queue…")
+    confirm(w, "Purge")
+    w.wait_text("30: an operator purged the queue", ".grid")
+    assert w.js("return window.hacked") is None
+    w.picture("queue-purged")
+    w.open("#/overview")
+    w.wait_text("30 for backlog-long", ".alarms")
+    w.until(lambda: int(w.js("return document.querySelector('.backlog .plot:nth-child(2) .axis:nth-child(3)').textContent")) >= 30,
+            "the axis of the drops does not grow")
+    w.picture("overview-drops")
+    w.click(".alarm button", "Acknowledge…")
+    confirm(w, "Acknowledge")
+    w.wait_text_gone("backlog-long", ".alarms")
 
 
 def test_operator_subscribes_for_a_client(w):

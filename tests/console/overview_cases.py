@@ -22,7 +22,7 @@ def test_overview_shows_clients_and_messages(w):
         w.until(lambda: float(w.text(".tile:nth-child(4) strong").replace(",", "")) > 50, "no rate")
         w.until(lambda: w.text(".tile:nth-child(3) strong") == "24", "not 24 clients")
         w.until(lambda: " ms" in w.text(".plot:nth-child(3) .legend"), "no latency")
-        w.until(lambda: len(w.all(".plot:nth-child(1) .line")) == 2 and len(w.all(".plot:nth-child(2) .line")) == 3, "no lines")
+        w.until(lambda: len(w.all(".rates .plot:nth-child(1) .line")) == 2 and len(w.all(".rates .plot:nth-child(2) .line")) == 3, "no lines")
         w.wait_text("bench-p", ".busy")
         w.picture("overview")
     finally:
@@ -46,6 +46,7 @@ def test_overview_during_a_node_failure(w):
     w.cluster.run("start", "3")
     w.cluster.wait_healthy()
     w.wait_text("3 of 3")
+    w.cluster.ctl("drops", "acknowledge")  # of earlier cases
     w.wait_text("all is well")
 
 

@@ -17,7 +17,7 @@ def take(args):
         time.sleep(SECONDS)
         w.sign_in()
         w.set_appearance(height=745)  # down to the end of the table of nodes
-        w.until(lambda: len(w.all(".plot:nth-child(2) .line")) == 3, "no lines")
+        w.until(lambda: len(w.all(".rates .plot:nth-child(2) .line")) == 3, "no lines")
         time.sleep(6)  # until the second answer, which has the processor time
         w.driver.save_screenshot(args.screenshot)
         print("written: " + args.screenshot)

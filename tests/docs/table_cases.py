@@ -69,9 +69,12 @@ def test_metrics_page_is_complete():
     assert names == {r[0] for r in of_clients} - {"mqtt_event_count_total", "mqtt_dropped_messages_total"}, "bilrostd is older than metric.def"
     events = re.findall(r'^EVENT\((\w+), (\w+), (\d), "(.*)"\)$', text("src/broker/event.def"), re.M)
     assert len(events) == len(re.findall(r"^EVENT\(", text("src/broker/event.def"), re.M)) > 80
+    causes = re.findall(r'^LOSS\(\w+, "(\w+)", (\d), "(.*?)", ', text("src/broker/loss.def"), re.M)
     assert written("docs/METRICS.md", {
         "MQTT": head + ["| `%s` | %s | %s |" % r for r in of_clients],
         "Node and cluster": head + ["| `%s` | %s | %s |" % r for r in rows if r not in of_clients],
+        "Dropped messages": ["| cause | meaning | asked for by a client or an operator |", "|---|---|---|"] +
+                            ["| `%s` | %s | %s |" % (name, why, "yes" if int(is_requested) else "no") for name, is_requested, why in causes],
         "Events": ["| event | log level | meaning |", "|---|---|---|"] +
                   ["| `%s` | %s | %s |" % (name, "per message" if int(is_debug) else level.lower(), what) for name, level, is_debug, what in events],
     }), "docs/METRICS.md was outdated: its tables are new now"
@@ -153,7 +156,7 @@ def test_architecture_names_exist():
 
 def test_runbook_alarms_exist():
     """The program has each alarm text in the table of OPERATE."""
-    source = "".join(text("src/" + p) for p in ("api/status.c", "node/health.c", "kv/status.c"))
+    source = "".join(text("src/" + p) for p in ("api/status.c", "api/drop.c", "node/health.c", "kv/status.c"))
     said_there = re.sub(r'"\s*\n\s*"', "", source)
     for phrases, _ in table("docs/OPERATE.md", "An alarm is raised"):
         for phrase in re.findall("`([^`]+)`", phrases):
