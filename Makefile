@@ -151,7 +151,7 @@ sim-long: ## many seeds of each simulator (NODE_SEEDS=N, SEEDS=N, HOURS=N)
 release-check: all ## before a release, some hours: long searches, all of it under sanitizers, all canaries, the lab
 	@TEST_TIMEOUT=28800 scripts/run-tests "$(MAKE) -s sim-long" "scripts/check-canaries" \
 	  "$(MAKE) -s SAN=address,undefined check" "scripts/torture 100" "tests/e2e/chaos --minutes 60" \
-	  "tests/e2e/run test_scale_to_five test_lost_node" tests/lab/run "$(MAKE) -s fuzz-million"
+	  "tests/e2e/run test_scale_to_five test_lost_node test_old_data" tests/lab/run "$(MAKE) -s fuzz-million"
 canaries: all ## inject each fault of tests/sim/canaries into a copy of the sources: the simulators must find it
 	@scripts/check-canaries
 unit-programs: $(UNITS) $(GOLDEN) $(FUZZ:%=$(B)/fuzz/%.replay)

@@ -18,6 +18,15 @@ struct stores;
 
 #define API_ERROR_MAX 320
 
+/* How far this node is in the switch to the data format with long queues. */
+struct api_data_format {
+    bool is_recorded;         /* older versions refuse its data and its membership */
+    bool is_in_use;           /* it writes that format */
+    struct uuid awaited_node; /* may run an older version and prevents the switch; zero: none */
+};
+#define API_DATA_FORMAT_OLD 1
+#define API_DATA_FORMAT 3
+
 struct api_conf {
     struct net_loop *loop; /* loop 0 of the node */
     struct broker *broker;
@@ -30,6 +39,7 @@ struct api_conf {
     const char *data_path; /* the data directory; NULL: none */
     /* the durability of this node: quorum_fsync, quorum or memory; borrowed */
     const char *durability;
+    const struct api_data_format *data_format; /* borrowed */
     uint64_t memory_limit;  /* memory limit of the service; 0: none */
     const char *address;    /* "host:port"; NULL: no TCP port */
     const char *unix_path;  /* NULL: no unix socket */

@@ -4,7 +4,11 @@
  * ends the backup.  Every replica of a range keeps the cut, so any node can answer each request.
  * A restore belongs to the node that began it, because a row can be split over two requests.
  *
- * The settings are rows as well: the traffic rules and the rules of the balancers. */
+ * The settings are rows as well: the traffic rules and the rules of the balancers.
+ *
+ * A backup in the data format with long queues has one more store, without rows.  Every version of
+ * bilrostctl copies its name and asks the cluster for it, so older nodes refuse the restore before
+ * anything is changed. */
 #include <stdio.h>
 
 #include "api/api_priv.h"
@@ -19,6 +23,7 @@
 #define TAKE_USEC (20 * USEC_SEC) /* for repeated attempts while leaders change */
 #define READ_USEC (30 * USEC_SEC) /* enough for a new leader */
 #define SETTINGS "settings"
+#define FORMAT_MARK "format.3"
 
 static const uint8_t setting_spaces[] = {CLUSTER_SPACE_TRAFFIC, CLUSTER_SPACE_BALANCER_RULE};
 
@@ -114,6 +119,8 @@ static void cut_take_done(void *arg, enum outcome outcome, uint64_t id)
     api_put_text(&description->json, "version", str_of(req->api->conf.version));
     api_put_key(&description->json, "ranges");
     buf_put_str(&description->json, STR("[{\"store\":\"" SETTINGS "\",\"id\":\"all\"}"));
+    if (req->api->conf.data_format->is_recorded) /* another node may write the format already */
+        buf_put_str(&description->json, STR(",{\"store\":\"" FORMAT_MARK "\",\"id\":\"all\"}"));
     kv_status(stores.client[0], on_range, description);
 }
 
@@ -202,8 +209,8 @@ void api_backup_read(struct api_request *req)
     struct buf after = {0};
     if (!require_backup(req, &stores, &q.id))
         return;
-    if (str_eq(store, STR(SETTINGS))) {
-        if (hex.n > 0)
+    if (str_eq(store, STR(SETTINGS)) || str_eq(store, STR(FORMAT_MARK))) {
+        if (hex.n > 0 || str_eq(store, STR(FORMAT_MARK)))
             api_reply(req, 200, "application/octet-stream", STR(""));
         else
             reply_settings(req);
@@ -292,6 +299,19 @@ static void restore_check_done(void *arg)
         "a node does not answer or runs an older version, which cannot take part in a restore");
 }
 
+/* Copies the names of the stores without FORMAT_MARK.  Returns whether it was among them. */
+static bool take_format_mark(struct str names, struct buf *out_stores)
+{
+    struct str name;
+    bool has_mark = false;
+    while (names.n && str_next(&names, ' ', &name))
+        if (str_eq(name, STR(FORMAT_MARK)))
+            has_mark = true;
+        else
+            buf_printf(out_stores, "%s%.*s", out_stores->n ? " " : "", STR_ARG(name));
+    return has_mark;
+}
+
 /* Checks the request and prepares the restore.  On an error, sends the response and returns
  * NULL. */
 static struct stores_restore *restore_new(struct api_request *req)
@@ -300,12 +320,19 @@ static struct stores_restore *restore_new(struct api_request *req)
     struct kv_copy_stores stores;
     if (!require_stores(req, &stores))
         return NULL;
-    struct stores_restore *r = stores_restore_new(stores_client_get(api->conf.stores, /*loop=*/0),
-                                                  api_header(req, "store_name"));
+    struct buf names = {0};
+    bool has_new_format = take_format_mark(api_header(req, "store_name"), &names);
+    struct stores_restore *r =
+        stores_restore_new(stores_client_get(api->conf.stores, /*loop=*/0), buf_str(&names));
+    buf_deinit(&names);
     bool is_confirmed = str_eq(api_header(req, "confirm"), STR("replaces-all"));
     if (!r)
         api_reply_text(req, 404,
                        "this node does not know all stores of the backup: upgrade it first");
+    else if (has_new_format && !api->conf.data_format->is_in_use)
+        api_reply_text(
+            req, 409,
+            "the backup has a newer data format than the cluster: upgrade all nodes first");
     else if (!is_confirmed)
         api_reply_text(req, 400,
                        "confirm must be replaces-all: the contents of these stores are replaced");
@@ -373,11 +400,35 @@ void api_restore_put(struct api_request *req)
         stores_restore_put(r->stores, store, net_http_body(req->http), restore_step_done, r);
 }
 
+/* A node that has missed the request notices the restore when it next verifies its sessions. */
+static void on_disconnect_answer(void *arg, const struct uuid *node,
+                                 const struct api_peer_answer *answer)
+{
+    (void)arg;
+    (void)node;
+    (void)answer;
+}
+
+static void disconnect_done(void *arg)
+{
+    struct api_restore *r = arg;
+    if (r->request->api)
+        stores_restore_end(r->stores, restore_step_done, r);
+    else
+        restore_step_done(r, OUTCOME_E_STOPPED);
+}
+
+/* Disconnects the clients of the former sessions while the stores are still frozen: no connection
+ * has a restored session yet. */
 void api_restore_end(struct api_request *req)
 {
     struct api_restore *r = restore_claim(req);
     if (!r)
         return;
     r->is_ending = true;
-    stores_restore_end(r->stores, restore_step_done, r);
+    if (stores_restore_has_sessions(r->stores))
+        api_peer_call_all(req->api, &(struct api_peer_request){.op = API_PEER_RESTORED},
+                          on_disconnect_answer, disconnect_done, r);
+    else
+        disconnect_done(r);
 }

@@ -104,12 +104,19 @@ void api_cluster_forget(struct api_request *req)
     struct uuid node;
     if (!require_cluster(req) || !api_header_node(req, "node_id", &node))
         return;
-    if (!cluster_member_find(req->api->conf.cluster_view, &node))
-        api_reply_text(req, 404, "no such member");
-    else if (cluster_member_forget(req->api->conf.cluster_view, &node))
+    struct cluster_view *view = req->api->conf.cluster_view;
+    if (cluster_member_find(view, &node)) {
+        if (cluster_member_forget(view, &node))
+            api_reply_text(req, 200, "OK");
+        else
+            api_reply_text(req, 409, "this member is alive: stop it first, or use drain remove");
+    } else if (!uuid_is_zero(&node) && uuid_eq(&node, &req->api->conf.data_format->awaited_node)) {
+        /* It holds replicas, but gossip has forgotten it in a restart of all nodes. */
+        cluster_admin_state_put(view, &node, CLUSTER_ADMIN_REMOVE);
         api_reply_text(req, 200, "OK");
-    else
-        api_reply_text(req, 409, "this member is alive: stop it first, or use drain remove");
+    } else {
+        api_reply_text(req, 404, "no such member");
+    }
 }
 
 /* Revokes a certificate or accepts it again.  The node need not be a known member. */

@@ -16,6 +16,7 @@
 #include "net/loop.h"
 #include "net/random.h"
 #include "stores/contents.h"
+#include "stores/disk_budget.h"
 
 /* Resident memory of the process in bytes; 0 when unknown. */
 static uint64_t memory_used(void)
@@ -37,6 +38,14 @@ static void put_disk(const struct api *api, struct buf *b)
         return;
     api_put_number(b, "diskFreeBytes", (uint64_t)fs.f_bavail * fs.f_frsize);
     api_put_number(b, "diskBytes", (uint64_t)fs.f_blocks * fs.f_frsize);
+}
+
+static void put_queue_disk(const struct api *api, struct buf *b)
+{
+    struct stores_disk_usage usage = stores_disk_usage_get(api->conf.stores);
+    api_put_number(b, "queueDiskBytes", usage.used_bytes);
+    api_put_number(b, "queueDiskMaxBytes", usage.max_bytes);
+    api_put_number(b, "queueDiskBytesPerSec", usage.bytes_per_sec);
 }
 
 static void put_store_stats(const struct kv *kv, struct buf *b)
@@ -166,6 +175,8 @@ void api_put_facts(const struct api *api, struct buf *b)
     api_put_uuid(b, "id", &c->node);
     api_put_text(b, "version", str_of(c->version));
     api_put_text(b, "durability", str_of(c->durability));
+    api_put_number(b, "dataFormat",
+                   c->data_format->is_in_use ? API_DATA_FORMAT : API_DATA_FORMAT_OLD);
     put_readiness(c, b);
     put_auth_file_tags(api, b);
     api_put_number(b, "timeMs", net_clock_wall() / USEC_MSEC);
@@ -180,6 +191,7 @@ void api_put_facts(const struct api *api, struct buf *b)
     api_put_number(b, "queuedBytes", broker_memory_used(c->broker));
     api_put_number(b, "memoryMaxBytes", broker_memory_max(c->broker));
     put_disk(api, b);
+    put_queue_disk(api, b);
     if (c->kv) {
         put_store_stats(c->kv, b);
         put_balancer_steps(c, b);
@@ -361,6 +373,11 @@ static void reply_metrics(void *arg, const struct stores_tenant_usage *usage)
                (double)net_clock_cpu() / 1e6);
     put_metric(&b, "process_resident_memory_bytes", "resident memory of the process", "gauge",
                (double)memory_used());
+    struct stores_disk_usage disk = stores_disk_usage_get(c->stores);
+    put_metric(&b, "bilrost_queue_disk_bytes", "bytes of the stored queues on this node", "gauge",
+               (double)disk.used_bytes);
+    put_metric(&b, "bilrost_queue_disk_max_bytes", "disk budget of this node for queues; 0: none",
+               "gauge", (double)disk.max_bytes);
     put_metric(&b, "bilrost_connections", "connected clients", "gauge",
                (double)broker_connection_count(c->broker));
     put_http_metrics(req->api, &b);

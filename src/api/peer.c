@@ -14,6 +14,7 @@
 #include "broker/trace.h"
 #include "cluster/cluster.h"
 #include "codec/json.h"
+#include "stores/restore.h"
 
 #define CALL_USEC (5 * USEC_SEC)          /* how long a hanging node delays a response */
 #define KILL_USEC (30 * USEC_SEC)         /* enough to close all clients of a node */
@@ -188,6 +189,11 @@ static void kill_done(void *arg, uint64_t count)
     job_end(arg, &(struct api_peer_answer){.count = count});
 }
 
+static void restored_done(void *arg, enum outcome outcome)
+{
+    job_end(arg, outcome == OUTCOME_OK ? &(struct api_peer_answer){.count = 1} : NULL);
+}
+
 static void subscription_done(void *arg, uint8_t code, bool is_new)
 {
     job_end(arg, &(struct api_peer_answer){.code = code, .is_new = is_new});
@@ -284,6 +290,8 @@ static void serve(struct api *api, struct job *job, const struct api_peer_reques
         serve_trace(api, job, request);
     } else if (request->op == API_PEER_RESTORE) {
         job_end(job, &(struct api_peer_answer){.count = 1});
+    } else if (request->op == API_PEER_RESTORED) {
+        stores_restore_disconnect_clients(api->conf.stores, restored_done, job);
     } else if (request->op == API_PEER_FAILURES) {
         broker_failures_get(b, request->tenant, request->client, text_done, job);
     } else if (request->op == API_PEER_TENANTS) {

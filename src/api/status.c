@@ -560,6 +560,24 @@ static void single_voter_alarm(struct status *s)
     add_alarm(s, "warning", what, "add a third node: three nodes tolerate the failure of one");
 }
 
+/* No alarm while the older node runs: a rolling upgrade continues only without alarms. */
+static void data_format_alarm(struct status *s)
+{
+    const struct api_conf *c = &s->request->api->conf;
+    const struct uuid *node = &c->data_format->awaited_node;
+    char id[UUID_TEXT], what[256], remedy[256];
+    if (uuid_is_zero(node) || cluster_is_live(c->cluster_view, node, /*epoch=*/0) || is_cut_off(s))
+        return;
+    uuid_format(node, id);
+    snprintf(what, sizeof what,
+             "the cluster keeps the old data format, with short queues: node %s is down and may "
+             "run an older version",
+             id);
+    snprintf(remedy, sizeof remedy,
+             "upgrade and start it, or, if it never returns: bilrostctl cluster forget %s", id);
+    add_alarm(s, "warning", what, remedy);
+}
+
 /* An operator may have disabled a balancer during an incident and forgotten it. */
 static void balancer_alarms(struct status *s)
 {
@@ -591,6 +609,7 @@ static void status_end(struct status *s)
         address_alarms(s);
         single_voter_alarm(s);
         balancer_alarms(s);
+        data_format_alarm(s);
         api_put_facts(api, &b); /* at the top level, for this node */
         b.n--;                  /* reopens the object */
         api_put_key(&b, "cluster");

@@ -372,7 +372,7 @@ static void start_gossip(struct cluster *c, const struct cluster_host_conf *conf
         .uuid = c->id.uuid,
         .epoch = c->id.epoch,
         .meta = buf_str(&b),
-        .version_min = 1,
+        .version_min = conf->protocol_min != 0 ? conf->protocol_min : 1,
         .version_max = CLUSTER_PROTOCOL,
         .packet_max = 1400 - CLUSTER_CIPHER_OVERHEAD,
     };

@@ -106,6 +106,10 @@ size_t cluster_live_count(const struct cluster_view *s);
  * until this node has joined. */
 unsigned cluster_common_protocol(const struct cluster_view *s);
 
+/* Raises the lowest protocol version of this node. Nodes without that version are no members from
+ * then on, and do not accept this node either. */
+void cluster_protocol_min_raise(struct cluster_view *s, uint16_t version);
+
 /* True if too few members have failed to take the quorum from a range with three voters. */
 static inline bool cluster_has_quorum(const struct cluster_view *s)
 {

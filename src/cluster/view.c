@@ -34,6 +34,7 @@ struct request { /* a change that a cluster view requests from loop 0 */
     uint8_t space;
     struct uuid uuid;
     uint32_t set, clear; /* GOSSIP_EV_FLAGS: the flags to change */
+    uint16_t version;    /* GOSSIP_EV_VERSION_MIN */
     size_t key_n, value_n;
     char bytes[]; /* the key, then the value */
 };
@@ -417,6 +418,7 @@ static void request_run(struct net_loop *here, struct net_message *message)
         .kind = request->kind,
         .space = request->space,
         .uuid = request->uuid,
+        .version = request->version,
         .key = str_view(request->bytes, request->key_n),
         .bytes = str_view(request->bytes + request->key_n, request->value_n),
     };
@@ -461,6 +463,13 @@ void cluster_row_del(struct cluster_view *s, uint8_t space, struct str key)
 {
     struct request *request = request_new(s, GOSSIP_EV_ROW_DEL, key, STR(""));
     request->space = space;
+    request_send(s, request);
+}
+
+void cluster_protocol_min_raise(struct cluster_view *s, uint16_t version)
+{
+    struct request *request = request_new(s, GOSSIP_EV_VERSION_MIN, STR(""), STR(""));
+    request->version = version;
     request_send(s, request);
 }
 

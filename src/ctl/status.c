@@ -7,6 +7,7 @@
 #include "codec/json.h"
 #include "ctl/table.h"
 
+#define OLD_DATA_FORMAT 1u
 #define RECENT_SEC 600u
 #define LATEST_MAX 8u /* must fit on one screen */
 
@@ -41,6 +42,8 @@ static void show_summary(const struct codec_json *status, struct buf *out)
         buf_printf(out, "cluster %.*s: %zu of %zu nodes are ready\n", STR_ARG(env), ready, count);
     else
         buf_printf(out, "one node alone, %s\n", ready ? "ready" : "not ready");
+    if (number_of(status, "dataFormat") == OLD_DATA_FORMAT)
+        buf_put_str(out, STR("old data format: queues stay short until all nodes are upgraded\n"));
     uint64_t total = number_of(ranges, "total");
     if (total == 0) {
         buf_put_str(out, STR("stores in memory: nothing is replicated\n"));

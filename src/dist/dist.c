@@ -373,6 +373,26 @@ bool dist_reply_collect(struct str reply, uint64_t *out_at, struct str *out_comm
     return !c.bad;
 }
 
+bool dist_command_select(struct buf *out, struct str command, uint64_t incarnation_min,
+                         uint64_t incarnation_max)
+{
+    struct codec_cursor c = codec_cursor_of(command);
+    struct codec_field f;
+    struct dist_route r;
+    uint32_t member_max;
+    size_t count = 0;
+    if (!read_head(&c, KIND_COMMAND))
+        return false;
+    dist_command_begin(out);
+    while (codec_record_next(&c, &f))
+        if (f.tag == TAG_DEL && f.is_bytes && dist_wire_decode(f.bytes, &r, &member_max) &&
+            r.incarnation >= incarnation_min && r.incarnation <= incarnation_max) {
+            dist_command_del(out, &r);
+            count++;
+        }
+    return count > 0;
+}
+
 static void query_stat(const struct machine *m, const struct request *q, struct buf *reply)
 {
     struct dist_tenant_stat s;

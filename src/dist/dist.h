@@ -57,6 +57,11 @@ void dist_query_collect(struct buf *out, const struct uuid *node, uint64_t epoch
                         uint32_t route_max);
 must_use bool dist_reply_collect(struct str reply, uint64_t *out_at, struct str *out_command);
 
+/* Appends a command with those removals of such a command whose incarnation is within the bounds.
+ * Returns false if there are none. */
+must_use bool dist_command_select(struct buf *out, struct str command, uint64_t incarnation_min,
+                                  uint64_t incarnation_max);
+
 /* Counts the routes of one tenant in the whole index, or of all tenants (empty tenant). */
 void dist_query_stat(struct buf *out, struct str tenant);
 must_use bool dist_reply_stat(struct str reply, struct dist_tenant_stat *out);

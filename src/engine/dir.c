@@ -33,6 +33,7 @@ struct engine_dir {
     struct uuid node;
     struct str cluster; /* heap */
     uint64_t epoch;
+    unsigned format;
 };
 
 /* Advice for a directory whose owner cannot be read any more. */
@@ -72,6 +73,8 @@ static int read_format(struct engine_dir *d, struct buf *why)
             explain(why, d->path,
                     "a newer version wrote the data; install that version or a later one");
             r = ENGINE_DIR_E_NEWER;
+        } else {
+            d->format = (unsigned)v;
         }
     }
     buf_deinit(&b);
@@ -173,17 +176,23 @@ static int lock_dir(struct engine_dir *d, struct buf *why)
     return r;
 }
 
+static int write_format(const struct engine_dir *d, unsigned format)
+{
+    char text[64];
+    int n = snprintf(text, sizeof text, FORMAT_TEXT "%u\n", format);
+    return engine_fs_replace(d->fs, d->path, "FORMAT", str_view(text, (size_t)n));
+}
+
 /* Writes NODE and then FORMAT, which marks the directory as complete. */
 static int init_new_dir(struct engine_dir *d, const struct engine_dir_conf *conf)
 {
     d->node = uuid_is_zero(&conf->node) ? uuid_from_random(conf->random) : conf->node;
     d->cluster = conf->cluster.n > 0 ? str_dup(conf->cluster) : (struct str){0};
     d->epoch = conf->epoch_min > 1 ? conf->epoch_min : 1;
+    d->format = ENGINE_DIR_FORMAT_FIRST;
     int r = write_node(d);
-    char text[64];
-    int n = snprintf(text, sizeof text, FORMAT_TEXT "%u\n", ENGINE_DIR_FORMAT);
     if (r == 0)
-        r = engine_fs_replace(d->fs, d->path, "FORMAT", str_view(text, (size_t)n));
+        r = write_format(d, d->format);
     return err_trace(r);
 }
 
@@ -361,6 +370,16 @@ struct engine_dir *engine_dir_close(struct engine_dir *d)
 struct uuid engine_dir_node(const struct engine_dir *d)
 {
     return d->node;
+}
+
+unsigned engine_dir_format(const struct engine_dir *d)
+{
+    return d->format;
+}
+
+int engine_dir_format_raise(const struct engine_dir *d)
+{
+    return err_trace(write_format(d, ENGINE_DIR_FORMAT));
 }
 
 uint64_t engine_dir_epoch(const struct engine_dir *d)

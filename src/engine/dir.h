@@ -13,7 +13,10 @@
 #include "base/uuid.h"
 #include "engine/fs.h"
 
-#define ENGINE_DIR_FORMAT 1u
+/* A new directory has the first format, so that its node can join a cluster of older versions and
+ * be replaced by one. Format 3 has long queues. */
+#define ENGINE_DIR_FORMAT_FIRST 1u
+#define ENGINE_DIR_FORMAT 3u
 
 struct engine_dir;
 
@@ -59,6 +62,12 @@ must_use int engine_dir_check(const struct engine_dir_conf *conf, struct buf *ou
 struct engine_dir *engine_dir_close(struct engine_dir *d);
 
 struct uuid engine_dir_node(const struct engine_dir *d);
+
+/* The format that the directory had when it was opened. */
+unsigned engine_dir_format(const struct engine_dir *d);
+
+/* Records ENGINE_DIR_FORMAT durably. May be called on any thread. Returns 0 or -errno. */
+must_use int engine_dir_format_raise(const struct engine_dir *d);
 
 /* Counts the opens of this directory, including this one. Peers use it to tell a restarted node
  * from its former process. */

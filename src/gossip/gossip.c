@@ -306,6 +306,11 @@ static void update_self(struct gossip *g, const struct gossip_event *ev, struct 
         if (self->pub.flags == ev->flags)
             return;
         self->pub.flags = ev->flags;
+    } else if (ev->kind == GOSSIP_EV_VERSION_MIN) {
+        if (ev->version <= g->conf.version_min || ev->version > g->conf.version_max)
+            return;
+        self->pub.version_min = g->conf.version_min = (uint16_t)ev->version;
+        gossip_members_drop_older(g, out);
     } else {
         self->meta.n = 0;
         buf_put(&self->meta, ev->bytes.p,
@@ -413,6 +418,7 @@ void gossip_step(struct gossip *g, const struct gossip_event *ev, struct gossip_
         break;
     case GOSSIP_EV_FLAGS:
     case GOSSIP_EV_META:
+    case GOSSIP_EV_VERSION_MIN:
         update_self(g, ev, out);
         break;
     case GOSSIP_EV_ROW_PUT:

@@ -104,6 +104,8 @@ enum gossip_event_kind {
     GOSSIP_EV_FORGET,      /* uuid: an operator confirms that this member never returns */
     GOSSIP_EV_CLOCK_SETTLED, /* this node serves all its data, so its time is authoritative (clock.h) */
     GOSSIP_EV_LEAVE,         /* announce that this node leaves; GOSSIP_OUT_LEAVE_DONE follows */
+    /* version: the lowest protocol version from now on; members without it count as dead */
+    GOSSIP_EV_VERSION_MIN,
 };
 
 /* set by the host in the ids of accepted streams */

@@ -138,6 +138,8 @@ void gossip_announce(struct gossip *g, bool bump, enum gossip_rank rank, struct 
 void gossip_msg_of_peer(const struct gossip_peer *p, uint8_t kind, struct gossip_msg *out);
 void gossip_statement_queue(struct gossip *g, const struct gossip_msg *m);
 void gossip_members_expire(struct gossip *g, struct gossip_out *out);
+/* Declares the live members dead that lack the lowest protocol version of this node. */
+void gossip_members_drop_older(struct gossip *g, struct gossip_out *out);
 unsigned gossip_transmit_limit(const struct gossip *g);
 /* The term that this member adds to gossip.member_hash. */
 uint64_t gossip_member_hash(const struct gossip_member *m);

@@ -87,12 +87,12 @@ static void set_meta(struct gossip_peer *p, struct str meta)
     p->pub.meta = buf_str(&p->meta);
 }
 
-/* Copies flags, address, versions and meta from a message. Returns true when the flags, the address
- * or the meta have changed. */
+/* Copies flags, address, versions and meta from a message. Returns true when one of them has
+ * changed. */
 static bool copy_member_data(struct gossip_peer *p, const struct gossip_msg *m)
 {
     bool changed = p->pub.flags != m->flags || !gossip_addr_eq(&p->pub.addr, &m->addr) ||
-                   !str_eq(p->pub.meta, m->bytes);
+                   !str_eq(p->pub.meta, m->bytes) || p->pub.version_min != m->version_min;
     p->pub.flags = m->flags;
     p->pub.addr = m->addr;
     p->pub.version_min = m->version_min;
@@ -410,6 +410,13 @@ static bool versions_overlap(const struct gossip *g, const struct gossip_msg *m)
     return m->version_min <= g->conf.version_max && g->conf.version_min <= m->version_max;
 }
 
+void gossip_members_drop_older(struct gossip *g, struct gossip_out *out)
+{
+    for (size_t i = g->ring_count; i-- > 0;)
+        if (g->ring[i]->pub.version_max < g->conf.version_min)
+            mark_dead_or_left(g, g->ring[i], GOSSIP_ST_DEAD, &g->self->pub.uuid, out);
+}
+
 /* When two nodes have the same identity and epoch, the one with the higher address continues. */
 static bool is_higher_address(const struct gossip_addr *a, const struct gossip_addr *b)
 {
@@ -591,8 +598,10 @@ static void apply_to_known(struct gossip *g, struct gossip_peer *p, const struct
     if (new_epoch && !has_member_data && state < GOSSIP_ST_DEAD)
         return;
     if (state == GOSSIP_ST_ALIVE || (has_member_data && newer && state == GOSSIP_ST_SUSPECT)) {
-        if (!versions_overlap(g, m))
+        if (!versions_overlap(g, m)) {
+            report_version_mismatch(g, m, out);
             return;
+        }
         mark_alive(g, p, m, new_epoch, out);
         probe_on_address_conflict(g, m);
         if (state == GOSSIP_ST_SUSPECT)

@@ -465,15 +465,17 @@ must_use bool inbox_reply_stat(struct str reply, struct inbox_stat *out);
 
 /* --- restores */
 
-/* A subscription in the rows of a backup. */
-struct inbox_restored {
-    struct str tenant, client;
-    uint64_t incarnation; /* of the session; keep it from row to row */
-    struct inbox_sub sub;
+/* The state of a restore, and where its results go. */
+struct inbox_restore {
+    uint64_t hlc; /* the time of the restore */
+    /* Writes a row. A later one with the same key replaces it. */
+    void (*put)(void *arg, struct str key, struct str value);
+    /* A restored subscription needs its route. */
+    void (*subscribe)(void *arg, struct str tenant, struct str client, uint64_t incarnation,
+                      const struct inbox_sub *sub);
+    void *arg;
+    uint64_t incarnation; /* of the session of the last row */
 };
-/* Prepares a row of a backup for its restore; the rows come in the order of their keys. Appends the
- * new value to out_value: a session without a connection counts as disconnected since hlc, so that
- * it does not expire while the cluster is down. Returns true for a subscription, which needs a
- * route. */
-bool inbox_row_restore(struct str key, struct str value, uint64_t hlc, struct buf *out_value,
-                       struct inbox_restored *out);
+/* Converts a row of a backup; the rows come in the order of their keys. Every session counts as
+ * disconnected since the restore, so that it does not expire while the cluster is down. */
+void inbox_row_restore(struct inbox_restore *restore, struct str key, struct str value);

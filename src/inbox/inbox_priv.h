@@ -336,6 +336,13 @@ void inbox_session_list(const struct inbox_machine *m, const struct inbox_fields
 
 /* --- keys */
 
+struct row_key {
+    struct str tenant, client;
+    char letter;     /* 0: a shared message */
+    struct str rest; /* the rest of the key */
+};
+must_use bool inbox_key_decode(struct str key, struct row_key *out);
+
 uint8_t inbox_bucket(struct str client);
 static inline uint8_t inbox_bucket_group(uint8_t bucket)
 {

@@ -9,15 +9,9 @@
 
 #include "base/mem.h"
 
-struct row_key {
-    struct str tenant, client;
-    char letter;     /* 0: a shared message */
-    struct str rest; /* the rest of the key */
-};
-
 /* Splits a key: tenant 00 bucket client 00 letter rest. A shared message has no client and no
  * letter. */
-static bool key_decode(struct str key, struct row_key *out)
+bool inbox_key_decode(struct str key, struct row_key *out)
 {
     const char *nul = key.n > 0 ? memchr(key.p, 0, key.n) : NULL;
     if (nul == NULL || key.p + key.n - nul < 3)
@@ -108,7 +102,7 @@ static void load_item(struct inbox_machine *m, struct inbox_session *s, const st
 size_t inbox_run_prefix(struct str key)
 {
     struct row_key r;
-    return key_decode(key, &r) && r.letter == 't' && r.rest.n == 16 ? key.n - 7 : 0;
+    return inbox_key_decode(key, &r) && r.letter == 't' && r.rest.n == 16 ? key.n - 7 : 0;
 }
 
 /* Loads a row 't', which may be newer than the counters. Rows that wait for their deletion have
@@ -226,7 +220,7 @@ void inbox_load(void *arg, struct str key, struct str value)
     struct row_key r;
     struct inbox_fields f;
     uint8_t kind;
-    if (!key_decode(key, &r))
+    if (!inbox_key_decode(key, &r))
         return;
     if (r.letter == 0) {
         if (r.rest.n == INBOX_SHARED_ID_LEN)
@@ -273,47 +267,6 @@ static void free_unused_shared(struct inbox_machine *m)
     while (n > 0)
         inbox_shared_free(m, unused[--n]);
     mem_free(unused);
-}
-
-/* Copies the row with identity, owner and limits. A detached session gets hlc as the time of its
- * disconnect. */
-static void copy_meta_with_detach_time(struct str value, uint64_t hlc, struct buf *out)
-{
-    struct codec_cursor c = codec_cursor_of(value);
-    struct codec_field f;
-    uint8_t kind, version;
-    codec_record_head(&c, &kind, &version);
-    codec_record_begin(out, kind, version);
-    while (codec_record_next(&c, &f))
-        if (f.is_bytes)
-            codec_record_bytes(out, f.tag, f.bytes);
-        else
-            codec_record_u64(out, f.tag, f.tag == INBOX_T_HLC && f.u64 != 0 ? hlc : f.u64);
-}
-
-/* Copies a row of a backup, and restarts the expiry of a detached session (row 'm'). Returns true
- * for a subscription (row 's'), which is then in *out. */
-bool inbox_row_restore(struct str key, struct str value, uint64_t hlc, struct buf *out_value,
-                       struct inbox_restored *out)
-{
-    struct row_key r;
-    struct inbox_fields f;
-    uint8_t kind;
-    bool is_meta = key_decode(key, &r) && r.letter == 'm' && inbox_record_decode(value, &kind, &f);
-    if (!is_meta) {
-        buf_put_str(out_value, value);
-        if (!key_decode(key, &r) || r.letter != 's' || r.rest.n == 0 ||
-            !inbox_record_decode(value, &kind, &f))
-            return false;
-        out->tenant = r.tenant;
-        out->client = r.client;
-        out->sub = (struct inbox_sub){r.rest, (uint8_t)f.u[INBOX_T_OPTIONS],
-                                      (uint32_t)f.u[INBOX_T_SUB_ID]};
-        return true;
-    }
-    copy_meta_with_detach_time(value, hlc, out_value);
-    out->incarnation = f.u[INBOX_T_INCARNATION];
-    return false;
 }
 
 /* Called after the last row: builds the timers and lists, which no row contains. */

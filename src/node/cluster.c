@@ -270,6 +270,7 @@ int node_cluster_open(struct node *n, char error[NODE_ERROR_MAX])
     s.conf.data_path = path;
     s.conf.identity = &identity;
     s.conf.release = n->version;
+    s.conf.protocol_min = node_format_protocol_min(n);
     s.conf.log = n->log;
     s.conf.fatal = on_fatal;
     s.conf.arg = n;

@@ -151,6 +151,7 @@ int node_stores_open(struct node *n, char error[NODE_ERROR_MAX])
         .dist_voter_count = (unsigned)c->dist_voters,
         .inbox_voter_count = (unsigned)c->inbox_voters,
         .retain_voter_count = (unsigned)c->retain_voters,
+        .has_old_format = true, /* until format.c ends it */
         .timeout_usec = (usec_t)c->data_plane_latency_ms * USEC_MSEC,
         .durability = strcmp(c->durability, "memory") == 0   ? KV_DURABILITY_MEMORY
                       : strcmp(c->durability, "quorum") == 0 ? KV_DURABILITY_QUORUM
@@ -159,6 +160,10 @@ int node_stores_open(struct node *n, char error[NODE_ERROR_MAX])
     r = stores_new(&conf, &n->stores);
     if (r)
         return open_error(error, r, "cannot open the stores");
+    r = node_format_open(n, error);
+    if (r)
+        return r;
+    node_disk_budget_apply(n);
     node_tenants_put(n, c);
     broker_start(n->broker, n->stores);
     r = n->kv ? kv_start(n->kv) : 0;

@@ -159,12 +159,14 @@ static void on_health_timer(void *arg, usec_t now)
     node_warnings_check(n, now);
     cluster_time_save(n->time);
     node_address_publish(n);
+    node_format_update(n, now);
     node_health_reasons(n, &reasons);
     if (reasons.n == 0)
         node_cluster_announce_serving(n);
     usec_t status_interval = reasons.n == 0 ? STATUS_USEC : SHORT_INTERVAL_USEC;
     if (!n->is_ready && !n->is_draining &&
-        (reasons.n == 0 || n->is_out_of_service || now >= n->ready_deadline)) {
+        ((reasons.n == 0 && !node_format_is_pending(n, now)) || n->is_out_of_service ||
+         now >= n->ready_deadline)) {
         n->is_ready = true;
         n->status_reported_at = now;
         if (!n->is_out_of_service)
@@ -180,8 +182,9 @@ static void on_health_timer(void *arg, usec_t now)
                       &reasons);
     }
     buf_deinit(&reasons);
+    bool is_switching = !n->format.state.is_in_use && uuid_is_zero(&n->format.state.awaited_node);
     net_timer_set(n->loop[0], &n->health_timer,
-                  usec_add(now, n->is_ready ? SHORT_INTERVAL_USEC : CHECK_USEC));
+                  usec_add(now, n->is_ready && !is_switching ? SHORT_INTERVAL_USEC : CHECK_USEC));
 }
 
 void node_health_init(struct node *n)

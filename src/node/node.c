@@ -295,6 +295,7 @@ int node_reload(struct node *n, struct node_conf *conf, struct buf *report)
     node_tenants_put(n, conf);
     node_conf_apply_reloadable(n->conf, conf, report);
     apply_limits(n);
+    node_disk_budget_apply(n);
     node_conf_free(conf);
     return 0;
 }

@@ -1,11 +1,13 @@
 /* Internals of a node.  SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+#include "api/api.h"
 #include "broker/broker.h"
 #include "broker/http_request.h"
 #include "kv/kv.h"
 #include "net/loop.h"
 #include "net/tls.h"
+#include "net/worker.h"
 #include "node/node.h"
 
 /* A heartbeat to a loop. */
@@ -13,6 +15,16 @@ struct node_loop_heartbeat {
     struct net_message message;
     _Atomic usec_t answered_at;
     _Atomic bool is_in_flight;
+};
+
+/* The switch to the newest data format (format.c). */
+struct node_format {
+    struct api_data_format state;
+    struct net_worker_job job; /* writes the file FORMAT */
+    int result;                /* of the job */
+    bool is_busy;              /* the job runs, or the ranges are being checked */
+    struct uuid found;         /* during that check: a node that prevents the switch */
+    usec_t retry_at, pending_until;
 };
 
 struct node {
@@ -36,6 +48,7 @@ struct node {
     struct net_tls *api_tls;
     struct stores *stores;
     struct engine_dir *dir; /* NULL: no data directory */
+    struct node_format format;
     char *log_path, *state_path;
     struct kv *kv;                      /* NULL: stores in memory, without cluster */
     struct cluster_time *time;          /* NULL: no data directory */
@@ -92,6 +105,17 @@ void node_health_start(struct node *n);
 void node_health_check_soon(struct node *n); /* checks again in this turn, after a change */
 /* Appends one line for each reason why the node cannot serve. */
 void node_health_reasons(const struct node *n, struct buf *why);
+
+/* disk_budget.c: passes queue_disk_max to the stores, with the present size of the disk. */
+void node_disk_budget_apply(struct node *n);
+
+/* format.c. A node without a cluster switches when it opens its stores. */
+must_use int node_format_open(struct node *n, char error[NODE_ERROR_MAX]);
+/* The lowest protocol version that the data directory allows; 0: all. */
+uint16_t node_format_protocol_min(const struct node *n);
+void node_format_update(struct node *n, usec_t now);
+/* True if the switch is probably a moment away, so that the first clients should wait for it. */
+bool node_format_is_pending(const struct node *n, usec_t now);
 
 /* warning.c: warnings about the configuration in effect and about a rejected reload. */
 void node_warnings_update(struct node *n, const struct node_conf *c);

@@ -3,7 +3,11 @@
  *
  * 1. The stores are frozen first. Then no session can get a route that would be removed next.
  * 2. A call ends when all its parts have ended: the rows in `kv` and the routes in `dist`.
- * 3. Whatever fails is repeated until the deadline, as nothing else can change the stores. */
+ * 3. Whatever fails is repeated until the deadline, as nothing else can change the stores.
+ * 4. The routes of the former sessions stay until the end. A publish during the restore therefore
+ *    finds its subscribers and waits for them; without routes it would be acknowledged and lost.
+ * 5. Exactly the restored routes have the incarnation `hlc`. Routes with a later one, from a clock
+ *    that was ahead, could not be replaced and are removed at the beginning. */
 #include "stores/restore.h"
 
 #include "base/mem.h"
@@ -22,8 +26,10 @@ struct stores_restore {
     struct stores_client *client;
     struct kv_copy_stores stores;
     uint64_t id;
+    uint64_t hlc;           /* when the stores were frozen */
     struct buf partial_row; /* received bytes that are not yet a complete row */
-    struct inbox_restored row;
+    struct buf rows;        /* those of the running call, as they are to be written */
+    struct inbox_restore inbox;
     /* the running call */
     size_t pending_count;
     enum outcome outcome;
@@ -64,6 +70,11 @@ static struct kv_client *find_store_client(const struct stores_restore *restore,
     return NULL;
 }
 
+bool stores_restore_has_sessions(const struct stores_restore *restore)
+{
+    return find_store_client(restore, STR("inbox.store")) != NULL;
+}
+
 /* Returns NULL if `names` is empty, or has an unknown or repeated store. */
 struct stores_restore *stores_restore_new(struct stores_client *c, struct str names)
 {
@@ -87,6 +98,7 @@ struct stores_restore *stores_restore_free(struct stores_restore *restore)
     if (restore == NULL)
         return NULL;
     buf_deinit(&restore->partial_row);
+    buf_deinit(&restore->rows);
     return mem_free(restore);
 }
 
@@ -131,6 +143,8 @@ struct route_removal {
     struct buf next_range_start; /* start of the next range */
     uint64_t cursor;             /* position in the current range; 0: at its start, or finished */
     bool is_last_range;
+    uint64_t incarnation_min, incarnation_max; /* of the routes to remove */
+    stores_done *done;                         /* called with the restore */
 };
 
 static void removal_query(struct route_removal *removal);
@@ -138,9 +152,10 @@ static void removal_query(struct route_removal *removal);
 static void removal_end(struct route_removal *removal, enum outcome outcome)
 {
     struct stores_restore *restore = removal->restore;
+    stores_done *done = removal->done;
     buf_deinit(&removal->next_range_start);
     stores_op_free(&removal->op);
-    pending_done(restore, outcome);
+    done(restore, outcome);
 }
 
 /* Continues in this range, or in the next one. */
@@ -179,14 +194,14 @@ static void on_removal_reply(struct stores_op *op, enum outcome outcome,
     removal->is_last_range = reply->is_last;
     removal->next_range_start.n = 0;
     buf_put_str(&removal->next_range_start, reply->range_end);
-    if (command.n == 0) {
+    op->bytes.n = 0;
+    if (!dist_command_select(&op->bytes, command, removal->incarnation_min,
+                             removal->incarnation_max)) {
         removal_continue(removal);
         return;
     }
     op->is_query = false;
-    op->bytes.n = 0;
     op->deadline = 0;
-    buf_put_str(&op->bytes, command);
     stores_op_send(op);
 }
 
@@ -202,19 +217,28 @@ static void removal_query(struct route_removal *removal)
     stores_op_send(&removal->op);
 }
 
-/* The stores now accept only the restore. If it includes the sessions, removes the routes of the
- * former ones. */
-static void on_stores_frozen(void *arg, enum outcome outcome)
+/* Removes the routes of persistent sessions whose incarnation is within these bounds. */
+static void remove_routes(struct stores_restore *restore, uint64_t incarnation_min,
+                          uint64_t incarnation_max, stores_done *done)
 {
-    struct stores_restore *restore = arg;
-    if (outcome != OUTCOME_OK || !find_store_client(restore, STR("inbox.store"))) {
-        pending_done(restore, restore_outcome_of(outcome));
-        return;
-    }
     struct route_removal *removal =
         stores_op_new(restore->client, STORES_TABLE_DIST, sizeof *removal, on_removal_reply);
     removal->restore = restore;
+    removal->incarnation_min = incarnation_min;
+    removal->incarnation_max = incarnation_max;
+    removal->done = done;
     removal_query(removal);
+}
+
+/* The stores now accept only the restore. */
+static void on_stores_frozen(void *arg, enum outcome outcome)
+{
+    struct stores_restore *restore = arg;
+    restore->hlc = stores_time(restore->client);
+    if (outcome == OUTCOME_OK && stores_restore_has_sessions(restore))
+        remove_routes(restore, restore->hlc, UINT64_MAX, kv_restore_done);
+    else
+        kv_restore_done(restore, outcome);
 }
 
 void stores_restore_begin(struct stores_restore *restore, stores_done *done, void *arg)
@@ -257,47 +281,51 @@ static struct str append_and_view(struct buf *b, struct str s)
 }
 
 /* Adds the route of a restored subscription, as a backup contains no routes. */
-static void restore_route(struct stores_restore *restore, const struct inbox_restored *row)
+static void restore_route(void *arg, struct str tenant, struct str client, uint64_t incarnation,
+                          const struct inbox_sub *sub)
 {
+    struct stores_restore *restore = arg;
     struct codec_topic_filter f;
-    if (codec_topic_filter_parse(row->sub.filter, NULL, &f) != 0)
+    if (codec_topic_filter_parse(sub->filter, NULL, &f) != 0)
         return;
     struct restored_route *request = mem_new(sizeof *request);
     request->restore = restore;
-    (void)buf_reserve(&request->text, row->tenant.n + row->client.n + f.filter.n + f.group.n + 1);
-    request->route = (struct dist_route){.tenant = append_and_view(&request->text, row->tenant),
+    (void)buf_reserve(&request->text, tenant.n + client.n + f.filter.n + f.group.n + 1);
+    request->route = (struct dist_route){.tenant = append_and_view(&request->text, tenant),
                                          .filter = append_and_view(&request->text, f.filter),
                                          .share = stores_route_share(&f),
                                          .group = append_and_view(&request->text, f.group),
                                          .kind = DIST_KIND_INBOX,
-                                         .client = append_and_view(&request->text, row->client),
-                                         .session = row->incarnation,
-                                         .incarnation = stores_time(restore->client),
-                                         .options = row->sub.options,
-                                         .sub_id = row->sub.sub_id};
+                                         .client = append_and_view(&request->text, client),
+                                         .session = incarnation,
+                                         .incarnation = restore->hlc,
+                                         .options = sub->options,
+                                         .sub_id = sub->sub_id};
     restore->pending_count++;
     stores_dist_route_add(restore->client, &request->route, /*member_max=*/0, restore_route_done,
                           request);
 }
 
-/* Takes the complete rows out of partial_row, and returns them as they are to be written. Starts to
- * add the routes of the subscriptions among them. */
-static struct buf take_rows(struct stores_restore *restore, bool is_inbox)
+static void row_put(void *arg, struct str key, struct str value)
 {
-    struct buf out = {0}, value = {0};
-    struct str rest = buf_str(&restore->partial_row), key, old;
-    uint64_t now = stores_time(restore->client);
-    while (kv_client_row_next(&rest, &key, &old)) {
-        value.n = 0;
-        if (!is_inbox)
-            buf_put_str(&value, old);
-        else if (inbox_row_restore(key, old, now, &value, &restore->row))
-            restore_route(restore, &restore->row);
-        kv_client_row_put(&out, key, buf_str(&value));
-    }
+    struct stores_restore *restore = arg;
+    kv_client_row_put(&restore->rows, key, value);
+}
+
+/* Moves the complete rows from partial_row to `rows`. Starts to add the routes of the subscriptions
+ * among them. */
+static void take_rows(struct stores_restore *restore, bool is_inbox)
+{
+    struct str rest = buf_str(&restore->partial_row), key, value;
+    restore->rows.n = 0;
+    restore->inbox = (struct inbox_restore){stores_time(restore->client), row_put, restore_route,
+                                            restore, restore->inbox.incarnation};
+    while (kv_client_row_next(&rest, &key, &value))
+        if (is_inbox)
+            inbox_row_restore(&restore->inbox, key, value);
+        else
+            row_put(restore, key, value);
     buf_drop(&restore->partial_row, restore->partial_row.n - rest.n);
-    buf_deinit(&value);
-    return out;
 }
 
 /* Writes the rows that this piece of the backup completes. */
@@ -312,15 +340,58 @@ void stores_restore_put(struct stores_restore *restore, struct str store, struct
         pending_done(restore, OUTCOME_E_INVALID);
         return;
     }
-    struct buf rows = take_rows(restore, is_inbox);
-    if (rows.n > 0) {
+    take_rows(restore, is_inbox);
+    if (restore->rows.n > 0) {
         restore->pending_count++;
-        if (!kv_client_restore_put(c, restore->id, buf_str(&rows), restore->deadline,
+        if (!kv_client_restore_put(c, restore->id, buf_str(&restore->rows), restore->deadline,
                                    kv_restore_done, restore))
             pending_done(restore, OUTCOME_E_UNAVAILABLE);
     }
-    buf_deinit(&rows);
     pending_done(restore, OUTCOME_OK);
+}
+
+/* --- the end */
+
+/* Visits one loop after the other, and then returns to loop 0. */
+struct disconnect_round {
+    struct net_message message;
+    struct stores *stores;
+    unsigned visited_count;
+    stores_done *done;
+    void *arg;
+};
+
+static void on_disconnect_round(struct net_loop *here, struct net_message *message)
+{
+    struct disconnect_round *round = container_of(message, struct disconnect_round, message);
+    struct stores *s = round->stores;
+    if (round->visited_count == s->conf.loop_count || s->is_stopping) {
+        round->done(round->arg, s->is_stopping ? OUTCOME_E_STOPPED : OUTCOME_OK);
+        mem_free(round);
+        return;
+    }
+    stores_verify_fail_all(&s->client[round->visited_count++]);
+    net_loop_post(here, s->conf.loop[round->visited_count % s->conf.loop_count], message,
+                  on_disconnect_round);
+}
+
+void stores_restore_disconnect_clients(struct stores *s, stores_done *done, void *arg)
+{
+    struct disconnect_round *round = mem_new(sizeof *round);
+    *round = (struct disconnect_round){.stores = s, .done = done, .arg = arg};
+    net_loop_post(s->conf.loop[0], s->conf.loop[0], &round->message, on_disconnect_round);
+}
+
+static void on_former_routes_removed(void *arg, enum outcome outcome)
+{
+    struct stores_restore *restore = arg;
+    if (outcome != OUTCOME_OK) {
+        kv_restore_done(restore, outcome);
+        return;
+    }
+    restore->deadline = usec_add(net_loop_now(restore->client->net), CALL_USEC);
+    kv_client_restore_end(&restore->stores, restore->id, restore->deadline, kv_restore_done,
+                          restore);
 }
 
 void stores_restore_end(struct stores_restore *restore, stores_done *done, void *arg)
@@ -328,7 +399,8 @@ void stores_restore_end(struct stores_restore *restore, stores_done *done, void 
     call_begin(restore, done, arg);
     if (restore->partial_row.n > 0)
         pending_done(restore, OUTCOME_E_INVALID);
+    else if (stores_restore_has_sessions(restore))
+        remove_routes(restore, 0, restore->hlc - 1, on_former_routes_removed);
     else
-        kv_client_restore_end(&restore->stores, restore->id, restore->deadline, kv_restore_done,
-                              restore);
+        on_former_routes_removed(restore, OUTCOME_OK);
 }

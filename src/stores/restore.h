@@ -22,7 +22,9 @@ struct kv_client *stores_restore_client(const struct stores_client *c, size_t i)
 /* names: the stores that the backup has, separated by spaces. NULL: one of them is unknown. */
 struct stores_restore *stores_restore_new(struct stores_client *c, struct str names) must_use;
 
-/* Deletes everything in these stores, and the routes of the sessions. Until the end of the restore,
+bool stores_restore_has_sessions(const struct stores_restore *restore);
+
+/* Deletes everything in these stores. Until the end of the restore,
  * they accept nothing else. A restore that was interrupted is replaced. */
 void stores_restore_begin(struct stores_restore *restore, stores_done *done, void *arg);
 
@@ -31,7 +33,12 @@ void stores_restore_begin(struct stores_restore *restore, stores_done *done, voi
 void stores_restore_put(struct stores_restore *restore, struct str store, struct str piece,
                         stores_done *done, void *arg);
 
-/* E_INVALID: the last row is not complete. */
+/* Disconnects the clients of this node that have a stored session: their state belongs to the
+ * sessions before the restore. Call it on loop 0 of every node before stores_restore_end. */
+void stores_restore_disconnect_clients(struct stores *s, stores_done *done, void *arg);
+
+/* Removes the routes of the former sessions, and lets the stores accept changes again. E_INVALID:
+ * the last row is not complete. */
 void stores_restore_end(struct stores_restore *restore, stores_done *done, void *arg);
 
 /* Call it when no call is running. */

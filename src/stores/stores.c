@@ -14,7 +14,6 @@
 
 #define TIMEOUT_USEC (5 * USEC_SEC) /* of one operation */
 #define CONNECT_USEC (9 * USEC_SEC) /* longer than an election; clients wait for 10 s or longer */
-#define LONG_QUEUES_PROTOCOL 4
 
 /* Advances the hybrid logical clock that all loops of this node share. */
 uint64_t stores_hlc_next(struct stores_client *c)
@@ -191,7 +190,8 @@ static int tables_open(struct stores *s)
                                 .ops = inbox_machine(),
                                 .host = {.arg = s,
                                          .effect = stores_push_effect,
-                                         .leader = on_inbox_leader_change},
+                                         .leader = on_inbox_leader_change,
+                                         .ready = stores_disk_budget_on_ready},
                                 .voter_count = c->inbox_voter_count},
         [STORES_TABLE_RETAIN] = {.name = "retain.store",
                                  .ops = retain_machine(),
@@ -218,6 +218,7 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
 {
     struct stores *s = mem_new(sizeof *s);
     s->conf = *conf;
+    s->has_old_format = conf->has_old_format;
     if (s->conf.timeout_usec == 0)
         s->conf.timeout_usec = TIMEOUT_USEC;
     if (s->conf.connect_usec == 0)
@@ -248,6 +249,7 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
         c->directory = directory_loop_get(s->directory, i);
         stores_orphans_init(c);
         stores_verify_init(c);
+        stores_disk_budget_init(c);
         stores_local_route_init(c);
         if (conf->cluster_view != NULL) {
             cluster_subscribe(c);
@@ -287,6 +289,7 @@ struct stores *stores_free(struct stores *s)
         stores_ops_stop(c);
         stores_orphans_deinit(c);
         stores_verify_deinit(c);
+        stores_disk_budget_deinit(c);
         stores_local_route_deinit(c);
         size_t at = 0;
         for (struct stores_live_session *live; (live = map_next(&c->live_sessions, &at)) != NULL;
@@ -329,8 +332,12 @@ enum stores_index_state stores_index_state_get(const struct stores_client *c)
 
 bool stores_has_long_queues(const struct stores_client *c)
 {
-    struct cluster_view **views = c->stores->conf.cluster_view;
-    return views == NULL || cluster_common_protocol(views[c->loop]) >= LONG_QUEUES_PROTOCOL;
+    return !atomic_load_explicit(&c->stores->has_old_format, memory_order_relaxed);
+}
+
+void stores_long_queues_enable(struct stores *s)
+{
+    atomic_store_explicit(&s->has_old_format, false, memory_order_relaxed);
 }
 
 struct dist_index *stores_index(struct stores *s)

@@ -118,6 +118,7 @@ struct stores_conf {
     usec_t timeout_usec; /* timeout of one operation; 0: 5 s */
     usec_t connect_usec; /* timeout of a claim and of what a client waits for after it; 0: 9 s */
     unsigned durability; /* enum kv_durability for all three stores */
+    bool has_old_format; /* no long queues until stores_long_queues_enable */
 };
 
 /* Returns 0 or -errno. With kv: call it before kv_start. */
@@ -193,6 +194,8 @@ void stores_route_del(struct stores_client *c, const struct stores_route *r, sto
 
 /* Tells whether all nodes know data format 3, in which queues are limited by bytes on disk. */
 bool stores_has_long_queues(const struct stores_client *c);
+/* Switches to that format for good. Call it on any loop. */
+void stores_long_queues_enable(struct stores *s);
 
 /* One session of a client under one of its owners. */
 struct stores_session {

@@ -13,6 +13,7 @@
 #include "kv/kv.h"
 #include "net/loop.h"
 #include "stores/accounts_priv.h"
+#include "stores/disk_budget_priv.h"
 #include "stores/orphan_priv.h"
 #include "stores/local_route_priv.h"
 #include "stores/table_priv.h"
@@ -45,6 +46,7 @@ struct stores_client {
     struct stores_orphans orphans;
     struct stores_verify verify;
     struct stores_witness witness;
+    struct stores_disk_loop disk;
     struct map live_sessions; /* struct stores_live_session by tenant and client */
     size_t deferred_bytes;    /* sum of their deferred messages */
     struct map latest_subs;   /* subscriptions that wait for the inbox, one per route (session.c) */
@@ -71,6 +73,8 @@ struct stores {
     _Atomic uint64_t hlc;  /* the last incarnation that any loop has used */
     /* The smallest disk budget of any node (0: none), and the smallest unused part of one. */
     _Atomic uint64_t disk_max, disk_free;
+    struct stores_disk_budget disk;
+    _Atomic bool has_old_format;
 };
 
 /* Returns a number that is higher than every earlier result on this node. It is no time: it stays

@@ -122,6 +122,20 @@ void stores_verify_all(struct stores_client *c)
     start_queries(c);
 }
 
+void stores_verify_fail_all(struct stores_client *c)
+{
+    const struct stores_host *host = &c->stores->conf.host;
+    /* a disconnect changes the map */
+    uint64_t *conn_id = mem_new((c->live_sessions.count + 1) * sizeof *conn_id);
+    size_t at = 0, count = 0;
+    for (struct stores_live_session *live; (live = map_next(&c->live_sessions, &at)) != NULL;)
+        if (live->incarnation != 0)
+            conn_id[count++] = live->conn_id;
+    for (size_t i = 0; i < count; i++)
+        host->disconnect(host->arg, c->loop, conn_id[i], DIRECTORY_DISCONNECT_GONE);
+    mem_free(conn_id);
+}
+
 /* Runs every second and selects the next sessions to compare. */
 static void on_round_timer(void *arg, usec_t now)
 {

@@ -27,3 +27,6 @@ void stores_verify_one(struct stores_client *c, struct stores_live_session *live
 /* Compares all sessions, as a member has joined or come back and may have taken this node for
  * dead. */
 void stores_verify_all(struct stores_client *c);
+
+/* Disconnects all attached sessions without a comparison, as none of them is stored any more. */
+void stores_verify_fail_all(struct stores_client *c);

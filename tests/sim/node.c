@@ -95,6 +95,7 @@ static void mqtt_create(struct sim_node *n)
         .dist_voter_count = 3,
         .inbox_voter_count = 3,
         .retain_voter_count = 3,
+        .has_old_format = !world_is_upgraded(w, n->cluster_view.node),
         .durability = w->canary == 1 ? KV_DURABILITY_QUORUM : KV_DURABILITY_QUORUM_FSYNC,
     };
     int e = stores_new(&sc, &m->stores);
@@ -131,6 +132,13 @@ static bool has_backlog(const struct world *w)
     return w->seed % 5 < 2;
 }
 
+static void on_upgraded(struct world_event *ev)
+{
+    const struct sim_node *n = ev->a;
+    if (n->is_up)
+        stores_long_queues_enable(((struct mqtt *)n->app)->stores);
+}
+
 /* In one of three worlds the nodes begin with the previous protocol version, and learn of the new
  * one during the faults, one after the other. Returns the time when all know it. */
 static usec_t plan_upgrade(struct world *w)
@@ -138,8 +146,10 @@ static usec_t plan_upgrade(struct world *w)
     if (w->seed / 5 % 3 != 1)
         return 0;
     usec_t from = w->now + WARMUP_USEC + rng_below(&w->rng, 6 * USEC_SEC);
-    for (unsigned i = 0; i < NODES; i++)
+    for (unsigned i = 0; i < NODES; i++) {
         w->node[i].upgraded_at = from + rng_below(&w->rng, UPGRADE_USEC);
+        world_at(w, w->node[i].upgraded_at, on_upgraded, &w->node[i], w);
+    }
     return from + UPGRADE_USEC;
 }
 
@@ -447,6 +457,7 @@ static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim
     set_bench_hosts(&conf);
     if (has_wrong_clocks(w))
         clocks_begin(w);
+    (void)plan_upgrade(w);
     for (unsigned i = 0; i < NODES; i++) {
         w->node[i].healthy_since = USEC_NEVER;
         w->node[i].fs = engine_fs_mem_new(rng_u64(&w->rng));
@@ -463,7 +474,6 @@ static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim
     if (has_range_changes(w))
         range_changes = range_changes_new(w, workload);
     status_begin(status, workload);
-    (void)plan_upgrade(w);
     struct teams *teams = teams_new(workload, has_backlog(w), /*queues_since=*/USEC_NEVER);
     world_at(w, w->now + 1, owners_tick, workload, w);
     bench_load_run(load, &conf, clients, NULL, NULL);

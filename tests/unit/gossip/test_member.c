@@ -259,6 +259,26 @@ START_TEST(test_push_pull_fits_into_a_frame)
 }
 END_TEST
 
+START_TEST(test_raised_version_excludes_older_members)
+{
+    struct gossip_msg old = dead_member_message(&x, 0);
+    old.state = GOSSIP_ST_ALIVE;
+    gossip_statement_apply(g, &old, false, &out);
+    receive(GOSSIP_MSG_ALIVE, &y, 5, 0, NULL);
+    expect_state(GOSSIP_ST_ALIVE, 5, 0);
+    gossip_step(g, &(struct gossip_event){.kind = GOSSIP_EV_VERSION_MIN, .version = 2}, &out);
+    ck_assert_uint_eq(gossip_self(g)->version_min, 2);
+    ck_assert_uint_eq(gossip_self(g)->incarnation, 1);
+    ck_assert_int_eq(gossip_member_find(g, &y)->state, GOSSIP_ST_ALIVE);
+    old.epoch++;
+    gossip_statement_apply(g, &old, false, &out);
+    expect_state(GOSSIP_ST_DEAD, 5, 0);
+    ck_assert(consume_effect(GOSSIP_OUT_VERSION_MISMATCH));
+    receive(GOSSIP_MSG_ALIVE, &x, 7, 0, NULL); /* upgraded */
+    expect_state(GOSSIP_ST_ALIVE, 7, 0);
+}
+END_TEST
+
 Suite *suite_member(void);
 
 Suite *suite_member(void)
@@ -275,6 +295,7 @@ Suite *suite_member(void)
     tcase_add_test(t, test_forgotten_dead_member_is_not_learned_again);
     tcase_add_test(t, test_new_member_replaces_a_forgotten_one);
     tcase_add_test(t, test_push_pull_fits_into_a_frame);
+    tcase_add_test(t, test_raised_version_excludes_older_members);
     suite_add_tcase(s, t);
     return s;
 }

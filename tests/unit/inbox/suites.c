@@ -12,6 +12,8 @@ Suite *unit_suites(int i)
         return inbox_life_suite();
     case 3:
         return inbox_backlog_suite();
+    case 4:
+        return inbox_old_rows_suite();
     default:
         return NULL;
     }

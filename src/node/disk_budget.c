@@ -1,0 +1,31 @@
+/* Derives the disk budget for queues from queue_disk_max.  SPDX-License-Identifier: Apache-2.0 */
+#include "stores/disk_budget.h"
+
+#include <sys/statvfs.h>
+#include <unistd.h>
+
+#include "node/conf_priv.h"
+#include "node/node_priv.h"
+
+/* Rows in memory need more than their bytes, and the clients need memory too. */
+#define MEMORY_DIVISOR 2u
+
+/* The bytes of which queue_disk_max may name a share; 0: unknown. */
+static uint64_t storage_bytes(const struct node *n)
+{
+    struct statvfs fs;
+    if (n->conf->data_dir[0] && strcmp(n->conf->durability, "memory") != 0)
+        return statvfs(n->conf->data_dir, &fs) == 0 ? (uint64_t)fs.f_blocks * fs.f_frsize : 0;
+    long pages = sysconf(_SC_PHYS_PAGES);
+    uint64_t memory = pages > 0 ? (uint64_t)pages * (uint64_t)sysconf(_SC_PAGESIZE) : 0;
+    if (n->memory_limit != 0 && (memory == 0 || n->memory_limit < memory))
+        memory = n->memory_limit;
+    return memory / MEMORY_DIVISOR;
+}
+
+void node_disk_budget_apply(struct node *n)
+{
+    uint64_t bytes;
+    must(node_key_share_parse(str_of(n->conf->queue_disk_max), storage_bytes(n), &bytes));
+    stores_disk_budget_set(n->stores, bytes);
+}

@@ -1,0 +1,154 @@
+"""Data directories and backups of released versions.  SPDX-License-Identifier: Apache-2.0
+
+The first release has no backup command: its backup is a copy of the data directory."""
+import os
+import struct
+
+from api_cases import api_get, assert_equal, node, with_api
+from cluster_cases import STORES, connected, publish_acked, retry, subscribed, wait_three_voters
+from ctl_cases import checked_output, ctl
+from mqtt import PUBCOMP, PUBLISH, PUBREC, PUBREL
+from queues import PERSISTENT, numbers, publish_all, read_to_end, resume
+from releases import FIRST, PREVIOUS, ctl_of, install, release
+from upgrade_cases import format_on_disk, old_cluster, restart_with, wait_switched
+
+ONLY_WHEN_NAMED = True  # make release-check
+WIDE = ["wide%d" % i for i in range(20)]
+LONG = "stored once " * 100
+
+
+def fill(n):
+    """Leaves one of each kind of row. Returns a client that must stay connected until the node is killed."""
+    sessions = [("q0", "q/0", 0), ("q1", "q/1", 1), ("q2", "q/2", 2), ("half", "half", 2), ("wills", "will", 1),
+                ("member0", "$share/g/work", 1), ("member1", "$share/g/work", 1), *((name, "wide", 1) for name in WIDE)]
+    for name, topic_filter, qos in sessions:
+        subscribed(n, topic_filter, qos, name, **PERSISTENT).disconnect(wait=True)
+    p = connected(n)
+    for body in numbers(20):
+        for topic, qos in (("q/0", 1), ("q/1", 1), ("q/2", 2), ("work", 1)):
+            publish_acked(p, topic, body, qos)
+    for i in range(3):
+        publish_acked(p, "wide", LONG + str(i))
+        assert p.publish("kept/%d" % i, LONG * i + "x", 1, retain=True) < 0x80
+    sender = connected(n, "sender", **PERSISTENT)  # has PUBREC, but has not sent PUBREL
+    sender.publish("half", "first", 2, pid=9, wait=False)
+    sender.expect(PUBREC)
+    sender.disconnect(wait=True)
+    publish_acked(p, "half", "second", 2)
+    half = resume(n, "half")  # has sent PUBREC for the first message, but not PUBCOMP
+    half.acks = False
+    half.send(PUBREC, 0, struct.pack(">H", half.expect(PUBLISH).pid))
+    half.expect(PUBREL)
+    half.disconnect(wait=True)
+    return connected(n, "dying", will=("will", "gone", 1), **PERSISTENT)
+
+
+def assert_complete(n, is_restored):
+    assert set(publish_all(retry(lambda: connected(n)), "q/1", numbers(1500, 20))) == {0}
+    for name, topic, expected in (("q1", "q/1", numbers(1520)), ("q2", "q/2", numbers(20)),
+                                  *((name, "wide", [LONG + str(i) for i in range(3)]) for name in WIDE)):
+        c = resume(n, name)
+        assert_equal([c.message()[1] for _ in expected], expected)
+    assert read_to_end(n, resume(n, "q0"), "q/0") == numbers(20)
+    sender = resume(n, "sender")
+    if is_restored:  # its exchange has probably ended since the backup
+        sender.send(PUBREL, 2, struct.pack(">H", 9))
+        sender.expect(PUBCOMP)
+    else:
+        assert sender.publish("half", "first", 2, pid=9, dup=True) == 0
+    half = resume(n, "half")
+    assert half.recv().kind == PUBREL
+    assert read_to_end(n, half, "half") == ["second"]
+    assert resume(n, "wills").message(60) == ("will", "gone")
+    work = []
+    for name in ("member0", "member1"):
+        member = resume(n, name)
+        work += read_to_end(n, member, "work")
+        member.nothing()
+        member.disconnect(wait=True)
+    assert sorted(work) == sorted(numbers(20)), work
+    retained = subscribed(n, "kept/#", 1)
+    assert sorted(retained.message() for _ in range(3)) == [("kept/%d" % i, LONG * i + "x") for i in range(3)]
+
+
+def old_node(w, commit):
+    n = w.node(data=True)
+    install(n, release(commit))
+    with_api(n)
+    return n.start().wait_ready()
+
+
+def assert_directory_opens(w, commit):
+    n = old_node(w, commit)
+    with fill(n).s:
+        n.kill()
+    install(n, w.args.broker)
+    assert_complete(n.start().wait_ready(), is_restored=False)
+    assert n.terminate() == 0 and format_on_disk(n) == 3
+    checked_output(ctl(w, n, "store", "verify", os.path.join(n.dir, "data")))
+
+
+def test_old_data_directory_of_the_first_release(w):
+    assert_directory_opens(w, FIRST)
+
+
+def test_old_data_directory_of_the_previous_release(w):
+    assert_directory_opens(w, PREVIOUS)
+
+
+def test_old_data_of_a_cluster_of_the_first_release(w):
+    nodes = w.cluster(3, prepare=lambda n: install(n, release(FIRST)))
+    ports = [with_api(n) for n in nodes]
+    wait_three_voters(nodes, STORES[:3])
+    with fill(nodes[0]).s:
+        for n in nodes:
+            n.kill()
+    for n in nodes:
+        install(n, w.args.broker)
+        n.start()
+    wait_switched(nodes, ports)
+    assert_complete(nodes[1].wait_ready(), is_restored=False)
+
+
+def test_old_data_in_a_backup_are_restored(w):
+    old = old_node(w, PREVIOUS)
+    path = os.path.join(old.dir, "backup")
+    with fill(old).s:
+        checked_output(ctl_of(release(PREVIOUS), old, "backup", path))
+    n, _ = node(w, data=True)
+    checked_output(ctl(w, n, "--yes", "restore", path))
+    assert_complete(n, is_restored=True)
+
+
+def test_old_data_format_refuses_a_new_backup(w):
+    """Whichever version of bilrostctl writes and restores the backup."""
+    programs = (w.args.broker, release(PREVIOUS))
+    source, _ = node(w, data=True)
+    nodes, _ = old_cluster(w)
+    subscribed(nodes[0], "t", 1, "stays", **PERSISTENT).disconnect(wait=True)
+    restart_with(nodes[1], w.args.broker)
+    path = os.path.join(source.dir, "backup")
+    for writer in programs:
+        checked_output(ctl_of(writer, source, "backup", path))
+        for reader in programs:
+            for n in nodes[:2]:
+                code, _, errors = ctl_of(reader, n, "--yes", "restore", path)
+                assert code != 0 and "upgrade" in errors and "incomplete" not in errors, errors
+            checked_output(ctl_of(reader, source, "--yes", "restore", path))
+    resume(nodes[0], "stays")
+
+
+def test_old_data_format_stays_for_a_node_that_gossip_has_forgotten(w):
+    nodes, ports = old_cluster(w)
+    missing = api_get(ports[2], "/status")["id"]
+    for n in nodes:
+        n.kill()
+    for n in nodes[:2]:
+        install(n, w.args.broker)
+        n.start()
+    for n in nodes[:2]:
+        n.wait_ready()
+    assert "node %s is down and may run an older version" % missing in ctl(w, nodes[0], "status")[1]
+    assert [format_on_disk(n) for n in nodes] == [1, 1, 1]
+    checked_output(ctl(w, nodes[0], "--yes", "cluster", "forget", missing))
+    wait_switched(nodes[:2], ports[:2])

@@ -1,0 +1,84 @@
+"""A restore under connected clients loses no later message.  SPDX-License-Identifier: Apache-2.0"""
+import os
+import subprocess
+
+from api_cases import cluster_with_api, node
+from backup_cases import BIG, run_relayed
+from cluster_cases import connected, publish_acked, subscribed
+from ctl_cases import checked_output, ctl
+from mqtt import PUBREC, Client
+from queues import PERSISTENT, numbers, publish_all, read_to_end, resume
+
+IMPLEMENTATION_SPECIFIC_ERROR = 0x83
+
+
+def backup(w, n):
+    path = os.path.join(n.dir, "backup")
+    checked_output(ctl(w, n, "backup", path))
+    return path
+
+
+def restore(w, n, path):
+    checked_output(ctl(w, n, "--yes", "restore", path))
+
+
+def test_restore_disconnects_stored_sessions_on_all_nodes(w):
+    nodes, _ = cluster_with_api(w, 3)
+    readers = [subscribed(n, "t", 1, "reader%d" % i, **PERSISTENT) for i, n in enumerate(nodes)]
+    member = subscribed(nodes[1], "$share/g/t", 1, "member", **PERSISTENT)
+    clean = subscribed(nodes[2], "t", 1)
+    path = backup(w, nodes[0])
+    late = subscribed(nodes[1], "late", 1, "late", **PERSISTENT)
+    writer = connected(nodes[0])
+    assert set(publish_all(writer, "t", numbers(100))) == {0}
+    for c in (*readers, member, clean):  # now they are ahead of the backup
+        assert [c.message()[1] for _ in range(100)] == numbers(100)
+    restore(w, nodes[0], path)
+    assert set(publish_all(writer, "t", numbers(150, 1000))) == {0}
+    assert writer.publish("late", "x", 1) == 0x10  # no subscriber
+    for c in (*readers, member, late):
+        assert c.closed(within=2) == IMPLEMENTATION_SPECIFIC_ERROR  # not by the slow round over all sessions
+    assert not Client(nodes[1].port, 5).connect("late", **PERSISTENT).present
+    for c in (*(resume(n, "reader%d" % i) for i, n in enumerate(nodes)), resume(nodes[0], "member"), clean):
+        assert [c.message()[1] for _ in range(150)] == numbers(150, 1000)
+
+
+def test_qos2_after_a_restore_is_no_duplicate(w):
+    n, _ = node(w, data=True)
+    subscribed(n, "t", 2, "stored", **PERSISTENT).disconnect(wait=True)
+    clean = subscribed(n, "t", 2)
+    used, fresh = connected(n, "used", **PERSISTENT), connected(n, "fresh", **PERSISTENT)
+    used.publish("t", "open", 2, pid=7, wait=False)
+    used.expect(PUBREC)
+    path = backup(w, n)
+    assert used.publish("t", "open", 2, pid=7, dup=True) == 0
+    for c in (used, fresh):
+        for body in numbers(5):
+            publish_acked(c, "t", body, 2)
+    assert read_to_end(n, clean, "t") == ["open"] + 2 * numbers(5)
+    restore(w, n, path)
+    for name in ("used", "fresh"):
+        c = resume(n, name)
+        for body in numbers(5, 100):
+            assert c.publish("t", body, 2, pid=7) == 0
+    assert read_to_end(n, clean, "t") == 2 * numbers(5, 100)
+    assert read_to_end(n, resume(n, "stored"), "t")[:11] == ["open"] + 2 * numbers(5, 100)
+
+
+def test_publish_during_a_restore_is_not_acknowledged_and_lost(w):
+    n, _ = node(w, data=True)
+    for name in ("big", "reader"):
+        subscribed(n, name, 1, name, **PERSISTENT).disconnect(wait=True)
+    writer = connected(n)
+    for _ in range(4):
+        publish_acked(writer, "big", BIG)
+    path = backup(w, n)
+    subscribed(n, "later", 1, "later", **PERSISTENT).disconnect(wait=True)
+    run_relayed(w, n, subprocess.Popen.kill, len(BIG), "--yes", "restore", path)
+    for topic in ("big", "reader"):  # neither subscription is restored yet, or only one
+        c = connected(n)
+        c.publish(topic, "during", 1, wait=False)
+        answer = c.recv(0.5)
+        assert answer is None or answer.reason >= 0x80, (topic, answer.reason)
+    restore(w, n, path)
+    assert connected(n).publish("later", "x", 1) == 0x10

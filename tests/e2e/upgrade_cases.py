@@ -1,0 +1,176 @@
+"""A cluster of the previous release is upgraded node by node.  SPDX-License-Identifier: Apache-2.0"""
+import itertools
+import os
+import struct
+import threading
+import time
+
+from api_cases import api_get, assert_equal, assert_voter_count, log_of, with_api
+from cluster_cases import connected, retry, subscribed
+from ctl_cases import ctl
+from mqtt import PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, Closed
+from queues import PERSISTENT, numbers, publish_all, read_to_end, resume
+from releases import PREVIOUS, install, release
+
+EXIT_CONFIG = 78
+
+
+class LoadClient(threading.Thread):
+    """Calls step() again and again, and moves to the next node when its connection fails."""
+
+    def __init__(self, nodes, first, **connect):
+        super().__init__(daemon=True)
+        self.nodes, self.connect, self.is_over = nodes[first:] + nodes[:first], connect, False
+
+    def run(self):
+        for n in itertools.cycle(self.nodes):
+            try:
+                client = connected(n, **self.connect)
+                with client.s:
+                    while not self.is_over:
+                        self.step(client)
+            except (AssertionError, Closed, OSError):
+                time.sleep(0.05)
+            if self.is_over:
+                return
+
+    def end(self):
+        self.is_over = True
+        self.join()
+
+
+class Publisher(LoadClient):
+    def __init__(self, nodes, qos):
+        super().__init__(nodes, qos)
+        self.qos, self.count, self.acknowledged = qos, itertools.count(), []
+        self.start()
+
+    def step(self, client):
+        body = "%d %d" % (self.qos, next(self.count))
+        if client.publish("load", body, self.qos) < 0x80:
+            self.acknowledged.append(body)
+        time.sleep(0.02)  # the previous release queues only 1,000 messages
+
+
+class Subscriber(LoadClient):
+    """Receives QoS 2 as the standard says, also across connections."""
+
+    def __init__(self, nodes, first, name, topic_filter):
+        super().__init__(nodes, first, cid=name, **PERSISTENT)
+        subscribed(nodes[first], topic_filter, 2, name, **PERSISTENT).disconnect(wait=True)
+        self.received, self.unreleased = [], set()
+        self.start()
+
+    def step(self, client):
+        p = client.inbox.pop(0) if client.inbox else client.recv(0.2)
+        if p and p.kind == PUBLISH:
+            if p.qos == 1 or p.pid not in self.unreleased:
+                self.received.append(p.payload.decode())
+            if p.qos == 2:
+                self.unreleased.add(p.pid)
+            client.send(PUBACK if p.qos == 1 else PUBREC, 0, struct.pack(">H", p.pid))
+        elif p and p.kind == PUBREL:
+            self.unreleased.discard(p.pid)
+            client.send(PUBCOMP, 0, struct.pack(">H", p.pid))
+
+
+def old_cluster(w, count=3):
+    """A cluster of the previous release, in which each range has three voters; its nodes and API ports."""
+    ports = []
+
+    def prepare(n):
+        install(n, release(PREVIOUS))
+        ports.append(with_api(n))
+    nodes = w.cluster(count, prepare=prepare, started=3)
+    retry(lambda: assert_voter_count(ports[0], 3))
+    return nodes, ports
+
+
+def restart_with(n, broker):
+    assert n.terminate() == 0
+    install(n, broker)
+    n.start().wait_ready()
+
+
+def format_on_disk(n):
+    with open(os.path.join(n.dir, "data/FORMAT")) as f:
+        return int(f.read().split()[1])
+
+
+def wait_switched(nodes, ports):
+    retry(lambda: assert_equal([api_get(p, "/status")["dataFormat"] for p in ports], [3] * len(ports)))
+    assert [format_on_disk(n) for n in nodes] == [3] * len(nodes)
+
+
+def wait_progress(publishers):
+    before = [len(p.acknowledged) for p in publishers]
+    retry(lambda: assert_equal([len(p.acknowledged) > count + 10 for p, count in zip(publishers, before)], [True, True]))
+
+
+def assert_nothing_lost(publishers, subscribers):
+    """The subscribers together get each acknowledged message, and those of QoS 2 once."""
+    acknowledged = {body for p in publishers for body in p.acknowledged}
+    retry(lambda: assert_equal(sorted(acknowledged.difference(*(s.received for s in subscribers)))[:10], []), within=30)
+    qos2 = [body for s in subscribers for body in s.received if body.startswith("2 ")]
+    assert len(qos2) == len(set(qos2)), sorted(body for body in set(qos2) if qos2.count(body) > 1)
+
+
+def test_previous_release_is_upgraded_under_load(w):
+    nodes, ports = old_cluster(w, count=4)
+    nodes, ports, stranger = nodes[:3], ports[:3], nodes[3]
+    for name, topic_filter in (("away", "long"), ("away-member", "$share/away/long")):
+        subscribed(nodes[0], topic_filter, 1, name, **PERSISTENT).disconnect(wait=True)
+    assert set(publish_all(connected(nodes[1]), "long", numbers(300))) == {0}
+    reader = Subscriber(nodes, 0, "reader", "load")
+    members = [Subscriber(nodes, i, "member%d" % i, "$share/g/load") for i in (1, 2)]
+    publishers = [Publisher(nodes, 1), Publisher(nodes, 2)]
+    new, old = w.args.broker, release(PREVIOUS)
+    for i, broker in ((1, new), (1, old), (1, new), (0, new)):  # a node can go back before the switch
+        wait_progress(publishers)
+        restart_with(nodes[i], broker)
+    wait_progress(publishers)
+    assert [format_on_disk(n) for n in nodes] == [1, 1, 1]
+    assert "old data format: queues stay short" in ctl(w, nodes[0], "status")[1]
+
+    assert nodes[2].terminate() == 0
+    retry(lambda: assert_equal("is down and may run an older version" in ctl(w, nodes[0], "status")[1], True))
+    wait_progress(publishers)
+    assert [format_on_disk(n) for n in nodes] == [1, 1, 1]
+    install(nodes[2], new)
+    nodes[2].start().wait_ready()
+    wait_switched(nodes, ports)
+    wait_progress(publishers)
+    for p in publishers:
+        p.end()
+    assert_nothing_lost(publishers, [reader])
+    assert_nothing_lost(publishers, members)
+    for s in (reader, *members):
+        s.end()
+
+    assert set(publish_all(connected(nodes[1]), "long", numbers(1500, 300))) == {0}
+    for name in ("away", "away-member"):
+        c = resume(nodes[2], name)
+        assert_equal([c.message()[1] for _ in range(1800)], numbers(1800))
+    assert read_to_end(nodes[0], c, "long") == []
+
+    stranger.launch()
+    retry(lambda: assert_equal(any("is rejected as a member" in log_of(n) for n in nodes), True))
+    assert len(api_get(ports[0], "/cluster")["nodes"]) == 3
+    nodes[1].kill()
+    install(nodes[1], old)
+    nodes[1].launch()
+    assert nodes[1].process.wait(60) == EXIT_CONFIG and "a newer version wrote the data" in nodes[1].tail(1000)
+
+
+def test_new_cluster_has_switched_before_it_serves(w):
+    for count in (1, 3):
+        nodes = w.cluster(count, same_seeds=count > 1)
+        for n in nodes:
+            before_ready = log_of(n).split(" node.ready: ")[0]
+            assert "the cluster uses data format 3" in before_ready and format_on_disk(n) == 3, before_ready
+    for n in nodes:
+        n.kill()
+    port = with_api(nodes[0])
+    nodes[0].start()  # alone, it cannot know the versions of the other nodes
+    assert api_get(port, "/status")["dataFormat"] == 3
+    assert "old data format" not in ctl(w, nodes[0], "status")[1]
