@@ -260,6 +260,14 @@ void api_put_uuid(struct buf *b, const char *name, const struct uuid *v)
     api_put_text(b, name, str_of(text));
 }
 
+void api_put_incomplete(struct buf *b, const struct buf *unanswered)
+{
+    if (unanswered->n <= 1)
+        return;
+    api_put_key(b, "incomplete");
+    buf_printf(b, "%.*s]", STR_ARG(buf_str(unanswered)));
+}
+
 void api_reply_names(struct api_request *req, const char *const *name, size_t count)
 {
     struct buf b = {0};

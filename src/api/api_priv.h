@@ -191,6 +191,8 @@ void api_put_text(struct buf *b, const char *name, struct str v);
 void api_put_number(struct buf *b, const char *name, uint64_t v);
 void api_put_bool(struct buf *b, const char *name, bool v);
 void api_put_uuid(struct buf *b, const char *name, const struct uuid *v);
+/* Adds the nodes that did not answer, an open JSON array, unless it is empty. */
+void api_put_incomplete(struct buf *b, const struct buf *unanswered);
 /* Begins the object of a server, in the format of BifroMQ. m: NULL for an unknown node. */
 void api_put_server(const struct uuid *node, const struct cluster_member *m, struct buf *b);
 

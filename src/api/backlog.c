@@ -63,10 +63,7 @@ static void reply(struct ranking *r)
     buf_put_u8(&b, ']');
     if (r->is_partial)
         api_put_bool(&b, "partial", true);
-    if (r->unanswered.n > 1) {
-        api_put_key(&b, "incomplete");
-        buf_printf(&b, "%.*s]", STR_ARG(buf_str(&r->unanswered)));
-    }
+    api_put_incomplete(&b, &r->unanswered);
     buf_put_u8(&b, '}');
     api_reply_json(r->request, 200, &b);
     buf_deinit(&b);

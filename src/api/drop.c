@@ -30,7 +30,7 @@ static void put_row_head(struct buf *b, const struct broker_loss_row *r)
 {
     api_put_key(b, NULL);
     buf_put_u8(b, '{');
-    if (!r->is_alarm)
+    if (r->tenant.n)
         api_put_text(b, "tenantId", r->tenant);
     if (r->client.n)
         api_put_text(b, "clientId", r->client);
@@ -279,10 +279,7 @@ void api_drop_alarms_put(const struct api_drops *drops, struct buf *alarms)
 /* Adds the nodes without an answer to the open object b, and sends it. */
 static void reply(struct api_request *req, const struct api_drops *d, struct buf *b)
 {
-    if (d->unanswered.n > 1) {
-        api_put_key(b, "incomplete");
-        buf_printf(b, "%.*s]", STR_ARG(buf_str(&d->unanswered)));
-    }
+    api_put_incomplete(b, &d->unanswered);
     buf_put_u8(b, '}');
     api_reply_json(req, 200, b);
     buf_deinit(b);

@@ -56,10 +56,7 @@ static void failures_end(void *arg)
         buf_put_str(&b, line[i]);
     }
     buf_put_u8(&b, ']');
-    if (f->unanswered.n > 1) {
-        api_put_key(&b, "incomplete");
-        buf_printf(&b, "%.*s]", STR_ARG(buf_str(&f->unanswered)));
-    }
+    api_put_incomplete(&b, &f->unanswered);
     buf_put_u8(&b, '}');
     api_reply_json(f->request, 200, &b);
     buf_deinit(&b);

@@ -243,10 +243,7 @@ static void tenants_end(void *arg)
     }
     if (!totals->single)
         buf_put_u8(&b, ']');
-    if (totals->unanswered.n > 1) {
-        api_put_key(&b, "incomplete");
-        buf_printf(&b, "%.*s]", STR_ARG(buf_str(&totals->unanswered)));
-    }
+    api_put_incomplete(&b, &totals->unanswered);
     buf_put_u8(&b, '}');
     api_reply_json(totals->request, 200, &b);
     buf_deinit(&b);

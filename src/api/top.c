@@ -191,10 +191,7 @@ static void top_end(struct top *t)
     buf_printf(&b, "{\"nodes\":%.*s]", STR_ARG(buf_str(&t->nodes)));
     for (size_t k = 0; k < KIND_COUNT; k++)
         put_rows(t, k, &b);
-    if (t->unanswered.n > 1) {
-        api_put_key(&b, "incomplete");
-        buf_printf(&b, "%.*s]", STR_ARG(buf_str(&t->unanswered)));
-    }
+    api_put_incomplete(&b, &t->unanswered);
     buf_put_u8(&b, '}');
     api_reply_json(t->request, 200, &b);
     buf_deinit(&b);

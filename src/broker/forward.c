@@ -23,6 +23,7 @@
 #include "broker/absence_priv.h"
 #include "broker/isolation_priv.h"
 #include "broker/held_publish_priv.h"
+#include "broker/loss_priv.h"
 #include "broker/peer_priv.h"
 #include "cluster/cluster.h"
 #include "cluster/link.h"
@@ -218,6 +219,11 @@ static void end_expired_batches(struct broker_forward *f)
             break;
         list_del(it);
         list_push_back(&ended, it);
+        if (is_dead) /* only that node knew the receivers */
+            broker_loss_record(
+                f->loop,
+                &(struct broker_loss){.count = container_of(it, struct batch, link)->delivery_count,
+                                      .cause = BROKER_LOSS_NODE_FAILED});
     }
     if (is_dead && !list_empty(&ended))
         f->missed_at = net_clock_now();

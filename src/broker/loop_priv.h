@@ -217,6 +217,10 @@ struct broker {
     unsigned loop_count;
     uint64_t seed;
     struct broker_events events;
+    /* the memory and the log lines about dropped messages (loss.c): [1] for QoS 0 */
+    struct broker_loss_limit {
+        _Atomic uint64_t bytes, second, lines;
+    } loss_limit[2];
     struct broker_throttle *throttle;
     struct broker_arrivals *arrivals;
     struct budget memory;

@@ -18,9 +18,12 @@
 #include "broker/visit_priv.h"
 
 #define SUM_USEC (5 * USEC_SEC)
-#define LINES_PER_SEC 200u /* of one ledger on all loops; journald accepts 333 by default */
-#define LINES_PER_SEC_MIN 10u
-#define LEDGER_BYTES_MAX ((size_t)16 << 20) /* of all loops; QoS 0 gets a sixteenth */
+/* Limits of all loops together, as one loop may lead all ranges.  journald accepts 333 lines per
+ * second by default. */
+#define LINES_PER_SEC 200u
+#define LINES_PER_SEC_QOS0 20u
+#define LEDGER_BYTES_MAX ((size_t)24 << 20)
+#define LEDGER_BYTES_MAX_QOS0 ((size_t)1 << 20)
 #define LOGGED_MAX 256u /* entries of one cause that are kept after their line */
 #define STOP_LINES_MAX 1000u                /* clients that a loop names when it stops */
 #define GROUP_PREFIX 0xFF                   /* of the queue of a shared subscription in the store */
@@ -39,9 +42,7 @@ struct ledger {
     struct map entries;
     struct list waiting, logged[BROKER_LOSS_CAUSES]; /* the oldest first */
     size_t logged_count[BROKER_LOSS_CAUSES];
-    size_t bytes, bytes_max;
-    usec_t second_began;
-    unsigned lines_left; /* in this second */
+    struct broker_loss_limit *limit;
 };
 
 struct alarm {
@@ -103,7 +104,7 @@ static struct entry *entry_new(struct ledger *g, const struct entry *key)
         name[i]->p = at;
         at += name[i]->n;
     }
-    g->bytes += entry_size(&e->loss);
+    atomic_fetch_add_explicit(&g->limit->bytes, entry_size(&e->loss), memory_order_relaxed);
     map_put(&g->entries, e->hash, e);
     list_push_back(&g->logged[e->loss.cause], &e->link);
     g->logged_count[e->loss.cause]++;
@@ -114,15 +115,20 @@ static void forget_oldest_logged(struct ledger *g, enum broker_loss_cause cause)
 {
     struct entry *e = container_of(list_pop_front(&g->logged[cause]), struct entry, link);
     g->logged_count[cause]--;
-    g->bytes -= entry_size(&e->loss);
+    atomic_fetch_sub_explicit(&g->limit->bytes, entry_size(&e->loss), memory_order_relaxed);
     map_del(&g->entries, e->hash, e);
     mem_free(e);
+}
+
+static bool is_above(const struct ledger *g, size_t bytes_max)
+{
+    return atomic_load_explicit(&g->limit->bytes, memory_order_relaxed) > bytes_max;
 }
 
 static void forget_logged_above(struct ledger *g, size_t bytes_max)
 {
     for (enum broker_loss_cause cause = 0; cause < BROKER_LOSS_CAUSES; cause++)
-        while (g->logged_count[cause] > 0 && g->bytes > bytes_max)
+        while (g->logged_count[cause] > 0 && is_above(g, bytes_max))
             forget_oldest_logged(g, cause);
 }
 
@@ -145,8 +151,9 @@ static struct entry *entry_ensure(const struct broker_loop *l, struct ledger *g,
     struct entry *e = entry_find(l, g, &key);
     if (likely(e))
         return e;
-    forget_logged_above(g, g->bytes_max);
-    return g->bytes > g->bytes_max ? others_ensure(l, g, loss) : entry_new(g, &key);
+    size_t bytes_max = loss->is_qos0 ? LEDGER_BYTES_MAX_QOS0 : LEDGER_BYTES_MAX;
+    forget_logged_above(g, bytes_max);
+    return is_above(g, bytes_max) ? others_ensure(l, g, loss) : entry_new(g, &key);
 }
 
 /* ---- the log ---- */
@@ -160,6 +167,8 @@ static const char *receiver_text(const struct entry *e)
     if (str_has_prefix(e->loss.client, STR("$share/")) ||
         str_has_prefix(e->loss.client, STR("$oshare/")))
         return " for a shared subscription";
+    if (e->loss.cause == BROKER_LOSS_FANOUT_LIMIT || e->loss.cause == BROKER_LOSS_NOT_STORED)
+        return " for a session"; /* the publisher's node does not know its state */
     return e->loss.is_connected ? " for a connected client" : " for a disconnected client";
 }
 
@@ -186,18 +195,17 @@ static void entry_log(struct broker_loop *l, struct ledger *g, struct entry *e)
     entry_mark_logged(g, e);
 }
 
-static bool take_line(const struct broker_loop *l, struct ledger *g)
+/* If two loops begin a second at once, a few more lines are logged. */
+static bool take_line(const struct broker_loop *l, const struct entry *e)
 {
-    usec_t now = broker_loop_now(l);
-    if (g->second_began == 0 || usec_until(g->second_began, now) >= USEC_SEC) {
-        unsigned share = LINES_PER_SEC / l->broker->loop_count;
-        g->second_began = now;
-        g->lines_left = share > LINES_PER_SEC_MIN ? share : LINES_PER_SEC_MIN;
+    struct broker_loss_limit *limit = &l->broker->loss_limit[e->loss.is_qos0];
+    uint64_t second = broker_loop_now(l) / USEC_SEC;
+    if (atomic_load_explicit(&limit->second, memory_order_relaxed) < second) {
+        atomic_store_explicit(&limit->second, second, memory_order_relaxed);
+        atomic_store_explicit(&limit->lines, 0, memory_order_relaxed);
     }
-    if (g->lines_left == 0)
-        return false;
-    g->lines_left--;
-    return true;
+    return atomic_fetch_add_explicit(&limit->lines, 1, memory_order_relaxed) <
+           (e->loss.is_qos0 ? LINES_PER_SEC_QOS0 : LINES_PER_SEC);
 }
 
 static struct entry *first_waiting(const struct ledger *g)
@@ -211,7 +219,7 @@ static void on_timer(void *arg, usec_t now)
     for (size_t i = 0; i < countof(l->losses->ledger); i++) {
         struct ledger *g = &l->losses->ledger[i];
         struct entry *e;
-        while ((e = first_waiting(g)) != NULL && e->due <= now && take_line(l, g))
+        while ((e = first_waiting(g)) != NULL && e->due <= now && take_line(l, e))
             entry_log(l, g, e);
         if (e)
             net_timer_set(l->net, &l->losses->timer, usec_add(now, USEC_SEC));
@@ -269,7 +277,7 @@ void broker_loss_record(struct broker_loop *l, const struct broker_loss *loss)
         return;
     const struct entry *first = first_waiting(g);
     bool is_next = first == e || first->due > now; /* no other line is overdue */
-    if (e->due <= now && is_next && take_line(l, g))
+    if (e->due <= now && is_next && take_line(l, e))
         entry_log(l, g, e);
     else if (!net_timer_is_set(&s->timer))
         net_timer_set(l->net, &s->timer, usec_add(now, USEC_SEC));
@@ -429,7 +437,7 @@ void broker_loss_init(struct broker_loop *l)
         list_init(&g->waiting);
         for (size_t cause = 0; cause < BROKER_LOSS_CAUSES; cause++)
             list_init(&g->logged[cause]);
-        g->bytes_max = LEDGER_BYTES_MAX / (i ? 16 : 1) / l->broker->loop_count;
+        g->limit = &l->broker->loss_limit[i];
     }
 }
 

@@ -29,6 +29,7 @@
 #include "broker/durability_priv.h"
 #include "broker/failure_priv.h"
 #include "broker/lookup_priv.h"
+#include "broker/loss_priv.h"
 #include "broker/order_priv.h"
 #include "broker/forward_priv.h"
 #include "broker/share_priv.h"
@@ -240,8 +241,9 @@ struct early_ack {
     struct broker_loop *loop;
     struct broker_tenant *tenant;
     uint64_t bytes, count;
-    uint32_t topic_len;
-    char topic[]; /* for reports */
+    uint32_t topic_len, client_len; /* client: the only receiver; empty if there are more */
+    bool is_qos0;
+    char topic[]; /* for reports; the client follows */
 };
 
 /* Counts and reports the sessions whose queue was full. The leader of their range logs each of them. */
@@ -266,6 +268,14 @@ static void early_insert_done(void *arg, const struct stores_inserted *r)
                           r->outcome != OUTCOME_OK ? e->count : r->refused);
     if (r->outcome == OUTCOME_OK)
         report_overflow(e->loop, e->tenant, r, str_view(e->topic, e->topic_len));
+    else /* other ranges may have answered */
+        broker_loss_record(e->loop, &(struct broker_loss){
+                                        .tenant = e->tenant->name,
+                                        .client = str_view(e->topic + e->topic_len, e->client_len),
+                                        .count = e->count - r->stored - r->pushed - r->dropped -
+                                                 r->displaced - r->duplicate - r->gone - r->away,
+                                        .cause = BROKER_LOSS_NOT_STORED,
+                                        .is_qos0 = e->is_qos0});
     e->loop->early_acked_bytes -= e->bytes;
     mem_free(e);
 }
@@ -283,14 +293,17 @@ static bool may_ack_early(const struct broker_publishing *p)
 /* Stores the message without a delivery, so that the acknowledgement does not wait for it. */
 static void insert_early(struct broker_publishing *p, const struct stores_receiver *r, size_t count)
 {
-    struct str topic = p->msg->topic;
-    struct early_ack *e = mem_alloc(sizeof(*e) + topic.n);
+    struct str topic = p->msg->topic, client = count == 1 ? r->client : STR("");
+    struct early_ack *e = mem_alloc(sizeof(*e) + topic.n + client.n);
     *e = (struct early_ack){.loop = p->loop,
                             .tenant = p->tenant,
-                            .bytes = sizeof(*e) + topic.n + p->msg->payload.n,
+                            .bytes = sizeof(*e) + topic.n + client.n + p->msg->payload.n,
                             .count = count,
-                            .topic_len = (uint32_t)topic.n};
+                            .topic_len = (uint32_t)topic.n,
+                            .client_len = (uint32_t)client.n,
+                            .is_qos0 = count == 1 ? r->qos == 0 : p->msg->qos == 0};
     memcpy(e->topic, topic.p, topic.n);
+    memcpy(e->topic + topic.n, client.p, client.n);
     p->loop->early_acked_bytes += e->bytes;
     broker_metric_add(broker_loop_metrics(p->loop, p->tenant), BROKER_M_MEMORY_ACKED, 1);
     /* Without the conn_id of the publisher, its disconnect does not cancel the insert. */
@@ -401,7 +414,7 @@ struct stores_receiver *broker_publishing_admit_receivers(struct broker_publishi
 {
     struct arena *a = net_loop_arena(p->loop->net);
     struct stores_receiver *r = arena_alloc(a, count * sizeof(*r));
-    size_t admitted = receivers_make(a, in, count, ordinary_count, p->msg, r);
+    size_t all = receivers_make(a, in, count, ordinary_count, p->msg, r), admitted = all;
     const struct session_settings *s = &p->tenant->loop[p->loop->index].settings->value;
     uint64_t len = p->msg->topic.n + p->msg->payload.n;
     if (p->stored_count + admitted > (uint64_t)s->max_persistent_fanout) {
@@ -413,6 +426,12 @@ struct stores_receiver *broker_publishing_admit_receivers(struct broker_publishi
         admitted = fit > p->stored_count ? (size_t)(fit - p->stored_count) : 0;
         fan_out_throttled(p, BROKER_EV_PERSISTENT_FANOUT_BYTES_THROTTLED);
     }
+    for (size_t i = admitted; i < all; i++)
+        broker_loss_record(p->loop, &(struct broker_loss){.tenant = p->tenant->name,
+                                                          .client = r[i].client,
+                                                          .count = 1,
+                                                          .cause = BROKER_LOSS_FANOUT_LIMIT,
+                                                          .is_qos0 = r[i].qos == 0});
     *out_count = admitted;
     if (admitted > 0)
         broker_metric_observe(broker_loop_metrics(p->loop, p->tenant), BROKER_M_PFANOUT,

@@ -3,8 +3,8 @@ import json
 import re
 import time
 
-from api_cases import (ADMIN, OPERATE, api_get, api_request, assert_equal, cluster_with_api, log_of, node,
-                       wait_detached, with_api)
+from api_cases import (ADMIN, OPERATE, api_get, api_request, assert_equal, assert_voter_count, cluster_with_api, log_of,
+                       node, wait_detached, with_api)
 from cluster_cases import retry
 from ctl_cases import checked_output, ctl
 from mqtt import PUBLISH, Client
@@ -151,3 +151,25 @@ def test_sessions_that_expire_together_are_all_logged(w):
     assert 'mqtt_dropped_messages_total{cause="session_expired",qos="1-2"} 900\n' in checked_output(ctl(w, n, "metrics"))
     assert n.terminate() == 0
     assert sorted(re.findall(r"dropped 3 messages .*: the session expired .*client_id=(\S+)", log_of(n))) == sorted(names)
+
+
+def test_drops_outside_queues_are_counted(w):
+    """Receivers above a fan-out limit, messages for a node that dies, and acknowledgements from memory without a quorum."""
+    ports = []
+    tenants = "tenants : { default : { MaxPersistentFanout = 1; Durability = 2; }; };\n"
+    nodes = w.cluster(3, prepare=lambda n: (n.edit("data_dir", tenants + "data_dir"), ports.append(with_api(n))))
+    retry(lambda: [assert_voter_count(p, 3) for p in ports])
+    for name, topic in (("one", "wide"), ("two", "wide"), ("only", "narrow")):
+        absent(nodes[0], ports[0], name, topic)
+    clean = subscriber(nodes[2], "clean", "live", expiry=0)
+    c = Client(nodes[0].port, 5)
+    c.connect("publisher")
+    assert c.publish("wide", "x", 1) == 0x97
+    assert [x["clientId"] for x in drop_alarms(ports[0])["fanout_limit"]["clients"]] in (["one"], ["two"])
+    nodes[2].kill()
+    assert c.publish("live", "x", 1) == 0
+    retry(lambda: assert_equal(logged(nodes, "clean sessions ended with their node"), 1))
+    nodes[1].kill()
+    assert c.publish("narrow", "x", 1) == 0
+    retry(lambda: assert_equal(logged(nodes, "could not be stored tenant=default client_id=only"), 1))
+    clean.drop()

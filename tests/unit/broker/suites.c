@@ -9,6 +9,11 @@ Suite *unit_suites(int i)
         suite_acl,       suite_metric,          suite_auth,     suite_restore,   suite_slow,
         suite_limit,     suite_plugin,          suite_peer,     suite_isolation, suite_jwt,
         suite_http,      suite_throttle,        suite_account,  suite_share,     suite_connect,
-        suite_loop_link, suite_settings_update, suite_arrivals, suite_forward};
+        suite_loop_link, suite_settings_update, suite_arrivals, suite_forward,   suite_loss};
     return i < (int)countof(suite) ? suite[i]() : NULL;
+}
+
+void suites_skip_time(usec_t time)
+{
+    atomic_fetch_add(&steady_now, time);
 }

@@ -1,11 +1,16 @@
 /* The suites of broker.  SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+#include "base/usec.h"
 #include "unit/unit.h"
+
+/* Advances the clocks of the process. */
+void suites_skip_time(usec_t time);
 
 Suite *suite_acl(void);
 Suite *suite_arrivals(void);
 Suite *suite_forward(void);
+Suite *suite_loss(void);
 Suite *suite_metric(void);
 Suite *suite_auth(void);
 Suite *suite_restore(void);
