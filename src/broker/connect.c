@@ -25,6 +25,7 @@
 #include "broker/join_priv.h"
 #include "broker/limit_priv.h"
 #include "broker/quota_priv.h"
+#include "broker/retained_priv.h"
 #include "broker/settings_update_priv.h"
 #include "broker/share_priv.h"
 #include "broker/throttle.h"
@@ -434,6 +435,7 @@ static void connect_attached(void *arg, const struct stores_attached *a)
     c->inbox_reader->qos0_known_seq = a->qos0_next_seq;
     c->inbox_reader->qos0_acked_seq = c->inbox_reader->qos0_committed_seq = a->qos0_acked_seq;
     c->inbox_reader->head_seq = c->inbox_reader->deleted_seq = a->acked_seq + 1;
+    broker_retained_resume(c, a);
     session_notify_attached(c, a);
     broker_conn_unref(c);
 }

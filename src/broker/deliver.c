@@ -229,9 +229,9 @@ void broker_deliver_local(struct broker_loop *l, const struct broker_targets *t,
         d.sub_id_count = target->sub_id_count;
         count[target->qos]++;
         d.is_without_backpressure = to->is_without_backpressure;
-        if (unlikely(msg->is_retain && to->overtaken))
-            broker_retained_mark_overtaken(to, msg);
         int r = session_deliver(to->session, &d, broker_conn_prepare_out(to));
+        if (unlikely(msg->is_retain && to->overtaken) && r != SESSION_DELIVER_E_DROPPED)
+            broker_retained_mark_overtaken(to, msg);
         if (likely(r == 0))
             note_sent(to, &d);
         else

@@ -86,7 +86,7 @@ static int deliver_stored(struct broker_conn *c, const struct stores_delivery *i
     if (in->offset != 0 && r != SESSION_DELIVER_E_FULL)
         offset_remember(c->inbox_reader, in);
     if (unlikely(is_replay) && r != SESSION_DELIVER_E_FULL)
-        broker_retained_replay_done(c);
+        broker_retained_replay_done(c, in);
     if (r == SESSION_DELIVER_E_DROPPED) {
         broker_deliver_flush_counts(c, &c->loop->deliver_out);
         broker_conn_mark_dirty(c);

@@ -17,6 +17,17 @@ struct broker_retained_sub {
 void broker_retained_begin(struct broker_conn *c, struct str filter,
                            const struct broker_retained_sub *sub);
 
+/* Sets the fields of `out` with which the inbox stores the start of the replay. position is the
+ * memory for them. */
+void broker_retained_prepare_sub(const struct broker_conn *c, const struct broker_retained_sub *sub,
+                                 struct buf *position, struct stores_sub *out);
+
+/* Continues the replays that earlier connections of the session have not finished. */
+void broker_retained_resume(struct broker_conn *c, const struct stores_attached *a);
+
+/* The client has unsubscribed: no further pages of this filter follow. */
+void broker_retained_cancel(struct broker_conn *c, struct str filter);
+
 /* Called in pairs: from SUBSCRIBE until the retained messages are requested. */
 void broker_retained_watch(struct broker_conn *c);
 void broker_retained_unwatch(struct broker_conn *c);
@@ -33,7 +44,7 @@ bool broker_retained_is_backlog(const struct broker_conn *c, const struct stores
 /* Was a newer live message of this topic delivered before such a stored delivery? */
 bool broker_retained_is_overtaken(const struct broker_conn *c, struct str topic);
 /* Such a delivery was sent or dropped. */
-void broker_retained_replay_done(struct broker_conn *c);
+void broker_retained_replay_done(struct broker_conn *c, const struct stores_delivery *d);
 
 /* Continues when the client has taken messages. */
 void broker_retained_continue(struct broker_conn *c);

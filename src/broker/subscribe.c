@@ -123,6 +123,8 @@ static void subscribe_filter_done(struct subscribe_request *s, uint32_t index, u
     s->code[index] = code;
     if (index < s->count)
         subscribe_report(s, &s->item[index], code);
+    if (index < s->count && s->is_unsubscribe && code == 0)
+        broker_retained_cancel(c, s->item[index].text);
     if (index < s->count && s->item[index].pending)
         broker_pending_end(c->loop, s->item[index].pending);
     must(s->filters_left > 0);
@@ -499,7 +501,13 @@ static void subscribe_one(struct broker_conn *c, struct filter_item *item,
     if (session_is_persistent(c->session)) {
         struct stores_session s = session_of(c);
         struct stores_sub sub = stored_sub(c, in, item->request->sub_id);
+        struct broker_retained_sub retained = {item->qos, item->no_local, item->request->sub_id};
+        struct buf position = {0};
+        if (item->retained_filter.p)
+            broker_retained_prepare_sub(c, &retained, &position, &sub);
+        sub.is_replay_only_if_new = position.n > 0 && in->retain_handling == 1;
         stores_sub(c->loop->stores, &s, &sub, stored_subscribe_done, item);
+        buf_deinit(&position);
     } else if (item->is_shared) {
         subscribe_shared(c, item, in);
     } else {

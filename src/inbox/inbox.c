@@ -147,6 +147,7 @@ void inbox_attach_reply_put(const struct inbox_machine *m, struct buf *reply,
     inbox_put_u64(reply, INBOX_T_SENT, s->sent);
     inbox_put_u64(reply, INBOX_T_FLOOR, inbox_inbound_floor(s));
     inbox_put_owner(reply, old);
+    inbox_replay_reply_put(reply, s);
     if (s->live == NULL)
         return;
     size_t opened = codec_record_open(reply, INBOX_T_PHASES);
@@ -390,6 +391,9 @@ static void apply(void *arg, const struct range_apply *in, struct range_out *out
         break;
     case INBOX_K_UNSUB:
         inbox_apply_unsub(&st, &f);
+        break;
+    case INBOX_K_REPLAY:
+        inbox_apply_replay(&st, &f);
         break;
     case INBOX_K_INSERT:
         inbox_apply_insert(&st);

@@ -169,6 +169,12 @@ struct inbox_sub {
  * session and filter. */
 void inbox_command_sub(struct buf *out, const struct inbox_ref *ref, const struct inbox_sub *s,
                        uint32_t sub_max);
+/* Appended to a sub: begins the replay of retained messages at this position, which is opaque here.
+ * Needs format 3. */
+void inbox_command_sub_replay(struct buf *out, struct str position, bool is_only_if_new);
+/* Moves a replay on. An empty position ends it. INBOX_E_NO_SUB: the subscription has ended. */
+void inbox_command_replay(struct buf *out, const struct inbox_ref *ref, struct str filter,
+                          struct str position);
 void inbox_command_unsub(struct buf *out, const struct inbox_ref *ref, struct str filter);
 
 /* What the queues may hold. 0: no limit. */
@@ -288,12 +294,15 @@ struct inbox_reply {
     struct str phases; /* attach: phases of messages above acked; read with inbox_reply_phase */
     /* attach: inbound packet identifiers without PUBREL; read with inbox_reply_received */
     struct str received;
+    struct str replays; /* attach: read with inbox_reply_replay */
     struct str results; /* insert: one byte for each receiver */
     /* insert: user of the last receiver whose queue was full; leaders of older versions omit it */
     struct str user;
     struct str member;  /* assign */
 };
 must_use bool inbox_reply_decode(struct str bytes, struct inbox_reply *out);
+must_use bool inbox_reply_replay(struct str *rest, struct str *out_filter,
+                                 struct str *out_position);
 must_use bool inbox_reply_phase(struct str *rest, struct inbox_msg_phase *out);
 must_use bool inbox_reply_received(struct str *rest, uint16_t *out_packet_id,
                                    uint64_t *out_exchange);

@@ -134,6 +134,7 @@ struct inbox_session {
     /* for each filter: varint length, filter, options, varint sub id (inbox_subs_encoded) */
     char *subs;
     struct inbox_subs_index *subs_index; /* not replicated; NULL: few filters */
+    struct map *replays;                 /* by filter (replay.c); NULL: none */
     uint64_t incarnation, attach_seq;
     uint64_t token; /* of the last attach */
     uint64_t created_hlc, detached_hlc;
@@ -237,6 +238,7 @@ enum inbox_tag {
     INBOX_T_DISK_FREE,
     INBOX_T_DROPPED,
     INBOX_T_GARBAGE,
+    INBOX_T_REPLAY,
     INBOX_T_COUNT,
 };
 
@@ -250,6 +252,7 @@ enum inbox_flag {
     INBOX_FLAG_FIXED_FLOOR = 64,
     INBOX_FLAG_LONG = 128,
     INBOX_FLAG_REJECTING = 256,
+    INBOX_FLAG_IF_NEW = 1 << 15,
 };
 
 enum inbox_kind { /* kinds of records; the numbers are stored in logs, so new ones come last */
@@ -280,6 +283,7 @@ enum inbox_kind { /* kinds of records; the numbers are stored in logs, so new on
                   INBOX_K_ASSIGN,
                   INBOX_K_Q_ATTACHED,
                   INBOX_K_PURGE,
+                  INBOX_K_REPLAY,
 };
 #define INBOX_VERSION 1
 
@@ -358,7 +362,8 @@ void inbox_key_shared(struct buf *out, struct str tenant, uint8_t shared_group, 
  *   i                     the user name              t incarnation seq  a message of the backlog
  *   k                     the counters of the queues w         the will
  *   m                     identity, owner, limits    x         the next exchange number
- *   n seq                 the note of a row t        z seq     a queued QoS 0 message */
+ *   n seq                 the note of a row t        y filter  the position of a replay
+ *                                                    z seq     a queued QoS 0 message */
 void inbox_key_row(struct buf *out, struct str tenant, struct str client, char letter);
 
 /* --- sessions: session.c */
@@ -553,6 +558,18 @@ void inbox_dedup_loaded(struct inbox_dedup *d);
 uint64_t inbox_dedup_hash(const struct inbox_dedup *d);
 void inbox_dedup_free(struct inbox_dedup *d);
 
+/* --- retained messages that are still to come: replay.c */
+
+/* Stores the position for a subscription of s. An empty one ends the replay. */
+void inbox_replay_set(struct inbox_apply_ctx *st, struct inbox_session *s, struct str filter,
+                      struct str position);
+void inbox_apply_replay(struct inbox_apply_ctx *st, const struct inbox_fields *f);
+void inbox_replay_reply_put(struct buf *reply, const struct inbox_session *s);
+void inbox_replay_delete_rows(struct inbox_apply_ctx *st, const struct inbox_session *s);
+void inbox_replay_load(struct inbox_session *s, struct str filter, struct str position);
+uint64_t inbox_replay_hash(const struct inbox_session *s);
+void inbox_replay_free_all(struct inbox_session *s);
+
 /* --- commands */
 
 void inbox_apply_insert(struct inbox_apply_ctx *st);
@@ -580,6 +597,7 @@ void inbox_apply_unsub(struct inbox_apply_ctx *st, const struct inbox_fields *f)
 int inbox_query(void *arg, uint64_t hlc, struct str request, struct buf *reply,
                 struct range_scan *scan);
 void inbox_subs_add(struct inbox_session *s, const struct inbox_sub *sub);
+bool inbox_subs_has(struct inbox_session *s, struct str filter);
 void inbox_subs_free(struct inbox_session *s);
 /* all subscriptions, for inbox_sub_next; valid until the next change */
 struct str inbox_subs_encoded(const struct inbox_session *s);

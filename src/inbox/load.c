@@ -203,6 +203,9 @@ static void load_row(struct inbox_machine *m, struct inbox_session *s, const str
             inbox_subs_add(s, &(struct inbox_sub){r->rest, (uint8_t)f->u[INBOX_T_OPTIONS],
                                                   (uint32_t)f->u[INBOX_T_SUB_ID]});
         break;
+    case 'y':
+        inbox_replay_load(s, r->rest, f->s[INBOX_T_REPLAY]);
+        break;
     case 'w': /* will */
         mem_free(s->will);
         s->will = inbox_will_new((uint32_t)f->u[INBOX_T_DELAY], f->s[INBOX_T_MESSAGE]);

@@ -208,6 +208,7 @@ static void session_release(struct inbox_machine *m, struct inbox_session *s)
     inbox_live_free(s->live);
     mem_free(s->will);
     inbox_subs_free(s);
+    inbox_replay_free_all(s);
     inbox_tenant_unref(m, s->tenant);
     mem_free(s);
 }
@@ -498,6 +499,7 @@ void inbox_session_end(struct inbox_apply_ctx *st, struct inbox_session *s,
         buf_put_str(&m->key, sub.filter);
         range_out_del(st->out, buf_str(&m->key));
     }
+    inbox_replay_delete_rows(st, s);
     (void)inbox_queue_clear(st, s, cause);
     if (s->live != NULL) {
         inbox_dedup_delete_rows(st, s);

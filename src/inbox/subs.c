@@ -115,6 +115,13 @@ static bool find_sub(struct inbox_session *s, struct str filter, size_t *out_at,
     return false;
 }
 
+bool inbox_subs_has(struct inbox_session *s, struct str filter)
+{
+    struct inbox_sub sub;
+    size_t at, len;
+    return find_sub(s, filter, &at, &len, &sub);
+}
+
 /* Removes a subscription from memory. With an index, its bytes stay until the next compaction. */
 static void remove_sub(struct inbox_session *s, size_t at, size_t len, struct str filter)
 {
@@ -208,6 +215,8 @@ void inbox_apply_sub(struct inbox_apply_ctx *st, const struct inbox_fields *f)
     inbox_put_u64(v, INBOX_T_OPTIONS, sub.options);
     inbox_put_u64(v, INBOX_T_SUB_ID, sub.sub_id);
     range_out_put(st->out, sub_key(st, s, sub.filter), buf_str(v));
+    if (f->s[INBOX_T_REPLAY].n > 0 && !(exists && (f->u[INBOX_T_FLAGS] & INBOX_FLAG_IF_NEW)))
+        inbox_replay_set(st, s, sub.filter, f->s[INBOX_T_REPLAY]);
 }
 
 void inbox_apply_unsub(struct inbox_apply_ctx *st, const struct inbox_fields *f)
@@ -223,5 +232,6 @@ void inbox_apply_unsub(struct inbox_apply_ctx *st, const struct inbox_fields *f)
     }
     reply_with_old_options(st, INBOX_OK, &old);
     range_out_del(st->out, sub_key(st, s, f->s[INBOX_T_FILTER]));
+    inbox_replay_set(st, s, f->s[INBOX_T_FILTER], STR(""));
     remove_sub(s, at, len, f->s[INBOX_T_FILTER]);
 }

@@ -227,6 +227,21 @@ void inbox_command_sub(struct buf *out, const struct inbox_ref *ref, const struc
     inbox_put_u64(out, INBOX_T_LIMIT, sub_max);
 }
 
+void inbox_command_sub_replay(struct buf *out, struct str position, bool is_only_if_new)
+{
+    inbox_put_str(out, INBOX_T_REPLAY, position);
+    inbox_put_u64(out, INBOX_T_FLAGS, is_only_if_new ? INBOX_FLAG_IF_NEW : 0u);
+}
+
+void inbox_command_replay(struct buf *out, const struct inbox_ref *ref, struct str filter,
+                          struct str position)
+{
+    command_begin(out, INBOX_K_REPLAY);
+    put_ref(out, ref);
+    inbox_put_str(out, INBOX_T_FILTER, filter);
+    inbox_put_str(out, INBOX_T_REPLAY, position);
+}
+
 void inbox_command_unsub(struct buf *out, const struct inbox_ref *ref, struct str filter)
 {
     command_begin(out, INBOX_K_UNSUB);
@@ -419,6 +434,7 @@ bool inbox_reply_decode(struct str bytes, struct inbox_reply *out)
     out->sub_id = (uint32_t)f.u[INBOX_T_SUB_ID];
     out->phases = f.s[INBOX_T_PHASES];
     out->received = f.s[INBOX_T_RECEIVED];
+    out->replays = f.s[INBOX_T_REPLAY];
     out->results = f.s[INBOX_T_LIST];
     out->user = f.s[INBOX_T_USER];
     out->member = f.s[INBOX_T_MEMBER];

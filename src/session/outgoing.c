@@ -382,6 +382,22 @@ int session_deliver(struct session *s, const struct session_delivery *d, struct 
     return enqueue(s, &o, out);
 }
 
+bool session_has_spare_room(const struct session *s, uint8_t qos, size_t cost,
+                            const struct session_out *out)
+{
+    const struct session_flow *f = s->flow;
+    uint64_t count = f != NULL ? f->queue[qos > 0].count : 0;
+    if (count == 0 && has_output_room(out) && (qos == 0 || has_window(s, qos)))
+        return true;
+    uint64_t count_max = qos == 0 ? session_settings_qos0_count_max(s->settings)
+                                  : (uint64_t)s->settings->session_inbox_size;
+    for (const struct budget *b = s->budget; b != NULL; b = b->parent)
+        if (budget_used(b) + cost > atomic_load_explicit(&b->limit, memory_order_relaxed) / 2)
+            return false;
+    return (count_max == 0 || count < count_max / 2) &&
+           session_queue_bytes(s) + cost <= s->queue_bytes_max / 2;
+}
+
 /* The number of messages from the inbox that can be sent now. */
 uint32_t session_send_capacity(const struct session *s, const struct session_out *out)
 {

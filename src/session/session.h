@@ -389,6 +389,11 @@ enum session_deliver_outcome {
  * and the access rules. */
 int session_deliver(struct session *s, const struct session_delivery *d, struct session_out *out);
 
+/* Tells whether a message of this codec_msg_cost can be sent now, or be queued so that half of each
+ * limit stays free for other messages. */
+bool session_has_spare_room(const struct session *s, uint8_t qos, size_t cost,
+                            const struct session_out *out);
+
 /* The number of stored messages that can be sent now; 0 while the output buffer is full. */
 uint32_t session_send_capacity(const struct session *s, const struct session_out *out);
 

@@ -170,6 +170,14 @@ static void report_result(struct attach *attach, enum outcome outcome,
         received = mem_grow(received, &received_cap, result.received_count + 1, sizeof *received);
         received[result.received_count++] = inbound;
     }
+    struct stores_replay *replays = NULL, replay;
+    size_t replay_cap = 0;
+    rest = reply->replays;
+    while (outcome == OUTCOME_OK && inbox_reply_replay(&rest, &replay.filter, &replay.position)) {
+        replays = mem_grow(replays, &replay_cap, result.replay_count + 1, sizeof *replays);
+        replays[result.replay_count++] = replay;
+    }
+    result.replays = replays;
     result.phases = phases;
     result.received = received;
     update_live_session(attach, &result);
@@ -178,6 +186,7 @@ static void report_result(struct attach *attach, enum outcome outcome,
     stores_push_deliver_deferred(attach->op.client, tenant_of(attach), client_of(attach));
     mem_free(phases);
     mem_free(received);
+    mem_free(replays);
 }
 
 static void attach_free(struct attach *attach)

@@ -240,6 +240,7 @@ struct match {
     struct retain_message *found;
     size_t count, cap, large_index; /* large_index: the entry of `found` that is being read */
     struct buf *large_replies;      /* replies for large messages, by index of `found` */
+    size_t large_bytes;
 };
 
 /* Passes the messages of the page to the callback, and frees the request. */
@@ -301,6 +302,11 @@ static void on_large_reply(struct stores_op *op, enum outcome outcome, const str
     struct retain_message m;
     if (retain_reply_get(buf_str(b), stores_time(op->client), &m) == RETAIN_GET_FOUND) {
         match->found[match->large_index++] = m;
+        match->large_bytes += b->n;
+        if (match->large_bytes >= PAGE_BYTES_MAX && match->large_index < match->count) {
+            match->count = match->large_index;
+            match->next_after = m.topic;
+        }
     } else { /* deleted or expired in the meantime */
         buf_deinit(b);
         match->count--;

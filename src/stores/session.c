@@ -312,6 +312,18 @@ void stores_sub(struct stores_client *c, const struct stores_session *s,
     request->is_add = true;
     latest_sub_begin(request);
     inbox_command_sub(&request->op.bytes, &ref, &in, sub->sub_max);
+    inbox_command_sub_replay(&request->op.bytes, sub->replay_position, sub->is_replay_only_if_new);
+    stores_op_send(&request->op);
+}
+
+void stores_replay_save(struct stores_client *c, const struct stores_session *s,
+                        const struct stores_replay *replay, stores_done *done, void *arg)
+{
+    struct session_op *request = session_op_new(c, s->tenant, s->client, finish_with_outcome);
+    struct inbox_ref ref = ref_of(s);
+    request->done = done;
+    request->arg = arg;
+    inbox_command_replay(&request->op.bytes, &ref, replay->filter, replay->position);
     stores_op_send(&request->op);
 }
 

@@ -237,6 +237,10 @@ struct stores_inbound_qos2 { /* a QoS 2 message of the client that is not releas
     uint64_t exchange;
 };
 
+struct stores_replay { /* retained messages that a subscription has still to get */
+    struct str filter, position;
+};
+
 struct stores_attached {
     enum outcome outcome;
     uint64_t incarnation, attach_seq;
@@ -251,6 +255,8 @@ struct stores_attached {
     size_t phase_count;
     const struct stores_inbound_qos2 *received;
     size_t received_count;
+    const struct stores_replay *replays;
+    size_t replay_count;
 };
 typedef void stores_attached_cb(void *arg, const struct stores_attached *a);
 
@@ -280,6 +286,9 @@ struct stores_sub {
     uint32_t sub_id;
     uint32_t sub_max;    /* MaxTopicFiltersPerInbox */
     uint32_t member_max; /* MaxSharedGroupMembers */
+    /* With stores_has_long_queues: a replay begins at this position, which is opaque. Empty: none. */
+    struct str replay_position;
+    bool is_replay_only_if_new;
 };
 /* OK: a new subscription. E_EXISTS: options of an existing one were replaced. In both cases it is
  * committed, and the index of this node matches it. E_LIMIT, E_CONFLICT, E_NO_SESSION. */
@@ -289,6 +298,9 @@ void stores_sub(struct stores_client *c, const struct stores_session *s,
  * of this node, which share one route. */
 bool stores_sub_is_known(const struct stores_client *c, struct str tenant, struct str client,
                          const struct codec_topic_filter *f);
+/* Stores the position of a replay for later attaches. An empty one ends the replay. E_NO_SUB. */
+void stores_replay_save(struct stores_client *c, const struct stores_session *s,
+                        const struct stores_replay *replay, stores_done *done, void *arg);
 /* E_NO_SUB: there was no such subscription. */
 void stores_unsub(struct stores_client *c, const struct stores_session *s,
                   const struct stores_sub *sub, stores_done *done, void *arg);
@@ -442,7 +454,7 @@ typedef void stores_retained_cb(void *arg, const struct stores_retained *r);
 void stores_retain_last_write(struct stores_client *c, struct str tenant, struct str topic,
                               stores_retained_cb *cb, void *arg);
 
-/* Reads one page of at most count_max messages, without expired ones. A page may be empty although
- * others follow. */
+/* Reads one page of at most count_max messages, without expired ones. A page ends with the
+ * message that brings it to about 1 MiB. It may be empty although others follow. */
 void stores_retain_match(struct stores_client *c, struct str tenant, struct str filter,
                          struct str after, uint32_t count_max, stores_retained_cb *cb, void *arg);

@@ -20,6 +20,7 @@ struct stores {
     uint64_t last_number; /* the last incarnation or exchange number */
     unsigned wills_done;
     bool are_wills_published;
+    bool has_retained;
     unsigned retain_puts, retain_streak; /* the streak counts puts of last_topic in a row */
     char last_topic[64];                 /* of the last retained message */
     bool is_held[FAKE_STORES_OP_COUNT];
@@ -94,6 +95,17 @@ static struct dist_index *peer_index_new(void)
     return x;
 }
 
+static void complete_retained(const struct call *call)
+{
+    static const struct codec_msg msg[] = {
+        {.topic = {"f/1", 3}, .payload = {"1", 1}, .qos = 1, .is_retain = true},
+        {.topic = {"f/2", 3}, .payload = {"2", 1}, .qos = 1, .is_retain = true}};
+    bool has_page = call->outcome == OUTCOME_OK && call->stores->has_retained;
+    call->retained(call->arg, &(struct stores_retained){.outcome = call->outcome,
+                                                        .msg = msg,
+                                                        .msg_count = has_page ? countof(msg) : 0});
+}
+
 static void call_complete(struct net_loop *here, struct net_message *message)
 {
     struct call *call = container_of(message, struct call, message);
@@ -122,7 +134,7 @@ static void call_complete(struct net_loop *here, struct net_message *message)
     if (call->session_info)
         call->session_info(call->arg, outcome, &(struct stores_session_info){.detached_ms = 0});
     if (call->retained)
-        call->retained(call->arg, &(struct stores_retained){.outcome = outcome});
+        complete_retained(call);
     if (call->fetched)
         call->fetched(call->arg, &(struct stores_fetched){.outcome = outcome});
     if (call->match)
@@ -219,6 +231,11 @@ struct str fake_stores_inserted(const struct stores *s)
 void fake_stores_add_subscriber(struct stores *s, const char *tenant, const char *filter)
 {
     index_add(s->index, s->owner, tenant, filter);
+}
+
+void fake_stores_add_retained(struct stores *s)
+{
+    s->has_retained = true;
 }
 
 unsigned fake_stores_retain_puts(const struct stores *s)
@@ -360,6 +377,19 @@ void stores_sub(struct stores_client *c, const struct stores_session *s,
     (void)s;
     (void)sub;
     call_with_done(c, FAKE_STORES_SUB, done, arg);
+}
+
+void stores_replay_save(struct stores_client *c, const struct stores_session *s,
+                        const struct stores_replay *replay, stores_done *done, void *arg)
+{
+    (void)s, (void)replay;
+    call_with_done(c, FAKE_STORES_REPLAY_SAVE, done, arg);
+}
+
+bool stores_has_long_queues(const struct stores_client *c)
+{
+    (void)c;
+    return true;
 }
 
 void stores_unsub(struct stores_client *c, const struct stores_session *s,

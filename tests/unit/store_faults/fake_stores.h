@@ -20,6 +20,7 @@ enum fake_stores_op {
     FAKE_STORES_RECEIVE,
     FAKE_STORES_ASSIGN,
     FAKE_STORES_MATCH,
+    FAKE_STORES_REPLAY_SAVE,
     FAKE_STORES_OP_COUNT,
 };
 
@@ -30,6 +31,9 @@ void fake_stores_set_outcome(struct stores *s, enum fake_stores_op op, enum outc
 
 /* A disconnected session subscribes to filter, which may begin with $share/g/. */
 void fake_stores_add_subscriber(struct stores *s, const char *tenant, const char *filter);
+
+/* From now on each filter matches two retained messages, with the payloads "1" and "2". */
+void fake_stores_add_retained(struct stores *s);
 
 /* Holds back all later operations of this kind. */
 void fake_stores_hold(struct stores *s, enum fake_stores_op op);

@@ -189,6 +189,37 @@ START_TEST(subscribe_fails_when_the_route_is_not_added)
 }
 END_TEST
 
+START_TEST(failed_page_of_retained_messages_is_read_again)
+{
+    ck_assert_uint_eq(CONNECT_CLEAN(), 0);
+    fake_stores_add_retained(stores);
+    fake_stores_set_outcome(stores, FAKE_STORES_RETAIN_MATCH, OUTCOME_E_UNAVAILABLE);
+    ck_assert_uint_eq(subscribe(), 1);
+    wait_for_event(BROKER_EV_MATCH_RETAIN_ERROR);
+    fake_stores_set_outcome(stores, FAKE_STORES_RETAIN_MATCH, OUTCOME_OK);
+    ck_str(receive_packet(3), STR("\0\3f/1\0\1\0"
+                                  "1"));
+    ck_str(receive_packet(3), STR("\0\3f/2\0\2\0"
+                                  "2"));
+}
+END_TEST
+
+/* The position is saved only after the whole page is in the inbox. */
+START_TEST(failed_inserts_of_retained_messages_are_repeated)
+{
+    ck_assert_uint_eq(CONNECT_STORED(), 0);
+    fake_stores_add_retained(stores);
+    fake_stores_hold(stores, FAKE_STORES_REPLAY_SAVE);
+    fake_stores_set_outcome(stores, FAKE_STORES_INSERT, OUTCOME_E_UNAVAILABLE);
+    ck_assert_uint_eq(subscribe(), 1);
+    wait_for_event(BROKER_EV_MATCH_RETAIN_ERROR);
+    fake_stores_set_outcome(stores, FAKE_STORES_INSERT, OUTCOME_OK);
+    TURN_UNTIL(fake_stores_held_count(stores) == 1);
+    ck_str(fake_stores_inserted(stores), STR("1212"));
+    ck_assert(fake_stores_complete_last(stores));
+}
+END_TEST
+
 /* A refused subscription leaves no trace: the next attempt is a new one, and nothing needs to be
  * undone. */
 START_TEST(subscribe_fails_when_the_group_is_full)
@@ -549,6 +580,8 @@ Suite *unit_suites(int i)
     tcase_add_test(t, unknown_authentication_method);
     tcase_add_test(t, subscribe_fails_when_the_route_is_not_added);
     tcase_add_test(t, subscribe_fails_when_the_group_is_full);
+    tcase_add_test(t, failed_page_of_retained_messages_is_read_again);
+    tcase_add_test(t, failed_inserts_of_retained_messages_are_repeated);
     tcase_add_test(t, subscribe_fails_when_the_subscription_is_not_stored);
     tcase_add_test(t, subscribe_succeeds_without_retained_messages);
     tcase_add_test(t, publish_fails_when_the_message_is_not_retained);
