@@ -40,7 +40,8 @@ void api_put_queue(struct buf *b, const struct stores_session_info *s)
         api_put_bool(b, "online", s->detached_ms == 0);
     api_put_number(b, "queued", s->queue_count + s->qos0_count);
     api_put_number(b, "queuedBytes", s->bytes);
-    api_put_number(b, "dropped", s->dropped);
+    if (s->dropped) /* the old data format does not count them */
+        api_put_number(b, "dropped", s->dropped);
 }
 
 static int compare_longest_first(const void *a, const void *b)

@@ -178,6 +178,7 @@ static void put_queue(const struct explain *ex, struct buf *b)
     if (ex->is_stored) {
         api_put_number(b, "bytes", s->bytes);
         api_put_number(b, "limit", s->limit);
+        api_put_number(b, "sessionDropped", s->dropped);
         if (s->detached_ms && s->expiry_sec < UINT32_MAX)
             api_put_number(b, "expiresAt", s->detached_ms + s->expiry_sec * UINT64_C(1000));
     }

@@ -238,9 +238,19 @@ bool api_params_decode(struct api_request *req)
     return true;
 }
 
+/* In the store, names that are not UTF-8 belong to shared subscriptions. */
+static bool check_client_id(struct api_request *req)
+{
+    if (str_is_utf8_text(api_header(req, "client_id")))
+        return true;
+    api_reply_text(req, 400, "client_id is not valid UTF-8");
+    return false;
+}
+
 bool api_params_check(struct api_request *req)
 {
-    return check_all_known(req) && check_no_query(req) && check_required(req);
+    return check_all_known(req) && check_no_query(req) && check_required(req) &&
+           check_client_id(req);
 }
 
 bool api_require_not_empty(struct api_request *req, const char *name)

@@ -145,6 +145,11 @@ static void host_dropped(void *arg, unsigned loop, const struct stores_dropped *
         [STORES_DROP_GROUP_ENDED] = BROKER_LOSS_GROUP_ENDED,
     };
     struct broker *b = arg;
+    /* The node of the publisher counts the messages that a full queue does not take. */
+    bool was_queued = d->cause != STORES_DROP_LIMIT && d->cause != STORES_DROP_DISK;
+    struct broker_tenant *t = was_queued ? broker_tenant_find(b, d->tenant) : NULL;
+    if (t)
+        broker_metric_add(broker_loop_metrics(&b->loop[loop], t), BROKER_M_DROP_QUEUED, d->count);
     broker_loss_record(&b->loop[loop], &(struct broker_loss){.tenant = d->tenant,
                                                              .client = d->client,
                                                              .user = d->user,

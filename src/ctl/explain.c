@@ -69,6 +69,9 @@ static void show_queue(const struct codec_json *q, uint64_t now_ms, struct buf *
         buf_printf(out, "the session and its queue end in %.*s\n",
                    STR_ARG(format_interval(now_ms, number_of(q, "expiresAt"), text)));
     show_range(GET(q, "range"), out);
+    if (number_of(q, "sessionDropped"))
+        buf_printf(out, "dropped by the queue of the session: %llu\n",
+                   number_of(q, "sessionDropped"));
     while (codec_json_next(dropped, &at, &why, &count))
         if (codec_json_u64(count))
             buf_printf(out, "dropped since the client connected: %llu (%.*s)\n",

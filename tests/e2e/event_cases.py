@@ -22,7 +22,7 @@ SRC = os.path.join(HERE, "../../src/broker")
 NOT_RAISED_HERE = {"mqtt.read.paused.count", "mqtt.drop.link.count", "mqtt.route.cache.evict.count", "mqtt.ex.stalled.count",
                    "mqtt.drop.resource.count", "mqtt.memory.slowed.count", "mqtt.memory.shed.count", "mqtt.memory.refused.count",
                    "mqtt.session.mem.gauge", "mqtt.drop.expired.count", "mqtt.drop.closed.count",
-                   "mqtt.drop.memory.count"}
+                   "mqtt.drop.memory.count", "mqtt.drop.queued.count"}
 # NO_CHANCE: covered by overload_cases, raised only under load, or lost by a fault
 
 

@@ -69,6 +69,7 @@ def test_drops_raise_an_alarm_with_their_clients(w):
     assert re.search(r"warning: 30 messages were dropped because the queue was at its limit \(\d+ s ago\): 30 for away\n +-> raise SessionInboxSize", output), output
     assert re.search(r"^away +default +30 +1, 2 .* the queue was at its limit\naway +default +15 +0 ", checked_output(ctl(w, nodes[2], "drops", "away")), re.M)
     assert api_get(ports[1], "/session/inbox", client_id="away", **T)["dropped"] == 30
+    assert "dropped by the queue of the session: 30" in checked_output(ctl(w, nodes[0], "explain", "away", "a"))
     assert api_request(ports[1], "DELETE", "/drops/alarms", token=OPERATE) == (200, '{"acknowledged":30}')
     assert [drop_alarms(port) for port in ports] == [{}] * 3
     publish(nodes[2], "a", 2)
@@ -98,7 +99,7 @@ def test_queues_are_ranked_shown_and_purged(w):
         return [(q["clientId"], q["kind"], q["online"], q["queued"]) for q in api_get(ports[0], "/queues", **T, **more)["queues"]]
     retry(lambda: assert_equal(ranking(), [("hung", "persistent", True, 20), ("clean", "clean", True, 15), ("away", "persistent", False, 10)]))
     assert [q[0] for q in ranking(limit=1) + ranking(contains="wa")] == ["hung", "away"]
-    assert re.search(r"^away +persistent +away +- +10 .* \d+ s +0$", checked_output(ctl(w, nodes[1], "queue", "list")), re.M)
+    assert re.search(r"^away +persistent +away +- +10 .* \d+ s +-$", checked_output(ctl(w, nodes[1], "queue", "list")), re.M)
     for limit in (1, 3, 7, 10):
         page = api_get(ports[1], "/queue", client_id="away", limit=limit, payload="true", **T)
         messages = page["messages"]
@@ -116,6 +117,8 @@ def test_queues_are_ranked_shown_and_purged(w):
     assert "needs --yes" in ctl(w, nodes[2], "queue", "purge", "hung")[2]
     assert checked_output(ctl(w, nodes[2], "queue", "purge", "hung", "--yes")) == "purged: 20\n"
     assert [q[0] for q in ranking()] == ["clean", "away"]
+    retry(lambda: assert_equal(api_get(ports[0], "/tenant", **T)["dropped"], 20))
+    assert api_request(ports[0], "DELETE", "/queue", token=ADMIN, client_id="\xff$share/g/t", **T) == (400, "client_id is not valid UTF-8")
     first = hung.expect(PUBLISH)  # the client continues with later messages
     hung.acks = True
     hung.send(4, 0, first.pid.to_bytes(2, "big"))

@@ -262,7 +262,7 @@ def test_tenants_show_their_usage(w):
     one = api_get(ports[2], "/tenant", **D)
     assert one["clients"] == 3 and one["limits"]["maxConnections"] == 0, one
     inbox = [s for s in one["settings"] if s["name"] == "SessionInboxSize"][0]
-    assert (inbox["value"], inbox["default"]) == (1000, 1000) and "queue" in inbox["meaning"], inbox
+    assert (inbox["value"], inbox["default"]) == (0, 0) and "queue" in inbox["meaning"], inbox
     assert api_request(ports[0], "GET", "/tenant", READ, tenant_id="nobody") == (404, "no such tenant")
     nodes[0].kill()
     retry(lambda: assert_equal(api_get(ports[1], "/tenants")["tenants"][0]["clients"], 2))
