@@ -111,6 +111,12 @@ groups:
         annotations:
           summary: "less than a tenth of the disk is free on {{ $labels.instance }}"
           description: "A full disk refuses writes: free space under data_dir, or enlarge the disk."
+      - alert: BilrostQueueBudgetFills
+        expr: bilrost_queue_disk_bytes{job="bilrost"} / (bilrost_queue_disk_max_bytes{job="bilrost"} > 0) > 0.5
+        labels: { severity: warning }
+        annotations:
+          summary: "queues use more than half of queue_disk_max on {{ $labels.instance }}"
+          description: "bilrostctl status names the largest queues and the time left."
       - alert: BilrostCertificateExpires
         expr: bilrost_certificate_expires_timestamp_seconds{job="bilrost"} - time() < 14 * 86400
         labels: { severity: warning }

@@ -200,9 +200,17 @@ static bool is_client_of(const struct broker_loss_row *alarm, const struct broke
     return !r->is_alarm && r->cause == alarm->cause && r->client.n > 0;
 }
 
-static void put_age(struct buf *b, usec_t age)
+void api_put_client_name(struct buf *b, struct str tenant, struct str client)
 {
-    unsigned long long seconds = age / USEC_SEC;
+    escape_put_value(b, client, NAME_LEN_MAX);
+    if (!str_eq(tenant, STR("default"))) {
+        buf_put_str(b, STR(" of tenant "));
+        escape_put_value(b, tenant, NAME_LEN_MAX);
+    }
+}
+
+void api_put_duration(struct buf *b, unsigned long long seconds)
+{
     if (seconds < 120)
         buf_printf(b, "%llu s", seconds);
     else if (seconds < 7200)
@@ -221,11 +229,7 @@ static void name_clients(const struct api_drops *d, const struct broker_loss_row
         if (!is_client_of(alarm, r))
             continue;
         buf_printf(text, "%s%llu for ", named++ ? ", " : ": ", (unsigned long long)r->count);
-        escape_put_value(text, r->client, NAME_LEN_MAX);
-        if (!str_eq(r->tenant, STR("default"))) {
-            buf_put_str(text, STR(" of tenant "));
-            escape_put_value(text, r->tenant, NAME_LEN_MAX);
-        }
+        api_put_client_name(text, r->tenant, r->client);
         put_row(d, list, r);
         messages += r->count;
     }
@@ -239,7 +243,7 @@ static void put_alarm(const struct api_drops *d, const struct broker_loss_row *a
     struct buf text = {0}, list = {0};
     buf_printf(&text, "%llu %s dropped because %s (", (unsigned long long)alarm->count,
                alarm->count == 1 ? "message was" : "messages were", info->why);
-    put_age(&text, alarm->age_usec);
+    api_put_duration(&text, alarm->age_usec / USEC_SEC);
     buf_put_str(&text, STR(" ago)"));
     buf_put_u8(&list, '[');
     name_clients(d, alarm, &text, &list);

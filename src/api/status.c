@@ -4,6 +4,7 @@
  * description and a remedy. */
 #include <stdio.h>
 
+#include "api/disk_alarm_priv.h"
 #include "api/drop_priv.h"
 #include "api/peer_priv.h"
 #include "base/mem.h"
@@ -33,6 +34,7 @@ struct status {
     unsigned ranges, led, healthy, under_replicated, no_quorum, catching_up, single_voter,
         range_alarms;
     uint64_t lag_max;
+    struct api_disk_node fullest_node;
     struct bootstrap { /* the epoch of the first range seen of each store */
         const char *store;
         uint64_t epoch;
@@ -344,6 +346,7 @@ static void node_alarms(struct status *s, const struct codec_json *facts, const 
                  (unsigned long long)(free_bytes >> 20));
         add_alarm(s, "warning", what, "free space under data_dir, or enlarge the disk");
     }
+    api_disk_node_compare(&s->fullest_node, facts, id);
     memory_alarms(s, facts, id);
     config_alarms(s, facts, id);
     durability_alarm(s, facts, id);
@@ -646,9 +649,17 @@ static void status_part_done(struct status *s)
         status_end(s);
 }
 
+static void disk_alarm_done(void *arg, const struct api_disk_alarm *alarm)
+{
+    if (alarm)
+        add_alarm(arg, alarm->level, alarm->what, alarm->remedy);
+    status_part_done(arg);
+}
+
 static void nodes_done(void *arg)
 {
-    status_part_done(arg);
+    struct status *s = arg;
+    api_disk_alarm_read(s->request, &s->fullest_node, disk_alarm_done, s);
 }
 
 static void drops_done(void *arg, struct api_drops *drops)

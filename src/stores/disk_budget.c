@@ -77,9 +77,12 @@ static void budget_update(struct stores *s)
 {
     struct cluster_view *view = s->conf.cluster_view != NULL ? s->conf.cluster_view[0] : NULL;
     s->disk.used_bytes = 0;
-    for (unsigned i = 0; i < s->conf.loop_count; i++)
-        s->disk.used_bytes +=
-            atomic_load_explicit(&s->client[i].disk.used_bytes, memory_order_relaxed);
+    s->disk.grown_bytes = 0;
+    for (unsigned i = 0; i < s->conf.loop_count; i++) {
+        const struct stores_disk_loop *l = &s->client[i].disk;
+        s->disk.used_bytes += atomic_load_explicit(&l->used_bytes, memory_order_relaxed);
+        s->disk.grown_bytes += atomic_load_explicit(&l->grown_bytes, memory_order_relaxed);
+    }
     if (view != NULL && has_changed_noticeably(&s->disk))
         announce(&s->disk, view);
     limits_update(s, view);
@@ -88,15 +91,11 @@ static void budget_update(struct stores *s)
 static void sample_take(struct stores *s, usec_t now)
 {
     struct stores_disk_budget *b = &s->disk;
-    if (atomic_exchange_explicit(&b->has_other_replicas, false, memory_order_relaxed)) {
-        b->sample_count = 0; /* a replica that was loaded is no growth */
-        return;
-    }
     if (b->sample_count > 0 && usec_until(b->sample[b->sample_count - 1].at, now) < SAMPLE_USEC)
         return;
     if (b->sample_count == countof(b->sample))
         memmove(b->sample, b->sample + 1, --b->sample_count * sizeof *b->sample);
-    b->sample[b->sample_count++] = (struct stores_disk_sample){now, b->used_bytes};
+    b->sample[b->sample_count++] = (struct stores_disk_sample){now, b->grown_bytes};
 }
 
 void stores_disk_budget_set(struct stores *s, uint64_t max_bytes)
@@ -110,9 +109,9 @@ struct stores_disk_usage stores_disk_usage_get(const struct stores *s)
     const struct stores_disk_budget *b = &s->disk;
     struct stores_disk_usage usage = {b->max_bytes, b->used_bytes, 0};
     usec_t span = usec_until(b->sample[0].at, net_loop_now(s->conf.loop[0]));
-    if (b->sample_count > 0 && span >= USEC_SEC)
-        usage.bytes_per_sec =
-            bytes_left(b->used_bytes, b->sample[0].used_bytes) * 1000 / (span / USEC_MSEC);
+    int64_t growth = b->grown_bytes - b->sample[0].grown_bytes;
+    if (b->sample_count > 0 && span >= USEC_SEC && growth > 0)
+        usage.bytes_per_sec = (uint64_t)growth * 1000 / (span / USEC_MSEC);
     return usage;
 }
 
@@ -126,6 +125,8 @@ static bool measure(struct stores_client *c)
     {
         used += inbox_machine_disk_bytes(container_of(it, struct replica, link)->machine);
     }
+    atomic_store_explicit(&c->disk.grown_bytes, (int64_t)used - c->disk.loaded_bytes,
+                          memory_order_relaxed);
     return atomic_exchange_explicit(&c->disk.used_bytes, used, memory_order_relaxed) != used;
 }
 
@@ -158,8 +159,10 @@ void stores_disk_budget_on_ready(void *arg, const struct kv_range_view *r, bool 
     list_each(&c->disk.replicas, it)
     {
         struct replica *replica = container_of(it, struct replica, link);
-        if (replica->id.epoch == r->id.epoch && replica->id.id == r->id.id)
-            replica_free(replica);
+        if (replica->id.epoch != r->id.epoch || replica->id.id != r->id.id)
+            continue;
+        c->disk.loaded_bytes -= (int64_t)inbox_machine_disk_bytes(replica->machine);
+        replica_free(replica);
     }
     if (!is_ready)
         return;
@@ -167,8 +170,7 @@ void stores_disk_budget_on_ready(void *arg, const struct kv_range_view *r, bool 
     replica->id = r->id;
     replica->machine = r->machine;
     list_push_back(&c->disk.replicas, &replica->link);
-    (void)measure(c);
-    atomic_store_explicit(&s->disk.has_other_replicas, true, memory_order_relaxed);
+    c->disk.loaded_bytes += (int64_t)inbox_machine_disk_bytes(r->machine);
 }
 
 void stores_disk_budget_init(struct stores_client *c)

@@ -15,6 +15,9 @@ struct stores_disk_loop {
     struct list replicas; /* the loaded replicas of the inbox store on this loop */
     struct net_timer timer;
     _Atomic uint64_t used_bytes;
+    int64_t loaded_bytes; /* what replicas had when they came, less what they had when they went */
+    _Atomic int64_t
+        grown_bytes; /* used_bytes without loaded_bytes: a loaded replica is no growth */
 };
 
 #define STORES_DISK_SAMPLE_COUNT 12
@@ -22,13 +25,13 @@ struct stores_disk_loop {
 /* The part of loop 0. */
 struct stores_disk_budget {
     uint64_t max_bytes, used_bytes;
+    int64_t grown_bytes;
     uint64_t announced_max, announced_used; /* as the other nodes know them */
     struct stores_disk_sample {
         usec_t at;
-        uint64_t used_bytes;
+        int64_t grown_bytes;
     } sample[STORES_DISK_SAMPLE_COUNT]; /* oldest first */
     unsigned sample_count;
-    _Atomic bool has_other_replicas; /* any loop has loaded one since the last sample */
 };
 
 void stores_disk_budget_init(struct stores_client *c);
