@@ -22,6 +22,7 @@
 #include "broker/lookup_priv.h"
 #include "broker/loss_priv.h"
 #include "broker/forward_priv.h"
+#include "broker/member_priv.h"
 #include "broker/order_priv.h"
 #include "broker/peer_priv.h"
 #include "broker/pending_priv.h"
@@ -249,6 +250,7 @@ static void loop_init(struct broker *b, unsigned i)
     list_init(&l->senders);
     broker_forward_init(l);
     broker_order_init(l);
+    broker_member_init(l);
     broker_pending_init(l);
     net_defer_init(&l->turn_end, loop_turn_end, l);
     broker_slow_init(l);
@@ -270,6 +272,7 @@ static void loop_deinit(struct broker_loop *l)
     broker_login_cache_deinit(&l->login_cache);
     broker_http_cache_deinit(&l->http_cache);
     broker_slow_deinit(l);
+    broker_member_deinit(l);
     while (!list_empty(&l->conns))
         broker_conn_force_free(container_of(l->conns.next, struct broker_conn, link));
     broker_held_publish_deinit(l);
@@ -327,7 +330,9 @@ struct broker *broker_new(const struct broker_conf *conf)
                                     broker_restore_on_route_lost,
                                     host_is_closed_by_client,
                                     host_accounts_changed,
-                                    host_dropped};
+                                    host_dropped,
+                                    broker_member_on_leased,
+                                    broker_member_on_verify};
     b->loop = mem_new(b->loop_count * sizeof(*b->loop));
     for (unsigned i = 0; i < b->loop_count; i++)
         loop_init(b, i);

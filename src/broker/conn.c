@@ -21,6 +21,7 @@
 #include "broker/failure_priv.h"
 #include "broker/inbox_reader_priv.h"
 #include "broker/limit_priv.h"
+#include "broker/member_priv.h"
 #include "broker/order_priv.h"
 #include "broker/publish_priv.h"
 #include "broker/share_priv.h"
@@ -250,6 +251,7 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
     if (c->is_open && end->expiry_sec == 0)
         broker_conn_report(c, BROKER_EV_MQTT_SESSION_STOP, "");
     broker_subscribe_drop(c);
+    broker_member_conn_ended(c);
     c->detach_expiry_sec = end->expiry_sec;
     c->is_will_due = end->will == SESSION_WILL_DUE;
     if (c->packets_in_progress > 0)
@@ -395,6 +397,9 @@ static void conn_run_effect(struct broker_conn *c, const struct session_effect *
     case SESSION_FX_COMMIT:
         broker_conn_mark_dirty(c);
         break;
+    case SESSION_FX_LEASE_DONE:
+        broker_member_acknowledged(fx->lease);
+        break;
     case SESSION_FX_RESUME:
         broker_conn_resume_reading(c);
         break;
@@ -489,6 +494,8 @@ void broker_conn_step(struct broker_conn *c, const struct session_event *ev)
     if (session_state_get(c->session) != SESSION_ST_ENDED)
         broker_conn_arm_timer(c);
     broker_deliver_update_backpressure(c);
+    if (c->members)
+        broker_conn_mark_dirty(c);
 }
 
 void broker_conn_published(struct broker_conn *c, uint64_t token, uint8_t reason, uint32_t dropped)
@@ -594,6 +601,8 @@ static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_
     broker_deliver_update_backpressure(c);
     if (c->inbox_reader)
         broker_inbox_reader_fetch(c);
+    if (c->members)
+        broker_conn_mark_dirty(c);
     return used;
 }
 
@@ -727,5 +736,7 @@ void broker_conn_turn_end(struct broker_loop *l)
         c->is_dirty = false;
         if (c->inbox_reader)
             broker_inbox_reader_commit(c);
+        if (c->members)
+            broker_member_turn_end(c);
     }
 }

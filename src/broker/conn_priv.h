@@ -81,6 +81,9 @@ struct broker_conn {
     struct broker_connect_state *connect_state; /* until CONNACK */
     struct broker_sub *subs;                    /* ordinary subscriptions of a clean session */
     struct broker_shared_sub *shared;           /* shared subscriptions of a clean session */
+    struct broker_member *members; /* takes the messages of its shared subscriptions (member.c) */
+    uint32_t member_changes;       /* counts their SUBSCRIBE and UNSUBSCRIBE */
+    uint64_t opened_hlc;           /* time of the cluster at CONNACK */
     /* retained messages that wait until the client has taken earlier ones */
     struct broker_retained *retained;
     struct broker_overtaken *overtaken; /* while retained messages are read (retained.c) */

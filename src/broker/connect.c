@@ -24,6 +24,7 @@
 #include "broker/inbox_reader_priv.h"
 #include "broker/join_priv.h"
 #include "broker/limit_priv.h"
+#include "broker/member_priv.h"
 #include "broker/quota_priv.h"
 #include "broker/retained_priv.h"
 #include "broker/settings_update_priv.h"
@@ -437,6 +438,10 @@ static void connect_attached(void *arg, const struct stores_attached *a)
     c->inbox_reader->head_seq = c->inbox_reader->deleted_seq = a->acked_seq + 1;
     broker_retained_resume(c, a);
     session_notify_attached(c, a);
+    if (c->is_open && a->is_present && a->has_groups)
+        broker_member_resume(c, a->groups);
+    else if (c->is_open && a->is_present)
+        broker_member_resume_later(c);
     broker_conn_unref(c);
 }
 
@@ -633,6 +638,7 @@ void broker_connect_connected(struct broker_conn *c, bool is_session_present)
     c->is_open = true;
     c->connected_ms = net_clock_wall() / USEC_MSEC;
     c->opened_at = net_clock_now();
+    c->opened_hlc = hlc_of_ms(broker_loop_time_ms(c->loop));
     broker_metric_add(m, BROKER_M_CONNECTIONS, 1);
     broker_metric_add(m, BROKER_M_CONNECT, 1);
     if (session_is_persistent(c->session)) {

@@ -247,6 +247,25 @@ void broker_deliver_local(struct broker_loop *l, const struct broker_targets *t,
     broker_metric_observe(m, BROKER_M_TFANOUT, len * t->local_count, t->local_count);
 }
 
+int broker_deliver_to(struct broker_conn *to, const struct session_delivery *d)
+{
+    struct session_out *out = broker_conn_prepare_out(to);
+    int r = session_deliver(to->session, d, out);
+    if (r == SESSION_DELIVER_E_FULL) {
+        broker_conn_request_drained(to, out);
+        return r;
+    }
+    if (r == 0)
+        note_sent(to, d);
+    else
+        note_queued(to, r);
+    uint8_t qos = d->qos < d->msg->qos ? d->qos : d->msg->qos;
+    broker_metric_observe(broker_loop_metrics(to->loop, to->tenant),
+                          (enum broker_metric_id)(BROKER_M_EGRESS_QOS0 + qos),
+                          d->msg->topic.n + d->msg->payload.n, 1);
+    return r;
+}
+
 bool broker_deliver_one(struct broker_loop *l, const struct broker_loop_link_send *send)
 {
     struct broker_conn *to = broker_conn_find(l, send->conn_id);
@@ -265,15 +284,7 @@ bool broker_deliver_one(struct broker_loop *l, const struct broker_loop_link_sen
         .sub_id_count = send->sub_id ? 1 : 0,
     };
     d.is_without_backpressure = to->is_without_backpressure && !send->is_retained;
-    int r = session_deliver(to->session, &d, broker_conn_prepare_out(to));
-    if (r == 0)
-        note_sent(to, &d);
-    else
-        note_queued(to, r);
-    uint8_t qos = send->qos < send->msg->qos ? send->qos : send->msg->qos;
-    broker_metric_observe(broker_loop_metrics(l, to->tenant),
-                          (enum broker_metric_id)(BROKER_M_EGRESS_QOS0 + qos),
-                          send->msg->topic.n + send->msg->payload.n, 1);
+    (void)broker_deliver_to(to, &d);
     return true;
 }
 

@@ -9,6 +9,9 @@
 void broker_deliver_local(struct broker_loop *l, const struct broker_targets *t,
                           const struct codec_msg *msg);
 
+/* Does what session_deliver does, with metrics and timers. */
+int broker_deliver_to(struct broker_conn *to, const struct session_delivery *d);
+
 /* Delivers to one session of this loop: a member of a shared subscription, or the receiver of a
  * retained message. *send has the subscription. Returns false when the session has ended. */
 bool broker_deliver_one(struct broker_loop *l, const struct broker_loop_link_send *send);

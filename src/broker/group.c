@@ -1,4 +1,5 @@
-/* Sends a message to one member of a shared subscription.
+/* Sends a message directly to one member of a shared subscription, without its queue (share_priv.h).
+ * Persistent members and QoS 1 and 2 take this way only while the cluster has a node of an older version.
  *
  * Only the inbox of a persistent member knows whether the member is connected, perhaps to another
  * node. If other members could take the message, it is offered first: the inbox stores it only if
@@ -62,7 +63,7 @@ static struct shared_delivery *shared_delivery_new(struct broker_publishing *p,
     delivery->lookup = p->lookup ? broker_lookup_ref(p->lookup) : NULL;
     delivery->from_conn_id = p->from_conn_id;
     delivery->exchange_floor = p->exchange_floor;
-    delivery->group_id = broker_share_group_id(g);
+    delivery->group_id = g->id;
     return delivery;
 }
 
@@ -96,8 +97,8 @@ static struct broker_publishing publishing_of(const struct shared_delivery *deli
                                       .lookup = delivery->lookup};
 }
 
-/* The current members of the group; NULL: it has none any more. */
-static const struct dist_group *group_of(const struct shared_delivery *delivery)
+/* The group with its current members; NULL: it has none any more. */
+static const struct broker_target_group *group_of(const struct shared_delivery *delivery)
 {
     struct broker_loop *l = delivery->pending_ack->loop;
     const struct broker_targets *t =
@@ -106,25 +107,25 @@ static const struct dist_group *group_of(const struct shared_delivery *delivery)
                                          delivery->lookup->index)
             : broker_targets_match(l, delivery->pending_ack->tenant, delivery->msg->topic);
     for (size_t i = 0; i < t->group_count; i++)
-        if (broker_share_group_id(&t->group[i]) == delivery->group_id)
-            return t->group[i].group;
+        if (t->group[i].id == delivery->group_id)
+            return &t->group[i];
     return NULL;
 }
 
 static const struct dist_receiver *pick_member(const struct shared_delivery *delivery,
-                                               const struct dist_group *g)
+                                               const struct broker_target_group *g)
 {
     struct broker_asked_members asked = {delivery->asked, delivery->asked_count};
     return g ? broker_share_pick(delivery->pending_ack->loop, g, delivery->msg, &asked) : NULL;
 }
 
 /* Tells whether the member should get the message only if it is connected. */
-static bool needs_online_check(const struct shared_delivery *delivery, const struct dist_group *g,
-                               const struct dist_receiver *r)
+static bool needs_online_check(const struct shared_delivery *delivery,
+                               const struct broker_target_group *g, const struct dist_receiver *r)
 {
     struct broker_asked_members asked = {delivery->asked, delivery->asked_count};
     return delivery->asked_count < ASKED_MAX &&
-           broker_share_needs_online_check(delivery->pending_ack->loop, g, r) &&
+           broker_share_needs_online_check(delivery->pending_ack->loop, g->group, r) &&
            !broker_share_was_asked(&asked, r);
 }
 
@@ -193,9 +194,10 @@ static void member_put(struct buf *b, const struct dist_receiver *r)
 }
 
 /* Finds a stored member among the current ones. NULL: it has left the group. */
-static const struct dist_receiver *member_find(const struct dist_group *g, const struct buf *b)
+static const struct dist_receiver *member_find(const struct broker_target_group *g,
+                                               const struct buf *b)
 {
-    const struct dist_members *m = g ? dist_group_members(g) : NULL;
+    const struct dist_members *m = g ? dist_group_members(g->group) : NULL;
     const struct dist_receiver *r = NULL;
     struct buf one = {0};
     for (uint32_t i = 0; m && i < m->count && !r; i++) {
@@ -258,7 +260,7 @@ static void offer_done(void *arg, const struct stores_inserted *answer)
     broker_share_mark_offline(delivery->pending_ack->loop,
                               delivery->asked[delivery->asked_count - 1]);
     struct broker_publishing p = publishing_of(delivery);
-    const struct dist_group *g = group_of(delivery);
+    const struct broker_target_group *g = group_of(delivery);
     const struct dist_receiver *r = pick_member(delivery, g);
     if (r && needs_online_check(delivery, g, r)) {
         offer(delivery, &p, r);
@@ -381,7 +383,7 @@ static void online_check_done(void *arg, enum outcome outcome, const struct stor
 static void exchange_choose(struct shared_delivery *delivery)
 {
     struct broker_loop *l = delivery->pending_ack->loop;
-    const struct dist_group *g = group_of(delivery);
+    const struct broker_target_group *g = group_of(delivery);
     const struct dist_receiver *r = pick_member(delivery, g);
     if (!r && delivery->member.n > 0) { /* invariant 4 */
         assign_member(delivery);
@@ -420,7 +422,7 @@ const struct dist_receiver *broker_publishing_send_to_group(struct broker_publis
         exchange_begin(p, g);
         return NULL;
     }
-    const struct dist_receiver *r = broker_share_pick(p->loop, g->group, p->msg, NULL);
+    const struct dist_receiver *r = broker_share_pick(p->loop, g, p->msg, NULL);
     if (!r)
         return NULL;
     if (broker_share_needs_online_check(p->loop, g->group, r))

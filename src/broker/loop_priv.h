@@ -40,6 +40,7 @@ struct broker_conn;
 struct broker_throttle;
 struct dist_index;
 
+#define BROKER_SHARE_TURN_SLOTS 1024    /* Groups that share a slot choose at random. */
 #define BROKER_OFFLINE_MEMBER_SLOTS 256 /* When a slot is overwritten, the inbox is asked again. */
 
 /* A persistent member of a shared subscription whose inbox said that it is not connected. */
@@ -74,7 +75,17 @@ struct broker_loop {
     uint64_t acl_version;                  /* counts changes of auth_files */
     struct net_message accounts_message;   /* users or roles have changed (account.c) */
     _Atomic bool is_accounts_message_sent; /* the message is on its way */
-    uint32_t share_round_robin;            /* picks the next member of a shared subscription */
+    /* by hash: the next member of a shared subscription that gets messages directly (share.c) */
+    struct broker_share_turn {
+        uint64_t group_id;
+        uint32_t next;
+    } share_turns[BROKER_SHARE_TURN_SLOTS];
+    struct
+        broker_members_state { /* connections that take messages from queues of groups (member.c) */
+        struct map by_id;
+        struct net_timer timer;
+        usec_t verify_at;
+    } members;
     struct broker_offline_member offline_members[BROKER_OFFLINE_MEMBER_SLOTS];
     struct hlc hlc; /* hybrid logical clock for the time of messages */
     /* of local_subs.c: filters whose home is this loop and whose node route is being added or

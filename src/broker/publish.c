@@ -441,20 +441,25 @@ struct stores_receiver *broker_publishing_admit_receivers(struct broker_publishi
     return r;
 }
 
+static void store(struct broker_publishing *p, const struct stores_receiver *r, size_t count)
+{
+    struct stores_origin from = broker_publishing_origin(p);
+    if (count == 0)
+        return;
+    if (may_ack_early(p))
+        insert_early(p, r, count);
+    else
+        stores_insert(p->loop->stores, p->tenant->name, p->msg, &from, r, count, insert_done,
+                      broker_delivery_begin(p));
+}
+
 void broker_publishing_store(struct broker_publishing *p, const struct dist_receiver *const *in,
                              size_t count, size_t ordinary_count)
 {
     size_t admitted;
     const struct stores_receiver *r =
         broker_publishing_admit_receivers(p, in, count, ordinary_count, &admitted);
-    struct stores_origin from = broker_publishing_origin(p);
-    if (admitted == 0)
-        return;
-    if (may_ack_early(p))
-        insert_early(p, r, admitted);
-    else
-        stores_insert(p->loop->stores, p->tenant->name, p->msg, &from, r, admitted, insert_done,
-                      broker_delivery_begin(p));
+    store(p, r, admitted);
 }
 
 static void forward_done(void *arg, uint8_t reason)
@@ -488,25 +493,34 @@ bool broker_publishing_send_to_node(struct broker_publishing *p, const struct di
     return false;
 }
 
-/* Stores the message for persistent sessions and for persistent members of shared subscriptions
- * with one insert. */
+/* Stores the message for persistent sessions with one insert, and for shared subscriptions with
+ * another. */
 static void fan_out_to_inboxes(struct broker_publishing *p, const struct broker_targets *t)
 {
-    size_t count = 0, max = t->inbox_count + t->group_count;
-    const struct dist_receiver **in =
-        arena_alloc(net_loop_arena(p->loop->net), max * sizeof(struct dist_receiver *));
+    struct arena *a = net_loop_arena(p->loop->net);
+    size_t count = 0, queue_count = 0, max = t->inbox_count + t->group_count;
+    const struct dist_receiver **in = arena_alloc(a, max * sizeof(struct dist_receiver *));
+    struct stores_receiver *queues = NULL;
     for (size_t i = 0; i < t->inbox_count; i++)
         in[count++] = t->inbox[i];
     int64_t groups_left = p->tenant->loop[p->loop->index].settings->value.max_group_fanout;
     if (unlikely(groups_left < (int64_t)t->group_count))
         fan_out_throttled(p, BROKER_EV_GROUP_FANOUT_THROTTLED);
     for (size_t i = 0; i < t->group_count && groups_left-- > 0; i++) {
+        if (broker_share_has_queue(p->loop, &t->group[i], p->msg)) {
+            queues = queues ? queues : arena_alloc(a, t->group_count * sizeof(*queues));
+            queues[queue_count++] = broker_share_queue(a, &t->group[i], p->msg);
+            continue;
+        }
         const struct dist_receiver *r = broker_publishing_send_to_group(p, &t->group[i]);
         if (r)
             in[count++] = r;
     }
     if (count)
         broker_publishing_store(p, in, count, t->inbox_count);
+    p->receiver_count += queue_count;
+    if (queue_count)
+        store(p, queues, queue_count);
 }
 
 /* Sends the message to other loops of this node. It is copied once per loop, not per subscriber. */

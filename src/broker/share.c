@@ -7,6 +7,7 @@
 #include "broker/deliver_priv.h"
 #include "broker/isolation_priv.h"
 #include "broker/forward_priv.h"
+#include "stores/group.h"
 
 #define OFFLINE_USEC (2 * USEC_SEC) /* For this time a member that was not connected is skipped. */
 
@@ -34,11 +35,45 @@ uint64_t broker_share_member_id(const struct dist_receiver *r)
     return hash_bytes(r->client, r->client_len, r->session) | 1;
 }
 
-uint64_t broker_share_group_id(const struct broker_target_group *g)
+struct broker_target_group broker_share_target(const struct dist_group *g,
+                                               const struct dist_filter *f)
 {
     char text[DIST_TEXT_MAX];
-    uint64_t filter = hash_bytes(text, dist_filter_text(g->filter, text), g->group->share);
-    return hash_bytes(g->group->name, g->group->name_len, filter);
+    uint64_t filter = hash_bytes(text, dist_filter_text(f, text), g->share);
+    struct broker_target_group target = {
+        .group = g, .filter = f, .id = hash_bytes(g->name, g->name_len, filter)};
+    const struct dist_members *m = dist_group_members(g);
+    for (uint32_t i = 0; i < m->count; i++) {
+        target.has_persistent |= m->member[i]->kind == DIST_KIND_INBOX;
+        target.has_acknowledging |= (m->member[i]->options & DIST_OPTION_QOS) > 0;
+    }
+    return target;
+}
+
+bool broker_share_has_queue(const struct broker_loop *l, const struct broker_target_group *g,
+                            const struct codec_msg *msg)
+{
+    return (g->has_persistent || (g->has_acknowledging && msg->qos > 0)) &&
+           stores_has_long_queues(l->stores);
+}
+
+struct stores_receiver broker_share_queue(struct arena *a, const struct broker_target_group *g,
+                                          const struct codec_msg *msg)
+{
+    char filter[DIST_TEXT_MAX];
+    bool is_ordered = g->group->share == DIST_SHARE_ORDERED;
+    const struct str parts[] = {is_ordered ? STR(STORES_GROUP_PREFIX "$oshare/")
+                                           : STR(STORES_GROUP_PREFIX "$share/"),
+                                str_view(g->group->name, g->group->name_len), STR("/"),
+                                str_view(filter, dist_filter_text(g->filter, filter))};
+    char *name = arena_alloc(a, parts[0].n + parts[1].n + parts[2].n + parts[3].n);
+    size_t n = 0;
+    for (size_t i = 0; i < countof(parts); n += parts[i++].n)
+        memcpy(name + n, parts[i].p, parts[i].n);
+    return (struct stores_receiver){.client = str_view(name, n),
+                                    .qos = msg->qos,
+                                    .options =
+                                        is_ordered ? (uint8_t)hash_str(msg->publisher, 0) : 0};
 }
 
 void broker_share_mark_offline(struct broker_loop *l, uint64_t member)
@@ -121,13 +156,21 @@ static bool can_take_message(const struct broker_loop *l, const struct broker_as
     return !is_stalled(l, r) && !is_offline(l, r) && !is_reported_offline(asked, r);
 }
 
+static uint32_t next_turn(struct broker_loop *l, const struct broker_target_group *g)
+{
+    struct broker_share_turn *turn = &l->share_turns[g->id % BROKER_SHARE_TURN_SLOTS];
+    if (turn->group_id != g->id)
+        *turn = (struct broker_share_turn){g->id, (uint32_t)hash_u64(turn->next + 1)};
+    return turn->next++;
+}
+
 /* Members take turns. The first living one is used if none is able to take the message now. */
 static const struct dist_receiver *pick_round_robin(struct broker_loop *l,
-                                                    const struct dist_members *m,
+                                                    const struct dist_members *m, uint32_t turn,
                                                     const struct broker_asked_members *asked)
 {
     const struct dist_receiver *fallback = NULL;
-    uint32_t first = l->share_round_robin++ % m->count;
+    uint32_t first = turn % m->count;
     for (uint32_t i = 0; i < m->count; i++) {
         const struct dist_receiver *r = m->member[(first + i) % m->count];
         if (!dist_receiver_is_live(r))
@@ -139,13 +182,15 @@ static const struct dist_receiver *pick_round_robin(struct broker_loop *l,
     return fallback;
 }
 
-const struct dist_receiver *broker_share_pick(struct broker_loop *l, const struct dist_group *g,
+const struct dist_receiver *broker_share_pick(struct broker_loop *l,
+                                              const struct broker_target_group *g,
                                               const struct codec_msg *msg,
                                               const struct broker_asked_members *asked)
 {
-    const struct dist_members *m = dist_group_members(g);
-    const struct dist_receiver *r = g->share == DIST_SHARE_ORDERED ? pick_ordered(m, msg->publisher)
-                                                                   : pick_round_robin(l, m, asked);
+    const struct dist_members *m = dist_group_members(g->group);
+    const struct dist_receiver *r = g->group->share == DIST_SHARE_ORDERED
+                                        ? pick_ordered(m, msg->publisher)
+                                        : pick_round_robin(l, m, next_turn(l, g), asked);
     if (likely(r) || msg->qos == 0)
         return r;
     /* A node that was cut off may take living nodes for dead, so it tries a member anyway. */

@@ -1,4 +1,4 @@
-/* Chooses the member of a shared subscription that gets a message.
+/* Decides where a message for a shared subscription goes: to its queue, or directly to a member.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
@@ -6,6 +6,17 @@
 #include "broker/loop_priv.h"
 #include "broker/target_priv.h"
 #include "dist/index.h"
+
+struct broker_target_group broker_share_target(const struct dist_group *g,
+                                               const struct dist_filter *f);
+
+/* Tells whether the message goes to the queue of the group. It need not if only clean sessions can get
+ * it, and only at QoS 0. It cannot while a node has an older version. */
+bool broker_share_has_queue(const struct broker_loop *l, const struct broker_target_group *g,
+                            const struct codec_msg *msg);
+/* That queue as a receiver; its options select the lane of the publisher. The name is in the arena. */
+struct stores_receiver broker_share_queue(struct arena *a, const struct broker_target_group *g,
+                                          const struct codec_msg *msg);
 
 /* Notes that a persistent session is connected to this node, or no longer. */
 void broker_share_set_connected(struct broker *b, struct str client, uint64_t incarnation,
@@ -23,7 +34,8 @@ bool broker_share_was_asked(const struct broker_asked_members *a, const struct d
  * that are stalled, persistent but not connected, or in `asked` are skipped while another member
  * can take the message. For $oshare a publisher keeps its member while that member exists
  * (rendezvous hashing), so that only the publishers of a leaving member move. asked may be NULL. */
-const struct dist_receiver *broker_share_pick(struct broker_loop *l, const struct dist_group *g,
+const struct dist_receiver *broker_share_pick(struct broker_loop *l,
+                                              const struct broker_target_group *g,
                                               const struct codec_msg *msg,
                                               const struct broker_asked_members *asked);
 
@@ -35,10 +47,8 @@ bool broker_share_needs_online_check(const struct broker_loop *l, const struct d
 /* Skips this member for a while, as its inbox said that it is not connected. */
 void broker_share_mark_offline(struct broker_loop *l, uint64_t member);
 
-/* Identify a member and a group after the turn, when pointers into the index are no longer
- * valid. */
+/* Identifies a member after the turn, when pointers into the index are no longer valid. */
 uint64_t broker_share_member_id(const struct dist_receiver *r);
-uint64_t broker_share_group_id(const struct broker_target_group *g);
 
 /* The conn_id of a live member on its node. The route has it as its client name, in hexadecimal. */
 static inline uint64_t broker_share_conn_id(const struct dist_receiver *r)

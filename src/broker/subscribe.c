@@ -14,6 +14,7 @@
 
 #include "base/mem.h"
 #include "broker/access_priv.h"
+#include "broker/member_priv.h"
 #include "broker/pending_priv.h"
 #include "broker/quota_priv.h"
 #include "broker/retained_priv.h"
@@ -32,7 +33,8 @@ struct filter_item {
     bool is_shared;
     bool needs_acl_check;
     bool is_new;
-    bool no_local;
+    bool no_local, is_as_published;
+    uint8_t code;                   /* while the queue of a shared subscription is asked */
     struct broker_pending *pending; /* messages that match the filter wait until the index has it */
 };
 
@@ -150,6 +152,27 @@ static void subscribe_filter_done(struct subscribe_request *s, uint32_t index, u
     broker_conn_packet_end(c);
 }
 
+static void member_done(void *arg)
+{
+    struct filter_item *item = arg;
+    subscribe_filter_done(item->request, item->index, item->code);
+}
+
+/* The route or stored subscription of a filter has been added or removed. For a shared subscription,
+ * the connection then joins or leaves its queue. */
+static void subscribe_filter_stored(struct filter_item *item, uint8_t code)
+{
+    struct subscribe_request *s = item->request;
+    struct broker_member_options options = {item->qos, item->is_as_published, s->sub_id};
+    item->code = code;
+    if (!item->is_shared || code >= 0x80)
+        member_done(item);
+    else if (s->is_unsubscribe)
+        broker_member_unsubscribe(s->conn, item->text, member_done, item);
+    else
+        broker_member_subscribe(s->conn, item->text, &options, member_done, item);
+}
+
 static struct subscribe_request *
 request_new(struct broker_conn *c, const struct session_subscribe *in, bool is_unsubscribe)
 {
@@ -170,7 +193,11 @@ request_new(struct broker_conn *c, const struct session_subscribe *in, bool is_u
     for (uint32_t i = 0; i < in->count; i++) {
         struct str from = in->sub[i].filter.text;
         memcpy(text, from.p, from.n);
-        s->item[i] = (struct filter_item){.request = s, .index = i, .text = str_view(text, from.n)};
+        s->item[i] =
+            (struct filter_item){.request = s,
+                                 .index = i,
+                                 .text = str_view(text, from.n),
+                                 .is_shared = in->sub[i].filter.kind != CODEC_TOPIC_NORMAL};
         text += from.n;
     }
     broker_conn_packet_begin(c);
@@ -335,7 +362,7 @@ static void shared_unsubscribe_done(void *arg, enum outcome outcome)
 {
     struct filter_item *item = arg;
     struct broker_conn *c = item->request->conn;
-    subscribe_filter_done(item->request, item->index, 0);
+    subscribe_filter_stored(item, 0);
     route_del_done(c, outcome);
 }
 
@@ -379,8 +406,10 @@ static void shared_add_done(void *arg, enum outcome outcome)
 {
     struct filter_item *item = arg;
     shared_finish_add(item->request->conn, item->shared_number, outcome == OUTCOME_OK);
-    subscribe_filter_done(item->request, item->index,
-                          outcome == OUTCOME_OK ? item->qos : broker_conn_reason_of(outcome));
+    item->is_shared =
+        shared_find(item->request->conn, item->text) != NULL; /* not removed meanwhile */
+    subscribe_filter_stored(item,
+                            outcome == OUTCOME_OK ? item->qos : broker_conn_reason_of(outcome));
 }
 
 /* Adds a shared subscription of a clean session, or changes its options. */
@@ -447,7 +476,7 @@ static void stored_subscribe_done(void *arg, enum outcome outcome)
     uint8_t code = outcome == OUTCOME_OK || outcome == OUTCOME_E_EXISTS
                        ? item->qos
                        : broker_conn_reason_of(outcome);
-    subscribe_filter_done(item->request, item->index, code);
+    subscribe_filter_stored(item, code);
 }
 
 static void stored_unsubscribe_done(void *arg, enum outcome outcome)
@@ -455,7 +484,7 @@ static void stored_unsubscribe_done(void *arg, enum outcome outcome)
     struct filter_item *item = arg;
     if (outcome == OUTCOME_OK)
         stored_sub_gauge_update(item->request->conn, false);
-    subscribe_filter_done(item->request, item->index, broker_conn_reason_of(outcome));
+    subscribe_filter_stored(item, broker_conn_reason_of(outcome));
 }
 
 /* ---- all filters of a packet ---- */
@@ -468,6 +497,8 @@ static uint8_t subscribe_admit(struct broker_conn *c, struct filter_item *item,
 {
     if (in->reason != SESSION_SUB_PERFORM)
         return in->reason;
+    if (item->is_shared && item->text.n > STORES_GROUP_FILTER_MAX)
+        return CODEC_MQTT_RC_TOPIC_FILTER_INVALID;
     const struct broker_acl *acl = broker_conn_acl(c);
     enum broker_acl_cover cover = BROKER_ACL_ALL;
     if (acl)
@@ -495,7 +526,7 @@ static void subscribe_one(struct broker_conn *c, struct filter_item *item,
     item->qos = in->qos;
     item->retain_handling = in->retain_handling;
     item->no_local = in->is_no_local;
-    item->is_shared = in->filter.kind != CODEC_TOPIC_NORMAL;
+    item->is_as_published = in->is_retain_as_published;
     if (!item->is_shared && in->retain_handling < 2 && c->settings->value.retain_enabled)
         item->retained_filter = str_dup(in->filter.filter);
     if (session_is_persistent(c->session)) {

@@ -14,6 +14,7 @@
 #include "base/mem.h"
 #include "broker/conn_priv.h"
 #include "broker/local_subs_priv.h"
+#include "broker/share_priv.h"
 #include "dist/index.h"
 
 #define IDLE_USEC (30 * USEC_SEC) /* interval of the sweeps */
@@ -164,7 +165,7 @@ static void add_filter(struct broker_loop *l, struct broker_targets *t, const st
     }
     for (const struct dist_group *g = dist_filter_groups(f); g; g = dist_group_next(g)) {
         t->group = mem_grow(t->group, &t->group_cap, t->group_count + 1, sizeof(*t->group));
-        t->group[t->group_count++] = (struct broker_target_group){g, f};
+        t->group[t->group_count++] = broker_share_target(g, f);
     }
 }
 

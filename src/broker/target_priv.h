@@ -44,6 +44,9 @@ struct broker_target {
 struct broker_target_group {
     const struct dist_group *group;
     const struct dist_filter *filter;
+    uint64_t id;            /* a hash of its name and filter; the same on all nodes */
+    bool has_persistent;    /* a member is a persistent session */
+    bool has_acknowledging; /* a member has QoS 1 or 2 */
 };
 
 struct broker_targets {

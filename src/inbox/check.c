@@ -1,6 +1,6 @@
 /* The state hash and the invariants of a machine.
  * SPDX-License-Identifier: Apache-2.0 */
-#include "inbox/inbox_priv.h"
+#include "inbox/group_priv.h"
 
 #include "base/hash.h"
 
@@ -39,6 +39,7 @@ static uint64_t hash_live(const struct inbox_live *l)
     hash_mix(&h, l->acked_offset);
     hash_mix(&h, l->end_offset);
     hash_mix(&h, inbox_dedup_hash(l->dedup));
+    hash_mix(&h, l->group != NULL ? inbox_group_hash(l->group) : 0);
     for (size_t i = 0; i < l->note_count; i++) {
         const struct inbox_note *note = &l->note[i];
         hash_mix(&h, note->seq << 2 | note->phase);
@@ -157,7 +158,10 @@ static void check_session(const struct inbox_session *s, struct totals *sum)
         must(inbox_queue_count(s) == 0 && s->qos0_acked + 1 == s->qos0_next);
     bool is_due = usec_min(inbox_session_will_ms(s), inbox_session_end_ms(s)) != USEC_NEVER;
     must(is_due == (s->due.position != 0)); /* 3 */
-    sum->stat.sessions++;
+    if (inbox_session_group(s) != NULL)
+        inbox_group_check(s->live->group);
+    else
+        sum->stat.sessions++;
     sum->stat.attached += s->owner_entry != NULL;
     sum->stat.subs += s->sub_count;
 }

@@ -7,7 +7,7 @@
  * 3. has_host only decides about effects.
  *
  * The machine never reads the engine. Its only clock is the time of the command. */
-#include "inbox/inbox_priv.h"
+#include "inbox/group_priv.h"
 
 #include "base/hash.h"
 #include "base/mem.h"
@@ -38,8 +38,8 @@ uint8_t inbox_validate_name(struct inbox_machine *m, struct str tenant, struct s
 
 /* Returns the session with this name, in any incarnation. Otherwise writes the reply with the
  * reason and returns NULL. */
-static struct inbox_session *session_of_command(struct inbox_apply_ctx *st,
-                                                const struct inbox_fields *f)
+struct inbox_session *inbox_session_of_command(struct inbox_apply_ctx *st,
+                                               const struct inbox_fields *f)
 {
     uint8_t name_error = inbox_validate_name(st->m, f->s[INBOX_T_TENANT], f->s[INBOX_T_CLIENT]);
     struct inbox_session *s =
@@ -55,7 +55,7 @@ static struct inbox_session *session_of_command(struct inbox_apply_ctx *st,
 struct inbox_session *inbox_session_of_owner(struct inbox_apply_ctx *st,
                                              const struct inbox_fields *f)
 {
-    struct inbox_session *s = session_of_command(st, f);
+    struct inbox_session *s = inbox_session_of_command(st, f);
     if (s == NULL)
         return NULL;
     if (s->incarnation != f->u[INBOX_T_INCARNATION]) {
@@ -74,10 +74,10 @@ struct inbox_session *inbox_session_of_owner(struct inbox_apply_ctx *st,
 static bool is_valid_attach(const struct inbox_fields *f, struct inbox_owner *out_owner)
 {
     return inbox_fields_owner(f, out_owner) && !uuid_is_zero(&out_owner->node) &&
-           f->u[INBOX_T_EXPIRY] <= UINT32_MAX && f->u[INBOX_T_LIMIT] >= 1 &&
-           f->u[INBOX_T_LIMIT] <= INBOX_LIMIT_MAX && f->u[INBOX_T_WINDOW] >= 1 &&
-           f->u[INBOX_T_WINDOW] <= UINT16_MAX && f->u[INBOX_T_DELAY] <= UINT32_MAX &&
-           f->s[INBOX_T_WILL].n <= UINT32_MAX;
+           !inbox_is_group(f->s[INBOX_T_CLIENT]) && f->u[INBOX_T_EXPIRY] <= UINT32_MAX &&
+           f->u[INBOX_T_LIMIT] >= 1 && f->u[INBOX_T_LIMIT] <= INBOX_LIMIT_MAX &&
+           f->u[INBOX_T_WINDOW] >= 1 && f->u[INBOX_T_WINDOW] <= UINT16_MAX &&
+           f->u[INBOX_T_DELAY] <= UINT32_MAX && f->s[INBOX_T_WILL].n <= UINT32_MAX;
 }
 
 /* Tells the former owner that it has lost the session. The effect has the next attach_seq, so the owner
@@ -137,7 +137,8 @@ void inbox_attach_reply_put(const struct inbox_machine *m, struct buf *reply,
         inbox_pending_will_first(m, inbox_session_tenant(s), inbox_session_client(s)) != NULL;
     codec_record_begin(reply, INBOX_K_REPLY, INBOX_VERSION);
     inbox_put_u64(reply, INBOX_T_FLAGS,
-                  (is_present ? INBOX_FLAG_PRESENT : 0u) | (has_wills ? INBOX_FLAG_WILLS : 0u));
+                  (is_present ? INBOX_FLAG_PRESENT : 0u) | (has_wills ? INBOX_FLAG_WILLS : 0u) |
+                      INBOX_FLAG_LISTS_GROUPS);
     inbox_put_u64(reply, INBOX_T_INCARNATION, s->incarnation);
     inbox_put_u64(reply, INBOX_T_ATTACH_SEQ, s->attach_seq);
     inbox_put_u64(reply, INBOX_T_ACKED, s->acked);
@@ -148,9 +149,12 @@ void inbox_attach_reply_put(const struct inbox_machine *m, struct buf *reply,
     inbox_put_u64(reply, INBOX_T_FLOOR, inbox_inbound_floor(s));
     inbox_put_owner(reply, old);
     inbox_replay_reply_put(reply, s);
+    size_t opened = codec_record_open(reply, INBOX_T_FILTER);
+    inbox_subs_put_shared(reply, s);
+    codec_record_close(reply, opened);
     if (s->live == NULL)
         return;
-    size_t opened = codec_record_open(reply, INBOX_T_PHASES);
+    opened = codec_record_open(reply, INBOX_T_PHASES);
     for (size_t i = 0; i < s->live->queue.count; i++) {
         const struct inbox_item *item = inbox_ring_at(&s->live->queue, i);
         if (item->phase != INBOX_PHASE_QUEUED) {
@@ -173,9 +177,8 @@ void inbox_attach_reply_put(const struct inbox_machine *m, struct buf *reply,
     codec_record_close(reply, opened);
 }
 
-/* Returns a number that identifies one life of one session among all sessions. It also identifies
- * publishers. */
-static uint64_t new_incarnation(const struct inbox_session *s, uint64_t hlc, uint64_t former)
+/* An incarnation also identifies a publisher. */
+uint64_t inbox_new_incarnation(const struct inbox_session *s, uint64_t hlc, uint64_t former)
 {
     uint64_t v = hash_str(inbox_session_client(s), hash_str(inbox_session_tenant(s), hlc));
     while (v == 0 || v == former)
@@ -223,7 +226,7 @@ static void apply_attach(struct inbox_apply_ctx *st, const struct inbox_fields *
         s = inbox_session_set_user(m, s, f->s[INBOX_T_INFO]);
     } else {
         s = inbox_session_new(m, f->s[INBOX_T_TENANT], f->s[INBOX_T_CLIENT], f->s[INBOX_T_INFO]);
-        s->incarnation = new_incarnation(s, st->in->hlc, former);
+        s->incarnation = inbox_new_incarnation(s, st->in->hlc, former);
         s->created_hlc = st->in->hlc;
     }
     s->attach_seq++;
@@ -267,7 +270,7 @@ static void apply_detach(struct inbox_apply_ctx *st, const struct inbox_fields *
 /* Ends a session, also an attached one. An incarnation or attach_seq of 0 matches any. */
 static void apply_delete(struct inbox_apply_ctx *st, const struct inbox_fields *f)
 {
-    struct inbox_session *s = session_of_command(st, f);
+    struct inbox_session *s = inbox_session_of_command(st, f);
     uint64_t incarnation = f->u[INBOX_T_INCARNATION], attach_seq = f->u[INBOX_T_ATTACH_SEQ];
     if (s == NULL)
         return;
@@ -286,7 +289,7 @@ static void apply_delete(struct inbox_apply_ctx *st, const struct inbox_fields *
 
 static void apply_purge(struct inbox_apply_ctx *st, const struct inbox_fields *f)
 {
-    struct inbox_session *s = session_of_command(st, f);
+    struct inbox_session *s = inbox_session_of_command(st, f);
     if (s == NULL)
         return;
     uint64_t qos0_count = s->qos0_next - s->qos0_acked - 1;
@@ -337,7 +340,11 @@ static void apply_element(struct inbox_apply_ctx *st, uint8_t kind, const struct
         return;
     }
     struct inbox_session *s = inbox_session_find(m, e->tenant, e->client);
-    if (s == NULL || s->incarnation != e->incarnation || s->attach_seq != e->attach_seq)
+    if (s == NULL || s->incarnation != e->incarnation)
+        return;
+    if (inbox_session_group(s) != NULL && kind == INBOX_K_ORPHAN)
+        inbox_group_remove_orphan(st, s, e->attach_seq);
+    if (inbox_session_group(s) != NULL || s->attach_seq != e->attach_seq)
         return;
     if (kind == INBOX_K_ORPHAN) {
         if (s->owner_entry != NULL)
@@ -366,6 +373,67 @@ static void apply_list(struct inbox_apply_ctx *st, uint8_t kind, const struct in
     inbox_reply_outcome(st, c.bad ? INBOX_E_INVALID : INBOX_OK);
 }
 
+static void apply_command(struct inbox_apply_ctx *st, uint8_t kind, const struct inbox_fields *f)
+{
+    switch (kind) {
+    case INBOX_K_ATTACH:
+        apply_attach(st, f);
+        break;
+    case INBOX_K_DETACH:
+        apply_detach(st, f);
+        break;
+    case INBOX_K_SUB:
+        inbox_apply_sub(st, f);
+        break;
+    case INBOX_K_UNSUB:
+        inbox_apply_unsub(st, f);
+        break;
+    case INBOX_K_REPLAY:
+        inbox_apply_replay(st, f);
+        break;
+    case INBOX_K_INSERT:
+        inbox_apply_insert(st);
+        break;
+    case INBOX_K_COMMIT:
+        inbox_apply_commit(st, f);
+        break;
+    case INBOX_K_RECEIVE:
+        inbox_apply_receive(st, f);
+        break;
+    case INBOX_K_ASSIGN:
+        inbox_apply_assign(st, f);
+        break;
+    case INBOX_K_RELEASE:
+        inbox_apply_release(st, f);
+        break;
+    case INBOX_K_DELETE:
+        apply_delete(st, f);
+        break;
+    case INBOX_K_JOIN:
+        inbox_apply_join(st, f);
+        break;
+    case INBOX_K_PROGRESS:
+        inbox_apply_progress(st, f);
+        break;
+    case INBOX_K_END_GROUP:
+        inbox_apply_end_group(st, f);
+        break;
+    case INBOX_K_PURGE:
+        apply_purge(st, f);
+        break;
+    case INBOX_K_WILL_DONE:
+        apply_will_done(st, f);
+        break;
+    case INBOX_K_DUE:
+    case INBOX_K_ORPHAN:
+    case INBOX_K_EXPIRE:
+        apply_list(st, kind, f);
+        break;
+    default:
+        inbox_reply_outcome(st, INBOX_E_INVALID);
+    }
+}
+
 static void apply(void *arg, const struct range_apply *in, struct range_out *out)
 {
     struct inbox_apply_ctx st = {arg, in, out};
@@ -379,54 +447,7 @@ static void apply(void *arg, const struct range_apply *in, struct range_out *out
         inbox_reply_outcome(&st, INBOX_E_INVALID);
         return;
     }
-    switch (kind) {
-    case INBOX_K_ATTACH:
-        apply_attach(&st, &f);
-        break;
-    case INBOX_K_DETACH:
-        apply_detach(&st, &f);
-        break;
-    case INBOX_K_SUB:
-        inbox_apply_sub(&st, &f);
-        break;
-    case INBOX_K_UNSUB:
-        inbox_apply_unsub(&st, &f);
-        break;
-    case INBOX_K_REPLAY:
-        inbox_apply_replay(&st, &f);
-        break;
-    case INBOX_K_INSERT:
-        inbox_apply_insert(&st);
-        break;
-    case INBOX_K_COMMIT:
-        inbox_apply_commit(&st, &f);
-        break;
-    case INBOX_K_RECEIVE:
-        inbox_apply_receive(&st, &f);
-        break;
-    case INBOX_K_ASSIGN:
-        inbox_apply_assign(&st, &f);
-        break;
-    case INBOX_K_RELEASE:
-        inbox_apply_release(&st, &f);
-        break;
-    case INBOX_K_DELETE:
-        apply_delete(&st, &f);
-        break;
-    case INBOX_K_PURGE:
-        apply_purge(&st, &f);
-        break;
-    case INBOX_K_WILL_DONE:
-        apply_will_done(&st, &f);
-        break;
-    case INBOX_K_DUE:
-    case INBOX_K_ORPHAN:
-    case INBOX_K_EXPIRE:
-        apply_list(&st, kind, &f);
-        break;
-    default:
-        inbox_reply_outcome(&st, INBOX_E_INVALID);
-    }
+    apply_command(&st, kind, &f);
 }
 
 /* --- create, free, split */
@@ -438,6 +459,7 @@ void *inbox_machine_new(void *conf)
     m->is_open = true;
     list_init(&m->pushing);
     list_init(&m->waiting);
+    list_init(&m->groups);
     return m;
 }
 

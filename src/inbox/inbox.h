@@ -295,6 +295,9 @@ struct inbox_reply {
     /* attach: inbound packet identifiers without PUBREL; read with inbox_reply_received */
     struct str received;
     struct str replays; /* attach: read with inbox_reply_replay */
+    /* attach: the shared subscriptions, for inbox_effect_filter; older leaders do not list them */
+    struct str groups;
+    bool has_groups;
     struct str results; /* insert: one byte for each receiver */
     /* insert: user of the last receiver whose queue was full; leaders of older versions omit it */
     struct str user;
@@ -323,6 +326,9 @@ enum inbox_effect_kind {
     /* to the owner: another connection has taken this session; attach_seq is the new one */
     INBOX_EFFECT_TAKEN,
     INBOX_EFFECT_DROPPED, /* messages were dropped: report them */
+    /* To the owner of a member (inbox/group.h): it has the leases below `next`, or was removed if that
+     * is 0. May have a message; `rest` then has its inbox_lease_info, or nothing for QoS 0. */
+    INBOX_EFFECT_LEASE,
     INBOX_EFFECT_END,
 };
 
@@ -362,6 +368,7 @@ struct inbox_effect {
     struct str message; /* PUSH, WILL */
     struct str rest;    /* PUSH: read with inbox_effect_push; GONE: with inbox_effect_filter */
     struct inbox_drop drop; /* DROPPED */
+    uint64_t member_id;     /* LEASE */
 };
 must_use bool inbox_effect_decode(struct str bytes, struct inbox_effect *out);
 
@@ -378,6 +385,14 @@ struct inbox_push {
 must_use bool inbox_effect_push(struct str *rest, struct inbox_push *out);
 must_use bool inbox_effect_filter(struct str *rest, struct inbox_sub *out);
 
+struct inbox_lease_info {
+    uint64_t number;   /* among the leases of the member; 0: this is no lease */
+    uint64_t seq;      /* of the message */
+    uint64_t floor;    /* the messages of its lane below this seq are finished */
+    struct str holder; /* empty: it is not pinned */
+};
+must_use bool inbox_lease_info_next(struct str *rest, struct inbox_lease_info *out);
+
 /* --- queries */
 
 /* Fetches the messages of one session from seq on (is_qos0: of the QoS 0 queue). Read the reply
@@ -389,10 +404,11 @@ struct inbox_fetched {
     struct inbox_push head; /* client, incarnation and attach_seq are not set */
     struct str message;     /* empty when `shared` is set */
     struct str shared;      /* id of a shared message; inbox_query_shared returns the message */
+    struct inbox_lease_info lease;
 };
 struct inbox_fetch {
-    uint8_t outcome; /* INBOX_OK, _E_NONE, _E_MOVED */
-    struct str rest;
+    uint8_t outcome; /* INBOX_OK, _E_NONE, _E_MOVED; for a member also _E_CONFLICT */
+    struct str rest, leases;
     bool is_bad;
 };
 must_use bool inbox_fetch_begin(struct str reply, struct inbox_fetch *out);
@@ -409,6 +425,7 @@ struct inbox_state {
     uint64_t acked, next, qos0_acked, qos0_next, bytes;
     uint64_t dropped; /* messages of QoS 1 and 2 that the queue has dropped in format 3 */
     uint32_t expiry_sec, limit, sub_count, received_count, will_delay_sec;
+    uint32_t member_count; /* of the queue of a shared subscription: the connected ones */
     bool has_will, qos0_drop_oldest;
     /* wills of former connections are still being published; also set with INBOX_E_NONE */
     bool has_wills;

@@ -101,6 +101,7 @@ struct inbox_live {
     struct inbox_note *note;
     size_t note_count, note_cap;
     struct inbox_usage counted; /* as of the last inbox_queue_changed */
+    struct inbox_group *group;  /* of the queue of a shared subscription; else NULL */
     struct inbox_dedup *dedup;  /* for format 3; NULL: none */
     struct inbox_seen *seen;    /* for format 2; oldest first */
     size_t seen_count, seen_cap;
@@ -167,6 +168,7 @@ struct inbox_machine {
     struct heap due, retry; /* sessions by will or expiry time; pending wills by next attempt */
     struct list pushing;    /* owners with receivers of the message that is being inserted */
     struct list waiting; /* attached sessions with queued messages */
+    struct list groups;  /* the queues of shared subscriptions */
     struct buf start, end;     /* bounds of the range */
     bool is_open;              /* the range has no upper bound */
     uint64_t next_reminder_ms; /* not replicated: time of the next inbox_notify_stalled */
@@ -253,6 +255,7 @@ enum inbox_flag {
     INBOX_FLAG_LONG = 128,
     INBOX_FLAG_REJECTING = 256,
     INBOX_FLAG_IF_NEW = 1 << 15,
+    INBOX_FLAG_LISTS_GROUPS = 512,
 };
 
 enum inbox_kind { /* kinds of records; the numbers are stored in logs, so new ones come last */
@@ -284,6 +287,9 @@ enum inbox_kind { /* kinds of records; the numbers are stored in logs, so new on
                   INBOX_K_Q_ATTACHED,
                   INBOX_K_PURGE,
                   INBOX_K_REPLAY,
+                  INBOX_K_JOIN,
+                  INBOX_K_PROGRESS,
+                  INBOX_K_END_GROUP,
 };
 #define INBOX_VERSION 1
 
@@ -301,6 +307,7 @@ must_use bool inbox_fields_decode(struct codec_cursor *c, struct inbox_fields *o
 
 void inbox_put_u64(struct buf *b, uint32_t tag, uint64_t v);   /* omitted when 0 */
 void inbox_put_str(struct buf *b, uint32_t tag, struct str v); /* omitted when empty */
+void inbox_put_ref(struct buf *b, const struct inbox_ref *r);
 void inbox_put_owner(struct buf *b, const struct inbox_owner *o);
 must_use bool inbox_fields_owner(const struct inbox_fields *f, struct inbox_owner *out);
 
@@ -321,6 +328,7 @@ void inbox_assigned_set(struct inbox_assigned *a, struct str list);
 /* Decodes a receiver of an insert. */
 must_use bool inbox_receiver_decode(struct str bytes, struct inbox_receiver *out,
                                     uint32_t sub_id[INBOX_SUB_IDS_MAX]);
+#define INBOX_FETCH_HAS_LEASES 0x80u /* in place of INBOX_OK: leases follow the keys of the scan */
 #define INBOX_PUSH_HAS_OFFSET 0xFFu /* in a push, in place of the QoS: an offset comes first */
 /* qos, options and subscription identifiers, as in receivers, pushes and rows. */
 void inbox_delivery_options_put(struct buf *b, uint8_t qos, uint8_t options, const uint32_t *sub_id,
@@ -355,15 +363,16 @@ static inline uint8_t inbox_bucket_group(uint8_t bucket)
 void inbox_key_shared(struct buf *out, struct str tenant, uint8_t shared_group, struct str id);
 /* The key of a row of a session. The letter is the kind of the row:
  *
- *   G incarnation seq     rows t to be deleted       p seq     format 2: the phase that replaces q
- *   W id                  a pending will             q seq     format 2: a message of QoS 1 or 2
- *   d                     format 2: exchanges seen   r packet  an inbound QoS 2 exchange
- *   e publisher exchange  an exchange seen           s filter  a subscription
- *   i                     the user name              t incarnation seq  a message of the backlog
- *   k                     the counters of the queues w         the will
- *   m                     identity, owner, limits    x         the next exchange number
- *   n seq                 the note of a row t        y filter  the position of a replay
- *                                                    z seq     a queued QoS 0 message */
+ *   G incarnation seq     rows t to be deleted      p seq     format 2: the phase that replaces q
+ *   W id                  a pending will            q seq     format 2: a message of QoS 1 or 2
+ *   c lane                the positions of a lane   r packet  an inbound QoS 2 exchange
+ *   d                     format 2: exchanges seen  s filter  a subscription
+ *   e publisher exchange  an exchange seen          t incarnation seq  a message of the backlog
+ *   i                     the user name             u attach_seq  a member of a group
+ *   k                     the counters of queues    w         the will
+ *   l seq                 a lease                   x         the next exchange number
+ *   m                     identity, owner, limits   y filter  the position of a replay
+ *   n seq                 the note of a row t       z seq     a queued QoS 0 message */
 void inbox_key_row(struct buf *out, struct str tenant, struct str client, char letter);
 
 /* --- sessions: session.c */
@@ -380,10 +389,16 @@ static inline struct str inbox_session_tenant(const struct inbox_session *s)
 {
     return str_view(s->tenant->name, s->tenant->len);
 }
-static inline bool inbox_session_is_connected(const struct inbox_session *s)
+/* NULL unless the session is the queue of a shared subscription. */
+static inline struct inbox_group *inbox_session_group(const struct inbox_session *s)
 {
-    return s->owner_entry != NULL;
+    return s->live != NULL ? s->live->group : NULL;
 }
+size_t inbox_session_member_count(const struct inbox_session *s);
+/* Tells whether the session has an owner or a member. */
+bool inbox_session_is_connected(const struct inbox_session *s);
+/* A number that identifies one life of one session among all sessions, and is not `former`. */
+uint64_t inbox_new_incarnation(const struct inbox_session *s, uint64_t hlc, uint64_t former);
 /* Finds or creates the tenant, and adds a reference to it. */
 struct inbox_tenant *inbox_tenant_ref(struct inbox_machine *m, struct str name);
 struct inbox_tenant *inbox_tenant_find(const struct inbox_machine *m, struct str name);
@@ -584,6 +599,9 @@ void inbox_apply_release(struct inbox_apply_ctx *st, const struct inbox_fields *
  * the reason and returns NULL. */
 struct inbox_session *inbox_session_of_owner(struct inbox_apply_ctx *st,
                                              const struct inbox_fields *f);
+/* The same for any incarnation and owner. */
+struct inbox_session *inbox_session_of_command(struct inbox_apply_ctx *st,
+                                               const struct inbox_fields *f);
 /* Checks that a session name is valid and belongs to this range: 0, INBOX_E_INVALID or
  * INBOX_E_MOVED. */
 uint8_t inbox_validate_name(struct inbox_machine *m, struct str tenant, struct str client);
@@ -598,6 +616,8 @@ int inbox_query(void *arg, uint64_t hlc, struct str request, struct buf *reply,
                 struct range_scan *scan);
 void inbox_subs_add(struct inbox_session *s, const struct inbox_sub *sub);
 bool inbox_subs_has(struct inbox_session *s, struct str filter);
+/* Appends the shared subscriptions, for inbox_sub_next. */
+void inbox_subs_put_shared(struct buf *b, const struct inbox_session *s);
 void inbox_subs_free(struct inbox_session *s);
 /* all subscriptions, for inbox_sub_next; valid until the next change */
 struct str inbox_subs_encoded(const struct inbox_session *s);

@@ -7,7 +7,7 @@
  * message is created with its first reference.
  * 4. The state decides what is pushed: messages for an attached session with fewer than `window`
  * messages after acked. */
-#include "inbox/inbox_priv.h"
+#include "inbox/group_priv.h"
 
 #include "base/hash.h"
 #include "base/mem.h"
@@ -236,8 +236,8 @@ static void flush_pushes(struct insert *insert)
 static bool is_long(const struct insert *insert, const struct inbox_session *s)
 {
     return (insert->fields.u[INBOX_T_FLAGS] & INBOX_FLAG_LONG) ||
-           (s->live != NULL &&
-            (inbox_queue_count(s) > s->live->queue.count || s->live->dedup != NULL));
+           (s->live != NULL && (inbox_queue_count(s) > s->live->queue.count ||
+                                s->live->dedup != NULL || s->live->group != NULL));
 }
 
 /* Tells whether the limits of the operator allow the message in a queue that has `count`. */
@@ -357,6 +357,30 @@ static uint8_t store_acknowledged(struct insert *insert, struct inbox_session *s
     return INBOX_OK;
 }
 
+/* Queues a message for a shared subscription, in the lane r->options. A member that is ready gets it at
+ * once. Returns an enum inbox_outcome. */
+static uint8_t store_for_group(struct insert *insert, struct inbox_session *s,
+                               const struct inbox_receiver *r)
+{
+    if (r->qos == 0 && inbox_lease_push_qos0(insert->st, s, r->options, insert->message))
+        return INBOX_E_PUSHED;
+    if (r->qos == 0) {
+        bool is_over_limit = !is_within_limits(insert, s, inbox_queue_count(s), /*is_qos0=*/true);
+        if (is_over_limit || !is_within_budget(insert, s)) {
+            inbox_notify_dropped(insert->st, s, is_over_limit ? INBOX_DROP_LIMIT : INBOX_DROP_DISK,
+                                 /*is_qos0=*/true, 1);
+            return INBOX_E_DROPPED;
+        }
+    }
+    uint8_t outcome = r->qos > 0 ? admit(insert, s) : (uint8_t)INBOX_OK;
+    if (outcome != INBOX_OK)
+        return outcome;
+    uint64_t seq = inbox_lease_next_seq(insert->st, s, r->options, r->qos);
+    (void)backlog_store(insert, s, seq, r);
+    inbox_lease_offer(insert->st, s, seq, insert->message);
+    return INBOX_OK;
+}
+
 /* Remembers the exchange of a message that the session has got. In format 2 an item does that. */
 static void remember_exchange(struct insert *insert, struct inbox_session *s, bool has_item)
 {
@@ -377,13 +401,18 @@ static uint8_t store_for_receiver(struct insert *insert, const struct inbox_rece
     if (name_error != 0)
         return name_error == INBOX_E_MOVED ? name_error : (uint8_t)INBOX_E_NONE;
     struct inbox_session *s = inbox_session_find(m, insert->tenant, r->client);
-    if (s == NULL || s->incarnation != r->incarnation)
+    bool is_group = inbox_is_group(r->client);
+    if (s == NULL && is_group)
+        s = inbox_group_create(insert->st, insert->tenant, r->client);
+    if (s == NULL || (!is_group && s->incarnation != r->incarnation))
         return INBOX_E_NONE;
     if (is_duplicate(insert, s))
         return INBOX_E_DUPLICATE;
     if (s->owner_entry == NULL && insert->fields.u[INBOX_T_FLAGS] & INBOX_FLAG_FOR_CONNECTED)
         return INBOX_E_AWAY;
-    uint8_t outcome = r->qos == 0 ? store_qos0(insert, s, r) : store_acknowledged(insert, s, r);
+    uint8_t outcome = is_group      ? store_for_group(insert, s, r)
+                      : r->qos == 0 ? store_qos0(insert, s, r)
+                                    : store_acknowledged(insert, s, r);
     if (insert->fields.u[INBOX_T_PUBLISHER] != 0 && outcome != INBOX_E_DROPPED &&
         outcome != INBOX_E_REFUSED)
         remember_exchange(insert, s, /*has_item=*/r->qos > 0);

@@ -5,7 +5,7 @@
  * session in the order of their letters. So the counters in 'k' are known before the queued
  * messages, and each message extends its queue. Of the rows 't', the last one is enough. Rows
  * that cannot be decoded are skipped, because detecting damage is the task of the engine. */
-#include "inbox/inbox_priv.h"
+#include "inbox/group_priv.h"
 
 #include "base/mem.h"
 
@@ -112,9 +112,11 @@ static void load_backlog_end(struct inbox_session *s, const struct row_key *r,
 {
     struct codec_cursor c = codec_cursor_of(r->rest);
     uint64_t incarnation = codec_cursor_u64(&c), seq = codec_cursor_u64(&c);
-    if (c.bad || incarnation != s->incarnation || seq < s->next || seq == UINT64_MAX)
+    struct inbox_group *group = inbox_session_group(s);
+    uint64_t *next = group != NULL ? &inbox_lane_of(group, seq)->next : &s->next;
+    if (c.bad || incarnation != s->incarnation || seq < *next || seq == UINT64_MAX)
         return;
-    s->next = seq + 1;
+    *next = seq + 1;
     if (f->u[INBOX_T_OFFSET] > inbox_live_ensure(s)->end_offset)
         s->live->end_offset = f->u[INBOX_T_OFFSET];
 }
@@ -211,7 +213,8 @@ static void load_row(struct inbox_machine *m, struct inbox_session *s, const str
         s->will = inbox_will_new((uint32_t)f->u[INBOX_T_DELAY], f->s[INBOX_T_MESSAGE]);
         break;
     default:
-        break;
+        if (inbox_session_group(s) != NULL)
+            inbox_group_load(s->live->group, r->letter, seq_decode(r->rest), f);
     }
 }
 
@@ -282,6 +285,8 @@ void inbox_loaded(void *arg)
         inbox_session_schedule(m, s);
         if (s->live != NULL)
             inbox_dedup_loaded(s->live->dedup);
+        if (inbox_session_group(s) != NULL)
+            inbox_group_loaded(s->live->group);
         inbox_queue_changed(m, s);
     }
 }

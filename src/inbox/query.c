@@ -3,7 +3,7 @@
  *
  * A query changes no state. The host reads messages from rows: the reply starts with an outcome and
  * the two keys of a scan, and the host appends the rows. */
-#include "inbox/inbox_priv.h"
+#include "inbox/group_priv.h"
 
 #include "base/mem.h"
 
@@ -23,6 +23,7 @@ void inbox_query_fetch(struct buf *out, const struct inbox_ref *ref, bool is_qos
 {
     query_begin(out, INBOX_K_Q_FETCH, ref->tenant, ref->client);
     inbox_put_u64(out, INBOX_T_INCARNATION, ref->incarnation);
+    inbox_put_u64(out, INBOX_T_ATTACH_SEQ, ref->attach_seq);
     inbox_put_u64(out, INBOX_T_QOS, is_qos0 ? 0 : 1);
     inbox_put_u64(out, INBOX_T_SEQ, seq);
     inbox_put_u64(out, INBOX_T_LIMIT, row_max);
@@ -122,11 +123,37 @@ static uint64_t backlog_within(const struct inbox_session *s, uint64_t seq, uint
     return s->next - seq;
 }
 
+/* Does what select_rows does, for an operator who reads the queue of a shared subscription. Finished
+ * messages leave gaps there, so the scan covers the rest of the first lane that has a message from seq
+ * on. */
+static bool select_lane(struct inbox_machine *m, const struct inbox_session *s, uint64_t seq)
+{
+    const struct inbox_group *g = s->live->group;
+    for (size_t i = seq >> INBOX_LANE_SHIFT; i < g->lane_count; i++) {
+        const struct inbox_lane *lane = &g->lane[i];
+        uint64_t first = seq > lane->taken ? seq : lane->taken;
+        list_each(&lane->leases, it)
+        {
+            uint64_t leased = inbox_lease_of_lane(it)->seq;
+            first = leased >= seq && leased < first ? leased : first;
+        }
+        if (first >= lane->next)
+            continue;
+        m->text.n = 0;
+        buf_put_str(&m->text, inbox_backlog_key(m, s, lane->next));
+        (void)inbox_backlog_key(m, s, first);
+        return true;
+    }
+    return false;
+}
+
 /* Sets the keys for a scan of the rows that hold the messages from seq on: 'z' for QoS 0, else 'q' or
  * 't'. Returns false if there are none. */
 static bool select_rows(struct inbox_machine *m, const struct inbox_session *s, bool is_qos0,
                         uint64_t seq, uint64_t byte_max)
 {
+    if (s->live->group != NULL)
+        return !is_qos0 && select_lane(m, s, seq);
     const struct inbox_ring *ring = is_qos0 ? &s->live->qos0 : &s->live->queue;
     uint64_t first = (is_qos0 ? s->qos0_acked : s->acked) + 1;
     seq = seq > first ? seq : first;
@@ -157,14 +184,15 @@ static int query_fetch(struct inbox_machine *m, const struct inbox_fields *f, st
     const struct inbox_session *s = outcome == 0 ? inbox_session_find(m, tenant, client) : NULL;
     if (outcome == 0 && (s == NULL || s->incarnation != f->u[INBOX_T_INCARNATION]))
         outcome = INBOX_E_NONE;
-    buf_put_u8(reply, outcome);
     uint64_t byte_max = f->u[INBOX_T_BYTE_MAX] > 0 ? f->u[INBOX_T_BYTE_MAX] : UINT64_MAX;
+    scan->row_max = f->u[INBOX_T_LIMIT] < UINT32_MAX ? (uint32_t)f->u[INBOX_T_LIMIT] : UINT32_MAX;
+    scan->byte_max = byte_max < UINT32_MAX ? (uint32_t)byte_max : UINT32_MAX;
+    if (outcome == 0 && inbox_session_group(s) != NULL && f->u[INBOX_T_ATTACH_SEQ] != 0)
+        return inbox_lease_query(m, s, f, reply, scan);
+    buf_put_u8(reply, outcome);
     if (outcome != 0 || s->live == NULL ||
         !select_rows(m, s, f->u[INBOX_T_QOS] == 0, f->u[INBOX_T_SEQ], byte_max))
         return reply_without_scan(reply);
-    scan->row_max = f->u[INBOX_T_LIMIT] < UINT32_MAX ? (uint32_t)f->u[INBOX_T_LIMIT] : UINT32_MAX;
-    scan->byte_max =
-        f->u[INBOX_T_BYTE_MAX] < UINT32_MAX ? (uint32_t)f->u[INBOX_T_BYTE_MAX] : UINT32_MAX;
     return request_scan(m, reply, scan);
 }
 
@@ -276,6 +304,28 @@ next_owner_of_process(const struct inbox_machine *m, size_t *at, const struct in
     return entry;
 }
 
+/* Lists up to `left` members of shared subscriptions in this process. Those that have connected
+ * between dead_hlc and `latest` are alive. */
+static void put_dead_members(struct inbox_machine *m, const struct inbox_owner *process,
+                             uint64_t dead_hlc, uint64_t latest, uint64_t left)
+{
+    list_each(&m->groups, it)
+    {
+        const struct inbox_group *g = container_of(it, struct inbox_group, link);
+        const struct inbox_session *s = g->session;
+        for (size_t i = 0; i < g->member_count && left > 0; i++) {
+            const struct inbox_member *x = g->member[i];
+            if (x->owner.epoch != process->epoch || !uuid_eq(&x->owner.node, &process->node) ||
+                (x->token > dead_hlc && x->token <= latest))
+                continue;
+            inbox_element_put(
+                &m->value, &(struct inbox_element){inbox_session_tenant(s), inbox_session_client(s),
+                                                   s->incarnation, x->attach_seq, false});
+            left--;
+        }
+    }
+}
+
 /* Answers with a command that detaches the sessions of a dead process. The reply is empty if the
  * process has attached a session since it was taken for dead. */
 static void query_dead(struct inbox_machine *m, uint64_t hlc, const struct inbox_fields *f,
@@ -299,17 +349,29 @@ static void query_dead(struct inbox_machine *m, uint64_t hlc, const struct inbox
              l = l->next, left--)
             put_session_element(&m->value, container_of(l, struct inbox_session, owner_link));
     }
+    put_dead_members(m, &process, f->u[INBOX_T_HLC], latest, left);
     put_list_command(m, INBOX_K_ORPHAN, reply);
 }
 
+static void put_owner_count(struct buf *reply, const struct inbox_owner *owner, uint64_t count)
+{
+    buf_put(reply, owner->node.b, sizeof owner->node.b);
+    buf_put_u64(reply, owner->epoch);
+    buf_put_u32(reply, owner->shard);
+    buf_put_varint(reply, count);
+}
+
+/* The owner of each member of a shared subscription is listed like one with a single session. */
 static void query_owners(const struct inbox_machine *m, struct buf *reply)
 {
     size_t at = 0;
-    for (const struct inbox_owner_entry *entry; (entry = map_next(&m->owners, &at)) != NULL;) {
-        buf_put(reply, entry->owner.node.b, sizeof entry->owner.node.b);
-        buf_put_u64(reply, entry->owner.epoch);
-        buf_put_u32(reply, entry->owner.shard);
-        buf_put_varint(reply, entry->session_count);
+    for (const struct inbox_owner_entry *entry; (entry = map_next(&m->owners, &at)) != NULL;)
+        put_owner_count(reply, &entry->owner, entry->session_count);
+    list_each(&m->groups, it)
+    {
+        const struct inbox_group *g = container_of(it, struct inbox_group, link);
+        for (size_t i = 0; i < g->member_count; i++)
+            put_owner_count(reply, &g->member[i]->owner, 1);
     }
 }
 
@@ -323,7 +385,8 @@ static void query_expire(struct inbox_machine *m, uint64_t hlc, const struct inb
     m->value.n = 0;
     left = left < EXPIRE_MAX ? left : EXPIRE_MAX;
     for (const struct inbox_session *s; left > 0 && (s = map_next(&m->sessions, &at)) != NULL;) {
-        if (s->owner_entry != NULL || !str_eq(inbox_session_tenant(s), f->s[INBOX_T_TENANT]) ||
+        if (s->owner_entry != NULL || inbox_session_group(s) != NULL ||
+            !str_eq(inbox_session_tenant(s), f->s[INBOX_T_TENANT]) ||
             usec_add(hlc_ms(s->detached_hlc), age_ms) > now)
             continue;
         put_session_element(&m->value, s);
@@ -453,6 +516,8 @@ bool inbox_fetch_begin(struct str reply, struct inbox_fetch *out)
     struct codec_cursor c = codec_cursor_of(reply);
     out->outcome = codec_cursor_u8(&c);
     (void)read_sized(&c);
+    out->leases = out->outcome == INBOX_FETCH_HAS_LEASES ? read_sized(&c) : STR("");
+    out->outcome = out->outcome == INBOX_FETCH_HAS_LEASES ? (uint8_t)INBOX_OK : out->outcome;
     out->rest = str_view(c.p, codec_cursor_left(&c));
     out->is_bad = c.bad;
     return !c.bad;
@@ -489,6 +554,8 @@ bool inbox_fetch_next(struct inbox_fetch *f, struct inbox_fetched *out)
         out->message = v.s[INBOX_T_MESSAGE];
         out->shared = v.s[INBOX_T_SHARED];
     }
+    while (is_valid && f->leases.n > 0 && out->lease.seq != out->head.seq)
+        is_valid = inbox_lease_info_next(&f->leases, &out->lease);
     f->is_bad = !is_valid;
     return is_valid;
 }

@@ -11,7 +11,7 @@
  * the exchanges that have left the queue.
  *
  * Messages are opaque bytes here. */
-#include "inbox/inbox_priv.h"
+#include "inbox/group_priv.h"
 
 #include "base/hash.h"
 #include "base/mem.h"
@@ -61,7 +61,7 @@ void inbox_update_waiting_list(struct inbox_machine *m, struct inbox_session *s)
     struct inbox_live *l = s->live;
     if (l == NULL)
         return;
-    bool is_waiting = s->owner_entry != NULL && inbox_queue_count(s) > 0;
+    bool is_waiting = inbox_session_is_connected(s) && inbox_queue_count(s) > 0;
     if (is_waiting && list_empty(&l->waiting)) {
         l->acked_at_reminder = UINT64_MAX;
         list_push_back(&m->waiting, &l->waiting);
@@ -100,7 +100,9 @@ void inbox_notify_stalled(struct inbox_apply_ctx *st)
     list_each(&m->waiting, l)
     {
         struct inbox_live *live = container_of(l, struct inbox_live, waiting);
-        if (!m->has_notified_owners || live->acked_at_reminder == live->session->acked)
+        if (live->group != NULL)
+            inbox_lease_remind(st, live->session);
+        else if (!m->has_notified_owners || live->acked_at_reminder == live->session->acked)
             inbox_notify_backlog(st, live->session);
         live->acked_at_reminder = live->session->acked;
     }
@@ -136,6 +138,7 @@ void inbox_live_free(struct inbox_live *l)
     mem_free(l->qos0.item);
     mem_free(l->note);
     inbox_dedup_free(l->dedup);
+    inbox_group_free(l->group);
     mem_free(l->seen);
     for (size_t i = 0; i < l->inbound_count; i++)
         mem_free(l->inbound[i].assigned.p);
@@ -146,7 +149,7 @@ void inbox_live_free(struct inbox_live *l)
 void inbox_live_free_if_empty(struct inbox_session *s)
 {
     struct inbox_live *l = s->live;
-    if (l == NULL || l->dedup != NULL ||
+    if (l == NULL || l->dedup != NULL || l->group != NULL ||
         inbox_queue_count(s) + l->qos0.count + l->seen_count + l->inbound_count > 0)
         return;
     inbox_live_free(l);
@@ -398,7 +401,10 @@ uint64_t inbox_queue_clear(struct inbox_apply_ctx *st, struct inbox_session *s,
         missed -= inbox_ring_at(&l->queue, 0)->phase != INBOX_PHASE_QUEUED;
         item_pop(st, s);
     }
-    inbox_backlog_remove(st, s, s->acked + 1, s->next, UINT64_MAX);
+    if (l->group != NULL)
+        inbox_group_clear(st, s);
+    else
+        inbox_backlog_remove(st, s, s->acked + 1, s->next, UINT64_MAX);
     inbox_notify_dropped(st, s, cause, /*is_qos0=*/false, missed);
     inbox_notify_dropped(st, s, cause, /*is_qos0=*/true, l->qos0.count);
     while (l->qos0.count > 0)

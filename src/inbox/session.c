@@ -9,7 +9,7 @@
  * 3. Tenants, owners and shared messages are freed when nothing refers to them any more.
  *
  * The machine does not publish a will. It asks the host with an effect. */
-#include "inbox/inbox_priv.h"
+#include "inbox/group_priv.h"
 
 #include "base/hash.h"
 #include "base/mem.h"
@@ -167,7 +167,10 @@ struct inbox_session *inbox_session_new(struct inbox_machine *m, struct str tena
     s->next = s->qos0_next = s->exchange_next = 1;
     list_init(&s->owner_link);
     map_put(&m->sessions, session_hash(tenant, client), s);
-    s->tenant->stat.sessions++;
+    if (inbox_is_group(client))
+        inbox_live_ensure(s)->group = inbox_group_new(m, s);
+    else
+        s->tenant->stat.sessions++;
     return s;
 }
 
@@ -202,7 +205,7 @@ static void session_release(struct inbox_machine *m, struct inbox_session *s)
 {
     inbox_session_clear_owner(m, s);
     heap_del(&m->due, &s->due);
-    s->tenant->stat.sessions--;
+    s->tenant->stat.sessions -= inbox_session_group(s) == NULL;
     s->tenant->stat.subs -= s->sub_count;
     inbox_queue_count_usage(m, s, UINT64_MAX);
     inbox_live_free(s->live);
@@ -501,6 +504,8 @@ void inbox_session_end(struct inbox_apply_ctx *st, struct inbox_session *s,
     }
     inbox_replay_delete_rows(st, s);
     (void)inbox_queue_clear(st, s, cause);
+    if (inbox_session_group(s) != NULL)
+        inbox_group_delete_rows(st, s);
     if (s->live != NULL) {
         inbox_dedup_delete_rows(st, s);
         for (size_t i = 0; i < s->live->inbound_count; i++) {

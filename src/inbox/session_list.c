@@ -23,6 +23,7 @@ void inbox_state_put(struct buf *v, const struct inbox_session *s)
     inbox_put_u64(v, INBOX_T_QOS0_NEXT, s->qos0_next);
     inbox_put_u64(v, INBOX_T_BYTES, inbox_queue_bytes(s));
     inbox_put_u64(v, INBOX_T_DROPPED, s->dropped);
+    inbox_put_u64(v, INBOX_T_MEMBER, inbox_session_member_count(s));
     inbox_put_u64(v, INBOX_T_EXPIRY, s->expiry_sec);
     inbox_put_u64(v, INBOX_T_LIMIT, s->limit);
     inbox_put_u64(v, INBOX_T_WINDOW, s->sub_count);
@@ -49,6 +50,7 @@ bool inbox_state_decode(const struct inbox_fields *f, struct inbox_state *out)
     out->qos0_next = f->u[INBOX_T_QOS0_NEXT];
     out->bytes = f->u[INBOX_T_BYTES];
     out->dropped = f->u[INBOX_T_DROPPED];
+    out->member_count = (uint32_t)f->u[INBOX_T_MEMBER];
     out->expiry_sec = (uint32_t)f->u[INBOX_T_EXPIRY];
     out->limit = (uint32_t)f->u[INBOX_T_LIMIT];
     out->sub_count = (uint32_t)f->u[INBOX_T_WINDOW];
@@ -145,7 +147,7 @@ void inbox_session_list(const struct inbox_machine *m, const struct inbox_fields
     size_t at = 0;
     p.session = mem_new(p.max * sizeof *p.session);
     for (const struct inbox_session *s; t != NULL && (s = map_next(&m->sessions, &at)) != NULL;)
-        if (s->tenant == t && is_listed(f, s))
+        if (s->tenant == t && inbox_session_group(s) == NULL && is_listed(f, s))
             page_put(&p, s);
     buf_put_u8(reply, (p.is_more ? LIST_MORE : 0) | (p.is_ranked ? LIST_RANKED : 0));
     struct buf entry = {0};

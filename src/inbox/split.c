@@ -8,7 +8,7 @@
  * 1. Both halves are in the state that loading them from their rows would give.
  * 2. State that is not replicated (reminders, proposals) starts empty in the right half. */
 #include "base/mem.h"
-#include "inbox/inbox_priv.h"
+#include "inbox/group_priv.h"
 
 struct split {
     struct inbox_machine *left, *right;
@@ -59,7 +59,7 @@ static void left_tenant_unref(struct split *split, struct inbox_tenant *from)
 static void add_session_stat(struct inbox_machine *m, const struct inbox_session *s,
                              uint64_t factor)
 {
-    s->tenant->stat.sessions += factor;
+    s->tenant->stat.sessions += inbox_session_group(s) == NULL ? factor : 0;
     s->tenant->stat.subs += factor * s->sub_count;
     inbox_queue_count_usage(m, s, factor);
 }
@@ -139,6 +139,12 @@ static bool move_session(void *arg, void *item)
     add_session_stat(split->right, s, 1);
     if (is_owned)
         inbox_session_set_owner(split->right, s, &owner);
+    if (inbox_session_group(s) != NULL) {
+        list_del(&s->live->group->link);
+        list_push_back(&split->right->groups, &s->live->group->link);
+        list_del(&s->live->waiting);
+        inbox_update_waiting_list(split->right, s);
+    }
     return true;
 }
 

@@ -88,6 +88,15 @@ struct str inbox_subs_encoded(const struct inbox_session *s)
     return str_view(s->subs, s->subs_len);
 }
 
+void inbox_subs_put_shared(struct buf *b, const struct inbox_session *s)
+{
+    struct inbox_sub sub;
+    for (struct str rest = inbox_subs_encoded(s); inbox_sub_next(&rest, &sub);)
+        if (str_has_prefix(sub.filter, STR("$share/")) ||
+            str_has_prefix(sub.filter, STR("$oshare/")))
+            inbox_sub_put(b, &sub);
+}
+
 /* Finds a subscription with its offset and length in s->subs. Builds the index when the session has
  * many. */
 static bool find_sub(struct inbox_session *s, struct str filter, size_t *out_at, size_t *out_len,

@@ -176,7 +176,7 @@ static void command_begin(struct buf *out, enum inbox_kind kind)
     codec_record_begin(out, (uint8_t)kind, INBOX_VERSION);
 }
 
-static void put_ref(struct buf *out, const struct inbox_ref *r)
+void inbox_put_ref(struct buf *out, const struct inbox_ref *r)
 {
     inbox_put_str(out, INBOX_T_TENANT, r->tenant);
     inbox_put_str(out, INBOX_T_CLIENT, r->client);
@@ -210,7 +210,7 @@ void inbox_command_attach_token(struct buf *out, uint64_t token)
 void inbox_command_detach(struct buf *out, const struct inbox_detach *d)
 {
     command_begin(out, INBOX_K_DETACH);
-    put_ref(out, &d->ref);
+    inbox_put_ref(out, &d->ref);
     inbox_put_u64(out, INBOX_T_EXPIRY, d->expiry_sec);
     inbox_put_u64(out, INBOX_T_FLAGS, d->keep_will ? INBOX_FLAG_KEEP_WILL : 0u);
     inbox_put_u64(out, INBOX_T_SENT, d->sent);
@@ -220,7 +220,7 @@ void inbox_command_sub(struct buf *out, const struct inbox_ref *ref, const struc
                        uint32_t sub_max)
 {
     command_begin(out, INBOX_K_SUB);
-    put_ref(out, ref);
+    inbox_put_ref(out, ref);
     inbox_put_str(out, INBOX_T_FILTER, s->filter);
     inbox_put_u64(out, INBOX_T_OPTIONS, s->options);
     inbox_put_u64(out, INBOX_T_SUB_ID, s->sub_id);
@@ -237,7 +237,7 @@ void inbox_command_replay(struct buf *out, const struct inbox_ref *ref, struct s
                           struct str position)
 {
     command_begin(out, INBOX_K_REPLAY);
-    put_ref(out, ref);
+    inbox_put_ref(out, ref);
     inbox_put_str(out, INBOX_T_FILTER, filter);
     inbox_put_str(out, INBOX_T_REPLAY, position);
 }
@@ -245,7 +245,7 @@ void inbox_command_replay(struct buf *out, const struct inbox_ref *ref, struct s
 void inbox_command_unsub(struct buf *out, const struct inbox_ref *ref, struct str filter)
 {
     command_begin(out, INBOX_K_UNSUB);
-    put_ref(out, ref);
+    inbox_put_ref(out, ref);
     inbox_put_str(out, INBOX_T_FILTER, filter);
 }
 
@@ -339,7 +339,7 @@ bool inbox_receiver_decode(struct str bytes, struct inbox_receiver *out,
 void inbox_command_commit(struct buf *out, const struct inbox_commit *c)
 {
     command_begin(out, INBOX_K_COMMIT);
-    put_ref(out, &c->ref);
+    inbox_put_ref(out, &c->ref);
     inbox_put_u64(out, INBOX_T_ACKED, c->acked);
     inbox_put_u64(out, INBOX_T_QOS0_ACKED, c->qos0_acked);
     inbox_put_u64(out, INBOX_T_OFFSET, c->offset);
@@ -356,14 +356,14 @@ void inbox_command_commit(struct buf *out, const struct inbox_commit *c)
 void inbox_command_receive(struct buf *out, const struct inbox_ref *ref, uint16_t packet_id)
 {
     command_begin(out, INBOX_K_RECEIVE);
-    put_ref(out, ref);
+    inbox_put_ref(out, ref);
     inbox_put_u64(out, INBOX_T_PACKET_ID, packet_id);
 }
 
 void inbox_command_assign(struct buf *out, const struct inbox_assign *a)
 {
     command_begin(out, INBOX_K_ASSIGN);
-    put_ref(out, &a->ref);
+    inbox_put_ref(out, &a->ref);
     inbox_put_u64(out, INBOX_T_EXCHANGE, a->exchange);
     inbox_put_u64(out, INBOX_T_GROUP, a->group);
     inbox_put_str(out, INBOX_T_MEMBER, a->member);
@@ -373,14 +373,14 @@ void inbox_command_assign(struct buf *out, const struct inbox_assign *a)
 void inbox_command_release(struct buf *out, const struct inbox_ref *ref, uint16_t packet_id)
 {
     command_begin(out, INBOX_K_RELEASE);
-    put_ref(out, ref);
+    inbox_put_ref(out, ref);
     inbox_put_u64(out, INBOX_T_PACKET_ID, packet_id);
 }
 
 void inbox_command_delete(struct buf *out, const struct inbox_ref *ref)
 {
     command_begin(out, INBOX_K_DELETE);
-    put_ref(out, ref);
+    inbox_put_ref(out, ref);
 }
 
 void inbox_command_clean_start(struct buf *out, const struct inbox_ref *ref)
@@ -392,7 +392,7 @@ void inbox_command_clean_start(struct buf *out, const struct inbox_ref *ref)
 void inbox_command_purge(struct buf *out, struct str tenant, struct str client)
 {
     command_begin(out, INBOX_K_PURGE);
-    put_ref(out, &(struct inbox_ref){.tenant = tenant, .client = client});
+    inbox_put_ref(out, &(struct inbox_ref){.tenant = tenant, .client = client});
 }
 
 void inbox_command_will_done(struct buf *out, struct str tenant, struct str client,
@@ -435,6 +435,8 @@ bool inbox_reply_decode(struct str bytes, struct inbox_reply *out)
     out->phases = f.s[INBOX_T_PHASES];
     out->received = f.s[INBOX_T_RECEIVED];
     out->replays = f.s[INBOX_T_REPLAY];
+    out->groups = f.s[INBOX_T_FILTER];
+    out->has_groups = (f.u[INBOX_T_FLAGS] & INBOX_FLAG_LISTS_GROUPS) != 0;
     out->results = f.s[INBOX_T_LIST];
     out->user = f.s[INBOX_T_USER];
     out->member = f.s[INBOX_T_MEMBER];
@@ -478,6 +480,7 @@ bool inbox_effect_decode(struct str bytes, struct inbox_effect *out)
     out->incarnation = f.u[INBOX_T_INCARNATION];
     out->attach_seq = f.u[INBOX_T_ATTACH_SEQ];
     out->next = f.u[INBOX_T_NEXT];
+    out->member_id = f.u[INBOX_T_MEMBER];
     out->will_id = f.u[INBOX_T_WILL_ID];
     out->hlc = f.u[INBOX_T_HLC];
     out->message = f.s[INBOX_T_MESSAGE];

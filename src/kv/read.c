@@ -41,16 +41,30 @@ static struct str str_max(struct str a, struct str b)
     return str_cmp(a, b) < 0 ? b : a;
 }
 
-/* Puts a query into the list of those that need rows. The scan is limited to the range's bounds. */
-static void queue_scan(struct kv_replica *r, struct kv_request *req, const struct range_scan *scan)
+/* Appends the part of [from, to) that is within the range's bounds. */
+static void spans_append(const struct kv_replica *r, struct kv_spans *all, struct str from,
+                         struct str to)
 {
     const struct range_bounds *b = &r->range.bounds;
-    struct kv_home *h = r->home;
-    struct str to = scan->to;
     if (!b->is_open && (to.n == 0 || str_cmp(b->end, to) < 0))
         to = b->end;
+    struct kv_spans more = kv_spans_of(&r->spaces, str_max(from, b->start), to);
+    all->at = mem_resize(all->at, (all->count + more.count) * sizeof *all->at);
+    memcpy(all->at + all->count, more.at, more.count * sizeof *all->at);
+    all->count += more.count;
+    mem_free(more.at);
+}
+
+/* Puts a query into the list of those that need rows. */
+static void queue_scan(struct kv_replica *r, struct kv_request *req, const struct range_scan *scan)
+{
+    struct kv_home *h = r->home;
     struct pending_read *p = pending_new(req, &h->scans.reads);
-    p->spans = kv_spans_of(&r->spaces, str_max(scan->from, b->start), to);
+    spans_append(r, &p->spans, scan->from, scan->to);
+    for (struct codec_cursor c = codec_cursor_of(scan->more); codec_cursor_left(&c) > 0;) {
+        struct str from = codec_cursor_sized(&c);
+        spans_append(r, &p->spans, from, codec_cursor_sized(&c));
+    }
     p->row_max = scan->row_max > 0 ? scan->row_max : UINT32_MAX;
     p->byte_max = scan->byte_max > 0 ? scan->byte_max : UINT32_MAX;
     if (list_empty(&h->scans.link))

@@ -77,6 +77,7 @@ struct range_scan {
     struct str from, to; /* point into the reply buffer or the request */
     uint32_t row_max;
     uint32_t byte_max;
+    struct str more; /* further spans to read after it: from and to, each with a varint length */
 };
 
 enum range_query_outcome {

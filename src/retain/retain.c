@@ -344,7 +344,10 @@ static int query_get(const struct retain_machine *m, struct str tenant, struct s
         buf_put_str(reply, buf_str(&key));
         buf_put_u8(reply, 0);
         const uint8_t *at = reply->p + reply->n - key.n - 1;
-        *scan = (struct range_scan){str_view(at, key.n), str_view(at, key.n + 1), 1, UINT32_MAX};
+        *scan = (struct range_scan){.from = str_view(at, key.n),
+                                    .to = str_view(at, key.n + 1),
+                                    .row_max = 1,
+                                    .byte_max = UINT32_MAX};
         buf_deinit(&key);
         return RANGE_QUERY_E_SCAN;
     }

@@ -41,7 +41,8 @@ static struct session_flow *flow_ensure(struct session *s)
  * exceeds its 20 unfinished QoS 2 messages. With MQTT 5 it announces them as Receive Maximum. */
 static uint32_t window_left(const struct session *s, unsigned qos)
 {
-    uint32_t inflight = s->flow != NULL ? s->flow->inflight : 0, max = session_window_size(s);
+    uint32_t inflight = s->flow != NULL ? s->flow->inflight + s->flow->leased_count : 0,
+             max = session_window_size(s);
     if (qos == 2 && s->is_bridge && max > QOS2_MAX_BRIDGE)
         max = QOS2_MAX_BRIDGE;
     return inflight < max ? max - inflight : 0;
@@ -52,12 +53,9 @@ static uint32_t window_left(const struct session *s, unsigned qos)
 static bool has_window(const struct session *s, unsigned qos)
 {
     const struct session_flow *f = s->flow;
-    return f == NULL || (window_left(s, qos) > 0 && f->next - f->head < PACKET_ID_COUNT - 1);
-}
-
-static uint16_t packet_id_of(uint64_t seq)
-{
-    return (uint16_t)(seq % PACKET_ID_COUNT + 1);
+    return f == NULL || (window_left(s, qos) > 0 && f->next - f->head < PACKET_ID_COUNT - 1 &&
+                         (likely(f->leased_count == 0) ||
+                          !session_leased_has(f, session_packet_id_of(f->next))));
 }
 
 static uint8_t *phase_at(const struct session_flow *f, uint64_t seq)
@@ -147,21 +145,29 @@ static int publish_put(struct session *s, const struct outgoing *o, uint64_t wal
     return codec_mqtt_publish_encode(b, &peer, o->msg, &d);
 }
 
+/* Writes a message unless it has expired or is too large. Returns 0 or SESSION_DELIVER_E_DROPPED. */
+static inline int write_publish(struct session *s, const struct outgoing *o, uint16_t packet_id,
+                                struct session_out *out)
+{
+    if (unlikely(codec_msg_is_expired(o->msg, out->wall_ms))) { /* [MQTT-3.3.2-5] */
+        COUNT(&out->counts, dropped_expired[o->qos], 1);
+        return SESSION_DELIVER_E_DROPPED;
+    }
+    if (unlikely(publish_put(s, o, out->wall_ms, packet_id, out->bytes) != 0)) {
+        COUNT(&out->counts, dropped_oversize[o->qos], 1); /* as if delivered [MQTT-3.1.2-25] */
+        return SESSION_DELIVER_E_DROPPED;
+    }
+    out->counts.sent[o->qos]++;
+    return 0;
+}
+
 /* Sends a message that fits into the window and the output buffer. Returns 0 or
  * SESSION_DELIVER_E_DROPPED. */
 static int send_now(struct session *s, const struct outgoing *o, struct session_out *out)
 {
     struct session_flow *f = o->qos > 0 ? flow_ensure(s) : NULL;
-    if (unlikely(codec_msg_is_expired(o->msg, out->wall_ms))) { /* [MQTT-3.3.2-5] */
-        COUNT(&out->counts, dropped_expired[o->qos], 1);
+    if (unlikely(write_publish(s, o, f != NULL ? session_packet_id_of(f->next) : 0, out) != 0))
         return SESSION_DELIVER_E_DROPPED;
-    }
-    int r = publish_put(s, o, out->wall_ms, f != NULL ? packet_id_of(f->next) : 0, out->bytes);
-    if (unlikely(r != 0)) { /* counts as delivered [MQTT-3.1.2-25] */
-        COUNT(&out->counts, dropped_oversize[o->qos], 1);
-        return SESSION_DELIVER_E_DROPPED;
-    }
-    out->counts.sent[o->qos]++;
     if (f != NULL) {
         if (f->inflight == 0)
             f->progress_at = out->now;
@@ -317,7 +323,8 @@ static int deliver_stored(struct session *s, const struct outgoing *o, uint64_t 
     f->last_qos = o->qos;
     if (seq - f->head >= PACKET_ID_COUNT - 1 && f->inflight == 0) /* the queue was purged */
         f->head = f->next = seq;
-    f->is_out_of_ids = seq - f->head >= PACKET_ID_COUNT - 1;
+    f->is_out_of_ids =
+        seq - f->head >= PACKET_ID_COUNT - 1 || session_leased_has(f, session_packet_id_of(seq));
     if (f->is_out_of_ids || window_left(s, o->qos) == 0 || !has_output_room(out))
         return SESSION_DELIVER_E_FULL;
     /* messages that the inbox skipped no longer exist */
@@ -329,7 +336,8 @@ static int deliver_stored(struct session *s, const struct outgoing *o, uint64_t 
     int r = SESSION_DELIVER_E_DROPPED;
     if (codec_msg_is_expired(o->msg, out->wall_ms) && !o->is_dup)
         COUNT(&out->counts, dropped_expired[o->qos], 1);
-    else if (!o->is_withheld && publish_put(s, o, out->wall_ms, packet_id_of(seq), out->bytes) != 0)
+    else if (!o->is_withheld &&
+             publish_put(s, o, out->wall_ms, session_packet_id_of(seq), out->bytes) != 0)
         COUNT(&out->counts, dropped_oversize[o->qos], 1);
     else if (!o->is_withheld)
         r = 0;
@@ -347,6 +355,24 @@ static int deliver_stored(struct session *s, const struct outgoing *o, uint64_t 
     }
     advance_head(f);
     return r;
+}
+
+/* Sends a QoS 1 message of a shared subscription. Returns 0, SESSION_DELIVER_E_FULL or
+ * SESSION_DELIVER_E_DROPPED. */
+static int deliver_leased(struct session *s, const struct outgoing *o, void *lease,
+                          struct session_out *out)
+{
+    struct session_flow *f = flow_ensure(s);
+    uint16_t id = session_leased_next_id(f, out->now);
+    if (id == 0 || window_left(s, 1) == 0 || !has_output_room(out))
+        return SESSION_DELIVER_E_FULL;
+    if (write_publish(s, o, id, out) != 0)
+        return SESSION_DELIVER_E_DROPPED;
+    if (f->inflight + f->leased_count == 0)
+        f->progress_at = out->now;
+    f->leased_bytes += o->msg->topic.n + o->msg->payload.n;
+    session_leased_add(f, id, lease);
+    return 0;
 }
 
 /* Sends a message to the client, or queues it while the send window or the output buffer is full.
@@ -373,6 +399,8 @@ int session_deliver(struct session *s, const struct session_delivery *d, struct 
         must(s->incarnation != 0 && qos > 0);
         return deliver_stored(s, &o, d->seq, out);
     }
+    if (unlikely(d->lease != NULL))
+        return deliver_leased(s, &o, d->lease, out);
     /* the inbox provides QoS 1 and 2 messages of a persistent session */
     must(qos == 0 || s->incarnation == 0);
     o.is_dup = false;
@@ -435,6 +463,19 @@ static void message_done(struct session *s, uint64_t seq, struct session_out *ou
     session_outgoing_send_queued(s, out);
 }
 
+static void leased_done(struct session *s, uint16_t packet_id, struct session_out *out)
+{
+    struct session_flow *f = s->flow;
+    uint64_t bytes = f->leased_bytes / f->leased_count;
+    f->leased_bytes -= bytes;
+    session_effect_put(out, SESSION_FX_LEASE_DONE)->lease = session_leased_take(f, packet_id);
+    COUNT(&out->counts, confirmed[1], 1);
+    out->counts.confirmed_bytes[1] += bytes;
+    f->progress_at = out->now;
+    f->is_stalled = f->is_out_of_ids = false;
+    session_outgoing_send_queued(s, out);
+}
+
 static void pubrel_put(struct session *s, uint16_t packet_id, uint8_t reason,
                        struct session_out *out)
 {
@@ -488,14 +529,17 @@ void session_outgoing_ack(struct session *s, struct codec_mqtt_packet *packet,
                           struct session_out *out)
 {
     struct codec_mqtt_ack a;
-    uint64_t seq;
+    uint64_t seq = 0;
     int r = codec_mqtt_ack_decode(packet, s->version, &a);
     if (unlikely(r != 0)) {
         session_end_bad_packet(s, out, r, packet->why);
         return;
     }
-    bool is_known = seq_find(s->flow, a.packet_id, &seq);
-    enum phase phase = is_known ? (enum phase) * phase_at(s->flow, seq) : PHASE_DONE;
+    bool is_leased = s->flow != NULL && session_leased_has(s->flow, a.packet_id);
+    enum phase phase = is_leased ? PHASE_WAIT_PUBACK
+                       : seq_find(s->flow, a.packet_id, &seq)
+                           ? (enum phase) * phase_at(s->flow, seq)
+                           : PHASE_DONE;
     /* The message is already finished. Only a PUBREC needs an answer. */
     if (unlikely(phase <= PHASE_UNSENT)) {
         if (packet->type == CODEC_MQTT_PUBREC && a.reason < 0x80)
@@ -507,7 +551,9 @@ void session_outgoing_ack(struct session *s, struct codec_mqtt_packet *packet,
                     "MQTT-4.3.3-1: an acknowledgement of the other QoS");
         return;
     }
-    if (packet->type == CODEC_MQTT_PUBREC)
+    if (is_leased)
+        leased_done(s, a.packet_id, out);
+    else if (packet->type == CODEC_MQTT_PUBREC)
         on_pubrec(s, seq, &a, out);
     else
         message_done(s, seq, out);
@@ -542,7 +588,7 @@ void session_outgoing_committed(struct session *s, struct session_out *out)
         uint64_t seq = f->pubrec_seq[i];
         if (seq >= f->head && *phase_at(f, seq) == PHASE_COMMIT_PUBREC) {
             *phase_at(f, seq) = PHASE_WAIT_PUBCOMP;
-            pubrel_put(s, packet_id_of(seq), 0, out);
+            pubrel_put(s, session_packet_id_of(seq), 0, out);
         }
     }
     f->pubrec_count -= f->pubrec_committing;
@@ -574,7 +620,7 @@ void session_outgoing_restore(struct session *s, const struct session_attached *
             continue;
         *phase_at(f, seq) = PHASE_WAIT_PUBCOMP;
         f->inflight++;
-        pubrel_put(s, packet_id_of(seq), 0, out);
+        pubrel_put(s, session_packet_id_of(seq), 0, out);
     }
 }
 
@@ -602,6 +648,7 @@ void session_outgoing_free(struct session *s)
 {
     if (s->flow == NULL)
         return;
+    session_leased_free(s->flow);
     mem_free(s->flow->phase);
     mem_free(s->flow->pubrec_seq);
     s->flow = mem_free(s->flow);
@@ -686,7 +733,12 @@ uint64_t session_queue_hlc(const struct session *s)
 
 size_t session_inflight_count(const struct session *s)
 {
-    return s->flow != NULL ? s->flow->inflight : 0;
+    return s->flow != NULL ? s->flow->inflight + s->flow->leased_count : 0;
+}
+
+uint64_t session_head_seq(const struct session *s)
+{
+    return s->flow != NULL ? s->flow->head : 0;
 }
 
 uint64_t session_offered_seq(const struct session *s)

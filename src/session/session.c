@@ -300,7 +300,7 @@ static usec_t stall_deadline(const struct session *s)
     const struct session_flow *f = s->flow;
     usec_t timeout_sec =
         (usec_t)(s->settings->max_resend_times * s->settings->resend_timeout_seconds);
-    if (f == NULL || f->inflight == 0 || f->is_stalled || timeout_sec == 0)
+    if (f == NULL || f->inflight + f->leased_count == 0 || f->is_stalled || timeout_sec == 0)
         return USEC_NEVER;
     return usec_add(f->progress_at,
                     timeout_sec > USEC_NEVER / USEC_SEC ? USEC_NEVER : timeout_sec * USEC_SEC);

@@ -73,9 +73,10 @@ enum session_effect_type {
     SESSION_FX_UNSUBSCRIBE, /* -> UNSUBSCRIBED */
     /* persistent session: call session_commit_take, at the latest at the end of the turn */
     SESSION_FX_COMMIT,
-    SESSION_FX_RESUME, /* session_is_ready has become true: process the waiting bytes */
-    SESSION_FX_NOTE,   /* something to count or report */
-    SESSION_FX_END,    /* the last effect: write out->bytes, then close */
+    SESSION_FX_LEASE_DONE, /* the client has acknowledged the message with this lease */
+    SESSION_FX_RESUME,     /* session_is_ready has become true: process the waiting bytes */
+    SESSION_FX_NOTE,       /* something to count or report */
+    SESSION_FX_END,        /* the last effect: write out->bytes, then close */
 };
 
 /* A message to route. The host sets msg.hlc, and may replace msg.publisher. */
@@ -163,6 +164,7 @@ struct session_effect {
         struct { uint16_t packet_id; } release;
         struct { bool is_session_present; uint16_t keep_alive_sec; } connected;
         struct session_end end;
+        void *lease;
         /* topic: the refused topic or filter, or empty; why: a static string, or NULL */
         struct {
             enum session_note_type type;
@@ -366,6 +368,9 @@ struct session_delivery {
      * messages */
     bool is_without_backpressure;
     uint64_t seq;                     /* with is_stored */
+    /* Not NULL: a QoS 1 message that stays in the queue of a shared subscription until its
+     * SESSION_FX_LEASE_DONE. It is never queued here. */
+    void *lease;
     const uint32_t *sub_id;           /* Subscription Identifiers of the matching subscriptions */
     size_t sub_id_count;
 };
@@ -374,7 +379,7 @@ enum session_deliver_outcome {
     SESSION_DELIVER_E_QUEUED = 1, /* queued with a reference to the message */
     /* counted in out->counts; session_deadline is now if the session must end for it */
     SESSION_DELIVER_E_DROPPED,
-    /* with is_stored: nothing was done; offer the message again when session_send_capacity allows it */
+    /* with is_stored or a lease: nothing was done; offer the message again when session_send_capacity allows it */
     SESSION_DELIVER_E_FULL,
 };
 
@@ -441,6 +446,10 @@ uint64_t session_queue_hlc(const struct session *s);
 size_t session_inflight_count(const struct session *s);
 /* Stored messages with this number or a higher one were not offered yet; 0: none was. */
 uint64_t session_offered_seq(const struct session *s);
+/* Its own messages below this number are finished. */
+uint64_t session_head_seq(const struct session *s);
+/* How many messages may be in flight; at least 1. */
+uint32_t session_window_size(const struct session *s);
 size_t session_memory(const struct session *s);       /* bytes it holds */
 
 /* Tells whether a shared subscription should choose another member: the session is not open, its

@@ -99,12 +99,24 @@ struct session_window {
     bool was_full;
 };
 
+/* Messages in flight with a lease (leased.c). */
+struct session_leased {
+    struct session_leased_message {
+        void *lease;
+        uint16_t packet_id;
+    } * message; /* in the order of sending, from `first` on */
+    size_t first, cap;
+    uint64_t seq; /* gives the next packet identifier, as for the session's own messages */
+    uint64_t is_used[(PACKET_ID_COUNT + 1) / 64]; /* one bit for each packet identifier */
+};
+
 /* Messages to the client that are in flight or queued. */
 struct session_flow {
     uint64_t head, next; /* sequence numbers in flight: head <= seq < next */
     uint8_t *phase;      /* ring of enum phase, indexed by sequence number */
     uint32_t phase_cap;  /* 0 or a power of two */
     uint32_t inflight;   /* messages that wait for a packet of the client (phases after UNSENT) */
+    uint32_t leased_count; /* further messages in flight, which are in `leased` */
     /* of their topics and payloads, for messages sent on this connection */
     uint64_t inflight_bytes;
     usec_t progress_at; /* last acknowledgement, or when the wait for one began */
@@ -114,6 +126,8 @@ struct session_flow {
     bool is_committing;       /* between session_commit_take and SESSION_EV_COMMITTED */
     bool is_stalled; /* SESSION_NOTE_STALLED was raised, and no message was finished since */
     bool is_out_of_ids; /* the next stored message is too far ahead of one in flight */
+    uint64_t leased_bytes;         /* as inflight_bytes */
+    struct session_leased *leased; /* NULL: never used */
     struct session_window window;
     struct session_queue queue[2]; /* [0]: QoS 0; [1]: QoS 1 and 2 of a clean session */
     uint64_t queue_bytes, qos0_bytes; /* of both queues, and of the first one */
@@ -249,8 +263,24 @@ void session_outgoing_drop_queued(struct session *s, struct session_counts *coun
 void session_outgoing_free(struct session *s);
 void session_outgoing_check(const struct session *s);
 
+static inline uint16_t session_packet_id_of(uint64_t seq)
+{
+    return (uint16_t)(seq % PACKET_ID_COUNT + 1);
+}
+
+/* ---- leased.c */
+static inline bool session_leased_has(const struct session_flow *f, uint16_t packet_id)
+{
+    return f->leased_count > 0 && (f->leased->is_used[packet_id / 64] >> packet_id % 64 & 1);
+}
+/* A free packet identifier for session_leased_add; 0: there is none now. */
+uint16_t session_leased_next_id(struct session_flow *f, usec_t now);
+void session_leased_add(struct session_flow *f, uint16_t packet_id, void *lease);
+/* Removes a message for which session_leased_has is true, and returns its lease. */
+void *session_leased_take(struct session_flow *f, uint16_t packet_id);
+void session_leased_free(struct session_flow *f);
+
 /* ---- window.c */
-uint32_t session_window_size(const struct session *s); /* at least 1 */
 /* session_window_sent: message seq was written and is in flight. session_window_acked: its PUBACK
  * or PUBREC was received. */
 void session_window_sent(struct session *s, uint64_t seq, usec_t now);

@@ -152,7 +152,9 @@ static void report_result(struct attach *attach, enum outcome outcome,
                                      .qos0_acked_seq = reply->qos0_acked,
                                      .qos0_next_seq = reply->qos0_next,
                                      .sent_seq = reply->sent,
-                                     .floor = reply->floor};
+                                     .floor = reply->floor,
+                                     .groups = reply->groups,
+                                     .has_groups = reply->has_groups};
     struct stores_msg_phase *phases = NULL;
     struct stores_inbound_qos2 *received = NULL;
     size_t phase_cap = 0, received_cap = 0;

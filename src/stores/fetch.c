@@ -8,6 +8,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "base/mem.h"
 #include "codec/msg.h"
+#include "stores/group_priv.h"
 #include "stores/op_priv.h"
 #include "stores/stores_priv.h"
 
@@ -80,11 +81,13 @@ static void fetch_deliver(struct fetch *fetch)
         msg = mem_grow(msg, &msg_cap, count + 1, sizeof *msg);
         if (codec_msg_decode(bytes, &msg[count]) != 0)
             continue; /* acknowledged between the two steps, so that its shared message was deleted */
-        deliveries[count++] = (struct stores_delivery){.seq = row.head.seq,
-                                                       .offset = row.head.offset,
-                                                       .qos = row.head.qos,
-                                                       .options = row.head.options,
-                                                       .sub_id_count = row.head.sub_id_count};
+        deliveries[count++] =
+            (struct stores_delivery){.seq = row.lease.number ? row.lease.number : row.head.seq,
+                                     .lease = stores_group_lease(&row.lease, bytes),
+                                     .offset = row.head.offset,
+                                     .qos = row.head.qos,
+                                     .options = row.head.options,
+                                     .sub_id_count = row.head.sub_id_count};
         sub_ids = mem_grow(sub_ids, &sub_id_cap, sub_id_count + row.head.sub_id_count + 1,
                            sizeof *sub_ids);
         memcpy(sub_ids + sub_id_count, row.head.sub_id, row.head.sub_id_count * sizeof *sub_ids);

@@ -289,7 +289,9 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
         .is_long = stores_has_long_queues(c),
         .limits = {.count_max = from->limits.count_max,
                    .byte_max = from->limits.byte_max,
-                   .disk_max = atomic_load_explicit(&c->stores->disk_max, memory_order_relaxed),
+                   .disk_max = from->is_moved ? 0
+                                              : atomic_load_explicit(&c->stores->disk_max,
+                                                                     memory_order_relaxed),
                    .disk_free = atomic_load_explicit(&c->stores->disk_free, memory_order_relaxed),
                    .is_rejecting = from->limits.is_rejecting},
     };

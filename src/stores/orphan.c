@@ -14,7 +14,8 @@
 #include "base/mem.h"
 #include "cluster/cluster.h"
 #include "dist/dist.h"
-#include "inbox/inbox.h"
+#include "inbox/group.h"
+#include "stores/group_priv.h"
 #include "stores/op_priv.h"
 #include "stores/stores_priv.h"
 
@@ -153,11 +154,13 @@ static uint64_t dead_since_hlc(struct stores_client *c, const struct cluster_mem
     return stores_time(c) - hlc_of_ms(usec_min(dead_usec, COMEBACK_USEC) / USEC_MSEC);
 }
 
-/* Proposes a command that detaches the sessions of a dead process in this range. */
+/* Proposes a command that detaches the sessions of a dead process in this range. Also ends
+ * the queues of shared subscriptions that no session has any more. */
 static void search_inbox(struct led_range *range, struct buf *request, struct buf *reply)
 {
     struct inbox_owner owner;
     uint64_t sessions;
+    inbox_machine_each_idle_group(range->machine, stores_group_end_if_unused, range->client);
     inbox_query_owners(request);
     if (!query_local_machine(range, inbox_machine(), request, reply))
         return;

@@ -13,6 +13,7 @@
 #include "codec/cursor.h"
 #include "codec/msg.h"
 #include "codec/topic.h"
+#include "stores/group_priv.h"
 #include "stores/route_priv.h"
 #include "stores/stores_priv.h"
 
@@ -125,6 +126,7 @@ void stores_push_effect(void *arg, const struct kv_range_view *r, struct str eff
     case INBOX_EFFECT_PUSH:
     case INBOX_EFFECT_MORE:
     case INBOX_EFFECT_TAKEN:
+    case INBOX_EFFECT_LEASE:
         forward_to_owner(s, r->loop, &e.owner, effect);
         break;
     case INBOX_EFFECT_WILL:
@@ -241,6 +243,10 @@ void stores_push_receive(struct stores_client *c, struct str effect)
     const struct stores_host *host = &c->stores->conf.host;
     if (!inbox_effect_decode(effect, &e))
         return;
+    if (e.kind == INBOX_EFFECT_LEASE) {
+        stores_group_receive(c, &e);
+        return;
+    }
     if (e.kind == INBOX_EFFECT_PUSH) {
         deliver_push(c, e.tenant, e.message, e.rest, e.hlc);
         return;

@@ -9,6 +9,7 @@
 #include "stores/route_priv.h"
 
 #include "base/mem.h"
+#include "stores/group_priv.h"
 #include "stores/op_priv.h"
 #include "stores/stores_priv.h"
 
@@ -37,6 +38,8 @@ static void route_end(struct route_op *request, enum outcome outcome)
 {
     stores_done *done = request->done;
     void *arg = request->arg;
+    if (outcome == OUTCOME_OK && !request->is_add && request->route.share != DIST_SHARE_NONE)
+        stores_group_route_removed(request->op.client, &request->route);
     net_timer_del(request->op.client->net, &request->check_timer);
     buf_deinit(&request->text);
     stores_op_free(&request->op);

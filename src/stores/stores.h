@@ -32,6 +32,13 @@ struct stores_client; /* the stores as used by one loop */
 
 struct stores_session;
 
+/* What a member needs to know about a message of a shared subscription (stores/group.h). */
+struct stores_lease {
+    uint64_t seq, floor; /* in its lane, which is the top byte; all below floor are finished */
+    uint64_t size;       /* for stores_group_put_finished */
+    struct str holder;   /* not empty: only this session may get it (stores_group_holder) */
+};
+
 /* A message for a session that is attached on this node. Deliveries of one session come in the
  * order of seq. Some may be missing or come twice. After a gap the receiver fetches the missing
  * ones. */
@@ -45,6 +52,7 @@ struct stores_delivery {
     uint8_t options;        /* set of enum dist_option of the subscription */
     const uint32_t *sub_id; /* subscription identifiers of all matching filters */
     size_t sub_id_count;
+    struct stores_lease lease; /* for a member; seq is then the number of the lease */
 };
 
 struct stores_will {
@@ -76,6 +84,7 @@ struct stores_dropped {
     bool is_connected;
 };
 
+struct stores_leased;
 struct stores_route;
 
 /* Callbacks of the broker. Each is called on the loop that it names or that owns the session. */
@@ -102,6 +111,10 @@ struct stores_host {
     void (*accounts_changed)(void *arg);
     /* Called on the node that leads the range of the queue. May be NULL. */
     void (*dropped)(void *arg, unsigned loop, const struct stores_dropped *d);
+    /* For a member of a shared subscription. Returns false if it is unknown. May be NULL. */
+    bool (*leased)(void *arg, unsigned loop, const struct stores_leased *leased);
+    /* The queues may have lost members of this loop without telling them. May be NULL. */
+    void (*verify)(void *arg, unsigned loop);
 };
 
 struct stores_conf {
@@ -257,6 +270,8 @@ struct stores_attached {
     size_t received_count;
     const struct stores_replay *replays;
     size_t replay_count;
+    struct str groups; /* its shared subscriptions, for stores_session_filter */
+    bool has_groups;   /* false: the leader has an older version and has not listed them */
 };
 typedef void stores_attached_cb(void *arg, const struct stores_attached *a);
 
@@ -344,6 +359,7 @@ struct stores_origin {
     /* store the message only for connected receivers; the others count as away */
     bool is_for_connected;
     bool is_will;
+    bool is_moved; /* it comes from another queue, so the disk budget has counted it */
 };
 /* Stores a message in inboxes. OK: all of them have committed it with the durability of the store.
  * msg->incarnation and msg->exchange identify repetitions. */

@@ -115,7 +115,10 @@ void stores_verify_one(struct stores_client *c, struct stores_live_session *live
 
 void stores_verify_all(struct stores_client *c)
 {
+    const struct stores_host *host = &c->stores->conf.host;
     size_t at = 0;
+    if (host->verify != NULL)
+        host->verify(host->arg, c->loop);
     for (struct stores_live_session *live; (live = map_next(&c->live_sessions, &at)) != NULL;)
         if (list_empty(&live->verify_link))
             list_push_back(&c->verify.waiting, &live->verify_link);

@@ -3,6 +3,7 @@
 #pragma once
 
 #include "base/mem.h"
+#include "codec/cursor.h"
 #include "range/machine.h"
 #include "unit/unit.h"
 
@@ -182,14 +183,16 @@ static inline int replica_query(struct replica *r, uint64_t hlc, struct str requ
     struct buf rows = {0};
     bool is_there;
     uint32_t count = 0;
-    for (size_t i = replica_place(r, scan.from, &is_there);
-         i < r->row_count && count < scan.row_max && rows.n < scan.byte_max; i++, count++) {
-        if (str_cmp(r->row[i].key, scan.to) >= 0)
-            break;
-        buf_put_varint(&rows, r->row[i].key.n);
-        buf_put_str(&rows, r->row[i].key);
-        buf_put_varint(&rows, r->row[i].value.n);
-        buf_put_str(&rows, r->row[i].value);
+    for (struct codec_cursor more = codec_cursor_of(scan.more); !more.bad;) {
+        for (size_t i = replica_place(r, scan.from, &is_there);
+             i < r->row_count && count < scan.row_max && rows.n < scan.byte_max &&
+             str_cmp(r->row[i].key, scan.to) < 0;
+             i++, count++) {
+            buf_put_sized(&rows, r->row[i].key);
+            buf_put_sized(&rows, r->row[i].value);
+        }
+        scan.from = codec_cursor_sized(&more);
+        scan.to = codec_cursor_sized(&more);
     }
     buf_put_str(reply, buf_str(&rows));
     buf_deinit(&rows);

@@ -30,18 +30,19 @@ static struct dist_route member_route(enum dist_share share, const char *client)
                                .incarnation = 1};
 }
 
-static const struct dist_group *group_of(const struct dist_index *index)
+static struct broker_target_group group_of(const struct dist_index *index)
 {
-    return dist_filter_groups(dist_index_find(index, STR("t"), STR("a")));
+    const struct dist_filter *f = dist_index_find(index, STR("t"), STR("a"));
+    return broker_share_target(dist_filter_groups(f), f);
 }
 
 /* The second character of the client that gets message i; each message has another publisher. */
-static char receiver_of(const struct dist_group *g, unsigned i)
+static char receiver_of(struct broker_target_group g, unsigned i)
 {
     char publisher[16];
     struct codec_msg m = {.qos = 1};
     m.publisher = str_view(publisher, (size_t)snprintf(publisher, sizeof publisher, "p%u", i));
-    return broker_share_pick(&loop, g, &m, NULL)->client[1];
+    return broker_share_pick(&loop, &g, &m, NULL)->client[1];
 }
 
 START_TEST(shared_members_take_turns)
@@ -52,8 +53,12 @@ START_TEST(shared_members_take_turns)
     r = member_route(DIST_SHARE_UNORDERED, "c2");
     ck_assert_int_eq(dist_index_add(index, 0, &r, 0), 0);
     unsigned first = 0;
-    for (unsigned i = 0; i < MESSAGES; i++)
+    struct broker_target_group other = group_of(index);
+    other.id++;
+    for (unsigned i = 0; i < MESSAGES; i++) {
         first += receiver_of(group_of(index), i) == '1';
+        (void)receiver_of(other, i); /* another group gets the same message */
+    }
     ck_assert_uint_eq(first, MESSAGES / 2);
     dist_index_free(index);
 }

@@ -14,6 +14,8 @@ Suite *unit_suites(int i)
         return inbox_backlog_suite();
     case 4:
         return inbox_old_rows_suite();
+    case 5:
+        return inbox_group_suite();
     default:
         return NULL;
     }

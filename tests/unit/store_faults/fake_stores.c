@@ -11,6 +11,7 @@
 #include "net/loop.h"
 #include "stores/accounts.h"
 #include "stores/contents.h"
+#include "stores/group.h"
 
 struct stores {
     struct net_loop *loop;
@@ -456,6 +457,50 @@ void stores_session_info_read(struct stores_client *c, struct str tenant, struct
     (void)tenant;
     (void)client;
     call_new(c, FAKE_STORES_OP_COUNT, arg)->session_info = cb;
+}
+
+/* These stores have no queues for shared subscriptions, like those of a cluster with an older node. */
+bool stores_has_long_queues(const struct stores_client *c)
+{
+    (void)c;
+    return false;
+}
+
+void stores_group_join(struct stores_client *c, const struct stores_join *j, stores_joined_cb *cb,
+                       void *arg)
+{
+    (void)c, (void)j, (void)cb, (void)arg;
+    must(false);
+}
+
+void stores_group_progress(struct stores_client *c, const struct stores_session *member,
+                           const struct stores_progress *p, stores_done *done, void *arg)
+{
+    (void)c, (void)member, (void)p, (void)done, (void)arg;
+    must(false);
+}
+
+void stores_group_put_finished(struct buf *list, uint64_t number, uint64_t size)
+{
+    (void)list, (void)number, (void)size;
+}
+
+void stores_group_put_pinned(struct buf *list, uint64_t number)
+{
+    (void)list, (void)number;
+}
+
+bool stores_group_holder(struct str holder, struct stores_receiver *out, uint32_t *out_sub_id)
+{
+    (void)holder, (void)out;
+    *out_sub_id = 0;
+    return false;
+}
+
+bool stores_session_filter(struct str *rest, struct stores_session_filter *out)
+{
+    (void)rest, (void)out;
+    return false;
 }
 
 /* The tenant of the tests has no limits. */

@@ -1,0 +1,277 @@
+/* The commands for the queue of a shared subscription.
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "inbox/group_priv.h"
+
+#include "base/mem.h"
+
+/* --- encoding */
+
+void inbox_command_join(struct buf *out, const struct inbox_join *j)
+{
+    codec_record_begin(out, INBOX_K_JOIN, INBOX_VERSION);
+    inbox_put_ref(out, &(struct inbox_ref){.tenant = j->tenant, .client = j->group});
+    inbox_put_owner(out, &j->owner);
+    inbox_put_u64(out, INBOX_T_MEMBER, j->id);
+    inbox_put_u64(out, INBOX_T_PUBLISHER, j->client_hash);
+    inbox_put_u64(out, INBOX_T_TOKEN, j->token);
+    inbox_put_u64(out, INBOX_T_WINDOW, j->credit);
+}
+
+void inbox_command_progress(struct buf *out, const struct inbox_progress *p)
+{
+    codec_record_begin(out, INBOX_K_PROGRESS, INBOX_VERSION);
+    inbox_put_ref(out, &p->ref);
+    inbox_put_u64(out, INBOX_T_WINDOW, p->credit);
+    inbox_put_str(out, INBOX_T_LIST, p->finished);
+    inbox_put_str(out, INBOX_T_PHASES, p->pinned);
+    inbox_put_str(out, INBOX_T_MEMBER, p->holder);
+    inbox_put_u64(out, INBOX_T_SEQ, p->return_from);
+    inbox_put_u64(out, INBOX_T_GONE, p->is_leaving);
+}
+
+void inbox_finished_put(struct buf *list, uint64_t number, uint64_t size)
+{
+    buf_put_varint(list, number);
+    buf_put_varint(list, size);
+}
+
+void inbox_pinned_put(struct buf *list, uint64_t number)
+{
+    buf_put_varint(list, number);
+}
+
+void inbox_command_end_group(struct buf *out, const struct inbox_ref *ref, uint64_t next)
+{
+    codec_record_begin(out, INBOX_K_END_GROUP, INBOX_VERSION);
+    inbox_put_ref(out, ref);
+    inbox_put_u64(out, INBOX_T_NEXT, next);
+}
+
+/* --- members */
+
+struct inbox_session *inbox_group_create(struct inbox_apply_ctx *st, struct str tenant,
+                                         struct str name)
+{
+    struct inbox_session *s = inbox_session_new(st->m, tenant, name, STR(""));
+    s->incarnation = inbox_new_incarnation(s, st->in->hlc + st->in->sub, /*former=*/0);
+    s->created_hlc = s->detached_hlc = st->in->hlc;
+    s->expiry_sec = INBOX_NEVER;
+    s->limit = INBOX_LIMIT_MAX;
+    inbox_session_write(st, s);
+    return s;
+}
+
+static void return_leases(struct inbox_apply_ctx *st, struct inbox_session *s,
+                          struct inbox_member *member, uint64_t from)
+{
+    list_each(&member->leases, it)
+    {
+        if (inbox_lease_of_member(it)->number >= from)
+            inbox_lease_return(st, s, inbox_lease_of_member(it));
+    }
+}
+
+static void member_remove(struct inbox_apply_ctx *st, struct inbox_session *s,
+                          struct inbox_member *member)
+{
+    struct inbox_group *g = s->live->group;
+    size_t kept = 0;
+    return_leases(st, s, member, 0);
+    range_out_del(st->out, inbox_row_key_seq(st->m, s, 'u', member->attach_seq));
+    for (size_t i = 0; i < g->member_count; i++)
+        if (g->member[i] != member)
+            g->member[kept++] = g->member[i];
+    g->member_count = kept;
+    mem_free(member);
+    inbox_lease_assign_lanes(g);
+    if (kept > 0)
+        return;
+    s->detached_hlc = st->in->hlc;
+    inbox_session_write(st, s);
+}
+
+/* Ends each command that has changed members or leases. */
+static void group_changed(struct inbox_apply_ctx *st, struct inbox_session *s)
+{
+    inbox_lease_waiting(st, s);
+    inbox_lanes_write(st, s);
+    inbox_queue_changed(st->m, s);
+}
+
+void inbox_group_remove_orphan(struct inbox_apply_ctx *st, struct inbox_session *s,
+                               uint64_t attach_seq)
+{
+    struct inbox_member *member = inbox_member_find(s->live->group, attach_seq);
+    if (member == NULL)
+        return;
+    inbox_lease_notify(st, s, member, /*is_removed=*/true);
+    member_remove(st, s, member);
+    group_changed(st, s);
+}
+
+/* Adds a member. Those of earlier connections of its client may be on a node that has just died, and
+ * would keep their leases until that is certain. */
+static struct inbox_member *member_add(struct inbox_apply_ctx *st, struct inbox_session *s,
+                                       const struct inbox_fields *f)
+{
+    struct inbox_group *g = s->live->group;
+    struct inbox_member *member = inbox_member_new(g, ++s->attach_seq, f);
+    for (size_t i = g->member_count; i-- > 0;) {
+        if (g->member[i]->client_hash != member->client_hash ||
+            g->member[i]->token >= member->token)
+            continue;
+        inbox_lease_notify(st, s, g->member[i], /*is_removed=*/true);
+        member_remove(st, s, g->member[i]);
+    }
+    inbox_lease_assign_lanes(g);
+    s->detached_hlc = 0;
+    inbox_session_write(st, s);
+    inbox_member_write(st, s, member);
+    group_changed(st, s);
+    return member;
+}
+
+void inbox_apply_join(struct inbox_apply_ctx *st, const struct inbox_fields *f)
+{
+    struct str tenant = f->s[INBOX_T_TENANT], name = f->s[INBOX_T_CLIENT];
+    struct inbox_owner owner;
+    uint8_t name_error = inbox_validate_name(st->m, tenant, name);
+    if (name_error != 0 || !inbox_is_group(name) || !inbox_fields_owner(f, &owner)) {
+        inbox_reply_outcome(st, name_error != 0 ? name_error : (uint8_t)INBOX_E_INVALID);
+        return;
+    }
+    struct inbox_session *s = inbox_session_find(st->m, tenant, name);
+    if (s == NULL)
+        s = inbox_group_create(st, tenant, name);
+    const struct inbox_group *g = s->live->group;
+    const struct inbox_member *member = NULL;
+    for (size_t i = 0; i < g->member_count; i++)
+        if (g->member[i]->id == f->u[INBOX_T_MEMBER])
+            member = g->member[i];
+    if (member == NULL)
+        member = member_add(st, s, f);
+    inbox_reply_outcome(st, INBOX_OK);
+    inbox_put_u64(&st->out->reply, INBOX_T_INCARNATION, s->incarnation);
+    inbox_put_u64(&st->out->reply, INBOX_T_ATTACH_SEQ, member->attach_seq);
+    inbox_put_u64(&st->out->reply, INBOX_T_NEXT, member->last_number + 1);
+}
+
+/* --- progress */
+
+/* Members mostly finish their first lease. */
+static struct inbox_lease *lease_find(const struct inbox_member *member, uint64_t number)
+{
+    list_each(&member->leases, it)
+    {
+        struct inbox_lease *l = inbox_lease_of_member(it);
+        if (l->number >= number)
+            return l->number == number ? l : NULL;
+    }
+    return NULL;
+}
+
+static void finish_leases(struct inbox_apply_ctx *st, struct inbox_session *s,
+                          const struct inbox_member *member, struct str list)
+{
+    for (struct codec_cursor c = codec_cursor_of(list); codec_cursor_left(&c) > 0;) {
+        struct inbox_lease *l = lease_find(member, codec_cursor_varint(&c));
+        uint64_t size = codec_cursor_varint(&c);
+        if (l != NULL && !c.bad)
+            inbox_lease_finish(st, s, l, size);
+    }
+    if (list.n > 0)
+        inbox_counters_write(st, s);
+}
+
+static void pin_leases(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                       const struct inbox_member *member, const struct inbox_fields *f)
+{
+    for (struct codec_cursor c = codec_cursor_of(f->s[INBOX_T_PHASES]);
+         codec_cursor_left(&c) > 0;) {
+        struct inbox_lease *l = lease_find(member, codec_cursor_varint(&c));
+        if (l == NULL || l->holder.n > 0)
+            continue;
+        buf_put_str(&l->holder, f->s[INBOX_T_MEMBER]);
+        inbox_lease_write(st, s, l, /*is_new=*/false);
+    }
+}
+
+/* Returns the queue that a command names. Otherwise writes the reply and returns NULL. */
+static struct inbox_session *group_of_command(struct inbox_apply_ctx *st,
+                                              const struct inbox_fields *f)
+{
+    struct inbox_session *s = inbox_session_of_command(st, f);
+    if (s == NULL || (s->incarnation == f->u[INBOX_T_INCARNATION] && inbox_session_group(s)))
+        return s;
+    inbox_reply_outcome(st, INBOX_E_NONE);
+    return NULL;
+}
+
+void inbox_apply_progress(struct inbox_apply_ctx *st, const struct inbox_fields *f)
+{
+    struct inbox_session *s = group_of_command(st, f);
+    if (s == NULL)
+        return;
+    struct inbox_member *member = inbox_member_find(s->live->group, f->u[INBOX_T_ATTACH_SEQ]);
+    inbox_reply_outcome(st, member != NULL ? INBOX_OK : INBOX_E_CONFLICT);
+    if (member == NULL)
+        return;
+    finish_leases(st, s, member, f->s[INBOX_T_LIST]);
+    pin_leases(st, s, member, f);
+    if (member->credit < f->u[INBOX_T_WINDOW])
+        member->credit = f->u[INBOX_T_WINDOW];
+    if (f->u[INBOX_T_SEQ] != 0 && !member->is_stopped) {
+        member->is_stopped = true;
+        return_leases(st, s, member, f->u[INBOX_T_SEQ]);
+        inbox_lease_assign_lanes(s->live->group);
+    }
+    if (f->u[INBOX_T_GONE] != 0)
+        member_remove(st, s, member);
+    else
+        inbox_member_write(st, s, member);
+    group_changed(st, s);
+}
+
+/* --- the end */
+
+void inbox_apply_end_group(struct inbox_apply_ctx *st, const struct inbox_fields *f)
+{
+    struct inbox_session *s = group_of_command(st, f);
+    if (s == NULL)
+        return;
+    bool is_unchanged = s->attach_seq == f->u[INBOX_T_ATTACH_SEQ] &&
+                        s->next == f->u[INBOX_T_NEXT] && !inbox_session_is_connected(s);
+    if (is_unchanged)
+        inbox_session_end(st, s, INBOX_DROP_GROUP_ENDED);
+    inbox_reply_outcome(st, is_unchanged ? INBOX_OK : INBOX_E_CONFLICT);
+}
+
+void inbox_group_clear(struct inbox_apply_ctx *st, struct inbox_session *s)
+{
+    struct inbox_group *g = s->live->group;
+    for (size_t i = 0; i < g->lane_count; i++) {
+        struct inbox_lane *lane = &g->lane[i];
+        list_each(&lane->leases, it) inbox_lease_finish(st, s, inbox_lease_of_lane(it), 0);
+        if (lane->taken == lane->next)
+            continue;
+        inbox_backlog_remove(st, s, lane->taken, lane->next, 0);
+        lane->taken = lane->next;
+        lane->has_qos0 = false;
+        lane->is_dirty = true;
+    }
+    inbox_lanes_write(st, s);
+    for (size_t i = 0; i < g->member_count; i++)
+        inbox_member_write(st, s, g->member[i]);
+}
+
+void inbox_group_delete_rows(struct inbox_apply_ctx *st, struct inbox_session *s)
+{
+    const struct inbox_group *g = s->live->group;
+    for (size_t i = 0; i < g->member_count; i++) {
+        inbox_lease_notify(st, s, g->member[i], /*is_removed=*/true);
+        range_out_del(st->out, inbox_row_key_seq(st->m, s, 'u', g->member[i]->attach_seq));
+    }
+    for (size_t i = 0; i < g->lane_count; i++)
+        if (g->lane[i].next != ((uint64_t)i << INBOX_LANE_SHIFT | 1))
+            range_out_del(st->out, inbox_row_key_seq(st->m, s, 'c', i));
+}

@@ -1,0 +1,54 @@
+/* The queue of a shared subscription, as its members see it.
+ * SPDX-License-Identifier: Apache-2.0
+ *
+ * The queue is a session without an owner (inbox_is_group), which the first insert or join creates.
+ * Its members here are connections; the routes say which sessions subscribe. The queue leases each
+ * message to one member, which then finishes it. The leases of a member have consecutive numbers, up to
+ * the credit that it has given. They return to the queue when the member leaves or its process dies.
+ *
+ * A member is named by an inbox_ref with the attach_seq of its join. It fetches its leases with
+ * inbox_query_fetch, where seq is their number. All of this needs format 3. */
+#pragma once
+
+#include "inbox/inbox.h"
+
+/* The queue of an $oshare subscription has so many lanes. inbox_receiver.options selects one. A lane
+ * keeps its order, as only one member at a time has leases of it. */
+#define INBOX_LANES 256u
+
+struct inbox_join {
+    struct str tenant, group;
+    struct inbox_owner owner;
+    uint64_t id;          /* names the member at its owner; a repeated join has the same */
+    uint64_t client_hash; /* of the client identifier */
+    /* When the connection began. Members of earlier connections of the client are removed. */
+    uint64_t token;
+    uint64_t credit;
+};
+/* The reply has incarnation and attach_seq, and in `next` the number of the next lease. */
+void inbox_command_join(struct buf *out, const struct inbox_join *j);
+
+struct inbox_progress {
+    struct inbox_ref ref;
+    uint64_t credit;
+    struct str finished; /* from inbox_finished_put */
+    /* From inbox_pinned_put: leases of QoS 2 that only `holder` may get from now on [MQTT-4.8.2-4]. A
+     * member that gets such a lease passes the message on to the holder, which is opaque here. */
+    struct str pinned, holder;
+    uint64_t return_from; /* not 0: the leases from this number on return, and no new ones follow */
+    bool is_leaving;
+};
+/* May be repeated. INBOX_E_NONE or INBOX_E_CONFLICT: the queue no longer has this member. */
+void inbox_command_progress(struct buf *out, const struct inbox_progress *p);
+/* size: the length of the encoded message. */
+void inbox_finished_put(struct buf *list, uint64_t number, uint64_t size);
+void inbox_pinned_put(struct buf *list, uint64_t number);
+
+/* Ends a queue, unless a member has joined or a message has come since inbox_query_state returned
+ * ref and next. */
+void inbox_command_end_group(struct buf *out, const struct inbox_ref *ref, uint64_t next);
+
+/* Calls fn for each queue of the machine that has no member. */
+void inbox_machine_each_idle_group(const void *m,
+                                   void (*fn)(void *arg, struct str tenant, struct str group),
+                                   void *arg);

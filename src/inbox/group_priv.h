@@ -1,0 +1,129 @@
+/* The state of the queue of a shared subscription.
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "inbox/group.h"
+#include "inbox/inbox_priv.h"
+
+#define INBOX_LANE_SHIFT 56 /* a seq has the lane in its top byte */
+
+struct inbox_member {
+    struct list leases; /* by number */
+    struct inbox_owner owner;
+    uint64_t attach_seq, id, client_hash, token;
+    uint64_t last_number, credit; /* it gets leases while last_number < credit */
+    uint64_t announced;           /* not replicated: last_number as its owner was told */
+    bool is_stopped;
+};
+
+/* A message that was given to a member and is not finished. */
+struct inbox_lease {
+    struct list lane_link;
+    struct list member_link;     /* in member->leases, or in lane.returned */
+    struct inbox_member *member; /* NULL: returned */
+    uint64_t seq, number;
+    uint64_t attach_seq; /* of the member; used while the machine is loaded */
+    struct buf holder;   /* empty: not pinned */
+};
+
+struct inbox_lane {
+    struct list leases, returned;   /* both by seq */
+    uint64_t taken, next;           /* the messages [taken, next) have had no lease yet */
+    size_t out_count;               /* leases that members have */
+    struct inbox_member *holder;    /* $oshare: the member that has these */
+    struct inbox_member *preferred; /* $oshare: the member for the next leases; NULL: none */
+    bool has_qos0;                  /* a stored QoS 0 message may be in it */
+    bool is_dirty;                  /* its row must be written */
+};
+
+struct inbox_group {
+    struct list link; /* in machine.groups */
+    struct inbox_session *session;
+    struct inbox_member **member; /* by attach_seq */
+    size_t member_count, member_cap;
+    uint64_t qos0_turn; /* not replicated */
+    size_t lane_count;
+    struct inbox_lane lane[];
+};
+
+static inline struct inbox_lane *inbox_lane_of(struct inbox_group *g, uint64_t seq)
+{
+    return &g->lane[(seq >> INBOX_LANE_SHIFT) % g->lane_count];
+}
+static inline struct inbox_lease *inbox_lease_of_member(const struct list *link)
+{
+    return container_of(link, struct inbox_lease, member_link);
+}
+static inline struct inbox_lease *inbox_lease_of_lane(const struct list *link)
+{
+    return container_of(link, struct inbox_lease, lane_link);
+}
+
+/* --- commands: group.c */
+
+/* Creates the queue. */
+struct inbox_session *inbox_group_create(struct inbox_apply_ctx *st, struct str tenant,
+                                         struct str name);
+void inbox_apply_join(struct inbox_apply_ctx *st, const struct inbox_fields *f);
+void inbox_apply_progress(struct inbox_apply_ctx *st, const struct inbox_fields *f);
+void inbox_apply_end_group(struct inbox_apply_ctx *st, const struct inbox_fields *f);
+/* Removes a member whose process is dead, if it is still there. */
+void inbox_group_remove_orphan(struct inbox_apply_ctx *st, struct inbox_session *s,
+                               uint64_t attach_seq);
+/* Removes all messages. */
+void inbox_group_clear(struct inbox_apply_ctx *st, struct inbox_session *s);
+/* Deletes the rows of members and lanes of an empty queue. */
+void inbox_group_delete_rows(struct inbox_apply_ctx *st, struct inbox_session *s);
+
+/* --- giving messages to members: lease.c */
+
+/* Passes a QoS 0 message to a member without storing it. False if it must be stored. */
+bool inbox_lease_push_qos0(struct inbox_apply_ctx *st, struct inbox_session *s, uint8_t lane,
+                           struct str message);
+/* Returns the seq for a new message in this lane. */
+uint64_t inbox_lease_next_seq(struct inbox_apply_ctx *st, struct inbox_session *s, uint8_t lane,
+                              uint8_t qos);
+/* Leases the message that was just stored, if it is next and a member has credit. */
+void inbox_lease_offer(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t seq,
+                       struct str message);
+/* Leases waiting messages as far as the credits allow. */
+void inbox_lease_waiting(struct inbox_apply_ctx *st, struct inbox_session *s);
+void inbox_lease_finish(struct inbox_apply_ctx *st, struct inbox_session *s, struct inbox_lease *l,
+                        uint64_t size);
+void inbox_lease_return(struct inbox_apply_ctx *st, struct inbox_session *s, struct inbox_lease *l);
+/* Puts a lease into the list of a member, behind its other ones. */
+void inbox_lease_link(struct inbox_group *g, struct inbox_lease *l, struct inbox_member *member);
+/* Call it when the members have changed. */
+void inbox_lease_assign_lanes(struct inbox_group *g);
+/* On the leader: tells the owner the last number, or that the member was removed. */
+void inbox_lease_notify(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                        struct inbox_member *member, bool is_removed);
+/* Does so for each member that has leases. */
+void inbox_lease_remind(struct inbox_apply_ctx *st, const struct inbox_session *s);
+/* Answers inbox_query_fetch for a member. */
+int inbox_lease_query(struct inbox_machine *m, const struct inbox_session *s,
+                      const struct inbox_fields *f, struct buf *reply, struct range_scan *scan);
+
+/* --- memory and rows: group_rows.c */
+
+struct inbox_group *inbox_group_new(struct inbox_machine *m, struct inbox_session *s);
+void inbox_group_free(struct inbox_group *g); /* accepts NULL */
+/* Appends a member with the fields of a join or of a row. */
+struct inbox_member *inbox_member_new(struct inbox_group *g, uint64_t attach_seq,
+                                      const struct inbox_fields *f);
+struct inbox_member *inbox_member_find(const struct inbox_group *g, uint64_t attach_seq);
+/* Appends a lease without a member to its lane. */
+struct inbox_lease *inbox_lease_new(struct inbox_group *g, uint64_t seq);
+void inbox_lease_free(struct inbox_lease *l);
+void inbox_member_write(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                        const struct inbox_member *member);
+void inbox_lease_write(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                       const struct inbox_lease *l, bool is_new);
+/* Writes the lanes with is_dirty. */
+void inbox_lanes_write(struct inbox_apply_ctx *st, struct inbox_session *s);
+/* Loads a row 'c', 'l' or 'u'. */
+void inbox_group_load(struct inbox_group *g, char letter, uint64_t number,
+                      const struct inbox_fields *f);
+void inbox_group_loaded(struct inbox_group *g);
+uint64_t inbox_group_hash(const struct inbox_group *g);
+void inbox_group_check(const struct inbox_group *g);

@@ -1,0 +1,267 @@
+/* The lanes, members and leases of a shared subscription, in memory and in rows.
+ * SPDX-License-Identifier: Apache-2.0
+ *
+ * A new message or lease writes only its own row. Loading takes the end of a lane from its last row
+ * 't', and the positions of lanes and members from the rows 'l'. So the row of a lane or member is
+ * written when a lease ends. */
+#include "inbox/group_priv.h"
+
+#include <stdlib.h>
+
+#include "base/hash.h"
+#include "base/mem.h"
+
+struct inbox_group *inbox_group_new(struct inbox_machine *m, struct inbox_session *s)
+{
+    bool is_ordered = str_has_prefix(inbox_session_client(s), STR(INBOX_GROUP_PREFIX "$oshare/"));
+    size_t count = is_ordered ? INBOX_LANES : 1;
+    struct inbox_group *g = mem_new(sizeof *g + count * sizeof *g->lane);
+    g->session = s;
+    g->lane_count = count;
+    for (size_t i = 0; i < count; i++) {
+        list_init(&g->lane[i].leases);
+        list_init(&g->lane[i].returned);
+        g->lane[i].taken = g->lane[i].next = (uint64_t)i << INBOX_LANE_SHIFT | 1;
+    }
+    list_push_back(&m->groups, &g->link);
+    return g;
+}
+
+void inbox_group_free(struct inbox_group *g)
+{
+    if (g == NULL)
+        return;
+    for (size_t i = 0; i < g->lane_count; i++)
+        list_each(&g->lane[i].leases, it) inbox_lease_free(inbox_lease_of_lane(it));
+    for (size_t i = 0; i < g->member_count; i++)
+        mem_free(g->member[i]);
+    list_del(&g->link);
+    mem_free(g->member);
+    mem_free(g);
+}
+
+bool inbox_session_is_connected(const struct inbox_session *s)
+{
+    return s->owner_entry != NULL || inbox_session_member_count(s) > 0;
+}
+
+size_t inbox_session_member_count(const struct inbox_session *s)
+{
+    return inbox_session_group(s) != NULL ? s->live->group->member_count : 0;
+}
+
+void inbox_machine_each_idle_group(const void *m,
+                                   void (*fn)(void *arg, struct str tenant, struct str group),
+                                   void *arg)
+{
+    list_each(&((const struct inbox_machine *)m)->groups, it)
+    {
+        const struct inbox_group *g = container_of(it, struct inbox_group, link);
+        if (g->member_count == 0)
+            fn(arg, inbox_session_tenant(g->session), inbox_session_client(g->session));
+    }
+}
+
+struct inbox_member *inbox_member_new(struct inbox_group *g, uint64_t attach_seq,
+                                      const struct inbox_fields *f)
+{
+    struct inbox_member *member = mem_new(sizeof *member);
+    list_init(&member->leases);
+    (void)!inbox_fields_owner(f, &member->owner);
+    member->attach_seq = attach_seq;
+    member->id = f->u[INBOX_T_MEMBER];
+    member->client_hash = f->u[INBOX_T_PUBLISHER];
+    member->token = f->u[INBOX_T_TOKEN];
+    member->credit = f->u[INBOX_T_WINDOW];
+    g->member =
+        mem_grow(g->member, &g->member_cap, g->member_count + 1, sizeof(struct inbox_member *));
+    g->member[g->member_count++] = member;
+    return member;
+}
+
+struct inbox_member *inbox_member_find(const struct inbox_group *g, uint64_t attach_seq)
+{
+    for (size_t i = 0; i < g->member_count; i++)
+        if (g->member[i]->attach_seq == attach_seq)
+            return g->member[i];
+    return NULL;
+}
+
+struct inbox_lease *inbox_lease_new(struct inbox_group *g, uint64_t seq)
+{
+    struct inbox_lease *l = mem_new(sizeof *l);
+    l->seq = seq;
+    list_init(&l->member_link);
+    list_push_back(&inbox_lane_of(g, seq)->leases, &l->lane_link);
+    return l;
+}
+
+void inbox_lease_free(struct inbox_lease *l)
+{
+    list_del(&l->lane_link);
+    list_del(&l->member_link);
+    buf_deinit(&l->holder);
+    mem_free(l);
+}
+
+/* --- writing */
+
+static struct buf *row_begin(struct inbox_apply_ctx *st)
+{
+    st->m->value.n = 0;
+    codec_record_begin(&st->m->value, INBOX_K_ROW, INBOX_VERSION);
+    return &st->m->value;
+}
+
+void inbox_member_write(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                        const struct inbox_member *member)
+{
+    struct buf *v = row_begin(st);
+    inbox_put_owner(v, &member->owner);
+    inbox_put_u64(v, INBOX_T_MEMBER, member->id);
+    inbox_put_u64(v, INBOX_T_PUBLISHER, member->client_hash);
+    inbox_put_u64(v, INBOX_T_TOKEN, member->token);
+    inbox_put_u64(v, INBOX_T_WINDOW, member->credit);
+    inbox_put_u64(v, INBOX_T_SEQ, member->last_number);
+    inbox_put_u64(v, INBOX_T_FLAGS, member->is_stopped);
+    range_out_put(st->out, inbox_row_key_seq(st->m, s, 'u', member->attach_seq), buf_str(v));
+}
+
+void inbox_lease_write(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                       const struct inbox_lease *l, bool is_new)
+{
+    struct buf *v = row_begin(st);
+    if (l->member != NULL) {
+        inbox_put_u64(v, INBOX_T_ATTACH_SEQ, l->member->attach_seq);
+        inbox_put_u64(v, INBOX_T_SEQ, l->number);
+    }
+    inbox_put_str(v, INBOX_T_CLIENT, buf_str(&l->holder));
+    struct str key = inbox_row_key_seq(st->m, s, 'l', l->seq);
+    if (is_new)
+        range_out_put_new(st->out, key, buf_str(v));
+    else
+        range_out_put(st->out, key, buf_str(v));
+}
+
+void inbox_lanes_write(struct inbox_apply_ctx *st, struct inbox_session *s)
+{
+    struct inbox_group *g = s->live->group;
+    for (size_t i = 0; i < g->lane_count; i++) {
+        struct inbox_lane *lane = &g->lane[i];
+        if (!lane->is_dirty)
+            continue;
+        lane->is_dirty = false;
+        struct buf *v = row_begin(st);
+        inbox_put_u64(v, INBOX_T_SEQ, lane->taken);
+        inbox_put_u64(v, INBOX_T_NEXT, lane->next);
+        inbox_put_u64(v, INBOX_T_FLAGS, lane->has_qos0);
+        range_out_put(st->out, inbox_row_key_seq(st->m, s, 'c', i), buf_str(v));
+    }
+}
+
+/* --- loading */
+
+void inbox_group_load(struct inbox_group *g, char letter, uint64_t number,
+                      const struct inbox_fields *f)
+{
+    if (letter == 'c' && number < g->lane_count) {
+        g->lane[number].taken = f->u[INBOX_T_SEQ];
+        g->lane[number].next = f->u[INBOX_T_NEXT];
+        g->lane[number].has_qos0 = f->u[INBOX_T_FLAGS] != 0;
+    } else if (letter == 'l') {
+        struct inbox_lease *l = inbox_lease_new(g, number);
+        l->attach_seq = f->u[INBOX_T_ATTACH_SEQ];
+        l->number = f->u[INBOX_T_SEQ];
+        buf_put_str(&l->holder, f->s[INBOX_T_CLIENT]);
+        if (inbox_lane_of(g, number)->taken <= number)
+            inbox_lane_of(g, number)->taken = number + 1;
+    } else if (letter == 'u') {
+        struct inbox_member *member = inbox_member_new(g, number, f);
+        member->last_number = f->u[INBOX_T_SEQ];
+        member->is_stopped = f->u[INBOX_T_FLAGS] != 0;
+    }
+}
+
+static int number_cmp(const void *a, const void *b)
+{
+    uint64_t x = (*(struct inbox_lease *const *)a)->number;
+    uint64_t y = (*(struct inbox_lease *const *)b)->number;
+    return x < y ? -1 : x > y;
+}
+
+/* Gives the leases to their members. Those without one, as after a restore, have returned. */
+void inbox_group_loaded(struct inbox_group *g)
+{
+    struct inbox_lease **out = NULL;
+    size_t count = 0, cap = 0;
+    g->session->next = 1;
+    for (size_t i = 0; i < g->lane_count; i++) {
+        g->session->next += g->lane[i].next - ((uint64_t)i << INBOX_LANE_SHIFT | 1);
+        list_each(&g->lane[i].leases, it)
+        {
+            struct inbox_lease *l = inbox_lease_of_lane(it);
+            l->member = inbox_member_find(g, l->attach_seq);
+            if (l->member == NULL) {
+                list_push_back(&g->lane[i].returned, &l->member_link);
+                continue;
+            }
+            out = mem_grow(out, &cap, count + 1, sizeof(struct inbox_lease *));
+            out[count++] = l;
+        }
+    }
+    if (count > 0)
+        qsort(out, count, sizeof(struct inbox_lease *), number_cmp);
+    for (size_t i = 0; i < count; i++)
+        inbox_lease_link(g, out[i], out[i]->member);
+    mem_free(out);
+    inbox_lease_assign_lanes(g);
+}
+
+/* --- checks */
+
+uint64_t inbox_group_hash(const struct inbox_group *g)
+{
+    uint64_t h = 0;
+    for (size_t i = 0; i < g->member_count; i++) {
+        const struct inbox_member *x = g->member[i];
+        const uint64_t v[] = {x->attach_seq, x->id,          x->client_hash, x->token,
+                              x->credit,     x->last_number, x->is_stopped,  x->owner.epoch};
+        h = hash_bytes(v, sizeof v, h);
+    }
+    for (size_t i = 0; i < g->lane_count; i++) {
+        const struct inbox_lane *lane = &g->lane[i];
+        const uint64_t v[] = {lane->taken, lane->next, lane->has_qos0, lane->out_count};
+        h = hash_bytes(v, sizeof v, h);
+        list_each(&lane->leases, it)
+        {
+            const struct inbox_lease *l = inbox_lease_of_lane(it);
+            const uint64_t w[] = {l->seq, l->member != NULL ? l->member->attach_seq : 0,
+                                  l->member != NULL ? l->number : 0};
+            h = hash_bytes(w, sizeof w, hash_str(buf_str(&l->holder), h));
+        }
+    }
+    return h;
+}
+
+/* Invariants 7 and 8 of README.md. */
+void inbox_group_check(const struct inbox_group *g)
+{
+    uint64_t count = 0;
+    for (size_t i = 0; i < g->lane_count; i++) {
+        const struct inbox_lane *lane = &g->lane[i];
+        size_t out_count = 0;
+        must(lane->taken <= lane->next && !lane->is_dirty);
+        count += lane->next - lane->taken;
+        list_each(&lane->leases, it)
+        {
+            const struct inbox_lease *l = inbox_lease_of_lane(it);
+            must(l->seq < lane->taken);
+            must(l->member == NULL || l->number <= l->member->last_number);
+            must(l->member == NULL || g->lane_count == 1 || l->member == lane->holder);
+            out_count += l->member != NULL;
+            count++;
+        }
+        must(out_count == lane->out_count);
+    }
+    must(count == inbox_queue_count(g->session));
+}

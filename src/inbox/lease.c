@@ -1,0 +1,296 @@
+/* Gives the messages of a shared subscription to its members.
+ * SPDX-License-Identifier: Apache-2.0
+ *
+ * 1. A lane gives out its returned messages first, in their order.
+ * 2. $share: the members take turns, as far as they have credit.
+ * 3. $oshare: a lane belongs to the member with the highest hash for it (rendezvous hashing), so few
+ *    lanes move when members come and go. It moves when the former member has finished or returned all
+ *    its leases of the lane.
+ * 4. After each command, no message waits that a member may take. */
+#include "inbox/group_priv.h"
+
+#include "base/hash.h"
+
+#define LANE_TURN_MAX 16u /* leases of one lane before the next lane has its turn */
+
+static bool has_credit(const struct inbox_member *member)
+{
+    return !member->is_stopped && member->last_number < member->credit;
+}
+
+void inbox_lease_assign_lanes(struct inbox_group *g)
+{
+    for (size_t i = 0; g->lane_count > 1 && i < g->lane_count; i++) {
+        uint64_t best = 0;
+        g->lane[i].preferred = NULL;
+        for (size_t k = 0; k < g->member_count; k++) {
+            uint64_t score = hash_u64(g->member[k]->client_hash ^ hash_u64(i));
+            if (!g->member[k]->is_stopped && score >= best) {
+                best = score;
+                g->lane[i].preferred = g->member[k];
+            }
+        }
+    }
+}
+
+/* The member that takes the next message of the lane, or NULL. `turn` selects among several. */
+static struct inbox_member *taker_of(const struct inbox_group *g, const struct inbox_lane *lane,
+                                     uint64_t turn)
+{
+    if (g->lane_count > 1) {
+        struct inbox_member *member = lane->preferred;
+        bool may_take = member != NULL && has_credit(member);
+        return may_take && (lane->out_count == 0 || lane->holder == member) ? member : NULL;
+    }
+    for (size_t i = 0; i < g->member_count; i++)
+        if (has_credit(g->member[(turn + i) % g->member_count]))
+            return g->member[(turn + i) % g->member_count];
+    return NULL;
+}
+
+/* --- effects */
+
+static void lease_info_put(struct buf *b, struct inbox_group *g, const struct inbox_lease *l)
+{
+    buf_put_varint(b, l->number);
+    buf_put_varint(b, l->seq);
+    buf_put_varint(b, inbox_lease_of_lane(inbox_lane_of(g, l->seq)->leases.next)->seq);
+    buf_put_sized(b, buf_str(&l->holder));
+}
+
+static struct buf *effect_begin(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                                const struct inbox_member *member)
+{
+    struct buf *v = &st->m->value;
+    v->n = 0;
+    codec_record_begin(v, INBOX_K_EFFECT, INBOX_VERSION);
+    inbox_put_u64(v, INBOX_T_OUTCOME, INBOX_EFFECT_LEASE);
+    inbox_put_owner(v, &member->owner);
+    inbox_put_str(v, INBOX_T_TENANT, inbox_session_tenant(s));
+    inbox_put_str(v, INBOX_T_CLIENT, inbox_session_client(s));
+    inbox_put_u64(v, INBOX_T_INCARNATION, s->incarnation);
+    inbox_put_u64(v, INBOX_T_ATTACH_SEQ, member->attach_seq);
+    inbox_put_u64(v, INBOX_T_MEMBER, member->id);
+    return v;
+}
+
+/* l is NULL for a QoS 0 message that is not stored. */
+static void push(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                 struct inbox_member *member, const struct inbox_lease *l, struct str message)
+{
+    if (!st->in->has_host)
+        return;
+    struct buf *v = effect_begin(st, s, member);
+    inbox_put_u64(v, INBOX_T_NEXT, member->last_number + 1);
+    inbox_put_u64(v, INBOX_T_HLC, st->in->hlc);
+    inbox_put_str(v, INBOX_T_MESSAGE, message);
+    if (l != NULL) {
+        size_t opened = codec_record_open(v, INBOX_T_LIST);
+        lease_info_put(v, s->live->group, l);
+        codec_record_close(v, opened);
+    }
+    member->announced = member->last_number;
+    range_out_effect(st->out, buf_str(v));
+}
+
+void inbox_lease_notify(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                        struct inbox_member *member, bool is_removed)
+{
+    if (!st->in->has_host)
+        return;
+    struct buf *v = effect_begin(st, s, member);
+    inbox_put_u64(v, INBOX_T_NEXT, is_removed ? 0 : member->last_number + 1);
+    member->announced = member->last_number;
+    range_out_effect(st->out, buf_str(v));
+}
+
+void inbox_lease_remind(struct inbox_apply_ctx *st, const struct inbox_session *s)
+{
+    const struct inbox_group *g = s->live->group;
+    for (size_t i = 0; i < g->member_count; i++)
+        if (!list_empty(&g->member[i]->leases))
+            inbox_lease_notify(st, s, g->member[i], /*is_removed=*/false);
+}
+
+/* --- beginning a lease */
+
+void inbox_lease_link(struct inbox_group *g, struct inbox_lease *l, struct inbox_member *member)
+{
+    struct inbox_lane *lane = inbox_lane_of(g, l->seq);
+    l->member = lane->holder = member;
+    lane->out_count++;
+    if (member->last_number < l->number)
+        member->last_number = l->number;
+    list_push_back(&member->leases, &l->member_link);
+}
+
+static bool has_waiting(const struct inbox_lane *lane)
+{
+    return !list_empty(&lane->returned) || lane->taken < lane->next;
+}
+
+static struct inbox_lease *lease_next(struct inbox_apply_ctx *st, struct inbox_session *s,
+                                      struct inbox_lane *lane, struct inbox_member *member)
+{
+    struct list *returned = list_pop_front(&lane->returned);
+    struct inbox_lease *l = returned != NULL ? inbox_lease_of_member(returned)
+                                             : inbox_lease_new(s->live->group, lane->taken++);
+    l->number = member->last_number + 1;
+    inbox_lease_link(s->live->group, l, member);
+    inbox_lease_write(st, s, l, /*is_new=*/returned == NULL);
+    return l;
+}
+
+bool inbox_lease_push_qos0(struct inbox_apply_ctx *st, struct inbox_session *s, uint8_t lane,
+                           struct str message)
+{
+    struct inbox_group *g = s->live->group;
+    struct inbox_member *member = g->lane[lane % g->lane_count].preferred;
+    if (g->lane[lane % g->lane_count].has_qos0) /* it must not overtake the stored ones */
+        return false;
+    /* A member without credit gets it only if no other one has any. */
+    for (size_t i = 0; g->lane_count == 1 && i < g->member_count; i++) {
+        struct inbox_member *next = g->member[g->qos0_turn++ % g->member_count];
+        member = next->is_stopped ? member : next;
+        if (has_credit(next))
+            break;
+    }
+    if (member != NULL)
+        push(st, s, member, NULL, message);
+    return member != NULL;
+}
+
+uint64_t inbox_lease_next_seq(struct inbox_apply_ctx *st, struct inbox_session *s, uint8_t lane,
+                              uint8_t qos)
+{
+    struct inbox_lane *to = &s->live->group->lane[lane % s->live->group->lane_count];
+    if (qos == 0 && !to->has_qos0) {
+        to->has_qos0 = to->is_dirty = true;
+        inbox_lanes_write(st, s);
+    }
+    return to->next++;
+}
+
+void inbox_lease_offer(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t seq,
+                       struct str message)
+{
+    struct inbox_lane *lane = inbox_lane_of(s->live->group, seq);
+    if (lane->taken != seq || !list_empty(&lane->returned))
+        return;
+    struct inbox_member *member = taker_of(s->live->group, lane, seq);
+    if (member != NULL)
+        push(st, s, member, lease_next(st, s, lane, member), message);
+}
+
+/* A member gets consecutive messages of a backlog, so that it can fetch them together. */
+void inbox_lease_waiting(struct inbox_apply_ctx *st, struct inbox_session *s)
+{
+    struct inbox_group *g = s->live->group;
+    uint64_t turn = hash_u64(s->acked) >> 1;
+    for (size_t idle_lanes = 0; idle_lanes < g->lane_count; turn++) {
+        struct inbox_lane *lane = &g->lane[turn % g->lane_count];
+        struct inbox_member *member = has_waiting(lane) ? taker_of(g, lane, turn) : NULL;
+        idle_lanes = member == NULL ? idle_lanes + 1 : 0;
+        for (unsigned i = 0;
+             member != NULL && i < LANE_TURN_MAX && has_credit(member) && has_waiting(lane); i++)
+            (void)lease_next(st, s, lane, member);
+    }
+    for (size_t i = 0; i < g->member_count; i++)
+        if (g->member[i]->announced != g->member[i]->last_number)
+            inbox_lease_notify(st, s, g->member[i], /*is_removed=*/false);
+}
+
+/* --- ending a lease */
+
+void inbox_lease_finish(struct inbox_apply_ctx *st, struct inbox_session *s, struct inbox_lease *l,
+                        uint64_t size)
+{
+    struct inbox_lane *lane = inbox_lane_of(s->live->group, l->seq);
+    range_out_del(st->out, inbox_row_key_seq(st->m, s, 'l', l->seq));
+    inbox_backlog_remove(st, s, l->seq, l->seq + 1, size);
+    lane->out_count -= l->member != NULL;
+    inbox_lease_free(l);
+    if (list_empty(&lane->leases) && lane->taken == lane->next)
+        lane->has_qos0 = false;
+    lane->is_dirty = true;
+}
+
+void inbox_lease_return(struct inbox_apply_ctx *st, struct inbox_session *s, struct inbox_lease *l)
+{
+    struct inbox_lane *lane = inbox_lane_of(s->live->group, l->seq);
+    struct list *before = lane->returned.prev;
+    while (before != &lane->returned && inbox_lease_of_member(before)->seq > l->seq)
+        before = before->prev;
+    list_del(&l->member_link);
+    list_push_front(before, &l->member_link);
+    l->member = NULL;
+    lane->out_count--;
+    inbox_lease_write(st, s, l, /*is_new=*/false);
+}
+
+/* --- fetching */
+
+static uint64_t shared_size_of(const struct inbox_live *live, uint64_t seq)
+{
+    size_t i = inbox_note_position(live, seq);
+    bool is_shared = i < live->note_count && live->note[i].seq == seq && live->note[i].shared;
+    return is_shared ? live->note[i].shared->size : 0;
+}
+
+/* Appends the leases from a number on to m->value, and the spans of their rows to m->text. */
+static void select_leases(struct inbox_machine *m, const struct inbox_session *s,
+                          const struct inbox_member *member, const struct inbox_fields *f)
+{
+    uint64_t count = 0, shared_bytes = 0, end = 0;
+    list_each(&member->leases, it)
+    {
+        const struct inbox_lease *l = inbox_lease_of_member(it);
+        if (l->number < f->u[INBOX_T_SEQ])
+            continue;
+        shared_bytes += shared_size_of(s->live, l->seq);
+        if (count > 0 && (count >= f->u[INBOX_T_LIMIT] || shared_bytes > f->u[INBOX_T_BYTE_MAX]))
+            break;
+        if (count > 0 && l->seq != end)
+            buf_put_sized(&m->text, inbox_backlog_key(m, s, end));
+        if (count++ == 0 || l->seq != end)
+            buf_put_sized(&m->text, inbox_backlog_key(m, s, l->seq));
+        end = l->seq + 1;
+        lease_info_put(&m->value, s->live->group, l);
+    }
+    if (count > 0)
+        buf_put_sized(&m->text, inbox_backlog_key(m, s, end));
+}
+
+int inbox_lease_query(struct inbox_machine *m, const struct inbox_session *s,
+                      const struct inbox_fields *f, struct buf *reply, struct range_scan *scan)
+{
+    const struct inbox_member *member = inbox_member_find(s->live->group, f->u[INBOX_T_ATTACH_SEQ]);
+    m->value.n = m->text.n = 0;
+    if (member != NULL)
+        select_leases(m, s, member, f);
+    buf_put_u8(reply, member != NULL ? INBOX_FETCH_HAS_LEASES : (uint8_t)INBOX_E_CONFLICT);
+    buf_put_sized(reply, buf_str(&m->text));
+    size_t spans_at = reply->n - m->text.n;
+    if (member != NULL)
+        buf_put_sized(reply, buf_str(&m->value));
+    if (m->text.n == 0)
+        return 0;
+    struct codec_cursor c = codec_cursor_of(str_view(reply->p + spans_at, m->text.n));
+    scan->from = codec_cursor_sized(&c);
+    scan->to = codec_cursor_sized(&c);
+    scan->more = str_view(c.p, codec_cursor_left(&c));
+    return RANGE_QUERY_E_SCAN;
+}
+
+bool inbox_lease_info_next(struct str *rest, struct inbox_lease_info *out)
+{
+    struct codec_cursor c = codec_cursor_of(*rest);
+    if (rest->n == 0)
+        return false;
+    out->number = codec_cursor_varint(&c);
+    out->seq = codec_cursor_varint(&c);
+    out->floor = codec_cursor_varint(&c);
+    out->holder = codec_cursor_sized(&c);
+    *rest = str_view(c.p, codec_cursor_left(&c));
+    return !c.bad;
+}

@@ -1,0 +1,253 @@
+/* Commands of the members of shared subscriptions, and the end of their queues.
+ *
+ * The routes say which sessions subscribe, and they are in another store. So a queue ends in three
+ * steps: read its state, ask the leaders of the routes, and end it if that state still holds. Its
+ * messages were then all published before the last member left. Any node may do this, and a failure
+ * is harmless: the leader of the queue tries again (orphan.c).
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "stores/group_priv.h"
+
+#include "base/mem.h"
+#include "codec/cursor.h"
+#include "codec/msg.h"
+#include "inbox/group.h"
+#include "stores/op_priv.h"
+#include "stores/route_priv.h"
+#include "stores/stores_priv.h"
+
+struct group_op {
+    struct stores_op op;
+    struct buf names; /* tenant, followed by the name of the queue */
+    struct inbox_ref ref;
+    uint64_t next; /* of the queue that is to end */
+    bool is_leaving;
+    stores_joined_cb *joined;
+    stores_done *done;
+    void *arg;
+};
+
+static struct group_op *group_op_new(struct stores_client *c, struct str tenant, struct str group,
+                                     void (*end)(struct stores_op *, enum outcome,
+                                                 const struct kv_reply *))
+{
+    struct group_op *request = stores_op_new(c, STORES_TABLE_INBOX, sizeof *request, end);
+    inbox_key(&request->op.key, tenant, group);
+    buf_put_str(&request->names, tenant);
+    buf_put_str(&request->names, group);
+    request->ref.tenant = str_view(request->names.p, tenant.n);
+    request->ref.client = str_view(request->names.p + tenant.n, group.n);
+    return request;
+}
+
+static void group_op_free(struct group_op *request)
+{
+    buf_deinit(&request->names);
+    stores_op_free(&request->op);
+}
+
+/* ---- members ---- */
+
+static void on_command_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+{
+    struct group_op *request = container_of(op, struct group_op, op);
+    struct inbox_reply reply = {0};
+    if (outcome == OUTCOME_OK && !inbox_reply_decode(kv->bytes, &reply))
+        outcome = OUTCOME_E_INVALID;
+    if (outcome == OUTCOME_OK && reply.outcome == INBOX_E_MOVED) {
+        stores_op_send_again(op);
+        return;
+    }
+    if (outcome == OUTCOME_OK)
+        outcome = stores_inbox_outcome(reply.outcome);
+    if (outcome == OUTCOME_OK && request->is_leaving)
+        stores_group_end_if_unused(op->client, request->ref.tenant, request->ref.client);
+    if (request->joined != NULL)
+        request->joined(request->arg, outcome,
+                        &(struct stores_leased){.incarnation = reply.incarnation,
+                                                .attach_seq = reply.attach_seq,
+                                                .next_number = reply.next});
+    else if (request->done != NULL)
+        request->done(request->arg, outcome);
+    group_op_free(request);
+}
+
+void stores_group_join(struct stores_client *c, const struct stores_join *j, stores_joined_cb *cb,
+                       void *arg)
+{
+    const struct stores_conf *conf = &c->stores->conf;
+    struct group_op *request = group_op_new(c, j->tenant, j->group, on_command_reply);
+    request->joined = cb;
+    request->arg = arg;
+    inbox_command_join(&request->op.bytes,
+                       &(struct inbox_join){.tenant = j->tenant,
+                                            .group = j->group,
+                                            .owner = {conf->node, conf->epoch, c->loop},
+                                            .id = j->member_id,
+                                            .client_hash = hash_str(j->client, 0),
+                                            .token = j->connected_at,
+                                            .credit = j->credit});
+    stores_op_send(&request->op);
+}
+
+void stores_group_put_finished(struct buf *list, uint64_t number, uint64_t size)
+{
+    inbox_finished_put(list, number, size);
+}
+
+void stores_group_put_pinned(struct buf *list, uint64_t number)
+{
+    inbox_pinned_put(list, number);
+}
+
+static void holder_put(struct buf *b, const struct stores_receiver *r)
+{
+    buf_put_u64(b, r->incarnation);
+    buf_put_u8(b, r->options);
+    buf_put_u32(b, r->sub_id_count > 0 ? r->sub_id[0] : 0);
+    buf_put_str(b, r->client);
+}
+
+bool stores_group_holder(struct str holder, struct stores_receiver *out, uint32_t *out_sub_id)
+{
+    struct codec_cursor c = codec_cursor_of(holder);
+    *out = (struct stores_receiver){.qos = 2, .sub_id = out_sub_id};
+    out->incarnation = codec_cursor_u64(&c);
+    out->options = codec_cursor_u8(&c);
+    *out_sub_id = codec_cursor_u32(&c);
+    out->sub_id_count = *out_sub_id != 0;
+    out->client = codec_cursor_bytes(&c, codec_cursor_left(&c));
+    return !c.bad && out->client.n > 0;
+}
+
+void stores_group_progress(struct stores_client *c, const struct stores_session *member,
+                           const struct stores_progress *p, stores_done *done, void *arg)
+{
+    struct group_op *request = group_op_new(c, member->tenant, member->client, on_command_reply);
+    request->done = done;
+    request->arg = arg;
+    request->is_leaving = p->is_leaving;
+    c->scratch.n = 0;
+    if (p->pinned.n > 0)
+        holder_put(&c->scratch, p->holder);
+    inbox_command_progress(&request->op.bytes, &(struct inbox_progress){
+                                                   .ref = {member->tenant, member->client,
+                                                           member->incarnation, member->attach_seq},
+                                                   .credit = p->credit,
+                                                   .finished = p->finished,
+                                                   .pinned = p->pinned,
+                                                   .holder = buf_str(&c->scratch),
+                                                   .return_from = p->return_from,
+                                                   .is_leaving = p->is_leaving});
+    stores_op_send(&request->op);
+}
+
+struct stores_lease stores_group_lease(const struct inbox_lease_info *info, struct str message)
+{
+    return (struct stores_lease){
+        .seq = info->seq, .floor = info->floor, .size = message.n, .holder = info->holder};
+}
+
+/* A member that the broker does not know has joined by a delayed command. It must leave, or it would
+ * keep its leases. */
+void stores_group_receive(struct stores_client *c, const struct inbox_effect *e)
+{
+    const struct stores_host *host = &c->stores->conf.host;
+    struct stores_leased leased = {e->member_id, e->incarnation, e->attach_seq, e->next, NULL};
+    struct inbox_lease_info info = {.number = 0};
+    struct str rest = e->rest;
+    struct codec_msg msg;
+    struct stores_delivery d;
+    if (e->message.n > 0 && codec_msg_decode(e->message, &msg) == 0 &&
+        (rest.n == 0 || inbox_lease_info_next(&rest, &info))) {
+        d = (struct stores_delivery){
+            .seq = info.number, .msg = &msg, .lease = stores_group_lease(&info, e->message)};
+        leased.delivery = &d;
+    }
+    if ((host->leased != NULL && host->leased(host->arg, c->loop, &leased)) || e->next == 0)
+        return;
+    stores_group_progress(
+        c, &(struct stores_session){e->tenant, e->client, e->incarnation, e->attach_seq},
+        &(struct stores_progress){.is_leaving = true}, NULL, NULL);
+}
+
+/* ---- the end of a queue ---- */
+
+static bool filter_of(struct str group, struct codec_topic_filter *out)
+{
+    return codec_topic_filter_parse(str_view(group.p + 1, group.n - 1), NULL, out) == 0;
+}
+
+static bool has_members(const struct dist_index *index, struct str tenant, struct str group)
+{
+    struct codec_topic_filter f;
+    const struct dist_filter *entry =
+        filter_of(group, &f) ? dist_index_find(index, tenant, f.filter) : NULL;
+    for (const struct dist_group *g = entry != NULL ? dist_filter_groups(entry) : NULL; g != NULL;
+         g = dist_group_next(g))
+        if (g->share == (uint8_t)stores_route_share(&f) &&
+            str_eq(str_view(g->name, g->name_len), f.group))
+            return true;
+    return false;
+}
+
+static void on_routes(void *arg, enum outcome outcome, struct dist_index *index)
+{
+    struct group_op *request = arg;
+    if (outcome != OUTCOME_OK || has_members(index, request->ref.tenant, request->ref.client)) {
+        group_op_free(request);
+    } else {
+        request->op.is_query = false;
+        request->op.end = on_command_reply;
+        request->op.bytes.n = request->op.deadline = 0;
+        inbox_command_end_group(&request->op.bytes, &request->ref, request->next);
+        stores_op_send(&request->op);
+    }
+    if (index != NULL)
+        dist_index_free(index);
+}
+
+static void on_state_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+{
+    struct group_op *request = container_of(op, struct group_op, op);
+    struct buf *topic = &op->client->scratch;
+    struct inbox_state state;
+    struct codec_topic_filter f;
+    if (outcome != OUTCOME_OK || !inbox_reply_state(kv->bytes, &state) ||
+        state.outcome != INBOX_OK || state.member_count > 0 ||
+        !filter_of(request->ref.client, &f)) {
+        group_op_free(request);
+        return;
+    }
+    request->ref.incarnation = state.incarnation;
+    request->ref.attach_seq = state.attach_seq;
+    request->next = state.next;
+    topic->n = 0; /* one that the filter matches */
+    for (size_t i = 0; i < f.filter.n; i++)
+        buf_put_u8(topic,
+                   f.filter.p[i] == '+' || f.filter.p[i] == '#' ? 'x' : (uint8_t)f.filter.p[i]);
+    stores_match(op->client, request->ref.tenant, buf_str(topic), on_routes, request);
+}
+
+void stores_group_end_if_unused(void *arg, struct str tenant, struct str group)
+{
+    struct stores_client *c = arg;
+    if (c->stores->is_stopping || has_members(c->stores->index, tenant, group))
+        return;
+    struct group_op *request = group_op_new(c, tenant, group, on_state_reply);
+    request->op.is_query = true;
+    inbox_query_state(&request->op.bytes, tenant, group);
+    stores_op_send(&request->op);
+}
+
+void stores_group_route_removed(struct stores_client *c, const struct dist_route *r)
+{
+    struct buf name = {0};
+    buf_put_str(&name, r->share == DIST_SHARE_ORDERED ? STR(INBOX_GROUP_PREFIX "$oshare/")
+                                                      : STR(INBOX_GROUP_PREFIX "$share/"));
+    buf_put_str(&name, r->group);
+    buf_put_u8(&name, '/');
+    buf_put_str(&name, r->filter);
+    stores_group_end_if_unused(c, r->tenant, buf_str(&name));
+    buf_deinit(&name);
+}

@@ -1,0 +1,302 @@
+/* The queue of a shared subscription.  SPDX-License-Identifier: Apache-2.0 */
+#include <stdlib.h>
+
+#include "base/rng.h"
+#include "inbox/group_priv.h"
+#include "unit/inbox/inbox_unit.h"
+
+#define SHARE INBOX_GROUP_PREFIX "$share/g/t"
+#define OSHARE INBOX_GROUP_PREFIX "$oshare/g/t"
+#define LEASES_MAX 64
+
+struct member {
+    struct inbox_ref ref; /* attach_seq 0: not joined */
+    size_t count;         /* of its leases, as of the last fetch */
+    struct inbox_lease_info lease[LEASES_MAX];
+    unsigned job[LEASES_MAX];
+    size_t size[LEASES_MAX];
+};
+
+/* The client has the same number as the node. */
+static struct member join(struct fixture *w, const char *group, uint8_t node, uint64_t credit)
+{
+    inbox_command_join(&w->command, &(struct inbox_join){.tenant = STR("t"),
+                                                         .group = str_of(group),
+                                                         .owner = {.node = {{node}}, .epoch = 1},
+                                                         .id = w->r.index + 1,
+                                                         .client_hash = node,
+                                                         .token = w->r.index + 1,
+                                                         .credit = credit});
+    ck_assert_uint_eq(apply(w), INBOX_OK);
+    return (struct member){
+        .ref = {STR("t"), str_of(group), w->reply.incarnation, w->reply.attach_seq}};
+}
+
+static uint8_t publish(struct fixture *w, const char *group, unsigned job, uint8_t lane,
+                       uint8_t qos)
+{
+    char text[16];
+    inbox_command_insert(&w->command);
+    message_put(&w->command, &(struct inbox_message){.tenant = STR("t"), .is_long = true},
+                str_view(text, (size_t)snprintf(text, sizeof text, "%u.", job)));
+    inbox_command_insert_receiver(
+        &w->command,
+        &(struct inbox_receiver){.client = str_of(group), .qos = qos, .options = lane});
+    ck_assert_uint_eq(apply(w), INBOX_OK);
+    return (uint8_t)w->reply.results.p[0];
+}
+
+/* Reads all leases of the member, and returns their jobs as text. */
+static struct str fetch(struct fixture *w, struct member *m)
+{
+    struct buf reply = {0};
+    struct inbox_fetch f;
+    struct inbox_fetched row;
+    w->query.n = w->answer.n = m->count = 0;
+    inbox_query_fetch(&w->query, &m->ref, false, 0, LEASES_MAX, 1 << 20);
+    ck_assert_int_eq(replica_query(&w->r, 0, buf_str(&w->query), &reply), 0);
+    ck_assert(inbox_fetch_begin(buf_str(&reply), &f));
+    if (f.outcome != INBOX_OK)
+        buf_put_str(&w->answer, STR("removed"));
+    for (; inbox_fetch_next(&f, &row); m->count++) {
+        m->lease[m->count] = row.lease;
+        m->job[m->count] = (unsigned)strtoul(row.message.p, NULL, 10);
+        m->size[m->count] = row.message.n;
+        buf_put_str(&w->answer, row.message);
+        buf_put_str(&w->answer, row.lease.holder);
+    }
+    ck_assert(!f.is_bad);
+    buf_deinit(&reply);
+    return buf_str(&w->answer);
+}
+
+/* Finishes the first leases of the last fetch. */
+static uint8_t progress(struct fixture *w, const struct member *m, size_t count,
+                        struct inbox_progress p)
+{
+    struct buf finished = {0};
+    for (size_t i = 0; i < count; i++)
+        inbox_finished_put(&finished, m->lease[i].number, m->size[i]);
+    p.ref = m->ref;
+    p.finished = buf_str(&finished);
+    inbox_command_progress(&w->command, &p);
+    buf_deinit(&finished);
+    return apply(w);
+}
+
+static void node_dies(struct fixture *w, uint8_t node)
+{
+    w->query.n = 0;
+    inbox_query_dead(&w->query, &(struct inbox_owner){.node = {{node}}, .epoch = 1}, UINT64_MAX,
+                     100);
+    ck_assert_int_eq(replica_query(&w->r, 0, buf_str(&w->query), &w->command), 0);
+    if (w->command.n > 0)
+        apply(w);
+}
+
+static uint8_t end_group(struct fixture *w, struct inbox_ref ref, uint64_t next)
+{
+    inbox_command_end_group(&w->command, &ref, next);
+    return apply(w);
+}
+
+START_TEST(hung_member_holds_only_its_credit)
+{
+    struct fixture w;
+    fixture_open(&w);
+    struct member hung = join(&w, SHARE, 1, 2), other = join(&w, SHARE, 2, 4);
+    for (unsigned job = 1; job <= 8; job++)
+        publish(&w, SHARE, job, 0, 1);
+    ck_str(fetch(&w, &hung), STR("2.4."));
+    ck_str(fetch(&w, &other), STR("1.3.5.6."));
+    progress(&w, &other, 4, (struct inbox_progress){.credit = 10});
+    ck_str(fetch(&w, &other), STR("7.8."));
+    node_dies(&w, 1);
+    ck_str(fetch(&w, &hung), STR("removed"));
+    ck_assert_uint_eq(progress(&w, &hung, 0, (struct inbox_progress){.credit = 9}),
+                      INBOX_E_CONFLICT);
+    ck_str(fetch(&w, &other), STR("7.8.2.4."));
+    progress(&w, &other, 4, (struct inbox_progress){.is_leaving = true});
+    ck_assert_uint_eq(inbox_machine_disk_bytes(w.r.m), 0);
+    fixture_close(&w);
+}
+END_TEST
+
+START_TEST(next_connection_of_a_client_gets_its_jobs_at_once)
+{
+    struct fixture w;
+    fixture_open(&w);
+    struct member first = join(&w, SHARE, 1, 5);
+    publish(&w, SHARE, 1, 0, 1);
+    struct member second = join(&w, SHARE, 1, 5);
+    ck_str(fetch(&w, &first), STR("removed"));
+    ck_str(fetch(&w, &second), STR("1."));
+    fixture_close(&w);
+}
+END_TEST
+
+START_TEST(pinned_lease_keeps_its_holder)
+{
+    struct fixture w;
+    fixture_open(&w);
+    struct member first = join(&w, SHARE, 1, 5);
+    publish(&w, SHARE, 1, 0, 2);
+    publish(&w, SHARE, 2, 0, 2);
+    progress(&w, &first, 0, (struct inbox_progress){.pinned = STR("\1"), .holder = STR("ann ")});
+    node_dies(&w, 1);
+    replica_reload(&w.r);
+    struct member second = join(&w, SHARE, 2, 5);
+    progress(&w, &second, 0, (struct inbox_progress){.pinned = STR("\1\2"), .holder = STR("bob ")});
+    ck_str(fetch(&w, &second), STR("1.ann 2.bob "));
+    fixture_close(&w);
+}
+END_TEST
+
+START_TEST(qos0_message_is_stored_only_without_a_member)
+{
+    struct fixture w;
+    fixture_open(&w);
+    ck_assert_uint_eq(publish(&w, SHARE, 1, 0, 0), INBOX_OK);
+    struct member m = join(&w, SHARE, 1, 5);
+    ck_assert_uint_eq(publish(&w, SHARE, 2, 0, 0), INBOX_OK); /* it must not overtake the first */
+    ck_str(fetch(&w, &m), STR("1.2."));
+    progress(&w, &m, 2, (struct inbox_progress){.credit = 7});
+    ck_assert_uint_eq(publish(&w, SHARE, 3, 0, 0), INBOX_E_PUSHED);
+    fixture_close(&w);
+}
+END_TEST
+
+START_TEST(queue_ends_only_if_nothing_has_happened_since_the_check)
+{
+    struct fixture w;
+    struct inbox_effect e;
+    fixture_open(&w);
+    struct member m = join(&w, OSHARE, 1, 5);
+    publish(&w, OSHARE, 1, 7, 1);
+    ck_assert_uint_eq(end_group(&w, m.ref, 2), INBOX_E_CONFLICT);
+    progress(&w, &m, 0, (struct inbox_progress){.is_leaving = true});
+    publish(&w, OSHARE, 2, 8, 1);
+    ck_assert_uint_eq(end_group(&w, m.ref, 2), INBOX_E_CONFLICT);
+    ck_assert_uint_eq(end_group(&w, m.ref, 3), INBOX_OK);
+    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_DROPPED, &e), 1);
+    ck_assert_uint_eq(e.drop.count, 2);
+    ck_assert_uint_eq(w.r.row_count, 0);
+    fixture_close(&w);
+}
+END_TEST
+
+/* ---- random members */
+
+#define MEMBERS 4
+#define JOBS_MAX 4000
+#define LANES 5
+
+struct run {
+    struct fixture w;
+    struct rng rng;
+    const char *group;
+    struct member member[MEMBERS];
+    unsigned job_count, last_of_lane[LANES];
+    bool is_finished[JOBS_MAX];
+};
+
+static void work(struct run *r, struct member *m, size_t count, struct inbox_progress p)
+{
+    (void)fetch(&r->w, m);
+    count = count < m->count ? count : m->count;
+    for (size_t i = 0; i < count; i++) {
+        unsigned job = m->job[i], *last = &r->last_of_lane[job % LANES];
+        ck_assert(!r->is_finished[job]);
+        r->is_finished[job] = true;
+        ck_assert(strcmp(r->group, SHARE) == 0 || *last <= job);
+        *last = job;
+    }
+    p.credit = (m->count > 0 ? m->lease[m->count - 1].number : r->w.r.index) + 3;
+    if (p.return_from != 0)
+        p.return_from = count < m->count ? m->lease[m->count - 1].number : UINT32_MAX;
+    ck_assert_uint_eq(progress(&r->w, m, count, p), INBOX_OK);
+}
+
+static void random_step(struct run *r)
+{
+    uint8_t i = (uint8_t)rng_below(&r->rng, MEMBERS);
+    struct member *m = &r->member[i];
+    uint64_t kind = rng_below(&r->rng, 40);
+    if (kind < 20) {
+        ck_assert_uint_eq(
+            publish(&r->w, r->group, r->job_count, (uint8_t)(r->job_count % LANES), 1), INBOX_OK);
+        r->job_count++;
+    } else if (m->ref.attach_seq == 0 || kind == 20) {
+        *m = join(&r->w, r->group, (uint8_t)(i + 1), rng_below(&r->rng, 5));
+    } else if (kind == 21) {
+        node_dies(&r->w, (uint8_t)(i + 1));
+        m->ref.attach_seq = 0;
+    } else {
+        work(r, m, rng_below(&r->rng, 6),
+             (struct inbox_progress){.is_leaving = kind == 22, .return_from = kind == 23});
+        m->ref.attach_seq = kind == 22 ? 0 : m->ref.attach_seq;
+    }
+}
+
+static void check_rows_and_split(struct run *r)
+{
+    struct replica copy, right;
+    uint64_t hash = r->w.r.ops->state_hash(r->w.r.m);
+    inbox_machine_check(r->w.r.m);
+    replica_copy(&copy, &r->w.r, NULL);
+    replica_split(&copy, &right, STR("s\0\0"));
+    inbox_machine_check(right.m);
+    ck_assert_uint_eq(right.ops->state_hash(right.m), hash);
+    replica_close(&copy);
+    replica_close(&right);
+}
+
+/* Each job is finished exactly once, for $oshare in the order of its lane. */
+START_TEST(random_members_finish_every_job)
+{
+    struct run *r = mem_new(sizeof *r);
+    fixture_open(&r->w);
+    rng_init(&r->rng, (uint64_t)_i + 1);
+    r->group = _i % 2 ? OSHARE : SHARE;
+    for (int step = 0; step < 1500; step++) {
+        random_step(r);
+        if (step % 4 == 0)
+            check_rows_and_split(r);
+        if (rng_below(&r->rng, 50) == 0)
+            replica_reload(&r->w.r);
+    }
+    for (uint8_t node = 1; node <= MEMBERS; node++)
+        node_dies(&r->w, node);
+    struct member last = join(&r->w, r->group, 1, 1);
+    do
+        work(r, &last, LEASES_MAX, (struct inbox_progress){.credit = 0});
+    while (last.count > 0);
+    for (unsigned job = 0; job < r->job_count; job++)
+        ck_assert(r->is_finished[job]);
+    publish(&r->w, r->group, 0, 0, 1);
+    inbox_command_purge(&r->w.command, STR("t"), str_of(r->group));
+    apply(&r->w);
+    ck_assert_uint_eq(r->w.reply.dropped, 1);
+    check_rows_and_split(r);
+    inbox_command_delete(&r->w.command, &(struct inbox_ref){STR("t"), str_of(r->group), 0, 0});
+    apply(&r->w);
+    ck_assert_uint_eq(r->w.r.row_count, 0);
+    fixture_close(&r->w);
+    mem_free(r);
+}
+END_TEST
+
+Suite *inbox_group_suite(void)
+{
+    Suite *s = suite_create("inbox group");
+    TCase *t = tcase_create("members");
+    tcase_set_timeout(t, 120);
+    tcase_add_test(t, hung_member_holds_only_its_credit);
+    tcase_add_test(t, next_connection_of_a_client_gets_its_jobs_at_once);
+    tcase_add_test(t, pinned_lease_keeps_its_holder);
+    tcase_add_test(t, qos0_message_is_stored_only_without_a_member);
+    tcase_add_test(t, queue_ends_only_if_nothing_has_happened_since_the_check);
+    tcase_add_loop_test(t, random_members_finish_every_job, 0, 4);
+    suite_add_tcase(s, t);
+    return s;
+}
