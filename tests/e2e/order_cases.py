@@ -164,11 +164,14 @@ def test_session_gets_a_copy_of_qos_2_for_each_shared_subscription(w):
     for options in ({}, PERSISTENT):
         t = topic("copies")
         s = subscribed(nodes[0], t, 2, unique_name("member"), **PERSISTENT)
-        assert s.subscribe(("$share/a/" + t, 2), ("$share/b/" + t, 2)) == [2, 2]
+        for sub_id, group in enumerate("ab", 1):
+            assert s.subscribe(("$share/%s/%s" % (group, t), 2), p=[(0x0B, sub_id)]) == [2]
         p = connected(nodes[1], unique_name("sender"), **options)
         for payload in ("first", "second"):
             p.publish(t, payload, 2)
-        assert [s.message()[1] for _ in range(6)] == ["first"] * 3 + ["second"] * 3
+        copies = [s.expect(PUBLISH) for _ in range(6)]
+        for sub_id in (None, 1, 2):
+            assert [m.payload for m in copies if m.prop(0x0B) == sub_id] == [b"first", b"second"], sub_id
 
 
 def test_own_retained_message_reaches_the_next_subscription(w):

@@ -261,16 +261,16 @@ def test_websocket_accepts_only_binary_frames(w):
 def test_share_skips_a_disconnected_persistent_member(w):
     t, p, cid = topic("aw"), connected(w.port), unique_id()
     offline_session(w.port, cid, "$share/g/" + t, 1)
-    p.publish(t, "kept", 1)  # no other member: the message waits for the disconnected one
+    p.publish(t, "kept", 1)  # no member is connected: the message waits for the first one
     here, stored = connected(w.port, 5), persistent(w, unique_id(), 5)[0]
     here.subscribe(("$share/g/" + t, 1))
+    assert here.message() == (t, "kept")
     stored.subscribe(("$share/g/" + t, 1))
     for i in range(20):
         p.publish(t, str(i), 1)
     gather([here, stored], 20)
     assert len(here.inbox) >= 5 and len(stored.inbox) >= 5
     back, _ = persistent(w, cid, 5)
-    assert back.message() == (t, "kept")
     back.nothing()
     p.publish(t, "x", 1)
     p.publish(t, "y", 1)

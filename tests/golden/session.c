@@ -164,8 +164,8 @@ static void put_effect(struct buf *t, const struct session_effect *fx)
         put_end(t, &fx->end);
         break;
     case SESSION_FX_COMMIT:
-    case SESSION_FX_LEASE_DONE:
-        break; /* tests/unit/session/test_leased.c */
+    case SESSION_FX_LEASE_DONE: /* no scenario has a lease */
+        break;
     case SESSION_FX_RESUME:
         break;
     }

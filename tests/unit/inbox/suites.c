@@ -16,6 +16,8 @@ Suite *unit_suites(int i)
         return inbox_old_rows_suite();
     case 5:
         return inbox_group_suite();
+    case 6:
+        return inbox_replay_suite();
     default:
         return NULL;
     }

@@ -401,6 +401,51 @@ START_TEST(received_qos2_packet_ids)
 }
 END_TEST
 
+/* One message of a shared subscription stays unacknowledged while the session sends its own ones. */
+START_TEST(leased_message_keeps_its_packet_id)
+{
+    struct fixture f;
+    struct codec_msg m = {.topic = STR("a"), .payload = STR("x"), .qos = 1};
+    struct session_delivery own = {.msg = &m, .qos = 1, .is_stored = _i, .seq = 1};
+    fixture_init(&f, _i);
+    ck_assert_int_eq(
+        session_deliver(f.s, &(struct session_delivery){.msg = &m, .qos = 1, .lease = &m}, &f.out),
+        0);
+    uint16_t leased_id = last_packet_id(&f), own_id = 0;
+    for (; session_deliver(f.s, &own, &f.out) == 0; own.seq++) {
+        own_id = last_packet_id(&f);
+        ck_assert_uint_ne(own_id, leased_id);
+        ack(&f, 0x40, own_id);
+        f.bytes.n = 0;
+    }
+    ck_assert_uint_eq(own_id + 1, leased_id);
+    ack(&f, 0x40, leased_id);
+    ck_assert_int_eq(f.out.effect[0].type, SESSION_FX_LEASE_DONE);
+    ck_assert_ptr_eq(f.out.effect[0].lease, &m);
+    if (own.is_stored)
+        ck_assert_int_eq(session_deliver(f.s, &own, &f.out), 0);
+    ck_assert_uint_eq(last_packet_id(&f), leased_id);
+    fixture_deinit(&f);
+}
+END_TEST
+
+START_TEST(session_continues_behind_a_purged_queue)
+{
+    struct fixture f;
+    struct codec_msg m = {.topic = STR("a"), .payload = STR("x"), .qos = 1};
+    struct session_delivery d = {.msg = &m, .qos = 1, .is_stored = true, .seq = 1};
+    fixture_init(&f, true);
+    ck_assert_int_eq(session_deliver(f.s, &d, &f.out), 0);
+    d.seq = 1000000;
+    ck_assert_int_eq(session_deliver(f.s, &d, &f.out), SESSION_DELIVER_E_FULL);
+    ck_assert_uint_eq(session_send_capacity(f.s, &f.out), 0);
+    ack(&f, 0x40, last_packet_id(&f));
+    ck_assert_uint_gt(session_send_capacity(f.s, &f.out), 0);
+    ck_assert_int_eq(session_deliver(f.s, &d, &f.out), 0);
+    fixture_deinit(&f);
+}
+END_TEST
+
 Suite *suite_session(void)
 {
     Suite *s = suite_create("session");
@@ -417,6 +462,8 @@ Suite *suite_session(void)
     tcase_add_test(t, withheld_messages_are_acknowledged);
     tcase_add_test(t, deliveries_keep_earlier_effects);
     tcase_add_test(t, received_qos2_packet_ids);
+    tcase_add_loop_test(t, leased_message_keeps_its_packet_id, 0, 2);
+    tcase_add_test(t, session_continues_behind_a_purged_queue);
     suite_add_tcase(s, t);
     return s;
 }

@@ -1,0 +1,120 @@
+"""Long queues of persistent sessions, and the queues of shared subscriptions, with default settings.
+SPDX-License-Identifier: Apache-2.0"""
+import struct
+
+from basic_cases import topic
+from cluster_cases import connected, retry, subscribed, wait_three_voters
+from mqtt import PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL
+from persistent_session_cases import unique_id
+
+SESSION_EXPIRY, RECEIVE_MAXIMUM = 0x11, 0x21
+PERSISTENT = dict(clean=False, p=[(SESSION_EXPIRY, 3600)])
+
+
+def publish_numbers(client, t, numbers):
+    """Publishes them with QoS 1, a hundred at a time."""
+    numbers = list(numbers)
+    for first in range(0, len(numbers), 100):
+        batch = numbers[first:first + 100]
+        for n in batch:
+            client.publish(t, str(n), 1, wait=False)
+        assert [client.expect(PUBACK).reason for _ in batch] == [0] * len(batch)
+
+
+def numbers_of(client, count):
+    return [int(client.message()[1]) for _ in range(count)]
+
+
+def hung_member(node, flt, qos=1, window=10, **options):
+    """A member that acknowledges nothing."""
+    options["p"] = options.get("p", []) + [(RECEIVE_MAXIMUM, window)]
+    c = subscribed(node, flt, qos, options.pop("cid", unique_id()), **options)
+    c.acks = False
+    return c
+
+
+def test_long_queue_survives_a_restart(w):
+    """It has more messages than there are packet identifiers."""
+    node, t, cid, count = w.node(data=True).start(), topic("long"), unique_id(), 70000
+    subscribed(node, t, 1, cid, **PERSISTENT).disconnect(wait=True)
+    publish_numbers(connected(node), t, range(count))
+    node.kill()
+    node.start()
+    publish_numbers(connected(node), t, [count])
+    assert numbers_of(connected(node, cid, **PERSISTENT), count + 1) == list(range(count + 1))
+
+
+def test_new_member_gets_the_backlog_of_its_group(w):
+    node, t = w.node(data=True).start(), topic("backlog")
+    subscribed(node, "$share/g/" + t, 1, unique_id(), **PERSISTENT).disconnect(wait=True)
+    publish_numbers(connected(node), t, range(3000))
+    node.kill()
+    node.start()
+    assert numbers_of(subscribed(node, "$share/g/" + t, 1, unique_id()), 3000) == list(range(3000))
+
+
+def test_jobs_of_a_hung_member_return_when_its_connection_ends(w):
+    for options in ({}, PERSISTENT):
+        t = topic("hung")
+        hung, healthy = hung_member(w, "$share/g/" + t, **options), subscribed(w, "$share/g/" + t, 1)
+        publish_numbers(connected(w), t, range(200))
+        held, done = numbers_of(hung, 10), numbers_of(healthy, 190)
+        hung.drop()
+        assert numbers_of(healthy, 10) == held and sorted(held + done) == list(range(200))
+
+
+def test_member_acknowledges_its_jobs_after_unsubscribe(w):
+    t = topic("leave")
+    leaving, p = hung_member(w, "$share/g/" + t, window=2), connected(w)
+    publish_numbers(p, t, range(4))
+    first, _ = leaving.expect(PUBLISH), leaving.expect(PUBLISH)
+    staying = subscribed(w, "$share/g/" + t, 1)
+    leaving.unsubscribe("$share/g/" + t)
+    assert numbers_of(staying, 2) == [2, 3]
+    leaving.send(PUBACK, 0, struct.pack(">H", first.pid))
+    leaving.disconnect(wait=True)
+    publish_numbers(p, t, [4])
+    assert sorted(numbers_of(staying, 2)) == [1, 4]
+
+
+def test_queue_of_a_group_ends_with_its_last_member(w):
+    node, t = w.node().start(), topic("end")
+    member = hung_member(node, "$share/g/" + t, window=1)
+    publish_numbers(connected(node), t, range(5))
+    member.drop()
+
+    def assert_logged():
+        assert [line for line in open(node.log.name) if "$share/g/" + t in line and " 5 messages" in line]
+    retry(assert_logged)
+    member = subscribed(node, "$share/g/" + t, 1)
+    publish_numbers(connected(node), t, [5])
+    assert numbers_of(member, 1) == [5]
+
+
+def test_jobs_of_a_dead_node_go_to_the_other_members(w):
+    """Its QoS 1 jobs return, for $oshare in their order. A QoS 2 job waits for its member."""
+    nodes = w.cluster(3)
+    wait_three_voters(nodes)
+    jobs, ordered, once, cid = topic("jobs"), topic("ordered"), topic("once"), unique_id()
+    dying = [hung_member(nodes[0], "$share/g/" + jobs), hung_member(nodes[0], "$oshare/g/" + ordered),
+             hung_member(nodes[0], "$share/g/" + once, 2, window=1, cid=cid, **PERSISTENT)]
+    p = connected(nodes[1], unique_id())
+    for t in (jobs, ordered):
+        publish_numbers(p, t, range(50))
+    for n in range(3):
+        p.publish(once, str(n), 2)
+    begun = [c.expect(PUBLISH) for c in dying][2]
+    others = [subscribed(nodes[2], flt, qos, unique_id())
+              for flt, qos in (("$share/g/" + jobs, 1), ("$oshare/g/" + ordered, 1), ("$share/g/" + once, 2))]
+    assert numbers_of(others[2], 2) == [1, 2]
+    nodes[0].kill()
+    assert sorted(numbers_of(others[0], 50)) == list(range(50))
+    assert numbers_of(others[1], 50) == list(range(50))
+    back = connected(nodes[1], cid, **PERSISTENT)
+    back.acks = False
+    again = back.expect(PUBLISH)
+    assert (again.pid, again.payload) == (begun.pid, begun.payload)
+    back.send(PUBREC, 0, struct.pack(">H", again.pid))
+    back.send(PUBCOMP, 0, struct.pack(">H", back.expect(PUBREL).pid))
+    back.nothing()
+    others[2].nothing()
