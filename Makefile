@@ -53,11 +53,13 @@ SYSLIBS := $(foreach r,$(HAVE),$(SYSLIBS_$(r))) -lm
 .SECONDARY:
 
 # The only include path of a module: its own directory, and the public headers (no *_priv.h) of the modules that it may
-# use. Any other #include fails with "No such file or directory".
+# use. Any other #include fails with "No such file or directory". The links are replaced in place: a parallel make would
+# take an object for current while its header is missing.
 define module
 build/include/$(1)/.made: src/LAYERS src $$(wildcard src/*)
-	@rm -rf build/include/$(1) && mkdir -p build/include/$(1) && ln -s $$(CURDIR)/src/$(1) build/include/$(1)/$(1)
-	@$$(foreach u,$$(call uses,$(1)),mkdir $$(@D)/$$(u) && ln -s $$(call public,$$(u)) $$(@D)/$$(u) &&) touch $$@
+	@$$(if $$(filter src/LAYERS,$$?),rm -rf $$(@D) &&) mkdir -p $$(@D) && ln -sfn $$(CURDIR)/src/$(1) $$(@D)/$(1)
+	@find $$(@D) -xtype l -delete
+	@$$(foreach u,$$(call uses,$(1)),mkdir -p $$(@D)/$$(u) && ln -sf $$(call public,$$(u)) $$(@D)/$$(u) &&) touch $$@
 $(B)/lib$(1).a: $$(patsubst src/%.c,$(B)/%.o,$$(wildcard src/$(1)/*.c)) $$(patsubst src/%.cc,$(B)/%.oo,$$(wildcard src/$(1)/*.cc))
 	@mkdir -p $$(@D) && rm -f $$@ && ar rcs $$@ $$^
 $(B)/$(1)/%.o: src/$(1)/%.c | build/include/$(1)/.made
