@@ -157,6 +157,10 @@ void bench_load_send(struct bench_load *l, struct bench_client *p, uint64_t seq,
     const char *format = l->conf->scenario == BENCH_RETAIN ? "%s/retain/%llu" : "%s/%llu";
     snprintf(topic, sizeof topic, format, l->conf->prefix, (unsigned long long)target);
     bench_payload_put(l->payload, &head);
+    if (l->conf->scenario ==
+        BENCH_BACKLOG) /* random, so that the broker cannot compress the queue */
+        for (size_t i = BENCH_PAYLOAD_MIN; i < l->conf->size; i++)
+            l->payload[i] = (uint8_t)rng_u64(net_loop_rng(l->loop));
     struct bench_message m = {.seq = seq,
                               .topic = str_of(topic),
                               .payload = str_view(l->payload, l->conf->size),

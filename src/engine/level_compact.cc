@@ -9,8 +9,10 @@ namespace
 
 constexpr uint64_t OWED_MIN = 4 << 20; /* fewer written bytes are not worth a compaction */
 constexpr uint64_t CALM_MAX = 1 << 20; /* writes during the calm time that are ignored */
+constexpr uint64_t CALM_FRACTION = 32; /* so is this fraction of a large burst */
 constexpr uint64_t PIECE = 32 << 20;   /* size of the files that one step compacts */
-constexpr size_t KEY_WIDTH = 48;       /* length of the keys between two steps */
+constexpr size_t KEY_WIDTH = 256;      /* length of the keys between two steps */
+constexpr uint64_t SAMPLE_DISTANCE = 64; /* deletions */
 
 /* The key half-way between two keys, read as binary fractions. */
 std::string middle(const std::string &a, const std::string &b)
@@ -36,6 +38,7 @@ engine_level_compactor::engine_level_compactor(leveldb::DB *db, leveldb::Cache *
                                                std::chrono::microseconds calm)
     : db_(db), cache_(cache), calm_(calm), wanted_(OWED_MIN)
 {
+    rng_init(&random_, 1);
 }
 
 engine_level_compactor::~engine_level_compactor()
@@ -49,10 +52,26 @@ engine_level_compactor::~engine_level_compactor()
         thread_.join();
 }
 
-void engine_level_compactor::wrote(uint64_t bytes, uint64_t put_count, uint64_t deletion_count)
+/* The samples of a large write are further apart. Their distance is random, as the kinds of rows
+ * repeat in patterns. */
+uint64_t engine_level_compactor::estimate_deleted(const leveldb::Slice &key)
 {
-    uint64_t row = (put_bytes_ += bytes) / (put_count_ += put_count);
-    bytes += deletion_count * row;
+    write_deletions_++;
+    if (++unsampled_ < sample_at_)
+        return 0;
+    leveldb::ReadOptions options;
+    options.fill_cache = false;
+    std::string value;
+    (void)db_->Get(options, key, &value);
+    uint64_t bytes = unsampled_ * (key.size() + value.size());
+    unsampled_ = 0;
+    sample_at_ = 1 + rng_u64(&random_) % (SAMPLE_DISTANCE + write_deletions_ / 4);
+    return bytes;
+}
+
+void engine_level_compactor::wrote(uint64_t bytes)
+{
+    write_deletions_ = 0;
     uint64_t before = owed_.fetch_add(bytes), wanted = wanted_;
     if (before >= wanted || before + bytes < wanted)
         return;
@@ -67,7 +86,8 @@ bool engine_level_compactor::wait_for_calm()
 {
     std::unique_lock<std::mutex> hold(mutex_);
     cond_.wait(hold, [this] { return is_stopping_ || owed_ >= wanted_; });
-    for (uint64_t before = 0, now = owed_; !is_stopping_ && now - before >= CALM_MAX;) {
+    for (uint64_t before = 0, now = owed_;
+         !is_stopping_ && now - before >= std::max(CALM_MAX, now / CALM_FRACTION);) {
         before = owed_;
         cond_.wait_for(hold, calm_, [this] { return is_stopping_.load(); });
         now = owed_;
@@ -104,8 +124,12 @@ std::string engine_level_compactor::piece_end(const std::string &from) const
     std::string lo = from, hi(KEY_WIDTH, '\xff');
     if (size(from, hi) <= PIECE)
         return {};
-    for (std::string m; (m = middle(lo, hi)) > lo && m < hi;)
-        (size(from, m) > PIECE ? hi : lo) = m;
+    for (std::string m; (m = middle(lo, hi)) > lo && m < hi;) {
+        uint64_t n = size(from, m);
+        if (n >= PIECE / 2 && n <= PIECE)
+            return m;
+        (n > PIECE ? hi : lo) = m;
+    }
     return hi;
 }
 

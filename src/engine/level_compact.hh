@@ -4,11 +4,11 @@
  * LevelDB removes deleted rows from its files only when it merges the files, and it merges them
  * only because of new rows. After a burst no new rows come. Then the files still contain the
  * deleted rows, and the cache still contains blocks of removed files. The compactor waits until
- * there are hardly any writes; then it compacts the database and empties the cache.
+ * the writes are few compared with the burst; then it compacts the database and empties the cache.
  *
  * C1 It compacts only after the written and deleted bytes have reached a quarter of the size of the
- * files, so its own writes stay in proportion. A deletion does not say how large the row is: it counts
- * as a row of average size.
+ * files, so its own writes stay in proportion. A deletion does not say how large the row is, so the
+ * writer reads a sample of the rows that it deletes.
  * C2 It never delays a writer. It uses its own thread, which starts when there is work.
  * C3 The destructor waits for at most one step of a compaction. */
 #pragma once
@@ -23,6 +23,12 @@
 #include <leveldb/cache.h>
 #include <leveldb/db.h>
 
+#include "engine/level_env.hh"
+
+extern "C" {
+#include "base/rng.h"
+}
+
 class engine_level_compactor final
 {
   public:
@@ -30,8 +36,10 @@ class engine_level_compactor final
     engine_level_compactor(leveldb::DB *db, leveldb::Cache *cache, std::chrono::microseconds calm);
     ~engine_level_compactor();
 
-    /* Reports written changes. bytes: the size of the rows that were put, with their keys */
-    void wrote(uint64_t bytes, uint64_t put_count, uint64_t deletion_count);
+    /* Call it before a row is deleted. The sum of the results estimates the size of these rows. */
+    uint64_t estimate_deleted(const leveldb::Slice &key);
+    /* Reports a write. bytes: the size of the rows that were put or deleted, with their keys */
+    void wrote(uint64_t bytes);
 
   private:
     void run();
@@ -44,7 +52,9 @@ class engine_level_compactor final
     leveldb::Cache *const cache_;
     const std::chrono::microseconds calm_;
     std::atomic<uint64_t> owed_{0}; /* bytes written and deleted since the last compaction */
-    std::atomic<uint64_t> put_bytes_{1024}, put_count_{1}; /* for the average size of a row */
+    uint64_t unsampled_ = 0, sample_at_ = 1; /* deletions since the last sample; before the next */
+    uint64_t write_deletions_ = 0;           /* of the current write */
+    struct rng random_;
     /* value of owed_ at which the thread checks whether to compact */
     std::atomic<uint64_t> wanted_;
     std::atomic<bool> is_stopping_{false};

@@ -27,6 +27,8 @@
 
 /* size of held batches; limits memory, and the log that a restart replays */
 #define HOLD_BYTES_MAX (16u << 20)
+/* the same while a queue only fills or only drains, so that holding saves no writes */
+#define HOLD_BYTES_ONE_WAY (1u << 20)
 #define COPY_BYTES (1u << 20) /* bytes of copied rows in one write */
 #define DROP_ROWS 512u        /* rows removed by one write */
 #define DROP_BYTES (256u << 10)
@@ -69,6 +71,7 @@ struct engine_state {
      * existing ones. 0: none left. */
     uint64_t bulk_next, bulk_end;
     _Atomic uint64_t queue_bytes;
+    _Atomic uint64_t hold_bytes;    /* the present limit of held batches */
     _Atomic uint32_t awaited_count; /* number of jobs with a waiting caller */
     atomic_int pressure, error;     /* last engine_table_ops.pressure; -errno when poisoned */
     atomic_bool is_full;
@@ -95,7 +98,8 @@ static bool is_awaited(const struct job *j)
 static bool may_hold(const struct engine_state *s)
 {
     return s->conf.hold_usec > 0 && atomic_load(&s->awaited_count) == 0 &&
-           atomic_load_explicit(&s->queue_bytes, memory_order_relaxed) < s->conf.hold_bytes_max;
+           atomic_load_explicit(&s->queue_bytes, memory_order_relaxed) <
+               atomic_load_explicit(&s->hold_bytes, memory_order_relaxed);
 }
 
 /* Queues a job. Wakes the thread for the first job (it then waits until held_until), and when the
@@ -267,20 +271,30 @@ static int write_merged(struct engine_state *s)
     return err_trace(r);
 }
 
+/* Holds many batches only while the merged ones have both puts and deletions. */
+static void adapt_hold_bytes(struct engine_state *s)
+{
+    const struct engine_merge *m = &s->merge;
+    bool is_one_way = m->put_count / 8 >= m->del_count || m->del_count / 8 >= m->put_count;
+    uint64_t bytes = is_one_way ? HOLD_BYTES_ONE_WAY : 2 * atomic_load(&s->hold_bytes);
+    atomic_store(&s->hold_bytes, bytes < s->conf.hold_bytes_max ? bytes : s->conf.hold_bytes_max);
+}
+
 /* Writes the first job and the batches that follow it at once. Without a thread, each batch is a
  * write of its own, so that a simulated crash can happen between any two. */
 static int write_waiting_batches(struct engine_state *s, size_t *out_count)
 {
-    uint64_t bytes = 0;
+    uint64_t bytes = 0, bytes_max = atomic_load(&s->hold_bytes);
     size_t n = 0;
     for (struct job *j = s->waiting; j != NULL && j->kind == JOB_WRITE; j = j->next) {
-        if (n > 0 && (s->conf.is_inline || bytes + j->batch->ops.n > s->conf.hold_bytes_max))
+        if (n > 0 && (s->conf.is_inline || bytes + j->batch->ops.n > bytes_max))
             break;
         bytes += j->batch->ops.n;
         engine_merge_add(&s->merge, j->batch);
         n++;
     }
     *out_count = n;
+    adapt_hold_bytes(s);
     int r = write_merged(s);
     atomic_store_explicit(&s->pressure, s->table->ops->pressure(s->table), memory_order_relaxed);
     s->has_drops = true; /* the batches may have dropped a span; drop_step checks */
@@ -559,9 +573,9 @@ static int table_open(const struct engine_state_conf *conf, struct engine_table 
 
 static void conf_defaults(struct engine_state_conf *c)
 {
-    c->write_buffer_bytes = c->write_buffer_bytes > 0 ? c->write_buffer_bytes : 32u << 20;
-    c->cache_bytes = c->cache_bytes > 0 ? c->cache_bytes : 16u << 20;
-    c->space_min_bytes = c->space_min_bytes > 0 ? c->space_min_bytes : 4 * c->write_buffer_bytes;
+    c->write_buffer_bytes = c->write_buffer_bytes > 0 ? c->write_buffer_bytes : 8u << 20;
+    c->cache_bytes = c->cache_bytes > 0 ? c->cache_bytes : 8u << 20;
+    c->space_min_bytes = c->space_min_bytes > 0 ? c->space_min_bytes : 16 * c->write_buffer_bytes;
     c->hold_bytes_max = c->hold_bytes_max > 0 ? c->hold_bytes_max : HOLD_BYTES_MAX;
     c->queue_bytes_max = c->queue_bytes_max > 0 ? c->queue_bytes_max : 64u << 20;
     c->drop_bytes_per_sec = c->drop_bytes_per_sec > 0 ? c->drop_bytes_per_sec : 16u << 20;
@@ -587,6 +601,8 @@ int engine_state_open(const struct engine_state_conf *conf, struct engine_state 
     if (conf->dir != NULL)
         s->conf.dir = s->dir = mem_dup(conf->dir, strlen(conf->dir));
     conf_defaults(&s->conf);
+    s->hold_bytes = s->conf.hold_bytes_max < 4 * HOLD_BYTES_ONE_WAY ? s->conf.hold_bytes_max
+                                                                    : 4 * HOLD_BYTES_ONE_WAY;
     s->last = &s->first;
     s->has_drops = true;
     pthread_mutex_init(&s->mutex, NULL);
@@ -701,6 +717,16 @@ int engine_state_scan(struct engine_state *s, const struct engine_view *view,
     ops->cursor_free(c);
     span_deinit(&span);
     return r == ENGINE_STATE_E_NONE ? 0 : r;
+}
+
+uint64_t engine_state_file_bytes(struct engine_state *s, uint64_t space, struct str from,
+                                 struct str to)
+{
+    const struct engine_table_ops *ops = s->table->ops;
+    struct span span = span_of(&(struct engine_scan){.space = space, .from = from, .to = to});
+    uint64_t n = ops->size != NULL ? ops->size(s->table, buf_str(&span.lo), buf_str(&span.hi)) : 0;
+    span_deinit(&span);
+    return n;
 }
 
 struct engine_view *engine_view_free(struct engine_state *s, struct engine_view *v)

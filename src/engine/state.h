@@ -47,11 +47,11 @@ struct engine_state_conf {
      * close. */
     struct engine_mem *mem;
     struct engine_fs fs;         /* only with a dir */
-    uint64_t write_buffer_bytes; /* 0: 32 MiB */
-    uint64_t cache_bytes;        /* 0: 16 MiB */
+    uint64_t write_buffer_bytes; /* 0: 8 MiB */
+    uint64_t cache_bytes;        /* 0: 8 MiB */
     /* bytes of waiting batches at which engine_state_backpressure returns 100; 0: 64 MiB */
     uint64_t queue_bytes_max;
-    /* Batches wait while the disk has less free space than this. 0: four write buffers. */
+    /* Batches wait while the disk has less free space than this. 0: 16 write buffers. */
     uint64_t space_min_bytes;
     /* Batches without an owner may wait this long, and up to hold_bytes_max bytes (0: 16 MiB). So
      * rows that are removed soon after they were written never reach the disk. A later view, sync,
@@ -163,6 +163,11 @@ struct engine_scan {
  * the scan, or -errno. */
 must_use int engine_state_scan(struct engine_state *s, const struct engine_view *view,
                                const struct engine_scan *scan);
+
+/* Estimates the compressed size of a span without reading it. The latest rows are missing, and so are
+ * all rows of a state without files. */
+uint64_t engine_state_file_bytes(struct engine_state *s, uint64_t space, struct str from,
+                                 struct str to);
 
 struct engine_view *engine_view_free(struct engine_state *s, struct engine_view *v);
 

@@ -7,7 +7,6 @@
 
 #include <leveldb/cache.h>
 #include <leveldb/db.h>
-#include <leveldb/filter_policy.h>
 #include <leveldb/write_batch.h>
 
 #include "engine/level_compact.hh"
@@ -24,13 +23,14 @@ using leveldb::Status;
 namespace
 {
 
-constexpr int BLOOM_BITS = 10;
+/* Each open file keeps its index in memory, about 1 % of its size. The files have no Bloom filters, as
+ * only scans read them. */
+constexpr int OPEN_FILES_MAX = 256;
 
 struct table {
     struct engine_table head;
     engine_level_env *env;
     leveldb::Cache *cache;
-    const leveldb::FilterPolicy *filter;
     leveldb::Logger *logger;
     leveldb::DB *db;
     engine_level_compactor *compactor;
@@ -62,11 +62,11 @@ int level_write(struct engine_table *t, const struct engine_change *change, size
                 bool is_synced)
 {
     leveldb::WriteBatch w;
-    uint64_t bytes = 0, deletion_count = 0;
+    uint64_t bytes = 0;
     for (size_t i = 0; i < count; i++) {
         if (change[i].is_del) {
             w.Delete(slice(change[i].key));
-            deletion_count++;
+            bytes += of(t)->compactor->estimate_deleted(slice(change[i].key));
         } else {
             w.Put(slice(change[i].key), slice(change[i].value));
             bytes += change[i].key.n + change[i].value.n;
@@ -75,7 +75,7 @@ int level_write(struct engine_table *t, const struct engine_change *change, size
     leveldb::WriteOptions o;
     o.sync = is_synced;
     Status s = of(t)->db->Write(o, &w);
-    of(t)->compactor->wrote(bytes, count - deletion_count, deletion_count);
+    of(t)->compactor->wrote(bytes);
     return s.ok() ? of(t)->env->error() : error_of(s);
 }
 
@@ -154,6 +154,14 @@ void level_cursor_free(struct engine_cursor *c)
     delete iter(c);
 }
 
+uint64_t level_size(struct engine_table *t, struct str from, struct str to)
+{
+    leveldb::Range range(slice(from), slice(to));
+    uint64_t n = 0;
+    of(t)->db->GetApproximateSizes(&range, 1, &n);
+    return n;
+}
+
 int level_pressure(struct engine_table *t)
 {
     std::string v;
@@ -172,7 +180,6 @@ void level_close(struct engine_table *t)
     delete x->compactor;
     delete x->db;
     delete x->cache;
-    delete x->filter;
     delete x->logger;
     delete x->env;
     delete x;
@@ -180,7 +187,7 @@ void level_close(struct engine_table *t)
 
 const struct engine_table_ops level_ops = {
     level_write, level_get,         level_snap,     level_release, level_cursor, level_seek,
-    level_step,  level_cursor_free, level_pressure, level_cut,     level_close,
+    level_step,  level_cursor_free, level_pressure, level_cut,     level_close,  level_size,
 };
 
 } // namespace
@@ -192,14 +199,13 @@ extern "C" int engine_level_open(const struct engine_state_conf *conf, struct en
     t->head.ops = &level_ops;
     t->env = new engine_level_env(conf->fs, conf->is_unordered);
     t->cache = leveldb::NewLRUCache(conf->cache_bytes > 0 ? conf->cache_bytes : size_t{8} << 20);
-    t->filter = leveldb::NewBloomFilterPolicy(BLOOM_BITS);
     t->env->NewLogger("", &t->logger);
     leveldb::Options o;
     o.create_if_missing = true;
     o.env = t->env;
     o.info_log = t->logger;
     o.block_cache = t->cache;
-    o.filter_policy = t->filter;
+    o.max_open_files = OPEN_FILES_MAX;
     if (conf->write_buffer_bytes > 0)
         o.write_buffer_size = conf->write_buffer_bytes;
     Status s = leveldb::DB::Open(o, conf->dir, &t->db);

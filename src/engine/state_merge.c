@@ -35,6 +35,8 @@ static bool is_noop(const struct engine_change *c)
 
 static void add_change(struct engine_merge *m, struct engine_change c, uint64_t hash)
 {
+    m->put_count += !c.is_del;
+    m->del_count += c.is_del;
     uintptr_t found = (uintptr_t)map_find(&m->map, hash, has_key, &(struct key){m, c.key});
     if (found > 0) {
         /* The first change decides whether the table has the row. */
@@ -79,7 +81,7 @@ void engine_merge_clear(struct engine_merge *m)
     if (m->map.count < m->map.cap / 16)
         engine_merge_deinit(m);
     map_clear(&m->map);
-    m->count = 0;
+    m->count = m->put_count = m->del_count = 0;
 }
 
 void engine_merge_deinit(struct engine_merge *m)

@@ -52,6 +52,8 @@ struct engine_table_ops {
     /* Later writes go to other files than earlier ones. NULL: the table has no files. */
     int (*cut)(struct engine_table *t);
     void (*close)(struct engine_table *t);
+    /* The approximate bytes of [from, to) in the files. NULL: the table has no files. */
+    uint64_t (*size)(struct engine_table *t, struct str from, struct str to);
 };
 
 /* Common head; each implementation adds its own fields after it. */
@@ -83,6 +85,7 @@ bool engine_batch_next(const struct engine_batch *b, size_t *at, struct engine_c
 struct engine_merge {
     struct engine_change *change; /* keys and values point into the batches */
     size_t count, cap;
+    size_t put_count, del_count; /* of all added changes */
     struct map map;
 };
 void engine_merge_add(struct engine_merge *m, const struct engine_batch *b);

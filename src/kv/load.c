@@ -80,10 +80,8 @@ static bool append_row_until_run(void *arg, struct str key, struct str value)
 static int skip_run(struct load_job *j)
 {
     const struct kv_span *rest = &j->spans.at[j->span_index];
+    kv_key_after_prefix(&j->run);
     struct kv_span span = {.space = rest->space, .from = rest->from, .to = j->run};
-    while (span.to.n > 1 && span.to.p[span.to.n - 1] == UINT8_MAX)
-        span.to.n--;
-    span.to.p[span.to.n - 1]++; /* the first key behind the run */
     struct engine_scan scan = {.is_reverse = true, .row_max = 1, .row = append_row, .arg = j};
     int r = kv_span_scan(j->replica->home->store, j->view.view, &span, &scan);
     j->run.n = j->run_rows = j->run_bytes = 0;

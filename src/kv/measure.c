@@ -7,6 +7,7 @@
  * 2. A result is dropped if the range has changed its bounds or its space in the meantime.
  * 3. The middle is the key of a row, with about half of the bytes before it.
  * 4. The hotspot is the key with the most receivers. The range can be split beside it.
+ * 5. The rest of a long run (range/machine.h) is not read. It counts with its size in the files.
  *
  * The rows do not come from one view, so the numbers are approximate. They are only used by
  * balancers. */
@@ -14,6 +15,7 @@
 
 #define PART_BYTES (2u << 20)
 #define PART_ROWS 16384
+#define RUN_BYTES (1u << 20) /* of a run that are read */
 #define SAMPLE_MAX 64   /* number of sampled keys: the middle is accurate to 1/32 of the bytes */
 #define STRIDE_BYTES 64 /* initial distance between samples */
 #define SLACK_BYTES (1u << 20)    /* bytes written to a small range before it is measured again */
@@ -40,6 +42,8 @@ struct measure {
     /* Group of rows that is being counted; group with the most rows so far. */
     struct buf group, hotspot;
     uint64_t group_rows, fanout; /* rows in `group` and in `hotspot` */
+    struct buf run;              /* prefix of the run of the last row */
+    uint64_t run_bytes;
     bool is_group_hotspot;       /* `group` and `hotspot` are the same */
 };
 
@@ -79,6 +83,32 @@ static void count_receiver(struct measure *m, struct str key)
     }
 }
 
+/* Returns false if the row makes its run long. */
+static bool count_run(struct measure *m, struct str key, size_t bytes)
+{
+    size_t (*run_prefix)(struct str) = m->replica->home->store->conf.ops->run_prefix;
+    struct str run = str_view(key.p, run_prefix ? run_prefix(key) : 0);
+    if (run.n == 0 || !str_eq(run, buf_str(&m->run))) {
+        m->run.n = m->run_bytes = 0;
+        buf_put_str(&m->run, run);
+        return true;
+    }
+    m->run_bytes += bytes;
+    return m->run_bytes < RUN_BYTES;
+}
+
+/* Moves the scan's start behind the current run (rule 5). */
+static void skip_run(struct measure *m)
+{
+    struct kv_span *span = &m->spans.at[m->span_index];
+    kv_key_after_prefix(&m->run);
+    m->bytes += engine_state_file_bytes(m->replica->home->store->state, span->space,
+                                        buf_str(&span->from), buf_str(&m->run));
+    span->from.n = 0;
+    buf_put_str(&span->from, buf_str(&m->run));
+    m->run.n = m->run_bytes = 0;
+}
+
 /* Adds a row to the size, samples its key every `stride` bytes, and moves the scan's start behind
  * it. */
 static bool measure_row(void *arg, struct str key, struct str value)
@@ -99,7 +129,7 @@ static bool measure_row(void *arg, struct str key, struct str value)
     from->n = 0;
     buf_put_str(from, key);
     buf_put_u8(from, 0); /* the next part starts right after this key */
-    return true;
+    return count_run(m, key, key.n + value.n);
 }
 
 /* On a worker thread: measures the next part of the rows. */
@@ -109,6 +139,8 @@ static void measure_work(struct net_worker_job *job)
     struct engine_scan scan = {
         .row_max = PART_ROWS, .byte_max = PART_BYTES, .row = measure_row, .arg = m};
     m->result = kv_span_scan(m->replica->home->store, NULL, &m->spans.at[m->span_index], &scan);
+    if (m->run_bytes >= RUN_BYTES)
+        skip_run(m);
     m->is_end = m->result == 0 && ++m->span_index == m->spans.count;
 }
 
@@ -118,6 +150,7 @@ static void measure_free(struct measure *m)
     r->loop->upkeep.is_measuring = false;
     for (unsigned i = 0; i < SAMPLE_MAX; i++)
         buf_deinit(&m->sample[i].key);
+    buf_deinit(&m->run);
     buf_deinit(&m->group);
     buf_deinit(&m->hotspot);
     kv_spans_free(&m->spans);

@@ -144,6 +144,14 @@ void kv_spans_free(struct kv_spans *s)
     s->count = 0;
 }
 
+/* Turns a prefix into the first key behind all keys that begin with it. */
+void kv_key_after_prefix(struct buf *prefix)
+{
+    while (prefix->n > 1 && prefix->p[prefix->n - 1] == UINT8_MAX)
+        prefix->n--;
+    prefix->p[prefix->n - 1]++;
+}
+
 /* Scans one span. Its start key is copied, because the row callback may change it. */
 int kv_span_scan(const struct kv_store *s, struct engine_view *view, const struct kv_span *span,
                  struct engine_scan *scan)

@@ -42,6 +42,7 @@ struct kv_spans kv_spans_all(const struct kv_space_map *p, const struct range_bo
 void kv_spans_drop(const struct kv_space_map *p, const struct range_bounds *b,
                    struct engine_batch *out);
 void kv_spans_free(struct kv_spans *s);
+void kv_key_after_prefix(struct buf *prefix);
 /* Calls engine_state_scan for one span. The caller sets row, arg and limits. Its row callback may
  * move the start of the span forward. */
 int kv_span_scan(const struct kv_store *s, struct engine_view *view, const struct kv_span *span,

@@ -424,6 +424,15 @@ static void request_end(struct cluster_request *rq, int outcome, struct str payl
     mem_free(rq);
 }
 
+size_t cluster_request_backlog(const struct cluster_request *rq)
+{
+    return 0;
+}
+
+void cluster_link_set_budget(struct cluster_link *l, struct budget *b)
+{
+}
+
 void cluster_request_reply(struct cluster_request *rq, struct str payload)
 {
     request_end(rq, 0, payload);

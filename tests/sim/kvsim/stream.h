@@ -355,6 +355,11 @@ bool net_stream_is_acked(const struct net_stream *s, uint64_t mark)
     return s->peer && s->peer->arrived_count >= mark;
 }
 
+uint64_t net_stream_acked_position(const struct net_stream *s)
+{
+    return s->peer ? s->peer->arrived_count : 0;
+}
+
 bool net_stream_is_closed_by_peer(const struct net_stream *s)
 {
     if (!sim_world->is_over && !s->is_peer_gone && s->peer && s->peer->is_ended &&
