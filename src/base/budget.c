@@ -24,6 +24,11 @@ void budget_return(struct budget *b, uint64_t n)
     }
 }
 
+bool budget_has_spare(const struct budget *b, uint64_t n)
+{
+    return b == NULL || budget_used(b) + n <= budget_limit(b) / 8 * 5;
+}
+
 /* Charges b and each of its parents. If one of them is full, undoes all these charges. */
 int budget_charge(struct budget *b, uint64_t n)
 {

@@ -6,6 +6,7 @@
 #pragma once
 
 #include <stdatomic.h>
+#include <stdbool.h>
 
 #include "base/must.h"
 
@@ -34,6 +35,15 @@ void budget_force_charge(struct budget *b, uint64_t n);
 
 /* Reverses a charge of n bytes. */
 void budget_return(struct budget *b, uint64_t n);
+
+/* Tells whether n more bytes leave three eighths of the limit free, for work that cannot wait.  NULL
+ * has no limit. */
+bool budget_has_spare(const struct budget *b, uint64_t n);
+
+static inline uint64_t budget_limit(const struct budget *b)
+{
+    return b != NULL ? atomic_load_explicit(&b->limit, memory_order_relaxed) : UINT64_MAX;
+}
 
 static inline uint64_t budget_used(const struct budget *b)
 {

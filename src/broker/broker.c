@@ -332,7 +332,9 @@ struct broker *broker_new(const struct broker_conf *conf)
                                     host_accounts_changed,
                                     host_dropped,
                                     broker_member_on_leased,
-                                    broker_member_on_verify};
+                                    broker_member_on_verify,
+                                    .memory = &b->memory,
+                                    .release_output = broker_limit_release_output};
     b->loop = mem_new(b->loop_count * sizeof(*b->loop));
     for (unsigned i = 0; i < b->loop_count; i++)
         loop_init(b, i);

@@ -250,6 +250,10 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
                                  end->topic, end->why);
     if (c->is_open && end->expiry_sec == 0)
         broker_conn_report(c, BROKER_EV_MQTT_SESSION_STOP, "");
+    if (c->inbox_reader) {
+        stores_fetch_abandon(c->inbox_reader->fetch);
+        stores_fetch_abandon(c->inbox_reader->qos0_fetch);
+    }
     broker_subscribe_drop(c);
     broker_member_conn_ended(c);
     c->detach_expiry_sec = end->expiry_sec;

@@ -34,7 +34,11 @@ struct broker_inbox_reader {
     size_t offset_count, offset_cap;
     /* when the last message of QoS 1 or 2 for the session was published; 0: none yet */
     uint64_t last_delivered_hlc;
-    bool is_fetching, is_fetching_qos0, is_committing;
+    struct stores_fetch *fetch, *qos0_fetch; /* in progress; NULL: none */
+    const struct stores_fetched *ahead;      /* fetched messages that the session had no room for */
+    uint32_t ahead_index;                    /* of the next one */
+    bool is_fetching;                        /* also while fetched messages are delivered */
+    bool is_committing;
     bool is_committing_session; /* the current commit has acknowledgements of the session */
     uint64_t inserted_seq;      /* known_seq that includes all retained messages inserted so far */
     uint32_t inserting;         /* retained messages that are being inserted into the inbox */
@@ -117,6 +121,10 @@ struct broker_conn {
     uint64_t acl_version;      /* of the loop, when the subscriptions were last checked */
     /* hash of the last topic that the access rules allowed for publishing */
     uint64_t allowed_topic_hash;
+    struct {                          /* limit.c */
+        bool is_present;              /* the output may contain a large stored message */
+        uint32_t position, since_sec; /* the client has read so far, and no further since then */
+    } large_output;
     uint32_t refs; /* requests whose completion refers to this connection */
     /* requests among them that are packets of the client which have not taken effect yet */
     uint32_t packets_in_progress;

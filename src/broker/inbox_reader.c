@@ -8,12 +8,14 @@
 
 #include "base/mem.h"
 #include "broker/deliver_priv.h"
+#include "broker/limit_priv.h"
 #include "broker/loss_priv.h"
 #include "broker/retained_priv.h"
 #include "broker/top_priv.h"
 #include "dist/index.h"
 
-#define FETCH_COUNT_MAX 256 /* messages per fetch */
+#define QOS0_FETCH_COUNT_MAX 256
+#define READ_AHEAD_WINDOWS 3 /* send windows that a fetch reads in advance */
 
 static struct stores_session session_of(const struct broker_conn *c)
 {
@@ -23,8 +25,10 @@ static struct stores_session session_of(const struct broker_conn *c)
 
 void broker_inbox_reader_free(struct broker_inbox_reader *reader)
 {
-    if (reader)
-        mem_free(reader->offsets);
+    if (!reader)
+        return;
+    stores_fetched_free(&reader->ahead);
+    mem_free(reader->offsets);
     mem_free(reader);
 }
 
@@ -96,6 +100,8 @@ static int deliver_stored(struct broker_conn *c, const struct stores_delivery *i
     if (is_withheld)
         return r;
     c->delivered_total += r == 0;
+    if (r == 0)
+        broker_limit_note_output(c, in->msg);
     if (r == 0 && in->qos > 0)
         broker_conn_arm_timer(c);
     if (r == 0)
@@ -164,76 +170,114 @@ void broker_inbox_reader_backlog(struct broker_conn *c, uint64_t next_seq)
     broker_inbox_reader_fetch(c);
 }
 
-/* Callback of stores_fetch for QoS 1 and 2. Temporary errors are ignored, as the next event
- * fetches again. */
+/* Delivers fetched messages from the i-th on, while the session has room. Returns the index of the
+ * first one that is left. */
+static size_t deliver_fetched(struct broker_conn *c, const struct stores_fetched *r, size_t i)
+{
+    struct broker_inbox_reader *reader = c->inbox_reader;
+    reader->is_fetching = true;
+    for (; i < r->count && c->is_open; i++) {
+        if (r->delivery[i].seq < reader->next_seq)
+            continue;
+        if (deliver_stored(c, &r->delivery[i]) == SESSION_DELIVER_E_FULL)
+            break;
+        reader->next_seq = r->delivery[i].seq + 1;
+    }
+    reader->is_fetching = false;
+    return i;
+}
+
+/* Continues after a fetch. A temporary error comes only after a timeout, so the fetch is repeated at
+ * once. */
+static void fetch_end(struct broker_conn *c, enum outcome outcome)
+{
+    if (c->is_open && outcome != OUTCOME_OK && !outcome_is_temporary(outcome))
+        broker_conn_kick(c, SESSION_END_INBOX_TRANSIENT_ERROR,
+                         CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
+    else if (outcome != OUTCOME_E_STOPPED)
+        broker_inbox_reader_fetch(c);
+    broker_conn_unref(c);
+}
+
+/* Callback of stores_fetch for QoS 1 and 2. */
 static void fetch_done(void *arg, const struct stores_fetched *r)
 {
     struct broker_conn *c = arg;
     struct broker_inbox_reader *reader = c->inbox_reader;
+    reader->fetch = NULL;
     reader->is_fetching = false;
     if (c->is_open && r->outcome == OUTCOME_OK) {
-        bool is_full = false;
-        for (size_t i = 0; i < r->count && !is_full; i++) {
-            if (r->delivery[i].seq < reader->next_seq)
-                continue;
-            is_full = deliver_stored(c, &r->delivery[i]) == SESSION_DELIVER_E_FULL;
-            if (!is_full)
-                reader->next_seq = r->delivery[i].seq + 1;
-        }
+        reader->ahead_index = (uint32_t)deliver_fetched(c, r, 0);
+        if (c->is_open && reader->ahead_index < r->count)
+            stores_fetched_keep(r, &reader->ahead);
         /* the inbox no longer has messages below this number */
         if (r->count == 0 && reader->next_seq < reader->fetch_known_seq)
             reader->next_seq = reader->fetch_known_seq;
-        broker_inbox_reader_fetch(c);
-    } else if (c->is_open && !outcome_is_unavailable(r->outcome) && r->outcome != OUTCOME_E_FULL) {
-        broker_conn_kick(c, SESSION_END_INBOX_TRANSIENT_ERROR,
-                         CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
     }
-    broker_conn_unref(c);
+    fetch_end(c, r->outcome);
 }
 
 static void fetch_qos0_done(void *arg, const struct stores_fetched *r)
 {
     struct broker_conn *c = arg;
     struct broker_inbox_reader *reader = c->inbox_reader;
-    reader->is_fetching_qos0 = false;
     if (c->is_open && r->outcome == OUTCOME_OK) {
         for (size_t i = 0; i < r->count; i++)
             deliver_stored_qos0(c, &r->delivery[i]);
         if (r->count == 0 && reader->qos0_next_seq < reader->qos0_fetch_known_seq)
             reader->qos0_next_seq = reader->qos0_fetch_known_seq;
-        broker_inbox_reader_fetch(c);
     }
-    broker_conn_unref(c);
+    reader->qos0_fetch = NULL;
+    fetch_end(c, r->outcome);
 }
 
-/* Starts a fetch for each of the two queues (QoS 1 and 2; QoS 0) that has unread messages, if the
- * session has room. */
+/* The number of messages that the session can take now. */
+static uint32_t send_capacity(struct broker_conn *c)
+{
+    struct session_out *out = broker_conn_prepare_out(c);
+    broker_conn_request_drained(c, out);
+    return session_send_capacity(c->session, out);
+}
+
+/* Delivers messages of QoS 1 and 2 that were read ahead, and fetches further ones. */
+static void continue_queue(struct broker_conn *c)
+{
+    struct broker_inbox_reader *reader = c->inbox_reader;
+    if (reader->ahead != NULL && send_capacity(c) > 0) {
+        reader->ahead_index = (uint32_t)deliver_fetched(c, reader->ahead, reader->ahead_index);
+        if (reader->ahead_index == reader->ahead->count)
+            stores_fetched_free(&reader->ahead);
+    }
+    uint32_t count = c->is_open && reader->next_seq < reader->known_seq ? send_capacity(c) : 0;
+    if (count == 0 || reader->ahead != NULL)
+        return;
+    if (stores_may_read_ahead(c->loop->stores))
+        count += READ_AHEAD_WINDOWS * (count + (uint32_t)session_inflight_count(c->session));
+    struct stores_session s = session_of(c);
+    reader->is_fetching = true;
+    reader->fetch_known_seq = reader->known_seq;
+    broker_conn_ref(c);
+    reader->fetch = stores_fetch(c->loop->stores, &s, /*is_qos0=*/false, reader->next_seq, count,
+                                 fetch_done, c);
+}
+
+/* Continues with each of the two queues (QoS 1 and 2; QoS 0) that has unread messages, if the session
+ * has room. */
 void broker_inbox_reader_fetch(struct broker_conn *c)
 {
     struct broker_inbox_reader *reader = c->inbox_reader;
+    if (c->is_open && !reader->is_fetching)
+        continue_queue(c);
     if (!c->is_open)
         return;
-    if (reader->next_seq < reader->known_seq && !reader->is_fetching) {
-        struct session_out *out = broker_conn_prepare_out(c);
-        uint32_t room = session_send_capacity(c->session, out);
-        broker_conn_request_drained(c, out);
-        if (room > 0) {
-            struct stores_session s = session_of(c);
-            reader->is_fetching = true;
-            reader->fetch_known_seq = reader->known_seq;
-            broker_conn_ref(c);
-            stores_fetch(c->loop->stores, &s, /*is_qos0=*/false, reader->next_seq,
-                         room < FETCH_COUNT_MAX ? room : FETCH_COUNT_MAX, fetch_done, c);
-        }
-    }
-    if (reader->qos0_next_seq < reader->qos0_known_seq && !reader->is_fetching_qos0 &&
+    if (reader->qos0_next_seq < reader->qos0_known_seq && reader->qos0_fetch == NULL &&
         session_queue_count(c->session) == 0) {
         struct stores_session s = session_of(c);
-        reader->is_fetching_qos0 = true;
         reader->qos0_fetch_known_seq = reader->qos0_known_seq;
         broker_conn_ref(c);
-        stores_fetch(c->loop->stores, &s, /*is_qos0=*/true, reader->qos0_next_seq, FETCH_COUNT_MAX,
-                     fetch_qos0_done, c);
+        reader->qos0_fetch =
+            stores_fetch(c->loop->stores, &s, /*is_qos0=*/true, reader->qos0_next_seq,
+                         QOS0_FETCH_COUNT_MAX, fetch_qos0_done, c);
     }
     broker_top_update_behind(c);
     broker_retained_continue(c);

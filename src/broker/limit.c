@@ -26,6 +26,7 @@
 #define READ_BURST_USEC (100 * USEC_MSEC) /* a connection may be ahead of the rate by this time */
 #define CHUNKS_PER_SEC 100         /* chunks per second of a connection with a limited rate */
 #define SHED_USEC (50 * USEC_MSEC) /* interval in which the largest queues are searched */
+#define UNREAD_SEC 10 /* a client that reads nothing may keep others waiting for memory so long */
 
 /* The time until the rate allows the next use. */
 static usec_t rate_delay(struct broker_rate *r, usec_t now)
@@ -109,6 +110,38 @@ void broker_limit_shed(struct broker_loop *l)
         broker_deliver_update_backpressure(c);
     }
     net_timer_set(l->net, &l->shed_timer, usec_add(broker_loop_now(l), SHED_USEC));
+}
+
+/* Tells whether the client has read nothing since a call at least UNREAD_SEC ago. */
+static bool has_stopped_reading(struct broker_conn *c)
+{
+    uint32_t now_sec = (uint32_t)(broker_loop_now(c->loop) / USEC_SEC);
+    uint32_t position = (uint32_t)net_stream_acked_position(c->stream);
+    if (position != c->large_output.position) {
+        c->large_output.position = position;
+        c->large_output.since_sec = now_sec;
+    }
+    return now_sec - c->large_output.since_sec >= UNREAD_SEC;
+}
+
+size_t broker_limit_release_output(void *arg, unsigned loop)
+{
+    struct broker *b = arg;
+    size_t sum = 0;
+    list_each(&b->loop[loop].conns, it)
+    {
+        struct broker_conn *c = container_of(it, struct broker_conn, link);
+        size_t bytes = c->large_output.is_present && c->stream ? net_stream_out_len(c->stream) : 0;
+        c->large_output.is_present = bytes > 0;
+        sum += bytes;
+        if (bytes == 0 || !c->is_open || !has_stopped_reading(c))
+            continue;
+        /* Its messages stay in the inbox. A DISCONNECT would wait behind them. */
+        broker_conn_kick(c, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
+        if (c->stream)
+            net_stream_abort(c->stream);
+    }
+    return sum;
 }
 
 /* Returns NULL, or the reason to refuse the connection. */

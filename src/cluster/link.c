@@ -97,6 +97,11 @@ void cluster_link_siblings_set(struct cluster_link *l, struct cluster_link **all
     l->sibling = all;
 }
 
+void cluster_link_set_budget(struct cluster_link *l, struct budget *b)
+{
+    l->limits.budget = b;
+}
+
 void cluster_link_stop(struct cluster_link *l)
 {
     l->is_closing = true;
@@ -333,6 +338,11 @@ static void request_end(struct cluster_request *rq, uint8_t type, struct str pay
         cluster_conn_put(c, &h, payload);
     }
     mem_free(rq);
+}
+
+size_t cluster_request_backlog(const struct cluster_request *rq)
+{
+    return rq->conn != NULL ? cluster_conn_backlog(rq->conn) : 0;
 }
 
 void cluster_request_reply(struct cluster_request *rq, struct str payload)

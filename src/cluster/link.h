@@ -16,6 +16,7 @@
 #include "base/usec.h"
 #include "base/uuid.h"
 
+struct budget;
 struct cluster_link;
 struct cluster_request;
 struct cluster_stream;
@@ -97,6 +98,9 @@ bool cluster_link_is_refused(const struct cluster_link *l, const struct uuid *pe
 /* Sends one way, without a timeout.  0 means that the message is queued, not that it arrives. */
 must_use int cluster_link_cast(struct cluster_link *l, const struct cluster_call *c);
 
+/* Charges the buffers of later connections to b, which must live until the link is stopped. */
+void cluster_link_set_budget(struct cluster_link *l, struct budget *b);
+
 /* The origin of a request. */
 struct cluster_from {
     struct uuid peer;
@@ -115,6 +119,9 @@ typedef void cluster_link_handler(void *arg, struct cluster_request *rq,
  * still be answered. */
 void cluster_link_serve(struct cluster_link *l, uint16_t service, cluster_link_handler *handler,
                         void *arg);
+
+/* The unsent bytes of the connection that the reply will use. */
+size_t cluster_request_backlog(const struct cluster_request *rq);
 
 /* Replies and frees rq.  The reply is dropped when the caller is gone. */
 void cluster_request_reply(struct cluster_request *rq, struct str payload);

@@ -54,10 +54,15 @@ struct link_conn *cluster_conn_find(struct cluster_link *l, const struct uuid *p
     return map_find(&l->conns, conn_hash(peer, priority, loop), conn_eq, &k);
 }
 
+size_t cluster_conn_backlog(const struct link_conn *c)
+{
+    return c->pending.n + (c->s != NULL ? net_stream_out_len(c->s) : 0);
+}
+
 /* An empty queue is never full, so that a frame of any size can be sent. */
 bool cluster_conn_is_full(const struct link_conn *c, size_t extra_bytes)
 {
-    size_t waiting = c->pending.n + (c->s != NULL ? net_stream_out_len(c->s) : 0);
+    size_t waiting = cluster_conn_backlog(c);
     return waiting > 0 && waiting + extra_bytes > LINK_QUEUE_BYTES_MAX;
 }
 

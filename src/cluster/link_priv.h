@@ -221,6 +221,7 @@ struct link_conn *cluster_conn_find(struct cluster_link *l, const struct uuid *p
 struct link_conn *cluster_conn_dial(struct cluster_link *l, const struct uuid *peer,
                                     const struct link_peer *p, enum cluster_priority priority,
                                     uint32_t loop);
+size_t cluster_conn_backlog(const struct link_conn *c); /* unsent bytes */
 bool cluster_conn_is_full(const struct link_conn *c, size_t extra_bytes);
 void cluster_conn_put(struct link_conn *c, const struct link_head *h, struct str payload);
 void cluster_conn_put_call(struct link_conn *c, const struct link_head *h,

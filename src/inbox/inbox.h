@@ -371,6 +371,8 @@ struct inbox_effect {
     uint64_t member_id;     /* LEASE */
 };
 must_use bool inbox_effect_decode(struct str bytes, struct inbox_effect *out);
+void inbox_effect_encode_more(struct buf *out, const struct inbox_owner *owner,
+                              const struct inbox_ref *ref, uint64_t next);
 
 struct inbox_push {
     struct str client;

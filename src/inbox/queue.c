@@ -78,14 +78,10 @@ void inbox_notify_backlog(struct inbox_apply_ctx *st, const struct inbox_session
     if (!st->in->has_host)
         return;
     v->n = 0;
-    codec_record_begin(v, INBOX_K_EFFECT, INBOX_VERSION);
-    inbox_put_u64(v, INBOX_T_OUTCOME, INBOX_EFFECT_MORE);
-    inbox_put_owner(v, &s->owner_entry->owner);
-    inbox_put_str(v, INBOX_T_TENANT, inbox_session_tenant(s));
-    inbox_put_str(v, INBOX_T_CLIENT, inbox_session_client(s));
-    inbox_put_u64(v, INBOX_T_INCARNATION, s->incarnation);
-    inbox_put_u64(v, INBOX_T_ATTACH_SEQ, s->attach_seq);
-    inbox_put_u64(v, INBOX_T_NEXT, s->next);
+    inbox_effect_encode_more(v, &s->owner_entry->owner,
+                             &(struct inbox_ref){inbox_session_tenant(s), inbox_session_client(s),
+                                                 s->incarnation, s->attach_seq},
+                             s->next);
     range_out_effect(st->out, buf_str(v));
 }
 

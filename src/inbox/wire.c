@@ -465,6 +465,19 @@ bool inbox_reply_received(struct str *rest, uint16_t *out_packet_id, uint64_t *o
 
 /* --- effects */
 
+void inbox_effect_encode_more(struct buf *out, const struct inbox_owner *owner,
+                              const struct inbox_ref *ref, uint64_t next)
+{
+    codec_record_begin(out, INBOX_K_EFFECT, INBOX_VERSION);
+    inbox_put_u64(out, INBOX_T_OUTCOME, INBOX_EFFECT_MORE);
+    inbox_put_owner(out, owner);
+    inbox_put_str(out, INBOX_T_TENANT, ref->tenant);
+    inbox_put_str(out, INBOX_T_CLIENT, ref->client);
+    inbox_put_u64(out, INBOX_T_INCARNATION, ref->incarnation);
+    inbox_put_u64(out, INBOX_T_ATTACH_SEQ, ref->attach_seq);
+    inbox_put_u64(out, INBOX_T_NEXT, next);
+}
+
 bool inbox_effect_decode(struct str bytes, struct inbox_effect *out)
 {
     struct inbox_fields f;

@@ -286,9 +286,9 @@ static void stop_serving(struct kv_loop *l)
     for (unsigned k = 0; k < l->kv->store_count; k++)
         kv_safe_time_stop(&l->kv->store[k]->home[l->index]);
     kv_range_directory_deinit(l);
+    kv_serve_deinit(l);
     if (l->link) {
         cluster_link_serve(l->link, CLUSTER_SERVICE_RAFT, NULL, NULL);
-        cluster_link_serve(l->link, CLUSTER_SERVICE_KV, NULL, NULL);
         cluster_link_serve_stream(l->link, CLUSTER_SERVICE_SNAPSHOT, NULL, NULL);
     }
 }

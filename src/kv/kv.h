@@ -35,6 +35,8 @@ enum kv_durability {
     KV_DURABILITY_MEMORY, /* the same as QUORUM: a write() is cheap compared with a round trip */
 };
 
+struct budget;
+
 struct kv_limits {
     /* One command of a state machine; default 13 MiB, so that a request with its headers stays
      * below CLUSTER_PAYLOAD_MAX. */
@@ -59,6 +61,7 @@ struct kv_conf {
     /* One for each loop: members, shared table and link; NULL: a node without a cluster. */
     struct cluster_view **cluster_view;
     struct net_worker *worker; /* for work that blocks on the disk; not owned */
+    struct budget *memory;     /* is charged for large replies to other nodes; may be NULL */
     const char *log_path; /* directory of the Raft log; NULL: the log and the rows are in memory */
     const char *state_path;     /* contains one directory for each store's rows; NULL: in memory */
     const struct engine_fs *fs; /* NULL: real files */

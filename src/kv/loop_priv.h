@@ -90,6 +90,11 @@ struct kv_loop {
         const struct uuid *from; /* sender of the message that is being processed */
         struct range_out machine_out;
     } step;
+    struct { /* serve.c: queries of other nodes with large replies */
+        struct list waiting;
+        size_t bytes; /* reserved for those in progress */
+        struct net_timer timer;
+    } replies;
     struct { /* bootstrap.c */
         usec_t joined_at, leads_at;
     } bootstrap;
@@ -196,3 +201,4 @@ void kv_upkeep_deinit(struct kv_loop *l);
 void kv_serve_batch(void *kv, unsigned loop, struct kv_batch *b); /* from a client of this node */
 void kv_serve_request(void *kv, unsigned loop, struct kv_request *req);
 void kv_serve_init(struct kv_loop *l);
+void kv_serve_deinit(struct kv_loop *l);

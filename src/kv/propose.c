@@ -77,8 +77,9 @@ void kv_propose_batch(struct kv_replica *r, struct kv_batch *b)
     else if (!kv_sequence_accept(r, &b->sequence))
         refusal = OUTCOME_E_LOST;
     if (refusal != OUTCOME_OK) {
-        b->answer =
-            (struct kv_wire_answer){refusal, kv_replica_leader(r), raft_status_get(&r->raft).term};
+        b->answer = (struct kv_wire_answer){.status = refusal,
+                                            .leader = kv_replica_leader(r),
+                                            .term = raft_status_get(&r->raft).term};
         kv_batch_done(r->loop->net, b, refusal);
         return;
     }
@@ -119,8 +120,9 @@ static void entry_fail(struct kv_replica *r, struct kv_entry *e, enum outcome st
 {
     for (struct list *x; (x = list_pop_front(&e->batches));) {
         struct kv_batch *b = container_of(x, struct kv_batch, link);
-        b->answer =
-            (struct kv_wire_answer){status, kv_replica_leader(r), raft_status_get(&r->raft).term};
+        b->answer = (struct kv_wire_answer){.status = status,
+                                            .leader = kv_replica_leader(r),
+                                            .term = raft_status_get(&r->raft).term};
         kv_batch_done(r->loop->net, b, status);
     }
     kv_entry_free(r, e);

@@ -15,6 +15,7 @@ struct pending_read {
     uint64_t index;        /* the answer, which must be applied first; 0: unknown */
     struct kv_spans spans; /* rows to read, and the rest of the limits */
     uint32_t row_max, byte_max;
+    bool has_rows;
     int result;
 };
 
@@ -195,9 +196,14 @@ static bool scan_row(void *arg, struct str key, struct str value)
 {
     struct pending_read *p = arg;
     struct buf *reply = &p->request->reply;
+    size_t n = key.n + value.n;
+    if (p->request->size.is_strict && n > p->request->size.bytes) {
+        p->request->answer.refused_bytes = p->has_rows ? 0 : (uint32_t)n;
+        return false;
+    }
+    p->has_rows = true;
     buf_put_sized(reply, key);
     buf_put_sized(reply, value);
-    size_t n = key.n + value.n;
     p->row_max -= p->row_max > 0;
     p->byte_max = n < p->byte_max ? p->byte_max - (uint32_t)n : 0;
     return true;

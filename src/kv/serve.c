@@ -1,6 +1,15 @@
 /* Gives requests of this and other nodes to the replicas, and answers other nodes.
- * SPDX-License-Identifier: Apache-2.0 */
+ * SPDX-License-Identifier: Apache-2.0
+ *
+ * A query of another node with a large reply waits until there is memory for the reply. It waits
+ * only for other replies, which are sent or fail in bounded time. The queries of this node are
+ * charged by their callers. */
+#include "base/budget.h"
 #include "kv/replica_priv.h"
+
+#define REPLY_BYTES_MAX (16u << 20)  /* of the large replies that one loop prepares at a time */
+#define BACKLOG_BYTES_MAX (2u << 20) /* unsent output of a link, above which its queries wait */
+#define RETRY_USEC (2 * USEC_MSEC)
 
 static void dispatch_batch(struct kv_loop *l, struct kv_batch *b)
 {
@@ -40,8 +49,9 @@ struct remote_batch {
 };
 
 struct remote_request {
-    struct kv_request request;
+    struct kv_request request; /* its link is also for kv_loop.replies.waiting */
     struct cluster_request *rq;
+    struct kv_loop *charged; /* the loop that has reserved memory for the reply; NULL: none */
 };
 
 static void send_reply(struct cluster_request *rq, const struct kv_wire_reply *r)
@@ -76,6 +86,13 @@ static void request_done(struct kv_request *req, struct net_loop *here)
                                        .bytes = is_ok ? buf_str(&req->reply) : STR(""),
                                        .end = is_ok ? buf_str(&req->range_end) : STR(""),
                                        .is_last = req->is_last});
+    struct kv_loop *l = remote->charged;
+    if (l) {
+        l->replies.bytes -= req->size.bytes;
+        budget_return(l->kv->conf.memory, req->size.bytes);
+        if (!list_empty(&l->replies.waiting))
+            net_timer_set(l->net, &l->replies.timer, kv_loop_now(l));
+    }
     buf_deinit(&req->key);
     buf_deinit(&req->query);
     buf_deinit(&req->reply);
@@ -109,6 +126,7 @@ static struct kv_request *remote_request_new(struct cluster_request *rq,
     if (w->kind == KV_WIRE_QUERY) {
         req->tag = w->query.tag;
         req->read = w->query.is_stale ? KV_READ_STALE : KV_READ_LINEAR;
+        req->size = w->query.size;
         buf_put_str(&req->key, w->query.key);
         buf_put_str(&req->query, w->query.request);
     } else {
@@ -119,6 +137,45 @@ static struct kv_request *remote_request_new(struct cluster_request *rq,
         req->command.key = buf_str(&req->key);
     }
     return req;
+}
+
+static bool has_room_for_reply(const struct kv_loop *l, size_t bytes)
+{
+    return l->replies.bytes == 0 || (l->replies.bytes + bytes <= REPLY_BYTES_MAX &&
+                                     budget_has_spare(l->kv->conf.memory, bytes));
+}
+
+/* Starts the waiting queries in their order, except those of nodes that are slow to read. */
+static void start_large_queries(void *arg, usec_t now)
+{
+    struct kv_loop *l = arg;
+    list_each(&l->replies.waiting, x)
+    {
+        struct remote_request *remote = container_of(x, struct remote_request, request.link);
+        size_t bytes = remote->request.size.bytes;
+        if (!has_room_for_reply(l, bytes))
+            break;
+        if (cluster_request_backlog(remote->rq) > BACKLOG_BYTES_MAX)
+            continue;
+        list_del(x);
+        remote->charged = l;
+        l->replies.bytes += bytes;
+        budget_force_charge(l->kv->conf.memory, bytes);
+        dispatch_request(l, &remote->request);
+    }
+    if (!list_empty(&l->replies.waiting))
+        net_timer_set(l->net, &l->replies.timer, now + RETRY_USEC);
+}
+
+static void serve_request(struct kv_loop *l, struct kv_request *req)
+{
+    if (req->size.bytes <= KV_SMALL_REPLY_BYTES) {
+        dispatch_request(l, req);
+        return;
+    }
+    list_push_back(&l->replies.waiting, &req->link);
+    if (!net_timer_is_set(&l->replies.timer))
+        start_large_queries(l, kv_loop_now(l));
 }
 
 /* Decodes a batch, query or command from another node, and passes it to the local replica. */
@@ -134,11 +191,22 @@ static void on_request(void *arg, struct cluster_request *rq, const struct clust
     else if (w.kind == KV_WIRE_PROPOSE)
         dispatch_batch(arg, remote_batch_new(rq, &w.propose));
     else
-        dispatch_request(arg, remote_request_new(rq, &w));
+        serve_request(arg, remote_request_new(rq, &w));
 }
 
 void kv_serve_init(struct kv_loop *l)
 {
+    list_init(&l->replies.waiting);
+    net_timer_init(&l->replies.timer, start_large_queries, l);
     if (l->link)
         cluster_link_serve(l->link, CLUSTER_SERVICE_KV, on_request, l);
+}
+
+void kv_serve_deinit(struct kv_loop *l)
+{
+    if (l->link)
+        cluster_link_serve(l->link, CLUSTER_SERVICE_KV, NULL, NULL);
+    net_timer_del(l->net, &l->replies.timer);
+    for (struct list *x; (x = list_pop_front(&l->replies.waiting));)
+        kv_request_done(l->net, container_of(x, struct kv_request, link), OUTCOME_E_NO_RANGE);
 }

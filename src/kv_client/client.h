@@ -30,6 +30,7 @@ struct kv_reply {
      * read the whole store, ask again with this key until is_last is true. */
     struct str range_end;
     bool is_last;
+    size_t refused_bytes; /* kv_query_size.is_strict: the size of the row that the reply lacks */
 };
 typedef void kv_reply_cb(void *arg, const struct kv_reply *reply);
 
@@ -95,12 +96,23 @@ enum kv_read {
     KV_READ_STALE,
 };
 
+/* A reply of at most this size never waits for memory. */
+#define KV_SMALL_REPLY_BYTES (32u << 10)
+
+/* The size of the rows that a query reads. */
+struct kv_query_size {
+    uint32_t bytes; /* the answering node reserves so much memory; 0: small */
+    /* A first row that is larger is refused (kv_reply.refused_bytes). Older versions return it. */
+    bool is_strict;
+};
+
 struct kv_query {
     struct str key;
     struct str request;
     enum kv_read read;
     usec_t deadline;
     usec_t grace; /* see kv_client_is_overdue */
+    struct kv_query_size size;
 };
 
 /* Queries the state machine. If the machine asks for rows, they are read on a worker thread and

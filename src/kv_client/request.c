@@ -108,8 +108,9 @@ static void send_remote(struct kv_client *c, struct call *call)
         sent->command.tag = sent->tag;
         kv_client_wire_command_encode(&sent->command, out);
     } else {
-        struct kv_wire_query q = {c->store->hash, sent->tag, sent->read == KV_READ_STALE,
-                                  buf_str(&sent->key), buf_str(&sent->query)};
+        struct kv_wire_query q = {
+            c->store->hash,        sent->tag, sent->read == KV_READ_STALE, buf_str(&sent->key),
+            buf_str(&sent->query), sent->size};
         kv_client_wire_query_encode(&q, out);
     }
     struct cluster_call link_call = {
@@ -143,7 +144,7 @@ static void send_call(struct call *call)
         return;
     }
     sent->tag = r->info.tag;
-    sent->reply.n = sent->range_end.n = 0;
+    sent->reply.n = sent->range_end.n = sent->answer.refused_bytes = 0;
     call->shard = r->shard;
     call->peer = is_local ? h->conf.node : r->info.leader;
     call->term = r->info.term;
@@ -165,6 +166,8 @@ static struct call *query_new(struct kv_client *c, const struct kv_query *q, kv_
     struct call *call = call_new(c, q->deadline, cb, arg);
     call->grace = q->grace;
     call->sent.read = q->read;
+    call->sent.size = q->size;
+    call->is_bulk = q->size.bytes > KV_SMALL_REPLY_BYTES;
     buf_put_str(&call->sent.key, q->key);
     buf_put_str(&call->sent.query, q->request);
     return call;
@@ -187,8 +190,12 @@ void kv_client_requests_resend_to_leader(struct kv_client *c, const struct kv_cl
             uuid_is_zero(&call->peer) || kv_client_route_is_leader(c, r, &call->peer, call->term) ||
             uuid_eq(&call->peer, &c->store->host->conf.node))
             continue;
-        struct kv_query q = {buf_str(&call->sent.key), buf_str(&call->sent.query), call->sent.read,
-                             call->deadline, call->grace};
+        struct kv_query q = {buf_str(&call->sent.key),
+                             buf_str(&call->sent.query),
+                             call->sent.read,
+                             call->deadline,
+                             call->grace,
+                             call->sent.size};
         queue_for_retry(query_new(c, &q, call->cb, call->arg));
         kv_client_schedule_tick(c, /*wait=*/0);
         kv_client_counter_add(&c->loop->count.retry_count, 1);
@@ -254,6 +261,7 @@ static void run_callback(struct call *call, enum outcome outcome)
                       .bytes = outcome == OUTCOME_OK ? buf_str(&call->sent.reply) : STR(""),
                       .range_end = outcome == OUTCOME_OK ? buf_str(&call->sent.range_end) : STR(""),
                       .is_last = call->sent.is_last,
+                      .refused_bytes = call->sent.answer.refused_bytes,
                   });
 }
 

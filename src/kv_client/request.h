@@ -34,7 +34,8 @@ struct kv_request {
     uint64_t tag;     /* of the range */
     bool is_command;
     struct kv_wire_command command; /* if is_command */
-    enum kv_read read;              /* this field and the following two: queries */
+    enum kv_read read;              /* this field and the following three: queries */
+    struct kv_query_size size;
     struct buf key, query;
     struct kv_wire_answer answer;
     struct buf reply;

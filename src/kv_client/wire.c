@@ -60,9 +60,13 @@ static int decode_propose(struct str s, struct kv_wire_propose *p)
 }
 
 static const struct codec_layout query_layout[] = {
-    CODEC_LAYOUT(struct kv_wire_query, 1, store),    CODEC_LAYOUT(struct kv_wire_query, 2, tag),
-    CODEC_LAYOUT(struct kv_wire_query, 3, is_stale), CODEC_LAYOUT(struct kv_wire_query, 4, key),
+    CODEC_LAYOUT(struct kv_wire_query, 1, store),
+    CODEC_LAYOUT(struct kv_wire_query, 2, tag),
+    CODEC_LAYOUT(struct kv_wire_query, 3, is_stale),
+    CODEC_LAYOUT(struct kv_wire_query, 4, key),
     CODEC_LAYOUT(struct kv_wire_query, 5, request),
+    CODEC_LAYOUT(struct kv_wire_query, 6, size.bytes),
+    CODEC_LAYOUT(struct kv_wire_query, 7, size.is_strict),
 };
 
 void kv_client_wire_query_encode(const struct kv_wire_query *q, struct buf *out)
@@ -135,6 +139,7 @@ static const struct codec_layout reply_layout[] = {
     CODEC_LAYOUT(struct kv_wire_reply, 3, answer.term),
     CODEC_LAYOUT(struct kv_wire_reply, 4, end),
     CODEC_LAYOUT(struct kv_wire_reply, 5, is_last),
+    CODEC_LAYOUT(struct kv_wire_reply, 7, answer.refused_bytes),
     CODEC_LAYOUT(struct kv_wire_reply, 6, bytes),
 };
 

@@ -6,6 +6,7 @@
 
 #include "base/outcome.h"
 #include "base/uuid.h"
+#include "kv_client/client.h"
 #include "range/descriptor.h"
 #include "range/range.h"
 
@@ -18,6 +19,7 @@ struct kv_wire_answer {
     enum outcome status;
     struct uuid leader; /* with E_NO_LEADER; zero: unknown */
     uint64_t term;
+    uint32_t refused_bytes; /* as in struct kv_reply */
 };
 
 /* --- requests of CLUSTER_SERVICE_KV */
@@ -50,6 +52,7 @@ struct kv_wire_query {
     uint64_t store, tag;
     bool is_stale;
     struct str key, request;
+    struct kv_query_size size;
 };
 void kv_client_wire_query_encode(const struct kv_wire_query *q, struct buf *out);
 

@@ -155,6 +155,8 @@ uint64_t net_stream_written_total(const struct net_stream *s);
  * With a proxy in between, this only proves that the proxy has the bytes. */
 uint64_t net_stream_sent_position(const struct net_stream *s);
 bool net_stream_is_acked(const struct net_stream *s, uint64_t position);
+/* A number that grows while the peer reads. */
+uint64_t net_stream_acked_position(const struct net_stream *s);
 
 /* True when the peer has closed its side.  Bytes that it sent before may still be unread. */
 bool net_stream_is_closed_by_peer(const struct net_stream *s);

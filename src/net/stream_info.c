@@ -51,6 +51,13 @@ uint64_t net_stream_sent_position(const struct net_stream *s)
     return acked + unacked;
 }
 
+uint64_t net_stream_acked_position(const struct net_stream *s)
+{
+    uint64_t acked;
+    (void)unacked_bytes(s, &acked);
+    return acked > 0 ? acked : s->written_total;
+}
+
 bool net_stream_is_acked(const struct net_stream *s, uint64_t position)
 {
     uint64_t acked, unacked = unacked_bytes(s, &acked);

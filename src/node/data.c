@@ -119,6 +119,7 @@ static int kv_open(struct node *n, char error[NODE_ERROR_MAX])
         .loop_count = n->loop_count,
         .cluster_view = n->cluster_view,
         .worker = n->worker,
+        .memory = broker_stores_host(n->broker)->memory,
         .log_path = is_memory ? NULL : n->log_path,
         .state_path = is_memory ? NULL : n->state_path,
         .may_bootstrap = !c->cluster_enable || !has_seeds,

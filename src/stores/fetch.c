@@ -4,66 +4,103 @@
  * many sessions. The second step reads all these shared messages at the same time.
  *
  * 1. A message is left out only if its session no longer needs it.
+ * 2. The replies fit into the memory that admission.c has granted. If the first message is larger, the
+ *    fetch learns only its size, waits for that much memory, and begins again.
  *
  * SPDX-License-Identifier: Apache-2.0 */
+#include "base/budget.h"
 #include "base/mem.h"
 #include "codec/msg.h"
 #include "stores/group_priv.h"
 #include "stores/op_priv.h"
 #include "stores/stores_priv.h"
 
-/* bytes of rows per fetch, which limits the memory for a slow client */
-#define FETCH_BYTES_MAX (1u << 20)
+#define SHARED_COUNT_MAX 256      /* of one fetch; each takes a query */
+#define KEPT_BYTES_MAX (8u << 20) /* of one loop */
+/* So a client that stops reading frees the memory, and purged messages are not sent much later. */
+#define KEEP_USEC USEC_SEC
+
+static_assert(STORES_LARGE_MESSAGE_BYTES == KV_SMALL_REPLY_BYTES, "small fetches never wait");
 
 struct shared_message {
     struct stores_op op;
-    struct fetch *fetch;
-    struct str id; /* view into rows */
+    struct stores_fetch *fetch;
     struct buf message;
 };
 
-struct fetch {
+struct stores_fetch {
     struct stores_op op;
+    struct stores_ticket ticket;
+    struct net_timer timer; /* ends an abandoned fetch, or frees a kept one */
     stores_fetched_cb *cb;
     void *arg;
-    struct str tenant, client; /* views into names */
+    struct inbox_ref ref; /* its names are views into `names` */
     struct buf names;
+    bool is_qos0;
+    uint64_t seq;
+    uint32_t count_max;
     struct buf rows; /* the reply of the first step */
-    struct shared_message **shared;
+    struct shared_message **shared; /* in the order of their rows */
     size_t shared_count, shared_cap;
     size_t pending_count; /* queries for shared messages in progress */
-    enum outcome outcome;
+    size_t refused_bytes; /* of a shared message that did not fit */
+    struct stores_fetched result;
+    struct stores_delivery *deliveries; /* the arrays of the result */
+    struct codec_msg *msg;
+    uint32_t *sub_ids;
+    const struct stores_fetched **slot; /* NULL: not kept */
 };
 
-static void fetch_end(struct fetch *fetch, const struct stores_fetched *f)
+static void replies_free(struct stores_fetch *fetch)
 {
-    fetch->cb(fetch->arg, f);
     for (size_t i = 0; i < fetch->shared_count; i++) {
         buf_deinit(&fetch->shared[i]->message);
         stores_op_free(&fetch->shared[i]->op);
     }
-    mem_free(fetch->shared);
-    buf_deinit(&fetch->names);
+    fetch->shared_count = 0;
     buf_deinit(&fetch->rows);
+}
+
+static void fetch_free(struct stores_fetch *fetch)
+{
+    net_timer_del(fetch->op.client->net, &fetch->timer);
+    replies_free(fetch);
+    mem_free(fetch->shared);
+    mem_free(fetch->deliveries);
+    mem_free(fetch->msg);
+    mem_free(fetch->sub_ids);
+    buf_deinit(&fetch->names);
     stores_op_free(&fetch->op);
 }
 
-static void fetch_fail(struct fetch *fetch, enum outcome outcome)
+static size_t fetch_bytes(const struct stores_fetch *fetch)
 {
-    struct stores_fetched f = {.outcome = outcome};
-    fetch_end(fetch, &f);
+    size_t n =
+        fetch->rows.n + fetch->result.count * (sizeof *fetch->deliveries + sizeof *fetch->msg);
+    for (size_t i = 0; i < fetch->shared_count; i++)
+        n += fetch->shared[i]->message.n;
+    return n;
 }
 
-static struct shared_message *shared_find(struct fetch *fetch, struct str id)
+static void fetch_end(struct stores_fetch *fetch, enum outcome outcome)
 {
-    for (size_t i = 0; i < fetch->shared_count; i++)
-        if (str_eq(fetch->shared[i]->id, id))
-            return fetch->shared[i];
-    return NULL;
+    stores_admission_end(fetch->op.client, &fetch->ticket, fetch_bytes(fetch));
+    fetch->result.outcome = outcome;
+    fetch->cb(fetch->arg, &fetch->result);
+    if (fetch->slot == NULL)
+        fetch_free(fetch);
+}
+
+/* Begins again with enough memory for the first message (invariant 2). */
+static void fetch_restart(struct stores_fetch *fetch, size_t bytes)
+{
+    replies_free(fetch);
+    stores_admission_end(fetch->op.client, &fetch->ticket, /*output_bytes=*/0);
+    stores_admission_request(fetch->op.client, &fetch->ticket, bytes);
 }
 
 /* Builds the deliveries from the rows and the shared messages, and passes them to the callback. */
-static void fetch_deliver(struct fetch *fetch)
+static void fetch_deliver(struct stores_fetch *fetch)
 {
     struct inbox_fetch cursor;
     struct inbox_fetched row;
@@ -71,12 +108,14 @@ static void fetch_deliver(struct fetch *fetch)
     struct codec_msg *msg = NULL;
     uint32_t *sub_ids = NULL;
     size_t count = 0, cap = 0, msg_cap = 0, sub_id_count = 0, sub_id_cap = 0;
+    size_t shared_index = 0;
     bool ok = inbox_fetch_begin(buf_str(&fetch->rows), &cursor);
     while (ok && inbox_fetch_next(&cursor, &row)) {
         struct str bytes = row.message;
-        struct shared_message *shared = row.shared.n > 0 ? shared_find(fetch, row.shared) : NULL;
-        if (shared != NULL)
-            bytes = buf_str(&shared->message);
+        if (row.shared.n > 0 && shared_index == fetch->shared_count)
+            break;
+        if (row.shared.n > 0)
+            bytes = buf_str(&fetch->shared[shared_index++]->message);
         deliveries = mem_grow(deliveries, &cap, count + 1, sizeof *deliveries);
         msg = mem_grow(msg, &msg_cap, count + 1, sizeof *msg);
         if (codec_msg_decode(bytes, &msg[count]) != 0)
@@ -99,31 +138,31 @@ static void fetch_deliver(struct fetch *fetch)
         deliveries[i].sub_id = next_sub_id;
         next_sub_id += deliveries[i].sub_id_count;
     }
-    struct stores_fetched f = {.outcome = ok && !cursor.is_bad ? OUTCOME_OK : OUTCOME_E_INVALID,
-                               .delivery = deliveries,
-                               .count = count};
-    fetch_end(fetch, &f);
-    mem_free(deliveries);
-    mem_free(msg);
-    mem_free(sub_ids);
+    fetch->result = (struct stores_fetched){.delivery = deliveries, .count = count};
+    fetch->deliveries = deliveries;
+    fetch->msg = msg;
+    fetch->sub_ids = sub_ids;
+    fetch_end(fetch, ok && !cursor.is_bad ? OUTCOME_OK : OUTCOME_E_INVALID);
 }
 
 /* Counts a finished query for a shared message. The last one ends the fetch. */
-static void pending_done(struct fetch *fetch)
+static void pending_done(struct stores_fetch *fetch)
 {
     if (--fetch->pending_count > 0)
         return;
-    if (fetch->outcome == OUTCOME_OK)
-        fetch_deliver(fetch);
+    if (fetch->result.outcome != OUTCOME_OK)
+        fetch_end(fetch, fetch->result.outcome);
+    else if (fetch->refused_bytes > 0)
+        fetch_restart(fetch, fetch->refused_bytes);
     else
-        fetch_fail(fetch, fetch->outcome);
+        fetch_deliver(fetch);
 }
 
 /* Callback of a query for a shared message. */
 static void on_shared_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
     struct shared_message *shared = container_of(op, struct shared_message, op);
-    struct fetch *fetch = shared->fetch;
+    struct stores_fetch *fetch = shared->fetch;
     struct str message;
     struct inbox_fetch cursor;
     if (outcome == OUTCOME_OK && !inbox_fetch_begin(kv->bytes, &cursor))
@@ -133,22 +172,23 @@ static void on_shared_reply(struct stores_op *op, enum outcome outcome, const st
         return;
     }
     if (outcome != OUTCOME_OK)
-        fetch->outcome = outcome;
+        fetch->result.outcome = outcome;
+    else if (kv->refused_bytes > 0)
+        fetch->refused_bytes = kv->refused_bytes;
     else if (inbox_reply_shared(kv->bytes, &message))
         buf_put_str(&shared->message, message);
     pending_done(fetch);
 }
 
 /* Prepares the query for a shared message: one that is stored once for many sessions. */
-static void shared_add(struct fetch *fetch, struct str id)
+static void shared_add(struct stores_fetch *fetch, struct str id)
 {
     struct shared_message *shared =
         stores_op_new(fetch->op.client, STORES_TABLE_INBOX, sizeof *shared, on_shared_reply);
     shared->fetch = fetch;
-    shared->id = id;
     shared->op.is_query = true;
-    inbox_key(&shared->op.key, fetch->tenant, fetch->client);
-    inbox_query_shared(&shared->op.bytes, fetch->tenant, fetch->client, id);
+    inbox_key(&shared->op.key, fetch->ref.tenant, fetch->ref.client);
+    inbox_query_shared(&shared->op.bytes, fetch->ref.tenant, fetch->ref.client, id);
     fetch->shared = mem_grow(fetch->shared, &fetch->shared_cap, fetch->shared_count + 1,
                              sizeof(struct shared_message *));
     fetch->shared[fetch->shared_count++] = shared;
@@ -157,13 +197,13 @@ static void shared_add(struct fetch *fetch, struct str id)
 /* Callback with the queued rows of the session. Requests the shared messages that they refer to. */
 static void on_rows_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
-    struct fetch *fetch = container_of(op, struct fetch, op);
+    struct stores_fetch *fetch = container_of(op, struct stores_fetch, op);
     struct inbox_fetch cursor;
     struct inbox_fetched row;
     if (outcome == OUTCOME_OK && !inbox_fetch_begin(kv->bytes, &cursor))
         outcome = OUTCOME_E_INVALID;
     if (outcome != OUTCOME_OK) {
-        fetch_fail(fetch, outcome);
+        fetch_end(fetch, outcome);
         return;
     }
     if (cursor.outcome == INBOX_E_MOVED) {
@@ -171,37 +211,114 @@ static void on_rows_reply(struct stores_op *op, enum outcome outcome, const stru
         return;
     }
     if (cursor.outcome != INBOX_OK) {
-        fetch_fail(fetch, stores_inbox_outcome(cursor.outcome));
+        fetch_end(fetch, stores_inbox_outcome(cursor.outcome));
+        return;
+    }
+    if (kv->refused_bytes > 0) {
+        fetch_restart(fetch, kv->refused_bytes);
         return;
     }
     buf_put_str(&fetch->rows, kv->bytes);
     if (!inbox_fetch_begin(buf_str(&fetch->rows), &cursor)) {
-        fetch_fail(fetch, OUTCOME_E_INVALID);
+        fetch_end(fetch, OUTCOME_E_INVALID);
         return;
     }
-    while (inbox_fetch_next(&cursor, &row))
-        if (row.shared.n > 0 && shared_find(fetch, row.shared) == NULL)
+    while (fetch->shared_count < SHARED_COUNT_MAX && inbox_fetch_next(&cursor, &row))
+        if (row.shared.n > 0)
             shared_add(fetch, row.shared);
     fetch->pending_count = fetch->shared_count + 1; /* one more for this function */
-    for (size_t i = 0; i < fetch->shared_count; i++)
+    for (size_t i = 0; i < fetch->shared_count; i++) {
+        /* The inbox names several shared messages only if they fit together. */
+        fetch->shared[i]->op.size = (struct kv_query_size){
+            (uint32_t)(fetch->ticket.bytes / fetch->shared_count), fetch->shared_count == 1};
         stores_op_send(&fetch->shared[i]->op);
+    }
     pending_done(fetch);
 }
 
-/* NOLINTNEXTLINE(readability-function-size): the callback and its argument are two of the parameters */
-void stores_fetch(struct stores_client *c, const struct stores_session *s, bool is_qos0,
-                  uint64_t seq, uint32_t count_max, stores_fetched_cb *cb, void *arg)
+static void on_granted(struct stores_ticket *t)
 {
-    struct fetch *fetch = stores_op_new(c, STORES_TABLE_INBOX, sizeof *fetch, on_rows_reply);
-    struct inbox_ref ref = {s->tenant, s->client, s->incarnation, s->attach_seq};
+    struct stores_fetch *fetch = container_of(t, struct stores_fetch, ticket);
+    struct stores_op *op = &fetch->op;
+    if (t->bytes == 0) {
+        fetch_end(fetch, OUTCOME_E_STOPPED);
+        return;
+    }
+    op->size = (struct kv_query_size){(uint32_t)t->bytes, .is_strict = true};
+    op->deadline = op->bytes.n = fetch->refused_bytes = 0;
+    inbox_query_fetch(&op->bytes, &fetch->ref, fetch->is_qos0, fetch->seq, fetch->count_max,
+                      op->size.bytes);
+    stores_op_send(op);
+}
+
+static void on_timer(void *arg, usec_t now)
+{
+    struct stores_fetch *fetch = arg;
+    (void)now;
+    if (fetch->slot != NULL)
+        stores_fetched_free(fetch->slot);
+    else if (stores_ticket_is_waiting(&fetch->ticket))
+        fetch_end(fetch, OUTCOME_E_STOPPED);
+}
+
+/* NOLINTNEXTLINE(readability-function-size): the callback and its argument are two of the parameters */
+struct stores_fetch *stores_fetch(struct stores_client *c, const struct stores_session *s,
+                                  bool is_qos0, uint64_t seq, uint32_t count_max,
+                                  stores_fetched_cb *cb, void *arg)
+{
+    struct stores_fetch *fetch = stores_op_new(c, STORES_TABLE_INBOX, sizeof *fetch, on_rows_reply);
     fetch->cb = cb;
     fetch->arg = arg;
+    fetch->is_qos0 = is_qos0;
+    fetch->seq = seq;
+    fetch->count_max = count_max;
     fetch->op.is_query = true;
     buf_put_str(&fetch->names, s->tenant);
     buf_put_str(&fetch->names, s->client);
-    fetch->tenant = str_view(fetch->names.p, s->tenant.n);
-    fetch->client = str_view(fetch->names.p + s->tenant.n, s->client.n);
+    fetch->ref = (struct inbox_ref){str_view(fetch->names.p, s->tenant.n),
+                                    str_view(fetch->names.p + s->tenant.n, s->client.n),
+                                    s->incarnation, s->attach_seq};
     inbox_key(&fetch->op.key, s->tenant, s->client);
-    inbox_query_fetch(&fetch->op.bytes, &ref, is_qos0, seq, count_max, FETCH_BYTES_MAX);
-    stores_op_send(&fetch->op);
+    net_timer_init(&fetch->timer, on_timer, fetch);
+    fetch->ticket.granted = on_granted;
+    stores_admission_request(c, &fetch->ticket, STORES_LARGE_MESSAGE_BYTES);
+    return fetch;
+}
+
+void stores_fetch_abandon(struct stores_fetch *fetch)
+{
+    if (fetch != NULL)
+        net_timer_set(fetch->op.client->net, &fetch->timer, net_loop_now(fetch->op.client->net));
+}
+
+/* ---- reading ahead ---- */
+
+bool stores_may_read_ahead(const struct stores_client *c)
+{
+    return c->kept_bytes < KEPT_BYTES_MAX && stores_admission_has_spare(c);
+}
+
+void stores_fetched_keep(const struct stores_fetched *f, const struct stores_fetched **slot)
+{
+    struct stores_fetch *fetch = container_of((uintptr_t)f, struct stores_fetch, result);
+    struct stores_client *c = fetch->op.client;
+    if (!stores_may_read_ahead(c))
+        return;
+    *slot = f;
+    fetch->slot = slot;
+    c->kept_bytes += fetch_bytes(fetch);
+    budget_force_charge(c->stores->conf.host.memory, fetch_bytes(fetch));
+    net_timer_set(c->net, &fetch->timer, net_loop_now(c->net) + KEEP_USEC);
+}
+
+void stores_fetched_free(const struct stores_fetched **slot)
+{
+    if (*slot == NULL)
+        return;
+    struct stores_fetch *fetch = container_of((uintptr_t)*slot, struct stores_fetch, result);
+    struct stores_client *c = fetch->op.client;
+    *slot = NULL;
+    c->kept_bytes -= fetch_bytes(fetch);
+    budget_return(c->stores->conf.host.memory, fetch_bytes(fetch));
+    fetch_free(fetch);
 }

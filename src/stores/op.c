@@ -125,7 +125,8 @@ void stores_op_send(struct stores_op *op)
                          .request = buf_str(&op->bytes),
                          .read = op->allows_stale_read ? KV_READ_STALE : KV_READ_LINEAR,
                          .deadline = op->deadline,
-                         .grace = op->grace};
+                         .grace = op->grace,
+                         .size = op->size};
     kv_client_query(c->kv[op->table], &q, on_kv_reply, op);
 }
 

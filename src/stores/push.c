@@ -61,6 +61,33 @@ static void forward_to_owner(struct stores *s, unsigned from_loop, const struct 
     (void)r; /* counts as lost on the way; the session will fetch */
 }
 
+static bool has_qos0_receiver(struct str pushes)
+{
+    for (struct inbox_push push; inbox_effect_push(&pushes, &push);)
+        if (push.qos == 0)
+            return true;
+    return false;
+}
+
+/* Sends a push to its owner. If there is no memory for a large message that is stored, the owner is
+ * told to fetch it. */
+static void forward_push(struct stores *s, unsigned loop, const struct inbox_effect *e,
+                         struct str effect)
+{
+    if (stores_admission_admit_push(&s->client[loop], e->message.n) || has_qos0_receiver(e->rest)) {
+        forward_to_owner(s, loop, &e->owner, effect);
+        return;
+    }
+    struct buf more = {0};
+    struct inbox_push push;
+    for (struct str rest = e->rest; inbox_effect_push(&rest, &push); more.n = 0) {
+        struct inbox_ref ref = {e->tenant, push.client, push.incarnation, push.attach_seq};
+        inbox_effect_encode_more(&more, &e->owner, &ref, push.seq + 1);
+        forward_to_owner(s, loop, &e->owner, buf_str(&more));
+    }
+    buf_deinit(&more);
+}
+
 /* Passes a will that has become due to the broker, which publishes it. */
 static void publish_will(struct stores *s, unsigned loop, const struct inbox_effect *e)
 {
@@ -124,6 +151,8 @@ void stores_push_effect(void *arg, const struct kv_range_view *r, struct str eff
         return;
     switch (e.kind) {
     case INBOX_EFFECT_PUSH:
+        forward_push(s, r->loop, &e, effect);
+        break;
     case INBOX_EFFECT_MORE:
     case INBOX_EFFECT_TAKEN:
     case INBOX_EFFECT_LEASE:
@@ -200,6 +229,10 @@ static void deliver_push(struct stores_client *c, struct str tenant, struct str 
         }
         if (live->incarnation != push.incarnation || live->attach_seq != push.attach_seq)
             continue;
+        if (push.qos > 0 && !stores_admission_admit_push(c, message.n)) {
+            host->backlog(host->arg, c->loop, live->conn_id, push.seq + 1);
+            continue;
+        }
         struct stores_delivery d = {.seq = push.seq,
                                     .offset = push.offset,
                                     .msg = &msg,

@@ -107,6 +107,7 @@ static void cluster_subscribe(struct stores_client *c)
 {
     struct cluster_view *cluster_view = c->stores->conf.cluster_view[c->loop];
     struct cluster_link *link = cluster_view_link(cluster_view);
+    cluster_link_set_budget(link, c->stores->conf.host.memory);
     cluster_link_serve(link, CLUSTER_SERVICE_STORES, on_remote_effect, c);
     stores_witness_init(c);
     c->watch = cluster_watch_new(cluster_view, /*space_mask=*/0, on_cluster_event, c);
@@ -247,6 +248,7 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
         list_init(&c->retrying);
         list_init(&c->numbered_inserts);
         c->directory = directory_loop_get(s->directory, i);
+        stores_admission_init(c);
         stores_orphans_init(c);
         stores_verify_init(c);
         stores_disk_budget_init(c);
@@ -272,8 +274,10 @@ void stores_stop(struct stores *s)
     s->is_stopping = true;
     directory_stop(s->directory);
     stores_accounts_stop(s); /* its timer would use the store, which kv has freed */
-    for (unsigned i = 0; i < s->conf.loop_count; i++)
+    for (unsigned i = 0; i < s->conf.loop_count; i++) {
         stores_ops_stop(&s->client[i]);
+        stores_admission_stop(&s->client[i]);
+    }
 }
 
 struct stores *stores_free(struct stores *s)
@@ -287,6 +291,7 @@ struct stores *stores_free(struct stores *s)
         if (s->conf.cluster_view != NULL)
             cluster_unsubscribe(c);
         stores_ops_stop(c);
+        stores_admission_stop(c);
         stores_orphans_deinit(c);
         stores_verify_deinit(c);
         stores_disk_budget_deinit(c);

@@ -19,6 +19,7 @@
 #include "codec/topic.h"
 #include "directory/directory.h"
 
+struct budget;
 struct codec_msg;
 struct dist_index;
 struct kv;
@@ -115,6 +116,11 @@ struct stores_host {
     bool (*leased)(void *arg, unsigned loop, const struct stores_leased *leased);
     /* The queues may have lost members of this loop without telling them. May be NULL. */
     void (*verify)(void *arg, unsigned loop);
+    /* Is charged for fetches, pushes and the links between the nodes. May be NULL. */
+    struct budget *memory;
+    /* Fetches wait for memory: ends the connections that do not read their large messages. Returns
+     * the unsent bytes of the remaining ones. Needed with `memory`. */
+    size_t (*release_output)(void *arg, unsigned loop);
 };
 
 struct stores_conf {
@@ -415,9 +421,26 @@ struct stores_fetched {
     size_t count;
 };
 typedef void stores_fetched_cb(void *arg, const struct stores_fetched *f);
-/* Reads queued messages from seq on; with is_qos0 from the QoS 0 queue. */
-void stores_fetch(struct stores_client *c, const struct stores_session *s, bool is_qos0,
-                  uint64_t seq, uint32_t count_max, stores_fetched_cb *cb, void *arg);
+struct stores_fetch; /* valid until its callback */
+/* Reads queued messages from seq on; with is_qos0 from the QoS 0 queue. While memory is short, the
+ * fetch waits for its turn, without a deadline. */
+struct stores_fetch *stores_fetch(struct stores_client *c, const struct stores_session *s,
+                                  bool is_qos0, uint64_t seq, uint32_t count_max,
+                                  stores_fetched_cb *cb, void *arg);
+/* The caller no longer needs the messages: a fetch that waits for memory ends with
+ * OUTCOME_E_STOPPED. NULL is allowed. */
+void stores_fetch_abandon(struct stores_fetch *fetch);
+
+/* A message above this size waits for memory before it is passed to the host. */
+#define STORES_LARGE_MESSAGE_BYTES (32u << 10)
+
+/* Tells whether there is memory for messages that a client cannot take at once. */
+bool stores_may_read_ahead(const struct stores_client *c);
+/* In the callback: keeps f valid and stores it in *slot, if stores_may_read_ahead. After a second, f
+ * is freed and *slot becomes NULL. */
+void stores_fetched_keep(const struct stores_fetched *f, const struct stores_fetched **slot);
+/* Frees *slot earlier, if it is not NULL. Not in the callback. */
+void stores_fetched_free(const struct stores_fetched **slot);
 
 /* Reports that the will was published. It has no effect unless stores_will_is_due. */
 void stores_will_done(struct stores_client *c, struct str tenant, struct str client,

@@ -13,6 +13,7 @@
 #include "kv/kv.h"
 #include "net/loop.h"
 #include "stores/accounts_priv.h"
+#include "stores/admission_priv.h"
 #include "stores/disk_budget_priv.h"
 #include "stores/orphan_priv.h"
 #include "stores/local_route_priv.h"
@@ -43,12 +44,14 @@ struct stores_client {
     unsigned loop;
     struct net_loop *net;
     struct directory_loop *directory;
+    struct stores_admission admission;
     struct stores_orphans orphans;
     struct stores_verify verify;
     struct stores_witness witness;
     struct stores_disk_loop disk;
     struct map live_sessions; /* struct stores_live_session by tenant and client */
     size_t deferred_bytes;    /* sum of their deferred messages */
+    size_t kept_bytes;        /* of the fetches that were read ahead (fetch.c) */
     struct map latest_subs;   /* subscriptions that wait for the inbox, one per route (session.c) */
     struct map retained_usage; /* struct stores_retained_usage by tenant (retained_limit.c) */
     struct kv_client *kv[STORES_TABLE_COUNT];

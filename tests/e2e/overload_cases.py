@@ -6,6 +6,7 @@ import socket
 import statistics
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from api_cases import READ, api_request, assert_equal, with_api
 from basic_cases import topic
@@ -47,9 +48,35 @@ def metrics_node(w, config, prepare=None, **kw):
     return n, metric
 
 
-def rss(n):
+def rss(n, field="VmRSS"):
     with open("/proc/%d/status" % n.process.pid) as f:
-        return next(int(line.split()[1]) for line in f if line.startswith("VmRSS")) * 1024
+        return next(int(line.split()[1]) for line in f if line.startswith(field)) * 1024
+
+
+def test_memory_stays_within_its_budget_while_queues_drain(w):
+    """A firmware update: all devices return at once, and read only after a while."""
+    nodes = w.cluster(3, prepare=lambda n: n.edit("apiServerConfig", 'memory_max = "16M";\napiServerConfig'))
+    wait_three_voters(nodes)
+    t, count, body = topic("firmware"), 2, b"x" * 2000000
+    ids = [unique_id() for _ in range(60)]
+    for cid in ids:
+        retry(lambda: subscribed(nodes[0], t, 1, cid, clean=False, p=[(0x11, 300)])).disconnect(wait=True)
+    p = connected(nodes[0].port)
+    for i in range(count):
+        assert p.publish(t, b"%d" % i + body, 1) == 0
+    before = [rss(n, "VmHWM") for n in nodes]
+    devices = [Client(nodes[1].port) for _ in ids]
+    for c, cid in zip(devices, ids):
+        c.connect(cid, clean=False, ok=False)
+    time.sleep(0.5)
+
+    def read(c):
+        assert c.expect(CONNACK).reason == 0
+        return all(c.expect(PUBLISH, 60).payload == b"%d" % i + body for i in range(count))
+    with ThreadPoolExecutor(len(devices)) as pool:
+        assert all(pool.map(read, devices))
+    growth = [(rss(n, "VmHWM") - b) >> 20 for n, b in zip(nodes, before)]
+    assert "/san-" in w.args.broker or max(growth) < 64, growth  # a sanitizer keeps freed memory
 
 
 def test_subscriber_gets_its_queue_after_a_stall(w):

@@ -143,7 +143,7 @@ static void op_start(struct sim_node *n, struct op *o, usec_t timeout)
         buf_printf(&cmd, "g%s", key);
         kv_client_query(c,
                         &(struct kv_query){str_of(key), buf_str(&cmd), KV_READ_LINEAR,
-                                           n->loop->now + timeout, 0},
+                                           n->loop->now + timeout, .grace = 0},
                         on_reply, o);
     }
     buf_deinit(&cmd);

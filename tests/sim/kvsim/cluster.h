@@ -426,11 +426,14 @@ static void request_end(struct cluster_request *rq, int outcome, struct str payl
 
 size_t cluster_request_backlog(const struct cluster_request *rq)
 {
+    (void)rq;
     return 0;
 }
 
 void cluster_link_set_budget(struct cluster_link *l, struct budget *b)
 {
+    (void)l;
+    (void)b;
 }
 
 void cluster_request_reply(struct cluster_request *rq, struct str payload)

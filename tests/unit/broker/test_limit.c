@@ -225,6 +225,29 @@ START_TEST(listener_rate_is_shared_by_its_clients)
 }
 END_TEST
 
+START_TEST(client_that_does_not_read_its_large_message_is_disconnected)
+{
+    publisher = clients_new(0);
+    unsigned id = clients_new(4096);
+    struct broker_conn *c = clients_conn[id];
+    unsigned loop = c->loop->index;
+    clients_subscribe(id, 'x', 0);
+    publish_until_queued(id, 'x', 0, 1);
+    ck_assert_uint_eq(broker_limit_release_output(fixture_broker, loop), 0);
+    broker_limit_note_output(c, &(struct codec_msg){.payload = {"", STORES_LARGE_MESSAGE_BYTES}});
+    ck_assert_uint_eq(broker_limit_release_output(fixture_broker, loop),
+                      net_stream_out_len(c->stream));
+    c->large_output.since_sec -= 60;
+    c->large_output.position--; /* it has read since */
+    (void)broker_limit_release_output(fixture_broker, loop);
+    ck_assert(c->is_open);
+    c->large_output.since_sec -= 60;
+    (void)broker_limit_release_output(fixture_broker, loop);
+    ck_assert(!clients_is_connected(id));
+    FIXTURE_UNTIL(broker_limit_release_output(fixture_broker, loop) == 0);
+}
+END_TEST
+
 Suite *suite_limit(void)
 {
     Suite *s = suite_create("limit");
@@ -232,6 +255,7 @@ Suite *suite_limit(void)
     tcase_add_checked_fixture(t, setup, clients_teardown);
     tcase_add_test(t, memory_limits_apply_step_by_step);
     tcase_add_test(t, listener_rate_is_shared_by_its_clients);
+    tcase_add_test(t, client_that_does_not_read_its_large_message_is_disconnected);
     suite_add_tcase(s, t);
     return s;
 }

@@ -210,7 +210,7 @@ static inline void check_query(struct node *n, unsigned loop, enum kv_read read,
 {
     struct awaited_reply g = {0};
     struct kv_query q = {str_view(request.p + 1, request.n - 1), request, read,
-                         net_loop_now(n->loop[loop]) + DEADLINE, 0};
+                         net_loop_now(n->loop[loop]) + DEADLINE, .grace = 0};
     kv_client_query(kv_client_get(n->store, loop), &q, on_reply, &g);
     ck_assert(!g.is_done);
     await(n, &g);

@@ -341,7 +341,7 @@ START_TEST(range_with_unreadable_rows_is_not_served)
     } while (st.replica_count > 0 && net_clock_now() < until);
     ck_assert_uint_eq(st.replica_count, 0);
     struct kv_query q = {STR("a"), STR("ga"), KV_READ_LINEAR,
-                         net_loop_now(n.loop[0]) + 100 * USEC_MSEC, 0};
+                         net_loop_now(n.loop[0]) + 100 * USEC_MSEC, .grace = 0};
     kv_client_query(kv_client_get(n.store, 0), &q, on_reply, &g);
     await(&n, &g);
     ck_assert(g.outcome != OUTCOME_OK && g.outcome != OUTCOME_E_UNKNOWN);

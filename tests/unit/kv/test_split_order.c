@@ -119,7 +119,7 @@ START_TEST(multi_key_commands_keep_their_order_during_a_split)
     ck_assert_uint_ge(s.cross_range_count, 3);
     kv_client_query(kv_client_get(n.store, 0),
                     &(struct kv_query){STR("z"), STR("gz"), KV_READ_LINEAR,
-                                       net_loop_now(n.loop[0]) + DEADLINE, 0},
+                                       net_loop_now(n.loop[0]) + DEADLINE, .grace = 0},
                     on_reply, &g);
     await(&n, &g);
     ck_assert_uint_eq(g.bytes.n, 2 * (size_t)s.next);
@@ -172,7 +172,8 @@ START_TEST(retried_commands_keep_their_order)
         ck_assert_str_eq(outcome_name(g[i].outcome), "ok");
         buf_deinit(&g[i].bytes);
     }
-    struct kv_query q = {STR("a"), STR("ga"), KV_READ_LINEAR, kv_client_now(c) + DEADLINE, 0};
+    struct kv_query q = {STR("a"), STR("ga"), KV_READ_LINEAR, kv_client_now(c) + DEADLINE,
+                         .grace = 0};
     kv_client_query(c, &q, on_reply, &g[4]);
     await(&n, &g[4]);
     ck_str(buf_str(&g[4].bytes), STR("01234"));

@@ -145,7 +145,7 @@ static void on_verify(void *arg, const struct kv_reply *r)
     if (c->is_verifying)
         kv_client_query(kv_client_get(c->store, 0),
                         &(struct kv_query){STR(""), STR("k"), KV_READ_STALE,
-                                           net_loop_now(c->loop) + 5 * USEC_SEC, 0},
+                                           net_loop_now(c->loop) + 5 * USEC_SEC, .grace = 0},
                         on_keys, c);
 }
 
@@ -192,8 +192,8 @@ static void on_timer(void *arg, usec_t now)
         c->is_verifying = true;
         kv_client_query(
             kv_client_get(c->store, 0),
-            &(struct kv_query){STR(""), STR("g"), KV_READ_LINEAR, now + 5 * USEC_SEC, 0}, on_verify,
-            c);
+            &(struct kv_query){STR(""), STR("g"), KV_READ_LINEAR, now + 5 * USEC_SEC, .grace = 0},
+            on_verify, c);
         break;
     case TASK_STOP:
         net_loop_stop(c->loop);

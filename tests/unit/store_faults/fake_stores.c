@@ -530,14 +530,38 @@ void stores_qos2_release(struct stores_client *c, const struct stores_session *s
     call_with_done(c, FAKE_STORES_OP_COUNT, done, arg);
 }
 
-void stores_fetch(struct stores_client *c, const struct stores_session *s, bool is_qos0,
-                  uint64_t seq, uint32_t count_max, stores_fetched_cb *cb, void *arg)
+struct stores_fetch *stores_fetch(struct stores_client *c, const struct stores_session *s,
+                                  bool is_qos0, uint64_t seq, uint32_t count_max,
+                                  stores_fetched_cb *cb, void *arg)
 {
     (void)s;
     (void)is_qos0;
     (void)seq;
     (void)count_max;
-    call_new(c, FAKE_STORES_OP_COUNT, arg)->fetched = cb;
+    call_new(c, FAKE_STORES_FETCH, arg)->fetched = cb;
+    return NULL;
+}
+
+void stores_fetch_abandon(struct stores_fetch *fetch)
+{
+    (void)fetch;
+}
+
+bool stores_may_read_ahead(const struct stores_client *c)
+{
+    (void)c;
+    return false;
+}
+
+void stores_fetched_keep(const struct stores_fetched *f, const struct stores_fetched **slot)
+{
+    (void)f;
+    (void)slot;
+}
+
+void stores_fetched_free(const struct stores_fetched **slot)
+{
+    (void)slot;
 }
 
 void stores_will_done(struct stores_client *c, struct str tenant, struct str client,

@@ -6,6 +6,7 @@
 #include <unistd.h>
 
 #include "base/err.h"
+#include "broker/inbox_reader_priv.h"
 #include "broker/broker.h"
 #include "codec/msg.h"
 #include "net/clock.h"
@@ -166,6 +167,20 @@ START_TEST(connect_fails_when_the_session_cannot_be_attached)
     fake_stores_set_outcome(stores, FAKE_STORES_ATTACH, OUTCOME_E_NO_SESSION);
     ck_assert_uint_eq(CONNECT_STORED(), 0x88);
     RAISED(INBOX_TRANSIENT_ERROR);
+}
+END_TEST
+
+START_TEST(failed_fetch_is_repeated)
+{
+    fake_stores_set_outcome(stores, FAKE_STORES_FETCH, OUTCOME_E_UNAVAILABLE);
+    fake_stores_hold(stores, FAKE_STORES_FETCH);
+    ck_assert_uint_eq(CONNECT_STORED(), 0);
+    struct broker_conn *c = container_of(broker->loop[0].conns.next, struct broker_conn, link);
+    broker_inbox_reader_backlog(c, /*next_seq=*/2);
+    fake_stores_set_outcome(stores, FAKE_STORES_FETCH, OUTCOME_OK);
+    ck_assert(fake_stores_complete_last(stores));
+    TURN_UNTIL(fake_stores_complete_last(stores));
+    TURN_UNTIL(c->inbox_reader->next_seq == 2);
 }
 END_TEST
 
@@ -577,6 +592,7 @@ Suite *unit_suites(int i)
     tcase_add_checked_fixture(t, setup, teardown);
     tcase_add_test(t, connect_fails_without_a_registrar);
     tcase_add_test(t, connect_fails_when_the_session_cannot_be_attached);
+    tcase_add_test(t, failed_fetch_is_repeated);
     tcase_add_test(t, unknown_authentication_method);
     tcase_add_test(t, subscribe_fails_when_the_route_is_not_added);
     tcase_add_test(t, subscribe_fails_when_the_group_is_full);

@@ -1,4 +1,5 @@
 /* The stores: routes and sessions.  SPDX-License-Identifier: Apache-2.0 */
+#include "base/budget.h"
 #include "cluster/cluster_priv.h"
 #include "inbox/inbox.h"
 #include "kv/replica_priv.h"
@@ -432,6 +433,93 @@ START_TEST(large_payloads_are_returned_whole)
 }
 END_TEST
 
+/* ---- memory ---------------------------------------------------------------------------------- */
+
+#define MEMORY_MAX (8u << 20)
+#define LARGE_BYTES 100000
+
+static struct budget memory;
+static size_t large_output; /* of the clients of the host */
+
+static size_t on_release_output(void *arg, unsigned l)
+{
+    (void)arg;
+    (void)l;
+    return large_output;
+}
+
+/* Fills the budget with the output of clients, and queues a small and a large message. */
+static struct stores_session session_without_memory(void)
+{
+    static char payload[LARGE_BYTES];
+    struct answer a;
+    budget_init(&memory, NULL, MEMORY_MAX);
+    budget_force_charge(&memory, large_output = MEMORY_MAX);
+    stores->conf.host.memory = &memory;
+    stores->conf.host.release_output = on_release_output;
+    struct stores_session s = attach(1, false, &a);
+    insert(&s, STR("small"), &a);
+    insert(&s, str_view(payload, sizeof payload), &a);
+    return s;
+}
+
+START_TEST(large_push_becomes_a_fetch_without_memory)
+{
+    (void)session_without_memory();
+    for (usec_t end = net_clock_now() + WAIT_USEC; observed.backlogs == 0 && net_clock_now() < end;)
+        turn();
+    ck_assert_uint_eq(observed.deliveries, 1);
+    ck_assert_uint_ge(observed.backlogs, 1);
+}
+END_TEST
+
+/* The output is read (0), or the memory belongs to something else (1). */
+START_TEST(large_fetch_waits_for_memory)
+{
+    struct answer small, large = {0}, abandoned = {0};
+    struct stores_session s = session_without_memory();
+    stores_fetch(client[1], &s, false, 2, 10, on_fetched, &large);
+    struct stores_fetch *fetch = stores_fetch(client[1], &s, false, 2, 10, on_fetched, &abandoned);
+    wait_usec(150 * USEC_MSEC);
+    CALL_AND_WAIT(small, stores_fetch(client[1], &s, false, 1, 10, on_fetched, &small));
+    ck_assert_uint_eq(small.count, 1);
+    stores_fetch_abandon(fetch);
+    wait_for(&abandoned);
+    ck_assert_int_eq(abandoned.outcome, OUTCOME_E_STOPPED);
+    ck_assert(!large.is_done);
+    large_output = 0;
+    budget_return(&memory, _i == 0 ? MEMORY_MAX : 0);
+    wait_for(&large);
+    ck_assert_uint_eq(large.payload_n, LARGE_BYTES);
+    wait_usec(10 * USEC_MSEC);
+    turn();
+    ck_assert_uint_eq(budget_used(&memory), _i == 0 ? 0 : MEMORY_MAX);
+}
+END_TEST
+
+static const struct stores_fetched *kept;
+
+static void on_fetched_keep(void *arg, const struct stores_fetched *f)
+{
+    stores_fetched_keep(f, &kept);
+    ck_assert_ptr_eq(kept, f);
+    ck_assert_uint_gt(budget_used(&memory), (size_t)2 * LARGE_BYTES); /* the output, and the copy */
+    answer_done(arg, f->outcome);
+}
+
+START_TEST(unused_read_ahead_is_freed)
+{
+    struct answer a;
+    struct stores_session s = session_without_memory();
+    budget_return(&memory, MEMORY_MAX);
+    CALL_AND_WAIT(a, stores_fetch(client[1], &s, false, 1, 10, on_fetched_keep, &a));
+    wait_usec(1100 * USEC_MSEC);
+    turn();
+    ck_assert_ptr_null(kept);
+    ck_assert_uint_eq(budget_used(&memory), 0);
+}
+END_TEST
+
 START_TEST(release_of_an_unknown_packet_id_is_refused)
 {
     struct answer a;
@@ -668,6 +756,9 @@ Suite *unit_suites(int i)
     tcase_add_test(t, range_that_merges_is_not_overloaded);
     tcase_add_test(t, clean_start_removes_the_session);
     tcase_add_test(t, large_payloads_are_returned_whole);
+    tcase_add_test(t, large_push_becomes_a_fetch_without_memory);
+    tcase_add_loop_test(t, large_fetch_waits_for_memory, 0, 2);
+    tcase_add_test(t, unused_read_ahead_is_freed);
     tcase_add_test(t, release_of_an_unknown_packet_id_is_refused);
     tcase_add_test(t, will_of_a_lost_session_is_published_once);
     tcase_add_test(t, next_connection_waits_for_the_will);
