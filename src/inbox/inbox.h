@@ -495,6 +495,7 @@ must_use bool inbox_reply_stat(struct str reply, struct inbox_stat *out);
 
 /* The state of a restore, and where its results go. */
 struct inbox_restore {
+    uint64_t id;  /* differs from restore to restore */
     uint64_t hlc; /* the time of the restore */
     /* Writes a row. A later one with the same key replaces it. */
     void (*put)(void *arg, struct str key, struct str value);

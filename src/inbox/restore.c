@@ -7,8 +7,12 @@
  * 1. It has no owner, and an attach_seq that no connection had. Delayed commands are refused.
  * 2. Its exchange numbers are new, so receivers do not take its messages for duplicates.
  * 3. It has no open exchanges (rows 'r'). The client has probably ended them, and its next message
- *    with such a packet identifier would count as a repetition. */
+ *    with such a packet identifier would count as a repetition.
+ * 4. A shared subscription has no members (rows 'u'), so its leases return. It has a new
+ *    incarnation, as the inboxes of its members recognise repetitions by that and the seq. */
 #include "inbox/inbox_priv.h"
+
+#include "base/hash.h"
 
 /* More than a session can use. Far below hlc values, which number the wills of the same publisher. */
 #define EXCHANGES_PER_MS 1024u
@@ -18,31 +22,38 @@ static uint64_t larger_of(uint64_t a, uint64_t b)
     return a > b ? a : b;
 }
 
-static bool is_owner_tag(uint32_t tag)
+/* The fields of the row 'm' that a restore removes or writes anew. */
+static bool is_replaced(uint32_t tag)
 {
-    return tag == INBOX_T_NODE || tag == INBOX_T_EPOCH || tag == INBOX_T_SHARD;
+    return tag == INBOX_T_NODE || tag == INBOX_T_EPOCH || tag == INBOX_T_SHARD ||
+           tag == INBOX_T_INCARNATION || tag == INBOX_T_HLC || tag == INBOX_T_ATTACH_SEQ;
 }
 
-/* Copies the row 'm'. The session counts as disconnected since hlc. */
-static void meta_put(struct buf *out, struct str value, const struct inbox_fields *old,
-                     uint64_t hlc)
+static uint64_t incarnation_of(const struct inbox_restore *restore, struct str client, uint64_t old)
+{
+    return inbox_is_group(client) ? hash_u64(old ^ restore->id) | 1 : old;
+}
+
+/* Copies the row 'm'. The session counts as disconnected since the restore. */
+static void meta_put(struct buf *out, struct str value, const struct inbox_restore *restore,
+                     uint64_t old_attach_seq)
 {
     struct codec_cursor c = codec_cursor_of(value);
     struct codec_field f;
     uint8_t kind, version;
-    bool has_owner = old->s[INBOX_T_NODE].n > 0;
     codec_record_head(&c, &kind, &version);
     codec_record_begin(out, kind, version);
     while (codec_record_next(&c, &f)) {
-        if (is_owner_tag(f.tag) || f.tag == INBOX_T_HLC || f.tag == INBOX_T_ATTACH_SEQ)
+        if (is_replaced(f.tag))
             continue;
         if (f.is_bytes)
             codec_record_bytes(out, f.tag, f.bytes);
         else
             codec_record_u64(out, f.tag, f.u64);
     }
-    inbox_put_u64(out, INBOX_T_HLC, has_owner || old->u[INBOX_T_HLC] != 0 ? hlc : 0);
-    inbox_put_u64(out, INBOX_T_ATTACH_SEQ, larger_of(old->u[INBOX_T_ATTACH_SEQ] + 1, hlc_ms(hlc)));
+    inbox_put_u64(out, INBOX_T_INCARNATION, restore->incarnation);
+    inbox_put_u64(out, INBOX_T_HLC, restore->hlc);
+    inbox_put_u64(out, INBOX_T_ATTACH_SEQ, larger_of(old_attach_seq + 1, hlc_ms(restore->hlc)));
 }
 
 static void exchange_put(struct inbox_restore *restore, const struct row_key *r, uint64_t old_next)
@@ -61,12 +72,25 @@ static void meta_restore(struct inbox_restore *restore, struct str key, struct s
                          const struct row_key *r, const struct inbox_fields *f)
 {
     struct buf meta = {0};
-    restore->incarnation = f->u[INBOX_T_INCARNATION];
-    meta_put(&meta, value, f, restore->hlc);
+    restore->incarnation = incarnation_of(restore, r->client, f->u[INBOX_T_INCARNATION]);
+    meta_put(&meta, value, restore, f->u[INBOX_T_ATTACH_SEQ]);
     restore->put(restore->arg, key, buf_str(&meta));
     buf_deinit(&meta);
     if (!inbox_is_group(r->client))
         exchange_put(restore, r, 0); /* a session that has sent no QoS 2 message has no such row */
+}
+
+/* Copies a row 't' or 'G', whose key ends with an incarnation and a seq. */
+static void backlog_row_restore(struct inbox_restore *restore, struct str key, struct str value,
+                                const struct row_key *r)
+{
+    struct codec_cursor c = codec_cursor_of(r->rest);
+    struct buf new_key = {0};
+    buf_put(&new_key, key.p, key.n - r->rest.n);
+    buf_put_u64(&new_key, incarnation_of(restore, r->client, codec_cursor_u64(&c)));
+    buf_put_u64(&new_key, codec_cursor_u64(&c));
+    restore->put(restore->arg, buf_str(&new_key), value);
+    buf_deinit(&new_key);
 }
 
 void inbox_row_restore(struct inbox_restore *restore, struct str key, struct str value)
@@ -74,18 +98,21 @@ void inbox_row_restore(struct inbox_restore *restore, struct str key, struct str
     struct row_key r;
     struct inbox_fields f;
     uint8_t kind;
-    bool is_special = inbox_key_decode(key, &r) && r.letter != 0 &&
-                      strchr("mrsx", r.letter) != NULL && inbox_record_decode(value, &kind, &f);
-    if (!is_special) {
-        restore->put(restore->arg, key, value);
-    } else if (r.letter == 'm') {
+    char letter = inbox_key_decode(key, &r) ? r.letter : '\0';
+    if (letter == 'r' || letter == 'u')
+        return;
+    if ((letter == 't' || letter == 'G') && inbox_is_group(r.client)) {
+        backlog_row_restore(restore, key, value, &r);
+    } else if (letter == 'm' && inbox_record_decode(value, &kind, &f)) {
         meta_restore(restore, key, value, &r, &f);
-    } else if (r.letter == 'x') {
+    } else if (letter == 'x' && inbox_record_decode(value, &kind, &f)) {
         exchange_put(restore, &r, f.u[INBOX_T_EXCHANGE]);
-    } else if (r.letter == 's' && r.rest.n > 0) {
+    } else if (letter == 's' && r.rest.n > 0 && inbox_record_decode(value, &kind, &f)) {
         struct inbox_sub sub = {r.rest, (uint8_t)f.u[INBOX_T_OPTIONS],
                                 (uint32_t)f.u[INBOX_T_SUB_ID]};
         restore->put(restore->arg, key, value);
         restore->subscribe(restore->arg, r.tenant, r.client, restore->incarnation, &sub);
+    } else {
+        restore->put(restore->arg, key, value);
     }
 }

@@ -318,8 +318,9 @@ static void take_rows(struct stores_restore *restore, bool is_inbox)
 {
     struct str rest = buf_str(&restore->partial_row), key, value;
     restore->rows.n = 0;
-    restore->inbox = (struct inbox_restore){stores_time(restore->client), row_put, restore_route,
-                                            restore, restore->inbox.incarnation};
+    restore->inbox =
+        (struct inbox_restore){restore->id, stores_time(restore->client), row_put, restore_route,
+                               restore,     restore->inbox.incarnation};
     while (kv_client_row_next(&rest, &key, &value))
         if (is_inbox)
             inbox_row_restore(&restore->inbox, key, value);

@@ -137,6 +137,8 @@ void stores_verify_fail_all(struct stores_client *c)
     for (size_t i = 0; i < count; i++)
         host->disconnect(host->arg, c->loop, conn_id[i], DIRECTORY_DISCONNECT_GONE);
     mem_free(conn_id);
+    if (host->verify != NULL)
+        host->verify(host->arg, c->loop);
 }
 
 /* Runs every second and selects the next sessions to compare. */

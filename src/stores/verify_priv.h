@@ -28,5 +28,6 @@ void stores_verify_one(struct stores_client *c, struct stores_live_session *live
  * dead. */
 void stores_verify_all(struct stores_client *c);
 
-/* Disconnects all attached sessions without a comparison, as none of them is stored any more. */
+/* Disconnects all attached sessions without a comparison, as none of them is stored any more.
+ * The members of shared subscriptions join again. */
 void stores_verify_fail_all(struct stores_client *c);

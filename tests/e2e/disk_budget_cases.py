@@ -63,6 +63,7 @@ def test_abandoned_session_stops_at_the_disk_budget(w):
     publish(100)
     wait_alarm(port, "warning", r"use (19|2\d) % .*\(4096 KiB\): at the present rate it is used up in about \d+ .*: abandoned \(\d+ KiB\)")
     publish(600)
+    reader.unsubscribe("abandoned")
     assert publish_all(p, "small", bodies(3)) == [0] * 3
     wait_alarm(port, "critical", r"the largest queues take no more messages; largest queues: abandoned \(3\d{3} KiB\), small \(24 KiB\)")
     assert 0.9 * 4 * MIB < metric(port, "bilrost_queue_disk_bytes") <= 4 * MIB

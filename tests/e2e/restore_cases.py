@@ -2,12 +2,13 @@
 import os
 import subprocess
 
-from api_cases import cluster_with_api, node
+from api_cases import assert_equal, cluster_with_api, node
 from backup_cases import BIG, run_relayed
-from cluster_cases import connected, publish_acked, subscribed
+from cluster_cases import connected, publish_acked, retry, subscribed
 from ctl_cases import checked_output, ctl
 from mqtt import PUBREC, Client
 from queues import PERSISTENT, numbers, publish_all, read_to_end, resume
+from upgrade_cases import Publisher, Subscriber, wait_progress
 
 IMPLEMENTATION_SPECIFIC_ERROR = 0x83
 
@@ -82,3 +83,52 @@ def test_publish_during_a_restore_is_not_acknowledged_and_lost(w):
         assert answer is None or answer.reason >= 0x80, (topic, answer.reason)
     restore(w, n, path)
     assert connected(n).publish("later", "x", 1) == 0x10
+
+
+def test_restore_returns_the_leases_of_a_group(w):
+    n, _ = node(w, data=True)
+    clean = subscribed(n, "$share/clean/t", 1)
+    hung = subscribed(n, "$share/stored/t", 1, "hung", **PERSISTENT)
+    hung.acks = False
+    writer = connected(n)
+    assert set(publish_all(writer, "t", numbers(5))) == {0}
+    assert [hung.message()[1] for _ in range(5)] == numbers(5)
+    assert [clean.message()[1] for _ in range(5)] == numbers(5)
+    path = backup(w, n)
+    later = subscribed(n, "$share/later/t", 1)
+    assert set(publish_all(writer, "t", numbers(50, 5))) == {0}
+    for c in (clean, later):
+        assert [c.message()[1] for _ in range(50)] == numbers(50, 5)
+    restore(w, n, path)
+    assert set(publish_all(writer, "t", numbers(60, 100))) == {0}
+    other = subscribed(n, "$share/stored/t", 1)
+    assert [other.message(5)[1] for _ in range(65)] == numbers(5) + numbers(60, 100)
+    for c in (clean, later):  # at once, not when they verify their membership after 10 s
+        got = [body for _, body in iter(lambda: c.message(5), ("t", "159")) if int(body) >= 100]
+        assert got == numbers(59, 100), got
+
+
+class ForgetfulSubscriber(Subscriber):
+    """Takes no message for a duplicate: a restore cannot release the packet identifiers of a client."""
+
+    def step(self, client):
+        self.unreleased.clear()
+        super().step(client)
+
+
+def test_restore_under_load_loses_no_later_message(w):
+    nodes, _ = cluster_with_api(w, 3)
+    subscribers = [ForgetfulSubscriber(nodes, 1, "reader", "load"), ForgetfulSubscriber(nodes, 2, "member", "$share/g/load")]
+    publishers = [Publisher(nodes, qos, pause=0) for qos in (1, 2)]
+    wait_progress(publishers)
+    path = backup(w, nodes[0])
+    for _ in range(3):
+        wait_progress(publishers)
+        restore(w, nodes[0], path)
+        first = [len(p.acknowledged) + 1 for p in publishers]  # one acknowledgement may have been on its way
+        wait_progress(publishers)
+        later = {body for p, at in zip(publishers, first) for body in p.acknowledged[at:]}
+        for s in subscribers:
+            retry(lambda: assert_equal(later.difference(s.received), set()), within=30)
+    for c in (*publishers, *subscribers):
+        c.end()

@@ -40,8 +40,10 @@ class LoadClient(threading.Thread):
 
 
 class Publisher(LoadClient):
-    def __init__(self, nodes, qos):
+    def __init__(self, nodes, qos, pause=0.02):
+        """pause: seconds between messages, as the previous release queues only 1,000."""
         super().__init__(nodes, qos)
+        self.pause = pause
         self.qos, self.count, self.acknowledged = qos, itertools.count(), []
         self.start()
 
@@ -49,7 +51,7 @@ class Publisher(LoadClient):
         body = "%d %d" % (self.qos, next(self.count))
         if client.publish("load", body, self.qos) < 0x80:
             self.acknowledged.append(body)
-        time.sleep(0.02)  # the previous release queues only 1,000 messages
+        time.sleep(self.pause)
 
 
 class Subscriber(LoadClient):

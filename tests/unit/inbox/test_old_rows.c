@@ -73,7 +73,7 @@ static void open_old_rows(struct fixture *w, bool is_restore)
 {
     fixture_open(w);
     w->ms = BACKUP_MS;
-    struct inbox_restore restore = {hlc_of_ms(w->ms), row_put, record_subscription, w, 0};
+    struct inbox_restore restore = {1, hlc_of_ms(w->ms), row_put, record_subscription, w, 0};
     for (size_t i = 0; i < countof(old_rows); i++) {
         struct buf key = {0}, value = {0};
         (void)from_hex(&key, old_rows[i].key);
