@@ -493,6 +493,26 @@ bool broker_publishing_send_to_node(struct broker_publishing *p, const struct di
     return false;
 }
 
+/* Returns the number of shared subscriptions that get the message within MaxGroupFanout. */
+static size_t admit_groups(struct broker_publishing *p, const struct broker_targets *t)
+{
+    size_t max = (size_t)p->tenant->loop[p->loop->index].settings->value.max_group_fanout;
+    if (likely(t->group_count <= max))
+        return t->group_count;
+    fan_out_throttled(p, BROKER_EV_GROUP_FANOUT_THROTTLED);
+    for (size_t i = max; i < t->group_count; i++) {
+        struct str queue =
+            broker_share_queue(net_loop_arena(p->loop->net), &t->group[i], p->msg).client;
+        broker_loss_record(p->loop,
+                           &(struct broker_loss){.tenant = p->tenant->name,
+                                                 .client = str_view(queue.p + 1, queue.n - 1),
+                                                 .count = 1,
+                                                 .cause = BROKER_LOSS_FANOUT_LIMIT,
+                                                 .is_qos0 = p->msg->qos == 0});
+    }
+    return max;
+}
+
 /* Stores the message for persistent sessions with one insert, and for shared subscriptions with
  * another. */
 static void fan_out_to_inboxes(struct broker_publishing *p, const struct broker_targets *t)
@@ -503,10 +523,7 @@ static void fan_out_to_inboxes(struct broker_publishing *p, const struct broker_
     struct stores_receiver *queues = NULL;
     for (size_t i = 0; i < t->inbox_count; i++)
         in[count++] = t->inbox[i];
-    int64_t groups_left = p->tenant->loop[p->loop->index].settings->value.max_group_fanout;
-    if (unlikely(groups_left < (int64_t)t->group_count))
-        fan_out_throttled(p, BROKER_EV_GROUP_FANOUT_THROTTLED);
-    for (size_t i = 0; i < t->group_count && groups_left-- > 0; i++) {
+    for (size_t i = 0, group_count = admit_groups(p, t); i < group_count; i++) {
         if (broker_share_has_queue(p->loop, &t->group[i], p->msg)) {
             queues = queues ? queues : arena_alloc(a, t->group_count * sizeof(*queues));
             queues[queue_count++] = broker_share_queue(a, &t->group[i], p->msg);

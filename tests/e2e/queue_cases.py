@@ -4,7 +4,7 @@ import struct
 
 from basic_cases import topic
 from cluster_cases import connected, retry, subscribed, wait_three_voters
-from mqtt import PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL
+from mqtt import PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, Client
 from persistent_session_cases import unique_id
 
 SESSION_EXPIRY, RECEIVE_MAXIMUM = 0x11, 0x21
@@ -23,6 +23,10 @@ def publish_numbers(client, t, numbers):
 
 def numbers_of(client, count):
     return [int(client.message()[1]) for _ in range(count)]
+
+
+def assert_logged(node, *words):
+    assert [line for line in open(node.log.name) if all(word in line for word in words)]
 
 
 def hung_member(node, flt, qos=1, window=10, **options):
@@ -82,10 +86,7 @@ def test_queue_of_a_group_ends_with_its_last_member(w):
     member = hung_member(node, "$share/g/" + t, window=1)
     publish_numbers(connected(node), t, range(5))
     member.drop()
-
-    def assert_logged():
-        assert [line for line in open(node.log.name) if "$share/g/" + t in line and " 5 messages" in line]
-    retry(assert_logged)
+    retry(lambda: assert_logged(node, "$share/g/" + t, " 5 messages"))
     member = subscribed(node, "$share/g/" + t, 1)
     publish_numbers(connected(node), t, [5])
     assert numbers_of(member, 1) == [5]
@@ -118,3 +119,21 @@ def test_jobs_of_a_dead_node_go_to_the_other_members(w):
     back.send(PUBCOMP, 0, struct.pack(">H", back.expect(PUBREL).pid))
     back.nothing()
     others[2].nothing()
+
+
+def test_every_group_gets_a_message(w):
+    """A publisher with MQTT 3 cannot learn of a limit."""
+    t, member, p = topic("wide"), connected(w), Client(w.port, 4)
+    assert member.subscribe(*[("$share/g%d/%s" % (i, t), 1) for i in range(150)]) == [1] * 150
+    p.connect()
+    p.publish(t, "7", 1)
+    assert numbers_of(member, 150) == [7] * 150
+
+
+def test_groups_above_their_limit_are_logged(w):
+    node = w.node()
+    node.edit("data_dir", "tenants : { default : { MaxGroupFanout = 1; }; };\ndata_dir")
+    member = connected(node.start())
+    assert member.subscribe(("$share/a/t", 1), ("$share/b/t", 1)) == [1, 1]
+    assert connected(node).publish("t", "x", 1) == 0x97
+    retry(lambda: assert_logged(node, "more receivers than the tenant allows", "client_id=$share/"))
