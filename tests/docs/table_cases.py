@@ -166,3 +166,9 @@ def test_runbook_alarms_exist():
 def test_runbook_has_all_balancer_rules():
     named = re.findall(r"^\| \w* ?\| `(\w+)` \|", text("docs/OPERATE.md"), re.M)
     assert named == re.findall(r'^    \{"(\w+)", BALANCE_', text("src/balance/rule.c"), re.M)
+
+
+def test_guarantees_name_every_cause_of_a_drop():
+    causes = re.findall(r'^LOSS\(\w+, "(\w+)"', text("src/broker/loss.def"), re.M)
+    named = [name for row in table("docs/GUARANTEES.md", "Exceptions") for name in re.findall(r"`(\w+)`", row[-1])]
+    assert len(causes) > 10 and set(causes) == set(named), set(causes) ^ set(named)
