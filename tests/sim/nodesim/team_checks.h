@@ -6,7 +6,7 @@
 
 #define LEFT_NOTICED_USEC                                                                          \
     USEC_SEC          /* without faults, the cluster knows by then that a member left */
-#define LAST_BURST 50 /* messages in each queue when it ends */
+#define LAST_BURST 175 /* of each publisher: too many rows to delete in one step */
 
 static struct member *hung_member(struct teams *t)
 {
@@ -109,8 +109,9 @@ static void teams_leave(struct teams *t)
     for (struct team *team = t->team; team < t->team + TEAM_COUNT; team++)
         for (unsigned i = 0; i < team->conf->member_count; i++)
             device_disconnect(&team->member[i].device, 0);
-    sender_publish(t, &t->sender[0], true, LAST_BURST);
-    sender_publish(t, &t->sender[1], false, LAST_BURST);
+    sender_publish(t, &t->sender[0], false, BACKLOG_BURST);
+    for (unsigned i = 0; i < SENDERS; i++)
+        sender_publish(t, &t->sender[i], true, t->has_backlog ? LAST_BURST : 1);
     run_until(w, w->now + USEC_SEC);
     for (unsigned i = 0; i < SENDERS; i++) {
         device_disconnect(&t->sender[i], 0);

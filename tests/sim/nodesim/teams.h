@@ -74,7 +74,8 @@ struct teams {
     size_t job_count, job_cap;
     bool is_subscribed; /* all teams have subscribed; nothing is sent before */
     bool is_over;
-    bool wants_backlog;           /* the service stays away */
+    bool has_backlog;   /* in this world */
+    bool wants_backlog; /* the service stays away */
     size_t data_acked, data_seen; /* their difference is the backlog */
     usec_t queues_since;          /* since then every shared subscription is one queue */
 };
@@ -316,12 +317,12 @@ static void team_init(struct teams *t, enum team_kind kind)
     }
 }
 
-static struct teams *teams_new(struct workload *c, bool wants_backlog, usec_t queues_since)
+static struct teams *teams_new(struct workload *c, bool has_backlog, usec_t queues_since)
 {
     struct teams *t = mem_new(sizeof *t);
     t->workload = c;
     t->world = c->world;
-    t->wants_backlog = wants_backlog;
+    t->has_backlog = t->wants_backlog = has_backlog;
     t->queues_since = queues_since;
     t->job = mem_grow(t->job, &t->job_cap, ++t->job_count, sizeof *t->job);
     rng_init(&t->rng, rng_u64(&c->world->rng));
