@@ -10,6 +10,7 @@
 #include "broker/deliver_priv.h"
 #include "broker/limit_priv.h"
 #include "broker/loss_priv.h"
+#include "broker/member_priv.h"
 #include "broker/retained_priv.h"
 #include "broker/top_priv.h"
 #include "dist/index.h"
@@ -89,6 +90,8 @@ static int deliver_stored(struct broker_conn *c, const struct stores_delivery *i
     int r = session_deliver(c->session, &d, broker_conn_prepare_out(c));
     if (in->offset != 0 && r != SESSION_DELIVER_E_FULL)
         offset_remember(c->inbox_reader, in);
+    if (c->members && in->qos == 2)
+        broker_member_on_read(c, in);
     if (unlikely(is_replay) && r != SESSION_DELIVER_E_FULL)
         broker_retained_replay_done(c, in);
     if (r == SESSION_DELIVER_E_DROPPED) {

@@ -8,7 +8,8 @@
  *
  * No other member may get a QoS 2 message once its delivery has begun [MQTT-4.8.2-4, -5]. So the queue
  * records that first. For a clean session it finishes the lease. For a persistent one it pins the lease
- * to the session, and the job is finished when the inbox of that session has the message.
+ * to the session and stores the message in its inbox. The job is finished when the client has the
+ * message, so it counts against the window, and no other member overtakes it in a lane of $oshare.
  *
  * 1. A member has at most one command and one fetch in progress. A failed command is repeated.
  * 2. It takes its leases in the order of their numbers.
@@ -23,7 +24,6 @@
 #include "broker/deliver_priv.h"
 #include "broker/loss_priv.h"
 #include "dist/index.h"
-#include "stores/contents.h"
 
 /* A member holds this many jobs, and as many more as it has recently finished in PERIOD_USEC. So a
  * slow member leaves the backlog to others, even if its Receive Maximum is large. */
@@ -39,6 +39,7 @@ struct job {
     struct broker_member *member;
     struct codec_msg *msg; /* NULL: in flight */
     uint64_t number;
+    uint64_t inbox_seq;        /* in the inbox of the session; 0: not read yet */
     struct stores_lease lease; /* its holder points to holder_bytes */
     char holder_bytes[];
 };
@@ -177,6 +178,12 @@ static struct broker_member *member_new(struct broker_conn *c, struct str filter
     m->options = *options;
     m->id = rng_u64(net_loop_rng(l->net)) ^ hash_u64(l->broker->conf.epoch);
     m->next_number = 1;
+    if (c->inbox_reader) { /* the inbox may have jobs of an earlier connection */
+        uint64_t unread = c->inbox_reader->known_seq - c->inbox_reader->next_seq;
+        uint64_t max = options->qos == 2 ? session_window_size(c->session) : 0;
+        m->passed_on = unread < max ? unread : max;
+        m->session_head = c->inbox_reader->next_seq;
+    }
     struct list *lists[] = {&m->waiting, &m->in_flight, &m->to_claim, &m->claimed, &m->storing};
     for (size_t i = 0; i < countof(lists); i++)
         list_init(lists[i]);
@@ -272,6 +279,21 @@ static int send_to_client(struct broker_member *m, const struct codec_msg *msg, 
     return broker_deliver_to(c, &d);
 }
 
+/* The lane of the queue acts as the publisher of a stored job, so that the inbox recognises a
+ * repetition by another member. */
+static uint64_t publisher_of(const struct job *job)
+{
+    return hash_u64(job->member->incarnation + (job->lease.seq >> 56)) | 1;
+}
+
+static bool is_session_idle(const struct broker_conn *c)
+{
+    const struct broker_inbox_reader *reader = c->inbox_reader;
+    return session_head_seq(c->session) == session_offered_seq(c->session) &&
+           session_queue_count(c->session) == 0 &&
+           (!reader || reader->next_seq >= reader->known_seq);
+}
+
 static void store_done(void *arg, const struct stores_inserted *r)
 {
     struct job *job = arg;
@@ -288,7 +310,35 @@ static void store_done(void *arg, const struct stores_inserted *r)
         record_loss(m, stores_group_holder(job->lease.holder, &holder, &sub_id)
                            ? holder.client
                            : session_client_id(m->conn->session));
-    job_finish(job);
+    if (r->stored && job->lease.holder.n == 0)
+        job_release_message(job); /* finish_stored continues */
+    else
+        job_finish(job);
+}
+
+/* Finishes the stored jobs that the session has delivered, or that it will not deliver now. */
+static void finish_stored(struct broker_member *m)
+{
+    const struct broker_conn *c = m->conn;
+    for (struct job *job; (job = first_job(&m->storing)) != NULL && !job->msg; job_finish(job)) {
+        bool is_over = job->inbox_seq ? job->inbox_seq < session_head_seq(c->session)
+                                      : m->must_verify && is_session_idle(c); /* purged */
+        if (!is_over && c->is_open && !m->is_removed)
+            return;
+    }
+}
+
+/* The session reads its jobs in order, so the unread ones are at the end of the list. */
+void broker_member_on_read(struct broker_conn *c, const struct stores_delivery *d)
+{
+    for (struct broker_member *m = c->members; m; m = m->next)
+        for (struct list *it = m->storing.prev; it != &m->storing; it = it->prev) {
+            struct job *job = container_of(it, struct job, link);
+            if (job->inbox_seq != 0)
+                break;
+            if (job->lease.seq == d->msg->exchange && publisher_of(job) == d->msg->incarnation)
+                job->inbox_seq = d->seq;
+        }
 }
 
 static struct stores_receiver own_session_of(const struct broker_member *m)
@@ -303,15 +353,14 @@ static struct stores_receiver own_session_of(const struct broker_member *m)
         .sub_id = &m->options.sub_id};
 }
 
-/* Stores a pinned job in the inbox of its holder. The lane of the queue acts as the publisher, so that
- * the inbox recognises a repetition by another member. */
+/* Stores a pinned job in the inbox of its holder. */
 static void store_for(struct job *job, const struct stores_receiver *holder)
 {
     struct broker_member *m = job->member;
     struct codec_msg copy;
     memcpy(&copy, job->msg, sizeof(copy));
     atomic_init(&copy.refs, 0);
-    copy.incarnation = hash_u64(m->incarnation + (job->lease.seq >> 56)) | 1;
+    copy.incarnation = publisher_of(job);
     copy.exchange = job->lease.seq;
     job_move(job, &m->storing);
     stores_insert(m->conn->loop->stores, m->conn->tenant->name, &copy,
@@ -325,11 +374,11 @@ static void pass_claimed_on(struct broker_member *m)
     struct broker_conn *c = m->conn;
     struct stores_receiver own = own_session_of(m);
     for (struct job *job; (job = first_job(&m->claimed)) != NULL;) {
-        m->passed_on++;
         if (session_is_persistent(c->session)) {
             store_for(job, &own);
             continue;
         }
+        m->passed_on++;
         if (c->is_open)
             (void)send_to_client(m, job->msg, 2, NULL);
         else
@@ -452,13 +501,11 @@ bool broker_member_on_leased(void *arg, unsigned loop, const struct stores_lease
 static void passed_on_update(struct broker_member *m)
 {
     const struct broker_conn *c = m->conn;
-    const struct broker_inbox_reader *reader = c->inbox_reader;
-    uint64_t head = session_head_seq(c->session), finished = head - m->session_head;
-    bool is_idle = head == session_offered_seq(c->session) &&
-                   session_queue_count(c->session) == 0 && list_empty(&m->storing) &&
-                   (!reader || reader->next_seq >= reader->known_seq);
+    uint64_t head = session_head_seq(c->session);
+    uint64_t finished = head > m->session_head ? head - m->session_head : 0;
+    bool is_idle = is_session_idle(c);
     m->passed_on = is_idle || finished > m->passed_on ? 0 : m->passed_on - finished;
-    m->session_head = head;
+    m->session_head += finished;
 }
 
 /* The number up to which the member may get leases. */
@@ -583,6 +630,7 @@ static bool member_advance(struct broker_member *m)
     for (struct job *job; c->subscribing == 0 && (job = first_job(&m->waiting)) != NULL;)
         if (!job_begin(m, job))
             break;
+    finish_stored(m);
     if (m->is_stopping && !m->is_join_sent)
         m->is_removed = true;
     if (m->is_removed) {
@@ -655,49 +703,6 @@ void broker_member_unsubscribe(struct broker_conn *c, struct str filter, void (*
     if (m)
         member_stop(m);
     wait_for(m, done, arg);
-}
-
-void broker_member_resume(struct broker_conn *c, struct str filters)
-{
-    struct stores_session_filter sub;
-    struct codec_topic_filter f;
-    while (stores_session_filter(&filters, &sub))
-        if (codec_topic_filter_parse(sub.filter, NULL, &f) == 0 && f.kind != CODEC_TOPIC_NORMAL)
-            broker_member_subscribe(
-                c, sub.filter,
-                &(struct broker_member_options){sub.qos, sub.is_as_published, sub.sub_id}, NULL,
-                NULL);
-}
-
-struct resume {
-    struct broker_conn *conn;
-    uint32_t member_changes;
-};
-
-/* The list may be older than a SUBSCRIBE or UNSUBSCRIBE of this connection: then it is read again. */
-static void on_session_read(void *arg, enum outcome outcome, const struct stores_session_info *s)
-{
-    struct resume *resume = arg;
-    struct broker_conn *c = resume->conn;
-    bool is_current = resume->member_changes == c->member_changes && c->unsubscribing == 0;
-    mem_free(resume);
-    if (c->is_open && outcome == OUTCOME_OK && is_current)
-        broker_member_resume(c, s->filters);
-    else if (c->is_open && outcome == OUTCOME_OK)
-        broker_member_resume_later(c);
-    else if (c->is_open && outcome != OUTCOME_E_STOPPED)
-        broker_conn_kick(c, SESSION_END_INBOX_TRANSIENT_ERROR,
-                         CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
-    broker_conn_unref(c);
-}
-
-void broker_member_resume_later(struct broker_conn *c)
-{
-    struct resume *resume = mem_alloc(sizeof(*resume));
-    *resume = (struct resume){c, c->member_changes};
-    broker_conn_ref(c);
-    stores_session_info_read(c->loop->stores, c->tenant->name, session_client_id(c->session),
-                             on_session_read, resume);
 }
 
 void broker_member_conn_ended(struct broker_conn *c)

@@ -28,6 +28,8 @@ void broker_member_resume_later(struct broker_conn *c);
 /* The connection has ended: its unacknowledged messages return to their groups. */
 void broker_member_conn_ended(struct broker_conn *c);
 
+/* The session has read this message of QoS 2 from its inbox. */
+void broker_member_on_read(struct broker_conn *c, const struct stores_delivery *d);
 /* SESSION_FX_LEASE_DONE */
 void broker_member_acknowledged(void *lease);
 /* Sends and fetches messages, and reports the progress. For connections with members. */
