@@ -178,7 +178,9 @@ static bool filter_of(struct str group, struct codec_topic_filter *out)
     return codec_topic_filter_parse(str_view(group.p + 1, group.n - 1), NULL, out) == 0;
 }
 
-static bool has_members(const struct dist_index *index, struct str tenant, struct str group)
+/* NULL: the index has no member of the group. */
+static const struct dist_group *group_find(const struct dist_index *index, struct str tenant,
+                                           struct str group)
 {
     struct codec_topic_filter f;
     const struct dist_filter *entry =
@@ -187,14 +189,80 @@ static bool has_members(const struct dist_index *index, struct str tenant, struc
          g = dist_group_next(g))
         if (g->share == (uint8_t)stores_route_share(&f) &&
             str_eq(str_view(g->name, g->name_len), f.group))
-            return true;
-    return false;
+            return g;
+    return NULL;
+}
+
+/* A persistent member whose session may have ended. */
+struct member_op {
+    struct stores_op op;
+    struct buf names; /* tenant, name of the queue, client */
+    struct dist_route route;
+};
+
+/* A replica may lack a new session, so only the leader's answer removes the route. */
+static void on_member_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+{
+    struct member_op *request = container_of(op, struct member_op, op);
+    struct inbox_state state;
+    bool has_ended = outcome == OUTCOME_OK && inbox_reply_state(kv->bytes, &state) &&
+                     (state.outcome == INBOX_E_NONE ||
+                      (state.outcome == INBOX_OK && state.incarnation != request->route.session));
+    if (has_ended && op->allows_stale_read) {
+        op->allows_stale_read = false;
+        stores_op_send_again(op);
+        return;
+    }
+    if (has_ended)
+        stores_dist_route_del(op->client, &request->route, NULL, NULL);
+    buf_deinit(&request->names);
+    stores_op_free(op);
+}
+
+static void member_check(struct stores_client *c, struct str tenant, struct str group,
+                         const struct dist_receiver *r)
+{
+    struct member_op *request =
+        stores_op_new(c, STORES_TABLE_INBOX, sizeof *request, on_member_reply);
+    struct codec_topic_filter f;
+    buf_put_str(&request->names, tenant);
+    buf_put_str(&request->names, group);
+    buf_put(&request->names, r->client, r->client_len);
+    const uint8_t *names = request->names.p;
+    must(filter_of(str_view(names + tenant.n, group.n), &f));
+    request->route =
+        (struct dist_route){.tenant = str_view(names, tenant.n),
+                            .filter = f.filter,
+                            .share = stores_route_share(&f),
+                            .group = f.group,
+                            .kind = DIST_KIND_INBOX,
+                            .client = str_view(names + tenant.n + group.n, r->client_len),
+                            .session = r->session,
+                            .incarnation = r->incarnation};
+    request->op.is_query = request->op.allows_stale_read = true;
+    inbox_key(&request->op.key, tenant, request->route.client);
+    inbox_query_state(&request->op.bytes, tenant, request->route.client);
+    stores_op_send(&request->op);
+}
+
+/* The route of a session remains if the leader of its inbox fails just after the session has ended.
+ * It would keep the queue for ever. Returns false if the index has no member. */
+static bool members_check(struct stores_client *c, const struct dist_index *index,
+                          struct str tenant, struct str group)
+{
+    const struct dist_group *g = group_find(index, tenant, group);
+    const struct dist_members *m = g != NULL ? dist_group_members(g) : NULL;
+    for (uint32_t i = 0; m != NULL && i < m->count; i++)
+        if (m->member[i]->kind == DIST_KIND_INBOX)
+            member_check(c, tenant, group, m->member[i]);
+    return g != NULL;
 }
 
 static void on_routes(void *arg, enum outcome outcome, struct dist_index *index)
 {
     struct group_op *request = arg;
-    if (outcome != OUTCOME_OK || has_members(index, request->ref.tenant, request->ref.client)) {
+    if (outcome != OUTCOME_OK ||
+        members_check(request->op.client, index, request->ref.tenant, request->ref.client)) {
         group_op_free(request);
     } else {
         request->op.is_query = false;
@@ -229,15 +297,21 @@ static void on_state_reply(struct stores_op *op, enum outcome outcome, const str
     stores_match(op->client, request->ref.tenant, buf_str(topic), on_routes, request);
 }
 
-void stores_group_end_if_unused(void *arg, struct str tenant, struct str group)
+void stores_group_end_if_unused(struct stores_client *c, struct str tenant, struct str group)
 {
-    struct stores_client *c = arg;
-    if (c->stores->is_stopping || has_members(c->stores->index, tenant, group))
+    if (c->stores->is_stopping || group_find(c->stores->index, tenant, group) != NULL)
         return;
     struct group_op *request = group_op_new(c, tenant, group, on_state_reply);
     request->op.is_query = true;
     inbox_query_state(&request->op.bytes, tenant, group);
     stores_op_send(&request->op);
+}
+
+void stores_group_check_idle(void *arg, struct str tenant, struct str group)
+{
+    struct stores_client *c = arg;
+    if (!c->stores->is_stopping && !members_check(c, c->stores->index, tenant, group))
+        stores_group_end_if_unused(c, tenant, group);
 }
 
 void stores_group_route_removed(struct stores_client *c, const struct dist_route *r)

@@ -160,7 +160,7 @@ static void search_inbox(struct led_range *range, struct buf *request, struct bu
 {
     struct inbox_owner owner;
     uint64_t sessions;
-    inbox_machine_each_idle_group(range->machine, stores_group_end_if_unused, range->client);
+    inbox_machine_each_idle_group(range->machine, stores_group_check_idle, range->client);
     inbox_query_owners(request);
     if (!query_local_machine(range, inbox_machine(), request, reply))
         return;
