@@ -10,6 +10,9 @@
  * stored with the exchange in the inbox of the publisher before the message is sent. A repeated
  * message goes to the same member [MQTT5 4.8.2].
  *
+ * One copy of a message may come before the cluster has switched to queues, and one afterwards. So the
+ * queue is assigned like a member to exchanges that are repeated or come just after the switch.
+ *
  *   choose --member not connected--> choose;   choose --found--> assign --in order--> send
  * send --clean session of the member has ended--> choose
  *
@@ -36,6 +39,7 @@
 /* Members asked whether they are connected. After that, the next one gets the message in any
  * case. */
 #define ASKED_MAX 32
+#define QUEUE_AS_MEMBER "Q" /* shorter than the stored form of any member */
 
 /* A message for one shared subscription that needs more than this turn. It is one delivery. */
 struct shared_delivery {
@@ -292,14 +296,32 @@ static void exchange_deliver(const struct shared_delivery *delivery, struct brok
     p->msg = delivery->msg;
 }
 
+static void queue_insert_done(void *arg, const struct stores_inserted *answer)
+{
+    broker_publishing_inserted(arg, answer);
+}
+
+/* g is NULL if the group has no members any more. */
+static void store_in_queue(struct broker_publishing *p, const struct broker_target_group *g)
+{
+    if (!g)
+        return;
+    struct stores_receiver queue = broker_share_queue(net_loop_arena(p->loop->net), g, p->msg);
+    struct stores_origin from = broker_publishing_origin(p);
+    stores_insert(p->loop->stores, p->tenant->name, p->msg, &from, &queue, 1, queue_insert_done,
+                  broker_delivery_begin(p));
+}
+
 /* Gives the exchange to its member. All earlier exchanges of the publisher have been given. Returns
  * false if it must be assigned again. */
 static bool exchange_try_deliver(struct shared_delivery *delivery)
 {
     struct broker_publishing p = publishing_of(delivery);
     const struct dist_receiver *r = member_find(group_of(delivery), &delivery->member);
-    if (delivery->outcome == OUTCOME_OK && delivery->member.n && !r &&
-        !(r = member_rebuild(p.loop, &delivery->member)))
+    if (delivery->outcome == OUTCOME_OK && str_eq(buf_str(&delivery->member), STR(QUEUE_AS_MEMBER)))
+        store_in_queue(&p, group_of(delivery));
+    else if (delivery->outcome == OUTCOME_OK && delivery->member.n && !r &&
+             !(r = member_rebuild(p.loop, &delivery->member)))
         return false;
     if (delivery->outcome == OUTCOME_OK && r)
         exchange_deliver(delivery, &p, r);
@@ -384,6 +406,12 @@ static void exchange_choose(struct shared_delivery *delivery)
 {
     struct broker_loop *l = delivery->pending_ack->loop;
     const struct broker_target_group *g = group_of(delivery);
+    if (g && broker_share_has_queue(l, g, delivery->msg)) {
+        delivery->member.n = 0;
+        buf_put_str(&delivery->member, STR(QUEUE_AS_MEMBER));
+        assign_member(delivery);
+        return;
+    }
     const struct dist_receiver *r = pick_member(delivery, g);
     if (!r && delivery->member.n > 0) { /* invariant 4 */
         assign_member(delivery);
@@ -410,6 +438,19 @@ static void exchange_begin(struct broker_publishing *p, const struct broker_targ
     if (p->conn)
         list_push_back(&p->conn->inbox_reader->assigning, &delivery->link);
     exchange_choose(delivery);
+}
+
+bool broker_publishing_is_for_queue(const struct broker_publishing *p,
+                                    const struct broker_target_group *g)
+{
+    if (!broker_share_has_queue(p->loop, g, p->msg))
+        return false;
+    if (!p->msg->exchange)
+        return true;
+    /* A will does not know whether it is repeated. Later exchanges keep their order (invariant 3). */
+    return p->conn && !p->pending_ack->exchange.is_repeated &&
+           list_empty(&p->conn->inbox_reader->assigning) &&
+           !stores_has_just_switched(p->loop->stores);
 }
 
 /* Returns a persistent member that needs no online check, so that the caller stores the message for

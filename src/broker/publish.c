@@ -524,7 +524,7 @@ static void fan_out_to_inboxes(struct broker_publishing *p, const struct broker_
     for (size_t i = 0; i < t->inbox_count; i++)
         in[count++] = t->inbox[i];
     for (size_t i = 0, group_count = admit_groups(p, t); i < group_count; i++) {
-        if (broker_share_has_queue(p->loop, &t->group[i], p->msg)) {
+        if (broker_publishing_is_for_queue(p, &t->group[i])) {
             queues = queues ? queues : arena_alloc(a, t->group_count * sizeof(*queues));
             queues[queue_count++] = broker_share_queue(a, &t->group[i], p->msg);
             continue;

@@ -98,6 +98,9 @@ void broker_publishing_inserted(struct broker_pending_ack *ack, const struct sto
 bool broker_publishing_send_to_node(struct broker_publishing *p, const struct dist_node *to,
                                     const struct broker_loop_link_send *send);
 
+/* Tells whether the message goes straight into the queue of a shared subscription (group.c). */
+bool broker_publishing_is_for_queue(const struct broker_publishing *p,
+                                    const struct broker_target_group *g);
 /* Sends the message to one member of a shared subscription (group.c). Returns the member if the
  * caller has to store the message for it, else NULL. */
 const struct dist_receiver *broker_publishing_send_to_group(struct broker_publishing *p,

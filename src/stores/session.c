@@ -358,7 +358,7 @@ void stores_commit(struct stores_client *c, const struct stores_session *s,
 static void finish_receive(struct session_op *request, enum outcome outcome,
                            const struct inbox_reply *r)
 {
-    struct stores_exchange e = {outcome, r->exchange, r->floor};
+    struct stores_exchange e = {outcome, r->exchange, r->floor, r->is_present};
     stores_exchange_cb *cb = request->exchange_cb;
     void *arg = request->arg;
     session_op_free(request);

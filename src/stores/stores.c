@@ -7,6 +7,7 @@
 #include "base/mem.h"
 #include "cluster/cluster.h"
 #include "dist/dist.h"
+#include "net/clock.h"
 #include "retain/retain.h"
 #include "stores/op_priv.h"
 #include "stores/retained_limit_priv.h"
@@ -14,6 +15,7 @@
 
 #define TIMEOUT_USEC (5 * USEC_SEC) /* of one operation */
 #define CONNECT_USEC (9 * USEC_SEC) /* longer than an election; clients wait for 10 s or longer */
+#define SWITCH_USEC (10 * USEC_SEC) /* until gossip has told all nodes of the new format */
 
 /* Advances the hybrid logical clock that all loops of this node share. */
 uint64_t stores_hlc_next(struct stores_client *c)
@@ -342,7 +344,13 @@ bool stores_has_long_queues(const struct stores_client *c)
 
 void stores_long_queues_enable(struct stores *s)
 {
-    atomic_store_explicit(&s->has_old_format, false, memory_order_relaxed);
+    atomic_store(&s->all_switched_at, usec_add(net_clock_now(), SWITCH_USEC));
+    atomic_store(&s->has_old_format, false);
+}
+
+bool stores_has_just_switched(const struct stores_client *c)
+{
+    return net_loop_now(c->net) < atomic_load(&c->stores->all_switched_at);
 }
 
 struct dist_index *stores_index(struct stores *s)

@@ -215,6 +215,8 @@ void stores_route_del(struct stores_client *c, const struct stores_route *r, sto
 bool stores_has_long_queues(const struct stores_client *c);
 /* Switches to that format for good. Call it on any loop. */
 void stores_long_queues_enable(struct stores *s);
+/* Tells whether the switch is so recent that other nodes may still use the old format. */
+bool stores_has_just_switched(const struct stores_client *c);
 
 /* One session of a client under one of its owners. */
 struct stores_session {
@@ -395,6 +397,7 @@ struct stores_exchange {
     enum outcome outcome;
     uint64_t exchange;
     uint64_t floor;
+    bool is_repeated; /* the inbox had the packet identifier already */
 };
 typedef void stores_exchange_cb(void *arg, const struct stores_exchange *x);
 void stores_qos2_receive(struct stores_client *c, const struct stores_session *s,

@@ -78,6 +78,7 @@ struct stores {
     _Atomic uint64_t disk_max, disk_free;
     struct stores_disk_budget disk;
     _Atomic bool has_old_format;
+    _Atomic usec_t all_switched_at; /* by then all nodes have left that format too */
 };
 
 /* Returns a number that is higher than every earlier result on this node. It is no time: it stays

@@ -627,3 +627,9 @@ void stores_retain_match(struct stores_client *c, struct str tenant, struct str 
     (void)count_max;
     call_new(c, FAKE_STORES_RETAIN_MATCH, arg)->retained = cb;
 }
+
+bool stores_has_just_switched(const struct stores_client *c)
+{
+    (void)c;
+    return false;
+}
