@@ -45,6 +45,7 @@
 #define WATCH_SEC 6    /* and messages are checked exactly */
 #define SETTLE_SEC 30
 #define EMPTY_SEC 20
+#define GROUP_END_SEC 12 /* more, until a leader has searched for queues without members */
 #define TOMBSTONE_SEEDS 17 /* one of so many worlds waits until the tombstones have expired */
 /* Most of a world passes without faults. Publishers send less in that time, which halves the cost of a seed. */
 #define FULL_LOAD_SEC 3    /* after the last fault */
@@ -364,7 +365,9 @@ static void finish_and_check(struct workload *c, struct range_changes *s, struct
     run_until(w, w->now + REST_SEC * USEC_SEC);
     teams_calm_down(teams);
     usec_t stable_since = w->now;
-    run_until(w, w->now + WATCH_SEC * USEC_SEC);
+    run_until(w, w->now + WATCH_SEC * USEC_SEC * 2 / 3);
+    teams_reconnect_hung(teams);
+    run_until(w, w->now + WATCH_SEC * USEC_SEC / 3);
     c->is_publishing = false;
     run_until(w, w->now + SETTLE_SEC * USEC_SEC / 2);
     teams_check(teams, SETTLE_SEC * USEC_SEC / 2);
@@ -394,6 +397,8 @@ static void finish_and_check(struct workload *c, struct range_changes *s, struct
     }
     bool keeps_tombstones = w->seed % TOMBSTONE_SEEDS != 0;
     run_until(w, w->now + (EMPTY_SEC + (keeps_tombstones ? 0u : RETAIN_TOMBSTONE_SEC)) * USEC_SEC);
+    if (has_group_queue(&w->node[0]))
+        run_until(w, w->now + GROUP_END_SEC * USEC_SEC);
     for (unsigned i = 0; i < w->node_count && !w->failed; i++)
         check_node_empty(w, i, keeps_tombstones);
 }
@@ -457,7 +462,7 @@ static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim
     set_bench_hosts(&conf);
     if (has_wrong_clocks(w))
         clocks_begin(w);
-    (void)plan_upgrade(w);
+    usec_t upgraded_at = plan_upgrade(w);
     for (unsigned i = 0; i < NODES; i++) {
         w->node[i].healthy_since = USEC_NEVER;
         w->node[i].fs = engine_fs_mem_new(rng_u64(&w->rng));
@@ -474,7 +479,7 @@ static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim
     if (has_range_changes(w))
         range_changes = range_changes_new(w, workload);
     status_begin(status, workload);
-    struct teams *teams = teams_new(workload, has_backlog(w), /*queues_since=*/USEC_NEVER);
+    struct teams *teams = teams_new(workload, has_backlog(w), upgraded_at);
     world_at(w, w->now + 1, owners_tick, workload, w);
     bench_load_run(load, &conf, clients, NULL, NULL);
     for (unsigned i = 0; i < NODES; i++)

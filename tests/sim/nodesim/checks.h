@@ -295,6 +295,18 @@ static void expect_none(struct world *w, unsigned node, const char *what, uint64
     fail(w, "data is left after all clients have left");
 }
 
+static bool has_group_queue(const struct sim_node *n)
+{
+    list_each(&n->kv->loop[0].replicas, x)
+    {
+        const struct kv_replica *r = container_of(x, struct kv_replica, link);
+        const struct inbox_machine *m = r->machine;
+        if (r->home->store->conf.ops == inbox_machine() && r->is_ready && !list_empty(&m->groups))
+            return true;
+    }
+    return false;
+}
+
 static bool count_row(void *arg, struct str key, struct str value)
 {
     (void)key, (void)value;

@@ -4,8 +4,6 @@
 
 #include "sim/nodesim/teams.h"
 
-#define LEFT_NOTICED_USEC                                                                          \
-    USEC_SEC          /* without faults, the cluster knows by then that a member left */
 #define LAST_BURST 175 /* of each publisher: too many rows to delete in one step */
 
 static struct member *hung_member(struct teams *t)
@@ -27,6 +25,12 @@ static void teams_calm_down(struct teams *t)
         }
     }
     hung_member(t)->hung_until = USEC_NEVER;
+}
+
+/* A new connection must not let the hung member take more messages. */
+static void teams_reconnect_hung(struct teams *t)
+{
+    member_die(hung_member(t), 0);
 }
 
 /* The team had a member, and one queue, during the whole life of this acknowledged message. */
@@ -83,7 +87,8 @@ static void teams_check(struct teams *t, usec_t settle)
     uint32_t waiting = first_missing(hung->team, &hung->device);
     if (t->wants_backlog)
         fail(t->world, "the backlog of the service never became long");
-    member_die(hung, 2 * settle);
+    hung->hung_until = 0;
+    member_die(hung, t->workload->qos == 2 ? 0 : 2 * settle); /* only QoS 1 returns to the team */
     run_until(t->world, t->world->now + settle);
     for (const struct team *team = t->team; team < t->team + TEAM_COUNT; team++) {
         uint32_t missing = first_missing(team, NULL);

@@ -15,6 +15,7 @@
 #define JOB_WINDOW 4
 #define RETIRED_MAX 3 /* long sessions that a team abandons */
 #define LONG_SEC 1000
+#define LEFT_NOTICED_USEC (200 * USEC_MSEC) /* without faults, until the cluster knows */
 
 enum team_kind { TEAM_SERVICE, TEAM_MIXED, TEAM_ORDERED, TEAM_CLEAN, TEAM_COUNT };
 
@@ -51,6 +52,7 @@ struct member {
     struct team *team;
     unsigned number; /* of its client identifier */
     usec_t act_at, retry_at, hung_until;
+    usec_t lost_at;  /* the end of the previous connection of its session; 0: none */
     usec_t ready_at; /* of its session; 0: it has none yet */
 };
 
@@ -177,6 +179,15 @@ static void member_acknowledge(struct member *m)
     device_acknowledge(d);
 }
 
+/* A QoS 2 message stays with a session that has lost its connection [MQTT-4.8.2-4]. Later messages
+ * must not wait for that session, which may never return. */
+static bool may_have_stayed(const struct member *m, const struct job *j)
+{
+    const struct workload *c = m->team->all->workload;
+    usec_t noticed = m->lost_at < c->stable_from ? m->device.conn->opened : m->lost_at + LEFT_NOTICED_USEC;
+    return c->qos == 2 && m->team->kind != TEAM_SERVICE && m->lost_at && j->sent <= noticed;
+}
+
 static void member_message(struct device *d, const struct codec_mqtt_publish *p, uint32_t id)
 {
     struct member *m = d->arg;
@@ -191,9 +202,10 @@ static void member_message(struct device *d, const struct codec_mqtt_publish *p,
     if (!is_first && p->qos == 2 && is_queued)
         job_fail(team, id, "a team got a QoS 2 message twice");
     if (is_first && team->conf->is_ordered && !j->is_refused && is_queued) {
-        if (id < team->last_seen[j->sender])
+        if (id > team->last_seen[j->sender])
+            team->last_seen[j->sender] = id;
+        else if (!may_have_stayed(m, j))
             job_fail(team, id, "a team got the messages of a publisher out of order");
-        team->last_seen[j->sender] = id;
     }
     if (d->index % 2) /* the other members work until their next tick */
         member_acknowledge(m);
@@ -207,7 +219,8 @@ static void member_lost(struct device *d)
     struct team *team = m->team;
     struct teams *t = team->all;
     m->retry_at = d->world->now + rng_below(&t->rng, 500 * USEC_MSEC);
-    m->hung_until = 0;
+    m->hung_until = m->hung_until == USEC_NEVER ? USEC_NEVER : 0;
+    m->lost_at = d->world->now;
     if (d->expiry_sec == LONG_SEC &&
         (team->kind == TEAM_SERVICE || m->number == RETIRED_MAX || !m->ready_at ||
          !t->workload->is_active || rng_chance(&t->rng, 600000)))
@@ -215,7 +228,7 @@ static void member_lost(struct device *d)
     team->left = mem_grow(team->left, &team->left_cap, team->left_count + 1, sizeof *team->left);
     team->left[team->left_count++] =
         (struct left_session){d->world->now, d->receive_max - d->unacked_count};
-    m->ready_at = 0;
+    m->ready_at = m->lost_at = 0;
     device_forget_session(d);
     member_name(m, ++m->number, d->id);
 }
