@@ -21,7 +21,7 @@ struct stores {
     uint64_t last_number; /* the last incarnation or exchange number */
     unsigned wills_done;
     bool are_wills_published;
-    bool has_retained;
+    bool has_retained, has_long_queues;
     unsigned retain_puts, retain_streak; /* the streak counts puts of last_topic in a row */
     char last_topic[64];                 /* of the last retained message */
     bool is_held[FAKE_STORES_OP_COUNT];
@@ -387,10 +387,14 @@ void stores_replay_save(struct stores_client *c, const struct stores_session *s,
     call_with_done(c, FAKE_STORES_REPLAY_SAVE, done, arg);
 }
 
+void fake_stores_enable_long_queues(struct stores *s)
+{
+    s->has_long_queues = true;
+}
+
 bool stores_has_long_queues(const struct stores_client *c)
 {
-    (void)c;
-    return true;
+    return c->stores.has_long_queues;
 }
 
 void stores_unsub(struct stores_client *c, const struct stores_session *s,
@@ -457,13 +461,6 @@ void stores_session_info_read(struct stores_client *c, struct str tenant, struct
     (void)tenant;
     (void)client;
     call_new(c, FAKE_STORES_OP_COUNT, arg)->session_info = cb;
-}
-
-/* These stores have no queues for shared subscriptions, like those of a cluster with an older node. */
-bool stores_has_long_queues(const struct stores_client *c)
-{
-    (void)c;
-    return false;
 }
 
 void stores_group_join(struct stores_client *c, const struct stores_join *j, stores_joined_cb *cb,

@@ -222,6 +222,7 @@ END_TEST
 /* The position is saved only after the whole page is in the inbox. */
 START_TEST(failed_inserts_of_retained_messages_are_repeated)
 {
+    fake_stores_enable_long_queues(stores);
     ck_assert_uint_eq(CONNECT_STORED(), 0);
     fake_stores_add_retained(stores);
     fake_stores_hold(stores, FAKE_STORES_REPLAY_SAVE);
