@@ -94,6 +94,8 @@ void broker_backpressure_update(struct broker_conn *c)
     if (is_backlogged == c->is_backlogged)
         return;
     c->is_backlogged = is_backlogged;
+    if (!is_backlogged)
+        c->caught_up_at = broker_loop_now(l);
     if (is_backlogged ? l->backlogged_count++ == 0 : --l->backlogged_count == 0)
         atomic_fetch_xor(&l->broker->backlogged_loops, (uint64_t)1 << l->index);
 }
@@ -104,10 +106,18 @@ bool broker_backpressure_has_backlog(const struct broker_loop *l)
            broker_loop_link_is_congested(l);
 }
 
+/* Tells whether the question is due to the backlog of another subscriber. Only then may publishers
+ * get a credit, as the credits of many publishers exceed any queue. */
+static bool is_bystander(const struct broker_conn *c)
+{
+    return atomic_load_explicit(&c->loop->broker->backlogged_loops, memory_order_relaxed) != 0 &&
+           usec_until(c->caught_up_at, broker_loop_now(c->loop)) > CREDIT_USEC;
+}
+
 static enum room room_of(struct broker_conn *c, bool is_repeated)
 {
     if (!c->is_backlogged)
-        return ROOM_PLENTY;
+        return is_bystander(c) ? ROOM_PLENTY : ROOM_FOR_ONE;
     /* Clients that publish to each other have their acknowledgements behind an unread PUBLISH. */
     if (c->is_waiting && c->backpressure && silence_of(c) >= DEADLOCK_USEC)
         return ROOM_FOR_ONE;

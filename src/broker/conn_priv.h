@@ -96,6 +96,7 @@ struct broker_conn {
     uint64_t slow_key;                  /* identifies the cause of its back-pressure */
     usec_t slow_until;                  /* the latest end of the wait */
     struct broker_backpressure *backpressure; /* NULL: it never had to ask for room */
+    usec_t caught_up_at;                      /* when is_backlogged was last cleared */
     usec_t awaited_at; /* when a publisher last waited for this subscriber, or had no need to */
     const char *refused_why; /* the limit that refuses this connection; NULL: none */
     uint8_t refused_reason;  /* with refused_why: the reason code for CONNACK */

@@ -423,7 +423,8 @@ bool broker_forward_send(struct broker_loop *l, const struct dist_node *to,
 bool broker_forward_has_backlog(struct broker_loop *l, const struct dist_node *to)
 {
     const struct broker_forward *f = forward_find(l, to);
-    return f && (f->has_backlog || f->sent_bytes > BACKLOG_BYTES);
+    return f &&
+           (f->has_backlog || f->sent_bytes + (f->open ? f->open->bytes.n : 0) > BACKLOG_BYTES);
 }
 
 /* The question takes the way of the batches, so that the answer considers those already sent. */
