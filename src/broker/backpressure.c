@@ -60,7 +60,7 @@ struct broker_backpressure {
     uint64_t loops;
     struct dist_node *node;
     size_t node_count, node_cap;
-    struct net_timer timer; /* repeats the question */
+    struct net_timer timer; /* asks the question */
     bool is_asking, is_repeated;
     bool is_single_step; /* it asks after each message */
     size_t credit_bytes;
@@ -176,8 +176,8 @@ static void on_question(struct net_loop *here, struct net_message *message)
     struct question *q = container_of(message, struct question, message);
     q->room = room_on_loop(q->to, q->tenant, str_view(q->topic, q->topic_len), q->is_repeated);
     /* The question may have overtaken many messages. */
-    if (q->room == ROOM_PLENTY && broker_loop_link_is_congested(q->from))
-        q->room = ROOM_FOR_ONE;
+    if (broker_loop_link_is_congested(q->from))
+        q->room = ROOM_NONE;
     net_loop_post(here, q->from->net, &q->message, on_loop_answer);
 }
 
@@ -285,12 +285,14 @@ static void ask(void *arg, usec_t now)
     struct str topic = buf_str(&b->topic);
     (void)now;
     b->poll = (struct poll){.answers_left = 1, .done = on_answers};
-    for (size_t i = 0; i < b->node_count; i++)
-        if (broker_forward_ask_room(c->loop, &b->node[i], c->tenant, topic, b->is_repeated,
-                                    on_node_answer, &b->poll))
-            b->poll.answers_left++;
-        else
-            b->poll.room = ROOM_FOR_ONE;
+    for (size_t i = 0; i < b->node_count; i++) {
+        b->poll.answers_left++;
+        if (broker_forward_is_retrying(c->loop, &b->node[i]))
+            poll_answer(&b->poll, ROOM_NONE);
+        else if (!broker_forward_ask_room(c->loop, &b->node[i], c->tenant, topic, b->is_repeated,
+                                          on_node_answer, &b->poll))
+            poll_answer(&b->poll, ROOM_FOR_ONE);
+    }
     ask_loops(c->loop, &b->poll, b->loops, c->tenant, topic, b->is_repeated);
     poll_answer(&b->poll, ROOM_IRRELEVANT);
 }
@@ -345,7 +347,8 @@ void broker_backpressure_published(struct broker_conn *c, const struct broker_ta
     b->is_asking = true;
     b->is_repeated = false;
     l->asking_count++;
-    ask(b, broker_loop_now(l));
+    /* in the next turn, behind the batches of this one */
+    net_timer_set(l->net, &b->timer, broker_loop_now(l));
 }
 
 /* A message that is not matched yet, such as a retained one, will raise the next question. */

@@ -427,6 +427,12 @@ bool broker_forward_has_backlog(struct broker_loop *l, const struct dist_node *t
            (f->has_backlog || f->sent_bytes + (f->open ? f->open->bytes.n : 0) > BACKLOG_BYTES);
 }
 
+bool broker_forward_is_retrying(struct broker_loop *l, const struct dist_node *to)
+{
+    const struct broker_forward *f = forward_find(l, to);
+    return f && f->is_broken;
+}
+
 /* The question takes the way of the batches, so that the answer considers those already sent. */
 bool broker_forward_ask_room(struct broker_loop *l, const struct dist_node *to,
                              const struct broker_tenant *tenant, struct str topic, bool is_repeated,

@@ -31,6 +31,9 @@ bool broker_forward_send(struct broker_loop *l, const struct dist_node *to,
  * of this loop. */
 bool broker_forward_has_backlog(struct broker_loop *l, const struct dist_node *to);
 
+/* Tells whether batches for that node wait to be sent again. */
+bool broker_forward_is_retrying(struct broker_loop *l, const struct dist_node *to);
+
 /* Asks whether the subscribers of a topic on that node have room (broker_backpressure_serve).
  * Returns false if cb will not be called. */
 must_use bool broker_forward_ask_room(struct broker_loop *l, const struct dist_node *to,

@@ -18,6 +18,8 @@
 #define RC(name) CODEC_MQTT_RC_##name
 #define QOS2_MAX_BRIDGE 20
 
+static const char no_memory_why[] = "the client is too slow: no memory is left for its queue";
+
 /* A message that is being sent or queued. */
 struct outgoing {
     const struct codec_msg *msg;
@@ -258,7 +260,7 @@ static bool admit_acknowledged(struct session *s, const struct outgoing *o, size
     if (session_charge(s, cost) == 0 ||
         (session_queue_shed(s, out) > 0 && session_charge(s, cost) == 0))
         return true;
-    f->overflow_why = "the client is too slow: no memory is left for its queue";
+    f->overflow_why = no_memory_why;
     COUNT(&out->counts, dropped_budget[o->qos], 1);
     return false;
 }
@@ -635,10 +637,14 @@ void session_outgoing_drop_queued(struct session *s, struct session_counts *coun
         if (phase == PHASE_WAIT_PUBACK || phase == PHASE_WAIT_PUBREC)
             COUNT(counts, unacknowledged, 1);
     }
+    uint64_t *dropped = s->flow->overflow_why == NULL            ? counts->dropped_closed
+                        : s->flow->overflow_why == no_memory_why ? counts->dropped_budget
+                                                                 : counts->dropped_overflow;
     for (unsigned i = 0; i < 2; i++) {
         struct session_queued *queued;
         while ((queued = queue_head(&s->flow->queue[i])) != NULL) {
-            COUNT(counts, dropped_closed[queued->qos], 1);
+            dropped[queued->qos]++;
+            counts->has_changed = true;
             queue_pop(s, &s->flow->queue[i]);
         }
     }

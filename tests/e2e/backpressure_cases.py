@@ -49,5 +49,5 @@ def test_stuck_subscriber_is_disconnected_with_a_reason(w):
         assert end.reason == 0x97 and why in str(end.prop(REASON_STRING)) and len(stuck.inbox) == 2
 
         def assert_logged():
-            assert log_count(n, "OUT_OF_TENANT_RESOURCE") == 1 and log_count(n, "the session ended with its connection") > 0
+            assert log_count(n, "OUT_OF_TENANT_RESOURCE") == 1 and log_count(n, "messages.dropped") > 0
         retry(assert_logged)
