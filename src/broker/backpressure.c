@@ -20,6 +20,7 @@
 #include "broker/forward_priv.h"
 #include "broker/limit_priv.h"
 #include "broker/order_priv.h"
+#include "broker/peer_priv.h"
 #include "cluster/link.h"
 #include "dist/index.h"
 
@@ -283,14 +284,17 @@ static void ask(void *arg, usec_t now)
     struct broker_backpressure *b = arg;
     struct broker_conn *c = b->conn;
     struct str topic = buf_str(&b->topic);
+    struct codec_msg msg = {
+        .topic = topic, .payload = c->tenant->name, .props = STR(""), .publisher = STR("")};
+    struct broker_peer_record question = {
+        .tenant = BROKER_PEER_ROOM, .flags = b->is_repeated, .msg = &msg};
     (void)now;
     b->poll = (struct poll){.answers_left = 1, .done = on_answers};
     for (size_t i = 0; i < b->node_count; i++) {
         b->poll.answers_left++;
         if (broker_forward_is_retrying(c->loop, &b->node[i]))
             poll_answer(&b->poll, ROOM_NONE);
-        else if (!broker_forward_ask_room(c->loop, &b->node[i], c->tenant, topic, b->is_repeated,
-                                          on_node_answer, &b->poll))
+        else if (!broker_forward_ask(c->loop, &b->node[i], &question, on_node_answer, &b->poll))
             poll_answer(&b->poll, ROOM_FOR_ONE);
     }
     ask_loops(c->loop, &b->poll, b->loops, c->tenant, topic, b->is_repeated);

@@ -434,15 +434,12 @@ bool broker_forward_is_retrying(struct broker_loop *l, const struct dist_node *t
 }
 
 /* The question takes the way of the batches, so that the answer considers those already sent. */
-bool broker_forward_ask_room(struct broker_loop *l, const struct dist_node *to,
-                             const struct broker_tenant *tenant, struct str topic, bool is_repeated,
-                             cluster_link_reply_cb *cb, void *arg)
+bool broker_forward_ask(struct broker_loop *l, const struct dist_node *to,
+                        const struct broker_peer_record *question, cluster_link_reply_cb *cb,
+                        void *arg)
 {
-    struct codec_msg msg = {
-        .topic = topic, .payload = tenant->name, .props = STR(""), .publisher = STR("")};
-    struct broker_peer_record r = {.tenant = BROKER_PEER_ROOM, .flags = is_repeated, .msg = &msg};
     struct buf bytes = {0};
-    broker_peer_record_put(&bytes, &r);
+    broker_peer_record_put(&bytes, question);
     struct cluster_call call = call_of(l, &to->uuid, buf_str(&bytes), ASK_USEC_MAX);
     int outcome = cluster_link_call(cluster_view_link(cluster_view_of(l)), &call, cb, arg, NULL);
     buf_deinit(&bytes);

@@ -10,6 +10,7 @@
 #include "broker/loop_priv.h"
 #include "cluster/link.h"
 
+struct broker_peer_record;
 struct dist_node;
 
 /* The callbacks for a message of QoS 1 or 2. */
@@ -34,11 +35,10 @@ bool broker_forward_has_backlog(struct broker_loop *l, const struct dist_node *t
 /* Tells whether batches for that node wait to be sent again. */
 bool broker_forward_is_retrying(struct broker_loop *l, const struct dist_node *to);
 
-/* Asks whether the subscribers of a topic on that node have room (broker_backpressure_serve).
- * Returns false if cb will not be called. */
-must_use bool broker_forward_ask_room(struct broker_loop *l, const struct dist_node *to,
-                                      const struct broker_tenant *tenant, struct str topic,
-                                      bool is_repeated, cluster_link_reply_cb *cb, void *arg);
+/* Sends a record of the kind BROKER_PEER_ROOM. Returns false if cb will not be called. */
+must_use bool broker_forward_ask(struct broker_loop *l, const struct dist_node *to,
+                                 const struct broker_peer_record *question,
+                                 cluster_link_reply_cb *cb, void *arg);
 
 /* A message of QoS 1 or 2 is acknowledged without the live subscribers of `to`, as that process is
  * taken for dead. If the process comes back, it is told so. */

@@ -113,8 +113,9 @@ static void put_attach(struct buf *t, const struct session_attach *a)
 
 static void put_effect(struct buf *t, const struct session_effect *fx)
 {
-    static const char *const name[] = {"AUTHENTICATE", "AUTH",    "ATTACH", "CONNECTED", "PUBLISH", "RELEASE",
-                                       "SUBSCRIBE", "UNSUBSCRIBE", "COMMIT", "RESUME", "NOTE", "END"};
+    static const char *const name[] = {
+        "AUTHENTICATE", "AUTH",   "ATTACH",     "CONNECTED", "PUBLISH", "RELEASE", "SUBSCRIBE",
+        "UNSUBSCRIBE",  "COMMIT", "LEASE_DONE", "RESUME",    "NOTE",    "END"};
     static const char *const note[] = {
         "INVALID_TOPIC", "INVALID_TOPIC_FILTER", "OVERSIZE_PACKET_DROPPED",
         "STALLED",       "TOO_LARGE_PAYLOAD",    "TOO_LARGE_SUBSCRIPTION",

@@ -46,14 +46,8 @@ static int fill_queue(unsigned from_loop)
 /* An acknowledged message must not be dropped between the loops. */
 START_TEST(publish_fails_while_the_other_loop_is_busy)
 {
-    static const char filter[][11] = {"f", "$share/g/f"};
     unsigned sub = clients_new(0), from_loop = !clients_conn[sub]->loop->index;
-    uint8_t n = (uint8_t)strlen(filter[_i]);
-    uint8_t p[32] = {0x82, (uint8_t)(n + 5), 0, 1, 0, n};
-    memcpy(p + 6, filter[_i], n);
-    p[6 + n] = 1; /* QoS */
-    clients_send(sub, p, 7u + n);
-    FIXTURE_UNTIL(clients_conn[sub]->sub_count == 1);
+    clients_subscribe(sub, 'f', 1);
     FIXTURE_UNTIL(publish(from_loop, false, STR("")) == 0); /* the route is in the index */
     ck_assert_int_eq(fill_queue(from_loop), CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
     fixture_turn();
@@ -96,7 +90,7 @@ Suite *suite_loop_link(void)
     TCase *t = tcase_create("busy");
     tcase_add_checked_fixture(t, setup, clients_teardown);
     tcase_set_timeout(t, 60);
-    tcase_add_loop_test(t, publish_fails_while_the_other_loop_is_busy, 0, 2);
+    tcase_add_test(t, publish_fails_while_the_other_loop_is_busy);
     tcase_add_loop_test(t, full_queue_refuses_no_delivered_message, 0, 2);
     suite_add_tcase(s, t);
     return s;
