@@ -64,18 +64,16 @@ function connectionFacts(s) {
     ]);
 }
 
-function messageFacts(s, per)
-{
+function messageFacts(s, per) {
     return facts([
-        [ 'From the client', `${per('published')} · ${number(s.published)} in all` ],
-        [ 'To the client', `${per('delivered')} · ${number(s.delivered)} in all` ],
-        [ 'Bytes in, out', `${per('receivedBytes', bytes)}, ${per('sentBytes', bytes)}` ],
-        [ 'Not acknowledged', number(s.inflight) ],
+        ['From the client', `${per('published')} · ${number(s.published)} in all`],
+        ['To the client', `${per('delivered')} · ${number(s.delivered)} in all`],
+        ['Bytes in, out', `${per('receivedBytes', bytes)}, ${per('sentBytes', bytes)}`],
+        ['Not acknowledged', number(s.inflight)],
     ]);
 }
 
-function queueFacts(s, inbox, drops)
-{
+function queueFacts(s, inbox, drops) {
     const waiting = queueOf(s),
         oldest = inbox?.oldestAt ?? s.oldestAt,
         limit = s.inbox?.limit;
@@ -84,25 +82,27 @@ function queueFacts(s, inbox, drops)
             'Waiting',
             el(
                 'span',
-                {class : limit > 0 && waiting >= limit ? 'error' : null},
+                {class: limit > 0 && waiting >= limit ? 'error' : null},
                 number(waiting),
                 limit > 0 && ` of ${number(limit)}`,
-                ),
+            ),
         ],
-        [ 'Oldest', waiting && oldest ? ago(oldest) : null ],
-        [ 'Bytes', s.inbox && bytes(s.inbox.queuedBytes) ],
-        [ 'Dropped', droppedText(drops, s.inbox?.dropped, s.dropped) ],
-        [ 'Session since', s.inbox && ago(s.inbox.createdAt) ],
-        [ 'User', !s.online && inbox?.userId ? name(inbox.userId) : null ],
-        [ 'Away since', s.inbox?.detachedAt && ago(s.inbox.detachedAt) ],
+        ['Oldest', waiting && oldest ? ago(oldest) : null],
+        ['Bytes', s.inbox && bytes(s.inbox.queuedBytes)],
+        ['Dropped', droppedText(drops, s.inbox?.dropped, s.dropped)],
+        ['Session since', s.inbox && ago(s.inbox.createdAt)],
+        ['User', !s.online && inbox?.userId ? name(inbox.userId) : null],
+        ['Away since', s.inbox?.detachedAt && ago(s.inbox.detachedAt)],
         [
             'Expires',
             s.inbox &&
-                (s.inbox.expirySeconds >= 4294967295 ? 'never'
-                 : s.inbox.detachedAt ? time(s.inbox.detachedAt + s.inbox.expirySeconds * 1000)
-                                      : `${duration(s.inbox.expirySeconds)} after it leaves`),
+                (s.inbox.expirySeconds >= 4294967295
+                    ? 'never'
+                    : s.inbox.detachedAt
+                      ? time(s.inbox.detachedAt + s.inbox.expirySeconds * 1000)
+                      : `${duration(s.inbox.expirySeconds)} after it leaves`),
         ],
-        [ 'Will', inbox?.will && name(inbox.will.topic) ],
+        ['Will', inbox?.will && name(inbox.will.topic)],
     ]);
 }
 
@@ -288,13 +288,13 @@ export function failures(context, client) {
     return card('Recent errors', list.element);
 }
 
-function groupFacts(q, drops)
-{
+function groupFacts(q, drops) {
     return facts([
-        [ 'Waiting', number(q.queued) ],
-        [ 'Oldest', q.messages.length ? ago(q.messages[0].publishedAt) : null ],
-        [ 'Bytes', bytes(q.queuedBytes) ],
-        [ 'Dropped', droppedText(drops, q.dropped) ],
+        ['Waiting', number(q.queued)],
+        ['Oldest', q.oldestAt && ago(q.oldestAt)],
+        ['Connected members', number(q.members)],
+        ['Bytes', bytes(q.queuedBytes)],
+        ['Dropped', droppedText(drops, q.dropped)],
     ]);
 }
 
@@ -312,8 +312,10 @@ export function showClient(root, id, context, back) {
         card('Messages', messages),
         card('Queue', queue),
     );
-    const nobody = el('div', {class : 'card', hidden : true}), check = explanation(id, context),
-          errors = failures(context, id), queued = queuedMessages(id, context, () => load());
+    const nobody = el('div', {class: 'card', hidden: true}),
+        check = explanation(id, context),
+        errors = failures(context, id),
+        queued = queuedMessages(id, context, () => load());
     let session, ban;
     const subs = subscriptions(id, context, () => session),
         sample = rates();
@@ -344,8 +346,7 @@ export function showClient(root, id, context, back) {
             load,
         );
 
-    async function showGroup(group, drops)
-    {
+    async function showGroup(group, drops) {
         nobody.hidden = connection.parentElement.hidden = messages.parentElement.hidden = true;
         cards.hidden = false;
         fill(state, badge('idle', 'shared subscription'));
@@ -356,10 +357,9 @@ export function showClient(root, id, context, back) {
 
     const load = context.refresh(3, async () => {
         const {drops} = await api('GET', '/drops', tenant);
-        const group = isShared(id) ? await readQueue(context, id, {limit : 1}) : undefined;
+        const group = isShared(id) ? await readQueue(context, id, {limit: 1}) : undefined;
         subs.element.hidden = check.hidden = errors.hidden = group?.kind === 'shared';
-        if (group?.kind === 'shared')
-            return showGroup(group, drops);
+        if (group?.kind === 'shared') return showGroup(group, drops);
         // the identifier itself is the first one that begins with it
         const found = (await api('GET', '/sessions', {tenant_id: context.tenant, prefix: id, limit: 1})).sessions[0];
         session = found?.clientId === id ? found : undefined;
@@ -373,9 +373,10 @@ export function showClient(root, id, context, back) {
         nobody.hidden = Boolean(session);
         fill(
             nobody,
-            isShared(id) ? 'This shared subscription has no queue.'
-                         : 'This client is not connected and has no stored session.',
-            drops.length > 0 && facts([ [ 'Dropped', droppedText(drops) ] ]),
+            isShared(id)
+                ? 'This shared subscription has no queue.'
+                : 'This client is not connected and has no stored session.',
+            drops.length > 0 && facts([['Dropped', droppedText(drops)]]),
         );
         cards.hidden = !session;
         fill(
@@ -398,8 +399,7 @@ export function showClient(root, id, context, back) {
         );
         await subs.show(session);
         await queued.show(session?.inbox ? queueOf(session) : 0);
-        if (!session)
-            return;
+        if (!session) return;
         connection.parentElement.hidden = messages.parentElement.hidden = !session.online;
         if (session.online) {
             fill(connection, connectionFacts(session));

@@ -235,10 +235,8 @@ export function toast(text, kind = 'good') {
 }
 
 // Asks, does it, and says so.
-export async function act(question, work, said, then)
-{
-    if (!(await confirm(question)))
-        return;
+export async function act(question, work, said, then) {
+    if (!(await confirm(question))) return;
     try {
         await work();
         toast(said);

@@ -7,7 +7,8 @@ import {ago, badge, bytes, el, nodeName, nodeText, number, table} from '../ui.js
 
 export const title = 'Clients';
 
-const PAGE_ROWS = 50, RANKED_MAX = 1000;
+const PAGE_ROWS = 50,
+    RANKED_MAX = 1000;
 let found = {}; // the last search, for the way back from a client
 
 function showList(root, route, context) {
@@ -23,100 +24,79 @@ function showList(root, route, context) {
     const chosen = route.query.sort === 'backlog' ? 'backlog' : (route.query.online ?? '');
     const which = el(
         'select',
-        {'aria-label' : 'Which sessions'},
+        {'aria-label': 'Which sessions'},
         [
-            [ '', 'All sessions' ],
-            [ 'true', 'Connected only' ],
-            [ 'backlog', 'Largest backlog first' ],
-        ].map(([ value, text ]) => el('option', {value, selected : value === chosen}, text)),
+            ['', 'All sessions'],
+            ['true', 'Connected only'],
+            ['backlog', 'Largest backlog first'],
+        ].map(([value, text]) => el('option', {value, selected: value === chosen}, text)),
     );
     const total = el('span', {class: 'dim total', role: 'status'}),
         missing = el('p', {class: 'banner', hidden: true});
     const client = {
-        title : 'Client',
-        value : (s) => el('a', {href : context.link('clients', [ s.clientId ]), class : 'main'},
-                          name(s.clientId, 80)),
+        title: 'Client',
+        value: (s) => el('a', {href: context.link('clients', [s.clientId]), class: 'main'}, name(s.clientId, 80)),
     };
     const user = {
-        title : 'User',
-        value : (s) => (s.userId ? name(s.userId, 40) : el('span', {class : 'dim'}, '–')),
-        wide : true,
+        title: 'User',
+        value: (s) => (s.userId ? name(s.userId, 40) : el('span', {class: 'dim'}, '–')),
+        wide: true,
     };
-    function showMissing(page)
-    {
+    function showMissing(page) {
         missing.hidden = !page.incomplete && !page.partial;
-        missing.textContent =
-            page.incomplete
-                ? `Nodes that do not answer: ${page.incomplete.map(nodeText).join(', ')}. ` +
-                      'Their connected clients are missing here.'
-                : 'A node runs an older version. Queues may be missing here.';
+        missing.textContent = page.incomplete
+            ? `Nodes that do not answer: ${page.incomplete.map(nodeText).join(', ')}. ` +
+              'Their connected clients are missing here.'
+            : 'A node runs an older version. Queues may be missing here.';
     }
     const backlog = table({
-        columns : [
+        columns: [
             client,
-            {
-                title : 'State',
-                value : (q) => (q.kind === 'shared' ? badge('idle', 'shared') : stateOf(q))
-            },
+            {title: 'State', value: (q) => (q.kind === 'shared' ? badge('idle', 'shared') : stateOf(q))},
             user,
-            {title : 'Oldest', value : (q) => ago(q.oldestAt), wide : true},
-            {title : 'Size', value : (q) => bytes(q.queuedBytes), number : true, wide : true},
-            {title : 'Dropped', value : (q) => number(q.dropped), number : true, wide : true},
-            {title : 'Waiting', value : (q) => number(q.queued), number : true},
+            {title: 'Oldest', value: (q) => ago(q.oldestAt), wide: true},
+            {title: 'Size', value: (q) => bytes(q.queuedBytes), number: true, wide: true},
+            {title: 'Dropped', value: (q) => number(q.dropped), number: true, wide: true},
+            {title: 'Waiting', value: (q) => number(q.queued), number: true},
         ],
-        load : async (from = 0) => {
+        load: async (from = 0) => {
             const page = await api('GET', '/queues', {
-                tenant_id : context.tenant,
-                contains : search.value.trim() || null,
-                limit : Math.min(from + PAGE_ROWS + 1, RANKED_MAX),
+                tenant_id: context.tenant,
+                contains: search.value.trim() || null,
+                limit: Math.min(from + PAGE_ROWS + 1, RANKED_MAX),
             });
             const end = from + PAGE_ROWS;
             showMissing(page);
-            return {
-                rows : page.queues.slice(from, end),
-                after : end < page.queues.length ? end : undefined
-            };
+            return {rows: page.queues.slice(from, end), after: end < page.queues.length ? end : undefined};
         },
-        empty : () => (search.value ? 'No queue matches.' : 'No messages wait.'),
+        empty: () => (search.value ? 'No queue matches.' : 'No messages wait.'),
     });
     const list = table({
-        columns : [
+        columns: [
             client,
-            {title : 'State', value : stateOf},
+            {title: 'State', value: stateOf},
             user,
-            {
-                title : 'Address',
-                value : (s) => el('span', {class : 'address'}, s.address ?? '–'),
-                wide : true
-            },
-            {title : 'Node', value : (s) => nodeName(s.node), wide : true},
-            {
-                title : 'Since',
-                value : (s) => ago(s.online ? s.connectedAt : s.inbox?.detachedAt),
-                wide : true
-            },
-            {title : 'Waiting', value : (s) => number(queueOf(s)), number : true},
+            {title: 'Address', value: (s) => el('span', {class: 'address'}, s.address ?? '–'), wide: true},
+            {title: 'Node', value: (s) => nodeName(s.node), wide: true},
+            {title: 'Since', value: (s) => ago(s.online ? s.connectedAt : s.inbox?.detachedAt), wide: true},
+            {title: 'Waiting', value: (s) => number(queueOf(s)), number: true},
         ],
-        load : async (after) => {
+        load: async (after) => {
             const page = await api('GET', '/sessions', {
-                tenant_id : context.tenant,
-                contains : search.value.trim() || null,
-                online : which.value || null,
-                limit : PAGE_ROWS,
-                after : after ?? null,
+                tenant_id: context.tenant,
+                contains: search.value.trim() || null,
+                online: which.value || null,
+                limit: PAGE_ROWS,
+                after: after ?? null,
             });
             showMissing(page);
             return {rows: page.sessions, after: page.after};
         },
-        empty : () =>
-            (search.value || which.value ? 'No client matches.' : 'No client has connected yet.'),
+        empty: () => (search.value || which.value ? 'No client matches.' : 'No client has connected yet.'),
     });
     let timer;
     function changed() {
-        found = {
-            search : search.value.trim(),
-            [which.value === 'backlog' ? 'sort' : 'online'] : which.value
-        };
+        found = {search: search.value.trim(), [which.value === 'backlog' ? 'sort' : 'online']: which.value};
         history.replaceState(null, '', context.link('clients', [], found));
         clearTimeout(timer);
         timer = setTimeout(() => again(), 200);
@@ -124,14 +104,12 @@ function showList(root, route, context) {
     search.addEventListener('input', changed);
     which.addEventListener('change', changed);
     const place = el('div');
-    root.append(el('section', {class : 'card'},
-                   el('div', {class : 'bar tools'}, search, which, total), missing, place));
+    root.append(el('section', {class: 'card'}, el('div', {class: 'bar tools'}, search, which, total), missing, place));
     let shown = '';
     const again = context.refresh(10, async () => {
         const what = search.value + which.value;
         const current = which.value === 'backlog' ? backlog : list;
-        if (place.firstChild !== current.element)
-            place.replaceChildren(current.element);
+        if (place.firstChild !== current.element) place.replaceChildren(current.element);
         await current.reload(what !== shown);
         shown = what;
     });

@@ -29,8 +29,7 @@ const milliseconds = (usec) =>
     usec < 10000 ? `${Number((usec / 1000).toPrecision(2))} ms` : `${Math.round(usec / 1000)} ms`;
 
 // Short enough for an axis
-const compact = (v) =>
-    (v < 1e5 ? number(Math.round(v)) : v.toLocaleString('en', {notation : 'compact'}));
+const compact = (v) => (v < 1e5 ? number(Math.round(v)) : v.toLocaleString('en', {notation: 'compact'}));
 
 // The samples of all nodes.  Those of a node that has died stay as long as the page is open.
 class History {
@@ -50,13 +49,13 @@ class History {
                 const t = Math.floor((now - n.ageMs) / this.period) - (n.connections.length - 1 - i);
                 known.set(t, {
                     connections,
-                    published : n.publishedPerSecond[i],
-                    sent : n.sentPerSecond[i],
-                    stored : n.storedPerSecond[i],
-                    acknowledged : (n.acknowledgedPerSecond ?? n.storedPerSecond)[i],
-                    latency : n.latencyMicroseconds[i],
-                    queued : n.queued?.[i] ?? 0, // older versions have neither
-                    dropped : n.dropped?.[i] ?? 0,
+                    published: n.publishedPerSecond[i],
+                    sent: n.sentPerSecond[i],
+                    stored: n.storedPerSecond[i],
+                    acknowledged: (n.acknowledgedPerSecond ?? n.storedPerSecond)[i],
+                    latency: n.latencyMicroseconds[i],
+                    queued: n.queued?.[i] ?? 0, // older versions have neither
+                    dropped: n.dropped?.[i] ?? 0,
                 });
             });
             for (const t of known.keys()) if (t * this.period < now - HOUR - this.period) known.delete(t);
@@ -68,12 +67,9 @@ class History {
             points = [];
         for (let t = last - HOUR / this.period + 1; t <= last; t++) {
             // the period of one node may begin a moment later than that of another
-            const samples =
-                [...this.nodes ]
-                    .map(([ id,
-                            known ]) => [id, known.get(t) ?? (known.has(t - 1) &&
-                                                              {...known.get(t - 1), dropped : 0})])
-                    .filter(([, s ]) => s);
+            const samples = [...this.nodes]
+                .map(([id, known]) => [id, known.get(t) ?? (known.has(t - 1) && {...known.get(t - 1), dropped: 0})])
+                .filter(([, s]) => s);
             if (samples.length) points.push({t: t * this.period, nodes: Object.fromEntries(samples)});
         }
         return points;
@@ -108,36 +104,35 @@ function tile(name, value, more, kind) {
 const withNames = (text) => text.replace(/\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b/g, nodeText);
 
 // Links to the clients of an alarm about dropped messages, and the way to end it.
-function dropActions(alarm, context, changed)
-{
-    const acknowledge = () => act(
-        {
-            title : 'Acknowledge the dropped messages?',
-            action : 'Acknowledge',
-            text : 'This ends all alarms about dropped messages. The next drop raises one again.',
-        },
-        () => api('DELETE', '/drops/alarms'),
-        'Ended the alarms.',
-        changed,
-    );
+function dropActions(alarm, context, changed) {
+    const acknowledge = () =>
+        act(
+            {
+                title: 'Acknowledge the dropped messages?',
+                action: 'Acknowledge',
+                text: 'This ends all alarms about dropped messages. The next drop raises one again.',
+            },
+            () => api('DELETE', '/drops/alarms'),
+            'Ended the alarms.',
+            changed,
+        );
     return el(
         'div',
-        {class : 'bar'},
-        alarm.clients.filter((c) => c.tenantId === context.tenant)
-            .map((c) => el('a', {href : context.link('clients', [ c.clientId ])},
-                           clientName(c.clientId, 40))),
+        {class: 'bar'},
+        alarm.clients
+            .filter((c) => c.tenantId === context.tenant)
+            .map((c) => el('a', {href: context.link('clients', [c.clientId])}, clientName(c.clientId, 40))),
         context.may('operate') && button('Acknowledge…', acknowledge),
     );
 }
 
 // Alarms with the same remedy belong together.
-function alarmRows(alarms, context, changed)
-{
+function alarmRows(alarms, context, changed) {
     const groups = Object.values(Object.groupBy(alarms, (a) => `${a.level} ${a.cause} ${a.do}`));
-    return groups.map(
-        (group) => el(
+    return groups.map((group) =>
+        el(
             'div',
-            {class : `alarm ${group[0].level}`},
+            {class: `alarm ${group[0].level}`},
             badge(group[0].level === 'critical' ? 'bad' : 'warn', group[0].level),
             el(
                 'div',
@@ -149,11 +144,11 @@ function alarmRows(alarms, context, changed)
                         null,
                         el('summary', null, `and ${group.length - 1} more`),
                         group.slice(1).map((a) => el('div', null, withNames(a.what))),
-                        ),
+                    ),
                 el('p', null, group[0].do),
                 group[0].cause && dropActions(group[0], context, changed),
-                ),
             ),
+        ),
     );
 }
 
@@ -173,39 +168,38 @@ export function show(root, route, context) {
         empty: 'no publish with QoS 1 or 2',
     });
     const backlog = plot({
-        title :
-            el('a', {href : context.link('clients', [], {sort : 'backlog'})}, 'Queued messages'),
-        format : compact,
-        least : 10,
+        title: el('a', {href: context.link('clients', [], {sort: 'backlog'})}, 'Queued messages'),
+        format: compact,
+        least: 10,
     });
-    const drops = plot({title : 'Dropped messages of QoS 1 and 2', format : compact, least : 10});
+    const drops = plot({title: 'Dropped messages of QoS 1 and 2', format: compact, least: 10});
     root.append(
         alarms,
         tiles,
-        el('div', {class : 'grid plots rates'}, messages.element, clients.element, latency.element),
-        el('div', {class : 'grid plots backlog'}, backlog.element, drops.element),
+        el('div', {class: 'grid plots rates'}, messages.element, clients.element, latency.element),
+        el('div', {class: 'grid plots backlog'}, backlog.element, drops.element),
         card(
             'Nodes',
             el(
                 'div',
-                {class : 'scroll'},
+                {class: 'scroll'},
                 el(
                     'table',
                     null,
                     tableHead(
-                        [ 'Node' ],
-                        [ 'State' ],
-                        [ 'Clients', 'number' ],
-                        [ 'CPU', 'number wide' ],
-                        [ 'Memory', 'number' ],
-                        [ 'Disk free', 'number wide' ],
-                        [ 'Leads', 'number wide' ],
-                        [ 'Uptime', 'number wide' ],
-                        ),
-                    nodes,
+                        ['Node'],
+                        ['State'],
+                        ['Clients', 'number'],
+                        ['CPU', 'number wide'],
+                        ['Memory', 'number'],
+                        ['Disk free', 'number wide'],
+                        ['Leads', 'number wide'],
+                        ['Uptime', 'number wide'],
                     ),
+                    nodes,
                 ),
             ),
+        ),
     );
     showBusy(root, context);
     root.append(
@@ -316,13 +310,13 @@ export function show(root, route, context) {
         );
         backlog.update(
             span,
-            [ 'waiting' ],
-            points.map(({t, nodes : n}) => ({t, values : [ sum(n, 'queued') ]})),
+            ['waiting'],
+            points.map(({t, nodes: n}) => ({t, values: [sum(n, 'queued')]})),
         );
         drops.update(
             span,
-            [ `in ${history.period / 1000} s` ],
-            points.map(({t, nodes : n}) => ({t, values : [ sum(n, 'dropped') ]})),
+            [`in ${history.period / 1000} s`],
+            points.map(({t, nodes: n}) => ({t, values: [sum(n, 'dropped')]})),
         );
         fill(
             tiles,

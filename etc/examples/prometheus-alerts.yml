@@ -68,7 +68,7 @@ groups:
       - alert: BilrostBacklogGrows
         expr: >
           sum(mqtt_psession_queued_gauge{job="bilrost"}) > 100000
-          and sum(mqtt_psession_queued_gauge{job="bilrost"}) > 1.1 * sum(mqtt_psession_queued_gauge{job="bilrost"} offset 15m)
+          and sum(delta(mqtt_psession_queued_gauge{job="bilrost"}[15m])) > 0
         for: 15m
         labels: { severity: warning }
         annotations:

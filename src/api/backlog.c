@@ -36,7 +36,9 @@ void api_put_queue(struct buf *b, const struct stores_session_info *s)
     api_put_text(b, "kind", s->is_group ? STR("shared") : STR("persistent"));
     if (s->user.n)
         api_put_text(b, "userId", s->user);
-    if (!s->is_group)
+    if (s->is_group)
+        api_put_number(b, "members", s->member_count);
+    else
         api_put_bool(b, "online", s->detached_ms == 0);
     api_put_number(b, "queued", s->queue_count + s->qos0_count);
     api_put_number(b, "queuedBytes", s->bytes);

@@ -20,8 +20,7 @@ struct queue_request {
     struct stores_session session; /* owns its names */
     /* for a page of messages */
     bool is_qos0;
-    uint64_t seq;         /* of the last message that was shown */
-    uint64_t last_seq[2]; /* by is_qos0: of the last queued message; 0: the queue is empty */
+    uint64_t seq; /* of the last message that was shown */
     uint64_t left;
     size_t payload_max;
     struct buf json;
@@ -77,7 +76,16 @@ static void put_position(struct queue_request *q, const char *name)
     buf_printf(&q->json, "\"%s%llu\"", q->is_qos0 ? QOS0_MARK : "", (unsigned long long)q->seq);
 }
 
-static void page_continue(struct queue_request *q);
+static void page_end(struct queue_request *q, bool is_more)
+{
+    buf_put_u8(&q->json, ']');
+    if (is_more)
+        put_position(q, "after");
+    buf_put_u8(&q->json, '}');
+    request_end(q, OUTCOME_OK);
+}
+
+static void page_fetch(struct queue_request *q);
 
 static void on_fetched(void *arg, const struct stores_fetched *f)
 {
@@ -86,9 +94,11 @@ static void on_fetched(void *arg, const struct stores_fetched *f)
         request_end(q, f->outcome != OUTCOME_OK ? f->outcome : OUTCOME_E_STOPPED);
         return;
     }
-    if (f->count == 0) /* the client has taken the rest */
-        q->seq = q->last_seq[q->is_qos0];
-    for (size_t i = 0; i < f->count && q->left > 0; i++, q->left--) {
+    for (size_t i = 0; i < f->count; i++, q->left--) {
+        if (q->left == 0 || q->json.n >= ANSWER_BYTES_MAX) {
+            page_end(q, /*is_more=*/true);
+            return;
+        }
         struct codec_msg m = *f->delivery[i].msg;
         m.qos = f->delivery[i].qos;
         q->seq = f->delivery[i].seq;
@@ -96,27 +106,36 @@ static void on_fetched(void *arg, const struct stores_fetched *f)
         put_position(q, "position");
         buf_put_u8(&q->json, '}');
     }
-    page_continue(q);
-}
-
-/* Fetches further messages, or sends the page. */
-static void page_continue(struct queue_request *q)
-{
-    if (!q->is_qos0 && q->seq >= q->last_seq[0]) {
+    if (f->count == 0 && q->is_qos0) {
+        page_end(q, /*is_more=*/false);
+        return;
+    }
+    if (f->count == 0) {
         q->is_qos0 = true;
         q->seq = 0;
     }
-    bool is_more = q->seq < q->last_seq[q->is_qos0];
-    if (is_more && q->left > 0 && q->json.n < ANSWER_BYTES_MAX) {
-        stores_fetch(q->stores, &q->session, q->is_qos0, q->seq + 1, (uint32_t)q->left, on_fetched,
-                     q);
+    page_fetch(q);
+}
+
+/* One message more than the page needs tells whether another page follows. */
+static void page_fetch(struct queue_request *q)
+{
+    stores_fetch(q->stores, &q->session, q->is_qos0, q->seq + 1, (uint32_t)q->left + 1, on_fetched,
+                 q);
+}
+
+static void oldest_found(void *arg, uint64_t published_ms)
+{
+    struct queue_request *q = arg;
+    if (!q->request->api) {
+        request_end(q, OUTCOME_E_STOPPED);
         return;
     }
-    buf_put_u8(&q->json, ']');
-    if (is_more)
-        put_position(q, "after");
-    buf_put_u8(&q->json, '}');
-    request_end(q, OUTCOME_OK);
+    if (published_ms)
+        api_put_number(&q->json, "oldestAt", published_ms);
+    api_put_key(&q->json, "messages");
+    buf_put_u8(&q->json, '[');
+    page_fetch(q);
 }
 
 static void show_found(void *arg, enum outcome o, const struct stores_session_info *s)
@@ -124,13 +143,9 @@ static void show_found(void *arg, enum outcome o, const struct stores_session_in
     struct queue_request *q = arg;
     if (!accept_queue(q, o, s))
         return;
-    q->last_seq[0] = s->queue_count ? s->last_seq : 0;
-    q->last_seq[1] = s->qos0_count ? s->qos0_last_seq : 0;
     buf_put_u8(&q->json, '{');
     api_put_queue(&q->json, s);
-    api_put_key(&q->json, "messages");
-    buf_put_u8(&q->json, '[');
-    page_continue(q);
+    stores_queue_oldest(q->stores, q->session.tenant, s, oldest_found, q);
 }
 
 void api_queue_show(struct api_request *req)
@@ -142,7 +157,8 @@ void api_queue_show(struct api_request *req)
     size_t payload_max, skip = is_qos0 ? strlen(QOS0_MARK) : 0;
     if (!api_header_number(req, &limit, &left) || !api_header_payload_max(req, &payload_max))
         return;
-    if (after.n && !str_to_u64(str_view(after.p + skip, after.n - skip), &seq)) {
+    if (after.n &&
+        (!str_to_u64(str_view(after.p + skip, after.n - skip), &seq) || seq == UINT64_MAX)) {
         api_reply_text(req, 400, "after must be a position in the queue");
         return;
     }

@@ -16,6 +16,7 @@
 #include "base/hash.h"
 #include "base/mem.h"
 #include "broker/visit_priv.h"
+#include "stores/group.h"
 
 #define SUM_USEC (5 * USEC_SEC)
 /* Limits of all loops together, as one loop may lead all ranges.  journald accepts 333 lines per
@@ -25,8 +26,7 @@
 #define LEDGER_BYTES_MAX ((size_t)24 << 20)
 #define LEDGER_BYTES_MAX_QOS0 ((size_t)1 << 20)
 #define LOGGED_MAX 256u /* entries of one cause that are kept after their line */
-#define STOP_LINES_MAX 1000u                /* clients that a loop names when it stops */
-#define GROUP_PREFIX 0xFF                   /* of the queue of a shared subscription in the store */
+#define STOP_LINES_MAX 1000u /* clients that a loop names when it stops */
 
 struct entry {
     struct list link;
@@ -146,7 +146,7 @@ static struct entry *entry_ensure(const struct broker_loop *l, struct ledger *g,
                                   const struct broker_loss *loss)
 {
     struct entry key = {.loss = *loss};
-    if (loss->client.n && (uint8_t)loss->client.p[0] == GROUP_PREFIX)
+    if (str_has_prefix(loss->client, STR(STORES_GROUP_PREFIX)))
         key.loss.client = str_view(loss->client.p + 1, loss->client.n - 1);
     struct entry *e = entry_find(l, g, &key);
     if (likely(e))
@@ -281,6 +281,16 @@ void broker_loss_record(struct broker_loop *l, const struct broker_loss *loss)
         entry_log(l, g, e);
     else if (!net_timer_is_set(&s->timer))
         net_timer_set(l->net, &s->timer, usec_add(now, USEC_SEC));
+}
+
+void broker_loss_record_over_fan_out(struct broker_loop *l, const struct broker_tenant *tenant,
+                                     struct stores_receiver r)
+{
+    broker_loss_record(l, &(struct broker_loss){.tenant = tenant->name,
+                                                .client = r.client,
+                                                .count = 1,
+                                                .cause = BROKER_LOSS_FANOUT_LIMIT,
+                                                .is_qos0 = r.qos == 0});
 }
 
 /* ---- reports ---- */

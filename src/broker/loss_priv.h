@@ -18,6 +18,10 @@ struct broker_loss {
  * sums.  Copies the names.  A call for a known client costs one lookup in a hash table. */
 void broker_loss_record(struct broker_loop *l, const struct broker_loss *loss);
 
+/* The same for one receiver above a fan-out limit. */
+void broker_loss_record_over_fan_out(struct broker_loop *l, const struct broker_tenant *tenant,
+                                     struct stores_receiver r);
+
 void broker_loss_init(struct broker_loop *l);
 /* Logs the sums that are not logged yet. */
 void broker_loss_deinit(struct broker_loop *l);

@@ -427,11 +427,7 @@ struct stores_receiver *broker_publishing_admit_receivers(struct broker_publishi
         fan_out_throttled(p, BROKER_EV_PERSISTENT_FANOUT_BYTES_THROTTLED);
     }
     for (size_t i = admitted; i < all; i++)
-        broker_loss_record(p->loop, &(struct broker_loss){.tenant = p->tenant->name,
-                                                          .client = r[i].client,
-                                                          .count = 1,
-                                                          .cause = BROKER_LOSS_FANOUT_LIMIT,
-                                                          .is_qos0 = r[i].qos == 0});
+        broker_loss_record_over_fan_out(p->loop, p->tenant, r[i]);
     *out_count = admitted;
     if (admitted > 0)
         broker_metric_observe(broker_loop_metrics(p->loop, p->tenant), BROKER_M_PFANOUT,
@@ -500,16 +496,10 @@ static size_t admit_groups(struct broker_publishing *p, const struct broker_targ
     if (likely(t->group_count <= max))
         return t->group_count;
     fan_out_throttled(p, BROKER_EV_GROUP_FANOUT_THROTTLED);
-    for (size_t i = max; i < t->group_count; i++) {
-        struct str queue =
-            broker_share_queue(net_loop_arena(p->loop->net), &t->group[i], p->msg).client;
-        broker_loss_record(p->loop,
-                           &(struct broker_loss){.tenant = p->tenant->name,
-                                                 .client = str_view(queue.p + 1, queue.n - 1),
-                                                 .count = 1,
-                                                 .cause = BROKER_LOSS_FANOUT_LIMIT,
-                                                 .is_qos0 = p->msg->qos == 0});
-    }
+    for (size_t i = max; i < t->group_count; i++)
+        broker_loss_record_over_fan_out(
+            p->loop, p->tenant,
+            broker_share_queue(net_loop_arena(p->loop->net), &t->group[i], p->msg));
     return max;
 }
 

@@ -278,10 +278,13 @@ static void show_queues(const struct codec_json *j, uint64_t now_ms, struct buf 
     char text[24];
     ctl_table_begin(&t, "QUEUE|KIND|STATE|USER|MESSAGES|SIZE|OLDEST|DROPPED");
     for (size_t i = 0; i < codec_json_count(list); i++) {
-        const struct codec_json *q = codec_json_at(list, i), *online = GET(q, "online");
+        const struct codec_json *q = codec_json_at(list, i), *members = GET(q, "members");
         ctl_table_put(&t, text_of(q, "clientId"));
         ctl_table_put(&t, text_of(q, "kind"));
-        ctl_table_put(&t, str_of(!online ? "" : codec_json_bool(online) ? "connected" : "away"));
+        if (members)
+            ctl_table_printf(&t, "%llu connected", (unsigned long long)codec_json_u64(members));
+        else
+            ctl_table_put(&t, codec_json_bool(GET(q, "online")) ? STR("connected") : STR("away"));
         ctl_table_put(&t, text_of(q, "userId"));
         put_number(&t, q, "queued");
         ctl_table_put(&t, ctl_format_size(codec_json_u64(GET(q, "queuedBytes")), text));

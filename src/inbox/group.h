@@ -15,6 +15,7 @@
 /* The queue of an $oshare subscription has so many lanes. inbox_receiver.options selects one. A lane
  * keeps its order, as only one member at a time has leases of it. */
 #define INBOX_LANES 256u
+#define INBOX_LANE_SHIFT 56 /* a seq has the lane in its top byte */
 
 struct inbox_join {
     struct str tenant, group;

@@ -5,8 +5,6 @@
 #include "inbox/group.h"
 #include "inbox/inbox_priv.h"
 
-#define INBOX_LANE_SHIFT 56 /* a seq has the lane in its top byte */
-
 struct inbox_member {
     struct list leases; /* by number */
     struct inbox_owner owner;

@@ -147,7 +147,7 @@ void inbox_session_list(const struct inbox_machine *m, const struct inbox_fields
     size_t at = 0;
     p.session = mem_new(p.max * sizeof *p.session);
     for (const struct inbox_session *s; t != NULL && (s = map_next(&m->sessions, &at)) != NULL;)
-        if (s->tenant == t && inbox_session_group(s) == NULL && is_listed(f, s))
+        if (s->tenant == t && is_listed(f, s))
             page_put(&p, s);
     buf_put_u8(reply, (p.is_more ? LIST_MORE : 0) | (p.is_ranked ? LIST_RANKED : 0));
     struct buf entry = {0};

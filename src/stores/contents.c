@@ -11,6 +11,7 @@
 
 #include "base/mem.h"
 #include "codec/msg.h"
+#include "inbox/group.h"
 #include "retain/retain.h"
 #include "stores/op_priv.h"
 #include "stores/stores_priv.h"
@@ -41,13 +42,12 @@ static struct stores_session_info session_info_of(struct net_loop *l, struct str
     return (struct stores_session_info){
         .client = client,
         .incarnation = s->incarnation,
-        .attach_seq = s->attach_seq,
+        .attach_seq = inbox_is_group(client) ? 0 : s->attach_seq, /* would name a member */
         .created_ms = date_ms(l, s->created_hlc),
         .detached_ms = uuid_is_zero(&s->owner.node) ? date_ms(l, s->detached_hlc) : 0,
         .queue_count = s->next > s->acked ? s->next - s->acked - 1 : 0,
         .qos0_count = s->qos0_next > s->qos0_acked ? s->qos0_next - s->qos0_acked - 1 : 0,
-        .last_seq = s->next - 1,
-        .qos0_last_seq = s->qos0_next - 1,
+        .member_count = s->member_count,
         .is_group = inbox_is_group(client),
         .bytes = s->bytes,
         .expiry_sec = s->expiry_sec,
@@ -155,15 +155,29 @@ void stores_session_key(struct buf *out, struct str tenant, struct str client)
 }
 
 struct oldest_request {
-    struct net_loop *net;
+    struct stores_client *client;
+    struct stores_session session; /* owns its names */
+    uint64_t hlc;                  /* the lowest so far; 0: none */
     stores_oldest_cb *cb;
     void *arg;
 };
 
+/* The oldest message of a shared subscription is the first one of any lane. */
 static void oldest_fetched(void *arg, const struct stores_fetched *f)
 {
     struct oldest_request *request = arg;
-    request->cb(request->arg, f->count > 0 ? date_ms(request->net, f->delivery[0].msg->hlc) : 0);
+    if (f->count > 0) {
+        uint64_t hlc = f->delivery[0].msg->hlc, lane = f->delivery[0].seq >> INBOX_LANE_SHIFT;
+        request->hlc = request->hlc && request->hlc < hlc ? request->hlc : hlc;
+        if (inbox_is_group(request->session.client) && lane + 1 < INBOX_LANES) {
+            stores_fetch(request->client, &request->session, /*is_qos0=*/false,
+                         (lane + 1) << INBOX_LANE_SHIFT, 1, oldest_fetched, request);
+            return;
+        }
+    }
+    request->cb(request->arg, request->hlc ? date_ms(request->client->net, request->hlc) : 0);
+    mem_free((void *)(uintptr_t)request->session.tenant.p);
+    mem_free((void *)(uintptr_t)request->session.client.p);
     mem_free(request);
 }
 
@@ -173,9 +187,9 @@ void stores_queue_oldest(struct stores_client *c, struct str tenant,
                          const struct stores_session_info *s, stores_oldest_cb *cb, void *arg)
 {
     struct oldest_request *request = mem_new(sizeof *request);
-    struct stores_session session = {tenant, s->client, s->incarnation, s->attach_seq};
-    *request = (struct oldest_request){c->net, cb, arg};
-    stores_fetch(c, &session, s->queue_count == 0, /*seq=*/0, 1, oldest_fetched, request);
+    *request = (struct oldest_request){
+        c, {str_dup(tenant), str_dup(s->client), s->incarnation, s->attach_seq}, 0, cb, arg};
+    stores_fetch(c, &request->session, s->queue_count == 0, /*seq=*/0, 1, oldest_fetched, request);
 }
 
 /* ---- iteration over ranges ---- */

@@ -21,7 +21,6 @@ struct stores_session_info {
     uint64_t created_ms, detached_ms;
     /* messages that are not acknowledged, and those of the QoS 0 queue */
     uint64_t queue_count, qos0_count;
-    uint64_t last_seq, qos0_last_seq; /* of the latest message in each */
     uint64_t bytes; /* of both queues */
     uint64_t dropped; /* messages of QoS 1 and 2 that were dropped or purged */
     /* limit: of the messages in each queue at the last attach, or 0; received_count: inbound QoS 2 messages without
@@ -33,6 +32,7 @@ struct stores_session_info {
     struct str user;              /* unknown if a leader of an older version has listed it */
     const struct codec_msg *will; /* only in the answer of stores_session_info_read; NULL: none */
     uint32_t will_delay_sec;
+    uint32_t member_count; /* connected members of a shared subscription */
 };
 
 /* The client identifier, or the filter of a shared subscription as in SUBSCRIBE. */

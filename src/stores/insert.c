@@ -68,7 +68,8 @@ static void record_full_queue(struct insert *insert, struct str client, struct s
 {
     insert->full_user.n = 0;
     buf_put_str(&insert->full_user, user);
-    insert->result.full_client = client;
+    size_t skip = inbox_is_group(client) ? strlen(INBOX_GROUP_PREFIX) : 0;
+    insert->result.full_client = str_view(client.p + skip, client.n - skip);
     insert->result.full_user = buf_str(&insert->full_user);
 }
 

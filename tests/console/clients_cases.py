@@ -130,6 +130,22 @@ def test_queue_is_found_shown_and_purged(w):
     w.wait_text_gone("backlog-long", ".alarms")
 
 
+def test_queue_of_a_shared_subscription(w):
+    group = "$share/crew/work/#"
+    stored(w, "member", group).disconnect()
+    c = client(w, "sender", 2)
+    for i in range(3):
+        c.publish("work/%d" % i, "job", 1)
+    w.sign_in("ann", route="#/clients?sort=backlog&search=crew")
+    w.click("td a", group)
+    w.wait_text("work/2", ".queued")
+    w.wait_text("Connected members\n0")
+    w.picture("queue-shared")
+    w.click(".queued button", "Purge the queue…")
+    confirm(w, "Purge")
+    w.wait_text("3: an operator purged the queue", ".grid")
+
+
 def test_operator_subscribes_for_a_client(w):
     c = client(w, "subscriber", 3)
     w.sign_in("oda", route="#/clients/subscriber")

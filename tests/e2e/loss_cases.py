@@ -46,6 +46,18 @@ def logged(nodes, text):
     return sum(int(re.search(r"dropped (\d+) message", x).group(1)) for x in lines)
 
 
+def all_messages(port, name, limit):
+    """Reads a queue in pages of this size."""
+    page = api_get(port, "/queue", client_id=name, limit=limit, payload="true", **T)
+    messages = page["messages"]
+    while "after" in page:
+        assert len(page["messages"]) == limit
+        page = api_get(port, "/queue", client_id=name, limit=limit, payload="true", after=page["after"], **T)
+        assert page["messages"]
+        messages = messages + page["messages"]
+    return messages
+
+
 def purge(port, name):
     status, text = api_request(port, "DELETE", "/queue", token=ADMIN, client_id=name, **T)
     assert status == 200, text
@@ -101,12 +113,7 @@ def test_queues_are_ranked_shown_and_purged(w):
     assert [q[0] for q in ranking(limit=1) + ranking(contains="wa")] == ["hung", "away"]
     assert re.search(r"^away +persistent +away +- +10 .* \d+ s +-$", checked_output(ctl(w, nodes[1], "queue", "list")), re.M)
     for limit in (1, 3, 7, 10):
-        page = api_get(ports[1], "/queue", client_id="away", limit=limit, payload="true", **T)
-        messages = page["messages"]
-        while "after" in page:
-            assert len(page["messages"]) == limit
-            page = api_get(ports[2], "/queue", client_id="away", limit=limit, payload="true", after=page["after"], **T)
-            messages += page["messages"]
+        messages = all_messages(ports[limit % 3], "away", limit)
         assert [(m["topic"], m["qos"], m["bytes"], m["payload"]) for m in messages] == \
             [("a/1", 1, 2, "m%d" % i) for i in range(7)] + [("a/0", 0, 2, "m%d" % i) for i in range(3)], messages
     assert abs(messages[0]["publishedAt"] / 1000 - time.time()) < 600
@@ -126,6 +133,39 @@ def test_queues_are_ranked_shown_and_purged(w):
     assert hung.message() == ("h", "m0")
     retry(lambda: assert_equal(api_get(ports[0], "/top")["slowest"][-1]["clientId"], "clean"))
     clean.drop()
+
+
+def test_queues_of_shared_subscriptions_have_their_filter_as_name(w):
+    """Everywhere, also in the log. They are not sessions."""
+    n, port = node(w, config="tenants : { default : { SessionInboxSize = 12; MaxGroupFanout = 2; }; };\n")
+    plain, ordered = "$share/g/jobs/#", "$oshare/o/jobs/#"
+    absent(n, port, "away", ordered)
+    worker = subscriber(n, "worker", plain, window=2)
+    publish(n, "jobs/first", 1)
+    time.sleep(0.2)
+    for i in range(13):  # each from another publisher
+        publish(n, "jobs/%d" % i, 1)
+    queues = api_get(port, "/queues", **T)["queues"]
+    assert [(q["clientId"], q["kind"], q["members"], q["queued"], q["dropped"]) for q in queues] == \
+        [(ordered, "shared", 0, 12, 2), (plain, "shared", 1, 12, 2)], queues
+    assert [s["clientId"] for s in api_get(port, "/sessions", **T)["sessions"]] == ["away", "worker"]
+    assert api_get(port, "/tenant", **T)["sessions"] == 2
+    for q in queues:
+        messages = all_messages(port, q["clientId"], 5)
+        assert sorted(m["topic"] for m in messages) == sorted(["jobs/first"] + ["jobs/%d" % i for i in range(11)])
+        assert abs(q["oldestAt"] - min(m["publishedAt"] for m in messages)) < 100, (q, messages)
+    assert re.search(r"^\$share/g/jobs/# +shared +1 connected +- +12 ", checked_output(ctl(w, n, "queue")), re.M)
+    assert checked_output(ctl(w, n, "queue", "purge", plain, "--yes")) == "purged: 12\n"
+    assert all_messages(port, plain, 5) == [] and len(all_messages(port, ordered, 5)) == 12
+    assert drop_alarms(port)["purged"]["what"].endswith(": 12 for " + plain)
+    third = subscriber(n, "third", "$share/h/jobs/#")
+    publish(n, "jobs/last", 1)
+    assert drop_alarms(port)["fanout_limit"]["clients"][0]["clientId"] in (plain, ordered, "$share/h/jobs/#")
+    assert logged([n], "for a shared subscription: an operator purged the queue tenant=default client_id=" + plain) == 12
+    shown = log_of(n) + json.dumps(api_get(port, "/failures", **T), ensure_ascii=False)
+    assert "\\xff" not in shown and "\ufffd" not in shown, shown
+    worker.drop()
+    third.drop()
 
 
 def test_top_shows_the_age_of_the_oldest_message(w):
