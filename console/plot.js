@@ -100,7 +100,8 @@ export function plot({title, format, stack = false, least = 1, empty}) {
         svg.setAttribute('width', width);
         svg.setAttribute(
             'aria-label',
-            `${title.textContent ?? title}: ${names.map((n, i) => `${n} ${format(points.at(-1)?.values[i] ?? 0)}`).join(', ')}`,
+            `${title.textContent ?? title}: ` +
+                names.map((n, i) => `${n} ${format(points.at(-1)?.values[i] ?? 0)}`).join(', '),
         );
         svg.replaceChildren(...parts);
         showValues(near);

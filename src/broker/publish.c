@@ -34,6 +34,7 @@
 #include "broker/forward_priv.h"
 #include "broker/share_priv.h"
 #include "broker/slow_priv.h"
+#include "broker/quota_priv.h"
 #include "broker/top_priv.h"
 #include "broker/trace_priv.h"
 
@@ -313,19 +314,10 @@ static void insert_early(struct broker_publishing *p, const struct stores_receiv
     stores_insert(p->loop->stores, p->tenant->name, p->msg, &from, r, count, early_insert_done, e);
 }
 
-struct stores_queue_limits broker_publish_queue_limits(const struct broker_loop *l,
-                                                       const struct broker_tenant *tenant)
-{
-    const struct session_settings *s = &tenant->loop[l->index].settings->value;
-    return (struct stores_queue_limits){.count_max = (uint64_t)s->session_inbox_size,
-                                        .byte_max = tenant->limits.queue_bytes_max,
-                                        .is_rejecting = s->reject_when_queues_full != 0};
-}
-
 struct stores_origin broker_publishing_origin(const struct broker_publishing *p)
 {
     const struct broker_publish_done *done = p->pending_ack ? &p->pending_ack->done : p->done;
-    return (struct stores_origin){.limits = broker_publish_queue_limits(p->loop, p->tenant),
+    return (struct stores_origin){.limits = broker_quota_queue_limits(p->loop, p->tenant),
                                   .floor = p->exchange_floor,
                                   .cancel_group = p->token ? p->from_conn_id : 0,
                                   .is_will = done && done->is_needed};

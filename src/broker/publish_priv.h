@@ -31,7 +31,3 @@ void broker_publish_message(struct broker_loop *l, struct broker_tenant *tenant,
  * not store the message. */
 void broker_publish_live(struct broker_loop *l, struct broker_tenant *tenant,
                          const struct codec_msg *msg);
-
-/* For stores_insert. */
-struct stores_queue_limits broker_publish_queue_limits(const struct broker_loop *l,
-                                                       const struct broker_tenant *tenant);

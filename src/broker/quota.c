@@ -65,3 +65,12 @@ bool broker_quota_admit_subscription(const struct broker_conn *c,
     ++*added;
     return true;
 }
+
+struct stores_queue_limits broker_quota_queue_limits(const struct broker_loop *l,
+                                                     const struct broker_tenant *tenant)
+{
+    const struct session_settings *s = &tenant->loop[l->index].settings->value;
+    return (struct stores_queue_limits){.count_max = (uint64_t)s->session_inbox_size,
+                                        .byte_max = tenant->limits.queue_bytes_max,
+                                        .is_rejecting = s->reject_when_queues_full != 0};
+}

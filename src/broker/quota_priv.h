@@ -1,4 +1,4 @@
-/* Limits for what a tenant stores in the whole cluster: sessions and subscriptions.
+/* Limits for what a tenant stores in the whole cluster: sessions, subscriptions and queues.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
@@ -14,3 +14,7 @@ void broker_quota_check_session(struct broker_conn *c, struct str client_id,
  * the same packet; the function counts this one. */
 bool broker_quota_admit_subscription(const struct broker_conn *c,
                                      const struct codec_topic_filter *f, uint32_t *added);
+
+/* The limits of each queue, for stores_insert. */
+struct stores_queue_limits broker_quota_queue_limits(const struct broker_loop *l,
+                                                     const struct broker_tenant *tenant);

@@ -23,6 +23,7 @@
 #include "base/mem.h"
 #include "broker/deliver_priv.h"
 #include "broker/publish_priv.h"
+#include "broker/quota_priv.h"
 #include "codec/cursor.h"
 #include "dist/index.h"
 
@@ -303,7 +304,7 @@ static bool has_caught_up(const struct broker_inbox_reader *reader)
 static bool has_inbox_room(struct broker_conn *c, uint64_t count, size_t cost)
 {
     struct broker_overtaken *o = c->overtaken;
-    struct stores_queue_limits max = broker_publish_queue_limits(c->loop, c->tenant);
+    struct stores_queue_limits max = broker_quota_queue_limits(c->loop, c->tenant);
     uint64_t stored = stored_count(c);
     if (stored == 0) {
         o->bytes = 0;
@@ -457,7 +458,7 @@ static void insert(struct broker_retained *r, const struct codec_msg *msg, uint8
     c->overtaken->replays++;
     c->overtaken->bytes += codec_msg_cost(msg) + MSG_OVERHEAD;
     r->page.steps_left++;
-    struct stores_origin from = {.limits = broker_publish_queue_limits(c->loop, c->tenant)};
+    struct stores_origin from = {.limits = broker_quota_queue_limits(c->loop, c->tenant)};
     struct insertion *in = mem_new(sizeof(*in));
     *in = (struct insertion){r, overtaken_item(msg->topic),
                              from.limits.byte_max > 0 &&

@@ -16,7 +16,7 @@ def take(args):
         bench = overview_cases.load(w, SECONDS + 60, clients=120, rate=2400)
         time.sleep(SECONDS)
         w.sign_in()
-        w.set_appearance(height=745)  # down to the end of the table of nodes
+        w.set_appearance(height=1020)  # down to the end of the table of nodes
         w.until(lambda: len(w.all(".rates .plot:nth-child(2) .line")) == 3, "no lines")
         time.sleep(6)  # until the second answer, which has the processor time
         w.driver.save_screenshot(args.screenshot)
