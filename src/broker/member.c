@@ -22,6 +22,7 @@
 #include "base/hash.h"
 #include "base/mem.h"
 #include "broker/deliver_priv.h"
+#include "broker/limit_priv.h"
 #include "broker/loss_priv.h"
 #include "dist/index.h"
 
@@ -276,6 +277,8 @@ static int send_to_client(struct broker_member *m, const struct codec_msg *msg, 
                                  .lease = job,
                                  .sub_id = &m->options.sub_id,
                                  .sub_id_count = m->options.sub_id != 0};
+    if (qos > 0)
+        broker_limit_note_output(c, msg);
     return broker_deliver_to(c, &d);
 }
 

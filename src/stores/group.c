@@ -162,7 +162,8 @@ void stores_group_receive(struct stores_client *c, const struct inbox_effect *e)
         (rest.n == 0 || inbox_lease_info_next(&rest, &info))) {
         d = (struct stores_delivery){
             .seq = info.number, .msg = &msg, .lease = stores_group_lease(&info, e->message)};
-        leased.delivery = &d;
+        if (info.number == 0 || stores_admission_admit_push(c, e->message.n))
+            leased.delivery = &d; /* otherwise the member fetches it */
     }
     if ((host->leased != NULL && host->leased(host->arg, c->loop, &leased)) || e->next == 0)
         return;
