@@ -330,7 +330,7 @@ static int deliver_stored(struct session *s, const struct outgoing *o, uint64_t 
     if (f->is_out_of_ids || window_left(s, o->qos) == 0 || !has_output_room(out))
         return SESSION_DELIVER_E_FULL;
     /* messages that the inbox skipped no longer exist */
-    for (uint64_t q = f->head; q < seq && q < f->next; q++)
+    for (uint64_t q = f->head; q < seq && q < f->restored_next; q++)
         if (*phase_at(f, q) == PHASE_UNSENT)
             *phase_at(f, q) = PHASE_DONE;
     while (f->next <= seq)
@@ -624,6 +624,7 @@ void session_outgoing_restore(struct session *s, const struct session_attached *
         f->inflight++;
         pubrel_put(s, session_packet_id_of(seq), 0, out);
     }
+    f->restored_next = f->next;
 }
 
 /* ---- End and checks ---- */

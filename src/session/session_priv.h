@@ -113,6 +113,7 @@ struct session_leased {
 /* Messages to the client that are in flight or queued. */
 struct session_flow {
     uint64_t head, next; /* sequence numbers in flight: head <= seq < next */
+    uint64_t restored_next; /* next after the attach; no later message has the phase UNSENT */
     uint8_t *phase;      /* ring of enum phase, indexed by sequence number */
     uint32_t phase_cap;  /* 0 or a power of two */
     uint32_t inflight;   /* messages that wait for a packet of the client (phases after UNSENT) */
