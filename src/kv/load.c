@@ -88,7 +88,7 @@ static int skip_run(struct load_job *j)
     return r < 0 ? r : ENGINE_STATE_E_MORE;
 }
 
-/* On a worker thread: reads the next part of the rows. */
+/* Reads the next part of the rows, which blocks. */
 static void read_part_work(struct net_worker_job *job)
 {
     struct load_job *j = container_of(job, struct load_job, job);
@@ -139,12 +139,22 @@ static void load_done(struct load_job *j)
     kv_load_finish(r, done);
 }
 
+static void load_part(const struct load_job *j)
+{
+    const struct kv_replica *r = j->replica;
+    for (struct codec_cursor c = codec_cursor_of(buf_str(&j->part)); codec_cursor_left(&c) > 0;) {
+        struct str key = codec_cursor_sized(&c);
+        struct str value = codec_cursor_sized(&c);
+        must(!c.bad);
+        r->home->store->conf.ops->load(r->machine, key, value);
+    }
+}
+
 /* Gives one part of the rows to the machine and requests the next part. */
 static void read_part_done(struct net_worker_job *job)
 {
     struct load_job *j = container_of(job, struct load_job, job);
     struct kv_replica *r = j->replica;
-    struct codec_cursor c = codec_cursor_of(buf_str(&j->part));
     if (r->life.is_closed || job->is_cancelled) {
         load_job_free(j);
         return;
@@ -154,12 +164,7 @@ static void read_part_done(struct net_worker_job *job)
         load_job_free(j);
         return;
     }
-    while (codec_cursor_left(&c) > 0) {
-        struct str key = codec_cursor_sized(&c);
-        struct str value = codec_cursor_sized(&c);
-        must(!c.bad);
-        r->home->store->conf.ops->load(r->machine, key, value);
-    }
+    load_part(j);
     if (j->is_end)
         load_done(j);
     else
@@ -190,19 +195,45 @@ void kv_state_submit_after_flush(struct kv_replica *r, struct kv_state_job *job)
     h->rows.jobs = job;
 }
 
+/* Resets the machine, and returns the job that loads it. */
+static struct load_job *load_job_new(struct kv_replica *r)
+{
+    struct load_job *j = mem_new(sizeof *j);
+    r->life.ref_count++;
+    r->home->store->conf.ops->reset(r->machine, &r->range.bounds);
+    j->replica = r;
+    j->spans = kv_spans_all(&r->spaces, &r->range.bounds);
+    return j;
+}
+
+/* At the start of the node: loads the machine on this thread. Returns false and sets *out_error if the
+ * rows cannot be read. */
+bool kv_load_blocking(struct kv_replica *r, int *out_error)
+{
+    struct load_job *j = load_job_new(r);
+    while (!j->is_end && j->result >= 0) {
+        read_part_work(&j->job);
+        load_part(j);
+    }
+    int result = j->result;
+    load_job_free(j);
+    if (result < 0) {
+        *out_error = result;
+        return false;
+    }
+    r->home->store->conf.ops->loaded(r->machine);
+    kv_replica_set_ready(r, /*is_ready=*/true);
+    return true;
+}
+
 /* Resets the machine and loads it from the rows in the background. Committed entries wait
  * meanwhile. */
 void kv_load_begin(struct kv_replica *r, void (*done)(struct kv_replica *r))
 {
-    struct load_job *j = mem_new(sizeof *j);
-    const struct range_bounds *b = &r->range.bounds;
     kv_replica_set_ready(r, /*is_ready=*/false);
     r->loading.is_paused = true;
-    r->life.ref_count++;
-    r->home->store->conf.ops->reset(r->machine, b);
-    j->replica = r;
+    struct load_job *j = load_job_new(r);
     j->done = done;
-    j->spans = kv_spans_all(&r->spaces, b);
     j->view.loop = r->loop;
     j->view.done = on_view;
     j->view.drop = on_view_dropped;

@@ -337,38 +337,6 @@ static void stored_deinit(struct stored_replicas *f)
     mem_free(f->row);
 }
 
-static bool load_row(void *arg, struct str key, struct str value)
-{
-    struct kv_replica *r = arg;
-    r->home->store->conf.ops->load(r->machine, key, value);
-    return true;
-}
-
-/* Loads all rows of the range into its machine. Blocks. */
-static bool load_blocking(struct kv_replica *r, int *out_error)
-{
-    const struct range_machine_ops *ops = r->home->store->conf.ops;
-    struct kv_spans s = kv_spans_all(&r->spaces, &r->range.bounds);
-    int e = 0;
-    ops->reset(r->machine, &r->range.bounds);
-    for (size_t i = 0; i < s.count && e == 0; i++) {
-        struct engine_scan scan = {.space = s.at[i].space,
-                                   .from = buf_str(&s.at[i].from),
-                                   .to = buf_str(&s.at[i].to),
-                                   .row = load_row,
-                                   .arg = r};
-        e = engine_state_scan(r->home->store->state, NULL, &scan);
-    }
-    kv_spans_free(&s);
-    if (e < 0) {
-        *out_error = e;
-        return false;
-    }
-    ops->loaded(r->machine);
-    kv_replica_set_ready(r, /*is_ready=*/true);
-    return true;
-}
-
 /* Collects the terms of the entries base + 1 .. last, as runs of equal terms. The caller frees
  * *out. */
 static void read_term_runs(struct kv *kv, uint64_t group, struct raft_boot *boot,
@@ -458,7 +426,7 @@ static int open_replica(struct kv_home *h, struct kv_replica_init *init,
     r->log.bytes = g->bytes;
     config_entries_deinit(&configs);
     mem_free(run);
-    if (!r->has_range || load_blocking(r, &e))
+    if (!r->has_range || kv_load_blocking(r, &e))
         return 0;
     kv_meta_close_unreadable(r, e);
     return h->loop->cluster_view ? 0 : e;
@@ -654,7 +622,7 @@ static int open_without_group(struct kv_store *s, struct stored_replica *row)
         struct kv_replica *r = create_at_index_one(h, &init);
         r->life.is_from_split = true;
         kv_meta_create_group(r, false);
-        if (!load_blocking(r, &e)) {
+        if (!kv_load_blocking(r, &e)) {
             kv_meta_close_unreadable(r, e);
             e = h->loop->cluster_view ? 0 : e;
         }

@@ -237,6 +237,7 @@ void kv_read_start_scans(struct kv_home *h); /* at the end of the turn */
 /* Submits a view or sync job after this turn's rows, so that it covers everything applied so
  * far. */
 void kv_state_submit_after_flush(struct kv_replica *r, struct kv_state_job *job);
+must_use bool kv_load_blocking(struct kv_replica *r, int *out_error);
 void kv_load_begin(struct kv_replica *r, void (*fn)(struct kv_replica *r));
 /* Ends a load. Also called directly for a machine that already has all rows. */
 void kv_load_finish(struct kv_replica *r, void (*fn)(struct kv_replica *r));
