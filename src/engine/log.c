@@ -24,7 +24,7 @@ static void conf_defaults(struct engine_log_conf *c)
 {
     c->segment_bytes = c->segment_bytes > 0 ? c->segment_bytes : 16u << 20;
     c->segment_bytes = c->segment_bytes > SEGMENT_BYTES_MIN ? c->segment_bytes : SEGMENT_BYTES_MIN;
-    c->cache_bytes = c->cache_bytes > 0 ? c->cache_bytes : 16u << 20;
+    c->cache_bytes = c->cache_bytes > 0 ? c->cache_bytes : 8u << 20;
     c->queue_bytes_max = c->queue_bytes_max > 0 ? c->queue_bytes_max : 64u << 20;
     c->segment_spare_max = c->segment_spare_max > 0 ? c->segment_spare_max : 2;
     c->segment_spare_max = c->segment_spare_max < SPARE_MAX ? c->segment_spare_max : SPARE_MAX;

@@ -56,7 +56,7 @@ struct engine_log_conf {
     struct engine_fs fs;
     struct uuid node; /* part of every checksum, so a segment of another node is never accepted */
     uint64_t segment_bytes; /* 0: 16 MiB; at least 16 KiB */
-    uint64_t cache_bytes;   /* memory for the most recent batches; 0: 16 MiB */
+    uint64_t cache_bytes;   /* memory for the most recent batches; 0: 8 MiB */
     /* limit of engine_log_admit for bytes that wait to be written; 0: 64 MiB */
     uint64_t queue_bytes_max;
     uint32_t segment_spare_max; /* freed segments kept for reuse; 0: 2 */

@@ -58,7 +58,7 @@ struct engine_state_conf {
      * or batch with an owner ends the wait at once. 0: no wait. */
     usec_t hold_usec;
     uint64_t hold_bytes_max;
-    /* time with hardly any writes after which the space of deleted rows is released; 0: 10 s */
+    /* time with hardly any writes after which the space of deleted rows is released; 0: 5 s */
     usec_t calm_usec;
     uint64_t drop_bytes_per_sec; /* speed limit for the removal of dropped rows; 0: 16 MiB */
     bool is_inline; /* no thread; the owner calls engine_state_step. Only with dir NULL. */

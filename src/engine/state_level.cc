@@ -217,7 +217,7 @@ extern "C" int engine_level_open(const struct engine_state_conf *conf, struct en
     }
     t->compactor = new engine_level_compactor(
         t->db, t->cache,
-        std::chrono::microseconds(conf->calm_usec > 0 ? conf->calm_usec : 10 * USEC_SEC));
+        std::chrono::microseconds(conf->calm_usec > 0 ? conf->calm_usec : 5 * USEC_SEC));
     *out = &t->head;
     return 0;
 }

@@ -136,7 +136,7 @@ void inbox_backlog_remove(struct inbox_apply_ctx *st, struct inbox_session *s, u
     if (end > first)
         memmove(l->note + first, l->note + end, (l->note_count - end) * sizeof *l->note);
     l->note_count -= end - first;
-    inbox_garbage_add(st, s, from, to);
+    inbox_garbage_add(st, s, from, to, bytes);
     s->acked += to - from;
     uint64_t left = l->end_offset - l->acked_offset;
     l->acked_offset += bytes < left ? bytes : left;

@@ -3,7 +3,9 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * 1. A row 'G' names the rows 't' that are still to be deleted. It may outlive its session.
- * 2. No query reads these rows: they are below `acked`, or have the incarnation of an ended session. */
+ * 2. No query reads these rows: they are below `acked`, or have the incarnation of an ended session.
+ * 3. Deleting a row takes more time than delivering its message. So the steps also delete the rows of a
+ *    queue that drains fast, mostly after it is empty. */
 #include "inbox/inbox_priv.h"
 
 #include "base/hash.h"
@@ -11,7 +13,16 @@
 
 #define AT_ONCE_MAX 1024u /* rows that are deleted by the command that removes their messages */
 #define STEP_ROWS 4096u
-#define STEP_MS 16u /* between two steps */
+#define STEP_MS 8u /* between two steps */
+
+/* A queue drains fast if one commit removes many small messages, and many more are left. */
+#define FAST_COMMIT_ROWS 64u
+#define SMALL_ROW_BYTES 1024u
+#define LONG_QUEUE_ROWS 16384u
+#define JOINED_ROWS_MAX 65536u /* a larger row 'G' keeps its key, so that a step finds it */
+#define DRAIN_PAUSE_MS 100u    /* between two steps while a queue drains fast */
+#define DRAINED_MS 500u        /* without a fast commit: the drain has ended */
+#define YIELD_MS 60000u        /* the steps are slow for at most this time */
 
 #define SEQ_LEN 8
 #define SUFFIX_LEN (1 + 8 + SEQ_LEN) /* of a key: letter, incarnation, seq */
@@ -70,18 +81,49 @@ void inbox_garbage_load(struct inbox_machine *m, struct str key, uint64_t from)
     map_put(&m->garbage, hash_str(key, 0), g);
 }
 
-void inbox_garbage_add(struct inbox_apply_ctx *st, const struct inbox_session *s, uint64_t from,
-                       uint64_t to)
+static struct inbox_garbage *garbage_find(const struct inbox_machine *m, struct str key)
 {
-    struct buf *key = &st->m->key;
-    (void)inbox_backlog_key(st->m, s, to);
-    if (to - from <= AT_ONCE_MAX) {
-        delete_rows(st, key, from, to);
+    return map_find(&m->garbage, hash_str(key, 0), garbage_eq, &key);
+}
+
+static void garbage_remove(struct inbox_apply_ctx *st, struct inbox_garbage *g)
+{
+    range_out_del(st->out, key_of(g));
+    must(map_del(&st->m->garbage, hash_str(key_of(g), 0), g));
+    mem_free(g);
+}
+
+/* Returns the key of the row 'G' that ends at this seq. */
+static struct str garbage_key(struct inbox_machine *m, const struct inbox_session *s, uint64_t end)
+{
+    (void)inbox_backlog_key(m, s, end);
+    m->key.p[m->key.n - SUFFIX_LEN] = 'G';
+    return buf_str(&m->key);
+}
+
+void inbox_garbage_add(struct inbox_apply_ctx *st, const struct inbox_session *s, uint64_t from,
+                       uint64_t to, uint64_t bytes)
+{
+    struct inbox_machine *m = st->m;
+    bool is_draining = to + LONG_QUEUE_ROWS <= s->next && bytes <= (to - from) * SMALL_ROW_BYTES;
+    struct inbox_garbage *last = is_draining ? garbage_find(m, garbage_key(m, s, from)) : NULL;
+    bool is_fast = is_draining && to - from >= FAST_COMMIT_ROWS;
+    if (to - from <= AT_ONCE_MAX && !is_fast && last == NULL) {
+        (void)inbox_backlog_key(m, s, to);
+        delete_rows(st, &m->key, from, to);
         return;
     }
-    key->p[key->n - SUFFIX_LEN] = 'G';
-    inbox_garbage_load(st->m, buf_str(key), from);
-    garbage_write(st, buf_str(key), from);
+    if (m->garbage.count == 0)
+        m->garbage_since_ms = hlc_ms(st->in->hlc);
+    if (is_fast)
+        m->drained_ms = hlc_ms(st->in->hlc);
+    if (last != NULL && from - last->from < JOINED_ROWS_MAX) {
+        from = last->from;
+        garbage_remove(st, last);
+    }
+    struct str key = garbage_key(m, s, to);
+    inbox_garbage_load(m, key, from);
+    garbage_write(st, key, from);
 }
 
 uint64_t inbox_garbage_deadline(const struct inbox_machine *m)
@@ -89,21 +131,32 @@ uint64_t inbox_garbage_deadline(const struct inbox_machine *m)
     return m->garbage.count > 0 ? m->next_garbage_ms : USEC_NEVER;
 }
 
-/* The list has the key of a row 'G' and a number of rows in each element. */
+/* Appends a step for at most `left` rows of g, and returns their number. */
+static uint64_t put_step(struct buf *out, const struct inbox_garbage *g, uint64_t left)
+{
+    uint64_t count = end_of(key_of(g)) - g->from;
+    count = count < left ? count : left;
+    buf_put_sized(out, key_of(g));
+    buf_put_varint(out, count);
+    return count;
+}
+
+/* The list has the key of a row 'G' and a number of rows in each element. The smallest key comes first,
+ * as the engine removes neighbouring rows faster. */
 void inbox_garbage_propose(struct inbox_machine *m, uint64_t now_ms, struct buf *out_command)
 {
     if (inbox_garbage_deadline(m) > now_ms)
         return;
-    m->next_garbage_ms = now_ms + STEP_MS;
+    bool is_yielding =
+        now_ms < m->drained_ms + DRAINED_MS && now_ms < m->garbage_since_ms + YIELD_MS;
+    m->next_garbage_ms = now_ms + (is_yielding ? DRAIN_PAUSE_MS : STEP_MS);
     size_t opened = codec_record_open(out_command, INBOX_T_GARBAGE), at = 0;
-    uint64_t left = STEP_ROWS;
-    for (const struct inbox_garbage *g; left > 0 && (g = map_next(&m->garbage, &at)) != NULL;) {
-        uint64_t count = end_of(key_of(g)) - g->from;
-        count = count < left ? count : left;
-        buf_put_sized(out_command, key_of(g));
-        buf_put_varint(out_command, count);
-        left -= count;
-    }
+    const struct inbox_garbage *first = map_next(&m->garbage, &at), *g;
+    while ((g = map_next(&m->garbage, &at)) != NULL)
+        first = str_cmp(key_of(g), key_of(first)) < 0 ? g : first;
+    uint64_t left = STEP_ROWS - put_step(out_command, first, STEP_ROWS);
+    for (at = 0; left > 0 && (g = map_next(&m->garbage, &at)) != NULL;)
+        left -= g != first ? put_step(out_command, g, left) : 0;
     codec_record_close(out_command, opened);
 }
 
@@ -115,7 +168,7 @@ void inbox_garbage_apply(struct inbox_apply_ctx *st, struct str list)
         uint64_t count = codec_cursor_varint(&c);
         if (c.bad || count > STEP_ROWS)
             return;
-        struct inbox_garbage *g = map_find(&m->garbage, hash_str(key, 0), garbage_eq, &key);
+        struct inbox_garbage *g = garbage_find(m, key);
         if (g == NULL)
             continue;
         uint64_t left = end_of(key) - g->from;
@@ -124,13 +177,10 @@ void inbox_garbage_apply(struct inbox_apply_ctx *st, struct str list)
         buf_put_str(&m->key, key);
         delete_rows(st, &m->key, g->from, g->from + count);
         g->from += count;
-        if (count < left) {
+        if (count < left)
             garbage_write(st, key, g->from);
-            continue;
-        }
-        range_out_del(st->out, key);
-        must(map_del(&m->garbage, hash_str(key, 0), g));
-        mem_free(g);
+        else
+            garbage_remove(st, g);
     }
 }
 

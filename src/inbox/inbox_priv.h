@@ -164,7 +164,9 @@ struct inbox_orphan {
 struct inbox_machine {
     struct map sessions, tenants, owners, shared_messages, wills, garbage;
     uint64_t disk_bytes;      /* of all queues and shared messages */
-    uint64_t next_garbage_ms; /* not replicated: time of the next step of garbage.c */
+    /* Not replicated (garbage.c): the time of the next step, when the first of the present rows 'G' was
+     * added, and when a queue that drains fast last added rows. */
+    uint64_t next_garbage_ms, garbage_since_ms, drained_ms;
     struct heap due, retry; /* sessions by will or expiry time; pending wills by next attempt */
     struct list pushing;    /* owners with receivers of the message that is being inserted */
     struct list waiting; /* attached sessions with queued messages */
@@ -548,7 +550,7 @@ void inbox_note_load(struct inbox_machine *m, struct inbox_session *s, uint64_t 
 
 /* Deletes the rows 't' of the messages [from, to), now or later. */
 void inbox_garbage_add(struct inbox_apply_ctx *st, const struct inbox_session *s, uint64_t from,
-                       uint64_t to);
+                       uint64_t to, uint64_t bytes);
 /* The time of the next step in ms, or USEC_NEVER. */
 uint64_t inbox_garbage_deadline(const struct inbox_machine *m);
 /* Appends the field INBOX_T_GARBAGE to a command if a step is due. inbox_garbage_apply takes it. */

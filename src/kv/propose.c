@@ -11,6 +11,9 @@
  * network busy. */
 #define IN_FLIGHT_MAX 2
 #define ENTRY_TIME_AGE_MAX USEC_MSEC      /* the resolution of an hlc */
+/* Under backpressure of the engine, ticks are further apart, as they may delete many rows. */
+#define SLOW_TICK_PRESSURE 25
+#define SLOW_TICK_USEC (100 * USEC_MSEC)
 #define MACHINE_TICK_USEC (5 * USEC_MSEC) /* shortest interval between two ticks of a machine */
 
 void kv_propose_soon(struct kv_replica *r)
@@ -212,10 +215,11 @@ void kv_entry_fail(struct kv_replica *r, struct kv_entry *e, enum outcome status
 
 /* --- commands of the state machine */
 
-/* At the leader: schedules a tick of the machine within MACHINE_TICK_USEC. */
+/* At the leader: schedules a tick of the machine. */
 void kv_propose_tick_soon(struct kv_replica *r)
 {
-    usec_t at = kv_loop_now(r->loop) + MACHINE_TICK_USEC;
+    bool is_slow = engine_state_backpressure(r->home->store->state) >= SLOW_TICK_PRESSURE;
+    usec_t at = kv_loop_now(r->loop) + (is_slow ? SLOW_TICK_USEC : MACHINE_TICK_USEC);
     if (r->is_leader_announced && (!net_timer_is_set(&r->tick) || r->tick.node.at > at))
         net_timer_set(r->loop->net, &r->tick, at);
 }

@@ -208,6 +208,28 @@ START_TEST(rows_of_an_ended_queue_are_deleted_in_steps)
 }
 END_TEST
 
+START_TEST(rows_of_a_fast_drain_are_deleted_later)
+{
+    struct fixture w;
+    fixture_open(&w);
+    struct inbox_ref ref = away_client(&w, "c");
+    insert_many(&w, &ref, 20000);
+    ref = attach_client(&w, "c");
+    size_t row_count = w.r.row_count;
+    for (uint64_t acked = 500; acked <= 3000; acked += 500)
+        commit(&w, &ref, acked, 0, 0);
+    commit(&w, &ref, 3001, 0, 0);
+    ck_assert_uint_ge(w.r.row_count, row_count);
+    replica_reload(&w.r);
+    ck_assert_uint_eq(((const struct inbox_machine *)w.r.m)->garbage.count, 1);
+    ck_assert_uint_eq(inbox_queue_count(session_of(&w, &ref)), 20000 - 3001);
+    advance_time(&w, 100);
+    ck_assert_uint_le(w.r.row_count, row_count - 3000);
+    ck_str(read_backlog(&w, &ref, false, 20000), STR("20000:01234567"));
+    fixture_close(&w);
+}
+END_TEST
+
 START_TEST(purge_empties_the_queue_and_keeps_the_session)
 {
     struct fixture w;
@@ -262,6 +284,7 @@ Suite *inbox_backlog_suite(void)
     tcase_add_test(t, disk_budget_stops_the_largest_queue);
     tcase_add_test(t, exchanges_of_many_publishers_are_stored_once);
     tcase_add_test(t, rows_of_an_ended_queue_are_deleted_in_steps);
+    tcase_add_test(t, rows_of_a_fast_drain_are_deleted_later);
     tcase_add_test(t, purge_empties_the_queue_and_keeps_the_session);
     tcase_add_test(t, fetch_counts_the_bytes_of_shared_messages);
     suite_add_tcase(s, t);
