@@ -265,7 +265,7 @@ void api_drop_alarms_read(struct api *api, void (*done)(void *arg, struct api_dr
                           void *arg)
 {
     /* extra rows, because a client can rank high in the sum without ranking high on any loop */
-    struct api_peer_request request = {.op = API_PEER_DROP_ALARMS, .count_max = 2 * NAMED_MAX};
+    struct api_peer_request request = {.op = API_PEER_DROP_ALARMS, .count_max = 2ul * NAMED_MAX};
     drops_read(api, &request, done, arg);
 }
 

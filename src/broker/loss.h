@@ -9,7 +9,7 @@
 #include "base/buf.h"
 #include "base/usec.h"
 
-#define BROKER_LOSS_ALARM_USEC (24 * 3600 * USEC_SEC)
+#define BROKER_LOSS_ALARM_USEC (86400 * USEC_SEC)
 /* if a client or an operator asked for the drop */
 #define BROKER_LOSS_REQUESTED_ALARM_USEC (600 * USEC_SEC)
 
