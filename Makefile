@@ -15,7 +15,7 @@ WARN    := -Wall -Wextra $(WERROR) -Wshadow -Wconversion -Wmissing-prototypes -W
            -Wstrict-prototypes -Wpointer-arith
 CXXWARN := -Wall -Wextra $(WERROR) -Wshadow
 SANFLAG := $(if $(SAN),-fsanitize=$(SAN) -fno-sanitize-recover=all -fno-omit-frame-pointer -DBILROST_SANITIZED \
-           -g1 -Wno-format-truncation)
+           -g1 $(if $(findstring clang,$(CC)),,-Wno-format-truncation))
 HARDEN  := $(if $(SAN),,-U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=2) -fstack-protector-strong -fPIE
 # On x86, gcc clears a struct of 100 bytes with `rep stos`, which is slow to start: 5 % of the time of a QoS 0 publish.
 TUNE    := $(shell $(CC) -mstringop-strategy=libcall -E -x c /dev/null >/dev/null 2>&1 && echo -mstringop-strategy=libcall)

@@ -25,7 +25,7 @@ struct filter_key {
 static struct str subs_from(const struct inbox_session *s, size_t at)
 {
     size_t end = s->subs_len + (s->subs_index != NULL ? s->subs_index->removed_bytes : 0);
-    return str_view(s->subs + at, end - at);
+    return s->subs != NULL ? str_view(s->subs + at, end - at) : STR("");
 }
 
 static bool filter_eq(const void *item, const void *key)

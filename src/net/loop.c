@@ -537,7 +537,7 @@ usec_t net_loop_to_wall_time(struct net_loop *l, usec_t time)
 {
     int64_t offset = (int64_t)(net_clock_wall() - net_clock_now()) -
                      atomic_load_explicit(&l->time_offset, memory_order_relaxed);
-    if (llabs(offset - l->date_offset) > DATE_DIFF_USEC_MAX)
+    if ((uint64_t)llabs(offset - l->date_offset) > DATE_DIFF_USEC_MAX)
         l->date_offset = offset;
     return time + (usec_t)l->date_offset;
 }

@@ -47,6 +47,9 @@ static void read_answer(struct str s)
     }
     for (struct str rest = s; inbox_reply_owner(&rest, &owner, &n);)
         must(rest.n < s.n);
+    struct inbox_lease_info lease;
+    for (struct str rest = s; inbox_lease_info_next(&rest, &lease);)
+        must(lease.holder.n < s.n);
     struct inbox_list l;
     if (inbox_list_begin(s, &l))
         while (inbox_list_next(&l, &message, &state))
