@@ -38,6 +38,7 @@ struct broker_inbox_reader {
     const struct stores_fetched *ahead;      /* fetched messages that the session had no room for */
     uint32_t ahead_index;                    /* of the next one */
     bool is_fetching;                        /* also while fetched messages are delivered */
+    bool is_past_old_format; /* it has read a message with an offset; all later ones have one */
     bool is_committing;
     bool is_committing_session; /* the current commit has acknowledgements of the session */
     uint64_t inserted_seq;      /* known_seq that includes all retained messages inserted so far */

@@ -88,6 +88,7 @@ static int deliver_stored(struct broker_conn *c, const struct stores_delivery *i
         .sub_id_count = in->sub_id_count,
     };
     int r = session_deliver(c->session, &d, broker_conn_prepare_out(c));
+    c->inbox_reader->is_past_old_format |= in->offset != 0;
     if (in->offset != 0 && r != SESSION_DELIVER_E_FULL)
         offset_remember(c->inbox_reader, in);
     if (c->members && in->qos == 2)

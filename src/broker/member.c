@@ -626,11 +626,20 @@ static void send_progress_if_any(struct broker_member *m)
     buf_deinit(&pinned);
 }
 
+/* In the old data format, the messages of a group went to the inboxes of its members. They are older
+ * than those in its queue. */
+static bool may_have_older_messages(const struct broker_conn *c)
+{
+    const struct broker_inbox_reader *reader = c->inbox_reader;
+    return reader && !reader->is_past_old_format && reader->next_seq < reader->known_seq;
+}
+
 /* Does what the state of the member allows. Returns false when it can be freed. */
 static bool member_advance(struct broker_member *m)
 {
     struct broker_conn *c = m->conn;
-    for (struct job *job; c->subscribing == 0 && (job = first_job(&m->waiting)) != NULL;)
+    bool may_begin = c->subscribing == 0 && !may_have_older_messages(c);
+    for (struct job *job; may_begin && (job = first_job(&m->waiting)) != NULL;)
         if (!job_begin(m, job))
             break;
     finish_stored(m);

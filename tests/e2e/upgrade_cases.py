@@ -9,10 +9,11 @@ from api_cases import api_get, assert_equal, assert_voter_count, log_of, with_ap
 from cluster_cases import connected, retry, subscribed
 from ctl_cases import ctl
 from mqtt import PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, Closed
-from queues import PERSISTENT, numbers, publish_all, read_to_end, resume
+from queues import PERSISTENT, numbers, publish_all, read_to_end
 from releases import PREVIOUS, install, release
 
 EXIT_CONFIG = 78
+RECEIVE_MAXIMUM = 0x21
 
 
 class LoadClient(threading.Thread):
@@ -151,8 +152,8 @@ def test_previous_release_is_upgraded_under_load(w):
 
     assert set(publish_all(connected(nodes[1]), "long", numbers(1500, 300))) == {0}
     for name in ("away", "away-member"):
-        c = resume(nodes[2], name)
-        assert_equal([c.message()[1] for _ in range(1800)], numbers(1800))
+        c = connected(nodes[2], name, clean=False, p=[(0x11, 3600), (RECEIVE_MAXIMUM, 20)])  # the old queue takes a while
+        assert_equal([(i, body) for i in range(1800) if (body := c.message()[1]) != str(i)][:10], [])
     assert read_to_end(nodes[0], c, "long") == []
 
     stranger.launch()
