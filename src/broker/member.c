@@ -7,9 +7,9 @@
  *   QoS 2   waiting -> claimed -> passed on to the session
  *
  * No other member may get a QoS 2 message once its delivery has begun [MQTT-4.8.2-4, -5]. So the queue
- * records that first. For a clean session it finishes the lease. For a persistent one it pins the lease
- * to the session and stores the message in its inbox. The job is finished when the client has the
- * message, so it counts against the window, and no other member overtakes it in a lane of $oshare.
+ * first pins the lease to the session. A persistent session gets the message through its inbox. The
+ * job is finished when the client has the message, so it counts against the window, and no other
+ * member overtakes it in a lane of $oshare.
  *
  * 1. A member has at most one command and one fetch in progress. A failed command is repeated.
  * 2. It takes its leases in the order of their numbers.
@@ -40,7 +40,7 @@ struct job {
     struct broker_member *member;
     struct codec_msg *msg; /* NULL: in flight */
     uint64_t number;
-    uint64_t inbox_seq;        /* in the inbox of the session; 0: not read yet */
+    uint64_t end_seq; /* QoS 2: behind its seq in the session; 0: not read from the inbox yet */
     struct stores_lease lease; /* its holder points to holder_bytes */
     char holder_bytes[];
 };
@@ -53,12 +53,12 @@ struct broker_member {
     uint64_t incarnation, attach_seq;    /* 0: it has not joined */
     uint64_t next_number, known_number;  /* the next lease to take; the queue has those below */
     uint64_t fetch_known_number, credit; /* known_number when the fetch began; as last sent */
-    /* Jobs. to_claim: for the next command. claimed: in a command. storing: on their way to an inbox. */
+    /* Jobs. to_claim: for the next command. claimed: in a command. storing: passed on to a session. */
     struct list waiting, in_flight, to_claim, claimed, storing;
     size_t job_count, bytes;
     struct buf finished;  /* leases that the queue has not confirmed as finished */
     size_t finished_sent; /* bytes of them in the current command */
-    uint64_t passed_on;   /* QoS 2 messages that the session may still have */
+    uint64_t passed_on;   /* jobs of earlier connections that the session may still have */
     uint64_t session_head;
     uint32_t recent[2]; /* jobs that were finished in this and the previous period */
     usec_t period_start;
@@ -324,8 +324,10 @@ static void finish_stored(struct broker_member *m)
 {
     const struct broker_conn *c = m->conn;
     for (struct job *job; (job = first_job(&m->storing)) != NULL && !job->msg; job_finish(job)) {
-        bool is_over = job->inbox_seq ? job->inbox_seq < session_head_seq(c->session)
-                                      : m->must_verify && is_session_idle(c); /* purged */
+        bool is_unread = job->end_seq == 0 && c->inbox_reader != NULL;
+        bool is_over = is_unread
+                           ? m->must_verify && is_session_idle(c) /* purged */
+                           : job->end_seq <= session_head_seq(c->session) || is_session_idle(c);
         if (!is_over && c->is_open && !m->is_removed)
             return;
     }
@@ -337,10 +339,10 @@ void broker_member_on_read(struct broker_conn *c, const struct stores_delivery *
     for (struct broker_member *m = c->members; m; m = m->next)
         for (struct list *it = m->storing.prev; it != &m->storing; it = it->prev) {
             struct job *job = container_of(it, struct job, link);
-            if (job->inbox_seq != 0)
+            if (job->end_seq != 0)
                 break;
             if (job->lease.seq == d->msg->exchange && publisher_of(job) == d->msg->incarnation)
-                job->inbox_seq = d->seq;
+                job->end_seq = d->seq + 1;
         }
 }
 
@@ -381,13 +383,13 @@ static void pass_claimed_on(struct broker_member *m)
             store_for(job, &own);
             continue;
         }
-        m->passed_on++;
+        job_move(job, &m->storing);
         if (c->is_open)
             (void)send_to_client(m, job->msg, 2, NULL);
         else
             record_loss(m, own.client);
-        m->recent[0]++;
-        job_free(job);
+        job->end_seq = session_offered_seq(c->session);
+        job_release_message(job);
     }
 }
 
@@ -583,18 +585,12 @@ static void send_join(struct broker_member *m)
 }
 
 /* Claims the jobs that wait for it, and repeats the claims of a failed command. */
-static void claims_put(struct broker_member *m, struct buf *finished, struct buf *pinned)
+static void claims_put(struct broker_member *m, struct buf *pinned)
 {
     for (struct job *job; (job = first_job(&m->to_claim)) != NULL;)
         job_move(job, &m->claimed);
     list_each(&m->claimed, it)
-    {
-        const struct job *job = container_of(it, struct job, link);
-        if (session_is_persistent(m->conn->session))
-            stores_group_put_pinned(pinned, job->number);
-        else
-            stores_group_put_finished(finished, job->number, job->lease.size);
-    }
+        stores_group_put_pinned(pinned, container_of(it, struct job, link)->number);
 }
 
 static void send_progress_if_any(struct broker_member *m)
@@ -604,11 +600,10 @@ static void send_progress_if_any(struct broker_member *m)
     if (credit <= m->credit && m->finished.n == 0 && list_empty(&m->to_claim) &&
         list_empty(&m->claimed) && m->is_stopping == m->is_stop_sent && !is_leaving)
         return;
-    struct buf finished = {0}, pinned = {0};
+    struct buf pinned = {0};
     struct stores_session ref = ref_of(m);
     struct stores_receiver own = own_session_of(m);
-    buf_put_str(&finished, buf_str(&m->finished));
-    claims_put(m, &finished, &pinned);
+    claims_put(m, &pinned);
     m->finished_sent = m->finished.n;
     m->credit = credit > m->credit ? credit : m->credit;
     m->is_stop_sent = m->is_stopping;
@@ -616,13 +611,12 @@ static void send_progress_if_any(struct broker_member *m)
     m->is_busy = true;
     stores_group_progress(m->conn->loop->stores, &ref,
                           &(struct stores_progress){.credit = credit,
-                                                    .finished = buf_str(&finished),
+                                                    .finished = buf_str(&m->finished),
                                                     .pinned = buf_str(&pinned),
                                                     .holder = &own,
                                                     .return_from = m->return_from,
                                                     .is_leaving = is_leaving},
                           command_done, m);
-    buf_deinit(&finished);
     buf_deinit(&pinned);
 }
 
