@@ -3,7 +3,8 @@
  *
  * Broker, stores, kv and everything below them are the real ones; kvsim/ replaces net and cluster.
  * The load has the pairs of bilrost-bench failover, which reconnect, repeat unacknowledged
- * messages, and count lost, doubled and reordered ones, and further clients (nodesim/workload.h).
+ * messages, and count lost, doubled and reordered ones, and further clients (nodesim/workload.h,
+ * nodesim/teams.h). The broker has its default settings.
  *
  * Nodes lose their power alone and all at once, with disks that lose unsynced data, and the network
  * between them is partitioned; later all faults end. A seed has one of six kinds of faults: of the

@@ -199,7 +199,10 @@ static void member_message(struct device *d, const struct codec_mqtt_publish *p,
     bool is_queued = team->kind == TEAM_SERVICE || j->sent >= t->queues_since;
     j->is_seen[team->kind] = true;
     t->data_seen += is_first && j->is_data;
-    if (!is_first && p->qos == 2 && is_queued)
+    /* Without a persistent member the subscription may end, and a new one may get a repetition. */
+    usec_t since = team->member[0].ready_at;
+    bool is_same_queue = team->kind != TEAM_CLEAN || (since && j->sent > since);
+    if (!is_first && p->qos == 2 && is_queued && is_same_queue)
         job_fail(team, id, "a team got a QoS 2 message twice");
     if (is_first && team->conf->is_ordered && !j->is_refused && is_queued) {
         if (id > team->last_seen[j->sender])
