@@ -277,6 +277,38 @@ static void restore_step_done(void *arg, enum outcome outcome)
             "a range does not answer: see bilrostctl status, then begin the restore again");
 }
 
+/* A node that has missed the request notices the restore when it next verifies its sessions. */
+static void on_disconnect_answer(void *arg, const struct uuid *node,
+                                 const struct api_peer_answer *answer)
+{
+    (void)arg;
+    (void)node;
+    (void)answer;
+}
+
+static void disconnect_done(void *arg)
+{
+    struct api_restore *r = arg;
+    if (r->request->api && r->is_ending)
+        stores_restore_end(r->stores, restore_step_done, r);
+    else
+        restore_step_done(r, OUTCOME_OK);
+}
+
+/* Disconnects the clients of the former sessions while the stores are frozen: no connection has a
+ * restored session yet. */
+static void disconnect_clients(void *arg, enum outcome outcome)
+{
+    struct api_restore *r = arg;
+    if (outcome != OUTCOME_OK)
+        restore_step_done(r, outcome);
+    else if (r->request->api && stores_restore_has_sessions(r->stores))
+        api_peer_call_all(r->request->api, &(struct api_peer_request){.op = API_PEER_RESTORED},
+                          on_disconnect_answer, disconnect_done, r);
+    else
+        disconnect_done(r);
+}
+
 static void on_node_answer(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
 {
     struct api_restore *r = arg;
@@ -290,7 +322,7 @@ static void restore_check_done(void *arg)
     struct api_restore *r = arg;
     struct api_request *req = r->request;
     if (!req->api || r->unable_node_count == 0) {
-        stores_restore_begin(r->stores, restore_step_done, r);
+        stores_restore_begin(r->stores, disconnect_clients, r);
         return;
     }
     req->api->restore = restore_free(r);
@@ -400,35 +432,11 @@ void api_restore_put(struct api_request *req)
         stores_restore_put(r->stores, store, net_http_body(req->http), restore_step_done, r);
 }
 
-/* A node that has missed the request notices the restore when it next verifies its sessions. */
-static void on_disconnect_answer(void *arg, const struct uuid *node,
-                                 const struct api_peer_answer *answer)
-{
-    (void)arg;
-    (void)node;
-    (void)answer;
-}
-
-static void disconnect_done(void *arg)
-{
-    struct api_restore *r = arg;
-    if (r->request->api)
-        stores_restore_end(r->stores, restore_step_done, r);
-    else
-        restore_step_done(r, OUTCOME_E_STOPPED);
-}
-
-/* Disconnects the clients of the former sessions while the stores are still frozen: no connection
- * has a restored session yet. */
 void api_restore_end(struct api_request *req)
 {
     struct api_restore *r = restore_claim(req);
     if (!r)
         return;
     r->is_ending = true;
-    if (stores_restore_has_sessions(r->stores))
-        api_peer_call_all(req->api, &(struct api_peer_request){.op = API_PEER_RESTORED},
-                          on_disconnect_answer, disconnect_done, r);
-    else
-        disconnect_done(r);
+    disconnect_clients(r, OUTCOME_OK);
 }

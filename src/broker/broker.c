@@ -100,7 +100,10 @@ static void host_disconnect(void *arg, unsigned loop, uint64_t conn_id,
     case DIRECTORY_DISCONNECT_KILL:
         broker_conn_kick(c, SESSION_END_KICKED, CODEC_MQTT_RC_ADMINISTRATIVE_ACTION);
         break;
+    case DIRECTORY_DISCONNECT_REPLACED:
     case DIRECTORY_DISCONNECT_GONE:
+        if (why == DIRECTORY_DISCONNECT_REPLACED && c->is_open)
+            session_release_all(c->session, broker_conn_prepare_out(c));
         broker_conn_kick(c, SESSION_END_INBOX_TRANSIENT_ERROR,
                          CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
         break;

@@ -38,6 +38,7 @@ enum directory_disconnect {
     DIRECTORY_DISCONNECT_TAKEOVER, /* the client has connected again */
     DIRECTORY_DISCONNECT_KILL,     /* an operator disconnects the client */
     DIRECTORY_DISCONNECT_GONE, /* the stored session was deleted, has expired or has another owner */
+    DIRECTORY_DISCONNECT_REPLACED, /* a restore replaces the stored session; not sent between nodes */
 };
 
 /* Callbacks of the broker, on the loop that they name. */

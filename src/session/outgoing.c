@@ -629,6 +629,17 @@ void session_outgoing_restore(struct session *s, const struct session_attached *
 
 /* ---- End and checks ---- */
 
+void session_release_all(struct session *s, struct session_out *out)
+{
+    if (s->flow == NULL || s->state != SESSION_ST_OPEN)
+        return;
+    for (uint64_t seq = s->flow->head; seq < s->flow->next; seq++) {
+        enum phase phase = *phase_at(s->flow, seq);
+        if (phase == PHASE_WAIT_PUBREC || phase == PHASE_COMMIT_PUBREC)
+            pubrel_put(s, session_packet_id_of(seq), 0, out);
+    }
+}
+
 void session_outgoing_drop_queued(struct session *s, struct session_counts *counts)
 {
     if (s->flow == NULL)

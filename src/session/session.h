@@ -417,6 +417,9 @@ struct session_commit {
  * if a commit is in progress (SESSION_EV_COMMITTED ends it). Also works after SESSION_FX_END, for
  * the last commit before the detach. */
 bool session_commit_take(struct session *s, struct session_commit *out_commit);
+/* Sends PUBREL for every QoS 2 message in flight, so that the client forgets its packet identifier.
+ * Call it just before the end of a session whose stored state is given up. */
+void session_release_all(struct session *s, struct session_out *out);
 
 /* ---- State ---- */
 

@@ -34,7 +34,8 @@ void stores_restore_put(struct stores_restore *restore, struct str store, struct
                         stores_done *done, void *arg);
 
 /* Disconnects the clients of this node that have a stored session: their state belongs to the
- * sessions before the restore. Call it on loop 0 of every node before stores_restore_end. */
+ * sessions before the restore. Call it on loop 0 of every node after stores_restore_begin, and again
+ * before stores_restore_end for clients that were just connecting. */
 void stores_restore_disconnect_clients(struct stores *s, stores_done *done, void *arg);
 
 /* Removes the routes of the former sessions, and lets the stores accept changes again. E_INVALID:

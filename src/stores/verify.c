@@ -135,7 +135,7 @@ void stores_verify_fail_all(struct stores_client *c)
         if (live->incarnation != 0)
             conn_id[count++] = live->conn_id;
     for (size_t i = 0; i < count; i++)
-        host->disconnect(host->arg, c->loop, conn_id[i], DIRECTORY_DISCONNECT_GONE);
+        host->disconnect(host->arg, c->loop, conn_id[i], DIRECTORY_DISCONNECT_REPLACED);
     mem_free(conn_id);
     if (host->verify != NULL)
         host->verify(host->arg, c->loop);

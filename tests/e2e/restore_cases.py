@@ -6,7 +6,7 @@ from api_cases import assert_equal, cluster_with_api, node
 from backup_cases import BIG, run_relayed
 from cluster_cases import connected, publish_acked, retry, subscribed
 from ctl_cases import checked_output, ctl
-from mqtt import PUBREC, Client
+from mqtt import PUBLISH, PUBREC, PUBREL, Client
 from queues import PERSISTENT, numbers, publish_all, read_to_end, resume
 from upgrade_cases import Publisher, Subscriber, wait_progress
 
@@ -108,17 +108,23 @@ def test_restore_returns_the_leases_of_a_group(w):
         assert got == numbers(59, 100), got
 
 
-class ForgetfulSubscriber(Subscriber):
-    """Takes no message for a duplicate: a restore cannot release the packet identifiers of a client."""
-
-    def step(self, client):
-        self.unreleased.clear()
-        super().step(client)
+def test_restore_releases_the_packet_identifiers_of_subscribers(w):
+    """Otherwise a subscriber would take the next messages with these identifiers for duplicates."""
+    n, _ = node(w, data=True)
+    reader = subscribed(n, "t", 2, "reader", **PERSISTENT)
+    reader.acks = False
+    path = backup(w, n)
+    for body in numbers(3):
+        publish_acked(connected(n), "t", body, 2)
+    open_ids = [reader.expect(PUBLISH).pid for _ in range(3)]
+    restore(w, n, path)
+    assert [reader.expect(PUBREL).pid for _ in open_ids] == open_ids
+    assert reader.closed() == IMPLEMENTATION_SPECIFIC_ERROR
 
 
 def test_restore_under_load_loses_no_later_message(w):
     nodes, _ = cluster_with_api(w, 3)
-    subscribers = [ForgetfulSubscriber(nodes, 1, "reader", "load"), ForgetfulSubscriber(nodes, 2, "member", "$share/g/load")]
+    subscribers = [Subscriber(nodes, 1, "reader", "load"), Subscriber(nodes, 2, "member", "$share/g/load")]
     publishers = [Publisher(nodes, qos, pause=0) for qos in (1, 2)]
     wait_progress(publishers)
     path = backup(w, nodes[0])
