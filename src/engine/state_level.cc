@@ -31,6 +31,7 @@ struct table {
     struct engine_table head;
     engine_level_env *env;
     leveldb::Cache *cache;
+    size_t cache_bytes;
     leveldb::Logger *logger;
     leveldb::DB *db;
     engine_level_compactor *compactor;
@@ -108,12 +109,22 @@ leveldb::Iterator *iter(struct engine_cursor *c)
     return reinterpret_cast<leveldb::Iterator *>(c);
 }
 
+/* Each of the 16 parts of LevelDB's cache keeps its newest block, however large its row is. */
+void prune_oversized_cache(void *arg, void *)
+{
+    const auto *t = static_cast<const table *>(arg);
+    if (t->cache->TotalCharge() > 2 * t->cache_bytes)
+        t->cache->Prune();
+}
+
 struct engine_cursor *level_cursor(struct engine_table *t, const void *snap)
 {
     leveldb::ReadOptions o;
     o.snapshot = static_cast<const leveldb::Snapshot *>(snap);
     o.verify_checksums = true;
-    return reinterpret_cast<struct engine_cursor *>(of(t)->db->NewIterator(o));
+    leveldb::Iterator *it = of(t)->db->NewIterator(o);
+    it->RegisterCleanup(prune_oversized_cache, of(t), nullptr);
+    return reinterpret_cast<struct engine_cursor *>(it);
 }
 
 int at(leveldb::Iterator *it, struct engine_row *out)
@@ -198,7 +209,8 @@ extern "C" int engine_level_open(const struct engine_state_conf *conf, struct en
     auto *t = new table{};
     t->head.ops = &level_ops;
     t->env = new engine_level_env(conf->fs, conf->is_unordered);
-    t->cache = leveldb::NewLRUCache(conf->cache_bytes > 0 ? conf->cache_bytes : size_t{8} << 20);
+    t->cache_bytes = conf->cache_bytes > 0 ? conf->cache_bytes : size_t{8} << 20;
+    t->cache = leveldb::NewLRUCache(t->cache_bytes);
     t->env->NewLogger("", &t->logger);
     leveldb::Options o;
     o.create_if_missing = true;
