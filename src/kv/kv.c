@@ -124,8 +124,8 @@ int kv_new(const struct kv_conf *conf, struct kv **out)
 
 static void home_init(struct kv_home *h, struct kv_store *s, struct kv_loop *l)
 {
-    struct list *heads[] = {&h->rows.dirty, &h->rows.link, &h->scans.reads, &h->scans.link,
-                            &h->damaged_replicas};
+    struct list *heads[] = {&h->rows.dirty, &h->rows.link,  &h->scans.reads,
+                            &h->scans.link, &h->scans.jobs, &h->damaged_replicas};
     for (size_t i = 0; i < countof(heads); i++)
         list_init(heads[i]);
     h->store = s;

@@ -121,6 +121,7 @@ struct kv_home {
     struct {
         struct list reads; /* queries that need rows (read.c) */
         struct list link;  /* of loop.turn.scans */
+        struct list jobs;  /* those with a view; the first one runs */
     } scans;
     struct { /* upkeep.c: syncs of the rows */
         usec_t at;

@@ -3,7 +3,8 @@
  *
  * 1. A linear read is served at an index that was committed after the read was requested. Its rows
  * come from a view that contains this index.
- * 2. The loop thread never reads rows. */
+ * 2. The loop thread never reads rows.
+ * 3. A home runs one scan at a time. A scan holds a row of each level of the engine, however large. */
 #include "kv/replica_priv.h"
 
 /* A query that cannot be answered at once. */
@@ -188,6 +189,7 @@ struct scan_job {
     struct kv_state_job view;
     struct net_worker_job job;
     struct kv_home *home;
+    struct list link; /* of home.scans.jobs */
     struct list reads;
 };
 
@@ -240,29 +242,49 @@ static void scan_work(struct net_worker_job *job)
     list_each(&j->reads, x) scan_spans(j, container_of(x, struct pending_read, link));
 }
 
-static void scan_done(struct net_worker_job *job)
+static void scan_end(struct scan_job *j)
 {
-    struct scan_job *j = container_of(job, struct scan_job, job);
     struct kv_home *h = j->home;
     engine_view_free(h->store->state, j->view.view);
     for (struct list *x; (x = list_pop_front(&j->reads));) {
         struct pending_read *p = container_of(x, struct pending_read, link);
-        bool is_ok = !job->is_cancelled && (p->result == 0 || p->result == ENGINE_STATE_E_MORE);
+        bool is_ok = !j->job.is_cancelled && (p->result == 0 || p->result == ENGINE_STATE_E_MORE);
         kv_request_done(h->loop->net, pending_free(p), is_ok ? OUTCOME_OK : OUTCOME_E_FULL);
     }
+    list_del(&j->link);
     mem_free(j);
 }
 
-/* The view of the rows is ready: scans it on a worker thread, or fails the queries if the worker's
- * queue is full. */
+static void scan_done(struct net_worker_job *job);
+
+/* Scans the first view on a worker thread, or fails its queries if the worker's queue is full. */
+static void run_first_job(struct kv_home *h)
+{
+    while (!list_empty(&h->scans.jobs)) {
+        struct scan_job *j = container_of(h->scans.jobs.next, struct scan_job, link);
+        if (net_worker_push(h->store->kv->conf.worker, h->loop->net, &j->job, scan_work,
+                            scan_done) == 0)
+            return;
+        j->job.is_cancelled = true;
+        scan_end(j);
+    }
+}
+
+static void scan_done(struct net_worker_job *job)
+{
+    struct scan_job *j = container_of(job, struct scan_job, job);
+    struct kv_home *h = j->home;
+    scan_end(j);
+    run_first_job(h);
+}
+
 static void on_scan_view(struct kv_state_job *view)
 {
     struct scan_job *j = container_of(view, struct scan_job, view);
-    if (net_worker_push(j->home->store->kv->conf.worker, j->home->loop->net, &j->job, scan_work,
-                        scan_done) == 0)
-        return;
-    j->job.is_cancelled = true;
-    scan_done(&j->job);
+    bool is_first = list_empty(&j->home->scans.jobs);
+    list_push_back(&j->home->scans.jobs, &j->link);
+    if (is_first)
+        run_first_job(j->home);
 }
 
 static void on_scan_dropped(struct kv_state_job *view)
