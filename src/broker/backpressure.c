@@ -4,7 +4,7 @@
  * broker.backlogged_loops, and to other nodes in the replies to their batches. If a message went to
  * such loops and nodes only, its publisher asks them whether a subscriber of the topic has room. It
  * repeats the question until one has. Its next PUBLISH stays unread meanwhile, so each publisher
- * adds one message to a long queue, however large its window is.
+ * adds one message and a small credit to a long queue, however large its window is.
  *
  * One subscriber with room is enough, as waiting would delay that subscriber. The session of a
  * slower one ends at the limit of its queue. No publisher waits for a stuck subscriber.
@@ -37,12 +37,17 @@
 /* A publisher whose subscriber keeps up asks again after this many bytes, or after this time. */
 #define CREDIT_BYTES ((size_t)32 << 10)
 #define CREDIT_USEC USEC_SEC
+/* The publishers of a node share this credit for a subscriber that is behind, if its queue may hold
+ * LARGE_QUEUE_BYTES. A question for each message would double the processor time. */
+#define SHARED_CREDIT_BYTES ((size_t)1 << 20)
+#define LARGE_QUEUE_BYTES (16 * SHARED_CREDIT_BYTES)
 
 /* The highest answer of all subscribers counts. The values are sent between nodes. */
 enum room {
     ROOM_IRRELEVANT, /* no subscriber, or a stuck one */
     ROOM_NONE,
     ROOM_FOR_ONE,
+    ROOM_SHARED,
     ROOM_PLENTY,
 };
 
@@ -63,9 +68,10 @@ struct broker_backpressure {
     size_t node_count, node_cap;
     struct net_timer timer; /* asks the question */
     bool is_asking, is_repeated;
-    bool is_single_step; /* it asks after each message */
+    bool is_single_step; /* its subscribers are behind: one unmatched message at a time */
     size_t credit_bytes;
     usec_t credit_until;
+    uint64_t period; /* in which loop.askers has last counted it */
 };
 
 /* ---- subscribers ---- */
@@ -108,17 +114,25 @@ bool broker_backpressure_has_backlog(const struct broker_loop *l)
 }
 
 /* Tells whether the question is due to the backlog of another subscriber. Only then may publishers
- * get a credit, as the credits of many publishers exceed any queue. */
+ * get a full credit, as the credits of many publishers exceed any queue. */
 static bool is_bystander(const struct broker_conn *c)
 {
     return atomic_load_explicit(&c->loop->broker->backlogged_loops, memory_order_relaxed) != 0 &&
            usec_until(c->caught_up_at, broker_loop_now(c->loop)) > CREDIT_USEC;
 }
 
+static enum room limited_room_of(const struct broker_conn *c)
+{
+    uint64_t max = c->tenant->limits.queue_bytes_max;
+    bool is_large = (max == 0 || max >= LARGE_QUEUE_BYTES) &&
+                    broker_limit_pressure_of(c) == BROKER_PRESSURE_NONE;
+    return is_large ? ROOM_SHARED : ROOM_FOR_ONE;
+}
+
 static enum room room_of(struct broker_conn *c, bool is_repeated)
 {
     if (!c->is_backlogged)
-        return is_bystander(c) ? ROOM_PLENTY : ROOM_FOR_ONE;
+        return is_bystander(c) ? ROOM_PLENTY : limited_room_of(c);
     /* Clients that publish to each other have their acknowledgements behind an unread PUBLISH. */
     if (c->is_waiting && c->backpressure && silence_of(c) >= DEADLOCK_USEC)
         return ROOM_FOR_ONE;
@@ -128,7 +142,7 @@ static enum room room_of(struct broker_conn *c, bool is_repeated)
         c->awaited_at = broker_loop_now(c->loop);
         c->is_without_backpressure = false;
     }
-    return fill_of(c) < FILL_WAIT ? ROOM_FOR_ONE : ROOM_NONE;
+    return fill_of(c) < FILL_WAIT ? limited_room_of(c) : ROOM_NONE;
 }
 
 static enum room room_on_loop(struct broker_loop *l, struct broker_tenant *tenant, struct str topic,
@@ -243,6 +257,25 @@ static void backpressure_free(struct broker_backpressure *b)
     mem_free(b);
 }
 
+/* Counts each publisher that asks once per period. */
+static void count_asker(struct broker_loop *l, struct broker_backpressure *b)
+{
+    struct broker_askers *a = &l->askers;
+    uint64_t period = broker_loop_now(l) / CREDIT_USEC + 1;
+    if (a->period != period)
+        *a = (struct broker_askers){period, 0, a->period + 1 == period ? a->count : 0};
+    a->count += b->period != period;
+    b->period = period;
+}
+
+static size_t shared_credit(const struct broker_loop *l)
+{
+    const struct broker_askers *a = &l->askers;
+    uint64_t count = a->count > a->previous_count ? a->count : a->previous_count;
+    size_t share = SHARED_CREDIT_BYTES / l->broker->loop_count / count;
+    return share < CREDIT_BYTES ? share : CREDIT_BYTES;
+}
+
 static void on_answers(struct poll *p)
 {
     struct broker_backpressure *b = container_of(p, struct broker_backpressure, poll);
@@ -260,9 +293,11 @@ static void on_answers(struct poll *p)
         net_timer_set(l->net, &b->timer, usec_add(broker_loop_now(l), delay));
         return;
     }
-    /* With a credit, all publishers that have waited would fill the queue at once. */
-    b->is_single_step = p->room == ROOM_FOR_ONE || b->is_repeated;
-    b->credit_bytes = b->is_single_step ? 0 : CREDIT_BYTES;
+    /* With a full credit, all publishers that have waited would fill the queue at once. */
+    b->is_single_step = p->room == ROOM_FOR_ONE || p->room == ROOM_SHARED || b->is_repeated;
+    b->credit_bytes = !b->is_single_step       ? CREDIT_BYTES
+                      : p->room == ROOM_SHARED ? shared_credit(l)
+                                               : 0;
     b->credit_until = usec_add(broker_loop_now(l), CREDIT_USEC);
     b->is_asking = false;
     l->asking_count--;
@@ -289,6 +324,7 @@ static void ask(void *arg, usec_t now)
     struct broker_peer_record question = {
         .tenant = BROKER_PEER_ROOM, .flags = b->is_repeated, .msg = &msg};
     (void)now;
+    count_asker(c->loop, b);
     b->poll = (struct poll){.answers_left = 1, .done = on_answers};
     for (size_t i = 0; i < b->node_count; i++) {
         b->poll.answers_left++;

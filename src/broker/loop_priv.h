@@ -119,6 +119,9 @@ struct broker_loop {
     uint64_t *delivered_exchanges;
     /* of backpressure.c: subscribers with a backlog, and publishers that ask for room */
     uint64_t backlogged_count, asking_count;
+    struct broker_askers { /* the publishers that have asked in this period and the one before */
+        uint64_t period, count, previous_count;
+    } askers;
     uint64_t early_acked_bytes;  /* acknowledged, but not stored yet (BROKER_DURABILITY_MEMORY) */
     uint64_t unfinished_bytes;   /* publishes that wait for stores or other nodes (publish.c) */
     bool has_unfinished_waiting; /* publishers wait until there are fewer */
