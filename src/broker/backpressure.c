@@ -3,8 +3,8 @@
  * A loop announces that it has a subscriber with a backlog: to the other loops in
  * broker.backlogged_loops, and to other nodes in the replies to their batches. If a message went to
  * such loops and nodes only, its publisher asks them whether a subscriber of the topic has room. It
- * repeats the question until one has. Its next PUBLISH stays unread meanwhile, so each publisher
- * adds one message and a small credit to a long queue, however large its window is.
+ * repeats the question until one has. Once its small credit is used up, its next PUBLISH stays
+ * unread, so that it adds little to a long queue, however large its window is.
  *
  * One subscriber with room is enough, as waiting would delay that subscriber. The session of a
  * slower one ends at the limit of its queue. No publisher waits for a stuck subscriber.
@@ -69,7 +69,7 @@ struct broker_backpressure {
     struct net_timer timer; /* asks the question */
     bool is_asking, is_repeated;
     bool is_single_step; /* its subscribers are behind: one unmatched message at a time */
-    size_t credit_bytes;
+    size_t credit_bytes, granted_bytes; /* what is left of the last credit, and its size */
     usec_t credit_until;
     uint64_t period; /* in which loop.askers has last counted it */
 };
@@ -298,6 +298,7 @@ static void on_answers(struct poll *p)
     b->credit_bytes = !b->is_single_step       ? CREDIT_BYTES
                       : p->room == ROOM_SHARED ? shared_credit(l)
                                                : 0;
+    b->granted_bytes = b->credit_bytes;
     b->credit_until = usec_add(broker_loop_now(l), CREDIT_USEC);
     b->is_asking = false;
     l->asking_count--;
@@ -371,12 +372,12 @@ void broker_backpressure_published(struct broker_conn *c, const struct broker_ta
         return;
     }
     struct broker_backpressure *b = backpressure_ensure(c);
-    if (b->is_asking)
+    size_t cost = codec_msg_cost(msg);
+    bool is_covered = b->credit_bytes > cost && broker_loop_now(l) < b->credit_until;
+    b->credit_bytes = is_covered ? b->credit_bytes - cost : 0;
+    /* An early question avoids a pause, which would split the reads and writes of the publisher. */
+    if (b->is_asking || b->credit_bytes > b->granted_bytes / 2)
         return;
-    if (b->credit_bytes > codec_msg_cost(msg) && broker_loop_now(l) < b->credit_until) {
-        b->credit_bytes -= codec_msg_cost(msg);
-        return;
-    }
     b->topic.n = 0;
     buf_put_str(&b->topic, msg->topic);
     b->loops = loops_of(l, t);
@@ -395,7 +396,8 @@ void broker_backpressure_published(struct broker_conn *c, const struct broker_ta
 bool broker_backpressure_must_wait(const struct broker_conn *c)
 {
     const struct broker_backpressure *b = c->backpressure;
-    return b->is_asking || (b->is_single_step && broker_order_has_unmatched(c));
+    return (b->is_asking && b->credit_bytes == 0) ||
+           (b->is_single_step && broker_order_has_unmatched(c));
 }
 
 void broker_backpressure_drop(struct broker_conn *c)

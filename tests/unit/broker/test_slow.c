@@ -59,7 +59,8 @@ static bool is_waiting(unsigned id)
 static void publish_until_waiting(unsigned id, unsigned sub)
 {
     uint64_t before = metric_sum(BROKER_M_READ_PAUSED);
-    for (unsigned i = 1; i <= 2000 && metric_sum(BROKER_M_READ_PAUSED) == before; i++) {
+    for (unsigned i = 1;
+         i <= 2000 && (metric_sum(BROKER_M_READ_PAUSED) == before || !is_waiting(id)); i++) {
         keep_progressing(sub);
         publish_one(id, i);
     }
