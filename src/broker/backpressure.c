@@ -25,9 +25,9 @@
 #include "dist/index.h"
 
 /* Levels of session_queue_fill. The room above FILL_WAIT is for messages that are on their way. */
-#define FILL_CAUGHT_UP (SESSION_FILL_MAX / 32)
-#define FILL_BACKLOG (SESSION_FILL_MAX / 16)
-#define FILL_WAIT (SESSION_FILL_MAX / 8)
+#define FILL_CAUGHT_UP (SESSION_FILL_MAX / 16)
+#define FILL_BACKLOG (SESSION_FILL_MAX / 8)
+#define FILL_WAIT (SESSION_FILL_MAX / 4)
 
 #define STUCK_USEC (3 * USEC_SEC)       /* without an acknowledgement */
 #define DEADLOCK_USEC (100 * USEC_MSEC) /* the same for a subscriber that waits as a publisher */

@@ -7,7 +7,7 @@
 #include "unit/broker/clients.h"
 #include "unit/broker/suites.h"
 
-#define INBOX_SIZE 64 /* publishers wait from 8 on */
+#define INBOX_SIZE 64 /* publishers wait from 16 on */
 
 static void setup(void)
 {
