@@ -29,6 +29,7 @@
 #define HOLD_BYTES_MAX (16u << 20)
 /* the same while a queue only fills or only drains, so that holding saves no writes */
 #define HOLD_BYTES_ONE_WAY (1u << 20)
+#define HOLD_BYTES_FIRST (4u << 20) /* before the first write */
 #define COPY_BYTES (1u << 20) /* bytes of copied rows in one write */
 #define DROP_ROWS 512u        /* rows removed by one write */
 #define DROP_BYTES (256u << 10)
@@ -601,8 +602,8 @@ int engine_state_open(const struct engine_state_conf *conf, struct engine_state 
     if (conf->dir != NULL)
         s->conf.dir = s->dir = mem_dup(conf->dir, strlen(conf->dir));
     conf_defaults(&s->conf);
-    s->hold_bytes = s->conf.hold_bytes_max < 4 * HOLD_BYTES_ONE_WAY ? s->conf.hold_bytes_max
-                                                                    : 4 * HOLD_BYTES_ONE_WAY;
+    s->hold_bytes =
+        s->conf.hold_bytes_max < HOLD_BYTES_FIRST ? s->conf.hold_bytes_max : HOLD_BYTES_FIRST;
     s->last = &s->first;
     s->has_drops = true;
     pthread_mutex_init(&s->mutex, NULL);
