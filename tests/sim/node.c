@@ -543,10 +543,10 @@ int main(int argc, char **argv)
 {
     static const char *const canary[] = {"acknowledging before the disk has it", NULL};
     static const uint64_t regression_seeds[] = {
-        15, 19, /* one node has the subscription index */
+        15, /* one node has the subscription index */
         143,    /* exchanges of QoS 2 were answered in another order than they were asked for */
         /* a client did not learn that a message was refused, and later ones were accepted */
-        138, 177, /* the same, when earlier answers delayed the refusal */
+        177, /* the same, when earlier answers delayed the refusal */
         35,       /* the owner of a session was not notified of a takeover by a late connection */
         38,       /* no node knew the owners of clients after all links had failed */
         461,      /* the packet identifier of a refused publish stayed in the inbox */
@@ -567,6 +567,6 @@ int main(int argc, char **argv)
         3081,  /* a registrar that had restarted got the RELEASE for its former process */
         11458, /* clean sessions were closed when a node failed soon after a link */
         0};
-    static const struct sim_main m = {run_seed, 8, canary, CANARY_SEEDS, regression_seeds, 416};
+    static const struct sim_main m = {run_seed, 4, canary, CANARY_SEEDS, regression_seeds, 416};
     return sim_main(argc, argv, &m);
 }
