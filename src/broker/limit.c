@@ -137,7 +137,11 @@ size_t broker_limit_release_output(void *arg, unsigned loop)
         if (bytes == 0 || !c->is_open || !has_stopped_reading(c))
             continue;
         /* Its messages stay in the inbox. A DISCONNECT would wait behind them. */
-        broker_conn_kick(c, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
+        struct session_event ev = {.type = SESSION_EV_KICK};
+        ev.kick.cause = SESSION_END_SERVER_BUSY;
+        ev.kick.reason = CODEC_MQTT_RC_SERVER_BUSY;
+        ev.kick.why = "the client does not read, and other clients wait for its memory";
+        broker_conn_step(c, &ev);
         if (c->stream)
             net_stream_abort(c->stream);
     }
