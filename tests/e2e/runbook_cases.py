@@ -7,7 +7,8 @@ from types import SimpleNamespace
 
 from damage_cases import Sessions
 from net_cases import Nodes, SCRIPT, expect
-from cluster_cases import retry
+from cluster_cases import connected, publish_acked, retry, subscribed
+from queues import PERSISTENT
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 BOOK = os.path.join(HERE, "../../docs/OPERATE.md")
@@ -98,6 +99,11 @@ def test_runbook_commands_work(w):
         s.send(node_at[2], "at first", within=0)
         run_section("Check the cluster")
         run_section("The load is high, or messages come late")
+        for name, topic_filter in (("backend", "jobs/#"), ("worker", "$share/workers/jobs/#")):
+            subscribed(node_at[1], topic_filter, 1, name, **PERSISTENT).disconnect(wait=True)
+        publish_acked(connected(node_at[2]), "jobs/1", "x")
+        run_section("A queue grows", lambda: expect("backend" in d.sh("bilrostctl drops")))
+        run_section("Messages were dropped", lambda: expect("dropped" not in d.sh("bilrostctl status")))
         run_section("The configuration changes")
         run_section("A node must restart", d.assert_healthy)
         run_section("A host needs maintenance", d.assert_healthy)
