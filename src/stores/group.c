@@ -51,15 +51,9 @@ static void group_op_free(struct group_op *request)
 static void on_command_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
     struct group_op *request = container_of(op, struct group_op, op);
-    struct inbox_reply reply = {0};
-    if (outcome == OUTCOME_OK && !inbox_reply_decode(kv->bytes, &reply))
-        outcome = OUTCOME_E_INVALID;
-    if (outcome == OUTCOME_OK && reply.outcome == INBOX_E_MOVED) {
-        stores_op_send_again(op);
+    struct inbox_reply reply;
+    if (!stores_inbox_reply_take(op, kv, &outcome, &reply))
         return;
-    }
-    if (outcome == OUTCOME_OK)
-        outcome = stores_inbox_outcome(reply.outcome);
     if (outcome == OUTCOME_OK && request->is_leaving)
         stores_group_end_if_unused(op->client, request->ref.tenant, request->ref.client);
     if (request->joined != NULL)

@@ -118,19 +118,28 @@ static void session_op_free(struct session_op *request)
     stores_op_free(&request->op);
 }
 
-/* Callback of every session command. Sends it again if the session has moved to another range. */
+bool stores_inbox_reply_take(struct stores_op *op, const struct kv_reply *kv, enum outcome *outcome,
+                             struct inbox_reply *out)
+{
+    *out = (struct inbox_reply){0};
+    if (*outcome == OUTCOME_OK && !inbox_reply_decode(kv->bytes, out))
+        *outcome = OUTCOME_E_INVALID;
+    if (*outcome == OUTCOME_OK && out->outcome == INBOX_E_MOVED) {
+        stores_op_send_again(op);
+        return false;
+    }
+    if (*outcome == OUTCOME_OK)
+        *outcome = stores_inbox_outcome(out->outcome);
+    return true;
+}
+
+/* Callback of every session command. */
 static void on_inbox_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
     struct session_op *request = container_of(op, struct session_op, op);
-    struct inbox_reply reply = {0};
-    if (outcome == OUTCOME_OK && !inbox_reply_decode(kv->bytes, &reply))
-        outcome = OUTCOME_E_INVALID;
-    if (outcome == OUTCOME_OK && reply.outcome == INBOX_E_MOVED) {
-        stores_op_send_again(op);
+    struct inbox_reply reply;
+    if (!stores_inbox_reply_take(op, kv, &outcome, &reply))
         return;
-    }
-    if (outcome == OUTCOME_OK)
-        outcome = stores_inbox_outcome(reply.outcome);
     request->finish(request, outcome, &reply);
 }
 

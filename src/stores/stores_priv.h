@@ -109,6 +109,11 @@ void stores_delete_for_clean_start(struct stores_client *c, const struct stores_
 
 /* Translates the outcome of an inbox. */
 enum outcome stores_inbox_outcome(uint8_t outcome);
+struct stores_op;
+/* Decodes the reply to a command, and replaces an outcome of OK with that of the inbox. Returns false
+ * if it has sent the command again, as the session has moved to another range. */
+must_use bool stores_inbox_reply_take(struct stores_op *op, const struct kv_reply *kv,
+                                      enum outcome *outcome, struct inbox_reply *out);
 
 /* Tells whether a new connection must still wait for the detach of the session's owner (attach.c).
  * *until is 0 at the first call, which sets it to the end of the wait. */
