@@ -38,6 +38,20 @@ uint64_t codec_cursor_varint_long(struct codec_cursor *c)
 {
     uint64_t v = 0;
     const uint8_t *p = c->p, *end = c->end;
+    if (end - p >= 10) { /* without a check of the end for each byte */
+#pragma GCC unroll 9
+        for (unsigned i = 0; i < 9; i++) {
+            v |= (uint64_t)(p[i] & 0x7F) << (7 * i);
+            if (p[i] < 0x80) {
+                c->p = p + i + 1;
+                return v;
+            }
+        }
+        if (p[9] <= 1) {
+            c->p = p + 10;
+            return v | (uint64_t)p[9] << 63;
+        }
+    }
     for (unsigned shift = 0; shift < 64 && p < end; shift += 7) {
         uint8_t b = *p++;
         if (shift == 63 && b > 1)

@@ -37,4 +37,16 @@ void codec_record_head(struct codec_cursor *c, uint8_t *out_kind, uint8_t *out_v
 must_use bool codec_record_expect(struct str s, uint8_t kind, struct codec_cursor *out);
 
 /* The next field; false at the end or when c->bad. */
-bool codec_record_next(struct codec_cursor *c, struct codec_field *out);
+static inline bool codec_record_next(struct codec_cursor *c, struct codec_field *out)
+{
+    if (c->bad || c->p == c->end)
+        return false;
+    uint64_t key = codec_cursor_varint(c);
+    if (key >> 1 > UINT32_MAX)
+        codec_cursor_fail(c);
+    out->tag = (uint32_t)(key >> 1);
+    out->is_bytes = key & 1;
+    out->u64 = codec_cursor_varint(c);
+    out->bytes = out->is_bytes ? codec_cursor_bytes(c, out->u64) : str_view("", 0);
+    return !c->bad;
+}

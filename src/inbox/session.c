@@ -263,8 +263,17 @@ void inbox_session_schedule(struct inbox_machine *m, struct inbox_session *s)
 
 struct str inbox_row_key(struct inbox_machine *m, const struct inbox_session *s, char letter)
 {
+    /* as inbox_key_row, but without hashing the client: each message needs several keys */
+    size_t tenant_len = s->tenant->len;
     m->key.n = 0;
-    inbox_key_row(&m->key, inbox_session_tenant(s), inbox_session_client(s), letter);
+    uint8_t *p = buf_reserve(&m->key, tenant_len + s->client_len + 4);
+    memcpy(p, s->tenant->name, tenant_len);
+    p[tenant_len] = 0;
+    p[tenant_len + 1] = s->bucket;
+    memcpy(p + tenant_len + 2, s->client, s->client_len);
+    m->key.n = tenant_len + s->client_len + 4;
+    p[m->key.n - 2] = 0;
+    p[m->key.n - 1] = (uint8_t)letter;
     return buf_str(&m->key);
 }
 
