@@ -402,9 +402,26 @@ static void shared_finish_add(struct broker_conn *c, uint64_t number, bool is_ad
         shared_remove(c, s, NULL);
 }
 
+/* The subscription has ended while its route was being added. The removal may have overtaken a
+ * repetition of that command, and the route would keep the queue of the group for ever. */
+static void shared_remove_again(struct broker_conn *c, struct str text)
+{
+    struct codec_topic_filter f;
+    must(codec_topic_filter_parse(text, NULL, &f) == 0);
+    struct stores_route r = {.tenant = c->tenant->name,
+                             .filter = f.filter,
+                             .group = f.group,
+                             .is_ordered = f.kind == CODEC_TOPIC_OSHARE,
+                             .conn_id = c->conn_id};
+    broker_conn_ref(c);
+    stores_route_del(c->loop->stores, &r, route_del_done, c);
+}
+
 static void shared_add_done(void *arg, enum outcome outcome)
 {
     struct filter_item *item = arg;
+    if (!shared_find(item->request->conn, item->text))
+        shared_remove_again(item->request->conn, item->text);
     shared_finish_add(item->request->conn, item->shared_number, outcome == OUTCOME_OK);
     item->is_shared =
         shared_find(item->request->conn, item->text) != NULL; /* not removed meanwhile */

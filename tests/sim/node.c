@@ -543,29 +543,30 @@ int main(int argc, char **argv)
 {
     static const char *const canary[] = {"acknowledging before the disk has it", NULL};
     static const uint64_t regression_seeds[] = {
-        15, /* one node has the subscription index */
-        143,    /* exchanges of QoS 2 were answered in another order than they were asked for */
+        15,  /* one node has the subscription index */
+        143, /* exchanges of QoS 2 were answered in another order than they were asked for */
         /* a client did not learn that a message was refused, and later ones were accepted */
-        177, /* the same, when earlier answers delayed the refusal */
-        35,       /* the owner of a session was not notified of a takeover by a late connection */
-        38,       /* no node knew the owners of clients after all links had failed */
-        461,      /* the packet identifier of a refused publish stayed in the inbox */
-        1000708,  /* after a failover, wills were late, and clients waited for them */
-        1001352,  /* repeated messages overtook one in flight */
-        3060612,  /* CONNECT waited for a failed leader until it was refused */
-        3042177,  /* a client was accepted before its will, as a leader had failed */
-        5002050,  /* a detach got the time of an earlier command in the same log entry */
-        2032,     /* the route of an expired session stayed, as a link was down for its removal */
-        490,      /* a retained message never expired, as the clock of its node had been wrong */
-        6206,     /* a client of bilrost-bench waited for ever for a CONNACK that was lost */
-        18370,    /* a merge of ranges with different times ended a session early */
-        297,      /* timeouts of old calls stopped all calls to a healthy leader */
-        12954,    /* a former leader let a client in while the new one still published its will */
-        1652,     /* a leader that wrongly took a node for dead let its sessions expire */
-        8140,     /* a message was refused although one of two ranges had stored it */
-        2680,  /* after a split, the leader detached a session of a node that had just returned */
-        3081,  /* a registrar that had restarted got the RELEASE for its former process */
-        11458, /* clean sessions were closed when a node failed soon after a link */
+        177,     /* the same, when earlier answers delayed the refusal */
+        35,      /* the owner of a session was not notified of a takeover by a late connection */
+        38,      /* no node knew the owners of clients after all links had failed */
+        461,     /* the packet identifier of a refused publish stayed in the inbox */
+        1000708, /* after a failover, wills were late, and clients waited for them */
+        1001352, /* repeated messages overtook one in flight */
+        3060612, /* CONNECT waited for a failed leader until it was refused */
+        3042177, /* a client was accepted before its will, as a leader had failed */
+        5002050, /* a detach got the time of an earlier command in the same log entry */
+        2032,    /* the route of an expired session stayed, as a link was down for its removal */
+        490,     /* a retained message never expired, as the clock of its node had been wrong */
+        6206,    /* a client of bilrost-bench waited for ever for a CONNACK that was lost */
+        18370,   /* a merge of ranges with different times ended a session early */
+        297,     /* timeouts of old calls stopped all calls to a healthy leader */
+        12954,   /* a former leader let a client in while the new one still published its will */
+        1652,    /* a leader that wrongly took a node for dead let its sessions expire */
+        8140,    /* a message was refused although one of two ranges had stored it */
+        2680,    /* after a split, the leader detached a session of a node that had just returned */
+        3081,    /* a registrar that had restarted got the RELEASE for its former process */
+        5119,    /* the removal of a member's route overtook its addition */
+        11458,   /* clean sessions were closed when a node failed soon after a link */
         0};
     static const struct sim_main m = {run_seed, 4, canary, CANARY_SEEDS, regression_seeds, 416};
     return sim_main(argc, argv, &m);
