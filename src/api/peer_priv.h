@@ -23,7 +23,7 @@ enum api_peer_op {
     API_PEER_DROPS,       /* dropped messages; uses tenant, client and count_max */
     API_PEER_DROP_ALARMS, /* those of them that raise an alarm */
     API_PEER_ACKNOWLEDGE, /* the same, and ends the alarms */
-    API_PEER_RESTORED,    /* a restore has replaced the stored sessions: disconnects their clients */
+    API_PEER_RESTORED, /* a restore has replaced the stored sessions: disconnects their clients */
     API_PEER_OP_END,
 };
 

@@ -14,15 +14,15 @@
 /* Selects clients. The views are copied before the call returns. */
 struct broker_clients_query {
     struct str tenant;
-    struct str user;    /* p NULL: any user */
-    struct str client;  /* p NULL: any client */
-    struct str prefix;  /* of the client identifier; empty: any */
+    struct str user;     /* p NULL: any user */
+    struct str client;   /* p NULL: any client */
+    struct str prefix;   /* of the client identifier; empty: any */
     struct str contains; /* part of the client identifier, user or address; empty: any */
-    struct str after;   /* only client identifiers after this one in byte order; empty: all */
-    uint32_t count_max; /* at least 1 */
-    bool is_ranked;     /* only clean sessions with queued messages, the longest queues first */
-    bool wants_subs;    /* fill in sub and sub_count of each entry */
-    struct str topic;   /* fill in may_read for this topic; empty: none */
+    struct str after;    /* only client identifiers after this one in byte order; empty: all */
+    uint32_t count_max;  /* at least 1 */
+    bool is_ranked;      /* only clean sessions with queued messages, the longest queues first */
+    bool wants_subs;     /* fill in sub and sub_count of each entry */
+    struct str topic;    /* fill in may_read for this topic; empty: none */
 };
 
 struct broker_client_filter {

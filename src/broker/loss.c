@@ -25,7 +25,7 @@
 #define LINES_PER_SEC_QOS0 20u
 #define LEDGER_BYTES_MAX ((size_t)24 << 20)
 #define LEDGER_BYTES_MAX_QOS0 ((size_t)1 << 20)
-#define LOGGED_MAX 256u /* entries of one cause that are kept after their line */
+#define LOGGED_MAX 256u      /* entries of one cause that are kept after their line */
 #define STOP_LINES_MAX 1000u /* clients that a loop names when it stops */
 
 struct entry {

@@ -18,8 +18,8 @@
 
 #define HEADERS_MAX 16
 #define TRACE_SECONDS "300"
-#define PAGE_ROWS 500u /* rows per request */
-#define PAGE_SUBS 200u /* the maximum of the API */
+#define PAGE_ROWS 500u      /* rows per request */
+#define PAGE_SUBS 200u      /* the maximum of the API */
 #define ONE_PAGE_ROWS 1000u /* the same, for lists of which only the first page is shown */
 #define BODY_BYTES_MAX ((size_t)256 << 20)
 

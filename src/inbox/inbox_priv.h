@@ -163,7 +163,7 @@ struct inbox_orphan {
 
 struct inbox_machine {
     struct map sessions, tenants, owners, shared_messages, wills, garbage;
-    uint64_t disk_bytes;      /* of all queues and shared messages */
+    uint64_t disk_bytes; /* of all queues and shared messages */
     /* Not replicated (garbage.c): the time of the next step, when the first of the present rows 'G' was
      * added, and when a queue that drains fast last added rows. */
     uint64_t next_garbage_ms, garbage_since_ms, drained_ms;
@@ -331,7 +331,7 @@ void inbox_assigned_set(struct inbox_assigned *a, struct str list);
 must_use bool inbox_receiver_decode(struct str bytes, struct inbox_receiver *out,
                                     uint32_t sub_id[INBOX_SUB_IDS_MAX]);
 #define INBOX_FETCH_HAS_LEASES 0x80u /* in place of INBOX_OK: leases follow the keys of the scan */
-#define INBOX_PUSH_HAS_OFFSET 0xFFu /* in a push, in place of the QoS: an offset comes first */
+#define INBOX_PUSH_HAS_OFFSET 0xFFu  /* in a push, in place of the QoS: an offset comes first */
 /* qos, options and subscription identifiers, as in receivers, pushes and rows. */
 void inbox_delivery_options_put(struct buf *b, uint8_t qos, uint8_t options, const uint32_t *sub_id,
                                 uint32_t count);

@@ -44,7 +44,7 @@ struct measure {
     uint64_t group_rows, fanout; /* rows in `group` and in `hotspot` */
     struct buf run;              /* prefix of the run of the last row */
     uint64_t run_bytes;
-    bool is_group_hotspot;       /* `group` and `hotspot` are the same */
+    bool is_group_hotspot; /* `group` and `hotspot` are the same */
 };
 
 /* Drops every second sample and doubles the distance between samples. */

@@ -10,7 +10,7 @@
  * the next entry. This is how batches form under load. Two entries keep both the disk and the
  * network busy. */
 #define IN_FLIGHT_MAX 2
-#define ENTRY_TIME_AGE_MAX USEC_MSEC      /* the resolution of an hlc */
+#define ENTRY_TIME_AGE_MAX USEC_MSEC /* the resolution of an hlc */
 /* Under backpressure of the engine, ticks are further apart, as they may delete many rows. */
 #define SLOW_TICK_PRESSURE 25
 #define SLOW_TICK_USEC (100 * USEC_MSEC)

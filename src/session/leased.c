@@ -9,7 +9,7 @@
 #include "session/session_priv.h"
 
 /* Own messages up to this distance from the next one may have been sent on an earlier connection. */
-#define OWN_AHEAD (2 * SESSION_WINDOW_MAX)
+#define OWN_AHEAD ((uint64_t)2 * SESSION_WINDOW_MAX)
 #define START_AHEAD 16384u
 
 static void mark(struct session_leased *l, uint16_t packet_id, bool is_used)

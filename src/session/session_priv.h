@@ -112,11 +112,11 @@ struct session_leased {
 
 /* Messages to the client that are in flight or queued. */
 struct session_flow {
-    uint64_t head, next; /* sequence numbers in flight: head <= seq < next */
+    uint64_t head, next;    /* sequence numbers in flight: head <= seq < next */
     uint64_t restored_next; /* next after the attach; no later message has the phase UNSENT */
-    uint8_t *phase;      /* ring of enum phase, indexed by sequence number */
-    uint32_t phase_cap;  /* 0 or a power of two */
-    uint32_t inflight;   /* messages that wait for a packet of the client (phases after UNSENT) */
+    uint8_t *phase;         /* ring of enum phase, indexed by sequence number */
+    uint32_t phase_cap;     /* 0 or a power of two */
+    uint32_t inflight;     /* messages that wait for a packet of the client (phases after UNSENT) */
     uint32_t leased_count; /* further messages in flight, which are in `leased` */
     /* of their topics and payloads, for messages sent on this connection */
     uint64_t inflight_bytes;
@@ -125,12 +125,12 @@ struct session_flow {
     bool is_dirty;    /* there is progress to commit to the inbox */
     bool is_commit_requested; /* SESSION_FX_COMMIT was raised, session_commit_take not called yet */
     bool is_committing;       /* between session_commit_take and SESSION_EV_COMMITTED */
-    bool is_stalled; /* SESSION_NOTE_STALLED was raised, and no message was finished since */
-    bool is_out_of_ids; /* the next stored message is too far ahead of one in flight */
-    uint64_t leased_bytes;         /* as inflight_bytes */
+    bool is_stalled;       /* SESSION_NOTE_STALLED was raised, and no message was finished since */
+    bool is_out_of_ids;    /* the next stored message is too far ahead of one in flight */
+    uint64_t leased_bytes; /* as inflight_bytes */
     struct session_leased *leased; /* NULL: never used */
     struct session_window window;
-    struct session_queue queue[2]; /* [0]: QoS 0; [1]: QoS 1 and 2 of a clean session */
+    struct session_queue queue[2];    /* [0]: QoS 0; [1]: QoS 1 and 2 of a clean session */
     uint64_t queue_bytes, qos0_bytes; /* of both queues, and of the first one */
     /* a message of QoS 1 or 2 did not fit, and the next tick ends the session; NULL: all did */
     const char *overflow_why;

@@ -21,7 +21,7 @@ struct stores_session_info {
     uint64_t created_ms, detached_ms;
     /* messages that are not acknowledged, and those of the QoS 0 queue */
     uint64_t queue_count, qos0_count;
-    uint64_t bytes; /* of both queues */
+    uint64_t bytes;   /* of both queues */
     uint64_t dropped; /* messages of QoS 1 and 2 that were dropped or purged */
     /* limit: of the messages in each queue at the last attach, or 0; received_count: inbound QoS 2 messages without
      * PUBREL */

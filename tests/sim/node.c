@@ -46,7 +46,7 @@
 #define WATCH_SEC 6    /* and messages are checked exactly */
 #define SETTLE_SEC 30
 #define EMPTY_SEC 20
-#define GROUP_END_SEC 12 /* more, until a leader has searched for queues without members */
+#define GROUP_END_SEC 12   /* more, until a leader has searched for queues without members */
 #define TOMBSTONE_SEEDS 17 /* one of so many worlds waits until the tombstones have expired */
 /* Most of a world passes without faults. Publishers send less in that time, which halves the cost of a seed. */
 #define FULL_LOAD_SEC 3    /* after the last fault */

@@ -93,7 +93,7 @@ struct device {
     uint16_t receive_max;
     struct device_in unacked[DEVICE_WINDOW_MAX]; /* of the newest connection */
     unsigned unacked_count;
-    usec_t alive_at;      /* the server is known to have had the connection at this time */
+    usec_t alive_at; /* the server is known to have had the connection at this time */
 };
 
 static void device_init(struct device *d, struct net_loop *loop, const struct device_ops *ops)

@@ -76,8 +76,8 @@ struct teams {
     size_t job_count, job_cap;
     bool is_subscribed; /* all teams have subscribed; nothing is sent before */
     bool is_over;
-    bool has_backlog;   /* in this world */
-    bool wants_backlog; /* the service stays away */
+    bool has_backlog;             /* in this world */
+    bool wants_backlog;           /* the service stays away */
     size_t data_acked, data_seen; /* their difference is the backlog */
     usec_t queues_since;          /* since then every shared subscription is one queue */
 };
@@ -184,7 +184,8 @@ static void member_acknowledge(struct member *m)
 static bool may_have_stayed(const struct member *m, const struct job *j)
 {
     const struct workload *c = m->team->all->workload;
-    usec_t noticed = m->lost_at < c->stable_from ? m->device.conn->opened : m->lost_at + LEFT_NOTICED_USEC;
+    usec_t noticed =
+        m->lost_at < c->stable_from ? m->device.conn->opened : m->lost_at + LEFT_NOTICED_USEC;
     return c->qos == 2 && m->team->kind != TEAM_SERVICE && m->lost_at && j->sent <= noticed;
 }
 
