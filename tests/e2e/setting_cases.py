@@ -387,6 +387,14 @@ def inbox_size(port, other):
     assert of_tenant("t-SessionInboxSize", "mqtt_drop_overflow_count_total") - before == 6
 
 
+@case(RejectWhenQueuesFull="true", maxQueueBytes="2500")
+def reject_when_full(port, other):
+    for q, want in ((port, [0, 0, 0x97]), (other, [0, 0, 0])):
+        t, p = topic("reject"), connected(q, 5)
+        offline_session(q, unique_id(), t, 1)
+        assert [p.publish(t, "x" * 1000, 1) for _ in want] == want
+
+
 @case(QoS0DropOldest="true", SessionInboxSize="3")
 def drop_oldest(port, other):
     assert (queued_messages(port, 0), queued_messages(port, 1)) == ([7, 8, 9], [0, 1, 2])
@@ -449,7 +457,7 @@ def response_information(port, other):
 
 @case(QueueBytes="", maxQueueBytes="5000")
 def queue_bytes(port, other):
-    """Ten messages of 1,000 bytes, for a disconnected session and for a client that reads them one by one."""
+    """Ten messages of 1,000 bytes, for a disconnected session and for a clean one that acknowledges nothing meanwhile."""
     for q, most in ((port, 5), (other, 10)):
         t, cid, p = topic("qb"), unique_id(), connected(q)
         offline_session(q, cid, t, 1)
@@ -458,9 +466,12 @@ def queue_bytes(port, other):
         slow.subscribe((t, 1))
         for i in range(10):
             p.publish(t, str(i) * 1000, 1)
-        for c in (stored(q, cid), slow):
-            got = len(received(c, most - 2))
-            assert most - 2 <= got <= most + 1, (most, got)
+        got = len(received(stored(q, cid), most - 2))
+        assert most - 2 <= got <= most + 1, (most, got)
+        if q == port:
+            assert slow.closed() == 0x97
+        else:
+            assert len(received(slow, 10)) == 10
 
 
 def send_from_three(port, body, each):

@@ -249,23 +249,34 @@ def retain_match(port, other):
 
 
 def waiting(port, qos):
-    """A stored session keeps the queue limit of its last CONNECT."""
+    """A new queue limit applies to a session that was connected before it."""
     t, cid = topic("wait"), unique_id()
     c, p = stored(port, cid), connected(port)
     c.subscribe((t, qos))
 
     def check():
-        c.disconnect()
+        c.disconnect(wait=True)
         for i in range(10):
             p.publish(t, str(i), 1)
-        repeated = stored(port, cid)
-        assert [repeated.message() for _ in range(10)] == [(t, str(i)) for i in range(10)]
+        assert [int(m.payload) for m in received(stored(port, cid), 3)] == [0, 1, 2]
     return check
 
 
 @changed("SessionInboxSize")
 def inbox_size(port, other):
     return waiting(port, 1)
+
+
+@changed("RejectWhenQueuesFull")
+def reject_when_full(port, other):
+    t, c, p = topic("reject"), stored(port), connected(port, 5)
+    c.subscribe((t, 1))
+    c.disconnect(wait=True)
+    assert [p.publish(t, "x" * 1000, 1) for _ in range(3)] == [0, 0, 0]
+
+    def check():
+        assert p.publish(t, "x" * 1000, 1) == 0x97
+    return check
 
 
 @changed("QoS0DropOldest")
