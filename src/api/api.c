@@ -16,6 +16,7 @@
 #include "api/trace_priv.h"
 #include "base/err.h"
 #include "base/mem.h"
+#include "base/quantity.h"
 #include "cluster/cluster.h"
 #include "codec/json.h"
 #include "net/clock.h"
@@ -186,10 +187,15 @@ bool api_header_number(struct api_request *req, const struct api_number_param *n
     char text[128];
     struct str s = net_http_header(req->http, n->name);
     *out = n->default_value;
-    if (!s.p || (str_to_u64(s, out) && *out >= n->min && *out <= n->max))
+    if (!s.p)
         return true;
-    snprintf(text, sizeof text, "%s must be a number from %llu to %llu", n->name,
-             (unsigned long long)n->min, (unsigned long long)n->max);
+    bool is_duration = strstr(n->name, "seconds") != NULL;
+    bool is_number = is_duration ? quantity_duration_parse(s, USEC_SEC, out) : str_to_u64(s, out);
+    if (is_number && *out >= n->min && *out <= n->max)
+        return true;
+    snprintf(text, sizeof text, "%s must be a number from %llu to %llu%s", n->name,
+             (unsigned long long)n->min, (unsigned long long)n->max,
+             is_duration ? ", or a time such as 90s, 5m, 1h or 7d" : "");
     api_reply_text(req, 400, text);
     return false;
 }

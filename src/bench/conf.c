@@ -5,12 +5,13 @@
 #include <stdio.h>
 #include <sysexits.h>
 
+#include "base/quantity.h"
 #include "bench/payload.h"
 
 #define BENCH_SIZE_MAX 268000000 /* the remaining length of a packet has 28 bits */
 #define BENCH_PREFIX_MAX 200     /* a topic buffer has 256 bytes */
 
-enum kind { KIND_U32, KIND_U64, KIND_U8, KIND_TEXT, KIND_FLAG };
+enum kind { KIND_U32, KIND_SECONDS, KIND_BYTES, KIND_U64, KIND_U8, KIND_TEXT, KIND_FLAG };
 
 struct option_row {
     const char *name;
@@ -31,18 +32,18 @@ static const struct option_row row[] = {
     ROW("subscribers", U32, subscribers, "N", "default 100 (fanin: 1, fanout: 1000, shared: 10)"),
     ROW("filters", U32, filters, "N",
         "filters per client (subscribe) or topics (retain); default 100"),
-    ROW("size", U32, size, "BYTES", "payload size, at least 24; default 32"),
+    ROW("size", BYTES, size, "BYTES", "payload size, at least 24; default 32"),
     ROW("window", U32, window, "N", "messages in flight per publisher; default 64"),
     ROW("rate", U64, rate, "N",
         "messages per second of all publishers; default: as fast as the window allows"),
     ROW("count", U64, count, "N", "messages per publisher; default: no limit, see --seconds"),
-    ROW("seconds", U32, seconds, "N", "default 10"),
-    ROW("drain", U32, drain_sec, "N",
+    ROW("seconds", SECONDS, seconds, "TIME", "default 10"),
+    ROW("drain", SECONDS, drain_sec, "TIME",
         "maximum seconds to wait at the end for messages in flight; default 10"),
     ROW("connect-window", U32, connect_window, "N",
         "connections being opened at the same time; default 100"),
-    ROW("keep-alive", U32, keep_alive_sec, "N", "keep-alive time in seconds; default 60"),
-    ROW("hold", U32, hold_sec, "N", "conn: seconds to stay connected; default 0"),
+    ROW("keep-alive", SECONDS, keep_alive_sec, "TIME", "keep-alive time in seconds; default 60"),
+    ROW("hold", SECONDS, hold_sec, "TIME", "conn: seconds to stay connected; default 0"),
     ROW("prefix", TEXT, prefix, "TEXT", "prefix of topics and client ids; default bench"),
     ROW("username", TEXT, username, "TEXT", ""),
     ROW("password", TEXT, password, "TEXT", ""),
@@ -109,12 +110,15 @@ static bool option_set(struct bench_conf *c, const struct option_row *r, const c
         *(const char **)(void *)at = text;
         return true;
     }
-    uint64_t max = r->kind == KIND_U8 ? 5 : r->kind == KIND_U32 ? 100000000 : UINT64_MAX;
-    if (!str_to_u64(str_of(text), &v) || v > max)
+    uint64_t max = r->kind == KIND_U8 ? 5 : r->kind == KIND_U64 ? UINT64_MAX : 100000000;
+    bool is_number = r->kind == KIND_SECONDS ? quantity_duration_parse(str_of(text), USEC_SEC, &v)
+                     : r->kind == KIND_BYTES ? quantity_size_parse(str_of(text), &v)
+                                             : str_to_u64(str_of(text), &v);
+    if (!is_number || v > max)
         return false;
     if (r->kind == KIND_U8)
         *(uint8_t *)(void *)at = (uint8_t)v;
-    else if (r->kind == KIND_U32)
+    else if (r->kind != KIND_U64)
         *(uint32_t *)(void *)at = (uint32_t)v;
     else
         *(uint64_t *)(void *)at = v;

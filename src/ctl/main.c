@@ -4,6 +4,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
+#include "base/quantity.h"
 #include "ctl/request.h"
 #include "ctl/backup.h"
 #include "ctl/daemon.h"
@@ -184,23 +185,12 @@ static bool parse_limit(const char *text, uint64_t *out)
 /* Converts "90", "90s", "5m", "1h" or "7d" to a number of seconds, as text. */
 static bool parse_duration(const char *text, char out[24])
 {
-    static const struct {
-        char unit;
-        uint32_t seconds;
-    } units[] = {{'s', 1}, {'m', 60}, {'h', 3600}, {'d', 86400}};
-    struct str s = str_of(text);
-    uint64_t number, factor = 1;
-    for (size_t i = 0; i < countof(units); i++)
-        if (s.n && text[s.n - 1] == units[i].unit)
-            factor = units[i].seconds;
-    if (s.n && (text[s.n - 1] < '0' || text[s.n - 1] > '9'))
-        s.n--;
-    if (!str_to_u64(s, &number) || number == 0 || number > DURATION_SEC_MAX / factor ||
-        (factor == 1 && s.n < strlen(text) && text[s.n] != 's')) {
+    uint64_t number;
+    if (!quantity_duration_parse(str_of(text), USEC_SEC, &number) || number == 0 ||
+        number > DURATION_SEC_MAX) {
         fputs("bilrostctl: --for must be a time as 90s, 5m, 1h or 7d\n", stderr);
         return false;
     }
-    number *= factor;
     snprintf(out, 24, "%llu", (unsigned long long)number);
     return true;
 }

@@ -43,14 +43,22 @@ void node_conf_error(struct node_conf *c, const char *where, const char *fmt, ..
     buf_put_u8(&c->errors, '\n');
 }
 
-void node_conf_check_text(struct node_conf *c, const char *where, const char *key, struct str value)
+void node_conf_check_text(struct node_conf *c, const char *where, const struct node_key *k,
+                          const void *base, struct str value)
 {
     struct text_lookalike lookalike;
     char name[TEXT_ERROR_MAX];
+    if (node_key_is_count_with_suffix(k, value)) {
+        buf_printf(&c->warnings,
+                   "%s: %s is not a size, so write it without a suffix: \"%.*s\" acts as ", where,
+                   k->path, STR_ARG(value));
+        node_key_format(k, base, &c->warnings);
+        buf_put_u8(&c->warnings, '\n');
+    }
     if (!text_lookalike_at_ends(value, &lookalike))
         return;
     text_character_name(str_view(value.p + lookalike.at, value.n - lookalike.at), name);
-    buf_printf(&c->warnings, "%s: the text of %s %s with %s\n", where, key,
+    buf_printf(&c->warnings, "%s: the text of %s %s with %s\n", where, k->path,
                lookalike.at ? "ends" : "begins", name);
 }
 
@@ -163,7 +171,7 @@ void node_conf_put(struct node_conf *c, const struct node_key *k, struct str tex
         node_conf_error(c, where, "%s %s", k->path, problem);
         return;
     }
-    node_conf_check_text(c, where, k->path, text);
+    node_conf_check_text(c, where, k, c, text);
     mem_free(c->origin[i]);
     c->origin[i] = mem_dup(where, strlen(where));
     c->rank[i] = (uint8_t)rank;
@@ -178,15 +186,19 @@ void node_conf_setting_put(struct node_conf *c, struct node_conf_tenant *t,
                          .kind = s->kind == SESSION_SETTING_BOOL ? NODE_KEY_BOOL : NODE_KEY_NUM,
                          .min = s->value_min,
                          .max = s->value_max,
-                         .unit = strncmp(s->meaning, "bytes", 5) == 0 ? "bytes" : "number",
+                         .unit = s->kind == SESSION_SETTING_BYTES     ? "bytes"
+                                 : s->kind == SESSION_SETTING_SECONDS ? "s"
+                                                                      : "number",
                          .offset = s->offset};
     char why[256];
     must(count <= NODE_CONF_SETTINGS_MAX);
     const char *problem = node_key_set(&k, t->settings, text, why);
-    if (problem)
+    if (problem) {
         node_conf_error(c, where, "%s %s", s->name, problem);
-    else
-        t->is_set[row] = true;
+        return;
+    }
+    node_conf_check_text(c, where, &k, t->settings, text);
+    t->is_set[row] = true;
 }
 
 /* A tenant setting in the environment or on the command line belongs to the tenant "default".

@@ -8,7 +8,6 @@
 #include "net/file.h"
 #include "node/conf_priv.h"
 
-#define LINE_SHOWN_MAX 128   /* keys are shorter */
 #define INCLUDE_DEPTH_MAX 10 /* the limit of libconfig */
 
 struct file_reader {
@@ -100,7 +99,7 @@ static void read_value(struct file_reader *r, const config_setting_t *s, const s
     else if (node_key_set(k, base, buf_str(&text), why))
         node_conf_error(r->conf, location(r, s), "%s %s", k->path, why);
     else
-        node_conf_check_text(r->conf, location(r, s), k->path, buf_str(&text));
+        node_conf_check_text(r->conf, location(r, s), k, base, buf_str(&text));
     buf_deinit(&text);
 }
 
@@ -243,21 +242,6 @@ static void read_group(struct file_reader *r, const config_setting_t *s, const c
     }
 }
 
-/* Returns the key in a line with a syntax error, for the message.  The value is left out, as it may
- * be secret. */
-static void key_in_line(struct str text, int number, char out[LINE_SHOWN_MAX])
-{
-    struct str line = STR("");
-    for (int at = 0; at < number && str_next(&text, '\n', &line); at++)
-        ;
-    size_t from = 0, n = 0;
-    while (from < line.n && strchr(" \t{(,", line.p[from]))
-        from++;
-    while (from + n < line.n && !strchr("=:; \t", line.p[from + n]))
-        n++;
-    (void)str_copy(out, LINE_SHOWN_MAX, str_view(line.p + from, n));
-}
-
 /* A file that is being read. */
 struct source {
     struct node_conf *conf;
@@ -280,17 +264,14 @@ static void report_error(const struct source *s, const char *path,
     node_conf_error(s->conf, where, "%s", e->text);
 }
 
-/* Reports a syntax error with the message of libconfig. */
+/* Reports the cause of a syntax error, or else the message of libconfig. */
 static void report_syntax(const struct source *s, const char *path, struct str text,
                           const config_t *cfg)
 {
-    char where[320], key[LINE_SHOWN_MAX];
-    snprintf(where, sizeof where, "%s:%d", path, config_error_line(cfg));
-    key_in_line(text, config_error_line(cfg), key);
-    node_conf_error(s->conf, where,
-                    "%s%s%s%s (each entry is \"key = value;\" and comes once, a section \"name: "
-                    "{ ... };\", texts are in \"quotes\")",
-                    config_error_text(cfg), key[0] ? " at \"" : "", key, key[0] ? "\"" : "");
+    struct node_conf_text_error e = {.line = (unsigned)config_error_line(cfg)};
+    if (!node_conf_syntax_explain(text, &e))
+        (void)str_copy(e.text, sizeof e.text, str_of(config_error_text(cfg)));
+    report_error(s, path, &e);
 }
 
 /* True when libconfig accepts the prepared text. */

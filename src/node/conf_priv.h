@@ -32,6 +32,8 @@ const struct node_key *node_key_find(const struct node_keys *t, struct str path)
 /* Parses text and sets key k in the struct at base.  Returns NULL, or the rest of an error sentence
  * in `why`. */
 const char *node_key_set(const struct node_key *k, void *base, struct str text, char why[256]);
+/* True for "10K" as a number of things.  Existing files have such values, so they get a warning. */
+bool node_key_is_count_with_suffix(const struct node_key *k, struct str text);
 /* The unit of a text that is a size or a percentage. */
 #define NODE_KEY_SHARE "bytes or percent"
 /* Parses such a text. whole_bytes is 100 percent. */
@@ -52,9 +54,10 @@ void node_conf_error(struct node_conf *c, const char *where, const char *fmt, ..
 const char *node_conf_origin(const struct node_conf *c, const char *path);
 /* conf_port.c: adds an error for each port or socket that is used twice. */
 void node_conf_check_ports(struct node_conf *c);
-/* Adds a warning when a text begins or ends with an invisible character. */
-void node_conf_check_text(struct node_conf *c, const char *where, const char *key,
-                          struct str value);
+/* Adds a warning when a value begins or ends with an invisible character, or has a suffix that is
+ * meant for sizes.  base has the parsed value. */
+void node_conf_check_text(struct node_conf *c, const char *where, const struct node_key *k,
+                          const void *base, struct str value);
 /* Parses the value of a key in node_keys_root and records its origin.  A mistake is added to the
  * errors. */
 void node_conf_put(struct node_conf *c, const struct node_key *k, struct str text,
@@ -86,3 +89,12 @@ bool node_conf_text_prepare(struct str text, bool is_included, struct buf *out,
 /* Recognizes the configuration file of another product.  Returns a description of it, or NULL.
  * Only for files with mistakes. */
 const char *node_conf_text_detect_other_broker(struct str text);
+
+/* ---- conf_syntax.c ---- */
+
+/* Finds the first syntax error in a text that libconfig has rejected.  Returns false if it finds
+ * none. */
+bool node_conf_syntax_explain(struct str text, struct node_conf_text_error *out);
+/* Describes a syntax error at a character of the text, with its line and column. */
+void node_conf_syntax_error(struct str text, const char *at, const char *cause,
+                            struct node_conf_text_error *out);

@@ -1,8 +1,9 @@
 /* Prepares the text of a configuration file for libconfig.  SPDX-License-Identifier: Apache-2.0
  *
- * libconfig 1.5 truncates numbers above 32 bits, and reports everything unknown as a syntax error.
- * This file therefore adds the suffix that large numbers need, and explains characters that only
- * look correct.  The number of lines and the meaning of valid files do not change. */
+ * A file must mean the same with every version of libconfig.  Version 1.5 truncates numbers above
+ * 32 bits.  Later versions read 010 as octal, and know more escapes, number prefixes and a trailing
+ * comma.  This file rewrites or rejects such text, and explains characters that only look correct.
+ * The number of lines does not change. */
 #include <ctype.h>
 #include <errno.h>
 #include <stdio.h>
@@ -14,6 +15,8 @@
 #define DIGITS_MAX 64 /* longer than any valid number */
 
 struct scan {
+    struct str text;
+    const char *comma; /* the previous token, if it is a comma */
     struct str left; /* the text that is not processed yet */
     bool is_included; /* libconfig reads the file itself, so the text cannot be changed */
     const char *line_start;
@@ -26,6 +29,12 @@ struct scan {
 #define FAIL(s, ...)                                                                               \
     ((s)->error->line = (s)->line,                                                                 \
      snprintf((s)->error->text, sizeof(s)->error->text, __VA_ARGS__), false)
+
+static bool fail_syntax(struct scan *s, const char *at, const char *cause)
+{
+    node_conf_syntax_error(s->text, at, cause, s->error);
+    return false;
+}
 
 /* Copies n bytes unchanged. */
 static void copy(struct scan *s, size_t n)
@@ -70,14 +79,25 @@ static void note_typographic_quote(struct scan *s, struct str quoted)
     (void)FAIL(s, "%s: a string begins and ends with \"", description);
 }
 
-static void copy_quoted(struct scan *s)
+/* Keeps the backslash of \a, \b and \v as a character. */
+static bool copy_quoted(struct scan *s)
 {
     size_t n = 1;
     while (n < s->left.n && s->left.p[n] != '"')
         n += s->left.p[n] == '\\' ? 2 : 1;
     n = n < s->left.n ? n + 1 : s->left.n;
     note_typographic_quote(s, str_view(s->left.p, n));
-    copy(s, n);
+    for (size_t step; n > 0; n -= step) {
+        step = s->left.p[0] == '\\' && n > 1 ? 2 : 1;
+        if (step == 2 && strchr("abv", s->left.p[1])) {
+            if (s->is_included)
+                return fail_syntax(s, s->left.p,
+                                   "in an included file this backslash must be doubled");
+            buf_put_u8(s->out, '\\');
+        }
+        copy(s, step);
+    }
+    return true;
 }
 
 /* Returns the index of the first character at or after `from` that fails the predicate. */
@@ -93,16 +113,28 @@ static int is_name_char(int c)
     return isalnum(c) || c == '_' || c == '-' || c == '*';
 }
 
-/* Without quotes, libconfig reads a size with a unit as two words. */
-static bool fail_unquoted(struct scan *s, size_t n)
+/* Without quotes, libconfig reads a number with a unit as two words.  Only a name is copied, for
+ * conf_syntax.c to explain. */
+static bool copy_unquoted(struct scan *s, size_t n)
 {
     size_t end = skip_while(s->left, n, isalpha);
+    size_t next = skip_while(s->left, skip_while(s->left, n, is_name_char), isspace);
+    if (next < s->left.n && strchr("=:", s->left.p[next])) { /* a name, not a value */
+        copy(s, next);
+        return true;
+    }
     return FAIL(s, "a number with a unit is a string: write \"%.*s\"", (int)end, s->left.p);
 }
 
 static int is_fraction_char(int c)
 {
     return isdigit(c) || (c && strchr(".eE+-", c));
+}
+
+static bool has_leading_zero(struct str number)
+{
+    size_t at = isdigit((uint8_t)number.p[0]) ? 0 : 1;
+    return at + 1 < number.n && number.p[at] == '0' && isdigit((uint8_t)number.p[at + 1]);
 }
 
 /* Parses an integer.  *out_n is its length with the suffix.  Returns false when the number is too
@@ -124,29 +156,33 @@ static bool parse_integer(struct str left, int64_t *out, size_t *out_n, bool *ou
     return is_in_range;
 }
 
-/* Copies a number, and appends the suffix L to an integer that needs more than 32 bits. */
+/* Copies a number.  Removes leading zeros, and appends L to an integer above 32 bits. */
 static bool copy_number(struct scan *s)
 {
     int64_t v;
     size_t n;
     bool is_whole;
     bool is_in_range = parse_integer(s->left, &v, &n, &is_whole);
-    if (!is_whole) {
-        copy(s, skip_while(s->left, n, is_fraction_char));
-        return true;
-    }
-    if (!is_in_range)
+    if (!is_whole)
+        n = skip_while(s->left, n, is_fraction_char);
+    else if (!is_in_range)
         return FAIL(s, "%.*s is larger than the largest number", (int)n, s->left.p);
-    if (n < s->left.n && strchr("KkMmGgTt", s->left.p[n]))
-        return fail_unquoted(s, n);
-    if (v == (int32_t)v || s->left.p[n - 1] == 'L') {
+    if (n + 1 < s->left.n && v == 0 && strchr("bBoOqQ", s->left.p[n]) &&
+        isdigit((uint8_t)s->left.p[n + 1]))
+        return fail_syntax(s, s->left.p, "a number is decimal, or hexadecimal with 0x");
+    if (n < s->left.n && strchr("KkMmGgTtshd", s->left.p[n]))
+        return copy_unquoted(s, n);
+    bool is_long = v != (int32_t)v;
+    bool looks_octal = has_leading_zero(s->left) && (v > 7 || v < -7);
+    if (!is_whole || (!looks_octal && (!is_long || s->left.p[n - 1] == 'L'))) {
         copy(s, n);
         return true;
     }
     if (s->is_included)
-        return FAIL(s, "in an included file this number needs an L at its end: %lldL",
-                    (long long)v);
-    buf_printf(s->out, "%lldL", (long long)v);
+        return FAIL(s, "in an included file this number needs %s: %lld%s",
+                    looks_octal ? "to be written without leading zeros" : "an L at its end",
+                    (long long)v, is_long ? "L" : "");
+    buf_printf(s->out, "%lld%s", (long long)v, is_long ? "L" : "");
     s->left = str_view(s->left.p + n, s->left.n - n);
     return true;
 }
@@ -164,12 +200,16 @@ static bool copy_token(struct scan *s)
 {
     struct str left = s->left;
     char c = left.p[0], next = left.n > 1 ? left.p[1] : 0;
+    if (s->comma && (c == ']' || c == ')'))
+        return fail_syntax(s, s->comma, "remove the comma behind the last element");
+    if (!isspace((uint8_t)c) && c != '#' && c != '/')
+        s->comma = c == ',' ? left.p : NULL;
     if (c == '#' || (c == '/' && next == '/'))
         copy_through(s, STR("\n"));
     else if (c == '/' && next == '*')
         copy_through(s, STR("*/"));
     else if (c == '"')
-        copy_quoted(s);
+        return copy_quoted(s);
     else if (isdigit((uint8_t)c) || ((c == '-' || c == '+') && isdigit((uint8_t)next)))
         return copy_number(s);
     else if ((uint8_t)c >= 0x7F || ((uint8_t)c < ' ' && !isspace((uint8_t)c)))
@@ -182,7 +222,8 @@ static bool copy_token(struct scan *s)
 bool node_conf_text_prepare(struct str text, bool is_included, struct buf *out,
                             struct node_conf_text_error *out_error)
 {
-    struct scan s = {.left = text,
+    struct scan s = {.text = text,
+                     .left = text,
                      .is_included = is_included,
                      .line_start = text.p,
                      .line = 1,

@@ -7,9 +7,9 @@
 #include <ctype.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <strings.h>
 
 #include "base/mem.h"
+#include "base/quantity.h"
 #include "base/text.h"
 
 /* set by systemd, see LoadCredential= in systemd.exec(5) */
@@ -68,48 +68,46 @@ static bool is_choice(const char *choices, struct str word)
     return false;
 }
 
-/* Removes the unit of a size: "64M", and for bytes also "64 MB" and "64MiB"; all are powers of
- * 1024. Returns false for an unknown unit. */
-static bool unit_take(struct str *text, bool is_bytes, unsigned *out_shift)
+static bool is_size(const struct node_key *k)
 {
-    static const char prefix[] = "KMGT";
-    size_t digits = 0;
-    while (digits < text->n && text->p[digits] >= '0' && text->p[digits] <= '9')
-        digits++;
-    struct str unit = text_trim(str_view(text->p + digits, text->n - digits));
-    text->n = digits;
-    const char *p = unit.n ? strchr(prefix, toupper((uint8_t)unit.p[0])) : NULL;
-    *out_shift = p ? 10 * (unsigned)(p - prefix + 1) : 0;
-    if (p)
-        unit = str_view(unit.p + 1, unit.n - 1);
-    if (unit.n == 0)
-        return true;
-    return is_bytes && ((unit.n == 1 && toupper((uint8_t)unit.p[0]) == 'B') ||
-                        (p && unit.n == 2 && strncasecmp(unit.p, "iB", 2) == 0));
+    return str_has_prefix(str_of(k->unit), STR("bytes"));
+}
+
+/* The unit of a duration; 0 for other keys. */
+static usec_t time_unit(const struct node_key *k)
+{
+    return strcmp(k->unit, "s") == 0 ? USEC_SEC : strcmp(k->unit, "ms") == 0 ? USEC_MSEC : 0;
+}
+
+bool node_key_is_count_with_suffix(const struct node_key *k, struct str text)
+{
+    text = text_trim(text);
+    return k->kind == NODE_KEY_NUM && !is_size(k) && !time_unit(k) && text.n > 0 &&
+           strchr("KkMmGgTt", text.p[text.n - 1]) && !memchr(text.p, '.', text.n);
 }
 
 /* Parses a number with an optional sign and unit. */
-static bool parse_number(struct str text, bool is_bytes, int64_t *out)
+static bool parse_number(const struct node_key *k, struct str text, int64_t *out)
 {
-    bool is_negative = text.n && text.p[0] == '-';
+    bool is_negative = text.n && text.p[0] == '-', is_valid;
+    uint64_t v = 0;
     if (is_negative)
         text = str_view(text.p + 1, text.n - 1);
-    unsigned shift;
-    uint64_t v;
-    if (!unit_take(&text, is_bytes, &shift) || !str_to_u64(text, &v) ||
-        v > (uint64_t)INT64_MAX >> shift)
-        return false;
-    *out = (int64_t)(v << shift);
-    if (is_negative)
-        *out = -*out;
-    return true;
+    if (time_unit(k))
+        is_valid = quantity_duration_parse(text, time_unit(k), &v);
+    else if (is_size(k) || node_key_is_count_with_suffix(k, text))
+        is_valid = quantity_size_parse(text, &v);
+    else
+        is_valid = str_to_u64(text, &v) && v <= INT64_MAX;
+    if (is_valid)
+        *out = is_negative ? -(int64_t)v : (int64_t)v;
+    return is_valid;
 }
 
 bool node_key_share_parse(struct str text, uint64_t whole_bytes, uint64_t *out_bytes)
 {
     text = text_trim(text);
     uint64_t percent;
-    int64_t bytes;
     if (text.n > 0 && text.p[text.n - 1] == '%') {
         if (!str_to_u64(text_trim(str_view(text.p, text.n - 1)), &percent) || percent < 1 ||
             percent > 100)
@@ -117,21 +115,7 @@ bool node_key_share_parse(struct str text, uint64_t whole_bytes, uint64_t *out_b
         *out_bytes = whole_bytes / 100 * percent;
         return true;
     }
-    if (!parse_number(text, /*is_bytes=*/true, &bytes) || bytes < 0)
-        return false;
-    *out_bytes = (uint64_t)bytes;
-    return true;
-}
-
-/* Times take no suffix, because "1m" would mean 1,048,576 and not one minute. */
-static bool is_time(const struct node_key *k)
-{
-    return strcmp(k->unit, "s") == 0 || strcmp(k->unit, "ms") == 0;
-}
-
-static bool ends_with_digit(struct str number)
-{
-    return number.n > 0 && number.p[number.n - 1] >= '0' && number.p[number.n - 1] <= '9';
+    return quantity_size_parse(text, out_bytes);
 }
 
 /* Parses a number or boolean into *at.  Returns NULL, or `why` with the rest of an error
@@ -139,7 +123,6 @@ static bool ends_with_digit(struct str number)
 static const char *set_number(const struct node_key *k, int64_t *at, struct str text, char why[256])
 {
     int64_t v;
-    bool is_bytes = str_has_prefix(str_of(k->unit), STR("bytes"));
     if (k->kind == NODE_KEY_BOOL) {
         bool is_true = str_eq(text, STR("true")) || str_eq(text, STR("1"));
         if (!is_true && !str_eq(text, STR("false")) && !str_eq(text, STR("0"))) {
@@ -147,10 +130,12 @@ static const char *set_number(const struct node_key *k, int64_t *at, struct str 
             return why;
         }
         v = is_true;
-    } else if (!parse_number(text, is_bytes, &v) || (is_time(k) && !ends_with_digit(text))) {
+    } else if (!parse_number(k, text, &v)) {
         snprintf(why, 256, "is \"%.*s\", but must be a whole number (%s)%s",
                  (int)(text.n < 80 ? text.n : 80), text.p, k->unit,
-                 is_bytes ? ", also with a unit: \"64K\", \"64 MB\", \"64MiB\"" : "");
+                 is_size(k)     ? ", also with a unit: \"64K\", \"64 MB\", \"1.5GiB\""
+                 : time_unit(k) ? ", also with a unit: \"90s\", \"30m\", \"12h\", \"7d\""
+                                : "");
         return why;
     }
     if (v < k->min || v > k->max) {
@@ -190,6 +175,44 @@ static char *expand_credentials_dir(struct str text, char separator)
     return all;
 }
 
+static bool is_path(const struct node_key *k)
+{
+    return str_has_prefix(str_of(k->unit), STR("file")) || strstr(k->unit, "File") ||
+           strcmp(k->unit, "directory") == 0 ||
+           (strstr(k->unit, "path") && strcmp(k->unit, "URL path") != 0);
+}
+
+/* True for ~, $NAME or ${NAME} in a path: a shell would replace them. */
+static bool has_shell_syntax(struct str path)
+{
+    path = text_trim(path);
+    if (str_has_prefix(path, STR(CREDENTIALS)))
+        path = str_view(path.p + strlen(CREDENTIALS), path.n - strlen(CREDENTIALS));
+    for (size_t i = 0; i + 1 < path.n; i++)
+        if (path.p[i] == '$' && (path.p[i + 1] == '{' || ((i == 0 || path.p[i - 1] == '/') &&
+                                                          isupper((uint8_t)path.p[i + 1]))))
+            return true;
+    return path.n > 0 && path.p[0] == '~';
+}
+
+/* Checks each path in a value.  URLs and the settings of plugins are not paths. */
+static bool paths_have_shell_syntax(const struct node_key *k, struct str text)
+{
+    struct str item, part;
+    while (text.n && str_next(&text, k->kind == NODE_KEY_LIST ? ',' : 0, &item)) {
+        if (memmem(item.p, item.n, "://", 3) && strstr(k->unit, "URL"))
+            continue;
+        if (strcmp(k->unit, "file or file=settings") == 0 && str_next(&item, '=', &part))
+            item = part;
+        if (strcmp(k->unit, "name=certFile:keyFile") == 0 && str_next(&item, '=', &part) &&
+            str_next(&item, ':', &part) && has_shell_syntax(part))
+            return true;
+        if (item.n && has_shell_syntax(item))
+            return true;
+    }
+    return false;
+}
+
 const char *node_key_set(const struct node_key *k, void *base, struct str text, char why[256])
 {
     void *at = (char *)base + k->offset;
@@ -207,6 +230,11 @@ const char *node_key_set(const struct node_key *k, void *base, struct str text, 
         snprintf(why, 256,
                  "is \"%.*s\", but must be a size such as \"20G\", or \"1%%\" to \"100%%\"",
                  (int)(text.n < 80 ? text.n : 80), text.p);
+        return why;
+    }
+    if (is_path(k) && paths_have_shell_syntax(k, text)) {
+        snprintf(why, 256,
+                 "has ~ or a variable, but only " CREDENTIALS " is replaced: write the full path");
         return why;
     }
     char **slot = at;

@@ -15,6 +15,8 @@ struct session_settings {
 enum session_setting_kind {
     SESSION_SETTING_BOOL,
     SESSION_SETTING_NUM,
+    SESSION_SETTING_BYTES,
+    SESSION_SETTING_SECONDS,
 };
 
 /* When a change applies to a connected client. */

@@ -86,7 +86,35 @@ START_TEST(errors_name_line_and_column)
          "(the value has a no-break space (U+00A0) in it)"},
         {"memory_max = 64M;\n", ":1: a number with a unit is a string: write \"64M\""},
         {"memory_max = 64MiB;\n", "write \"64MiB\""},
-        {"drain_seconds = \"1m\";\n", ":1: drain_seconds is \"1m\", but must be a whole number (s)"},
+        {"drain_seconds = \"1M\";\n",
+         ":1: drain_seconds is \"1M\", but must be a whole number (s)"},
+        {"drain_seconds = \"1.5s\";\n", "(s), also with a unit: \"90s\""},
+        {"drain_seconds = \"2h\";\n", "is 7200, but must be between 0 and 3600"},
+        {"drain_seconds = 30s;\n", "a number with a unit is a string: write \"30s\""},
+        {"memory_max = 1.5G;\n", "a number with a unit is a string: write \"1.5G\""},
+        {"memory_max = \"1h\";\n", "must be a whole number (bytes)"},
+        {"workers = \"1s\";\n", "must be a whole number (threads)"},
+        {"tenants: { a: { MinKeepAliveSeconds = \"1K\"; }; };\n", "must be a whole number (s)"},
+        {"data_dir = \"~/data\";\n", ":1: data_dir has ~ or a variable"},
+        {"data_dir = \"${HOME}/data\";\n", ":1: data_dir has ~ or a variable"},
+        {"console_dir = \"/home/$USER/x\";\n", ":1: console_dir has ~ or a variable"},
+        {"plugins = [\"/a.so\", \"~/b.so=x\"];\n", ":1: plugins has ~ or a variable"},
+        {"listeners = ({ serverNames = [\"a=/c:~/k\"]; });\n", ":1: serverNames has ~ or a"},
+        {"workers = 0b11;\n", ":1: syntax error in column 11: a number is decimal"},
+        {"\nlog_level = 'info';\n", ":2: syntax error in column 13: strings have double quotes"},
+        {"workers = 1; auth.acl_file = \"a\";\n",
+         "column 18: a name has no dots: write auth: { acl_file = ...; };"},
+        {"plugins = [\"a\", # b\n];\n", ":1: syntax error in column 15: remove the comma"},
+        {"listeners = ( {},\n);\n", ":1: syntax error in column 17: remove the comma"},
+        {"tenants: { 1st: {}; };\n",
+         "column 12: the name \"1st\" must begin with a letter, not with a digit"},
+        {"tenants: { 42: {}; };\n", "column 12: the name \"42\" must begin with a letter"},
+        {"auth: {\nacl_file = \"\";\n", ":1: syntax error in column 7: this { has no closing }"},
+        {"listeners = ( {}\n{} );\n", ":2: syntax error in column 1: a comma or ) is missing"},
+        {"listeners = [ {} ];\n", "column 13: a list of sections has round brackets"},
+        {"data_dir = /var/x;\n", "column 12: a text needs \"double quotes\""},
+        {"rpcConfig: { port = 1; port = 2; };\n", "column 24: duplicate setting name \"port\""},
+        {"a = \"x;\nb = \"y\";\n", ":1: syntax error in column 5: this string has no closing"},
         {"connection_max = 99999999999999999999;\n",
          ":1: 99999999999999999999 is larger than the largest number"},
         {"connection_max = 8589934592;\n", ":1: connection_max is 8589934592, but must be between"},
@@ -95,8 +123,8 @@ START_TEST(errors_name_line_and_column)
         {"listeners = ( { maxConnPerSec = 0xFFFFFFFF; auth = \"anonymous\"; } );\n",
          "maxConnPerSec is 4294967295, but"},
         {"memory_max = \"64 Q\";\n", ":1: memory_max is \"64 Q\", but must be a whole number "
-                                     "(bytes), also with a unit: \"64K\", \"64 MB\", \"64MiB\""},
-        {"memory_max = \"1.5G\";\n", "must be a whole number (bytes), also with"},
+                                     "(bytes), also with a unit: \"64K\", \"64 MB\", \"1.5GiB\""},
+        {"memory_max = \"1.000\";\n", "must be a whole number (bytes), also with"},
         {"memory_max = \"M\";\n", "must be a whole number (bytes), also with"},
         {"memory_max = \"9999999999G\";\n", "memory_max is \"9999999999G\""},
         {"drain_seconds = \"20MB\";\n",
@@ -130,6 +158,9 @@ START_TEST(numbers_keep_their_value)
         {"0x200000000", 8589934592},
         {"+5", 5},
         {"\"64M\"", 64 << 20},
+        {"\"1.5G\"", 1536 << 20},
+        {"01000", 1000},
+        {"0089", 89},
         {"\"64 MB\"", 64 << 20},
         {"\"64MiB\"", 64 << 20},
         {"\"64 mib\"", 64 << 20},
@@ -186,6 +217,8 @@ START_TEST(included_files)
         const char *text, *message; /* NULL: valid */
     } c[] = {
         {"memory_max = \"64M\";\n", NULL},
+        {"memory_max = 01000;\n",
+         ":1: in an included file this number needs to be written without leading zeros: 1000"},
         {"memory_max = 8589934592L;\n", NULL},
         {"memory_max = 8589934592;\n",
          ":1: in an included file this number needs an L at its end: 8589934592L"},
@@ -251,6 +284,32 @@ START_TEST(gossip_key_files)
 }
 END_TEST
 
+START_TEST(units_depend_on_the_key)
+{
+    static const char text[] =
+        "drain_seconds = \"1.5m\"; connection_max = \"10K\"; sys_interval_seconds = \"1d\";\n"
+        "auth: { http_timeout_ms = \"2s\"; jwt_issuer = \"~${a}\\b\"; };\n"
+        "plugins = [\"/a~.so=~/${x}\"];\n"
+        "tenants: { default: { MaxSessionExpirySeconds = \"30m\"; ResendTimeoutSeconds = \"2 h\";\n"
+        "  MaxPersistentFanoutBytes = \"1 MB\"; }; };\n";
+    char path[40];
+    struct node_conf *c = read_and_check(text, strlen(text), path);
+    ck_assert_msg(c->error_count == 0, "%s", (char *)c->errors.p);
+    ck_assert_int_eq(c->drain_seconds, 90);
+    ck_assert_int_eq(c->sys_interval_seconds, 86400);
+    ck_assert_int_eq(c->http_timeout_ms, 2000);
+    ck_assert_str_eq(c->jwt_issuer, "~${a}\\b");
+    ck_assert_int_eq(c->tenant[0].settings->max_session_expiry_seconds, 1800);
+    ck_assert_int_eq(c->tenant[0].settings->resend_timeout_seconds, 7200);
+    ck_assert_int_eq(c->tenant[0].settings->max_persistent_fanout_bytes, 1 << 20);
+    buf_put_u8(&c->warnings, 0);
+    ck_assert_ptr_nonnull(strstr(
+        (char *)c->warnings.p,
+        "connection_max is not a size, so write it without a suffix: \"10K\" acts as 10240\n"));
+    node_conf_free(c);
+}
+END_TEST
+
 START_TEST(environment_with_windows_line_ends)
 {
     struct node_conf *c = node_conf_new();
@@ -272,6 +331,7 @@ Suite *conf_text_suite(void)
     tcase_add_test(t, errors_name_line_and_column);
     tcase_add_test(t, numbers_keep_their_value);
     tcase_add_test(t, invisible_characters_at_the_ends_are_reported);
+    tcase_add_test(t, units_depend_on_the_key);
     tcase_add_test(t, included_files);
     tcase_add_test(t, gossip_key_files);
     tcase_add_test(t, environment_with_windows_line_ends);
