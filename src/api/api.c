@@ -23,7 +23,7 @@
 #include "net/loop.h"
 
 #define NODE_TEXT_MIN 4               /* prevents a short typo from matching a node by chance */
-#define HEAD_BYTES_MAX ((size_t)160 << 10) /* room for two MQTT strings of 64 KiB */
+#define HEAD_BYTES_MAX ((size_t)400 << 10) /* two MQTT strings of 64 KiB, percent-encoded */
 #define IDLE_USEC_MAX (10 * USEC_SEC) /* how long a slow client may hold a connection */
 
 static const struct api_route routes[] = {

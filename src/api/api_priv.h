@@ -161,6 +161,11 @@ void api_peer_close(struct api *api);
 
 void api_restore_free(struct api *api);
 
+/* ---- last_backup.c ---- */
+
+/* Adds the member "lastBackup" of GET /status. */
+void api_put_last_backup(const struct api *api, struct buf *b);
+
 /* ---- condition.c ---- */
 
 /* Appends metrics of this node.  queue_age_usec: of the oldest message that waits for a client. */

@@ -615,6 +615,7 @@ static void status_end(struct status *s)
         data_format_alarm(s);
         api_put_facts(api, &b); /* at the top level, for this node */
         b.n--;                  /* reopens the object */
+        api_put_last_backup(api, &b);
         api_put_key(&b, "cluster");
         api_put_members(api, &b);
         api_put_key(&b, "nodes");

@@ -155,9 +155,17 @@ void codec_json_put_payload(struct buf *b, struct str payload, size_t bytes_max)
     }
 }
 
-static int on_dump(const char *p, size_t n, void *arg)
+/* The library passes whole characters, and escapes only those below U+0020. */
+static int on_dump(const char *p, size_t size, void *arg)
 {
-    buf_put(arg, p, n);
+    uint32_t code;
+    for (size_t i = 0, n; i < size; i += n) {
+        n = escape_next(str_view(p + i, size - i), &code);
+        if (escape_is_safe(code))
+            buf_put(arg, p + i, n);
+        else
+            buf_printf(arg, "\\u%04x", code);
+    }
     return 0;
 }
 

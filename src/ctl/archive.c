@@ -14,7 +14,6 @@
 #include "codec/cursor.h"
 
 #define MAGIC "bilrost-backup "
-#define HEAD_MAX 4096u
 #define NAME_MAX_BYTES 64u
 #define PART_MAX ((size_t)64 << 20) /* far above the largest row */
 #define CHUNK_BYTES ((size_t)128 << 10)
@@ -172,7 +171,7 @@ static int decompress_until(struct ctl_archive *a, size_t n)
     return 0;
 }
 
-/* Reads the head up to its line break. */
+/* Reads the head up to its line break.  It can be long: some versions list all ranges in it. */
 static int read_head(struct ctl_archive *a, struct ctl_archive_part *out)
 {
     struct str magic = STR(MAGIC);
@@ -180,7 +179,7 @@ static int read_head(struct ctl_archive *a, struct ctl_archive_part *out)
     int r = decompress_until(a, n);
     if (r == CTL_ARCHIVE_E_DAMAGED || (r == 0 && !str_has_prefix(buf_str(&a->plain), magic)))
         return CTL_ARCHIVE_E_NOT_BACKUP;
-    while (r == 0 && a->plain.p[n - 1] != '\n' && n < HEAD_MAX)
+    while (r == 0 && a->plain.p[n - 1] != '\n' && n < PART_MAX)
         r = decompress_until(a, ++n);
     if (r || a->plain.p[n - 1] != '\n')
         return r ? r : CTL_ARCHIVE_E_DAMAGED;

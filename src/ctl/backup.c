@@ -1,21 +1,25 @@
 /* Backs up and restores a cluster through the admin API.  SPDX-License-Identifier: Apache-2.0
  *
- * 1. A backup appears under its name only when it is complete and on the disk.
+ * 1. A backup appears under its name only when it is on the disk and has been read back.  Older
+ *    backups are deleted only when that name is on the disk too.
  * 2. A restore reads the whole file first.  Nothing is changed if the file is damaged.
  * 3. Only one page of rows is in memory. */
 #include "ctl/backup.h"
 
 #include <errno.h>
 #include <fcntl.h>
+#include <libgen.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "base/mem.h"
 #include "base/usec.h"
 #include "codec/cursor.h"
 #include "codec/json.h"
 #include "ctl/archive.h"
+#include "ctl/backup_check.h"
 #include "ctl/backup_dir.h"
 #include "net/clock.h"
 
@@ -30,6 +34,20 @@ static int report_errno(const char *file, int error)
 {
     fprintf(stderr, "bilrostctl: %s: %s\n", file, strerrordesc_np(error));
     return CTL_EXIT_REFUSED;
+}
+
+/* Reads the whole file.  Returns an exit code; `consequence` ends the message about a bad file. */
+static int verify_archive(int fd, const char *file, const char *consequence,
+                          struct ctl_backup_summary *out)
+{
+    int r = ctl_backup_check(fd, out);
+    if (r <= 0)
+        return r ? report_errno(file, -r) : 0;
+    const char *what = r == CTL_ARCHIVE_E_NOT_BACKUP ? "this is not a backup of Bilrost"
+                       : r == CTL_ARCHIVE_E_VERSION ? "a newer version of Bilrost wrote this backup"
+                                                    : "this backup is truncated or damaged";
+    fprintf(stderr, "bilrostctl: %s: %s. %s\n", file, what, consequence);
+    return EXIT_DAMAGED;
 }
 
 /* ---- backup ---- */
@@ -130,12 +148,22 @@ static int copy_ranges(struct backup *b, const struct codec_json *ranges)
     return r;
 }
 
-/* Removes line breaks, so that the description is one line. */
-static void join_lines(struct buf *b)
+/* Describes the backup without its ranges, as older versions read only 4096 bytes of the head. */
+static struct ctl_archive *archive_begin(int fd, const struct codec_json *answer)
 {
-    for (size_t i = 0; i < b->n; i++)
-        if (b->p[i] == '\n')
-            b->p[i] = ' ';
+    static const char *const name[] = {"id", "createdAt", "cluster", "version"};
+    struct buf head = {0};
+    buf_put_u8(&head, '{');
+    for (size_t i = 0; i < countof(name); i++) {
+        const struct codec_json *value = codec_json_get(answer, name[i]);
+        if (value)
+            buf_printf(&head, "%s\"%s\":", head.n > 1 ? "," : "", name[i]);
+        codec_json_print(value, &head);
+    }
+    buf_put_u8(&head, '}');
+    struct ctl_archive *a = ctl_archive_writer_new(fd, buf_str(&head));
+    buf_deinit(&head);
+    return a;
 }
 
 /* Takes a backup and writes it to fd.  Returns 0 or an exit code, which is negated if another
@@ -149,11 +177,10 @@ static int try_backup(struct backup *b, int fd)
         buf_deinit(&description);
         return -r; /* the node has already retried */
     }
-    join_lines(&description);
     struct codec_json *j = codec_json_parse(buf_str(&description), why);
     snprintf(b->id, sizeof b->id, "backup_id: %.*s",
              STR_ARG(codec_json_text(codec_json_get(j, "id"))));
-    b->archive = ctl_archive_writer_new(fd, buf_str(&description));
+    b->archive = archive_begin(fd, j);
     b->started_at = b->renewed_at = net_clock_now();
     b->bytes = 0;
     r = copy_ranges(b, codec_json_get(j, "ranges"));
@@ -195,7 +222,56 @@ static int backup_to_fd(const struct ctl_options *o, const char *file, int fd)
     return r < 0 ? -r : r;
 }
 
-/* Writes FILE.part, and renames it when it is complete and synced. */
+/* Tells the cluster, for `status`.  The backup is valid even if an older node rejects this. */
+static void report_saved(const struct ctl_options *o)
+{
+    struct buf ignored = {0};
+    (void)ctl_call_quiet(o, &(struct ctl_call){"PUT", "/backup/saved", {0}, STR("")}, &ignored);
+    buf_deinit(&ignored);
+}
+
+static int backup_to_stdout(const struct ctl_options *o)
+{
+    int r = backup_to_fd(o, "-", STDOUT_FILENO);
+    if (r == 0)
+        report_saved(o);
+    return r;
+}
+
+/* Makes the name of a file durable.  Returns an exit code. */
+static int sync_parent(const char *file)
+{
+    char *copy = mem_dup(file, strlen(file));
+    const char *dir = dirname(copy);
+    int fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC), r = 0;
+    /* A directory may be writable but not readable, and some file systems cannot sync one. */
+    if (fd < 0 && errno == EACCES)
+        sync();
+    else if (fd < 0 || (fsync(fd) && errno != EINVAL))
+        r = report_errno(dir, errno);
+    if (fd >= 0)
+        close(fd);
+    mem_free(copy);
+    return r;
+}
+
+/* Syncs and verifies the file `part`, and renames it.  Returns an exit code. */
+static int commit_file(int fd, const char *part, const char *file)
+{
+    struct ctl_backup_summary summary = {0};
+    if (fsync(fd))
+        return report_errno(file, errno);
+    (void)posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED); /* read the disk, not the cache */
+    int r = verify_archive(fd, part, "No backup was saved", &summary);
+    if (r == 0)
+        r = rename(part, file) ? report_errno(file, errno) : sync_parent(file);
+    if (r == 0)
+        printf("saved and verified %s: %.*s", file, STR_ARG(buf_str(&summary.text)));
+    ctl_backup_summary_deinit(&summary);
+    return r;
+}
+
+/* Writes FILE.part, and renames it when it is complete. */
 static int backup_to_file(const struct ctl_options *o, const char *file)
 {
     struct buf part = {0};
@@ -203,11 +279,12 @@ static int backup_to_file(const struct ctl_options *o, const char *file)
     buf_put_u8(&part, 0);
     const char *path = (const char *)part.p;
     /* Messages and client identifiers are not for other users. */
-    int fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
+    int fd = open(path, O_RDWR | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
     int r = fd < 0 ? report_errno(path, errno) : backup_to_fd(o, file, fd);
-    if (r == 0 && (fsync(fd) || rename(path, file)))
-        r = report_errno(file, errno);
-    if (r && fd >= 0)
+    r = r ? r : commit_file(fd, path, file);
+    if (r == 0)
+        report_saved(o);
+    else if (fd >= 0)
         (void)unlink(path);
     if (fd >= 0)
         close(fd);
@@ -227,7 +304,7 @@ int ctl_backup(const struct ctl_options *o, const char *file, const char *keep)
         return CTL_EXIT_USAGE;
     }
     if (strcmp(file, "-") == 0)
-        return backup_to_fd(o, file, STDOUT_FILENO);
+        return backup_to_stdout(o);
     if (!is_dir)
         return backup_to_file(o, file);
     ctl_backup_dir_new_path(file, net_clock_wall() / USEC_MSEC, &path);
@@ -239,30 +316,6 @@ int ctl_backup(const struct ctl_options *o, const char *file, const char *keep)
 }
 
 /* ---- restore ---- */
-
-static int report_archive_error(const char *file, int r)
-{
-    const char *what = r == CTL_ARCHIVE_E_NOT_BACKUP ? "this is not a backup of Bilrost"
-                       : r == CTL_ARCHIVE_E_VERSION ? "a newer version of Bilrost wrote this backup"
-                                                    : "this backup is truncated or damaged";
-    if (r < 0)
-        return report_errno(file, -r);
-    fprintf(stderr, "bilrostctl: %s: %s. Nothing was changed\n", file, what);
-    return EXIT_DAMAGED;
-}
-
-/* Reads the whole file.  Appends the names of its stores. */
-static int verify_archive(int fd, const char *file, struct buf *stores)
-{
-    struct ctl_archive_part part;
-    struct ctl_archive *a = ctl_archive_reader_new(fd);
-    int r;
-    while ((r = ctl_archive_next(a, &part)) == 0)
-        continue;
-    buf_put_str(stores, ctl_archive_stores(a));
-    ctl_archive_free(a);
-    return r == CTL_ARCHIVE_E_END ? 0 : report_archive_error(file, r);
-}
 
 static int send_part(const struct ctl_options *o, const char *id,
                      const struct ctl_archive_part *part)
@@ -337,13 +390,14 @@ int ctl_restore(const struct ctl_options *o, const char *file)
     int fd = strcmp(file, "-") == 0 ? spool_stdin() : open(file, O_RDONLY | O_CLOEXEC);
     if (fd < 0)
         return report_errno(file, errno);
-    struct buf stores = {0};
-    int r =
-        lseek(fd, 0, SEEK_SET) < 0 ? report_errno(file, errno) : verify_archive(fd, file, &stores);
+    struct ctl_backup_summary summary = {0};
+    int r = verify_archive(fd, file, "Nothing was changed", &summary);
     if (r == 0)
         r = lseek(fd, 0, SEEK_SET) < 0 ? report_errno(file, errno)
-                                       : send_archive(o, fd, file, buf_str(&stores));
-    buf_deinit(&stores);
+                                       : send_archive(o, fd, file, buf_str(&summary.stores));
+    if (r == 0)
+        printf("restored %s: %.*s", file, STR_ARG(buf_str(&summary.text)));
+    ctl_backup_summary_deinit(&summary);
     close(fd);
     return r;
 }

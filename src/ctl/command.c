@@ -178,6 +178,9 @@ void ctl_command_manual(struct buf *out)
                          "cluster.\nOn a node, root and the members of the group bilrost need no "
                          "further options;\n"
                          "from other hosts, use \\fB\\-\\-host\\fR and a token.\n"
+                         ".PP\nWrite \\fB\\-\\-\\fR before a name that begins with a hyphen or "
+                         "equals a subcommand:\n"
+                         "\\fBbilrostctl kill \\-\\- all\\fR disconnects the client \\fIall\\fR.\n"
                          ".SH COMMANDS\n"));
     roff_commands(out);
     buf_put_str(out, STR(".SH OPTIONS\n"));

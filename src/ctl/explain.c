@@ -1,6 +1,7 @@
 /* Shows the answer of /explain.  SPDX-License-Identifier: Apache-2.0 */
 #include "ctl/explain.h"
 
+#include "base/escape.h"
 #include "codec/json.h"
 #include "ctl/table.h"
 
@@ -80,8 +81,9 @@ static void show_queue(const struct codec_json *q, uint64_t now_ms, struct buf *
 
 void ctl_show_explain(const struct codec_json *j, uint64_t now_ms, struct buf *out)
 {
-    buf_printf(out, "%.*s: %.*s\n", STR_ARG(codec_json_text(GET(j, "reaches"))),
-               STR_ARG(codec_json_text(GET(j, "why"))));
+    buf_printf(out, "%.*s: ", STR_ARG(codec_json_text(GET(j, "reaches"))));
+    escape_put(out, codec_json_text(GET(j, "why")));
+    buf_put_u8(out, '\n');
     show_subs(GET(j, "subscriptions"), out);
     show_queue(GET(j, "queue"), now_ms, out);
 }

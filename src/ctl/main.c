@@ -19,6 +19,8 @@
 struct options {
     struct ctl_options request;
     bool is_help;
+    int word_count;        /* of the command and its arguments, which are moved to argv[1]... */
+    bool is_name_verbatim; /* "--" follows the first word */
 };
 
 /* Returns code, so that callers can print and exit in one statement. */
@@ -139,11 +141,22 @@ static bool check_names_not_empty(const struct ctl_command *c, int argc, char *c
     return true;
 }
 
+/* In "kill -- all", the second word is the name of a client and not a subcommand. */
+static const struct ctl_command *command_find(const struct options *o, int argc, char **argv,
+                                              int *out_used)
+{
+    int min = 0, max = 0;
+    const struct ctl_command *c = o->is_name_verbatim ? ctl_command_find(1, argv, out_used) : NULL;
+    if (c)
+        ctl_command_arity(c, &min, &max);
+    return c && argc - 1 <= max ? c : ctl_command_find(argc, argv, out_used);
+}
+
 /* Finds the command in argv, checks its arguments and runs it.  Returns an exit code. */
 static int command_run(const struct options *o, int argc, char **argv)
 {
     int used = 0, min, max;
-    const struct ctl_command *c = ctl_command_find(argc, argv, &used);
+    const struct ctl_command *c = command_find(o, argc, argv, &used);
     if (!c) {
         struct buf b = {0};
         if (!ctl_command_help(argv[0], &b)) {
@@ -214,8 +227,10 @@ static int options_read(int argc, char **argv, struct options *o)
         {"help", no_argument, NULL, 'h'},
         {NULL, 0, NULL, 0},
     };
-    for (int c; (c = getopt_long(argc, argv, "H:t:T:q:sxVh", long_options, NULL)) != -1;) {
-        if (c == 'H')
+    for (int c; (c = getopt_long(argc, argv, "-H:t:T:q:sxVh", long_options, NULL)) != -1;) {
+        if (c == 1)
+            argv[++o->word_count] = optarg;
+        else if (c == 'H')
             o->request.target = optarg;
         else if (c == 't')
             o->request.token = optarg;
@@ -247,6 +262,10 @@ static int options_read(int argc, char **argv, struct options *o)
         } else if (c != LIMIT || !parse_limit(optarg, &o->request.limit))
             return CTL_EXIT_USAGE;
     }
+    o->is_name_verbatim = o->word_count == 1;
+    while (optind < argc)
+        argv[++o->word_count] = argv[optind++];
+    argv[o->word_count + 1] = NULL;
     return 0;
 }
 
@@ -259,7 +278,7 @@ int main(int argc, char **argv)
                                     .why = ""}};
     if (options_read(argc, argv, &o))
         return CTL_EXIT_USAGE;
-    if (optind < argc)
-        return command_run(&o, argc - optind, argv + optind);
+    if (o.word_count > 0)
+        return command_run(&o, o.word_count, argv + 1);
     return o.is_help ? print_usage(stdout, CTL_EXIT_OK) : print_usage(stderr, CTL_EXIT_USAGE);
 }

@@ -3,6 +3,7 @@
  * The input is not validated: invalid JSON gives odd lines, but is never read past its end. */
 #include "ctl/print.h"
 
+#include <ctype.h>
 #include <time.h>
 
 #include "ctl/table.h"
@@ -38,7 +39,8 @@ static void put_char(struct printer *p, uint8_t c)
 static size_t put_string(struct printer *p, struct str json, size_t at)
 {
     for (at++; at < json.n && json.p[at] != '"'; at++) {
-        if (json.p[at] == '\\' && at + 1 < json.n)
+        /* The escape of a control character stays as it is. */
+        if (json.p[at] == '\\' && at + 1 < json.n && !isalpha((uint8_t)json.p[at + 1]))
             at++;
         put_char(p, (uint8_t)json.p[at]);
     }

@@ -9,6 +9,7 @@
 #include <stdio.h>
 #include <unistd.h>
 
+#include "base/escape.h"
 #include "base/mem.h"
 #include "codec/json.h"
 #include "ctl/show.h"
@@ -28,9 +29,10 @@ struct request {
     const struct ctl_options *options;
     const struct ctl_command *command;
     struct net_tls *tls;
-    struct buf header[HEADERS_MAX];
+    struct buf header[HEADERS_MAX]; /* the parameters, each "name: value" */
     size_t header_count;
     struct buf body;
+    bool is_quiet; /* a rejection is not printed */
 };
 
 static void header_add(struct request *req, const char *name, struct str value)
@@ -38,8 +40,61 @@ static void header_add(struct request *req, const char *name, struct str value)
     must(req->header_count < HEADERS_MAX);
     struct buf *b = &req->header[req->header_count++];
     buf_printf(b, "%s: ", name);
-    for (size_t i = 0; i < value.n; i++) /* a line break would begin another header */
-        buf_put_u8(b, value.p[i] == '\r' || value.p[i] == '\n' ? ' ' : (uint8_t)value.p[i]);
+    buf_put_str(b, value);
+}
+
+/* The position of the value in "name: value". */
+static size_t value_start(struct str header)
+{
+    return (size_t)((const char *)memchr(header.p, ':', header.n) - header.p) + 2;
+}
+
+/* HTTP drops blanks at the ends of a value, and forbids control characters. */
+static bool is_lost_in_http(struct str header, size_t start, size_t at)
+{
+    uint8_t c = (uint8_t)header.p[at];
+    return c < ' ' || c == 0x7F || (c == ' ' && (at == start || at == header.n - 1));
+}
+
+static bool needs_encoding(struct str header)
+{
+    for (size_t start = value_start(header), at = start; at < header.n; at++)
+        if (is_lost_in_http(header, start, at))
+            return true;
+    return false;
+}
+
+/* Percent-encodes all values if one needs it.  Other requests stay plain, because the oldest nodes
+ * do not know the encoding.  Returns the new number of headers; the array has room for one more. */
+static size_t headers_encode(struct buf *header, size_t count)
+{
+    bool is_needed = false;
+    for (size_t i = 0; i < count; i++)
+        is_needed = is_needed || needs_encoding(buf_str(&header[i]));
+    if (!is_needed)
+        return count;
+    for (size_t i = 0; i < count; i++) {
+        struct str plain = buf_str(&header[i]);
+        struct buf encoded = {0};
+        size_t start = value_start(plain);
+        buf_put(&encoded, plain.p, start);
+        for (size_t at = start; at < plain.n; at++)
+            if (plain.p[at] == '%' || is_lost_in_http(plain, start, at))
+                buf_printf(&encoded, "%%%02X", (uint8_t)plain.p[at]);
+            else
+                buf_put_u8(&encoded, (uint8_t)plain.p[at]);
+        buf_deinit(&header[i]);
+        header[i] = encoded;
+    }
+    buf_put_str(&header[count], STR("header_encoding: percent"));
+    return count + 1;
+}
+
+static void put_authorization(struct buf *b, const char *token)
+{
+    buf_put_str(b, STR("Authorization: Bearer "));
+    for (; *token; token++) /* a line break would begin another header */
+        buf_put_u8(b, *token == '\r' || *token == '\n' ? ' ' : (uint8_t)*token);
 }
 
 /* Prints the -errno r with a hint, and returns the exit code. */
@@ -101,8 +156,14 @@ static int report_rejection(int status, struct str body)
 {
     while (body.n && body.p[body.n - 1] == '\n')
         body.n--;
-    fprintf(stderr, "bilrostctl: %.*s%s\n",
-            STR_ARG(body.n ? body : STR("the node rejected the request")), meaning_of(body));
+    struct buf text = {0};
+    struct str rest = body.n ? body : STR("the node rejected the request"), line;
+    while (rest.n && str_next(&rest, '\n', &line)) { /* the reason may quote a name */
+        buf_put_str(&text, text.n ? STR("\n") : STR(""));
+        escape_put(&text, line);
+    }
+    fprintf(stderr, "bilrostctl: %.*s%s\n", STR_ARG(buf_str(&text)), meaning_of(body));
+    buf_deinit(&text);
     if (status == 400 && str_eq(body, STR("no such path and method"))) {
         fprintf(stderr, "bilrostctl: this node does not support the command: it may be older than "
                         "this bilrostctl; use a newer node (-H)\n");
@@ -180,12 +241,6 @@ static int request_build(struct request *req, int argc, char *const *arg)
             header_add(req, name_text, str_of(arg[at++]));
         }
     }
-    if (req->options->token) {
-        struct buf b = {0};
-        buf_printf(&b, "Bearer %s", req->options->token);
-        header_add(req, "Authorization", buf_str(&b));
-        buf_deinit(&b);
-    }
     return r;
 }
 
@@ -213,20 +268,21 @@ static void request_deinit(struct request *req)
  * error and returns an exit code. */
 static int fetch(struct request *req, struct str after, uint64_t limit, struct buf *out)
 {
-    struct str header[HEADERS_MAX + 2];
-    struct buf extra[2] = {{0}};
+    struct buf line[HEADERS_MAX + 4] = {{0}};
+    struct str header[countof(line)];
     size_t n = 0;
     int status = 0;
     for (; n < req->header_count; n++)
-        header[n] = buf_str(&req->header[n]);
-    if (limit) {
-        buf_printf(&extra[0], "limit: %llu", (unsigned long long)limit);
-        header[n++] = buf_str(&extra[0]);
-    }
-    if (after.n) {
-        buf_printf(&extra[1], "after: %.*s", STR_ARG(after));
-        header[n++] = buf_str(&extra[1]);
-    }
+        buf_put_str(&line[n], buf_str(&req->header[n]));
+    if (limit)
+        buf_printf(&line[n++], "limit: %llu", (unsigned long long)limit);
+    if (after.n)
+        buf_printf(&line[n++], "after: %.*s", STR_ARG(after));
+    n = headers_encode(line, n);
+    if (req->options->token)
+        put_authorization(&line[n++], req->options->token);
+    for (size_t i = 0; i < n; i++)
+        header[i] = buf_str(&line[i]);
     struct net_http_fetch_conf conf = {.target = req->options->target,
                                        .method = req->command->method,
                                        .path = req->command->path,
@@ -242,26 +298,38 @@ static int fetch(struct request *req, struct str after, uint64_t limit, struct b
     }
     int r = net_http_fetch(&conf, &status, out);
     buf_deinit(&trace.rest);
-    buf_deinit(&extra[0]);
-    buf_deinit(&extra[1]);
+    for (size_t i = 0; i < n; i++)
+        buf_deinit(&line[i]);
     if (r)
         return report_connection_error(req->options->target, r);
-    return status / 100 == 2 ? 0 : report_rejection(status, buf_str(out));
+    if (status / 100 == 2)
+        return 0;
+    return req->is_quiet ? CTL_EXIT_REFUSED : report_rejection(status, buf_str(out));
 }
 
-int ctl_call(const struct ctl_options *o, const struct ctl_call *c, struct buf *out)
+static int call(const struct ctl_options *o, const struct ctl_call *c, bool is_quiet,
+                struct buf *out)
 {
     struct ctl_command command = {.method = c->method, .path = c->path, .headers = ""};
-    struct request req = {.options = o, .command = &command};
-    int r = request_build(&req, 0, NULL);
+    struct request req = {.options = o, .command = &command, .is_quiet = is_quiet};
     for (size_t i = 0; i < countof(c->header) && c->header[i]; i++)
         buf_put_str(&req.header[req.header_count++], str_of(c->header[i]));
     buf_put_str(&req.body, c->body);
-    r = r ? r : tls_open(&req);
+    int r = tls_open(&req);
     out->n = 0;
     r = r ? r : fetch(&req, STR(""), 0, out);
     request_deinit(&req);
     return r;
+}
+
+int ctl_call(const struct ctl_options *o, const struct ctl_call *c, struct buf *out)
+{
+    return call(o, c, /*is_quiet=*/false, out);
+}
+
+int ctl_call_quiet(const struct ctl_options *o, const struct ctl_call *c, struct buf *out)
+{
+    return call(o, c, /*is_quiet=*/true, out);
 }
 
 /* Returns true if the answer shows a critical alarm. */

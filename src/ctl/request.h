@@ -27,11 +27,13 @@ struct ctl_options {
 /* One HTTP request, for commands that send several, such as backup and import. */
 struct ctl_call {
     const char *method, *path;
-    const char *header[6]; /* each "name: value"; NULL after the last */
+    const char *header[8]; /* each "name: value", with any text as value; NULL after the last */
     struct str body;
 };
 /* Returns 0 with the body of the answer, or prints an error and returns an exit code. */
 int ctl_call(const struct ctl_options *o, const struct ctl_call *c, struct buf *out);
+/* The same, but a rejection is not printed: it gives CTL_EXIT_REFUSED with the reason in `out`. */
+int ctl_call_quiet(const struct ctl_options *o, const struct ctl_call *c, struct buf *out);
 
 /* Sends the request of a command and prints the answer, or an error to standard error.  Returns an
  * exit code.  The number of arguments must be valid for the command. */

@@ -28,6 +28,17 @@ static const struct codec_json *member_find(const struct codec_json *status, str
     return NULL;
 }
 
+/* Older nodes do not send lastBackup. */
+static void show_last_backup(const struct codec_json *backup, struct buf *out)
+{
+    char text[24];
+    if (GET(backup, "secondsAgo"))
+        buf_printf(out, "last backup: %.*s ago\n",
+                   STR_ARG(ctl_format_duration(number_of(backup, "secondsAgo"), text)));
+    else if (backup)
+        buf_put_str(out, STR("last backup: none recorded\n"));
+}
+
 static void show_summary(const struct codec_json *status, struct buf *out)
 {
     const struct codec_json *nodes = GET(status, "nodes"), *ranges = GET(status, "ranges"),
@@ -59,6 +70,7 @@ static void show_summary(const struct codec_json *status, struct buf *out)
         buf_printf(out, "; new replicas catching up: %llu",
                    (unsigned long long)number_of(ranges, "catchingUp"));
     buf_put_u8(out, '\n');
+    show_last_backup(GET(status, "lastBackup"), out);
 }
 
 /* Adds the nine cells of a live node, from its own report and from its entry in the member list. */

@@ -18,12 +18,15 @@ static size_t width_of(struct str s)
     return n;
 }
 
-/* Appends a cell. Characters that are unsafe for a terminal become '?', and an empty text becomes '-'. */
+/* Appends a cell. Characters that are unsafe for a terminal become '?', and an empty text
+ * becomes '-'.  Quotes show blanks at the ends. */
 void ctl_table_put(struct ctl_table *t, struct str s)
 {
     uint32_t code;
     t->cell = mem_grow(t->cell, &t->cap, t->count + 1, sizeof *t->cell);
     size_t at = t->text.n;
+    struct str quote = s.n && (s.p[0] == ' ' || s.p[s.n - 1] == ' ') ? STR("\"") : STR("");
+    buf_put_str(&t->text, quote);
     for (size_t i = 0, n; i < s.n; i += n) {
         n = escape_next(str_view(s.p + i, s.n - i), &code);
         if (escape_is_safe(code))
@@ -31,6 +34,7 @@ void ctl_table_put(struct ctl_table *t, struct str s)
         else
             buf_put_u8(&t->text, '?');
     }
+    buf_put_str(&t->text, quote);
     if (s.n == 0)
         buf_put_u8(&t->text, '-');
     t->cell[t->count++] = (struct ctl_cell){at, t->text.n - at};

@@ -5,6 +5,7 @@
  *   NODE           node id, cluster name and epoch, with a checksum; always replaced as a whole
  *   LOCK           locked while a process has the directory open
  *   RESERVE        space that a node needs to start on a full disk
+ *   LAST_BACKUP    empty; its time is that of the last backup of a node without a cluster
  *   log/           the Raft log (engine/log.h)
  *   state/<store>/ the applied state of a store (engine/state.h) */
 #pragma once

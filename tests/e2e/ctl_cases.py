@@ -326,3 +326,32 @@ def test_ctl_with_a_cluster(w):
 def critical(answer):
     assert answer[0] == 1 and "is dead" in answer[1], answer
     return answer
+
+
+def test_names_pass_through_commands_unchanged(w):
+    n, _ = node(w)
+    names = ["pump", "pump ", " pump", "pump\t", "a\nb", "a b", "%41 ", "\x1b[2J\x9b\u202e", "-x", "all", "list"]
+    clients = {}
+    for name in names:
+        clients[name] = Client(n.port, 5)
+        clients[name].connect(name, clean=False, p=[(0x11, 3600)])
+
+    def listed(key, field, *argv):
+        pages = checked_output(ctl(w, n, "--json", *argv)).splitlines()
+        return sorted(row[field] for page in pages for row in json.loads(page)[key])
+
+    for name in names:
+        checked_output(ctl(w, n, "sub", "add", "--", name, name))
+        checked_output(ctl(w, n, "pub", "--", name, "x"))
+        assert clients[name].message() == (name, "x")
+        checked_output(ctl(w, n, "retain", "set", "--", name, "x"))
+        assert listed("messages", "topic", "retain", "--", name) == [name]
+        for argv in (("session", "--", name), ("explain", "--", name, name), ("sub", "--", name)):
+            assert checked_output(ctl(w, n, *argv)).replace("\n", "").isprintable(), argv
+    assert '"pump "' in checked_output(ctl(w, n, "session", "list"))
+    while names:
+        name = names.pop()
+        assert checked_output(ctl(w, n, "kill", "--", name)) == "killed: 1\n"
+        clients[name].closed()
+        retry(lambda: checked_output(ctl(w, n, "session", "delete", "--", name)))
+        retry(lambda: assert_equal(listed("sessions", "clientId", "session", "list"), sorted(names)))

@@ -1,7 +1,10 @@
 /* bilrostctl: its commands and the manual page, table cells, names.
  * SPDX-License-Identifier: Apache-2.0 */
 #include <stdio.h>
+#include <unistd.h>
 
+#include "ctl/archive.h"
+#include "ctl/backup_check.h"
 #include "ctl/command.h"
 #include "ctl/table.h"
 #include "unit/unit.h"
@@ -92,6 +95,36 @@ START_TEST(sizes_and_durations_are_formatted)
 }
 END_TEST
 
+START_TEST(backup_that_lists_many_ranges_is_read)
+{
+    struct buf head = {0};
+    struct ctl_backup_summary summary = {0};
+    FILE *f = tmpfile();
+    ck_assert(f != NULL);
+    buf_put_str(&head, STR("{\"cluster\":\"c\",\"createdAt\":86400000,\"ranges\":[{}"));
+    for (unsigned i = 0; i < 5000; i++)
+        buf_printf(&head, ",{\"store\":\"retain.store\",\"id\":\"1-%016x\"}", i);
+    buf_put_str(&head, STR("]}"));
+    struct ctl_archive *a = ctl_archive_writer_new(fileno(f), buf_str(&head));
+    ck_assert_int_eq(ctl_archive_put_store(a, STR("retain.store")), 0);
+    ck_assert_int_eq(ctl_archive_put_rows(a, STR("\1k\1v\1l\1w")), 0);
+    ck_assert_int_eq(ctl_archive_end(a), 0);
+    ctl_archive_free(a);
+    ck_assert_int_eq(ctl_backup_check(fileno(f), &summary), 0);
+    ck_str(buf_str(&summary.text), STR("state of cluster c at 1970-01-02 00:00:00 UTC\n"
+                                       "CONTENT                ROWS  SIZE\n"
+                                       "sessions and queues    0     0 B\n"
+                                       "retained messages      2     8 B\n"
+                                       "users, roles and bans  0     0 B\n"
+                                       "settings               0     0 B\n"));
+    ck_assert_int_eq(ftruncate(fileno(f), lseek(fileno(f), 0, SEEK_END) - 1), 0);
+    ck_assert_int_eq(ctl_backup_check(fileno(f), &summary), CTL_ARCHIVE_E_DAMAGED);
+    ctl_backup_summary_deinit(&summary);
+    buf_deinit(&head);
+    fclose(f);
+}
+END_TEST
+
 Suite *unit_suites(int i)
 {
     if (i > 0)
@@ -102,6 +135,7 @@ Suite *unit_suites(int i)
     tcase_add_test(t, commands_are_found_by_name);
     tcase_add_test(t, command_table_is_valid);
     tcase_add_test(t, sizes_and_durations_are_formatted);
+    tcase_add_test(t, backup_that_lists_many_ranges_is_read);
     suite_add_tcase(s, t);
     return s;
 }
