@@ -1,8 +1,9 @@
-/* Asks the HTTP service about the topics of packets.
+/* Combines the rules of a login, the answers of the HTTP service and the other access rules.
  *
  * 1. The answers belong to one packet. They are complete before the packet is read, and are dropped
  *    with the next one. http_request.h caches them longer.
- * 2. Without an answer, access is denied.
+ * 2. The verdict about a filter lasts for the connection.
+ * 3. Without an answer, access is not granted.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/access_priv.h"
@@ -10,53 +11,60 @@
 #include "base/hash.h"
 #include "base/mem.h"
 #include "broker/auth_priv.h"
+#include "broker/question_priv.h"
 
 #define RECENT_USEC USEC_SEC /* a client that repeats its topic asks again after this time */
+#define ENDED_FILTERS_MAX 16 /* kept for messages that are still on their way */
 
 /* The decision of the service about one action on one topic. */
 struct answer {
     uint64_t key;
-    bool is_allowed;
+    enum broker_http_verdict verdict;
+};
+
+/* A subscription that the service has allowed, or has left to the other rules. */
+struct filter {
+    struct list link;
+    struct str text, filter; /* with and without $share/GROUP/ */
+    bool is_allowed, is_ended;
+    char bytes[];
 };
 
 struct broker_access {
-    struct broker_conn *conn;
-    struct broker_http_request http;
-    struct broker_auth_files *files; /* until the answer comes */
+    struct broker_question question;
+    struct broker_acl *rules; /* of the login; NULL: none */
+    struct buf tags;
+    struct list filters; /* the ended ones in the order of their ends */
+    size_t ended_count;
     struct answer *answer;
     size_t count, cap;
     uint64_t pending_key; /* the key of the answer that is awaited */
-    const char *error_text;
+    char error_text[BROKER_HTTP_WHY_MAX];
     void (*will_done)(struct broker_conn *c); /* NULL: a packet waits */
+    bool had_service;                         /* at the login */
     bool is_packet_begun;                     /* some answers for the next packet have arrived */
-    bool is_awaiting_answer;                  /* waits for an answer */
-    bool is_sending;                          /* broker_http_request_begin has not returned yet */
     uint64_t recent_publish_key;              /* the last publish that was allowed */
     usec_t recent_until;
 };
 
-void broker_access_begin(struct broker_conn *c)
+static bool is_service_configured(const struct broker_conn *c)
 {
-    must(!c->access);
-    c->access = mem_new(sizeof *c->access);
-    c->access->conn = c;
+    const struct broker_http_format *f =
+        c->loop->auth_files ? broker_auth_http(c->loop->auth_files) : NULL;
+    return f && f->endpoint[BROKER_HTTP_ACCESS].url.n;
 }
 
-void broker_access_end(struct broker_conn *c)
+bool broker_access_has_service(const struct broker_conn *c)
 {
-    struct broker_access *a = c->access;
-    if (!a)
-        return;
-    broker_http_request_deinit(&a->http);
-    broker_auth_files_unref(a->files);
-    mem_free(a->answer);
-    c->access = mem_free(a);
+    return c->access->had_service && is_service_configured(c);
 }
 
-static uint64_t answer_key(const struct broker_access *a, enum broker_http_acc acc,
-                           struct str topic)
+/* ---- answers ---- */
+
+static uint64_t answer_key(const struct broker_conn *c, enum broker_http_acc acc, struct str topic,
+                           uint8_t qos)
 {
-    return hash_str(topic, a->conn->loop->broker->seed ^ (uint64_t)acc);
+    return hash_str(topic, c->loop->broker->seed ^ ((uint64_t)acc << 2 | qos));
 }
 
 static const struct answer *answer_find(const struct broker_access *a, uint64_t key)
@@ -67,191 +75,368 @@ static const struct answer *answer_find(const struct broker_access *a, uint64_t 
     return NULL;
 }
 
-static void answer_put(struct broker_access *a, uint64_t key, bool is_allowed)
+/* The verdict about a topic of the current packet. */
+static enum broker_http_verdict verdict_of(const struct broker_conn *c, enum broker_http_acc acc,
+                                           struct str topic, uint8_t qos)
+{
+    const struct answer *found = answer_find(c->access, answer_key(c, acc, topic, qos));
+    return found ? found->verdict : BROKER_HTTP_NO;
+}
+
+static void answer_put(struct broker_access *a, uint64_t key, enum broker_http_verdict verdict)
 {
     a->answer = mem_grow(a->answer, &a->cap, a->count + 1, sizeof *a->answer);
-    a->answer[a->count++] = (struct answer){key, is_allowed};
+    a->answer[a->count++] = (struct answer){key, verdict};
 }
 
-/* Records the answer. If it came in a later turn, resumes the packet or the will that waits for
- * it. */
-static void on_answer(struct broker_http_request *http)
+static void answer_take(struct broker_access *a)
 {
-    struct broker_access *a = container_of(http, struct broker_access, http);
-    struct broker_conn *c = a->conn;
+    const struct broker_http_request *http = &a->question.http;
+    answer_put(a, a->pending_key, http->answer.verdict);
+    if (http->why[0])
+        str_copy(a->error_text, sizeof a->error_text, str_of(http->why));
+}
+
+/* Resumes the packet or the will that waits for the answer. */
+static void on_answer(struct broker_question *q)
+{
+    struct broker_access *a = container_of(q, struct broker_access, question);
     void (*will_done)(struct broker_conn *) = a->will_done;
-    bool is_async = !a->is_sending;
-    answer_put(a, a->pending_key, http->answer.verdict == BROKER_HTTP_YES);
-    a->error_text = http->why;
-    a->files = broker_auth_files_unref(a->files);
-    a->is_awaiting_answer = false;
+    answer_take(a);
     a->will_done = NULL;
-    if (is_async && !will_done)
-        broker_conn_resume_reading(c);
-    else if (is_async && session_state_get(c->session) != SESSION_ST_ENDED)
-        will_done(c);
-    broker_conn_unref(c);
-}
-
-/* Adds the identity of the client to v and asks the service. A cached answer arrives before the
- * function returns. */
-static void request_send(struct broker_access *a, struct broker_http_values *v)
-{
-    struct broker_conn *c = a->conn;
-    char address[NET_ADDRESS_TEXT];
-    struct net_stream_identity identity;
-    uint16_t port;
-    (void)net_address_format(net_stream_peer(c->stream), address);
-    if (net_address_split(str_of(address), &v->peerhost, &port))
-        v->peerhost = str_of(address);
-    if (net_stream_identity(c->stream, &identity))
-        v->certificate =
-            c->listener->auth.identity == BROKER_AUTH_IDENTITY_CN ? identity.cn : identity.san;
-    v->username = c->user;
-    v->clientid = session_client_id(c->session);
-    v->tenant = c->tenant->name;
-    a->pending_key = answer_key(a, v->acc, v->topic);
-    a->files = broker_auth_files_ref(c->loop->auth_files);
-    a->http.done = on_answer;
-    a->is_awaiting_answer = a->is_sending = true;
-    broker_conn_ref(c);
-    broker_http_request_begin(&a->http, broker_auth_http(a->files), BROKER_HTTP_ACCESS, v,
-                              &c->loop->http_cache, c->loop->net);
-    a->is_sending = false;
+    if (!will_done)
+        broker_conn_resume_reading(q->conn);
+    else if (session_state_get(q->conn->session) != SESSION_ST_ENDED)
+        will_done(q->conn);
 }
 
 /* Finds the answer, or requests it from the service. Returns false while there is no answer yet. */
-static bool answer_ensure(struct broker_access *a, struct broker_http_values v,
-                          bool *out_is_allowed)
+static bool answer_ensure(struct broker_conn *c, const struct broker_http_values *v)
 {
-    const struct answer *found = answer_find(a, answer_key(a, v.acc, v.topic));
-    if (!found) {
-        request_send(a, &v);
-        found = a->is_awaiting_answer ? NULL : &a->answer[a->count - 1];
+    struct broker_access *a = c->access;
+    a->pending_key = answer_key(c, v->acc, v->topic, v->qos);
+    if (answer_find(a, a->pending_key))
+        return true;
+    if (!broker_question_ask(&a->question, v))
+        return false;
+    answer_take(a);
+    return true;
+}
+
+struct broker_http_values broker_access_values(const struct broker_conn *c,
+                                               enum broker_http_acc acc, struct str topic,
+                                               uint8_t qos)
+{
+    return (struct broker_http_values){
+        .tags = buf_str(&c->access->tags), .topic = topic, .acc = acc, .qos = qos};
+}
+
+uint8_t broker_access_refusal(const struct broker_conn *c, enum broker_acl_action action,
+                              struct str topic, uint8_t qos)
+{
+    enum broker_http_acc acc =
+        action == BROKER_ACL_WRITE ? BROKER_HTTP_WRITE : BROKER_HTTP_SUBSCRIBE;
+    return c->access && verdict_of(c, acc, topic, qos) == BROKER_HTTP_ERROR
+               ? CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR
+               : CODEC_MQTT_RC_NOT_AUTHORIZED;
+}
+
+const char *broker_access_error_text(const struct broker_conn *c)
+{
+    return c->access ? c->access->error_text : "";
+}
+
+void broker_access_begin(struct broker_conn *c, struct broker_http_answer *login)
+{
+    must(!c->access);
+    struct broker_access *a = c->access = mem_new(sizeof *a);
+    a->question.conn = c;
+    a->question.done = on_answer;
+    a->had_service = is_service_configured(c);
+    a->rules = login->acl;
+    login->acl = NULL;
+    buf_put_str(&a->tags, buf_str(&login->tags));
+    list_init(&a->filters);
+}
+
+void broker_access_end(struct broker_conn *c)
+{
+    struct broker_access *a = c->access;
+    if (!a)
+        return;
+    broker_question_deinit(&a->question);
+    broker_acl_free(a->rules);
+    buf_deinit(&a->tags);
+    list_each(&a->filters, it) mem_free(container_of(it, struct filter, link));
+    mem_free(a->answer);
+    c->access = mem_free(a);
+}
+
+/* ---- the rules before and after the service ---- */
+
+static enum broker_access_verdict login_rules_decide(const struct broker_conn *c,
+                                                     const struct broker_acl_query *q)
+{
+    enum broker_acl_verdict v =
+        c->access->rules ? broker_acl_decide(c->access->rules, q) : BROKER_ACL_UNMATCHED;
+    return v == BROKER_ACL_YES  ? BROKER_ACCESS_ALLOWED
+           : v == BROKER_ACL_NO ? BROKER_ACCESS_DENIED
+                                : BROKER_ACCESS_UNKNOWN;
+}
+
+static struct broker_acl_coverage login_rules_cover(const struct broker_conn *c, struct str filter,
+                                                    uint8_t qos)
+{
+    struct broker_acl_query q = broker_conn_acl_query(c, BROKER_ACL_READ, filter, qos);
+    return c->access->rules ? broker_acl_coverage(c->access->rules, &q)
+                            : (struct broker_acl_coverage){.cover = BROKER_ACL_NONE};
+}
+
+/* True if a reload has removed the service, and no rules are left. */
+static bool is_unrestricted(const struct broker_conn *c)
+{
+    return !c->access->rules && !broker_access_has_service(c) && !broker_conn_acl(c);
+}
+
+/* Decides about a topic that the rules of the login do not match. */
+static bool rest_allows(const struct broker_conn *c, const struct broker_acl_query *q,
+                        enum broker_http_verdict verdict)
+{
+    const struct broker_acl *acl = broker_conn_acl(c);
+    if (broker_access_has_service(c) && verdict != BROKER_HTTP_IGNORE)
+        return verdict == BROKER_HTTP_YES;
+    return acl ? broker_conn_acl_allows(c, acl, q) : is_unrestricted(c);
+}
+
+static enum broker_acl_cover cover_with(const struct broker_conn *c, struct str filter, uint8_t qos,
+                                        enum broker_http_verdict verdict)
+{
+    struct broker_acl_coverage first = login_rules_cover(c, filter, qos);
+    const struct broker_acl *acl = broker_conn_acl(c);
+    enum broker_acl_cover rest;
+    if (first.is_complete)
+        return first.cover;
+    if (broker_access_has_service(c) && verdict != BROKER_HTTP_IGNORE)
+        rest = verdict == BROKER_HTTP_YES ? BROKER_ACL_ALL : BROKER_ACL_NONE;
+    else if (acl)
+        rest = broker_conn_acl_covers(c, acl, filter, qos);
+    else
+        rest = is_unrestricted(c) ? BROKER_ACL_ALL : BROKER_ACL_NONE;
+    if (rest == BROKER_ACL_NONE)
+        return first.cover;
+    return first.has_deny ? BROKER_ACL_SOME : rest;
+}
+
+bool broker_access_needs_answer(const struct broker_conn *c, struct str filter, uint8_t qos)
+{
+    return broker_access_has_service(c) && !login_rules_cover(c, filter, qos).is_complete;
+}
+
+/* ---- publishes ---- */
+
+static struct broker_acl_query publish_query(const struct broker_conn *c, struct str topic,
+                                             uint8_t qos, bool is_retain)
+{
+    struct broker_acl_query q = broker_conn_acl_query(c, BROKER_ACL_WRITE, topic, qos);
+    q.is_retain = is_retain;
+    return q;
+}
+
+/* Returns true if the publish must wait for an answer. */
+static bool publish_request_access(struct broker_conn *c, struct broker_acl_query q)
+{
+    struct broker_access *a = c->access;
+    struct broker_http_values v = broker_access_values(c, BROKER_HTTP_WRITE, q.topic, q.qos);
+    uint64_t key = answer_key(c, BROKER_HTTP_WRITE, q.topic, q.qos);
+    usec_t now = net_loop_now(c->loop->net);
+    v.is_retain = q.is_retain;
+    if (key + q.is_retain == a->recent_publish_key && now < a->recent_until) {
+        answer_put(a, key, BROKER_HTTP_YES);
+        return false;
     }
-    *out_is_allowed = found && found->is_allowed;
-    return found != NULL;
+    if (login_rules_decide(c, &q) != BROKER_ACCESS_UNKNOWN)
+        return false;
+    if (!answer_ensure(c, &v))
+        return true;
+    const struct broker_http_format *f = broker_auth_http(c->loop->auth_files);
+    bool is_allowed = verdict_of(c, BROKER_HTTP_WRITE, q.topic, q.qos) == BROKER_HTTP_YES;
+    a->recent_publish_key = is_allowed ? key + q.is_retain : 0;
+    a->recent_until = usec_add(now, usec_min(RECENT_USEC, f->conf.cache_usec));
+    return false;
+}
+
+void broker_access_request_for_will(struct broker_conn *c, const struct codec_msg *will,
+                                    void (*done)(struct broker_conn *c))
+{
+    if (c->access && will && broker_access_has_service(c) &&
+        publish_request_access(c, publish_query(c, will->topic, will->qos, will->is_retain)))
+        c->access->will_done = done;
+    else
+        done(c);
+}
+
+bool broker_access_may_publish(const struct broker_conn *c, const struct codec_msg *msg)
+{
+    struct broker_acl_query q = publish_query(c, msg->topic, msg->qos, msg->is_retain);
+    enum broker_access_verdict first = login_rules_decide(c, &q);
+    if (first != BROKER_ACCESS_UNKNOWN)
+        return first == BROKER_ACCESS_ALLOWED;
+    return rest_allows(c, &q, verdict_of(c, BROKER_HTTP_WRITE, msg->topic, msg->qos));
 }
 
 /* ---- packets ---- */
 
 /* Returns true if the PUBLISH must wait for an answer. The session rejects a malformed packet
  * later. */
-static bool publish_request_access(struct broker_access *a, struct codec_mqtt_packet packet)
+static bool publish_must_wait(struct broker_conn *c, struct codec_mqtt_packet packet)
 {
-    const struct broker_conn *c = a->conn;
     struct codec_mqtt_publish p;
-    bool is_allowed;
     if (codec_mqtt_publish_decode(&packet, session_version(c->session), &p))
         return false;
     struct str topic =
         p.topic.n ? p.topic : session_alias_topic(c->session, /*is_in=*/true, p.topic_alias);
-    if (topic.n == 0)
-        return false;
-    struct broker_http_values v = {
-        .topic = topic, .acc = BROKER_HTTP_WRITE, .qos = p.qos, .is_retain = p.is_retain};
-    usec_t now = net_loop_now(c->loop->net);
-    uint64_t publish_key =
-        answer_key(a, BROKER_HTTP_WRITE, topic) + p.qos + (p.is_retain ? 4u : 0u);
-    if (publish_key == a->recent_publish_key && now < a->recent_until) {
-        answer_put(a, answer_key(a, BROKER_HTTP_WRITE, topic), true);
-        return false;
-    }
-    if (!answer_ensure(a, v, &is_allowed))
-        return true;
-    const struct broker_http_format *f = broker_auth_http(c->loop->auth_files);
-    a->recent_publish_key = is_allowed ? publish_key : 0;
-    a->recent_until = usec_add(now, usec_min(RECENT_USEC, f->conf.cache_usec));
-    return false;
+    return topic.n > 0 && publish_request_access(c, publish_query(c, topic, p.qos, p.is_retain));
 }
 
-/* Returns true if the SUBSCRIBE must wait for an answer. mosquitto asks once about the
- * subscription, and then about each message. Here, the service must allow reading the whole
- * filter. */
-static bool subscribe_request_access(struct broker_access *a, struct codec_mqtt_packet packet)
+static bool subscribe_must_wait(struct broker_conn *c, struct codec_mqtt_packet packet)
 {
-    const struct broker_conn *c = a->conn;
-    const struct broker_http_format *f = broker_auth_http(c->loop->auth_files);
+    const struct session_settings *settings = &c->settings->value;
     struct codec_mqtt_subscribe s;
     struct codec_mqtt_sub sub;
-    struct codec_topic_filter filter;
-    bool is_allowed;
+    struct codec_topic_filter f;
     if (codec_mqtt_subscribe_decode(&packet, session_version(c->session), &s) ||
-        s.count > (uint64_t)c->settings->value.max_topic_filters_per_sub)
+        s.count > (uint64_t)settings->max_topic_filters_per_sub)
         return false;
     while (codec_mqtt_sub_next(&s.list, CODEC_MQTT_SUBSCRIBE, &sub)) {
-        if (codec_topic_filter_parse(sub.filter, NULL, &filter))
+        uint8_t qos = sub.qos < settings->maximum_qos ? sub.qos : (uint8_t)settings->maximum_qos;
+        if (codec_topic_filter_parse(sub.filter, NULL, &f) ||
+            !broker_access_needs_answer(c, f.filter, qos))
             continue;
-        struct broker_http_values v = {
-            .topic = filter.filter, .acc = BROKER_HTTP_SUBSCRIBE, .qos = sub.qos};
-        if (!answer_ensure(a, v, &is_allowed))
-            return true;
-        v.acc = BROKER_HTTP_READ;
-        if (is_allowed && broker_http_format_asks_read(f) && !answer_ensure(a, v, &is_allowed))
+        struct broker_http_values v = broker_access_values(c, BROKER_HTTP_SUBSCRIBE, f.filter, qos);
+        if (!answer_ensure(c, &v))
             return true;
     }
     return false;
-}
-
-/* Returns true if a reload has removed the service. The access rules then apply to c again. */
-static bool end_if_no_service(struct broker_conn *c)
-{
-    const struct broker_http_format *f =
-        c->loop->auth_files ? broker_auth_http(c->loop->auth_files) : NULL;
-    if (f && f->endpoint[BROKER_HTTP_ACCESS].url.n)
-        return false;
-    broker_access_end(c);
-    return true;
 }
 
 bool broker_access_request_for_packet(struct broker_conn *c, const struct codec_mqtt_packet *packet)
 {
     struct broker_access *a = c->access;
-    if (a->is_awaiting_answer)
+    if (a->question.is_waiting)
         return true;
-    if (end_if_no_service(c))
-        return false;
-    if (!a->is_packet_begun) {
+    a->had_service = broker_access_has_service(c);
+    if (!a->is_packet_begun || !a->had_service) {
         a->count = 0;
-        a->error_text = NULL;
+        a->error_text[0] = 0;
     }
     a->is_packet_begun =
-        (packet->type == CODEC_MQTT_PUBLISH && publish_request_access(a, *packet)) ||
-        (packet->type == CODEC_MQTT_SUBSCRIBE && subscribe_request_access(a, *packet));
+        a->had_service &&
+        ((packet->type == CODEC_MQTT_PUBLISH && publish_must_wait(c, *packet)) ||
+         (packet->type == CODEC_MQTT_SUBSCRIBE && subscribe_must_wait(c, *packet)));
     return a->is_packet_begun;
 }
 
-void broker_access_request_for_will(struct broker_conn *c, const struct codec_msg *will,
-                                    void (*done)(struct broker_conn *c))
+/* ---- subscriptions ---- */
+
+static struct filter *filter_find(const struct broker_access *a, struct str text)
 {
-    bool is_allowed;
-    if (c->access && will && !end_if_no_service(c)) {
-        struct broker_http_values v = {.topic = will->topic,
-                                       .acc = BROKER_HTTP_WRITE,
-                                       .qos = will->qos,
-                                       .is_retain = will->is_retain};
-        c->access->will_done = done;
-        if (!answer_ensure(c->access, v, &is_allowed))
-            return;
+    for (struct list *it = a->filters.next; it != &a->filters; it = it->next)
+        if (str_eq(container_of(it, struct filter, link)->text, text))
+            return container_of(it, struct filter, link);
+    return NULL;
+}
+
+static void filter_free(struct broker_access *a, struct filter *f)
+{
+    a->ended_count -= f->is_ended;
+    list_del(&f->link);
+    mem_free(f);
+}
+
+void broker_access_filter_add(struct broker_conn *c, const struct codec_topic_filter *in,
+                              enum broker_http_verdict verdict)
+{
+    if (verdict != BROKER_HTTP_YES && verdict != BROKER_HTTP_IGNORE)
+        return;
+    struct filter *old = filter_find(c->access, in->text), *f = mem_new(sizeof *f + in->text.n);
+    if (old)
+        filter_free(c->access, old);
+    memcpy(f->bytes, in->text.p, in->text.n);
+    f->text = str_view(f->bytes, in->text.n);
+    f->filter = str_view(f->bytes + (in->text.n - in->filter.n), in->filter.n);
+    f->is_allowed = verdict == BROKER_HTTP_YES;
+    list_push_front(&c->access->filters, &f->link);
+}
+
+void broker_access_filter_end(struct broker_conn *c, struct str text)
+{
+    struct broker_access *a = c->access;
+    struct filter *f = a ? filter_find(a, text) : NULL;
+    if (!f || f->is_ended)
+        return;
+    f->is_ended = true;
+    list_del(&f->link);
+    list_push_back(&a->filters, &f->link);
+    if (++a->ended_count <= ENDED_FILTERS_MAX)
+        return;
+    struct list *oldest = &f->link; /* the ended filters are the last ones */
+    for (size_t i = 0; i < ENDED_FILTERS_MAX; i++)
+        oldest = oldest->prev;
+    filter_free(a, container_of(oldest, struct filter, link));
+}
+
+enum broker_acl_cover broker_access_subscribe(struct broker_conn *c, const struct session_sub *sub,
+                                              bool is_by_operator)
+{
+    struct str filter = sub->filter.filter;
+    enum broker_http_verdict verdict =
+        is_by_operator ? BROKER_HTTP_YES : verdict_of(c, BROKER_HTTP_SUBSCRIBE, filter, sub->qos);
+    if (verdict == BROKER_HTTP_ERROR)
+        return BROKER_ACL_NONE;
+    enum broker_acl_cover cover = cover_with(c, filter, sub->qos, verdict);
+    if (cover == BROKER_ACL_ALL ||
+        (cover == BROKER_ACL_SOME && sub->filter.kind == CODEC_TOPIC_NORMAL))
+        broker_access_filter_add(c, &sub->filter, verdict);
+    return cover;
+}
+
+/* The best verdict about this filter, or about the filters that match this topic. */
+static enum broker_http_verdict filters_verdict(const struct broker_access *a, struct str text,
+                                                bool (*is_match)(struct str, struct str))
+{
+    enum broker_http_verdict best = BROKER_HTTP_NO;
+    for (struct list *it = a->filters.next; it != &a->filters; it = it->next) {
+        const struct filter *f = container_of(it, struct filter, link);
+        if (!is_match(f->filter, text))
+            continue;
+        if (f->is_allowed)
+            return BROKER_HTTP_YES;
+        best = BROKER_HTTP_IGNORE;
     }
-    done(c);
+    return best;
 }
 
-/* ---- checks ---- */
-
-bool broker_access_allows(const struct broker_conn *c, enum broker_acl_action action,
-                          struct str topic)
+enum broker_acl_cover broker_access_covers(const struct broker_conn *c, struct str filter,
+                                           uint8_t qos)
 {
-    const struct broker_access *a = c->access;
-    bool is_write = action == BROKER_ACL_WRITE;
-    const struct answer *main_answer =
-        answer_find(a, answer_key(a, is_write ? BROKER_HTTP_WRITE : BROKER_HTTP_SUBSCRIBE, topic));
-    const struct answer *read_answer =
-        is_write ? NULL : answer_find(a, answer_key(a, BROKER_HTTP_READ, topic));
-    return main_answer && main_answer->is_allowed && (!read_answer || read_answer->is_allowed);
+    return cover_with(c, filter, qos, filters_verdict(c->access, filter, str_eq));
 }
 
-const char *broker_access_error_text(const struct broker_conn *c)
+bool broker_access_read_with(const struct broker_conn *c, struct str topic,
+                             enum broker_http_verdict verdict)
 {
-    return c->access && c->access->error_text ? c->access->error_text : "";
+    struct broker_acl_query q = broker_conn_acl_query(c, BROKER_ACL_READ, topic, 0);
+    return rest_allows(c, &q, verdict);
+}
+
+enum broker_access_verdict broker_access_read(const struct broker_conn *c, struct str topic)
+{
+    struct broker_acl_query q = broker_conn_acl_query(c, BROKER_ACL_READ, topic, 0);
+    enum broker_access_verdict first = login_rules_decide(c, &q);
+    if (first != BROKER_ACCESS_UNKNOWN)
+        return first;
+    enum broker_http_verdict verdict = filters_verdict(c->access, topic, codec_topic_match);
+    if (verdict == BROKER_HTTP_NO && broker_access_has_service(c))
+        return BROKER_ACCESS_UNKNOWN;
+    return rest_allows(c, &q, verdict) ? BROKER_ACCESS_ALLOWED : BROKER_ACCESS_DENIED;
 }

@@ -4,7 +4,8 @@
  *    tenant, is disconnected.
  * 2. After a change of rules, each message for an ordinary subscription is checked again. A client
  *    with a shared subscription that is no longer allowed is disconnected, as a message that the
- *    chosen member may not read would be lost to all members.
+ *    chosen member may not read would be lost to all members. A persistent session stays, and
+ *    takes no messages of the group.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/account_priv.h"
@@ -18,6 +19,7 @@
 #include "broker/auth_priv.h"
 #include "broker/join_priv.h"
 #include "broker/limit_priv.h"
+#include "broker/member_priv.h"
 #include "broker/subscribe_priv.h"
 #include "net/password.h"
 #include "stores/accounts.h"
@@ -230,18 +232,18 @@ uint8_t broker_account_apply(struct broker_conn *c, struct broker_auth_request *
 
 void broker_account_reauthorize(struct broker_conn *c)
 {
-    const struct broker_acl *acl = broker_conn_acl(c);
-    struct str id = session_client_id(c->session);
+    bool has_rules = c->access || broker_conn_acl(c);
     c->allowed_topic_hash = 0;
     c->loop->member_version++; /* targets depend on the access rules */
     for (struct broker_sub *s = c->subs; s; s = s->next)
         s->needs_acl_check =
-            acl &&
-            (!s->filter ||
-             broker_acl_covers(acl, c->user, id, broker_filter_text(c->loop->broker, s->filter)) !=
-                 BROKER_ACL_ALL);
+            has_rules &&
+            (!s->filter || broker_conn_covers(c, broker_filter_text(c->loop->broker, s->filter),
+                                              s->qos) != BROKER_ACL_ALL);
+    if (c->is_open && session_is_persistent(c->session))
+        broker_member_reauthorize(c);
     for (const struct broker_shared_sub *s = c->shared; s; s = s->next)
-        if (acl && broker_acl_covers(acl, c->user, id, s->filter) != BROKER_ACL_ALL) {
+        if (broker_conn_covers(c, s->filter, s->qos) != BROKER_ACL_ALL) {
             broker_conn_report_topic(c, BROKER_EV_SUB_ACTION_DISALLOW, s->text, "");
             broker_conn_kick(c, SESSION_END_NOT_AUTHORIZED_CLIENT, CODEC_MQTT_RC_NOT_AUTHORIZED);
             return;

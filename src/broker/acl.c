@@ -1,6 +1,6 @@
 /* Access rules in the syntax and order of the acl_file of mosquitto.
  *
- * 1. The filter of a rule is a valid topic filter.
+ * 1. The filter of a rule is a valid topic filter, or empty for all topics.
  * 2. The rules of one user are adjacent, deny rules first. The patterns come last in the same
  *    order. The first rule that matches decides.
  * 3. A user name or client identifier with + or # never replaces %u or %c, as the pattern would
@@ -29,6 +29,8 @@ struct rule {
     size_t number;  /* position in the file */
     uint8_t access; /* set of enum broker_acl_action, and ACCESS_DENY */
     bool is_pattern, has_variable, needs_user;
+    bool is_exact; /* these three as in broker_acl_rule; is_exact only with wildcards */
+    uint8_t excluded_qos, excluded_retain;
 };
 
 struct broker_acl {
@@ -37,6 +39,7 @@ struct broker_acl {
     size_t count, cap;
     size_t first_pattern;   /* index of the first pattern */
     bool is_for_one_client; /* the rules of one client */
+    bool has_qos_condition;
 };
 
 /* Returns the first word of *s and removes it. */
@@ -228,6 +231,12 @@ int broker_acl_parse_for_client(struct str text, struct broker_acl **out_acl, si
     return r;
 }
 
+/* Tells whether a name can replace %u or %c (invariant 3). */
+static bool is_wildcard_free(struct str s)
+{
+    return s.n == 0 || (!memchr(s.p, '+', s.n) && !memchr(s.p, '#', s.n));
+}
+
 bool broker_acl_new_ordered(const struct broker_acl_rule *in, size_t count,
                             struct broker_acl **out_acl, char out_error[BROKER_ACL_ERROR_MAX])
 {
@@ -246,7 +255,13 @@ bool broker_acl_new_ordered(const struct broker_acl_rule *in, size_t count,
         struct rule *rule = &acl->rule[acl->count];
         *rule = (struct rule){.is_pattern = true};
         r.line = str_view(at, x->filter.n);
-        is_valid = read_filter(&r, r.line, rule);
+        is_valid = r.line.n == 0 || read_filter(&r, r.line, rule);
+        if (x->is_exact)
+            rule->has_variable = rule->needs_user = false;
+        rule->is_exact = x->is_exact && !is_wildcard_free(r.line);
+        rule->excluded_qos = x->excluded_qos;
+        rule->excluded_retain = x->excluded_retain;
+        acl->has_qos_condition |= x->excluded_qos != 0;
         rule->access = (uint8_t)(x->actions | (x->is_deny ? ACCESS_DENY : 0));
         at += x->filter.n;
     }
@@ -277,12 +292,6 @@ static size_t first_rule_of_user(const struct broker_acl *acl, struct str user)
             high = middle;
     }
     return low;
-}
-
-/* Tells whether a name can replace %u or %c (invariant 3). */
-static bool is_wildcard_free(struct str s)
-{
-    return s.n == 0 || (!memchr(s.p, '+', s.n) && !memchr(s.p, '#', s.n));
 }
 
 /* The filter of a rule for this client; a view into *scratch or the rule. */
@@ -384,6 +393,8 @@ static const struct rule *rule_iter_next(struct rule_iter *iter)
 static enum relation rule_iter_compare(struct rule_iter *iter, const struct rule *r,
                                        struct str topic)
 {
+    if (r->filter.n == 0)
+        return COVERS;
     return compare_filters(expand_filter(r, iter->user, iter->client_id, &iter->scratch), topic);
 }
 
@@ -400,12 +411,22 @@ static bool may_match(const struct rule *r, enum broker_acl_action action, struc
     return ((x ^ r->prefix_tail) & r->prefix_tail_mask) == 0;
 }
 
-/* The first rule that covers the topic decides. The inner loop only skips patterns faster. */
-enum broker_acl_verdict broker_acl_check(const struct broker_acl *acl, struct str user,
-                                         struct str client_id, enum broker_acl_action action,
-                                         struct str topic)
+/* An exact rule is about a subscription. If it allows one, it also allows its messages. */
+static bool conditions_hold(const struct rule *r, const struct broker_acl_query *q, unsigned qos)
 {
-    struct rule_iter iter = rule_iter_begin(acl, user, client_id);
+    bool is_write = q->action == BROKER_ACL_WRITE;
+    if ((r->excluded_qos >> qos & 1) || (is_write && (r->excluded_retain >> q->is_retain & 1)))
+        return false;
+    return !r->is_exact || !(is_write || (r->access & ACCESS_DENY));
+}
+
+/* The first rule that covers the topic decides. The inner loop only skips patterns faster. */
+static enum broker_acl_verdict decide_for_qos(const struct broker_acl *acl,
+                                              const struct broker_acl_query *q, unsigned qos)
+{
+    struct rule_iter iter = rule_iter_begin(acl, q->user, q->client_id);
+    enum broker_acl_action action = q->action;
+    struct str topic = q->topic;
     uint64_t first = first_bytes(topic);
     const struct rule *r;
     for (;;) {
@@ -413,36 +434,69 @@ enum broker_acl_verdict broker_acl_check(const struct broker_acl *acl, struct st
                !may_match(&acl->rule[iter.next], action, topic, first))
             iter.next++;
         r = rule_iter_next(&iter);
-        if (!r ||
-            (may_match(r, action, topic, first) && rule_iter_compare(&iter, r, topic) == COVERS))
+        if (!r || (may_match(r, action, topic, first) && conditions_hold(r, q, qos) &&
+                   rule_iter_compare(&iter, r, topic) == COVERS))
             break;
     }
     buf_deinit(&iter.scratch);
     if (!r)
-        return iter.has_skipped_pattern ? BROKER_ACL_ERROR : BROKER_ACL_NO;
+        return iter.has_skipped_pattern ? BROKER_ACL_ERROR : BROKER_ACL_UNMATCHED;
     return r->access & ACCESS_DENY ? BROKER_ACL_NO : BROKER_ACL_YES;
+}
+
+enum broker_acl_verdict broker_acl_decide(const struct broker_acl *acl,
+                                          const struct broker_acl_query *q)
+{
+    if (likely(!acl->has_qos_condition) || q->action == BROKER_ACL_WRITE)
+        return decide_for_qos(acl, q, q->qos);
+    enum broker_acl_verdict best = BROKER_ACL_NO;
+    for (unsigned qos = 0; qos <= 2 && best != BROKER_ACL_YES; qos++) {
+        enum broker_acl_verdict v = decide_for_qos(acl, q, qos);
+        best = v == BROKER_ACL_NO ? best : v;
+    }
+    return best;
+}
+
+enum broker_acl_verdict broker_acl_check(const struct broker_acl *acl, struct str user,
+                                         struct str client_id, enum broker_acl_action action,
+                                         struct str topic)
+{
+    struct broker_acl_query q = {
+        .user = user, .client_id = client_id, .topic = topic, .action = action};
+    enum broker_acl_verdict v = broker_acl_decide(acl, &q);
+    return v == BROKER_ACL_UNMATCHED ? BROKER_ACL_NO : v;
+}
+
+static enum relation compare_to_subscription(struct rule_iter *iter, const struct rule *r,
+                                             const struct broker_acl_query *q)
+{
+    if (!(r->access & BROKER_ACL_READ) || (r->excluded_qos >> q->qos & 1))
+        return DISJOINT;
+    if (r->is_exact)
+        return str_eq(r->filter, q->topic) ? COVERS : DISJOINT;
+    return rule_iter_compare(iter, r, q->topic);
+}
+
+struct broker_acl_coverage broker_acl_coverage(const struct broker_acl *acl,
+                                               const struct broker_acl_query *q)
+{
+    struct rule_iter iter = rule_iter_begin(acl, q->user, q->client_id);
+    struct broker_acl_coverage c = {.cover = BROKER_ACL_NONE};
+    for (const struct rule *r; !c.is_complete && (r = rule_iter_next(&iter)) != NULL;) {
+        enum relation rel = compare_to_subscription(&iter, r, q);
+        c.is_complete = rel == COVERS;
+        if (rel != DISJOINT && (r->access & ACCESS_DENY))
+            c.has_deny = true;
+        else if (rel != DISJOINT)
+            c.cover = rel == COVERS && !c.has_deny ? BROKER_ACL_ALL : BROKER_ACL_SOME;
+    }
+    buf_deinit(&iter.scratch);
+    return c;
 }
 
 enum broker_acl_cover broker_acl_covers(const struct broker_acl *acl, struct str user,
                                         struct str client_id, struct str filter)
 {
-    struct rule_iter iter = rule_iter_begin(acl, user, client_id);
-    const struct rule *r;
-    enum broker_acl_cover cover = BROKER_ACL_NONE;
-    bool has_deny = false;
-    while ((r = rule_iter_next(&iter)) != NULL) {
-        enum relation rel =
-            r->access & BROKER_ACL_READ ? rule_iter_compare(&iter, r, filter) : DISJOINT;
-        if (rel == COVERS) { /* Later rules cannot decide about these topics. */
-            if (!(r->access & ACCESS_DENY))
-                cover = has_deny ? BROKER_ACL_SOME : BROKER_ACL_ALL;
-            break;
-        }
-        if (rel == OVERLAPS && (r->access & ACCESS_DENY))
-            has_deny = true;
-        else if (rel == OVERLAPS)
-            cover = BROKER_ACL_SOME;
-    }
-    buf_deinit(&iter.scratch);
-    return cover;
+    struct broker_acl_query q = {.user = user, .client_id = client_id, .topic = filter};
+    return broker_acl_coverage(acl, &q).cover;
 }

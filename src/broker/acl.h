@@ -38,9 +38,13 @@ must_use int broker_acl_parse_for_client(struct str text, struct broker_acl **ou
 
 /* A rule of a list whose order counts. */
 struct broker_acl_rule {
-    struct str filter; /* with %u and %c */
+    struct str filter; /* with %u and %c; empty: all topics, also those with $ */
     unsigned actions;  /* set of enum broker_acl_action */
     bool is_deny;
+    /* The filter has no variables, and matches only a subscription with the same text. */
+    bool is_exact;
+    uint8_t excluded_qos;    /* the rule does not apply to QoS n if bit n is set */
+    uint8_t excluded_retain; /* nor to publishes without RETAIN (bit 0) or with it (bit 1) */
 };
 /* The rules of one client: the first that matches decides. The texts are copied. On an error, returns
  * false with one sentence. */
@@ -55,9 +59,22 @@ enum broker_acl_verdict {
     /* The rules of the user do not decide, and patterns cannot be applied to a user name or client
      * identifier that contains + or #. */
     BROKER_ACL_ERROR,
+    BROKER_ACL_UNMATCHED, /* only from broker_acl_decide */
 };
 
-/* Tells whether the client may publish to (WRITE) or receive from (READ) this topic name. */
+struct broker_acl_query {
+    struct str user, client_id;
+    struct str topic; /* for broker_acl_coverage: a filter */
+    enum broker_acl_action action;
+    uint8_t qos; /* of the publish or the SUBSCRIBE */
+    bool is_retain;
+};
+
+/* Tells whether the client may publish to (WRITE) or receive from (READ) this topic name. It may
+ * receive what it could subscribe to with some QoS. */
+enum broker_acl_verdict broker_acl_decide(const struct broker_acl *acl,
+                                          const struct broker_acl_query *q);
+/* The same for QoS 0 without RETAIN. A topic without a matching rule is denied. */
 enum broker_acl_verdict broker_acl_check(const struct broker_acl *acl, struct str user,
                                          struct str client_id, enum broker_acl_action action,
                                          struct str topic);
@@ -68,5 +85,13 @@ enum broker_acl_cover {
     BROKER_ACL_SOME, /* maybe some: grant it and ask broker_acl_check for each topic */
     BROKER_ACL_ALL,
 };
+struct broker_acl_coverage {
+    enum broker_acl_cover cover;
+    bool has_deny;    /* a deny rule is about some of the topics */
+    bool is_complete; /* each topic has a matching rule */
+};
+struct broker_acl_coverage broker_acl_coverage(const struct broker_acl *acl,
+                                               const struct broker_acl_query *q);
+/* The same for QoS 0. */
 enum broker_acl_cover broker_acl_covers(const struct broker_acl *acl, struct str user,
                                         struct str client_id, struct str filter);

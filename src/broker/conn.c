@@ -14,7 +14,7 @@
 
 #include "base/hash.h"
 #include "base/mem.h"
-#include "broker/access_priv.h"
+#include "broker/access_stored_priv.h"
 #include "broker/backpressure_priv.h"
 #include "broker/connect_priv.h"
 #include "broker/deliver_priv.h"
@@ -86,43 +86,74 @@ void broker_conn_debug_report(const struct broker_conn *c, enum broker_event_id 
     broker_conn_report_topic(c, id, topic, "");
 }
 
-/* Rules of the login or the user come before those of the files. No rules apply while an HTTP
- * service decides. */
+/* Rules of the login or the user come before those of the files. */
 const struct broker_acl *broker_conn_acl(const struct broker_conn *c)
 {
-    if (c->acl || c->access)
-        return c->access ? NULL : c->acl;
+    if (c->acl)
+        return c->acl;
     return c->loop->auth_files ? broker_auth_acl_find(c->loop->auth_files, c->tenant->name) : NULL;
 }
 
 bool broker_conn_may_read(const struct broker_conn *c, struct str topic)
 {
     const struct broker_acl *acl = broker_conn_acl(c);
-    return !acl || broker_conn_acl_allows(c, acl, BROKER_ACL_READ, topic);
+    if (unlikely(c->access))
+        return broker_access_read(c, topic) == BROKER_ACCESS_ALLOWED;
+    if (!acl)
+        return true;
+    struct broker_acl_query q = broker_conn_acl_query(c, BROKER_ACL_READ, topic, 0);
+    return broker_conn_acl_allows(c, acl, &q);
 }
 
-bool broker_conn_may_publish(const struct broker_conn *c, struct str topic)
+enum broker_acl_cover broker_conn_covers(const struct broker_conn *c, struct str filter,
+                                         uint8_t qos)
 {
+    const struct broker_acl *acl = broker_conn_acl(c);
+    if (unlikely(c->access))
+        return broker_access_covers(c, filter, qos);
+    return acl ? broker_conn_acl_covers(c, acl, filter, qos) : BROKER_ACL_ALL;
+}
+
+bool broker_conn_may_publish(const struct broker_conn *c, const struct codec_msg *msg)
+{
+    struct str topic = msg->topic;
     const struct broker_acl *acl = broker_conn_acl(c);
     if (str_has_prefix(topic, STR("$SYS/")) &&
         !str_has_prefix(topic, STR("$SYS/broker/connection/")))
         return false;
     if (unlikely(c->access))
-        return broker_access_allows(c, BROKER_ACL_WRITE, topic);
-    return !acl || broker_conn_acl_allows(c, acl, BROKER_ACL_WRITE, topic);
+        return broker_access_may_publish(c, msg);
+    struct broker_acl_query q = broker_conn_acl_query(c, BROKER_ACL_WRITE, topic, msg->qos);
+    q.is_retain = msg->is_retain;
+    return !acl || broker_conn_acl_allows(c, acl, &q);
 }
 
-bool broker_conn_acl_allows(const struct broker_conn *c, const struct broker_acl *acl,
-                            enum broker_acl_action action, struct str topic)
+/* Reports that the rules cannot decide about c. Returns ByPassPermCheckError. */
+static bool acl_error_allows(const struct broker_conn *c, struct str topic)
 {
-    enum broker_acl_verdict v =
-        broker_acl_check(acl, c->user, session_client_id(c->session), action, topic);
-    if (likely(v != BROKER_ACL_ERROR))
-        return v == BROKER_ACL_YES;
     broker_conn_report_topic(
         c, BROKER_EV_ACCESS_CONTROL_ERROR, topic,
         "a rule with %u or %c cannot be applied to this user name or client identifier");
     return c->settings->value.bypass_perm_check_error != 0;
+}
+
+bool broker_conn_acl_allows(const struct broker_conn *c, const struct broker_acl *acl,
+                            const struct broker_acl_query *q)
+{
+    enum broker_acl_verdict v = broker_acl_decide(acl, q);
+    return unlikely(v == BROKER_ACL_ERROR) ? acl_error_allows(c, q->topic) : v == BROKER_ACL_YES;
+}
+
+enum broker_acl_cover broker_conn_acl_covers(const struct broker_conn *c,
+                                             const struct broker_acl *acl, struct str filter,
+                                             uint8_t qos)
+{
+    struct broker_acl_query q = broker_conn_acl_query(c, BROKER_ACL_READ, filter, qos);
+    enum broker_acl_cover cover = broker_acl_coverage(acl, &q).cover;
+    if (cover == BROKER_ACL_NONE && broker_acl_decide(acl, &q) == BROKER_ACL_ERROR &&
+        acl_error_allows(c, filter))
+        return BROKER_ACL_ALL;
+    return cover;
 }
 
 /* ---- release and end ---- */
@@ -141,6 +172,7 @@ static void conn_free(struct broker_conn *c)
     broker_limit_leave(c);
     session_free(c->session);
     broker_settings_unref(c->settings);
+    broker_access_stored_free(c);
     broker_inbox_reader_free(c->inbox_reader);
     broker_connect_state_free(c);
     broker_access_end(c);

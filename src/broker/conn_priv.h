@@ -49,6 +49,9 @@ struct broker_inbox_reader {
     struct list receiving;
     /* QoS 2 publishes for shared subscriptions that are being assigned to a member (group.c) */
     struct list assigning;
+    /* for QoS 1 and 2, and for QoS 0; NULL: the service was never asked (access_stored.c) */
+    struct broker_topic_question *topic_question[2];
+    bool has_denied_group; /* the access rules keep it out of a stored shared subscription */
 };
 
 /* Removes the packet identifier of a QoS 2 publish from the inbox. */
@@ -212,17 +215,32 @@ static inline bool broker_conn_is_publisher(const struct broker_conn *c,
  * allowed. */
 bool broker_conn_may_read(const struct broker_conn *c, struct str topic);
 
-/* Tells whether c may publish to this topic. Without access rules every topic but $SYS is allowed,
+/* Tells whether c may publish this message. Without access rules every topic but $SYS is allowed,
  * as $SYS belongs to the broker (MQTT 4.7.2). Below $SYS/broker/connection/ bridges of other
  * brokers report whether they are connected. */
-bool broker_conn_may_publish(const struct broker_conn *c, struct str topic);
+bool broker_conn_may_publish(const struct broker_conn *c, const struct codec_msg *msg);
+
+/* The part of the topics of a subscription that c may read. */
+enum broker_acl_cover broker_conn_covers(const struct broker_conn *c, struct str filter,
+                                         uint8_t qos);
+
+static inline struct broker_acl_query broker_conn_acl_query(const struct broker_conn *c,
+                                                            enum broker_acl_action action,
+                                                            struct str topic, uint8_t qos)
+{
+    return (struct broker_acl_query){c->user, session_client_id(c->session), topic, action, qos,
+                                     false};
+}
 
 /* Applies these rules of the tenant. Returns the value of ByPassPermCheckError where the rules
  * cannot decide. */
 bool broker_conn_acl_allows(const struct broker_conn *c, const struct broker_acl *acl,
-                            enum broker_acl_action action, struct str topic);
+                            const struct broker_acl_query *q);
+enum broker_acl_cover broker_conn_acl_covers(const struct broker_conn *c,
+                                             const struct broker_acl *acl, struct str filter,
+                                             uint8_t qos);
 
-/* The access rules for c; NULL: everything is allowed. */
+/* The access rules for c; NULL: none. c->access comes before them. */
 const struct broker_acl *broker_conn_acl(const struct broker_conn *c);
 
 /* Raises an event about this client. */

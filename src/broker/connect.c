@@ -2,7 +2,8 @@
  *
  *   broker_connect_authenticate  authenticates the client (auth.h)  -> AUTHENTICATED or REFUSED
  *   broker_connect_attach        claims the client identifier; ends older connections cluster-wide
- *   connect_claimed              attaches the inbox (for a session or will), or clears it
+ *   connect_claimed              asks an HTTP service about the stored subscriptions
+ *   inbox_attach                 attaches the inbox (for a session or will), or clears it
  *   connect_attached             passes the inbox to the session    -> ATTACHED or REFUSED
  *   broker_connect_connected     CONNACK has been written: deliveries begin
  *
@@ -17,10 +18,11 @@
 #include "base/hash.h"
 #include "base/mem.h"
 #include "broker/isolation_priv.h"
-#include "broker/access_priv.h"
+#include "broker/access_stored_priv.h"
 #include "broker/arrivals.h"
 #include "broker/drain_priv.h"
 #include "broker/durability_priv.h"
+#include "broker/http_login.h"
 #include "broker/inbox_reader_priv.h"
 #include "broker/join_priv.h"
 #include "broker/limit_priv.h"
@@ -104,7 +106,7 @@ static void login_accept(struct broker_conn *c)
     state->auth.out_acl = NULL;
     c->login_ends_at = state->auth.out_ends_at;
     if (state->auth.out_uses_http_access)
-        broker_access_begin(c);
+        broker_access_begin(c, broker_http_login_answer(state->auth.http));
     uint8_t reason = broker_account_apply(c, &state->auth);
     if (c->refused_why) {
         broker_limit_refuse(c);
@@ -473,15 +475,28 @@ static uint32_t receive_max(const struct codec_mqtt_connect *connect)
                                                             : UINT16_MAX;
 }
 
-/* The will of a client that may not publish to its topic is refused here, as it could only be
- * dropped later. A stored will is published even if the rules change later, as are stored
- * messages. */
-static bool may_publish_will(const struct broker_conn *c, const struct codec_msg *will)
+static void refuse_for_service_failure(struct broker_conn *c, const char *why)
 {
-    if (!will || broker_conn_may_publish(c, will->topic))
+    c->connect_state->auth.out_why = why;
+    refuse(c, SESSION_END_AUTH_ERROR, CODEC_MQTT_RC_SERVER_UNAVAILABLE);
+}
+
+/* Drops a will that the client may not publish. A stored will is published even if the rules change
+ * later. Returns false if the service has not answered. */
+static bool will_authorize(struct broker_conn *c)
+{
+    struct session_attach *a = &c->connect_state->attach;
+    if (!a->will || broker_conn_may_publish(c, a->will))
         return true;
-    broker_conn_report_topic(c, BROKER_EV_PUB_ACTION_DISALLOW, will->topic, "the will");
-    return false;
+    if (broker_access_refusal(c, BROKER_ACL_WRITE, a->will->topic, a->will->qos) !=
+        CODEC_MQTT_RC_NOT_AUTHORIZED)
+        return false;
+    broker_conn_report_topic(c, BROKER_EV_PUB_ACTION_DISALLOW, a->will->topic,
+                             "the will is dropped");
+    session_will_drop(c->session);
+    a->will = NULL;
+    a->will_delay_sec = 0;
+    return true;
 }
 
 /* Has the client closed the connection while it waited? It may have connected elsewhere since, and its
@@ -503,26 +518,10 @@ static void note_arrival(const struct broker_conn *c)
                             state->claimed_at, net_clock_now());
 }
 
-/* Callback of directory_claim. Attaches an inbox if the session or its will must outlive the
- * connection. */
-static void connect_claimed(void *arg, enum outcome outcome)
+/* Attaches an inbox if the session or its will must outlive the connection. Takes over a reference to
+ * c. */
+static void inbox_attach(struct broker_conn *c)
 {
-    struct broker_conn *c = arg;
-    if (outcome != OUTCOME_OK) {
-        if (!has_ended(c))
-            refuse_for_store_error(c, outcome);
-        broker_conn_unref(c);
-        return;
-    }
-    if (has_ended(c) || has_given_up(c)) {
-        claim_release(c);
-        if (!has_ended(c))
-            refuse_for_store_error(c, OUTCOME_E_UNAVAILABLE);
-        broker_conn_unref(c);
-        return;
-    }
-    c->is_claimed = true;
-    note_arrival(c);
     const struct session_attach *a = &c->connect_state->attach;
     const struct session_settings *s = &c->settings->value;
     if (!needs_inbox(a)) {
@@ -550,6 +549,46 @@ static void connect_claimed(void *arg, enum outcome outcome)
     };
     c->is_attaching = true;
     stores_attach(c->loop->stores, &at, connect_attached, c);
+}
+
+static void on_subscriptions_checked(struct broker_conn *c, enum outcome outcome,
+                                     const char *failure)
+{
+    if (failure) {
+        refuse_for_service_failure(c, failure);
+    } else if (outcome != OUTCOME_OK || has_given_up(c)) {
+        refuse_for_store_error(c, OUTCOME_E_UNAVAILABLE);
+    } else {
+        broker_conn_ref(c);
+        inbox_attach(c);
+    }
+}
+
+/* Callback of directory_claim. Older connections have ended, so the stored subscriptions are final. */
+static void connect_claimed(void *arg, enum outcome outcome)
+{
+    struct broker_conn *c = arg;
+    if (outcome != OUTCOME_OK) {
+        if (!has_ended(c))
+            refuse_for_store_error(c, outcome);
+        broker_conn_unref(c);
+        return;
+    }
+    if (has_ended(c) || has_given_up(c)) {
+        claim_release(c);
+        if (!has_ended(c))
+            refuse_for_store_error(c, OUTCOME_E_UNAVAILABLE);
+        broker_conn_unref(c);
+        return;
+    }
+    c->is_claimed = true;
+    note_arrival(c);
+    if (c->connect_state->attach.is_clean_start || !c->access || !broker_access_has_service(c)) {
+        inbox_attach(c);
+        return;
+    }
+    broker_access_stored_begin(c, on_subscriptions_checked);
+    broker_conn_unref(c);
 }
 
 /* Assigns the conn_id and claims the client identifier in the cluster, which ends an older
@@ -585,8 +624,8 @@ static void attach_begin(struct broker_conn *c)
 {
     struct broker_loop *l = c->loop;
     /* Check before the claim, which would end an older connection. */
-    if (!may_publish_will(c, c->connect_state->attach.will)) {
-        refuse(c, SESSION_END_NOT_AUTHORIZED_CLIENT, CODEC_MQTT_RC_NOT_AUTHORIZED);
+    if (!will_authorize(c)) {
+        refuse_for_service_failure(c, broker_access_error_text(c));
         return;
     }
     /* The client has given up while this process did not run, and may have connected elsewhere since.

@@ -1,13 +1,15 @@
 /* Writes the requests to an authentication service, and reads its answers.
  *
  * 1. A value is encoded for its place, so that it cannot add a field: percent encoding in a URL and in
- *    a form, escapes in JSON.
+ *    a form, escapes in JSON. A value cannot change the levels of a path either.
  * 2. An answer that is incomplete or invalid never allows anything.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/http_format.h"
 
+#include <ctype.h>
 #include <stdio.h>
+#include <stdlib.h>
 
 #include "base/mem.h"
 #include "base/text.h"
@@ -42,8 +44,9 @@ static const struct {
                   {"username=${username}&password=${password}&vhost=%2F&client_id=${clientid}",
                    NULL, /* RabbitMQ knows no such request */
                    "username=${username}&vhost=%2F&resource=topic&name=amq.topic"
-                   "&permission=${permission}&routing_key=${routing_key}"
-                   "&variable_map.client_id=${clientid}"}},
+                   "&permission=${permission}&tags=${tags}&routing_key=${routing_key}"
+                   "&variable_map.client_id=${clientid}&variable_map.username=${username}"
+                   "&variable_map.vhost=%2F"}},
 };
 
 #define FAIL(error, ...) (snprintf(error, BROKER_HTTP_ERROR_MAX, __VA_ARGS__), false)
@@ -64,6 +67,7 @@ enum value {
     ACC,
     PERMISSION,
     ROUTING_KEY,
+    TAGS,
     VALUES,
 };
 
@@ -81,6 +85,7 @@ static const char *const names[VALUES] = {
     [ACC] = "acc",
     [PERMISSION] = "permission",
     [ROUTING_KEY] = "routing_key",
+    [TAGS] = "tags",
 };
 
 /* Finds the next ${NAME}, and splits the text there. VALUES: the name is unknown. Returns false at
@@ -109,7 +114,7 @@ static struct str routing_key(struct str topic, struct buf *scratch)
     scratch->n = 0;
     for (size_t i = 0; i < topic.n; i++) {
         char c = topic.p[i];
-        buf_put_u8(scratch, (uint8_t)(c == '/' ? '.' : c == '.' ? '/' : c == '+' ? '*' : c));
+        buf_put_u8(scratch, (uint8_t)(c == '/' ? '.' : c == '+' ? '*' : c));
     }
     return buf_str(scratch);
 }
@@ -146,6 +151,8 @@ static struct str value_of(const struct broker_http_values *v, enum value which,
         return is_write ? STR("write") : STR("read");
     case ROUTING_KEY:
         return routing_key(v->topic, scratch);
+    case TAGS:
+        return v->tags;
     case VALUES:
         break;
     }
@@ -207,11 +214,48 @@ static bool expand_template(struct str template, const struct broker_http_values
     return is_valid;
 }
 
-bool broker_http_format_put(const struct broker_http_format *f, enum broker_http_endpoint endpoint,
-                            const struct broker_http_values *v, struct buf *url, struct buf *body)
+/* Counts the levels of the path that libcurl, proxies or servers remove: empty ones, "." and "..". Some
+ * of them decode slashes first. */
+static size_t removable_level_count(struct str url)
 {
-    return expand_template(f->endpoint[endpoint].url, v, false, url) &&
-           expand_template(f->endpoint[endpoint].body, v, f->endpoint[endpoint].is_json, body);
+    const char *query = memchr(url.p, '?', url.n);
+    struct str path = str_view(url.p, query ? (size_t)(query - url.p) : url.n), level;
+    size_t count = 0;
+    while (str_next(&path, '/', &level)) {
+        count += level.n == 0;
+        for (size_t i = 0, begin = 0; i <= level.n; i++) {
+            struct str rest = str_view(level.p + i, level.n - i);
+            if (rest.n && !str_has_prefix(rest, STR("%2F")) && !str_has_prefix(rest, STR("%5C")))
+                continue;
+            struct str part = str_view(level.p + begin, i - begin);
+            count += str_eq(part, STR(".")) || str_eq(part, STR(".."));
+            begin = i + 3;
+        }
+    }
+    return count;
+}
+
+static bool has_topic_syntax(struct str name)
+{
+    return name.n && (memchr(name.p, '+', name.n) || memchr(name.p, '#', name.n) ||
+                      memchr(name.p, '/', name.n));
+}
+
+const char *broker_http_format_put(const struct broker_http_format *f,
+                                   enum broker_http_endpoint endpoint,
+                                   const struct broker_http_values *v, struct buf *url,
+                                   struct buf *body)
+{
+    /* Services for mosquitto put names into topic filters, and rely on this check of the broker. */
+    if (endpoint != BROKER_HTTP_LOGIN && broker_http_format_asks_read(f) &&
+        (has_topic_syntax(v->username) || has_topic_syntax(v->clientid)))
+        return "the user name or client identifier has +, # or /";
+    if (!expand_template(f->endpoint[endpoint].url, v, false, url) ||
+        !expand_template(f->endpoint[endpoint].body, v, f->endpoint[endpoint].is_json, body))
+        return "a value for the authentication service is not UTF-8";
+    if (removable_level_count(buf_str(url)) > removable_level_count(f->endpoint[endpoint].url))
+        return "a value would change the path in the URL of the authentication service";
+    return NULL;
 }
 
 bool broker_http_format_asks_read(const struct broker_http_format *f)
@@ -360,44 +404,99 @@ struct broker_http_format *broker_http_format_free(struct broker_http_format *f)
 
 /* ---- answers ---- */
 
-static bool flag_read(const struct codec_json *j, const char *key, bool *out)
+/* NULL also for a field that is null. */
+static const struct codec_json *field_of(const struct codec_json *j, const char *key)
 {
     const struct codec_json *v = codec_json_get(j, key);
-    *out = codec_json_bool(v);
-    return !v || codec_json_kind(v) == CODEC_JSON_BOOL;
+    return codec_json_kind(v) == CODEC_JSON_NULL ? NULL : v;
+}
+
+/* A number, or a text of digits as forms have them; else 0. */
+static uint64_t number_of(const struct codec_json *v)
+{
+    uint64_t n = 0;
+    if (codec_json_kind(v) != CODEC_JSON_TEXT)
+        return codec_json_u64(v);
+    (void)str_to_u64(codec_json_text(v), &n);
+    return n;
 }
 
 /* Reads the optional fields of an answer in the format of EMQX. */
-static bool details_read(const struct codec_json *j, struct broker_http_answer *out,
-                         char error[BROKER_HTTP_ERROR_MAX])
+static bool details_read(const struct codec_json *j, struct str certificate,
+                         struct broker_http_answer *out, char error[BROKER_HTTP_ERROR_MAX])
 {
-    const struct codec_json *expiry = codec_json_get(j, "expire_at"),
-                            *tenant = codec_json_get(j, "tenant");
+    const struct codec_json *expiry = field_of(j, "expire_at"), *tenant = field_of(j, "tenant"),
+                            *superuser = field_of(j, "is_superuser"), *acl = field_of(j, "acl");
+    struct broker_rules_values values = {field_of(j, "client_attrs"), certificate};
     char why[BROKER_ACL_ERROR_MAX];
     struct str name = codec_json_text(tenant);
-    if (!flag_read(j, "is_superuser", &out->is_superuser))
-        return FAIL(error, "is_superuser must be true or false");
-    if (expiry && codec_json_u64(expiry) == 0)
+    out->is_superuser = codec_json_bool(superuser) || number_of(superuser) > 0 ||
+                        str_eq(codec_json_text(superuser), STR("true"));
+    out->expires_at_sec = number_of(expiry);
+    if (expiry && out->expires_at_sec == 0)
         return FAIL(error, "expire_at must be a number of seconds since 1970");
-    if (tenant && (name.n == 0 || name.n > TENANT_BYTES_MAX))
+    if (name.n > TENANT_BYTES_MAX)
         return FAIL(error, "tenant must be a name");
-    out->expires_at_sec = codec_json_u64(expiry);
+    if (tenant && name.n == 0) /* EMQX has no such field, so it may mean something else */
+        (void)FAIL(error, "tenant is ignored, as it is not a name");
     buf_put_str(&out->tenant, name);
-    return broker_rules_read(codec_json_get(j, "acl"), &out->acl, why) ||
-           FAIL(error, "acl: %s", why);
+    out->is_acl_partial = broker_rules_are_partial(acl);
+    bool is_valid = broker_rules_read(acl, &values, &out->acl, why);
+    if (why[0])
+        (void)FAIL(error, "acl: %s", why);
+    return is_valid;
 }
 
-static bool emqx_read(struct str text, struct broker_http_answer *out,
+/* Appends a name or value of a form as a JSON string. */
+static void form_text_put(struct buf *json, struct str s)
+{
+    struct buf text = {0};
+    for (size_t i = 0; i < s.n; i++) {
+        uint8_t c = s.p[i] == '+' ? ' ' : (uint8_t)s.p[i];
+        if (c == '%' && i + 2 < s.n && isxdigit((uint8_t)s.p[i + 1]) &&
+            isxdigit((uint8_t)s.p[i + 2])) {
+            c = (uint8_t)strtoul((char[]){s.p[i + 1], s.p[i + 2], 0}, NULL, 16);
+            i += 2;
+        }
+        buf_put_u8(&text, c);
+    }
+    codec_json_put(json, text.n ? buf_str(&text) : STR(""));
+    buf_deinit(&text);
+}
+
+/* Reads "NAME=VALUE&..." as an object. Returns NULL for other texts, such as a page with a link. */
+static struct codec_json *form_parse(struct str text)
+{
+    char why[CODEC_JSON_ERROR_MAX];
+    struct buf json = {0};
+    struct str value, name;
+    for (size_t i = 0; i < text.n; i++)
+        if (strchr(" \n<{\"?", text.p[i]))
+            return NULL;
+    while (text.n && str_next(&text, '&', &value)) {
+        (void)str_next(&value, '=', &name);
+        buf_put_u8(&json, json.n ? ',' : '{');
+        form_text_put(&json, name);
+        buf_put_u8(&json, ':');
+        form_text_put(&json, value);
+    }
+    buf_put_u8(&json, '}');
+    struct codec_json *j = codec_json_parse(buf_str(&json), why);
+    buf_deinit(&json);
+    return j;
+}
+
+static bool emqx_read(struct str text, struct str certificate, struct broker_http_answer *out,
                       char error[BROKER_HTTP_ERROR_MAX])
 {
     static const char *const result[] = {
         [BROKER_HTTP_NO] = "deny", [BROKER_HTTP_YES] = "allow", [BROKER_HTTP_IGNORE] = "ignore"};
     char why[CODEC_JSON_ERROR_MAX];
     struct codec_json *j = codec_json_parse(text, why);
-    struct str word = codec_json_text(codec_json_get(j, "result"));
     bool is_valid = false;
-    if (!j)
+    if (!j && !(j = form_parse(text)))
         return FAIL(error, "the answer is not JSON: %s", why);
+    struct str word = codec_json_text(codec_json_get(j, "result"));
     for (size_t i = 0; i < countof(result); i++)
         if (str_eq(word, str_of(result[i]))) {
             out->verdict = (enum broker_http_verdict)i;
@@ -406,19 +505,21 @@ static bool emqx_read(struct str text, struct broker_http_answer *out,
     if (!is_valid)
         (void)FAIL(error, "the answer has no result \"allow\", \"deny\" or \"ignore\"");
     else if (out->verdict == BROKER_HTTP_YES)
-        is_valid = details_read(j, out, error);
+        is_valid = details_read(j, certificate, out, error);
     codec_json_free(j);
     return is_valid;
 }
 
+/* Go reads the names of fields in any case. */
 static bool mosquitto_json_read(struct str text, struct broker_http_answer *out,
                                 char error[BROKER_HTTP_ERROR_MAX])
 {
+    static const char *const key[] = {"ok", "Ok", "OK", "oK"};
     char why[CODEC_JSON_ERROR_MAX];
     struct codec_json *j = codec_json_parse(text, why);
-    const struct codec_json *ok = codec_json_get(j, "ok");
-    if (!ok)
-        ok = codec_json_get(j, "Ok");
+    const struct codec_json *ok = NULL;
+    for (size_t i = 0; i < countof(key) && !ok; i++)
+        ok = codec_json_get(j, key[i]);
     out->verdict = codec_json_bool(ok) ? BROKER_HTTP_YES : BROKER_HTTP_NO;
     bool is_valid = ok && codec_json_kind(ok) == CODEC_JSON_BOOL;
     codec_json_free(j);
@@ -435,6 +536,8 @@ static bool rabbitmq_read(struct str text, struct broker_http_answer *out,
     for (size_t i = 0; i < word.n && i + 1 < sizeof lower; i++)
         lower[i] = (char)(word.p[i] | 0x20);
     bool is_allow = word.n == 5 && strcmp(lower, "allow") == 0;
+    if (is_allow && text.n)
+        buf_put_str(&out->tags, text);
     out->verdict = is_allow ? BROKER_HTTP_YES : BROKER_HTTP_NO;
     return is_allow || (word.n == 4 && strcmp(lower, "deny") == 0) ||
            FAIL(error, "the answer is neither \"allow\" nor \"deny\"");
@@ -449,12 +552,12 @@ static struct str trim_lines(struct str text)
     return text;
 }
 
-static bool answer_read(int kind, struct str text, struct broker_http_answer *out,
-                        char error[BROKER_HTTP_ERROR_MAX])
+static bool answer_read(int kind, struct str text, struct str certificate,
+                        struct broker_http_answer *out, char error[BROKER_HTTP_ERROR_MAX])
 {
     switch (kind) {
     case EMQX:
-        return emqx_read(text, out, error);
+        return emqx_read(trim_lines(text), certificate, out, error);
     case MOSQUITTO_JSON:
         return mosquitto_json_read(text, out, error);
     case MOSQUITTO_TEXT:
@@ -468,19 +571,34 @@ static bool answer_read(int kind, struct str text, struct broker_http_answer *ou
     }
 }
 
+static bool is_refusal(int status)
+{
+    return status >= 400 && status < 500 && status != 404 && status != 405 && status != 408 &&
+           status != 429;
+}
+
+static bool is_success(const struct broker_http_format *f, int status)
+{
+    if (broker_http_format_asks_read(f))
+        return status >= 200 && status < 300;
+    return status == 200 || (status == 201 && f->kind == RABBITMQ);
+}
+
 void broker_http_answer_read(const struct broker_http_format *f, int status, struct str text,
-                             struct broker_http_answer *out, char out_error[BROKER_HTTP_ERROR_MAX])
+                             struct str certificate, struct broker_http_answer *out,
+                             char out_error[BROKER_HTTP_ERROR_MAX])
 {
     bool is_valid;
     *out = (struct broker_http_answer){.verdict = BROKER_HTTP_NO};
-    if (status >= 400 && status < 500)
+    out_error[0] = 0;
+    if (is_refusal(status))
         return;
     if (status == 204 && f->kind == EMQX) {
         out->verdict = BROKER_HTTP_YES;
         return;
     }
-    if (status == 200 || (status == 201 && f->kind == RABBITMQ))
-        is_valid = answer_read(f->kind, text, out, out_error);
+    if (is_success(f, status))
+        is_valid = answer_read(f->kind, text, certificate, out, out_error);
     else
         is_valid = FAIL(out_error, "the answer has the status %d", status);
     if (!is_valid) {
@@ -492,5 +610,6 @@ void broker_http_answer_read(const struct broker_http_format *f, int status, str
 void broker_http_answer_deinit(struct broker_http_answer *a)
 {
     a->acl = broker_acl_free(a->acl);
+    buf_deinit(&a->tags);
     buf_deinit(&a->tenant);
 }

@@ -1,14 +1,15 @@
 /* The requests to an authentication service, and its answers. Services for other brokers work
  * unchanged:
  *
- *   emqx            JSON {"result": "allow", "deny" or "ignore"}, with is_superuser, acl, expire_at and
- *                   tenant if wanted; 204 allows
- *   mosquitto       mosquitto-go-auth: the status 200 allows
+ *   emqx            JSON or a form: {"result": "allow", "deny" or "ignore"}, with is_superuser,
+ *                   acl, client_attrs, expire_at and tenant if wanted; 204 allows
+ *   mosquitto       mosquitto-go-auth: a status from 200 to 299 allows
  *   mosquitto-json  the same with {"ok": true}
  *   mosquitto-text  the same with the text "ok"
  *   rabbitmq        the text "allow" or "deny"
  *
- * A status from 400 to 499 refuses the client in all formats. Everything else is an error.
+ * A status from 400 to 499 refuses the client in all formats, except 404, 405, 408 and 429, which
+ * proxies send during passing faults. Everything else is an error.
  *
  * The configuration of an endpoint is "URL" or "URL BODY". Both may have placeholders like
  * ${username}. Without a body, a URL with placeholders is read with GET, and another one gets the
@@ -66,17 +67,19 @@ enum broker_http_acc { /* numbers of mosquitto */
 /* The values of the placeholders. */
 struct broker_http_values {
     struct str username, password, clientid, peerhost, certificate, tenant;
+    struct str tags;  /* from the answer to the login */
     struct str topic; /* of BROKER_HTTP_ACCESS, with the following fields */
     enum broker_http_acc acc;
     uint8_t qos;
     bool is_retain;
 };
 
-/* Appends the URL and the body. Returns false if the values cannot be sent. */
-must_use bool broker_http_format_put(const struct broker_http_format *f,
-                                     enum broker_http_endpoint endpoint,
-                                     const struct broker_http_values *v, struct buf *url,
-                                     struct buf *body);
+/* Appends the URL and the body. Returns NULL, or a static text if these values must be refused without
+ * a request. */
+must_use const char *broker_http_format_put(const struct broker_http_format *f,
+                                            enum broker_http_endpoint endpoint,
+                                            const struct broker_http_values *v, struct buf *url,
+                                            struct buf *body);
 
 /* True if the service is also asked whether the client may read, besides subscribe. */
 bool broker_http_format_asks_read(const struct broker_http_format *f);
@@ -84,7 +87,7 @@ bool broker_http_format_asks_read(const struct broker_http_format *f);
 enum broker_http_verdict {
     BROKER_HTTP_NO,
     BROKER_HTTP_YES,
-    BROKER_HTTP_IGNORE, /* the next authentication method decides */
+    BROKER_HTTP_IGNORE, /* the next authentication method or the next access rules decide */
     BROKER_HTTP_ERROR,
 };
 
@@ -92,12 +95,15 @@ struct broker_http_answer {
     enum broker_http_verdict verdict;
     bool is_superuser;
     struct broker_acl *acl;  /* NULL: the answer has no rules */
+    bool is_acl_partial;     /* topics without a matching rule are left to the next access rules */
+    struct buf tags;         /* of RabbitMQ, separated by blanks */
     struct buf tenant;       /* empty: none */
     uint64_t expires_at_sec; /* since 1970; 0: never */
 };
 
-/* Reads an answer. With BROKER_HTTP_ERROR, out_error has one sentence. Free the result with
- * broker_http_answer_deinit. */
+/* Reads an answer. With BROKER_HTTP_ERROR, out_error has one sentence; otherwise it is empty or has a
+ * warning. certificate: the name in that of the client. Free the result with broker_http_answer_deinit. */
 void broker_http_answer_read(const struct broker_http_format *f, int status, struct str text,
-                             struct broker_http_answer *out, char out_error[BROKER_HTTP_ERROR_MAX]);
+                             struct str certificate, struct broker_http_answer *out,
+                             char out_error[BROKER_HTTP_ERROR_MAX]);
 void broker_http_answer_deinit(struct broker_http_answer *a);

@@ -15,7 +15,24 @@ struct broker_http_login {
     struct broker_http_answer answer; /* about the login */
     struct broker_auth_request *auth;
     struct broker_auth_files *files;
+    struct buf texts; /* copies of the views in auth, as the connection may end first */
 };
+
+struct broker_http_answer *broker_http_login_answer(struct broker_http_login *login)
+{
+    return &login->answer;
+}
+
+static void texts_keep(struct broker_http_login *login)
+{
+    struct broker_auth_request *auth = login->auth;
+    struct str *text[] = {&auth->user, &auth->password, &auth->client_id, &auth->certificate};
+    for (size_t i = 0; i < countof(text); i++)
+        buf_put_str(&login->texts, *text[i]);
+    for (size_t i = 0, at = 0; i < countof(text); at += text[i++]->n)
+        if (text[i]->n)
+            text[i]->p = (const char *)login->texts.p + at;
+}
 
 struct broker_http_login *broker_http_login_free(struct broker_http_login *login)
 {
@@ -24,6 +41,9 @@ struct broker_http_login *broker_http_login_free(struct broker_http_login *login
     broker_http_request_deinit(&login->http);
     broker_http_answer_deinit(&login->answer);
     broker_auth_files_unref(login->files);
+    if (login->texts.n)
+        explicit_bzero(login->texts.p, login->texts.n);
+    buf_deinit(&login->texts);
     return mem_free(login);
 }
 
@@ -64,10 +84,14 @@ static void login_accept(struct broker_http_login *login)
         auth->out_ends_at = usec_add(net_loop_now(auth->loop), (end_sec - now_sec) * USEC_SEC);
     auth->out_user = auth->user;
     buf_put_str(&auth->out_tenant, buf_str(&login->answer.tenant));
-    auth->out_acl = login->answer.is_superuser ? superuser_rules() : login->answer.acl;
-    if (!login->answer.is_superuser)
+    if (login->answer.is_superuser) {
+        auth->out_acl = superuser_rules();
+    } else if (login->answer.acl && !login->answer.is_acl_partial) {
+        auth->out_acl = login->answer.acl;
         login->answer.acl = NULL;
-    auth->out_uses_http_access = !auth->out_acl && f->endpoint[BROKER_HTTP_ACCESS].url.n > 0;
+    } else {
+        auth->out_uses_http_access = login->answer.acl || f->endpoint[BROKER_HTTP_ACCESS].url.n;
+    }
     auth->done(auth, BROKER_AUTH_OK);
 }
 
@@ -106,7 +130,7 @@ static void on_login_answer(struct broker_http_request *http)
         broker_http_request_begin(http, f, BROKER_HTTP_SUPERUSER, &v, auth->http_cache, auth->loop);
         return;
     case BROKER_HTTP_NO:
-        auth->out_why = "the authentication service refuses the client";
+        auth->out_why = http->why;
         auth->done(auth, BROKER_AUTH_E_BAD_PASS);
         return;
     case BROKER_HTTP_IGNORE:
@@ -130,6 +154,7 @@ void broker_http_login_begin(struct broker_auth_request *req, const struct broke
     login->auth = req;
     login->files = broker_auth_files_ref(files);
     login->http.done = on_login_answer;
+    texts_keep(login);
     if (!f || !f->endpoint[BROKER_HTTP_LOGIN].url.n) {
         login_fail(req, "auth.http_login names no service");
         return;

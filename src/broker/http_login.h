@@ -9,5 +9,7 @@
 void broker_http_login_begin(struct broker_auth_request *req, const struct broker_auth_chain *chain,
                              struct broker_auth_files *files, struct net_worker *worker,
                              struct net_loop *here);
+/* With out_uses_http_access: the answer to the login. The caller may take its parts. */
+struct broker_http_answer *broker_http_login_answer(struct broker_http_login *login);
 /* Accepts NULL; returns NULL. */
 struct broker_http_login *broker_http_login_free(struct broker_http_login *l);

@@ -3,6 +3,7 @@
  * 1. A failure gives an answer with BROKER_HTTP_ERROR, which is never cached.
  * 2. A cached answer serves only an identical request, until cache_usec have passed. Refused logins are
  *    not cached, so that a new user does not have to wait.
+ * 3. Under overload, new logins wait or are refused. Clients that have logged in come first.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/http_request.h"
@@ -17,6 +18,7 @@
 #define SLOTS 16384u /* an answer can displace another one */
 #define CACHE_BYTES_MAX ((size_t)16 << 20)
 #define ANSWER_BYTES_MAX 4096    /* of one answer */
+#define LOGIN_ANSWER_BYTES_MAX ((size_t)1 << 20) /* it may have thousands of rules */
 #define LOG_USEC (10 * USEC_SEC) /* least interval of log lines about failures */
 
 enum result { ALLOWED, DENIED, CACHED, UNREACHABLE, TIMEOUT, TLS, BAD_ANSWER, BUSY, RESULTS };
@@ -40,6 +42,9 @@ struct broker_http {
     uint64_t secret[4];
     _Atomic uint64_t count[RESULTS];
     _Atomic usec_t logged_at; /* the last log line about a failure; 0: none */
+    _Atomic usec_t warned_at; /* the same for a part of an answer that is not understood */
+    _Atomic bool is_failure_logged; /* and its end is not */
+    _Atomic uint64_t reload_count;
     _Atomic unsigned failure; /* the last result, if it was a failure; 0: the service works */
 };
 
@@ -50,6 +55,12 @@ struct broker_http *broker_http_new(const struct log *log)
     h->log = log;
     net_random_bytes(h->secret, sizeof h->secret);
     return h;
+}
+
+void broker_http_reload(struct broker_http *h)
+{
+    net_http_client_reload(h->client);
+    atomic_fetch_add(&h->reload_count, 1);
 }
 
 void broker_http_stop(struct broker_http *h)
@@ -89,22 +100,27 @@ void broker_http_warnings_put(struct broker_http *h, struct buf *out)
         buf_printf(out, "auth.http_login: %s; its clients are refused\n", results[failure].why);
 }
 
-/* Counts a result. Logs failures at most once per LOG_USEC, and logs when the service works
- * again. */
+/* Returns true at most once per LOG_USEC. */
+static bool take_log_turn(_Atomic usec_t *logged_at)
+{
+    usec_t now = net_clock_now(), logged = atomic_load(logged_at);
+    return (logged == 0 || logged + LOG_USEC <= now) &&
+           atomic_compare_exchange_strong(logged_at, &logged, now);
+}
+
+/* Counts a result. Logs some of the failures, and when the service works again. */
 static void result_count(struct broker_http *h, enum result r, struct str url, const char *detail)
 {
-    usec_t now = net_clock_now(), logged = atomic_load(&h->logged_at);
     atomic_fetch_add_explicit(&h->count[r], 1, memory_order_relaxed);
     if (r == CACHED)
         return;
-    unsigned old = atomic_exchange(&h->failure, results[r].why ? r : 0u);
-    if (results[r].why) {
+    atomic_store(&h->failure, results[r].why ? r : 0u);
+    if (results[r].why && take_log_turn(&h->logged_at)) {
         const char *query = memchr(url.p, '?', url.n);
-        if ((logged == 0 || logged + LOG_USEC <= now) &&
-            atomic_compare_exchange_strong(&h->logged_at, &logged, now))
-            log_line(h->log, LOG_LEVEL_WARN, "auth.http", "%.*s: %s: %s",
-                     (int)(query ? (size_t)(query - url.p) : url.n), url.p, results[r].why, detail);
-    } else if (old && logged) {
+        atomic_store(&h->is_failure_logged, true);
+        log_line(h->log, LOG_LEVEL_WARN, "auth.http", "%.*s: %s: %s",
+                 (int)(query ? (size_t)(query - url.p) : url.n), url.p, results[r].why, detail);
+    } else if (!results[r].why && atomic_exchange(&h->is_failure_logged, false)) {
         log_line(h->log, LOG_LEVEL_NOTICE, "auth.http", "the authentication service answers again");
     }
 }
@@ -156,8 +172,7 @@ static void cache_put(const struct broker_http_request *req, usec_t now)
     struct broker_http_cache *c = req->cache;
     struct str text = buf_str(&req->job.answer);
     bool is_cacheable =
-        req->answer.verdict == BROKER_HTTP_YES ||
-        (req->answer.verdict == BROKER_HTTP_NO && req->endpoint != BROKER_HTTP_LOGIN);
+        req->answer.verdict == BROKER_HTTP_YES || req->endpoint != BROKER_HTTP_LOGIN;
     if (!is_cacheable || !req->format->conf.cache_usec || text.n > ANSWER_BYTES_MAX ||
         c->bytes + text.n > CACHE_BYTES_MAX)
         return;
@@ -177,10 +192,28 @@ static void cache_put(const struct broker_http_request *req, usec_t now)
 
 /* ---- requests ---- */
 
+/* status: 0 if there is none. */
+static void why_set(struct broker_http_request *req, const char *why, int status)
+{
+    if (status)
+        snprintf(req->why, sizeof req->why, "%s (status %d)", why, status);
+    else
+        str_copy(req->why, sizeof req->why, str_of(why));
+}
+
+static void answer_read(struct broker_http_request *req, int status, struct str text,
+                        char note[BROKER_HTTP_ERROR_MAX])
+{
+    broker_http_answer_read(req->format, status, text, buf_str(&req->certificate), &req->answer,
+                            note);
+    if (req->answer.verdict == BROKER_HTTP_NO)
+        why_set(req, "the authentication service refuses the client", status);
+}
+
 static void request_fail(struct broker_http_request *req, enum result r, const char *detail)
 {
     req->answer = (struct broker_http_answer){.verdict = BROKER_HTTP_ERROR};
-    req->why = results[r].why;
+    why_set(req, results[r].why, r == BAD_ANSWER ? req->job.status : 0);
     result_count(req->format->conf.service, r, req->format->endpoint[req->endpoint].url, detail);
     req->done(req);
 }
@@ -188,7 +221,7 @@ static void request_fail(struct broker_http_request *req, enum result r, const c
 static void request_cancel(struct broker_http_request *req)
 {
     req->answer = (struct broker_http_answer){.verdict = BROKER_HTTP_ERROR};
-    req->why = "the node stops";
+    why_set(req, "the node stops", 0);
     req->done(req);
 }
 
@@ -214,13 +247,15 @@ static void on_response(struct net_http_client_job *job)
         request_fail(req, result_of(job->outcome), job->why);
         return;
     }
-    broker_http_answer_read(req->format, job->status, buf_str(&job->answer), &req->answer, error);
+    answer_read(req, job->status, buf_str(&job->answer), error);
     if (req->answer.verdict == BROKER_HTTP_ERROR) {
         request_fail(req, BAD_ANSWER, error);
         return;
     }
-    result_count(req->format->conf.service,
-                 req->answer.verdict == BROKER_HTTP_YES ? ALLOWED : DENIED, STR(""), "");
+    struct broker_http *h = req->format->conf.service;
+    if (error[0] && take_log_turn(&h->warned_at))
+        log_line(h->log, LOG_LEVEL_WARN, "auth.http", "in an answer of the service: %s", error);
+    result_count(h, req->answer.verdict == BROKER_HTTP_YES ? ALLOWED : DENIED, STR(""), "");
     cache_put(req, net_loop_now(job->loop));
     req->done(req);
 }
@@ -240,6 +275,10 @@ static void request_send(struct broker_http_request *req, const struct buf *url,
                                         .cert_file = str_of(f->conf.cert_file),
                                         .key_file = str_of(f->conf.key_file),
                                         .timeout_usec = f->conf.timeout_usec};
+    if (req->endpoint == BROKER_HTTP_LOGIN) {
+        r.answer_bytes_max = LOGIN_ANSWER_BYTES_MAX;
+        r.is_low_priority = true;
+    }
     enum net_http_client_outcome outcome =
         net_http_client_push(f->conf.service->client, here, &req->job, &r, on_response);
     if (outcome == NET_HTTP_CLIENT_E_CANCELLED)
@@ -261,21 +300,23 @@ void broker_http_request_begin(struct broker_http_request *req, const struct bro
     req->format = f;
     req->endpoint = endpoint;
     req->cache = cache;
-    req->why = NULL;
-    bool is_encoded = broker_http_format_put(f, endpoint, v, &url, &body);
-    net_password_tag(f->conf.service->secret, buf_str(&url), buf_str(&body), str_of(f->conf.format),
-                     req->tag);
-    const struct broker_http_cached *cached =
-        is_encoded ? cache_find(req, net_loop_now(here)) : NULL;
+    req->why[0] = 0;
+    req->certificate.n = 0;
+    buf_put_str(&req->certificate, v->certificate);
+    const char *refusal = broker_http_format_put(f, endpoint, v, &url, &body);
+    uint64_t reload_count = atomic_load(&f->conf.service->reload_count);
+    net_password_tag(f->conf.service->secret, buf_str(&url), buf_str(&body),
+                     str_view(&reload_count, sizeof reload_count), req->tag);
+    const struct broker_http_cached *cached = refusal ? NULL : cache_find(req, net_loop_now(here));
     if (cached) {
-        broker_http_answer_read(f, cached->status, str_view(cached->text, cached->n), &req->answer,
-                                error);
+        answer_read(req, cached->status, str_view(cached->text, cached->n), error);
         result_count(f->conf.service, CACHED, STR(""), "");
         req->done(req);
-    } else if (is_encoded) {
+    } else if (!refusal) {
         request_send(req, &url, &body, here);
     } else {
-        req->answer.verdict = BROKER_HTTP_NO; /* the service cannot know such a name either */
+        req->answer.verdict = BROKER_HTTP_NO;
+        why_set(req, refusal, 0);
         req->done(req);
     }
     if (body.n)
@@ -289,5 +330,6 @@ void broker_http_request_begin(struct broker_http_request *req, const struct bro
 void broker_http_request_deinit(struct broker_http_request *req)
 {
     broker_http_answer_deinit(&req->answer);
+    buf_deinit(&req->certificate);
     net_http_client_job_deinit(&req->job);
 }

@@ -14,6 +14,8 @@ struct broker_http;
 
 /* log may be NULL. */
 struct broker_http *broker_http_new(const struct log *log) must_use;
+/* After a reload: forgets the connections, the CAs and the cached answers. Any thread. */
+void broker_http_reload(struct broker_http *h);
 /* Cancels all requests. The loops must run one more turn to call done. */
 void broker_http_stop(struct broker_http *h);
 /* Accepts NULL; returns NULL. */
@@ -30,15 +32,18 @@ struct broker_http_cache {
 };
 void broker_http_cache_deinit(struct broker_http_cache *c);
 
+#define BROKER_HTTP_WHY_MAX 96
+
 /* Embedded, and zeroed before the first use. It must live until done. */
 struct broker_http_request {
     void (*done)(struct broker_http_request *req);
     struct broker_http_answer answer;
-    const char *why;                /* with BROKER_HTTP_ERROR: a static text for the operator */
+    char why[BROKER_HTTP_WHY_MAX];  /* for the operator: the failure or the refusal; else empty */
     struct net_http_client_job job; /* This and the following fields are internal. */
     const struct broker_http_format *format;
     enum broker_http_endpoint endpoint;
     struct broker_http_cache *cache;
+    struct buf certificate; /* for the rules in the answer */
     uint8_t tag[NET_PASSWORD_TAG_LEN];
 };
 

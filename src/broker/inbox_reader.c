@@ -7,6 +7,7 @@
 #include "broker/inbox_reader_priv.h"
 
 #include "base/mem.h"
+#include "broker/access_stored_priv.h"
 #include "broker/deliver_priv.h"
 #include "broker/limit_priv.h"
 #include "broker/loss_priv.h"
@@ -54,22 +55,42 @@ static uint64_t offset_take(struct broker_inbox_reader *reader, uint64_t head_se
     return offset;
 }
 
-void broker_inbox_reader_record_denied(struct broker_conn *c)
+void broker_inbox_reader_record_denied(struct broker_conn *c, bool is_qos0)
 {
     broker_loss_record(c->loop, &(struct broker_loss){.tenant = c->tenant->name,
                                                       .client = session_client_id(c->session),
                                                       .user = c->user,
                                                       .count = 1,
                                                       .cause = BROKER_LOSS_NOT_AUTHORIZED,
-                                                      .is_connected = true});
+                                                      .is_connected = true,
+                                                      .is_qos0 = is_qos0});
+}
+
+static enum broker_access_verdict check_access(struct broker_conn *c,
+                                               const struct stores_delivery *in)
+{
+    if (unlikely(c->access))
+        return broker_access_stored_check(c, in);
+    return broker_conn_may_read(c, in->msg->topic) ? BROKER_ACCESS_ALLOWED : BROKER_ACCESS_DENIED;
+}
+
+static bool waits_for_service(const struct broker_conn *c, bool is_qos0)
+{
+    return unlikely(c->access) && broker_access_stored_is_waiting(c, is_qos0);
 }
 
 /* Passes one stored message to the session, and returns the result of session_deliver. A withheld
- * message (not readable, or an outdated retained one) is not sent, but leaves the queue too. */
+ * message (not readable, or an outdated retained one) is not sent, but leaves the queue too. A
+ * message that waits for the access service stays there as with E_FULL. */
 static int deliver_stored(struct broker_conn *c, const struct stores_delivery *in)
 {
     bool is_replay = (in->options & BROKER_OPTION_REPLAY) != 0;
-    bool is_denied = !broker_conn_may_read(c, in->msg->topic);
+    enum broker_access_verdict verdict = check_access(c, in);
+    if (verdict == BROKER_ACCESS_UNKNOWN)
+        return SESSION_DELIVER_E_FULL;
+    bool is_denied = verdict == BROKER_ACCESS_DENIED;
+    if (is_denied && in->qos == 0)
+        broker_inbox_reader_record_denied(c, /*is_qos0=*/true);
     bool is_withheld = is_denied || (is_replay && broker_retained_is_overtaken(c, in->msg->topic));
     if (is_withheld && in->qos == 0)
         return SESSION_DELIVER_E_DROPPED;
@@ -100,7 +121,7 @@ static int deliver_stored(struct broker_conn *c, const struct stores_delivery *i
         broker_conn_mark_dirty(c);
     }
     if (is_denied && r == SESSION_DELIVER_E_DROPPED)
-        broker_inbox_reader_record_denied(c);
+        broker_inbox_reader_record_denied(c, /*is_qos0=*/false);
     if (is_withheld)
         return r;
     c->delivered_total += r == 0;
@@ -123,18 +144,24 @@ static int deliver_stored(struct broker_conn *c, const struct stores_delivery *i
     return r;
 }
 
-/* Passes a QoS 0 message to the session. It counts as acknowledged at once. */
-static void deliver_stored_qos0(struct broker_conn *c, const struct stores_delivery *d)
+/* Passes a QoS 0 message to the session. It counts as acknowledged at once. Returns false if it
+ * must be fetched again. */
+static bool deliver_stored_qos0(struct broker_conn *c, const struct stores_delivery *d)
 {
     struct broker_inbox_reader *reader = c->inbox_reader;
     if (d->seq && d->seq < reader->qos0_next_seq)
-        return;
-    (void)deliver_stored(c, d);
+        return true;
+    if (deliver_stored(c, d) == SESSION_DELIVER_E_FULL) {
+        if (d->seq >= reader->qos0_known_seq)
+            reader->qos0_known_seq = d->seq + 1;
+        return false;
+    }
     if (d->seq) {
         reader->qos0_next_seq = d->seq + 1;
         reader->qos0_acked_seq = d->seq;
         broker_conn_mark_dirty(c);
     }
+    return true;
 }
 
 /* Delivers pushed messages that are next in sequence. For the others it only notes that they exist,
@@ -153,7 +180,7 @@ void broker_inbox_reader_deliver(struct broker_conn *c, const struct stores_deli
             continue;
         }
         if (d[i].qos == 0) {
-            deliver_stored_qos0(c, &d[i]);
+            (void)deliver_stored_qos0(c, &d[i]);
             continue;
         }
         if (d[i].seq >= reader->known_seq)
@@ -227,7 +254,8 @@ static void fetch_qos0_done(void *arg, const struct stores_fetched *r)
     struct broker_inbox_reader *reader = c->inbox_reader;
     if (c->is_open && r->outcome == OUTCOME_OK) {
         for (size_t i = 0; i < r->count; i++)
-            deliver_stored_qos0(c, &r->delivery[i]);
+            if (!deliver_stored_qos0(c, &r->delivery[i]))
+                break;
         if (r->count == 0 && reader->qos0_next_seq < reader->qos0_fetch_known_seq)
             reader->qos0_next_seq = reader->qos0_fetch_known_seq;
     }
@@ -253,7 +281,7 @@ static void continue_queue(struct broker_conn *c)
             stores_fetched_free(&reader->ahead);
     }
     uint32_t count = c->is_open && reader->next_seq < reader->known_seq ? send_capacity(c) : 0;
-    if (count == 0 || reader->ahead != NULL)
+    if (count == 0 || reader->ahead != NULL || waits_for_service(c, /*is_qos0=*/false))
         return;
     if (stores_may_read_ahead(c->loop->stores))
         count += READ_AHEAD_WINDOWS * (count + (uint32_t)session_inflight_count(c->session));
@@ -275,7 +303,7 @@ void broker_inbox_reader_fetch(struct broker_conn *c)
     if (!c->is_open)
         return;
     if (reader->qos0_next_seq < reader->qos0_known_seq && reader->qos0_fetch == NULL &&
-        session_queue_count(c->session) == 0) {
+        session_queue_count(c->session) == 0 && !waits_for_service(c, /*is_qos0=*/true)) {
         struct stores_session s = session_of(c);
         reader->qos0_fetch_known_seq = reader->qos0_known_seq;
         broker_conn_ref(c);

@@ -386,7 +386,8 @@ static const char *tenant_read(const struct broker_jwt *jwt, const struct codec_
 static const char *rules_read(const struct codec_json *claims, struct broker_acl **out)
 {
     char error[BROKER_ACL_ERROR_MAX];
-    return broker_rules_read(codec_json_get(claims, "acl"), out, error)
+    struct broker_rules_values values = {.attributes = codec_json_get(claims, "client_attrs")};
+    return broker_rules_read(codec_json_get(claims, "acl"), &values, out, error)
                ? NULL
                : "acl of the token must be a list of rules \"ACCESS FILTER\"";
 }

@@ -22,6 +22,7 @@
 #include "base/hash.h"
 #include "base/mem.h"
 #include "broker/deliver_priv.h"
+#include "broker/inbox_reader_priv.h"
 #include "broker/limit_priv.h"
 #include "broker/loss_priv.h"
 #include "dist/index.h"
@@ -482,6 +483,8 @@ bool broker_member_on_leased(void *arg, unsigned loop, const struct stores_lease
     if (d && d->seq == 0) {
         if (m->conn->is_open && broker_conn_may_read(m->conn, d->msg->topic))
             (void)send_to_client(m, d->msg, 0, NULL);
+        else if (m->conn->is_open)
+            broker_inbox_reader_record_denied(m->conn, /*is_qos0=*/true);
         return true;
     }
     if (leased->next_number == 0 && m->attach_seq != 0) {
@@ -709,6 +712,16 @@ void broker_member_unsubscribe(struct broker_conn *c, struct str filter, void (*
     if (m)
         member_stop(m);
     wait_for(m, done, arg);
+}
+
+void broker_member_reauthorize(struct broker_conn *c)
+{
+    if (c->inbox_reader->has_denied_group)
+        broker_member_resume_later(c);
+    c->inbox_reader->has_denied_group = false;
+    for (struct broker_member *m = c->members; m; m = m->next)
+        if (!m->is_stopping && !broker_member_is_allowed(c, filter_of(m), m->options.qos))
+            member_stop(m);
 }
 
 void broker_member_conn_ended(struct broker_conn *c)

@@ -25,6 +25,11 @@ void broker_member_unsubscribe(struct broker_conn *c, struct str filter, void (*
 void broker_member_resume(struct broker_conn *c, struct str filters);
 /* The same if the attach has not listed them. */
 void broker_member_resume_later(struct broker_conn *c);
+/* Tells whether the access rules allow all topics of a shared subscription of a persistent session.
+ * Reports it if not. */
+bool broker_member_is_allowed(struct broker_conn *c, struct str filter, uint8_t qos);
+/* The access rules have changed: a persistent session leaves and joins its groups accordingly. */
+void broker_member_reauthorize(struct broker_conn *c);
 /* The connection has ended: its unacknowledged messages return to their groups. */
 void broker_member_conn_ended(struct broker_conn *c);
 

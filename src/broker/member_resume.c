@@ -6,12 +6,25 @@
 #include "base/mem.h"
 #include "stores/contents.h"
 
+bool broker_member_is_allowed(struct broker_conn *c, struct str filter, uint8_t qos)
+{
+    struct codec_topic_filter f;
+    if (codec_topic_filter_parse(filter, NULL, &f) == 0 &&
+        broker_conn_covers(c, f.filter, qos) == BROKER_ACL_ALL)
+        return true;
+    c->inbox_reader->has_denied_group = true;
+    broker_conn_report_topic(c, BROKER_EV_SUB_ACTION_DISALLOW, filter,
+                             "the session takes no messages of this group");
+    return false;
+}
+
 void broker_member_resume(struct broker_conn *c, struct str filters)
 {
     struct stores_session_filter sub;
     struct codec_topic_filter f;
     while (stores_session_filter(&filters, &sub))
-        if (codec_topic_filter_parse(sub.filter, NULL, &f) == 0 && f.kind != CODEC_TOPIC_NORMAL)
+        if (codec_topic_filter_parse(sub.filter, NULL, &f) == 0 && f.kind != CODEC_TOPIC_NORMAL &&
+            broker_member_is_allowed(c, sub.filter, sub.qos))
             broker_member_subscribe(
                 c, sub.filter,
                 &(struct broker_member_options){sub.qos, sub.is_as_published, sub.sub_id}, NULL,

@@ -723,10 +723,11 @@ static bool publish_admit(struct broker_conn *c, const struct codec_msg *msg)
     const struct broker_acl *acl = broker_conn_acl(c);
     if (likely(!acl && !c->access && msg->topic.p[0] != '$'))
         return true;
-    uint64_t hash = hash_str(msg->topic, l->broker->seed ^ (uintptr_t)acl) | 1;
+    uint64_t seed = l->broker->seed ^ (uintptr_t)acl ^ (msg->qos + 4u * msg->is_retain);
+    uint64_t hash = hash_str(msg->topic, seed) | 1;
     if (hash == c->allowed_topic_hash && !c->access)
         return true;
-    if (!broker_conn_may_publish(c, msg->topic)) {
+    if (!broker_conn_may_publish(c, msg)) {
         broker_conn_report_topic(c, BROKER_EV_PUB_ACTION_DISALLOW, msg->topic,
                                  broker_access_error_text(c));
         return false;
@@ -753,7 +754,7 @@ int broker_publish(struct broker_conn *c, const struct session_publish *in, uint
     publish_begin(c->loop, c->tenant, &msg);
     broker_top_publish(c, msg.topic);
     if (!publish_admit(c, &msg)) {
-        *out_reason = CODEC_MQTT_RC_NOT_AUTHORIZED;
+        *out_reason = broker_access_refusal(c, BROKER_ACL_WRITE, msg.topic, msg.qos);
         return 0;
     }
     struct broker_publishing p = {.loop = c->loop,

@@ -127,6 +127,8 @@ static void subscribe_filter_done(struct subscribe_request *s, uint32_t index, u
         subscribe_report(s, &s->item[index], code);
     if (index < s->count && s->is_unsubscribe && code == 0)
         broker_retained_cancel(c, s->item[index].text);
+    if (index < s->count && code == (s->is_unsubscribe ? 0 : CODEC_MQTT_RC_QUOTA_EXCEEDED))
+        broker_access_filter_end(c, s->item[index].text);
     if (index < s->count && s->item[index].pending)
         broker_pending_end(c->loop, s->item[index].pending);
     must(s->filters_left > 0);
@@ -516,25 +518,16 @@ static uint8_t subscribe_admit(struct broker_conn *c, struct filter_item *item,
         return in->reason;
     if (item->is_shared && item->text.n > STORES_GROUP_FILTER_MAX)
         return CODEC_MQTT_RC_TOPIC_FILTER_INVALID;
-    const struct broker_acl *acl = broker_conn_acl(c);
-    enum broker_acl_cover cover = BROKER_ACL_ALL;
-    if (acl)
-        cover = broker_acl_covers(acl, c->user, session_client_id(c->session), in->filter.filter);
-    else if (c->access &&
-             !item->request->done) /* the service is not asked about what operators add */
-        cover = broker_access_allows(c, BROKER_ACL_READ, in->filter.filter) ? BROKER_ACL_ALL
-                                                                            : BROKER_ACL_NONE;
-    if (cover == BROKER_ACL_NONE && acl &&
-        broker_conn_acl_allows(c, acl, BROKER_ACL_READ, in->filter.filter))
-        /* The rules do not decide about this client, and ByPassPermCheckError allows it. */
-        cover = BROKER_ACL_ALL;
+    enum broker_acl_cover cover = c->access
+                                      ? broker_access_subscribe(c, in, item->request->done != NULL)
+                                      : broker_conn_covers(c, in->filter.filter, in->qos);
     item->needs_acl_check = cover == BROKER_ACL_SOME;
     if (cover == BROKER_ACL_ALL ||
         (cover == BROKER_ACL_SOME && in->filter.kind == CODEC_TOPIC_NORMAL))
         return SESSION_SUB_PERFORM;
     broker_conn_report_topic(c, BROKER_EV_SUB_ACTION_DISALLOW, in->filter.text,
                              broker_access_error_text(c));
-    return CODEC_MQTT_RC_NOT_AUTHORIZED;
+    return broker_access_refusal(c, BROKER_ACL_READ, in->filter.filter, in->qos);
 }
 
 static void subscribe_one(struct broker_conn *c, struct filter_item *item,

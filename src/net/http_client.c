@@ -1,12 +1,13 @@
 /* The HTTP client for event loops.  SPDX-License-Identifier: Apache-2.0
  *
- * 1. A job is in `waiting`, in `active`, or on its way back to its loop as a message.
+ * 1. A job is in a queue of `waiting`, in `active`, or on its way back to its loop as a message.
  * 2. Only the thread of the client uses `active` and the handles of libcurl.  Other threads may call
  *    curl_multi_wakeup.
  * 3. Requests contain passwords, so their memory is cleared. */
 #include "net/http_client.h"
 
 #include <curl/curl.h>
+#include <openssl/ssl.h>
 #include <pthread.h>
 #include <stdio.h>
 #include <string.h>
@@ -22,14 +23,24 @@
 
 static_assert(NET_HTTP_CLIENT_WHY_MAX >= CURL_ERROR_SIZE, "errors of libcurl fit");
 
+#define AVERAGE_WEIGHT 8 /* the average duration follows about so many requests */
+
+enum { NORMAL, LOW_PRIORITY, QUEUE_COUNT };
+
 struct net_http_client {
-    pthread_mutex_t lock; /* protects waiting, waiting_count and is_stopped */
+    pthread_mutex_t lock; /* protects the fields up to must_reload */
+    struct list waiting[QUEUE_COUNT];
+    size_t waiting_count[QUEUE_COUNT];
+    size_t job_count;    /* waiting and active */
+    usec_t average_usec; /* from the start of a request to its end; 0: unknown */
+    bool is_stopped, must_reload;
+    bool is_started;
     pthread_t thread;
-    struct list waiting, active;
-    size_t waiting_count, waiting_count_max;
+    struct list active;
+    size_t waiting_count_max;
     unsigned active_count, active_count_max;
-    CURLM *multi; /* NULL: the thread has not started */
-    bool is_stopped;
+    CURLM *multi;           /* replaced only with the lock */
+    X509_STORE *system_cas; /* NULL: not read yet */
 };
 
 /* ---- jobs ---- */
@@ -112,7 +123,31 @@ static void headers_free(struct curl_slist *list)
     curl_slist_free_all(list);
 }
 
-static void set_curl_options(CURL *easy, struct net_http_client_job *job, usec_t remaining)
+/* Gives a new TLS connection the CAs of the system.  libcurl would parse them for each one. */
+static CURLcode on_tls_context(CURL *easy, void *context, void *arg)
+{
+    struct net_http_client *c = arg;
+    (void)easy;
+    if (!c->system_cas) {
+        c->system_cas = X509_STORE_new();
+        must(c->system_cas);
+        (void)X509_STORE_set_default_paths(c->system_cas);
+        (void)X509_STORE_set_flags(c->system_cas, X509_V_FLAG_PARTIAL_CHAIN); /* as libcurl does */
+    }
+    SSL_CTX_set1_cert_store(context, c->system_cas);
+    return CURLE_OK;
+}
+
+static void set_trust(struct net_http_client *c, CURL *easy, const char *ca_file)
+{
+    if (!ca_file && curl_easy_setopt(easy, CURLOPT_SSL_CTX_FUNCTION, on_tls_context) != CURLE_OK)
+        return; /* this libcurl does not use OpenSSL, and finds the CAs itself */
+    (void)curl_easy_setopt(easy, CURLOPT_SSL_CTX_DATA, c);
+    (void)curl_easy_setopt(easy, CURLOPT_CAINFO, ca_file);
+    (void)curl_easy_setopt(easy, CURLOPT_CAPATH, NULL);
+}
+
+static void set_curl_options(CURL *easy, struct net_http_client_job *job)
 {
     job->easy = easy;
     job->header = headers_of(job);
@@ -122,7 +157,7 @@ static void set_curl_options(CURL *easy, struct net_http_client_job *job, usec_t
     (void)curl_easy_setopt(easy, CURLOPT_PROXY, "");
     (void)curl_easy_setopt(easy, CURLOPT_USERAGENT, "bilrost");
     (void)curl_easy_setopt(easy, CURLOPT_HTTP_VERSION, (long)CURL_HTTP_VERSION_1_1);
-    (void)curl_easy_setopt(easy, CURLOPT_TIMEOUT_MS, (long)(remaining / USEC_MSEC) + 1);
+    (void)curl_easy_setopt(easy, CURLOPT_TIMEOUT_MS, (long)(job->timeout_usec / USEC_MSEC) + 1);
     (void)curl_easy_setopt(easy, CURLOPT_WRITEFUNCTION, on_response_data);
     (void)curl_easy_setopt(easy, CURLOPT_WRITEDATA, job);
     (void)curl_easy_setopt(easy, CURLOPT_ERRORBUFFER, job->why);
@@ -130,10 +165,6 @@ static void set_curl_options(CURL *easy, struct net_http_client_job *job, usec_t
     /* do not wait for DNS when the node stops */
     (void)curl_easy_setopt(easy, CURLOPT_QUICK_EXIT, 1L);
 #endif
-    if (job->ca_file) {
-        (void)curl_easy_setopt(easy, CURLOPT_CAINFO, job->ca_file);
-        (void)curl_easy_setopt(easy, CURLOPT_CAPATH, NULL); /* trust only the CAs of the file */
-    }
     if (job->cert_file) {
         (void)curl_easy_setopt(easy, CURLOPT_SSLCERT, job->cert_file);
         (void)curl_easy_setopt(easy, CURLOPT_SSLKEY,
@@ -180,6 +211,15 @@ static void job_remove(struct net_http_client *c, struct net_http_client_job *jo
     c->active_count--;
 }
 
+static void note_finished(struct net_http_client *c, usec_t duration)
+{
+    pthread_mutex_lock(&c->lock);
+    usec_t old = c->average_usec ? c->average_usec : duration;
+    c->average_usec = (old * (AVERAGE_WEIGHT - 1) + duration) / AVERAGE_WEIGHT;
+    c->job_count--;
+    pthread_mutex_unlock(&c->lock);
+}
+
 static void end_finished_jobs(struct net_http_client *c)
 {
     int left;
@@ -191,6 +231,7 @@ static void end_finished_jobs(struct net_http_client *c)
         (void)curl_easy_getinfo(m->easy_handle, CURLINFO_RESPONSE_CODE, &status);
         job->status = (int)status;
         job_remove(c, job);
+        note_finished(c, usec_until(job->since, net_clock_now()));
         if (r == CURLE_WRITE_ERROR)
             snprintf(job->why, sizeof job->why, "the answer has more than %zu bytes",
                      job->answer_bytes_max);
@@ -200,47 +241,79 @@ static void end_finished_jobs(struct net_http_client *c)
 
 /* ---- the thread ---- */
 
-static struct net_http_client_job *waiting_first(const struct net_http_client *c)
+static struct net_http_client_job *first_job(const struct list *jobs)
 {
-    return list_empty(&c->waiting)
-               ? NULL
-               : container_of(c->waiting.next, struct net_http_client_job, link);
-}
-
-static void waiting_remove(struct net_http_client *c, struct net_http_client_job *job)
-{
-    list_del(&job->link);
-    c->waiting_count--;
+    return list_empty(jobs) ? NULL : container_of(jobs->next, struct net_http_client_job, link);
 }
 
 static void job_start(struct net_http_client *c, struct net_http_client_job *job, usec_t now)
 {
     CURL *easy = curl_easy_init();
     must(easy);
-    set_curl_options(easy, job, usec_until(now, job->deadline));
+    job->since = now;
+    job->answer.n = 0;
+    set_curl_options(easy, job);
+    set_trust(c, easy, job->ca_file);
     list_push_back(&c->active, &job->link);
     c->active_count++;
     must(curl_multi_add_handle(c->multi, easy) == CURLM_OK);
 }
 
-/* Starts waiting requests in their order, and ends those that have timed out.  Returns true if
- * requests still wait. */
-static bool start_waiting_jobs(struct net_http_client *c)
+static CURLM *multi_new(const struct net_http_client *c)
 {
-    usec_t now = net_clock_now();
-    pthread_mutex_lock(&c->lock);
-    for (struct net_http_client_job *job; (job = waiting_first(c)) != NULL;) {
-        bool is_expired = job->deadline <= now;
+    CURLM *multi = curl_multi_init();
+    must(multi);
+    (void)curl_multi_setopt(multi, CURLMOPT_MAXCONNECTS, (long)c->active_count_max);
+    return multi;
+}
+
+/* The multi handle keeps connections and parsed CA files.  The caller holds c->lock. */
+static void multi_replace(struct net_http_client *c, usec_t now)
+{
+    struct list running;
+    list_init(&running);
+    for (struct net_http_client_job *job; (job = first_job(&c->active)) != NULL;) {
+        job_remove(c, job);
+        list_push_back(&running, &job->link);
+    }
+    (void)curl_multi_cleanup(c->multi);
+    X509_STORE_free(c->system_cas);
+    c->system_cas = NULL;
+    c->multi = multi_new(c);
+    c->must_reload = false;
+    for (struct list *it; (it = list_pop_front(&running)) != NULL;)
+        job_start(c, container_of(it, struct net_http_client_job, link), now);
+}
+
+/* Starts the requests of a queue in their order, and ends those that have waited too long.  The
+ * caller holds c->lock. */
+static void queue_advance(struct net_http_client *c, size_t queue, usec_t now)
+{
+    for (struct net_http_client_job *job; (job = first_job(&c->waiting[queue])) != NULL;) {
+        bool is_expired = usec_add(job->since, job->timeout_usec) <= now;
         if (!is_expired && c->active_count == c->active_count_max)
             break;
-        waiting_remove(c, job);
+        list_del(&job->link);
+        c->waiting_count[queue]--;
+        c->job_count -= is_expired;
         if (is_expired)
             job_end(job, NET_HTTP_CLIENT_E_TIMEOUT,
                     "the request waited too long behind other requests");
         else
             job_start(c, job, now);
     }
-    bool is_any_waiting = c->waiting_count > 0;
+}
+
+/* Returns true if requests still wait. */
+static bool start_waiting_jobs(struct net_http_client *c)
+{
+    pthread_mutex_lock(&c->lock);
+    usec_t now = net_clock_now();
+    if (c->must_reload)
+        multi_replace(c, now);
+    for (size_t queue = 0; queue < QUEUE_COUNT; queue++)
+        queue_advance(c, queue, now);
+    bool is_any_waiting = c->job_count > c->active_count;
     pthread_mutex_unlock(&c->lock);
     return is_any_waiting;
 }
@@ -274,7 +347,8 @@ struct net_http_client *net_http_client_new(const struct net_http_client_conf *c
 {
     struct net_http_client *c = mem_new(sizeof *c);
     must(pthread_mutex_init(&c->lock, NULL) == 0);
-    list_init(&c->waiting);
+    for (size_t queue = 0; queue < QUEUE_COUNT; queue++)
+        list_init(&c->waiting[queue]);
     list_init(&c->active);
     c->active_count_max =
         conf->connection_count_max ? conf->connection_count_max : CONNECTION_COUNT_MAX;
@@ -282,26 +356,34 @@ struct net_http_client *net_http_client_new(const struct net_http_client_conf *c
     return c;
 }
 
+void net_http_client_reload(struct net_http_client *c)
+{
+    pthread_mutex_lock(&c->lock);
+    c->must_reload = c->is_started;
+    if (c->is_started)
+        (void)curl_multi_wakeup(c->multi);
+    pthread_mutex_unlock(&c->lock);
+}
+
 void net_http_client_stop(struct net_http_client *c)
 {
     pthread_mutex_lock(&c->lock);
-    bool must_join = !c->is_stopped && c->multi;
+    bool must_join = !c->is_stopped && c->is_started;
     c->is_stopped = true;
+    if (must_join)
+        (void)curl_multi_wakeup(c->multi);
     pthread_mutex_unlock(&c->lock);
     if (!must_join)
         return;
-    (void)curl_multi_wakeup(c->multi);
     must(pthread_join(c->thread, NULL) == 0);
-    while (!list_empty(&c->active)) {
-        struct net_http_client_job *job =
-            container_of(c->active.next, struct net_http_client_job, link);
+    for (struct net_http_client_job *job; (job = first_job(&c->active)) != NULL;) {
         job_remove(c, job);
         job_end(job, NET_HTTP_CLIENT_E_CANCELLED, "the node stops");
     }
-    for (struct net_http_client_job *job; (job = waiting_first(c)) != NULL;) {
-        waiting_remove(c, job);
-        job_end(job, NET_HTTP_CLIENT_E_CANCELLED, "the node stops");
-    }
+    for (size_t queue = 0; queue < QUEUE_COUNT; queue++)
+        for (struct list *it; (it = list_pop_front(&c->waiting[queue])) != NULL;)
+            job_end(container_of(it, struct net_http_client_job, link), NET_HTTP_CLIENT_E_CANCELLED,
+                    "the node stops");
 }
 
 struct net_http_client *net_http_client_free(struct net_http_client *c)
@@ -309,8 +391,9 @@ struct net_http_client *net_http_client_free(struct net_http_client *c)
     if (!c)
         return NULL;
     net_http_client_stop(c);
-    if (c->multi) {
+    if (c->is_started) {
         (void)curl_multi_cleanup(c->multi);
+        X509_STORE_free(c->system_cas);
         curl_global_cleanup();
     }
     pthread_mutex_destroy(&c->lock);
@@ -321,9 +404,8 @@ struct net_http_client *net_http_client_free(struct net_http_client *c)
 static void thread_start(struct net_http_client *c)
 {
     must(curl_global_init(CURL_GLOBAL_DEFAULT) == CURLE_OK);
-    c->multi = curl_multi_init();
-    must(c->multi);
-    (void)curl_multi_setopt(c->multi, CURLMOPT_MAXCONNECTS, (long)c->active_count_max);
+    c->multi = multi_new(c);
+    c->is_started = true;
     must(pthread_create(&c->thread, NULL, thread_main, c) == 0);
 }
 
@@ -343,9 +425,18 @@ static void request_copy(struct net_http_client_job *job, const struct net_http_
     job->key_file = path_dup(r->key_file);
     job->content_type = r->content_type;
     job->answer_bytes_max = r->answer_bytes_max ? r->answer_bytes_max : ANSWER_BYTES_MAX;
-    job->deadline = usec_add(net_clock_now(), r->timeout_usec);
+    job->timeout_usec = r->timeout_usec;
+    job->since = net_clock_now();
     buf_put_str(&job->body, r->body);
     buf_put_str(&job->headers, r->headers);
+}
+
+/* Tells whether a new request would have to wait, and be answered after this time.  The caller holds
+ * c->lock. */
+static bool is_overloaded(const struct net_http_client *c, usec_t timeout)
+{
+    return c->job_count >= c->active_count_max &&
+           (c->job_count + 1) * c->average_usec / c->active_count_max > timeout;
 }
 
 enum net_http_client_outcome net_http_client_push(struct net_http_client *c, struct net_loop *here,
@@ -354,19 +445,22 @@ enum net_http_client_outcome net_http_client_push(struct net_http_client *c, str
                                                   void (*done)(struct net_http_client_job *job))
 {
     enum net_http_client_outcome outcome = NET_HTTP_CLIENT_OK;
+    size_t queue = request->is_low_priority ? LOW_PRIORITY : NORMAL;
     job->loop = here;
     job->done = done;
     request_copy(job, request);
     pthread_mutex_lock(&c->lock);
     if (c->is_stopped)
         outcome = NET_HTTP_CLIENT_E_CANCELLED;
-    else if (c->waiting_count >= c->waiting_count_max)
+    else if (c->waiting_count[queue] >= c->waiting_count_max ||
+             (request->is_low_priority && is_overloaded(c, request->timeout_usec)))
         outcome = NET_HTTP_CLIENT_E_BUSY;
     if (outcome == NET_HTTP_CLIENT_OK) {
-        if (!c->multi)
+        if (!c->is_started)
             thread_start(c);
-        list_push_back(&c->waiting, &job->link);
-        c->waiting_count++;
+        list_push_back(&c->waiting[queue], &job->link);
+        c->waiting_count[queue]++;
+        c->job_count++;
         (void)curl_multi_wakeup(c->multi);
     }
     pthread_mutex_unlock(&c->lock);

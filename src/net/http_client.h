@@ -2,7 +2,10 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * One thread with libcurl runs all requests and keeps connections open.  It starts with the first
- * request.  Redirects are not followed, and proxies of the environment are not used. */
+ * request.  Redirects are not followed, and proxies of the environment are not used.
+ *
+ * Requests wait for a free connection for at most their timeout, and the server then gets the whole
+ * timeout.  So its work is not wasted under overload. */
 #pragma once
 
 #include "base/buf.h"
@@ -36,8 +39,10 @@ struct net_http_client_request {
     struct str ca_file;      /* PEM; empty: the CA certificates of the system */
     struct str cert_file;    /* of this client, PEM; empty: none */
     struct str key_file;     /* empty: cert_file has the key too */
-    usec_t timeout_usec;     /* from the push to the end of the answer */
+    usec_t timeout_usec;
     size_t answer_bytes_max; /* 0: 64 KiB */
+    /* Waits behind all other requests, and gets E_BUSY if its answer is not expected in time. */
+    bool is_low_priority;
 };
 
 /* One request and its result.  Embed it and zero it before the first use.  It must live until
@@ -55,12 +60,15 @@ struct net_http_client_job {
     const char *content_type;
     struct buf body, headers;
     size_t answer_bytes_max;
-    usec_t deadline;
+    usec_t timeout_usec, since; /* since: the push, and then the start */
     void *easy, *header; /* CURL and struct curl_slist, while the request runs */
 };
 void net_http_client_job_deinit(struct net_http_client_job *job);
 
 struct net_http_client *net_http_client_new(const struct net_http_client_conf *conf) must_use;
+/* Closes the connections and reads the certificate files again.  Running requests are repeated.  Any
+ * thread. */
+void net_http_client_reload(struct net_http_client *c);
 /* Cancels all requests.  The loops must run one more turn to get the calls of done().  No new ones are
  * accepted.  May be called twice. */
 void net_http_client_stop(struct net_http_client *c);

@@ -288,6 +288,7 @@ int node_reload(struct node *n, struct node_conf *conf, struct buf *report)
         return NODE_E_CONFIG;
     }
     node_warnings_update(n, conf);
+    broker_http_reload(n->http);
     broker_auth_set(n->broker, auth);
     broker_auth_files_unref(n->auth);
     n->auth = auth;

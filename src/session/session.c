@@ -500,6 +500,12 @@ bool session_is_persistent(const struct session *s)
     return s->incarnation != 0 || (is_connecting(s) && s->expiry_sec > 0);
 }
 
+void session_will_drop(struct session *s)
+{
+    s->will = codec_msg_unref(s->will);
+    s->will_delay_sec = 0;
+}
+
 const struct codec_msg *session_will(const struct session *s)
 {
     return s->will;

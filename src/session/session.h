@@ -433,6 +433,8 @@ struct str session_alias_topic(const struct session *s, bool is_in, uint16_t ali
 unsigned session_version(const struct session *s);    /* codec_mqtt_version, 0 before CONNECT */
 bool session_is_persistent(const struct session *s);
 const struct codec_msg *session_will(const struct session *s);
+/* Removes the will, before SESSION_EV_ATTACHED. */
+void session_will_drop(struct session *s);
 uint32_t session_expiry_sec(const struct session *s);
 uint16_t session_keep_alive_sec(const struct session *s);
 size_t session_queue_bytes(const struct session *s); /* of the queued messages */

@@ -2,8 +2,9 @@
 import time
 
 from api_cases import with_api
-from mqtt import Client
+from mqtt import Client, Closed
 from ports import free_port
+from process_cases import wait_log_contains
 from service import Service
 from service_cases import auth_count, login
 
@@ -27,6 +28,13 @@ def access_requests(s):
     return found
 
 
+def assert_closed_without_packet(c):
+    try:
+        assert False, c.recv()
+    except Closed:
+        pass
+
+
 def test_http_access_service_decides_topics(w):
     with Service(allow_own_topics) as s:
         n = node(w, s)
@@ -41,12 +49,14 @@ def test_http_access_service_decides_topics(w):
         assert len(access_requests(s)) == 1
         assert c.publish("ann/2", "", 1, p=[(0x23, 1)]) == 0 and c.publish("", "", 1, p=[(0x23, 1)]) == 0  # a topic alias
         assert c.publish("ben/2", "", 1, p=[(0x23, 2)]) == 0x87 and c.publish("", "", 1, p=[(0x23, 2)]) == 0x87
-        for version, want in ((4, 5), (5, 0x87)):
-            login(n.port, "ben", want=want, version=version, cid="ben", will=("ann/will", "gone"))
+        for version in (4, 5):
+            login(n.port, "ben", version=version, cid="d", will=("ann/will", "forged")).drop()
         d = login(n.port, "ann", cid="d", will=("ann/will", "gone"))
         d.drop()
-        while c.message() != ("ann/will", "gone"):
+        while (got := c.message())[0] != "ann/will":
             pass
+        assert got[1] == "gone"
+        wait_log_contains(n, "the will is dropped")
 
 
 def test_packets_keep_their_order_while_the_access_service_answers(w):
@@ -73,20 +83,26 @@ def test_packets_keep_their_order_while_the_access_service_answers(w):
         assert other.publish("ben/9", "", 1) in (0, 0x10)
 
 
-def test_access_is_denied_without_a_valid_answer(w):
+def test_access_is_not_granted_without_a_valid_answer(w):
+    """The client learns that it may try again, and MQTT 3 gets no acknowledgement."""
     now = [allow_own_topics]
     with Service(lambda path, fields: now[0](path, fields), port=free_port()) as s:  # the port stays free during the stop
         n = node(w, s, "http_cache_seconds = 0;")
         c = login(n.port)
         assert c.publish("ann/1", "", 1) == 0x10
-        for bad in (500, 302, "allow", {"result": "ignore"}, {"result": 1}, []):
+        for bad in (500, 302, "allow", 429, {"result": 1}, []):
             now[0] = lambda *_, bad=bad: bad
-            assert c.publish("ann/1", "", 1) == 0x87, bad
-            assert c.subscribe(("ann/1", 1)) == [0x87], bad
-        assert auth_count(n, "answer") == 10
+            assert c.publish("ann/1", "", 1) == 0x83, bad
+            assert c.subscribe(("ann/1", 1)) == [0x83], bad
+        assert auth_count(n, "answer") == 12
         assert "PUB_ACTION_DISALLOW" in n.tail(5000) and "the authentication service gave no valid answer" in n.tail(5000)
+        now[0] = lambda path, _: {"result": "allow"} if path == "/login" else 503
+        login(n.port, cid="will", want=0x88, will=("ann/will", "gone"))
+        old = login(n.port, cid="old", version=4)
+        old.publish("ann/1", "", 1, wait=False)
+        assert_closed_without_packet(old)
         s.stop()
-        assert c.publish("ann/1", "", 1) == 0x87
+        assert c.publish("ann/1", "", 1) == 0x83
         now[0] = allow_own_topics
         s.start(s.port)
         assert c.publish("ann/1", "", 1) == 0x10
@@ -94,13 +110,13 @@ def test_access_is_denied_without_a_valid_answer(w):
 
 def test_access_service_formats_of_other_brokers(w):
     """The request formats of mosquitto-go-auth and RabbitMQ."""
+    rabbit = {"username": "ann", "vhost": "/", "resource": "topic", "name": "amq.topic", "tags": "one two",
+              "variable_map.client_id": "x", "variable_map.username": "ann", "variable_map.vhost": "/"}
     for kind, good, more, subscribe, publish in (
             ("mosquitto", 200, "http_superuser", [{"username": "ann", "clientid": "x", "topic": "a/+/b", "acc": n} for n in (4, 1)],
              [{"username": "ann", "clientid": "x", "topic": "a.b/c", "acc": 2}]),
-            ("rabbitmq", "allow", "", [{"username": "ann", "vhost": "/", "resource": "topic", "name": "amq.topic", "permission": "read",
-                                        "routing_key": "a.*.b", "variable_map.client_id": "x"}],
-             [{"username": "ann", "vhost": "/", "resource": "topic", "name": "amq.topic", "permission": "write",
-               "routing_key": "a/b.c", "variable_map.client_id": "x"}])):
+            ("rabbitmq", "allow one two", "", [{**rabbit, "permission": "read", "routing_key": "a.*.b"}],
+             [{**rabbit, "permission": "write", "routing_key": "a.b.c"}])):
         with Service(lambda path, _, good=good: 403 if path == "/superuser" else good) as s:
             n = node(w, s, 'http_format = "%s"; %s' % (kind, '%s = "%s";' % (more, s.url("/superuser")) if more else ""))
             c = login(n.port)
@@ -110,6 +126,40 @@ def test_access_service_formats_of_other_brokers(w):
     with Service(lambda path, _: 403 if path == "/access" else 200) as s:
         n = node(w, s, 'http_format = "mosquitto"; http_superuser = "%s";' % s.url("/superuser"))
         assert login(n.port).subscribe(("#", 1)) == [1] and access_requests(s) == []
+        assert login(n.port, "+").subscribe(("#", 1)) == [0x87] and [path for path, _ in s.asked] == ["/login"]
+        wait_log_contains(n, "the user name or client identifier has +, # or /")
+
+
+def test_undecided_topics_pass_to_the_next_rules(w):
+    """From the rules of the login to the service, and from there to the ACL file. Without one, access is denied."""
+    rules = {"empty": [], "some": [{"permission": "deny", "action": "all", "topic": "yes/secret"},
+                                   {"permission": "allow", "action": "all", "topic": "no/mine", "qos": [1]},
+                                   {"permission": "allow", "action": "all", "topic": "no/#", "zone": "a"}]}
+
+    def decide(path, fields):
+        if path == "/login":
+            return {"result": "allow", "acl": rules[fields["username"]]}
+        return {"result": {"yes": "allow", "no": "deny"}.get(fields["topic"].split("/")[0], "ignore")}
+
+    with Service(decide) as s:
+        n = node(w, s)
+        empty, some = login(n.port, "empty", cid="empty"), login(n.port, "some", cid="some")
+        wait_log_contains(n, "a rule with the unknown field")
+        assert [empty.publish(t, "", 1) for t in ("yes/1", "no/1", "file/1")] == [0x10, 0x87, 0x87]
+        assert [some.publish(t, "", 1) for t in ("yes/1", "yes/secret", "no/mine", "no/1")] == [0x10, 0x87, 0x10, 0x87]
+        assert some.publish("no/mine", "", 2) == 0x87
+        n.edit("http_access", 'acl_file = "%s"; http_access' % n.file("acl", "pattern file/1\npattern no/#\n"))
+        n.reload()
+        assert some.subscribe(("yes/#", 1), ("file/#", 1), ("other", 1), ("$share/g/yes/#", 1)) == [1, 1, 0x87, 0x87]
+        assert [empty.publish(t, "", 1) for t in ("file/2", "no/1")] == [0x87, 0x87]
+        for t in ("yes/secret", "yes/1", "file/1"):
+            assert empty.publish(t, "", 1) < 0x80
+        assert [some.message()[0] for _ in range(2)] == ["yes/1", "file/1"]
+        n.edit("http_access", "# http_access")
+        n.edit('/access"; ', '/access";\n')
+        n.reload()
+        for c in (empty, login(n.port, "empty", cid="new")):
+            assert [c.publish(t, "", 1) < 0x80 for t in ("no/1", "yes/1")] == [True, False]
 
 
 def test_rules_in_the_login_answer_replace_access_requests(w):

@@ -54,24 +54,23 @@ def test_password_and_acl(w):
 
 
 def test_will_requires_publish_permission(w):
-    """Otherwise a client without this permission could publish by closing its connection. CONNECT is refused; a
-    permitted will is accepted."""
+    """Otherwise a client without this permission could publish by closing its connection. The client is admitted
+    without its will; a permitted will is published."""
     n = password_node(w)
     alice = {"user": "alice", "password": "secret"}
     watch = Client(n.port, 5)
     watch.connect("watch", **alice)
     assert watch.subscribe(("a/#", 1)) == [1]
-    for version, want in ((4, 0x05), (5, 0x87)):
-        older = Client(n.port, version)
-        older.connect("x", **alice)
-        for t in ("b/c", "a/secret", "$SYS/broker/uptime"):
-            assert_refused(n.port, version, want, will=(t, "gone", 1, False), **alice)
-        assert older.publish("a/b", "still here", 1) in (None, 0)
-        assert watch.message() == ("a/b", "still here")
+    for version in (4, 5):
+        for t in ("b/c", "$SYS/broker/uptime", "a/secret"):
+            c = Client(n.port, version)
+            c.connect("x", will=(t, "denied", 1, True), clean=version == 5, **alice)
+            c.drop()
         c = Client(n.port, version)
         c.connect("x", will=("a/b", "gone %d" % version, 1, False), **alice)
         c.drop()
         assert watch.message() == ("a/b", "gone %d" % version)
+    assert "the will is dropped" in n.tail(20000) and n.tail(20000).count("WILL_DISTED") <= 2
 
 
 def test_shutdown_during_password_checks(w):

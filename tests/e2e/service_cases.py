@@ -4,6 +4,7 @@ import re
 import shutil
 import subprocess
 import time
+from unittest import mock
 
 from api_cases import READ, api_request, assert_equal, with_api
 from cluster_cases import retry, wait_three_voters
@@ -49,7 +50,7 @@ def test_http_service_decides_logins(w):
         login(n.port, "eve", want=0x86)
         login(n.port, "old", want=0x86)
         login(n.port, "nobody", want=0x86)
-        wait_log_contains(n, "the authentication service refuses the client")
+        wait_log_contains(n, "the authentication service refuses the client (status 401)")
         before = len(s.asked)
         Client(n.port, 5).connect("nameless")
         assert len(s.asked) == before
@@ -127,9 +128,9 @@ def test_failed_login_service_refuses_clients(w):
         login(n.port)
         for want, bad in (("timeout", raw("", 5)), ("timeout", raw(head % 19 + '{"result"', 5)), ("answer", raw(head % 19 + '{"result"')),
                           ("answer", raw("")), ("answer", raw("allow\r\n")), ("answer", 302), ("answer", 500), ("answer", '{"result": "allow"'),
-                          ("answer", '{"result": "allow"}' + " " * 100000), ("answer", "allow"), ("answer", []), ("answer", {"result": True}),
-                          ("answer", {"ok": True}), ("answer", {"result": "allow", "is_superuser": "yes"}), ("answer", {"result": "allow", "acl": "all"}),
-                          ("answer", {"result": "allow", "acl": [{"permission": "allow", "action": "all", "topic": "#", "qos": [0]}]}),
+                          ("answer", '{"result": "allow"}' + " " * 2**20), ("answer", "allow"), ("answer", []), ("answer", {"result": True}),
+                          ("answer", {"ok": True}), ("answer", 404), ("answer", 429), ("answer", {"result": "allow", "acl": "all"}),
+                          ("answer", {"result": "allow", "acl": [{"permission": "allow", "action": "all", "topic": "#", "qos": [3]}]}),
                           ("answer", {"result": "allow", "expire_at": "tomorrow"})):
             if current != timeouts[want]:
                 n.edit(current, timeouts[want])
@@ -145,6 +146,7 @@ def test_failed_login_service_refuses_clients(w):
             assert time.monotonic() - began < 20
             assert auth_count(n, want) == before + 1, (want, str(bad)[:80])
         wait_log_contains(n, "the authentication service gave no valid answer")
+        wait_log_contains(n, "no valid answer (status 429)")
         assert "elsewhere" not in str(s.asked)
         now[0] = {"result": "allow"}
         login(n.port)
@@ -184,6 +186,31 @@ def test_login_service_certificate_is_verified(w):
         s.start(s.port)
         login(n.port, "ben", want=0x88)
         assert auth_count(n, "tls") == 1 and "no trusted certificate" in n.tail(3000)
+
+
+def test_reload_replaces_the_cas_of_the_login_service(w):
+    """Also for open connections and cached answers. The CAs of the system are read once for each reload."""
+    for is_system in (False, True):
+        n = w.node(auth="http")
+        old, new = certificate(w, n, "old", "localhost"), certificate(w, n, "new", "localhost")
+        ca = shutil.copy(old[0], os.path.join(n.dir, "ca.pem"))
+        with Service(lambda *_: {"result": "allow"}, free_port(), certificate=old) as s:
+            n.edit("listeners", 'auth : { http_login = "%s"; http_ca_file = "%s"; };\nlisteners' % (s.url("/login"), "" if is_system else ca))
+            with mock.patch.dict(os.environ, {"SSL_CERT_FILE": ca} if is_system else {}):
+                n.start()
+            login(n.port)
+            shutil.copy(new[0], ca)
+            if is_system:
+                s.stop()
+                s.start(s.port)
+                login(n.port, "ben")
+            n.reload()
+            login(n.port, want=0x88)
+            s.stop()
+            s.certificate = new
+            s.start(s.port)
+            login(n.port)
+            n.terminate()
 
 
 def test_broker_authenticates_to_the_login_service(w):

@@ -29,7 +29,7 @@ static const char *format_request(const char *format, const char *template,
     ck_assert_msg(f != NULL, "%s", error);
     struct buf url = {0}, body = {0};
     enum broker_http_endpoint endpoint = v.topic.p ? BROKER_HTTP_ACCESS : BROKER_HTTP_LOGIN;
-    bool is_valid = broker_http_format_put(f, endpoint, &v, &url, &body);
+    bool is_valid = !broker_http_format_put(f, endpoint, &v, &url, &body);
     snprintf(text, sizeof text, "%.*s%s%.*s", STR_ARG(buf_str(&url)), body.n ? " " : "",
              STR_ARG(buf_str(&body)));
     buf_deinit(&url);
@@ -74,9 +74,41 @@ START_TEST(access_requests_of_each_format)
     v.is_retain = true;
     ck_assert_str_eq(format_request("rabbitmq", "https://h", v),
                      "https://h username=u&vhost=%2F&resource=topic&name=amq.topic&permission="
-                     "write&routing_key=a%2Fb.%2A.%23&variable_map.client_id=c");
+                     "write&tags=&routing_key=a.b.%2A.%23&variable_map.client_id=c"
+                     "&variable_map.username=u&variable_map.vhost=%2F");
     ck_assert_str_eq(format_request("emqx", "https://h/?${action}${qos}${retain}${acc}", v),
                      "https://h/?publish2true2");
+}
+END_TEST
+
+START_TEST(values_cannot_change_the_path)
+{
+    static const char *const refused[] = {"..", ".", "", "../a", "a/..", "a/./b", "..\\a"};
+    for (size_t i = 0; i < countof(refused); i++) {
+        struct broker_http_values v = {.username = str_of(refused[i])};
+        ck_assert_msg(!format_request("emqx", "http://h/u/${username}/x", v), "%s", refused[i]);
+        ck_assert_msg(!format_request("emqx", "http://h/u/${username}?a=b", v), "%s", refused[i]);
+        ck_assert_ptr_nonnull(format_request("emqx", "http://h/u?name=/${username}", v));
+    }
+    struct broker_http_values v = {.username = STR("a..b/...")};
+    ck_assert_str_eq(format_request("emqx", "http://h/./${username}/", v),
+                     "http://h/./a..b%2F.../");
+    ck_assert_ptr_null(format_request("emqx", "http://h/${password}.${clientid}", v));
+}
+END_TEST
+
+START_TEST(mosquitto_services_are_not_asked_about_names_with_topic_syntax)
+{
+    static const struct str name[] = {STR("+"), STR("a#"), STR("a/b")};
+    for (size_t i = 0; i < 2 * countof(name); i++) {
+        struct broker_http_values v = {.username = STR("u"), .clientid = STR("c")};
+        *(i % 2 ? &v.username : &v.clientid) = name[i / 2];
+        ck_assert_ptr_nonnull(format_request("mosquitto", "http://h", v));
+        v.topic = STR("t");
+        ck_assert_ptr_null(format_request("mosquitto", "http://h", v));
+        ck_assert_ptr_null(format_request("mosquitto-json", "http://h", v));
+        ck_assert_ptr_nonnull(format_request("emqx", "http://h", v));
+    }
 }
 END_TEST
 
@@ -114,15 +146,23 @@ START_TEST(only_a_valid_answer_allows)
         {"emqx", 204, "", BROKER_HTTP_YES},
         {"emqx", 200, "", BROKER_HTTP_ERROR},
         {"emqx", 200, "{\"result\":\"Allow\"}", BROKER_HTTP_ERROR},
-        {"emqx", 200, "{\"result\":\"allow\",\"is_superuser\":\"true\"}", BROKER_HTTP_ERROR},
-        {"emqx", 200, "{\"result\":\"allow\",\"tenant\":\"\"}", BROKER_HTTP_ERROR},
+        {"emqx", 200, "{\"result\":\"allow\",\"tenant\":null,\"acl\":null,\"expire_at\":null}",
+         BROKER_HTTP_YES},
+        {"emqx", 200, "a=1&result=%61llow\n", BROKER_HTTP_YES},
+        {"emqx", 200, "result=deny", BROKER_HTTP_NO},
+        {"emqx", 200, "result=deny&result=allow", BROKER_HTTP_ERROR},
+        {"emqx", 200, "<a href=x&result=allow&y>", BROKER_HTTP_ERROR},
+        {"emqx", 405, "", BROKER_HTTP_ERROR},
+        {"emqx", 408, "", BROKER_HTTP_ERROR},
+        {"rabbitmq", 429, "deny", BROKER_HTTP_ERROR},
+        {"mosquitto-json", 201, "{\"OK\":true}", BROKER_HTTP_YES},
         {"emqx", 200, "{\"result\":\"allow\",\"expire_at\":-1}", BROKER_HTTP_ERROR},
         {"emqx", 200, "{\"result\":\"allow\",\"acl\":7}", BROKER_HTTP_ERROR},
         {"emqx", 403, "{\"result\":\"allow\"}", BROKER_HTTP_NO},
         {"emqx", 500, "{\"result\":\"allow\"}", BROKER_HTTP_ERROR},
         {"mosquitto", 200, "no", BROKER_HTTP_YES},
-        {"mosquitto", 204, "", BROKER_HTTP_ERROR},
-        {"mosquitto", 404, "", BROKER_HTTP_NO},
+        {"mosquitto", 204, "", BROKER_HTTP_YES},
+        {"mosquitto", 404, "", BROKER_HTTP_ERROR},
         {"mosquitto-json", 200, "{\"ok\":true}", BROKER_HTTP_YES},
         {"mosquitto-json", 200, "{\"Ok\":false}", BROKER_HTTP_NO},
         {"mosquitto-json", 200, "{\"ok\":\"true\"}", BROKER_HTTP_ERROR},
@@ -139,12 +179,29 @@ START_TEST(only_a_valid_answer_allows)
         char error[BROKER_HTTP_ERROR_MAX] = "";
         struct broker_http_format *f = format_new(row[i].format, "", "", error);
         struct broker_http_answer a;
-        broker_http_answer_read(f, row[i].status, str_of(row[i].text), &a, error);
+        broker_http_answer_read(f, row[i].status, str_of(row[i].text), STR(""), &a, error);
         ck_assert_msg(a.verdict == row[i].want, "%zu: %d %s", i, a.verdict, error);
         ck_assert((a.verdict == BROKER_HTTP_ERROR) == (error[0] != 0));
         broker_http_answer_deinit(&a);
         broker_http_format_free(f);
     }
+}
+END_TEST
+
+START_TEST(superuser_is_read_as_emqx_does)
+{
+    static const char *const value[] = {"true",  "1",         "\"1\"", "\"true\"", "false", "0",
+                                        "\"0\"", "\"false\"", "null",  "\"yes\"",  "-1",    "[1]"};
+    char error[BROKER_HTTP_ERROR_MAX], text[64];
+    struct broker_http_format *f = format_new("emqx", "", "", error);
+    for (size_t i = 0; i < countof(value); i++) {
+        struct broker_http_answer a;
+        snprintf(text, sizeof text, "{\"result\":\"allow\",\"is_superuser\":%s}", value[i]);
+        broker_http_answer_read(f, 200, str_of(text), STR(""), &a, error);
+        ck_assert_msg(a.verdict == BROKER_HTTP_YES && a.is_superuser == (i < 4), "%s", text);
+        broker_http_answer_deinit(&a);
+    }
+    broker_http_format_free(f);
 }
 END_TEST
 
@@ -158,7 +215,12 @@ static struct broker_acl *rules_parse(const char *text, char error[BROKER_ACL_ER
     struct codec_json *j = codec_json_parse(str_of(text), error);
     struct broker_acl *acl = NULL;
     ck_assert_msg(j != NULL, "%s", error);
-    ck_assert_int_eq(broker_rules_read(j, &acl, error), acl != NULL);
+    struct codec_json *attributes =
+        codec_json_parse(STR("{\"site\":\"7\",\"any\":\"+\",\"who\":\"%u\"}"), error);
+    struct broker_rules_values values = {attributes, STR("cn")};
+    bool is_valid = broker_rules_read(j, &values, &acl, error);
+    ck_assert_int_eq(is_valid, acl != NULL);
+    codec_json_free(attributes);
     codec_json_free(j);
     return acl;
 }
@@ -190,6 +252,79 @@ START_TEST(emqx_rules_are_applied_in_order)
 }
 END_TEST
 
+#define RULE(permission, action, topic, more)                                                      \
+    "{\"permission\":\"" permission "\",\"action\":\"" action "\",\"topic\":\"" topic "\"" more "}"
+#define ALLOW(topic, more) "[" RULE("allow", "all", topic, more) "]"
+#define DENY(topic, more)                                                                          \
+    "[" RULE("deny", "all", topic, more) "," RULE("allow", "all", "#",                             \
+                                                  "") "," RULE("allow", "all", "$x/#", "") "]"
+
+START_TEST(emqx_rules_allow_no_more_than_they_say)
+{
+    static const struct {
+        const char *rules, *topic;
+        uint8_t qos;
+        bool is_retain, may_publish, may_subscribe;
+    } row[] = {
+        {ALLOW("eq t/#", ""), "t/a", 0, false, false, false},
+        {ALLOW("eq t/#", ""), "t/#", 0, false, false, true},
+        {ALLOW("eq t/%u", ""), "t/u", 0, false, false, false},
+        {ALLOW("eq t/${username}", ""), "t/${username}", 0, false, true, true},
+        {DENY("eq t/#", ""), "t/a", 0, false, true, true},
+        {"{\"pub\":[\"eq t/a\",\"eq u/#\"],\"sub\":null}", "t/a", 0, false, true, false},
+        {"{\"all\":[\"eq u/#\"]}", "u/a", 0, false, false, false},
+        {ALLOW("t", ",\"qos\":[0,\"1\"]"), "t", 1, false, true, true},
+        {ALLOW("t", ",\"qos\":\"0,1\""), "t", 2, false, false, false},
+        {DENY("t", ",\"qos\":2"), "t", 2, false, false, false},
+        {DENY("t", ",\"qos\":2"), "t", 1, false, true, true},
+        {ALLOW("t", ",\"retain\":false"), "t", 0, true, false, true},
+        {DENY("t", ",\"retain\":1"), "t", 0, false, true, false},
+        {ALLOW("t", ",\"id\":7,\"qos\":null,\"zone\":null"), "t", 2, true, true, true},
+        {ALLOW("t", ",\"ipaddr\":\"10.0.0.0/8\""), "t", 0, false, false, false},
+        {DENY("t", ",\"ipaddr\":\"10.0.0.0/8\""), "t", 0, false, false, false},
+        {ALLOW("${client_attrs.site}/${cert_common_name}", ""), "7/cn", 0, false, true, true},
+        {ALLOW("t/${client_attrs.any}", ""), "t/a", 0, false, false, false},
+        {ALLOW("t/${client_attrs.who}", ""), "t/u", 0, false, false, false},
+        {ALLOW("t/${zone}", ""), "t/${zone}", 0, false, false, false},
+        {DENY("t/${client_attrs.site}", ""), "t/7", 0, false, false, false},
+        {DENY("t/${client_attrs.site}", ""), "t/8", 0, false, true, true},
+        {DENY("t/x${zone}/c", ""), "t/a/b/c", 0, false, false, false},
+        {DENY("t/${zone", ""), "u", 0, false, true, true},
+        {DENY("${zone}/c", ""), "$x/c", 0, false, false, false},
+        {"[{\"permission\":\"allow\",\"action\":\"pub\",\"topics\":[\"a\",\"b\"]}]", "b", 0, false,
+         true, false},
+    };
+    for (size_t i = 0; i < countof(row); i++) {
+        char error[BROKER_ACL_ERROR_MAX];
+        struct broker_acl *acl = rules_parse(row[i].rules, error);
+        struct broker_acl_query q = {STR("u"),         STR("c"),   str_of(row[i].topic),
+                                     BROKER_ACL_WRITE, row[i].qos, row[i].is_retain};
+        ck_assert_msg(acl != NULL, "%zu: %s", i, error);
+        ck_assert_msg((broker_acl_decide(acl, &q) == BROKER_ACL_YES) == row[i].may_publish, "%zu",
+                      i);
+        ck_assert_msg((broker_acl_coverage(acl, &q).cover == BROKER_ACL_ALL) ==
+                          row[i].may_subscribe,
+                      "%zu", i);
+        broker_acl_free(acl);
+    }
+}
+END_TEST
+
+/* The messages of an allowed subscription must pass the check of each message. */
+START_TEST(conditions_of_subscriptions_do_not_withhold_messages)
+{
+    static const char *const text[] = {ALLOW("eq t/#", ""), ALLOW("t/#", ",\"qos\":2"),
+                                       DENY("eq #", ""), DENY("t/#", ",\"qos\":[0,1]")};
+    for (size_t i = 0; i < countof(text); i++) {
+        char error[BROKER_ACL_ERROR_MAX];
+        struct broker_acl *acl = rules_parse(text[i], error);
+        ck_assert_msg(allows(acl, BROKER_ACL_READ, "t/a"), "%s", text[i]);
+        ck_assert_int_ne(broker_acl_covers(acl, STR("u"), STR("c"), STR("#")), BROKER_ACL_ALL);
+        broker_acl_free(acl);
+    }
+}
+END_TEST
+
 START_TEST(unknown_rules_are_rejected)
 {
     static const char *const text[] = {
@@ -202,8 +337,11 @@ START_TEST(unknown_rules_are_rejected)
         "[{\"permission\":\"allow\",\"action\":\"publish\"}]",
         "[{\"permission\":\"yes\",\"action\":\"publish\",\"topic\":\"a\"}]",
         "[{\"permission\":\"allow\",\"action\":\"publish\",\"topic\":\"a/#/b\"}]",
-        "[{\"permission\":\"allow\",\"action\":\"publish\",\"topic\":\"a\",\"qos\":[0]}]",
-        "[{\"permission\":\"deny\",\"action\":\"subscribe\",\"topic\":\"eq #\"}]",
+        ALLOW("a", ",\"qos\":[3]"),
+        ALLOW("a", ",\"qos\":0.5"),
+        ALLOW("a", ",\"retain\":2"),
+        ALLOW("eq ", ""),
+        ALLOW("", ""),
         "[{\"permission\":\"allow\",\"action\":\"publish\",\"topic\":\"a\"},\"read a\"]",
     };
     for (size_t i = 0; i < countof(text); i++) {
@@ -223,6 +361,11 @@ Suite *suite_http(void)
     tcase_add_test(t, invalid_request_templates_are_rejected);
     tcase_add_test(t, only_a_valid_answer_allows);
     tcase_add_test(t, emqx_rules_are_applied_in_order);
+    tcase_add_test(t, values_cannot_change_the_path);
+    tcase_add_test(t, mosquitto_services_are_not_asked_about_names_with_topic_syntax);
+    tcase_add_test(t, superuser_is_read_as_emqx_does);
+    tcase_add_test(t, emqx_rules_allow_no_more_than_they_say);
+    tcase_add_test(t, conditions_of_subscriptions_do_not_withhold_messages);
     tcase_add_test(t, unknown_rules_are_rejected);
     suite_add_tcase(s, t);
     return s;

@@ -231,6 +231,47 @@ START_TEST(client_limits_connections_and_ends_requests)
 }
 END_TEST
 
+/* After a slow answer, a request of low priority is refused at once if it would have to wait. Other
+ * requests wait, and overtake those of low priority. */
+START_TEST(client_refuses_early_under_overload)
+{
+    struct net_http_client_job job[3] = {0};
+    struct net_http_client_request r = {.timeout_usec = 200 * USEC_MSEC, .is_low_priority = true};
+    start_server_and_client(NULL, (struct net_http_client_conf){.connection_count_max = 1});
+    int silent = socket(AF_INET, SOCK_STREAM, 0);
+    struct sockaddr_in a = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
+    socklen_t n = sizeof a;
+    ck_assert_int_eq(bind(silent, (struct sockaddr *)&a, n), 0);
+    ck_assert_int_eq(listen(silent, 8), 0);
+    ck_assert_int_eq(getsockname(silent, (struct sockaddr *)&a, &n), 0);
+    do /* on a busy machine, it may expire before it starts */
+        ck_assert_int_eq(request_and_wait(&job[0], r, ntohs(a.sin_port), "/"),
+                         NET_HTTP_CLIENT_E_TIMEOUT);
+    while (strstr(job[0].why, "behind other requests"));
+    close(silent);
+    r.timeout_usec = 60 * USEC_SEC;
+    done_count = 0;
+    ck_assert_int_eq(start_request(&job[0], r, port_block(), "/never"), 0);
+    turn_until(loop, unanswered);
+    ck_assert_int_eq(start_request(&job[1], r, port_block(), "/never"), 0);
+    r.timeout_usec = 200 * USEC_MSEC;
+    ck_assert_int_eq(start_request(&job[2], r, port_block(), "/"), NET_HTTP_CLIENT_E_BUSY);
+    ck_assert_int_eq(start_request(&job[2],
+                                   (struct net_http_client_request){.timeout_usec = 60 * USEC_SEC},
+                                   port_block(), "/?k=x"),
+                     0);
+    net_http_reply(unanswered, 200, "text/plain", STR(""));
+    unanswered = NULL;
+    turn_until(loop, done_count == 2 && unanswered);
+    ck_str(buf_str(&job[2].answer), STR("x"));
+    net_http_reply(unanswered, 200, "text/plain", STR(""));
+    turn_until(loop, done_count == 3);
+    for (size_t i = 0; i < countof(job); i++)
+        net_http_client_job_deinit(&job[i]);
+    stop_server_and_client();
+}
+END_TEST
+
 Suite *http_client_suite(void)
 {
     Suite *s = suite_create("http_client");
@@ -240,6 +281,7 @@ Suite *http_client_suite(void)
     tcase_add_test(t, client_rejects_invalid_responses);
     tcase_add_test(t, client_trusts_only_its_ca_file);
     tcase_add_test(t, client_limits_connections_and_ends_requests);
+    tcase_add_test(t, client_refuses_early_under_overload);
     suite_add_tcase(s, t);
     return s;
 }

@@ -1,0 +1,170 @@
+"""A client that continues a session gets only what it may read now.  SPDX-License-Identifier: Apache-2.0"""
+import re
+import threading
+
+from access_cases import node
+from api_cases import api_request, assert_equal, with_api
+from cluster_cases import retry
+from jwt_cases import SECRET, jwks, token
+from mqtt import CONNACK, PUBLISH, Client
+from process_cases import wait_log_contains
+from service import Service
+from service_cases import auth_count
+
+ALLOW, DENY = {"result": "allow"}, {"result": "deny"}
+
+
+def connect(n, user, cid="tablet", want=0, p=()):
+    """The password is a token, which services ignore."""
+    c = Client(n.port, 5)
+    rules = {} if user == "backend" or not getattr(n, "has_token_rules", False) else {"acl": ["read %u/#", "read all/#"]}
+    c.connect(cid, clean=False, ok=False, user=user, password=token(sub=user, **rules), p=[(0x11, 600), *p])
+    assert_equal(c.expect(CONNACK).reason, want)
+    return c
+
+
+def denied_counts(n):
+    """Of QoS 0, and of QoS 1 and 2."""
+    lines = re.findall(r'^mqtt_dropped_messages_total{(.*not_authorized.*)} (\d+)', api_request(n.api, "GET", "/metrics")[1], re.M)
+    return [sum(int(count) for labels, count in lines if ('qos="0"' in labels) == is_qos0) for is_qos0 in (True, False)]
+
+
+def own_topics(path, fields):
+    user = fields["username"]
+    return ALLOW if path == "/login" or user == "backend" or fields["topic"].split("/")[0] in (user, "all") else DENY
+
+
+def check_replay(n, backend):
+    """Ann leaves in the middle of her retained messages."""
+    for i in range(130):
+        backend.publish("ann/old/%d" % i, "private", 1, retain=True)
+    ann = connect(n, "ann", "phone", p=[(0x21, 1)])
+    ann.acks = False
+    assert ann.subscribe(("all/#", 1), ("ann/old/#", 1)) == [1, 1]
+    assert ann.expect(PUBLISH).topic.startswith("ann/old/")
+    ann.disconnect(wait=True)
+    bob = connect(n, "bob", "phone")
+    for i in range(10):
+        assert backend.publish("all/%d" % i, "", 1) == 0
+        assert bob.message()[0] == "all/%d" % i
+    bob.nothing()
+
+
+def check_second_user(n):
+    """Messages in flight, queued and new ones, and those of a shared subscription."""
+    backend = connect(n, "backend", "backend")
+    ann = connect(n, "ann")
+    ann.acks = False
+    assert ann.subscribe(("all/#", 1), ("ann/in/#", 2), ("$share/g/ann/jobs", 1)) == [1, 2, 1]
+    assert backend.publish("ann/in/flight", "private", 2) == 0
+    assert ann.expect(PUBLISH).topic == "ann/in/flight"
+    ann.disconnect(wait=True)
+    for topic, qos in (("ann/in/queued", 1), ("ann/jobs", 1), ("ann/in/queued", 0), ("all/1", 1)):
+        backend.publish(topic, "private", qos)
+    bob = connect(n, "bob")
+    assert bob.message()[0] == "all/1"
+    worker = connect(n, "ann", "worker")
+    assert worker.subscribe(("$share/g/ann/jobs", 1)) == [1]
+    for topic, qos in [("ann/in/new", 0), ("ann/in/new", 1)] + [("ann/jobs", 0)] * 8 + [("all/2", 1)]:
+        backend.publish(topic, "private", qos)
+    assert bob.message()[0] == "all/2"
+    assert [worker.message()[0] for _ in range(9)] == ["ann/jobs"] * 9
+    retry(lambda: assert_equal(denied_counts(n), [2, 3]))
+    bob.nothing()
+    wait_log_contains(n, "the session takes no messages of this group")
+    wait_log_contains(n, "the access rules deny the topic to the client")
+    bob.disconnect(wait=True)
+    worker.disconnect(wait=True)
+
+    ann = connect(n, "ann")  # her subscriptions have stayed
+    for topic in ("ann/in/again", "ann/jobs"):
+        assert backend.publish(topic, "", 1) == 0
+        while ann.message() != (topic, ""):
+            pass
+    ann.disconnect(wait=True)
+    check_replay(n, backend)
+
+
+def test_second_user_of_a_session_with_an_access_service(w):
+    with Service(own_topics) as s:
+        check_second_user(node(w, s))
+
+
+def test_second_user_of_a_session_with_rules(w):
+    """Files, users, tokens, certificates and plugins all end in the same rules. These are of a token and of a file."""
+    for has_token_rules in (True, False):
+        n = w.node(auth="jwt", config='auth : { jwt_keys = ["@DIR@/keys"]; acl_file = "@DIR@/acl"; };\n')
+        n.file("keys", jwks(SECRET))
+        n.file("acl", "user backend\ntopic #\n" + ("" if has_token_rules else "pattern read %u/#\npattern read all/#\n"))
+        n.has_token_rules, n.api = has_token_rules, with_api(n)
+        check_second_user(n.start())
+        n.terminate()
+
+
+def test_changed_rules_move_a_member_out_of_its_group_and_back(w):
+    n = w.node(auth="jwt", config='auth : { jwt_keys = ["@DIR@/keys"]; acl_file = "@DIR@/acl"; };\n')
+    n.file("keys", jwks(SECRET))
+    n.file("acl", "pattern #\n")
+    n.start()
+    ann, backend = connect(n, "ann"), connect(n, "backend", "backend")
+    assert ann.subscribe(("$share/g/jobs", 1)) == [1]
+    n.file("acl", "user backend\ntopic #\n")
+    n.reload()
+    wait_log_contains(n, "the session takes no messages of this group")
+    assert backend.publish("jobs", "1", 1) == 0
+    ann.nothing()
+    n.file("acl", "pattern #\n")
+    n.reload()
+    assert ann.message() == ("jobs", "1")
+
+
+def test_failing_access_service_drops_no_stored_message(w):
+    """The CONNECT is refused if the service fails for a subscription. A message without one waits in its queue."""
+    failing, revoked, release = set(), set(), threading.Event()
+
+    def decide(path, fields):
+        topic = fields.get("topic") if fields["username"] == "ann" else None
+        if topic == "ann/slow":
+            release.wait(60)
+        return 503 if topic in failing else DENY if topic in revoked else own_topics(path, fields)
+
+    with Service(decide) as s:
+        n = node(w, s, "http_cache_seconds = 0; http_timeout_ms = 60000;")
+        ann, backend = connect(n, "ann"), connect(n, "backend", "backend")
+        filters = ["ann/%d/#" % i for i in range(20)]
+        for f in filters + ["ann/left/#"]:
+            assert ann.subscribe((f, 1)) == [1]
+        ann.acks = False
+        topics = ["ann/0/a", "ann/left/a", "ann/left/revoked", "ann/1/a", "ann/19/a"]
+        for t in topics:
+            assert backend.publish(t, "", 1) == 0
+        assert ann.unsubscribe("ann/left/#") == [0]
+        ann.disconnect(wait=True)
+        failing.update(["ann/19/#", "ann/left/a"])
+        connect(n, "ann", want=0x88)
+        failing.remove("ann/19/#")
+        revoked.update(["ann/left/revoked", "ann/1/#", "ann/1/a"])
+        before = auth_count(n, "answer")
+        ann = connect(n, "ann")
+        assert ann.message()[0] == "ann/0/a"
+        retry(lambda: assert_equal(auth_count(n, "answer") > before + 1, True))
+        ann.nothing()
+        assert denied_counts(n) == [0, 0]
+        failing.clear()
+        assert [ann.message()[0] for _ in range(2)] == ["ann/left/a", "ann/19/a"]
+        assert denied_counts(n) == [0, 2]
+        wait_log_contains(n, "a stored subscription")
+
+        release.set()  # a connection ends while the service is asked
+        assert ann.subscribe(("ann/slow", 1)) == [1]
+        release.clear()
+        del s.asked[:]
+        first = Client(n.port, 5)
+        first.connect("tablet", clean=False, ok=False, user="ann", password="x", p=[(0x11, 600)])
+        retry(lambda: assert_equal(any(fields.get("topic") == "ann/slow" for _, fields in s.asked), True))
+        first.drop()
+        release.set()
+        ann = connect(n, "ann")
+        assert backend.publish("ann/slow", "last", 1) == 0
+        while ann.message() != ("ann/slow", "last"):
+            pass
