@@ -153,7 +153,17 @@ static bool qos2_test_and_set(struct bench_client *c, uint16_t packet_id)
     uint8_t *at = &c->qos2_ids[packet_id / 8], bit = (uint8_t)(1u << packet_id % 8);
     bool was = (*at & bit) != 0;
     *at |= bit;
+    c->qos2_id_count += !was;
     return was;
+}
+
+static void qos2_release(struct bench_client *c, uint16_t packet_id)
+{
+    uint8_t bit = (uint8_t)(1u << packet_id % 8);
+    if (c->qos2_ids == NULL || (c->qos2_ids[packet_id / 8] & bit) == 0)
+        return;
+    c->qos2_ids[packet_id / 8] &= (uint8_t)~bit;
+    c->qos2_id_count--;
 }
 
 static const char *on_publish(struct bench_client *c, struct codec_mqtt_packet *p)
@@ -224,8 +234,7 @@ static const char *on_ack(struct bench_client *c, struct codec_mqtt_packet *p)
             c->publish_state[m.packet_id] = BENCH_PUBLISH_PUBREL_SENT;
         codec_mqtt_ack_put(net_stream_out(c->stream), CODEC_MQTT_PUBREL, m.packet_id);
     } else if (p->type == CODEC_MQTT_PUBREL) {
-        if (c->qos2_ids != NULL)
-            c->qos2_ids[m.packet_id / 8] &= (uint8_t) ~(1u << m.packet_id % 8);
+        qos2_release(c, m.packet_id);
         codec_mqtt_ack_put(net_stream_out(c->stream), CODEC_MQTT_PUBCOMP, m.packet_id);
     } else {
         publish_acked(c, m.packet_id);
@@ -325,6 +334,11 @@ void bench_client_connect(struct bench_client *c)
         return;
     }
     send_connect(c);
+}
+
+bool bench_client_has_acknowledged_all(const struct bench_client *c)
+{
+    return c->qos2_id_count == 0 && c->stream != NULL && net_stream_out_len(c->stream) == 0;
 }
 
 uint16_t bench_client_packet_id(uint64_t seq)

@@ -65,6 +65,7 @@ struct bench_client {
     void (*filter)(const struct bench_client *c, uint32_t i, struct buf *out);
     /* bit set of QoS 2 packet ids received and not yet released; allocated on first use */
     uint8_t *qos2_ids;
+    uint32_t qos2_id_count;
     bool was_ready;       /* has been ready before, so the broker must have its session */
     uint32_t connects;    /* number of connections opened so far; selects the host */
     usec_t connect_began;
@@ -92,6 +93,9 @@ static inline uint64_t bench_client_inflight(const struct bench_client *c)
 {
     return c->seq - c->acked - c->refused;
 }
+
+/* True if the broker has been sent the last acknowledgement of each message that it delivered. */
+bool bench_client_has_acknowledged_all(const struct bench_client *c);
 
 uint16_t bench_client_packet_id(uint64_t seq);
 

@@ -286,6 +286,10 @@ static bool all_arrived(const struct bench_load *l)
     for (uint32_t i = 0; i < l->conf->publishers; i++)
         if (l->conf->qos > 0 && bench_client_inflight(&l->publisher[i]) > 0)
             return false;
+    /* otherwise the last messages would stay in the stored sessions */
+    for (uint32_t i = 0; l->conf->scenario == BENCH_FAILOVER && i < l->conf->subscribers; i++)
+        if (!bench_client_has_acknowledged_all(&l->subscriber[i]))
+            return false;
     uint64_t want = 0, have = 0;
     for (size_t t = 0; t < l->track_count; t++) {
         want += track_sent_count(l, t);
