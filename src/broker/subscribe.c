@@ -14,6 +14,7 @@
 
 #include "base/mem.h"
 #include "broker/access_priv.h"
+#include "broker/isolation_priv.h"
 #include "broker/member_priv.h"
 #include "broker/pending_priv.h"
 #include "broker/quota_priv.h"
@@ -95,6 +96,13 @@ static void subscribe_report(const struct subscribe_request *s, const struct fil
 
 static void subscribe_answer(struct subscribe_request *s)
 {
+    /* The cluster may be healthy. Clients connect again, but do not repeat a refused request. */
+    if (s->conn->is_open &&
+        memchr(s->code, CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR, s->count) &&
+        broker_isolation_has_hung(s->conn->loop)) {
+        broker_conn_kick(s->conn, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
+        return;
+    }
     broker_conn_report(s->conn, s->is_unsubscribe ? BROKER_EV_UNSUB_ACKED : BROKER_EV_SUB_ACKED,
                        "");
     struct session_event ev = {.type = s->is_unsubscribe ? SESSION_EV_UNSUBSCRIBED

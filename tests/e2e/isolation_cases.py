@@ -1,13 +1,16 @@
 """A node that was isolated while its clients stayed connected to it.  SPDX-License-Identifier: Apache-2.0"""
 import signal
+import time
 
 from basic_cases import topic
 from cluster_cases import (CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, assert_delivered, connected, log_count, publish_acked,
                            retry, subscribed, wait_three_voters)
-from failover_cases import PERSISTENT, unique_name
+from failover_cases import PERSISTENT, pause, unique_name
+from mqtt import DISCONNECT, SUBSCRIBE, UNSUBSCRIBE, props, text
 from takeover_cases import answers_ping
 
 MISSED = 0x83  # the reason code of a connection that may have missed messages
+SERVER_BUSY = 0x89
 
 
 def isolate_while(nodes, isolated, meanwhile):
@@ -128,3 +131,20 @@ def test_clients_leave_a_node_without_a_quorum(w):
     finally:
         for n in nodes[1:]:
             n.process.send_signal(signal.SIGCONT)
+
+
+def test_node_that_hung_refuses_no_subscription(w):
+    """Clients do not repeat a SUBSCRIBE that was refused, but they connect again after a DISCONNECT."""
+    nodes = w.cluster(3)
+    wait_three_voters(nodes)
+    clean, persistent = connected(nodes[0]), connected(nodes[0], unique_name("hung"), **PERSISTENT)
+    leaving = subscribed(nodes[0], "hung", 1, unique_name("hung"), **PERSISTENT)
+    pause(nodes[1:])
+    for c, kind, options in ((clean, SUBSCRIBE, b"\1"), (persistent, SUBSCRIBE, b"\1"), (leaving, UNSUBSCRIBE, b"")):
+        c.send(kind, 2, b"\0\7" + props(()) + text("hung") + options)
+    time.sleep(0.3)
+    pause(nodes[:1])
+    time.sleep(6)  # the time of a request to a store
+    nodes[0].process.send_signal(signal.SIGCONT)
+    answers = [c.recv(RECOVERY_TIMEOUT) for c in (clean, persistent, leaving)]
+    assert [(p.kind, p.reason) for p in answers] == [(DISCONNECT, SERVER_BUSY)] * 3
