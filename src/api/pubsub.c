@@ -33,6 +33,10 @@ static const char *message_reject_reason(const struct broker_tenant *t, const st
         *out_status = 403;
         return "UNACCEPTED_TOPIC";
     }
+    if (codec_topic_unsupported(m->topic)) {
+        *out_status = 403;
+        return codec_topic_unsupported(m->topic);
+    }
     if (m->payload.n > (uint64_t)s->max_user_payload_bytes) {
         *out_status = 413;
         return "the payload is larger than MaxUserPayloadBytes";

@@ -49,6 +49,7 @@ struct broker_conf {
     const char *reference_host;
     struct broker_auth_files *auth_files; /* a reference is taken */
     const char *sys_interval_tenant;      /* tenant with the $SYS topics; NULL: "default" */
+    const char *version;                  /* for $SYS; may be NULL */
     usec_t sys_interval_usec;             /* 0: no $SYS topics */
     enum broker_durability durability;    /* the level that the stores provide */
 };

@@ -652,13 +652,21 @@ static void on_drained(void *arg, struct net_stream *s)
         broker_inbox_reader_fetch(c);
 }
 
+static void on_transfer(void *arg, size_t read, size_t written)
+{
+    struct broker_conn *c = arg;
+    struct broker_metrics *m = broker_loop_metrics(c->loop, c->tenant);
+    broker_metric_observe(m, BROKER_M_INGRESS_BYTES, read, 0);
+    broker_metric_observe(m, BROKER_M_EGRESS_BYTES, written, 0);
+}
+
 /* Callback of the stream when it has ended, for any reason. */
 static void on_closed(void *arg, struct net_stream *s, enum net_stream_end why)
 {
     struct broker_conn *c = arg;
     struct broker_metrics *m = broker_loop_metrics(c->loop, c->tenant);
-    broker_metric_observe(m, BROKER_M_INGRESS_BYTES, net_stream_read_total(s), 1);
-    broker_metric_observe(m, BROKER_M_EGRESS_BYTES, net_stream_written_total(s), 1);
+    broker_metric_observe(m, BROKER_M_INGRESS_BYTES, 0, 1);
+    broker_metric_observe(m, BROKER_M_EGRESS_BYTES, 0, 1);
     c->is_probe = net_stream_read_total(s) == 0 &&
                   (why == NET_STREAM_END_PEER || net_stream_error(s) == -ECONNRESET);
     c->closed_address = mem_dup(net_stream_peer(s), sizeof(*c->closed_address));
@@ -692,6 +700,8 @@ static void on_timer(void *arg, usec_t now)
     if (is_unread &&
         !broker_slow_has_unconfirmed_refusal(c)) /* packets of the client may be waiting unread */
         session_keep_alive_restart(c->session, now);
+    else if (!is_unread && c->stream) /* a client cannot send PINGREQ in the middle of a packet */
+        session_keep_alive_restart(c->session, net_stream_input_at(c->stream));
     if (c->login_ends_at && c->login_ends_at <= now) {
         kick_expired_login(c);
         return;
@@ -711,7 +721,8 @@ void broker_conn_accept(void *arg, struct net_loop *here, struct net_stream *s)
                                               .drained = on_drained,
                                               .closed = on_closed,
                                               .message_len = codec_mqtt_packet_len,
-                                              .on_output = broker_trace_sends};
+                                              .on_output = broker_trace_sends,
+                                              .on_transfer = on_transfer};
     struct broker_listener *listener = arg;
     struct broker *b = listener->broker;
     struct broker_loop *l = &b->loop[net_loop_index(here)];

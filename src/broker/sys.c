@@ -8,6 +8,7 @@
  *    when they change. One node, the first ready one in the order of node identifiers, publishes
  *    the sums.
  * 2. Only changed values are published, so that an idle cluster writes nothing but its uptime.
+ * 3. Loads are sums of the loads of the nodes, so a node that stops or starts causes no jump.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/sys_priv.h"
@@ -19,19 +20,67 @@
 #include "broker/publish_priv.h"
 #include "cluster/cluster.h"
 #include "codec/cursor.h"
+#include "stores/contents.h"
 
 #define ROW_KEY STR("sys")
 
-static const char *const count_topic[] = {
-    "$SYS/broker/clients/connected",        "$SYS/broker/subscriptions/count",
-    "$SYS/broker/messages/received",        "$SYS/broker/messages/sent",
-    "$SYS/broker/publish/messages/dropped",
+#define LOAD_SCALE 100 /* loads have two decimals */
+
+/* The order is that of the row. */
+enum number {
+    CONNECTED,
+    SUBSCRIPTIONS,
+    RECEIVED,
+    SENT,
+    DROPPED,
+    DISCONNECTED,
+    SHARED,
+    PUBLISH_BYTES_RECEIVED,
+    PUBLISH_BYTES_SENT,
+    BYTES_RECEIVED,
+    BYTES_SENT,
+    RETAINED,
+    STORED,
+    STORED_BYTES,
+    CONNECTS,
+    SOCKETS,
+    CLIENTS,     /* computed from the sums */
+    CLIENTS_MAX, /* computed from the sums */
+    NUMBER_COUNT
 };
+
+/* A value, or the load of a number over some minutes. */
+static const struct topic {
+    const char *name;
+    enum number number;
+    unsigned minutes; /* 0: a value */
+} topics[] = {
+#define VALUE(number, name) {"$SYS/broker/" name, number, 0},
+#define AVERAGE(number, name, minutes)                                                             \
+    {"$SYS/broker/load/" name "/" #minutes "min", number, minutes},
+#define LOAD(number, name)                                                                         \
+    AVERAGE(number, name, 1) AVERAGE(number, name, 5) AVERAGE(number, name, 15)
+#include "broker/sys.def"
+#undef LOAD
+#undef AVERAGE
+#undef VALUE
+};
+
+static const unsigned load_minutes[] = {1, 5, 15};
 
 struct sys_stats {
     /* when the node started, in seconds since 1970; for a sum, the earliest start */
     uint64_t began;
-    uint64_t count[countof(count_topic)];
+    struct sys_number {
+        uint64_t value;
+        uint64_t load[countof(load_minutes)]; /* growth per minute, times LOAD_SCALE */
+    } number[NUMBER_COUNT];
+};
+
+/* A query to the stores.  It may end after broker_sys_free. */
+struct sys_query {
+    struct broker_sys *sys; /* NULL: freed */
+    size_t tenant_count;
 };
 
 struct broker_sys {
@@ -39,9 +88,15 @@ struct broker_sys {
     struct broker_tenant *tenant;
     struct net_timer timer;
     usec_t interval;
-    uint64_t began;
-    struct sys_stats sent, published; /* the last values in the row, and in the topics */
-    uint64_t put_count; /* messages of this file, which are not counted as received from clients */
+    struct sys_query *query; /* NULL: none is in progress */
+    struct sys_stats local;  /* of this node, at sampled_at */
+    usec_t sampled_at;
+    double load[NUMBER_COUNT][countof(load_minutes)]; /* not rounded */
+    uint64_t clients_max;
+    struct buf row;                      /* the last value of the row */
+    uint64_t published[countof(topics)]; /* the last values in the topics */
+    /* messages of this file, which are not counted as received from clients */
+    uint64_t put_count, put_bytes;
     bool is_publishing; /* this node published the last values */
     bool is_failing;    /* the last message could not be stored: only one topic is tried again */
 };
@@ -64,73 +119,125 @@ static void publish_done(void *arg, uint8_t reason)
         log_line(b->conf.log, LOG_LEVEL_NOTICE, "broker.sys.back", "$SYS topics are stored again");
 }
 
-static void publish_value(struct broker_sys *s, const char *topic, uint64_t value)
+static uint64_t metric_total(const _Atomic uint64_t *series, enum broker_metric_id first,
+                             enum broker_metric_id last)
+{
+    uint64_t total = 0;
+    for (unsigned i = first; i <= last; i++)
+        total += atomic_load_explicit(&series[i], memory_order_relaxed);
+    return total;
+}
+
+static void publish_text(struct broker_sys *s, const char *topic, const char *text)
+{
+    struct codec_msg m = {.topic = str_of(topic), .payload = str_of(text), .is_retain = true};
+    struct broker_publish_done done = {.fn = publish_done, .arg = s->broker};
+    const struct broker_metrics *counted = broker_loop_metrics(&s->broker->loop[0], s->tenant);
+    s->put_count -= metric_total(counted->count, BROKER_M_INGRESS_QOS0, BROKER_M_INGRESS_QOS0);
+    s->put_bytes -= metric_total(counted->sum, BROKER_M_INGRESS_QOS0, BROKER_M_INGRESS_QOS0);
+    broker_publish_message(&s->broker->loop[0], s->tenant, &m, &done);
+    s->put_count += metric_total(counted->count, BROKER_M_INGRESS_QOS0, BROKER_M_INGRESS_QOS0);
+    s->put_bytes += metric_total(counted->sum, BROKER_M_INGRESS_QOS0, BROKER_M_INGRESS_QOS0);
+}
+
+static void publish_value(struct broker_sys *s, const char *topic, uint64_t value, bool is_load)
 {
     char text[32];
-    int n = snprintf(text, sizeof(text), "%llu", (unsigned long long)value);
-    struct codec_msg m = {
-        .topic = str_of(topic), .payload = str_view(text, (size_t)n), .is_retain = true};
-    struct broker_publish_done done = {.fn = publish_done, .arg = s->broker};
-    s->put_count++;
-    broker_publish_message(&s->broker->loop[0], s->tenant, &m, &done);
+    unsigned long long v = value;
+    if (is_load)
+        snprintf(text, sizeof(text), "%llu.%02llu", v / LOAD_SCALE, v % LOAD_SCALE);
+    else
+        snprintf(text, sizeof(text), "%llu", v);
+    publish_text(s, topic, text);
 }
 
-static uint64_t metric_sum(const struct broker_metrics *m, enum broker_metric_id id)
-{
-    return atomic_load_explicit(&m->sum[id], memory_order_relaxed);
-}
+/* ---- counts of this node ---- */
 
-static uint64_t metric_count(const struct broker_metrics *m, enum broker_metric_id id)
+static void numbers_read(const struct broker_sys *s, const struct stores_tenant_usage *usage,
+                         size_t tenant_count, uint64_t out[NUMBER_COUNT])
 {
-    return atomic_load_explicit(&m->count[id], memory_order_relaxed);
-}
-
-static struct sys_stats local_stats(const struct broker_sys *s)
-{
-    struct broker *b = s->broker;
     struct broker_metrics m;
-    broker_metrics_sum(b, &m);
-    return (struct sys_stats){
-        .began = s->began,
-        .count = {
-            broker_connection_count(b),
-            metric_sum(&m, BROKER_M_TSUB_NUM) + metric_sum(&m, BROKER_M_SHARED_NUM),
-            metric_count(&m, BROKER_M_INGRESS_QOS0) + metric_count(&m, BROKER_M_INGRESS_QOS1) +
-                metric_count(&m, BROKER_M_INGRESS_QOS2) - s->put_count,
-            metric_count(&m, BROKER_M_EGRESS_QOS0) + metric_count(&m, BROKER_M_EGRESS_QOS1) +
-                metric_count(&m, BROKER_M_EGRESS_QOS2),
-            metric_sum(&m, BROKER_M_DROP_OVERFLOW) + metric_sum(&m, BROKER_M_DROP_OVERSIZE) +
-                metric_sum(&m, BROKER_M_DROP_RESOURCE) + metric_sum(&m, BROKER_M_DROP_CLOSED),
-        }};
+    broker_metrics_sum(s->broker, &m);
+    out[CONNECTED] = broker_connection_count(s->broker);
+    out[SUBSCRIPTIONS] = m.sum[BROKER_M_TSUB_NUM] + m.sum[BROKER_M_SHARED_NUM];
+    out[RECEIVED] =
+        metric_total(m.count, BROKER_M_INGRESS_QOS0, BROKER_M_INGRESS_QOS2) - s->put_count;
+    out[SENT] = metric_total(m.count, BROKER_M_EGRESS_QOS0, BROKER_M_EGRESS_QOS2);
+    out[DROPPED] = m.sum[BROKER_M_DROP_OVERFLOW] + m.sum[BROKER_M_DROP_OVERSIZE] +
+                   m.sum[BROKER_M_DROP_RESOURCE] + m.sum[BROKER_M_DROP_CLOSED];
+    out[PUBLISH_BYTES_RECEIVED] =
+        metric_total(m.sum, BROKER_M_INGRESS_QOS0, BROKER_M_INGRESS_QOS2) - s->put_bytes;
+    out[PUBLISH_BYTES_SENT] = metric_total(m.sum, BROKER_M_EGRESS_QOS0, BROKER_M_EGRESS_QOS2);
+    out[BYTES_RECEIVED] = m.sum[BROKER_M_INGRESS_BYTES];
+    out[BYTES_SENT] = m.sum[BROKER_M_EGRESS_BYTES];
+    out[CONNECTS] = m.sum[BROKER_M_CONNECT];
+    out[SOCKETS] = m.count[BROKER_M_INGRESS_BYTES] + out[CONNECTED]; /* closed and open ones */
+    for (const struct stores_tenant_usage *u = usage; u < usage + tenant_count; u++) {
+        out[DISCONNECTED] += u->sessions - u->attached_sessions;
+        out[SUBSCRIPTIONS] += u->session_subs;
+        out[SHARED] += u->members;
+        out[RETAINED] += u->retained;
+        out[STORED] += u->session_messages + u->retained;
+        out[STORED_BYTES] += u->session_bytes + u->retained_bytes;
+    }
+}
+
+/* Takes the new numbers, and updates the exponential moving averages of those that have a load. */
+static void sample(struct broker_sys *s, const uint64_t value[NUMBER_COUNT], usec_t now)
+{
+    double minutes = (double)(now - s->sampled_at) / (60.0 * USEC_SEC);
+    bool has_load[NUMBER_COUNT] = {0};
+    for (size_t i = 0; i < countof(topics); i++)
+        has_load[topics[i].number] |= topics[i].minutes > 0;
+    for (size_t i = 0; i < NUMBER_COUNT; i++) {
+        struct sys_number *n = &s->local.number[i];
+        double growth = value[i] > n->value ? (double)(value[i] - n->value) : 0;
+        for (size_t j = 0; has_load[i] && j < countof(load_minutes); j++) {
+            s->load[i][j] =
+                (s->load[i][j] * load_minutes[j] + growth) / (load_minutes[j] + minutes);
+            n->load[j] = (uint64_t)(s->load[i][j] * LOAD_SCALE);
+        }
+        n->value = value[i];
+    }
+    s->sampled_at = now;
 }
 
 /* ---- counts of the other nodes ---- */
 
-static void stats_gossip(struct broker_sys *s, const struct sys_stats *stats)
+/* The row has the values, then the loads. */
+static void stats_gossip(struct broker_sys *s)
 {
     struct buf row = {0};
-    if (memcmp(stats, &s->sent, sizeof *stats) == 0)
-        return;
-    s->sent = *stats;
-    buf_put_varint(&row, stats->began);
-    for (size_t i = 0; i < countof(count_topic); i++)
-        buf_put_varint(&row, stats->count[i]);
-    must(cluster_row_put(s->broker->conf.cluster_view[0], CLUSTER_SPACE_NODE, ROW_KEY,
-                         buf_str(&row)));
-    buf_deinit(&row);
+    buf_put_varint(&row, s->local.began);
+    for (size_t i = 0; i < NUMBER_COUNT; i++)
+        buf_put_varint(&row, s->local.number[i].value);
+    for (size_t i = 0; i < NUMBER_COUNT; i++)
+        for (size_t j = 0; j < countof(load_minutes); j++)
+            buf_put_varint(&row, s->local.number[i].load[j]);
+    if (!str_eq(buf_str(&row), buf_str(&s->row)))
+        must(cluster_row_put(s->broker->conf.cluster_view[0], CLUSTER_SPACE_NODE, ROW_KEY,
+                             buf_str(&row)));
+    buf_deinit(&s->row);
+    s->row = row;
+}
+
+/* Returns 0 behind the end: the row of an older node has only the first values. */
+static uint64_t row_take(struct codec_cursor *c)
+{
+    uint64_t v = codec_cursor_varint(c);
+    return c->bad ? 0 : v;
 }
 
 static void stats_add_row(struct sys_stats *sum, struct str row)
 {
     struct codec_cursor c = codec_cursor_of(row);
-    struct sys_stats stats = {.began = codec_cursor_varint(&c)};
-    for (size_t i = 0; i < countof(count_topic); i++)
-        stats.count[i] = codec_cursor_varint(&c);
-    if (c.bad)
-        return;
-    sum->began = stats.began < sum->began ? stats.began : sum->began;
-    for (size_t i = 0; i < countof(count_topic); i++)
-        sum->count[i] += stats.count[i];
+    uint64_t began = row_take(&c);
+    sum->began = began && began < sum->began ? began : sum->began;
+    for (size_t i = 0; i < NUMBER_COUNT; i++)
+        sum->number[i].value += row_take(&c);
+    for (size_t i = 0; i < NUMBER_COUNT; i++)
+        for (size_t j = 0; j < countof(load_minutes); j++)
+            sum->number[i].load[j] += row_take(&c);
 }
 
 static void stats_add_other_nodes(const struct cluster_view *cluster_view, struct sys_stats *sum)
@@ -160,37 +267,83 @@ static uint64_t time_seconds(const struct broker_sys *s)
     return net_loop_time(s->broker->loop[0].net) / USEC_SEC;
 }
 
+static uint64_t topic_value(const struct topic *t, const struct sys_stats *stats)
+{
+    const struct sys_number *n = &stats->number[t->number];
+    for (size_t i = 0; i < countof(load_minutes); i++)
+        if (t->minutes == load_minutes[i])
+            return n->load[i];
+    return n->value;
+}
+
 /* Publishes the values that have changed, and the uptime. While storing fails, only the uptime is
  * tried. */
 static void publish_stats(struct broker_sys *s, const struct sys_stats *stats)
 {
     uint64_t now = time_seconds(s);
     bool is_new = !s->is_publishing;
-    for (size_t i = 0; i < countof(count_topic) && !s->is_failing; i++)
-        if (is_new || stats->count[i] != s->published.count[i])
-            publish_value(s, count_topic[i], stats->count[i]);
-    if (!s->is_failing) {
-        s->published = *stats;
-        s->is_publishing = true;
+    char version[96];
+    snprintf(version, sizeof version, "Bilrost version %s",
+             s->broker->conf.version ? s->broker->conf.version : "unknown");
+    for (size_t i = 0; i < countof(topics) && !s->is_failing; i++) {
+        uint64_t value = topic_value(&topics[i], stats);
+        if (is_new || value != s->published[i])
+            publish_value(s, topics[i].name, value, topics[i].minutes > 0);
+        s->published[i] = value;
     }
-    publish_value(s, "$SYS/broker/uptime", now > stats->began ? now - stats->began : 0);
+    if (is_new && !s->is_failing)
+        publish_text(s, "$SYS/broker/version", version);
+    if (!s->is_failing)
+        s->is_publishing = true;
+    publish_value(s, "$SYS/broker/uptime", now > stats->began ? now - stats->began : 0,
+                  /*is_load=*/false);
+}
+
+/* Callback of the stores with their part of the numbers. */
+static void on_usage(void *arg, const struct stores_tenant_usage *usage)
+{
+    struct sys_query query = *(struct sys_query *)arg;
+    struct broker_sys *s = query.sys;
+    uint64_t value[NUMBER_COUNT] = {0};
+    mem_free(arg);
+    if (!s)
+        return;
+    s->query = NULL;
+    const struct cluster_view *cluster_view =
+        s->broker->conf.cluster_view ? s->broker->conf.cluster_view[0] : NULL;
+    numbers_read(s, usage, query.tenant_count, value);
+    sample(s, value, net_loop_now(s->broker->loop[0].net));
+    struct sys_stats sum = s->local;
+    if (cluster_view) {
+        stats_gossip(s);
+        stats_add_other_nodes(cluster_view, &sum);
+    }
+    uint64_t connected = sum.number[CONNECTED].value;
+    s->clients_max = connected > s->clients_max ? connected : s->clients_max;
+    sum.number[CLIENTS].value = connected + sum.number[DISCONNECTED].value;
+    sum.number[CLIENTS_MAX].value = s->clients_max;
+    if (!cluster_view || is_publishing_node(cluster_view))
+        publish_stats(s, &sum);
+    else
+        s->is_publishing = false;
 }
 
 static void on_timer(void *arg, usec_t now)
 {
     struct broker_sys *s = arg;
-    const struct cluster_view *cluster_view =
-        s->broker->conf.cluster_view ? s->broker->conf.cluster_view[0] : NULL;
-    struct sys_stats stats = local_stats(s);
-    if (cluster_view) {
-        stats_gossip(s, &stats);
-        stats_add_other_nodes(cluster_view, &stats);
-    }
-    if (!cluster_view || is_publishing_node(cluster_view))
-        publish_stats(s, &stats);
-    else
-        s->is_publishing = false;
+    size_t count = 0;
     net_timer_set(s->broker->loop[0].net, &s->timer, now + s->interval);
+    if (s->query)
+        return;
+    while (broker_tenant_at(s->broker, count))
+        count++;
+    struct str *name = mem_new((count + 1) * sizeof *name);
+    for (size_t i = 0; i < count; i++)
+        name[i] = broker_tenant_at(s->broker, i)->name;
+    s->query = mem_new(sizeof *s->query);
+    *s->query = (struct sys_query){s, count};
+    stores_tenant_usage_read(s->broker->loop[0].stores, name, count, on_usage, s->query);
+    mem_free(name);
 }
 
 struct broker_sys *broker_sys_new(struct broker *b, struct broker_tenant *tenant, usec_t interval)
@@ -199,7 +352,8 @@ struct broker_sys *broker_sys_new(struct broker *b, struct broker_tenant *tenant
     s->broker = b;
     s->tenant = tenant;
     s->interval = interval;
-    s->began = time_seconds(s);
+    s->local.began = time_seconds(s);
+    s->sampled_at = net_loop_now(b->loop[0].net);
     net_timer_init(&s->timer, on_timer, s);
     net_timer_set(b->loop[0].net, &s->timer, usec_add(net_loop_now(b->loop[0].net), interval));
     return s;
@@ -207,7 +361,11 @@ struct broker_sys *broker_sys_new(struct broker *b, struct broker_tenant *tenant
 
 struct broker_sys *broker_sys_free(struct broker_sys *s)
 {
-    if (s)
-        net_timer_del(s->broker->loop[0].net, &s->timer);
+    if (!s)
+        return NULL;
+    net_timer_del(s->broker->loop[0].net, &s->timer);
+    if (s->query)
+        s->query->sys = NULL;
+    buf_deinit(&s->row);
     return mem_free(s);
 }

@@ -113,6 +113,24 @@ int codec_topic_name_check(struct str name, const struct codec_topic_limits *lim
     return r;
 }
 
+const char *codec_topic_unsupported(struct str text)
+{
+    static const struct {
+        const char *prefix, *why;
+    } reserved[] = {
+        {"$queue/", "$queue/ is not supported: use $share/GROUP/"},
+        {"$stream/", "$stream/ is not supported: use a persistent session"},
+        {"$exclusive/", "$exclusive/ is not supported"},
+        {"$delayed/", "$delayed/ is not supported"},
+    };
+    if (likely(text.n == 0 || text.p[0] != '$'))
+        return NULL;
+    for (size_t i = 0; i < countof(reserved); i++)
+        if (str_has_prefix(text, str_of(reserved[i].prefix)))
+            return reserved[i].why;
+    return NULL;
+}
+
 int codec_topic_filter_parse(struct str text, const struct codec_topic_limits *limits,
                              struct codec_topic_filter *out)
 {

@@ -22,6 +22,11 @@ enum codec_topic_outcome {
  * checks other names that begin with $.  limits may be NULL. */
 must_use int codec_topic_name_check(struct str name, const struct codec_topic_limits *limits);
 
+/* Other brokers give $queue/, $stream/, $exclusive/ and $delayed/ a meaning, which their clients
+ * would silently lose here.  Returns the reason to refuse such a name or filter, or NULL.  Stored
+ * subscriptions and messages may have these prefixes, so the checks of the syntax accept them. */
+const char *codec_topic_unsupported(struct str text);
+
 enum codec_topic_kind {
     CODEC_TOPIC_NORMAL,
     CODEC_TOPIC_SHARE, /* $share/group/filter: each message goes to one member */

@@ -297,6 +297,8 @@ void net_stream_written_add(struct net_stream *s, size_t n)
 {
     struct net_stream_extra *extra = s->extra;
     s->written_total += n;
+    if (s->ops && s->ops->on_transfer)
+        s->ops->on_transfer(s->arg, 0, n);
     if (likely(!extra || !extra->write_rate) || s->stage != NET_STREAM_OPEN ||
         !rate_charge(&extra->write_clock, s->loop->now, n, extra->write_rate))
         return;
@@ -397,8 +399,12 @@ static void handle_input(struct net_stream *s, uint8_t *base, size_t kept, size_
         buf_deinit(&answer);
     }
     s->read_total += n;
-    if (n > 0)
+    if (s->ops && s->ops->on_transfer)
+        s->ops->on_transfer(s->arg, n, 0);
+    if (n > 0) {
+        s->input_at = s->loop->now;
         deliver_input(s, base, kept + n, is_in_own_buffer);
+    }
     if (r && s->stage == NET_STREAM_OPEN)
         ws_end(s, r < 0 ? r : 0);
     if (s->read_rate && s->stage == NET_STREAM_OPEN &&
@@ -446,6 +452,8 @@ static void read_input(struct net_stream *s)
     }
     ssize_t n = raw_read(s, base + kept, cap - kept);
     l->input_now = 0;
+    if (n == -EAGAIN && s->tls) /* a part of a record */
+        s->input_at = l->now;
     if (n == -EAGAIN || n == -EWOULDBLOCK)
         return;
     if (n <= 0) {

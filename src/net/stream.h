@@ -51,6 +51,9 @@ struct net_stream_ops {
     /* Gets the output of a turn before it is written, while net_loop_tap is on.  May be NULL.  Must
      * not call functions of streams that change them. */
     void (*on_output)(void *arg, const uint8_t *p, size_t n);
+    /* Gets the growth of net_stream_read_total and net_stream_written_total.  May be NULL.  Must
+     * not call functions of streams that change them. */
+    void (*on_transfer)(void *arg, size_t read, size_t written);
 };
 
 /* Settings that many streams share, such as those of one listener.  Must live longer than the
@@ -148,6 +151,9 @@ const struct net_address *net_stream_peer(const struct net_stream *s);
 /* Bytes read from the peer, without the overhead of TLS and WebSocket; and bytes written to the
  * peer, without the overhead of TLS. */
 uint64_t net_stream_read_total(const struct net_stream *s);
+/* When input last arrived, even a part of a message or of a TLS record.  WebSocket control frames
+ * do not count.  0: never. */
+usec_t net_stream_input_at(const struct net_stream *s);
 uint64_t net_stream_written_total(const struct net_stream *s);
 
 /* net_stream_sent_position returns the current position in the sent bytes.  net_stream_is_acked

@@ -23,6 +23,11 @@ bool net_stream_is_closed_by_peer(const struct net_stream *s)
     return poll(&p, 1, 0) > 0;
 }
 
+usec_t net_stream_input_at(const struct net_stream *s)
+{
+    return s->input_at;
+}
+
 uint64_t net_stream_read_total(const struct net_stream *s)
 {
     return s->read_total;

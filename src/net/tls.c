@@ -34,6 +34,8 @@ struct net_tls {
     unsigned alpn_n;
     pthread_mutex_t lock; /* protects set */
     struct context_set *set;
+    struct context_set *prepared; /* by net_tls_reload_prepare; NULL: none */
+    struct net_tls_resume *resume;
     _Atomic unsigned refs;
 };
 
@@ -102,6 +104,17 @@ static int on_server_name(SSL *ssl, int *alert, void *arg)
     return SSL_TLSEXT_ERR_OK;
 }
 
+/* The CA that has issued the certificate of the peer needs a revocation list.  The CAs above it
+ * need none, but a list that they have applies. */
+static int on_verify(int is_valid, X509_STORE_CTX *verify)
+{
+    if (is_valid || X509_STORE_CTX_get_error_depth(verify) == 0 ||
+        X509_STORE_CTX_get_error(verify) != X509_V_ERR_UNABLE_TO_GET_CRL)
+        return is_valid;
+    X509_STORE_CTX_set_error(verify, X509_V_OK);
+    return 1;
+}
+
 /* Loads the CA certificates and the revocation list that verify peers. */
 static int load_trust(SSL_CTX *ctx, const struct net_tls_conf *c, char *out_error)
 {
@@ -117,7 +130,9 @@ static int load_trust(SSL_CTX *ctx, const struct net_tls_conf *c, char *out_erro
         int r = net_tls_crl_load(ctx, c->crl_file, out_error);
         if (r)
             return r;
-        X509_STORE_set_flags(SSL_CTX_get_cert_store(ctx), X509_V_FLAG_CRL_CHECK);
+        X509_STORE_set_flags(SSL_CTX_get_cert_store(ctx),
+                             X509_V_FLAG_CRL_CHECK | X509_V_FLAG_CRL_CHECK_ALL);
+        X509_STORE_set_verify_cb(SSL_CTX_get_cert_store(ctx), on_verify);
     }
     return 0;
 }
@@ -142,8 +157,8 @@ static int ctx_configure(struct net_tls *t, SSL_CTX *ctx, char *out_error)
     if (c->is_server && c->verify == NET_TLS_VERIFY_REQUIRED)
         verify |= SSL_VERIFY_FAIL_IF_NO_PEER_CERT;
     SSL_CTX_set_verify(ctx, verify, NULL);
-    static const unsigned char session_context[] = "bilrost";
-    SSL_CTX_set_session_id_context(ctx, session_context, sizeof session_context - 1);
+    if (c->is_server)
+        net_tls_resume_enable(t->resume, ctx);
     if (t->alpn_n && c->is_server)
         SSL_CTX_set_alpn_select_cb(ctx, on_alpn, t);
     else if (t->alpn_n)
@@ -166,6 +181,18 @@ static SSL_CTX *ctx_new(struct net_tls *t, const char *cert, const char *key, ch
     return NULL;
 }
 
+/* Adds certificate i to the first context with the same name.  Its files have just been loaded, so
+ * this fails only if the name has that type of key already; then the first certificate stays. */
+static void join_same_name(const struct net_tls_conf *c, struct context_set *set, size_t i)
+{
+    char ignored[NET_TLS_ERROR_MAX];
+    for (size_t j = 0; j < i; j++)
+        if (strcasecmp(c->name[j].name, c->name[i].name) == 0 &&
+            net_tls_pair_load(set->name_ctx[j], c->name[i].cert_file, c->name[i].key_file,
+                              ignored) == 0)
+            return;
+}
+
 /* Loads all certificates: the default one and those for server names (SNI). */
 static int context_set_new(struct net_tls *t, char *out_error, struct context_set **out_set)
 {
@@ -178,8 +205,13 @@ static int context_set_new(struct net_tls *t, char *out_error, struct context_se
         SSL_CTX_set_tlsext_servername_callback(set->ctx, on_server_name);
         SSL_CTX_set_tlsext_servername_arg(set->ctx, t);
     }
-    for (size_t i = 0; r == 0 && i < c->name_count; i++)
+    if (r == 0 && c->alt_cert_file)
+        r = net_tls_pair_load(set->ctx, c->alt_cert_file, c->alt_key_file, out_error);
+    for (size_t i = 0; r == 0 && i < c->name_count; i++) {
         set->name_ctx[i] = ctx_new(t, c->name[i].cert_file, c->name[i].key_file, out_error, &r);
+        if (r == 0)
+            join_same_name(c, set, i);
+    }
     if (r) {
         context_set_free(set, c->name_count);
         return r;
@@ -196,6 +228,8 @@ static char *text_dup(const char *z)
 static void tls_free(struct net_tls *t)
 {
     context_set_free(t->set, t->conf.name_count);
+    context_set_free(t->prepared, t->conf.name_count);
+    net_tls_resume_free(t->resume);
     for (size_t i = 0; i < t->conf.name_count; i++) {
         mem_free((void *)(uintptr_t)t->name[i].name);
         mem_free((void *)(uintptr_t)t->name[i].cert_file);
@@ -204,6 +238,8 @@ static void tls_free(struct net_tls *t)
     mem_free(t->name);
     mem_free((void *)(uintptr_t)t->conf.cert_file);
     mem_free((void *)(uintptr_t)t->conf.key_file);
+    mem_free((void *)(uintptr_t)t->conf.alt_cert_file);
+    mem_free((void *)(uintptr_t)t->conf.alt_key_file);
     mem_free((void *)(uintptr_t)t->conf.ca_file);
     mem_free((void *)(uintptr_t)t->conf.crl_file);
     mem_free((void *)(uintptr_t)t->conf.version_min);
@@ -218,6 +254,8 @@ static void conf_dup(struct net_tls *t, const struct net_tls_conf *conf)
     t->conf = *conf;
     t->conf.cert_file = text_dup(conf->cert_file);
     t->conf.key_file = text_dup(conf->key_file);
+    t->conf.alt_cert_file = text_dup(conf->alt_cert_file);
+    t->conf.alt_key_file = text_dup(conf->alt_key_file);
     t->conf.ca_file = text_dup(conf->ca_file);
     t->conf.crl_file = text_dup(conf->crl_file);
     t->conf.version_min = text_dup(conf->version_min);
@@ -245,6 +283,7 @@ int net_tls_new(const struct net_tls_conf *conf, char out_error[NET_TLS_ERROR_MA
     struct net_tls *t = mem_new(sizeof *t);
     must(pthread_mutex_init(&t->lock, NULL) == 0);
     conf_dup(t, conf);
+    t->resume = net_tls_resume_new(conf->tickets);
     atomic_store(&t->refs, 1);
     int r = 0;
     if (conf->is_server && !conf->cert_file) {
@@ -274,36 +313,48 @@ struct net_tls *net_tls_unref(struct net_tls *t)
     return NULL;
 }
 
-int net_tls_reload(struct net_tls *t, char out_error[NET_TLS_ERROR_MAX])
+int net_tls_reload_prepare(struct net_tls *t, char out_error[NET_TLS_ERROR_MAX])
 {
-    struct context_set *set;
-    int r = context_set_new(t, out_error, &set);
-    if (r)
-        return err_trace(r);
-    pthread_mutex_lock(&t->lock);
-    struct context_set *old = t->set;
-    t->set = set;
-    pthread_mutex_unlock(&t->lock);
-    context_set_free(old, t->conf.name_count);
-    return 0;
+    if (!t)
+        return 0;
+    net_tls_reload_finish(t, /*is_applied=*/false);
+    int r = context_set_new(t, out_error, &t->prepared);
+    return r ? err_trace(r) : 0;
 }
 
-bool net_tls_is_revoked(struct net_tls *t, void *certificate)
+void net_tls_reload_finish(struct net_tls *t, bool is_applied)
 {
-    X509 *cert = certificate;
+    if (!t || !t->prepared)
+        return;
+    struct context_set *unused = t->prepared;
+    if (is_applied) {
+        pthread_mutex_lock(&t->lock);
+        unused = t->set;
+        t->set = t->prepared;
+        pthread_mutex_unlock(&t->lock);
+    }
+    t->prepared = NULL;
+    context_set_free(unused, t->conf.name_count);
+}
+
+bool net_tls_is_revoked(struct net_tls *t, void *chain)
+{
     X509_REVOKED *entry;
     X509_STORE_CTX *ctx;
     bool is_revoked = false;
-    if (!t->conf.crl_file)
+    if (!t->conf.crl_file || !chain)
         return false;
     must((ctx = X509_STORE_CTX_new()) != NULL);
     pthread_mutex_lock(&t->lock);
-    must(X509_STORE_CTX_init(ctx, SSL_CTX_get_cert_store(t->set->ctx), cert, NULL) == 1);
-    STACK_OF(X509_CRL) *crls = X509_STORE_CTX_get1_crls(ctx, X509_get_issuer_name(cert));
-    for (int i = 0; i < sk_X509_CRL_num(crls); i++)
-        is_revoked |= X509_CRL_get0_by_cert(sk_X509_CRL_value(crls, i), &entry, cert) == 1;
+    must(X509_STORE_CTX_init(ctx, SSL_CTX_get_cert_store(t->set->ctx), NULL, NULL) == 1);
+    for (int depth = 0; depth < sk_X509_num(chain); depth++) {
+        X509 *cert = sk_X509_value(chain, depth);
+        STACK_OF(X509_CRL) *crls = X509_STORE_CTX_get1_crls(ctx, X509_get_issuer_name(cert));
+        for (int i = 0; i < sk_X509_CRL_num(crls); i++)
+            is_revoked |= X509_CRL_get0_by_cert(sk_X509_CRL_value(crls, i), &entry, cert) == 1;
+        sk_X509_CRL_pop_free(crls, X509_CRL_free);
+    }
     pthread_mutex_unlock(&t->lock);
-    sk_X509_CRL_pop_free(crls, X509_CRL_free);
     X509_STORE_CTX_free(ctx);
     ERR_clear_error();
     return is_revoked;

@@ -9,6 +9,7 @@
 #include "base/buf.h"
 
 struct net_tls;
+struct net_tls_tickets;
 
 enum net_tls_verify {
     /* server: asks for no certificate; client: accepts any certificate (for tests) */
@@ -18,7 +19,9 @@ enum net_tls_verify {
     NET_TLS_VERIFY_REQUIRED, /* server: mutual TLS; client: verifies the chain and the name */
 };
 
-struct net_tls_name { /* a further certificate, chosen by the name that the client requests (SNI) */
+/* A further certificate, chosen by the name that the client requests (SNI).  A name may have one
+ * for each type of key. */
+struct net_tls_name {
     const char *name; /* "a.example" or "*.example" */
     const char *cert_file, *key_file;
 };
@@ -27,6 +30,7 @@ struct net_tls_conf {
     bool is_server;
     const char *cert_file,
         *key_file; /* PEM files; the issuers follow the certificate.  Client: may be NULL */
+    const char *alt_cert_file, *alt_key_file; /* with another type of key; may be NULL */
     /* PEM file; NULL: the CA certificates of the system (client), or none (server) */
     const char *ca_file;
     const char *crl_file; /* PEM, may be NULL */
@@ -36,6 +40,7 @@ struct net_tls_conf {
     const char *alpn;                /* one protocol name, or NULL */
     const struct net_tls_name *name; /* server only */
     size_t name_count;
+    struct net_tls_tickets *tickets; /* server; NULL: a ticket is valid until the next reload */
 };
 
 #define NET_TLS_ERROR_MAX 512
@@ -47,16 +52,18 @@ must_use int net_tls_new(const struct net_tls_conf *conf, char out_error[NET_TLS
 struct net_tls *net_tls_ref(struct net_tls *t);
 struct net_tls *net_tls_unref(struct net_tls *t);
 
-/* Reads the files again.  After an error the old certificates stay in use.  Any thread. */
-must_use int net_tls_reload(struct net_tls *t, char out_error[NET_TLS_ERROR_MAX]);
+/* A reload has two steps, so that several contexts change together or not at all.  The first reads
+ * the files again.  The second uses them for new connections or discards them; it does nothing
+ * unless the first has succeeded.  t may be NULL.  One thread at a time. */
+must_use int net_tls_reload_prepare(struct net_tls *t, char out_error[NET_TLS_ERROR_MAX]);
+void net_tls_reload_finish(struct net_tls *t, bool is_applied);
 
-/* The earliest expiry of the certificates of a file, in seconds since 1970; 0 when the file cannot
- * be read. */
-uint64_t net_tls_file_expires(const char *cert_file);
+/* The earliest expiry of the certificates and revocation lists of a file, in seconds since 1970; 0
+ * when the file cannot be read or nothing expires. */
+uint64_t net_tls_file_expires(const char *path);
 
-/* Appends one line for each problem that clients may have with a certificate file that can be
- * loaded: the certificate has expired or expires soon, or the chain is incomplete or in the wrong
- * order. */
-void net_tls_file_warnings(const char *cert_file, struct buf *out);
-/* The same for the dates of revocation lists. */
-void net_tls_crl_warnings(const char *path, struct buf *out);
+/* Reports each problem that clients have, or will have, with a file of certificates or revocation
+ * lists: one of them expires soon or has expired, or the chain is incomplete or in the wrong order.
+ * The text applies from `from` until before `until`, in seconds since 1970. */
+typedef void net_tls_warning_fn(void *arg, int64_t from, int64_t until, const char *text);
+void net_tls_file_warnings(const char *path, net_tls_warning_fn *fn, void *arg);

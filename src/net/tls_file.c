@@ -176,8 +176,10 @@ static int use_chain_and_key(SSL_CTX *ctx, const struct pem *key_file, STACK_OF(
     if (r)
         return r;
     X509 *leaf = sk_X509_shift(chain);
-    bool is_accepted = SSL_CTX_use_cert_and_key(ctx, leaf, key, chain, 1) == 1;
+    bool is_accepted = SSL_CTX_use_cert_and_key(ctx, leaf, key, chain, /*override=*/0) == 1;
     const char *reason = ERR_reason_error_string(ERR_peek_last_error());
+    if (ERR_GET_REASON(ERR_peek_last_error()) == SSL_R_NOT_REPLACING_CERTIFICATE)
+        reason = "has the same type as the first key: use one of RSA and one of ECDSA";
     if (!is_accepted)
         r = file_error(key_file, -EINVAL, reason ? reason : "unknown format");
     ERR_clear_error();
@@ -281,43 +283,38 @@ int net_tls_crl_load(void *ctx, const char *path, char out_error[NET_TLS_ERROR_M
 
 /* ---- problems of certificates that can be loaded ---- */
 
-static void put_date(struct buf *out, const ASN1_TIME *t)
+/* The receiver of warnings. */
+struct warner {
+    net_tls_warning_fn *fn;
+    void *arg;
+};
+
+static int64_t seconds_of(const ASN1_TIME *t)
 {
     struct tm tm = {0};
-    char text[32] = "?";
-    if (ASN1_TIME_to_tm(t, &tm) == 1)
-        (void)strftime(text, sizeof text, "%Y-%m-%d %H:%M UTC", &tm);
-    buf_put_str(out, str_of(text));
+    return ASN1_TIME_to_tm(t, &tm) == 1 ? (int64_t)timegm(&tm) : 0;
 }
 
-/* Seconds between two times; NULL means now.  The result is limited for distant times. */
-static int64_t seconds_between(const ASN1_TIME *from, const ASN1_TIME *to)
+/* Reports "SUBJECT EVENT DATE CONSEQUENCE" for a span of time. */
+static void warn_date(const struct warner *w, const int64_t span[2], const char *subject,
+                      const char *event, time_t date, const char *consequence)
 {
-    int days = 0, secs = 0;
-    (void)ASN1_TIME_diff(&days, &secs, from, to);
-    return (int64_t)days * 86400 + secs;
+    struct tm tm = {0};
+    char text[256], day[32] = "?";
+    if (gmtime_r(&date, &tm))
+        (void)strftime(day, sizeof day, "%Y-%m-%d %H:%M UTC", &tm);
+    snprintf(text, sizeof text, "%s %s %s%s", subject, event, day, consequence);
+    w->fn(w->arg, span[0], span[1], text);
 }
 
-/* True when at most a third of the lifetime, and at most SOON_SEC, is left. */
-static bool expires_soon(const ASN1_TIME *from, const ASN1_TIME *to)
+/* The warning begins when at most a third of the lifetime, and at most SOON_SEC, is left. */
+static void warn_lifetime(const struct warner *w, const char *subject, int64_t from, int64_t to,
+                          const char *consequence)
 {
-    int64_t third = seconds_between(from, to) / 3;
-    return seconds_between(NULL, to) <= (third < SOON_SEC ? third : SOON_SEC);
-}
-
-static void warn_dates(const X509 *x, int number, struct buf *out)
-{
-    const ASN1_TIME *from = X509_get0_notBefore(x), *to = X509_get0_notAfter(x);
-    int64_t left = seconds_between(NULL, to);
-    bool is_not_yet_valid = seconds_between(NULL, from) > 0;
-    if (!is_not_yet_valid && !expires_soon(from, to))
-        return;
-    buf_printf(out, "certificate %d of the file %s ", number,
-               is_not_yet_valid ? "is not valid before"
-               : left <= 0      ? "expired on"
-                                : "expires on");
-    put_date(out, is_not_yet_valid ? from : to);
-    buf_put_u8(out, '\n');
+    int64_t third = (to - from) / 3, soon = to - (third < SOON_SEC ? third : SOON_SEC);
+    warn_date(w, (int64_t[]){0, from}, subject, "is not valid before", from, "");
+    warn_date(w, (int64_t[]){soon, to}, subject, "expires on", to, consequence);
+    warn_date(w, (int64_t[]){to, INT64_MAX}, subject, "expired on", to, consequence);
 }
 
 /* Returns whether the issuer of the last certificate is missing.  Certificates of public CAs
@@ -342,74 +339,72 @@ static bool is_issuer_missing(X509 *last)
 }
 
 /* Warns when the certificates of a file are expired, in the wrong order or incomplete. */
-static void warn_chain(STACK_OF(X509) * chain, struct buf *out)
+static void warn_chain(const struct warner *w, STACK_OF(X509) * chain)
 {
+    char text[200];
     int count = sk_X509_num(chain);
-    for (int i = 0; i < count; i++)
-        warn_dates(sk_X509_value(chain, i), i + 1, out);
-    for (int i = 1; i < count; i++)
-        if (X509_check_issued(sk_X509_value(chain, i), sk_X509_value(chain, i - 1)) != X509_V_OK) {
-            buf_printf(out,
-                       "certificate %d of the file is not the issuer of certificate %d: put each "
-                       "issuer behind what it has issued\n",
-                       i + 1, i);
-            return;
-        }
-    if (count && is_issuer_missing(sk_X509_value(chain, count - 1)))
-        buf_printf(
-            out,
-            "the certificate that issued certificate %d of the file is missing: clients may refuse "
-            "the connection; add it at the end\n",
-            count);
+    for (int i = 0; i < count; i++) {
+        const X509 *x = sk_X509_value(chain, i);
+        snprintf(text, sizeof text, "certificate %d of the file", i + 1);
+        warn_lifetime(w, text, seconds_of(X509_get0_notBefore(x)),
+                      seconds_of(X509_get0_notAfter(x)), "");
+    }
+    text[0] = 0;
+    for (int i = 1; i < count && !text[0]; i++)
+        if (X509_check_issued(sk_X509_value(chain, i), sk_X509_value(chain, i - 1)) != X509_V_OK)
+            snprintf(text, sizeof text,
+                     "certificate %d of the file is not the issuer of certificate %d: put each "
+                     "issuer behind what it has issued",
+                     i + 1, i);
+    if (!text[0] && count && is_issuer_missing(sk_X509_value(chain, count - 1)))
+        snprintf(text, sizeof text,
+                 "the certificate that issued certificate %d of the file is missing: clients may "
+                 "refuse the connection; add it at the end",
+                 count);
+    if (text[0])
+        w->fn(w->arg, 0, INT64_MAX, text);
 }
 
-uint64_t net_tls_file_expires(const char *cert)
+static uint64_t earlier(uint64_t earliest, const ASN1_TIME *t)
+{
+    int64_t at = t ? seconds_of(t) : 0;
+    return at > 0 && (earliest == 0 || (uint64_t)at < earliest) ? (uint64_t)at : earliest;
+}
+
+uint64_t net_tls_file_expires(const char *path)
 {
     char error[NET_TLS_ERROR_MAX];
-    struct pem p = {.what = "certificate", .path = cert, .error = error};
-    STACK_OF(X509) *chain = NULL;
-    ASN1_TIME *epoch = ASN1_TIME_set(NULL, 0);
+    struct pem p = {.what = "certificate", .path = path, .error = error};
+    STACK_OF(X509_INFO) *objects = NULL;
     uint64_t earliest = 0;
-    must(epoch != NULL);
-    if (pem_open(&p) == 0 && read_certificates(&p, &chain) == 0)
-        for (int i = 0; i < sk_X509_num(chain); i++) {
-            int64_t at = seconds_between(epoch, X509_get0_notAfter(sk_X509_value(chain, i)));
-            if (at > 0 && (earliest == 0 || (uint64_t)at < earliest))
-                earliest = (uint64_t)at;
+    if (read_objects(&p, &objects) == 0)
+        for (int i = 0; i < sk_X509_INFO_num(objects); i++) {
+            const X509_INFO *o = sk_X509_INFO_value(objects, i);
+            earliest = earlier(earliest, o->x509 ? X509_get0_notAfter(o->x509) : NULL);
+            earliest = earlier(earliest, o->crl ? X509_CRL_get0_nextUpdate(o->crl) : NULL);
         }
-    sk_X509_pop_free(chain, X509_free);
+    sk_X509_INFO_pop_free(objects, X509_INFO_free);
     pem_close(&p);
-    ASN1_TIME_free(epoch);
     return earliest;
 }
 
-void net_tls_file_warnings(const char *cert, struct buf *out)
+void net_tls_file_warnings(const char *path, net_tls_warning_fn *fn, void *arg)
 {
     char error[NET_TLS_ERROR_MAX];
-    struct pem p = {.what = "certificate", .path = cert, .error = error};
-    STACK_OF(X509) *chain = NULL;
-    if (pem_open(&p) == 0 && read_certificates(&p, &chain) == 0)
-        warn_chain(chain, out);
-    sk_X509_pop_free(chain, X509_free);
-    pem_close(&p);
-}
-
-void net_tls_crl_warnings(const char *path, struct buf *out)
-{
-    char error[NET_TLS_ERROR_MAX];
-    struct pem p = {.what = "CRL file", .path = path, .error = error};
+    const struct warner w = {fn, arg};
+    struct pem p = {.what = "certificate", .path = path, .error = error};
     STACK_OF(X509_INFO) *objects = NULL;
-    if (read_objects(&p, &objects) == 0)
-        for (int i = 0; i < sk_X509_INFO_num(objects); i++) {
-            const X509_CRL *crl = sk_X509_INFO_value(objects, i)->crl;
-            const ASN1_TIME *next = crl ? X509_CRL_get0_nextUpdate(crl) : NULL;
-            if (!next || !expires_soon(X509_CRL_get0_lastUpdate(crl), next))
-                continue;
-            buf_printf(out, "the revocation list %s ",
-                       seconds_between(NULL, next) <= 0 ? "expired on" : "expires on");
-            put_date(out, next);
-            buf_printf(out, ": without a new one, the certificates of its issuer are refused\n");
-        }
+    STACK_OF(X509) *chain = NULL;
+    if (read_objects(&p, &objects) == 0 && read_certificates(&p, &chain) == 0)
+        warn_chain(&w, chain);
+    for (int i = 0; i < sk_X509_INFO_num(objects); i++) {
+        const X509_CRL *crl = sk_X509_INFO_value(objects, i)->crl;
+        if (crl && X509_CRL_get0_nextUpdate(crl))
+            warn_lifetime(&w, "the revocation list", seconds_of(X509_CRL_get0_lastUpdate(crl)),
+                          seconds_of(X509_CRL_get0_nextUpdate(crl)),
+                          ": without a new one, the certificates of its issuer are refused");
+    }
+    sk_X509_pop_free(chain, X509_free);
     sk_X509_INFO_pop_free(objects, X509_INFO_free);
     pem_close(&p);
 }

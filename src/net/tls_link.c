@@ -75,6 +75,7 @@ struct net_tls_link *net_tls_link_free(struct net_tls_link *k)
 {
     if (!k)
         return NULL;
+    net_tls_resume_release(k->ssl);
     SSL_free(k->ssl);
     net_tls_unref(k->tls);
     mem_free(k->identity);
@@ -289,6 +290,5 @@ bool net_tls_link_identity(struct net_tls_link *k, struct net_stream_identity *o
 
 bool net_tls_link_is_revoked(const struct net_tls_link *k)
 {
-    X509 *x = SSL_get0_peer_certificate(k->ssl);
-    return x && net_tls_is_revoked(k->tls, x);
+    return net_tls_is_revoked(k->tls, net_tls_resume_chain(k->ssl));
 }

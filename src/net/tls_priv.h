@@ -47,9 +47,19 @@ bool net_tls_link_has_pending(const struct net_tls_link *k);
 /* tls.c: a new SSL object of OpenSSL with the current certificates. */
 void *net_tls_ssl_new(struct net_tls *t) must_use;
 bool net_tls_is_server(const struct net_tls *t);
-/* True when the current revocation list has this certificate, an X509. */
-bool net_tls_is_revoked(struct net_tls *t, void *certificate);
+/* True when the current revocation list has a certificate of this chain, a STACK_OF(X509). */
+bool net_tls_is_revoked(struct net_tls *t, void *chain);
 bool net_tls_checks_name(const struct net_tls *t);
+
+/* tls_resume.c: the sessions of a server; they outlive its reloads. */
+struct net_tls_resume *net_tls_resume_new(struct net_tls_tickets *tickets) must_use;
+void net_tls_resume_free(struct net_tls_resume *r);
+/* Sets up an SSL_CTX whose verify mode is set. */
+void net_tls_resume_enable(struct net_tls_resume *r, void *ctx);
+/* The verified chain of the peer of an SSL object, also after a resumption; NULL: none. */
+void *net_tls_resume_chain(const void *ssl);
+/* Call it before the SSL object is freed. */
+void net_tls_resume_release(void *ssl);
 
 /* tls_file.c: loads a certificate with its chain and its key from PEM files into an SSL_CTX.
  * Returns 0, or -EINVAL, -ENOENT or -EACCES with one sentence in out_error. */

@@ -130,21 +130,30 @@ int node_admin_try(const struct node_conf *c, char error[NODE_ERROR_MAX])
     return r ? NODE_E_CONFIG : 0;
 }
 
-/* Reads the certificate, the files of the console and the tokens again. */
-int node_admin_reload(struct node *n, struct buf *report)
+int node_admin_reload_prepare(struct node *n, struct buf *report)
 {
     char why[API_ERROR_MAX > NET_TLS_ERROR_MAX ? API_ERROR_MAX : NET_TLS_ERROR_MAX];
-    if (n->api_tls && net_tls_reload(n->api_tls, why)) {
+    if (net_tls_reload_prepare(n->api_tls, why)) {
         buf_printf(report, "apiServerConfig.sslConfig: %s; the old certificate stays in use\n",
                    why);
         return NODE_E_CONFIG;
     }
-    if (n->api)
-        api_console_reload(n->api);
-    if (!n->api || api_tokens_reload(n->api, why) == 0)
+    if (!n->api || !n->conf->api_tokens[0] || api_tokens_check(n->conf->api_tokens, why) == 0)
         return 0;
     buf_printf(report, "%s; the old tokens stay in use\n", why);
     return NODE_E_CONFIG;
+}
+
+/* Also reads the files of the console again. */
+void node_admin_reload_finish(struct node *n, bool is_applied, struct buf *report)
+{
+    char why[API_ERROR_MAX];
+    net_tls_reload_finish(n->api_tls, is_applied);
+    if (!n->api || !is_applied)
+        return;
+    api_console_reload(n->api);
+    if (api_tokens_reload(n->api, why)) /* the file has changed since its check */
+        buf_printf(report, "%s; the old tokens stay in use\n", why);
 }
 
 void node_admin_close(struct node *n)

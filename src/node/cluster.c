@@ -303,41 +303,31 @@ static int gossip_keys_reread(const struct node *n, const struct node_conf *c,
     return 0;
 }
 
-/* Checks that the running cluster can take the new gossip keys.  Changes nothing. */
-int node_cluster_reload_try(const struct node *n, const struct node_conf *c, struct buf *report)
+int node_cluster_reload_prepare(struct node *n, const struct node_conf *c, struct buf *report)
 {
+    char why[NET_TLS_ERROR_MAX];
     struct cluster_host_key key[KEYS_MAX];
     size_t key_count;
     int r = n->cluster ? gossip_keys_reread(n, c, key, &key_count, report) : 0;
     explicit_bzero(key, sizeof key);
+    for (unsigned i = 0; r == 0 && i < countof(n->rpc_tls); i++)
+        if (net_tls_reload_prepare(n->rpc_tls[i], why) != 0) {
+            buf_printf(report, "rpcConfig.sslConfig: %s; the old certificate stays in use\n", why);
+            r = NODE_E_CONFIG;
+        }
     return r;
 }
 
-static int rpc_tls_reload(struct node *n, struct buf *report)
-{
-    char why[NET_TLS_ERROR_MAX];
-    for (unsigned i = 0; i < countof(n->rpc_tls); i++)
-        if (n->rpc_tls[i] != NULL && net_tls_reload(n->rpc_tls[i], why) != 0) {
-            buf_printf(report, "rpcConfig.sslConfig: %s; the old certificate stays in use\n", why);
-            return NODE_E_CONFIG;
-        }
-    return 0;
-}
-
-/* Reads the gossip keys and the certificates for links between nodes again. */
-int node_cluster_reload(struct node *n, const struct node_conf *c, struct buf *report)
+void node_cluster_reload_finish(struct node *n, const struct node_conf *c, bool is_applied,
+                                struct buf *report)
 {
     struct cluster_host_key key[KEYS_MAX];
     size_t key_count;
-    if (n->cluster == NULL)
-        return 0;
-    int r = gossip_keys_reread(n, c, key, &key_count, report);
-    if (r == 0)
-        r = rpc_tls_reload(n, report);
-    if (r == 0)
+    for (unsigned i = 0; i < countof(n->rpc_tls); i++)
+        net_tls_reload_finish(n->rpc_tls[i], is_applied);
+    if (is_applied && n->cluster && gossip_keys_reread(n, c, key, &key_count, report) == 0)
         cluster_keys_set(n->cluster, key, key_count);
     explicit_bzero(key, sizeof key);
-    return r;
 }
 
 void node_cluster_announce_ready(struct node *n)

@@ -384,12 +384,11 @@ static void check_no_tls(struct node_conf *c, const struct node_conf_listener *l
     const struct {
         const char *key;
         bool is_given;
-    } tls_key[] = {{"certFile", l->cert[0]},
-                   {"keyFile", l->key[0]},
-                   {"trustCertsFile", l->ca[0]},
-                   {"crlFile", l->crl[0]},
-                   {"clientAuth", strcmp(l->client_auth, "NONE") != 0},
-                   {"serverNames", l->sni[0]}};
+    } tls_key[] = {
+        {"certFile", l->cert[0]},        {"keyFile", l->key[0]},
+        {"altCertFile", l->alt_cert[0]}, {"trustCertsFile", l->ca[0]},
+        {"crlFile", l->crl[0]},          {"clientAuth", strcmp(l->client_auth, "NONE") != 0},
+        {"serverNames", l->sni[0]}};
     for (size_t i = 0; i < countof(tls_key); i++)
         if (tls_key[i].is_given)
             node_conf_error(c, l->origin, "%s is given, but kind is \"%s\": use tls or wss",
@@ -420,6 +419,8 @@ static void check_listener(struct node_conf *c, const struct node_conf_listener 
                         l->path);
     check_file_readable(c, l->origin, "certFile", l->cert);
     check_file_readable(c, l->origin, "keyFile", l->key);
+    if (!l->alt_cert[0] != !l->alt_key[0])
+        node_conf_error(c, l->origin, "altCertFile and altKeyFile are needed together");
     check_file_readable(c, l->origin, "trustCertsFile", l->ca);
     check_file_readable(c, l->origin, "crlFile", l->crl);
     if (strcmp(l->client_auth, "NONE") != 0 && !l->ca[0])

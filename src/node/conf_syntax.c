@@ -173,7 +173,7 @@ static bool parse_entries(struct parser *p, const char *open)
         for (size_t i = 0; is_valid && i < count; i++)
             if (str_eq(name[i], name[count]))
                 is_valid =
-                    FAIL(p, name[count].p, "duplicate setting name \"%.*s\"", STR_ARG(name[i]));
+                    FAIL(p, name[count].p, "duplicate setting name at \"%.*s\"", STR_ARG(name[i]));
         is_valid = is_valid && parse_value(p);
         (void)take(p, ";,");
     }

@@ -157,6 +157,7 @@ static void on_health_timer(void *arg, usec_t now)
     struct buf reasons = {0};
     health_flags_update(n, now);
     node_warnings_check(n, now);
+    node_tickets_update(n, now);
     cluster_time_save(n->time);
     node_address_publish(n);
     node_format_update(n, now);

@@ -61,8 +61,8 @@ static bool parse_server_name(char *text, struct net_tls_name *out)
     return true;
 }
 
-static int listener_tls_new(const struct node_conf_listener *l, char error[NODE_ERROR_MAX],
-                            struct net_tls **out)
+static int listener_tls_new(const struct node *n, const struct node_conf_listener *l,
+                            char error[NODE_ERROR_MAX], struct net_tls **out)
 {
     struct net_tls_name name[SERVER_NAMES_MAX];
     char *text[SERVER_NAMES_MAX], why[NET_TLS_ERROR_MAX] = "";
@@ -82,6 +82,8 @@ static int listener_tls_new(const struct node_conf_listener *l, char error[NODE_
         .is_server = true,
         .cert_file = l->cert,
         .key_file = l->key,
+        .alt_cert_file = null_if_empty(l->alt_cert),
+        .alt_key_file = l->alt_key,
         .ca_file = null_if_empty(l->ca),
         .crl_file = null_if_empty(l->crl),
         .verify = strcmp(l->client_auth, "REQUIRE") == 0    ? NET_TLS_VERIFY_REQUIRED
@@ -92,6 +94,7 @@ static int listener_tls_new(const struct node_conf_listener *l, char error[NODE_
         .alpn = strcmp(l->kind, "tls") == 0 ? "mqtt" : "http/1.1",
         .name = name,
         .name_count = count,
+        .tickets = n->tickets,
     };
     if (r == 0)
         r = net_tls_new(&conf, why, out);
@@ -125,7 +128,7 @@ static int listener_add(struct node *n, const struct node_conf *c,
                         const struct node_conf_listener *l, char error[NODE_ERROR_MAX])
 {
     struct net_tls *tls = NULL;
-    int r = is_tls(l) ? listener_tls_new(l, error, &tls) : 0;
+    int r = is_tls(l) ? listener_tls_new(n, l, error, &tls) : 0;
     if (r)
         return r;
     n->listener =
@@ -165,16 +168,10 @@ void node_listeners_free(struct node *n)
     n->listener = mem_free(n->listener);
 }
 
-int node_listeners_reload_tls(struct node *n, struct buf *report)
+void node_listeners_reload_finish(struct node *n, bool is_applied)
 {
-    char why[NET_TLS_ERROR_MAX];
     for (size_t i = 0; i < n->listener_count; i++)
-        if (n->listener[i].tls && net_tls_reload(n->listener[i].tls, why)) {
-            buf_printf(report, "%s: %s; the old certificates stay in use\n", n->listener[i].origin,
-                       why);
-            return NODE_E_CONFIG;
-        }
-    return 0;
+        net_tls_reload_finish(n->listener[i].tls, is_applied);
 }
 
 /* Returns the socket that systemd passed under this name (empty: the first one), or -1. */
@@ -314,84 +311,108 @@ int node_listen(struct node *n, const struct node_params *params, char error[NOD
 
 /* ---- reload ---- */
 
-static struct node_listener *listener_find(struct node *n, const char *text)
+/* Returns the entry with the settings of l, or NULL. */
+static struct node_listener *listener_find(struct node *n, const struct node_conf *c,
+                                           const struct node_conf_listener *l)
 {
-    for (size_t i = 0; i < n->listener_count; i++)
-        if (strcmp(n->listener[i].settings_text, text) == 0)
-            return &n->listener[i];
-    return NULL;
+    char *text = listener_settings_text(c, l);
+    size_t i = 0;
+    while (i < n->listener_count && strcmp(n->listener[i].settings_text, text) != 0)
+        i++;
+    mem_free(text);
+    return i < n->listener_count ? &n->listener[i] : NULL;
 }
 
-/* True when a listener that is about to be closed uses the address. */
-static bool replaces_closing_listener(const struct node *n, const struct node_conf_listener *l)
+/* True for the same path, or for the same port: *:1883 cannot be opened beside 127.0.0.1:1883. */
+static bool addresses_may_conflict(const char *a, const char *b)
 {
-    for (size_t i = 0; i < n->listener_count; i++)
-        if (!n->listener[i].is_wanted && n->listener[i].broker_index != SIZE_MAX &&
-            strcmp(n->listener[i].address, l->address) == 0)
-            return true;
-    return false;
+    struct str host;
+    uint16_t a_port, b_port;
+    if (net_address_split(str_of(a), &host, &a_port) ||
+        net_address_split(str_of(b), &host, &b_port))
+        return strcmp(a, b) == 0;
+    return a_port == b_port;
 }
 
-/* Opens the new listeners of c.  A listener that takes the address of an old one is opened only in
- * the second call (is_after_close). */
-static int open_added_listeners(struct node *n, const struct node_conf *c, bool is_after_close,
-                                char error[NODE_ERROR_MAX])
+static void listener_close(struct node *n, struct node_listener *entry)
+{
+    if (entry->broker_index == SIZE_MAX)
+        return;
+    broker_listen_stop(n->broker, entry->broker_index);
+    entry->broker_index = SIZE_MAX;
+    log_line(n->log, LOG_LEVEL_NOTICE, "node.listen.stop", "no longer listening on %s",
+             entry->address);
+}
+
+/* Opens the listeners of c that are not open.  Closes an unwanted one only if it is in the way. */
+static int open_missing_listeners(struct node *n, const struct node_conf *c,
+                                  char error[NODE_ERROR_MAX])
 {
     int r = 0;
     for (size_t i = 0; i < c->listener_count && r == 0; i++) {
         const struct node_conf_listener *l = &c->listener[i];
-        char *text = listener_settings_text(c, l);
-        struct node_listener *entry = listener_find(n, text);
-        mem_free(text);
-        if (entry->broker_index == SIZE_MAX && (is_after_close || !replaces_closing_listener(n, l)))
-            r = listener_open(n, c, l, entry, NULL, error);
+        struct node_listener *entry = listener_find(n, c, l);
+        if (!entry || entry->broker_index != SIZE_MAX)
+            continue;
+        /* a socket of systemd could not be opened again */
+        for (size_t j = 0; j < n->listener_count && strcmp(l->kind, "systemd") != 0; j++)
+            if (!n->listener[j].is_wanted &&
+                addresses_may_conflict(n->listener[j].address, l->address))
+                listener_close(n, &n->listener[j]);
+        if (!broker_tenant_find(n->broker, str_of(l->tenant)))
+            node_tenants_add_new(n, c);
+        r = listener_open(n, c, l, entry, NULL, error);
     }
     return r;
 }
 
-/* Closes the listeners from index `from` on whose is_wanted has this value. */
-static void close_listeners(struct node *n, bool is_wanted, size_t from)
+/* Marks the entries that c has, adds the missing ones, and reads all their certificates. */
+static int listeners_prepare_reload(struct node *n, const struct node_conf *c,
+                                    char error[NODE_ERROR_MAX])
 {
-    for (size_t i = n->listener_count; i-- > from;) {
-        struct node_listener *entry = &n->listener[i];
-        if (entry->is_wanted != is_wanted)
-            continue;
-        if (entry->broker_index != SIZE_MAX) {
-            broker_listen_stop(n->broker, entry->broker_index);
-            log_line(n->log, LOG_LEVEL_NOTICE, "node.listen.stop", "no longer listening on %s",
-                     entry->address);
-        }
-        listener_remove(n, i);
-    }
-}
-
-/* Opens the new listeners before it closes the old ones, so that a failure can be undone. */
-int node_listen_reload(struct node *n, struct node_conf *c, struct buf *report)
-{
-    char error[NODE_ERROR_MAX];
-    size_t old_count = n->listener_count;
+    char why[NET_TLS_ERROR_MAX];
     int r = 0;
-    for (size_t i = 0; i < old_count; i++)
+    for (size_t i = 0; i < n->listener_count; i++)
         n->listener[i].is_wanted = false;
     for (size_t i = 0; i < c->listener_count && r == 0; i++) {
-        char *text = listener_settings_text(c, &c->listener[i]);
-        struct node_listener *entry = listener_find(n, text);
-        mem_free(text);
+        struct node_listener *entry = listener_find(n, c, &c->listener[i]);
+        if (entry && (r = net_tls_reload_prepare(entry->tls, why)) != 0)
+            snprintf(error, NODE_ERROR_MAX, "%s: %s", c->listener[i].origin, why);
         if (!entry && (r = listener_add(n, c, &c->listener[i], error)) == 0)
             entry = &n->listener[n->listener_count - 1];
         if (entry)
             entry->is_wanted = true;
     }
-    node_tenants_add_new(n, c);
-    if (r == 0)
-        r = open_added_listeners(n, c, false, error);
-    if (r) { /* close what was just opened; the other listeners are unchanged */
-        close_listeners(n, true, old_count);
+    return r;
+}
+
+/* Returns to the listeners of the running configuration, which are the first old_count entries. */
+static void listeners_restore(struct node *n, size_t old_count, struct buf *report)
+{
+    char error[NODE_ERROR_MAX];
+    while (n->listener_count > old_count) {
+        listener_close(n, &n->listener[n->listener_count - 1]);
+        listener_remove(n, n->listener_count - 1);
+    }
+    for (size_t i = 0; i < old_count; i++)
+        n->listener[i].is_wanted = true;
+    if (open_missing_listeners(n, n->conf, error))
+        buf_printf(report, "%s; this previous listener stays closed\n", error);
+}
+
+int node_listen_reload(struct node *n, struct node_conf *c, struct buf *report)
+{
+    char error[NODE_ERROR_MAX];
+    size_t old_count = n->listener_count;
+    if (listeners_prepare_reload(n, c, error) || open_missing_listeners(n, c, error)) {
         buf_printf(report, "%s; no listener has changed\n", error);
+        listeners_restore(n, old_count, report);
         return NODE_E_CONFIG;
     }
-    close_listeners(n, false, 0);
-    if (open_added_listeners(n, c, true, error))
-        buf_printf(report, "%s; the previous listener on this address is closed\n", error);
+    for (size_t i = n->listener_count; i-- > 0;)
+        if (!n->listener[i].is_wanted) {
+            listener_close(n, &n->listener[i]);
+            listener_remove(n, i);
+        }
     return 0;
 }

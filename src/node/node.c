@@ -13,6 +13,7 @@
 #include "cluster/time.h"
 #include "net/clock.h"
 #include "net/random.h"
+#include "net/tls_ticket.h"
 #include "net/worker.h"
 #include "node/node_priv.h"
 #include "stores/stores.h"
@@ -94,6 +95,7 @@ static int broker_and_stores_open(struct node *n, char error[NODE_ERROR_MAX])
         .reference_host = c->cluster_host,
         .auth_files = n->auth,
         .plugins = n->plugins,
+        .version = n->version,
         .sys_interval_tenant = c->sys_tenant,
         .durability = node_durability(c),
         .sys_interval_usec = (usec_t)c->sys_interval_seconds * USEC_SEC,
@@ -118,6 +120,7 @@ int node_new(const struct node_params *params, char out_error[NODE_ERROR_MAX],
     node_address_init(n);
     n->http = broker_http_new(n->log);
     node_jwks_init(n);
+    n->tickets = net_tls_tickets_new(net_clock_now());
     int r = node_listeners_prepare(n, out_error);
     n->plugins = broker_plugins_new(&(struct broker_plugins_conf){
         .loop_count = configured_loop_count(n->conf), .version = n->version, .log = n->log});
@@ -197,6 +200,7 @@ struct node *node_free(struct node *n)
     mem_free(n->loop);
     mem_free(n->heartbeat);
     net_grace_free(n->grace);
+    net_tls_tickets_free(n->tickets);
     node_data_close(n);
     node_warnings_deinit(n);
     node_conf_free(n->conf);
@@ -272,15 +276,14 @@ int node_reload(struct node *n, struct node_conf *conf, struct buf *report)
     struct broker_auth_files *auth = NULL;
     int r = reload_try(n, conf, report, &auth);
     if (r == 0)
-        r = node_cluster_reload_try(n, conf, report);
+        r = node_cluster_reload_prepare(n, conf, report);
     if (r == 0)
-        r = node_listeners_reload_tls(n, report);
-    if (r == 0)
-        r = node_admin_reload(n, report);
-    if (r == 0)
-        r = node_cluster_reload(n, conf, report);
+        r = node_admin_reload_prepare(n, report);
     if (r == 0)
         r = node_listen_reload(n, conf, report);
+    node_listeners_reload_finish(n, r == 0);
+    node_admin_reload_finish(n, r == 0, report);
+    node_cluster_reload_finish(n, conf, r == 0, report);
     node_reload_result_save(n, r != 0, buf_str(report));
     if (r) {
         broker_auth_files_unref(auth);
@@ -294,7 +297,9 @@ int node_reload(struct node *n, struct node_conf *conf, struct buf *report)
     n->auth = auth;
     node_jwks_configure(n, conf);
     node_tenants_put(n, conf);
-    node_conf_apply_reloadable(n->conf, conf, report);
+    n->restart_warnings.n = 0;
+    node_conf_apply_reloadable(n->conf, conf, &n->restart_warnings);
+    buf_put_str(report, buf_str(&n->restart_warnings));
     apply_limits(n);
     node_disk_budget_apply(n);
     node_conf_free(conf);

@@ -46,6 +46,7 @@ struct node {
     struct broker *broker;
     struct api *api; /* NULL: disabled */
     struct net_tls *api_tls;
+    struct net_tls_tickets *tickets; /* of all listeners */
     struct stores *stores;
     struct engine_dir *dir; /* NULL: no data directory */
     struct node_format format;
@@ -79,8 +80,9 @@ struct node {
     struct buf warnings;          /* about certificates, followed by value_warnings */
     struct buf reload_warning;    /* why the last reload was refused; empty: it was not */
     struct buf value_warnings;    /* about configured values */
-    struct buf certificate_files; /* "WHERE\tFILE" for each certificate or revocation list */
-    struct buf expiry_metrics;    /* when these files expire */
+    struct buf restart_warnings;  /* keys whose new value takes effect only with a restart */
+    struct buf certificate_schedule; /* present and future warnings about certificates */
+    struct buf expiry_metrics;       /* when certificates and revocation lists expire */
     usec_t warned_at;
     struct uuid uuid;
     uint64_t epoch; /* grows with each start; always 1 without a data directory */
@@ -124,9 +126,12 @@ void node_reload_result_save(struct node *n, bool is_refused, struct str report)
 /* Appends when each certificate expires, as metrics. */
 void node_certificates_metrics_put(const struct node *n, struct buf *out);
 void node_warnings_put(const struct node *n, struct buf *out);
-/* Checks the certificates again once a day. */
+/* Adds and removes warnings as time passes. */
 void node_warnings_check(struct node *n, usec_t now);
 void node_warnings_deinit(struct node *n);
+
+/* ticket.c: rotates the keys of TLS session tickets, and exchanges them with the other nodes. */
+void node_tickets_update(struct node *n, usec_t now);
 
 /* drain.c: drains the node before a stop, or while an operator takes it out of service. */
 void node_drain_init(struct node *n);
@@ -145,7 +150,8 @@ bool node_address_is_local(const struct net_address *a);
 /* listen.c: the TLS contexts and listeners of the configuration. */
 must_use int node_listeners_prepare(struct node *n, char error[NODE_ERROR_MAX]);
 void node_listeners_free(struct node *n);
-must_use int node_listeners_reload_tls(struct node *n, struct buf *report);
+/* Uses or discards the certificates that node_listen_reload has read. */
+void node_listeners_reload_finish(struct node *n, bool is_applied);
 /* Opens the listeners that c adds and closes those that it no longer has.  All other listeners and
  * all clients stay.  When a listener cannot be opened, nothing has changed. */
 must_use int node_listen_reload(struct node *n, struct node_conf *c, struct buf *report);
@@ -190,10 +196,11 @@ must_use int node_name_resolve(const char *key, const char *host, struct node_na
 /* cluster.c: membership and links; opened before the stores. */
 must_use int node_cluster_open(struct node *n, char error[NODE_ERROR_MAX]);
 must_use int node_cluster_try(const struct node_conf *c, char error[NODE_ERROR_MAX]);
-must_use int node_cluster_reload_try(const struct node *n, const struct node_conf *c,
-                                     struct buf *report);
-/* Reads keys and certificates again. */
-must_use int node_cluster_reload(struct node *n, const struct node_conf *c, struct buf *report);
+/* Checks the gossip keys and reads the certificates again, but does not use them yet. */
+must_use int node_cluster_reload_prepare(struct node *n, const struct node_conf *c,
+                                         struct buf *report);
+void node_cluster_reload_finish(struct node *n, const struct node_conf *c, bool is_applied,
+                                struct buf *report);
 void node_cluster_announce_ready(struct node *n); /* the node serves clients */
 /* Reports once that all ranges of this node serve, so a quorum is reachable. */
 void node_cluster_announce_serving(struct node *n);
@@ -212,7 +219,9 @@ must_use int node_admin_try(const struct node_conf *c, char error[NODE_ERROR_MAX
 void node_admin_close(struct node *n);
 /* True when the default unix socket is configured and its directory does not exist. */
 bool node_admin_is_socket_skipped(const struct node_conf *c);
-must_use int node_admin_reload(struct node *n, struct buf *report);
+/* Checks the tokens and reads the certificate again, but does not use them yet. */
+must_use int node_admin_reload_prepare(struct node *n, struct buf *report);
+void node_admin_reload_finish(struct node *n, bool is_applied, struct buf *report);
 
 /* Converts -errno to an enum node_outcome. */
 int node_outcome_from_errno(int r);

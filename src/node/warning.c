@@ -2,14 +2,15 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * An expired certificate does not prevent the start: other listeners can serve, and a reload can
- * replace the certificate. */
+ * replace the certificate.  The dates are read together with the certificates, so a file that was
+ * replaced without a reload does not end a warning. */
 #include <sys/stat.h>
 
 #include "codec/json.h"
 #include "net/clock.h"
 #include "node/node_priv.h"
 
-#define CHECK_USEC (USEC_SEC * 3600 * 24) /* interval between checks of the certificates */
+#define LOG_USEC (USEC_SEC * 3600 * 24) /* the log repeats the warnings at this interval */
 
 /* ---- certificates, as lines "WHERE\tFILE" ---- */
 
@@ -32,6 +33,7 @@ static void certificate_list_build(const struct node_conf *c, struct buf *list)
 {
     for (size_t i = 0; i < c->listener_count; i++) {
         certificate_list_add(list, c->listener[i].origin, str_of(c->listener[i].cert));
+        certificate_list_add(list, c->listener[i].origin, str_of(c->listener[i].alt_cert));
         certificate_list_add(list, c->listener[i].origin, str_of(c->listener[i].crl));
         certificate_list_add_server_names(list, &c->listener[i]);
     }
@@ -41,27 +43,40 @@ static void certificate_list_build(const struct node_conf *c, struct buf *list)
         certificate_list_add(list, "rpcConfig.sslConfig", str_of(c->rpc_cert));
 }
 
-static void check_certificate_file(struct str where, struct str path, struct buf *warnings)
+/* A file whose warnings are added to a schedule: lines "FROM UNTIL TEXT", in seconds since 1970. */
+struct scheduled_file {
+    struct str where;
+    char path[1024];
+    struct buf *schedule;
+};
+
+static void schedule_add(void *arg, int64_t from, int64_t until, const char *text)
 {
-    char file[1024];
-    struct buf found = {0};
-    struct str rest, line;
-    (void)str_copy(file, sizeof file, path);
-    net_tls_file_warnings(file, &found);
-    net_tls_crl_warnings(file, &found);
-    rest = buf_str(&found);
-    while (rest.n && str_next(&rest, '\n', &line))
-        if (line.n)
-            buf_printf(warnings, "%.*s: file \"%s\": %.*s\n", STR_ARG(where), file, STR_ARG(line));
-    buf_deinit(&found);
+    const struct scheduled_file *f = arg;
+    buf_printf(f->schedule, "%lld %lld %.*s: file \"%s\": %s\n", (long long)from, (long long)until,
+               STR_ARG(f->where), f->path, text);
 }
 
-static void check_certificates(struct str list, struct buf *warnings)
+static void schedule_build(struct str list, struct buf *schedule)
 {
-    struct str line, where;
+    struct scheduled_file f = {.schedule = schedule};
+    struct str line;
     while (list.n && str_next(&list, '\n', &line))
-        if (str_next(&line, '\t', &where) && line.p)
-            check_certificate_file(where, line, warnings);
+        if (str_next(&line, '\t', &f.where) && line.p) {
+            (void)str_copy(f.path, sizeof f.path, line);
+            net_tls_file_warnings(f.path, schedule_add, &f);
+        }
+}
+
+/* Appends the warnings that apply now. */
+static void schedule_put_current(struct str schedule, struct buf *warnings)
+{
+    uint64_t now = net_clock_wall() / USEC_SEC, from, until;
+    struct str line, word;
+    while (schedule.n && str_next(&schedule, '\n', &line))
+        if (str_next(&line, ' ', &word) && str_to_u64(word, &from) && str_next(&line, ' ', &word) &&
+            str_to_u64(word, &until) && from <= now && now < until)
+            buf_printf(warnings, "%.*s\n", STR_ARG(line));
 }
 
 /* ---- settings ---- */
@@ -110,10 +125,12 @@ static void check_values(const struct node_conf *c, struct buf *warnings)
 
 void node_conf_warnings(const struct node_conf *c, struct buf *warnings)
 {
-    struct buf list = {0};
+    struct buf list = {0}, schedule = {0};
     certificate_list_build(c, &list);
     check_values(c, warnings);
-    check_certificates(buf_str(&list), warnings);
+    schedule_build(buf_str(&list), &schedule);
+    schedule_put_current(buf_str(&schedule), warnings);
+    buf_deinit(&schedule);
     buf_deinit(&list);
 }
 
@@ -125,7 +142,7 @@ static void expiry_metrics_put(struct str list, struct buf *out)
     static const char name[] = "bilrost_certificate_expires_timestamp_seconds";
     struct str line, where;
     buf_printf(out,
-               "# HELP %s when a certificate file of the configuration expires, since 1970\n"
+               "# HELP %s when a certificate or CRL file of the configuration expires, since 1970\n"
                "# TYPE %s gauge\n",
                name, name);
     while (list.n && str_next(&list, '\n', &line)) {
@@ -136,9 +153,10 @@ static void expiry_metrics_put(struct str list, struct buf *out)
         codec_json_put(&label, line); /* labels escape quotes and backslashes in the same way */
         bool is_listed = memmem(out->p, out->n, label.p, label.n) != NULL;
         (void)str_copy(file, sizeof file, line);
-        if (!is_listed)
+        uint64_t expires = is_listed ? 0 : net_tls_file_expires(file);
+        if (expires)
             buf_printf(out, "%s{file=%.*s} %llu\n", name, STR_ARG(buf_str(&label)),
-                       (unsigned long long)net_tls_file_expires(file));
+                       (unsigned long long)expires);
         buf_deinit(&label);
     }
 }
@@ -148,43 +166,46 @@ void node_certificates_metrics_put(const struct node *n, struct buf *out)
     buf_put_str(out, buf_str(&n->expiry_metrics));
 }
 
-/* Checks the certificates again, rebuilds the warnings and expiry metrics, and logs the
- * warnings. */
-static void warnings_refresh(struct node *n)
+/* Rebuilds the warnings.  Logs them if they have changed or if is_due. */
+static void warnings_refresh(struct node *n, bool is_due)
 {
     struct buf all = {0};
     struct str rest, line;
-    check_certificates(buf_str(&n->certificate_files), &all);
+    schedule_put_current(buf_str(&n->certificate_schedule), &all);
     buf_put_str(&all, buf_str(&n->value_warnings));
+    is_due = is_due || !str_eq(buf_str(&all), buf_str(&n->warnings));
+    buf_deinit(&n->warnings);
+    n->warnings = all;
+    if (!is_due)
+        return;
     rest = buf_str(&all);
     while (rest.n && str_next(&rest, '\n', &line))
         if (line.n)
             log_line(n->log, LOG_LEVEL_WARN, "node.warning", "%.*s", STR_ARG(line));
-    buf_deinit(&n->warnings);
-    n->warnings = all;
-    n->expiry_metrics.n = 0;
-    expiry_metrics_put(buf_str(&n->certificate_files), &n->expiry_metrics);
     n->warned_at = net_clock_now();
 }
 
 void node_warnings_update(struct node *n, const struct node_conf *c)
 {
-    n->certificate_files.n = n->value_warnings.n = 0;
-    certificate_list_build(c, &n->certificate_files);
+    struct buf list = {0};
+    n->certificate_schedule.n = n->value_warnings.n = n->expiry_metrics.n = 0;
+    certificate_list_build(c, &list);
+    schedule_build(buf_str(&list), &n->certificate_schedule);
+    expiry_metrics_put(buf_str(&list), &n->expiry_metrics);
+    buf_deinit(&list);
     check_values(c, &n->value_warnings);
-    warnings_refresh(n);
+    warnings_refresh(n, /*is_due=*/true);
 }
 
 void node_warnings_check(struct node *n, usec_t now)
 {
-    if (usec_until(n->warned_at, now) >= CHECK_USEC)
-        warnings_refresh(n);
+    warnings_refresh(n, /*is_due=*/usec_until(n->warned_at, now) >= LOG_USEC);
 }
 
 void node_warnings_deinit(struct node *n)
 {
-    struct buf *all[] = {&n->warnings, &n->reload_warning, &n->certificate_files,
-                         &n->value_warnings, &n->expiry_metrics};
+    struct buf *all[] = {&n->warnings,         &n->reload_warning, &n->certificate_schedule,
+                         &n->restart_warnings, &n->value_warnings, &n->expiry_metrics};
     for (size_t i = 0; i < countof(all); i++)
         buf_deinit(all[i]);
 }
@@ -205,6 +226,7 @@ void node_reload_result_save(struct node *n, bool is_refused, struct str report)
 void node_warnings_put(const struct node *n, struct buf *out)
 {
     buf_put_str(out, buf_str(&n->reload_warning));
+    buf_put_str(out, buf_str(&n->restart_warnings));
     buf_put_str(out, buf_str(&n->warnings));
     broker_http_warnings_put(n->http, out);
     node_jwks_warnings_put(n, out);

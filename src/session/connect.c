@@ -292,6 +292,9 @@ static uint8_t will_check(const struct session *s, const struct codec_mqtt_will 
         codec_topic_name_check(will->response_topic, NULL) == CODEC_TOPIC_E_INVALID)
         return RC(PROTOCOL_ERROR);
     *out_cause = SESSION_END_INVALID_TOPIC;
+    *why = codec_topic_unsupported(will->topic);
+    if (*why != NULL)
+        return RC(TOPIC_NAME_INVALID);
     int r = codec_topic_name_check(will->topic, &limits);
     *why = r == CODEC_TOPIC_E_LIMIT ? SESSION_TOPIC_TOO_LONG : "will topic";
     return r != 0 ? RC(TOPIC_NAME_INVALID) : 0;

@@ -313,17 +313,18 @@ static void refuse_publish(struct session *s, const struct codec_mqtt_publish *p
         ack_without_routing(s, p, reason, why, out);
 }
 
-/* Refuses a valid topic that exceeds a limit of the tenant. The connection stays open, as the
+/* Refuses a valid topic that exceeds a limit of the tenant or is reserved. The connection stays open, as the
  * client would otherwise reconnect and send the same message again. MQTT 3 has no code for this and
  * gets the answer for a missing permission [MQTT-3.3.5-2]. */
 static void refuse_topic(struct session *s, const struct codec_mqtt_publish *p,
                          struct session_out *out)
 {
-    session_note(out, SESSION_NOTE_INVALID_TOPIC, p->topic, NULL);
+    const char *why = codec_topic_unsupported(p->topic);
+    session_note(out, SESSION_NOTE_INVALID_TOPIC, p->topic, why);
     if (p->qos > 0)
         ack_without_routing(
             s, p, s->version == CODEC_MQTT_V5 ? RC(TOPIC_NAME_INVALID) : RC(NOT_AUTHORIZED),
-            SESSION_TOPIC_TOO_LONG, out);
+            why ? why : SESSION_TOPIC_TOO_LONG, out);
 }
 
 /* Refuses a payload that exceeds the limit of the tenant, although the packet is within the Maximum
@@ -399,7 +400,7 @@ static bool check_topic(struct session *s, const struct codec_mqtt_publish *p,
                           "MQTT-3.3.2-1: topic");
         return false;
     }
-    if (unlikely(r == CODEC_TOPIC_E_LIMIT)) {
+    if (unlikely(r == CODEC_TOPIC_E_LIMIT || (r == 0 && codec_topic_unsupported(p->topic)))) {
         refuse_topic(s, p, out);
         return false;
     }

@@ -132,10 +132,10 @@ static bool is_ready(const struct session *s)
     return false;
 }
 
-/* Restarts the keep alive time after the host has paused reading from the client. */
-void session_keep_alive_restart(struct session *s, usec_t now)
+void session_keep_alive_restart(struct session *s, usec_t at)
 {
-    s->last_packet_at = now;
+    if (at > s->last_packet_at)
+        s->last_packet_at = at;
 }
 
 bool session_is_ready(const struct session *s)

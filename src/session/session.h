@@ -343,9 +343,9 @@ void session_budget_set(struct session *s, struct budget *budget, uint32_t queue
  * too. */
 usec_t session_deadline(const struct session *s);
 
-/* The host has not read from the client for a while. The keep alive time begins again, as the
- * silence is not the fault of the client. A session that is not ready does this itself. */
-void session_keep_alive_restart(struct session *s, usec_t now);
+/* The client was not idle at this time: a part of a packet arrived, or the host did not read. The
+ * keep alive time begins again then. A session that is not ready does this itself. */
+void session_keep_alive_restart(struct session *s, usec_t at);
 
 /* Checks every invariant of README.md. */
 void session_check(const struct session *s);

@@ -41,6 +41,8 @@ static uint8_t filter_check(const struct session *s, unsigned type, const struct
         return RC(TOPIC_FILTER_INVALID);
     if (type == CODEC_MQTT_UNSUBSCRIBE)
         return SESSION_SUB_PERFORM;
+    if (codec_topic_unsupported(sub->filter.filter))
+        return RC(TOPIC_FILTER_INVALID);
     if (is_shared && !settings->shared_subscription_enabled)
         return RC(SHARED_SUBSCRIPTIONS_NOT_SUPPORTED);
     if (sub->filter.has_wildcard && !settings->wildcard_subscription_enabled)
@@ -76,7 +78,8 @@ static int64_t parse_filters(struct session *s, unsigned type,
             return -1;
         }
         if (sub->reason == RC(TOPIC_FILTER_INVALID))
-            session_note(out, SESSION_NOTE_INVALID_TOPIC_FILTER, in.filter, NULL);
+            session_note(out, SESSION_NOTE_INVALID_TOPIC_FILTER, in.filter,
+                         codec_topic_unsupported(sub->filter.filter));
         if (type == CODEC_MQTT_SUBSCRIBE && accepted == count_max &&
             sub->reason == SESSION_SUB_PERFORM) {
             if (!is_limit_reported)
@@ -104,9 +107,14 @@ static void refuse_all(struct session *s, unsigned type, const struct codec_mqtt
 {
     size_t at = out->scratch.n;
     (void)buf_reserve(&out->scratch, req->count);
-    for (uint32_t i = 0; i < req->count; i++)
+    const char *why = NULL;
+    for (uint32_t i = 0; i < req->count; i++) {
         buf_put_u8(&out->scratch, code != 0 ? code : out->sub[i].reason);
+        if (code == 0 && why == NULL)
+            why = codec_topic_unsupported(out->sub[i].filter.filter);
+    }
     struct codec_mqtt_suback a = {.packet_id = req->packet_id, .codes = str_view(out->scratch.p + at, req->count)};
+    session_problem_info_set(s, &a.props, str_of(why), STR(""));
     suback_put(s, type, &a, out);
 }
 

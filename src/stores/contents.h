@@ -97,8 +97,10 @@ void stores_count_sessions(struct stores_client *c, struct str tenant, stores_co
  * everything once. `routes` has those of the whole cluster on one node, and is 0 on the others. */
 struct stores_tenant_usage {
     uint64_t routes;
+    uint64_t members; /* of shared subscriptions; reported like routes */
     /* persistent sessions, connected or not, and the messages and bytes of their queues */
     uint64_t sessions, session_messages, session_bytes;
+    uint64_t attached_sessions, session_subs; /* those with a connection; subscriptions of all */
     uint64_t retained, retained_bytes;
 };
 /* h has one entry per requested tenant; an empty name stands for the sessions of all tenants.

@@ -54,8 +54,11 @@ static void usage_query_done(struct stores_op *op, enum outcome outcome, const s
         /* the range has another leader, whose node counts it */
     } else if (op->table == STORES_TABLE_DIST && dist_reply_stat(kv->bytes, &dist)) {
         query->sum->routes += dist.routes;
+        query->sum->members += dist.members;
     } else if (op->table == STORES_TABLE_INBOX && inbox_reply_stat(kv->bytes, &inbox)) {
         query->sum->sessions += inbox.sessions;
+        query->sum->attached_sessions += inbox.attached;
+        query->sum->session_subs += inbox.subs;
         query->sum->session_messages += inbox.messages;
         query->sum->session_bytes += inbox.bytes;
     } else if (op->table == STORES_TABLE_RETAIN && retain_reply_stat(kv->bytes, &retain)) {

@@ -80,7 +80,7 @@ def test_configuration_errors_at_check_start_and_reload(w):
         return good + text
     end = len(good.splitlines())
     for config, expected in (
-            (added("twice = 1;\ntwice = 2;\n"), '%s:%d: duplicate setting name at "twice"' % (n.conf, end + 2)),
+            (added("twice = 1;\ntwice = 2;\n"), '%s:%d: syntax error in column 1: duplicate setting name at "twice"' % (n.conf, end + 2)),
             (added("wokers = 1;\n"), '%s:%d: unknown key "wokers"; did you mean "workers"?' % (n.conf, end + 1)),
             (added('@include "%s"\n' % n.file("more", "\ninclude_mistake_count = 99;\n")), 'more:2: unknown key "include_mistake_count"'),
             (added('auth: { acl_file = "%s"; };\n' % n.file("acl", "user a\nallow b\n")), "acl:2: "),

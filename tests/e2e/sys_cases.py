@@ -2,13 +2,19 @@
 import re
 import time
 
-from api_cases import READ, api_request, assert_equal, with_api
+from api_cases import OPERATE, READ, api_request, assert_equal, with_api
 from basic_cases import topic
 from cluster_cases import CLUSTER_TIMEOUT, connected, publish_acked, retry, wait_three_voters
 from mqtt import PUBLISH, PUBREC, Client, text
 from overload_cases import metrics_node
 
-TOPICS = {"clients/connected", "subscriptions/count", "messages/received", "messages/sent", "publish/messages/dropped", "uptime"}
+TOPICS = {"version", "uptime", "subscriptions/count", "shared_subscriptions/count", "retained messages/count", "messages/stored",
+          "store/messages/count", "store/messages/bytes", "publish/messages/dropped",
+          *("clients/" + t for t in ("connected", "active", "disconnected", "inactive", "total", "maximum")),
+          *(t + way for t in ("messages/", "bytes/", "publish/messages/", "publish/bytes/") for way in ("received", "sent")),
+          *("load/%s/%dmin" % (t, minutes) for minutes in (1, 5, 15)
+            for t in ("messages/received", "messages/sent", "publish/received", "publish/sent", "publish/dropped", "bytes/received",
+                      "bytes/sent", "connections", "sockets"))}
 
 
 def sys_values(port):
@@ -20,7 +26,7 @@ def sys_values(port):
     while set(found) < TOPICS:
         t, value = c.message(end - time.monotonic())
         assert t.startswith("$SYS/broker/"), t
-        found[t[len("$SYS/broker/"):]] = int(value)
+        found[t[len("$SYS/broker/"):]] = value if t.endswith("version") else float(value) if "/load/" in t else int(value)
     c.disconnect()
     assert set(found) == TOPICS, found
     return found
@@ -57,6 +63,40 @@ def test_sys_topics_of_a_single_node(w):
     refused.connect()
     code = refused.publish("$SYS/broker/uptime", "0", 1)
     assert code >= 0x80, code
+
+
+def test_sys_topics_count_stored_data_and_open_connections(w):
+    n = w.node(config="sys_interval_seconds = 1;\n").start()
+    away, worker, publisher = (connected(n, name, clean=False, p=[(0x11, 600)]) for name in ("away", "worker", "publisher"))
+    assert away.subscribe(("a", 1), ("b", 1)) == [1, 1] and worker.subscribe(("$share/g/c", 1)) == [1]
+    clean = connected(n)
+    assert clean.subscribe(("$share/g/c", 1)) == [1]
+    away.disconnect()
+    for _ in range(3):
+        assert publisher.publish("a", "x" * 10000, 1, retain=True) == 0
+
+    def counted():
+        got = sys_values(n.port)
+        assert got["subscriptions/count"] in (4, 5) and got["shared_subscriptions/count"] == 2 and got["clients/disconnected"] == 1, got
+        assert got["clients/total"] == got["clients/connected"] + 1 and got["version"].startswith("Bilrost version "), got
+        assert got["retained messages/count"] == len(TOPICS) + 1 == got["store/messages/count"] - 3, got
+        assert got["publish/messages/received"] == 3 and 30000 <= got["publish/bytes/received"] < 30100, got
+        assert got["bytes/received"] > 30000 and got["bytes/sent"] > 0, got
+        assert 0 < got["load/publish/received/15min"] <= 0.2 and 0 < got["load/publish/received/1min"] <= 3, got
+    retry(counted)
+
+
+def test_prefixes_of_other_brokers_are_refused(w):
+    n = w.node()
+    api = with_api(n)
+    n.start()
+    c, old = connected(n), Client(n.port, 4)
+    old.connect()
+    for prefix in ("$queue/", "$stream/", "$exclusive/", "$delayed/"):
+        assert c.subscribe((prefix + "a", 1), ("$share/g/" + prefix + "#", 1), (prefix[:-1] + "s/a", 1)) == [0x8F, 0x8F, 1]
+        assert c.publish(prefix + "5/a", "x", 1) == 0x90 and old.subscribe((prefix + "a", 1)) == [0x80]
+        status, why = api_request(api, "POST", "/pub", OPERATE, b"x", tenant_id="default", topic=prefix + "a", qos=1, client_type="t")
+        assert status == 403 and prefix + " is not supported" in why
 
 
 def test_sys_topics_of_a_cluster(w):

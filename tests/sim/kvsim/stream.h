@@ -406,6 +406,12 @@ bool net_stream_identity(struct net_stream *s, struct net_stream_identity *out)
     return false;
 }
 
+usec_t net_stream_input_at(const struct net_stream *s)
+{
+    (void)s;
+    return 0;
+}
+
 bool net_stream_is_revoked(const struct net_stream *s)
 {
     (void)s;

@@ -151,8 +151,10 @@ END_TEST
 static void reload_tls(unsigned i)
 {
     char error[NET_TLS_ERROR_MAX];
-    ck_assert_int_eq(net_tls_reload(node[i].tls_server, error), 0);
-    ck_assert_int_eq(net_tls_reload(node[i].tls_client, error), 0);
+    ck_assert_int_eq(net_tls_reload_prepare(node[i].tls_server, error), 0);
+    net_tls_reload_finish(node[i].tls_server, /*is_applied=*/true);
+    ck_assert_int_eq(net_tls_reload_prepare(node[i].tls_client, error), 0);
+    net_tls_reload_finish(node[i].tls_client, /*is_applied=*/true);
 }
 
 /* Forces new connections between the nodes. */

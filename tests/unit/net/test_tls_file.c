@@ -1,6 +1,7 @@
 /* Certificate files: errors, and warnings about certificates that clients reject.
  * SPDX-License-Identifier: Apache-2.0 */
 #include <stdio.h>
+#include <time.h>
 #include <stdlib.h>
 
 #include "net/tls.h"
@@ -49,6 +50,12 @@ static void certs_remove(void)
     ck_assert_int_eq(system(command), 0);
 }
 
+static void put_current_warning(void *arg, int64_t from, int64_t until, const char *text)
+{
+    if (from <= time(NULL) && time(NULL) < until)
+        buf_printf(arg, "%s\n", text);
+}
+
 START_TEST(certificate_warnings)
 {
     static const struct {
@@ -69,7 +76,7 @@ START_TEST(certificate_warnings)
         struct buf warnings = {0};
         concat_files("chain", c[i].file, "\n");
         snprintf(path, sizeof path, "%s/chain", dir);
-        net_tls_file_warnings(path, &warnings);
+        net_tls_file_warnings(path, put_current_warning, &warnings);
         buf_put_u8(&warnings, 0);
         ck_assert_msg(c[i].message[0] ? strstr((char *)warnings.p, c[i].message) != NULL
                                       : warnings.n == 1,

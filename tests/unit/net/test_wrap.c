@@ -164,7 +164,8 @@ START_TEST(tls_reload_keeps_connections)
     pair_dial((struct net_stream_conf){.tls = ct, .tls_name = "broker.test"});
     echo(10);
     cert_make(dir, "server", "server", "DNS:new.test", "ca");
-    ck_assert_int_eq(net_tls_reload(st, error), 0);
+    ck_assert_int_eq(net_tls_reload_prepare(st, error), 0);
+    net_tls_reload_finish(st, /*is_applied=*/true);
     echo(100000); /* the old connection stays open */
     struct pair_end second = {0};
     struct net_stream_conf conf = {
@@ -179,7 +180,8 @@ START_TEST(tls_reload_keeps_connections)
     FILE *f = fopen(path_in_dir("server.crt"), "w");
     fputs("nonsense", f);
     fclose(f);
-    ck_assert_int_lt(net_tls_reload(st, error), 0);
+    ck_assert_int_lt(net_tls_reload_prepare(st, error), 0);
+    net_tls_reload_finish(st, /*is_applied=*/true);
     ck_assert_ptr_ne(strstr(error, "server.crt"), NULL);
     net_stream_abort(second.s);
     net_stream_abort(first.s);

@@ -217,7 +217,7 @@ START_TEST(configuration_errors_are_reported)
         {"workers = 1;\n  workers = 2;",
          ":2: syntax error in column 3: duplicate setting name at \"workers\""},
         {"tenants: { a: { MaximumQoS = 1;\nMaximumQoS = 2; }; };",
-         ":2: syntax error in column 3: duplicate setting name at \"MaximumQoS\""},
+         ":2: syntax error in column 1: duplicate setting name at \"MaximumQoS\""},
         {"log_level = \"a\";\nplugins = [ secret = ];",
          ":2: syntax error in column 13: a text needs"},
         {"mqttServiceConfig = 1;", ":1: mqttServiceConfig is a value, but must be a section { }"},

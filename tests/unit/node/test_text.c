@@ -113,7 +113,7 @@ START_TEST(errors_name_line_and_column)
         {"listeners = ( {}\n{} );\n", ":2: syntax error in column 1: a comma or ) is missing"},
         {"listeners = [ {} ];\n", "column 13: a list of sections has round brackets"},
         {"data_dir = /var/x;\n", "column 12: a text needs \"double quotes\""},
-        {"rpcConfig: { port = 1; port = 2; };\n", "column 24: duplicate setting name \"port\""},
+        {"rpcConfig: { port = 1; port = 2; };\n", "column 24: duplicate setting name at \"port\""},
         {"a = \"x;\nb = \"y\";\n", ":1: syntax error in column 5: this string has no closing"},
         {"connection_max = 99999999999999999999;\n",
          ":1: 99999999999999999999 is larger than the largest number"},
