@@ -1,12 +1,16 @@
 """A client that continues a session gets only what it may read now.  SPDX-License-Identifier: Apache-2.0"""
+import os
 import re
 import threading
 
 from access_cases import node
 from api_cases import api_request, assert_equal, with_api
-from cluster_cases import retry
-from jwt_cases import SECRET, jwks, token
-from mqtt import CONNACK, PUBLISH, Client
+from cluster_cases import retry, wait_three_voters
+from ctl_cases import checked_output, ctl, ctl_path
+from jwt_cases import jwt_node, token
+from listener_cases import issue_certificate, make_authority, tls
+from mqtt import CONNACK, PUBACK, PUBLISH, Client
+from plugin_cases import DOOR, build
 from process_cases import wait_log_contains
 from service import Service
 from service_cases import auth_count
@@ -14,11 +18,11 @@ from service_cases import auth_count
 ALLOW, DENY = {"result": "allow"}, {"result": "deny"}
 
 
-def connect(n, user, cid="tablet", want=0, p=()):
-    """The password is a token, which services ignore."""
-    c = Client(n.port, 5)
-    rules = {} if user == "backend" or not getattr(n, "has_token_rules", False) else {"acl": ["read %u/#", "read all/#"]}
-    c.connect(cid, clean=False, ok=False, user=user, password=token(sub=user, **rules), p=[(0x11, 600), *p])
+def connect(n, user, cid="tablet", want=0, p=(), c=None, password=None):
+    """By default the password is a token with rules, which services ignore."""
+    c = c or Client(n.port, 5)
+    rules = {} if user == "backend" else {"acl": ["read %u/#", "read all/#"]}
+    c.connect(cid, clean=False, ok=False, user=user, password=password or token(sub=user, **rules), p=[(0x11, 600), *p])
     assert_equal(c.expect(CONNACK).reason, want)
     return c
 
@@ -37,7 +41,9 @@ def own_topics(path, fields):
 def check_replay(n, backend):
     """Ann leaves in the middle of her retained messages."""
     for i in range(130):
-        backend.publish("ann/old/%d" % i, "private", 1, retain=True)
+        backend.publish("ann/old/%d" % i, "private", 1, retain=True, wait=False)
+    for _ in range(130):
+        assert backend.expect(PUBACK).reason < 0x80
     ann = connect(n, "ann", "phone", p=[(0x21, 1)])
     ann.acks = False
     assert ann.subscribe(("all/#", 1), ("ann/old/#", 1)) == [1, 1]
@@ -90,23 +96,69 @@ def test_second_user_of_a_session_with_an_access_service(w):
         check_second_user(node(w, s))
 
 
-def test_second_user_of_a_session_with_rules(w):
-    """Files, users, tokens, certificates and plugins all end in the same rules. These are of a token and of a file."""
-    for has_token_rules in (True, False):
-        n = w.node(auth="jwt", config='auth : { jwt_keys = ["@DIR@/keys"]; acl_file = "@DIR@/acl"; };\n')
-        n.file("keys", jwks(SECRET))
-        n.file("acl", "user backend\ntopic #\n" + ("" if has_token_rules else "pattern read %u/#\npattern read all/#\n"))
-        n.has_token_rules, n.api = has_token_rules, with_api(n)
-        check_second_user(n.start())
-        n.terminate()
+def test_second_user_of_a_session_with_a_token(w):
+    n = jwt_node(w)
+    n.api = with_api(n)
+    check_second_user(n.start())
+
+
+def test_second_user_of_a_session_with_other_methods(w):
+    """A password file, a role, a plugin and a certificate."""
+    n = w.node(auth="password", config='plugins = ["@DIR@/door.so=x"];\nauth : { password_file = "@DIR@/passwords"; acl_file = "@DIR@/acl"; };\n')
+    build(w, DOOR, os.path.join(n.dir, "door.so"))
+    n.file("acl", "pattern %u/#\n")
+    passwords, ca = n.file("passwords", ""), make_authority(w, n.dir, "ca")
+    for user in ("ann", "bob"):
+        w.tool(ctl_path(w), "passwd", passwords, user, stdin="x\n")
+    ports = {"plugin": n.add_listener("tcp"),
+             "certificate": n.add_listener("tls", 'certFile = "%s"; keyFile = "%s"; trustCertsFile = "%s"; clientAuth = "REQUIRE";'
+                                           % (*issue_certificate(w, n.dir, ca, "server"), ca[0]))}
+    for method, port in ports.items():
+        n.edit('%d"; auth = "anonymous"' % port, '%d"; auth = "%s"' % (port, method))
+    n.api = with_api(n)
+    n.start()
+    retry(lambda: checked_output(ctl(w, n, "role", "set", "own", "readwrite %u/#")))
+    for user in ("cat", "dan"):
+        checked_output(ctl(w, n, "user", "add", user, stdin="x\n"))
+        checked_output(ctl(w, n, "user", "roles", user, "own"))
+    certificates = {user: issue_certificate(w, n.dir, ca, user) for user in ("gus", "hal")}
+    for count, (first, second, client) in enumerate((
+            ("ann", "bob", lambda _: Client(n.port, 5)), ("cat", "dan", lambda _: Client(n.port, 5)),
+            ("eve", "fay", lambda _: Client(ports["plugin"], 5)),
+            ("gus", "hal", lambda user: tls(ports["certificate"], ca[0], certificates[user]))), 1):
+        def login(user, cid):
+            c = client(user)
+            c.version = 5
+            return connect(n, user, cid, c=c, password="x")
+        owner, other = login(first, first), login(first, first + "2")
+        assert owner.subscribe((first + "/in", 1), ("$share/g/%s/jobs" % first, 1)) == [1, 1]
+        owner.disconnect(wait=True)
+        assert other.publish(first + "/in", "", 1) == other.publish(first + "/jobs", "", 1) == 0
+        guest = login(second, first)
+        retry(lambda: assert_equal(denied_counts(n), [0, count]))
+        assert other.subscribe(("$share/g/%s/jobs" % first, 1)) == [1] and other.message()[0] == first + "/jobs"
+        guest.nothing()
+
+
+def test_second_user_of_a_session_after_a_node_failure(w):
+    with Service(own_topics) as s:
+        auth = 'auth : { http_login = "%s"; http_access = "%s"; };\nlisteners' % (s.url("/login"), s.url("/access"))
+        nodes = w.cluster(3, auth="http", prepare=lambda n: n.edit("listeners", auth))
+        wait_three_voters(nodes)
+        ann, backend = connect(nodes[0], "ann"), connect(nodes[1], "backend", "backend")
+        ann.acks = False
+        assert ann.subscribe(("ann/#", 1), ("all/#", 1)) == [1, 1]
+        assert backend.publish("ann/1", "", 1) == backend.publish("all/1", "", 1) == 0
+        nodes[0].kill()
+        assert retry(lambda: connect(nodes[2], "bob")).message()[0] == "all/1"
+        wait_log_contains(nodes[2], "the access rules deny the topic to the client")
 
 
 def test_changed_rules_move_a_member_out_of_its_group_and_back(w):
-    n = w.node(auth="jwt", config='auth : { jwt_keys = ["@DIR@/keys"]; acl_file = "@DIR@/acl"; };\n')
-    n.file("keys", jwks(SECRET))
+    n = jwt_node(w, 'acl_file = "@DIR@/acl";')
     n.file("acl", "pattern #\n")
     n.start()
-    ann, backend = connect(n, "ann"), connect(n, "backend", "backend")
+    ann, backend = connect(n, "ann", password=token()), connect(n, "backend", "backend")
     assert ann.subscribe(("$share/g/jobs", 1)) == [1]
     n.file("acl", "user backend\ntopic #\n")
     n.reload()
