@@ -158,7 +158,7 @@ def test_api_rejects_bad_input(w):
     for name in ("tenant_id", "topic", "qos", "client_type"):
         assert pub(**{name: None}) == (400, "header not found: " + name)
     for bad in ("0", "-1", "x", "4294967296", ""):
-        assert pub(expiry_seconds=bad) == (400, "expiry_seconds must be a number from 1 to 4294967295")
+        assert pub(expiry_seconds=bad) == (400, "expiry_seconds must be a number from 1 to 4294967295, or a time such as 90s, 5m, 1h or 7d")
     assert api_request(port, "POST", "/pub", token=OPERATE, body=b"x" * 300000, **head)[0] == 413
     for path in ("/session", "/session/inbox", "/sessions", "/subs", "/retain"):
         assert api_request(port, "GET", path, token=READ) == (400, "header not found: tenant_id"), path

@@ -6,7 +6,7 @@ import socket
 import subprocess
 import threading
 
-from api_cases import (ADMIN, READ, assert_equal, assert_voter_count, cluster_with_api, disable_balancer, node,
+from api_cases import (ADMIN, OPERATE, READ, api_get, api_request, assert_equal, assert_voter_count, cluster_with_api, disable_balancer, node,
                        wait_detached, with_api)
 from cluster_cases import retry
 from mqtt import PUBLISH, Client
@@ -107,6 +107,17 @@ def run_on_terminal(w, n, answer, *argv):
     out = p.communicate(timeout=100)[0]
     os.close(here)
     return p.returncode, out
+
+
+def test_durations_of_commands_have_units(w):
+    n = w.node()
+    api = with_api(n)
+    n.start().wait_ready()
+    assert api_request(api, "POST", "/retain", OPERATE, b"x", tenant_id="default", topic="a", qos=1, client_type="t", expiry_seconds="1.5h")[0] == 200
+    checked_output(ctl(w, n, "--yes", "retain", "expire", "30m"))
+    assert 5000 < api_get(api, "/retain", tenant_id="default", topic_filter="a")["messages"][0]["expirySeconds"] <= 5400
+    code, _, err = ctl(w, n, "--yes", "session", "expire", "30M")
+    assert code != 0 and "or a time such as" in err, err
 
 
 def test_ctl_rejects_empty_arguments(w):

@@ -192,7 +192,7 @@ def test_join_tokens(w):
     assert int(re.search(r"expires (\d+)", h.read("ca/tokens/" + token[:8])).group(1)) <= time.time() + 600  # used up: ends soon
     third = w.host("n3")
     third.refused(78, r"has reached its limit of hosts \(1\)", "join", line, *third.place())
-    r = h.setup("token", "--valid", 3600)
+    r = h.setup("token", "--valid", "1h")
     assert r.returncode == 0 and third.join(r.stdout.split()[2]).returncode == 0
 
 

@@ -1,10 +1,11 @@
 /* Certificate files: errors, and warnings about certificates that clients reject.
  * SPDX-License-Identifier: Apache-2.0 */
 #include <stdio.h>
-#include <time.h>
 #include <stdlib.h>
+#include <time.h>
 
 #include "net/tls.h"
+#include "net/tls_ticket.h"
 #include "unit/cert.h"
 #include "unit/net/net.h"
 
@@ -120,12 +121,35 @@ START_TEST(unusable_certificate_files)
 }
 END_TEST
 
+START_TEST(ticket_keys_last_as_long_as_their_tickets)
+{
+    const usec_t hour = 3600 * USEC_SEC;
+    struct net_tls_ticket_key first, second, found, foreign = {.name = {1}, .mac = {2}};
+    struct net_tls_tickets *t = net_tls_tickets_new(0);
+    ck_assert(net_tls_tickets_find(t, NULL, &first));
+    ck_assert(!net_tls_tickets_find(t, foreign.name, &found));
+    net_tls_tickets_accept(t, &foreign, hour);
+    net_tls_tickets_rotate(t, 6 * hour);
+    ck_assert(net_tls_tickets_find(t, NULL, &second));
+    ck_assert_mem_ne(first.cipher, second.cipher, sizeof first.cipher);
+    ck_assert(net_tls_tickets_find(t, foreign.name, &found));
+    ck_assert_mem_eq(&found, &foreign, sizeof found);
+    net_tls_tickets_rotate(t, 29 * hour);
+    ck_assert(!net_tls_tickets_find(t, foreign.name, &found));
+    ck_assert(net_tls_tickets_find(t, first.name, &found));
+    net_tls_tickets_rotate(t, 30 * hour);
+    ck_assert(!net_tls_tickets_find(t, first.name, &found));
+    net_tls_tickets_free(t);
+}
+END_TEST
+
 Suite *tls_file_suite(void)
 {
     Suite *s = suite_create("certificate files");
     TCase *t = tcase_create("files");
     tcase_add_test(t, certificate_warnings);
     tcase_add_test(t, unusable_certificate_files);
+    tcase_add_test(t, ticket_keys_last_as_long_as_their_tickets);
     suite_add_tcase(s, t);
     return s;
 }
