@@ -10,6 +10,7 @@
 #include "base/text.h"
 #include "broker/account.h"
 #include "broker/broker.h"
+#include "codec/json_schema.h"
 #include "net/password.h"
 #include "net/worker.h"
 #include "stores/accounts.h"
@@ -20,6 +21,12 @@
 static struct stores_client *stores_client_of(const struct api_request *req)
 {
     return stores_client_get(req->api->conf.stores, /*loop=*/0);
+}
+
+/* True for the members that an answer adds to a record.  A change ignores them. */
+static bool is_derived(struct str key)
+{
+    return str_eq(key, STR("name")) || str_eq(key, STR("hasPassword"));
 }
 
 /* ---- reading ---- */
@@ -38,7 +45,7 @@ static void put_record(struct buf *b, const struct accounts_record *r, bool incl
     if (r->kind == ACCOUNTS_USER)
         api_put_bool(b, "hasPassword", codec_json_text(codec_json_get(j, "password")).n > 0);
     while (codec_json_next(j, &at, &key, &value)) {
-        if (str_eq(key, STR("password")) && !includes_hash)
+        if (is_derived(key) || (str_eq(key, STR("password")) && !includes_hash))
             continue;
         buf_put_u8(b, ',');
         codec_json_put(b, key);
@@ -151,7 +158,7 @@ struct change {
     enum accounts_kind kind;
     struct str name;          /* owned */
     struct codec_json *patch; /* NULL: remove the record */
-    bool must_be_new, must_exist;
+    bool must_be_new, must_exist, is_check_only;
     unsigned tries;
     struct net_worker_job job; /* hashes newPassword */
     char hash[NET_PASSWORD_TEXT_MAX];
@@ -161,7 +168,10 @@ struct change {
 /* Sends the response and frees the change. */
 static void change_end(struct change *c, int status, const char *text)
 {
-    api_reply_text(c->request, status, text);
+    if (status == 200 && c->is_check_only)
+        api_reply_valid(c->request);
+    else
+        api_reply_text(c->request, status, text);
     mem_free((void *)(uintptr_t)c->name.p);
     codec_json_free(c->patch);
     mem_free(c);
@@ -189,9 +199,37 @@ static void merge_patch(const struct codec_json *old, const struct codec_json *p
             put_member(out, key, value);
     }
     for (void *at = NULL; codec_json_next(patch, &at, &key, &value);)
-        if (codec_json_kind(value) != CODEC_JSON_NULL)
+        if (codec_json_kind(value) != CODEC_JSON_NULL && !is_derived(key))
             put_member(out, key, value);
     buf_put_u8(out, '}');
+}
+
+/* Checks the names and types in a patch.  Another version may have stored an unknown member in the
+ * old record, which GET then returns: the patch may repeat or remove it. */
+static bool patch_check(const struct change *c, const struct codec_json *old,
+                        char error[CODEC_JSON_ERROR_MAX])
+{
+    static const struct codec_json_member schema[] = {
+        {"newPassword", CODEC_JSON_T_TEXT, 0},    {"password", CODEC_JSON_T_TEXT, 0},
+        {"disabled", CODEC_JSON_T_BOOL, 0},       {"tenant", CODEC_JSON_T_TEXT, 0},
+        {"roles", CODEC_JSON_T_LINES, 0},         {"rules", CODEC_JSON_T_LINES, 0},
+        {"operator", CODEC_JSON_T_TEXT, 0},       {"name", CODEC_JSON_T_IGNORED, 0},
+        {"hasPassword", CODEC_JSON_T_IGNORED, 0}, {0},
+    };
+    const struct codec_json *value, *name = codec_json_get(c->patch, "name");
+    struct str key;
+    for (void *at = NULL; codec_json_next(c->patch, &at, &key, &value);) {
+        const struct codec_json *stored = codec_json_get(old, key.p);
+        bool is_stored =
+            stored && (codec_json_kind(value) == CODEC_JSON_NULL || codec_json_eq(stored, value));
+        if (!is_stored && !codec_json_check_member(key, value, schema, error))
+            return false;
+    }
+    if (!old || !name || str_eq(codec_json_text(name), c->name))
+        return true;
+    snprintf(error, CODEC_JSON_ERROR_MAX,
+             "\"name\" differs from user_id: a user cannot be renamed");
+    return false;
 }
 
 static void change_read_record(struct change *c);
@@ -223,12 +261,15 @@ static void change_write_record(struct change *c, const struct accounts_record *
 {
     char error[BROKER_ACL_ERROR_MAX];
     struct buf command = {0}, value = {0};
+    bool is_valid = true;
     accounts_command_begin(&command);
     if (!c->patch) {
         accounts_command_del(&command, c->kind, c->name, ACCOUNTS_ANY);
     } else {
         struct codec_json *old_json = old ? codec_json_parse(old->value, error) : NULL;
         merge_patch(old_json, c->patch, &value);
+        is_valid = patch_check(c, old_json, error) &&
+                   broker_account_check(c->kind, buf_str(&value), error);
         codec_json_free(old_json);
         struct accounts_record new = {.kind = c->kind,
                                       .name = c->name,
@@ -236,8 +277,12 @@ static void change_write_record(struct change *c, const struct accounts_record *
                                       .version = old ? old->version : 0};
         accounts_command_put(&command, &new);
     }
-    if (c->patch && !broker_account_check(c->kind, buf_str(&value), error))
+    if (!is_valid)
         change_end(c, 400, error);
+    else if (c->is_check_only && (c->name.n > ACCOUNTS_NAME_MAX || value.n > ACCOUNTS_VALUE_MAX))
+        change_end(c, 400, "the name or the value is too long");
+    else if (c->is_check_only)
+        change_end(c, 200, "OK");
     else
         stores_accounts_change(c->stores, buf_str(&command), change_write_done, c);
     buf_deinit(&command);
@@ -308,7 +353,9 @@ static void change_start(struct api_request *req, enum accounts_kind kind, struc
     c->name = str_dup(name);
     c->patch = patch;
     c->must_be_new = str_eq(api_header(req, "create"), STR("true"));
-    c->must_exist = patch && api_header(req, "create").n == 0 && kind == ACCOUNTS_USER;
+    c->must_exist = patch && kind == ACCOUNTS_USER && !c->must_be_new &&
+                    !str_eq(api_header(req, "create"), STR("if-missing"));
+    c->is_check_only = api_is_check_only(req);
     if (kind != ACCOUNTS_USER || !codec_json_get(patch, "newPassword"))
         change_read_record(c);
     else if (codec_json_text(codec_json_get(patch, "newPassword")).n == 0)
@@ -361,8 +408,15 @@ static void put_header_members(struct api_request *req, struct buf *b)
         put_roles(b, roles);
 }
 
-/* Builds the patch for a user from the headers, or from the body if there are none.  The header
- * "tenant" alone is combined with the body.  On an error, sends a 400 and returns NULL. */
+static bool is_set_by_header(const struct api_request *req, struct str key)
+{
+    if (str_eq(key, STR("roles")) || str_eq(key, STR("tenant")))
+        return net_http_header(req->http, key.p).p != NULL;
+    return (str_eq(key, STR("disabled")) || str_eq(key, STR("operator"))) &&
+           api_header(req, key.p).n > 0;
+}
+
+/* Builds the patch for a user from the body and the headers, which take precedence.  On an error, sends a 400 and returns NULL. */
 static struct codec_json *parse_patch(struct api_request *req)
 {
     char error[CODEC_JSON_ERROR_MAX];
@@ -370,19 +424,19 @@ static struct codec_json *parse_patch(struct api_request *req)
     const struct codec_json *value;
     struct str key;
     struct buf b = {0};
-    bool has_members = api_header(req, "disabled").n || api_header(req, "operator").n ||
-                       net_http_header(req->http, "roles").p;
-    bool has_tenant = net_http_header(req->http, "tenant").p != NULL;
-    if (!has_members && (!has_tenant || net_http_body(req->http).n > 0)) {
-        body = api_body_parse(req, CODEC_JSON_OBJECT);
-        if (!body || !has_tenant)
-            return body;
-    }
+    if (!api_require_word(req, "disabled", "true false") ||
+        !api_require_word(req, "create", "true if-missing false"))
+        return NULL;
     buf_put_u8(&b, '{');
-    for (void *at = NULL; codec_json_next(body, &at, &key, &value);)
-        if (!str_eq(key, STR("tenant")))
-            put_member(&b, key, value);
     put_header_members(req, &b);
+    if ((b.n == 1 || net_http_body(req->http).n > 0) &&
+        !(body = api_body_parse(req, CODEC_JSON_OBJECT))) {
+        buf_deinit(&b);
+        return NULL;
+    }
+    for (void *at = NULL; codec_json_next(body, &at, &key, &value);)
+        if (!is_set_by_header(req, key))
+            put_member(&b, key, value);
     buf_put_u8(&b, '}');
     struct codec_json *j = codec_json_parse(buf_str(&b), error);
     codec_json_free(body);
@@ -398,9 +452,14 @@ static struct codec_json *parse_patch(struct api_request *req)
 static struct codec_json *parse_rules(struct api_request *req)
 {
     char error[CODEC_JSON_ERROR_MAX];
-    struct str rest = net_http_body(req->http), line;
-    struct buf b = {0};
+    struct buf b = {0}, text = {0};
     bool is_first = true;
+    if (text_decode(net_http_body(req->http), &text, error)) {
+        buf_deinit(&text);
+        api_reply_text(req, 400, error);
+        return NULL;
+    }
+    struct str rest = buf_str(&text), line;
     buf_put_str(&b, STR("{\"rules\":["));
     while (rest.n && str_next(&rest, '\n', &line)) {
         line = text_trim(line);
@@ -411,6 +470,7 @@ static struct codec_json *parse_rules(struct api_request *req)
         is_first = false;
     }
     buf_put_str(&b, STR("]}"));
+    buf_deinit(&text);
     struct codec_json *j = codec_json_parse(buf_str(&b), error);
     buf_deinit(&b);
     if (!j)

@@ -126,6 +126,14 @@ must_use bool api_params_decode(struct api_request *req);
  * returns false.  Scripts send an empty header when a variable is not set. */
 must_use bool api_require_not_empty(struct api_request *req, const char *name);
 
+/* Reads an optional header that must be one of these words, separated by spaces.  On an error,
+ * sends a 400 and returns false. */
+must_use bool api_require_word(struct api_request *req, const char *name, const char *words);
+
+/* With "check_only: true", an endpoint calls api_reply_valid instead of changing anything. */
+bool api_is_check_only(const struct api_request *req);
+void api_reply_valid(struct api_request *req);
+
 /* ---- pubsub.c ---- */
 
 /* Reads the header payload: how many bytes of a payload are shown.  On an error, sends a 400 and

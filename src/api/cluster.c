@@ -413,7 +413,7 @@ static bool parse_traffic_rule(const struct codec_json *j, struct str prefix,
     *out = (struct cluster_traffic_rule){.prefix = prefix};
     while (codec_json_next(j, &at, &group, &v)) {
         double weight = codec_json_number(v);
-        if (codec_json_kind(v) != CODEC_JSON_NUMBER || weight < 0 ||
+        if (codec_json_kind(v) != CODEC_JSON_NUMBER || weight != (double)codec_json_u64(v) ||
             weight > CLUSTER_TRAFFIC_WEIGHT_MAX || out->share_count == CLUSTER_TRAFFIC_GROUPS_MAX ||
             group.n > CLUSTER_TRAFFIC_NAME_MAX)
             return false;
@@ -452,7 +452,7 @@ void api_traffic_put(struct api_request *req)
         api_reply_text(
             req, 400,
             "each prefix of tenant ids (180 bytes at most) needs an object of 1 to 16 groups "
-            "with weights from 0 to 1000");
+            "with whole numbers as weights from 0 to 1000");
     codec_json_free(j);
 }
 

@@ -16,6 +16,7 @@
 #include "api/console_priv.h"
 #include "base/hash.h"
 #include "base/mem.h"
+#include "codec/json_schema.h"
 #include "net/loop.h"
 #include "net/password.h"
 #include "net/random.h"
@@ -432,12 +433,19 @@ void api_login_close(struct api *api)
 
 static void sign_in(struct api_request *req)
 {
+    static const struct codec_json_member schema[] = {{"user", CODEC_JSON_T_TEXT, 0},
+                                                      {"password", CODEC_JSON_T_TEXT, 0},
+                                                      {"token", CODEC_JSON_T_TEXT, 0},
+                                                      {0}};
+    char why[CODEC_JSON_ERROR_MAX];
     struct codec_json *j = api_body_parse(req, CODEC_JSON_OBJECT);
     if (!j)
         return;
     struct str token = codec_json_text(codec_json_get(j, "token"));
     enum api_role role = token.n ? api_token_find(req->api, token) : API_ROLE_NONE;
-    if (token.n == 0) {
+    if (!codec_json_check(j, schema, why)) {
+        api_reply_text(req, 400, why);
+    } else if (token.n == 0) {
         sign_in_user(req, codec_json_text(codec_json_get(j, "user")),
                      codec_json_text(codec_json_get(j, "password")));
     } else if (!admit_attempt(req)) {

@@ -9,6 +9,7 @@
 #include "base/mem.h"
 #include "broker/broker.h"
 #include "broker/tenant.h"
+#include "codec/json_schema.h"
 #include "directory/directory.h"
 #include "net/loop.h"
 #include "stores/contents.h"
@@ -29,6 +30,7 @@ struct offline_subscribe {
     struct stores_session session;
     size_t pending_subs;
     enum outcome outcome;
+    bool is_check_only;
 };
 
 /* Sends the response and frees op. */
@@ -36,6 +38,8 @@ static void subscribe_end(struct offline_subscribe *op)
 {
     if (op->outcome == OUTCOME_E_NO_SESSION) /* owner_found sets this for a connected client */
         api_reply_text(op->request, 409, "the client is connected: use PUT /sub");
+    else if (op->is_check_only && op->outcome == OUTCOME_OK)
+        api_reply_valid(op->request);
     else
         api_reply_outcome(op->request, op->outcome == OUTCOME_E_EXISTS ? OUTCOME_OK : op->outcome);
     codec_json_free(op->filters);
@@ -83,8 +87,8 @@ static bool parse_sub(const struct offline_subscribe *op, struct str filter,
                                .member_max = (uint32_t)s->max_shared_group_members};
     out->options = (uint8_t)(qos | (codec_json_bool(codec_json_get(j, "noLocal")) ? 4 : 0) |
                              (codec_json_bool(codec_json_get(j, "retainAsPublished")) ? 8 : 0));
-    return codec_json_kind(j) == CODEC_JSON_OBJECT && qos <= (uint64_t)s->maximum_qos &&
-           id <= 268435455 && codec_topic_filter_parse(filter, &limits, &out->filter) == 0;
+    return qos <= (uint64_t)s->maximum_qos &&
+           codec_topic_filter_parse(filter, &limits, &out->filter) == 0;
 }
 
 /* Stores all subscriptions.  pending_subs starts at 1, so that the session stays attached until all
@@ -135,7 +139,9 @@ static void claim_done(void *arg, enum outcome outcome)
 static void owner_found(void *arg, enum outcome outcome, const struct directory_owner *owner)
 {
     struct offline_subscribe *op = arg;
-    if (!owner && (outcome == OUTCOME_OK || outcome == OUTCOME_E_NO_SESSION)) {
+    if (outcome == OUTCOME_E_NO_SESSION)
+        outcome = OUTCOME_OK;
+    if (!owner && outcome == OUTCOME_OK && !op->is_check_only) {
         directory_claim(stores_directory(op->stores), op->tenant, op->client, op->conn_id,
                         /*is_closed=*/false, claim_done, op);
         return;
@@ -162,15 +168,24 @@ static void session_found(void *arg, enum outcome outcome, const struct stores_s
 
 static bool require_valid_subs(struct api_request *req, const struct offline_subscribe *op)
 {
+    static const struct codec_json_member schema[] = {
+        {"qos", CODEC_JSON_T_NUMBER, 2},
+        {"subId", CODEC_JSON_T_NUMBER, 268435455},
+        {"retainAsPublished", CODEC_JSON_T_BOOL, 0},
+        {"noLocal", CODEC_JSON_T_BOOL, 0},
+        {0},
+    };
     const struct codec_json *j;
     struct str filter;
     for (void *at = NULL; codec_json_next(op->filters, &at, &filter, &j);) {
         struct stores_sub sub;
-        char text[160];
-        if (parse_sub(op, filter, j, &sub))
+        struct buf text = {0};
+        char why[CODEC_JSON_ERROR_MAX] = "the filter is invalid, or it or the QoS exceeds a limit";
+        if (codec_json_check(j, schema, why) && parse_sub(op, filter, j, &sub))
             continue;
-        snprintf(text, sizeof text, "not a valid subscription: %.*s", STR_ARG(filter));
-        api_reply_text(req, 400, text);
+        buf_printf(&text, "not a valid subscription: %.*s: %s", STR_ARG(filter), why);
+        api_reply(req, 400, "text/plain", buf_str(&text));
+        buf_deinit(&text);
         return false;
     }
     return true;
@@ -189,6 +204,7 @@ void api_inbox_sub(struct api_request *req)
     struct offline_subscribe *op = mem_new(sizeof *op);
     op->request = req;
     op->broker_tenant = t;
+    op->is_check_only = api_is_check_only(req);
     op->stores = stores_client_get(req->api->conf.stores, /*loop=*/0);
     op->conn_id = CONN_ID_FIRST | (req->id & (CONN_ID_FIRST - 1));
     op->expiry_sec = session_settings_default_expiry_sec(&t->loop[0].settings->value);

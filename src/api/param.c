@@ -225,6 +225,27 @@ static bool check_no_query(struct api_request *req)
     return true;
 }
 
+/* Rejects a parameter in the JSON body of a change that has no body, for the same reason. */
+static bool check_no_body(struct api_request *req)
+{
+    char text[CODEC_JSON_ERROR_MAX], name_text[64];
+    const struct codec_json *value;
+    struct str key, name = STR("");
+    if (!req->is_change || req->route->body[0] || net_http_body(req->http).n == 0)
+        return true;
+    struct codec_json *j = codec_json_parse(net_http_body(req->http), text);
+    for (void *at = NULL; name.n == 0 && codec_json_next(j, &at, &key, &value);)
+        name = suggest_param(req, key);
+    codec_json_free(j);
+    if (name.n == 0)
+        return true;
+    str_copy(name_text, sizeof name_text, name);
+    snprintf(text, sizeof text, "%s is a header of %s %s, which has no body", name_text,
+             req->route->method, req->route->path);
+    api_reply_text(req, 400, text);
+    return false;
+}
+
 bool api_params_decode(struct api_request *req)
 {
     struct str name, value, similar;
@@ -249,8 +270,34 @@ static bool check_client_id(struct api_request *req)
 
 bool api_params_check(struct api_request *req)
 {
-    return check_all_known(req) && check_no_query(req) && check_required(req) &&
-           check_client_id(req);
+    /* bilrostctl import recognises this version by the error about check_only. */
+    return check_all_known(req) && api_require_word(req, "check_only", "true false") &&
+           check_no_query(req) && check_no_body(req) && check_required(req) && check_client_id(req);
+}
+
+bool api_require_word(struct api_request *req, const char *name, const char *words)
+{
+    char text[160];
+    struct str value = api_header(req, name), rest = str_of(words), word;
+    bool is_valid = value.n == 0;
+    while (!is_valid && str_next(&rest, ' ', &word))
+        is_valid = str_eq(value, word);
+    if (!is_valid) {
+        snprintf(text, sizeof text, "%s must be one of: %s", name, words);
+        api_reply_text(req, 400, text);
+    }
+    return is_valid;
+}
+
+bool api_is_check_only(const struct api_request *req)
+{
+    return str_eq(api_header(req, "check_only"), STR("true"));
+}
+
+void api_reply_valid(struct api_request *req)
+{
+    req->is_change = false; /* no line in the audit log */
+    api_reply_text(req, 200, "VALID");
 }
 
 bool api_require_not_empty(struct api_request *req, const char *name)

@@ -9,6 +9,7 @@
 #include "broker/broker.h"
 #include "codec/json.h"
 #include "codec/mqtt.h"
+#include "codec/props_json.h"
 #include "codec/topic.h"
 #include "net/loop.h"
 #include "stores/contents.h"
@@ -72,6 +73,23 @@ static bool parse_user_properties(struct api_request *req, struct buf *out)
     return true;
 }
 
+/* Encodes the JSON of the header mqtt_properties.  On an error, sends a 400 and returns false. */
+static bool parse_properties(struct api_request *req, struct buf *out)
+{
+    char why[CODEC_JSON_ERROR_MAX], text[CODEC_JSON_ERROR_MAX + 32];
+    struct str json = api_header(req, "mqtt_properties");
+    if (json.n == 0)
+        return true;
+    struct codec_json *j = codec_json_parse(json, why);
+    bool is_valid = j && codec_props_from_json(j, out, why);
+    codec_json_free(j);
+    if (!is_valid) {
+        snprintf(text, sizeof text, "mqtt_properties: %s", why);
+        api_reply_text(req, 400, text);
+    }
+    return is_valid;
+}
+
 /* Reads the message of /pub or /retain, with its properties in props, and charges it to the rate
  * limit.  Returns its tenant.  On an error, sends the response and returns NULL. */
 static struct broker_tenant *parse_message(struct api_request *req, struct buf *props,
@@ -80,12 +98,16 @@ static struct broker_tenant *parse_message(struct api_request *req, struct buf *
     struct str qos = api_header(req, "qos");
     struct api_number_param expiry = {"expiry_seconds", 1, UINT32_MAX, 0};
     uint64_t seconds;
-    if (!api_header_number(req, &expiry, &seconds) || !parse_user_properties(req, props))
+    if (!api_header_number(req, &expiry, &seconds) || !parse_properties(req, props) ||
+        !parse_user_properties(req, props))
         return NULL;
     *out = (struct codec_msg){.topic = api_header(req, "topic"),
                               .payload = net_http_body(req->http),
                               .props = buf_str(props)};
     out->hlc = hlc_of_ms(net_loop_time(req->api->conf.loop) / USEC_MSEC);
+    /* codec_props_from_json writes this property first. */
+    out->is_utf8 =
+        props->n > 0 && props->p[0] == CODEC_MQTT_P_PAYLOAD_FORMAT_INDICATOR && props->p[1];
     out->has_expiry = seconds > 0;
     out->expiry_sec = (uint32_t)seconds;
     struct broker_tenant *t =
@@ -101,7 +123,10 @@ static struct broker_tenant *parse_message(struct api_request *req, struct buf *
         out->qos = (uint8_t)(qos.p[0] - '0');
         error = message_reject_reason(t, out, &status);
     }
-    if (!error && !broker_limit_admit(t, net_loop_now(req->api->conf.loop), out->payload.n)) {
+    if (!error && out->is_utf8 && !str_is_utf8(out->payload))
+        error = "payloadFormatIndicator is 1, but the payload is not UTF-8";
+    if (!error && !api_is_check_only(req) &&
+        !broker_limit_admit(t, net_loop_now(req->api->conf.loop), out->payload.n)) {
         error = "BACK_PRESSURE_REJECTED";
         status = 429;
     }
@@ -157,6 +182,10 @@ static void retain_put(struct api_request *req, const struct broker_tenant *t, s
 {
     if (!t->loop[0].settings->value.retain_enabled) {
         api_reply_text(req, 401, "RetainEnabled is false for this tenant");
+        return;
+    }
+    if (api_is_check_only(req)) {
+        api_reply_valid(req);
         return;
     }
     struct retain_request *p = mem_new(sizeof *p);
@@ -221,6 +250,10 @@ void api_put_message(const struct api *api, const struct codec_msg *m, const cha
         buf_put_u8(b, ',');
         codec_json_put_payload(b, m->payload, payload_max);
     }
+    if (payload_max == SIZE_MAX && m->props.n > 0) {
+        api_put_key(b, "properties");
+        codec_props_to_json(m->props, b);
+    }
 }
 
 void api_put_retained(const struct api *api, const struct codec_msg *m, size_t payload_max,
@@ -283,7 +316,8 @@ void api_retain_list(struct api_request *req)
         filter = STR("#");
     if (!api_header_number(req, &limit, &max) || !api_header_payload_max(req, &payload_max))
         return;
-    if (codec_topic_filter_parse(filter, NULL, &f) || f.kind != CODEC_TOPIC_NORMAL) {
+    if (!str_eq(filter, STR(CODEC_TOPIC_ALL_DOLLAR)) &&
+        (codec_topic_filter_parse(filter, NULL, &f) || f.kind != CODEC_TOPIC_NORMAL)) {
         api_reply_text(req, 400, "TOPIC_FILTER_INVALID");
         return;
     }

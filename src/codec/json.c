@@ -99,6 +99,11 @@ bool codec_json_bool(const struct codec_json *j)
     return json_is_true(to_jansson(j));
 }
 
+bool codec_json_eq(const struct codec_json *a, const struct codec_json *b)
+{
+    return json_equal(to_jansson(a), to_jansson(b)) != 0;
+}
+
 bool codec_json_next(const struct codec_json *j, void **at, struct str *out_key,
                      const struct codec_json **out_value)
 {
@@ -126,7 +131,32 @@ void codec_json_put(struct buf *b, struct str s)
     buf_put_u8(b, '"');
 }
 
-static void put_base64(struct buf *b, struct str s)
+static int base64_digit(char c)
+{
+    static const char all[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+    const char *at = c ? strchr(all, c) : NULL;
+    return at ? (int)(at - all) : -1;
+}
+
+bool codec_json_base64_decode(struct str s, struct buf *out)
+{
+    uint32_t bits = 0;
+    unsigned count = 0;
+    while (s.n > 0 && s.p[s.n - 1] == '=')
+        s.n--;
+    for (size_t i = 0; i < s.n; i++) {
+        int d = base64_digit(s.p[i]);
+        if (d < 0)
+            return false;
+        bits = bits << 6 | (uint32_t)d;
+        count += 6;
+        if (count >= 8)
+            buf_put_u8(out, (uint8_t)(bits >> (count -= 8)));
+    }
+    return s.n % 4 != 1;
+}
+
+void codec_json_put_base64(struct buf *b, struct str s)
 {
     static const char digit[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     buf_put_u8(b, '"');
@@ -151,7 +181,7 @@ void codec_json_put_payload(struct buf *b, struct str payload, size_t bytes_max)
         codec_json_put(b, payload);
     } else {
         buf_put_str(b, STR("\"payloadBase64\":"));
-        put_base64(b, payload);
+        codec_json_put_base64(b, payload);
     }
 }
 

@@ -37,12 +37,20 @@ double codec_json_number(const struct codec_json *j);
 uint64_t codec_json_u64(const struct codec_json *j);
 bool codec_json_bool(const struct codec_json *j);
 
-/* Iterates over an object, with *at = NULL at the start.  Returns false at the end. */
+bool codec_json_eq(const struct codec_json *a, const struct codec_json *b);
+
+/* Iterates over an object, with *at = NULL at the start.  Returns false at the end.  Keys end with a
+ * zero byte. */
 bool codec_json_next(const struct codec_json *j, void **at, struct str *out_key,
                      const struct codec_json **out_value);
 
 /* Appends a quoted string.  Bytes that are not UTF-8 become U+FFFD. */
 void codec_json_put(struct buf *b, struct str s);
+
+/* Appends bytes as a quoted string in Base64. */
+void codec_json_put_base64(struct buf *b, struct str s);
+/* Appends the bytes of such a string, which may lack the padding.  Returns false for other text. */
+must_use bool codec_json_base64_decode(struct str s, struct buf *out);
 
 /* Appends the member "payload" with the first bytes_max bytes, or "payloadBase64" if they are not
  * UTF-8. */

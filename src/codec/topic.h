@@ -27,6 +27,9 @@ must_use int codec_topic_name_check(struct str name, const struct codec_topic_li
  * subscriptions and messages may have these prefixes, so the checks of the syntax accept them. */
 const char *codec_topic_unsupported(struct str text);
 
+/* Not a filter of MQTT: in a search for retained messages, all topics that begin with $. */
+#define CODEC_TOPIC_ALL_DOLLAR "$#"
+
 enum codec_topic_kind {
     CODEC_TOPIC_NORMAL,
     CODEC_TOPIC_SHARE, /* $share/group/filter: each message goes to one member */

@@ -17,7 +17,8 @@ static void put_field(struct buf *line, const struct codec_json *row, const char
 
 static void retained_put(struct buf *line, const struct codec_json *row)
 {
-    static const char *const name[] = {"topic", "qos", "expirySeconds", "payload", "payloadBase64"};
+    static const char *const name[] = {"topic",   "qos",           "expirySeconds",
+                                       "payload", "payloadBase64", "properties"};
     for (size_t i = 0; i < countof(name); i++)
         put_field(line, row, name[i]);
 }
@@ -43,6 +44,12 @@ static bool is_any(const struct codec_json *row)
     return row != NULL;
 }
 
+/* The broker itself writes the topics below $SYS. */
+static bool is_of_client(const struct codec_json *row)
+{
+    return !str_has_prefix(codec_json_text(codec_json_get(row, "topic")), STR("$SYS/"));
+}
+
 /* Subscriptions of clean sessions end with their connections. */
 static bool is_persistent(const struct codec_json *row)
 {
@@ -51,14 +58,31 @@ static bool is_persistent(const struct codec_json *row)
 
 static const struct {
     const char *kind, *path, *rows, *header;
+    const char *new_filter; /* a header that older nodes reject; NULL: none */
     bool (*is_exported)(const struct codec_json *row);
     void (*put)(struct buf *line, const struct codec_json *row);
 } source[] = {
-    {"retained", "/retain", "messages", "payload: true", is_any, retained_put},
-    {"subscription", "/subs", "subscriptions", NULL, is_persistent, subscription_put},
-    {"role", "/roles", "accounts", NULL, is_any, account_put},
-    {"user", "/users", "accounts", NULL, is_any, account_put},
+    {"retained", "/retain", "messages", "payload: true", NULL, is_any, retained_put},
+    {"retained", "/retain", "messages", "payload: true", "topic_filter: $#", is_of_client,
+     retained_put},
+    {"subscription", "/subs", "subscriptions", NULL, NULL, is_persistent, subscription_put},
+    {"role", "/roles", "accounts", NULL, NULL, is_any, account_put},
+    {"user", "/users", "accounts", NULL, NULL, is_any, account_put},
 };
+
+/* Like ctl_call, but an older node causes only a warning. */
+static int call_if_supported(const struct ctl_options *o, const struct ctl_call *c, struct buf *out)
+{
+    int r = ctl_call_quiet(o, c, out);
+    if (r != CTL_EXIT_REFUSED)
+        return r;
+    if (!str_has_prefix(buf_str(out), STR("TOPIC_FILTER_INVALID")))
+        return ctl_call(o, c, out);
+    fputs("bilrostctl: the node runs an older version: properties and topics that begin with $ are "
+          "missing\n",
+          stderr);
+    return 0;
+}
 
 /* Prints one page of a source.  `after` is the header that asks for this page, and is set for the
  * next one; empty: the first page, or no further page. */
@@ -71,9 +95,12 @@ static int export_page(const struct ctl_options *o, size_t source_index, struct 
     size_t n = 1;
     if (source[source_index].header)
         c.header[n++] = source[source_index].header;
+    if (source[source_index].new_filter)
+        c.header[n++] = source[source_index].new_filter;
     if (after->n > 0)
         c.header[n] = (const char *)after->p;
-    int r = ctl_call(o, &c, &body);
+    int r =
+        source[source_index].new_filter ? call_if_supported(o, &c, &body) : ctl_call(o, &c, &body);
     struct codec_json *j = r ? NULL : codec_json_parse(buf_str(&body), why);
     const struct codec_json *rows = codec_json_get(j, source[source_index].rows);
     for (size_t k = 0; k < codec_json_count(rows); k++) {

@@ -1,7 +1,7 @@
 /* Retained messages, subscriptions, users and roles as lines of JSON.  SPDX-License-Identifier: Apache-2.0
  *
  * Each line is an object whose "kind" names what it is.  A new kind needs a row in export.c and one
- * in import.c. */
+ * in import_line.c. */
 #pragma once
 
 #include "ctl/request.h"

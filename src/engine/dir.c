@@ -34,6 +34,8 @@ struct engine_dir {
     struct str cluster; /* heap */
     uint64_t epoch;
     unsigned format;
+    uint64_t reserve_bytes;
+    uint64_t released_bytes; /* of the reserve, for this start on a full disk */
 };
 
 /* Advice for a directory whose owner cannot be read any more. */
@@ -237,34 +239,55 @@ static int start_next_epoch(struct engine_dir *d, const struct engine_dir_conf *
 }
 
 /* Gives the space of RESERVE back if the disk is full.  Otherwise a node that was killed could not
- * start: it must write its new epoch, and LevelDB new files. */
-static void release_reserve_if_full(struct engine_dir *d, const struct engine_dir_conf *conf)
+ * start: it must write its new epoch, and LevelDB new files.  Returns whether it is full. */
+static bool release_reserve_if_full(struct engine_dir *d, const struct engine_dir_conf *conf)
 {
     char path[PATH_BYTES];
     int64_t space = d->fs.ops->space(d->fs.arg, d->path);
-    if (space < 0 || (uint64_t)space >= conf->reserve_bytes ||
-        snprintf(path, sizeof path, "%s/RESERVE", d->path) >= (int)sizeof path ||
+    if (space < 0 || (uint64_t)space >= conf->reserve_bytes)
+        return false;
+    if (snprintf(path, sizeof path, "%s/RESERVE", d->path) >= (int)sizeof path ||
         d->fs.ops->unlink(d->fs.arg, path) != 0)
-        return;
+        return true;
     (void)d->fs.ops->dirsync(d->fs.arg, d->path); /* now the file system can use the blocks */
+    int64_t released = d->fs.ops->space(d->fs.arg, d->path) - space;
+    d->released_bytes = released > 0 ? (uint64_t)released : 0;
     log_line(conf->log, LOG_LEVEL_WARN, "engine.dir.reserve",
              "the disk of %s is full. This node starts with its reserve, and refuses writes until "
              "there is space",
              d->path);
+    return true;
 }
 
-/* Creates the file RESERVE, which holds disk space for a start on a full disk. Does nothing when
- * space is short, and ignores failures. */
-static void create_reserve(struct engine_dir *d, uint64_t size)
+static uint64_t smaller(uint64_t a, uint64_t b)
+{
+    return a < b ? a : b;
+}
+
+/* On a small disk, the reserve takes a quarter of the free space.  After a start on a full disk it
+ * takes back what it gave, except a little for the file system.  Returns 0 or -errno. */
+static int grow_reserve(const struct engine_dir *d, struct engine_file *f)
+{
+    int64_t space = d->fs.ops->space(d->fs.arg, d->path), size = d->fs.ops->size(f);
+    if (space < 0 || size < 0)
+        return (int)(space < 0 ? space : size);
+    uint64_t has = (uint64_t)size, available = (uint64_t)space + has;
+    uint64_t regained = smaller(d->released_bytes, available - available / 64);
+    uint64_t want = smaller(d->reserve_bytes, regained > available / 4 ? regained : available / 4);
+    bool is_worthwhile = want > has + has / 8 || (want == d->reserve_bytes && want > has);
+    return is_worthwhile ? d->fs.ops->allocate(f, want) : 0;
+}
+
+/* Ignores failures: the next call tries again. */
+void engine_dir_keep_reserve(const struct engine_dir *d)
 {
     char path[PATH_BYTES];
     struct engine_file *f;
-    int64_t space = d->fs.ops->space(d->fs.arg, d->path);
-    if (size == 0 || space < 0 || (uint64_t)space < 4 * size ||
+    if (d->reserve_bytes == 0 ||
         snprintf(path, sizeof path, "%s/RESERVE", d->path) >= (int)sizeof path ||
         d->fs.ops->open(d->fs.arg, path, ENGINE_FS_WRITE, &f) < 0)
         return;
-    (void)d->fs.ops->allocate(f, size);
+    (void)grow_reserve(d, f);
     d->fs.ops->close(f);
 }
 
@@ -281,11 +304,11 @@ static int open_dir(struct engine_dir *d, const struct engine_dir_conf *conf, st
         r = lock_dir(d, why);
     if (r != 0)
         return r;
-    if (!is_new)
-        release_reserve_if_full(d, conf);
+    bool is_full = !is_new && release_reserve_if_full(d, conf);
     r = is_new ? init_new_dir(d, conf) : start_next_epoch(d, conf, why);
-    if (r == 0)
-        create_reserve(d, conf->reserve_bytes);
+    d->reserve_bytes = conf->reserve_bytes;
+    if (r == 0 && !is_full)
+        engine_dir_keep_reserve(d);
     return r;
 }
 

@@ -39,7 +39,7 @@ struct engine_dir_conf {
     /* The epoch is at least this value. Callers pass milliseconds since 1970, so that two copies of
      * one directory get different epochs. */
     uint64_t epoch_min;
-    uint64_t reserve_bytes; /* size of RESERVE; 0: none */
+    uint64_t reserve_bytes; /* largest size of RESERVE; 0: none */
     uint8_t random[16]; /* a new directory without `node` gets a node id made of these bits */
     const struct log *log;
 };
@@ -58,6 +58,10 @@ must_use int engine_dir_read_node_id(struct engine_fs fs, const char *path, stru
 /* Checks whether engine_dir_open would accept the directory. Takes no lock and changes nothing, so
  * it also works while a process uses the directory. */
 must_use int engine_dir_check(const struct engine_dir_conf *conf, struct buf *out_why);
+
+/* Creates or enlarges RESERVE as far as space allows.  Call it regularly once the stores are open,
+ * on any thread, so that the node can start on a full disk more than once. */
+void engine_dir_keep_reserve(const struct engine_dir *d);
 
 /* Releases the lock. Returns NULL. */
 struct engine_dir *engine_dir_close(struct engine_dir *d);

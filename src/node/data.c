@@ -171,6 +171,28 @@ int node_stores_open(struct node *n, char error[NODE_ERROR_MAX])
     return r ? open_error(error, r, "cannot start the replicated tables") : 0;
 }
 
+#define RESERVE_CHECK_USEC USEC_SEC
+
+static void reserve_work(struct net_worker_job *job)
+{
+    engine_dir_keep_reserve(container_of(job, struct node, reserve.job)->dir);
+}
+
+static void reserve_done(struct net_worker_job *job)
+{
+    struct node *n = container_of(job, struct node, reserve.job);
+    n->reserve.due_at = usec_add(net_loop_now(n->loop[0]), RESERVE_CHECK_USEC);
+}
+
+void node_data_keep_reserve(struct node *n, usec_t now)
+{
+    if (n->reserve.due_at == 0) /* LevelDB may still merge the files that it wrote at the start */
+        n->reserve.due_at = usec_add(now, RESERVE_CHECK_USEC);
+    if (n->dir && now >= n->reserve.due_at &&
+        net_worker_push(n->worker, n->loop[0], &n->reserve.job, reserve_work, reserve_done) == 0)
+        n->reserve.due_at = USEC_NEVER;
+}
+
 void node_data_close(struct node *n)
 {
     n->log_path = mem_free(n->log_path);

@@ -68,6 +68,10 @@ struct node {
     } * listener;
     size_t listener_count, listener_cap;
     struct net_timer health_timer;
+    struct {
+        struct net_worker_job job;
+        usec_t due_at;     /* 0: before the first check; USEC_NEVER: the job runs */
+    } reserve;             /* of the data directory (data.c) */
     usec_t disk_good_at;   /* when the disk last accepted all data */
     usec_t slow_at;        /* when a loop last stalled or probes were late; 0: never */
     usec_t apart_at;       /* when a live node last answered only through others; 0: never */
@@ -182,6 +186,8 @@ void node_jwks_metrics_put(const struct node *n, struct buf *out);
 must_use int node_data_open(struct node *n, char error[NODE_ERROR_MAX]);
 must_use int node_stores_open(struct node *n, char error[NODE_ERROR_MAX]);
 void node_data_close(struct node *n);
+/* Renews the reserve of the data directory when that is due. */
+void node_data_keep_reserve(struct node *n, usec_t now);
 
 /* name.c: host names as the own address of the node. */
 struct node_name {

@@ -8,6 +8,8 @@
  * Invariant: the target of a seek is greater than the current topic, so the search ends. */
 #include "retain/retain_priv.h"
 
+#include "codec/topic.h"
+
 enum verdict { VERDICT_MATCH, VERDICT_NEXT, VERDICT_SEEK, VERDICT_END };
 
 /* Seeks to the first key after all topics that begin with prefix, which ends with '/'. The next
@@ -43,6 +45,12 @@ static enum verdict match_or_seek(struct str filter, struct str topic, struct bu
     size_t pos = 0;
     bool is_topic_end = false; /* all levels of the topic are consumed */
     seek_key->n = 0;
+    if (str_eq(filter, STR(CODEC_TOPIC_ALL_DOLLAR))) {
+        if (str_has_prefix(topic, STR("$")))
+            return VERDICT_MATCH;
+        buf_put_u8(seek_key, '$');
+        return str_cmp(topic, STR("$")) < 0 ? VERDICT_SEEK : VERDICT_END;
+    }
     while (str_next(&rest, '/', &level)) {
         bool is_multi_level = level.n == 1 && level.p[0] == '#',
              is_single_level = level.n == 1 && level.p[0] == '+';

@@ -11,7 +11,7 @@ import time
 from api_cases import OPERATE, api_request, assert_equal, assert_voter_count, cluster_with_api, node, wait_detached
 from cluster_cases import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, connected, publish_acked, retry, subscribed
 from ctl_cases import checked_output, ctl, ctl_path
-from mqtt import Client
+from mqtt import PUBLISH, Client
 
 PERSISTENT = dict(clean=False, p=[(0x11, 3600)])
 BIG = "x" * (1 << 20)
@@ -260,9 +260,42 @@ def test_exported_sessions_are_imported(w):
         code, out, err = ctl(w, n, "import", "-", stdin='{"kind":"retained","topic":"new","payload":"x"}\n\n%s\n' % bad)
         assert code == 65 and out == "" and "line 3: " in err and "Nothing was changed" in err, (i, code, err)
     code, _, err = ctl(w, n, "import", "-", stdin='{"kind":"retained","topic":"a/#","payload":"x"}\n')
-    assert code == 1 and "UNACCEPTED_TOPIC" in err and "line 1 was refused" in err, err
+    assert code == 65 and "UNACCEPTED_TOPIC" in err and "line 1: " in err, err
     live = connected(n, "live")
     code, _, err = ctl(w, n, "import", "-", stdin='{"kind":"subscription","clientId":"live","topicFilter":"x"}\n')
-    assert code == 1 and "the client is connected" in err, err
+    assert code == 65 and "the client is connected" in err, err
     live.disconnect()
     assert checked_output(ctl(w, n, "export")) == lines
+
+
+def test_export_keeps_topics_and_properties(w):
+    source, target = node(w)[0], node(w)[0]
+    topics = ["!", "$app/x", "$b", "a", "a ", " a", "a\r\nb", "100% ", "\x7f\x9b\u202e"]
+    properties = [(0x01, 1), (0x03, "text/\x9b"), (0x08, "re/ "), (0x09, b"\0\xff"), (0x26, ("k", "2")), (0x26, ("", "%")),
+                  (0x26, ("k", "1"))]
+    p = connected(source)
+    for topic in topics:
+        assert p.publish(topic, topic, 1, retain=True, p=properties) < 0x80
+    lines = checked_output(ctl(w, source, "export"))
+    assert lines.replace("\n", "").isprintable() and lines.count("\n") == len(topics), lines
+    checked_output(ctl(w, target, "import", "-", stdin=lines))
+    for topic in topics:
+        sent, got = (subscribed(n, topic, 1).expect(PUBLISH) for n in (source, target))
+        assert (got.topic, got.payload, got.props) == (topic, topic.encode(), sent.props) and len(got.props) == len(properties)
+
+
+def test_invalid_import_changes_nothing(w):
+    n, _ = node(w)
+    good = '{"kind":"role","name":"r","rules":["read a"]}\n{"kind":"retained","topic":"t","payload":"x"}\n'
+    user, sub = '"kind":"user","name":"u",', '"kind":"subscription","clientId":"c",'
+    message = '"kind":"retained","topic":"m","payload":"x",'
+    for bad, named in ((user + '"role":["r"]', '"role"'), (user + '"enabled":false', '"enabled"'),
+                       (user + '"password":"plain"', "password"), (user + '"tenant":"none"', "tenant"),
+                       (user + '"rules":["red a"]', '"red"'), ('"kind":"role","name":"s","rules":"read a"', '"rules"'),
+                       (sub + '"topicFilter":"a","noLocal":"true"', '"noLocal"'), (sub + '"topicFilter":"a#"', "a#"),
+                       (message + '"qos":"1"', '"qos"'), (message + '"expirySeconds":-1', '"expirySeconds"'),
+                       (message + '"properties":{"userProperties":[["k"]]}', '"userProperties"'),
+                       (message + '"properties":{"responseTopic":"#"}', '"responseTopic"')):
+        code, _, err = ctl(w, n, "import", "-", stdin=good + "{%s}\n" % bad)
+        assert code == 65 and named in err and "line 3: " in err and "Nothing was changed" in err, (bad, code, err)
+    assert checked_output(ctl(w, n, "export")) == ""

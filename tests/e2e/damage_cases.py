@@ -254,3 +254,56 @@ def test_single_node_with_a_full_disk_refuses_writes(w):
     finally:
         n.kill()
         subprocess.run(["umount", data], capture_output=True, check=False)
+
+
+def restart_on_a_full_disk(w, count):
+    """The last node has a small disk, and is killed twice while that is full."""
+    ports, mounts = [], []
+
+    def prepare(n):
+        ports.append(with_api(n))
+        if len(ports) == count:
+            os.mkdir(data_of(n))
+            if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=250m", "none", data_of(n)], capture_output=True,
+                              check=False).returncode:
+                raise w.skip("may not mount")
+            mounts.append(data_of(n))
+
+    def retain(n, body):
+        assert connected(n).publish("kept", body, 1, retain=True) < 0x80
+
+    def assert_read(n, body):
+        assert_equal(subscribed(n, "kept", 0).message(CLUSTER_TIMEOUT), ("kept", body))
+    try:
+        nodes = w.cluster(count, prepare=prepare)
+        n, filler = nodes[-1], os.path.join(mounts[0], "filler")
+        if count > 1:
+            wait_three_voters(nodes)
+        retry(lambda: retain(n, "before"), within=RECOVERY_TIMEOUT)
+        for _ in range(2):
+            retry(lambda: assert_equal(sum(e.stat().st_size for e in os.scandir(mounts[0]) if e.name == "RESERVE") > 1 << 20, True),
+                  within=RECOVERY_TIMEOUT)
+            n.kill()
+            with open(filler, "ab", buffering=0) as f:
+                fill(f)
+            n.start()
+            retry(lambda: assert_equal(api_get(ports[-1], "/retain", tenant_id="default", payload="true")["messages"][0]["payload"],
+                                       "before"), within=2 * RECOVERY_TIMEOUT)
+        os.unlink(filler)
+        retry(lambda: retain(n, "after"), within=2 * RECOVERY_TIMEOUT)
+        retry(lambda: assert_read(n, "after"), within=RECOVERY_TIMEOUT)
+        retry(lambda: assert_equal(api_request(ports[-1], "GET", "/readyz")[0], 200), within=RECOVERY_TIMEOUT)
+    finally:
+        for n in w.nodes:
+            if n.process:
+                n.kill()
+        for m in mounts:
+            subprocess.run(["umount", m], capture_output=True, check=False)
+
+
+def test_single_node_starts_on_a_full_disk(w):
+    restart_on_a_full_disk(w, 1)
+
+
+def test_member_starts_on_a_full_disk(w):
+    restart_on_a_full_disk(w, 3)
