@@ -416,7 +416,8 @@ static bool is_set_by_header(const struct api_request *req, struct str key)
            api_header(req, key.p).n > 0;
 }
 
-/* Builds the patch for a user from the body and the headers, which take precedence.  On an error, sends a 400 and returns NULL. */
+/* Builds the patch for a user from the body and the headers, which take precedence.  On an
+ * error, sends a 400 and returns NULL. */
 static struct codec_json *parse_patch(struct api_request *req)
 {
     char error[CODEC_JSON_ERROR_MAX];

@@ -10,9 +10,14 @@
 
 #include "api/api_priv.h"
 #include "cluster/cluster.h"
-#include "net/clock.h"
+#include "net/loop.h"
 
 #define ROW_KEY STR("backup.saved")
+
+static uint64_t now_sec(const struct api *api)
+{
+    return net_loop_to_wall_time(api->conf.loop, net_loop_time(api->conf.loop)) / USEC_SEC;
+}
 
 static bool format_path(const struct api *api, char out[PATH_MAX])
 {
@@ -24,7 +29,7 @@ static bool record(const struct api *api)
 {
     char text[PATH_MAX];
     if (api->conf.cluster_view) {
-        snprintf(text, sizeof text, "%llu", (unsigned long long)(net_clock_wall() / USEC_SEC));
+        snprintf(text, sizeof text, "%llu", (unsigned long long)now_sec(api));
         return cluster_row_put(api->conf.cluster_view, CLUSTER_SPACE_SETTING, ROW_KEY,
                                str_of(text));
     }
@@ -59,7 +64,7 @@ static uint64_t saved_at(const struct api *api)
 
 void api_put_last_backup(const struct api *api, struct buf *b)
 {
-    uint64_t at = saved_at(api), now = net_clock_wall() / USEC_SEC;
+    uint64_t at = saved_at(api), now = now_sec(api);
     api_put_key(b, "lastBackup");
     buf_put_u8(b, '{');
     if (at > 0) {

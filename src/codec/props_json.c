@@ -114,7 +114,8 @@ bool codec_props_from_json(const struct codec_json *j, struct buf *out,
         return false;
     if (type.p && !is_mqtt_string(type))
         return FAIL(out_error, "\"contentType\" is too long or has U+0000");
-    if (topic.p && (!is_mqtt_string(topic) || topic.n == 0 || strpbrk(topic.p, "+#")))
+    if (topic.p && (!is_mqtt_string(topic) || topic.n == 0 || memchr(topic.p, '+', topic.n) ||
+                    memchr(topic.p, '#', topic.n)))
         return FAIL(out_error, "\"responseTopic\" must be a topic without wildcards");
     if (codec_json_kind(format) == CODEC_JSON_NUMBER) {
         buf_put_u8(out, CODEC_MQTT_P_PAYLOAD_FORMAT_INDICATOR);

@@ -8,7 +8,6 @@
 
 #include <errno.h>
 #include <fcntl.h>
-#include <libgen.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
@@ -242,7 +241,10 @@ static int backup_to_stdout(const struct ctl_options *o)
 static int sync_parent(const char *file)
 {
     char *copy = mem_dup(file, strlen(file));
-    const char *dir = dirname(copy);
+    char *slash = strrchr(copy, '/');
+    if (slash)
+        slash[1] = 0;
+    const char *dir = slash ? copy : ".";
     int fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC), r = 0;
     /* A directory may be writable but not readable, and some file systems cannot sync one. */
     if (fd < 0 && errno == EACCES)
