@@ -193,7 +193,7 @@ def test_console_rejects_cross_site_requests(w):
 def test_console_rejects_invalid_sign_ins(w):
     n, port = console(w)
     retry(lambda: checked_output(ctl(w, n, "user", "add", "ann", stdin="x\n")))  # the node has the users
-    for body, status in (({"user": 5, "password": 6}, 401), ({"user": "", "password": ""}, 401), ([], 400), (None, 400)):
+    for body, status in (({"user": 5, "password": 6}, 400), ({"user": "", "password": ""}, 401), ([], 400), (None, 400)):
         retry(lambda body=body, status=status: assert_equal(Page(port).send_request("POST", "/console/session", body)[0], status))
     assert Page(port).send_request("PUT", "/console/session", {})[0] == 400 and Page(port).who() == {}
 
