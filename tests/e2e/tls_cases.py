@@ -7,7 +7,7 @@ import ssl
 import time
 
 from api_cases import READ, api_request, with_api
-from cluster_cases import retry
+from cluster_cases import retry, wait_three_voters
 from listener_cases import client_on_socket, openssl
 from ports import free_port
 
@@ -149,6 +149,7 @@ def test_tickets_work_at_other_nodes_after_a_kill(w):
     def resume_everywhere():
         assert {d.login(port, keeps_session=True) for d in devices for port in ports[1:]} == {"resumed"}
     retry(resume_everywhere, within=60)
+    wait_three_voters(nodes)
     nodes[0].kill()
     nodes[1].reload()
     retry(resume_everywhere, within=60)
