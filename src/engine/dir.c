@@ -253,8 +253,8 @@ static bool release_reserve_if_full(struct engine_dir *d, const struct engine_di
     int64_t released = d->fs.ops->space(d->fs.arg, d->path) - space;
     d->released_bytes = released > 0 ? (uint64_t)released : 0;
     log_line(conf->log, LOG_LEVEL_WARN, "engine.dir.reserve",
-             "the disk of %s is full. This node starts with its reserve, and refuses writes until "
-             "there is space",
+             "the disk of %s is full. This node starts with its reserve, and then refuses writes "
+             "until there is space",
              d->path);
     return true;
 }

@@ -76,6 +76,7 @@ struct engine_state {
     _Atomic uint32_t awaited_count; /* number of jobs with a waiting caller */
     atomic_int pressure, error;     /* last engine_table_ops.pressure; -errno when poisoned */
     atomic_bool is_full;
+    uint64_t space_needed; /* 0: before the first write */
 
     struct job *waiting; /* the fields from here on belong to the thread */
     usec_t held_until;   /* latest time at which the waiting batches are written */
@@ -334,6 +335,16 @@ static int copy_rows(struct engine_state *s, const struct engine_batch *list)
     return err_trace(r);
 }
 
+/* After a start on a nearly full disk, the state may use a part of the margin once: reads wait
+ * until it has applied the end of the Raft log. */
+static uint64_t space_needed_at_start(const struct engine_state *s, uint64_t space)
+{
+    uint64_t margin = s->conf.space_min_bytes, lowest = margin / 8, usable = margin / 4;
+    if (space >= margin || s->conf.is_inline)
+        return margin;
+    return space > lowest + usable ? space - usable : lowest;
+}
+
 /* Checks that the disk has space for the files that LevelDB may write, because LevelDB does not
  * survive a full disk. */
 static bool check_disk_space(struct engine_state *s)
@@ -341,7 +352,11 @@ static bool check_disk_space(struct engine_state *s)
     if (s->conf.dir == NULL || s->is_stopping)
         return true;
     int64_t n = s->conf.fs.ops->space(s->conf.fs.arg, s->conf.dir);
-    bool is_full = n >= 0 && (uint64_t)n < s->conf.space_min_bytes;
+    if (s->space_needed == 0 && n >= 0)
+        s->space_needed = space_needed_at_start(s, (uint64_t)n);
+    bool is_full = n >= 0 && (uint64_t)n < s->space_needed;
+    if (is_full || (uint64_t)n >= s->conf.space_min_bytes)
+        s->space_needed = s->conf.space_min_bytes;
     if (atomic_exchange(&s->is_full, is_full) != is_full)
         log_line(s->conf.log, is_full ? LOG_LEVEL_ERROR : LOG_LEVEL_NOTICE,
                  is_full ? "engine.state.full" : "engine.state.space",

@@ -172,6 +172,7 @@ int node_stores_open(struct node *n, char error[NODE_ERROR_MAX])
 }
 
 #define RESERVE_CHECK_USEC USEC_SEC
+#define RESERVE_DELAY_USEC (5 * USEC_SEC) /* the stores need the space to replay the log */
 
 static void reserve_work(struct net_worker_job *job)
 {
@@ -186,8 +187,8 @@ static void reserve_done(struct net_worker_job *job)
 
 void node_data_keep_reserve(struct node *n, usec_t now)
 {
-    if (n->reserve.due_at == 0) /* LevelDB may still merge the files that it wrote at the start */
-        n->reserve.due_at = usec_add(now, RESERVE_CHECK_USEC);
+    if (n->reserve.due_at == 0)
+        n->reserve.due_at = usec_add(now, RESERVE_DELAY_USEC);
     if (n->dir && now >= n->reserve.due_at &&
         net_worker_push(n->worker, n->loop[0], &n->reserve.job, reserve_work, reserve_done) == 0)
         n->reserve.due_at = USEC_NEVER;

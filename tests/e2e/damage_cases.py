@@ -280,6 +280,9 @@ def restart_on_a_full_disk(w, count):
         if count > 1:
             wait_three_voters(nodes)
         retry(lambda: retain(n, "before"), within=RECOVERY_TIMEOUT)
+        p = connected(n)
+        for i in range(40):  # the kill loses the last of them from the state, but not from the log
+            assert p.publish("large/%d" % i, os.urandom(30000).hex(), 1, retain=True) < 0x80
         for _ in range(2):
             retry(lambda: assert_equal(sum(e.stat().st_size for e in os.scandir(mounts[0]) if e.name == "RESERVE") > 1 << 20, True),
                   within=RECOVERY_TIMEOUT)
@@ -287,8 +290,8 @@ def restart_on_a_full_disk(w, count):
             with open(filler, "ab", buffering=0) as f:
                 fill(f)
             n.start()
-            retry(lambda: assert_equal(api_get(ports[-1], "/retain", tenant_id="default", payload="true")["messages"][0]["payload"],
-                                       "before"), within=2 * RECOVERY_TIMEOUT)
+            retry(lambda: assert_equal(len(api_get(ports[-1], "/retain", tenant_id="default", payload="true")["messages"]), 41),
+                  within=2 * RECOVERY_TIMEOUT)
         os.unlink(filler)
         retry(lambda: retain(n, "after"), within=2 * RECOVERY_TIMEOUT)
         retry(lambda: assert_read(n, "after"), within=RECOVERY_TIMEOUT)
