@@ -83,7 +83,8 @@ static struct listing *listing_new(struct api_request *req)
 {
     struct listing *l = mem_new(sizeof *l);
     l->request = req;
-    l->includes_hash = req->role == API_ROLE_ADMIN;
+    l->includes_hash =
+        req->role == API_ROLE_ADMIN && !str_eq(api_header(req, "hashes"), STR("false"));
     return l;
 }
 
@@ -232,6 +233,27 @@ static bool patch_check(const struct change *c, const struct codec_json *old,
     return false;
 }
 
+/* Without roles and rules, a user has the rights of the ACL files, or all.  A new operator gets a
+ * role without rights instead.  An import writes "roles": null, and so keeps a user as it was. */
+static void restrict_new_operator(const struct codec_json *old, const struct codec_json *patch,
+                                  struct buf *value)
+{
+    char error[CODEC_JSON_ERROR_MAX];
+    const struct codec_json *roles = codec_json_get(patch, "roles");
+    struct codec_json *user = codec_json_parse(buf_str(value), error);
+    if (codec_json_get(user, "operator") && !codec_json_get(old, "operator") &&
+        codec_json_count(codec_json_get(user, "roles")) == 0 &&
+        codec_json_count(codec_json_get(user, "rules")) == 0 &&
+        !(roles && codec_json_kind(roles) == CODEC_JSON_NULL)) {
+        struct codec_json *role =
+            codec_json_parse(STR("{\"roles\":[\"" BROKER_ACCOUNT_CONSOLE_ROLE "\"]}"), error);
+        value->n = 0;
+        merge_patch(user, role, value);
+        codec_json_free(role);
+    }
+    codec_json_free(user);
+}
+
 static void change_read_record(struct change *c);
 
 /* result has one byte: 0, or enum accounts_outcome.  After a conflict, the change starts again. */
@@ -268,6 +290,7 @@ static void change_write_record(struct change *c, const struct accounts_record *
     } else {
         struct codec_json *old_json = old ? codec_json_parse(old->value, error) : NULL;
         merge_patch(old_json, c->patch, &value);
+        restrict_new_operator(old_json, c->patch, &value);
         is_valid = patch_check(c, old_json, error) &&
                    broker_account_check(c->kind, buf_str(&value), error);
         codec_json_free(old_json);

@@ -37,6 +37,10 @@ struct api_login_failures {
     uint64_t address_hash;
     unsigned count;
     usec_t last_at;
+    /* the latest attempts in a row with one user name, and last_at before them */
+    uint64_t user_hash;
+    unsigned user_count;
+    usec_t before_user_at;
 };
 #define API_LOGIN_FAILURES_MAX 64
 

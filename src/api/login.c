@@ -6,7 +6,7 @@
  * 2. A cookie counts only beside the header X-Bilrost-Console.  A page of another site cannot send
  *    that header, and its browser does not send the cookie (SameSite).
  * 3. Each sign-in counts as failed until it has succeeded, so parallel guesses are slowed down
- *    too.
+ *    too.  A success cancels only the latest failures with the same user name.
  *
  * Sessions are in the memory of this node only. */
 #include <stdio.h>
@@ -273,7 +273,7 @@ static struct api_login_failures *failures_ensure(struct api_request *req)
 
 /* Counts a sign-in and returns 0 if it is allowed now; otherwise returns the seconds to wait.
  * After the first few failures, the delay doubles with each one. */
-static unsigned count_attempt(struct api_request *req)
+static unsigned count_attempt(struct api_request *req, struct str user)
 {
     struct api_login_failures *failures = failures_ensure(req);
     usec_t now = loop_now(req->api);
@@ -283,10 +283,30 @@ static unsigned count_attempt(struct api_request *req)
     if (now < failures->last_at + wait * USEC_SEC)
         return (unsigned)((failures->last_at + wait * USEC_SEC - now) / USEC_SEC) + 1;
     if (now - failures->last_at > IDLE_USEC_MAX)
-        failures->count = 0;
+        failures->count = failures->user_count = 0;
+    /* Tokens have no name, so two attempts may be for different ones. */
+    if (user.n == 0 || failures->user_count == 0 || failures->user_hash != hash_str(user, 0)) {
+        failures->user_hash = hash_str(user, 0);
+        failures->user_count = 0;
+        failures->before_user_at = failures->last_at;
+    }
     failures->count++;
+    failures->user_count++;
     failures->last_at = now;
     return 0;
+}
+
+/* The sign-in has succeeded.  Guesses for other users still count. */
+static void uncount_attempt(struct api_request *req, struct str user)
+{
+    struct api_login_failures *failures = failures_ensure(req);
+    if (failures->user_count && failures->user_hash == hash_str(user, 0)) {
+        failures->count -= failures->user_count;
+        failures->user_count = 0;
+        failures->last_at = failures->before_user_at;
+    } else if (failures->count > failures->user_count) {
+        failures->count--;
+    }
 }
 
 /* ---- requests ---- */
@@ -346,7 +366,7 @@ static void login_end(struct login *l)
     } else if (l->result || l->role == API_ROLE_NONE) {
         api_reply_text(req, 401, "no operator has this name and password");
     } else {
-        *failures_ensure(req) = (struct api_login_failures){0};
+        uncount_attempt(req, l->user);
         session_begin(req, l->user, buf_str(&l->hash));
         reply_identity(req, l->role, l->user);
     }
@@ -359,10 +379,10 @@ static void password_check_done(struct net_worker_job *job)
 }
 
 /* Counts a sign-in.  After too many failures, sends a 429 and returns false. */
-static bool admit_attempt(struct api_request *req)
+static bool admit_attempt(struct api_request *req, struct str user)
 {
     char text[100];
-    unsigned wait = count_attempt(req);
+    unsigned wait = count_attempt(req, user);
     if (wait == 0)
         return true;
     snprintf(text, sizeof text, "too many failed sign-ins: try again in %u s", wait);
@@ -374,14 +394,16 @@ static bool admit_attempt(struct api_request *req)
 static void login_verify(struct login *l)
 {
     struct api_request *req = l->request;
-    if (!admit_attempt(req)) {
+    if (!admit_attempt(req, l->user)) {
         login_free(l);
         return;
     }
     l->role = operator_read(req->api, l->user, &l->hash);
+    /* An unknown name may be a token or a password in the wrong field. */
+    struct str name = l->hash.n ? l->user : STR("an unknown user");
     if (l->hash.n == 0)
         buf_put_str(&l->hash, STR(DUMMY_HASH));
-    snprintf(req->who, sizeof req->who, "%.*s", l->user.n < 64 ? (int)l->user.n : 64, l->user.p);
+    snprintf(req->who, sizeof req->who, "%.*s", name.n < 64 ? (int)name.n : 64, name.p);
     api_who_append_address(req);
     if (!req->api->conf.worker || net_worker_push(req->api->conf.worker, req->api->conf.loop,
                                                   &l->job, password_check, password_check_done)) {
@@ -448,12 +470,12 @@ static void sign_in(struct api_request *req)
     } else if (token.n == 0) {
         sign_in_user(req, codec_json_text(codec_json_get(j, "user")),
                      codec_json_text(codec_json_get(j, "password")));
-    } else if (!admit_attempt(req)) {
+    } else if (!admit_attempt(req, STR(""))) {
         /* refused */
     } else if (role == API_ROLE_NONE) {
         api_reply_text(req, 401, "there is no such token");
     } else {
-        *failures_ensure(req) = (struct api_login_failures){0};
+        uncount_attempt(req, STR(""));
         session_begin(req, STR(""), token);
         reply_identity(req, role, STR("token"));
     }

@@ -118,6 +118,16 @@ static bool parse_line(struct str line, struct api *into, char error[TEXT_ERROR_
         text_character_describe(line, lookalike.at, error);
         return false;
     }
+    if (role != API_ROLE_NONE &&
+        (bearer_token(token).p || api_has_prefix_nocase(token, STR("Authorization:")))) {
+        snprintf(error, TEXT_ERROR_MAX, "write the token alone: \"Bearer\" belongs to the request");
+        return false;
+    }
+    if (token.n > 1 && (token.p[0] == '"' || token.p[0] == '\'') &&
+        memchr(token.p + 1, token.p[0], token.n - 1)) {
+        snprintf(error, TEXT_ERROR_MAX, "write the token without quotes");
+        return false;
+    }
     if (role == API_ROLE_NONE || token.n < TOKEN_LEN_MIN || into->token_count + 1 >= TOKENS_MAX) {
         snprintf(
             error, TEXT_ERROR_MAX,

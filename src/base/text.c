@@ -3,6 +3,7 @@
 
 #include <errno.h>
 #include <iconv.h>
+#include <stdarg.h>
 #include <stdio.h>
 #include <strings.h>
 
@@ -242,4 +243,19 @@ size_t text_edit_distance(struct str a, struct str b)
         }
     }
     return row[b.n];
+}
+
+void text_warn(struct text_warnings *w, size_t line, const char *fmt, ...)
+{
+    enum { WARNINGS_MAX = 20 };
+    char text[2 * TEXT_ERROR_MAX];
+    va_list args;
+    va_start(args, fmt);
+    vsnprintf(text, sizeof text, fmt, args);
+    va_end(args);
+    if (w->count <= WARNINGS_MAX)
+        buf_printf(w->out, "%s:%zu: %s\n", w->file, line,
+                   w->count < WARNINGS_MAX ? text
+                                           : "further warnings from this line on are left out");
+    w->count++;
 }

@@ -41,3 +41,13 @@ struct str text_trim(struct str s);
 
 /* The edit distance of two names, ignoring case; SIZE_MAX for names of 128 bytes or more. */
 size_t text_edit_distance(struct str a, struct str b);
+
+/* Collects the warnings about one file. */
+struct text_warnings {
+    struct buf *out;
+    const char *file;
+    size_t count;
+};
+
+/* Appends "FILE:LINE: TEXT" as a line.  After 20 warnings, says once that there are more. */
+void text_warn(struct text_warnings *w, size_t line, const char *fmt, ...) print_like(3, 4);

@@ -73,6 +73,13 @@ static struct broker_acl *rules_read(const struct accounts_index *index,
     return acl;
 }
 
+static bool is_console_only(const struct codec_json *user)
+{
+    const struct codec_json *roles = codec_json_get(user, "roles");
+    return codec_json_count(roles) == 1 && codec_json_count(codec_json_get(user, "rules")) == 0 &&
+           str_eq(codec_json_text(codec_json_at(roles, 0)), STR(BROKER_ACCOUNT_CONSOLE_ROLE));
+}
+
 bool broker_account_read(const struct accounts_index *index, struct str user,
                          struct broker_account *a)
 {
@@ -89,6 +96,7 @@ bool broker_account_read(const struct accounts_index *index, struct str user,
     struct codec_json *j = codec_json_parse(r->value, error);
     a->version = r->version;
     a->is_disabled = !j || codec_json_bool(codec_json_get(j, "disabled"));
+    a->is_console_only = is_console_only(j);
     buf_put_str(&a->name, user);
     buf_put_str(&a->hash, codec_json_text(codec_json_get(j, "password")));
     buf_put_str(&a->tenant, codec_json_text(codec_json_get(j, "tenant")));
@@ -144,8 +152,10 @@ static bool record_check(enum accounts_kind kind, const struct codec_json *j,
         (kind == ACCOUNTS_USER && !string_list_check(j, "roles", error)))
         return false;
     if (kind == ACCOUNTS_USER && password && !net_password_is_hash(codec_json_text(password)))
-        return FAIL(error, "password must be a hash as `bilrostctl passwd` or mosquitto_passwd "
-                           "writes it");
+        return FAIL(error,
+                    "password must be a hash as `bilrostctl passwd` or mosquitto_passwd "
+                    "writes it: %s",
+                    net_password_hash_problem(codec_json_text(password)));
     if (kind == ACCOUNTS_USER && disabled && codec_json_kind(disabled) != CODEC_JSON_BOOL)
         return FAIL(error, "disabled must be true or false");
     if (kind == ACCOUNTS_USER && role && !is_operator_role(codec_json_text(role)))
@@ -220,6 +230,10 @@ uint8_t broker_account_apply(struct broker_conn *c, struct broker_auth_request *
     c->account.roles_version = a->roles_version;
     c->account.password_digest = password_digest(a);
     c->account.has_fixed_tenant = auth->out_tenant.n > 0;
+    if (a->is_console_only && !c->acl) {
+        auth->out_why = "the user is for the web console only: give it roles or rules";
+        return CODEC_MQTT_RC_NOT_AUTHORIZED;
+    }
     if (is_known && !c->acl) { /* the login brought no rules */
         c->acl = a->acl;
         a->acl = NULL;
@@ -263,7 +277,8 @@ static bool account_refresh(struct broker_conn *c)
     struct str name;
     if (!broker_account_read(index, c->user, &a))
         return false;
-    bool may_stay = !a.is_disabled && password_digest(&a) == c->account.password_digest &&
+    bool may_stay = !a.is_disabled && !(a.is_console_only && c->account.has_rules) &&
+                    password_digest(&a) == c->account.password_digest &&
                     (c->account.has_fixed_tenant ||
                      broker_join_find_tenant(c, STR(""), buf_str(&a.tenant), &name) == c->tenant);
     c->account.version = a.version;

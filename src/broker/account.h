@@ -16,6 +16,10 @@
 #include "broker/acl.h"
 #include "codec/json.h"
 
+/* A new operator without roles and rules gets this role. A user that has nothing else cannot connect
+ * as a client. The role needs no record, so older versions allow it no topic either. */
+#define BROKER_ACCOUNT_CONSOLE_ROLE "console-only"
+
 struct broker_account {
     struct buf name;
     struct buf hash;        /* of the password; empty: none */
@@ -23,7 +27,7 @@ struct broker_account {
     struct broker_acl *acl; /* NULL: the rules of the ACL files */
     uint64_t version;       /* of the record */
     uint64_t roles_version; /* version of all roles when the rules were read */
-    bool is_disabled;
+    bool is_disabled, is_console_only;
 };
 
 /* Reads a user. a is zeroed, or has the result of an earlier call, which is kept if nothing has

@@ -278,6 +278,85 @@ struct broker_acl *broker_acl_free(struct broker_acl *acl)
     return mem_free(acl);
 }
 
+/* ---- warnings ---- */
+
+static bool contains(struct str s, const char *part)
+{
+    return memmem(s.p, s.n, part, strlen(part)) != NULL;
+}
+
+static bool is_access_word(struct str word)
+{
+    for (size_t i = 0; i < countof(accesses); i++)
+        if (str_eq(word, str_of(accesses[i].name)))
+            return true;
+    return false;
+}
+
+static bool is_quoted(struct str s)
+{
+    return s.n > 1 && (s.p[0] == '"' || s.p[0] == '\'') && memchr(s.p + 1, s.p[0], s.n - 1);
+}
+
+static bool has_comment(struct str s)
+{
+    return contains(s, " #") || contains(s, "\t#") || contains(s, " //") || contains(s, " ;");
+}
+
+static const char *user_warning(struct str name)
+{
+    if (has_comment(name))
+        return "the comment is part of the user name: a comment needs a line of its own";
+    if (is_quoted(name))
+        return "the quotes are part of the user name";
+    if (contains(name, ", "))
+        return "this is one user name with a comma: each user needs a line and rules of its own";
+    if (str_eq(name, STR("*")) || str_eq(name, STR("#")) || str_eq(name, STR("%u")))
+        return "a user name has no wildcards: use pattern lines for all users";
+    return NULL;
+}
+
+static const char *rule_warning(struct str rest, bool is_pattern)
+{
+    struct str filter = rest;
+    if (is_access_word(take_word(&filter)) && filter.n == 0)
+        return "the topic filter is missing: the line allows the topic with the name of the access";
+    if (filter.n == 0)
+        filter = rest;
+    struct str after = filter;
+    if (is_access_word(take_word(&after)) && after.n)
+        return "the second access word is part of the topic filter: write readwrite for both";
+    if (has_comment(filter))
+        return "the comment is part of the topic filter: a comment needs a line of its own";
+    if (is_quoted(filter))
+        return "the quotes are part of the topic filter";
+    if (contains(filter, ", "))
+        return "this is one topic filter with a comma: each filter needs a line of its own";
+    if (!is_pattern && (contains(filter, "%u") || contains(filter, "%c")))
+        return "%u and %c are replaced in pattern lines only";
+    if (contains(filter, "${"))
+        return "${...} is not replaced: use %u or %c in a pattern line";
+    if (str_eq(filter, STR("*")) || contains(filter, "/*"))
+        return "* is no wildcard: use + or #";
+    return NULL;
+}
+
+void broker_acl_warn(struct str text, struct text_warnings *w)
+{
+    struct str line;
+    for (size_t number = 1; str_next(&text, '\n', &line); number++) {
+        struct str rest = text_trim(line);
+        if (rest.n == 0 || rest.p[0] == '#')
+            continue;
+        struct str key = take_word(&rest);
+        const char *warning = str_eq(key, STR("user"))
+                                  ? user_warning(rest)
+                                  : rule_warning(rest, str_eq(key, STR("pattern")));
+        if (warning)
+            text_warn(w, number, "%s", warning);
+    }
+}
+
 /* ---- checking ---- */
 
 /* The index of the first rule of a user, or where it would be. */

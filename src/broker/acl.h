@@ -12,7 +12,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-#include "base/str.h"
+#include "base/text.h"
 
 struct broker_acl;
 
@@ -31,6 +31,9 @@ enum broker_acl_outcome {
  * its number and one sentence. The caller owns the rules: broker_acl_free. */
 must_use int broker_acl_parse(struct str text, struct broker_acl **out_acl, size_t *out_line,
                               char out_error[BROKER_ACL_ERROR_MAX]);
+/* Warns about the lines of a valid file that probably do not mean what their author intended. They
+ * keep the meaning that they have for mosquitto. */
+void broker_acl_warn(struct str text, struct text_warnings *w);
 /* Parses the rules of one client. All lines are pattern lines. A rule without %u and %c applies
  * whatever the names of the client are. */
 must_use int broker_acl_parse_for_client(struct str text, struct broker_acl **out_acl,

@@ -20,6 +20,7 @@
 #include "broker/account.h"
 #include "broker/auth_priv.h"
 #include "broker/http_login.h"
+#include "broker/password_file.h"
 #include "net/clock.h"
 #include "net/file.h"
 #include "net/password.h"
@@ -33,10 +34,6 @@
 #define ACCOUNTS_CHECK_USEC (50 * USEC_MSEC)
 #define ACCOUNTS_WAIT_USEC (9 * USEC_SEC) /* clients wait for 10 s or longer */
 
-struct password {
-    struct str user, hash;
-};
-
 struct tenant_acl {
     struct str tenant;
     struct broker_acl *acl;
@@ -45,10 +42,11 @@ struct tenant_acl {
 struct broker_auth_files {
     _Atomic uint32_t refs;
     struct buf text; /* the password file; names and hashes are views into it */
-    struct password *password;
+    struct broker_password *password;
     size_t password_count, password_cap;
     uint64_t secret[4];
     struct map by_user;
+    struct buf warnings;
     struct broker_acl *acl;
     struct tenant_acl *tenant;
     size_t tenant_count;
@@ -62,7 +60,7 @@ struct broker_auth_files {
 
 static bool password_eq(const void *item, const void *key)
 {
-    return str_eq(((const struct password *)item)->user, *(const struct str *)key);
+    return str_eq(((const struct broker_password *)item)->user, *(const struct str *)key);
 }
 
 static int file_read(const char *path, struct buf *out, char error[BROKER_AUTH_ERROR_MAX])
@@ -104,28 +102,14 @@ static int acl_read(struct broker_auth_files *f, struct str tenant, const char *
         snprintf(error, BROKER_AUTH_ERROR_MAX, "%s:%zu: %s", path, line, why);
         r = -EINVAL;
     }
+    if (r == 0)
+        broker_acl_warn(buf_str(&text), &(struct text_warnings){.out = &f->warnings, .file = path});
     digest_add(f, BROKER_AUTH_RULES, tenant, buf_str(&text));
     buf_deinit(&text);
     return r;
 }
 
-/* Parses "NAME:HASH". Returns false with an error message if the line is invalid. */
-static bool password_parse(struct str line, struct password *out, char error[TEXT_ERROR_MAX])
-{
-    struct str rest = line, name;
-    (void)str_next(&rest, ':', &name);
-    struct str hash = rest.p ? text_trim(rest) : str_view("", 0);
-    *out = (struct password){name, hash};
-    if (!text_value_check(line, text_trim(name), error) || !text_value_check(line, hash, error))
-        return false;
-    if (text_trim(name).n > 0 && net_password_is_hash(hash))
-        return true;
-    snprintf(error, TEXT_ERROR_MAX,
-             "must be name:hash as `bilrostctl passwd` or mosquitto_passwd writes it");
-    return false;
-}
-
-static void password_put(struct broker_auth_files *f, const struct password *p)
+static void password_put(struct broker_auth_files *f, const struct broker_password *p)
 {
     f->password = mem_grow(f->password, &f->password_cap, f->password_count + 1, sizeof *p);
     f->password[f->password_count++] = *p;
@@ -133,7 +117,8 @@ static void password_put(struct broker_auth_files *f, const struct password *p)
 
 /* Adds p to the map by user name. With is_replacing it replaces an entry of the same name, so that
  * the last line of a name counts. */
-static void password_index(struct broker_auth_files *f, struct password *p, bool is_replacing)
+static void password_index(struct broker_auth_files *f, struct broker_password *p,
+                           bool is_replacing)
 {
     uint64_t h = hash_str(p->user, 0);
     void *old = map_find(&f->by_user, h, password_eq, &p->user);
@@ -144,6 +129,8 @@ static void password_index(struct broker_auth_files *f, struct password *p, bool
     map_put(&f->by_user, h, p);
 }
 
+/* A line that cannot be used gives a warning, as mosquitto starts with it too. A file with only such
+ * lines is probably another file. */
 static int passwords_read(struct broker_auth_files *f, const char *path,
                           char error[BROKER_AUTH_ERROR_MAX])
 {
@@ -151,23 +138,31 @@ static int passwords_read(struct broker_auth_files *f, const char *path,
     if (r)
         return r;
     struct str rest = buf_str(&f->text), line;
+    struct text_warnings warnings = {.out = &f->warnings, .file = path};
+    bool has_user = false;
     for (size_t number = 1; str_next(&rest, '\n', &line); number++) {
         char why[TEXT_ERROR_MAX];
-        struct password p;
-        struct str trimmed = text_trim(line);
-        if (trimmed.n == 0 || trimmed.p[0] == '#')
-            continue;
-        if (!password_parse(line, &p, why)) {
-            snprintf(error, BROKER_AUTH_ERROR_MAX, "%s:%zu: %s", path, number, why);
-            return -EINVAL;
+        struct broker_password p;
+        enum broker_password_line kind = broker_password_line_parse(line, &p, why);
+        has_user |= kind == BROKER_PASSWORD_LINE_USER;
+        if (kind == BROKER_PASSWORD_LINE_USER || kind == BROKER_PASSWORD_LINE_NO_HASH) {
+            password_put(f, &p);
+            digest_add(f, BROKER_AUTH_USERS, p.user, p.hash);
         }
-        password_put(f, &p);
-        digest_add(f, BROKER_AUTH_USERS, p.user, p.hash);
+        if (kind == BROKER_PASSWORD_LINE_USER || kind == BROKER_PASSWORD_LINE_EMPTY)
+            continue;
+        if (warnings.count == 0)
+            snprintf(error, BROKER_AUTH_ERROR_MAX, "%s:%zu: %s", path, number, why);
+        text_warn(&warnings, number, "%s; %s", why,
+                  kind == BROKER_PASSWORD_LINE_NO_HASH ? "this user cannot log in"
+                                                       : "the line is ignored");
     }
+    if (warnings.count && !has_user)
+        return -EINVAL;
     size_t line_count = f->password_count;
     /* A name with surrounding blanks is also valid without them. */
     for (size_t i = 0; i < line_count; i++) {
-        struct password p = {text_trim(f->password[i].user), f->password[i].hash};
+        struct broker_password p = {text_trim(f->password[i].user), f->password[i].hash};
         if (p.user.n < f->password[i].user.n)
             password_put(f, &p);
     }
@@ -197,6 +192,8 @@ int broker_auth_files_new(const struct broker_auth_conf *conf,
     static_assert(BROKER_AUTH_ERROR_MAX >= BROKER_JWT_ERROR_MAX, "the error fits");
     if (r == 0 && conf->jwt && !(f->jwt = broker_jwt_new(conf->jwt, out_error)))
         r = -EINVAL;
+    if (f->jwt)
+        broker_jwt_warnings_put(f->jwt, STR(""), &f->warnings);
     static_assert(BROKER_AUTH_ERROR_MAX >= BROKER_HTTP_ERROR_MAX, "the error fits");
     if (r == 0 && conf->http && !(f->http = broker_http_format_new(conf->http, out_error)))
         r = -EINVAL;
@@ -206,6 +203,11 @@ int broker_auth_files_new(const struct broker_auth_conf *conf,
     }
     *out_files = f;
     return 0;
+}
+
+struct str broker_auth_files_warnings(const struct broker_auth_files *f)
+{
+    return buf_str(&f->warnings);
 }
 
 struct broker_auth_files *broker_auth_files_ref(struct broker_auth_files *f)
@@ -233,6 +235,7 @@ struct broker_auth_files *broker_auth_files_unref(struct broker_auth_files *f)
     map_deinit(&f->by_user);
     mem_free(f->password);
     buf_deinit(&f->text);
+    buf_deinit(&f->warnings);
     return mem_free(f);
 }
 
@@ -251,9 +254,9 @@ struct broker_auth_files *broker_auth_files_renew(struct broker_auth_files *f, s
     return fresh;
 }
 
-bool broker_auth_files_take_key_miss(const struct broker_auth_files *f)
+struct broker_jwt *broker_auth_files_jwt(const struct broker_auth_files *f)
 {
-    return f->jwt && broker_jwt_take_key_miss(f->jwt);
+    return f->jwt;
 }
 
 const struct broker_acl *broker_auth_acl_find(const struct broker_auth_files *f, struct str tenant)
@@ -266,7 +269,7 @@ const struct broker_acl *broker_auth_acl_find(const struct broker_auth_files *f,
 
 struct str broker_auth_hash_find(const struct broker_auth_files *f, struct str user)
 {
-    const struct password *p = map_find(&f->by_user, hash_str(user, 0), password_eq, &user);
+    const struct broker_password *p = map_find(&f->by_user, hash_str(user, 0), password_eq, &user);
     return p ? p->hash : str_view(NULL, 0);
 }
 
@@ -296,6 +299,15 @@ struct str broker_auth_hash_of(struct broker_auth_request *req,
     return buf_str(&a->hash);
 }
 
+bool broker_auth_hash_is_current(struct broker_auth_request *req, struct str user)
+{
+    const struct broker_auth_files *f = req->latest_files ? *req->latest_files : req->files;
+    if (broker_login_id(user, broker_auth_hash_of(req, f, user)) == req->out_login.id)
+        return true;
+    req->out_why = "the user was changed during the login";
+    return false;
+}
+
 /* ---- passwords ---- */
 
 static size_t accounts_count(const struct broker_auth_request *req)
@@ -308,13 +320,38 @@ static struct str unknown_user_hash(const struct broker_auth_request *req,
                                     const struct broker_auth_files *f)
 {
     uint64_t at = hash_str(req->user, f->secret[0]) % (f->password_count + accounts_count(req) + 1);
-    return at < f->password_count ? f->password[at].hash : STR(UNKNOWN_USER_HASH);
+    return at < f->password_count && f->password[at].hash.n ? f->password[at].hash
+                                                            : STR(UNKNOWN_USER_HASH);
 }
 
+static enum broker_login_match cache_find(const struct broker_auth_request *req)
+{
+    return req->login_cache && !req->is_unknown_user
+               ? broker_login_cache_find(req->login_cache, &req->out_login)
+               : BROKER_LOGIN_UNKNOWN;
+}
+
+/* The result for a password that is not hashed. A client learns from a late answer that the cache
+ * has another password. Its guess must then count as a failure, also if it leaves early. */
+static int unhashed_result(const struct broker_auth_request *req)
+{
+    return cache_find(req) == BROKER_LOGIN_DIFFERS ? NET_PASSWORD_E_WRONG : -ECANCELED;
+}
+
+/* Another attempt of the client may have succeeded while this one waited, here or on another node. */
 static void password_work(struct net_worker_job *job)
 {
     struct broker_auth_request *req = container_of(job, struct broker_auth_request, job);
-    req->result = net_password_check(req->secret, req->hash);
+    if (cache_find(req) == BROKER_LOGIN_SAME) {
+        req->result = 0;
+    } else if (req->is_abandoned) {
+        req->result = unhashed_result(req);
+    } else {
+        req->result = net_password_check(req->secret, req->hash);
+        req->out_is_new_login = req->result == 0 && !req->is_unknown_user && req->login_cache;
+    }
+    if (req->out_is_new_login)
+        broker_login_cache_put(req->login_cache, &req->out_login);
 }
 
 static void secret_free(struct broker_auth_request *req)
@@ -329,15 +366,15 @@ static void secret_free(struct broker_auth_request *req)
 static void password_done(struct net_worker_job *job)
 {
     struct broker_auth_request *req = container_of(job, struct broker_auth_request, job);
+    int result = job->is_cancelled ? unhashed_result(req) : req->result;
+    enum broker_auth_outcome outcome = BROKER_AUTH_E_ERROR;
+    if (result == NET_PASSWORD_E_WRONG || (result == 0 && req->is_unknown_user))
+        outcome = BROKER_AUTH_E_BAD_PASS;
+    else if (result == 0 && !req->is_abandoned && broker_auth_hash_is_current(req, req->user))
+        outcome = BROKER_AUTH_OK;
+    req->is_hashing = false;
     secret_free(req);
     req->files = broker_auth_files_unref(req->files);
-    enum broker_auth_outcome outcome = BROKER_AUTH_E_ERROR;
-    if (!job->is_cancelled && req->result == 0)
-        outcome = req->is_unknown_user ? BROKER_AUTH_E_BAD_PASS : BROKER_AUTH_OK;
-    else if (!job->is_cancelled && req->result == NET_PASSWORD_E_WRONG)
-        outcome = BROKER_AUTH_E_BAD_PASS;
-    if (outcome == BROKER_AUTH_OK && req->login_cache)
-        broker_login_cache_put(req->login_cache, req->login_tag);
     req->done(req, outcome);
 }
 
@@ -351,19 +388,28 @@ static void password_begin(struct broker_auth_request *req, struct broker_auth_f
     if (req->is_unknown_user)
         req->hash = unknown_user_hash(req, files);
     req->out_user = req->user;
-    net_password_tag(files->secret, req->user, req->password, req->hash, req->login_tag);
-    if (!req->is_unknown_user && req->login_cache &&
-        broker_login_cache_has(req->login_cache, req->login_tag)) {
+    req->out_login = broker_login_of(req->user, req->password, req->hash);
+    if (cache_find(req) == BROKER_LOGIN_SAME) {
         req->done(req, BROKER_AUTH_OK);
         return;
     }
     req->secret = str_dup(req->password);
     req->files = broker_auth_files_ref(files);
-    if (net_worker_push(worker, here, &req->job, password_work, password_done)) {
-        secret_free(req);
-        req->files = broker_auth_files_unref(req->files);
-        req->done(req, BROKER_AUTH_E_ERROR);
+    req->is_hashing = true;
+    if (net_worker_push_low_priority(worker, here, &req->job, password_work, password_done)) {
+        req->job.is_cancelled = true;
+        password_done(&req->job);
     }
+}
+
+bool broker_auth_is_hashing(const struct broker_auth_request *req)
+{
+    return req->is_hashing;
+}
+
+void broker_auth_abandon(struct broker_auth_request *req)
+{
+    req->is_abandoned = true;
 }
 
 /* ---- tokens ---- */
@@ -387,7 +433,7 @@ static void token_end(struct broker_auth_request *req)
 static void token_done(struct net_worker_job *job)
 {
     struct broker_auth_request *req = container_of(job, struct broker_auth_request, job);
-    bool is_undecided = job->is_cancelled || broker_jwt_has_unfetched_keys(req->files->jwt);
+    bool is_undecided = job->is_cancelled || req->token.may_need_new_key;
     token_end(req);
     if (job->is_cancelled || req->out_why) {
         req->done(req, is_undecided ? BROKER_AUTH_E_ERROR : BROKER_AUTH_E_BAD_PASS);
@@ -536,6 +582,7 @@ void broker_auth_end(struct broker_auth_request *req)
         req->files = broker_auth_files_unref(req->files);
     }
     req->out_acl = broker_acl_free(req->out_acl);
+    explicit_bzero(&req->out_login, sizeof req->out_login);
     if (req->account)
         broker_account_deinit(req->account);
     req->account = mem_free(req->account);

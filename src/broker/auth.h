@@ -12,6 +12,7 @@
 #include "broker/jwt.h"
 #include "broker/login_cache.h"
 #include "broker/plugin.h"
+#include "net/password.h"
 #include "net/stream.h"
 #include "net/worker.h"
 
@@ -74,13 +75,16 @@ must_use int broker_auth_files_new(const struct broker_auth_conf *conf,
 struct broker_auth_files *broker_auth_files_ref(struct broker_auth_files *f);
 struct broker_auth_files *broker_auth_files_unref(struct broker_auth_files *f);
 
+/* Lines and keys of the files that are ignored or probably mistakes: one sentence per line. */
+struct str broker_auth_files_warnings(const struct broker_auth_files *f);
+
 /* The same files with the keys for tokens that a URL of jwt.keys has now. On an error, returns NULL
  * with one sentence. */
 must_use struct broker_auth_files *broker_auth_files_renew(struct broker_auth_files *f,
                                                            struct str url, struct str text,
                                                            char out_error[BROKER_AUTH_ERROR_MAX]);
-/* Whether no key fitted a token since the last call. */
-bool broker_auth_files_take_key_miss(const struct broker_auth_files *f);
+/* The keys for tokens; NULL: none. */
+struct broker_jwt *broker_auth_files_jwt(const struct broker_auth_files *f);
 
 /* The access rules of a tenant; NULL: everything is allowed. */
 const struct broker_acl *broker_auth_acl_find(const struct broker_auth_files *f, struct str tenant);
@@ -117,7 +121,9 @@ struct broker_auth_request {
     struct str client_id;                  /* for plugins and tokens */
     struct str tenant, address;            /* for plugins */
     const struct stores *stores; /* has the users of the cluster; NULL: only the files do */
-    struct broker_login_cache *login_cache; /* of this loop; NULL: none */
+    struct broker_login_cache *login_cache; /* NULL: none */
+    /* where the caller keeps the files, which a reload may replace during the login; NULL: nowhere */
+    struct broker_auth_files *const *latest_files;
     struct broker_http_cache *http_cache;   /* of this loop; for BROKER_AUTH_HTTP */
     void (*done)(struct broker_auth_request *req, enum broker_auth_outcome outcome);
     /* of enhanced authentication; p == NULL: none. With a method, user and password are ignored. */
@@ -134,6 +140,8 @@ struct broker_auth_request {
     bool out_uses_http_access; /* with OK: the service decides about each topic (access.c) */
     usec_t out_ends_at;  /* with OK: when the login expires, by the clock of the loop; 0: never */
     const char *out_why; /* after a refusal: a static text for the operator; NULL: none */
+    struct broker_login out_login; /* of a password */
+    bool out_is_new_login;         /* out_login is right and new in the cache */
     struct net_worker_job job; /* This and the following fields are internal. */
     /* copies for the worker, as the caller may end first */
     struct str secret, token_client_id;
@@ -144,7 +152,8 @@ struct broker_auth_request {
     struct str hash;                /* the password hash to compare with */
     struct broker_account *account; /* the last user of the cluster that was read; NULL: none */
     bool is_unknown_user;           /* hash is of another user */
-    uint8_t login_tag[NET_PASSWORD_TAG_LEN]; /* key in the login cache */
+    bool is_hashing;                /* the password is at the workers */
+    _Atomic bool is_abandoned;
     int result;                              /* of net_password_check */
     struct net_timer wait_timer;             /* until the users of the cluster are up to date */
     usec_t wait_until;
@@ -167,6 +176,12 @@ void broker_auth_begin(struct broker_auth_request *req, const struct broker_auth
  * again. */
 void broker_auth_continue(struct broker_auth_request *req, struct net_worker *worker,
                           struct net_loop *here);
+
+/* Tells whether the password waits for a worker thread or is being hashed. */
+bool broker_auth_is_hashing(const struct broker_auth_request *req);
+
+/* The client has gone, so its password need not be hashed. done is still called. */
+void broker_auth_abandon(struct broker_auth_request *req);
 
 /* Frees the state after the last done, or cancels the authentication. The answer of a plugin is
  * then ignored. */

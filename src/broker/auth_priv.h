@@ -21,6 +21,8 @@ struct str broker_auth_hash_find(const struct broker_auth_files *f, struct str u
  * until the next call or broker_auth_end. */
 struct str broker_auth_hash_of(struct broker_auth_request *req, const struct broker_auth_files *f,
                                struct str user);
+/* Tells whether the user still has the hash of req->out_login. It can change while a login waits. */
+bool broker_auth_hash_is_current(struct broker_auth_request *req, struct str user);
 /* For broker_account_read during this login, so that a user is read once. */
 struct broker_account *broker_auth_account_ensure(struct broker_auth_request *req);
 /* The service for logins; NULL: none. */

@@ -19,6 +19,7 @@
 #include "broker/failure_priv.h"
 #include "broker/held_publish_priv.h"
 #include "broker/inbox_reader_priv.h"
+#include "broker/login_sync_priv.h"
 #include "broker/lookup_priv.h"
 #include "broker/loss_priv.h"
 #include "broker/forward_priv.h"
@@ -272,7 +273,6 @@ static void loop_init(struct broker *b, unsigned i)
 
 static void loop_deinit(struct broker_loop *l)
 {
-    broker_login_cache_deinit(&l->login_cache);
     broker_http_cache_deinit(&l->http_cache);
     broker_slow_deinit(l);
     broker_member_deinit(l);
@@ -323,6 +323,7 @@ struct broker *broker_new(const struct broker_conf *conf)
     list_init(&b->operator_subscribes);
     b->throttle = broker_throttle_new(conf->seed);
     b->arrivals = broker_arrivals_new(conf->seed);
+    b->login_cache = broker_login_cache_new();
     budget_init(&b->memory, NULL, UINT64_MAX);
     b->host = mem_new(sizeof(*b->host));
     *b->host = (struct stores_host){b,
@@ -354,6 +355,7 @@ void broker_start(struct broker *b, struct stores *s)
         broker_isolation_start(&b->loop[i]);
         broker_absence_start(&b->loop[i]);
     }
+    broker_login_sync_start(b);
     if (!broker_tenant_find(b, STR("default"))) {
         struct session_settings value;
         session_settings_init(&value);
@@ -378,6 +380,7 @@ struct broker *broker_free(struct broker *b)
     b->sys = broker_sys_free(b->sys);
     broker_clients_stop(b);
     broker_visit_stop(b);
+    broker_login_sync_stop(b);
     for (size_t i = 0; i < b->listener_count; i++)
         net_listener_free(b->listener[i]->net);
     for (unsigned i = 0; i < b->loop_count; i++)
@@ -391,6 +394,7 @@ struct broker *broker_free(struct broker *b)
         broker_tenant_free(b->tenant[i]);
     broker_throttle_free(b->throttle);
     broker_arrivals_free(b->arrivals);
+    broker_login_cache_free(b->login_cache);
     mem_free(b->listener);
     mem_free(b->loop);
     mem_free((void *)(uintptr_t)b->conf.loop);

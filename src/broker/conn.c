@@ -286,6 +286,7 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
         stores_fetch_abandon(c->inbox_reader->fetch);
         stores_fetch_abandon(c->inbox_reader->qos0_fetch);
     }
+    broker_connect_abandon(c);
     broker_subscribe_drop(c);
     broker_member_conn_ended(c);
     c->detach_expiry_sec = end->expiry_sec;

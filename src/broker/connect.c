@@ -26,6 +26,7 @@
 #include "broker/inbox_reader_priv.h"
 #include "broker/join_priv.h"
 #include "broker/limit_priv.h"
+#include "broker/login_sync_priv.h"
 #include "broker/member_priv.h"
 #include "broker/quota_priv.h"
 #include "broker/retained_priv.h"
@@ -36,6 +37,7 @@
 #include "net/random.h"
 
 #define GIVEN_UP_USEC USEC_SEC /* no client gives up sooner */
+#define HASH_CHECK_USEC (200 * USEC_MSEC)
 
 /* The state of a connection from CONNECT to CONNACK, or during a re-authentication. */
 struct broker_connect_state {
@@ -45,6 +47,8 @@ struct broker_connect_state {
     struct session_attach attach;
     struct broker_throttle_login login;
     struct net_timer wait_timer; /* for throttle.h */
+    struct net_timer hash_timer; /* while the password waits for a worker thread */
+    usec_t auth_began_at;
     usec_t claimed_at;           /* when the claim began */
     bool was_closed;             /* the client had closed the connection by then */
     char assigned_id[40];
@@ -55,9 +59,16 @@ void broker_connect_state_free(struct broker_conn *c)
 {
     if (c->connect_state) {
         net_timer_del(c->loop->net, &c->connect_state->wait_timer);
+        net_timer_del(c->loop->net, &c->connect_state->hash_timer);
         broker_auth_end(&c->connect_state->auth);
     }
     c->connect_state = mem_free(c->connect_state);
+}
+
+void broker_connect_abandon(struct broker_conn *c)
+{
+    if (c->connect_state)
+        broker_auth_abandon(&c->connect_state->auth);
 }
 
 static bool has_ended(const struct broker_conn *c)
@@ -199,6 +210,9 @@ static void auth_done(struct broker_auth_request *auth, enum broker_auth_outcome
 {
     struct broker_conn *c = container_of(auth, struct broker_connect_state, auth)->conn;
     bool is_rejected = outcome == BROKER_AUTH_E_BAD_PASS || outcome == BROKER_AUTH_E_NOT_AUTHORIZED;
+    net_timer_del(c->loop->net, &c->connect_state->hash_timer);
+    if (auth->out_is_new_login)
+        broker_login_sync_announce(c->loop, &auth->out_login);
     if (outcome != BROKER_AUTH_E_MORE)
         broker_throttle_login_end(c->loop->broker->throttle, &c->connect_state->login,
                                   outcome == BROKER_AUTH_OK ? BROKER_THROTTLE_SUCCEEDED
@@ -213,9 +227,31 @@ static void auth_done(struct broker_auth_request *auth, enum broker_auth_outcome
     broker_conn_unref(c);
 }
 
+/* The connection is not read during the login, so its end must be looked for. A client that has sent
+ * more packets may have left without waiting for CONNACK: it gets more time. */
+static void on_hash_check(void *arg, usec_t now)
+{
+    struct broker_conn *c = arg;
+    struct broker_connect_state *state = c->connect_state;
+    if (has_ended(c))
+        return;
+    if (broker_auth_is_hashing(&state->auth) && net_stream_is_closed_by_peer(c->stream) &&
+        (!net_stream_has_unread(c->stream) ||
+         now > usec_add(state->auth_began_at, GIVEN_UP_USEC))) {
+        state->auth.out_why = "the client left before its password was checked";
+        refuse(c, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
+        return;
+    }
+    net_timer_set(c->loop->net, &state->hash_timer, usec_add(now, HASH_CHECK_USEC));
+}
+
 static void auth_begin(struct broker_conn *c)
 {
     struct broker_loop *l = c->loop;
+    struct broker_connect_state *state = c->connect_state;
+    state->auth_began_at = broker_loop_now(l);
+    if (state->auth.password.p)
+        net_timer_set(l->net, &state->hash_timer, usec_add(state->auth_began_at, HASH_CHECK_USEC));
     broker_conn_ref(c);
     broker_auth_begin(&c->connect_state->auth, &c->listener->auth, l->auth_files,
                       l->broker->conf.worker, l->net);
@@ -235,9 +271,11 @@ static struct broker_connect_state *connect_state_new(struct broker_conn *c, str
     struct net_stream_identity who;
     state->conn = c;
     net_timer_init(&state->wait_timer, on_login_wait, c);
+    net_timer_init(&state->hash_timer, on_hash_check, c);
     state->auth.done = auth_done;
     state->auth.stores = c->loop->broker->stores;
-    state->auth.login_cache = &c->loop->login_cache;
+    state->auth.login_cache = c->loop->broker->login_cache;
+    state->auth.latest_files = &c->loop->auth_files;
     state->auth.http_cache = &c->loop->http_cache;
     if ((c->listener->auth.methods &
          (BROKER_AUTH_CERTIFICATE | BROKER_AUTH_PLUGIN | BROKER_AUTH_HTTP)) &&

@@ -14,3 +14,6 @@ void broker_connect_connected(struct broker_conn *c, bool is_session_present);
 
 /* Frees the state of connecting or of re-authentication. NULL is allowed. */
 void broker_connect_state_free(struct broker_conn *c);
+
+/* The connection has ended: a password that still waits is not hashed. */
+void broker_connect_abandon(struct broker_conn *c);

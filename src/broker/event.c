@@ -9,6 +9,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 
+#include "base/redact.h"
 #include "broker/plugin.h"
 #include "net/clock.h"
 
@@ -88,7 +89,7 @@ static void write_line(const struct log *log, enum log_level level, const char *
 {
     const struct log_field part[] = {{"tenant", who->tenant},
                                      {"client_id", who->client_id},
-                                     {"user", who->user},
+                                     {"user", redact_name(who->user)},
                                      {"address", who->address},
                                      {"topic", who->topic}};
     struct log_field field[countof(part)];

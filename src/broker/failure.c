@@ -6,6 +6,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/failure_priv.h"
 
+#include "base/redact.h"
 #include "base/hash.h"
 #include "base/mem.h"
 #include "broker/visit_priv.h"
@@ -39,7 +40,8 @@ static uint64_t client_hash(struct str tenant, struct str client)
 static void text_set(struct broker_failure *f, const struct broker_event_client *who,
                      struct str detail)
 {
-    const struct str part[PARTS] = {who->client_id, who->user, who->address, who->topic, detail};
+    const struct str part[PARTS] = {who->client_id, redact_name(who->user), who->address,
+                                    who->topic, detail};
     f->text.n = 0;
     for (size_t i = 0; i < PARTS; i++) {
         f->len[i] = part[i].n < TEXT_MAX ? (uint32_t)part[i].n : TEXT_MAX;

@@ -9,28 +9,36 @@
 #include <stdatomic.h>
 #include <stdio.h>
 
+#include "base/hash.h"
 #include "base/mem.h"
+#include "base/redact.h"
 #include "base/text.h"
+#include "broker/jwt_key.h"
 #include "broker/rules.h"
+#include "net/clock.h"
 #include "net/file.h"
 #include "net/jws.h"
+#include "net/key_file.h"
 
 #define LEEWAY_SEC 30
 #define NEVER_SEC 1e11 /* longer than 3000 years */
-
-struct key {
-    struct net_jws_key *key;
-    struct str id;       /* kid; empty: any */
-    unsigned algorithms; /* those of the key, or the one that the JWK names */
-};
+#define MISSES 1024
 
 struct source { /* a file or a URL with keys */
     struct str name, text;
+    struct buf skipped; /* one line for each key that is not used */
+};
+
+/* A key that a token has needed in vain. */
+struct miss {
+    _Atomic uint64_t hash;
+    _Atomic usec_t first_at;
 };
 
 struct broker_jwt {
-    struct key *key;
-    size_t key_count, key_cap;
+    struct broker_jwt_keys keys;
+    struct miss miss[MISSES];
+    _Atomic usec_t current_at; /* the URLs had no other keys at this time */
     struct source *source;
     size_t source_count, source_cap;
     _Atomic bool has_key_miss; /* no key fitted a token */
@@ -42,91 +50,55 @@ struct broker_jwt {
 
 /* ---- keys ---- */
 
-static void key_put(struct broker_jwt *jwt, struct net_jws_key *key, struct str id,
-                    unsigned algorithms)
+/* Appends the name of the source and a colon. */
+static void source_name_put(const struct source *source, struct buf *out)
 {
-    jwt->key = mem_grow(jwt->key, &jwt->key_cap, jwt->key_count + 1, sizeof *jwt->key);
-    jwt->key[jwt->key_count++] =
-        (struct key){key, str_dup(id), net_jws_key_algorithms(key) & algorithms};
+    redact_urls_put(out, source->name);
+    buf_put_str(out, STR(": "));
 }
 
-/* Makes a key of a JSON Web Key (RFC 7517). Returns NULL if it is invalid or of an unknown type. */
-static struct net_jws_key *jwk_read(const struct codec_json *jwk)
-{
-    static const char *const member[] = {"k", "n", "e", "x", "y"};
-    struct buf b[countof(member)] = {0};
-    struct str kind = codec_json_text(codec_json_get(jwk, "kty")), v[countof(member)];
-    struct str curve = codec_json_text(codec_json_get(jwk, "crv"));
-    struct net_jws_key *key = NULL;
-    bool is_valid = true;
-    for (size_t i = 0; i < countof(member); i++) {
-        is_valid &= net_jws_decode(codec_json_text(codec_json_get(jwk, member[i])), &b[i]);
-        v[i] = buf_str(&b[i]);
-    }
-    if (is_valid && str_eq(kind, STR("oct")))
-        key = net_jws_key_secret(v[0]);
-    else if (is_valid && str_eq(kind, STR("RSA")))
-        key = net_jws_key_rsa(v[1], v[2]);
-    else if (is_valid && str_eq(kind, STR("EC")))
-        key = net_jws_key_ec(curve, v[3], v[4]);
-    else if (is_valid && str_eq(kind, STR("OKP")) && str_eq(curve, STR("Ed25519")))
-        key = net_jws_key_ed25519(v[3]);
-    for (size_t i = 0; i < countof(member); i++)
-        buf_deinit(&b[i]);
-    return key;
-}
-
-/* Skips keys for other purposes and of other kinds, as RFC 7517 section 5 demands. */
-static bool jwks_read(struct broker_jwt *jwt, struct str text, char error[BROKER_JWT_ERROR_MAX])
-{
-    struct codec_json *set = codec_json_parse(text, error);
-    if (!set)
-        return false;
-    const struct codec_json *keys = codec_json_get(set, "keys");
-    for (size_t i = 0; i < codec_json_count(keys); i++) {
-        const struct codec_json *jwk = codec_json_at(keys, i), *use = codec_json_get(jwk, "use"),
-                                *algorithm = codec_json_get(jwk, "alg");
-        struct net_jws_key *key =
-            use && !str_eq(codec_json_text(use), STR("sig")) ? NULL : jwk_read(jwk);
-        if (key)
-            key_put(jwt, key, codec_json_text(codec_json_get(jwk, "kid")),
-                    algorithm ? net_jws_algorithm_find(codec_json_text(algorithm)) : ~0u);
-    }
-    codec_json_free(set);
-    return true;
-}
-
-static bool pem_read(struct broker_jwt *jwt, struct str text, char error[BROKER_JWT_ERROR_MAX])
-{
-    struct net_jws_key *key;
-    while (net_jws_key_next(&text, &key)) {
-        if (!key)
-            return FAIL(error, "must have public keys or certificates with RSA of at least 2048 "
-                               "bits, P-256, P-384, P-521 or Ed25519");
-        key_put(jwt, key, STR(""), ~0u);
-    }
-    return true;
-}
-
-/* Reads the keys of one source. */
-static bool keys_read(struct broker_jwt *jwt, const struct source *source,
+/* Reads the keys of one source. The error does not name the source. */
+static bool keys_read(struct broker_jwt *jwt, struct source *source,
                       char error[BROKER_JWT_ERROR_MAX])
 {
-    char why[BROKER_JWT_ERROR_MAX] = "";
-    size_t before = jwt->key_count;
-    struct str all = text_trim(source->text);
-    bool is_valid =
-        str_has_prefix(all, STR("{")) ? jwks_read(jwt, all, why) : pem_read(jwt, all, why);
-    if (is_valid && jwt->key_count == before)
-        is_valid = FAIL(why, "has no key that verifies tokens; it must be PEM or a JWK Set");
-    return is_valid || FAIL(error, "%.200s: %.300s", source->name.p, why);
+    static_assert(BROKER_JWT_ERROR_MAX >= CODEC_JSON_ERROR_MAX, "an error of JSON fits");
+    size_t before = jwt->keys.count;
+    if (!broker_jwt_keys_read(&jwt->keys, source->text, &source->skipped, error))
+        return false;
+    if (jwt->keys.count > before)
+        return true;
+    struct str skipped = buf_str(&source->skipped), line;
+    struct buf why = {0};
+    buf_put_str(&why, STR("has no key that verifies tokens"));
+    if (skipped.n == 0)
+        buf_put_str(&why, STR("; it must be PEM, a JWK or a JWK Set"));
+    while (skipped.n && str_next(&skipped, '\n', &line))
+        buf_printf(&why, "; %.*s", STR_ARG(line));
+    (void)str_copy(error, BROKER_JWT_ERROR_MAX, buf_str(&why));
+    buf_deinit(&why);
+    return false;
+}
+
+void broker_jwt_warnings_put(const struct broker_jwt *jwt, struct str url, struct buf *out)
+{
+    for (size_t i = 0; i < jwt->source_count; i++) {
+        const struct source *source = &jwt->source[i];
+        struct str skipped = buf_str(&source->skipped), line;
+        if (url.n ? !str_eq(source->name, url) : broker_jwt_is_url(source->name))
+            continue;
+        while (skipped.n && str_next(&skipped, '\n', &line)) {
+            source_name_put(source, out);
+            buf_printf(out, "%.*s\n", STR_ARG(line));
+        }
+    }
 }
 
 static void source_put(struct broker_jwt *jwt, struct str name, struct str text)
 {
     jwt->source =
         mem_grow(jwt->source, &jwt->source_cap, jwt->source_count + 1, sizeof *jwt->source);
-    jwt->source[jwt->source_count++] = (struct source){str_dup(name), str_dup(text)};
+    jwt->source[jwt->source_count++] =
+        (struct source){.name = str_dup(name), .text = str_dup(text)};
 }
 
 bool broker_jwt_is_url(struct str name)
@@ -145,12 +117,21 @@ static bool source_read(struct broker_jwt *jwt, struct str name, char error[BROK
         return true;
     }
     char *path = mem_dup(name.p, name.n);
-    bool is_valid =
-        net_file_read_text(path, &text, why) == 0 || FAIL(error, "%.200s: %.300s", path, why);
+    bool is_valid = !net_key_file_is_binary(path, /*wants_private_key=*/false, why) &&
+                    net_file_read_text(path, &text, why) == 0;
     source_put(jwt, name, buf_str(&text));
+    struct source *source = &jwt->source[jwt->source_count - 1];
+    is_valid = is_valid && keys_read(jwt, source, why);
+    if (!is_valid) {
+        struct buf sentence = {0};
+        source_name_put(source, &sentence);
+        buf_put_str(&sentence, str_of(why));
+        (void)str_copy(error, BROKER_JWT_ERROR_MAX, buf_str(&sentence));
+        buf_deinit(&sentence);
+    }
     buf_deinit(&text);
     mem_free(path);
-    return is_valid && keys_read(jwt, &jwt->source[jwt->source_count - 1], error);
+    return is_valid;
 }
 
 static bool algorithms_read(struct broker_jwt *jwt, const char *list,
@@ -212,12 +193,9 @@ struct broker_jwt *broker_jwt_renew(const struct broker_jwt *old, struct str url
     return is_valid ? jwt : broker_jwt_free(jwt);
 }
 
-bool broker_jwt_has_unfetched_keys(const struct broker_jwt *jwt)
+void broker_jwt_set_current(struct broker_jwt *jwt, usec_t at)
 {
-    for (size_t i = 0; i < jwt->source_count; i++)
-        if (jwt->source[i].text.n == 0)
-            return true;
-    return false;
+    jwt->current_at = at;
 }
 
 bool broker_jwt_take_key_miss(struct broker_jwt *jwt)
@@ -232,13 +210,10 @@ struct broker_jwt *broker_jwt_free(struct broker_jwt *jwt)
     for (size_t i = 0; i < jwt->source_count; i++) {
         mem_free((void *)(uintptr_t)jwt->source[i].name.p);
         mem_free((void *)(uintptr_t)jwt->source[i].text.p);
+        buf_deinit(&jwt->source[i].skipped);
     }
     mem_free(jwt->source);
-    for (size_t i = 0; i < jwt->key_count; i++) {
-        net_jws_key_free(jwt->key[i].key);
-        mem_free((void *)(uintptr_t)jwt->key[i].id.p);
-    }
-    mem_free(jwt->key);
+    broker_jwt_keys_deinit(&jwt->keys);
     mem_free(jwt->audience);
     mem_free(jwt->issuer);
     mem_free(jwt->user_claim);
@@ -265,13 +240,6 @@ static bool parts_get(struct str token, struct parts *out)
     return true;
 }
 
-/* A header is a JSON object, so its base64url text begins with "e", and mostly with "eyJ". */
-bool broker_jwt_is_token(struct str password)
-{
-    struct parts p;
-    return str_has_prefix(password, STR("e")) && parts_get(password, &p);
-}
-
 /* Returns NULL for text that is not a JSON object in base64url. */
 static struct codec_json *object_read(struct str text)
 {
@@ -283,14 +251,38 @@ static struct codec_json *object_read(struct str text)
     return codec_json_kind(json) == CODEC_JSON_OBJECT ? json : codec_json_free(json);
 }
 
+bool broker_jwt_is_token(struct str password)
+{
+    struct parts p;
+    struct codec_json *header = parts_get(password, &p) ? object_read(p.header) : NULL;
+    bool is_token = codec_json_get(header, "alg") != NULL;
+    codec_json_free(header);
+    return is_token;
+}
+
+/* Tells whether a URL may have the key by now: not all were read since it was first missed. */
+static bool may_come_from_url(struct broker_jwt *jwt, struct str key_name)
+{
+    bool has_url = false;
+    for (size_t i = 0; i < jwt->source_count; i++)
+        has_url |= broker_jwt_is_url(jwt->source[i].name);
+    uint64_t hash = hash_str(key_name, 0);
+    struct miss *m = &jwt->miss[hash % MISSES];
+    if (m->hash != hash) {
+        m->first_at = net_clock_now();
+        m->hash = hash;
+    }
+    return has_url && m->first_at >= jwt->current_at;
+}
+
 /* Returns NULL if one of the keys verifies the token, else the reason. */
 static const char *signature_check(struct broker_jwt *jwt, const struct parts *p,
-                                   const struct codec_json *header)
+                                   const struct codec_json *header, bool *out_may_need_new_key)
 {
     unsigned algorithm = net_jws_algorithm_find(codec_json_text(codec_json_get(header, "alg")));
     struct str id = codec_json_text(codec_json_get(header, "kid"));
     struct buf signature = {0};
-    bool has_key = false, is_valid = false;
+    bool has_key = false, has_named_key = false, is_valid = false;
     if (!(algorithm & jwt->algorithms))
         return "the algorithm of the token is not allowed";
     if (codec_json_get(header, "crit"))
@@ -299,15 +291,18 @@ static const char *signature_check(struct broker_jwt *jwt, const struct parts *p
         buf_deinit(&signature);
         return "the signature of the token is not base64url";
     }
-    for (size_t i = 0; i < jwt->key_count && !is_valid; i++) {
-        const struct key *k = &jwt->key[i];
+    for (size_t i = 0; i < jwt->keys.count && !is_valid; i++) {
+        const struct broker_jwt_key *k = &jwt->keys.key[i];
         if (!(k->algorithms & algorithm) || (id.n && k->id.n && !str_eq(id, k->id)))
             continue;
         has_key = true;
+        has_named_key |= id.n && k->id.n;
         is_valid =
             net_jws_verify(k->key, (enum net_jws_algorithm)algorithm, p->text, buf_str(&signature));
     }
     buf_deinit(&signature);
+    *out_may_need_new_key =
+        !is_valid && !has_named_key && may_come_from_url(jwt, id.n ? id : p->signature);
     if (!is_valid) /* without a key identifier, an unknown key looks like a wrong signature */
         atomic_store_explicit(&jwt->has_key_miss, true, memory_order_relaxed);
     return is_valid  ? NULL
@@ -399,7 +394,8 @@ const char *broker_jwt_check(struct broker_jwt *jwt, struct str token, struct st
     if (!parts_get(token, &p))
         return "the password is not a token";
     struct codec_json *header = object_read(p.header), *claims = NULL;
-    const char *why = header ? signature_check(jwt, &p, header) : "the token has no valid header";
+    const char *why = header ? signature_check(jwt, &p, header, &out->may_need_new_key)
+                             : "the token has no valid header";
     if (!why && !(claims = object_read(p.claims)))
         why = "the token has no valid claims";
     if (!why)

@@ -13,7 +13,7 @@
 #include "broker/acl.h"
 
 struct broker_jwt_conf {
-    const char *keys;              /* files or URLs with PEM or a JWK Set, divided by commas */
+    const char *keys;              /* files or URLs with PEM or JWK, divided by commas */
     const char *algorithms;        /* allowed ones, divided by commas; empty: all */
     const char *audience, *issuer; /* empty: not checked */
     const char *user_claim;        /* has the user name */
@@ -38,18 +38,21 @@ must_use struct broker_jwt *broker_jwt_renew(const struct broker_jwt *old, struc
 struct broker_jwt *broker_jwt_free(struct broker_jwt *j);
 
 bool broker_jwt_is_url(struct str name);
-/* Whether the keys of a URL have not come yet. */
-bool broker_jwt_has_unfetched_keys(const struct broker_jwt *j);
+/* Appends one line for each skipped key of this URL, or of the files if url is empty. */
+void broker_jwt_warnings_put(const struct broker_jwt *j, struct str url, struct buf *out);
+/* All URLs had the keys of j at this time of net_clock_now, or later. */
+void broker_jwt_set_current(struct broker_jwt *j, usec_t at);
 /* Whether no key fitted a token since the last call. */
 bool broker_jwt_take_key_miss(struct broker_jwt *j);
 
-/* Whether a password has the form of a token. */
+/* Whether a password has the form of a token: three parts, the first a header with alg. */
 bool broker_jwt_is_token(struct str password);
 
 struct broker_jwt_login {
     struct buf user, tenant; /* tenant empty: the token names none */
     struct broker_acl *acl;  /* NULL: the token has no rules */
     usec_t remaining;        /* until the token expires; 0: it does not */
+    bool may_need_new_key;   /* after a refusal: the key may be at a URL by now */
 };
 
 /* Checks a token at the time `now`, in microseconds since 1970. Returns NULL if it is good, or a

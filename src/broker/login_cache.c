@@ -1,30 +1,159 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* A set-associative table without locks.
+ *
+ * A reader may see parts of two logins in a slot that is being written. Such a mixture matches no
+ * password, so the only effect is that a password is hashed again.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/login_cache.h"
 
+#include <stdatomic.h>
+
 #include "base/mem.h"
+#include "codec/cursor.h"
+#include "net/password.h"
 
-#define SLOTS 65536u /* 1 MiB; a login can displace another one */
+#define SLOTS ((size_t)1 << 19) /* 12 MiB when all are used */
+#define WAYS ((size_t)16)       /* the slots in which one login can be */
+#define PAGE_SLOTS (SLOTS / BROKER_LOGIN_CACHE_PAGES)
 
-/* Tags are hashes, so their first bytes choose the slot. */
-static size_t slot_of(const uint8_t tag[NET_PASSWORD_TAG_LEN])
+struct slot {
+    _Atomic uint64_t id; /* 0: free */
+    _Atomic uint64_t masked_proof[2];
+};
+
+struct broker_login_cache {
+    uint64_t *key;
+    _Atomic size_t displaced_count;
+    struct slot slot[SLOTS];
+};
+
+/* All nodes must compute the same digests. The stored hash contains the salt. */
+static void digest(struct str user, struct str password, struct str hash, uint64_t purpose,
+                   uint64_t out[2])
 {
-    return ((size_t)tag[0] << 8 | tag[1]) % SLOTS;
+    uint8_t key[32] = {(uint8_t)purpose}, tag[NET_PASSWORD_TAG_LEN];
+    uint64_t words[4];
+    memcpy(words, key, sizeof words);
+    net_password_tag(words, user, password, hash, tag);
+    struct codec_cursor c = codec_cursor_of(str_view(tag, sizeof tag));
+    out[0] = codec_cursor_u64(&c);
+    out[1] = codec_cursor_u64(&c);
 }
 
-void broker_login_cache_deinit(struct broker_login_cache *c)
+uint64_t broker_login_id(struct str user, struct str hash)
 {
-    c->tag = mem_free(c->tag);
+    uint64_t id[2];
+    digest(user, STR(""), hash, /*purpose=*/1, id);
+    return id[0] | (uint64_t)1 << 63;
 }
 
-bool broker_login_cache_has(const struct broker_login_cache *c,
-                            const uint8_t tag[NET_PASSWORD_TAG_LEN])
+struct broker_login broker_login_of(struct str user, struct str password, struct str hash)
 {
-    return c->tag && memcmp(c->tag[slot_of(tag)], tag, NET_PASSWORD_TAG_LEN) == 0;
+    struct broker_login login = {.id = broker_login_id(user, hash)};
+    digest(user, password, hash, /*purpose=*/2, login.proof);
+    return login;
 }
 
-void broker_login_cache_put(struct broker_login_cache *c, const uint8_t tag[NET_PASSWORD_TAG_LEN])
+void broker_login_encode(const struct broker_login *login, struct buf *out)
 {
-    if (!c->tag)
-        c->tag = mem_new(SLOTS * sizeof *c->tag);
-    memcpy(c->tag[slot_of(tag)], tag, NET_PASSWORD_TAG_LEN);
+    buf_put_u64(out, login->id);
+    buf_put_u64(out, login->proof[0]);
+    buf_put_u64(out, login->proof[1]);
+}
+
+struct broker_login_cache *broker_login_cache_new(void)
+{
+    struct broker_login_cache *c = mem_new(sizeof *c);
+    c->key = net_password_key_new();
+    return c;
+}
+
+struct broker_login_cache *broker_login_cache_free(struct broker_login_cache *c)
+{
+    if (c)
+        net_password_key_free(c->key);
+    return mem_free(c);
+}
+
+/* Masks the proof, or removes the mask. */
+static struct broker_login mask_toggle(const struct broker_login_cache *c,
+                                       struct broker_login login)
+{
+    uint64_t mask[2];
+    static_assert(sizeof mask == NET_PASSWORD_TAG_LEN, "a tag is two numbers");
+    net_password_tag(c->key, str_view(&login.id, sizeof login.id), STR(""), STR(""),
+                     (uint8_t *)mask);
+    login.proof[0] ^= mask[0];
+    login.proof[1] ^= mask[1];
+    return login;
+}
+
+static struct broker_login slot_read(const struct broker_login_cache *c, const struct slot *s)
+{
+    return mask_toggle(c, (struct broker_login){s->id, {s->masked_proof[0], s->masked_proof[1]}});
+}
+
+static size_t first_slot_of(uint64_t id)
+{
+    return (size_t)(id % (SLOTS / WAYS)) * WAYS;
+}
+
+enum broker_login_match broker_login_cache_find(const struct broker_login_cache *c,
+                                                const struct broker_login *login)
+{
+    const struct slot *set = &c->slot[first_slot_of(login->id)];
+    for (size_t i = 0; i < WAYS; i++) {
+        if (set[i].id != login->id)
+            continue;
+        struct broker_login known = slot_read(c, &set[i]);
+        return net_password_eq(str_view(&known, sizeof known), str_view(login, sizeof *login))
+                   ? BROKER_LOGIN_SAME
+                   : BROKER_LOGIN_DIFFERS;
+    }
+    return BROKER_LOGIN_UNKNOWN;
+}
+
+/* Slots never become free again, so the slot of an id comes before all free ones. */
+static struct slot *slot_claim(struct broker_login_cache *c, uint64_t id)
+{
+    struct slot *set = &c->slot[first_slot_of(id)];
+    for (size_t i = 0; i < WAYS; i++) {
+        uint64_t found = 0;
+        if (atomic_compare_exchange_strong(&set[i].id, &found, id) || found == id)
+            return &set[i];
+    }
+    struct slot *s = &set[atomic_fetch_add(&c->displaced_count, 1) % WAYS];
+    s->id = id;
+    return s;
+}
+
+void broker_login_cache_put(struct broker_login_cache *c, const struct broker_login *login)
+{
+    struct broker_login masked = mask_toggle(c, *login);
+    struct slot *s = slot_claim(c, login->id);
+    s->masked_proof[0] = masked.proof[0];
+    s->masked_proof[1] = masked.proof[1];
+}
+
+void broker_login_cache_export(const struct broker_login_cache *c, uint32_t page, struct buf *out)
+{
+    for (size_t i = 0; page < BROKER_LOGIN_CACHE_PAGES && i < PAGE_SLOTS; i++) {
+        const struct slot *s = &c->slot[page * PAGE_SLOTS + i];
+        if (s->id == 0 || s->masked_proof[1] == 0) /* a zero would reveal the mask */
+            continue;
+        struct broker_login login = slot_read(c, s);
+        broker_login_encode(&login, out);
+    }
+}
+
+void broker_login_cache_import(struct broker_login_cache *c, struct str logins)
+{
+    struct codec_cursor in = codec_cursor_of(logins);
+    while (codec_cursor_left(&in) >= sizeof(struct broker_login)) {
+        struct broker_login login = {.id = codec_cursor_u64(&in)};
+        login.proof[0] = codec_cursor_u64(&in);
+        login.proof[1] = codec_cursor_u64(&in);
+        if (login.id != 0)
+            broker_login_cache_put(c, &login);
+    }
 }

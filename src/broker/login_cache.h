@@ -1,18 +1,46 @@
-/* Remembers logins of one event loop, as comparing a password takes long on purpose.
+/* Remembers right passwords, as comparing a password with its hash takes long on purpose.
  *
  * A login is found only with the same name, password and stored hash. So a changed or removed user
- * needs no change here.
+ * needs no change here. One cache serves all loops of a node: any thread may call these functions.
+ *
+ * A login is cheap to guess against. It may go to other nodes (login_sync.c), but never to a disk
+ * or a log. The cache masks it with a key that is neither swapped out nor part of a core dump.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-#include "net/password.h"
+#include "base/buf.h"
 
-struct broker_login_cache {
-    uint8_t (*tag)[NET_PASSWORD_TAG_LEN]; /* created by the first login */
+struct broker_login {
+    uint64_t id;       /* digest of the name and the stored hash; not 0 */
+    uint64_t proof[2]; /* digest of these and the password */
 };
 
-void broker_login_cache_deinit(struct broker_login_cache *c);
-bool broker_login_cache_has(const struct broker_login_cache *c,
-                            const uint8_t tag[NET_PASSWORD_TAG_LEN]);
-void broker_login_cache_put(struct broker_login_cache *c, const uint8_t tag[NET_PASSWORD_TAG_LEN]);
+uint64_t broker_login_id(struct str user, struct str hash);
+struct broker_login broker_login_of(struct str user, struct str password, struct str hash);
+
+/* Appends a login for broker_login_cache_import. */
+void broker_login_encode(const struct broker_login *login, struct buf *out);
+
+struct broker_login_cache;
+
+struct broker_login_cache *broker_login_cache_new(void) must_use;
+struct broker_login_cache *broker_login_cache_free(struct broker_login_cache *c);
+
+enum broker_login_match {
+    BROKER_LOGIN_UNKNOWN,
+    BROKER_LOGIN_SAME,
+    BROKER_LOGIN_DIFFERS, /* the user has logged in with another password */
+};
+
+enum broker_login_match broker_login_cache_find(const struct broker_login_cache *c,
+                                                const struct broker_login *login);
+/* May displace another login when the cache is nearly full. */
+void broker_login_cache_put(struct broker_login_cache *c, const struct broker_login *login);
+
+#define BROKER_LOGIN_CACHE_PAGES 128u
+
+/* Appends the logins of one page, at most 96 KiB. */
+void broker_login_cache_export(const struct broker_login_cache *c, uint32_t page, struct buf *out);
+/* Adds encoded logins. Ignores an incomplete one at the end. */
+void broker_login_cache_import(struct broker_login_cache *c, struct str logins);

@@ -69,7 +69,6 @@ struct broker_loop {
     struct stores_client *stores;
     struct dist_index *routes; /* the match index, read without a lock */
     struct broker_auth_files *auth_files;
-    struct broker_login_cache login_cache;
     struct broker_http_cache http_cache;
     struct map tenants;                    /* by the names that logins use (join.c) */
     uint64_t acl_version;                  /* counts changes of auth_files */
@@ -237,6 +236,9 @@ struct broker {
     } loss_limit[2];
     struct broker_throttle *throttle;
     struct broker_arrivals *arrivals;
+    struct broker_login_cache *login_cache;
+    struct cluster_watch *login_watch; /* NULL: no cluster (login_sync.c) */
+    struct list login_readers;         /* loop 0 */
     struct budget memory;
     bool is_stopping; /* broker_free has begun: the stores accept no more commands */
     _Atomic uint64_t connection_count, connection_max; /* 0: no limit */

@@ -20,8 +20,9 @@ static enum broker_auth_outcome on_client_first(struct broker_auth_request *req)
     char nonce[UUID_TEXT];
     struct uuid id = net_random_uuid();
     uuid_format(&id, nonce);
-    net_scram_challenge(s, broker_auth_hash_of(req, req->files, net_scram_user(s)),
-                        (const uint8_t *)broker_auth_secret(req->files), str_of(nonce),
+    struct str hash = broker_auth_hash_of(req, req->files, net_scram_user(s));
+    req->out_login.id = broker_login_id(net_scram_user(s), hash);
+    net_scram_challenge(s, hash, (const uint8_t *)broker_auth_secret(req->files), str_of(nonce),
                         &req->out_data);
     return BROKER_AUTH_E_MORE;
 }
@@ -35,6 +36,10 @@ static enum broker_auth_outcome on_client_final(struct broker_auth_request *req)
     }
     if (r)
         return BROKER_AUTH_E_NOT_AUTHORIZED;
+    if (!broker_auth_hash_is_current(req, net_scram_user(req->exchange))) {
+        req->out_data.n = 0;
+        return BROKER_AUTH_E_ERROR;
+    }
     req->out_user = net_scram_user(req->exchange);
     return BROKER_AUTH_OK;
 }

@@ -12,6 +12,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/trace_priv.h"
 
+#include "base/redact.h"
 #include "base/mem.h"
 #include "broker/visit_priv.h"
 #include "codec/json.h"
@@ -115,7 +116,7 @@ static struct buf *line_begin(struct broker_loop *l, const char *type, const str
     put_text(b, "type", str_of(type));
     put_text(b, "node", str_of(node));
     put_text(b, "clientId", s->client);
-    put_text(b, "userId", s->user);
+    put_text(b, "userId", redact_name(s->user));
     put_text(b, "address", str_of(address));
     put_text(b, "topic", s->topic);
     return b;

@@ -45,6 +45,7 @@ enum cluster_service {
     CLUSTER_SERVICE_RELAY = 10,    /* part of the link: requests that go through a third node */
     CLUSTER_SERVICE_WITNESS = 11,  /* which members are alive for that node */
     CLUSTER_SERVICE_ARRIVALS = 12, /* which clients have connected to that node */
+    CLUSTER_SERVICE_LOGINS = 14,   /* the login cache of that node */
     CLUSTER_SERVICE_MAX = 16,
 };
 

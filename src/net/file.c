@@ -21,13 +21,19 @@ static int read_to_end(int fd, struct buf *out)
     return 0;
 }
 
+int net_file_read(const char *path, struct buf *out)
+{
+    int fd = open(path, O_RDONLY | O_CLOEXEC);
+    int r = fd < 0 ? -errno : read_to_end(fd, out);
+    if (fd >= 0)
+        close(fd);
+    return r;
+}
+
 int net_file_read_text(const char *path, struct buf *out, char out_error[TEXT_ERROR_MAX])
 {
     struct buf bytes = {0};
-    int fd = open(path, O_RDONLY | O_CLOEXEC);
-    int r = fd < 0 ? -errno : read_to_end(fd, &bytes);
-    if (fd >= 0)
-        close(fd);
+    int r = net_file_read(path, &bytes);
     if (r)
         snprintf(out_error, TEXT_ERROR_MAX, "%s", strerrordesc_np(-r));
     else

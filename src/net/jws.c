@@ -85,6 +85,22 @@ bool net_jws_decode(struct str text, struct buf *out)
     return true;
 }
 
+bool net_jws_decode_lenient(struct str text, struct buf *out)
+{
+    while (text.n && text.p[text.n - 1] == '=')
+        text.n--;
+    if (text.n == 0)
+        return true;
+    char *url = mem_dup(text.p, text.n);
+    for (size_t i = 0; i < text.n; i++)
+        if (url[i] == '+' || url[i] == '/')
+            url[i] = url[i] == '+' ? '-' : '_';
+    bool is_valid = net_jws_decode(str_view(url, text.n), out);
+    OPENSSL_cleanse(url, text.n);
+    mem_free(url);
+    return is_valid;
+}
+
 /* ---- keys ---- */
 
 static unsigned rsa_algorithms(const EVP_PKEY *p)
@@ -216,33 +232,62 @@ static EVP_PKEY *certificate_key(const uint8_t *der, long n)
     return p;
 }
 
-bool net_jws_key_next(struct str *pem, struct net_jws_key **out_key)
+static struct net_jws_key *block_key_new(const char *name, const uint8_t *der, long n,
+                                         const char **out_why)
+{
+    EVP_PKEY *p = NULL;
+    *out_why = "the PEM block is damaged";
+    if (strcmp(name, PEM_STRING_PUBLIC) == 0)
+        p = d2i_PUBKEY(NULL, &der, n);
+    else if (strcmp(name, PEM_STRING_RSA_PUBLIC) == 0)
+        p = d2i_PublicKey(EVP_PKEY_RSA, NULL, &der, n);
+    else if (strcmp(name, PEM_STRING_X509) == 0)
+        p = certificate_key(der, n);
+    else if (strstr(name, "PRIVATE KEY"))
+        *out_why = "it is a private key: get the public key with \"openssl pkey -pubout -in FILE\"";
+    else
+        *out_why = "the PEM block is neither a public key nor a certificate";
+    if (p)
+        *out_why = "it must be RSA of 2048 to 16384 bits, P-256, P-384, P-521 or Ed25519";
+    return key_new(p);
+}
+
+/* Takes the text up to the second BEGIN line, so that a damaged block does not hide later ones. */
+static struct str block_take(struct str *pem)
+{
+    static const char begin[] = "-----BEGIN ";
+    const char *first = pem->n ? memmem(pem->p, pem->n, begin, strlen(begin)) : NULL;
+    if (!first)
+        return STR("");
+    const char *end = pem->p + pem->n;
+    const char *next = memmem(first + 1, (size_t)(end - first - 1), begin, strlen(begin));
+    next = next ? next : end;
+    *pem = str_view(next, (size_t)(end - next));
+    return str_view(first, (size_t)(next - first));
+}
+
+bool net_jws_key_next(struct str *pem, struct net_jws_key **out_key, const char **out_why)
 {
     char *name = NULL, *header = NULL;
     uint8_t *der = NULL;
     long n = 0;
+    struct str block = block_take(pem);
     *out_key = NULL;
-    if (pem->n == 0 || pem->n > INT32_MAX)
+    *out_why = "the PEM block is damaged";
+    if (block.n == 0 || block.n > INT32_MAX)
         return false;
-    BIO *in = BIO_new_mem_buf(pem->p, (int)pem->n);
+    BIO *in = BIO_new_mem_buf(block.p, (int)block.n);
     must(in != NULL);
-    bool is_read = PEM_read_bio(in, &name, &header, &der, &n) == 1;
-    size_t left = is_read ? BIO_ctrl_pending(in) : 0;
-    *pem = str_view(pem->p + (pem->n - left), left);
-    BIO_free(in);
-    if (is_read) {
-        const uint8_t *at = der;
-        EVP_PKEY *p = strcmp(name, PEM_STRING_PUBLIC) == 0 ? d2i_PUBKEY(NULL, &at, n)
-                      : strcmp(name, PEM_STRING_X509) == 0 ? certificate_key(der, n)
-                                                           : NULL;
-        *out_key = key_new(p);
+    if (PEM_read_bio(in, &name, &header, &der, &n) == 1) {
+        *out_key = block_key_new(name, der, n, out_why);
         OPENSSL_cleanse(der, (size_t)n);
     }
+    BIO_free(in);
     ERR_clear_error();
     OPENSSL_free(name);
     OPENSSL_free(header);
     OPENSSL_free(der);
-    return is_read;
+    return true;
 }
 
 struct net_jws_key *net_jws_key_free(struct net_jws_key *k)

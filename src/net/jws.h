@@ -29,6 +29,8 @@ unsigned net_jws_algorithm_find(struct str name);
 
 /* Appends the bytes of base64url text without padding.  Returns false for any other text. */
 must_use bool net_jws_decode(struct str text, struct buf *out);
+/* For keys: also accepts padding and the standard alphabet. */
+must_use bool net_jws_decode_lenient(struct str text, struct buf *out);
 
 struct net_jws_key;
 
@@ -39,9 +41,9 @@ must_use struct net_jws_key *net_jws_key_rsa(struct str modulus, struct str expo
 must_use struct net_jws_key *net_jws_key_ec(struct str curve, struct str x, struct str y);
 must_use struct net_jws_key *net_jws_key_ed25519(struct str x);
 
-/* Takes the next PUBLIC KEY or CERTIFICATE from *pem.  Returns false with *pem empty at the end.
- * *out_key is NULL for a block of another type or with an unsupported key. */
-must_use bool net_jws_key_next(struct str *pem, struct net_jws_key **out_key);
+/* Takes the next block from *pem.  Returns false at the end.  *out_key is NULL unless the block is a
+ * supported PUBLIC KEY, RSA PUBLIC KEY or CERTIFICATE; *out_why is then a static reason. */
+must_use bool net_jws_key_next(struct str *pem, struct net_jws_key **out_key, const char **out_why);
 
 /* Accepts NULL; returns NULL. */
 struct net_jws_key *net_jws_key_free(struct net_jws_key *k);

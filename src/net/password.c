@@ -5,11 +5,14 @@
 #include <errno.h>
 #include <sodium.h>
 
+#include "base/must.h"
 #include "net/mosquitto.h"
 #include "net/scram.h"
 
 #define MEMORY_KIB 19456 /* with PASSES: the first recommendation of OWASP for Argon2id */
 #define PASSES 2
+#define ARGON2_TEXT_MAX 512 /* mosquitto writes 64 bytes of salt and of hash */
+#define KEY_LEN 32
 
 _Static_assert(crypto_pwhash_STRBYTES <= NET_PASSWORD_TEXT_MAX, "the hash text fits");
 
@@ -25,20 +28,73 @@ int net_password_hash(struct str password, unsigned memory_kib, unsigned passes,
     return 0;
 }
 
+/* Takes "NAME=NUMBER" and the separator from *rest. */
+static bool parameter_take(struct str *rest, struct str name, char separator, uint64_t *out)
+{
+    struct str field;
+    return str_next(rest, separator, &field) && str_has_prefix(field, name) && field.n > name.n &&
+           field.p[name.n] != '0' &&
+           str_to_u64(str_view(field.p + name.n, field.n - name.n), out) && *out <= UINT32_MAX;
+}
+
+static bool is_base64(struct str text, size_t bytes_min)
+{
+    uint8_t bytes[ARGON2_TEXT_MAX];
+    size_t n;
+    return text.n > 0 &&
+           sodium_base642bin(bytes, sizeof bytes, text.p, text.n, NULL, &n, NULL,
+                             sodium_base64_VARIANT_ORIGINAL_NO_PADDING) == 0 &&
+           n >= bytes_min;
+}
+
+/* libsodium verifies texts of any length, but checks the form of its own short ones only. */
+static bool is_argon2id(struct str text)
+{
+    const struct str prefix = STR("$argon2id$v=19$");
+    uint64_t memory_kib, passes, lanes;
+    if (!str_has_prefix(text, prefix) || text.n >= ARGON2_TEXT_MAX)
+        return false;
+    struct str rest = str_view(text.p + prefix.n, text.n - prefix.n), salt;
+    return parameter_take(&rest, STR("m="), ',', &memory_kib) &&
+           parameter_take(&rest, STR("t="), ',', &passes) &&
+           parameter_take(&rest, STR("p="), '$', &lanes) && memory_kib >= 8 * lanes &&
+           str_next(&rest, '$', &salt) && is_base64(salt, 8) && is_base64(rest, 16);
+}
+
 bool net_password_is_hash(struct str text)
 {
-    char z[NET_PASSWORD_TEXT_MAX];
-    if (net_scram_is_stored(text) || net_mosquitto_is_hash(text))
-        return true;
-    if (!str_has_prefix(text, STR("$argon2id$")) || text.n >= sizeof z)
-        return false;
-    str_copy(z, sizeof z, text);
-    return crypto_pwhash_str_needs_rehash(z, 1, crypto_pwhash_MEMLIMIT_MIN) >= 0;
+    return net_scram_is_stored(text) || net_mosquitto_is_hash(text) || is_argon2id(text);
+}
+
+const char *net_password_hash_problem(struct str text)
+{
+    static const struct {
+        const char *prefix, *problem;
+    } known[] = {
+        {"$argon2id$", "the Argon2id hash is damaged or not of version 19"},
+        {"$argon2", "Argon2i and Argon2d hashes are not supported"},
+        {"$2", "bcrypt hashes are not supported"},
+        {"$1$", "MD5 hashes are not supported"},
+        {"$apr1$", "MD5 hashes of htpasswd are not supported"},
+        {"{S", "SHA hashes of htpasswd and LDAP are not supported"},
+        {"$5$", "SHA-256 hashes of crypt are not supported"},
+        {"$6$", "the hash is damaged, or a SHA-512 hash of crypt, which is not supported"},
+        {"$7$", "the hash is damaged, or a scrypt hash, which is not supported"},
+        {"$y$", "yescrypt hashes are not supported"},
+        {"PBKDF2$", "PBKDF2 hashes of mosquitto-go-auth are not supported"},
+        {"SCRAM-", "the SCRAM keys are damaged or not for SHA-256"},
+        {"$", "this kind of hash is not supported"},
+    };
+    for (size_t i = 0; i < countof(known); i++)
+        if (str_has_prefix(text, str_of(known[i].prefix)))
+            return known[i].problem;
+    return text.n ? "the password is plain text or a kind of hash that is not supported"
+                  : "the hash is missing";
 }
 
 int net_password_check(struct str password, struct str text)
 {
-    char z[NET_PASSWORD_TEXT_MAX];
+    char z[ARGON2_TEXT_MAX];
     if (sodium_init() < 0)
         return -ENOSYS;
     if (net_scram_is_stored(text))
@@ -72,6 +128,20 @@ void net_password_tag(const uint64_t key[4], struct str user, struct str passwor
     tag_add(&state, text);
     crypto_generichash_final(&state, out, NET_PASSWORD_TAG_LEN);
     sodium_memzero(&state, sizeof state);
+}
+
+uint64_t *net_password_key_new(void)
+{
+    must(sodium_init() >= 0);
+    uint64_t *key = sodium_malloc(KEY_LEN);
+    must(key != NULL);
+    randombytes_buf(key, KEY_LEN);
+    return key;
+}
+
+void net_password_key_free(uint64_t *key)
+{
+    sodium_free(key);
 }
 
 bool net_password_eq(struct str a, struct str b)

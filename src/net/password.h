@@ -27,12 +27,19 @@ must_use int net_password_check(struct str password, struct str text);
 /* True when net_password_check supports this hash.  Fast, for reading configuration files. */
 bool net_password_is_hash(struct str text);
 
+/* For a text that is no supported hash: a static sentence that names its kind. */
+const char *net_password_hash_problem(struct str text);
+
 #define NET_PASSWORD_TAG_LEN 16
 
 /* A short hash of a user, a password and its stored hash, with a secret key of 32 bytes.  A process
  * keeps it to recognize a login that net_password_check has accepted before. */
 void net_password_tag(const uint64_t key[4], struct str user, struct str password, struct str text,
                       uint8_t out[NET_PASSWORD_TAG_LEN]);
+
+/* A random key for net_password_tag, in memory that is neither swapped out nor dumped. */
+uint64_t *net_password_key_new(void) must_use;
+void net_password_key_free(uint64_t *key);
 
 /* Compares two secrets, such as tokens, in constant time. */
 bool net_password_eq(struct str a, struct str b);

@@ -167,6 +167,10 @@ uint64_t net_stream_acked_position(const struct net_stream *s);
 /* True when the peer has closed its side.  Bytes that it sent before may still be unread. */
 bool net_stream_is_closed_by_peer(const struct net_stream *s);
 
+/* True when bytes have arrived that read() has not used.  With TLS or WebSocket they may be only
+ * the closing message. */
+bool net_stream_has_unread(const struct net_stream *s);
+
 /* The error of NET_STREAM_END_ERROR: -errno, or -EPROTO for TLS and WebSocket.  The text is static
  * and meant for a log line. */
 int net_stream_error(const struct net_stream *s);

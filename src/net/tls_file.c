@@ -11,6 +11,7 @@
 
 #include "base/mem.h"
 #include "net/file.h"
+#include "net/key_file.h"
 #include "net/tls_priv.h"
 
 /* automatic renewal happens much earlier, when a third of the lifetime is left */
@@ -76,6 +77,9 @@ static int pem_open(struct pem *p)
 {
     char why[TEXT_ERROR_MAX];
     int r = net_file_read_text(p->path, &p->text, why);
+    if (!contains(buf_str(&p->text), BEGIN) &&
+        net_key_file_is_binary(p->path, strcmp(p->what, "private key") == 0, why))
+        return file_error(p, -EINVAL, why);
     if (r == -EILSEQ)
         return file_error(p, -EINVAL, "the file has no PEM block of this kind (-----BEGIN ...)");
     if (r)

@@ -3,7 +3,7 @@
  * Invariants:
  * 1. A job is in the queue, in work(), or on its way back to its loop as a message.  done() follows
  *    exactly once, and never on a thread of the pool.
- * 2. len is the length of the queue, and at most len_max. */
+ * 2. len is the length of its queue, and at most len_max. */
 #include "net/worker.h"
 
 #include <errno.h>
@@ -15,11 +15,16 @@
 
 #define THREADS_MAX 64
 
+struct queue {
+    struct net_worker_job *first, *last;
+    size_t len;
+};
+
 struct net_worker {
     pthread_mutex_t lock;
     pthread_cond_t has_job;
-    struct net_worker_job *first, *last;
-    size_t len, len_max;
+    struct queue normal, low_priority;
+    size_t len_max;
     unsigned thread_count;
     bool is_stopped;
     char name[16];
@@ -36,13 +41,14 @@ static void job_done(struct net_loop *here, struct net_message *message)
 
 static struct net_worker_job *queue_pop(struct net_worker *w)
 {
-    struct net_worker_job *job = w->first;
+    struct queue *q = w->normal.first ? &w->normal : &w->low_priority;
+    struct net_worker_job *job = q->first;
     if (!job)
         return NULL;
-    w->first = job->next;
-    if (!w->first)
-        w->last = NULL;
-    w->len--;
+    q->first = job->next;
+    if (!q->first)
+        q->last = NULL;
+    q->len--;
     return job;
 }
 
@@ -112,9 +118,9 @@ struct net_worker *net_worker_free(struct net_worker *w)
     return mem_free(w);
 }
 
-int net_worker_push(struct net_worker *w, struct net_loop *here, struct net_worker_job *job,
-                    void (*work)(struct net_worker_job *job),
-                    void (*done)(struct net_worker_job *job))
+static int queue_push(struct net_worker *w, struct queue *q, struct net_loop *here,
+                      struct net_worker_job *job, void (*work)(struct net_worker_job *job),
+                      void (*done)(struct net_worker_job *job))
 {
     job->next = NULL;
     job->loop = here;
@@ -122,16 +128,31 @@ int net_worker_push(struct net_worker *w, struct net_loop *here, struct net_work
     job->done = done;
     job->is_cancelled = false;
     pthread_mutex_lock(&w->lock);
-    bool is_full = w->is_stopped || w->len >= w->len_max;
+    bool is_full = w->is_stopped || q->len >= w->len_max;
     if (!is_full) {
-        if (w->last)
-            w->last->next = job;
+        if (q->last)
+            q->last->next = job;
         else
-            w->first = job;
-        w->last = job;
-        w->len++;
+            q->first = job;
+        q->last = job;
+        q->len++;
         pthread_cond_signal(&w->has_job);
     }
     pthread_mutex_unlock(&w->lock);
     return is_full ? NET_WORKER_E_FULL : 0;
+}
+
+int net_worker_push(struct net_worker *w, struct net_loop *here, struct net_worker_job *job,
+                    void (*work)(struct net_worker_job *job),
+                    void (*done)(struct net_worker_job *job))
+{
+    return queue_push(w, &w->normal, here, job, work, done);
+}
+
+int net_worker_push_low_priority(struct net_worker *w, struct net_loop *here,
+                                 struct net_worker_job *job,
+                                 void (*work)(struct net_worker_job *job),
+                                 void (*done)(struct net_worker_job *job))
+{
+    return queue_push(w, &w->low_priority, here, job, work, done);
 }

@@ -42,3 +42,10 @@ struct net_worker *net_worker_free(struct net_worker *w);
 must_use int net_worker_push(struct net_worker *w, struct net_loop *here,
                              struct net_worker_job *job, void (*work)(struct net_worker_job *job),
                              void (*done)(struct net_worker_job *job));
+
+/* The same for work that clients cause in bulk.  The job starts when no job of net_worker_push
+ * waits, and has a queue of its own. */
+must_use int net_worker_push_low_priority(struct net_worker *w, struct net_loop *here,
+                                          struct net_worker_job *job,
+                                          void (*work)(struct net_worker_job *job),
+                                          void (*done)(struct net_worker_job *job));

@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "base/mem.h"
+#include "base/redact.h"
 #include "broker/jwt.h"
 #include "codec/json.h"
 #include "net/clock.h"
@@ -21,6 +22,8 @@ struct node_jwks {
     struct list link;
     struct node *node;
     struct str url;
+    struct buf name;     /* the URL without secrets */
+    usec_t current_at;   /* when the last successful request began */
     struct buf text;     /* the last keys that were valid; empty: none yet */
     usec_t requested_at; /* 0: never */
     usec_t read_at;      /* when the keys were last read, or else when the first try began */
@@ -34,6 +37,7 @@ static void jwks_free(struct node_jwks *k)
 {
     list_del(&k->link);
     mem_free((void *)(uintptr_t)k->url.p);
+    buf_deinit(&k->name);
     buf_deinit(&k->text);
     net_http_client_job_deinit(&k->job);
     mem_free(k);
@@ -50,8 +54,29 @@ static void record_failure(struct node_jwks *k, const char *why)
     bool is_first = k->why[0] == 0;
     str_copy(k->why, sizeof k->why, str_of(why));
     if (is_first)
-        log_line(k->node->log, LOG_LEVEL_WARN, "auth.jwks", "%.*s: %s; %s", STR_ARG(k->url), why,
-                 failure_consequence(k));
+        log_line(k->node->log, LOG_LEVEL_WARN, "auth.jwks", "%.*s: %s; %s",
+                 STR_ARG(buf_str(&k->name)), why, failure_consequence(k));
+}
+
+static void log_skipped_keys(const struct node_jwks *k)
+{
+    struct buf lines = {0};
+    broker_jwt_warnings_put(broker_auth_files_jwt(k->node->auth), k->url, &lines);
+    for (struct str rest = buf_str(&lines), line; rest.n && str_next(&rest, '\n', &line);)
+        log_line(k->node->log, LOG_LEVEL_NOTICE, "auth.jwks", "%.*s", STR_ARG(line));
+    buf_deinit(&lines);
+}
+
+/* From now on, a token whose key was missed before the oldest of the last requests is wrong. */
+static void publish_current_at(struct node *n)
+{
+    usec_t at = USEC_NEVER;
+    list_each(&n->jwks, it)
+    {
+        const struct node_jwks *k = container_of(it, struct node_jwks, link);
+        at = k->is_removed ? at : usec_min(at, k->current_at);
+    }
+    broker_jwt_set_current(broker_auth_files_jwt(n->auth), at);
 }
 
 /* Gives all loops the new keys. */
@@ -61,8 +86,7 @@ static void apply_keys(struct node_jwks *k, struct str text)
     char error[BROKER_AUTH_ERROR_MAX];
     struct broker_auth_files *fresh = broker_auth_files_renew(n->auth, k->url, text, error);
     if (!fresh) {
-        struct str name = k->url, why = str_of(error); /* the error begins with the name */
-        record_failure(k, str_has_prefix(why, name) ? error + name.n + strlen(": ") : error);
+        record_failure(k, error);
         return;
     }
     broker_auth_files_unref(n->auth);
@@ -72,7 +96,9 @@ static void apply_keys(struct node_jwks *k, struct str text)
         return;
     k->text.n = 0;
     buf_put_str(&k->text, text);
-    log_line(n->log, LOG_LEVEL_NOTICE, "auth.jwks", "%.*s: new keys are in use", STR_ARG(k->url));
+    log_line(n->log, LOG_LEVEL_NOTICE, "auth.jwks", "%.*s: new keys are in use",
+             STR_ARG(buf_str(&k->name)));
+    log_skipped_keys(k);
 }
 
 static void on_answer(struct net_http_client_job *job)
@@ -94,12 +120,15 @@ static void on_answer(struct net_http_client_job *job)
     bool is_same = str_eq(buf_str(&job->answer), buf_str(&k->text));
     if (is_same && k->why[0])
         log_line(k->node->log, LOG_LEVEL_NOTICE, "auth.jwks", "%.*s: the keys are current again",
-                 STR_ARG(k->url));
+                 STR_ARG(buf_str(&k->name)));
     k->why[0] = 0;
     if (!is_same)
         apply_keys(k, buf_str(&job->answer));
-    if (!k->why[0])
-        k->read_at = net_clock_now();
+    if (k->why[0])
+        return;
+    k->read_at = net_clock_now();
+    k->current_at = k->requested_at;
+    publish_current_at(k->node);
 }
 
 static void request_keys(struct node_jwks *k, usec_t now)
@@ -125,8 +154,8 @@ static void on_timer(void *arg, usec_t now)
         usec_t age = now - k->requested_at;
         bool is_due =
             k->requested_at == 0 || age >= REFRESH_USEC || (k->why[0] && age >= RETRY_USEC);
-        if (!is_due && age >= RETRY_USEC && !is_key_missing)
-            is_key_missing = broker_auth_files_take_key_miss(n->auth);
+        if (!is_due && age >= RETRY_USEC && !is_key_missing && !k->is_removed)
+            is_key_missing = broker_jwt_take_key_miss(broker_auth_files_jwt(n->auth));
         if (!k->is_fetching && !k->is_removed && (is_due || (is_key_missing && age >= RETRY_USEC)))
             request_keys(k, now);
     }
@@ -140,6 +169,29 @@ void node_jwks_init(struct node *n)
     net_timer_init(&n->jwks_timer, on_timer, n);
 }
 
+static bool is_name_taken(const struct node *n, struct str name)
+{
+    list_each(&n->jwks, it)
+    {
+        const struct node_jwks *k = container_of(it, struct node_jwks, link);
+        if (!k->is_removed && str_eq(buf_str(&k->name), name))
+            return true;
+    }
+    return false;
+}
+
+/* URLs that differ only in their secrets get a number, as the labels of a metric must differ. */
+static void name_set(struct node_jwks *k)
+{
+    k->name.n = 0;
+    redact_urls_put(&k->name, k->url);
+    size_t len = k->name.n;
+    for (unsigned number = 2; is_name_taken(k->node, buf_str(&k->name)); number++) {
+        k->name.n = len;
+        buf_printf(&k->name, "#%u", number);
+    }
+}
+
 static struct node_jwks *jwks_ensure(struct node *n, struct str url)
 {
     list_each(&n->jwks, it)
@@ -151,6 +203,7 @@ static struct node_jwks *jwks_ensure(struct node *n, struct str url)
     struct node_jwks *k = mem_new(sizeof *k);
     k->node = n;
     k->url = str_dup(url);
+    k->is_removed = true; /* until it has its name */
     k->read_at = net_clock_now();
     list_push_back(&n->jwks, &k->link);
     return k;
@@ -167,6 +220,8 @@ void node_jwks_configure(struct node *n, const struct node_conf *c)
     while (all.n && str_next(&all, ',', &one))
         if (broker_jwt_is_url(one)) {
             struct node_jwks *k = jwks_ensure(n, one);
+            if (k->is_removed)
+                name_set(k);
             k->is_removed = false;
             if (k->text.n) /* the reload has read the files, but not the URL */
                 apply_keys(k, buf_str(&k->text));
@@ -196,7 +251,7 @@ void node_jwks_warnings_put(const struct node *n, struct buf *out)
     {
         const struct node_jwks *k = container_of(it, struct node_jwks, link);
         if (k->why[0])
-            buf_printf(out, "auth.jwt_keys: %.*s: %s; %s\n", STR_ARG(k->url), k->why,
+            buf_printf(out, "auth.jwt_keys: %.*s: %s; %s\n", STR_ARG(buf_str(&k->name)), k->why,
                        failure_consequence(k));
     }
 }
@@ -212,7 +267,8 @@ void node_jwks_metrics_put(const struct node *n, struct buf *out)
     {
         const struct node_jwks *k = container_of(it, struct node_jwks, link);
         buf_printf(out, "%s{url=", name);
-        codec_json_put(out, k->url); /* labels escape quotes and backslashes in the same way */
+        codec_json_put(
+            out, buf_str(&k->name)); /* labels escape quotes and backslashes in the same way */
         buf_printf(out, "} %llu\n",
                    (unsigned long long)(usec_until(k->read_at, net_clock_now()) / USEC_SEC));
     }

@@ -144,6 +144,7 @@ int node_new(const struct node_params *params, char out_error[NODE_ERROR_MAX],
         node_free(n);
         return r;
     }
+    buf_put_str(&n->conf->warnings, broker_auth_files_warnings(n->auth));
     node_warnings_update(n, n->conf);
     node_jwks_configure(n, n->conf);
     *out_node = n;

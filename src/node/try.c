@@ -41,6 +41,8 @@ int node_try(struct node_conf *c, char error[NODE_ERROR_MAX])
     if (r == 0)
         r = node_auth_open(&n, c, error, &n.auth);
     if (r == 0)
+        buf_put_str(&c->warnings, broker_auth_files_warnings(n.auth));
+    if (r == 0)
         r = node_admin_try(c, error);
     if (r == 0)
         r = node_cluster_try(c, error);

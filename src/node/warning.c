@@ -106,6 +106,16 @@ static void check_not_empty(const char *key, const char *file, struct buf *warni
         buf_printf(warnings, "%s: \"%s\" is empty: it allows no access\n", key, file);
 }
 
+static void check_audience(const struct node_conf *c, struct buf *warnings)
+{
+    bool accepts_tokens = false;
+    for (size_t i = 0; i < c->listener_count; i++)
+        accepts_tokens |= strstr(c->listener[i].auth, "jwt") != NULL;
+    if (accepts_tokens && !c->jwt_audience[0])
+        buf_put_str(warnings, STR("auth.jwt_audience is empty: tokens that the same keys have "
+                                  "signed for other services can log in too\n"));
+}
+
 static void check_values(const struct node_conf *c, struct buf *warnings)
 {
     buf_put_str(warnings, buf_str(&c->warnings));
@@ -120,6 +130,7 @@ static void check_values(const struct node_conf *c, struct buf *warnings)
     check_not_empty("auth.password_file", c->password_file, warnings);
     check_not_empty("auth.acl_file", c->acl_file, warnings);
     check_not_empty("apiServerConfig.tokenFile", c->api_tokens, warnings);
+    check_audience(c, warnings);
     check_settings(c, warnings);
 }
 

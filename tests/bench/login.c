@@ -5,6 +5,7 @@
 #include "broker/acl.h"
 #include "broker/jwt.h"
 #include "broker/login_cache.h"
+#include "net/password.h"
 #include "net/clock.h"
 #include "unit/broker/token.h"
 
@@ -79,23 +80,21 @@ static void measure_token(const char *algorithm)
 
 static void measure_password(void)
 {
-    const uint64_t secret[4] = {1, 2, 3, 4};
-    struct broker_login_cache cache = {0};
+    struct broker_login_cache *cache = broker_login_cache_new();
     char hash[NET_PASSWORD_TEXT_MAX];
-    uint8_t tag[NET_PASSWORD_TAG_LEN];
     double began = bench_cpu();
     for (int i = 0; i < 20; i++)
         must(net_password_hash(STR("secret"), 0, 0, hash) == 0);
     bench_line("first login with a password", (bench_cpu() - began) / 20 * 1e6, "us");
-    net_password_tag(secret, STR("ann"), STR("secret"), str_of(hash), tag);
-    broker_login_cache_put(&cache, tag);
+    struct broker_login login = broker_login_of(STR("ann"), STR("secret"), str_of(hash));
+    broker_login_cache_put(cache, &login);
     began = bench_cpu();
     for (int i = 0; i < CHECKS; i++) {
-        net_password_tag(secret, STR("ann"), STR("secret"), str_of(hash), tag);
-        must(broker_login_cache_has(&cache, tag));
+        login = broker_login_of(STR("ann"), STR("secret"), str_of(hash));
+        must(broker_login_cache_find(cache, &login) == BROKER_LOGIN_SAME);
     }
     bench_line("the same login again", (bench_cpu() - began) / CHECKS * 1e6, "us");
-    broker_login_cache_deinit(&cache);
+    broker_login_cache_free(cache);
 }
 
 int main(void)

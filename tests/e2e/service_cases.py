@@ -259,9 +259,9 @@ def test_keys_from_a_url_are_refreshed(w):
     old, new = b"a secret of at least 32 bytes, old", b"a secret of at least 32 bytes, new"
     now = [jwks(old)]
 
-    def reason(secret):
+    def reason(secret, text=None):
         c = Client(n.port, 5)
-        c.connect("x", ok=False, password=token(secret))
+        c.connect("x", ok=False, password=text or token(secret))
         return c.expect(CONNACK).reason
 
     def renewed(secret, want=0):
@@ -278,7 +278,7 @@ def test_keys_from_a_url_are_refreshed(w):
         assert "/jwks: " in status(n)
         s.start(s.port)
         retry(lambda: renewed(old))
-        assert reason(new) == 0x86 and "/jwks: " not in status(n)
+        assert reason(new) == 0x88 and "/jwks: " not in status(n)
         now[0] = jwks(old, new)
         retry(lambda: renewed(new))  # an unknown key: requested before the interval has ended
         assert reason(old) == 0
@@ -292,7 +292,8 @@ def test_keys_from_a_url_are_refreshed(w):
         assert "bilrost_auth_keys_age_seconds{url=" in api_request(n.api, "GET", "/metrics")[1]
         s.start(s.port)
         now[0] = jwks(new)
-        retry(lambda: renewed(old, 0x86))
+        stale = token(old)
+        retry(lambda: assert_equal(reason(old, stale), 0x86), 90)  # after one request removed the key, and one more missed it
         assert reason(new) == 0
 
 

@@ -67,6 +67,9 @@ START_TEST(invalid_token_lines_are_rejected)
     } c[] = {
         {"\nadmin short\n", ":2: needs ROLE TOKEN"},
         {"root " TOKEN "\n", ":1: needs ROLE TOKEN"},
+        {"admin Bearer " TOKEN "\n", ":1: write the token alone"},
+        {"admin \"" TOKEN "\"\n", ":1: write the token without quotes"},
+        {"admin '" TOKEN "' # ops\n", ":1: write the token without quotes"},
         {"admin\n", ":1: needs ROLE TOKEN"},
         {"admin\xC2\xA0" TOKEN "\n", ":1: column 6 has a no-break space (U+00A0)"},
         {"admin " TOKEN "\xE2\x80\x8B\n", ":1: column 23 has an invisible character (U+200B)"},

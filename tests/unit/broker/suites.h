@@ -10,6 +10,7 @@ void suites_skip_time(usec_t time);
 Suite *suite_acl(void);
 Suite *suite_arrivals(void);
 Suite *suite_forward(void);
+Suite *suite_login_cache(void);
 Suite *suite_loss(void);
 Suite *suite_metric(void);
 Suite *suite_auth(void);

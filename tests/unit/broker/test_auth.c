@@ -4,6 +4,7 @@
 #include <stdio.h>
 #include <unistd.h>
 
+#include "base/redact.h"
 #include "broker/auth_priv.h"
 #include "net/password.h"
 #include "unit/broker/suites.h"
@@ -147,7 +148,7 @@ START_TEST(invalid_password_lines_are_rejected)
     static const struct {
         const char *text, *want_error;
     } c[] = {
-        {"alice:plaintext\n", ":1: must be name:hash"},
+        {"alice:plaintext\n", ":1: the password is plain text"},
         {"alice\n", ":1: must be name:hash"},
         {"alice\xC2\xA0:@\n", ":1: column 6 has a no-break space (U+00A0)"},
         {"\n\xE2\x80\x9C"
@@ -155,8 +156,10 @@ START_TEST(invalid_password_lines_are_rejected)
          ":2: column 1 has a typographic quote (U+201C)"},
         {"alice:\xC2\xA0@\n", ":1: column 7 has a no-break space (U+00A0)"},
         {"jos\xE9:@\n", ":1: column 4 has a byte that is not UTF-8"},
-        {"alice:$6$k5Gh$abc\n", ":1: must be name:hash as `bilrostctl passwd` or mosquitto_passwd"},
-        {"alice:$7$101$k5Gh$abc\n", ":1: must be name:hash"},
+        {"alice:$6$k5Gh$abc\n", ":1: the hash is damaged, or a SHA-512 hash of crypt"},
+        {"alice:$7$101$k5Gh$abc\n", ":1: the hash is damaged"},
+        {"alice:$2y$05$abc\n", ":1: bcrypt hashes are not supported"},
+        {"alice:$argon2id$v=19$m=64,t=1,p=1$AAAAAAAAAAA$\n", ":1: the Argon2id hash is damaged"},
     };
     char hash[NET_PASSWORD_TEXT_MAX], error[BROKER_AUTH_ERROR_MAX], text[512], path[32];
     struct broker_auth_files *f;
@@ -170,6 +173,104 @@ START_TEST(invalid_password_lines_are_rejected)
                       r ? error : "taken");
         unlink(path);
     }
+}
+END_TEST
+
+/* The hash is of "secret", with 64 bytes of salt and hash as mosquitto writes them. */
+START_TEST(password_lines_of_mosquitto)
+{
+    static const char hash[] =
+        "$argon2id$v=19$m=64,t=1,p=1$"
+        "54o6xWw8WL3QPK19I6KgSXMsRVXt1LPb5IXuAaM7WXKTU8lgE97a9CCGCSRAS6UZ5xAslrFk5BejZyf3i8qdpg$"
+        "TYzWPfH72hzkgyjyg+qpCdSWed0Zk13UD9H+ZzskAqd3IQT1TDIEryB6EREsY79DADxu+xhXsIA6gNxKVNMdVA";
+    char text[2048], path[32], error[BROKER_AUTH_ERROR_MAX], want[512];
+    struct broker_auth_files *f;
+    struct str user;
+    snprintf(text, sizeof text, "ann:%s\nhall 2\nben:%s:Ben: B\ncy:%s\ncy:!\ndi:%s\ndi:$2y$05$x\n",
+             hash, hash, hash, hash);
+    temp_file_write(path, text);
+    ck_assert_int_eq(
+        broker_auth_files_new(&(struct broker_auth_conf){.password_file = path}, error, &f), 0);
+    static const char *const name[] = {"ann", "ben", "cy", "di", "hall 2"};
+    for (size_t i = 0; i < countof(name); i++) {
+        ck_assert_int_eq(authenticate(f, BROKER_AUTH_PASSWORD, name[i], "secret", NULL, &user),
+                         i < 2 ? BROKER_AUTH_OK : BROKER_AUTH_E_BAD_PASS);
+        ck_assert_int_eq(authenticate(f, BROKER_AUTH_PASSWORD, name[i], "", NULL, &user),
+                         BROKER_AUTH_E_BAD_PASS);
+    }
+    snprintf(want, sizeof want,
+             "%s:2: must be name:hash as `bilrostctl passwd` or mosquitto_passwd writes it; the "
+             "line is ignored\n"
+             "%s:7: bcrypt hashes are not supported; this user cannot log in\n",
+             path, path);
+    ck_str(broker_auth_files_warnings(f), str_of(want));
+    broker_auth_files_unref(f);
+    unlink(path);
+}
+END_TEST
+
+START_TEST(misleading_acl_lines_give_warnings)
+{
+    static const struct {
+        const char *line, *want; /* NULL: no warning */
+    } c[] = {
+        {"user ann # comment", "comment is part of the user name"},
+        {"user \"ann\"", "quotes are part of the user name"},
+        {"user ann, ben", "one user name"},
+        {"user *", "no wildcards"},
+        {"topic deny 'a/b'", "quotes are part of the topic filter"},
+        {"topic \"a/b\"", "quotes are part of the topic filter"},
+        {"topic read write x", "second access word"},
+        {"topic deny", "topic filter is missing"},
+        {"topic deny a/b // old", "comment is part of the topic filter"},
+        {"topic read a, b", "one topic filter"},
+        {"topic deny a/%u", "pattern lines only"},
+        {"pattern deny a/${username}", "is not replaced"},
+        {"topic deny a/*", "no wildcard"},
+        {"user Ann O'Neil", NULL},
+        {"user CN=ann,O=acme", NULL},
+        {"topic read living room/#", NULL},
+        {"topic read write", NULL},
+        {"topic a//b", NULL},
+        {"pattern write a/%u/#", NULL},
+    };
+    char text[128], path[32], error[BROKER_AUTH_ERROR_MAX], got[512];
+    for (size_t i = 0; i < countof(c); i++) {
+        struct broker_auth_files *f;
+        snprintf(text, sizeof text, "# \"rules\"\n%s\n", c[i].line);
+        temp_file_write(path, text);
+        ck_assert_msg(
+            broker_auth_files_new(&(struct broker_auth_conf){.acl_file = path}, error, &f) == 0,
+            "%s", error);
+        (void)str_copy(got, sizeof got, broker_auth_files_warnings(f));
+        ck_assert_msg(c[i].want ? strstr(got, ":2: ") && strstr(got, c[i].want) : !got[0], "%s: %s",
+                      c[i].line, got);
+        broker_auth_files_unref(f);
+        unlink(path);
+    }
+}
+END_TEST
+
+START_TEST(secrets_are_redacted)
+{
+    static const char *const c[][2] = {
+        {"https://h:8/keys", "https://h:8/keys"},
+        {"https://ann:p@ss@h/k", "https://***@h/k"},
+        {"https://ann:a/b?c@h/k", "https://***@h/k"},
+        {"https://token@h/a@b", "https://***@h/a@b"},
+        {"[\"http://h?key=s&u=${username}&s\", \"http://a:b@c\"]",
+         "[\"http://h?key=***&u=${username}&***\", \"http://***@c\"]"},
+        {"/etc/a@b?c", "/etc/a@b?c"},
+    };
+    for (size_t i = 0; i < countof(c); i++) {
+        struct buf out = {0};
+        redact_urls_put(&out, str_of(c[i][0]));
+        ck_str(buf_str(&out), str_of(c[i][1]));
+        buf_deinit(&out);
+    }
+    ck_str(redact_name(STR("Bearer eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJhIn0.c2ln")), STR("(token)"));
+    ck_str(redact_name(STR("eagle.eye.river.stone@devices.example.org")),
+           STR("eagle.eye.river.stone@devices.example.org"));
 }
 END_TEST
 
@@ -200,6 +301,9 @@ Suite *suite_auth(void)
     tcase_add_test(t, password_file_encodings);
     tcase_add_test(t, user_name_with_blanks_replaces_no_other_user);
     tcase_add_test(t, invalid_password_lines_are_rejected);
+    tcase_add_test(t, password_lines_of_mosquitto);
+    tcase_add_test(t, misleading_acl_lines_give_warnings);
+    tcase_add_test(t, secrets_are_redacted);
     tcase_add_test(t, errors_in_files_name_the_line);
     suite_add_tcase(s, t);
     return s;

@@ -229,14 +229,16 @@ START_TEST(malformed_tokens_are_rejected)
         ck_assert_msg(verify(verifier, str_view(text, good.n))[0] != 0, "at %zu", i);
         ck_assert_msg(verify(verifier, str_view(good.p, i))[0] != 0, "of %zu", i);
     }
-    static const char *const not_token[] = {"",        "secret", "e",  "e.e",
-                                            "e.e.e.e", "x.y.z",  "..", "pass.word.1"};
+    static const char *const not_token[] = {"",           "secret",      "e",
+                                            "e.e",        "e.e.e.e",     "x.y.z",
+                                            "..",         "pass.word.1", "eagle.river.stone",
+                                            "e30.e30.e30"};
     for (size_t i = 0; i < countof(not_token); i++)
         ck_assert_msg(!broker_jwt_is_token(str_of(not_token[i])), "%s", not_token[i]);
     /* as long as the longest password */
     memset(text, 'e', sizeof text);
     text[20000] = text[40000] = '.';
-    ck_assert(broker_jwt_is_token(str_view(text, 65535)));
+    ck_assert(!broker_jwt_is_token(str_view(text, 65535)));
     ck_assert_str_eq(verify(verifier, str_view(text, 65535)), "the token has no valid header");
     snprintf(text, sizeof text, "{\"sub\":\"ann\",\"more\":\"%045000d\"}", 0);
     ck_assert_str_eq(verify(verifier, token_make(&k, text)), "");
@@ -328,7 +330,7 @@ START_TEST(key_files_without_a_usable_key_are_rejected)
         {"-----BEGIN PRIVATE "
          "KEY-----\nMC4CAQAwBQYDK2VwBCIEIJ1hsZ3v/VpguoRK9JLsLMREScVpezJpGXA7rAMcrn9g\n"
          "-----END PRIVATE KEY-----\n",
-         "must have public keys"},
+         "key 1 is skipped: "},
     };
     char error[BROKER_JWT_ERROR_MAX];
     for (size_t i = 0; i < countof(c); i++) {
@@ -383,6 +385,63 @@ START_TEST(token_verification_is_fast)
 }
 END_TEST
 
+START_TEST(single_jwk_with_padding)
+{
+    char error[BROKER_JWT_ERROR_MAX] = "";
+    struct token_key k = {.algorithm = "HS256",
+                          .secret = STR("?\?\?>>>0123456789012345678901234567")};
+    struct broker_jwt *verifier = verifier_from_text(
+        (struct broker_jwt_conf){0},
+        STR("\n{\"kty\":\"oct\",\"k\":\"Pz8/Pj4+MDEyMzQ1Njc4OTAxMjM0NTY3ODkwMTIzNDU2Nw==\"}"),
+        error);
+    ck_assert_msg(verifier != NULL, "%s", error);
+    ck_assert_str_eq(verify(verifier, token_make(&k, "{\"sub\":\"ann\"}")), "");
+    broker_jwt_free(verifier);
+}
+END_TEST
+
+static bool may_need_new_key(struct broker_jwt *verifier, const struct token_key *k,
+                             const char *header)
+{
+    struct broker_jwt_login login = {0};
+    ck_assert(broker_jwt_check(verifier, token_sign(k, header, "{}"), STR("c"), NOW, &login) !=
+              NULL);
+    broker_jwt_login_deinit(&login);
+    return login.may_need_new_key;
+}
+
+START_TEST(unknown_key_is_wrong_only_after_the_url_was_read_again)
+{
+    char error[BROKER_JWT_ERROR_MAX] = "";
+    struct token_key old = token_key_new("ES256"), fresh = token_key_new("ES256");
+    struct buf text = {0}, skipped = {0};
+    struct broker_jwt *empty = broker_jwt_new(
+        &(struct broker_jwt_conf){"http://a:b@h/k", "", "", "", "sub", "", ""}, error);
+    buf_printf(&text, "{\"keys\":[{\"use\":\"enc\",\"kid\":\"e\"},{\"kty\":\"oct\",\"k\":\"AA\"},");
+    token_jwk_put(&old, "old", &text);
+    buf_printf(&text, "]}");
+    struct broker_jwt *verifier =
+        broker_jwt_renew(empty, STR("http://a:b@h/k"), buf_str(&text), error);
+    broker_jwt_warnings_put(verifier, STR("http://a:b@h/k"), &skipped);
+    ck_str(buf_str(&skipped),
+           STR("http://***@h/k: key 1 (kid \"e\") is skipped: it is not for signatures (use is not "
+               "sig)\n"
+               "http://***@h/k: key 2 is skipped: the secret k must have at least 32 bytes\n"));
+    broker_jwt_set_current(verifier, net_clock_now());
+    ck_assert(!may_need_new_key(verifier, &fresh, "{\"alg\":\"ES256\",\"kid\":\"old\"}"));
+    for (int i = 0; i < 2; i++)
+        ck_assert(may_need_new_key(verifier, &fresh, "{\"alg\":\"ES256\",\"kid\":\"new\"}"));
+    broker_jwt_set_current(verifier, net_clock_now() + 1);
+    ck_assert(!may_need_new_key(verifier, &fresh, "{\"alg\":\"ES256\",\"kid\":\"new\"}"));
+    broker_jwt_free(verifier);
+    broker_jwt_free(empty);
+    token_key_free(&old);
+    token_key_free(&fresh);
+    buf_deinit(&text);
+    buf_deinit(&skipped);
+}
+END_TEST
+
 Suite *suite_jwt(void)
 {
     Suite *s = suite_create("jwt");
@@ -397,6 +456,8 @@ Suite *suite_jwt(void)
     tcase_add_test(t, the_tenant);
     tcase_add_test(t, key_files_without_a_usable_key_are_rejected);
     tcase_add_test(t, key_file_with_several_keys);
+    tcase_add_test(t, single_jwk_with_padding);
+    tcase_add_test(t, unknown_key_is_wrong_only_after_the_url_was_read_again);
     tcase_add_test(t, token_verification_is_fast);
     suite_add_tcase(s, t);
     return s;
