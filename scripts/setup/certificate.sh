@@ -24,8 +24,10 @@ ca_sign() {
     dir=$(mktemp -d) || return 1
     now=$(date +%s)
     : >"$dir/index"
+    local policy=commonName=supplied
+    [ "${5:-}" != -selfsign ] || policy=organizationalUnitName=optional$'\n'$policy
     printf '%s\n' '[ca]' 'default_ca=c' '[c]' "database=$dir/index" "new_certs_dir=$dir" 'rand_serial=yes' 'default_md=sha256' \
-        'policy=p' 'unique_subject=no' 'email_in_dn=no' '[p]' 'commonName=supplied' '[x]' "$4" >"$dir/conf"
+        'policy=p' 'unique_subject=no' 'email_in_dn=no' '[p]' "$policy" '[x]' "$4" >"$dir/conf"
     local own=(-cert "$1")
     [ "${5:-}" != -selfsign ] || own=(-selfsign)
     openssl ca -batch -notext -config "$dir/conf" -extensions x "${own[@]}" -keyfile "$2" -in "$3" \

@@ -25,6 +25,24 @@ conf_load() {
         while IFS=$'\t' read -r name value; do conf_value[$name]=$value; done
 }
 conf_get() { printf '%s\n' "${conf_value[$1]:-}"; }
+# The listeners that other hosts can reach, a line each: kind, address, name.
+public_listeners() {
+    local kind at name
+    "$bilrostd" --config "$conf" --dump-config 2>/dev/null | awk -F '"' '
+        /^listeners = / {on = 1}
+        /^\);/ {on = 0}
+        on && /^ *name = / {name = $2}
+        on && /^ *kind = / {kind = $2}
+        on && /^ *address = / && kind != "unix" {print kind, $2, name}' |
+        while read -r kind at name; do
+            if [ "$kind" = systemd ]; then
+                systemctl show -p Listen --value bilrostd.socket 2>/dev/null | grep -qvE '^(/|127\.|\[::1\]|$)' || continue
+            elif [[ $at =~ ^(127\.|\[::1\]:|localhost:) ]]; then
+                continue
+            fi
+            echo "$kind $at $name"
+        done
+}
 need_tools() {
     local t
     [ -x "$bilrostd" ] && [ -x "$bilrostctl" ] || fail 78 "bilrostd or bilrostctl is missing: install the package bilrost"
@@ -73,12 +91,13 @@ service_reload() {
     done
 }
 ctl() { "$bilrostctl" -H "unix:$(conf_get apiServerConfig.unixSocket)" "$@"; }
-members() { # a line each: uuid, address, port, state, and "removed", "revoked" or "-"
+members() { # a line each: uuid, address, port, state, "removed", "revoked" or "-", and name (none from an older node)
     api cluster | grep -o '{"id":"[^}]*}' | awk '
         function value(name) {return match($0, "\"" name "\":\"?[^\",}]*") ? substr($0, RSTART + length(name) + 3, RLENGTH - length(name) - 3) : ""}
         {mark = /"removed":true/ ? "removed" : /"revoked":true/ ? "revoked" : "-"
          address = value("address"); sub(/^"/, "", address); state = value("state"); sub(/^"/, "", state)
-         id = value("id"); sub(/^"/, "", id); print id, address, value("port"), state, mark}'
+         name = value("name"); sub(/^"/, "", name)
+         id = value("id"); sub(/^"/, "", id); print id, address, value("port"), state, mark, name}'
 }
 own_id() { api cluster | sed -n 's/.*"local":"\([0-9a-f-]*\)".*/\1/p'; }
 clock_skew_alarms() { api status | grep -o 'node [^"]*: its clock is [^"]*'; }

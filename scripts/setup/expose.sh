@@ -23,7 +23,8 @@ make_pair() {
     done
     mkdir -p "$work"
     new_key | write "$work/key"
-    request_of "$work/key" "${names[0]}" | write "$work/csr"
+    # Clients find a trusted certificate by its subject: of several with the same subject, they accept only the first one.
+    request_of "$work/key" "${names[0]}/OU=$(random_hex 8)" | write "$work/csr"
     ca_sign '' "$work/key" "$work/csr" "basicConstraints=critical,CA:FALSE"$'\n'"extendedKeyUsage=serverAuth"$'\n'"subjectAltName=${san#,}" -selfsign | write "$work/pem"
     [ -s "$work/pem" ] || fail 69 "openssl could not create a certificate"
     stage "$etc/tls/server.pem" 0640 <"$work/pem"
@@ -32,7 +33,7 @@ make_pair() {
 stage_hook() { # certbot calls it after each renewal
     printf '%s\n' '#!/bin/sh' '# Written by bilrost-setup expose --acme: hands a renewed certificate to bilrostd.' \
         "case \"\$RENEWED_LINEAGE\" in */$acme) exec $self expose --acme $acme --bind '$bind' --tls-port $tls_port --wss-port $wss_port ;; esac" |
-        stage "$root/etc/letsencrypt/renewal-hooks/deploy/bilrost" 0755
+        stage "$acme_hook" 0755
 }
 stage_console() { # the admin API, which serves the console
     local at=$bind
@@ -41,7 +42,7 @@ stage_console() { # the admin API, which serves the console
     {
         echo "# The web console and the admin API for the network, written by bilrost-setup expose --console.  To close them again, remove"
         echo "# this file and restart bilrostd."
-        printf 'apiServerConfig: {\n  host = "%s"; enableSSL = true; metricsWithoutToken = false;\n' "$at"
+        printf 'apiServerConfig: {\n  host = "%s"; enableSSL = true; metricsWithoutToken = false; healthWithoutToken = true;\n' "$at"
         printf '  sslConfig: { certFile = "%s"; keyFile = "%s"; };\n};\n' "$etc/tls/server.pem" "$etc/tls/server.key"
     } | stage "$console_conf" 0640
     cmp -s "$(staged "$console_conf")" "$console_conf" || console=new
@@ -102,6 +103,9 @@ run_expose() {
     fi
     if openssl verify -CAfile "$etc/tls/server.pem" -partial_chain "$etc/tls/server.pem" >/dev/null 2>&1 &&
         [ "$(openssl x509 -in "$etc/tls/server.pem" -noout -issuer | sed 's/^[^=]*=//')" = "$(openssl x509 -in "$etc/tls/server.pem" -noout -subject | sed 's/^[^=]*=//')" ]; then
+        [ -z "$self_signed" ] || [ -z "$(virtual_addresses)" ] ||
+            say "Clients of a virtual address reach all nodes, so use this certificate on all of them: copy $etc/tls/server.pem and
+server.key to the other hosts, and run there: bilrost-setup expose --cert server.pem --key server.key"
         say "The certificate is self-signed: give $etc/tls/server.pem to the clients as the CA to trust.  Its SHA-256 fingerprint:"
         openssl x509 -in "$etc/tls/server.pem" -noout -fingerprint -sha256 | sed 's/.*=//'
     fi

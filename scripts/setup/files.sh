@@ -3,7 +3,7 @@
 # Part of bilrost-setup.
 # SPDX-License-Identifier: Apache-2.0
 
-stage_dir='' is_committed='' keep_new_data='' was_running=''
+stage_dir='' is_committed='' keep_new_data='' was_running='' disabled_units=()
 can_set_group() { getent group bilrost >/dev/null 2>&1 && [ "$(id -u)" = 0 ]; }
 
 write() { # PATH: writes standard input to PATH, or fails with the reason
@@ -61,6 +61,7 @@ clean_up_on_exit() {
         say "all file changes were rolled back"
         [ -z "$was_running" ] || systemctl restart bilrostd.service 2>/dev/null
     fi
+    [ "$code" -eq 0 ] || [ ${#disabled_units[@]} -eq 0 ] || systemctl enable --quiet --now "${disabled_units[@]}"
     [ "$code" -eq 0 ] || cancel_drain
     [ "$code" -eq 0 ] || remove_new_data_dir
     rm -rf "$stage_dir"
@@ -164,6 +165,6 @@ roll_back() {
 }
 
 finish() {
-    is_committed=''
+    is_committed='' disabled_units=()
     rm -f "$stage_dir/committing"
 }

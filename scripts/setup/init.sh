@@ -222,6 +222,10 @@ run_sign() {
         finish
     fi
     printf 'bilrost-enrol 1\nenv=%s\nseeds=%s\ndomain=%s\nname=%s\n' "$env" "$seeds" "$domain_now" "$(hostname)"
+    printf 'addresses=%s\nrouter_id=%s\n' "$(conf_get clusterConfig.virtualAddresses)" "$(sed -n 's/^# router-id //p' "$keepalived_conf" 2>/dev/null)"
+    public_listeners | sed 's/^/listener=/'
+    [ ! -f "$console_conf" ] || echo console=1
+    [ ! -f "$acme_hook" ] || sed -n 's/.* --acme \([A-Za-z0-9.-]*\) --bind .*/acme=\1/p' "$acme_hook"
     put_file node.pem "$stage_dir/pem"
     put_file ca.pem "$etc/cluster/ca.pem"
     put_file gossip.keys "$(conf_get clusterConfig.keyFile)"

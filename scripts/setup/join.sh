@@ -114,7 +114,55 @@ run_join() {
     finish
     say ""
     say "This host is a node of the cluster \"$env\" at $host; all nodes: ${seeds//,/, }."
-    say "Next: bilrost-setup expose, bilrost-setup check."
+    [ -n "$(answer listener)$(public_listeners)" ] || say "Next: bilrost-setup expose, bilrost-setup check."
+    print_missing_listeners
+    take_over_addresses
+}
+# Compares the listeners with those of the first host.  They are not copied, because no private key leaves its host.
+print_missing_listeners() {
+    local own kind at name missing='' tls=0 wss=0 command='bilrost-setup expose' has_others='' acme_name
+    own=$(public_listeners)
+    while read -r kind at name; do
+        ! awk -v kind="$kind" -v port="${at##*:}" '{sub(/.*:/, "", $2)} $1 == kind && $2 == port {found = 1} END {exit !found}' <<<"$own" || continue
+        missing+=$'\n'"  $kind $at $name"
+        case $name in mqtts) tls=${at##*:} ;; wss) wss=${at##*:} ;; *) has_others=1 ;; esac
+    done < <(answer listener)
+    [ -n "$missing" ] || return 0
+    say "Missing: $first_host has these listeners for clients, and this host does not:$missing"
+    [ -z "$has_others" ] || say "Copy the listeners that you wrote yourself from $etc/conf.d of $first_host, then run: systemctl reload bilrostd"
+    [ "$tls$wss" != 00 ] || return 0
+    acme_name=$(answer acme)
+    if [ -n "$acme_name" ]; then
+        say "Get a certificate for $acme_name with certbot, then run:"
+        command+=" --acme $acme_name"
+    else
+        say "Clients must trust the certificate of this host.  Copy server.pem and server.key from $etc/tls of $first_host if they name"
+        say "the address that clients use, or get another certificate from the same CA.  Then run:"
+        command+=" --cert server.pem --key server.key"
+    fi
+    [ "$tls" = 8883 ] || command+=" --tls-port $tls"
+    [ "$wss" = 8443 ] || command+=" --wss-port $wss"
+    [ -z "$(answer console)" ] || command+=" --console"
+    say "  $command"
+}
+# Runs bilrost-setup address with the addresses of the first host.  The join is complete, also if that command fails.
+take_over_addresses() {
+    local wanted id said option=() place=()
+    wanted=$(answer addresses) id=$(answer router_id)
+    [ -n "$wanted" ] && [ "$wanted" != "$(conf_get clusterConfig.virtualAddresses)" ] || return 0
+    IFS=, read -ra option <<<"$wanted"
+    [ -z "$id" ] || option+=(--router-id "$id")
+    [ -z "$root" ] || place=(--root "$root")
+    [ -z "$no_start" ] || place+=(--no-start)
+    rm -rf "$stage_dir" # the command has its own transaction and lock
+    trap - EXIT
+    exec 9>&-
+    if said=$("$self" address "${option[@]}" "${place[@]}" 2>&1); then
+        say "This host helps to keep the virtual addresses ${wanted//,/, }, as long as it has a listener for them."
+    else
+        say "Missing: the virtual addresses of the cluster (${said##*bilrost-setup: }).  Correct that, then run:"
+        say "  bilrost-setup address ${option[*]}"
+    fi
 }
 # Users and tokens are the same on all nodes, so a new node gets those of the cluster. A copy of its previous files is kept.
 stage_shared_file() { # NAME PATH

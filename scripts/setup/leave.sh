@@ -19,6 +19,39 @@ remove_with_backup() {
     [ $n -gt 0 ] || [ -n "$dry" ] || say "  nothing to remove"
 }
 
+# Stops the units that work for the cluster.  The backup timer would replace the backups of the cluster with empty ones.
+# A failure of this run enables the units again.
+stop_cluster_units() {
+    local unit
+    for unit in bilrost-address.service bilrost-sync.timer bilrost-backup.timer; do
+        if systemctl is-enabled --quiet $unit 2>/dev/null; then
+            disabled_units+=("$unit")
+            say "  disables  $unit"
+        fi
+        [ -n "$dry" ] || systemctl disable --quiet --now $unit 2>/dev/null
+    done
+    [ -n "$dry" ] || systemctl stop bilrost-backup.service bilrost-enrol.service 2>/dev/null
+}
+# A former node must not accept the clients of the cluster: it knows no bans, and would acknowledge messages that the cluster
+# never sees.  bilrost-setup does not edit the files of the operator, so a broker with public listeners in them stays stopped.
+start_alone() {
+    local open
+    open=$(public_listeners)
+    if [ -z "$open" ]; then
+        ! has_service || systemctl start bilrostd.service || fail 69 "bilrostd does not start as a single broker: see journalctl -u bilrostd"
+        say "It runs as a single broker for programs on this host only, with no data."
+        return
+    fi
+    if has_service; then
+        ! grep -q '^systemd ' <<<"$open" || systemctl disable --quiet --now bilrostd.socket
+        systemctl disable --quiet --now bilrostd.service
+    fi
+    say "bilrostd must stay stopped, because your own files open these listeners to the network:"
+    sed 's/^/  /' <<<"$open" >&2
+    say "To use this host as a single broker, remove them and run: systemctl enable --now bilrostd"
+    ! grep -q '^systemd ' <<<"$open" || say "Before this host joins a cluster again, run: systemctl enable --now bilrostd.socket"
+}
+
 # ---- leave ---------------------------------------------------------------------------------------------------------------------
 # The ID of this node while it is being drained. The drain can be cancelled until the run ends.
 draining_node=''
@@ -88,25 +121,24 @@ run_leave() {
     is_node || { say "This host is not a node of a cluster: nothing was changed."; return 0; }
     need_good_conf
     leave_cluster
-    if [ -z "$dry" ] && has_service; then
-        systemctl stop bilrostd.service || fail 69 "bilrostd does not stop: systemctl status bilrostd"
-        systemctl stop bilrost-enrol.service 2>/dev/null
-        systemctl disable --quiet --now bilrost-sync.timer bilrost-address.service 2>/dev/null
+    if has_service; then
+        stop_cluster_units
+        [ -n "$dry" ] || systemctl stop bilrostd.service || fail 69 "bilrostd does not stop: systemctl status bilrostd"
     fi
-    remove_with_backup "$cluster_conf" "$addresses_conf" "$keepalived_conf" "$etc/cluster" "$etc/ca"
+    remove_with_backup "$cluster_conf" "$addresses_conf" "$keepalived_conf" "$listeners_conf" "$console_conf" "$acme_hook" "$etc/cluster" "$etc/ca"
     back_up_data_dir
     finish
     rm -f "$stage_dir/aside"
     [ -z "$dry" ] || return 0
     draining_node=''
-    ! has_service || systemctl start bilrostd.service || fail 69 "bilrostd does not start as a single broker: see journalctl -u bilrostd"
-    say "This host has left the cluster.  It runs as a single broker now, with no data.  The other nodes remove it from their seeds
-within two minutes.  bilrost-setup clean deletes the old data and files."
+    say "This host has left the cluster.  The other nodes remove it from their seeds within two minutes."
+    start_alone
+    say "If this host made the backups, enable bilrost-backup.timer on another node.  bilrost-setup clean deletes the old data and files."
 }
 
 # ---- reset ---------------------------------------------------------------------------------------------------------------------
 run_reset() {
-    local dir
+    local dir was_node=''
     need_tools
     begin
     conf_load
@@ -114,11 +146,12 @@ run_reset() {
         [ -z "$(members | awk '$4 != "left"' | sed 1d)" ] || fail 78 "this host is a node of a cluster: bilrost-setup leave first, or --force"
     fi
     dir=$(conf_get data_dir)
-    if [ -z "$dry" ] && has_service; then
-        systemctl stop bilrostd.service bilrost-enrol.service 2>/dev/null
-        systemctl disable --quiet --now bilrost-address.service 2>/dev/null
+    ! is_node || was_node=1
+    if has_service; then
+        stop_cluster_units
+        [ -n "$dry" ] || systemctl stop bilrostd.service 2>/dev/null
     fi
-    remove_with_backup "$cluster_conf" "$addresses_conf" "$keepalived_conf" "$users_conf" "$listeners_conf" "$console_conf" "$etc/cluster" "$etc/ca" "$etc/tls" "$root/etc/letsencrypt/renewal-hooks/deploy/bilrost"
+    remove_with_backup "$cluster_conf" "$addresses_conf" "$keepalived_conf" "$users_conf" "$listeners_conf" "$console_conf" "$etc/cluster" "$etc/ca" "$etc/tls" "$acme_hook"
     [ -n "$dry" ] || test_conf || fail 78 "the remaining configuration would be invalid: $conf_error"
     finish
     if [ -n "$delete_data" ] && [ -n "$dir" ] && [ -f "$dir/FORMAT" ]; then
@@ -130,8 +163,8 @@ run_reset() {
         rm -f "$stage_dir/aside"
     fi
     [ -z "$dry" ] || return 0
-    ! has_service || systemctl start bilrostd.service
     say "This host is as it was after installation, except for users, tokens and your own settings in $conf and conf.d."
+    if [ -n "$was_node" ]; then start_alone; elif has_service; then systemctl start bilrostd.service; fi
 }
 
 # ---- clean ---------------------------------------------------------------------------------------------------------------------

@@ -30,7 +30,7 @@ seeds_of() { # LIST SEEDS: the seeds that are members now, in the same order, be
         esac
         seeds=$seeds${seeds:+,}$at
     done
-    while read -r uuid address at_port state mark; do
+    while read -r uuid address at_port state mark _; do
         at=$(endpoint "$address" "$at_port")
         [ "$state" != left ] && [ "$mark" != removed ] || continue
         for known in ${seeds//,/ }; do [ "$(numeric "$known")" != "$at" ] || continue 2; done
@@ -136,20 +136,21 @@ forget_member() { # UUID
     done
 }
 run_forget() {
-    local node=${words[0]:-} list uuid='' at='' state seen other away='' address at_port before key print mark
-    [ ${#words[@]} -eq 1 ] || fail 64 "forget needs one node: its UUID, its address, or address:port (bilrostctl cluster lists them)"
+    local node=${words[0]:-} list uuid='' at='' state seen other away='' address at_port before key print mark name
+    [ ${#words[@]} -eq 1 ] || fail 64 "forget needs one node: its name, its UUID, its address, or address:port (bilrostctl cluster lists them)"
     need_tools
     begin
     need_ca
     need_good_conf
     list=$(members)
     [ -n "$list" ] || fail 69 "bilrostd does not answer on $(conf_get apiServerConfig.unixSocket): systemctl status bilrostd"
-    while read -r other address at_port seen mark; do
-        if [ "$node" = "$other" ] || [ "$node" = "$address" ] || [ "$node" = "$(endpoint "$address" "$at_port")" ]; then
+    while read -r other address at_port seen mark name; do
+        if [ "$node" = "$other" ] || [ "$node" = "${other:0:8}" ] || [ "$node" = "${name:-$other}" ] || [ "$node" = "$address" ] ||
+            [ "$node" = "$(endpoint "$address" "$at_port")" ]; then
             [ -z "$uuid" ] || fail 64 "$node matches more than one node: name it by its UUID (bilrostctl cluster lists them)"
             uuid=$other at=$(endpoint "$address" "$at_port") state=$seen
         elif [ "$seen" = dead ] || [ "$seen" = suspect ]; then
-            away=$other
+            away=${name:-$other}
         fi
     done <<<"$list"
     [ -n "$uuid" ] || ! is_uuid "$node" || { uuid=$node state=left at=''; }

@@ -34,6 +34,7 @@ router_ids() { # ADDRESS...
 # One instance for each address.  Each address has a home node, assigned round-robin in the order of the seeds.
 # With several addresses, each returns to its home half a minute after that node is ready again; else it stays where it is.
 # Priorities differ so much that two nodes never take over at the same moment.
+# When two holders meet again, vrrp_higher_prio_send_advert makes the one that stays announce the address to the neighbours.
 make_keepalived() { # SEEDS(comma separated)
     local at_host at_port peers=() addresses=() ids=() own at i=0 place=0 steps preempt
     split "$(numeric "$(endpoint "$(conf_get clusterConfig.host)" 0)")"
@@ -53,18 +54,10 @@ global_defs {
   script_user root
   vrrp_version 3
   vrrp_check_unicast_src
+  vrrp_higher_prio_send_advert true
   vrrp_garp_master_delay 1
   vrrp_garp_master_repeat 3
   max_auto_priority -1
-}
-vrrp_script ready {
-  script "$hook ready"
-  user bilrost
-  interval 1
-  timeout 6
-  fall 1
-  rise 2
-  init_fail
 }
 END
     for at in "${addresses[@]}"; do
@@ -72,6 +65,15 @@ END
         preempt=nopreempt
         [ $steps -ne 0 ] || [ ${#addresses[@]} -eq 1 ] || preempt='preempt_delay 30'
         cat <<END
+vrrp_script ready_${ids[i]} {
+  script "$hook ready $at"
+  user bilrost
+  interval 1
+  timeout 6
+  fall 1
+  rise 2
+  init_fail
+}
 vrrp_instance address_${ids[i]} {
   state BACKUP
   interface $(interface_of "$own")
@@ -85,7 +87,7 @@ vrrp_instance address_${ids[i]} {
 $(printf '%s\n' "${peers[@]}" | grep -vxF -- "$own" | sort -u | sed 's/^/    /')
   }$(track "$(interface_of "$at")" "$(interface_of "$own")")
   track_script {
-    ready
+    ready_${ids[i]}
   }
 $(held_addresses "$at" "$own" "${ids[i]}")
   notify_backup "$hook lost $at $(interface_of "$at")" root
@@ -218,11 +220,16 @@ address_missing_from_certificate() { # prints a virtual address that the certifi
         openssl x509 -in "$etc/tls/server.pem" -noout -checkip "$a" 2>/dev/null | grep -q 'does match' || { echo "$a"; return; }
     done
 }
+shared_certificate_hint() { # after a failover, clients must trust the certificate of the next node too
+    echo "get one certificate for all hosts (bilrost-setup expose --self-signed --name NAME on one host only), copy server.pem and" \
+        "server.key from its $etc/tls to the other hosts, and run there: bilrost-setup expose --cert server.pem --key server.key"
+}
 print_client_hints() {
     local a
-    ! lacks_listener || say "No listener accepts clients there yet: bilrost-setup expose opens listeners, or give your own listener the address \"*:PORT\"."
+    ! lacks_listener || say "No listener accepts clients there yet: bilrost-setup expose opens listeners, or give your own listener the address \"*:PORT\".
+Until then, this host takes no virtual address."
     a=$(address_missing_from_certificate)
-    [ -z "$a" ] || say "The certificate for clients does not include $a: bilrost-setup expose --self-signed --name NAME creates one that does."
+    [ -z "$a" ] || say "The certificate for clients does not include $a: $(shared_certificate_hint)."
 }
 
 # ---- check ---------------------------------------------------------------------------------------------------------------------
@@ -239,8 +246,14 @@ check_addresses() { # LIST
         holders=$(ids_of holders <<<"$line")
         case $(grep -c . <<<"$holders") in
         0) wrong "virtual address: no node has $a: does bilrost-address.service run on the hosts, and what does bilrostctl ready say there?" ;;
-        1) good "virtual address: $a is on $(awk -v u="$holders" '$1 == u {print $2}' <<<"$1")" ;;
-        *) wrong "virtual address: $a is on several nodes: let IP protocol 112 (VRRP) pass between the hosts" ;;
+        1) good "virtual address: $a is on $(awk -v u="$holders" '$1 == u {print $2 ($6 ? " (" $6 ")" : "")}' <<<"$1")" ;;
+        *) # a node that was just killed still counts as a holder, so status asks the nodes themselves
+            if [[ $(api status) == *"both have the virtual address $a\""* ]]; then
+                wrong "virtual address: $a is on several nodes: let IP protocol 112 (VRRP) pass between the hosts"
+            else
+                hint "virtual address: $a is moving to another node"
+            fi
+            ;;
         esac
         missing=$(awk '$4 == "alive" && $5 == "-" {print $1, $2}' <<<"$1" | grep -vF -- "$(ids_of nodes <<<"$line")" | cut -d' ' -f2 | tr '\n' ' ')
         [ -z "$missing" ] || wrong "virtual address: $a is not configured on ${missing% }: run bilrost-setup address with the same addresses on each host"
@@ -248,5 +261,5 @@ check_addresses() { # LIST
     [ -n "$own" ] || return 0
     ! lacks_listener || wrong "virtual address: no listener accepts clients there: bilrost-setup expose, or give your own listener the address \"*:PORT\""
     a=$(address_missing_from_certificate)
-    [ -z "$a" ] || hint "virtual address: the certificate for clients does not include $a: bilrost-setup expose --self-signed --name NAME"
+    [ -z "$a" ] || hint "virtual address: the certificate for clients does not include $a: $(shared_certificate_hint)"
 }
