@@ -153,6 +153,8 @@ function setTenant(name) {
 async function loadMembers() {
     members = (await api('GET', '/cluster')).nodes;
     learnMembers(members);
+    const own = document.getElementById('own-node');
+    if (own && session) own.textContent = nodeText(session.node);
 }
 
 // Overview, Cluster and Tenants show the same for each tenant.
@@ -222,7 +224,7 @@ function showFrame() {
                 'footer',
                 {class: 'dim'},
                 `Bilrost ${session.version}, node `,
-                el('code', null, session.node.slice(0, 8)),
+                el('code', {id: 'own-node'}, nodeText(session.node)),
                 ` at ${location.host}`,
             ),
         ),

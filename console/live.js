@@ -3,7 +3,7 @@ import {stream} from './api.js';
 import {name, payloadView, preview} from './text.js';
 import {badge, bytes, el, fill, nodeName, nodeText, number} from './ui.js';
 
-const rowsMax = 200;
+const rowsMax = 100;
 
 export function showLive(root, route, context) {
     const filter = el('input', {
@@ -18,7 +18,7 @@ export function showLive(root, route, context) {
     const rows = el('tbody'),
         scroll = el(
             'div',
-            {class: 'scroll', hidden: true},
+            {class: 'scroll limited', hidden: true},
             el(
                 'table',
                 {class: 'live'},
@@ -53,7 +53,7 @@ export function showLive(root, route, context) {
             el(
                 'p',
                 {class: 'dim'},
-                'Shows what clients publish on a topic filter, on all nodes, also without subscribers.',
+                `Shows the last ${rowsMax} messages that clients publish on a topic filter, on all nodes, also without subscribers.`,
             ),
             scroll,
         ),

@@ -299,15 +299,17 @@ export function ago(ms) {
         : '–';
 }
 
-let addresses = new Map(); // of the members that share theirs with no other one
+let names = new Map();
 
 export function learnMembers(members) {
-    const count = Map.groupBy(members, (m) => m.address);
-    addresses = new Map(members.filter((m) => count.get(m.address).length === 1).map((m) => [m.id, m.address]));
+    names = new Map(members.map((m) => [m.id, m.name]));
 }
 
-// What an operator knows a node by: its address, or the first characters of its identifier.
-export const nodeText = (id) => addresses.get(id) ?? id.slice(0, 8);
+// What an operator knows a node by: its name, or the first characters of its identifier.
+export const nodeText = (id) => names.get(id) ?? id.slice(0, 8);
+
+// Sorts identifiers of nodes in the order of the members.  Unknown nodes come first.
+export const byName = (a, b) => [...names.keys()].indexOf(a) - [...names.keys()].indexOf(b) || a.localeCompare(b);
 
 export function nodeName(id) {
     return id ? el('code', {title: id}, nodeText(id)) : '–';

@@ -3,6 +3,7 @@ import {api} from '../api.js';
 import {
     badge,
     button,
+    byName,
     bytes,
     card,
     confirm,
@@ -166,7 +167,7 @@ export function show(root, route, context) {
                 'td',
                 null,
                 there
-                    ? el('a', {href: there, title: `the console of node ${m.id}`}, el('code', null, m.id.slice(0, 8)))
+                    ? el('a', {href: there, title: `the console of node ${m.id}`}, nodeName(m.id))
                     : nodeName(m.id),
             ),
             el('td', {class: 'wide'}, `${m.address}:${m.port}`),
@@ -196,7 +197,7 @@ export function show(root, route, context) {
         return el(
             'span',
             {class: 'replicas'},
-            [...voters, ...learners].map((id) => {
+            [...voters, ...learners].sort(byName).map((id) => {
                 const alive = members.get(id)?.state === 'alive' || members.size === 0,
                     kind = id === r.leader ? 'leader' : learners.includes(id) ? 'learner' : '',
                     role = id === r.leader ? 'leads' : learners.includes(id) ? 'catches up' : 'follows';

@@ -6,13 +6,16 @@ import {plot} from '../plot.js';
 import {name as clientName} from '../text.js';
 import {
     act,
+    ago,
     badge,
     button,
+    byName,
     bytes,
     card,
     duration,
     el,
     fill,
+    learnMembers,
     nodeName,
     nodeText,
     number,
@@ -100,6 +103,17 @@ function tile(name, value, more, kind) {
     );
 }
 
+// A range serves while it has a leader and a quorum, also when a copy is missing.
+function rangesTile({total, led, healthy, withoutQuorum, underReplicated}) {
+    const serving = Math.min(led, total - withoutQuorum);
+    return tile(
+        'Ranges',
+        `${serving} of ${total}`,
+        underReplicated && serving === total ? `serving, ${underReplicated} lack a copy` : 'serving',
+        serving < total ? 'bad' : healthy < total ? 'warn' : 'good',
+    );
+}
+
 // Identifiers of nodes as on the rest of the page.  Commands keep all of them.
 const withNames = (text) => text.replace(/\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b/g, nodeText);
 
@@ -152,12 +166,28 @@ function alarmRows(alarms, context, changed) {
     );
 }
 
+function pastAlarmRows({alarms, startedAt}) {
+    if (!alarms.length)
+        return el('tr', null, el('td', {colspan: 4, class: 'empty'}, 'No alarms since this node started, ', ago(startedAt), '.'));
+    return alarms.map((a) =>
+        el(
+            'tr',
+            null,
+            el('td', {class: 'name'}, ago(a.raisedAt)),
+            el('td', {class: 'name'}, a.endedAt ? duration(Math.max(0, a.endedAt - a.raisedAt) / 1000) : 'active'),
+            el('td', {class: 'wide'}, badge(a.level === 'critical' ? 'bad' : 'warn', a.level)),
+            el('td', {class: 'words'}, withNames(a.what)),
+        ),
+    );
+}
+
 export function show(root, route, context) {
     const history = new History(),
         busy = new Map(); // id: {cpu, at, share}
     const alarms = el('div', {class: 'alarms'}),
         tiles = el('div', {class: 'tiles'}),
         nodes = el('tbody'),
+        pastAlarms = el('tbody'),
         steps = el('tbody');
     const messages = plot({title: 'Messages per second', format: rate, least: 10});
     const clients = plot({title: 'Connected clients', format: (v) => number(Math.round(v)), stack: true, least: 10});
@@ -204,6 +234,14 @@ export function show(root, route, context) {
     showBusy(root, context);
     root.append(
         card(
+            'Alarm history',
+            el(
+                'div',
+                {class: 'scroll limited alarm-history', tabindex: 0},
+                el('table', null, tableHead(['Raised'], ['Lasted'], ['Level', 'wide'], ['Alarm']), pastAlarms),
+            ),
+        ),
+        card(
             'Recent steps of the balancers',
             el(
                 'div',
@@ -247,6 +285,7 @@ export function show(root, route, context) {
             members = status.cluster.nodes;
         const critical = status.alarms.filter((a) => a.level === 'critical').length,
             ready = status.nodes.filter((n) => n.ready).length;
+        learnMembers(members);
         fill(alarms, alarmRows(status.alarms, context, reload));
         fill(
             nodes,
@@ -270,7 +309,7 @@ export function show(root, route, context) {
                           el(
                               'td',
                               {class: 'words'},
-                              s.step,
+                              s.node ? `led by node ${nodeText(s.node)}` : s.step,
                               s.times && ` (${s.times} times)`,
                               s.failed && [' ', badge('bad', s.failed)],
                           ),
@@ -291,7 +330,7 @@ export function show(root, route, context) {
     function showRates(s) {
         const points = history.points(),
             now = points.at(-1)?.nodes ?? {},
-            ids = [...history.nodes.keys()].sort();
+            ids = [...history.nodes.keys()].sort(byName);
         const span = Math.min(HOUR, Math.max(SHORTEST, (points.at(-1)?.t ?? 0) - (points[0]?.t ?? 0)));
         messages.update(
             span,
@@ -335,16 +374,12 @@ export function show(root, route, context) {
             tile('Clients', number(sum(now, 'connections')), 'connected'),
             tile('Published', rate(sum(now, 'published')), 'messages/s'),
             tile('Delivered', rate(sum(now, 'sent')), 'messages/s'),
-            tile(
-                'Ranges',
-                `${s.ranges.healthy} of ${s.ranges.total}`,
-                'healthy',
-                s.ranges.withoutQuorum ? 'bad' : s.ranges.healthy < s.ranges.total ? 'warn' : 'good',
-            ),
+            rangesTile(s.ranges),
         );
     }
     const reload = context.refresh(5, async () => {
         const [status] = await Promise.all([api('GET', '/status'), history.load()]);
         showRates(showStatus(status));
+        fill(pastAlarms, pastAlarmRows(await api('GET', '/alarms')));
     });
 }

@@ -94,6 +94,27 @@ check_peer() { # ENDPOINT LIST
     *) wrong "gossip: $1 is $state: does that node run, and is udp $at_port open in both directions?" ;;
     esac
 }
+# After take-ca, links also fail until each host has accepted the new CA.
+explain_missing_link() { # ADDRESS PORT LIST
+    local work is_offered='' own=$etc/cluster/node.pem also=''
+    if work=$(mktemp -d); then
+        collect_offered_cas "$3" "$work"
+        [ ! -s "$work/new" ] || is_offered=1
+        rm -rf "$work"
+    fi
+    if [ -n "$is_offered" ]; then
+        wrong "certificate: $1 has no link to this host, which has not accepted the new CA yet: wait two minutes, or run bilrost-setup sync here"
+        return
+    fi
+    if ! openssl verify -CAfile <(openssl x509 -in "$etc/cluster/ca.pem") "$own" >/dev/null 2>&1; then
+        if [ -n "$(find "$own" -mmin -3)" ]; then
+            wrong "certificate: $1 has no link to this host, and may not have accepted the new CA yet: wait two minutes, or run bilrost-setup sync there"
+            return
+        fi
+        also=", or run bilrost-setup sync there, so that it accepts the CA of this host"
+    fi
+    wrong "port: $1 has no link to this host: open $2 tcp for connections from that node$also"
+}
 check_links_in() { # LIST: each node connects to all others, so every live node must have a link to this one
     local others in='' pause=0 at end=$((SECONDS + 10)) to
     to=$(conf_get rpcConfig.port)
@@ -102,7 +123,7 @@ check_links_in() { # LIST: each node connects to all others, so every live node 
     until [ "$(grep -c . <<<"$in")" -ge "$(grep -c . <<<"$others")" ]; do
         if [ "$SECONDS" -ge "$end" ]; then
             for at in $(comm -13 <(echo "$in") <(echo "$others")); do
-                wrong "port: $at has no link to this host: open $to tcp for connections from that node"
+                explain_missing_link "$at" "$to" "$1"
             done
             return
         fi

@@ -22,7 +22,6 @@
 #include "net/clock.h"
 #include "net/loop.h"
 
-#define NODE_TEXT_MIN 4               /* prevents a short typo from matching a node by chance */
 #define HEAD_BYTES_MAX ((size_t)400 << 10) /* two MQTT strings of 64 KiB, percent-encoded */
 #define IDLE_USEC_MAX (10 * USEC_SEC) /* how long a slow client may hold a connection */
 
@@ -113,7 +112,7 @@ static bool is_suspicious(int status)
 /* Frees the request.  Sends and logs nothing if the API was freed in the meantime. */
 void api_reply(struct api_request *req, int status, const char *type, struct str body)
 {
-    if (req->api) {
+    if (req->http) {
         char id[24];
         if (req->is_change || is_suspicious(status))
             audit_request(req, status);
@@ -200,33 +199,15 @@ bool api_header_number(struct api_request *req, const struct api_number_param *n
     return false;
 }
 
-/* Accepts a full UUID, or a prefix that matches exactly one member. */
-bool api_node_parse(const struct api *api, struct str text, struct uuid *out)
-{
-    const struct cluster_member *m;
-    unsigned count = 0;
-    if (uuid_parse(text, out))
-        return true;
-    for (size_t i = 0; text.n >= NODE_TEXT_MIN && api->conf.cluster_view; i++) {
-        char id[UUID_TEXT];
-        if (!(m = cluster_member_at(api->conf.cluster_view, i)))
-            break;
-        uuid_format(&m->uuid, id);
-        if (str_has_prefix(str_of(id), text)) {
-            *out = m->uuid;
-            count++;
-        }
-    }
-    return count == 1;
-}
-
 bool api_header_node(struct api_request *req, const char *name, struct uuid *out)
 {
     char text[128];
     if (api_node_parse(req->api, api_header(req, name), out))
         return true;
-    snprintf(text, sizeof text,
-             "%s is not the ID of a node, nor its unique beginning (see bilrostctl cluster)", name);
+    snprintf(
+        text, sizeof text,
+        "%s is not the ID of a node, nor its unique beginning or name (see bilrostctl cluster)",
+        name);
     api_reply_text(req, 400, text);
     return false;
 }
@@ -297,14 +278,20 @@ static const struct api_route *route_find(struct str method, struct str path)
     return NULL;
 }
 
-/* Authenticates an HTTP request, checks its role and parameters, and calls its endpoint. */
-static void on_request(void *arg, struct net_http_request *http)
+struct api_request *api_request_new(struct api *api, struct net_http_request *http)
 {
-    struct api *api = arg;
     struct api_request *req = mem_new(sizeof *req);
     req->api = api;
     req->http = http;
     list_push_back(&api->requests, &req->link);
+    return req;
+}
+
+/* Authenticates an HTTP request, checks its role and parameters, and calls its endpoint. */
+static void on_request(void *arg, struct net_http_request *http)
+{
+    struct api *api = arg;
+    struct api_request *req = api_request_new(api, http);
     req->role = api_authenticate(req);
     struct str method = net_http_method(http), id = net_http_header(http, "req_id");
     const struct api_route *r = req->route = route_find(method, net_http_path(http));
@@ -316,7 +303,9 @@ static void on_request(void *arg, struct net_http_request *http)
         audit_begin(req); /* now, because the headers may be gone when the response is sent */
     if (api_console_handle(req))
         return;
-    bool is_open = r && r->is_open && api->conf.is_metrics_open;
+    bool is_open =
+        r && r->is_open &&
+        (api->conf.is_metrics_open || (api->conf.is_health_open && r->fn != api_metrics));
     if (req->role == API_ROLE_NONE && !is_open) {
         net_http_reply_header(http, "WWW-Authenticate", STR("Bearer"));
         api_reply_text(req, 401, "a token is needed: Authorization: Bearer TOKEN");
@@ -379,6 +368,7 @@ int api_new(const struct api_conf *conf, char out_error[API_ERROR_MAX], struct a
         return err_trace(r);
     }
     api_history_open(api);
+    api_alarm_history_open(api);
     api_peer_open(api);
     *out_api = api;
     return 0;
@@ -390,6 +380,7 @@ struct api *api_free(struct api *api)
         return NULL;
     api_peer_close(api);
     api_history_close(api);
+    api_alarm_history_close(api);
     api_trace_close(api);
     api_login_close(api);
     for (struct list *it; (it = list_pop_front(&api->requests)) != NULL;) { /* invariant 3 */

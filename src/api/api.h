@@ -27,6 +27,14 @@ struct api_data_format {
 #define API_DATA_FORMAT_OLD 1
 #define API_DATA_FORMAT 3
 
+/* A virtual IP address that this node is configured with. */
+struct api_local_address {
+    struct str address;
+    bool is_here;      /* this host has it now */
+    uint16_t port[32]; /* of the listeners that accept clients at this address */
+    size_t port_count;
+};
+
 struct api_conf {
     struct net_loop *loop; /* loop 0 of the node */
     struct broker *broker;
@@ -52,6 +60,7 @@ struct api_conf {
     size_t body_bytes_max;
     size_t connection_count_max; /* over TCP, and the same number over the unix socket; 0: 256 */
     bool is_metrics_open;        /* /metrics, /healthz and /readyz need no token */
+    bool is_health_open;         /* /healthz and /readyz need no token */
     const struct log *log;
     /* Appends one line for each reason why the node cannot serve clients. */
     void (*not_ready)(void *arg, struct buf *why);
@@ -59,6 +68,8 @@ struct api_conf {
     void (*warnings)(void *arg, struct buf *out);
     /* Appends metrics about the configuration, Prometheus text. */
     void (*metrics)(void *arg, struct buf *out);
+    /* Describes the i-th virtual address; false after the last. */
+    bool (*address_at)(void *arg, size_t i, struct api_local_address *out);
     void *arg;
 };
 

@@ -53,6 +53,7 @@ struct api {
     struct list requests; /* open requests */
     struct list traces;   /* open traces (trace.c) */
     struct api_history *history;
+    struct api_alarm_history *alarm_history;
     struct api_console_file *console_file; /* console.c */
     size_t console_file_count;
     struct list sessions;       /* sessions of operators (login.c) */
@@ -68,7 +69,7 @@ struct api {
 struct api_request {
     struct list link;
     struct api *api;            /* NULL: the API was freed, so responses are dropped */
-    struct net_http_request *http; /* NULL if api is NULL */
+    struct net_http_request *http; /* NULL if api is NULL, and in requests of the node itself */
     enum api_role role;
     char who[128];                 /* the caller, as the audit log names it */
     const struct api_route *route; /* NULL: unknown path or method */
@@ -76,6 +77,9 @@ struct api_request {
     bool is_change;                /* neither GET nor HEAD: goes to the audit log */
     struct buf audit; /* text for the audit log */
 };
+
+/* http NULL: a request of the node itself, whose response is dropped. */
+struct api_request *api_request_new(struct api *api, struct net_http_request *http);
 
 /* Sends the response and frees the request. */
 void api_reply(struct api_request *req, int status, const char *type, struct str body);
@@ -105,8 +109,8 @@ struct api_number_param {
 must_use bool api_header_number(struct api_request *req, const struct api_number_param *n,
                                 uint64_t *out);
 
-/* Reads the UUID of a node, or a prefix of at least 4 characters that matches exactly one
- * member. */
+/* Reads the UUID of a node, its name, or a prefix of the UUID with at least 4 characters.  A name or
+ * prefix must match exactly one member. */
 must_use bool api_node_parse(const struct api *api, struct str text, struct uuid *out);
 
 /* Reads a header with the UUID of a node.  On an error, sends a 400 and returns false. */
@@ -183,21 +187,36 @@ void api_put_last_backup(const struct api *api, struct buf *b);
 /* Appends metrics of this node.  queue_age_usec: of the oldest message that waits for a client. */
 void api_put_condition_metrics(const struct api *api, usec_t queue_age_usec, struct buf *b);
 
+/* ---- name.c ---- */
+
+#define API_NODE_NAME 80
+void api_node_name(const struct cluster_view *v, const struct cluster_member *m,
+                   char out[API_NODE_NAME]);
+
+/* Returns the members in the order of their names, then NULL.  v may be NULL.  The caller frees the
+ * array. */
+const struct cluster_member **api_members_sorted(const struct cluster_view *v);
+
+/* ---- alarm_history.c ---- */
+
+void api_alarm_history_open(struct api *api);
+void api_alarm_history_close(struct api *api);
+/* alarms: the JSON array of a status.  is_sample: the history has requested this status. */
+void api_alarm_history_record(struct api *api, struct str alarms, bool is_sample);
+
 /* ---- address.c ---- */
 
-#define API_HOLDERS_MAX 2u
-
-struct api_address { /* a virtual IP address */
-    struct str address;
-    size_t first_row;    /* position of its first row in the cluster table */
-    size_t node_count;   /* nodes that are configured with it; each has one row */
-    size_t holder_count; /* nodes that have it; more than one is a fault */
-    struct uuid holder[API_HOLDERS_MAX];
-};
-
-/* Returns the next address that live nodes are configured with.  *at is 0 at the start. */
-bool api_address_next(const struct cluster_view *v, size_t *at, struct api_address *out);
+/* Writes the addresses of the cluster with their holders. */
 void api_put_addresses(const struct cluster_view *v, struct buf *b);
+/* Writes the addresses of this node, as part of its facts. */
+void api_put_local_addresses(const struct api *api, struct buf *b);
+/* Appends a line for each address that this node must not take, because it has no listener there. */
+void api_put_unserved_addresses(const struct api *api, struct buf *text);
+
+/* Passes the alarms about virtual addresses to `add`.  nodes: the JSON array of facts. */
+typedef void api_alarm_cb(void *arg, const char *level, const char *what, const char *remedy);
+void api_address_alarms(const struct cluster_view *v, const struct codec_json *nodes,
+                        api_alarm_cb *add, void *arg);
 
 /* ---- writing JSON ---- */
 

@@ -38,7 +38,7 @@ static void put_member(const struct api *api, const struct cluster_member *m, st
     static const char *const state[] = {"alive", "suspect", "dead", "left"};
     const struct cluster_view *cluster_view = api->conf.cluster_view;
     struct buf why = {0};
-    char rpc[160];
+    char rpc[160], name[API_NODE_NAME];
     usec_t now = net_loop_now(api->conf.loop);
     uint32_t flags = m->state <= CLUSTER_ST_SUSPECT ? m->flags : 0; /* dead members are not ready */
     cluster_member_state_format(cluster_view, m, &why);
@@ -46,6 +46,8 @@ static void put_member(const struct api *api, const struct cluster_member *m, st
     api_put_key(b, NULL);
     buf_put_u8(b, '{');
     api_put_uuid(b, "id", &m->uuid);
+    api_node_name(cluster_view, m, name);
+    api_put_text(b, "name", str_of(name));
     api_put_text(b, "address", str_of(m->host));
     api_put_number(b, "port", m->port);
     api_put_number(b, "pid", m->pid);
@@ -77,15 +79,16 @@ static void put_member(const struct api *api, const struct cluster_member *m, st
 void api_put_members(const struct api *api, struct buf *b)
 {
     const struct cluster_view *cluster_view = api->conf.cluster_view;
-    const struct cluster_member *m;
+    const struct cluster_member **all = api_members_sorted(cluster_view);
     buf_put_u8(b, '{');
     api_put_text(b, "env", str_of(api->conf.env));
     api_put_uuid(b, "local", &api->conf.node);
     api_put_bool(b, "joined", cluster_view && cluster_is_joined(cluster_view));
     api_put_key(b, "nodes");
     buf_put_u8(b, '[');
-    for (size_t i = 0; cluster_view && (m = cluster_member_at(cluster_view, i)) != NULL; i++)
-        put_member(api, m, b);
+    for (size_t i = 0; all[i]; i++)
+        put_member(api, all[i], b);
+    mem_free((void *)all);
     buf_put_u8(b, ']');
     api_put_addresses(cluster_view, b);
     buf_put_u8(b, '}');
@@ -357,10 +360,12 @@ void api_service_landscape(struct api_request *req)
     buf_put_u8(&b, '[');
     if (!cluster_view)
         put_server(req->api, service, &req->api->conf.node, NULL, &b);
-    for (size_t i = 0; cluster_view && (m = cluster_member_at(cluster_view, i)) != NULL; i++)
+    const struct cluster_member **all = api_members_sorted(cluster_view);
+    for (size_t i = 0; (m = all[i]) != NULL; i++)
         if (cluster_is_live(cluster_view, &m->uuid,
                             /*epoch=*/0)) /* every member provides all services */
             put_server(req->api, service, &m->uuid, m, &b);
+    mem_free((void *)all);
     buf_put_u8(&b, ']');
     api_reply_json(req, 200, &b);
     buf_deinit(&b);

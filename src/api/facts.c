@@ -178,6 +178,7 @@ void api_put_facts(const struct api *api, struct buf *b)
     api_put_number(b, "dataFormat",
                    c->data_format->is_in_use ? API_DATA_FORMAT : API_DATA_FORMAT_OLD);
     put_readiness(c, b);
+    api_put_local_addresses(api, b);
     put_auth_file_tags(api, b);
     api_put_number(b, "timeMs", net_clock_wall() / USEC_MSEC);
     api_put_number(b, "pid", (uint64_t)getpid());
@@ -449,6 +450,8 @@ void api_ready(struct api_request *req)
         buf_put_str(&text, STR("ready\n"));
     if (is_ready && should_yield_addresses(req->api->conf.cluster_view))
         buf_put_str(&text, STR("apart: another node reaches all nodes, and this one does not\n"));
+    if (is_ready)
+        api_put_unserved_addresses(req->api, &text);
     api_reply(req, is_ready ? 200 : 503, "text/plain", buf_str(&text));
     buf_deinit(&text);
 }

@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #include "api/api_priv.h"
+#include "base/mem.h"
 #include "cluster/cluster.h"
 #include "cluster/admin_state.h"
 #include "kv/kv.h"
@@ -129,7 +130,8 @@ void api_drains(struct api_request *req)
     const struct cluster_member *m;
     struct buf b = {0};
     buf_put_u8(&b, '[');
-    for (size_t i = 0; cluster_view && (m = cluster_member_at(cluster_view, i)); i++) {
+    const struct cluster_member **all = api_members_sorted(cluster_view);
+    for (size_t i = 0; (m = all[i]) != NULL; i++) {
         enum cluster_admin_state admin_state = cluster_admin_state_get(cluster_view, &m->uuid);
         const struct cluster_row *row =
             cluster_row_find(cluster_view, CLUSTER_SPACE_NODE, STR("drain"), &m->uuid);
@@ -146,6 +148,7 @@ void api_drains(struct api_request *req)
         }
         buf_put_u8(&b, '}');
     }
+    mem_free((void *)all);
     buf_put_u8(&b, ']');
     api_reply_json(req, 200, &b);
     buf_deinit(&b);

@@ -390,7 +390,9 @@ static void no_answer_alarm(struct status *s, const struct uuid *node, const cha
                  "stop it, or, to take it back: bilrostctl cluster unrevoke %s", id);
     } else {
         snprintf(what, sizeof what, "node %s did not answer within 5 s", id);
-        snprintf(remedy, sizeof remedy, "look at its journal and load; restart it when it hangs");
+        snprintf(remedy, sizeof remedy,
+                 "look at its journal and load; restart it when it hangs; after take-ca, run "
+                 "bilrost-setup sync on all hosts");
     }
     add_alarm(s, "critical", what, remedy);
 }
@@ -512,50 +514,51 @@ static void rejected_node_alarm(struct status *s)
 static void member_alarms(struct status *s)
 {
     const struct cluster_view *v = s->request->api->conf.cluster_view;
-    const struct cluster_member *m;
     if (!v)
         return;
+    const struct cluster_member **all = api_members_sorted(v);
     if (is_cut_off(s))
         cut_off_alarm(s);
     else
-        for (size_t i = 0; (m = cluster_member_at(v, i)); i++)
-            member_alarm(s, m);
+        for (size_t i = 0; all[i]; i++)
+            member_alarm(s, all[i]);
+    mem_free((void *)all);
     rejected_node_alarm(s);
 }
 
-/* Each virtual address must be on exactly one node. */
+static void on_address_alarm(void *arg, const char *level, const char *what, const char *remedy)
+{
+    add_alarm(arg, level, what, remedy);
+}
+
 static void address_alarms(struct status *s)
 {
     const struct cluster_view *v = s->request->api->conf.cluster_view;
-    struct api_address a;
-    char what[256], one[UUID_TEXT], other[UUID_TEXT];
-    size_t at = 0;
-    while (v && !is_cut_off(s) && api_address_next(v, &at, &a)) {
-        if (a.holder_count == 1)
-            continue;
-        if (a.holder_count == 0) {
-            snprintf(what, sizeof what, "no node has the virtual address %.*s", STR_ARG(a.address));
-            add_alarm(
-                s, "critical", what,
-                "if it stays for more than some seconds, run bilrost-setup check on the hosts");
-            continue;
-        }
-        uuid_format(&a.holder[0], one);
-        uuid_format(&a.holder[1], other);
-        snprintf(what, sizeof what, "nodes %s and %s both have the virtual address %.*s", one,
-                 other, STR_ARG(a.address));
-        add_alarm(s, "critical", what,
-                  "let VRRP (IP protocol 112) pass between the hosts in both directions");
-    }
+    char why[CODEC_JSON_ERROR_MAX];
+    struct buf text = {0};
+    if (!v || is_cut_off(s))
+        return;
+    buf_printf(&text, "[%.*s]", STR_ARG(buf_str(&s->nodes)));
+    struct codec_json *nodes = codec_json_parse(buf_str(&text), why);
+    api_address_alarms(v, nodes, on_address_alarm, s);
+    codec_json_free(nodes);
+    buf_deinit(&text);
 }
 
-/* Warns about ranges with one voter, except in a cluster of one node, which cannot have more. */
+/* Warns about ranges with one voter, except in a new cluster, which has had only one node. */
 static void single_voter_alarm(struct status *s)
 {
     const struct cluster_view *cluster_view = s->request->api->conf.cluster_view;
     char what[160];
-    if (s->single_voter == 0 || !cluster_view || cluster_live_count(cluster_view) < 2)
+    if (s->single_voter == 0 || !cluster_view)
         return;
+    if (cluster_live_count(cluster_view) < 2) {
+        if (cluster_member_at(cluster_view, 1) || cluster_has_removed_nodes(cluster_view))
+            add_alarm(s, "warning",
+                      "only one copy of the data is left: the loss of this node loses them",
+                      "add two nodes, and save a backup now: bilrostctl backup FILE");
+        return;
+    }
     snprintf(what, sizeof what,
              "%u ranges have one voter, as there are too few nodes for more: each stops when its "
              "voter's node does",
@@ -633,8 +636,11 @@ static void status_end(struct status *s)
         api_put_key(&b, "alarms");
         const char *comma = s->critical.n && s->warnings.n ? "," : "";
         /* critical alarms first */
-        buf_printf(&b, "[%.*s%s%.*s]}", STR_ARG(buf_str(&s->critical)), comma,
+        size_t at = b.n;
+        buf_printf(&b, "[%.*s%s%.*s]", STR_ARG(buf_str(&s->critical)), comma,
                    STR_ARG(buf_str(&s->warnings)));
+        api_alarm_history_record(s->request->api, str_view(b.p + at, b.n - at), !s->request->http);
+        buf_put_u8(&b, '}');
     }
     api_reply_json(s->request, 200, &b);
     buf_deinit(&b);

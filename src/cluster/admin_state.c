@@ -83,6 +83,16 @@ void cluster_lost_put(struct cluster_view *s, const struct cluster_member *m)
                          epoch_text(m, epoch)));
 }
 
+bool cluster_has_removed_nodes(const struct cluster_view *s)
+{
+    const struct cluster_row *row;
+    size_t at = 0, lost_at = 0;
+    while ((row = cluster_row_next(s, CLUSTER_SPACE_SETTING, STR(DRAIN), &at)))
+        if (str_eq(row->value, str_of(state_name[CLUSTER_ADMIN_REMOVE])))
+            return true;
+    return cluster_row_next(s, CLUSTER_SPACE_SETTING, STR(LOST), &lost_at) != NULL;
+}
+
 bool cluster_is_revoked(const struct cluster_view *s, const struct uuid *node)
 {
     char key[KEY_MAX];

@@ -37,3 +37,6 @@ void cluster_revoked_put(struct cluster_view *s, const struct uuid *node, bool i
 
 /* Returns whether this is the key of a "revoked" row, and its node. */
 bool cluster_revoked_key_parse(struct str key, struct uuid *out_node);
+
+/* True if an operator has ever removed or forgotten a node of this cluster. */
+bool cluster_has_removed_nodes(const struct cluster_view *s);

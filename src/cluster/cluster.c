@@ -355,6 +355,7 @@ static int advertised_addresses_init(struct cluster *c, const struct cluster_hos
         .loops = c->loop_count,
         .api = str_of(conf->api != NULL ? conf->api : ""),
         .release = str_of(conf->release != NULL ? conf->release : ""),
+        .host_name = str_of(conf->host_name != NULL ? conf->host_name : ""),
         .pid = (uint64_t)getpid(),
     };
     cluster_addr_from_net(&rpc, &meta->rpc);

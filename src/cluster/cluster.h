@@ -34,6 +34,7 @@ enum cluster_flag {
 };
 
 #define CLUSTER_ACCUSERS_MAX 4
+#define CLUSTER_HOST_NAME_MAX 64
 
 /* The protocol version of this program.  Version 2 supports the store of accounts, version 3 the
  * tombstones of retained messages, version 4 long queues and those of shared subscriptions. */
@@ -59,6 +60,7 @@ struct cluster_member {
     uint16_t rpc_port;
     const char *api;     /* "host:port" of the admin API, or "" */
     const char *release; /* its program version */
+    const char *host_name; /* "" for older versions */
     uint64_t pid;
 };
 

@@ -45,6 +45,7 @@ struct cluster_host_conf {
     bool is_insecure;    /* the configuration allows an unprotected address other than loopback */
     const char *api;     /* announced to other nodes: "host:port" of the admin API; may be NULL */
     const char *release; /* program version */
+    const char *host_name; /* may be NULL */
     uint16_t protocol_min; /* as cluster_protocol_min_raise; 0: all versions */
     const struct log *log;
     /* Called on loop 0 when the node cannot continue because another process uses its identity. */

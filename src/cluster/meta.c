@@ -1,13 +1,14 @@
 /* Data that members publish about themselves, and conversion of addresses.
  * SPDX-License-Identifier: Apache-2.0 */
 #include <arpa/inet.h>
+#include <ctype.h>
 
 #include "cluster/cluster_priv.h"
 #include "codec/record.h"
 
 #define META_KIND 1
 
-enum { META_LOOPS = 1, META_RPC, META_API, META_RELEASE, META_PID };
+enum { META_LOOPS = 1, META_RPC, META_API, META_RELEASE, META_PID, META_HOST_NAME };
 
 /* Gossip stores an IPv4 address in its IPv6 form, ::ffff:a.b.c.d. */
 void cluster_addr_from_net(const struct net_address *a, struct gossip_addr *out)
@@ -47,6 +48,16 @@ void cluster_meta_put(struct buf *b, const struct meta *m)
     codec_record_bytes(b, META_API, m->api);
     codec_record_bytes(b, META_RELEASE, m->release);
     codec_record_u64(b, META_PID, m->pid);
+    codec_record_bytes(b, META_HOST_NAME, m->host_name);
+}
+
+/* Names appear in terminals and in commands, so other characters are not accepted. */
+static bool is_host_name(struct str s)
+{
+    for (size_t i = 0; i < s.n; i++)
+        if (!isalnum((unsigned char)s.p[i]) && s.p[i] != '.' && s.p[i] != '-' && s.p[i] != '_')
+            return false;
+    return s.n > 0 && s.n <= CLUSTER_HOST_NAME_MAX;
 }
 
 void cluster_meta_get(struct str s, struct meta *out)
@@ -54,7 +65,7 @@ void cluster_meta_get(struct str s, struct meta *out)
     struct codec_cursor c = codec_cursor_of(s);
     struct codec_field f;
     uint8_t kind, version;
-    *out = (struct meta){.api = STR(""), .release = STR("")};
+    *out = (struct meta){.api = STR(""), .release = STR(""), .host_name = STR("")};
     codec_record_head(&c, &kind, &version);
     while (codec_record_next(&c, &f)) {
         if (f.tag == META_LOOPS && f.u64 <= UINT16_MAX)
@@ -68,5 +79,7 @@ void cluster_meta_get(struct str s, struct meta *out)
             out->release = f.bytes;
         else if (f.tag == META_PID)
             out->pid = f.u64;
+        else if (f.tag == META_HOST_NAME && is_host_name(f.bytes))
+            out->host_name = f.bytes;
     }
 }

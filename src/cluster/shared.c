@@ -66,6 +66,7 @@ struct shared_member *cluster_shared_member_new(const struct gossip_member *g,
     m->pub.rpc_host = copy_text(m, &at, str_of(host));
     m->pub.api = copy_text(m, &at, meta.api);
     m->pub.release = copy_text(m, &at, meta.release);
+    m->pub.host_name = copy_text(m, &at, meta.host_name);
     return m;
 }
 

@@ -23,6 +23,7 @@ enum ctl_show {
     CTL_SHOW_QUEUES,
     CTL_SHOW_QUEUE,
     CTL_SHOW_DROPS,
+    CTL_SHOW_ALARMS,
     CTL_SHOW_TRACE, /* lines as they come */
 };
 

@@ -3,6 +3,7 @@
 
 #include "base/escape.h"
 #include "codec/json.h"
+#include "ctl/node_name.h"
 #include "ctl/table.h"
 
 #define GET(j, key) codec_json_get(j, key)
@@ -43,11 +44,12 @@ static void show_range(const struct codec_json *r, struct buf *out)
     struct str leader = codec_json_text(GET(r, "leader"));
     if (!r)
         return;
-    buf_printf(out, "stored in range %.*s of inbox.store, %s%.8s, replicas on",
+    buf_printf(out, "stored in range %.*s of inbox.store, %s%.*s, replicas on",
                STR_ARG(codec_json_text(GET(r, "id"))), leader.n ? "led by " : "without a leader",
-               leader.n ? leader.p : "");
+               STR_ARG(leader.n ? ctl_node_name(leader) : STR("")));
     for (size_t i = 0; i < codec_json_count(replicas); i++)
-        buf_printf(out, " %.8s", codec_json_text(codec_json_at(replicas, i)).p);
+        buf_printf(out, " %.*s",
+                   STR_ARG(ctl_node_name(codec_json_text(codec_json_at(replicas, i)))));
     buf_put_u8(out, '\n');
 }
 

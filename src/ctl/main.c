@@ -74,7 +74,7 @@ static const char *confirmation_of(const struct ctl_command *c, int argc)
         return c->more;
     if (argc == 0 && c->sub[0] == 0 &&
         (strcmp(c->name, "drain") == 0 || strcmp(c->name, "undrain") == 0))
-        return "Without UUID, this affects the node that answers.";
+        return "Without NODE, this affects the node that answers.";
     return NULL;
 }
 
@@ -87,7 +87,7 @@ static bool confirm_command(const struct options *o, const struct ctl_command *c
         return true;
     if (!isatty(STDIN_FILENO)) {
         fprintf(stderr, "bilrostctl: %s%s%s%s needs --yes\n", c->name, c->sub[0] ? " " : "", c->sub,
-                warning == c->more ? "" : " without UUID, which is the node that answers,");
+                warning == c->more ? "" : " without NODE, which is the node that answers,");
         return false;
     }
     fprintf(stderr, "%s.  %s\nType yes to continue: ", c->what, warning);
@@ -132,7 +132,7 @@ static bool check_names_not_empty(const struct ctl_command *c, int argc, char *c
     for (int i = 0; i < argc && words.n && str_next(&words, ' ', &word); i++) {
         struct str name = word.p[0] == '[' ? str_view(word.p + 1, word.n - 2) : word;
         bool is_name =
-            str_eq(name, STR("UUID")) || str_eq(name, STR("CLIENT")) || str_eq(name, STR("USER"));
+            str_eq(name, STR("NODE")) || str_eq(name, STR("CLIENT")) || str_eq(name, STR("USER"));
         if (!is_name || arg[i][0] || strcmp(c->method, "GET") == 0)
             continue;
         fprintf(stderr, "bilrostctl: %.*s is empty: is a variable not set?\n", STR_ARG(name));

@@ -12,6 +12,7 @@
 #include "base/escape.h"
 #include "base/mem.h"
 #include "codec/json.h"
+#include "ctl/node_name.h"
 #include "ctl/show.h"
 #include "ctl/trace.h"
 #include "net/clock.h"
@@ -386,6 +387,26 @@ static int run_paged(struct request *req)
     return r;
 }
 
+/* Asks for the names of the nodes if the output shows nodes.  Returns 0 or an exit code. */
+static int node_names_load(const struct request *req)
+{
+    enum ctl_show show = req->command->show;
+    struct buf body = {0};
+    char why[CODEC_JSON_ERROR_MAX];
+    bool has_nodes = show == CTL_SHOW_RANGES || show == CTL_SHOW_SESSIONS ||
+                     show == CTL_SHOW_SERVERS || show == CTL_SHOW_DRAINS ||
+                     show == CTL_SHOW_EXPLAIN || show == CTL_SHOW_TOP || show == CTL_SHOW_ALARMS ||
+                     show == CTL_SHOW_TRACE;
+    if (!has_nodes || req->options->is_json)
+        return 0;
+    int r = ctl_call(req->options, &(struct ctl_call){.method = "GET", .path = "/cluster"}, &body);
+    struct codec_json *cluster = r ? NULL : codec_json_parse(buf_str(&body), why);
+    ctl_node_names_set(cluster);
+    codec_json_free(cluster);
+    buf_deinit(&body);
+    return r;
+}
+
 static int run_request(struct request *req)
 {
     struct buf body = {0};
@@ -408,6 +429,8 @@ int ctl_request_run(const struct ctl_options *o, const struct ctl_command *c, in
     int r = request_build(&req, argc, arg);
     if (r == 0)
         r = tls_open(&req);
+    if (r == 0)
+        r = node_names_load(&req);
     if (r == 0)
         r = run_request(&req);
     request_deinit(&req);

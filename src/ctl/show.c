@@ -5,6 +5,7 @@
 #include "ctl/show.h"
 
 #include "codec/json.h"
+#include "ctl/node_name.h"
 #include "ctl/explain.h"
 #include "ctl/print.h"
 #include "ctl/status.h"
@@ -16,11 +17,6 @@
 static struct str text_of(const struct codec_json *j, const char *key)
 {
     return codec_json_text(GET(j, key));
-}
-
-static struct str short_id(struct str id)
-{
-    return str_view(id.p, id.n < 8 ? id.n : 8);
 }
 
 static void put_number(struct ctl_table *t, const struct codec_json *j, const char *key)
@@ -57,22 +53,60 @@ static void put_host_port(struct ctl_table *t, const struct codec_json *node)
         ctl_table_put(t, host);
 }
 
+static void put_sentence(struct ctl_table *t, struct str text)
+{
+    struct buf b = {0};
+    ctl_node_names_put(&b, text);
+    ctl_table_put(t, buf_str(&b));
+    buf_deinit(&b);
+}
+
+static void show_alarms(const struct codec_json *j, uint64_t now_ms, struct buf *out)
+{
+    const struct codec_json *list = GET(j, "alarms");
+    struct ctl_table t;
+    char text[24];
+    uint64_t start = codec_json_u64(GET(j, "startedAt"));
+    buf_printf(out, "%s since node %.*s started, %.*s ago\n",
+               codec_json_count(list) ? "alarms" : "no alarms",
+               STR_ARG(ctl_node_name(text_of(j, "node"))),
+               STR_ARG(ctl_format_duration(now_ms > start ? (now_ms - start) / 1000 : 0, text)));
+    if (codec_json_count(list) == 0)
+        return;
+    buf_put_u8(out, '\n');
+    ctl_table_begin(&t, "AGO|LASTED|LEVEL|ALARM");
+    for (size_t i = 0; i < codec_json_count(list); i++) {
+        const struct codec_json *a = codec_json_at(list, i);
+        put_age(&t, GET(a, "raisedAt"), now_ms);
+        if (GET(a, "endedAt"))
+            put_age(&t, GET(a, "raisedAt"), codec_json_u64(GET(a, "endedAt")));
+        else
+            ctl_table_put(&t, STR("active"));
+        ctl_table_put(&t, text_of(a, "level"));
+        put_sentence(&t, text_of(a, "what"));
+    }
+    ctl_table_end(&t, out);
+}
+
 static void show_members(const struct codec_json *j, struct buf *out)
 {
     const struct codec_json *nodes = GET(j, "nodes");
     struct ctl_table t;
     char span[24];
     struct str env = text_of(j, "env");
-    buf_printf(out, "cluster%s%.*s, seen by %.*s%s\n\n", env.n ? " " : "", STR_ARG(env),
-               STR_ARG(text_of(j, "local")),
-               codec_json_count(nodes) == 0        ? ", which is alone"
-               : codec_json_bool(GET(j, "joined")) ? ""
-                                                   : ", which has not joined yet");
+    ctl_node_names_set(j);
+    buf_printf(
+        out, "cluster%s%.*s, seen by %.*s%s\n\n", env.n ? " " : "", STR_ARG(env),
+        STR_ARG(codec_json_count(nodes) ? ctl_node_name(text_of(j, "local")) : text_of(j, "local")),
+        codec_json_count(nodes) == 0        ? ", which is alone"
+        : codec_json_bool(GET(j, "joined")) ? ""
+                                            : ", which has not joined yet");
     if (codec_json_count(nodes) == 0)
         return;
-    ctl_table_begin(&t, "ID|ADDRESS|STATE|SINCE|ROUND TRIP|RELEASE|PROTOCOL|API|WHY");
+    ctl_table_begin(&t, "NODE|ID|ADDRESS|STATE|SINCE|ROUND TRIP|RELEASE|PROTOCOL|API|WHY");
     for (size_t i = 0; i < codec_json_count(nodes); i++) {
         const struct codec_json *n = codec_json_at(nodes, i);
+        ctl_table_put(&t, ctl_node_name(text_of(n, "id")));
         ctl_table_put(&t, text_of(n, "id"));
         put_host_port(&t, n);
         ctl_table_printf(&t, "%.*s%s%s%s%s", STR_ARG(text_of(n, "state")),
@@ -89,7 +123,7 @@ static void show_members(const struct codec_json *j, struct buf *out)
         ctl_table_printf(&t, "%llu-%llu", (unsigned long long)codec_json_u64(GET(n, "protocolMin")),
                          (unsigned long long)codec_json_u64(GET(n, "protocolMax")));
         ctl_table_put(&t, text_of(n, "api"));
-        ctl_table_put(&t, text_of(n, "why"));
+        put_sentence(&t, text_of(n, "why"));
     }
     ctl_table_end(&t, out);
 }
@@ -138,14 +172,14 @@ static void show_ranges(const struct codec_json *j, struct buf *out)
         ctl_table_put(&t, text_of(r, "id"));
         ctl_table_put(&t, text_of(bounds, "startKey"));
         ctl_table_put(&t, text_of(bounds, "endKey"));
-        ctl_table_put(&t, short_id(text_of(r, "leader")));
+        ctl_table_put(&t, ctl_node_name(text_of(r, "leader")));
         ctl_table_printf(&t, "%llu of %llu live",
                          (unsigned long long)codec_json_u64(GET(r, "liveVoters")),
                          (unsigned long long)codec_json_u64(GET(r, "voterCount")));
         ctl_table_printf(&t, "%zu", codec_json_count(GET(GET(r, "clusterConfig"), "learners")));
         put_number(&t, r, "lag");
         ctl_table_put(&t, ctl_format_size(codec_json_u64(GET(r, "bytes")), text));
-        ctl_table_put(&t, why.n ? why : text_of(r, "state"));
+        put_sentence(&t, why.n ? why : text_of(r, "state"));
     }
     ctl_table_end(&t, out);
 }
@@ -166,7 +200,7 @@ static void show_sessions(const struct codec_json *j, uint64_t now_ms, struct bu
                           : codec_json_bool(GET(s, "stalled")) ? STR("stalled")
                                                                : STR("connected"));
         put_age(&t, is_online ? GET(s, "connectedAt") : GET(inbox, "detachedAt"), now_ms);
-        ctl_table_put(&t, short_id(text_of(s, "node")));
+        ctl_table_put(&t, ctl_node_name(text_of(s, "node")));
         ctl_table_put(&t, text_of(s, "address"));
         ctl_table_put(&t, text_of(s, "protocol"));
         put_number(&t, inbox, "queued");
@@ -347,7 +381,7 @@ static void show_unanswered_nodes(enum ctl_show how, const struct codec_json *j,
     const struct codec_json *list = GET(j, "incomplete");
     for (size_t i = 0; i < codec_json_count(list); i++)
         buf_printf(out, "node %.*s did not answer%s are missing\n",
-                   STR_ARG(codec_json_text(codec_json_at(list, i))),
+                   STR_ARG(ctl_node_name(codec_json_text(codec_json_at(list, i)))),
                    how == CTL_SHOW_DROPS ? " or runs an older version: its drops"
                                          : ": its connected clients");
 }
@@ -362,7 +396,7 @@ static void show_servers(const struct codec_json *j, struct buf *out)
         for (size_t k = 0; k < codec_json_count(groups); k++)
             buf_printf(&names, "%s%.*s", k ? ", " : "",
                        STR_ARG(codec_json_text(codec_json_at(groups, k))));
-        ctl_table_put(&t, text_of(n, "id"));
+        put_sentence(&t, text_of(n, "id"));
         put_host_port(&t, n);
         ctl_table_put(&t, buf_str(&names));
         buf_deinit(&names);
@@ -380,7 +414,7 @@ static void show_drains(const struct codec_json *j, struct buf *out)
     ctl_table_begin(&t, "NODE|WANTED|ALIVE|CLIENTS LEFT|LEADERS LEFT|REPLICAS LEFT");
     for (size_t i = 0; i < codec_json_count(j); i++) {
         const struct codec_json *n = codec_json_at(j, i), *left = GET(n, "left");
-        ctl_table_put(&t, text_of(n, "node"));
+        put_sentence(&t, text_of(n, "node"));
         ctl_table_put(&t, text_of(n, "mark"));
         put_yes_no(&t, n, "alive");
         put_number(&t, left, "clients");
@@ -441,6 +475,9 @@ static bool show_parsed(enum ctl_show how, const struct codec_json *j, uint64_t 
         break;
     case CTL_SHOW_DROPS:
         show_drops(j, now_ms, out);
+        break;
+    case CTL_SHOW_ALARMS:
+        show_alarms(j, now_ms, out);
         break;
     case CTL_SHOW_TEXT:
     case CTL_SHOW_ROWS:

@@ -5,6 +5,7 @@
 #include "ctl/status.h"
 
 #include "codec/json.h"
+#include "ctl/node_name.h"
 #include "ctl/table.h"
 
 #define OLD_DATA_FORMAT 1u
@@ -82,7 +83,7 @@ static void put_node_row(struct ctl_table *t, const struct codec_json *status,
     const struct codec_json *member = member_find(status, id), *kv = GET(node, "stores");
     struct str state = codec_json_text(GET(member, "state"));
     bool is_silent = codec_json_bool(GET(node, "silent"));
-    ctl_table_put(t, str_view(id.p, id.n < 8 ? id.n : 8));
+    ctl_table_put(t, ctl_node_name(id));
     ctl_table_put(t, codec_json_text(GET(member, "address")));
     if (is_silent)
         ctl_table_put(t, str_eq(state, STR("dead")) ? state : STR("no answer"));
@@ -111,22 +112,22 @@ static void put_node_row(struct ctl_table *t, const struct codec_json *status,
     ctl_table_put(t, codec_json_text(GET(node, "version")));
 }
 
-static bool has_row(const struct codec_json *nodes, struct str id)
+/* Returns the facts of a node, or NULL. */
+static const struct codec_json *facts_find(const struct codec_json *nodes, struct str id)
 {
     for (size_t i = 0; i < codec_json_count(nodes); i++)
         if (str_eq(codec_json_text(GET(codec_json_at(nodes, i), "id")), id))
-            return true;
-    return false;
+            return codec_json_at(nodes, i);
+    return NULL;
 }
 
 /* Adds a row for a dead member.  Dead members are not asked, so they are usually not in `nodes`. */
-static void put_dead_row(struct ctl_table *t, const struct codec_json *nodes,
-                         const struct codec_json *m)
+static void put_dead_row(struct ctl_table *t, const struct codec_json *m)
 {
     struct str id = codec_json_text(GET(m, "id")), state = codec_json_text(GET(m, "state"));
-    if (!str_eq(state, STR("dead")) || has_row(nodes, id))
-        return; /* live nodes have a row already; nodes that left are not shown */
-    ctl_table_put(t, str_view(id.p, id.n < 8 ? id.n : 8));
+    if (!str_eq(state, STR("dead")))
+        return; /* nodes that left are not shown */
+    ctl_table_put(t, ctl_node_name(id));
     ctl_table_put(t, codec_json_text(GET(m, "address")));
     ctl_table_put(t, state);
     for (unsigned i = 3; i < 8; i++)
@@ -176,7 +177,10 @@ static void show_latest_steps(const struct codec_json *nodes, struct buf *out)
         char text[24];
         ctl_table_put(&t, ctl_format_duration(number_of(s, "secondsAgo"), text));
         ctl_table_put(&t, codec_json_text(GET(s, "store")));
-        if (failed.n)
+        if (GET(s, "node") && !failed.n)
+            ctl_table_printf(&t, "led by node %.*s",
+                             STR_ARG(ctl_node_name(codec_json_text(GET(s, "node")))));
+        else if (failed.n)
             ctl_table_printf(&t, "failed (%.*s): %.*s", STR_ARG(failed), STR_ARG(step));
         else
             ctl_table_put(&t, step);
@@ -200,7 +204,7 @@ static void show_addresses(const struct codec_json *status, struct buf *out)
         for (size_t k = 0; k < codec_json_count(holders) || k == 0; k++) {
             struct str id = codec_json_text(codec_json_at(holders, k));
             ctl_table_put(&t, codec_json_text(GET(a, "address")));
-            ctl_table_put(&t, id.n ? str_view(id.p, id.n < 8 ? id.n : 8) : STR("none"));
+            ctl_table_put(&t, id.n ? ctl_node_name(id) : STR("none"));
             ctl_table_put(&t, codec_json_text(GET(member_find(status, id), "address")));
         }
     }
@@ -213,13 +217,21 @@ bool ctl_show_status(const struct codec_json *status, struct buf *out)
                             *members = GET(GET(status, "cluster"), "nodes");
     struct ctl_table t;
     bool is_critical = false;
+    ctl_node_names_set(GET(status, "cluster"));
     show_summary(status, out);
     buf_put_u8(out, '\n');
     ctl_table_begin(&t, "NODE|ADDRESS|STATE|CLIENTS|LEADS/HOLDS|MEMORY|DISK FREE|UP|VERSION");
+    for (size_t i = 0; i < codec_json_count(members); i++) { /* they are sorted by name */
+        const struct codec_json *m = codec_json_at(members, i),
+                                *facts = facts_find(nodes, codec_json_text(GET(m, "id")));
+        if (facts)
+            put_node_row(&t, status, facts);
+        else
+            put_dead_row(&t, m);
+    }
     for (size_t i = 0; i < codec_json_count(nodes); i++)
-        put_node_row(&t, status, codec_json_at(nodes, i));
-    for (size_t i = 0; i < codec_json_count(members); i++)
-        put_dead_row(&t, nodes, codec_json_at(members, i));
+        if (!member_find(status, codec_json_text(GET(codec_json_at(nodes, i), "id"))))
+            put_node_row(&t, status, codec_json_at(nodes, i));
     ctl_table_end(&t, out);
     show_addresses(status, out);
     show_latest_steps(nodes, out);
@@ -228,8 +240,12 @@ bool ctl_show_status(const struct codec_json *status, struct buf *out)
         const struct codec_json *a = codec_json_at(alarms, i);
         struct str level = codec_json_text(GET(a, "level"));
         is_critical |= str_eq(level, STR("critical"));
-        buf_printf(out, "  %.*s: %.*s\n", STR_ARG(level), STR_ARG(codec_json_text(GET(a, "what"))));
-        buf_printf(out, "    -> %.*s\n", STR_ARG(codec_json_text(GET(a, "do"))));
+        buf_printf(out, "  %.*s: ", STR_ARG(level));
+        if (GET(a, "cause")) /* it names clients */
+            buf_put_str(out, codec_json_text(GET(a, "what")));
+        else
+            ctl_node_names_put(out, codec_json_text(GET(a, "what")));
+        buf_printf(out, "\n    -> %.*s\n", STR_ARG(codec_json_text(GET(a, "do"))));
     }
     return is_critical;
 }

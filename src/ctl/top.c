@@ -2,6 +2,7 @@
 #include "ctl/top.h"
 
 #include "codec/json.h"
+#include "ctl/node_name.h"
 #include "ctl/table.h"
 
 #define GET(j, key) codec_json_get(j, key)
@@ -14,7 +15,7 @@ static void put_rate(struct ctl_table *t, const struct codec_json *row, const ch
 static void put_node(struct ctl_table *t, const struct codec_json *row)
 {
     struct str id = codec_json_text(GET(row, "node"));
-    ctl_table_put(t, str_view(id.p, id.n < 8 ? id.n : 8));
+    ctl_table_put(t, ctl_node_name(id));
 }
 
 /* Shows one ranking of the answer as a table, unless it is empty. */
@@ -59,12 +60,30 @@ static void show_slowest(const struct codec_json *rows, struct buf *out)
     ctl_table_end(&t, out);
 }
 
+static size_t rank_of(const struct codec_json *nodes, size_t i)
+{
+    struct str id = codec_json_text(GET(codec_json_at(nodes, i), "node"));
+    return ctl_node_position(id) * codec_json_count(nodes) + i;
+}
+
+/* Returns the index of the node with the lowest rank from `from` on, or SIZE_MAX. */
+static size_t next_node(const struct codec_json *nodes, size_t from)
+{
+    size_t best = SIZE_MAX;
+    for (size_t i = 0; i < codec_json_count(nodes); i++)
+        if (rank_of(nodes, i) >= from &&
+            (best == SIZE_MAX || rank_of(nodes, i) < rank_of(nodes, best)))
+            best = i;
+    return best;
+}
+
 void ctl_show_top(const struct codec_json *j, struct buf *out)
 {
     const struct codec_json *nodes = GET(j, "nodes");
     struct ctl_table t;
     ctl_table_begin(&t, "NODE|PUBLISHED/S|SENT/S");
-    for (size_t i = 0; i < codec_json_count(nodes); i++) {
+    for (size_t i = next_node(nodes, 0); i != SIZE_MAX;
+         i = next_node(nodes, rank_of(nodes, i) + 1)) {
         const struct codec_json *n = codec_json_at(nodes, i);
         put_node(&t, n);
         put_rate(&t, n, "publishedPerSecond");

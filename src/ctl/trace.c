@@ -8,6 +8,7 @@
 
 #include "base/escape.h"
 #include "codec/json.h"
+#include "ctl/node_name.h"
 
 #define GET(j, key) codec_json_get(j, key)
 #define VALUE_LEN_MAX 256
@@ -43,7 +44,8 @@ static void put_line(const struct codec_json *j, struct buf *out)
     void *at = NULL;
     gmtime_r(&sec, &tm);
     strftime(clock, sizeof clock, "%T", &tm);
-    buf_printf(out, "%s.%03u %.8s ", clock, (unsigned)(ms % 1000), node.p ? node.p : "-");
+    buf_printf(out, "%s.%03u %.*s ", clock, (unsigned)(ms % 1000),
+               STR_ARG(node.n ? ctl_node_name(node) : STR("-")));
     escape_put(out, codec_json_text(GET(j, "type")));
     buf_put_u8(out, ' ');
     escape_put(out, packet.n ? packet : codec_json_text(GET(j, "event")));

@@ -9,6 +9,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
+#include "api/api.h"
 #include "base/text.h"
 #include "cluster/cluster.h"
 #include "net/address.h"
@@ -72,6 +73,33 @@ static bool is_configured(const struct node *n, struct str wanted)
         if (str_eq(text, wanted))
             return true;
     return false;
+}
+
+static bool accepts_at(const struct net_address *listener, struct net_address address)
+{
+    net_address_set_port(&address, net_address_port(listener));
+    if (listener->sa.sa_family == AF_INET6 && IN6_IS_ADDR_UNSPECIFIED(&listener->v6.sin6_addr))
+        return true; /* also for IPv4 */
+    if (listener->sa.sa_family == AF_INET && listener->v4.sin_addr.s_addr == htonl(INADDR_ANY))
+        return address.sa.sa_family == AF_INET;
+    return net_address_eq(listener, &address);
+}
+
+bool node_address_get(const struct node *n, size_t i, struct api_local_address *out)
+{
+    struct str list = str_of(n->conf->cluster_addresses), text;
+    struct net_address a;
+    for (size_t k = 0; k <= i; k++)
+        if (!address_list_next(&list, &text, &a))
+            return false;
+    *out = (struct api_local_address){.address = text, .is_here = node_address_is_local(&a)};
+    for (size_t k = 0; k < n->listener_count && out->port_count < countof(out->port); k++) {
+        const struct net_address *at =
+            broker_listen_address(n->broker, n->listener[k].broker_index);
+        if (at && accepts_at(at, a))
+            out->port[out->port_count++] = net_address_port(at);
+    }
+    return true;
 }
 
 /* Deletes the cluster rows of this node for addresses that are no longer configured. */

@@ -34,6 +34,11 @@ static void put_metrics(void *arg, struct buf *out)
     node_jwks_metrics_put(n, out);
 }
 
+static bool get_address(void *arg, size_t i, struct api_local_address *out)
+{
+    return node_address_get(arg, i, out);
+}
+
 static int api_tls_open(struct node *n, char error[NODE_ERROR_MAX])
 {
     char why[NET_TLS_ERROR_MAX];
@@ -101,10 +106,12 @@ int node_admin_open(struct node *n, char error[NODE_ERROR_MAX])
         .body_bytes_max = (size_t)c->api_content_max,
         .connection_count_max = (size_t)c->api_connection_max,
         .is_metrics_open = c->api_metrics_open != 0,
+        .is_health_open = c->api_health_open != 0,
         .log = n->log,
         .not_ready = put_not_ready_reasons,
         .warnings = put_warnings,
         .metrics = put_metrics,
+        .address_at = get_address,
         .arg = n,
     };
     r = api_new(&conf, why, &n->api);

@@ -5,6 +5,7 @@
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
+#include <unistd.h>
 
 #include "base/mem.h"
 #include "cluster/host.h"
@@ -255,7 +256,7 @@ int node_cluster_open(struct node *n, char error[NODE_ERROR_MAX])
 {
     const struct node_conf *c = n->conf;
     struct cluster_settings s;
-    char *path = NULL;
+    char *path = NULL, host_name[CLUSTER_HOST_NAME_MAX + 1];
     struct cluster_identity identity = {.uuid = n->uuid, .epoch = n->epoch, .lock = -1};
     if (!c->cluster_enable)
         return 0;
@@ -270,6 +271,7 @@ int node_cluster_open(struct node *n, char error[NODE_ERROR_MAX])
     s.conf.data_path = path;
     s.conf.identity = &identity;
     s.conf.release = n->version;
+    s.conf.host_name = gethostname(host_name, sizeof host_name) == 0 ? host_name : NULL;
     s.conf.protocol_min = node_format_protocol_min(n);
     s.conf.log = n->log;
     s.conf.fatal = on_fatal;

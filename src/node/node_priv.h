@@ -149,6 +149,9 @@ void node_address_init(struct node *n);
 void node_address_publish(struct node *n);
 /* Calls done when no virtual address is left on this host, or after some seconds. */
 void node_address_release(struct node *n, void (*done)(struct node *n));
+/* Describes the i-th virtual address; false after the last. */
+struct api_local_address;
+bool node_address_get(const struct node *n, size_t i, struct api_local_address *out);
 bool node_address_is_local(const struct net_address *a);
 
 /* listen.c: the TLS contexts and listeners of the configuration. */
