@@ -1,6 +1,7 @@
 """The pages Overview and Cluster, also during node failures.  SPDX-License-Identifier: Apache-2.0"""
 import os
 import signal
+import socket
 import subprocess
 
 from world import NO_LEADER, TOP, Cluster
@@ -42,6 +43,9 @@ def test_overview_during_a_node_failure(w):
     w.open("#/overview")
     w.wait_text("Start it again, or, if it is permanently lost")
     w.wait_text("2 of 3")
+    w.wait_text("serving, 4 lack a copy", ".tiles")
+    assert "4 of 4" in w.text(".tiles")
+    w.wait_text("node %s/" % socket.gethostname(), ".alarm-history")
     w.picture("overview-alarm")
     w.cluster.run("start", "3")
     w.cluster.wait_healthy()
@@ -120,7 +124,7 @@ def test_virtual_address_owner_is_shown(w):
             os.kill(int(f.read()), signal.SIGHUP)
         all_nodes, w.cluster = w.cluster, own
         w.sign_in(route="#/cluster")
-        w.wait_text("Virtual address 127.0.0.9: on node 127.0.0.1")
+        w.wait_text("Virtual address 127.0.0.9: on node " + socket.gethostname())
         w.driver.get("about:blank")
         w.cluster = all_nodes
     finally:

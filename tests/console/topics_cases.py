@@ -132,7 +132,8 @@ def test_messages_are_shown_live(w):
     for i in range(3000):
         senders[0].publish("live/flood", "message %d" % i, 0)
     w.wait_text("too many to show")
-    assert len(w.all("table.live tbody tr")) <= 200
+    assert len(w.all("table.live tbody tr")) <= 100
+    assert w.all("table.live")[0].find_element("xpath", "..").size["height"] <= 500
     w.click(".card button", "Stop")
     w.wait_text("stopped")
     senders[0].publish("live/late", "late", 1)

@@ -128,7 +128,7 @@ def test_ctl_rejects_empty_arguments(w):
     alone = "this node is not part of a cluster"
     for command in ("drain", "undrain"):
         code, out, err = ctl(w, n, command)
-        assert (code, out) == (64, "") and "without UUID, which is the node that answers, needs --yes" in err, err
+        assert (code, out) == (64, "") and "without NODE, which is the node that answers, needs --yes" in err, err
         assert alone in ctl(w, n, command, "--yes")[2]
         code, out = run_on_terminal(w, n, "no\n", command)
         assert code == 64 and "Type yes to continue" in out and alone not in out, out

@@ -123,7 +123,7 @@ def test_status_reports_balancer_steps(w):
     assert ctl(w, nodes[0], "drain", "remove", gone)[:2] == (0, "OK\n")
     wait_for_status(w, nodes[0], r"^  warning: node %s is out of service permanently: 0 clients, 0 leaderships, 0 replicas are on it\n"
                     r"    -> the node is empty: stop it; to keep it: bilrostctl undrain %s$" % (gone, gone),
-                    "; 0 under-replicated, 0 without quorum", "^%s .* draining +0 +0/0 " % gone[:8])
+                    "; 0 under-replicated, 0 without quorum", "^[^ ]*/%s .* draining +0 +0/0 " % gone[:8])
     assert nodes[1].terminate(60) == 0
     wait_for_status(w, nodes[0], ": 3 of 3 nodes are ready$", "^no alarms$", code=0)
 

@@ -4,6 +4,7 @@ import json
 import re
 
 from host_cases import ctl
+from ports import free_port
 from run import until
 
 
@@ -104,3 +105,31 @@ def test_virtual_addresses_beside_existing_keepalived(w):
     assert r.returncode == 0, r.said
     text = w.tool("openssl", "x509", "-in", h.etc + "/tls/server.pem", "-noout", "-text")
     assert "DNS:mqtt.example.org, IP Address:127.0.0.50, IP Address:FD00:0:0:0:0:0:1:32" in text, text
+
+
+def test_join_takes_over_addresses_and_names_listeners(w):
+    """The new node takes no address while it has no listener."""
+    a, b = w.host("n1"), w.host("n2")
+    here = w.shim("keepalived", "exit 0\n")
+    line, port = a.init(), free_port()
+    assert a.setup("address", "127.0.0.50", "--router-id", "9", env=here).returncode == 0
+    certificates = []
+    for _ in range(2):
+        assert a.setup("expose", "--self-signed", "--name", "x", "--tls-port", port, "--wss-port", 0).returncode == 0
+        certificates.append(a.read("tls/server.pem"))
+    a.write("both.pem", "".join(certificates))
+    w.tool("openssl", "verify", "-CAfile", a.etc + "/both.pem", a.etc + "/tls/server.pem")
+    a.start()
+    r = b.join(line, env=here)
+    assert r.returncode == 0 and "tls *:%d mqtts" % port in r.said, r.said
+    assert "expose --cert server.pem --key server.key --tls-port %d --wss-port 0\n" % port in r.said, r.said
+    assert keepalived(b)["127.0.0.50/32"]["id"] == 9 and "vrrp_higher_prio_send_advert true" in b.read("keepalived.conf")
+    b.start()
+    until(lambda: "no listener: 127.0.0.50 " in b.ctl("ready").stdout, "it may take the address")
+    until(lambda: a.ctl("ready").stdout == "ready\n", "the node with the listener may not take the address")
+    until(lambda: "has no listener for the virtual address 127.0.0.50" in ctl_status(w, a), "no alarm")
+    # on loopback both nodes have the address; the row of a killed node stays for a while
+    until(lambda: "both have" in ctl_status(w, a), "no alarm about VRRP")
+    b.processes[-1].kill()
+    b.processes[-1].wait()
+    assert "both have" not in ctl_status(w, a)

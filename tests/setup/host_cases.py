@@ -4,6 +4,7 @@ import re
 import signal
 
 from mqtt import Client
+from ports import free_port
 from run import BROKER, CTL, until
 from setup_cases import seeds_of
 
@@ -61,6 +62,7 @@ def test_leaving_hosts_lose_no_data(w):
         until(h[0].ready, "a range has lost its quorum")
         until(lambda: voters(w, h[0]) == 1, "the ranges keep their voters")
         assert "kept" in ctl(w, h[0], "retain")
+    until(lambda: "only one copy of the data is left" in ctl(w, h[0], "--json", "status"), "the last copy raises no alarm")
     # removed hosts are no seeds any more, also without --prune
     until(lambda: h[0].setup("sync").returncode == 0 and len(seeds_of(h[0])) == 1, "the seeds keep those that left")
 
@@ -87,6 +89,19 @@ def test_host_joins_after_a_mistaken_init(w):
     assert r.returncode == 0 and set(b.files()) == before, r.said
     assert not [d for d in os.listdir(b.root + "/var/lib") if ".before-" in d]
     assert "nothing to delete" in b.setup("clean").said
+
+
+def test_host_that_left_is_closed(w):
+    """leave removes the listeners and the console of expose, and names public listeners of the operator."""
+    h = w.host("n1")
+    h.init(serve=False)
+    r = h.setup("expose", "--self-signed", "--name", "x", "--console", "--tls-port", free_port(), "--wss-port", 0)
+    assert r.returncode == 0, r.said
+    h.write("conf.d/90-own.conf", 'listeners = ( { name = "mine"; address = "*:%d"; } );\n' % h.enrol)
+    r = h.setup("leave")
+    assert r.returncode == 0 and "must stay stopped" in r.said and "tcp *:%d mine" % h.enrol in r.said, r.said
+    dump = w.tool(BROKER, "-c", h.etc + "/bilrostd.conf", "--dump-config")
+    assert "server.pem" not in dump and "127.0.0.1:%d" % h.mqtt not in r.said, dump
 
 
 def test_first_host_is_replaced(w):

@@ -388,6 +388,7 @@ def test_expose_console(w):
                '{"token": "%s"}' % h.read("api-tokens").split()[-1], "-D-", url + "console/session")
     assert "; Secure" in r and '"role":"admin"' in r, r
     assert "a token is needed" in w.tool("curl", "-sS", "--noproxy", "*", "--cacert", cert, url + "metrics")
+    until(lambda: w.tool("curl", "-sS", "--noproxy", "*", "--cacert", cert, url + "readyz") == "ready\n", "/readyz needs a token")
     before = h.files()
     assert h.setup("expose", "--self-signed", "--console", *at).returncode == 0 and h.files() == before
     r = h.setup("reset")

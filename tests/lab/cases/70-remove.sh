@@ -4,7 +4,7 @@
 on h1 'systemctl is-active -q bilrostd || DEBIAN_FRONTEND=noninteractive apt-get install -y -qq bilrost mosquitto-clients >/dev/null' >/dev/null
 # A node leaves its cluster first: its data belongs to the cluster and cannot be used by a single node.
 if on h1 'test -e /etc/bilrost/conf.d/50-cluster.conf'; then
-    check "h1 leaves the cluster" on h1 'bilrost-setup leave --force'
+    check "h1 leaves the cluster" on h1 'rm -f /etc/bilrost/conf.d/60-lab.conf; bilrost-setup leave --force'
     check "and is ready as a single node" soon 40 is_serving h1
 fi
 on h1 'mosquitto_pub -V 5 -t keep/1 -m kept -r -q 1'
