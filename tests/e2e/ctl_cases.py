@@ -276,18 +276,18 @@ def test_ctl_with_a_cluster(w):
         assert ": 3 of 3 nodes are ready" in out and "0 under-replicated, 0 without quorum" in out, out
     retry(assert_healthy)
     members = json.loads(checked_output(ctl(w, nodes[0], "cluster", "--json")))["nodes"]
-    assert [line.split()[0] for line in checked_output(ctl(w, nodes[1], "cluster")).splitlines()[3:]] == [m["id"] for m in members]
+    assert [line.split()[:2] for line in checked_output(ctl(w, nodes[1], "cluster")).splitlines()[3:]] == [[m["name"], m["id"]] for m in members]
     assert "not protected" in checked_output(ctl(w, nodes[0], "cluster", "keyring"))
     # the beginning of an id identifies a node, as the status shows it
     brief = members[1]["id"][:8]
 
     def served():
         return checked_output(ctl(w, nodes[2], "service", "landscape", "mqtt.broker")).splitlines()[1:]
-    retry(lambda: assert_equal(sorted(line.split()[0] for line in served()), sorted(m["id"] for m in members)))
+    retry(lambda: assert_equal([line.split()[0] for line in served()], [m["name"] for m in members]))
     assert checked_output(ctl(w, nodes[2], "drain", "list")) == "all nodes are in service\n"
     assert checked_output(ctl(w, nodes[2], "drain", brief)) == "OK\n"
     retry(lambda: assert_equal([x.split() for x in checked_output(ctl(w, nodes[0], "drain", "list")).splitlines()[1:]],
-                               [[members[1]["id"], "drain", "yes", "0", "0", "4"]]))
+                               [[members[1]["name"], "drain", "yes", "0", "0", "4"]]))
 
     def drained():
         out = ctl(w, nodes[0], "status")[1]

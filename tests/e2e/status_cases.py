@@ -4,6 +4,7 @@ import os
 import re
 import shutil
 import signal
+import socket
 import subprocess
 
 from api_cases import assert_equal, assert_voter_count, cluster_with_api, with_api
@@ -33,7 +34,7 @@ def test_status_reports_a_stalled_node(w):
     def assert_healthy():
         out = wait_for_status(w, nodes[0], "^cluster e2e[0-9]+: 3 of 3 nodes are ready$", "^no alarms$",
                               r"^ranges: (\d+), \1 have a leader; 0 under-replicated, 0 without quorum; largest lag [0-9]+ entries$", code=0)
-        rows = re.findall(r"^([0-9a-f]{8}) .* ready +(\d+) +(\d)/(\d) +[\d.]+ MiB +[\d.]+ [MGT]iB ", out, re.M)
+        rows = re.findall(r"^\S+/([0-9a-f]{8}) .* ready +(\d+) +(\d)/(\d) +[\d.]+ MiB +[\d.]+ [MGT]iB ", out, re.M)
         ranges = re.search(r"^ranges: (\d+)", out, re.M).group(1)
         assert len(rows) == 3 and sum(int(r[2]) for r in rows) == int(ranges) and {r[3] for r in rows} == {ranges}, out
     retry(assert_healthy)
@@ -47,15 +48,35 @@ def test_status_reports_a_stalled_node(w):
         out = ctl(w, nodes[0], "status")[1]
         assert re.search("largest lag [1-9][0-9]* entries", out), out
     retry(lags)
-    out = wait_for_status(w, nodes[0], "2 of 3 nodes are ready", "; [1-9] under-replicated, 0 without quorum", r"^[0-9a-f]{8} .* dead +-",
+    out = wait_for_status(w, nodes[0], "2 of 3 nodes are ready", "; [1-9] under-replicated, 0 without quorum", r"^\S+/[0-9a-f]{8} .* dead +-",
                           "warning: range retain.store .*2 of 3 voters are alive\n    -> start the node again", code=1)
-    hung = re.search(r"^([0-9a-f]{8}) .* dead +-", out, re.M)
-    assert hung and len(re.findall("^%s " % hung.group(1), out, re.M)) == 1, out
-    assert re.search("critical: node %s.* is dead: .*\n    -> start it again, or, .*bilrostctl cluster forget %s" % (
+    hung = re.search(r"^\S+/([0-9a-f]{8}) .* dead +-", out, re.M)
+    assert hung and len(re.findall(r"^\S+/%s " % hung.group(1), out, re.M)) == 1, out
+    assert re.search("critical: node [^ ]+/%s.* is dead: .*\n    -> start it again, or, .*bilrostctl cluster forget %s" % (
         hung.group(1), hung.group(1)), out), out
     assert out.index("critical: ") < out.index("warning: "), out
     nodes[2].process.send_signal(signal.SIGCONT)
     wait_for_status(w, nodes[0], "3 of 3 nodes are ready", " 0 under-replicated, 0 without quorum; largest lag 0 entries", "^no alarms$", code=0)
+
+
+def test_nodes_have_names_and_alarms_a_history(w):
+    nodes, _ = cluster_with_api(w, 3)
+    wait_for_status(w, nodes[0], "3 of 3 nodes are ready", "^no alarms$")
+    members = json.loads(ctl(w, nodes[0], "--json", "cluster")[1])["nodes"]
+    names = ["%s/%s" % (socket.gethostname(), m["id"][:8]) for m in sorted(members, key=lambda m: m["port"])]
+    for n, command in zip(nodes, ("status", "cluster", "top")):
+        retry(lambda n=n, command=command: assert_equal(re.findall(r"^\S+/[0-9a-f]{8}\b", ctl(w, n, command)[1], re.M), names))
+    assert ctl(w, nodes[0], "drain", socket.gethostname())[0] == 1  # all three have this host name
+    assert ctl(w, nodes[0], "drain", names[1])[:2] == (0, "OK\n")
+
+    def assert_history(lasted):  # the node records the alarm although nobody asks for the status
+        out = ctl(w, nodes[2], "alarms")[1]
+        assert len(re.findall("is out of service", out)) == 1, out
+        assert re.search("%s +warning +node %s is out of service" % (lasted, re.escape(names[1])), out), out
+    retry(lambda: assert_history("active"), within=60)
+    assert ctl(w, nodes[0], "undrain", names[1])[:2] == (0, "OK\n")
+    wait_for_status(w, nodes[2], "^no alarms$")
+    assert_history(r"\d s")
 
 
 def test_status_reports_low_memory_and_disk(w):
@@ -121,8 +142,8 @@ def test_status_reports_balancer_steps(w):
     ids = {n: json.loads(ctl(w, n, "--json", "cluster")[1])["local"] for n in nodes}
     gone = ids[nodes[1]]
     assert ctl(w, nodes[0], "drain", "remove", gone)[:2] == (0, "OK\n")
-    wait_for_status(w, nodes[0], r"^  warning: node %s is out of service permanently: 0 clients, 0 leaderships, 0 replicas are on it\n"
-                    r"    -> the node is empty: stop it; to keep it: bilrostctl undrain %s$" % (gone, gone),
+    wait_for_status(w, nodes[0], r"^  warning: node \S+/%s is out of service permanently: 0 clients, 0 leaderships, 0 replicas are on it\n"
+                    r"    -> the node is empty: stop it; to keep it: bilrostctl undrain %s$" % (gone[:8], gone),
                     "; 0 under-replicated, 0 without quorum", "^[^ ]*/%s .* draining +0 +0/0 " % gone[:8])
     assert nodes[1].terminate(60) == 0
     wait_for_status(w, nodes[0], ": 3 of 3 nodes are ready$", "^no alarms$", code=0)
