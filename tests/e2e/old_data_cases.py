@@ -148,7 +148,7 @@ def test_old_data_format_stays_for_a_node_that_gossip_has_forgotten(w):
         n.start()
     for n in nodes[:2]:
         n.wait_ready()
-    assert "node %s is down and may run an older version" % missing in ctl(w, nodes[0], "status")[1]
+    assert "node %s is down and may run an older version" % missing in ctl(w, nodes[0], "--json", "status")[1]
     assert [format_on_disk(n) for n in nodes] == [1, 1, 1]
     checked_output(ctl(w, nodes[0], "--yes", "cluster", "forget", missing))
     wait_switched(nodes[:2], ports[:2])

@@ -155,8 +155,8 @@ def test_status_reports_missing_fault_tolerance(w):
                     "    -> add a third node: three nodes tolerate the failure of one$", ": 2 of 2 nodes are ready$", code=0)
     other = json.loads(ctl(w, nodes[1], "--json", "cluster")[1])["local"]
     assert ctl(w, nodes[0], "cluster", "revoke", other)[:2] == (0, "OK\n")
-    wait_for_status(w, nodes[0], "^  critical: node %s runs, but its certificate was revoked\n"
-                    "    -> stop it, or, to take it back: bilrostctl cluster unrevoke %s$" % (other, other), code=1)
+    wait_for_status(w, nodes[0], "^  critical: node [^ ]+/%s runs, but its certificate was revoked\n"
+                    "    -> stop it, or, to take it back: bilrostctl cluster unrevoke %s$" % (other[:8], other), code=1)
     assert ctl(w, nodes[0], "cluster", "unrevoke", other)[:2] == (0, "OK\n")
     wait_for_status(w, nodes[0], ": 2 of 2 nodes are ready$", code=0)
 
@@ -254,7 +254,7 @@ def test_status_reports_different_password_and_acl_files(w):
     nodes[2].reload()
     nodes[1].reload()
     ids = [json.loads(ctl(w, n, "--json", "cluster")[1])["local"] for n in nodes]
-    out = wait_for_status(w, nodes[0], "^  warning: node %s has another password file than the node that was asked\n    -> copy" % ids[2],
-                          "^  warning: node %s has other ACL files than the node that was asked\n    -> copy" % ids[1], code=0)
+    out = wait_for_status(w, nodes[0], "^  warning: node [^ ]+/%s has another password file than the node that was asked\n    -> copy" % ids[2][:8],
+                          "^  warning: node [^ ]+/%s has other ACL files than the node that was asked\n    -> copy" % ids[1][:8], code=0)
     assert out.count("than the node that was asked") == 2, out
     assert "A" * 20 not in ctl(w, nodes[0], "--json", "status")[1]
