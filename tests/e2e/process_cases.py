@@ -84,7 +84,7 @@ def test_configuration_errors_at_check_start_and_reload(w):
             (added("wokers = 1;\n"), '%s:%d: unknown key "wokers"; did you mean "workers"?' % (n.conf, end + 1)),
             (added('@include "%s"\n' % n.file("more", "\ninclude_mistake_count = 99;\n")), 'more:2: unknown key "include_mistake_count"'),
             (added('auth: { acl_file = "%s"; };\n' % n.file("acl", "user a\nallow b\n")), "acl:2: "),
-            (added('auth: { password_file = "%s"; };\n' % n.file("pw", "# people\njoe:secret\n")), "pw:2: must be name:hash"),
+            (added('auth: { password_file = "%s"; };\n' % n.file("pw", "# people\njoe:secret\n")), "pw:2: the password is plain text"),
             (added('auth: { password_file = "%s"; };\n' % n.dir), "cannot be read: Is a directory"),
             (added('tenants: { a: { aclFile = "/nonexistent"; }; };\n'), 'aclFile: cannot read "/nonexistent"'),
             (added('plugins = ["/nonexistent.so"];\n'), "/nonexistent.so: cannot open"),
