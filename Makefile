@@ -7,15 +7,17 @@ CXX     ?= c++
 SAN     ?=
 comma   := ,
 B       := build$(if $(SAN),/san-$(subst $(comma),-,$(SAN)))
-# With sanitizers, -O1 halves the time to compile. Its warnings of truncated text are wrong.
-OPT     ?= $(if $(SAN),-O1,-O2)
+# With sanitizers, -Og needs a third of the time to compile.
+OPT     ?= $(if $(SAN),-Og,-O2)
 # Empty for packages, which are built with compilers that were not tested.
 WERROR  ?= -Werror
 WARN    := -Wall -Wextra $(WERROR) -Wshadow -Wconversion -Wmissing-prototypes -Wvla -Wswitch-enum \
            -Wstrict-prototypes -Wpointer-arith
 CXXWARN := -Wall -Wextra $(WERROR) -Wshadow
+# Below -O2, gcc gives these warnings without cause.
+LOW_OPT := $(if $(findstring clang,$(CC)),,-Wno-format-truncation -Wno-maybe-uninitialized)
 SANFLAG := $(if $(SAN),-fsanitize=$(SAN) -fno-sanitize-recover=all -fno-omit-frame-pointer -DBILROST_SANITIZED \
-           -g1 $(if $(findstring clang,$(CC)),,-Wno-format-truncation))
+           -g1 $(LOW_OPT))
 HARDEN  := $(if $(SAN),,-U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=2) -fstack-protector-strong -fPIE
 # On x86, gcc clears a struct of 100 bytes with `rep stos`, which is slow to start: 5 % of the time of a QoS 0 publish.
 TUNE    := $(shell $(CC) -mstringop-strategy=libcall -E -x c /dev/null >/dev/null 2>&1 && echo -mstringop-strategy=libcall)
@@ -100,6 +102,8 @@ FUZZ   := $(patsubst tests/fuzz/fuzz_%.c,%,$(wildcard tests/fuzz/fuzz_*.c))
 ALLLIBS = -Wl,--start-group $(LIBS) -Wl,--end-group $(SYSLIBS)
 $(B)/t/%.o: tests/%.c
 	@mkdir -p $(@D) && $(CC) $(TCFLAGS) -c $< -o $@
+# Optimizing the code of these tests would take longer than running it.
+$(B)/t/unit/%.o $(B)/t/golden/%.o: TCFLAGS += -O0 -U_FORTIFY_SOURCE $(LOW_OPT)
 define unit
 $(B)/unit/$(1).test: $$(patsubst tests/%.c,$(B)/t/%.o,$$(wildcard tests/unit/$(1)/*.c) tests/unit/main.c tests/unit/cert.c) $(LIBS)
 	@mkdir -p $$(@D) && $$(CXX) $$(LDFLAGS) -o $$@ $$(filter %.o,$$^) $$(ALLLIBS) -lcheck -lsubunit -lrt

@@ -1,6 +1,6 @@
 """Runs test cases in several processes and reports the slowest.  SPDX-License-Identifier: Apache-2.0
 
-A case is a function; its name says what it shows.  A case marked @measures_time runs when no other case does."""
+A case is a function; its name says what it shows.  Cases marked @measures_time run last, when the processors are free."""
 import argparse
 import contextlib
 import io
@@ -26,9 +26,14 @@ class CaseTimeoutError(BaseException):
 
 
 def measures_time(case):
-    """Marks a case that measures time: it runs alone, after the others."""
+    """Marks a case that measures time: it runs after the others, beside a few of its kind."""
     case.measures_time = True
     return case
+
+
+def cpu_seconds():
+    """Of this process and of the programs that it has waited for."""
+    return sum(os.times()[:4])
 
 
 class Fixture:
@@ -50,7 +55,7 @@ class Fixture:
 def add_arguments(parser, jobs=None):
     parser.add_argument("-j", "--jobs", type=int, default=jobs or int(os.environ.get("CASE_JOBS", 2 * os.cpu_count())),
                         help="cases at the same time (CASE_JOBS; 2 for each processor, because most cases wait)")
-    parser.add_argument("--only", choices=("together", "alone"), help="those that may run at the same time, or the others")
+    parser.add_argument("--only", choices=("together", "alone"), help="the others, or those that measure time")
     parser.add_argument("-v", "--verbose", action="store_true", help="a line for each case, with its seconds")
     parser.add_argument("case", nargs="*", help="part of a name; without one, all cases run")
     return parser
@@ -73,8 +78,8 @@ def format_failure(error):
 
 
 def run_case(fixture, name, case):
-    """Runs one case; returns its result, its output and its seconds."""
-    began, output, world = time.monotonic(), io.StringIO(), None
+    """Runs one case; returns its result, its output, its seconds and those of processor time."""
+    began, cpu_before, output, world = time.monotonic(), cpu_seconds(), io.StringIO(), None
 
     def on_timeout(*_):
         raise CaseTimeoutError("the case has not ended after %d s" % CASE_SECONDS)
@@ -96,7 +101,7 @@ def run_case(fixture, name, case):
         error = fixture.check_errors()
     if error:
         verdict, details = "failed", details + error
-    return verdict, details, output.getvalue(), time.monotonic() - began
+    return verdict, details, output.getvalue(), time.monotonic() - began, cpu_seconds() - cpu_before
 
 
 def exit_on_sigterm(*_):
@@ -150,7 +155,7 @@ class Workers:
                 except EOFError:
                     process = self.all.pop(pipe)
                     process.join()
-                    result = ("failed", "the process of the case ended with code %s" % process.exitcode, "", 0.0)
+                    result = ("failed", "the process of the case ended with code %s" % process.exitcode, "", 0.0, 0.0)
                 yield number, result
         assert not todo, "every process of the cases has died"
 
@@ -179,27 +184,27 @@ def run(fixture, cases, args):
     counts, seconds = {"passed": 0, "failed": 0, "skipped": 0}, []
     if args.only:
         cases = [c for c in cases if getattr(c[1], "measures_time", False) == (args.only == "alone")]
-    parallel = [i for i, (_, f) in enumerate(cases) if not getattr(f, "measures_time", False)]
-    serial = [i for i in range(len(cases)) if i not in set(parallel)]
-    jobs = max(1, min(args.jobs, len(parallel)))
+    timed = [i for i, (_, f) in enumerate(cases) if getattr(f, "measures_time", False)]
+    others = [i for i in range(len(cases)) if i not in timed]
+    jobs = max(1, min(args.jobs, max(len(others), len(timed))))
     signal.signal(signal.SIGTERM, exit_on_sigterm)
     workers, began = Workers(fixture, cases, jobs), time.monotonic()
 
     def report_results(results):
-        for i, (verdict, details, output, took) in results:
+        for i, (verdict, details, output, took, cpu) in results:
             counts[verdict] += 1
             seconds.append((took, cases[i][0]))
             if verdict != "passed" or args.verbose:
-                print("%s%s: %s (%.1f s) %s" % (output, cases[i][0], verdict, took, details), flush=True)
+                print("%s%s: %s (%.1f s, %.1f s cpu) %s" % (output, cases[i][0], verdict, took, cpu, details), flush=True)
 
     def report_errors(found):
         for error in found:
             print(error)
             counts["failed"] += 1
     try:
-        report_results(workers.run(parallel))
-        report_errors(workers.stop(keep=1 if serial else 0))
-        report_results(workers.run(serial))
+        report_results(workers.run(others))
+        report_errors(workers.stop(keep=2 * os.cpu_count()))
+        report_results(workers.run(timed))
         report_errors(workers.stop())
     finally:
         workers.kill()
