@@ -13,7 +13,7 @@ line_of() { on "$1" 'bilrost-setup token' 2>/dev/null | grep '^bilrost-setup joi
 on h1 'mosquitto_pub -V 5 -t hosts/1 -m dear -r -q 1'
 
 # The data directory of h3 is a separate disk, which cannot be renamed.
-on h3 'systemctl stop bilrostd; rm -rf /var/lib/bilrost/*; mount -t tmpfs -o size=500m tmpfs /var/lib/bilrost
+on h3 'systemctl stop bilrostd; rm -rf /var/lib/bilrost/*; mkdir -p /var/lib/bilrost; mount -t tmpfs -o size=500m tmpfs /var/lib/bilrost
     chown bilrost:bilrost /var/lib/bilrost; chmod 750 /var/lib/bilrost; systemctl start bilrostd'
 check "h3: init by mistake" on h3 'bilrost-setup init'
 check "h3: leave undoes it" on h3 'bilrost-setup leave'
