@@ -124,7 +124,7 @@ struct broker_auth_request {
     struct broker_login_cache *login_cache; /* NULL: none */
     /* where the caller keeps the files, which a reload may replace during the login; NULL: nowhere */
     struct broker_auth_files *const *latest_files;
-    struct broker_http_cache *http_cache;   /* of this loop; for BROKER_AUTH_HTTP */
+    struct broker_http_cache *http_cache; /* of this loop; for BROKER_AUTH_HTTP */
     void (*done)(struct broker_auth_request *req, enum broker_auth_outcome outcome);
     /* of enhanced authentication; p == NULL: none. With a method, user and password are ignored. */
     struct str method;
@@ -154,8 +154,8 @@ struct broker_auth_request {
     bool is_unknown_user;           /* hash is of another user */
     bool is_hashing;                /* the password is at the workers */
     _Atomic bool is_abandoned;
-    int result;                              /* of net_password_check */
-    struct net_timer wait_timer;             /* until the users of the cluster are up to date */
+    int result;                  /* of net_password_check */
+    struct net_timer wait_timer; /* until the users of the cluster are up to date */
     usec_t wait_until;
     bool is_waiting;
     struct broker_plugin_request plugin;

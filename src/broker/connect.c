@@ -49,8 +49,8 @@ struct broker_connect_state {
     struct net_timer wait_timer; /* for throttle.h */
     struct net_timer hash_timer; /* while the password waits for a worker thread */
     usec_t auth_began_at;
-    usec_t claimed_at;           /* when the claim began */
-    bool was_closed;             /* the client had closed the connection by then */
+    usec_t claimed_at; /* when the claim began */
+    bool was_closed;   /* the client had closed the connection by then */
     char assigned_id[40];
     char address[NET_ADDRESS_TEXT];
 };

@@ -17,9 +17,9 @@
 
 #define SLOTS 16384u /* an answer can displace another one */
 #define CACHE_BYTES_MAX ((size_t)16 << 20)
-#define ANSWER_BYTES_MAX 4096    /* of one answer */
+#define ANSWER_BYTES_MAX 4096                    /* of one answer */
 #define LOGIN_ANSWER_BYTES_MAX ((size_t)1 << 20) /* it may have thousands of rules */
-#define LOG_USEC (10 * USEC_SEC) /* least interval of log lines about failures */
+#define LOG_USEC (10 * USEC_SEC)                 /* least interval of log lines about failures */
 
 enum result { ALLOWED, DENIED, CACHED, UNREACHABLE, TIMEOUT, TLS, BAD_ANSWER, BUSY, RESULTS };
 
@@ -41,8 +41,8 @@ struct broker_http {
     const struct log *log;
     uint64_t secret[4];
     _Atomic uint64_t count[RESULTS];
-    _Atomic usec_t logged_at; /* the last log line about a failure; 0: none */
-    _Atomic usec_t warned_at; /* the same for a part of an answer that is not understood */
+    _Atomic usec_t logged_at;       /* the last log line about a failure; 0: none */
+    _Atomic usec_t warned_at;       /* the same for a part of an answer that is not understood */
     _Atomic bool is_failure_logged; /* and its end is not */
     _Atomic uint64_t reload_count;
     _Atomic unsigned failure; /* the last result, if it was a failure; 0: the service works */

@@ -29,7 +29,7 @@ struct import {
     const char *file;
     unsigned line;
     bool is_check_only; /* the node checks the lines and changes nothing */
-    uint8_t *sender;  /* by line number: a hash that selects the sending process */
+    uint8_t *sender;    /* by line number: a hash that selects the sending process */
     size_t sender_cap;
     unsigned sender_count, sender_index;
     _Atomic bool *has_failed; /* shared by the senders */

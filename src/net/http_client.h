@@ -35,10 +35,10 @@ struct net_http_client_request {
     struct str url;           /* http or https, encoded */
     const char *content_type; /* static; NULL: GET without a body */
     struct str body;
-    struct str headers;      /* additional headers "NAME: VALUE", each ending with a NUL */
-    struct str ca_file;      /* PEM; empty: the CA certificates of the system */
-    struct str cert_file;    /* of this client, PEM; empty: none */
-    struct str key_file;     /* empty: cert_file has the key too */
+    struct str headers;   /* additional headers "NAME: VALUE", each ending with a NUL */
+    struct str ca_file;   /* PEM; empty: the CA certificates of the system */
+    struct str cert_file; /* of this client, PEM; empty: none */
+    struct str key_file;  /* empty: cert_file has the key too */
     usec_t timeout_usec;
     size_t answer_bytes_max; /* 0: 64 KiB */
     /* Waits behind all other requests, and gets E_BUSY if its answer is not expected in time. */
@@ -61,7 +61,7 @@ struct net_http_client_job {
     struct buf body, headers;
     size_t answer_bytes_max;
     usec_t timeout_usec, since; /* since: the push, and then the start */
-    void *easy, *header; /* CURL and struct curl_slist, while the request runs */
+    void *easy, *header;        /* CURL and struct curl_slist, while the request runs */
 };
 void net_http_client_job_deinit(struct net_http_client_job *job);
 

@@ -2,11 +2,9 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * node_conf_read_file reads the output of node_conf_dump back to the same values.  The output never
- * contains the content of referenced files (keys, tokens, passwords), and it hides the secrets in
- * URLs, which therefore do not read back. */
+ * contains the content of referenced files (keys, tokens, passwords). */
 #include <stdio.h>
 
-#include "base/redact.h"
 #include "node/conf_priv.h"
 
 static void indent(size_t depth, struct buf *out)
@@ -81,10 +79,7 @@ static void put_key(const struct node_key *k, const void *base, size_t depth, st
 {
     indent(depth, out);
     buf_printf(out, "%.*s = ", STR_ARG(last_part(k->path)));
-    struct buf value = {0};
-    node_key_format(k, base, &value);
-    redact_urls_put(out, buf_str(&value));
-    buf_deinit(&value);
+    node_key_format(k, base, out);
     buf_put_str(out, STR(";\n"));
 }
 

@@ -81,10 +81,10 @@ struct node {
     usec_t status_reported_at;
     uint64_t memory_limit;                           /* memory limit of the service; 0: none */
     /* warning.c; lines of text */
-    struct buf warnings;          /* about certificates, followed by value_warnings */
-    struct buf reload_warning;    /* why the last reload was refused; empty: it was not */
-    struct buf value_warnings;    /* about configured values */
-    struct buf restart_warnings;  /* keys whose new value takes effect only with a restart */
+    struct buf warnings;             /* about certificates, followed by value_warnings */
+    struct buf reload_warning;       /* why the last reload was refused; empty: it was not */
+    struct buf value_warnings;       /* about configured values */
+    struct buf restart_warnings;     /* keys whose new value takes effect only with a restart */
     struct buf certificate_schedule; /* present and future warnings about certificates */
     struct buf expiry_metrics;       /* when certificates and revocation lists expire */
     usec_t warned_at;

@@ -358,6 +358,14 @@ int net_worker_push(struct net_worker *w, struct net_loop *here, struct net_work
     return 0;
 }
 
+int net_worker_push_low_priority(struct net_worker *w, struct net_loop *here,
+                                 struct net_worker_job *job,
+                                 void (*work)(struct net_worker_job *job),
+                                 void (*done)(struct net_worker_job *job))
+{
+    return net_worker_push(w, here, job, work, done);
+}
+
 /* The process ends: waiting work is cancelled immediately, and new work is refused. */
 static void sim_worker_cancel(struct net_worker *w)
 {

@@ -406,6 +406,12 @@ bool net_stream_identity(struct net_stream *s, struct net_stream_identity *out)
     return false;
 }
 
+bool net_stream_has_unread(const struct net_stream *s)
+{
+    (void)s;
+    return true; /* only passwords depend on it, and simulated clients have none */
+}
+
 usec_t net_stream_input_at(const struct net_stream *s)
 {
     (void)s;

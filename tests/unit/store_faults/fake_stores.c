@@ -415,6 +415,16 @@ void stores_hold_after(struct stores_client *c, usec_t time)
     (void)c, (void)time;
 }
 
+/* For $SYS. */
+void stores_tenant_usage_read(struct stores_client *c, const struct str *tenant, size_t count,
+                              stores_tenant_usage_cb *cb, void *arg)
+{
+    struct stores_tenant_usage *none = mem_new(count * sizeof *none);
+    (void)c, (void)tenant;
+    cb(arg, none);
+    mem_free(none);
+}
+
 void stores_insert(struct stores_client *c, struct str tenant, const struct codec_msg *msg,
                    const struct stores_origin *from, const struct stores_receiver *r, size_t count,
                    stores_inserted_cb *cb, void *arg)
