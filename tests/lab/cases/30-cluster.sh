@@ -1,6 +1,6 @@
 #!/bin/bash
 # three hosts become a cluster with the commands of QUICKSTART; clients on different hosts exchange messages
-for h in h1 h2 h3; do on $h 'systemctl is-active -q bilrostd && DEBIAN_FRONTEND=noninteractive apt-get -y -qq purge bilrost </dev/null; rm -rf /var/lib/bilrost /etc/bilrost' >/dev/null 2>&1; done
+for h in h1 h2 h3; do on $h 'dpkg -s bilrost && DEBIAN_FRONTEND=noninteractive apt-get -y -qq purge bilrost </dev/null; rm -rf /var/lib/bilrost /etc/bilrost' >/dev/null 2>&1; done
 began=$SECONDS
 declare -A installer
 for h in h1 h2 h3; do
