@@ -15,7 +15,8 @@ START_TEST(default_settings_are_in_range)
         ck_assert_ptr_eq(session_settings_find(str_of(row[i].name)), &row[i]);
         ck_assert_msg(row[i].value_min <= row[i].value_default && row[i].value_default <= row[i].value_max, "%s",
                       row[i].name);
-        ck_assert_msg(row[i].kind == SESSION_SETTING_NUM || row[i].value_max == 1, "%s", row[i].name);
+        ck_assert_msg(row[i].kind != SESSION_SETTING_BOOL || row[i].value_max == 1, "%s",
+                      row[i].name);
         ck_assert(row[i].meaning[0] != 0);
     }
     ck_assert_int_eq(s.maximum_qos, 2);

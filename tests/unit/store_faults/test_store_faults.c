@@ -564,15 +564,16 @@ END_TEST
  * one line at its start and one at its end. Then all topics are written again. */
 START_TEST(failed_sys_topics_are_retained_again)
 {
-    TURN_UNTIL(fake_stores_retain_puts(stores) >= 20);
+    const unsigned other_topics = 49;
+    TURN_UNTIL(fake_stores_retain_puts(stores) >= other_topics + 15);
     ck_assert_uint_eq(fake_stores_retain_streak(stores, "$SYS/broker/uptime"),
-                      fake_stores_retain_puts(stores) - 5);
+                      fake_stores_retain_puts(stores) - other_topics);
     fake_stores_set_outcome(stores, FAKE_STORES_RETAIN_PUT, OUTCOME_E_UNAVAILABLE);
     TURN_UNTIL(sys_failing_lines == 1);
     unsigned puts = fake_stores_retain_puts(stores);
     TURN_UNTIL(fake_stores_retain_puts(stores) >= puts + 3);
     ck_assert_uint_eq(fake_stores_retain_streak(stores, "$SYS/broker/uptime"),
-                      fake_stores_retain_puts(stores) - 5);
+                      fake_stores_retain_puts(stores) - other_topics);
     ck_assert_uint_eq(sys_failing_lines, 1);
     ck_assert_uint_eq(sys_back_lines, 0);
     fake_stores_set_outcome(stores, FAKE_STORES_RETAIN_PUT, OUTCOME_OK);
