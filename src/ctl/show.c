@@ -103,10 +103,10 @@ static void show_members(const struct codec_json *j, struct buf *out)
                                             : ", which has not joined yet");
     if (codec_json_count(nodes) == 0)
         return;
-    ctl_table_begin(&t, "NODE|ID|ADDRESS|STATE|SINCE|ROUND TRIP|RELEASE|PROTOCOL|API|WHY");
+    /* Scripts read the first three columns by their position. */
+    ctl_table_begin(&t, "ID|ADDRESS|STATE|NODE|SINCE|ROUND TRIP|RELEASE|PROTOCOL|API|WHY");
     for (size_t i = 0; i < codec_json_count(nodes); i++) {
         const struct codec_json *n = codec_json_at(nodes, i);
-        ctl_table_put(&t, ctl_node_name(text_of(n, "id")));
         ctl_table_put(&t, text_of(n, "id"));
         put_host_port(&t, n);
         ctl_table_printf(&t, "%.*s%s%s%s%s", STR_ARG(text_of(n, "state")),
@@ -114,6 +114,7 @@ static void show_members(const struct codec_json *j, struct buf *out)
                          codec_json_bool(GET(n, "draining")) ? ", draining" : "",
                          codec_json_bool(GET(n, "degraded")) ? ", degraded" : "",
                          codec_json_bool(GET(n, "storageFailed")) ? ", disk failed" : "");
+        ctl_table_put(&t, ctl_node_name(text_of(n, "id")));
         ctl_table_put(&t, ctl_format_duration(codec_json_u64(GET(n, "sinceSeconds")), span));
         if (codec_json_u64(GET(n, "rttMicroseconds")))
             ctl_table_printf(&t, "%.1f ms", codec_json_number(GET(n, "rttMicroseconds")) / 1000);

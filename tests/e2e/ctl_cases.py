@@ -1,6 +1,7 @@
 """bilrostctl: every command with real nodes, and its error messages.  SPDX-License-Identifier: Apache-2.0"""
 import json
 import os
+import re
 import shutil
 import socket
 import subprocess
@@ -276,7 +277,8 @@ def test_ctl_with_a_cluster(w):
         assert ": 3 of 3 nodes are ready" in out and "0 under-replicated, 0 without quorum" in out, out
     retry(assert_healthy)
     members = json.loads(checked_output(ctl(w, nodes[0], "cluster", "--json")))["nodes"]
-    assert [line.split()[:2] for line in checked_output(ctl(w, nodes[1], "cluster")).splitlines()[3:]] == [[m["name"], m["id"]] for m in members]
+    rows = [re.split(" {2,}", line) for line in checked_output(ctl(w, nodes[1], "cluster")).splitlines()[3:]]
+    assert [(row[0], row[3]) for row in rows] == [(m["id"], m["name"]) for m in members]
     assert "not protected" in checked_output(ctl(w, nodes[0], "cluster", "keyring"))
     # the beginning of an id identifies a node, as the status shows it
     brief = members[1]["id"][:8]
