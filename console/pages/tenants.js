@@ -3,7 +3,7 @@ import {api} from '../api.js';
 import {failures} from '../client.js';
 import {name} from '../text.js';
 import {titleBar} from '../title.js';
-import {badge, bytes, card, el, facts, fill, number, rate, table} from '../ui.js';
+import {bytes, card, el, facts, fill, number, rate, table} from '../ui.js';
 
 export const title = 'Tenants';
 
