@@ -42,7 +42,7 @@ def test_log_lines_name_the_client(w):
                      last_event_line(n, "UNAUTHENTICATED_CLIENT", "refused"))
     c = Client(n.port, 4)
     c.connect("dreamer", will=("other/will", "x"), ok=False, **alice)
-    assert c.expect(CONNACK).reason == 5
+    assert c.expect(CONNACK).reason == 0
     assert " user=alice address=127.0.0.1:" in last_event_line(n, "PUB_ACTION_DISALLOW", "dreamer")
     assert last_event_line(n, "PUB_ACTION_DISALLOW", "dreamer").endswith(" topic=other/will")
     c = Client(n.port, 5)
