@@ -65,12 +65,12 @@ def test_client_is_found_and_disconnected(w):
 
 def test_search_for_clients_of_a_user(w):
     """Also a disconnected one."""
-    live = client(w, "thermometer-1", user="oda", password="oda-secret")
-    client(w, "thermometer-2", 2, user="oda", password="oda-secret", clean=False, p=[(0x11, 3600)]).disconnect()
+    live = client(w, "thermometer-1", user="lab", password="lab-secret")
+    client(w, "thermometer-2", 2, user="lab", password="lab-secret", clean=False, p=[(0x11, 3600)]).disconnect()
     w.sign_in("rita", route="#/clients")
-    w.type("input[type=search]", "oda")
+    w.type("input[type=search]", "lab")
     w.until(lambda: rows(w) == ["thermometer-1", "thermometer-2"])
-    w.until(lambda: w.js("return [...document.querySelectorAll('tbody td:nth-child(3)')].map((d) => d.innerText)") == ["oda", "oda"])
+    w.until(lambda: w.js("return [...document.querySelectorAll('tbody td:nth-child(3)')].map((d) => d.innerText)") == ["lab", "lab"])
     live.disconnect()
 
 

@@ -101,14 +101,13 @@ def test_page_is_reloaded_after_a_network_error(w):
     w.wait("input[type=search]")
 
 
-def test_nodes_are_named_by_address(w):
-    """Nodes with the same address, as in this test, are named by the beginning of their identifier."""
+def test_nodes_are_named_by_host(w):
+    """A node that is not a member is named by the beginning of its identifier."""
     w.sign_in()
     names = w.driver.execute_async_script("""
         const done = arguments[arguments.length - 1];
         import('/console/ui.js').then((ui) => {
-            ui.learnMembers([{id: 'aaaaaaaa-1', address: '10.0.0.1'}, {id: 'bbbbbbbb-2', address: '10.0.0.2'},
-                             {id: 'cccccccc-3', address: '10.0.0.2'}]);
-            done(['aaaaaaaa-1', 'bbbbbbbb-2', 'cccccccc-3', 'dddddddd-4'].map(ui.nodeText));
+            ui.learnMembers([{id: 'aaaaaaaa-1', name: 'north'}, {id: 'bbbbbbbb-2', name: 'south/bbbbbbbb'}]);
+            done(['aaaaaaaa-1', 'bbbbbbbb-2', 'dddddddd-4'].map(ui.nodeText));
         }, (e) => done(String(e)));""")
-    assert names == ["10.0.0.1", "bbbbbbbb", "cccccccc", "dddddddd"], names
+    assert names == ["north", "south/bbbbbbbb", "dddddddd"], names

@@ -69,6 +69,7 @@ class Cluster:
     def start(self):
         self.run("up", "-n", str(self.count))
         self.wait_healthy()
+        self.ctl("user", "add", "lab", stdin="lab-secret\n")  # operators have no MQTT rights
         for name, role in OPERATORS.items():
             self.ctl("user", "add", name, stdin=name + "-secret\n")
             self.ctl("user", "operator", name, role)

@@ -65,7 +65,7 @@ def test_nodes_have_names_and_alarms_a_history(w):
     members = json.loads(ctl(w, nodes[0], "--json", "cluster")[1])["nodes"]
     names = ["%s/%s" % (socket.gethostname(), m["id"][:8]) for m in sorted(members, key=lambda m: m["port"])]
     for n, command in zip(nodes, ("status", "cluster", "top")):
-        retry(lambda n=n, command=command: assert_equal(re.findall(r"^\S+/[0-9a-f]{8}\b", ctl(w, n, command)[1], re.M), names))
+        retry(lambda n=n, command=command: assert_equal(re.findall(r"(?:^|ready +)(\S+/[0-9a-f]{8})\b", ctl(w, n, command)[1], re.M), names))
     assert ctl(w, nodes[0], "drain", socket.gethostname())[0] == 1  # all three have this host name
     assert ctl(w, nodes[0], "drain", names[1])[:2] == (0, "OK\n")
 
