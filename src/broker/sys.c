@@ -6,7 +6,7 @@
  *
  * 1. A cluster is one broker. Each node publishes its counts in its row "sys" of CLUSTER_SPACE_NODE
  *    when they change. One node, the first ready one in the order of node identifiers, publishes
- *    the sums.
+ *    the sums. All nodes count at the same moments, and the sums follow when the rows have arrived.
  * 2. Only changed values are published, so that an idle cluster writes nothing but its uptime.
  * 3. Loads are sums of the loads of the nodes, so a node that stops or starts causes no jump.
  *
@@ -86,7 +86,7 @@ struct sys_query {
 struct broker_sys {
     struct broker *broker;
     struct broker_tenant *tenant;
-    struct net_timer timer;
+    struct net_timer timer, sum_timer;
     usec_t interval;
     struct sys_query *query; /* NULL: none is in progress */
     struct sys_stats local;  /* of this node, at sampled_at */
@@ -299,25 +299,19 @@ static void publish_stats(struct broker_sys *s, const struct sys_stats *stats)
                   /*is_load=*/false);
 }
 
-/* Callback of the stores with their part of the numbers. */
-static void on_usage(void *arg, const struct stores_tenant_usage *usage)
+static const struct cluster_view *view_of(const struct broker_sys *s)
 {
-    struct sys_query query = *(struct sys_query *)arg;
-    struct broker_sys *s = query.sys;
-    uint64_t value[NUMBER_COUNT] = {0};
-    mem_free(arg);
-    if (!s)
-        return;
-    s->query = NULL;
-    const struct cluster_view *cluster_view =
-        s->broker->conf.cluster_view ? s->broker->conf.cluster_view[0] : NULL;
-    numbers_read(s, usage, query.tenant_count, value);
-    sample(s, value, net_loop_now(s->broker->loop[0].net));
+    return s->broker->conf.cluster_view ? s->broker->conf.cluster_view[0] : NULL;
+}
+
+static void on_sum_timer(void *arg, usec_t now)
+{
+    struct broker_sys *s = arg;
+    const struct cluster_view *cluster_view = view_of(s);
     struct sys_stats sum = s->local;
-    if (cluster_view) {
-        stats_gossip(s);
+    (void)now;
+    if (cluster_view)
         stats_add_other_nodes(cluster_view, &sum);
-    }
     uint64_t connected = sum.number[CONNECTED].value;
     s->clients_max = connected > s->clients_max ? connected : s->clients_max;
     sum.number[CLIENTS].value = connected + sum.number[DISCONNECTED].value;
@@ -328,11 +322,41 @@ static void on_usage(void *arg, const struct stores_tenant_usage *usage)
         s->is_publishing = false;
 }
 
+/* Callback of the stores with their part of the numbers. */
+static void on_usage(void *arg, const struct stores_tenant_usage *usage)
+{
+    struct sys_query query = *(struct sys_query *)arg;
+    struct broker_sys *s = query.sys;
+    uint64_t value[NUMBER_COUNT] = {0};
+    mem_free(arg);
+    if (!s)
+        return;
+    struct net_loop *net = s->broker->loop[0].net;
+    s->query = NULL;
+    numbers_read(s, usage, query.tenant_count, value);
+    sample(s, value, net_loop_now(net));
+    if (!view_of(s)) {
+        on_sum_timer(s, net_loop_now(net));
+        return;
+    }
+    stats_gossip(s);
+    net_timer_set(net, &s->sum_timer, usec_add(net_loop_now(net), s->interval / 8));
+}
+
+/* In a cluster, the next multiple of the interval on the common clock that is not too near. */
+static usec_t time_to_next_count(const struct broker_sys *s)
+{
+    if (!view_of(s))
+        return s->interval;
+    usec_t wait = s->interval - net_loop_time(s->broker->loop[0].net) % s->interval;
+    return wait < s->interval / 4 ? wait + s->interval : wait;
+}
+
 static void on_timer(void *arg, usec_t now)
 {
     struct broker_sys *s = arg;
     size_t count = 0;
-    net_timer_set(s->broker->loop[0].net, &s->timer, now + s->interval);
+    net_timer_set(s->broker->loop[0].net, &s->timer, now + time_to_next_count(s));
     if (s->query)
         return;
     while (broker_tenant_at(s->broker, count))
@@ -355,6 +379,7 @@ struct broker_sys *broker_sys_new(struct broker *b, struct broker_tenant *tenant
     s->local.began = time_seconds(s);
     s->sampled_at = net_loop_now(b->loop[0].net);
     net_timer_init(&s->timer, on_timer, s);
+    net_timer_init(&s->sum_timer, on_sum_timer, s);
     net_timer_set(b->loop[0].net, &s->timer, usec_add(net_loop_now(b->loop[0].net), interval));
     return s;
 }
@@ -364,6 +389,7 @@ struct broker_sys *broker_sys_free(struct broker_sys *s)
     if (!s)
         return NULL;
     net_timer_del(s->broker->loop[0].net, &s->timer);
+    net_timer_del(s->broker->loop[0].net, &s->sum_timer);
     if (s->query)
         s->query->sys = NULL;
     buf_deinit(&s->row);
