@@ -330,8 +330,10 @@ static void config_alarms(struct status *s, const struct codec_json *facts, cons
         snprintf(what, sizeof what, "node %s: %.*s", id,
                  STR_ARG(codec_json_text(codec_json_at(all, i))));
         add_alarm(s, strstr(what, " expired on ") ? "critical" : "warning", what,
-                  "correct the configuration there, then run bilrostd --test-config && systemctl "
-                  "reload bilrostd");
+                  strstr(what, " with the next restart")
+                      ? "run systemctl restart bilrostd there"
+                      : "correct the configuration there, then run bilrostd --test-config && "
+                        "systemctl reload bilrostd");
     }
 }
 

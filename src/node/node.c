@@ -298,9 +298,11 @@ int node_reload(struct node *n, struct node_conf *conf, struct buf *report)
     n->auth = auth;
     node_jwks_configure(n, conf);
     node_tenants_put(n, conf);
-    n->restart_warnings.n = 0;
-    node_conf_apply_reloadable(n->conf, conf, &n->restart_warnings);
-    buf_put_str(report, buf_str(&n->restart_warnings));
+    struct buf pending = {0};
+    node_conf_apply_reloadable(n->conf, conf, &pending);
+    node_restart_warnings_save(n, buf_str(&pending));
+    buf_put_str(report, buf_str(&pending));
+    buf_deinit(&pending);
     apply_limits(n);
     node_disk_budget_apply(n);
     node_conf_free(conf);

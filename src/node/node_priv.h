@@ -127,6 +127,8 @@ bool node_format_is_pending(const struct node *n, usec_t now);
 void node_warnings_update(struct node *n, const struct node_conf *c);
 /* After a refused reload, the first line of `report` is a warning until the next reload. */
 void node_reload_result_save(struct node *n, bool is_refused, struct str report);
+/* pending: a line for each changed key that needs a restart. */
+void node_restart_warnings_save(struct node *n, struct str pending);
 /* Appends when each certificate expires, as metrics. */
 void node_certificates_metrics_put(const struct node *n, struct buf *out);
 void node_warnings_put(const struct node *n, struct buf *out);

@@ -234,6 +234,16 @@ void node_reload_result_save(struct node *n, bool is_refused, struct str report)
             STR_ARG(first));
 }
 
+/* A member knows the other nodes, so new seeds are no reason for a restart. bilrost-setup sync
+ * changes them regularly. */
+void node_restart_warnings_save(struct node *n, struct str pending)
+{
+    n->restart_warnings.n = 0;
+    for (struct str line; str_next(&pending, '\n', &line);)
+        if (line.n > 0 && !str_has_prefix(line, STR("clusterConfig.seedEndpoints ")))
+            buf_printf(&n->restart_warnings, "%.*s\n", STR_ARG(line));
+}
+
 void node_warnings_put(const struct node *n, struct buf *out)
 {
     buf_put_str(out, buf_str(&n->reload_warning));

@@ -217,7 +217,8 @@ def test_reload_that_cannot_bind_changes_nothing(w):
     d = Device()
     assert d.login(port) == "full" and d.shown() == read(new.crt)
     client_on_socket(socket.create_connection(("127.0.0.2", moved), 60)).connect()
-    n.edit('"1m"', "10")
+    assert "run systemctl restart bilrostd there" in api_request(api, "GET", "/status", "x" * 32)[1]
+    n.edit('"1m"', '10; clusterConfig: { seedEndpoints = "127.0.0.1:%d"; }' % free_port())  # new seeds need no restart
     n.reload()
     assert "next restart" not in api_request(api, "GET", "/status", "x" * 32)[1]
 
