@@ -157,8 +157,9 @@ take_over_addresses() {
     rm -rf "$stage_dir" # the command has its own transaction and lock
     trap - EXIT
     exec 9>&-
+    [ -n "$root" ] || touch /run/bilrost-joined # for keepalived-hook
     if said=$("$self" address "${option[@]}" "${place[@]}" 2>&1); then
-        say "This host helps to keep the virtual addresses ${wanted//,/, }, as long as it has a listener for them."
+        say "This host helps to keep the virtual addresses ${wanted//,/, }, as long as it has a listener for them.  It begins in 90 s."
     else
         say "Missing: the virtual addresses of the cluster (${said##*bilrost-setup: }).  Correct that, then run:"
         say "  bilrost-setup address ${option[*]}"

@@ -47,7 +47,7 @@ check "join takes over the virtual address" on h3 "grep $vip /etc/bilrost/keepal
 check "status names the node without a listener" soon 60 status_has h1 "node h3 has no listener for the virtual address $vip"
 for h in h1 h2; do on $h 'systemctl stop bilrost-address'; done
 check "no node takes the address" soon 60 status_has h2 "no node has the virtual address"
-sleep 5
+soon 100 on h3 'test -z "$(find /run/bilrost-joined -newermt "95 seconds ago")"' # until then, it takes no address anyway
 check "h3 does not take it without a listener" not has_vip h3
 on h2 'cp /etc/bilrost/tls/server.pem /etc/bilrost/tls/server.key /lab'
 check "h3: the command that join printed" on h3 "cd /lab && $(grep '^  bilrost-setup expose' "$work/joined")"
