@@ -45,9 +45,11 @@ check "h3 joins" wait $joining
 check "join prints the missing listener" grep '^  tls \*:8883 mqtts' "$work/joined"
 check "join takes over the virtual address" on h3 "grep $vip /etc/bilrost/keepalived.conf && systemctl is-active bilrost-address"
 check "status names the node without a listener" soon 60 status_has h1 "node h3 has no listener for the virtual address $vip"
+soon 100 on h3 'test -z "$(find /run/bilrost-joined -newermt "95 seconds ago")"' # until then, it takes no address anyway
+for h in h1 h2; do check "$h knows h3 by then" on $h 'grep 10.77.0.13 /etc/bilrost/keepalived.conf'; done
 for h in h1 h2; do on $h 'systemctl stop bilrost-address'; done
 check "no node takes the address" soon 60 status_has h2 "no node has the virtual address"
-soon 100 on h3 'test -z "$(find /run/bilrost-joined -newermt "95 seconds ago")"' # until then, it takes no address anyway
+sleep 5
 check "h3 does not take it without a listener" not has_vip h3
 on h2 'cp /etc/bilrost/tls/server.pem /etc/bilrost/tls/server.key /lab'
 check "h3: the command that join printed" on h3 "cd /lab && $(grep '^  bilrost-setup expose' "$work/joined")"
