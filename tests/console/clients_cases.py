@@ -131,14 +131,14 @@ def test_queue_is_found_shown_and_purged(w):
 
 
 def test_queue_of_a_shared_subscription(w):
-    group = "$share/crew/work/#"
+    group = "$share/crew/jobs/#"
     stored(w, "member", group).disconnect()
     c = client(w, "sender", 2)
     for i in range(3):
-        c.publish("work/%d" % i, "job", 1)
+        c.publish("jobs/%d" % i, "job", 1)
     w.sign_in("ann", route="#/clients?sort=backlog&search=crew")
     w.click("td a", group)
-    w.wait_text("work/2", ".queued")
+    w.wait_text("jobs/2", ".queued")
     w.wait_text("Connected members\n0")
     w.picture("queue-shared")
     w.click(".queued button", "Purge the queue…")

@@ -55,6 +55,14 @@ class Sessions:
         self.read_count[name] = len(sent)
 
 
+def kill_and_unmount(w, mounts):
+    for n in w.nodes:
+        if n.process:
+            n.kill()
+    for m in mounts:
+        subprocess.run(["umount", m], capture_output=True, check=False)
+
+
 def data_of(n):
     return os.path.join(n.dir, "data")
 
@@ -185,11 +193,7 @@ def test_leader_with_a_full_disk_is_replaced_in_time(w):
         r = json.loads(out[out.index("{"):])
         assert r["ok"] and r["refused"] == 0 and r["lost"] == 0, r
     finally:
-        for n in w.nodes:
-            if n.process:
-                n.kill()
-        for m in mounts:
-            subprocess.run(["umount", m], capture_output=True, check=False)
+        kill_and_unmount(w, mounts)
 
 
 def test_single_node_with_a_full_disk_refuses_writes(w):
@@ -297,11 +301,7 @@ def restart_on_a_full_disk(w, count):
         retry(lambda: assert_read(n, "after"), within=RECOVERY_TIMEOUT)
         retry(lambda: assert_equal(api_request(ports[-1], "GET", "/readyz")[0], 200), within=RECOVERY_TIMEOUT)
     finally:
-        for n in w.nodes:
-            if n.process:
-                n.kill()
-        for m in mounts:
-            subprocess.run(["umount", m], capture_output=True, check=False)
+        kill_and_unmount(w, mounts)
 
 
 def test_single_node_starts_on_a_full_disk(w):
