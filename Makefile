@@ -131,9 +131,9 @@ FORCE:
 .PHONY: bench-versions bench-burst bench-log bench-kv bench-idle bench-idle-cluster chaos spread scale torture lab install install-daemon install-tools install-dev install-doc install-sbom dist deb rpm bench-peers all tests unit-programs tsan-programs sims tsan libs help clean check check-rules check-headers unit golden sim sim-long canaries release-check fuzz fuzz-million fuzz-replay fmt tidy bench install FORCE
 libs: $(LIBS)
 tests: $(UNITS) $(GOLDEN) $(SIMS) $(FUZZ:%=$(B)/fuzz/%.replay) ## build every test program
-RUN     = scripts/run-tests -j $(CORES)
+RUN     = scripts/ci/run-tests -j $(CORES)
 unit: $(UNITS) ## run the unit tests
-	@$(RUN) $^ scripts/check-conformance
+	@$(RUN) $^ scripts/ci/check-conformance
 golden: $(GOLDEN) ## run the golden tests (REWRITE=1 updates them: read the diff)
 	@$(RUN) $^
 fuzz-replay: $(FUZZ:%=$(B)/fuzz/%.replay) ## run every decoder over its corpus and mutations of it
@@ -148,18 +148,18 @@ million-%: build/libfuzzer/%
 	@mkdir -p build/corpus/$* tests/fuzz/corpus/$*
 	$< -runs=1000000 -artifact_prefix=build/corpus/$*. -timeout=10 -rss_limit_mb=2048 -print_final_stats=1 build/corpus/$* tests/fuzz/corpus/$*
 sim: $(SIMS) ## some seeds of each simulator
-	@scripts/run-sim short $^
+	@scripts/ci/run-sim short $^
 sims: $(SIMS)
 # Long searches use their own build for this processor. It takes two minutes and simulates a fifth more.
 sim-long: ## many seeds of each simulator (NODE_SEEDS=N, SEEDS=N, HOURS=N)
 	@$(MAKE) -s B=$(B)/fast OPT='-O3 -march=native -flto=auto' sims
-	@scripts/run-sim long $(SIMS:$(B)/%=$(B)/fast/%)
+	@scripts/ci/run-sim long $(SIMS:$(B)/%=$(B)/fast/%)
 release-check: all ## before a release, some hours: long searches, all of it under sanitizers, all canaries, the lab
-	@TEST_TIMEOUT=28800 scripts/run-tests "$(MAKE) -s sim-long" "scripts/check-canaries" \
+	@TEST_TIMEOUT=28800 scripts/ci/run-tests "$(MAKE) -s sim-long" "scripts/ci/check-canaries" \
 	  "$(MAKE) -s SAN=address,undefined check" "scripts/torture 100" "tests/e2e/chaos --minutes 60" \
 	  "tests/e2e/run test_scale_to_five test_lost_node test_old_data" tests/lab/run "$(MAKE) -s fuzz-million"
 canaries: all ## inject each fault of tests/sim/canaries into a copy of the sources: the simulators must find it
-	@scripts/check-canaries
+	@scripts/ci/check-canaries
 unit-programs: $(UNITS) $(GOLDEN) $(FUZZ:%=$(B)/fuzz/%.replay)
 # Modules with threads, whose unit tests also run under ThreadSanitizer (make SAN=thread tsan); their deadlines: tests/lib/slow.h.
 THREADED := $(filter net engine accounts cluster directory kv dist stores broker store_faults,$(notdir $(UNITS:.test=)))
@@ -167,10 +167,10 @@ tsan-programs: $(THREADED:%=$(B)/unit/%.test)
 tsan: $(THREADED:%=$(B)/unit/%.test) ## the unit tests of the modules with threads
 	@$(if $^,$(RUN) $^)
 check: tests all ## unit, golden, fuzz corpora and simulators; add SAN=address,undefined or SAN=thread
-	@$(RUN) $(SIMS:%="scripts/run-sim short %") $(UNITS) $(GOLDEN) $(FUZZ:%=$(B)/fuzz/%.replay) scripts/check-conformance
+	@$(RUN) $(SIMS:%="scripts/ci/run-sim short %") $(UNITS) $(GOLDEN) $(FUZZ:%=$(B)/fuzz/%.replay) scripts/ci/check-conformance
 check-rules: ## layers, includes, names, pure modules, sizes
 	@$(MAKE) -s --no-print-directory $(if $(findstring -j,$(MAKEFLAGS)),,-j$(CORES)) libs check-headers
-	@scripts/check-rules
+	@scripts/ci/check-rules
 check-headers: $(MODULES:%=build/include/%/.made) ## every header compiles alone
 	@printf '%s\n' $(patsubst src/%,%,$(wildcard src/*/*.h)) | TRY='$(CC) $(filter-out -MMD -MP -Werror,$(CFLAGS)) -Werror' \
 	  xargs -P$(CORES) -n1 sh -c 'echo "#include \"$$0\"" | $$TRY -Ibuild/include/$${0%%/*} -fsyntax-only -xc - || exit 255'
@@ -179,23 +179,23 @@ bench-log: $(B)/bench/log ## the Raft log: proposals per fdatasync, latency, ope
 bench-kv: $(B)/bench/kv ## whole kv nodes: proposals per fdatasync, latency, ranges, idle, failover, split, snapshot, recovery
 	$<
 bench-idle: all ## memory and processor time of 20000 idle connections
-	@scripts/bench-idle
+	@scripts/bench/idle
 .PHONY: bench-logins
 bench-logins: all $(B)/bench/login ## processor time of logins and access checks; users on three nodes
-	@$(B)/bench/login && scripts/bench-logins
+	@$(B)/bench/login && scripts/bench/logins
 bench-burst: all ## what a node keeps after 2000000 queued messages were delivered
-	@scripts/bench-burst
+	@scripts/bench/burst
 .PHONY: bench-queue
 bench-queue: all ## one session with COUNT=10000000 queued messages on NODES=3: memory, restart, drain rate, disk space, latency
-	@scripts/bench-queue $(or $(COUNT),10000000) $(or $(NODES),3)
+	@scripts/bench/queue $(or $(COUNT),10000000) $(or $(NODES),3)
 bench-idle-cluster: all ## processor time, memory and gossip of three idle nodes (NODES=50: of fifty)
-	@scripts/bench-idle-cluster 60 $(or $(NODES),3)
+	@scripts/bench/idle-cluster 60 $(or $(NODES),3)
 bench-tables: $(B)/bench/dist $(B)/bench/retain $(B)/bench/inbox ## figures of the three tables: memory, time
 	@for b in $^; do $$b || exit 1; done
 fmt: ## format every source
 	@clang-format -i $(wildcard src/*/*.[ch] tests/*/*.[ch] tests/*/*/*.[ch])
 tidy: ## clang-tidy: functions over 70 lines, 8 parameters, nesting 4
-	@scripts/check-tidy
+	@scripts/ci/check-tidy
 PREFIX  ?= /usr
 LIBEXECDIR ?= $(PREFIX)/libexec
 SBINDIR ?= $(PREFIX)/sbin
@@ -225,8 +225,8 @@ install-daemon: all $(UNITS_BUILT)
 	$(B)/bilrostctl completion bash >$(B)/completion.bash && $(PUT) $(B)/completion.bash $(D)$(BASHDIR)/bilrostctl
 	$(B)/bilrostctl completion zsh >$(B)/completion.zsh && $(PUT) $(B)/completion.zsh $(D)$(ZSHDIR)/_bilrostctl
 	$(B)/bilrostctl completion fish >$(B)/completion.fish && $(PUT) $(B)/completion.fish $(D)$(FISHDIR)/bilrostctl.fish
-	$(if $(wildcard scripts/bilrost-setup),install -D -m 755 scripts/bilrost-setup $(D)$(SBINDIR)/bilrost-setup)
-	$(PUT) -t $(D)$(PREFIX)/share/bilrost/setup $(wildcard scripts/setup/*.sh)
+	install -D -m 755 scripts/shipped/bilrost-setup $(D)$(SBINDIR)/bilrost-setup
+	$(PUT) -t $(D)$(PREFIX)/share/bilrost/setup $(wildcard scripts/shipped/setup/*.sh)
 	$(PUT) -t $(D)$(PREFIX)/share/bilrost/console $(wildcard console/*.*)
 	$(PUT) -t $(D)$(PREFIX)/share/bilrost/console/pages $(wildcard console/pages/*.js)
 	install -D -m 755 systemd/package-hook $(D)$(LIBEXECDIR)/bilrost/package-hook
@@ -241,10 +241,10 @@ install-daemon: all $(UNITS_BUILT)
 	$(foreach m,$(filter-out $(TOOLMAN:%=docs/man/%),$(wildcard docs/man/*.[1-9])),$(call put_man,$(m)))
 install-tools: all
 	install -D -m 755 $(B)/bilrost-bench $(D)$(PREFIX)/bin/bilrost-bench
-	install -D -m 755 scripts/virtualcluster $(D)$(PREFIX)/bin/bilrost-virtualcluster
+	install -D -m 755 scripts/shipped/virtualcluster $(D)$(PREFIX)/bin/bilrost-virtualcluster
 	$(foreach m,$(filter $(TOOLMAN:%=docs/man/%),$(wildcard docs/man/*.[1-9])),$(call put_man,$(m)))
 install-sbom: all # the SBOM of the programs, on the host that builds the packages
-	scripts/sbom $(B)/bilrostd $(B)/bilrostctl >$(B)/sbom.json && $(PUT) $(B)/sbom.json $(D)$(PREFIX)/share/bilrost/sbom.spdx.json
+	scripts/package/sbom $(B)/bilrostd $(B)/bilrostctl >$(B)/sbom.json && $(PUT) $(B)/sbom.json $(D)$(PREFIX)/share/bilrost/sbom.spdx.json
 define put_man
 $(PUT) $(1) $(D)$(PREFIX)/share/man/man$(patsubst .%,%,$(suffix $(1)))/$(notdir $(1))
 
@@ -264,9 +264,9 @@ dist: ## build/bilrost-VERSION.tar.gz from what is committed
 	@mkdir -p build
 	git archive --format=tar.gz --prefix=bilrost-$(VERSION)/ -o build/bilrost-$(VERSION).tar.gz HEAD
 deb: ## Debian packages of what is committed, into build/deb
-	scripts/build-deb
+	scripts/package/build-deb
 rpm: ## RPM packages of what is committed, into build/rpm
-	scripts/build-rpm
+	scripts/package/build-rpm
 lab: all ## the packages on hosts with systemd: install, cluster, faults, upgrades (root; LAB_ARGS="--short")
 	@scripts/install-deps lab
 	@tests/lab/run $(LAB_ARGS)
@@ -279,9 +279,9 @@ scale: all ## under load three nodes become five and three again, and one that i
 torture: all ## three nodes, load, kills: nothing acknowledged may be lost (KILLS=10)
 	@scripts/torture $${KILLS:-10}
 bench-peers: all ## bilrostd beside the distribution's mosquitto, in one run
-	@scripts/bench-peers
+	@scripts/bench/peers
 bench-versions: all ## three nodes of this version beside three of the one that is built in TREE=DIRECTORY
-	@scripts/bench-versions $(TREE)
+	@scripts/bench/versions $(TREE)
 help: ## this list
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  %-14s %s\n",$$1,$$2}' $(firstword $(MAKEFILE_LIST))
 clean: ## remove build/

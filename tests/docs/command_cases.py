@@ -10,7 +10,7 @@ import time
 
 from lib import BROKER, TOP, Skip, cluster_base, free_port, out, text
 
-TOOLS = TOP + "/build:" + TOP + "/scripts:" + os.environ["PATH"]
+TOOLS = TOP + "/build:" + TOP + "/scripts/shipped:" + os.environ["PATH"]
 
 
 def commands(path, heading=""):

@@ -1,7 +1,7 @@
 #!/bin/bash
 # the same source gives the same packages, in another directory, at another time, in another language
 check "built again in another directory" env WORK="$work/again/with/a/longer/name" OUT="$work/deb" TZ=Pacific/Apia LC_ALL=C.UTF-8 \
-    sh -c 'umask 027; scripts/build-deb'
+    sh -c 'umask 027; scripts/package/build-deb'
 for d in build/deb/*_"$version"_*.deb; do
     check "$(basename "$d") is the same, byte by byte" cmp "$d" "$work/deb/$(basename "$d")"
 done

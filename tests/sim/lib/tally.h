@@ -24,7 +24,7 @@ static inline void tally_begin(struct tally *t)
     *t = (struct tally){.began = tally_clock()};
 }
 
-/* Prints the line that scripts/run-sim adds up. */
+/* Prints the line that scripts/ci/run-sim adds up. */
 static inline void tally_print(const struct tally *t)
 {
     double hours = (double)t->simulated_usec / (3600.0 * USEC_SEC);
