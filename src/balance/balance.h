@@ -68,7 +68,7 @@ struct balance_view {
     size_t node_count;
     const struct range_descriptor *range;
     size_t range_count;
-    size_t led_count; /* the first mine_count ranges are led by this node, which acts on them */
+    size_t led_count; /* the first led_count ranges are led by this node, which acts on them */
     /* time since this node joined; a node that was not heard of in this time is dead */
     usec_t known_usec;
     struct balance_rule rule;
@@ -94,7 +94,7 @@ struct balance_step {
     const char *why; /* reason for the log */
 };
 
-/* Returns the next commands for the first mine_count ranges, and their number. 0: nothing is to be
+/* Returns the next commands for the first led_count ranges, and their number. 0: nothing is to be
  * done, or only waiting helps. There are several commands only when leaderships move. Each is for
  * another range, and each is useful even if the others fail. */
 #define BALANCE_STEP_MAX 16

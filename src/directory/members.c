@@ -90,7 +90,8 @@ static void avoid_process(struct directory_loop *d, const struct uuid *node, uin
     schedule_avoid_check(d, d->avoid[i].until);
 }
 
-/* Tells all other loops of the cluster, except those of another node that is itself avoided. */
+/* Sends AVOID for this process to all other loops of the live members. The loops of the avoided
+ * process get it only if that is our own process. */
 static void send_avoid(struct directory_loop *d, const struct uuid *node, uint64_t epoch)
 {
     const struct cluster_view *s = directory_cluster_view(d);

@@ -59,7 +59,8 @@ static void retry_later(struct stores_client *c)
     net_timer_set(c->net, &c->witness.retry_timer, net_loop_now(c->net) + VALID_USEC);
 }
 
-/* A node of an older version does not have the service. It objects to no death. */
+/* An older node lacks this service. Its empty reply lists no member as alive, so it confirms every
+ * death. */
 static void on_reply(void *arg, int outcome, struct str reply)
 {
     struct stores_client *c = arg;
