@@ -10,7 +10,7 @@ import time
 import urllib.request
 
 TOP = os.path.normpath(os.path.join(os.path.dirname(os.path.abspath(__file__)), "../.."))
-sys.path[:0] = [os.path.join(TOP, "tests/e2e"), os.path.join(TOP, "tests/lib")]
+sys.path[:0] = [os.path.join(TOP, "tests/e2e/lib"), os.path.join(TOP, "tests/lib")]
 sys.dont_write_bytecode = True
 from case_runner import Skip  # noqa: E402,F401
 from ports import cluster_base, free_port  # noqa: E402,F401

@@ -1,19 +1,10 @@
 """Topic access that an HTTP service decides.  SPDX-License-Identifier: Apache-2.0"""
 import time
 
-from api_cases import with_api
+from logs import wait_logged
 from mqtt import Client, Closed
 from ports import free_port
-from process_cases import wait_log_contains
-from service import Service
-from service_cases import auth_count, login
-
-
-def node(w, s, more=""):
-    n = w.node(auth="http", config='auth : { http_login = "%s"; http_access = "%s"; %s };\n' % (s.url("/login"), s.url("/access"), more))
-    n.edit("workers = %d" % w.args.workers, "workers = 1")  # each event loop has a cache
-    n.api = with_api(n)
-    return n.start()
+from service import Service, access_node, auth_count, service_login
 
 
 def allow_own_topics(path, fields):
@@ -37,8 +28,8 @@ def assert_closed_without_packet(c):
 
 def test_http_access_service_decides_topics(w):
     with Service(allow_own_topics) as s:
-        n = node(w, s)
-        c = login(n.port)
+        n = access_node(w, s)
+        c = service_login(n.port)
         assert c.subscribe(("ann/#", 1), ("$share/g/ann/+", 1), ("ben/#", 1)) == [1, 1, 0x87]
         client = {"username": "ann", "clientid": "x", "peerhost": "127.0.0.1"}
         assert access_requests(s) == [{**client, "topic": t, "action": "subscribe"} for t in ("ann/#", "ann/+", "ben/#")]
@@ -50,13 +41,13 @@ def test_http_access_service_decides_topics(w):
         assert c.publish("ann/2", "", 1, p=[(0x23, 1)]) == 0 and c.publish("", "", 1, p=[(0x23, 1)]) == 0  # a topic alias
         assert c.publish("ben/2", "", 1, p=[(0x23, 2)]) == 0x87 and c.publish("", "", 1, p=[(0x23, 2)]) == 0x87
         for version in (4, 5):
-            login(n.port, "ben", version=version, cid="d", will=("ann/will", "forged")).drop()
-        d = login(n.port, "ann", cid="d", will=("ann/will", "gone"))
+            service_login(n.port, "ben", version=version, cid="d", will=("ann/will", "forged")).drop()
+        d = service_login(n.port, "ann", cid="d", will=("ann/will", "gone"))
         d.drop()
         while (got := c.message())[0] != "ann/will":
             pass
         assert got[1] == "gone"
-        wait_log_contains(n, "the will is dropped")
+        wait_logged(n, "the will is dropped")
 
 
 def test_packets_keep_their_order_while_the_access_service_answers(w):
@@ -66,8 +57,8 @@ def test_packets_keep_their_order_while_the_access_service_answers(w):
         return allow_own_topics(path, fields)
 
     with Service(slow) as s:
-        n = node(w, s)
-        ann, other = login(n.port), login(n.port, "ben", cid="ben")
+        n = access_node(w, s)
+        ann, other = service_login(n.port), service_login(n.port, "ben", cid="ben")
         assert ann.subscribe(("ann/#", 0)) == [0] and other.subscribe(("ben/0", 0)) == [0]
         for i in range(8):
             ann.publish("ann/%d" % i, str(i), 0)
@@ -77,7 +68,7 @@ def test_packets_keep_their_order_while_the_access_service_answers(w):
         assert time.monotonic() - began < 10
         assert [ann.message() for _ in range(8)] == [("ann/%d" % i, str(i)) for i in range(8)]
         other.nothing()
-        gone = login(n.port, cid="gone")  # it disconnects while its request is pending
+        gone = service_login(n.port, cid="gone")  # it disconnects while its request is pending
         gone.publish("ann/3", "late", 0)
         gone.drop()
         assert other.publish("ben/9", "", 1) in (0, 0x10)
@@ -87,8 +78,8 @@ def test_access_is_not_granted_without_a_valid_answer(w):
     """The client learns that it may try again, and MQTT 3 gets no acknowledgement."""
     now = [allow_own_topics]
     with Service(lambda path, fields: now[0](path, fields), port=free_port()) as s:  # the port stays free during the stop
-        n = node(w, s, "http_cache_seconds = 0;")
-        c = login(n.port)
+        n = access_node(w, s, "http_cache_seconds = 0;")
+        c = service_login(n.port)
         assert c.publish("ann/1", "", 1) == 0x10
         for bad in (500, 302, "allow", 429, {"result": 1}, []):
             now[0] = lambda *_, bad=bad: bad
@@ -97,8 +88,8 @@ def test_access_is_not_granted_without_a_valid_answer(w):
         assert auth_count(n, "answer") == 12
         assert "PUB_ACTION_DISALLOW" in n.tail(5000) and "the authentication service gave no valid answer" in n.tail(5000)
         now[0] = lambda path, _: {"result": "allow"} if path == "/login" else 503
-        login(n.port, cid="will", want=0x88, will=("ann/will", "gone"))
-        old = login(n.port, cid="old", version=4)
+        service_login(n.port, cid="will", want=0x88, will=("ann/will", "gone"))
+        old = service_login(n.port, cid="old", version=4)
         old.publish("ann/1", "", 1, wait=False)
         assert_closed_without_packet(old)
         s.stop()
@@ -118,16 +109,16 @@ def test_access_service_formats_of_other_brokers(w):
             ("rabbitmq", "allow one two", "", [{**rabbit, "permission": "read", "routing_key": "a.*.b"}],
              [{**rabbit, "permission": "write", "routing_key": "a.b.c"}])):
         with Service(lambda path, _, good=good: 403 if path == "/superuser" else good) as s:
-            n = node(w, s, 'http_format = "%s"; %s' % (kind, '%s = "%s";' % (more, s.url("/superuser")) if more else ""))
-            c = login(n.port)
+            n = access_node(w, s, 'http_format = "%s"; %s' % (kind, '%s = "%s";' % (more, s.url("/superuser")) if more else ""))
+            c = service_login(n.port)
             assert c.subscribe(("a/+/b", 1)) == [1] and access_requests(s) == subscribe
             assert c.publish("a.b/c", "", 1) == 0x10 and access_requests(s) == publish
             n.terminate()
     with Service(lambda path, _: 403 if path == "/access" else 200) as s:
-        n = node(w, s, 'http_format = "mosquitto"; http_superuser = "%s";' % s.url("/superuser"))
-        assert login(n.port).subscribe(("#", 1)) == [1] and access_requests(s) == []
-        assert login(n.port, "+").subscribe(("#", 1)) == [0x87] and [path for path, _ in s.asked] == ["/login"]
-        wait_log_contains(n, "the user name or client identifier has +, # or /")
+        n = access_node(w, s, 'http_format = "mosquitto"; http_superuser = "%s";' % s.url("/superuser"))
+        assert service_login(n.port).subscribe(("#", 1)) == [1] and access_requests(s) == []
+        assert service_login(n.port, "+").subscribe(("#", 1)) == [0x87] and [path for path, _ in s.asked] == ["/login"]
+        wait_logged(n, "the user name or client identifier has +, # or /")
 
 
 def test_undecided_topics_pass_to_the_next_rules(w):
@@ -142,9 +133,9 @@ def test_undecided_topics_pass_to_the_next_rules(w):
         return {"result": {"yes": "allow", "no": "deny"}.get(fields["topic"].split("/")[0], "ignore")}
 
     with Service(decide) as s:
-        n = node(w, s)
-        empty, some = login(n.port, "empty", cid="empty"), login(n.port, "some", cid="some")
-        wait_log_contains(n, "a rule with the unknown field")
+        n = access_node(w, s)
+        empty, some = service_login(n.port, "empty", cid="empty"), service_login(n.port, "some", cid="some")
+        wait_logged(n, "a rule with the unknown field")
         assert [empty.publish(t, "", 1) for t in ("yes/1", "no/1", "file/1")] == [0x10, 0x87, 0x87]
         assert [some.publish(t, "", 1) for t in ("yes/1", "yes/secret", "no/mine", "no/1")] == [0x10, 0x87, 0x10, 0x87]
         assert some.publish("no/mine", "", 2) == 0x87
@@ -158,14 +149,14 @@ def test_undecided_topics_pass_to_the_next_rules(w):
         n.edit("http_access", "# http_access")
         n.edit('/access"; ', '/access";\n')
         n.reload()
-        for c in (empty, login(n.port, "empty", cid="new")):
+        for c in (empty, service_login(n.port, "empty", cid="new")):
             assert [c.publish(t, "", 1) < 0x80 for t in ("no/1", "yes/1")] == [True, False]
 
 
 def test_rules_in_the_login_answer_replace_access_requests(w):
     with Service(lambda path, _: {"result": "allow", "acl": ["readwrite a/#"]} if path == "/login" else {"result": "allow"}) as s:
-        n = node(w, s)
-        c = login(n.port)
+        n = access_node(w, s)
+        c = service_login(n.port)
         assert c.subscribe(("a/1", 1), ("b", 1)) == [1, 0x87] and access_requests(s) == []
         n.edit("http_access", "http_superuser")
         n.reload()

@@ -1,56 +1,22 @@
 """Users and roles of the cluster, with real clients on three nodes.  SPDX-License-Identifier: Apache-2.0"""
-import json
 import threading
 
-from api_cases import ADMIN, api_get, api_request, assert_equal, with_api
-from cluster_cases import retry, wait_three_voters
-from ctl_cases import checked_output, ctl
-from mqtt import CONNACK, DISCONNECT, Client
-
-WITHIN = 30  # s: changes arrive within milliseconds, but the machine may be busy
-
-
-def cluster(w, count=3, config=""):
-    nodes = w.cluster(count, prepare=lambda n: (with_api(n), n.edit("apiServerConfig", config + "apiServerConfig")), auth="password")
-    retry(lambda: [checked_output(ctl(w, n, "ready")) for n in nodes])
-    if count == 3:
-        wait_three_voters(nodes, ["accounts.store"])  # a node is ready before it has a copy of the users
-    return nodes
-
-
-def wait_applied(w, nodes):
-    """Waits until all nodes have the changes of users, roles and bans so far. A command waits only for the leader."""
-    def replica(n):
-        return json.loads(checked_output(ctl(w, n, "--json", "range", "accounts.store")))[0]
-    commit = max(replica(n)["commit"] for n in nodes)
-    for n in nodes:
-        retry(lambda: assert_equal(replica(n)["applied"] >= commit, True))
-
-
-def login(n, user, password, cid="", **kw):
-    c = Client(n.port, 5)
-    c.connect(cid, user=user, password=password, **kw)
-    return c
-
-
-def assert_refused(n, user, password, want=0x86):
-    c = Client(n.port, 5)
-    c.connect("", ok=False, user=user, password=password)
-    assert c.expect(CONNACK).reason == want
-
-
-def assert_disconnected(c, want=0x87):
-    assert c.expect(DISCONNECT, WITHIN).reason == want
+from accounts import CHANGE_TIMEOUT, account_cluster, assert_refused, login, wait_applied
+from api import ADMIN, api_get, api_request, with_api
+from clients import assert_disconnected
+from ctl import checked_output, ctl
+from mqtt import CONNACK, Client
+from waiting import assert_equal, retry
 
 
 def test_user_can_log_in_on_all_nodes(w):
     """Also while a node is down. A node that was down when a user was removed does not accept that user later."""
-    nodes = cluster(w)
+    nodes = account_cluster(w)
     checked_output(ctl(w, nodes[0], "user", "add", "ann", stdin="secret\n"))
     checked_output(ctl(w, nodes[1], "user", "add", "ben", stdin="geheim\n"))
     for n in nodes:
-        retry(lambda n=n: login(n, "ann", "secret"), WITHIN)
-        retry(lambda n=n: login(n, "ben", "geheim"), WITHIN)
+        retry(lambda n=n: login(n, "ann", "secret"), CHANGE_TIMEOUT)
+        retry(lambda n=n: login(n, "ben", "geheim"), CHANGE_TIMEOUT)
         assert_refused(n, "ann", "geheim")
         assert_refused(n, "eve", "secret")
     nodes[2].kill()
@@ -58,8 +24,8 @@ def test_user_can_log_in_on_all_nodes(w):
     checked_output(ctl(w, nodes[0], "user", "remove", "ann"))
     checked_output(ctl(w, nodes[0], "user", "passwd", "ben", stdin="new\n"))
     for n in nodes[:2]:
-        retry(lambda n=n: assert_refused(n, "ann", "secret"), WITHIN)
-        retry(lambda n=n: login(n, "ben", "new"), WITHIN)
+        retry(lambda n=n: assert_refused(n, "ann", "secret"), CHANGE_TIMEOUT)
+        retry(lambda n=n: login(n, "ben", "new"), CHANGE_TIMEOUT)
     nodes[2].start()
     assert_refused(nodes[2], "ann", "secret")  # the first login there
     assert_refused(nodes[2], "ben", "geheim")
@@ -68,7 +34,7 @@ def test_user_can_log_in_on_all_nodes(w):
 
 def test_user_changes_apply_to_connected_clients(w):
     """On all nodes, and only to clients of this user."""
-    nodes = cluster(w)
+    nodes = account_cluster(w)
     for name in ("ann", "ben"):
         checked_output(ctl(w, nodes[0], "user", "add", name, stdin="x\n"))
     checked_output(ctl(w, nodes[0], "role", "set", "device", "write up/%c/#\nread down/%c/#\ndeny up/%c/secret"))
@@ -76,16 +42,16 @@ def test_user_changes_apply_to_connected_clients(w):
     assert "write up/%c/#, read down/%c/#, deny up/%c/secret" in checked_output(ctl(w, nodes[2], "role"))
     checked_output(ctl(w, nodes[0], "user", "rules", "ben", "-", stdin="readwrite #\n"))
     wait_applied(w, nodes)
-    ann = [retry(lambda i=i: login(n, "ann", "x", "d%d" % i), WITHIN) for i, n in enumerate(nodes)]
-    ben = retry(lambda: login(nodes[1], "ben", "x"), WITHIN)
+    ann = [retry(lambda i=i: login(n, "ann", "x", "d%d" % i), CHANGE_TIMEOUT) for i, n in enumerate(nodes)]
+    ben = retry(lambda: login(nodes[1], "ben", "x"), CHANGE_TIMEOUT)
     for i, c in enumerate(ann):
-        assert retry(lambda c=c, i=i: c.publish("up/d%d/t" % i, "1", 1), WITHIN) in (0, 0x10)
+        assert retry(lambda c=c, i=i: c.publish("up/d%d/t" % i, "1", 1), CHANGE_TIMEOUT) in (0, 0x10)
         assert c.publish("up/d%d/secret" % i, "1", 1) == 0x87
         assert c.publish("up/other", "1", 1) == 0x87
         assert c.subscribe(("down/#", 1), ("up/#", 1)) == [1, 0x87]  # of down/# it gets only what it may read
     assert ben.publish("down/d1/x", "hello", 1) == 0
     assert ben.publish("down/other", "hello", 1) in (0, 0x10)
-    assert ann[1].message(WITHIN) == ("down/d1/x", "hello")
+    assert ann[1].message(CHANGE_TIMEOUT) == ("down/d1/x", "hello")
     ann[1].nothing()
 
     # fewer rights: existing subscriptions no longer get these messages
@@ -94,7 +60,7 @@ def test_user_changes_apply_to_connected_clients(w):
     def is_narrower(c, i):
         assert c.publish("up/d%d/secret" % i, "1", 1) in (0, 0x10)
     for i, c in enumerate(ann):
-        retry(lambda c=c, i=i: is_narrower(c, i), WITHIN)
+        retry(lambda c=c, i=i: is_narrower(c, i), CHANGE_TIMEOUT)
     assert ben.publish("down/d1/x", "hello", 1) in (0, 0x10)
     ann[1].nothing()
 
@@ -104,10 +70,10 @@ def test_user_changes_apply_to_connected_clients(w):
         assert_disconnected(c)
     assert_refused(nodes[0], "ann", "x", 0x87)
     checked_output(ctl(w, nodes[1], "user", "enable", "ann"))
-    c = retry(lambda: login(nodes[2], "ann", "x"), WITHIN)
+    c = retry(lambda: login(nodes[2], "ann", "x"), CHANGE_TIMEOUT)
     checked_output(ctl(w, nodes[0], "user", "passwd", "ann", stdin="y\n"))
     assert_disconnected(c)
-    c = retry(lambda: login(nodes[2], "ann", "y"), WITHIN)
+    c = retry(lambda: login(nodes[2], "ann", "y"), CHANGE_TIMEOUT)
     checked_output(ctl(w, nodes[0], "user", "remove", "ann"))
     assert_disconnected(c)
     assert ben.publish("t", "still here", 1) in (0, 0x10)
@@ -115,7 +81,7 @@ def test_user_changes_apply_to_connected_clients(w):
 
 def test_concurrent_changes_of_a_user(w):
     """Both changes are stored."""
-    nodes = cluster(w)
+    nodes = account_cluster(w)
     checked_output(ctl(w, nodes[0], "user", "add", "ann", stdin="x\n"))
     wrong = []
 
@@ -131,17 +97,17 @@ def test_concurrent_changes_of_a_user(w):
     for t in threads:
         t.join()
     assert not wrong, wrong
-    out = retry(lambda: checked_output(ctl(w, nodes[2], "user")), WITHIN)
+    out = retry(lambda: checked_output(ctl(w, nodes[2], "user")), CHANGE_TIMEOUT)
     assert out.splitlines()[1].split() == ["ann", "yes", "no", "-", "-", "r7", "read", "t/7"], out
 
 
 def test_user_names_can_have_any_characters(w):
-    nodes = cluster(w, 1)
+    nodes = account_cluster(w, 1)
     names = ["a/b", "+", "#", "a+b#c", "it's \"quoted\"", "Дмитрий", "李", "a b", "%u", "x" * 4000]
     for name in names:
         checked_output(ctl(w, nodes[0], "user", "add", name, stdin="x\n"))
         checked_output(ctl(w, nodes[0], "user", "rules", name, "readwrite own/#"))
-        c = retry(lambda name=name: login(nodes[0], name, "x"), WITHIN)
+        c = retry(lambda name=name: login(nodes[0], name, "x"), CHANGE_TIMEOUT)
         assert c.publish("own/x", "1", 1) in (0, 0x10)
         assert c.publish("other", "1", 1) == 0x87
     out = checked_output(ctl(w, nodes[0], "--json", "user"))
@@ -169,24 +135,24 @@ def test_mosquitto_password_hashes_are_accepted(w):
             status, text = retry(lambda n=name, p=password: api_request(ports[0], "PUT", "/user", token=ADMIN, user_id="new " + n, create="true",
                                                                         body=('{"password": "%s"}' % p).encode()))
             assert status == 200, text
-    retry(lambda: login(n, "new ann", "secret"), WITHIN)
-    retry(lambda: login(n, "new ben", "geheim"), WITHIN)
+    retry(lambda: login(n, "new ann", "secret"), CHANGE_TIMEOUT)
+    retry(lambda: login(n, "new ben", "geheim"), CHANGE_TIMEOUT)
     assert api_get(ports[0], "/user", user_id="new ann") == {"name": "new ann", "hasPassword": True}
     assert api_request(ports[0], "PUT", "/role", token=ADMIN, role_id="r", body=b"read a\n# comment\nwrite b")[0] == 200
-    retry(lambda: assert_equal(api_get(ports[0], "/role", role_id="r"), {"name": "r", "rules": ["read a", "write b"]}), WITHIN)
+    retry(lambda: assert_equal(api_get(ports[0], "/role", role_id="r"), {"name": "r", "rules": ["read a", "write b"]}), CHANGE_TIMEOUT)
 
 
 def test_bans_apply_on_all_nodes(w):
     """Bans of a client, a user and an address, until they end."""
-    nodes = cluster(w)
+    nodes = account_cluster(w)
     for name in ("ann", "ben"):
         checked_output(ctl(w, nodes[0], "user", "add", name, stdin="x\n"))
-    ann = [retry(lambda i=i: login(n, "ann", "x", "a%d" % i), WITHIN) for i, n in enumerate(nodes)]
-    ben = retry(lambda: login(nodes[2], "ben", "x", "b"), WITHIN)
+    ann = [retry(lambda i=i: login(n, "ann", "x", "a%d" % i), CHANGE_TIMEOUT) for i, n in enumerate(nodes)]
+    ben = retry(lambda: login(nodes[2], "ben", "x", "b"), CHANGE_TIMEOUT)
     checked_output(ctl(w, nodes[1], "ban", "client", "a0", "--why", "it \"floods\""))
     assert_disconnected(ann[0], 0x98)
     wait_applied(w, nodes)
-    retry(lambda: login(nodes[1], "ann", "x", "other"), WITHIN)
+    retry(lambda: login(nodes[1], "ann", "x", "other"), CHANGE_TIMEOUT)
     for n in nodes:
         c = Client(n.port, 5)
         c.connect("a0", ok=False, user="ann", password="x")
@@ -199,21 +165,21 @@ def test_bans_apply_on_all_nodes(w):
     assert out[1].split()[:2] == ["client", "a0"] and out[1].endswith('it "floods"') and " never " in out[1], out
     assert out[2].split()[:2] == ["user", "ann"] and len(out) == 3, out
     checked_output(ctl(w, nodes[2], "unban", "user", "ann"))
-    retry(lambda: login(nodes[0], "ann", "x"), WITHIN)
+    retry(lambda: login(nodes[0], "ann", "x"), CHANGE_TIMEOUT)
     assert ben.publish("t", "still here", 1) in (0, 0x10)
     checked_output(ctl(w, nodes[0], "ban", "address", "127.0.0.1", "--for", "1h"))
     assert_disconnected(ben, 0x98)
     wait_applied(w, nodes)
     assert_refused(nodes[1], "ben", "x", 0x8A)
     checked_output(ctl(w, nodes[0], "ban", "address", "127.0.0.1", "--for", "2s"))
-    retry(lambda: login(nodes[1], "ben", "x"), WITHIN)  # it has ended
+    retry(lambda: login(nodes[1], "ben", "x"), CHANGE_TIMEOUT)  # it has ended
     for argv, expected in ((("ban", "address", "10.0.0.0/8"), "must be an IP address"), (("unban", "client", "x"), "there is no such ban")):
         code, _, err = ctl(w, nodes[0], *argv)
         assert code == 1 and expected in err, err
 
 
 def test_users_are_exported_and_imported(w):
-    n = cluster(w, 1)[0]
+    n = account_cluster(w, 1)[0]
     checked_output(ctl(w, n, "user", "add", "ann", stdin="x\n"))
     checked_output(ctl(w, n, "user", "add", "ben", stdin="y\n"))
     checked_output(ctl(w, n, "user", "disable", "ben"))
@@ -228,13 +194,13 @@ def test_users_are_exported_and_imported(w):
     for _ in range(2):  # existing users are left unchanged
         assert checked_output(ctl(w, n, "import", "-", stdin=lines)) == ""
         assert checked_output(ctl(w, n, "export")) == lines
-    c = retry(lambda: login(n, "ann", "x"), WITHIN)
+    c = retry(lambda: login(n, "ann", "x"), CHANGE_TIMEOUT)
     assert c.subscribe(("a/b", 1), ("b", 1)) == [1, 0x87]
     assert_refused(n, "ben", "y", 0x87)
 
 
 def test_invalid_user_commands_are_rejected(w):
-    nodes = cluster(w, 1)
+    nodes = account_cluster(w, 1)
     checked_output(ctl(w, nodes[0], "user", "add", "ann", stdin="x\n"))
     for argv, expected in ((("user", "add", "ann"), "this name exists already"),
                            (("user", "passwd", "bob"), "there is no such name"),

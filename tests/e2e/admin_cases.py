@@ -5,14 +5,14 @@ import http.client
 import json
 import os
 import re
-import socket
 
-from api_cases import (ADMIN, OPERATE, READ, api_get, api_request, assert_all_ready, assert_equal, assert_voter_count,
-                       disable_balancer, log_of, node, wait_detached, with_api)
-from cluster_cases import retry
+from api import ADMIN, OPERATE, READ, api_get, api_node, api_request, raw_request, wait_detached, with_api
+from clusters import assert_all_ready, assert_voter_count, disable_balancer
+from logs import log_of
 from mqtt import PUBLISH, Client
+from paths import TOP
+from waiting import assert_equal, retry
 
-HERE = os.path.dirname(os.path.abspath(__file__))
 ROLES = ["", "read", "operate", "admin"]
 TOKEN = {"read": READ, "operate": OPERATE, "admin": ADMIN}
 NOBODY = "00000000-0000-0000-0000-00000000000a"
@@ -20,7 +20,7 @@ NOBODY = "00000000-0000-0000-0000-00000000000a"
 
 def endpoints():
     """The rows of routes.def: method, path, role, is it open, {header: is it required}."""
-    with open(os.path.join(HERE, "../../src/api/routes.def")) as f:
+    with open(os.path.join(TOP, "src/api/routes.def")) as f:
         text = f.read()
     row = r'^X\((\w+), "([^"]+)", (\w+), (\d),\s*\w+,\s*"([^"]*)"'
     for method, path, role, is_open, headers in re.findall(row, text, re.M):
@@ -157,7 +157,7 @@ def test_each_endpoint_rejects_invalid_requests(w):
 def test_misspelled_headers_are_rejected(w):
     """An unknown header would be ignored, and the request would apply to all clients of the tenant and all their
     messages."""
-    n, port = node(w)
+    n, port = api_node(w)
     clients = [Client(n.port, 5) for _ in range(2)]
     for i, c in enumerate(clients):
         c.connect("c%d" % i)
@@ -186,20 +186,8 @@ def test_misspelled_headers_are_rejected(w):
     assert request("DELETE", "/kill") == (200, '{"killed":1}')  # without a header that names a client, the request means all
 
 
-def raw(port, data):
-    """Sends bytes and reads until the server closes; returns status and body."""
-    got = b""
-    with socket.create_connection(("127.0.0.1", port)) as s:
-        s.settimeout(60)
-        s.sendall(data)
-        while part := s.recv(65536):
-            got += part
-    head, _, body = got.partition(b"\r\n\r\n")
-    return int(head.split()[1]), body.decode()
-
-
 def test_invalid_http_requests_are_answered_and_logged(w):
-    n, port = node(w)
+    n, port = api_node(w)
     c = Client(n.port, 5)
     c.connect("c")
     assert c.subscribe(("#", 1)) == [1]
@@ -211,7 +199,7 @@ def test_invalid_http_requests_are_answered_and_logged(w):
             (b"FOO /cluster HTTP/1.1\r\n" + auth + b"\r\n", 400, "no such path and method"),
             (request + b"Content-Length: 300000\r\n\r\n", 413, "the body is larger than 262144 bytes")):
         before = log_of(n).count("api.audit")
-        got = raw(port, data)
+        got = raw_request(port, data)
         assert got == (status, why), (data, got)
         assert log_of(n).count("api.audit") == before + 1, data
     assert_audited(n, "the body is larger than 262144 bytes by 127.0.0.1: 413")
@@ -222,7 +210,7 @@ def test_invalid_http_requests_are_answered_and_logged(w):
 
 
 def test_request_headers_are_logged(w):
-    n, port = node(w)
+    n, port = api_node(w)
     live = Client(n.port, 5)
     live.connect("live")
     assert live.subscribe(("a/#", 1)) == [1]
@@ -342,11 +330,11 @@ def test_admin_commands_apply_to_all_nodes(w):
 
 
 def test_every_endpoint_has_a_test(w):
-    """README.md in this directory has a row for every endpoint, and every test in it exists."""
-    with open(os.path.join(HERE, "README.md")) as f:
+    """tests/e2e/README.md has a row for every endpoint, and every test in it exists."""
+    with open(os.path.join(TOP, "tests/e2e/README.md")) as f:
         rows = dict(re.findall(r"^\| `(\w+ /[^`]*)` \| (.*) \|$", f.read(), re.M))
     assert list(rows) == ["%s %s" % (m, p) for m, p, _, _, _ in endpoints()]
-    tests = "".join(open(p).read() for p in glob.glob(os.path.join(HERE, "*_cases.py")))
+    tests = "".join(open(p).read() for p in glob.glob(os.path.join(TOP, "tests/e2e/*/*_cases.py")))
     for who, names in rows.items():
         assert names, who
         for name in names.split():

@@ -8,76 +8,17 @@ import ssl
 import subprocess
 import time
 import urllib.error
-import urllib.request
 
-from cluster_cases import retry
+from api import ADMIN, OPERATE, READ, api_get, api_node, api_request, expect_ok, wait_detached, with_api
+from clusters import assert_voter_count, cluster_with_api
+from logs import log_of
 from mqtt import DISCONNECT, PUBLISH, Client
 from ports import free_port
-
-READ, OPERATE, ADMIN = "read-token-0123456789", "operate-token-0123456789", "admin-token-0123456789"
-
-
-def with_api(n, extra=""):
-    """Adds an API over TCP and a unix socket to a node that has not started; returns the port."""
-    port = free_port()
-    tokens = n.file("tokens", "# who may what\nread %s\noperate %s\nadmin %s\n" % (READ, OPERATE, ADMIN))
-    with open(n.conf) as f:
-        text = f.read()
-    text = text.replace('apiServerConfig : { enable = false; unixSocket = ""; };',
-                        'apiServerConfig: { httpPort = %d; unixSocket = "%s"; tokenFile = "%s"; %s };'
-                        % (port, os.path.join(n.dir, "api.sock"), tokens, extra))
-    with open(n.conf, "w") as f:
-        f.write(text)
-    return port
-
-
-def node(w, extra="", **kw):
-    n = w.node(**kw)
-    port = with_api(n, extra)
-    n.start()
-    retry(lambda: assert_equal(api_request(port, "GET", "/readyz", token=READ), (200, "ready\n")))
-    return n, port
-
-
-def api_request(port, method, path, token=None, body=None, scheme="http", context=None, **headers):
-    q = urllib.request.Request("%s://127.0.0.1:%d%s" % (scheme, port, path), method=method, data=body)
-    if token:
-        q.add_header("Authorization", "Bearer " + token)
-    for k, v in headers.items():
-        q.add_header(k, str(v))
-    try:
-        with urllib.request.urlopen(q, timeout=60, context=context) as a:
-            return a.status, a.read().decode()
-    except urllib.error.HTTPError as e:
-        return e.code, e.read().decode()
-
-
-def api_get(port, path, **headers):
-    status, text = api_request(port, "GET", path, token=READ, **headers)
-    assert status == 200, (path, status, text)
-    return json.loads(text)
-
-
-def wait_detached(port, client):
-    """Waits until the store knows that the client of this persistent session has disconnected."""
-    retry(lambda: api_get(port, "/session/inbox", tenant_id="default", client_id=client)["detachedAt"])
-
-
-def disable_balancer(ports, store, balancer):
-    """Returns when the nodes with these API ports know the rule."""
-    head = dict(store_name=store, balancer_factory_class=balancer)
-    retry(lambda: expect_ok(api_request(ports[0], "PUT", "/store/balancer/disable", token=ADMIN, **head)))
-    for p in ports:
-        retry(lambda: assert_equal(api_get(p, "/store/balancer", **head)["disable"], True))
-
-
-def log_of(n):
-    with open(os.path.join(n.dir, "log")) as f:
-        return f.read()
+from waiting import assert_equal, retry
 
 
 def test_api_requires_a_token(w):
-    n, port = node(w)
+    n, port = api_node(w)
     assert api_request(port, "GET", "/healthz") == (200, "ok\n")
     assert api_request(port, "HEAD", "/healthz")[0] == 200
     assert api_request(port, "GET", "/readyz") == (200, "ready\n")
@@ -103,14 +44,14 @@ def test_api_requires_a_token(w):
 
 
 def test_api_metrics_can_require_a_token(w):
-    _, port = node(w, extra="metricsWithoutToken = false;")
+    _, port = api_node(w, extra="metricsWithoutToken = false;")
     for path in ("/metrics", "/healthz", "/readyz"):
         assert api_request(port, "GET", path)[0] == 401
         assert api_request(port, "GET", path, token=READ)[0] == 200
 
 
 def test_api_publishes_and_retains(w):
-    _, port = node(w)
+    _, port = api_node(w)
     c = Client(_.port, 5)
     c.connect("c")
     assert c.subscribe(("a/#", 1)) == [1]
@@ -141,7 +82,7 @@ def test_api_publishes_and_retains(w):
 
 
 def test_api_rejects_bad_input(w):
-    n, port = node(w)
+    n, port = api_node(w)
     c = Client(n.port, 5)
     c.connect("c")
     assert c.subscribe(("#", 0)) == [0]
@@ -190,7 +131,7 @@ def test_api_rejects_bad_input(w):
 
 
 def test_api_closes_slow_clients(w):
-    n, port = node(w)
+    n, port = api_node(w)
     slow = [socket.create_connection(("127.0.0.1", port)) for _ in range(20)]
     for s in slow:
         s.sendall(b"POST /pub HTTP/1.1\r\nContent-Length: 10\r\n\r\nabc")
@@ -227,7 +168,7 @@ def test_api_with_tls(w):
 
 
 def test_api_unix_socket_group(w):
-    n, _ = node(w)
+    n, _ = api_node(w)
     path = os.path.join(n.dir, "api.sock")
     assert os.stat(path).st_mode & 0o777 == 0o660, oct(os.stat(path).st_mode)
     with socket.socket(socket.AF_UNIX) as s:
@@ -268,7 +209,7 @@ def status_for_group(path, gid):
 def test_api_unix_socket_access_by_user_and_group(w):
     if os.getuid() != 0:
         raise w.skip("needs root to change the user")
-    n, _ = node(w, extra='unixGroup = "daemon";')
+    n, _ = api_node(w, extra='unixGroup = "daemon";')
     os.chmod(n.dir, 0o755)
     path = os.path.join(n.dir, "api.sock")
     assert status_for_group(path, grp.getgrnam("daemon").gr_gid) == "200"
@@ -280,7 +221,7 @@ def test_api_unix_socket_access_by_user_and_group(w):
 
 
 def test_api_lists_sessions_by_page(w):
-    n, port = node(w)
+    n, port = api_node(w)
     live = []
     for i in range(7):
         c = Client(n.port, 5)
@@ -355,7 +296,7 @@ def one_page(port, want):
 
 
 def test_api_subscribes_for_a_client(w):
-    n, port = node(w)
+    n, port = api_node(w)
     for cid, kw in (("clean", {}), ("kept", {"clean": False, "p": [(0x11, 600)]})):
         c = Client(n.port, 5)
         c.connect(cid, **kw)
@@ -380,7 +321,7 @@ def test_api_subscribes_for_a_client(w):
 
 
 def test_api_disconnects_clients_users_and_tenants(w):
-    n, port = node(w)
+    n, port = api_node(w)
 
     def clients(*names):
         out = []
@@ -410,7 +351,7 @@ def test_api_disconnects_clients_users_and_tenants(w):
 
 
 def test_api_of_a_single_node(w):
-    _, port = node(w)
+    _, port = api_node(w)
     got = api_get(port, "/cluster")
     assert got["nodes"] == [] and not got["joined"], got
     assert api_get(port, "/services") == ["mqtt.broker", "dist.server", "inbox.server", "retain.server", "session.dict"]
@@ -421,28 +362,6 @@ def test_api_of_a_single_node(w):
     assert api_request(port, "PUT", "/service/traffic", token=ADMIN, body=b"{}", service_name="mqtt.broker")[0] == 409
     assert api_request(port, "DELETE", "/cluster", token=ADMIN, node_id=got["local"])[0] == 409
     assert api_get(port, "/status")["nodes"][0]["id"] == got["local"]
-
-
-def cluster_with_api(w, count):
-    ports = []
-    nodes = w.cluster(count, prepare=lambda n: ports.append(with_api(n)))
-    retry(lambda: assert_all_ready(ports))
-    return nodes, ports
-
-
-def assert_all_ready(ports):
-    for p in ports:
-        status, text = api_request(p, "GET", "/readyz")
-        assert status == 200, text
-        assert sum(m["state"] == "alive" for m in api_get(p, "/cluster")["nodes"]) == len(ports)
-
-
-def assert_voter_count(port, count):
-    for store in api_get(port, "/stores"):
-        ranges = api_get(port, "/store/ranges", store_name=store)
-        assert ranges, store
-        for r in ranges:
-            assert len(r["clusterConfig"]["voters"]) == count and r["state"] == "normal", r
 
 
 # The answer about rules that have no effect.
@@ -537,14 +456,6 @@ def assert_not_empty(rows):
     assert rows
 
 
-def assert_equal(got, want):
-    assert got == want, (got, want)
-
-
-def expect_ok(answer):
-    assert answer == (200, "OK"), answer
-
-
 def test_api_shows_and_changes_ranges(w):
     nodes, ports = cluster_with_api(w, 3)
     for p in ports:
@@ -601,7 +512,7 @@ def dead_alarm(port):
 
 
 def test_api_answers_during_shutdown(w):
-    n, port = node(w)
+    n, port = api_node(w)
     clients = []
     for i in range(50):
         c = Client(n.port, 4)
@@ -617,7 +528,7 @@ def test_api_answers_during_shutdown(w):
 
 
 def test_reload_with_a_first_gossip_key_keeps_the_tokens(w):
-    n, port = node(w, data=True, config='clusterConfig : { enable = true; env = "keys"; host = "127.0.0.1"; port = %d; };\n'
+    n, port = api_node(w, data=True, config='clusterConfig : { enable = true; env = "keys"; host = "127.0.0.1"; port = %d; };\n'
                              'rpcConfig : { port = %d; };\n' % (free_port(), free_port()))
     n.file("tokens", "admin %s\n" % ADMIN)
     n.edit('env = "keys";', 'env = "keys"; keyFile = "%s";' % n.file("keys", "ab" * 32 + "\n"))
@@ -627,7 +538,7 @@ def test_reload_with_a_first_gossip_key_keeps_the_tokens(w):
 
 def test_reload_with_a_bad_token_file_changes_nothing(w):
     """Everything is checked before anything is applied: tokens, settings and listeners stay the same."""
-    n, port = node(w)
+    n, port = api_node(w)
     n.file("tokens", "nonsense\n")
     other = free_port()
     n.edit("listeners = ( ", 'listeners = ( { kind = "tcp"; address = "127.0.0.1:%d"; auth = "anonymous"; }, ' % other)

@@ -11,12 +11,13 @@ import tempfile
 import threading
 import time
 
-from basic_cases import topic
-from bridge_cases import Bridge
-from cluster_cases import CLUSTER_TIMEOUT, connected, retry, subscribed, wait_three_voters
-from interop_cases import with_mqttjs
+from clients import connected, subscribed
+from clusters import wait_three_voters
 from mqtt import PUBACK, PUBLISH, Client
+from names import topic
+from other_programs import Bridge, with_mqttjs
 from ports import free_port
+from waiting import CLUSTER_TIMEOUT, retry
 
 # Each program subscribes to T/in and publishes to T/out, with QoS 1 and a persistent session.
 MQTTJS = """

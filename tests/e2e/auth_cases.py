@@ -2,42 +2,18 @@
 import base64
 import hashlib
 import hmac
-import os
 
-from mqtt import AUTH, CONNACK, DISCONNECT, Client, props
-
-ACL = """user alice
-topic readwrite a/#
-topic deny a/secret
-pattern readwrite own/%u/#
-"""
-
-
-def assert_refused(port, version, want, **kw):
-    c = Client(port, version)
-    c.connect("x", ok=False, **kw)
-    assert c.expect(CONNACK).reason == want
-
-
-def password_node(w, auth="password", config=""):
-    ctl = os.path.join(os.path.dirname(w.args.broker), "bilrostctl")
-    if not os.path.exists(ctl):
-        raise w.skip("bilrostctl is not built")
-    n = w.node(auth=auth,
-               config='auth : { password_file = "@DIR@/passwords"; acl_file = "@DIR@/acl"; };\n' + config)
-    n.file("acl", ACL)
-    path = n.file("passwords", "")
-    w.tool(ctl, "passwd", path, "alice", stdin="secret\n")
-    w.tool(ctl, "passwd", "-s", path, "sam", stdin="pencil\n")
-    return n.start()
+from clients import assert_connect_refused
+from mqtt import AUTH, CONNACK, DISCONNECT, Client
+from passwords import DATA, METHOD, auth_send, password_node
 
 
 def test_password_and_acl(w):
     n = password_node(w)
-    assert_refused(n.port, 4, 0x04, user="alice", password="wrong")
-    assert_refused(n.port, 5, 0x86, user="alice", password="wrong")
-    assert_refused(n.port, 5, 0x86, user="nobody", password="secret")
-    assert_refused(n.port, 5, 0x87)
+    assert_connect_refused(n.port, 4, 0x04, user="alice", password="wrong")
+    assert_connect_refused(n.port, 5, 0x86, user="alice", password="wrong")
+    assert_connect_refused(n.port, 5, 0x86, user="nobody", password="secret")
+    assert_connect_refused(n.port, 5, 0x87)
     c = Client(n.port, 5)
     c.connect("c", user="alice", password="secret")
     assert c.subscribe(("a/b", 1), ("b/#", 1), ("a/secret", 0), ("own/alice/x", 2)) == [1, 0x87, 0x87, 2]
@@ -86,9 +62,6 @@ def test_shutdown_during_password_checks(w):
     assert n.process.wait(60) == 0
 
 
-METHOD, DATA = 0x15, 0x16
-
-
 class Scram:
     """The client's side of RFC 7677."""
 
@@ -112,10 +85,6 @@ class Scram:
         return last == b"v=" + base64.b64encode(self.server)
 
 
-def auth_send(c, reason, data, method="SCRAM-SHA-256"):
-    c.send(AUTH, 0, bytes([reason]) + props([(METHOD, method), (DATA, data)]))
-
-
 def scram_connect(port, user, password):
     """The client and the answer to its CONNECT."""
     c, s = Client(port, 5), Scram(user, password)
@@ -137,16 +106,16 @@ def test_scram_authenticates_client_and_server(w):
         c, ack = scram_connect(n.port, user, password)
         assert (ack.reason, ack.prop(DATA)) == (0x86, b"e=invalid-proof")
         c.closed()
-    assert_refused(n.port, 5, 0x87, user="sam", password="pencil")  # the chain has no password method
-    assert_refused(n.port, 5, 0x8C, p=[(METHOD, "GS2-KRB5"), (DATA, b"x")])
-    assert_refused(n.port, 5, 0x87, p=[(METHOD, "SCRAM-SHA-256"), (DATA, b"nonsense")])
-    assert_refused(n.port, 5, 0x87, p=[(METHOD, "SCRAM-SHA-256")])
+    assert_connect_refused(n.port, 5, 0x87, user="sam", password="pencil")  # the chain has no password method
+    assert_connect_refused(n.port, 5, 0x8C, p=[(METHOD, "GS2-KRB5"), (DATA, b"x")])
+    assert_connect_refused(n.port, 5, 0x87, p=[(METHOD, "SCRAM-SHA-256"), (DATA, b"nonsense")])
+    assert_connect_refused(n.port, 5, 0x87, p=[(METHOD, "SCRAM-SHA-256")])
 
 
 def test_plain_password_with_scram_keys(w):
     n = password_node(w)
-    assert_refused(n.port, 5, 0x8C, p=[(METHOD, "SCRAM-SHA-256"), (DATA, b"n,,n=sam,r=x")])
-    assert_refused(n.port, 4, 0x04, user="sam", password="wrong")
+    assert_connect_refused(n.port, 5, 0x8C, p=[(METHOD, "SCRAM-SHA-256"), (DATA, b"n,,n=sam,r=x")])
+    assert_connect_refused(n.port, 4, 0x04, user="sam", password="wrong")
     c = Client(n.port, 4)
     c.connect("c", user="sam", password="pencil")
 

@@ -2,9 +2,11 @@
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from basic_cases import topic
-from cluster_cases import CLUSTER_TIMEOUT, connected, log_count, retry, subscribed
+from clients import connected, subscribed
+from logs import log_count
 from mqtt import DISCONNECT, PUBACK, PUBLISH
+from names import topic
+from waiting import CLUSTER_TIMEOUT, retry
 
 RECEIVE_MAXIMUM, REASON_STRING = 0x21, 0x1F
 

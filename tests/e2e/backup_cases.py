@@ -2,19 +2,17 @@
 import os
 import random
 import re
-import select
-import socket
 import subprocess
 import threading
 import time
 
-from api_cases import OPERATE, api_request, assert_equal, assert_voter_count, cluster_with_api, node, wait_detached
-from cluster_cases import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, connected, publish_acked, retry, subscribed
-from ctl_cases import checked_output, ctl, ctl_path
+from api import OPERATE, api_node, api_request, wait_detached
+from clients import PERSISTENT, connected, publish_acked, subscribed
+from clusters import assert_voter_count, cluster_with_api
+from ctl import checked_output, ctl, ctl_path, run_relayed
 from mqtt import PUBLISH, Client
-
-PERSISTENT = dict(clean=False, p=[(0x11, 3600)])
-BIG = "x" * (1 << 20)
+from queues import BIG
+from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, assert_equal, retry
 
 
 class CountingPublisher(threading.Thread):
@@ -51,38 +49,6 @@ def queue_of(n, name, topic):
     return got
 
 
-def run_relayed(w, n, interrupt, size, *argv):
-    """Runs bilrostctl through a relay, which calls interrupt(process) when `size` bytes have passed. Returns exit code
-    and output."""
-    path, peer, end = os.path.join(n.dir, "relay.sock"), {}, time.monotonic() + 2 * CLUSTER_TIMEOUT
-    with socket.create_server(path, family=socket.AF_UNIX) as relay:
-        process = w.spawn(ctl_path(w), "-H", "unix:" + path, *argv)
-        while process.poll() is None:
-            assert time.monotonic() < end, "bilrostctl does not end"
-            for s in select.select([relay, *peer], [], [], 0.1)[0][:1]:
-                if s is relay:
-                    client, server = relay.accept()[0], socket.socket(socket.AF_UNIX)
-                    server.connect(os.path.join(n.dir, "api.sock"))
-                    peer.update({client: server, server: client})
-                    continue
-                try:
-                    peer[s].sendall(data := s.recv(1 << 18))
-                except ConnectionError:
-                    data = b""
-                if not data:
-                    peer.pop(peer[s]).close()
-                    peer.pop(s).close()
-                if 0 < size <= len(data):
-                    interrupt(process)
-                size -= len(data)
-    for s in peer:
-        s.close()
-    os.unlink(path)
-    out = process.stdout.read()
-    assert size <= 0, "bilrostctl ended before the interruption: " + out
-    return process.returncode, out
-
-
 def assert_restored(w, n, before):
     """The restored cluster has the state that the other one had at one moment."""
     left, right = ([int(body) for _, body in queue_of(n, name, name)] for name in ("left", "right"))
@@ -104,7 +70,7 @@ def last_backup(w, n):
 
 
 def test_backup_is_summarised_and_its_age_is_shown(w):
-    n, _ = node(w, data=True)
+    n, _ = api_node(w, data=True)
     for i in range(3):
         checked_output(ctl(w, n, "retain", "set", "r/%d" % i, "kept"))
     assert ctl(w, n, "backup", "/nowhere/backup")[0] == 1 and last_backup(w, n) == "none recorded"
@@ -167,7 +133,7 @@ def test_backup_under_load_is_restored_into_a_cluster_of_another_size(w):
 
 
 def test_damaged_backup_is_rejected(w):
-    n, _ = node(w, data=True)
+    n, _ = api_node(w, data=True)
     subscribed(n, "a", 1, "stays", **PERSISTENT).disconnect()
     publish_acked(connected(n), "a", "first")
     path = os.path.join(n.dir, "backup")
@@ -196,7 +162,7 @@ def test_damaged_backup_is_rejected(w):
 
 
 def test_interrupted_restore_can_be_repeated(w):
-    n, _ = node(w, data=True)
+    n, _ = api_node(w, data=True)
     subscribed(n, "big/#", 1, "big", **PERSISTENT).disconnect()
     p = connected(n)
     for i in range(30):
@@ -219,7 +185,7 @@ def test_interrupted_restore_can_be_repeated(w):
 
 
 def test_exported_sessions_are_imported(w):
-    n, port = node(w, data=True)
+    n, port = api_node(w, data=True)
     subscribed(n, "a/#", 1, "away", **PERSISTENT).disconnect()
     wait_detached(port, "away")
     checked_output(ctl(w, n, "retain", "set", "r/text", 'with "quotes" and ü'))
@@ -269,7 +235,7 @@ def test_exported_sessions_are_imported(w):
 
 
 def test_export_keeps_topics_and_properties(w):
-    source, target = node(w)[0], node(w)[0]
+    source, target = api_node(w)[0], api_node(w)[0]
     topics = ["!", "$app/x", "$b", "a", "a ", " a", "a\r\nb", "100% ", "\x7f\x9b\u202e"]
     properties = [(0x01, 1), (0x03, "text/\x9b"), (0x08, "re/ "), (0x09, b"\0\xff"), (0x26, ("k", "2")), (0x26, ("", "%")),
                   (0x26, ("k", "1"))]
@@ -285,7 +251,7 @@ def test_export_keeps_topics_and_properties(w):
 
 
 def test_invalid_import_changes_nothing(w):
-    n, _ = node(w)
+    n, _ = api_node(w)
     good = '{"kind":"role","name":"r","rules":["read a"]}\n{"kind":"retained","topic":"t","payload":"x"}\n'
     user, sub = '"kind":"user","name":"u",', '"kind":"subscription","clientId":"c",'
     message = '"kind":"retained","topic":"m","payload":"x",'

@@ -1,20 +1,16 @@
 """Invalid input of every kind: it raises one event, gets the right reason code or closes the connection, and affects no
 other client.  SPDX-License-Identifier: Apache-2.0"""
-import os
-import re
 import socket
 import struct
 import time
 
-from api_cases import READ, api_request
-from basic_cases import topic
-from mqtt import (CONNECT, DISCONNECT, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBACK, SUBSCRIBE, UNSUBACK, UNSUBSCRIBE, Client, props,
-                  text, varint)
-from overload_cases import metrics_node
-from protocol_cases import connected
+from api import metrics_node
+from clients import connected_to
+from close_watcher import CloseWatcher
+from mqtt import (CONNECT, DISCONNECT, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBACK, SUBSCRIBE, UNSUBACK,
+                  UNSUBSCRIBE, Client, props, text, varint)
+from waiting import WITHIN
 
-WITHIN = 60  # s
-HERE = os.path.dirname(os.path.abspath(__file__))
 PID = struct.pack(">H", 1)
 BAD = b"\0\1\xff"         # a string that is not UTF-8
 SURROGATE = b"\0\3\xed\xa0\x80"
@@ -123,37 +119,6 @@ NON_FATAL = (
 )
 
 
-def closing_events():
-    """The events that end a connection, from the table of the broker."""
-    with open(os.path.join(HERE, "../../src/session/end.def")) as f:
-        return set(re.findall(r"^X\((\w+),", f.read(), re.M)) | {"CHANNEL_ERROR", "RESOURCE_THROTTLED"}
-
-
-class CloseWatcher:
-    """Counts the closed connections of a node, and checks that another client can still use it."""
-
-    def __init__(self, n):
-        self.n, self.names, self.topic = n, closing_events(), topic("bystander")
-        self.bystander = connected(n.port, 5)
-        self.bystander.subscribe((self.topic, 1))
-        self.previous = self.count()
-
-    def count(self):
-        body = api_request(self.n.api, "GET", "/metrics", READ)[1]
-        return {e: int(k) for e, k in re.findall(r'event="(\w+)"} (\d+)', body) if e in self.names}
-
-    def assert_event(self, what, event):
-        end = time.monotonic() + WITHIN
-        while (now := self.count()) == self.previous:
-            assert time.monotonic() < end, "%s: no event" % what
-            time.sleep(0.02)
-        more = {e: k - self.previous[e] for e, k in now.items() if k != self.previous[e]}
-        self.previous = now
-        assert more == {event: 1}, (what, event, more)
-        assert self.bystander.publish(self.topic, what, 1) == 0
-        assert self.bystander.message() == (self.topic, what), what
-
-
 def test_malformed_packets_end_only_their_connection(w):
     n, _ = metrics_node(w, "")
     watch = CloseWatcher(n)
@@ -164,7 +129,7 @@ def test_malformed_packets_end_only_their_connection(w):
         watch.assert_event(what, event)
     for version, table in ((5, OPEN), (4, [row + (None,) for row in OPEN_V4])):
         for what, data, event, reason in table:
-            c = connected(n.port, version)
+            c = connected_to(n.port, version)
             c.raw(data)
             assert (got := c.closed(WITHIN)) == reason, (what, got)
             watch.assert_event(what, event)
@@ -185,7 +150,7 @@ def test_errors_with_a_reason_code_keep_the_connection(w):
     n, _ = metrics_node(w, "")
     watch = CloseWatcher(n)
     for what, version, data, want, event in NON_FATAL:
-        c = connected(n.port, version)
+        c = connected_to(n.port, version)
         c.raw(data)
         assert (got := read_bytes(c, len(want))) == want, (what, got)
         c.nothing()
@@ -229,12 +194,12 @@ def test_incomplete_packets_time_out(w):
     c.s.shutdown(socket.SHUT_WR)
     assert c.closed(WITHIN) is None
     watch.assert_event("half a CONNECT and the end", "BY_CLIENT")
-    c = connected(n.port, 5)
+    c = connected_to(n.port, 5)
     c.raw(publish(text("t"))[:4])
     c.s.shutdown(socket.SHUT_WR)
     assert c.closed(WITHIN) is None
     watch.assert_event("half a PUBLISH and the end", "BY_CLIENT")
-    for c, data, event in ((Client(n.port, 5), connect_packet()[:9], "CHANNEL_ERROR"), (connected(n.port, 5), publish(text("t"))[:4], "CLIENT_CHANNEL_ERROR")):
+    for c, data, event in ((Client(n.port, 5), connect_packet()[:9], "CHANNEL_ERROR"), (connected_to(n.port, 5), publish(text("t"))[:4], "CLIENT_CHANNEL_ERROR")):
         c.raw(data)
         c.s.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         c.s.close()  # with a reset

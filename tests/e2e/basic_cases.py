@@ -3,13 +3,10 @@ import random
 import struct
 import time
 
-from mqtt import (DISCONNECT, PINGREQ, PINGRESP, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBSCRIBE, Client, Closed, gather, props, text)
-
-VERSIONS = (3, 4, 5)
-
-
-def topic(name):
-    return "e2e/%d/%s" % (random.getrandbits(40), name)
+from clients import VERSIONS
+from mqtt import (DISCONNECT, PINGREQ, PINGRESP, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBSCRIBE, Client, Closed,
+                  gather, props, text)
+from names import topic
 
 
 def test_versions_exchange_messages_at_every_qos(w):

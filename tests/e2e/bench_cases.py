@@ -9,11 +9,11 @@ import subprocess
 import tempfile
 import time
 
-from api_cases import api_get, assert_equal, with_api
-from basic_cases import topic
-from client_cases import node_with_all_listeners
-from cluster_cases import retry
+from api import api_get, with_api
+from names import topic
+from other_programs import node_with_all_listeners
 from ports import free_port
+from waiting import assert_equal, retry
 
 WITHIN = 120  # s: no run here lasts longer than some seconds, but the machine may be busy
 

@@ -2,8 +2,9 @@
 import json
 import os
 
-from api_cases import ADMIN, api_get, api_request, assert_equal, node
-from cluster_cases import connected
+from api import ADMIN, api_get, api_node, api_request
+from clients import connected
+from waiting import assert_equal
 
 
 def send(port, method, path, body, **headers):
@@ -12,7 +13,7 @@ def send(port, method, path, body, **headers):
 
 
 def test_unknown_keys_and_wrong_types_are_rejected_by_name(w):
-    n, port = node(w, config='console_dir = "%s";\n' % os.path.abspath("console"))
+    n, port = api_node(w, config='console_dir = "%s";\n' % os.path.abspath("console"))
     user, inbox = dict(user_id="ann", create="true"), dict(tenant_id="default", client_id="away")
     c = connected(n, "stays")
     for method, path, headers, body, named in (
@@ -34,7 +35,7 @@ def test_unknown_keys_and_wrong_types_are_rejected_by_name(w):
 
 
 def test_answers_are_accepted_as_bodies(w):
-    _, port = node(w)
+    _, port = api_node(w)
     assert_equal(send(port, "PUT", "/user", {"newPassword": "x"}, user_id="ann", create="true", roles="r"), (200, "OK"))
     ann = api_get(port, "/user", user_id="ann")
     assert ann["hasPassword"] and ann["roles"] == ["r"], ann
@@ -47,7 +48,7 @@ def test_answers_are_accepted_as_bodies(w):
 
 
 def test_rules_are_read_in_any_encoding(w):
-    _, port = node(w)
+    _, port = api_node(w)
     for encoding in ("utf-8-sig", "utf-16", "utf-16-be"):
         assert_equal(send(port, "PUT", "/role", "read ü/#\r\ndeny b\r\n".encode(encoding), role_id=encoding), (200, "OK"))
         assert_equal(api_get(port, "/role", role_id=encoding)["rules"], ["read ü/#", "deny b"])

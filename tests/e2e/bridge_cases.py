@@ -1,64 +1,18 @@
 """Bridges of mosquitto with their default settings.  SPDX-License-Identifier: Apache-2.0"""
-import os
 import random
-import shutil
 import socket
 import struct
-import tempfile
 import time
 
-from api_cases import assert_equal
-from basic_cases import topic
-from cluster_cases import CLUSTER_TIMEOUT, connected, retry, wait_three_voters
+from clients import connected
+from clusters import wait_three_voters
 from mqtt import PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, Client
-from ports import free_port
+from names import topic
+from other_programs import Bridge
+from waiting import CLUSTER_TIMEOUT, assert_equal
 
 # Protocol, try_private: the latter sets the highest bit of the protocol level, if the version allows it.
 KINDS = (("mqttv311", None), ("mqttv311", "false"), ("mqttv31", None), ("mqttv50", None))
-PEER = """listener %d 127.0.0.1
-allow_anonymous true
-max_queued_messages 0
-log_type all
-connection %s
-address %s
-restart_timeout 1
-%s
-"""
-
-
-class Bridge:
-    """A mosquitto that forwards messages to a broker."""
-
-    def __init__(self, w, ports, name, *lines):
-        self.port, self.name = free_port(), name
-        program = shutil.which("mosquitto", path=os.environ.get("PATH", "") + ":/usr/sbin")
-        if program is None:
-            raise w.skip("mosquitto is not installed")
-        self.dir = tempfile.TemporaryDirectory(prefix="bilrost-e2e-")
-        conf = os.path.join(self.dir.name, "mosquitto.conf")
-        with open(conf, "w") as f:
-            f.write(PEER % (self.port, name, " ".join("127.0.0.1:%d" % p for p in ports), "\n".join(lines)))
-        os.chmod(self.dir.name, 0o755)  # it gives up root's rights
-        self.log = open(os.path.join(self.dir.name, "log"), "w+")
-        self.process = w.spawn("sh", "-c", "exec %s -c %s >%s 2>&1" % (program, conf, self.log.name))
-
-    def client(self):
-        """A client of mosquitto. Retries until mosquitto has started."""
-        def attempt():
-            c = Client(self.port, 5)
-            c.connect()
-            return c
-        return retry(attempt)
-
-    def log_text(self):
-        with open(self.log.name) as f:
-            return f.read()
-
-    def close(self):
-        self.process.terminate()
-        self.process.wait(CLUSTER_TIMEOUT)
-        self.log.close()
-        self.dir.cleanup()
 
 
 def new_name():

@@ -5,8 +5,9 @@ import random
 import subprocess
 import time
 
-from basic_cases import topic
 from mqtt import Client
+from names import topic
+from other_programs import node_with_all_listeners
 
 MQTTJS = """
 const mqtt = require('mqtt'), fs = require('fs');
@@ -45,16 +46,6 @@ def test_mosquitto_rr(w):
     s.publish(m.prop(0x08), "answer", 1)
     out, _ = rr.communicate(timeout=90)
     assert "answer" in out, out
-
-
-def node_with_all_listeners(w):
-    """A node with every kind of listener: its URLs and the certificate to trust."""
-    n = w.node()
-    crt, key = n.certificate()
-    files = 'certFile = "%s"; keyFile = "%s";' % (crt, key)
-    ports = {kind: n.add_listener(kind, files if kind in ("tls", "wss") else "") for kind in ("tls", "ws", "wss")}
-    n.start()
-    return {"mqtt": n.port, "mqtts": ports["tls"], "ws": ports["ws"], "wss": ports["wss"]}, crt
 
 
 def test_paho(w):

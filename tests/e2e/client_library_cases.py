@@ -8,10 +8,12 @@ import subprocess
 import threading
 import time
 
-from basic_cases import topic
-from cluster_cases import CLUSTER_TIMEOUT, connected, wait_three_voters
-from interop_cases import with_mqttjs
+from clients import connected
+from clusters import wait_three_voters
 from mqtt import text, varint
+from names import topic
+from other_programs import with_mqttjs
+from waiting import CLUSTER_TIMEOUT
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 COUNT, KILLED_AT = 300, 50  # messages

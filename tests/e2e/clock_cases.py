@@ -1,10 +1,11 @@
 """Clients do not see differences between the wall clocks of the nodes.  SPDX-License-Identifier: Apache-2.0"""
 import time
 
-from basic_cases import topic
 from clock import clock_set, with_clock
-from cluster_cases import CLUSTER_TIMEOUT, retry, wait_three_voters
+from clusters import wait_three_voters
 from mqtt import PUBLISH, Client
+from names import topic
+from waiting import CLUSTER_TIMEOUT, retry
 
 HOUR, YEAR = 3600, 365 * 86400
 EXPIRY = 0x02  # of a message

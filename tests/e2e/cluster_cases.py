@@ -1,52 +1,16 @@
 """Three nodes that act like one broker.  SPDX-License-Identifier: Apache-2.0"""
 import os
 import random
-import re
 import subprocess
 import time
 
-from basic_cases import topic
-from mqtt import CONNACK, DEADLINE, DISCONNECT, PUBACK, Client, Closed, gather
-
-STORES = ("dist.worker", "inbox.store", "retain.store", "accounts.store")
-# The deadline for joining, electing a leader or detecting a failure. These take up to 10 s, and longer on a busy machine.
-CLUSTER_TIMEOUT = 90.0
-# How long a node may refuse clients after a case has disrupted the cluster. Calls to a healthy cluster are not repeated.
-RECOVERY_TIMEOUT = 90.0
-
-
-def retry(action, within=CLUSTER_TIMEOUT):
-    """Repeats a call until it succeeds or `within` seconds have passed; returns its result. within=0 tries once."""
-    end, tries = time.monotonic() + within, 0
-    while True:
-        try:
-            return action()
-        except (AssertionError, LookupError, Closed, OSError) as e:
-            tries += 1
-            if time.monotonic() > end:
-                raise AssertionError("refused %d times in %d s, at last by %s: %s" % (tries, within, type(e).__name__, e)) from e
-            time.sleep(min(max(0.02, 0.002 * tries), 0.2))  # a long wait leaves the processor to the nodes
-
-
-def connected(node, cid="", **kw):
-    """Connects a client of MQTT 5. Tries once, because a healthy cluster must not refuse it."""
-    c = Client(node.port, 5)
-    c.connect(cid, **kw)
-    return c
-
-
-def subscribed(node, flt, qos, cid="", **kw):
-    """Connects a client and subscribes. Tries once."""
-    c = connected(node, cid, **kw)
-    codes = c.subscribe((flt, qos))
-    assert codes == [qos], codes
-    return c
-
-
-def publish_acked(client, t, body, qos=1):
-    """Publishes once. The acknowledgement must report success and a matching subscriber."""
-    reason = client.publish(t, body, qos)
-    assert reason == 0, reason
+from api import wait_detached, with_api
+from clients import assert_delivered, connected, publish_acked, subscribed
+from clusters import STORES, cluster_with_api, disable_balancer, wait_three_voters
+from logs import log_count, wait_for_log
+from mqtt import CONNACK, DISCONNECT, PUBACK, Client, Closed, gather
+from names import topic
+from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, assert_equal, retry
 
 
 def test_first_seed_bootstraps_the_cluster(w):
@@ -59,30 +23,6 @@ def test_first_seed_bootstraps_the_cluster(w):
         found = [log_count(n, "this node created store") for n in nodes]
         assert found == [4, 0, 0], found
     retry(assert_created_once)
-
-
-def log_count(node, what):
-    node.log.flush()
-    with open(node.log.name) as f:
-        return f.read().count(what)
-
-
-def wait_three_voters(nodes, stores=STORES):
-    """Waits until a node has logged that the range of each store has three voters."""
-    def attempt():
-        logs = "".join(open(n.log.name).read() for n in nodes)
-        for store in stores:
-            assert re.search(r"range %s .*\b3 voters\b" % re.escape(store), logs), store
-    retry(attempt, 2 * CLUSTER_TIMEOUT)
-
-
-def assert_delivered(p, t, *subs, within=DEADLINE):
-    """Publishes once; each subscriber must receive the message. Discards their earlier messages."""
-    mark = "probe-%d" % random.getrandbits(40)
-    publish_acked(p, t, mark)
-    for s in subs:
-        while s.message(within) != (t, mark):
-            pass
 
 
 def test_three_nodes_exchange_messages(w):
@@ -113,7 +53,6 @@ def test_three_nodes_exchange_messages(w):
 
 def test_cluster_share_skips_a_disconnected_persistent_member(w):
     """With the publisher on any node, the connected members get all messages of QoS 0 and 1."""
-    from api_cases import cluster_with_api, wait_detached  # api_cases imports this file
     nodes, ports = cluster_with_api(w, 3)
     t, persistent = topic("cs"), dict(clean=False, p=[(0x11, 600)])
     flt = "$share/g/" + t
@@ -149,7 +88,6 @@ def test_cluster_share_skips_a_disconnected_persistent_member(w):
 
 def test_cluster_share_finds_the_only_connected_member(w):
     """The connected member gets every message, however many other members are disconnected."""
-    from api_cases import cluster_with_api, wait_detached  # api_cases imports this file
     nodes, ports = cluster_with_api(w, 3)
     t, persistent = topic("co"), dict(clean=False, p=[(0x11, 600)])
     names = ["only-%d-%d" % (i, random.getrandbits(30)) for i in range(14)]
@@ -247,7 +185,6 @@ def test_killed_node_loses_no_acknowledged_message(w):
 def test_memory_durability_applies_only_to_its_tenant(w):
     """Without a quorum, a tenant with Durability 2 is acknowledged from memory, and another one is not. Later the
     message arrives."""
-    from api_cases import disable_balancer, assert_equal, with_api  # api_cases imports this file
     ports, apis = [], []
 
     def prepare(n):
@@ -285,19 +222,6 @@ def test_memory_durability_applies_only_to_its_tenant(w):
     assert safe.expect(PUBACK, CLUSTER_TIMEOUT).reason >= 0x80
 
 
-def wait_for_log(n, what):
-    """Waits until the log of this node has a line with all of these words."""
-    def attempt():
-        with open(os.path.join(n.dir, "log")) as f:
-            lines = f.readlines()
-        found = [line for line in lines if all(x in line for x in what)]
-        if not found:
-            time.sleep(0.05)
-        assert found, (what, "".join(x for x in lines if "_ERROR" not in x)[-4000:])
-        return found
-    return retry(attempt, 2 * CLUSTER_TIMEOUT)
-
-
 def assert_quorum_loss_reported(w, nodes):
     """The log of the last node names each range and its missing voters, and its status shows the reason."""
     ctl = os.path.join(os.path.dirname(os.path.abspath(w.args.broker)), "bilrostctl")
@@ -315,7 +239,6 @@ def assert_quorum_loss_reported(w, nodes):
 
 
 def test_no_publish_is_acknowledged_without_a_quorum(w):
-    from api_cases import with_api  # api_cases imports this file
     nodes = w.cluster(3, prepare=with_api)
     t, cid = topic("quorum"), "q-%d" % random.getrandbits(30)
     subscribed(nodes[0], t + "/kept", 1, cid, clean=False, p=[(0x11, 600)]).disconnect()

@@ -1,63 +1,19 @@
 """The web console without a browser: files, sign-in, sessions.  SPDX-License-Identifier: Apache-2.0"""
-import http.client
 import json
 import os
 import time
 import urllib.parse
 from concurrent.futures import ThreadPoolExecutor
 
-from api_cases import ADMIN, READ, api_request, assert_equal, assert_voter_count, log_of, node, with_api
+from accounts import assert_refused, login
+from api import ADMIN, READ, api_node, api_request, assert_status_ok, with_api
 from clock import clock_set, with_clock
-from cluster_cases import retry
-from ctl_cases import checked_output, ctl
+from clusters import assert_voter_count
+from console_page import FILES, Page, console, operator
+from ctl import checked_output, ctl
+from logs import log_of
 from mqtt import Client
-
-FILES = os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../console")
-
-
-class Page:
-    """Requests that a page of the console, or of another site, can send."""
-
-    def __init__(self, port, host=None):
-        self.port, self.host, self.cookie, self.headers = port, host or "127.0.0.1:%d" % port, None, {}
-
-    def send_request(self, method, path, body=None, own=True, **headers):
-        c = http.client.HTTPConnection("127.0.0.1", self.port, timeout=30)
-        c.putrequest(method, path, skip_host=True)
-        c.putheader("Host", self.host)
-        if own:
-            c.putheader("X-Bilrost-Console", "1")
-        if self.cookie:
-            c.putheader("Cookie", "other=1; " + self.cookie)
-        for name, value in headers.items():
-            c.putheader(name.replace("If_", "If-").replace("None_", "None-"), value)
-        data = json.dumps(body).encode() if body is not None else b""
-        c.putheader("Content-Length", str(len(data)))
-        c.endheaders(data)
-        r = c.getresponse()
-        self.headers, text = r.headers, r.read().decode()
-        if r.headers["Set-Cookie"]:
-            self.cookie = r.headers["Set-Cookie"].split(";")[0]
-        c.close()
-        return r.status, text
-
-    def sign_in(self, user=None, password=None, **more):
-        return self.send_request("POST", "/console/session", dict(user=user, password=password) if user else more)
-
-    def who(self):
-        status, text = self.send_request("GET", "/console/session")
-        assert status == 200, text
-        return json.loads(text)
-
-
-def console(w, conf="", **kw):
-    n, port = node(w, config='console_dir = "%s";\n%s' % (FILES, conf), **kw)
-    return n, port
-
-
-def operator(w, n, name, role, password="secret"):
-    checked_output(ctl(w, n, "user", "add", name, stdin=password + "\n"))
-    checked_output(ctl(w, n, "user", "operator", name, role))
+from waiting import assert_equal, retry
 
 
 def test_console_files(w):
@@ -73,7 +29,7 @@ def test_console_files(w):
     for path in ("/console/../bilrostd.conf", "/console/%2e%2e/Makefile", "/console/pages", "/console//etc/passwd", "/console/x"):
         assert p.send_request("GET", path)[0] in (400, 401, 404), path
     assert api_request(port, "PUT", "/console/", token=ADMIN)[0] == 400
-    n, port = node(w, config='console_dir = "";')
+    n, port = api_node(w, config='console_dir = "";')
     assert Page(port).send_request("GET", "/console/")[0] == 401
 
 
@@ -103,10 +59,6 @@ def test_console_session_has_the_role_of_its_user(w):
     assert p.sign_in("ann", "other")[0] == 401
     text = log_of(n)
     assert "POST /console/session" in text and "by ann at 127.0.0.1: 401" in text and "secret" not in text
-
-
-def assert_status_ok(answer):
-    assert answer[0] == 200, answer
 
 
 def assert_signed_out(p):
@@ -231,7 +183,6 @@ def test_console_passwords_are_hashed_by_the_node(w):
     retry(lambda: assert_status_ok(api_request(port, "PUT", "/user", body=b'{"newPassword": "geheim"}', **put)))
     text = api_request(port, "GET", "/user", token=ADMIN, user_id="ann")[1]
     assert "geheim" not in text and json.loads(text)["password"].startswith("$argon2id$")
-    from account_cases import login, assert_refused
     login(n, "ann", "geheim")
     assert_refused(n, "ann", "secret")
     assert api_request(port, "PUT", "/user", body=b'{"newPassword": ""}', **put)[0] == 400

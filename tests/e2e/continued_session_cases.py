@@ -3,17 +3,16 @@ import os
 import re
 import threading
 
-from access_cases import node
-from api_cases import api_request, assert_equal, with_api
-from cluster_cases import retry, wait_three_voters
-from ctl_cases import checked_output, ctl, ctl_path
-from jwt_cases import jwt_node, token
-from listener_cases import issue_certificate, make_authority, tls
+from api import api_request, with_api
+from certificates import issue_certificate, make_authority, tls
+from clusters import wait_three_voters
+from ctl import checked_output, ctl, ctl_path
+from logs import wait_logged
 from mqtt import CONNACK, PUBACK, PUBLISH, Client
-from plugin_cases import DOOR, build
-from process_cases import wait_log_contains
-from service import Service
-from service_cases import auth_count
+from plugins import DOOR, build_plugin
+from service import Service, access_node, auth_count
+from waiting import assert_equal, retry
+from web_tokens import jwt_node, token
 
 ALLOW, DENY = {"result": "allow"}, {"result": "deny"}
 
@@ -77,8 +76,8 @@ def check_second_user(n):
     assert [worker.message()[0] for _ in range(9)] == ["ann/jobs"] * 9
     retry(lambda: assert_equal(denied_counts(n), [2, 3]))
     bob.nothing()
-    wait_log_contains(n, "the session takes no messages of this group")
-    wait_log_contains(n, "the access rules deny the topic to the client")
+    wait_logged(n, "the session takes no messages of this group")
+    wait_logged(n, "the access rules deny the topic to the client")
     bob.disconnect(wait=True)
     worker.disconnect(wait=True)
 
@@ -93,7 +92,7 @@ def check_second_user(n):
 
 def test_second_user_of_a_session_with_an_access_service(w):
     with Service(own_topics) as s:
-        check_second_user(node(w, s))
+        check_second_user(access_node(w, s))
 
 
 def test_second_user_of_a_session_with_a_token(w):
@@ -105,7 +104,7 @@ def test_second_user_of_a_session_with_a_token(w):
 def test_second_user_of_a_session_with_other_methods(w):
     """A password file, a role, a plugin and a certificate."""
     n = w.node(auth="password", config='plugins = ["@DIR@/door.so=x"];\nauth : { password_file = "@DIR@/passwords"; acl_file = "@DIR@/acl"; };\n')
-    build(w, DOOR, os.path.join(n.dir, "door.so"))
+    build_plugin(w, DOOR, os.path.join(n.dir, "door.so"))
     n.file("acl", "pattern %u/#\n")
     passwords, ca = n.file("passwords", ""), make_authority(w, n.dir, "ca")
     for user in ("ann", "bob"):
@@ -151,7 +150,7 @@ def test_second_user_of_a_session_after_a_node_failure(w):
         assert backend.publish("ann/1", "", 1) == backend.publish("all/1", "", 1) == 0
         nodes[0].kill()
         assert retry(lambda: connect(nodes[2], "bob")).message()[0] == "all/1"
-        wait_log_contains(nodes[2], "the access rules deny the topic to the client")
+        wait_logged(nodes[2], "the access rules deny the topic to the client")
 
 
 def test_changed_rules_move_a_member_out_of_its_group_and_back(w):
@@ -162,7 +161,7 @@ def test_changed_rules_move_a_member_out_of_its_group_and_back(w):
     assert ann.subscribe(("$share/g/jobs", 1)) == [1]
     n.file("acl", "user backend\ntopic #\n")
     n.reload()
-    wait_log_contains(n, "the session takes no messages of this group")
+    wait_logged(n, "the session takes no messages of this group")
     assert backend.publish("jobs", "1", 1) == 0
     ann.nothing()
     n.file("acl", "pattern #\n")
@@ -181,7 +180,7 @@ def test_failing_access_service_drops_no_stored_message(w):
         return 503 if topic in failing else DENY if topic in revoked else own_topics(path, fields)
 
     with Service(decide) as s:
-        n = node(w, s, "http_cache_seconds = 0; http_timeout_ms = 60000;")
+        n = access_node(w, s, "http_cache_seconds = 0; http_timeout_ms = 60000;")
         ann, backend = connect(n, "ann"), connect(n, "backend", "backend")
         filters = ["ann/%d/#" % i for i in range(20)]
         for f in filters + ["ann/left/#"]:
@@ -205,7 +204,7 @@ def test_failing_access_service_drops_no_stored_message(w):
         failing.clear()
         assert [ann.message()[0] for _ in range(2)] == ["ann/left/a", "ann/19/a"]
         assert denied_counts(n) == [0, 2]
-        wait_log_contains(n, "a stored subscription")
+        wait_logged(n, "a stored subscription")
 
         release.set()  # a connection ends while the service is asked
         assert ann.subscribe(("ann/slow", 1)) == [1]

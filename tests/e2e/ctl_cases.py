@@ -7,35 +7,17 @@ import socket
 import subprocess
 import threading
 
-from api_cases import (ADMIN, OPERATE, READ, api_get, api_request, assert_equal, assert_voter_count, cluster_with_api, disable_balancer, node,
-                       wait_detached, with_api)
-from cluster_cases import retry
+from api import ADMIN, OPERATE, READ, api_get, api_node, api_request, wait_detached, with_api
+from clusters import assert_voter_count, cluster_with_api, disable_balancer
+from ctl import checked_output, ctl, ctl_path, run_ctl
 from mqtt import PUBLISH, Client
+from paths import TOP
 from ports import free_port
-
-
-def ctl_path(w):
-    return os.path.join(os.path.dirname(w.args.broker), "bilrostctl")
-
-
-def run(w, *argv, stdin=None, env=None):
-    r = subprocess.run([ctl_path(w), *argv], capture_output=True, text=True, timeout=100, check=False,
-                       stdin=subprocess.DEVNULL if stdin is None else None, input=stdin, env=env)
-    return r.returncode, r.stdout, r.stderr
-
-
-def ctl(w, n, *argv, **kw):
-    return run(w, "-H", "unix:" + os.path.join(n.dir, "api.sock"), *argv, **kw)
-
-
-def checked_output(answer):
-    code, out, err = answer
-    assert code == 0 and err == "", answer
-    return out
+from waiting import assert_equal, retry
 
 
 def test_ctl_with_a_single_node(w):
-    n, port = node(w)
+    n, port = api_node(w)
     c = Client(n.port, 5)
     c.connect("victim")
     retry(lambda: checked_output(ctl(w, n, "ready")))
@@ -92,10 +74,10 @@ def test_ctl_with_a_single_node(w):
     assert ctl(w, n, "kill", "all", "--yes") == (1, "", "bilrostctl: NO_SESSION: no such client is connected\n")
     # over TCP, with a token
     api = "http://127.0.0.1:%d" % port
-    assert run(w, "-H", api, "cluster")[0] == 77
-    assert run(w, "-H", api, "-t", READ, "kill", "x")[0] == 77
-    assert run(w, "-H", api, "-t", ADMIN, "kill", "x")[0] == 1
-    assert run(w, "-H", api, "cluster", env=dict(os.environ, BILROST_TOKEN=READ))[0] == 0
+    assert run_ctl(w, "-H", api, "cluster")[0] == 77
+    assert run_ctl(w, "-H", api, "-t", READ, "kill", "x")[0] == 77
+    assert run_ctl(w, "-H", api, "-t", ADMIN, "kill", "x")[0] == 1
+    assert run_ctl(w, "-H", api, "cluster", env=dict(os.environ, BILROST_TOKEN=READ))[0] == 0
 
 
 def run_on_terminal(w, n, answer, *argv):
@@ -123,7 +105,7 @@ def test_durations_of_commands_have_units(w):
 
 def test_ctl_rejects_empty_arguments(w):
     """bilrostctl drain $NODE, kill "$CLIENT": an empty value means neither this node nor all clients."""
-    n, _ = node(w)
+    n, _ = api_node(w)
     c = Client(n.port, 5)
     c.connect("stays")
     alone = "this node is not part of a cluster"
@@ -168,7 +150,7 @@ def test_passwd_reads_files_in_any_encoding(w):
 
 
 def test_ctl_lists_all_pages(w):
-    n, _ = node(w)
+    n, _ = api_node(w)
     clients = []
     for i in range(30):
         c = Client(n.port, 4)
@@ -184,25 +166,25 @@ def test_ctl_lists_all_pages(w):
 
 
 def test_ctl_help_and_usage(w):
-    assert run(w) [0] == 64
-    assert run(w, "--help")[0] == 0 and "session list [PREFIX]" in run(w, "--help")[1]
-    assert "dead member" in checked_output(run(w, "help", "cluster"))
-    assert "dead member" in checked_output(run(w, "cluster", "--help"))
-    assert run(w, "help", "nothing")[0] == 64
-    code, out, err = run(w, "nothing")
+    assert run_ctl(w) [0] == 64
+    assert run_ctl(w, "--help")[0] == 0 and "session list [PREFIX]" in run_ctl(w, "--help")[1]
+    assert "dead member" in checked_output(run_ctl(w, "help", "cluster"))
+    assert "dead member" in checked_output(run_ctl(w, "cluster", "--help"))
+    assert run_ctl(w, "help", "nothing")[0] == 64
+    code, out, err = run_ctl(w, "nothing")
     assert code == 64 and out == "" and err == 'bilrostctl: no command "nothing": bilrostctl --help lists them\n'
-    assert run(w, "config")[0] == 64 and run(w, "session")[0] == 64 and run(w, "kill", "a", "b", "c")[0] == 64
-    assert run(w, "--limit", "x", "sub")[0] == 64 and run(w, "--nothing", "status")[0] == 64
-    assert "event loops" in checked_output(run(w, "config", "explain", "workers"))
-    with open(os.path.join(os.path.dirname(__file__), "../../docs/man/bilrostctl.1")) as f:
-        assert checked_output(run(w, "manual")) == f.read()
-    assert run(w, "completion", "tcsh")[0] == 64
+    assert run_ctl(w, "config")[0] == 64 and run_ctl(w, "session")[0] == 64 and run_ctl(w, "kill", "a", "b", "c")[0] == 64
+    assert run_ctl(w, "--limit", "x", "sub")[0] == 64 and run_ctl(w, "--nothing", "status")[0] == 64
+    assert "event loops" in checked_output(run_ctl(w, "config", "explain", "workers"))
+    with open(os.path.join(TOP, "docs/man/bilrostctl.1")) as f:
+        assert checked_output(run_ctl(w, "manual")) == f.read()
+    assert run_ctl(w, "completion", "tcsh")[0] == 64
 
 
 def test_ctl_bash_completion(w):
     if shutil.which("bash") is None:
         raise w.skip("bash is not installed")
-    script = checked_output(run(w, "completion", "bash"))
+    script = checked_output(run_ctl(w, "completion", "bash"))
 
     def completed(*words):
         code = script + "\nCOMP_WORDS=(bilrostctl %s)\nCOMP_CWORD=%d\n_bilrostctl\nprintf '%%s\\n' \"${COMPREPLY[@]}\"\n" \
@@ -215,20 +197,20 @@ def test_ctl_bash_completion(w):
 
 
 def test_ctl_explains_connection_errors(w):
-    n, port = node(w)
-    code, out, err = run(w, "-H", "unix:%s/nothing.sock" % n.dir, "status")
+    n, port = api_node(w)
+    code, out, err = run_ctl(w, "-H", "unix:%s/nothing.sock" % n.dir, "status")
     assert code == 69 and out == "" and "is bilrostd running" in err and err.count("\n") == 1, err
-    code, _, err = run(w, "-H", "http://127.0.0.1:%d" % free_port(), "status")
+    code, _, err = run_ctl(w, "-H", "http://127.0.0.1:%d" % free_port(), "status")
     assert code == 69 and "is bilrostd running" in err, err
-    code, _, err = run(w, "-H", "nonsense", "status")
+    code, _, err = run_ctl(w, "-H", "nonsense", "status")
     assert code == 64 and "a target is" in err, err
-    code, _, err = run(w, "-H", "unix:" + n.conf, "status")  # a file that is no socket
+    code, _, err = run_ctl(w, "-H", "unix:" + n.conf, "status")  # a file that is no socket
     assert code == 69 and "is bilrostd running" in err, err
     # another service: the MQTT port closes other protocols
-    code, _, err = run(w, "-H", "http://127.0.0.1:%d" % n.port, "status")
+    code, _, err = run_ctl(w, "-H", "http://127.0.0.1:%d" % n.port, "status")
     assert code == 76 and "another service" in err and err.count("\n") == 1, (code, err)
     # HTTPS to a port without TLS
-    code, _, err = run(w, "-H", "https://127.0.0.1:%d" % port, "status")
+    code, _, err = run_ctl(w, "-H", "https://127.0.0.1:%d" % port, "status")
     assert code in (69, 76) and err.count("\n") == 1, (code, err)
     # an older node does not know the path
     old = socket.socket()
@@ -242,7 +224,7 @@ def test_ctl_explains_connection_errors(w):
         s.close()
     t = threading.Thread(target=answer)
     t.start()
-    code, _, err = run(w, "-H", "http://127.0.0.1:%d" % old.getsockname()[1], "sub")
+    code, _, err = run_ctl(w, "-H", "http://127.0.0.1:%d" % old.getsockname()[1], "sub")
     t.join()
     old.close()
     assert code == 76 and "older" in err, err
@@ -258,12 +240,12 @@ def test_ctl_verifies_tls_certificates(w):
     port = with_api(n, 'enableSSL = true; sslConfig: { certFile = "%s"; keyFile = "%s"; };' % (crt, key))
     n.start()
     api = "https://127.0.0.1:%d" % port
-    retry(lambda: assert_equal(run(w, "-H", api, "--ca", crt, "-t", READ, "status")[0], 0))
-    code, _, err = run(w, "-H", api, "--ca", crt, "status")
+    retry(lambda: assert_equal(run_ctl(w, "-H", api, "--ca", crt, "-t", READ, "status")[0], 0))
+    code, _, err = run_ctl(w, "-H", api, "--ca", crt, "status")
     assert code == 77 and "a token is needed" in err, (code, err)
-    code, out, err = run(w, "-H", api, "-t", READ, "status")  # the certificate is not trusted
+    code, out, err = run_ctl(w, "-H", api, "-t", READ, "status")  # the certificate is not trusted
     assert code == 76 and out == "" and err.count("\n") == 1 and "--ca FILE" in err, (code, err)
-    code, _, err = run(w, "-H", "http" + api[5:], "-t", READ, "status")
+    code, _, err = run_ctl(w, "-H", "http" + api[5:], "-t", READ, "status")
     assert code in (69, 76) and err.count("\n") == 1, (code, err)
 
 
@@ -342,7 +324,7 @@ def critical(answer):
 
 
 def test_names_pass_through_commands_unchanged(w):
-    n, _ = node(w)
+    n, _ = api_node(w)
     names = ["pump", "pump ", " pump", "pump\t", "a\nb", "a b", "%41 ", "\x1b[2J\x9b\u202e", "-x", "all", "list"]
     clients = {}
     for name in names:

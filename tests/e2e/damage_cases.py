@@ -8,51 +8,13 @@ import shutil
 import subprocess
 import time
 
-from api_cases import READ, api_get, api_request, assert_equal, with_api
-from basic_cases import topic
-from cluster_cases import (CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, connected, publish_acked, retry, subscribed,
-                           wait_three_voters)
-from drain_cases import BENCH
-
-PERSISTENT = dict(clean=False, p=[(0x11, 3600)])
-
-
-class Sessions:
-    """Persistent sessions, each with its own topic, and the messages that were acknowledged for them."""
-
-    def __init__(self, node, count):
-        self.t = topic("dm")
-        self.names = ["dm-%d-%d" % (i, random.getrandbits(30)) for i in range(count)]
-        self.sent = {name: [] for name in self.names}
-        self.read_count = {name: 0 for name in self.names}
-        for name in self.names:
-            subscribed(node, self.t + "/" + name, 1, name, **PERSISTENT).disconnect()
-
-    def send(self, node, body, within=RECOVERY_TIMEOUT):
-        """Publishes to every session. Retries refusals, because a node may have just failed; within=0 tries once."""
-        p = retry(lambda: connected(node), within=within)
-        for name in self.names:
-            retry(lambda: publish_acked(p, self.t + "/" + name, body), within=within)
-            self.sent[name].append(body)
-        p.disconnect()
-
-    def read(self, name, node):
-        """Reads all messages since the last call, in order. Messages whose acknowledgement a killed node has lost may
-        come again first. Retries the connection, because the node may have just restarted."""
-        def attempt():
-            c = retry(lambda: connected(node, name, **PERSISTENT), within=RECOVERY_TIMEOUT)
-            got = []
-            while not got or got[-1] != self.sent[name][-1]:
-                m = c.message(CLUSTER_TIMEOUT)
-                assert m[0] == self.t + "/" + name
-                got.append(m[1])
-            c.disconnect()
-            return got
-        got, sent = attempt(), self.sent[name]
-        new = [b for i, b in enumerate(got) if b not in got[:i]]  # QoS 1 allows duplicates
-        first = sent.index(new[0])
-        assert new == sent[first:] and first <= self.read_count[name], (name, got, sent, self.read_count[name])
-        self.read_count[name] = len(sent)
+from api import READ, api_get, api_request, with_api
+from clients import PERSISTENT, connected, publish_acked, subscribed
+from clusters import wait_three_voters
+from names import topic
+from paths import BENCH
+from queues import Sessions
+from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, assert_equal, retry
 
 
 def kill_and_unmount(w, mounts):

@@ -5,13 +5,11 @@ import socket
 import struct
 import time
 
-from basic_cases import topic
-from mqtt import (CONNACK, CONNECT, DISCONNECT, PINGREQ, PINGRESP, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBACK, SUBSCRIBE, Client, Closed,
-                  props, text)
-from protocol_cases import connected
-from persistent_session_cases import unique_id
-
-WITHIN = 60  # s: nothing here takes long, but the machine may be busy
+from clients import connected_to
+from mqtt import (CONNACK, CONNECT, DISCONNECT, PINGREQ, PINGRESP, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBACK,
+                  SUBSCRIBE, Client, Closed, props, text)
+from names import topic, unique_id
+from waiting import WITHIN
 
 
 def stored(port, cid, expiry=600, version=5, **kw):
@@ -70,7 +68,7 @@ def test_qos2_exchange_completes_after_message_expiry(w):
     c, _ = stored(w.port, cid)
     c.acks = False
     c.subscribe((t + "/m", 2))
-    p = connected(w.port, 5)
+    p = connected_to(w.port, 5)
     p.publish(t + "/m", "brief", 2, p=[(0x02, 5)])
     pid = c.expect(PUBLISH, WITHIN).pid
     c.send(PUBREC, 0, struct.pack(">H", pid))
@@ -80,7 +78,7 @@ def test_qos2_exchange_completes_after_message_expiry(w):
     time.sleep(5)  # PINGRESP may overtake a retained message, so the loop alone could end too early
     end = time.monotonic() + WITHIN
     while True:  # until the later messages have expired
-        s = connected(w.port, 5)
+        s = connected_to(w.port, 5)
         s.subscribe((t + "/r", 0))
         s.send(PINGREQ, 0, b"")
         s.expect(PINGRESP, WITHIN)
@@ -138,17 +136,17 @@ def test_unusual_valid_publishes(w):
         assert c.message(WITHIN) == (t + "/" + at, at)
         c.publish("", at + "2", 1, p=[(0x23, 1)])
         assert c.message(WITHIN) == (t + "/" + at, at + "2")
-    p = connected(w.port, 5)
+    p = connected_to(w.port, 5)
     for i in range(limit + 50):
         p.publish(topic("none"), "x", 0)
     p.nothing()
-    bad = connected(w.port, 5)
+    bad = connected_to(w.port, 5)
     bad.publish("x", "x", 0, p=[(0x23, 0)])
     assert bad.closed(WITHIN) == 0x94
 
 
 def test_subscription_options_and_reason_codes(w):
-    t, c = topic("sub"), connected(w.port, 5)
+    t, c = topic("sub"), connected_to(w.port, 5)
     c.publish(t + "/r", "kept", 1, retain=True)
     s, _ = stored(w.port, unique_id())
     for present in (False, True):  # Retain Handling 1 applies only to a new subscription, also of a persistent session
@@ -160,14 +158,14 @@ def test_subscription_options_and_reason_codes(w):
     assert s.subscribe((t + "/x", 1), ("bad/#/filter", 1), (t + "/y", 2), p=()) == [1, 0x8f, 2]
     assert s.unsubscribe(t + "/x", t + "/never", t + "/y") == [0, 0x11, 0]
     c.publish(t + "/r", "", 1, retain=True)
-    bad = connected(w.port, 5)
+    bad = connected_to(w.port, 5)
     bad.send(SUBSCRIBE, 2, struct.pack(">H", 1) + props(()) + text("$share/g/" + t) + bytes([4]))
     assert bad.closed(WITHIN) == 0x82
 
 
 def test_subscription_can_be_replaced_at_the_filter_limit(w):
     n = w.node(config="tenants : { default : { MaxTopicFiltersPerInbox = 2; }; };\n").start()
-    for c in (connected(n.port, 5), stored(n.port, unique_id())[0]):
+    for c in (connected_to(n.port, 5), stored(n.port, unique_id())[0]):
         assert c.subscribe(("a", 0), ("b", 0)) == [0, 0]
         assert c.subscribe(("c", 0)) == [0x97]
         assert "OUT_OF_TENANT_RESOURCE: the tenant has used up a resource: a filter over MaxTopicFiltersPerInbox" in open(n.log.name).read()
@@ -178,7 +176,7 @@ def test_subscription_can_be_replaced_at_the_filter_limit(w):
 
 def test_limits_count_characters_and_payload_bytes(w):
     n = w.node(config="tenants : { default : { MaxTopicLevelLength = 3; MaxTopicLength = 5; MaxUserPayloadBytes = 100; }; };\n").start()
-    c = connected(n.port, 5)
+    c = connected_to(n.port, 5)
     wide = "\U0001f600"
     assert c.publish(wide * 3 + "/" + wide, b"x" * 100, 1, p=[(0x26, ("a", "b" * 50))]) in (0, 0x10)
     assert c.publish(wide * 4, "x", 1) == 0x90
@@ -203,7 +201,7 @@ def test_acknowledgements_of_the_wrong_type(w):
     p = c.recv(WITHIN)
     assert (p.pid, p.reason) == (78, 0), (p.kind, p.reason)
     c.subscribe((t, 2))
-    connected(w.port).publish(t, "two", 2)
+    connected_to(w.port).publish(t, "two", 2)
     m = c.expect(PUBLISH, WITHIN)
     assert m.qos == 2
     c.send(PUBACK, 0, struct.pack(">H", m.pid))
@@ -216,7 +214,7 @@ def test_acknowledgements_of_the_wrong_type(w):
 
 
 def test_outgoing_packets_do_not_extend_keep_alive(w):
-    c, p, t = Client(w.port, 5), connected(w.port, 5), topic("ka")
+    c, p, t = Client(w.port, 5), connected_to(w.port, 5), topic("ka")
     c.connect(unique_id(), keepalive=3)
     c.subscribe((t, 0))
     reason, end = None, time.monotonic() + WITHIN
@@ -239,7 +237,7 @@ def test_unknown_protocol_version_is_answered(w):
 
 
 def test_disconnect_reason_and_expiry_control_will_and_session(w):
-    t, seen = topic("dw"), connected(w.port, 5)
+    t, seen = topic("dw"), connected_to(w.port, 5)
     seen.subscribe((t, 1))
     cid = unique_id()
     c = Client(w.port, 5)

@@ -2,10 +2,12 @@
 import os
 import re
 
-from api_cases import api_get, api_request, assert_equal, assert_voter_count, node, with_api
-from cluster_cases import connected, retry, subscribed
-from ctl_cases import checked_output, ctl
-from queues import PERSISTENT, numbers, publish_all, read_to_end, resume
+from api import api_get, api_node, api_request, with_api
+from clients import PERSISTENT, connected, subscribed
+from clusters import assert_voter_count
+from ctl import checked_output, ctl
+from queues import numbers, publish_all, read_to_end, resume
+from waiting import assert_equal, retry
 
 MIB = 1 << 20
 SIZE = 8192
@@ -50,7 +52,7 @@ def assert_takes_messages(n, port, name):
 
 
 def test_abandoned_session_stops_at_the_disk_budget(w):
-    n, port = node(w, data=True, config='queue_disk_max = "4M";\n')
+    n, port = api_node(w, data=True, config='queue_disk_max = "4M";\n')
     for name in ("abandoned", "small"):
         leave(n, name)
     p, reader = connected(n), subscribed(n, "abandoned", 1, "reader", **PERSISTENT)
@@ -80,7 +82,7 @@ def test_abandoned_session_stops_at_the_disk_budget(w):
 
 
 def test_tenant_can_refuse_publishers_at_the_disk_budget(w):
-    n, port = node(w, data=True, config="queue_disk_max = 2000000;\ntenants: { default: { RejectWhenQueuesFull = true; }; };\n")
+    n, port = api_node(w, data=True, config="queue_disk_max = 2000000;\ntenants: { default: { RejectWhenQueuesFull = true; }; };\n")
     leave(n, "away")
     reasons = publish_all(connected(n), "away", bodies(400))
     assert set(reasons) == {0, QUOTA_EXCEEDED} and reasons.count(0) > 200, reasons
@@ -93,10 +95,10 @@ def test_tenant_can_refuse_publishers_at_the_disk_budget(w):
 
 
 def test_default_disk_budget_is_half_of_the_disk(w):
-    n, port = node(w, data=True)
+    n, port = api_node(w, data=True)
     fs = os.statvfs(n.dir)
     assert metric(port, "bilrost_queue_disk_max_bytes") == fs.f_blocks * fs.f_frsize // 100 * 50
-    _, port = node(w)
+    _, port = api_node(w)
     assert 0 < metric(port, "bilrost_queue_disk_max_bytes") <= os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGESIZE") // 4
 
 

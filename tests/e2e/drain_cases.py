@@ -8,14 +8,16 @@ import subprocess
 import threading
 import time
 
-from api_cases import ADMIN, api_get, api_request, assert_equal, cluster_with_api, with_api
+from api import admin_request, api_get, with_api
 from case_runner import measures_time
-from cluster_cases import (CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, STORES, connected, log_count, retry, subscribed,
-                           wait_three_voters)
+from clients import connected
+from clusters import STORES, even_voters, live_voters, ready_cluster, wait_replicated, wait_three_voters
+from load import wait_for_load
+from logs import log_count
 from mqtt import CONNACK, DISCONNECT, PUBLISH, Client, Closed
+from paths import BENCH
 from ports import free_port
-
-BENCH = os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../build/bilrost-bench")
+from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, assert_equal, retry, until
 
 
 def disconnect_packet(client):
@@ -90,66 +92,6 @@ def test_rolling_restart_loses_and_doubles_no_message(w):
         assert q == 1 or r["duplicate"] == 0, r
         assert r["outage_max_ms"] < 5000, r  # no client waited for an election or a restart
     assert added() == before >= len(STORES)  # a restart moves no data
-
-
-def ready_cluster(w, count):
-    """The nodes of a ready cluster; each has the port of its admin API in .api."""
-    nodes, ports = cluster_with_api(w, count)
-    for n, port in zip(nodes, ports):
-        n.api = port
-    wait_ready(nodes)
-    return nodes
-
-
-def wait_ready(nodes):
-    """Waits until each node knows that all are ready. Clients are redirected only to such nodes."""
-    for n in nodes:
-        retry(lambda: assert_equal([(m["state"], m["ready"]) for m in api_get(n.api, "/cluster")["nodes"]], [("alive", True)] * len(nodes)))
-
-
-def live_voters(n):
-    """The voters of the only range of each store, which must be three live ones."""
-    ranges = [r for s in STORES for r in api_get(n.api, "/store/ranges", store_name=s)]
-    assert len(ranges) == len(STORES), ranges
-    assert all(r["liveVoters"] == r["voterCount"] == 3 and not r["clusterConfig"]["nextVoters"] for r in ranges), ranges
-    return [sorted(r["clusterConfig"]["voters"]) for r in ranges]
-
-
-def even_voters(n):
-    """Like live_voters, for four nodes with three votes each. Until then the balancer moves replicas."""
-    voters = live_voters(n)
-    got = sum(voters, [])
-    assert [got.count(x) for x in set(got)] == [3, 3, 3, 3], voters
-    return voters
-
-
-def wait_replicated(nodes):
-    """Waits until any one node may stop."""
-    wait_ready(nodes)
-    for n in nodes:
-        retry(lambda: live_voters(n))
-
-
-def wait_for_load(n, *prefixes):
-    """Waits for a message of each of the ten publishers of these runs of bilrost-bench. Retries the
-    subscription, because a node may have just restarted."""
-    for prefix in prefixes:
-        s = retry(lambda: subscribed(n, prefix + "/+", 0), within=RECOVERY_TIMEOUT)
-        topics, end = set(), time.monotonic() + CLUSTER_TIMEOUT
-        while len(topics) < 10:
-            assert time.monotonic() < end, topics
-            topics.add(s.expect(PUBLISH).topic)
-        s.disconnect(wait=True)
-
-
-def admin_request(n, method, path, body=None, **headers):
-    return api_request(n.api, method, path, token=ADMIN, body=body, **headers)
-
-
-def until(condition):
-    def attempt():
-        assert condition()
-    retry(attempt, CLUSTER_TIMEOUT)
 
 
 def test_rolling_drain_under_load_loses_no_message(w):

@@ -3,12 +3,13 @@ import re
 import signal
 import subprocess
 
-from api_cases import READ, api_request, with_api
-from basic_cases import topic
+from api import READ, api_request, with_api
+from ctl import wait_for_status
+from logs import wait_logged
 from mqtt import PUBACK, PUBREC, Client
+from names import topic
 from ports import free_port
-from process_cases import BARE, TCP, assert_start_fails, wait_log_contains
-from status_cases import wait_for_status
+from startup import BARE, TCP, assert_start_fails
 
 LEVEL = ["quorum-fsync", "quorum", "memory"]  # the name in PUBACK; its number is the value of Durability and of the metric
 NODES = (("durability = \"quorum_fsync\";\n", True, 0), ("durability = \"quorum\";\n", True, 1),
@@ -59,7 +60,7 @@ def test_tenants_get_at_least_their_durability(w):
             tenant = "a%s" % ("" if requested is None else requested)
             _, metrics = api_request(api, "GET", "/metrics", READ)
             assert 'mqtt_durability_gauge{tenantId="%s"} %d\n' % (tenant, got) in metrics, (config, requested)
-            wait_log_contains(n, "acknowledgements of tenant %s wait for: %s" % (
+            wait_logged(n, "acknowledgements of tenant %s wait for: %s" % (
                 tenant, ["the disks of a quorum", "the memory of a quorum", "the memory of one node"][got]))
         assert n.stop() == 0
 
@@ -76,7 +77,7 @@ def test_reload_with_insufficient_durability_is_refused(w):
         r = subprocess.run([w.args.broker, "-c", n.conf, "--test-config"], capture_output=True, text=True, timeout=60, check=False)
         assert r.returncode == bad, r.stderr
         n.process.send_signal(signal.SIGHUP)
-        wait_log_contains(n, expected)
+        wait_logged(n, expected)
         assert reported_durability(port) == "quorum"
     reload("DurabilityInPubAck = true;", "DurabilityInPubAck = true; Durability = 0;",
            'Durability is 0 (the disks of a quorum), but this node has durability = "quorum"', 78)

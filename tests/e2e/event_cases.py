@@ -9,20 +9,20 @@ import socket
 import struct
 import time
 
-from api_cases import READ, api_request
-from basic_cases import topic
+from api import READ, api_request, metrics_node
+from clients import connected_to
 from mqtt import PINGREQ, PINGRESP, PUBLISH, Client, text
-from overload_cases import metrics_node
+from names import topic, unique_id
+from paths import TOP
 from ports import free_port
-from protocol_cases import connected
-from persistent_session_cases import unique_id
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-SRC = os.path.join(HERE, "../../src/broker")
+SRC = os.path.join(TOP, "src/broker")
 NOT_RAISED_HERE = {"mqtt.read.paused.count", "mqtt.drop.link.count", "mqtt.route.cache.evict.count", "mqtt.ex.stalled.count",
                    "mqtt.drop.resource.count", "mqtt.memory.slowed.count", "mqtt.memory.shed.count", "mqtt.memory.refused.count",
                    "mqtt.session.mem.gauge", "mqtt.drop.expired.count", "mqtt.drop.closed.count",
                    "mqtt.drop.memory.count", "mqtt.drop.queued.count"}
+
+
 # NO_CHANCE: covered by overload_cases, raised only under load, or lost by a fault
 
 
@@ -41,7 +41,7 @@ def stored(n, cid, **kw):
 
 def run_ordinary_clients(n):
     """Connect, subscribe, publish, retain and disconnect with every QoS, in clean and persistent sessions."""
-    t, c = topic("ev"), connected(n.port, 5)
+    t, c = topic("ev"), connected_to(n.port, 5)
     c.publish(t + "/r", "kept", 1, retain=True)
     c.subscribe((t + "/#", 2))
     assert c.message()[1] == "kept"
@@ -63,13 +63,13 @@ def run_ordinary_clients(n):
     assert s.expect(PUBLISH).dup
     s.unsubscribe(t + "/s")
     s.disconnect()
-    will = connected(n.port)
+    will = connected_to(n.port)
     will.subscribe((t + "/will", 0))
     d = Client(n.port, 5)
     d.connect(unique_id(), will=(t + "/will", "gone", 0, False))
     d.drop()
     assert will.message()[1] == "gone"
-    shared = connected(n.port, 5)
+    shared = connected_to(n.port, 5)
     shared.subscribe(("$share/g/" + t + "/g", 1))
     c.publish(t + "/g", "g", 1)
     shared.message()
@@ -81,7 +81,7 @@ def run_ordinary_clients(n):
 
 def run_refused_requests(n):
     """Requests that limits and access rules refuse."""
-    t, c = topic("re"), connected(n.port, 5)
+    t, c = topic("re"), connected_to(n.port, 5)
     assert c.publish("secret", "x", 1) == 0x87
     assert c.subscribe(("secret", 1)) == [0x87]
     odd = Client(n.odd, 5)
@@ -96,7 +96,7 @@ def run_refused_requests(n):
     for i in range(2):
         stored(n, "away-%d" % i).subscribe((t + "/p", 1))
         stored(n, "away-%d" % i).disconnect()
-        groups.append(connected(n.port, 5))
+        groups.append(connected_to(n.port, 5))
         groups[-1].subscribe(("$share/g%d/%s/p" % (i, t), 1))
     assert c.publish(t + "/p", "x", 1) == 0x97
     assert c.publish(t + "/p", "x" * 900, 1) == 0x97
@@ -106,7 +106,7 @@ def run_refused_requests(n):
         c.publish(t + "/f", str(i), 1)
     c.publish(t + "/r1", "x", 1, retain=True)
     assert c.publish(t + "/r2", "x", 1, retain=True) >= 0x80
-    quick = connected(n.port)
+    quick = connected_to(n.port)
     for i in range(300):
         quick.publish(t + "/q", "x", 0)
     bad = Client(n.port, 5)
@@ -153,7 +153,7 @@ def test_every_event_and_metric_is_raised(w):
     assert kept
     events, metrics = table("event.def", "EVENT"), table("metric.def", "METRIC")
     elsewhere = ""
-    for path in glob.glob(os.path.join(HERE, "../**/*.*"), recursive=True):
+    for path in glob.glob(os.path.join(TOP, "tests/**/*.*"), recursive=True):
         if path != os.path.abspath(__file__) and path.endswith((".py", ".c", ".txt")):
             with open(path, errors="replace") as f:
                 elsewhere += f.read()

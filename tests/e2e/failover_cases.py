@@ -1,30 +1,17 @@
 """Nodes that are killed while clients exchange messages.  SPDX-License-Identifier: Apache-2.0"""
 import json
 import os
-import random
 import signal
 import time
 
-from api_cases import api_get, with_api
-from basic_cases import topic
-from cluster_cases import (CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, STORES, assert_delivered, connected, publish_acked, retry,
-                           subscribed, wait_three_voters)
-from drain_cases import BENCH, wait_for_load
+from api import api_get, with_api
+from clients import PERSISTENT, assert_delivered, connected, publish_acked, subscribed
+from clusters import STORES, pause, wait_three_voters
+from load import wait_for_load
 from mqtt import DISCONNECT, PUBCOMP, PUBREC, PUBREL, Client
-
-PERSISTENT = dict(clean=False, p=[(0x11, 600)])
-
-
-def unique_name(what):
-    return "%s-%d" % (what, random.getrandbits(30))
-
-
-def pause(nodes):
-    """SIGSTOP. The threads of a node continue until one of them has taken the signal, so this waits for that."""
-    for n in nodes:
-        n.process.send_signal(signal.SIGSTOP)
-    for n in nodes:
-        os.waitid(os.P_PID, n.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+from names import topic, unique_name
+from paths import BENCH
+from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, retry
 
 
 def test_voter_counts_of_each_store(w):

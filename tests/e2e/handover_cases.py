@@ -4,12 +4,12 @@ import itertools
 import threading
 import time
 
-from api_cases import api_get
-from basic_cases import topic
+from api import admin_request, api_get
 from case_runner import measures_time
-from cluster_cases import CLUSTER_TIMEOUT, connected, retry, subscribed
-from drain_cases import admin_request, ready_cluster, until, wait_replicated
-from failover_cases import PERSISTENT, unique_name
+from clients import PERSISTENT, connected, subscribed
+from clusters import ready_cluster, wait_replicated
+from names import topic, unique_name
+from waiting import CLUSTER_TIMEOUT, retry, until
 
 STORE = {"store_name": "inbox.store"}
 

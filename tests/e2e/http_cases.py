@@ -2,15 +2,14 @@
 SPDX-License-Identifier: Apache-2.0"""
 import http.client
 
-from admin_cases import raw
-from api_cases import ADMIN, READ, api_request, node
+from api import ADMIN, READ, api_node, api_request, raw_request
 
 HOST = b"Host: x\r\n"
 
 
 def test_head_returns_no_body(w):
     """For successful answers and errors. The connection is reused, so one byte of a body would break the next answer."""
-    _, port = node(w)
+    _, port = api_node(w)
     c = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
     for path, headers in (("/healthz", {}), ("/metrics", {}), ("/cluster", {"Authorization": "Bearer " + READ}),
                           ("/cluster", {}), ("/none", {"Authorization": "Bearer " + READ})):
@@ -27,7 +26,7 @@ def test_head_returns_no_body(w):
 
 
 def test_authorization_scheme_is_case_insensitive(w):
-    _, port = node(w)
+    _, port = api_node(w)
     for scheme in ("Bearer ", "bearer ", "BEARER  "):
         c = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
         c.request("GET", "/cluster", headers={"Authorization": scheme + READ})
@@ -40,7 +39,7 @@ def test_authorization_scheme_is_case_insensitive(w):
 
 def test_ambiguous_http_requests_are_rejected(w):
     """Requests that a proxy and the node could parse differently are rejected without effect."""
-    _, port = node(w)
+    _, port = api_node(w)
     auth = b"Authorization: Bearer " + ADMIN.encode() + b"\r\n"
     get, put = b"GET /healthz HTTP/1.1\r\n", b"PUT /drain HTTP/1.1\r\n" + HOST + auth
     last, before = b"Connection: close\r\n\r\n", api_request(port, "GET", "/drain", token=READ)
@@ -52,14 +51,14 @@ def test_ambiguous_http_requests_are_rejected(w):
             (put + b"Content-Length: 0\r\nContent-Length: 3\r\n\r\nabc", 400, length),
             (put + b"Content-Length: 3\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n", 400, None),
             (put + b"Transfer-Encoding: gzip, chunked\r\n\r\n0\r\n\r\n", 400, length)):
-        got = raw(port, data)
+        got = raw_request(port, data)
         assert got[0] == status and why in (None, got[1]), (data, got)
     assert api_request(port, "GET", "/drain", token=READ) == before
 
 
 def test_curl_requests(w):
     """HEAD, a body announced with Expect, and a chunked body."""
-    _, port = node(w)
+    _, port = api_node(w)
     at, big = "http://127.0.0.1:%d" % port, "x" * 200000
     assert "HTTP/1.1 200" in w.tool("curl", "-sSfI", at + "/readyz", at + "/healthz")
     pub = ("-H", "authorization: bearer " + ADMIN, "-H", "tenant_id: default", "-H", "topic: x", "-H", "qos: 1", "-H", "client_type: t",

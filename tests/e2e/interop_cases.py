@@ -1,13 +1,13 @@
 """Common clients with a cluster of three nodes.  SPDX-License-Identifier: Apache-2.0"""
-import os
 import random
-import subprocess
 import threading
 import time
 
-from basic_cases import topic
-from cluster_cases import CLUSTER_TIMEOUT, connected, publish_acked
+from clients import connected, publish_acked
 from mqtt import Client
+from names import topic
+from other_programs import with_mqttjs
+from waiting import CLUSTER_TIMEOUT
 
 SUBSCRIBER_JS = """
 const mqtt = require('mqtt'), c = mqtt.connect('mqtt://127.0.0.1:%d', {protocolVersion: %d, reconnectPeriod: 0});
@@ -51,17 +51,6 @@ class SubscriberProcess:
 
 def mosquitto_sub(w, node, version, qos, flt, *more):
     return SubscriberProcess(w, "mosquitto_sub", "-p", str(node.port), "-V", version, "-q", qos, "-t", flt, "-d", *more)
-
-
-def with_mqttjs(w):
-    try:
-        root = subprocess.run(["npm", "root", "-g"], capture_output=True, text=True, timeout=60, check=True).stdout.strip()
-        path = os.pathsep.join(filter(None, [os.environ.get("NODE_PATH"), root]))
-        subprocess.run(["node", "-e", "require('mqtt')"], capture_output=True, timeout=60, check=True,
-                       env=dict(os.environ, NODE_PATH=path))
-    except (OSError, subprocess.SubprocessError):
-        raise w.skip("MQTT.js is not installed (npm install -g mqtt)")
-    return "NODE_PATH=" + path
 
 
 def test_mosquitto_clients_on_three_nodes(w):

@@ -2,12 +2,12 @@
 import signal
 import time
 
-from basic_cases import topic
-from cluster_cases import (CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, assert_delivered, connected, log_count, publish_acked,
-                           retry, subscribed, wait_three_voters)
-from failover_cases import PERSISTENT, pause, unique_name
+from clients import PERSISTENT, answers_ping, assert_delivered, connected, publish_acked, subscribed
+from clusters import pause, wait_three_voters
+from logs import log_count
 from mqtt import DISCONNECT, SUBSCRIBE, UNSUBSCRIBE, props, text
-from takeover_cases import answers_ping
+from names import topic, unique_name
+from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, retry
 
 MISSED = 0x83  # the reason code of a connection that may have missed messages
 SERVER_BUSY = 0x89

@@ -1,47 +1,11 @@
 """Logins with JSON Web Tokens that the test signs.  SPDX-License-Identifier: Apache-2.0"""
-import base64
-import hashlib
-import hmac
-import json
 import os
 import shutil
 import subprocess
 import time
 
-from mqtt import CONNACK, DISCONNECT, Client
-
-SECRET = b"a secret of at least 32 bytes for HS256"
-
-
-def base64url(raw):
-    return base64.urlsafe_b64encode(raw).rstrip(b"=").decode()
-
-
-def signed(sign, header, claims):
-    text = base64url(json.dumps(header).encode()) + "." + base64url(json.dumps(claims).encode())
-    return text + "." + base64url(sign(text.encode()))
-
-
-def token(secret=SECRET, **claims):
-    return signed(lambda text: hmac.new(secret, text, hashlib.sha256).digest(), {"alg": "HS256", "typ": "JWT"},
-                  {"sub": "ann", "exp": int(time.time()) + 600, **claims})
-
-
-def jwks(*secrets):
-    return json.dumps({"keys": [{"kty": "oct", "alg": "HS256", "k": base64url(s)} for s in secrets]})
-
-
-def jwt_node(w, more=""):
-    n = w.node(auth="jwt", config='auth : { jwt_keys = ["@DIR@/jwks"]; %s };\n' % more)
-    n.file("jwks", jwks(SECRET))
-    return n
-
-
-def login(port, password, version=5, client_id="x", **kw):
-    """The client and the reason code of its CONNACK."""
-    c = Client(port, version)
-    c.connect(client_id, ok=False, user="ignored", password=password, **kw)
-    return c, c.expect(CONNACK).reason
+from mqtt import DISCONNECT
+from web_tokens import jwks, jwt_login, jwt_node, signed, token
 
 
 def test_login_with_a_token(w):
@@ -49,7 +13,7 @@ def test_login_with_a_token(w):
     n = jwt_node(w, 'jwt_audience = "mqtt"; jwt_client_claim = "device";').start()
     good = {"aud": ["mqtt", "web"], "device": "x", "acl": ["readwrite up/%c/#", "read news/%u", "deny up/x/secret"]}
     for version in (4, 5):
-        c, reason = login(n.port, token(**good), version)
+        c, reason = jwt_login(n.port, token(**good), version)
         assert reason == 0
         assert c.subscribe(("up/x/1", 1), ("news/ann", 1), ("up/y/1", 1))[:2] == [1, 1]
         assert c.publish("up/x/1", "yes", 1) in (None, 0)
@@ -64,18 +28,18 @@ def test_login_with_a_token(w):
                            ("the token is for another client identifier", token(**{**good, "device": "y"})),
                            ("the signature of the token is wrong", token(b"another secret of at least 32 bytes", **good)),
                            ("the algorithm of the token is not allowed", signed(lambda _: b"", {"alg": "none"}, good))):
-        assert [login(n.port, password, v)[1] for v in (4, 5)] == [0x04, 0x86], want
+        assert [jwt_login(n.port, password, v)[1] for v in (4, 5)] == [0x04, 0x86], want
         assert want in n.tail(3000), n.tail(3000)
-    assert login(n.port, "secret")[1] == 0x87  # no method accepts it
-    assert login(n.port, "")[1] == 0x87
+    assert jwt_login(n.port, "secret")[1] == 0x87  # no method accepts it
+    assert jwt_login(n.port, "")[1] == 0x87
 
 
 def test_connection_ends_when_its_token_expires(w):
     """Also for an idle connection. 30 s of tolerance for clocks."""
     n = jwt_node(w).start()
-    short, reason = login(n.port, token(exp=time.time() - 24), client_id="short")
-    older, reason4 = login(n.port, token(exp=time.time() - 24), 4, "older")
-    longer, reason5 = login(n.port, token(), client_id="longer")
+    short, reason = jwt_login(n.port, token(exp=time.time() - 24), client_id="short")
+    older, reason4 = jwt_login(n.port, token(exp=time.time() - 24), 4, "older")
+    longer, reason5 = jwt_login(n.port, token(), client_id="longer")
     assert (reason, reason4, reason5) == (0, 0, 0)
     assert short.expect(DISCONNECT).reason == 0x87
     short.closed()
@@ -87,15 +51,15 @@ def test_connection_ends_when_its_token_expires(w):
 def test_token_keys_are_reloaded(w):
     n = jwt_node(w).start()
     new = b"the next secret of at least 32 bytes"
-    c, reason = login(n.port, token(), client_id="before")
-    assert reason == 0 and login(n.port, token(new))[1] == 0x86
+    c, reason = jwt_login(n.port, token(), client_id="before")
+    assert reason == 0 and jwt_login(n.port, token(new))[1] == 0x86
     n.file("jwks", jwks(new))
     n.reload()
-    assert login(n.port, token(new))[1] == 0 and login(n.port, token())[1] == 0x86
+    assert jwt_login(n.port, token(new))[1] == 0 and jwt_login(n.port, token())[1] == 0x86
     assert c.subscribe(("a", 1)) == [1]  # the client stays connected
     n.file("jwks", "{}")
     n.reload("has no key that verifies tokens")
-    assert login(n.port, token(new))[1] == 0  # the old keys remain
+    assert jwt_login(n.port, token(new))[1] == 0  # the old keys remain
 
 
 def test_tokens_and_passwords_together(w):
@@ -114,8 +78,8 @@ def test_tokens_and_passwords_together(w):
     def sign(text):
         return subprocess.run(["openssl", "dgst", "-sha256", "-sign", key], input=text, check=True, capture_output=True).stdout
 
-    assert login(n.port, signed(sign, {"alg": "RS256"}, {"sub": "ann"}))[1] == 0
+    assert jwt_login(n.port, signed(sign, {"alg": "RS256"}, {"sub": "ann"}))[1] == 0
     with open(os.path.join(n.dir, "public.pem"), "rb") as f:
-        assert login(n.port, token(f.read()))[1] == 0x86  # the public key is no secret
-    assert login(n.port, "secret")[1] == 0
-    assert login(n.port, "wrong")[1] == 0x86
+        assert jwt_login(n.port, token(f.read()))[1] == 0x86  # the public key is no secret
+    assert jwt_login(n.port, "secret")[1] == 0
+    assert jwt_login(n.port, "wrong")[1] == 0x86

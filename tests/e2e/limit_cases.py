@@ -3,12 +3,12 @@ SPDX-License-Identifier: Apache-2.0"""
 import contextlib
 import time
 
-from api_cases import assert_equal
-from basic_cases import topic
-from cluster_cases import RECOVERY_TIMEOUT, connected, retry, wait_three_voters
+from clients import connected
+from clusters import wait_three_voters
+from logs import wait_logged
 from mqtt import CONNACK, PUBLISH, Client
-from process_cases import wait_log_contains
-from persistent_session_cases import unique_id
+from names import topic, unique_id
+from waiting import RECOVERY_TIMEOUT, assert_equal, retry
 
 LARGE_PAYLOAD_TIMEOUT = 120  # for megabytes through three logs on one busy disk
 
@@ -82,7 +82,7 @@ def test_payloads_of_megabytes_on_three_nodes(w):
     """The largest possible payload: live, stored, queued and retained, with clients on any node."""
     nodes = w.cluster(3, prepare=lambda n: n.edit("workers = ", "tenants : { default : { MaxUserPayloadBytes = 268435456; }; };\nworkers = "))
     wait_three_voters(nodes)
-    wait_log_contains(nodes[0], "MaxUserPayloadBytes = 268435456 acts as 12582912", 10)
+    wait_logged(nodes[0], "MaxUserPayloadBytes = 268435456 acts as 12582912", 10)
     t, body = topic("mb"), bytes(range(256)) * (12 << 12)
     probe = Client(nodes[0].port, 5)
     assert probe.connect(keepalive=0).prop(0x27) < 268435456

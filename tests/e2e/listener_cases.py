@@ -4,55 +4,20 @@ import shutil
 import signal
 import socket
 import ssl
-import struct
 import stat
-import subprocess
+import struct
 import time
 
-from api_cases import assert_equal
-from bad_input_cases import CloseWatcher
-from basic_cases import topic
-from cluster_cases import retry
+from api import metrics_node
+from certificates import issue_certificate, make_authority, openssl, tls
+from clients import client_on_socket, connected_to
+from close_watcher import CloseWatcher
+from logs import wait_logged
 from mqtt import CONNECT, PINGREQ, PINGRESP, Client, text
-from overload_cases import metrics_node
-from process_cases import wait_log_contains
-from protocol_cases import connected
-from setting_cases import seconds, send_from_three, shortest_time
-from persistent_session_cases import unique_id
-
-WITHIN = 60  # s: nothing here takes long, but the machine may be busy
-EC = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes")
-
-
-def openssl(w, *argv):
-    if shutil.which("openssl") is None:
-        raise w.skip("openssl is not installed")
-    subprocess.run(["openssl", *argv], check=True, capture_output=True)
-
-
-def make_authority(w, d, cn):
-    crt, key = os.path.join(d, cn + ".crt"), os.path.join(d, cn + ".key")
-    openssl(w, "req", "-x509", *EC, "-keyout", key, "-out", crt, "-days", "2", "-subj", "/CN=" + cn)
-    return crt, key
-
-
-def issue_certificate(w, d, ca, cn, san="DNS:localhost,IP:127.0.0.1"):
-    """A certificate signed by ca: returns the paths of certificate and key. cn may have more fields, as in "ann/O=Example"."""
-    base = os.path.join(d, cn.replace("/", ",") + "-" + os.path.basename(ca[0])[:-4])
-    ext = base + ".ext"
-    with open(ext, "w") as f:
-        f.write("subjectAltName=%s\n" % san)
-    openssl(w, "req", "-new", *EC, "-keyout", base + ".key", "-out", base + ".csr", "-subj", "/CN=" + cn)
-    openssl(w, "x509", "-req", "-in", base + ".csr", "-CA", ca[0], "-CAkey", ca[1], "-CAcreateserial", "-days", "2", "-extfile", ext,
-            "-out", base + ".crt")
-    return base + ".crt", base + ".key"
-
-
-def client_on_socket(s, version=5):
-    """A client on an existing socket."""
-    c = Client.__new__(Client)
-    c.version, c.buf, c.pid, c.acks, c.inbox, c.s = version, b"", 0, True, [], s
-    return c
+from names import topic, unique_id
+from setting_probes import send_from_three
+from timing import seconds, shortest_time
+from waiting import WITHIN, assert_equal, retry
 
 
 def revocation_list(w, d, ca, cert):
@@ -65,18 +30,6 @@ def revocation_list(w, d, ca, cert):
     openssl(w, *signer, "-revoke", cert[0])
     openssl(w, *signer, "-gencrl", "-out", base + ".crl")
     return base + ".crl"
-
-
-def tls(port, ca, cert=None, server="localhost", newest=None, ciphers=None):
-    context = ssl.create_default_context(cafile=ca)
-    if cert:
-        context.load_cert_chain(*cert)
-    if newest:
-        context.maximum_version = newest
-    if ciphers:
-        context.set_ciphers(ciphers)
-    raw = socket.create_connection(("127.0.0.1", port), timeout=WITHIN)
-    return client_on_socket(context.wrap_socket(raw, server_hostname=server))
 
 
 def is_refused(port, ca, cert=None, **how):
@@ -102,7 +55,7 @@ def test_proxy_header_gives_the_client_address(w):
         c, cid = Client(port, 5), unique_id()
         c.raw(head)
         c.connect(cid)
-        wait_log_contains(n, address, WITHIN)
+        wait_logged(n, address, WITHIN)
     for head in (proxy_v2_header(0), proxy_v2_header(0, bytes(12)), b"PROXY UNKNOWN\r\n", b"PROXY UNKNOWN what it likes\r\n", proxy_v2_header(1, bytes(12) + b"\xe0\xff\xf0" + b"x" * 0xfff0)):
         own = Client(port, 5)  # LOCAL, UNKNOWN, and the longest header
         own.raw(head)
@@ -145,7 +98,7 @@ def test_health_checks_are_counted_but_not_logged(w):
                 ports[kind + ("+" if proxy else "")] = n.add_listener(kind, proxy + (files if kind in ("tls", "wss") else ""))
     n, metric = metrics_node(w, "", prepare=prepare)
     context = ssl.create_default_context(cafile=os.path.join(n.dir, "s.crt"))
-    wait_log_contains(n, "node.ready", WITHIN)
+    wait_logged(n, "node.ready", WITHIN)
     retry(lambda: assert_equal(metric("mqtt_connection_probe_count_total") > 0, True))  # the start of the node has checked its port
     was, counted, done = os.path.getsize(os.path.join(n.dir, "log")), metric("mqtt_connection_probe_count_total"), 0
     for kind, port in ports.items():
@@ -217,7 +170,7 @@ def test_tls_files_are_reloaded_without_disconnects(w):
     assert is_refused(port, old[0], second)
     put(issue_certificate(w, n.dir, new, "renewed"), new[0])
     n.process.send_signal(signal.SIGHUP)
-    wait_log_contains(n, "the configuration is in effect", WITHIN)
+    wait_logged(n, "the configuration is in effect", WITHIN)
     c = tls(port, new[0], second)
     assert c.s.getpeercert()["subject"] == ((("commonName", "renewed"),),)
     c.connect(unique_id())
@@ -228,7 +181,7 @@ def test_tls_files_are_reloaded_without_disconnects(w):
     assert stays.message(WITHIN) == (t, "x")
     shutil.copy(files["ca"], files["key"])  # without a key nothing changes
     n.process.send_signal(signal.SIGHUP)
-    wait_log_contains(n, "nothing was changed", WITHIN)
+    wait_logged(n, "nothing was changed", WITHIN)
     tls(port, new[0], second).connect(unique_id())
     stays.send(PINGREQ, 0, b"")
     stays.expect(PINGRESP, WITHIN)
@@ -279,7 +232,7 @@ def test_failures_before_connect_are_logged(w):
         b"Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Protocol: %s\r\n\r\n"
     good = tls(ports["tls"], made["ca"], made["good"])  # stays connected: its end would be one more event
     good.connect(unique_id())
-    only = connected(ports["one"])
+    only = connected_to(ports["one"])
     watch = CloseWatcher(n)
     for what, attempt, event, expected_log in (
             ("no TLS", lambda: send_until_closed(ports["tls"], b"\x10\x0e\0\4MQTT\4\2\0\0\0\2ab"), "CHANNEL_ERROR", "TLS handshake: wrong version number"),
@@ -295,7 +248,7 @@ def test_failures_before_connect_are_logged(w):
             ("one too many", lambda: send_until_closed(ports["one"], b"\x10\x0e\0\4MQTT\4\2\0\0\0\2ab"), "RESOURCE_THROTTLED", "too many connections here")):
         assert attempt() is not False, what
         watch.assert_event(what, event)
-        wait_log_contains(n, expected_log, WITHIN)
+        wait_logged(n, expected_log, WITHIN)
     socket.create_connection(("127.0.0.1", ports["proxy"]), timeout=WITHIN).close()  # a health check of a proxy
     only.send(PINGREQ, 0, b"")
     only.expect(PINGRESP, WITHIN)
@@ -316,7 +269,7 @@ def test_listener_limits(w):
             c.connect(unique_id())
 
     def send(port):
-        c = connected(port)
+        c = connected_to(port)
         for _ in range(20):
             c.publish("in", b"x" * 10000, 1)
     assert seconds(lambda: connect(few)) > 1 > shortest_time(lambda: connect(n.port), 1)
@@ -333,6 +286,6 @@ def test_ipv6_and_unix_socket_permissions(w):
     n.start()
     c = client_on_socket(socket.create_connection(("::1", port), timeout=WITHIN))
     c.connect(unique_id())
-    wait_log_contains(n, "address=[::1]:", WITHIN)
+    wait_logged(n, "address=[::1]:", WITHIN)
     s = os.stat(path)
     assert (stat.S_IMODE(s.st_mode), s.st_gid) == (0o606, 1)

@@ -7,15 +7,17 @@ import os
 import shutil
 import subprocess
 
-from account_cases import assert_disconnected, assert_refused, cluster, login, wait_applied
-from api_cases import ADMIN, READ, api_request, assert_equal, log_of, with_api
-from cluster_cases import retry, wait_three_voters
-from console_cases import Page, assert_status_ok, console, operator
-from ctl_cases import checked_output, ctl, run
-from jwt_cases import SECRET, jwks, signed, token
+from accounts import account_cluster, assert_refused, login, wait_applied
+from api import ADMIN, READ, api_request, assert_status_ok, with_api
+from clients import assert_disconnected
+from clusters import wait_three_voters
+from console_page import Page, console, operator
+from ctl import checked_output, ctl, run_ctl
+from logs import log_of, wait_logged
 from mqtt import CONNACK, Client
-from process_cases import wait_log_contains
 from service import Service
+from waiting import assert_equal, retry
+from web_tokens import SECRET, jwks, signed, token
 
 
 def slow_hash(password):
@@ -58,7 +60,7 @@ def test_password_is_hashed_once_in_the_cluster(w):
     nodes[0].kill()
     assert max(login_cost(nodes[1], user) for user in ("filed", "ann")) < first / 2
     nodes[0].start()
-    wait_log_contains(nodes[0], "read 2 logins")
+    wait_logged(nodes[0], "read 2 logins")
     assert max(login_cost(nodes[0], user) for user in ("filed", "ann")) < first / 2
     for command, want in (("disable", 0x87), ("remove", 0x86)):
         checked_output(ctl(w, nodes[1], "user", command, "ann"))
@@ -78,11 +80,11 @@ def test_passwords_of_closed_connections_are_not_hashed(w):
         c.drop()
     login(n, "d%d" % (count + 1), "secret")  # waits behind them
     assert worker_time(n) - before < one * count / 2
-    wait_log_contains(n, "the client left before its password was checked")
+    wait_logged(n, "the client left before its password was checked")
 
 
 def test_new_operator_has_no_mqtt_rights(w):
-    n, = cluster(w, 1)
+    n, = account_cluster(w, 1)
     for name in ("ann", "ben"):
         checked_output(ctl(w, n, "user", "add", name, stdin="x\n"))
     checked_output(ctl(w, n, "user", "rules", "ben", "readwrite b"))
@@ -129,7 +131,7 @@ def test_token_of_a_new_key_and_secrets(w):
                    config='auth : { jwt_keys = ["%s"]; password_file = "@DIR@/passwords"; acl_file = "@DIR@/acl"; };\n' % url)
         n.edit('auth = "jwt", "password"', 'auth = ["jwt", "password"]')
         n.file("acl", "user ann # comment\n")
-        checked_output(run(w, "passwd", n.file("passwords", "old:$2y$05$hush\n"), "bob", stdin="eagle.river.stone\n"))
+        checked_output(run_ctl(w, "passwd", n.file("passwords", "old:$2y$05$hush\n"), "bob", stdin="eagle.river.stone\n"))
         port = with_api(n)
         n.start()
         retry(lambda: assert_equal(reason(token()), 0))
@@ -137,7 +139,7 @@ def test_token_of_a_new_key_and_secrets(w):
         assert reason("eagle.river.stone") == 0
         as_name = token()
         assert reason("x", as_name) == 0x86
-        wait_log_contains(n, "(token)")
+        wait_logged(n, "(token)")
     status, tested = api_request(port, "GET", "/status", READ)[1], bilrostd(w, n, "--test-config")
     for warning in ("jwt_audience is empty", "acl:1: the comment", "passwords:1: bcrypt"):
         assert warning in status and tested.count(warning) == 1, (status, tested)

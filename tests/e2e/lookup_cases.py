@@ -1,10 +1,13 @@
 """A node without the subscription index asks the nodes that have it.  SPDX-License-Identifier: Apache-2.0"""
 import json
 
-from basic_cases import topic
-from cluster_cases import RECOVERY_TIMEOUT, STORES, connected, log_count, publish_acked, retry, subscribed
-from drain_cases import admin_request, even_voters, ready_cluster
+from api import admin_request
+from clients import connected, publish_acked, subscribed
+from clusters import STORES, even_voters, ready_cluster
+from logs import log_count
 from mqtt import PUBACK, gather
+from names import topic
+from waiting import RECOVERY_TIMEOUT, retry
 
 RULES = {"store_name": "dist.worker", "balancer_factory_class": "ReplicaCntBalancer"}
 ASKING = "subscription index incomplete, asking peers"

@@ -3,11 +3,12 @@ import json
 import re
 import time
 
-from api_cases import (ADMIN, OPERATE, api_get, api_request, assert_equal, assert_voter_count, cluster_with_api, log_of,
-                       node, wait_detached, with_api)
-from cluster_cases import retry
-from ctl_cases import checked_output, ctl
+from api import ADMIN, OPERATE, api_get, api_node, api_request, wait_detached, with_api
+from clusters import assert_voter_count, cluster_with_api
+from ctl import checked_output, ctl
+from logs import log_of
 from mqtt import PUBLISH, Client
+from waiting import assert_equal, retry
 
 SESSION_EXPIRY, RECEIVE_MAXIMUM = 0x11, 0x21
 T = {"tenant_id": "default"}
@@ -137,7 +138,7 @@ def test_queues_are_ranked_shown_and_purged(w):
 
 def test_queues_of_shared_subscriptions_have_their_filter_as_name(w):
     """Everywhere, also in the log. They are not sessions."""
-    n, port = node(w, config="tenants : { default : { SessionInboxSize = 12; MaxGroupFanout = 2; }; };\n")
+    n, port = api_node(w, config="tenants : { default : { SessionInboxSize = 12; MaxGroupFanout = 2; }; };\n")
     plain, ordered = "$share/g/jobs/#", "$oshare/o/jobs/#"
     absent(n, port, "away", ordered)
     worker = subscriber(n, "worker", plain, window=2)
@@ -170,7 +171,7 @@ def test_queues_of_shared_subscriptions_have_their_filter_as_name(w):
 
 def test_top_shows_the_age_of_the_oldest_message(w):
     """Also if that message is in flight, and if later messages of QoS 0 have arrived."""
-    n, port = node(w)
+    n, port = api_node(w)
     clients = [subscriber(n, "stored", "t", window=2), subscriber(n, "clean", "t", expiry=0, window=2)]
     publish(n, "t", 1)
     time.sleep(2.1)
@@ -183,7 +184,7 @@ def test_top_shows_the_age_of_the_oldest_message(w):
 
 def test_sessions_that_expire_together_are_all_logged(w):
     """More than the log takes in one second; a node that stops logs the rest."""
-    n, port = node(w)
+    n, port = api_node(w)
     names = ["device-%d" % i for i in range(300)]
     clients = [subscriber(n, name, "t", expiry=1, window=1) for name in names]
     publish(n, "t", 3)

@@ -10,11 +10,11 @@ import time
 from collections import Counter
 
 import model
-from basic_cases import topic
-from cluster_cases import wait_three_voters
+from clusters import wait_three_voters
 from model import Message
-from mqtt import (DEADLINE, PINGREQ, PINGRESP, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBACK, SUBSCRIBE, UNSUBACK, UNSUBSCRIBE,
-                  Client, text)
+from mqtt import (DEADLINE, PINGREQ, PINGRESP, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBACK, SUBSCRIBE, UNSUBACK,
+                  UNSUBSCRIBE, Client, text)
+from names import topic
 
 CLIENTS, STEPS = 4, 40
 OBSERVER = CLIENTS  # subscribes to all topics, so that a step ends only after its will was published

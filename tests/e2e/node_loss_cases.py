@@ -4,9 +4,10 @@ import os
 import shutil
 import time
 
-from api_cases import ADMIN, api_get, api_request, assert_equal, assert_voter_count, cluster_with_api
-from cluster_cases import retry
-from status_cases import wait_for_status
+from api import ADMIN, api_get, api_request
+from clusters import assert_voter_count, cluster_with_api
+from ctl import wait_for_status
+from waiting import assert_equal, retry
 
 MINUTE = 60
 

@@ -4,18 +4,16 @@ import json
 import os
 import re
 import socket
-import subprocess
-import threading
 import time
 
-from api_cases import (OPERATE, READ, api_get, api_request, assert_all_ready, assert_equal, assert_voter_count,
-                       cluster_with_api, log_of, node, with_api)
-from auth_cases import password_node
-from cluster_cases import retry
-from ctl_cases import checked_output, ctl, ctl_path
+from api import OPERATE, READ, api_get, api_node, api_request, metrics_node, with_api
+from clusters import assert_all_ready, assert_voter_count, cluster_with_api
+from ctl import Trace, checked_output, ctl
+from logs import log_of
 from mqtt import CONNACK, Client
-from overload_cases import metrics_node
+from passwords import password_node
 from ports import free_port
+from waiting import assert_equal, retry
 
 ESCAPE = "\x1b[2Jnote user=root\u009b1m\u202e"
 
@@ -153,33 +151,6 @@ def test_explain_shows_why_a_message_is_delivered_or_not(w):
     retry(assert_prints_queue)
 
 
-class Trace:
-    """bilrostctl trace, and the lines that it has printed."""
-
-    def __init__(self, w, n, *what):
-        self.p = subprocess.Popen([ctl_path(w), "-H", "unix:" + os.path.join(n.dir, "api.sock"), "--json", "trace", *what],
-                                  stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-        w.tools.append(self.p)
-        self.lines, self.thread = [], threading.Thread(target=self.read, daemon=True)
-        self.thread.start()
-
-    def read(self):
-        for x in self.p.stdout:
-            if x.endswith("\n"):  # or it was ended in the middle of a line
-                self.lines.append(json.loads(x))
-
-    def saw(self, **want):
-        """Waits for a line with these fields."""
-        def look():
-            assert any(all(x.get(k) == v for k, v in want.items()) for x in self.lines), (want, self.lines[-5:])
-        retry(look)
-
-    def end(self):
-        self.p.terminate()
-        self.p.wait()
-        self.thread.join()
-
-
 def publish_until_traced(clients, trace, **want):
     """Publishes until all nodes trace and the output shows it."""
     def attempt():
@@ -232,7 +203,7 @@ def test_trace_covers_the_cluster_during_a_node_failure(w):
 
 
 def test_trace_ends_on_timeout_or_disconnect(w):
-    n, port = node(w)
+    n, port = api_node(w)
     c = Client(n.port, 5)
     c.connect("c")
     assert ctl(w, n, "trace", "client", "c", "--for", "2h")[0] == 64
@@ -330,7 +301,7 @@ def test_metrics_show_the_condition_of_a_node(w):
 
 def test_api_respects_tenant_limits(w):
     """And does not change retained messages of the broker."""
-    n, port = node(w, config="tenants : { default : { maxRetained = 2; maxInMsgsPerSec = 5; }; };\n")
+    n, port = api_node(w, config="tenants : { default : { maxRetained = 2; maxInMsgsPerSec = 5; }; };\n")
     head = dict(tenant_id="default", qos=0, client_type="t")
 
     def put(on):

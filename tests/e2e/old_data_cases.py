@@ -4,13 +4,14 @@ The first release has no backup command: its backup is a copy of the data direct
 import os
 import struct
 
-from api_cases import api_get, assert_equal, node, with_api
-from cluster_cases import STORES, connected, publish_acked, retry, subscribed, wait_three_voters
-from ctl_cases import checked_output, ctl
+from api import api_get, api_node, with_api
+from clients import PERSISTENT, connected, publish_acked, subscribed
+from clusters import STORES, wait_three_voters
+from ctl import checked_output, ctl
 from mqtt import PUBCOMP, PUBLISH, PUBREC, PUBREL
-from queues import PERSISTENT, numbers, publish_all, read_to_end, resume
-from releases import FIRST, PREVIOUS, ctl_of, install, release
-from upgrade_cases import format_on_disk, old_cluster, restart_with, wait_switched
+from queues import numbers, publish_all, read_to_end, resume
+from releases import FIRST, PREVIOUS, ctl_of, format_on_disk, install, old_cluster, release, restart_with, wait_switched
+from waiting import assert_equal, retry
 
 ONLY_WHEN_NAMED = True  # make release-check
 WIDE = ["wide%d" % i for i in range(20)]
@@ -115,7 +116,7 @@ def test_old_data_in_a_backup_are_restored(w):
     path = os.path.join(old.dir, "backup")
     with fill(old).s:
         checked_output(ctl_of(release(PREVIOUS), old, "backup", path))
-    n, _ = node(w, data=True)
+    n, _ = api_node(w, data=True)
     checked_output(ctl(w, n, "--yes", "restore", path))
     assert_complete(n, is_restored=True)
 
@@ -123,7 +124,7 @@ def test_old_data_in_a_backup_are_restored(w):
 def test_old_data_format_refuses_a_new_backup(w):
     """Whichever version of bilrostctl writes and restores the backup."""
     programs = (w.args.broker, release(PREVIOUS))
-    source, _ = node(w, data=True)
+    source, _ = api_node(w, data=True)
     nodes, _ = old_cluster(w)
     subscribed(nodes[0], "t", 1, "stays", **PERSISTENT).disconnect(wait=True)
     restart_with(nodes[1], w.args.broker)

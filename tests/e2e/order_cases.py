@@ -1,21 +1,16 @@
 """Packets of a client take effect in the order in which it sent them, also when it does not wait for answers.
 SPDX-License-Identifier: Apache-2.0"""
 import itertools
-import random
 import signal
 import socket
 import struct
 import threading
 
-from basic_cases import topic
-from cluster_cases import RECOVERY_TIMEOUT, connected, retry, subscribed, wait_three_voters
+from clients import PERSISTENT, connected, subscribed
+from clusters import wait_three_voters
 from mqtt import DISCONNECT, PINGREQ, PUBACK, PUBLISH, SUBACK, SUBSCRIBE, UNSUBSCRIBE, Client, props, text, varint
-
-PERSISTENT = dict(clean=False, p=[(0x11, 600)])
-
-
-def unique_name(what):
-    return "%s-%d" % (what, random.getrandbits(30))
+from names import topic, unique_name
+from waiting import RECOVERY_TIMEOUT, retry
 
 
 def send_filters(c, kind, *wanted):

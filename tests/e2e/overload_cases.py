@@ -8,44 +8,13 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from api_cases import READ, api_request, assert_equal, with_api
-from basic_cases import topic
+from api import READ, api_request, metrics_node, with_api
 from case_runner import measures_time
-from cluster_cases import CLUSTER_TIMEOUT, retry, subscribed, wait_three_voters
-from failover_cases import pause
+from clients import connected_to, small_buffer_client, subscribed
+from clusters import pause, wait_three_voters
 from mqtt import CONNACK, PUBACK, PUBLISH, SUBACK, SUBSCRIBE, Client, Closed, text
-from ports import free_port
-from protocol_cases import connected
-from persistent_session_cases import unique_id
-
-
-def small_buffer_client(port):
-    """A connection with a small receive buffer, so that the broker notices soon if the client does not read."""
-    c = Client.__new__(Client)
-    c.version, c.buf, c.pid, c.acks, c.inbox = 4, b"", 0, True, []
-    c.s = socket.socket()
-    c.s.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
-    c.s.settimeout(CLUSTER_TIMEOUT)
-    c.s.connect(("127.0.0.1", port))
-    return c
-
-
-def metrics_node(w, config, prepare=None, **kw):
-    port = free_port()
-    n = w.node(config=config, **kw)
-    tokens = n.file("tokens", "read %s\n" % READ)
-    n.edit('apiServerConfig : { enable = false; unixSocket = ""; };',
-           'apiServerConfig: { httpPort = %d; unixSocket = ""; tokenFile = "%s"; };' % (port, tokens))
-    n.api = port
-    if prepare:
-        prepare(n)
-    n.start()
-
-    def metric(name):
-        status, text = api_request(port, "GET", "/metrics", READ)
-        assert status == 200
-        return sum(float(line.split()[-1]) for line in text.split("\n") if line.startswith(name + "{") or line.startswith(name + " "))
-    return n, metric
+from names import topic, unique_id
+from waiting import CLUSTER_TIMEOUT, assert_equal, retry
 
 
 def rss(n, field="VmRSS"):
@@ -61,7 +30,7 @@ def test_memory_stays_within_its_budget_while_queues_drain(w):
     ids = [unique_id() for _ in range(60)]
     for cid in ids:
         retry(lambda: subscribed(nodes[0], t, 1, cid, clean=False, p=[(0x11, 300)])).disconnect(wait=True)
-    p = connected(nodes[0].port)
+    p = connected_to(nodes[0].port)
     for i in range(count):
         assert p.publish(t, b"%d" % i + body, 1) == 0
     before = [rss(n, "VmHWM") for n in nodes]
@@ -85,7 +54,7 @@ def test_subscriber_gets_its_queue_after_a_stall(w):
     for size in (300, 3000, 30000, 300000 // 2):
         for q in (0, 1):
             t = topic("again")
-            s, p = small_buffer_client(n.port), connected(n.port)
+            s, p = small_buffer_client(n.port), connected_to(n.port)
             s.connect()
             s.subscribe((t, q))
             count = max(40, 4000000 // size)
@@ -110,7 +79,7 @@ def test_memory_stays_within_its_budget(w):
     for c in stalled:
         c.connect()
         c.subscribe((t + "/stalled", 0))
-    alive, p = connected(n.port), connected(n.port)
+    alive, p = connected_to(n.port), connected_to(n.port)
     alive.subscribe((t + "/alive", 1))
     worst = 0.0
     for i in range(300):
@@ -119,7 +88,7 @@ def test_memory_stays_within_its_budget(w):
         if i % 20 == 0:
             began = time.monotonic()
             try:
-                connected_now = connected(n.port)
+                connected_now = connected_to(n.port)
             except (AssertionError, Closed, OSError):
                 assert metric("mqtt_memory_refused_count_total") > 0
             else:
@@ -155,7 +124,7 @@ def test_publishers_wait_while_the_cluster_cannot_store(w):
     for q, many in clients.items():
         for i in range(many):
             subscribed(n, "%s/%d/%d" % (t, q, i), 1, "slow-%d-%d" % (q, i), clean=False, p=[(0x11, 600)]).disconnect()
-    publishers = [(q, i, connected(n.port)) for q, many in clients.items() for i in range(many)]
+    publishers = [(q, i, connected_to(n.port)) for q, many in clients.items() for i in range(many)]
 
     def flood(q, i, c):
         c.s.settimeout(CLUSTER_TIMEOUT)
@@ -189,7 +158,7 @@ def test_publishers_wait_while_the_cluster_cannot_store(w):
     assert metric("mqtt_drop_overflow_count_total") + metric("mqtt_drop_link_count_total") == 0
     for q, many in clients.items():
         for i in range(many):
-            s = retry(lambda: connected(n.port, 5, cid="slow-%d-%d" % (q, i), clean=False))
+            s = retry(lambda: connected_to(n.port, 5, cid="slow-%d-%d" % (q, i), clean=False))
             assert [int(s.message(CLUSTER_TIMEOUT)[1][:3]) for _ in range(count)] == list(range(count)), (q, i)
             s.disconnect()
 
@@ -198,7 +167,7 @@ def test_new_clients_are_refused_when_memory_is_full(w):
     """QoS 1 messages for clients that do not acknowledge are not dropped. New clients are refused until the messages
     are read."""
     n, metric = metrics_node(w, "memory_max = 4000000;\ntenants : { default : { SessionInboxSize = 65535; }; };\n")
-    t, s, p = topic("full"), Client(n.port, 5), connected(n.port)
+    t, s, p = topic("full"), Client(n.port, 5), connected_to(n.port)
     s.acks = False
     s.connect(p=[(0x21, 1)])
     s.subscribe((t, 1))
@@ -216,15 +185,15 @@ def test_new_clients_are_refused_when_memory_is_full(w):
             count += m.kind == PUBLISH
             s.send(PUBACK, 0, m.pid.to_bytes(2, "big"))
     assert count == 47
-    connected(n.port, cid="late").disconnect()
+    connected_to(n.port, cid="late").disconnect()
 
 
 def test_slow_subscriber_does_not_delay_others(w):
     """One subscriber acknowledges nothing. Others get the same and other messages of the same publisher, which never
     waits."""
     n, metric = metrics_node(w, "")
-    t, p = topic("behind"), connected(n.port)
-    others, late = connected(n.port), connected(n.port, 5)
+    t, p = topic("behind"), connected_to(n.port)
+    others, late = connected_to(n.port), connected_to(n.port, 5)
     late.acks = False
     late.subscribe((t + "/both", 1), (t + "/late", 1))
     others.subscribe((t + "/both", 1), (t + "/others", 1))
@@ -243,7 +212,7 @@ def test_slow_subscriber_does_not_delay_others(w):
 
 def test_publisher_waits_for_its_only_receiver(w):
     """Many more messages than its queue holds, sent at once: none is dropped."""
-    t, p, s = topic("wait"), connected(w.port), Client(w.port, 5)
+    t, p, s = topic("wait"), connected_to(w.port), Client(w.port, 5)
     s.connect(p=[(0x21, 20)])
     s.subscribe((t, 1))
     for i in range(5000):
@@ -256,7 +225,7 @@ def test_retained_messages_wait_for_a_slow_subscriber(w):
     """Many more messages than any queue holds, for a client that does not read at first: none is missing, and few are
     queued."""
     n, metric = metrics_node(w, "tenants : { default : { SessionInboxSize = 50; }; };\n")
-    t, p, count = topic("many"), connected(n.port), 3000
+    t, p, count = topic("many"), connected_to(n.port), 3000
     for i in range(count):
         p.publish("%s/%d" % (t, i), "x" * 2000, 1, retain=True)
     for qos, is_kept in ((0, False), (1, False), (1, True), (0, True)):
@@ -277,7 +246,7 @@ def test_retained_messages_wait_for_a_slow_subscriber(w):
 
 def is_admitted(port):
     try:
-        connected(port).disconnect()
+        connected_to(port).disconnect()
         return True
     except (AssertionError, Closed, OSError):  # a CONNACK that refuses, or a close
         return False
@@ -295,7 +264,7 @@ def test_refused_connections_get_a_reason(w):
         n, "ports", [n.add_listener("tcp", more) for more in ("maxConnections = 1;", 'tenant = "small";', 'tenant = "slow";')]))
     for port, reason, why in zip(n.ports, (0x97, 0x97, 0x9F), ("too many connections here", "too many connections", "too many connections a second")):
         began, admitted = time.monotonic(), 0
-        first = connected(port, 5)
+        first = connected_to(port, 5)
         for version, want in ((5, reason), (4, 3), (3, 3)):
             while (got := refusal(port, version, "late%d" % version)) == 0 and reason == 0x9F:
                 admitted += 1
@@ -305,7 +274,7 @@ def test_refused_connections_get_a_reason(w):
         assert re.search(r"RESOURCE_THROTTLED: .*%s tenant=\w+ client_id=late5 " % why, n.log.read()), why
         first.disconnect()
     for port in n.ports[:2]:
-        first, end, before = retry(lambda: connected(port)), time.monotonic() + 20, metric("mqtt_connect_refused_count_total")
+        first, end, before = retry(lambda: connected_to(port)), time.monotonic() + 20, metric("mqtt_connect_refused_count_total")
         silent = [socket.socket() for _ in range(300)]
         for s in silent:  # some are reset immediately
             s.connect_ex(("127.0.0.1", port))
@@ -325,7 +294,7 @@ def test_full_tenant_does_not_affect_others(w):
     """Clients of the tenant wait and are refused, clients of other tenants are not."""
     n, metric = metrics_node(w, "tenants : { small : { maxMemory = 4000000; SessionInboxSize = 65535; }; };\n",
                              prepare=lambda n: setattr(n, "small", n.add_listener("tcp", 'tenant = "small";')))
-    t, s, p = topic("small"), Client(n.small, 5), connected(n.small, 5)
+    t, s, p = topic("small"), Client(n.small, 5), connected_to(n.small, 5)
     s.acks = False
     s.connect(p=[(0x21, 1)])
     s.subscribe((t, 1))
@@ -334,7 +303,7 @@ def test_full_tenant_does_not_affect_others(w):
         p.publish(t, b"x" * 80000, 1, wait=False)
         assert time.monotonic() < end
     assert is_admitted(n.port) and metric("mqtt_memory_refused_count_total") > 0
-    other = connected(n.port, 5)
+    other = connected_to(n.port, 5)
     other.subscribe((t, 1))
     times = []
     for i in range(50):
@@ -350,7 +319,7 @@ def test_reload_changes_global_limits(w):
     server = "mqttServiceConfig : { server : { maxOutBufferBytes = %d; }; };\n"
     n, metric = metrics_node(w, "connection_max = 0;\nmemory_max = 0;\n" + server % (1 << 20) +
                              "tenants : { default : { maxConnections = 0; SessionInboxSize = 1; }; };\n")
-    here = connected(n.port, 5)
+    here = connected_to(n.port, 5)
     for key in ("connection_max", "maxConnections"):
         n.edit(key + " = 0;", key + " = 1;")
         n.reload()
@@ -391,7 +360,7 @@ def test_file_descriptors_are_reserved_for_the_node(w):
     keeper.connect(unique_id(), clean=False, p=[(0x11, 600)])
     keeper.subscribe((t, 1))
     keeper.disconnect()
-    p = connected(n.port)
+    p = connected_to(n.port)
     idle = [socket.create_connection(("127.0.0.1", n.port), timeout=8) for _ in range(300)]
     retry(lambda: assert_equal(metric("mqtt_connect_refused_count_total") >= 100, True))
     for _ in range(30):  # new files of the log and of the rows
@@ -402,7 +371,7 @@ def test_file_descriptors_are_reserved_for_the_node(w):
     for s in idle:
         s.close()
     retry(lambda: assert_equal(metric("bilrost_connections") <= 1, True))
-    connected(n.port).disconnect()
+    connected_to(n.port).disconnect()
 
 
 @measures_time
@@ -417,7 +386,7 @@ def test_incomplete_connects_time_out(w):
     drip, at = socket.create_connection(("127.0.0.1", n.port), timeout=8), 0
     is_open = True
     while is_open:
-        connected(n.port).disconnect()
+        connected_to(n.port).disconnect()
         assert time.monotonic() - began < 10
         try:
             if at < len(packet) - 1:
@@ -438,11 +407,12 @@ def test_incomplete_connects_time_out(w):
             pass
         s.close()
 
+
 def test_retained_messages_of_many_filters_fit_into_a_small_queue(w):
     """One SUBSCRIBE of a persistent session with 100 filters, each with 10 retained messages: none is missing, although
     the queue holds 50."""
     n, _ = metrics_node(w, "tenants : { default : { SessionInboxSize = 50; }; };\n")
-    t, p, filters, each = topic("filters"), connected(n.port), 100, 10
+    t, p, filters, each = topic("filters"), connected_to(n.port), 100, 10
     for i in range(filters * each):
         p.publish("%s/%d/%d" % (t, i % filters, i), "x" * 2000, 1, retain=True)
     s = small_buffer_client(n.port)
@@ -451,11 +421,10 @@ def test_retained_messages_of_many_filters_fit_into_a_small_queue(w):
     assert len({s.message()[0] for _ in range(filters * each)}) == filters * each
 
 
-
 def test_messages_that_are_not_sent_leave_the_queue(w):
     """Messages that are larger than the client accepts do not fill the queue of its session."""
     n, _ = metrics_node(w, "tenants : { default : { SessionInboxSize = 50; }; };\n")
-    t, p, s = topic("large"), connected(n.port), Client(n.port, 5)
+    t, p, s = topic("large"), connected_to(n.port), Client(n.port, 5)
     s.connect(unique_id(), clean=False, p=[(0x11, 600), (0x27, 1000)])
     s.subscribe((t, 1))
     for i in range(200):

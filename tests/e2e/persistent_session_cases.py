@@ -3,18 +3,9 @@ import random
 import struct
 import time
 
+from clients import persistent
 from mqtt import CONNACK, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, Client
-from basic_cases import topic
-
-
-def persistent(w, cid, version=4):
-    c = Client(w.port, version)
-    ack = c.connect(cid, clean=False, p=[(0x11, 3600)] if version == 5 else ())
-    return c, ack.present
-
-
-def unique_id():
-    return "ps-%d" % random.getrandbits(40)
+from names import topic, unique_id
 
 
 def test_offline_messages_are_queued_in_order(w):

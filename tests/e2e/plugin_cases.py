@@ -1,23 +1,11 @@
 """Plugins: authentication, authorization, and invalid shared objects.  SPDX-License-Identifier: Apache-2.0"""
 import os
-import shutil
 import subprocess
 import time
 
-from auth_cases import DATA, METHOD, auth_send
 from mqtt import AUTH, CONNACK, Client
-
-ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-DOOR = os.path.join(ROOT, "etc/examples/plugin/door.c")
-
-
-def build(w, source, to):
-    cc = shutil.which("cc") or shutil.which("gcc")
-    if cc is None:
-        raise w.skip("no C compiler is installed")
-    subprocess.run([cc, "-std=c11", "-D_GNU_SOURCE", "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-pthread",
-                    "-I" + os.path.join(ROOT, "include"), "-o", to, source], check=True)
-    return to
+from passwords import DATA, METHOD, auth_send
+from plugins import DOOR, build_plugin
 
 
 def assert_refused(port, reason, **kw):
@@ -34,7 +22,7 @@ def check_config(w, n):
 
 def test_plugin_authenticates_and_authorizes(w):
     n = w.node(auth="plugin", config='plugins = ["@DIR@/door.so=swordfish"];\n')
-    build(w, DOOR, os.path.join(n.dir, "door.so"))
+    build_plugin(w, DOOR, os.path.join(n.dir, "door.so"))
     n.start()
     assert_refused(n.port, 0x86, user="ann", password="wrong")
     assert_refused(n.port, 0x86, user="ann")
@@ -61,7 +49,7 @@ def test_plugin_authenticates_and_authorizes(w):
 def test_undecided_plugin_login_continues_in_the_chain(w):
     n = w.node(auth="plugin\", \"anonymous", config='plugins = ["@DIR@/door.so=swordfish"];\n')
     n.edit('auth = "plugin", "anonymous"', 'auth = ["plugin", "anonymous"]')
-    build(w, DOOR, os.path.join(n.dir, "door.so"))
+    build_plugin(w, DOOR, os.path.join(n.dir, "door.so"))
     n.start()
     c = Client(n.port, 5)
     c.connect("g", user="guest1")
@@ -82,14 +70,14 @@ def test_invalid_plugin_files_are_rejected(w):
 
     assert_config_error(so, "No such file")
     n.file("other.c", "int x;\n")
-    build(w, source, so)
+    build_plugin(w, source, so)
     assert_config_error(so, "does not export bilrost_plugin")
     with open(DOOR) as f:
         text = f.read()
     n.file("other.c", text.replace(".abi = BILROST_PLUGIN_ABI", ".abi = 99"))
-    build(w, source, so)
+    build_plugin(w, source, so)
     assert_config_error(so, "interface 99", "this broker supports 1 to 3")
-    build(w, DOOR, so)
+    build_plugin(w, DOOR, so)
     assert check_config(w, n)[0] == 0
     n.edit("door.so=swordfish", "door.so")
     assert_config_error("the word is missing")
@@ -146,7 +134,7 @@ const struct bilrost_plugin bilrost_plugin = {.abi = BILROST_PLUGIN_ABI, .size =
 
 def test_plugin_answers_asynchronously(w):
     n = w.node(auth="plugin", config='plugins = ["@DIR@/slow.so"];\ndrain_seconds = 1;\n')
-    build(w, n.file("slow.c", SLOW), os.path.join(n.dir, "slow.so"))
+    build_plugin(w, n.file("slow.c", SLOW), os.path.join(n.dir, "slow.so"))
     n.start()
     gone, waits = Client(n.port, 5), Client(n.port, 4)
     gone.connect("gone", ok=False, user="left")
@@ -288,7 +276,7 @@ const struct bilrost_plugin bilrost_plugin = {.abi = BILROST_PLUGIN_ABI, .size =
 def sums_node(w):
     n = w.node(auth="plugin", config='plugins = ["@DIR@/one.so=ONE", "@DIR@/two.so=TWO"];\n')
     for name in ("one", "two"):
-        build(w, n.file(name + ".c", SUMS), os.path.join(n.dir, name + ".so"))
+        build_plugin(w, n.file(name + ".c", SUMS), os.path.join(n.dir, name + ".so"))
     return n.start()
 
 

@@ -6,34 +6,16 @@ import signal
 import socket
 import ssl
 import subprocess
-import tempfile
 import time
 
-from api_cases import api_get, assert_equal, with_api
+from api import api_get, with_api
 from case_runner import measures_time
-from cluster_cases import log_count, retry
+from logs import log_count, wait_logged
 from mqtt import Client, gather
 from ports import free_port
-
-TCP = 'listeners = ( { kind = "tcp"; address = "%s"; auth = ["anonymous"]; } );\n'
-BARE = 'data_dir = "";\napiServerConfig: { enable = false; unixSocket = ""; };\n'
-
-
-def run(w, config, *options, within=60):
-    """Runs bilrostd with this configuration until it ends: exit code and output."""
-    with tempfile.TemporaryDirectory() as d:
-        path = os.path.join(d, "x.conf")
-        with open(path, "w") as f:
-            f.write(config.replace("@DIR@", d))
-        r = subprocess.run([w.args.broker, "-c", path, *options], capture_output=True, text=True, timeout=within,
-                           check=False)
-        return r.returncode, r.stdout + r.stderr
-
-
-def assert_start_fails(w, code, expected, config, *options):
-    got, text = run(w, config, *options)
-    assert got == code, "exit code %d instead of %d: %s" % (got, code, text)
-    assert expected in text, text
+from startup import BARE, TCP, assert_start_fails, run_broker
+from waiting import assert_equal, retry
+from websocket_client import websocket_upgrade
 
 
 def test_exit_code_of_a_usage_error(w):
@@ -54,7 +36,7 @@ def test_exit_code_of_a_configuration_error(w):
     assert_start_fails(w, 78, 'x.conf:4: sys_tenant is "acne", but there is no such tenant', BARE + acme + 'sys_tenant = "acne";\n')
     assert_start_fails(w, 78, 'apiServerConfig.unixGroup is "no-such-group", but this machine has no such group',
                        BARE, "-D", "apiServerConfig.unixGroup=no-such-group")
-    code, text = run(w, BARE + TCP % "127.0.0.1:1", "--test-config")
+    code, text = run_broker(w, BARE + TCP % "127.0.0.1:1", "--test-config")
     assert code == 0 and "good" in text, text
     r = subprocess.run([w.args.broker, "-c", "/nonexistent.conf"], capture_output=True, text=True, timeout=60, check=False)
     assert r.returncode == 78 and "/nonexistent.conf: cannot read it" in r.stderr, r.stderr
@@ -169,13 +151,13 @@ def test_configuration_warnings(w):
     r = subprocess.run([w.args.broker, "-c", n.conf, "--test-config"], capture_output=True, text=True, timeout=60, check=False)
     assert r.returncode == 0 and all("warning: " in line for line in r.stderr.splitlines()), r.stderr
     n.start()
-    wait_log_contains(n, "node.ready")  # ranges without a leader raise alarms too
+    wait_logged(n, "node.ready")  # ranges without a leader raise alarms too
     found = api_get(port, "/status")["alarms"]
     assert ["expired on" in a["what"] for a in found if a["level"] == "critical"] == [True], found
     alarms = [a["what"] for a in found]
     for s in expected:
         assert s in r.stderr and any(s in a for a in alarms), (s, r.stderr, alarms)
-        wait_log_contains(n, s)
+        wait_logged(n, s)
 
 
 def chain(n):
@@ -213,7 +195,7 @@ def test_invalid_certificate_files_are_explained(w):
         path = n.file("chain.pem", cert)
         config = BARE + ('listeners = ( { kind = "tls"; address = "127.0.0.1:0"; auth = ["anonymous"]; certFile = "%s"; keyFile = "%s"; } );\n'
                          % (path, os.path.join(n.dir, keyfile) if keyfile else path))
-        code, out = run(w, config, "--test-config")
+        code, out = run_broker(w, config, "--test-config")
         assert code == (0 if expected is None or expected.startswith("warning") else 78), (name, out)
         assert re.search(expected, out) if expected else "warning" not in out, (name, out)
         if code:
@@ -283,9 +265,9 @@ def test_configuration_check_in_a_sandbox(w):
 
 
 def test_dumped_configuration_is_valid(w):
-    code, text = run(w, BARE + TCP % "127.0.0.1:1", "--dump-config")
+    code, text = run_broker(w, BARE + TCP % "127.0.0.1:1", "--dump-config")
     assert code == 0
-    second_code, same = run(w, text, "--dump-config")
+    second_code, same = run_broker(w, text, "--dump-config")
     assert second_code == 0, same
 
     def values(t):
@@ -310,7 +292,7 @@ def test_foreign_data_directory_is_refused(w):
     config = BARE.replace('data_dir = ""', 'data_dir = "/etc"') + TCP % "127.0.0.1:0"
     assert_start_fails(w, 78, 'data_dir "/etc"', config)
     config = BARE.replace('data_dir = ""', 'data_dir = "/proc/nonexistent/x"') + TCP % "127.0.0.1:0"
-    code, text = run(w, config)
+    code, text = run_broker(w, config)
     assert code in (71, 77, 78) and "data_dir" in text, text
 
 
@@ -373,8 +355,8 @@ def test_verify_finds_damaged_data(w):
     n.launch()  # the only copy: nothing is deleted
     code = n.process.wait(60)
     assert code == 78, (code, open(os.path.join(n.dir, "log")).read())
-    wait_log_contains(n, "Its files were not changed. If no other node has the range")
-    wait_log_contains(n, segment)
+    wait_logged(n, "Its files were not changed. If no other node has the range")
+    wait_logged(n, segment)
     flip(path, at + 50)
     code, text = verify(w, data)
     assert code == 0, (code, text)
@@ -396,7 +378,7 @@ def test_foreign_and_damaged_data_is_refused(w):
     cluster = re.search('env = "([^"]+)"', open(first.conf).read()).group(1)
     data = os.path.join(first.dir, "data")
     for n in (first, second):
-        wait_log_contains(n, "node.ready")
+        wait_logged(n, "node.ready")
         assert n.terminate(60) == 0
 
     def refuses(*expected):
@@ -444,16 +426,6 @@ def test_foreign_and_damaged_data_is_refused(w):
     assert first.terminate(60) == 0
 
 
-def wait_log_contains(n, text, within=60):
-    end = time.monotonic() + within
-    while True:
-        with open(os.path.join(n.dir, "log")) as f:
-            if text in f.read():
-                return
-        assert time.monotonic() < end, "the log never says: " + text
-        time.sleep(0.02)
-
-
 def test_reload_applies_valid_changes(w):
     n = w.node().start()
     c = Client(n.port, 5)
@@ -461,17 +433,17 @@ def test_reload_applies_valid_changes(w):
     with open(n.conf, "a") as f:
         f.write("wokers = 3;\n")
     n.process.send_signal(signal.SIGHUP)
-    wait_log_contains(n, 'unknown key "wokers"')
-    wait_log_contains(n, "nothing was changed")
+    wait_logged(n, 'unknown key "wokers"')
+    wait_logged(n, "nothing was changed")
     n.edit("wokers = 3;\n", "")
     n.edit('auth = "anonymous"', 'tenant = "acne"; auth = "anonymous"')
     n.process.send_signal(signal.SIGHUP)
-    wait_log_contains(n, 'tenant is "acne", but there is no such tenant')
+    wait_logged(n, 'tenant is "acne", but there is no such tenant')
     n.edit('tenant = "acne"; ', "")
     with open(n.conf, "a") as f:
         f.write("tenants: { default: { MaximumQoS = 1; }; };\n")
     n.process.send_signal(signal.SIGHUP)
-    wait_log_contains(n, "the configuration is in effect")
+    wait_logged(n, "the configuration is in effect")
     assert c.publish("a", "still here", 1) in (0, 0x10)
     late = Client(n.port, 5)
     late.connect("new")
@@ -484,7 +456,7 @@ def test_reload_reports_settings_that_need_a_restart(w):
     output = n.reload()
     assert "sys_interval_seconds changes with the next restart" in output and "drain_seconds" not in output, output
     n.process.send_signal(signal.SIGTERM)
-    wait_log_contains(n, "draining: at most 10 s")
+    wait_logged(n, "draining: at most 10 s")
 
 
 def test_tenant_count_is_limited(w):
@@ -601,16 +573,6 @@ def test_unix_socket(w):
         s.connect(path)
         s.sendall(b"\x10\x0d\x00\x04MQTT\x04\x02\x00\x3c\x00\x01a")
         assert s.recv(4) == b"\x20\x02\x00\x00"
-
-
-def websocket_upgrade(s):
-    s.sendall(b"GET /mqtt HTTP/1.1\r\nHost: x\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
-              b"Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n"
-              b"Sec-WebSocket-Protocol: mqtt\r\n\r\n")
-    head = b""
-    while not head.endswith(b"\r\n\r\n"):
-        head += s.recv(1)
-    assert b"101" in head and b"Sec-WebSocket-Protocol: mqtt" in head, head
 
 
 def test_tls_and_websocket_listeners(w):

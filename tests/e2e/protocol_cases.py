@@ -1,54 +1,27 @@
 """Statements of the standards that need two clients, a store or a socket.  SPDX-License-Identifier: Apache-2.0"""
-import select
 import socket
 import struct
 import time
 
-from basic_cases import VERSIONS, topic
+from clients import VERSIONS, connected_to, first_receiver, offline_session, persistent
 from mqtt import DEADLINE, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, Client, gather
-from process_cases import websocket_upgrade
-from persistent_session_cases import persistent, unique_id
+from names import topic, unique_id
+from websocket_client import websocket_upgrade
 
 
 def ack(c, kind, pid, flags=0):
     c.send(kind, flags, struct.pack(">H", pid))
 
 
-def connected(port, version=4, **kw):
-    c = Client(port, version)
-    c.connect(**{"cid": unique_id() if version == 3 else "", **kw})
-    return c
-
-
-def offline_session(port, cid, topic_filter, qos):
-    """Stores a session with this subscription. Its will shows that the store knows of the disconnect."""
-    t, watch = topic("left"), connected(port)
-    watch.subscribe((t, 0))
-    c = connected(port, 5, cid=cid, clean=False, will=(t, "left"), p=[(0x11, 600)])
-    assert c.subscribe((topic_filter, qos)) == [qos]
-    c.disconnect(4)
-    assert watch.message() == (t, "left")
-
-
-def first_receiver(clients):
-    """Waits for a message to one of these clients; returns the index of that client."""
-    sockets = [c.s for c in clients]
-    readable = select.select(sockets, [], [], DEADLINE)[0]
-    assert readable, "no client gets a message"
-    at = sockets.index(readable[0])
-    clients[at].expect(PUBLISH)
-    return at
-
-
 def test_will_can_be_retained(w):
     for v in VERSIONS:
         for is_retained in (True, False):
-            t, seen = topic("rw"), connected(w.port)
+            t, seen = topic("rw"), connected_to(w.port)
             seen.subscribe((t, 1))
-            c = connected(w.port, v, cid=unique_id(), will=(t, "gone", 1, is_retained))
+            c = connected_to(w.port, v, cid=unique_id(), will=(t, "gone", 1, is_retained))
             c.drop()
             assert seen.message() == (t, "gone")
-            late = connected(w.port)
+            late = connected_to(w.port)
             late.subscribe((t, 1))
             if is_retained:
                 m = late.expect(PUBLISH)
@@ -58,9 +31,9 @@ def test_will_can_be_retained(w):
 
 def test_publish_without_retain_changes_no_retained_message(w):
     for v in VERSIONS:
-        t, p = topic("nr"), connected(w.port, v)
+        t, p = topic("nr"), connected_to(w.port, v)
         p.publish(t, "plain", 1)
-        late = connected(w.port)
+        late = connected_to(w.port)
         late.subscribe((t, 1))
         late.nothing()
         p.publish(t, "kept", 1, retain=True)
@@ -68,7 +41,7 @@ def test_publish_without_retain_changes_no_retained_message(w):
         for body in ("plain", ""):
             p.publish(t, body, 1)
             assert late.message() == (t, body)
-        after = connected(w.port)
+        after = connected_to(w.port)
         after.subscribe((t, 1))
         assert after.message() == (t, "kept")
 
@@ -77,11 +50,11 @@ def test_retained_messages_outlive_their_session(w):
     t = topic("ro")
     for clean in (True, False):
         cid = unique_id()
-        p = connected(w.port, cid=cid, clean=clean)
+        p = connected_to(w.port, cid=cid, clean=clean)
         p.publish(t, "kept", 1, retain=True)
         p.disconnect()
-        connected(w.port, cid=cid, clean=True).disconnect()
-        s = connected(w.port)
+        connected_to(w.port, cid=cid, clean=True).disconnect()
+        s = connected_to(w.port)
         s.subscribe((t, 1))
         assert s.message() == (t, "kept")
 
@@ -90,8 +63,8 @@ def test_replacing_a_subscription_loses_no_message(w):
     """The publisher never stops, and the subscription is replaced repeatedly with other options."""
     for v in (4, 5):
         for is_kept in (False, True):
-            t, p, cid = topic("re"), connected(w.port), unique_id()
-            s = persistent(w, cid, v)[0] if is_kept else connected(w.port, v)
+            t, p, cid = topic("re"), connected_to(w.port), unique_id()
+            s = persistent(w, cid, v)[0] if is_kept else connected_to(w.port, v)
             s.subscribe((t, 1))
             for i in range(100):
                 for _ in range(3):
@@ -100,7 +73,7 @@ def test_replacing_a_subscription_loses_no_message(w):
             for i in range(100):
                 for _ in range(3):
                     assert s.message() == (t, "%d.%d" % (i, _))
-            connected(w.port).publish(t, "once", 1)
+            connected_to(w.port).publish(t, "once", 1)
             assert s.message() == (t, "once")  # one subscription, not a hundred
             s.nothing()
 
@@ -108,8 +81,8 @@ def test_replacing_a_subscription_loses_no_message(w):
 def test_exchanges_complete_after_unsubscribe(w):
     for v in (4, 5):
         for is_kept in (False, True):
-            t, p, cid = topic("un"), connected(w.port), unique_id()
-            s = persistent(w, cid, v)[0] if is_kept else connected(w.port, v)
+            t, p, cid = topic("un"), connected_to(w.port), unique_id()
+            s = persistent(w, cid, v)[0] if is_kept else connected_to(w.port, v)
             s.acks = False
             s.subscribe((t, 2))
             p.publish(t, "one", 1)
@@ -132,7 +105,7 @@ def test_exchanges_complete_after_unsubscribe(w):
 
 def test_expired_session_is_removed(w):
     n = w.node(config="tenants : { default : { MinSessionExpirySeconds = 1; MaxSessionExpirySeconds = 1; }; };\n").start()
-    t, p = topic("ex"), connected(n.port)
+    t, p = topic("ex"), connected_to(n.port)
     for v in (4, 5):  # 3.1.1 gets the tenant's longest
         cid = unique_id()
         c = Client(n.port, v)
@@ -157,8 +130,8 @@ def test_expired_session_is_removed(w):
 
 def test_shared_members_get_their_granted_qos(w):
     for q in (0, 1, 2):
-        t, p = topic("sq"), connected(w.port)
-        s = connected(w.port, 5)
+        t, p = topic("sq"), connected_to(w.port)
+        s = connected_to(w.port, 5)
         k, _ = persistent(w, unique_id(), 5)
         assert s.subscribe(("$share/a/" + t, q)) == [q]
         assert k.subscribe(("$share/b/" + t, q)) == [q]
@@ -169,7 +142,7 @@ def test_shared_members_get_their_granted_qos(w):
 
 
 def test_qos2_message_stays_with_its_shared_member(w):
-    t, p, cids = topic("s2"), connected(w.port), [unique_id(), unique_id()]
+    t, p, cids = topic("s2"), connected_to(w.port), [unique_id(), unique_id()]
     members = [persistent(w, cid, 5)[0] for cid in cids]
     for m in members:
         m.acks = False
@@ -178,7 +151,7 @@ def test_qos2_message_stays_with_its_shared_member(w):
     taker = first_receiver(members)
     other = members[1 - taker]
     members[taker].drop()
-    c = connected(w.port, 5, cid=cids[taker], clean=True)  # ends the session that had it
+    c = connected_to(w.port, 5, cid=cids[taker], clean=True)  # ends the session that had it
     c.nothing()
     other.nothing()
 
@@ -186,8 +159,8 @@ def test_qos2_message_stays_with_its_shared_member(w):
 def test_overlapping_subscriptions_give_the_highest_qos(w):
     for v in VERSIONS:
         for is_kept in (False, True):
-            base, p = topic("ov"), connected(w.port)
-            s = persistent(w, unique_id(), v)[0] if is_kept else connected(w.port, v)
+            base, p = topic("ov"), connected_to(w.port)
+            s = persistent(w, unique_id(), v)[0] if is_kept else connected_to(w.port, v)
             s.subscribe((base + "/+", 0), (base + "/a", 2), (base + "/#", 1))
             for q in (0, 1, 2):
                 p.publish(base + "/a", "m%d" % q, q)
@@ -208,11 +181,11 @@ def test_shared_and_ordinary_subscriptions_each_get_a_copy(w):
         t = topic("own")
         others = [persistent(w, unique_id(), 5)[0] for _ in range(2)]
         others[0].subscribe((t, 0))
-        s = persistent(w, unique_id(), 5)[0] if is_kept else connected(w.port, 5)
+        s = persistent(w, unique_id(), 5)[0] if is_kept else connected_to(w.port, 5)
         for i, own in enumerate(((t, 2), ("$share/g/" + t, 1), ("$share/h/" + t, 0))):
             s.subscribe(own, p=[(0x0B, i + 1)])
         others[1].subscribe((t, 0))
-        for p in (connected(w.port, 5), persistent(w, unique_id(), 5)[0]):
+        for p in (connected_to(w.port, 5), persistent(w, unique_id(), 5)[0]):
             for q in (0, 1, 2):
                 p.publish(t, "m%d" % q, q)
                 assert copies(s) == [(1, q), (2, min(q, 1)), (3, 0)], (is_kept, q)
@@ -222,7 +195,7 @@ def test_dup_is_set_only_on_redelivery(w):
     """Messages that were queued for a disconnected client, or did not fit into its window, are sent for the first
     time."""
     for v in (4, 5):
-        cid, t, p = unique_id(), topic("dup"), connected(w.port)
+        cid, t, p = unique_id(), topic("dup"), connected_to(w.port)
         c = Client(w.port, v)
         c.acks = False
         p.subscribe((t + "-gone", 0))
@@ -259,10 +232,10 @@ def test_websocket_accepts_only_binary_frames(w):
 
 
 def test_share_skips_a_disconnected_persistent_member(w):
-    t, p, cid = topic("aw"), connected(w.port), unique_id()
+    t, p, cid = topic("aw"), connected_to(w.port), unique_id()
     offline_session(w.port, cid, "$share/g/" + t, 1)
     p.publish(t, "kept", 1)  # no member is connected: the message waits for the first one
-    here, stored = connected(w.port, 5), persistent(w, unique_id(), 5)[0]
+    here, stored = connected_to(w.port, 5), persistent(w, unique_id(), 5)[0]
     here.subscribe(("$share/g/" + t, 1))
     assert here.message() == (t, "kept")
     stored.subscribe(("$share/g/" + t, 1))
@@ -280,7 +253,7 @@ def test_share_skips_a_disconnected_persistent_member(w):
 
 def test_clean_start_0_without_expiry_resumes_a_stored_session(w):
     """It uses the stored session, and ends it with this connection."""
-    cid, t, p = unique_id(), topic("c0"), connected(w.port)
+    cid, t, p = unique_id(), topic("c0"), connected_to(w.port)
     c = persistent(w, cid, 5)[0]
     c.subscribe((t, 1))
     c.disconnect()
@@ -299,7 +272,7 @@ def test_no_local_applies_to_each_subscription(w):
     retained one does not come to a No Local subscription later either. MQTT 5.0 3.8.3.1."""
     for is_kept in (False, True):
         def client():
-            return persistent(w, unique_id(), 5)[0] if is_kept else connected(w.port, 5)
+            return persistent(w, unique_id(), 5)[0] if is_kept else connected_to(w.port, 5)
         t, c, other = topic("nl"), client(), client()
         for s in (c, other):
             s.subscribe((t + "/+", 0), p=[(0x0B, 1)])

@@ -2,13 +2,13 @@
 SPDX-License-Identifier: Apache-2.0"""
 import struct
 
-from basic_cases import topic
-from cluster_cases import connected, retry, subscribed, wait_three_voters
+from clients import PERSISTENT, connected, subscribed
+from clusters import wait_three_voters
 from mqtt import PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, Client
-from persistent_session_cases import unique_id
+from names import topic, unique_id
+from waiting import retry
 
 SESSION_EXPIRY, RECEIVE_MAXIMUM = 0x11, 0x21
-PERSISTENT = dict(clean=False, p=[(SESSION_EXPIRY, 3600)])
 
 
 def publish_numbers(client, t, numbers):

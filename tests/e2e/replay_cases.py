@@ -1,9 +1,11 @@
 """Retained messages for a new subscription arrive completely.  SPDX-License-Identifier: Apache-2.0"""
 import signal
 
-from basic_cases import topic
-from cluster_cases import CLUSTER_TIMEOUT, connected, publish_acked, retry, subscribed, wait_three_voters
+from clients import connected, publish_acked, subscribed
+from clusters import wait_three_voters
 from mqtt import PUBACK, PUBLISH
+from names import topic
+from waiting import CLUSTER_TIMEOUT, retry
 
 SESSION = [(0x11, 600), (0x21, 10)]  # Session Expiry Interval, Receive Maximum
 

@@ -2,13 +2,14 @@
 import os
 import subprocess
 
-from api_cases import assert_equal, cluster_with_api, node
-from backup_cases import BIG, run_relayed
-from cluster_cases import connected, publish_acked, retry, subscribed
-from ctl_cases import checked_output, ctl
+from api import api_node
+from clients import PERSISTENT, connected, publish_acked, subscribed
+from clusters import cluster_with_api
+from ctl import checked_output, ctl, run_relayed
+from load import Publisher, Subscriber, wait_progress
 from mqtt import PUBLISH, PUBREC, PUBREL, Client
-from queues import PERSISTENT, numbers, publish_all, read_to_end, resume
-from upgrade_cases import Publisher, Subscriber, wait_progress
+from queues import BIG, numbers, publish_all, read_to_end, resume
+from waiting import assert_equal, retry
 
 IMPLEMENTATION_SPECIFIC_ERROR = 0x83
 
@@ -45,7 +46,7 @@ def test_restore_disconnects_stored_sessions_on_all_nodes(w):
 
 
 def test_qos2_after_a_restore_is_no_duplicate(w):
-    n, _ = node(w, data=True)
+    n, _ = api_node(w, data=True)
     subscribed(n, "t", 2, "stored", **PERSISTENT).disconnect(wait=True)
     clean = subscribed(n, "t", 2)
     used, fresh = connected(n, "used", **PERSISTENT), connected(n, "fresh", **PERSISTENT)
@@ -67,7 +68,7 @@ def test_qos2_after_a_restore_is_no_duplicate(w):
 
 
 def test_publish_during_a_restore_is_not_acknowledged_and_lost(w):
-    n, _ = node(w, data=True)
+    n, _ = api_node(w, data=True)
     for name in ("big", "reader"):
         subscribed(n, name, 1, name, **PERSISTENT).disconnect(wait=True)
     writer = connected(n)
@@ -86,7 +87,7 @@ def test_publish_during_a_restore_is_not_acknowledged_and_lost(w):
 
 
 def test_restore_returns_the_leases_of_a_group(w):
-    n, _ = node(w, data=True)
+    n, _ = api_node(w, data=True)
     clean = subscribed(n, "$share/clean/t", 1)
     hung = subscribed(n, "$share/stored/t", 1, "hung", **PERSISTENT)
     hung.acks = False
@@ -110,7 +111,7 @@ def test_restore_returns_the_leases_of_a_group(w):
 
 def test_restore_releases_the_packet_identifiers_of_subscribers(w):
     """Otherwise a subscriber would take the next messages with these identifiers for duplicates."""
-    n, _ = node(w, data=True)
+    n, _ = api_node(w, data=True)
     reader = subscribed(n, "t", 2, "reader", **PERSISTENT)
     reader.acks = False
     path = backup(w, n)

@@ -5,13 +5,13 @@ import re
 import subprocess
 from types import SimpleNamespace
 
-from damage_cases import Sessions
-from net_cases import Nodes, SCRIPT, expect
-from cluster_cases import connected, publish_acked, retry, subscribed
-from queues import PERSISTENT
+from clients import PERSISTENT, connected, publish_acked, subscribed
+from paths import TOP
+from queues import Sessions
+from virtual_cluster import VIRTUALCLUSTER, Nodes
+from waiting import expect, retry
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-BOOK = os.path.join(HERE, "../../docs/OPERATE.md")
+BOOK = os.path.join(TOP, "docs/OPERATE.md")
 
 
 def chapters():
@@ -36,7 +36,7 @@ class Operator:
                            ("bilrostd", 'exec "%s" -c "%s" "$@"' % (tool[:-3] + "d", conf)),
                            ("systemctl", 'case "$*" in\n"reload bilrostd") exec bilrostd --reload $(cat "%s/pid") ;;\n'
                             '"restart bilrostd") "%s" stop -d "%s" 1 && "%s" start -d "%s" 1 ;;\n*) exit 1 ;;\nesac'
-                            % (n.home(1), SCRIPT, n.dir, SCRIPT, n.dir))):
+                            % (n.home(1), VIRTUALCLUSTER, n.dir, VIRTUALCLUSTER, n.dir))):
             with open(os.path.join(self.bin, name), "w") as f:
                 f.write("#!/bin/sh\n%s\n" % does)
             os.chmod(f.name, 0o755)

@@ -6,13 +6,13 @@ import shutil
 import signal
 import time
 
-from api_cases import assert_equal
-from cluster_cases import retry
-from drain_cases import ADMIN, BENCH, admin_request
+from api import ADMIN, admin_request
+from clusters import STORES
+from paths import BENCH
 from ports import free_port
+from waiting import assert_equal, retry
 
 ONLY_WHEN_NAMED = True  # make scale
-STORES = ("dist.worker", "inbox.store", "retain.store", "accounts.store")
 RANGES = 6  # of the inbox store: enough for different numbers on five nodes
 SCALE_TIMEOUT = 150.0
 

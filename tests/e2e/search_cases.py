@@ -7,13 +7,13 @@ import threading
 import time
 import urllib.request
 
-from account_cases import WITHIN, login
-from api_cases import (OPERATE, READ, api_get, api_request, assert_all_ready, assert_equal, assert_voter_count,
-                       cluster_with_api, node, with_api)
+from accounts import CHANGE_TIMEOUT, login
+from api import OPERATE, READ, api_get, api_node, api_request, with_api
 from case_runner import measures_time
-from cluster_cases import retry
-from ctl_cases import checked_output, ctl
+from clusters import assert_all_ready, assert_voter_count, cluster_with_api
+from ctl import checked_output, ctl
 from mqtt import CONNACK, Client
+from waiting import assert_equal, retry
 
 D = {"tenant_id": "default"}
 
@@ -38,7 +38,7 @@ def with_users(w, count, *names):
     for name in names:
         checked_output(ctl(w, nodes[0], "user", "add", name, stdin="x\n"))
         for n in nodes:
-            retry(lambda n=n, name=name: login(n, name, "x"), WITHIN).disconnect()
+            retry(lambda n=n, name=name: login(n, name, "x"), CHANGE_TIMEOUT).disconnect()
     return nodes, ports
 
 
@@ -269,7 +269,7 @@ def test_tenants_show_their_usage(w):
 
 
 def test_tenants_show_their_limits_and_settings(w):
-    _, port = node(w, config="tenants : { acme : { maxConnections = 7; SessionInboxSize = 99; }; };\n")
+    _, port = api_node(w, config="tenants : { acme : { maxConnections = 7; SessionInboxSize = 99; }; };\n")
     one = api_get(port, "/tenant", tenant_id="acme")
     assert one["limits"]["maxConnections"] == 7 and one["tenantId"] == "acme", one
     assert [s["value"] for s in one["settings"] if s["name"] == "SessionInboxSize"] == [99]

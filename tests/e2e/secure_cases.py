@@ -10,30 +10,16 @@ import subprocess
 import threading
 import time
 
-from basic_cases import topic
+from api import socket_request
+from certificates import issue_certificate, make_authority, tls
+from clients import assert_delivered, connected, publish_acked, subscribed
+from clusters import gossip_port
+from logs import log_of, wait_logged
 from mqtt import CONNACK, Client
-from net_cases import socket_request
-from cluster_cases import RECOVERY_TIMEOUT, assert_delivered, connected, publish_acked, retry, subscribed
-from listener_cases import issue_certificate, make_authority, tls
+from names import topic
 from ports import free_port
-from process_cases import BARE, TCP, assert_start_fails
-
-
-def log_of(node):
-    with open(os.path.join(node.dir, "log")) as f:
-        return f.read()
-
-
-def wait_logged(node, text, within=60):
-    end = time.monotonic() + within
-    while text not in log_of(node):
-        assert time.monotonic() < end, "no %r in the log of %d:\n%s" % (text, node.port, log_of(node)[-2000:])
-        time.sleep(0.02)
-
-
-def gossip_port(node):
-    with open(node.conf) as f:
-        return int(f.read().split("port = ")[1].split(";")[0])
+from startup import BARE, TCP, assert_start_fails
+from waiting import RECOVERY_TIMEOUT, retry
 
 
 def openssl(*argv, **kw):
@@ -53,7 +39,6 @@ def issue_node_certificate(node, uuid, ca):
     ext = node.file("ext", "subjectAltName=DNS:%s,URI:node:%s\n" % (uuid, uuid))
     openssl("x509", "-req", "-in", at + ".csr", "-CA", ca + ".pem", "-CAkey", ca + ".key", "-CAcreateserial", "-days", "2",
             "-extfile", ext, "-out", at + ".pem")
-
 
 
 def secure_node(w, env, seed, ca, keys, host="127.0.0.1", port=None):

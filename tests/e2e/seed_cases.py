@@ -9,11 +9,11 @@ import subprocess
 import sys
 import time
 
-from cluster_cases import retry, wait_three_voters
-from net_cases import socket_request
-from secure_cases import log_of, wait_logged
-
-HERE = os.path.dirname(os.path.abspath(__file__))
+from api import socket_request
+from clusters import wait_three_voters
+from logs import log_of, wait_logged
+from paths import TOP
+from waiting import retry
 
 
 class IsolatedNetwork:
@@ -33,7 +33,7 @@ class IsolatedNetwork:
         if self.holder.stdout.readline() != "ready\n":
             raise w.skip("namespaces are not allowed here")
         self.inside = ["nsenter", "-n", "-m", "-t", str(self.holder.pid)]
-        self.server = subprocess.Popen([*self.inside, sys.executable, os.path.join(HERE, "dns.py"), "127.0.0.1", "53", self.zone],
+        self.server = subprocess.Popen([*self.inside, sys.executable, os.path.join(TOP, "tests/e2e/lib/dns.py"), "127.0.0.1", "53", self.zone],
                                        stdout=subprocess.PIPE, text=True)
         assert self.server.stdout.readline() == "ready\n"
 

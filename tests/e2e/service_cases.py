@@ -1,32 +1,24 @@
 """Logins and topic access that an HTTP service decides.  SPDX-License-Identifier: Apache-2.0"""
 import os
-import re
 import shutil
 import subprocess
 import time
 from unittest import mock
 
-from api_cases import READ, api_request, assert_equal, with_api
-from cluster_cases import retry, wait_three_voters
-from jwt_cases import jwks, token
+from api import READ, api_request, with_api
+from clusters import wait_three_voters
+from logs import wait_logged
 from mqtt import CONNACK, DISCONNECT, Client
 from ports import free_port
-from process_cases import wait_log_contains
-from service import Service, raw
+from service import Service, auth_count, raw, service_login
+from waiting import assert_equal, retry
+from web_tokens import jwks, token
 
 ODD = ("a/b+c#d\"e'\\", "Jörg Müller", "名前", "Ω%41%2F%", "a&b=c d;e", "${password}", "x" * 65535)
 
 
 def node(w, service, more=""):
     return w.node(auth="http", config='auth : { http_login = "%s"; http_cache_seconds = 0; %s };\n' % (service.url("/login"), more))
-
-
-def login(port, user="ann", password="secret", want=0, version=5, cid="x", **kw):
-    c = Client(port, version)
-    c.connect(cid, ok=False, user=user, password=password, **kw)
-    reason = c.expect(CONNACK).reason
-    assert reason == want, (user[:80], password[:80], hex(reason), want)
-    return c
 
 
 def test_http_service_decides_logins(w):
@@ -42,15 +34,15 @@ def test_http_service_decides_logins(w):
         w.tool(os.path.join(os.path.dirname(w.args.broker), "bilrostctl"), "passwd", n.file("passwords", ""), "ben", stdin="secret\n")
         n.start()
         answer.update(ann={"result": "allow"}, ben={"result": "ignore"}, eve={"result": "ignore"}, old=401, new=204)
-        login(n.port)
+        service_login(n.port)
         assert s.asked == [("/login", {"username": "ann", "password": "secret", "clientid": "x", "peerhost": "127.0.0.1"})]
-        login(n.port, "new")
-        login(n.port, "ben")
-        login(n.port, "ben", "wrong", 0x86)
-        login(n.port, "eve", want=0x86)
-        login(n.port, "old", want=0x86)
-        login(n.port, "nobody", want=0x86)
-        wait_log_contains(n, "the authentication service refuses the client (status 401)")
+        service_login(n.port, "new")
+        service_login(n.port, "ben")
+        service_login(n.port, "ben", "wrong", 0x86)
+        service_login(n.port, "eve", want=0x86)
+        service_login(n.port, "old", want=0x86)
+        service_login(n.port, "nobody", want=0x86)
+        wait_logged(n, "the authentication service refuses the client (status 401)")
         before = len(s.asked)
         Client(n.port, 5).connect("nameless")
         assert len(s.asked) == before
@@ -59,20 +51,20 @@ def test_http_service_decides_logins(w):
                                                     {"permission": "allow", "action": "all", "topic": "up/${clientid}/#"},
                                                     {"permission": "allow", "action": "subscribe", "topic": "eq news/#"},
                                                     {"permission": "deny", "action": "all", "topic": "#"}]}
-        c = login(n.port)
+        c = service_login(n.port)
         assert c.subscribe(("up/x/secret", 1), ("news/#", 1), ("up/y/1", 1)) == [1, 1, 0x87]
         assert [c.publish(t, "", 1) for t in ("up/x/secret", "news/1", "up/x/1")] == [0x87, 0x87, 0x10]
         answer["ann"] = {"result": "allow", "is_superuser": True, "acl": []}
-        c = login(n.port)
+        c = service_login(n.port)
         assert c.subscribe(("#", 1), ("$SYS/#", 0)) == [1, 0]
         answer["ann"] = {"result": "allow", "tenant": "acme"}
-        login(n.port)
-        wait_log_contains(n, "CLIENT_CONNECTED: client connected tenant=acme")
+        service_login(n.port)
+        wait_logged(n, "CLIENT_CONNECTED: client connected tenant=acme")
         answer["ann"] = {"result": "allow", "tenant": "unknown"}
-        login(n.port, want=0x87)
+        service_login(n.port, want=0x87)
         answer["ann"] = {"result": "allow", "expire_at": int(time.time()) + 6}
-        assert login(n.port).expect(DISCONNECT, 30).reason == 0x87
-        login(n.port, want=0x86)
+        assert service_login(n.port).expect(DISCONNECT, 30).reason == 0x87
+        service_login(n.port, want=0x86)
 
 
 def test_login_service_formats_of_other_brokers(w):
@@ -90,13 +82,13 @@ def test_login_service_formats_of_other_brokers(w):
             n = w.node(auth="http", config='auth : { http_format = "%s"; http_login = "%s"; };\n' % (kind, s.url(url)))
             n.edit("workers = %d" % w.args.workers, "workers = 1")  # each event loop has a cache
             n.start()
-            login(n.port, *odd)
-            login(n.port, *odd)  # from the cache
+            service_login(n.port, *odd)
+            service_login(n.port, *odd)  # from the cache
             assert s.asked == [("/login", sent)], (kind, s.asked)
             now[0] = deny
-            login(n.port, "ben", want=0x86)
+            service_login(n.port, "ben", want=0x86)
             now[0] = allow
-            login(n.port, "ben")
+            service_login(n.port, "ben")
             n.terminate()
 
 
@@ -107,7 +99,7 @@ def test_login_service_gets_exact_names(w):
             n = w.node(auth="http", config='auth : { http_login = "%s"; };\n' % s.url("/login" + place)).start()
             for name in ODD:
                 del s.asked[:]
-                login(n.port, name[:cut], name[:cut])
+                service_login(n.port, name[:cut], name[:cut])
                 assert s.asked[0][1]["username"] == name[:cut], (place, name[:80], str(s.asked)[:200])
             n.terminate()
 
@@ -125,7 +117,7 @@ def test_failed_login_service_refuses_clients(w):
         n.start()
         other = Client(n.port, 5)
         other.connect("other")
-        login(n.port)
+        service_login(n.port)
         for want, bad in (("timeout", raw("", 5)), ("timeout", raw(head % 19 + '{"result"', 5)), ("answer", raw(head % 19 + '{"result"')),
                           ("answer", raw("")), ("answer", raw("allow\r\n")), ("answer", 302), ("answer", 500), ("answer", '{"result": "allow"'),
                           ("answer", '{"result": "allow"}' + " " * 2**20), ("answer", "allow"), ("answer", []), ("answer", {"result": True}),
@@ -145,22 +137,17 @@ def test_failed_login_service_refuses_clients(w):
             assert c.expect(CONNACK, 30).reason == 0x88, str(bad)[:80]
             assert time.monotonic() - began < 20
             assert auth_count(n, want) == before + 1, (want, str(bad)[:80])
-        wait_log_contains(n, "the authentication service gave no valid answer")
-        wait_log_contains(n, "no valid answer (status 429)")
+        wait_logged(n, "the authentication service gave no valid answer")
+        wait_logged(n, "no valid answer (status 429)")
         assert "elsewhere" not in str(s.asked)
         now[0] = {"result": "allow"}
-        login(n.port)
-        wait_log_contains(n, "the authentication service answers again")
+        service_login(n.port)
+        wait_logged(n, "the authentication service answers again")
         s.stop()
-        retry(lambda: login(n.port, want=0x88))
+        retry(lambda: service_login(n.port, want=0x88))
         assert auth_count(n, "unreachable") > 0
         s.start(s.port)
-        login(n.port)
-
-
-def auth_count(n, result):
-    text = api_request(n.api, "GET", "/metrics")[1]
-    return int(re.search(r'bilrost_auth_http_total{result="%s"} (\d+)' % result, text).group(1))
+        service_login(n.port)
 
 
 def certificate(w, n, name, host):
@@ -180,11 +167,11 @@ def test_login_service_certificate_is_verified(w):
         n.edit("listeners", 'auth : { http_login = "%s"; http_ca_file = "@DIR@/good.pem"; };\nlisteners'.replace("@DIR@", n.dir) % s.url("/login"))
         n.api = with_api(n)
         n.start()
-        login(n.port)
+        service_login(n.port)
         s.stop()
         s.certificate = wrong
         s.start(s.port)
-        login(n.port, "ben", want=0x88)
+        service_login(n.port, "ben", want=0x88)
         assert auth_count(n, "tls") == 1 and "no trusted certificate" in n.tail(3000)
 
 
@@ -198,18 +185,18 @@ def test_reload_replaces_the_cas_of_the_login_service(w):
             n.edit("listeners", 'auth : { http_login = "%s"; http_ca_file = "%s"; };\nlisteners' % (s.url("/login"), "" if is_system else ca))
             with mock.patch.dict(os.environ, {"SSL_CERT_FILE": ca} if is_system else {}):
                 n.start()
-            login(n.port)
+            service_login(n.port)
             shutil.copy(new[0], ca)
             if is_system:
                 s.stop()
                 s.start(s.port)
-                login(n.port, "ben")
+                service_login(n.port, "ben")
             n.reload()
-            login(n.port, want=0x88)
+            service_login(n.port, want=0x88)
             s.stop()
             s.certificate = new
             s.start(s.port)
-            login(n.port)
+            service_login(n.port)
             n.terminate()
 
 
@@ -222,19 +209,19 @@ def test_broker_authenticates_to_the_login_service(w):
         keys = 'http_login = "%s"; http_ca_file = "%s"; http_cache_seconds = 0; http_header_file = "%s/headers"; ' % (s.url("/login"), server[0], n.dir)
         n.edit("listeners", "auth : { %s};\nlisteners" % keys)
         n.start()
-        login(n.port, want=0x88)
+        service_login(n.port, want=0x88)
         n.edit(keys, keys + 'http_cert_file = "%s"; http_key_file = "%s"; ' % tuple(client))
         n.reload()
-        retry(lambda: login(n.port))
+        retry(lambda: service_login(n.port))
         assert (s.headers["Authorization"], s.headers["X-Site"], s.headers["Content-Type"]) == ("Bearer one", "a: b", "application/json")
         n.file("headers", "Authorization: Bearer two\n")
         n.reload()
-        retry(lambda: [login(n.port), assert_equal(s.headers["Authorization"], "Bearer two")])
+        retry(lambda: [service_login(n.port), assert_equal(s.headers["Authorization"], "Bearer two")])
         for bad in ("Authorization Bearer three", "Content-Length: 3", "A B: c", "Name:"):
             n.file("headers", bad)
             output = n.reload("nothing was changed")
             assert "headers: line 1" in output and "three" not in output, output
-            login(n.port)
+            service_login(n.port)
             assert s.headers["Authorization"] == "Bearer two"
 
 
@@ -242,16 +229,16 @@ def test_login_service_during_a_node_failure(w):
     with Service(lambda _, f: {"result": "allow" if f["password"] == "secret" else "deny", "acl": ["readwrite %u/#"]}) as s:
         nodes = w.cluster(3, auth="http", prepare=lambda n: n.edit("listeners", 'auth : { http_login = "%s"; };\nlisteners' % s.url("/login")))
         for i, n in enumerate(nodes):
-            retry(lambda n=n, i=i: login(n.port, cid="c%d" % i))
+            retry(lambda n=n, i=i: service_login(n.port, cid="c%d" % i))
         wait_three_voters(nodes)
         nodes[2].kill()
-        clients = [retry(lambda n=n, i=i: login(n.port, cid="d%d" % i)) for i, n in enumerate(nodes[:2])]
-        login(nodes[0].port, password="wrong", want=0x86)
+        clients = [retry(lambda n=n, i=i: service_login(n.port, cid="d%d" % i)) for i, n in enumerate(nodes[:2])]
+        service_login(nodes[0].port, password="wrong", want=0x86)
         retry(lambda: assert_equal(clients[0].subscribe(("ann/#", 1), ("ben/#", 1)), [1, 0x87]))
         retry(lambda: assert_equal(clients[1].publish("ann/1", "hello", 1), 0))
         assert clients[0].message() == ("ann/1", "hello")
         nodes[2].start()
-        retry(lambda: login(nodes[2].port))
+        retry(lambda: service_login(nodes[2].port))
 
 
 def test_keys_from_a_url_are_refreshed(w):
@@ -274,7 +261,7 @@ def test_keys_from_a_url_are_refreshed(w):
         n.api = with_api(n)
         n.start()
         assert reason(old) == 0x88  # undecided: the client may retry
-        wait_log_contains(n, "its tokens are refused")
+        wait_logged(n, "its tokens are refused")
         assert "/jwks: " in status(n)
         s.start(s.port)
         retry(lambda: renewed(old))

@@ -6,22 +6,24 @@ tenant with the defaults."""
 import os
 import re
 import signal
-import struct
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from api_cases import READ, api_request
-from basic_cases import topic
+from api import READ, api_request
 from case_runner import measures_time
-from cluster_cases import wait_for_log
-from mqtt import CONNACK, DEADLINE, PINGREQ, PINGRESP, PUBACK, PUBLISH, PUBREC, Client, Closed, gather
+from clients import connected_to, offline_session
+from logs import wait_for_log
+from mqtt import CONNACK, DEADLINE, PUBACK, PUBLISH, PUBREC, Client, Closed
+from names import topic, unique_id
+from paths import TOP
 from ports import free_port
-from protocol_cases import connected, offline_session
-from persistent_session_cases import unique_id
+from setting_live import CHANGED, FIXED_AT_CONNECT, OWN_TEST, table
+from setting_probes import (METRICS, count_receivers, event, make_subscribers, member, persistent_subscriber, received,
+                            send_from_three, stored)
+from timing import seconds, shortest_time
 
 CASES = {}
 LIVE_ONLY = {"MinSendPerSec": {"MinSendPerSec": "12"}}  # this one takes long: the clients of setting_live are enough
-METRICS = {}
 
 
 def case(**settings):
@@ -43,50 +45,17 @@ def connack_property(port, key, **kw):
 
 
 def subscribe(port, *filters, version=5, **kw):
-    return connected(port, version).subscribe(*filters, **kw)
+    return connected_to(port, version).subscribe(*filters, **kw)
 
 
 def published(port, t, payload="x", qos=1, **kw):
-    return connected(port, 5).publish(t, payload, qos, **kw)
+    return connected_to(port, 5).publish(t, payload, qos, **kw)
 
 
 def disconnect_reason(port, *args, **kw):
-    c = connected(port, 5)
+    c = connected_to(port, 5)
     c.publish(*args, wait=False, **kw)
     return c.closed()
-
-
-def stored(port, cid=None, **kw):
-    c = Client(port, 5)
-    c.connect(cid or unique_id(), clean=False, p=[(0x11, 600)], **kw)
-    return c
-
-
-def received(c, least):
-    """Waits for so many messages, and a moment for further ones. Acknowledges and returns all of them."""
-    got = [c.expect(PUBLISH) for _ in range(max(least, len(c.inbox)))]
-    while (m := c.recv(0.3)) is not None:
-        got.append(m)
-        if m.qos:
-            c.send(PUBACK, 0, struct.pack(">H", m.pid))
-    return got
-
-
-def seconds(f):
-    began = time.monotonic()
-    f()
-    return time.monotonic() - began
-
-
-def shortest_time(f, limit):
-    """The shortest of several measurements, or the first one below limit: a busy machine delays some of them, but not
-    all."""
-    return next((t for t in (seconds(f) for _ in range(8)) if t < limit), limit)
-
-
-def event(tenant_event):
-    _, body = api_request(METRICS["port"], "GET", "/metrics", READ)
-    return int(re.search(r'event="%s"} (\d+)' % tenant_event, body).group(1))
 
 
 @case(MQTT3Enabled="false")
@@ -108,7 +77,7 @@ def version_5(port, other):
 def debug_mode(port, other):
     for p, is_reported in ((other, False), (port, True)):
         before = [event("DISTED"), event("QOS1_PUSHED")]
-        t, s = topic("d"), connected(p, 5)
+        t, s = topic("d"), connected_to(p, 5)
         s.subscribe((t, 1))
         s.publish(t, "x", 1)
         s.expect(PUBLISH)
@@ -203,7 +172,7 @@ def topic_alias(port, other):
 @case(MaxSharedGroupMembers="1")
 def group_members(port, other):
     for p, code in ((port, 0x97), (other, 0)):
-        first = connected(p, 5)
+        first = connected_to(p, 5)
         assert first.subscribe(("$share/members/a", 0)) == [0]
         assert subscribe(p, ("$share/members/a", 0)) == [code]
 
@@ -211,7 +180,7 @@ def group_members(port, other):
 @case(MaxTopicFiltersPerInbox="2")
 def filters_per_inbox(port, other):
     for p, code in ((port, 0x97), (other, 0)):
-        for c in (connected(p, 5), stored(p)):
+        for c in (connected_to(p, 5), stored(p)):
             assert c.subscribe(("a", 0), ("b", 0)) == [0, 0]
             assert c.subscribe(("c", 0)) == [code]
             assert c.subscribe(("a", 0)) == [0]  # no new client
@@ -220,7 +189,7 @@ def filters_per_inbox(port, other):
 @case(MsgPubPerSec="10")
 def publish_rate(port, other):
     def send(p):
-        c = connected(p)
+        c = connected_to(p)
         for _ in range(30):
             c.publish("rate", "x", 1)
     assert shortest_time(lambda: send(other), 1) < 1 < seconds(lambda: send(port))
@@ -234,7 +203,7 @@ def receiving_maximum(port, other):
 @case(InBoundBandWidth="100000")
 def bandwidth_in(port, other):
     def send(p):
-        c = connected(p)
+        c = connected_to(p)
         for _ in range(20):
             c.publish("in", b"x" * 10000, 1)
     assert shortest_time(lambda: send(other), 1) < 1 < seconds(lambda: send(port))
@@ -243,7 +212,7 @@ def bandwidth_in(port, other):
 @case(OutBoundBandWidth="100000")
 def bandwidth_out(port, other):
     def take(p):
-        s, c, t = connected(p), connected(p), topic("out")
+        s, c, t = connected_to(p), connected_to(p), topic("out")
         s.subscribe((t, 0))
         for _ in range(20):
             c.publish(t, b"x" * 10000)
@@ -269,10 +238,10 @@ def payload_bytes(port, other):
 def stall(port):
     """Waits until a client that does not acknowledge is logged as stalled. The counter includes other tenants."""
     cid, t = unique_id(), topic("st")
-    s = connected(port, 5, cid=cid)
+    s = connected_to(port, 5, cid=cid)
     s.acks = False
     s.subscribe((t, 1))
-    connected(port).publish(t, "x", 1)
+    connected_to(port).publish(t, "x", 1)
     wait_for_log(METRICS["node"], ["SUB_STALLED", cid])
 
 
@@ -293,34 +262,9 @@ def filters_per_sub(port, other):
     assert subscribe(port, *three) == [0, 0, 0x97]
 
 
-def make_subscribers(port, makers, t):
-    return [make(port, t) for make in makers]
-
-
-def count_receivers(clients, t, publisher, payload="x"):
-    """The number of these subscribers that get a message, and the answer to its publisher."""
-    code = publisher.publish(t, payload, 1)
-    gather(clients, len(clients) if code == 0 else 1)
-    return sum(len(received(c, 0)) for c in clients), code
-
-
 def fanout(port, makers, payload="x"):
     t = topic("fan")
-    return count_receivers(make_subscribers(port, makers, t), t, connected(port, 5), payload)
-
-
-def member(group):
-    def make(port, t):
-        c = connected(port, 5)
-        c.subscribe(("$share/%s/%s" % (group, t), 1))
-        return c
-    return make
-
-
-def persistent_subscriber(port, t):
-    c = stored(port)
-    c.subscribe((t, 1))
-    return c
+    return count_receivers(make_subscribers(port, makers, t), t, connected_to(port, 5), payload)
 
 
 @case(MaxGroupFanout="1")
@@ -362,7 +306,7 @@ def queued_messages(port, qos, least=3):
     """Which of ten messages a disconnected client gets later."""
     t, cid = topic("wait"), unique_id()
     offline_session(port, cid, t, qos)
-    p = connected(port)
+    p = connected_to(port)
     for i in range(10):
         p.publish(t, str(i), 1)
     return [int(m.payload) for m in received(stored(port, cid), least)]
@@ -377,7 +321,7 @@ def inbox_size(port, other):
     before = of_tenant("t-SessionInboxSize", "mqtt_drop_overflow_count_total")
     for i in range(2):
         offline_session(port, unique_id(), t, 1)
-    p, old = connected(port, 5), connected(port, 4)
+    p, old = connected_to(port, 5), connected_to(port, 4)
     for client, qos in ((p, 1), (p, 1), (p, 1), (p, 1), (old, 1), (p, 2)):
         client.publish(t, "x", qos, wait=False)
         ack = client.expect(PUBACK if qos == 1 else PUBREC)
@@ -390,7 +334,7 @@ def inbox_size(port, other):
 @case(RejectWhenQueuesFull="true", maxQueueBytes="2500")
 def reject_when_full(port, other):
     for q, want in ((port, [0, 0, 0x97]), (other, [0, 0, 0])):
-        t, p = topic("reject"), connected(q, 5)
+        t, p = topic("reject"), connected_to(q, 5)
         offline_session(q, unique_id(), t, 1)
         assert [p.publish(t, "x" * 1000, 1) for _ in want] == want
 
@@ -403,10 +347,10 @@ def drop_oldest(port, other):
 @case(RetainMessageMatchLimit="2")
 def retain_match(port, other):
     for q, want in ((port, 2), (other, 5)):
-        base, p = topic("rm"), connected(q)
+        base, p = topic("rm"), connected_to(q)
         for i in range(5):
             p.publish("%s/%d" % (base, i), "x", 1, retain=True)
-        s = connected(q)
+        s = connected_to(q)
         s.subscribe((base + "/+", 1))
         assert len(received(s, want)) == want
 
@@ -424,7 +368,7 @@ def durability(port, other):
         t = topic("du")
         s = persistent_subscriber(q, t)
         for version in (5, 4):
-            p = connected(q, version)
+            p = connected_to(q, version)
             for qos, kind in ((1, PUBACK), (2, PUBREC)):
                 p.publish(t, "x", qos, wait=False)
                 ack = p.expect(kind)
@@ -438,7 +382,7 @@ def durability(port, other):
 @case(Limits="", maxRetained="2", maxRetainedBytes="1000")
 def retained_limits(port, other):
     """A limit of the tenant, not a setting: topics with a retained message, and their bytes."""
-    base, p = topic("rl"), connected(port, 5)
+    base, p = topic("rl"), connected_to(port, 5)
     assert [p.publish("%s/%d" % (base, i), "x", 1, retain=True) for i in range(3)] == [0x10, 0x10, 0x97]
     assert p.publish(base + "/0", "y" * 2000, 1, retain=True) == 0x97
     assert p.publish(base + "/0", "", 1, retain=True) == 0x10
@@ -459,7 +403,7 @@ def response_information(port, other):
 def queue_bytes(port, other):
     """Ten messages of 1,000 bytes, for a disconnected session and for a clean one that acknowledges nothing meanwhile."""
     for q, most in ((port, 5), (other, 10)):
-        t, cid, p = topic("qb"), unique_id(), connected(q)
+        t, cid, p = topic("qb"), unique_id(), connected_to(q)
         offline_session(q, cid, t, 1)
         slow = Client(q, 5)
         slow.connect(p=[(0x21, 1)])
@@ -472,18 +416,6 @@ def queue_bytes(port, other):
             assert slow.closed() == 0x97
         else:
             assert len(received(slow, 10)) == 10
-
-
-def send_from_three(port, body, each):
-    """Three clients of a tenant, each of which sends all its messages at once."""
-    t, three = topic("rate"), [connected(port, 5) for _ in range(3)]
-    for qos in (0, 1):
-        for c in three:
-            for _ in range(each):
-                c.publish(t, body, qos, wait=False)
-    for c in three:
-        for _ in range(each):
-            c.expect(PUBACK)
 
 
 @case(BytesRate="", maxInBytesPerSec="100000")
@@ -524,44 +456,10 @@ def rate_of_connects(port, other):
         time.sleep(0.02)
 
 
-def slow(port):
-    """A client with a window of 32 that answers its first message immediately."""
-    c, p, t = Client(port, 5), connected(port), topic("window")
-    c.connect(p=[(0x21, 32)])
-    c.subscribe((t, 1))
-    p.publish(t, "x", 1)
-    c.expect(PUBLISH)
-    c.acks = False
-    for i in range(300):
-        p.publish(t, "x", 1, wait=False)
-    return c, p
-
-
-def slow_least(two, enough):
-    """The window of a client that delays its acknowledgements shrinks to the minimum."""
-    least = [99, 99]
-    for _ in range(8):
-        got = [[c.expect(PUBLISH).pid] for c, _ in two]
-        time.sleep(1.1)
-        for (c, _), pids in zip(two, got):
-            c.send(PINGREQ, 0, b"")
-            c.expect(PINGRESP)  # the node has read all acknowledgements and filled the window
-            pids += [m.pid for m in c.inbox]
-            c.inbox.clear()
-        least = [min(a, len(g)) for a, g in zip(least, got)]
-        if least == enough:
-            break
-        for (c, _), pids in zip(two, got):
-            for pid in pids:
-                c.send(4, 0, struct.pack(">H", pid))
-    return least
-
-
 @measures_time
 def test_every_setting_has_an_effect(w):
     """The tenants begin with the defaults and get their settings by a reload: for clients that connect after it, for
     those that are connected where that makes sense, and where it was agreed at CONNECT not for them."""
-    from setting_live import CHANGED, FIXED_AT_CONNECT, OWN_TEST, table
     api = METRICS["port"] = free_port()
     when, tenants, port = table(), {}, {}
     settings_of = {**{key: s for key, (s, _) in CASES.items()}, **LIVE_ONLY}
@@ -587,7 +485,7 @@ def test_every_setting_has_an_effect(w):
             return what(*args)
         except (AssertionError, Closed, OSError) as e:
             at = e.__traceback__
-            while at.tb_next and os.path.dirname(at.tb_next.tb_frame.f_code.co_filename) == os.path.dirname(__file__):
+            while at.tb_next and at.tb_next.tb_frame.f_code.co_filename.startswith(TOP):
                 at = at.tb_next
             wrong.append("%s: %s line %d: %r" % (key, os.path.basename(at.tb_frame.f_code.co_filename), at.tb_lineno, e))
             return None
@@ -626,7 +524,7 @@ def test_wills_at_shutdown(w):
         assert c.closed() == 0x8B
         assert n.process.wait(60) == 0
         n.start()
-        s = connected(n.port)
+        s = connected_to(n.port)
         s.subscribe((t, 1))
         if is_kept_back:
             s.nothing()

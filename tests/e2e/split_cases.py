@@ -1,9 +1,11 @@
 """Stores with several ranges behave like stores with one range.  SPDX-License-Identifier: Apache-2.0"""
 import random
 
-from api_cases import ADMIN, api_get, api_request, with_api
-from basic_cases import topic
-from cluster_cases import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, STORES, connected, publish_acked, retry, subscribed
+from api import ADMIN, api_get, api_request, with_api
+from clients import connected, publish_acked, subscribed
+from clusters import STORES
+from names import topic
+from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, retry
 
 
 def split(port, store, keys):

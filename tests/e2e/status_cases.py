@@ -7,24 +7,14 @@ import signal
 import socket
 import subprocess
 
-from api_cases import assert_equal, assert_voter_count, cluster_with_api, with_api
-from cluster_cases import RECOVERY_TIMEOUT, STORES, connected, log_count, retry, wait_three_voters
-from ctl_cases import ctl
+from api import with_api
+from clients import connected, small_buffer_client
+from clusters import STORES, assert_voter_count, cluster_with_api, gossip_port, wait_three_voters
+from ctl import ctl, wait_for_status
+from logs import log_count
 from mqtt import PUBLISH, Client
-from overload_cases import small_buffer_client
 from ports import free_port
-from secure_cases import gossip_port
-
-
-def wait_for_status(w, n, *patterns, code=None):
-    """Repeats bilrostctl status until its output matches all patterns."""
-    def attempt():
-        got, out, err = ctl(w, n, "status")
-        for p in patterns:
-            assert re.search(p, out, re.M), (p, out, err)
-        assert code is None or got == code, (got, out)
-        return out
-    return retry(attempt)
+from waiting import RECOVERY_TIMEOUT, assert_equal, retry
 
 
 def test_status_reports_a_stalled_node(w):

@@ -2,11 +2,12 @@
 import re
 import time
 
-from api_cases import OPERATE, READ, api_request, assert_equal, with_api
-from basic_cases import topic
-from cluster_cases import CLUSTER_TIMEOUT, connected, publish_acked, retry, wait_three_voters
+from api import OPERATE, READ, api_request, metrics_node, with_api
+from clients import connected, publish_acked
+from clusters import wait_three_voters
 from mqtt import PUBLISH, PUBREC, Client, text
-from overload_cases import metrics_node
+from names import topic
+from waiting import CLUSTER_TIMEOUT, assert_equal, retry
 
 TOPICS = {"version", "uptime", "subscriptions/count", "shared_subscriptions/count", "retained messages/count", "messages/stored",
           "store/messages/count", "store/messages/bytes", "publish/messages/dropped",

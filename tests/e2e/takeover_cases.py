@@ -5,26 +5,17 @@ import signal
 import threading
 import time
 
-from api_cases import api_get, with_api
-from basic_cases import topic
+from api import api_get, with_api
 from case_runner import measures_time
-from cluster_cases import (RECOVERY_TIMEOUT, assert_delivered, connected, publish_acked, retry, subscribed,
-                           wait_three_voters)
-from failover_cases import PERSISTENT, unique_name
-from mqtt import CONNACK, DISCONNECT, PINGREQ, PINGRESP, PUBACK, Client, Closed, gather
-from net_cases import Nodes
+from clients import PERSISTENT, answers_ping, assert_delivered, connected, publish_acked, subscribed
+from clusters import wait_three_voters
+from mqtt import CONNACK, DISCONNECT, PUBACK, Client, Closed, gather
+from names import topic, unique_name
+from virtual_cluster import Nodes
+from waiting import RECOVERY_TIMEOUT, retry
 
 PAUSE_SECONDS = 14.0  # a node is stopped for so long that its clients have reconnected elsewhere, and the others have declared it dead
 ISOLATION_SECONDS = 4.0  # the kernel has ended the links of the node, but its publishes still wait
-
-
-def answers_ping(c):
-    try:
-        c.send(PINGREQ, 0, b"")
-        c.expect(PINGRESP)
-        return True
-    except (Closed, OSError):
-        return False
 
 
 def is_open(c):

@@ -1,49 +1,48 @@
 """Clients of several tenants on one port.  SPDX-License-Identifier: Apache-2.0"""
 import os
 
-import jwt_cases
-from account_cases import WITHIN, assert_disconnected, assert_refused, cluster, login
-from api_cases import assert_equal
-from cluster_cases import retry, wait_three_voters
-from ctl_cases import checked_output, ctl
-from listener_cases import client_on_socket, issue_certificate, make_authority, tls
+from accounts import CHANGE_TIMEOUT, account_cluster, assert_refused, login
+from certificates import issue_certificate, make_authority, tls
+from clients import PERSISTENT, assert_disconnected, client_on_socket, first_receiver
+from clusters import wait_three_voters
+from ctl import Trace, checked_output, ctl
+from logs import wait_logged
 from mqtt import CONNACK, DISCONNECT, Client
-from plugin_cases import build
-from process_cases import wait_log_contains
-from protocol_cases import first_receiver
-from observability_cases import Trace
-from websocket_cases import WebSocket
+from plugins import build_plugin
+from waiting import assert_equal, retry
+from web_tokens import jwt_login, jwt_node, token
+from websocket_client import WebSocket
 
 TENANTS = "tenants : { red : { maxConnections = 2; MaximumQoS = 1; }; blue : { }; };\n"
 
 
 def test_tenant_is_chosen_by_user(w):
     """Clients of two tenants have the same identifiers and topics on one port, and are separate, also on other nodes."""
-    nodes = cluster(w, config=TENANTS)
+    nodes = account_cluster(w, config=TENANTS)
     checked_output(ctl(w, nodes[0], "user", "add", "ann", "--tenant", "red", stdin="x\n"))
     checked_output(ctl(w, nodes[1], "user", "add", "ben", "--tenant", "blue", stdin="x\n"))
     checked_output(ctl(w, nodes[2], "user", "add", "cid", stdin="x\n"))
-    ann, ben, cid = (retry(lambda n=n, u=u: login(n, u, "x", "same", will=("t", u + " is gone", 1, False), clean=False, p=[(0x11, 60)]), WITHIN)
+    ann, ben, cid = (retry(lambda n=n, u=u: login(n, u, "x", "same", will=("t", u + " is gone", 1, False), clean=False, p=[(0x11, 60)]), CHANGE_TIMEOUT)
                      for n, u in zip(nodes, ("ann", "ben", "cid")))
-    watch = [retry(lambda u=u: login(nodes[0], u, "x", "watch"), WITHIN) for u in ("ann", "ben", "cid")]
+    watch = [retry(lambda u=u: login(nodes[0], u, "x", "watch"), CHANGE_TIMEOUT) for u in ("ann", "ben", "cid")]
     for c in (ann, ben, cid, *watch):
         c.subscribe(("t", 2))
     for c, text in ((ann, "of red"), (ben, "of blue"), (cid, "of default")):
         assert c.publish("t", text, 1) == 0
     for pair, text in zip(zip((ann, ben, cid), watch), ("of red", "of blue", "of default")):
         for c in pair:
-            assert c.message(WITHIN) == ("t", text)
+            assert c.message(CHANGE_TIMEOUT) == ("t", text)
             c.nothing()
     ann.drop()
-    assert watch[0].message(WITHIN) == ("t", "ann is gone")
+    assert watch[0].message(CHANGE_TIMEOUT) == ("t", "ann is gone")
     watch[1].nothing()
-    retry(lambda: login(nodes[1], "ben", "x", "same", clean=False, p=[(0x11, 60)]), WITHIN)  # takes over one session
-    assert ben.expect(DISCONNECT, WITHIN).reason == 0x8E
+    retry(lambda: login(nodes[1], "ben", "x", "same", clean=False, p=[(0x11, 60)]), CHANGE_TIMEOUT)  # takes over one session
+    assert ben.expect(DISCONNECT, CHANGE_TIMEOUT).reason == 0x8E
     cid.nothing()
 
 
 def test_limits_and_bans_of_the_users_tenant(w):
-    n, = cluster(w, 1, config=TENANTS)
+    n, = account_cluster(w, 1, config=TENANTS)
     checked_output(ctl(w, n, "user", "add", "ann", "--tenant", "red", stdin="x\n"))
     checked_output(ctl(w, n, "user", "add", "ben", "--tenant", "blue", stdin="x\n"))
     checked_output(ctl(w, n, "user", "add", "cid", stdin="x\n"))
@@ -56,8 +55,8 @@ def test_limits_and_bans_of_the_users_tenant(w):
     for c in two + others:
         c.disconnect()
     checked_output(ctl(w, n, "ban", "client", "dev", "--tenant", "blue"))
-    retry(lambda: assert_refused_as(n, "ben", "dev", 0x8A), WITHIN)
-    retry(lambda: login(n, "ann", "x", "dev"), WITHIN)
+    retry(lambda: assert_refused_as(n, "ben", "dev", 0x8A), CHANGE_TIMEOUT)
+    retry(lambda: login(n, "ann", "x", "dev"), CHANGE_TIMEOUT)
 
     # the user gets another tenant, and its clients reconnect there
     b = login(n, "ben", "x", "mover")
@@ -65,8 +64,8 @@ def test_limits_and_bans_of_the_users_tenant(w):
     assert_disconnected(b)
     c = login(n, "cid", "x", "other")
     c.subscribe(("t", 1))
-    retry(lambda: login(n, "ben", "x", "mover"), WITHIN).publish("t", "hello", 1)
-    assert c.message(WITHIN) == ("t", "hello")
+    retry(lambda: login(n, "ben", "x", "mover"), CHANGE_TIMEOUT).publish("t", "hello", 1)
+    assert c.message(CHANGE_TIMEOUT) == ("t", "hello")
     checked_output(ctl(w, n, "user", "tenant", "ben", ""))  # the tenant of the listener: the same one
     assert "red" in checked_output(ctl(w, n, "user"))
 
@@ -76,8 +75,8 @@ def test_limits_and_bans_of_the_users_tenant(w):
     n.terminate()
     n.edit("red :", "green :")
     n.start()
-    retry(lambda: assert_refused(n, "ann", "x", 0x87), WITHIN)
-    wait_log_contains(n, 'its tenant "red" is not in the configuration of this node')
+    retry(lambda: assert_refused(n, "ann", "x", 0x87), CHANGE_TIMEOUT)
+    wait_logged(n, 'its tenant "red" is not in the configuration of this node')
 
 
 def assert_refused_as(n, user, cid, want):
@@ -108,7 +107,7 @@ def only_receiver(readers, c, text):
 
 def test_tenant_is_chosen_by_token(w):
     """Over TCP and WebSocket. The token takes precedence over the listener."""
-    n = jwt_cases.jwt_node(w, 'jwt_tenant_claim = "org";')
+    n = jwt_node(w, 'jwt_tenant_claim = "org";')
     n.edit("apiServerConfig", 'tenants : { red : { loginName = "7, Red Ltd."; }; blue : { }; };\napiServerConfig')
     ports = {name: n.add_listener("tcp", 'tenant = "%s";' % name) for name in ("default", "red", "blue")}
     ws = n.add_listener("ws", 'path = "/mqtt";')
@@ -116,24 +115,24 @@ def test_tenant_is_chosen_by_token(w):
     n.start()
     readers = readers_of(ports)
     for org, want in (("red", "red"), ("7, Red Ltd.", "red"), ("blue", "blue"), (None, "default")):
-        password = jwt_cases.token(**({"org": org} if org else {}))
-        c, reason = jwt_cases.login(n.port, password)
+        password = token(**({"org": org} if org else {}))
+        c, reason = jwt_login(n.port, password)
         assert reason == 0 and only_receiver(readers, c, "x") == want
         c = client_on_socket(WebSocket(ws))
         c.connect("w", user="ignored", password=password)
         assert only_receiver(readers, c, "x") == want
-    assert jwt_cases.login(n.port, jwt_cases.token(org="green"))[1] == 0x87
-    wait_log_contains(n, 'its tenant "green" is not in the configuration')
-    assert jwt_cases.login(n.port, jwt_cases.token(org=7))[1] == 0x86
+    assert jwt_login(n.port, token(org="green"))[1] == 0x87
+    wait_logged(n, 'its tenant "green" is not in the configuration')
+    assert jwt_login(n.port, token(org=7))[1] == 0x86
     n.edit("Red Ltd.", "Red Inc.")
     n.reload()
-    assert jwt_cases.login(n.port, jwt_cases.token(org="7, Red Ltd."))[1] == 0x87
-    assert jwt_cases.login(n.port, jwt_cases.token(org="7, Red Inc."))[1] == 0
+    assert jwt_login(n.port, token(org="7, Red Ltd."))[1] == 0x87
+    assert jwt_login(n.port, token(org="7, Red Inc."))[1] == 0
 
 
 def test_trace_of_a_tenant_includes_connect(w):
     """Although only the login names the tenant."""
-    n, = cluster(w, 1, config=TENANTS)
+    n, = account_cluster(w, 1, config=TENANTS)
     for user, tenant in (("ann", "red"), ("ben", "blue")):
         checked_output(ctl(w, n, "user", "add", user, "--tenant", tenant, stdin="x\n"))
     t = Trace(w, n, "client", "dev", "--tenant", "red")
@@ -142,7 +141,7 @@ def test_trace_of_a_tenant_includes_connect(w):
         c = login(n, "ann", "x", "dev")
         assert any(x.get("packet") == "CONNECT" and x["userId"] == "ann" for x in t.lines)  # the trace has begun
         return c
-    c = retry(seen, WITHIN)
+    c = retry(seen, CHANGE_TIMEOUT)
     t.saw(type="sent", packet="CONNACK", reason=0)
     login(n, "ben", "x", "dev").publish("t", "of another tenant", 1)
     c.publish("t", "x", 1)
@@ -203,7 +202,7 @@ const struct bilrost_plugin bilrost_plugin = {.abi = BILROST_PLUGIN_ABI, .size =
 
 def test_tenant_is_chosen_by_plugin(w):
     n = w.node(auth="plugin", config='plugins = ["@DIR@/tenant.so"];\ntenants : { red : { }; };\n')
-    build(w, n.file("tenant.c", PLUGIN), os.path.join(n.dir, "tenant.so"))
+    build_plugin(w, n.file("tenant.c", PLUGIN), os.path.join(n.dir, "tenant.so"))
     ports = {name: n.add_listener("tcp", 'tenant = "%s";' % name) for name in ("default", "red")}
     n.start()
     readers = readers_of(ports)
@@ -215,7 +214,6 @@ def test_tenant_is_chosen_by_plugin(w):
 
 
 LIMITS = "tenants : { red : { maxSessions = 3; maxSubscriptions = 4; }; };\n"
-PERSISTENT = {"clean": False, "p": [(0x11, 600)]}
 
 
 def reason(n, user, cid, version=5, **kw):
@@ -230,13 +228,13 @@ def reason(n, user, cid, version=5, **kw):
 
 def test_tenant_limits_apply_to_the_whole_cluster(w):
     """Sessions and subscriptions on all nodes, also while one is down."""
-    nodes = cluster(w, config=LIMITS)
+    nodes = account_cluster(w, config=LIMITS)
     wait_three_voters(nodes)
     for user, tenant in (("ann", "red"), ("cid", "default")):
         checked_output(ctl(w, nodes[0], "user", "add", user, "--tenant", tenant, stdin="x\n"))
     for n in nodes:
-        retry(lambda n=n: login(n, "ann", "x"), WITHIN)
-        retry(lambda n=n: login(n, "cid", "x"), WITHIN)
+        retry(lambda n=n: login(n, "ann", "x"), CHANGE_TIMEOUT)
+        retry(lambda n=n: login(n, "cid", "x"), CHANGE_TIMEOUT)
     assert [reason(n, "ann", "s%d" % i) for i, n in enumerate(nodes)] == [0, 0, 0]
     for n in nodes:
         assert reason(n, "ann", "s3") == 0x97
@@ -244,37 +242,37 @@ def test_tenant_limits_apply_to_the_whole_cluster(w):
         assert reason(n, "ann", "s0") == 0  # it has its session already
         assert reason(n, "cid", "s3") == 0
         login(n, "ann", "x")  # a clean session is not stored
-        wait_log_contains(n, "the tenant has maxSessions", WITHIN)
+        wait_logged(n, "the tenant has maxSessions", CHANGE_TIMEOUT)
     c = login(nodes[0], "ann", "x", "s0", **PERSISTENT)
     assert c.subscribe(("a", 1), ("b", 1), ("$share/g/c", 1)) == [1, 1, 1]
-    live = [retry(lambda n=n: login(n, "ann", "x"), WITHIN) for n in nodes]
-    retry(lambda: assert_equal(live[1].subscribe(("a", 1)), [1]), WITHIN)
+    live = [retry(lambda n=n: login(n, "ann", "x"), CHANGE_TIMEOUT) for n in nodes]
+    retry(lambda: assert_equal(live[1].subscribe(("a", 1)), [1]), CHANGE_TIMEOUT)
 
     def is_full(x):
         codes = x.subscribe(("d", 1), ("e", 1))
         x.unsubscribe("d", "e")  # a node whose index is behind grants one, and would then always grant it
         assert codes == [0x97, 0x97], codes
     for x in live[0], live[2]:
-        retry(lambda x=x: is_full(x), WITHIN)
+        retry(lambda x=x: is_full(x), CHANGE_TIMEOUT)
     assert live[1].subscribe(("a", 0)) == [0]
     assert c.subscribe(("a", 0), ("f", 1), ("$share/g/c", 0)) == [0, 0x97, 0]
 
     nodes[1].kill()
     for n in nodes[0], nodes[2]:  # a node admits new sessions while it finds no leader that counts them
         retry(lambda n=n: assert_equal(reason(n, "ann", "s1"), 0))
-    retry(lambda: assert_equal(reason(nodes[0], "ann", "s3"), 0x97), WITHIN)
-    retry(lambda: assert_equal(reason(nodes[2], "ann", "s1", clean=True, p=()), 0), WITHIN)  # ends its session
-    retry(lambda: assert_equal(reason(nodes[2], "ann", "s3"), 0), WITHIN)
+    retry(lambda: assert_equal(reason(nodes[0], "ann", "s3"), 0x97), CHANGE_TIMEOUT)
+    retry(lambda: assert_equal(reason(nodes[2], "ann", "s1", clean=True, p=()), 0), CHANGE_TIMEOUT)  # ends its session
+    retry(lambda: assert_equal(reason(nodes[2], "ann", "s3"), 0), CHANGE_TIMEOUT)
     c.unsubscribe("b")
     x = login(nodes[2], "ann", "x")
-    retry(lambda: assert_equal(x.subscribe(("d", 1)), [1]), WITHIN)
+    retry(lambda: assert_equal(x.subscribe(("d", 1)), [1]), CHANGE_TIMEOUT)
 
 
 def test_retained_limit_applies_over_all_ranges(w):
     """After a second, because the numbers of other ranges are not requested for each message."""
-    n, = cluster(w, 1, config="tenants : { red : { maxRetained = 6; maxRetainedBytes = 2000; }; };\n")
+    n, = account_cluster(w, 1, config="tenants : { red : { maxRetained = 6; maxRetainedBytes = 2000; }; };\n")
     checked_output(ctl(w, n, "user", "add", "ann", "--tenant", "red", stdin="x\n"))
-    c = retry(lambda: login(n, "ann", "x"), WITHIN)
+    c = retry(lambda: login(n, "ann", "x"), CHANGE_TIMEOUT)
     for t in "abc", "xyz":
         for x in t:
             assert c.publish(x, "1", 1, retain=True) == 0x10
@@ -287,9 +285,9 @@ def test_retained_limit_applies_over_all_ranges(w):
         assert c.publish(topic, "", 1, retain=True) == 0x10
         assert code == 0x97
     for topic in "d", "u":
-        retry(lambda topic=topic: refuses(topic), WITHIN)
+        retry(lambda topic=topic: refuses(topic), CHANGE_TIMEOUT)
     assert c.publish("a", "2", 1, retain=True) == 0x10  # replaced
     for topic in "a", "x":
         assert c.publish(topic, "", 1, retain=True) == 0x10
-    retry(lambda: assert_equal(c.publish("u", "y" * 1000, 1, retain=True), 0x10), WITHIN)
-    retry(lambda: refuses("b", "y" * 1000), WITHIN)
+    retry(lambda: assert_equal(c.publish("u", "y" * 1000, 1, retain=True), 0x10), CHANGE_TIMEOUT)
+    retry(lambda: refuses("b", "y" * 1000), CHANGE_TIMEOUT)

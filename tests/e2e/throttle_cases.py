@@ -5,11 +5,11 @@ import hashlib
 import threading
 import time
 
-from auth_cases import assert_refused
-from listener_cases import wait_log_contains
+from clients import assert_connect_refused
+from logs import wait_logged
 from mqtt import CONNACK, Client
+from waiting import WITHIN
 
-WITHIN = 60
 HEAD = b"PROXY TCP4 %s 192.0.2.1 5555 1883\r\n"
 
 
@@ -37,8 +37,8 @@ def login(port, cid, password="secret", head=b"", version=5):
 def test_wrong_passwords_delay_only_their_client(w):
     n = password_node(w).start()
     for i in range(15):
-        assert_refused(n.port, 5, 0x86, user="alice", password="wrong")  # all with one client identifier
-    wait_log_contains(n, "LOGIN_THROTTLED", WITHIN)
+        assert_connect_refused(n.port, 5, 0x86, user="alice", password="wrong")  # all with one client identifier
+    wait_logged(n, "LOGIN_THROTTLED", WITHIN)
     line = next(x for x in n.tail(100000).splitlines() if "LOGIN_THROTTLED" in x)
     assert "alice" in line and "127.0.0.1:" in line and "default" in line, line
     assert login(n.port, "x")[0] == 0  # the right password is accepted after a delay
@@ -91,7 +91,7 @@ def test_duplicate_client_identifiers_are_delayed_and_reported(w):
         c.connect("duplicate", ok=False)
         assert c.expect(CONNACK, WITHIN).reason == 0
         kept, c = c, kept
-    wait_log_contains(n, "RECONNECT_THROTTLED", WITHIN)
+    wait_logged(n, "RECONNECT_THROTTLED", WITHIN)
     assert any("RECONNECT_THROTTLED" in x and "duplicate" in x for x in n.tail(100000).splitlines())
     Client(n.port, 5).connect("single")
     assert not any("RECONNECT_THROTTLED" in x and "single" in x for x in n.tail(100000).splitlines())

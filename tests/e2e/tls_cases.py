@@ -6,10 +6,12 @@ import socket
 import ssl
 import time
 
-from api_cases import READ, api_request, with_api
-from cluster_cases import retry, wait_three_voters
-from listener_cases import client_on_socket, openssl
+from api import READ, api_request, with_api
+from certificates import openssl
+from clients import client_on_socket
+from clusters import wait_three_voters
 from ports import free_port
+from waiting import retry
 
 V12, V13 = ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3
 METHODS = [(V13, True), (V12, True), (V12, False)]  # the version, and whether the client takes tickets

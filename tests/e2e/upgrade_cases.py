@@ -1,113 +1,15 @@
 """A cluster of the previous release is upgraded node by node.  SPDX-License-Identifier: Apache-2.0"""
-import itertools
-import os
-import struct
-import threading
-import time
-
-from api_cases import api_get, assert_equal, assert_voter_count, log_of, with_api
-from cluster_cases import connected, retry, subscribed
-from ctl_cases import ctl
-from mqtt import PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, Closed
-from queues import PERSISTENT, numbers, publish_all, read_to_end
-from releases import PREVIOUS, install, release
+from api import api_get, with_api
+from clients import PERSISTENT, connected, subscribed
+from ctl import ctl
+from load import Publisher, Subscriber, wait_progress
+from logs import log_of
+from queues import numbers, publish_all, read_to_end
+from releases import PREVIOUS, format_on_disk, install, old_cluster, release, restart_with, wait_switched
+from waiting import assert_equal, retry
 
 EXIT_CONFIG = 78
 RECEIVE_MAXIMUM = 0x21
-
-
-class LoadClient(threading.Thread):
-    """Calls step() again and again, and moves to the next node when its connection fails."""
-
-    def __init__(self, nodes, first, **connect):
-        super().__init__(daemon=True)
-        self.nodes, self.connect, self.is_over = nodes[first:] + nodes[:first], connect, False
-
-    def run(self):
-        for n in itertools.cycle(self.nodes):
-            try:
-                client = connected(n, **self.connect)
-                with client.s:
-                    while not self.is_over:
-                        self.step(client)
-            except (AssertionError, Closed, OSError):
-                time.sleep(0.05)
-            if self.is_over:
-                return
-
-    def end(self):
-        self.is_over = True
-        self.join()
-
-
-class Publisher(LoadClient):
-    def __init__(self, nodes, qos, pause=0.02):
-        """pause: seconds between messages, as the previous release queues only 1,000."""
-        super().__init__(nodes, qos)
-        self.pause = pause
-        self.qos, self.count, self.acknowledged = qos, itertools.count(), []
-        self.start()
-
-    def step(self, client):
-        body = "%d %d" % (self.qos, next(self.count))
-        if client.publish("load", body, self.qos) < 0x80:
-            self.acknowledged.append(body)
-        time.sleep(self.pause)
-
-
-class Subscriber(LoadClient):
-    """Receives QoS 2 as the standard says, also across connections."""
-
-    def __init__(self, nodes, first, name, topic_filter):
-        super().__init__(nodes, first, cid=name, **PERSISTENT)
-        subscribed(nodes[first], topic_filter, 2, name, **PERSISTENT).disconnect(wait=True)
-        self.received, self.unreleased = [], set()
-        self.start()
-
-    def step(self, client):
-        p = client.inbox.pop(0) if client.inbox else client.recv(0.2)
-        if p and p.kind == PUBLISH:
-            if p.qos == 1 or p.pid not in self.unreleased:
-                self.received.append(p.payload.decode())
-            if p.qos == 2:
-                self.unreleased.add(p.pid)
-            client.send(PUBACK if p.qos == 1 else PUBREC, 0, struct.pack(">H", p.pid))
-        elif p and p.kind == PUBREL:
-            self.unreleased.discard(p.pid)
-            client.send(PUBCOMP, 0, struct.pack(">H", p.pid))
-
-
-def old_cluster(w, count=3):
-    """A cluster of the previous release, in which each range has three voters; its nodes and API ports."""
-    ports = []
-
-    def prepare(n):
-        install(n, release(PREVIOUS))
-        ports.append(with_api(n))
-    nodes = w.cluster(count, prepare=prepare, started=3)
-    retry(lambda: assert_voter_count(ports[0], 3))
-    return nodes, ports
-
-
-def restart_with(n, broker):
-    assert n.terminate() == 0
-    install(n, broker)
-    n.start().wait_ready()
-
-
-def format_on_disk(n):
-    with open(os.path.join(n.dir, "data/FORMAT")) as f:
-        return int(f.read().split()[1])
-
-
-def wait_switched(nodes, ports):
-    retry(lambda: assert_equal([api_get(p, "/status")["dataFormat"] for p in ports], [3] * len(ports)))
-    assert [format_on_disk(n) for n in nodes] == [3] * len(nodes)
-
-
-def wait_progress(publishers):
-    before = [len(p.acknowledged) for p in publishers]
-    retry(lambda: assert_equal([len(p.acknowledged) > count + 10 for p, count in zip(publishers, before)], [True, True]))
 
 
 def assert_nothing_lost(publishers, subscribers):

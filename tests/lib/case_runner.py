@@ -62,10 +62,12 @@ def add_arguments(parser, jobs=None):
 
 
 def format_failure(error):
-    """The traceback, and the local variables of the case and of the function that failed."""
+    """The traceback, and the local variables of the case, of its function that failed, and of the helper that it called."""
     lines = traceback.format_exception(type(error), error, error.__traceback__)
-    frames = [f for f, _ in traceback.walk_tb(error.__traceback__) if f.f_code.co_filename.endswith("_cases.py")]
-    for frame in dict.fromkeys(frames[:1] + frames[-1:]):
+    stack = [f for f, _ in traceback.walk_tb(error.__traceback__)]
+    frames = [f for f in stack if f.f_code.co_filename.endswith("_cases.py")]
+    helpers = [f for f in stack if "/e2e/lib/" in f.f_code.co_filename]
+    for frame in dict.fromkeys(frames[:1] + frames[-1:] + helpers[:1]):
         lines.append("in %s\n" % frame.f_code.co_name)
         for name, value in frame.f_locals.items():
             try:

@@ -1,6 +1,6 @@
 /* Ports for the nodes of a test.  SPDX-License-Identifier: Apache-2.0
  *
- * A block is reserved by the name of a socket, like in tests/e2e/ports.py, so that no two tests use
+ * A block is reserved by the name of a socket, like in tests/e2e/lib/ports.py, so that no two tests use
  * the same ports. All are below those that the kernel takes for outgoing connections. */
 #pragma once
 

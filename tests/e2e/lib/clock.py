@@ -5,7 +5,9 @@ import os
 import shutil
 import subprocess
 
-SHIM = os.path.join(os.path.dirname(os.path.abspath(__file__)), "../lib/wall_clock.c")
+from paths import TOP
+
+SHIM = os.path.join(TOP, "tests/lib/wall_clock.c")
 
 
 def clock_set(node, seconds, clock="clock"):

@@ -1,11 +1,15 @@
 """An HTTP service on loopback, like those that decide about logins.  SPDX-License-Identifier: Apache-2.0"""
 import json
+import re
 import socket
 import ssl
 import threading
 import time
 import urllib.parse
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+from api import api_request, with_api
+from mqtt import CONNACK, Client
 
 
 class Service:
@@ -108,3 +112,23 @@ def raw(text, pause=0):
         handler.wfile.flush()
         time.sleep(pause)
     return write
+
+
+def access_node(w, s, more=""):
+    n = w.node(auth="http", config='auth : { http_login = "%s"; http_access = "%s"; %s };\n' % (s.url("/login"), s.url("/access"), more))
+    n.edit("workers = %d" % w.args.workers, "workers = 1")  # each event loop has a cache
+    n.api = with_api(n)
+    return n.start()
+
+
+def service_login(port, user="ann", password="secret", want=0, version=5, cid="x", **kw):
+    c = Client(port, version)
+    c.connect(cid, ok=False, user=user, password=password, **kw)
+    reason = c.expect(CONNACK).reason
+    assert reason == want, (user[:80], password[:80], hex(reason), want)
+    return c
+
+
+def auth_count(n, result):
+    text = api_request(n.api, "GET", "/metrics")[1]
+    return int(re.search(r'bilrost_auth_http_total{result="%s"} (\d+)' % result, text).group(1))

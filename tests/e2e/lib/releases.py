@@ -4,9 +4,12 @@ import os
 import shutil
 import subprocess
 
+from api import api_get, with_api
 from case_runner import Skip
+from clusters import assert_voter_count
+from paths import TOP
+from waiting import assert_equal, retry
 
-TOP = os.path.join(os.path.dirname(os.path.abspath(__file__)), "../..")
 FIRST, PREVIOUS = "6edf0a0", "54607200"
 
 
@@ -42,3 +45,31 @@ def ctl_of(broker, node, *argv):
     r = subprocess.run([os.path.join(os.path.dirname(broker), "bilrostctl"), "-H", "unix:" + os.path.join(node.dir, "api.sock"), *argv],
                        capture_output=True, text=True, timeout=100, check=False, stdin=subprocess.DEVNULL)
     return r.returncode, r.stdout, r.stderr
+
+
+def old_cluster(w, count=3):
+    """A cluster of the previous release, in which each range has three voters; its nodes and API ports."""
+    ports = []
+
+    def prepare(n):
+        install(n, release(PREVIOUS))
+        ports.append(with_api(n))
+    nodes = w.cluster(count, prepare=prepare, started=3)
+    retry(lambda: assert_voter_count(ports[0], 3))
+    return nodes, ports
+
+
+def restart_with(n, broker):
+    assert n.terminate() == 0
+    install(n, broker)
+    n.start().wait_ready()
+
+
+def format_on_disk(n):
+    with open(os.path.join(n.dir, "data/FORMAT")) as f:
+        return int(f.read().split()[1])
+
+
+def wait_switched(nodes, ports):
+    retry(lambda: assert_equal([api_get(p, "/status")["dataFormat"] for p in ports], [3] * len(ports)))
+    assert [format_on_disk(n) for n in nodes] == [3] * len(nodes)

@@ -8,11 +8,13 @@ import re
 import struct
 import time
 
-from basic_cases import topic
+from clients import connected_to
 from mqtt import PUBACK, PUBLISH, props, text
-from protocol_cases import connected
-from setting_cases import (count_receivers, event, make_subscribers, member, persistent_subscriber, received, seconds,
-                           slow, slow_least, stored, unique_id)
+from names import topic, unique_id
+from paths import TOP
+from setting_probes import (count_receivers, event, make_subscribers, member, persistent_subscriber, received, slow,
+                            slow_least, stored)
+from timing import seconds
 
 CHANGED, FIXED_AT_CONNECT = {}, {}
 OWN_TEST = {"NoLWTWhenServerShuttingDown"}
@@ -20,7 +22,7 @@ OWN_TEST = {"NoLWTWhenServerShuttingDown"}
 
 def table():
     """The names of the settings, with LIVE or CONNECT."""
-    path = os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../src/session/settings.def")
+    path = os.path.join(TOP, "src/session/settings.def")
     with open(path) as f:
         return dict(re.findall(r"^X\((\w+),.*?, (LIVE|CONNECT),", f.read(), re.M))
 
@@ -35,7 +37,7 @@ def fixed_at_connect(key):
 
 def codes(port, ask, before, after):
     """One client repeats the same request."""
-    c = connected(port, 5)
+    c = connected_to(port, 5)
     assert ask(c) == before, ask
 
     def check():
@@ -49,7 +51,7 @@ def published(t, payload="x", qos=1, p=()):
 
 @changed("DebugModeEnabled")
 def debug_mode(port, other):
-    c, t = connected(port, 5), topic("d")
+    c, t = connected_to(port, 5), topic("d")
     c.subscribe((t, 1))
 
     def check():
@@ -62,7 +64,7 @@ def debug_mode(port, other):
 
 @changed("ByPassPermCheckError")
 def by_pass(port, other):
-    c = connected(port, 5, cid="a+b")
+    c = connected_to(port, 5, cid="a+b")
     assert c.publish("else/where", "x", 1) == 0x87
 
     def check():
@@ -92,7 +94,7 @@ def topic_length(port, other):
 
 @changed("MaxSharedGroupMembers")
 def group_members(port, other):
-    three, f = [connected(port, 5) for _ in range(3)], "$share/live/a"
+    three, f = [connected_to(port, 5) for _ in range(3)], "$share/live/a"
     assert [c.subscribe((f, 1)) for c in three[:2]] == [[1], [1]]
 
     def check():
@@ -102,7 +104,7 @@ def group_members(port, other):
 
 @changed("MaxTopicFiltersPerInbox")
 def filters_per_inbox(port, other):
-    two = [connected(port, 5), stored(port)]
+    two = [connected_to(port, 5), stored(port)]
     for c in two:
         assert c.subscribe(("a", 0), ("b", 0), ("c", 0)) == [0, 0, 0]
 
@@ -115,7 +117,7 @@ def filters_per_inbox(port, other):
 
 @changed("MaxTopicFiltersPerSub")
 def filters_per_sub(port, other):
-    c = connected(port, 5)
+    c = connected_to(port, 5)
     assert c.subscribe(("a", 0), ("b", 0), ("c", 0)) == [0, 0, 0]
 
     def check():
@@ -125,7 +127,7 @@ def filters_per_sub(port, other):
 
 @changed("MsgPubPerSec")
 def publish_rate(port, other):
-    c = connected(port)
+    c = connected_to(port)
 
     def check():
         assert seconds(lambda: [c.publish("rate", "x", 1) for _ in range(30)]) > 1
@@ -134,7 +136,7 @@ def publish_rate(port, other):
 
 @changed("InBoundBandWidth")
 def bandwidth_in(port, other):
-    c = connected(port)
+    c = connected_to(port)
 
     def check():
         assert seconds(lambda: [c.publish("in", b"x" * 10000, 1) for _ in range(20)]) > 1
@@ -143,7 +145,7 @@ def bandwidth_in(port, other):
 
 @changed("OutBoundBandWidth")
 def bandwidth_out(port, other):
-    s, c, t = connected(port), connected(port), topic("out")
+    s, c, t = connected_to(port), connected_to(port), topic("out")
     s.subscribe((t, 0))
 
     def take():
@@ -159,10 +161,10 @@ def bandwidth_out(port, other):
 
 def stalling(port, count):
     """A client that does not acknowledge. After the reload, one more client, or so many more, count as stalled."""
-    before, s, t = event("SUB_STALLED"), connected(port, 5), topic("st")
+    before, s, t = event("SUB_STALLED"), connected_to(port, 5), topic("st")
     s.acks = False
     s.subscribe((t, 1))
-    connected(port).publish(t, "x", 1)
+    connected_to(port).publish(t, "x", 1)
 
     def check():
         end = time.monotonic() + 20  # the default is 30 s
@@ -193,7 +195,7 @@ def min_send(port, other):
 
 
 def fanout_check(port, makers, payload="x"):
-    t, p = topic("fan"), connected(port, 5)
+    t, p = topic("fan"), connected_to(port, 5)
     clients = make_subscribers(port, makers, t)
     assert count_receivers(clients, t, p, payload) == (2, 0)
 
@@ -220,7 +222,7 @@ def persistent_fanout_bytes(port, other):
 @changed("Durability")
 def durability(port, other):
     """Also covers DurabilityInPubAck: the acknowledgement names the current level."""
-    t, p, s = topic("du"), connected(port, 5), None
+    t, p, s = topic("du"), connected_to(port, 5), None
     s = persistent_subscriber(port, t)
 
     def named():
@@ -237,7 +239,7 @@ def durability(port, other):
 
 @changed("RetainMessageMatchLimit")
 def retain_match(port, other):
-    base, c = topic("rm"), connected(port)
+    base, c = topic("rm"), connected_to(port)
     for i in range(5):
         c.publish("%s/%d" % (base, i), "x", 1, retain=True)
 
@@ -251,7 +253,7 @@ def retain_match(port, other):
 def waiting(port, qos):
     """A new queue limit applies to a session that was connected before it."""
     t, cid = topic("wait"), unique_id()
-    c, p = stored(port, cid), connected(port)
+    c, p = stored(port, cid), connected_to(port)
     c.subscribe((t, qos))
 
     def check():
@@ -269,7 +271,7 @@ def inbox_size(port, other):
 
 @changed("RejectWhenQueuesFull")
 def reject_when_full(port, other):
-    t, c, p = topic("reject"), stored(port), connected(port, 5)
+    t, c, p = topic("reject"), stored(port), connected_to(port, 5)
     c.subscribe((t, 1))
     c.disconnect(wait=True)
     assert [p.publish(t, "x" * 1000, 1) for _ in range(3)] == [0, 0, 0]
@@ -323,7 +325,7 @@ def payload_bytes(port, other):
 @fixed_at_connect("ReceivingMaximum")
 def receiving_maximum(port, other):
     """Nine messages in flight, where a new client may have seven."""
-    c = connected(port, 5)
+    c = connected_to(port, 5)
 
     def check():
         for i in range(9):
@@ -335,7 +337,7 @@ def receiving_maximum(port, other):
 
 def stays(port, version):
     """No visible effect: the client stays connected and is served."""
-    c, t = connected(port, version), topic("kept")
+    c, t = connected_to(port, version), topic("kept")
     c.subscribe((t, 1))
 
     def check():

@@ -1,0 +1,102 @@
+"""Clients that show the effect of a setting of a tenant.  SPDX-License-Identifier: Apache-2.0"""
+import re
+import struct
+import time
+
+from api import READ, api_request
+from clients import connected_to
+from mqtt import PINGREQ, PINGRESP, PUBACK, PUBLISH, Client, gather
+from names import topic, unique_id
+
+METRICS = {}
+
+
+def stored(port, cid=None, **kw):
+    c = Client(port, 5)
+    c.connect(cid or unique_id(), clean=False, p=[(0x11, 600)], **kw)
+    return c
+
+
+def received(c, least):
+    """Waits for so many messages, and a moment for further ones. Acknowledges and returns all of them."""
+    got = [c.expect(PUBLISH) for _ in range(max(least, len(c.inbox)))]
+    while (m := c.recv(0.3)) is not None:
+        got.append(m)
+        if m.qos:
+            c.send(PUBACK, 0, struct.pack(">H", m.pid))
+    return got
+
+
+def event(tenant_event):
+    _, body = api_request(METRICS["port"], "GET", "/metrics", READ)
+    return int(re.search(r'event="%s"} (\d+)' % tenant_event, body).group(1))
+
+
+def make_subscribers(port, makers, t):
+    return [make(port, t) for make in makers]
+
+
+def count_receivers(clients, t, publisher, payload="x"):
+    """The number of these subscribers that get a message, and the answer to its publisher."""
+    code = publisher.publish(t, payload, 1)
+    gather(clients, len(clients) if code == 0 else 1)
+    return sum(len(received(c, 0)) for c in clients), code
+
+
+def member(group):
+    def make(port, t):
+        c = connected_to(port, 5)
+        c.subscribe(("$share/%s/%s" % (group, t), 1))
+        return c
+    return make
+
+
+def persistent_subscriber(port, t):
+    c = stored(port)
+    c.subscribe((t, 1))
+    return c
+
+
+def send_from_three(port, body, each):
+    """Three clients of a tenant, each of which sends all its messages at once."""
+    t, three = topic("rate"), [connected_to(port, 5) for _ in range(3)]
+    for qos in (0, 1):
+        for c in three:
+            for _ in range(each):
+                c.publish(t, body, qos, wait=False)
+    for c in three:
+        for _ in range(each):
+            c.expect(PUBACK)
+
+
+def slow(port):
+    """A client with a window of 32 that answers its first message immediately."""
+    c, p, t = Client(port, 5), connected_to(port), topic("window")
+    c.connect(p=[(0x21, 32)])
+    c.subscribe((t, 1))
+    p.publish(t, "x", 1)
+    c.expect(PUBLISH)
+    c.acks = False
+    for i in range(300):
+        p.publish(t, "x", 1, wait=False)
+    return c, p
+
+
+def slow_least(two, enough):
+    """The window of a client that delays its acknowledgements shrinks to the minimum."""
+    least = [99, 99]
+    for _ in range(8):
+        got = [[c.expect(PUBLISH).pid] for c, _ in two]
+        time.sleep(1.1)
+        for (c, _), pids in zip(two, got):
+            c.send(PINGREQ, 0, b"")
+            c.expect(PINGRESP)  # the node has read all acknowledgements and filled the window
+            pids += [m.pid for m in c.inbox]
+            c.inbox.clear()
+        least = [min(a, len(g)) for a, g in zip(least, got)]
+        if least == enough:
+            break
+        for (c, _), pids in zip(two, got):
+            for pid in pids:
+                c.send(4, 0, struct.pack(">H", pid))
+    return least
