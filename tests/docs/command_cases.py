@@ -1,5 +1,5 @@
 """The commands of the manual, unchanged, on a temporary cluster and in temporary directories. Other tests run the
-remaining ones: OPERATE by tests/e2e/runbook_cases.py; QUICKSTART, INSTALL and backups by tests/lab.
+remaining ones: OPERATE by tests/e2e/admin/runbook_cases.py; QUICKSTART, INSTALL and backups by tests/lab.
 SPDX-License-Identifier: Apache-2.0"""
 import os
 import re
