@@ -1,9 +1,8 @@
 """Users and roles of the cluster, with real clients on three nodes.  SPDX-License-Identifier: Apache-2.0"""
 import threading
 
-from accounts import CHANGE_TIMEOUT, account_cluster, assert_refused, login, wait_applied
+from accounts import CHANGE_TIMEOUT, account_cluster, assert_disconnected, assert_refused, login, wait_applied
 from api import ADMIN, api_get, api_request, with_api
-from clients import assert_disconnected
 from ctl import checked_output, ctl
 from mqtt import CONNACK, Client
 from waiting import assert_equal, retry

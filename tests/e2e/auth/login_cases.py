@@ -7,9 +7,8 @@ import os
 import shutil
 import subprocess
 
-from accounts import account_cluster, assert_refused, login, wait_applied
+from accounts import account_cluster, assert_disconnected, assert_refused, login, wait_applied
 from api import ADMIN, READ, api_request, assert_status_ok, with_api
-from clients import assert_disconnected
 from clusters import wait_three_voters
 from console_page import Page, console, operator
 from ctl import checked_output, ctl, run_ctl

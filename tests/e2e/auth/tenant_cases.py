@@ -1,9 +1,9 @@
 """Clients of several tenants on one port.  SPDX-License-Identifier: Apache-2.0"""
 import os
 
-from accounts import CHANGE_TIMEOUT, account_cluster, assert_refused, login
+from accounts import CHANGE_TIMEOUT, account_cluster, assert_disconnected, assert_refused, login
 from certificates import issue_certificate, make_authority, tls
-from clients import PERSISTENT, assert_disconnected, client_on_socket, first_receiver
+from clients import PERSISTENT, client_on_socket, first_receiver
 from clusters import wait_three_voters
 from ctl import Trace, checked_output, ctl
 from logs import wait_logged

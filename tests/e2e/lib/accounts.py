@@ -4,7 +4,7 @@ import json
 from api import with_api
 from clusters import wait_three_voters
 from ctl import checked_output, ctl
-from mqtt import CONNACK, Client
+from mqtt import CONNACK, DISCONNECT, Client
 from waiting import assert_equal, retry
 
 CHANGE_TIMEOUT = 30  # s: changes arrive within milliseconds, but the machine may be busy
@@ -37,3 +37,7 @@ def assert_refused(n, user, password, want=0x86):
     c = Client(n.port, 5)
     c.connect("", ok=False, user=user, password=password)
     assert c.expect(CONNACK).reason == want
+
+
+def assert_disconnected(c, want=0x87):
+    assert c.expect(DISCONNECT, CHANGE_TIMEOUT).reason == want

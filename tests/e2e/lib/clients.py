@@ -3,8 +3,7 @@ import random
 import select
 import socket
 
-from accounts import CHANGE_TIMEOUT
-from mqtt import CONNACK, DEADLINE, DISCONNECT, PINGREQ, PINGRESP, PUBLISH, Client, Closed
+from mqtt import CONNACK, DEADLINE, PINGREQ, PINGRESP, PUBLISH, Client, Closed
 from names import topic, unique_id
 from waiting import CLUSTER_TIMEOUT
 
@@ -105,7 +104,3 @@ def assert_connect_refused(port, version, want, **kw):
     c = Client(port, version)
     c.connect("x", ok=False, **kw)
     assert c.expect(CONNACK).reason == want
-
-
-def assert_disconnected(c, want=0x87):
-    assert c.expect(DISCONNECT, CHANGE_TIMEOUT).reason == want
