@@ -255,10 +255,10 @@ install-dev:
 	mkdir -p build $(D)$(PREFIX)/share/pkgconfig
 	sed 's|@PREFIX@|$(PREFIX)|;s|@VERSION@|$(VERSION)|;s|@ABI@|$(ABI)|' include/bilrost.pc.in >build/bilrost.pc
 	$(PUT) build/bilrost.pc $(D)$(PREFIX)/share/pkgconfig/bilrost.pc
-install-doc: # README and docs/ are installed in one directory, with examples/ below it: adapt their links
-	$(PUT) -t $(D)$(DOCDIR) README.md $(DOCS) docs/console.png
-	sed -i -e 's|](docs/|](|g' -e 's|](\(\.\./\)\?etc/examples|](examples|g' -e 's|](\.\./README|](README|g' \
-	  $(addprefix $(D)$(DOCDIR)/,README.md $(notdir $(DOCS)))
+install-doc: # README, CONTRIBUTING and docs/ are installed in one directory, with examples/ below it: adapt their links
+	$(PUT) -t $(D)$(DOCDIR) README.md CONTRIBUTING.md $(DOCS) docs/console.png
+	sed -i -e 's|](docs/|](|g' -e 's|](\(\.\./\)\?etc/examples|](examples|g' -e 's|](\.\./\([A-Z]\)|](\1|g' \
+	  $(addprefix $(D)$(DOCDIR)/,README.md CONTRIBUTING.md $(notdir $(DOCS)))
 	$(if $(wildcard etc/examples),mkdir -p $(D)$(DOCDIR)/examples && cp -r etc/examples/. $(D)$(DOCDIR)/examples && rm -r $(D)$(DOCDIR)/examples/plugin)
 dist: ## build/bilrost-VERSION.tar.gz from what is committed
 	@mkdir -p build

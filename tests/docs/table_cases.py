@@ -26,14 +26,14 @@ def links_lead_somewhere(pages):
 
 
 def test_links_are_valid():
-    links_lead_somewhere(glob.glob(TOP + "/docs/*.md") + [TOP + "/README.md"])
+    links_lead_somewhere(glob.glob(TOP + "/docs/*.md") + [TOP + "/README.md", TOP + "/CONTRIBUTING.md"])
 
 
 def test_installed_links_are_valid():
     """The pages as they are installed by a package."""
     with tempfile.TemporaryDirectory(prefix="bilrost-docs-") as d:
         out("make", "-s", "-C", TOP, "install-doc", "DESTDIR=" + d, "DOCDIR=/doc")
-        assert len(os.listdir(d + "/doc")) == len(glob.glob(TOP + "/docs/*.*")) + 2
+        assert len(os.listdir(d + "/doc")) == len(glob.glob(TOP + "/docs/*.*")) + 3
         links_lead_somewhere(glob.glob(d + "/doc/*.md"))
 
 
