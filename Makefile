@@ -38,9 +38,11 @@ $(VERSIONED): override CFLAGS += -DBILROST_VERSION='"$(VERSION)"'
 CORES := $(shell nproc)
 MODULES := $(shell awk '/^[0-9]/{print $$2}' src/LAYERS)
 uses   = $(shell awk '/^[0-9]/&&$$2=="$(1)"{for(i=4;i<=NF;i++)print $$i}' src/LAYERS)
+# $(call parts,MODULE[,LAST]): its subdirectories, bottom first
+parts  = $(shell awk '$$1=="parts"&&$$2=="$(1)"{for(i=3;i<=NF;i++){print $$i; if($$i=="$(2)")exit}}' src/LAYERS)
 public = $(abspath $(filter-out %_priv.h,$(wildcard src/$(1)/*.h src/$(1)/*.def)))
-HAVE  := $(foreach r,$(MODULES),$(if $(wildcard src/$(r)/*.c src/$(r)/*.cc),$(r)))
-LIBS   = $(foreach r,$(HAVE),$(B)/lib$(r).a)
+objects = $(patsubst src/%.c,$(B)/%.o,$(wildcard src/$(1)/*.c src/$(1)/*/*.c)) $(patsubst src/%.cc,$(B)/%.oo,$(wildcard src/$(1)/*.cc))
+LIBS   = $(MODULES:%=$(B)/lib%.a)
 # The link options of each external library; the module that may use it is in src/LAYERS.
 SYSLIBS_base    :=
 SYSLIBS_codec   := -ljansson
@@ -48,26 +50,36 @@ SYSLIBS_net     := -levent_core -levent_extra -levent_openssl -lssl -lcrypto -lw
 SYSLIBS_engine  := -lleveldb -lstdc++
 SYSLIBS_ctl     := -lzstd
 SYSLIBS_node    := -lconfig -lsystemd
-SYSLIBS := $(foreach r,$(HAVE),$(SYSLIBS_$(r))) -lm
+SYSLIBS := $(foreach r,$(MODULES),$(SYSLIBS_$(r))) -lm
 
 .DEFAULT_GOAL := all
 .DELETE_ON_ERROR:
 .SECONDARY:
 
-# The only include path of a module: its own directory, and the public headers (no *_priv.h) of the modules that it may
-# use. Any other #include fails with "No such file or directory". The links are replaced in place: a parallel make would
-# take an object for current while its header is missing.
-define module
-build/include/$(1)/.made: src/LAYERS src $$(wildcard src/*)
-	@$$(if $$(filter src/LAYERS,$$?),rm -rf $$(@D) &&) mkdir -p $$(@D) && ln -sfn $$(CURDIR)/src/$(1) $$(@D)/$(1)
+# The only include path of a directory: its own headers, and the public ones (no *_priv.h) of the modules that it may use.
+# A part also has the parts below it, the public headers of its module, and the state_priv.h of the parts above it. Any other
+# #include fails with "No such file or directory". The links are replaced in place: a parallel make would take an object for
+# current while its header is missing.
+link_module_itself = ln -sfn $(CURDIR)/src/$(1) $(@D)/$(1)
+link_parts = mkdir -p $(@D)/$(1) && ln -sfn $(call public,$(1)) $(addprefix $(CURDIR)/src/$(1)/,$(call parts,$(1),$(2))) $(@D)/$(1) \
+  $(foreach p,$(filter-out $(call parts,$(1),$(2)),$(call parts,$(1))),&& mkdir -p $(@D)/$(1)/$(p) && \
+    ln -sf $(CURDIR)/src/$(1)/$(p)/state_priv.h $(@D)/$(1)/$(p))
+define directory # MODULE, DIRECTORY, its include path, the command that links its own headers
+INCLUDE_PATHS += $(3)/.made
+$(3)/.made: src/LAYERS src $$(wildcard src/* src/$(1)/*/.)
+	@$$(if $$(filter src/LAYERS,$$?),rm -rf $$(@D) &&) mkdir -p $$(@D) && $(4)
 	@find $$(@D) -xtype l -delete
 	@$$(foreach u,$$(call uses,$(1)),mkdir -p $$(@D)/$$(u) && ln -sf $$(call public,$$(u)) $$(@D)/$$(u) &&) touch $$@
-$(B)/lib$(1).a: $$(patsubst src/%.c,$(B)/%.o,$$(wildcard src/$(1)/*.c)) $$(patsubst src/%.cc,$(B)/%.oo,$$(wildcard src/$(1)/*.cc))
-	@mkdir -p $$(@D) && rm -f $$@ && ar rcs $$@ $$^
-$(B)/$(1)/%.o: src/$(1)/%.c | build/include/$(1)/.made
-	$$(Q)mkdir -p $$(@D) && $$(CC) $$(CFLAGS) -Ibuild/include/$(1) -c $$< -o $$@
-$(B)/$(1)/%.oo: src/$(1)/%.cc | build/include/$(1)/.made
-	$$(Q)mkdir -p $$(@D) && $$(CXX) $$(CXXFLAGS) -Ibuild/include/$(1) -c $$< -o $$@
+$(B)/$(2)/%.o: src/$(2)/%.c | $(3)/.made
+	$$(Q)mkdir -p $$(@D) && $$(CC) $$(CFLAGS) -I$(3) -c $$< -o $$@
+$(B)/$(2)/%.oo: src/$(2)/%.cc | $(3)/.made
+	$$(Q)mkdir -p $$(@D) && $$(CXX) $$(CXXFLAGS) -I$(3) -c $$< -o $$@
+endef
+define module
+$(eval $(call directory,$(1),$(1),build/include/$(1),$$(call link_module_itself,$(1))))
+$(foreach p,$(call parts,$(1)),$(eval $(call directory,$(1),$(1)/$(p),build/include/$(1).$(p),$$(call link_parts,$(1),$(p)))))
+$(B)/lib$(1).a: $(call objects,$(1))
+	@mkdir -p $$(@D) && rm -f $$@ && ar qcs $$@ $$^
 endef
 $(foreach r,$(MODULES),$(eval $(call module,$(r))))
 
@@ -76,7 +88,7 @@ PROGS := $(if $(wildcard src/node/main.c),$(B)/bilrostd) $(if $(wildcard src/ctl
          $(if $(wildcard src/bench/main.c),$(B)/bilrost-bench)
 # The libraries a program may use, its own module first, downwards.
 closure = $(1) $(foreach u,$(call uses,$(1)),$(call closure,$(u)))
-reach   = $(filter $(call closure,$(1)),$(HAVE))
+reach   = $(filter $(call closure,$(1)),$(MODULES))
 link_module = -Wl,--start-group $(foreach r,$(call reach,$(1)),$(B)/lib$(r).a) -Wl,--end-group \
             $(foreach r,$(call reach,$(1)),$(SYSLIBS_$(r))) -lm
 JEMALLOC := $(if $(SAN),,-ljemalloc)
@@ -171,9 +183,9 @@ check: tests all ## unit, golden, fuzz corpora and simulators; add SAN=address,u
 check-rules: ## layers, includes, names, pure modules, sizes
 	@$(MAKE) -s --no-print-directory $(if $(findstring -j,$(MAKEFLAGS)),,-j$(CORES)) libs check-headers
 	@scripts/ci/check-rules
-check-headers: $(MODULES:%=build/include/%/.made) ## every header compiles alone
-	@printf '%s\n' $(patsubst src/%,%,$(wildcard src/*/*.h)) | TRY='$(CC) $(filter-out -MMD -MP -Werror,$(CFLAGS)) -Werror' \
-	  xargs -P$(CORES) -n1 sh -c 'echo "#include \"$$0\"" | $$TRY -Ibuild/include/$${0%%/*} -fsyntax-only -xc - || exit 255'
+check-headers: $(INCLUDE_PATHS) ## every header compiles alone
+	@printf '%s\n' $(patsubst src/%,%,$(wildcard src/*/*.h src/*/*/*.h)) | TRY='$(CC) $(filter-out -MMD -MP -Werror,$(CFLAGS)) -Werror' \
+	  xargs -P$(CORES) -n1 sh -c 'echo "#include \"$$0\"" | $$TRY -Ibuild/include/$$(dirname $$0 | tr / .) -fsyntax-only -xc - || exit 255'
 bench-log: $(B)/bench/log ## the Raft log: proposals per fdatasync, latency, opening a log of 2 GiB
 	$<
 bench-kv: $(B)/bench/kv ## whole kv nodes: proposals per fdatasync, latency, ranges, idle, failover, split, snapshot, recovery
@@ -193,7 +205,7 @@ bench-idle-cluster: all ## processor time, memory and gossip of three idle nodes
 bench-tables: $(B)/bench/dist $(B)/bench/retain $(B)/bench/inbox ## figures of the three tables: memory, time
 	@for b in $^; do $$b || exit 1; done
 fmt: ## format every source
-	@clang-format -i $(wildcard src/*/*.[ch] tests/*/*.[ch] tests/*/*/*.[ch])
+	@clang-format -i $(wildcard src/*/*.[ch] src/*/*/*.[ch] tests/*/*.[ch] tests/*/*/*.[ch])
 tidy: ## clang-tidy: functions over 70 lines, 8 parameters, nesting 4
 	@scripts/ci/check-tidy
 PREFIX  ?= /usr
@@ -288,4 +300,4 @@ clean: ## remove build/
 	rm -rf build
 
 -include Makefile.*.mk
--include $(wildcard $(B)/*/*.d $(B)/t/*.d $(B)/t/*/*.d $(B)/t/*/*/*.d)
+-include $(wildcard $(addsuffix .d,$(basename $(foreach r,$(MODULES),$(call objects,$(r))))) $(B)/t/*.d $(B)/t/*/*.d $(B)/t/*/*/*.d)

@@ -151,7 +151,7 @@ def test_architecture_names_exist():
         for name in re.findall("`([^`]+)`", functions):
             assert re.search(r"^\w.*\b%s\(" % name, source, re.M), (step, name)
     for name in re.findall(r"\(`([a-z_]+(?:/[a-z_.]+)?)`\)", text("docs/ARCHITECTURE.md")):
-        assert os.path.exists(TOP + "/src/" + name) or any(name + "(" in text(p) for p in glob.glob(TOP + "/src/*/*.c")), name
+        assert os.path.exists(TOP + "/src/" + name) or any(name + "(" in text(p) for p in glob.glob(TOP + "/src/**/*.c", recursive=True)), name
 
 
 def test_runbook_alarms_exist():
