@@ -46,7 +46,8 @@ LIBS   = $(MODULES:%=$(B)/lib%.a)
 # The link options of each external library; the module that may use it is in src/LAYERS.
 SYSLIBS_base    :=
 SYSLIBS_codec   := -ljansson
-SYSLIBS_net     := -levent_core -levent_extra -levent_openssl -lssl -lcrypto -lwslay -lsodium -lresolv -Wl,--as-needed -lcurl -Wl,--no-as-needed
+SYSLIBS_net     := -levent_core -levent_extra -levent_openssl -lssl -lcrypto -lwslay -lresolv -Wl,--as-needed -lcurl -Wl,--no-as-needed
+SYSLIBS_crypto  := -lcrypto -lsodium
 SYSLIBS_engine  := -lleveldb -lstdc++
 SYSLIBS_ctl     := -lzstd
 SYSLIBS_node    := -lconfig -lsystemd

@@ -11,7 +11,7 @@
 #include "broker/account.h"
 #include "broker/broker.h"
 #include "codec/json_schema.h"
-#include "net/password.h"
+#include "crypto/password.h"
 #include "net/worker.h"
 #include "stores/accounts.h"
 
@@ -162,7 +162,7 @@ struct change {
     bool must_be_new, must_exist, is_check_only;
     unsigned tries;
     struct net_worker_job job; /* hashes newPassword */
-    char hash[NET_PASSWORD_TEXT_MAX];
+    char hash[CRYPTO_PASSWORD_TEXT_MAX];
     int hash_result;
 };
 
@@ -338,7 +338,7 @@ static void password_hash(struct net_worker_job *job)
 {
     struct change *c = container_of(job, struct change, job);
     struct str password = codec_json_text(codec_json_get(c->patch, "newPassword"));
-    c->hash_result = net_password_hash(password, /*memory_kib=*/0, /*passes=*/0, c->hash);
+    c->hash_result = crypto_password_hash(password, /*memory_kib=*/0, /*passes=*/0, c->hash);
 }
 
 /* Replaces newPassword in the patch by its hash, and continues the change. */

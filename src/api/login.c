@@ -17,8 +17,8 @@
 #include "base/hash.h"
 #include "base/mem.h"
 #include "codec/json_schema.h"
+#include "crypto/password.h"
 #include "net/loop.h"
-#include "net/password.h"
 #include "net/random.h"
 #include "net/worker.h"
 #include "stores/accounts.h"
@@ -194,7 +194,7 @@ static struct session *session_find(struct api_request *req)
         next = it->next;
         if (now - s->used_at > IDLE_USEC_MAX || now - s->created_at > LIFE_USEC_MAX)
             session_end(api, s);
-        else if (net_password_eq(key, str_of(s->key)))
+        else if (crypto_password_eq(key, str_of(s->key)))
             found = s;
     }
     return found;
@@ -346,7 +346,7 @@ struct login {
 static void password_check(struct net_worker_job *job)
 {
     struct login *l = container_of(job, struct login, job);
-    l->result = net_password_check(l->password, buf_str(&l->hash));
+    l->result = crypto_password_check(l->password, buf_str(&l->hash));
 }
 
 static void login_free(struct login *l)

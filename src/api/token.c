@@ -8,8 +8,8 @@
 #include "api/console_priv.h"
 #include "base/err.h"
 #include "base/mem.h"
+#include "crypto/password.h"
 #include "net/file.h"
-#include "net/password.h"
 
 #define TOKENS_MAX 1024
 #define TOKEN_LEN_MIN 16
@@ -19,7 +19,7 @@ enum api_role api_token_find(const struct api *api, struct str token)
     enum api_role role = API_ROLE_NONE;
     /* compare with all tokens, so that the time reveals nothing */
     for (size_t i = 0; i < api->token_count; i++)
-        if (net_password_eq(token, str_of(api->token[i].text)))
+        if (crypto_password_eq(token, str_of(api->token[i].text)))
             role = api->token[i].role;
     return role;
 }

@@ -21,7 +21,7 @@
 #include "broker/limit_priv.h"
 #include "broker/member_priv.h"
 #include "broker/subscribe_priv.h"
-#include "net/password.h"
+#include "crypto/password.h"
 #include "stores/accounts.h"
 
 /* ---- records ---- */
@@ -151,11 +151,11 @@ static bool record_check(enum accounts_kind kind, const struct codec_json *j,
     if (!string_list_check(j, "rules", error) ||
         (kind == ACCOUNTS_USER && !string_list_check(j, "roles", error)))
         return false;
-    if (kind == ACCOUNTS_USER && password && !net_password_is_hash(codec_json_text(password)))
+    if (kind == ACCOUNTS_USER && password && !crypto_password_is_hash(codec_json_text(password)))
         return FAIL(error,
                     "password must be a hash as `bilrostctl passwd` or mosquitto_passwd "
                     "writes it: %s",
-                    net_password_hash_problem(codec_json_text(password)));
+                    crypto_password_hash_problem(codec_json_text(password)));
     if (kind == ACCOUNTS_USER && disabled && codec_json_kind(disabled) != CODEC_JSON_BOOL)
         return FAIL(error, "disabled must be true or false");
     if (kind == ACCOUNTS_USER && role && !is_operator_role(codec_json_text(role)))

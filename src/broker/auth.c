@@ -3,7 +3,7 @@
  * 1. done is called exactly once for each step.
  * 2. An unknown user name takes as long as a wrong password: its password is compared with the hash
  *    of another user, always of the same one for the same name.
- * 3. Passwords are never logged. net/password.h compares them on a worker thread.
+ * 3. Passwords are never logged. crypto/password.h compares them on a worker thread.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/auth.h"
@@ -21,9 +21,9 @@
 #include "broker/auth_priv.h"
 #include "broker/http_login.h"
 #include "broker/password_file.h"
+#include "crypto/password.h"
 #include "net/clock.h"
 #include "net/file.h"
-#include "net/password.h"
 #include "stores/accounts.h"
 
 /* Compared with the password of an unknown user if there is no other hash. */
@@ -78,17 +78,17 @@ static void digest_add(struct broker_auth_files *f, enum broker_auth_kind kind, 
 {
     static const uint64_t key[4];
     uint64_t part[2];
-    static_assert(sizeof part == NET_PASSWORD_TAG_LEN, "a tag is two numbers");
-    net_password_tag(key, name, value, STR(""), (uint8_t *)part);
+    static_assert(sizeof part == CRYPTO_PASSWORD_TAG_LEN, "a tag is two numbers");
+    crypto_password_tag(key, name, value, STR(""), (uint8_t *)part);
     f->sum[kind][0] += part[0];
     f->sum[kind][1] += part[1];
 }
 
 void broker_auth_files_tag(const struct broker_auth_files *f, enum broker_auth_kind kind,
-                           const uint64_t salt[4], uint8_t out[NET_PASSWORD_TAG_LEN])
+                           const uint64_t salt[4], uint8_t out[CRYPTO_PASSWORD_TAG_LEN])
 {
     struct str sum = f ? str_view(f->sum[kind], sizeof f->sum[kind]) : STR("");
-    net_password_tag(salt, sum, STR(""), STR(""), out);
+    crypto_password_tag(salt, sum, STR(""), STR(""), out);
 }
 
 static int acl_read(struct broker_auth_files *f, struct str tenant, const char *path,
@@ -335,7 +335,7 @@ static enum broker_login_match cache_find(const struct broker_auth_request *req)
  * has another password. Its guess must then count as a failure, also if it leaves early. */
 static int unhashed_result(const struct broker_auth_request *req)
 {
-    return cache_find(req) == BROKER_LOGIN_DIFFERS ? NET_PASSWORD_E_WRONG : -ECANCELED;
+    return cache_find(req) == BROKER_LOGIN_DIFFERS ? CRYPTO_PASSWORD_E_WRONG : -ECANCELED;
 }
 
 /* Another attempt of the client may have succeeded while this one waited, here or on another node. */
@@ -347,7 +347,7 @@ static void password_work(struct net_worker_job *job)
     } else if (req->is_abandoned) {
         req->result = unhashed_result(req);
     } else {
-        req->result = net_password_check(req->secret, req->hash);
+        req->result = crypto_password_check(req->secret, req->hash);
         req->out_is_new_login = req->result == 0 && !req->is_unknown_user && req->login_cache;
     }
     if (req->out_is_new_login)
@@ -368,7 +368,7 @@ static void password_done(struct net_worker_job *job)
     struct broker_auth_request *req = container_of(job, struct broker_auth_request, job);
     int result = job->is_cancelled ? unhashed_result(req) : req->result;
     enum broker_auth_outcome outcome = BROKER_AUTH_E_ERROR;
-    if (result == NET_PASSWORD_E_WRONG || (result == 0 && req->is_unknown_user))
+    if (result == CRYPTO_PASSWORD_E_WRONG || (result == 0 && req->is_unknown_user))
         outcome = BROKER_AUTH_E_BAD_PASS;
     else if (result == 0 && !req->is_abandoned && broker_auth_hash_is_current(req, req->user))
         outcome = BROKER_AUTH_OK;

@@ -12,7 +12,7 @@
 #include "broker/jwt.h"
 #include "broker/login_cache.h"
 #include "broker/plugin.h"
-#include "net/password.h"
+#include "crypto/password.h"
 #include "net/stream.h"
 #include "net/worker.h"
 
@@ -98,7 +98,7 @@ enum broker_auth_kind {
 /* Writes a digest that is the same on every node with the same users or rules in its files. The digest
  * does not reveal them, and differs for each salt. */
 void broker_auth_files_tag(const struct broker_auth_files *f, enum broker_auth_kind kind,
-                           const uint64_t salt[4], uint8_t out[NET_PASSWORD_TAG_LEN]);
+                           const uint64_t salt[4], uint8_t out[CRYPTO_PASSWORD_TAG_LEN]);
 
 enum broker_auth_outcome {
     BROKER_AUTH_OK = 0,
@@ -154,7 +154,7 @@ struct broker_auth_request {
     bool is_unknown_user;           /* hash is of another user */
     bool is_hashing;                /* the password is at the workers */
     _Atomic bool is_abandoned;
-    int result;                  /* of net_password_check */
+    int result;                  /* of crypto_password_check */
     struct net_timer wait_timer; /* until the users of the cluster are up to date */
     usec_t wait_until;
     bool is_waiting;

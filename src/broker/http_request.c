@@ -128,7 +128,7 @@ static void result_count(struct broker_http *h, enum result r, struct str url, c
 /* ---- the cache ---- */
 
 struct broker_http_cached {
-    uint8_t tag[NET_PASSWORD_TAG_LEN];
+    uint8_t tag[CRYPTO_PASSWORD_TAG_LEN];
     usec_t until;
     int status;
     size_t n;
@@ -305,8 +305,8 @@ void broker_http_request_begin(struct broker_http_request *req, const struct bro
     buf_put_str(&req->certificate, v->certificate);
     const char *refusal = broker_http_format_put(f, endpoint, v, &url, &body);
     uint64_t reload_count = atomic_load(&f->conf.service->reload_count);
-    net_password_tag(f->conf.service->secret, buf_str(&url), buf_str(&body),
-                     str_view(&reload_count, sizeof reload_count), req->tag);
+    crypto_password_tag(f->conf.service->secret, buf_str(&url), buf_str(&body),
+                        str_view(&reload_count, sizeof reload_count), req->tag);
     const struct broker_http_cached *cached = refusal ? NULL : cache_find(req, net_loop_now(here));
     if (cached) {
         answer_read(req, cached->status, str_view(cached->text, cached->n), error);

@@ -7,8 +7,8 @@
 
 #include "base/log.h"
 #include "broker/http_format.h"
+#include "crypto/password.h"
 #include "net/http_client.h"
-#include "net/password.h"
 
 struct broker_http;
 
@@ -44,7 +44,7 @@ struct broker_http_request {
     enum broker_http_endpoint endpoint;
     struct broker_http_cache *cache;
     struct buf certificate; /* for the rules in the answer */
-    uint8_t tag[NET_PASSWORD_TAG_LEN];
+    uint8_t tag[CRYPTO_PASSWORD_TAG_LEN];
 };
 
 /* Calls done exactly once, possibly before it returns. The values are copied; the format must live until

@@ -1,4 +1,4 @@
-/* Keys and claims of JSON Web Tokens. net/jws.h verifies the signatures.
+/* Keys and claims of JSON Web Tokens. crypto/jws.h verifies the signatures.
  *
  * 1. No claim is read before the signature has been verified.
  * 2. A claim that is checked or used and has the wrong type refuses the token.
@@ -15,9 +15,9 @@
 #include "base/text.h"
 #include "broker/jwt_key.h"
 #include "broker/rules.h"
+#include "crypto/jws.h"
 #include "net/clock.h"
 #include "net/file.h"
-#include "net/jws.h"
 #include "net/key_file.h"
 
 #define LEEWAY_SEC 30
@@ -139,7 +139,7 @@ static bool algorithms_read(struct broker_jwt *jwt, const char *list,
 {
     struct str all = str_of(list), one;
     while (all.n && str_next(&all, ',', &one)) {
-        unsigned a = net_jws_algorithm_find(one);
+        unsigned a = crypto_jws_algorithm_find(one);
         if (a == 0)
             return FAIL(error,
                         "auth.jwt_algorithms has \"%.*s\", but must have HS256, RS256, PS256, "
@@ -246,7 +246,7 @@ static struct codec_json *object_read(struct str text)
     char error[CODEC_JSON_ERROR_MAX];
     struct buf b = {0};
     struct codec_json *json =
-        net_jws_decode(text, &b) && b.n > 0 ? codec_json_parse(buf_str(&b), error) : NULL;
+        crypto_jws_decode(text, &b) && b.n > 0 ? codec_json_parse(buf_str(&b), error) : NULL;
     buf_deinit(&b);
     return codec_json_kind(json) == CODEC_JSON_OBJECT ? json : codec_json_free(json);
 }
@@ -279,7 +279,7 @@ static bool may_come_from_url(struct broker_jwt *jwt, struct str key_name)
 static const char *signature_check(struct broker_jwt *jwt, const struct parts *p,
                                    const struct codec_json *header, bool *out_may_need_new_key)
 {
-    unsigned algorithm = net_jws_algorithm_find(codec_json_text(codec_json_get(header, "alg")));
+    unsigned algorithm = crypto_jws_algorithm_find(codec_json_text(codec_json_get(header, "alg")));
     struct str id = codec_json_text(codec_json_get(header, "kid"));
     struct buf signature = {0};
     bool has_key = false, has_named_key = false, is_valid = false;
@@ -287,7 +287,7 @@ static const char *signature_check(struct broker_jwt *jwt, const struct parts *p
         return "the algorithm of the token is not allowed";
     if (codec_json_get(header, "crit"))
         return "the token needs an extension (crit) that is not supported";
-    if (!net_jws_decode(p->signature, &signature)) {
+    if (!crypto_jws_decode(p->signature, &signature)) {
         buf_deinit(&signature);
         return "the signature of the token is not base64url";
     }
@@ -297,8 +297,8 @@ static const char *signature_check(struct broker_jwt *jwt, const struct parts *p
             continue;
         has_key = true;
         has_named_key |= id.n && k->id.n;
-        is_valid =
-            net_jws_verify(k->key, (enum net_jws_algorithm)algorithm, p->text, buf_str(&signature));
+        is_valid = crypto_jws_verify(k->key, (enum crypto_jws_algorithm)algorithm, p->text,
+                                     buf_str(&signature));
     }
     buf_deinit(&signature);
     *out_may_need_new_key =

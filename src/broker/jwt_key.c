@@ -3,11 +3,11 @@
 
 #include "base/mem.h"
 #include "base/text.h"
-#include "net/jws.h"
+#include "crypto/jws.h"
 
 #define ID_SHOWN_MAX 64
 
-static void key_put(struct broker_jwt_keys *keys, struct net_jws_key *key, struct str id,
+static void key_put(struct broker_jwt_keys *keys, struct crypto_jws_key *key, struct str id,
                     unsigned algorithms)
 {
     keys->key = mem_grow(keys->key, &keys->cap, keys->count + 1, sizeof *keys->key);
@@ -31,29 +31,29 @@ static struct str member(const struct codec_json *jwk, const char *name)
 }
 
 /* Returns the key, or NULL. *out_why is then the reason. */
-static struct net_jws_key *jwk_key_new(const struct codec_json *jwk, const char **out_why)
+static struct crypto_jws_key *jwk_key_new(const struct codec_json *jwk, const char **out_why)
 {
     enum { K, N, E, X, Y, COUNT };
     static const char *const name[COUNT] = {"k", "n", "e", "x", "y"};
     struct buf b[COUNT] = {0};
     struct str kind = member(jwk, "kty"), curve = member(jwk, "crv");
-    struct net_jws_key *key = NULL;
+    struct crypto_jws_key *key = NULL;
     bool is_base64 = true;
     for (size_t i = 0; i < COUNT; i++)
-        is_base64 &= net_jws_decode_lenient(member(jwk, name[i]), &b[i]);
+        is_base64 &= crypto_jws_decode_lenient(member(jwk, name[i]), &b[i]);
     if (!is_base64) {
         *out_why = "k, n, e, x and y must be base64";
     } else if (str_eq(kind, STR("oct"))) {
-        key = net_jws_key_secret(buf_str(&b[K]));
+        key = crypto_jws_key_secret(buf_str(&b[K]));
         *out_why = "the secret k must have at least 32 bytes";
     } else if (str_eq(kind, STR("RSA"))) {
-        key = net_jws_key_rsa(buf_str(&b[N]), buf_str(&b[E]));
+        key = crypto_jws_key_rsa(buf_str(&b[N]), buf_str(&b[E]));
         *out_why = "n and e must be an RSA key of 2048 to 16384 bits";
     } else if (str_eq(kind, STR("EC"))) {
-        key = net_jws_key_ec(curve, buf_str(&b[X]), buf_str(&b[Y]));
+        key = crypto_jws_key_ec(curve, buf_str(&b[X]), buf_str(&b[Y]));
         *out_why = "crv must be P-256, P-384 or P-521, and x and y a point of that curve";
     } else if (str_eq(kind, STR("OKP"))) {
-        key = str_eq(curve, STR("Ed25519")) ? net_jws_key_ed25519(buf_str(&b[X])) : NULL;
+        key = str_eq(curve, STR("Ed25519")) ? crypto_jws_key_ed25519(buf_str(&b[X])) : NULL;
         *out_why = "crv must be Ed25519, and x must have 32 bytes";
     } else {
         *out_why = "kty must be RSA, EC, OKP or oct";
@@ -69,17 +69,18 @@ static const char *jwk_add(struct broker_jwt_keys *keys, const struct codec_json
     const char *why;
     if (codec_json_get(jwk, "use") && !str_eq(member(jwk, "use"), STR("sig")))
         return "it is not for signatures (use is not sig)";
-    unsigned named = codec_json_get(jwk, "alg") ? net_jws_algorithm_find(member(jwk, "alg")) : ~0u;
+    unsigned named =
+        codec_json_get(jwk, "alg") ? crypto_jws_algorithm_find(member(jwk, "alg")) : ~0u;
     if (named == 0)
         return "alg is not a supported signature algorithm";
-    struct net_jws_key *key = jwk_key_new(jwk, &why);
+    struct crypto_jws_key *key = jwk_key_new(jwk, &why);
     if (!key)
         return why;
-    if (!(net_jws_key_algorithms(key) & named)) {
-        net_jws_key_free(key);
+    if (!(crypto_jws_key_algorithms(key) & named)) {
+        crypto_jws_key_free(key);
         return "alg does not fit the kind or size of the key";
     }
-    key_put(keys, key, member(jwk, "kid"), net_jws_key_algorithms(key) & named);
+    key_put(keys, key, member(jwk, "kid"), crypto_jws_key_algorithms(key) & named);
     return NULL;
 }
 
@@ -108,11 +109,11 @@ static bool json_read(struct broker_jwt_keys *keys, struct str text, struct buf 
 
 static void pem_read(struct broker_jwt_keys *keys, struct str text, struct buf *skipped)
 {
-    struct net_jws_key *key;
+    struct crypto_jws_key *key;
     const char *why;
-    for (size_t number = 1; net_jws_key_next(&text, &key, &why); number++)
+    for (size_t number = 1; crypto_jws_key_next(&text, &key, &why); number++)
         if (key)
-            key_put(keys, key, STR(""), net_jws_key_algorithms(key));
+            key_put(keys, key, STR(""), crypto_jws_key_algorithms(key));
         else
             skipped_put(skipped, number, STR(""), why);
 }
@@ -132,7 +133,7 @@ bool broker_jwt_keys_read(struct broker_jwt_keys *keys, struct str text, struct 
 void broker_jwt_keys_deinit(struct broker_jwt_keys *keys)
 {
     for (size_t i = 0; i < keys->count; i++) {
-        net_jws_key_free(keys->key[i].key);
+        crypto_jws_key_free(keys->key[i].key);
         mem_free((void *)(uintptr_t)keys->key[i].id.p);
     }
     keys->key = mem_free(keys->key);

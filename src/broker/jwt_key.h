@@ -8,7 +8,7 @@
 
 struct broker_jwt_keys {
     struct broker_jwt_key {
-        struct net_jws_key *key;
+        struct crypto_jws_key *key;
         struct str id;       /* kid; empty: any */
         unsigned algorithms; /* those of the key, or the one that the JWK names */
     } * key;

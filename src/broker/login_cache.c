@@ -10,7 +10,7 @@
 
 #include "base/mem.h"
 #include "codec/cursor.h"
-#include "net/password.h"
+#include "crypto/password.h"
 
 #define SLOTS ((size_t)1 << 19) /* 12 MiB when all are used */
 #define WAYS ((size_t)16)       /* the slots in which one login can be */
@@ -31,10 +31,10 @@ struct broker_login_cache {
 static void digest(struct str user, struct str password, struct str hash, uint64_t purpose,
                    uint64_t out[2])
 {
-    uint8_t key[32] = {(uint8_t)purpose}, tag[NET_PASSWORD_TAG_LEN];
+    uint8_t key[32] = {(uint8_t)purpose}, tag[CRYPTO_PASSWORD_TAG_LEN];
     uint64_t words[4];
     memcpy(words, key, sizeof words);
-    net_password_tag(words, user, password, hash, tag);
+    crypto_password_tag(words, user, password, hash, tag);
     struct codec_cursor c = codec_cursor_of(str_view(tag, sizeof tag));
     out[0] = codec_cursor_u64(&c);
     out[1] = codec_cursor_u64(&c);
@@ -64,14 +64,14 @@ void broker_login_encode(const struct broker_login *login, struct buf *out)
 struct broker_login_cache *broker_login_cache_new(void)
 {
     struct broker_login_cache *c = mem_new(sizeof *c);
-    c->key = net_password_key_new();
+    c->key = crypto_password_key_new();
     return c;
 }
 
 struct broker_login_cache *broker_login_cache_free(struct broker_login_cache *c)
 {
     if (c)
-        net_password_key_free(c->key);
+        crypto_password_key_free(c->key);
     return mem_free(c);
 }
 
@@ -80,9 +80,9 @@ static struct broker_login mask_toggle(const struct broker_login_cache *c,
                                        struct broker_login login)
 {
     uint64_t mask[2];
-    static_assert(sizeof mask == NET_PASSWORD_TAG_LEN, "a tag is two numbers");
-    net_password_tag(c->key, str_view(&login.id, sizeof login.id), STR(""), STR(""),
-                     (uint8_t *)mask);
+    static_assert(sizeof mask == CRYPTO_PASSWORD_TAG_LEN, "a tag is two numbers");
+    crypto_password_tag(c->key, str_view(&login.id, sizeof login.id), STR(""), STR(""),
+                        (uint8_t *)mask);
     login.proof[0] ^= mask[0];
     login.proof[1] ^= mask[1];
     return login;
@@ -106,7 +106,7 @@ enum broker_login_match broker_login_cache_find(const struct broker_login_cache 
         if (set[i].id != login->id)
             continue;
         struct broker_login known = slot_read(c, &set[i]);
-        return net_password_eq(str_view(&known, sizeof known), str_view(login, sizeof *login))
+        return crypto_password_eq(str_view(&known, sizeof known), str_view(login, sizeof *login))
                    ? BROKER_LOGIN_SAME
                    : BROKER_LOGIN_DIFFERS;
     }

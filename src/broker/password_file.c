@@ -3,13 +3,14 @@
 
 #include <stdio.h>
 
-#include "net/password.h"
+#include "crypto/password.h"
 
 /* Leaves out further fields. SCRAM keys have colons of their own. */
 static struct str hash_field(struct str fields)
 {
     struct str hash = text_trim(fields);
-    for (const char *colon; !net_password_is_hash(hash) && (colon = memrchr(hash.p, ':', hash.n));)
+    for (const char *colon;
+         !crypto_password_is_hash(hash) && (colon = memrchr(hash.p, ':', hash.n));)
         hash = text_trim(str_view(hash.p, (size_t)(colon - hash.p)));
     return hash;
 }
@@ -34,8 +35,8 @@ enum broker_password_line broker_password_line_parse(struct str line, struct bro
         return BROKER_PASSWORD_LINE_USER;
     if (!text_value_check(line, hash, out_why))
         return BROKER_PASSWORD_LINE_NO_HASH;
-    if (!net_password_is_hash(hash)) {
-        snprintf(out_why, TEXT_ERROR_MAX, "%s", net_password_hash_problem(hash));
+    if (!crypto_password_is_hash(hash)) {
+        snprintf(out_why, TEXT_ERROR_MAX, "%s", crypto_password_hash_problem(hash));
         return BROKER_PASSWORD_LINE_NO_HASH;
     }
     out->hash = hash;

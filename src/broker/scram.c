@@ -6,41 +6,41 @@
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/auth_priv.h"
+#include "crypto/scram.h"
 #include "net/random.h"
-#include "net/scram.h"
 
-_Static_assert(sizeof(uint64_t[4]) == NET_SCRAM_SECRET_LEN, "a secret");
+_Static_assert(sizeof(uint64_t[4]) == CRYPTO_SCRAM_SECRET_LEN, "a secret");
 
 static enum broker_auth_outcome on_client_first(struct broker_auth_request *req)
 {
-    struct net_scram *s;
-    if (net_scram_begin(req->data, &s))
+    struct crypto_scram *s;
+    if (crypto_scram_begin(req->data, &s))
         return BROKER_AUTH_E_NOT_AUTHORIZED;
     req->exchange = s;
     char nonce[UUID_TEXT];
     struct uuid id = net_random_uuid();
     uuid_format(&id, nonce);
-    struct str hash = broker_auth_hash_of(req, req->files, net_scram_user(s));
-    req->out_login.id = broker_login_id(net_scram_user(s), hash);
-    net_scram_challenge(s, hash, (const uint8_t *)broker_auth_secret(req->files), str_of(nonce),
-                        &req->out_data);
+    struct str hash = broker_auth_hash_of(req, req->files, crypto_scram_user(s));
+    req->out_login.id = broker_login_id(crypto_scram_user(s), hash);
+    crypto_scram_challenge(s, hash, (const uint8_t *)broker_auth_secret(req->files), str_of(nonce),
+                           &req->out_data);
     return BROKER_AUTH_E_MORE;
 }
 
 static enum broker_auth_outcome on_client_final(struct broker_auth_request *req)
 {
-    int r = net_scram_finish(req->exchange, req->data, &req->out_data);
-    if (r == NET_SCRAM_E_WRONG) { /* RFC 5802, section 7; also for an unknown user */
+    int r = crypto_scram_finish(req->exchange, req->data, &req->out_data);
+    if (r == CRYPTO_SCRAM_E_WRONG) { /* RFC 5802, section 7; also for an unknown user */
         buf_put_str(&req->out_data, STR("e=invalid-proof"));
         return BROKER_AUTH_E_BAD_PASS;
     }
     if (r)
         return BROKER_AUTH_E_NOT_AUTHORIZED;
-    if (!broker_auth_hash_is_current(req, net_scram_user(req->exchange))) {
+    if (!broker_auth_hash_is_current(req, crypto_scram_user(req->exchange))) {
         req->out_data.n = 0;
         return BROKER_AUTH_E_ERROR;
     }
-    req->out_user = net_scram_user(req->exchange);
+    req->out_user = crypto_scram_user(req->exchange);
     return BROKER_AUTH_OK;
 }
 
@@ -54,7 +54,7 @@ static void scram_step(struct broker_auth_request *req, struct net_worker *worke
 
 static void scram_end(struct broker_auth_request *req)
 {
-    req->exchange = net_scram_free(req->exchange);
+    req->exchange = crypto_scram_free(req->exchange);
 }
 
 const struct broker_auth_enhanced broker_scram = {

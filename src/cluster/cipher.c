@@ -17,14 +17,14 @@
 #include "base/map.h"
 #include "base/mem.h"
 #include "codec/cursor.h"
-#include "net/aead.h"
+#include "crypto/aead.h"
 
 #define MAGIC 0xB1F5
 #define KEY_NONE 0
 #define KEY_REJECT 255
 #define SENDERS_MAX 4096
 #define REPLAY_WINDOW 1024 /* how far a packet may arrive out of order */
-#define TAG_LEN NET_AEAD_TAG_LEN
+#define TAG_LEN CRYPTO_AEAD_TAG_LEN
 #define CRC_LEN 4
 #define SENDER_LEN 32 /* size of a sender in cluster_cipher_senders_save */
 
@@ -37,7 +37,7 @@ struct sender {
     /* ring of bits: the counters up to `highest` that have arrived */
     uint64_t seen[REPLAY_WINDOW / 64];
     uint8_t key_id;
-    struct net_aead *aead; /* for key_id; NULL: not created yet */
+    struct crypto_aead *aead; /* for key_id; NULL: not created yet */
 };
 
 struct cluster_cipher {
@@ -49,7 +49,7 @@ struct cluster_cipher {
     char env[64];
     struct cluster_key key[CLUSTER_KEYS_MAX];
     size_t key_count;
-    struct net_aead *own; /* encrypts the packets of this node; NULL without keys */
+    struct crypto_aead *own; /* encrypts the packets of this node; NULL without keys */
     struct map senders;
 };
 
@@ -76,17 +76,17 @@ uint32_t cluster_cipher_label(struct str env)
 }
 
 /* Derives the key of one sender and epoch from a cluster key. */
-static struct net_aead *sender_aead_new(const struct cluster_key *k, const struct uuid *uuid,
-                                        uint64_t epoch)
+static struct crypto_aead *sender_aead_new(const struct cluster_key *k, const struct uuid *uuid,
+                                           uint64_t epoch)
 {
     struct buf info = {0};
-    uint8_t sender_key[NET_AEAD_KEY_LEN];
+    uint8_t sender_key[CRYPTO_AEAD_KEY_LEN];
     buf_put(&info, "gossip", 6);
     buf_put(&info, uuid->b, sizeof uuid->b);
     buf_put_u64(&info, epoch);
-    net_aead_derive(k->bytes, buf_str(&info), sender_key);
+    crypto_aead_derive(k->bytes, buf_str(&info), sender_key);
     buf_deinit(&info);
-    return net_aead_new(sender_key);
+    return crypto_aead_new(sender_key);
 }
 
 /* Also drops the derived keys of all senders; their next packets derive them again. */
@@ -98,11 +98,11 @@ void cluster_cipher_keys_set(struct cluster_cipher *s, const struct cluster_key 
     s->key_count = key_count;
     if (key_count > 0)
         memcpy(s->key, key, key_count * sizeof *key);
-    s->own = net_aead_free(s->own);
+    s->own = crypto_aead_free(s->own);
     if (key_count > 0)
         s->own = sender_aead_new(&s->key[0], &s->self, s->epoch);
     for (struct sender *sender; (sender = map_next(&s->senders, &at)) != NULL;)
-        sender->aead = net_aead_free(sender->aead);
+        sender->aead = crypto_aead_free(sender->aead);
 }
 
 struct cluster_cipher *cluster_cipher_new(const struct uuid *self, uint64_t epoch, struct str env,
@@ -123,11 +123,11 @@ struct cluster_cipher *cluster_cipher_free(struct cluster_cipher *s)
     if (s == NULL)
         return NULL;
     for (struct sender *sender; (sender = map_next(&s->senders, &at)) != NULL;) {
-        net_aead_free(sender->aead);
+        crypto_aead_free(sender->aead);
         mem_free(sender);
     }
     map_deinit(&s->senders);
-    net_aead_free(s->own);
+    crypto_aead_free(s->own);
     return mem_free(s);
 }
 
@@ -159,8 +159,8 @@ void cluster_cipher_encrypt(struct cluster_cipher *s, struct str packet, struct 
         return;
     }
     (void)buf_reserve(out, packet.n + TAG_LEN);
-    net_aead_encrypt(s->own, h.counter, str_view(out->p + at, CLUSTER_CIPHER_HEAD_LEN), packet,
-                     out->p + out->n);
+    crypto_aead_encrypt(s->own, h.counter, str_view(out->p + at, CLUSTER_CIPHER_HEAD_LEN), packet,
+                        out->p + out->n);
     out->n += packet.n + TAG_LEN;
 }
 
@@ -224,7 +224,7 @@ static void evict_sender_if_full(struct cluster_cipher *s)
         if (oldest == NULL || sender->last_used < oldest->last_used)
             oldest = sender;
     (void)map_del(&s->senders, uuid_hash(&oldest->uuid), oldest);
-    net_aead_free(oldest->aead);
+    crypto_aead_free(oldest->aead);
     mem_free(oldest);
 }
 
@@ -242,7 +242,7 @@ static struct sender *sender_ensure(struct cluster_cipher *s, const struct head 
         sender->epoch = h->epoch;
         sender->highest = 0;
         memset(sender->seen, 0, sizeof sender->seen);
-        sender->aead = net_aead_free(sender->aead);
+        sender->aead = crypto_aead_free(sender->aead);
     }
     sender->last_used = ++s->use_count;
     return sender;
@@ -297,7 +297,7 @@ static int read_unencrypted(struct str encrypted, struct buf *out)
 /* *aead is the cached key of the sender.  If it is NULL, a new one is derived, which the caller
  * then owns, also after a failure. */
 static int decrypt(struct cluster_cipher *s, const struct head *h, struct str encrypted,
-                   struct net_aead **aead, struct buf *out)
+                   struct crypto_aead **aead, struct buf *out)
 {
     const struct cluster_key *k = NULL;
     for (size_t i = 0; i < s->key_count; i++)
@@ -311,8 +311,8 @@ static int decrypt(struct cluster_cipher *s, const struct head *h, struct str en
         str_view(encrypted.p + CLUSTER_CIPHER_HEAD_LEN, encrypted.n - CLUSTER_CIPHER_HEAD_LEN);
     out->n = 0;
     (void)buf_reserve(out, body.n);
-    if (net_aead_decrypt(*aead, h->counter, str_view(encrypted.p, CLUSTER_CIPHER_HEAD_LEN), body,
-                         out->p) != 0)
+    if (crypto_aead_decrypt(*aead, h->counter, str_view(encrypted.p, CLUSTER_CIPHER_HEAD_LEN), body,
+                            out->p) != 0)
         return CLUSTER_CIPHER_E_FORGED;
     out->n = body.n - TAG_LEN;
     return 0;
@@ -322,7 +322,7 @@ static int decrypt(struct cluster_cipher *s, const struct head *h, struct str en
 int cluster_cipher_decrypt(struct cluster_cipher *s, struct str encrypted, struct buf *out)
 {
     struct head h;
-    struct net_aead *aead = NULL;
+    struct crypto_aead *aead = NULL;
     int r = head_decode(encrypted, &h);
     if (r != 0)
         return r;
@@ -341,12 +341,12 @@ int cluster_cipher_decrypt(struct cluster_cipher *s, struct str encrypted, struc
     }
     if (r != 0) {
         if (sender == NULL || aead != sender->aead)
-            net_aead_free(aead);
+            crypto_aead_free(aead);
         return r;
     }
     sender = sender_ensure(s, &h);
     if (sender->aead != aead) {
-        net_aead_free(sender->aead);
+        crypto_aead_free(sender->aead);
         sender->aead = aead;
     }
     sender->key_id = h.key_id;

@@ -18,10 +18,10 @@
 
 #include "base/crc.h"
 #include "base/mem.h"
-#include "cluster/cluster_priv.h"
 #include "cluster/admin_state.h"
+#include "cluster/cluster_priv.h"
 #include "cluster/record_priv.h"
-#include "net/aead.h"
+#include "crypto/aead.h"
 
 #define ROW_KEY "keyring"
 #define FINGERPRINT_LEN 8
@@ -73,8 +73,8 @@ uint8_t cluster_key_id(const uint8_t key[CLUSTER_KEY_LEN])
 
 static void fingerprint_compute(const uint8_t *key, uint8_t out[FINGERPRINT_LEN])
 {
-    uint8_t derived[NET_AEAD_KEY_LEN];
-    net_aead_derive(key, STR("print"), derived);
+    uint8_t derived[CRYPTO_AEAD_KEY_LEN];
+    crypto_aead_derive(key, STR("print"), derived);
     memcpy(out, derived, FINGERPRINT_LEN);
 }
 

@@ -23,9 +23,9 @@
 
 #include "base/buf.h"
 #include "base/mem.h"
+#include "crypto/password.h"
 #include "net/clock.h"
 #include "net/http.h"
-#include "net/password.h"
 
 #define PROGRAM_SECONDS 60ul   /* signing takes a tenth of a second */
 #define BODY_MAX (64u << 10)   /* a certificate request has about 1 KiB */
@@ -88,7 +88,7 @@ static const char *check_token(struct enrol *e, struct net_http_request *q, stru
         return "a token is needed";
     struct str secret = str_view(header.p + 7, header.n - 7);
     (void)str_next(&secret, '-', out_id);
-    if (!token_read(e->token_dir, *out_id, &t) || !net_password_eq(secret, str_of(t.secret)))
+    if (!token_read(e->token_dir, *out_id, &t) || !crypto_password_eq(secret, str_of(t.secret)))
         return "the token does not belong to this cluster, or was withdrawn";
     return t.expires > seconds_now() ? NULL : "the token has expired";
 }

@@ -13,9 +13,9 @@
 #include <termios.h>
 #include <unistd.h>
 
+#include "crypto/password.h"
+#include "crypto/scram.h"
 #include "net/file.h"
-#include "net/password.h"
-#include "net/scram.h"
 
 #define PASSWORD_MAX 1024
 
@@ -72,16 +72,16 @@ static bool line_read(const char *prompt, char line[PASSWORD_MAX])
 
 /* Returns 0 or an exit code. */
 static int password_hash(enum ctl_passwd_action action, struct str password,
-                         char hash[NET_PASSWORD_TEXT_MAX])
+                         char hash[CRYPTO_PASSWORD_TEXT_MAX])
 {
     int r = 0;
     if (action == CTL_PASSWD_SCRAM) {
         struct buf keys = {0};
-        net_scram_store(password, /*iterations=*/0, &keys);
-        (void)str_copy(hash, NET_PASSWORD_TEXT_MAX, buf_str(&keys));
+        crypto_scram_store(password, /*iterations=*/0, &keys);
+        (void)str_copy(hash, CRYPTO_PASSWORD_TEXT_MAX, buf_str(&keys));
         buf_deinit(&keys);
     } else {
-        r = net_password_hash(password, /*memory_kib=*/0, /*passes=*/0, hash);
+        r = crypto_password_hash(password, /*memory_kib=*/0, /*passes=*/0, hash);
     }
     if (r)
         fprintf(stderr, "bilrostctl: cannot hash: %s\n", strerrordesc_np(-r));
@@ -89,7 +89,7 @@ static int password_hash(enum ctl_passwd_action action, struct str password,
 }
 
 /* Reads a password, twice on a terminal, and hashes it.  Returns 0 or an exit code. */
-static int prompt_and_hash(enum ctl_passwd_action action, char hash[NET_PASSWORD_TEXT_MAX])
+static int prompt_and_hash(enum ctl_passwd_action action, char hash[CRYPTO_PASSWORD_TEXT_MAX])
 {
     char first[PASSWORD_MAX], second[PASSWORD_MAX];
     int code = EX_USAGE;
@@ -106,7 +106,7 @@ static int prompt_and_hash(enum ctl_passwd_action action, char hash[NET_PASSWORD
 
 int ctl_passwd_json(enum ctl_passwd_action action, char out[CTL_PASSWD_JSON_MAX])
 {
-    char hash[NET_PASSWORD_TEXT_MAX];
+    char hash[CRYPTO_PASSWORD_TEXT_MAX];
     int code = prompt_and_hash(action, hash);
     if (code == 0)
         snprintf(out, CTL_PASSWD_JSON_MAX, "{\"password\":\"%s\"}", hash);
@@ -162,7 +162,7 @@ static bool is_line_of_user(struct str line, struct str name, bool is_delete)
 int ctl_passwd(const char *file, const char *name, enum ctl_passwd_action action)
 {
     bool is_delete = action == CTL_PASSWD_DELETE;
-    char hash[NET_PASSWORD_TEXT_MAX] = "";
+    char hash[CRYPTO_PASSWORD_TEXT_MAX] = "";
     struct buf old = {0}, updated = {0};
     struct stat st = {0};
     struct str user = str_of(name), line;

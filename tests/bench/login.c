@@ -5,7 +5,7 @@
 #include "broker/acl.h"
 #include "broker/jwt.h"
 #include "broker/login_cache.h"
-#include "net/password.h"
+#include "crypto/password.h"
 #include "net/clock.h"
 #include "unit/broker/token.h"
 
@@ -81,10 +81,10 @@ static void measure_token(const char *algorithm)
 static void measure_password(void)
 {
     struct broker_login_cache *cache = broker_login_cache_new();
-    char hash[NET_PASSWORD_TEXT_MAX];
+    char hash[CRYPTO_PASSWORD_TEXT_MAX];
     double began = bench_cpu();
     for (int i = 0; i < 20; i++)
-        must(net_password_hash(STR("secret"), 0, 0, hash) == 0);
+        must(crypto_password_hash(STR("secret"), 0, 0, hash) == 0);
     bench_line("first login with a password", (bench_cpu() - began) / 20 * 1e6, "us");
     struct broker_login login = broker_login_of(STR("ann"), STR("secret"), str_of(hash));
     broker_login_cache_put(cache, &login);

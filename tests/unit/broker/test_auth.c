@@ -6,7 +6,7 @@
 
 #include "base/redact.h"
 #include "broker/auth_priv.h"
-#include "net/password.h"
+#include "crypto/password.h"
 #include "unit/broker/suites.h"
 
 struct login {
@@ -62,8 +62,8 @@ static enum broker_auth_outcome authenticate(struct broker_auth_files *files, un
 
 START_TEST(authentication_chain)
 {
-    char text[256], hash[NET_PASSWORD_TEXT_MAX], path[32], error[BROKER_AUTH_ERROR_MAX];
-    ck_assert_int_eq(net_password_hash(STR("secret"), 8192, 1, hash), 0);
+    char text[256], hash[CRYPTO_PASSWORD_TEXT_MAX], path[32], error[BROKER_AUTH_ERROR_MAX];
+    ck_assert_int_eq(crypto_password_hash(STR("secret"), 8192, 1, hash), 0);
     snprintf(text, sizeof(text), "# people\nalice:%s\n", hash);
     temp_file_write(path, text);
     struct broker_auth_conf conf = {.password_file = path};
@@ -111,9 +111,9 @@ START_TEST(password_file_encodings)
         {"", " alice", "\n", " alice"},          {"", "alice ", "\n", "alice "},
         {"# caf\xE9\n  # people\n", "alice", "", "alice"},
     };
-    char hash[NET_PASSWORD_TEXT_MAX], error[BROKER_AUTH_ERROR_MAX], text[512], path[32];
+    char hash[CRYPTO_PASSWORD_TEXT_MAX], error[BROKER_AUTH_ERROR_MAX], text[512], path[32];
     struct broker_auth_files *f;
-    ck_assert_int_eq(net_password_hash(STR("secret"), 8192, 1, hash), 0);
+    ck_assert_int_eq(crypto_password_hash(STR("secret"), 8192, 1, hash), 0);
     for (size_t i = 0; i < countof(c); i++) {
         snprintf(text, sizeof text, "%s%s:%s%s", c[i].before, c[i].name, hash, c[i].after);
         temp_file_write(path, text);
@@ -128,10 +128,11 @@ END_TEST
 
 START_TEST(user_name_with_blanks_replaces_no_other_user)
 {
-    char one[NET_PASSWORD_TEXT_MAX], two[NET_PASSWORD_TEXT_MAX], error[BROKER_AUTH_ERROR_MAX], text[512], path[32];
+    char one[CRYPTO_PASSWORD_TEXT_MAX], two[CRYPTO_PASSWORD_TEXT_MAX], error[BROKER_AUTH_ERROR_MAX],
+        text[512], path[32];
     struct broker_auth_files *f;
-    ck_assert_int_eq(net_password_hash(STR("1"), 8192, 1, one), 0);
-    ck_assert_int_eq(net_password_hash(STR("2"), 8192, 1, two), 0);
+    ck_assert_int_eq(crypto_password_hash(STR("1"), 8192, 1, one), 0);
+    ck_assert_int_eq(crypto_password_hash(STR("2"), 8192, 1, two), 0);
     snprintf(text, sizeof text, "alice:%s\n alice:%s\n", one, two);
     temp_file_write(path, text);
     ck_assert_int_eq(broker_auth_files_new(&(struct broker_auth_conf){.password_file = path}, error, &f), 0);
@@ -161,9 +162,9 @@ START_TEST(invalid_password_lines_are_rejected)
         {"alice:$2y$05$abc\n", ":1: bcrypt hashes are not supported"},
         {"alice:$argon2id$v=19$m=64,t=1,p=1$AAAAAAAAAAA$\n", ":1: the Argon2id hash is damaged"},
     };
-    char hash[NET_PASSWORD_TEXT_MAX], error[BROKER_AUTH_ERROR_MAX], text[512], path[32];
+    char hash[CRYPTO_PASSWORD_TEXT_MAX], error[BROKER_AUTH_ERROR_MAX], text[512], path[32];
     struct broker_auth_files *f;
-    ck_assert_int_eq(net_password_hash(STR("secret"), 8192, 1, hash), 0);
+    ck_assert_int_eq(crypto_password_hash(STR("secret"), 8192, 1, hash), 0);
     for (size_t i = 0; i < countof(c); i++) {
         int n = (int)strcspn(c[i].text, "@");
         snprintf(text, sizeof text, "%.*s%s%s", n, c[i].text, c[i].text[n] ? hash : "", c[i].text[n] ? "\n" : "");

@@ -63,10 +63,11 @@ struct login {
 
 static struct broker_auth_files *files_new(const char *user, const char *password)
 {
-    char path[] = "/tmp/logins-XXXXXX", hash[NET_PASSWORD_TEXT_MAX], error[BROKER_AUTH_ERROR_MAX];
+    char path[] = "/tmp/logins-XXXXXX", hash[CRYPTO_PASSWORD_TEXT_MAX],
+         error[BROKER_AUTH_ERROR_MAX];
     struct broker_auth_files *files;
     int fd = mkstemp(path);
-    ck_assert_int_eq(net_password_hash(str_of(password), 64, 1, hash), 0);
+    ck_assert_int_eq(crypto_password_hash(str_of(password), 64, 1, hash), 0);
     ck_assert_int_gt(dprintf(fd, "%s:%s\n", user, hash), 0);
     close(fd);
     ck_assert_int_eq(

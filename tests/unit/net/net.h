@@ -12,7 +12,6 @@ Suite *stream_suite(void);
 Suite *address_suite(void);
 Suite *wrap_suite(void);
 Suite *http_suite(void);
-Suite *scram_suite(void);
 Suite *resolve_suite(void);
 Suite *tls_file_suite(void);
 Suite *http_client_suite(void);

@@ -5,28 +5,8 @@
 
 Suite *unit_suites(int i)
 {
-    switch (i) {
-    case 0:
-        return loop_suite();
-    case 1:
-        return mailbox_suite();
-    case 2:
-        return stream_suite();
-    case 3:
-        return address_suite();
-    case 4:
-        return wrap_suite();
-    case 5:
-        return http_suite();
-    case 6:
-        return scram_suite();
-    case 7:
-        return resolve_suite();
-    case 8:
-        return tls_file_suite();
-    case 9:
-        return http_client_suite();
-    default:
-        return NULL;
-    }
+    static Suite *(*const suite[])(void) = {loop_suite,    mailbox_suite,  stream_suite,
+                                            address_suite, wrap_suite,     http_suite,
+                                            resolve_suite, tls_file_suite, http_client_suite};
+    return i < (int)countof(suite) ? suite[i]() : NULL;
 }

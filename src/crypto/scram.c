@@ -2,7 +2,7 @@
  *
  * Messages of the client are parsed by the grammar of RFC 5802 section 7; extra bytes are an error.
  * Keys and proofs are compared in constant time.  Passwords are never kept or logged. */
-#include "net/scram.h"
+#include "crypto/scram.h"
 
 #include <openssl/evp.h>
 #include <openssl/hmac.h>
@@ -26,7 +26,7 @@ struct stored {
     uint8_t stored_key[KEY_LEN], server_key[KEY_LEN];
 };
 
-struct net_scram {
+struct crypto_scram {
     struct buf user;
     struct buf gs2_header;   /* the GS2 header of the client, which its final message repeats */
     struct buf auth_message; /* AuthMessage: client-first-bare, server-first */
@@ -82,7 +82,7 @@ static bool stored_parse(struct str text, struct stored *out)
            key_decode(key, out->stored_key) && key_decode(rest, out->server_key);
 }
 
-bool net_scram_is_stored(struct str text)
+bool crypto_scram_is_stored(struct str text)
 {
     struct stored k;
     return stored_parse(text, &k);
@@ -101,9 +101,9 @@ static void derive_keys(struct str password, struct stored *k)
     sodium_memzero(client_key, sizeof client_key);
 }
 
-void net_scram_store(struct str password, uint32_t iterations, struct buf *out)
+void crypto_scram_store(struct str password, uint32_t iterations, struct buf *out)
 {
-    struct stored k = {.iterations = iterations ? iterations : NET_SCRAM_ITERATIONS,
+    struct stored k = {.iterations = iterations ? iterations : CRYPTO_SCRAM_ITERATIONS,
                        .salt_len = SALT_LEN};
     net_random_bytes(k.salt, SALT_LEN);
     derive_keys(password, &k);
@@ -116,7 +116,7 @@ void net_scram_store(struct str password, uint32_t iterations, struct buf *out)
     put_base64(out, k.server_key, KEY_LEN);
 }
 
-bool net_scram_check(struct str password, struct str stored)
+bool crypto_scram_check(struct str password, struct str stored)
 {
     struct stored expected, derived;
     if (password.n > INT32_MAX || !stored_parse(stored, &expected))
@@ -165,7 +165,7 @@ static bool is_nonce(struct str nonce)
 
 /* Parses the first message of the client (RFC 5802): binding, optional authzid, user name and
  * nonce. */
-static bool client_first_parse(struct net_scram *s, struct str text)
+static bool client_first_parse(struct crypto_scram *s, struct str text)
 {
     struct str rest = text, binding, authzid, name, nonce;
     if (text.n > TEXT_MAX || !str_next(&rest, ',', &binding) || !rest.p ||
@@ -190,18 +190,18 @@ static bool client_first_parse(struct net_scram *s, struct str text)
     return is_same;
 }
 
-int net_scram_begin(struct str client_first, struct net_scram **out)
+int crypto_scram_begin(struct str client_first, struct crypto_scram **out)
 {
-    struct net_scram *s = mem_new(sizeof *s);
+    struct crypto_scram *s = mem_new(sizeof *s);
     if (!client_first_parse(s, client_first)) {
-        net_scram_free(s);
-        return NET_SCRAM_E_FORMAT;
+        crypto_scram_free(s);
+        return CRYPTO_SCRAM_E_FORMAT;
     }
     *out = s;
     return 0;
 }
 
-struct str net_scram_user(const struct net_scram *s)
+struct str crypto_scram_user(const struct crypto_scram *s)
 {
     return buf_str(&s->user);
 }
@@ -210,9 +210,9 @@ struct str net_scram_user(const struct net_scram *s)
 
 /* Appends the server-first-message. An unknown user gets a made-up but constant salt, so that
  * clients cannot find out which users exist. */
-void net_scram_challenge(struct net_scram *s, struct str stored,
-                         const uint8_t secret[NET_SCRAM_SECRET_LEN], struct str nonce,
-                         struct buf *out)
+void crypto_scram_challenge(struct crypto_scram *s, struct str stored,
+                            const uint8_t secret[CRYPTO_SCRAM_SECRET_LEN], struct str nonce,
+                            struct buf *out)
 {
     must(!s->is_challenged && is_nonce(nonce) && memchr(nonce.p, ',', nonce.n) == NULL);
     s->is_challenged = true;
@@ -220,7 +220,7 @@ void net_scram_challenge(struct net_scram *s, struct str stored,
     if (!s->is_user_known) {
         uint8_t salt[KEY_LEN];
         hmac(secret, buf_str(&s->user), salt);
-        s->keys = (struct stored){.iterations = NET_SCRAM_ITERATIONS, .salt_len = SALT_LEN};
+        s->keys = (struct stored){.iterations = CRYPTO_SCRAM_ITERATIONS, .salt_len = SALT_LEN};
         memcpy(s->keys.salt, salt, SALT_LEN);
     }
     buf_put_str(&s->nonce, nonce);
@@ -235,7 +235,7 @@ void net_scram_challenge(struct net_scram *s, struct str stored,
 }
 
 /* The header that is covered by the proof must be the one of the first message. */
-static bool is_same_header(const struct net_scram *s, struct str base64)
+static bool is_same_header(const struct crypto_scram *s, struct str base64)
 {
     uint8_t header[TEXT_MAX];
     size_t n;
@@ -245,21 +245,21 @@ static bool is_same_header(const struct net_scram *s, struct str base64)
 
 /* Checks the proof in the client-final-message (RFC 5802 section 3) and appends the server
  * signature. */
-int net_scram_finish(struct net_scram *s, struct str client_final, struct buf *out)
+int crypto_scram_finish(struct crypto_scram *s, struct str client_final, struct buf *out)
 {
     struct str rest = client_final, header, nonce, proof = {0}, attribute;
     uint8_t client_proof[KEY_LEN], signature[KEY_LEN], key[KEY_LEN];
     must(s->is_challenged);
     if (client_final.n > (size_t)2 * TEXT_MAX || !take_attribute(&rest, 'c', &header) ||
         !take_attribute(&rest, 'r', &nonce))
-        return NET_SCRAM_E_FORMAT;
+        return CRYPTO_SCRAM_E_FORMAT;
     /* the proof is the last attribute; those before it are extensions */
     while (rest.p && str_next(&rest, ',', &attribute))
         proof = attribute;
     if (!str_has_prefix(proof, STR("p=")) || !is_same_header(s, header) ||
         !str_eq(nonce, buf_str(&s->nonce)) ||
         !key_decode(str_view(proof.p + 2, proof.n - 2), client_proof))
-        return NET_SCRAM_E_FORMAT;
+        return CRYPTO_SCRAM_E_FORMAT;
     buf_put_u8(&s->auth_message, ',');
     buf_put(&s->auth_message, client_final.p, (size_t)(proof.p - 1 - client_final.p));
     hmac(s->keys.stored_key, buf_str(&s->auth_message), signature);
@@ -267,14 +267,14 @@ int net_scram_finish(struct net_scram *s, struct str client_final, struct buf *o
         client_proof[i] ^= signature[i]; /* now the ClientKey */
     SHA256(client_proof, KEY_LEN, key);
     if (sodium_memcmp(key, s->keys.stored_key, KEY_LEN) != 0 || !s->is_user_known)
-        return NET_SCRAM_E_WRONG;
+        return CRYPTO_SCRAM_E_WRONG;
     hmac(s->keys.server_key, buf_str(&s->auth_message), signature);
     buf_put_str(out, STR("v="));
     put_base64(out, signature, KEY_LEN);
     return 0;
 }
 
-struct net_scram *net_scram_free(struct net_scram *s)
+struct crypto_scram *crypto_scram_free(struct crypto_scram *s)
 {
     if (!s)
         return NULL;

@@ -1,5 +1,5 @@
 /* AES-256-GCM with OpenSSL.  SPDX-License-Identifier: Apache-2.0 */
-#include "net/aead.h"
+#include "crypto/aead.h"
 
 #include <openssl/evp.h>
 #include <openssl/hmac.h>
@@ -8,13 +8,13 @@
 
 #define NONCE_LEN 12
 
-struct net_aead {
+struct crypto_aead {
     EVP_CIPHER_CTX *encrypt, *decrypt;
 };
 
-struct net_aead *net_aead_new(const uint8_t key[NET_AEAD_KEY_LEN])
+struct crypto_aead *crypto_aead_new(const uint8_t key[CRYPTO_AEAD_KEY_LEN])
 {
-    struct net_aead *a = mem_new(sizeof *a);
+    struct crypto_aead *a = mem_new(sizeof *a);
     a->encrypt = EVP_CIPHER_CTX_new();
     a->decrypt = EVP_CIPHER_CTX_new();
     must(a->encrypt != NULL && a->decrypt != NULL);
@@ -23,7 +23,7 @@ struct net_aead *net_aead_new(const uint8_t key[NET_AEAD_KEY_LEN])
     return a;
 }
 
-struct net_aead *net_aead_free(struct net_aead *a)
+struct crypto_aead *crypto_aead_free(struct crypto_aead *a)
 {
     if (a == NULL)
         return NULL;
@@ -44,8 +44,8 @@ static const uint8_t *bytes(struct str s)
     return (const uint8_t *)s.p;
 }
 
-void net_aead_encrypt(struct net_aead *a, uint64_t nonce, struct str aad, struct str in,
-                      uint8_t *out)
+void crypto_aead_encrypt(struct crypto_aead *a, uint64_t nonce, struct str aad, struct str in,
+                         uint8_t *out)
 {
     uint8_t iv[NONCE_LEN];
     int n = 0, last = 0;
@@ -55,37 +55,38 @@ void net_aead_encrypt(struct net_aead *a, uint64_t nonce, struct str aad, struct
     must(EVP_EncryptUpdate(a->encrypt, NULL, &n, bytes(aad), (int)aad.n) == 1);
     must(EVP_EncryptUpdate(a->encrypt, out, &n, bytes(in), (int)in.n) == 1);
     must(EVP_EncryptFinal_ex(a->encrypt, out + n, &last) == 1);
-    must(EVP_CIPHER_CTX_ctrl(a->encrypt, EVP_CTRL_GCM_GET_TAG, NET_AEAD_TAG_LEN, out + in.n) == 1);
+    must(EVP_CIPHER_CTX_ctrl(a->encrypt, EVP_CTRL_GCM_GET_TAG, CRYPTO_AEAD_TAG_LEN, out + in.n) ==
+         1);
 }
 
-int net_aead_decrypt(struct net_aead *a, uint64_t nonce, struct str aad, struct str in,
-                     uint8_t *out)
+int crypto_aead_decrypt(struct crypto_aead *a, uint64_t nonce, struct str aad, struct str in,
+                        uint8_t *out)
 {
-    uint8_t iv[NONCE_LEN], tag[NET_AEAD_TAG_LEN];
+    uint8_t iv[NONCE_LEN], tag[CRYPTO_AEAD_TAG_LEN];
     int n = 0, last = 0;
-    if (in.n < NET_AEAD_TAG_LEN || in.n >= INT32_MAX)
-        return NET_AEAD_E_FORGED;
-    size_t text_n = in.n - NET_AEAD_TAG_LEN;
+    if (in.n < CRYPTO_AEAD_TAG_LEN || in.n >= INT32_MAX)
+        return CRYPTO_AEAD_E_FORGED;
+    size_t text_n = in.n - CRYPTO_AEAD_TAG_LEN;
     memcpy(tag, in.p + text_n, sizeof tag);
     put_nonce(iv, nonce);
     must(EVP_DecryptInit_ex(a->decrypt, NULL, NULL, NULL, iv) == 1);
     must(EVP_DecryptUpdate(a->decrypt, NULL, &n, bytes(aad), (int)aad.n) == 1);
     must(EVP_DecryptUpdate(a->decrypt, out, &n, bytes(in), (int)text_n) == 1);
     must(EVP_CIPHER_CTX_ctrl(a->decrypt, EVP_CTRL_GCM_SET_TAG, sizeof tag, tag) == 1);
-    return EVP_DecryptFinal_ex(a->decrypt, out + n, &last) == 1 ? 0 : NET_AEAD_E_FORGED;
+    return EVP_DecryptFinal_ex(a->decrypt, out + n, &last) == 1 ? 0 : CRYPTO_AEAD_E_FORGED;
 }
 
 /* HKDF: extracts the pseudorandom key (prk), then expands it to a single block. */
-void net_aead_derive(const uint8_t key[NET_AEAD_KEY_LEN], struct str info,
-                     uint8_t out[NET_AEAD_KEY_LEN])
+void crypto_aead_derive(const uint8_t key[CRYPTO_AEAD_KEY_LEN], struct str info,
+                        uint8_t out[CRYPTO_AEAD_KEY_LEN])
 {
     static const uint8_t salt[32];
     uint8_t prk[32], block[256 + 1];
     unsigned n = 0;
     must(info.n < sizeof block);
-    must(HMAC(EVP_sha256(), salt, sizeof salt, key, NET_AEAD_KEY_LEN, prk, &n) != NULL);
+    must(HMAC(EVP_sha256(), salt, sizeof salt, key, CRYPTO_AEAD_KEY_LEN, prk, &n) != NULL);
     memcpy(block, info.p, info.n);
     block[info.n] = 1;
     must(HMAC(EVP_sha256(), prk, sizeof prk, block, info.n + 1, out, &n) != NULL);
-    must(n == NET_AEAD_KEY_LEN);
+    must(n == CRYPTO_AEAD_KEY_LEN);
 }

@@ -1,5 +1,5 @@
 /* Password hashes of mosquitto_passwd.  SPDX-License-Identifier: Apache-2.0 */
-#include "net/mosquitto.h"
+#include "crypto/mosquitto_hash.h"
 
 #include <openssl/crypto.h>
 #include <openssl/evp.h>
@@ -64,7 +64,7 @@ static bool hash_parse(struct str text, struct stored_hash *out)
     return out->salt_n > 0 && base64_decode(rest, out->hash, sizeof out->hash) == HASH_LEN;
 }
 
-bool net_mosquitto_is_hash(struct str text)
+bool crypto_mosquitto_is_hash(struct str text)
 {
     struct stored_hash p;
     return hash_parse(text, &p);
@@ -81,7 +81,7 @@ static void sha512(struct str password, const struct stored_hash *p, uint8_t out
     EVP_MD_CTX_free(c);
 }
 
-bool net_mosquitto_check(struct str password, struct str text)
+bool crypto_mosquitto_check(struct str password, struct str text)
 {
     struct stored_hash p;
     uint8_t hash[HASH_LEN];

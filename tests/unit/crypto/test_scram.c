@@ -1,8 +1,8 @@
 /* SCRAM-SHA-256: the example of RFC 7677, and invalid clients.
  * SPDX-License-Identifier: Apache-2.0 */
-#include "net/password.h"
-#include "net/scram.h"
-#include "unit/net/net.h"
+#include "crypto/password.h"
+#include "crypto/scram.h"
+#include "unit/unit.h"
 
 /* The keys of "pencil" with the salt of RFC 7677 section 3. */
 #define PENCIL_KEYS                                                                                \
@@ -11,24 +11,24 @@
 #define SERVER_NONCE "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0"
 #define COMBINED_NONCE "rOprNGfwEbeRWgbNEkqO" SERVER_NONCE
 
-static const uint8_t secret[NET_SCRAM_SECRET_LEN] = {7};
+static const uint8_t secret[CRYPTO_SCRAM_SECRET_LEN] = {7};
 
 START_TEST(example_of_rfc_7677)
 {
-    struct net_scram *s;
+    struct crypto_scram *s;
     struct buf out = {0};
-    ck_assert_int_eq(net_scram_begin(STR("n,,n=user,r=rOprNGfwEbeRWgbNEkqO"), &s), 0);
-    ck_assert(str_eq(net_scram_user(s), STR("user")));
-    net_scram_challenge(s, STR(PENCIL_KEYS), secret, STR(SERVER_NONCE), &out);
+    ck_assert_int_eq(crypto_scram_begin(STR("n,,n=user,r=rOprNGfwEbeRWgbNEkqO"), &s), 0);
+    ck_assert(str_eq(crypto_scram_user(s), STR("user")));
+    crypto_scram_challenge(s, STR(PENCIL_KEYS), secret, STR(SERVER_NONCE), &out);
     ck_assert(str_eq(buf_str(&out), STR("r=" COMBINED_NONCE ",s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096")));
     out.n = 0;
-    ck_assert_int_eq(net_scram_finish(s,
-                                      STR("c=biws,r=" COMBINED_NONCE
-                                          ",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="),
-                                      &out),
+    ck_assert_int_eq(crypto_scram_finish(s,
+                                         STR("c=biws,r=" COMBINED_NONCE
+                                             ",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="),
+                                         &out),
                      0);
     ck_assert(str_eq(buf_str(&out), STR("v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=")));
-    net_scram_free(s);
+    crypto_scram_free(s);
     buf_deinit(&out);
 }
 END_TEST
@@ -59,12 +59,12 @@ START_TEST(client_first_messages)
         {"n,,r=abc,n=user", NULL},
     };
     for (size_t i = 0; i < countof(c); i++) {
-        struct net_scram *s = NULL;
-        int r = net_scram_begin(str_of(c[i].text), &s);
-        ck_assert_msg(r == (c[i].user ? 0 : NET_SCRAM_E_FORMAT), "case %zu", i);
+        struct crypto_scram *s = NULL;
+        int r = crypto_scram_begin(str_of(c[i].text), &s);
+        ck_assert_msg(r == (c[i].user ? 0 : CRYPTO_SCRAM_E_FORMAT), "case %zu", i);
         if (r == 0)
-            ck_assert_msg(str_eq(net_scram_user(s), str_of(c[i].user)), "case %zu", i);
-        net_scram_free(s);
+            ck_assert_msg(str_eq(crypto_scram_user(s), str_of(c[i].user)), "case %zu", i);
+        crypto_scram_free(s);
     }
 }
 END_TEST
@@ -77,25 +77,25 @@ START_TEST(client_final_messages)
     } c[] = {
         {"c=biws,r=" COMBINED_NONCE ",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=", 0},
         {"c=biws,r=" COMBINED_NONCE ",p=eHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=",
-         NET_SCRAM_E_WRONG},
+         CRYPTO_SCRAM_E_WRONG},
         {"c=eSws,r=" COMBINED_NONCE ",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=",
-         NET_SCRAM_E_FORMAT}, /* another header */
+         CRYPTO_SCRAM_E_FORMAT}, /* another header */
         {"c=biws,r=" COMBINED_NONCE "x,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=",
-         NET_SCRAM_E_FORMAT},
-        {"c=biws,r=" COMBINED_NONCE ",p=dHzbZapWIk4jUhN+", NET_SCRAM_E_FORMAT},
-        {"c=biws,r=" COMBINED_NONCE ",p=", NET_SCRAM_E_FORMAT},
-        {"c=biws,r=" COMBINED_NONCE, NET_SCRAM_E_FORMAT},
-        {"c=biws", NET_SCRAM_E_FORMAT},
-        {"", NET_SCRAM_E_FORMAT},
-        {",,,,", NET_SCRAM_E_FORMAT},
+         CRYPTO_SCRAM_E_FORMAT},
+        {"c=biws,r=" COMBINED_NONCE ",p=dHzbZapWIk4jUhN+", CRYPTO_SCRAM_E_FORMAT},
+        {"c=biws,r=" COMBINED_NONCE ",p=", CRYPTO_SCRAM_E_FORMAT},
+        {"c=biws,r=" COMBINED_NONCE, CRYPTO_SCRAM_E_FORMAT},
+        {"c=biws", CRYPTO_SCRAM_E_FORMAT},
+        {"", CRYPTO_SCRAM_E_FORMAT},
+        {",,,,", CRYPTO_SCRAM_E_FORMAT},
     };
     for (size_t i = 0; i < countof(c); i++) {
-        struct net_scram *s;
+        struct crypto_scram *s;
         struct buf out = {0};
-        ck_assert_int_eq(net_scram_begin(STR("n,,n=user,r=rOprNGfwEbeRWgbNEkqO"), &s), 0);
-        net_scram_challenge(s, STR(PENCIL_KEYS), secret, STR(SERVER_NONCE), &out);
-        ck_assert_msg(net_scram_finish(s, str_of(c[i].text), &out) == c[i].want, "case %zu", i);
-        net_scram_free(s);
+        ck_assert_int_eq(crypto_scram_begin(STR("n,,n=user,r=rOprNGfwEbeRWgbNEkqO"), &s), 0);
+        crypto_scram_challenge(s, STR(PENCIL_KEYS), secret, STR(SERVER_NONCE), &out);
+        ck_assert_msg(crypto_scram_finish(s, str_of(c[i].text), &out) == c[i].want, "case %zu", i);
+        crypto_scram_free(s);
         buf_deinit(&out);
     }
 }
@@ -108,17 +108,17 @@ START_TEST(unknown_users_get_the_same_challenge)
     struct buf out[3] = {{0}, {0}, {0}};
     static const char *const first[3] = {"n,,n=ghost,r=x", "n,,n=ghost,r=x", "n,,n=other,r=x"};
     for (size_t i = 0; i < 3; i++) {
-        struct net_scram *s;
+        struct crypto_scram *s;
         struct buf last = {0};
-        ck_assert_int_eq(net_scram_begin(str_of(first[i]), &s), 0);
-        net_scram_challenge(s, i ? STR("") : STR("$argon2id$v=19$m=8,t=1,p=1$AA$AA"), secret,
-                            STR("y"), &out[i]);
+        ck_assert_int_eq(crypto_scram_begin(str_of(first[i]), &s), 0);
+        crypto_scram_challenge(s, i ? STR("") : STR("$argon2id$v=19$m=8,t=1,p=1$AA$AA"), secret,
+                               STR("y"), &out[i]);
         ck_assert_int_eq(
-            net_scram_finish(s, STR("c=biws,r=xy,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="),
-                             &last),
-            NET_SCRAM_E_WRONG);
+            crypto_scram_finish(
+                s, STR("c=biws,r=xy,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="), &last),
+            CRYPTO_SCRAM_E_WRONG);
         ck_assert_uint_eq(last.n, 0);
-        net_scram_free(s);
+        crypto_scram_free(s);
         buf_deinit(&last);
     }
     ck_assert(str_has_prefix(buf_str(&out[0]), STR("r=xy,s=")));
@@ -132,12 +132,12 @@ END_TEST
 START_TEST(stored_scram_keys)
 {
     struct buf text = {0};
-    net_scram_store(STR("pencil"), 1000, &text);
-    ck_assert(net_scram_is_stored(buf_str(&text)) && net_password_is_hash(buf_str(&text)));
-    ck_assert_uint_lt(text.n, NET_PASSWORD_TEXT_MAX);
-    ck_assert_int_eq(net_password_check(STR("pencil"), buf_str(&text)), 0);
-    ck_assert_int_eq(net_password_check(STR("Pencil"), buf_str(&text)), NET_PASSWORD_E_WRONG);
-    ck_assert_int_eq(net_password_check(STR("pencil"), STR(PENCIL_KEYS)), 0);
+    crypto_scram_store(STR("pencil"), 1000, &text);
+    ck_assert(crypto_scram_is_stored(buf_str(&text)) && crypto_password_is_hash(buf_str(&text)));
+    ck_assert_uint_lt(text.n, CRYPTO_PASSWORD_TEXT_MAX);
+    ck_assert_int_eq(crypto_password_check(STR("pencil"), buf_str(&text)), 0);
+    ck_assert_int_eq(crypto_password_check(STR("Pencil"), buf_str(&text)), CRYPTO_PASSWORD_E_WRONG);
+    ck_assert_int_eq(crypto_password_check(STR("pencil"), STR(PENCIL_KEYS)), 0);
     static const char *const bad[] = {"",
                                       "SCRAM-SHA-256$",
                                       "SCRAM-SHA-256$0:W22ZaJ0SNY7soEsUEjb6gQ==$AA==:AA==",
@@ -146,7 +146,7 @@ START_TEST(stored_scram_keys)
                                       "SCRAM-SHA-256$4096:!$x:y",
                                       "SCRAM-SHA-256$99999999999:AA==$AA==:AA=="};
     for (size_t i = 0; i < countof(bad); i++)
-        ck_assert_msg(!net_scram_is_stored(str_of(bad[i])), "case %zu", i);
+        ck_assert_msg(!crypto_scram_is_stored(str_of(bad[i])), "case %zu", i);
     buf_deinit(&text);
 }
 END_TEST
@@ -161,14 +161,14 @@ START_TEST(mosquitto_password_hashes)
         "$6$hHhT9AhcIiRTZxKx$t0WiQeaLEKF5jessJoX4FqR4QSXOzbUkx4Pxk7YBMz+ZykvJ36mZFCGlo3KYe/"
         "cTtkRyyN8EHZ/3F5g/r6empw=="};
     for (size_t i = 0; i < countof(hash); i++) {
-        ck_assert(net_password_is_hash(str_of(hash[i])));
-        ck_assert_int_eq(net_password_check(STR("s\xC3\xA9"
-                                                "cret x"),
-                                            str_of(hash[i])),
+        ck_assert(crypto_password_is_hash(str_of(hash[i])));
+        ck_assert_int_eq(crypto_password_check(STR("s\xC3\xA9"
+                                                   "cret x"),
+                                               str_of(hash[i])),
                          0);
-        ck_assert_int_eq(net_password_check(STR("secret x"), str_of(hash[i])),
-                         NET_PASSWORD_E_WRONG);
-        ck_assert_int_eq(net_password_check(STR(""), str_of(hash[i])), NET_PASSWORD_E_WRONG);
+        ck_assert_int_eq(crypto_password_check(STR("secret x"), str_of(hash[i])),
+                         CRYPTO_PASSWORD_E_WRONG);
+        ck_assert_int_eq(crypto_password_check(STR(""), str_of(hash[i])), CRYPTO_PASSWORD_E_WRONG);
     }
     static const char *const bad[] = {"$6$hHhT9AhcIiRTZxKx$",
                                       "$6$$AA==",
@@ -180,7 +180,7 @@ START_TEST(mosquitto_password_hashes)
                                       "$7$101",
                                       "$6$AAAA$AAAA"};
     for (size_t i = 0; i < countof(bad); i++)
-        ck_assert_msg(!net_password_is_hash(str_of(bad[i])), "case %zu", i);
+        ck_assert_msg(!crypto_password_is_hash(str_of(bad[i])), "case %zu", i);
 }
 END_TEST
 

@@ -1,23 +1,23 @@
 /* Argon2id with libsodium; SCRAM keys and the hashes of mosquitto in files of their own.
  * SPDX-License-Identifier: Apache-2.0 */
-#include "net/password.h"
+#include "crypto/password.h"
 
 #include <errno.h>
 #include <sodium.h>
 
 #include "base/must.h"
-#include "net/mosquitto.h"
-#include "net/scram.h"
+#include "crypto/mosquitto_hash.h"
+#include "crypto/scram.h"
 
 #define MEMORY_KIB 19456 /* with PASSES: the first recommendation of OWASP for Argon2id */
 #define PASSES 2
 #define ARGON2_TEXT_MAX 512 /* mosquitto writes 64 bytes of salt and of hash */
 #define KEY_LEN 32
 
-_Static_assert(crypto_pwhash_STRBYTES <= NET_PASSWORD_TEXT_MAX, "the hash text fits");
+_Static_assert(crypto_pwhash_STRBYTES <= CRYPTO_PASSWORD_TEXT_MAX, "the hash text fits");
 
-int net_password_hash(struct str password, unsigned memory_kib, unsigned passes,
-                      char out_text[NET_PASSWORD_TEXT_MAX])
+int crypto_password_hash(struct str password, unsigned memory_kib, unsigned passes,
+                         char out_text[CRYPTO_PASSWORD_TEXT_MAX])
 {
     if (sodium_init() < 0)
         return -ENOSYS;
@@ -61,12 +61,12 @@ static bool is_argon2id(struct str text)
            str_next(&rest, '$', &salt) && is_base64(salt, 8) && is_base64(rest, 16);
 }
 
-bool net_password_is_hash(struct str text)
+bool crypto_password_is_hash(struct str text)
 {
-    return net_scram_is_stored(text) || net_mosquitto_is_hash(text) || is_argon2id(text);
+    return crypto_scram_is_stored(text) || crypto_mosquitto_is_hash(text) || is_argon2id(text);
 }
 
-const char *net_password_hash_problem(struct str text)
+const char *crypto_password_hash_problem(struct str text)
 {
     static const struct {
         const char *prefix, *problem;
@@ -92,22 +92,22 @@ const char *net_password_hash_problem(struct str text)
                   : "the hash is missing";
 }
 
-int net_password_check(struct str password, struct str text)
+int crypto_password_check(struct str password, struct str text)
 {
     char z[ARGON2_TEXT_MAX];
     if (sodium_init() < 0)
         return -ENOSYS;
-    if (net_scram_is_stored(text))
-        return net_scram_check(password, text) ? 0 : NET_PASSWORD_E_WRONG;
-    if (net_mosquitto_is_hash(text))
-        return net_mosquitto_check(password, text) ? 0 : NET_PASSWORD_E_WRONG;
-    if (!net_password_is_hash(text))
-        return NET_PASSWORD_E_FORMAT;
+    if (crypto_scram_is_stored(text))
+        return crypto_scram_check(password, text) ? 0 : CRYPTO_PASSWORD_E_WRONG;
+    if (crypto_mosquitto_is_hash(text))
+        return crypto_mosquitto_check(password, text) ? 0 : CRYPTO_PASSWORD_E_WRONG;
+    if (!crypto_password_is_hash(text))
+        return CRYPTO_PASSWORD_E_FORMAT;
     str_copy(z, sizeof z, text);
     errno = 0;
     if (crypto_pwhash_str_verify(z, password.p ? password.p : "", password.n) == 0)
         return 0;
-    return errno == ENOMEM ? -ENOMEM : NET_PASSWORD_E_WRONG;
+    return errno == ENOMEM ? -ENOMEM : CRYPTO_PASSWORD_E_WRONG;
 }
 
 static void tag_add(crypto_generichash_state *state, struct str s)
@@ -118,19 +118,19 @@ static void tag_add(crypto_generichash_state *state, struct str s)
 }
 
 /* A keyed hash (BLAKE2b) by which a cache recognizes a login. text is the stored password hash. */
-void net_password_tag(const uint64_t key[4], struct str user, struct str password, struct str text,
-                      uint8_t out[NET_PASSWORD_TAG_LEN])
+void crypto_password_tag(const uint64_t key[4], struct str user, struct str password,
+                         struct str text, uint8_t out[CRYPTO_PASSWORD_TAG_LEN])
 {
     crypto_generichash_state state;
-    crypto_generichash_init(&state, (const uint8_t *)key, 32, NET_PASSWORD_TAG_LEN);
+    crypto_generichash_init(&state, (const uint8_t *)key, 32, CRYPTO_PASSWORD_TAG_LEN);
     tag_add(&state, user);
     tag_add(&state, password);
     tag_add(&state, text);
-    crypto_generichash_final(&state, out, NET_PASSWORD_TAG_LEN);
+    crypto_generichash_final(&state, out, CRYPTO_PASSWORD_TAG_LEN);
     sodium_memzero(&state, sizeof state);
 }
 
-uint64_t *net_password_key_new(void)
+uint64_t *crypto_password_key_new(void)
 {
     must(sodium_init() >= 0);
     uint64_t *key = sodium_malloc(KEY_LEN);
@@ -139,12 +139,12 @@ uint64_t *net_password_key_new(void)
     return key;
 }
 
-void net_password_key_free(uint64_t *key)
+void crypto_password_key_free(uint64_t *key)
 {
     sodium_free(key);
 }
 
-bool net_password_eq(struct str a, struct str b)
+bool crypto_password_eq(struct str a, struct str b)
 {
     return a.n == b.n && sodium_memcmp(a.p ? a.p : "", b.p ? b.p : "", a.n) == 0;
 }

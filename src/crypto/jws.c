@@ -1,5 +1,5 @@
 /* Keys and signatures of JSON Web Tokens, with OpenSSL.  SPDX-License-Identifier: Apache-2.0 */
-#include "net/jws.h"
+#include "crypto/jws.h"
 
 #include <openssl/core_names.h>
 #include <openssl/crypto.h>
@@ -22,36 +22,36 @@ enum family { HMAC_SECRET, RSA_PKCS1, RSA_PSS, ECDSA, EDDSA };
 
 static const struct algorithm {
     const char *name;
-    enum net_jws_algorithm bit;
+    enum crypto_jws_algorithm bit;
     enum family family;
     const EVP_MD *(*digest)(void);
 } algorithms[] = {
-    {"HS256", NET_JWS_HS256, HMAC_SECRET, EVP_sha256},
-    {"HS384", NET_JWS_HS384, HMAC_SECRET, EVP_sha384},
-    {"HS512", NET_JWS_HS512, HMAC_SECRET, EVP_sha512},
-    {"RS256", NET_JWS_RS256, RSA_PKCS1, EVP_sha256},
-    {"RS384", NET_JWS_RS384, RSA_PKCS1, EVP_sha384},
-    {"RS512", NET_JWS_RS512, RSA_PKCS1, EVP_sha512},
-    {"PS256", NET_JWS_PS256, RSA_PSS, EVP_sha256},
-    {"PS384", NET_JWS_PS384, RSA_PSS, EVP_sha384},
-    {"PS512", NET_JWS_PS512, RSA_PSS, EVP_sha512},
-    {"ES256", NET_JWS_ES256, ECDSA, EVP_sha256},
-    {"ES384", NET_JWS_ES384, ECDSA, EVP_sha384},
-    {"ES512", NET_JWS_ES512, ECDSA, EVP_sha512},
-    {"EdDSA", NET_JWS_EDDSA, EDDSA, NULL},
+    {"HS256", CRYPTO_JWS_HS256, HMAC_SECRET, EVP_sha256},
+    {"HS384", CRYPTO_JWS_HS384, HMAC_SECRET, EVP_sha384},
+    {"HS512", CRYPTO_JWS_HS512, HMAC_SECRET, EVP_sha512},
+    {"RS256", CRYPTO_JWS_RS256, RSA_PKCS1, EVP_sha256},
+    {"RS384", CRYPTO_JWS_RS384, RSA_PKCS1, EVP_sha384},
+    {"RS512", CRYPTO_JWS_RS512, RSA_PKCS1, EVP_sha512},
+    {"PS256", CRYPTO_JWS_PS256, RSA_PSS, EVP_sha256},
+    {"PS384", CRYPTO_JWS_PS384, RSA_PSS, EVP_sha384},
+    {"PS512", CRYPTO_JWS_PS512, RSA_PSS, EVP_sha512},
+    {"ES256", CRYPTO_JWS_ES256, ECDSA, EVP_sha256},
+    {"ES384", CRYPTO_JWS_ES384, ECDSA, EVP_sha384},
+    {"ES512", CRYPTO_JWS_ES512, ECDSA, EVP_sha512},
+    {"EdDSA", CRYPTO_JWS_EDDSA, EDDSA, NULL},
 };
 
 static const struct curve {
     const char *name, *group;
-    enum net_jws_algorithm bit;
+    enum crypto_jws_algorithm bit;
     size_t coordinate_len; /* bytes of a coordinate, and of each half of a signature */
 } curves[] = {
-    {"P-256", "prime256v1", NET_JWS_ES256, 32},
-    {"P-384", "secp384r1", NET_JWS_ES384, 48},
-    {"P-521", "secp521r1", NET_JWS_ES512, COORDINATE_MAX},
+    {"P-256", "prime256v1", CRYPTO_JWS_ES256, 32},
+    {"P-384", "secp384r1", CRYPTO_JWS_ES384, 48},
+    {"P-521", "secp521r1", CRYPTO_JWS_ES512, COORDINATE_MAX},
 };
 
-struct net_jws_key {
+struct crypto_jws_key {
     EVP_PKEY *public; /* NULL: a shared secret */
     struct str secret;
     unsigned algorithms;
@@ -62,7 +62,7 @@ static const uint8_t *bytes(struct str s)
     return (const uint8_t *)s.p;
 }
 
-unsigned net_jws_algorithm_find(struct str name)
+unsigned crypto_jws_algorithm_find(struct str name)
 {
     for (size_t i = 0; i < countof(algorithms); i++)
         if (str_eq(name, str_of(algorithms[i].name)))
@@ -70,7 +70,7 @@ unsigned net_jws_algorithm_find(struct str name)
     return 0;
 }
 
-bool net_jws_decode(struct str text, struct buf *out)
+bool crypto_jws_decode(struct str text, struct buf *out)
 {
     const char *end;
     size_t n, cap = text.n / 4 * 3 + 3;
@@ -85,7 +85,7 @@ bool net_jws_decode(struct str text, struct buf *out)
     return true;
 }
 
-bool net_jws_decode_lenient(struct str text, struct buf *out)
+bool crypto_jws_decode_lenient(struct str text, struct buf *out)
 {
     while (text.n && text.p[text.n - 1] == '=')
         text.n--;
@@ -95,7 +95,7 @@ bool net_jws_decode_lenient(struct str text, struct buf *out)
     for (size_t i = 0; i < text.n; i++)
         if (url[i] == '+' || url[i] == '/')
             url[i] = url[i] == '+' ? '-' : '_';
-    bool is_valid = net_jws_decode(str_view(url, text.n), out);
+    bool is_valid = crypto_jws_decode(str_view(url, text.n), out);
     OPENSSL_cleanse(url, text.n);
     mem_free(url);
     return is_valid;
@@ -108,13 +108,13 @@ static unsigned rsa_algorithms(const EVP_PKEY *p)
     int bits = EVP_PKEY_get_bits(p);
     if (bits < RSA_BITS_MIN || bits > RSA_BITS_MAX)
         return 0;
-    unsigned pss = NET_JWS_PS256 | NET_JWS_PS384 | NET_JWS_PS512;
+    unsigned pss = CRYPTO_JWS_PS256 | CRYPTO_JWS_PS384 | CRYPTO_JWS_PS512;
     return EVP_PKEY_get_base_id(p) == EVP_PKEY_RSA_PSS
                ? pss
-               : pss | NET_JWS_RS256 | NET_JWS_RS384 | NET_JWS_RS512;
+               : pss | CRYPTO_JWS_RS256 | CRYPTO_JWS_RS384 | CRYPTO_JWS_RS512;
 }
 
-/* Returns the set of net_jws_algorithm bits that the key can verify; 0: the key is unusable. */
+/* Returns the set of crypto_jws_algorithm bits that the key can verify; 0: the key is unusable. */
 static unsigned algorithms_of(const EVP_PKEY *p)
 {
     char group[32];
@@ -124,7 +124,7 @@ static unsigned algorithms_of(const EVP_PKEY *p)
     case EVP_PKEY_RSA_PSS:
         return rsa_algorithms(p);
     case EVP_PKEY_ED25519:
-        return NET_JWS_EDDSA;
+        return CRYPTO_JWS_EDDSA;
     case EVP_PKEY_EC:
         if (EVP_PKEY_get_group_name(p, group, sizeof group, &n) != 1)
             return 0;
@@ -138,7 +138,7 @@ static unsigned algorithms_of(const EVP_PKEY *p)
 }
 
 /* Takes ownership of p. Returns NULL if p is NULL or unusable. */
-static struct net_jws_key *key_new(EVP_PKEY *p)
+static struct crypto_jws_key *key_new(EVP_PKEY *p)
 {
     unsigned supported = p ? algorithms_of(p) : 0;
     ERR_clear_error();
@@ -146,26 +146,26 @@ static struct net_jws_key *key_new(EVP_PKEY *p)
         EVP_PKEY_free(p);
         return NULL;
     }
-    struct net_jws_key *k = mem_new(sizeof *k);
+    struct crypto_jws_key *k = mem_new(sizeof *k);
     k->public = p;
     k->algorithms = supported;
     return k;
 }
 
 /* A secret must not be shorter than the hash (RFC 7518 section 3.2). */
-struct net_jws_key *net_jws_key_secret(struct str secret)
+struct crypto_jws_key *crypto_jws_key_secret(struct str secret)
 {
     if (secret.n < 32 || secret.n > INT32_MAX)
         return NULL;
-    struct net_jws_key *k = mem_new(sizeof *k);
+    struct crypto_jws_key *k = mem_new(sizeof *k);
     k->secret = str_dup(secret);
-    k->algorithms = NET_JWS_HS256;
-    k->algorithms |= secret.n >= 48 ? (unsigned)NET_JWS_HS384 : 0;
-    k->algorithms |= secret.n >= 64 ? (unsigned)NET_JWS_HS512 : 0;
+    k->algorithms = CRYPTO_JWS_HS256;
+    k->algorithms |= secret.n >= 48 ? (unsigned)CRYPTO_JWS_HS384 : 0;
+    k->algorithms |= secret.n >= 64 ? (unsigned)CRYPTO_JWS_HS512 : 0;
     return k;
 }
 
-static struct net_jws_key *key_build(const char *type, OSSL_PARAM_BLD *build)
+static struct crypto_jws_key *key_build(const char *type, OSSL_PARAM_BLD *build)
 {
     EVP_PKEY *p = NULL;
     OSSL_PARAM *params = OSSL_PARAM_BLD_to_param(build);
@@ -179,7 +179,7 @@ static struct net_jws_key *key_build(const char *type, OSSL_PARAM_BLD *build)
     return key_new(p);
 }
 
-struct net_jws_key *net_jws_key_rsa(struct str modulus, struct str exponent)
+struct crypto_jws_key *crypto_jws_key_rsa(struct str modulus, struct str exponent)
 {
     if (modulus.n == 0 || modulus.n > RSA_BITS_MAX / 8 || exponent.n == 0 || exponent.n > 8)
         return NULL;
@@ -189,7 +189,7 @@ struct net_jws_key *net_jws_key_rsa(struct str modulus, struct str exponent)
     must(build != NULL && n != NULL && e != NULL);
     must(OSSL_PARAM_BLD_push_BN(build, OSSL_PKEY_PARAM_RSA_N, n) == 1);
     must(OSSL_PARAM_BLD_push_BN(build, OSSL_PKEY_PARAM_RSA_E, e) == 1);
-    struct net_jws_key *k =
+    struct crypto_jws_key *k =
         BN_is_odd(n) && BN_is_odd(e) && !BN_is_one(e) ? key_build("RSA", build) : NULL;
     OSSL_PARAM_BLD_free(build);
     BN_free(n);
@@ -197,7 +197,7 @@ struct net_jws_key *net_jws_key_rsa(struct str modulus, struct str exponent)
     return k;
 }
 
-struct net_jws_key *net_jws_key_ec(struct str curve, struct str x, struct str y)
+struct crypto_jws_key *crypto_jws_key_ec(struct str curve, struct str x, struct str y)
 {
     uint8_t point[1 + 2 * COORDINATE_MAX] = {4}; /* not compressed */
     const struct curve *c = NULL;
@@ -213,12 +213,12 @@ struct net_jws_key *net_jws_key_ec(struct str curve, struct str x, struct str y)
     must(OSSL_PARAM_BLD_push_utf8_string(build, OSSL_PKEY_PARAM_GROUP_NAME, c->group, 0) == 1);
     must(OSSL_PARAM_BLD_push_octet_string(build, OSSL_PKEY_PARAM_PUB_KEY, point,
                                           1 + 2 * c->coordinate_len) == 1);
-    struct net_jws_key *k = key_build("EC", build);
+    struct crypto_jws_key *k = key_build("EC", build);
     OSSL_PARAM_BLD_free(build);
     return k;
 }
 
-struct net_jws_key *net_jws_key_ed25519(struct str x)
+struct crypto_jws_key *crypto_jws_key_ed25519(struct str x)
 {
     return key_new(x.n == 32 ? EVP_PKEY_new_raw_public_key(EVP_PKEY_ED25519, NULL, bytes(x), x.n)
                              : NULL);
@@ -232,8 +232,8 @@ static EVP_PKEY *certificate_key(const uint8_t *der, long n)
     return p;
 }
 
-static struct net_jws_key *block_key_new(const char *name, const uint8_t *der, long n,
-                                         const char **out_why)
+static struct crypto_jws_key *block_key_new(const char *name, const uint8_t *der, long n,
+                                            const char **out_why)
 {
     EVP_PKEY *p = NULL;
     *out_why = "the PEM block is damaged";
@@ -266,7 +266,7 @@ static struct str block_take(struct str *pem)
     return str_view(first, (size_t)(next - first));
 }
 
-bool net_jws_key_next(struct str *pem, struct net_jws_key **out_key, const char **out_why)
+bool crypto_jws_key_next(struct str *pem, struct crypto_jws_key **out_key, const char **out_why)
 {
     char *name = NULL, *header = NULL;
     uint8_t *der = NULL;
@@ -290,7 +290,7 @@ bool net_jws_key_next(struct str *pem, struct net_jws_key **out_key, const char 
     return true;
 }
 
-struct net_jws_key *net_jws_key_free(struct net_jws_key *k)
+struct crypto_jws_key *crypto_jws_key_free(struct crypto_jws_key *k)
 {
     if (!k)
         return NULL;
@@ -302,7 +302,7 @@ struct net_jws_key *net_jws_key_free(struct net_jws_key *k)
     return mem_free(k);
 }
 
-unsigned net_jws_key_algorithms(const struct net_jws_key *k)
+unsigned crypto_jws_key_algorithms(const struct crypto_jws_key *k)
 {
     return k->algorithms;
 }
@@ -351,8 +351,8 @@ static bool public_key_verify(EVP_PKEY *p, const struct algorithm *a, struct str
     return is_valid;
 }
 
-bool net_jws_verify(const struct net_jws_key *k, enum net_jws_algorithm algorithm, struct str text,
-                    struct str signature)
+bool crypto_jws_verify(const struct crypto_jws_key *k, enum crypto_jws_algorithm algorithm,
+                       struct str text, struct str signature)
 {
     const struct algorithm *a = NULL;
     for (size_t i = 0; i < countof(algorithms); i++)

@@ -3,12 +3,12 @@
  *   $6$SALT$HASH             SHA-512 of password and salt
  *   $7$ITERATIONS$SALT$HASH  PBKDF2 with HMAC-SHA-512
  *
- * SALT and HASH are base64.  Newer versions write Argon2id, as net/password.h does. */
+ * SALT and HASH are base64.  Newer versions write Argon2id, as crypto/password.h does. */
 #pragma once
 
 #include "base/str.h"
 
-bool net_mosquitto_is_hash(struct str text);
+bool crypto_mosquitto_is_hash(struct str text);
 
 /* Compares in constant time.  text must be a hash. */
-bool net_mosquitto_check(struct str password, struct str text);
+bool crypto_mosquitto_check(struct str password, struct str text);

@@ -1,0 +1,10 @@
+/* The suites of crypto.  SPDX-License-Identifier: Apache-2.0 */
+#include "unit/unit.h"
+
+Suite *scram_suite(void);
+
+Suite *unit_suites(int i)
+{
+    static Suite *(*const suite[])(void) = {scram_suite};
+    return i < (int)countof(suite) ? suite[i]() : NULL;
+}
