@@ -46,8 +46,9 @@ LIBS   = $(MODULES:%=$(B)/lib%.a)
 # The link options of each external library; the module that may use it is in src/LAYERS.
 SYSLIBS_base    :=
 SYSLIBS_codec   := -ljansson
-SYSLIBS_net     := -levent_core -levent_extra -levent_openssl -lssl -lcrypto -lwslay -lresolv -Wl,--as-needed -lcurl -Wl,--no-as-needed
+SYSLIBS_net     := -levent_core -levent_extra -lssl -lcrypto -lwslay -lresolv
 SYSLIBS_crypto  := -lcrypto -lsodium
+SYSLIBS_http    := -levent_openssl -Wl,--as-needed -lcurl -Wl,--no-as-needed
 SYSLIBS_engine  := -lleveldb -lstdc++
 SYSLIBS_ctl     := -lzstd
 SYSLIBS_node    := -lconfig -lsystemd
@@ -175,7 +176,7 @@ canaries: all ## inject each fault of tests/sim/canaries into a copy of the sour
 	@scripts/ci/check-canaries
 unit-programs: $(UNITS) $(GOLDEN) $(FUZZ:%=$(B)/fuzz/%.replay)
 # Modules with threads, whose unit tests also run under ThreadSanitizer (make SAN=thread tsan); their deadlines: tests/lib/slow.h.
-THREADED := $(filter net engine accounts cluster directory kv dist stores broker store_faults,$(notdir $(UNITS:.test=)))
+THREADED := $(filter net http engine accounts cluster directory kv dist stores broker store_faults,$(notdir $(UNITS:.test=)))
 tsan-programs: $(THREADED:%=$(B)/unit/%.test)
 tsan: $(THREADED:%=$(B)/unit/%.test) ## the unit tests of the modules with threads
 	@$(if $^,$(RUN) $^)

@@ -417,8 +417,7 @@ static void put_roles(struct buf *b, struct str roles)
 static void put_header_members(struct api_request *req, struct buf *b)
 {
     struct str disabled = api_header(req, "disabled"), operator_role = api_header(req, "operator"),
-               roles = net_http_header(req->http, "roles"),
-               tenant = net_http_header(req->http, "tenant");
+               roles = http_header(req->http, "roles"), tenant = http_header(req->http, "tenant");
     if (disabled.n) {
         api_put_key(b, "disabled");
         buf_put_str(b, str_eq(disabled, STR("true")) ? STR("true") : STR("null"));
@@ -434,7 +433,7 @@ static void put_header_members(struct api_request *req, struct buf *b)
 static bool is_set_by_header(const struct api_request *req, struct str key)
 {
     if (str_eq(key, STR("roles")) || str_eq(key, STR("tenant")))
-        return net_http_header(req->http, key.p).p != NULL;
+        return http_header(req->http, key.p).p != NULL;
     return (str_eq(key, STR("disabled")) || str_eq(key, STR("operator"))) &&
            api_header(req, key.p).n > 0;
 }
@@ -453,7 +452,7 @@ static struct codec_json *parse_patch(struct api_request *req)
         return NULL;
     buf_put_u8(&b, '{');
     put_header_members(req, &b);
-    if ((b.n == 1 || net_http_body(req->http).n > 0) &&
+    if ((b.n == 1 || http_body(req->http).n > 0) &&
         !(body = api_body_parse(req, CODEC_JSON_OBJECT))) {
         buf_deinit(&b);
         return NULL;
@@ -478,7 +477,7 @@ static struct codec_json *parse_rules(struct api_request *req)
     char error[CODEC_JSON_ERROR_MAX];
     struct buf b = {0}, text = {0};
     bool is_first = true;
-    if (text_decode(net_http_body(req->http), &text, error)) {
+    if (text_decode(http_body(req->http), &text, error)) {
         buf_deinit(&text);
         api_reply_text(req, 400, error);
         return NULL;

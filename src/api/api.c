@@ -57,7 +57,7 @@ bool api_has_prefix_nocase(struct str name, struct str prefix)
 static void audit_put_prefixed(struct api_request *req, struct str prefix)
 {
     struct str name, value;
-    for (size_t i = 0; net_http_header_at(req->http, i, &name, &value); i++)
+    for (size_t i = 0; http_header_at(req->http, i, &name, &value); i++)
         if (api_has_prefix_nocase(name, prefix))
             audit_put(&req->audit, name, value);
 }
@@ -69,13 +69,13 @@ static void audit_begin(struct api_request *req)
     struct str list = str_of(req->route ? req->route->headers : ""), name;
     if (req->audit.n > 0)
         return;
-    buf_printf(&req->audit, "%.*s %.*s", STR_ARG(net_http_method(req->http)),
-               STR_ARG(net_http_path(req->http)));
+    buf_printf(&req->audit, "%.*s %.*s", STR_ARG(http_method(req->http)),
+               STR_ARG(http_path(req->http)));
     while (list.n && str_next(&list, ' ', &name)) {
         char name_text[64], mark = name.n ? name.p[name.n - 1] : 0;
         name.n -= mark == '!' || mark == '*';
         str_copy(name_text, sizeof name_text, name);
-        struct str v = net_http_header(req->http, name_text);
+        struct str v = http_header(req->http, name_text);
         if (mark == '*')
             audit_put_prefixed(req, name);
         else if (v.p)
@@ -98,7 +98,7 @@ static void audit_request(struct api_request *req, int status)
 }
 
 /* Logs a request that the HTTP server rejected. */
-static void on_refused(void *arg, const struct net_http_refusal *r)
+static void on_refused(void *arg, const struct http_refusal *r)
 {
     audit_log(arg, r->body, r->peer, r->status);
 }
@@ -117,8 +117,8 @@ void api_reply(struct api_request *req, int status, const char *type, struct str
         if (req->is_change || is_suspicious(status))
             audit_request(req, status);
         snprintf(id, sizeof id, "%llu", (unsigned long long)req->id);
-        net_http_reply_header(req->http, "req_id", str_of(id));
-        net_http_reply(req->http, status, type, body);
+        http_reply_header(req->http, "req_id", str_of(id));
+        http_reply(req->http, status, type, body);
     }
     list_del(&req->link);
     buf_deinit(&req->audit);
@@ -129,13 +129,13 @@ void api_stream_begin(struct api_request *req, const char *type)
 {
     char id[24];
     snprintf(id, sizeof id, "%llu", (unsigned long long)req->id);
-    net_http_reply_header(req->http, "req_id", str_of(id));
-    net_http_reply_begin(req->http, 200, type);
+    http_reply_header(req->http, "req_id", str_of(id));
+    http_reply_begin(req->http, 200, type);
 }
 
 void api_stream_end(struct api_request *req)
 {
-    net_http_reply_end(req->http);
+    http_reply_end(req->http);
     list_del(&req->link);
     buf_deinit(&req->audit);
     mem_free(req);
@@ -177,14 +177,14 @@ void api_reply_outcome(struct api_request *req, enum outcome o)
 
 struct str api_header(const struct api_request *req, const char *name)
 {
-    struct str s = net_http_header(req->http, name);
+    struct str s = http_header(req->http, name);
     return s.p ? s : STR("");
 }
 
 bool api_header_number(struct api_request *req, const struct api_number_param *n, uint64_t *out)
 {
     char text[128];
-    struct str s = net_http_header(req->http, n->name);
+    struct str s = http_header(req->http, n->name);
     *out = n->default_value;
     if (!s.p)
         return true;
@@ -278,7 +278,7 @@ static const struct api_route *route_find(struct str method, struct str path)
     return NULL;
 }
 
-struct api_request *api_request_new(struct api *api, struct net_http_request *http)
+struct api_request *api_request_new(struct api *api, struct http_request *http)
 {
     struct api_request *req = mem_new(sizeof *req);
     req->api = api;
@@ -288,13 +288,13 @@ struct api_request *api_request_new(struct api *api, struct net_http_request *ht
 }
 
 /* Authenticates an HTTP request, checks its role and parameters, and calls its endpoint. */
-static void on_request(void *arg, struct net_http_request *http)
+static void on_request(void *arg, struct http_request *http)
 {
     struct api *api = arg;
     struct api_request *req = api_request_new(api, http);
     req->role = api_authenticate(req);
-    struct str method = net_http_method(http), id = net_http_header(http, "req_id");
-    const struct api_route *r = req->route = route_find(method, net_http_path(http));
+    struct str method = http_method(http), id = http_header(http, "req_id");
+    const struct api_route *r = req->route = route_find(method, http_path(http));
     bool is_decoded = api_params_decode(req);
     if (!id.p || !str_to_u64(id, &req->id))
         req->id = hlc_now(&api->request_id, net_loop_time(api->conf.loop));
@@ -307,7 +307,7 @@ static void on_request(void *arg, struct net_http_request *http)
         r && r->is_open &&
         (api->conf.is_metrics_open || (api->conf.is_health_open && r->fn != api_metrics));
     if (req->role == API_ROLE_NONE && !is_open) {
-        net_http_reply_header(http, "WWW-Authenticate", STR("Bearer"));
+        http_reply_header(http, "WWW-Authenticate", STR("Bearer"));
         api_reply_text(req, 401, "a token is needed: Authorization: Bearer TOKEN");
     } else if (!r) {
         api_reply_text(req, 400, "no such path and method");
@@ -328,7 +328,7 @@ static void on_request(void *arg, struct net_http_request *http)
 static int listen_on(struct api *api, bool is_local, char out_error[API_ERROR_MAX])
 {
     char error[256];
-    struct net_http_conf conf = {
+    struct http_server_conf conf = {
         .address = is_local ? NULL : api->conf.address,
         .unix_path = is_local ? api->conf.unix_path : NULL,
         .unix_group = is_local ? api->conf.unix_group : NULL,
@@ -341,7 +341,7 @@ static int listen_on(struct api *api, bool is_local, char out_error[API_ERROR_MA
         .refused = on_refused,
         .arg = api,
     };
-    int r = net_http_new(api->conf.loop, &conf, error, is_local ? &api->local : &api->tcp);
+    int r = http_server_new(api->conf.loop, &conf, error, is_local ? &api->local : &api->tcp);
     if (r)
         snprintf(out_error, API_ERROR_MAX, "admin API: %s", error);
     return err_trace(r);
@@ -389,8 +389,8 @@ struct api *api_free(struct api *api)
         request->http = NULL;
     }
     api_restore_free(api);
-    net_http_free(api->tcp);
-    net_http_free(api->local);
+    http_server_free(api->tcp);
+    http_server_free(api->local);
     api_login_free(api);
     api_console_free(api);
     api_token_free(api);

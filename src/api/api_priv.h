@@ -4,11 +4,11 @@
 #include "api/api.h"
 #include "base/hlc.h"
 #include "base/list.h"
+#include "base/outcome.h"
 #include "base/usec.h"
 #include "base/uuid.h"
 #include "codec/json.h"
-#include "net/http.h"
-#include "base/outcome.h"
+#include "http/server.h"
 
 enum api_role { API_ROLE_NONE, API_ROLE_READ, API_ROLE_OPERATE, API_ROLE_ADMIN };
 
@@ -46,7 +46,7 @@ struct api_login_failures {
 
 struct api {
     struct api_conf conf;
-    struct net_http *tcp, *local; /* the servers on TCP and on the unix socket */
+    struct http_server *tcp, *local; /* the servers on TCP and on the unix socket */
     struct api_token *token;
     size_t token_count, token_cap;
     char *token_file;
@@ -69,7 +69,7 @@ struct api {
 struct api_request {
     struct list link;
     struct api *api;            /* NULL: the API was freed, so responses are dropped */
-    struct net_http_request *http; /* NULL if api is NULL, and in requests of the node itself */
+    struct http_request *http;  /* NULL if api is NULL, and in requests of the node itself */
     enum api_role role;
     char who[128];                 /* the caller, as the audit log names it */
     const struct api_route *route; /* NULL: unknown path or method */
@@ -79,14 +79,14 @@ struct api_request {
 };
 
 /* http NULL: a request of the node itself, whose response is dropped. */
-struct api_request *api_request_new(struct api *api, struct net_http_request *http);
+struct api_request *api_request_new(struct api *api, struct http_request *http);
 
 /* Sends the response and frees the request. */
 void api_reply(struct api_request *req, int status, const char *type, struct str body);
 void api_reply_text(struct api_request *req, int status, const char *text);
 void api_reply_json(struct api_request *req, int status, const struct buf *body);
 
-/* Begin and end a streamed response; net_http_reply_part sends its parts.  The end frees req. */
+/* Begin and end a streamed response; http_reply_part sends its parts.  The end frees req. */
 void api_stream_begin(struct api_request *req, const char *type);
 void api_stream_end(struct api_request *req);
 

@@ -427,9 +427,9 @@ void api_restore_put(struct api_request *req)
         return;
     req->is_change = false; /* the audit log has the begin and the end of a restore */
     if (str_eq(store, STR(SETTINGS)))
-        restore_settings(r, net_http_body(req->http));
+        restore_settings(r, http_body(req->http));
     else
-        stores_restore_put(r->stores, store, net_http_body(req->http), restore_step_done, r);
+        stores_restore_put(r->stores, store, http_body(req->http), restore_step_done, r);
 }
 
 void api_restore_end(struct api_request *req)

@@ -8,9 +8,9 @@
 #include "base/hash.h"
 #include "base/mem.h"
 #include "base/text.h"
+#include "cluster/admin_state.h"
 #include "cluster/cluster.h"
 #include "cluster/keyring.h"
-#include "cluster/admin_state.h"
 #include "cluster/traffic.h"
 #include "codec/json.h"
 #include "net/address.h"
@@ -228,7 +228,7 @@ void api_keyring_change(struct api_request *req)
     if (str_eq(order, STR("add"))) {
         c.op = CLUSTER_KEYRING_ADD;
         c.key = key;
-        bool is_key = text_decode(net_http_body(req->http), &text, why) == 0 &&
+        bool is_key = text_decode(http_body(req->http), &text, why) == 0 &&
                       cluster_key_parse(trim_key(buf_str(&text)), key);
         if (text.n)
             explicit_bzero(text.p, text.n);
@@ -274,7 +274,7 @@ void api_authorities(struct api_request *req)
 /* Stores a signed CA certificate in the cluster table, under the hash of its text. */
 void api_authority_put(struct api_request *req)
 {
-    struct str body = net_http_body(req->http);
+    struct str body = http_body(req->http);
     char key[sizeof AUTHORITY_PREFIX + 16];
     if (!require_cluster(req))
         return;

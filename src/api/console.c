@@ -97,21 +97,21 @@ void api_console_reload(struct api *api)
 
 static void add_security_headers(struct api_request *req)
 {
-    net_http_reply_header(req->http, "Content-Security-Policy",
-                          STR("default-src 'none'; script-src 'self'; style-src 'self'; "
-                              "img-src 'self' data:; connect-src 'self'; base-uri 'none'; "
-                              "form-action 'none'; frame-ancestors 'none'"));
-    net_http_reply_header(req->http, "X-Content-Type-Options", STR("nosniff"));
-    net_http_reply_header(req->http, "Referrer-Policy", STR("no-referrer"));
+    http_reply_header(req->http, "Content-Security-Policy",
+                      STR("default-src 'none'; script-src 'self'; style-src 'self'; "
+                          "img-src 'self' data:; connect-src 'self'; base-uri 'none'; "
+                          "form-action 'none'; frame-ancestors 'none'"));
+    http_reply_header(req->http, "X-Content-Type-Options", STR("nosniff"));
+    http_reply_header(req->http, "Referrer-Policy", STR("no-referrer"));
 }
 
 /* "no-cache" lets the browser keep a file, but it asks each time whether the file has changed. */
 static void send_file(struct api_request *req, const struct api_console_file *f)
 {
-    struct str cached_etags = net_http_header(req->http, "If-None-Match");
+    struct str cached_etags = http_header(req->http, "If-None-Match");
     add_security_headers(req);
-    net_http_reply_header(req->http, "Cache-Control", STR("no-cache"));
-    net_http_reply_header(req->http, "ETag", str_of(f->etag));
+    http_reply_header(req->http, "Cache-Control", STR("no-cache"));
+    http_reply_header(req->http, "ETag", str_of(f->etag));
     if (cached_etags.n && memmem(cached_etags.p, cached_etags.n, f->etag, strlen(f->etag)))
         api_reply(req, 304, NULL, STR(""));
     else
@@ -130,14 +130,14 @@ static const struct api_console_file *file_find(const struct api *api, struct st
 
 static void redirect_to_console(struct api_request *req)
 {
-    net_http_reply_header(req->http, "Location", STR(ROOT));
+    http_reply_header(req->http, "Location", STR(ROOT));
     api_reply_text(req, 302, "the web console: " ROOT);
 }
 
 /* Serves sign-in and the files below /console/, and redirects / and /console there. */
 bool api_console_handle(struct api_request *req)
 {
-    struct str path = net_http_path(req->http);
+    struct str path = http_path(req->http);
     bool is_below_root = str_has_prefix(path, STR(ROOT));
     if (req->api->console_file_count == 0)
         return false;

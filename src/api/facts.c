@@ -240,11 +240,11 @@ static void put_kv_metrics(const struct kv *kv, struct buf *b)
 
 static void put_http_metrics(const struct api *api, struct buf *b)
 {
-    struct net_http_stat tcp = {0}, local = {0};
+    struct http_stat tcp = {0}, local = {0};
     if (api->tcp)
-        tcp = net_http_stat(api->tcp);
+        tcp = http_stat(api->tcp);
     if (api->local)
-        local = net_http_stat(api->local);
+        local = http_stat(api->local);
     put_metric(b, "bilrost_api_connections", "open connections to the admin API", "gauge",
                (double)(tcp.connection_count + local.connection_count));
     put_metric(b, "bilrost_api_closed_full_total",

@@ -215,7 +215,7 @@ enum api_role api_login_authenticate(struct api_request *req)
     list_del(&s->link);
     list_push_back(&req->api->sessions, &s->link);
     snprintf(req->who, sizeof req->who, "%.*s", s->user.n < 64 ? (int)s->user.n : 64, s->user.p);
-    net_http_reply_header(req->http, "Cache-Control", STR("no-store"));
+    http_reply_header(req->http, "Cache-Control", STR("no-store"));
     return role;
 }
 
@@ -226,7 +226,7 @@ static void cookie_set(struct api_request *req, const char *value)
     cookie_name(req->api, name);
     snprintf(text, sizeof text, "%s=%s; Path=/; HttpOnly; SameSite=Strict%s%s", name, value,
              req->api->conf.tls ? "; Secure" : "", value[0] ? "" : "; Max-Age=0");
-    net_http_reply_header(req->http, "Set-Cookie", str_of(text));
+    http_reply_header(req->http, "Set-Cookie", str_of(text));
 }
 
 /* Creates a session and sets its cookie.  At the limit, the least recently used session ends. */
@@ -255,7 +255,7 @@ static struct api_login_failures *failures_ensure(struct api_request *req)
 {
     struct api_login_failures *entry = req->api->login_failures, *oldest = entry;
     struct net_address peer = {0};
-    (void)net_http_peer(req->http, &peer);
+    (void)http_peer(req->http, &peer);
     const uint8_t *v6 = peer.v6.sin6_addr.s6_addr;
     /* One host has 2^64 addresses of IPv6.  An address of IPv4 is in the last 4 bytes. */
     uint64_t hash = peer.sa.sa_family != AF_INET6              ? hash_bytes(&peer.v4.sin_addr, 4, 0)
@@ -493,7 +493,7 @@ static void sign_out(struct api_request *req)
 
 void api_login_handle(struct api_request *req)
 {
-    struct str method = net_http_method(req->http);
+    struct str method = http_method(req->http);
     struct session *s;
     if (!is_same_origin(req)) {
         api_reply_text(

@@ -24,7 +24,7 @@ static bool check_required(struct api_request *req)
         if (name.n == 0 || name.p[name.n - 1] != '!')
             continue;
         str_copy(name_text, sizeof name_text, str_view(name.p, name.n - 1));
-        if (net_http_header(req->http, name_text).n > 0)
+        if (http_header(req->http, name_text).n > 0)
             continue;
         snprintf(text, sizeof text, "header not found: %s", name_text);
         api_reply_text(req, 400, text);
@@ -159,7 +159,7 @@ static struct str suggest_param(const struct api_request *req, struct str name)
     char mark, name_text[NAME_MAX_SHOWN];
     while (name_next(&list, &param, &mark)) {
         str_copy(name_text, sizeof name_text, param);
-        if (net_http_header(req->http, name_text).n == 0 && is_misspelling_of(name, param))
+        if (http_header(req->http, name_text).n == 0 && is_misspelling_of(name, param))
             return param;
     }
     return STR("");
@@ -202,7 +202,7 @@ static bool check_known(struct api_request *req, struct str name)
 static bool check_all_known(struct api_request *req)
 {
     struct str name, value;
-    for (size_t i = 0; net_http_header_at(req->http, i, &name, &value); i++)
+    for (size_t i = 0; http_header_at(req->http, i, &name, &value); i++)
         if (!check_known(req, name))
             return false;
     return true;
@@ -215,7 +215,7 @@ static bool check_no_query(struct api_request *req)
     char mark, name_text[64], text[160];
     while (req->is_change && name_next(&list, &name, &mark)) {
         str_copy(name_text, sizeof name_text, name);
-        if (!net_http_query(req->http, name_text).p || net_http_header(req->http, name_text).n > 0)
+        if (!http_query(req->http, name_text).p || http_header(req->http, name_text).n > 0)
             continue;
         snprintf(text, sizeof text, "%s is a header of %s %s, not a part of the URL", name_text,
                  req->route->method, req->route->path);
@@ -231,9 +231,9 @@ static bool check_no_body(struct api_request *req)
     char text[CODEC_JSON_ERROR_MAX], name_text[64];
     const struct codec_json *value;
     struct str key, name = STR("");
-    if (!req->is_change || req->route->body[0] || net_http_body(req->http).n == 0)
+    if (!req->is_change || req->route->body[0] || http_body(req->http).n == 0)
         return true;
-    struct codec_json *j = codec_json_parse(net_http_body(req->http), text);
+    struct codec_json *j = codec_json_parse(http_body(req->http), text);
     for (void *at = NULL; name.n == 0 && codec_json_next(j, &at, &key, &value);)
         name = suggest_param(req, key);
     codec_json_free(j);
@@ -251,10 +251,10 @@ bool api_params_decode(struct api_request *req)
     struct str name, value, similar;
     if (!req->route || !str_eq(api_header(req, "header_encoding"), STR("percent")))
         return true;
-    for (size_t i = 0; net_http_header_at(req->http, i, &name, &value); i++)
+    for (size_t i = 0; http_header_at(req->http, i, &name, &value); i++)
         if ((is_listed(req->route->headers, name, &similar) ||
              is_listed(COMMON_PARAMS, name, &similar)) &&
-            !net_http_header_unescape(req->http, i))
+            !http_header_unescape(req->http, i))
             return false;
     return true;
 }
@@ -303,7 +303,7 @@ void api_reply_valid(struct api_request *req)
 bool api_require_not_empty(struct api_request *req, const char *name)
 {
     char text[160];
-    struct str v = net_http_header(req->http, name);
+    struct str v = http_header(req->http, name);
     if (!v.p || v.n > 0)
         return true;
     snprintf(text, sizeof text, "%s is empty: without it this would be done to %s", name,
@@ -335,9 +335,9 @@ struct codec_json *api_body_parse(struct api_request *req, enum codec_json_kind 
     char why[CODEC_JSON_ERROR_MAX];
     struct buf text = {0};
     struct codec_json *j = NULL;
-    if (net_http_body(req->http).n == 0) {
+    if (http_body(req->http).n == 0) {
         snprintf(why, sizeof why, "the body is empty, but must be JSON");
-    } else if (text_decode(net_http_body(req->http), &text, why) == 0) {
+    } else if (text_decode(http_body(req->http), &text, why) == 0) {
         j = codec_json_parse(buf_str(&text), why);
         if (!j)
             explain_lookalike(buf_str(&text), why);

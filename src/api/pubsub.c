@@ -55,7 +55,7 @@ static bool parse_user_properties(struct api_request *req, struct buf *out)
 {
     const struct str prefix = STR("client_meta_");
     struct str name, value;
-    for (size_t i = 0; net_http_header_at(req->http, i, &name, &value); i++) {
+    for (size_t i = 0; http_header_at(req->http, i, &name, &value); i++) {
         if (!api_has_prefix_nocase(name, prefix) || name.n == prefix.n)
             continue;
         if (!str_is_utf8(name) || !str_is_utf8(value)) {
@@ -102,7 +102,7 @@ static struct broker_tenant *parse_message(struct api_request *req, struct buf *
         !parse_user_properties(req, props))
         return NULL;
     *out = (struct codec_msg){.topic = api_header(req, "topic"),
-                              .payload = net_http_body(req->http),
+                              .payload = http_body(req->http),
                               .props = buf_str(props)};
     out->hlc = hlc_of_ms(net_loop_time(req->api->conf.loop) / USEC_MSEC);
     /* codec_props_from_json writes this property first. */

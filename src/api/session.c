@@ -232,7 +232,7 @@ void api_kill(struct api_request *req)
         session_request_run(req, &peer_request, kill_one_done);
         return;
     }
-    if (peer_request.has_user && net_http_header(req->http, "client_id").p) {
+    if (peer_request.has_user && http_header(req->http, "client_id").p) {
         api_reply_text(
             req, 400,
             "client_id is empty: without it this would be done to all clients of the user");

@@ -42,7 +42,7 @@ void api_who_append_address(struct api_request *req)
     struct net_address peer;
     char text[NET_ADDRESS_TEXT] = "?";
     size_t n = strlen(req->who);
-    if (net_http_peer(req->http, &peer))
+    if (http_peer(req->http, &peer))
         (void)net_address_format_host(&peer, text);
     snprintf(req->who + n, sizeof req->who - n, " at %s", text);
 }
@@ -52,12 +52,12 @@ enum api_role api_authenticate(struct api_request *req)
 {
     static const char *const name[] = {"nobody", "read", "operate", "admin"};
     uint32_t uid, gid;
-    if (net_http_peer_cred(req->http, &uid, &gid)) {
+    if (http_peer_cred(req->http, &uid, &gid)) {
         snprintf(req->who, sizeof req->who, "uid %u", uid);
         /* the mode of the socket admits only root, the service and its group */
         return API_ROLE_ADMIN;
     }
-    struct str header = net_http_header(req->http, "Authorization");
+    struct str header = http_header(req->http, "Authorization");
     struct str token = bearer_token(header);
     enum api_role role = token.p    ? api_token_find(req->api, token)
                          : header.n ? API_ROLE_NONE

@@ -201,7 +201,7 @@ static void on_poll_timer(void *arg, usec_t now)
         buf_put_u8(&out, '\n');
     if (out.n)
         trace->written_at = now;
-    bool is_connected = net_http_reply_part(trace->request->http, buf_str(&out));
+    bool is_connected = http_reply_part(trace->request->http, buf_str(&out));
     buf_deinit(&out);
     if (!is_connected || now >= trace->until) {
         trace_end(trace);
@@ -242,7 +242,7 @@ static void trace_begin(struct api_request *req, bool is_messages)
     uint64_t duration_sec;
     unsigned count = 0;
     list_each(&api->traces, it) count++;
-    if (str_eq(net_http_method(req->http), STR("HEAD"))) { /* has no body that could show the end */
+    if (str_eq(http_method(req->http), STR("HEAD"))) { /* has no body that could show the end */
         api_reply(req, 200, "application/x-ndjson", STR(""));
         return;
     }

@@ -49,7 +49,7 @@ struct broker_http_format {
         bool is_get, is_json;
     } endpoint[BROKER_HTTP_ENDPOINT_COUNT];
     int kind;           /* index of the format in http_format.c */
-    struct buf headers; /* for net_http_client_request */
+    struct buf headers; /* for http_client_request */
 };
 
 /* On an error, returns NULL with one sentence. */

@@ -37,7 +37,7 @@ static const struct {
 };
 
 struct broker_http {
-    struct net_http_client *client;
+    struct http_client *client;
     const struct log *log;
     uint64_t secret[4];
     _Atomic uint64_t count[RESULTS];
@@ -51,7 +51,7 @@ struct broker_http {
 struct broker_http *broker_http_new(const struct log *log)
 {
     struct broker_http *h = mem_new(sizeof *h);
-    h->client = net_http_client_new(&(struct net_http_client_conf){0});
+    h->client = http_client_new(&(struct http_client_conf){0});
     h->log = log;
     net_random_bytes(h->secret, sizeof h->secret);
     return h;
@@ -59,24 +59,24 @@ struct broker_http *broker_http_new(const struct log *log)
 
 void broker_http_reload(struct broker_http *h)
 {
-    net_http_client_reload(h->client);
+    http_client_reload(h->client);
     atomic_fetch_add(&h->reload_count, 1);
 }
 
 void broker_http_stop(struct broker_http *h)
 {
-    net_http_client_stop(h->client);
+    http_client_stop(h->client);
 }
 
 struct broker_http *broker_http_free(struct broker_http *h)
 {
     if (!h)
         return NULL;
-    net_http_client_free(h->client);
+    http_client_free(h->client);
     return mem_free(h);
 }
 
-struct net_http_client *broker_http_client(struct broker_http *h)
+struct http_client *broker_http_client(struct broker_http *h)
 {
     return h->client;
 }
@@ -225,21 +225,21 @@ static void request_cancel(struct broker_http_request *req)
     req->done(req);
 }
 
-static enum result result_of(enum net_http_client_outcome outcome)
+static enum result result_of(enum http_client_outcome outcome)
 {
     static const enum result result[] = {
-        [NET_HTTP_CLIENT_OK] = ALLOWED,          [NET_HTTP_CLIENT_E_UNREACHABLE] = UNREACHABLE,
-        [NET_HTTP_CLIENT_E_TIMEOUT] = TIMEOUT,   [NET_HTTP_CLIENT_E_TLS] = TLS,
-        [NET_HTTP_CLIENT_E_ANSWER] = BAD_ANSWER, [NET_HTTP_CLIENT_E_BUSY] = BUSY,
+        [HTTP_CLIENT_OK] = ALLOWED,          [HTTP_CLIENT_E_UNREACHABLE] = UNREACHABLE,
+        [HTTP_CLIENT_E_TIMEOUT] = TIMEOUT,   [HTTP_CLIENT_E_TLS] = TLS,
+        [HTTP_CLIENT_E_ANSWER] = BAD_ANSWER, [HTTP_CLIENT_E_BUSY] = BUSY,
     };
     return result[outcome];
 }
 
-static void on_response(struct net_http_client_job *job)
+static void on_response(struct http_client_job *job)
 {
     struct broker_http_request *req = container_of(job, struct broker_http_request, job);
     char error[BROKER_HTTP_ERROR_MAX];
-    if (job->outcome == NET_HTTP_CLIENT_E_CANCELLED) {
+    if (job->outcome == HTTP_CLIENT_E_CANCELLED) {
         request_cancel(req);
         return;
     }
@@ -264,24 +264,24 @@ static void request_send(struct broker_http_request *req, const struct buf *url,
                          const struct buf *body, struct net_loop *here)
 {
     const struct broker_http_format *f = req->format;
-    struct net_http_client_request r = {.url = buf_str(url),
-                                        .content_type = f->endpoint[req->endpoint].is_get ? NULL
-                                                        : f->endpoint[req->endpoint].is_json
-                                                            ? "application/json"
-                                                            : "application/x-www-form-urlencoded",
-                                        .body = buf_str(body),
-                                        .headers = buf_str(&f->headers),
-                                        .ca_file = str_of(f->conf.ca_file),
-                                        .cert_file = str_of(f->conf.cert_file),
-                                        .key_file = str_of(f->conf.key_file),
-                                        .timeout_usec = f->conf.timeout_usec};
+    struct http_client_request r = {.url = buf_str(url),
+                                    .content_type = f->endpoint[req->endpoint].is_get ? NULL
+                                                    : f->endpoint[req->endpoint].is_json
+                                                        ? "application/json"
+                                                        : "application/x-www-form-urlencoded",
+                                    .body = buf_str(body),
+                                    .headers = buf_str(&f->headers),
+                                    .ca_file = str_of(f->conf.ca_file),
+                                    .cert_file = str_of(f->conf.cert_file),
+                                    .key_file = str_of(f->conf.key_file),
+                                    .timeout_usec = f->conf.timeout_usec};
     if (req->endpoint == BROKER_HTTP_LOGIN) {
         r.answer_bytes_max = LOGIN_ANSWER_BYTES_MAX;
         r.is_low_priority = true;
     }
-    enum net_http_client_outcome outcome =
-        net_http_client_push(f->conf.service->client, here, &req->job, &r, on_response);
-    if (outcome == NET_HTTP_CLIENT_E_CANCELLED)
+    enum http_client_outcome outcome =
+        http_client_push(f->conf.service->client, here, &req->job, &r, on_response);
+    if (outcome == HTTP_CLIENT_E_CANCELLED)
         request_cancel(req);
     else if (outcome)
         request_fail(req, result_of(outcome), "the request was not sent");
@@ -331,5 +331,5 @@ void broker_http_request_deinit(struct broker_http_request *req)
 {
     broker_http_answer_deinit(&req->answer);
     buf_deinit(&req->certificate);
-    net_http_client_job_deinit(&req->job);
+    http_client_job_deinit(&req->job);
 }

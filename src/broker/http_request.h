@@ -8,7 +8,7 @@
 #include "base/log.h"
 #include "broker/http_format.h"
 #include "crypto/password.h"
-#include "net/http_client.h"
+#include "http/client.h"
 
 struct broker_http;
 
@@ -20,7 +20,7 @@ void broker_http_reload(struct broker_http *h);
 void broker_http_stop(struct broker_http *h);
 /* Accepts NULL; returns NULL. */
 struct broker_http *broker_http_free(struct broker_http *h);
-struct net_http_client *broker_http_client(struct broker_http *h);
+struct http_client *broker_http_client(struct broker_http *h);
 /* Append metrics, and one line while the service fails. Any thread. */
 void broker_http_metrics_put(struct broker_http *h, struct buf *out);
 void broker_http_warnings_put(struct broker_http *h, struct buf *out);
@@ -39,7 +39,7 @@ struct broker_http_request {
     void (*done)(struct broker_http_request *req);
     struct broker_http_answer answer;
     char why[BROKER_HTTP_WHY_MAX];  /* for the operator: the failure or the refusal; else empty */
-    struct net_http_client_job job; /* This and the following fields are internal. */
+    struct http_client_job job;     /* This and the following fields are internal. */
     const struct broker_http_format *format;
     enum broker_http_endpoint endpoint;
     struct broker_http_cache *cache;

@@ -24,8 +24,8 @@
 #include "base/buf.h"
 #include "base/mem.h"
 #include "crypto/password.h"
+#include "http/server.h"
 #include "net/clock.h"
-#include "net/http.h"
 
 #define PROGRAM_SECONDS 60ul   /* signing takes a tenth of a second */
 #define BODY_MAX (64u << 10)   /* a certificate request has about 1 KiB */
@@ -80,10 +80,10 @@ static long long seconds_now(void)
 }
 
 /* Returns NULL and sets *out_id when the token is valid; otherwise returns the reason. */
-static const char *check_token(struct enrol *e, struct net_http_request *q, struct str *out_id)
+static const char *check_token(struct enrol *e, struct http_request *q, struct str *out_id)
 {
     struct token t;
-    struct str header = net_http_header(q, "Authorization");
+    struct str header = http_header(q, "Authorization");
     if (!str_has_prefix(header, STR("Bearer ")))
         return "a token is needed";
     struct str secret = str_view(header.p + 7, header.n - 7);
@@ -152,23 +152,23 @@ static int run_program(struct enrol *e, struct str id, struct str body, struct b
     return pid > 0 && status >= 0 && WIFEXITED(status) ? WEXITSTATUS(status) : -1;
 }
 
-static void set_peer_env(struct net_http_request *q)
+static void set_peer_env(struct http_request *q)
 {
     struct net_address peer;
     char text[NET_ADDRESS_TEXT] = "?";
-    if (net_http_peer(q, &peer))
+    if (http_peer(q, &peer))
         (void)net_address_format_host(&peer, text);
     setenv("BILROST_PEER", text, 1);
 }
 
 /* Handles POST /enrol: with a valid token, runs the signing program and returns its output. */
-static void on_request(void *arg, struct net_http_request *q)
+static void on_request(void *arg, struct http_request *q)
 {
     struct enrol *e = arg;
     struct str id = {0};
     struct buf answer = {0};
-    if (!str_eq(net_http_method(q), STR("POST")) || !str_eq(net_http_path(q), STR("/enrol"))) {
-        net_http_reply(q, 404, "text/plain", STR("no such path and method\n"));
+    if (!str_eq(http_method(q), STR("POST")) || !str_eq(http_path(q), STR("/enrol"))) {
+        http_reply(q, 404, "text/plain", STR("no such path and method\n"));
         return;
     }
     set_peer_env(q);
@@ -177,12 +177,12 @@ static void on_request(void *arg, struct net_http_request *q)
         fprintf(stderr, "bilrostctl: rejected the enrolment of %s: %s\n", getenv("BILROST_PEER"),
                 why);
         buf_printf(&answer, "%s\n", why);
-        net_http_reply(q, 401, "text/plain", buf_str(&answer));
+        http_reply(q, 401, "text/plain", buf_str(&answer));
     } else {
-        int code = run_program(e, id, net_http_body(q), &answer);
+        int code = run_program(e, id, http_body(q), &answer);
         if (code < 0 || code == 127)
             buf_printf(&answer, "the first host could not run the enrolment program\n");
-        net_http_reply(q, code == 0 ? 200 : 409, "text/plain", buf_str(&answer));
+        http_reply(q, code == 0 ? 200 : 409, "text/plain", buf_str(&answer));
     }
     buf_deinit(&answer);
 }
@@ -218,20 +218,20 @@ int ctl_enrol(const char *address, const char *cert_file, const char *key_file,
     struct enrol e = {.token_dir = token_dir, .program = program};
     struct net_loop_conf loop = {0};
     struct net_tls_conf tls = {.is_server = true, .cert_file = cert_file, .key_file = key_file};
-    struct net_http_conf conf = {.address = address,
-                                 .body_bytes_max = BODY_MAX,
-                                 .idle_usec_max = PROGRAM_SECONDS * 2 * USEC_SEC,
-                                 .connection_count_max = CONNECTIONS_MAX,
-                                 .request = on_request,
-                                 .arg = &e};
-    struct net_http *http = NULL;
+    struct http_server_conf conf = {.address = address,
+                                    .body_bytes_max = BODY_MAX,
+                                    .idle_usec_max = PROGRAM_SECONDS * 2 * USEC_SEC,
+                                    .connection_count_max = CONNECTIONS_MAX,
+                                    .request = on_request,
+                                    .arg = &e};
+    struct http_server *http = NULL;
     char error[NET_TLS_ERROR_MAX] = "";
     signal(SIGPIPE, SIG_IGN);
     int r = net_loop_new(&loop, &e.loop);
     if (r == 0)
         r = net_tls_new(&tls, error, &conf.tls);
     if (r == 0)
-        r = net_http_new(e.loop, &conf, error, &http);
+        r = http_server_new(e.loop, &conf, error, &http);
     if (r == 0) {
         net_timer_init(&e.timer, on_token_timer, &e);
         net_timer_set(e.loop, &e.timer, 0);
@@ -240,7 +240,7 @@ int ctl_enrol(const char *address, const char *cert_file, const char *key_file,
     }
     if (r)
         fprintf(stderr, "bilrostctl: %s\n", error[0] ? error : strerrordesc_np(-r));
-    net_http_free(http);
+    http_server_free(http);
     net_tls_unref(conf.tls);
     net_loop_free(e.loop);
     return r ? EX_UNAVAILABLE : EX_OK;

@@ -15,8 +15,8 @@
 #include "ctl/node_name.h"
 #include "ctl/show.h"
 #include "ctl/trace.h"
+#include "http/server.h"
 #include "net/clock.h"
-#include "net/http.h"
 
 #define HEADERS_MAX 16
 #define TRACE_SECONDS "300"
@@ -284,20 +284,20 @@ static int fetch(struct request *req, struct str after, uint64_t limit, struct b
         put_authorization(&line[n++], req->options->token);
     for (size_t i = 0; i < n; i++)
         header[i] = buf_str(&line[i]);
-    struct net_http_fetch_conf conf = {.target = req->options->target,
-                                       .method = req->command->method,
-                                       .path = req->command->path,
-                                       .header = header,
-                                       .header_count = n,
-                                       .body = buf_str(&req->body),
-                                       .tls = req->tls,
-                                       .timeout_usec = 70 * USEC_SEC};
+    struct http_fetch_conf conf = {.target = req->options->target,
+                                   .method = req->command->method,
+                                   .path = req->command->path,
+                                   .header = header,
+                                   .header_count = n,
+                                   .body = buf_str(&req->body),
+                                   .tls = req->tls,
+                                   .timeout_usec = 70 * USEC_SEC};
     struct ctl_trace trace = {.is_json = req->options->is_json};
     if (req->command->show == CTL_SHOW_TRACE) {
         conf.part = ctl_trace_part;
         conf.arg = &trace;
     }
-    int r = net_http_fetch(&conf, &status, out);
+    int r = http_fetch(&conf, &status, out);
     buf_deinit(&trace.rest);
     for (size_t i = 0; i < n; i++)
         buf_deinit(&line[i]);

@@ -98,3 +98,7 @@ struct net_listener_stats {
 };
 /* Any thread. */
 struct net_listener_stats net_listener_stats(struct net_listener *n);
+
+/* Binds a unix socket and replaces the file of a dead process.  Returns the descriptor or
+ * -errno. */
+must_use int net_listener_unix_bind(const char *path, unsigned mode, const char *group);

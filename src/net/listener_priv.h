@@ -10,7 +10,3 @@ struct net_stream;
 void net_listener_opened(struct net_stream *s);
 void net_listener_uncount(struct net_stream *s);
 void net_listener_unref(struct net_listener *n);
-
-/* Binds a unix socket and replaces the file of a dead process.  Returns the descriptor or
- * -errno. */
-must_use int net_listener_unix_bind(const char *path, unsigned mode, const char *group);

@@ -623,3 +623,8 @@ struct net_watch *net_watch_free(struct net_watch *w)
         event_del(&w->ev);
     return mem_free(w);
 }
+
+struct event_base *net_loop_event_base(struct net_loop *l)
+{
+    return l->base;
+}

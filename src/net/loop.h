@@ -185,3 +185,7 @@ void net_loop_reclaim(struct net_loop *l, struct net_reclaim *item,
                       void (*fn)(struct net_reclaim *item, void *arg), void *arg);
 /* The same for an object without a struct net_reclaim. */
 void net_loop_free_later(struct net_loop *l, void *ptr, void (*fn)(void *ptr));
+
+/* For code that uses libevent itself. Each of its callbacks must first call net_loop_begin_turn. */
+struct event_base *net_loop_event_base(struct net_loop *l);
+void net_loop_begin_turn(struct net_loop *l);

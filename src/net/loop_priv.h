@@ -83,9 +83,6 @@ struct net_loop {
     int64_t date_offset;         /* wall clock - net_loop_time, for people */
 };
 
-/* Must be called first in each callback of libevent: begins the turn if none has begun. */
-void net_loop_begin_turn(struct net_loop *l);
-
 /* The parts of a turn that belong to the streams (stream.c, stream_out.c). */
 void net_loop_run_stream_callbacks(struct net_loop *l);
 void net_loop_flush(struct net_loop *l);

@@ -67,3 +67,6 @@ uint64_t net_tls_file_expires(const char *path);
  * The text applies from `from` until before `until`, in seconds since 1970. */
 typedef void net_tls_warning_fn(void *arg, int64_t from, int64_t until, const char *text);
 void net_tls_file_warnings(const char *path, net_tls_warning_fn *fn, void *arg);
+
+/* A new SSL object of OpenSSL with the current certificates. */
+void *net_tls_ssl_new(struct net_tls *t) must_use;

@@ -30,7 +30,7 @@ struct node_jwks {
     bool is_fetching;
     bool is_removed;                 /* from the configuration; freed when its request has ended */
     char why[BROKER_AUTH_ERROR_MAX]; /* the last failure; empty: none */
-    struct net_http_client_job job;
+    struct http_client_job job;
 };
 
 static void jwks_free(struct node_jwks *k)
@@ -39,7 +39,7 @@ static void jwks_free(struct node_jwks *k)
     mem_free((void *)(uintptr_t)k->url.p);
     buf_deinit(&k->name);
     buf_deinit(&k->text);
-    net_http_client_job_deinit(&k->job);
+    http_client_job_deinit(&k->job);
     mem_free(k);
 }
 
@@ -101,7 +101,7 @@ static void apply_keys(struct node_jwks *k, struct str text)
     log_skipped_keys(k);
 }
 
-static void on_answer(struct net_http_client_job *job)
+static void on_answer(struct http_client_job *job)
 {
     struct node_jwks *k = container_of(job, struct node_jwks, job);
     char why[64];
@@ -110,7 +110,7 @@ static void on_answer(struct net_http_client_job *job)
         jwks_free(k);
         return;
     }
-    if (job->outcome == NET_HTTP_CLIENT_E_CANCELLED)
+    if (job->outcome == HTTP_CLIENT_E_CANCELLED)
         return;
     if (job->outcome || job->status != 200) {
         snprintf(why, sizeof why, "the answer has the status %d", job->status);
@@ -133,13 +133,13 @@ static void on_answer(struct net_http_client_job *job)
 
 static void request_keys(struct node_jwks *k, usec_t now)
 {
-    struct net_http_client_request r = {.url = k->url,
-                                        .ca_file = str_of(k->node->conf->http_ca_file),
-                                        .timeout_usec = REQUEST_TIMEOUT_USEC,
-                                        .answer_bytes_max = KEYS_BYTES_MAX};
+    struct http_client_request r = {.url = k->url,
+                                    .ca_file = str_of(k->node->conf->http_ca_file),
+                                    .timeout_usec = REQUEST_TIMEOUT_USEC,
+                                    .answer_bytes_max = KEYS_BYTES_MAX};
     k->requested_at = now;
-    k->is_fetching = net_http_client_push(broker_http_client(k->node->http), k->node->loop[0],
-                                          &k->job, &r, on_answer) == NET_HTTP_CLIENT_OK;
+    k->is_fetching = http_client_push(broker_http_client(k->node->http), k->node->loop[0], &k->job,
+                                      &r, on_answer) == HTTP_CLIENT_OK;
 }
 
 /* Requests the keys of each URL that is due: for a refresh, after a failure, or after a token that

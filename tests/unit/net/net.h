@@ -11,10 +11,8 @@ Suite *mailbox_suite(void);
 Suite *stream_suite(void);
 Suite *address_suite(void);
 Suite *wrap_suite(void);
-Suite *http_suite(void);
 Suite *resolve_suite(void);
 Suite *tls_file_suite(void);
-Suite *http_client_suite(void);
 
 static inline struct net_loop *loop_new(unsigned index, struct net_grace *grace)
 {

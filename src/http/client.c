@@ -4,7 +4,7 @@
  * 2. Only the thread of the client uses `active` and the handles of libcurl.  Other threads may call
  *    curl_multi_wakeup.
  * 3. Requests contain passwords, so their memory is cleared. */
-#include "net/http_client.h"
+#include "http/client.h"
 
 #include <curl/curl.h>
 #include <openssl/ssl.h>
@@ -21,13 +21,13 @@
 #define IDLE_MSEC 60000
 #define EXPIRY_MSEC 50 /* interval of checks whether waiting requests have timed out */
 
-static_assert(NET_HTTP_CLIENT_WHY_MAX >= CURL_ERROR_SIZE, "errors of libcurl fit");
+static_assert(HTTP_CLIENT_WHY_MAX >= CURL_ERROR_SIZE, "errors of libcurl fit");
 
 #define AVERAGE_WEIGHT 8 /* the average duration follows about so many requests */
 
 enum { NORMAL, LOW_PRIORITY, QUEUE_COUNT };
 
-struct net_http_client {
+struct http_client {
     pthread_mutex_t lock; /* protects the fields up to must_reload */
     struct list waiting[QUEUE_COUNT];
     size_t waiting_count[QUEUE_COUNT];
@@ -52,7 +52,7 @@ static void secret_clear(void *p, size_t n)
 }
 
 /* Frees what only the request needs. */
-static void request_clear(struct net_http_client_job *job)
+static void request_clear(struct http_client_job *job)
 {
     secret_clear(job->url, job->url ? strlen(job->url) : 0);
     secret_clear(job->body.p, job->body.n);
@@ -65,7 +65,7 @@ static void request_clear(struct net_http_client_job *job)
     buf_deinit(&job->headers);
 }
 
-void net_http_client_job_deinit(struct net_http_client_job *job)
+void http_client_job_deinit(struct http_client_job *job)
 {
     request_clear(job);
     buf_deinit(&job->answer);
@@ -75,13 +75,12 @@ void net_http_client_job_deinit(struct net_http_client_job *job)
 static void job_done(struct net_loop *here, struct net_message *message)
 {
     (void)here;
-    struct net_http_client_job *job = container_of(message, struct net_http_client_job, message);
+    struct http_client_job *job = container_of(message, struct http_client_job, message);
     job->done(job);
 }
 
 /* Sends the result to the loop of the job. why NULL: job->why stays as it is. */
-static void job_end(struct net_http_client_job *job, enum net_http_client_outcome outcome,
-                    const char *why)
+static void job_end(struct http_client_job *job, enum http_client_outcome outcome, const char *why)
 {
     job->outcome = outcome;
     if (why)
@@ -94,7 +93,7 @@ static void job_end(struct net_http_client_job *job, enum net_http_client_outcom
 
 static size_t on_response_data(char *p, size_t size, size_t n, void *arg)
 {
-    struct net_http_client_job *job = arg;
+    struct http_client_job *job = arg;
     (void)size; /* always 1 */
     if (n > job->answer_bytes_max - job->answer.n)
         return 0; /* ends the transfer with CURLE_WRITE_ERROR */
@@ -102,7 +101,7 @@ static size_t on_response_data(char *p, size_t size, size_t n, void *arg)
     return n;
 }
 
-static struct curl_slist *headers_of(const struct net_http_client_job *job)
+static struct curl_slist *headers_of(const struct http_client_job *job)
 {
     struct curl_slist *list = NULL;
     const char *p = (const char *)job->headers.p, *end = p + job->headers.n;
@@ -126,7 +125,7 @@ static void headers_free(struct curl_slist *list)
 /* Gives a new TLS connection the CAs of the system.  libcurl would parse them for each one. */
 static CURLcode on_tls_context(CURL *easy, void *context, void *arg)
 {
-    struct net_http_client *c = arg;
+    struct http_client *c = arg;
     (void)easy;
     if (!c->system_cas) {
         c->system_cas = X509_STORE_new();
@@ -138,7 +137,7 @@ static CURLcode on_tls_context(CURL *easy, void *context, void *arg)
     return CURLE_OK;
 }
 
-static void set_trust(struct net_http_client *c, CURL *easy, const char *ca_file)
+static void set_trust(struct http_client *c, CURL *easy, const char *ca_file)
 {
     if (!ca_file && curl_easy_setopt(easy, CURLOPT_SSL_CTX_FUNCTION, on_tls_context) != CURLE_OK)
         return; /* this libcurl does not use OpenSSL, and finds the CAs itself */
@@ -147,7 +146,7 @@ static void set_trust(struct net_http_client *c, CURL *easy, const char *ca_file
     (void)curl_easy_setopt(easy, CURLOPT_CAPATH, NULL);
 }
 
-static void set_curl_options(CURL *easy, struct net_http_client_job *job)
+static void set_curl_options(CURL *easy, struct http_client_job *job)
 {
     job->easy = easy;
     job->header = headers_of(job);
@@ -177,31 +176,31 @@ static void set_curl_options(CURL *easy, struct net_http_client_job *job)
     }
 }
 
-static enum net_http_client_outcome outcome_of(CURLcode r)
+static enum http_client_outcome outcome_of(CURLcode r)
 {
     switch ((int)r) { /* libcurl has a hundred codes */
     case CURLE_OK:
-        return NET_HTTP_CLIENT_OK;
+        return HTTP_CLIENT_OK;
     case CURLE_OPERATION_TIMEDOUT:
-        return NET_HTTP_CLIENT_E_TIMEOUT;
+        return HTTP_CLIENT_E_TIMEOUT;
     case CURLE_URL_MALFORMAT:
     case CURLE_COULDNT_RESOLVE_HOST:
     case CURLE_COULDNT_CONNECT:
-        return NET_HTTP_CLIENT_E_UNREACHABLE;
+        return HTTP_CLIENT_E_UNREACHABLE;
     case CURLE_SSL_CONNECT_ERROR:
     case CURLE_SSL_CERTPROBLEM:
     case CURLE_SSL_CIPHER:
     case CURLE_SSL_CACERT_BADFILE:
     case CURLE_SSL_ISSUER_ERROR:
     case CURLE_PEER_FAILED_VERIFICATION:
-        return NET_HTTP_CLIENT_E_TLS;
+        return HTTP_CLIENT_E_TLS;
     default:
-        return NET_HTTP_CLIENT_E_ANSWER;
+        return HTTP_CLIENT_E_ANSWER;
     }
 }
 
 /* Removes a job from libcurl. */
-static void job_remove(struct net_http_client *c, struct net_http_client_job *job)
+static void job_remove(struct http_client *c, struct http_client_job *job)
 {
     (void)curl_multi_remove_handle(c->multi, job->easy);
     curl_easy_cleanup(job->easy);
@@ -211,7 +210,7 @@ static void job_remove(struct net_http_client *c, struct net_http_client_job *jo
     c->active_count--;
 }
 
-static void note_finished(struct net_http_client *c, usec_t duration)
+static void note_finished(struct http_client *c, usec_t duration)
 {
     pthread_mutex_lock(&c->lock);
     usec_t old = c->average_usec ? c->average_usec : duration;
@@ -220,11 +219,11 @@ static void note_finished(struct net_http_client *c, usec_t duration)
     pthread_mutex_unlock(&c->lock);
 }
 
-static void end_finished_jobs(struct net_http_client *c)
+static void end_finished_jobs(struct http_client *c)
 {
     int left;
     for (CURLMsg *m; (m = curl_multi_info_read(c->multi, &left)) != NULL;) {
-        struct net_http_client_job *job = NULL;
+        struct http_client_job *job = NULL;
         CURLcode r = m->data.result; /* m is invalid after the removal */
         long status = 0;
         (void)curl_easy_getinfo(m->easy_handle, CURLINFO_PRIVATE, &job);
@@ -241,12 +240,12 @@ static void end_finished_jobs(struct net_http_client *c)
 
 /* ---- the thread ---- */
 
-static struct net_http_client_job *first_job(const struct list *jobs)
+static struct http_client_job *first_job(const struct list *jobs)
 {
-    return list_empty(jobs) ? NULL : container_of(jobs->next, struct net_http_client_job, link);
+    return list_empty(jobs) ? NULL : container_of(jobs->next, struct http_client_job, link);
 }
 
-static void job_start(struct net_http_client *c, struct net_http_client_job *job, usec_t now)
+static void job_start(struct http_client *c, struct http_client_job *job, usec_t now)
 {
     CURL *easy = curl_easy_init();
     must(easy);
@@ -259,7 +258,7 @@ static void job_start(struct net_http_client *c, struct net_http_client_job *job
     must(curl_multi_add_handle(c->multi, easy) == CURLM_OK);
 }
 
-static CURLM *multi_new(const struct net_http_client *c)
+static CURLM *multi_new(const struct http_client *c)
 {
     CURLM *multi = curl_multi_init();
     must(multi);
@@ -268,11 +267,11 @@ static CURLM *multi_new(const struct net_http_client *c)
 }
 
 /* The multi handle keeps connections and parsed CA files.  The caller holds c->lock. */
-static void multi_replace(struct net_http_client *c, usec_t now)
+static void multi_replace(struct http_client *c, usec_t now)
 {
     struct list running;
     list_init(&running);
-    for (struct net_http_client_job *job; (job = first_job(&c->active)) != NULL;) {
+    for (struct http_client_job *job; (job = first_job(&c->active)) != NULL;) {
         job_remove(c, job);
         list_push_back(&running, &job->link);
     }
@@ -282,14 +281,14 @@ static void multi_replace(struct net_http_client *c, usec_t now)
     c->multi = multi_new(c);
     c->must_reload = false;
     for (struct list *it; (it = list_pop_front(&running)) != NULL;)
-        job_start(c, container_of(it, struct net_http_client_job, link), now);
+        job_start(c, container_of(it, struct http_client_job, link), now);
 }
 
 /* Starts the requests of a queue in their order, and ends those that have waited too long.  The
  * caller holds c->lock. */
-static void queue_advance(struct net_http_client *c, size_t queue, usec_t now)
+static void queue_advance(struct http_client *c, size_t queue, usec_t now)
 {
-    for (struct net_http_client_job *job; (job = first_job(&c->waiting[queue])) != NULL;) {
+    for (struct http_client_job *job; (job = first_job(&c->waiting[queue])) != NULL;) {
         bool is_expired = usec_add(job->since, job->timeout_usec) <= now;
         if (!is_expired && c->active_count == c->active_count_max)
             break;
@@ -297,7 +296,7 @@ static void queue_advance(struct net_http_client *c, size_t queue, usec_t now)
         c->waiting_count[queue]--;
         c->job_count -= is_expired;
         if (is_expired)
-            job_end(job, NET_HTTP_CLIENT_E_TIMEOUT,
+            job_end(job, HTTP_CLIENT_E_TIMEOUT,
                     "the request waited too long behind other requests");
         else
             job_start(c, job, now);
@@ -305,7 +304,7 @@ static void queue_advance(struct net_http_client *c, size_t queue, usec_t now)
 }
 
 /* Returns true if requests still wait. */
-static bool start_waiting_jobs(struct net_http_client *c)
+static bool start_waiting_jobs(struct http_client *c)
 {
     pthread_mutex_lock(&c->lock);
     usec_t now = net_clock_now();
@@ -318,7 +317,7 @@ static bool start_waiting_jobs(struct net_http_client *c)
     return is_any_waiting;
 }
 
-static bool is_stopping(struct net_http_client *c)
+static bool is_stopping(struct http_client *c)
 {
     pthread_mutex_lock(&c->lock);
     bool is_stopped = c->is_stopped;
@@ -328,7 +327,7 @@ static bool is_stopping(struct net_http_client *c)
 
 static void *thread_main(void *arg)
 {
-    struct net_http_client *c = arg;
+    struct http_client *c = arg;
     int running;
     pthread_setname_np(pthread_self(), "http client");
     while (!is_stopping(c)) {
@@ -343,9 +342,9 @@ static void *thread_main(void *arg)
     return NULL;
 }
 
-struct net_http_client *net_http_client_new(const struct net_http_client_conf *conf)
+struct http_client *http_client_new(const struct http_client_conf *conf)
 {
-    struct net_http_client *c = mem_new(sizeof *c);
+    struct http_client *c = mem_new(sizeof *c);
     must(pthread_mutex_init(&c->lock, NULL) == 0);
     for (size_t queue = 0; queue < QUEUE_COUNT; queue++)
         list_init(&c->waiting[queue]);
@@ -356,7 +355,7 @@ struct net_http_client *net_http_client_new(const struct net_http_client_conf *c
     return c;
 }
 
-void net_http_client_reload(struct net_http_client *c)
+void http_client_reload(struct http_client *c)
 {
     pthread_mutex_lock(&c->lock);
     c->must_reload = c->is_started;
@@ -365,7 +364,7 @@ void net_http_client_reload(struct net_http_client *c)
     pthread_mutex_unlock(&c->lock);
 }
 
-void net_http_client_stop(struct net_http_client *c)
+void http_client_stop(struct http_client *c)
 {
     pthread_mutex_lock(&c->lock);
     bool must_join = !c->is_stopped && c->is_started;
@@ -376,21 +375,21 @@ void net_http_client_stop(struct net_http_client *c)
     if (!must_join)
         return;
     must(pthread_join(c->thread, NULL) == 0);
-    for (struct net_http_client_job *job; (job = first_job(&c->active)) != NULL;) {
+    for (struct http_client_job *job; (job = first_job(&c->active)) != NULL;) {
         job_remove(c, job);
-        job_end(job, NET_HTTP_CLIENT_E_CANCELLED, "the node stops");
+        job_end(job, HTTP_CLIENT_E_CANCELLED, "the node stops");
     }
     for (size_t queue = 0; queue < QUEUE_COUNT; queue++)
         for (struct list *it; (it = list_pop_front(&c->waiting[queue])) != NULL;)
-            job_end(container_of(it, struct net_http_client_job, link), NET_HTTP_CLIENT_E_CANCELLED,
+            job_end(container_of(it, struct http_client_job, link), HTTP_CLIENT_E_CANCELLED,
                     "the node stops");
 }
 
-struct net_http_client *net_http_client_free(struct net_http_client *c)
+struct http_client *http_client_free(struct http_client *c)
 {
     if (!c)
         return NULL;
-    net_http_client_stop(c);
+    http_client_stop(c);
     if (c->is_started) {
         (void)curl_multi_cleanup(c->multi);
         X509_STORE_free(c->system_cas);
@@ -401,7 +400,7 @@ struct net_http_client *net_http_client_free(struct net_http_client *c)
 }
 
 /* The caller holds c->lock. */
-static void thread_start(struct net_http_client *c)
+static void thread_start(struct http_client *c)
 {
     must(curl_global_init(CURL_GLOBAL_DEFAULT) == CURLE_OK);
     c->multi = multi_new(c);
@@ -414,7 +413,7 @@ static char *path_dup(struct str name)
     return name.n ? mem_dup(name.p, name.n) : NULL;
 }
 
-static void request_copy(struct net_http_client_job *job, const struct net_http_client_request *r)
+static void request_copy(struct http_client_job *job, const struct http_client_request *r)
 {
     job->status = 0;
     job->answer.n = 0;
@@ -433,29 +432,29 @@ static void request_copy(struct net_http_client_job *job, const struct net_http_
 
 /* Tells whether a new request would have to wait, and be answered after this time.  The caller holds
  * c->lock. */
-static bool is_overloaded(const struct net_http_client *c, usec_t timeout)
+static bool is_overloaded(const struct http_client *c, usec_t timeout)
 {
     return c->job_count >= c->active_count_max &&
            (c->job_count + 1) * c->average_usec / c->active_count_max > timeout;
 }
 
-enum net_http_client_outcome net_http_client_push(struct net_http_client *c, struct net_loop *here,
-                                                  struct net_http_client_job *job,
-                                                  const struct net_http_client_request *request,
-                                                  void (*done)(struct net_http_client_job *job))
+enum http_client_outcome http_client_push(struct http_client *c, struct net_loop *here,
+                                          struct http_client_job *job,
+                                          const struct http_client_request *request,
+                                          void (*done)(struct http_client_job *job))
 {
-    enum net_http_client_outcome outcome = NET_HTTP_CLIENT_OK;
+    enum http_client_outcome outcome = HTTP_CLIENT_OK;
     size_t queue = request->is_low_priority ? LOW_PRIORITY : NORMAL;
     job->loop = here;
     job->done = done;
     request_copy(job, request);
     pthread_mutex_lock(&c->lock);
     if (c->is_stopped)
-        outcome = NET_HTTP_CLIENT_E_CANCELLED;
+        outcome = HTTP_CLIENT_E_CANCELLED;
     else if (c->waiting_count[queue] >= c->waiting_count_max ||
              (request->is_low_priority && is_overloaded(c, request->timeout_usec)))
-        outcome = NET_HTTP_CLIENT_E_BUSY;
-    if (outcome == NET_HTTP_CLIENT_OK) {
+        outcome = HTTP_CLIENT_E_BUSY;
+    if (outcome == HTTP_CLIENT_OK) {
         if (!c->is_started)
             thread_start(c);
         list_push_back(&c->waiting[queue], &job->link);

@@ -10,17 +10,17 @@
 #include "net/loop.h"
 #include "net/tls.h"
 
-struct net_http;
-struct net_http_request;
+struct http_server;
+struct http_request;
 
 /* An invalid request that the server has answered itself.  The server closes the connection. */
-struct net_http_refusal {
+struct http_refusal {
     int status;      /* 400, 408 or 413 */
     struct str body; /* the body of the response: one sentence */
     const char *peer; /* the address of the peer; "uid N" on a unix socket */
 };
 
-struct net_http_conf {
+struct http_server_conf {
     const char *address;    /* "host:port"; NULL when unix_path is set */
     const char *unix_path;  /* NULL: none */
     unsigned unix_mode;     /* 0: 0660 */
@@ -33,57 +33,55 @@ struct net_http_conf {
     /* 0: 256.  Above the limit, the server closes the connection that has waited longest for its
      * next request. */
     size_t connection_count_max;
-    void (*request)(void *arg, struct net_http_request *q);
-    void (*refused)(void *arg, const struct net_http_refusal *r); /* may be NULL */
+    void (*request)(void *arg, struct http_request *q);
+    void (*refused)(void *arg, const struct http_refusal *r); /* may be NULL */
     void *arg;
 };
 
 /* Returns 0, or -errno with one sentence in out_error (256 bytes). */
-must_use int net_http_new(struct net_loop *l, const struct net_http_conf *conf, char out_error[256],
-                          struct net_http **out_http);
-struct net_http *net_http_free(struct net_http *h);
+must_use int http_server_new(struct net_loop *l, const struct http_server_conf *conf,
+                             char out_error[256], struct http_server **out_http);
+struct http_server *http_server_free(struct http_server *h);
 
-struct net_http_stat {
+struct http_stat {
     size_t connection_count; /* current number */
     uint64_t closed_full;    /* closed because of connection_count_max */
     uint64_t closed_slow;    /* closed because of idle_usec_max or send_usec_max */
 };
 /* Thread: that of the loop. */
-struct net_http_stat net_http_stat(const struct net_http *h);
+struct http_stat http_stat(const struct http_server *h);
 
 /* The returned strings are valid until the request is answered. */
-struct str net_http_method(const struct net_http_request *q); /* "GET" */
-struct str net_http_path(const struct net_http_request *q);   /* decoded, without the query */
-struct str net_http_header(const struct net_http_request *q,
-                           const char *name); /* p == NULL: absent */
+struct str http_method(const struct http_request *q); /* "GET" */
+struct str http_path(const struct http_request *q);   /* decoded, without the query */
+struct str http_header(const struct http_request *q, const char *name); /* p == NULL: absent */
 /* The i-th header; false when there are fewer. */
-bool net_http_header_at(const struct net_http_request *q, size_t i, struct str *out_name,
-                        struct str *out_value);
+bool http_header_at(const struct http_request *q, size_t i, struct str *out_name,
+                    struct str *out_value);
 /* Decodes %XX in the value of the i-th header.  Returns false when it is malformed or has %00. */
-must_use bool net_http_header_unescape(struct net_http_request *q, size_t i);
-struct str net_http_query(const struct net_http_request *q,
-                          const char *key); /* decoded; p == NULL: absent */
-struct str net_http_body(struct net_http_request *q);
-bool net_http_peer(const struct net_http_request *q, struct net_address *out);
+must_use bool http_header_unescape(struct http_request *q, size_t i);
+struct str http_query(const struct http_request *q,
+                      const char *key); /* decoded; p == NULL: absent */
+struct str http_body(struct http_request *q);
+bool http_peer(const struct http_request *q, struct net_address *out);
 
 /* The user and group of the client on a unix socket.  False on TCP. */
-bool net_http_peer_cred(const struct net_http_request *q, uint32_t *out_uid, uint32_t *out_gid);
+bool http_peer_cred(const struct http_request *q, uint32_t *out_uid, uint32_t *out_gid);
 
-void net_http_reply_header(struct net_http_request *q, const char *name, struct str value);
+void http_reply_header(struct http_request *q, const char *name, struct str value);
 
 /* Sends the response and frees q. */
-void net_http_reply(struct net_http_request *q, int status, const char *content_type,
-                    struct str body);
+void http_reply(struct http_request *q, int status, const char *content_type, struct str body);
 
 /* A response of unknown length: begin it, send parts, end it.  The end frees q.  A part returns
  * false when the client is gone; then end the response. */
-void net_http_reply_begin(struct net_http_request *q, int status, const char *content_type);
-must_use bool net_http_reply_part(struct net_http_request *q, struct str bytes);
-void net_http_reply_end(struct net_http_request *q);
+void http_reply_begin(struct http_request *q, int status, const char *content_type);
+must_use bool http_reply_part(struct http_request *q, struct str bytes);
+void http_reply_end(struct http_request *q);
 
 /* A blocking client for tools, for one request and its response.  target is "http://host:port",
  * "https://host:port" or "unix:/path". */
-struct net_http_fetch_conf {
+struct http_fetch_conf {
     const char *target;
     const char *method;
     const char *path;         /* with the query, encoded */
@@ -93,7 +91,7 @@ struct net_http_fetch_conf {
     struct net_tls *tls;     /* the trusted certificates for https */
     usec_t timeout_usec;     /* 0: 10 s */
     size_t answer_bytes_max; /* 0: 64 MiB */
-    /* Gets the body of a successful response as it comes.  NULL: net_http_fetch collects it.
+    /* Gets the body of a successful response as it comes.  NULL: http_fetch collects it.
      * timeout_usec is then the longest silence. */
     void (*part)(void *arg, struct str bytes);
     void *arg;
@@ -102,5 +100,5 @@ struct net_http_fetch_conf {
 /* Returns 0 with the status and the body in out_body, which the caller frees; or -errno:
  * -ECONNREFUSED, -ENOENT, -EACCES, -ETIMEDOUT, -EPROTO, or -EKEYREJECTED when the certificate of
  * the server is not trusted. */
-must_use int net_http_fetch(const struct net_http_fetch_conf *request, int *out_status,
-                            struct buf *out_body);
+must_use int http_fetch(const struct http_fetch_conf *request, int *out_status,
+                        struct buf *out_body);

@@ -11,7 +11,7 @@
  *    called.
  *
  * libevent parses HTTP; this file does not. */
-#include "net/http.h"
+#include "http/server.h"
 
 #include <ctype.h>
 #include <errno.h>
@@ -29,9 +29,9 @@
 
 #include "base/err.h"
 #include "base/mem.h"
-#include "net/listener_priv.h"
-#include "net/loop_priv.h"
-#include "net/tls_priv.h"
+#include "net/listener.h"
+#include "net/loop.h"
+#include "net/tls.h"
 
 #define BODY_BYTES_MAX ((size_t)1024 * 1024)
 #define HEAD_BYTES_MAX 16384
@@ -41,9 +41,9 @@
 #define BACKLOG 128
 #define UNSENT_BYTES_MAX ((size_t)4 << 20) /* parts of a response that a client may leave unread */
 
-struct net_http {
+struct http_server {
     struct net_loop *loop;
-    struct net_http_conf conf;
+    struct http_server_conf conf;
     struct evhttp *server;
     struct evhttp_bound_socket *bound;
     struct list requests; /* that have no complete response yet */
@@ -61,10 +61,10 @@ struct net_http {
 
 struct conn {
     struct list link;
-    struct net_http *http;
+    struct http_server *http;
     struct bufferevent *bev;
     struct evhttp_connection *ev;     /* NULL while in `accepted` */
-    struct net_http_request *request; /* while busy */
+    struct http_request *request;     /* while busy */
     const struct list *list;          /* the list that contains this connection */
     usec_t since;                 /* when the connection entered that list */
     bool has_partial_request;     /* in waiting: a part of a request has arrived */
@@ -74,18 +74,18 @@ struct conn {
     const char *fault;
 };
 
-struct net_http_request {
+struct http_request {
     struct list link;
-    struct net_http *http;
+    struct http_server *http;
     struct conn *conn;
     struct evhttp_request *ev; /* NULL, like conn, after the connection has closed */
     struct evkeyvalq query;
     char *path;
     bool has_query;
-    bool is_streamed; /* net_http_reply_begin was called */
+    bool is_streamed; /* http_reply_begin was called */
 };
 
-static void request_free(struct net_http_request *q)
+static void request_free(struct http_request *q)
 {
     list_del(&q->link);
     if (q->has_query)
@@ -102,7 +102,7 @@ static struct conn *first_conn(const struct list *list)
 }
 
 /* Sets the timer to the earliest timeout of a connection. Both lists have the oldest first. */
-static void arm_timer(struct net_http *h)
+static void arm_timer(struct http_server *h)
 {
     const struct conn *waiting = first_conn(&h->waiting), *sending = first_conn(&h->sending);
     usec_t at = waiting ? waiting->since + h->conf.idle_usec_max : USEC_NEVER;
@@ -148,7 +148,7 @@ static void on_input(struct evbuffer *b, const struct evbuffer_cb_info *info, vo
 static void on_closed(struct evhttp_connection *ev, void *arg)
 {
     struct conn *c = arg;
-    struct net_http *h = c->http;
+    struct http_server *h = c->http;
     (void)ev;
     if (c->request) {
         /* when writing fails, libevent does not free a request whose response has begun */
@@ -190,7 +190,7 @@ static bool peer_credentials(evutil_socket_t fd, struct ucred *out)
  * client. */
 static void report_refusal(const struct conn *c, int status, struct str body)
 {
-    const struct net_http_conf *conf = &c->http->conf;
+    const struct http_server_conf *conf = &c->http->conf;
     evutil_socket_t fd = bufferevent_getfd(c->bev);
     struct net_address address;
     struct ucred cred;
@@ -202,7 +202,7 @@ static void report_refusal(const struct conn *c, int status, struct str body)
         snprintf(peer, sizeof peer, "uid %u", cred.uid);
     else if (address.sa.sa_family != AF_UNSPEC)
         (void)net_address_format_host(&address, peer);
-    conf->refused(conf->arg, &(struct net_http_refusal){status, body, peer});
+    conf->refused(conf->arg, &(struct http_refusal){status, body, peer});
 }
 
 /* Writes a response that ends the connection. */
@@ -271,7 +271,7 @@ static void replace_error_page(struct conn *c)
 
 static void on_error_page(void *arg)
 {
-    struct net_http *h = arg;
+    struct http_server *h = arg;
     for (struct list *x = h->waiting.next; x != &h->waiting; x = x->next) {
         struct conn *c = container_of(x, struct conn, link);
         if (c->has_error_page)
@@ -282,7 +282,7 @@ static void on_error_page(void *arg)
 /* Closes the connections that take too long to send a request or to receive a response. */
 static void on_timer(void *arg, usec_t now)
 {
-    struct net_http *h = arg;
+    struct http_server *h = arg;
     for (struct conn *c;
          (c = first_conn(&h->waiting)) && c->since + h->conf.idle_usec_max <= now;) {
         h->closed_slow++;
@@ -305,7 +305,7 @@ static void on_timer(void *arg, usec_t now)
  * out clients that have requests. */
 static void on_adopt(void *arg)
 {
-    struct net_http *h = arg;
+    struct http_server *h = arg;
     for (struct conn *c; (c = first_conn(&h->accepted)) != NULL;) {
         void *ev = NULL;
         bufferevent_getcb(c->bev, NULL, NULL, NULL, &ev);
@@ -322,7 +322,7 @@ static void on_adopt(void *arg)
     }
 }
 
-static struct bufferevent *tls_bufferevent_new(struct event_base *base, const struct net_http *h)
+static struct bufferevent *tls_bufferevent_new(struct event_base *base, const struct http_server *h)
 {
     SSL *ssl = net_tls_ssl_new(h->conf.tls);
     /* libevent waits until the socket is readable.  It would never process bytes that OpenSSL has
@@ -340,7 +340,7 @@ static struct bufferevent *tls_bufferevent_new(struct event_base *base, const st
  * on_adopt looks for it later in this turn, before any other event of the connection. */
 static struct bufferevent *on_accept(struct event_base *base, void *arg)
 {
-    struct net_http *h = arg;
+    struct http_server *h = arg;
     net_loop_begin_turn(h->loop);
     struct bufferevent *b = h->conf.tls ? tls_bufferevent_new(base, h)
                                         : bufferevent_socket_new(base, -1, BEV_OPT_CLOSE_ON_FREE);
@@ -353,7 +353,7 @@ static struct bufferevent *on_accept(struct event_base *base, void *arg)
     return b;
 }
 
-static struct conn *find_waiting_conn(struct net_http *h, const struct evhttp_connection *ev)
+static struct conn *find_waiting_conn(struct http_server *h, const struct evhttp_connection *ev)
 {
     for (struct list *x = h->waiting.next; x != &h->waiting; x = x->next) {
         struct conn *c = container_of(x, struct conn, link);
@@ -388,7 +388,7 @@ static const char *request_fault(const struct evhttp_request *ev)
  * conf.request. */
 static void on_request(struct evhttp_request *ev, void *arg)
 {
-    struct net_http *h = arg;
+    struct http_server *h = arg;
     net_loop_begin_turn(h->loop);
     const struct evhttp_uri *uri = evhttp_request_get_evhttp_uri(ev);
     const char *path = uri ? evhttp_uri_get_path(uri) : NULL,
@@ -402,7 +402,7 @@ static void on_request(struct evhttp_request *ev, void *arg)
         evhttp_send_error(ev, 400, "Bad Request"); /* see replace_error_page */
         return;
     }
-    struct net_http_request *q = mem_new(sizeof *q);
+    struct http_request *q = mem_new(sizeof *q);
     q->http = h;
     q->ev = ev;
     q->path = mem_dup(decoded, strlen(decoded));
@@ -432,7 +432,7 @@ static int listen_error(char *out_error, int r, const char *where)
 }
 
 /* Returns a socket that is bound to the configured address, or -errno with out_error. */
-static int socket_new(struct net_http *h, char out_error[256])
+static int socket_new(struct http_server *h, char out_error[256])
 {
     if (h->conf.unix_path) {
         int fd = net_listener_unix_bind(h->conf.unix_path, h->conf.unix_mode, h->conf.unix_group);
@@ -458,7 +458,7 @@ static int socket_new(struct net_http *h, char out_error[256])
     return fd;
 }
 
-static void configure_server(struct net_http *h)
+static void configure_server(struct http_server *h)
 {
     /* on_timer must fire before the timeout of libevent, which sends no response */
     usec_t idle = 2 * h->conf.idle_usec_max;
@@ -475,7 +475,7 @@ static void configure_server(struct net_http *h)
     evhttp_set_bevcb(h->server, on_accept, h);
 }
 
-static void apply_defaults(struct net_http_conf *c)
+static void apply_defaults(struct http_server_conf *c)
 {
     if (c->head_bytes_max == 0)
         c->head_bytes_max = HEAD_BYTES_MAX;
@@ -489,10 +489,10 @@ static void apply_defaults(struct net_http_conf *c)
         c->connection_count_max = CONNECTION_COUNT_MAX;
 }
 
-int net_http_new(struct net_loop *l, const struct net_http_conf *conf, char out_error[256],
-                 struct net_http **out_http)
+int http_server_new(struct net_loop *l, const struct http_server_conf *conf, char out_error[256],
+                    struct http_server **out_http)
 {
-    struct net_http *h = mem_new(sizeof *h);
+    struct http_server *h = mem_new(sizeof *h);
     h->loop = l;
     h->conf = *conf;
     apply_defaults(&h->conf);
@@ -509,7 +509,7 @@ int net_http_new(struct net_loop *l, const struct net_http_conf *conf, char out_
         mem_free(h);
         return err_trace(fd);
     }
-    h->server = evhttp_new(l->base);
+    h->server = evhttp_new(net_loop_event_base(l));
     must(h->server != NULL);
     configure_server(h);
     h->bound = listen(fd, BACKLOG) == 0 ? evhttp_accept_socket_with_handle(h->server, fd) : NULL;
@@ -527,16 +527,16 @@ int net_http_new(struct net_loop *l, const struct net_http_conf *conf, char out_
     return 0;
 }
 
-struct net_http *net_http_free(struct net_http *h)
+struct http_server *http_server_free(struct http_server *h)
 {
     if (!h)
         return NULL;
     for (struct list *x; (x = list_pop_front(&h->requests)) != NULL;) {
-        struct net_http_request *q = container_of(x, struct net_http_request, link);
+        struct http_request *q = container_of(x, struct http_request, link);
         if (q->is_streamed)
-            net_http_reply_end(q);
+            http_reply_end(q);
         else
-            net_http_reply(q, 503, "text/plain", STR("stopping\n"));
+            http_reply(q, 503, "text/plain", STR("stopping\n"));
     }
     on_adopt(h); /* so that on_closed is called for the new connections too */
     evhttp_free(h->server);
@@ -551,14 +551,14 @@ struct net_http *net_http_free(struct net_http *h)
     return mem_free(h);
 }
 
-struct net_http_stat net_http_stat(const struct net_http *h)
+struct http_stat http_stat(const struct http_server *h)
 {
-    return (struct net_http_stat){.connection_count = h->connection_count,
-                                  .closed_full = h->closed_full,
-                                  .closed_slow = h->closed_slow};
+    return (struct http_stat){.connection_count = h->connection_count,
+                              .closed_full = h->closed_full,
+                              .closed_slow = h->closed_slow};
 }
 
-struct str net_http_method(const struct net_http_request *q)
+struct str http_method(const struct http_request *q)
 {
     switch (q->ev ? evhttp_request_get_command(q->ev) : EVHTTP_REQ_GET) {
     case EVHTTP_REQ_POST:
@@ -583,18 +583,18 @@ struct str net_http_method(const struct net_http_request *q)
     return STR("GET");
 }
 
-struct str net_http_path(const struct net_http_request *q)
+struct str http_path(const struct http_request *q)
 {
     return str_of(q->path);
 }
 
-struct str net_http_header(const struct net_http_request *q, const char *name)
+struct str http_header(const struct http_request *q, const char *name)
 {
     return str_of(q->ev ? evhttp_find_header(evhttp_request_get_input_headers(q->ev), name) : NULL);
 }
 
-bool net_http_header_at(const struct net_http_request *q, size_t i, struct str *out_name,
-                        struct str *out_value)
+bool http_header_at(const struct http_request *q, size_t i, struct str *out_name,
+                    struct str *out_value)
 {
     const struct evkeyval *kv = q->ev ? evhttp_request_get_input_headers(q->ev)->tqh_first : NULL;
     for (; kv && i > 0; i--)
@@ -607,7 +607,7 @@ bool net_http_header_at(const struct net_http_request *q, size_t i, struct str *
 }
 
 /* Decodes %XX in place; the result is never longer than the value. */
-bool net_http_header_unescape(struct net_http_request *q, size_t i)
+bool http_header_unescape(struct http_request *q, size_t i)
 {
     struct evkeyval *kv = q->ev ? evhttp_request_get_input_headers(q->ev)->tqh_first : NULL;
     for (; kv && i > 0; i--)
@@ -628,31 +628,31 @@ bool net_http_header_unescape(struct net_http_request *q, size_t i)
     return true;
 }
 
-struct str net_http_query(const struct net_http_request *q, const char *key)
+struct str http_query(const struct http_request *q, const char *key)
 {
     return str_of(q->has_query ? evhttp_find_header(&q->query, key) : NULL);
 }
 
-struct str net_http_body(struct net_http_request *q)
+struct str http_body(struct http_request *q)
 {
     struct evbuffer *b = q->ev ? evhttp_request_get_input_buffer(q->ev) : NULL;
     size_t n = b ? evbuffer_get_length(b) : 0;
     return n ? str_view(evbuffer_pullup(b, -1), n) : STR("");
 }
 
-static evutil_socket_t fd_of(const struct net_http_request *q)
+static evutil_socket_t fd_of(const struct http_request *q)
 {
     struct evhttp_connection *c = q->ev ? evhttp_request_get_connection(q->ev) : NULL;
     return c ? bufferevent_getfd(evhttp_connection_get_bufferevent(c)) : -1;
 }
 
-bool net_http_peer(const struct net_http_request *q, struct net_address *out)
+bool http_peer(const struct http_request *q, struct net_address *out)
 {
     peer_address(fd_of(q), out);
     return out->sa.sa_family != AF_UNSPEC;
 }
 
-bool net_http_peer_cred(const struct net_http_request *q, uint32_t *out_uid, uint32_t *out_gid)
+bool http_peer_cred(const struct http_request *q, uint32_t *out_uid, uint32_t *out_gid)
 {
     struct ucred c;
     if (!q->http->unix_path || !peer_credentials(fd_of(q), &c))
@@ -662,7 +662,7 @@ bool net_http_peer_cred(const struct net_http_request *q, uint32_t *out_uid, uin
     return true;
 }
 
-void net_http_reply_header(struct net_http_request *q, const char *name, struct str value)
+void http_reply_header(struct http_request *q, const char *name, struct str value)
 {
     char z[512];
     if (!q->ev)
@@ -672,8 +672,7 @@ void net_http_reply_header(struct net_http_request *q, const char *name, struct 
     (void)evhttp_add_header(evhttp_request_get_output_headers(q->ev), name, z);
 }
 
-void net_http_reply(struct net_http_request *q, int status, const char *content_type,
-                    struct str body)
+void http_reply(struct http_request *q, int status, const char *content_type, struct str body)
 {
     struct evhttp_request *ev = q->ev;
     if (ev) {
@@ -699,7 +698,7 @@ void net_http_reply(struct net_http_request *q, int status, const char *content_
     request_free(q);
 }
 
-void net_http_reply_begin(struct net_http_request *q, int status, const char *content_type)
+void http_reply_begin(struct http_request *q, int status, const char *content_type)
 {
     q->is_streamed = true;
     if (!q->ev)
@@ -709,7 +708,7 @@ void net_http_reply_begin(struct net_http_request *q, int status, const char *co
 }
 
 /* A client that does not read its response counts as gone. */
-bool net_http_reply_part(struct net_http_request *q, struct str bytes)
+bool http_reply_part(struct http_request *q, struct str bytes)
 {
     struct evbuffer *b = q->ev && bytes.n ? evbuffer_new() : NULL;
     if (!b)
@@ -723,7 +722,7 @@ bool net_http_reply_part(struct net_http_request *q, struct str bytes)
     return has_room && q->ev != NULL;
 }
 
-void net_http_reply_end(struct net_http_request *q)
+void http_reply_end(struct http_request *q)
 {
     if (q->ev) {
         q->conn->request = NULL;

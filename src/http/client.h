@@ -12,26 +12,26 @@
 #include "base/list.h"
 #include "net/loop.h"
 
-enum net_http_client_outcome {
-    NET_HTTP_CLIENT_OK = 0,        /* `status` and `answer` are set */
-    NET_HTTP_CLIENT_E_UNREACHABLE, /* no connection, or the name is unknown */
-    NET_HTTP_CLIENT_E_TIMEOUT,
-    NET_HTTP_CLIENT_E_TLS,    /* the certificate is not trusted, or there is no TLS */
-    NET_HTTP_CLIENT_E_ANSWER, /* incomplete, too large or not HTTP */
-    NET_HTTP_CLIENT_E_BUSY,   /* too many requests wait */
-    NET_HTTP_CLIENT_E_CANCELLED,
+enum http_client_outcome {
+    HTTP_CLIENT_OK = 0,        /* `status` and `answer` are set */
+    HTTP_CLIENT_E_UNREACHABLE, /* no connection, or the name is unknown */
+    HTTP_CLIENT_E_TIMEOUT,
+    HTTP_CLIENT_E_TLS,    /* the certificate is not trusted, or there is no TLS */
+    HTTP_CLIENT_E_ANSWER, /* incomplete, too large or not HTTP */
+    HTTP_CLIENT_E_BUSY,   /* too many requests wait */
+    HTTP_CLIENT_E_CANCELLED,
 };
 
-#define NET_HTTP_CLIENT_WHY_MAX 256
+#define HTTP_CLIENT_WHY_MAX 256
 
-struct net_http_client;
+struct http_client;
 
-struct net_http_client_conf {
+struct http_client_conf {
     unsigned connection_count_max; /* requests at the same time; 0: 32 */
     size_t waiting_count_max;      /* queued requests; 0: 10000 */
 };
 
-struct net_http_client_request {
+struct http_client_request {
     struct str url;           /* http or https, encoded */
     const char *content_type; /* static; NULL: GET without a body */
     struct str body;
@@ -47,15 +47,15 @@ struct net_http_client_request {
 
 /* One request and its result.  Embed it and zero it before the first use.  It must live until
  * done(). */
-struct net_http_client_job {
-    enum net_http_client_outcome outcome;
+struct http_client_job {
+    enum http_client_outcome outcome;
     int status;
-    struct buf answer;                 /* freed by net_http_client_job_deinit */
-    char why[NET_HTTP_CLIENT_WHY_MAX]; /* one sentence when the outcome is not OK */
+    struct buf answer;                 /* freed by http_client_job_deinit */
+    char why[HTTP_CLIENT_WHY_MAX];     /* one sentence when the outcome is not OK */
     struct net_message message;        /* This and the following fields are internal. */
     struct list link;
     struct net_loop *loop;
-    void (*done)(struct net_http_client_job *job);
+    void (*done)(struct http_client_job *job);
     char *url, *ca_file, *cert_file, *key_file;
     const char *content_type;
     struct buf body, headers;
@@ -63,21 +63,21 @@ struct net_http_client_job {
     usec_t timeout_usec, since; /* since: the push, and then the start */
     void *easy, *header;        /* CURL and struct curl_slist, while the request runs */
 };
-void net_http_client_job_deinit(struct net_http_client_job *job);
+void http_client_job_deinit(struct http_client_job *job);
 
-struct net_http_client *net_http_client_new(const struct net_http_client_conf *conf) must_use;
+struct http_client *http_client_new(const struct http_client_conf *conf) must_use;
 /* Closes the connections and reads the certificate files again.  Running requests are repeated.  Any
  * thread. */
-void net_http_client_reload(struct net_http_client *c);
+void http_client_reload(struct http_client *c);
 /* Cancels all requests.  The loops must run one more turn to get the calls of done().  No new ones are
  * accepted.  May be called twice. */
-void net_http_client_stop(struct net_http_client *c);
+void http_client_stop(struct http_client *c);
 /* Also stops.  Accepts NULL; returns NULL. */
-struct net_http_client *net_http_client_free(struct net_http_client *c);
+struct http_client *http_client_free(struct http_client *c);
 
 /* Copies the request.  done() follows exactly once, in a later turn of the loop `here`.  Returns 0, or
  * E_BUSY or E_CANCELLED when the request is not accepted; there is no done() then.  Any thread. */
-must_use enum net_http_client_outcome
-net_http_client_push(struct net_http_client *c, struct net_loop *here,
-                     struct net_http_client_job *job, const struct net_http_client_request *request,
-                     void (*done)(struct net_http_client_job *job));
+must_use enum http_client_outcome http_client_push(struct http_client *c, struct net_loop *here,
+                                                   struct http_client_job *job,
+                                                   const struct http_client_request *request,
+                                                   void (*done)(struct http_client_job *job));

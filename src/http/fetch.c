@@ -16,10 +16,10 @@
 
 #include "base/err.h"
 #include "base/mem.h"
+#include "http/server.h"
 #include "net/clock.h"
-#include "net/http.h"
 #include "net/loop.h"
-#include "net/tls_priv.h"
+#include "net/tls_link.h"
 
 #define TIMEOUT_USEC (10 * USEC_SEC)
 #define ANSWER_BYTES_MAX ((size_t)64 << 20)
@@ -115,8 +115,7 @@ static int tls_handshake(struct fetch *f, struct net_tls *tls, const char *host)
 }
 
 /* Connects to request->target, with TLS for https. Sets `host` for the Host header. */
-static int connect_target(struct fetch *f, const struct net_http_fetch_conf *request,
-                          char host[256])
+static int connect_target(struct fetch *f, const struct http_fetch_conf *request, char host[256])
 {
     struct str target = str_of(request->target), name;
     bool is_tls = str_has_prefix(target, STR("https://"));
@@ -137,8 +136,7 @@ static int connect_target(struct fetch *f, const struct net_http_fetch_conf *req
     return r;
 }
 
-static int send_request(struct fetch *f, const struct net_http_fetch_conf *request,
-                        const char *host)
+static int send_request(struct fetch *f, const struct http_fetch_conf *request, const char *host)
 {
     struct buf b = {0};
     buf_printf(&b, "%s %s HTTP/1.%d\r\nHost: %s\r\nConnection: close\r\nContent-Length: %zu\r\n",
@@ -175,15 +173,14 @@ static int read_response(struct fetch *f, size_t max, struct buf *response)
     }
 }
 
-static usec_t deadline_of(const struct net_http_fetch_conf *request)
+static usec_t deadline_of(const struct http_fetch_conf *request)
 {
     return usec_add(net_clock_now(), request->timeout_usec ? request->timeout_usec : TIMEOUT_USEC);
 }
 
 /* Passes the body of a response with status 200 to request->part as it arrives, and leaves only the
  * head in *response. Any other response is left there whole. */
-static int read_parts(struct fetch *f, const struct net_http_fetch_conf *request,
-                      struct buf *response)
+static int read_parts(struct fetch *f, const struct http_fetch_conf *request, struct buf *response)
 {
     bool is_in_body = false;
     for (;;) {
@@ -237,7 +234,7 @@ static int parse_response(struct buf *response, int *out_status)
     return 0;
 }
 
-int net_http_fetch(const struct net_http_fetch_conf *request, int *out_status, struct buf *out_body)
+int http_fetch(const struct http_fetch_conf *request, int *out_status, struct buf *out_body)
 {
     struct fetch f = {.fd = -1};
     char host[256];

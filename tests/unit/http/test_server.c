@@ -1,5 +1,5 @@
 /* The HTTP server, and the client of the tools.  SPDX-License-Identifier: Apache-2.0 */
-#include "net/http.h"
+#include "http/server.h"
 
 #include <errno.h>
 #include <sys/socket.h>
@@ -13,7 +13,7 @@
 
 struct delayed_reply { /* an answer that is sent in a later turn */
     struct net_timer timer;
-    struct net_http_request *q;
+    struct http_request *q;
 };
 
 static struct delayed_reply delayed;
@@ -22,28 +22,28 @@ static void on_reply_timer(void *arg, usec_t now)
 {
     (void)arg;
     (void)now;
-    net_http_reply(delayed.q, 202, "text/plain", STR("late"));
+    http_reply(delayed.q, 202, "text/plain", STR("late"));
 }
 
 /* Replies with a description of the request. The reply to "/late" is sent from a timer. */
-static void on_request(void *arg, struct net_http_request *q)
+static void on_request(void *arg, struct http_request *q)
 {
     struct net_loop *l = *(struct net_loop **)arg;
     struct buf b = {0};
-    if (str_eq(net_http_path(q), STR("/late"))) {
+    if (str_eq(http_path(q), STR("/late"))) {
         delayed.q = q;
         net_timer_init(&delayed.timer, on_reply_timer, NULL);
         net_timer_set(l, &delayed.timer, net_loop_now(l) + 1000);
         return;
     }
-    struct str h = net_http_header(q, "tenant_id"), v = net_http_query(q, "k"),
-               body = net_http_body(q), m = net_http_method(q), p = net_http_path(q);
+    struct str h = http_header(q, "tenant_id"), v = http_query(q, "k"), body = http_body(q),
+               m = http_method(q), p = http_path(q);
     uint32_t uid = 0, gid;
-    bool has_cred = net_http_peer_cred(q, &uid, &gid);
+    bool has_cred = http_peer_cred(q, &uid, &gid);
     buf_printf(&b, "%.*s %.*s h=%.*s k=%.*s body=%.*s cred=%d", STR_ARG(m), STR_ARG(p), STR_ARG(h),
                STR_ARG(v), STR_ARG(body), has_cred ? (int)(uid == getuid()) : -1);
-    net_http_reply_header(q, "X-One", STR("1"));
-    net_http_reply(q, 200, "text/plain", buf_str(&b));
+    http_reply_header(q, "X-One", STR("1"));
+    http_reply(q, 200, "text/plain", buf_str(&b));
     buf_deinit(&b);
 }
 
@@ -52,16 +52,16 @@ static int fetch(const char *target, const char *method, const char *path, struc
                  struct buf *out)
 {
     struct str header = STR("tenant_id: t1");
-    struct net_http_fetch_conf a = {.target = target,
-                                    .method = method,
-                                    .path = path,
-                                    .header = &header,
-                                    .header_count = 1,
-                                    .body = body,
-                                    .timeout_usec = 5 * USEC_SEC};
+    struct http_fetch_conf a = {.target = target,
+                                .method = method,
+                                .path = path,
+                                .header = &header,
+                                .header_count = 1,
+                                .body = body,
+                                .timeout_usec = 5 * USEC_SEC};
     int status = 0;
     out->n = 0;
-    int r = net_http_fetch(&a, &status, out);
+    int r = http_fetch(&a, &status, out);
     return r ? r : status;
 }
 
@@ -69,14 +69,14 @@ START_TEST(requests_are_answered)
 {
     struct net_loop *l = loop_new(0, NULL);
     char error[256], tcp_target[NET_ADDRESS_TEXT + 8], path[64], unix_target[80];
-    struct net_http *h = NULL, *u = NULL;
-    struct net_http_conf conf = {
+    struct http_server *h = NULL, *u = NULL;
+    struct http_server_conf conf = {
         .address = http_address(), .body_bytes_max = 1000, .request = on_request, .arg = &l};
-    ck_assert_int_eq(net_http_new(l, &conf, error, &h), 0);
+    ck_assert_int_eq(http_server_new(l, &conf, error, &h), 0);
     snprintf(path, sizeof path, "/tmp/bilrost-http-%d.sock", (int)getpid());
     conf.address = NULL;
     conf.unix_path = path;
-    ck_assert_int_eq(net_http_new(l, &conf, error, &u), 0);
+    ck_assert_int_eq(http_server_new(l, &conf, error, &u), 0);
     snprintf(tcp_target, sizeof tcp_target, "http://%s", http_address());
     snprintf(unix_target, sizeof unix_target, "unix:%s", path);
     ck_assert_int_eq(net_loop_start(l), 0);
@@ -101,8 +101,8 @@ START_TEST(requests_are_answered)
     buf_deinit(&b);
     net_loop_stop(l);
     net_loop_join(l);
-    net_http_free(h);
-    net_http_free(u);
+    http_server_free(h);
+    http_server_free(u);
     ck_assert_int_eq(access(path, F_OK), -1);
     net_loop_free(l);
 }
@@ -112,14 +112,14 @@ static void on_last_part_timer(void *arg, usec_t now)
 {
     (void)arg;
     (void)now;
-    ck_assert(net_http_reply_part(delayed.q, STR("two")));
-    net_http_reply_end(delayed.q);
+    ck_assert(http_reply_part(delayed.q, STR("two")));
+    http_reply_end(delayed.q);
 }
 
-static void on_request_reply_in_parts(void *arg, struct net_http_request *q)
+static void on_request_reply_in_parts(void *arg, struct http_request *q)
 {
-    net_http_reply_begin(q, 200, "text/plain");
-    ck_assert(net_http_reply_part(q, STR("one ")));
+    http_reply_begin(q, 200, "text/plain");
+    ck_assert(http_reply_part(q, STR("one ")));
     delayed.q = q;
     net_timer_init(&delayed.timer, on_last_part_timer, NULL);
     net_timer_set(arg, &delayed.timer, net_loop_now(arg) + 50 * USEC_MSEC);
@@ -134,23 +134,23 @@ START_TEST(parts_are_awaited_with_the_default_timeout)
 {
     struct net_loop *l = loop_new(0, NULL);
     char error[256], target[NET_ADDRESS_TEXT + 8];
-    struct net_http *h = NULL;
-    struct net_http_conf conf = {
+    struct http_server *h = NULL;
+    struct http_server_conf conf = {
         .address = http_address(), .request = on_request_reply_in_parts, .arg = l};
-    ck_assert_int_eq(net_http_new(l, &conf, error, &h), 0);
+    ck_assert_int_eq(http_server_new(l, &conf, error, &h), 0);
     snprintf(target, sizeof target, "http://%s", http_address());
     ck_assert_int_eq(net_loop_start(l), 0);
     struct buf parts = {0}, body = {0};
-    struct net_http_fetch_conf request = {
+    struct http_fetch_conf request = {
         .target = target, .method = "GET", .path = "/", .part = on_part, .arg = &parts};
     int status = 0;
-    ck_assert_int_eq(net_http_fetch(&request, &status, &body), 0);
+    ck_assert_int_eq(http_fetch(&request, &status, &body), 0);
     ck_str(buf_str(&parts), STR("one two"));
     buf_deinit(&parts);
     buf_deinit(&body);
     net_loop_stop(l);
     net_loop_join(l);
-    net_http_free(h);
+    http_server_free(h);
     net_loop_free(l);
 }
 END_TEST
@@ -159,42 +159,41 @@ END_TEST
 
 #define LARGE_BYTES ((size_t)32 * 1024 * 1024) /* more than socket buffers hold */
 
-static void on_request_reply_large(void *arg, struct net_http_request *q)
+static void on_request_reply_large(void *arg, struct http_request *q)
 {
     (void)arg;
     char *p = mem_new(LARGE_BYTES);
-    net_http_reply(q, 200, "text/plain", str_view(p, LARGE_BYTES));
+    http_reply(q, 200, "text/plain", str_view(p, LARGE_BYTES));
     mem_free(p);
 }
 
 static struct net_loop *loop;
-static struct net_http *http;
+static struct http_server *http;
 
-static void server_start(struct net_http_conf conf)
+static void server_start(struct http_server_conf conf)
 {
     char error[256];
     loop = loop_new(0, NULL);
     conf.address = http_address();
     conf.request = on_request_reply_large;
-    ck_assert_int_eq(net_http_new(loop, &conf, error, &http), 0);
+    ck_assert_int_eq(http_server_new(loop, &conf, error, &http), 0);
 }
 
 static void server_stop(void)
 {
-    net_http_free(http);
+    http_server_free(http);
     net_loop_free(loop);
 }
 
 /* Returns a connected socket, after the server has accepted or refused it. */
 static int connect_client(void)
 {
-    size_t before = net_http_stat(http).connection_count + net_http_stat(http).closed_full;
+    size_t before = http_stat(http).connection_count + http_stat(http).closed_full;
     struct net_address a;
     ck_assert_int_eq(net_address_parse(str_of(http_address()), &a), 0);
     int fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
     ck_assert_int_eq(connect(fd, &a.sa, sizeof a.v4), 0);
-    turn_until(loop,
-               net_http_stat(http).connection_count + net_http_stat(http).closed_full > before);
+    turn_until(loop, http_stat(http).connection_count + http_stat(http).closed_full > before);
     return fd;
 }
 
@@ -235,7 +234,7 @@ static bool is_answered(int fd)
 
 START_TEST(excess_connection_closes_the_longest_idle_one)
 {
-    server_start((struct net_http_conf){.connection_count_max = 2});
+    server_start((struct http_server_conf){.connection_count_max = 2});
     int busy = connect_client(), idle = connect_client();
     send_text(busy, "GET / HTTP/1.1\r\nHost: x\r\n\r\n");
     turn_until(loop, is_answered(busy));
@@ -247,7 +246,7 @@ START_TEST(excess_connection_closes_the_longest_idle_one)
     int fourth = connect_client(); /* both connections are busy with a response */
     turn_until(loop, is_closed_by_server(fourth));
     ck_assert(is_answered(busy) && is_answered(third));
-    struct net_http_stat s = net_http_stat(http);
+    struct http_stat s = http_stat(http);
     ck_assert_uint_eq(s.connection_count, 2);
     ck_assert_uint_eq(s.closed_full, 2);
     ck_assert_uint_eq(s.closed_slow, 0);
@@ -259,10 +258,10 @@ START_TEST(excess_connection_closes_the_longest_idle_one)
 }
 END_TEST
 
-static struct net_http_refusal refusal;
+static struct http_refusal refusal;
 static char refusal_body[128], refusal_peer[64];
 
-static void on_refused(void *arg, const struct net_http_refusal *r)
+static void on_refused(void *arg, const struct http_refusal *r)
 {
     (void)arg;
     refusal = *r;
@@ -274,7 +273,8 @@ static void on_refused(void *arg, const struct net_http_refusal *r)
 START_TEST(slow_request_times_out)
 {
     char text[512];
-    server_start((struct net_http_conf){.idle_usec_max = 200 * USEC_MSEC, .refused = on_refused});
+    server_start(
+        (struct http_server_conf){.idle_usec_max = 200 * USEC_MSEC, .refused = on_refused});
     int fd = connect_client();
     send_text(fd, "GET / HTTP/1.1\r\nX-Long: ");
     usec_t next = 0; /* slowly, because a long header is refused for another reason */
@@ -289,8 +289,8 @@ START_TEST(slow_request_times_out)
     }
     ck_assert_int_gt(recv(fd, text, 12, MSG_DONTWAIT), 0);
     ck_assert_mem_eq(text, "HTTP/1.1 408", 12);
-    turn_until(loop, net_http_stat(http).connection_count == 0);
-    ck_assert_uint_eq(net_http_stat(http).closed_slow, 1);
+    turn_until(loop, http_stat(http).connection_count == 0);
+    ck_assert_uint_eq(http_stat(http).closed_slow, 1);
     ck_assert_int_eq(refusal.status, 408);
     ck_assert_str_eq(refusal_peer, "127.0.0.1");
     server_stop();
@@ -303,7 +303,8 @@ START_TEST(idle_connection_is_closed)
 {
     char text[512];
     refusal.status = 0;
-    server_start((struct net_http_conf){.idle_usec_max = 100 * USEC_MSEC, .refused = on_refused});
+    server_start(
+        (struct http_server_conf){.idle_usec_max = 100 * USEC_MSEC, .refused = on_refused});
     int fd = connect_client();
     read_to_end(fd, text);
     ck_assert_str_eq(text, "");
@@ -334,7 +335,7 @@ START_TEST(invalid_requests_are_answered)
         {"POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n70\r\n", 413,
          "the body is larger than 100 bytes"},
     };
-    server_start((struct net_http_conf){.body_bytes_max = 100, .refused = on_refused});
+    server_start((struct http_server_conf){.body_bytes_max = 100, .refused = on_refused});
     for (size_t i = 0; i < countof(row); i++) {
         char text[512], begin[16];
         int fd = connect_client();
@@ -356,12 +357,12 @@ END_TEST
 
 START_TEST(unread_response_times_out)
 {
-    server_start((struct net_http_conf){.send_usec_max = 100 * USEC_MSEC});
+    server_start((struct http_server_conf){.send_usec_max = 100 * USEC_MSEC});
     int fd = connect_client();
     send_text(fd, "GET / HTTP/1.1\r\nHost: x\r\n\r\n");
     turn_until(loop, is_answered(fd));
-    turn_until(loop, net_http_stat(http).connection_count == 0);
-    ck_assert_uint_eq(net_http_stat(http).closed_slow, 1);
+    turn_until(loop, http_stat(http).connection_count == 0);
+    ck_assert_uint_eq(http_stat(http).closed_slow, 1);
     server_stop();
     close(fd);
 }
@@ -370,7 +371,7 @@ END_TEST
 /* The server stops while it has connections in every state. */
 START_TEST(server_stops_with_open_connections)
 {
-    server_start((struct net_http_conf){0});
+    server_start((struct http_server_conf){0});
     int sending = connect_client(), idle = connect_client();
     send_text(sending, "GET / HTTP/1.1\r\nHost: x\r\n\r\n");
     turn_until(loop, is_answered(sending));
