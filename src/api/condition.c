@@ -16,18 +16,18 @@ static void put_gauge(struct buf *b, const char *name, const char *help, uint64_
     buf_printf(b, "%s %llu\n", name, (unsigned long long)v);
 }
 
-static void put_refused_logins(const struct broker_events *e, struct buf *b)
+static void put_refused_logins(const struct telemetry_events *e, struct buf *b)
 {
     static const struct {
         const char *reason;
-        enum broker_event_id event[2]; /* the same one twice when there is only one */
+        enum telemetry_event_id event[2]; /* the same one twice when there is only one */
     } row[] = {
-        {"credentials", {BROKER_EV_UNAUTHENTICATED_CLIENT, BROKER_EV_UNAUTHENTICATED_CLIENT}},
-        {"not_authorized", {BROKER_EV_NOT_AUTHORIZED_CLIENT, BROKER_EV_NOT_AUTHORIZED_CLIENT}},
-        {"no_decision", {BROKER_EV_AUTH_ERROR, BROKER_EV_AUTH_ERROR}},
-        {"limit", {BROKER_EV_RESOURCE_THROTTLED, BROKER_EV_RESOURCE_THROTTLED}},
-        {"client_id", {BROKER_EV_IDENTIFIER_REJECTED, BROKER_EV_MALFORMED_CLIENT_IDENTIFIER}},
-        {"version", {BROKER_EV_UNACCEPTED_PROTOCOL_VER, BROKER_EV_UNACCEPTED_PROTOCOL_VER}},
+        {"credentials", {EVENT_UNAUTHENTICATED_CLIENT, EVENT_UNAUTHENTICATED_CLIENT}},
+        {"not_authorized", {EVENT_NOT_AUTHORIZED_CLIENT, EVENT_NOT_AUTHORIZED_CLIENT}},
+        {"no_decision", {EVENT_AUTH_ERROR, EVENT_AUTH_ERROR}},
+        {"limit", {EVENT_RESOURCE_THROTTLED, EVENT_RESOURCE_THROTTLED}},
+        {"client_id", {EVENT_IDENTIFIER_REJECTED, EVENT_MALFORMED_CLIENT_IDENTIFIER}},
+        {"version", {EVENT_UNACCEPTED_PROTOCOL_VER, EVENT_UNACCEPTED_PROTOCOL_VER}},
     };
     static const char name[] = "bilrost_logins_refused_total";
     put_metric_header(b, name, "refused logins, by reason", "counter");

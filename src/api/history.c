@@ -46,7 +46,7 @@ struct api_history {
 };
 
 /* Adds up the three counters for QoS 0, 1 and 2, which begin at `first`. */
-static uint64_t qos_sum(const struct broker_metrics *m, enum broker_metric_id first)
+static uint64_t qos_sum(const struct telemetry_metrics *m, enum telemetry_metric_id first)
 {
     uint64_t n = 0;
     for (unsigned qos = 0; qos < 3; qos++)
@@ -56,14 +56,14 @@ static uint64_t qos_sum(const struct broker_metrics *m, enum broker_metric_id fi
 
 static struct totals totals_of(const struct api *api)
 {
-    struct broker_metrics m;
+    struct telemetry_metrics m;
     broker_metrics_sum(api->conf.broker, &m);
-    struct totals t = {.published = qos_sum(&m, BROKER_M_INGRESS_QOS0),
-                       .sent = qos_sum(&m, BROKER_M_EGRESS_QOS0),
+    struct totals t = {.published = qos_sum(&m, METRIC_INGRESS_QOS0),
+                       .sent = qos_sum(&m, METRIC_EGRESS_QOS0),
                        .dropped = broker_loss_total(api->conf.broker)};
     t.acknowledged =
-        t.published - atomic_load_explicit(&m.count[BROKER_M_INGRESS_QOS0], memory_order_relaxed);
-    for (unsigned id = BROKER_M_IN_QOS1_LATENCY; id <= BROKER_M_IN_QOS2_LATENCY; id++) {
+        t.published - atomic_load_explicit(&m.count[METRIC_INGRESS_QOS0], memory_order_relaxed);
+    for (unsigned id = METRIC_IN_QOS1_LATENCY; id <= METRIC_IN_QOS2_LATENCY; id++) {
         t.stored += atomic_load_explicit(&m.count[id], memory_order_relaxed);
         t.stored_usec += atomic_load_explicit(&m.sum[id], memory_order_relaxed);
     }

@@ -51,8 +51,8 @@ struct local_totals {
 };
 
 /* Adds up the metrics from first to last.  value is the array of counts or that of sums. */
-static uint64_t sum_metrics(const _Atomic uint64_t *value, enum broker_metric_id first,
-                            enum broker_metric_id last)
+static uint64_t sum_metrics(const _Atomic uint64_t *value, enum telemetry_metric_id first,
+                            enum telemetry_metric_id last)
 {
     uint64_t n = 0;
     for (int id = (int)first; id <= (int)last; id++)
@@ -65,9 +65,9 @@ static uint64_t sum_metrics(const _Atomic uint64_t *value, enum broker_metric_id
 static void put_tenant(const struct broker_tenant *t, const struct stores_tenant_usage *h,
                        struct buf *b)
 {
-    struct broker_metrics m = {0};
+    struct telemetry_metrics m = {0};
     for (size_t i = 0; i < t->loop_count; i++)
-        broker_metrics_add(&m, &t->loop[i].metrics);
+        telemetry_metrics_add(&m, &t->loop[i].metrics);
     const uint64_t value[COUNTER_COUNT] = {
         [CLIENTS] = atomic_load_explicit(&t->connection_count, memory_order_relaxed),
         [SESSIONS] = h->sessions,
@@ -76,11 +76,11 @@ static void put_tenant(const struct broker_tenant *t, const struct stores_tenant
         [RETAINED_BYTES] = h->retained_bytes,
         [ROUTES] = h->routes,
         [MEMORY_BYTES] = budget_used(&t->memory),
-        [PUBLISHED] = sum_metrics(m.count, BROKER_M_INGRESS_QOS0, BROKER_M_INGRESS_QOS2),
-        [DELIVERED] = sum_metrics(m.count, BROKER_M_EGRESS_QOS0, BROKER_M_EGRESS_QOS2),
-        [PUBLISHED_BYTES] = sum_metrics(m.sum, BROKER_M_INGRESS_QOS0, BROKER_M_INGRESS_QOS2),
-        [DELIVERED_BYTES] = sum_metrics(m.sum, BROKER_M_EGRESS_QOS0, BROKER_M_EGRESS_QOS2),
-        [DROPPED] = sum_metrics(m.sum, BROKER_M_DROP_OVERFLOW, BROKER_M_DROP_MEMORY),
+        [PUBLISHED] = sum_metrics(m.count, METRIC_INGRESS_QOS0, METRIC_INGRESS_QOS2),
+        [DELIVERED] = sum_metrics(m.count, METRIC_EGRESS_QOS0, METRIC_EGRESS_QOS2),
+        [PUBLISHED_BYTES] = sum_metrics(m.sum, METRIC_INGRESS_QOS0, METRIC_INGRESS_QOS2),
+        [DELIVERED_BYTES] = sum_metrics(m.sum, METRIC_EGRESS_QOS0, METRIC_EGRESS_QOS2),
+        [DROPPED] = sum_metrics(m.sum, METRIC_DROP_OVERFLOW, METRIC_DROP_MEMORY),
     };
     if (b->n > 1)
         buf_put_u8(b, ',');

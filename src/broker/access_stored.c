@@ -46,7 +46,7 @@ static void verdict_take(struct filter_question *slot)
     if (http->answer.verdict == BROKER_HTTP_ERROR)
         check->failure = http->why;
     else if (http->answer.verdict == BROKER_HTTP_NO)
-        broker_conn_report_topic(check->conn, BROKER_EV_SUB_ACTION_DISALLOW, slot->filter.text,
+        broker_conn_report_topic(check->conn, EVENT_SUB_ACTION_DISALLOW, slot->filter.text,
                                  "a stored subscription");
     else
         broker_access_filter_add(check->conn, &slot->filter, http->answer.verdict);
@@ -146,8 +146,7 @@ static void topic_answer_take(struct broker_topic_question *t)
     t->has_answer = q->http.answer.verdict != BROKER_HTTP_ERROR;
     t->expires_at = USEC_NEVER;
     if (!t->has_answer && !t->has_failed && c->is_open)
-        broker_conn_report_topic(c, BROKER_EV_ACCESS_CONTROL_ERROR, buf_str(&q->topic),
-                                 q->http.why);
+        broker_conn_report_topic(c, EVENT_ACCESS_CONTROL_ERROR, buf_str(&q->topic), q->http.why);
     t->has_failed = !t->has_answer;
     if (t->has_failed)
         net_timer_set(c->loop->net, &t->retry_timer,

@@ -258,7 +258,7 @@ void broker_account_reauthorize(struct broker_conn *c)
         broker_member_reauthorize(c);
     for (const struct broker_shared_sub *s = c->shared; s; s = s->next)
         if (broker_conn_covers(c, s->filter, s->qos) != BROKER_ACL_ALL) {
-            broker_conn_report_topic(c, BROKER_EV_SUB_ACTION_DISALLOW, s->text, "");
+            broker_conn_report_topic(c, EVENT_SUB_ACTION_DISALLOW, s->text, "");
             broker_conn_kick(c, SESSION_END_NOT_AUTHORIZED_CLIENT, CODEC_MQTT_RC_NOT_AUTHORIZED);
             return;
         }

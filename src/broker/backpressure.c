@@ -288,7 +288,7 @@ static void on_answers(struct poll *p)
     if (p->room == ROOM_NONE) {
         usec_t delay = usec_max(REPEAT_USEC_MIN, l->asking_count * REPEAT_USEC_PER_PUBLISHER);
         if (!b->is_repeated)
-            broker_metric_add(broker_loop_metrics(l, c->tenant), BROKER_M_READ_PAUSED, 1);
+            telemetry_metric_add(broker_loop_metrics(l, c->tenant), METRIC_READ_PAUSED, 1);
         b->is_repeated = true;
         net_timer_set(l->net, &b->timer, usec_add(broker_loop_now(l), delay));
         return;

@@ -12,28 +12,28 @@
 #include "base/mem.h"
 #include "broker/absence_priv.h"
 #include "broker/arrivals.h"
-#include "broker/isolation_priv.h"
+#include "broker/clients_priv.h"
 #include "broker/conn_priv.h"
 #include "broker/drain_priv.h"
 #include "broker/durability_priv.h"
 #include "broker/failure_priv.h"
+#include "broker/forward_priv.h"
 #include "broker/held_publish_priv.h"
 #include "broker/inbox_reader_priv.h"
+#include "broker/isolation_priv.h"
+#include "broker/limit_priv.h"
 #include "broker/login_sync_priv.h"
 #include "broker/lookup_priv.h"
 #include "broker/loss_priv.h"
-#include "broker/forward_priv.h"
 #include "broker/member_priv.h"
 #include "broker/order_priv.h"
 #include "broker/peer_priv.h"
 #include "broker/pending_priv.h"
 #include "broker/publish_priv.h"
-#include "broker/settings_update_priv.h"
 #include "broker/restore_priv.h"
-#include "broker/clients_priv.h"
+#include "broker/settings_update_priv.h"
 #include "broker/slow_priv.h"
 #include "broker/sys_priv.h"
-#include "broker/limit_priv.h"
 #include "broker/throttle.h"
 #include "broker/top_priv.h"
 #include "broker/trace_priv.h"
@@ -154,7 +154,7 @@ static void host_dropped(void *arg, unsigned loop, const struct stores_dropped *
     bool was_queued = d->cause != STORES_DROP_LIMIT && d->cause != STORES_DROP_DISK;
     struct broker_tenant *t = was_queued ? broker_tenant_find(b, d->tenant) : NULL;
     if (t)
-        broker_metric_add(broker_loop_metrics(&b->loop[loop], t), BROKER_M_DROP_QUEUED, d->count);
+        telemetry_metric_add(broker_loop_metrics(&b->loop[loop], t), METRIC_DROP_QUEUED, d->count);
     broker_loss_record(&b->loop[loop], &(struct broker_loss){.tenant = d->tenant,
                                                              .client = d->client,
                                                              .user = d->user,
@@ -167,7 +167,7 @@ static void host_dropped(void *arg, unsigned loop, const struct stores_dropped *
 /* A will that is being published. */
 struct will {
     struct broker_loop *loop;
-    struct broker_event_client from; /* the connection that left it; owned except the tenant */
+    struct telemetry_event_client from; /* the connection that left it; owned except the tenant */
     uint64_t id;
     bool is_obsolete; /* another node has published it, or will do so */
 };
@@ -187,14 +187,13 @@ static bool will_is_needed(void *arg)
 static void will_done(void *arg, uint8_t reason)
 {
     struct will *w = arg;
-    const struct broker_event_client *from = &w->from;
+    const struct telemetry_event_client *from = &w->from;
     bool is_published = reason < 0x80;
     bool was_sent = is_published && !w->is_obsolete;
     /* Only the leader tells the store, as the client must wait for the copy of a new leader. */
     bool is_still_due = !w->is_obsolete && will_is_needed(w);
     if (was_sent || is_still_due)
-        broker_loop_report(w->loop,
-                           is_published ? BROKER_EV_WILL_DISTED : BROKER_EV_WILL_DIST_ERROR, from,
+        broker_loop_report(w->loop, is_published ? EVENT_WILL_DISTED : EVENT_WILL_DIST_ERROR, from,
                            is_published ? "" : codec_mqtt_reason_text(reason));
     if (is_still_due && (is_published || reason == CODEC_MQTT_RC_QUOTA_EXCEEDED))
         stores_will_done(w->loop->stores, from->tenant, from->client_id, w->id);
@@ -214,8 +213,9 @@ static void host_will(void *arg, unsigned loop, const struct stores_will *will)
     struct will *w = mem_new(sizeof(*w));
     w->loop = &b->loop[loop];
     w->id = will->id;
-    w->from = (struct broker_event_client){tenant->name, str_dup(will->user), str_dup(will->client),
-                                           str_dup(will->address), str_dup(will->msg->topic)};
+    w->from =
+        (struct telemetry_event_client){tenant->name, str_dup(will->user), str_dup(will->client),
+                                        str_dup(will->address), str_dup(will->msg->topic)};
     struct broker_publish_done done = {will_done, w, &w->from, will_is_needed};
     broker_publish_message(w->loop, tenant, will->msg, &done);
 }
@@ -317,7 +317,9 @@ struct broker *broker_new(const struct broker_conf *conf)
     b->loop_count = conf->loop_count;
     b->seed = conf->seed;
     b->events.log = conf->log;
-    b->events.plugins = conf->plugins;
+    b->events.listener =
+        broker_plugins_have_event_hook(conf->plugins) ? broker_plugins_send_event : NULL;
+    b->events.listener_arg = conf->plugins;
     list_init(&b->visits);
     list_init(&b->drains);
     list_init(&b->operator_subscribes);
@@ -572,7 +574,7 @@ bool broker_publish_for_tenant(struct broker *b, unsigned here, struct str tenan
     return t != NULL;
 }
 
-const struct broker_events *broker_events(const struct broker *b)
+const struct telemetry_events *broker_events(const struct broker *b)
 {
     return &b->events;
 }
@@ -599,50 +601,50 @@ uint64_t broker_memory_used(const struct broker *b)
     return budget_used(&b->memory);
 }
 
-void broker_metrics_sum(const struct broker *b, struct broker_metrics *out)
+void broker_metrics_sum(const struct broker *b, struct telemetry_metrics *out)
 {
     size_t n = atomic_load_explicit(&b->tenant_count, memory_order_acquire);
-    *out = (struct broker_metrics){0};
+    *out = (struct telemetry_metrics){0};
     for (size_t i = 0; i < n; i++)
         for (unsigned j = 0; j < b->loop_count; j++)
-            broker_metrics_add(out, &b->tenant[i]->loop[j].metrics);
+            telemetry_metrics_add(out, &b->tenant[i]->loop[j].metrics);
 }
 
-static void store_gauges_add(struct broker_metrics *m, const struct stores_tenant_usage *h)
+static void store_gauges_add(struct telemetry_metrics *m, const struct stores_tenant_usage *h)
 {
-    broker_metric_add(m, BROKER_M_ROUTE_NUM, h->routes);
-    broker_metric_add(m, BROKER_M_PSESSION_NUM, h->sessions);
-    broker_metric_add(m, BROKER_M_PSESSION_QUEUED, h->session_messages);
-    broker_metric_add(m, BROKER_M_PSESSION_SPACE, h->session_bytes);
-    broker_metric_add(m, BROKER_M_RETAINED_NUM, h->retained);
-    broker_metric_add(m, BROKER_M_RETAIN_SPACE, h->retained_bytes);
+    telemetry_metric_add(m, METRIC_ROUTE_NUM, h->routes);
+    telemetry_metric_add(m, METRIC_PSESSION_NUM, h->sessions);
+    telemetry_metric_add(m, METRIC_PSESSION_QUEUED, h->session_messages);
+    telemetry_metric_add(m, METRIC_PSESSION_SPACE, h->session_bytes);
+    telemetry_metric_add(m, METRIC_RETAINED_NUM, h->retained);
+    telemetry_metric_add(m, METRIC_RETAIN_SPACE, h->retained_bytes);
 }
 
 void broker_metrics_format(struct broker *b, const struct stores_tenant_usage *usage, size_t count,
                            struct buf *out)
 {
     size_t n = atomic_load_explicit(&b->tenant_count, memory_order_acquire);
-    struct broker_metrics *sum = mem_new((n + 1) * sizeof(*sum));
+    struct telemetry_metrics *sum = mem_new((n + 1) * sizeof(*sum));
     struct str *name = mem_new((n + 1) * sizeof(*name));
     for (size_t i = 0; i < n; i++) {
         name[i] = b->tenant[i]->name;
         for (unsigned j = 0; j < b->loop_count; j++)
-            broker_metrics_add(&sum[i], &b->tenant[i]->loop[j].metrics);
-        broker_metric_add(
-            &sum[i], BROKER_M_DURABILITY,
+            telemetry_metrics_add(&sum[i], &b->tenant[i]->loop[j].metrics);
+        telemetry_metric_add(
+            &sum[i], METRIC_DURABILITY,
             (uint64_t)atomic_load_explicit(&b->tenant[i]->durability, memory_order_relaxed));
-        broker_metric_add(&sum[i], BROKER_M_SESSION_MEM, budget_used(&b->tenant[i]->memory));
+        telemetry_metric_add(&sum[i], METRIC_SESSION_MEM, budget_used(&b->tenant[i]->memory));
         if (i < count)
             store_gauges_add(&sum[i], &usage[i]);
     }
-    for (int id = 0; id < BROKER_METRIC_COUNT; id++)
-        broker_metric_format((enum broker_metric_id)id, name, sum, n, out);
+    for (int id = 0; id < TELEMETRY_METRIC_COUNT; id++)
+        telemetry_metric_format((enum telemetry_metric_id)id, name, sum, n, out);
     buf_put_str(out, STR("# HELP mqtt_event_count_total events by name\n"
                          "# TYPE mqtt_event_count_total counter\n"));
-    for (int id = 0; id < BROKER_EVENT_COUNT; id++)
+    for (int id = 0; id < TELEMETRY_EVENT_COUNT; id++)
         buf_printf(
             out, "mqtt_event_count_total{event=\"%s\"} %llu\n",
-            broker_event_name((enum broker_event_id)id),
+            telemetry_event_name((enum telemetry_event_id)id),
             (unsigned long long)atomic_load_explicit(&b->events.count[id], memory_order_relaxed));
     broker_loss_metrics_format(b, out);
     mem_free(name);

@@ -15,11 +15,11 @@
 #include "base/log.h"
 #include "base/uuid.h"
 #include "broker/auth.h"
-#include "broker/event.h"
-#include "broker/metric.h"
 #include "broker/tenant.h"
 #include "net/listener.h"
 #include "net/worker.h"
+#include "telemetry/event.h"
+#include "telemetry/metric.h"
 
 struct broker;
 struct cluster_view;
@@ -142,10 +142,10 @@ bool broker_publish_for_tenant(struct broker *b, unsigned here, struct str tenan
                                void *arg) must_use;
 
 /* Counters of all events, for the API. */
-const struct broker_events *broker_events(const struct broker *b);
+const struct telemetry_events *broker_events(const struct broker *b);
 
 /* Adds up the metrics of all tenants since the start. Any thread. */
-void broker_metrics_sum(const struct broker *b, struct broker_metrics *out);
+void broker_metrics_sum(const struct broker *b, struct telemetry_metrics *out);
 
 /* Appends all metrics in Prometheus text format. `usage` has what the stores keep for the first
  * tenants, in the order of broker_tenant_at. Any thread. */

@@ -60,7 +60,7 @@ uint8_t broker_conn_reason_of(enum outcome outcome)
                                            : reason[outcome];
 }
 
-void broker_conn_report_topic(const struct broker_conn *c, enum broker_event_id id,
+void broker_conn_report_topic(const struct broker_conn *c, enum telemetry_event_id id,
                               struct str topic, const char *detail)
 {
     if (unlikely(c->loop->trace_count))
@@ -68,19 +68,19 @@ void broker_conn_report_topic(const struct broker_conn *c, enum broker_event_id 
     char address[NET_ADDRESS_TEXT] = "";
     const struct net_address *peer = c->stream ? net_stream_peer(c->stream) : c->closed_address;
     if (peer &&
-        (broker_event_has_listener(&c->loop->broker->events, id) || broker_failure_is_kept(id)))
+        (telemetry_event_has_listener(&c->loop->broker->events, id) || broker_failure_is_kept(id)))
         (void)net_address_format(peer, address);
-    struct broker_event_client client = {c->tenant->name, c->user, session_client_id(c->session),
-                                         str_of(address), topic};
+    struct telemetry_event_client client = {c->tenant->name, c->user, session_client_id(c->session),
+                                            str_of(address), topic};
     broker_loop_report(c->loop, id, &client, detail ? detail : "");
 }
 
-void broker_conn_report(const struct broker_conn *c, enum broker_event_id id, const char *detail)
+void broker_conn_report(const struct broker_conn *c, enum telemetry_event_id id, const char *detail)
 {
     broker_conn_report_topic(c, id, STR(""), detail);
 }
 
-void broker_conn_debug_report(const struct broker_conn *c, enum broker_event_id id,
+void broker_conn_debug_report(const struct broker_conn *c, enum telemetry_event_id id,
                               struct str topic)
 {
     broker_conn_report_topic(c, id, topic, "");
@@ -132,7 +132,7 @@ bool broker_conn_may_publish(const struct broker_conn *c, const struct codec_msg
 static bool acl_error_allows(const struct broker_conn *c, struct str topic)
 {
     broker_conn_report_topic(
-        c, BROKER_EV_ACCESS_CONTROL_ERROR, topic,
+        c, EVENT_ACCESS_CONTROL_ERROR, topic,
         "a rule with %u or %c cannot be applied to this user name or client identifier");
     return c->settings->value.bypass_perm_check_error != 0;
 }
@@ -264,8 +264,8 @@ static bool is_connection_lost(enum session_end_cause cause)
  * still in progress. */
 static void conn_end(struct broker_conn *c, const struct session_end *end)
 {
-    static const enum broker_event_id event[] = {
-#define X(NAME, meaning) [SESSION_END_##NAME] = BROKER_EV_##NAME,
+    static const enum telemetry_event_id event[] = {
+#define X(NAME, meaning) [SESSION_END_##NAME] = EVENT_##NAME,
 #include "session/end.def"
 #undef X
     };
@@ -274,14 +274,14 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
     if (!c->user.p && end->username.n)
         c->user = str_dup(end->username);
     if (c->refused_why)
-        broker_conn_report(c, BROKER_EV_RESOURCE_THROTTLED, c->refused_why);
+        broker_conn_report(c, EVENT_RESOURCE_THROTTLED, c->refused_why);
     else if (c->is_probe)
-        broker_metric_add(broker_loop_metrics(l, c->tenant), BROKER_M_PROBES, 1);
+        telemetry_metric_add(broker_loop_metrics(l, c->tenant), METRIC_PROBES, 1);
     else
-        broker_conn_report_topic(c, is_before_connack ? BROKER_EV_CHANNEL_ERROR : event[end->cause],
+        broker_conn_report_topic(c, is_before_connack ? EVENT_CHANNEL_ERROR : event[end->cause],
                                  end->topic, end->why);
     if (c->is_open && end->expiry_sec == 0)
-        broker_conn_report(c, BROKER_EV_MQTT_SESSION_STOP, "");
+        broker_conn_report(c, EVENT_MQTT_SESSION_STOP, "");
     if (c->inbox_reader) {
         stores_fetch_abandon(c->inbox_reader->fetch);
         stores_fetch_abandon(c->inbox_reader->qos0_fetch);
@@ -297,15 +297,15 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
         conn_detach(c);
     broker_deliver_update_backpressure(c);
     if (c->is_open) {
-        struct broker_metrics *m = broker_loop_metrics(l, c->tenant);
-        broker_metric_sub(m, BROKER_M_CONNECTIONS, 1);
+        struct telemetry_metrics *m = broker_loop_metrics(l, c->tenant);
+        telemetry_metric_sub(m, METRIC_CONNECTIONS, 1);
         if (session_is_persistent(c->session)) {
-            broker_metric_sub(m, BROKER_M_PSESSION_LIVE, 1);
-            broker_metric_sub(m, BROKER_M_PSUB_NUM, c->inbox_reader->sub_count);
+            telemetry_metric_sub(m, METRIC_PSESSION_LIVE, 1);
+            telemetry_metric_sub(m, METRIC_PSUB_NUM, c->inbox_reader->sub_count);
             broker_share_set_connected(l->broker, session_client_id(c->session),
                                        c->inbox_reader->incarnation, /*is_connected=*/false);
         }
-        broker_metric_add(m, BROKER_M_DISCONNECT, 1);
+        telemetry_metric_add(m, METRIC_DISCONNECT, 1);
         broker_throttle_disconnected(l->broker->throttle, c->tenant->name,
                                      session_client_id(c->session), is_connection_lost(end->cause),
                                      net_loop_now(l->net));
@@ -347,17 +347,17 @@ void broker_conn_resume_reading(struct broker_conn *c)
 
 static void conn_report_note(struct broker_conn *c, const struct session_effect *fx)
 {
-    static const enum broker_event_id event[] = {
-        [SESSION_NOTE_INVALID_TOPIC] = BROKER_EV_INVALID_TOPIC,
-        [SESSION_NOTE_INVALID_TOPIC_FILTER] = BROKER_EV_INVALID_TOPIC_FILTER,
-        [SESSION_NOTE_OVERSIZE_PACKET_DROPPED] = BROKER_EV_OVERSIZE_PACKET_DROPPED,
-        [SESSION_NOTE_STALLED] = BROKER_EV_SUB_STALLED,
-        [SESSION_NOTE_TOO_LARGE_PAYLOAD] = BROKER_EV_OUT_OF_TENANT_RESOURCE,
-        [SESSION_NOTE_TOO_LARGE_SUBSCRIPTION] = BROKER_EV_TOO_LARGE_SUBSCRIPTION,
-        [SESSION_NOTE_THROTTLED] = BROKER_EV_EXCEED_PUB_RATE,
+    static const enum telemetry_event_id event[] = {
+        [SESSION_NOTE_INVALID_TOPIC] = EVENT_INVALID_TOPIC,
+        [SESSION_NOTE_INVALID_TOPIC_FILTER] = EVENT_INVALID_TOPIC_FILTER,
+        [SESSION_NOTE_OVERSIZE_PACKET_DROPPED] = EVENT_OVERSIZE_PACKET_DROPPED,
+        [SESSION_NOTE_STALLED] = EVENT_SUB_STALLED,
+        [SESSION_NOTE_TOO_LARGE_PAYLOAD] = EVENT_OUT_OF_TENANT_RESOURCE,
+        [SESSION_NOTE_TOO_LARGE_SUBSCRIPTION] = EVENT_TOO_LARGE_SUBSCRIPTION,
+        [SESSION_NOTE_THROTTLED] = EVENT_EXCEED_PUB_RATE,
     };
     if (fx->note.type == SESSION_NOTE_STALLED)
-        broker_metric_add(broker_loop_metrics(c->loop, c->tenant), BROKER_M_EX_STALLED, 1);
+        telemetry_metric_add(broker_loop_metrics(c->loop, c->tenant), METRIC_EX_STALLED, 1);
     broker_conn_report_topic(c, event[fx->note.type], fx->note.topic, fx->note.why);
 }
 
@@ -402,7 +402,7 @@ static void conn_publish(struct broker_conn *c, const struct session_publish *p,
     uint8_t reason = 0;
     c->published_uncharged++;
     c->published_total++;
-    broker_conn_debug(c, BROKER_EV_DISTED, p->msg.topic);
+    broker_conn_debug(c, EVENT_DISTED, p->msg.topic);
     if (broker_publish(c, p, &reason) == 0 && p->token)
         routed[(*count)++] = (struct routed){p->token, reason};
 }
@@ -656,18 +656,18 @@ static void on_drained(void *arg, struct net_stream *s)
 static void on_transfer(void *arg, size_t read, size_t written)
 {
     struct broker_conn *c = arg;
-    struct broker_metrics *m = broker_loop_metrics(c->loop, c->tenant);
-    broker_metric_observe(m, BROKER_M_INGRESS_BYTES, read, 0);
-    broker_metric_observe(m, BROKER_M_EGRESS_BYTES, written, 0);
+    struct telemetry_metrics *m = broker_loop_metrics(c->loop, c->tenant);
+    telemetry_metric_observe(m, METRIC_INGRESS_BYTES, read, 0);
+    telemetry_metric_observe(m, METRIC_EGRESS_BYTES, written, 0);
 }
 
 /* Callback of the stream when it has ended, for any reason. */
 static void on_closed(void *arg, struct net_stream *s, enum net_stream_end why)
 {
     struct broker_conn *c = arg;
-    struct broker_metrics *m = broker_loop_metrics(c->loop, c->tenant);
-    broker_metric_observe(m, BROKER_M_INGRESS_BYTES, 0, 1);
-    broker_metric_observe(m, BROKER_M_EGRESS_BYTES, 0, 1);
+    struct telemetry_metrics *m = broker_loop_metrics(c->loop, c->tenant);
+    telemetry_metric_observe(m, METRIC_INGRESS_BYTES, 0, 1);
+    telemetry_metric_observe(m, METRIC_EGRESS_BYTES, 0, 1);
     c->is_probe = net_stream_read_total(s) == 0 &&
                   (why == NET_STREAM_END_PEER || net_stream_error(s) == -ECONNRESET);
     c->closed_address = mem_dup(net_stream_peer(s), sizeof(*c->closed_address));
@@ -752,17 +752,17 @@ void broker_conn_refused(void *arg, struct net_loop *here, const struct net_addr
 {
     struct broker_listener *listener = arg;
     struct broker_loop *l = &listener->broker->loop[net_loop_index(here)];
-    enum broker_event_id id =
-        kind == NET_LISTENER_FULL ? BROKER_EV_RESOURCE_THROTTLED : BROKER_EV_CHANNEL_ERROR;
+    enum telemetry_event_id id =
+        kind == NET_LISTENER_FULL ? EVENT_RESOURCE_THROTTLED : EVENT_CHANNEL_ERROR;
     char address[NET_ADDRESS_TEXT] = "";
     if (kind != NET_LISTENER_BROKEN)
-        broker_metric_add(broker_loop_metrics(l, listener->tenant),
-                          kind == NET_LISTENER_FULL ? BROKER_M_REFUSED : BROKER_M_PROBES, 1);
+        telemetry_metric_add(broker_loop_metrics(l, listener->tenant),
+                             kind == NET_LISTENER_FULL ? METRIC_REFUSED : METRIC_PROBES, 1);
     if (kind == NET_LISTENER_SILENT)
         return;
     (void)net_address_format(peer, address);
-    struct broker_event_client client = {.tenant = listener->tenant->name,
-                                         .address = str_of(address)};
+    struct telemetry_event_client client = {.tenant = listener->tenant->name,
+                                            .address = str_of(address)};
     broker_loop_report(l, id, &client, why);
 }
 

@@ -244,15 +244,16 @@ enum broker_acl_cover broker_conn_acl_covers(const struct broker_conn *c,
 const struct broker_acl *broker_conn_acl(const struct broker_conn *c);
 
 /* Raises an event about this client. */
-void broker_conn_report(const struct broker_conn *c, enum broker_event_id id, const char *detail);
+void broker_conn_report(const struct broker_conn *c, enum telemetry_event_id id,
+                        const char *detail);
 /* Raises an event about this client and a topic or filter. */
-void broker_conn_report_topic(const struct broker_conn *c, enum broker_event_id id,
+void broker_conn_report_topic(const struct broker_conn *c, enum telemetry_event_id id,
                               struct str topic, const char *detail);
 
 /* Raises an event about one message, for tenants with DebugModeEnabled only. */
-void broker_conn_debug_report(const struct broker_conn *c, enum broker_event_id id,
+void broker_conn_debug_report(const struct broker_conn *c, enum telemetry_event_id id,
                               struct str topic);
-static inline void broker_conn_debug(const struct broker_conn *c, enum broker_event_id id,
+static inline void broker_conn_debug(const struct broker_conn *c, enum telemetry_event_id id,
                                      struct str topic)
 {
     if (unlikely(c->settings->value.debug_mode_enabled))

@@ -17,13 +17,13 @@
 
 #include "base/hash.h"
 #include "base/mem.h"
-#include "broker/isolation_priv.h"
 #include "broker/access_stored_priv.h"
 #include "broker/arrivals.h"
 #include "broker/drain_priv.h"
 #include "broker/durability_priv.h"
 #include "broker/http_login.h"
 #include "broker/inbox_reader_priv.h"
+#include "broker/isolation_priv.h"
 #include "broker/join_priv.h"
 #include "broker/limit_priv.h"
 #include "broker/login_sync_priv.h"
@@ -221,7 +221,7 @@ static void auth_done(struct broker_auth_request *auth, enum broker_auth_outcome
                                   broker_loop_now(c->loop));
     if (!has_ended(c)) {
         if (outcome != BROKER_AUTH_OK && outcome != BROKER_AUTH_E_MORE)
-            broker_metric_add(broker_loop_metrics(c->loop, c->tenant), BROKER_M_AUTH_FAILURE, 1);
+            telemetry_metric_add(broker_loop_metrics(c->loop, c->tenant), METRIC_AUTH_FAILURE, 1);
         auth_outcome_apply(c, outcome);
     }
     broker_conn_unref(c);
@@ -296,12 +296,12 @@ static void report_login_throttled(const struct broker_conn *c, usec_t wait)
     const struct codec_mqtt_connect *connect = c->connect_state->connect;
     char address[NET_ADDRESS_TEXT];
     (void)net_address_format(net_stream_peer(c->stream), address);
-    struct broker_event_client who = {.tenant = c->tenant->name,
-                                      .user = connect->username,
-                                      .client_id = connect->client_id,
-                                      .address = str_of(address)};
-    broker_event_report(&c->loop->broker->events, BROKER_EV_LOGIN_THROTTLED, &who, "%llu ms",
-                        (unsigned long long)(wait / USEC_MSEC));
+    struct telemetry_event_client who = {.tenant = c->tenant->name,
+                                         .user = connect->username,
+                                         .client_id = connect->client_id,
+                                         .address = str_of(address)};
+    telemetry_event_report(&c->loop->broker->events, EVENT_LOGIN_THROTTLED, &who, "%llu ms",
+                           (unsigned long long)(wait / USEC_MSEC));
 }
 
 /* Begins the login, after a wait if throttle.h requires one. */
@@ -529,8 +529,7 @@ static bool will_authorize(struct broker_conn *c)
     if (broker_access_refusal(c, BROKER_ACL_WRITE, a->will->topic, a->will->qos) !=
         CODEC_MQTT_RC_NOT_AUTHORIZED)
         return false;
-    broker_conn_report_topic(c, BROKER_EV_PUB_ACTION_DISALLOW, a->will->topic,
-                             "the will is dropped");
+    broker_conn_report_topic(c, EVENT_PUB_ACTION_DISALLOW, a->will->topic, "the will is dropped");
     session_will_drop(c->session);
     a->will = NULL;
     a->will_delay_sec = 0;
@@ -703,7 +702,7 @@ void broker_connect_attach(struct broker_conn *c, const struct session_attach *a
         broker_access_request_for_will(c, state->attach.will, attach_begin);
         return;
     }
-    broker_conn_report(c, BROKER_EV_RECONNECT_THROTTLED, "");
+    broker_conn_report(c, EVENT_RECONNECT_THROTTLED, "");
     net_timer_init(&state->wait_timer, on_attach_wait, c);
     net_timer_set(c->loop->net, &state->wait_timer, now + wait);
 }
@@ -711,23 +710,23 @@ void broker_connect_attach(struct broker_conn *c, const struct session_attach *a
 /* Runs after a successful CONNACK: counts the client and begins to fetch its stored messages. */
 void broker_connect_connected(struct broker_conn *c, bool is_session_present)
 {
-    struct broker_metrics *m = broker_loop_metrics(c->loop, c->tenant);
+    struct telemetry_metrics *m = broker_loop_metrics(c->loop, c->tenant);
     c->is_open = true;
     c->connected_ms = net_clock_wall() / USEC_MSEC;
     c->opened_at = net_clock_now();
     c->opened_hlc = hlc_of_ms(broker_loop_time_ms(c->loop));
-    broker_metric_add(m, BROKER_M_CONNECTIONS, 1);
-    broker_metric_add(m, BROKER_M_CONNECT, 1);
+    telemetry_metric_add(m, METRIC_CONNECTIONS, 1);
+    telemetry_metric_add(m, METRIC_CONNECT, 1);
     if (session_is_persistent(c->session)) {
-        broker_metric_add(m, BROKER_M_PSESSION_LIVE, 1);
+        telemetry_metric_add(m, METRIC_PSESSION_LIVE, 1);
         broker_share_set_connected(c->loop->broker, session_client_id(c->session),
                                    c->inbox_reader->incarnation, /*is_connected=*/true);
     }
     broker_settings_update_rates(c);
     broker_connect_state_free(c);
-    broker_conn_report(c, BROKER_EV_CLIENT_CONNECTED, is_session_present ? "session present" : "");
+    broker_conn_report(c, EVENT_CLIENT_CONNECTED, is_session_present ? "session present" : "");
     if (!is_session_present)
-        broker_conn_report(c, BROKER_EV_MQTT_SESSION_START, "");
+        broker_conn_report(c, EVENT_MQTT_SESSION_START, "");
     if (c->inbox_reader)
         broker_inbox_reader_fetch(c);
 }

@@ -46,43 +46,43 @@ void broker_deliver_update_backpressure(struct broker_conn *to)
 }
 
 /* Adds the drops of all three QoS levels to a metric, and resets them. */
-static void count_drops(struct broker_metrics *m, enum broker_metric_id id, uint64_t n[3])
+static void count_drops(struct telemetry_metrics *m, enum telemetry_metric_id id, uint64_t n[3])
 {
     if (n[0] | n[1] | n[2])
-        broker_metric_add(m, id, n[0] + n[1] + n[2]);
+        telemetry_metric_add(m, id, n[0] + n[1] + n[2]);
     n[0] = n[1] = n[2] = 0;
 }
 
 /* Raises one event per message, for tenants with DebugModeEnabled. */
-static void report_each(struct broker_conn *c, enum broker_event_id id, uint64_t n)
+static void report_each(struct broker_conn *c, enum telemetry_event_id id, uint64_t n)
 {
     for (; n > 0 && c->settings && c->settings->value.debug_mode_enabled; n--)
         broker_conn_report(c, id, "");
 }
 
-static void add_session_metrics(struct broker_conn *c, struct broker_metrics *m,
+static void add_session_metrics(struct broker_conn *c, struct telemetry_metrics *m,
                                 const struct session_counts *counts)
 {
     for (unsigned q = 1; q < 3; q++)
         if (counts->confirmed[q])
-            broker_metric_observe(m, (enum broker_metric_id)(BROKER_M_DELIVER_QOS1 + q - 1),
-                                  counts->confirmed_bytes[q], counts->confirmed[q]);
+            telemetry_metric_observe(m, (enum telemetry_metric_id)(METRIC_DELIVER_QOS1 + q - 1),
+                                     counts->confirmed_bytes[q], counts->confirmed[q]);
     for (unsigned q = 1; q < 3; q++)
         if (counts->rtt_samples[q])
-            broker_metric_observe(m, (enum broker_metric_id)(BROKER_M_EX_QOS1_LATENCY + q - 1),
-                                  counts->rtt_usec[q], counts->rtt_samples[q]);
+            telemetry_metric_observe(m, (enum telemetry_metric_id)(METRIC_EX_QOS1_LATENCY + q - 1),
+                                     counts->rtt_usec[q], counts->rtt_samples[q]);
     if (counts->window) {
-        broker_metric_observe(m, BROKER_M_EX_QUOTA, counts->window,
-                              counts->rtt_samples[1] + counts->rtt_samples[2]);
-        broker_metric_observe(m, BROKER_M_EX_CONFIRMING, counts->inflight,
-                              counts->rtt_samples[1] + counts->rtt_samples[2]);
+        telemetry_metric_observe(m, METRIC_EX_QUOTA, counts->window,
+                                 counts->rtt_samples[1] + counts->rtt_samples[2]);
+        telemetry_metric_observe(m, METRIC_EX_CONFIRMING, counts->inflight,
+                                 counts->rtt_samples[1] + counts->rtt_samples[2]);
     }
-    report_each(c, BROKER_EV_QOS1_CONFIRMED, counts->confirmed[1]);
-    report_each(c, BROKER_EV_QOS2_CONFIRMED, counts->confirmed[2]);
-    report_each(c, BROKER_EV_QOS2_RECEIVED, counts->pubrecs_received);
-    report_each(c, BROKER_EV_PUB_ACKED, counts->acked[1]);
-    report_each(c, BROKER_EV_PUB_RECED, counts->acked[2]);
-    report_each(c, BROKER_EV_PING_REQ, counts->pings);
+    report_each(c, EVENT_QOS1_CONFIRMED, counts->confirmed[1]);
+    report_each(c, EVENT_QOS2_CONFIRMED, counts->confirmed[2]);
+    report_each(c, EVENT_QOS2_RECEIVED, counts->pubrecs_received);
+    report_each(c, EVENT_PUB_ACKED, counts->acked[1]);
+    report_each(c, EVENT_PUB_RECED, counts->acked[2]);
+    report_each(c, EVENT_PING_REQ, counts->pings);
 }
 
 static uint64_t sum_over_qos(const uint64_t n[3])
@@ -140,9 +140,9 @@ static void record_losses(struct broker_conn *to, const struct session_counts *c
 void broker_deliver_flush_counts(struct broker_conn *to, struct session_out *out)
 {
     struct session_counts *counts = &out->counts;
-    struct broker_metrics *m = broker_loop_metrics(to->loop, to->tenant);
-    static const enum broker_event_id dropped[3] = {BROKER_EV_QOS0_DROPPED, BROKER_EV_QOS1_DROPPED,
-                                                    BROKER_EV_QOS2_DROPPED};
+    struct telemetry_metrics *m = broker_loop_metrics(to->loop, to->tenant);
+    static const enum telemetry_event_id dropped[3] = {EVENT_QOS0_DROPPED, EVENT_QOS1_DROPPED,
+                                                       EVENT_QOS2_DROPPED};
     for (int q = 0; q < 3; q++)
         if (counts->dropped_overflow[q] + counts->dropped_budget[q] + counts->dropped_oversize[q])
             broker_conn_report(to, dropped[q],
@@ -152,11 +152,11 @@ void broker_deliver_flush_counts(struct broker_conn *to, struct session_out *out
     note_drops(to, counts);
     if (counts->has_changed)
         record_losses(to, counts);
-    count_drops(m, BROKER_M_DROP_OVERFLOW, counts->dropped_overflow);
-    count_drops(m, BROKER_M_DROP_EXPIRED, counts->dropped_expired);
-    count_drops(m, BROKER_M_DROP_OVERSIZE, counts->dropped_oversize);
-    count_drops(m, BROKER_M_DROP_RESOURCE, counts->dropped_budget);
-    count_drops(m, BROKER_M_DROP_CLOSED, counts->dropped_closed);
+    count_drops(m, METRIC_DROP_OVERFLOW, counts->dropped_overflow);
+    count_drops(m, METRIC_DROP_EXPIRED, counts->dropped_expired);
+    count_drops(m, METRIC_DROP_OVERSIZE, counts->dropped_oversize);
+    count_drops(m, METRIC_DROP_RESOURCE, counts->dropped_budget);
+    count_drops(m, METRIC_DROP_CLOSED, counts->dropped_closed);
     add_session_metrics(to, m, counts);
     memset(counts, 0, sizeof(*counts));
 }
@@ -181,7 +181,7 @@ static void note_sent(struct broker_conn *to, const struct session_delivery *d)
     to->delivered_total++;
     if (qos > 0) /* sets the timeout for the acknowledgement */
         broker_conn_arm_timer(to);
-    broker_conn_debug(to, (enum broker_event_id)(BROKER_EV_QOS0_PUSHED + qos), d->msg->topic);
+    broker_conn_debug(to, (enum telemetry_event_id)(EVENT_QOS0_PUSHED + qos), d->msg->topic);
 }
 
 /* Records a QoS 2 message, and returns true if it was delivered before. A persistent publisher may
@@ -201,8 +201,8 @@ static bool mark_delivered(struct broker_loop *l, struct broker_tenant *tenant,
     bool is_seen = *slot == h;
     *slot = h;
     if (is_seen)
-        broker_metric_observe(broker_loop_metrics(l, tenant), BROKER_M_EX_DEDUP,
-                              msg->topic.n + msg->payload.n, 1);
+        telemetry_metric_observe(broker_loop_metrics(l, tenant), METRIC_EX_DEDUP,
+                                 msg->topic.n + msg->payload.n, 1);
     return is_seen;
 }
 
@@ -237,14 +237,14 @@ void broker_deliver_local(struct broker_loop *l, const struct broker_targets *t,
         else
             note_queued(to, r);
     }
-    struct broker_metrics *m = broker_loop_metrics(l, t->tenant);
+    struct telemetry_metrics *m = broker_loop_metrics(l, t->tenant);
     size_t len = msg->topic.n + msg->payload.n;
     for (unsigned q = 0; q < 3; q++)
         if (count[q])
-            broker_metric_observe(
-                m, (enum broker_metric_id)(BROKER_M_EGRESS_QOS0 + (q < msg->qos ? q : msg->qos)),
+            telemetry_metric_observe(
+                m, (enum telemetry_metric_id)(METRIC_EGRESS_QOS0 + (q < msg->qos ? q : msg->qos)),
                 len * count[q], count[q]);
-    broker_metric_observe(m, BROKER_M_TFANOUT, len * t->local_count, t->local_count);
+    telemetry_metric_observe(m, METRIC_TFANOUT, len * t->local_count, t->local_count);
 }
 
 int broker_deliver_to(struct broker_conn *to, const struct session_delivery *d)
@@ -260,9 +260,9 @@ int broker_deliver_to(struct broker_conn *to, const struct session_delivery *d)
     else
         note_queued(to, r);
     uint8_t qos = d->qos < d->msg->qos ? d->qos : d->msg->qos;
-    broker_metric_observe(broker_loop_metrics(to->loop, to->tenant),
-                          (enum broker_metric_id)(BROKER_M_EGRESS_QOS0 + qos),
-                          d->msg->topic.n + d->msg->payload.n, 1);
+    telemetry_metric_observe(broker_loop_metrics(to->loop, to->tenant),
+                             (enum telemetry_metric_id)(METRIC_EGRESS_QOS0 + qos),
+                             d->msg->topic.n + d->msg->payload.n, 1);
     return r;
 }
 
@@ -292,7 +292,7 @@ void broker_deliver_from_loop(struct broker_loop *l, const struct broker_loop_li
 {
     if (send->conn_id) {
         if (!broker_deliver_one(l, send))
-            broker_metric_add(broker_loop_metrics(l, send->tenant), BROKER_M_DROP_CLOSED, 1);
+            telemetry_metric_add(broker_loop_metrics(l, send->tenant), METRIC_DROP_CLOSED, 1);
         return;
     }
     const struct broker_targets *t = broker_targets_match(l, send->tenant, send->msg->topic);

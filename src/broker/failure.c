@@ -6,9 +6,9 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/failure_priv.h"
 
-#include "base/redact.h"
 #include "base/hash.h"
 #include "base/mem.h"
+#include "base/redact.h"
 #include "broker/visit_priv.h"
 #include "codec/json.h"
 
@@ -20,16 +20,16 @@
 struct broker_failure {
     uint64_t at_ms, times;
     uint64_t hash; /* of tenant and client identifier */
-    enum broker_event_id id;
+    enum telemetry_event_id id;
     const struct broker_tenant *tenant;
     uint32_t len[PARTS]; /* client identifier, user, address, topic, detail */
     struct buf text;     /* all parts, one after the other */
 };
 
-bool broker_failure_is_kept(enum broker_event_id id)
+bool broker_failure_is_kept(enum telemetry_event_id id)
 {
-    return broker_event_is_failure(id) || id == BROKER_EV_IDLE || id == BROKER_EV_KICKED ||
-           id == BROKER_EV_BY_SERVER || id == BROKER_EV_CLIENT_CHANNEL_ERROR;
+    return telemetry_event_is_failure(id) || id == EVENT_IDLE || id == EVENT_KICKED ||
+           id == EVENT_BY_SERVER || id == EVENT_CLIENT_CHANNEL_ERROR;
 }
 
 static uint64_t client_hash(struct str tenant, struct str client)
@@ -37,7 +37,7 @@ static uint64_t client_hash(struct str tenant, struct str client)
     return hash_str(client, hash_str(tenant, 0));
 }
 
-static void text_set(struct broker_failure *f, const struct broker_event_client *who,
+static void text_set(struct broker_failure *f, const struct telemetry_event_client *who,
                      struct str detail)
 {
     const struct str part[PARTS] = {who->client_id, redact_name(who->user), who->address,
@@ -50,8 +50,8 @@ static void text_set(struct broker_failure *f, const struct broker_event_client 
 }
 
 /* Stores a failure in the ring of the loop, or counts it if it repeats a recent one. */
-static void failure_record(struct broker_loop *l, enum broker_event_id id,
-                           const struct broker_event_client *who, const char *detail)
+static void failure_record(struct broker_loop *l, enum telemetry_event_id id,
+                           const struct telemetry_event_client *who, const char *detail)
 {
     struct broker_failures *failures = &l->failures;
     uint64_t hash = client_hash(who->tenant, who->client_id), now = broker_loop_time_ms(l);
@@ -77,10 +77,10 @@ static void failure_record(struct broker_loop *l, enum broker_event_id id,
     text_set(f, who, str_of(detail));
 }
 
-void broker_loop_report(struct broker_loop *l, enum broker_event_id id,
-                        const struct broker_event_client *who, const char *detail)
+void broker_loop_report(struct broker_loop *l, enum telemetry_event_id id,
+                        const struct telemetry_event_client *who, const char *detail)
 {
-    broker_event_report(&l->broker->events, id, who, "%s", detail);
+    telemetry_event_report(&l->broker->events, id, who, "%s", detail);
     if (broker_failure_is_kept(id))
         failure_record(l, id, who, detail);
 }
@@ -115,8 +115,8 @@ static void put_line(const struct broker_failure *f, struct buf *b)
     static const char *const name[PARTS] = {"clientId", "userId", "address", "topic", "why"};
     size_t at = 0;
     buf_printf(b, "{\"at\":%013llu", (unsigned long long)f->at_ms);
-    put_text(b, "event", str_of(broker_event_name(f->id)));
-    put_text(b, "what", str_of(broker_event_text(f->id)));
+    put_text(b, "event", str_of(telemetry_event_name(f->id)));
+    put_text(b, "what", str_of(telemetry_event_text(f->id)));
     for (size_t i = 0; i < PARTS; i++) {
         put_text(b, name[i], str_view((char *)f->text.p + at, f->len[i]));
         at += f->len[i];

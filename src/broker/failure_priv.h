@@ -5,10 +5,10 @@
 #include "broker/loop_priv.h"
 
 /* True if the event is kept, so that its caller should fill in the address. */
-bool broker_failure_is_kept(enum broker_event_id id);
+bool broker_failure_is_kept(enum telemetry_event_id id);
 
-/* Reports an event (broker_event_report), and keeps it if it is a failure. */
-void broker_loop_report(struct broker_loop *l, enum broker_event_id id,
-                        const struct broker_event_client *who, const char *detail);
+/* Reports an event (telemetry_event_report), and keeps it if it is a failure. */
+void broker_loop_report(struct broker_loop *l, enum telemetry_event_id id,
+                        const struct telemetry_event_client *who, const char *detail);
 
 void broker_failures_deinit(struct broker_loop *l);

@@ -28,9 +28,9 @@
 
 #include "base/hash.h"
 #include "base/mem.h"
-#include "broker/loop_link_priv.h"
 #include "broker/deliver_priv.h"
 #include "broker/lookup_priv.h"
+#include "broker/loop_link_priv.h"
 #include "broker/share_priv.h"
 #include "broker/slow_priv.h"
 #include "codec/cursor.h"
@@ -165,8 +165,8 @@ static void send_to_live_member(struct broker_publishing *p, const struct dist_r
         p->receiver_count++;
         broker_publishing_note_sent(p);
     } else {
-        broker_metric_add(broker_loop_metrics(p->loop, p->tenant), BROKER_M_DROP_CLOSED, 1);
-        broker_publishing_report(p, BROKER_EV_DELIVER_ERROR);
+        telemetry_metric_add(broker_loop_metrics(p->loop, p->tenant), METRIC_DROP_CLOSED, 1);
+        broker_publishing_report(p, EVENT_DELIVER_ERROR);
     }
 }
 

@@ -105,7 +105,7 @@ void broker_limit_shed(struct broker_loop *l)
         if (largest == 0 || session_queue_bytes(c->session) < largest / 2 ||
             session_queue_shed(c->session, &l->deliver_out) == 0)
             continue;
-        broker_metric_add(broker_loop_metrics(l, c->tenant), BROKER_M_MEMORY_SHED, 1);
+        telemetry_metric_add(broker_loop_metrics(l, c->tenant), METRIC_MEMORY_SHED, 1);
         broker_deliver_flush_counts(c, &l->deliver_out);
         broker_deliver_update_backpressure(c);
     }
@@ -154,7 +154,7 @@ static const char *memory_check(struct broker_conn *c, const struct budget *b, u
     if (likely(broker_limit_pressure(b) < BROKER_PRESSURE_FULL))
         return NULL;
     *out_reason = CODEC_MQTT_RC_SERVER_BUSY;
-    broker_metric_add(broker_loop_metrics(c->loop, c->tenant), BROKER_M_MEMORY_REFUSED, 1);
+    telemetry_metric_add(broker_loop_metrics(c->loop, c->tenant), METRIC_MEMORY_REFUSED, 1);
     return "memory is short";
 }
 
@@ -217,7 +217,7 @@ static bool admit_or_refuse(struct broker_conn *c, const char *refused_why)
         return true;
     uncount(c);
     c->loop->refused_count++;
-    broker_metric_add(broker_loop_metrics(c->loop, c->tenant), BROKER_M_REFUSED, 1);
+    telemetry_metric_add(broker_loop_metrics(c->loop, c->tenant), METRIC_REFUSED, 1);
     return false;
 }
 
@@ -301,7 +301,7 @@ void broker_limit_charge_read(struct broker_conn *c, size_t n)
         delay = usec_max(delay, inbound_charge(&t->in, &t->limits.in, now, n, published));
     enum broker_pressure p = published > 0 ? broker_limit_pressure_of(c) : BROKER_PRESSURE_NONE;
     if (unlikely(p > BROKER_PRESSURE_NONE)) {
-        broker_metric_add(broker_loop_metrics(c->loop, t), BROKER_M_MEMORY_SLOWED, 1);
+        telemetry_metric_add(broker_loop_metrics(c->loop, t), METRIC_MEMORY_SLOWED, 1);
         broker_slow_pause(c, /*key=*/0, usec_max(delay, wait[p]));
     } else if (unlikely(delay > 0)) {
         broker_slow_pause(c, /*key=*/0, delay);

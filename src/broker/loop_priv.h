@@ -229,7 +229,7 @@ struct broker {
     struct broker_loop *loop; /* [loop_count] */
     unsigned loop_count;
     uint64_t seed;
-    struct broker_events events;
+    struct telemetry_events events;
     /* the memory and the log lines about dropped messages (loss.c): [1] for QoS 0 */
     struct broker_loss_limit {
         _Atomic uint64_t bytes, second, lines;
@@ -275,8 +275,8 @@ static inline uint64_t broker_loop_time_ms(const struct broker_loop *l)
     return net_loop_time(l->net) / USEC_MSEC;
 }
 
-static inline struct broker_metrics *broker_loop_metrics(const struct broker_loop *l,
-                                                         struct broker_tenant *t)
+static inline struct telemetry_metrics *broker_loop_metrics(const struct broker_loop *l,
+                                                            struct broker_tenant *t)
 {
     return &t->loop[l->index].metrics;
 }

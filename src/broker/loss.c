@@ -184,13 +184,13 @@ static void entry_mark_logged(struct ledger *g, struct entry *e)
 static void entry_log(struct broker_loop *l, struct ledger *g, struct entry *e)
 {
     const struct broker_loss *loss = &e->loss;
-    struct broker_event_client who = {
+    struct telemetry_event_client who = {
         .tenant = loss->tenant, .user = loss->user, .client_id = loss->client};
     bool is_expected = loss->is_qos0 || causes[loss->cause].is_requested;
-    broker_event_log(l->broker->conf.log, is_expected ? LOG_LEVEL_NOTICE : LOG_LEVEL_WARN,
-                     "messages.dropped", &who, "dropped %llu message%s of QoS %s%s: %s",
-                     (unsigned long long)e->unlogged, e->unlogged == 1 ? "" : "s",
-                     loss->is_qos0 ? "0" : "1 or 2", receiver_text(e), causes[loss->cause].why);
+    telemetry_event_log(l->broker->conf.log, is_expected ? LOG_LEVEL_NOTICE : LOG_LEVEL_WARN,
+                        "messages.dropped", &who, "dropped %llu message%s of QoS %s%s: %s",
+                        (unsigned long long)e->unlogged, e->unlogged == 1 ? "" : "s",
+                        loss->is_qos0 ? "0" : "1 or 2", receiver_text(e), causes[loss->cause].why);
     e->due = usec_add(broker_loop_now(l), SUM_USEC);
     entry_mark_logged(g, e);
 }

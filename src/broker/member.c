@@ -406,7 +406,7 @@ static bool job_begin(struct broker_member *m, struct job *job)
         return true;
     }
     if (!broker_conn_may_read(c, job->msg->topic)) { /* the rules have changed: others take it */
-        broker_conn_report_topic(c, BROKER_EV_SUB_ACTION_DISALLOW, filter_of(m), "");
+        broker_conn_report_topic(c, EVENT_SUB_ACTION_DISALLOW, filter_of(m), "");
         member_stop(m);
         return false;
     }

@@ -13,7 +13,7 @@ bool broker_member_is_allowed(struct broker_conn *c, struct str filter, uint8_t 
         broker_conn_covers(c, f.filter, qos) == BROKER_ACL_ALL)
         return true;
     c->inbox_reader->has_denied_group = true;
-    broker_conn_report_topic(c, BROKER_EV_SUB_ACTION_DISALLOW, filter,
+    broker_conn_report_topic(c, EVENT_SUB_ACTION_DISALLOW, filter,
                              "the session takes no messages of this group");
     return false;
 }

@@ -190,15 +190,14 @@ static void retain_put_done(void *arg, enum outcome outcome)
     struct broker_loop *l = entry->pending_ack->loop;
     struct broker_tenant *tenant = entry->pending_ack->tenant;
     bool is_clear = entry->msg->payload.n == 0;
-    broker_pending_ack_report(entry->pending_ack, outcome != OUTCOME_OK
-                                                      ? BROKER_EV_MSG_RETAINED_ERROR
-                                                  : is_clear ? BROKER_EV_RETAIN_MSG_CLEARED
-                                                             : BROKER_EV_MSG_RETAINED);
+    broker_pending_ack_report(entry->pending_ack, outcome != OUTCOME_OK ? EVENT_MSG_RETAINED_ERROR
+                                                  : is_clear            ? EVENT_RETAIN_MSG_CLEARED
+                                                                        : EVENT_MSG_RETAINED);
     if (outcome == OUTCOME_E_LIMIT)
-        broker_pending_ack_report(entry->pending_ack, BROKER_EV_OUT_OF_TENANT_RESOURCE);
+        broker_pending_ack_report(entry->pending_ack, EVENT_OUT_OF_TENANT_RESOURCE);
     if (outcome == OUTCOME_OK && !is_clear)
-        broker_metric_observe(broker_loop_metrics(l, tenant), BROKER_M_RETAINED,
-                              entry->msg->topic.n + entry->msg->payload.n, 1);
+        telemetry_metric_observe(broker_loop_metrics(l, tenant), METRIC_RETAINED,
+                                 entry->msg->topic.n + entry->msg->payload.n, 1);
     entry->reason = broker_conn_reason_of(outcome);
     if (outcome == OUTCOME_OK || outcome == OUTCOME_E_UNKNOWN)
         entry->pending_ack->may_be_delivered = true;
@@ -271,8 +270,8 @@ void broker_order_put(struct broker_publishing *p)
         schedule_retry(entry);
         return;
     }
-    broker_metric_observe(broker_loop_metrics(p->loop, p->tenant), BROKER_M_INGRESS_RETAIN,
-                          p->msg->topic.n + p->msg->payload.n, 1);
+    telemetry_metric_observe(broker_loop_metrics(p->loop, p->tenant), METRIC_INGRESS_RETAIN,
+                             p->msg->topic.n + p->msg->payload.n, 1);
     bool has_hung = false;
     entry->sent_at = sent_time(p, &has_hung);
     struct stores_retain_rules rules = {.topic_max = p->tenant->limits.retained_max,

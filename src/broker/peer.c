@@ -15,8 +15,8 @@
 
 #include "base/mem.h"
 #include "broker/backpressure_priv.h"
-#include "broker/isolation_priv.h"
 #include "broker/deliver_priv.h"
+#include "broker/isolation_priv.h"
 #include "broker/publish_priv.h"
 #include "cluster/cluster.h"
 #include "cluster/link.h"
@@ -128,7 +128,7 @@ static bool deliver_record(struct broker_loop *l, struct codec_cursor *c)
     else if (to == l->index)
         broker_deliver_from_loop(l, &s);
     else if (to >= l->broker->loop_count || broker_loop_link_put(l, to, &s))
-        broker_metric_add(broker_loop_metrics(l, s.tenant), BROKER_M_DROP_OVERFLOW, 1);
+        telemetry_metric_add(broker_loop_metrics(l, s.tenant), METRIC_DROP_OVERFLOW, 1);
     return true;
 }
 

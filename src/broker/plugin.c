@@ -258,23 +258,23 @@ static struct str str_of_bytes(struct bilrost_bytes b)
     return str_view(b.p, b.n);
 }
 
-static struct broker_event_client client_of(const struct bilrost_ask *ask)
+static struct telemetry_event_client client_of(const struct bilrost_ask *ask)
 {
-    return (struct broker_event_client){.tenant = str_of_bytes(ask->client.tenant),
-                                        .user = str_of_bytes(ask->client.user),
-                                        .client_id = str_of_bytes(ask->client.client_id),
-                                        .address = str_of_bytes(ask->client.address)};
+    return (struct telemetry_event_client){.tenant = str_of_bytes(ask->client.tenant),
+                                           .user = str_of_bytes(ask->client.user),
+                                           .client_id = str_of_bytes(ask->client.client_id),
+                                           .address = str_of_bytes(ask->client.address)};
 }
 
 static void on_answer_timeout(void *arg, usec_t now)
 {
     struct bilrost_ask *ask = arg;
-    const struct broker_event_client who = client_of(ask);
+    const struct telemetry_event_client who = client_of(ask);
     (void)now;
-    broker_event_log(ask->plugins->conf.log, LOG_LEVEL_WARN, "plugin.late", &who,
-                     "%s: no answer within %" PRIu64 " ms, refusing the client",
-                     ask->plugins->plugin[ask->plugin_index]->ops.name,
-                     ask->plugins->conf.answer_usec_max / USEC_MSEC);
+    telemetry_event_log(ask->plugins->conf.log, LOG_LEVEL_WARN, "plugin.late", &who,
+                        "%s: no answer within %" PRIu64 " ms, refusing the client",
+                        ask->plugins->plugin[ask->plugin_index]->ops.name,
+                        ask->plugins->conf.answer_usec_max / USEC_MSEC);
     ask_complete(ask, BROKER_PLUGIN_E_ERROR, &no_result);
 }
 
@@ -326,16 +326,16 @@ static bool result_parse(const struct bilrost_ask *ask, struct broker_plugin_res
 {
     const struct log *log = ask->plugins->conf.log;
     const char *name = ask->plugins->plugin[ask->plugin_index]->ops.name;
-    const struct broker_event_client who = client_of(ask);
+    const struct telemetry_event_client who = client_of(ask);
     char why[BROKER_ACL_ERROR_MAX] = "";
     size_t line = 0;
     *out = (struct broker_plugin_result){.data = buf_str(&ask->verdict.data),
                                          .state = buf_str(&ask->verdict.state),
                                          .plugin_index = ask->plugin_index};
     if (out->data.n > BILROST_PLUGIN_DATA_MAX) {
-        broker_event_log(log, LOG_LEVEL_ERROR, "plugin.data", &who,
-                         "%s: authentication data of %zu bytes exceeds the limit", name,
-                         out->data.n);
+        telemetry_event_log(log, LOG_LEVEL_ERROR, "plugin.data", &who,
+                            "%s: authentication data of %zu bytes exceeds the limit", name,
+                            out->data.n);
         out->data = str_view(NULL, 0);
         return false;
     }
@@ -346,8 +346,8 @@ static bool result_parse(const struct bilrost_ask *ask, struct broker_plugin_res
         out->user = ask->verdict.user.n ? buf_str(&ask->verdict.user) : str_view("", 0);
     if (ask->verdict.has_rules &&
         broker_acl_parse(buf_str(&ask->verdict.rules), &out->acl, &line, why)) {
-        broker_event_log(log, LOG_LEVEL_ERROR, "plugin.rules", &who,
-                         "%s: invalid access rules for a client, line %zu: %s", name, line, why);
+        telemetry_event_log(log, LOG_LEVEL_ERROR, "plugin.rules", &who,
+                            "%s: invalid access rules for a client, line %zu: %s", name, line, why);
         return false;
     }
     return true;
@@ -475,11 +475,11 @@ static struct bilrost_bytes bytes_of(struct str s)
     return (struct bilrost_bytes){s.p, s.n};
 }
 
-void broker_plugins_send_event(struct broker_plugins *p, enum broker_event_id id,
-                               enum log_level level, const struct broker_event_client *who,
-                               struct str text)
+void broker_plugins_send_event(void *plugins, enum telemetry_event_id id, enum log_level level,
+                               const struct telemetry_event_client *who, struct str text)
 {
-    struct bilrost_event e = {.name = broker_event_name(id),
+    const struct broker_plugins *p = plugins;
+    struct bilrost_event e = {.name = telemetry_event_name(id),
                               /* both have the values of syslog */
                               .level = (enum bilrost_level)level,
                               .tenant = bytes_of(who->tenant),

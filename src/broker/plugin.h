@@ -10,8 +10,8 @@
 #include "base/log.h"
 #include "base/str.h"
 #include "broker/acl.h"
-#include "broker/event.h"
 #include "net/loop.h"
+#include "telemetry/event.h"
 
 #define BROKER_PLUGIN_ERROR_MAX 512
 
@@ -51,9 +51,9 @@ bool broker_plugins_have_auth_hook(const struct broker_plugins *p);
 bool broker_plugins_have_step_hook(const struct broker_plugins *p);
 bool broker_plugins_have_event_hook(const struct broker_plugins *p);
 
-void broker_plugins_send_event(struct broker_plugins *p, enum broker_event_id id,
-                               enum log_level level, const struct broker_event_client *who,
-                               struct str text);
+/* A telemetry_event_listener. */
+void broker_plugins_send_event(void *plugins, enum telemetry_event_id id, enum log_level level,
+                               const struct telemetry_event_client *who, struct str text);
 
 enum broker_plugin_outcome {
     BROKER_PLUGIN_OK = 0,

@@ -22,19 +22,19 @@
 
 #include "base/hash.h"
 #include "base/mem.h"
-#include "broker/isolation_priv.h"
 #include "broker/access_priv.h"
 #include "broker/backpressure_priv.h"
 #include "broker/deliver_priv.h"
 #include "broker/durability_priv.h"
 #include "broker/failure_priv.h"
+#include "broker/forward_priv.h"
+#include "broker/isolation_priv.h"
 #include "broker/lookup_priv.h"
 #include "broker/loss_priv.h"
 #include "broker/order_priv.h"
-#include "broker/forward_priv.h"
+#include "broker/quota_priv.h"
 #include "broker/share_priv.h"
 #include "broker/slow_priv.h"
-#include "broker/quota_priv.h"
 #include "broker/top_priv.h"
 #include "broker/trace_priv.h"
 
@@ -50,16 +50,16 @@
 
 /* Raises an event about a publish without a connection. will_client: NULL unless it is a will. */
 static void report_without_conn(struct broker_loop *l, const struct broker_tenant *tenant,
-                                const struct broker_event_client *will_client,
-                                enum broker_event_id id, struct str topic)
+                                const struct telemetry_event_client *will_client,
+                                enum telemetry_event_id id, struct str topic)
 {
-    struct broker_event_client who =
-        will_client ? *will_client : (struct broker_event_client){.tenant = tenant->name};
+    struct telemetry_event_client who =
+        will_client ? *will_client : (struct telemetry_event_client){.tenant = tenant->name};
     who.topic = topic;
     broker_loop_report(l, id, &who, "");
 }
 
-void broker_pending_ack_report(const struct broker_pending_ack *ack, enum broker_event_id id)
+void broker_pending_ack_report(const struct broker_pending_ack *ack, enum telemetry_event_id id)
 {
     struct str topic = str_view(ack->topic, ack->topic_len);
     if (ack->publisher)
@@ -68,7 +68,7 @@ void broker_pending_ack_report(const struct broker_pending_ack *ack, enum broker
         report_without_conn(ack->loop, ack->tenant, ack->done.from, id, topic);
 }
 
-void broker_publishing_report(const struct broker_publishing *p, enum broker_event_id id)
+void broker_publishing_report(const struct broker_publishing *p, enum telemetry_event_id id)
 {
     if (p->pending_ack)
         broker_pending_ack_report(p->pending_ack, id);
@@ -184,13 +184,12 @@ void broker_delivery_end(struct broker_pending_ack *ack, uint8_t reason)
         return;
     unfinished_remove(ack->loop, ack);
     if (is_undelivered(ack->reason)) {
-        broker_pending_ack_report(ack,
-                                  (enum broker_event_id)(BROKER_EV_QOS0_DIST_ERROR + ack->qos));
-        broker_pending_ack_report(ack, BROKER_EV_DIST_ERROR);
+        broker_pending_ack_report(ack, (enum telemetry_event_id)(EVENT_QOS0_DIST_ERROR + ack->qos));
+        broker_pending_ack_report(ack, EVENT_DIST_ERROR);
     }
-    broker_metric_observe(broker_loop_metrics(ack->loop, ack->tenant),
-                          (enum broker_metric_id)(BROKER_M_IN_QOS0_LATENCY + ack->qos),
-                          usec_until(ack->began, broker_loop_now(ack->loop)), 1);
+    telemetry_metric_observe(broker_loop_metrics(ack->loop, ack->tenant),
+                             (enum telemetry_metric_id)(METRIC_IN_QOS0_LATENCY + ack->qos),
+                             usec_until(ack->began, broker_loop_now(ack->loop)), 1);
     codec_msg_unref(ack->msg);
     bool is_failed = ack->reason == CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
     /* The client sends its messages again over the next connection, and the cluster takes them.
@@ -227,8 +226,8 @@ int broker_publishing_end(struct broker_publishing *p, uint8_t *out_reason)
     if (!p->pending_ack) {
         if (is_undelivered(p->reason)) {
             broker_publishing_report(
-                p, (enum broker_event_id)(BROKER_EV_QOS0_DIST_ERROR + p->msg->qos));
-            broker_publishing_report(p, BROKER_EV_DIST_ERROR);
+                p, (enum telemetry_event_id)(EVENT_QOS0_DIST_ERROR + p->msg->qos));
+            broker_publishing_report(p, EVENT_DIST_ERROR);
         }
         *out_reason = p->reason;
         return 0;
@@ -251,22 +250,21 @@ struct early_ack {
 static void report_overflow(struct broker_loop *l, struct broker_tenant *tenant,
                             const struct stores_inserted *r, struct str topic)
 {
-    struct broker_event_client full = {
+    struct telemetry_event_client full = {
         .tenant = tenant->name, .user = r->full_user, .client_id = r->full_client, .topic = topic};
     if (r->dropped + r->displaced + r->refused == 0)
         return;
-    broker_metric_add(broker_loop_metrics(l, tenant), BROKER_M_DROP_OVERFLOW,
-                      r->dropped + r->displaced);
-    broker_loop_report(l, BROKER_EV_OVERFLOWED, &full,
-                       r->refused ? "the publisher is refused" : "");
+    telemetry_metric_add(broker_loop_metrics(l, tenant), METRIC_DROP_OVERFLOW,
+                         r->dropped + r->displaced);
+    broker_loop_report(l, EVENT_OVERFLOWED, &full, r->refused ? "the publisher is refused" : "");
 }
 
 static void early_insert_done(void *arg, const struct stores_inserted *r)
 {
     struct early_ack *e = arg;
     if (r->outcome != OUTCOME_OK || r->refused)
-        broker_metric_add(broker_loop_metrics(e->loop, e->tenant), BROKER_M_DROP_MEMORY,
-                          r->outcome != OUTCOME_OK ? e->count : r->refused);
+        telemetry_metric_add(broker_loop_metrics(e->loop, e->tenant), METRIC_DROP_MEMORY,
+                             r->outcome != OUTCOME_OK ? e->count : r->refused);
     if (r->outcome == OUTCOME_OK)
         report_overflow(e->loop, e->tenant, r, str_view(e->topic, e->topic_len));
     else /* other ranges may have answered */
@@ -306,7 +304,7 @@ static void insert_early(struct broker_publishing *p, const struct stores_receiv
     memcpy(e->topic, topic.p, topic.n);
     memcpy(e->topic + topic.n, client.p, client.n);
     p->loop->early_acked_bytes += e->bytes;
-    broker_metric_add(broker_loop_metrics(p->loop, p->tenant), BROKER_M_MEMORY_ACKED, 1);
+    telemetry_metric_add(broker_loop_metrics(p->loop, p->tenant), METRIC_MEMORY_ACKED, 1);
     /* Without the conn_id of the publisher, its disconnect does not cancel the insert. */
     struct stores_origin from = broker_publishing_origin(p);
     from.cancel_group = 0;
@@ -331,12 +329,12 @@ void broker_publishing_inserted(struct broker_pending_ack *ack, const struct sto
         ack->dropped += r->dropped;
     }
     if (r->duplicate)
-        broker_metric_observe(broker_loop_metrics(ack->loop, ack->tenant), BROKER_M_EX_DEDUP,
-                              ack->len * r->duplicate, r->duplicate);
+        telemetry_metric_observe(broker_loop_metrics(ack->loop, ack->tenant), METRIC_EX_DEDUP,
+                                 ack->len * r->duplicate, r->duplicate);
     ack->may_be_delivered =
         ack->may_be_delivered || r->outcome == OUTCOME_E_UNKNOWN || r->outcome == OUTCOME_OK;
     if (r->outcome != OUTCOME_OK || r->gone)
-        broker_pending_ack_report(ack, BROKER_EV_DELIVER_ERROR);
+        broker_pending_ack_report(ack, EVENT_DELIVER_ERROR);
     broker_delivery_end(ack, r->outcome == OUTCOME_OK && r->refused
                                  ? (uint8_t)CODEC_MQTT_RC_QUOTA_EXCEEDED
                                  : broker_conn_reason_of(r->outcome));
@@ -391,7 +389,7 @@ static size_t receivers_make(struct arena *a, const struct dist_receiver *const 
 
 /* Some receivers do not get the message because of a limit. The publisher gets a reason code, and
  * the event names the topic. */
-static void fan_out_throttled(struct broker_publishing *p, enum broker_event_id id)
+static void fan_out_throttled(struct broker_publishing *p, enum telemetry_event_id id)
 {
     broker_publishing_report(p, id);
     p->reason = CODEC_MQTT_RC_QUOTA_EXCEEDED;
@@ -411,19 +409,19 @@ struct stores_receiver *broker_publishing_admit_receivers(struct broker_publishi
     uint64_t len = p->msg->topic.n + p->msg->payload.n;
     if (p->stored_count + admitted > (uint64_t)s->max_persistent_fanout) {
         admitted = (size_t)s->max_persistent_fanout - p->stored_count;
-        fan_out_throttled(p, BROKER_EV_PERSISTENT_FANOUT_THROTTLED);
+        fan_out_throttled(p, EVENT_PERSISTENT_FANOUT_THROTTLED);
     }
     uint64_t fit = len ? (uint64_t)s->max_persistent_fanout_bytes / len : UINT64_MAX;
     if (p->stored_count + admitted > fit) {
         admitted = fit > p->stored_count ? (size_t)(fit - p->stored_count) : 0;
-        fan_out_throttled(p, BROKER_EV_PERSISTENT_FANOUT_BYTES_THROTTLED);
+        fan_out_throttled(p, EVENT_PERSISTENT_FANOUT_BYTES_THROTTLED);
     }
     for (size_t i = admitted; i < all; i++)
         broker_loss_record_over_fan_out(p->loop, p->tenant, r[i]);
     *out_count = admitted;
     if (admitted > 0)
-        broker_metric_observe(broker_loop_metrics(p->loop, p->tenant), BROKER_M_PFANOUT,
-                              len * admitted, admitted);
+        telemetry_metric_observe(broker_loop_metrics(p->loop, p->tenant), METRIC_PFANOUT,
+                                 len * admitted, admitted);
     p->receiver_count += admitted;
     p->stored_count += admitted;
     return r;
@@ -487,7 +485,7 @@ static size_t admit_groups(struct broker_publishing *p, const struct broker_targ
     size_t max = (size_t)p->tenant->loop[p->loop->index].settings->value.max_group_fanout;
     if (likely(t->group_count <= max))
         return t->group_count;
-    fan_out_throttled(p, BROKER_EV_GROUP_FANOUT_THROTTLED);
+    fan_out_throttled(p, EVENT_GROUP_FANOUT_THROTTLED);
     for (size_t i = max; i < t->group_count; i++)
         broker_loss_record_over_fan_out(
             p->loop, p->tenant,
@@ -531,7 +529,7 @@ static void fan_out_to_loops(struct broker_publishing *p, uint64_t loops)
         unsigned to = (unsigned)__builtin_ctzll(loops);
         loops &= loops - 1;
         if (broker_loop_link_put(p->loop, to, &send)) {
-            broker_metric_add(broker_loop_metrics(p->loop, p->tenant), BROKER_M_DROP_OVERFLOW, 1);
+            telemetry_metric_add(broker_loop_metrics(p->loop, p->tenant), METRIC_DROP_OVERFLOW, 1);
             /* Without an acknowledgement the client sends the message again. */
             if (p->msg->qos > 0)
                 p->reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
@@ -557,7 +555,7 @@ static void fan_out_to_nodes(struct broker_publishing *p, const struct broker_ta
             (void)!broker_publishing_send_to_node(p, t->dead[i], &send);
     for (size_t i = 0; i < t->node_count; i++) {
         if (!broker_publishing_send_to_node(p, t->node[i], &send))
-            broker_metric_add(broker_loop_metrics(p->loop, p->tenant), BROKER_M_DROP_LINK, 1);
+            telemetry_metric_add(broker_loop_metrics(p->loop, p->tenant), METRIC_DROP_LINK, 1);
         p->receiver_count++;
     }
 }
@@ -569,11 +567,11 @@ void broker_publishing_fan_out(struct broker_publishing *p, const struct broker_
     const struct broker_publish_done *done = p->pending_ack ? &p->pending_ack->done : NULL;
     if (unlikely(done && done->is_needed && !done->is_needed(done->arg)))
         return;
-    broker_metric_observe(broker_loop_metrics(p->loop, p->tenant),
-                          (enum broker_metric_id)(BROKER_M_DIST_QOS0 + p->msg->qos),
-                          p->msg->topic.n + p->msg->payload.n, 1);
+    telemetry_metric_observe(broker_loop_metrics(p->loop, p->tenant),
+                             (enum telemetry_metric_id)(METRIC_DIST_QOS0 + p->msg->qos),
+                             p->msg->topic.n + p->msg->payload.n, 1);
     if (unlikely(p->conn && p->conn->settings->value.debug_mode_enabled))
-        broker_conn_debug(p->conn, BROKER_EV_DELIVERED, p->msg->topic);
+        broker_conn_debug(p->conn, EVENT_DELIVERED, p->msg->topic);
     if (unlikely(p->loop->trace_count | p->loop->message_trace_count))
         broker_trace_routed(p, t);
     p->receiver_count += t->local_count;
@@ -728,7 +726,7 @@ static bool publish_admit(struct broker_conn *c, const struct codec_msg *msg)
     if (hash == c->allowed_topic_hash && !c->access)
         return true;
     if (!broker_conn_may_publish(c, msg)) {
-        broker_conn_report_topic(c, BROKER_EV_PUB_ACTION_DISALLOW, msg->topic,
+        broker_conn_report_topic(c, EVENT_PUB_ACTION_DISALLOW, msg->topic,
                                  broker_access_error_text(c));
         return false;
     }
@@ -742,9 +740,9 @@ static void publish_begin(struct broker_loop *l, struct broker_tenant *tenant,
 {
     if (msg->hlc == 0)
         msg->hlc = hlc_now_bounded(&l->hlc, net_loop_time(l->net));
-    struct broker_metrics *m = broker_loop_metrics(l, tenant);
-    broker_metric_observe(m, (enum broker_metric_id)(BROKER_M_INGRESS_QOS0 + msg->qos),
-                          msg->topic.n + msg->payload.n, 1);
+    struct telemetry_metrics *m = broker_loop_metrics(l, tenant);
+    telemetry_metric_observe(m, (enum telemetry_metric_id)(METRIC_INGRESS_QOS0 + msg->qos),
+                             msg->topic.n + msg->payload.n, 1);
 }
 
 int broker_publish(struct broker_conn *c, const struct session_publish *in, uint8_t *out_reason)

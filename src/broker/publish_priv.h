@@ -20,7 +20,7 @@ struct broker_publish_done {
     void (*fn)(void *arg, uint8_t reason);
     void *arg;
     /* the client that left the message, for events; valid until fn is called; NULL: none */
-    const struct broker_event_client *from;
+    const struct telemetry_event_client *from;
     /* Only for wills. Asked when the message is routed after a wait, or repeated: false drops it. */
     bool (*is_needed)(void *arg);
 };

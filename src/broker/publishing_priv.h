@@ -86,8 +86,8 @@ struct stores_receiver *broker_publishing_admit_receivers(struct broker_publishi
                                                           size_t *out_count) must_use;
 
 /* Raise an event about a publish, with its publisher and topic. */
-void broker_publishing_report(const struct broker_publishing *p, enum broker_event_id id);
-void broker_pending_ack_report(const struct broker_pending_ack *ack, enum broker_event_id id);
+void broker_publishing_report(const struct broker_publishing *p, enum telemetry_event_id id);
+void broker_pending_ack_report(const struct broker_pending_ack *ack, enum telemetry_event_id id);
 
 struct stores_origin broker_publishing_origin(const struct broker_publishing *p); /* for inserts */
 

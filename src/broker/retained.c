@@ -421,7 +421,7 @@ static void insert_done(void *arg, const struct stores_inserted *result)
     bool is_ok = result->outcome == OUTCOME_OK;
     uint64_t count = is_ok ? result->stored + result->pushed + result->duplicate : 0;
     if (!is_ok && c->is_open && !r->page.has_failed)
-        broker_conn_report(c, BROKER_EV_MATCH_RETAIN_ERROR, "");
+        broker_conn_report(c, EVENT_MATCH_RETAIN_ERROR, "");
     if (count == 0)
         c->overtaken->replays -= c->overtaken->replays > 0;
     if (count == 0 && !(is_ok && in->may_be_dropped && result->dropped)) {
@@ -510,7 +510,7 @@ static bool deliver_retained(struct broker_retained *r, const struct codec_msg *
 /* Handles the messages of a page for which there is room, and notes the position behind them. */
 static void deliver_page(struct broker_retained *r, const struct stores_retained *page)
 {
-    struct broker_metrics *m = broker_loop_metrics(r->conn->loop, r->conn->tenant);
+    struct telemetry_metrics *m = broker_loop_metrics(r->conn->loop, r->conn->tenant);
     size_t i = 0;
     for (; i < page->msg_count && r->messages_left > 0; i++) {
         const struct codec_msg *msg = &page->msg[i];
@@ -520,7 +520,7 @@ static void deliver_page(struct broker_retained *r, const struct stores_retained
             break;
         topics_add(&r->page.topics, overtaken_item(msg->topic));
         r->messages_left--;
-        broker_metric_observe(m, BROKER_M_RETAIN_MATCHED, msg->topic.n + msg->payload.n, 1);
+        telemetry_metric_observe(m, METRIC_RETAIN_MATCHED, msg->topic.n + msg->payload.n, 1);
     }
     r->page.is_last = i == page->msg_count && page->after.n == 0;
     r->page.after.n = 0;
@@ -541,9 +541,9 @@ static void on_page(void *arg, const struct stores_retained *page)
     if (!is_first) /* the session is kept until the position is saved */
         broker_conn_packet_begin(c);
     if (page->outcome != OUTCOME_OK && c->is_open)
-        broker_conn_report(c, BROKER_EV_MATCH_RETAIN_ERROR, "");
+        broker_conn_report(c, EVENT_MATCH_RETAIN_ERROR, "");
     else if (page->msg_count && is_first && c->is_open)
-        broker_conn_report(c, BROKER_EV_RETAIN_MSG_MATCHED, "");
+        broker_conn_report(c, EVENT_RETAIN_MSG_MATCHED, "");
     c->overtaken->read_count--;
     r->page.steps_left = 1;
     r->page.has_failed = page->outcome != OUTCOME_OK || !is_wanted;
@@ -583,7 +583,7 @@ void broker_retained_begin(struct broker_conn *c, struct str filter,
     r->messages_left = match_limit(c);
     r->is_stored = can_store_position(c);
     r->is_first = true;
-    broker_metric_add(broker_loop_metrics(c->loop, c->tenant), BROKER_M_RETAIN_MATCH, 1);
+    telemetry_metric_add(broker_loop_metrics(c->loop, c->tenant), METRIC_RETAIN_MATCH, 1);
     c->retained_first_pages++;
     broker_conn_packet_begin(c);
     request_page(r);

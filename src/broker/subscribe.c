@@ -81,15 +81,15 @@ static void subscribe_retained(struct subscribe_request *s)
 static void subscribe_report(const struct subscribe_request *s, const struct filter_item *item,
                              uint8_t code)
 {
-    static const enum broker_event_id event[2][2] = {
-        {BROKER_EV_MATCHED, BROKER_EV_MATCH_ERROR}, {BROKER_EV_UNMATCHED, BROKER_EV_UNMATCH_ERROR}};
+    static const enum telemetry_event_id event[2][2] = {{EVENT_MATCHED, EVENT_MATCH_ERROR},
+                                                        {EVENT_UNMATCHED, EVENT_UNMATCH_ERROR}};
     bool is_failed = code == CODEC_MQTT_RC_UNSPECIFIED_ERROR ||
                      code == CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
     bool is_done = s->is_unsubscribe ? code == 0 : code <= 2 && item->is_new;
     if (is_failed || is_done)
         broker_conn_report_topic(s->conn, event[s->is_unsubscribe][is_failed], item->text, "");
     if (code == CODEC_MQTT_RC_QUOTA_EXCEEDED)
-        broker_conn_report_topic(s->conn, BROKER_EV_OUT_OF_TENANT_RESOURCE, item->text,
+        broker_conn_report_topic(s->conn, EVENT_OUT_OF_TENANT_RESOURCE, item->text,
                                  "a filter over MaxTopicFiltersPerInbox, MaxSharedGroupMembers or "
                                  "maxSubscriptions");
 }
@@ -103,8 +103,7 @@ static void subscribe_answer(struct subscribe_request *s)
         broker_conn_kick(s->conn, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
         return;
     }
-    broker_conn_report(s->conn, s->is_unsubscribe ? BROKER_EV_UNSUB_ACKED : BROKER_EV_SUB_ACKED,
-                       "");
+    broker_conn_report(s->conn, s->is_unsubscribe ? EVENT_UNSUB_ACKED : EVENT_SUB_ACKED, "");
     struct session_event ev = {.type = s->is_unsubscribe ? SESSION_EV_UNSUBSCRIBED
                                                          : SESSION_EV_SUBSCRIBED};
     ev.subscribed.packet_id = s->packet_id;
@@ -119,11 +118,11 @@ static void subscribe_record_latency(const struct subscribe_request *s)
     bool is_stored = session_is_persistent(c->session);
     if (s->is_unsubscribe && !is_stored)
         return; /* takes effect at once */
-    broker_metric_observe(broker_loop_metrics(c->loop, c->tenant),
-                          s->is_unsubscribe ? BROKER_M_PUNSUB_LATENCY
-                          : is_stored       ? BROKER_M_PSUB_LATENCY
-                                            : BROKER_M_TSUB_LATENCY,
-                          usec_until(s->began, broker_loop_now(c->loop)), 1);
+    telemetry_metric_observe(broker_loop_metrics(c->loop, c->tenant),
+                             s->is_unsubscribe ? METRIC_PUNSUB_LATENCY
+                             : is_stored       ? METRIC_PSUB_LATENCY
+                                               : METRIC_TSUB_LATENCY,
+                             usec_until(s->began, broker_loop_now(c->loop)), 1);
 }
 
 /* Sets the reason code of one filter. The last one answers the packet. */
@@ -263,7 +262,7 @@ static void sub_remove(struct broker_conn *c, struct broker_sub *sub)
         }
     if (sub->filter)
         broker_local_subs_leave(c->loop, sub);
-    broker_metric_sub(broker_loop_metrics(c->loop, c->tenant), BROKER_M_TSUB_NUM, 1);
+    telemetry_metric_sub(broker_loop_metrics(c->loop, c->tenant), METRIC_TSUB_NUM, 1);
     mem_free(sub);
 }
 
@@ -318,7 +317,7 @@ static void subscribe_local(struct broker_conn *c, struct filter_item *item,
     c->subs = sub;
     c->sub_count++;
     item->is_new = true;
-    broker_metric_add(broker_loop_metrics(c->loop, c->tenant), BROKER_M_TSUB_NUM, 1);
+    telemetry_metric_add(broker_loop_metrics(c->loop, c->tenant), METRIC_TSUB_NUM, 1);
     broker_local_subs_join(c->loop, c->tenant, in->filter.filter, sub, join_done, item);
 }
 
@@ -393,7 +392,7 @@ static void shared_remove(struct broker_conn *c, struct broker_shared_sub *s,
         stores_route_del(c->loop->stores, &r, shared_unsubscribe_done, item);
     else
         stores_route_del(c->loop->stores, &r, route_del_done, c);
-    broker_metric_sub(broker_loop_metrics(c->loop, c->tenant), BROKER_M_SHARED_NUM, 1);
+    telemetry_metric_sub(broker_loop_metrics(c->loop, c->tenant), METRIC_SHARED_NUM, 1);
     mem_free(s);
 }
 
@@ -458,7 +457,7 @@ static void subscribe_shared(struct broker_conn *c, struct filter_item *item,
         s->next = c->shared;
         c->shared = s;
         c->sub_count++;
-        broker_metric_add(broker_loop_metrics(c->loop, c->tenant), BROKER_M_SHARED_NUM, 1);
+        telemetry_metric_add(broker_loop_metrics(c->loop, c->tenant), METRIC_SHARED_NUM, 1);
     }
     s->qos = in->qos;
     s->sub_id = item->request->sub_id;
@@ -487,11 +486,11 @@ static struct stores_sub stored_sub(const struct broker_conn *c, const struct se
 
 static void stored_sub_gauge_update(struct broker_conn *c, bool is_added)
 {
-    struct broker_metrics *m = broker_loop_metrics(c->loop, c->tenant);
+    struct telemetry_metrics *m = broker_loop_metrics(c->loop, c->tenant);
     if (!c->is_open || (!is_added && c->inbox_reader->sub_count == 0))
         return;
     c->inbox_reader->sub_count += is_added ? 1 : UINT32_MAX;
-    broker_metric_add(m, BROKER_M_PSUB_NUM, is_added ? 1 : UINT64_MAX);
+    telemetry_metric_add(m, METRIC_PSUB_NUM, is_added ? 1 : UINT64_MAX);
 }
 
 static void stored_subscribe_done(void *arg, enum outcome outcome)
@@ -533,7 +532,7 @@ static uint8_t subscribe_admit(struct broker_conn *c, struct filter_item *item,
     if (cover == BROKER_ACL_ALL ||
         (cover == BROKER_ACL_SOME && in->filter.kind == CODEC_TOPIC_NORMAL))
         return SESSION_SUB_PERFORM;
-    broker_conn_report_topic(c, BROKER_EV_SUB_ACTION_DISALLOW, in->filter.text,
+    broker_conn_report_topic(c, EVENT_SUB_ACTION_DISALLOW, in->filter.text,
                              broker_access_error_text(c));
     return broker_access_refusal(c, BROKER_ACL_READ, in->filter.filter, in->qos);
 }
@@ -567,9 +566,9 @@ static void subscribe_one(struct broker_conn *c, struct filter_item *item,
 static void subscribe_all(struct subscribe_request *s, const struct session_subscribe *in)
 {
     struct broker_conn *c = s->conn;
-    struct broker_metrics *m = broker_loop_metrics(c->loop, c->tenant);
-    broker_metric_add(m, session_is_persistent(c->session) ? BROKER_M_PSUB : BROKER_M_TSUB,
-                      in->count);
+    struct telemetry_metrics *m = broker_loop_metrics(c->loop, c->tenant);
+    telemetry_metric_add(m, session_is_persistent(c->session) ? METRIC_PSUB : METRIC_TSUB,
+                         in->count);
     uint32_t added = 0;
     for (uint32_t i = 0; i < in->count; i++) {
         uint8_t code = subscribe_admit(c, &s->item[i], &in->sub[i]);
@@ -615,9 +614,9 @@ static void unsubscribe_live(struct broker_conn *c, struct filter_item *item,
 static void unsubscribe_all(struct subscribe_request *s, const struct session_subscribe *in)
 {
     struct broker_conn *c = s->conn;
-    struct broker_metrics *m = broker_loop_metrics(c->loop, c->tenant);
+    struct telemetry_metrics *m = broker_loop_metrics(c->loop, c->tenant);
     bool is_stored = session_is_persistent(c->session);
-    broker_metric_add(m, is_stored ? BROKER_M_PUNSUB : BROKER_M_TUNSUB, in->count);
+    telemetry_metric_add(m, is_stored ? METRIC_PUNSUB : METRIC_TUNSUB, in->count);
     for (uint32_t i = 0; i < in->count; i++) {
         if (in->sub[i].reason != SESSION_SUB_PERFORM) {
             subscribe_filter_done(s, i, in->sub[i].reason);
@@ -664,7 +663,7 @@ void broker_subscribe_drop(struct broker_conn *c)
             continue;
         }
         broker_local_subs_leave(c->loop, s);
-        broker_metric_sub(broker_loop_metrics(c->loop, c->tenant), BROKER_M_TSUB_NUM, 1);
+        telemetry_metric_sub(broker_loop_metrics(c->loop, c->tenant), METRIC_TSUB_NUM, 1);
         mem_free(s);
         c->sub_count--;
     }

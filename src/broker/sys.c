@@ -119,8 +119,8 @@ static void publish_done(void *arg, uint8_t reason)
         log_line(b->conf.log, LOG_LEVEL_NOTICE, "broker.sys.back", "$SYS topics are stored again");
 }
 
-static uint64_t metric_total(const _Atomic uint64_t *series, enum broker_metric_id first,
-                             enum broker_metric_id last)
+static uint64_t metric_total(const _Atomic uint64_t *series, enum telemetry_metric_id first,
+                             enum telemetry_metric_id last)
 {
     uint64_t total = 0;
     for (unsigned i = first; i <= last; i++)
@@ -132,12 +132,12 @@ static void publish_text(struct broker_sys *s, const char *topic, const char *te
 {
     struct codec_msg m = {.topic = str_of(topic), .payload = str_of(text), .is_retain = true};
     struct broker_publish_done done = {.fn = publish_done, .arg = s->broker};
-    const struct broker_metrics *counted = broker_loop_metrics(&s->broker->loop[0], s->tenant);
-    s->put_count -= metric_total(counted->count, BROKER_M_INGRESS_QOS0, BROKER_M_INGRESS_QOS0);
-    s->put_bytes -= metric_total(counted->sum, BROKER_M_INGRESS_QOS0, BROKER_M_INGRESS_QOS0);
+    const struct telemetry_metrics *counted = broker_loop_metrics(&s->broker->loop[0], s->tenant);
+    s->put_count -= metric_total(counted->count, METRIC_INGRESS_QOS0, METRIC_INGRESS_QOS0);
+    s->put_bytes -= metric_total(counted->sum, METRIC_INGRESS_QOS0, METRIC_INGRESS_QOS0);
     broker_publish_message(&s->broker->loop[0], s->tenant, &m, &done);
-    s->put_count += metric_total(counted->count, BROKER_M_INGRESS_QOS0, BROKER_M_INGRESS_QOS0);
-    s->put_bytes += metric_total(counted->sum, BROKER_M_INGRESS_QOS0, BROKER_M_INGRESS_QOS0);
+    s->put_count += metric_total(counted->count, METRIC_INGRESS_QOS0, METRIC_INGRESS_QOS0);
+    s->put_bytes += metric_total(counted->sum, METRIC_INGRESS_QOS0, METRIC_INGRESS_QOS0);
 }
 
 static void publish_value(struct broker_sys *s, const char *topic, uint64_t value, bool is_load)
@@ -156,22 +156,21 @@ static void publish_value(struct broker_sys *s, const char *topic, uint64_t valu
 static void numbers_read(const struct broker_sys *s, const struct stores_tenant_usage *usage,
                          size_t tenant_count, uint64_t out[NUMBER_COUNT])
 {
-    struct broker_metrics m;
+    struct telemetry_metrics m;
     broker_metrics_sum(s->broker, &m);
     out[CONNECTED] = broker_connection_count(s->broker);
-    out[SUBSCRIPTIONS] = m.sum[BROKER_M_TSUB_NUM] + m.sum[BROKER_M_SHARED_NUM];
-    out[RECEIVED] =
-        metric_total(m.count, BROKER_M_INGRESS_QOS0, BROKER_M_INGRESS_QOS2) - s->put_count;
-    out[SENT] = metric_total(m.count, BROKER_M_EGRESS_QOS0, BROKER_M_EGRESS_QOS2);
-    out[DROPPED] = m.sum[BROKER_M_DROP_OVERFLOW] + m.sum[BROKER_M_DROP_OVERSIZE] +
-                   m.sum[BROKER_M_DROP_RESOURCE] + m.sum[BROKER_M_DROP_CLOSED];
+    out[SUBSCRIPTIONS] = m.sum[METRIC_TSUB_NUM] + m.sum[METRIC_SHARED_NUM];
+    out[RECEIVED] = metric_total(m.count, METRIC_INGRESS_QOS0, METRIC_INGRESS_QOS2) - s->put_count;
+    out[SENT] = metric_total(m.count, METRIC_EGRESS_QOS0, METRIC_EGRESS_QOS2);
+    out[DROPPED] = m.sum[METRIC_DROP_OVERFLOW] + m.sum[METRIC_DROP_OVERSIZE] +
+                   m.sum[METRIC_DROP_RESOURCE] + m.sum[METRIC_DROP_CLOSED];
     out[PUBLISH_BYTES_RECEIVED] =
-        metric_total(m.sum, BROKER_M_INGRESS_QOS0, BROKER_M_INGRESS_QOS2) - s->put_bytes;
-    out[PUBLISH_BYTES_SENT] = metric_total(m.sum, BROKER_M_EGRESS_QOS0, BROKER_M_EGRESS_QOS2);
-    out[BYTES_RECEIVED] = m.sum[BROKER_M_INGRESS_BYTES];
-    out[BYTES_SENT] = m.sum[BROKER_M_EGRESS_BYTES];
-    out[CONNECTS] = m.sum[BROKER_M_CONNECT];
-    out[SOCKETS] = m.count[BROKER_M_INGRESS_BYTES] + out[CONNECTED]; /* closed and open ones */
+        metric_total(m.sum, METRIC_INGRESS_QOS0, METRIC_INGRESS_QOS2) - s->put_bytes;
+    out[PUBLISH_BYTES_SENT] = metric_total(m.sum, METRIC_EGRESS_QOS0, METRIC_EGRESS_QOS2);
+    out[BYTES_RECEIVED] = m.sum[METRIC_INGRESS_BYTES];
+    out[BYTES_SENT] = m.sum[METRIC_EGRESS_BYTES];
+    out[CONNECTS] = m.sum[METRIC_CONNECT];
+    out[SOCKETS] = m.count[METRIC_INGRESS_BYTES] + out[CONNECTED]; /* closed and open ones */
     for (const struct stores_tenant_usage *u = usage; u < usage + tenant_count; u++) {
         out[DISCONNECTED] += u->sessions - u->attached_sessions;
         out[SUBSCRIPTIONS] += u->session_subs;

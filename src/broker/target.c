@@ -47,9 +47,9 @@ static void entries_free(struct broker_loop *l, struct map *entries)
 {
     size_t at = 0;
     for (struct broker_targets *t; (t = map_next(entries, &at)) != NULL;) {
-        struct broker_metrics *m = broker_loop_metrics(l, t->tenant);
-        broker_metric_add(m, BROKER_M_ROUTE_CACHE_EVICT, 1);
-        broker_metric_sub(m, BROKER_M_ROUTE_CACHE_SIZE, 1);
+        struct telemetry_metrics *m = broker_loop_metrics(l, t->tenant);
+        telemetry_metric_add(m, METRIC_ROUTE_CACHE_EVICT, 1);
+        telemetry_metric_sub(m, METRIC_ROUTE_CACHE_SIZE, 1);
         targets_free(t);
     }
     map_deinit(entries);
@@ -331,7 +331,7 @@ static struct broker_targets *targets_new(struct broker_loop *l, const struct to
     t->topic = str_view(t->text, key->topic.n);
     t->tenant = key->tenant;
     map_put(&c->by_topic, hash, t);
-    broker_metric_add(broker_loop_metrics(l, key->tenant), BROKER_M_ROUTE_CACHE_SIZE, 1);
+    telemetry_metric_add(broker_loop_metrics(l, key->tenant), METRIC_ROUTE_CACHE_SIZE, 1);
     return t;
 }
 
@@ -346,8 +346,8 @@ const struct broker_targets *broker_targets_match(struct broker_loop *l,
                     t->index_version == dist_index_version(l->routes) &&
                     t->local_subs_version ==
                         atomic_load_explicit(&l->broker->local_subs_version, memory_order_acquire);
-    struct broker_metrics *m = broker_loop_metrics(l, tenant);
-    broker_metric_add(m, is_fresh ? BROKER_M_ROUTE_CACHE_HIT : BROKER_M_ROUTE_CACHE_MISS, 1);
+    struct telemetry_metrics *m = broker_loop_metrics(l, tenant);
+    telemetry_metric_add(m, is_fresh ? METRIC_ROUTE_CACHE_HIT : METRIC_ROUTE_CACHE_MISS, 1);
     if (unlikely(!t))
         t = targets_new(l, &key, hash);
     t->is_used = true;

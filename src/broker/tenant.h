@@ -11,8 +11,8 @@
 
 #include "base/budget.h"
 #include "base/str.h"
-#include "broker/metric.h"
 #include "session/settings.h"
+#include "telemetry/metric.h"
 
 struct broker_settings {
     _Atomic uint32_t refs;
@@ -57,7 +57,7 @@ struct broker_tenant_limits {
 /* The part of a tenant that belongs to one loop. Other threads only read the metrics. */
 struct broker_tenant_loop {
     struct broker_settings *settings;
-    struct broker_metrics metrics;
+    struct telemetry_metrics metrics;
     char pad[64]; /* keeps the data of two loops in different cache lines */
 };
 

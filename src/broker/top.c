@@ -49,7 +49,7 @@ static uint64_t sent_total(const struct broker_loop *l)
     const struct broker_tenant *t;
     for (size_t i = 0; (t = broker_tenant_at(l->broker, i)) != NULL; i++)
         for (int q = 0; q < 3; q++)
-            n += atomic_load_explicit(&t->loop[l->index].metrics.count[BROKER_M_EGRESS_QOS0 + q],
+            n += atomic_load_explicit(&t->loop[l->index].metrics.count[METRIC_EGRESS_QOS0 + q],
                                       memory_order_relaxed);
     return n;
 }

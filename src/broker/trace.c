@@ -12,8 +12,8 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/trace_priv.h"
 
-#include "base/redact.h"
 #include "base/mem.h"
+#include "base/redact.h"
 #include "broker/visit_priv.h"
 #include "codec/json.h"
 #include "net/address.h"
@@ -310,15 +310,15 @@ void broker_trace_sends(void *conn, const uint8_t *bytes, size_t n)
 
 /* ---- decisions ---- */
 
-void broker_trace_event(const struct broker_conn *c, enum broker_event_id id, struct str topic,
+void broker_trace_event(const struct broker_conn *c, enum telemetry_event_id id, struct str topic,
                         const char *detail)
 {
     struct subject s = subject_of(c, topic);
-    if (broker_event_is_debug(id) || !admit_line(c->loop, &s)) /* packets show debug events */
+    if (telemetry_event_is_debug(id) || !admit_line(c->loop, &s)) /* packets show debug events */
         return;
     struct buf *b = line_begin(c->loop, "event", &s);
-    put_text(b, "event", str_of(broker_event_name(id)));
-    put_text(b, "what", str_of(broker_event_text(id)));
+    put_text(b, "event", str_of(telemetry_event_name(id)));
+    put_text(b, "what", str_of(telemetry_event_text(id)));
     if (detail)
         put_text(b, "why", str_of(detail));
     line_end(c->loop, &s);

@@ -17,7 +17,7 @@ void broker_trace_received(struct broker_conn *c, const struct codec_mqtt_packet
 void broker_trace_sends(void *conn, const uint8_t *bytes, size_t n);
 
 /* An event about c. */
-void broker_trace_event(const struct broker_conn *c, enum broker_event_id id, struct str topic,
+void broker_trace_event(const struct broker_conn *c, enum telemetry_event_id id, struct str topic,
                         const char *detail);
 
 /* The receivers of a message. */

@@ -64,11 +64,11 @@ def test_metrics_page_is_complete():
     head = ["| metric | type | meaning |", "|---|---|---|"]
     rows = metric_rows()
     of_clients = [r for r in rows if r[0].startswith("mqtt_")]
-    in_file = re.findall(r'^METRIC\(\w+, "([^"]+)", (\w+), ', text("src/broker/metric.def"), re.M)
+    in_file = re.findall(r'^METRIC\(\w+, "([^"]+)", (\w+), ', text("src/telemetry/metric.def"), re.M)
     names = {name.replace(".", "_") + ("_total" if kind == "COUNT" else "") for name, kind in in_file}
     assert names == {r[0] for r in of_clients} - {"mqtt_event_count_total", "mqtt_dropped_messages_total"}, "bilrostd is older than metric.def"
-    events = re.findall(r'^EVENT\((\w+), (\w+), (\d), "(.*)"\)$', text("src/broker/event.def"), re.M)
-    assert len(events) == len(re.findall(r"^EVENT\(", text("src/broker/event.def"), re.M)) > 80
+    events = re.findall(r'^EVENT\((\w+), (\w+), (\d), "(.*)"\)$', text("src/telemetry/event.def"), re.M)
+    assert len(events) == len(re.findall(r"^EVENT\(", text("src/telemetry/event.def"), re.M)) > 80
     causes = re.findall(r'^LOSS\(\w+, "(\w+)", (\d), "(.*?)", ', text("src/broker/loss.def"), re.M)
     assert written("docs/METRICS.md", {
         "MQTT": head + ["| `%s` | %s | %s |" % r for r in of_clients],

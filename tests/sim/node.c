@@ -18,8 +18,8 @@
  * At the end, every acknowledged message must have arrived, at QoS 2 once and in the order of its
  * publisher (at QoS 1, where duplicates are allowed, the first deliveries), and no session may be
  * lost. */
-#include "broker/broker.h"
 #include "bench/load.h"
+#include "broker/broker.h"
 #include "broker/tenant.h"
 #include "codec/msg.h"
 #include "session/settings.h"
@@ -175,9 +175,9 @@ static void mqtt_started(struct sim_node *n)
 static void queues_check(const struct sim_node *n)
 {
     const struct mqtt *m = n->app;
-    struct broker_metrics all = {0};
+    struct telemetry_metrics all = {0};
     broker_metrics_sum(m->broker, &all);
-    if (all.sum[BROKER_M_DROP_OVERFLOW])
+    if (all.sum[METRIC_DROP_OVERFLOW])
         fail(n->cluster_view.world, "a full queue dropped a message");
 }
 

@@ -16,7 +16,7 @@ from names import topic, unique_id
 from paths import TOP
 from ports import free_port
 
-SRC = os.path.join(TOP, "src/broker")
+SRC = os.path.join(TOP, "src/telemetry")
 NOT_RAISED_HERE = {"mqtt.read.paused.count", "mqtt.drop.link.count", "mqtt.route.cache.evict.count", "mqtt.ex.stalled.count",
                    "mqtt.drop.resource.count", "mqtt.memory.slowed.count", "mqtt.memory.shed.count", "mqtt.memory.refused.count",
                    "mqtt.session.mem.gauge", "mqtt.drop.expired.count", "mqtt.drop.closed.count",

@@ -12,7 +12,6 @@ Suite *suite_arrivals(void);
 Suite *suite_forward(void);
 Suite *suite_login_cache(void);
 Suite *suite_loss(void);
-Suite *suite_metric(void);
 Suite *suite_auth(void);
 Suite *suite_restore(void);
 Suite *suite_slow(void);

@@ -26,13 +26,13 @@ static void setup(void)
     clients_setup(60000);
 }
 
-static uint64_t metric_sum(enum broker_metric_id id)
+static uint64_t metric_sum(enum telemetry_metric_id id)
 {
     struct broker_tenant *t = broker_tenant_find(fixture_broker, STR("default"));
     return t->loop[0].metrics.sum[id] + t->loop[1].metrics.sum[id];
 }
 
-static uint64_t event_count(enum broker_event_id id)
+static uint64_t event_count(enum telemetry_event_id id)
 {
     return atomic_load(&fixture_broker->events.count[id]);
 }
@@ -97,13 +97,12 @@ static void publish_until_queued(unsigned id, char topic, unsigned qos, size_t c
 /* Opens and closes a TCP connection. Returns false if the broker refused it. */
 static bool try_connect(void)
 {
-    uint64_t before = metric_sum(BROKER_M_REFUSED);
+    uint64_t before = metric_sum(METRIC_REFUSED);
     struct broker_loop *l = fixture_broker->loop;
     uint64_t conns = l[0].conn_count + l[1].conn_count;
     int fd = clients_socket(0);
-    FIXTURE_UNTIL(metric_sum(BROKER_M_REFUSED) > before ||
-                  l[0].conn_count + l[1].conn_count > conns);
-    bool is_accepted = metric_sum(BROKER_M_REFUSED) == before;
+    FIXTURE_UNTIL(metric_sum(METRIC_REFUSED) > before || l[0].conn_count + l[1].conn_count > conns);
+    bool is_accepted = metric_sum(METRIC_REFUSED) == before;
     close(fd);
     FIXTURE_UNTIL(l[0].conn_count + l[1].conn_count == conns);
     return is_accepted;
@@ -114,8 +113,8 @@ static bool try_connect(void)
 static void expect_steps(const char *where, bool is_slowed, unsigned shed, bool is_refused)
 {
     static uint64_t before[3];
-    static const enum broker_metric_id id[3] = {BROKER_M_MEMORY_SLOWED, BROKER_M_MEMORY_SHED,
-                                                BROKER_M_MEMORY_REFUSED};
+    static const enum telemetry_metric_id id[3] = {METRIC_MEMORY_SLOWED, METRIC_MEMORY_SHED,
+                                                   METRIC_MEMORY_REFUSED};
     uint64_t want[3] = {is_slowed, shed, is_refused};
     for (unsigned i = 0; i < 3; i++) {
         uint64_t now = metric_sum(id[i]);
@@ -146,7 +145,7 @@ START_TEST(memory_limits_apply_step_by_step)
     clients_prepare();
     atomic_store(&fixture_broker->memory.limit, MEMORY_MAX);
     expect_steps(NULL, 0, 0, 0);
-    uint64_t throttled = event_count(BROKER_EV_RESOURCE_THROTTLED),
+    uint64_t throttled = event_count(EVENT_RESOURCE_THROTTLED),
              unacked_len = queue_len(unacked_sub);
 
     memory_fill(11);
@@ -161,26 +160,26 @@ START_TEST(memory_limits_apply_step_by_step)
     ck_assert_uint_ge(queue_len(long_queue_sub), MANY);
 
     memory_fill(13); /* the longest queue first, then the other one when it is the longest */
-    uint64_t dropped = metric_sum(BROKER_M_DROP_RESOURCE), long_len = queue_len(long_queue_sub),
+    uint64_t dropped = metric_sum(METRIC_DROP_RESOURCE), long_len = queue_len(long_queue_sub),
              short_len = queue_len(short_queue_sub);
     publish('x', 0, 1);
     FIXTURE_UNTIL(queue_len(long_queue_sub) == 0);
-    ck_assert_uint_eq(event_count(BROKER_EV_QOS0_DROPPED) > 0, 1);
-    ck_assert_uint_ge(metric_sum(BROKER_M_DROP_RESOURCE), dropped + long_len);
+    ck_assert_uint_eq(event_count(EVENT_QOS0_DROPPED) > 0, 1);
+    ck_assert_uint_ge(metric_sum(METRIC_DROP_RESOURCE), dropped + long_len);
     FIXTURE_UNTIL(queue_len(short_queue_sub) == 0);
-    ck_assert_uint_eq(metric_sum(BROKER_M_DROP_RESOURCE), dropped + long_len + short_len);
+    ck_assert_uint_eq(metric_sum(METRIC_DROP_RESOURCE), dropped + long_len + short_len);
     ck_assert(try_connect());
     expect_steps("13/16", true, 2, false);
 
     memory_fill(14);
     publish('x', 0, 1);
     ck_assert(!try_connect());
-    ck_assert_uint_eq(event_count(BROKER_EV_RESOURCE_THROTTLED), throttled + 1);
+    ck_assert_uint_eq(event_count(EVENT_RESOURCE_THROTTLED), throttled + 1);
     expect_steps("14/16", true, 0, true);
-    uint64_t shed = metric_sum(BROKER_M_MEMORY_SHED);
+    uint64_t shed = metric_sum(METRIC_MEMORY_SHED);
     publish('m', 0, BODY_LEN);
-    shed = metric_sum(BROKER_M_MEMORY_SHED) - shed; /* 1 if the timer has emptied the queue again */
-    ck_assert_uint_eq(metric_sum(BROKER_M_DROP_RESOURCE), dropped + long_len + short_len + shed);
+    shed = metric_sum(METRIC_MEMORY_SHED) - shed; /* 1 if the timer has emptied the queue again */
+    ck_assert_uint_eq(metric_sum(METRIC_DROP_RESOURCE), dropped + long_len + short_len + shed);
     publish('m', 0, BODY_LEN); /* at 14/16, a QoS 0 queue takes only one message */
     ck_assert_uint_le(queue_len(long_queue_sub), 1);
     expect_steps(NULL, 0, 0, 0);
@@ -201,7 +200,7 @@ START_TEST(memory_limits_apply_step_by_step)
     expect_steps("11/16 again", false, 0, false);
     publish_until_queued(long_queue_sub, 'm', 0, MANY); /* as before */
     ck_assert_uint_eq(queue_len(unacked_sub), unacked_len);
-    ck_assert_uint_eq(event_count(BROKER_EV_RESOURCE_THROTTLED), throttled + 1);
+    ck_assert_uint_eq(event_count(EVENT_RESOURCE_THROTTLED), throttled + 1);
     memory_reset();
 }
 END_TEST

@@ -73,11 +73,11 @@ START_TEST(full_queue_refuses_no_delivered_message)
         broker_targets_match(&fixture_broker->loop[from_loop], clients_conn[pub]->tenant, STR("f"))
             ->local_count == (size_t)_i);
     ck_assert_int_eq(fill_queue(from_loop), CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
-    const struct broker_metrics *m =
+    const struct telemetry_metrics *m =
         broker_loop_metrics(&fixture_broker->loop[from_loop], clients_conn[pub]->tenant);
-    uint64_t dropped = m->sum[BROKER_M_DROP_OVERFLOW];
+    uint64_t dropped = m->sum[METRIC_DROP_OVERFLOW];
     clients_send(pub, packet, sizeof packet - 1);
-    while (m->sum[BROKER_M_DROP_OVERFLOW] == dropped)
+    while (m->sum[METRIC_DROP_OVERFLOW] == dropped)
         net_loop_turn(fixture_loop[from_loop], USEC_MSEC);
     net_loop_turn(fixture_loop[from_loop], 0);
     ck_assert(clients_is_connected(pub) == (_i == 0));

@@ -6,8 +6,8 @@
 
 #include "cluster/cluster.h"
 #include "cluster/link.h"
-#include "unit/broker/suites.h"
 #include "unit/broker/fixture.h"
+#include "unit/broker/suites.h"
 
 static void setup(void)
 {
@@ -33,8 +33,8 @@ static uint64_t delivered_count(void)
     struct broker_tenant *t = broker_tenant_find(fixture_broker, STR("default"));
     uint64_t sum = 0;
     for (unsigned i = 0; i < 2; i++)
-        sum += atomic_load(
-            &broker_loop_metrics(&fixture_broker->loop[i], t)->sum[BROKER_M_DROP_CLOSED]);
+        sum +=
+            atomic_load(&broker_loop_metrics(&fixture_broker->loop[i], t)->sum[METRIC_DROP_CLOSED]);
     return sum;
 }
 

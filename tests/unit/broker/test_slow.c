@@ -45,7 +45,7 @@ static void keep_progressing(unsigned sub)
         clients_conn[sub]->session->flow->progress_at = USEC_NEVER;
 }
 
-static uint64_t metric_sum(enum broker_metric_id id)
+static uint64_t metric_sum(enum telemetry_metric_id id)
 {
     struct broker_tenant *t = broker_tenant_find(fixture_broker, STR("default"));
     return t->loop[0].metrics.sum[id] + t->loop[1].metrics.sum[id];
@@ -58,9 +58,9 @@ static bool is_waiting(unsigned id)
 
 static void publish_until_waiting(unsigned id, unsigned sub)
 {
-    uint64_t before = metric_sum(BROKER_M_READ_PAUSED);
-    for (unsigned i = 1;
-         i <= 2000 && (metric_sum(BROKER_M_READ_PAUSED) == before || !is_waiting(id)); i++) {
+    uint64_t before = metric_sum(METRIC_READ_PAUSED);
+    for (unsigned i = 1; i <= 2000 && (metric_sum(METRIC_READ_PAUSED) == before || !is_waiting(id));
+         i++) {
         keep_progressing(sub);
         publish_one(id, i);
     }
@@ -130,7 +130,7 @@ START_TEST(publishers_that_subscribe_to_each_other_do_not_deadlock)
         acknowledge(id[k], 2000);
     }
     FIXTURE_UNTIL(!c[0]->is_backlogged && !c[1]->is_backlogged);
-    ck_assert_uint_eq(metric_sum(BROKER_M_DROP_OVERFLOW), 0);
+    ck_assert_uint_eq(metric_sum(METRIC_DROP_OVERFLOW), 0);
 }
 END_TEST
 
@@ -157,7 +157,7 @@ START_TEST(publisher_does_not_wait_while_another_subscriber_has_room)
         publish_one(pub, count);
     }
     ck_assert_uint_eq(count, SESSION_WINDOW_MAX + INBOX_SIZE + 1);
-    ck_assert_uint_eq(metric_sum(BROKER_M_READ_PAUSED), 0);
+    ck_assert_uint_eq(metric_sum(METRIC_READ_PAUSED), 0);
     FIXTURE_UNTIL(clients_conn[other]->delivered_total == count);
 }
 END_TEST

@@ -6,8 +6,8 @@
 #include <unistd.h>
 
 #include "base/err.h"
-#include "broker/inbox_reader_priv.h"
 #include "broker/broker.h"
+#include "broker/inbox_reader_priv.h"
 #include "codec/msg.h"
 #include "net/clock.h"
 #include "net/loop.h"
@@ -16,7 +16,7 @@
 #include "unit/unit.h"
 
 #define WAIT_USEC (60 * USEC_SEC)
-#define COUNT(name) atomic_load(&broker_events(broker)->count[BROKER_EV_##name])
+#define COUNT(name) atomic_load(&broker_events(broker)->count[EVENT_##name])
 #define RAISED(name) ck_assert_uint_gt(COUNT(name), 0)
 #define NOT_RAISED(name) ck_assert_uint_eq(COUNT(name), 0)
 
@@ -120,11 +120,11 @@ static struct str receive_packet(uint8_t type)
     return str_view(p + 2, n - 2);
 }
 
-static void wait_for_event(enum broker_event_id id)
+static void wait_for_event(enum telemetry_event_id id)
 {
     for (usec_t end = net_clock_now() + WAIT_USEC;
          atomic_load(&broker_events(broker)->count[id]) == 0;) {
-        ck_assert_msg(net_clock_now() < end, "%s was not raised", broker_event_name(id));
+        ck_assert_msg(net_clock_now() < end, "%s was not raised", telemetry_event_name(id));
         net_loop_turn(loop, USEC_MSEC);
     }
 }
@@ -210,7 +210,7 @@ START_TEST(failed_page_of_retained_messages_is_read_again)
     fake_stores_add_retained(stores);
     fake_stores_set_outcome(stores, FAKE_STORES_RETAIN_MATCH, OUTCOME_E_UNAVAILABLE);
     ck_assert_uint_eq(subscribe(), 1);
-    wait_for_event(BROKER_EV_MATCH_RETAIN_ERROR);
+    wait_for_event(EVENT_MATCH_RETAIN_ERROR);
     fake_stores_set_outcome(stores, FAKE_STORES_RETAIN_MATCH, OUTCOME_OK);
     ck_str(receive_packet(3), STR("\0\3f/1\0\1\0"
                                   "1"));
@@ -228,7 +228,7 @@ START_TEST(failed_inserts_of_retained_messages_are_repeated)
     fake_stores_hold(stores, FAKE_STORES_REPLAY_SAVE);
     fake_stores_set_outcome(stores, FAKE_STORES_INSERT, OUTCOME_E_UNAVAILABLE);
     ck_assert_uint_eq(subscribe(), 1);
-    wait_for_event(BROKER_EV_MATCH_RETAIN_ERROR);
+    wait_for_event(EVENT_MATCH_RETAIN_ERROR);
     fake_stores_set_outcome(stores, FAKE_STORES_INSERT, OUTCOME_OK);
     TURN_UNTIL(fake_stores_held_count(stores) == 1);
     ck_str(fake_stores_inserted(stores), STR("1212"));
@@ -278,7 +278,7 @@ START_TEST(subscribe_succeeds_without_retained_messages)
     ck_assert_uint_eq(CONNECT_CLEAN(), 0);
     fake_stores_set_outcome(stores, FAKE_STORES_RETAIN_MATCH, OUTCOME_E_UNAVAILABLE);
     ck_assert_uint_eq(subscribe(), 1); /* the subscription itself succeeds */
-    wait_for_event(BROKER_EV_MATCH_RETAIN_ERROR);
+    wait_for_event(EVENT_MATCH_RETAIN_ERROR);
     RAISED(MATCH_RETAIN_ERROR);
 }
 END_TEST
@@ -300,7 +300,7 @@ START_TEST(publish_fails_when_the_inbox_refuses)
     fake_stores_set_outcome(stores, FAKE_STORES_INSERT, OUTCOME_E_UNAVAILABLE);
     ck_assert_uint_eq(CONNECT_CLEAN(), 0);
     SEND("\x30\x05\0\1t\0x");
-    wait_for_event(BROKER_EV_QOS0_DIST_ERROR);
+    wait_for_event(EVENT_QOS0_DIST_ERROR);
     RAISED(QOS0_DIST_ERROR);
     RAISED(DELIVER_ERROR);
     RAISED(DIST_ERROR);
@@ -428,7 +428,7 @@ START_TEST(reads_stop_until_a_refusal_is_sent)
     SEND("\x32\x07\0\1t\0\2\0b");
     TURN_UNTIL(fake_stores_held_count(stores) == 2);
     ck_assert(fake_stores_complete_last(stores));
-    wait_for_event(BROKER_EV_QOS1_DIST_ERROR);
+    wait_for_event(EVENT_QOS1_DIST_ERROR);
     SEND("\x32\x07\0\1t\0\3\0c");
     for (unsigned i = 0; i < 50; i++)
         net_loop_turn(loop, USEC_MSEC);
@@ -504,13 +504,13 @@ START_TEST(failed_will_is_published_again)
     fake_stores_add_subscriber(stores, "default", "t");
     fake_stores_set_outcome(stores, FAKE_STORES_INSERT, OUTCOME_E_UNAVAILABLE);
     host->will(host->arg, 0, &will);
-    wait_for_event(BROKER_EV_WILL_DIST_ERROR);
+    wait_for_event(EVENT_WILL_DIST_ERROR);
     RAISED(WILL_DIST_ERROR);
     NOT_RAISED(WILL_DISTED);
     ck_assert_uint_eq(fake_stores_wills_done(stores), 0); /* the store returns it again */
     fake_stores_set_outcome(stores, FAKE_STORES_INSERT, OUTCOME_OK);
     host->will(host->arg, 0, &will);
-    wait_for_event(BROKER_EV_WILL_DISTED);
+    wait_for_event(EVENT_WILL_DISTED);
     ck_assert_uint_eq(fake_stores_wills_done(stores), 1);
 }
 END_TEST
@@ -532,7 +532,7 @@ START_TEST(will_that_another_node_published_is_dropped)
     fake_stores_set_index_state(stores, STORES_INDEX_BEHIND);
     publish_will();
     fake_stores_set_index_state(stores, STORES_INDEX_CURRENT);
-    wait_for_event(BROKER_EV_WILL_DISTED); /* it is still due */
+    wait_for_event(EVENT_WILL_DISTED); /* it is still due */
     ck_assert_uint_eq(fake_stores_inserted(stores).n, 1);
     fake_stores_set_index_state(stores, STORES_INDEX_BEHIND);
     publish_will();
@@ -555,7 +555,7 @@ START_TEST(former_leader_does_not_report_its_will)
     publish_will();
     fake_stores_mark_wills_published(stores);
     ck_assert(fake_stores_complete_last(stores));
-    wait_for_event(BROKER_EV_WILL_DISTED);
+    wait_for_event(EVENT_WILL_DISTED);
     ck_assert_uint_eq(fake_stores_wills_done(stores), 0);
 }
 END_TEST

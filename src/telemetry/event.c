@@ -4,13 +4,12 @@
  * number of log lines that clients can cause is limited.
  *
  * SPDX-License-Identifier: Apache-2.0 */
-#include "broker/event.h"
+#include "telemetry/event.h"
 
 #include <stdarg.h>
 #include <stdio.h>
 
 #include "base/redact.h"
-#include "broker/plugin.h"
 #include "net/clock.h"
 
 #define DETAIL_MAX 256 /* longer texts are cut */
@@ -20,72 +19,72 @@ static const struct {
     const char *name, *what;
     enum log_level level;
     bool is_debug;
-} table[BROKER_EVENT_COUNT] = {
+} table[TELEMETRY_EVENT_COUNT] = {
 #define EVENT(name, level, is_debug, what) {#name, what, LOG_LEVEL_##level, is_debug},
-#include "broker/event.def"
+#include "telemetry/event.def"
 #undef EVENT
 };
 
-const char *broker_event_name(enum broker_event_id id)
+const char *telemetry_event_name(enum telemetry_event_id id)
 {
     return table[id].name;
 }
 
-const char *broker_event_text(enum broker_event_id id)
+const char *telemetry_event_text(enum telemetry_event_id id)
 {
     return table[id].what;
 }
 
-bool broker_event_is_debug(enum broker_event_id id)
+bool telemetry_event_is_debug(enum telemetry_event_id id)
 {
     return table[id].is_debug;
 }
 
-bool broker_event_is_failure(enum broker_event_id id)
+bool telemetry_event_is_failure(enum telemetry_event_id id)
 {
     return table[id].level <= LOG_LEVEL_NOTICE;
 }
 
 /* Debug events that a tenant asked for are logged at level INFO, so that the log level need not be
  * DEBUG. */
-static enum log_level level_of(enum broker_event_id id)
+static enum log_level level_of(enum telemetry_event_id id)
 {
     return table[id].is_debug ? LOG_LEVEL_INFO : table[id].level;
 }
 
-static bool is_logged(const struct broker_events *e, enum broker_event_id id)
+static bool is_logged(const struct telemetry_events *e, enum telemetry_event_id id)
 {
     return e->log && level_of(id) <= e->log->level_max;
 }
 
-bool broker_event_has_listener(const struct broker_events *e, enum broker_event_id id)
+bool telemetry_event_has_listener(const struct telemetry_events *e, enum telemetry_event_id id)
 {
-    return is_logged(e, id) || broker_plugins_have_event_hook(e->plugins);
+    return is_logged(e, id) || e->listener;
 }
 
 /* Events below level NOTICE, such as connects and disconnects, are always logged. All loops share a
  * window. If two loops open a window at once, a few more lines are logged. */
-static bool take_line_budget(struct broker_events *e, enum broker_event_id id)
+static bool take_line_budget(struct telemetry_events *e, enum telemetry_event_id id)
 {
-    struct broker_event_window *w = &e->window[id];
+    struct telemetry_event_window *w = &e->window[id];
     usec_t now = net_clock_now(), began = atomic_load_explicit(&w->began, memory_order_relaxed);
     if (level_of(id) > LOG_LEVEL_NOTICE)
         return true;
-    if (began == 0 || now - began >= BROKER_EVENT_WINDOW_USEC) {
+    if (began == 0 || now - began >= TELEMETRY_EVENT_WINDOW_USEC) {
         atomic_store_explicit(&w->began, now, memory_order_relaxed);
         atomic_store_explicit(&w->lines, 0, memory_order_relaxed);
     }
     uint32_t n = atomic_fetch_add_explicit(&w->lines, 1, memory_order_relaxed);
-    if (n == BROKER_EVENT_LINES_MAX)
+    if (n == TELEMETRY_EVENT_LINES_MAX)
         log_line(e->log, level_of(id), table[id].name,
                  "%s: logged %u times within 10 s, further events of these 10 s are only counted",
-                 table[id].what, BROKER_EVENT_LINES_MAX);
-    return n < BROKER_EVENT_LINES_MAX;
+                 table[id].what, TELEMETRY_EVENT_LINES_MAX);
+    return n < TELEMETRY_EVENT_LINES_MAX;
 }
 
 /* Writes a line with the known parts of `who` as fields. */
 static void write_line(const struct log *log, enum log_level level, const char *name,
-                       const struct broker_event_client *who, struct str text)
+                       const struct telemetry_event_client *who, struct str text)
 {
     const struct log_field part[] = {{"tenant", who->tenant},
                                      {"client_id", who->client_id},
@@ -100,30 +99,30 @@ static void write_line(const struct log *log, enum log_level level, const char *
     log_text(log, level, name, field, n, text);
 }
 
-void broker_event_report(struct broker_events *e, enum broker_event_id id,
-                         const struct broker_event_client *who, const char *detail, ...)
+void telemetry_event_report(struct telemetry_events *e, enum telemetry_event_id id,
+                            const struct telemetry_event_client *who, const char *detail, ...)
 {
     atomic_fetch_add_explicit(&e->count[id], 1, memory_order_relaxed);
-    if (!broker_event_has_listener(e, id))
+    if (!telemetry_event_has_listener(e, id))
         return;
     char text[DETAIL_MAX];
     va_list args;
     va_start(args, detail);
     vsnprintf(text, sizeof(text), detail, args);
     va_end(args);
-    if (broker_plugins_have_event_hook(e->plugins))
-        broker_plugins_send_event(e->plugins, id, level_of(id), who,
-                                  text[0] ? str_of(text) : who->topic);
+    if (e->listener)
+        e->listener(e->listener_arg, id, level_of(id), who, text[0] ? str_of(text) : who->topic);
     if (!is_logged(e, id) || !take_line_budget(e, id))
         return;
     if (text[0])
-        broker_event_log(e->log, level_of(id), table[id].name, who, "%s: %s", table[id].what, text);
+        telemetry_event_log(e->log, level_of(id), table[id].name, who, "%s: %s", table[id].what,
+                            text);
     else
         write_line(e->log, level_of(id), table[id].name, who, str_of(table[id].what));
 }
 
-void broker_event_log(const struct log *log, enum log_level level, const char *name,
-                      const struct broker_event_client *who, const char *fmt, ...)
+void telemetry_event_log(const struct log *log, enum log_level level, const char *name,
+                         const struct telemetry_event_client *who, const char *fmt, ...)
 {
     char text[TEXT_MAX];
     va_list args;

@@ -1,29 +1,29 @@
 /* The table of metrics and their Prometheus format.
  *
  * SPDX-License-Identifier: Apache-2.0 */
-#include "broker/metric.h"
+#include "telemetry/metric.h"
 
 enum {
-    KIND_COUNT = BROKER_METRIC_COUNTER,
-    KIND_GAUGE = BROKER_METRIC_GAUGE,
-    KIND_SUM = BROKER_METRIC_SUM
+    KIND_COUNT = TELEMETRY_METRIC_COUNTER,
+    KIND_GAUGE = TELEMETRY_METRIC_GAUGE,
+    KIND_SUM = TELEMETRY_METRIC_SUM
 };
 
 static const struct {
     const char *name, *what;
     int kind;
-} table[BROKER_METRIC_COUNT] = {
+} table[TELEMETRY_METRIC_COUNT] = {
 #define METRIC(id, name, kind, what) {name, what, KIND_##kind},
-#include "broker/metric.def"
+#include "telemetry/metric.def"
 #undef METRIC
 };
 
-void broker_metrics_add(struct broker_metrics *into, const struct broker_metrics *from)
+void telemetry_metrics_add(struct telemetry_metrics *into, const struct telemetry_metrics *from)
 {
-    for (int i = 0; i < BROKER_METRIC_COUNT; i++)
-        broker_metric_observe(into, (enum broker_metric_id)i,
-                              atomic_load_explicit(&from->sum[i], memory_order_relaxed),
-                              atomic_load_explicit(&from->count[i], memory_order_relaxed));
+    for (int i = 0; i < TELEMETRY_METRIC_COUNT; i++)
+        telemetry_metric_observe(into, (enum telemetry_metric_id)i,
+                                 atomic_load_explicit(&from->sum[i], memory_order_relaxed),
+                                 atomic_load_explicit(&from->count[i], memory_order_relaxed));
 }
 
 static void put_name(struct buf *out, const char *name, const char *suffix)
@@ -45,7 +45,7 @@ static void put_label(struct buf *out, struct str tenant)
 }
 
 /* NOLINTNEXTLINE(readability-function-size): writes one line for each tenant */
-static void put_series(enum broker_metric_id id, const char *suffix, const struct str *tenant,
+static void put_series(enum telemetry_metric_id id, const char *suffix, const struct str *tenant,
                        const _Atomic uint64_t *value, size_t stride, size_t tenant_count,
                        struct buf *out) /* NOLINT(size): one line of one series each */
 {
@@ -55,25 +55,26 @@ static void put_series(enum broker_metric_id id, const char *suffix, const struc
             memory_order_relaxed);
         put_name(out, table[id].name, suffix);
         put_label(out, tenant[i]);
-        if (table[id].kind == BROKER_METRIC_GAUGE)
+        if (table[id].kind == TELEMETRY_METRIC_GAUGE)
             buf_printf(out, "%lld\n", (long long)v);
         else
             buf_printf(out, "%llu\n", (unsigned long long)v);
     }
 }
 
-void broker_metric_format(enum broker_metric_id id, const struct str *tenant,
-                          const struct broker_metrics *m, size_t tenant_count, struct buf *out)
+void telemetry_metric_format(enum telemetry_metric_id id, const struct str *tenant,
+                             const struct telemetry_metrics *m, size_t tenant_count,
+                             struct buf *out)
 {
     static const char *const type[] = {"counter", "gauge", "summary"};
     static const char *const suffix[] = {"_total", "", "_sum"};
     int kind = table[id].kind;
     buf_put_str(out, STR("# HELP "));
-    put_name(out, table[id].name, kind == BROKER_METRIC_COUNTER ? "_total " : " ");
+    put_name(out, table[id].name, kind == TELEMETRY_METRIC_COUNTER ? "_total " : " ");
     buf_printf(out, "%s\n# TYPE ", table[id].what);
-    put_name(out, table[id].name, kind == BROKER_METRIC_COUNTER ? "_total " : " ");
+    put_name(out, table[id].name, kind == TELEMETRY_METRIC_COUNTER ? "_total " : " ");
     buf_printf(out, "%s\n", type[kind]);
     put_series(id, suffix[kind], tenant, &m[0].sum[id], sizeof(*m), tenant_count, out);
-    if (kind == BROKER_METRIC_SUM)
+    if (kind == TELEMETRY_METRIC_SUM)
         put_series(id, "_count", tenant, &m[0].count[id], sizeof(*m), tenant_count, out);
 }
