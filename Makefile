@@ -131,7 +131,7 @@ $(B)/sim/%: $(B)/t/sim/%.o $(patsubst tests/%.c,$(B)/t/%.o,$(wildcard tests/sim/
 	@mkdir -p $(@D) && $(CXX) $(LDFLAGS) -o $@ $(filter %.o,$^) $(ALLLIBS) $(JEMALLOC)
 $(B)/fuzz/%.replay: $(B)/t/fuzz/fuzz_%.o $(B)/t/fuzz/replay.o $(LIBS)
 	@mkdir -p $(@D) && $(CXX) $(LDFLAGS) -o $@ $(filter %.o,$^) $(ALLLIBS)
-$(B)/bench/login: $(B)/t/unit/broker/token.o
+$(B)/bench/login: $(B)/t/unit/auth/token.o
 $(B)/bench/%: $(B)/t/bench/%.o $(LIBS)
 	@mkdir -p $(@D) && $(CXX) $(LDFLAGS) -o $@ $(filter %.o,$^) $(ALLLIBS) $(JEMALLOC)
 build/libfuzzer/%: tests/fuzz/fuzz_%.c FORCE
@@ -176,7 +176,7 @@ canaries: all ## inject each fault of tests/sim/canaries into a copy of the sour
 	@scripts/ci/check-canaries
 unit-programs: $(UNITS) $(GOLDEN) $(FUZZ:%=$(B)/fuzz/%.replay)
 # Modules with threads, whose unit tests also run under ThreadSanitizer (make SAN=thread tsan); their deadlines: tests/lib/slow.h.
-THREADED := $(filter net http engine accounts cluster directory kv dist stores broker store_faults,$(notdir $(UNITS:.test=)))
+THREADED := $(filter net http engine accounts cluster directory kv dist stores auth broker store_faults,$(notdir $(UNITS:.test=)))
 tsan-programs: $(THREADED:%=$(B)/unit/%.test)
 tsan: $(THREADED:%=$(B)/unit/%.test) ## the unit tests of the modules with threads
 	@$(if $^,$(RUN) $^)

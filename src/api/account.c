@@ -6,9 +6,9 @@
 #include <stdio.h>
 
 #include "api/api_priv.h"
+#include "auth/account.h"
 #include "base/mem.h"
 #include "base/text.h"
-#include "broker/account.h"
 #include "broker/broker.h"
 #include "codec/json_schema.h"
 #include "crypto/password.h"
@@ -246,7 +246,7 @@ static void restrict_new_operator(const struct codec_json *old, const struct cod
         codec_json_count(codec_json_get(user, "rules")) == 0 &&
         !(roles && codec_json_kind(roles) == CODEC_JSON_NULL)) {
         struct codec_json *role =
-            codec_json_parse(STR("{\"roles\":[\"" BROKER_ACCOUNT_CONSOLE_ROLE "\"]}"), error);
+            codec_json_parse(STR("{\"roles\":[\"" AUTH_ACCOUNT_CONSOLE_ROLE "\"]}"), error);
         value->n = 0;
         merge_patch(user, role, value);
         codec_json_free(role);
@@ -281,7 +281,7 @@ static void change_write_done(void *arg, enum outcome outcome, struct str result
 /* Deletes the record, or writes it with the patch applied.  old: NULL if there is no record. */
 static void change_write_record(struct change *c, const struct accounts_record *old)
 {
-    char error[BROKER_ACL_ERROR_MAX];
+    char error[AUTH_ACL_ERROR_MAX];
     struct buf command = {0}, value = {0};
     bool is_valid = true;
     accounts_command_begin(&command);
@@ -291,8 +291,8 @@ static void change_write_record(struct change *c, const struct accounts_record *
         struct codec_json *old_json = old ? codec_json_parse(old->value, error) : NULL;
         merge_patch(old_json, c->patch, &value);
         restrict_new_operator(old_json, c->patch, &value);
-        is_valid = patch_check(c, old_json, error) &&
-                   broker_account_check(c->kind, buf_str(&value), error);
+        is_valid =
+            patch_check(c, old_json, error) && auth_account_check(c->kind, buf_str(&value), error);
         codec_json_free(old_json);
         struct accounts_record new = {.kind = c->kind,
                                       .name = c->name,

@@ -1,5 +1,5 @@
 /* Bans of clients, users and addresses.  SPDX-License-Identifier: Apache-2.0 */
-#include "broker/ban.h"
+#include "auth/ban.h"
 
 #include "accounts/accounts.h"
 #include "api/api_priv.h"
@@ -88,14 +88,14 @@ static void change_done(void *arg, enum outcome outcome, struct str result)
  * address in its canonical form.  On an error, sends a 400 and returns false. */
 static bool parse_record_name(struct api_request *req, struct buf *out, struct str *subject)
 {
-    enum broker_ban ban = broker_ban_of(api_header(req, "kind"));
+    enum auth_ban ban = auth_ban_of(api_header(req, "kind"));
     struct net_cidr range;
     *subject = api_header(req, "name");
-    if (ban == BROKER_BAN_COUNT) {
+    if (ban == AUTH_BAN_COUNT) {
         api_reply_text(req, 400, "kind must be client, user or address");
         return false;
     }
-    if (ban == BROKER_BAN_ADDRESS) {
+    if (ban == AUTH_BAN_ADDRESS) {
         char *host = arena_alloc(net_loop_arena(req->api->conf.loop), NET_ADDRESS_TEXT);
         if (net_cidr_parse(*subject, &range) || memchr(subject->p, '/', subject->n)) {
             api_reply_text(req, 400, "the name must be an IP address");
@@ -104,7 +104,7 @@ static bool parse_record_name(struct api_request *req, struct buf *out, struct s
         (void)net_address_format_host(&range.base, host);
         *subject = str_of(host);
     }
-    broker_ban_record_name_put(out, ban, api_header(req, "tenant_id"), *subject);
+    auth_ban_record_name_put(out, ban, api_header(req, "tenant_id"), *subject);
     return true;
 }
 

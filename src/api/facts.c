@@ -142,12 +142,12 @@ static void put_readiness(const struct api_conf *c, struct buf *b)
     buf_deinit(&warnings);
 }
 
-void api_files_tag(const struct api *api, enum broker_auth_kind kind, uint64_t salt,
+void api_files_tag(const struct api *api, enum auth_kind kind, uint64_t salt,
                    char out[API_FILES_TAG])
 {
     const uint64_t key[4] = {salt};
     uint64_t tag[2];
-    broker_auth_files_tag(broker_auth_get(api->conf.broker), kind, key, (uint8_t *)tag);
+    auth_files_tag(broker_auth_get(api->conf.broker), kind, key, (uint8_t *)tag);
     snprintf(out, API_FILES_TAG, "%016llx%016llx", (unsigned long long)tag[0],
              (unsigned long long)tag[1]);
 }
@@ -160,9 +160,9 @@ static void put_auth_file_tags(const struct api *api, struct buf *b)
     uint64_t number = net_random_u64();
     snprintf(salt, sizeof salt, "%016llx", (unsigned long long)number);
     api_put_text(b, "filesSalt", str_of(salt));
-    api_files_tag(api, BROKER_AUTH_USERS, number, tag);
+    api_files_tag(api, AUTH_USERS, number, tag);
     api_put_text(b, "passwordFile", str_of(tag));
-    api_files_tag(api, BROKER_AUTH_RULES, number, tag);
+    api_files_tag(api, AUTH_RULES, number, tag);
     api_put_text(b, "aclFiles", str_of(tag));
 }
 

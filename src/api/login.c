@@ -26,7 +26,7 @@
 #define SESSIONS_MAX 256
 #define IDLE_USEC_MAX (1800 * USEC_SEC)
 #define LIFE_USEC_MAX (43200 * USEC_SEC)
-#define USERS_WAIT_USEC (9 * USEC_SEC) /* as long as clients wait (broker/auth.c) */
+#define USERS_WAIT_USEC (9 * USEC_SEC) /* as long as clients wait (auth/auth.c) */
 #define USERS_CHECK_USEC (50 * USEC_MSEC)
 #define KEY_BYTES 32
 #define FAILURES_WITHOUT_DELAY 4

@@ -6,7 +6,7 @@
 #pragma once
 
 #include "api/api_priv.h"
-#include "broker/auth.h"
+#include "auth/auth.h"
 
 enum api_peer_op {
     API_PEER_LIST = 1,    /* a page of sessions, or of their subscriptions */
@@ -115,5 +115,5 @@ void api_put_facts(const struct api *api, struct buf *b);
 
 /* Writes a salted hash of the password file or the ACL files of this node, in hexadecimal. */
 #define API_FILES_TAG 33
-void api_files_tag(const struct api *api, enum broker_auth_kind kind, uint64_t salt,
+void api_files_tag(const struct api *api, enum auth_kind kind, uint64_t salt,
                    char out[API_FILES_TAG]);

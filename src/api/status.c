@@ -9,8 +9,8 @@
 #include "api/peer_priv.h"
 #include "base/mem.h"
 #include "broker/broker.h"
-#include "cluster/cluster.h"
 #include "cluster/admin_state.h"
+#include "cluster/cluster.h"
 #include "codec/json.h"
 #include "kv/kv.h"
 #include "net/clock.h"
@@ -45,7 +45,7 @@ struct status {
         char durability[DURABILITY_MAX], node[UUID_TEXT];
         bool is_reported;
     } first; /* the first node that reported its durability; the others are compared with it */
-    bool is_file_reported[BROKER_AUTH_KIND_COUNT];
+    bool is_file_reported[AUTH_KIND_COUNT];
 };
 
 static void add_alarm(struct status *s, const char *level, const char *what, const char *remedy)
@@ -249,13 +249,12 @@ static void auth_files_alarm(struct status *s, const struct codec_json *facts, c
     static const struct {
         const char *key, *what, *remedy;
     } row[] = {
-        [BROKER_AUTH_USERS] =
-            {"passwordFile", "another password file",
-             "copy the right file to all nodes and reload them, or move its users "
-             "into the cluster: bilrostctl user add"},
-        [BROKER_AUTH_RULES] = {"aclFiles", "other ACL files",
-                               "copy the right files to all nodes, then run systemctl reload "
-                               "bilrostd there"},
+        [AUTH_USERS] = {"passwordFile", "another password file",
+                        "copy the right file to all nodes and reload them, or move its users "
+                        "into the cluster: bilrostctl user add"},
+        [AUTH_RULES] = {"aclFiles", "other ACL files",
+                        "copy the right files to all nodes, then run systemctl reload "
+                        "bilrostd there"},
     };
     struct str hex = codec_json_text(codec_json_get(facts, "filesSalt"));
     uint64_t salt;
@@ -265,7 +264,7 @@ static void auth_files_alarm(struct status *s, const struct codec_json *facts, c
         return;
     for (unsigned i = 0; i < countof(row); i++) {
         char tag[API_FILES_TAG], what[256];
-        api_files_tag(s->request->api, (enum broker_auth_kind)i, salt, tag);
+        api_files_tag(s->request->api, (enum auth_kind)i, salt, tag);
         if (s->is_file_reported[i] ||
             str_eq(codec_json_text(codec_json_get(facts, row[i].key)), str_of(tag)))
             continue;

@@ -8,9 +8,9 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/access_priv.h"
 
+#include "auth/auth.h"
 #include "base/hash.h"
 #include "base/mem.h"
-#include "broker/auth_priv.h"
 #include "broker/question_priv.h"
 
 #define RECENT_USEC USEC_SEC /* a client that repeats its topic asks again after this time */
@@ -19,7 +19,7 @@
 /* The decision of the service about one action on one topic. */
 struct answer {
     uint64_t key;
-    enum broker_http_verdict verdict;
+    enum auth_http_verdict verdict;
 };
 
 /* A subscription that the service has allowed, or has left to the other rules. */
@@ -32,14 +32,14 @@ struct filter {
 
 struct broker_access {
     struct broker_question question;
-    struct broker_acl *rules; /* of the login; NULL: none */
+    struct auth_acl *rules; /* of the login; NULL: none */
     struct buf tags;
     struct list filters; /* the ended ones in the order of their ends */
     size_t ended_count;
     struct answer *answer;
     size_t count, cap;
     uint64_t pending_key; /* the key of the answer that is awaited */
-    char error_text[BROKER_HTTP_WHY_MAX];
+    char error_text[AUTH_HTTP_WHY_MAX];
     void (*will_done)(struct broker_conn *c); /* NULL: a packet waits */
     bool had_service;                         /* at the login */
     bool is_packet_begun;                     /* some answers for the next packet have arrived */
@@ -49,9 +49,9 @@ struct broker_access {
 
 static bool is_service_configured(const struct broker_conn *c)
 {
-    const struct broker_http_format *f =
-        c->loop->auth_files ? broker_auth_http(c->loop->auth_files) : NULL;
-    return f && f->endpoint[BROKER_HTTP_ACCESS].url.n;
+    const struct auth_http_format *f =
+        c->loop->auth_files ? auth_files_http(c->loop->auth_files) : NULL;
+    return f && f->endpoint[AUTH_HTTP_ACCESS].url.n;
 }
 
 bool broker_access_has_service(const struct broker_conn *c)
@@ -61,7 +61,7 @@ bool broker_access_has_service(const struct broker_conn *c)
 
 /* ---- answers ---- */
 
-static uint64_t answer_key(const struct broker_conn *c, enum broker_http_acc acc, struct str topic,
+static uint64_t answer_key(const struct broker_conn *c, enum auth_http_acc acc, struct str topic,
                            uint8_t qos)
 {
     return hash_str(topic, c->loop->broker->seed ^ ((uint64_t)acc << 2 | qos));
@@ -76,14 +76,14 @@ static const struct answer *answer_find(const struct broker_access *a, uint64_t 
 }
 
 /* The verdict about a topic of the current packet. */
-static enum broker_http_verdict verdict_of(const struct broker_conn *c, enum broker_http_acc acc,
-                                           struct str topic, uint8_t qos)
+static enum auth_http_verdict verdict_of(const struct broker_conn *c, enum auth_http_acc acc,
+                                         struct str topic, uint8_t qos)
 {
     const struct answer *found = answer_find(c->access, answer_key(c, acc, topic, qos));
-    return found ? found->verdict : BROKER_HTTP_NO;
+    return found ? found->verdict : AUTH_HTTP_NO;
 }
 
-static void answer_put(struct broker_access *a, uint64_t key, enum broker_http_verdict verdict)
+static void answer_put(struct broker_access *a, uint64_t key, enum auth_http_verdict verdict)
 {
     a->answer = mem_grow(a->answer, &a->cap, a->count + 1, sizeof *a->answer);
     a->answer[a->count++] = (struct answer){key, verdict};
@@ -91,7 +91,7 @@ static void answer_put(struct broker_access *a, uint64_t key, enum broker_http_v
 
 static void answer_take(struct broker_access *a)
 {
-    const struct broker_http_request *http = &a->question.http;
+    const struct auth_http_request *http = &a->question.http;
     answer_put(a, a->pending_key, http->answer.verdict);
     if (http->why[0])
         str_copy(a->error_text, sizeof a->error_text, str_of(http->why));
@@ -111,7 +111,7 @@ static void on_answer(struct broker_question *q)
 }
 
 /* Finds the answer, or requests it from the service. Returns false while there is no answer yet. */
-static bool answer_ensure(struct broker_conn *c, const struct broker_http_values *v)
+static bool answer_ensure(struct broker_conn *c, const struct auth_http_values *v)
 {
     struct broker_access *a = c->access;
     a->pending_key = answer_key(c, v->acc, v->topic, v->qos);
@@ -123,20 +123,18 @@ static bool answer_ensure(struct broker_conn *c, const struct broker_http_values
     return true;
 }
 
-struct broker_http_values broker_access_values(const struct broker_conn *c,
-                                               enum broker_http_acc acc, struct str topic,
-                                               uint8_t qos)
+struct auth_http_values broker_access_values(const struct broker_conn *c, enum auth_http_acc acc,
+                                             struct str topic, uint8_t qos)
 {
-    return (struct broker_http_values){
+    return (struct auth_http_values){
         .tags = buf_str(&c->access->tags), .topic = topic, .acc = acc, .qos = qos};
 }
 
-uint8_t broker_access_refusal(const struct broker_conn *c, enum broker_acl_action action,
+uint8_t broker_access_refusal(const struct broker_conn *c, enum auth_acl_action action,
                               struct str topic, uint8_t qos)
 {
-    enum broker_http_acc acc =
-        action == BROKER_ACL_WRITE ? BROKER_HTTP_WRITE : BROKER_HTTP_SUBSCRIBE;
-    return c->access && verdict_of(c, acc, topic, qos) == BROKER_HTTP_ERROR
+    enum auth_http_acc acc = action == AUTH_ACL_WRITE ? AUTH_HTTP_WRITE : AUTH_HTTP_SUBSCRIBE;
+    return c->access && verdict_of(c, acc, topic, qos) == AUTH_HTTP_ERROR
                ? CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR
                : CODEC_MQTT_RC_NOT_AUTHORIZED;
 }
@@ -146,7 +144,7 @@ const char *broker_access_error_text(const struct broker_conn *c)
     return c->access ? c->access->error_text : "";
 }
 
-void broker_access_begin(struct broker_conn *c, struct broker_http_answer *login)
+void broker_access_begin(struct broker_conn *c, struct auth_http_answer *login)
 {
     must(!c->access);
     struct broker_access *a = c->access = mem_new(sizeof *a);
@@ -165,7 +163,7 @@ void broker_access_end(struct broker_conn *c)
     if (!a)
         return;
     broker_question_deinit(&a->question);
-    broker_acl_free(a->rules);
+    auth_acl_free(a->rules);
     buf_deinit(&a->tags);
     list_each(&a->filters, it) mem_free(container_of(it, struct filter, link));
     mem_free(a->answer);
@@ -175,21 +173,21 @@ void broker_access_end(struct broker_conn *c)
 /* ---- the rules before and after the service ---- */
 
 static enum broker_access_verdict login_rules_decide(const struct broker_conn *c,
-                                                     const struct broker_acl_query *q)
+                                                     const struct auth_acl_query *q)
 {
-    enum broker_acl_verdict v =
-        c->access->rules ? broker_acl_decide(c->access->rules, q) : BROKER_ACL_UNMATCHED;
-    return v == BROKER_ACL_YES  ? BROKER_ACCESS_ALLOWED
-           : v == BROKER_ACL_NO ? BROKER_ACCESS_DENIED
-                                : BROKER_ACCESS_UNKNOWN;
+    enum auth_acl_verdict v =
+        c->access->rules ? auth_acl_decide(c->access->rules, q) : AUTH_ACL_UNMATCHED;
+    return v == AUTH_ACL_YES  ? BROKER_ACCESS_ALLOWED
+           : v == AUTH_ACL_NO ? BROKER_ACCESS_DENIED
+                              : BROKER_ACCESS_UNKNOWN;
 }
 
-static struct broker_acl_coverage login_rules_cover(const struct broker_conn *c, struct str filter,
-                                                    uint8_t qos)
+static struct auth_acl_coverage login_rules_cover(const struct broker_conn *c, struct str filter,
+                                                  uint8_t qos)
 {
-    struct broker_acl_query q = broker_conn_acl_query(c, BROKER_ACL_READ, filter, qos);
-    return c->access->rules ? broker_acl_coverage(c->access->rules, &q)
-                            : (struct broker_acl_coverage){.cover = BROKER_ACL_NONE};
+    struct auth_acl_query q = broker_conn_acl_query(c, AUTH_ACL_READ, filter, qos);
+    return c->access->rules ? auth_acl_coverage(c->access->rules, &q)
+                            : (struct auth_acl_coverage){.cover = AUTH_ACL_NONE};
 }
 
 /* True if a reload has removed the service, and no rules are left. */
@@ -199,32 +197,32 @@ static bool is_unrestricted(const struct broker_conn *c)
 }
 
 /* Decides about a topic that the rules of the login do not match. */
-static bool rest_allows(const struct broker_conn *c, const struct broker_acl_query *q,
-                        enum broker_http_verdict verdict)
+static bool rest_allows(const struct broker_conn *c, const struct auth_acl_query *q,
+                        enum auth_http_verdict verdict)
 {
-    const struct broker_acl *acl = broker_conn_acl(c);
-    if (broker_access_has_service(c) && verdict != BROKER_HTTP_IGNORE)
-        return verdict == BROKER_HTTP_YES;
+    const struct auth_acl *acl = broker_conn_acl(c);
+    if (broker_access_has_service(c) && verdict != AUTH_HTTP_IGNORE)
+        return verdict == AUTH_HTTP_YES;
     return acl ? broker_conn_acl_allows(c, acl, q) : is_unrestricted(c);
 }
 
-static enum broker_acl_cover cover_with(const struct broker_conn *c, struct str filter, uint8_t qos,
-                                        enum broker_http_verdict verdict)
+static enum auth_acl_cover cover_with(const struct broker_conn *c, struct str filter, uint8_t qos,
+                                      enum auth_http_verdict verdict)
 {
-    struct broker_acl_coverage first = login_rules_cover(c, filter, qos);
-    const struct broker_acl *acl = broker_conn_acl(c);
-    enum broker_acl_cover rest;
+    struct auth_acl_coverage first = login_rules_cover(c, filter, qos);
+    const struct auth_acl *acl = broker_conn_acl(c);
+    enum auth_acl_cover rest;
     if (first.is_complete)
         return first.cover;
-    if (broker_access_has_service(c) && verdict != BROKER_HTTP_IGNORE)
-        rest = verdict == BROKER_HTTP_YES ? BROKER_ACL_ALL : BROKER_ACL_NONE;
+    if (broker_access_has_service(c) && verdict != AUTH_HTTP_IGNORE)
+        rest = verdict == AUTH_HTTP_YES ? AUTH_ACL_ALL : AUTH_ACL_NONE;
     else if (acl)
         rest = broker_conn_acl_covers(c, acl, filter, qos);
     else
-        rest = is_unrestricted(c) ? BROKER_ACL_ALL : BROKER_ACL_NONE;
-    if (rest == BROKER_ACL_NONE)
+        rest = is_unrestricted(c) ? AUTH_ACL_ALL : AUTH_ACL_NONE;
+    if (rest == AUTH_ACL_NONE)
         return first.cover;
-    return first.has_deny ? BROKER_ACL_SOME : rest;
+    return first.has_deny ? AUTH_ACL_SOME : rest;
 }
 
 bool broker_access_needs_answer(const struct broker_conn *c, struct str filter, uint8_t qos)
@@ -234,32 +232,32 @@ bool broker_access_needs_answer(const struct broker_conn *c, struct str filter, 
 
 /* ---- publishes ---- */
 
-static struct broker_acl_query publish_query(const struct broker_conn *c, struct str topic,
-                                             uint8_t qos, bool is_retain)
+static struct auth_acl_query publish_query(const struct broker_conn *c, struct str topic,
+                                           uint8_t qos, bool is_retain)
 {
-    struct broker_acl_query q = broker_conn_acl_query(c, BROKER_ACL_WRITE, topic, qos);
+    struct auth_acl_query q = broker_conn_acl_query(c, AUTH_ACL_WRITE, topic, qos);
     q.is_retain = is_retain;
     return q;
 }
 
 /* Returns true if the publish must wait for an answer. */
-static bool publish_request_access(struct broker_conn *c, struct broker_acl_query q)
+static bool publish_request_access(struct broker_conn *c, struct auth_acl_query q)
 {
     struct broker_access *a = c->access;
-    struct broker_http_values v = broker_access_values(c, BROKER_HTTP_WRITE, q.topic, q.qos);
-    uint64_t key = answer_key(c, BROKER_HTTP_WRITE, q.topic, q.qos);
+    struct auth_http_values v = broker_access_values(c, AUTH_HTTP_WRITE, q.topic, q.qos);
+    uint64_t key = answer_key(c, AUTH_HTTP_WRITE, q.topic, q.qos);
     usec_t now = net_loop_now(c->loop->net);
     v.is_retain = q.is_retain;
     if (key + q.is_retain == a->recent_publish_key && now < a->recent_until) {
-        answer_put(a, key, BROKER_HTTP_YES);
+        answer_put(a, key, AUTH_HTTP_YES);
         return false;
     }
     if (login_rules_decide(c, &q) != BROKER_ACCESS_UNKNOWN)
         return false;
     if (!answer_ensure(c, &v))
         return true;
-    const struct broker_http_format *f = broker_auth_http(c->loop->auth_files);
-    bool is_allowed = verdict_of(c, BROKER_HTTP_WRITE, q.topic, q.qos) == BROKER_HTTP_YES;
+    const struct auth_http_format *f = auth_files_http(c->loop->auth_files);
+    bool is_allowed = verdict_of(c, AUTH_HTTP_WRITE, q.topic, q.qos) == AUTH_HTTP_YES;
     a->recent_publish_key = is_allowed ? key + q.is_retain : 0;
     a->recent_until = usec_add(now, usec_min(RECENT_USEC, f->conf.cache_usec));
     return false;
@@ -277,11 +275,11 @@ void broker_access_request_for_will(struct broker_conn *c, const struct codec_ms
 
 bool broker_access_may_publish(const struct broker_conn *c, const struct codec_msg *msg)
 {
-    struct broker_acl_query q = publish_query(c, msg->topic, msg->qos, msg->is_retain);
+    struct auth_acl_query q = publish_query(c, msg->topic, msg->qos, msg->is_retain);
     enum broker_access_verdict first = login_rules_decide(c, &q);
     if (first != BROKER_ACCESS_UNKNOWN)
         return first == BROKER_ACCESS_ALLOWED;
-    return rest_allows(c, &q, verdict_of(c, BROKER_HTTP_WRITE, msg->topic, msg->qos));
+    return rest_allows(c, &q, verdict_of(c, AUTH_HTTP_WRITE, msg->topic, msg->qos));
 }
 
 /* ---- packets ---- */
@@ -312,7 +310,7 @@ static bool subscribe_must_wait(struct broker_conn *c, struct codec_mqtt_packet 
         if (codec_topic_filter_parse(sub.filter, NULL, &f) ||
             !broker_access_needs_answer(c, f.filter, qos))
             continue;
-        struct broker_http_values v = broker_access_values(c, BROKER_HTTP_SUBSCRIBE, f.filter, qos);
+        struct auth_http_values v = broker_access_values(c, AUTH_HTTP_SUBSCRIBE, f.filter, qos);
         if (!answer_ensure(c, &v))
             return true;
     }
@@ -354,9 +352,9 @@ static void filter_free(struct broker_access *a, struct filter *f)
 }
 
 void broker_access_filter_add(struct broker_conn *c, const struct codec_topic_filter *in,
-                              enum broker_http_verdict verdict)
+                              enum auth_http_verdict verdict)
 {
-    if (verdict != BROKER_HTTP_YES && verdict != BROKER_HTTP_IGNORE)
+    if (verdict != AUTH_HTTP_YES && verdict != AUTH_HTTP_IGNORE)
         return;
     struct filter *old = filter_find(c->access, in->text), *f = mem_new(sizeof *f + in->text.n);
     if (old)
@@ -364,7 +362,7 @@ void broker_access_filter_add(struct broker_conn *c, const struct codec_topic_fi
     memcpy(f->bytes, in->text.p, in->text.n);
     f->text = str_view(f->bytes, in->text.n);
     f->filter = str_view(f->bytes + (in->text.n - in->filter.n), in->filter.n);
-    f->is_allowed = verdict == BROKER_HTTP_YES;
+    f->is_allowed = verdict == AUTH_HTTP_YES;
     list_push_front(&c->access->filters, &f->link);
 }
 
@@ -385,58 +383,57 @@ void broker_access_filter_end(struct broker_conn *c, struct str text)
     filter_free(a, container_of(oldest, struct filter, link));
 }
 
-enum broker_acl_cover broker_access_subscribe(struct broker_conn *c, const struct session_sub *sub,
-                                              bool is_by_operator)
+enum auth_acl_cover broker_access_subscribe(struct broker_conn *c, const struct session_sub *sub,
+                                            bool is_by_operator)
 {
     struct str filter = sub->filter.filter;
-    enum broker_http_verdict verdict =
-        is_by_operator ? BROKER_HTTP_YES : verdict_of(c, BROKER_HTTP_SUBSCRIBE, filter, sub->qos);
-    if (verdict == BROKER_HTTP_ERROR)
-        return BROKER_ACL_NONE;
-    enum broker_acl_cover cover = cover_with(c, filter, sub->qos, verdict);
-    if (cover == BROKER_ACL_ALL ||
-        (cover == BROKER_ACL_SOME && sub->filter.kind == CODEC_TOPIC_NORMAL))
+    enum auth_http_verdict verdict =
+        is_by_operator ? AUTH_HTTP_YES : verdict_of(c, AUTH_HTTP_SUBSCRIBE, filter, sub->qos);
+    if (verdict == AUTH_HTTP_ERROR)
+        return AUTH_ACL_NONE;
+    enum auth_acl_cover cover = cover_with(c, filter, sub->qos, verdict);
+    if (cover == AUTH_ACL_ALL || (cover == AUTH_ACL_SOME && sub->filter.kind == CODEC_TOPIC_NORMAL))
         broker_access_filter_add(c, &sub->filter, verdict);
     return cover;
 }
 
 /* The best verdict about this filter, or about the filters that match this topic. */
-static enum broker_http_verdict filters_verdict(const struct broker_access *a, struct str text,
-                                                bool (*is_match)(struct str, struct str))
+static enum auth_http_verdict filters_verdict(const struct broker_access *a, struct str text,
+                                              bool (*is_match)(struct str, struct str))
 {
-    enum broker_http_verdict best = BROKER_HTTP_NO;
+    enum auth_http_verdict best = AUTH_HTTP_NO;
     for (struct list *it = a->filters.next; it != &a->filters; it = it->next) {
         const struct filter *f = container_of(it, struct filter, link);
         if (!is_match(f->filter, text))
             continue;
         if (f->is_allowed)
-            return BROKER_HTTP_YES;
-        best = BROKER_HTTP_IGNORE;
+            return AUTH_HTTP_YES;
+        best = AUTH_HTTP_IGNORE;
     }
     return best;
 }
 
-enum broker_acl_cover broker_access_covers(const struct broker_conn *c, struct str filter,
-                                           uint8_t qos)
+enum auth_acl_cover broker_access_covers(const struct broker_conn *c, struct str filter,
+                                         uint8_t qos)
 {
     return cover_with(c, filter, qos, filters_verdict(c->access, filter, str_eq));
 }
 
 bool broker_access_read_with(const struct broker_conn *c, struct str topic,
-                             enum broker_http_verdict verdict)
+                             enum auth_http_verdict verdict)
 {
-    struct broker_acl_query q = broker_conn_acl_query(c, BROKER_ACL_READ, topic, 0);
+    struct auth_acl_query q = broker_conn_acl_query(c, AUTH_ACL_READ, topic, 0);
     return rest_allows(c, &q, verdict);
 }
 
 enum broker_access_verdict broker_access_read(const struct broker_conn *c, struct str topic)
 {
-    struct broker_acl_query q = broker_conn_acl_query(c, BROKER_ACL_READ, topic, 0);
+    struct auth_acl_query q = broker_conn_acl_query(c, AUTH_ACL_READ, topic, 0);
     enum broker_access_verdict first = login_rules_decide(c, &q);
     if (first != BROKER_ACCESS_UNKNOWN)
         return first;
-    enum broker_http_verdict verdict = filters_verdict(c->access, topic, codec_topic_match);
-    if (verdict == BROKER_HTTP_NO && broker_access_has_service(c))
+    enum auth_http_verdict verdict = filters_verdict(c->access, topic, codec_topic_match);
+    if (verdict == AUTH_HTTP_NO && broker_access_has_service(c))
         return BROKER_ACCESS_UNKNOWN;
     return rest_allows(c, &q, verdict) ? BROKER_ACCESS_ALLOWED : BROKER_ACCESS_DENIED;
 }

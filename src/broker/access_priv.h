@@ -14,7 +14,7 @@
 #include "broker/conn_priv.h"
 
 /* Sets c->access, which the other functions need. Takes the rules and tags of the answer. */
-void broker_access_begin(struct broker_conn *c, struct broker_http_answer *login);
+void broker_access_begin(struct broker_conn *c, struct auth_http_answer *login);
 /* c->access may be NULL. */
 void broker_access_end(struct broker_conn *c);
 
@@ -37,11 +37,11 @@ void broker_access_request_for_will(struct broker_conn *c, const struct codec_ms
 bool broker_access_may_publish(const struct broker_conn *c, const struct codec_msg *msg);
 /* Passes the answer about a filter to broker_access_filter_add. The service is not asked about what
  * operators add. */
-enum broker_acl_cover broker_access_subscribe(struct broker_conn *c, const struct session_sub *sub,
-                                              bool is_by_operator);
+enum auth_acl_cover broker_access_subscribe(struct broker_conn *c, const struct session_sub *sub,
+                                            bool is_by_operator);
 /* The reason code for a topic (WRITE) or filter (READ) that is not allowed. It is not NOT_AUTHORIZED if
  * the service has failed to answer, so that the client tries again. c->access may be NULL. */
-uint8_t broker_access_refusal(const struct broker_conn *c, enum broker_acl_action action,
+uint8_t broker_access_refusal(const struct broker_conn *c, enum auth_acl_action action,
                               struct str topic, uint8_t qos);
 /* The last failure or refusal of the service; may be empty. c->access may be NULL. */
 const char *broker_access_error_text(const struct broker_conn *c);
@@ -50,18 +50,17 @@ const char *broker_access_error_text(const struct broker_conn *c);
 
 bool broker_access_has_service(const struct broker_conn *c);
 /* The question about a filter (SUBSCRIBE) or the topic of a message (READ). */
-struct broker_http_values broker_access_values(const struct broker_conn *c,
-                                               enum broker_http_acc acc, struct str topic,
-                                               uint8_t qos);
+struct auth_http_values broker_access_values(const struct broker_conn *c, enum auth_http_acc acc,
+                                             struct str topic, uint8_t qos);
 /* False if there is no service, or the rules of the login decide. */
 bool broker_access_needs_answer(const struct broker_conn *c, struct str filter, uint8_t qos);
 /* Keeps the verdict of the service for the messages of a subscription. */
 void broker_access_filter_add(struct broker_conn *c, const struct codec_topic_filter *f,
-                              enum broker_http_verdict verdict);
+                              enum auth_http_verdict verdict);
 /* The subscription has ended. text: as in SUBSCRIBE. c->access may be NULL. */
 void broker_access_filter_end(struct broker_conn *c, struct str text);
-enum broker_acl_cover broker_access_covers(const struct broker_conn *c, struct str filter,
-                                           uint8_t qos);
+enum auth_acl_cover broker_access_covers(const struct broker_conn *c, struct str filter,
+                                         uint8_t qos);
 
 enum broker_access_verdict {
     BROKER_ACCESS_DENIED,
@@ -72,4 +71,4 @@ enum broker_access_verdict {
 enum broker_access_verdict broker_access_read(const struct broker_conn *c, struct str topic);
 /* Decides about a message that was UNKNOWN, with the verdict about its topic. */
 bool broker_access_read_with(const struct broker_conn *c, struct str topic,
-                             enum broker_http_verdict verdict);
+                             enum auth_http_verdict verdict);

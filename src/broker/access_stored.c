@@ -41,11 +41,11 @@ static bool has_ended(const struct broker_conn *c)
 
 static void verdict_take(struct filter_question *slot)
 {
-    const struct broker_http_request *http = &slot->question.http;
+    const struct auth_http_request *http = &slot->question.http;
     struct filter_check *check = slot->check;
-    if (http->answer.verdict == BROKER_HTTP_ERROR)
+    if (http->answer.verdict == AUTH_HTTP_ERROR)
         check->failure = http->why;
-    else if (http->answer.verdict == BROKER_HTTP_NO)
+    else if (http->answer.verdict == AUTH_HTTP_NO)
         broker_conn_report_topic(check->conn, EVENT_SUB_ACTION_DISALLOW, slot->filter.text,
                                  "a stored subscription");
     else
@@ -62,8 +62,8 @@ static void slot_advance(struct filter_question *slot)
         if (codec_topic_filter_parse(sub.filter, NULL, &slot->filter) ||
             !broker_access_needs_answer(c, slot->filter.filter, sub.qos))
             continue;
-        struct broker_http_values v =
-            broker_access_values(c, BROKER_HTTP_SUBSCRIBE, slot->filter.filter, sub.qos);
+        struct auth_http_values v =
+            broker_access_values(c, AUTH_HTTP_SUBSCRIBE, slot->filter.filter, sub.qos);
         if (!broker_question_ask(&slot->question, &v)) {
             check->waiting_count++;
             return;
@@ -143,7 +143,7 @@ static void topic_answer_take(struct broker_topic_question *t)
 {
     struct broker_question *q = &t->question;
     struct broker_conn *c = q->conn;
-    t->has_answer = q->http.answer.verdict != BROKER_HTTP_ERROR;
+    t->has_answer = q->http.answer.verdict != AUTH_HTTP_ERROR;
     t->expires_at = USEC_NEVER;
     if (!t->has_answer && !t->has_failed && c->is_open)
         broker_conn_report_topic(c, EVENT_ACCESS_CONTROL_ERROR, buf_str(&q->topic), q->http.why);
@@ -192,7 +192,7 @@ enum broker_access_verdict broker_access_stored_check(struct broker_conn *c,
     struct broker_topic_question *t = topic_question_ensure(c, d->qos == 0);
     usec_t now = broker_loop_now(c->loop);
     if (!t->has_answer || t->expires_at <= now || !str_eq(buf_str(&t->question.topic), topic)) {
-        struct broker_http_values v = broker_access_values(c, BROKER_HTTP_READ, topic, d->qos);
+        struct auth_http_values v = broker_access_values(c, AUTH_HTTP_READ, topic, d->qos);
         t->has_answer = false;
         if (broker_question_ask(&t->question, &v))
             topic_answer_take(t);

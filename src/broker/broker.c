@@ -8,6 +8,7 @@
 
 #include <errno.h>
 
+#include "auth/throttle.h"
 #include "base/err.h"
 #include "base/mem.h"
 #include "broker/absence_priv.h"
@@ -34,7 +35,6 @@
 #include "broker/settings_update_priv.h"
 #include "broker/slow_priv.h"
 #include "broker/sys_priv.h"
-#include "broker/throttle.h"
 #include "broker/top_priv.h"
 #include "broker/trace_priv.h"
 #include "broker/visit_priv.h"
@@ -55,7 +55,7 @@ struct update {
     struct broker *broker;
     struct broker_tenant *tenant;
     struct broker_settings *settings;
-    struct broker_auth_files *files;
+    struct auth_files *files;
 };
 
 /* ---- callbacks of the stores ---- */
@@ -248,7 +248,7 @@ static void loop_init(struct broker *b, unsigned i)
     l->broker = b;
     l->net = b->conf.loop[i];
     l->index = i;
-    l->auth_files = b->conf.auth_files ? broker_auth_files_ref(b->conf.auth_files) : NULL;
+    l->auth_files = b->conf.auth_files ? auth_files_ref(b->conf.auth_files) : NULL;
     list_init(&l->conns);
     list_init(&l->dirty);
     list_init(&l->senders);
@@ -273,7 +273,7 @@ static void loop_init(struct broker *b, unsigned i)
 
 static void loop_deinit(struct broker_loop *l)
 {
-    broker_http_cache_deinit(&l->http_cache);
+    auth_http_cache_deinit(&l->http_cache);
     broker_slow_deinit(l);
     broker_member_deinit(l);
     while (!list_empty(&l->conns))
@@ -304,7 +304,7 @@ static void loop_deinit(struct broker_loop *l)
     session_out_deinit(&l->deliver_out);
     buf_deinit(&l->scratch);
     mem_free(l->delivered_exchanges);
-    broker_auth_files_unref(l->auth_files);
+    auth_files_unref(l->auth_files);
 }
 
 struct broker *broker_new(const struct broker_conf *conf)
@@ -318,14 +318,14 @@ struct broker *broker_new(const struct broker_conf *conf)
     b->seed = conf->seed;
     b->events.log = conf->log;
     b->events.listener =
-        broker_plugins_have_event_hook(conf->plugins) ? broker_plugins_send_event : NULL;
+        auth_plugins_have_event_hook(conf->plugins) ? auth_plugins_send_event : NULL;
     b->events.listener_arg = conf->plugins;
     list_init(&b->visits);
     list_init(&b->drains);
     list_init(&b->operator_subscribes);
-    b->throttle = broker_throttle_new(conf->seed);
+    b->throttle = auth_throttle_new(conf->seed);
     b->arrivals = broker_arrivals_new(conf->seed);
-    b->login_cache = broker_login_cache_new();
+    b->login_cache = auth_login_cache_new();
     budget_init(&b->memory, NULL, UINT64_MAX);
     b->host = mem_new(sizeof(*b->host));
     *b->host = (struct stores_host){b,
@@ -394,9 +394,9 @@ struct broker *broker_free(struct broker *b)
     }
     for (size_t i = 0; i < b->tenant_count; i++)
         broker_tenant_free(b->tenant[i]);
-    broker_throttle_free(b->throttle);
+    auth_throttle_free(b->throttle);
     broker_arrivals_free(b->arrivals);
-    broker_login_cache_free(b->login_cache);
+    auth_login_cache_free(b->login_cache);
     mem_free(b->listener);
     mem_free(b->loop);
     mem_free((void *)(uintptr_t)b->conf.loop);
@@ -417,7 +417,7 @@ static void on_update(struct net_loop *here, struct net_message *message)
     }
     broker_settings_unref(update->settings);
     if (update->files) {
-        broker_auth_files_unref(l->auth_files);
+        auth_files_unref(l->auth_files);
         l->auth_files = update->files;
         l->member_version++; /* targets depend on the access rules */
         l->acl_version++;
@@ -427,22 +427,22 @@ static void on_update(struct net_loop *here, struct net_message *message)
 }
 
 static void update_send(struct broker *b, unsigned to, struct broker_tenant *t,
-                        struct broker_settings *s, struct broker_auth_files *files)
+                        struct broker_settings *s, struct auth_files *files)
 {
     struct update *update = mem_new(sizeof(*update));
     *update = (struct update){.broker = b, .tenant = t};
     update->settings = s ? broker_settings_ref(s) : NULL;
-    update->files = files ? broker_auth_files_ref(files) : NULL;
+    update->files = files ? auth_files_ref(files) : NULL;
     net_loop_post(NULL, b->loop[to].net, &update->message, on_update);
 }
 
-void broker_auth_set(struct broker *b, struct broker_auth_files *files)
+void broker_auth_set(struct broker *b, struct auth_files *files)
 {
     for (unsigned i = 0; i < b->loop_count; i++)
         update_send(b, i, NULL, NULL, files);
 }
 
-const struct broker_auth_files *broker_auth_get(const struct broker *b)
+const struct auth_files *broker_auth_get(const struct broker *b)
 {
     return b->loop[0].auth_files;
 }

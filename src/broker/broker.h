@@ -11,10 +11,10 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+#include "auth/auth.h"
 #include "base/budget.h"
 #include "base/log.h"
 #include "base/uuid.h"
-#include "broker/auth.h"
 #include "broker/tenant.h"
 #include "net/listener.h"
 #include "net/worker.h"
@@ -44,10 +44,10 @@ struct broker_conf {
     struct cluster_view *const *cluster_view;
     uint64_t seed;                    /* from a random source */
     const struct log *log;
-    struct broker_plugins *plugins; /* receive the events; outlive the broker; NULL: none */
+    struct auth_plugins *plugins; /* receive the events; outlive the broker; NULL: none */
     /* host name of this node for clients that other nodes redirect; outlives the broker */
     const char *reference_host;
-    struct broker_auth_files *auth_files; /* a reference is taken */
+    struct auth_files *auth_files;        /* a reference is taken */
     const char *sys_interval_tenant;      /* tenant with the $SYS topics; NULL: "default" */
     const char *version;                  /* for $SYS; may be NULL */
     usec_t sys_interval_usec;             /* 0: no $SYS topics */
@@ -84,9 +84,9 @@ struct broker_tenant *broker_tenant_at(struct broker *b, size_t i);
 bool broker_limit_admit(struct broker_tenant *t, usec_t now, size_t bytes) must_use;
 
 /* Hands the files to all loops after they were read again. */
-void broker_auth_set(struct broker *b, struct broker_auth_files *files);
+void broker_auth_set(struct broker *b, struct auth_files *files);
 /* The files that are in effect. Loop 0. */
-const struct broker_auth_files *broker_auth_get(const struct broker *b);
+const struct auth_files *broker_auth_get(const struct broker *b);
 
 /* Calls done when all connections have the settings and files that were set so far, or when the
  * broker is freed. Loop 0. */
@@ -96,7 +96,7 @@ struct broker_listen_conf {
     const char *name;             /* name in logs and in the API, for example "tcp" */
     struct net_listener_conf net; /* the broker sets accepted, arg, loop and loop_count */
     const char *tenant;           /* NULL: "default" */
-    struct broker_auth_chain auth;
+    struct auth_chain auth;
     usec_t connect_usec_max; /* time until CONNECT must have arrived; 0: 20 s */
     /* bytes that may wait for one client before deliveries to it stop; 0: 1 MiB */
     size_t out_bytes_max;

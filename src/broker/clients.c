@@ -323,12 +323,12 @@ bool broker_client_may_read(struct broker *b, struct str tenant, struct str user
                             struct str topic)
 {
     const struct broker_tenant *t = broker_tenant_find(b, tenant);
-    const struct broker_auth_files *files = b->loop[0].auth_files;
-    const struct broker_acl *acl = files ? broker_auth_acl_find(files, tenant) : NULL;
-    enum broker_acl_verdict v =
-        acl ? broker_acl_check(acl, user, client, BROKER_ACL_READ, topic) : BROKER_ACL_YES;
-    return v == BROKER_ACL_YES ||
-           (v == BROKER_ACL_ERROR && t && t->loop[0].settings->value.bypass_perm_check_error != 0);
+    const struct auth_files *files = b->loop[0].auth_files;
+    const struct auth_acl *acl = files ? auth_acl_find(files, tenant) : NULL;
+    enum auth_acl_verdict v =
+        acl ? auth_acl_check(acl, user, client, AUTH_ACL_READ, topic) : AUTH_ACL_YES;
+    return v == AUTH_ACL_YES ||
+           (v == AUTH_ACL_ERROR && t && t->loop[0].settings->value.bypass_perm_check_error != 0);
 }
 
 uint64_t broker_group_member_count(struct broker *b, struct str tenant,

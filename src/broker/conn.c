@@ -12,6 +12,7 @@
 
 #include <errno.h>
 
+#include "auth/throttle.h"
 #include "base/hash.h"
 #include "base/mem.h"
 #include "broker/access_stored_priv.h"
@@ -27,7 +28,6 @@
 #include "broker/share_priv.h"
 #include "broker/slow_priv.h"
 #include "broker/subscribe_priv.h"
-#include "broker/throttle.h"
 #include "broker/trace_priv.h"
 
 #define CLOSE_DELAY_USEC_MAX                                                                       \
@@ -87,43 +87,42 @@ void broker_conn_debug_report(const struct broker_conn *c, enum telemetry_event_
 }
 
 /* Rules of the login or the user come before those of the files. */
-const struct broker_acl *broker_conn_acl(const struct broker_conn *c)
+const struct auth_acl *broker_conn_acl(const struct broker_conn *c)
 {
     if (c->acl)
         return c->acl;
-    return c->loop->auth_files ? broker_auth_acl_find(c->loop->auth_files, c->tenant->name) : NULL;
+    return c->loop->auth_files ? auth_acl_find(c->loop->auth_files, c->tenant->name) : NULL;
 }
 
 bool broker_conn_may_read(const struct broker_conn *c, struct str topic)
 {
-    const struct broker_acl *acl = broker_conn_acl(c);
+    const struct auth_acl *acl = broker_conn_acl(c);
     if (unlikely(c->access))
         return broker_access_read(c, topic) == BROKER_ACCESS_ALLOWED;
     if (!acl)
         return true;
-    struct broker_acl_query q = broker_conn_acl_query(c, BROKER_ACL_READ, topic, 0);
+    struct auth_acl_query q = broker_conn_acl_query(c, AUTH_ACL_READ, topic, 0);
     return broker_conn_acl_allows(c, acl, &q);
 }
 
-enum broker_acl_cover broker_conn_covers(const struct broker_conn *c, struct str filter,
-                                         uint8_t qos)
+enum auth_acl_cover broker_conn_covers(const struct broker_conn *c, struct str filter, uint8_t qos)
 {
-    const struct broker_acl *acl = broker_conn_acl(c);
+    const struct auth_acl *acl = broker_conn_acl(c);
     if (unlikely(c->access))
         return broker_access_covers(c, filter, qos);
-    return acl ? broker_conn_acl_covers(c, acl, filter, qos) : BROKER_ACL_ALL;
+    return acl ? broker_conn_acl_covers(c, acl, filter, qos) : AUTH_ACL_ALL;
 }
 
 bool broker_conn_may_publish(const struct broker_conn *c, const struct codec_msg *msg)
 {
     struct str topic = msg->topic;
-    const struct broker_acl *acl = broker_conn_acl(c);
+    const struct auth_acl *acl = broker_conn_acl(c);
     if (str_has_prefix(topic, STR("$SYS/")) &&
         !str_has_prefix(topic, STR("$SYS/broker/connection/")))
         return false;
     if (unlikely(c->access))
         return broker_access_may_publish(c, msg);
-    struct broker_acl_query q = broker_conn_acl_query(c, BROKER_ACL_WRITE, topic, msg->qos);
+    struct auth_acl_query q = broker_conn_acl_query(c, AUTH_ACL_WRITE, topic, msg->qos);
     q.is_retain = msg->is_retain;
     return !acl || broker_conn_acl_allows(c, acl, &q);
 }
@@ -137,22 +136,21 @@ static bool acl_error_allows(const struct broker_conn *c, struct str topic)
     return c->settings->value.bypass_perm_check_error != 0;
 }
 
-bool broker_conn_acl_allows(const struct broker_conn *c, const struct broker_acl *acl,
-                            const struct broker_acl_query *q)
+bool broker_conn_acl_allows(const struct broker_conn *c, const struct auth_acl *acl,
+                            const struct auth_acl_query *q)
 {
-    enum broker_acl_verdict v = broker_acl_decide(acl, q);
-    return unlikely(v == BROKER_ACL_ERROR) ? acl_error_allows(c, q->topic) : v == BROKER_ACL_YES;
+    enum auth_acl_verdict v = auth_acl_decide(acl, q);
+    return unlikely(v == AUTH_ACL_ERROR) ? acl_error_allows(c, q->topic) : v == AUTH_ACL_YES;
 }
 
-enum broker_acl_cover broker_conn_acl_covers(const struct broker_conn *c,
-                                             const struct broker_acl *acl, struct str filter,
-                                             uint8_t qos)
+enum auth_acl_cover broker_conn_acl_covers(const struct broker_conn *c, const struct auth_acl *acl,
+                                           struct str filter, uint8_t qos)
 {
-    struct broker_acl_query q = broker_conn_acl_query(c, BROKER_ACL_READ, filter, qos);
-    enum broker_acl_cover cover = broker_acl_coverage(acl, &q).cover;
-    if (cover == BROKER_ACL_NONE && broker_acl_decide(acl, &q) == BROKER_ACL_ERROR &&
+    struct auth_acl_query q = broker_conn_acl_query(c, AUTH_ACL_READ, filter, qos);
+    enum auth_acl_cover cover = auth_acl_coverage(acl, &q).cover;
+    if (cover == AUTH_ACL_NONE && auth_acl_decide(acl, &q) == AUTH_ACL_ERROR &&
         acl_error_allows(c, filter))
-        return BROKER_ACL_ALL;
+        return AUTH_ACL_ALL;
     return cover;
 }
 
@@ -176,7 +174,7 @@ static void conn_free(struct broker_conn *c)
     broker_inbox_reader_free(c->inbox_reader);
     broker_connect_state_free(c);
     broker_access_end(c);
-    broker_acl_free(c->acl);
+    auth_acl_free(c->acl);
     mem_free((void *)(uintptr_t)c->user.p);
     mem_free(c->closed_address);
     mem_free(c->drops);
@@ -306,9 +304,9 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
                                        c->inbox_reader->incarnation, /*is_connected=*/false);
         }
         telemetry_metric_add(m, METRIC_DISCONNECT, 1);
-        broker_throttle_disconnected(l->broker->throttle, c->tenant->name,
-                                     session_client_id(c->session), is_connection_lost(end->cause),
-                                     net_loop_now(l->net));
+        auth_throttle_disconnected(l->broker->throttle, c->tenant->name,
+                                   session_client_id(c->session), is_connection_lost(end->cause),
+                                   net_loop_now(l->net));
     }
     if (c->conn_id)
         (void)map_del(&l->by_conn_id, hash_u64(c->conn_id), c);

@@ -114,7 +114,7 @@ struct broker_conn {
     struct broker_drops *drops;         /* NULL: none */
     struct list behind;                 /* in loop->behind while messages wait for the client */
     /* access rules for this client from a plugin; NULL: the rules of the files */
-    struct broker_acl *acl;
+    struct auth_acl *acl;
     struct broker_access *access; /* NULL: the access rules decide */
     uint64_t connected_ms;        /* wall clock at CONNACK, since 1970 */
     usec_t opened_at;             /* monotonic clock at CONNACK */
@@ -221,27 +221,25 @@ bool broker_conn_may_read(const struct broker_conn *c, struct str topic);
 bool broker_conn_may_publish(const struct broker_conn *c, const struct codec_msg *msg);
 
 /* The part of the topics of a subscription that c may read. */
-enum broker_acl_cover broker_conn_covers(const struct broker_conn *c, struct str filter,
-                                         uint8_t qos);
+enum auth_acl_cover broker_conn_covers(const struct broker_conn *c, struct str filter, uint8_t qos);
 
-static inline struct broker_acl_query broker_conn_acl_query(const struct broker_conn *c,
-                                                            enum broker_acl_action action,
-                                                            struct str topic, uint8_t qos)
+static inline struct auth_acl_query broker_conn_acl_query(const struct broker_conn *c,
+                                                          enum auth_acl_action action,
+                                                          struct str topic, uint8_t qos)
 {
-    return (struct broker_acl_query){c->user, session_client_id(c->session), topic, action, qos,
-                                     false};
+    return (struct auth_acl_query){c->user, session_client_id(c->session), topic, action, qos,
+                                   false};
 }
 
 /* Applies these rules of the tenant. Returns the value of ByPassPermCheckError where the rules
  * cannot decide. */
-bool broker_conn_acl_allows(const struct broker_conn *c, const struct broker_acl *acl,
-                            const struct broker_acl_query *q);
-enum broker_acl_cover broker_conn_acl_covers(const struct broker_conn *c,
-                                             const struct broker_acl *acl, struct str filter,
-                                             uint8_t qos);
+bool broker_conn_acl_allows(const struct broker_conn *c, const struct auth_acl *acl,
+                            const struct auth_acl_query *q);
+enum auth_acl_cover broker_conn_acl_covers(const struct broker_conn *c, const struct auth_acl *acl,
+                                           struct str filter, uint8_t qos);
 
 /* The access rules for c; NULL: none. c->access comes before them. */
-const struct broker_acl *broker_conn_acl(const struct broker_conn *c);
+const struct auth_acl *broker_conn_acl(const struct broker_conn *c);
 
 /* Raises an event about this client. */
 void broker_conn_report(const struct broker_conn *c, enum telemetry_event_id id,

@@ -15,13 +15,14 @@
 
 #include "broker/account_priv.h"
 
+#include "auth/http_login.h"
+#include "auth/throttle.h"
 #include "base/hash.h"
 #include "base/mem.h"
 #include "broker/access_stored_priv.h"
 #include "broker/arrivals.h"
 #include "broker/drain_priv.h"
 #include "broker/durability_priv.h"
-#include "broker/http_login.h"
 #include "broker/inbox_reader_priv.h"
 #include "broker/isolation_priv.h"
 #include "broker/join_priv.h"
@@ -32,7 +33,6 @@
 #include "broker/retained_priv.h"
 #include "broker/settings_update_priv.h"
 #include "broker/share_priv.h"
-#include "broker/throttle.h"
 #include "net/clock.h"
 #include "net/random.h"
 
@@ -42,10 +42,10 @@
 /* The state of a connection from CONNECT to CONNACK, or during a re-authentication. */
 struct broker_connect_state {
     struct broker_conn *conn;
-    struct broker_auth_request auth;
+    struct auth_request auth;
     const struct codec_mqtt_connect *connect; /* The session keeps it until CONNACK. */
     struct session_attach attach;
-    struct broker_throttle_login login;
+    struct auth_throttle_login login;
     struct net_timer wait_timer; /* for throttle.h */
     struct net_timer hash_timer; /* while the password waits for a worker thread */
     usec_t auth_began_at;
@@ -60,7 +60,7 @@ void broker_connect_state_free(struct broker_conn *c)
     if (c->connect_state) {
         net_timer_del(c->loop->net, &c->connect_state->wait_timer);
         net_timer_del(c->loop->net, &c->connect_state->hash_timer);
-        broker_auth_end(&c->connect_state->auth);
+        auth_end(&c->connect_state->auth);
     }
     c->connect_state = mem_free(c->connect_state);
 }
@@ -68,7 +68,7 @@ void broker_connect_state_free(struct broker_conn *c)
 void broker_connect_abandon(struct broker_conn *c)
 {
     if (c->connect_state)
-        broker_auth_abandon(&c->connect_state->auth);
+        auth_abandon(&c->connect_state->auth);
 }
 
 static bool has_ended(const struct broker_conn *c)
@@ -117,7 +117,7 @@ static void login_accept(struct broker_conn *c)
     state->auth.out_acl = NULL;
     c->login_ends_at = state->auth.out_ends_at;
     if (state->auth.out_uses_http_access)
-        broker_access_begin(c, broker_http_login_answer(state->auth.http));
+        broker_access_begin(c, auth_http_login_answer(state->auth.http));
     uint8_t reason = broker_account_apply(c, &state->auth);
     if (c->refused_why) {
         broker_limit_refuse(c);
@@ -149,7 +149,7 @@ static void login_accept(struct broker_conn *c)
 /* Re-authentication must give the same user and tenant. */
 static void reauth_accept(struct broker_conn *c)
 {
-    struct broker_auth_request *auth = &c->connect_state->auth;
+    struct auth_request *auth = &c->connect_state->auth;
     struct str name;
     if (!str_eq(auth->out_user, c->user) ||
         (auth->out_tenant.n > 0 &&
@@ -158,7 +158,7 @@ static void reauth_accept(struct broker_conn *c)
         return;
     }
     if (auth->out_acl) {
-        broker_acl_free(c->acl);
+        auth_acl_free(c->acl);
         c->acl = auth->out_acl;
         auth->out_acl = NULL;
         broker_account_reauthorize(c);
@@ -178,49 +178,49 @@ static void challenge_send(struct broker_conn *c)
     broker_conn_step(c, &ev);
 }
 
-static void auth_outcome_apply(struct broker_conn *c, enum broker_auth_outcome outcome)
+static void auth_outcome_apply(struct broker_conn *c, enum auth_outcome outcome)
 {
     switch (outcome) {
-    case BROKER_AUTH_OK:
+    case AUTH_OK:
         if (c->is_open)
             reauth_accept(c);
         else
             login_accept(c);
         break;
-    case BROKER_AUTH_E_MORE:
+    case AUTH_E_MORE:
         challenge_send(c);
         break;
-    case BROKER_AUTH_E_BAD_PASS:
+    case AUTH_E_BAD_PASS:
         refuse(c, SESSION_END_UNAUTHENTICATED_CLIENT, CODEC_MQTT_RC_BAD_USER_NAME_OR_PASSWORD);
         break;
-    case BROKER_AUTH_E_NOT_AUTHORIZED:
+    case AUTH_E_NOT_AUTHORIZED:
         refuse(c, SESSION_END_NOT_AUTHORIZED_CLIENT, CODEC_MQTT_RC_NOT_AUTHORIZED);
         break;
-    case BROKER_AUTH_E_BAD_METHOD:
+    case AUTH_E_BAD_METHOD:
         refuse(c, SESSION_END_AUTH_ERROR, CODEC_MQTT_RC_BAD_AUTHENTICATION_METHOD);
         break;
-    case BROKER_AUTH_E_ERROR:
+    case AUTH_E_ERROR:
         refuse(c, SESSION_END_AUTH_ERROR, CODEC_MQTT_RC_SERVER_UNAVAILABLE);
         break;
     }
 }
 
 /* Callback for each step of an authentication. The connection may have ended in the meantime. */
-static void auth_done(struct broker_auth_request *auth, enum broker_auth_outcome outcome)
+static void login_done(struct auth_request *auth, enum auth_outcome outcome)
 {
     struct broker_conn *c = container_of(auth, struct broker_connect_state, auth)->conn;
-    bool is_rejected = outcome == BROKER_AUTH_E_BAD_PASS || outcome == BROKER_AUTH_E_NOT_AUTHORIZED;
+    bool is_rejected = outcome == AUTH_E_BAD_PASS || outcome == AUTH_E_NOT_AUTHORIZED;
     net_timer_del(c->loop->net, &c->connect_state->hash_timer);
     if (auth->out_is_new_login)
         broker_login_sync_announce(c->loop, &auth->out_login);
-    if (outcome != BROKER_AUTH_E_MORE)
-        broker_throttle_login_end(c->loop->broker->throttle, &c->connect_state->login,
-                                  outcome == BROKER_AUTH_OK ? BROKER_THROTTLE_SUCCEEDED
-                                  : is_rejected             ? BROKER_THROTTLE_FAILED
-                                                            : BROKER_THROTTLE_UNDECIDED,
-                                  broker_loop_now(c->loop));
+    if (outcome != AUTH_E_MORE)
+        auth_throttle_login_end(c->loop->broker->throttle, &c->connect_state->login,
+                                outcome == AUTH_OK ? AUTH_THROTTLE_SUCCEEDED
+                                : is_rejected      ? AUTH_THROTTLE_FAILED
+                                                   : AUTH_THROTTLE_UNDECIDED,
+                                broker_loop_now(c->loop));
     if (!has_ended(c)) {
-        if (outcome != BROKER_AUTH_OK && outcome != BROKER_AUTH_E_MORE)
+        if (outcome != AUTH_OK && outcome != AUTH_E_MORE)
             telemetry_metric_add(broker_loop_metrics(c->loop, c->tenant), METRIC_AUTH_FAILURE, 1);
         auth_outcome_apply(c, outcome);
     }
@@ -235,7 +235,7 @@ static void on_hash_check(void *arg, usec_t now)
     struct broker_connect_state *state = c->connect_state;
     if (has_ended(c))
         return;
-    if (broker_auth_is_hashing(&state->auth) && net_stream_is_closed_by_peer(c->stream) &&
+    if (auth_is_hashing(&state->auth) && net_stream_is_closed_by_peer(c->stream) &&
         (!net_stream_has_unread(c->stream) ||
          now > usec_add(state->auth_began_at, GIVEN_UP_USEC))) {
         state->auth.out_why = "the client left before its password was checked";
@@ -245,7 +245,7 @@ static void on_hash_check(void *arg, usec_t now)
     net_timer_set(c->loop->net, &state->hash_timer, usec_add(now, HASH_CHECK_USEC));
 }
 
-static void auth_begin(struct broker_conn *c)
+static void login_begin(struct broker_conn *c)
 {
     struct broker_loop *l = c->loop;
     struct broker_connect_state *state = c->connect_state;
@@ -253,8 +253,8 @@ static void auth_begin(struct broker_conn *c)
     if (state->auth.password.p)
         net_timer_set(l->net, &state->hash_timer, usec_add(state->auth_began_at, HASH_CHECK_USEC));
     broker_conn_ref(c);
-    broker_auth_begin(&c->connect_state->auth, &c->listener->auth, l->auth_files,
-                      l->broker->conf.worker, l->net);
+    auth_begin(&c->connect_state->auth, &c->listener->auth, l->auth_files, l->broker->conf.worker,
+               l->net);
 }
 
 static void on_login_wait(void *arg, usec_t now)
@@ -262,7 +262,7 @@ static void on_login_wait(void *arg, usec_t now)
     struct broker_conn *c = arg;
     (void)now;
     if (!has_ended(c))
-        auth_begin(c);
+        login_begin(c);
 }
 
 static struct broker_connect_state *connect_state_new(struct broker_conn *c, struct str client_id)
@@ -272,18 +272,16 @@ static struct broker_connect_state *connect_state_new(struct broker_conn *c, str
     state->conn = c;
     net_timer_init(&state->wait_timer, on_login_wait, c);
     net_timer_init(&state->hash_timer, on_hash_check, c);
-    state->auth.done = auth_done;
+    state->auth.done = login_done;
     state->auth.stores = c->loop->broker->stores;
     state->auth.login_cache = c->loop->broker->login_cache;
     state->auth.latest_files = &c->loop->auth_files;
     state->auth.http_cache = &c->loop->http_cache;
-    if ((c->listener->auth.methods &
-         (BROKER_AUTH_CERTIFICATE | BROKER_AUTH_PLUGIN | BROKER_AUTH_HTTP)) &&
+    if ((c->listener->auth.methods & (AUTH_CERTIFICATE | AUTH_PLUGIN | AUTH_HTTP)) &&
         net_stream_identity(c->stream, &who))
-        state->auth.certificate =
-            c->listener->auth.identity == BROKER_AUTH_IDENTITY_CN ? who.cn : who.san;
+        state->auth.certificate = c->listener->auth.identity == AUTH_IDENTITY_CN ? who.cn : who.san;
     state->auth.client_id = client_id;
-    if (c->listener->auth.methods & (BROKER_AUTH_PLUGIN | BROKER_AUTH_HTTP)) {
+    if (c->listener->auth.methods & (AUTH_PLUGIN | AUTH_HTTP)) {
         (void)net_address_format(net_stream_peer(c->stream), state->address);
         state->auth.tenant = c->tenant->name;
         state->auth.address = str_of(state->address);
@@ -305,16 +303,16 @@ static void report_login_throttled(const struct broker_conn *c, usec_t wait)
 }
 
 /* Begins the login, after a wait if throttle.h requires one. */
-static void auth_begin_throttled(struct broker_conn *c)
+static void login_begin_throttled(struct broker_conn *c)
 {
     struct broker_connect_state *state = c->connect_state;
-    struct broker_throttle *t = c->loop->broker->throttle;
+    struct auth_throttle *t = c->loop->broker->throttle;
     usec_t now = broker_loop_now(c->loop);
-    struct broker_throttle_client who = {
+    struct auth_throttle_client who = {
         net_stream_peer(c->stream), state->auth.user, state->auth.client_id,
         state->auth.method.p ? state->auth.data : state->auth.password};
-    usec_t wait = broker_throttle_login_begin(t, &state->login, &who, now);
-    if (wait == BROKER_THROTTLE_REFUSE) {
+    usec_t wait = auth_throttle_login_begin(t, &state->login, &who, now);
+    if (wait == AUTH_THROTTLE_REFUSE) {
         c->refused_why = "too many failed logins";
         c->refused_reason = CODEC_MQTT_RC_CONNECTION_RATE_EXCEEDED;
         c->loop->refused_count++;
@@ -323,7 +321,7 @@ static void auth_begin_throttled(struct broker_conn *c)
         report_login_throttled(c, wait);
         net_timer_set(c->loop->net, &state->wait_timer, now + wait);
     } else {
-        auth_begin(c);
+        login_begin(c);
     }
 }
 
@@ -360,7 +358,7 @@ void broker_connect_authenticate(struct broker_conn *c, const struct codec_mqtt_
         state->auth.user = connect->username;
     if (connect->has_password)
         state->auth.password = connect->password;
-    auth_begin_throttled(c);
+    login_begin_throttled(c);
 }
 
 /* Handles an AUTH packet: continues enhanced authentication, or begins a re-authentication. */
@@ -368,18 +366,17 @@ void broker_connect_auth(struct broker_conn *c, struct str method, struct str da
 {
     struct broker_loop *l = c->loop;
     if (!c->connect_state) { /* re-authentication begins */
-        struct broker_auth_request *auth =
-            &connect_state_new(c, session_client_id(c->session))->auth;
+        struct auth_request *auth = &connect_state_new(c, session_client_id(c->session))->auth;
         auth->method = method;
         auth->data = data;
         auth->user = c->user;
         auth->is_reauth = true;
-        auth_begin(c);
+        login_begin(c);
         return;
     }
     c->connect_state->auth.data = data;
     broker_conn_ref(c);
-    broker_auth_continue(&c->connect_state->auth, l->broker->conf.worker, l->net);
+    auth_continue(&c->connect_state->auth, l->broker->conf.worker, l->net);
 }
 
 /* ---- claim and inbox ---- */
@@ -526,7 +523,7 @@ static bool will_authorize(struct broker_conn *c)
     struct session_attach *a = &c->connect_state->attach;
     if (!a->will || broker_conn_may_publish(c, a->will))
         return true;
-    if (broker_access_refusal(c, BROKER_ACL_WRITE, a->will->topic, a->will->qos) !=
+    if (broker_access_refusal(c, AUTH_ACL_WRITE, a->will->topic, a->will->qos) !=
         CODEC_MQTT_RC_NOT_AUTHORIZED)
         return false;
     broker_conn_report_topic(c, EVENT_PUB_ACTION_DISALLOW, a->will->topic, "the will is dropped");
@@ -696,8 +693,8 @@ void broker_connect_attach(struct broker_conn *c, const struct session_attach *a
     state->attach = *a;
     state->attach.client_id = session_client_id(c->session);
     state->attach.will = session_will(c->session);
-    usec_t wait = broker_throttle_reconnect(c->loop->broker->throttle, c->tenant->name,
-                                            state->attach.client_id, now);
+    usec_t wait = auth_throttle_reconnect(c->loop->broker->throttle, c->tenant->name,
+                                          state->attach.client_id, now);
     if (wait == 0) {
         broker_access_request_for_will(c, state->attach.will, attach_begin);
         return;

@@ -37,10 +37,10 @@ static struct broker_tenant *tenant_find_cached(struct broker_loop *l, struct st
 static struct str name_of_certificate(const struct broker_conn *c)
 {
     struct net_stream_identity who;
-    enum broker_auth_tenant field = c->listener->auth.tenant;
-    if (field == BROKER_AUTH_TENANT_NONE || !c->stream || !net_stream_identity(c->stream, &who))
+    enum auth_tenant field = c->listener->auth.tenant;
+    if (field == AUTH_TENANT_NONE || !c->stream || !net_stream_identity(c->stream, &who))
         return STR("");
-    return field == BROKER_AUTH_TENANT_O ? who.organization : who.unit;
+    return field == AUTH_TENANT_O ? who.organization : who.unit;
 }
 
 struct broker_tenant *broker_join_find_tenant(struct broker_conn *c, struct str login_tenant,

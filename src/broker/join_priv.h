@@ -1,6 +1,6 @@
 /* Finds the tenant of an authenticated client. The first that names one decides:
  *
- *   1. the login: a token, an answer of a service or a plugin (broker_auth_request.out_tenant)
+ *   1. the login: a token, an answer of a service or a plugin (auth_request.out_tenant)
  *   2. the record of the user
  *   3. the client certificate
  *   4. the listener

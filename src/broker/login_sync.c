@@ -53,14 +53,14 @@ static struct cluster_call call_of(const struct uuid *node, const struct buf *pa
                                  .may_relay = true};
 }
 
-void broker_login_sync_announce(struct broker_loop *l, const struct broker_login *login)
+void broker_login_sync_announce(struct broker_loop *l, const struct auth_login *login)
 {
     if (!l->broker->login_watch)
         return;
     struct cluster_view *view = l->broker->conf.cluster_view[l->index];
     const struct cluster_member *m;
     struct buf payload = {0};
-    broker_login_encode(login, &payload);
+    auth_login_encode(login, &payload);
     for (size_t i = 0; (m = cluster_member_at(view, i)) != NULL; i++) {
         struct cluster_call call = call_of(&m->uuid, &payload);
         if (has_service(view, m) && cluster_link_cast(cluster_view_link(view), &call) != 0)
@@ -77,10 +77,10 @@ static void on_request(void *arg, struct cluster_request *rq, const struct clust
     struct buf logins = {0};
     (void)from;
     if (!rq) {
-        broker_login_cache_import(b->login_cache, payload);
+        auth_login_cache_import(b->login_cache, payload);
         return;
     }
-    broker_login_cache_export(b->login_cache, codec_cursor_u32(&c), &logins);
+    auth_login_cache_export(b->login_cache, codec_cursor_u32(&c), &logins);
     cluster_request_reply(rq, buf_str(&logins));
     logins_wipe(&logins);
 }
@@ -136,9 +136,9 @@ static void on_page(void *arg, int outcome, struct str logins)
     } else if (outcome != 0) {
         reader_retry_later(r);
     } else {
-        broker_login_cache_import(r->broker->login_cache, logins);
-        r->page = (r->page + 1) % BROKER_LOGIN_CACHE_PAGES;
-        r->login_count += logins.n / sizeof(struct broker_login);
+        auth_login_cache_import(r->broker->login_cache, logins);
+        r->page = (r->page + 1) % AUTH_LOGIN_CACHE_PAGES;
+        r->login_count += logins.n / sizeof(struct auth_login);
         if (--r->pages_left == 0 && r->login_count > 0)
             reader_log(r);
         reader_ask(r);
@@ -160,13 +160,13 @@ static void on_member(void *arg, struct cluster_view *view, const struct cluster
     {
         struct reader *r = container_of(it, struct reader, link);
         if (uuid_eq(&r->node, &ev->member->uuid)) {
-            r->pages_left = BROKER_LOGIN_CACHE_PAGES;
+            r->pages_left = AUTH_LOGIN_CACHE_PAGES;
             return;
         }
     }
     struct reader *r = mem_new(sizeof *r);
     *r = (struct reader){
-        .broker = b, .node = ev->member->uuid, .pages_left = BROKER_LOGIN_CACHE_PAGES};
+        .broker = b, .node = ev->member->uuid, .pages_left = AUTH_LOGIN_CACHE_PAGES};
     net_timer_init(&r->retry, on_retry, r);
     list_push_back(&b->login_readers, &r->link);
     reader_ask(r);

@@ -10,4 +10,4 @@ void broker_login_sync_start(struct broker *b);
 void broker_login_sync_stop(struct broker *b);
 
 /* Tells the other nodes about a password that this node has found right. */
-void broker_login_sync_announce(struct broker_loop *l, const struct broker_login *login);
+void broker_login_sync_announce(struct broker_loop *l, const struct auth_login *login);

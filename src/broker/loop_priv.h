@@ -8,12 +8,12 @@
 
 #include <stdatomic.h>
 
+#include "auth/http_request.h"
+#include "auth/login_cache.h"
 #include "base/hlc.h"
 #include "base/list.h"
 #include "base/map.h"
 #include "broker/broker.h"
-#include "broker/http_request.h"
-#include "broker/login_cache.h"
 #include "broker/loop_link_priv.h"
 #include "broker/target_priv.h"
 #include "codec/mqtt.h"
@@ -37,7 +37,7 @@ enum broker_pressure {
 
 struct broker_arrivals;
 struct broker_conn;
-struct broker_throttle;
+struct auth_throttle;
 struct dist_index;
 
 #define BROKER_SHARE_TURN_SLOTS 1024    /* Groups that share a slot choose at random. */
@@ -68,8 +68,8 @@ struct broker_loop {
     unsigned index;
     struct stores_client *stores;
     struct dist_index *routes; /* the match index, read without a lock */
-    struct broker_auth_files *auth_files;
-    struct broker_http_cache http_cache;
+    struct auth_files *auth_files;
+    struct auth_http_cache http_cache;
     struct map tenants;                    /* by the names that logins use (join.c) */
     uint64_t acl_version;                  /* counts changes of auth_files */
     struct net_message accounts_message;   /* users or roles have changed (account.c) */
@@ -203,7 +203,7 @@ struct broker_listener {
     struct broker *broker;
     struct net_listener *net;
     struct broker_tenant *tenant;
-    struct broker_auth_chain auth;
+    struct auth_chain auth;
     struct broker_settings *settings; /* for connections that are not authenticated yet */
     struct session_conf session_conf;
     size_t out_bytes_max; /* bytes that may wait for one client before deliveries to it stop */
@@ -234,9 +234,9 @@ struct broker {
     struct broker_loss_limit {
         _Atomic uint64_t bytes, second, lines;
     } loss_limit[2];
-    struct broker_throttle *throttle;
+    struct auth_throttle *throttle;
     struct broker_arrivals *arrivals;
-    struct broker_login_cache *login_cache;
+    struct auth_login_cache *login_cache;
     struct cluster_watch *login_watch; /* NULL: no cluster (login_sync.c) */
     struct list login_readers;         /* loop 0 */
     struct budget memory;

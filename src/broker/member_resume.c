@@ -10,7 +10,7 @@ bool broker_member_is_allowed(struct broker_conn *c, struct str filter, uint8_t 
 {
     struct codec_topic_filter f;
     if (codec_topic_filter_parse(filter, NULL, &f) == 0 &&
-        broker_conn_covers(c, f.filter, qos) == BROKER_ACL_ALL)
+        broker_conn_covers(c, f.filter, qos) == AUTH_ACL_ALL)
         return true;
     c->inbox_reader->has_denied_group = true;
     broker_conn_report_topic(c, EVENT_SUB_ACTION_DISALLOW, filter,

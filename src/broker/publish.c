@@ -718,7 +718,7 @@ static int publish_receive(struct broker_publishing *p, const struct session_pub
 static bool publish_admit(struct broker_conn *c, const struct codec_msg *msg)
 {
     struct broker_loop *l = c->loop;
-    const struct broker_acl *acl = broker_conn_acl(c);
+    const struct auth_acl *acl = broker_conn_acl(c);
     if (likely(!acl && !c->access && msg->topic.p[0] != '$'))
         return true;
     uint64_t seed = l->broker->seed ^ (uintptr_t)acl ^ (msg->qos + 4u * msg->is_retain);
@@ -752,7 +752,7 @@ int broker_publish(struct broker_conn *c, const struct session_publish *in, uint
     publish_begin(c->loop, c->tenant, &msg);
     broker_top_publish(c, msg.topic);
     if (!publish_admit(c, &msg)) {
-        *out_reason = broker_access_refusal(c, BROKER_ACL_WRITE, msg.topic, msg.qos);
+        *out_reason = broker_access_refusal(c, AUTH_ACL_WRITE, msg.topic, msg.qos);
         return 0;
     }
     struct broker_publishing p = {.loop = c->loop,

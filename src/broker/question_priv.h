@@ -8,18 +8,18 @@
 struct broker_question {
     struct broker_conn *conn;
     void (*done)(struct broker_question *q);
-    struct broker_http_request http; /* has the verdict in `answer`, and `why` */
+    struct auth_http_request http; /* has the verdict in `answer`, and `why` */
     struct buf topic;
     bool is_waiting;
     bool is_sending; /* This and the following fields are internal. */
     bool is_retain;
     uint8_t qos;
-    enum broker_http_acc acc;
+    enum auth_http_acc acc;
     struct str tags;
-    struct broker_auth_files *files;
+    struct auth_files *files;
 };
 
 /* Asks about topic, acc, qos and is_retain of v. v->tags must live as long as the connection. Returns
  * true if the answer is known at once. Otherwise done follows, also if the connection has ended. */
-must_use bool broker_question_ask(struct broker_question *q, const struct broker_http_values *v);
+must_use bool broker_question_ask(struct broker_question *q, const struct auth_http_values *v);
 void broker_question_deinit(struct broker_question *q);

@@ -525,16 +525,15 @@ static uint8_t subscribe_admit(struct broker_conn *c, struct filter_item *item,
         return in->reason;
     if (item->is_shared && item->text.n > STORES_GROUP_FILTER_MAX)
         return CODEC_MQTT_RC_TOPIC_FILTER_INVALID;
-    enum broker_acl_cover cover = c->access
-                                      ? broker_access_subscribe(c, in, item->request->done != NULL)
-                                      : broker_conn_covers(c, in->filter.filter, in->qos);
-    item->needs_acl_check = cover == BROKER_ACL_SOME;
-    if (cover == BROKER_ACL_ALL ||
-        (cover == BROKER_ACL_SOME && in->filter.kind == CODEC_TOPIC_NORMAL))
+    enum auth_acl_cover cover = c->access
+                                    ? broker_access_subscribe(c, in, item->request->done != NULL)
+                                    : broker_conn_covers(c, in->filter.filter, in->qos);
+    item->needs_acl_check = cover == AUTH_ACL_SOME;
+    if (cover == AUTH_ACL_ALL || (cover == AUTH_ACL_SOME && in->filter.kind == CODEC_TOPIC_NORMAL))
         return SESSION_SUB_PERFORM;
     broker_conn_report_topic(c, EVENT_SUB_ACTION_DISALLOW, in->filter.text,
                              broker_access_error_text(c));
-    return broker_access_refusal(c, BROKER_ACL_READ, in->filter.filter, in->qos);
+    return broker_access_refusal(c, AUTH_ACL_READ, in->filter.filter, in->qos);
 }
 
 static void subscribe_one(struct broker_conn *c, struct filter_item *item,

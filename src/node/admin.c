@@ -30,7 +30,7 @@ static void put_metrics(void *arg, struct buf *out)
 {
     const struct node *n = arg;
     node_certificates_metrics_put(n, out);
-    broker_http_metrics_put(n->http, out);
+    auth_http_metrics_put(n->http, out);
     node_jwks_metrics_put(n, out);
 }
 

@@ -11,18 +11,18 @@ static const char *null_if_empty(const char *text)
 }
 
 /* Loads each item of the key `plugins`, which is "FILE" or "FILE=SETTINGS". */
-int node_plugins_open(const struct node_conf *c, struct broker_plugins *plugins, bool is_trial,
+int node_plugins_open(const struct node_conf *c, struct auth_plugins *plugins, bool is_trial,
                       char error[NODE_ERROR_MAX])
 {
     struct str all = str_of(c->plugins), one;
-    char why[BROKER_PLUGIN_ERROR_MAX];
+    char why[AUTH_PLUGIN_ERROR_MAX];
     int r = 0;
     while (r == 0 && all.n && str_next(&all, ',', &one)) {
         struct str file;
         (void)str_next(&one, '=', &file);
         char *name = mem_dup(file.p, file.n);
         char *settings = mem_dup(one.p ? one.p : "", one.n);
-        r = broker_plugins_add(plugins, name, settings, is_trial, why);
+        r = auth_plugins_add(plugins, name, settings, is_trial, why);
         mem_free(name);
         mem_free(settings);
     }
@@ -34,25 +34,25 @@ int node_plugins_open(const struct node_conf *c, struct broker_plugins *plugins,
 
 /* Loads the password file, the ACL files and the settings for JWT and HTTP authentication. */
 int node_auth_open(const struct node *n, const struct node_conf *c, char error[NODE_ERROR_MAX],
-                   struct broker_auth_files **out_files)
+                   struct auth_files **out_files)
 {
-    struct broker_auth_acl *acl = mem_new((c->tenant_count + 1) * sizeof *acl);
+    struct auth_acl *acl = mem_new((c->tenant_count + 1) * sizeof *acl);
     size_t count = 0;
     for (size_t i = 0; i < c->tenant_count; i++)
         if (c->tenant[i].acl_file[0])
-            acl[count++] = (struct broker_auth_acl){c->tenant[i].name, c->tenant[i].acl_file};
-    struct broker_jwt_conf jwt = {.keys = c->jwt_keys,
-                                  .algorithms = c->jwt_algorithms,
-                                  .audience = c->jwt_audience,
-                                  .issuer = c->jwt_issuer,
-                                  .user_claim = c->jwt_user_claim,
-                                  .client_claim = c->jwt_client_claim,
-                                  .tenant_claim = c->jwt_tenant_claim};
-    struct broker_http_conf http = {
+            acl[count++] = (struct auth_acl){c->tenant[i].name, c->tenant[i].acl_file};
+    struct auth_jwt_conf jwt = {.keys = c->jwt_keys,
+                                .algorithms = c->jwt_algorithms,
+                                .audience = c->jwt_audience,
+                                .issuer = c->jwt_issuer,
+                                .user_claim = c->jwt_user_claim,
+                                .client_claim = c->jwt_client_claim,
+                                .tenant_claim = c->jwt_tenant_claim};
+    struct auth_http_conf http = {
         .format = c->http_format,
-        .endpoint = {[BROKER_HTTP_LOGIN] = c->http_login,
-                     [BROKER_HTTP_SUPERUSER] = c->http_superuser,
-                     [BROKER_HTTP_ACCESS] = c->http_access},
+        .endpoint = {[AUTH_HTTP_LOGIN] = c->http_login,
+                     [AUTH_HTTP_SUPERUSER] = c->http_superuser,
+                     [AUTH_HTTP_ACCESS] = c->http_access},
         .header_file = c->http_header_file,
         .ca_file = c->http_ca_file,
         .cert_file = c->http_cert_file,
@@ -61,16 +61,16 @@ int node_auth_open(const struct node *n, const struct node_conf *c, char error[N
         .cache_usec = (usec_t)c->http_cache_seconds * USEC_SEC,
         .service = n->http,
     };
-    struct broker_auth_conf conf = {.password_file = null_if_empty(c->password_file),
-                                    .acl_file = null_if_empty(c->acl_file),
-                                    .acl = acl,
-                                    .acl_count = count,
-                                    .jwt = c->jwt_keys[0] ? &jwt : NULL,
-                                    .http = &http,
-                                    .plugins = n->plugins};
+    struct auth_conf conf = {.password_file = null_if_empty(c->password_file),
+                             .acl_file = null_if_empty(c->acl_file),
+                             .acl = acl,
+                             .acl_count = count,
+                             .jwt = c->jwt_keys[0] ? &jwt : NULL,
+                             .http = &http,
+                             .plugins = n->plugins};
     memcpy(conf.secret, n->auth_secret, sizeof conf.secret);
-    char why[BROKER_AUTH_ERROR_MAX];
-    int r = broker_auth_files_new(&conf, why, out_files);
+    char why[AUTH_ERROR_MAX];
+    int r = auth_files_new(&conf, why, out_files);
     mem_free(acl);
     if (r == 0)
         return 0;

@@ -4,9 +4,9 @@
  * After a failure the last keys stay in use.  Everything here runs on loop 0. */
 #include <stdio.h>
 
+#include "auth/jwt.h"
 #include "base/mem.h"
 #include "base/redact.h"
-#include "broker/jwt.h"
 #include "codec/json.h"
 #include "net/clock.h"
 #include "node/node_priv.h"
@@ -29,7 +29,7 @@ struct node_jwks {
     usec_t read_at;      /* when the keys were last read, or else when the first try began */
     bool is_fetching;
     bool is_removed;                 /* from the configuration; freed when its request has ended */
-    char why[BROKER_AUTH_ERROR_MAX]; /* the last failure; empty: none */
+    char why[AUTH_ERROR_MAX];        /* the last failure; empty: none */
     struct http_client_job job;
 };
 
@@ -61,7 +61,7 @@ static void record_failure(struct node_jwks *k, const char *why)
 static void log_skipped_keys(const struct node_jwks *k)
 {
     struct buf lines = {0};
-    broker_jwt_warnings_put(broker_auth_files_jwt(k->node->auth), k->url, &lines);
+    auth_jwt_warnings_put(auth_files_jwt(k->node->auth), k->url, &lines);
     for (struct str rest = buf_str(&lines), line; rest.n && str_next(&rest, '\n', &line);)
         log_line(k->node->log, LOG_LEVEL_NOTICE, "auth.jwks", "%.*s", STR_ARG(line));
     buf_deinit(&lines);
@@ -76,20 +76,20 @@ static void publish_current_at(struct node *n)
         const struct node_jwks *k = container_of(it, struct node_jwks, link);
         at = k->is_removed ? at : usec_min(at, k->current_at);
     }
-    broker_jwt_set_current(broker_auth_files_jwt(n->auth), at);
+    auth_jwt_set_current(auth_files_jwt(n->auth), at);
 }
 
 /* Gives all loops the new keys. */
 static void apply_keys(struct node_jwks *k, struct str text)
 {
     struct node *n = k->node;
-    char error[BROKER_AUTH_ERROR_MAX];
-    struct broker_auth_files *fresh = broker_auth_files_renew(n->auth, k->url, text, error);
+    char error[AUTH_ERROR_MAX];
+    struct auth_files *fresh = auth_files_renew(n->auth, k->url, text, error);
     if (!fresh) {
         record_failure(k, error);
         return;
     }
-    broker_auth_files_unref(n->auth);
+    auth_files_unref(n->auth);
     n->auth = fresh;
     broker_auth_set(n->broker, fresh);
     if (str_eq(text, buf_str(&k->text)))
@@ -138,7 +138,7 @@ static void request_keys(struct node_jwks *k, usec_t now)
                                     .timeout_usec = REQUEST_TIMEOUT_USEC,
                                     .answer_bytes_max = KEYS_BYTES_MAX};
     k->requested_at = now;
-    k->is_fetching = http_client_push(broker_http_client(k->node->http), k->node->loop[0], &k->job,
+    k->is_fetching = http_client_push(auth_http_client(k->node->http), k->node->loop[0], &k->job,
                                       &r, on_answer) == HTTP_CLIENT_OK;
 }
 
@@ -155,7 +155,7 @@ static void on_timer(void *arg, usec_t now)
         bool is_due =
             k->requested_at == 0 || age >= REFRESH_USEC || (k->why[0] && age >= RETRY_USEC);
         if (!is_due && age >= RETRY_USEC && !is_key_missing && !k->is_removed)
-            is_key_missing = broker_jwt_take_key_miss(broker_auth_files_jwt(n->auth));
+            is_key_missing = auth_jwt_take_key_miss(auth_files_jwt(n->auth));
         if (!k->is_fetching && !k->is_removed && (is_due || (is_key_missing && age >= RETRY_USEC)))
             request_keys(k, now);
     }
@@ -218,7 +218,7 @@ void node_jwks_configure(struct node *n, const struct node_conf *c)
         container_of(it, struct node_jwks, link)->is_removed = true;
     }
     while (all.n && str_next(&all, ',', &one))
-        if (broker_jwt_is_url(one)) {
+        if (auth_jwt_is_url(one)) {
             struct node_jwks *k = jwks_ensure(n, one);
             if (k->is_removed)
                 name_set(k);

@@ -188,13 +188,13 @@ static unsigned parse_auth_methods(const char *list)
     unsigned m = 0;
     struct str all = str_of(list), one;
     while (str_next(&all, ',', &one))
-        m |= str_eq(one, STR("password"))      ? (unsigned)BROKER_AUTH_PASSWORD
-             : str_eq(one, STR("certificate")) ? (unsigned)BROKER_AUTH_CERTIFICATE
-             : str_eq(one, STR("plugin"))      ? (unsigned)BROKER_AUTH_PLUGIN
-             : str_eq(one, STR("jwt"))         ? (unsigned)BROKER_AUTH_JWT
-             : str_eq(one, STR("http"))        ? (unsigned)BROKER_AUTH_HTTP
-             : str_eq(one, STR("scram"))       ? (unsigned)BROKER_AUTH_SCRAM
-             : str_eq(one, STR("anonymous"))   ? (unsigned)BROKER_AUTH_ANONYMOUS
+        m |= str_eq(one, STR("password"))      ? (unsigned)AUTH_PASSWORD
+             : str_eq(one, STR("certificate")) ? (unsigned)AUTH_CERTIFICATE
+             : str_eq(one, STR("plugin"))      ? (unsigned)AUTH_PLUGIN
+             : str_eq(one, STR("jwt"))         ? (unsigned)AUTH_JWT
+             : str_eq(one, STR("http"))        ? (unsigned)AUTH_HTTP
+             : str_eq(one, STR("scram"))       ? (unsigned)AUTH_SCRAM
+             : str_eq(one, STR("anonymous"))   ? (unsigned)AUTH_ANONYMOUS
                                                : 0u;
     return m;
 }
@@ -264,11 +264,11 @@ static int listener_open(struct node *n, const struct node_conf *c,
         .name = l->name[0] ? l->name : l->kind,
         .tenant = l->tenant,
         .auth = {.methods = parse_auth_methods(l->auth),
-                 .tenant = strcmp(l->tenant_identity, "O") == 0    ? BROKER_AUTH_TENANT_O
-                           : strcmp(l->tenant_identity, "OU") == 0 ? BROKER_AUTH_TENANT_OU
-                                                                   : BROKER_AUTH_TENANT_NONE,
-                 .identity = strcmp(l->identity, "SAN") == 0 ? BROKER_AUTH_IDENTITY_SAN
-                                                             : BROKER_AUTH_IDENTITY_CN},
+                 .tenant = strcmp(l->tenant_identity, "O") == 0    ? AUTH_TENANT_O
+                           : strcmp(l->tenant_identity, "OU") == 0 ? AUTH_TENANT_OU
+                                                                   : AUTH_TENANT_NONE,
+                 .identity =
+                     strcmp(l->identity, "SAN") == 0 ? AUTH_IDENTITY_SAN : AUTH_IDENTITY_CN},
         .connect_usec_max =
             (usec_t)value_or_default(l->conn_timeout, c->mqtt_conn_timeout) * USEC_SEC,
         .out_bytes_max = (size_t)c->mqtt_out_bytes,

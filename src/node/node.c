@@ -118,11 +118,11 @@ int node_new(const struct node_params *params, char out_error[NODE_ERROR_MAX],
     node_health_init(n);
     node_drain_init(n);
     node_address_init(n);
-    n->http = broker_http_new(n->log);
+    n->http = auth_http_new(n->log);
     node_jwks_init(n);
     n->tickets = net_tls_tickets_new(net_clock_now());
     int r = node_listeners_prepare(n, out_error);
-    n->plugins = broker_plugins_new(&(struct broker_plugins_conf){
+    n->plugins = auth_plugins_new(&(struct auth_plugins_conf){
         .loop_count = configured_loop_count(n->conf), .version = n->version, .log = n->log});
     if (r == 0)
         r = node_plugins_open(n->conf, n->plugins, /*is_trial=*/false, out_error);
@@ -144,7 +144,7 @@ int node_new(const struct node_params *params, char out_error[NODE_ERROR_MAX],
         node_free(n);
         return r;
     }
-    buf_put_str(&n->conf->warnings, broker_auth_files_warnings(n->auth));
+    buf_put_str(&n->conf->warnings, auth_files_warnings(n->auth));
     node_warnings_update(n, n->conf);
     node_jwks_configure(n, n->conf);
     *out_node = n;
@@ -175,7 +175,7 @@ struct node *node_free(struct node *n)
     /* Stop the workers first: their jobs use the rows of kv and the passwords of connections. */
     if (n->worker)
         net_worker_stop(n->worker);
-    broker_http_stop(n->http);
+    auth_http_stop(n->http);
     n->kv = kv_free(n->kv); /* ends open requests and reports this to the broker */
     stores_stop(n->stores);
     if (n->running_count)
@@ -184,8 +184,8 @@ struct node *node_free(struct node *n)
     flush_loop_messages(n); /* the last requests of the broker reach the stores */
     stores_free(n->stores);
     net_worker_free(n->worker);
-    broker_http_free(n->http); /* before the last turn, which receives its cancelled requests */
-    broker_plugins_close(n->plugins);
+    auth_http_free(n->http); /* before the last turn, which receives its cancelled requests */
+    auth_plugins_close(n->plugins);
     /* Receives the results of the worker threads, so that they are freed. */
     for (unsigned i = 0; i < n->loop_count; i++)
         net_loop_turn(n->loop[i], /*sleep_usec_max=*/0);
@@ -194,8 +194,8 @@ struct node *node_free(struct node *n)
     node_cluster_free(n);
     n->time = cluster_time_free(n->time);
     node_listeners_free(n);
-    broker_auth_files_unref(n->auth);
-    broker_plugins_free(n->plugins);
+    auth_files_unref(n->auth);
+    auth_plugins_free(n->plugins);
     for (unsigned i = 0; i < n->loop_count; i++)
         net_loop_free(n->loop[i]);
     mem_free(n->loop);
@@ -250,7 +250,7 @@ void node_stop(struct node *n)
 
 /* Checks the new configuration without applying it. */
 static int reload_try(struct node *n, struct node_conf *conf, struct buf *report,
-                      struct broker_auth_files **out_auth)
+                      struct auth_files **out_auth)
 {
     char error[NODE_ERROR_MAX];
     if (conf->error_count == 0)
@@ -274,7 +274,7 @@ static int reload_try(struct node *n, struct node_conf *conf, struct buf *report
 /* Runs every step that can fail first, then switches to the new configuration.  Frees conf. */
 int node_reload(struct node *n, struct node_conf *conf, struct buf *report)
 {
-    struct broker_auth_files *auth = NULL;
+    struct auth_files *auth = NULL;
     int r = reload_try(n, conf, report, &auth);
     if (r == 0)
         r = node_cluster_reload_prepare(n, conf, report);
@@ -287,14 +287,14 @@ int node_reload(struct node *n, struct node_conf *conf, struct buf *report)
     node_cluster_reload_finish(n, conf, r == 0, report);
     node_reload_result_save(n, r != 0, buf_str(report));
     if (r) {
-        broker_auth_files_unref(auth);
+        auth_files_unref(auth);
         node_conf_free(conf);
         return NODE_E_CONFIG;
     }
     node_warnings_update(n, conf);
-    broker_http_reload(n->http);
+    auth_http_reload(n->http);
     broker_auth_set(n->broker, auth);
-    broker_auth_files_unref(n->auth);
+    auth_files_unref(n->auth);
     n->auth = auth;
     node_jwks_configure(n, conf);
     node_tenants_put(n, conf);

@@ -2,8 +2,8 @@
 #pragma once
 
 #include "api/api.h"
+#include "auth/http_request.h"
 #include "broker/broker.h"
-#include "broker/http_request.h"
 #include "kv/kv.h"
 #include "net/loop.h"
 #include "net/tls.h"
@@ -37,11 +37,11 @@ struct node {
     unsigned loop_count;
     unsigned running_count; /* loops that node_run has started, including loop 0 */
     struct net_worker *worker;
-    struct broker_plugins *plugins;
-    struct broker_http *http; /* asks services about logins */
+    struct auth_plugins *plugins;
+    struct auth_http *http;   /* asks services about logins */
     struct list jwks;         /* jwks.c: URLs with keys for tokens */
     struct net_timer jwks_timer;
-    struct broker_auth_files *auth;
+    struct auth_files *auth;
     uint64_t auth_secret[4]; /* random; stays the same across reloads */
     struct broker *broker;
     struct api *api; /* NULL: disabled */
@@ -169,10 +169,10 @@ must_use int node_listen(struct node *n, const struct node_params *params,
 
 /* auth.c: users, access rules and plugins. */
 /* is_trial: only check whether the plugins can be loaded. */
-must_use int node_plugins_open(const struct node_conf *c, struct broker_plugins *plugins,
+must_use int node_plugins_open(const struct node_conf *c, struct auth_plugins *plugins,
                                bool is_trial, char error[NODE_ERROR_MAX]);
 must_use int node_auth_open(const struct node *n, const struct node_conf *c,
-                            char error[NODE_ERROR_MAX], struct broker_auth_files **out_files);
+                            char error[NODE_ERROR_MAX], struct auth_files **out_files);
 /* Checks before a reload that the number of tenants is within the limit. */
 must_use int node_tenants_check_count(const struct node *n, const struct node_conf *c,
                                       char error[NODE_ERROR_MAX]);

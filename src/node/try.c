@@ -33,15 +33,14 @@ static int data_format_try(const struct node_conf *c, char error[NODE_ERROR_MAX]
 int node_try(struct node_conf *c, char error[NODE_ERROR_MAX])
 {
     struct node n = {.conf = c};
-    struct broker_plugins *plugins =
-        broker_plugins_new(&(struct broker_plugins_conf){.version = ""});
+    struct auth_plugins *plugins = auth_plugins_new(&(struct auth_plugins_conf){.version = ""});
     int r = node_listeners_prepare(&n, error);
     if (r == 0)
         r = node_plugins_open(c, plugins, /*is_trial=*/true, error);
     if (r == 0)
         r = node_auth_open(&n, c, error, &n.auth);
     if (r == 0)
-        buf_put_str(&c->warnings, broker_auth_files_warnings(n.auth));
+        buf_put_str(&c->warnings, auth_files_warnings(n.auth));
     if (r == 0)
         r = node_admin_try(c, error);
     if (r == 0)
@@ -49,7 +48,7 @@ int node_try(struct node_conf *c, char error[NODE_ERROR_MAX])
     if (r == 0)
         r = data_format_try(c, error);
     node_listeners_free(&n);
-    broker_auth_files_unref(n.auth);
-    broker_plugins_free(plugins);
+    auth_files_unref(n.auth);
+    auth_plugins_free(plugins);
     return r;
 }

@@ -249,6 +249,6 @@ void node_warnings_put(const struct node *n, struct buf *out)
     buf_put_str(out, buf_str(&n->reload_warning));
     buf_put_str(out, buf_str(&n->restart_warnings));
     buf_put_str(out, buf_str(&n->warnings));
-    broker_http_warnings_put(n->http, out);
+    auth_http_warnings_put(n->http, out);
     node_jwks_warnings_put(n, out);
 }

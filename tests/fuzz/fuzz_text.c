@@ -1,9 +1,9 @@
 /* Text files in any encoding: configuration and access rules.
  * SPDX-License-Identifier: Apache-2.0 */
+#include "auth/acl.h"
 #include "base/text.h"
-#include "broker/acl.h"
-#include "node/conf_priv.h"
 #include "lib/acl.h"
+#include "node/conf_priv.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n);
 
@@ -38,18 +38,18 @@ static void check_configuration(struct str text)
 
 static void check_acl(struct str text)
 {
-    struct broker_acl *acl = NULL;
-    char error[BROKER_ACL_ERROR_MAX] = "";
+    struct auth_acl *acl = NULL;
+    char error[AUTH_ACL_ERROR_MAX] = "";
     size_t line = 0;
-    if (broker_acl_parse(text, &acl, &line, error)) {
+    if (auth_acl_parse(text, &acl, &line, error)) {
         must(line > 0 && error[0]);
         return;
     }
     struct str user = STR("alice"), client = STR("c/1"), topic = STR("a/b");
-    bool is_allowed = acl_allows(acl, user, client, BROKER_ACL_READ, topic);
-    enum broker_acl_cover cover = broker_acl_covers(acl, user, client, topic);
-    must(is_allowed == (cover == BROKER_ACL_ALL)); /* a topic is allowed or denied as a whole */
-    broker_acl_free(acl);
+    bool is_allowed = acl_allows(acl, user, client, AUTH_ACL_READ, topic);
+    enum auth_acl_cover cover = auth_acl_covers(acl, user, client, topic);
+    must(is_allowed == (cover == AUTH_ACL_ALL)); /* a topic is allowed or denied as a whole */
+    auth_acl_free(acl);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n)

@@ -166,7 +166,7 @@ static void mqtt_started(struct sim_node *n)
         must(r == 0);
     }
     char error[NET_LISTENER_ERROR_MAX];
-    struct broker_listen_conf conf = {.name = "tcp", .auth = {.methods = BROKER_AUTH_ANONYMOUS}};
+    struct broker_listen_conf conf = {.name = "tcp", .auth = {.methods = AUTH_ANONYMOUS}};
     int e = broker_listen(m->broker, &conf, error);
     must(e == 0);
 }

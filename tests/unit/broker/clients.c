@@ -13,9 +13,8 @@ void clients_setup(unsigned inbox_size)
 {
     fixture_setup(inbox_size);
     char error[NET_LISTENER_ERROR_MAX];
-    struct broker_listen_conf conf = {.name = "tcp",
-                                      .net = {.address = "127.0.0.1:0"},
-                                      .auth = {.methods = BROKER_AUTH_ANONYMOUS}};
+    struct broker_listen_conf conf = {
+        .name = "tcp", .net = {.address = "127.0.0.1:0"}, .auth = {.methods = AUTH_ANONYMOUS}};
     ck_assert_int_eq(broker_listen(fixture_broker, &conf, error), 0);
     client_count = 0;
 }

@@ -5,26 +5,10 @@
 
 Suite *unit_suites(int i)
 {
-    static Suite *(*const suite[])(void) = {suite_acl,
-                                            suite_auth,
-                                            suite_login_cache,
-                                            suite_restore,
-                                            suite_slow,
-                                            suite_limit,
-                                            suite_plugin,
-                                            suite_peer,
-                                            suite_isolation,
-                                            suite_jwt,
-                                            suite_http,
-                                            suite_throttle,
-                                            suite_account,
-                                            suite_share,
-                                            suite_connect,
-                                            suite_loop_link,
-                                            suite_settings_update,
-                                            suite_arrivals,
-                                            suite_forward,
-                                            suite_loss};
+    static Suite *(*const suite[])(void) = {suite_restore,  suite_slow,      suite_limit,
+                                            suite_peer,     suite_isolation, suite_share,
+                                            suite_connect,  suite_loop_link, suite_settings_update,
+                                            suite_arrivals, suite_forward,   suite_loss};
     return i < (int)countof(suite) ? suite[i]() : NULL;
 }
 

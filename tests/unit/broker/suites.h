@@ -7,22 +7,14 @@
 /* Advances the clocks of the process. */
 void suites_skip_time(usec_t time);
 
-Suite *suite_acl(void);
 Suite *suite_arrivals(void);
 Suite *suite_forward(void);
-Suite *suite_login_cache(void);
 Suite *suite_loss(void);
-Suite *suite_auth(void);
 Suite *suite_restore(void);
 Suite *suite_slow(void);
 Suite *suite_limit(void);
-Suite *suite_plugin(void);
 Suite *suite_peer(void);
 Suite *suite_isolation(void);
-Suite *suite_jwt(void);
-Suite *suite_http(void);
-Suite *suite_throttle(void);
-Suite *suite_account(void);
 Suite *suite_share(void);
 Suite *suite_connect(void);
 Suite *suite_loop_link(void);

@@ -61,9 +61,8 @@ static void setup_with(usec_t sys_interval)
     broker_settings_unref(settings);
     broker_start(broker, stores);
     char error[NET_LISTENER_ERROR_MAX];
-    struct broker_listen_conf conf = {.name = "tcp",
-                                      .net = {.address = "127.0.0.1:0"},
-                                      .auth = {.methods = BROKER_AUTH_ANONYMOUS}};
+    struct broker_listen_conf conf = {
+        .name = "tcp", .net = {.address = "127.0.0.1:0"}, .auth = {.methods = AUTH_ANONYMOUS}};
     ck_assert_int_eq(broker_listen(broker, &conf, error), 0);
     const struct net_address *a = broker_listen_address(broker, 0);
     fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);

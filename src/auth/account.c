@@ -1,0 +1,160 @@
+/* Reads and checks the records of users and roles.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "auth/account.h"
+
+#include <stdio.h>
+
+#include "crypto/password.h"
+
+bool auth_account_rules_put(const struct codec_json *rules, struct buf *out)
+{
+    bool is_valid = true;
+    for (size_t i = 0; i < codec_json_count(rules); i++) {
+        struct str rule = codec_json_text(codec_json_at(rules, i));
+        is_valid = is_valid && rule.n > 0 && !memchr(rule.p, '\n', rule.n);
+        buf_put_str(out, STR("pattern "));
+        buf_put_str(out, rule);
+        buf_put_u8(out, '\n');
+    }
+    return is_valid;
+}
+
+/* The rules of a record. They were checked before it was stored. */
+static void rules_put(const struct codec_json *record, struct buf *out)
+{
+    (void)auth_account_rules_put(codec_json_get(record, "rules"), out);
+}
+
+static void role_rules_put(const struct accounts_index *index, struct str name, struct buf *out)
+{
+    char error[CODEC_JSON_ERROR_MAX];
+    const struct accounts_record *r = accounts_index_find(index, ACCOUNTS_ROLE, name);
+    struct codec_json *role = r ? codec_json_parse(r->value, error) : NULL;
+    rules_put(role, out);
+    codec_json_free(role);
+}
+
+/* The rules of a user and its roles. If they cannot be read, nothing is allowed. */
+static struct auth_acl *rules_read(const struct accounts_index *index,
+                                   const struct codec_json *user)
+{
+    const struct codec_json *roles = codec_json_get(user, "roles");
+    struct buf text = {0};
+    struct auth_acl *acl = NULL;
+    char error[AUTH_ACL_ERROR_MAX];
+    size_t line;
+    rules_put(user, &text);
+    for (size_t i = 0; i < codec_json_count(roles); i++)
+        role_rules_put(index, codec_json_text(codec_json_at(roles, i)), &text);
+    bool has_rules = codec_json_count(roles) + codec_json_count(codec_json_get(user, "rules")) > 0;
+    if (has_rules && auth_acl_parse_for_client(buf_str(&text), &acl, &line, error))
+        must(auth_acl_parse_for_client(STR(""), &acl, &line, error) == 0);
+    buf_deinit(&text);
+    return acl;
+}
+
+static bool is_console_only(const struct codec_json *user)
+{
+    const struct codec_json *roles = codec_json_get(user, "roles");
+    return codec_json_count(roles) == 1 && codec_json_count(codec_json_get(user, "rules")) == 0 &&
+           str_eq(codec_json_text(codec_json_at(roles, 0)), STR(AUTH_ACCOUNT_CONSOLE_ROLE));
+}
+
+bool auth_account_read(const struct accounts_index *index, struct str user, struct auth_account *a)
+{
+    char error[CODEC_JSON_ERROR_MAX];
+    uint64_t roles = accounts_index_version(index, ACCOUNTS_ROLE);
+    const struct accounts_record *r = accounts_index_find(index, ACCOUNTS_USER, user);
+    if (r && r->version == a->version && roles == a->roles_version &&
+        str_eq(buf_str(&a->name), user))
+        return true;
+    auth_account_deinit(a);
+    *a = (struct auth_account){.roles_version = roles};
+    if (!r)
+        return false;
+    struct codec_json *j = codec_json_parse(r->value, error);
+    a->version = r->version;
+    a->is_disabled = !j || codec_json_bool(codec_json_get(j, "disabled"));
+    a->is_console_only = is_console_only(j);
+    buf_put_str(&a->name, user);
+    buf_put_str(&a->hash, codec_json_text(codec_json_get(j, "password")));
+    buf_put_str(&a->tenant, codec_json_text(codec_json_get(j, "tenant")));
+    a->acl = rules_read(index, j);
+    codec_json_free(j);
+    return true;
+}
+
+void auth_account_deinit(struct auth_account *a)
+{
+    buf_deinit(&a->name);
+    buf_deinit(&a->hash);
+    buf_deinit(&a->tenant);
+    a->acl = auth_acl_free(a->acl);
+}
+
+/* ---- checking a record ---- */
+
+#define FAIL(error, ...) (snprintf(error, AUTH_ACL_ERROR_MAX, __VA_ARGS__), false)
+
+static bool string_list_check(const struct codec_json *j, const char *key,
+                              char error[AUTH_ACL_ERROR_MAX])
+{
+    const struct codec_json *list = codec_json_get(j, key);
+    if (list && codec_json_kind(list) != CODEC_JSON_ARRAY)
+        return FAIL(error, "%s must be a list", key);
+    for (size_t i = 0; i < codec_json_count(list); i++) {
+        struct str s = codec_json_text(codec_json_at(list, i));
+        if (s.n == 0 || memchr(s.p, '\n', s.n))
+            return FAIL(error, "%s must have texts of one line", key);
+    }
+    return true;
+}
+
+static bool is_operator_role(struct str s)
+{
+    return str_eq(s, STR("read")) || str_eq(s, STR("operate")) || str_eq(s, STR("admin"));
+}
+
+static bool record_check(enum accounts_kind kind, const struct codec_json *j,
+                         char error[AUTH_ACL_ERROR_MAX])
+{
+    const struct codec_json *password = codec_json_get(j, "password"),
+                            *disabled = codec_json_get(j, "disabled"),
+                            *role = codec_json_get(j, "operator"),
+                            *tenant = codec_json_get(j, "tenant");
+    struct buf text = {0};
+    struct auth_acl *acl = NULL;
+    size_t line;
+    if (codec_json_kind(j) != CODEC_JSON_OBJECT)
+        return FAIL(error, "the value must be a JSON object");
+    if (!string_list_check(j, "rules", error) ||
+        (kind == ACCOUNTS_USER && !string_list_check(j, "roles", error)))
+        return false;
+    if (kind == ACCOUNTS_USER && password && !crypto_password_is_hash(codec_json_text(password)))
+        return FAIL(error,
+                    "password must be a hash as `bilrostctl passwd` or mosquitto_passwd "
+                    "writes it: %s",
+                    crypto_password_hash_problem(codec_json_text(password)));
+    if (kind == ACCOUNTS_USER && disabled && codec_json_kind(disabled) != CODEC_JSON_BOOL)
+        return FAIL(error, "disabled must be true or false");
+    if (kind == ACCOUNTS_USER && role && !is_operator_role(codec_json_text(role)))
+        return FAIL(error, "operator must be read, operate or admin");
+    if (kind == ACCOUNTS_USER && tenant && codec_json_text(tenant).n == 0)
+        return FAIL(error, "tenant must be the name of a tenant");
+    rules_put(j, &text);
+    int r = auth_acl_parse_for_client(buf_str(&text), &acl, &line, error);
+    buf_deinit(&text);
+    auth_acl_free(acl);
+    return r == 0;
+}
+
+bool auth_account_check(enum accounts_kind kind, struct str value,
+                        char out_error[AUTH_ACL_ERROR_MAX])
+{
+    static_assert(AUTH_ACL_ERROR_MAX >= CODEC_JSON_ERROR_MAX, "an error of JSON fits");
+    struct codec_json *j = codec_json_parse(value, out_error);
+    bool is_valid = j && record_check(kind, j, out_error);
+    codec_json_free(j);
+    return is_valid;
+}

@@ -1,0 +1,46 @@
+/* The format of user and role records (accounts/accounts.h).
+ *
+ *   user  {"password": HASH, "disabled": true, "tenant": NAME, "operator": ROLE, "roles": [NAME...],
+ *          "rules": [RULE...]}
+ *   role  {"rules": [RULE...]}
+ *
+ * A RULE is "ACCESS FILTER" with the access words, %c and %u of the ACL file. Deny rules come first,
+ * whether the user or a role has them. A user without roles and rules has those of the ACL files.
+ * ROLE is read, operate or admin, for users who may sign in to the web console. Unknown keys are
+ * kept, as a newer version may have written them.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "accounts/index.h"
+#include "auth/acl.h"
+#include "codec/json.h"
+
+/* A new operator without roles and rules gets this role. A user that has nothing else cannot connect
+ * as a client. The role needs no record, so older versions allow it no topic either. */
+#define AUTH_ACCOUNT_CONSOLE_ROLE "console-only"
+
+struct auth_account {
+    struct buf name;
+    struct buf hash;        /* of the password; empty: none */
+    struct buf tenant;      /* empty: that of the listener */
+    struct auth_acl *acl;   /* NULL: the rules of the ACL files */
+    uint64_t version;       /* of the record */
+    uint64_t roles_version; /* version of all roles when the rules were read */
+    bool is_disabled, is_console_only;
+};
+
+/* Reads a user. a is zeroed, or has the result of an earlier call, which is kept if nothing has
+ * changed. Returns false if the cluster has no user of this name. Free the result with
+ * auth_account_deinit. */
+must_use bool auth_account_read(const struct accounts_index *x, struct str user,
+                                struct auth_account *a);
+void auth_account_deinit(struct auth_account *a);
+
+/* Appends a JSON list of rules as lines for auth_acl_parse_for_client. Returns false if an item is not a
+ * text of one line. */
+bool auth_account_rules_put(const struct codec_json *rules, struct buf *out);
+
+/* Checks a value before it is stored. On an error, returns false with one sentence. */
+must_use bool auth_account_check(enum accounts_kind kind, struct str value,
+                                 char out_error[AUTH_ACL_ERROR_MAX]);

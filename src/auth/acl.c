@@ -1,0 +1,580 @@
+/* Access rules in the syntax and order of the acl_file of mosquitto.
+ *
+ * 1. The filter of a rule is a valid topic filter, or empty for all topics.
+ * 2. The rules of one user are adjacent, deny rules first. The patterns come last in the same
+ *    order. The first rule that matches decides.
+ * 3. A user name or client identifier with + or # never replaces %u or %c, as the pattern would
+ *    then match topics of other clients. */
+#include "auth/acl.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "base/mem.h"
+#include "base/text.h"
+#include "codec/topic.h"
+
+enum {
+    ACCESS_DENY = 4, /* with the actions that it denies */
+    ACCESS_ALL = AUTH_ACL_READ | AUTH_ACL_WRITE,
+};
+static_assert(AUTH_ACL_ERROR_MAX >= TEXT_ERROR_MAX, "an error of base/text fits");
+
+struct rule {
+    struct str user;   /* empty: clients without a user name; always empty in patterns */
+    struct str filter; /* view into text */
+    size_t prefix_len; /* the length of its first levels that have no wildcard and no variable */
+    /* the last 8 bytes of these levels, or all of them if there are fewer */
+    uint64_t prefix_tail, prefix_tail_mask;
+    size_t number;  /* position in the file */
+    uint8_t access; /* set of enum auth_acl_action, and ACCESS_DENY */
+    bool is_pattern, has_variable, needs_user;
+    bool is_exact; /* these three as in auth_acl_rule; is_exact only with wildcards */
+    uint8_t excluded_qos, excluded_retain;
+};
+
+struct auth_acl {
+    struct str text;
+    struct rule *rule;
+    size_t count, cap;
+    size_t first_pattern;   /* index of the first pattern */
+    bool is_for_one_client; /* the rules of one client */
+    bool has_qos_condition;
+};
+
+/* Returns the first word of *s and removes it. */
+static struct str take_word(struct str *s)
+{
+    struct str word = {s->p, 0};
+    while (word.n < s->n && s->p[word.n] != ' ' && s->p[word.n] != '\t')
+        word.n++;
+    *s = text_trim(str_view(s->p + word.n, s->n - word.n));
+    return word;
+}
+
+/* ---- parsing ---- */
+
+/* The state of parsing one line. */
+struct parser {
+    struct auth_acl *acl;
+    struct str line, user;
+    char *error;
+};
+
+#define FAIL(r, ...) (snprintf((r)->error, AUTH_ACL_ERROR_MAX, __VA_ARGS__), false)
+
+static bool fail_character(struct parser *r, const char *at)
+{
+    text_character_describe(r->line, (size_t)(at - r->line.p), r->error);
+    return false;
+}
+
+/* Reports a word that is not allowed at its place. */
+static bool fail_word(struct parser *r, struct str word, const char *expected)
+{
+    struct text_lookalike lookalike;
+    if (text_lookalike_find(word, &lookalike))
+        return fail_character(r, word.p + lookalike.at);
+    return FAIL(r, "\"%.*s\" is not %s", (int)(word.n < 40 ? word.n : 40), word.p, expected);
+}
+
+static const struct {
+    const char *name;
+    uint8_t access;
+} accesses[] = {{"read", AUTH_ACL_READ},
+                {"write", AUTH_ACL_WRITE},
+                {"readwrite", ACCESS_ALL},
+                {"deny", ACCESS_DENY | ACCESS_ALL}};
+
+/* Parses "[ACCESS] FILTER" and leaves the filter in *rest. A single word is the filter, even if it
+ * is "read" or another access word. */
+static bool read_access(struct parser *r, struct str *rest, uint8_t *out)
+{
+    struct str after = *rest, first = take_word(&after);
+    struct text_lookalike lookalike;
+    *out = ACCESS_ALL;
+    for (size_t i = 0; i < countof(accesses); i++) {
+        struct str name = str_of(accesses[i].name);
+        if (after.n && str_eq(first, name)) {
+            *out = accesses[i].access;
+            *rest = after;
+            return true;
+        }
+        if (str_has_prefix(first, name) && text_lookalike_find(first, &lookalike) &&
+            lookalike.at == name.n)
+            return fail_character(r, first.p + lookalike.at);
+    }
+    return after.n == 0 || fail_word(r, first, "read, write, readwrite or deny");
+}
+
+/* The first 8 bytes; zeros follow a shorter text. */
+static uint64_t first_bytes(struct str s)
+{
+    uint64_t x = 0;
+    if (s.n)
+        memcpy(&x, s.p, s.n < sizeof x ? s.n : sizeof x);
+    return x;
+}
+
+/* Records the leading levels without wildcards and variables, for the quick check in may_match. */
+static void set_literal_prefix(struct rule *rule)
+{
+    struct str f = rule->filter;
+    size_t i = 0;
+    while (i < f.n && f.p[i] != '+' && f.p[i] != '#' && f.p[i] != '%')
+        i++;
+    while (i < f.n && i > 0 && f.p[i] != '/')
+        i--;
+    rule->prefix_len = i;
+    size_t n = i < sizeof rule->prefix_tail ? i : sizeof rule->prefix_tail;
+    rule->prefix_tail = first_bytes(str_view(f.p + i - n, n));
+    memset(&rule->prefix_tail_mask, 0xff, n);
+}
+
+static void set_variables(struct rule *rule)
+{
+    for (size_t i = 0; rule->is_pattern && i + 1 < rule->filter.n; i++)
+        if (rule->filter.p[i] == '%') {
+            rule->needs_user |= rule->filter.p[i + 1] == 'u';
+            rule->has_variable |= rule->filter.p[i + 1] == 'u' || rule->filter.p[i + 1] == 'c';
+        }
+}
+
+static bool read_filter(struct parser *r, struct str rest, struct rule *rule)
+{
+    struct codec_topic_filter filter;
+    if (!text_value_check(r->line, rest, r->error))
+        return false;
+    bool is_share = str_has_prefix(rest, STR("$share/")) || str_has_prefix(rest, STR("$oshare/"));
+    if (!is_share && codec_topic_filter_parse(rest, NULL, &filter))
+        return FAIL(r, "\"%.*s\" is not a topic filter: %s", (int)(rest.n < 80 ? rest.n : 80),
+                    rest.p,
+                    memmem(rest.p, rest.n, " #", 2) ? "a comment needs a line of its own"
+                                                    : "+ must fill a level, # the last one");
+    rule->filter = rest;
+    set_literal_prefix(rule);
+    set_variables(rule);
+    return true;
+}
+
+/* Parses the text after "topic" or "pattern". */
+static bool read_rule(struct parser *r, struct str rest, struct rule *rule)
+{
+    if (rest.n == 0)
+        return FAIL(r, "a topic filter is missing");
+    return read_access(r, &rest, &rule->access) && read_filter(r, rest, rule);
+}
+
+static bool read_line(struct parser *r)
+{
+    struct str rest = text_trim(r->line);
+    if (rest.n == 0 || rest.p[0] == '#')
+        return true;
+    struct str key = take_word(&rest);
+    if (str_eq(key, STR("user"))) {
+        r->user = rest;
+        return rest.n ? text_value_check(r->line, rest, r->error) : FAIL(r, "user needs a name");
+    }
+    struct auth_acl *acl = r->acl;
+    struct rule rule = {.is_pattern = str_eq(key, STR("pattern")), .number = acl->count};
+    if (!rule.is_pattern && !str_eq(key, STR("topic")))
+        return fail_word(r, key, "user, topic or pattern");
+    if (!read_rule(r, rest, &rule))
+        return false;
+    rule.user = rule.is_pattern ? STR("") : r->user;
+    acl->rule = mem_grow(acl->rule, &acl->cap, acl->count + 1, sizeof rule);
+    acl->rule[acl->count++] = rule;
+    return true;
+}
+
+/* Gives the order of invariant 2. Otherwise rules keep the order of the file. */
+static int rule_cmp(const void *x, const void *y)
+{
+    const struct rule *a = x, *b = y;
+    if (a->is_pattern != b->is_pattern)
+        return a->is_pattern ? 1 : -1;
+    int c = str_cmp(a->user, b->user);
+    if (c)
+        return c;
+    if ((a->access & ACCESS_DENY) != (b->access & ACCESS_DENY))
+        return a->access & ACCESS_DENY ? -1 : 1;
+    return a->number < b->number ? -1 : 1;
+}
+
+int auth_acl_parse(struct str text, struct auth_acl **out_acl, size_t *out_line,
+                   char out_error[AUTH_ACL_ERROR_MAX])
+{
+    struct auth_acl *acl = mem_new(sizeof *acl);
+    acl->text = str_dup(text);
+    struct parser r = {.acl = acl, .user = STR(""), .error = out_error};
+    struct str left = acl->text;
+    for (size_t number = 1; str_next(&left, '\n', &r.line); number++)
+        if (!read_line(&r)) {
+            *out_line = number;
+            auth_acl_free(acl);
+            return AUTH_ACL_E_SYNTAX;
+        }
+    if (acl->count)
+        qsort(acl->rule, acl->count, sizeof *acl->rule, rule_cmp);
+    while (acl->first_pattern < acl->count && !acl->rule[acl->first_pattern].is_pattern)
+        acl->first_pattern++;
+    *out_acl = acl;
+    return 0;
+}
+
+int auth_acl_parse_for_client(struct str text, struct auth_acl **out_acl, size_t *out_line,
+                              char out_error[AUTH_ACL_ERROR_MAX])
+{
+    int r = auth_acl_parse(text, out_acl, out_line, out_error);
+    if (r == 0)
+        (*out_acl)->is_for_one_client = true;
+    return r;
+}
+
+/* Tells whether a name can replace %u or %c (invariant 3). */
+static bool is_wildcard_free(struct str s)
+{
+    return s.n == 0 || (!memchr(s.p, '+', s.n) && !memchr(s.p, '#', s.n));
+}
+
+bool auth_acl_new_ordered(const struct auth_acl_rule *in, size_t count, struct auth_acl **out_acl,
+                          char out_error[AUTH_ACL_ERROR_MAX])
+{
+    struct auth_acl *acl = mem_new(sizeof *acl);
+    struct buf text = {0};
+    struct parser r = {.acl = acl, .error = out_error};
+    bool is_valid = true;
+    acl->is_for_one_client = true;
+    acl->rule = mem_new((count + 1) * sizeof *acl->rule);
+    for (size_t i = 0; i < count; i++)
+        buf_put_str(&text, in[i].filter);
+    acl->text = str_dup(buf_str(&text));
+    buf_deinit(&text);
+    for (const char *at = acl->text.p; is_valid && acl->count < count; acl->count++) {
+        const struct auth_acl_rule *x = &in[acl->count];
+        struct rule *rule = &acl->rule[acl->count];
+        *rule = (struct rule){.is_pattern = true};
+        r.line = str_view(at, x->filter.n);
+        is_valid = r.line.n == 0 || read_filter(&r, r.line, rule);
+        if (x->is_exact)
+            rule->has_variable = rule->needs_user = false;
+        rule->is_exact = x->is_exact && !is_wildcard_free(r.line);
+        rule->excluded_qos = x->excluded_qos;
+        rule->excluded_retain = x->excluded_retain;
+        acl->has_qos_condition |= x->excluded_qos != 0;
+        rule->access = (uint8_t)(x->actions | (x->is_deny ? ACCESS_DENY : 0));
+        at += x->filter.n;
+    }
+    *out_acl = is_valid ? acl : auth_acl_free(acl);
+    return is_valid;
+}
+
+struct auth_acl *auth_acl_free(struct auth_acl *acl)
+{
+    if (!acl)
+        return NULL;
+    mem_free((void *)(uintptr_t)acl->text.p);
+    mem_free(acl->rule);
+    return mem_free(acl);
+}
+
+/* ---- warnings ---- */
+
+static bool contains(struct str s, const char *part)
+{
+    return memmem(s.p, s.n, part, strlen(part)) != NULL;
+}
+
+static bool is_access_word(struct str word)
+{
+    for (size_t i = 0; i < countof(accesses); i++)
+        if (str_eq(word, str_of(accesses[i].name)))
+            return true;
+    return false;
+}
+
+static bool is_quoted(struct str s)
+{
+    return s.n > 1 && (s.p[0] == '"' || s.p[0] == '\'') && memchr(s.p + 1, s.p[0], s.n - 1);
+}
+
+static bool has_comment(struct str s)
+{
+    return contains(s, " #") || contains(s, "\t#") || contains(s, " //") || contains(s, " ;");
+}
+
+static const char *user_warning(struct str name)
+{
+    if (has_comment(name))
+        return "the comment is part of the user name: a comment needs a line of its own";
+    if (is_quoted(name))
+        return "the quotes are part of the user name";
+    if (contains(name, ", "))
+        return "this is one user name with a comma: each user needs a line and rules of its own";
+    if (str_eq(name, STR("*")) || str_eq(name, STR("#")) || str_eq(name, STR("%u")))
+        return "a user name has no wildcards: use pattern lines for all users";
+    return NULL;
+}
+
+static const char *rule_warning(struct str rest, bool is_pattern)
+{
+    struct str filter = rest;
+    if (is_access_word(take_word(&filter)) && filter.n == 0)
+        return "the topic filter is missing: the line allows the topic with the name of the access";
+    if (filter.n == 0)
+        filter = rest;
+    struct str after = filter;
+    if (is_access_word(take_word(&after)) && after.n)
+        return "the second access word is part of the topic filter: write readwrite for both";
+    if (has_comment(filter))
+        return "the comment is part of the topic filter: a comment needs a line of its own";
+    if (is_quoted(filter))
+        return "the quotes are part of the topic filter";
+    if (contains(filter, ", "))
+        return "this is one topic filter with a comma: each filter needs a line of its own";
+    if (!is_pattern && (contains(filter, "%u") || contains(filter, "%c")))
+        return "%u and %c are replaced in pattern lines only";
+    if (contains(filter, "${"))
+        return "${...} is not replaced: use %u or %c in a pattern line";
+    if (str_eq(filter, STR("*")) || contains(filter, "/*"))
+        return "* is no wildcard: use + or #";
+    return NULL;
+}
+
+void auth_acl_warn(struct str text, struct text_warnings *w)
+{
+    struct str line;
+    for (size_t number = 1; str_next(&text, '\n', &line); number++) {
+        struct str rest = text_trim(line);
+        if (rest.n == 0 || rest.p[0] == '#')
+            continue;
+        struct str key = take_word(&rest);
+        const char *warning = str_eq(key, STR("user"))
+                                  ? user_warning(rest)
+                                  : rule_warning(rest, str_eq(key, STR("pattern")));
+        if (warning)
+            text_warn(w, number, "%s", warning);
+    }
+}
+
+/* ---- checking ---- */
+
+/* The index of the first rule of a user, or where it would be. */
+static size_t first_rule_of_user(const struct auth_acl *acl, struct str user)
+{
+    size_t low = 0, high = acl->first_pattern;
+    while (low < high) {
+        size_t middle = low + (high - low) / 2;
+        if (str_cmp(acl->rule[middle].user, user) < 0)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    return low;
+}
+
+/* The filter of a rule for this client; a view into *scratch or the rule. */
+static struct str expand_filter(const struct rule *r, struct str user, struct str client_id,
+                                struct buf *scratch)
+{
+    if (!r->has_variable)
+        return r->filter;
+    scratch->n = 0;
+    for (size_t i = 0; i < r->filter.n; i++) {
+        char next = r->filter.p[i] == '%' && i + 1 < r->filter.n ? r->filter.p[i + 1] : 0;
+        if (next == 'u' || next == 'c')
+            buf_put_str(scratch, next == 'u' ? user : client_id);
+        else
+            buf_put_u8(scratch, (uint8_t)r->filter.p[i]);
+        i += next == 'u' || next == 'c';
+    }
+    return buf_str(scratch);
+}
+
+enum relation { DISJOINT, OVERLAPS, COVERS };
+
+/* Compares filter a with filter b. COVERS: a matches every topic that b matches. OVERLAPS: a
+ * matches some of them. DISJOINT: a matches none. A topic name is a filter without wildcards. A
+ * wildcard at the front does not match topics that begin with $ [MQTT-4.7.2-1]. */
+static enum relation compare_filters(struct str a, struct str b)
+{
+    struct str la, lb;
+    enum relation r = COVERS;
+    if (a.n && b.n && (a.p[0] == '+' || a.p[0] == '#') && b.p[0] == '$')
+        return DISJOINT;
+    if (a.n && b.n && a.p[0] == '$' && (b.p[0] == '+' || b.p[0] == '#'))
+        return DISJOINT;
+    for (;;) {
+        bool has_a = str_next(&a, '/', &la), has_b = str_next(&b, '/', &lb);
+        if (has_a && str_eq(la, STR("#")))
+            return r;
+        if (has_b && str_eq(lb, STR("#")))
+            return OVERLAPS;
+        if (has_a != has_b) {
+            /* "x/#" also matches "x", so the rest of the longer filter may be a single #. */
+            return DISJOINT;
+        }
+        if (!has_a)
+            return r;
+        if (str_eq(la, STR("+")))
+            continue;
+        if (str_eq(lb, STR("+")))
+            r = OVERLAPS;
+        else if (!str_eq(la, lb))
+            return DISJOINT;
+    }
+}
+
+/* Iterates over the rules for one client: the rules of its user, then the patterns. */
+struct rule_iter {
+    const struct auth_acl *acl;
+    struct str user, client_id;
+    size_t next;
+    struct buf scratch;
+    bool has_plain_names;     /* user name and client identifier have no + or # */
+    bool has_skipped_pattern; /* a pattern was skipped because of the names of the client */
+};
+
+static struct rule_iter rule_iter_begin(const struct auth_acl *acl, struct str user,
+                                        struct str client_id)
+{
+    return (struct rule_iter){.acl = acl,
+                              .user = user,
+                              .client_id = client_id,
+                              .next = first_rule_of_user(acl, user),
+                              .has_plain_names =
+                                  is_wildcard_free(user) && is_wildcard_free(client_id)};
+}
+
+/* Tells whether a rule applies to the client. For a client with a wildcard in its names, only deny
+ * patterns without variables apply. */
+static bool rule_iter_accept(struct rule_iter *iter, const struct rule *r)
+{
+    if (!r->is_pattern || (iter->acl->is_for_one_client && !r->has_variable))
+        return true;
+    if (iter->has_plain_names)
+        return !r->needs_user || iter->user.n > 0;
+    iter->has_skipped_pattern = true;
+    return (r->access & ACCESS_DENY) && !r->has_variable;
+}
+
+/* The next rule for this client; NULL: no further rule. */
+static const struct rule *rule_iter_next(struct rule_iter *iter)
+{
+    const struct auth_acl *acl = iter->acl;
+    if (iter->next < acl->first_pattern && !str_eq(acl->rule[iter->next].user, iter->user))
+        iter->next = acl->first_pattern;
+    while (iter->next < acl->count && !rule_iter_accept(iter, &acl->rule[iter->next]))
+        iter->next++;
+    return iter->next < acl->count ? &acl->rule[iter->next++] : NULL;
+}
+
+static enum relation rule_iter_compare(struct rule_iter *iter, const struct rule *r,
+                                       struct str topic)
+{
+    if (r->filter.n == 0)
+        return COVERS;
+    return compare_filters(expand_filter(r, iter->user, iter->client_id, &iter->scratch), topic);
+}
+
+/* A quick check, as most rules are about other topics: false if the action or the literal prefix
+ * differs. first: the first 8 bytes of the topic. */
+static bool may_match(const struct rule *r, enum auth_acl_action action, struct str topic,
+                      uint64_t first)
+{
+    uint64_t x = first;
+    if (!(r->access & (unsigned)action) || r->prefix_len > topic.n)
+        return false;
+    if (r->prefix_len > sizeof x)
+        memcpy(&x, topic.p + r->prefix_len - sizeof x, sizeof x);
+    return ((x ^ r->prefix_tail) & r->prefix_tail_mask) == 0;
+}
+
+/* An exact rule is about a subscription. If it allows one, it also allows its messages. */
+static bool conditions_hold(const struct rule *r, const struct auth_acl_query *q, unsigned qos)
+{
+    bool is_write = q->action == AUTH_ACL_WRITE;
+    if ((r->excluded_qos >> qos & 1) || (is_write && (r->excluded_retain >> q->is_retain & 1)))
+        return false;
+    return !r->is_exact || !(is_write || (r->access & ACCESS_DENY));
+}
+
+/* The first rule that covers the topic decides. The inner loop only skips patterns faster. */
+static enum auth_acl_verdict decide_for_qos(const struct auth_acl *acl,
+                                            const struct auth_acl_query *q, unsigned qos)
+{
+    struct rule_iter iter = rule_iter_begin(acl, q->user, q->client_id);
+    enum auth_acl_action action = q->action;
+    struct str topic = q->topic;
+    uint64_t first = first_bytes(topic);
+    const struct rule *r;
+    for (;;) {
+        while (iter.has_plain_names && iter.next >= acl->first_pattern && iter.next < acl->count &&
+               !may_match(&acl->rule[iter.next], action, topic, first))
+            iter.next++;
+        r = rule_iter_next(&iter);
+        if (!r || (may_match(r, action, topic, first) && conditions_hold(r, q, qos) &&
+                   rule_iter_compare(&iter, r, topic) == COVERS))
+            break;
+    }
+    buf_deinit(&iter.scratch);
+    if (!r)
+        return iter.has_skipped_pattern ? AUTH_ACL_ERROR : AUTH_ACL_UNMATCHED;
+    return r->access & ACCESS_DENY ? AUTH_ACL_NO : AUTH_ACL_YES;
+}
+
+enum auth_acl_verdict auth_acl_decide(const struct auth_acl *acl, const struct auth_acl_query *q)
+{
+    if (likely(!acl->has_qos_condition) || q->action == AUTH_ACL_WRITE)
+        return decide_for_qos(acl, q, q->qos);
+    enum auth_acl_verdict best = AUTH_ACL_NO;
+    for (unsigned qos = 0; qos <= 2 && best != AUTH_ACL_YES; qos++) {
+        enum auth_acl_verdict v = decide_for_qos(acl, q, qos);
+        best = v == AUTH_ACL_NO ? best : v;
+    }
+    return best;
+}
+
+enum auth_acl_verdict auth_acl_check(const struct auth_acl *acl, struct str user,
+                                     struct str client_id, enum auth_acl_action action,
+                                     struct str topic)
+{
+    struct auth_acl_query q = {
+        .user = user, .client_id = client_id, .topic = topic, .action = action};
+    enum auth_acl_verdict v = auth_acl_decide(acl, &q);
+    return v == AUTH_ACL_UNMATCHED ? AUTH_ACL_NO : v;
+}
+
+static enum relation compare_to_subscription(struct rule_iter *iter, const struct rule *r,
+                                             const struct auth_acl_query *q)
+{
+    if (!(r->access & AUTH_ACL_READ) || (r->excluded_qos >> q->qos & 1))
+        return DISJOINT;
+    if (r->is_exact)
+        return str_eq(r->filter, q->topic) ? COVERS : DISJOINT;
+    return rule_iter_compare(iter, r, q->topic);
+}
+
+struct auth_acl_coverage auth_acl_coverage(const struct auth_acl *acl,
+                                           const struct auth_acl_query *q)
+{
+    struct rule_iter iter = rule_iter_begin(acl, q->user, q->client_id);
+    struct auth_acl_coverage c = {.cover = AUTH_ACL_NONE};
+    for (const struct rule *r; !c.is_complete && (r = rule_iter_next(&iter)) != NULL;) {
+        enum relation rel = compare_to_subscription(&iter, r, q);
+        c.is_complete = rel == COVERS;
+        if (rel != DISJOINT && (r->access & ACCESS_DENY))
+            c.has_deny = true;
+        else if (rel != DISJOINT)
+            c.cover = rel == COVERS && !c.has_deny ? AUTH_ACL_ALL : AUTH_ACL_SOME;
+    }
+    buf_deinit(&iter.scratch);
+    return c;
+}
+
+enum auth_acl_cover auth_acl_covers(const struct auth_acl *acl, struct str user,
+                                    struct str client_id, struct str filter)
+{
+    struct auth_acl_query q = {.user = user, .client_id = client_id, .topic = filter};
+    return auth_acl_coverage(acl, &q).cover;
+}
