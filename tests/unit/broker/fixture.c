@@ -4,6 +4,7 @@
 #include "broker/loop_priv.h"
 #include "cluster/host.h"
 #include "lib/kv_memory.h"
+#include "lib/two_loops.h"
 #include "session/settings.h"
 #include "stores/stores.h"
 
@@ -16,8 +17,7 @@ static struct cluster_view *view[2];
 
 void fixture_turn(void)
 {
-    net_loop_turn(fixture_loop[0], 0);
-    net_loop_turn(fixture_loop[1], 0);
+    two_loops_turn(fixture_loop);
 }
 
 void fixture_setup(unsigned inbox_size)

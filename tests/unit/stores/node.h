@@ -6,6 +6,7 @@
 #include "codec/msg.h"
 #include "dist/index.h"
 #include "lib/kv_memory.h"
+#include "lib/two_loops.h"
 #include "net/clock.h"
 #include "net/loop.h"
 #include "retain/retain.h"
@@ -79,8 +80,7 @@ static inline void on_will(void *arg, unsigned l, const struct stores_will *will
 
 static inline void turn(void)
 {
-    net_loop_turn(loop[0], 0);
-    net_loop_turn(loop[1], 0);
+    two_loops_turn(loop);
 }
 
 static inline void setup(void)
