@@ -118,6 +118,7 @@ def worker_main(fixture, cases, pipe):
     signal.signal(signal.SIGINT, lambda *_: None)  # the parent ends this process; programs of a case get the default
     os.setsid()  # Linux shares the processors between sessions, so compilers and other cases cannot starve this one
     random.seed()
+    os.environ["SSL_CERT_FILE"] = os.devnull  # no case needs the public CAs, which each `openssl x509` would parse for 50 ms
     error = None
     try:
         fixture.open()

@@ -28,7 +28,7 @@ def release(commit):
             os.mkdir(tree)
             subprocess.run(["tar", "-x", "-C", tree], input=sources.stdout, check=True)
             env = {k: v for k, v in os.environ.items() if k not in ("MAKEFLAGS", "MFLAGS", "SAN")}
-            made = subprocess.run(["make", "-s", "-C", tree, "-j%d" % os.cpu_count(), "OPT=-O0", "HARDEN=-fPIE", "WERROR=", *programs],
+            made = subprocess.run(["make", "-s", "-C", tree, "-j%d" % os.cpu_count(), "OPT=-O0", "HARDEN=-fPIE -g0", "WERROR=", *programs],
                                   env=env, capture_output=True, text=True, check=False)
             assert made.returncode == 0, made.stderr[-2000:]
             open(tree + "/complete", "w").close()
