@@ -1,0 +1,28 @@
+# Benchmarks: the programs of tests/bench, and the scripts of scripts/bench.
+$(B)/bench/login: $(B)/t/unit/auth/token.o
+$(B)/bench/%: $(B)/t/bench/%.o $(LIBS)
+	@mkdir -p $(@D) && $(CXX) $(LDFLAGS) -o $@ $(filter %.o,$^) $(ALLLIBS) $(JEMALLOC)
+
+bench-log: $(B)/bench/log ## the Raft log: proposals per fdatasync, latency, opening a log of 2 GiB
+	$<
+bench-kv: $(B)/bench/kv ## whole kv nodes: proposals per fdatasync, latency, ranges, idle, failover, split, snapshot, recovery
+	$<
+bench-tables: $(B)/bench/dist $(B)/bench/retain $(B)/bench/inbox ## figures of the three tables: memory, time
+	@for b in $^; do $$b || exit 1; done
+bench-idle: all ## memory and processor time of 20000 idle connections
+	@scripts/bench/idle
+bench-idle-cluster: all ## processor time, memory and gossip of three idle nodes (NODES=50: of fifty)
+	@scripts/bench/idle-cluster 60 $(or $(NODES),3)
+bench-logins: all $(B)/bench/login ## processor time of logins and access checks; users on three nodes
+	@$(B)/bench/login && scripts/bench/logins
+bench-burst: all ## what a node keeps after 2000000 queued messages were delivered
+	@scripts/bench/burst
+bench-queue: all ## one session with COUNT=10000000 queued messages on NODES=3: memory, restart, drain rate, disk space, latency
+	@scripts/bench/queue $(or $(COUNT),10000000) $(or $(NODES),3)
+bench-peers: all ## bilrostd beside the distribution's mosquitto, in one run
+	@scripts/bench/peers
+bench-versions: all ## three nodes of this version beside three of the one that is built in TREE=DIRECTORY
+	@scripts/bench/versions $(TREE)
+
+.PHONY: bench-log bench-kv bench-tables bench-idle bench-idle-cluster bench-logins bench-burst bench-queue \
+  bench-peers bench-versions

@@ -1,0 +1,90 @@
+# Tests.  tests/unit/<module>/test_*.c make one program per module (store_faults and witness: a part above mocks);
+# tests/golden/<module>.c plays tests/golden/<module>/*.txt;
+# tests/sim/<name>.c is a simulator linked with tests/sim/lib/*.c instead of the modules it replaces;
+# tests/fuzz/fuzz_*.c is a fuzzer, or with the replay main a test over its corpus.
+TCFLAGS = $(filter-out -Wmissing-prototypes,$(CFLAGS)) -Isrc -Itests
+UNITS  := $(patsubst tests/unit/%,$(B)/unit/%,$(patsubst %/,%,$(sort $(dir $(wildcard tests/unit/*/test_*.c)))))
+UNITS  := $(UNITS:$(B)/unit/%=$(B)/unit/%.test)
+GOLDEN := $(patsubst tests/golden/%.c,$(B)/golden/%.test,$(wildcard tests/golden/*.c))
+SIMS   := $(patsubst tests/sim/%.c,$(B)/sim/%,$(wildcard tests/sim/*.c))
+FUZZ   := $(patsubst tests/fuzz/fuzz_%.c,%,$(wildcard tests/fuzz/fuzz_*.c))
+ALLLIBS = -Wl,--start-group $(LIBS) -Wl,--end-group $(SYSLIBS)
+$(B)/t/%.o: tests/%.c
+	@mkdir -p $(@D) && $(CC) $(TCFLAGS) -c $< -o $@
+# Optimizing the code of these tests would take longer than running it.
+$(B)/t/unit/%.o $(B)/t/golden/%.o: TCFLAGS += -O0 -U_FORTIFY_SOURCE $(LOW_OPT)
+define unit
+$(B)/unit/$(1).test: $$(patsubst tests/%.c,$(B)/t/%.o,$$(wildcard tests/unit/$(1)/*.c) tests/unit/main.c tests/unit/cert.c) $(LIBS)
+	@mkdir -p $$(@D) && $$(CXX) $$(LDFLAGS) -o $$@ $$(filter %.o,$$^) $$(ALLLIBS) -lcheck -lsubunit -lrt
+endef
+$(foreach u,$(notdir $(UNITS:.test=)),$(eval $(call unit,$(u))))
+$(B)/golden/%.test: $(B)/t/golden/%.o $(patsubst tests/%.c,$(B)/t/%.o,$(wildcard tests/golden/lib/*.c)) $(LIBS)
+	@mkdir -p $(@D) && $(CXX) $(LDFLAGS) -o $@ $(filter %.o,$^) $(ALLLIBS)
+# golden tests of gossip use the network of its simulator
+$(B)/golden/gossip.test: $(B)/t/sim/lib/gossip_net.o $(B)/t/sim/lib/world.o
+$(B)/sim/%: $(B)/t/sim/%.o $(patsubst tests/%.c,$(B)/t/%.o,$(wildcard tests/sim/lib/*.c)) $(LIBS)
+	@mkdir -p $(@D) && $(CXX) $(LDFLAGS) -o $@ $(filter %.o,$^) $(ALLLIBS) $(JEMALLOC)
+$(B)/fuzz/%.replay: $(B)/t/fuzz/fuzz_%.o $(B)/t/fuzz/replay.o $(LIBS)
+	@mkdir -p $(@D) && $(CXX) $(LDFLAGS) -o $@ $(filter %.o,$^) $(ALLLIBS)
+build/libfuzzer/%: tests/fuzz/fuzz_%.c FORCE
+	@mkdir -p $(@D) && $(MAKE) -s SAN=fuzzer-no-link,address,undefined CC=clang CXX=clang++ libs
+	clang $(filter-out -Wmissing-prototypes $(TUNE),$(CFLAGS)) -Isrc -Itests -fsanitize=fuzzer,address,undefined -c $< -o $@.o
+	clang++ -fsanitize=fuzzer,address,undefined $@.o -o $@ \
+	  -Wl,--start-group build/san-fuzzer-no-link-address-undefined/lib*.a -Wl,--end-group $(SYSLIBS) -pthread
+
+tests: $(UNITS) $(GOLDEN) $(SIMS) $(FUZZ:%=$(B)/fuzz/%.replay) ## build every test program
+RUN     = scripts/ci/run-tests -j $(CORES)
+unit: $(UNITS) ## run the unit tests
+	@$(RUN) $^ scripts/ci/check-conformance
+golden: $(GOLDEN) ## run the golden tests (REWRITE=1 updates them: read the diff)
+	@$(RUN) $^
+fuzz-replay: $(FUZZ:%=$(B)/fuzz/%.replay) ## run every decoder over its corpus and mutations of it
+	@$(RUN) $^
+fuzz: $(FUZZ:%=fuzz-%) ## fuzz each decoder for FUZZ_SECONDS (60)
+fuzz-%: build/libfuzzer/%
+	@mkdir -p build/corpus/$* tests/fuzz/corpus/$*
+	$< -max_total_time=$${FUZZ_SECONDS:-60} -artifact_prefix=build/corpus/$*. -timeout=10 -rss_limit_mb=2048 build/corpus/$* tests/fuzz/corpus/$*
+fuzz-million: $(FUZZ:%=million-%) ## each decoder gets a million random and mutated inputs
+	@echo "$(words $^) passed, 0 failed"
+million-%: build/libfuzzer/%
+	@mkdir -p build/corpus/$* tests/fuzz/corpus/$*
+	$< -runs=1000000 -artifact_prefix=build/corpus/$*. -timeout=10 -rss_limit_mb=2048 -print_final_stats=1 build/corpus/$* tests/fuzz/corpus/$*
+sim: $(SIMS) ## some seeds of each simulator
+	@scripts/ci/run-sim short $^
+sims: $(SIMS)
+# Long searches use their own build for this processor. It takes two minutes and simulates a fifth more.
+sim-long: ## many seeds of each simulator (NODE_SEEDS=N, SEEDS=N, HOURS=N)
+	@$(MAKE) -s B=$(B)/fast OPT='-O3 -march=native -flto=auto' sims
+	@scripts/ci/run-sim long $(SIMS:$(B)/%=$(B)/fast/%)
+release-check: all ## before a release, some hours: long searches, all of it under sanitizers, all canaries, the lab
+	@TEST_TIMEOUT=28800 scripts/ci/run-tests "$(MAKE) -s sim-long" "scripts/ci/check-canaries" \
+	  "$(MAKE) -s SAN=address,undefined check" "scripts/torture 100" "tests/e2e/chaos --minutes 60" \
+	  "tests/e2e/run test_scale_to_five test_lost_node test_old_data" tests/lab/run "$(MAKE) -s fuzz-million"
+canaries: all ## inject each fault of tests/sim/canaries into a copy of the sources: the simulators must find it
+	@scripts/ci/check-canaries
+unit-programs: $(UNITS) $(GOLDEN) $(FUZZ:%=$(B)/fuzz/%.replay)
+# Modules with threads, whose unit tests also run under ThreadSanitizer (make SAN=thread tsan); their deadlines: tests/lib/slow.h.
+THREADED := $(filter net http engine accounts cluster directory kv dist stores auth broker store_faults,$(notdir $(UNITS:.test=)))
+tsan-programs: $(THREADED:%=$(B)/unit/%.test)
+tsan: $(THREADED:%=$(B)/unit/%.test) ## the unit tests of the modules with threads
+	@$(if $^,$(RUN) $^)
+check: tests all ## unit, golden, fuzz corpora and simulators; add SAN=address,undefined or SAN=thread
+	@$(RUN) $(SIMS:%="scripts/ci/run-sim short %") $(UNITS) $(GOLDEN) $(FUZZ:%=$(B)/fuzz/%.replay) scripts/ci/check-conformance
+
+# Real nodes.
+lab: all ## the packages on hosts with systemd: install, cluster, faults, upgrades (root; LAB_ARGS="--short")
+	@scripts/install-deps lab
+	@tests/lab/run $(LAB_ARGS)
+chaos: all ## real nodes are killed, restarted, paused, isolated: no live node is declared dead (MINUTES=60)
+	@tests/e2e/chaos --minutes $${MINUTES:-60}
+spread: all ## how long it takes until all of many real nodes know of a join, a rule, a death (NODES=50)
+	@tests/e2e/spread --nodes $${NODES:-50}
+scale: all ## under load three nodes become five and three again, and one that is lost is replaced
+	@tests/e2e/run -v test_scale_to_five test_lost_node
+torture: all ## three nodes, load, kills: nothing acknowledged may be lost (KILLS=10)
+	@scripts/torture $${KILLS:-10}
+
+FORCE:
+.PHONY: FORCE tests unit golden fuzz-replay fuzz fuzz-million sim sims sim-long release-check canaries unit-programs \
+  tsan-programs tsan check lab chaos spread scale torture
+-include $(wildcard $(B)/t/*.d $(B)/t/*/*.d $(B)/t/*/*/*.d)
