@@ -32,6 +32,13 @@ struct api_route {
 /* The i-th row of routes.def; NULL after the last. */
 const struct api_route *api_route_at(size_t i);
 
+/* NULL: unknown method or path. */
+const struct api_route *api_route_find(struct str method, struct str path);
+
+/* Takes the next name from the headers of a route.  *out_mark is its last character, which is cut
+ * off if it is '!' or '*'. */
+bool api_route_header_next(struct str *list, struct str *out, char *out_mark);
+
 /* Failed sign-ins of one address (login.c). */
 struct api_login_failures {
     uint64_t address_hash;
@@ -80,6 +87,10 @@ struct api_request {
 
 /* http NULL: a request of the node itself, whose response is dropped. */
 struct api_request *api_request_new(struct api *api, struct http_request *http);
+
+/* Copies the request line and the parameters to req->audit, unless that was done already. */
+void api_audit_begin(struct api_request *req);
+void api_audit_log(const struct api *api, struct str what, const char *who, int status);
 
 /* Sends the response and frees the request. */
 void api_reply(struct api_request *req, int status, const char *type, struct str body);
@@ -158,8 +169,8 @@ void api_put_retained(const struct api *api, const struct codec_msg *m, size_t p
 
 /* ---- token.c ---- */
 
-/* Determines the role of the client and describes the client in req->who. */
-enum api_role api_authenticate(struct api_request *req);
+/* Returns the token of "Bearer TOKEN", or p == NULL for another scheme. */
+struct str api_bearer_token(struct str header);
 void api_token_free(struct api *api);
 
 /* Adds the address of the client to req->who. */

@@ -1,4 +1,4 @@
-/* Names and order of nodes.  SPDX-License-Identifier: Apache-2.0
+/* Names and order of nodes; IDs of ranges as text.  SPDX-License-Identifier: Apache-2.0
  *
  * A node has the name of its host.  Nodes that share a host name are called HOST/SHORT_ID, and nodes
  * of older versions, which announce no name, SHORT_ID. */
@@ -10,6 +10,7 @@
 #include "base/mem.h"
 #include "cluster/admin_state.h"
 #include "cluster/cluster.h"
+#include "kv/kv.h"
 
 #define ID_PREFIX_MIN 4 /* prevents a short typo from matching a node by chance */
 
@@ -76,4 +77,43 @@ bool api_node_parse(const struct api *api, struct str text, struct uuid *out)
         }
     }
     return count == 1;
+}
+
+/* ---- ranges and keys ---- */
+
+void api_range_format(const struct kv_range_id *id, char out[API_RANGE_TEXT])
+{
+    snprintf(out, API_RANGE_TEXT, "%016llx-%016llx", (unsigned long long)id->epoch,
+             (unsigned long long)id->id);
+}
+
+bool api_hex_parse(struct str s, uint64_t *out)
+{
+    *out = 0;
+    for (size_t i = 0; i < s.n; i++) {
+        char c = s.p[i];
+        unsigned v = c >= '0' && c <= '9'   ? (unsigned)(c - '0')
+                     : c >= 'a' && c <= 'f' ? (unsigned)(c - 'a' + 10)
+                                            : 16;
+        if (v > 15)
+            return false;
+        *out = *out << 4 | v;
+    }
+    return true;
+}
+
+bool api_range_parse(struct str s, struct kv_range_id *out)
+{
+    return s.n == API_RANGE_TEXT - 1 && s.p[16] == '-' &&
+           api_hex_parse(str_view(s.p, 16), &out->epoch) &&
+           api_hex_parse(str_view(s.p + 17, 16), &out->id);
+}
+
+bool api_hex_decode(struct str hex, struct buf *out)
+{
+    uint64_t byte;
+    size_t i = 0;
+    for (; i + 1 < hex.n && api_hex_parse(str_view(hex.p + i, 2), &byte); i += 2)
+        buf_put_u8(out, (uint8_t)byte);
+    return i == hex.n;
 }

@@ -1,4 +1,4 @@
-/* Authenticates clients by tokens or by the unix socket.  SPDX-License-Identifier: Apache-2.0
+/* The tokens and their roles.  SPDX-License-Identifier: Apache-2.0
  *
  * Invariant: the tokens are replaced together, after the whole file was read without errors.
  * Tokens are never logged and are compared in constant time. */
@@ -24,9 +24,8 @@ enum api_role api_token_find(const struct api *api, struct str token)
     return role;
 }
 
-/* Returns the token of "Bearer TOKEN", or p == NULL for another scheme.  The case of the scheme
- * does not matter (RFC 9110, 11.1). */
-static struct str bearer_token(struct str header)
+/* The case of the scheme does not matter (RFC 9110, 11.1). */
+struct str api_bearer_token(struct str header)
 {
     static const struct str scheme = {"Bearer ", 7};
     if (!api_has_prefix_nocase(header, scheme))
@@ -35,38 +34,6 @@ static struct str bearer_token(struct str header)
     while (header.n && header.p[0] == ' ')
         header = str_view(header.p + 1, header.n - 1);
     return header;
-}
-
-void api_who_append_address(struct api_request *req)
-{
-    struct net_address peer;
-    char text[NET_ADDRESS_TEXT] = "?";
-    size_t n = strlen(req->who);
-    if (http_peer(req->http, &peer))
-        (void)net_address_format_host(&peer, text);
-    snprintf(req->who + n, sizeof req->who - n, " at %s", text);
-}
-
-/* Tries the unix socket, then the header Authorization, or without it the cookie of the console. */
-enum api_role api_authenticate(struct api_request *req)
-{
-    static const char *const name[] = {"nobody", "read", "operate", "admin"};
-    uint32_t uid, gid;
-    if (http_peer_cred(req->http, &uid, &gid)) {
-        snprintf(req->who, sizeof req->who, "uid %u", uid);
-        /* the mode of the socket admits only root, the service and its group */
-        return API_ROLE_ADMIN;
-    }
-    struct str header = http_header(req->http, "Authorization");
-    struct str token = bearer_token(header);
-    enum api_role role = token.p    ? api_token_find(req->api, token)
-                         : header.n ? API_ROLE_NONE
-                                    : api_login_authenticate(req);
-    if (!req->who[0])
-        snprintf(req->who, sizeof req->who, "%s",
-                 header.n && role == API_ROLE_NONE ? "a wrong token" : name[role]);
-    api_who_append_address(req);
-    return role;
 }
 
 static void tokens_free(struct api_token *token, size_t count)
@@ -119,7 +86,7 @@ static bool parse_line(struct str line, struct api *into, char error[TEXT_ERROR_
         return false;
     }
     if (role != API_ROLE_NONE &&
-        (bearer_token(token).p || api_has_prefix_nocase(token, STR("Authorization:")))) {
+        (api_bearer_token(token).p || api_has_prefix_nocase(token, STR("Authorization:")))) {
         snprintf(error, TEXT_ERROR_MAX, "write the token alone: \"Bearer\" belongs to the request");
         return false;
     }
