@@ -84,6 +84,23 @@ static void on_refused(void *arg, const struct http_refusal *r)
     api_audit_log(arg, r->body, r->peer, r->status);
 }
 
+/* Passes a peer request to its subject.  The decoder has checked op. */
+static void serve(struct api *api, const struct api_peer_request *request, struct api_peer_job *job)
+{
+    static api_peer_serve_fn *const table[] = {
+        [API_PEER_LIST] = api_serve_list,         [API_PEER_KILL] = api_serve_kill,
+        [API_PEER_SUB] = api_serve_sub,           [API_PEER_FACTS] = api_serve_facts,
+        [API_PEER_TRACE] = api_serve_trace,       [API_PEER_RESTORE] = api_serve_restore,
+        [API_PEER_TOP] = api_serve_top,           [API_PEER_MESSAGES] = api_serve_trace,
+        [API_PEER_FAILURES] = api_serve_failures, [API_PEER_TENANTS] = api_serve_tenants,
+        [API_PEER_HISTORY] = api_serve_history,   [API_PEER_DROPS] = api_serve_drops,
+        [API_PEER_DROP_ALARMS] = api_serve_drops, [API_PEER_ACKNOWLEDGE] = api_serve_drops,
+        [API_PEER_RESTORED] = api_serve_restore,
+    };
+    static_assert(countof(table) == API_PEER_OP_END, "every request has a row");
+    table[request->op](api, request, job);
+}
+
 /* ---- start and end ---- */
 
 /* Opens the HTTP server on the unix socket (is_local) or on TCP. */
@@ -131,7 +148,7 @@ int api_new(const struct api_conf *conf, char out_error[API_ERROR_MAX], struct a
     }
     api_history_open(api);
     api_alarm_history_open(api);
-    api_peer_open(api);
+    api_peer_open(api, serve);
     *out_api = api;
     return 0;
 }

@@ -51,9 +51,17 @@ struct api_login_failures {
 };
 #define API_LOGIN_FAILURES_MAX 64
 
+/* The callback interface of the module: answers a peer request, at once or later, with
+ * api_peer_job_end.  api.c has the table of these functions. */
+struct api_peer_job;
+struct api_peer_request;
+typedef void api_peer_serve_fn(struct api *api, const struct api_peer_request *request,
+                               struct api_peer_job *job);
+
 struct api {
     struct api_conf conf;
     struct http_server *tcp, *local; /* the servers on TCP and on the unix socket */
+    api_peer_serve_fn *serve;
     struct api_token *token;
     size_t token_count, token_cap;
     char *token_file;
@@ -178,11 +186,6 @@ void api_who_append_address(struct api_request *req);
 /* Returns the role of a token; API_ROLE_NONE when there is no such token. */
 enum api_role api_token_find(const struct api *api, struct str token);
 enum api_role api_role_parse(struct str name);
-
-/* ---- peer.c ---- */
-
-void api_peer_open(struct api *api);
-void api_peer_close(struct api *api);
 
 /* ---- backup.c ---- */
 

@@ -277,6 +277,20 @@ static void restore_step_done(void *arg, enum outcome outcome)
             "a range does not answer: see bilrostctl status, then begin the restore again");
 }
 
+static void local_disconnect_done(void *arg, enum outcome outcome)
+{
+    api_peer_job_end(arg, outcome == OUTCOME_OK ? &(struct api_peer_answer){.count = 1} : NULL);
+}
+
+void api_serve_restore(struct api *api, const struct api_peer_request *request,
+                       struct api_peer_job *job)
+{
+    if (request->op == API_PEER_RESTORED)
+        stores_restore_disconnect_clients(api->conf.stores, local_disconnect_done, job);
+    else
+        api_peer_job_end(job, &(struct api_peer_answer){.count = 1});
+}
+
 /* A node that has missed the request notices the restore when it next verifies its sessions. */
 static void on_disconnect_answer(void *arg, const struct uuid *node,
                                  const struct api_peer_answer *answer)

@@ -20,11 +20,6 @@
 
 /* ---- one node ---- */
 
-struct local_drops {
-    void (*done)(void *arg, struct str json);
-    void *arg;
-};
-
 /* Begins the JSON object of a row. */
 static void put_row_head(struct buf *b, const struct broker_loss_row *r)
 {
@@ -43,7 +38,6 @@ static void put_row_head(struct buf *b, const struct broker_loss_row *r)
 
 static void local_drops_done(void *arg, const struct broker_loss_row *row, size_t count)
 {
-    struct local_drops *local = arg;
     struct buf b = {0};
     buf_put_u8(&b, '[');
     for (size_t i = 0; i < count; i++) {
@@ -55,15 +49,12 @@ static void local_drops_done(void *arg, const struct broker_loss_row *row, size_
         buf_put_u8(&b, '}');
     }
     buf_put_u8(&b, ']');
-    local->done(local->arg, buf_str(&b));
-    buf_deinit(&b);
-    mem_free(local);
+    api_peer_job_end_json(arg, &b);
 }
 
-void api_drops_local(struct api *api, const struct api_peer_request *request,
-                     void (*done)(void *arg, struct str json), void *arg)
+void api_serve_drops(struct api *api, const struct api_peer_request *request,
+                     struct api_peer_job *job)
 {
-    struct local_drops *local = mem_new(sizeof *local);
     struct broker_loss_query q = {
         .tenant = request->tenant,
         .client = request->client,
@@ -71,8 +62,7 @@ void api_drops_local(struct api *api, const struct api_peer_request *request,
         .is_for_alarms = request->op != API_PEER_DROPS,
         .is_acknowledge = request->op == API_PEER_ACKNOWLEDGE,
     };
-    *local = (struct local_drops){done, arg};
-    broker_loss_read(api->conf.broker, &q, local_drops_done, local);
+    broker_loss_read(api->conf.broker, &q, local_drops_done, job);
 }
 
 /* ---- all nodes ---- */

@@ -200,6 +200,15 @@ void api_put_facts(const struct api *api, struct buf *b)
     buf_put_u8(b, '}');
 }
 
+void api_serve_facts(struct api *api, const struct api_peer_request *request,
+                     struct api_peer_job *job)
+{
+    struct buf b = {0};
+    (void)request;
+    api_put_facts(api, &b);
+    api_peer_job_end_json(job, &b);
+}
+
 /* ---- metrics, health ---- */
 
 static void put_metric(struct buf *b, const char *name, const char *help, const char *type,

@@ -8,6 +8,18 @@
 
 #define LIMIT_MAX 1000u
 
+static void local_failures_done(void *arg, struct str lines)
+{
+    api_peer_job_end(arg, &(struct api_peer_answer){.text = lines});
+}
+
+void api_serve_failures(struct api *api, const struct api_peer_request *request,
+                        struct api_peer_job *job)
+{
+    broker_failures_get(api->conf.broker, request->tenant, request->client, local_failures_done,
+                        job);
+}
+
 struct failures {
     struct api_request *request;
     uint64_t limit;

@@ -149,23 +149,26 @@ void api_history_close(struct api *api)
         mem_free(h);
 }
 
-void api_put_history(const struct api *api, uint64_t limit, struct buf *b)
+void api_serve_history(struct api *api, const struct api_peer_request *request,
+                       struct api_peer_job *job)
 {
     const struct api_history *h = api->history;
+    struct buf b = {0};
     uint64_t from = h->count > SAMPLES_MAX ? h->count - SAMPLES_MAX : 0;
-    if (h->count - from > limit)
-        from = h->count - limit;
-    buf_put_u8(b, '{');
-    api_put_uuid(b, "node", &api->conf.node);
-    api_put_number(b, "ageMs", (net_loop_now(api->conf.loop) - h->sampled_at) / USEC_MSEC);
+    if (h->count - from > request->count_max)
+        from = h->count - request->count_max;
+    buf_put_u8(&b, '{');
+    api_put_uuid(&b, "node", &api->conf.node);
+    api_put_number(&b, "ageMs", (net_loop_now(api->conf.loop) - h->sampled_at) / USEC_MSEC);
     for (size_t k = 0; k < VALUE_COUNT; k++) {
-        api_put_key(b, value_name[k]);
-        buf_put_u8(b, '[');
+        api_put_key(&b, value_name[k]);
+        buf_put_u8(&b, '[');
         for (uint64_t i = from; i < h->count; i++)
-            buf_printf(b, i > from ? ",%u" : "%u", h->sample[i % SAMPLES_MAX][k]);
-        buf_put_u8(b, ']');
+            buf_printf(&b, i > from ? ",%u" : "%u", h->sample[i % SAMPLES_MAX][k]);
+        buf_put_u8(&b, ']');
     }
-    buf_put_u8(b, '}');
+    buf_put_u8(&b, '}');
+    api_peer_job_end_json(job, &b);
 }
 
 /* ---- all nodes ---- */

@@ -74,6 +74,15 @@ void api_peer_call(struct api *api, const struct uuid *node, const struct api_pe
 void api_peer_call_all(struct api *api, const struct api_peer_request *request, api_peer_cb *each,
                        void (*end)(void *arg), void *arg);
 
+/* Start and stop answering peer requests. */
+void api_peer_open(struct api *api, api_peer_serve_fn *serve);
+void api_peer_close(struct api *api);
+
+/* Sends the answer and frees the job.  A NULL answer refuses the request. */
+void api_peer_job_end(struct api_peer_job *job, const struct api_peer_answer *answer);
+/* The same with JSON as the text of the answer.  Empties json. */
+void api_peer_job_end_json(struct api_peer_job *job, struct buf *json);
+
 /* Writes one subscription as JSON, without a comma before it. */
 struct api_sub_view {
     struct str client, filter;
@@ -93,22 +102,13 @@ void api_put_stored(struct buf *b, const struct stores_session_info *s);
 /* backlog.c: adds the fields of a stored queue to an open object. */
 void api_put_queue(struct buf *b, const struct stores_session_info *s);
 
-/* drop.c: passes a JSON array with the drops on this node to done. */
-void api_drops_local(struct api *api, const struct api_peer_request *request,
-                     void (*done)(void *arg, struct str json), void *arg);
+api_peer_serve_fn api_serve_list, api_serve_kill, api_serve_sub, api_serve_facts, api_serve_trace,
+    api_serve_restore, api_serve_top, api_serve_failures, api_serve_tenants, api_serve_history,
+    api_serve_drops;
 
-/* top.c: passes a JSON object with the rates of this node to done. */
-void api_top_local(struct api *api, uint64_t limit, void (*done)(void *arg, struct str json),
-                   void *arg);
-
-/* tenant.c: passes a JSON object with the tenants of this node, or with one, to done. */
-void api_tenants_local(struct api *api, struct str tenant, void (*done)(void *arg, struct str json),
-                       void *arg);
-
-/* history.c: start and stop sampling; write the latest `limit` samples as a JSON object. */
+/* history.c: start and stop sampling. */
 void api_history_open(struct api *api);
 void api_history_close(struct api *api);
-void api_put_history(const struct api *api, uint64_t limit, struct buf *b);
 
 /* facts.c: writes a JSON object about this node. */
 void api_put_facts(const struct api *api, struct buf *b);

@@ -46,8 +46,7 @@ static const char *const counter_name[COUNTER_COUNT] = {
 struct local_totals {
     const struct broker_tenant **tenant;
     size_t count;
-    void (*done)(void *arg, struct str json);
-    void *arg;
+    struct api_peer_job *job;
 };
 
 /* Adds up the metrics from first to last.  value is the array of counts or that of sums. */
@@ -99,21 +98,20 @@ static void on_holdings(void *arg, const struct stores_tenant_usage *h)
     for (size_t i = 0; i < local->count; i++)
         put_tenant(local->tenant[i], &h[i], &b);
     buf_put_u8(&b, '}');
-    local->done(local->arg, buf_str(&b));
-    buf_deinit(&b);
+    api_peer_job_end_json(local->job, &b);
     mem_free(local->tenant);
     mem_free(local);
 }
 
-void api_tenants_local(struct api *api, struct str tenant, void (*done)(void *arg, struct str json),
-                       void *arg)
+void api_serve_tenants(struct api *api, const struct api_peer_request *request,
+                       struct api_peer_job *job)
 {
     struct local_totals *local = mem_new(sizeof *local);
     const struct broker_tenant *t;
     size_t cap = 0;
-    *local = (struct local_totals){.done = done, .arg = arg};
+    local->job = job;
     for (size_t i = 0; (t = broker_tenant_at(api->conf.broker, i)) != NULL; i++) {
-        if (tenant.n && !str_eq(tenant, t->name))
+        if (request->tenant.n && !str_eq(request->tenant, t->name))
             continue;
         local->tenant = mem_grow(local->tenant, &cap, local->count + 1, sizeof *local->tenant);
         local->tenant[local->count++] = t;

@@ -29,11 +29,6 @@ static const struct list_kind {
 
 /* ---- one node ---- */
 
-struct local_top {
-    void (*done)(void *arg, struct str json);
-    void *arg;
-};
-
 static void put_rate(struct buf *b, const char *name, double per_sec)
 {
     api_put_key(b, name);
@@ -56,10 +51,8 @@ static void put_slowest(struct buf *b, const struct broker_top *t)
     buf_put_u8(b, ']');
 }
 
-/* Passes the rankings of this node to the caller of api_top_local, as JSON. */
 static void local_top_done(void *arg, const struct broker_top *t)
 {
-    struct local_top *n = arg;
     struct buf b = {0};
     buf_put_u8(&b, '{');
     put_rate(&b, "publishedPerSecond", t->published_per_sec);
@@ -79,19 +72,16 @@ static void local_top_done(void *arg, const struct broker_top *t)
     }
     put_slowest(&b, t);
     buf_put_u8(&b, '}');
-    n->done(n->arg, buf_str(&b));
-    buf_deinit(&b);
-    mem_free(n);
+    api_peer_job_end_json(arg, &b);
 }
 
-void api_top_local(struct api *api, uint64_t limit, void (*done)(void *arg, struct str json),
-                   void *arg)
+void api_serve_top(struct api *api, const struct api_peer_request *request,
+                   struct api_peer_job *job)
 {
-    struct local_top *n = mem_new(sizeof *n);
-    *n = (struct local_top){done, arg};
+    uint64_t limit = request->count_max;
     /* extra rows, because a name can rank high in the sum without ranking high on any node */
     broker_top_get(api->conf.broker, (size_t)(limit < ROWS_MAX ? 2 * limit : ROWS_MAX),
-                   local_top_done, n);
+                   local_top_done, job);
 }
 
 /* ---- all nodes ---- */

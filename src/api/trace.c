@@ -43,6 +43,23 @@ struct trace {
     struct buf lines;       /* received, and not yet sent to the operator */
 };
 
+/* ---- one node ---- */
+
+static void take_done(void *arg, struct str lines, uint64_t missed)
+{
+    api_peer_job_end(arg, &(struct api_peer_answer){.text = lines, .count = missed});
+}
+
+void api_serve_trace(struct api *api, const struct api_peer_request *request,
+                     struct api_peer_job *job)
+{
+    struct broker_trace_query q = {request->conn_id,       request->tenant,
+                                   request->client,        request->filter,
+                                   request->address,       request->op == API_PEER_MESSAGES,
+                                   request->is_unsubscribe};
+    broker_trace_take(api->conf.broker, &q, take_done, job);
+}
+
 /* ---- lines ---- */
 
 /* Each line begins with its time in a fixed width.  Lines with the same time keep their order. */
