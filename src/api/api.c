@@ -132,12 +132,10 @@ int api_new(const struct api_conf *conf, char out_error[API_ERROR_MAX], struct a
     api->conf = *conf;
     api->started_at = net_clock_now();
     list_init(&api->requests);
-    list_init(&api->traces);
-    list_init(&api->sessions);
-    list_init(&api->waiting_logins);
-    api->token_file = conf->token_file ? mem_dup(conf->token_file, strlen(conf->token_file)) : NULL;
+    api_traces_open(api);
+    api_logins_open(api);
     api_console_reload(api);
-    int r = api_tokens_reload(api, out_error);
+    int r = api_tokens_open(api, out_error);
     if (r == 0 && conf->address)
         r = listen_on(api, false, out_error);
     if (r == 0 && conf->unix_path)
@@ -160,8 +158,8 @@ struct api *api_free(struct api *api)
     api_peer_close(api);
     api_history_close(api);
     api_alarm_history_close(api);
-    api_trace_close(api);
-    api_login_close(api);
+    api_traces_close(api);
+    api_logins_close(api);
     for (struct list *it; (it = list_pop_front(&api->requests)) != NULL;) { /* invariant 2 */
         struct api_request *request = container_of(it, struct api_request, link);
         request->api = NULL;
@@ -170,9 +168,7 @@ struct api *api_free(struct api *api)
     api_restore_free(api);
     http_server_free(api->tcp);
     http_server_free(api->local);
-    api_login_free(api);
     api_console_free(api);
-    api_token_free(api);
-    mem_free(api->token_file);
+    api_tokens_close(api);
     return mem_free(api);
 }

@@ -12,11 +12,6 @@
 
 enum api_role { API_ROLE_NONE, API_ROLE_READ, API_ROLE_OPERATE, API_ROLE_ADMIN };
 
-struct api_token {
-    enum api_role role;
-    char *text;
-};
-
 struct api_request;
 struct cluster_member;
 
@@ -39,18 +34,6 @@ const struct api_route *api_route_find(struct str method, struct str path);
  * off if it is '!' or '*'. */
 bool api_route_header_next(struct str *list, struct str *out, char *out_mark);
 
-/* Failed sign-ins of one address (login.c). */
-struct api_login_failures {
-    uint64_t address_hash;
-    unsigned count;
-    usec_t last_at;
-    /* the latest attempts in a row with one user name, and last_at before them */
-    uint64_t user_hash;
-    unsigned user_count;
-    usec_t before_user_at;
-};
-#define API_LOGIN_FAILURES_MAX 64
-
 /* The callback interface of the module: answers a peer request, at once or later, with
  * api_peer_job_end.  api.c has the table of these functions. */
 struct api_peer_job;
@@ -62,22 +45,17 @@ struct api {
     struct api_conf conf;
     struct http_server *tcp, *local; /* the servers on TCP and on the unix socket */
     api_peer_serve_fn *serve;
-    struct api_token *token;
-    size_t token_count, token_cap;
-    char *token_file;
-    struct list requests; /* open requests */
-    struct list traces;   /* open traces (trace.c) */
+    struct list requests;  /* open requests */
+    struct hlc request_id; /* the last generated request ID */
+    usec_t started_at;
+    /* Each of these types is private to one file. */
+    struct api_tokens *tokens;   /* NULL: no token file */
+    struct api_console *console; /* NULL: no console */
+    struct api_logins *logins;
+    struct api_traces *traces;
+    struct api_restore *restore; /* NULL: none */
     struct api_history *history;
     struct api_alarm_history *alarm_history;
-    struct api_console_file *console_file; /* console.c */
-    size_t console_file_count;
-    struct list sessions;       /* sessions of operators (login.c) */
-    struct list waiting_logins; /* sign-ins that wait until this node knows all users */
-    size_t session_count;
-    struct api_login_failures login_failures[API_LOGIN_FAILURES_MAX];
-    usec_t started_at;
-    struct hlc request_id; /* the last generated request ID */
-    struct api_restore *restore; /* backup.c; NULL: none */
 };
 
 /* An open request. */
@@ -179,7 +157,8 @@ void api_put_retained(const struct api *api, const struct codec_msg *m, size_t p
 
 /* Returns the token of "Bearer TOKEN", or p == NULL for another scheme. */
 struct str api_bearer_token(struct str header);
-void api_token_free(struct api *api);
+must_use int api_tokens_open(struct api *api, char out_error[API_ERROR_MAX]);
+void api_tokens_close(struct api *api);
 
 /* Adds the address of the client to req->who. */
 void api_who_append_address(struct api_request *req);

@@ -14,11 +14,16 @@
 #define FILE_BYTES_MAX ((size_t)4 << 20)
 #define FILES_MAX 256
 
-struct api_console_file {
+struct file {
     char *path;       /* below ROOT */
     const char *type; /* of the content */
     struct buf text;
     char etag[20]; /* changes with the content */
+};
+
+struct api_console {
+    size_t count;
+    struct file file[FILES_MAX];
 };
 
 /* Returns NULL for files that are not served: hidden ones, and those with an unknown extension. */
@@ -48,8 +53,8 @@ static void load_file(struct api *api, const char *dir, const char *name, const 
     FILE *f = fopen(path, "re");
     if (!f)
         return;
-    struct api_console_file *file = &api->console_file[api->console_file_count++];
-    *file = (struct api_console_file){.type = type};
+    struct file *file = &api->console->file[api->console->count++];
+    *file = (struct file){.type = type};
     for (size_t n = 1; n > 0 && file->text.n < FILE_BYTES_MAX; file->text.n += n)
         n = fread(buf_reserve(&file->text, 65536), 1, 65536, f);
     fclose(f);
@@ -66,7 +71,7 @@ static void load_dir(struct api *api, const char *dir)
     DIR *d = opendir(path);
     for (const struct dirent *e; d && (e = readdir(d)) != NULL;) {
         const char *type = content_type_of(e->d_name);
-        if (type && api->console_file_count < FILES_MAX)
+        if (type && api->console->count < FILES_MAX)
             load_file(api, dir, e->d_name, type);
     }
     if (d)
@@ -75,12 +80,11 @@ static void load_dir(struct api *api, const char *dir)
 
 void api_console_free(struct api *api)
 {
-    for (size_t i = 0; i < api->console_file_count; i++) {
-        mem_free(api->console_file[i].path);
-        buf_deinit(&api->console_file[i].text);
+    for (size_t i = 0; api->console && i < api->console->count; i++) {
+        mem_free(api->console->file[i].path);
+        buf_deinit(&api->console->file[i].text);
     }
-    api->console_file = mem_free(api->console_file);
-    api->console_file_count = 0;
+    api->console = mem_free(api->console);
 }
 
 void api_console_reload(struct api *api)
@@ -88,7 +92,7 @@ void api_console_reload(struct api *api)
     api_console_free(api);
     if (!api->conf.console_dir)
         return;
-    api->console_file = mem_new(FILES_MAX * sizeof *api->console_file);
+    api->console = mem_new(sizeof *api->console);
     load_dir(api, "");
     load_dir(api, "pages/");
 }
@@ -106,7 +110,7 @@ static void add_security_headers(struct api_request *req)
 }
 
 /* "no-cache" lets the browser keep a file, but it asks each time whether the file has changed. */
-static void send_file(struct api_request *req, const struct api_console_file *f)
+static void send_file(struct api_request *req, const struct file *f)
 {
     struct str cached_etags = http_header(req->http, "If-None-Match");
     add_security_headers(req);
@@ -118,13 +122,13 @@ static void send_file(struct api_request *req, const struct api_console_file *f)
         api_reply(req, 200, f->type, buf_str(&f->text));
 }
 
-static const struct api_console_file *file_find(const struct api *api, struct str path)
+static const struct file *file_find(const struct api *api, struct str path)
 {
     if (path.n == 0)
         path = STR("index.html");
-    for (size_t i = 0; i < api->console_file_count; i++)
-        if (str_eq(path, str_of(api->console_file[i].path)))
-            return &api->console_file[i];
+    for (size_t i = 0; i < api->console->count; i++)
+        if (str_eq(path, str_of(api->console->file[i].path)))
+            return &api->console->file[i];
     return NULL;
 }
 
@@ -139,7 +143,7 @@ bool api_console_handle(struct api_request *req)
 {
     struct str path = http_path(req->http);
     bool is_below_root = str_has_prefix(path, STR(ROOT));
-    if (req->api->console_file_count == 0)
+    if (!req->api->console || req->api->console->count == 0)
         return false;
     if (str_eq(path, STR(ROOT "session"))) {
         add_security_headers(req);
@@ -149,7 +153,7 @@ bool api_console_handle(struct api_request *req)
     if (req->is_change ||
         (!is_below_root && !str_eq(path, STR("/")) && !str_eq(path, STR("/console"))))
         return false;
-    const struct api_console_file *f =
+    const struct file *f =
         is_below_root
             ? file_find(req->api, str_view(path.p + sizeof ROOT - 1, path.n - sizeof ROOT + 1))
             : NULL;

@@ -18,6 +18,7 @@ void api_login_handle(struct api_request *req);
 /* Returns the role of the session that the cookie of this request names, and appends the name of
  * the operator to req->who. */
 enum api_role api_login_authenticate(struct api_request *req);
+
+void api_logins_open(struct api *api);
 /* Cancels the waiting sign-ins.  Call it before the open requests are detached from the API. */
-void api_login_close(struct api *api);
-void api_login_free(struct api *api);
+void api_logins_close(struct api *api);

@@ -29,6 +29,7 @@
 #define USERS_WAIT_USEC (9 * USEC_SEC) /* as long as clients wait (auth/auth.c) */
 #define USERS_CHECK_USEC (50 * USEC_MSEC)
 #define KEY_BYTES 32
+#define ADDRESSES_MAX 64 /* whose failures are counted */
 #define FAILURES_WITHOUT_DELAY 4
 #define DELAY_SEC_MAX 60u
 #define COOKIE_NAME                                                                                \
@@ -46,6 +47,24 @@ struct session {
     usec_t created_at, used_at;
 };
 
+/* Failed sign-ins of one address. */
+struct failures {
+    uint64_t address_hash;
+    unsigned count;
+    usec_t last_at;
+    /* the latest attempts in a row with one user name, and last_at before them */
+    uint64_t user_hash;
+    unsigned user_count;
+    usec_t before_user_at;
+};
+
+struct api_logins {
+    struct list sessions;
+    size_t session_count;
+    struct list waiting; /* sign-ins that wait until this node knows all users */
+    struct failures failures[ADDRESSES_MAX];
+};
+
 static usec_t loop_now(const struct api *api)
 {
     return net_loop_now(api->conf.loop);
@@ -61,7 +80,7 @@ static void secret_free(struct str s)
 static void session_end(struct api *api, struct session *s)
 {
     list_del(&s->link);
-    api->session_count--;
+    api->logins->session_count--;
     secret_free(s->user);
     secret_free(s->secret);
     mem_free(s);
@@ -69,14 +88,16 @@ static void session_end(struct api *api, struct session *s)
 
 static struct session *least_recent_session(const struct api *api)
 {
-    return list_empty(&api->sessions) ? NULL
-                                      : container_of(api->sessions.next, struct session, link);
+    return list_empty(&api->logins->sessions)
+               ? NULL
+               : container_of(api->logins->sessions.next, struct session, link);
 }
 
-void api_login_free(struct api *api)
+void api_logins_open(struct api *api)
 {
-    for (struct session *s; (s = least_recent_session(api)) != NULL;)
-        session_end(api, s);
+    api->logins = mem_new(sizeof *api->logins);
+    list_init(&api->logins->sessions);
+    list_init(&api->logins->waiting);
 }
 
 /* ---- operators ---- */
@@ -189,7 +210,8 @@ static struct session *session_find(struct api_request *req)
     if (api_header(req, "X-Bilrost-Console").n == 0 || !is_same_origin(req))
         return NULL;
     struct str key = session_cookie(req);
-    for (struct list *it = api->sessions.next, *next; it != &api->sessions; it = next) {
+    for (struct list *it = api->logins->sessions.next, *next; it != &api->logins->sessions;
+         it = next) {
         struct session *s = container_of(it, struct session, link);
         next = it->next;
         if (now - s->used_at > IDLE_USEC_MAX || now - s->created_at > LIFE_USEC_MAX)
@@ -203,7 +225,7 @@ static struct session *session_find(struct api_request *req)
 /* Also marks the session as used, or ends it if its token or user is no longer valid. */
 enum api_role api_login_authenticate(struct api_request *req)
 {
-    struct session *s = list_empty(&req->api->sessions) ? NULL : session_find(req);
+    struct session *s = list_empty(&req->api->logins->sessions) ? NULL : session_find(req);
     enum api_role role = s ? session_role(req->api, s) : API_ROLE_NONE;
     if (!s)
         return API_ROLE_NONE;
@@ -213,7 +235,7 @@ enum api_role api_login_authenticate(struct api_request *req)
     }
     s->used_at = loop_now(req->api);
     list_del(&s->link);
-    list_push_back(&req->api->sessions, &s->link);
+    list_push_back(&req->api->logins->sessions, &s->link);
     snprintf(req->who, sizeof req->who, "%.*s", s->user.n < 64 ? (int)s->user.n : 64, s->user.p);
     http_reply_header(req->http, "Cache-Control", STR("no-store"));
     return role;
@@ -235,7 +257,7 @@ static void session_begin(struct api_request *req, struct str user, struct str s
     struct api *api = req->api;
     uint8_t key[KEY_BYTES];
     struct session *s = mem_new(sizeof *s);
-    if (api->session_count >= SESSIONS_MAX)
+    if (api->logins->session_count >= SESSIONS_MAX)
         session_end(api, least_recent_session(api));
     net_random_bytes(key, sizeof key);
     for (size_t i = 0; i < sizeof key; i++)
@@ -243,17 +265,17 @@ static void session_begin(struct api_request *req, struct str user, struct str s
     s->user = str_dup(user);
     s->secret = str_dup(secret);
     s->created_at = s->used_at = loop_now(api);
-    list_push_back(&api->sessions, &s->link);
-    api->session_count++;
+    list_push_back(&api->logins->sessions, &s->link);
+    api->logins->session_count++;
     cookie_set(req, s->key);
 }
 
 /* ---- failed sign-ins ---- */
 
 /* Returns the entry for the client's address.  A new entry replaces the oldest one. */
-static struct api_login_failures *failures_ensure(struct api_request *req)
+static struct failures *failures_ensure(struct api_request *req)
 {
-    struct api_login_failures *entry = req->api->login_failures, *oldest = entry;
+    struct failures *entry = req->api->logins->failures, *oldest = entry;
     struct net_address peer = {0};
     (void)http_peer(req->http, &peer);
     const uint8_t *v6 = peer.v6.sin6_addr.s6_addr;
@@ -261,13 +283,13 @@ static struct api_login_failures *failures_ensure(struct api_request *req)
     uint64_t hash = peer.sa.sa_family != AF_INET6              ? hash_bytes(&peer.v4.sin_addr, 4, 0)
                     : IN6_IS_ADDR_V4MAPPED(&peer.v6.sin6_addr) ? hash_bytes(v6 + 12, 4, 0)
                                                                : hash_bytes(v6, 8, 0);
-    for (size_t i = 0; i < API_LOGIN_FAILURES_MAX; i++) {
+    for (size_t i = 0; i < ADDRESSES_MAX; i++) {
         if (entry[i].count && entry[i].address_hash == hash)
             return &entry[i];
         if (entry[i].last_at < oldest->last_at)
             oldest = &entry[i];
     }
-    *oldest = (struct api_login_failures){.address_hash = hash};
+    *oldest = (struct failures){.address_hash = hash};
     return oldest;
 }
 
@@ -275,7 +297,7 @@ static struct api_login_failures *failures_ensure(struct api_request *req)
  * After the first few failures, the delay doubles with each one. */
 static unsigned count_attempt(struct api_request *req, struct str user)
 {
-    struct api_login_failures *failures = failures_ensure(req);
+    struct failures *failures = failures_ensure(req);
     usec_t now = loop_now(req->api);
     unsigned excess =
         failures->count > FAILURES_WITHOUT_DELAY ? failures->count - FAILURES_WITHOUT_DELAY : 0;
@@ -299,7 +321,7 @@ static unsigned count_attempt(struct api_request *req, struct str user)
 /* The sign-in has succeeded.  Guesses for other users still count. */
 static void uncount_attempt(struct api_request *req, struct str user)
 {
-    struct api_login_failures *failures = failures_ensure(req);
+    struct failures *failures = failures_ensure(req);
     if (failures->user_count && failures->user_hash == hash_str(user, 0)) {
         failures->count -= failures->user_count;
         failures->user_count = 0;
@@ -337,7 +359,7 @@ struct login {
     struct str user, password;
     struct buf hash;
     int result;       /* of the password check; 0: right */
-    struct list link; /* in api.waiting_logins */
+    struct list link; /* in api_logins.waiting */
     struct net_timer wait;
     usec_t wait_until;
 };
@@ -438,19 +460,22 @@ static void sign_in_user(struct api_request *req, struct str user, struct str pa
     l->user = str_dup(user);
     l->password = str_dup(password);
     l->wait_until = usec_add(now, USERS_WAIT_USEC);
-    list_push_back(&req->api->waiting_logins, &l->link);
+    list_push_back(&req->api->logins->waiting, &l->link);
     net_timer_init(&l->wait, on_users_wait, l);
     on_users_wait(l, now);
 }
 
-void api_login_close(struct api *api)
+void api_logins_close(struct api *api)
 {
-    for (struct list *it; (it = list_pop_front(&api->waiting_logins)) != NULL;) {
+    for (struct list *it; (it = list_pop_front(&api->logins->waiting)) != NULL;) {
         struct login *l = container_of(it, struct login, link);
         net_timer_del(api->conf.loop, &l->wait);
         l->job.is_cancelled = true;
         login_end(l);
     }
+    for (struct session *s; (s = least_recent_session(api)) != NULL;)
+        session_end(api, s);
+    api->logins = mem_free(api->logins);
 }
 
 static void sign_in(struct api_request *req)

@@ -14,13 +14,22 @@
 #define TOKENS_MAX 1024
 #define TOKEN_LEN_MIN 16
 
+struct api_tokens {
+    char *file;
+    struct token {
+        enum api_role role;
+        char *text;
+    } * token;
+    size_t count, cap;
+};
+
 enum api_role api_token_find(const struct api *api, struct str token)
 {
     enum api_role role = API_ROLE_NONE;
     /* compare with all tokens, so that the time reveals nothing */
-    for (size_t i = 0; i < api->token_count; i++)
-        if (crypto_password_eq(token, str_of(api->token[i].text)))
-            role = api->token[i].role;
+    for (size_t i = 0; api->tokens && i < api->tokens->count; i++)
+        if (crypto_password_eq(token, str_of(api->tokens->token[i].text)))
+            role = api->tokens->token[i].role;
     return role;
 }
 
@@ -36,16 +45,15 @@ struct str api_bearer_token(struct str header)
     return header;
 }
 
-static void tokens_free(struct api_token *token, size_t count)
+static struct api_tokens *tokens_free(struct api_tokens *t)
 {
-    for (size_t i = 0; i < count; i++)
-        mem_free(token[i].text);
-    mem_free(token);
-}
-
-void api_token_free(struct api *api)
-{
-    tokens_free(api->token, api->token_count);
+    if (!t)
+        return NULL;
+    for (size_t i = 0; i < t->count; i++)
+        mem_free(t->token[i].text);
+    mem_free(t->token);
+    mem_free(t->file);
+    return mem_free(t);
 }
 
 enum api_role api_role_parse(struct str name)
@@ -56,11 +64,10 @@ enum api_role api_role_parse(struct str name)
                                           : API_ROLE_NONE;
 }
 
-static void token_add(struct api *into, enum api_role role, struct str text)
+static void token_add(struct api_tokens *into, enum api_role role, struct str text)
 {
-    into->token =
-        mem_grow(into->token, &into->token_cap, into->token_count + 1, sizeof *into->token);
-    into->token[into->token_count++] = (struct api_token){role, mem_dup(text.p, text.n)};
+    into->token = mem_grow(into->token, &into->cap, into->count + 1, sizeof *into->token);
+    into->token[into->count++] = (struct token){role, mem_dup(text.p, text.n)};
 }
 
 /* Returns the text before " #", or "" if there is none.  " #" may begin a comment or be part of the
@@ -72,7 +79,7 @@ static struct str before_comment(struct str token)
 }
 
 /* Reads "ROLE TOKEN".  On an error, returns false with a reason. */
-static bool parse_line(struct str line, struct api *into, char error[TEXT_ERROR_MAX])
+static bool parse_line(struct str line, struct api_tokens *into, char error[TEXT_ERROR_MAX])
 {
     struct text_lookalike lookalike;
     struct str token = text_trim(line);
@@ -95,7 +102,7 @@ static bool parse_line(struct str line, struct api *into, char error[TEXT_ERROR_
         snprintf(error, TEXT_ERROR_MAX, "write the token without quotes");
         return false;
     }
-    if (role == API_ROLE_NONE || token.n < TOKEN_LEN_MIN || into->token_count + 1 >= TOKENS_MAX) {
+    if (role == API_ROLE_NONE || token.n < TOKEN_LEN_MIN || into->count + 1 >= TOKENS_MAX) {
         snprintf(
             error, TEXT_ERROR_MAX,
             "needs ROLE TOKEN, the role read, operate or admin, the token at least %d characters",
@@ -108,8 +115,7 @@ static bool parse_line(struct str line, struct api *into, char error[TEXT_ERROR_
     return true;
 }
 
-static int parse_tokens(struct str text, const char *file, struct api *into,
-                        char out_error[API_ERROR_MAX])
+static int parse_tokens(struct str text, struct api_tokens *into, char out_error[API_ERROR_MAX])
 {
     struct str line, trimmed;
     for (unsigned number = 1; str_next(&text, '\n', &line); number++) {
@@ -117,50 +123,52 @@ static int parse_tokens(struct str text, const char *file, struct api *into,
         trimmed = text_trim(line);
         if (trimmed.n == 0 || trimmed.p[0] == '#' || parse_line(line, into, why))
             continue;
-        snprintf(out_error, API_ERROR_MAX, "%s:%u: %s", file, number, why);
+        snprintf(out_error, API_ERROR_MAX, "%s:%u: %s", into->file, number, why);
         return -EINVAL;
     }
     return 0;
 }
 
-/* Reads the file into `fresh`, which is empty. */
-static int load_tokens(const char *file, struct api *fresh, char out_error[API_ERROR_MAX])
+/* Replaces *tokens if the file is valid. */
+static int load_tokens(const char *file, struct api_tokens **tokens, char out_error[API_ERROR_MAX])
 {
+    struct api_tokens *fresh = mem_new(sizeof *fresh);
     struct buf text = {0};
     char why[TEXT_ERROR_MAX];
+    fresh->file = mem_dup(file, strlen(file));
     int r = net_file_read_text(file, &text, why);
     if (r)
         snprintf(out_error, API_ERROR_MAX, "cannot read \"%s\": %s", file, why);
     else
-        r = parse_tokens(buf_str(&text), file, fresh, out_error);
+        r = parse_tokens(buf_str(&text), fresh, out_error);
     if (text.n)
         explicit_bzero(text.p, text.n);
     buf_deinit(&text);
-    if (r)
-        tokens_free(fresh->token, fresh->token_count);
+    tokens_free(r ? fresh : *tokens);
+    if (r == 0)
+        *tokens = fresh;
     return err_trace(r);
 }
 
 int api_tokens_check(const char *file, char out_error[API_ERROR_MAX])
 {
-    struct api fresh = {0};
-    int r = load_tokens(file, &fresh, out_error);
-    if (r == 0)
-        tokens_free(fresh.token, fresh.token_count);
+    struct api_tokens *tokens = NULL;
+    int r = load_tokens(file, &tokens, out_error);
+    tokens_free(tokens);
     return r;
+}
+
+int api_tokens_open(struct api *api, char out_error[API_ERROR_MAX])
+{
+    return api->conf.token_file ? load_tokens(api->conf.token_file, &api->tokens, out_error) : 0;
 }
 
 int api_tokens_reload(struct api *api, char out_error[API_ERROR_MAX])
 {
-    struct api fresh = {0};
-    if (!api->token_file)
-        return 0;
-    int r = load_tokens(api->token_file, &fresh, out_error);
-    if (r)
-        return r;
-    tokens_free(api->token, api->token_count);
-    api->token = fresh.token;
-    api->token_count = fresh.token_count;
-    api->token_cap = fresh.token_cap;
-    return 0;
+    return api->tokens ? load_tokens(api->tokens->file, &api->tokens, out_error) : 0;
+}
+
+void api_tokens_close(struct api *api)
+{
+    api->tokens = tokens_free(api->tokens);
 }

@@ -31,7 +31,7 @@ struct traced_node {
 };
 
 struct trace {
-    struct list link; /* in api.traces */
+    struct list link; /* in api_traces.open */
     struct api *api;
     struct api_request *request; /* NULL: ended */
     struct net_timer timer;
@@ -41,6 +41,10 @@ struct trace {
     size_t node_count, node_cap;
     unsigned pending_polls; /* requests in progress */
     struct buf lines;       /* received, and not yet sent to the operator */
+};
+
+struct api_traces {
+    struct list open;
 };
 
 /* ---- one node ---- */
@@ -258,7 +262,7 @@ static void trace_begin(struct api_request *req, bool is_messages)
     struct api *api = req->api;
     uint64_t duration_sec;
     unsigned count = 0;
-    list_each(&api->traces, it) count++;
+    list_each(&api->traces->open, it) count++;
     if (str_eq(http_method(req->http), STR("HEAD"))) { /* has no body that could show the end */
         api_reply(req, 200, "application/x-ndjson", STR(""));
         return;
@@ -280,7 +284,7 @@ static void trace_begin(struct api_request *req, bool is_messages)
                                                .address = str_dup(q.address),
                                                .is_messages = is_messages};
     trace->until = usec_add(now, duration_sec * USEC_SEC);
-    list_push_back(&api->traces, &trace->link);
+    list_push_back(&api->traces->open, &trace->link);
     net_timer_init(&trace->timer, on_poll_timer, trace);
     api_stream_begin(req, "application/x-ndjson");
     on_poll_timer(trace, now);
@@ -296,13 +300,20 @@ void api_messages(struct api_request *req)
     trace_begin(req, true);
 }
 
-void api_trace_close(struct api *api)
+void api_traces_open(struct api *api)
 {
-    for (struct list *it; (it = list_pop_front(&api->traces)) != NULL;) {
+    api->traces = mem_new(sizeof *api->traces);
+    list_init(&api->traces->open);
+}
+
+void api_traces_close(struct api *api)
+{
+    for (struct list *it; (it = list_pop_front(&api->traces->open)) != NULL;) {
         struct trace *trace = container_of(it, struct trace, link);
         net_timer_del(api->conf.loop, &trace->timer);
         api_stream_end(trace->request);
         trace->request = NULL;
         trace_free_if_idle(trace);
     }
+    api->traces = mem_free(api->traces);
 }

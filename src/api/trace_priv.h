@@ -3,5 +3,6 @@
 
 #include "api/api_priv.h"
 
-/* Ends all responses when the API is freed. */
-void api_trace_close(struct api *api);
+void api_traces_open(struct api *api);
+/* Ends all responses. */
+void api_traces_close(struct api *api);

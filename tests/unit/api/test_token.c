@@ -8,7 +8,7 @@
 
 #define TOKEN "aaaaaaaaaaaaaaaa"
 
-/* Loads a token file with this text into a. Returns the result of api_tokens_reload. */
+/* Loads a token file with this text into a. Returns the result of api_tokens_open. */
 static int read_tokens(const char *text, size_t n, struct api *a, char error[API_ERROR_MAX], char path[32])
 {
     memcpy(path, "/tmp/tokens-XXXXXX", 19);
@@ -16,8 +16,8 @@ static int read_tokens(const char *text, size_t n, struct api *a, char error[API
     ck_assert_int_ge(fd, 0);
     ck_assert_int_eq((int)write(fd, text, n), (int)n);
     close(fd);
-    *a = (struct api){.token_file = path};
-    int r = api_tokens_reload(a, error);
+    *a = (struct api){.conf.token_file = path};
+    int r = api_tokens_open(a, error);
     unlink(path);
     return r;
 }
@@ -49,13 +49,8 @@ START_TEST(token_file_encodings)
         struct api a;
         char error[API_ERROR_MAX] = "", path[32];
         ck_assert_msg(read_tokens(c[i].text, c[i].n, &a, error, path) == 0, "case %zu: %s", i, error);
-        bool is_found = false;
-        for (size_t k = 0; k < a.token_count; k++)
-            is_found |=
-                a.token[k].role == API_ROLE_ADMIN && strcmp(a.token[k].text, c[i].token) == 0;
-        ck_assert_msg(is_found, "case %zu: %zu tokens, the first \"%s\"", i, a.token_count,
-                      a.token[0].text);
-        api_token_free(&a);
+        ck_assert_msg(api_token_find(&a, str_of(c[i].token)) == API_ROLE_ADMIN, "case %zu", i);
+        api_tokens_close(&a);
     }
 }
 END_TEST
