@@ -18,11 +18,6 @@
 #define LIMIT_MAX 1000u
 #define TRIES_MAX 100 /* each retry means that another operator has changed the record */
 
-static struct stores_client *stores_client_of(const struct api_request *req)
-{
-    return stores_client_get(req->api->conf.stores, /*loop=*/0);
-}
-
 /* True for the members that an answer adds to a record.  A change ignores them. */
 static bool is_derived(struct str key)
 {
@@ -34,13 +29,11 @@ static bool is_derived(struct str key)
 /* Writes a user or role as JSON.  Only administrators get the password hash, for exports. */
 static void put_record(struct buf *b, const struct accounts_record *r, bool includes_hash)
 {
-    char error[CODEC_JSON_ERROR_MAX];
-    struct codec_json *j = codec_json_parse(r->value, error);
+    struct codec_json *j = api_json_parse(r->value);
     const struct codec_json *value;
     struct str key;
     void *at = NULL;
-    api_put_key(b, NULL);
-    buf_put_u8(b, '{');
+    api_put_object(b, NULL);
     api_put_text(b, "name", r->name);
     if (r->kind == ACCOUNTS_USER)
         api_put_bool(b, "hasPassword", codec_json_text(codec_json_get(j, "password")).n > 0);
@@ -73,9 +66,8 @@ static void find_done(void *arg, enum outcome outcome, struct accounts_reply *re
         api_reply_text(l->request, 404, "there is no such name");
     } else {
         put_record(&b, &r, l->includes_hash);
-        api_reply_json(l->request, 200, &b);
+        api_reply_json(l->request, &b);
     }
-    buf_deinit(&b);
     mem_free(l);
 }
 
@@ -91,7 +83,7 @@ static struct listing *listing_new(struct api_request *req)
 static void find_record(struct api_request *req, enum accounts_kind kind, const char *header)
 {
     struct accounts_page page = {.kind = kind, .name = api_header(req, header), .count_max = 1};
-    stores_accounts_list(stores_client_of(req), &page, find_done, listing_new(req));
+    stores_accounts_list(api_stores_client(req->api), &page, find_done, listing_new(req));
 }
 
 static void list_done(void *arg, enum outcome outcome, struct accounts_reply *reply)
@@ -107,26 +99,20 @@ static void list_done(void *arg, enum outcome outcome, struct accounts_reply *re
     buf_put_str(&b, STR("{\"accounts\":["));
     while (accounts_reply_next(reply, &r))
         put_record(&b, &r, l->includes_hash);
-    buf_put_u8(&b, ']');
-    if (reply->after.n)
-        api_put_text(&b, "after", reply->after);
-    buf_put_u8(&b, '}');
-    api_reply_json(l->request, 200, &b);
-    buf_deinit(&b);
+    api_reply_page(l->request, &b, reply->after);
     mem_free(l);
 }
 
 static void list_records(struct api_request *req, enum accounts_kind kind)
 {
-    struct api_number_param limit = {"limit", 1, LIMIT_MAX, 100};
     uint64_t count;
-    if (!api_header_number(req, &limit, &count))
+    if (!api_header_number(req, "limit", 1, LIMIT_MAX, 100, &count))
         return;
     struct accounts_page page = {.kind = kind,
                                  .after = api_header(req, "after"),
                                  .contains = api_header(req, "contains"),
                                  .count_max = (uint32_t)count};
-    stores_accounts_list(stores_client_of(req), &page, list_done, listing_new(req));
+    stores_accounts_list(api_stores_client(req->api), &page, list_done, listing_new(req));
 }
 
 void api_users(struct api_request *req)
@@ -238,15 +224,14 @@ static bool patch_check(const struct change *c, const struct codec_json *old,
 static void restrict_new_operator(const struct codec_json *old, const struct codec_json *patch,
                                   struct buf *value)
 {
-    char error[CODEC_JSON_ERROR_MAX];
     const struct codec_json *roles = codec_json_get(patch, "roles");
-    struct codec_json *user = codec_json_parse(buf_str(value), error);
+    struct codec_json *user = api_json_parse(buf_str(value));
     if (codec_json_get(user, "operator") && !codec_json_get(old, "operator") &&
         codec_json_count(codec_json_get(user, "roles")) == 0 &&
         codec_json_count(codec_json_get(user, "rules")) == 0 &&
         !(roles && codec_json_kind(roles) == CODEC_JSON_NULL)) {
         struct codec_json *role =
-            codec_json_parse(STR("{\"roles\":[\"" AUTH_ACCOUNT_CONSOLE_ROLE "\"]}"), error);
+            api_json_parse(STR("{\"roles\":[\"" AUTH_ACCOUNT_CONSOLE_ROLE "\"]}"));
         value->n = 0;
         merge_patch(user, role, value);
         codec_json_free(role);
@@ -345,7 +330,6 @@ static void password_hash(struct net_worker_job *job)
 static void password_hash_done(struct net_worker_job *job)
 {
     struct change *c = container_of(job, struct change, job);
-    char error[CODEC_JSON_ERROR_MAX];
     struct buf hash = {0}, text = {0};
     if (job->is_cancelled || c->hash_result || !c->request->api) {
         change_end(c, 503, "TRY_LATER");
@@ -354,11 +338,11 @@ static void password_hash_done(struct net_worker_job *job)
     buf_put_str(&hash, STR("{\"newPassword\":null,\"password\":"));
     codec_json_put(&hash, str_of(c->hash));
     buf_put_u8(&hash, '}');
-    struct codec_json *j = codec_json_parse(buf_str(&hash), error);
+    struct codec_json *j = api_json_parse(buf_str(&hash));
     merge_patch(c->patch, j, &text);
     codec_json_free(j);
     codec_json_free(c->patch);
-    c->patch = codec_json_parse(buf_str(&text), error);
+    c->patch = api_json_parse(buf_str(&text));
     buf_deinit(&hash);
     buf_deinit(&text);
     change_read_record(c);
@@ -371,7 +355,7 @@ static void change_start(struct api_request *req, enum accounts_kind kind, struc
 {
     struct change *c = mem_new(sizeof *c);
     c->request = req;
-    c->stores = stores_client_of(req);
+    c->stores = api_stores_client(req->api);
     c->kind = kind;
     c->name = str_dup(name);
     c->patch = patch;
@@ -391,24 +375,19 @@ static void change_start(struct api_request *req, enum accounts_kind kind, struc
 /* Writes null for an empty value, so that the patch removes the member. */
 static void put_text_or_null(struct buf *b, const char *key, struct str value)
 {
-    if (value.n) {
+    if (value.n)
         api_put_text(b, key, value);
-        return;
-    }
-    api_put_key(b, key);
-    buf_put_str(b, STR("null"));
+    else
+        api_put_json(b, key, STR("null"));
 }
 
 /* Writes the comma-separated roles as a JSON array. */
 static void put_roles(struct buf *b, struct str roles)
 {
     struct str role;
-    api_put_key(b, "roles");
-    buf_put_u8(b, '[');
-    for (bool is_first = true; roles.n && str_next(&roles, ',', &role); is_first = false) {
-        buf_put_str(b, is_first ? STR("") : STR(","));
-        codec_json_put(b, role);
-    }
+    api_put_array(b, "roles");
+    while (roles.n && str_next(&roles, ',', &role))
+        api_put_text(b, NULL, role);
     buf_put_u8(b, ']');
 }
 
@@ -418,10 +397,8 @@ static void put_header_members(struct api_request *req, struct buf *b)
 {
     struct str disabled = api_header(req, "disabled"), operator_role = api_header(req, "operator"),
                roles = http_header(req->http, "roles"), tenant = http_header(req->http, "tenant");
-    if (disabled.n) {
-        api_put_key(b, "disabled");
-        buf_put_str(b, str_eq(disabled, STR("true")) ? STR("true") : STR("null"));
-    }
+    if (disabled.n)
+        api_put_json(b, "disabled", str_eq(disabled, STR("true")) ? STR("true") : STR("null"));
     if (tenant.p)
         put_text_or_null(b, "tenant", tenant);
     if (operator_role.n)
@@ -476,7 +453,6 @@ static struct codec_json *parse_rules(struct api_request *req)
 {
     char error[CODEC_JSON_ERROR_MAX];
     struct buf b = {0}, text = {0};
-    bool is_first = true;
     if (text_decode(http_body(req->http), &text, error)) {
         buf_deinit(&text);
         api_reply_text(req, 400, error);
@@ -486,11 +462,8 @@ static struct codec_json *parse_rules(struct api_request *req)
     buf_put_str(&b, STR("{\"rules\":["));
     while (rest.n && str_next(&rest, '\n', &line)) {
         line = text_trim(line);
-        if (line.n == 0 || line.p[0] == '#')
-            continue;
-        buf_put_str(&b, is_first ? STR("") : STR(","));
-        codec_json_put(&b, line);
-        is_first = false;
+        if (line.n > 0 && line.p[0] != '#')
+            api_put_text(&b, NULL, line);
     }
     buf_put_str(&b, STR("]}"));
     buf_deinit(&text);

@@ -40,8 +40,7 @@ static void put_nodes(const struct cluster_view *v, const struct api_address *ad
                       struct buf *b, const char *name, bool only_holders)
 {
     size_t at = address->first_row;
-    api_put_key(b, name);
-    buf_put_u8(b, '[');
+    api_put_array(b, name);
     for (size_t i = 0; i < address->node_count; i++) {
         const struct cluster_row *row =
             cluster_row_next(v, CLUSTER_SPACE_NODE, STR(KEY_PREFIX), &at);
@@ -56,11 +55,9 @@ void api_put_addresses(const struct cluster_view *v, struct buf *b)
 {
     struct api_address address;
     size_t at = 0;
-    api_put_key(b, "virtualAddresses");
-    buf_put_u8(b, '[');
+    api_put_array(b, "virtualAddresses");
     while (v && address_next(v, &at, &address)) {
-        api_put_key(b, NULL);
-        buf_put_u8(b, '{');
+        api_put_object(b, NULL);
         api_put_text(b, "address", address.address);
         put_nodes(v, &address, b, "holders", true);
         put_nodes(v, &address, b, "nodes", false);
@@ -74,15 +71,12 @@ void api_put_addresses(const struct cluster_view *v, struct buf *b)
 void api_put_local_addresses(const struct api *api, struct buf *b)
 {
     struct api_local_address a;
-    api_put_key(b, "virtualAddresses");
-    buf_put_u8(b, '[');
+    api_put_array(b, "virtualAddresses");
     for (size_t i = 0; api->conf.address_at(api->conf.arg, i, &a); i++) {
-        api_put_key(b, NULL);
-        buf_put_u8(b, '{');
+        api_put_object(b, NULL);
         api_put_text(b, "address", a.address);
         api_put_bool(b, "here", a.is_here);
-        api_put_key(b, "ports");
-        buf_put_u8(b, '[');
+        api_put_array(b, "ports");
         for (size_t k = 0; k < a.port_count; k++)
             api_put_number(b, NULL, a.port[k]);
         buf_put_str(b, STR("]}"));
@@ -105,8 +99,7 @@ struct address_check {
     const struct cluster_view *view;
     const struct codec_json *nodes;
     struct str address;
-    api_alarm_cb *add;
-    void *arg;
+    struct api_alarms *alarms;
 };
 
 /* Returns what a node reports about the address, or NULL. */
@@ -148,13 +141,14 @@ static void holder_alarm(const struct address_check *c)
     }
     if (count + silent == 0) {
         snprintf(what, sizeof what, "no node has the virtual address %.*s", STR_ARG(c->address));
-        c->add(c->arg, "critical", what,
-               "if it stays for more than some seconds, run bilrost-setup check on the hosts");
+        api_alarm_add(
+            c->alarms, "critical", what,
+            "if it stays for more than some seconds, run bilrost-setup check on the hosts");
     } else if (count > 1) {
         snprintf(what, sizeof what, "nodes %.*s and %.*s both have the virtual address %.*s",
                  STR_ARG(holder[0]), STR_ARG(holder[1]), STR_ARG(c->address));
-        c->add(c->arg, "critical", what,
-               "let VRRP (IP protocol 112) pass between the hosts in both directions");
+        api_alarm_add(c->alarms, "critical", what,
+                      "let VRRP (IP protocol 112) pass between the hosts in both directions");
     }
 }
 
@@ -188,8 +182,9 @@ static void standby_alarm(const struct address_check *c, const struct codec_json
     if (!report) {
         snprintf(what, sizeof what, "node %.*s is not configured with the virtual address %.*s",
                  STR_ARG(id), STR_ARG(c->address));
-        c->add(c->arg, "warning", what,
-               "run bilrost-setup address there, with the same addresses as on the other hosts");
+        api_alarm_add(
+            c->alarms, "warning", what,
+            "run bilrost-setup address there, with the same addresses as on the other hosts");
         return;
     }
     unsigned long long missing = missing_port(c, ports);
@@ -199,17 +194,18 @@ static void standby_alarm(const struct address_check *c, const struct codec_json
         snprintf(port, sizeof port, " on port %llu", missing);
     snprintf(what, sizeof what, "node %.*s has no listener for the virtual address %.*s%s",
              STR_ARG(id), STR_ARG(c->address), port);
-    c->add(c->arg, codec_json_bool(GET(report, "here")) ? "critical" : "warning", what,
-           "give it the listeners of the other nodes: bilrost-setup expose, or your own with the "
-           "address *:PORT");
+    api_alarm_add(
+        c->alarms, codec_json_bool(GET(report, "here")) ? "critical" : "warning", what,
+        "give it the listeners of the other nodes: bilrost-setup expose, or your own with the "
+        "address *:PORT");
 }
 
 void api_address_alarms(const struct cluster_view *v, const struct codec_json *nodes,
-                        api_alarm_cb *add, void *arg)
+                        struct api_alarms *alarms)
 {
     struct api_address a;
     for (size_t at = 0; address_next(v, &at, &a);) {
-        struct address_check c = {v, nodes, a.address, add, arg};
+        struct address_check c = {v, nodes, a.address, alarms};
         holder_alarm(&c);
         for (size_t i = 0; i < codec_json_count(nodes); i++)
             if (GET(codec_json_at(nodes, i), "virtualAddresses"))

@@ -88,8 +88,7 @@ static struct entry *entry_get(struct api_alarm_history *h, uint64_t key)
 void api_alarm_history_record(struct api *api, struct str alarms, bool is_sample)
 {
     struct api_alarm_history *h = api->alarm_history;
-    char why[CODEC_JSON_ERROR_MAX];
-    struct codec_json *all = codec_json_parse(alarms, why);
+    struct codec_json *all = api_json_parse(alarms);
     for (size_t i = 0; i < codec_json_count(all); i++) {
         const struct codec_json *a = codec_json_at(all, i);
         struct entry *e = entry_get(h, key_of(a));
@@ -147,12 +146,10 @@ void api_alarms(struct api_request *req)
     buf_put_u8(&b, '{');
     api_put_uuid(&b, "node", &req->api->conf.node);
     api_put_number(&b, "startedAt", h->since_ms);
-    api_put_key(&b, "alarms");
-    buf_put_u8(&b, '[');
+    api_put_array(&b, "alarms");
     for (size_t i = h->count; i-- > 0;) {
         const struct entry *e = &h->entry[i];
-        api_put_key(&b, NULL);
-        buf_put_u8(&b, '{');
+        api_put_object(&b, NULL);
         api_put_text(&b, "level", e->is_critical ? STR("critical") : STR("warning"));
         api_put_text(&b, "what", buf_str(&e->what));
         api_put_text(&b, "do", buf_str(&e->remedy));
@@ -162,6 +159,5 @@ void api_alarms(struct api_request *req)
         buf_put_u8(&b, '}');
     }
     buf_put_str(&b, STR("]}"));
-    api_reply_json(req, 200, &b);
-    buf_deinit(&b);
+    api_reply_json(req, &b);
 }

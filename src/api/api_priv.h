@@ -58,6 +58,10 @@ struct api {
     struct api_alarm_history *alarm_history;
 };
 
+struct stores_client *api_stores_client(const struct api *api);
+/* The time of the cluster, since 1970. */
+usec_t api_wall_time(const struct api *api);
+
 /* An open request. */
 struct api_request {
     struct list link;
@@ -81,7 +85,10 @@ void api_audit_log(const struct api *api, struct str what, const char *who, int 
 /* Sends the response and frees the request. */
 void api_reply(struct api_request *req, int status, const char *type, struct str body);
 void api_reply_text(struct api_request *req, int status, const char *text);
-void api_reply_json(struct api_request *req, int status, const struct buf *body);
+/* Sends a 200 and empties body. */
+void api_reply_json(struct api_request *req, struct buf *body);
+/* The same for a body that ends in an open list.  after: where the next page begins; empty: none. */
+void api_reply_page(struct api_request *req, struct buf *body, struct str after);
 
 /* Begin and end a streamed response; http_reply_part sends its parts.  The end frees req. */
 void api_stream_begin(struct api_request *req, const char *type);
@@ -99,12 +106,8 @@ bool api_has_prefix_nocase(struct str name, struct str prefix);
 
 /* Reads a header with a number from min to max, or default_value when there is no such header.
  * On an error, sends a 400 with the name of the header and returns false. */
-struct api_number_param {
-    const char *name;
-    uint64_t min, max, default_value;
-};
-must_use bool api_header_number(struct api_request *req, const struct api_number_param *n,
-                                uint64_t *out);
+must_use bool api_header_number(struct api_request *req, const char *name, uint64_t min,
+                                uint64_t max, uint64_t default_value, uint64_t *out);
 
 /* Reads the UUID of a node, its name, or a prefix of the UUID with at least 4 characters.  A name or
  * prefix must match exactly one member. */
@@ -175,10 +178,8 @@ void api_restore_free(struct api *api);
 /* Adds the member "lastBackup" of GET /status. */
 void api_put_last_backup(const struct api *api, struct buf *b);
 
-/* ---- condition.c ---- */
-
-/* Appends metrics of this node.  queue_age_usec: of the oldest message that waits for a client. */
-void api_put_condition_metrics(const struct api *api, usec_t queue_age_usec, struct buf *b);
+/* Resident memory of the process in bytes; 0 when unknown. */
+uint64_t api_memory_used(void);
 
 /* ---- name.c ---- */
 
@@ -206,22 +207,40 @@ void api_put_local_addresses(const struct api *api, struct buf *b);
 /* Appends a line for each address that this node must not take, because it has no listener there. */
 void api_put_unserved_addresses(const struct api *api, struct buf *text);
 
-/* Passes the alarms about virtual addresses to `add`.  nodes: the JSON array of facts. */
-typedef void api_alarm_cb(void *arg, const char *level, const char *what, const char *remedy);
+/* Elements of JSON arrays, by level. */
+struct api_alarms {
+    struct buf critical, warnings;
+};
+/* level: "critical" or "warning". */
+void api_alarm_add(struct api_alarms *alarms, const char *level, const char *what,
+                   const char *remedy);
+/* Parts of the text of an alarm. */
+void api_put_client_name(struct buf *b, struct str tenant, struct str client);
+void api_put_duration(struct buf *b, unsigned long long seconds);
+
+/* nodes: the JSON array of facts. */
 void api_address_alarms(const struct cluster_view *v, const struct codec_json *nodes,
-                        api_alarm_cb *add, void *arg);
+                        struct api_alarms *alarms);
 
 /* ---- writing JSON ---- */
 
 /* Begins a member of an object, or an element of an array if name is NULL.  Writes a comma first
  * unless this is the first one. */
 void api_put_key(struct buf *b, const char *name);
+/* Open an object or an array.  The caller closes it. */
+void api_put_object(struct buf *b, const char *name);
+void api_put_array(struct buf *b, const char *name);
+/* Writes an array; elements has no brackets. */
+void api_put_list(struct buf *b, const char *name, const struct buf *elements);
+void api_put_json(struct buf *b, const char *name, struct str json);
 void api_put_text(struct buf *b, const char *name, struct str v);
 void api_put_number(struct buf *b, const char *name, uint64_t v);
 void api_put_bool(struct buf *b, const char *name, bool v);
 void api_put_uuid(struct buf *b, const char *name, const struct uuid *v);
-/* Adds the nodes that did not answer, an open JSON array, unless it is empty. */
+/* Adds the list of the nodes that did not answer, unless it is empty. */
 void api_put_incomplete(struct buf *b, const struct buf *unanswered);
+/* Parses JSON of a node or a store; NULL if it is invalid.  The caller frees the result. */
+struct codec_json *api_json_parse(struct str text);
 /* Begins the object of a server, in the format of BifroMQ. m: NULL for an unknown node. */
 void api_put_server(const struct uuid *node, const struct cluster_member *m, struct buf *b);
 

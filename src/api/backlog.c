@@ -27,7 +27,7 @@ struct ranking {
     unsigned pending_parts;
     enum outcome outcome;
     bool is_partial;
-    struct buf unanswered; /* open JSON array of nodes */
+    struct buf unanswered; /* for api_put_incomplete */
 };
 
 void api_put_queue(struct buf *b, const struct stores_session_info *s)
@@ -59,8 +59,7 @@ static void reply(struct ranking *r)
         qsort(r->row, r->count, sizeof(struct row *), compare_longest_first);
     buf_put_str(&b, STR("{\"queues\":["));
     for (size_t i = 0; i < r->count && i < r->limit; i++) {
-        api_put_key(&b, NULL);
-        buf_put_str(&b, buf_str(&r->row[i]->json));
+        api_put_json(&b, NULL, buf_str(&r->row[i]->json));
         buf_put_u8(&b, '}');
     }
     buf_put_u8(&b, ']');
@@ -68,8 +67,7 @@ static void reply(struct ranking *r)
         api_put_bool(&b, "partial", true);
     api_put_incomplete(&b, &r->unanswered);
     buf_put_u8(&b, '}');
-    api_reply_json(r->request, 200, &b);
-    buf_deinit(&b);
+    api_reply_json(r->request, &b);
 }
 
 static void part_done(void *arg)
@@ -124,14 +122,13 @@ static void on_node_answer(void *arg, const struct uuid *node, const struct api_
 {
     struct ranking *r = arg;
     struct api_peer_item item;
-    char why[CODEC_JSON_ERROR_MAX];
     if (!answer) {
         api_put_uuid(&r->unanswered, NULL, node);
         return;
     }
     r->is_partial |= answer->is_more && !answer->is_ranked;
     for (struct str rest = answer->items; api_peer_item_next(&rest, &item);) {
-        struct codec_json *j = codec_json_parse(item.json, why);
+        struct codec_json *j = api_json_parse(item.json);
         add_clean_session(r, item.client, j);
         codec_json_free(j);
     }
@@ -160,28 +157,26 @@ static void on_stored_page(void *arg, const struct stores_session_page *page)
         if (queued == 0 || i >= OLDEST_MAX)
             continue;
         r->pending_parts++;
-        stores_queue_oldest(stores_client_get(r->request->api->conf.stores, /*loop=*/0), r->tenant,
-                            s, oldest_found, row);
+        stores_queue_oldest(api_stores_client(r->request->api), r->tenant, s, oldest_found, row);
     }
     part_done(r);
 }
 
 void api_queue_list(struct api_request *req)
 {
-    struct api_number_param limit = {"limit", 1, STORES_SESSION_PAGE_MAX, LIMIT_DEFAULT};
     struct api_peer_request request = {.op = API_PEER_LIST,
                                        .tenant = api_header(req, "tenant_id"),
                                        .contains = api_header(req, "contains"),
                                        .is_ranked = true};
-    if (!api_header_number(req, &limit, &request.count_max))
+    if (!api_header_number(req, "limit", 1, STORES_SESSION_PAGE_MAX, LIMIT_DEFAULT,
+                           &request.count_max))
         return;
     struct ranking *r = mem_new(sizeof *r);
     *r = (struct ranking){.request = req,
                           .tenant = str_dup(request.tenant),
                           .limit = request.count_max,
                           .pending_parts = 2};
-    buf_put_u8(&r->unanswered, '[');
-    stores_list_sessions(stores_client_get(req->api->conf.stores, /*loop=*/0),
+    stores_list_sessions(api_stores_client(req->api),
                          &(struct stores_session_query){.tenant = request.tenant,
                                                         .contains = request.contains,
                                                         .count_max = (uint32_t)request.count_max,

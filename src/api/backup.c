@@ -31,7 +31,7 @@ static const uint8_t setting_spaces[] = {CLUSTER_SPACE_TRAFFIC, CLUSTER_SPACE_BA
  * be missing.  If there are none, sends a 409 and returns false. */
 static bool require_stores(struct api_request *req, struct kv_copy_stores *out)
 {
-    struct stores_client *client = stores_client_get(req->api->conf.stores, /*loop=*/0);
+    struct stores_client *client = api_stores_client(req->api);
     *out = (struct kv_copy_stores){.count = 0};
     for (size_t i = 0; req->api->conf.kv && stores_restore_store_name(i); i++) {
         struct kv_client *c = stores_restore_client(client, i);
@@ -81,8 +81,7 @@ static void on_range(void *arg, const struct kv_range_status *r)
         if (strcmp(r->store, name) != 0)
             continue;
         api_range_format(&r->id, id);
-        api_put_key(&description->json, NULL);
-        buf_put_u8(&description->json, '{');
+        api_put_object(&description->json, NULL);
         api_put_text(&description->json, "store", str_of(r->store));
         api_put_text(&description->json, "id", str_of(id));
         buf_put_u8(&description->json, '}');
@@ -90,8 +89,7 @@ static void on_range(void *arg, const struct kv_range_status *r)
     if (r)
         return;
     buf_put_str(&description->json, STR("]}"));
-    api_reply_json(description->request, 200, &description->json);
-    buf_deinit(&description->json);
+    api_reply_json(description->request, &description->json);
     mem_free(description);
 }
 
@@ -107,14 +105,12 @@ static void cut_take_done(void *arg, enum outcome outcome, uint64_t id)
     }
     if (!require_stores(req, &stores))
         return;
-    struct net_loop *l = req->api->conf.loop;
     struct backup_description *description = mem_new(sizeof *description);
     description->request = req;
     snprintf(text, sizeof text, "%016llx", (unsigned long long)id);
     buf_put_u8(&description->json, '{');
     api_put_text(&description->json, "id", str_of(text));
-    api_put_number(&description->json, "createdAt",
-                   net_loop_to_wall_time(l, net_loop_time(l)) / USEC_MSEC);
+    api_put_number(&description->json, "createdAt", api_wall_time(req->api) / USEC_MSEC);
     api_put_text(&description->json, "cluster", str_of(req->api->conf.env));
     api_put_text(&description->json, "version", str_of(req->api->conf.version));
     api_put_key(&description->json, "ranges");
@@ -368,8 +364,7 @@ static struct stores_restore *restore_new(struct api_request *req)
         return NULL;
     struct buf names = {0};
     bool has_new_format = take_format_mark(api_header(req, "store_name"), &names);
-    struct stores_restore *r =
-        stores_restore_new(stores_client_get(api->conf.stores, /*loop=*/0), buf_str(&names));
+    struct stores_restore *r = stores_restore_new(api_stores_client(api), buf_str(&names));
     buf_deinit(&names);
     bool is_confirmed = str_eq(api_header(req, "confirm"), STR("replaces-all"));
     if (!r)

@@ -10,20 +10,13 @@
 #define LIMIT_MAX 1000u
 #define SECONDS_MAX ((uint64_t)3650 * 86400)
 
-static struct stores_client *stores_client_of(const struct api_request *req)
-{
-    return stores_client_get(req->api->conf.stores, /*loop=*/0);
-}
-
 /* ---- reading ---- */
 
 static void put_ban(const struct api_request *req, const struct accounts_record *r, struct buf *b)
 {
     static const char *const text_key[] = {"kind", "name", "tenant", "why"};
-    char error[CODEC_JSON_ERROR_MAX];
-    struct codec_json *j = codec_json_parse(r->value, error);
-    api_put_key(b, NULL);
-    buf_put_u8(b, '{');
+    struct codec_json *j = api_json_parse(r->value);
+    api_put_object(b, NULL);
     for (size_t i = 0; i < countof(text_key); i++)
         if (codec_json_get(j, text_key[i]))
             api_put_text(b, text_key[i], codec_json_text(codec_json_get(j, text_key[i])));
@@ -48,25 +41,19 @@ static void list_done(void *arg, enum outcome outcome, struct accounts_reply *re
     buf_put_str(&b, STR("{\"bans\":["));
     while (accounts_reply_next(reply, &r))
         put_ban(req, &r, &b);
-    buf_put_u8(&b, ']');
-    if (reply->after.n)
-        api_put_text(&b, "after", reply->after);
-    buf_put_u8(&b, '}');
-    api_reply_json(req, 200, &b);
-    buf_deinit(&b);
+    api_reply_page(req, &b, reply->after);
 }
 
 void api_bans(struct api_request *req)
 {
-    struct api_number_param limit = {"limit", 1, LIMIT_MAX, 100};
     uint64_t count;
-    if (!api_header_number(req, &limit, &count))
+    if (!api_header_number(req, "limit", 1, LIMIT_MAX, 100, &count))
         return;
     struct accounts_page page = {.kind = ACCOUNTS_BAN,
                                  .after = api_header(req, "after"),
                                  .contains = api_header(req, "contains"),
                                  .count_max = (uint32_t)count};
-    stores_accounts_list(stores_client_of(req), &page, list_done, req);
+    stores_accounts_list(api_stores_client(req->api), &page, list_done, req);
 }
 
 /* ---- changing ---- */
@@ -118,19 +105,17 @@ static void put_record_value(const struct api_request *req, struct str subject, 
         api_put_text(out, "tenant", api_header(req, "tenant_id"));
     if (api_header(req, "why").n)
         api_put_text(out, "why", api_header(req, "why"));
-    usec_t now = net_loop_time(req->api->conf.loop);
-    api_put_number(out, "at", net_loop_to_wall_time(req->api->conf.loop, now) / USEC_MSEC);
+    api_put_number(out, "at", api_wall_time(req->api) / USEC_MSEC);
     buf_put_u8(out, '}');
 }
 
 /* Adds or replaces a ban.  Without the header "seconds", it never expires. */
 void api_ban(struct api_request *req)
 {
-    struct api_number_param seconds = {"seconds", 0, SECONDS_MAX, 0};
     struct buf name = {0}, value = {0}, command = {0};
     uint64_t duration_sec;
     struct str subject;
-    if (!api_header_number(req, &seconds, &duration_sec) ||
+    if (!api_header_number(req, "seconds", 0, SECONDS_MAX, 0, &duration_sec) ||
         !parse_record_name(req, &name, &subject)) {
         buf_deinit(&name);
         return;
@@ -146,7 +131,7 @@ void api_ban(struct api_request *req)
                                                 : 0};
     accounts_command_begin(&command);
     accounts_command_put(&command, &r);
-    stores_accounts_change(stores_client_of(req), buf_str(&command), change_done, req);
+    stores_accounts_change(api_stores_client(req->api), buf_str(&command), change_done, req);
     buf_deinit(&name);
     buf_deinit(&value);
     buf_deinit(&command);
@@ -159,7 +144,7 @@ void api_unban(struct api_request *req)
     if (parse_record_name(req, &name, &subject)) {
         accounts_command_begin(&command);
         accounts_command_del(&command, ACCOUNTS_BAN, buf_str(&name), ACCOUNTS_ANY);
-        stores_accounts_change(stores_client_of(req), buf_str(&command), change_done, req);
+        stores_accounts_change(api_stores_client(req->api), buf_str(&command), change_done, req);
     }
     buf_deinit(&name);
     buf_deinit(&command);

@@ -43,8 +43,7 @@ static void put_member(const struct api *api, const struct cluster_member *m, st
     uint32_t flags = m->state <= CLUSTER_ST_SUSPECT ? m->flags : 0; /* dead members are not ready */
     cluster_member_state_format(cluster_view, m, &why);
     net_address_join(m->rpc_host, m->rpc_port, rpc, sizeof rpc);
-    api_put_key(b, NULL);
-    buf_put_u8(b, '{');
+    api_put_object(b, NULL);
     api_put_uuid(b, "id", &m->uuid);
     api_node_name(cluster_view, m, name);
     api_put_text(b, "name", str_of(name));
@@ -84,8 +83,7 @@ void api_put_members(const struct api *api, struct buf *b)
     api_put_text(b, "env", str_of(api->conf.env));
     api_put_uuid(b, "local", &api->conf.node);
     api_put_bool(b, "joined", cluster_view && cluster_is_joined(cluster_view));
-    api_put_key(b, "nodes");
-    buf_put_u8(b, '[');
+    api_put_array(b, "nodes");
     for (size_t i = 0; all[i]; i++)
         put_member(api, all[i], b);
     mem_free((void *)all);
@@ -98,8 +96,7 @@ void api_cluster(struct api_request *req)
 {
     struct buf b = {0};
     api_put_members(req->api, &b);
-    api_reply_json(req, 200, &b);
-    buf_deinit(&b);
+    api_reply_json(req, &b);
 }
 
 void api_cluster_forget(struct api_request *req)
@@ -157,8 +154,7 @@ void api_keyring(struct api_request *req)
     size_t n = cluster_keyring_list(req->api->conf.cluster_view, key);
     buf_put_str(&b, STR("{\"keys\":["));
     for (size_t i = 0; i < n; i++) {
-        api_put_key(&b, NULL);
-        buf_put_u8(&b, '{');
+        api_put_object(&b, NULL);
         api_put_text(&b, "key", str_of(key[i].fingerprint));
         api_put_number(&b, "holders", key[i].holders);
         api_put_number(&b, "users", key[i].users);
@@ -168,8 +164,7 @@ void api_keyring(struct api_request *req)
     buf_put_u8(&b, ']');
     api_put_number(&b, "members", cluster_live_count(req->api->conf.cluster_view));
     buf_put_u8(&b, '}');
-    api_reply_json(req, 200, &b);
-    buf_deinit(&b);
+    api_reply_json(req, &b);
 }
 
 static const char *keyring_error_text(int outcome)
@@ -321,8 +316,7 @@ static void put_groups(const struct api *api, struct str service, const struct u
     size_t n = api->conf.cluster_view
                    ? cluster_group_get(api->conf.cluster_view, service, node, group)
                    : 0;
-    api_put_key(b, "groups");
-    buf_put_u8(b, '[');
+    api_put_array(b, "groups");
     for (size_t i = 0; i < n; i++)
         api_put_text(b, NULL, group[i]);
     buf_put_u8(b, ']');
@@ -330,14 +324,12 @@ static void put_groups(const struct api *api, struct str service, const struct u
 
 void api_put_server(const struct uuid *node, const struct cluster_member *m, struct buf *b)
 {
-    api_put_key(b, NULL);
-    buf_put_u8(b, '{');
+    api_put_object(b, NULL);
     api_put_uuid(b, "hostId", node);
     api_put_uuid(b, "id", node);
     api_put_text(b, "address", str_of(m ? m->rpc_host : ""));
     api_put_number(b, "port", m ? m->rpc_port : 0);
-    api_put_key(b, "attributes");
-    buf_put_str(b, STR("{}"));
+    api_put_json(b, "attributes", STR("{}"));
 }
 
 static void put_server(const struct api *api, struct str service, const struct uuid *node,
@@ -367,8 +359,7 @@ void api_service_landscape(struct api_request *req)
             put_server(req->api, service, &m->uuid, m, &b);
     mem_free((void *)all);
     buf_put_u8(&b, ']');
-    api_reply_json(req, 200, &b);
-    buf_deinit(&b);
+    api_reply_json(req, &b);
 }
 
 /* ---- traffic rules and groups ---- */
@@ -404,8 +395,7 @@ void api_traffic(struct api_request *req)
         buf_put_u8(&b, '}');
     }
     buf_put_u8(&b, '}');
-    api_reply_json(req, 200, &b);
-    buf_deinit(&b);
+    api_reply_json(req, &b);
 }
 
 /* Reads {"GROUP": WEIGHT, ...}, the rule for tenants whose ID begins with prefix. */

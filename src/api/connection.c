@@ -18,7 +18,7 @@ struct listing {
 
 void api_put_sub(struct buf *b, const struct api_sub_view *s)
 {
-    buf_put_u8(b, '{');
+    api_put_object(b, NULL);
     api_put_text(b, "clientId", s->client);
     api_put_text(b, "topicFilter", s->filter);
     api_put_number(b, "qos", s->qos);
@@ -32,8 +32,7 @@ void api_put_sub(struct buf *b, const struct api_sub_view *s)
 
 void api_put_filter(struct buf *b, const struct api_sub_view *s)
 {
-    if (b->p[b->n - 1] != '{')
-        buf_put_u8(b, ',');
+    api_put_key(b, NULL);
     codec_json_put(b, s->filter);
     buf_put_str(b, STR(":{"));
     api_put_number(b, "qos", s->qos);
@@ -58,8 +57,6 @@ static void put_subs(struct buf *b, const struct broker_client_info *info, struc
         const struct broker_client_filter *f = &info->sub[i];
         if (filter.n && !str_eq(filter, f->filter))
             continue;
-        if (b->n)
-            buf_put_u8(b, ',');
         struct api_sub_view v = sub_view_of(info, f);
         api_put_sub(b, &v);
     }
@@ -74,8 +71,7 @@ static void put_queue_problems(struct buf *b, const struct broker_client_info *i
             info->dropped_memory ==
         0)
         return;
-    api_put_key(b, "dropped");
-    buf_put_u8(b, '{');
+    api_put_object(b, "dropped");
     api_put_number(b, "queueFull", info->dropped_overflow);
     api_put_number(b, "expired", info->dropped_expired);
     api_put_number(b, "tooLarge", info->dropped_oversize);
@@ -115,8 +111,7 @@ static void put_session(struct buf *b, const struct broker_client_info *info,
         api_put_bool(b, "mayRead", info->may_read);
     /* for persistent sessions the stores know the filters */
     if (l->is_single_client && !info->is_persistent) {
-        api_put_key(b, "topicFilters");
-        buf_put_u8(b, '{');
+        api_put_object(b, "topicFilters");
         for (uint32_t i = 0; i < info->sub_count; i++) {
             struct api_sub_view v = sub_view_of(info, &info->sub[i]);
             api_put_filter(b, &v);

@@ -97,7 +97,8 @@ struct search {
     struct api_disk_node node;
     struct ranking tenants, queues; /* the names of queues are ready for the text */
     size_t tenant_at;               /* the one whose queues are being listed */
-    api_disk_alarm_cb *done;
+    struct api_alarms *alarms;
+    void (*done)(void *arg);
     void *arg;
 };
 
@@ -138,11 +139,11 @@ static void search_end(struct search *s)
         buf_put_u8(&what, ')');
     }
     buf_put_u8(&what, 0);
-    s->done(s->arg, &(struct api_disk_alarm){
-                        bytes_until_limit(&s->node.usage) == 0 ? "critical" : "warning",
-                        (const char *)what.p,
-                        "let these clients read their messages, drop them (bilrostctl queue purge "
-                        "NAME), or raise queue_disk_max and reload"});
+    api_alarm_add(s->alarms, bytes_until_limit(&s->node.usage) == 0 ? "critical" : "warning",
+                  (const char *)what.p,
+                  "let these clients read their messages, drop them (bilrostctl queue purge "
+                  "NAME), or raise queue_disk_max and reload");
+    s->done(s->arg);
     buf_deinit(&what);
     ranking_deinit(&s->tenants);
     ranking_deinit(&s->queues);
@@ -182,16 +183,14 @@ static void list_next_tenant(void *arg)
     struct stores_session_query q = {.tenant = buf_str(&s->tenants.entry[s->tenant_at].name),
                                      .count_max = STORES_SESSION_PAGE_MAX,
                                      .is_ranked = true};
-    stores_list_sessions(stores_client_get(s->request->api->conf.stores, /*loop=*/0), &q, on_queues,
-                         s);
+    stores_list_sessions(api_stores_client(s->request->api), &q, on_queues, s);
 }
 
 /* Each node reports the bytes in the ranges that it leads. */
 static void on_tenants(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
 {
     struct search *s = arg;
-    char why[CODEC_JSON_ERROR_MAX];
-    struct codec_json *j = answer ? codec_json_parse(answer->text, why) : NULL;
+    struct codec_json *j = answer ? api_json_parse(answer->text) : NULL;
     const struct codec_json *totals;
     struct str name;
     (void)node;
@@ -201,14 +200,15 @@ static void on_tenants(void *arg, const struct uuid *node, const struct api_peer
 }
 
 void api_disk_alarm_read(struct api_request *req, const struct api_disk_node *worst,
-                         api_disk_alarm_cb *done, void *arg)
+                         struct api_alarms *alarms, void (*done)(void *arg), void *arg)
 {
     if (!worst->id[0] || !req->api) {
-        done(arg, NULL);
+        done(arg);
         return;
     }
     struct search *s = mem_new(sizeof *s);
-    *s = (struct search){.request = req, .node = *worst, .done = done, .arg = arg};
+    *s =
+        (struct search){.request = req, .node = *worst, .alarms = alarms, .done = done, .arg = arg};
     api_peer_call_all(req->api, &(struct api_peer_request){.op = API_PEER_TENANTS}, on_tenants,
                       list_next_tenant, s);
 }

@@ -14,11 +14,6 @@ struct api_disk_node {
 void api_disk_node_compare(struct api_disk_node *worst, const struct codec_json *facts,
                            const char *id);
 
-struct api_disk_alarm {
-    const char *level, *what, *remedy;
-};
-
-/* Finds the largest queues. Calls done once, possibly at once; NULL: there is no alarm. */
-typedef void api_disk_alarm_cb(void *arg, const struct api_disk_alarm *alarm);
+/* Finds the largest queues and adds the alarm, if there is one.  Calls done once, possibly at once. */
 void api_disk_alarm_read(struct api_request *req, const struct api_disk_node *worst,
-                         api_disk_alarm_cb *done, void *arg);
+                         struct api_alarms *alarms, void (*done)(void *arg), void *arg);

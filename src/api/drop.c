@@ -6,16 +6,13 @@
 #include "api/drop_priv.h"
 
 #include "api/peer_priv.h"
-#include "base/escape.h"
 #include "base/mem.h"
 #include "broker/loss.h"
-#include "net/loop.h"
 
 #define GET(j, key) codec_json_get(j, key)
 #define LIMIT_MAX 1000u
 #define LIMIT_DEFAULT 100u
-#define NAMED_MAX 5u      /* clients that an alarm names */
-#define NAME_LEN_MAX 100u /* of each, in its text */
+#define NAMED_MAX 5u /* clients that an alarm names */
 #define ANSWER_BYTES_MAX ((size_t)4 << 20)
 
 /* ---- one node ---- */
@@ -23,8 +20,7 @@
 /* Begins the JSON object of a row. */
 static void put_row_head(struct buf *b, const struct broker_loss_row *r)
 {
-    api_put_key(b, NULL);
-    buf_put_u8(b, '{');
+    api_put_object(b, NULL);
     if (r->tenant.n)
         api_put_text(b, "tenantId", r->tenant);
     if (r->client.n)
@@ -72,7 +68,7 @@ struct api_drops {
     size_t answer_count, answer_cap;
     struct broker_loss_row *row; /* views into the answers */
     size_t count, cap;
-    struct buf unanswered; /* open JSON array of nodes */
+    struct buf unanswered; /* for api_put_incomplete */
     uint64_t limit;
     usec_t asked_at; /* since 1970 */
     void (*done)(void *arg, struct api_drops *drops);
@@ -103,8 +99,7 @@ static void row_add(struct api_drops *d, const struct codec_json *j)
 static void on_node_answer(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
 {
     struct api_drops *d = arg;
-    char why[CODEC_JSON_ERROR_MAX];
-    struct codec_json *j = answer ? codec_json_parse(answer->text, why) : NULL;
+    struct codec_json *j = answer ? api_json_parse(answer->text) : NULL;
     if (!j) {
         api_put_uuid(&d->unanswered, NULL, node);
         return;
@@ -170,8 +165,7 @@ static void drops_read(struct api *api, const struct api_peer_request *request,
 {
     struct api_drops *d = mem_new(sizeof *d);
     *d = (struct api_drops){.limit = request->count_max, .done = done, .arg = arg};
-    d->asked_at = net_loop_to_wall_time(api->conf.loop, net_loop_time(api->conf.loop));
-    buf_put_u8(&d->unanswered, '[');
+    d->asked_at = api_wall_time(api);
     api_peer_call_all(api, request, on_node_answer, nodes_done, d);
 }
 
@@ -188,25 +182,6 @@ static void put_row(const struct api_drops *d, struct buf *b, const struct broke
 static bool is_client_of(const struct broker_loss_row *alarm, const struct broker_loss_row *r)
 {
     return !r->is_alarm && r->cause == alarm->cause && r->client.n > 0;
-}
-
-void api_put_client_name(struct buf *b, struct str tenant, struct str client)
-{
-    escape_put_value(b, client, NAME_LEN_MAX);
-    if (!str_eq(tenant, STR("default"))) {
-        buf_put_str(b, STR(" of tenant "));
-        escape_put_value(b, tenant, NAME_LEN_MAX);
-    }
-}
-
-void api_put_duration(struct buf *b, unsigned long long seconds)
-{
-    if (seconds < 120)
-        buf_printf(b, "%llu s", seconds);
-    else if (seconds < 7200)
-        buf_printf(b, "%llu min", seconds / 60);
-    else
-        buf_printf(b, "%llu h", seconds / 3600);
 }
 
 /* Appends the clients with the most messages to the text of an alarm and to a JSON array. */
@@ -235,9 +210,8 @@ static void put_alarm(const struct api_drops *d, const struct broker_loss_row *a
                alarm->count == 1 ? "message was" : "messages were", info->why);
     api_put_duration(&text, alarm->age_usec / USEC_SEC);
     buf_put_str(&text, STR(" ago)"));
-    buf_put_u8(&list, '[');
     name_clients(d, alarm, &text, &list);
-    buf_put_str(b, b->n ? STR(",{") : STR("{"));
+    api_put_object(b, NULL);
     api_put_text(b, "level", STR("warning"));
     api_put_text(b, "what", buf_str(&text));
     text.n = 0;
@@ -245,8 +219,8 @@ static void put_alarm(const struct api_drops *d, const struct broker_loss_row *a
     api_put_text(b, "do", buf_str(&text));
     api_put_text(b, "cause", str_of(info->name));
     api_put_number(b, "dropped", alarm->count);
-    api_put_key(b, "clients");
-    buf_printf(b, "%.*s]}", STR_ARG(buf_str(&list)));
+    api_put_list(b, "clients", &list);
+    buf_put_u8(b, '}');
     buf_deinit(&text);
     buf_deinit(&list);
 }
@@ -275,8 +249,7 @@ static void reply(struct api_request *req, const struct api_drops *d, struct buf
 {
     api_put_incomplete(b, &d->unanswered);
     buf_put_u8(b, '}');
-    api_reply_json(req, 200, b);
-    buf_deinit(b);
+    api_reply_json(req, b);
 }
 
 static void list_done(void *arg, struct api_drops *d)
@@ -291,12 +264,11 @@ static void list_done(void *arg, struct api_drops *d)
 
 void api_drop_list(struct api_request *req)
 {
-    struct api_number_param limit = {"limit", 1, LIMIT_MAX, LIMIT_DEFAULT};
     struct api_peer_request request = {.op = API_PEER_DROPS,
                                        .tenant = api_header(req, "tenant_id"),
                                        .client = api_header(req, "client_id")};
     request.has_client = request.client.n > 0;
-    if (api_header_number(req, &limit, &request.count_max))
+    if (api_header_number(req, "limit", 1, LIMIT_MAX, LIMIT_DEFAULT, &request.count_max))
         drops_read(req->api, &request, list_done, req);
 }
 

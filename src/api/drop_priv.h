@@ -10,7 +10,3 @@ void api_drop_alarms_read(struct api *api, void (*done)(void *arg, struct api_dr
                           void *arg);
 /* Appends one JSON object for each alarm to a list without brackets. */
 void api_drop_alarms_put(const struct api_drops *drops, struct buf *alarms);
-
-/* Parts of the text of an alarm. */
-void api_put_client_name(struct buf *b, struct str tenant, struct str client);
-void api_put_duration(struct buf *b, unsigned long long seconds);

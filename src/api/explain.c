@@ -69,8 +69,7 @@ static void match_sub(struct explain *ex, const struct api_sub_view *s)
         return;
     bool is_shared = f.kind != CODEC_TOPIC_NORMAL;
     bool is_suppressed = !is_shared && s->is_no_local && str_eq(ex->publisher, ex->client);
-    api_put_key(&ex->subs, NULL);
-    buf_put_u8(&ex->subs, '{');
+    api_put_object(&ex->subs, NULL);
     api_put_text(&ex->subs, "topicFilter", s->filter);
     api_put_number(&ex->subs, "qos", s->qos);
     api_put_bool(&ex->subs, "noLocal", s->is_no_local);
@@ -169,8 +168,7 @@ static void put_queue(const struct explain *ex, struct buf *b)
     const struct stores_session_info *s = &ex->stored;
     uint64_t oldest =
         ex->is_stored ? ex->oldest_ms : codec_json_u64(GET(ex->connection, "oldestAt"));
-    api_put_key(b, "queue");
-    buf_put_u8(b, '{');
+    api_put_object(b, "queue");
     api_put_text(b, "store", ex->is_stored ? STR(STORE) : STR(""));
     api_put_number(b, "messages",
                    ex->is_stored ? s->queue_count + s->qos0_count
@@ -184,10 +182,8 @@ static void put_queue(const struct explain *ex, struct buf *b)
     }
     if (oldest)
         api_put_number(b, "oldestAt", oldest);
-    if (ex->range.n) {
-        api_put_key(b, "range");
-        buf_put_str(b, buf_str(&ex->range));
-    }
+    if (ex->range.n)
+        api_put_json(b, "range", buf_str(&ex->range));
     if (GET(ex->connection, "dropped")) {
         api_put_key(b, "dropped");
         codec_json_print(GET(ex->connection, "dropped"), b);
@@ -218,14 +214,12 @@ static void explain_end(struct explain *ex)
         if (ex->connection)
             api_put_text(&b, "node", codec_json_text(GET(ex->connection, "node")));
         api_put_bool(&b, "mayRead", may_read(ex));
-        api_put_key(&b, "subscriptions");
-        buf_put_str(&b, buf_str(&ex->subs));
+        api_put_json(&b, "subscriptions", buf_str(&ex->subs));
         if (ex->connection || ex->is_stored)
             put_queue(ex, &b);
         buf_put_u8(&b, '}');
     }
-    api_reply_json(ex->request, 200, &b);
-    buf_deinit(&b);
+    api_reply_json(ex->request, &b);
     explain_free(ex);
 }
 
@@ -251,8 +245,7 @@ static void on_range(void *arg, const struct kv_range_status *r)
     api_put_text(b, "id", str_of(id));
     if (r->has_leader)
         api_put_uuid(b, "leader", &r->leader);
-    api_put_key(b, "replicas");
-    buf_put_u8(b, '[');
+    api_put_array(b, "replicas");
     for (unsigned i = 0; i < r->member_count; i++)
         api_put_uuid(b, NULL, &r->member[i].node);
     buf_put_str(b, STR("]}"));
@@ -278,11 +271,10 @@ static void connection_found(void *arg, const struct uuid *node,
     struct explain *ex = arg;
     struct api_peer_item item;
     struct str rest = answer ? answer->items : STR("");
-    char why[CODEC_JSON_ERROR_MAX];
     (void)node;
     ex->is_unanswered = answer == NULL;
     if (api_peer_item_next(&rest, &item))
-        ex->connection = codec_json_parse(item.json, why);
+        ex->connection = api_json_parse(item.json);
     range_find(ex);
 }
 
@@ -308,9 +300,8 @@ static void owner_found(void *arg, enum outcome o, const struct directory_owner 
 static void owner_find(struct explain *ex)
 {
     if (ex->request->api)
-        directory_find(
-            stores_directory(stores_client_get(ex->request->api->conf.stores, /*loop=*/0)),
-            ex->tenant, ex->client, owner_found, ex);
+        directory_find(stores_directory(api_stores_client(ex->request->api)), ex->tenant,
+                       ex->client, owner_found, ex);
     else
         explain_end(ex);
 }
@@ -341,8 +332,7 @@ static void stored_found(void *arg, enum outcome o, const struct stores_session_
     ex->filters = str_dup(s->filters);
     ex->user = str_dup(s->user);
     if (ex->request->api)
-        stores_queue_oldest(stores_client_get(ex->request->api->conf.stores, /*loop=*/0),
-                            ex->tenant, s, oldest_found, ex);
+        stores_queue_oldest(api_stores_client(ex->request->api), ex->tenant, s, oldest_found, ex);
     else
         explain_end(ex);
 }
@@ -360,6 +350,5 @@ void api_explain(struct api_request *req)
     ex->client = str_dup(api_header(req, "client_id"));
     ex->publisher = str_dup(api_header(req, "publisher"));
     ex->topic = str_dup(topic);
-    stores_session_info_read(stores_client_get(req->api->conf.stores, /*loop=*/0), ex->tenant,
-                             ex->client, stored_found, ex);
+    stores_session_info_read(api_stores_client(req->api), ex->tenant, ex->client, stored_found, ex);
 }

@@ -1,4 +1,4 @@
-/* Facts (own state, for /status) and metrics of this node.  SPDX-License-Identifier: Apache-2.0
+/* Facts (own state, for /status) and readiness of this node.  SPDX-License-Identifier: Apache-2.0
  *
  * No other node is queried. */
 #include <stdio.h>
@@ -6,20 +6,16 @@
 #include <unistd.h>
 
 #include "api/peer_priv.h"
-#include "base/mem.h"
 #include "broker/broker.h"
-#include "broker/top.h"
 #include "cluster/cluster.h"
 #include "codec/json.h"
 #include "kv/kv.h"
 #include "net/clock.h"
 #include "net/loop.h"
 #include "net/random.h"
-#include "stores/contents.h"
 #include "stores/disk_budget.h"
 
-/* Resident memory of the process in bytes; 0 when unknown. */
-static uint64_t memory_used(void)
+uint64_t api_memory_used(void)
 {
     unsigned long long total, resident = 0;
     FILE *f = fopen("/proc/self/statm", "re");
@@ -52,8 +48,7 @@ static void put_store_stats(const struct kv *kv, struct buf *b)
 {
     struct kv_stats s;
     kv_stats_get(kv, &s);
-    api_put_key(b, "stores");
-    buf_put_u8(b, '{');
+    api_put_object(b, "stores");
     api_put_bool(b, "ready", kv_is_ready(kv));
     api_put_number(b, "replicas", s.replica_count);
     api_put_number(b, "leaders", s.leader_count);
@@ -89,16 +84,14 @@ static void put_balancer_steps(const struct api_conf *c, struct buf *b)
     struct kv_balancer_entry step[KV_BALANCER_LOG_MAX];
     uint64_t now = net_loop_time(c->loop) / USEC_MSEC;
     size_t n = kv_balancer_log_read(c->kv, step);
-    api_put_key(b, "steps");
-    buf_put_u8(b, '[');
+    api_put_array(b, "steps");
     for (size_t i = 0; i < n; i++) {
         const struct kv_balancer_entry *s = &step[i];
         struct buf description = {0};
         char id[API_RANGE_TEXT];
         put_step_description(s, &description);
         api_range_format(&s->id, id);
-        api_put_key(b, NULL);
-        buf_put_u8(b, '{');
+        api_put_object(b, NULL);
         api_put_number(b, "secondsAgo", now > s->at_ms ? (now - s->at_ms) / 1000 : 0);
         api_put_text(b, "store", str_of(s->store));
         api_put_text(b, "range", str_of(id));
@@ -121,8 +114,7 @@ static void put_balancer_steps(const struct api_conf *c, struct buf *b)
 static void put_lines(struct buf *b, const char *name, struct str text)
 {
     struct str line;
-    api_put_key(b, name);
-    buf_put_u8(b, '[');
+    api_put_array(b, name);
     while (text.n && str_next(&text, '\n', &line))
         if (line.n)
             api_put_text(b, NULL, line);
@@ -187,7 +179,7 @@ void api_put_facts(const struct api *api, struct buf *b)
     api_put_number(b, "clients", broker_connection_count(c->broker));
     api_put_key(b, "cpuSeconds");
     buf_printf(b, "%.2f", (double)net_clock_cpu() / 1e6);
-    api_put_number(b, "memoryBytes", memory_used());
+    api_put_number(b, "memoryBytes", api_memory_used());
     api_put_number(b, "memoryLimitBytes", c->memory_limit);
     api_put_number(b, "queuedBytes", broker_memory_used(c->broker));
     api_put_number(b, "memoryMaxBytes", broker_memory_max(c->broker));
@@ -209,227 +201,7 @@ void api_serve_facts(struct api *api, const struct api_peer_request *request,
     api_peer_job_end_json(job, &b);
 }
 
-/* ---- metrics, health ---- */
-
-static void put_metric(struct buf *b, const char *name, const char *help, const char *type,
-                       double v)
-{
-    buf_printf(b, "# HELP %s %s\n# TYPE %s %s\n%s %.17g\n", name, help, name, type, name, v);
-}
-
-static void put_kv_metrics(const struct kv *kv, struct buf *b)
-{
-    struct kv_stats s;
-    kv_stats_get(kv, &s);
-    put_metric(b, "bilrost_store_replicas", "replicas of ranges on this node", "gauge",
-               s.replica_count);
-    put_metric(b, "bilrost_store_leaders", "ranges led by this node", "gauge", s.leader_count);
-    put_metric(b, "bilrost_store_proposals_total", "commands proposed on this node", "counter",
-               (double)s.proposal_count);
-    put_metric(b, "bilrost_store_entries_total", "Raft log entries that hold these commands",
-               "counter", (double)s.entry_count);
-    put_metric(b, "bilrost_store_applied_total", "commands applied on this node", "counter",
-               (double)s.apply_count);
-    put_metric(b, "bilrost_store_pending", "proposals that are not committed yet", "gauge",
-               (double)s.pending_count);
-    put_metric(b, "bilrost_store_snapshots_received_total",
-               "range snapshots installed on this node", "counter", (double)s.snapshot_in);
-    put_metric(b, "bilrost_store_snapshot_received_bytes_total",
-               "bytes of range snapshots received", "counter", (double)s.snapshot_bytes_in);
-    put_metric(b, "bilrost_store_snapshots_sent_total",
-               "range snapshots that this node began to send", "counter", (double)s.snapshot_out);
-    put_metric(b, "bilrost_store_snapshots_resumed_total",
-               "range snapshots that continued after a broken link", "counter",
-               (double)s.snapshot_resumed);
-    put_metric(b, "bilrost_store_snapshot_sent_bytes_total", "bytes of range snapshots sent",
-               "counter", (double)s.snapshot_bytes_out);
-    put_metric(b, "bilrost_store_elections_total", "elections won by replicas on this node",
-               "counter", (double)s.elected_count);
-}
-
-static void put_http_metrics(const struct api *api, struct buf *b)
-{
-    struct http_stat tcp = {0}, local = {0};
-    if (api->tcp)
-        tcp = http_stat(api->tcp);
-    if (api->local)
-        local = http_stat(api->local);
-    put_metric(b, "bilrost_api_connections", "open connections to the admin API", "gauge",
-               (double)(tcp.connection_count + local.connection_count));
-    put_metric(b, "bilrost_api_closed_full_total",
-               "admin API connections closed because there were too many", "counter",
-               (double)(tcp.closed_full + local.closed_full));
-    put_metric(b, "bilrost_api_closed_slow_total",
-               "admin API connections closed because they were idle or slow", "counter",
-               (double)(tcp.closed_slow + local.closed_slow));
-}
-
-/* Writes one value of a metric with a label. */
-static void put_labelled(struct buf *b, const char *name, const char *label, const char *value,
-                         double v)
-{
-    buf_printf(b, "%s{%s=\"%s\"} %.17g\n", name, label, value, v);
-}
-
-static void put_member_metrics(const struct cluster_view *cluster_view, struct buf *b)
-{
-    static const char *const state[] = {"alive", "suspect", "dead", "left"};
-    unsigned count[countof(state)] = {0};
-    const struct cluster_member *m;
-    put_metric(b, "bilrost_cluster_live_members", "members that are alive or suspect", "gauge",
-               (double)cluster_live_count(cluster_view));
-    for (size_t i = 0; (m = cluster_member_at(cluster_view, i)) != NULL; i++)
-        count[m->state]++;
-    buf_printf(b, "# HELP bilrost_cluster_members members by the state that this node sees\n"
-                  "# TYPE bilrost_cluster_members gauge\n");
-    for (unsigned i = 0; i < countof(state); i++)
-        put_labelled(b, "bilrost_cluster_members", "state", state[i], count[i]);
-}
-
-static void put_round_trips(const struct cluster_stats *s, struct buf *b)
-{
-    static const char name[] = "bilrost_gossip_round_trip_seconds";
-    uint64_t count = 0;
-    buf_printf(b,
-               "# HELP %s round trip times of direct probes\n"
-               "# TYPE %s histogram\n",
-               name, name);
-    for (unsigned i = 0; i < CLUSTER_RTT_COUNT; i++) {
-        usec_t limit = cluster_rtt_limit(i);
-        count += s->rtt[i];
-        if (limit == USEC_NEVER)
-            buf_printf(b, "%s_bucket{le=\"+Inf\"} %llu\n", name, (unsigned long long)count);
-        else
-            buf_printf(b, "%s_bucket{le=\"%g\"} %llu\n", name, (double)limit / 1e6,
-                       (unsigned long long)count);
-    }
-    buf_printf(b, "%s_sum %.17g\n%s_count %llu\n", name, (double)s->rtt_sum / 1e6, name,
-               (unsigned long long)count);
-}
-
-static void put_gossip_metrics(const struct cluster_view *cluster_view, struct buf *b)
-{
-    struct cluster_stats s;
-    cluster_stats_get(cluster_view, &s);
-    const struct {
-        const char *why;
-        uint64_t count;
-    } dropped[] = {
-        {"junk", s.junk},           {"foreign", s.foreign},   {"unkeyed", s.unkeyed},
-        {"forged", s.forged},       {"replayed", s.replayed}, {"flooded", s.flooded},
-        {"malformed", s.malformed},
-    };
-    put_metric(b, "bilrost_gossip_packets_received_total", "gossip packets accepted", "counter",
-               (double)s.packets_in);
-    put_metric(b, "bilrost_gossip_packets_sent_total", "gossip packets sent", "counter",
-               (double)s.packets_out);
-    put_metric(b, "bilrost_gossip_received_bytes_total",
-               "bytes of gossip packets and exchanges accepted", "counter", (double)s.bytes_in);
-    put_metric(b, "bilrost_gossip_sent_bytes_total", "bytes of gossip packets and exchanges sent",
-               "counter", (double)s.bytes_out);
-    buf_printf(b, "# HELP bilrost_gossip_dropped_total gossip packets ignored, by reason\n"
-                  "# TYPE bilrost_gossip_dropped_total counter\n");
-    for (size_t i = 0; i < countof(dropped); i++)
-        put_labelled(b, "bilrost_gossip_dropped_total", "reason", dropped[i].why,
-                     (double)dropped[i].count);
-    put_metric(b, "bilrost_gossip_probes_total", "probes sent to members", "counter",
-               (double)s.probes);
-    put_metric(b, "bilrost_gossip_probes_failed_total", "probes without an answer", "counter",
-               (double)s.probes_failed);
-    put_metric(b, "bilrost_gossip_suspicions_total", "times this node suspected a member",
-               "counter", (double)s.suspicions);
-    put_metric(b, "bilrost_gossip_refutes_total", "times this node refuted a suspicion", "counter",
-               (double)s.refutes);
-    put_metric(b, "bilrost_gossip_false_deaths_total", "members declared dead that were alive",
-               "counter", (double)s.false_deaths);
-    put_metric(b, "bilrost_gossip_exchanges_total", "full state exchanges that this node began",
-               "counter", (double)s.syncs);
-    put_metric(b, "bilrost_gossip_health_score", "local health score: 0 healthy, 7 worst", "gauge",
-               s.score);
-    put_metric(b, "bilrost_gossip_rumours", "updates that gossip has still to spread", "gauge",
-               (double)s.queue_len);
-    put_metric(b, "bilrost_gossip_rows", "rows of the gossip table", "gauge", (double)s.rows);
-    put_metric(b, "bilrost_gossip_clock_ahead_seconds",
-               "largest recent lead of the clock of another member", "gauge",
-               (double)s.clock_ahead / 1e6);
-    put_metric(b, "bilrost_cluster_isolated", "1 when this node is probably cut off", "gauge",
-               cluster_is_isolated(cluster_view));
-    put_round_trips(&s, b);
-}
-
-/* GET /metrics: first gets the age of the oldest queued message, then the stored totals. */
-struct metrics_request {
-    struct api_request *request;
-    size_t tenant_count;
-    usec_t queue_age_usec;
-};
-
-/* The last step of GET /metrics.  `usage` has the stored totals of each tenant. */
-static void reply_metrics(void *arg, const struct stores_tenant_usage *usage)
-{
-    struct metrics_request *m = arg;
-    struct api_request *req = m->request;
-    if (!req->api) {
-        api_reply_text(req, 503, "");
-        mem_free(m);
-        return;
-    }
-    const struct api_conf *c = &req->api->conf;
-    struct buf b = {0};
-    broker_metrics_format(c->broker, usage, m->tenant_count, &b);
-    api_put_condition_metrics(req->api, m->queue_age_usec, &b);
-    mem_free(m);
-    put_metric(&b, "process_cpu_seconds_total", "processor time used by the process", "counter",
-               (double)net_clock_cpu() / 1e6);
-    put_metric(&b, "process_resident_memory_bytes", "resident memory of the process", "gauge",
-               (double)memory_used());
-    struct stores_disk_usage disk = stores_disk_usage_get(c->stores);
-    put_metric(&b, "bilrost_queue_disk_bytes", "bytes of the stored queues on this node", "gauge",
-               (double)disk.used_bytes);
-    put_metric(&b, "bilrost_queue_disk_max_bytes", "disk budget of this node for queues; 0: none",
-               "gauge", (double)disk.max_bytes);
-    put_metric(&b, "bilrost_connections", "connected clients", "gauge",
-               (double)broker_connection_count(c->broker));
-    put_http_metrics(req->api, &b);
-    if (c->cluster_view) {
-        put_member_metrics(c->cluster_view, &b);
-        put_gossip_metrics(c->cluster_view, &b);
-    }
-    if (c->kv)
-        put_kv_metrics(c->kv, &b);
-    api_reply(req, 200, "text/plain; version=0.0.4", buf_str(&b));
-    buf_deinit(&b);
-}
-
-/* Notes the age of the oldest queued message, then asks the stores for the totals of all
- * tenants. */
-static void queue_age_found(void *arg, const struct broker_top *t)
-{
-    struct metrics_request *m = arg;
-    struct api_request *req = m->request;
-    if (!req->api) {
-        api_reply_text(req, 503, "");
-        mem_free(m);
-        return;
-    }
-    const struct api_conf *c = &req->api->conf;
-    m->queue_age_usec = t->age_usec;
-    while (broker_tenant_at(c->broker, m->tenant_count))
-        m->tenant_count++;
-    struct str *name = mem_new((m->tenant_count + 1) * sizeof *name);
-    for (size_t i = 0; i < m->tenant_count; i++)
-        name[i] = broker_tenant_at(c->broker, i)->name;
-    stores_tenant_usage_read(stores_client_get(c->stores, /*loop=*/0), name, m->tenant_count,
-                             reply_metrics, m);
-    mem_free(name);
-}
-
-void api_metrics(struct api_request *req)
-{
-    struct metrics_request *m = mem_new(sizeof *m);
-    m->request = req;
-    broker_top_get(req->api->conf.broker, /*count_max=*/0, queue_age_found, m);
-}
+/* ---- health ---- */
 
 void api_health(struct api_request *req)
 {

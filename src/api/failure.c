@@ -24,7 +24,7 @@ struct failures {
     struct api_request *request;
     uint64_t limit;
     struct buf lines;      /* one JSON object per failure */
-    struct buf unanswered; /* open JSON array of the nodes that did not answer */
+    struct buf unanswered; /* for api_put_incomplete */
 };
 
 /* Collects the failures of one node, and adds the member "node" to each JSON object. */
@@ -63,15 +63,12 @@ static void failures_end(void *arg)
     if (count > 1)
         qsort(line, count, sizeof *line, compare_newest_first);
     buf_put_str(&b, STR("{\"failures\":["));
-    for (size_t i = 0; i < count && i < f->limit; i++) {
-        api_put_key(&b, NULL);
-        buf_put_str(&b, line[i]);
-    }
+    for (size_t i = 0; i < count && i < f->limit; i++)
+        api_put_json(&b, NULL, line[i]);
     buf_put_u8(&b, ']');
     api_put_incomplete(&b, &f->unanswered);
     buf_put_u8(&b, '}');
-    api_reply_json(f->request, 200, &b);
-    buf_deinit(&b);
+    api_reply_json(f->request, &b);
     buf_deinit(&f->lines);
     buf_deinit(&f->unanswered);
     mem_free(line);
@@ -80,14 +77,12 @@ static void failures_end(void *arg)
 
 void api_failures(struct api_request *req)
 {
-    struct api_number_param limit = {"limit", 1, LIMIT_MAX, 100};
     uint64_t max;
-    if (!api_header_number(req, &limit, &max))
+    if (!api_header_number(req, "limit", 1, LIMIT_MAX, 100, &max))
         return;
     struct failures *f = mem_new(sizeof *f);
     f->request = req;
     f->limit = max;
-    buf_put_u8(&f->unanswered, '[');
     struct api_peer_request q = {.op = API_PEER_FAILURES,
                                  .tenant = api_header(req, "tenant_id"),
                                  .client = api_header(req, "client_id"),

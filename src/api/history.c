@@ -95,8 +95,7 @@ static void on_memory_queues(void *arg, const struct broker_top *t)
     struct api_history *h = arg;
     h->memory_queued = t->memory_queued;
     if (h->api)
-        stores_tenant_usage_read(stores_client_get(h->api->conf.stores, /*loop=*/0), &STR(""), 1,
-                                 on_stored_queues, h);
+        stores_tenant_usage_read(api_stores_client(h->api), &STR(""), 1, on_stored_queues, h);
     else
         mem_free(h);
 }
@@ -161,8 +160,7 @@ void api_serve_history(struct api *api, const struct api_peer_request *request,
     api_put_uuid(&b, "node", &api->conf.node);
     api_put_number(&b, "ageMs", (net_loop_now(api->conf.loop) - h->sampled_at) / USEC_MSEC);
     for (size_t k = 0; k < VALUE_COUNT; k++) {
-        api_put_key(&b, value_name[k]);
-        buf_put_u8(&b, '[');
+        api_put_array(&b, value_name[k]);
         for (uint64_t i = from; i < h->count; i++)
             buf_printf(&b, i > from ? ",%u" : "%u", h->sample[i % SAMPLES_MAX][k]);
         buf_put_u8(&b, ']');
@@ -175,18 +173,16 @@ void api_serve_history(struct api *api, const struct api_peer_request *request,
 
 struct history_request {
     struct api_request *request;
-    struct buf nodes, unanswered; /* open JSON arrays: the answers; the nodes without one */
+    struct buf nodes, unanswered; /* elements of JSON arrays: the answers; the nodes without one */
 };
 
 static void on_node_answer(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
 {
     struct history_request *r = arg;
-    if (answer) {
-        api_put_key(&r->nodes, NULL);
-        buf_put_str(&r->nodes, answer->text);
-    } else {
+    if (answer)
+        api_put_json(&r->nodes, NULL, answer->text);
+    else
         api_put_uuid(&r->unanswered, NULL, node);
-    }
 }
 
 static void history_end(void *arg)
@@ -195,11 +191,10 @@ static void history_end(void *arg)
     struct buf b = {0};
     buf_put_u8(&b, '{');
     api_put_number(&b, "periodSeconds", PERIOD_USEC / USEC_SEC);
-    api_put_key(&b, "nodes");
-    buf_printf(&b, "%.*s],\"incomplete\":%.*s]}", STR_ARG(buf_str(&r->nodes)),
-               STR_ARG(buf_str(&r->unanswered)));
-    api_reply_json(r->request, 200, &b);
-    buf_deinit(&b);
+    api_put_list(&b, "nodes", &r->nodes);
+    api_put_list(&b, "incomplete", &r->unanswered);
+    buf_put_u8(&b, '}');
+    api_reply_json(r->request, &b);
     buf_deinit(&r->nodes);
     buf_deinit(&r->unanswered);
     mem_free(r);
@@ -207,14 +202,11 @@ static void history_end(void *arg)
 
 void api_history(struct api_request *req)
 {
-    struct api_number_param limit = {"limit", 1, SAMPLES_MAX, SAMPLES_MAX};
     uint64_t n;
-    if (!api_header_number(req, &limit, &n))
+    if (!api_header_number(req, "limit", 1, SAMPLES_MAX, SAMPLES_MAX, &n))
         return;
     struct history_request *r = mem_new(sizeof *r);
     r->request = req;
-    buf_put_u8(&r->nodes, '[');
-    buf_put_u8(&r->unanswered, '[');
     api_peer_call_all(req->api, &(struct api_peer_request){.op = API_PEER_HISTORY, .count_max = n},
                       on_node_answer, history_end, r);
 }

@@ -9,11 +9,6 @@
 #include "net/clock.h"
 #include "stores/contents.h"
 
-static struct stores_client *stores_client_of(const struct api_request *req)
-{
-    return stores_client_get(req->api->conf.stores, /*loop=*/0);
-}
-
 /* ---- what is stored ---- */
 
 void api_put_stored(struct buf *b, const struct stores_session_info *s)
@@ -46,8 +41,7 @@ static void put_inbox_state(struct buf *b, const struct stores_session_info *s, 
     api_put_number(b, "undeliveredMsgCount", s->queue_count);
     api_put_number(b, "unfetchedQoS0MsgCount", s->qos0_count);
     api_put_bool(b, "dropOldest", s->is_qos0_oldest_dropped);
-    api_put_key(b, "topicFilters");
-    buf_put_u8(b, '{');
+    api_put_object(b, "topicFilters");
     for (struct str rest = s->filters; stores_session_filter(&rest, &f);)
         api_put_filter(b, &(struct api_sub_view){.filter = f.filter,
                                                  .qos = f.qos,
@@ -57,8 +51,7 @@ static void put_inbox_state(struct buf *b, const struct stores_session_info *s, 
     buf_put_u8(b, '}');
     if (!s->will)
         return;
-    api_put_key(b, "will");
-    buf_put_u8(b, '{');
+    api_put_object(b, "will");
     api_put_text(b, "topic", s->will->topic);
     api_put_number(b, "qos", s->will->qos);
     api_put_bool(b, "isRetain", s->will->is_retain);
@@ -75,7 +68,6 @@ struct inbox_answer {
 static void inbox_answer_free(struct inbox_answer *answer)
 {
     mem_free((void *)(uintptr_t)answer->tenant.p);
-    buf_deinit(&answer->json);
     mem_free(answer);
 }
 
@@ -87,7 +79,7 @@ static void oldest_found(void *arg, uint64_t oldest_ms)
     if (oldest_ms)
         api_put_number(&answer->json, "oldestAt", oldest_ms);
     buf_put_u8(&answer->json, '}');
-    api_reply_json(answer->request, 200, &answer->json);
+    api_reply_json(answer->request, &answer->json);
     inbox_answer_free(answer);
 }
 
@@ -101,7 +93,7 @@ static void reply_stored_session(struct inbox_answer *answer, const struct store
     api_put_stored(&answer->json, s);
     put_inbox_state(&answer->json, s, net_clock_wall() / USEC_MSEC);
     if (s->queue_count + s->qos0_count > 0 && req->api)
-        stores_queue_oldest(stores_client_of(req), answer->tenant, s, oldest_found, answer);
+        stores_queue_oldest(api_stores_client(req->api), answer->tenant, s, oldest_found, answer);
     else
         oldest_found(answer, 0);
 }
@@ -126,8 +118,7 @@ static void inbox_found(void *arg, enum outcome o, const struct stores_session_i
  * returns true. */
 static bool reply_if_clean_session(struct api_request *req, struct str session)
 {
-    char why[CODEC_JSON_ERROR_MAX];
-    struct codec_json *j = codec_json_parse(session, why);
+    struct codec_json *j = api_json_parse(session);
     bool is_clean = j && !codec_json_bool(codec_json_get(j, "persistent"));
     struct buf b = {0};
     if (is_clean) {
@@ -140,9 +131,8 @@ static bool reply_if_clean_session(struct api_request *req, struct str session)
         api_put_key(&b, "topicFilters");
         codec_json_print(codec_json_get(j, "topicFilters"), &b);
         buf_put_u8(&b, '}');
-        api_reply_json(req, 200, &b);
+        api_reply_json(req, &b);
     }
-    buf_deinit(&b);
     codec_json_free(j);
     return is_clean;
 }
@@ -223,7 +213,7 @@ static void user_check_begin(struct api_request *req, bool accepts_clean,
                              str_dup(api_header(req, "user_id")),
                              accepts_clean,
                              next};
-    directory_find(stores_directory(stores_client_of(req)), c->tenant, c->client,
+    directory_find(stores_directory(api_stores_client(req->api)), c->tenant, c->client,
                    user_check_on_owner, c);
 }
 
@@ -232,7 +222,7 @@ static void inbox_find(struct api_request *req, struct str tenant, struct str cl
     struct inbox_answer *answer = mem_new(sizeof *answer);
     answer->request = req;
     answer->tenant = str_dup(tenant);
-    stores_session_info_read(stores_client_of(req), tenant, client, inbox_found, answer);
+    stores_session_info_read(api_stores_client(req->api), tenant, client, inbox_found, answer);
 }
 
 void api_inbox_find(struct api_request *req)
@@ -277,7 +267,7 @@ static void inbox_delete(struct api_request *req, struct str tenant, struct str 
 {
     struct removal *r = mem_new(sizeof *r);
     r->request = req;
-    r->stores = stores_client_of(req);
+    r->stores = api_stores_client(req->api);
     r->tenant = str_dup(tenant);
     r->client = str_dup(client);
     struct stores_session s = {.tenant = r->tenant, .client = r->client};

@@ -1,4 +1,4 @@
-/* Writes JSON.  SPDX-License-Identifier: Apache-2.0 */
+/* Writes and reads JSON.  SPDX-License-Identifier: Apache-2.0 */
 #include "api/api_priv.h"
 
 void api_put_key(struct buf *b, const char *name)
@@ -7,6 +7,22 @@ void api_put_key(struct buf *b, const char *name)
         buf_put_u8(b, ',');
     if (name)
         buf_printf(b, "\"%s\":", name);
+}
+
+void api_put_object(struct buf *b, const char *name)
+{
+    api_put_json(b, name, STR("{"));
+}
+
+void api_put_array(struct buf *b, const char *name)
+{
+    api_put_json(b, name, STR("["));
+}
+
+void api_put_json(struct buf *b, const char *name, struct str json)
+{
+    api_put_key(b, name);
+    buf_put_str(b, json);
 }
 
 void api_put_text(struct buf *b, const char *name, struct str v)
@@ -23,8 +39,7 @@ void api_put_number(struct buf *b, const char *name, uint64_t v)
 
 void api_put_bool(struct buf *b, const char *name, bool v)
 {
-    api_put_key(b, name);
-    buf_put_str(b, v ? STR("true") : STR("false"));
+    api_put_json(b, name, v ? STR("true") : STR("false"));
 }
 
 void api_put_uuid(struct buf *b, const char *name, const struct uuid *v)
@@ -34,10 +49,20 @@ void api_put_uuid(struct buf *b, const char *name, const struct uuid *v)
     api_put_text(b, name, str_of(text));
 }
 
+void api_put_list(struct buf *b, const char *name, const struct buf *elements)
+{
+    api_put_key(b, name);
+    buf_printf(b, "[%.*s]", STR_ARG(buf_str(elements)));
+}
+
 void api_put_incomplete(struct buf *b, const struct buf *unanswered)
 {
-    if (unanswered->n <= 1)
-        return;
-    api_put_key(b, "incomplete");
-    buf_printf(b, "%.*s]", STR_ARG(buf_str(unanswered)));
+    if (unanswered->n)
+        api_put_list(b, "incomplete", unanswered);
+}
+
+struct codec_json *api_json_parse(struct str text)
+{
+    char why[CODEC_JSON_ERROR_MAX];
+    return codec_json_parse(text, why);
 }

@@ -10,14 +10,8 @@
 
 #include "api/api_priv.h"
 #include "cluster/cluster.h"
-#include "net/loop.h"
 
 #define ROW_KEY STR("backup.saved")
-
-static uint64_t now_sec(const struct api *api)
-{
-    return net_loop_to_wall_time(api->conf.loop, net_loop_time(api->conf.loop)) / USEC_SEC;
-}
 
 static bool format_path(const struct api *api, char out[PATH_MAX])
 {
@@ -29,7 +23,7 @@ static bool record(const struct api *api)
 {
     char text[PATH_MAX];
     if (api->conf.cluster_view) {
-        snprintf(text, sizeof text, "%llu", (unsigned long long)now_sec(api));
+        snprintf(text, sizeof text, "%llu", (unsigned long long)(api_wall_time(api) / USEC_SEC));
         return cluster_row_put(api->conf.cluster_view, CLUSTER_SPACE_SETTING, ROW_KEY,
                                str_of(text));
     }
@@ -64,9 +58,8 @@ static uint64_t saved_at(const struct api *api)
 
 void api_put_last_backup(const struct api *api, struct buf *b)
 {
-    uint64_t at = saved_at(api), now = now_sec(api);
-    api_put_key(b, "lastBackup");
-    buf_put_u8(b, '{');
+    uint64_t at = saved_at(api), now = api_wall_time(api) / USEC_SEC;
+    api_put_object(b, "lastBackup");
     if (at > 0) {
         api_put_number(b, "savedAt", at * 1000);
         api_put_number(b, "secondsAgo", now > at ? now - at : 0);

@@ -34,15 +34,10 @@ struct level_listing {
 /* Sends the response and frees the listing. */
 static void level_end(struct level_listing *level, enum outcome o, bool is_more)
 {
-    if (o == OUTCOME_OK) {
-        buf_put_u8(&level->json, ']');
-        if (is_more)
-            api_put_text(&level->json, "after", buf_str(&level->after));
-        buf_put_u8(&level->json, '}');
-        api_reply_json(level->request, 200, &level->json);
-    } else {
+    if (o == OUTCOME_OK)
+        api_reply_page(level->request, &level->json, is_more ? buf_str(&level->after) : STR(""));
+    else
         api_reply_outcome(level->request, o);
-    }
     mem_free((void *)(uintptr_t)level->tenant.p);
     mem_free((void *)(uintptr_t)level->prefix.p);
     buf_deinit(&level->filter);
@@ -72,8 +67,7 @@ static bool add_entry(struct level_listing *level, const struct codec_msg *m, bo
     level->count++;
     *out_is_branch = slash != NULL;
     if (slash) {
-        api_put_key(&level->json, NULL);
-        buf_put_u8(&level->json, '{');
+        api_put_object(&level->json, NULL);
         api_put_text(&level->json, "branch", entry);
         buf_put_u8(&level->json, '}');
     } else {
@@ -128,11 +122,11 @@ static void search_next(struct level_listing *level)
 
 void api_retain_level(struct api_request *req)
 {
-    struct api_number_param limit = {"limit", 1, LIMIT_MAX, 100};
     struct str prefix = api_header(req, "prefix"), after = api_header(req, "after");
     uint64_t max;
     size_t payload_max;
-    if (!api_header_number(req, &limit, &max) || !api_header_payload_max(req, &payload_max))
+    if (!api_header_number(req, "limit", 1, LIMIT_MAX, 100, &max) ||
+        !api_header_payload_max(req, &payload_max))
         return;
     if (prefix.n && (prefix.p[prefix.n - 1] != '/' || codec_topic_name_check(prefix, NULL))) {
         api_reply_text(req, 400, "prefix must be the beginning of a topic and end with /");
@@ -140,7 +134,7 @@ void api_retain_level(struct api_request *req)
     }
     struct level_listing *level = mem_new(sizeof *level);
     level->request = req;
-    level->stores = stores_client_get(req->api->conf.stores, /*loop=*/0);
+    level->stores = api_stores_client(req->api);
     level->limit = max;
     level->batch_size = 1;
     level->tenant = str_dup(api_header(req, "tenant_id"));

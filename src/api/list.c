@@ -80,7 +80,7 @@ struct list_request {
     bool is_subs;           /* lists subscriptions instead of sessions */
     unsigned pending_parts; /* of the two sources: the nodes and the stores */
     enum outcome outcome;
-    struct buf unanswered; /* JSON list of the nodes that did not answer */
+    struct buf unanswered; /* for api_put_incomplete */
 };
 
 /* Merges the rows of one client, which begin at row i, into the response: the connection first,
@@ -93,14 +93,10 @@ static size_t put_client(const struct list_request *l, size_t i, size_t count, s
         if (l->merge.row[next].is_stored)
             stored = &l->merge.row[next];
     if (l->is_subs) {
-        if (!row->is_stored && row->json.n) {
-            api_put_key(b, NULL);
-            buf_put_str(b, row->json);
-        }
-        if (stored && stored->json.n) {
-            api_put_key(b, NULL);
-            buf_put_str(b, stored->json);
-        }
+        if (!row->is_stored && row->json.n)
+            api_put_json(b, NULL, row->json);
+        if (stored && stored->json.n)
+            api_put_json(b, NULL, stored->json);
         return next;
     }
     api_put_key(b, NULL);
@@ -114,10 +110,8 @@ static size_t put_client(const struct list_request *l, size_t i, size_t count, s
     } else {
         buf_put_str(b, str_view(row->json.p, row->json.n - 1));
     }
-    if (stored) {
-        api_put_key(b, "inbox");
-        buf_put_str(b, stored->json);
-    }
+    if (stored)
+        api_put_json(b, "inbox", stored->json);
     buf_put_u8(b, '}');
     return next;
 }
@@ -137,14 +131,10 @@ static void list_end(struct list_request *l)
         if (l->merge.is_more)
             api_put_text(&b, "after",
                          count > 0 ? l->merge.row[count - 1].client : buf_str(&l->merge.bound));
-        if (l->unanswered.n) {
-            api_put_key(&b, "incomplete");
-            buf_printf(&b, "[%.*s]", STR_ARG(buf_str(&l->unanswered)));
-        }
+        api_put_incomplete(&b, &l->unanswered);
         buf_put_u8(&b, '}');
-        api_reply_json(l->request, 200, &b);
+        api_reply_json(l->request, &b);
     }
-    buf_deinit(&b);
     buf_deinit(&l->unanswered);
     api_merge_deinit(&l->merge);
     mem_free((void *)(uintptr_t)l->filter.p);
@@ -154,8 +144,9 @@ static void list_end(struct list_request *l)
     mem_free(l);
 }
 
-static void list_part_done(struct list_request *l)
+static void list_part_done(void *arg)
 {
+    struct list_request *l = arg;
     if (--l->pending_parts == 0)
         list_end(l);
 }
@@ -168,10 +159,9 @@ static bool contains_text(struct str s, struct str part)
 /* Applies the header "contains" again, because nodes of older versions ignore it. */
 static bool matches_search(const struct list_request *l, const struct api_peer_item *item)
 {
-    char why[CODEC_JSON_ERROR_MAX];
     if (contains_text(item->client, l->contains))
         return true;
-    struct codec_json *j = codec_json_parse(item->json, why);
+    struct codec_json *j = api_json_parse(item->json);
     bool is_match = contains_text(codec_json_text(codec_json_get(j, "userId")), l->contains) ||
                     contains_text(codec_json_text(codec_json_get(j, "address")), l->contains);
     codec_json_free(j);
@@ -184,9 +174,7 @@ static void on_node_answer(void *arg, const struct uuid *node, const struct api_
     struct list_request *l = arg;
     struct api_peer_item item = {.client = STR("")};
     if (!answer) {
-        char id[UUID_TEXT];
-        uuid_format(node, id);
-        buf_printf(&l->unanswered, "%s\"%s\"", l->unanswered.n ? "," : "", id);
+        api_put_uuid(&l->unanswered, NULL, node);
         return;
     }
     for (struct str rest = answer->items; api_peer_item_next(&rest, &item);)
@@ -197,11 +185,6 @@ static void on_node_answer(void *arg, const struct uuid *node, const struct api_
         api_merge_set_bound(&l->merge, item.client);
 }
 
-static void nodes_done(void *arg)
-{
-    list_part_done(arg);
-}
-
 static void put_stored_subs(const struct list_request *l, const struct stores_session_info *s,
                             struct buf *b)
 {
@@ -209,8 +192,6 @@ static void put_stored_subs(const struct list_request *l, const struct stores_se
     for (struct str rest = s->filters; stores_session_filter(&rest, &f);) {
         if (l->filter.n && !str_eq(l->filter, f.filter))
             continue;
-        if (b->n)
-            buf_put_u8(b, ',');
         api_put_sub(b,
                     &(struct api_sub_view){s->client, f.filter, f.qos, f.is_no_local,
                                            f.is_as_published, true, s->detached_ms == 0, f.sub_id});
@@ -266,7 +247,7 @@ static void on_stored_session(void *arg, enum outcome o, const struct stores_ses
 static void list_begin(struct api_request *req, const struct api_peer_request *peer_request,
                        bool wants_stored)
 {
-    struct stores_client *stores = stores_client_get(req->api->conf.stores, /*loop=*/0);
+    struct stores_client *stores = api_stores_client(req->api);
     struct list_request *l = mem_new(sizeof *l);
     l->request = req;
     l->limit = peer_request->count_max;
@@ -289,20 +270,19 @@ static void list_begin(struct api_request *req, const struct api_peer_request *p
                                            .user = peer_request->user,
                                            .count_max = (uint32_t)peer_request->count_max},
             on_stored_page, l);
-    api_peer_call_all(req->api, peer_request, on_node_answer, nodes_done, l);
+    api_peer_call_all(req->api, peer_request, on_node_answer, list_part_done, l);
 }
 
 /* Reads the parameters of both lists.  On an error, sends a 400 and returns false. */
 static bool parse_list_params(struct api_request *req, uint64_t limit_max,
                               struct api_peer_request *out)
 {
-    struct api_number_param limit = {"limit", 1, limit_max, 100};
     *out = (struct api_peer_request){.op = API_PEER_LIST,
                                      .tenant = api_header(req, "tenant_id"),
                                      .after = api_header(req, "after"),
                                      .prefix = api_header(req, "prefix"),
                                      .contains = api_header(req, "contains")};
-    return api_header_number(req, &limit, &out->count_max);
+    return api_header_number(req, "limit", 1, limit_max, 100, &out->count_max);
 }
 
 void api_session_list(struct api_request *req)

@@ -106,10 +106,9 @@ void api_logins_open(struct api *api)
  * disabled or without a password has API_ROLE_NONE. */
 static enum api_role operator_read(const struct api *api, struct str user, struct buf *out_hash)
 {
-    char error[CODEC_JSON_ERROR_MAX];
     const struct accounts_record *r =
         accounts_index_find(stores_accounts(api->conf.stores), ACCOUNTS_USER, user);
-    struct codec_json *j = r ? codec_json_parse(r->value, error) : NULL;
+    struct codec_json *j = r ? api_json_parse(r->value) : NULL;
     bool is_disabled = codec_json_bool(codec_json_get(j, "disabled"));
     enum api_role role = is_disabled
                              ? API_ROLE_NONE
@@ -347,8 +346,7 @@ static void reply_identity(struct api_request *req, enum api_role role, struct s
         api_put_uuid(&b, "node", &req->api->conf.node);
     }
     buf_put_u8(&b, '}');
-    api_reply_json(req, 200, &b);
-    buf_deinit(&b);
+    api_reply_json(req, &b);
 }
 
 /* A sign-in with user and password. */

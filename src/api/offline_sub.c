@@ -205,7 +205,7 @@ void api_inbox_sub(struct api_request *req)
     op->request = req;
     op->broker_tenant = t;
     op->is_check_only = api_is_check_only(req);
-    op->stores = stores_client_get(req->api->conf.stores, /*loop=*/0);
+    op->stores = api_stores_client(req->api);
     op->conn_id = CONN_ID_FIRST | (req->id & (CONN_ID_FIRST - 1));
     op->expiry_sec = session_settings_default_expiry_sec(&t->loop[0].settings->value);
     op->filters = api_body_parse(req, CODEC_JSON_OBJECT);

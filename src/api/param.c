@@ -13,19 +13,20 @@ struct str api_header(const struct api_request *req, const char *name)
     return s.p ? s : STR("");
 }
 
-bool api_header_number(struct api_request *req, const struct api_number_param *n, uint64_t *out)
+bool api_header_number(struct api_request *req, const char *name, uint64_t min, uint64_t max,
+                       uint64_t default_value, uint64_t *out)
 {
     char text[128];
-    struct str s = http_header(req->http, n->name);
-    *out = n->default_value;
+    struct str s = http_header(req->http, name);
+    *out = default_value;
     if (!s.p)
         return true;
-    bool is_duration = strstr(n->name, "seconds") != NULL;
+    bool is_duration = strstr(name, "seconds") != NULL;
     bool is_number = is_duration ? quantity_duration_parse(s, USEC_SEC, out) : str_to_u64(s, out);
-    if (is_number && *out >= n->min && *out <= n->max)
+    if (is_number && *out >= min && *out <= max)
         return true;
-    snprintf(text, sizeof text, "%s must be a number from %llu to %llu%s", n->name,
-             (unsigned long long)n->min, (unsigned long long)n->max,
+    snprintf(text, sizeof text, "%s must be a number from %llu to %llu%s", name,
+             (unsigned long long)min, (unsigned long long)max,
              is_duration ? ", or a time such as 90s, 5m, 1h or 7d" : "");
     api_reply_text(req, 400, text);
     return false;

@@ -83,7 +83,7 @@ void api_peer_job_end(struct api_peer_job *job, const struct api_peer_answer *an
 /* The same with JSON as the text of the answer.  Empties json. */
 void api_peer_job_end_json(struct api_peer_job *job, struct buf *json);
 
-/* Writes one subscription as JSON, without a comma before it. */
+/* Writes one subscription as an element of a JSON array. */
 struct api_sub_view {
     struct str client, filter;
     uint8_t qos;

@@ -70,8 +70,7 @@ void api_balancers(struct api_request *req)
     if (r)
         reply_rule_error(req, r, "");
     else
-        api_reply_json(req, 200, &b);
-    buf_deinit(&b);
+        api_reply_json(req, &b);
 }
 
 static void set_rules(struct api_request *req, struct str rules)
@@ -137,21 +136,17 @@ void api_drains(struct api_request *req)
             cluster_row_find(cluster_view, CLUSTER_SPACE_NODE, STR("drain"), &m->uuid);
         if (admin_state == CLUSTER_ADMIN_NONE)
             continue;
-        api_put_key(&b, NULL);
-        buf_put_u8(&b, '{');
+        api_put_object(&b, NULL);
         api_put_uuid(&b, "node", &m->uuid);
         api_put_text(&b, "mark", str_of(cluster_admin_state_name(admin_state)));
         api_put_bool(&b, "alive", cluster_is_live(cluster_view, &m->uuid, /*epoch=*/0));
-        if (row) {
-            api_put_key(&b, "left");
-            buf_put_str(&b, row->value);
-        }
+        if (row)
+            api_put_json(&b, "left", row->value);
         buf_put_u8(&b, '}');
     }
     mem_free((void *)all);
     buf_put_u8(&b, ']');
-    api_reply_json(req, 200, &b);
-    buf_deinit(&b);
+    api_reply_json(req, &b);
 }
 
 /* Returns the node of the request; this node if the request names none.  On an error, sends the

@@ -17,11 +17,6 @@
 #define LIMIT_MAX 1000u
 #define ANSWER_BYTES_MAX ((size_t)4 << 20) /* limits the memory for a response with payloads */
 
-static struct stores_client *stores_client_of(const struct api_request *req)
-{
-    return stores_client_get(req->api->conf.stores, /*loop=*/0);
-}
-
 /* Returns why the message is rejected, or NULL. */
 static const char *message_reject_reason(const struct broker_tenant *t, const struct codec_msg *m,
                                          int *out_status)
@@ -96,10 +91,9 @@ static struct broker_tenant *parse_message(struct api_request *req, struct buf *
                                            struct codec_msg *out)
 {
     struct str qos = api_header(req, "qos");
-    struct api_number_param expiry = {"expiry_seconds", 1, UINT32_MAX, 0};
     uint64_t seconds;
-    if (!api_header_number(req, &expiry, &seconds) || !parse_properties(req, props) ||
-        !parse_user_properties(req, props))
+    if (!api_header_number(req, "expiry_seconds", 1, UINT32_MAX, 0, &seconds) ||
+        !parse_properties(req, props) || !parse_user_properties(req, props))
         return NULL;
     *out = (struct codec_msg){.topic = api_header(req, "topic"),
                               .payload = http_body(req->http),
@@ -194,7 +188,7 @@ static void retain_put(struct api_request *req, const struct broker_tenant *t, s
     m->is_retain = true;
     struct stores_retain_rules rules = {.topic_max = t->limits.retained_max,
                                         .byte_max = t->limits.retained_bytes_max};
-    stores_retain_put(stores_client_of(req), t->name, m, &rules, retain_put_done, p);
+    stores_retain_put(api_stores_client(req->api), t->name, m, &rules, retain_put_done, p);
 }
 
 void api_retain_put(struct api_request *req)
@@ -221,12 +215,11 @@ struct retained_page {
 bool api_header_payload_max(struct api_request *req, size_t *out)
 {
     struct str text = api_header(req, "payload");
-    struct api_number_param n = {"payload", 0, UINT32_MAX, 0};
     uint64_t max;
     *out = str_eq(text, STR("true")) ? SIZE_MAX : 0;
     if (*out || str_eq(text, STR("false")))
         return true;
-    if (!api_header_number(req, &n, &max))
+    if (!api_header_number(req, "payload", 0, UINT32_MAX, 0, &max))
         return false;
     *out = (size_t)max;
     return true;
@@ -235,8 +228,7 @@ bool api_header_payload_max(struct api_request *req, size_t *out)
 void api_put_message(const struct api *api, const struct codec_msg *m, const char *time_key,
                      size_t payload_max, struct buf *b)
 {
-    api_put_key(b, NULL);
-    buf_put_u8(b, '{');
+    api_put_object(b, NULL);
     api_put_text(b, "topic", m->topic);
     api_put_number(b, "qos", m->qos);
     api_put_number(b, "bytes", m->payload.n);
@@ -266,15 +258,10 @@ void api_put_retained(const struct api *api, const struct codec_msg *m, size_t p
 /* Sends the response and frees the page. */
 static void page_end(struct retained_page *p, enum outcome o)
 {
-    if (o == OUTCOME_OK) {
-        buf_put_u8(&p->json, ']');
-        if (p->after.n)
-            api_put_text(&p->json, "after", buf_str(&p->after));
-        buf_put_u8(&p->json, '}');
-        api_reply_json(p->request, 200, &p->json);
-    } else {
+    if (o == OUTCOME_OK)
+        api_reply_page(p->request, &p->json, buf_str(&p->after));
+    else
         api_reply_outcome(p->request, o);
-    }
     mem_free((void *)(uintptr_t)p->tenant.p);
     mem_free((void *)(uintptr_t)p->filter.p);
     buf_deinit(&p->json);
@@ -308,13 +295,13 @@ static void page_fetch(struct retained_page *p)
 void api_retain_list(struct api_request *req)
 {
     struct codec_topic_filter f;
-    struct api_number_param limit = {"limit", 1, LIMIT_MAX, 100};
     struct str filter = api_header(req, "topic_filter");
     uint64_t max;
     size_t payload_max;
     if (filter.n == 0)
         filter = STR("#");
-    if (!api_header_number(req, &limit, &max) || !api_header_payload_max(req, &payload_max))
+    if (!api_header_number(req, "limit", 1, LIMIT_MAX, 100, &max) ||
+        !api_header_payload_max(req, &payload_max))
         return;
     if (!str_eq(filter, STR(CODEC_TOPIC_ALL_DOLLAR)) &&
         (codec_topic_filter_parse(filter, NULL, &f) || f.kind != CODEC_TOPIC_NORMAL)) {
@@ -323,7 +310,7 @@ void api_retain_list(struct api_request *req)
     }
     struct retained_page *p = mem_new(sizeof *p);
     p->request = req;
-    p->stores = stores_client_of(req);
+    p->stores = api_stores_client(req->api);
     p->limit = max;
     p->tenant = str_dup(api_header(req, "tenant_id"));
     p->filter = str_dup(filter);
@@ -341,7 +328,7 @@ static void expire_done(void *arg, enum outcome o, uint64_t count)
         buf_put_u8(&b, '{');
         api_put_number(&b, "removed", count);
         buf_put_u8(&b, '}');
-        api_reply_json(req, 200, &b);
+        api_reply_json(req, &b);
     } else if (o == OUTCOME_E_FULL || outcome_is_unavailable(o)) {
         buf_printf(&b, "TRY_LATER: %llu were removed", (unsigned long long)count);
         api_reply(req, 429, "text/plain", buf_str(&b));
@@ -356,11 +343,10 @@ static void expire(struct api_request *req,
                    void (*fn)(struct stores_client *c, struct str tenant, uint32_t age_sec,
                               stores_expired_cb *cb, void *arg))
 {
-    struct api_number_param age = {"expiry_seconds", 0, UINT32_MAX, 0};
     uint64_t seconds;
-    if (api_header_number(req, &age, &seconds))
-        fn(stores_client_of(req), api_header(req, "tenant_id"), (uint32_t)seconds, expire_done,
-           req);
+    if (api_header_number(req, "expiry_seconds", 0, UINT32_MAX, 0, &seconds))
+        fn(api_stores_client(req->api), api_header(req, "tenant_id"), (uint32_t)seconds,
+           expire_done, req);
 }
 
 void api_retain_expire(struct api_request *req)

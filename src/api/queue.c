@@ -30,7 +30,7 @@ static struct queue_request *request_new(struct api_request *req)
 {
     struct queue_request *q = mem_new(sizeof *q);
     q->request = req;
-    q->stores = stores_client_get(req->api->conf.stores, /*loop=*/0);
+    q->stores = api_stores_client(req->api);
     q->session.tenant = str_dup(api_header(req, "tenant_id"));
     return q;
 }
@@ -39,7 +39,7 @@ static struct queue_request *request_new(struct api_request *req)
 static void request_end(struct queue_request *q, enum outcome o)
 {
     if (o == OUTCOME_OK)
-        api_reply_json(q->request, 200, &q->json);
+        api_reply_json(q->request, &q->json);
     else if (o == OUTCOME_E_NO_SESSION)
         api_reply_text(q->request, 404,
                        "no stored queue has this name; only persistent sessions and shared "
@@ -133,8 +133,7 @@ static void oldest_found(void *arg, uint64_t published_ms)
     }
     if (published_ms)
         api_put_number(&q->json, "oldestAt", published_ms);
-    api_put_key(&q->json, "messages");
-    buf_put_u8(&q->json, '[');
+    api_put_array(&q->json, "messages");
     page_fetch(q);
 }
 
@@ -150,12 +149,12 @@ static void show_found(void *arg, enum outcome o, const struct stores_session_in
 
 void api_queue_show(struct api_request *req)
 {
-    struct api_number_param limit = {"limit", 1, LIMIT_MAX, LIMIT_DEFAULT};
     struct str after = api_header(req, "after");
     bool is_qos0 = str_has_prefix(after, STR(QOS0_MARK));
     uint64_t left, seq = 0;
     size_t payload_max, skip = is_qos0 ? strlen(QOS0_MARK) : 0;
-    if (!api_header_number(req, &limit, &left) || !api_header_payload_max(req, &payload_max))
+    if (!api_header_number(req, "limit", 1, LIMIT_MAX, LIMIT_DEFAULT, &left) ||
+        !api_header_payload_max(req, &payload_max))
         return;
     if (after.n &&
         (!str_to_u64(str_view(after.p + skip, after.n - skip), &seq) || seq == UINT64_MAX)) {
@@ -190,7 +189,7 @@ static void purge_found(void *arg, enum outcome o, const struct stores_session_i
 
 void api_queue_purge(struct api_request *req)
 {
-    if (!stores_has_long_queues(stores_client_get(req->api->conf.stores, /*loop=*/0))) {
+    if (!stores_has_long_queues(api_stores_client(req->api))) {
         api_reply_text(req, 409, "a node may run an older version, which cannot purge a queue");
         return;
     }

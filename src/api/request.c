@@ -7,6 +7,8 @@
 
 #include "api/api_priv.h"
 #include "base/mem.h"
+#include "net/loop.h"
+#include "stores/stores.h"
 
 #define AUDIT_VALUE_MAX 256 /* longest part of a header value in an audit line */
 
@@ -38,6 +40,16 @@ bool api_route_header_next(struct str *list, struct str *out, char *out_mark)
     *out_mark = out->n ? out->p[out->n - 1] : 0;
     out->n -= *out_mark == '!' || *out_mark == '*';
     return true;
+}
+
+struct stores_client *api_stores_client(const struct api *api)
+{
+    return stores_client_get(api->conf.stores, /*loop=*/0);
+}
+
+usec_t api_wall_time(const struct api *api)
+{
+    return net_loop_to_wall_time(api->conf.loop, net_loop_time(api->conf.loop));
 }
 
 /* ---- audit log ---- */
@@ -139,9 +151,19 @@ void api_reply_text(struct api_request *req, int status, const char *text)
     api_reply(req, status, "text/plain", str_of(text));
 }
 
-void api_reply_json(struct api_request *req, int status, const struct buf *body)
+void api_reply_json(struct api_request *req, struct buf *body)
 {
-    api_reply(req, status, "application/json", buf_str(body));
+    api_reply(req, 200, "application/json", buf_str(body));
+    buf_deinit(body);
+}
+
+void api_reply_page(struct api_request *req, struct buf *body, struct str after)
+{
+    buf_put_u8(body, ']');
+    if (after.n)
+        api_put_text(body, "after", after);
+    buf_put_u8(body, '}');
+    api_reply_json(req, body);
 }
 
 void api_reply_outcome(struct api_request *req, enum outcome o)
@@ -173,8 +195,7 @@ void api_reply_names(struct api_request *req, const char *const *name, size_t co
     for (size_t i = 0; i < count; i++)
         api_put_text(&b, NULL, str_of(name[i]));
     buf_put_u8(&b, ']');
-    api_reply_json(req, 200, &b);
-    buf_deinit(&b);
+    api_reply_json(req, &b);
 }
 
 void api_reply_valid(struct api_request *req)

@@ -16,11 +16,6 @@
 
 #define REFERENCE_MAX 65535u
 
-static struct stores_client *stores_client_of(const struct api_request *req)
-{
-    return stores_client_get(req->api->conf.stores, /*loop=*/0);
-}
-
 /* A request to the node of a client, which must be found first. */
 struct session_request {
     struct api_request *request;
@@ -68,7 +63,7 @@ static void session_request_run(struct api_request *req,
         part[i]->p = part[i]->p ? (char *)call->text.p + at : NULL;
         at += part[i]->n;
     }
-    directory_find(stores_directory(stores_client_of(req)), call->peer_request.tenant,
+    directory_find(stores_directory(api_stores_client(req->api)), call->peer_request.tenant,
                    call->peer_request.client, owner_found, call);
 }
 
@@ -92,13 +87,12 @@ static struct api_peer_request peer_request_of(const struct api_request *req, en
  * node. */
 static void put_metadata(const struct session_request *call, struct str session, struct buf *b)
 {
-    char why[CODEC_JSON_ERROR_MAX], channel[24];
-    struct codec_json *j = codec_json_parse(session, why);
+    char channel[24];
+    struct codec_json *j = api_json_parse(session);
     struct str version = codec_json_text(codec_json_get(j, "protocol"));
     bool is_persistent = codec_json_bool(codec_json_get(j, "persistent"));
     snprintf(channel, sizeof channel, "%llu", (unsigned long long)call->peer_request.conn_id);
-    api_put_key(b, "metadata");
-    buf_put_u8(b, '{');
+    api_put_object(b, "metadata");
     api_put_text(b, "ver",
                  str_eq(version, STR("5.0"))     ? STR("5")
                  : str_eq(version, STR("3.1.1")) ? STR("4")
@@ -132,9 +126,8 @@ static void find_done(void *arg, const struct uuid *node, const struct api_peer_
         put_metadata(call, item.json, &b);
         buf_put_u8(&b, ',');
         buf_put_str(&b, str_view(item.json.p + 1, item.json.n - 1));
-        api_reply_json(call->request, 200, &b);
+        api_reply_json(call->request, &b);
     }
-    buf_deinit(&b);
     session_request_free(call);
 }
 
@@ -150,8 +143,7 @@ static void reply_killed(struct api_request *req, uint64_t count)
 {
     struct buf b = {0};
     buf_printf(&b, "{\"killed\":%llu}", (unsigned long long)count);
-    api_reply_json(req, 200, &b);
-    buf_deinit(&b);
+    api_reply_json(req, &b);
 }
 
 static void kill_one_done(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
@@ -276,11 +268,10 @@ static void subscription_done(void *arg, const struct uuid *node,
 static void change_subscription(struct api_request *req, bool is_unsubscribe)
 {
     struct api_peer_request peer_request = peer_request_of(req, API_PEER_SUB);
-    struct api_number_param qos = {"sub_qos", 0, 2, 0};
     struct codec_topic_filter f;
     peer_request.filter = api_header(req, "topic_filter");
     peer_request.is_unsubscribe = is_unsubscribe;
-    if (!api_header_number(req, &qos, &peer_request.qos))
+    if (!api_header_number(req, "sub_qos", 0, 2, 0, &peer_request.qos))
         return;
     if (codec_topic_filter_parse(peer_request.filter, NULL, &f))
         api_reply_text(req, 400, "TOPIC_FILTER_INVALID");

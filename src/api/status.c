@@ -29,7 +29,8 @@ struct status {
     struct api_request *request;
     unsigned pending_parts;               /* of the sources: the nodes, their drops, the ranges */
     usec_t started_at;                    /* wall clock at the start of the request */
-    struct buf nodes, critical, warnings; /* elements of JSON arrays: facts, and alarms by level */
+    struct buf nodes;                     /* their facts, as elements of a JSON array */
+    struct api_alarms alarms;
     /* numbers of ranges, except catching_up (replicas) and range_alarms; led: with a leader */
     unsigned ranges, led, healthy, under_replicated, no_quorum, catching_up, single_voter,
         range_alarms;
@@ -48,23 +49,17 @@ struct status {
     bool is_file_reported[AUTH_KIND_COUNT];
 };
 
-static void add_alarm(struct status *s, const char *level, const char *what, const char *remedy)
+/* NULL: there is no cluster, or the API was freed. */
+static const struct cluster_view *view_of(const struct status *s)
 {
-    struct buf *b = strcmp(level, "critical") == 0 ? &s->critical : &s->warnings;
-    if (b->n)
-        buf_put_u8(b, ',');
-    buf_put_u8(b, '{');
-    api_put_text(b, "level", str_of(level));
-    api_put_text(b, "what", str_of(what));
-    api_put_text(b, "do", str_of(remedy));
-    buf_put_u8(b, '}');
+    return s->request->api ? s->request->api->conf.cluster_view : NULL;
 }
 
 /* True if this node is probably cut off from the cluster.  The other nodes are then likely to be
  * healthy, so alarms about them would mislead. */
 static bool is_cut_off(const struct status *s)
 {
-    const struct cluster_view *v = s->request->api ? s->request->api->conf.cluster_view : NULL;
+    const struct cluster_view *v = view_of(s);
     return v && (cluster_is_isolated(v) || cluster_is_minority(v));
 }
 
@@ -79,25 +74,27 @@ static void range_alarm(struct status *s, const struct kv_range_status *r, unsig
         return;
     api_range_format(&r->id, id);
     snprintf(what, sizeof what, "range %s %s: %.*s", r->store, id, STR_ARG(r->reason));
-    const struct cluster_view *v = s->request->api ? s->request->api->conf.cluster_view : NULL;
+    const struct cluster_view *v = view_of(s);
     if (is_cut_off(s) || (v && !cluster_is_joined(v)))
         return; /* another alarm names the cause and the remedy */
     if (voters > 0 && live * 2 <= voters)
-        add_alarm(
-            s, "critical", what,
+        api_alarm_add(
+            &s->alarms, "critical", what,
             "start the nodes that hold it; only if they are permanently lost: bilrostctl store "
             "recover");
     else if (live < voters)
-        add_alarm(s, "warning", what,
-                  "start the node again, or add another one: the cluster then repairs the range "
-                  "automatically");
+        api_alarm_add(
+            &s->alarms, "warning", what,
+            "start the node again, or add another one: the cluster then repairs the range "
+            "automatically");
     else if (str_has_prefix(r->reason, STR("a restore")))
-        add_alarm(s, "warning", what,
-                  "if it was interrupted, repeat it: until then, persistent sessions and retained "
-                  "messages wait");
+        api_alarm_add(
+            &s->alarms, "warning", what,
+            "if it was interrupted, repeat it: until then, persistent sessions and retained "
+            "messages wait");
     else
-        add_alarm(s, "warning", what,
-                  "wait a minute; if it stays, look at the journal of its leader");
+        api_alarm_add(&s->alarms, "warning", what,
+                      "wait a minute; if it stays, look at the journal of its leader");
 }
 
 /* All ranges of a store have the epoch of its creation.  Two epochs mean that the store was created
@@ -121,12 +118,13 @@ static void double_bootstrap_alarm(struct status *s, const struct kv_range_statu
         "store %s was founded twice (ranges %016llx-... and %016llx-...): two clusters have met, "
         "or a node without seedEndpoints came back with an empty disk",
         r->store, (unsigned long long)f->epoch, (unsigned long long)r->id.epoch);
-    add_alarm(s, "critical", what,
-              "bilrostctl range shows the nodes of each; stop the nodes whose data are not needed, "
-              "empty their data_dir, start them again with seedEndpoints");
+    api_alarm_add(
+        &s->alarms, "critical", what,
+        "bilrostctl range shows the nodes of each; stop the nodes whose data are not needed, "
+        "empty their data_dir, start them again with seedEndpoints");
 }
 
-static void status_part_done(struct status *s);
+static void status_part_done(void *arg);
 
 /* Adds a range to the totals, and an alarm if something is wrong with it. */
 static void count_range(struct status *s, const struct kv_range_status *r)
@@ -193,7 +191,7 @@ static void not_ready_alarm(struct status *s, const char *id, struct str reason)
     while (!str_has_prefix(reason, str_of(row[i].prefix)))
         i++;
     snprintf(what, sizeof what, "node %s is not ready: %.*s", id, STR_ARG(reason));
-    add_alarm(s, row[i].level, what, row[i].remedy);
+    api_alarm_add(&s->alarms, row[i].level, what, row[i].remedy);
 }
 
 static void memory_alarms(struct status *s, const struct codec_json *facts, const char *id)
@@ -206,17 +204,17 @@ static void memory_alarms(struct status *s, const struct codec_json *facts, cons
     if (limit && used > limit / 100 * MEMORY_HIGH_PERCENT) {
         snprintf(what, sizeof what, "node %s uses %llu of the %llu MiB that its service may have",
                  id, (unsigned long long)(used >> 20), (unsigned long long)(limit >> 20));
-        add_alarm(s, "critical", what,
-                  "raise MemoryMax= of its service, or lower memory_max: above the limit the "
-                  "system kills it");
+        api_alarm_add(&s->alarms, "critical", what,
+                      "raise MemoryMax= of its service, or lower memory_max: above the limit the "
+                      "system kills it");
     }
     if (max && queued > max / 100 * QUEUED_HIGH_PERCENT) {
         snprintf(what, sizeof what,
                  "node %s: %llu of the %llu MiB of memory_max wait for slow clients", id,
                  (unsigned long long)(queued >> 20), (unsigned long long)(max >> 20));
-        add_alarm(s, "warning", what,
-                  "publishers are slowed: look for slow subscribers (bilrostctl queue), "
-                  "or raise memory_max");
+        api_alarm_add(&s->alarms, "warning", what,
+                      "publishers are slowed: look for slow subscribers (bilrostctl queue), "
+                      "or raise memory_max");
     }
 }
 
@@ -239,8 +237,9 @@ static void durability_alarm(struct status *s, const struct codec_json *facts, c
              "node %s gives durability %.*s, node %s gives %s: acknowledgements may have only "
              "the lower durability",
              id, STR_ARG(durability), s->first.node, s->first.durability);
-    add_alarm(s, "critical", what,
-              "give all nodes the same durability and a data_dir, and restart the changed ones");
+    api_alarm_add(
+        &s->alarms, "critical", what,
+        "give all nodes the same durability and a data_dir, and restart the changed ones");
 }
 
 /* Warns if the password file or the ACL files of a node differ from those of this node. */
@@ -270,7 +269,7 @@ static void auth_files_alarm(struct status *s, const struct codec_json *facts, c
             continue;
         s->is_file_reported[i] = true;
         snprintf(what, sizeof what, "node %s has %s than the node that was asked", id, row[i].what);
-        add_alarm(s, "warning", what, row[i].remedy);
+        api_alarm_add(&s->alarms, "warning", what, row[i].remedy);
     }
 }
 
@@ -288,8 +287,8 @@ static void clock_alarm(struct status *s, const struct codec_json *facts, const 
     snprintf(what, sizeof what, "node %s: its clock is %llu s %s that of the node which was asked",
              id, (unsigned long long)(is_behind ? from - node_ms : node_ms - to) / 1000,
              is_behind ? "behind" : "ahead of");
-    add_alarm(
-        s, "warning", what,
+    api_alarm_add(
+        &s->alarms, "warning", what,
         "timedatectl set-ntp true on both: dates in logs and certificates go by these clocks");
 }
 
@@ -298,8 +297,7 @@ static void drain_alarm(struct status *s, const struct codec_json *facts, const 
 {
     char what[256], remedy[256];
     const struct codec_json *kv = codec_json_get(facts, "stores");
-    const struct cluster_view *cluster_view =
-        s->request->api ? s->request->api->conf.cluster_view : NULL;
+    const struct cluster_view *cluster_view = view_of(s);
     unsigned long long clients = codec_json_u64(codec_json_get(facts, "clients")),
                        leaders = codec_json_u64(codec_json_get(kv, "leaders")),
                        replicas = codec_json_u64(codec_json_get(kv, "replicas"));
@@ -316,7 +314,7 @@ static void drain_alarm(struct status *s, const struct codec_json *facts, const 
                  clients + leaders + replicas ? "wait until the node is empty, then stop it"
                                               : "the node is empty: stop it",
                  id);
-    add_alarm(s, "warning", what, remedy);
+    api_alarm_add(&s->alarms, "warning", what, remedy);
 }
 
 /* Adds the warnings about the configuration of a node. Clients refuse a certificate that has
@@ -328,11 +326,11 @@ static void config_alarms(struct status *s, const struct codec_json *facts, cons
         char what[640];
         snprintf(what, sizeof what, "node %s: %.*s", id,
                  STR_ARG(codec_json_text(codec_json_at(all, i))));
-        add_alarm(s, strstr(what, " expired on ") ? "critical" : "warning", what,
-                  strstr(what, " with the next restart")
-                      ? "run systemctl restart bilrostd there"
-                      : "correct the configuration there, then run bilrostd --test-config && "
-                        "systemctl reload bilrostd");
+        api_alarm_add(&s->alarms, strstr(what, " expired on ") ? "critical" : "warning", what,
+                      strstr(what, " with the next restart")
+                          ? "run systemctl restart bilrostd there"
+                          : "correct the configuration there, then run bilrostd --test-config && "
+                            "systemctl reload bilrostd");
     }
 }
 
@@ -345,7 +343,8 @@ static void node_alarms(struct status *s, const struct codec_json *facts, const 
     if (bytes && free_bytes < bytes / 100 * DISK_LOW_PERCENT) {
         snprintf(what, sizeof what, "node %s: %llu MiB of its disk are left", id,
                  (unsigned long long)(free_bytes >> 20));
-        add_alarm(s, "warning", what, "free space under data_dir, or enlarge the disk");
+        api_alarm_add(&s->alarms, "warning", what,
+                      "free space under data_dir, or enlarge the disk");
     }
     api_disk_node_compare(&s->fullest_node, facts, id);
     memory_alarms(s, facts, id);
@@ -366,16 +365,14 @@ static void node_alarms(struct status *s, const struct codec_json *facts, const 
 
 static bool is_dead(const struct status *s, const struct uuid *node)
 {
-    const struct cluster_view *cluster_view =
-        s->request->api ? s->request->api->conf.cluster_view : NULL;
+    const struct cluster_view *cluster_view = view_of(s);
     const struct cluster_member *m = cluster_view ? cluster_member_find(cluster_view, node) : NULL;
     return m && m->state == CLUSTER_ST_DEAD;
 }
 
 static bool is_revoked(const struct status *s, const struct uuid *node)
 {
-    const struct cluster_view *cluster_view =
-        s->request->api ? s->request->api->conf.cluster_view : NULL;
+    const struct cluster_view *cluster_view = view_of(s);
     return cluster_view && cluster_is_revoked(cluster_view, node);
 }
 
@@ -395,23 +392,21 @@ static void no_answer_alarm(struct status *s, const struct uuid *node, const cha
                  "look at its journal and load; restart it when it hangs; after take-ca, run "
                  "bilrost-setup sync on all hosts");
     }
-    add_alarm(s, "critical", what, remedy);
+    api_alarm_add(&s->alarms, "critical", what, remedy);
 }
 
 /* Adds the answer of a node, or a placeholder if it did not answer. */
 static void on_node_facts(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
 {
     struct status *s = arg;
-    char id[UUID_TEXT], why[CODEC_JSON_ERROR_MAX];
-    struct codec_json *facts = answer ? codec_json_parse(answer->text, why) : NULL;
+    char id[UUID_TEXT];
+    struct codec_json *facts = answer ? api_json_parse(answer->text) : NULL;
     uuid_format(node, id);
-    if (s->nodes.n)
-        buf_put_u8(&s->nodes, ',');
     if (facts) {
-        buf_put_str(&s->nodes, answer->text);
+        api_put_json(&s->nodes, NULL, answer->text);
         node_alarms(s, facts, id);
     } else {
-        buf_put_u8(&s->nodes, '{');
+        api_put_object(&s->nodes, NULL);
         api_put_text(&s->nodes, "id", str_of(id));
         api_put_bool(&s->nodes, "silent", true);
         buf_put_u8(&s->nodes, '}');
@@ -437,9 +432,10 @@ static void left_alarm(struct status *s, const struct cluster_member *m, const c
              "forget %s",
              id);
     /* later, other nodes have its replicas, if there are enough of them */
-    add_alarm(s,
-              stopped_usec < RESTART_USEC_MAX || s->under_replicated == 0 ? "warning" : "critical",
-              what, remedy);
+    api_alarm_add(&s->alarms,
+                  stopped_usec < RESTART_USEC_MAX || s->under_replicated == 0 ? "warning"
+                                                                              : "critical",
+                  what, remedy);
 }
 
 /* Only a warning: other nodes relay its probes, so it stays a member. */
@@ -448,7 +444,8 @@ static void partial_partition_alarm(struct status *s, const struct cluster_membe
 {
     char what[320];
     snprintf(what, sizeof what, "node %s (%s) reaches some nodes only through others", id, m->host);
-    add_alarm(s, "warning", what, "check the network between the nodes of these alarms");
+    api_alarm_add(&s->alarms, "warning", what,
+                  "check the network between the nodes of these alarms");
 }
 
 /* Adds an alarm for a member that is suspected, dead, stopped or partly unreachable. */
@@ -475,7 +472,7 @@ static void member_alarm(struct status *s, const struct cluster_member *m)
     else
         snprintf(remedy, sizeof remedy,
                  "wait some seconds; if this happens repeatedly, check its network");
-    add_alarm(s, m->state == CLUSTER_ST_DEAD ? "critical" : "warning", what, remedy);
+    api_alarm_add(&s->alarms, m->state == CLUSTER_ST_DEAD ? "critical" : "warning", what, remedy);
     buf_deinit(&why);
 }
 
@@ -490,9 +487,9 @@ static void cut_off_alarm(struct status *s)
         dead += m->state == CLUSTER_ST_DEAD;
     snprintf(what, sizeof what, "this node is isolated: it reaches %zu of %zu other nodes", live,
              live + dead);
-    add_alarm(s, "critical", what,
-              "check the network of this host: ip addr, bilrost-setup check; only if the other "
-              "nodes really are down, start them");
+    api_alarm_add(&s->alarms, "critical", what,
+                  "check the network of this host: ip addr, bilrost-setup check; only if the other "
+                  "nodes really are down, start them");
 }
 
 /* Another node was rejected: its configuration is wrong, or it does not belong here. */
@@ -505,8 +502,8 @@ static void rejected_node_alarm(struct status *s)
     cluster_rejected_sender_format(s->request->api->conf.cluster_view, &why);
     snprintf(what, sizeof what, "a node was rejected: %.*s", STR_ARG(buf_str(&why)));
     if (why.n)
-        add_alarm(
-            s, "warning", what,
+        api_alarm_add(
+            &s->alarms, "warning", what,
             "if it is a node of this cluster, correct clusterConfig.env and keyFile there and "
             "restart it; else remove this cluster from its seedEndpoints");
     buf_deinit(&why);
@@ -527,21 +524,15 @@ static void member_alarms(struct status *s)
     rejected_node_alarm(s);
 }
 
-static void on_address_alarm(void *arg, const char *level, const char *what, const char *remedy)
-{
-    add_alarm(arg, level, what, remedy);
-}
-
 static void address_alarms(struct status *s)
 {
     const struct cluster_view *v = s->request->api->conf.cluster_view;
-    char why[CODEC_JSON_ERROR_MAX];
     struct buf text = {0};
     if (!v || is_cut_off(s))
         return;
-    buf_printf(&text, "[%.*s]", STR_ARG(buf_str(&s->nodes)));
-    struct codec_json *nodes = codec_json_parse(buf_str(&text), why);
-    api_address_alarms(v, nodes, on_address_alarm, s);
+    api_put_list(&text, NULL, &s->nodes);
+    struct codec_json *nodes = api_json_parse(buf_str(&text));
+    api_address_alarms(v, nodes, &s->alarms);
     codec_json_free(nodes);
     buf_deinit(&text);
 }
@@ -555,16 +546,17 @@ static void single_voter_alarm(struct status *s)
         return;
     if (cluster_live_count(cluster_view) < 2) {
         if (cluster_member_at(cluster_view, 1) || cluster_has_removed_nodes(cluster_view))
-            add_alarm(s, "warning",
-                      "only one copy of the data is left: the loss of this node loses them",
-                      "add two nodes, and save a backup now: bilrostctl backup FILE");
+            api_alarm_add(&s->alarms, "warning",
+                          "only one copy of the data is left: the loss of this node loses them",
+                          "add two nodes, and save a backup now: bilrostctl backup FILE");
         return;
     }
     snprintf(what, sizeof what,
              "%u ranges have one voter, as there are too few nodes for more: each stops when its "
              "voter's node does",
              s->single_voter);
-    add_alarm(s, "warning", what, "add a third node: three nodes tolerate the failure of one");
+    api_alarm_add(&s->alarms, "warning", what,
+                  "add a third node: three nodes tolerate the failure of one");
 }
 
 /* No alarm while the older node runs: a rolling upgrade continues only without alarms. */
@@ -582,7 +574,7 @@ static void data_format_alarm(struct status *s)
              id);
     snprintf(remedy, sizeof remedy,
              "upgrade and start it, or, if it never returns: bilrostctl cluster forget %s", id);
-    add_alarm(s, "warning", what, remedy);
+    api_alarm_add(&s->alarms, "warning", what, remedy);
 }
 
 /* An operator may have disabled a balancer during an incident and forgotten it. */
@@ -599,7 +591,7 @@ static void balancer_alarms(struct status *s)
             snprintf(what, sizeof what, "%s of %s is switched off", name, store);
             snprintf(remedy, sizeof remedy,
                      "when it is needed again: bilrostctl balancer enable %s %s", store, name);
-            add_alarm(s, "warning", what, remedy);
+            api_alarm_add(&s->alarms, "warning", what, remedy);
         }
     }
 }
@@ -622,10 +614,8 @@ static void status_end(struct status *s)
         api_put_last_backup(api, &b);
         api_put_key(&b, "cluster");
         api_put_members(api, &b);
-        api_put_key(&b, "nodes");
-        buf_printf(&b, "[%.*s]", STR_ARG(buf_str(&s->nodes)));
-        api_put_key(&b, "ranges");
-        buf_put_u8(&b, '{');
+        api_put_list(&b, "nodes", &s->nodes);
+        api_put_object(&b, "ranges");
         api_put_number(&b, "total", s->ranges);
         api_put_number(&b, "led", s->led);
         api_put_number(&b, "healthy", s->healthy);
@@ -635,45 +625,38 @@ static void status_end(struct status *s)
         api_put_number(&b, "catchingUp", s->catching_up);
         buf_put_u8(&b, '}');
         api_put_key(&b, "alarms");
-        const char *comma = s->critical.n && s->warnings.n ? "," : "";
+        const char *comma = s->alarms.critical.n && s->alarms.warnings.n ? "," : "";
         /* critical alarms first */
         size_t at = b.n;
-        buf_printf(&b, "[%.*s%s%.*s]", STR_ARG(buf_str(&s->critical)), comma,
-                   STR_ARG(buf_str(&s->warnings)));
+        buf_printf(&b, "[%.*s%s%.*s]", STR_ARG(buf_str(&s->alarms.critical)), comma,
+                   STR_ARG(buf_str(&s->alarms.warnings)));
         api_alarm_history_record(s->request->api, str_view(b.p + at, b.n - at), !s->request->http);
         buf_put_u8(&b, '}');
     }
-    api_reply_json(s->request, 200, &b);
-    buf_deinit(&b);
+    api_reply_json(s->request, &b);
     buf_deinit(&s->nodes);
-    buf_deinit(&s->critical);
-    buf_deinit(&s->warnings);
+    buf_deinit(&s->alarms.critical);
+    buf_deinit(&s->alarms.warnings);
     mem_free(s);
 }
 
-static void status_part_done(struct status *s)
+static void status_part_done(void *arg)
 {
+    struct status *s = arg;
     if (--s->pending_parts == 0)
         status_end(s);
-}
-
-static void disk_alarm_done(void *arg, const struct api_disk_alarm *alarm)
-{
-    if (alarm)
-        add_alarm(arg, alarm->level, alarm->what, alarm->remedy);
-    status_part_done(arg);
 }
 
 static void nodes_done(void *arg)
 {
     struct status *s = arg;
-    api_disk_alarm_read(s->request, &s->fullest_node, disk_alarm_done, s);
+    api_disk_alarm_read(s->request, &s->fullest_node, &s->alarms, status_part_done, s);
 }
 
 static void drops_done(void *arg, struct api_drops *drops)
 {
     struct status *s = arg;
-    api_drop_alarms_put(drops, &s->warnings);
+    api_drop_alarms_put(drops, &s->alarms.warnings);
     status_part_done(s);
 }
 

@@ -69,8 +69,7 @@ static struct listing *listing_new(struct api_request *req)
 static void listing_end(struct listing *listing)
 {
     buf_put_u8(&listing->json, ']');
-    api_reply_json(listing->request, 200, &listing->json);
-    buf_deinit(&listing->json);
+    api_reply_json(listing->request, &listing->json);
     mem_free(listing->seen);
     mem_free(listing);
 }
@@ -98,11 +97,10 @@ static void add_node_once(struct listing *listing, const struct uuid *node)
 static void landscape_on_range(void *arg, const struct kv_range_status *r)
 {
     struct listing *listing = arg;
-    if (!r || !listing->request->api) {
-        if (!r)
-            listing_end(listing);
+    if (!r)
+        listing_end(listing);
+    if (!r || !listing->request->api)
         return;
-    }
     for (unsigned i = 0; strcmp(r->store, listing->store) == 0 && i < r->member_count; i++)
         add_node_once(listing, &r->member[i].node);
 }
@@ -144,8 +142,7 @@ static void put_member_set(struct buf *b, const char *name, const struct kv_rang
     bool is_joint = false;
     for (unsigned i = 0; i < r->member_count; i++)
         is_joint |= r->member[i].is_voter != r->member[i].is_next_voter;
-    api_put_key(b, name);
-    buf_put_u8(b, '[');
+    api_put_array(b, name);
     for (unsigned i = 0; i < r->member_count; i++) {
         const struct kv_member *m = &r->member[i];
         bool is_in = set == VOTERS        ? m->is_voter
@@ -195,8 +192,7 @@ static void put_range(struct buf *b, const struct kv_range_status *r)
     api_put_text(b, "id", str_of(id));
     api_put_key(b, "ver");
     buf_printf(b, "%llu", (unsigned long long)r->boundary_version << 32 | r->config_version);
-    api_put_key(b, "boundary");
-    buf_put_u8(b, '{');
+    api_put_object(b, "boundary");
     put_hex_key(b, "startKey", r->start, r->start.n > 0);
     put_hex_key(b, "endKey", r->end, !r->is_open);
     buf_put_u8(b, '}');
@@ -213,8 +209,7 @@ static void put_range(struct buf *b, const struct kv_range_status *r)
     api_put_number(b, "lag", lag);
     api_put_number(b, "liveVoters", live);
     api_put_number(b, "voterCount", voters);
-    api_put_key(b, "clusterConfig");
-    buf_put_u8(b, '{');
+    api_put_object(b, "clusterConfig");
     put_member_set(b, "voters", r, VOTERS);
     put_member_set(b, "learners", r, LEARNERS);
     put_member_set(b, "nextVoters", r, NEXT_VOTERS);
@@ -234,8 +229,7 @@ static void ranges_on_range(void *arg, const struct kv_range_status *r)
     if (!listing->request->api || !is_wanted ||
         (listing->has_node && !member_find(r, &listing->node)))
         return;
-    api_put_key(&listing->json, NULL);
-    buf_put_u8(&listing->json, '{');
+    api_put_object(&listing->json, NULL);
     put_range(&listing->json, r);
     api_put_text(&listing->json, "role", str_of(node_role_name(listing, r)));
     buf_put_u8(&listing->json, '}');
@@ -400,8 +394,8 @@ void api_range_config(struct api_request *req)
 {
     struct kv_command cmd;
     struct kv_client *c;
-    struct api_number_param version = {"version", 0, UINT64_MAX, 0};
-    if (!command_init(req, &cmd, &c) || !api_header_number(req, &version, &cmd.version))
+    if (!command_init(req, &cmd, &c) ||
+        !api_header_number(req, "version", 0, UINT64_MAX, 0, &cmd.version))
         return;
     bool is_valid = parse_nodes(req->api, api_header(req, "voters"), &cmd);
     cmd.voter_count = cmd.node_count;

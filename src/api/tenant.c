@@ -81,8 +81,7 @@ static void put_tenant(const struct broker_tenant *t, const struct stores_tenant
         [DELIVERED_BYTES] = sum_metrics(m.sum, METRIC_EGRESS_QOS0, METRIC_EGRESS_QOS2),
         [DROPPED] = sum_metrics(m.sum, METRIC_DROP_OVERFLOW, METRIC_DROP_MEMORY),
     };
-    if (b->n > 1)
-        buf_put_u8(b, ',');
+    api_put_key(b, NULL);
     codec_json_put(b, t->name);
     buf_put_str(b, STR(":{"));
     for (size_t i = 0; i < COUNTER_COUNT; i++)
@@ -119,8 +118,7 @@ void api_serve_tenants(struct api *api, const struct api_peer_request *request,
     struct str *name = mem_new((local->count + 1) * sizeof *name);
     for (size_t i = 0; i < local->count; i++)
         name[i] = local->tenant[i]->name;
-    stores_tenant_usage_read(stores_client_get(api->conf.stores, /*loop=*/0), name, local->count,
-                             on_holdings, local);
+    stores_tenant_usage_read(api_stores_client(api), name, local->count, on_holdings, local);
     mem_free(name);
 }
 
@@ -136,7 +134,7 @@ struct cluster_totals {
     const struct broker_tenant *single; /* the tenant of /tenant; NULL: all */
     struct row *row;
     size_t count, cap;
-    struct buf unanswered; /* open JSON array of the nodes that did not answer */
+    struct buf unanswered; /* for api_put_incomplete */
 };
 
 static struct row *row_ensure(struct cluster_totals *totals, struct str name)
@@ -153,8 +151,7 @@ static struct row *row_ensure(struct cluster_totals *totals, struct str name)
 static void on_node_answer(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
 {
     struct cluster_totals *totals = arg;
-    char why[CODEC_JSON_ERROR_MAX];
-    struct codec_json *j = answer ? codec_json_parse(answer->text, why) : NULL;
+    struct codec_json *j = answer ? api_json_parse(answer->text) : NULL;
     const struct codec_json *value;
     struct str name;
     if (!j)
@@ -172,8 +169,7 @@ static void put_limits_and_settings(const struct broker_tenant *t, struct buf *b
     size_t count;
     const struct session_setting *s = session_settings_table(&count);
     const struct session_settings *current = &t->loop[0].settings->value;
-    api_put_key(b, "limits");
-    buf_put_u8(b, '{');
+    api_put_object(b, "limits");
     api_put_number(b, "maxConnections", t->limits.connection_max);
     api_put_number(b, "maxConnPerSec", t->limits.connect_per_sec_max);
     api_put_number(b, "maxInBytesPerSec", t->limits.in.bytes_per_sec);
@@ -185,12 +181,10 @@ static void put_limits_and_settings(const struct broker_tenant *t, struct buf *b
     api_put_number(b, "maxRetained", t->limits.retained_max);
     api_put_number(b, "maxRetainedBytes", t->limits.retained_bytes_max);
     buf_put_u8(b, '}');
-    api_put_key(b, "settings");
-    buf_put_u8(b, '[');
+    api_put_array(b, "settings");
     for (size_t i = 0; i < count; i++) {
         int64_t value = *(const int64_t *)(const void *)((const char *)current + s[i].offset);
-        api_put_key(b, NULL);
-        buf_put_u8(b, '{');
+        api_put_object(b, NULL);
         api_put_text(b, "name", str_of(s[i].name));
         api_put_text(b, "meaning", str_of(s[i].meaning));
         if (s[i].kind == SESSION_SETTING_BOOL) {
@@ -215,8 +209,7 @@ static int compare_names(const void *a, const void *b)
 /* Writes the totals of a tenant.  The caller closes the object. */
 static void put_row(const struct cluster_totals *totals, const struct row *r, struct buf *b)
 {
-    api_put_key(b, NULL);
-    buf_put_u8(b, '{');
+    api_put_object(b, NULL);
     api_put_text(b, "tenantId", r->name);
     for (size_t i = 0; i < COUNTER_COUNT; i++)
         api_put_number(b, counter_name[i], r->value[i]);
@@ -243,8 +236,7 @@ static void tenants_end(void *arg)
         buf_put_u8(&b, ']');
     api_put_incomplete(&b, &totals->unanswered);
     buf_put_u8(&b, '}');
-    api_reply_json(totals->request, 200, &b);
-    buf_deinit(&b);
+    api_reply_json(totals->request, &b);
     buf_deinit(&totals->unanswered);
     mem_free(totals->row);
     mem_free(totals);
@@ -255,7 +247,6 @@ static void tenants_begin(struct api_request *req, const struct broker_tenant *s
     struct cluster_totals *totals = mem_new(sizeof *totals);
     totals->request = req;
     totals->single = single;
-    buf_put_u8(&totals->unanswered, '[');
     if (single) /* also when no node answers */
         (void)row_ensure(totals, single->name);
     struct api_peer_request q = {.op = API_PEER_TENANTS, .tenant = single ? single->name : STR("")};

@@ -8,7 +8,6 @@
 #include "base/mem.h"
 #include "broker/top.h"
 #include "codec/json.h"
-#include "net/loop.h"
 #include "stores/contents.h"
 
 #define GET(j, key) codec_json_get(j, key)
@@ -37,11 +36,9 @@ static void put_rate(struct buf *b, const char *name, double per_sec)
 
 static void put_slowest(struct buf *b, const struct broker_top *t)
 {
-    api_put_key(b, kinds[SLOWEST].list);
-    buf_put_u8(b, '[');
+    api_put_array(b, kinds[SLOWEST].list);
     for (size_t i = 0; i < t->slow_count; i++) {
-        api_put_key(b, NULL);
-        buf_put_u8(b, '{');
+        api_put_object(b, NULL);
         api_put_text(b, "tenantId", t->slow[i].tenant);
         api_put_text(b, "clientId", t->slow[i].client);
         api_put_number(b, "queued", t->slow[i].queued);
@@ -58,11 +55,9 @@ static void local_top_done(void *arg, const struct broker_top *t)
     put_rate(&b, "publishedPerSecond", t->published_per_sec);
     put_rate(&b, "sentPerSecond", t->sent_per_sec);
     for (size_t k = 0; k < BROKER_TOP_KINDS; k++) {
-        api_put_key(&b, kinds[k].list);
-        buf_put_u8(&b, '[');
+        api_put_array(&b, kinds[k].list);
         for (size_t i = 0; i < t->row_count[k]; i++) {
-            api_put_key(&b, NULL);
-            buf_put_u8(&b, '{');
+            api_put_object(&b, NULL);
             api_put_text(&b, "tenantId", t->row[k][i].tenant);
             api_put_text(&b, kinds[k].name, t->row[k][i].name);
             put_rate(&b, "perSecond", t->row[k][i].per_sec);
@@ -98,7 +93,8 @@ struct top {
     struct api_request *request;
     uint64_t limit;
     uint64_t now_ms;              /* since 1970 */
-    struct buf nodes, unanswered; /* open JSON arrays: rates by node; nodes that did not answer */
+    struct buf nodes,
+        unanswered; /* elements of JSON arrays: rates by node; nodes that did not answer */
     struct row *row[KIND_COUNT];
     size_t count[KIND_COUNT], cap[KIND_COUNT];
     size_t pending_count; /* rows whose age is being read */
@@ -125,14 +121,12 @@ static void row_add(struct top *t, size_t kind, const struct codec_json *j, cons
 static void on_node_answer(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
 {
     struct top *t = arg;
-    char why[CODEC_JSON_ERROR_MAX];
-    struct codec_json *j = answer ? codec_json_parse(answer->text, why) : NULL;
+    struct codec_json *j = answer ? api_json_parse(answer->text) : NULL;
     if (!j) {
         api_put_uuid(&t->unanswered, NULL, node);
         return;
     }
-    api_put_key(&t->nodes, NULL);
-    buf_put_u8(&t->nodes, '{');
+    api_put_object(&t->nodes, NULL);
     api_put_uuid(&t->nodes, "node", node);
     put_rate(&t->nodes, "publishedPerSecond", codec_json_number(GET(j, "publishedPerSecond")));
     put_rate(&t->nodes, "sentPerSecond", codec_json_number(GET(j, "sentPerSecond")));
@@ -154,12 +148,10 @@ static int compare_highest_first(const void *a, const void *b)
 /* Writes the first `limit` rows of a ranking. */
 static void put_rows(struct top *t, size_t kind, struct buf *b)
 {
-    api_put_key(b, kinds[kind].list);
-    buf_put_u8(b, '[');
+    api_put_array(b, kinds[kind].list);
     for (size_t i = 0; i < t->count[kind] && i < t->limit; i++) {
         const struct row *r = &t->row[kind][i];
-        api_put_key(b, NULL);
-        buf_put_u8(b, '{');
+        api_put_object(b, NULL);
         api_put_text(b, "tenantId", r->tenant);
         api_put_text(b, kinds[kind].name, r->name);
         if (kind == SLOWEST) {
@@ -178,13 +170,13 @@ static void put_rows(struct top *t, size_t kind, struct buf *b)
 static void top_end(struct top *t)
 {
     struct buf b = {0};
-    buf_printf(&b, "{\"nodes\":%.*s]", STR_ARG(buf_str(&t->nodes)));
+    buf_put_u8(&b, '{');
+    api_put_list(&b, "nodes", &t->nodes);
     for (size_t k = 0; k < KIND_COUNT; k++)
         put_rows(t, k, &b);
     api_put_incomplete(&b, &t->unanswered);
     buf_put_u8(&b, '}');
-    api_reply_json(t->request, 200, &b);
-    buf_deinit(&b);
+    api_reply_json(t->request, &b);
     for (size_t k = 0; k < KIND_COUNT; k++) {
         for (size_t i = 0; i < t->count[k]; i++) {
             mem_free((void *)(uintptr_t)t->row[k][i].tenant.p);
@@ -217,8 +209,7 @@ static void session_found(void *arg, enum outcome o, const struct stores_session
     struct row *r = arg;
     const struct api *api = r->top->request->api;
     if (o == OUTCOME_OK && api)
-        stores_queue_oldest(stores_client_get(api->conf.stores, /*loop=*/0), r->tenant, s,
-                            oldest_found, r);
+        stores_queue_oldest(api_stores_client(api), r->tenant, s, oldest_found, r);
     else
         pending_done(r->top);
 }
@@ -231,29 +222,24 @@ static void nodes_done(void *arg)
         if (t->count[k] > 1)
             qsort(t->row[k], t->count[k], sizeof(struct row), compare_highest_first);
     if (api)
-        t->now_ms =
-            net_loop_to_wall_time(api->conf.loop, net_loop_time(api->conf.loop)) / USEC_MSEC;
+        t->now_ms = api_wall_time(api) / USEC_MSEC;
     t->pending_count = 1;
     for (size_t i = 0; api && i < t->count[SLOWEST] && i < t->limit; i++) {
         struct row *r = &t->row[SLOWEST][i];
         t->pending_count++;
-        stores_session_info_read(stores_client_get(api->conf.stores, /*loop=*/0), r->tenant,
-                                 r->name, session_found, r);
+        stores_session_info_read(api_stores_client(api), r->tenant, r->name, session_found, r);
     }
     pending_done(t);
 }
 
 void api_top(struct api_request *req)
 {
-    struct api_number_param limit = {"limit", 1, ROWS_MAX, ROWS_DEFAULT};
     uint64_t n;
-    if (!api_header_number(req, &limit, &n))
+    if (!api_header_number(req, "limit", 1, ROWS_MAX, ROWS_DEFAULT, &n))
         return;
     struct top *t = mem_new(sizeof *t);
     t->request = req;
     t->limit = n;
-    buf_put_u8(&t->nodes, '[');
-    buf_put_u8(&t->unanswered, '[');
     api_peer_call_all(req->api, &(struct api_peer_request){.op = API_PEER_TOP, .count_max = n},
                       on_node_answer, nodes_done, t);
 }

@@ -257,7 +257,6 @@ static bool parse_query(struct api_request *req, struct broker_trace_query *out)
  * decisions. */
 static void trace_begin(struct api_request *req, bool is_messages)
 {
-    struct api_number_param seconds = {"seconds", 1, SECONDS_MAX, SECONDS_DEFAULT};
     struct broker_trace_query q;
     struct api *api = req->api;
     uint64_t duration_sec;
@@ -267,7 +266,8 @@ static void trace_begin(struct api_request *req, bool is_messages)
         api_reply(req, 200, "application/x-ndjson", STR(""));
         return;
     }
-    if (!api_header_number(req, &seconds, &duration_sec) || !parse_query(req, &q))
+    if (!api_header_number(req, "seconds", 1, SECONDS_MAX, SECONDS_DEFAULT, &duration_sec) ||
+        !parse_query(req, &q))
         return;
     if (count >= TRACES_MAX) {
         api_reply_text(req, 429, "too many traces at once on this node");
