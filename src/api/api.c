@@ -7,10 +7,12 @@
 
 #include <stdio.h>
 
-#include "api/api_priv.h"
-#include "api/console_priv.h"
-#include "api/peer_priv.h"
-#include "api/trace_priv.h"
+#include "api/access/access_priv.h"
+#include "api/clients/clients_priv.h"
+#include "api/cluster/cluster_priv.h"
+#include "api/health/health_priv.h"
+#include "api/peer/peer_priv.h"
+#include "api/route_priv.h"
 #include "base/err.h"
 #include "base/mem.h"
 #include "net/clock.h"

@@ -7,7 +7,7 @@
 #include <ctype.h>
 #include <stdio.h>
 
-#include "api/api_priv.h"
+#include "api/route_priv.h"
 #include "base/text.h"
 
 #define COMMON_PARAMS                                                                              \

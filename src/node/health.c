@@ -48,7 +48,7 @@ static void put_not_joined_reason(const struct node *n, struct buf *why)
     buf_deinit(&seeds);
 }
 
-/* api/status.c finds the remedy by the first words of each reason. */
+/* api/health/status.c finds the remedy by the first words of each reason. */
 void node_health_reasons(const struct node *n, struct buf *why)
 {
     if (n->is_draining)

@@ -156,7 +156,7 @@ def test_architecture_names_exist():
 
 def test_runbook_alarms_exist():
     """The program has each alarm text in the table of OPERATE."""
-    source = "".join(text("src/" + p) for p in ("api/status.c", "api/address.c", "api/drop.c", "api/disk_alarm.c", "node/health.c", "kv/status.c"))
+    source = "".join(text("src/" + p) for p in ("api/health/status.c", "api/cluster/address.c", "api/health/drop.c", "api/health/disk_alarm.c", "node/health.c", "kv/status.c"))
     said_there = re.sub(r'"\s*\n\s*"', "", source)
     for phrases, _ in table("docs/OPERATE.md", "An alarm is raised"):
         for phrase in re.findall("`([^`]+)`", phrases):

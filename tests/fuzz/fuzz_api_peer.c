@@ -1,5 +1,5 @@
 /* Requests and answers of the admin API of other nodes.  SPDX-License-Identifier: Apache-2.0 */
-#include "api/peer_priv.h"
+#include "api/peer/peer_priv.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n);
 

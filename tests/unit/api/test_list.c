@@ -1,7 +1,7 @@
 /* Lists that are merged from several nodes, and the messages between nodes.
  * SPDX-License-Identifier: Apache-2.0 */
-#include "api/list_priv.h"
-#include "api/peer_priv.h"
+#include "api/clients/clients_priv.h"
+#include "api/peer/peer_priv.h"
 #include "base/mem.h"
 #include "base/rng.h"
 #include "codec/json.h"

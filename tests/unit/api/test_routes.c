@@ -1,7 +1,7 @@
 /* Compares docs/API.md with the table of endpoints.  SPDX-License-Identifier: Apache-2.0 */
 #include <stdio.h>
 
-#include "api/api_priv.h"
+#include "api/route_priv.h"
 #include "unit/api/suites.h"
 
 /* Writes the table row that docs/API.md must have for this route. Required headers, which end in

@@ -3,7 +3,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#include "api/api_priv.h"
+#include "api/access/access_priv.h"
 #include "unit/api/suites.h"
 
 #define TOKEN "aaaaaaaaaaaaaaaa"

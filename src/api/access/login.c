@@ -1,0 +1,538 @@
+/* Sessions of operators who use the web console.  SPDX-License-Identifier: Apache-2.0
+ *
+ * Invariants:
+ * 1. A session has the role that its token or user has now.  It ends when the token or the user is
+ *    removed, or when the user is disabled or gets another password.
+ * 2. A cookie counts only beside the header X-Bilrost-Console.  A page of another site cannot send
+ *    that header, and its browser does not send the cookie (SameSite).
+ * 3. Each sign-in counts as failed until it has succeeded, so parallel guesses are slowed down
+ *    too.  A success cancels only the latest failures with the same user name.
+ *
+ * Sessions are in the memory of this node only. */
+#include <stdio.h>
+#include <strings.h>
+#include <unistd.h>
+
+#include "api/access/access_priv.h"
+#include "base/hash.h"
+#include "base/mem.h"
+#include "codec/json_schema.h"
+#include "crypto/password.h"
+#include "net/loop.h"
+#include "net/random.h"
+#include "net/worker.h"
+#include "stores/accounts.h"
+
+#define SESSIONS_MAX 256
+#define IDLE_USEC_MAX (1800 * USEC_SEC)
+#define LIFE_USEC_MAX (43200 * USEC_SEC)
+#define USERS_WAIT_USEC (9 * USEC_SEC) /* as long as clients wait (auth/auth.c) */
+#define USERS_CHECK_USEC (50 * USEC_MSEC)
+#define KEY_BYTES 32
+#define ADDRESSES_MAX 64 /* whose failures are counted */
+#define FAILURES_WITHOUT_DELAY 4
+#define DELAY_SEC_MAX 60u
+#define COOKIE_NAME                                                                                \
+    "bilrost-%.8s" /* nodes on one host have different names: ports do not separate cookies */
+/* checked for unknown users, so that the time does not reveal which users exist */
+#define DUMMY_HASH                                                                                 \
+    "$argon2id$v=19$m=19456,t=2,p=1$AAAAAAAAAAAAAAAAAAAAAA$"                                       \
+    "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"
+
+struct session {
+    struct list link;            /* the session that was used last is at the end */
+    char key[2 * KEY_BYTES + 1]; /* the value of the cookie */
+    struct str user;             /* empty: signed in with a token */
+    struct str secret;           /* the token, or the stored hash of the password */
+    usec_t created_at, used_at;
+};
+
+/* Failed sign-ins of one address. */
+struct failures {
+    uint64_t address_hash;
+    unsigned count;
+    usec_t last_at;
+    /* the latest attempts in a row with one user name, and last_at before them */
+    uint64_t user_hash;
+    unsigned user_count;
+    usec_t before_user_at;
+};
+
+struct api_logins {
+    struct list sessions;
+    size_t session_count;
+    struct list waiting; /* sign-ins that wait until this node knows all users */
+    struct failures failures[ADDRESSES_MAX];
+};
+
+static usec_t loop_now(const struct api *api)
+{
+    return net_loop_now(api->conf.loop);
+}
+
+static void secret_free(struct str s)
+{
+    if (s.n)
+        explicit_bzero((char *)(uintptr_t)s.p, s.n);
+    mem_free((void *)(uintptr_t)s.p);
+}
+
+static void session_end(struct api *api, struct session *s)
+{
+    list_del(&s->link);
+    api->logins->session_count--;
+    secret_free(s->user);
+    secret_free(s->secret);
+    mem_free(s);
+}
+
+static struct session *least_recent_session(const struct api *api)
+{
+    return list_empty(&api->logins->sessions)
+               ? NULL
+               : container_of(api->logins->sessions.next, struct session, link);
+}
+
+void api_logins_open(struct api *api)
+{
+    api->logins = mem_new(sizeof *api->logins);
+    list_init(&api->logins->sessions);
+    list_init(&api->logins->waiting);
+}
+
+/* ---- operators ---- */
+
+/* Returns the operator role of a user and appends its password hash.  A user that is unknown,
+ * disabled or without a password has API_ROLE_NONE. */
+static enum api_role operator_read(const struct api *api, struct str user, struct buf *out_hash)
+{
+    const struct accounts_record *r =
+        accounts_index_find(stores_accounts(api->conf.stores), ACCOUNTS_USER, user);
+    struct codec_json *j = r ? api_json_parse(r->value) : NULL;
+    bool is_disabled = codec_json_bool(codec_json_get(j, "disabled"));
+    enum api_role role = is_disabled
+                             ? API_ROLE_NONE
+                             : api_role_parse(codec_json_text(codec_json_get(j, "operator")));
+    buf_put_str(out_hash, codec_json_text(codec_json_get(j, "password")));
+    codec_json_free(j);
+    return out_hash->n ? role : API_ROLE_NONE;
+}
+
+/* Returns the current role of the session's token or user; none if the password has changed. */
+static enum api_role session_role(const struct api *api, const struct session *s)
+{
+    struct buf hash = {0};
+    if (s->user.n == 0)
+        return api_token_find(api, s->secret);
+    enum api_role role = operator_read(api, s->user, &hash);
+    if (!str_eq(buf_str(&hash), s->secret))
+        role = API_ROLE_NONE;
+    buf_deinit(&hash);
+    return role;
+}
+
+/* ---- where a request comes from ---- */
+
+static bool name_is_listed(const char *list, struct str name)
+{
+    struct str rest = str_of(list), one;
+    while (rest.n && str_next(&rest, ',', &one))
+        if (one.n == name.n && strncasecmp(one.p, name.p, one.n) == 0)
+            return true;
+    return false;
+}
+
+/* Removes ":PORT". */
+static struct str without_port(struct str host)
+{
+    const char *colon = memrchr(host.p, ':', host.n), *bracket = memrchr(host.p, ']', host.n);
+    return colon && colon > bracket ? str_view(host.p, (size_t)(colon - host.p)) : host;
+}
+
+/* True for an IP address and for the names of this host.  The owner of any other name could point
+ * it at this host after the browser has loaded a page from that name (DNS rebinding). */
+static bool is_own_name(const struct api *api, struct str name)
+{
+    struct net_address address;
+    char text[300], host[256] = "";
+    snprintf(text, sizeof text, "%.*s:1", (int)(name.n < 256 ? name.n : 256), name.p);
+    (void)gethostname(host, sizeof host - 1);
+    return net_address_parse(str_of(text), &address) == 0 || name_is_listed("localhost", name) ||
+           name_is_listed(host, name) || name_is_listed(api->conf.console_names, name);
+}
+
+/* Checks the headers Host and Origin, to reject requests from the pages of other sites. */
+static bool is_same_origin(const struct api_request *req)
+{
+    struct str host = api_header(req, "Host"), origin = api_header(req, "Origin");
+    if (!req->api->conf.tls && !is_own_name(req->api, without_port(host)))
+        return false; /* with TLS, the certificate has proved the name */
+    const char *at = memmem(origin.p, origin.n, "://", 3);
+    if (origin.n == 0)
+        return true;
+    if (!at)
+        return false;
+    origin = str_view(at + 3, origin.n - (size_t)(at + 3 - origin.p));
+    return (origin.n == host.n && strncasecmp(origin.p, host.p, host.n) == 0) ||
+           name_is_listed(req->api->conf.console_names, without_port(origin));
+}
+
+/* ---- sessions ---- */
+
+static void cookie_name(const struct api *api, char out[32])
+{
+    char id[UUID_TEXT];
+    uuid_format(&api->conf.node, id);
+    snprintf(out, 32, COOKIE_NAME, id);
+}
+
+static struct str session_cookie(const struct api_request *req)
+{
+    struct str rest = api_header(req, "Cookie"), one, name;
+    char want[32];
+    cookie_name(req->api, want);
+    while (rest.n && str_next(&rest, ';', &one)) {
+        while (one.n && one.p[0] == ' ')
+            one = str_view(one.p + 1, one.n - 1);
+        if (str_next(&one, '=', &name) && str_eq(name, str_of(want)))
+            return one;
+    }
+    return STR("");
+}
+
+/* Returns the session that the request's cookie names, or NULL.  Also ends expired sessions. */
+static struct session *session_find(struct api_request *req)
+{
+    struct api *api = req->api;
+    struct session *found = NULL;
+    usec_t now = loop_now(api);
+    if (api_header(req, "X-Bilrost-Console").n == 0 || !is_same_origin(req))
+        return NULL;
+    struct str key = session_cookie(req);
+    for (struct list *it = api->logins->sessions.next, *next; it != &api->logins->sessions;
+         it = next) {
+        struct session *s = container_of(it, struct session, link);
+        next = it->next;
+        if (now - s->used_at > IDLE_USEC_MAX || now - s->created_at > LIFE_USEC_MAX)
+            session_end(api, s);
+        else if (crypto_password_eq(key, str_of(s->key)))
+            found = s;
+    }
+    return found;
+}
+
+/* Also marks the session as used, or ends it if its token or user is no longer valid. */
+enum api_role api_login_authenticate(struct api_request *req)
+{
+    struct session *s = list_empty(&req->api->logins->sessions) ? NULL : session_find(req);
+    enum api_role role = s ? session_role(req->api, s) : API_ROLE_NONE;
+    if (!s)
+        return API_ROLE_NONE;
+    if (role == API_ROLE_NONE) {
+        session_end(req->api, s);
+        return role;
+    }
+    s->used_at = loop_now(req->api);
+    list_del(&s->link);
+    list_push_back(&req->api->logins->sessions, &s->link);
+    snprintf(req->who, sizeof req->who, "%.*s", s->user.n < 64 ? (int)s->user.n : 64, s->user.p);
+    http_reply_header(req->http, "Cache-Control", STR("no-store"));
+    return role;
+}
+
+/* An empty value deletes the cookie. */
+static void cookie_set(struct api_request *req, const char *value)
+{
+    char name[32], text[256];
+    cookie_name(req->api, name);
+    snprintf(text, sizeof text, "%s=%s; Path=/; HttpOnly; SameSite=Strict%s%s", name, value,
+             req->api->conf.tls ? "; Secure" : "", value[0] ? "" : "; Max-Age=0");
+    http_reply_header(req->http, "Set-Cookie", str_of(text));
+}
+
+/* Creates a session and sets its cookie.  At the limit, the least recently used session ends. */
+static void session_begin(struct api_request *req, struct str user, struct str secret)
+{
+    struct api *api = req->api;
+    uint8_t key[KEY_BYTES];
+    struct session *s = mem_new(sizeof *s);
+    if (api->logins->session_count >= SESSIONS_MAX)
+        session_end(api, least_recent_session(api));
+    net_random_bytes(key, sizeof key);
+    for (size_t i = 0; i < sizeof key; i++)
+        snprintf(s->key + 2 * i, 3, "%02x", key[i]);
+    s->user = str_dup(user);
+    s->secret = str_dup(secret);
+    s->created_at = s->used_at = loop_now(api);
+    list_push_back(&api->logins->sessions, &s->link);
+    api->logins->session_count++;
+    cookie_set(req, s->key);
+}
+
+/* ---- failed sign-ins ---- */
+
+/* Returns the entry for the client's address.  A new entry replaces the oldest one. */
+static struct failures *failures_ensure(struct api_request *req)
+{
+    struct failures *entry = req->api->logins->failures, *oldest = entry;
+    struct net_address peer = {0};
+    (void)http_peer(req->http, &peer);
+    const uint8_t *v6 = peer.v6.sin6_addr.s6_addr;
+    /* One host has 2^64 addresses of IPv6.  An address of IPv4 is in the last 4 bytes. */
+    uint64_t hash = peer.sa.sa_family != AF_INET6              ? hash_bytes(&peer.v4.sin_addr, 4, 0)
+                    : IN6_IS_ADDR_V4MAPPED(&peer.v6.sin6_addr) ? hash_bytes(v6 + 12, 4, 0)
+                                                               : hash_bytes(v6, 8, 0);
+    for (size_t i = 0; i < ADDRESSES_MAX; i++) {
+        if (entry[i].count && entry[i].address_hash == hash)
+            return &entry[i];
+        if (entry[i].last_at < oldest->last_at)
+            oldest = &entry[i];
+    }
+    *oldest = (struct failures){.address_hash = hash};
+    return oldest;
+}
+
+/* Counts a sign-in and returns 0 if it is allowed now; otherwise returns the seconds to wait.
+ * After the first few failures, the delay doubles with each one. */
+static unsigned count_attempt(struct api_request *req, struct str user)
+{
+    struct failures *failures = failures_ensure(req);
+    usec_t now = loop_now(req->api);
+    unsigned excess =
+        failures->count > FAILURES_WITHOUT_DELAY ? failures->count - FAILURES_WITHOUT_DELAY : 0;
+    unsigned wait = excess == 0 ? 0 : excess > 6 ? DELAY_SEC_MAX : 1u << (excess - 1);
+    if (now < failures->last_at + wait * USEC_SEC)
+        return (unsigned)((failures->last_at + wait * USEC_SEC - now) / USEC_SEC) + 1;
+    if (now - failures->last_at > IDLE_USEC_MAX)
+        failures->count = failures->user_count = 0;
+    /* Tokens have no name, so two attempts may be for different ones. */
+    if (user.n == 0 || failures->user_count == 0 || failures->user_hash != hash_str(user, 0)) {
+        failures->user_hash = hash_str(user, 0);
+        failures->user_count = 0;
+        failures->before_user_at = failures->last_at;
+    }
+    failures->count++;
+    failures->user_count++;
+    failures->last_at = now;
+    return 0;
+}
+
+/* The sign-in has succeeded.  Guesses for other users still count. */
+static void uncount_attempt(struct api_request *req, struct str user)
+{
+    struct failures *failures = failures_ensure(req);
+    if (failures->user_count && failures->user_hash == hash_str(user, 0)) {
+        failures->count -= failures->user_count;
+        failures->user_count = 0;
+        failures->last_at = failures->before_user_at;
+    } else if (failures->count > failures->user_count) {
+        failures->count--;
+    }
+}
+
+/* ---- requests ---- */
+
+/* Tells the console who is signed in; an empty object means nobody. */
+static void reply_identity(struct api_request *req, enum api_role role, struct str name)
+{
+    static const char *const role_name[] = {"", "read", "operate", "admin"};
+    struct buf b = {0};
+    buf_put_u8(&b, '{');
+    if (role != API_ROLE_NONE) {
+        api_put_text(&b, "name", name);
+        api_put_text(&b, "role", str_of(role_name[role]));
+        api_put_text(&b, "env", str_of(req->api->conf.env));
+        api_put_text(&b, "version", str_of(req->api->conf.version));
+        api_put_uuid(&b, "node", &req->api->conf.node);
+    }
+    buf_put_u8(&b, '}');
+    api_reply_json(req, &b);
+}
+
+/* A sign-in with user and password. */
+struct login {
+    struct net_worker_job job;
+    struct api_request *request;
+    enum api_role role; /* if the password is right */
+    struct str user, password;
+    struct buf hash;
+    int result;       /* of the password check; 0: right */
+    struct list link; /* in api_logins.waiting */
+    struct net_timer wait;
+    usec_t wait_until;
+};
+
+/* Runs on a worker thread. */
+static void password_check(struct net_worker_job *job)
+{
+    struct login *l = container_of(job, struct login, job);
+    l->result = crypto_password_check(l->password, buf_str(&l->hash));
+}
+
+static void login_free(struct login *l)
+{
+    secret_free(l->user);
+    secret_free(l->password);
+    buf_deinit(&l->hash);
+    mem_free(l);
+}
+
+/* Sends the response, with a new session if the password was right, and frees the login. */
+static void login_end(struct login *l)
+{
+    struct api_request *req = l->request;
+    if (!req->api || l->job.is_cancelled) {
+        api_reply_text(req, 503, "this node is busy or stops: try again");
+    } else if (l->result || l->role == API_ROLE_NONE) {
+        api_reply_text(req, 401, "no operator has this name and password");
+    } else {
+        uncount_attempt(req, l->user);
+        session_begin(req, l->user, buf_str(&l->hash));
+        reply_identity(req, l->role, l->user);
+    }
+    login_free(l);
+}
+
+static void password_check_done(struct net_worker_job *job)
+{
+    login_end(container_of(job, struct login, job));
+}
+
+/* Counts a sign-in.  After too many failures, sends a 429 and returns false. */
+static bool admit_attempt(struct api_request *req, struct str user)
+{
+    char text[100];
+    unsigned wait = count_attempt(req, user);
+    if (wait == 0)
+        return true;
+    snprintf(text, sizeof text, "too many failed sign-ins: try again in %u s", wait);
+    api_reply_text(req, 429, text);
+    return false;
+}
+
+/* Looks up the user and passes the password check to a worker thread. */
+static void login_verify(struct login *l)
+{
+    struct api_request *req = l->request;
+    if (!admit_attempt(req, l->user)) {
+        login_free(l);
+        return;
+    }
+    l->role = operator_read(req->api, l->user, &l->hash);
+    /* An unknown name may be a token or a password in the wrong field. */
+    struct str name = l->hash.n ? l->user : STR("an unknown user");
+    if (l->hash.n == 0)
+        buf_put_str(&l->hash, STR(DUMMY_HASH));
+    snprintf(req->who, sizeof req->who, "%.*s", name.n < 64 ? (int)name.n : 64, name.p);
+    api_who_append_address(req);
+    if (!req->api->conf.worker || net_worker_push(req->api->conf.worker, req->api->conf.loop,
+                                                  &l->job, password_check, password_check_done)) {
+        l->job.is_cancelled = true;
+        login_end(l);
+    }
+}
+
+/* Polls until this node knows all users, which takes a moment after its start, then verifies the
+ * login. */
+static void on_users_wait(void *arg, usec_t now)
+{
+    struct login *l = arg;
+    struct api *api = l->request->api;
+    if (stores_accounts_are_current(api->conf.stores)) {
+        list_del(&l->link);
+        login_verify(l);
+    } else if (now < l->wait_until) {
+        net_timer_set(api->conf.loop, &l->wait, usec_add(now, USERS_CHECK_USEC));
+    } else {
+        list_del(&l->link);
+        api_reply_text(l->request, 503, "this node does not know all users yet: try again");
+        login_free(l);
+    }
+}
+
+static void sign_in_user(struct api_request *req, struct str user, struct str password)
+{
+    struct login *l = mem_new(sizeof *l);
+    usec_t now = loop_now(req->api);
+    l->request = req;
+    l->user = str_dup(user);
+    l->password = str_dup(password);
+    l->wait_until = usec_add(now, USERS_WAIT_USEC);
+    list_push_back(&req->api->logins->waiting, &l->link);
+    net_timer_init(&l->wait, on_users_wait, l);
+    on_users_wait(l, now);
+}
+
+void api_logins_close(struct api *api)
+{
+    for (struct list *it; (it = list_pop_front(&api->logins->waiting)) != NULL;) {
+        struct login *l = container_of(it, struct login, link);
+        net_timer_del(api->conf.loop, &l->wait);
+        l->job.is_cancelled = true;
+        login_end(l);
+    }
+    for (struct session *s; (s = least_recent_session(api)) != NULL;)
+        session_end(api, s);
+    api->logins = mem_free(api->logins);
+}
+
+static void sign_in(struct api_request *req)
+{
+    static const struct codec_json_member schema[] = {{"user", CODEC_JSON_T_TEXT, 0},
+                                                      {"password", CODEC_JSON_T_TEXT, 0},
+                                                      {"token", CODEC_JSON_T_TEXT, 0},
+                                                      {0}};
+    char why[CODEC_JSON_ERROR_MAX];
+    struct codec_json *j = api_body_parse(req, CODEC_JSON_OBJECT);
+    if (!j)
+        return;
+    struct str token = codec_json_text(codec_json_get(j, "token"));
+    enum api_role role = token.n ? api_token_find(req->api, token) : API_ROLE_NONE;
+    if (!codec_json_check(j, schema, why)) {
+        api_reply_text(req, 400, why);
+    } else if (token.n == 0) {
+        sign_in_user(req, codec_json_text(codec_json_get(j, "user")),
+                     codec_json_text(codec_json_get(j, "password")));
+    } else if (!admit_attempt(req, STR(""))) {
+        /* refused */
+    } else if (role == API_ROLE_NONE) {
+        api_reply_text(req, 401, "there is no such token");
+    } else {
+        uncount_attempt(req, STR(""));
+        session_begin(req, STR(""), token);
+        reply_identity(req, role, STR("token"));
+    }
+    codec_json_free(j);
+}
+
+static void sign_out(struct api_request *req)
+{
+    struct session *s = session_find(req);
+    if (s)
+        session_end(req->api, s);
+    cookie_set(req, "");
+    api_reply_text(req, 200, "OK");
+}
+
+void api_login_handle(struct api_request *req)
+{
+    struct str method = http_method(req->http);
+    struct session *s;
+    if (!is_same_origin(req)) {
+        api_reply_text(
+            req, 403,
+            "this name is not one of this node: open the console by its address or with TLS, "
+            "or add the name to console_names");
+    } else if (!req->is_change) {
+        s = req->role == API_ROLE_NONE ? NULL : session_find(req);
+        reply_identity(req, s ? req->role : API_ROLE_NONE, s && s->user.n ? s->user : STR("token"));
+    } else if (api_header(req, "X-Bilrost-Console").n == 0) {
+        api_reply_text(req, 403, "header not found: X-Bilrost-Console");
+    } else if (str_eq(method, STR("POST"))) {
+        sign_in(req);
+    } else if (str_eq(method, STR("DELETE"))) {
+        sign_out(req);
+    } else {
+        api_reply_text(req, 400, "no such path and method");
+    }
+}

@@ -1,0 +1,174 @@
+/* The tokens and their roles.  SPDX-License-Identifier: Apache-2.0
+ *
+ * Invariant: the tokens are replaced together, after the whole file was read without errors.
+ * Tokens are never logged and are compared in constant time. */
+#include <errno.h>
+#include <stdio.h>
+
+#include "api/access/access_priv.h"
+#include "base/err.h"
+#include "base/mem.h"
+#include "crypto/password.h"
+#include "net/file.h"
+
+#define TOKENS_MAX 1024
+#define TOKEN_LEN_MIN 16
+
+struct api_tokens {
+    char *file;
+    struct token {
+        enum api_role role;
+        char *text;
+    } * token;
+    size_t count, cap;
+};
+
+enum api_role api_token_find(const struct api *api, struct str token)
+{
+    enum api_role role = API_ROLE_NONE;
+    /* compare with all tokens, so that the time reveals nothing */
+    for (size_t i = 0; api->tokens && i < api->tokens->count; i++)
+        if (crypto_password_eq(token, str_of(api->tokens->token[i].text)))
+            role = api->tokens->token[i].role;
+    return role;
+}
+
+/* The case of the scheme does not matter (RFC 9110, 11.1). */
+struct str api_bearer_token(struct str header)
+{
+    static const struct str scheme = {"Bearer ", 7};
+    if (!api_has_prefix_nocase(header, scheme))
+        return (struct str){0};
+    header = str_view(header.p + scheme.n, header.n - scheme.n);
+    while (header.n && header.p[0] == ' ')
+        header = str_view(header.p + 1, header.n - 1);
+    return header;
+}
+
+static struct api_tokens *tokens_free(struct api_tokens *t)
+{
+    if (!t)
+        return NULL;
+    for (size_t i = 0; i < t->count; i++)
+        mem_free(t->token[i].text);
+    mem_free(t->token);
+    mem_free(t->file);
+    return mem_free(t);
+}
+
+enum api_role api_role_parse(struct str name)
+{
+    return str_eq(name, STR("admin"))     ? API_ROLE_ADMIN
+           : str_eq(name, STR("operate")) ? API_ROLE_OPERATE
+           : str_eq(name, STR("read"))    ? API_ROLE_READ
+                                          : API_ROLE_NONE;
+}
+
+static void token_add(struct api_tokens *into, enum api_role role, struct str text)
+{
+    into->token = mem_grow(into->token, &into->cap, into->count + 1, sizeof *into->token);
+    into->token[into->count++] = (struct token){role, mem_dup(text.p, text.n)};
+}
+
+/* Returns the text before " #", or "" if there is none.  " #" may begin a comment or be part of the
+ * token, so the caller accepts both tokens. */
+static struct str before_comment(struct str token)
+{
+    const char *at = memmem(token.p, token.n, " #", 2);
+    return at ? text_trim(str_view(token.p, (size_t)(at - token.p))) : STR("");
+}
+
+/* Reads "ROLE TOKEN".  On an error, returns false with a reason. */
+static bool parse_line(struct str line, struct api_tokens *into, char error[TEXT_ERROR_MAX])
+{
+    struct text_lookalike lookalike;
+    struct str token = text_trim(line);
+    size_t n = 0;
+    while (n < token.n && token.p[n] != ' ' && token.p[n] != '\t')
+        n++;
+    enum api_role role = api_role_parse(str_view(token.p, n));
+    token = text_trim(str_view(token.p + n, token.n - n));
+    if (text_lookalike_find(line, &lookalike)) {
+        text_character_describe(line, lookalike.at, error);
+        return false;
+    }
+    if (role != API_ROLE_NONE &&
+        (api_bearer_token(token).p || api_has_prefix_nocase(token, STR("Authorization:")))) {
+        snprintf(error, TEXT_ERROR_MAX, "write the token alone: \"Bearer\" belongs to the request");
+        return false;
+    }
+    if (token.n > 1 && (token.p[0] == '"' || token.p[0] == '\'') &&
+        memchr(token.p + 1, token.p[0], token.n - 1)) {
+        snprintf(error, TEXT_ERROR_MAX, "write the token without quotes");
+        return false;
+    }
+    if (role == API_ROLE_NONE || token.n < TOKEN_LEN_MIN || into->count + 1 >= TOKENS_MAX) {
+        snprintf(
+            error, TEXT_ERROR_MAX,
+            "needs ROLE TOKEN, the role read, operate or admin, the token at least %d characters",
+            TOKEN_LEN_MIN);
+        return false;
+    }
+    token_add(into, role, token);
+    if (before_comment(token).n >= TOKEN_LEN_MIN)
+        token_add(into, role, before_comment(token));
+    return true;
+}
+
+static int parse_tokens(struct str text, struct api_tokens *into, char out_error[API_ERROR_MAX])
+{
+    struct str line, trimmed;
+    for (unsigned number = 1; str_next(&text, '\n', &line); number++) {
+        char why[TEXT_ERROR_MAX];
+        trimmed = text_trim(line);
+        if (trimmed.n == 0 || trimmed.p[0] == '#' || parse_line(line, into, why))
+            continue;
+        snprintf(out_error, API_ERROR_MAX, "%s:%u: %s", into->file, number, why);
+        return -EINVAL;
+    }
+    return 0;
+}
+
+/* Replaces *tokens if the file is valid. */
+static int load_tokens(const char *file, struct api_tokens **tokens, char out_error[API_ERROR_MAX])
+{
+    struct api_tokens *fresh = mem_new(sizeof *fresh);
+    struct buf text = {0};
+    char why[TEXT_ERROR_MAX];
+    fresh->file = mem_dup(file, strlen(file));
+    int r = net_file_read_text(file, &text, why);
+    if (r)
+        snprintf(out_error, API_ERROR_MAX, "cannot read \"%s\": %s", file, why);
+    else
+        r = parse_tokens(buf_str(&text), fresh, out_error);
+    if (text.n)
+        explicit_bzero(text.p, text.n);
+    buf_deinit(&text);
+    tokens_free(r ? fresh : *tokens);
+    if (r == 0)
+        *tokens = fresh;
+    return err_trace(r);
+}
+
+int api_tokens_check(const char *file, char out_error[API_ERROR_MAX])
+{
+    struct api_tokens *tokens = NULL;
+    int r = load_tokens(file, &tokens, out_error);
+    tokens_free(tokens);
+    return r;
+}
+
+int api_tokens_open(struct api *api, char out_error[API_ERROR_MAX])
+{
+    return api->conf.token_file ? load_tokens(api->conf.token_file, &api->tokens, out_error) : 0;
+}
+
+int api_tokens_reload(struct api *api, char out_error[API_ERROR_MAX])
+{
+    return api->tokens ? load_tokens(api->tokens->file, &api->tokens, out_error) : 0;
+}
+
+void api_tokens_close(struct api *api)
+{
+    api->tokens = tokens_free(api->tokens);
+}

@@ -1,0 +1,55 @@
+/* Sessions and subscriptions as JSON; lists in pages; traces.  SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "api/core/core_priv.h"
+
+/* ---- connection.c ---- */
+
+/* Writes one subscription as an element of a JSON array. */
+struct api_sub_view {
+    struct str client, filter;
+    uint8_t qos;
+    bool is_no_local, is_as_published, is_persistent, is_online;
+    uint32_t sub_id;
+};
+void api_put_sub(struct buf *b, const struct api_sub_view *s);
+
+/* Writes one of several filters: "filter": {...}. */
+void api_put_filter(struct buf *b, const struct api_sub_view *s);
+
+/* ---- inbox.c ---- */
+
+/* Adds the fields of a stored session to an open object. */
+struct stores_session_info;
+void api_put_stored(struct buf *b, const struct stores_session_info *s);
+
+/* ---- list.c: merges the pages of several sources ---- */
+
+struct api_merge_row {
+    struct str client, json;
+    struct str user; /* of a stored session */
+    bool is_stored;
+};
+
+struct api_merge {
+    struct api_merge_row *row; /* owns the strings of the rows */
+    size_t count, cap;
+    struct buf bound; /* the page must end at this client identifier */
+    bool is_bounded;  /* bound is set */
+    bool is_more;     /* another page follows */
+};
+
+/* Copies the row. */
+void api_merge_put(struct api_merge *m, const struct api_merge_row *row);
+/* Records that a source has more clients after `last`, so the page must not go beyond it. */
+void api_merge_set_bound(struct api_merge *m, struct str last);
+/* Sorts the rows by client, connected ones before stored ones.  Returns the number of rows for a
+ * page of at most `limit` clients, and sets is_more. */
+size_t api_merge_end(struct api_merge *m, size_t limit);
+void api_merge_deinit(struct api_merge *m);
+
+/* ---- trace.c ---- */
+
+void api_traces_open(struct api *api);
+/* Ends all responses. */
+void api_traces_close(struct api *api);

@@ -1,0 +1,217 @@
+/* Answers the peer requests about the clients that are connected to this node.
+ * SPDX-License-Identifier: Apache-2.0
+ *
+ * Invariant: a page never exceeds the limit of the link.  A larger one is cut, with is_more set. */
+#include "api/clients/clients_priv.h"
+#include "api/peer/peer_priv.h"
+#include "base/mem.h"
+#include "broker/clients.h"
+
+#define ITEMS_BYTES_MAX ((size_t)8 << 20) /* must be below CLUSTER_PAYLOAD_MAX */
+
+/* API_PEER_LIST while the broker collects the clients. */
+struct listing {
+    struct api_peer_job *job;
+    struct uuid node;
+    struct buf filter;
+    bool wants_subs, is_single_client, has_topic, is_ranked;
+};
+
+void api_put_sub(struct buf *b, const struct api_sub_view *s)
+{
+    api_put_object(b, NULL);
+    api_put_text(b, "clientId", s->client);
+    api_put_text(b, "topicFilter", s->filter);
+    api_put_number(b, "qos", s->qos);
+    api_put_bool(b, "noLocal", s->is_no_local);
+    api_put_bool(b, "retainAsPublished", s->is_as_published);
+    api_put_number(b, "subscriptionId", s->sub_id);
+    api_put_bool(b, "persistent", s->is_persistent);
+    api_put_bool(b, "online", s->is_online);
+    buf_put_u8(b, '}');
+}
+
+void api_put_filter(struct buf *b, const struct api_sub_view *s)
+{
+    api_put_key(b, NULL);
+    codec_json_put(b, s->filter);
+    buf_put_str(b, STR(":{"));
+    api_put_number(b, "qos", s->qos);
+    api_put_number(b, "subId", s->sub_id);
+    api_put_bool(b, "retainAsPublished", s->is_as_published);
+    api_put_bool(b, "noLocal", s->is_no_local);
+    buf_put_u8(b, '}');
+}
+
+static struct api_sub_view sub_view_of(const struct broker_client_info *info,
+                                       const struct broker_client_filter *f)
+{
+    return (struct api_sub_view){info->client,       f->filter, f->qos, f->is_no_local,
+                                 f->is_as_published, false,     true,   f->sub_id};
+}
+
+/* Writes the subscriptions of a clean session, or only the one with `filter` if that is not empty.
+ * The stores list those of persistent sessions. */
+static void put_subs(struct buf *b, const struct broker_client_info *info, struct str filter)
+{
+    for (uint32_t i = 0; i < info->sub_count && !info->is_persistent; i++) {
+        const struct broker_client_filter *f = &info->sub[i];
+        if (filter.n && !str_eq(filter, f->filter))
+            continue;
+        struct api_sub_view v = sub_view_of(info, f);
+        api_put_sub(b, &v);
+    }
+}
+
+/* Adds the time of the oldest queued message and the numbers of dropped ones, if there are any. */
+static void put_queue_problems(struct buf *b, const struct broker_client_info *info)
+{
+    if (info->oldest_ms)
+        api_put_number(b, "oldestAt", info->oldest_ms);
+    if (info->dropped_overflow + info->dropped_expired + info->dropped_oversize +
+            info->dropped_memory ==
+        0)
+        return;
+    api_put_object(b, "dropped");
+    api_put_number(b, "queueFull", info->dropped_overflow);
+    api_put_number(b, "expired", info->dropped_expired);
+    api_put_number(b, "tooLarge", info->dropped_oversize);
+    api_put_number(b, "memoryFull", info->dropped_memory);
+    buf_put_u8(b, '}');
+}
+
+static void put_session(struct buf *b, const struct broker_client_info *info,
+                        const struct listing *l)
+{
+    buf_put_u8(b, '{');
+    api_put_text(b, "clientId", info->client);
+    api_put_text(b, "userId", info->user);
+    api_put_bool(b, "online", true);
+    api_put_bool(b, "persistent", info->is_persistent);
+    api_put_uuid(b, "node", &l->node);
+    api_put_text(b, "address", str_of(info->address));
+    api_put_text(b, "listener", info->listener);
+    api_put_text(b, "protocol",
+                 info->version == 5   ? STR("5.0")
+                 : info->version == 4 ? STR("3.1.1")
+                                      : STR("3.1"));
+    api_put_number(b, "connectedAt", info->since_ms);
+    api_put_number(b, "keepAliveSeconds", info->keep_alive_sec);
+    api_put_number(b, "expirySeconds", info->expiry_sec);
+    api_put_bool(b, "stalled", info->is_stalled);
+    api_put_number(b, "queued", info->queue_count);
+    api_put_number(b, "inflight", info->inflight_count);
+    api_put_number(b, "memoryBytes", info->memory);
+    api_put_number(b, "loop", info->loop);
+    api_put_number(b, "published", info->published);
+    api_put_number(b, "delivered", info->delivered);
+    api_put_number(b, "receivedBytes", info->bytes_in);
+    api_put_number(b, "sentBytes", info->bytes_out);
+    put_queue_problems(b, info);
+    if (l->has_topic)
+        api_put_bool(b, "mayRead", info->may_read);
+    /* for persistent sessions the stores know the filters */
+    if (l->is_single_client && !info->is_persistent) {
+        api_put_object(b, "topicFilters");
+        for (uint32_t i = 0; i < info->sub_count; i++) {
+            struct api_sub_view v = sub_view_of(info, &info->sub[i]);
+            api_put_filter(b, &v);
+        }
+        buf_put_u8(b, '}');
+    }
+    buf_put_u8(b, '}');
+}
+
+/* Answers API_PEER_LIST with the connected clients that the broker has found. */
+static void list_done(void *arg, const struct broker_client_info *info, size_t count, bool is_more)
+{
+    struct listing *l = arg;
+    struct buf items = {0}, json = {0};
+    for (size_t i = 0; i < count; i++) {
+        json.n = 0;
+        if (l->wants_subs)
+            put_subs(&json, &info[i], buf_str(&l->filter));
+        else
+            put_session(&json, &info[i], l);
+        if (i > 0 && items.n + json.n > ITEMS_BYTES_MAX) {
+            is_more = true;
+            break;
+        }
+        api_peer_item_put(&items, info[i].client, buf_str(&json));
+    }
+    struct api_peer_answer answer = {
+        .is_more = is_more, .is_ranked = l->is_ranked, .items = buf_str(&items)};
+    api_peer_job_end(l->job, &answer);
+    buf_deinit(&items);
+    buf_deinit(&json);
+    buf_deinit(&l->filter);
+    mem_free(l);
+}
+
+static struct broker_clients_query clients_query_of(const struct api_peer_request *request)
+{
+    struct broker_clients_query q = {
+        .tenant = request->tenant,
+        .prefix = request->prefix,
+        .after = request->after,
+        .topic = request->topic,
+        .contains = request->contains,
+        .count_max = request->count_max < 1      ? 1
+                     : request->count_max > 1000 ? 1000
+                                                 : (uint32_t)request->count_max,
+        .is_ranked = request->is_ranked,
+        .wants_subs = request->wants_subs || request->has_client,
+    };
+    if (request->has_user)
+        q.user = request->user.n ? request->user : STR("");
+    if (request->has_client)
+        q.client = request->client;
+    return q;
+}
+
+void api_serve_list(struct api *api, const struct api_peer_request *request,
+                    struct api_peer_job *job)
+{
+    struct broker_clients_query q = clients_query_of(request);
+    struct listing *l = mem_new(sizeof *l);
+    *l = (struct listing){.job = job,
+                          .node = api->conf.node,
+                          .wants_subs = request->wants_subs,
+                          .is_single_client = request->has_client,
+                          .has_topic = request->topic.n > 0,
+                          .is_ranked = request->is_ranked};
+    buf_put_str(&l->filter, request->filter);
+    broker_clients_list(api->conf.broker, &q, list_done, l);
+}
+
+static void kill_done(void *arg, uint64_t count)
+{
+    api_peer_job_end(arg, &(struct api_peer_answer){.count = count});
+}
+
+void api_serve_kill(struct api *api, const struct api_peer_request *request,
+                    struct api_peer_job *job)
+{
+    struct broker_clients_disconnect d = {clients_query_of(request), (uint8_t)request->reason,
+                                          request->reference};
+    broker_clients_disconnect(api->conf.broker, &d, kill_done, job);
+}
+
+static void subscription_done(void *arg, uint8_t code, bool is_new)
+{
+    api_peer_job_end(arg, &(struct api_peer_answer){.code = code, .is_new = is_new});
+}
+
+void api_serve_sub(struct api *api, const struct api_peer_request *request,
+                   struct api_peer_job *job)
+{
+    struct broker_client_subscribe s = {
+        .loop = (unsigned)request->loop,
+        .conn_id = request->conn_id,
+        .user = request->has_user ? request->user : str_view(NULL, 0),
+        .filter = request->filter,
+        .qos = (uint8_t)request->qos,
+        .is_unsubscribe = request->is_unsubscribe,
+    };
+    broker_client_subscribe(api->conf.broker, &s, subscription_done, job);
+}

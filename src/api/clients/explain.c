@@ -1,0 +1,355 @@
+/* /explain: would a message on this topic reach this client, and where does it wait?
+ * SPDX-License-Identifier: Apache-2.0
+ *
+ *   api_explain   -> the stored session and the age of its oldest message
+ *   owner_find    -> the connection, as its node describes it
+ *   range_find    -> the range that has the queue
+ *   explain_end   -> the answer
+ *
+ * Nothing is published and nothing changes. */
+#include <stdio.h>
+
+#include "api/clients/clients_priv.h"
+#include "api/peer/peer_priv.h"
+#include "base/mem.h"
+#include "broker/clients.h"
+#include "codec/json.h"
+#include "codec/msg.h"
+#include "codec/topic.h"
+#include "kv/kv.h"
+#include "net/clock.h"
+#include "net/loop.h"
+#include "stores/contents.h"
+
+#define STORE "inbox.store"
+#define GET(j, key) codec_json_get(j, key)
+
+struct explain {
+    struct api_request *request;
+    struct str tenant, client, topic, publisher; /* owned */
+    bool is_stored;
+    struct stores_session_info stored;
+    struct str filters, user; /* of the stored session; owned */
+    uint64_t oldest_ms;       /* when the oldest message of the queue was published; 0: unknown */
+    struct codec_json *connection; /* from the client's node; NULL: not connected */
+    bool is_unanswered;            /* the node of the client did not answer */
+    struct buf key;                /* of the session in the inbox store */
+    struct buf range;              /* JSON: the range that contains the key */
+    struct buf subs;               /* JSON: the subscriptions that match */
+    unsigned sub_count;            /* all subscriptions of the client */
+    /* matching subscriptions: ordinary ones, shared ones, and those that No Local suppresses */
+    unsigned direct_count, shared_count, no_local_count;
+};
+
+static void str_free(struct str s)
+{
+    mem_free((void *)(uintptr_t)s.p);
+}
+
+static void explain_free(struct explain *ex)
+{
+    const struct str part[] = {ex->tenant,    ex->client,  ex->topic,
+                               ex->publisher, ex->filters, ex->user};
+    for (size_t i = 0; i < countof(part); i++)
+        str_free(part[i]);
+    buf_deinit(&ex->key);
+    buf_deinit(&ex->range);
+    buf_deinit(&ex->subs);
+    codec_json_free(ex->connection);
+    mem_free(ex);
+}
+
+/* ---- subscriptions ---- */
+
+/* Adds a subscription of the client if it matches the topic. */
+static void match_sub(struct explain *ex, const struct api_sub_view *s)
+{
+    struct codec_topic_filter f;
+    ex->sub_count++;
+    if (codec_topic_filter_parse(s->filter, NULL, &f) || !codec_topic_match(f.filter, ex->topic))
+        return;
+    bool is_shared = f.kind != CODEC_TOPIC_NORMAL;
+    bool is_suppressed = !is_shared && s->is_no_local && str_eq(ex->publisher, ex->client);
+    api_put_object(&ex->subs, NULL);
+    api_put_text(&ex->subs, "topicFilter", s->filter);
+    api_put_number(&ex->subs, "qos", s->qos);
+    api_put_bool(&ex->subs, "noLocal", s->is_no_local);
+    if (is_shared) {
+        uint64_t n = broker_group_member_count(ex->request->api->conf.broker, ex->tenant, &f);
+        if (n) /* this node may not have the subscriptions yet */
+            api_put_number(&ex->subs, "members", n);
+    }
+    buf_put_u8(&ex->subs, '}');
+    ex->shared_count += is_shared;
+    ex->no_local_count += is_suppressed;
+    ex->direct_count += !is_shared && !is_suppressed;
+}
+
+/* Matches the subscriptions of the connection and of the stored session against the topic. */
+static void match_subs(struct explain *ex)
+{
+    const struct codec_json *filters = GET(ex->connection, "topicFilters"), *options;
+    struct stores_session_filter f;
+    struct str filter;
+    void *at = NULL;
+    buf_put_u8(&ex->subs, '[');
+    while (codec_json_next(filters, &at, &filter, &options))
+        match_sub(ex,
+                  &(struct api_sub_view){.filter = filter,
+                                         .qos = (uint8_t)codec_json_u64(GET(options, "qos")),
+                                         .is_no_local = codec_json_bool(GET(options, "noLocal"))});
+    for (struct str rest = ex->filters; ex->is_stored && stores_session_filter(&rest, &f);)
+        match_sub(ex, &(struct api_sub_view){
+                          .filter = f.filter, .qos = f.qos, .is_no_local = f.is_no_local});
+    buf_put_u8(&ex->subs, ']');
+}
+
+/* ---- the answer ---- */
+
+enum reach { REACH_NO, REACH_UNKNOWN, REACH_LATER, REACH_MAYBE, REACH_NOW };
+
+/* Prefers the answer of the client's node, which also knows the rules from a plugin.  If the client
+ * is not connected or its node is too old to answer this, applies the rules of this node. */
+static bool may_read(const struct explain *ex)
+{
+    const struct codec_json *may_read = GET(ex->connection, "mayRead");
+    struct str user = ex->connection ? codec_json_text(GET(ex->connection, "userId")) : ex->user;
+    return may_read ? codec_json_bool(may_read)
+                    : broker_client_may_read(ex->request->api->conf.broker, ex->tenant, user,
+                                             ex->client, ex->topic);
+}
+
+static bool is_queue_full(const struct explain *ex)
+{
+    return ex->is_stored && ex->stored.limit && ex->stored.queue_count >= ex->stored.limit;
+}
+
+/* Decides whether the message would reach the client, and writes the reason to why. */
+static enum reach decide_reach(const struct explain *ex, char why[256])
+{
+    unsigned long long queued = codec_json_u64(GET(ex->connection, "queued"));
+    if (ex->is_stored)
+        queued = ex->stored.queue_count + ex->stored.qos0_count;
+    if (ex->is_unanswered) {
+        snprintf(why, 256, "the node of the client does not answer");
+        return REACH_UNKNOWN;
+    }
+    if (!ex->connection && !ex->is_stored)
+        snprintf(why, 256, "the client is not connected and has no stored session");
+    else if (ex->direct_count + ex->shared_count + ex->no_local_count == 0)
+        snprintf(why, 256, "none of its %u subscriptions matches the topic", ex->sub_count);
+    else if (!may_read(ex))
+        snprintf(why, 256, "the access rules do not let the client read this topic");
+    else if (ex->direct_count + ex->shared_count == 0)
+        snprintf(why, 256, "the client publishes the message itself and subscribed with No Local");
+    else if (is_queue_full(ex))
+        snprintf(
+            why, 256,
+            "the queue of its session is full: messages are dropped until the client takes some");
+    else if (ex->direct_count == 0) {
+        snprintf(why, 256, "a shared subscription gives each message to one of its members");
+        return REACH_MAYBE;
+    } else if (!ex->connection) {
+        snprintf(why, 256, "the client is away: its session stores the message until it returns");
+        return REACH_LATER;
+    } else if (queued > 0) {
+        snprintf(why, 256, "the client is connected, but %llu messages wait before this one",
+                 queued);
+        return REACH_LATER;
+    } else {
+        snprintf(why, 256, "the client is connected and gets the message at once");
+        return REACH_NOW;
+    }
+    return REACH_NO;
+}
+
+/* Describes the queue of the stored session, or else that of the connection. */
+static void put_queue(const struct explain *ex, struct buf *b)
+{
+    const struct stores_session_info *s = &ex->stored;
+    uint64_t oldest =
+        ex->is_stored ? ex->oldest_ms : codec_json_u64(GET(ex->connection, "oldestAt"));
+    api_put_object(b, "queue");
+    api_put_text(b, "store", ex->is_stored ? STR(STORE) : STR(""));
+    api_put_number(b, "messages",
+                   ex->is_stored ? s->queue_count + s->qos0_count
+                                 : codec_json_u64(GET(ex->connection, "queued")));
+    if (ex->is_stored) {
+        api_put_number(b, "bytes", s->bytes);
+        api_put_number(b, "limit", s->limit);
+        api_put_number(b, "sessionDropped", s->dropped);
+        if (s->detached_ms && s->expiry_sec < UINT32_MAX)
+            api_put_number(b, "expiresAt", s->detached_ms + s->expiry_sec * UINT64_C(1000));
+    }
+    if (oldest)
+        api_put_number(b, "oldestAt", oldest);
+    if (ex->range.n)
+        api_put_json(b, "range", buf_str(&ex->range));
+    if (GET(ex->connection, "dropped")) {
+        api_put_key(b, "dropped");
+        codec_json_print(GET(ex->connection, "dropped"), b);
+    }
+    buf_put_u8(b, '}');
+}
+
+/* Sends the response and frees ex. */
+static void explain_end(struct explain *ex)
+{
+    static const char *const reach_name[] = {[REACH_NO] = "no",
+                                             [REACH_UNKNOWN] = "unknown",
+                                             [REACH_LATER] = "later",
+                                             [REACH_MAYBE] = "maybe",
+                                             [REACH_NOW] = "now"};
+    char why[256];
+    struct buf b = {0};
+    if (ex->request->api) {
+        match_subs(ex);
+        enum reach reach = decide_reach(ex, why);
+        buf_put_u8(&b, '{');
+        api_put_text(&b, "clientId", ex->client);
+        api_put_text(&b, "topic", ex->topic);
+        api_put_text(&b, "reaches", str_of(reach_name[reach]));
+        api_put_text(&b, "why", str_of(why));
+        api_put_bool(&b, "online", ex->connection != NULL);
+        api_put_bool(&b, "persistent", ex->is_stored);
+        if (ex->connection)
+            api_put_text(&b, "node", codec_json_text(GET(ex->connection, "node")));
+        api_put_bool(&b, "mayRead", may_read(ex));
+        api_put_json(&b, "subscriptions", buf_str(&ex->subs));
+        if (ex->connection || ex->is_stored)
+            put_queue(ex, &b);
+        buf_put_u8(&b, '}');
+    }
+    api_reply_json(ex->request, &b);
+    explain_free(ex);
+}
+
+/* ---- the range of the queue ---- */
+
+/* Describes the range if it contains the key of the session.  r is NULL after the last range. */
+static void on_range(void *arg, const struct kv_range_status *r)
+{
+    struct explain *ex = arg;
+    struct str key = buf_str(&ex->key);
+    char id[API_RANGE_TEXT];
+    if (!r) {
+        explain_end(ex);
+        return;
+    }
+    if (strcmp(r->store, STORE) != 0 || str_cmp(key, r->start) < 0 ||
+        (!r->is_open && str_cmp(key, r->end) >= 0))
+        return;
+    struct buf *b = &ex->range;
+    b->n = 0;
+    api_range_format(&r->id, id);
+    buf_put_u8(b, '{');
+    api_put_text(b, "id", str_of(id));
+    if (r->has_leader)
+        api_put_uuid(b, "leader", &r->leader);
+    api_put_array(b, "replicas");
+    for (unsigned i = 0; i < r->member_count; i++)
+        api_put_uuid(b, NULL, &r->member[i].node);
+    buf_put_str(b, STR("]}"));
+}
+
+static void range_find(struct explain *ex)
+{
+    struct kv *kv = ex->request->api ? ex->request->api->conf.kv : NULL;
+    struct kv_store *s = kv && ex->is_stored ? kv_store_of_name(kv, STR(STORE)) : NULL;
+    if (!s) {
+        explain_end(ex);
+        return;
+    }
+    stores_session_key(&ex->key, ex->tenant, ex->client);
+    kv_status(kv_client_get(s, /*loop=*/0), on_range, ex);
+}
+
+/* ---- the connection ---- */
+
+static void connection_found(void *arg, const struct uuid *node,
+                             const struct api_peer_answer *answer)
+{
+    struct explain *ex = arg;
+    struct api_peer_item item;
+    struct str rest = answer ? answer->items : STR("");
+    (void)node;
+    ex->is_unanswered = answer == NULL;
+    if (api_peer_item_next(&rest, &item))
+        ex->connection = api_json_parse(item.json);
+    range_find(ex);
+}
+
+/* The session directory has answered: asks the client's node for the connection, if there is
+ * one. */
+static void owner_found(void *arg, enum outcome o, const struct directory_owner *owner)
+{
+    struct explain *ex = arg;
+    if (o != OUTCOME_OK || !owner || !ex->request->api) {
+        ex->is_unanswered = o != OUTCOME_OK && o != OUTCOME_E_NO_SESSION;
+        range_find(ex);
+        return;
+    }
+    struct api_peer_request q = {.op = API_PEER_LIST,
+                                 .tenant = ex->tenant,
+                                 .client = ex->client,
+                                 .has_client = true,
+                                 .topic = ex->topic,
+                                 .count_max = 1};
+    api_peer_call(ex->request->api, &owner->node, &q, connection_found, ex);
+}
+
+static void owner_find(struct explain *ex)
+{
+    if (ex->request->api)
+        directory_find(stores_directory(api_stores_client(ex->request->api)), ex->tenant,
+                       ex->client, owner_found, ex);
+    else
+        explain_end(ex);
+}
+
+/* ---- the stored session ---- */
+
+static void oldest_found(void *arg, uint64_t oldest_ms)
+{
+    struct explain *ex = arg;
+    ex->oldest_ms = oldest_ms;
+    owner_find(ex);
+}
+
+static void stored_found(void *arg, enum outcome o, const struct stores_session_info *s)
+{
+    struct explain *ex = arg;
+    if (o != OUTCOME_OK && o != OUTCOME_E_NO_SESSION) {
+        api_reply_outcome(ex->request, o);
+        explain_free(ex);
+        return;
+    }
+    ex->is_stored = o == OUTCOME_OK;
+    if (!ex->is_stored) {
+        owner_find(ex);
+        return;
+    }
+    ex->stored = *s;
+    ex->filters = str_dup(s->filters);
+    ex->user = str_dup(s->user);
+    if (ex->request->api)
+        stores_queue_oldest(api_stores_client(ex->request->api), ex->tenant, s, oldest_found, ex);
+    else
+        explain_end(ex);
+}
+
+void api_explain(struct api_request *req)
+{
+    struct str topic = api_header(req, "topic");
+    if (codec_topic_name_check(topic, NULL)) {
+        api_reply_text(req, 400, "UNACCEPTED_TOPIC");
+        return;
+    }
+    struct explain *ex = mem_new(sizeof *ex);
+    ex->request = req;
+    ex->tenant = str_dup(api_header(req, "tenant_id"));
+    ex->client = str_dup(api_header(req, "client_id"));
+    ex->publisher = str_dup(api_header(req, "publisher"));
+    ex->topic = str_dup(topic);
+    stores_session_info_read(api_stores_client(req->api), ex->tenant, ex->client, stored_found, ex);
+}

@@ -1,0 +1,307 @@
+/* Lists sessions and subscriptions of a tenant in pages, merged from all nodes and the stores.
+ * SPDX-License-Identifier: Apache-2.0
+ *
+ * Every source returns its smallest client identifiers after the end of the previous page.  If a
+ * source has more, clients after its last one are unknown, so the page must not go beyond it.
+ *
+ * Invariant: a client that exists during the whole listing is on exactly one page. */
+#include "api/clients/clients_priv.h"
+#include "api/peer/peer_priv.h"
+#include "base/mem.h"
+#include "stores/contents.h"
+
+#define SESSIONS_MAX 1000u
+#define SUBS_MAX 200u /* sessions per page of subscriptions */
+
+/* ---- merging ---- */
+
+void api_merge_put(struct api_merge *m, const struct api_merge_row *row)
+{
+    m->row = mem_grow(m->row, &m->cap, m->count + 1, sizeof *m->row);
+    m->row[m->count++] = (struct api_merge_row){str_dup(row->client), str_dup(row->json),
+                                                str_dup(row->user), row->is_stored};
+}
+
+void api_merge_set_bound(struct api_merge *m, struct str last)
+{
+    if (m->is_bounded && str_cmp(last, buf_str(&m->bound)) >= 0)
+        return;
+    m->is_bounded = true;
+    m->bound.n = 0;
+    buf_put_str(&m->bound, last);
+}
+
+static int compare_clients(const void *a, const void *b)
+{
+    const struct api_merge_row *x = a, *y = b;
+    int r = str_cmp(x->client, y->client);
+    /* the connected client before its stored session */
+    return r ? r : (int)x->is_stored - (int)y->is_stored;
+}
+
+size_t api_merge_end(struct api_merge *m, size_t limit)
+{
+    size_t sessions = 0, i = 0;
+    if (m->count > 1)
+        qsort(m->row, m->count, sizeof *m->row, compare_clients);
+    for (; i < m->count; i++) {
+        bool is_same = i > 0 && str_eq(m->row[i].client, m->row[i - 1].client);
+        if (m->is_bounded && str_cmp(m->row[i].client, buf_str(&m->bound)) > 0)
+            break;
+        if (!is_same && sessions == limit)
+            break;
+        sessions += !is_same;
+    }
+    m->is_more = m->is_bounded || i < m->count;
+    return i;
+}
+
+void api_merge_deinit(struct api_merge *m)
+{
+    for (size_t i = 0; i < m->count; i++) {
+        mem_free((void *)(uintptr_t)m->row[i].client.p);
+        mem_free((void *)(uintptr_t)m->row[i].json.p);
+        mem_free((void *)(uintptr_t)m->row[i].user.p);
+    }
+    mem_free(m->row);
+    buf_deinit(&m->bound);
+}
+
+/* ---- an open list request ---- */
+
+struct list_request {
+    struct api_request *request;
+    struct api_merge merge;
+    struct str filter; /* owned */
+    struct str client; /* owned; p NULL: all clients */
+    struct str contains, user; /* owned; empty: any */
+    uint64_t limit;
+    bool is_subs;           /* lists subscriptions instead of sessions */
+    unsigned pending_parts; /* of the two sources: the nodes and the stores */
+    enum outcome outcome;
+    struct buf unanswered; /* for api_put_incomplete */
+};
+
+/* Merges the rows of one client, which begin at row i, into the response: the connection first,
+ * then the stored session.  Returns the index of the next client's first row. */
+static size_t put_client(const struct list_request *l, size_t i, size_t count, struct buf *b)
+{
+    const struct api_merge_row *row = &l->merge.row[i], *stored = NULL;
+    size_t next = i;
+    for (; next < count && str_eq(l->merge.row[next].client, row->client); next++)
+        if (l->merge.row[next].is_stored)
+            stored = &l->merge.row[next];
+    if (l->is_subs) {
+        if (!row->is_stored && row->json.n)
+            api_put_json(b, NULL, row->json);
+        if (stored && stored->json.n)
+            api_put_json(b, NULL, stored->json);
+        return next;
+    }
+    api_put_key(b, NULL);
+    if (row->is_stored) {
+        buf_put_u8(b, '{');
+        api_put_text(b, "clientId", row->client);
+        if (row->user.n)
+            api_put_text(b, "userId", row->user);
+        api_put_bool(b, "online", false);
+        api_put_bool(b, "persistent", true);
+    } else {
+        buf_put_str(b, str_view(row->json.p, row->json.n - 1));
+    }
+    if (stored)
+        api_put_json(b, "inbox", stored->json);
+    buf_put_u8(b, '}');
+    return next;
+}
+
+/* Sends the response: connected and stored sessions in one sorted page. */
+static void list_end(struct list_request *l)
+{
+    struct buf b = {0};
+    if (l->outcome != OUTCOME_OK) {
+        api_reply_outcome(l->request, l->outcome);
+    } else {
+        size_t count = api_merge_end(&l->merge, (size_t)l->limit);
+        buf_printf(&b, "{\"%s\":[", l->is_subs ? "subscriptions" : "sessions");
+        for (size_t i = 0; i < count;)
+            i = put_client(l, i, count, &b);
+        buf_put_u8(&b, ']');
+        if (l->merge.is_more)
+            api_put_text(&b, "after",
+                         count > 0 ? l->merge.row[count - 1].client : buf_str(&l->merge.bound));
+        api_put_incomplete(&b, &l->unanswered);
+        buf_put_u8(&b, '}');
+        api_reply_json(l->request, &b);
+    }
+    buf_deinit(&l->unanswered);
+    api_merge_deinit(&l->merge);
+    mem_free((void *)(uintptr_t)l->filter.p);
+    mem_free((void *)(uintptr_t)l->client.p);
+    mem_free((void *)(uintptr_t)l->contains.p);
+    mem_free((void *)(uintptr_t)l->user.p);
+    mem_free(l);
+}
+
+static void list_part_done(void *arg)
+{
+    struct list_request *l = arg;
+    if (--l->pending_parts == 0)
+        list_end(l);
+}
+
+static bool contains_text(struct str s, struct str part)
+{
+    return part.n == 0 || (s.n && memmem(s.p, s.n, part.p, part.n));
+}
+
+/* Applies the header "contains" again, because nodes of older versions ignore it. */
+static bool matches_search(const struct list_request *l, const struct api_peer_item *item)
+{
+    if (contains_text(item->client, l->contains))
+        return true;
+    struct codec_json *j = api_json_parse(item->json);
+    bool is_match = contains_text(codec_json_text(codec_json_get(j, "userId")), l->contains) ||
+                    contains_text(codec_json_text(codec_json_get(j, "address")), l->contains);
+    codec_json_free(j);
+    return is_match;
+}
+
+/* Adds the connected clients of one node.  Nodes without an answer are listed as incomplete. */
+static void on_node_answer(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
+{
+    struct list_request *l = arg;
+    struct api_peer_item item = {.client = STR("")};
+    if (!answer) {
+        api_put_uuid(&l->unanswered, NULL, node);
+        return;
+    }
+    for (struct str rest = answer->items; api_peer_item_next(&rest, &item);)
+        if (matches_search(l, &item))
+            api_merge_put(&l->merge,
+                          &(struct api_merge_row){.client = item.client, .json = item.json});
+    if (answer->is_more && item.client.n)
+        api_merge_set_bound(&l->merge, item.client);
+}
+
+static void put_stored_subs(const struct list_request *l, const struct stores_session_info *s,
+                            struct buf *b)
+{
+    struct stores_session_filter f;
+    for (struct str rest = s->filters; stores_session_filter(&rest, &f);) {
+        if (l->filter.n && !str_eq(l->filter, f.filter))
+            continue;
+        api_put_sub(b,
+                    &(struct api_sub_view){s->client, f.filter, f.qos, f.is_no_local,
+                                           f.is_as_published, true, s->detached_ms == 0, f.sub_id});
+    }
+}
+
+/* Adds a stored session if it matches the request.  Leaders of older versions do not filter. */
+static void add_stored_session(struct list_request *l, const struct stores_session_info *s)
+{
+    struct buf b = {0};
+    bool is_match = contains_text(s->client, l->contains) || contains_text(s->user, l->contains);
+    if ((l->client.p && !str_eq(l->client, s->client)) || !is_match ||
+        (l->user.n && !str_eq(l->user, s->user)))
+        return;
+    if (l->is_subs) {
+        put_stored_subs(l, s, &b);
+    } else {
+        buf_put_u8(&b, '{');
+        api_put_stored(&b, s);
+        api_put_bool(&b, "will", s->has_will);
+        buf_put_u8(&b, '}');
+    }
+    api_merge_put(&l->merge,
+                  &(struct api_merge_row){s->client, buf_str(&b), s->user, .is_stored = true});
+    buf_deinit(&b);
+}
+
+static void on_stored_page(void *arg, const struct stores_session_page *s)
+{
+    struct list_request *l = arg;
+    l->outcome = s->outcome;
+    for (size_t i = 0; i < s->count; i++)
+        add_stored_session(l, &s->session[i]);
+    if (s->is_more && s->count > 0 && !l->client.p)
+        api_merge_set_bound(&l->merge, s->session[s->count - 1].client);
+    list_part_done(l);
+}
+
+static void on_stored_session(void *arg, enum outcome o, const struct stores_session_info *s)
+{
+    struct list_request *l = arg;
+    if (o == OUTCOME_OK)
+        add_stored_session(l, s);
+    else if (o != OUTCOME_E_NO_SESSION)
+        l->outcome = o;
+    list_part_done(l);
+}
+
+/* ---- the endpoints ---- */
+
+/* Asks all nodes for their connected clients and, if wants_stored, the stores for their
+ * sessions. */
+static void list_begin(struct api_request *req, const struct api_peer_request *peer_request,
+                       bool wants_stored)
+{
+    struct stores_client *stores = api_stores_client(req->api);
+    struct list_request *l = mem_new(sizeof *l);
+    l->request = req;
+    l->limit = peer_request->count_max;
+    l->is_subs = peer_request->wants_subs;
+    l->filter = peer_request->filter.n ? str_dup(peer_request->filter) : str_view(NULL, 0);
+    l->client = peer_request->has_client ? str_dup(peer_request->client) : str_view(NULL, 0);
+    l->contains = str_dup(peer_request->contains);
+    l->user = str_dup(peer_request->user);
+    l->pending_parts = wants_stored ? 2 : 1;
+    if (wants_stored && peer_request->has_client)
+        stores_session_info_read(stores, peer_request->tenant, peer_request->client,
+                                 on_stored_session, l);
+    else if (wants_stored)
+        stores_list_sessions(
+            stores,
+            &(struct stores_session_query){.tenant = peer_request->tenant,
+                                           .prefix = peer_request->prefix,
+                                           .after = peer_request->after,
+                                           .contains = peer_request->contains,
+                                           .user = peer_request->user,
+                                           .count_max = (uint32_t)peer_request->count_max},
+            on_stored_page, l);
+    api_peer_call_all(req->api, peer_request, on_node_answer, list_part_done, l);
+}
+
+/* Reads the parameters of both lists.  On an error, sends a 400 and returns false. */
+static bool parse_list_params(struct api_request *req, uint64_t limit_max,
+                              struct api_peer_request *out)
+{
+    *out = (struct api_peer_request){.op = API_PEER_LIST,
+                                     .tenant = api_header(req, "tenant_id"),
+                                     .after = api_header(req, "after"),
+                                     .prefix = api_header(req, "prefix"),
+                                     .contains = api_header(req, "contains")};
+    return api_header_number(req, "limit", 1, limit_max, 100, &out->count_max);
+}
+
+void api_session_list(struct api_request *req)
+{
+    struct api_peer_request peer_request;
+    if (!parse_list_params(req, SESSIONS_MAX, &peer_request))
+        return;
+    peer_request.user = api_header(req, "user_id");
+    peer_request.has_user = peer_request.user.n > 0;
+    list_begin(req, &peer_request, !str_eq(api_header(req, "online"), STR("true")));
+}
+
+void api_sub_list(struct api_request *req)
+{
+    struct api_peer_request peer_request;
+    if (!parse_list_params(req, SUBS_MAX, &peer_request))
+        return;
+    peer_request.wants_subs = true;
+    peer_request.filter = api_header(req, "topic_filter");
+    peer_request.client = api_header(req, "client_id");
+    peer_request.has_client = peer_request.client.n > 0;
+    list_begin(req, &peer_request, true);
+}

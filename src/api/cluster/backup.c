@@ -1,0 +1,451 @@
+/* Endpoints for backups and restores.  SPDX-License-Identifier: Apache-2.0
+ *
+ * A client takes a cut (a consistent view of all ranges), reads the ranges one after the other, and
+ * ends the backup.  Every replica of a range keeps the cut, so any node can answer each request.
+ * A restore belongs to the node that began it, because a row can be split over two requests.
+ *
+ * The settings are rows as well: the traffic rules and the rules of the balancers.
+ *
+ * A backup in the data format with long queues has one more store, without rows.  Every version of
+ * bilrostctl copies its name and asks the cluster for it, so older nodes refuse the restore before
+ * anything is changed. */
+#include <stdio.h>
+
+#include "api/cluster/cluster_priv.h"
+#include "api/peer/peer_priv.h"
+#include "base/mem.h"
+#include "cluster/cluster.h"
+#include "kv/kv.h"
+#include "kv_client/copy.h"
+#include "net/loop.h"
+#include "stores/restore.h"
+
+#define TAKE_USEC (20 * USEC_SEC) /* for repeated attempts while leaders change */
+#define READ_USEC (30 * USEC_SEC) /* enough for a new leader */
+#define SETTINGS "settings"
+#define FORMAT_MARK "format.3"
+
+static const uint8_t setting_spaces[] = {CLUSTER_SPACE_TRAFFIC, CLUSTER_SPACE_BALANCER_RULE};
+
+/* Gets the clients of the stores that a backup contains; during an upgrade, the accounts store may
+ * be missing.  If there are none, sends a 409 and returns false. */
+static bool require_stores(struct api_request *req, struct kv_copy_stores *out)
+{
+    struct stores_client *client = api_stores_client(req->api);
+    *out = (struct kv_copy_stores){.count = 0};
+    for (size_t i = 0; req->api->conf.kv && stores_restore_store_name(i); i++) {
+        struct kv_client *c = stores_restore_client(client, i);
+        if (c)
+            out->client[out->count++] = c;
+    }
+    if (out->count == 0)
+        api_reply_text(req, 409, "this node has its stores in memory, without ranges");
+    return out->count > 0;
+}
+
+static void reply_backup_outcome(struct api_request *req, enum outcome o)
+{
+    if (o == OUTCOME_OK)
+        api_reply_text(req, 200, "OK");
+    else if (o == OUTCOME_E_CONFLICT)
+        api_reply_text(
+            req, 409,
+            "another backup, a restore or a change of ranges is running, or this backup has "
+            "ended: try again");
+    else if (o == OUTCOME_E_INVALID)
+        api_reply_text(req, 409, "a node runs an older version: upgrade all nodes first");
+    else
+        api_reply_text(req, 503, "a range does not answer: see bilrostctl status");
+}
+
+static void cut_command_done(void *arg, enum outcome outcome)
+{
+    reply_backup_outcome(arg, outcome);
+}
+
+/* ---- backup ---- */
+
+/* The response to POST /backup while its list of ranges is written. */
+struct backup_description {
+    struct api_request *request;
+    struct buf json;
+};
+
+/* Adds a range if its store is part of a backup.  r is NULL after the last: sends the response. */
+static void on_range(void *arg, const struct kv_range_status *r)
+{
+    struct backup_description *description = arg;
+    char id[API_RANGE_TEXT];
+    const char *name;
+    for (size_t i = 0; r && (name = stores_restore_store_name(i)) != NULL; i++) {
+        if (strcmp(r->store, name) != 0)
+            continue;
+        api_range_format(&r->id, id);
+        api_put_object(&description->json, NULL);
+        api_put_text(&description->json, "store", str_of(r->store));
+        api_put_text(&description->json, "id", str_of(id));
+        buf_put_u8(&description->json, '}');
+    }
+    if (r)
+        return;
+    buf_put_str(&description->json, STR("]}"));
+    api_reply_json(description->request, &description->json);
+    mem_free(description);
+}
+
+/* Describes the new backup to the client: its ID, and the ranges to read. */
+static void cut_take_done(void *arg, enum outcome outcome, uint64_t id)
+{
+    struct api_request *req = arg;
+    struct kv_copy_stores stores;
+    char text[20];
+    if (outcome != OUTCOME_OK || !req->api) {
+        reply_backup_outcome(req, outcome);
+        return;
+    }
+    if (!require_stores(req, &stores))
+        return;
+    struct backup_description *description = mem_new(sizeof *description);
+    description->request = req;
+    snprintf(text, sizeof text, "%016llx", (unsigned long long)id);
+    buf_put_u8(&description->json, '{');
+    api_put_text(&description->json, "id", str_of(text));
+    api_put_number(&description->json, "createdAt", api_wall_time(req->api) / USEC_MSEC);
+    api_put_text(&description->json, "cluster", str_of(req->api->conf.env));
+    api_put_text(&description->json, "version", str_of(req->api->conf.version));
+    api_put_key(&description->json, "ranges");
+    buf_put_str(&description->json, STR("[{\"store\":\"" SETTINGS "\",\"id\":\"all\"}"));
+    if (req->api->conf.data_format->is_recorded) /* another node may write the format already */
+        buf_put_str(&description->json, STR(",{\"store\":\"" FORMAT_MARK "\",\"id\":\"all\"}"));
+    kv_status(stores.client[0], on_range, description);
+}
+
+void api_backup_take(struct api_request *req)
+{
+    struct kv_copy_stores stores;
+    if (require_stores(req, &stores))
+        kv_client_cut_take(&stores, usec_add(net_loop_now(req->api->conf.loop), TAKE_USEC),
+                           cut_take_done, req);
+}
+
+/* Reads the stores and the id of the backup.  On an error, sends the response and returns false. */
+static bool require_backup(struct api_request *req, struct kv_copy_stores *stores, uint64_t *out_id)
+{
+    if (!require_stores(req, stores))
+        return false;
+    if (api_hex_parse(api_header(req, "backup_id"), out_id))
+        return true;
+    api_reply_text(req, 400, "backup_id is not an id as in the answer of POST /backup");
+    return false;
+}
+
+/* Replicas drop a cut that is not renewed for a minute. */
+void api_backup_renew(struct api_request *req)
+{
+    struct kv_copy_stores stores;
+    uint64_t id;
+    if (require_backup(req, &stores, &id))
+        kv_client_cut_keep(&stores, id, cut_command_done, req);
+}
+
+void api_backup_end(struct api_request *req)
+{
+    struct kv_copy_stores stores;
+    uint64_t id;
+    if (require_backup(req, &stores, &id))
+        kv_client_cut_drop(&stores, id, cut_command_done, req);
+}
+
+/* Sends the settings as rows.  Each key begins with the byte of its space in the cluster table. */
+static void reply_settings(struct api_request *req)
+{
+    const struct cluster_view *view = req->api->conf.cluster_view;
+    const struct cluster_row *row;
+    struct buf rows = {0}, key = {0};
+    for (size_t i = 0; view && i < countof(setting_spaces); i++)
+        for (size_t at = 0; (row = cluster_row_next(view, setting_spaces[i], STR(""), &at));) {
+            key.n = 0;
+            buf_put_u8(&key, setting_spaces[i]);
+            buf_put_str(&key, row->key);
+            kv_client_row_put(&rows, buf_str(&key), row->value);
+        }
+    api_reply(req, 200, "application/octet-stream", buf_str(&rows));
+    buf_deinit(&rows);
+    buf_deinit(&key);
+}
+
+static void cut_read_done(void *arg, const struct kv_reply *reply)
+{
+    if (reply->outcome == OUTCOME_OK)
+        api_reply(arg, 200, "application/octet-stream", reply->bytes);
+    else
+        reply_backup_outcome(arg, reply->outcome);
+}
+
+/* Checks the store of the request.  On an error, sends a 404 and returns false. */
+static bool require_store_name(struct api_request *req)
+{
+    const char *name;
+    for (size_t i = 0; (name = stores_restore_store_name(i)) != NULL; i++)
+        if (str_eq(api_header(req, "store_name"), str_of(name)))
+            return true;
+    api_reply_text(
+        req, 404,
+        "a backup has no such store: use inbox.store, retain.store, accounts.store or " SETTINGS);
+    return false;
+}
+
+/* Sends the next page of rows of one range.  An empty page ends the range; the settings have only
+ * one page. */
+void api_backup_read(struct api_request *req)
+{
+    struct kv_copy_stores stores;
+    struct kv_cut_read q = {.deadline = usec_add(net_loop_now(req->api->conf.loop), READ_USEC)};
+    struct str store = api_header(req, "store_name"), hex = api_header(req, "after");
+    struct buf after = {0};
+    if (!require_backup(req, &stores, &q.id))
+        return;
+    if (str_eq(store, STR(SETTINGS)) || str_eq(store, STR(FORMAT_MARK))) {
+        if (hex.n > 0 || str_eq(store, STR(FORMAT_MARK)))
+            api_reply(req, 200, "application/octet-stream", STR(""));
+        else
+            reply_settings(req);
+        return;
+    }
+    if (!require_store_name(req))
+        return;
+    if (api_range_parse(api_header(req, "range_id"), &q.range) && api_hex_decode(hex, &after)) {
+        q.after = buf_str(&after);
+        kv_client_cut_read(kv_client_get(kv_store_of_name(req->api->conf.kv, store), /*loop=*/0),
+                           &q, cut_read_done, req);
+    } else {
+        api_reply_text(req, 400, "range_id and after must be as in the answer of POST /backup");
+    }
+    buf_deinit(&after);
+}
+
+/* ---- restore ---- */
+
+struct api_restore {
+    struct stores_restore *stores;
+    struct api_request *request; /* the request in progress; NULL: none */
+    uint64_t id;                 /* the ID of the request that began the restore */
+    bool is_ending;              /* the client has sent all rows */
+    unsigned unable_node_count;  /* nodes that did not answer or do not support restores */
+};
+
+static struct api_restore *restore_free(struct api_restore *r)
+{
+    if (r)
+        stores_restore_free(r->stores);
+    return mem_free(r);
+}
+
+void api_restore_free(struct api *api)
+{
+    api->restore = restore_free(api->restore);
+}
+
+/* Answers the request in progress, and frees the restore after its last step has succeeded. */
+static void restore_step_done(void *arg, enum outcome outcome)
+{
+    struct api_restore *r = arg;
+    struct api_request *req = r->request;
+    char text[64];
+    r->request = NULL;
+    if (!req->api) {
+        api_reply_text(req, 503, "");
+        return;
+    }
+    if (r->is_ending && outcome == OUTCOME_OK)
+        req->api->restore = restore_free(r);
+    snprintf(text, sizeof text, "{\"id\":\"%016llx\"}", (unsigned long long)req->id);
+    if (outcome == OUTCOME_OK)
+        api_reply(req, 200, "application/json", str_of(text));
+    else if (outcome == OUTCOME_E_INVALID)
+        api_reply_text(req, 400, "these are not rows of a backup");
+    else if (outcome == OUTCOME_E_CONFLICT)
+        api_reply_text(req, 409,
+                       "another restore or a change of ranges is running: begin the restore again");
+    else
+        api_reply_text(
+            req, 503,
+            "a range does not answer: see bilrostctl status, then begin the restore again");
+}
+
+static void local_disconnect_done(void *arg, enum outcome outcome)
+{
+    api_peer_job_end(arg, outcome == OUTCOME_OK ? &(struct api_peer_answer){.count = 1} : NULL);
+}
+
+void api_serve_restore(struct api *api, const struct api_peer_request *request,
+                       struct api_peer_job *job)
+{
+    if (request->op == API_PEER_RESTORED)
+        stores_restore_disconnect_clients(api->conf.stores, local_disconnect_done, job);
+    else
+        api_peer_job_end(job, &(struct api_peer_answer){.count = 1});
+}
+
+/* A node that has missed the request notices the restore when it next verifies its sessions. */
+static void on_disconnect_answer(void *arg, const struct uuid *node,
+                                 const struct api_peer_answer *answer)
+{
+    (void)arg;
+    (void)node;
+    (void)answer;
+}
+
+static void disconnect_done(void *arg)
+{
+    struct api_restore *r = arg;
+    if (r->request->api && r->is_ending)
+        stores_restore_end(r->stores, restore_step_done, r);
+    else
+        restore_step_done(r, OUTCOME_OK);
+}
+
+/* Disconnects the clients of the former sessions while the stores are frozen: no connection has a
+ * restored session yet. */
+static void disconnect_clients(void *arg, enum outcome outcome)
+{
+    struct api_restore *r = arg;
+    if (outcome != OUTCOME_OK)
+        restore_step_done(r, outcome);
+    else if (r->request->api && stores_restore_has_sessions(r->stores))
+        api_peer_call_all(r->request->api, &(struct api_peer_request){.op = API_PEER_RESTORED},
+                          on_disconnect_answer, disconnect_done, r);
+    else
+        disconnect_done(r);
+}
+
+static void on_node_answer(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
+{
+    struct api_restore *r = arg;
+    (void)node;
+    r->unable_node_count += answer == NULL;
+}
+
+/* Begins the restore if all nodes have confirmed that they support it. */
+static void restore_check_done(void *arg)
+{
+    struct api_restore *r = arg;
+    struct api_request *req = r->request;
+    if (!req->api || r->unable_node_count == 0) {
+        stores_restore_begin(r->stores, disconnect_clients, r);
+        return;
+    }
+    req->api->restore = restore_free(r);
+    api_reply_text(
+        req, 409,
+        "a node does not answer or runs an older version, which cannot take part in a restore");
+}
+
+/* Copies the names of the stores without FORMAT_MARK.  Returns whether it was among them. */
+static bool take_format_mark(struct str names, struct buf *out_stores)
+{
+    struct str name;
+    bool has_mark = false;
+    while (names.n && str_next(&names, ' ', &name))
+        if (str_eq(name, STR(FORMAT_MARK)))
+            has_mark = true;
+        else
+            buf_printf(out_stores, "%s%.*s", out_stores->n ? " " : "", STR_ARG(name));
+    return has_mark;
+}
+
+/* Checks the request and prepares the restore.  On an error, sends the response and returns
+ * NULL. */
+static struct stores_restore *restore_new(struct api_request *req)
+{
+    struct api *api = req->api;
+    struct kv_copy_stores stores;
+    if (!require_stores(req, &stores))
+        return NULL;
+    struct buf names = {0};
+    bool has_new_format = take_format_mark(api_header(req, "store_name"), &names);
+    struct stores_restore *r = stores_restore_new(api_stores_client(api), buf_str(&names));
+    buf_deinit(&names);
+    bool is_confirmed = str_eq(api_header(req, "confirm"), STR("replaces-all"));
+    if (!r)
+        api_reply_text(req, 404,
+                       "this node does not know all stores of the backup: upgrade it first");
+    else if (has_new_format && !api->conf.data_format->is_in_use)
+        api_reply_text(
+            req, 409,
+            "the backup has a newer data format than the cluster: upgrade all nodes first");
+    else if (!is_confirmed)
+        api_reply_text(req, 400,
+                       "confirm must be replaces-all: the contents of these stores are replaced");
+    else if (api->restore && api->restore->request)
+        api_reply_text(req, 409, "another restore is running");
+    else
+        return r;
+    return stores_restore_free(r);
+}
+
+void api_restore_begin(struct api_request *req)
+{
+    struct api *api = req->api;
+    struct stores_restore *stores = restore_new(req);
+    if (!stores)
+        return;
+    api_restore_free(api);
+    struct api_restore *r = api->restore = mem_new(sizeof *r);
+    r->stores = stores;
+    r->request = req;
+    r->id = req->id;
+    api_peer_call_all(api, &(struct api_peer_request){.op = API_PEER_RESTORE}, on_node_answer,
+                      restore_check_done, r);
+}
+
+/* Makes req the request in progress of the restore that it names.  If that restore is unknown or
+ * busy, sends a 409 and returns NULL. */
+static struct api_restore *restore_claim(struct api_request *req)
+{
+    struct api_restore *r = req->api->restore;
+    uint64_t id;
+    if (!r || r->request || !api_hex_parse(api_header(req, "restore_id"), &id) || id != r->id) {
+        api_reply_text(req, 409, "this restore does not run on this node: begin it again");
+        return NULL;
+    }
+    r->request = req;
+    return r;
+}
+
+/* Writes the rows to the cluster table.  The first byte of each key is its space in that table. */
+static void restore_settings(struct api_restore *r, struct str rows)
+{
+    struct cluster_view *view = r->request->api->conf.cluster_view;
+    struct str key, value;
+    bool is_valid = true;
+    while (is_valid && kv_client_row_next(&rows, &key, &value)) {
+        is_valid = key.n > 1 && memchr(setting_spaces, key.p[0], sizeof setting_spaces);
+        if (is_valid && view) /* a node without a cluster has no such settings */
+            is_valid =
+                cluster_row_put(view, (uint8_t)key.p[0], str_view(key.p + 1, key.n - 1), value);
+    }
+    restore_step_done(r, is_valid && rows.n == 0 ? OUTCOME_OK : OUTCOME_E_INVALID);
+}
+
+void api_restore_put(struct api_request *req)
+{
+    struct str store = api_header(req, "store_name");
+    struct api_restore *r;
+    if ((!str_eq(store, STR(SETTINGS)) && !require_store_name(req)) || !(r = restore_claim(req)))
+        return;
+    req->is_change = false; /* the audit log has the begin and the end of a restore */
+    if (str_eq(store, STR(SETTINGS)))
+        restore_settings(r, http_body(req->http));
+    else
+        stores_restore_put(r->stores, store, http_body(req->http), restore_step_done, r);
+}
+
+void api_restore_end(struct api_request *req)
+{
+    struct api_restore *r = restore_claim(req);
+    if (!r)
+        return;
+    r->is_ending = true;
+    disconnect_clients(r, OUTCOME_OK);
+}

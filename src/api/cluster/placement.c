@@ -1,0 +1,217 @@
+/* Endpoints for balancer rules and for nodes out of service.  SPDX-License-Identifier: Apache-2.0
+ *
+ * Both are rows of the cluster table: any node can write them, all nodes apply them, and they
+ * survive restarts.  Requests that would break a quorum or leave no node in service are rejected
+ * with the reason. */
+#include <stdio.h>
+
+#include "api/core/core_priv.h"
+#include "base/mem.h"
+#include "cluster/cluster.h"
+#include "cluster/admin_state.h"
+#include "kv/kv.h"
+
+#define NODES_SAFE 3 /* nodes needed for three voters */
+
+/* ---- balancers ---- */
+
+/* Returns the store of the request.  On an error, sends the response and returns NULL. */
+static struct kv_client *require_store(struct api_request *req)
+{
+    struct kv *kv = req->api->conf.kv;
+    struct kv_store *s = kv ? kv_store_of_name(kv, api_header(req, "store_name")) : NULL;
+    if (s)
+        return kv_client_get(s, /*loop=*/0);
+    api_reply_text(req, 404,
+                   "no such store: use dist.worker, inbox.store, retain.store or accounts.store");
+    return NULL;
+}
+
+static void reply_rule_error(struct api_request *req, int outcome, const char *why)
+{
+    switch ((enum kv_rule_outcome)outcome) {
+    case KV_RULE_E_UNKNOWN:
+        api_reply_text(req, 404, "no such balancer (bilrostctl balancer STORE shows them)");
+        break;
+    case KV_RULE_E_BAD:
+        api_reply_text(req, 409, why);
+        break;
+    case KV_RULE_E_NO_CLUSTER:
+        api_reply_text(req, 409, "this node is not part of a cluster: nothing is balanced");
+        break;
+    }
+}
+
+static void put_balancer(struct kv_client *c, const char *name, struct buf *b)
+{
+    api_put_key(b, name);
+    must(kv_rule_get(c, str_of(name), b) == 0);
+}
+
+/* Shows the rules and state of the balancer that the request names, or of all balancers of the
+ * store. */
+void api_balancers(struct api_request *req)
+{
+    struct str name = api_header(req, "balancer_factory_class");
+    struct kv_client *c = require_store(req); /* NULL: req is freed */
+    struct buf b = {0};
+    int r = 0;
+    if (!c)
+        return;
+    if (name.n)
+        r = kv_rule_get(c, name, &b);
+    else {
+        buf_put_u8(&b, '{');
+        const char *balancer;
+        for (size_t i = 0; (balancer = kv_balancer_at(i)); i++)
+            put_balancer(c, balancer, &b);
+        buf_put_u8(&b, '}');
+    }
+    if (r)
+        reply_rule_error(req, r, "");
+    else
+        api_reply_json(req, &b);
+}
+
+static void set_rules(struct api_request *req, struct str rules)
+{
+    char why[KV_RULE_WHY_MAX];
+    struct kv_client *c = require_store(req);
+    if (!c)
+        return;
+    int r = kv_rule_put(c, api_header(req, "balancer_factory_class"), rules, why);
+    if (r)
+        reply_rule_error(req, r, why);
+    else
+        api_reply_text(req, 200, why[0] ? why : "OK");
+}
+
+void api_balancer_enable(struct api_request *req)
+{
+    set_rules(req, STR("{\"disable\":false}"));
+}
+
+void api_balancer_disable(struct api_request *req)
+{
+    set_rules(req, STR("{\"disable\":true}"));
+}
+
+void api_balancer_rules_put(struct api_request *req)
+{
+    struct codec_json *j = api_body_parse(req, CODEC_JSON_OBJECT);
+    struct buf rules = {0};
+    if (!j)
+        return;
+    codec_json_print(j, &rules);
+    set_rules(req, buf_str(&rules));
+    buf_deinit(&rules);
+    codec_json_free(j);
+}
+
+void api_balancer_reset(struct api_request *req)
+{
+    struct kv_client *c = require_store(req);
+    if (!c)
+        return;
+    int r = kv_rule_reset(c, api_header(req, "balancer_factory_class"));
+    if (r)
+        reply_rule_error(req, r, "");
+    else
+        api_reply_text(req, 200, "OK");
+}
+
+/* ---- nodes out of service ---- */
+
+/* Lists the nodes that are out of service.  Each reports what is left on it in its row "drain". */
+void api_drains(struct api_request *req)
+{
+    struct cluster_view *cluster_view = req->api->conf.cluster_view;
+    const struct cluster_member *m;
+    struct buf b = {0};
+    buf_put_u8(&b, '[');
+    const struct cluster_member **all = api_members_sorted(cluster_view);
+    for (size_t i = 0; (m = all[i]) != NULL; i++) {
+        enum cluster_admin_state admin_state = cluster_admin_state_get(cluster_view, &m->uuid);
+        const struct cluster_row *row =
+            cluster_row_find(cluster_view, CLUSTER_SPACE_NODE, STR("drain"), &m->uuid);
+        if (admin_state == CLUSTER_ADMIN_NONE)
+            continue;
+        api_put_object(&b, NULL);
+        api_put_uuid(&b, "node", &m->uuid);
+        api_put_text(&b, "mark", str_of(cluster_admin_state_name(admin_state)));
+        api_put_bool(&b, "alive", cluster_is_live(cluster_view, &m->uuid, /*epoch=*/0));
+        if (row)
+            api_put_json(&b, "left", row->value);
+        buf_put_u8(&b, '}');
+    }
+    mem_free((void *)all);
+    buf_put_u8(&b, ']');
+    api_reply_json(req, &b);
+}
+
+/* Returns the node of the request; this node if the request names none.  On an error, sends the
+ * response and returns NULL. */
+static const struct cluster_member *require_node(struct api_request *req)
+{
+    struct cluster_view *cluster_view = req->api->conf.cluster_view;
+    struct uuid node;
+    if (!cluster_view) {
+        api_reply_text(req, 409,
+                       "this node is not part of a cluster: no other node could take over");
+        return NULL;
+    }
+    if (!api_require_not_empty(req, "node_id"))
+        return NULL;
+    if (api_header(req, "node_id").n == 0)
+        return cluster_member_find(cluster_view, cluster_self(cluster_view));
+    if (!api_header_node(req, "node_id", &node))
+        return NULL;
+    const struct cluster_member *m = cluster_member_find(cluster_view, &node);
+    if (!m)
+        api_reply_text(req, 404, "no such node (bilrostctl cluster shows them)");
+    return m;
+}
+
+/* Counts the live nodes that are neither drained nor removed, without `except`. */
+static unsigned count_in_service(const struct cluster_view *cluster_view,
+                                 const struct cluster_member *except)
+{
+    const struct cluster_member *m;
+    unsigned count = 0;
+    for (size_t i = 0; (m = cluster_member_at(cluster_view, i)); i++)
+        count += m != except && cluster_is_live(cluster_view, &m->uuid, /*epoch=*/0) &&
+                 cluster_admin_state_get(cluster_view, &m->uuid) == CLUSTER_ADMIN_NONE;
+    return count;
+}
+
+/* Takes a node out of service: for maintenance, or permanently with "remove: true". */
+void api_drain(struct api_request *req)
+{
+    const struct cluster_member *m = require_node(req);
+    if (!m)
+        return;
+    bool is_remove = str_eq(api_header(req, "remove"), STR("true"));
+    bool is_confirmed = str_eq(api_header(req, "confirm"), STR("fewer-replicas"));
+    unsigned remaining = count_in_service(req->api->conf.cluster_view, m);
+    if (remaining == 0)
+        api_reply_text(req, 409, "no other node is in service");
+    else if (is_remove && remaining < NODES_SAFE && !is_confirmed)
+        api_reply_text(
+            req, 409,
+            "fewer than 3 nodes would remain, and each range would have one voter: one "
+            "more failure could stop it or lose data; to continue: confirm: fewer-replicas");
+    else {
+        cluster_admin_state_put(req->api->conf.cluster_view, &m->uuid,
+                                is_remove ? CLUSTER_ADMIN_REMOVE : CLUSTER_ADMIN_DRAIN);
+        api_reply_text(req, 200, "OK");
+    }
+}
+
+void api_undrain(struct api_request *req)
+{
+    const struct cluster_member *m = require_node(req);
+    if (!m)
+        return;
+    cluster_admin_state_put(req->api->conf.cluster_view, &m->uuid, CLUSTER_ADMIN_NONE);
+    api_reply_text(req, 200, "OK");
+}

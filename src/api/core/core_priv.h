@@ -1,0 +1,193 @@
+/* Requests, their parameters and their responses: what all endpoints use.
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "api/api.h"
+#include "base/hlc.h"
+#include "base/list.h"
+#include "base/outcome.h"
+#include "base/usec.h"
+#include "codec/json.h"
+#include "http/server.h"
+
+enum api_role { API_ROLE_NONE, API_ROLE_READ, API_ROLE_OPERATE, API_ROLE_ADMIN };
+
+struct api_request;
+struct cluster_member;
+
+struct api_route {
+    const char *method, *path;
+    enum api_role role;
+    bool is_open; /* needs no token if api_conf.is_metrics_open is set */
+    void (*fn)(struct api_request *req);
+    const char *headers; /* separated by spaces; "!" marks a required one, "*" a prefix */
+    const char *body, *what; /* descriptions of the body and of the endpoint, for docs/API.md */
+};
+
+/* The callback interface of the module: answers a peer request, at once or later, with
+ * api_peer_job_end.  api.c has the table of these functions. */
+struct api_peer_job;
+struct api_peer_request;
+typedef void api_peer_serve_fn(struct api *api, const struct api_peer_request *request,
+                               struct api_peer_job *job);
+
+struct api {
+    struct api_conf conf;
+    struct http_server *tcp, *local; /* the servers on TCP and on the unix socket */
+    api_peer_serve_fn *serve;
+    struct list requests;  /* open requests */
+    struct hlc request_id; /* the last generated request ID */
+    usec_t started_at;
+    /* Each of these types is private to one file. */
+    struct api_tokens *tokens;   /* NULL: no token file */
+    struct api_console *console; /* NULL: no console */
+    struct api_logins *logins;
+    struct api_traces *traces;
+    struct api_restore *restore; /* NULL: none */
+    struct api_history *history;
+    struct api_alarm_history *alarm_history;
+};
+
+/* An open request. */
+struct api_request {
+    struct list link;
+    struct api *api;            /* NULL: the API was freed, so responses are dropped */
+    struct http_request *http;  /* NULL if api is NULL, and in requests of the node itself */
+    enum api_role role;
+    char who[128];                 /* the caller, as the audit log names it */
+    const struct api_route *route; /* NULL: unknown path or method */
+    uint64_t id;                   /* req_id of the client, or a generated one */
+    bool is_change;                /* neither GET nor HEAD: goes to the audit log */
+    struct buf audit; /* text for the audit log */
+};
+
+/* The endpoints: all functions of routes.def. */
+#define X(method, path, role, is_open, fn, headers, body, what) void fn(struct api_request *req);
+#include "api/routes.def"
+#undef X
+
+/* ---- request.c ---- */
+
+/* http NULL: a request of the node itself, whose response is dropped. */
+struct api_request *api_request_new(struct api *api, struct http_request *http);
+
+struct stores_client *api_stores_client(const struct api *api);
+/* The time of the cluster, since 1970. */
+usec_t api_wall_time(const struct api *api);
+
+/* True when the name of a header begins with prefix, ignoring case. */
+bool api_has_prefix_nocase(struct str name, struct str prefix);
+
+/* Takes the next name from the headers of a route.  *out_mark is its last character, which is cut
+ * off if it is '!' or '*'. */
+bool api_route_header_next(struct str *list, struct str *out, char *out_mark);
+
+/* Adds the address of the client to req->who. */
+void api_who_append_address(struct api_request *req);
+/* Copies the request line and the parameters to req->audit, unless that was done already. */
+void api_audit_begin(struct api_request *req);
+void api_audit_log(const struct api *api, struct str what, const char *who, int status);
+
+/* Sends the response and frees the request. */
+void api_reply(struct api_request *req, int status, const char *type, struct str body);
+void api_reply_text(struct api_request *req, int status, const char *text);
+/* Sends a 200 and empties body. */
+void api_reply_json(struct api_request *req, struct buf *body);
+/* The same for a body that ends in an open list.  after: where the next page begins; empty: none. */
+void api_reply_page(struct api_request *req, struct buf *body, struct str after);
+
+/* Begin and end a streamed response; http_reply_part sends its parts.  The end frees req. */
+void api_stream_begin(struct api_request *req, const char *type);
+void api_stream_end(struct api_request *req);
+
+/* Sends the status and text for this outcome. */
+void api_reply_outcome(struct api_request *req, enum outcome o);
+/* Sends a 200 with a list of names. */
+void api_reply_names(struct api_request *req, const char *const *name, size_t count);
+
+/* ---- param.c ---- */
+
+/* Returns a header; empty when absent.  Read headers before any asynchronous call: they are freed
+ * with the connection. */
+struct str api_header(const struct api_request *req, const char *name);
+
+/* Reads a header with a number from min to max, or default_value when there is no such header.
+ * On an error, sends a 400 with the name of the header and returns false. */
+must_use bool api_header_number(struct api_request *req, const char *name, uint64_t min,
+                                uint64_t max, uint64_t default_value, uint64_t *out);
+
+/* Reads a header with the UUID of a node.  On an error, sends a 400 and returns false. */
+must_use bool api_header_node(struct api_request *req, const char *name, struct uuid *out);
+
+/* Parses the body as JSON of this kind.  The caller frees the result.  On an error, sends a 400 and
+ * returns NULL. */
+struct codec_json *api_body_parse(struct api_request *req, enum codec_json_kind kind);
+
+/* For optional headers that narrow a change: when the header is present but empty, sends a 400 and
+ * returns false.  Scripts send an empty header when a variable is not set. */
+must_use bool api_require_not_empty(struct api_request *req, const char *name);
+
+/* Reads an optional header that must be one of these words, separated by spaces.  On an error,
+ * sends a 400 and returns false. */
+must_use bool api_require_word(struct api_request *req, const char *name, const char *words);
+
+/* With "check_only: true", an endpoint calls api_reply_valid instead of changing anything. */
+bool api_is_check_only(const struct api_request *req);
+void api_reply_valid(struct api_request *req);
+
+/* ---- json.c ---- */
+
+/* Begins a member of an object, or an element of an array if name is NULL.  Writes a comma first
+ * unless this is the first one. */
+void api_put_key(struct buf *b, const char *name);
+/* Open an object or an array.  The caller closes it. */
+void api_put_object(struct buf *b, const char *name);
+void api_put_array(struct buf *b, const char *name);
+/* Writes an array; elements has no brackets. */
+void api_put_list(struct buf *b, const char *name, const struct buf *elements);
+void api_put_json(struct buf *b, const char *name, struct str json);
+void api_put_text(struct buf *b, const char *name, struct str v);
+void api_put_number(struct buf *b, const char *name, uint64_t v);
+void api_put_bool(struct buf *b, const char *name, bool v);
+void api_put_uuid(struct buf *b, const char *name, const struct uuid *v);
+/* Adds the list of the nodes that did not answer, unless it is empty. */
+void api_put_incomplete(struct buf *b, const struct buf *unanswered);
+/* Parses JSON of a node or a store; NULL if it is invalid.  The caller frees the result. */
+struct codec_json *api_json_parse(struct str text);
+
+/* ---- name.c ---- */
+
+#define API_NODE_NAME 80
+void api_node_name(const struct cluster_view *v, const struct cluster_member *m,
+                   char out[API_NODE_NAME]);
+
+/* Returns the members in the order of their names, then NULL.  v may be NULL.  The caller frees the
+ * array. */
+const struct cluster_member **api_members_sorted(const struct cluster_view *v);
+
+/* Reads the UUID of a node, its name, or a prefix of the UUID with at least 4 characters.  A name or
+ * prefix must match exactly one member. */
+must_use bool api_node_parse(const struct api *api, struct str text, struct uuid *out);
+
+/* Convert a range ID to and from "EPOCH-ID", both in hexadecimal. */
+struct kv_range_id;
+#define API_RANGE_TEXT 34
+void api_range_format(const struct kv_range_id *id, char out[API_RANGE_TEXT]);
+must_use bool api_range_parse(struct str s, struct kv_range_id *out);
+
+/* Convert lower-case hexadecimal text to a number, or to bytes. */
+must_use bool api_hex_parse(struct str s, uint64_t *out);
+must_use bool api_hex_decode(struct str s, struct buf *out);
+
+/* ---- alarm.c ---- */
+
+/* Elements of JSON arrays, by level. */
+struct api_alarms {
+    struct buf critical, warnings;
+};
+/* level: "critical" or "warning". */
+void api_alarm_add(struct api_alarms *alarms, const char *level, const char *what,
+                   const char *remedy);
+/* Parts of the text of an alarm. */
+void api_put_client_name(struct buf *b, struct str tenant, struct str client);
+void api_put_duration(struct buf *b, unsigned long long seconds);

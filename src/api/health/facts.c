@@ -1,0 +1,240 @@
+/* Facts (own state, for /status) and readiness of this node.  SPDX-License-Identifier: Apache-2.0
+ *
+ * No other node is queried. */
+#include <stdio.h>
+#include <sys/statvfs.h>
+#include <unistd.h>
+
+#include "api/cluster/cluster_priv.h"
+#include "api/health/health_priv.h"
+#include "api/peer/peer_priv.h"
+#include "broker/broker.h"
+#include "cluster/cluster.h"
+#include "codec/json.h"
+#include "kv/kv.h"
+#include "net/clock.h"
+#include "net/loop.h"
+#include "net/random.h"
+#include "stores/disk_budget.h"
+
+uint64_t api_memory_used(void)
+{
+    unsigned long long total, resident = 0;
+    FILE *f = fopen("/proc/self/statm", "re");
+    if (!f)
+        return 0;
+    if (fscanf(f, "%llu %llu", &total, &resident) != 2)
+        resident = 0;
+    fclose(f);
+    return resident * (uint64_t)sysconf(_SC_PAGESIZE);
+}
+
+static void put_disk(const struct api *api, struct buf *b)
+{
+    struct statvfs fs;
+    if (!api->conf.data_path || statvfs(api->conf.data_path, &fs) < 0)
+        return;
+    api_put_number(b, "diskFreeBytes", (uint64_t)fs.f_bavail * fs.f_frsize);
+    api_put_number(b, "diskBytes", (uint64_t)fs.f_blocks * fs.f_frsize);
+}
+
+static void put_queue_disk(const struct api *api, struct buf *b)
+{
+    struct stores_disk_usage usage = stores_disk_usage_get(api->conf.stores);
+    api_put_number(b, "queueDiskBytes", usage.used_bytes);
+    api_put_number(b, "queueDiskMaxBytes", usage.max_bytes);
+    api_put_number(b, "queueDiskBytesPerSec", usage.bytes_per_sec);
+}
+
+static void put_store_stats(const struct kv *kv, struct buf *b)
+{
+    struct kv_stats s;
+    kv_stats_get(kv, &s);
+    api_put_object(b, "stores");
+    api_put_bool(b, "ready", kv_is_ready(kv));
+    api_put_number(b, "replicas", s.replica_count);
+    api_put_number(b, "leaders", s.leader_count);
+    api_put_number(b, "proposals", s.proposal_count);
+    api_put_number(b, "entries", s.entry_count);
+    api_put_number(b, "applied", s.apply_count);
+    api_put_number(b, "forwarded", s.forward_count);
+    api_put_number(b, "pending", s.pending_count);
+    api_put_number(b, "pendingBytes", s.pending_bytes);
+    api_put_number(b, "elections", s.elected_count);
+    api_put_number(b, "snapshotsReceived", s.snapshot_in);
+    api_put_number(b, "snapshotBytesReceived", s.snapshot_bytes_in);
+    api_put_number(b, "snapshotsSent", s.snapshot_out);
+    api_put_number(b, "snapshotBytesSent", s.snapshot_bytes_out);
+    buf_put_u8(b, '}');
+}
+
+static void put_step_description(const struct kv_balancer_entry *s, struct buf *out)
+{
+    char node[UUID_TEXT];
+    uuid_format(&s->node, node);
+    if (s->kind == KV_CMD_TRANSFER)
+        buf_printf(out, "led by node %.8s", node);
+    else if (s->kind == KV_CMD_CONFIG)
+        buf_printf(out, "%u members, %u of them vote", s->node_count, s->voter_count);
+    else
+        buf_printf(out, "%s", s->kind == KV_CMD_SPLIT ? "split" : "merged with the next one");
+}
+
+/* The latest steps of the balancers on this node, newest first. */
+static void put_balancer_steps(const struct api_conf *c, struct buf *b)
+{
+    struct kv_balancer_entry step[KV_BALANCER_LOG_MAX];
+    uint64_t now = net_loop_time(c->loop) / USEC_MSEC;
+    size_t n = kv_balancer_log_read(c->kv, step);
+    api_put_array(b, "steps");
+    for (size_t i = 0; i < n; i++) {
+        const struct kv_balancer_entry *s = &step[i];
+        struct buf description = {0};
+        char id[API_RANGE_TEXT];
+        put_step_description(s, &description);
+        api_range_format(&s->id, id);
+        api_put_object(b, NULL);
+        api_put_number(b, "secondsAgo", now > s->at_ms ? (now - s->at_ms) / 1000 : 0);
+        api_put_text(b, "store", str_of(s->store));
+        api_put_text(b, "range", str_of(id));
+        api_put_text(b, "balancer", str_of(s->balancer));
+        api_put_text(b, "step", buf_str(&description));
+        api_put_text(b, "why", str_of(s->why));
+        if (s->kind == KV_CMD_TRANSFER)
+            api_put_uuid(b, "node", &s->node);
+        if (s->outcome != OUTCOME_OK)
+            api_put_text(b, "failed", str_of(outcome_name(s->outcome)));
+        if (s->times > 1)
+            api_put_number(b, "times", s->times);
+        buf_put_u8(b, '}');
+        buf_deinit(&description);
+    }
+    buf_put_u8(b, ']');
+}
+
+/* Writes the lines of a text as a JSON array. */
+static void put_lines(struct buf *b, const char *name, struct str text)
+{
+    struct str line;
+    api_put_array(b, name);
+    while (text.n && str_next(&text, '\n', &line))
+        if (line.n)
+            api_put_text(b, NULL, line);
+    buf_put_u8(b, ']');
+}
+
+/* Writes whether this node is ready, the reasons if it is not, and its configuration warnings. */
+static void put_readiness(const struct api_conf *c, struct buf *b)
+{
+    struct buf why = {0}, warnings = {0};
+    c->not_ready(c->arg, &why);
+    c->warnings(c->arg, &warnings);
+    api_put_bool(b, "ready", why.n == 0);
+    put_lines(b, "reasons", buf_str(&why));
+    put_lines(b, "warnings", buf_str(&warnings));
+    buf_deinit(&why);
+    buf_deinit(&warnings);
+}
+
+void api_files_tag(const struct api *api, enum auth_kind kind, uint64_t salt,
+                   char out[API_FILES_TAG])
+{
+    const uint64_t key[4] = {salt};
+    uint64_t tag[2];
+    auth_files_tag(broker_auth_get(api->conf.broker), kind, key, (uint8_t *)tag);
+    snprintf(out, API_FILES_TAG, "%016llx%016llx", (unsigned long long)tag[0],
+             (unsigned long long)tag[1]);
+}
+
+/* Writes salted hashes of the password file and the ACL files, so that another node can compare its
+ * own files with them. */
+static void put_auth_file_tags(const struct api *api, struct buf *b)
+{
+    char salt[17], tag[API_FILES_TAG];
+    uint64_t number = net_random_u64();
+    snprintf(salt, sizeof salt, "%016llx", (unsigned long long)number);
+    api_put_text(b, "filesSalt", str_of(salt));
+    api_files_tag(api, AUTH_USERS, number, tag);
+    api_put_text(b, "passwordFile", str_of(tag));
+    api_files_tag(api, AUTH_RULES, number, tag);
+    api_put_text(b, "aclFiles", str_of(tag));
+}
+
+/* Writes the state of this node, from which /status derives its alarms. */
+void api_put_facts(const struct api *api, struct buf *b)
+{
+    const struct api_conf *c = &api->conf;
+    usec_t now = net_clock_now();
+    buf_put_u8(b, '{');
+    api_put_uuid(b, "id", &c->node);
+    api_put_text(b, "version", str_of(c->version));
+    api_put_text(b, "durability", str_of(c->durability));
+    api_put_number(b, "dataFormat",
+                   c->data_format->is_in_use ? API_DATA_FORMAT : API_DATA_FORMAT_OLD);
+    put_readiness(c, b);
+    api_put_local_addresses(api, b);
+    put_auth_file_tags(api, b);
+    api_put_number(b, "timeMs", net_clock_wall() / USEC_MSEC);
+    api_put_number(b, "pid", (uint64_t)getpid());
+    api_put_number(b, "uptimeSeconds",
+                   now > api->started_at ? (now - api->started_at) / USEC_SEC : 0);
+    api_put_number(b, "clients", broker_connection_count(c->broker));
+    api_put_key(b, "cpuSeconds");
+    buf_printf(b, "%.2f", (double)net_clock_cpu() / 1e6);
+    api_put_number(b, "memoryBytes", api_memory_used());
+    api_put_number(b, "memoryLimitBytes", c->memory_limit);
+    api_put_number(b, "queuedBytes", broker_memory_used(c->broker));
+    api_put_number(b, "memoryMaxBytes", broker_memory_max(c->broker));
+    put_disk(api, b);
+    put_queue_disk(api, b);
+    if (c->kv) {
+        put_store_stats(c->kv, b);
+        put_balancer_steps(c, b);
+    }
+    buf_put_u8(b, '}');
+}
+
+void api_serve_facts(struct api *api, const struct api_peer_request *request,
+                     struct api_peer_job *job)
+{
+    struct buf b = {0};
+    (void)request;
+    api_put_facts(api, &b);
+    api_peer_job_end_json(job, &b);
+}
+
+/* ---- health ---- */
+
+void api_health(struct api_request *req)
+{
+    api_reply_text(req, 200, "ok\n"); /* only a running loop can answer */
+}
+
+/* True if this node cannot reach all others directly (CLUSTER_FLAG_INDIRECT) while another ready node
+ * can.  systemd/keepalived-hook then moves the virtual addresses away. */
+static bool should_yield_addresses(const struct cluster_view *v)
+{
+    const struct cluster_member *m, *self = v ? cluster_member_find(v, cluster_self(v)) : NULL;
+    if (!self || !(self->flags & CLUSTER_FLAG_INDIRECT))
+        return false;
+    for (size_t i = 0; (m = cluster_member_at(v, i)); i++)
+        if (m->state == CLUSTER_ST_ALIVE && (m->flags & CLUSTER_FLAG_READY) &&
+            !(m->flags & CLUSTER_FLAG_INDIRECT))
+            return true;
+    return false;
+}
+
+void api_ready(struct api_request *req)
+{
+    struct buf text = {0};
+    req->api->conf.not_ready(req->api->conf.arg, &text);
+    bool is_ready = text.n == 0;
+    if (is_ready)
+        buf_put_str(&text, STR("ready\n"));
+    if (is_ready && should_yield_addresses(req->api->conf.cluster_view))
+        buf_put_str(&text, STR("apart: another node reaches all nodes, and this one does not\n"));
+    if (is_ready)
+        api_put_unserved_addresses(req->api, &text);
+    api_reply(req, is_ready ? 200 : 503, "text/plain", buf_str(&text));
+    buf_deinit(&text);
+}

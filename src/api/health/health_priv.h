@@ -1,0 +1,57 @@
+/* Facts, alarms and their history.  SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "api/core/core_priv.h"
+#include "auth/auth.h"
+#include "stores/disk_budget.h"
+
+/* ---- facts.c ---- */
+
+/* Writes a JSON object about this node. */
+void api_put_facts(const struct api *api, struct buf *b);
+
+/* Writes a salted hash of the password file or the ACL files of this node, in hexadecimal. */
+#define API_FILES_TAG 33
+void api_files_tag(const struct api *api, enum auth_kind kind, uint64_t salt,
+                   char out[API_FILES_TAG]);
+
+/* Resident memory of the process in bytes; 0 when unknown. */
+uint64_t api_memory_used(void);
+
+/* ---- history.c ---- */
+
+void api_history_open(struct api *api);
+void api_history_close(struct api *api);
+
+/* ---- alarm_history.c ---- */
+
+void api_alarm_history_open(struct api *api);
+void api_alarm_history_close(struct api *api);
+/* alarms: the JSON array of a status.  is_sample: the history has requested this status. */
+void api_alarm_history_record(struct api *api, struct str alarms, bool is_sample);
+
+/* ---- disk_alarm.c ---- */
+
+/* The node whose budget ends first. Begin with zeros. */
+struct api_disk_node {
+    char id[UUID_TEXT];
+    struct stores_disk_usage usage;
+};
+
+/* Replaces *worst with the node of these facts if its budget deserves an alarm more. */
+void api_disk_node_compare(struct api_disk_node *worst, const struct codec_json *facts,
+                           const char *id);
+
+/* Finds the largest queues and adds the alarm, if there is one.  Calls done once, possibly at once. */
+void api_disk_alarm_read(struct api_request *req, const struct api_disk_node *worst,
+                         struct api_alarms *alarms, void (*done)(void *arg), void *arg);
+
+/* ---- drop.c ---- */
+
+struct api_drops;
+
+/* Asks all nodes.  `drops` is valid during the callback. */
+void api_drop_alarms_read(struct api *api, void (*done)(void *arg, struct api_drops *drops),
+                          void *arg);
+/* Appends one JSON object for each alarm to a list without brackets. */
+void api_drop_alarms_put(const struct api_drops *drops, struct buf *alarms);

@@ -1,0 +1,245 @@
+/* /top: the busiest clients and topics, and the slowest subscribers.  SPDX-License-Identifier: Apache-2.0
+ *
+ * Every node ranks its own clients; this node adds up equal names and ranks them again.  A
+ * connection does not know the age of its messages in flight, so the stores are asked for it. */
+#include <stdio.h>
+
+#include "api/peer/peer_priv.h"
+#include "base/mem.h"
+#include "broker/top.h"
+#include "codec/json.h"
+#include "stores/contents.h"
+
+#define GET(j, key) codec_json_get(j, key)
+#define ROWS_MAX 100u
+#define ROWS_DEFAULT 10u
+
+/* The JSON keys of each ranking: of its list, of the name of a row, and of the value to rank by. */
+static const struct list_kind {
+    const char *list, *name, *value;
+} kinds[] = {
+    [BROKER_TOP_CLIENTS] = {"clients", "clientId", "perSecond"},
+    [BROKER_TOP_TOPICS] = {"topics", "topicFilter", "perSecond"},
+    [BROKER_TOP_LISTENERS] = {"listeners", "listener", "perSecond"},
+    {"slowest", "clientId", "queued"},
+};
+#define KIND_COUNT countof(kinds)
+#define SLOWEST BROKER_TOP_KINDS
+
+/* ---- one node ---- */
+
+static void put_rate(struct buf *b, const char *name, double per_sec)
+{
+    api_put_key(b, name);
+    buf_printf(b, "%.1f", per_sec);
+}
+
+static void put_slowest(struct buf *b, const struct broker_top *t)
+{
+    api_put_array(b, kinds[SLOWEST].list);
+    for (size_t i = 0; i < t->slow_count; i++) {
+        api_put_object(b, NULL);
+        api_put_text(b, "tenantId", t->slow[i].tenant);
+        api_put_text(b, "clientId", t->slow[i].client);
+        api_put_number(b, "queued", t->slow[i].queued);
+        api_put_number(b, "ageSeconds", t->slow[i].age_usec / USEC_SEC);
+        buf_put_u8(b, '}');
+    }
+    buf_put_u8(b, ']');
+}
+
+static void local_top_done(void *arg, const struct broker_top *t)
+{
+    struct buf b = {0};
+    buf_put_u8(&b, '{');
+    put_rate(&b, "publishedPerSecond", t->published_per_sec);
+    put_rate(&b, "sentPerSecond", t->sent_per_sec);
+    for (size_t k = 0; k < BROKER_TOP_KINDS; k++) {
+        api_put_array(&b, kinds[k].list);
+        for (size_t i = 0; i < t->row_count[k]; i++) {
+            api_put_object(&b, NULL);
+            api_put_text(&b, "tenantId", t->row[k][i].tenant);
+            api_put_text(&b, kinds[k].name, t->row[k][i].name);
+            put_rate(&b, "perSecond", t->row[k][i].per_sec);
+            buf_put_u8(&b, '}');
+        }
+        buf_put_u8(&b, ']');
+    }
+    put_slowest(&b, t);
+    buf_put_u8(&b, '}');
+    api_peer_job_end_json(arg, &b);
+}
+
+void api_serve_top(struct api *api, const struct api_peer_request *request,
+                   struct api_peer_job *job)
+{
+    uint64_t limit = request->count_max;
+    /* extra rows, because a name can rank high in the sum without ranking high on any node */
+    broker_top_get(api->conf.broker, (size_t)(limit < ROWS_MAX ? 2 * limit : ROWS_MAX),
+                   local_top_done, job);
+}
+
+/* ---- all nodes ---- */
+
+struct row {
+    struct str tenant, name; /* owned */
+    double value;
+    uint64_t age_sec;
+    struct uuid node;
+    struct top *top;
+};
+
+struct top {
+    struct api_request *request;
+    uint64_t limit;
+    uint64_t now_ms;              /* since 1970 */
+    struct buf nodes,
+        unanswered; /* elements of JSON arrays: rates by node; nodes that did not answer */
+    struct row *row[KIND_COUNT];
+    size_t count[KIND_COUNT], cap[KIND_COUNT];
+    size_t pending_count; /* rows whose age is being read */
+};
+
+/* Adds a row from one node to a ranking; rows with the same tenant and name are added up. */
+static void row_add(struct top *t, size_t kind, const struct codec_json *j, const struct uuid *node)
+{
+    struct str tenant = codec_json_text(GET(j, "tenantId")),
+               name = codec_json_text(GET(j, kinds[kind].name));
+    double value = codec_json_number(GET(j, kinds[kind].value));
+    for (size_t i = 0; i < t->count[kind]; i++) {
+        struct row *r = &t->row[kind][i];
+        if (str_eq(r->name, name) && str_eq(r->tenant, tenant)) {
+            r->value += value;
+            return;
+        }
+    }
+    t->row[kind] = mem_grow(t->row[kind], &t->cap[kind], t->count[kind] + 1, sizeof(struct row));
+    t->row[kind][t->count[kind]++] = (struct row){
+        str_dup(tenant), str_dup(name), value, codec_json_u64(GET(j, "ageSeconds")), *node, t};
+}
+
+static void on_node_answer(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
+{
+    struct top *t = arg;
+    struct codec_json *j = answer ? api_json_parse(answer->text) : NULL;
+    if (!j) {
+        api_put_uuid(&t->unanswered, NULL, node);
+        return;
+    }
+    api_put_object(&t->nodes, NULL);
+    api_put_uuid(&t->nodes, "node", node);
+    put_rate(&t->nodes, "publishedPerSecond", codec_json_number(GET(j, "publishedPerSecond")));
+    put_rate(&t->nodes, "sentPerSecond", codec_json_number(GET(j, "sentPerSecond")));
+    buf_put_u8(&t->nodes, '}');
+    for (size_t k = 0; k < KIND_COUNT; k++) {
+        const struct codec_json *list = GET(j, kinds[k].list);
+        for (size_t i = 0; i < codec_json_count(list); i++)
+            row_add(t, k, codec_json_at(list, i), node);
+    }
+    codec_json_free(j);
+}
+
+static int compare_highest_first(const void *a, const void *b)
+{
+    const struct row *x = a, *y = b;
+    return x->value < y->value ? 1 : x->value > y->value ? -1 : str_cmp(x->name, y->name);
+}
+
+/* Writes the first `limit` rows of a ranking. */
+static void put_rows(struct top *t, size_t kind, struct buf *b)
+{
+    api_put_array(b, kinds[kind].list);
+    for (size_t i = 0; i < t->count[kind] && i < t->limit; i++) {
+        const struct row *r = &t->row[kind][i];
+        api_put_object(b, NULL);
+        api_put_text(b, "tenantId", r->tenant);
+        api_put_text(b, kinds[kind].name, r->name);
+        if (kind == SLOWEST) {
+            api_put_number(b, "queued", (uint64_t)r->value);
+            api_put_number(b, "ageSeconds", r->age_sec);
+        } else {
+            put_rate(b, "perSecond", r->value);
+        }
+        if (kind == SLOWEST || kind == BROKER_TOP_CLIENTS)
+            api_put_uuid(b, "node", &r->node);
+        buf_put_u8(b, '}');
+    }
+    buf_put_u8(b, ']');
+}
+
+static void top_end(struct top *t)
+{
+    struct buf b = {0};
+    buf_put_u8(&b, '{');
+    api_put_list(&b, "nodes", &t->nodes);
+    for (size_t k = 0; k < KIND_COUNT; k++)
+        put_rows(t, k, &b);
+    api_put_incomplete(&b, &t->unanswered);
+    buf_put_u8(&b, '}');
+    api_reply_json(t->request, &b);
+    for (size_t k = 0; k < KIND_COUNT; k++) {
+        for (size_t i = 0; i < t->count[k]; i++) {
+            mem_free((void *)(uintptr_t)t->row[k][i].tenant.p);
+            mem_free((void *)(uintptr_t)t->row[k][i].name.p);
+        }
+        mem_free(t->row[k]);
+    }
+    buf_deinit(&t->nodes);
+    buf_deinit(&t->unanswered);
+    mem_free(t);
+}
+
+static void pending_done(struct top *t)
+{
+    if (--t->pending_count == 0)
+        top_end(t);
+}
+
+static void oldest_found(void *arg, uint64_t published_ms)
+{
+    struct row *r = arg;
+    uint64_t now_ms = r->top->now_ms;
+    if (published_ms)
+        r->age_sec = now_ms > published_ms ? (now_ms - published_ms) / 1000 : 0;
+    pending_done(r->top);
+}
+
+static void session_found(void *arg, enum outcome o, const struct stores_session_info *s)
+{
+    struct row *r = arg;
+    const struct api *api = r->top->request->api;
+    if (o == OUTCOME_OK && api)
+        stores_queue_oldest(api_stores_client(api), r->tenant, s, oldest_found, r);
+    else
+        pending_done(r->top);
+}
+
+static void nodes_done(void *arg)
+{
+    struct top *t = arg;
+    const struct api *api = t->request->api;
+    for (size_t k = 0; k < KIND_COUNT; k++)
+        if (t->count[k] > 1)
+            qsort(t->row[k], t->count[k], sizeof(struct row), compare_highest_first);
+    if (api)
+        t->now_ms = api_wall_time(api) / USEC_MSEC;
+    t->pending_count = 1;
+    for (size_t i = 0; api && i < t->count[SLOWEST] && i < t->limit; i++) {
+        struct row *r = &t->row[SLOWEST][i];
+        t->pending_count++;
+        stores_session_info_read(api_stores_client(api), r->tenant, r->name, session_found, r);
+    }
+    pending_done(t);
+}
+
+void api_top(struct api_request *req)
+{
+    uint64_t n;
+    if (!api_header_number(req, "limit", 1, ROWS_MAX, ROWS_DEFAULT, &n))
+        return;
+    struct top *t = mem_new(sizeof *t);
+    t->request = req;
+    t->limit = n;
+    api_peer_call_all(req->api, &(struct api_peer_request){.op = API_PEER_TOP, .count_max = n},
+                      on_node_answer, nodes_done, t);
+}

@@ -1,0 +1,187 @@
+/* /queues: the longest queues of a tenant.  SPDX-License-Identifier: Apache-2.0
+ *
+ * The stores rank the queues of persistent sessions and shared subscriptions.  Every node ranks the
+ * queues of its clean sessions.  An older version answers with its first clients by name instead, so
+ * the result may lack queues. */
+#include "api/messages/messages_priv.h"
+#include "api/peer/peer_priv.h"
+#include "base/mem.h"
+#include "stores/contents.h"
+
+#define GET(j, key) codec_json_get(j, key)
+#define LIMIT_DEFAULT 50u
+#define OLDEST_MAX 100u /* queues whose first message is read, for its age */
+
+struct row {
+    struct ranking *ranking;
+    struct str name; /* owned */
+    uint64_t queued;
+    struct buf json; /* an open object */
+};
+
+struct ranking {
+    struct api_request *request;
+    struct str tenant; /* owned */
+    uint64_t limit;
+    struct row **row;
+    size_t count, cap;
+    unsigned pending_parts;
+    enum outcome outcome;
+    bool is_partial;
+    struct buf unanswered; /* for api_put_incomplete */
+};
+
+void api_put_queue(struct buf *b, const struct stores_session_info *s)
+{
+    api_put_text(b, "clientId", stores_queue_name(s));
+    api_put_text(b, "kind", s->is_group ? STR("shared") : STR("persistent"));
+    if (s->user.n)
+        api_put_text(b, "userId", s->user);
+    if (s->is_group)
+        api_put_number(b, "members", s->member_count);
+    else
+        api_put_bool(b, "online", s->detached_ms == 0);
+    api_put_number(b, "queued", s->queue_count + s->qos0_count);
+    api_put_number(b, "queuedBytes", s->bytes);
+    if (s->dropped) /* the old data format does not count them */
+        api_put_number(b, "dropped", s->dropped);
+}
+
+static int compare_longest_first(const void *a, const void *b)
+{
+    const struct row *x = *(struct row *const *)a, *y = *(struct row *const *)b;
+    return x->queued < y->queued ? 1 : x->queued > y->queued ? -1 : str_cmp(x->name, y->name);
+}
+
+static void reply(struct ranking *r)
+{
+    struct buf b = {0};
+    if (r->count > 1)
+        qsort(r->row, r->count, sizeof(struct row *), compare_longest_first);
+    buf_put_str(&b, STR("{\"queues\":["));
+    for (size_t i = 0; i < r->count && i < r->limit; i++) {
+        api_put_json(&b, NULL, buf_str(&r->row[i]->json));
+        buf_put_u8(&b, '}');
+    }
+    buf_put_u8(&b, ']');
+    if (r->is_partial)
+        api_put_bool(&b, "partial", true);
+    api_put_incomplete(&b, &r->unanswered);
+    buf_put_u8(&b, '}');
+    api_reply_json(r->request, &b);
+}
+
+static void part_done(void *arg)
+{
+    struct ranking *r = arg;
+    if (--r->pending_parts > 0)
+        return;
+    if (r->outcome == OUTCOME_OK)
+        reply(r);
+    else
+        api_reply_outcome(r->request, r->outcome);
+    for (size_t i = 0; i < r->count; i++) {
+        mem_free((void *)(uintptr_t)r->row[i]->name.p);
+        buf_deinit(&r->row[i]->json);
+        mem_free(r->row[i]);
+    }
+    mem_free(r->row);
+    mem_free((void *)(uintptr_t)r->tenant.p);
+    buf_deinit(&r->unanswered);
+    mem_free(r);
+}
+
+static struct row *row_new(struct ranking *r, struct str name, uint64_t queued)
+{
+    struct row *row = mem_new(sizeof *row);
+    *row = (struct row){.ranking = r, .name = str_dup(name), .queued = queued};
+    buf_put_u8(&row->json, '{');
+    r->row = mem_grow(r->row, &r->cap, r->count + 1, sizeof(struct row *));
+    r->row[r->count++] = row;
+    return row;
+}
+
+/* j describes a connected client. */
+static void add_clean_session(struct ranking *r, struct str client, const struct codec_json *j)
+{
+    uint64_t queued = codec_json_u64(GET(j, "queued"));
+    if (queued == 0 || codec_json_bool(GET(j, "persistent")))
+        return;
+    struct buf *b = &row_new(r, client, queued)->json;
+    api_put_text(b, "clientId", client);
+    api_put_text(b, "kind", STR("clean"));
+    if (codec_json_text(GET(j, "userId")).n)
+        api_put_text(b, "userId", codec_json_text(GET(j, "userId")));
+    api_put_bool(b, "online", true);
+    api_put_number(b, "queued", queued);
+    api_put_number(b, "queuedBytes", codec_json_u64(GET(j, "memoryBytes")));
+    if (GET(j, "oldestAt"))
+        api_put_number(b, "oldestAt", codec_json_u64(GET(j, "oldestAt")));
+}
+
+static void on_node_answer(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
+{
+    struct ranking *r = arg;
+    struct api_peer_item item;
+    if (!answer) {
+        api_put_uuid(&r->unanswered, NULL, node);
+        return;
+    }
+    r->is_partial |= answer->is_more && !answer->is_ranked;
+    for (struct str rest = answer->items; api_peer_item_next(&rest, &item);) {
+        struct codec_json *j = api_json_parse(item.json);
+        add_clean_session(r, item.client, j);
+        codec_json_free(j);
+    }
+}
+
+static void oldest_found(void *arg, uint64_t published_ms)
+{
+    struct row *row = arg;
+    if (published_ms)
+        api_put_number(&row->json, "oldestAt", published_ms);
+    part_done(row->ranking);
+}
+
+static void on_stored_page(void *arg, const struct stores_session_page *page)
+{
+    struct ranking *r = arg;
+    r->outcome = page->outcome;
+    r->is_partial |= page->is_partial;
+    for (size_t i = 0; i < page->count && r->request->api; i++) {
+        const struct stores_session_info *s = &page->session[i];
+        uint64_t queued = s->queue_count + s->qos0_count;
+        if (queued == 0 && !s->is_group)
+            continue;
+        struct row *row = row_new(r, stores_queue_name(s), queued);
+        api_put_queue(&row->json, s);
+        if (queued == 0 || i >= OLDEST_MAX)
+            continue;
+        r->pending_parts++;
+        stores_queue_oldest(api_stores_client(r->request->api), r->tenant, s, oldest_found, row);
+    }
+    part_done(r);
+}
+
+void api_queue_list(struct api_request *req)
+{
+    struct api_peer_request request = {.op = API_PEER_LIST,
+                                       .tenant = api_header(req, "tenant_id"),
+                                       .contains = api_header(req, "contains"),
+                                       .is_ranked = true};
+    if (!api_header_number(req, "limit", 1, STORES_SESSION_PAGE_MAX, LIMIT_DEFAULT,
+                           &request.count_max))
+        return;
+    struct ranking *r = mem_new(sizeof *r);
+    *r = (struct ranking){.request = req,
+                          .tenant = str_dup(request.tenant),
+                          .limit = request.count_max,
+                          .pending_parts = 2};
+    stores_list_sessions(api_stores_client(req->api),
+                         &(struct stores_session_query){.tenant = request.tenant,
+                                                        .contains = request.contains,
+                                                        .count_max = (uint32_t)request.count_max,
+                                                        .is_ranked = true},
+                         on_stored_page, r);
+    api_peer_call_all(req->api, &request, on_node_answer, part_done, r);
+}

@@ -1,0 +1,360 @@
+/* Publishes messages and manages retained messages.  SPDX-License-Identifier: Apache-2.0
+ *
+ * The response is sent after every receiver with a delivery guarantee has the message. */
+#include <stdio.h>
+
+#include "api/messages/messages_priv.h"
+#include "base/hlc.h"
+#include "base/mem.h"
+#include "broker/broker.h"
+#include "codec/json.h"
+#include "codec/mqtt.h"
+#include "codec/props_json.h"
+#include "codec/topic.h"
+#include "net/loop.h"
+#include "stores/contents.h"
+
+#define LIMIT_MAX 1000u
+#define ANSWER_BYTES_MAX ((size_t)4 << 20) /* limits the memory for a response with payloads */
+
+/* Returns why the message is rejected, or NULL. */
+static const char *message_reject_reason(const struct broker_tenant *t, const struct codec_msg *m,
+                                         int *out_status)
+{
+    const struct session_settings *s = &t->loop[0].settings->value;
+    struct codec_topic_limits limits = {(uint32_t)s->max_topic_levels,
+                                        (uint32_t)s->max_topic_level_length,
+                                        (uint32_t)s->max_topic_length};
+    if (codec_topic_name_check(m->topic, &limits)) {
+        *out_status = 403;
+        return "UNACCEPTED_TOPIC";
+    }
+    if (codec_topic_unsupported(m->topic)) {
+        *out_status = 403;
+        return codec_topic_unsupported(m->topic);
+    }
+    if (m->payload.n > (uint64_t)s->max_user_payload_bytes) {
+        *out_status = 413;
+        return "the payload is larger than MaxUserPayloadBytes";
+    }
+    if (m->qos > s->maximum_qos) {
+        *out_status = 400;
+        return "INVALID_QOS";
+    }
+    return NULL;
+}
+
+/* Converts headers client_meta_NAME: VALUE to User Properties.  On an error, sends a 400 and
+ * returns false. */
+static bool parse_user_properties(struct api_request *req, struct buf *out)
+{
+    const struct str prefix = STR("client_meta_");
+    struct str name, value;
+    for (size_t i = 0; http_header_at(req->http, i, &name, &value); i++) {
+        if (!api_has_prefix_nocase(name, prefix) || name.n == prefix.n)
+            continue;
+        if (!str_is_utf8(name) || !str_is_utf8(value)) {
+            api_reply_text(req, 400, "a client_meta_ header is not UTF-8");
+            return false;
+        }
+        /* the server limits the size of all headers */
+        must(name.n <= UINT16_MAX && value.n <= UINT16_MAX);
+        buf_put_u8(out, CODEC_MQTT_P_USER_PROPERTY);
+        buf_put_u16(out, (uint16_t)(name.n - prefix.n));
+        buf_put_str(out, str_view(name.p + prefix.n, name.n - prefix.n));
+        buf_put_u16(out, (uint16_t)value.n);
+        buf_put_str(out, value);
+    }
+    return true;
+}
+
+/* Encodes the JSON of the header mqtt_properties.  On an error, sends a 400 and returns false. */
+static bool parse_properties(struct api_request *req, struct buf *out)
+{
+    char why[CODEC_JSON_ERROR_MAX], text[CODEC_JSON_ERROR_MAX + 32];
+    struct str json = api_header(req, "mqtt_properties");
+    if (json.n == 0)
+        return true;
+    struct codec_json *j = codec_json_parse(json, why);
+    bool is_valid = j && codec_props_from_json(j, out, why);
+    codec_json_free(j);
+    if (!is_valid) {
+        snprintf(text, sizeof text, "mqtt_properties: %s", why);
+        api_reply_text(req, 400, text);
+    }
+    return is_valid;
+}
+
+/* Reads the message of /pub or /retain, with its properties in props, and charges it to the rate
+ * limit.  Returns its tenant.  On an error, sends the response and returns NULL. */
+static struct broker_tenant *parse_message(struct api_request *req, struct buf *props,
+                                           struct codec_msg *out)
+{
+    struct str qos = api_header(req, "qos");
+    uint64_t seconds;
+    if (!api_header_number(req, "expiry_seconds", 1, UINT32_MAX, 0, &seconds) ||
+        !parse_properties(req, props) || !parse_user_properties(req, props))
+        return NULL;
+    *out = (struct codec_msg){.topic = api_header(req, "topic"),
+                              .payload = http_body(req->http),
+                              .props = buf_str(props)};
+    out->hlc = hlc_of_ms(net_loop_time(req->api->conf.loop) / USEC_MSEC);
+    /* codec_props_from_json writes this property first. */
+    out->is_utf8 =
+        props->n > 0 && props->p[0] == CODEC_MQTT_P_PAYLOAD_FORMAT_INDICATOR && props->p[1];
+    out->has_expiry = seconds > 0;
+    out->expiry_sec = (uint32_t)seconds;
+    struct broker_tenant *t =
+        broker_tenant_find(req->api->conf.broker, api_header(req, "tenant_id"));
+    const char *error = NULL;
+    int status = 400;
+    if (qos.n != 1 || qos.p[0] < '0' || qos.p[0] > '2') {
+        error = "INVALID_QOS";
+    } else if (!t) {
+        error = "no such tenant";
+        status = 404;
+    } else {
+        out->qos = (uint8_t)(qos.p[0] - '0');
+        error = message_reject_reason(t, out, &status);
+    }
+    if (!error && out->is_utf8 && !str_is_utf8(out->payload))
+        error = "payloadFormatIndicator is 1, but the payload is not UTF-8";
+    if (!error && !api_is_check_only(req) &&
+        !broker_limit_admit(t, net_loop_now(req->api->conf.loop), out->payload.n)) {
+        error = "BACK_PRESSURE_REJECTED";
+        status = 429;
+    }
+    if (error)
+        api_reply_text(req, status, error);
+    return error ? NULL : t;
+}
+
+/* reason is the Reason Code that a PUBACK would have. */
+static void publish_done(void *arg, uint8_t reason)
+{
+    if (reason == 0)
+        api_reply_text(arg, 200, "OK");
+    else if (reason == CODEC_MQTT_RC_NO_MATCHING_SUBSCRIBERS)
+        api_reply_text(arg, 200, "NO_MATCH");
+    else if (reason == CODEC_MQTT_RC_QUOTA_EXCEEDED)
+        api_reply_text(arg, 400, "EXCEED_LIMIT");
+    else
+        api_reply_text(arg, 500, "some receivers could not be reached: publish the message again");
+}
+
+void api_pub(struct api_request *req)
+{
+    struct codec_msg m;
+    struct buf props = {0};
+    struct broker_tenant *t = parse_message(req, &props, &m);
+    if (t)
+        must(broker_publish_for_tenant(req->api->conf.broker, /*here=*/0, t->name, &m, publish_done,
+                                       req));
+    buf_deinit(&props);
+}
+
+/* ---- retained messages ---- */
+
+struct retain_request {
+    struct api_request *request;
+    bool is_clear;
+};
+
+static void retain_put_done(void *arg, enum outcome o)
+{
+    struct retain_request *p = arg;
+    if (o == OUTCOME_OK)
+        api_reply_text(p->request, 200, p->is_clear ? "CLEARED" : "RETAINED");
+    else if (o == OUTCOME_E_FULL || outcome_is_unavailable(o))
+        api_reply_text(p->request, 400, "BACK_PRESSURE_REJECTED");
+    else
+        api_reply_outcome(p->request, o);
+    mem_free(p);
+}
+
+static void retain_put(struct api_request *req, const struct broker_tenant *t, struct codec_msg *m)
+{
+    if (!t->loop[0].settings->value.retain_enabled) {
+        api_reply_text(req, 401, "RetainEnabled is false for this tenant");
+        return;
+    }
+    if (api_is_check_only(req)) {
+        api_reply_valid(req);
+        return;
+    }
+    struct retain_request *p = mem_new(sizeof *p);
+    p->request = req;
+    p->is_clear = m->payload.n == 0;
+    m->is_retain = true;
+    struct stores_retain_rules rules = {.topic_max = t->limits.retained_max,
+                                        .byte_max = t->limits.retained_bytes_max};
+    stores_retain_put(api_stores_client(req->api), t->name, m, &rules, retain_put_done, p);
+}
+
+void api_retain_put(struct api_request *req)
+{
+    struct codec_msg m;
+    struct buf props = {0};
+    const struct broker_tenant *t = parse_message(req, &props, &m);
+    if (t)
+        retain_put(req, t, &m);
+    buf_deinit(&props);
+}
+
+/* A response to GET /retain, which may need several reads from the store. */
+struct retained_page {
+    struct api_request *request;
+    struct stores_client *stores;
+    struct str tenant, filter; /* owned */
+    uint64_t limit, count;
+    size_t payload_max;
+    struct buf json, after;
+};
+
+/* The header is "true" (whole payloads), "false" (none) or a number of bytes. */
+bool api_header_payload_max(struct api_request *req, size_t *out)
+{
+    struct str text = api_header(req, "payload");
+    uint64_t max;
+    *out = str_eq(text, STR("true")) ? SIZE_MAX : 0;
+    if (*out || str_eq(text, STR("false")))
+        return true;
+    if (!api_header_number(req, "payload", 0, UINT32_MAX, 0, &max))
+        return false;
+    *out = (size_t)max;
+    return true;
+}
+
+void api_put_message(const struct api *api, const struct codec_msg *m, const char *time_key,
+                     size_t payload_max, struct buf *b)
+{
+    api_put_object(b, NULL);
+    api_put_text(b, "topic", m->topic);
+    api_put_number(b, "qos", m->qos);
+    api_put_number(b, "bytes", m->payload.n);
+    api_put_number(b, time_key,
+                   net_loop_to_wall_time(api->conf.loop, hlc_ms(m->hlc) * USEC_MSEC) / USEC_MSEC);
+    if (m->has_expiry)
+        api_put_number(b, "expirySeconds", m->expiry_sec);
+    if (m->publisher.n)
+        api_put_text(b, "publisher", m->publisher);
+    if (payload_max > 0) {
+        buf_put_u8(b, ',');
+        codec_json_put_payload(b, m->payload, payload_max);
+    }
+    if (payload_max == SIZE_MAX && m->props.n > 0) {
+        api_put_key(b, "properties");
+        codec_props_to_json(m->props, b);
+    }
+}
+
+void api_put_retained(const struct api *api, const struct codec_msg *m, size_t payload_max,
+                      struct buf *b)
+{
+    api_put_message(api, m, "retainedAt", payload_max, b);
+    buf_put_u8(b, '}');
+}
+
+/* Sends the response and frees the page. */
+static void page_end(struct retained_page *p, enum outcome o)
+{
+    if (o == OUTCOME_OK)
+        api_reply_page(p->request, &p->json, buf_str(&p->after));
+    else
+        api_reply_outcome(p->request, o);
+    mem_free((void *)(uintptr_t)p->tenant.p);
+    mem_free((void *)(uintptr_t)p->filter.p);
+    buf_deinit(&p->json);
+    buf_deinit(&p->after);
+    mem_free(p);
+}
+
+static void page_fetch(struct retained_page *p);
+
+static void page_fetch_done(void *arg, const struct stores_retained *r)
+{
+    struct retained_page *p = arg;
+    for (size_t i = 0; i < r->msg_count && p->request->api; i++)
+        api_put_retained(p->request->api, &r->msg[i], p->payload_max, &p->json);
+    p->count += r->msg_count;
+    p->after.n = 0;
+    buf_put_str(&p->after, r->after);
+    bool is_complete = p->after.n == 0 || p->count >= p->limit || p->json.n >= ANSWER_BYTES_MAX;
+    if (r->outcome != OUTCOME_OK || is_complete || !p->request->api)
+        page_end(p, r->outcome);
+    else
+        page_fetch(p);
+}
+
+static void page_fetch(struct retained_page *p)
+{
+    stores_retain_match(p->stores, p->tenant, p->filter, buf_str(&p->after),
+                        (uint32_t)(p->limit - p->count), page_fetch_done, p);
+}
+
+void api_retain_list(struct api_request *req)
+{
+    struct codec_topic_filter f;
+    struct str filter = api_header(req, "topic_filter");
+    uint64_t max;
+    size_t payload_max;
+    if (filter.n == 0)
+        filter = STR("#");
+    if (!api_header_number(req, "limit", 1, LIMIT_MAX, 100, &max) ||
+        !api_header_payload_max(req, &payload_max))
+        return;
+    if (!str_eq(filter, STR(CODEC_TOPIC_ALL_DOLLAR)) &&
+        (codec_topic_filter_parse(filter, NULL, &f) || f.kind != CODEC_TOPIC_NORMAL)) {
+        api_reply_text(req, 400, "TOPIC_FILTER_INVALID");
+        return;
+    }
+    struct retained_page *p = mem_new(sizeof *p);
+    p->request = req;
+    p->stores = api_stores_client(req->api);
+    p->limit = max;
+    p->tenant = str_dup(api_header(req, "tenant_id"));
+    p->filter = str_dup(filter);
+    p->payload_max = payload_max;
+    buf_put_str(&p->after, api_header(req, "after"));
+    buf_put_str(&p->json, STR("{\"messages\":["));
+    page_fetch(p);
+}
+
+static void expire_done(void *arg, enum outcome o, uint64_t count)
+{
+    struct api_request *req = arg;
+    struct buf b = {0};
+    if (o == OUTCOME_OK) {
+        buf_put_u8(&b, '{');
+        api_put_number(&b, "removed", count);
+        buf_put_u8(&b, '}');
+        api_reply_json(req, &b);
+    } else if (o == OUTCOME_E_FULL || outcome_is_unavailable(o)) {
+        buf_printf(&b, "TRY_LATER: %llu were removed", (unsigned long long)count);
+        api_reply(req, 429, "text/plain", buf_str(&b));
+    } else {
+        api_reply_outcome(req, o);
+    }
+    buf_deinit(&b);
+}
+
+/* Lets fn remove the tenant's retained messages or sessions that are older than expiry_seconds. */
+static void expire(struct api_request *req,
+                   void (*fn)(struct stores_client *c, struct str tenant, uint32_t age_sec,
+                              stores_expired_cb *cb, void *arg))
+{
+    uint64_t seconds;
+    if (api_header_number(req, "expiry_seconds", 0, UINT32_MAX, 0, &seconds))
+        fn(api_stores_client(req->api), api_header(req, "tenant_id"), (uint32_t)seconds,
+           expire_done, req);
+}
+
+void api_retain_expire(struct api_request *req)
+{
+    expire(req, stores_expire_retained);
+}
+
+void api_session_expire(struct api_request *req)
+{
+    expire(req, stores_expire_sessions);
+}

@@ -1,0 +1,198 @@
+/* /queue: shows and purges the stored queue of a session or of a shared subscription.
+ * SPDX-License-Identifier: Apache-2.0
+ *
+ * The messages of QoS 1 and 2 come first, then those of QoS 0.  Each kind has its own numbers, so a
+ * position is "N" or "qos0-N".  Showing a message does not change the queue. */
+#include "api/messages/messages_priv.h"
+#include "base/mem.h"
+#include "codec/msg.h"
+#include "net/loop.h"
+#include "stores/contents.h"
+
+#define LIMIT_MAX 1000u
+#define LIMIT_DEFAULT 100u
+#define ANSWER_BYTES_MAX ((size_t)4 << 20)
+#define QOS0_MARK "qos0-"
+
+struct queue_request {
+    struct api_request *request;
+    struct stores_client *stores;
+    struct stores_session session; /* owns its names */
+    /* for a page of messages */
+    bool is_qos0;
+    uint64_t seq; /* of the last message that was shown */
+    uint64_t left;
+    size_t payload_max;
+    struct buf json;
+};
+
+static struct queue_request *request_new(struct api_request *req)
+{
+    struct queue_request *q = mem_new(sizeof *q);
+    q->request = req;
+    q->stores = api_stores_client(req->api);
+    q->session.tenant = str_dup(api_header(req, "tenant_id"));
+    return q;
+}
+
+/* Sends q->json, or the error, and frees q. */
+static void request_end(struct queue_request *q, enum outcome o)
+{
+    if (o == OUTCOME_OK)
+        api_reply_json(q->request, &q->json);
+    else if (o == OUTCOME_E_NO_SESSION)
+        api_reply_text(q->request, 404,
+                       "no stored queue has this name; only persistent sessions and shared "
+                       "subscriptions have one");
+    else if (outcome_is_unavailable(o) || o == OUTCOME_E_UNKNOWN)
+        api_reply_text(q->request, 409, "TRY_LATER");
+    else
+        api_reply_outcome(q->request, o);
+    mem_free((void *)(uintptr_t)q->session.tenant.p);
+    mem_free((void *)(uintptr_t)q->session.client.p);
+    buf_deinit(&q->json);
+    mem_free(q);
+}
+
+/* Notes the queue that was found.  If there is none, ends the request and returns false. */
+static bool accept_queue(struct queue_request *q, enum outcome o,
+                         const struct stores_session_info *s)
+{
+    if (o != OUTCOME_OK || !q->request->api) {
+        request_end(q, o != OUTCOME_OK ? o : OUTCOME_E_STOPPED);
+        return false;
+    }
+    q->session.client = str_dup(s->client);
+    q->session.incarnation = s->incarnation;
+    q->session.attach_seq = s->attach_seq;
+    return true;
+}
+
+/* ---- showing ---- */
+
+static void put_position(struct queue_request *q, const char *name)
+{
+    api_put_key(&q->json, name);
+    buf_printf(&q->json, "\"%s%llu\"", q->is_qos0 ? QOS0_MARK : "", (unsigned long long)q->seq);
+}
+
+static void page_end(struct queue_request *q, bool is_more)
+{
+    buf_put_u8(&q->json, ']');
+    if (is_more)
+        put_position(q, "after");
+    buf_put_u8(&q->json, '}');
+    request_end(q, OUTCOME_OK);
+}
+
+static void page_fetch(struct queue_request *q);
+
+static void on_fetched(void *arg, const struct stores_fetched *f)
+{
+    struct queue_request *q = arg;
+    if (f->outcome != OUTCOME_OK || !q->request->api) {
+        request_end(q, f->outcome != OUTCOME_OK ? f->outcome : OUTCOME_E_STOPPED);
+        return;
+    }
+    for (size_t i = 0; i < f->count; i++, q->left--) {
+        if (q->left == 0 || q->json.n >= ANSWER_BYTES_MAX) {
+            page_end(q, /*is_more=*/true);
+            return;
+        }
+        struct codec_msg m = *f->delivery[i].msg;
+        m.qos = f->delivery[i].qos;
+        q->seq = f->delivery[i].seq;
+        api_put_message(q->request->api, &m, "publishedAt", q->payload_max, &q->json);
+        put_position(q, "position");
+        buf_put_u8(&q->json, '}');
+    }
+    if (f->count == 0 && q->is_qos0) {
+        page_end(q, /*is_more=*/false);
+        return;
+    }
+    if (f->count == 0) {
+        q->is_qos0 = true;
+        q->seq = 0;
+    }
+    page_fetch(q);
+}
+
+/* One message more than the page needs tells whether another page follows. */
+static void page_fetch(struct queue_request *q)
+{
+    stores_fetch(q->stores, &q->session, q->is_qos0, q->seq + 1, (uint32_t)q->left + 1, on_fetched,
+                 q);
+}
+
+static void oldest_found(void *arg, uint64_t published_ms)
+{
+    struct queue_request *q = arg;
+    if (!q->request->api) {
+        request_end(q, OUTCOME_E_STOPPED);
+        return;
+    }
+    if (published_ms)
+        api_put_number(&q->json, "oldestAt", published_ms);
+    api_put_array(&q->json, "messages");
+    page_fetch(q);
+}
+
+static void show_found(void *arg, enum outcome o, const struct stores_session_info *s)
+{
+    struct queue_request *q = arg;
+    if (!accept_queue(q, o, s))
+        return;
+    buf_put_u8(&q->json, '{');
+    api_put_queue(&q->json, s);
+    stores_queue_oldest(q->stores, q->session.tenant, s, oldest_found, q);
+}
+
+void api_queue_show(struct api_request *req)
+{
+    struct str after = api_header(req, "after");
+    bool is_qos0 = str_has_prefix(after, STR(QOS0_MARK));
+    uint64_t left, seq = 0;
+    size_t payload_max, skip = is_qos0 ? strlen(QOS0_MARK) : 0;
+    if (!api_header_number(req, "limit", 1, LIMIT_MAX, LIMIT_DEFAULT, &left) ||
+        !api_header_payload_max(req, &payload_max))
+        return;
+    if (after.n &&
+        (!str_to_u64(str_view(after.p + skip, after.n - skip), &seq) || seq == UINT64_MAX)) {
+        api_reply_text(req, 400, "after must be a position in the queue");
+        return;
+    }
+    struct queue_request *q = request_new(req);
+    q->is_qos0 = is_qos0;
+    q->seq = seq;
+    q->left = left;
+    q->payload_max = payload_max;
+    stores_queue_find(q->stores, q->session.tenant, api_header(req, "client_id"), show_found, q);
+}
+
+/* ---- purging ---- */
+
+static void purge_done(void *arg, enum outcome o, uint64_t count)
+{
+    struct queue_request *q = arg;
+    buf_put_u8(&q->json, '{');
+    api_put_number(&q->json, "purged", count);
+    buf_put_u8(&q->json, '}');
+    request_end(q, o);
+}
+
+static void purge_found(void *arg, enum outcome o, const struct stores_session_info *s)
+{
+    struct queue_request *q = arg;
+    if (accept_queue(q, o, s))
+        stores_purge_queue(q->stores, q->session.tenant, q->session.client, purge_done, q);
+}
+
+void api_queue_purge(struct api_request *req)
+{
+    if (!stores_has_long_queues(api_stores_client(req->api))) {
+        api_reply_text(req, 409, "a node may run an older version, which cannot purge a queue");
+        return;
+    }
+    struct queue_request *q = request_new(req);
+    stores_queue_find(q->stores, q->session.tenant, api_header(req, "client_id"), purge_found, q);
+}
