@@ -55,6 +55,7 @@ SYSLIBS_ctl     := -lzstd
 SYSLIBS_node    := -lconfig -lsystemd
 SYSLIBS := $(foreach r,$(MODULES),$(SYSLIBS_$(r))) -lm
 
+MAKEFLAGS += --no-builtin-rules
 .DEFAULT_GOAL := all
 .DELETE_ON_ERROR:
 .SECONDARY:
@@ -88,9 +89,8 @@ $(foreach r,$(MODULES),$(eval $(call module,$(r))))
 
 # Programs: bilrostd = node, bilrostctl = ctl, bilrost-bench = bench.
 PROGS := $(B)/bilrostd $(B)/bilrostctl $(B)/bilrost-bench
-# The libraries a program may use, its own module first, downwards.
-closure = $(1) $(foreach u,$(call uses,$(1)),$(call closure,$(u)))
-reach   = $(filter $(call closure,$(1)),$(MODULES))
+# A module and all that it may use, also through others.
+reach = $(shell tac src/LAYERS | awk '/^[0-9]/&&($$2=="$(1)"||$$2 in used){print $$2; for(i=4;i<=NF;i++)used[$$i]}' | tac)
 link_module = -Wl,--start-group $(foreach r,$(call reach,$(1)),$(B)/lib$(r).a) -Wl,--end-group \
             $(foreach r,$(call reach,$(1)),$(SYSLIBS_$(r))) -lm
 JEMALLOC := $(if $(SAN),,-ljemalloc)

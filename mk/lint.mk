@@ -1,9 +1,13 @@
 # Rules and formatting of the sources.
 check-rules: ## layers, includes, names, pure modules, sizes
-	@$(MAKE) -s --no-print-directory $(if $(findstring -j,$(MAKEFLAGS)),,-j$(CORES)) libs check-headers
+	@$(MAKE) -s --no-print-directory $(if $(findstring -j,$(MAKEFLAGS)),,-j$(CORES)) check-headers
 	@scripts/ci/check-rules
-check-headers: $(INCLUDE_PATHS) ## every header compiles alone
-	@printf '%s\n' $(patsubst src/%,%,$(wildcard src/*/*.h src/*/*/*.h)) | TRY='$(CC) $(filter-out -MMD -MP -Werror,$(CFLAGS)) -Werror' \
+# The build has compiled a header alone if a .c file of its directory begins with it.
+FIRST_INCLUDED = $(shell awk -F'"' '/^\#/{d=FILENAME; sub("[^/]*$$","",d); if(index("src/" $$2,d)==1)print "src/" $$2; nextfile}' \
+  $(wildcard src/*/*.c src/*/*/*.c))
+check-headers: libs $(INCLUDE_PATHS) ## every header compiles alone
+	@printf '%s\n' $(patsubst src/%,%,$(filter-out $(FIRST_INCLUDED),$(wildcard src/*/*.h src/*/*/*.h))) | \
+	  TRY='$(CC) $(filter-out -MMD -MP -Werror,$(CFLAGS)) -Werror' \
 	  xargs -P$(CORES) -n1 sh -c 'echo "#include \"$$0\"" | $$TRY -Ibuild/include/$$(dirname $$0 | tr / .) -fsyntax-only -xc - || exit 255'
 fmt: ## format every source
 	@clang-format -i $(wildcard src/*/*.[ch] src/*/*/*.[ch] tests/*/*.[ch] tests/*/*/*.[ch])

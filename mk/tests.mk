@@ -8,13 +8,20 @@ UNITS  := $(UNITS:$(B)/unit/%=$(B)/unit/%.test)
 GOLDEN := $(patsubst tests/golden/%.c,$(B)/golden/%.test,$(wildcard tests/golden/*.c))
 SIMS   := $(patsubst tests/sim/%.c,$(B)/sim/%,$(wildcard tests/sim/*.c))
 FUZZ   := $(patsubst tests/fuzz/fuzz_%.c,%,$(wildcard tests/fuzz/fuzz_*.c))
-ALLLIBS = -Wl,--start-group $(LIBS) -Wl,--end-group $(SYSLIBS)
+# Modules with threads, whose unit tests also run under ThreadSanitizer (make SAN=thread tsan); their deadlines: tests/lib/slow.h.
+THREADED := $(filter net http engine accounts cluster directory kv dist stores auth broker store_faults,$(notdir $(UNITS:.test=)))
+# Their tests need no module of a program, so these are not compiled for that sanitizer.
+unit_libs = $(filter-out $(if $(filter $(1),$(THREADED)),$(patsubst %,$(B)/lib%.a,api node ctl bench)),$(LIBS))
+# gold needs half the time for a test program.
+FAST_LINKER := $(if $(shell command -v ld.gold),-fuse-ld=gold)
+ALLLIBS = $(FAST_LINKER) -Wl,--start-group $(filter %.a,$^) -Wl,--end-group $(SYSLIBS)
 $(B)/t/%.o: tests/%.c
 	@mkdir -p $(@D) && $(CC) $(TCFLAGS) -c $< -o $@
 # Optimizing the code of these tests would take longer than running it.
 $(B)/t/unit/%.o $(B)/t/golden/%.o: TCFLAGS += -O0 -U_FORTIFY_SOURCE $(LOW_OPT)
 define unit
-$(B)/unit/$(1).test: $$(patsubst tests/%.c,$(B)/t/%.o,$$(wildcard tests/unit/$(1)/*.c) tests/unit/main.c tests/unit/cert.c) $(LIBS)
+$(B)/unit/$(1).test: $$(patsubst tests/%.c,$(B)/t/%.o,$$(wildcard tests/unit/$(1)/*.c) tests/unit/main.c tests/unit/cert.c) \
+    $(call unit_libs,$(1))
 	@mkdir -p $$(@D) && $$(CXX) $$(LDFLAGS) -o $$@ $$(filter %.o,$$^) $$(ALLLIBS) -lcheck -lsubunit -lrt
 endef
 $(foreach u,$(notdir $(UNITS:.test=)),$(eval $(call unit,$(u))))
@@ -34,8 +41,11 @@ build/libfuzzer/%: tests/fuzz/fuzz_%.c FORCE
 
 tests: $(UNITS) $(GOLDEN) $(SIMS) $(FUZZ:%=$(B)/fuzz/%.replay) ## build every test program
 RUN     = scripts/ci/run-tests -j $(CORES)
+# These tests wait for more than a minute. They start first, so that others use the processors meanwhile.
+WAITING := $(B)/unit/kv.test $(B)/unit/cluster.test
+run_with_units = scripts/ci/run-tests -j $$(($(CORES) + 1)) $(WAITING) $(filter-out $(WAITING),$(1))
 unit: $(UNITS) ## run the unit tests
-	@$(RUN) $^ scripts/ci/check-conformance
+	@$(call run_with_units,$^ scripts/ci/check-conformance)
 golden: $(GOLDEN) ## run the golden tests (REWRITE=1 updates them: read the diff)
 	@$(RUN) $^
 fuzz-replay: $(FUZZ:%=$(B)/fuzz/%.replay) ## run every decoder over its corpus and mutations of it
@@ -63,13 +73,12 @@ release-check: all ## before a release, some hours: long searches, all of it und
 canaries: all ## inject each fault of tests/sim/canaries into a copy of the sources: the simulators must find it
 	@scripts/ci/check-canaries
 unit-programs: $(UNITS) $(GOLDEN) $(FUZZ:%=$(B)/fuzz/%.replay)
-# Modules with threads, whose unit tests also run under ThreadSanitizer (make SAN=thread tsan); their deadlines: tests/lib/slow.h.
-THREADED := $(filter net http engine accounts cluster directory kv dist stores auth broker store_faults,$(notdir $(UNITS:.test=)))
 tsan-programs: $(THREADED:%=$(B)/unit/%.test)
 tsan: $(THREADED:%=$(B)/unit/%.test) ## the unit tests of the modules with threads
-	@$(if $^,$(RUN) $^)
+	@$(call run_with_units,$^)
 check: tests all ## unit, golden, fuzz corpora and simulators; add SAN=address,undefined or SAN=thread
-	@$(RUN) $(SIMS:%="scripts/ci/run-sim short %") $(UNITS) $(GOLDEN) $(FUZZ:%=$(B)/fuzz/%.replay) scripts/ci/check-conformance
+	@$(call run_with_units,$(SIMS:%="scripts/ci/run-sim short %") $(UNITS) $(GOLDEN) $(FUZZ:%=$(B)/fuzz/%.replay) \
+	  scripts/ci/check-conformance)
 
 # Real nodes.
 lab: all ## the packages on hosts with systemd: install, cluster, faults, upgrades (root; LAB_ARGS="--short")
