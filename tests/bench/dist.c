@@ -49,14 +49,15 @@ static void measure_index(size_t clients, size_t filters_each, const char *suffi
     struct dist_route r = {
         .tenant = STR("tenant"), .kind = DIST_KIND_NODE, .node = {{1}}, .incarnation = 1};
     struct dist_conf conf = {index};
-    void *m = dist_machine()->new (&conf); /* owner 1 of a new index */
+    void *m = dist_machine()->new (&conf);
+    uint16_t owner = DIST_OWNER_HOST + 1; /* of the first machine of a new index */
     char at[64], line[80];
     size_t count = clients * filters_each;
     dist_machine()->reset(m, &(struct range_bounds){.is_open = true});
     double before = bench_rss(), t = bench_cpu();
     for (size_t i = 0; i < count; i++) {
         r.filter = topic_of(at, sizeof at, i % clients, i / clients, suffix);
-        must(dist_index_add(index, 1, &r, 0) == 0);
+        must(dist_index_add(index, owner, &r, 0) == 0);
     }
     t = bench_cpu() - t;
     printf("-- %zu filters bench/c*/dev*%s of %zu clients\n", count, suffix, clients);
@@ -64,15 +65,15 @@ static void measure_index(size_t clients, size_t filters_each, const char *suffi
     bench_line("memory", (bench_rss() - before) / (double)count, "bytes a filter");
     measure_match(index, "named", clients, filters_each, suffix);
     r.filter = STR("bench/+/dev1/#");
-    must(dist_index_add(index, 1, &r, 0) == 0);
+    must(dist_index_add(index, owner, &r, 0) == 0);
     r.filter = STR("#");
-    must(dist_index_add(index, 1, &r, 0) == 0);
+    must(dist_index_add(index, owner, &r, 0) == 0);
     measure_match(index, "two wildcard filters besides", clients, filters_each, suffix);
     measure_match(index, "nothing named", clients, filters_each, "/none");
     t = bench_cpu();
     for (size_t i = 0; i < filters_each; i++) {
         r.filter = topic_of(at, sizeof at, 1, i, suffix);
-        must(dist_index_del(index, 0, &r) == 0);
+        must(dist_index_del(index, owner, &r) == 0);
     }
     t = bench_cpu() - t;
     snprintf(line, sizeof line, "removal of one client's %zu filters", filters_each);
