@@ -120,7 +120,7 @@ def test_scale_to_five_and_back_under_load(w):
         status, text = admin_request(nodes[1], "PUT", "/drain", node_id=id_of[i], remove="true")
         assert status == 200, (status, text)
     step("even over three again", lambda: assert_balanced(nodes[1], id_of[1:4]))
-    retry(lambda: assert_equal([n.get("left") for n in api_get(nodes[1], "/drain")], [{"leaders": 0, "clients": 0, "replicas": 0}] * 2))
+    retry(lambda: assert_equal([n.get("left") for n in api_get(nodes[1], "/drain")], [{"mark": "remove", "leaders": 0, "clients": 0, "replicas": 0}] * 2))
     for i in (0, 4):
         assert nodes[i].terminate(SCALE_TIMEOUT) == 0
     step("the two are stopped", lambda: assert_balanced(nodes[2], id_of[1:4]))
