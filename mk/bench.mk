@@ -7,6 +7,12 @@ bench-log: $(B)/bench/log ## the Raft log: proposals per fdatasync, latency, ope
 	$<
 bench-kv: $(B)/bench/kv ## whole kv nodes: proposals per fdatasync, latency, ranges, idle, failover, split, snapshot, recovery
 	$<
+bench-memory: all ## resident memory of a node per connection, subscription, session and retained topic
+	@scripts/bench/memory
+bench-failover: all ## how long clients wait when one of three nodes is killed, hangs or is cut off (root)
+	@scripts/bench/failover
+bench-sites: all ## latency with 2 to 90 ms between three nodes (root)
+	@scripts/bench/sites
 bench-tables: $(B)/bench/dist $(B)/bench/retain $(B)/bench/inbox ## figures of the three tables: memory, time
 	@for b in $^; do $$b || exit 1; done
 bench-idle: all ## memory and processor time of 20000 idle connections
@@ -25,4 +31,4 @@ bench-versions: all ## three nodes of this version beside three of the one that 
 	@scripts/bench/versions $(TREE)
 
 .PHONY: bench-log bench-kv bench-tables bench-idle bench-idle-cluster bench-logins bench-burst bench-queue \
-  bench-peers bench-versions
+  bench-peers bench-versions bench-memory bench-failover bench-sites
