@@ -29,7 +29,7 @@ def sh(d, script, **env):
 
 
 def test_documented_cluster_commands():
-    """Of README, API, METRICS, LIMITS and PERFORMANCE; loads run for a second each."""
+    """Of README, API and PERFORMANCE; loads run for a second each."""
     d = tempfile.mkdtemp(prefix="bilrost-docs-")
     env = {"VIRTUALCLUSTER_DIR": d + "/vc", "PORT_BASE": str(cluster_base())}
     up, load, down = [c for c in commands("README.md") if c.startswith("scripts/virtualcluster")]
@@ -38,10 +38,10 @@ def test_documented_cluster_commands():
         sh(TOP, "scripts/virtualcluster whole", **env)
         assert len(nodes) == 3 and "lost 0" in sh(TOP, load.replace("--seconds 5", "--seconds 1"), **env)
         hosts = "".join(" --host " + n for n in nodes)
-        loads = [c for path in ("LIMITS", "PERFORMANCE") for c in commands("docs/%s.md" % path) if c.startswith("bilrost-bench")]
-        assert len(loads) == 4
+        loads = [c for c in commands("docs/PERFORMANCE.md") if c.startswith("bilrost-bench")]
+        assert len(loads) == 5
         for i, c in enumerate(loads):
-            c = re.sub(r" +#.*| --host \.\.\.| --seconds \d+", "", c).replace("--count 1000", "--count 10").replace("--rate 30000", "--rate 1000")
+            c = re.sub(r" +#.*| --seconds \d+", "", c).replace("--count 1000", "--count 10").replace("--rate 30000", "--rate 1000").replace(" 5000", " 50")
             assert "lost 0" in sh(TOP, "%s --quiet --prefix p%d%s%s" % (c, i, hosts, "" if "--count" in c else " --seconds 1"), **env), c
         socket = d + "/vc/n1/api.sock"
         if not shutil.which("curl") or not shutil.which("mosquitto_sub"):
