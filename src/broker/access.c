@@ -12,6 +12,7 @@
 #include "base/hash.h"
 #include "base/mem.h"
 #include "broker/question_priv.h"
+#include "broker/rights_priv.h"
 
 #define RECENT_USEC USEC_SEC /* a client that repeats its topic asks again after this time */
 #define ENDED_FILTERS_MAX 16 /* kept for messages that are still on their way */
@@ -185,7 +186,7 @@ static enum broker_access_verdict login_rules_decide(const struct broker_conn *c
 static struct auth_acl_coverage login_rules_cover(const struct broker_conn *c, struct str filter,
                                                   uint8_t qos)
 {
-    struct auth_acl_query q = broker_conn_acl_query(c, AUTH_ACL_READ, filter, qos);
+    struct auth_acl_query q = broker_rights_acl_query(c, AUTH_ACL_READ, filter, qos);
     return c->access->rules ? auth_acl_coverage(c->access->rules, &q)
                             : (struct auth_acl_coverage){.cover = AUTH_ACL_NONE};
 }
@@ -193,31 +194,31 @@ static struct auth_acl_coverage login_rules_cover(const struct broker_conn *c, s
 /* True if a reload has removed the service, and no rules are left. */
 static bool is_unrestricted(const struct broker_conn *c)
 {
-    return !c->access->rules && !broker_access_has_service(c) && !broker_conn_acl(c);
+    return !c->access->rules && !broker_access_has_service(c) && !broker_rights_acl(c);
 }
 
 /* Decides about a topic that the rules of the login do not match. */
 static bool rest_allows(const struct broker_conn *c, const struct auth_acl_query *q,
                         enum auth_http_verdict verdict)
 {
-    const struct auth_acl *acl = broker_conn_acl(c);
+    const struct auth_acl *acl = broker_rights_acl(c);
     if (broker_access_has_service(c) && verdict != AUTH_HTTP_IGNORE)
         return verdict == AUTH_HTTP_YES;
-    return acl ? broker_conn_acl_allows(c, acl, q) : is_unrestricted(c);
+    return acl ? broker_rights_acl_allows(c, acl, q) : is_unrestricted(c);
 }
 
 static enum auth_acl_cover cover_with(const struct broker_conn *c, struct str filter, uint8_t qos,
                                       enum auth_http_verdict verdict)
 {
     struct auth_acl_coverage first = login_rules_cover(c, filter, qos);
-    const struct auth_acl *acl = broker_conn_acl(c);
+    const struct auth_acl *acl = broker_rights_acl(c);
     enum auth_acl_cover rest;
     if (first.is_complete)
         return first.cover;
     if (broker_access_has_service(c) && verdict != AUTH_HTTP_IGNORE)
         rest = verdict == AUTH_HTTP_YES ? AUTH_ACL_ALL : AUTH_ACL_NONE;
     else if (acl)
-        rest = broker_conn_acl_covers(c, acl, filter, qos);
+        rest = broker_rights_acl_covers(c, acl, filter, qos);
     else
         rest = is_unrestricted(c) ? AUTH_ACL_ALL : AUTH_ACL_NONE;
     if (rest == AUTH_ACL_NONE)
@@ -235,7 +236,7 @@ bool broker_access_needs_answer(const struct broker_conn *c, struct str filter, 
 static struct auth_acl_query publish_query(const struct broker_conn *c, struct str topic,
                                            uint8_t qos, bool is_retain)
 {
-    struct auth_acl_query q = broker_conn_acl_query(c, AUTH_ACL_WRITE, topic, qos);
+    struct auth_acl_query q = broker_rights_acl_query(c, AUTH_ACL_WRITE, topic, qos);
     q.is_retain = is_retain;
     return q;
 }
@@ -422,13 +423,13 @@ enum auth_acl_cover broker_access_covers(const struct broker_conn *c, struct str
 bool broker_access_read_with(const struct broker_conn *c, struct str topic,
                              enum auth_http_verdict verdict)
 {
-    struct auth_acl_query q = broker_conn_acl_query(c, AUTH_ACL_READ, topic, 0);
+    struct auth_acl_query q = broker_rights_acl_query(c, AUTH_ACL_READ, topic, 0);
     return rest_allows(c, &q, verdict);
 }
 
 enum broker_access_verdict broker_access_read(const struct broker_conn *c, struct str topic)
 {
-    struct auth_acl_query q = broker_conn_acl_query(c, AUTH_ACL_READ, topic, 0);
+    struct auth_acl_query q = broker_rights_acl_query(c, AUTH_ACL_READ, topic, 0);
     enum broker_access_verdict first = login_rules_decide(c, &q);
     if (first != BROKER_ACCESS_UNKNOWN)
         return first;

@@ -10,6 +10,7 @@
 #include "base/mem.h"
 #include "broker/inbox_reader_priv.h"
 #include "broker/question_priv.h"
+#include "broker/report_priv.h"
 #include "stores/contents.h"
 
 #define PARALLEL_MAX 8       /* questions about the subscriptions of one session */
@@ -46,8 +47,8 @@ static void verdict_take(struct filter_question *slot)
     if (http->answer.verdict == AUTH_HTTP_ERROR)
         check->failure = http->why;
     else if (http->answer.verdict == AUTH_HTTP_NO)
-        broker_conn_report_topic(check->conn, EVENT_SUB_ACTION_DISALLOW, slot->filter.text,
-                                 "a stored subscription");
+        broker_report_topic(check->conn, EVENT_SUB_ACTION_DISALLOW, slot->filter.text,
+                            "a stored subscription");
     else
         broker_access_filter_add(check->conn, &slot->filter, http->answer.verdict);
 }
@@ -146,7 +147,7 @@ static void topic_answer_take(struct broker_topic_question *t)
     t->has_answer = q->http.answer.verdict != AUTH_HTTP_ERROR;
     t->expires_at = USEC_NEVER;
     if (!t->has_answer && !t->has_failed && c->is_open)
-        broker_conn_report_topic(c, EVENT_ACCESS_CONTROL_ERROR, buf_str(&q->topic), q->http.why);
+        broker_report_topic(c, EVENT_ACCESS_CONTROL_ERROR, buf_str(&q->topic), q->http.why);
     t->has_failed = !t->has_answer;
     if (t->has_failed)
         net_timer_set(c->loop->net, &t->retry_timer,

@@ -19,6 +19,8 @@
 #include "broker/join_priv.h"
 #include "broker/limit_priv.h"
 #include "broker/member_priv.h"
+#include "broker/report_priv.h"
+#include "broker/rights_priv.h"
 #include "broker/subscribe_priv.h"
 #include "stores/accounts.h"
 
@@ -108,19 +110,19 @@ uint8_t broker_account_apply(struct broker_conn *c, struct auth_request *auth)
 
 void broker_account_reauthorize(struct broker_conn *c)
 {
-    bool has_rules = c->access || broker_conn_acl(c);
+    bool has_rules = c->access || broker_rights_acl(c);
     c->allowed_topic_hash = 0;
     c->loop->member_version++; /* targets depend on the access rules */
     for (struct broker_sub *s = c->subs; s; s = s->next)
         s->needs_acl_check =
             has_rules &&
-            (!s->filter || broker_conn_covers(c, broker_filter_text(c->loop->broker, s->filter),
-                                              s->qos) != AUTH_ACL_ALL);
+            (!s->filter || broker_rights_covers(c, broker_filter_text(c->loop->broker, s->filter),
+                                                s->qos) != AUTH_ACL_ALL);
     if (c->is_open && session_is_persistent(c->session))
         broker_member_reauthorize(c);
     for (const struct broker_shared_sub *s = c->shared; s; s = s->next)
-        if (broker_conn_covers(c, s->filter, s->qos) != AUTH_ACL_ALL) {
-            broker_conn_report_topic(c, EVENT_SUB_ACTION_DISALLOW, s->text, "");
+        if (broker_rights_covers(c, s->filter, s->qos) != AUTH_ACL_ALL) {
+            broker_report_topic(c, EVENT_SUB_ACTION_DISALLOW, s->text, "");
             broker_conn_kick(c, SESSION_END_NOT_AUTHORIZED_CLIENT, CODEC_MQTT_RC_NOT_AUTHORIZED);
             return;
         }

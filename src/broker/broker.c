@@ -14,7 +14,7 @@
 #include "broker/absence_priv.h"
 #include "broker/arrivals.h"
 #include "broker/clients_priv.h"
-#include "broker/conn_priv.h"
+#include "broker/dispatch_priv.h"
 #include "broker/drain_priv.h"
 #include "broker/durability_priv.h"
 #include "broker/failure_priv.h"
@@ -28,6 +28,7 @@
 #include "broker/loss_priv.h"
 #include "broker/member_priv.h"
 #include "broker/order_priv.h"
+#include "broker/output_priv.h"
 #include "broker/peer_priv.h"
 #include "broker/pending_priv.h"
 #include "broker/publish_priv.h"
@@ -104,7 +105,7 @@ static void host_disconnect(void *arg, unsigned loop, uint64_t conn_id,
     case DIRECTORY_DISCONNECT_REPLACED:
     case DIRECTORY_DISCONNECT_GONE:
         if (why == DIRECTORY_DISCONNECT_REPLACED && c->is_open)
-            session_release_all(c->session, broker_conn_prepare_out(c));
+            session_release_all(c->session, broker_output_prepare(c));
         broker_conn_kick(c, SESSION_END_INBOX_TRANSIENT_ERROR,
                          CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
         break;
@@ -230,16 +231,10 @@ const struct stores_host *broker_stores_host(struct broker *b)
 static void loop_turn_end(void *arg)
 {
     struct broker_loop *l = arg;
-    broker_conn_turn_end(l);
+    broker_dispatch_turn_end(l);
     broker_loop_link_flush(l);
     broker_forward_flush(l);
     broker_lookup_flush(l);
-}
-
-static void on_shed_timer(void *arg, usec_t now)
-{
-    (void)now;
-    broker_limit_shed(arg);
 }
 
 static void loop_init(struct broker *b, unsigned i)
@@ -249,8 +244,7 @@ static void loop_init(struct broker *b, unsigned i)
     l->net = b->conf.loop[i];
     l->index = i;
     l->auth_files = b->conf.auth_files ? auth_files_ref(b->conf.auth_files) : NULL;
-    list_init(&l->conns);
-    list_init(&l->dirty);
+    broker_dispatch_init(l);
     list_init(&l->senders);
     broker_forward_init(l);
     broker_order_init(l);
@@ -260,7 +254,7 @@ static void loop_init(struct broker *b, unsigned i)
     broker_slow_init(l);
     broker_held_publish_init(l);
     broker_absence_init(l);
-    net_timer_init(&l->shed_timer, on_shed_timer, l);
+    broker_output_init(l);
     net_timer_init(&l->drain.timer, broker_drain_tick, l);
     net_timer_init(&l->settings_update.timer, broker_settings_update_tick, l);
     list_init(&l->restore);
@@ -276,8 +270,7 @@ static void loop_deinit(struct broker_loop *l)
     auth_http_cache_deinit(&l->http_cache);
     broker_slow_deinit(l);
     broker_member_deinit(l);
-    while (!list_empty(&l->conns))
-        broker_conn_force_free(container_of(l->conns.next, struct broker_conn, link));
+    broker_dispatch_deinit(l);
     broker_held_publish_deinit(l);
     broker_restore_drop(l);
     broker_trace_deinit(l);
@@ -286,7 +279,7 @@ static void loop_deinit(struct broker_loop *l)
     broker_isolation_stop(l);
     broker_absence_deinit(l);
     net_timer_del(l->net, &l->settings_update.timer);
-    net_timer_del(l->net, &l->shed_timer);
+    broker_output_deinit(l);
     net_defer_del(&l->turn_end);
     broker_targets_deinit(l);
     broker_loop_link_deinit(l);
@@ -295,13 +288,9 @@ static void loop_deinit(struct broker_loop *l)
     broker_pending_deinit(l);
     broker_peer_deinit(l);
     broker_loss_deinit(l);
-    map_deinit(&l->by_conn_id);
     map_deinit(&l->tenants);
     map_deinit(&l->route_changes);
     codec_mqtt_images_deinit(&l->images);
-    for (size_t i = 0; i < BROKER_STEP_DEPTH; i++)
-        session_out_deinit(&l->out[i]);
-    session_out_deinit(&l->deliver_out);
     buf_deinit(&l->scratch);
     mem_free(l->delivered_exchanges);
     auth_files_unref(l->auth_files);
@@ -340,7 +329,7 @@ struct broker *broker_new(const struct broker_conf *conf)
                                     broker_member_on_leased,
                                     broker_member_on_verify,
                                     .memory = &b->memory,
-                                    .release_output = broker_limit_release_output};
+                                    .release_output = broker_output_release};
     b->loop = mem_new(b->loop_count * sizeof(*b->loop));
     for (unsigned i = 0; i < b->loop_count; i++)
         loop_init(b, i);
@@ -511,8 +500,8 @@ int broker_listen(struct broker *b, const struct broker_listen_conf *conf,
     struct net_listener_conf net = conf->net;
     net.loop = b->conf.loop;
     net.loop_count = b->loop_count;
-    net.accepted = broker_conn_accept;
-    net.refused = broker_conn_refused;
+    net.accepted = broker_dispatch_accept;
+    net.refused = broker_dispatch_refused;
     net.arg = listener;
     net.log = b->conf.log;
     listener->out_bytes_max = conf->out_bytes_max ? conf->out_bytes_max : OUT_BYTES_MAX;

@@ -9,6 +9,7 @@
 
 #include "base/mem.h"
 #include "broker/conn_priv.h"
+#include "broker/rights_priv.h"
 #include "broker/subscribe_priv.h"
 #include "broker/visit_priv.h"
 #include "dist/index.h"
@@ -166,7 +167,7 @@ static struct entry *entry_new(const struct search *search, struct broker_conn *
         .memory = session_memory(c->session),
         .published = c->published_total,
         .delivered = c->delivered_total,
-        .may_read = search->query.topic.n && broker_conn_may_read(c, search->query.topic),
+        .may_read = search->query.topic.n && broker_rights_may_read(c, search->query.topic),
     };
     uint64_t oldest = session_queue_hlc(c->session);
     if (oldest)

@@ -160,19 +160,23 @@ struct broker_conn {
     struct list dirty;
 };
 
-/* Callback of net_listener for a stream that is ready. */
-void broker_conn_accept(void *arg, struct net_loop *here, struct net_stream *s);
-/* Callback of net_listener for a connection that failed before its stream was ready. */
-void broker_conn_refused(void *arg, struct net_loop *here, const struct net_address *peer,
-                         enum net_listener_refusal kind, const char *why);
+/* The only way up: client/dispatch.c provides these functions for all parts below it. */
+struct broker_conn_ops {
+    void (*step)(struct broker_conn *c, const struct session_event *ev);
+    /* Passes the result of a publish to the session. dropped: persistent sessions whose queue was full. */
+    void (*published)(struct broker_conn *c, uint64_t token, uint8_t reason, uint32_t dropped);
+    /* Does a clean session subscribe with QoS 1 or 2, so that a missed message matters? */
+    bool (*has_qos_subscription)(const struct broker_conn *c);
+    void (*detach)(struct broker_conn *c); /* its last packet has taken effect after its end */
+    void (*free)(struct broker_conn *c);
+};
 
 /* Passes one event to the session and carries out its effects. This may end the connection, which
  * then still exists until the end of the turn. */
-void broker_conn_step(struct broker_conn *c, const struct session_event *ev);
-
-/* Reports the result of a publish to the session. dropped: number of persistent sessions whose
- * queue was full. */
-void broker_conn_published(struct broker_conn *c, uint64_t token, uint8_t reason, uint32_t dropped);
+static inline void broker_conn_step(struct broker_conn *c, const struct session_event *ev)
+{
+    c->loop->conn_ops->step(c, ev);
+}
 
 /* Ends the connection with this cause and MQTT 5.0 reason code. */
 void broker_conn_kick(struct broker_conn *c, enum session_end_cause cause, uint8_t reason);
@@ -182,6 +186,7 @@ void broker_conn_kick(struct broker_conn *c, enum session_end_cause cause, uint8
 void broker_conn_kick_with_reference(struct broker_conn *c, enum session_end_cause cause,
                                      uint8_t reason, struct str reference);
 
+usec_t broker_conn_deadline(const struct broker_conn *c);
 /* Sets the timer if it is not set, or if the deadline of the session is now earlier. */
 void broker_conn_arm_timer(struct broker_conn *c);
 
@@ -211,56 +216,6 @@ static inline bool broker_conn_is_publisher(const struct broker_conn *c,
     return msg->publisher.n > 0 && str_eq(msg->publisher, session_client_id(c->session));
 }
 
-/* Tells whether the access rules let c receive messages of this topic. Without rules every topic is
- * allowed. */
-bool broker_conn_may_read(const struct broker_conn *c, struct str topic);
-
-/* Tells whether c may publish this message. Without access rules every topic but $SYS is allowed,
- * as $SYS belongs to the broker (MQTT 4.7.2). Below $SYS/broker/connection/ bridges of other
- * brokers report whether they are connected. */
-bool broker_conn_may_publish(const struct broker_conn *c, const struct codec_msg *msg);
-
-/* The part of the topics of a subscription that c may read. */
-enum auth_acl_cover broker_conn_covers(const struct broker_conn *c, struct str filter, uint8_t qos);
-
-static inline struct auth_acl_query broker_conn_acl_query(const struct broker_conn *c,
-                                                          enum auth_acl_action action,
-                                                          struct str topic, uint8_t qos)
-{
-    return (struct auth_acl_query){c->user, session_client_id(c->session), topic, action, qos,
-                                   false};
-}
-
-/* Applies these rules of the tenant. Returns the value of ByPassPermCheckError where the rules
- * cannot decide. */
-bool broker_conn_acl_allows(const struct broker_conn *c, const struct auth_acl *acl,
-                            const struct auth_acl_query *q);
-enum auth_acl_cover broker_conn_acl_covers(const struct broker_conn *c, const struct auth_acl *acl,
-                                           struct str filter, uint8_t qos);
-
-/* The access rules for c; NULL: none. c->access comes before them. */
-const struct auth_acl *broker_conn_acl(const struct broker_conn *c);
-
-/* Raises an event about this client. */
-void broker_conn_report(const struct broker_conn *c, enum telemetry_event_id id,
-                        const char *detail);
-/* Raises an event about this client and a topic or filter. */
-void broker_conn_report_topic(const struct broker_conn *c, enum telemetry_event_id id,
-                              struct str topic, const char *detail);
-
-/* Raises an event about one message, for tenants with DebugModeEnabled only. */
-void broker_conn_debug_report(const struct broker_conn *c, enum telemetry_event_id id,
-                              struct str topic);
-static inline void broker_conn_debug(const struct broker_conn *c, enum telemetry_event_id id,
-                                     struct str topic)
-{
-    if (unlikely(c->settings->value.debug_mode_enabled))
-        broker_conn_debug_report(c, id, topic);
-}
-
-/* The session_out of the loop, set to write to the output buffer of c. */
-struct session_out *broker_conn_prepare_out(struct broker_conn *c);
-
 /* Requests the drained callback of the stream if its output buffer has reached the limit of
  * `out`. */
 static inline void broker_conn_request_drained(struct broker_conn *c, const struct session_out *out)
@@ -274,8 +229,3 @@ uint8_t broker_conn_reason_of(enum outcome outcome);
 
 /* Adds c to the connections with work at the end of the turn. */
 void broker_conn_mark_dirty(struct broker_conn *c);
-/* Commits the acknowledgements of all dirty connections of the loop. */
-void broker_conn_turn_end(struct broker_loop *l);
-
-/* Frees a connection that is left when its loop is freed. */
-void broker_conn_force_free(struct broker_conn *c);

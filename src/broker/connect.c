@@ -30,7 +30,9 @@
 #include "broker/login_sync_priv.h"
 #include "broker/member_priv.h"
 #include "broker/quota_priv.h"
+#include "broker/report_priv.h"
 #include "broker/retained_priv.h"
+#include "broker/rights_priv.h"
 #include "broker/settings_update_priv.h"
 #include "broker/share_priv.h"
 #include "net/clock.h"
@@ -521,12 +523,12 @@ static void refuse_for_service_failure(struct broker_conn *c, const char *why)
 static bool will_authorize(struct broker_conn *c)
 {
     struct session_attach *a = &c->connect_state->attach;
-    if (!a->will || broker_conn_may_publish(c, a->will))
+    if (!a->will || broker_rights_may_publish(c, a->will))
         return true;
     if (broker_access_refusal(c, AUTH_ACL_WRITE, a->will->topic, a->will->qos) !=
         CODEC_MQTT_RC_NOT_AUTHORIZED)
         return false;
-    broker_conn_report_topic(c, EVENT_PUB_ACTION_DISALLOW, a->will->topic, "the will is dropped");
+    broker_report_topic(c, EVENT_PUB_ACTION_DISALLOW, a->will->topic, "the will is dropped");
     session_will_drop(c->session);
     a->will = NULL;
     a->will_delay_sec = 0;
@@ -699,7 +701,7 @@ void broker_connect_attach(struct broker_conn *c, const struct session_attach *a
         broker_access_request_for_will(c, state->attach.will, attach_begin);
         return;
     }
-    broker_conn_report(c, EVENT_RECONNECT_THROTTLED, "");
+    broker_report(c, EVENT_RECONNECT_THROTTLED, "");
     net_timer_init(&state->wait_timer, on_attach_wait, c);
     net_timer_set(c->loop->net, &state->wait_timer, now + wait);
 }
@@ -721,9 +723,9 @@ void broker_connect_connected(struct broker_conn *c, bool is_session_present)
     }
     broker_settings_update_rates(c);
     broker_connect_state_free(c);
-    broker_conn_report(c, EVENT_CLIENT_CONNECTED, is_session_present ? "session present" : "");
+    broker_report(c, EVENT_CLIENT_CONNECTED, is_session_present ? "session present" : "");
     if (!is_session_present)
-        broker_conn_report(c, EVENT_MQTT_SESSION_START, "");
+        broker_report(c, EVENT_MQTT_SESSION_START, "");
     if (c->inbox_reader)
         broker_inbox_reader_fetch(c);
 }

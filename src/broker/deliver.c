@@ -13,6 +13,8 @@
 #include "base/mem.h"
 #include "broker/backpressure_priv.h"
 #include "broker/loss_priv.h"
+#include "broker/output_priv.h"
+#include "broker/report_priv.h"
 #include "broker/retained_priv.h"
 #include "broker/top_priv.h"
 
@@ -57,7 +59,7 @@ static void count_drops(struct telemetry_metrics *m, enum telemetry_metric_id id
 static void report_each(struct broker_conn *c, enum telemetry_event_id id, uint64_t n)
 {
     for (; n > 0 && c->settings && c->settings->value.debug_mode_enabled; n--)
-        broker_conn_report(c, id, "");
+        broker_report(c, id, "");
 }
 
 static void add_session_metrics(struct broker_conn *c, struct telemetry_metrics *m,
@@ -145,10 +147,10 @@ void broker_deliver_flush_counts(struct broker_conn *to, struct session_out *out
                                                        EVENT_QOS2_DROPPED};
     for (int q = 0; q < 3; q++)
         if (counts->dropped_overflow[q] + counts->dropped_budget[q] + counts->dropped_oversize[q])
-            broker_conn_report(to, dropped[q],
-                               counts->dropped_overflow[q] ? "Overflow"
-                               : counts->dropped_budget[q] ? "ResourceExhausted"
-                                                           : "Oversize");
+            broker_report(to, dropped[q],
+                          counts->dropped_overflow[q] ? "Overflow"
+                          : counts->dropped_budget[q] ? "ResourceExhausted"
+                                                      : "Oversize");
     note_drops(to, counts);
     if (counts->has_changed)
         record_losses(to, counts);
@@ -181,7 +183,7 @@ static void note_sent(struct broker_conn *to, const struct session_delivery *d)
     to->delivered_total++;
     if (qos > 0) /* sets the timeout for the acknowledgement */
         broker_conn_arm_timer(to);
-    broker_conn_debug(to, (enum telemetry_event_id)(EVENT_QOS0_PUSHED + qos), d->msg->topic);
+    broker_report_debug(to, (enum telemetry_event_id)(EVENT_QOS0_PUSHED + qos), d->msg->topic);
 }
 
 /* Records a QoS 2 message, and returns true if it was delivered before. A persistent publisher may
@@ -229,7 +231,7 @@ void broker_deliver_local(struct broker_loop *l, const struct broker_targets *t,
         d.sub_id_count = target->sub_id_count;
         count[target->qos]++;
         d.is_without_backpressure = to->is_without_backpressure;
-        int r = session_deliver(to->session, &d, broker_conn_prepare_out(to));
+        int r = session_deliver(to->session, &d, broker_output_prepare(to));
         if (unlikely(msg->is_retain && to->overtaken) && r != SESSION_DELIVER_E_DROPPED)
             broker_retained_mark_overtaken(to, msg);
         if (likely(r == 0))
@@ -249,7 +251,7 @@ void broker_deliver_local(struct broker_loop *l, const struct broker_targets *t,
 
 int broker_deliver_to(struct broker_conn *to, const struct session_delivery *d)
 {
-    struct session_out *out = broker_conn_prepare_out(to);
+    struct session_out *out = broker_output_prepare(to);
     int r = session_deliver(to->session, d, out);
     if (r == SESSION_DELIVER_E_FULL) {
         broker_conn_request_drained(to, out);

@@ -12,7 +12,10 @@
 #include "broker/limit_priv.h"
 #include "broker/loss_priv.h"
 #include "broker/member_priv.h"
+#include "broker/output_priv.h"
+#include "broker/report_priv.h"
 #include "broker/retained_priv.h"
+#include "broker/rights_priv.h"
 #include "broker/top_priv.h"
 #include "dist/index.h"
 
@@ -71,7 +74,7 @@ static enum broker_access_verdict check_access(struct broker_conn *c,
 {
     if (unlikely(c->access))
         return broker_access_stored_check(c, in);
-    return broker_conn_may_read(c, in->msg->topic) ? BROKER_ACCESS_ALLOWED : BROKER_ACCESS_DENIED;
+    return broker_rights_may_read(c, in->msg->topic) ? BROKER_ACCESS_ALLOWED : BROKER_ACCESS_DENIED;
 }
 
 static bool waits_for_service(const struct broker_conn *c, bool is_qos0)
@@ -108,7 +111,7 @@ static int deliver_stored(struct broker_conn *c, const struct stores_delivery *i
         .sub_id = in->sub_id,
         .sub_id_count = in->sub_id_count,
     };
-    int r = session_deliver(c->session, &d, broker_conn_prepare_out(c));
+    int r = session_deliver(c->session, &d, broker_output_prepare(c));
     c->inbox_reader->is_past_old_format |= in->offset != 0;
     if (in->offset != 0 && r != SESSION_DELIVER_E_FULL)
         offset_remember(c->inbox_reader, in);
@@ -126,12 +129,12 @@ static int deliver_stored(struct broker_conn *c, const struct stores_delivery *i
         return r;
     c->delivered_total += r == 0;
     if (r == 0)
-        broker_limit_note_output(c, in->msg);
+        broker_output_note_stored(c, in->msg);
     if (r == 0 && in->qos > 0)
         broker_conn_arm_timer(c);
     if (r == 0)
-        broker_conn_debug(c, (enum telemetry_event_id)(EVENT_QOS0_PUSHED + in->qos),
-                          in->msg->topic);
+        broker_report_debug(c, (enum telemetry_event_id)(EVENT_QOS0_PUSHED + in->qos),
+                            in->msg->topic);
     if (r == 0 && d.is_dup)
         telemetry_metric_observe(broker_loop_metrics(c->loop, c->tenant), METRIC_EX_RESEND,
                                  in->msg->topic.n + in->msg->payload.n, 1);
@@ -266,7 +269,7 @@ static void fetch_qos0_done(void *arg, const struct stores_fetched *r)
 /* The number of messages that the session can take now. */
 static uint32_t send_capacity(struct broker_conn *c)
 {
-    struct session_out *out = broker_conn_prepare_out(c);
+    struct session_out *out = broker_output_prepare(c);
     broker_conn_request_drained(c, out);
     return session_send_capacity(c->session, out);
 }

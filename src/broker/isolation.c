@@ -22,7 +22,6 @@
 #include "base/mem.h"
 #include "broker/absence_priv.h"
 #include "broker/conn_priv.h"
-#include "broker/subscribe_priv.h"
 #include "cluster/cluster.h"
 #include "net/clock.h"
 
@@ -43,18 +42,6 @@ struct disconnect_request {
     usec_t before;
 };
 
-/* Tells whether a clean session subscribes with QoS 1 or 2, so that a missed message matters. */
-static bool has_qos_subscription(const struct broker_conn *c)
-{
-    for (const struct broker_sub *s = c->subs; s; s = s->next)
-        if (s->qos > 0 && s->filter)
-            return true;
-    for (const struct broker_shared_sub *s = c->shared; s; s = s->next)
-        if (s->qos > 0 && s->has_route)
-            return true;
-    return false;
-}
-
 /* Disconnects the clients that connected before this moment and may have missed a message. */
 static void disconnect_clients_before(struct broker_loop *l, usec_t before)
 {
@@ -67,7 +54,7 @@ static void disconnect_clients_before(struct broker_loop *l, usec_t before)
     list_each(&l->conns, it)
     {
         struct broker_conn *c = container_of(it, struct broker_conn, link);
-        if (!c->is_open || c->opened_at >= before || !has_qos_subscription(c))
+        if (!c->is_open || c->opened_at >= before || !l->conn_ops->has_qos_subscription(c))
             continue;
         broker_conn_step(c, &ev);
         count++;

@@ -14,19 +14,14 @@
  * wait. The limits of a tenant apply when the login has named it, as clients of many tenants may share
  * a listener.
  *
- * 1. qos0_bytes_max is 0 (no limit) while the pressure of the loop is below SHED.
- *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/limit_priv.h"
 
-#include "broker/deliver_priv.h"
 #include "broker/slow_priv.h"
 
 #define RATE_NSEC 1000ull /* units per microsecond, for rates above a million per second */
 #define READ_BURST_USEC (100 * USEC_MSEC) /* a connection may be ahead of the rate by this time */
-#define CHUNKS_PER_SEC 100         /* chunks per second of a connection with a limited rate */
-#define SHED_USEC (50 * USEC_MSEC) /* interval in which the largest queues are searched */
-#define UNREAD_SEC 10 /* a client that reads nothing may keep others waiting for memory so long */
+#define CHUNKS_PER_SEC 100 /* chunks per second of a connection with a limited rate */
 
 /* The time until the rate allows the next use. */
 static usec_t rate_delay(struct broker_rate *r, usec_t now)
@@ -73,79 +68,6 @@ enum broker_pressure broker_limit_pressure_of(const struct broker_conn *c)
 {
     enum broker_pressure own = broker_limit_pressure(&c->tenant->memory);
     return own > c->loop->pressure ? own : c->loop->pressure;
-}
-
-void broker_limit_update_pressure(struct broker_loop *l)
-{
-    l->pressure = broker_limit_pressure(&l->broker->memory);
-    if (l->pressure >= BROKER_PRESSURE_SHED && !net_timer_is_set(&l->shed_timer))
-        net_timer_set(l->net, &l->shed_timer, broker_loop_now(l));
-}
-
-/* Drops the QoS 0 messages of the largest queues. While memory is short, QoS 0 queues stay below
- * half that length. */
-void broker_limit_shed(struct broker_loop *l)
-{
-    l->pressure = broker_limit_pressure(&l->broker->memory);
-    if (l->pressure < BROKER_PRESSURE_SHED) {
-        l->qos0_bytes_max = 0;
-        return;
-    }
-    size_t largest = 0;
-    list_each(&l->conns, it)
-    {
-        struct broker_conn *c = container_of(it, struct broker_conn, link);
-        size_t n = session_queue_bytes(c->session);
-        largest = n > largest ? n : largest;
-    }
-    l->qos0_bytes_max = l->pressure == BROKER_PRESSURE_FULL ? 1 : largest / 2 + 1;
-    list_each(&l->conns, it)
-    {
-        struct broker_conn *c = container_of(it, struct broker_conn, link);
-        if (largest == 0 || session_queue_bytes(c->session) < largest / 2 ||
-            session_queue_shed(c->session, &l->deliver_out) == 0)
-            continue;
-        telemetry_metric_add(broker_loop_metrics(l, c->tenant), METRIC_MEMORY_SHED, 1);
-        broker_deliver_flush_counts(c, &l->deliver_out);
-        broker_deliver_update_backpressure(c);
-    }
-    net_timer_set(l->net, &l->shed_timer, usec_add(broker_loop_now(l), SHED_USEC));
-}
-
-/* Tells whether the client has read nothing since a call at least UNREAD_SEC ago. */
-static bool has_stopped_reading(struct broker_conn *c)
-{
-    uint32_t now_sec = (uint32_t)(broker_loop_now(c->loop) / USEC_SEC);
-    uint32_t position = (uint32_t)net_stream_acked_position(c->stream);
-    if (position != c->large_output.position) {
-        c->large_output.position = position;
-        c->large_output.since_sec = now_sec;
-    }
-    return now_sec - c->large_output.since_sec >= UNREAD_SEC;
-}
-
-size_t broker_limit_release_output(void *arg, unsigned loop)
-{
-    struct broker *b = arg;
-    size_t sum = 0;
-    list_each(&b->loop[loop].conns, it)
-    {
-        struct broker_conn *c = container_of(it, struct broker_conn, link);
-        size_t bytes = c->large_output.is_present && c->stream ? net_stream_out_len(c->stream) : 0;
-        c->large_output.is_present = bytes > 0;
-        sum += bytes;
-        if (bytes == 0 || !c->is_open || !has_stopped_reading(c))
-            continue;
-        /* Its messages stay in the inbox. A DISCONNECT would wait behind them. */
-        struct session_event ev = {.type = SESSION_EV_KICK};
-        ev.kick.cause = SESSION_END_SERVER_BUSY;
-        ev.kick.reason = CODEC_MQTT_RC_SERVER_BUSY;
-        ev.kick.why = "the client does not read, and other clients wait for its memory";
-        broker_conn_step(c, &ev);
-        if (c->stream)
-            net_stream_abort(c->stream);
-    }
-    return sum;
 }
 
 /* Returns NULL, or the reason to refuse the connection. */

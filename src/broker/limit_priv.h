@@ -40,25 +40,3 @@ size_t broker_limit_read_chunk_size(const struct broker_conn *c);
  * reading of c when its tenant or listener exceeds a rate, or when c publishes and memory is
  * short. */
 void broker_limit_charge_read(struct broker_conn *c, size_t n);
-
-/* Updates the memory pressure of the loop. Call it when a turn begins to write. */
-void broker_limit_update_pressure(struct broker_loop *l);
-
-/* The timer of the loop while memory is short. */
-void broker_limit_shed(struct broker_loop *l);
-
-/* Call it when a stored message has been written to the output of c. */
-static inline void broker_limit_note_output(struct broker_conn *c, const struct codec_msg *msg)
-{
-    if (unlikely(codec_msg_cost(msg) > STORES_LARGE_MESSAGE_BYTES))
-        c->large_output.is_present = true;
-}
-
-/* stores_host.release_output; arg is the broker. */
-size_t broker_limit_release_output(void *arg, unsigned loop);
-
-/* The bytes that may wait in the buffer of this connection before deliveries to it stop. */
-static inline size_t broker_limit_out_bytes_max(const struct broker_conn *c)
-{
-    return c->listener->out_bytes_max >> (2 * c->loop->pressure);
-}

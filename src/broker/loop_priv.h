@@ -66,6 +66,7 @@ struct broker_loop {
     struct broker *broker;
     struct net_loop *net;
     unsigned index;
+    const struct broker_conn_ops *conn_ops;
     struct stores_client *stores;
     struct dist_index *routes; /* the match index, read without a lock */
     struct auth_files *auth_files;

@@ -25,6 +25,9 @@
 #include "broker/inbox_reader_priv.h"
 #include "broker/limit_priv.h"
 #include "broker/loss_priv.h"
+#include "broker/output_priv.h"
+#include "broker/report_priv.h"
+#include "broker/rights_priv.h"
 #include "dist/index.h"
 
 /* A member holds this many jobs, and as many more as it has recently finished in PERIOD_USEC. So a
@@ -279,7 +282,7 @@ static int send_to_client(struct broker_member *m, const struct codec_msg *msg, 
                                  .sub_id = &m->options.sub_id,
                                  .sub_id_count = m->options.sub_id != 0};
     if (qos > 0)
-        broker_limit_note_output(c, msg);
+        broker_output_note_stored(c, msg);
     return broker_deliver_to(c, &d);
 }
 
@@ -405,12 +408,12 @@ static bool job_begin(struct broker_member *m, struct job *job)
         store_for(job, &holder);
         return true;
     }
-    if (!broker_conn_may_read(c, job->msg->topic)) { /* the rules have changed: others take it */
-        broker_conn_report_topic(c, EVENT_SUB_ACTION_DISALLOW, filter_of(m), "");
+    if (!broker_rights_may_read(c, job->msg->topic)) { /* the rules have changed: others take it */
+        broker_report_topic(c, EVENT_SUB_ACTION_DISALLOW, filter_of(m), "");
         member_stop(m);
         return false;
     }
-    struct session_out *out = broker_conn_prepare_out(c);
+    struct session_out *out = broker_output_prepare(c);
     if (qos != 1 && session_is_stalled(c->session, out)) {
         broker_conn_request_drained(c, out);
         return false;
@@ -481,7 +484,7 @@ bool broker_member_on_leased(void *arg, unsigned loop, const struct stores_lease
                (m->incarnation != leased->incarnation || m->attach_seq != leased->attach_seq)))
         return false;
     if (d && d->seq == 0) {
-        if (m->conn->is_open && broker_conn_may_read(m->conn, d->msg->topic))
+        if (m->conn->is_open && broker_rights_may_read(m->conn, d->msg->topic))
             (void)send_to_client(m, d->msg, 0, NULL);
         else if (m->conn->is_open)
             broker_inbox_reader_record_denied(m->conn, /*is_qos0=*/true);

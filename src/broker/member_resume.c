@@ -4,17 +4,19 @@
 #include "broker/member_priv.h"
 
 #include "base/mem.h"
+#include "broker/report_priv.h"
+#include "broker/rights_priv.h"
 #include "stores/contents.h"
 
 bool broker_member_is_allowed(struct broker_conn *c, struct str filter, uint8_t qos)
 {
     struct codec_topic_filter f;
     if (codec_topic_filter_parse(filter, NULL, &f) == 0 &&
-        broker_conn_covers(c, f.filter, qos) == AUTH_ACL_ALL)
+        broker_rights_covers(c, f.filter, qos) == AUTH_ACL_ALL)
         return true;
     c->inbox_reader->has_denied_group = true;
-    broker_conn_report_topic(c, EVENT_SUB_ACTION_DISALLOW, filter,
-                             "the session takes no messages of this group");
+    broker_report_topic(c, EVENT_SUB_ACTION_DISALLOW, filter,
+                        "the session takes no messages of this group");
     return false;
 }
 

@@ -1,7 +1,6 @@
 /* Processes a PUBLISH up to its acknowledgement. docs/ARCHITECTURE.md describes the steps.
  *
  *   publish_begin            sets the time of the message and counts it
- *   publish_admit            checks the access rules
  *   publish_receive          QoS 2 of a persistent session: stores the packet identifier first
  *   publish_route            passes retained messages, and those behind them, to order.c
  *   broker_publishing_match  finds the receivers; may wait in held_publish.c
@@ -33,6 +32,8 @@
 #include "broker/loss_priv.h"
 #include "broker/order_priv.h"
 #include "broker/quota_priv.h"
+#include "broker/report_priv.h"
+#include "broker/rights_priv.h"
 #include "broker/share_priv.h"
 #include "broker/slow_priv.h"
 #include "broker/top_priv.h"
@@ -63,7 +64,7 @@ void broker_pending_ack_report(const struct broker_pending_ack *ack, enum teleme
 {
     struct str topic = str_view(ack->topic, ack->topic_len);
     if (ack->publisher)
-        broker_conn_report_topic(ack->publisher, id, topic, "");
+        broker_report_topic(ack->publisher, id, topic, "");
     else
         report_without_conn(ack->loop, ack->tenant, ack->done.from, id, topic);
 }
@@ -73,7 +74,7 @@ void broker_publishing_report(const struct broker_publishing *p, enum telemetry_
     if (p->pending_ack)
         broker_pending_ack_report(p->pending_ack, id);
     else if (p->conn)
-        broker_conn_report_topic(p->conn, id, p->msg->topic, "");
+        broker_report_topic(p->conn, id, p->msg->topic, "");
     else
         report_without_conn(p->loop, p->tenant, p->done ? p->done->from : NULL, id, p->msg->topic);
 }
@@ -138,7 +139,7 @@ struct broker_pending_ack *broker_delivery_begin(struct broker_publishing *p)
 
 static void acknowledge(const struct broker_pending_ack *ack)
 {
-    broker_conn_published(ack->conn, ack->token, ack->reason, ack->dropped);
+    ack->loop->conn_ops->published(ack->conn, ack->token, ack->reason, ack->dropped);
     if (ack->qos > 0 && ack->reason == CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR)
         broker_slow_pause_for_refusal(ack->conn, ack->token);
     broker_conn_packet_end(ack->conn);
@@ -571,7 +572,7 @@ void broker_publishing_fan_out(struct broker_publishing *p, const struct broker_
                              (enum telemetry_metric_id)(METRIC_DIST_QOS0 + p->msg->qos),
                              p->msg->topic.n + p->msg->payload.n, 1);
     if (unlikely(p->conn && p->conn->settings->value.debug_mode_enabled))
-        broker_conn_debug(p->conn, EVENT_DELIVERED, p->msg->topic);
+        broker_report_debug(p->conn, EVENT_DELIVERED, p->msg->topic);
     if (unlikely(p->loop->trace_count | p->loop->message_trace_count))
         broker_trace_routed(p, t);
     p->receiver_count += t->local_count;
@@ -713,27 +714,6 @@ static int publish_receive(struct broker_publishing *p, const struct session_pub
     return BROKER_PUBLISH_E_PENDING;
 }
 
-/* Checks the access rules. The hash of the last allowed topic saves the check for the next
- * publish. */
-static bool publish_admit(struct broker_conn *c, const struct codec_msg *msg)
-{
-    struct broker_loop *l = c->loop;
-    const struct auth_acl *acl = broker_conn_acl(c);
-    if (likely(!acl && !c->access && msg->topic.p[0] != '$'))
-        return true;
-    uint64_t seed = l->broker->seed ^ (uintptr_t)acl ^ (msg->qos + 4u * msg->is_retain);
-    uint64_t hash = hash_str(msg->topic, seed) | 1;
-    if (hash == c->allowed_topic_hash && !c->access)
-        return true;
-    if (!broker_conn_may_publish(c, msg)) {
-        broker_conn_report_topic(c, EVENT_PUB_ACTION_DISALLOW, msg->topic,
-                                 broker_access_error_text(c));
-        return false;
-    }
-    c->allowed_topic_hash = hash;
-    return true;
-}
-
 /* A will has the time when it became due. Other messages get the present time. */
 static void publish_begin(struct broker_loop *l, struct broker_tenant *tenant,
                           struct codec_msg *msg)
@@ -751,7 +731,7 @@ int broker_publish(struct broker_conn *c, const struct session_publish *in, uint
     memcpy(&msg, &in->msg, sizeof(msg));
     publish_begin(c->loop, c->tenant, &msg);
     broker_top_publish(c, msg.topic);
-    if (!publish_admit(c, &msg)) {
+    if (!broker_rights_admit_publish(c, &msg)) {
         *out_reason = broker_access_refusal(c, AUTH_ACL_WRITE, msg.topic, msg.qos);
         return 0;
     }

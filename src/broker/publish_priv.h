@@ -6,7 +6,7 @@
 #include "broker/conn_priv.h"
 
 enum broker_publish_outcome {
-    BROKER_PUBLISH_E_PENDING = 1, /* broker_conn_published will be called */
+    BROKER_PUBLISH_E_PENDING = 1, /* broker_conn_ops.published will be called */
 };
 
 /* Routes a publish of a client. Returns 0 when it is done; *out_reason is then for the

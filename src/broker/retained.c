@@ -22,8 +22,11 @@
 #include "base/map.h"
 #include "base/mem.h"
 #include "broker/deliver_priv.h"
+#include "broker/output_priv.h"
 #include "broker/publish_priv.h"
 #include "broker/quota_priv.h"
+#include "broker/report_priv.h"
+#include "broker/rights_priv.h"
 #include "codec/cursor.h"
 #include "dist/index.h"
 
@@ -327,7 +330,7 @@ static bool has_queued(const struct broker_conn *c)
 /* Does the same as has_inbox_room for a message that goes to the connection directly. */
 static bool has_conn_room(struct broker_conn *c, uint8_t qos, size_t cost)
 {
-    struct session_out *out = broker_conn_prepare_out(c);
+    struct session_out *out = broker_output_prepare(c);
     if (!has_queued(c))
         c->overtaken->queued_bytes = 0;
     broker_conn_request_drained(c, out);
@@ -421,7 +424,7 @@ static void insert_done(void *arg, const struct stores_inserted *result)
     bool is_ok = result->outcome == OUTCOME_OK;
     uint64_t count = is_ok ? result->stored + result->pushed + result->duplicate : 0;
     if (!is_ok && c->is_open && !r->page.has_failed)
-        broker_conn_report(c, EVENT_MATCH_RETAIN_ERROR, "");
+        broker_report(c, EVENT_MATCH_RETAIN_ERROR, "");
     if (count == 0)
         c->overtaken->replays -= c->overtaken->replays > 0;
     if (count == 0 && !(is_ok && in->may_be_dropped && result->dropped)) {
@@ -474,7 +477,7 @@ static bool deliver_retained(struct broker_retained *r, const struct codec_msg *
 {
     struct broker_conn *c = r->conn;
     uint8_t qos = r->sub.qos < msg->qos ? r->sub.qos : msg->qos;
-    if (!broker_conn_may_read(c, msg->topic))
+    if (!broker_rights_may_read(c, msg->topic))
         return true;
     if (r->sub.is_no_local && broker_conn_is_publisher(c, msg))
         return true;
@@ -541,9 +544,9 @@ static void on_page(void *arg, const struct stores_retained *page)
     if (!is_first) /* the session is kept until the position is saved */
         broker_conn_packet_begin(c);
     if (page->outcome != OUTCOME_OK && c->is_open)
-        broker_conn_report(c, EVENT_MATCH_RETAIN_ERROR, "");
+        broker_report(c, EVENT_MATCH_RETAIN_ERROR, "");
     else if (page->msg_count && is_first && c->is_open)
-        broker_conn_report(c, EVENT_RETAIN_MSG_MATCHED, "");
+        broker_report(c, EVENT_RETAIN_MSG_MATCHED, "");
     c->overtaken->read_count--;
     r->page.steps_left = 1;
     r->page.has_failed = page->outcome != OUTCOME_OK || !is_wanted;

@@ -18,7 +18,9 @@
 #include "broker/member_priv.h"
 #include "broker/pending_priv.h"
 #include "broker/quota_priv.h"
+#include "broker/report_priv.h"
 #include "broker/retained_priv.h"
+#include "broker/rights_priv.h"
 #include "dist/index.h"
 
 /* One topic filter of a SUBSCRIBE or UNSUBSCRIBE. */
@@ -87,11 +89,11 @@ static void subscribe_report(const struct subscribe_request *s, const struct fil
                      code == CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
     bool is_done = s->is_unsubscribe ? code == 0 : code <= 2 && item->is_new;
     if (is_failed || is_done)
-        broker_conn_report_topic(s->conn, event[s->is_unsubscribe][is_failed], item->text, "");
+        broker_report_topic(s->conn, event[s->is_unsubscribe][is_failed], item->text, "");
     if (code == CODEC_MQTT_RC_QUOTA_EXCEEDED)
-        broker_conn_report_topic(s->conn, EVENT_OUT_OF_TENANT_RESOURCE, item->text,
-                                 "a filter over MaxTopicFiltersPerInbox, MaxSharedGroupMembers or "
-                                 "maxSubscriptions");
+        broker_report_topic(s->conn, EVENT_OUT_OF_TENANT_RESOURCE, item->text,
+                            "a filter over MaxTopicFiltersPerInbox, MaxSharedGroupMembers or "
+                            "maxSubscriptions");
 }
 
 static void subscribe_answer(struct subscribe_request *s)
@@ -103,7 +105,7 @@ static void subscribe_answer(struct subscribe_request *s)
         broker_conn_kick(s->conn, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
         return;
     }
-    broker_conn_report(s->conn, s->is_unsubscribe ? EVENT_UNSUB_ACKED : EVENT_SUB_ACKED, "");
+    broker_report(s->conn, s->is_unsubscribe ? EVENT_UNSUB_ACKED : EVENT_SUB_ACKED, "");
     struct session_event ev = {.type = s->is_unsubscribe ? SESSION_EV_UNSUBSCRIBED
                                                          : SESSION_EV_SUBSCRIBED};
     ev.subscribed.packet_id = s->packet_id;
@@ -527,12 +529,11 @@ static uint8_t subscribe_admit(struct broker_conn *c, struct filter_item *item,
         return CODEC_MQTT_RC_TOPIC_FILTER_INVALID;
     enum auth_acl_cover cover = c->access
                                     ? broker_access_subscribe(c, in, item->request->done != NULL)
-                                    : broker_conn_covers(c, in->filter.filter, in->qos);
+                                    : broker_rights_covers(c, in->filter.filter, in->qos);
     item->needs_acl_check = cover == AUTH_ACL_SOME;
     if (cover == AUTH_ACL_ALL || (cover == AUTH_ACL_SOME && in->filter.kind == CODEC_TOPIC_NORMAL))
         return SESSION_SUB_PERFORM;
-    broker_conn_report_topic(c, EVENT_SUB_ACTION_DISALLOW, in->filter.text,
-                             broker_access_error_text(c));
+    broker_report_topic(c, EVENT_SUB_ACTION_DISALLOW, in->filter.text, broker_access_error_text(c));
     return broker_access_refusal(c, AUTH_ACL_READ, in->filter.filter, in->qos);
 }
 
@@ -670,4 +671,15 @@ void broker_subscribe_drop(struct broker_conn *c)
     while (c->shared)
         shared_remove(c, c->shared, NULL);
     broker_retained_drop(c);
+}
+
+bool broker_subscribe_has_qos(const struct broker_conn *c)
+{
+    for (const struct broker_sub *s = c->subs; s; s = s->next)
+        if (s->qos > 0 && s->filter)
+            return true;
+    for (const struct broker_shared_sub *s = c->shared; s; s = s->next)
+        if (s->qos > 0 && s->has_route)
+            return true;
+    return false;
 }

@@ -39,3 +39,6 @@ void broker_subscribe_for_operator(struct broker_conn *c, const struct session_s
 
 /* Removes the subscriptions of a clean session when its connection ends. */
 void broker_subscribe_drop(struct broker_conn *c);
+
+/* broker_conn_ops.has_qos_subscription */
+bool broker_subscribe_has_qos(const struct broker_conn *c);

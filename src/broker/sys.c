@@ -2,7 +2,7 @@
  *
  * The names are those of mosquitto. Clients can only subscribe to them, with a filter that begins
  * with $SYS. Bridges may publish below $SYS/broker/connection/, which the broker itself does not
- * use (broker_conn_may_publish).
+ * use (broker_rights_may_publish).
  *
  * 1. A cluster is one broker. Each node publishes its counts in its row "sys" of CLUSTER_SPACE_NODE
  *    when they change. One node, the first ready one in the order of node identifiers, publishes

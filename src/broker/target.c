@@ -14,6 +14,7 @@
 #include "base/mem.h"
 #include "broker/conn_priv.h"
 #include "broker/local_subs_priv.h"
+#include "broker/rights_priv.h"
 #include "broker/share_priv.h"
 #include "dist/index.h"
 
@@ -102,7 +103,7 @@ static void add_members(struct broker_targets *t, const struct broker_members *m
     t->local = mem_grow(t->local, &t->local_cap, t->local_count + m->count, sizeof(*t->local));
     for (uint32_t i = 0; i < m->count; i++) {
         const struct broker_sub *s = m->sub[i];
-        if (s->needs_acl_check && !broker_conn_may_read(s->conn, t->topic))
+        if (s->needs_acl_check && !broker_rights_may_read(s->conn, t->topic))
             continue;
         struct broker_target *x = &t->local[t->local_count++];
         *x = (struct broker_target){.conn = s->conn, .qos = (uint8_t)s->qos};

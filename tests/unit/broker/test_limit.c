@@ -9,6 +9,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
+#include "broker/output_priv.h"
 #include "broker/slow_priv.h"
 #include "unit/broker/clients.h"
 #include "unit/broker/suites.h"
@@ -232,18 +233,17 @@ START_TEST(client_that_does_not_read_its_large_message_is_disconnected)
     unsigned loop = c->loop->index;
     clients_subscribe(id, 'x', 0);
     publish_until_queued(id, 'x', 0, 1);
-    ck_assert_uint_eq(broker_limit_release_output(fixture_broker, loop), 0);
-    broker_limit_note_output(c, &(struct codec_msg){.payload = {"", STORES_LARGE_MESSAGE_BYTES}});
-    ck_assert_uint_eq(broker_limit_release_output(fixture_broker, loop),
-                      net_stream_out_len(c->stream));
+    ck_assert_uint_eq(broker_output_release(fixture_broker, loop), 0);
+    broker_output_note_stored(c, &(struct codec_msg){.payload = {"", STORES_LARGE_MESSAGE_BYTES}});
+    ck_assert_uint_eq(broker_output_release(fixture_broker, loop), net_stream_out_len(c->stream));
     c->large_output.since_sec -= 60;
     c->large_output.position--; /* it has read since */
-    (void)broker_limit_release_output(fixture_broker, loop);
+    (void)broker_output_release(fixture_broker, loop);
     ck_assert(c->is_open);
     c->large_output.since_sec -= 60;
-    (void)broker_limit_release_output(fixture_broker, loop);
+    (void)broker_output_release(fixture_broker, loop);
     ck_assert(!clients_is_connected(id));
-    FIXTURE_UNTIL(broker_limit_release_output(fixture_broker, loop) == 0);
+    FIXTURE_UNTIL(broker_output_release(fixture_broker, loop) == 0);
 }
 END_TEST
 
