@@ -57,7 +57,7 @@ static bool is_service_configured(const struct broker_conn *c)
 
 bool broker_access_has_service(const struct broker_conn *c)
 {
-    return c->access->had_service && is_service_configured(c);
+    return c->access && c->access->had_service && is_service_configured(c);
 }
 
 /* ---- answers ---- */
@@ -267,7 +267,7 @@ static bool publish_request_access(struct broker_conn *c, struct auth_acl_query 
 void broker_access_request_for_will(struct broker_conn *c, const struct codec_msg *will,
                                     void (*done)(struct broker_conn *c))
 {
-    if (c->access && will && broker_access_has_service(c) &&
+    if (will && broker_access_has_service(c) &&
         publish_request_access(c, publish_query(c, will->topic, will->qos, will->is_retain)))
         c->access->will_done = done;
     else

@@ -18,6 +18,11 @@ void broker_access_begin(struct broker_conn *c, struct auth_http_answer *login);
 /* c->access may be NULL. */
 void broker_access_end(struct broker_conn *c);
 
+static inline bool broker_access_is_used(const struct broker_conn *c)
+{
+    return unlikely(c->access != NULL);
+}
+
 /* Returns true if the next packet of c must wait for an answer. c continues when the answer comes. */
 bool broker_access_request_for_packet(struct broker_conn *c,
                                       const struct codec_mqtt_packet *packet);
@@ -48,6 +53,7 @@ const char *broker_access_error_text(const struct broker_conn *c);
 
 /* ---- subscriptions ---- */
 
+/* c->access may be NULL. */
 bool broker_access_has_service(const struct broker_conn *c);
 /* The question about a filter (SUBSCRIBE) or the topic of a message (READ). */
 struct auth_http_values broker_access_values(const struct broker_conn *c, enum auth_http_acc acc,

@@ -15,13 +15,13 @@
 #include "auth/account.h"
 #include "auth/auth.h"
 #include "auth/ban.h"
+#include "auth/http_login.h"
 #include "base/hash.h"
+#include "broker/access_priv.h"
 #include "broker/join_priv.h"
 #include "broker/limit_priv.h"
-#include "broker/member_priv.h"
 #include "broker/report_priv.h"
 #include "broker/rights_priv.h"
-#include "broker/subscribe_priv.h"
 #include "stores/accounts.h"
 
 static const struct accounts_index *accounts_of(const struct broker_conn *c)
@@ -88,6 +88,9 @@ uint8_t broker_account_apply(struct broker_conn *c, struct auth_request *auth)
 {
     struct auth_account *a = auth_account_ensure(auth);
     bool is_known = auth_account_read(accounts_of(c), c->user, a);
+    broker_account_set_rules(c, auth);
+    if (auth->out_uses_http_access)
+        broker_access_begin(c, auth_http_login_answer(auth->http));
     c->acl_version = c->loop->acl_version;
     c->account.bans_version = accounts_index_version(accounts_of(c), ACCOUNTS_BAN);
     c->account.version = a->version;
@@ -106,26 +109,6 @@ uint8_t broker_account_apply(struct broker_conn *c, struct auth_request *auth)
     }
     return a->is_disabled ? CODEC_MQTT_RC_NOT_AUTHORIZED
                           : tenant_join(c, auth, buf_str(&a->tenant));
-}
-
-void broker_account_reauthorize(struct broker_conn *c)
-{
-    bool has_rules = c->access || broker_rights_acl(c);
-    c->allowed_topic_hash = 0;
-    c->loop->member_version++; /* targets depend on the access rules */
-    for (struct broker_sub *s = c->subs; s; s = s->next)
-        s->needs_acl_check =
-            has_rules &&
-            (!s->filter || broker_rights_covers(c, broker_filter_text(c->loop->broker, s->filter),
-                                                s->qos) != AUTH_ACL_ALL);
-    if (c->is_open && session_is_persistent(c->session))
-        broker_member_reauthorize(c);
-    for (const struct broker_shared_sub *s = c->shared; s; s = s->next)
-        if (broker_rights_covers(c, s->filter, s->qos) != AUTH_ACL_ALL) {
-            broker_report_topic(c, EVENT_SUB_ACTION_DISALLOW, s->text, "");
-            broker_conn_kick(c, SESSION_END_NOT_AUTHORIZED_CLIENT, CODEC_MQTT_RC_NOT_AUTHORIZED);
-            return;
-        }
 }
 
 /* Applies changes of the user record and of the roles to c. Returns false if the user may not stay
@@ -157,31 +140,45 @@ static bool account_refresh(struct broker_conn *c)
     return may_stay;
 }
 
-/* Disconnects c if it is now banned, its user has changed or its certificate is revoked. Checks its
- * subscriptions again if the access rules have changed. */
-void broker_account_update(struct broker_conn *c)
+bool broker_account_update(struct broker_conn *c)
 {
     enum session_state st = session_state_get(c->session);
     if (!c->stream || (st != SESSION_ST_ATTACH && st != SESSION_ST_OPEN))
-        return;
+        return false;
     uint64_t bans = accounts_index_version(accounts_of(c), ACCOUNTS_BAN);
     if (bans != c->account.bans_version &&
         broker_ban_applies(c, session_client_id(c->session), c->user)) {
         broker_conn_kick(c, SESSION_END_UNAUTHENTICATED_CLIENT,
                          CODEC_MQTT_RC_ADMINISTRATIVE_ACTION);
-        return;
+        return false;
     }
     c->account.bans_version = bans;
     if (c->account.version && !account_refresh(c)) {
         broker_conn_kick(c, SESSION_END_NOT_AUTHORIZED_CLIENT, CODEC_MQTT_RC_NOT_AUTHORIZED);
-        return;
+        return false;
     }
     if (c->acl_version == c->loop->acl_version)
-        return;
+        return false;
     c->acl_version = c->loop->acl_version;
     if (net_stream_is_revoked(c->stream)) { /* a reload has read a new revocation list */
         broker_conn_kick(c, SESSION_END_NOT_AUTHORIZED_CLIENT, CODEC_MQTT_RC_NOT_AUTHORIZED);
-        return;
+        return false;
     }
-    broker_account_reauthorize(c);
+    c->allowed_topic_hash = 0;
+    return true;
+}
+
+void broker_account_set_rules(struct broker_conn *c, struct auth_request *auth)
+{
+    auth_acl_free(c->acl);
+    c->acl = auth->out_acl;
+    auth->out_acl = NULL;
+    c->allowed_topic_hash = 0;
+}
+
+void broker_account_leave(struct broker_conn *c)
+{
+    broker_limit_leave(c);
+    broker_access_end(c);
+    auth_acl_free(c->acl);
 }

@@ -13,9 +13,12 @@ must_use uint8_t broker_account_apply(struct broker_conn *c, struct auth_request
  * checked. */
 bool broker_ban_applies(struct broker_conn *c, struct str client_id, struct str user);
 
-/* Checks the subscriptions of a clean session after its access rules have changed. Those of a
- * persistent session are checked for each message. This may end the connection. */
-void broker_account_reauthorize(struct broker_conn *c);
+/* Disconnects c if it is now banned, its user has changed or its certificate is revoked. Returns true
+ * if it stays and its access rules have changed. */
+must_use bool broker_account_update(struct broker_conn *c);
 
-/* Applies changes of the user, of bans, its roles and the ACL files. This may end the connection. */
-void broker_account_update(struct broker_conn *c);
+/* Takes the rules of a login or re-authentication. */
+void broker_account_set_rules(struct broker_conn *c, struct auth_request *auth);
+
+/* Call it when the connection is freed. */
+void broker_account_leave(struct broker_conn *c);

@@ -1,7 +1,6 @@
 /* Creates the broker of one node from its parts.
  *
- * 1. Tenants are added while the node runs, but never freed before the broker.
- * 2. Settings, access rules and drains go to each loop in a message. Each loop then owns its copy.
+ * Tenants are added while the node runs, but never freed before the broker.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/broker.h"
@@ -14,6 +13,7 @@
 #include "broker/absence_priv.h"
 #include "broker/arrivals.h"
 #include "broker/clients_priv.h"
+#include "broker/deliver_priv.h"
 #include "broker/dispatch_priv.h"
 #include "broker/drain_priv.h"
 #include "broker/durability_priv.h"
@@ -49,15 +49,6 @@
 #define CONNECT_USEC_MAX (20 * USEC_SEC)      /* time until CONNECT must have arrived */
 #define CONNECT_LEN_MAX ((uint32_t)512 << 10) /* room for a CONNECT with a will and a password */
 #define QUEUE_BYTES_MAX ((uint32_t)16 << 20)  /* messages queued for one clean session */
-
-/* A message to one loop with new settings or access rules. */
-struct update {
-    struct net_message message;
-    struct broker *broker;
-    struct broker_tenant *tenant;
-    struct broker_settings *settings;
-    struct auth_files *files;
-};
 
 /* ---- callbacks of the stores ---- */
 
@@ -119,24 +110,6 @@ static bool host_is_closed_by_client(void *arg, unsigned loop, uint64_t conn_id)
     return !c || !c->stream || net_stream_is_closed_by_peer(c->stream);
 }
 
-static void on_accounts_changed(struct net_loop *here, struct net_message *message)
-{
-    struct broker_loop *l = container_of(message, struct broker_loop, accounts_message);
-    (void)here;
-    atomic_store_explicit(&l->is_accounts_message_sent, false, memory_order_release);
-    broker_settings_update_begin(l);
-}
-
-/* Callback of the stores: notifies each loop, with at most one message on its way to it. */
-static void host_accounts_changed(void *arg)
-{
-    struct broker *b = arg;
-    for (unsigned i = 0; i < b->loop_count; i++)
-        if (!atomic_exchange_explicit(&b->loop[i].is_accounts_message_sent, true,
-                                      memory_order_acq_rel))
-            net_loop_post(NULL, b->loop[i].net, &b->loop[i].accounts_message, on_accounts_changed);
-}
-
 /* Callback of the stores: a queue has dropped messages. */
 static void host_dropped(void *arg, unsigned loop, const struct stores_dropped *d)
 {
@@ -163,62 +136,6 @@ static void host_dropped(void *arg, unsigned loop, const struct stores_dropped *
                                                              .cause = cause[d->cause],
                                                              .is_connected = d->is_connected,
                                                              .is_qos0 = d->is_qos0});
-}
-
-/* A will that is being published. */
-struct will {
-    struct broker_loop *loop;
-    struct telemetry_event_client from; /* the connection that left it; owned except the tenant */
-    uint64_t id;
-    bool is_obsolete; /* another node has published it, or will do so */
-};
-
-/* Tells whether this node must still publish a will that had to wait. If another node became the
- * leader in the meantime, that node publishes the will and lets the client reconnect. Our copy
- * would then follow newer messages of the client. */
-static bool will_is_needed(void *arg)
-{
-    struct will *w = arg;
-    w->is_obsolete = !stores_will_is_due(w->loop->stores, w->from.tenant, w->from.client_id, w->id);
-    return !w->is_obsolete;
-}
-
-/* Callback when a will has been published. The store publishes it again unless this is reported. A
- * will that exceeds a limit would exceed it again, and its client would wait for it. */
-static void will_done(void *arg, uint8_t reason)
-{
-    struct will *w = arg;
-    const struct telemetry_event_client *from = &w->from;
-    bool is_published = reason < 0x80;
-    bool was_sent = is_published && !w->is_obsolete;
-    /* Only the leader tells the store, as the client must wait for the copy of a new leader. */
-    bool is_still_due = !w->is_obsolete && will_is_needed(w);
-    if (was_sent || is_still_due)
-        broker_loop_report(w->loop, is_published ? EVENT_WILL_DISTED : EVENT_WILL_DIST_ERROR, from,
-                           is_published ? "" : codec_mqtt_reason_text(reason));
-    if (is_still_due && (is_published || reason == CODEC_MQTT_RC_QUOTA_EXCEEDED))
-        stores_will_done(w->loop->stores, from->tenant, from->client_id, w->id);
-    const char *owned[] = {from->user.p, from->client_id.p, from->address.p, from->topic.p};
-    for (size_t i = 0; i < countof(owned); i++)
-        mem_free((void *)(uintptr_t)owned[i]);
-    mem_free(w);
-}
-
-/* Callback of the stores: a will must be published. */
-static void host_will(void *arg, unsigned loop, const struct stores_will *will)
-{
-    struct broker *b = arg;
-    struct broker_tenant *tenant = broker_tenant_find(b, will->tenant);
-    if (!tenant)
-        return;
-    struct will *w = mem_new(sizeof(*w));
-    w->loop = &b->loop[loop];
-    w->id = will->id;
-    w->from =
-        (struct telemetry_event_client){tenant->name, str_dup(will->user), str_dup(will->client),
-                                        str_dup(will->address), str_dup(will->msg->topic)};
-    struct broker_publish_done done = {will_done, w, &w->from, will_is_needed};
-    broker_publish_message(w->loop, tenant, will->msg, &done);
 }
 
 const struct stores_host *broker_stores_host(struct broker *b)
@@ -256,12 +173,13 @@ static void loop_init(struct broker *b, unsigned i)
     broker_absence_init(l);
     broker_output_init(l);
     net_timer_init(&l->drain.timer, broker_drain_tick, l);
-    net_timer_init(&l->settings_update.timer, broker_settings_update_tick, l);
+    broker_settings_update_init(l);
     list_init(&l->restore);
     list_init(&l->traces);
     broker_targets_init(l);
     broker_top_init(l);
     broker_loss_init(l);
+    broker_deliver_init(l);
     broker_loop_link_init(l);
 }
 
@@ -278,7 +196,7 @@ static void loop_deinit(struct broker_loop *l)
     broker_top_deinit(l);
     broker_isolation_stop(l);
     broker_absence_deinit(l);
-    net_timer_del(l->net, &l->settings_update.timer);
+    broker_settings_update_deinit(l);
     broker_output_deinit(l);
     net_defer_del(&l->turn_end);
     broker_targets_deinit(l);
@@ -290,9 +208,8 @@ static void loop_deinit(struct broker_loop *l)
     broker_loss_deinit(l);
     map_deinit(&l->tenants);
     map_deinit(&l->route_changes);
-    codec_mqtt_images_deinit(&l->images);
+    broker_deliver_deinit(l);
     buf_deinit(&l->scratch);
-    mem_free(l->delivered_exchanges);
     auth_files_unref(l->auth_files);
 }
 
@@ -321,10 +238,10 @@ struct broker *broker_new(const struct broker_conf *conf)
                                     host_deliver,
                                     host_backlog,
                                     host_disconnect,
-                                    host_will,
+                                    broker_will_publish,
                                     broker_restore_on_route_lost,
                                     host_is_closed_by_client,
-                                    host_accounts_changed,
+                                    broker_settings_update_on_accounts,
                                     host_dropped,
                                     broker_member_on_leased,
                                     broker_member_on_verify,
@@ -391,88 +308,6 @@ struct broker *broker_free(struct broker *b)
     mem_free((void *)(uintptr_t)b->conf.loop);
     mem_free(b->host);
     return mem_free(b);
-}
-
-/* ---- settings and access rules for all loops ---- */
-
-static void on_update(struct net_loop *here, struct net_message *message)
-{
-    struct update *update = container_of(message, struct update, message);
-    struct broker_loop *l = &update->broker->loop[net_loop_index(here)];
-    if (update->settings) {
-        broker_tenant_settings_set(update->tenant, l->index, update->settings);
-        map_clear(&l->tenants);
-        broker_settings_update_begin(l);
-    }
-    broker_settings_unref(update->settings);
-    if (update->files) {
-        auth_files_unref(l->auth_files);
-        l->auth_files = update->files;
-        l->member_version++; /* targets depend on the access rules */
-        l->acl_version++;
-        broker_settings_update_begin(l);
-    }
-    mem_free(update);
-}
-
-static void update_send(struct broker *b, unsigned to, struct broker_tenant *t,
-                        struct broker_settings *s, struct auth_files *files)
-{
-    struct update *update = mem_new(sizeof(*update));
-    *update = (struct update){.broker = b, .tenant = t};
-    update->settings = s ? broker_settings_ref(s) : NULL;
-    update->files = files ? auth_files_ref(files) : NULL;
-    net_loop_post(NULL, b->loop[to].net, &update->message, on_update);
-}
-
-void broker_auth_set(struct broker *b, struct auth_files *files)
-{
-    for (unsigned i = 0; i < b->loop_count; i++)
-        update_send(b, i, NULL, NULL, files);
-}
-
-const struct auth_files *broker_auth_get(const struct broker *b)
-{
-    return b->loop[0].auth_files;
-}
-
-struct broker_tenant *broker_tenant_at(struct broker *b, size_t i)
-{
-    return i < atomic_load_explicit(&b->tenant_count, memory_order_acquire) ? b->tenant[i] : NULL;
-}
-
-struct broker_tenant *broker_tenant_find(struct broker *b, struct str name)
-{
-    struct broker_tenant *t;
-    for (size_t i = 0; (t = broker_tenant_at(b, i)) != NULL; i++)
-        if (str_eq(t->name, name))
-            return t;
-    return NULL;
-}
-
-void broker_tenant_set(struct broker *b, struct str name, struct broker_settings *settings,
-                       const struct broker_tenant_limits *limits)
-{
-    struct broker_tenant *t = broker_tenant_find(b, name);
-    if (t) {
-        for (unsigned i = 0; i < b->loop_count; i++)
-            update_send(b, i, t, settings, NULL);
-    } else {
-        size_t n = b->tenant_count;
-        must(n < countof(b->tenant));
-        t = broker_tenant_new(name, (uint32_t)n, settings, b->loop_count, &b->memory);
-        b->tenant[n] = t;
-        atomic_store_explicit(&b->tenant_count, n + 1, memory_order_release);
-    }
-    int level = (int)broker_durability_of(b, &settings->value);
-    if (atomic_exchange_explicit(&t->durability, level, memory_order_relaxed) != level ||
-        !b->stores)
-        broker_durability_log(b, name, &settings->value);
-    if (!limits)
-        return;
-    t->limits = *limits;
-    atomic_store_explicit(&t->memory.limit, limits->memory_max ? limits->memory_max : UINT64_MAX,
-                          memory_order_relaxed);
 }
 
 /* ---- listeners ---- */
@@ -566,76 +401,4 @@ bool broker_publish_for_tenant(struct broker *b, unsigned here, struct str tenan
 const struct telemetry_events *broker_events(const struct broker *b)
 {
     return &b->events;
-}
-
-uint64_t broker_connection_count(const struct broker *b)
-{
-    return atomic_load_explicit(&b->connection_count, memory_order_relaxed);
-}
-
-void broker_limits_set(struct broker *b, uint64_t memory_max, uint64_t connection_max)
-{
-    atomic_store(&b->memory.limit, memory_max ? memory_max : UINT64_MAX);
-    atomic_store(&b->connection_max, connection_max);
-}
-
-uint64_t broker_memory_max(const struct broker *b)
-{
-    uint64_t max = atomic_load(&b->memory.limit);
-    return max == UINT64_MAX ? 0 : max;
-}
-
-uint64_t broker_memory_used(const struct broker *b)
-{
-    return budget_used(&b->memory);
-}
-
-void broker_metrics_sum(const struct broker *b, struct telemetry_metrics *out)
-{
-    size_t n = atomic_load_explicit(&b->tenant_count, memory_order_acquire);
-    *out = (struct telemetry_metrics){0};
-    for (size_t i = 0; i < n; i++)
-        for (unsigned j = 0; j < b->loop_count; j++)
-            telemetry_metrics_add(out, &b->tenant[i]->loop[j].metrics);
-}
-
-static void store_gauges_add(struct telemetry_metrics *m, const struct stores_tenant_usage *h)
-{
-    telemetry_metric_add(m, METRIC_ROUTE_NUM, h->routes);
-    telemetry_metric_add(m, METRIC_PSESSION_NUM, h->sessions);
-    telemetry_metric_add(m, METRIC_PSESSION_QUEUED, h->session_messages);
-    telemetry_metric_add(m, METRIC_PSESSION_SPACE, h->session_bytes);
-    telemetry_metric_add(m, METRIC_RETAINED_NUM, h->retained);
-    telemetry_metric_add(m, METRIC_RETAIN_SPACE, h->retained_bytes);
-}
-
-void broker_metrics_format(struct broker *b, const struct stores_tenant_usage *usage, size_t count,
-                           struct buf *out)
-{
-    size_t n = atomic_load_explicit(&b->tenant_count, memory_order_acquire);
-    struct telemetry_metrics *sum = mem_new((n + 1) * sizeof(*sum));
-    struct str *name = mem_new((n + 1) * sizeof(*name));
-    for (size_t i = 0; i < n; i++) {
-        name[i] = b->tenant[i]->name;
-        for (unsigned j = 0; j < b->loop_count; j++)
-            telemetry_metrics_add(&sum[i], &b->tenant[i]->loop[j].metrics);
-        telemetry_metric_add(
-            &sum[i], METRIC_DURABILITY,
-            (uint64_t)atomic_load_explicit(&b->tenant[i]->durability, memory_order_relaxed));
-        telemetry_metric_add(&sum[i], METRIC_SESSION_MEM, budget_used(&b->tenant[i]->memory));
-        if (i < count)
-            store_gauges_add(&sum[i], &usage[i]);
-    }
-    for (int id = 0; id < TELEMETRY_METRIC_COUNT; id++)
-        telemetry_metric_format((enum telemetry_metric_id)id, name, sum, n, out);
-    buf_put_str(out, STR("# HELP mqtt_event_count_total events by name\n"
-                         "# TYPE mqtt_event_count_total counter\n"));
-    for (int id = 0; id < TELEMETRY_EVENT_COUNT; id++)
-        buf_printf(
-            out, "mqtt_event_count_total{event=\"%s\"} %llu\n",
-            telemetry_event_name((enum telemetry_event_id)id),
-            (unsigned long long)atomic_load_explicit(&b->events.count[id], memory_order_relaxed));
-    broker_loss_metrics_format(b, out);
-    mem_free(name);
-    mem_free(sum);
 }

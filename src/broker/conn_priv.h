@@ -43,12 +43,6 @@ struct broker_inbox_reader {
     bool is_committing_session; /* the current commit has acknowledgements of the session */
     uint64_t inserted_seq;      /* known_seq that includes all retained messages inserted so far */
     uint32_t inserting;         /* retained messages that are being inserted into the inbox */
-    uint32_t sub_count;         /* subscriptions added on this connection, for the gauge */
-    /* QoS 2 publishes of the client whose packet identifier is being stored, and publishes behind
-     * them: struct broker_pending_ack in their order */
-    struct list receiving;
-    /* QoS 2 publishes for shared subscriptions that are being assigned to a member (group.c) */
-    struct list assigning;
     /* for QoS 1 and 2, and for QoS 0; NULL: the service was never asked (access_stored.c) */
     struct broker_topic_question *topic_question[2];
     bool has_denied_group; /* the access rules keep it out of a stored shared subscription */
@@ -140,6 +134,9 @@ struct broker_conn {
     uint32_t retained_first_pages;
     struct list ordered; /* messages that wait to be matched (order.c) */
     size_t ordered_bytes;
+    struct list receiving, assigning;
+    uint32_t stored_sub_count;
+    bool is_asker;
     uint64_t retained_hlc;      /* when the client sent its latest retained message */
     uint32_t detach_expiry_sec; /* with is_detach_deferred: expiry interval of the session */
     bool is_will_due;           /* for the detach: the inbox must publish the will */

@@ -15,7 +15,6 @@
 
 #include "broker/account_priv.h"
 
-#include "auth/http_login.h"
 #include "auth/throttle.h"
 #include "base/hash.h"
 #include "base/mem.h"
@@ -31,10 +30,10 @@
 #include "broker/member_priv.h"
 #include "broker/quota_priv.h"
 #include "broker/report_priv.h"
-#include "broker/retained_priv.h"
 #include "broker/rights_priv.h"
 #include "broker/settings_update_priv.h"
 #include "broker/share_priv.h"
+#include "broker/subscribe_priv.h"
 #include "net/clock.h"
 #include "net/random.h"
 
@@ -115,11 +114,7 @@ static void login_accept(struct broker_conn *c)
     struct broker_connect_state *state = c->connect_state;
     mem_free((void *)(uintptr_t)c->user.p);
     c->user = state->auth.out_user.n ? str_dup(state->auth.out_user) : str_view(NULL, 0);
-    c->acl = state->auth.out_acl;
-    state->auth.out_acl = NULL;
     c->login_ends_at = state->auth.out_ends_at;
-    if (state->auth.out_uses_http_access)
-        broker_access_begin(c, auth_http_login_answer(state->auth.http));
     uint8_t reason = broker_account_apply(c, &state->auth);
     if (c->refused_why) {
         broker_limit_refuse(c);
@@ -160,10 +155,8 @@ static void reauth_accept(struct broker_conn *c)
         return;
     }
     if (auth->out_acl) {
-        auth_acl_free(c->acl);
-        c->acl = auth->out_acl;
-        auth->out_acl = NULL;
-        broker_account_reauthorize(c);
+        broker_account_set_rules(c, auth);
+        broker_subscribe_reauthorize(c);
         if (!c->is_open)
             return;
     }
@@ -432,13 +425,6 @@ static void session_notify_attached(struct broker_conn *c, const struct stores_a
     broker_conn_step(c, &ev);
 }
 
-/* The messages below this number may have been sent before. After a crash of the previous node the
- * number is unknown, so that a whole send window may have been sent. */
-static uint64_t sent_seq_bound(const struct stores_attached *a)
-{
-    return a->sent_seq ? a->sent_seq : usec_min(a->next_seq, a->acked_seq + 1 + SESSION_WINDOW_MAX);
-}
-
 /* Callback of stores_attach. The connection may have ended in the meantime. */
 static void connect_attached(void *arg, const struct stores_attached *a)
 {
@@ -457,25 +443,12 @@ static void connect_attached(void *arg, const struct stores_attached *a)
         struct stores_session s = {c->tenant->name, session_client_id(c->session), a->incarnation,
                                    a->attach_seq};
         struct stores_detach d = {session_expiry_sec(c->session), false,
-                                  a->is_present ? sent_seq_bound(a) : a->acked_seq + 1};
+                                  broker_inbox_reader_sent_before(a)};
         stores_detach(c->loop->stores, &s, &d, detach_done, c);
         return;
     }
     c->is_attached = true;
-    c->inbox_reader = mem_new(sizeof(*c->inbox_reader));
-    list_init(&c->inbox_reader->receiving);
-    list_init(&c->inbox_reader->assigning);
-    c->inbox_reader->incarnation = a->incarnation;
-    c->inbox_reader->attach_seq = a->attach_seq;
-    c->inbox_reader->next_seq = a->acked_seq + 1;
-    c->inbox_reader->known_seq = a->next_seq;
-    if (a->is_present)
-        c->inbox_reader->dup_seq = sent_seq_bound(a);
-    c->inbox_reader->qos0_next_seq = a->qos0_acked_seq + 1;
-    c->inbox_reader->qos0_known_seq = a->qos0_next_seq;
-    c->inbox_reader->qos0_acked_seq = c->inbox_reader->qos0_committed_seq = a->qos0_acked_seq;
-    c->inbox_reader->head_seq = c->inbox_reader->deleted_seq = a->acked_seq + 1;
-    broker_retained_resume(c, a);
+    broker_inbox_reader_begin(c, a);
     session_notify_attached(c, a);
     if (c->is_open && a->is_present && a->has_groups)
         broker_member_resume(c, a->groups);
@@ -619,7 +592,7 @@ static void connect_claimed(void *arg, enum outcome outcome)
     }
     c->is_claimed = true;
     note_arrival(c);
-    if (c->connect_state->attach.is_clean_start || !c->access || !broker_access_has_service(c)) {
+    if (c->connect_state->attach.is_clean_start || !broker_access_has_service(c)) {
         inbox_attach(c);
         return;
     }
@@ -719,13 +692,13 @@ void broker_connect_connected(struct broker_conn *c, bool is_session_present)
     if (session_is_persistent(c->session)) {
         telemetry_metric_add(m, METRIC_PSESSION_LIVE, 1);
         broker_share_set_connected(c->loop->broker, session_client_id(c->session),
-                                   c->inbox_reader->incarnation, /*is_connected=*/true);
+                                   broker_inbox_of(c).incarnation, /*is_connected=*/true);
     }
     broker_settings_update_rates(c);
     broker_connect_state_free(c);
     broker_report(c, EVENT_CLIENT_CONNECTED, is_session_present ? "session present" : "");
     if (!is_session_present)
         broker_report(c, EVENT_MQTT_SESSION_START, "");
-    if (c->inbox_reader)
+    if (broker_inbox_reader_exists(c))
         broker_inbox_reader_fetch(c);
 }

@@ -11,12 +11,11 @@
 
 #include "base/hash.h"
 #include "base/mem.h"
-#include "broker/backpressure_priv.h"
+#include "broker/backlog_priv.h"
 #include "broker/loss_priv.h"
 #include "broker/output_priv.h"
 #include "broker/report_priv.h"
 #include "broker/retained_priv.h"
-#include "broker/top_priv.h"
 
 bool broker_deliver_is_stalled(const struct broker *b, uint64_t conn_id)
 {
@@ -26,7 +25,7 @@ bool broker_deliver_is_stalled(const struct broker *b, uint64_t conn_id)
 
 static void stalled_set(struct broker_conn *c, bool is_stalled)
 {
-    broker_top_update_behind(c);
+    broker_backlog_update_behind(c);
     if (c->is_stalled == is_stalled)
         return;
     c->is_stalled = is_stalled;
@@ -42,7 +41,7 @@ void broker_deliver_update_backpressure(struct broker_conn *to)
     broker_retained_continue(to);
     if (likely(!to->is_stalled))
         return;
-    broker_backpressure_update(to);
+    broker_backlog_update(to);
     if (session_queue_count(to->session) == 0)
         stalled_set(to, false);
 }
@@ -174,7 +173,7 @@ static void note_queued(struct broker_conn *to, int outcome)
     if (out->counts.has_changed)
         broker_deliver_flush_counts(to, out);
     stalled_set(to, true);
-    broker_backpressure_update(to);
+    broker_backlog_update(to);
 }
 
 static void note_sent(struct broker_conn *to, const struct session_delivery *d)
@@ -299,4 +298,26 @@ void broker_deliver_from_loop(struct broker_loop *l, const struct broker_loop_li
     }
     const struct broker_targets *t = broker_targets_match(l, send->tenant, send->msg->topic);
     broker_deliver_local(l, t, send->msg);
+}
+
+void broker_deliver_live(struct broker_loop *l, struct broker_tenant *tenant,
+                         const struct codec_msg *msg)
+{
+    const struct broker_targets *t = broker_targets_match(l, tenant, msg->topic);
+    struct broker_loop_link_send send = {.tenant = tenant, .msg = msg};
+    for (uint64_t loops = t->loops; loops; loops &= loops - 1)
+        if (broker_loop_link_put(l, (unsigned)__builtin_ctzll(loops), &send))
+            telemetry_metric_add(broker_loop_metrics(l, tenant), METRIC_DROP_OVERFLOW, 1);
+    broker_deliver_local(l, t, msg);
+}
+
+void broker_deliver_init(struct broker_loop *l)
+{
+    list_init(&l->behind);
+}
+
+void broker_deliver_deinit(struct broker_loop *l)
+{
+    codec_mqtt_images_deinit(&l->images);
+    mem_free(l->delivered_exchanges);
 }

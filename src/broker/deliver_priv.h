@@ -28,3 +28,11 @@ void broker_deliver_update_backpressure(struct broker_conn *to);
 
 /* Tells whether a session of this node has queued messages. Any thread. */
 bool broker_deliver_is_stalled(const struct broker *b, uint64_t conn_id);
+
+/* Delivers a message from another node to the live subscribers on all loops of this node. It does
+ * not store the message. */
+void broker_deliver_live(struct broker_loop *l, struct broker_tenant *tenant,
+                         const struct codec_msg *msg);
+
+void broker_deliver_init(struct broker_loop *l);
+void broker_deliver_deinit(struct broker_loop *l);

@@ -15,7 +15,8 @@
 #include "auth/throttle.h"
 #include "base/hash.h"
 #include "base/mem.h"
-#include "broker/access_stored_priv.h"
+#include "broker/access_priv.h"
+#include "broker/account_priv.h"
 #include "broker/backpressure_priv.h"
 #include "broker/connect_priv.h"
 #include "broker/deliver_priv.h"
@@ -48,14 +49,11 @@ static void conn_free(struct broker_conn *c)
     net_timer_del(l->net, &c->timer);
     l->conn_count--;
     broker_backpressure_drop(c);
-    broker_limit_leave(c);
+    broker_account_leave(c);
     session_free(c->session);
     broker_settings_unref(c->settings);
-    broker_access_stored_free(c);
-    broker_inbox_reader_free(c->inbox_reader);
+    broker_inbox_reader_free(c);
     broker_connect_state_free(c);
-    broker_access_end(c);
-    auth_acl_free(c->acl);
     mem_free((void *)(uintptr_t)c->user.p);
     mem_free(c->closed_address);
     mem_free(c->drops);
@@ -93,11 +91,9 @@ static void conn_detach(struct broker_conn *c)
         return;
     }
     if (c->is_attached) {
-        struct stores_session s = {c->tenant->name, session_client_id(c->session),
-                                   c->inbox_reader->incarnation, c->inbox_reader->attach_seq};
+        struct stores_session s = broker_inbox_of(c);
         struct stores_detach d = {c->detach_expiry_sec, !c->is_will_due,
-                                  broker_inbox_reader_sent_seq(c->inbox_reader)};
-        broker_inbox_reader_commit_last(c);
+                                  broker_inbox_reader_commit_last(c)};
         broker_conn_ref(c);
         stores_detach(c->loop->stores, &s, &d, detach_done, c);
     } else if (c->is_claimed) {
@@ -137,10 +133,7 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
                             end->topic, end->why);
     if (c->is_open && end->expiry_sec == 0)
         broker_report(c, EVENT_MQTT_SESSION_STOP, "");
-    if (c->inbox_reader) {
-        stores_fetch_abandon(c->inbox_reader->fetch);
-        stores_fetch_abandon(c->inbox_reader->qos0_fetch);
-    }
+    broker_inbox_reader_stop(c);
     broker_connect_abandon(c);
     broker_subscribe_drop(c);
     broker_member_conn_ended(c);
@@ -156,9 +149,9 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
         telemetry_metric_sub(m, METRIC_CONNECTIONS, 1);
         if (session_is_persistent(c->session)) {
             telemetry_metric_sub(m, METRIC_PSESSION_LIVE, 1);
-            telemetry_metric_sub(m, METRIC_PSUB_NUM, c->inbox_reader->sub_count);
+            telemetry_metric_sub(m, METRIC_PSUB_NUM, c->stored_sub_count);
             broker_share_set_connected(l->broker, session_client_id(c->session),
-                                       c->inbox_reader->incarnation, /*is_connected=*/false);
+                                       broker_inbox_of(c).incarnation, /*is_connected=*/false);
         }
         telemetry_metric_add(m, METRIC_DISCONNECT, 1);
         auth_throttle_disconnected(l->broker->throttle, c->tenant->name,
@@ -215,8 +208,7 @@ static void conn_release(struct broker_conn *c, uint16_t packet_id)
 {
     struct broker_release *r = mem_new(sizeof(*r));
     *r = (struct broker_release){c, packet_id};
-    struct stores_session s = {c->tenant->name, session_client_id(c->session),
-                               c->inbox_reader->incarnation, c->inbox_reader->attach_seq};
+    struct stores_session s = broker_inbox_of(c);
     broker_conn_ref(c);
     stores_qos2_release(c->loop->stores, &s, packet_id, conn_release_done, r);
 }
@@ -431,7 +423,7 @@ static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_
     if (used > charged)
         broker_limit_charge_read(c, used - charged);
     broker_deliver_update_backpressure(c);
-    if (c->inbox_reader)
+    if (broker_inbox_reader_exists(c))
         broker_inbox_reader_fetch(c);
     if (c->members)
         broker_conn_mark_dirty(c);
@@ -444,7 +436,7 @@ static void on_drained(void *arg, struct net_stream *s)
     (void)s;
     struct session_event ev = {.type = SESSION_EV_WRITABLE};
     broker_conn_step(c, &ev);
-    if (c->inbox_reader && c->is_open)
+    if (broker_inbox_reader_exists(c) && c->is_open)
         broker_inbox_reader_fetch(c);
 }
 
@@ -533,7 +525,7 @@ void broker_dispatch_accept(void *arg, struct net_loop *here, struct net_stream 
     list_init(&c->slow);
     list_init(&c->dirty);
     list_init(&c->behind);
-    list_init(&c->ordered);
+    broker_publish_conn_init(c);
     list_push_back(&l->conns, &c->link);
     l->conn_count++;
     net_stream_set_owner(s, &ops, c);
@@ -568,7 +560,7 @@ void broker_dispatch_turn_end(struct broker_loop *l)
     for (struct list *it; (it = list_pop_front(&l->dirty)) != NULL;) {
         struct broker_conn *c = container_of(it, struct broker_conn, dirty);
         c->is_dirty = false;
-        if (c->inbox_reader)
+        if (broker_inbox_reader_exists(c))
             broker_inbox_reader_commit(c);
         if (c->members)
             broker_member_turn_end(c);

@@ -22,7 +22,6 @@
 #include "base/mem.h"
 #include "broker/absence_priv.h"
 #include "broker/isolation_priv.h"
-#include "broker/held_publish_priv.h"
 #include "broker/loss_priv.h"
 #include "broker/peer_priv.h"
 #include "cluster/cluster.h"

@@ -29,6 +29,7 @@
 #include "base/hash.h"
 #include "base/mem.h"
 #include "broker/deliver_priv.h"
+#include "broker/inbox_reader_priv.h"
 #include "broker/lookup_priv.h"
 #include "broker/loop_link_priv.h"
 #include "broker/share_priv.h"
@@ -354,7 +355,7 @@ static void exchange_assigned(struct shared_delivery *delivery, enum outcome out
         exchange_deliver_or_reassign(delivery);
         return;
     }
-    struct list *waiting = &c->inbox_reader->assigning;
+    struct list *waiting = &c->assigning;
     broker_conn_ref(c);
     while (!list_empty(waiting) &&
            (delivery = container_of(waiting->next, struct shared_delivery, link))->is_assigned) {
@@ -380,7 +381,7 @@ static void assign_member(struct shared_delivery *delivery)
 {
     const struct broker_conn *c = delivery->pending_ack->conn;
     struct stores_session s = {delivery->pending_ack->tenant->name, delivery->msg->publisher,
-                               delivery->msg->incarnation, c ? c->inbox_reader->attach_seq : 0};
+                               delivery->msg->incarnation, c ? broker_inbox_of(c).attach_seq : 0};
     struct stores_assign a = {delivery->msg->exchange, delivery->group_id,
                               buf_str(&delivery->member), buf_str(&delivery->ended_member)};
     stores_assign(delivery->pending_ack->loop->stores, &s, &a, c ? c->conn_id : 0, assign_done,
@@ -436,7 +437,7 @@ static void exchange_begin(struct broker_publishing *p, const struct broker_targ
     struct shared_delivery *delivery = shared_delivery_new(p, g);
     p->receiver_count++;
     if (p->conn)
-        list_push_back(&p->conn->inbox_reader->assigning, &delivery->link);
+        list_push_back(&p->conn->assigning, &delivery->link);
     exchange_choose(delivery);
 }
 
@@ -448,8 +449,7 @@ bool broker_publishing_is_for_queue(const struct broker_publishing *p,
     if (!p->msg->exchange)
         return true;
     /* A will does not know whether it is repeated. Later exchanges keep their order (invariant 3). */
-    return p->conn && !p->pending_ack->exchange.is_repeated &&
-           list_empty(&p->conn->inbox_reader->assigning) &&
+    return p->conn && !p->pending_ack->exchange.is_repeated && list_empty(&p->conn->assigning) &&
            !stores_has_just_switched(p->loop->stores);
 }
 

@@ -190,7 +190,8 @@ static void hold_start_lookups(struct broker_loop *l)
     }
 }
 
-void broker_held_publish_retry(struct broker_loop *l)
+/* Continues the messages that no longer have to wait, for example after a lookup. */
+static void retry(struct broker_loop *l)
 {
     enum stores_index_state index = stores_index_state_get(l->stores);
     usec_t now = broker_loop_now(l);
@@ -211,14 +212,14 @@ void broker_held_publish_retry(struct broker_loop *l)
 static void on_retry_timer(void *arg, usec_t now)
 {
     (void)now;
-    broker_held_publish_retry(arg);
+    retry(arg);
 }
 
 void broker_held_publish_init(struct broker_loop *l)
 {
     list_init(&l->held.waiting);
     net_timer_init(&l->held.timer, on_retry_timer, l);
-    broker_lookup_init(l);
+    broker_lookup_init(l, retry);
 }
 
 void broker_held_publish_deinit(struct broker_loop *l)

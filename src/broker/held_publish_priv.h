@@ -12,9 +12,6 @@ bool broker_held_publish_check_must_hold(const struct broker_publishing *p);
 /* Holds the message. Its delivery continues later. */
 void broker_held_publish_put(struct broker_publishing *p);
 
-/* Continues the messages that no longer have to wait, for example after a lookup. */
-void broker_held_publish_retry(struct broker_loop *l);
-
 /* Refuses all held messages of this publisher after one of its messages was refused. The client then
  * sends them again in their order. */
 void broker_held_publish_refuse(struct broker_conn *c);

@@ -7,34 +7,60 @@
 #include "broker/inbox_reader_priv.h"
 
 #include "base/mem.h"
-#include "broker/access_stored_priv.h"
+#include "broker/backlog_priv.h"
 #include "broker/deliver_priv.h"
-#include "broker/limit_priv.h"
+#include "broker/inbox_access_priv.h"
 #include "broker/loss_priv.h"
 #include "broker/member_priv.h"
 #include "broker/output_priv.h"
 #include "broker/report_priv.h"
 #include "broker/retained_priv.h"
 #include "broker/rights_priv.h"
-#include "broker/top_priv.h"
 #include "dist/index.h"
 
 #define QOS0_FETCH_COUNT_MAX 256
 #define READ_AHEAD_WINDOWS 3 /* send windows that a fetch reads in advance */
 
-static struct stores_session session_of(const struct broker_conn *c)
+/* The messages below this number may have been sent before. After a crash of the previous node the
+ * number is unknown, so that a whole send window may have been sent. */
+static uint64_t sent_seq_bound(const struct stores_attached *a)
 {
-    return (struct stores_session){c->tenant->name, session_client_id(c->session),
-                                   c->inbox_reader->incarnation, c->inbox_reader->attach_seq};
+    uint64_t window_end = a->acked_seq + 1 + SESSION_WINDOW_MAX;
+    return a->sent_seq ? a->sent_seq : a->next_seq < window_end ? a->next_seq : window_end;
 }
 
-void broker_inbox_reader_free(struct broker_inbox_reader *reader)
+void broker_inbox_reader_begin(struct broker_conn *c, const struct stores_attached *a)
 {
-    if (!reader)
+    struct broker_inbox_reader *reader = c->inbox_reader = mem_new(sizeof(*reader));
+    reader->incarnation = a->incarnation;
+    reader->attach_seq = a->attach_seq;
+    reader->next_seq = a->acked_seq + 1;
+    reader->known_seq = a->next_seq;
+    if (a->is_present)
+        reader->dup_seq = sent_seq_bound(a);
+    reader->qos0_next_seq = a->qos0_acked_seq + 1;
+    reader->qos0_known_seq = a->qos0_next_seq;
+    reader->qos0_acked_seq = reader->qos0_committed_seq = a->qos0_acked_seq;
+    reader->head_seq = reader->deleted_seq = a->acked_seq + 1;
+    broker_retained_resume(c, a);
+}
+
+void broker_inbox_reader_stop(struct broker_conn *c)
+{
+    if (!c->inbox_reader)
         return;
-    stores_fetched_free(&reader->ahead);
-    mem_free(reader->offsets);
-    mem_free(reader);
+    stores_fetch_abandon(c->inbox_reader->fetch);
+    stores_fetch_abandon(c->inbox_reader->qos0_fetch);
+}
+
+void broker_inbox_reader_free(struct broker_conn *c)
+{
+    if (!c->inbox_reader)
+        return;
+    broker_inbox_access_free(c);
+    stores_fetched_free(&c->inbox_reader->ahead);
+    mem_free(c->inbox_reader->offsets);
+    mem_free(c->inbox_reader);
 }
 
 static void offset_remember(struct broker_inbox_reader *reader, const struct stores_delivery *d)
@@ -72,14 +98,14 @@ void broker_inbox_reader_record_denied(struct broker_conn *c, bool is_qos0)
 static enum broker_access_verdict check_access(struct broker_conn *c,
                                                const struct stores_delivery *in)
 {
-    if (unlikely(c->access))
-        return broker_access_stored_check(c, in);
+    if (broker_access_is_used(c))
+        return broker_inbox_access_check(c, in);
     return broker_rights_may_read(c, in->msg->topic) ? BROKER_ACCESS_ALLOWED : BROKER_ACCESS_DENIED;
 }
 
 static bool waits_for_service(const struct broker_conn *c, bool is_qos0)
 {
-    return unlikely(c->access) && broker_access_stored_is_waiting(c, is_qos0);
+    return broker_access_is_used(c) && broker_inbox_access_is_waiting(c, is_qos0);
 }
 
 /* Passes one stored message to the session, and returns the result of session_deliver. A withheld
@@ -288,7 +314,7 @@ static void continue_queue(struct broker_conn *c)
         return;
     if (stores_may_read_ahead(c->loop->stores))
         count += READ_AHEAD_WINDOWS * (count + (uint32_t)session_inflight_count(c->session));
-    struct stores_session s = session_of(c);
+    struct stores_session s = broker_inbox_of(c);
     reader->is_fetching = true;
     reader->fetch_known_seq = reader->known_seq;
     broker_conn_ref(c);
@@ -307,14 +333,14 @@ void broker_inbox_reader_fetch(struct broker_conn *c)
         return;
     if (reader->qos0_next_seq < reader->qos0_known_seq && reader->qos0_fetch == NULL &&
         session_queue_count(c->session) == 0 && !waits_for_service(c, /*is_qos0=*/true)) {
-        struct stores_session s = session_of(c);
+        struct stores_session s = broker_inbox_of(c);
         reader->qos0_fetch_known_seq = reader->qos0_known_seq;
         broker_conn_ref(c);
         reader->qos0_fetch =
             stores_fetch(c->loop->stores, &s, /*is_qos0=*/true, reader->qos0_next_seq,
                          QOS0_FETCH_COUNT_MAX, fetch_qos0_done, c);
     }
-    broker_top_update_behind(c);
+    broker_backlog_update_behind(c);
     broker_retained_continue(c);
 }
 
@@ -354,7 +380,7 @@ void broker_inbox_reader_commit(struct broker_conn *c)
         commit = (struct session_commit){.head_seq = reader->head_seq};
     reader->head_seq = commit.head_seq;
     reader->qos0_committed_seq = reader->qos0_acked_seq;
-    struct stores_session s = session_of(c);
+    struct stores_session s = broker_inbox_of(c);
     struct stores_msg_phase *phases =
         arena_alloc(net_loop_arena(c->loop->net), (commit.rec_count + 1) * sizeof(*phases));
     for (size_t i = 0; i < commit.rec_count; i++)
@@ -370,8 +396,15 @@ void broker_inbox_reader_commit(struct broker_conn *c)
 }
 
 /* Does not wait for a commit in progress: the inbox applies both in their order. */
-void broker_inbox_reader_commit_last(struct broker_conn *c)
+uint64_t broker_inbox_reader_commit_last(struct broker_conn *c)
 {
-    c->inbox_reader->is_committing = false;
+    struct broker_inbox_reader *reader = c->inbox_reader;
+    reader->is_committing = false;
     broker_inbox_reader_commit(c);
+    return reader->next_seq > reader->dup_seq ? reader->next_seq : reader->dup_seq;
+}
+
+uint64_t broker_inbox_reader_sent_before(const struct stores_attached *a)
+{
+    return a->is_present ? sent_seq_bound(a) : a->acked_seq + 1;
 }

@@ -229,3 +229,25 @@ void broker_limit_charge_read(struct broker_conn *c, size_t n)
         broker_slow_pause(c, /*key=*/0, delay);
     }
 }
+
+uint64_t broker_connection_count(const struct broker *b)
+{
+    return atomic_load_explicit(&b->connection_count, memory_order_relaxed);
+}
+
+void broker_limits_set(struct broker *b, uint64_t memory_max, uint64_t connection_max)
+{
+    atomic_store(&b->memory.limit, memory_max ? memory_max : UINT64_MAX);
+    atomic_store(&b->connection_max, connection_max);
+}
+
+uint64_t broker_memory_max(const struct broker *b)
+{
+    uint64_t max = atomic_load(&b->memory.limit);
+    return max == UINT64_MAX ? 0 : max;
+}
+
+uint64_t broker_memory_used(const struct broker *b)
+{
+    return budget_used(&b->memory);
+}

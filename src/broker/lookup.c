@@ -11,7 +11,6 @@
 
 #include "base/hash.h"
 #include "base/mem.h"
-#include "broker/held_publish_priv.h"
 #include "dist/index.h"
 
 /* requests in progress; further messages of a topic share the next request */
@@ -84,7 +83,7 @@ static void match_done(void *arg, enum outcome outcome, struct dist_index *index
         l->lookups.in_flight_count--;
         l->lookups.is_failing = outcome != OUTCOME_OK;
         list_del(&lookup->link);
-        broker_held_publish_retry(l);
+        l->lookups.done(l);
         net_loop_defer(l->net, &l->turn_end);
     }
     broker_lookup_unref(lookup);
@@ -102,8 +101,9 @@ void broker_lookup_flush(struct broker_loop *l)
     }
 }
 
-void broker_lookup_init(struct broker_loop *l)
+void broker_lookup_init(struct broker_loop *l, void (*done)(struct broker_loop *l))
 {
+    l->lookups.done = done;
     list_init(&l->lookups.unsent);
     list_init(&l->lookups.in_flight);
 }

@@ -23,7 +23,7 @@ struct broker_lookup {
 };
 
 /* Returns a lookup for the topic that has not been sent yet, or a new one.
- * broker_held_publish_retry is called in a later turn, when the lookup is done. */
+ * The callback of the loop is called in a later turn, when the lookup is done. */
 struct broker_lookup *broker_lookup_ensure(struct broker_loop *l, struct broker_tenant *tenant,
                                            struct str topic) must_use;
 struct broker_lookup *broker_lookup_ref(struct broker_lookup *lookup) must_use;
@@ -37,6 +37,6 @@ bool broker_lookup_check_failing(struct broker_loop *l, struct broker_tenant *te
 /* Sends the requests at the end of the turn. */
 void broker_lookup_flush(struct broker_loop *l);
 
-void broker_lookup_init(struct broker_loop *l);
+void broker_lookup_init(struct broker_loop *l, void (*done)(struct broker_loop *l));
 /* Answers that come later are ignored. */
 void broker_lookup_deinit(struct broker_loop *l);

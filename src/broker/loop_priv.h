@@ -136,6 +136,7 @@ struct broker_loop {
         struct map by_topic; /* lookups that have not been sent */
         struct list unsent, in_flight;
         unsigned in_flight_count;
+        void (*done)(struct broker_loop *l);
         bool is_failing; /* the last lookup got no answer */
     } lookups;
     /* finds out whether this node was cut off from the cluster (isolation.c) */

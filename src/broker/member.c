@@ -23,7 +23,6 @@
 #include "base/mem.h"
 #include "broker/deliver_priv.h"
 #include "broker/inbox_reader_priv.h"
-#include "broker/limit_priv.h"
 #include "broker/loss_priv.h"
 #include "broker/output_priv.h"
 #include "broker/report_priv.h"

@@ -14,10 +14,9 @@
 #include "broker/peer_priv.h"
 
 #include "base/mem.h"
-#include "broker/backpressure_priv.h"
+#include "broker/backlog_priv.h"
 #include "broker/deliver_priv.h"
 #include "broker/isolation_priv.h"
-#include "broker/publish_priv.h"
 #include "cluster/cluster.h"
 #include "cluster/link.h"
 
@@ -124,7 +123,7 @@ static bool deliver_record(struct broker_loop *l, struct codec_cursor *c)
         return true; /* a tenant that is not configured here has no sessions here */
     unsigned to = broker_conn_id_loop(s.conn_id);
     if (s.conn_id == 0)
-        broker_publish_live(l, s.tenant, &msg);
+        broker_deliver_live(l, s.tenant, &msg);
     else if (to == l->index)
         broker_deliver_from_loop(l, &s);
     else if (to >= l->broker->loop_count || broker_loop_link_put(l, to, &s))
@@ -194,7 +193,7 @@ static bool serve_question(struct broker_loop *l, struct cluster_request *rq, st
         return false;
     struct broker_tenant *tenant = broker_tenant_find(l->broker, msg.payload);
     if (tenant)
-        broker_backpressure_serve(l, rq, tenant, msg.topic, r.flags != 0);
+        broker_backlog_serve(l, rq, tenant, msg.topic, r.flags != 0);
     else
         cluster_request_refuse(rq);
     return true;
@@ -219,8 +218,8 @@ static void on_batch(void *arg, struct cluster_request *rq, const struct cluster
     bool is_accepted = v == SKIP || (v == DELIVER && deliver_records(l, &c));
     l->loop_link.is_unlimited = false;
     if (is_accepted)
-        cluster_request_reply(rq, broker_backpressure_has_backlog(l) ? BROKER_PEER_REPLY_BACKLOG
-                                                                     : STR(""));
+        cluster_request_reply(rq,
+                              broker_backlog_is_announced(l) ? BROKER_PEER_REPLY_BACKLOG : STR(""));
     else
         cluster_request_refuse(rq);
 }

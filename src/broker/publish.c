@@ -27,6 +27,7 @@
 #include "broker/durability_priv.h"
 #include "broker/failure_priv.h"
 #include "broker/forward_priv.h"
+#include "broker/inbox_reader_priv.h"
 #include "broker/isolation_priv.h"
 #include "broker/lookup_priv.h"
 #include "broker/loss_priv.h"
@@ -170,8 +171,7 @@ static void release_done(void *arg, enum outcome outcome)
 static void release_packet_id(struct broker_pending_ack *ack)
 {
     const struct broker_conn *c = ack->conn;
-    struct stores_session s = {ack->tenant->name, session_client_id(c->session),
-                               c->inbox_reader->incarnation, c->inbox_reader->attach_seq};
+    struct stores_session s = broker_inbox_of(c);
     stores_qos2_release(ack->loop->stores, &s, ack->packet_id, release_done, ack);
 }
 
@@ -574,7 +574,10 @@ void broker_publishing_fan_out(struct broker_publishing *p, const struct broker_
     if (unlikely(p->conn && p->conn->settings->value.debug_mode_enabled))
         broker_report_debug(p->conn, EVENT_DELIVERED, p->msg->topic);
     if (unlikely(p->loop->trace_count | p->loop->message_trace_count))
-        broker_trace_routed(p, t);
+        broker_trace_routed(p->loop, p->conn, p->msg,
+                            &(struct broker_trace_receivers){
+                                p->tenant, t->local_count, (size_t)__builtin_popcountll(t->loops),
+                                t->node_count, t->inbox_count, t->group_count});
     p->receiver_count += t->local_count;
     if (t->local_count)
         broker_publishing_note_sent(p);
@@ -632,7 +635,7 @@ static void route_exchange(struct broker_pending_ack *ack)
     /* Nothing else refers to this copy yet, so it can be changed. */
     struct codec_msg *msg = ack->msg;
     msg->exchange = exchange->exchange;
-    msg->incarnation = ack->conn->inbox_reader->incarnation;
+    msg->incarnation = broker_inbox_of(ack->conn).incarnation;
     struct broker_publishing p = {.loop = ack->loop,
                                   .tenant = ack->tenant,
                                   .conn = ack->conn,
@@ -672,7 +675,7 @@ static void receive_done(void *arg, const struct stores_exchange *exchange)
 {
     struct broker_pending_ack *ack = arg;
     struct broker_conn *c = ack->conn;
-    struct list *waiting = &c->inbox_reader->receiving;
+    struct list *waiting = &c->receiving;
     ack->exchange = *exchange;
     ack->is_ready = true;
     broker_conn_ref(c);
@@ -697,7 +700,7 @@ static struct broker_pending_ack *receiving_append(struct broker_publishing *p)
     struct broker_pending_ack *ack = broker_delivery_begin(p);
     ack->deliveries_left--;
     ack->msg = codec_msg_dup(p->msg);
-    list_push_back(&p->conn->inbox_reader->receiving, &ack->link);
+    list_push_back(&p->conn->receiving, &ack->link);
     p->conn->receiving_count++;
     return ack;
 }
@@ -708,8 +711,7 @@ static int publish_receive(struct broker_publishing *p, const struct session_pub
     struct broker_conn *c = p->conn;
     struct broker_pending_ack *ack = receiving_append(p);
     ack->packet_id = in->packet_id;
-    struct stores_session s = {p->tenant->name, session_client_id(c->session),
-                               c->inbox_reader->incarnation, c->inbox_reader->attach_seq};
+    struct stores_session s = broker_inbox_of(c);
     stores_qos2_receive(p->loop->stores, &s, in->packet_id, c->conn_id, receive_done, ack);
     return BROKER_PUBLISH_E_PENDING;
 }
@@ -765,14 +767,4 @@ void broker_publish_message(struct broker_loop *l, struct broker_tenant *tenant,
     uint8_t reason;
     if (broker_publishing_end(&p, &reason) == 0 && done && done->fn)
         done->fn(done->arg, reason);
-}
-
-void broker_publish_live(struct broker_loop *l, struct broker_tenant *tenant,
-                         const struct codec_msg *msg)
-{
-    struct broker_publishing p = {.loop = l, .tenant = tenant, .msg = msg};
-    const struct broker_targets *t = broker_targets_match(l, tenant, msg->topic);
-    if (t->loops)
-        fan_out_to_loops(&p, t->loops);
-    broker_deliver_local(l, t, msg);
 }

@@ -27,7 +27,12 @@ struct broker_publish_done {
 void broker_publish_message(struct broker_loop *l, struct broker_tenant *tenant,
                             const struct codec_msg *msg, const struct broker_publish_done *done);
 
-/* Delivers a message from another node to the live subscribers on all loops of this node. It does
- * not store the message. */
-void broker_publish_live(struct broker_loop *l, struct broker_tenant *tenant,
-                         const struct codec_msg *msg);
+/* stores_host.will; arg is the broker. */
+void broker_will_publish(void *arg, unsigned loop, const struct stores_will *will);
+
+static inline void broker_publish_conn_init(struct broker_conn *c)
+{
+    list_init(&c->receiving);
+    list_init(&c->ordered);
+    list_init(&c->assigning);
+}

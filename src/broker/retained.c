@@ -22,8 +22,8 @@
 #include "base/map.h"
 #include "base/mem.h"
 #include "broker/deliver_priv.h"
+#include "broker/inbox_reader_priv.h"
 #include "broker/output_priv.h"
-#include "broker/publish_priv.h"
 #include "broker/quota_priv.h"
 #include "broker/report_priv.h"
 #include "broker/rights_priv.h"
@@ -379,8 +379,7 @@ static void save_done(void *arg, enum outcome outcome)
 static void save_position(struct broker_retained *r)
 {
     struct broker_conn *c = r->conn;
-    struct stores_session s = {c->tenant->name, session_client_id(c->session),
-                               c->inbox_reader->incarnation, c->inbox_reader->attach_seq};
+    struct stores_session s = broker_inbox_of(c);
     struct buf position = {0};
     if (!r->is_complete)
         position_put(&position, &r->sub, r->messages_left, buf_str(&r->after));

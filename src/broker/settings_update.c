@@ -18,6 +18,9 @@
 #include "base/mem.h"
 #include "broker/account_priv.h"
 #include "broker/durability_priv.h"
+#include "broker/join_priv.h"
+#include "broker/subscribe_priv.h"
+#include "broker/target_priv.h"
 #include "broker/tenant.h"
 #include "broker/visit_priv.h"
 
@@ -100,7 +103,8 @@ static void cursor_move(struct broker_loop *l, struct broker_conn *at)
         broker_conn_unref(previous);
 }
 
-void broker_settings_update_begin(struct broker_loop *l)
+/* The connections of this loop get the new settings, some in each turn. */
+static void update_begin(struct broker_loop *l)
 {
     l->settings_update.change_count++;
     net_timer_set(l->net, &l->settings_update.timer, broker_loop_now(l));
@@ -108,7 +112,7 @@ void broker_settings_update_begin(struct broker_loop *l)
 
 /* Updates the next STEP_MAX connections, and runs again in the next turn until all changes are
  * applied. */
-void broker_settings_update_tick(void *arg, usec_t now)
+static void on_timer(void *arg, usec_t now)
 {
     struct broker_loop *l = arg;
     struct broker_settings_update *u = &l->settings_update;
@@ -120,7 +124,8 @@ void broker_settings_update_tick(void *arg, usec_t now)
         struct broker_conn *c = container_of(it, struct broker_conn, link);
         it = it->next;
         conn_update_settings(c, &cache);
-        broker_account_update(c);
+        if (broker_account_update(c))
+            broker_subscribe_reauthorize(c);
     }
     merge_cache_clear(&cache);
     cursor_move(l, it != &l->conns ? container_of(it, struct broker_conn, link) : NULL);
@@ -162,4 +167,109 @@ void broker_settings_await(struct broker *b, void (*done)(void *arg), void *arg)
     *w = (struct waiter){
         .visit = {.on_loop = waiter_poll, .end = waiter_end}, .done = done, .arg = arg};
     broker_visit_begin(b, &w->visit);
+}
+
+/* ---- settings, access rules and users for all loops ---- */
+
+/* A message to one loop with new settings or access rules. */
+struct update {
+    struct net_message message;
+    struct broker *broker;
+    struct broker_tenant *tenant;
+    struct broker_settings *settings;
+    struct auth_files *files;
+};
+
+static void on_update(struct net_loop *here, struct net_message *message)
+{
+    struct update *update = container_of(message, struct update, message);
+    struct broker_loop *l = &update->broker->loop[net_loop_index(here)];
+    if (update->settings) {
+        broker_tenant_settings_set(update->tenant, l->index, update->settings);
+        map_clear(&l->tenants);
+        update_begin(l);
+    }
+    broker_settings_unref(update->settings);
+    if (update->files) {
+        auth_files_unref(l->auth_files);
+        l->auth_files = update->files;
+        l->member_version++; /* targets depend on the access rules */
+        l->acl_version++;
+        update_begin(l);
+    }
+    mem_free(update);
+}
+
+static void update_send(struct broker *b, unsigned to, struct broker_tenant *t,
+                        struct broker_settings *s, struct auth_files *files)
+{
+    struct update *update = mem_new(sizeof(*update));
+    *update = (struct update){.broker = b, .tenant = t};
+    update->settings = s ? broker_settings_ref(s) : NULL;
+    update->files = files ? auth_files_ref(files) : NULL;
+    net_loop_post(NULL, b->loop[to].net, &update->message, on_update);
+}
+
+void broker_auth_set(struct broker *b, struct auth_files *files)
+{
+    for (unsigned i = 0; i < b->loop_count; i++)
+        update_send(b, i, NULL, NULL, files);
+}
+
+const struct auth_files *broker_auth_get(const struct broker *b)
+{
+    return b->loop[0].auth_files;
+}
+
+void broker_tenant_set(struct broker *b, struct str name, struct broker_settings *settings,
+                       const struct broker_tenant_limits *limits)
+{
+    struct broker_tenant *t = broker_tenant_find(b, name);
+    if (t) {
+        for (unsigned i = 0; i < b->loop_count; i++)
+            update_send(b, i, t, settings, NULL);
+    } else {
+        size_t n = b->tenant_count;
+        must(n < countof(b->tenant));
+        t = broker_tenant_new(name, (uint32_t)n, settings, b->loop_count, &b->memory);
+        b->tenant[n] = t;
+        atomic_store_explicit(&b->tenant_count, n + 1, memory_order_release);
+    }
+    int level = (int)broker_durability_of(b, &settings->value);
+    if (atomic_exchange_explicit(&t->durability, level, memory_order_relaxed) != level ||
+        !b->stores)
+        broker_durability_log(b, name, &settings->value);
+    if (!limits)
+        return;
+    t->limits = *limits;
+    atomic_store_explicit(&t->memory.limit, limits->memory_max ? limits->memory_max : UINT64_MAX,
+                          memory_order_relaxed);
+}
+
+static void on_accounts_changed(struct net_loop *here, struct net_message *message)
+{
+    struct broker_loop *l = container_of(message, struct broker_loop, accounts_message);
+    (void)here;
+    atomic_store_explicit(&l->is_accounts_message_sent, false, memory_order_release);
+    update_begin(l);
+}
+
+/* Notifies each loop, with at most one message on its way to it. */
+void broker_settings_update_on_accounts(void *arg)
+{
+    struct broker *b = arg;
+    for (unsigned i = 0; i < b->loop_count; i++)
+        if (!atomic_exchange_explicit(&b->loop[i].is_accounts_message_sent, true,
+                                      memory_order_acq_rel))
+            net_loop_post(NULL, b->loop[i].net, &b->loop[i].accounts_message, on_accounts_changed);
+}
+
+void broker_settings_update_init(struct broker_loop *l)
+{
+    net_timer_init(&l->settings_update.timer, on_timer, l);
+}
+
+void broker_settings_update_deinit(struct broker_loop *l)
+{
+    net_timer_del(l->net, &l->settings_update.timer);
 }

@@ -5,12 +5,11 @@
 
 #include "broker/conn_priv.h"
 
-/* The settings of a tenant have changed on this loop. Its connections get them, some in each
- * turn. */
-void broker_settings_update_begin(struct broker_loop *l);
-
-/* The timer of the update. */
-void broker_settings_update_tick(void *arg, usec_t now);
-
 /* Applies the rates of the settings to the stream of c. */
 void broker_settings_update_rates(struct broker_conn *c);
+
+/* stores_host.accounts_changed; arg is the broker. */
+void broker_settings_update_on_accounts(void *arg);
+
+void broker_settings_update_init(struct broker_loop *l);
+void broker_settings_update_deinit(struct broker_loop *l);

@@ -5,8 +5,8 @@
 
 #include "base/hash.h"
 #include "broker/deliver_priv.h"
-#include "broker/isolation_priv.h"
 #include "broker/forward_priv.h"
+#include "broker/isolation_priv.h"
 #include "stores/group.h"
 
 #define OFFLINE_USEC (2 * USEC_SEC) /* For this time a member that was not connected is skipped. */
@@ -33,21 +33,6 @@ void broker_share_set_connected(struct broker *b, struct str client, uint64_t in
 uint64_t broker_share_member_id(const struct dist_receiver *r)
 {
     return hash_bytes(r->client, r->client_len, r->session) | 1;
-}
-
-struct broker_target_group broker_share_target(const struct dist_group *g,
-                                               const struct dist_filter *f)
-{
-    char text[DIST_TEXT_MAX];
-    uint64_t filter = hash_bytes(text, dist_filter_text(f, text), g->share);
-    struct broker_target_group target = {
-        .group = g, .filter = f, .id = hash_bytes(g->name, g->name_len, filter)};
-    const struct dist_members *m = dist_group_members(g);
-    for (uint32_t i = 0; i < m->count; i++) {
-        target.has_persistent |= m->member[i]->kind == DIST_KIND_INBOX;
-        target.has_acknowledging |= (m->member[i]->options & DIST_OPTION_QOS) > 0;
-    }
-    return target;
 }
 
 bool broker_share_has_queue(const struct broker_loop *l, const struct broker_target_group *g,

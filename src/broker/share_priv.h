@@ -7,9 +7,6 @@
 #include "broker/target_priv.h"
 #include "dist/index.h"
 
-struct broker_target_group broker_share_target(const struct dist_group *g,
-                                               const struct dist_filter *f);
-
 /* Tells whether the message goes to the queue of the group. It need not if only clean sessions can get
  * it, and only at QoS 0. It cannot while a node has an older version. */
 bool broker_share_has_queue(const struct broker_loop *l, const struct broker_target_group *g,

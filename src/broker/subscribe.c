@@ -14,6 +14,7 @@
 
 #include "base/mem.h"
 #include "broker/access_priv.h"
+#include "broker/inbox_reader_priv.h"
 #include "broker/isolation_priv.h"
 #include "broker/member_priv.h"
 #include "broker/pending_priv.h"
@@ -55,12 +56,6 @@ struct subscribe_request {
     void *arg;
     struct filter_item item[];
 };
-
-static struct stores_session session_of(const struct broker_conn *c)
-{
-    return (struct stores_session){c->tenant->name, session_client_id(c->session),
-                                   c->inbox_reader->incarnation, c->inbox_reader->attach_seq};
-}
 
 /* Starts the retained messages for each granted filter, as its Retain Handling option demands. */
 static void subscribe_retained(struct subscribe_request *s)
@@ -489,9 +484,9 @@ static struct stores_sub stored_sub(const struct broker_conn *c, const struct se
 static void stored_sub_gauge_update(struct broker_conn *c, bool is_added)
 {
     struct telemetry_metrics *m = broker_loop_metrics(c->loop, c->tenant);
-    if (!c->is_open || (!is_added && c->inbox_reader->sub_count == 0))
+    if (!c->is_open || (!is_added && c->stored_sub_count == 0))
         return;
-    c->inbox_reader->sub_count += is_added ? 1 : UINT32_MAX;
+    c->stored_sub_count += is_added ? 1 : UINT32_MAX;
     telemetry_metric_add(m, METRIC_PSUB_NUM, is_added ? 1 : UINT64_MAX);
 }
 
@@ -527,7 +522,7 @@ static uint8_t subscribe_admit(struct broker_conn *c, struct filter_item *item,
         return in->reason;
     if (item->is_shared && item->text.n > STORES_GROUP_FILTER_MAX)
         return CODEC_MQTT_RC_TOPIC_FILTER_INVALID;
-    enum auth_acl_cover cover = c->access
+    enum auth_acl_cover cover = broker_access_is_used(c)
                                     ? broker_access_subscribe(c, in, item->request->done != NULL)
                                     : broker_rights_covers(c, in->filter.filter, in->qos);
     item->needs_acl_check = cover == AUTH_ACL_SOME;
@@ -547,7 +542,7 @@ static void subscribe_one(struct broker_conn *c, struct filter_item *item,
     if (!item->is_shared && in->retain_handling < 2 && c->settings->value.retain_enabled)
         item->retained_filter = str_dup(in->filter.filter);
     if (session_is_persistent(c->session)) {
-        struct stores_session s = session_of(c);
+        struct stores_session s = broker_inbox_of(c);
         struct stores_sub sub = stored_sub(c, in, item->request->sub_id);
         struct broker_retained_sub retained = {item->qos, item->no_local, item->request->sub_id};
         struct buf position = {0};
@@ -621,7 +616,7 @@ static void unsubscribe_all(struct subscribe_request *s, const struct session_su
         if (in->sub[i].reason != SESSION_SUB_PERFORM) {
             subscribe_filter_done(s, i, in->sub[i].reason);
         } else if (is_stored) {
-            struct stores_session who = session_of(c);
+            struct stores_session who = broker_inbox_of(c);
             struct stores_sub sub = stored_sub(c, &in->sub[i], 0);
             stores_unsub(c->loop->stores, &who, &sub, stored_unsubscribe_done, &s->item[i]);
         } else {
@@ -682,4 +677,23 @@ bool broker_subscribe_has_qos(const struct broker_conn *c)
         if (s->qos > 0 && s->has_route)
             return true;
     return false;
+}
+
+void broker_subscribe_reauthorize(struct broker_conn *c)
+{
+    bool has_rules = broker_access_is_used(c) || broker_rights_acl(c);
+    c->loop->member_version++; /* targets depend on the access rules */
+    for (struct broker_sub *s = c->subs; s; s = s->next)
+        s->needs_acl_check =
+            has_rules &&
+            (!s->filter || broker_rights_covers(c, broker_filter_text(c->loop->broker, s->filter),
+                                                s->qos) != AUTH_ACL_ALL);
+    if (c->is_open && session_is_persistent(c->session))
+        broker_member_reauthorize(c);
+    for (const struct broker_shared_sub *s = c->shared; s; s = s->next)
+        if (broker_rights_covers(c, s->filter, s->qos) != AUTH_ACL_ALL) {
+            broker_report_topic(c, EVENT_SUB_ACTION_DISALLOW, s->text, "");
+            broker_conn_kick(c, SESSION_END_NOT_AUTHORIZED_CLIENT, CODEC_MQTT_RC_NOT_AUTHORIZED);
+            return;
+        }
 }

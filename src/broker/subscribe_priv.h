@@ -42,3 +42,7 @@ void broker_subscribe_drop(struct broker_conn *c);
 
 /* broker_conn_ops.has_qos_subscription */
 bool broker_subscribe_has_qos(const struct broker_conn *c);
+
+/* Checks the subscriptions of a clean session after its access rules have changed. Those of a
+ * persistent session are checked for each message. This may end the connection. */
+void broker_subscribe_reauthorize(struct broker_conn *c);

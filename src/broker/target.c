@@ -15,7 +15,6 @@
 #include "broker/conn_priv.h"
 #include "broker/local_subs_priv.h"
 #include "broker/rights_priv.h"
-#include "broker/share_priv.h"
 #include "dist/index.h"
 
 #define IDLE_USEC (30 * USEC_SEC) /* interval of the sweeps */
@@ -150,6 +149,21 @@ static void add_node(struct broker_loop *l, struct broker_targets *t, const stru
     add_node_once(&t->node, &t->node_count, &t->node_cap, n);
 }
 
+static struct broker_target_group group_target(const struct dist_group *g,
+                                               const struct dist_filter *f)
+{
+    char text[DIST_TEXT_MAX];
+    uint64_t filter = hash_bytes(text, dist_filter_text(f, text), g->share);
+    struct broker_target_group target = {
+        .group = g, .filter = f, .id = hash_bytes(g->name, g->name_len, filter)};
+    const struct dist_members *m = dist_group_members(g);
+    for (uint32_t i = 0; i < m->count; i++) {
+        target.has_persistent |= m->member[i]->kind == DIST_KIND_INBOX;
+        target.has_acknowledging |= (m->member[i]->options & DIST_OPTION_QOS) > 0;
+    }
+    return target;
+}
+
 static void add_filter(struct broker_loop *l, struct broker_targets *t, const struct dist_filter *f)
 {
     const struct dist_node *n = dist_filter_first_node(f);
@@ -166,7 +180,7 @@ static void add_filter(struct broker_loop *l, struct broker_targets *t, const st
     }
     for (const struct dist_group *g = dist_filter_groups(f); g; g = dist_group_next(g)) {
         t->group = mem_grow(t->group, &t->group_cap, t->group_count + 1, sizeof(*t->group));
-        t->group[t->group_count++] = broker_share_target(g, f);
+        t->group[t->group_count++] = group_target(g, f);
     }
 }
 

@@ -7,6 +7,7 @@
 #include "broker/tenant.h"
 
 #include "base/mem.h"
+#include "broker/loop_priv.h"
 
 struct broker_settings *broker_settings_new(const struct session_settings *value)
 {
@@ -65,4 +66,18 @@ void broker_tenant_settings_set(struct broker_tenant *t, size_t loop, struct bro
     struct broker_settings *old = t->loop[loop].settings;
     t->loop[loop].settings = broker_settings_ref(s);
     broker_settings_unref(old);
+}
+
+struct broker_tenant *broker_tenant_at(struct broker *b, size_t i)
+{
+    return i < atomic_load_explicit(&b->tenant_count, memory_order_acquire) ? b->tenant[i] : NULL;
+}
+
+struct broker_tenant *broker_tenant_find(struct broker *b, struct str name)
+{
+    struct broker_tenant *t;
+    for (size_t i = 0; (t = broker_tenant_at(b, i)) != NULL; i++)
+        if (str_eq(t->name, name))
+            return t;
+    return NULL;
 }

@@ -9,13 +9,13 @@
  * once. The next period begins with what the last one needed.
  *
  * 1. A publish costs one subtraction and comparison, unless it is in the sample.
- * 2. loop->behind has exactly the connections for which is_behind was true at the last change.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/top_priv.h"
 
 #include "base/hash.h"
 #include "base/mem.h"
+#include "broker/backlog_priv.h"
 #include "broker/visit_priv.h"
 
 #define WINDOW_USEC (10 * USEC_SEC)
@@ -170,47 +170,6 @@ void broker_top_add(const struct broker_conn *c, struct str topic)
     choose_next_sample(l);
 }
 
-/* ---- subscribers that are behind ---- */
-
-static uint64_t queued_count(const struct broker_conn *c)
-{
-    const struct broker_inbox_reader *f = c->inbox_reader;
-    return session_queue_count(c->session) +
-           (f && f->next_seq < f->known_seq ? f->known_seq - f->next_seq : 0);
-}
-
-void broker_top_update_behind(struct broker_conn *c)
-{
-    bool is_behind = c->is_open && queued_count(c) > 0;
-    if (likely(is_behind == !list_empty(&c->behind)))
-        return;
-    if (is_behind)
-        list_push_back(&c->loop->behind, &c->behind);
-    else
-        list_del(&c->behind);
-}
-
-static usec_t age_of_hlc(const struct broker_conn *c, uint64_t hlc)
-{
-    uint64_t now = broker_loop_time_ms(c->loop);
-    return hlc && now > hlc_ms(hlc) ? (now - hlc_ms(hlc)) * USEC_MSEC : 0;
-}
-
-/* Estimates the age of the oldest message that the client has not acknowledged. Messages in flight
- * are older than the last acknowledgement, and the inbox continues with the successor of the last
- * message that the client got. */
-static usec_t age_of(const struct broker_conn *c)
-{
-    const struct broker_inbox_reader *f = c->inbox_reader;
-    usec_t now = broker_loop_now(c->loop), age = age_of_hlc(c, session_queue_hlc(c->session));
-    if (session_inflight_count(c->session) > 0)
-        age = usec_max(age, usec_until(session_progress_at(c->session), now));
-    if (f && f->next_seq < f->known_seq)
-        age = usec_max(age, f->last_delivered_hlc ? age_of_hlc(c, f->last_delivered_hlc)
-                                                  : usec_until(c->opened_at, now));
-    return age;
-}
-
 /* ---- requests ---- */
 
 struct top_request {
@@ -276,33 +235,19 @@ static void slow_sort_and_trim(struct top_request *req)
         mem_free((void *)(uintptr_t)req->slow[--req->top.slow_count].client.p);
 }
 
-static void slow_add_one(struct top_request *req, const struct broker_conn *c)
+static void slow_add(void *arg, const struct broker_conn *c)
 {
+    struct top_request *req = arg;
     if (!c->is_open) /* it has ended and is not freed yet */
         return;
-    usec_t age = age_of(c);
+    usec_t age = broker_backlog_age(c);
     req->top.age_usec = usec_max(req->top.age_usec, age);
     req->top.memory_queued += session_queue_count(c->session);
     if (req->count_max == 0)
         return;
     req->slow = mem_grow(req->slow, &req->slow_cap, req->top.slow_count + 1, sizeof *req->slow);
     req->slow[req->top.slow_count++] = (struct broker_top_slow){
-        c->tenant->name, str_dup(session_client_id(c->session)), queued_count(c), age};
-}
-
-/* Collects up to VISITS_MAX subscribers of this loop that are behind, and keeps the longest
- * queues. */
-static void slow_add(struct top_request *req, struct broker_loop *l)
-{
-    const struct list *last = l->behind.prev;
-    for (unsigned i = 0; i < VISITS_MAX && !list_empty(&l->behind); i++) {
-        struct list *it = list_pop_front(&l->behind);
-        list_push_back(&l->behind, it); /* the next request begins with those not seen yet */
-        slow_add_one(req, container_of(it, struct broker_conn, behind));
-        if (it == last)
-            break;
-    }
-    slow_sort_and_trim(req);
+        c->tenant->name, str_dup(session_client_id(c->session)), broker_backlog_count(c), age};
 }
 
 static int by_rate(const void *a, const void *b)
@@ -341,7 +286,8 @@ static bool collect_on_loop(struct broker_visit *v, struct broker_loop *l)
     struct top_request *req = container_of(v, struct top_request, visit);
     if (req->count_max > 0)
         rates_add(req, l);
-    slow_add(req, l);
+    broker_backlog_visit(l, VISITS_MAX, slow_add, req);
+    slow_sort_and_trim(req);
     return true;
 }
 
@@ -358,7 +304,6 @@ void broker_top_get(struct broker *b, size_t count_max, broker_top_cb *cb, void 
 
 void broker_top_init(struct broker_loop *l)
 {
-    list_init(&l->behind);
     net_timer_init(&l->top.timer, on_period, l);
     l->top.step = l->top.until_sample = l->top.weight = 1;
 }

@@ -17,6 +17,3 @@ static inline void broker_top_publish(const struct broker_conn *c, struct str to
     if (unlikely(--c->loop->top.until_sample == 0))
         broker_top_add(c, topic);
 }
-
-/* Adds c to the subscribers that are behind, or removes it. */
-void broker_top_update_behind(struct broker_conn *c);

@@ -339,22 +339,23 @@ static void trace_message(struct broker_loop *l, struct subject s, const struct 
     line_end(l, &s);
 }
 
-void broker_trace_routed(const struct broker_publishing *p, const struct broker_targets *t)
+void broker_trace_routed(struct broker_loop *l, const struct broker_conn *from,
+                         const struct codec_msg *msg, const struct broker_trace_receivers *to)
 {
-    struct subject s = {.tenant = p->tenant->name, .client = p->msg->publisher};
-    if (p->conn)
-        s = subject_of(p->conn, STR(""));
-    s.topic = p->msg->topic;
-    trace_message(p->loop, s, p->msg);
-    if (!admit_line(p->loop, &s))
+    struct subject s = {.tenant = to->tenant->name, .client = msg->publisher};
+    if (from)
+        s = subject_of(from, STR(""));
+    s.topic = msg->topic;
+    trace_message(l, s, msg);
+    if (!admit_line(l, &s))
         return;
-    struct buf *b = line_begin(p->loop, "routed", &s);
-    put_number(b, "connectedHere", t->local_count);
-    put_number(b, "otherLoops", (uint64_t)__builtin_popcountll(t->loops));
-    put_number(b, "otherNodes", t->node_count);
-    put_number(b, "storedSessions", t->inbox_count);
-    put_number(b, "sharedSubscriptions", t->group_count);
-    line_end(p->loop, &s);
+    struct buf *b = line_begin(l, "routed", &s);
+    put_number(b, "connectedHere", to->local);
+    put_number(b, "otherLoops", to->loops);
+    put_number(b, "otherNodes", to->nodes);
+    put_number(b, "storedSessions", to->inboxes);
+    put_number(b, "sharedSubscriptions", to->groups);
+    line_end(l, &s);
 }
 
 /* ---- requests ---- */

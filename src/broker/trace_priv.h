@@ -7,7 +7,6 @@
 #pragma once
 
 #include "broker/conn_priv.h"
-#include "broker/publishing_priv.h"
 #include "broker/trace.h"
 
 /* A packet that c has sent, before the session processes it. */
@@ -20,8 +19,13 @@ void broker_trace_sends(void *conn, const uint8_t *bytes, size_t n);
 void broker_trace_event(const struct broker_conn *c, enum telemetry_event_id id, struct str topic,
                         const char *detail);
 
-/* The receivers of a message. */
-void broker_trace_routed(const struct broker_publishing *p, const struct broker_targets *t);
+/* The numbers of receivers of a message. from: NULL if no connected client has published it. */
+struct broker_trace_receivers {
+    const struct broker_tenant *tenant;
+    size_t local, loops, nodes, inboxes, groups;
+};
+void broker_trace_routed(struct broker_loop *l, const struct broker_conn *from,
+                         const struct codec_msg *msg, const struct broker_trace_receivers *to);
 
 /* Ends all traces of a loop. */
 void broker_trace_deinit(struct broker_loop *l);
